@@ -15,7 +15,7 @@ const commandVersion = 1
 
 // levelMax is the highest feature level this release understands. What an entry comes to hangs on the entries before it alone: new
 // behaviour of old commands begins where the level rises in the log, so that nodes of two releases agree and a replay repeats what was.
-const levelMax = 2
+const levelMax = 3
 
 // levelTwo is the feature level from which on
 //   - XNACK leaves an entry with the highest count to those who claim it (giveBack), and XCLAIM and XAUTOCLAIM take what was given
