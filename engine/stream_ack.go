@@ -1,0 +1,124 @@
+package engine
+
+import (
+	"math"
+
+	"tercet.dev/tercet/internal/errs"
+)
+
+func (e *Engine) applyStreamAck(c *StreamAck, res *Result) error {
+	g, code := e.groupFolded(c.Key, c.Group)
+	if code == errs.WrongType {
+		res.Code = code
+		return nil
+	}
+	each := c.Delete || c.Each
+	if each {
+		res.Stream = &StreamResult{Statuses: make([]int8, len(c.IDs))}
+	}
+	for i, id := range c.IDs {
+		status := StatusNotFound
+		if g != nil {
+			if off, l := g.findID(id, e.stamp.Cluster); l != nil {
+				g.drop(off, l)
+				e.noteDone(g, off)
+				g.acked++
+				g.dirty = true
+				res.Count++
+				status = StatusDeleted
+				if c.Delete {
+					deleted, err := e.deleteEntry(g.topic, id, c.Refs)
+					if err != nil {
+						return err
+					}
+					if deleted == StatusKept {
+						status = StatusKept
+					}
+				}
+			}
+		}
+		if each {
+			res.Stream.Statuses[i] = status
+		}
+	}
+	e.dirtRough.Add(24 * res.Count)
+	if g != nil && g.parked {
+		e.look(g)
+	}
+	return nil
+}
+
+func (e *Engine) applyStreamNack(c *StreamNack, res *Result) error {
+	g, code := e.groupFolded(c.Key, c.Group)
+	if g == nil {
+		res.Code = code
+		return nil
+	}
+	t, now := g.topic, e.stamp.Cluster
+	for _, id := range c.IDs {
+		off, l := g.findID(id, now)
+		if l == nil {
+			if !c.Force {
+				continue
+			}
+			b, i, err := e.entryAt(t, id, now)
+			if err != nil {
+				return err
+			}
+			if b == nil || !e.roomByID(g) {
+				continue
+			}
+			off = b.base + uint64(i)
+			if g.find(off) != nil {
+				continue
+			}
+			l = g.put(off, b.dep(i), id, b.expiry(i))
+			g.take(off, l, nil, now, never, 0)
+		} else if l.heldByHTTP(now) {
+			continue
+		}
+		count := l.count
+		switch {
+		case c.RetryCount >= 0:
+			count = uint32(min(c.RetryCount, math.MaxUint32))
+		case c.Mode == NackSilent && count > 0:
+			count--
+		case c.Mode == NackFatal:
+			count = math.MaxUint32
+		}
+		res.Count++
+		if l.count, l.base = count, min(l.base, count); g.exhausted(l) {
+			why := ParkReleased
+			if c.Mode == NackFatal {
+				why = ParkRejected
+			}
+			g.exhaust(off, l, now, why)
+			continue
+		}
+		e.giveBack(g, off, l, count)
+	}
+	e.dirtRough.Add(48 * res.Count)
+	if g.parked {
+		e.look(g)
+	}
+	return nil
+}
+
+// giveBack makes a pending entry due at once, without an owner. One with the highest count is known to do harm: nobody is given it
+// unasked. Whoever claims gets it, and at once: it counts as delivered when time began, as on Valkey.
+func (e *Engine) giveBack(g *group, off uint64, l *lease, count uint32) {
+	now := e.stamp.Cluster
+	if l.state == leased && l.flags&flagLapsed == 0 {
+		g.inflight--
+	}
+	g.own(off, l, nil)
+	g.epoch++
+	l.epoch = g.epoch
+	l.count = count
+	l.state, l.flags, l.deadline, l.routed = released, 0, now, false
+	if count == math.MaxUint32 && e.level >= levelTwo {
+		l.granted, l.deadline = now-e.stamp.Wall, never
+	}
+	g.touch(off)
+	g.pushPending(timer{l.deadline, off})
+}

@@ -1,0 +1,176 @@
+package engine
+
+import (
+	"math"
+
+	"tercet.dev/tercet/internal/errs"
+)
+
+// applyStreamAdd is XADD, or several. The records travel at the end of the command and are stored as they came.
+func (e *Engine) applyStreamAdd(in *reader, end uint32, res *Result) error {
+	var v addView
+	v.parse(in)
+	e.beginPublish()
+	var rec record
+	for n := 0; n == 0 || len(in.b) > 0; n++ {
+		start := end - uint32(len(in.b))
+		v.record(in, n, &rec)
+		if in.bad {
+			break
+		}
+		if code := e.noteRecord(&rec, start, end-uint32(len(in.b))-start); res.Code == errs.OK {
+			res.Code = code
+		}
+	}
+	switch {
+	case in.err() != nil:
+		res.Code = errs.BadRequest
+	case v.by == AddExplicit && v.id == StreamID{}:
+		res.Code = errs.StreamIDZero
+	case v.flags&(recordDeployment|recordDefault) != 0 || v.by != AddAuto && v.flags&(recordKey|recordDelay) != 0:
+		res.Code = errs.BadRequest
+	case v.flags&recordLarge != 0:
+		return e.applyLargeAdd(&v, &rec, res)
+	}
+	if res.Code != errs.OK {
+		return nil
+	}
+	return e.add(&v, res)
+}
+
+// applyLargeAdd adds an entry whose fields came in parts. Their upload ends with it.
+func (e *Engine) applyLargeAdd(v *addView, rec *record, res *Result) error {
+	l := rec.large(0)
+	u := e.uploads[l.Upload]
+	switch {
+	case u == nil || u.topic != 0:
+		res.Code = errs.UploadNotFound
+		return nil
+	case l.Parts != u.parts || l.Bytes != u.bytes || l.CRC != u.crc:
+		res.Code = errs.Conflict
+		return nil
+	}
+	if res.Code == errs.OK {
+		if err := e.add(v, res); err != nil {
+			return err
+		}
+	}
+	e.endLarge(u, e.topics[string(v.key)], res)
+	return nil
+}
+
+// add adds the entries whose records were noted.
+func (e *Engine) add(v *addView, res *Result) error {
+	t := e.topics[string(v.key)]
+	if t == nil {
+		switch {
+		case e.strings[string(v.key)] != nil:
+			res.Code = errs.WrongType
+		case v.noCreate:
+			res.Code = errs.TopicNotFound
+		}
+		if res.Code != errs.OK {
+			return nil
+		}
+	}
+	var last StreamID
+	if t != nil {
+		last = t.last
+	}
+	if last == StreamIDMax {
+		res.Code = errs.StreamExhausted
+		return nil
+	}
+	id := v.id
+	switch v.by {
+	case AddAuto:
+		id = StreamID{}
+	case AddAutoSeq:
+		id.Seq = 0
+		if id.Ms == last.Ms {
+			if last.Seq == math.MaxUint64 {
+				res.Code = errs.StreamIDTooLow
+				return nil
+			}
+			id.Seq = last.Seq + 1
+		}
+	}
+	if v.by != AddAuto && !last.less(id) {
+		res.Code = errs.StreamIDTooLow
+		return nil
+	}
+	if t == nil {
+		var code errs.Code
+		if t, code = e.topicNamed(v.key); code != errs.OK {
+			res.Code = code
+			return nil
+		}
+	}
+	publish := e.publishAt
+	if len(e.heads) > 1 && t.settings != (TopicSettings{}) {
+		publish = e.publishEach
+	}
+	if err := publish(t, id, res); err != nil || res.Code != errs.OK {
+		return err
+	}
+	if p := &res.Published; len(p.Kinds) == 1 && p.Kinds[0] == KindDuplicate {
+		b, i, err := e.byID(t, p.Originals[0])
+		if err == nil && b != nil {
+			p.Stream = b.streamOf(i)
+		}
+		return err // nothing was added, so nothing is trimmed
+	}
+	if v.trim.By == TrimNone {
+		return nil
+	}
+	_, err := e.trim(t, &v.trim)
+	return err
+}
+
+func (e *Engine) applyStreamSetID(c *StreamSetID, res *Result) error {
+	t, code := e.stream(c.Key)
+	if t == nil {
+		res.Code = code
+		return nil
+	}
+	now := e.stamp.Cluster
+	length, err := e.length(t, now)
+	if err != nil {
+		return err
+	}
+	if c.ID.less(t.maxDeleted) {
+		res.Code = errs.StreamIDDeleted
+		return nil
+	}
+	if length > 0 {
+		b, i, err := e.lastLive(t, nil, t.next, now)
+		if err != nil {
+			return err
+		}
+		if b != nil && c.ID.less(b.streamOf(i)) {
+			res.Code = errs.StreamIDTooLow
+			return nil
+		}
+		if c.EntriesAdded >= 0 && uint64(c.EntriesAdded) < length {
+			res.Code = errs.StreamCountTooLow
+			return nil
+		}
+	}
+	if !c.ID.leaves(e.idsFor(t, 0)) {
+		res.Code = errs.StreamExhausted
+		return nil
+	}
+	if c.ID.less(t.last) {
+		// What lies above was trimmed away or has expired.
+		t.rewound = true
+	}
+	t.last = c.ID
+	if c.EntriesAdded >= 0 {
+		t.added = uint64(c.EntriesAdded)
+	}
+	if c.MaxDeleted != (StreamID{}) {
+		t.maxDeleted = c.MaxDeleted
+	}
+	e.changedKey(t, nil)
+	return nil
+}

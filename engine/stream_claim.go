@@ -1,0 +1,215 @@
+package engine
+
+import (
+	"math"
+
+	"tercet.dev/tercet/internal/errs"
+)
+
+// claim gives one pending entry, or with force any that exists, to a consumer. What was delivered as often as the group
+// allows is parked instead, unless the claim is no delivery or says what the count is.
+func (e *Engine) claim(g *group, k *consumer, off uint64, l *lease, minIdle, granted int64, retry int64, justID bool, room *answerRoom, out *[]StreamEntry) error {
+	now := e.stamp.Cluster
+	if !e.claimable(l, minIdle, now) {
+		return nil
+	}
+	if !justID && retry < 0 && g.exhausted(l) {
+		g.exhaust(off, l, now, ParkMaxDeliveries)
+		g.dirty = true
+		e.dirtRough.Add(48)
+		return nil
+	}
+	s, size := StreamEntry{ID: l.stream}, uint64(0)
+	if !justID {
+		b, i, err := e.blockAt(g.topic, nil, off)
+		if err != nil {
+			return err
+		}
+		size = l.sizeIn(b, i)
+		s = e.streamEntry(b, i)
+	}
+	room.entry(size, true)
+	count := l.count
+	switch {
+	case retry >= 0:
+		count = uint32(min(retry, math.MaxUint32))
+	case !justID:
+		count = min(count, math.MaxUint32-1) + 1
+	}
+	g.take(off, l, k, granted, g.pendingDeadline(now), count)
+	k.gotSome(g, e.stamp.Wall)
+	*out = append(*out, s)
+	e.dirtRough.Add(48)
+	return nil
+}
+
+func (e *Engine) applyStreamClaim(c *StreamClaim, res *Result) error {
+	g, code := e.groupFolded(c.Key, c.Group)
+	if g == nil {
+		res.Code = code
+		return nil
+	}
+	room, usedUp := e.answerRoom()
+	if usedUp {
+		res.Code = errs.ReplyTooLarge
+		return nil
+	}
+	k, code := e.consumerFor(g, c.Consumer)
+	if code != errs.OK {
+		res.Code = code
+		return nil
+	}
+	t, now := g.topic, e.stamp.Cluster
+	granted := now
+	if c.Idle >= 0 {
+		granted = now - c.Idle
+	}
+	if c.Time >= 0 {
+		granted = now - (e.stamp.Wall - c.Time)
+	}
+	if granted > now || granted < now-e.stamp.Wall {
+		granted = now // ahead of now, or before time began
+	}
+	if g.pos.less(c.LastID) {
+		if err := e.setPosition(g, c.LastID); err != nil {
+			return err
+		}
+	}
+	res.Stream = &StreamResult{}
+	for _, id := range c.IDs {
+		off, l := g.findID(id, now)
+		for l != nil && t.removed(off) { // the stream may have another entry of that ID
+			g.drop(off, l)
+			off, l = g.findID(id, now)
+		}
+		b, i, err := e.entryAt(t, id, now)
+		if err != nil {
+			return err
+		}
+		size := uint64(0)
+		if b != nil && !c.JustID {
+			size = b.sizeOf(i)
+		}
+		if !room.claims(size) {
+			if len(res.Stream.Entries) == 0 {
+				res.Code, res.Stream = errs.ReplyTooLarge, nil
+			}
+			break
+		}
+		minIdle, retry := c.MinIdle, c.RetryCount
+		switch {
+		case l == nil && (b == nil || !c.Force || !e.roomByID(g)):
+			continue
+		case l == nil:
+			off = b.base + uint64(i)
+			if l = g.find(off); l != nil {
+				continue // settled ahead
+			}
+			l = g.put(off, b.dep(i), id, b.expiry(i))
+			g.take(off, l, k, now, never, 1)
+			minIdle = 0 // nobody had it
+			if e.level >= levelTwo && retry < 0 && !c.JustID {
+				retry = 2 // as Valkey counts; were it left to the claim, that might find it delivered too often
+			}
+		}
+		if err := e.claim(g, k, off, l, minIdle, granted, retry, c.JustID, room, &res.Stream.Entries); err != nil {
+			return err
+		}
+	}
+	if g.parked {
+		e.look(g)
+	}
+	return nil
+}
+
+// autoClaimScan is how many pending entries XAUTOCLAIM looks at for each it may claim, autoClaimMost how many it claims or
+// clears away whatever it is asked for: its cursor says where to go on.
+const (
+	autoClaimScan = 10
+	autoClaimMost = 100_000
+)
+
+// bounds returns how many entries are claimed or cleared away at most, and how many are looked at for that.
+func (c *StreamAutoClaim) bounds() (count, scan uint64) {
+	count = min(max(c.Count, 1), autoClaimMost)
+	return count, count * autoClaimScan
+}
+
+// claimable reports whether XCLAIM or XAUTOCLAIM takes a pending entry that has to have been idle for that long. What was given back is
+// nobody's, and idle for long enough.
+func (e *Engine) claimable(l *lease, minIdle, now int64) bool {
+	if e.level >= levelTwo && l.givenBack(now) {
+		return true
+	}
+	return !l.heldByHTTP(now) && now-l.granted >= minIdle
+}
+
+func (e *Engine) applyStreamAutoClaim(c *StreamAutoClaim, res *Result) error {
+	g, code := e.groupFolded(c.Key, c.Group)
+	if g == nil {
+		res.Code = code
+		return nil
+	}
+	room, usedUp := e.answerRoom()
+	if usedUp {
+		res.Code = errs.ReplyTooLarge
+		return nil
+	}
+	k, code := e.consumerFor(g, c.Consumer)
+	if code != errs.OK {
+		res.Code = code
+		return nil
+	}
+	t, now := g.topic, e.stamp.Cluster
+	count, scan := c.bounds()
+	out := &StreamResult{}
+	res.Stream = out
+	type item struct {
+		off uint64
+		id  StreamID
+	}
+	// First looked at, then claimed: claiming changes the set that is walked.
+	var claims, gone []item
+	g.eachFrom(c.Start, nil, now, func(off uint64, l *lease) bool {
+		if scan == 0 || count == 0 {
+			out.Next = l.stream
+			return false
+		}
+		scan--
+		switch {
+		case t.removed(off):
+			gone = append(gone, item{off, l.stream})
+			count--
+		case e.claimable(l, c.MinIdle, now):
+			claims = append(claims, item{off, l.stream})
+			count--
+		}
+		return true
+	})
+	for _, it := range gone {
+		room.entry(0, true)
+		out.Deleted = append(out.Deleted, it.id)
+		g.drop(it.off, g.find(it.off))
+	}
+	for _, it := range claims {
+		l, size := g.find(it.off), uint64(0)
+		if room.shared && !c.JustID {
+			b, i, err := e.blockAt(t, nil, it.off)
+			if err != nil {
+				return err
+			}
+			size = l.sizeIn(b, i)
+		}
+		if !room.claims(size) {
+			out.Next = it.id
+			break
+		}
+		if err := e.claim(g, k, it.off, l, c.MinIdle, now, -1, c.JustID, room, &out.Entries); err != nil {
+			return err
+		}
+	}
+	if g.parked {
+		e.look(g)
+	}
+	return nil
+}

@@ -1,0 +1,164 @@
+package engine
+
+import (
+	"math"
+
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
+)
+
+func (e *Engine) applyStreamGroup(c *StreamGroup, res *Result) error {
+	t, code := e.stream(c.Key)
+	if t == nil && (code == errs.WrongType || c.Op != GroupCreate || !c.Create) {
+		res.Code = code
+		return nil
+	}
+	var g *group
+	if t != nil {
+		g = t.groups[c.Group]
+	}
+	if g == nil && (c.Op == GroupSetID || c.Op == GroupAddConsumer || c.Op == GroupDelConsumer) {
+		res.Code = errs.GroupNotFound
+		return nil
+	}
+	if c.Consumer == HTTPConsumer {
+		res.Code = errs.ReservedConsumer
+		return nil
+	}
+	switch c.Op {
+	case GroupCreate:
+		if g != nil {
+			res.Code = errs.GroupExists
+			return nil
+		}
+		if len(c.Group) > limits.KeyBytesMax {
+			res.Code = errs.InvalidName
+			return nil
+		}
+		if t == nil {
+			if t, res.Code = e.topicNamed([]byte(c.Key)); t == nil {
+				return nil
+			}
+		}
+		if len(t.groups) >= limits.GroupsPerTopicMax {
+			res.Code = errs.TooManyGroups
+			return nil
+		}
+		e.incarnations++
+		g = newGroup(t, c.Group, e.incarnations)
+		g.valkey, g.dirty = true, true
+		e.addGroup(t, g)
+		e.dirtRough.Add(int64(len(c.Group)) + 64)
+		fallthrough
+	case GroupSetID:
+		id := c.ID
+		if c.Last {
+			id = t.last
+		}
+		g.entriesRead = max(c.EntriesRead, -1)
+		e.changedKey(t, nil)
+		if g.parked {
+			e.look(g)
+		}
+		e.catchUp(t)
+		return e.setPosition(g, id)
+	case GroupDestroy:
+		if g != nil {
+			e.dropGroup(g)
+			res.Count = 1
+		}
+	case GroupAddConsumer:
+		if !e.hasRoomFor(g, c.Consumer) {
+			res.Code = errs.TooManyConsumers
+			return nil
+		}
+		if g.consumers[c.Consumer] != nil {
+			return nil
+		}
+		g.consumerNamed(c.Consumer, e.stamp.Wall)
+		res.Count = 1
+	case GroupDelConsumer:
+		k := g.consumers[c.Consumer]
+		if k == nil {
+			return nil
+		}
+		e.fold(g)
+		var offs []uint64
+		g.eachFrom(StreamIDMin, k, e.stamp.Cluster, func(off uint64, _ *lease) bool {
+			offs = append(offs, off)
+			return true
+		})
+		for _, off := range offs {
+			g.remove(off, g.find(off))
+		}
+		e.catchUp(g.topic)
+		res.Count = int64(len(offs))
+		g.forget(k)
+		e.dirtRough.Add(int64(24 * len(offs)))
+		if g.parked {
+			e.look(g)
+		}
+	}
+	return nil
+}
+
+func (e *Engine) fold(g *group) { g.fold(e.stamp.Cluster, math.MaxInt) }
+
+// consumerFor returns the consumer of a read or claim, nil with a code if it cannot be had.
+func (e *Engine) consumerFor(g *group, name string) (*consumer, errs.Code) {
+	if name == HTTPConsumer {
+		return nil, errs.ReservedConsumer
+	}
+	if len(name) > limits.KeyBytesMax {
+		return nil, errs.InvalidName
+	}
+	if !e.hasRoomFor(g, name) {
+		return nil, errs.TooManyConsumers
+	}
+	c, _ := g.consumerNamed(name, e.stamp.Wall)
+	return c, errs.OK
+}
+
+// hasRoomFor reports whether the group has a consumer of that name, or may have another one. A full group forgets those that have
+// nothing pending, who are consumers again once they read: some applications have a name for each request.
+func (e *Engine) hasRoomFor(g *group, name string) bool {
+	if g.consumers[name] != nil || len(g.consumers) < e.consumersMax {
+		return true
+	}
+	e.fold(g)
+	for _, name := range sortedWhere(g.consumers, func(k *consumer) bool { return k.pending == 0 }) {
+		g.forget(g.consumers[name])
+	}
+	return len(g.consumers) < e.consumersMax
+}
+
+// forget removes a consumer that has nothing pending.
+func (g *group) forget(k *consumer) {
+	delete(g.consumers, k.name)
+	delete(g.byNum, k.num)
+	if k.stored {
+		g.goneConsumers = append(g.goneConsumers, k.num)
+	}
+	g.dirty = true
+}
+
+// active notes that a consumer was given something.
+func (c *consumer) gotSome(g *group, wall int64) {
+	if c.active != wall {
+		c.active, c.dirty, g.dirty = wall, true, true
+	}
+}
+
+// groupFolded returns a group for a claim or an acknowledgement, nil with a code.
+func (e *Engine) groupFolded(key, name string) (*group, errs.Code) {
+	t, code := e.stream(key)
+	if t == nil {
+		return nil, code
+	}
+	g := t.groups[name]
+	if g == nil {
+		return nil, errs.GroupNotFound
+	}
+	e.fold(g)
+	return g, errs.OK
+}

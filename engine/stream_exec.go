@@ -1,0 +1,177 @@
+package engine
+
+import (
+	"slices"
+
+	"tercet.dev/tercet/internal/errs"
+)
+
+// applyExec applies a transaction.
+func (e *Engine) applyExec(in *reader, end uint32, res *Result) error {
+	x := *in
+	watches := x.execWatches()
+	n := x.count(2)
+	items := make([]execItem, 0, n)
+	for range n {
+		items = append(items, x.execItem())
+	}
+	if x.err() != nil {
+		res.Code = errs.BadRequest
+		return nil
+	}
+	for i := range items {
+		upload, large, err := items[i].check()
+		if err != nil {
+			res.Code = errs.BadRequest
+			return nil
+		}
+		if large && e.uploads[upload] == nil {
+			res.Code = errs.UploadNotFound // all or nothing
+			return nil
+		}
+	}
+	for _, w := range watches {
+		if e.version(w.Key, e.stamp.Cluster) != w.Version {
+			res.Code = errs.KeyChanged
+			return nil
+		}
+	}
+	out := &StreamResult{Exec: make([]ExecResult, len(items))}
+	answers := e.fx != nil && e.fx.Answer
+	// What commands give has a room of its own, since it changes the state: reads are answered on one node alone.
+	e.giving = &answerRoom{left: execBytes, shared: true}
+	defer func() { e.giving = nil }()
+	reads := answerRoom{left: answerBytes}
+	last := len(items) - 1 // the last that changes something
+	for last >= 0 && items[last].read {
+		last--
+	}
+	// The reads in front of it that must give all share a room that is counted alike on every node. Others there have one of their own.
+	others := answerRoom{left: answerBytes / 8}
+	before := answerRoom{left: answerBytes - others.left, shared: true}
+	changed, short := false, false
+	for i := range items {
+		it, r := &items[i], &out.Exec[i]
+		r.read = it.read
+		room := &reads
+		if it.read && i < last && !short && e.level >= levelTwo {
+			left := before.left
+			whole, err := e.givesAll(it, &before)
+			if before.left == left {
+				room = &others
+			}
+			if err != nil {
+				return err
+			}
+			if short = !whole; short && !changed {
+				res.Code = errs.ReplyTooLarge
+				return nil
+			}
+		}
+		if short {
+			r.Result.Code = errs.ReplyTooLarge
+			continue
+		}
+		if it.read {
+			if answers {
+				if err := e.execRead(it, r, room); err != nil {
+					return err
+				}
+			}
+			continue
+		}
+		changed = true
+		if err := e.command(it.bytes, end-uint32(it.at), &r.Result); err != nil {
+			return err
+		}
+		if r.Result.Stream != nil && answers {
+			// What it gave may be removed further on in the same transaction.
+			if err := e.loadEntriesLocked(r.Result.Stream.pending()); err != nil {
+				return err
+			}
+		}
+	}
+	if answers {
+		out.boundParts()
+	}
+	res.Stream = out
+	return nil
+}
+
+// formOverhead is what a message of the queue protocol takes of an answer for the names that its parts have as fields.
+const formOverhead = 16
+
+// givesAll reports whether a transaction's reply has room for all that a read finds. Who reads and then deletes takes what was not given for
+// read, so nothing behind such a read may be done.
+func (e *Engine) givesAll(it *execItem, room *answerRoom) (bool, error) {
+	q, err := DecodeQuery(it.bytes)
+	switch {
+	case err != nil:
+		return true, nil // the reply says so, as below
+	case q.Kind == QueryStreamRange, q.Kind == QueryString:
+	case q.Kind == QueryStreamRead && q.Stream != nil && q.Stream.Size == 0:
+	default:
+		return true, nil
+	}
+	q.Now = e.stamp.Cluster
+	a, err := e.answerStream(&q, room)
+	if err != nil {
+		if errs.CodeOf(err) == errs.Internal {
+			return false, err
+		}
+		return true, nil
+	}
+	for i := range a.Stream.Reads {
+		read := &a.Stream.Reads[i]
+		if room.left -= int64(len(read.Entries)) * formOverhead; read.Cut || room.left < 0 {
+			return false, nil
+		}
+	}
+	return len(a.Stream.Value) == 0 || room.take(uint64(len(a.Stream.Value)), !room.given), nil
+}
+
+// execRead answers a read inside a transaction, from the state as it is at its place. The first that finds no room leaves none
+// to those behind it: looking for what is not given costs as much.
+func (e *Engine) execRead(it *execItem, r *ExecResult, room *answerRoom) error {
+	q, err := DecodeQuery(it.bytes)
+	settings := q.Kind == QueryTopic || q.Kind == QueryGroup && q.DrainRate == 0
+	switch {
+	case err != nil || q.Kind < queryStreamFirst && !settings:
+		r.Result.Code = errs.BadRequest
+		return nil
+	case room.left <= 0:
+		r.Result.Code = errs.ReplyTooLarge
+		return nil
+	}
+	q.Now = e.stamp.Cluster
+	var a Answer
+	if settings {
+		a, _, err = e.queryLocked(&q)
+	} else if a, err = e.answerStream(&q, &answerRoom{left: answerBytes}); err == nil {
+		err = e.loadEntriesLocked(a.Stream.entries())
+	}
+	var refused *errs.Error
+	if err != nil {
+		refused = errs.From(err)
+		if refused.Code == errs.Internal {
+			return err
+		}
+		r.Result.Code = refused.Code
+		return nil
+	}
+	if !room.take(uint64(len(AppendAnswer(nil, &a))), false) {
+		room.left = 0
+		r.Result.Code = errs.ReplyTooLarge
+		return nil
+	}
+	r.Answer = &a
+	if a.Stream != nil && e.level >= levelTwo {
+		room.left -= int64(a.Stream.work) // looking costs as much as giving
+	}
+	return nil
+}
+
+// deepReads reports whether a result holds reads, which a repeat cannot give again.
+func (s *StreamResult) deepReads() bool {
+	return s != nil && slices.ContainsFunc(s.Exec, func(x ExecResult) bool { return x.read })
+}

@@ -1,0 +1,369 @@
+package engine
+
+import (
+	"math"
+	"slices"
+
+	"tercet.dev/tercet/internal/errs"
+)
+
+func (e *Engine) applyStreamReadGroup(c *StreamReadGroup, res *Result) error {
+	groups := make([]*group, len(c.Streams))
+	for i := range c.Streams {
+		t, code := e.stream(c.Streams[i].Key)
+		if code == errs.WrongType {
+			res.Code = code
+			return nil
+		}
+		if t != nil {
+			groups[i] = t.groups[c.Group]
+		}
+		if groups[i] == nil {
+			res.Code, res.Count = errs.GroupNotFound, int64(i)
+			return nil
+		}
+	}
+	room, usedUp := e.answerRoom()
+	if usedUp {
+		res.Code = errs.ReplyTooLarge
+		return nil
+	}
+	// Nothing is given before it is known that the consumer can be had of every group.
+	consumers := make([]*consumer, len(groups))
+	for _, g := range groups {
+		if !e.hasRoomFor(g, c.Consumer) {
+			res.Code = errs.TooManyConsumers
+			return nil
+		}
+	}
+	for i, g := range groups {
+		k, code := e.consumerFor(g, c.Consumer)
+		if code != errs.OK {
+			res.Code = code
+			return nil
+		}
+		consumers[i] = k
+	}
+	if size := int64(min(c.Size, answerBytes)); size > 0 && size < room.left {
+		aside := room.left - size
+		room.left = size
+		defer func() { room.left += aside }()
+	}
+	total := c.Total
+	if total == 0 {
+		total = math.MaxUint64
+	}
+	out := &StreamResult{}
+	full, cut := false, false
+	for i := range c.Streams {
+		p, g, k := &c.Streams[i], groups[i], consumers[i]
+		e.fold(g)
+		read := StreamRead{Key: p.Key, From: p.ID}
+		count := total
+		if c.Count > 0 {
+			count = min(count, c.Count)
+		}
+		var err error
+		if read.fresh = p.New || p.ID == StreamIDMax; read.fresh {
+			var limited bool
+			limited, err = e.readNew(g, k, c, count, &read, room)
+			full = full || limited
+		} else {
+			err = e.readHistory(g, k, count, &read, room)
+		}
+		if err != nil {
+			return err
+		}
+		cut = cut || read.Cut
+		// An empty history says that nothing is pending: it is left out where there was only no room.
+		if len(read.Entries) > 0 || !read.fresh && !read.Cut {
+			out.Reads = append(out.Reads, read)
+		}
+		total -= uint64(len(read.Entries))
+		if g.parked {
+			e.look(g)
+		}
+	}
+	if len(out.Reads) > 0 {
+		res.Stream = out
+		return nil
+	}
+	switch {
+	case cut:
+		res.Code = errs.ReplyTooLarge // what came before it in its transaction has left no room
+	case full:
+		res.Code = errs.UnsettledLimit
+	}
+	if c.Park {
+		res.Parked = true
+		for _, g := range groups {
+			e.park(g, "")
+		}
+	}
+	return nil
+}
+
+// pendingDeadline is when an entry that a consumer is given now becomes due again: never, unless the group has a time
+// for that.
+func (g *group) pendingDeadline(now int64) int64 {
+	if v := g.settings.Visibility.Milliseconds(); v > 0 {
+		return now + v
+	}
+	return never
+}
+
+// readBehind reads what the group's cursor left behind of deployments that were excluded. done says that there is no
+// going on, full that the group holds as much as it may.
+func (e *Engine) readBehind(g *group, k *consumer, c *StreamReadGroup, count uint64, read *StreamRead, room *answerRoom) (done, full bool, err error) {
+	var left leftBehind
+	for now := e.stamp.Cluster; g.behind > 0 && uint64(len(read.Entries)) < count; {
+		b, i, err := left.next(e, g, now)
+		if err != nil {
+			return false, false, err
+		}
+		if g.passBehind(b, i); b == nil {
+			break
+		}
+		off, dep := b.base+uint64(i), b.dep(i)
+		switch {
+		case g.held(b, i) > now:
+			return true, false, nil
+		case !c.NoAck && !e.room(g):
+			return false, true, nil
+		case !room.entry(b.sizeOf(i), !room.given):
+			read.Cut = true
+			return true, false, nil
+		}
+		g.pass(dep, g.parts[dep], off+1)
+		g.entriesRead = -1
+		read.Entries = append(read.Entries, e.streamEntry(b, i))
+		if c.NoAck {
+			continue
+		}
+		g.take(off, g.put(off, dep, b.streamOf(i), b.expiry(i)), k, now, g.pendingDeadline(now), 1)
+		g.ages.note(now, e.stamp.Wall-b.publishedWall(i))
+		g.delivered++
+		k.gotSome(g, e.stamp.Wall)
+		e.dirtRough.Add(48)
+	}
+	return false, false, nil
+}
+
+// readNew gives a consumer entries that the group was not given, then those that have become due again. It reports
+// whether the group's set was too full for more.
+func (e *Engine) readNew(g *group, k *consumer, c *StreamReadGroup, count uint64, read *StreamRead, room *answerRoom) (limited bool, err error) {
+	t, now := g.topic, e.stamp.Cluster
+	if c.NoAck {
+		e.catchUp(t)
+	}
+	if g.paused() {
+		count = 0
+	}
+	if c.Claim && count > 0 {
+		if err := e.readIdle(g, k, c.ClaimIdle, count, read, room); err != nil {
+			return false, err
+		}
+	}
+	first, err := e.firstID(t, now)
+	if err != nil {
+		return false, err
+	}
+	if done, full, err := e.readBehind(g, k, c, count, read, room); err != nil || done || full {
+		return full, err
+	}
+	for looks := looksMax; uint64(len(read.Entries)) < count; {
+		b, i, err := e.atCursor(g, now)
+		if err != nil {
+			return false, err
+		}
+		if b == nil {
+			break
+		}
+		off, id := b.base+uint64(i), b.streamOf(i)
+		if n := g.skips(b, i); n > 0 { // another deployment's
+			g.advance(off + uint64(n))
+			g.pos = b.streamOf(i + n - 1)
+			g.entriesRead = -1
+			if looks--; looks == 0 {
+				break
+			}
+			continue
+		}
+		if !g.pos.less(id) {
+			g.advance(off + 1) // below a position that lies ahead of the stream
+			continue
+		}
+		var l *lease
+		if g.ahead > 0 {
+			l = g.find(off)
+		}
+		if l == nil && g.held(b, i) > now {
+			break
+		}
+		passed := l != nil && l.passedOver(now)
+		if !passed {
+			if l == nil && !c.NoAck && !e.room(g) {
+				limited = true
+				break
+			}
+			if !room.entry(b.sizeOf(i), !room.given) {
+				read.Cut = true
+				return false, nil
+			}
+		}
+		if err := e.countRead(g, id, first); err != nil {
+			return false, err
+		}
+		g.pos = id
+		g.advance(off + 1)
+		if passed {
+			continue
+		}
+		if l != nil {
+			l = g.find(off) // the chunk may have been packed
+		}
+		read.Entries = append(read.Entries, e.streamEntry(b, i))
+		if c.NoAck {
+			continue
+		}
+		if l == nil {
+			l = g.put(off, b.dep(i), id, b.expiry(i))
+		}
+		g.take(off, l, k, now, g.pendingDeadline(now), 1)
+		g.ages.note(now, e.stamp.Wall-b.publishedWall(i))
+		g.delivered++
+		k.gotSome(g, e.stamp.Wall)
+		e.dirtRough.Add(48)
+	}
+	for uint64(len(read.Entries)) < count {
+		off, l := g.retry()
+		if l == nil {
+			break
+		}
+		if t.removed(off) {
+			g.remove(off, l)
+			continue
+		}
+		b, i, err := e.blockAt(t, g.cur, off)
+		if err != nil {
+			return false, err
+		}
+		if !room.entry(l.sizeIn(b, i), !room.given) {
+			read.Cut = true
+			break
+		}
+		g.ready.pop()
+		again := e.streamEntry(b, i)
+		if c.Claim || c.ClaimIdle > 0 && e.level >= levelTwo {
+			again.Claimed, again.Idle, again.Count = true, now-l.granted, uint64(l.count)
+		}
+		read.Entries = append(read.Entries, again)
+		if c.NoAck {
+			g.remove(off, l)
+			continue
+		}
+		g.take(off, l, k, now, g.pendingDeadline(now), min(l.count, math.MaxUint32-1)+1)
+		g.ages.note(now, e.stamp.Wall-b.publishedWall(i))
+		g.delivered++
+		g.redelivered++
+		k.gotSome(g, e.stamp.Wall)
+		e.dirtRough.Add(48)
+	}
+	return limited, nil
+}
+
+// readIdle gives a consumer pending entries that have been idle for long enough, in the order of the stream. The list may be long and
+// hold none: chunks in which everything was given later are passed over.
+func (e *Engine) readIdle(g *group, k *consumer, idle int64, count uint64, read *StreamRead, room *answerRoom) error {
+	t, now := g.topic, e.stamp.Cluster
+	var offs []uint64
+	for _, key := range slices.Clone(g.order) {
+		c := g.chunks[key]
+		if c.oldest > 0 && now-c.oldest < idle {
+			continue
+		}
+		offs = offs[:0]
+		oldest := now
+		for i := 0; i < len(c.slots) && uint64(len(offs)) < count; i++ {
+			l, off := &c.slots[i], key<<chunkShift|uint64(c.slots[i].low)
+			if !g.pends(l, now) || t.removed(off) {
+				continue
+			}
+			oldest = min(oldest, l.granted)
+			if now-l.granted >= idle && !l.heldByHTTP(now) {
+				offs = append(offs, off)
+			}
+		}
+		if len(offs) == 0 {
+			c.oldest = oldest
+			continue
+		}
+		for _, off := range offs {
+			if cut, err := e.claimIdle(g, k, off, read, room); cut || err != nil {
+				return err
+			}
+		}
+		if count -= uint64(len(offs)); count == 0 {
+			break
+		}
+	}
+	return nil
+}
+
+// claimIdle gives a consumer a pending entry that another one has left. It reports whether there was no room for it.
+func (e *Engine) claimIdle(g *group, k *consumer, off uint64, read *StreamRead, room *answerRoom) (cut bool, err error) {
+	now, l := e.stamp.Cluster, g.find(off)
+	if g.exhausted(l) {
+		g.exhaust(off, l, now, ParkMaxDeliveries)
+		return false, nil
+	}
+	b, i, err := e.blockAt(g.topic, nil, off)
+	if err != nil {
+		return false, err
+	}
+	if !room.entry(l.sizeIn(b, i), !room.given) {
+		read.Cut = true
+		return true, nil
+	}
+	s := e.streamEntry(b, i)
+	s.Claimed, s.Idle, s.Count = true, now-l.granted, uint64(l.count)
+	read.Entries = append(read.Entries, s)
+	g.take(off, l, k, now, g.pendingDeadline(now), min(l.count, math.MaxUint32-1)+1)
+	k.gotSome(g, e.stamp.Wall)
+	e.dirtRough.Add(48)
+	return false, nil
+}
+
+// readHistory gives a consumer its own pending entries above an ID once more.
+func (e *Engine) readHistory(g *group, k *consumer, count uint64, read *StreamRead, room *answerRoom) error {
+	t, now := g.topic, e.stamp.Cluster
+	from, ok := StreamID.Next(read.From)
+	if !ok || k.pending == 0 || count == 0 {
+		return nil
+	}
+	var hint *block
+	var failed error
+	left := k.pending
+	g.eachFrom(from, k, now, func(off uint64, l *lease) bool {
+		left--
+		if t.removed(off) {
+			read.Entries = append(read.Entries, StreamEntry{ID: l.stream, Deleted: true})
+			return left > 0 && uint64(len(read.Entries)) < count
+		}
+		b, i, err := e.blockAt(t, hint, off)
+		if err != nil {
+			failed = err
+			return false
+		}
+		hint = b
+		if !room.entry(l.sizeIn(b, i), !room.given) {
+			read.Cut = true
+			return false
+		}
+		read.Entries = append(read.Entries, e.streamEntry(b, i))
+		g.take(off, l, k, now, g.pendingDeadline(now), min(l.count, math.MaxUint32-1)+1)
+		e.dirtRough.Add(48)
+		return left > 0 && uint64(len(read.Entries)) < count
+	})
+	return failed
+}

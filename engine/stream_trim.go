@@ -1,0 +1,283 @@
+package engine
+
+import (
+	"math"
+
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// approxRun is how many entries "~" removes at a time: what Valkey keeps in one node.
+const approxRun = 100
+
+// trim trims a topic and returns the number of entries removed.
+func (e *Engine) trim(t *topic, c *Trim) (uint64, error) {
+	now := e.stamp.Cluster
+	var n uint64
+	all := false
+	switch c.By {
+	case TrimMaxLen:
+		length, err := e.length(t, now)
+		if err != nil || length <= c.MaxLen {
+			return 0, err
+		}
+		n, all = length-c.MaxLen, c.MaxLen == 0
+	case TrimMinID:
+		b, i, err := e.from(t, c.MinID, now)
+		if err != nil {
+			return 0, err
+		}
+		to := t.next
+		if b != nil {
+			to = b.base + uint64(i)
+		}
+		if n, err = e.liveBelow(t, to, now); err != nil {
+			return 0, err
+		}
+		all = to == t.next
+	}
+	if c.Approx {
+		if c.Limit > 0 && n > c.Limit {
+			n, all = c.Limit, false
+		}
+		if !all || e.level < levelTwo { // the last run goes with the others, however short it is
+			n -= n % approxRun
+		}
+	}
+	if n == 0 {
+		return 0, nil
+	}
+	to, err := e.offsetBehind(t, n, now)
+	if err != nil {
+		return 0, err
+	}
+	switch c.Refs {
+	case Acked:
+		if n, err = e.trimAcked(t, to, now); n == 0 || err != nil {
+			return 0, err
+		}
+	case DelRef:
+		e.dropRefs(t, to)
+		t.removeBelow(to)
+	default:
+		for _, g := range t.byInc {
+			if g.settings.Park {
+				e.fold(g) // what was given up before now is parked, what is given up later is not
+			}
+		}
+		t.removeBelow(to)
+	}
+	e.makeRoom(t)
+	t.changed, t.dirty = e.index, true
+	e.noteKey(t.name)
+	e.dirtRough.Add(64)
+	return n, nil
+}
+
+// ackedLooks bounds the entries that one trimming with ACKED looks at: what the groups hold is looked at each time.
+const ackedLooks = 10_000
+
+// trimAcked removes the entries below an offset that no group needs any more.
+func (e *Engine) trimAcked(t *topic, to uint64, now int64) (n uint64, err error) {
+	for _, g := range t.byInc { // what a group was not given it needs
+		next := g.next
+		if next < to && e.level >= levelTwo { // its position may lie ahead of the log
+			b, i, err := e.firstLive(t, g.cur, next, now, false)
+			if err == nil && b != nil && !g.pos.less(b.streamOf(i)) {
+				next, err = e.behindID(t, g.pos)
+			}
+			if err != nil {
+				return 0, err
+			}
+		}
+		to = min(to, next)
+	}
+	var b *block
+	var i uint32
+	off := t.first
+	for range ackedLooks {
+		if b, i, err = e.firstLive(t, b, off, now, false); b == nil || err != nil {
+			return n, err
+		}
+		off = b.base + uint64(i)
+		if off >= to {
+			return n, nil
+		}
+		if !t.needed(b, i, now) {
+			if err := e.remove(t, b, off); err != nil {
+				return n, err
+			}
+			n++
+		}
+		off++
+	}
+	return n, nil
+}
+
+// needed reports whether a group has not been given a message, or not done with it.
+func (t *topic) needed(b *block, i uint32, now int64) bool {
+	off, dep := b.base+uint64(i), b.dep(i)
+	for _, g := range t.byInc { // asks all of them in any order
+		l := g.find(off)
+		if l == nil {
+			if !g.passed(off, dep) && (*g.level < levelTwo || g.reaches(b, i)) {
+				return true
+			}
+			continue
+		}
+		if v, ok := g.view(off, l, now); ok && v.state != settledAhead {
+			return true
+		}
+	}
+	return false
+}
+
+// dropRefs takes the entries below an offset that still exist out of the sets of all groups.
+func (e *Engine) dropRefs(t *topic, to uint64) {
+	for _, inc := range sortedKeys(t.byInc) {
+		g := t.byInc[inc]
+		var offs []uint64
+		for _, key := range g.order {
+			if key > to>>chunkShift {
+				break
+			}
+			for i := range g.chunks[key].slots {
+				l := &g.chunks[key].slots[i]
+				if off := key<<chunkShift | uint64(l.low); l.state != slotFree && off < to && !t.removed(off) {
+					offs = append(offs, off)
+				}
+			}
+		}
+		for _, off := range offs {
+			g.remove(off, g.find(off))
+		}
+		e.dirtRough.Add(int64(24 * len(offs)))
+		if g.parked {
+			e.look(g)
+		}
+	}
+}
+
+// makeRoom drops what stands before a stream's beginning from pending lists that are full, and from the parked entries of a group that
+// has as many as it may: nobody can have it any more, and it would keep the groups from new entries for good.
+func (e *Engine) makeRoom(t *topic) {
+	now := e.stamp.Cluster
+	most := limits.ParkedPerGroupMax
+	if e.level < levelTwo {
+		most = math.MaxInt
+	}
+	for _, inc := range sortedWhere(t.byInc, func(g *group) bool { return g.unsettled() >= e.unsettledLimit(g) || g.live >= most }) {
+		g := t.byInc[inc]
+		e.fold(g)
+		pending, parkedFull := g.unsettled() >= e.unsettledLimit(g), g.parkedCount >= most
+		if !pending && !parkedFull {
+			continue
+		}
+		var offs []uint64
+		for _, key := range g.order {
+			if key > t.first>>chunkShift {
+				break
+			}
+			for i := range g.chunks[key].slots {
+				l := &g.chunks[key].slots[i]
+				off := key<<chunkShift | uint64(l.low)
+				if off < t.first && (pending && g.pends(l, now) && !l.heldByHTTP(now) || parkedFull && l.state == parked) {
+					offs = append(offs, off)
+				}
+			}
+		}
+		for _, off := range offs {
+			g.remove(off, g.find(off))
+		}
+		e.dirtRough.Add(int64(24 * len(offs)))
+		if g.parked {
+			e.look(g)
+		}
+	}
+}
+
+func (e *Engine) applyStreamTrim(c *StreamTrim, res *Result) error {
+	t, code := e.stream(c.Key)
+	if t == nil {
+		if code == errs.WrongType {
+			res.Code = code
+		}
+		return nil
+	}
+	n, err := e.trim(t, &c.Trim)
+	res.Count = int64(n)
+	return err
+}
+
+func (e *Engine) applyStreamDelete(c *StreamDelete, res *Result) error {
+	t, code := e.stream(c.Key)
+	if code == errs.WrongType {
+		res.Code = code
+		return nil
+	}
+	if c.Each {
+		res.Stream = &StreamResult{Statuses: make([]int8, len(c.IDs))}
+	}
+	for i, id := range c.IDs {
+		status := StatusNotFound
+		if t != nil {
+			var err error
+			if status, err = e.deleteEntry(t, id, c.Refs); err != nil {
+				return err
+			}
+		}
+		if status == StatusDeleted {
+			res.Count++
+		}
+		if c.Each {
+			res.Stream.Statuses[i] = status
+		}
+	}
+	if res.Count > 0 {
+		e.makeRoom(t)
+	}
+	return nil
+}
+
+// deleteEntry removes an entry as a policy says.
+func (e *Engine) deleteEntry(t *topic, id StreamID, refs RefPolicy) (int8, error) {
+	now := e.stamp.Cluster
+	b, i, err := e.entryAt(t, id, now)
+	if err != nil || b == nil {
+		if err == nil && refs == DelRef && e.level >= levelTwo {
+			e.dropRefsTo(t, id)
+		}
+		return StatusNotFound, err
+	}
+	off := b.base + uint64(i)
+	if refs == Acked && t.needed(b, i, now) {
+		return StatusKept, nil
+	}
+	for _, inc := range sortedWhere(t.byInc, func(g *group) bool { return g.find(off) != nil }) {
+		g := t.byInc[inc]
+		l := g.find(off)
+		// A parked entry without its message is nothing that anybody could see or redrive.
+		if v, ok := g.view(off, l, now); refs == DelRef || e.level >= levelTwo && ok && v.state == parked {
+			g.remove(off, l)
+			if g.parked {
+				e.look(g)
+			}
+		}
+	}
+	return StatusDeleted, e.removeEntry(t, b, i)
+}
+
+// dropRefsTo takes an entry that exists no more out of the pending lists of all groups.
+func (e *Engine) dropRefsTo(t *topic, id StreamID) {
+	now := e.stamp.Cluster
+	for _, inc := range sortedKeys(t.byInc) {
+		g := t.byInc[inc]
+		if off, l := g.findID(id, now); l != nil && !l.heldByHTTP(now) {
+			g.drop(off, l)
+			e.dirtRough.Add(24)
+			if g.parked {
+				e.look(g)
+			}
+		}
+	}
+}
