@@ -1,0 +1,307 @@
+package compat
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"slices"
+	"strings"
+
+	"tercet.dev/tercet/compat/resp"
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// trimArgs are the options that XADD and XTRIM share.
+type trimArgs struct {
+	trim       engine.Trim
+	noCreate   bool
+	token      string
+	auto       bool // IDMPAUTO: the token is completed with the fields
+	idAt       int
+	by         engine.AddID
+	id         engine.StreamID
+	limitGiven bool
+	// delay and retention are in seconds.
+	delay, retention int64
+}
+
+const (
+	errTwoTrims    = "ERR syntax error, MAXLEN and MINID options at the same time are not compatible"
+	errLimitNoTrim = "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy"
+	errLimitNoTil  = "ERR syntax error, LIMIT cannot be used without the special ~ option"
+	errTrimNothing = "ERR syntax error, XTRIM must be called with a trimming strategy"
+)
+
+// trimLimitDefault is the LIMIT of ~ without one: a hundred runs of a hundred entries.
+const trimLimitDefault = 100 * 100
+
+// parseTrim reads the options of XADD up to its ID, or those of XTRIM.
+func (c *conn) parseTrim(a [][]byte, xadd bool) (trimArgs, bool) {
+	t := trimArgs{idAt: -1}
+	refsGiven := false
+	i := 2
+loop:
+	for ; i < len(a); i++ {
+		more := len(a) - 1 - i
+		opt := a[i]
+		switch {
+		case xadd && len(opt) == 1 && opt[0] == '*':
+			break loop
+		case more > 0 && (is(opt, "maxlen") || is(opt, "minid")):
+			if t.trim.By != engine.TrimNone {
+				c.w.Error(errTwoTrims)
+				return t, false
+			}
+			t.trim.Approx = false
+			if more >= 2 && len(a[i+1]) == 1 && (a[i+1][0] == '~' || a[i+1][0] == '=') {
+				t.trim.Approx = a[i+1][0] == '~'
+				i++
+			}
+			i++
+			if is(opt, "maxlen") {
+				n, ok := c.integer(a[i])
+				if !ok {
+					return t, false
+				}
+				if n < 0 {
+					c.w.Error("ERR The MAXLEN argument must be >= 0.")
+					return t, false
+				}
+				t.trim.By, t.trim.MaxLen = engine.TrimMaxLen, uint64(n)
+			} else {
+				id, ok := c.streamID(a[i])
+				if !ok {
+					return t, false
+				}
+				t.trim.By, t.trim.MinID = engine.TrimMinID, id
+			}
+		case more > 0 && is(opt, "limit"):
+			n, ok := c.integer(a[i+1])
+			if !ok {
+				return t, false
+			}
+			if n < 0 {
+				c.w.Error("ERR The LIMIT argument must be >= 0.")
+				return t, false
+			}
+			t.trim.Limit, t.limitGiven = uint64(n), true
+			i++
+		case xadd && is(opt, "nomkstream"):
+			t.noCreate = true
+		case !refsGiven && isRefPolicy(opt, &t.trim.Refs):
+			refsGiven = true
+		case xadd && is(opt, "idmp") && more >= 2, xadd && is(opt, "idmpauto") && more >= 1:
+			if text := t.parseToken(a[i:]); text != "" {
+				c.w.Error(text)
+				return t, false
+			}
+			i++
+			if !t.auto {
+				i++
+			}
+		case xadd && more > 0 && (is(opt, "delay") || is(opt, "retention")):
+			most := secondsOf(limits.DelayMax)
+			into := &t.delay
+			if is(opt, "retention") {
+				most, into = retentionMax, &t.retention
+			}
+			n, ok := resp.ParseInt(a[i+1])
+			if !ok || n < 0 || n > most {
+				c.w.Error("ERR the value of '" + lower(opt) + "' must be a whole number from 0 to " + itoa(most))
+				return t, false
+			}
+			*into = n
+			i++
+		case xadd:
+			if !t.parseAddID(opt) {
+				c.w.Error(errInvalidID)
+				return t, false
+			}
+			break loop
+		default:
+			c.w.Error(errSyntax)
+			return t, false
+		}
+	}
+	t.idAt = i
+	switch {
+	case t.token != "" && t.by != engine.AddAuto:
+		c.w.Error("ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs")
+		return t, false
+	case t.trim.Limit > 0 && t.trim.By == engine.TrimNone:
+		c.w.Error(errLimitNoTrim)
+		return t, false
+	case !xadd && t.trim.By == engine.TrimNone:
+		c.w.Error(errTrimNothing)
+		return t, false
+	case t.limitGiven && !t.trim.Approx:
+		c.w.Error(errLimitNoTil)
+		return t, false
+	case !t.limitGiven && t.trim.Approx:
+		t.trim.Limit = trimLimitDefault
+	}
+	return t, true
+}
+
+// parseToken reads IDMP or IDMPAUTO, with which a begins. It returns the error.
+func (t *trimArgs) parseToken(a [][]byte) string {
+	auto := is(a[0], "idmpauto")
+	switch {
+	case t.token != "":
+		return "ERR syntax error, IDMP/IDMPAUTO specified multiple times"
+	case len(a[1]) == 0:
+		return "ERR syntax error, " + strings.ToUpper(string(a[0])) + " requires a non-empty producer ID"
+	case !auto && len(a[2]) == 0:
+		return "ERR syntax error, IDMP requires a non-empty idempotent ID"
+	case auto:
+		t.token, t.auto = string(a[1]), true
+	default:
+		t.token = idempotencyToken(a[1], a[2])
+	}
+	return ""
+}
+
+// parseAddID reads the ID of XADD when it is not *.
+func (t *trimArgs) parseAddID(b []byte) bool {
+	t.by = engine.AddExplicit
+	if ms, ok := strings.CutSuffix(string(b), "-*"); ok && !strings.Contains(ms, "-") {
+		id, ok := parseID([]byte(ms), 0, false)
+		t.by, t.id = engine.AddAutoSeq, id
+		return ok
+	}
+	id, ok := parseID(b, 0, false)
+	t.id = id
+	return ok
+}
+
+// idempotencyToken makes one token of a producer and a message's ID.
+func idempotencyToken(producer, id []byte) string {
+	return "idmp:" + itoa(int64(len(producer))) + ":" + string(producer) + string(id)
+}
+
+func buildXAdd(c *conn, a [][]byte) (operation, bool) {
+	t := trimArgs{idAt: 2}
+	if len(a[2]) != 1 || a[2][0] != '*' {
+		var ok bool
+		if t, ok = c.parseTrim(a, true); !ok {
+			return operation{}, false
+		}
+	}
+	fields := t.idAt + 1
+	if n := len(a) - fields; n < 2 || n%2 == 1 {
+		return c.fail("ERR wrong number of arguments for 'xadd' command")
+	}
+	if t.by == engine.AddExplicit && t.id == (engine.StreamID{}) {
+		return c.fail("ERR The ID specified in XADD must be greater than 0-0")
+	}
+	if t.auto {
+		t.token = fieldsToken(t.token, a[fields:])
+	}
+	c.add = engine.StreamAdd{Key: view(a[1]), By: t.by, ID: t.id, NoCreate: t.noCreate, Trim: t.trim, Token: t.token, Fields: a[fields:]}
+	op := operation{command: &c.add, word: wordAdd, runs: t.by == engine.AddAuto}
+	if t.token != "" || t.delay > 0 || t.retention > 0 {
+		switch {
+		case t.delay > 0 && t.by != engine.AddAuto:
+			return c.fail("ERR DELAY needs the ID *")
+		case t.retention > 0 && t.delay > t.retention:
+			return c.fail("ERR DELAY is longer than RETENTION")
+		}
+		s, text := c.s.sealer()
+		if s == nil {
+			return c.fail(text)
+		}
+		op.word, op.runs = wordAddOnce(s), false
+		c.add.Delay, c.add.Retention = seconds(t.delay), seconds(t.retention)
+	}
+	op.size = 16 + len(a[1]) + len(t.token)
+	for _, f := range a[fields:] {
+		op.size += len(f) + 5
+	}
+	if op.size > limits.StreamEntryBytesMax {
+		return c.fail(refusalText(errs.MessageTooLarge))
+	}
+	return op, true
+}
+
+// fieldsToken makes a token of a producer and what it sends, in whatever order: many clients keep fields in maps that have none.
+func fieldsToken(producer string, fields [][]byte) string {
+	pairs := slices.Collect(slices.Chunk(fields, 2))
+	slices.SortFunc(pairs, func(a, b [][]byte) int { return slices.CompareFunc(a, b, bytes.Compare) })
+	h := sha256.New()
+	for _, f := range slices.Concat(pairs...) {
+		h.Write([]byte(itoa(int64(len(f))) + ":"))
+		h.Write(f)
+	}
+	return idempotencyToken([]byte(producer), h.Sum(nil))
+}
+
+func wordAdd(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+	switch r.Code {
+	case errs.OK:
+		writeID(w, r.Published.Stream)
+	case errs.TopicNotFound:
+		w.Null()
+	default:
+		w.Error(refusalText(r.Code))
+	}
+}
+
+func buildXDel(_ *conn, a [][]byte) (operation, bool) {
+	ids, ok := parseIDs(a[2:])
+	if !ok {
+		return unlessMissing(string(a[1]), "", errInvalidID, missingIsZero), true
+	}
+	return operation{command: &engine.StreamDelete{Key: string(a[1]), IDs: ids}, word: zeroUnlessThere, size: len(a[1]) + 20*len(ids)}, true
+}
+
+func buildXTrim(c *conn, a [][]byte) (operation, bool) {
+	t, ok := c.parseTrim(a, false)
+	if !ok {
+		return operation{}, false
+	}
+	return operation{command: &engine.StreamTrim{Key: string(a[1]), Trim: t.trim}, word: zeroUnlessThere, size: len(a[1])}, true
+}
+
+func buildXSetID(c *conn, a [][]byte) (operation, bool) {
+	cmd := &engine.StreamSetID{Key: string(a[1]), EntriesAdded: -1}
+	var ok bool
+	if cmd.ID, ok = c.streamID(a[2]); !ok {
+		return operation{}, false
+	}
+	for i := 3; i < len(a); i += 2 {
+		more := i+1 < len(a)
+		switch {
+		case more && is(a[i], "entriesadded"):
+			if cmd.EntriesAdded, ok = c.integer(a[i+1]); !ok {
+				return operation{}, false
+			}
+			if cmd.EntriesAdded < 0 {
+				return c.fail("ERR entries_added must be positive")
+			}
+		case more && is(a[i], "maxdeletedid"):
+			if cmd.MaxDeleted, ok = c.streamID(a[i+1]); !ok {
+				return operation{}, false
+			}
+			if cmd.ID.Compare(cmd.MaxDeleted) < 0 {
+				return c.fail("ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id")
+			}
+		default:
+			return c.fail(errSyntax)
+		}
+	}
+	return operation{command: cmd, size: len(a[1]), word: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+		switch r.Code {
+		case errs.OK:
+			w.OK()
+		case errs.StreamIDTooLow:
+			w.Error("ERR The ID specified in XSETID is smaller than the target stream top item")
+		case errs.StreamIDDeleted:
+			w.Error("ERR The ID specified in XSETID is smaller than current max_deleted_entry_id")
+		case errs.StreamCountTooLow:
+			w.Error("ERR The entries_added specified in XSETID is smaller than the target stream length")
+		default:
+			w.Error(refusalText(r.Code))
+		}
+	}}, true
+}

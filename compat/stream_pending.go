@@ -1,0 +1,295 @@
+package compat
+
+import (
+	"math"
+	"time"
+
+	"tercet.dev/tercet/compat/resp"
+	"tercet.dev/tercet/engine"
+)
+
+func buildXAck(_ *conn, a [][]byte) (operation, bool) {
+	ids, ok := parseIDs(a[3:])
+	if !ok {
+		return unlessMissing(string(a[1]), string(a[2]), errInvalidID, missingIsZero), true
+	}
+	return operation{command: &engine.StreamAck{Key: view(a[1]), Group: view(a[2]), IDs: ids}, word: zeroUnlessThere,
+		size: len(a[1]) + len(a[2]) + 20*len(ids), runs: len(ids) == 1}, true
+}
+
+func buildXClaim(_ *conn, a [][]byte) (operation, bool) {
+	key, group := string(a[1]), string(a[2])
+	// The group is looked at before the arguments.
+	bad := func(text string) (operation, bool) {
+		return unlessMissing(key, group, text, func(w *resp.Buffer, _ bool) { w.Error(errNoGroup(key, group)) }), true
+	}
+	cmd := &engine.StreamClaim{Key: key, Group: group, Consumer: string(a[3]), Idle: -1, Time: -1, RetryCount: -1}
+	n, ok := resp.ParseInt(a[4])
+	if !ok {
+		return bad("ERR Invalid min-idle-time argument for XCLAIM")
+	}
+	cmd.MinIdle = max(n, 0)
+	i := 5
+	for ; i < len(a); i++ {
+		id, ok := parseID(a[i], 0, false)
+		if !ok {
+			break
+		}
+		cmd.IDs = append(cmd.IDs, id)
+	}
+	for ; i < len(a); i++ {
+		more := i+1 < len(a)
+		switch opt := a[i]; {
+		case is(opt, "force"):
+			cmd.Force = true
+		case is(opt, "justid"):
+			cmd.JustID = true
+		case more && is(opt, "idle"):
+			i++
+			if n, ok = resp.ParseInt(a[i]); !ok {
+				return bad("ERR Invalid IDLE option argument for XCLAIM")
+			}
+			// A time ahead of now is now, and so is one before 1970.
+			if n < 0 || n > time.Now().UnixMilli() {
+				n = 0
+			}
+			cmd.Idle, cmd.Time = n, -1
+		case more && is(opt, "time"):
+			i++
+			if n, ok = resp.ParseInt(a[i]); !ok {
+				return bad("ERR Invalid TIME option argument for XCLAIM")
+			}
+			cmd.Idle, cmd.Time = -1, n
+			if n < 0 {
+				cmd.Idle, cmd.Time = 0, -1
+			}
+		case more && is(opt, "retrycount"):
+			i++
+			if n, ok = resp.ParseInt(a[i]); !ok {
+				return bad("ERR Invalid RETRYCOUNT option argument for XCLAIM")
+			}
+			cmd.RetryCount = max(n, -1)
+		case more && is(opt, "lastid"):
+			i++
+			if cmd.LastID, ok = parseID(a[i], 0, false); !ok {
+				return bad(errInvalidID)
+			}
+		default:
+			return bad("ERR Unrecognized XCLAIM option '" + clip(opt, 4096) + "'")
+		}
+	}
+	return operation{command: cmd, size: len(a[1]) + len(a[2]) + len(a[3]) + 20*len(cmd.IDs) + 64, word: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+		if noGroup(w, r, key, group) {
+			return
+		}
+		writeClaimed(w, r, cmd.JustID)
+	}}, true
+}
+
+// writeClaimed writes claimed entries, or their IDs.
+func writeClaimed(w *resp.Buffer, r *engine.Result, justID bool) {
+	if r.Stream == nil {
+		w.Array(0)
+		return
+	}
+	entries := r.Stream.Entries
+	w.Array(len(entries))
+	for i := range entries {
+		if justID {
+			writeID(w, entries[i].ID)
+		} else {
+			writeEntry(w, &entries[i], false)
+		}
+	}
+}
+
+func buildXAutoClaim(c *conn, a [][]byte) (operation, bool) {
+	key, group := string(a[1]), string(a[2])
+	cmd := &engine.StreamAutoClaim{Key: key, Group: group, Consumer: string(a[3]), Count: 100}
+	n, ok := c.integerOr(a[4], "ERR Invalid min-idle-time argument for XAUTOCLAIM")
+	if !ok {
+		return operation{}, false
+	}
+	cmd.MinIdle = max(n, 0)
+	var text string
+	if cmd.Start, text = parseRangeStart(a[5]); text != "" {
+		return c.fail(text)
+	}
+	for i := 6; i < len(a); i++ {
+		switch {
+		case i+1 < len(a) && is(a[i], "count"):
+			i++
+			n, ok := resp.ParseInt(a[i])
+			if !ok || n < 1 || n > math.MaxInt64/16 {
+				return c.fail("ERR COUNT must be > 0")
+			}
+			cmd.Count = uint64(n)
+		case is(a[i], "justid"):
+			cmd.JustID = true
+		default:
+			return c.fail(errSyntax)
+		}
+	}
+	return operation{command: cmd, polls: true, size: len(a[1]) + len(a[2]) + len(a[3]) + 64, word: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+		if noGroup(w, r, key, group) {
+			return
+		}
+		var none engine.StreamResult
+		s := r.Stream
+		if s == nil {
+			s = &none
+		}
+		w.Array(3)
+		writeID(w, s.Next)
+		writeClaimed(w, r, cmd.JustID)
+		w.Array(len(s.Deleted))
+		for _, id := range s.Deleted {
+			writeID(w, id)
+		}
+	}}, true
+}
+
+func buildXPending(c *conn, a [][]byte) (operation, bool) {
+	key, group := string(a[1]), string(a[2])
+	if len(a) != 3 && (len(a) < 6 || len(a) > 9) {
+		return c.fail(errSyntax)
+	}
+	if len(a) == 3 {
+		return operation{query: &engine.Query{Kind: engine.QueryPending, Topic: key, Group: group}, block: noBlock,
+			word: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+				if !noGroup(w, r, key, group) {
+					writePendingSummary(w, a.Stream.Pending)
+				}
+			}}, true
+	}
+	sq := &engine.StreamQuery{}
+	at := 3
+	var ok bool
+	if is(a[3], "idle") {
+		if sq.MinIdle, ok = c.integer(a[4]); !ok {
+			return operation{}, false
+		}
+		if len(a) < 8 {
+			return c.fail(errSyntax)
+		}
+		at = 5
+	}
+	count, ok := c.integer(a[at+2])
+	if !ok {
+		return operation{}, false
+	}
+	var text string
+	if sq.Start, text = parseRangeStart(a[at]); text == "" {
+		sq.End, text = parseRangeEnd(a[at+1])
+	}
+	if text != "" {
+		return c.fail(text)
+	}
+	if at+3 < len(a) {
+		sq.Consumer = string(a[at+3])
+	}
+	hasConsumer := at+3 < len(a)
+	sq.Count = uint64(max(count, 0))
+	none := count <= 0 || hasConsumer && sq.Consumer == ""
+	q := &engine.Query{Kind: engine.QueryPendingRange, Topic: key, Group: group, Stream: sq}
+	if none {
+		// Nothing is wanted, but the group has to be there.
+		q = &engine.Query{Kind: engine.QueryPending, Topic: key, Group: group}
+	}
+	return operation{query: q, block: noBlock, word: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+		switch {
+		case noGroup(w, r, key, group):
+		case none:
+			w.Array(0)
+		default:
+			entries := a.Stream.Pending.Entries
+			w.Array(len(entries))
+			for i := range entries {
+				e := &entries[i]
+				w.Array(4)
+				writeID(w, e.ID)
+				w.String(e.Consumer)
+				w.Int(e.Idle)
+				writeDeliveries(w, e.Count)
+			}
+		}
+	}}, true
+}
+
+func writePendingSummary(w *resp.Buffer, p *engine.PendingInfo) {
+	w.Array(4)
+	w.Int(int64(p.Total))
+	if p.Total == 0 {
+		w.Null()
+		w.Null()
+		w.NullArray()
+		return
+	}
+	writeID(w, p.Min)
+	writeID(w, p.Max)
+	w.Array(len(p.Consumers))
+	for i := range p.Consumers {
+		w.Array(2)
+		w.String(p.Consumers[i].Name)
+		w.Uint(p.Consumers[i].Pending)
+	}
+}
+
+func buildXNack(_ *conn, a [][]byte) (operation, bool) {
+	key, group := string(a[1]), string(a[2])
+	cmd := &engine.StreamNack{Key: key, Group: group, RetryCount: -1}
+	if text := parseNack(cmd, a); text != "" {
+		// The group is looked at before the arguments.
+		return unlessMissing(key, group, text, func(w *resp.Buffer, _ bool) { w.Error(errNoGroup(key, group)) }), true
+	}
+	return operation{command: cmd, size: len(key) + len(group) + 20*len(cmd.IDs), word: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+		if !noGroup(w, r, key, group) {
+			w.Int(r.Count)
+		}
+	}}, true
+}
+
+// parseNack reads what follows the group of XNACK. It returns the error.
+func parseNack(cmd *engine.StreamNack, a [][]byte) (text string) {
+	switch lower(a[3]) {
+	case "silent":
+		cmd.Mode = engine.NackSilent
+	case "fail":
+		cmd.Mode = engine.NackFail
+	case "fatal":
+		cmd.Mode = engine.NackFatal
+	default:
+		return "ERR mode must be SILENT, FAIL, or FATAL"
+	}
+	var ids [][]byte
+	var ok bool
+	for i := 4; i < len(a); i++ {
+		more := i+1 < len(a)
+		switch opt := a[i]; {
+		case more && is(opt, "ids"):
+			if ids, text = countedIDs(a[i:], "ERR numids must be a positive integer", "ERR number of IDs doesn't match numids"); text != "" {
+				return text
+			}
+			i += 1 + len(ids)
+		case is(opt, "force"):
+			cmd.Force = true
+		case more && is(opt, "retrycount"):
+			i++
+			if cmd.RetryCount, ok = resp.ParseInt(a[i]); !ok {
+				return errNotInteger
+			}
+			if cmd.RetryCount < 0 {
+				return "ERR Invalid RETRYCOUNT value, must be >= 0"
+			}
+		default:
+			return "ERR Unrecognized XNACK option '" + clip(opt, 4096) + "'"
+		}
+	}
+	if ids == nil {
+		return "ERR syntax error, expected IDS keyword"
+	}
+	if cmd.IDs, ok = parseIDs(ids); !ok {
+		return errInvalidID
+	}
+	return ""
+}

@@ -1,0 +1,127 @@
+package compat
+
+import (
+	"math"
+
+	"tercet.dev/tercet/compat/resp"
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+)
+
+func buildXLen(_ *conn, a [][]byte) (operation, bool) {
+	return operation{
+		query: &engine.Query{Kind: engine.QueryStreamLen, Topic: string(a[1])}, block: noBlock,
+		word: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+			switch r.Code {
+			case errs.OK:
+				w.Int(int64(a.Stream.Count))
+			case errs.TopicNotFound:
+				w.Int(0)
+			default:
+				w.Error(refusalText(r.Code))
+			}
+		},
+	}, true
+}
+
+func buildRange(reverse bool) func(c *conn, a [][]byte) (operation, bool) {
+	return func(c *conn, a [][]byte) (operation, bool) {
+		from, to := a[2], a[3]
+		if reverse {
+			from, to = to, from
+		}
+		start, text := parseRangeStart(from)
+		var end engine.StreamID
+		if text == "" {
+			end, text = parseRangeEnd(to)
+		}
+		if text != "" {
+			return c.fail(text)
+		}
+		count := int64(-1)
+		for i := 4; i < len(a); i++ {
+			if !is(a[i], "count") || i+1 == len(a) {
+				return c.fail(errSyntax)
+			}
+			i++
+			n, ok := c.integer(a[i])
+			if !ok {
+				return operation{}, false
+			}
+			count = max(n, 0)
+		}
+		q := &engine.Query{Kind: engine.QueryStreamRange, Topic: string(a[1]), Stream: &engine.StreamQuery{Start: start, End: end, Reverse: reverse}}
+		if count == 0 {
+			// No entries are wanted, but a key of another type is an error, and no key is an empty array.
+			op := unlessMissing(q.Topic, "", "", func(w *resp.Buffer, _ bool) { w.Array(0) })
+			word := op.word
+			op.word = func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+				if r.Code == errs.OK && len(a.Stream.Keys) == 1 && a.Stream.Keys[0].Type == engine.KeyStream {
+					w.NullArray()
+					return
+				}
+				word(w, r, a)
+			}
+			return op, true
+		}
+		if count < 0 {
+			return operation{query: q, block: noBlock, word: wordWholeRange}, true
+		}
+		q.Stream.Count = uint64(count)
+		return operation{query: q, block: noBlock, word: wordRange}, true
+	}
+}
+
+// wordWholeRange words the answer to a client that asked for all there is. It may delete the stream next, so a part of it is an error.
+func wordWholeRange(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+	if r.Code == errs.OK && len(a.Stream.Reads) == 1 && a.Stream.Reads[0].Cut {
+		w.Error("ERR the reply has no room for all entries, use COUNT or a narrower range")
+		return
+	}
+	wordRange(w, r, a)
+}
+
+func wordRange(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+	switch {
+	case r.Code == errs.TopicNotFound, r.Code == errs.OK && len(a.Stream.Reads) == 0:
+		w.Array(0)
+	case r.Code != errs.OK:
+		w.Error(refusalText(r.Code))
+	default:
+		read := &a.Stream.Reads[0]
+		w.Array(len(read.Entries))
+		for i := range read.Entries {
+			writeEntry(w, &read.Entries[i], false)
+		}
+	}
+}
+
+// writeEntry writes an entry: its ID and its fields, and with claim how long ago and how often it was delivered.
+func writeEntry(w *resp.Buffer, e *engine.StreamEntry, claim bool) {
+	if claim {
+		w.Array(4)
+	} else {
+		w.Array(2)
+	}
+	writeID(w, e.ID)
+	if e.Deleted {
+		w.NullArray()
+	} else {
+		w.Array(len(e.Fields))
+		for _, f := range e.Fields {
+			w.Bulk(f)
+		}
+	}
+	if claim {
+		w.Int(e.Idle)
+		writeDeliveries(w, e.Count)
+	}
+}
+
+// writeDeliveries writes how often an entry was delivered. The highest count, which XNACK FATAL sets, is that of Redis.
+func writeDeliveries(w *resp.Buffer, n uint64) {
+	if n >= math.MaxUint32 {
+		n = math.MaxInt64
+	}
+	w.Int(int64(n))
+}

@@ -1,0 +1,114 @@
+package compat
+
+import (
+	"tercet.dev/tercet/compat/resp"
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+)
+
+// isRefPolicy reads KEEPREF, DELREF or ACKED into refs. It reports false for any other word.
+func isRefPolicy(b []byte, refs *engine.RefPolicy) bool {
+	switch {
+	case is(b, "keepref"):
+		*refs = engine.KeepRef
+	case is(b, "delref"):
+		*refs = engine.DelRef
+	case is(b, "acked"):
+		*refs = engine.Acked
+	default:
+		return false
+	}
+	return true
+}
+
+// countedIDs returns the IDs of IDS n id …, with which a begins. tooFew is the error when there are not as many.
+func countedIDs(a [][]byte, notPositive, tooFew string) ([][]byte, string) {
+	n, ok := resp.ParseInt(a[1])
+	switch {
+	case !ok || n < 1:
+		return nil, notPositive
+	case n > int64(len(a)-2):
+		return nil, tooFew
+	}
+	return a[2 : 2+n], ""
+}
+
+// parseRemoval reads what follows the key or group of XDELEX and XACKDEL, in any order. It returns the error.
+func parseRemoval(a [][]byte) (refs engine.RefPolicy, ids [][]byte, text string) {
+	refsGiven := false
+	for i := 0; i < len(a); i++ {
+		switch {
+		case i+1 < len(a) && is(a[i], "ids"):
+			if ids, text = countedIDs(a[i:], "ERR Number of IDs must be a positive integer", "ERR The `numids` parameter must match the number of arguments"); text != "" {
+				return refs, nil, text
+			}
+			i += 1 + len(ids)
+		case !refsGiven && isRefPolicy(a[i], &refs):
+			refsGiven = true
+		default:
+			return refs, nil, errSyntax
+		}
+	}
+	if ids == nil {
+		text = errSyntax
+	}
+	return refs, ids, text
+}
+
+// badRemoval answers an error about the arguments of XDELEX and XACKDEL. A key of another type comes before it, and IDs are looked at
+// only when there is something that may have them.
+func badRemoval(key, group, text string, ids int) operation {
+	if text != errInvalidID {
+		return unlessMissing(key, "", text, func(w *resp.Buffer, _ bool) { w.Error(text) })
+	}
+	return unlessMissing(key, group, text, func(w *resp.Buffer, _ bool) { writeNotFound(w, ids) })
+}
+
+func writeNotFound(w *resp.Buffer, ids int) {
+	w.Array(ids)
+	for range ids {
+		w.Int(int64(engine.StatusNotFound))
+	}
+}
+
+// wordStatuses words XDELEX and XACKDEL: without the key or group no entry was found.
+func wordStatuses(n int) wordFunc {
+	return func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+		switch {
+		case r.Code == errs.TopicNotFound, r.Code == errs.GroupNotFound, r.Code == errs.OK && r.Stream == nil:
+			writeNotFound(w, n)
+		case r.Code != errs.OK:
+			w.Error(refusalText(r.Code))
+		default:
+			w.Array(len(r.Stream.Statuses))
+			for _, s := range r.Stream.Statuses {
+				w.Int(int64(s))
+			}
+		}
+	}
+}
+
+func buildXDelEx(_ *conn, a [][]byte) (operation, bool) {
+	refs, words, text := parseRemoval(a[2:])
+	if text != "" {
+		return badRemoval(string(a[1]), "", text, 0), true
+	}
+	ids, ok := parseIDs(words)
+	if !ok {
+		return badRemoval(string(a[1]), "", errInvalidID, len(words)), true
+	}
+	return operation{command: &engine.StreamDelete{Key: string(a[1]), IDs: ids, Each: true, Refs: refs}, word: wordStatuses(len(ids)), size: len(a[1]) + 20*len(ids)}, true
+}
+
+func buildXAckDel(_ *conn, a [][]byte) (operation, bool) {
+	refs, words, text := parseRemoval(a[3:])
+	if text != "" {
+		return badRemoval(string(a[1]), string(a[2]), text, 0), true
+	}
+	ids, ok := parseIDs(words)
+	if !ok {
+		return badRemoval(string(a[1]), string(a[2]), errInvalidID, len(words)), true
+	}
+	return operation{command: &engine.StreamAck{Key: string(a[1]), Group: string(a[2]), IDs: ids, Delete: true, Refs: refs}, word: wordStatuses(len(ids)),
+		size: len(a[1]) + len(a[2]) + 20*len(ids)}, true
+}
