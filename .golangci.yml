@@ -3,7 +3,7 @@ version: "2"
 run:
   timeout: 15m
   allow-parallel-runners: true
-  build-tags: [invariants] # the engine's checks, which are compiled for tests alone
+  build-tags: [integration, invariants] # code that is compiled for tests alone
 linters:
   default: none
   enable:

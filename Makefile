@@ -15,11 +15,11 @@ TIMEOUT  ?= 30m
 # Tests of a package that run beside each other wait more than they compute: one more at a time than there are processors.
 PARALLEL ?= $(shell echo $$(( $$(getconf _NPROCESSORS_ONLN) + 1 )))
 
-.PHONY: help run build test test-all unit e2e race lint fuzz bench bench-build bench-baseline bench-report \
+.PHONY: help run build test test-integration test-all unit e2e race lint fuzz bench bench-build bench-baseline bench-report \
 	bench-core bench-queue bench-valkey bench-gateway bench-smoke bench-compare deps clean
 
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## /{printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## /{printf "  make %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 run: build ## build, then start three nodes on this machine (Ctrl-C stops them)
 	@bin/tercet dev
@@ -27,31 +27,35 @@ run: build ## build, then start three nodes on this machine (Ctrl-C stops them)
 build: ## build bin/tercet
 	$(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/tercet ./cmd/tercet
 
-deps: ## install what the tests need besides Go, or print the command that does
+deps: ## install what the integration tests need, or print the command that does
 	@.ci/deps
 
-test: deps unit e2e ## unit tests, a fixed sample of the fault tests, one end-to-end run per client
+test: export TERCET_TEST_ONLY_GO = 1
+test: unit e2e ## unit tests and end-to-end tests that need only Go
 
 # The checks of the engine's invariants look at the whole state after every entry: a sample will do, in campaigns too.
 unit:
 	$(GO) test $(TESTFLAGS) -parallel $(PARALLEL) -timeout $(TIMEOUT) $(UNIT)
 	TERCET_TEST_ALL= $(GO) test $(TESTFLAGS) -timeout $(TIMEOUT) -tags invariants -run 'Model|Scenarios' ./engine
 
-e2e: deps ## end-to-end tests: three real processes, the real clients
+e2e: ## the end-to-end part of `make test`: three real processes, real clients
 	$(GO) test $(TESTFLAGS) -parallel $(PARALLEL) -count=1 -timeout $(TIMEOUT) ./test/e2e/... ./test/compat/...
+
+test-integration: deps ## tests that are slow or need Node.js, Chromium, Redis or root (PACKAGES=./dir/... for some)
+	.ci/integration $(TESTFLAGS) -parallel $(PARALLEL) -count=1 -timeout $(TIMEOUT)
 
 # One package after the other and with -v, so that progress and seeds are seen while a campaign runs.
 test-all: export TERCET_TEST_ALL = 1
 test-all: TIMEOUT = 12h
-test-all: TESTFLAGS = -v -p 1 -count=1
-test-all: deps unit e2e ## the long campaigns: full counts of crashes, power losses and lines
+test-all: TESTFLAGS = -v -p 1 -count=1 -tags integration
+test-all: deps unit e2e ## all tests with fresh seeds and the full counts of crashes and power losses (hours)
 
 # -short: the engine's models, on one goroutine, take ten times as long here and show nothing more.
-race: ## unit tests under the race detector
-	CGO_ENABLED=1 $(GO) test -race -short -timeout 40m $(UNIT)
+race: deps ## unit tests under the race detector
+	CGO_ENABLED=1 $(GO) test -race -short -tags integration -timeout 40m $(UNIT)
 
 lint: ## go vet, and golangci-lint at its pinned version
-	$(GO) vet ./...
+	$(GO) vet -tags integration ./...
 	.ci/lint
 
 fuzz: ## every fuzz target for 10 s each (FUZZTIME=10m for longer)

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"tercet.dev/tercet/internal/testenv"
 )
 
 func TestParseFaults(t *testing.T) {
@@ -79,6 +81,7 @@ func TestLedgerOfOneZone(t *testing.T) {
 
 // TestVolume cuts a file system off from its disk: what was synced stays, what was not is gone.
 func TestVolume(t *testing.T) {
+	testenv.Integration(t)
 	if os.Geteuid() != 0 {
 		// The default run has no root everywhere; tercet bench durability says that it needs it.
 		if _, err := NewVolume(t.Context(), t.TempDir()+"/v", 64<<20); err == nil {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/freeport"
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/server/servertest"
 )
 
@@ -24,6 +25,7 @@ import (
 // redisServer runs a redis-server until the test ends and returns its address.
 func redisServer(t testing.TB) string {
 	t.Helper()
+	testenv.Requires(t, "redis-server")
 	path, err := exec.LookPath("redis-server")
 	if err != nil {
 		t.Fatal("this test needs redis-server 7.0: run .ci/deps, or apt-get install redis-server")
@@ -997,6 +999,7 @@ func campaign() bool {
 // TestDifferential runs random sequences on three nodes and on a server, and fails with a small one whose replies differ; a campaign has
 // more than 100 000 commands of streams. With a newer server they have what came after Redis 7.0, too.
 func TestDifferential(t *testing.T) {
+	testenv.Integration(t)
 	path := os.Getenv(newerRedis)
 	newer := path != ""
 	var redis string
@@ -1009,13 +1012,9 @@ func TestDifferential(t *testing.T) {
 	if campaign() {
 		sequences, length = 350, 400
 	}
-	seed := uint64(time.Now().UnixNano())
-	if s := os.Getenv("TERCET_SEED"); s != "" {
-		n, err := strconv.ParseUint(s, 10, 64)
-		if err != nil {
-			t.Fatal(err)
-		}
-		seed, sequences = n, 1
+	seed := testenv.Seed(t)
+	if os.Getenv("TERCET_SEED") == strconv.FormatUint(seed, 10) {
+		sequences = 1 // a failure names the seed of its sequence
 	}
 	var addrs []string
 	for _, node := range servertest.Nodes(t, 3) {

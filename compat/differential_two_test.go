@@ -3,12 +3,10 @@ package compat
 import (
 	"fmt"
 	"math/rand/v2"
-	"os"
-	"strconv"
 	"strings"
 	"testing"
-	"time"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/server/servertest"
 )
 
@@ -71,6 +69,7 @@ func other(s *couple) *peer { return s.other }
 // TestDifferentialWoken: a random read blocks, another client does random things, and it is woken by the same of them in Tercet
 // as in Redis, and given the same.
 func TestDifferentialWoken(t *testing.T) {
+	testenv.Integration(t)
 	woken := 0
 	rounds := duels(t, func(d *duel, r *rand.Rand) {
 		pick := func(list ...string) string { return list[r.IntN(len(list))] }
@@ -130,6 +129,7 @@ func TestDifferentialWoken(t *testing.T) {
 // TestDifferentialWatch: a transaction watches a key, another client does something, and the transaction fails in Tercet when it
 // does in Redis.
 func TestDifferentialWatch(t *testing.T) {
+	testenv.Integration(t)
 	failed := 0
 	rounds := duels(t, func(d *duel, r *rand.Rand) {
 		pick := func(list ...string) string { return list[r.IntN(len(list))] }
@@ -167,15 +167,7 @@ func duels(t *testing.T, round func(d *duel, r *rand.Rand)) (rounds int) {
 		addrs = append(addrs, addr)
 	}
 	redis := redisServer(t)
-	seed := uint64(time.Now().UnixNano())
-	if s := os.Getenv("TERCET_SEED"); s != "" {
-		n, err := strconv.ParseUint(s, 10, 64)
-		if err != nil {
-			t.Fatal(err)
-		}
-		seed = n
-	}
-	t.Logf("%d rounds, TERCET_SEED=%d", rounds, seed)
+	seed := testenv.Seed(t)
 	var pairs []*duel
 	for i := range 6 {
 		pairs = append(pairs, &duel{t: t, ours: newCouple(t, addrs[i%3], i < 3), theirs: newCouple(t, redis, i < 3)})

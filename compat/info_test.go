@@ -8,11 +8,13 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/internal/testenv"
 )
 
 // TestCommandTable: what COMMAND says about the commands that Redis 7.0 has too is what it says there, keys and what is done
 // to them included. Clients route by it.
 func TestCommandTable(t *testing.T) {
+	testenv.Integration(t)
 	_, addr := start(t, Options{})
 	var names []string
 	for _, s := range command.Specs() {

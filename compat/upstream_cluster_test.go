@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/internal/redistest"
+	"tercet.dev/tercet/internal/testenv"
 )
 
 // spread returns a key for each shard, and one that is in the slot of the first.
@@ -28,6 +29,7 @@ func spread(t *testing.T, shards redistest.Shards) (keys []string, same string) 
 
 // TestPassThroughCluster has a cluster of three shards beside the log: each command goes to the shard of its key.
 func TestPassThroughCluster(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	shards := redistest.Cluster(t, 3)
 	_, addr := startBeside(t, shards[0])
@@ -186,6 +188,7 @@ func patient(t *testing.T, addr string) *client {
 // TestPassThroughMigration moves a slot back and forth under a pipeline: replies come in order, and nothing is lost, done
 // twice or overtaken.
 func TestPassThroughMigration(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	shards := redistest.Cluster(t, 3)
 	_, addr := startBeside(t, shards[0])
@@ -306,6 +309,7 @@ func (h hasty) Login(ctx context.Context) ([]string, time.Duration, error) {
 // TestPassThroughSecureCluster has a cluster beside the log as the service runs it: TLS, shards that are told by name, and
 // a user who logs in with IAM tokens, on each session anew before it is closed.
 func TestPassThroughSecureCluster(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	shards, ca := redistest.TLSCluster(t, 3)
 	up, token := IAMTarget("rediss://localhost:"+strconv.Itoa(shards[0].TLSPort), ca)
@@ -358,6 +362,7 @@ func TestPassThroughSecureCluster(t *testing.T) {
 
 // TestPassThroughShardReplaced promotes a replica: the commands for its slots go there.
 func TestPassThroughShardReplaced(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	shards := redistest.Cluster(t, 3)
 	replica := shards.Replica(t, shards[1])
@@ -404,6 +409,7 @@ func TestAggregated(t *testing.T) {
 
 // TestPassThroughHeld lets a client wait at one shard and ask another for more than this node holds for it: what cannot be given out yet stays there.
 func TestPassThroughHeld(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	shards := redistest.Cluster(t, 3)
 	const limit = 8 << 20

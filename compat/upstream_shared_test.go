@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/internal/redistest"
+	"tercet.dev/tercet/internal/testenv"
 )
 
 // oneServer is an upstream that is one server, whose answers a test gives.
@@ -43,6 +44,7 @@ func loginsAt(r *redistest.Server) (calls int) {
 
 // TestListenerLogin: a client that only listens stays logged in, too.
 func TestListenerLogin(t *testing.T) {
+	testenv.Integration(t)
 	r := redistest.Start(t)
 	_, addr := startOn(t, renewing{Target(r.Addr()), 20 * time.Millisecond})
 	c := dial(t, addr)
@@ -62,6 +64,7 @@ func TestListenerLogin(t *testing.T) {
 
 // TestSharedLogin: a shared connection logs in anew between the commands of its clients, and nobody is given the reply.
 func TestSharedLogin(t *testing.T) {
+	testenv.Integration(t)
 	r := redistest.Start(t)
 	_, addr := startOn(t, renewing{Target(r.Addr()), time.Nanosecond})
 	for range 2 * relayCount {
@@ -91,6 +94,7 @@ func (l *locked) Login(context.Context) ([]string, time.Duration, error) {
 
 // TestRefusedLogin: whoever is refused a new login tries again soon, instead of losing the connection when the last one is over.
 func TestRefusedLogin(t *testing.T) {
+	testenv.Integration(t)
 	r := redistest.Start(t)
 	s, addr := start(t, Options{Upstream: &locked{Upstream: Target(r.Addr())}, UpstreamKeep: []string{"order*"}})
 	c := dial(t, addr)
@@ -211,6 +215,7 @@ func (c *client) number(t *testing.T, s *Server) uint64 {
 // TestSharedOrder has many clients write over shared connections, go to the log in between, and change to a session of their
 // own: every one gets the replies to its own commands, in their order.
 func TestSharedOrder(t *testing.T) {
+	testenv.Integration(t)
 	_, r, addr := startBoth(t)
 	const clients, rounds = 20, 60
 	var wg sync.WaitGroup
@@ -265,6 +270,7 @@ func TestSharedOrder(t *testing.T) {
 // TestSharedLargeReplies has clients that read nothing ask for large values: others are answered all the same, and what was
 // asked for arrives whole.
 func TestSharedLargeReplies(t *testing.T) {
+	testenv.Integration(t)
 	_, r, addr := startBoth(t)
 	value := strings.Repeat("\x00", 1<<20) + "x"
 	r.Do("SETRANGE", "large", fmt.Sprint(1<<20), "x")
@@ -299,6 +305,7 @@ func TestSharedLargeReplies(t *testing.T) {
 // TestSharedMachineLost loses the primary's machine, whose connections stay open and say nothing more, and promotes its replica: commands over the
 // connections that clients share go there, also those of clients that were connected before.
 func TestSharedMachineLost(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	primary := redistest.Start(t)
 	replica := redistest.Replica(t, primary)
@@ -339,6 +346,7 @@ func (n *named) Session(ctx context.Context, addr string, version, database int)
 // TestTransactionsAfterFailover: the server that was the primary goes on as a replica and keeps its connections. Clients that only write in
 // transactions reach the new one all the same.
 func TestTransactionsAfterFailover(t *testing.T) {
+	testenv.Integration(t)
 	first, second := redistest.Start(t), redistest.Start(t)
 	up := &named{Upstream: Target(first.Addr())}
 	up.at.Store(&up.Upstream)

@@ -12,6 +12,7 @@ import (
 
 	"tercet.dev/tercet/compat/internal/redistest"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/raft"
 )
 
@@ -62,6 +63,7 @@ func startWithin(t *testing.T, up Upstream, l Limits) (*fakeBackend, *Server, st
 }
 
 func TestPassThrough(t *testing.T) {
+	testenv.Integration(t)
 	b, r, addr := startBoth(t)
 	c := dial(t, addr)
 	c.want("SET k v", "+OK")
@@ -126,6 +128,7 @@ func TestPassThrough(t *testing.T) {
 
 // TestPassThroughPipeline mixes both sides in one pipeline, far deeper than any buffer: replies come in order.
 func TestPassThroughPipeline(t *testing.T) {
+	testenv.Integration(t)
 	_, _, addr := startBoth(t)
 	c := dial(t, addr)
 	const n = 20_000
@@ -162,6 +165,7 @@ func TestPassThroughPipeline(t *testing.T) {
 }
 
 func TestPassThroughTransactions(t *testing.T) {
+	testenv.Integration(t)
 	_, r, addr := startBoth(t)
 	c := dial(t, addr)
 	c.want("MULTI", "+OK")
@@ -275,6 +279,7 @@ func TestPassThroughTransactions(t *testing.T) {
 }
 
 func TestPassThroughBlockingAndMessages(t *testing.T) {
+	testenv.Integration(t)
 	_, r, addr := startBoth(t)
 	c := dial(t, addr)
 	c.send("BLPOP", "list", "0")
@@ -336,6 +341,7 @@ func TestPassThroughBlockingAndMessages(t *testing.T) {
 }
 
 func TestPassThroughWithoutUpstream(t *testing.T) {
+	testenv.Integration(t)
 	_, r, addr := startBoth(t)
 	c := dial(t, addr)
 	c.want("SET k v", "+OK")
@@ -354,6 +360,7 @@ func TestPassThroughWithoutUpstream(t *testing.T) {
 
 // TestPassThroughTools runs programs that know nothing of Tercet.
 func TestPassThroughTools(t *testing.T) {
+	testenv.Integration(t)
 	_, _, addr := startBoth(t)
 	_, port, _ := net.SplitHostPort(addr)
 	out, err := exec.Command("redis-benchmark", "-p", port, "-n", "20000", "-P", "16", "-c", "10", "-q", "-t", "set,get,lpush,lpop,sadd,hset").CombinedOutput()
@@ -364,6 +371,7 @@ func TestPassThroughTools(t *testing.T) {
 
 // TestPassThroughDatabase: the database that a client has selected is its own through whatever ends its session.
 func TestPassThroughDatabase(t *testing.T) {
+	testenv.Integration(t)
 	_, r, addr := startBoth(t)
 	c := dial(t, addr)
 	has := func(want string) {
@@ -408,6 +416,7 @@ func (following) OnKeys(func([]string)) {}
 
 // TestPassThroughTracking: what is read on the upstream under tracking is invalidated behind the reply, as it is in the log.
 func TestPassThroughTracking(t *testing.T) {
+	testenv.Integration(t)
 	_, r, addr := startBoth(t)
 	r.Do("SET", "k", "v")
 	c := dial(t, addr)
@@ -452,6 +461,7 @@ func TestPassThroughTracking(t *testing.T) {
 
 // TestPassThroughCache has a client keep what it reads, while another program changes it.
 func TestPassThroughCache(t *testing.T) {
+	testenv.Integration(t)
 	_, r, addr := startBoth(t)
 	c, err := valkey.NewClient(valkey.ClientOption{InitAddress: []string{addr}, ForceSingleClient: true})
 	if err != nil {
@@ -472,6 +482,7 @@ func TestPassThroughCache(t *testing.T) {
 
 // TestPassThroughWait: WAIT speaks for the side that the client has written to, whatever connection that went over.
 func TestPassThroughWait(t *testing.T) {
+	testenv.Integration(t)
 	_, r, addr := startBoth(t)
 	c := dial(t, addr)
 	c.want("XADD orders * a b", "$3|7-1")
@@ -508,6 +519,7 @@ func TestPassThroughWait(t *testing.T) {
 
 // TestPassThroughUser has a user with few rights: they hold on the upstream as they do in the log.
 func TestPassThroughUser(t *testing.T) {
+	testenv.Integration(t)
 	_, r, addr := startBoth(t)
 	r.Do("HSET", "cache:1", "a", "1")
 	r.Do("ZADD", "cache:z", "1", "a")
@@ -548,6 +560,7 @@ func TestPassThroughUser(t *testing.T) {
 // TestPassThroughUnread has a client write a whole pipeline before it reads: what it is behind stays on the upstream, and no limit of this
 // node's ends the connection. Nor does a single reply above the limit.
 func TestPassThroughUnread(t *testing.T) {
+	testenv.Integration(t)
 	r := redistest.Start(t)
 	_, s, addr := startWithin(t, Target(r.Addr()), Limits{OutputBytes: 16 << 20})
 	const value, commands = 1 << 10, 28_000
@@ -589,6 +602,7 @@ func TestPassThroughUnread(t *testing.T) {
 
 // TestPassThroughTLS logs in to a single server by TLS with a token, as a user of its own.
 func TestPassThroughTLS(t *testing.T) {
+	testenv.Integration(t)
 	ca, cert, key := redistest.Certificates(t)
 	port := redistest.FreePort(t)
 	r := redistest.Start(t, "--tls-port", fmt.Sprint(port), "--tls-auth-clients", "no", "--tls-cert-file", cert, "--tls-key-file", key, "--tls-ca-cert-file", ca)

@@ -14,6 +14,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/memfs"
+	"tercet.dev/tercet/internal/testenv"
 )
 
 // workload is a log with what a node that never crashed made of it.
@@ -436,8 +437,7 @@ func TestCrashReplay(t *testing.T) {
 	} else if testing.Short() {
 		seeds = 3
 	}
-	start := uint64(time.Now().UnixNano())
-	t.Logf("first seed %d", start)
+	start := testenv.Seed(t)
 	total := 0
 	for i := range seeds {
 		n, err := crashRun(t, start+uint64(i), entries, 40, breakRules{})
@@ -500,8 +500,7 @@ func TestMetamorphic(t *testing.T) {
 	} else if testing.Short() {
 		seeds = 2
 	}
-	start := uint64(time.Now().UnixNano())
-	t.Logf("first seed %d", start)
+	start := testenv.Seed(t)
 	for i := range seeds {
 		seed := start + uint64(i)
 		w := makeWorkload(t, seed, 300)

@@ -9,6 +9,7 @@ import (
 
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/testenv"
 )
 
 // TestDelaysWithoutCheckpoints: which delayed messages mature with which entry does not depend on whether checkpoints have taken the cancelled
@@ -18,7 +19,7 @@ func TestDelaysWithoutCheckpoints(t *testing.T) {
 	if campaign() {
 		runs = 300
 	}
-	first := rand.Uint64()
+	first := testenv.Seed(t)
 	for seed := first; seed < first+uint64(runs); seed++ {
 		r := rand.New(rand.NewPCG(seed, 3))
 		l, other := openTest(t, Options{}), openTest(t, Options{})

@@ -11,12 +11,12 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"tercet.dev/tercet/internal/memfs"
+	"tercet.dev/tercet/internal/testenv"
 )
 
 // childEnv marks the process in which faults are injected: where Pebble gives up for good it leaves goroutines
@@ -313,8 +313,7 @@ func TestInstallCrash(t *testing.T) {
 	if campaign() {
 		rounds = 200
 	}
-	seed := uint64(time.Now().UnixNano())
-	t.Logf("first seed %d", seed)
+	seed := testenv.Seed(t)
 	crashes, old, fresh := 0, 0, 0
 	for round := range rounds {
 		rng := rand.New(rand.NewPCG(seed, uint64(round)))
@@ -542,8 +541,7 @@ func TestBitFlips(t *testing.T) {
 		}
 	}
 	walk("engine")
-	seed := uint64(time.Now().UnixNano())
-	t.Logf("seed %d", seed)
+	seed := testenv.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	perFile := 60
 	if campaign() {

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"tercet.dev/tercet/internal/testenv"
 )
 
 // TestFoldingDoesNotShow: replicas come to the same whenever they note what time has brought. Random commands of both protocols go to
@@ -18,7 +20,7 @@ func TestFoldingDoesNotShow(t *testing.T) {
 	if campaign() {
 		seeds = 1000
 	}
-	first := rand.Uint64()
+	first := testenv.Seed(t)
 	if *streamSeed != 0 {
 		first, seeds = *streamSeed, 1
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/testenv"
 )
 
 // segmentLog is a log in which payloads may stay. An entry is written when it is asked for the first time, which is early enough
@@ -421,8 +422,7 @@ func TestSegmentIsKeptAgain(t *testing.T) {
 
 // TestRanges: a payload is put together again from its place, whatever lies between its records.
 func TestRanges(t *testing.T) {
-	seed := uint64(time.Now().UnixNano())
-	t.Logf("seed %d", seed)
+	seed := testenv.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
 	for range 300 {
 		var region, want []byte

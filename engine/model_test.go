@@ -16,6 +16,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/memfs"
+	"tercet.dev/tercet/internal/testenv"
 )
 
 // campaign reports that the large counts were asked for.
@@ -695,7 +696,9 @@ func TestModel(t *testing.T) {
 func checkUntil(t *testing.T, run func(*rapid.T, map[string]int), wants ...string) {
 	hits := map[string]int{}
 	var missing []string
-	for range 20 {
+	seed := testenv.Seed(t)
+	for round := range uint64(20) {
+		testenv.SeedRapid(t, seed+round<<32)
 		rapid.Check(t, func(rt *rapid.T) { run(rt, hits) })
 		if t.Failed() || testing.Short() {
 			return

@@ -12,6 +12,7 @@ import (
 
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/testenv"
 )
 
 // upload sends fields in parts and returns what an XADD names them by.
@@ -80,9 +81,8 @@ func summed(fields [][]byte) string {
 
 // TestFieldsForm: fields come back from the form in which they show over HTTP, whatever is in them.
 func TestFieldsForm(t *testing.T) {
-	seed := time.Now().UnixNano()
-	t.Logf("seed %d", seed)
-	rng := rand.New(rand.NewPCG(uint64(seed), 0))
+	seed := testenv.Seed(t)
+	rng := rand.New(rand.NewPCG(seed, 0))
 	alphabet := []string{"a", "\"", "\\", "\n", "\x00", "\x1f", "é", "\u2028", "\u2029", "😀", "/", "<", "\x7f", "\xff", "\xe2\x80"}
 	for round := range 300 {
 		var fields [][]byte

@@ -9,12 +9,13 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/testenv"
 )
 
 // TestMixedLength: where entries do not expire in order, what is kept of earlier counts is what counting anew finds, also for a
 // time before or after that of the last count.
 func TestMixedLength(t *testing.T) {
-	seed := uint64(time.Now().UnixNano())
+	seed := testenv.Seed(t)
 	r := rand.New(rand.NewPCG(seed, 0))
 	l := openTest(t, Options{})
 	defer l.close()

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/testenv"
 )
 
 var streamSeed = flag.Uint64("streamseed", 0, "run the stream model, and TestFoldingDoesNotShow, with this seed alone")
@@ -700,7 +701,7 @@ func TestStreamModel(t *testing.T) {
 	case testing.Short():
 		seeds = 3
 	}
-	first := rand.Uint64()
+	first := testenv.Seed(t)
 	if *streamSeed != 0 {
 		first, seeds = *streamSeed, 1
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/testenv"
 )
 
 // zoneWorld drives a zonePolicy against three voters and applies what it proposes.
@@ -276,8 +277,7 @@ func TestZonePolicyOrder(t *testing.T) {
 // Whatever the voters do, a change is always decided on the set's own epoch, names a voter, and changes
 // something.
 func TestZonePolicyRandom(t *testing.T) {
-	seed := uint64(time.Now().UnixNano())
-	t.Logf("seed %d", seed)
+	seed := testenv.Seed(t)
 	rnd := rand.New(rand.NewPCG(seed, 1))
 	w := newZoneWorld(t)
 	for range 20_000 {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/testenv"
 )
 
 // fakeDues answers when groups are due; nothing is ever deliverable.
@@ -28,9 +29,8 @@ func (fakeDues) HasTopic(string) bool { return true }
 // leaves nothing behind.
 func TestLotDueTimes(t *testing.T) {
 	const groups, steps = 40, 4000
-	seed := uint64(time.Now().UnixNano())
+	seed := testenv.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
-	t.Logf("seed %d", seed)
 	l := newLot(func() {})
 	l.open()
 	dues := fakeDues{}

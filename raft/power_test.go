@@ -2,7 +2,6 @@ package raft
 
 import (
 	"bytes"
-	"fmt"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -18,6 +17,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/memfs"
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/wal"
 	"tercet.dev/tercet/wal/disk/sim"
 )
@@ -30,14 +30,7 @@ func campaign() bool {
 // testSeed returns a seed, and prints it.
 func testSeed(t *testing.T) uint64 {
 	t.Helper()
-	seed := uint64(time.Now().UnixNano())
-	if s := os.Getenv("TERCET_SEED"); s != "" {
-		if _, err := fmt.Sscan(s, &seed); err != nil {
-			t.Fatal(err)
-		}
-	}
-	t.Logf("TERCET_SEED=%d", seed)
-	return seed
+	return testenv.Seed(t)
 }
 
 // machines are the simulated disks under a cluster: one for the log, one for the store, per node; or one for both, so that messages stay

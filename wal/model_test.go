@@ -12,12 +12,14 @@ import (
 
 	"pgregory.net/rapid"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/wal/disk"
 	"tercet.dev/tercet/wal/disk/sim"
 )
 
 // TestAgainstMemory drives the log with all its goroutines beside a log in memory, through restarts and kills.
 func TestAgainstMemory(t *testing.T) {
+	testenv.SeedRapid(t, testenv.Seed(t))
 	rapid.Check(t, func(rt *rapid.T) {
 		d := sim.New(rapid.Uint64().Draw(rt, "seed"), sim.Options{})
 		o := Options{

@@ -14,11 +14,13 @@ import (
 	"tercet.dev/tercet/compat/internal/redistest"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/testenv"
 )
 
 // TestAcksTogether has acknowledgements gather that go to the upstream as one, each lease named twice, and one that never was:
 // everybody hears of their own.
 func TestAcksTogether(t *testing.T) {
+	testenv.Integration(t)
 	r := redistest.Start(t)
 	var scripts atomic.Int64
 	f := newFront(t, r.Addr(), func(_ net.Conn, args []string) []string {
@@ -90,6 +92,7 @@ func TestAcksTogether(t *testing.T) {
 
 // TestAcksTime has acknowledgements go together of which one has no time left. It hears that its outcome is unknown, and the other one of its own.
 func TestAcksTime(t *testing.T) {
+	testenv.Integration(t)
 	a := open(t, Options{Target: Target{Addr: redistest.Start(t).Addr()}})
 	a.send("t", "x")
 	receipt, err := engine.NewSealer(a.g.Secret()).ParseReceipt(a.one("t", "g", "x").Receipt)

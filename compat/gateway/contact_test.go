@@ -8,11 +8,13 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/internal/redistest"
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/server"
 )
 
 // TestContact sends the template's three requests as they stand in its README.
 func TestContact(t *testing.T) {
+	testenv.Integration(t)
 	r := redistest.Start(t)
 	a := openContact(t, Options{Target: Target{Addr: r.Addr()}}, server.ContactOptions{Timeout: time.Hour})
 

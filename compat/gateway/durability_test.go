@@ -16,10 +16,12 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/internal/redistest"
+	"tercet.dev/tercet/internal/testenv"
 )
 
 // TestDurabilityIsTold publishes with and without replicas: every answer says what the publish is worth, and what is not worth enough is no success.
 func TestDurabilityIsTold(t *testing.T) {
+	testenv.Integration(t)
 	r := redistest.Start(t)
 	target := Target{Addr: r.Addr(), Mode: Single}
 	if _, err := Open(t.Context(), Options{Target: target, Require: Level{rankReplicas, 1}}); err == nil ||
@@ -77,6 +79,7 @@ func TestDurabilityIsTold(t *testing.T) {
 // TestReplicaGone promotes the replica that publishes wait for, while its primary goes on. What cannot be confirmed there is not stored, and the gateway
 // follows the name to the new primary.
 func TestReplicaGone(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	first := redistest.Start(t)
 	second := redistest.Replica(t, first)
@@ -114,6 +117,7 @@ func TestReplicaGone(t *testing.T) {
 
 // TestIdleLane breaks the connection off over which publishes waited for a replica, while it is idle: the next one takes another.
 func TestIdleLane(t *testing.T) {
+	testenv.Integration(t)
 	r := redistest.Start(t)
 	redistest.Replica(t, r)
 	e := redistest.NewEndpoint(t, r.Addr())
@@ -132,6 +136,7 @@ func TestIdleLane(t *testing.T) {
 
 // TestStartWithoutReplica starts a gateway while the replica is away that publishes wait for: consumers are served, and nothing is stored.
 func TestStartWithoutReplica(t *testing.T) {
+	testenv.Integration(t)
 	r := redistest.Start(t)
 	target := Target{Addr: r.Addr(), Mode: Single}
 	open(t, Options{Target: target}).send("t", "x")
@@ -147,6 +152,7 @@ func TestStartWithoutReplica(t *testing.T) {
 
 // TestFsyncIsTold has a server that says whether it has synced.
 func TestFsyncIsTold(t *testing.T) {
+	testenv.Integration(t)
 	var synced atomic.Int64
 	f := newFront(t, redistest.Start(t).Addr(), func(_ net.Conn, args []string) []string {
 		switch strings.ToUpper(args[0]) {
@@ -169,6 +175,7 @@ func TestFsyncIsTold(t *testing.T) {
 
 // TestOrderOfWaits has publishes wait for the disks of two servers. The wait for memories comes first, in the same pipeline, and takes a small part of the time.
 func TestOrderOfWaits(t *testing.T) {
+	testenv.Integration(t)
 	var mu sync.Mutex
 	var sent []string
 	f := newFront(t, redistest.Start(t).Addr(), func(_ net.Conn, args []string) []string {
@@ -205,6 +212,7 @@ func TestOrderOfWaits(t *testing.T) {
 
 // TestMultiAZLog declares the service's durability option where it can be on, and where it cannot.
 func TestMultiAZLog(t *testing.T) {
+	testenv.Integration(t)
 	ca, cert, key := redistest.Certificates(t)
 	pair, err := tls.LoadX509KeyPair(cert, key)
 	if err != nil {
@@ -299,6 +307,7 @@ func TestLevels(t *testing.T) {
 
 // TestBlockedCommand looks at a service that says of a command that it does not know it.
 func TestBlockedCommand(t *testing.T) {
+	testenv.Integration(t)
 	f := newFront(t, redistest.Start(t).Addr(), func(_ net.Conn, args []string) []string {
 		if strings.EqualFold(args[0], "WAIT") {
 			return []string{"BLOCKED"}
@@ -319,6 +328,7 @@ func TestBlockedCommand(t *testing.T) {
 
 // TestUpstreamClock sets the upstream's clock forth: messages expire by it.
 func TestUpstreamClock(t *testing.T) {
+	testenv.Integration(t)
 	r := redistest.Start(t)
 	var ahead atomic.Int64
 	f := newFront(t, r.Addr(), func(_ net.Conn, args []string) []string {

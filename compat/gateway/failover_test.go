@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
-	"os"
 	"strconv"
 	"strings"
 	"sync"
@@ -18,12 +17,14 @@ import (
 	"github.com/valkey-io/valkey-go"
 
 	"tercet.dev/tercet/compat/internal/redistest"
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/server"
 )
 
 // TestFailover publishes and consumes while a replica is promoted: with WAIT for the replica nothing that was
 // acknowledged is lost, and the gateway finds the new primary behind the same name.
 func TestFailover(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	for _, how := range []string{"the primary dies", "the primary becomes a replica", "the network is cut", "the primary's machine is lost"} {
 		t.Run(how, func(t *testing.T) {
@@ -139,6 +140,7 @@ func TestFailover(t *testing.T) {
 // TestSilentConnection has the connections die without a word. What can be repeated is, within the time of the request; of anything else the outcome is
 // unknown.
 func TestSilentConnection(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	r := redistest.Start(t)
 	e := redistest.NewEndpoint(t, r.Addr())
@@ -163,6 +165,7 @@ func TestSilentConnection(t *testing.T) {
 
 // TestBusy has other programs keep the server, by a script or by their connections: requests are held until they are done.
 func TestBusy(t *testing.T) {
+	testenv.Integration(t)
 	var busy atomic.Int64
 	var refusal atomic.Value
 	f := newFront(t, redistest.Start(t).Addr(), func(_ net.Conn, args []string) []string {
@@ -184,6 +187,7 @@ func TestBusy(t *testing.T) {
 // TestLostLease has a failover take a lease back. The message is given to somebody else then, and the receipt of the lease
 // that is lost settles nothing, although both are of a first delivery.
 func TestLostLease(t *testing.T) {
+	testenv.Integration(t)
 	first := redistest.Start(t)
 	second := redistest.Replica(t, first)
 	e := redistest.NewEndpoint(t, first.Addr())
@@ -226,12 +230,9 @@ func TestLostLease(t *testing.T) {
 // TestLeasesThroughFailovers has consumers of two gateways work on one group, many of them too slowly, while primaries are
 // killed and replicas promoted that may be behind. Once somebody else was given a message, no earlier receipt settles it.
 func TestLeasesThroughFailovers(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
-	seed := uint64(time.Now().UnixNano())
-	if s := os.Getenv("TERCET_SEED"); s != "" {
-		seed, _ = strconv.ParseUint(s, 10, 64)
-	}
-	t.Logf("seed: TERCET_SEED=%d", seed)
+	seed := testenv.Seed(t)
 	primary := redistest.Start(t)
 	replica := redistest.Replica(t, primary)
 	e := redistest.NewEndpoint(t, primary.Addr())
@@ -307,6 +308,7 @@ func TestLeasesThroughFailovers(t *testing.T) {
 // TestClusterFailover publishes with a wait for a replica while that replica takes over from its primary, and while the
 // topic's slot moves to another shard: the connections that wait are the gateway's own to lead anew.
 func TestClusterFailover(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	shards := redistest.Cluster(t, 2)
 	slot, owner, other := shards.Owner("t")
@@ -374,6 +376,7 @@ func TestNoSlot(t *testing.T) {
 
 // TestCluster runs on three shards and moves a slot while messages pass.
 func TestCluster(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	nodes := redistest.Cluster(t, 3)
 	a := open(t, Options{Target: Target{Addr: nodes[0].Addr()}})
@@ -422,6 +425,7 @@ func TestCluster(t *testing.T) {
 // TestRestart kills a server with an append-only file under a running gateway, and starts it again where it was. Requests that came meanwhile are
 // carried out, and leases and messages are as they were.
 func TestRestart(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	r := redistest.Start(t, "--appendonly", "yes", "--appendfsync", "always")
 	a := open(t, Options{Target: Target{Addr: r.Addr(), Mode: Single}})
@@ -473,6 +477,7 @@ func TestRestart(t *testing.T) {
 
 // TestClusterQueue goes through what scripts do in cluster mode, where the keys of a topic are in one slot, for topics on all shards.
 func TestClusterQueue(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	nodes := redistest.Cluster(t, 3)
 	a := open(t, Options{Target: Target{Addr: nodes[0].Addr()}, MaxDeliveries: 2, Park: true})
@@ -529,6 +534,7 @@ func openPatiently(t *testing.T, r *redistest.Server) <-chan error {
 
 // TestPatience starts a gateway while nobody serves at the upstream's address, and while nobody ever will.
 func TestPatience(t *testing.T) {
+	testenv.Integration(t)
 	r := redistest.New(t)
 	l, err := net.Listen("tcp", r.Addr())
 	if err != nil {
@@ -554,6 +560,7 @@ func TestPatience(t *testing.T) {
 
 // TestPatienceWithReplica starts a gateway while the upstream's name still leads to a replica.
 func TestPatienceWithReplica(t *testing.T) {
+	testenv.Integration(t)
 	r := redistest.Replica(t, redistest.Start(t))
 	if _, err := Open(t.Context(), Options{Target: Target{Addr: r.Addr(), Mode: Single}, Patience: time.Millisecond}); err == nil || !strings.Contains(err.Error(), "use the primary endpoint") {
 		t.Errorf("a replica that stays one: %v", err)
@@ -574,6 +581,7 @@ func TestPatienceWithReplica(t *testing.T) {
 
 // TestTLSAndUsers connects by TLS with a CA of its own as an ACL user, whose password then changes.
 func TestTLSAndUsers(t *testing.T) {
+	testenv.Integration(t)
 	ca, cert, key := redistest.Certificates(t)
 	r := redistest.New(t, "--tls-cert-file", cert, "--tls-key-file", key, "--tls-ca-cert-file", ca, "--tls-auth-clients", "no",
 		"--user", "default", "off", "--user", "app", "on", ">secret", "~*", "&*", "+@all")
@@ -636,6 +644,7 @@ func TestUnheard(t *testing.T) {
 
 // TestAdvice addresses a server in ways that are not its own.
 func TestAdvice(t *testing.T) {
+	testenv.Integration(t)
 	r := redistest.Start(t)
 	if _, err := (Target{Addr: r.Addr(), Mode: Cluster}).Dial(); err == nil || !strings.Contains(err.Error(), "leave --upstream-mode out") {
 		t.Errorf("a server that is no cluster: %v", err)
@@ -649,6 +658,7 @@ func TestAdvice(t *testing.T) {
 // TestRefusedLogin has the server refuse the gateway's password for a while, as for a token that was too old: the request is
 // held until a login succeeds.
 func TestRefusedLogin(t *testing.T) {
+	testenv.Integration(t)
 	r := redistest.Start(t, "--user", "app", "on", ">secret", "~*", "&*", "+@all")
 	a := open(t, Options{Target: Target{Addr: r.Addr(), Mode: Single, Username: "app", Password: "secret"}})
 	a.send("t", "x")
@@ -678,6 +688,7 @@ func TestRefusedLogin(t *testing.T) {
 
 // TestRights looks at a server as users who lack something: the report names it, and how to get it.
 func TestRights(t *testing.T) {
+	testenv.Integration(t)
 	r := redistest.Start(t, "--user", "whole", "on", ">secret", "~*", "&*", "+@all", "--user", "reader", "on", ">secret", "~*", "+@read", "+@connection", "+info", "+time",
 		"--user", "narrow", "on", ">secret", "~orders", "&*", "+@all", "--user", "mute", "on", ">secret", "~*", "+@stream", "+ping")
 	probe := func(user string) Report {
@@ -716,6 +727,7 @@ func TestRights(t *testing.T) {
 
 // TestFsyncAlone looks at a server whose publishes would wait for the primary's disk and no replica.
 func TestFsyncAlone(t *testing.T) {
+	testenv.Integration(t)
 	r := redistest.Start(t)
 	report, err := Probe(t.Context(), Target{Addr: r.Addr(), Mode: Single}, Worth{Fsync: true}, Reading{})
 	if err != nil || report.Level.String() != "fsync=1" || !strings.Contains(strings.Join(report.Remarks, " "), "a failover loses") {

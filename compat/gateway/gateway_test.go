@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
-	"os"
 	"strconv"
 	"strings"
 	"sync"
@@ -17,6 +16,7 @@ import (
 
 	"tercet.dev/tercet/compat/internal/redistest"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
 )
@@ -122,6 +122,7 @@ func (a *api) byID(topic, group, id string, headers ...string) answer {
 
 // TestQueue goes through the protocol on one server.
 func TestQueue(t *testing.T) {
+	testenv.Integration(t)
 	r := redistest.Start(t)
 	a := open(t, Options{Target: Target{Addr: r.Addr()}})
 
@@ -412,6 +413,7 @@ func (a *api) sweep(topic string) {
 
 // TestLostSecret takes the secret of receipts from the upstream, and has another gateway start before it is back.
 func TestLostSecret(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	r := redistest.Start(t)
 	a := open(t, Options{Target: Target{Addr: r.Addr()}})
@@ -443,6 +445,7 @@ func TestLostSecret(t *testing.T) {
 // TestWaitsEnd has waits for messages end when the gateway stops, and when the upstream is away for longer than a request may
 // take.
 func TestWaitsEnd(t *testing.T) {
+	testenv.Integration(t)
 	r := redistest.Start(t)
 	wait := func(a *api) chan answer {
 		t.Helper()
@@ -484,6 +487,7 @@ func (a *api) in(t *testing.T) *api {
 
 // TestMaxDeliveries parks a message that fails too often.
 func TestMaxDeliveries(t *testing.T) {
+	testenv.Integration(t)
 	r := redistest.Start(t)
 	a := open(t, Options{Target: Target{Addr: r.Addr()}, MaxDeliveries: 2, Park: true})
 	a.send("t", "bad")
@@ -522,6 +526,7 @@ func TestMaxDeliveries(t *testing.T) {
 
 // TestWaitingIsQuiet has receives wait beside a message that is due and not for them: they do not ask for it all the time.
 func TestWaitingIsQuiet(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	var scripts atomic.Int64
 	f := newFront(t, redistest.Start(t).Addr(), func(_ net.Conn, args []string) []string {
@@ -549,6 +554,7 @@ func TestWaitingIsQuiet(t *testing.T) {
 
 // TestWaitingReadsLittle has a receive wait while many large entries come at once.
 func TestWaitingReadsLittle(t *testing.T) {
+	testenv.Integration(t)
 	r := redistest.Start(t)
 	a := open(t, Options{Target: Target{Addr: r.Addr(), Mode: Single}})
 	done := make(chan struct{})
@@ -580,6 +586,7 @@ func TestWaitingReadsLittle(t *testing.T) {
 
 // TestStrangeExpiry has other programs write anything into the field for the expiry: their entries are messages like any other.
 func TestStrangeExpiry(t *testing.T) {
+	testenv.Integration(t)
 	r := redistest.Start(t)
 	a := open(t, Options{Target: Target{Addr: r.Addr(), Mode: Single}})
 	values := []string{"soon", "-5", "1e400", "", "99999999999999999999"}
@@ -616,6 +623,7 @@ func TestFreed(t *testing.T) {
 
 // TestOldDeployment leaves more than a thousand messages of a deployment due that nobody asks for any more. Those of another one come all the same.
 func TestOldDeployment(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	r := redistest.Start(t)
 	a := open(t, Options{Target: Target{Addr: r.Addr()}})
@@ -650,6 +658,7 @@ func TestOldDeployment(t *testing.T) {
 
 // TestAbandonedReceive has clients go while the upstream works for them: others get the messages at once.
 func TestAbandonedReceive(t *testing.T) {
+	testenv.Integration(t)
 	var hold atomic.Pointer[chan bool]
 	f := newFront(t, redistest.Start(t).Addr(), func(_ net.Conn, args []string) []string {
 		if held := hold.Load(); held != nil && runsScript(args) {
@@ -691,6 +700,7 @@ func TestAbandonedReceive(t *testing.T) {
 
 // TestOutOfMemory has a server at its limit refuse new messages, and everything that makes room go on.
 func TestOutOfMemory(t *testing.T) {
+	testenv.Integration(t)
 	r := redistest.Start(t)
 	a := open(t, Options{Target: Target{Addr: r.Addr()}})
 	a.send("t", "now")
@@ -712,6 +722,7 @@ func TestOutOfMemory(t *testing.T) {
 
 // TestNumbersAreNew loses all that the server knew. IDs that were given out before name nothing then.
 func TestNumbersAreNew(t *testing.T) {
+	testenv.Integration(t)
 	r := redistest.Start(t)
 	a := open(t, Options{Target: Target{Addr: r.Addr()}})
 	before := a.send("t", "before", "Vqs-Delay-Seconds", "3600")
@@ -725,6 +736,7 @@ func TestNumbersAreNew(t *testing.T) {
 // TestParked lists dead letters, drops one, and makes the others deliverable again: their deliveries are counted on, and the
 // limit counts anew.
 func TestParked(t *testing.T) {
+	testenv.Integration(t)
 	r := redistest.Start(t)
 	a := open(t, Options{Target: Target{Addr: r.Addr()}, MaxDeliveries: 2, Park: true})
 	park := func(bodies ...string) {
@@ -811,6 +823,7 @@ func TestParked(t *testing.T) {
 // TestRelease ends a lease with a reason: the message comes again after the time that was asked for, and the reason is where
 // it is parked.
 func TestRelease(t *testing.T) {
+	testenv.Integration(t)
 	r := redistest.Start(t)
 	a := open(t, Options{Target: Target{Addr: r.Addr()}, MaxDeliveries: 2, Park: true})
 	a.send("t", "x")
@@ -834,6 +847,7 @@ func TestRelease(t *testing.T) {
 
 // TestTooLargeMessage sends more than a gateway takes.
 func TestTooLargeMessage(t *testing.T) {
+	testenv.Integration(t)
 	a := open(t, Options{Target: Target{Addr: redistest.Start(t).Addr()}})
 	got := a.status(413, a.call("POST", "/api/v3/topic/t", strings.Repeat("x", 1<<20+1)))
 	if !strings.Contains(got.body, "message_too_large") || !strings.Contains(got.body, "1048576") {
@@ -844,6 +858,7 @@ func TestTooLargeMessage(t *testing.T) {
 
 // TestBatch stores a batch as one, or nothing of it.
 func TestBatch(t *testing.T) {
+	testenv.Integration(t)
 	r := redistest.Start(t)
 	a := open(t, Options{Target: Target{Addr: r.Addr()}})
 	batch := func(sizes ...int) answer {
@@ -893,12 +908,9 @@ func TestBatch(t *testing.T) {
 // TestTwoGateways lets consumers of two gateways work on one group with leases that run out, and checks that no two
 // leases on one message overlap and nothing is lost.
 func TestTwoGateways(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
-	seed := uint64(time.Now().UnixNano())
-	if s := os.Getenv("TERCET_SEED"); s != "" {
-		seed, _ = strconv.ParseUint(s, 10, 64)
-	}
-	t.Logf("seed: TERCET_SEED=%d", seed)
+	seed := testenv.Seed(t)
 	r := redistest.Start(t)
 	gates := []*api{open(t, Options{Target: Target{Addr: r.Addr()}}), open(t, Options{Target: Target{Addr: r.Addr()}})}
 	const messages, consumers = 300, 8
@@ -983,6 +995,7 @@ func TestTwoGateways(t *testing.T) {
 
 // TestDueButNotPlaced asks for a delayed message whose time has come, before anybody has put it into the stream.
 func TestDueButNotPlaced(t *testing.T) {
+	testenv.Integration(t)
 	r := redistest.Start(t)
 	a := open(t, Options{Target: Target{Addr: r.Addr(), Mode: Single}})
 	id := a.send("t", "x", "Vqs-Delay-Seconds", "3600", "Vqs-Idempotency-Key", "k")

@@ -26,6 +26,7 @@ import (
 
 	"tercet.dev/tercet/compat/internal/redistest"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/server"
 )
 
@@ -270,6 +271,7 @@ func readCommand(r *bufio.Reader) ([]string, error) {
 
 // TestIAMOutage has AWS credentials fail for a time: connections that are logged in go on.
 func TestIAMOutage(t *testing.T) {
+	testenv.Integration(t)
 	s := newIAMServer(t, redistest.Start(t).Addr())
 	var out atomic.Bool
 	var asked atomic.Int64
@@ -296,6 +298,7 @@ func TestIAMOutage(t *testing.T) {
 
 // TestIAMLogin logs in with tokens, anew on live connections, and after the service refused one that was too old.
 func TestIAMLogin(t *testing.T) {
+	testenv.Integration(t)
 	s := newIAMServer(t, redistest.Start(t).Addr())
 	clock := func() time.Time { return time.Unix(s.now.Load(), 0) }
 	t.Setenv("AWS_ACCESS_KEY_ID", accessKey)

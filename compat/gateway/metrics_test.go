@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"tercet.dev/tercet/compat/internal/redistest"
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/server"
 )
 
@@ -33,6 +34,7 @@ func (a *api) metric(series string) float64 {
 
 // TestMetrics looks at /metrics after one operation of each kind.
 func TestMetrics(t *testing.T) {
+	testenv.Integration(t)
 	registry := prometheus.NewRegistry()
 	a := openServer(t, Options{Target: Target{Addr: redistest.Start(t).Addr()}, Registerer: registry}, server.Options{Registerer: registry, Gatherer: registry}, server.ContactOptions{})
 	a.send("t", "x")

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/internal/redistest"
+	"tercet.dev/tercet/internal/testenv"
 )
 
 // zoned is a server as a service with availability zones runs it: INFO tells the zone. It counts the looks it is asked for.
@@ -141,6 +142,7 @@ func copyReply(w io.Writer, r *bufio.Reader) error {
 // TestReaders has peeks answered by the replica in the gateway's zone, by another while it is away, and by the primary
 // while all are; what leases are judged by always comes from the primary.
 func TestReaders(t *testing.T) {
+	testenv.Integration(t)
 	primary := redistest.Start(t)
 	zones := []*zoned{newZoned(t, redistest.Replica(t, primary), "use1-az1"), newZoned(t, redistest.Replica(t, primary), "use1-az2")}
 	near, far := zones[1], zones[0]
@@ -190,6 +192,7 @@ func TestReaders(t *testing.T) {
 
 // TestReadersOfACluster reads from the replicas that the cluster names.
 func TestReadersOfACluster(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	shards := redistest.Cluster(t, 3)
 	_, owner, _ := shards.Owner("orders")
@@ -235,6 +238,7 @@ func TestParseReading(t *testing.T) {
 
 // TestSilentReader has nobody answer at the reader's address: whoever asks first finds out, and the primary answers everybody else meanwhile.
 func TestSilentReader(t *testing.T) {
+	testenv.Integration(t)
 	r := redistest.Start(t)
 	e := redistest.NewEndpoint(t, r.Addr())
 	a := open(t, Options{Target: Target{Addr: r.Addr(), Mode: Single}, Reading: Reading{Addrs: []string{e.Addr()}}})

@@ -6,10 +6,12 @@ import (
 
 	"tercet.dev/tercet/compat/internal/redistest"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/testenv"
 )
 
 // TestParkedAmongMany looks for one of many dead letters: no script reads the entries of the others, and the answer is there at once all the same.
 func TestParkedAmongMany(t *testing.T) {
+	testenv.Integration(t)
 	r := redistest.Start(t)
 	a := open(t, Options{Target: Target{Addr: r.Addr(), Mode: Single}})
 	keys := keysOf("t", "g")
@@ -41,6 +43,7 @@ func TestParkedAmongMany(t *testing.T) {
 
 // TestBehindOtherDeployments looks at a message, and receives it, that stands behind more of other deployments than one script passes.
 func TestBehindOtherDeployments(t *testing.T) {
+	testenv.Integration(t)
 	a := open(t, Options{Target: Target{Addr: redistest.Start(t).Addr(), Mode: Single}})
 	for range 2 {
 		a.send("t", strings.Repeat("x", 700_000), "Vqs-Deployment-Id", "old")

@@ -8,6 +8,7 @@ import (
 
 	"tercet.dev/tercet/compat/internal/redistest"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/testenv"
 )
 
 // expire ends the lives of a topic's messages, which stay where they are.
@@ -24,6 +25,7 @@ func expire(r *redistest.Server, topic string) {
 
 // TestQuietTopics has a gateway publish and stop. Another one, which nobody has asked for the topics, does what time brings.
 func TestQuietTopics(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	r := redistest.Start(t)
 	first := open(t, Options{Target: Target{Addr: r.Addr()}})
@@ -64,6 +66,7 @@ func TestQuietTopics(t *testing.T) {
 
 // TestLostTask has a gateway take tasks and never come back.
 func TestLostTask(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	r := redistest.Start(t)
 	r.Do("XADD", "t", "1-1", "tercet-expires", "1000")
@@ -79,6 +82,7 @@ func TestLostTask(t *testing.T) {
 
 // TestTasksOfOthers has a gateway meet tasks at topics that its user may not use: it leaves them to one that may.
 func TestTasksOfOthers(t *testing.T) {
+	testenv.Integration(t)
 	r := redistest.Start(t)
 	r.Do("ACL", "SETUSER", "app", "on", ">pw", "+@all", "~tercet:gateway:*", "~own", "~{own}:tercet:*")
 	own := open(t, Options{Target: Target{Addr: r.Addr(), Username: "app", Password: "pw"}})
@@ -113,6 +117,7 @@ func TestTasksOfOthers(t *testing.T) {
 
 // TestExpiredMessagesLeaveNothing has messages expire in every state that a group can have them in, and nobody receive any more.
 func TestExpiredMessagesLeaveNothing(t *testing.T) {
+	testenv.Integration(t)
 	r := redistest.Start(t)
 	a := open(t, Options{Target: Target{Addr: r.Addr()}, MaxDeliveries: 2, Park: true})
 	a.send("t", "tried", "Vqs-Deployment-Id", "old")

@@ -9,10 +9,12 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/internal/redistest"
+	"tercet.dev/tercet/internal/testenv"
 )
 
 // TestManyTopics has more topics waited for, and published to with a wait for replicas, than the gateway has connections for.
 func TestManyTopics(t *testing.T) {
+	testenv.Integration(t)
 	const topics = 6
 	r := redistest.Start(t)
 	a := open(t, Options{Target: Target{Addr: r.Addr(), Mode: Single}})
@@ -48,6 +50,7 @@ func TestManyTopics(t *testing.T) {
 
 // TestWaitingKeepsItsConnection has a consumer wait for one message after the other.
 func TestWaitingKeepsItsConnection(t *testing.T) {
+	testenv.Integration(t)
 	r := redistest.Start(t)
 	a := open(t, Options{Target: Target{Addr: r.Addr(), Mode: Single}})
 	c := r.Client()

@@ -4,6 +4,8 @@ import (
 	"math/rand/v2"
 	"strings"
 	"testing"
+
+	"tercet.dev/tercet/internal/testenv"
 )
 
 var replies = []string{
@@ -14,8 +16,7 @@ var replies = []string{
 }
 
 func TestScanner(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testenv.Seed(t)
 	rnd := rand.New(rand.NewPCG(seed, 1))
 	for range 200 {
 		var want []string

@@ -12,6 +12,7 @@ import (
 	hraft "github.com/hashicorp/raft"
 	"go.uber.org/goleak"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/wal"
 	"tercet.dev/tercet/wal/disk/sim"
 )
@@ -52,8 +53,7 @@ func openRig(t *testing.T, d *sim.Disk, change ...func(*Options)) *rig {
 }
 
 func newRig(t *testing.T, change ...func(*Options)) *rig {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testenv.Seed(t)
 	return openRig(t, sim.New(seed, sim.Options{Keep: sim.KeepNone}), change...)
 }
 
@@ -354,8 +354,7 @@ func TestPositionAfterTruncation(t *testing.T) {
 // TestDurableNeverOverstates appends, truncates and crashes at random: what Durable said before the power failed is
 // there after it, with the same content.
 func TestDurableNeverOverstates(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testenv.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	for range 30 {
 		d := sim.New(rng.Uint64(), sim.Options{Keep: sim.KeepNone})

@@ -11,6 +11,8 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	"tercet.dev/tercet/internal/testenv"
 )
 
 func encodeFrame(t testing.TB, kind Kind, flags uint8, shard uint16, request uint64, body ...[]byte) []byte {
@@ -179,7 +181,7 @@ func (c *collect) Write(p []byte) (int, error) {
 
 // TestJoinedWrites: without vectored writes, small frames share one write and nothing is lost at the seams.
 func TestJoinedWrites(t *testing.T) {
-	seed := rand.Uint64()
+	seed := testenv.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	var scratch []byte
 	for range 200 {

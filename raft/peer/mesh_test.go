@@ -14,6 +14,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"tercet.dev/tercet/internal/testenv"
 )
 
 // pair starts two nodes that know each other; b serves shard 7 with h.
@@ -346,7 +348,7 @@ func TestBadFramesCloseOneConnection(t *testing.T) {
 // TestGarbageBeforeTheHandshake: who does not begin with a handshake is told so and gets nothing else.
 func TestGarbageBeforeTheHandshake(t *testing.T) {
 	b := start(t, "n2.bb")
-	seed := rand.Uint64()
+	seed := testenv.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
 	for i := range 50 {
 		nc, err := net.Dial("tcp", b.Addr().String())

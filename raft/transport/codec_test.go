@@ -9,6 +9,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/raft/peer"
 )
 
@@ -46,7 +47,7 @@ func someAppend(rng *rand.Rand) *hraft.AppendEntriesRequest {
 }
 
 func TestAppendRoundTrip(t *testing.T) {
-	seed := rand.Uint64()
+	seed := testenv.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	for range 500 {
 		a := someAppend(rng)
@@ -74,7 +75,7 @@ func TestAppendRoundTrip(t *testing.T) {
 // TestAppendIsCutIntoFrames: raft bounds a request by count only. What exceeds a frame becomes several requests, each
 // valid by itself, which together are the original.
 func TestAppendIsCutIntoFrames(t *testing.T) {
-	seed := rand.Uint64()
+	seed := testenv.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	const limit = 1000
 	cut := 0

@@ -15,6 +15,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/wal/disk/sim"
 )
 
@@ -514,8 +515,9 @@ func TestCrashSimulation(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel() // it waits for slow disks and elections
 			total := outcome{}
+			seeds := rand.New(rand.NewPCG(testenv.Seed(t), 0))
 			for range runs {
-				p.seed, p.losses = rand.Uint64(), losses
+				p.seed, p.losses = seeds.Uint64(), losses
 				if p.membership && !campaign() {
 					p.losses = losses / 2
 				}
@@ -559,8 +561,9 @@ func TestCrashSimulationFindsTheOpenGate(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			broken := p.faults != nil || p.lyingLog
+			seeds := rand.New(rand.NewPCG(testenv.Seed(t), 0))
 			for range runs {
-				p.seed, p.losses, p.keep = rand.Uint64(), 3*p.nodes, sim.KeepNone
+				p.seed, p.losses, p.keep = seeds.Uint64(), 3*p.nodes, sim.KeepNone
 				o := simulate(t, p)
 				t.Logf("seed %d: %+v", p.seed, o)
 				if !broken && o.violation != nil {

@@ -19,6 +19,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -93,6 +94,7 @@ func control(t *testing.T, c *harness.Cluster) string {
 // TestNodeClients runs the template's sequence through valkey-glide, the work of a queue through every Node client, and a
 // kill of the leader under all of them: in either presentation, and with password and TLS.
 func TestNodeClients(t *testing.T) {
+	testenv.Integration(t)
 	harness.InstallPackages(t, "node")
 	for _, x := range []struct {
 		name, mode string
@@ -193,6 +195,7 @@ func secure(t *testing.T, opts harness.Options) (harness.Options, []string) {
 // TestRedisTools runs redis-cli and redis-benchmark of the distribution, without and with password, TLS and certificates, and
 // through a kill of the leader.
 func TestRedisTools(t *testing.T) {
+	testenv.Integration(t)
 	for _, secured := range []bool{false, true} {
 		t.Run(map[bool]string{false: "plain", true: "secured"}[secured], func(t *testing.T) {
 			opts := harness.Options{Args: []string{"--flush-allowed"}}
@@ -293,6 +296,7 @@ func killUnderCLI(t *testing.T, c *harness.Cluster) {
 // TestStrangers: whoever has no certificate, no password, the wrong one, or does not speak TLS is told so or hears nothing,
 // and does nothing.
 func TestStrangers(t *testing.T) {
+	testenv.Integration(t)
 	opts, _ := secure(t, harness.Options{Nodes: 1})
 	c := harness.Start(t, opts)
 	host, port, _ := strings.Cut(c.Nodes[0].Valkey, ":")
@@ -326,6 +330,7 @@ func TestStrangers(t *testing.T) {
 // TestUsersAreReplicated: users that are set on one node are there on the others, through the death of the leader, and
 // those that are deleted are not.
 func TestUsersAreReplicated(t *testing.T) {
+	testenv.Integration(t)
 	c := harness.Start(t, harness.Options{})
 	cli := func(n *harness.Node, args ...string) (out string) {
 		t.Helper()

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -75,6 +76,7 @@ func serveContactForm(t *testing.T, endpoint string, env ...string) string {
 // TestContactForm builds the example, clicks it through in a headless browser while the leader is killed under it, and
 // holds its three routes against what they promise.
 func TestContactForm(t *testing.T) {
+	testenv.Integration(t)
 	browser, err := exec.LookPath("chromium")
 	if err != nil {
 		t.Fatalf("this test needs Debian's chromium: %v; see `make deps`", err)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -67,6 +68,7 @@ func oneMore(length string) string {
 // campaign) has a disk that stalls, are as if one client after the other had used them: also for a read behind a write of its
 // pipeline, a read in a transaction, and one that WATCH guards.
 func TestLinearizable(t *testing.T) {
+	testenv.Integration(t)
 	c, faults := faultyCluster(t)
 	seed, begin := harness.Seed(t), time.Now()
 	var mu sync.Mutex

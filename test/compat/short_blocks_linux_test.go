@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -18,6 +19,7 @@ var pendingRow = regexp.MustCompile(`\[(\d{10,}-\d+) (\S+) \d+ \d+\]`)
 // killed and stands still. Each entry that is pending with a consumer was given to it, or the consumer knows that the outcome of
 // its last read is unknown: nothing waits for somebody who has been told that there is nothing.
 func TestShortBlocks(t *testing.T) {
+	testenv.Integration(t)
 	c, faults := faultyCluster(t)
 	control := c.Nodes[0].Valkey
 	settled(t, control, "XGROUP CREATE s g $ MKSTREAM")

@@ -12,11 +12,13 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 )
 
 // TestContactRequests runs the requests of docs/gateway.md as they stand, but for the port, against a gateway and against `tercet dev`.
 func TestContactRequests(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	root, err := harness.ModuleRoot()
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 	"tercet.dev/tercet/test/history"
 	"tercet.dev/tercet/test/workload"
@@ -18,6 +19,7 @@ import (
 // refused, with nothing stored; receives and acknowledgements go on; when space returns so do publishes, and no
 // process was restarted.
 func TestDiskFull(t *testing.T) {
+	testenv.Integration(t)
 	beside(t)
 	for _, leads := range []bool{false, true} {
 		name := "follower"
@@ -142,6 +144,7 @@ func TestDiskFull(t *testing.T) {
 // TestPowerLoss cuts the power of all three nodes at once, and of one, under load: each disk forgets what was not
 // synced (ext4, its journal included). What was acknowledged is there (S13).
 func TestPowerLoss(t *testing.T) {
+	testenv.Integration(t)
 	beside(t)
 	seed := harness.Seed(t)
 	rng := harness.Rand(seed, "power")
@@ -210,6 +213,7 @@ func confirmedBetween(load *workload.Load, from, to history.Moment) int {
 // TestFrozenDisk has the leader's disk hang for ten seconds: publishes resume elsewhere, no request hangs, and when
 // the disk goes on nothing is undone.
 func TestFrozenDisk(t *testing.T) {
+	testenv.Integration(t)
 	beside(t)
 	seed := harness.Seed(t)
 	disks := map[string]*harness.Filesystem{}

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -44,6 +45,7 @@ func startRedis(t *testing.T, args ...string) string {
 // TestGatewaySDK runs the unmodified @vercel/queue client, in its newest and its oldest version, against two gateway
 // processes in front of one real redis-server, and stops them in good order.
 func TestGatewaySDK(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel() // it mostly waits for a lease to run out
 	harness.InstallPackages(t, "sdk")
 	upstream := startRedis(t)
@@ -64,6 +66,7 @@ func TestGatewaySDK(t *testing.T) {
 
 // TestGatewayLook has `tercet gateway test` look at a server, which each of its sources may name.
 func TestGatewayLook(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	upstream, gone := startRedis(t), harness.FreeAddr(t)
 	// A gateway itself waits for somebody to answer there, and says the same in the end.
@@ -122,6 +125,7 @@ func TestGatewayLook(t *testing.T) {
 
 // TestDevUpstream runs `tercet dev` beside a real server: keys of one pattern are the cluster's, all others the server's, through every node.
 func TestDevUpstream(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	upstream := startRedis(t)
 	args, _ := devArguments(t, filepath.Join(t.TempDir(), "dev"), "-o", "json", "--upstream", upstream, "--upstream-except", "orders*")

@@ -25,6 +25,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -230,6 +231,7 @@ func serveApplication(t *testing.T, dir string, env []string, argv ...string) (b
 // TestPushSDK pushes to real applications, Next.js with handleCallback and Express with handleNodeCallback, each with
 // the unmodified client in its newest and its oldest release, which shows a token that may do no more than it needs.
 func TestPushSDK(t *testing.T) {
+	testenv.Integration(t)
 	beside(t)
 	config := filepath.Join(t.TempDir(), "tercet.yaml")
 	if err := os.WriteFile(config, fmt.Appendf(nil, `auth:

@@ -11,6 +11,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/auth"
@@ -51,6 +52,7 @@ func (r refusing) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, err
 // TestSDKRefusals (decision 27): the unmodified client takes each refusal of a send or a batch for one, and an unknown outcome
 // for a failure of the server. The answers are those of the product's server in this process.
 func TestSDKRefusals(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	harness.InstallPackages(t, "sdk")
 	node := servertest.Nodes(t, 1)[0]

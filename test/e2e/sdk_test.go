@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -19,6 +20,7 @@ var sdkReleases = []string{"@vercel/queue", "queue-oldest"}
 
 // TestSDK runs the unmodified npm package @vercel/queue against three nodes: whole, without one zone, and without a majority.
 func TestSDK(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	c, nodes := wholeSDK(t, sdkReleases[0], 68)
 	runNode(t, "large.test.mjs", 2, nodes)
@@ -38,6 +40,7 @@ func TestSDK(t *testing.T) {
 
 // TestOldestSDK does the same with the package's oldest release, which offers less.
 func TestOldestSDK(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	c, _ := wholeSDK(t, sdkReleases[1], 53)
 	c.EqualHashes()
@@ -67,6 +70,7 @@ func sdkNodes(leader *harness.Node, followers ...*harness.Node) string {
 
 // TestSDKFailover: the leader is killed while unmodified clients, the newest and the oldest, send and receive.
 func TestSDKFailover(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	harness.InstallPackages(t, "sdk")
 	c := harness.Start(t, harness.Options{Args: []string{"--virtual-clock"}})

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 	"tercet.dev/tercet/test/workload"
 )
@@ -16,6 +17,7 @@ import (
 // up while the load goes on, and is in sync again. Slow, but not silent, it then stays in sync: publishes wait for its
 // disk (decision 26).
 func TestSlowFollower(t *testing.T) {
+	testenv.Integration(t)
 	beside(t)
 	seed := harness.Seed(t)
 	disks := map[string]*harness.Filesystem{}
@@ -102,6 +104,7 @@ func TestSlowFollower(t *testing.T) {
 // TestSmallMemory: three nodes that may use 256 MiB each take more than that, in large messages and in many small ones
 // that a consumer holds and never acknowledges, and are killed by nobody but this test (decision 26).
 func TestSmallMemory(t *testing.T) {
+	testenv.Integration(t)
 	beside(t)
 	const limit = 256 << 20
 	groups := map[string]*harness.Cgroup{}

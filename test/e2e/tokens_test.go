@@ -22,6 +22,7 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -29,6 +30,7 @@ import (
 // three processes: static tokens with their scopes and limits, and tokens of an issuer whose keys the nodes fetch. The
 // unmodified @vercel/queue client presents some as well.
 func TestTokens(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	harness.InstallPackages(t, "sdk")
 	ca := newAuthority(t)

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"tercet.dev/tercet/internal/testenv"
 )
 
 // A Cgroup is a control group of its own, of version 1 or 2, for the time of the test.
@@ -55,6 +57,7 @@ func unified() bool {
 
 func newCgroup(tb testing.TB, controller string) *Cgroup {
 	tb.Helper()
+	testenv.Requires(tb, "root")
 	g := &Cgroup{tb: tb, two: unified()}
 	parent := filepath.Join(cgroupRoot, controller)
 	if g.two {

@@ -22,6 +22,8 @@ import (
 type Options struct {
 	// Nodes is their number (default 3), in zones a, b, c…
 	Nodes int
+	// Binary is the program that the nodes start with (default: the one under test).
+	Binary string
 	// Args are further arguments of every `tercet server`.
 	Args []string
 	// NodeArgs returns further arguments of one node; nil for none.
@@ -45,9 +47,8 @@ type Cluster struct {
 	Dir   string
 	Nodes []*Node
 
-	opts   Options
-	binary string
-	http   *http.Client
+	opts Options
+	http *http.Client
 }
 
 // A Node is one member: a data directory, addresses, and at most one process at a time.
@@ -57,6 +58,8 @@ type Node struct {
 	Data, Log string
 	// HTTP, Peer and Valkey are its addresses, host:port.
 	HTTP, Peer, Valkey string
+	// Binary is the program that the next Start runs. Change it to upgrade or downgrade the node.
+	Binary string
 
 	c  *Cluster
 	mu sync.Mutex
@@ -104,6 +107,9 @@ func New(tb testing.TB, opts Options) *Cluster {
 	if opts.Nodes == 0 {
 		opts.Nodes = 3
 	}
+	if opts.Binary == "" {
+		opts.Binary = Binary(tb)
+	}
 	dir, err := os.MkdirTemp("", "tercet-"+strings.Map(fileName, tb.Name())+"-")
 	if err != nil {
 		tb.Fatal(err)
@@ -112,7 +118,7 @@ func New(tb testing.TB, opts Options) *Cluster {
 	if opts.TLS != nil {
 		transport.TLSClientConfig = opts.TLS.Client
 	}
-	c := &Cluster{TB: tb, Dir: dir, opts: opts, binary: Binary(tb), http: &http.Client{Transport: transport}}
+	c := &Cluster{TB: tb, Dir: dir, opts: opts, http: &http.Client{Transport: transport}}
 	// Registered before any process's own clean-up, so it runs after them.
 	tb.Cleanup(func() {
 		c.scanLogs()
@@ -133,7 +139,7 @@ func New(tb testing.TB, opts Options) *Cluster {
 			ID: id, Zone: string(rune('a' + i)),
 			Data: filepath.Join(dir, id), Log: filepath.Join(dir, id+".log"),
 			HTTP: FreeAddr(tb), Peer: FreeAddr(tb), Valkey: FreeAddr(tb),
-			c: c,
+			Binary: opts.Binary, c: c,
 		}
 		if opts.DataDir != nil {
 			n.Data = opts.DataDir(id)
@@ -253,7 +259,7 @@ func (n *Node) StartWith(args ...string) {
 	if n.c.opts.Wrap != nil {
 		argv = append(argv, n.c.opts.Wrap(n.ID)...)
 	}
-	argv = append(append(argv, n.c.binary), n.Arguments()...)
+	argv = append(append(argv, n.Binary), n.Arguments()...)
 	n.proc = StartProcess(n.c.TB, n.Log, n.c.Dir, nil, append(argv, args...)...)
 	n.paused = false
 }

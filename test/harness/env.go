@@ -3,16 +3,15 @@ package harness
 import (
 	"math/rand/v2"
 	"os"
-	"strconv"
 	"testing"
 	"time"
+
+	"tercet.dev/tercet/internal/testenv"
 )
 
 // Campaign reports whether the full counts of faults, lines and bytes are asked for (TERCET_CAMPAIGN=1, or
 // TERCET_TEST_ALL=1 as `make test-all` sets it). Without it a fixed sample runs.
-func Campaign() bool {
-	return os.Getenv("TERCET_CAMPAIGN") == "1" || os.Getenv("TERCET_TEST_ALL") == "1"
-}
+func Campaign() bool { return testenv.Campaign() }
 
 // Scale returns sample in an ordinary run and full in a campaign.
 func Scale[T any](sample, full T) T {
@@ -22,19 +21,11 @@ func Scale[T any](sample, full T) T {
 	return sample
 }
 
-// Seed returns the seed of this test and logs it. It is random unless TERCET_SEED is set, which repeats the
-// choices of an earlier run (not its schedule: the processes are real).
+// Seed returns the seed of this test and logs it, see [testenv.Seed]. A seed fixes a test's choices but not its
+// schedule, because the processes are real.
 func Seed(tb testing.TB) uint64 {
 	tb.Helper()
-	seed := rand.Uint64()
-	if s := os.Getenv("TERCET_SEED"); s != "" {
-		var err error
-		if seed, err = strconv.ParseUint(s, 10, 64); err != nil {
-			tb.Fatalf("TERCET_SEED: %v", err)
-		}
-	}
-	tb.Logf("seed: TERCET_SEED=%d go test ./test/... -run '^%s$' -count=1 -v", seed, tb.Name())
-	return seed
+	return testenv.Seed(tb)
 }
 
 // Rand returns a source of choices for the named part of a test, independent of the other parts.

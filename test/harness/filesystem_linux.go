@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"tercet.dev/tercet/internal/testenv"
 )
 
 // A Filesystem is a small file system of its own, whose disk can fill up, hang, and lose power.
@@ -55,6 +57,7 @@ func MountSmall(tb testing.TB, bytes int64) *Filesystem {
 
 func newFilesystem(tb testing.TB) *Filesystem {
 	tb.Helper()
+	testenv.Requires(tb, "root")
 	if os.Geteuid() != 0 && exec.Command("sudo", "-n", "true").Run() != nil {
 		tb.Fatal("this test mounts a file system: run it as root, or let sudo work without a password")
 	}

@@ -5,10 +5,13 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"tercet.dev/tercet/internal/testenv"
 )
 
 // TestPowerCut shows that the fault is what it says: synced bytes are there afterwards, others are not.
 func TestPowerCut(t *testing.T) {
+	testenv.Integration(t)
 	fs := MountExt4(t, 32<<20)
 	write := func(name string, sync bool) {
 		f, err := os.Create(filepath.Join(fs.Dir, name))
@@ -38,6 +41,7 @@ func TestPowerCut(t *testing.T) {
 }
 
 func TestFill(t *testing.T) {
+	testenv.Integration(t)
 	fs := MountSmall(t, 64<<20)
 	before := fs.Free()
 	giveBack := fs.Fill(8 << 20)

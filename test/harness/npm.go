@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"sync"
 	"testing"
+
+	"tercet.dev/tercet/internal/testenv"
 )
 
 // installing is held by the test that looks after a folder's packages: others need the same ones.
@@ -15,6 +17,7 @@ var installing sync.Mutex
 // InstallPackages installs the Node packages that a folder's lock file names, unless they are installed.
 func InstallPackages(tb testing.TB, dir string) {
 	tb.Helper()
+	testenv.Requires(tb, "Node.js")
 	for _, name := range []string{"node", "npm"} {
 		if _, err := exec.LookPath(name); err != nil {
 			tb.Fatalf("this test needs Node.js >= 20.9 with npm: %v; see `make deps`", err)

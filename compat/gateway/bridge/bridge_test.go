@@ -21,6 +21,7 @@ import (
 
 	"tercet.dev/tercet/compat/gateway"
 	"tercet.dev/tercet/compat/internal/redistest"
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -48,11 +49,7 @@ func target(s *redistest.Server) gateway.Target {
 }
 
 func seed(t *testing.T) *rand.Rand {
-	n := uint64(time.Now().UnixNano())
-	if s := os.Getenv("TERCET_SEED"); s != "" {
-		n, _ = strconv.ParseUint(s, 10, 64)
-	}
-	t.Logf("seed: TERCET_SEED=%d", n)
+	n := testenv.Seed(t)
 	return rand.New(rand.NewPCG(n, 0))
 }
 
@@ -87,6 +84,7 @@ func equal(t *testing.T, b *Bridge, entries int64) {
 }
 
 func TestBackfillAndWayBack(t *testing.T) {
+	testenv.Integration(t)
 	from, to := redistest.Start(t), redistest.Start(t)
 	source, copied := from.Client(), to.Client()
 	fill(t, source, "orders", 0, 12345)
@@ -171,6 +169,7 @@ func copyOrders(t *testing.T, from, to *redistest.Server, n int) *Bridge {
 
 // TestVerifyFinds shows that the comparison sees what differs.
 func TestVerifyFinds(t *testing.T) {
+	testenv.Integration(t)
 	from, to := redistest.Start(t), redistest.Start(t)
 	b := copyOrders(t, from, to, 3000)
 	equal(t, b, 3000)
@@ -216,6 +215,7 @@ func TestVerifyFinds(t *testing.T) {
 
 // TestForeignAmongCopied adds an entry to the copy while a bridge is away. That the source has deleted a later one since does not hide it.
 func TestForeignAmongCopied(t *testing.T) {
+	testenv.Integration(t)
 	from, to := redistest.Start(t), redistest.Start(t)
 	from.Do("XADD", "orders", "10-1", "n", "1")
 	b, err := Open(t.Context(), Options{From: target(from), To: target(to), Stream: "orders"})
@@ -242,6 +242,7 @@ func TestForeignAmongCopied(t *testing.T) {
 // TestBusySource copies from a source that has something new whenever it is asked: the copy is complete once it has what was there at the
 // beginning, and groups are carried along meanwhile.
 func TestBusySource(t *testing.T) {
+	testenv.Integration(t)
 	from, to := redistest.Start(t), redistest.Start(t)
 	source := from.Client()
 	fill(t, source, "orders", 0, 500)
@@ -283,6 +284,7 @@ func TestBusySource(t *testing.T) {
 
 // TestForeign shows that an entry of the copy that the source never had is a difference.
 func TestForeign(t *testing.T) {
+	testenv.Integration(t)
 	from, to := redistest.Start(t), redistest.Start(t)
 	from.Do("XADD", "orders", "10-1", "n", "1")
 	from.Do("XADD", "orders", "20-1", "n", "2")
@@ -301,6 +303,7 @@ func TestForeign(t *testing.T) {
 
 // TestDeletedCopy deletes a copy to begin anew, as is told where it holds foreign entries. The record beside it does not count then.
 func TestDeletedCopy(t *testing.T) {
+	testenv.Integration(t)
 	from, to := redistest.Start(t), redistest.Start(t)
 	fill(t, from.Client(), "orders", 0, 100)
 	fill(t, from.Client(), "one", 0, 1)
@@ -325,6 +328,7 @@ func TestDeletedCopy(t *testing.T) {
 
 // TestNewer has a producer go on after the last run of a migration.
 func TestNewer(t *testing.T) {
+	testenv.Integration(t)
 	from, to := redistest.Start(t), redistest.Start(t)
 	b := copyOrders(t, from, to, 10)
 	late := ""
@@ -338,6 +342,7 @@ func TestNewer(t *testing.T) {
 
 // TestKilledAfterRefusal ends a bridge between a transaction whose entry was refused and the one that takes its record back.
 func TestKilledAfterRefusal(t *testing.T) {
+	testenv.Integration(t)
 	from, to := redistest.Start(t), redistest.Start(t)
 	open := func() *Bridge {
 		t.Helper()
@@ -370,6 +375,7 @@ func TestKilledAfterRefusal(t *testing.T) {
 
 // TestKilled kills the bridge process again and again while the source grows: the copy has every entry once.
 func TestKilled(t *testing.T) {
+	testenv.Integration(t)
 	rnd := seed(t)
 	total, kills := harness.Scale(20_000, 1_000_000), harness.Scale(8, 40)
 	from, to := redistest.Start(t), redistest.Start(t)
@@ -426,6 +432,7 @@ func TestKilled(t *testing.T) {
 
 // TestTwoBridges lets two bridges write one copy: one of them gives up, and the copy is right.
 func TestTwoBridges(t *testing.T) {
+	testenv.Integration(t)
 	from, to := redistest.Start(t), redistest.Start(t)
 	fill(t, from.Client(), "orders", 0, 20_000)
 	results := make(chan error, 2)
@@ -465,6 +472,7 @@ func TestTwoBridges(t *testing.T) {
 
 // TestGroupsElsewhere has a bridge that carries nothing but groups meet a record that a failover took back, and then one that another bridge wrote.
 func TestGroupsElsewhere(t *testing.T) {
+	testenv.Integration(t)
 	from, to := redistest.Start(t), redistest.Start(t)
 	fill(t, from.Client(), "orders", 0, 10)
 	from.Do("XGROUP", "CREATE", "orders", "billing", "0")
@@ -593,6 +601,7 @@ func (c *cutting) ended(t *testing.T, b *Bridge, err error) {
 
 // TestLostAnswers loses the answers of transactions that happened: the record tells, and nothing is copied twice.
 func TestLostAnswers(t *testing.T) {
+	testenv.Integration(t)
 	from, to := redistest.Start(t), redistest.Start(t)
 	fill(t, from.Client(), "orders", 0, 3000)
 	c, front := startCutting(t, to, func() {}, nil)
@@ -610,6 +619,7 @@ func TestLostAnswers(t *testing.T) {
 
 // TestLostRefusals loses the answers of transactions whose last entry was refused.
 func TestLostRefusals(t *testing.T) {
+	testenv.Integration(t)
 	from, to := redistest.Start(t), redistest.Start(t)
 	fill(t, from.Client(), "orders", 0, 3000)
 	last := regexp.MustCompile(`(?s).*XADD\r\n\$6\r\norders\r\n\$\d+\r\n1`)
@@ -636,6 +646,7 @@ func TestLostRefusals(t *testing.T) {
 // TestInterrupted ends a run in the middle of a transaction that happens, as a migration that is told to finish does. The
 // next run goes on behind it: it is not taken for another bridge's.
 func TestInterrupted(t *testing.T) {
+	testenv.Integration(t)
 	from, to := redistest.Start(t), redistest.Start(t)
 	fill(t, from.Client(), "orders", 0, 3000)
 	var stop atomic.Pointer[context.CancelFunc]

@@ -21,6 +21,7 @@ import (
 	"tercet.dev/tercet/compat/gateway"
 	"tercet.dev/tercet/compat/internal/redistest"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -337,6 +338,7 @@ func once(t *testing.T, confirmed map[string]bool, found map[string]int) {
 // TestRedisToCluster copies from a real server to three Tercet processes while the bridge, the leader and the source's
 // primary are killed: what the source confirmed is there once, and the group is where it is at the source.
 func TestRedisToCluster(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	rnd := seed(t)
 	total := harness.Scale(20_000, 1_000_000)
@@ -383,6 +385,7 @@ func TestRedisToCluster(t *testing.T) {
 // TestClusterToRedis copies from three Tercet processes to a real server while the bridge, the leader and the receiving
 // primary are killed. The replica that is promoted may lack the end of the copy: the bridge copies it again.
 func TestClusterToRedis(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	rnd := seed(t)
 	total := harness.Scale(20_000, 1_000_000)
@@ -553,6 +556,7 @@ func (b *lockedBuffer) String() string {
 // TestMigrateAndBack moves a stream under load to three Tercet processes, and back, and forth once more: at each switch all
 // entries are on the other side, and the group goes on where it was.
 func TestMigrateAndBack(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	cluster := harness.Start(t, harness.Options{})
 	server := redistest.Start(t)
@@ -588,6 +592,7 @@ func TestMigrateAndBack(t *testing.T) {
 
 // TestTooLarge copies an entry that the cluster does not take: the copy ends right before it, and says so each time.
 func TestTooLarge(t *testing.T) {
+	testenv.Integration(t)
 	cluster := harness.Start(t, harness.Options{})
 	server := redistest.Start(t)
 	c := server.Client()
@@ -622,6 +627,7 @@ func TestTooLarge(t *testing.T) {
 // TestShortAnswers copies from a cluster, which gives fewer entries than it was asked for where they are large among small ones:
 // the copy is not complete before there are no more.
 func TestShortAnswers(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	cluster, server := harness.Start(t, harness.Options{}), redistest.Start(t)
 	source := reach(t, nodes(cluster))
@@ -654,6 +660,7 @@ func TestShortAnswers(t *testing.T) {
 // TestUnchangedPosition carries a change of a group out although nothing else in the record changes and the connection is
 // new: the record of the transaction before must not be taken for its own.
 func TestUnchangedPosition(t *testing.T) {
+	testenv.Integration(t)
 	from, to := redistest.Start(t), redistest.Start(t)
 	fill(t, from.Client(), "orders", 0, 10)
 	from.Do("XGROUP", "CREATE", "orders", "billing", "0")
@@ -678,6 +685,7 @@ func TestUnchangedPosition(t *testing.T) {
 
 // TestGroupTakenOver lets a consumer at the receiving side read from a group: the bridge leaves it alone from then on.
 func TestGroupTakenOver(t *testing.T) {
+	testenv.Integration(t)
 	from, to := redistest.Start(t), redistest.Start(t)
 	fill(t, from.Client(), "orders", 0, 10)
 	from.Do("XGROUP", "CREATE", "orders", "billing", "0")
@@ -704,6 +712,7 @@ func TestGroupTakenOver(t *testing.T) {
 // TestSourceWentBack loses entries at the source that had been copied: they stay, and what comes after them is copied. An
 // entry that the source puts before them cannot be, and is not passed over.
 func TestSourceWentBack(t *testing.T) {
+	testenv.Integration(t)
 	from, to := redistest.Start(t), redistest.Start(t)
 	for i := range 5 {
 		from.Do("XADD", "orders", fmt.Sprintf("%d-1", 10*(i+1)), "n", strconv.Itoa(i))
@@ -740,6 +749,7 @@ func TestSourceWentBack(t *testing.T) {
 
 // TestNothingThere copies a stream that does not exist: it is said, and is no difference.
 func TestNothingThere(t *testing.T) {
+	testenv.Integration(t)
 	from, to := redistest.Start(t), redistest.Start(t)
 	var log strings.Builder
 	b, err := Open(t.Context(), Options{From: target(from), To: target(to), Stream: "ordres", Logger: hclog.New(&hclog.LoggerOptions{Output: &log})})
@@ -757,6 +767,7 @@ func TestNothingThere(t *testing.T) {
 
 // TestRefusedInTheMiddle lets an entry be refused while those around it are taken: what follows it is taken back.
 func TestRefusedInTheMiddle(t *testing.T) {
+	testenv.Integration(t)
 	from, to := redistest.Start(t), redistest.Start(t)
 	b := copyOrders(t, from, to, 100)
 	at := b.Place
@@ -778,6 +789,7 @@ func TestRefusedInTheMiddle(t *testing.T) {
 
 // TestRefusedIsKept: an entry that the receiving side refuses because it has that one already is somebody's, and stays.
 func TestRefusedIsKept(t *testing.T) {
+	testenv.Integration(t)
 	from, to := redistest.Start(t), redistest.Start(t)
 	b := copyOrders(t, from, to, 100)
 	es := []entry{{to.Do("XADD", "orders", "*", "n", "theirs"), []string{"n", "ours"}}, {to.Do("XADD", "orders", "*", "n", "theirs"), []string{"n", "ours"}}}
@@ -792,6 +804,7 @@ func TestRefusedIsKept(t *testing.T) {
 // TestOntoItself bridges a stream to where it is already: by another name of its server, and through a node that passes its key on to that server.
 // The stream and its groups are left alone.
 func TestOntoItself(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	server := redistest.Start(t)
 	fill(t, server.Client(), "orders", 0, 10)

@@ -14,6 +14,7 @@ import (
 	"tercet.dev/tercet/compat/gateway"
 	"tercet.dev/tercet/compat/internal/redistest"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -104,6 +105,7 @@ func carry(t *testing.T, from, to gateway.Target, stream string, delayed int) {
 // TestQueueMessages moves a topic from a gateway's server to a cluster, and back: messages stay messages, leased ones are given
 // out again with their numbers of deliveries, acknowledged ones are not, and delayed ones come when they are due.
 func TestQueueMessages(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	cluster, server := harness.Start(t, harness.Options{Args: []string{"--virtual-clock"}}), redistest.Start(t)
 	to, err := gateway.ParseTarget(nodes(cluster), "")
@@ -166,6 +168,7 @@ func TestQueueMessages(t *testing.T) {
 // TestDelayedInterrupted ends a bridge between the two halves of a move, and has others finish it, before and after the messages have come
 // into the copy by themselves: each is there once.
 func TestDelayedInterrupted(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	cluster, server := harness.Start(t, harness.Options{Args: []string{"--virtual-clock"}}), redistest.Start(t)
 	to, err := gateway.ParseTarget(nodes(cluster), "")
@@ -219,6 +222,7 @@ func TestDelayedInterrupted(t *testing.T) {
 
 // TestLeftBehind: what is not carried along as it is, is said.
 func TestLeftBehind(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	cluster, server := harness.Start(t, harness.Options{}), redistest.Start(t)
 	c := cluster.Leader().NewClient()
@@ -263,6 +267,7 @@ func TestLeftBehind(t *testing.T) {
 
 // TestHighestCount: an entry that nobody is to be given, since it does harm, is carried along with its count.
 func TestHighestCount(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	from, to := redistest.Start(t), redistest.Start(t)
 	from.Do("XADD", "orders", "1-1", "n", "1")
@@ -297,6 +302,7 @@ func TestLargeMessage(t *testing.T) {
 
 // TestForDeployment: a message for one deployment would be for all at the cluster, so it is refused unless that is wanted.
 func TestForDeployment(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	cluster, server := harness.Start(t, harness.Options{}), redistest.Start(t)
 	server.Do("XADD", "orders", "1-1", "n", "1")

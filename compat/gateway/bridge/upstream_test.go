@@ -15,6 +15,7 @@ import (
 
 	"tercet.dev/tercet/compat/gateway"
 	"tercet.dev/tercet/compat/internal/redistest"
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -27,6 +28,7 @@ func hasty(t *testing.T) context.Context {
 
 // TestRefusedForGood: what a server refuses for good ends the bridge, with the server's words; it does not repeat it.
 func TestRefusedForGood(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	from := redistest.Start(t)
 	fill(t, from.Client(), "orders", 0, 10)
@@ -60,6 +62,7 @@ func TestRefusedForGood(t *testing.T) {
 
 // TestPassing: what a server says about the moment does not end a bridge.
 func TestPassing(t *testing.T) {
+	testenv.Integration(t)
 	c := redistest.Start(t).Client()
 	for text, want := range map[string]bool{
 		"ERR outcome unknown, retry with IDMP":                  false,
@@ -90,6 +93,7 @@ func asBridge(t *testing.T, at gateway.Target, do func(...string) string, more .
 
 // TestHashTag copies a stream whose name has a hash tag, as a user who may use no keys but those with that tag.
 func TestHashTag(t *testing.T) {
+	testenv.Integration(t)
 	const stream = "{orders}:events"
 	from, to := redistest.Start(t), redistest.Start(t)
 	fill(t, from.Client(), stream, 0, 10)
@@ -106,6 +110,7 @@ func TestHashTag(t *testing.T) {
 
 // TestMovingSlots copies between two clusters of real servers, by TLS as a user of its own, while the slots of both streams move.
 func TestMovingSlots(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	var sides [2]redistest.Shards
 	var targets [2]gateway.Target
@@ -175,6 +180,7 @@ func TestMovingSlots(t *testing.T) {
 
 // TestCredentials copies, as a process, to a server that asks for a client's certificate and a password.
 func TestCredentials(t *testing.T) {
+	testenv.Integration(t)
 	from, dir := redistest.Start(t), t.TempDir()
 	fill(t, from.Client(), "orders", 0, 10)
 	ca, cert, key := redistest.Certificates(t)
@@ -195,6 +201,7 @@ func TestCredentials(t *testing.T) {
 
 // TestLargeBehindSmall: the source closes a connection that asks for more at once than the bridge should have to hold.
 func TestLargeBehindSmall(t *testing.T) {
+	testenv.Integration(t)
 	from, to := redistest.Start(t), redistest.Start(t)
 	fill(t, from.Client(), "orders", 0, 2500)
 	from.Do("EVAL", "for _ = 1, 500 do redis.call('XADD', KEYS[1], '*', 'n', string.rep('x', 30000)) end", "1", "orders")
@@ -212,6 +219,7 @@ func TestLargeBehindSmall(t *testing.T) {
 
 // TestLagOfTrimmed: the source's length says nothing about what is missing once the source was trimmed, and what was trimmed too early is counted.
 func TestLagOfTrimmed(t *testing.T) {
+	testenv.Integration(t)
 	from, to := redistest.Start(t), redistest.Start(t)
 	add := func(first, n int) {
 		for i := first; i < first+n; i++ {
@@ -257,6 +265,7 @@ func TestLagOfTrimmed(t *testing.T) {
 
 // TestSecureClusterToTercet copies from a real cluster, by TLS as a user of its own, to three Tercet processes.
 func TestSecureClusterToTercet(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	shards, ca := redistest.TLSCluster(t, 3)
 	from, err := gateway.ParseTarget("rediss://localhost:"+strconv.Itoa(shards[0].TLSPort), ca)
@@ -290,6 +299,7 @@ func TestSecureClusterToTercet(t *testing.T) {
 
 // TestWriterLetsGo: a connection that writes all the time is given up before the login on it ends.
 func TestWriterLetsGo(t *testing.T) {
+	testenv.Integration(t)
 	r := redistest.Start(t)
 	client, err := valkey.NewClient(valkey.ClientOption{InitAddress: []string{r.Addr()}, ForceSingleClient: true})
 	if err != nil {

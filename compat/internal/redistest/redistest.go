@@ -14,6 +14,7 @@ import (
 	"github.com/valkey-io/valkey-go"
 
 	"tercet.dev/tercet/internal/freeport"
+	"tercet.dev/tercet/internal/testenv"
 )
 
 // Server is a real redis-server.
@@ -66,6 +67,7 @@ func (r *Server) Addr() string { return fmt.Sprintf("127.0.0.1:%d", r.Port) }
 // Run starts the server and waits until it answers.
 func (r *Server) Run() {
 	r.t.Helper()
+	testenv.Requires(r.t, "redis-server")
 	path, err := exec.LookPath("redis-server")
 	if err != nil {
 		r.t.Fatal("redis-server is needed: apt-get install redis-server")
