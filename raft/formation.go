@@ -125,7 +125,7 @@ func (n *Node) introduce(_ context.Context, from peer.Remote, body []byte) ([]by
 		switch {
 		case id == q.ID:
 			// Who joins asks no more once it is told so, and what has not been committed may never be.
-			a.Admitted = q.Want == "found" || slices.ContainsFunc(n.eng.Members(), func(m engine.Member) bool { return m.ID == id })
+			a.Admitted = q.Want == "found" || n.isAppliedMember(id)
 		case nameOf(id) == nameOf(q.ID):
 			a.Known = id
 		case string(s.Address) == q.Addr:

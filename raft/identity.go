@@ -44,8 +44,8 @@ type identity struct {
 	// Joins says that the node has asked a cluster for admission. It may be a member already that was sent nothing yet: so it
 	// does not found a cluster alone, nor after others have.
 	Joins bool `json:"joins,omitempty"`
-	// Previous is the cluster that the state may still speak of after Recover, until the entry that renames it
-	// has been applied.
+	// Previous is an earlier ID of the cluster. It is set while the state has not reached the entry that renames it to
+	// Cluster: after Recover, and on a node that joins a recovered cluster.
 	Previous string `json:"previous,omitempty"`
 }
 

@@ -493,14 +493,7 @@ func (n *Node) recoverState() error {
 		n.log.Info("replayed the log", "from", first+1, "through", through)
 	}
 	n.sinceSync()
-	if have := n.eng.ClusterID(); have != "" && have != n.dir.id.Previous {
-		if known := n.dir.id.Cluster; known != "" && known != have {
-			return &StartError{Kind: ErrForeign, Message: fmt.Sprintf("%s holds the state of cluster %s and the identity of cluster %s", n.cfg.Dir, have, known),
-				Remedy: replaceRemedy(n.cfg.Name)}
-		}
-		n.foundedAs(have)
-	}
-	return nil
+	return n.checkClusterID()
 }
 
 // recoveredClock makes a clock that goes on from what this node has: what it holds was received when its process
@@ -732,27 +725,6 @@ func (n *Node) load(kind engine.Kind, r *engine.Result) error {
 // Load fills the contents of deliveries that were asked for without them. An error is errs.MessageNotFound when one of
 // them has expired meanwhile (Delivery.Gone).
 func (n *Node) Load(ds []engine.Delivery) error { return n.eng.Load(ds) }
-
-// foundedAs notes the cluster's id, once it is known from the replicated state.
-func (n *Node) foundedAs(id string) {
-	n.clusterID.Store(&id)
-	n.mesh.SetCluster(id)
-	if n.dir.id.Cluster == id && n.dir.id.Previous == "" {
-		return
-	}
-	if n.dir.id.Previous != "" {
-		// After a power loss the state may be that of the last checkpoint, and the identity has to fit it.
-		if _, err := n.eng.Checkpoint(); err != nil {
-			n.fatal(fmt.Errorf("checkpoint: %w", err))
-			return
-		}
-	}
-	ident := n.dir.id
-	ident.Cluster, ident.Previous = id, ""
-	if err := n.dir.setIdentity(ident); err != nil {
-		n.fatal(fmt.Errorf("writing %s: %w", identityName, err))
-	}
-}
 
 func (n *Node) now() time.Time { return time.Now() }
 

@@ -118,7 +118,7 @@ func recoverDir(files disk.FS, store vfs.FS, dir string, force bool) (report Rec
 		return report, nil
 	}
 	next := d.id
-	if next.Previous == "" { // else this is repeated, and the state has yet to take on the id that was drawn
+	if next.Previous == "" || len(report.Lost) > 0 { // else this is a repetition, and the ID drawn before is still unused
 		var b [16]byte
 		_, _ = rand.Read(b[:]) // never fails, by its contract
 		next.Previous, next.Cluster = next.Cluster, hex.EncodeToString(b[:])

@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"bytes"
 	"errors"
 	"io/fs"
 	"os"
@@ -261,5 +262,76 @@ func TestConfigChecks(t *testing.T) {
 	}
 	if _, err := ParseDurability("some"); err == nil {
 		t.Error("durability some: accepted")
+	}
+}
+
+// recoverAndJoin makes n1 a recovered cluster whose log still begins with the old cluster's bootstrap, and adds n2, which
+// replays that log in several batches. It returns the old and the new cluster ID.
+func recoverAndJoin(t *testing.T) (c *cluster, before, after string) {
+	t.Helper()
+	c = newCluster(t, func(cfg *Config) { cfg.Peers = nil })
+	c.start("n1")
+	c.leader()
+	for range 200 {
+		must(t, c.node("n1"), Proposal{Command: publishCommand("a", "x")})
+	}
+	before = c.node("n1").Status().ClusterID
+	c.stop("n1")
+	report, err := Recover(c.dirs["n1"], true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.start("n1")
+	c.leader()
+	c.members(c.node("n1").AddMember, "n2")
+	cfg := c.configOf("n2")
+	cfg.Join = []string{c.addrs["n1"]}
+	if err := c.startWith(cfg); err != nil {
+		t.Fatal(err)
+	}
+	c.inSync(2)
+	return c, before, report.ClusterID
+}
+
+// restartsAs restarts n2 and checks that it is a working member of the cluster with this ID.
+func restartsAs(t *testing.T, c *cluster, id string) {
+	t.Helper()
+	c.start("n2")
+	c.allZones(c.node("n2"), 2)
+	if got := c.node("n2").Status().ClusterID; got != id {
+		t.Errorf("n2 is in cluster %s, want %s", got, id)
+	}
+	c.agree()
+	c.stop("n2")
+}
+
+func TestNodeThatJoinedARecoveredClusterRestarts(t *testing.T) {
+	c, _, after := recoverAndJoin(t)
+	if got := c.node("n2").Status().ClusterID; got != after {
+		t.Errorf("n2 joined cluster %s, want %s", got, after)
+	}
+	c.stop("n2")
+	restartsAs(t, c, after)
+}
+
+// Earlier releases left the old cluster's ID in node.json of such a node.
+func TestStaleClusterIDIsCorrected(t *testing.T) {
+	c, before, after := recoverAndJoin(t)
+	c.stop("n2")
+	file := filepath.Join(c.dirs["n2"], identityName)
+	good, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	stale := bytes.ReplaceAll(good, []byte(after), []byte(before))
+	if bytes.Equal(stale, good) {
+		t.Fatalf("%s does not name cluster %s: %s", identityName, after, good)
+	}
+	if err := os.WriteFile(file, stale, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	restartsAs(t, c, after)
+	if now, err := os.ReadFile(file); err != nil || !bytes.Equal(now, good) {
+		t.Errorf("%s holds %s (%v), want %s", identityName, now, err, good)
 	}
 }

@@ -1,0 +1,76 @@
+package raft
+
+import (
+	"fmt"
+	"slices"
+
+	"tercet.dev/tercet/engine"
+)
+
+// A log holds one cluster ID from its bootstrap and one more for each recovery. A node that replays it from the start
+// passes through all of them, so the first ID in its state need not be that of its cluster. The ID that counts is the
+// one in node.json, or for a joining node the one it was told on admission.
+
+// checkClusterID compares the replayed state with node.json at start.
+func (n *Node) checkClusterID() error {
+	have, ident := n.eng.ClusterID(), n.dir.id
+	switch {
+	case ident.Joins && ident.Cluster == "":
+		// It asks for admission again, and learns the ID then.
+	case have == "" || ident.Cluster == "" || ident.Previous != "" || have == ident.Cluster:
+		n.followClusterID()
+	case n.isAppliedMember(n.id):
+		// Earlier releases wrote the first ID that a joining node replayed. The state lists this directory's random
+		// incarnation, so it is this node's, and it has passed the node's admission, so its ID is the current one.
+		n.log.Warn("correcting the cluster ID in "+identityName, "from", ident.Cluster, "to", have)
+		n.adoptClusterID(have)
+	default:
+		return &StartError{Kind: ErrForeign, Remedy: replaceRemedy(n.cfg.Name),
+			Message: fmt.Sprintf("%s holds the state of cluster %s and the identity of cluster %s", n.cfg.Dir, have, ident.Cluster)}
+	}
+	return nil
+}
+
+// followClusterID adopts the ID of the applied state if it is the expected one. Otherwise it records in node.json that
+// the state is still that of an earlier cluster.
+func (n *Node) followClusterID() {
+	have, want := n.eng.ClusterID(), n.mesh.Cluster()
+	switch {
+	case have == "":
+	case want == "" || want == have:
+		n.adoptClusterID(have)
+	case n.dir.id.Previous == "":
+		n.saveClusterID(want, have)
+	}
+}
+
+// adoptClusterID makes id, which the applied state holds, the node's cluster ID.
+func (n *Node) adoptClusterID(id string) {
+	n.clusterID.Store(&id)
+	n.mesh.SetCluster(id)
+	ident := n.dir.id
+	if ident.Cluster == id && ident.Previous == "" {
+		return
+	}
+	if ident.Previous != "" || ident.Joins {
+		// A power loss may take the state back to the last checkpoint, which must not hold an earlier ID then.
+		if _, err := n.eng.Checkpoint(); err != nil {
+			n.fatal(fmt.Errorf("checkpoint: %w", err))
+			return
+		}
+	}
+	n.saveClusterID(id, "")
+}
+
+func (n *Node) saveClusterID(id, previous string) {
+	ident := n.dir.id
+	ident.Cluster, ident.Previous = id, previous
+	if err := n.dir.setIdentity(ident); err != nil {
+		n.fatal(fmt.Errorf("writing %s: %w", identityName, err))
+	}
+}
+
+// isAppliedMember reports whether the last applied configuration lists id.
+func (n *Node) isAppliedMember(id engine.NodeID) bool {
+	return slices.ContainsFunc(n.eng.Members(), func(m engine.Member) bool { return m.ID == id })
+}
