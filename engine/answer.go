@@ -2,7 +2,6 @@ package engine
 
 import (
 	"encoding/binary"
-	"math"
 	"slices"
 	"sort"
 
@@ -289,14 +288,7 @@ func (e *Engine) peek(t *topic, g *group, deployed string, limit int, now int64)
 	if g == nil || g.paused() || len(a.Messages) == limit {
 		return a, sizes, nil
 	}
-	var due []timer
-	g.each(func(off uint64, l *lease) {
-		if v, ok := g.view(off, l, now); ok && !v.idle() && v.due() <= now && !t.removed(off) && (dep == 0 && !g.excluded(l.dep) || dep != 0 && l.dep == dep) {
-			due = append(due, timer{l.due(), off})
-		}
-	})
-	sort.Slice(due, func(i, j int) bool { return due[i].before(due[j]) })
-	for _, x := range due[:min(len(due), limit-len(a.Messages))] {
+	for _, x := range g.dueRetries(dep, limit-len(a.Messages), now) {
 		l := g.find(x.off)
 		b, i, err := e.blockAt(t, g.cur, x.off)
 		if err != nil {
@@ -358,27 +350,7 @@ func (e *Engine) groupInfo(g *group, deployed string, now int64) (GroupInfo, err
 	info := GroupInfo{Topic: t.name, Name: g.name, Incarnation: g.inc, Position: g.pos, Offset: g.next,
 		Delivered: g.delivered, Redelivered: g.redelivered, Acknowledged: g.acked, AgeMax: g.ages.greatest(now), CountMax: g.counts.greatest(now), Settings: g.settings}
 	info.Settings.ExcludeDeployments = slices.Clone(info.Settings.ExcludeDeployments) // callers may change what they are given
-	oldest := uint64(never)
-	only := deployment(deployed)
-	g.each(func(off uint64, l *lease) {
-		v, ok := g.view(off, l, now)
-		switch {
-		case !ok || v.state == settledAhead || only != 0 && l.dep != only:
-		case v.state == parked:
-			info.Parked++
-		default:
-			info.Unsettled++
-			if v.count != math.MaxUint32 { // XNACK FATAL's mark
-				info.CountMax = max(info.CountMax, int64(v.count))
-			}
-			if v.state == leased && v.deadline > now {
-				info.Inflight++
-			}
-			if !t.removed(off) {
-				oldest = min(oldest, off)
-			}
-		}
-	})
+	oldest := g.tally(&info, deployment(deployed), now)
 	var err error
 	if name := g.named(deployed); name != "" {
 		dep := deployment(name)

@@ -48,13 +48,7 @@ type topic struct {
 	// message that lives was found last.
 	gone  uint64
 	front *block
-	// keptRows are the copies of parked messages that are stored, by offset. keptIDs leads to them from the messages' IDs.
-	keptRows map[uint64]keptRow
-	keptIDs  map[MessageID]uint64
-	// keptNew are the offsets that may lack a copy, keptOver those whose copy may be needed no more, since the last checkpoint looked. No copy
-	// is of a message below keptLowest.
-	keptNew, keptOver []uint64
-	keptLowest        uint64
+	keptCopies
 	// cut is where stored rows may be removed up to with the next checkpoint, by an explicit removal.
 	cut   floor
 	floor floor

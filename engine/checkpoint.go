@@ -224,21 +224,7 @@ func (e *Engine) encodeDirty(batch *pebble.Batch) error {
 		g.dirty = false
 		e.put(batch, g.appendRow(e.rowBuf[:0]), rowGroup, tinc, g.inc)
 		e.encodeConsumers(batch, g)
-		for _, key := range sortedKeys(g.chunks) {
-			c := g.chunks[key]
-			if !c.dirty {
-				continue
-			}
-			c.dirty = false
-			if row := c.appendRow(e.rowBuf[:0], g, key, now); row != nil {
-				e.rowBuf = row[:0]
-				e.put(batch, row, rowChunk, tinc, g.inc, key)
-				c.stored = true
-			} else if c.stored {
-				_ = batch.Delete(e.keys.key(rowChunk, tinc, g.inc, key), nil)
-				c.stored = false
-			}
-		}
+		e.encodeChunks(batch, g)
 	}
 	e.put(batch, e.state.appendRow(e.rowBuf[:0]), rowState)
 	return nil
@@ -733,12 +719,7 @@ func (e *Engine) appendCanonical(b []byte) []byte {
 			row = g.appendRow(row[:0])
 			b = appendBytes(b, row)
 			b = g.appendConsumers(b)
-			for _, key := range sortedKeys(g.chunks) {
-				if row = g.chunks[key].appendRow(row[:0], g, key, now); len(row) > 0 {
-					b = binary.AppendUvarint(b, key+1)
-					b = appendBytes(b, row)
-				}
-			}
+			b = g.appendChunks(b, now)
 			b = append(b, 0)
 		}
 	}

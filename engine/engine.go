@@ -429,21 +429,7 @@ func (e *Engine) load() error {
 	if err := e.scan(rowString, e.loadString); err != nil {
 		return err
 	}
-	err = e.scan(rowChunk, func(key, v []byte) error {
-		tinc, _ := keyPart(key, 0)
-		ginc, _ := keyPart(key, 1)
-		no, _ := keyPart(key, 2)
-		t := e.byInc[tinc]
-		if t == nil || t.byInc[ginc] == nil {
-			return fmt.Errorf("unsettled messages of unknown group %d: %w", ginc, errMalformed)
-		}
-		c, err := parseChunk(t.byInc[ginc], no, v)
-		if err != nil {
-			return err
-		}
-		return t.byInc[ginc].addChunk(no, c)
-	})
-	if err != nil {
+	if err := e.scan(rowChunk, e.loadChunk); err != nil {
 		return err
 	}
 	for _, t := range e.byInc {
@@ -516,42 +502,6 @@ func (e *Engine) cloneState() state {
 	s.members = slices.Clone(s.members)
 	s.inSync.Nodes = slices.Clone(s.inSync.Nodes)
 	return s
-}
-
-// addChunk puts a loaded chunk into the set.
-func (g *group) addChunk(key uint64, c *chunk) error {
-	c.key, g.chunks[key] = key, c
-	g.newChunk(key)
-	g.live += c.live
-	g.crowd.held += c.live
-	for i := range c.slots {
-		l := &c.slots[i]
-		c.cover(l.stream, i == 0)
-		if !g.passed(key<<chunkShift|uint64(l.low), l.dep) {
-			g.ahead++
-		}
-		if l.kept {
-			g.keep(key<<chunkShift | uint64(l.low))
-		}
-		switch l.state {
-		case leased:
-			g.inflight++
-		case parked:
-			g.countParked(1)
-		}
-		if l.state == settledAhead {
-			g.settled++
-		}
-		if l.consumer != 0 {
-			c.who |= 1 << (l.consumer & 63)
-			if owner := g.byNum[l.consumer]; owner != nil {
-				owner.pending++
-			} else {
-				return fmt.Errorf("an entry of unknown consumer %d: %w", l.consumer, errMalformed)
-			}
-		}
-	}
-	return nil
 }
 
 // scan visits all rows of a kind.

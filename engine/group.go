@@ -87,61 +87,6 @@ func (l *lease) wake() int64 {
 	return l.due()
 }
 
-// Chunks of the unsettled set.
-const (
-	chunkShift = 12
-	chunkMask  = 1<<chunkShift - 1
-)
-
-// chunk holds the unsettled messages of 4096 consecutive offsets: slots sorted by offset, freed ones among
-// them until there are too many.
-type chunk struct {
-	key    uint64 // its offsets over 4096
-	slots  []lease
-	live   int
-	who    uint64 // a bit for the number modulo 64 of each consumer that may have entries here
-	oldest int64  // nothing that is pending here was given before that; not known if it is not above 0
-	dirty  bool   // differs from its stored row
-	stored bool   // has a stored row
-
-	lowest, highest StreamID // no entry has an ID outside
-}
-
-// cover notes the ID of an entry, the first one or another.
-func (c *chunk) cover(id StreamID, first bool) {
-	if first || id.less(c.lowest) {
-		c.lowest = id
-	}
-	if first || c.highest.less(id) {
-		c.highest = id
-	}
-}
-
-func (c *chunk) covers(id StreamID) bool { return !id.less(c.lowest) && !c.highest.less(id) }
-
-// at returns the place of low, or where it would be.
-func (c *chunk) at(low uint16) (int, bool) {
-	s := c.slots
-	if len(s) == 0 {
-		return 0, false
-	}
-	// Most groups go through a chunk in order and without gaps: the place follows from the first slot.
-	if i := int(low) - int(s[0].low); i >= 0 && i < len(s) && s[i].low == low {
-		return i, true
-	}
-	if low > s[len(s)-1].low {
-		return len(s), false
-	}
-	return slices.BinarySearchFunc(s, low, func(l lease, low uint16) int { return int(l.low) - int(low) })
-}
-
-func (c *chunk) find(low uint16) *lease {
-	if i, ok := c.at(low); ok && c.slots[i].state != slotFree {
-		return &c.slots[i]
-	}
-	return nil
-}
-
 // timer is a heap item: what happens at a time to an offset.
 type timer struct {
 	at  int64

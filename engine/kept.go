@@ -15,6 +15,17 @@ import (
 // since a message is parked before it expires. The copies are physical: an entry of the set reads its message from
 // the block while that is there, and from the copy afterwards, with the same result.
 
+// keptCopies tracks the copies of a topic's messages.
+type keptCopies struct {
+	// keptRows are the copies of parked messages that are stored, by offset. keptIDs leads to them from the messages' IDs.
+	keptRows map[uint64]keptRow
+	keptIDs  map[MessageID]uint64
+	// keptNew are the offsets that may lack a copy, keptOver those whose copy may be needed no more, since the last checkpoint looked. No copy
+	// is of a message below keptLowest.
+	keptNew, keptOver []uint64
+	keptLowest        uint64
+}
+
 // keptRow is what is known of a copy: the message's ID, and the upload of a large one.
 type keptRow struct {
 	id     MessageID
@@ -334,3 +345,27 @@ func (e *Engine) loadKeptRow(key, row []byte) error {
 
 // keptAgain is when the parts of a kept large message are looked at again, in ticks of the expiry index.
 func keptAgain(upto int64) uint64 { return uint64(min(upto+3600*1000/expiryUnit, math.MaxInt64)) }
+
+// recheckCopy has the next checkpoint look at the copy of a message that was removed.
+func (t *topic) recheckCopy(off uint64) {
+	if _, ok := t.keptRows[off]; ok {
+		t.keptOver = append(t.keptOver, off)
+	}
+}
+
+// firstKept returns an offset below which no group has an entry that outlives its message: one is found by its place, as long as
+// that is not removed.
+func (e *Engine) firstKept(t *topic) uint64 {
+	first := t.next
+	for _, g := range t.byInc {
+		if len(g.kept) > 0 || g.settings.Park && g.settings.ParkedRetention > 0 {
+			e.fold(g)
+		}
+		if len(g.kept) > 0 {
+			c := g.chunks[g.order[0]]
+			i := slices.IndexFunc(c.slots, func(l lease) bool { return l.state != slotFree })
+			first = min(first, c.key<<chunkShift|uint64(c.slots[i].low))
+		}
+	}
+	return first
+}

@@ -120,9 +120,7 @@ func (t *topic) marksIn(from, to uint64) uint64 {
 // mark notes that an entry that was there is removed.
 func (t *topic) mark(off uint64) {
 	t.dirty = true
-	if _, ok := t.keptRows[off]; ok {
-		t.keptOver = append(t.keptOver, off)
-	}
+	t.recheckCopy(off)
 	if off == t.first { // the log begins behind it, and behind what is marked there
 		next := off + 1
 		for t.removed(next) {
@@ -582,23 +580,6 @@ func (e *Engine) remove(t *topic, b *block, off uint64) error {
 	}
 	t.removeBelow(min(first, e.firstKept(t)))
 	return nil
-}
-
-// firstKept returns an offset below which no group has an entry that outlives its message: one is found by its place, as long as
-// that is not removed.
-func (e *Engine) firstKept(t *topic) uint64 {
-	first := t.next
-	for _, g := range t.byInc {
-		if len(g.kept) > 0 || g.settings.Park && g.settings.ParkedRetention > 0 {
-			e.fold(g)
-		}
-		if len(g.kept) > 0 {
-			c := g.chunks[g.order[0]]
-			i := slices.IndexFunc(c.slots, func(l lease) bool { return l.state != slotFree })
-			first = min(first, c.key<<chunkShift|uint64(c.slots[i].low))
-		}
-	}
-	return first
 }
 
 // noteDead has the next checkpoint remove a block if nothing of it is left. One that is still growing is looked at
