@@ -206,12 +206,16 @@ func (e *Engine) closeStore() error {
 	return e.db.Close()
 }
 
+// storeFormat is the Pebble format that every release so far writes. Pebble upgrades a store irreversibly when it opens it with
+// a newer format, and snapshots carry its files to other nodes, so raising this needs a feature level.
+const storeFormat = pebble.FormatValueSeparation
+
 func (e *Engine) pebbleOptions(readOnly bool) *pebble.Options {
 	o := &pebble.Options{
 		FS:                          storeFS{e.o.FS},
 		ReadOnly:                    readOnly,
 		DisableWAL:                  true,
-		FormatMajorVersion:          pebble.FormatNewest,
+		FormatMajorVersion:          storeFormat,
 		CacheSize:                   e.o.CacheBytes,
 		MemTableSize:                uint64(e.o.MemTableBytes),
 		MemTableStopWritesThreshold: 4,
