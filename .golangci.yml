@@ -32,6 +32,9 @@ linters:
             - {pkg: tercet.dev/tercet/wal, desc: engine and wal do not know each other}
             - {pkg: tercet.dev/tercet/raft, desc: imports point down}
             - {pkg: tercet.dev/tercet/server, desc: imports point down}
+        codec:
+          files: ["**/internal/codec/**"]
+          allow: [$gostd]
         wal:
           files: ["**/wal/**"]
           deny:

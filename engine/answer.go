@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sort"
 
+	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -386,16 +387,16 @@ const (
 // AppendQuery appends the encoded query, for the way to the leader.
 func AppendQuery(b []byte, q *Query) []byte {
 	b = append(b, queryVersion, byte(q.Kind))
-	b = appendBytes(b, q.Topic)
-	b = appendBytes(b, q.Group)
+	b = codec.AppendBytes(b, q.Topic)
+	b = codec.AppendBytes(b, q.Group)
 	b = binary.AppendUvarint(b, uint64(max(q.Max, 0)))
 	b = binary.AppendUvarint(b, q.From)
-	b = appendBytes(b, q.After)
+	b = codec.AppendBytes(b, q.After)
 	b = q.ID.append(b)
-	b = appendBytes(b, q.Deployment)
-	b = appendVarint(b, q.Now)
-	b = appendBytes(b, q.Table)
-	b = appendBytes(b, q.Key)
+	b = codec.AppendBytes(b, q.Deployment)
+	b = codec.AppendVarint(b, q.Now)
+	b = codec.AppendBytes(b, q.Table)
+	b = codec.AppendBytes(b, q.Key)
 	b = q.Filter.append(b)
 	b = q.Parked.append(b)
 	b = binary.AppendUvarint(b, q.DrainRate)
@@ -405,14 +406,14 @@ func AppendQuery(b []byte, q *Query) []byte {
 
 // DecodeQuery decodes what AppendQuery wrote.
 func DecodeQuery(b []byte) (Query, error) {
-	r := reader{b: b}
-	if r.u8() != queryVersion {
+	r := newReader(b)
+	if r.Byte() != queryVersion {
 		return Query{}, errMalformed
 	}
-	q := Query{Kind: QueryKind(r.u8()), Topic: r.str(), Group: r.str(), Max: int(r.upTo(1 << 31)), From: r.uvarint(), After: r.str(),
-		ID: r.messageID(), Deployment: r.str(), Now: r.varint(), Table: r.str(), Key: r.str(), Filter: r.messageFilter(), Parked: r.parkedFilter(),
-		DrainRate: r.uvarint(), Wait: r.duration(), Stream: r.streamQuery()}
-	if err := r.err(); err != nil {
+	q := Query{Kind: QueryKind(r.Byte()), Topic: r.Text(), Group: r.Text(), Max: int(r.UpTo(1 << 31)), From: r.Uvarint(), After: r.Text(),
+		ID: r.messageID(), Deployment: r.Text(), Now: r.Varint(), Table: r.Text(), Key: r.Text(), Filter: r.messageFilter(), Parked: r.parkedFilter(),
+		DrainRate: r.Uvarint(), Wait: r.duration(), Stream: r.streamQuery()}
+	if err := r.Err(); err != nil {
 		return Query{}, err
 	}
 	return q, nil
@@ -425,7 +426,7 @@ func AppendAnswer(b []byte, a *Answer) []byte {
 	b = binary.AppendUvarint(b, uint64(len(a.Topics)))
 	for i := range a.Topics {
 		t := &a.Topics[i]
-		b = appendBytes(b, t.Name)
+		b = codec.AppendBytes(b, t.Name)
 		b = binary.AppendUvarint(b, t.Incarnation)
 		b = binary.AppendUvarint(b, t.First)
 		b = binary.AppendUvarint(b, t.Next)
@@ -433,15 +434,15 @@ func AppendAnswer(b []byte, a *Answer) []byte {
 		b = binary.AppendUvarint(b, t.Published)
 		b = binary.AppendUvarint(b, t.Bytes)
 		b = binary.AppendUvarint(b, uint64(t.Groups))
-		b = appendVarint(b, t.OldestAt)
+		b = codec.AppendVarint(b, t.OldestAt)
 		b = binary.AppendUvarint(b, t.Delayed)
 		b = t.Settings.append(b)
 	}
 	b = binary.AppendUvarint(b, uint64(len(a.Groups)))
 	for i := range a.Groups {
 		g := &a.Groups[i]
-		b = appendBytes(b, g.Topic)
-		b = appendBytes(b, g.Name)
+		b = codec.AppendBytes(b, g.Topic)
+		b = codec.AppendBytes(b, g.Name)
 		b = binary.AppendUvarint(b, g.Incarnation)
 		b = g.Position.append(b)
 		b = binary.AppendUvarint(b, g.Offset)
@@ -451,57 +452,57 @@ func AppendAnswer(b []byte, a *Answer) []byte {
 		b = binary.AppendUvarint(b, g.Delivered)
 		b = binary.AppendUvarint(b, g.Redelivered)
 		b = binary.AppendUvarint(b, g.Acknowledged)
-		b = appendVarint(b, g.OldestAt)
-		b = appendVarint(b, g.AgeMax)
-		b = appendVarint(b, g.CountMax)
+		b = codec.AppendVarint(b, g.OldestAt)
+		b = codec.AppendVarint(b, g.AgeMax)
+		b = codec.AppendVarint(b, g.CountMax)
 		b = binary.AppendUvarint(b, uint64(g.Parked))
 		b = binary.AppendUvarint(b, g.Expiring)
 		b = g.Settings.append(b)
 	}
 	b = binary.AppendUvarint(b, a.Next)
-	b = appendBool(b, a.More)
+	b = codec.AppendBool(b, a.More)
 	b = appendDocuments(b, a.Documents)
 	b = appendParked(b, a.Parked)
 	b = a.Story.append(b)
-	b = appendBytes(b, a.Last)
-	b = appendBool(b, a.Refusal != nil)
+	b = codec.AppendBytes(b, a.Last)
+	b = codec.AppendBool(b, a.Refusal != nil)
 	if a.Refusal != nil {
-		b = appendBytes(b, AppendResult(nil, a.Refusal))
+		b = codec.AppendBytes(b, AppendResult(nil, a.Refusal))
 	}
 	return a.Stream.append(b)
 }
 
 // DecodeAnswer decodes what AppendAnswer wrote. Bodies point into b.
 func DecodeAnswer(b []byte) (Answer, error) {
-	r := reader{b: b}
+	r := newReader(b)
 	a := r.answer()
-	if err := r.err(); err != nil {
+	if err := r.Err(); err != nil {
 		return Answer{}, err
 	}
 	return a, nil
 }
 
 func (r *reader) answer() Answer {
-	if r.u8() != answerVersion {
-		r.fail()
+	if r.Byte() != answerVersion {
+		r.Fail()
 	}
 	a := Answer{Messages: r.deliveries()}
-	for range r.count(10) {
-		a.Topics = append(a.Topics, TopicInfo{Name: r.str(), Incarnation: r.uvarint(), First: r.uvarint(), Next: r.uvarint(), Last: r.streamID(),
-			Published: r.uvarint(), Bytes: r.uvarint(), Groups: int(r.upTo(1 << 40)), OldestAt: r.varint(), Delayed: r.uvarint(), Settings: r.topicSettings()})
+	for range r.Count(10) {
+		a.Topics = append(a.Topics, TopicInfo{Name: r.Text(), Incarnation: r.Uvarint(), First: r.Uvarint(), Next: r.Uvarint(), Last: r.streamID(),
+			Published: r.Uvarint(), Bytes: r.Uvarint(), Groups: int(r.UpTo(1 << 40)), OldestAt: r.Varint(), Delayed: r.Uvarint(), Settings: r.topicSettings()})
 	}
-	for range r.count(15) {
-		a.Groups = append(a.Groups, GroupInfo{Topic: r.str(), Name: r.str(), Incarnation: r.uvarint(), Position: r.streamID(), Offset: r.uvarint(),
-			Ready: r.uvarint(), Unsettled: int(r.upTo(1 << 40)), Inflight: int(r.upTo(1 << 40)), Delivered: r.uvarint(), Redelivered: r.uvarint(),
-			Acknowledged: r.uvarint(), OldestAt: r.varint(), AgeMax: r.varint(), CountMax: r.varint(), Parked: int(r.upTo(1 << 40)), Expiring: r.uvarint(), Settings: r.groupSettings()})
+	for range r.Count(15) {
+		a.Groups = append(a.Groups, GroupInfo{Topic: r.Text(), Name: r.Text(), Incarnation: r.Uvarint(), Position: r.streamID(), Offset: r.Uvarint(),
+			Ready: r.Uvarint(), Unsettled: int(r.UpTo(1 << 40)), Inflight: int(r.UpTo(1 << 40)), Delivered: r.Uvarint(), Redelivered: r.Uvarint(),
+			Acknowledged: r.Uvarint(), OldestAt: r.Varint(), AgeMax: r.Varint(), CountMax: r.Varint(), Parked: int(r.UpTo(1 << 40)), Expiring: r.Uvarint(), Settings: r.groupSettings()})
 	}
-	a.Next, a.More = r.uvarint(), r.bool()
-	a.Documents, a.Parked, a.Story, a.Last = r.documents(), r.parkedMessages(), r.story(), r.str()
-	if r.bool() {
-		refusal := reader{b: r.bytes()}
+	a.Next, a.More = r.Uvarint(), r.Bool()
+	a.Documents, a.Parked, a.Story, a.Last = r.documents(), r.parkedMessages(), r.story(), r.Text()
+	if r.Bool() {
+		refusal := newReader(r.Bytes())
 		result := refusal.result(1) // no transaction's
-		if a.Refusal = &result; !refusal.done() {
-			r.fail()
+		if a.Refusal = &result; !refusal.Done() {
+			r.Fail()
 		}
 	}
 	a.Stream = r.streamAnswer()

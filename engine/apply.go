@@ -49,7 +49,7 @@ func (fx *Effects) reset() {
 }
 
 func (e *Engine) apply(index, term uint64, entry []byte, results []Result, fx *Effects) ([]Result, error) {
-	r := reader{b: entry}
+	r := newReader(entry)
 	head, err := parseEntryHead(&r)
 	if err != nil {
 		return results, err
@@ -103,7 +103,7 @@ func (e *Engine) apply(index, term uint64, entry []byte, results []Result, fx *E
 				continue
 			}
 		}
-		at := uint32(len(entry) - len(r.b) - len(it.command))
+		at := uint32(len(entry) - len(r.Rest) - len(it.command))
 		e.intake = it.intake
 		if err := e.command(it.command, at, res); err != nil {
 			return results, err
@@ -268,16 +268,16 @@ func (e *Engine) command(cmd []byte, at uint32, res *Result) error {
 	case CmdExpand:
 		e.applyExpand(&r, res)
 	case CmdAdvance:
-		ms := r.upTo(advanceLimit)
-		if r.err() != nil {
+		ms := r.UpTo(advanceLimit)
+		if r.Err() != nil {
 			res.Code = errs.BadRequest
 			return nil
 		}
 		// In force from the next entry on, so that all messages of an entry carry one stamp.
 		e.advance += int64(ms)
 	case CmdLevel:
-		level := r.upTo(math.MaxUint32)
-		if r.err() != nil {
+		level := r.UpTo(math.MaxUint32)
+		if r.Err() != nil {
 			res.Code = errs.BadRequest
 			return nil
 		}
@@ -299,8 +299,8 @@ func (e *Engine) command(cmd []byte, at uint32, res *Result) error {
 }
 
 func (e *Engine) applyInit(r *reader, res *Result) error {
-	id, secret, level, refound := r.str(), r.bytes(), r.upTo(math.MaxUint32), r.bool()
-	if r.err() != nil || id == "" {
+	id, secret, level, refound := r.Text(), r.Bytes(), r.UpTo(math.MaxUint32), r.Bool()
+	if r.Err() != nil || id == "" {
 		res.Code = errs.BadRequest
 		return nil
 	}
@@ -338,8 +338,8 @@ func (e *Engine) skipNumbers() {
 }
 
 func (e *Engine) applyOpenIntake(r *reader, res *Result) {
-	node, nonce := NodeID(r.bytes()), r.uvarint()
-	if r.err() != nil || node == "" {
+	node, nonce := NodeID(r.Bytes()), r.Uvarint()
+	if r.Err() != nil || node == "" {
 		res.Code = errs.BadRequest
 		return
 	}
@@ -365,10 +365,10 @@ func (e *Engine) applyOpenIntake(r *reader, res *Result) {
 }
 
 func (e *Engine) applyShrink(r *reader, res *Result) {
-	node, epoch := NodeID(r.bytes()), r.uvarint()
+	node, epoch := NodeID(r.Bytes()), r.Uvarint()
 	i := slices.Index(e.inSync.Nodes, node)
 	switch {
-	case r.err() != nil:
+	case r.Err() != nil:
 		res.Code = errs.BadRequest
 	case epoch != e.inSync.Epoch:
 		res.Code = errs.Conflict
@@ -381,9 +381,9 @@ func (e *Engine) applyShrink(r *reader, res *Result) {
 }
 
 func (e *Engine) applyExpand(r *reader, res *Result) {
-	node, epoch := NodeID(r.bytes()), r.uvarint()
+	node, epoch := NodeID(r.Bytes()), r.Uvarint()
 	switch {
-	case r.err() != nil:
+	case r.Err() != nil:
 		res.Code = errs.BadRequest
 	case epoch != e.inSync.Epoch:
 		res.Code = errs.Conflict

@@ -434,9 +434,9 @@ func (e *Engine) byID(t *topic, id MessageID) (*block, uint32, error) {
 		if err != nil {
 			return nil, 0, fmt.Errorf("engine: reading the index row of entry %d: %w", id.Index, err)
 		}
-		r := reader{b: v}
-		base := r.uvarint()
-		bad := r.err()
+		r := newReader(v)
+		base := r.Uvarint()
+		bad := r.Err()
 		_ = closer.Close()
 		if bad != nil {
 			return nil, 0, fmt.Errorf("engine: index row of entry %d: %w", id.Index, bad)
@@ -539,9 +539,9 @@ func (e *Engine) loadRecent(ds []Delivery) (cold bool, err error) {
 			continue
 		}
 		var rec record
-		r := reader{b: b.data[b.starts[d.Receipt.Offset-b.base]:]}
+		r := newReader(b.data[b.starts[d.Receipt.Offset-b.base]:])
 		parseRecord(&r, &rec)
-		if r.bad {
+		if r.Failed {
 			return false, fmt.Errorf("engine: record at offset %d of topic %q: %w", d.Receipt.Offset, t.name, errMalformed)
 		}
 		d.fill(&rec)
@@ -620,7 +620,7 @@ func (e *Engine) loadStored(ds []Delivery) (err error) {
 					return err
 				}
 			}
-			rest, at, index = reader{b: v}, 0, b.index
+			rest, at, index = newReader(v), 0, b.index
 			if v == nil { // no block has it any more
 				ok, err := e.loadKept(d.Receipt.Topic, off, d, true)
 				if err != nil {
@@ -630,10 +630,10 @@ func (e *Engine) loadStored(ds []Delivery) (err error) {
 				gone = gone || !ok
 				continue
 			}
-			if ver := rest.u8(); ver != rowVersion {
+			if ver := rest.Byte(); ver != rowVersion {
 				return fmt.Errorf("engine: payload of topic %d at offset %d: %w", topic, base, errMalformed)
 			}
-			count = rest.uvarint()
+			count = rest.Uvarint()
 			if topic != d.Receipt.Topic || off-base >= count {
 				ok, err := e.loadKept(d.Receipt.Topic, off, d, true)
 				if err != nil {
@@ -645,9 +645,9 @@ func (e *Engine) loadStored(ds []Delivery) (err error) {
 			}
 		}
 		for ; at < off-base; at++ {
-			rest.bytes()
+			rest.Bytes()
 		}
-		if len(rest.b) > 0 && rest.b[0] == 0 { // dropped when the block was rewritten
+		if len(rest.Rest) > 0 && rest.Rest[0] == 0 { // dropped when the block was rewritten
 			ok, err := e.loadKept(d.Receipt.Topic, off, d, true)
 			if err != nil {
 				return err
@@ -657,9 +657,9 @@ func (e *Engine) loadStored(ds []Delivery) (err error) {
 			continue
 		}
 		var rec record
-		r := reader{b: rest.b, bad: rest.bad}
+		r := rest
 		parseRecord(&r, &rec)
-		if r.bad {
+		if r.Failed {
 			return fmt.Errorf("engine: record %d of the block at offset %d: %w", off-base, base, errMalformed)
 		}
 		d.fill(&rec)

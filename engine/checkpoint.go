@@ -9,6 +9,8 @@ import (
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"tercet.dev/tercet/internal/codec"
 )
 
 // ErrClosed is returned by calls on an engine that was closed.
@@ -694,7 +696,7 @@ func (e *Engine) appendCanonical(b []byte) []byte {
 	b = binary.AppendUvarint(b, uint64(len(e.intakes)))
 	for _, id := range sortedKeys(e.intakes) {
 		b = binary.AppendUvarint(b, uint64(id))
-		b = appendBytes(b, e.intakes[id].appendRow(nil))
+		b = codec.AppendBytes(b, e.intakes[id].appendRow(nil))
 	}
 	b = e.canonicalDocuments(b)
 	b = e.canonicalChanges(b)
@@ -706,7 +708,7 @@ func (e *Engine) appendCanonical(b []byte) []byte {
 		t := e.byInc[inc]
 		b = binary.AppendUvarint(b, inc)
 		row = t.appendRow(row[:0])
-		b = appendBytes(b, row)
+		b = codec.AppendBytes(b, row)
 		for _, key := range sortedKeys(t.marks) {
 			b = binary.AppendUvarint(b, key+1)
 			b = t.marks[key].appendRow(b)
@@ -717,7 +719,7 @@ func (e *Engine) appendCanonical(b []byte) []byte {
 			g := t.byInc[ginc]
 			b = binary.AppendUvarint(b, ginc)
 			row = g.appendRow(row[:0])
-			b = appendBytes(b, row)
+			b = codec.AppendBytes(b, row)
 			b = g.appendConsumers(b)
 			b = g.appendChunks(b, now)
 			b = append(b, 0)

@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"tercet.dev/tercet/internal/codec"
 )
 
 // Chunks of the unsettled set.
@@ -108,11 +110,11 @@ func (c *chunk) appendRow(b []byte, g *group, key uint64, now int64) []byte {
 		b = append(b, state)
 		b = binary.AppendUvarint(b, uint64(l.count))
 		b = binary.AppendUvarint(b, uint64(l.consumer))
-		b = appendVarint(b, int64(l.epoch-epoch))
-		b = appendVarint(b, l.granted-granted)
+		b = codec.AppendVarint(b, int64(l.epoch-epoch))
+		b = codec.AppendVarint(b, l.granted-granted)
 		b = appendTime(b, l.deadline, l.granted)
 		b = appendTime(b, l.expiry, l.granted)
-		b = appendVarint(b, int64(l.stream.Ms-ms))
+		b = codec.AppendVarint(b, int64(l.stream.Ms-ms))
 		b = binary.AppendUvarint(b, l.stream.Seq)
 		if more {
 			base := uint64(l.base) << 1
@@ -121,7 +123,7 @@ func (c *chunk) appendRow(b []byte, g *group, key uint64, now int64) []byte {
 			}
 			b = binary.AppendUvarint(b, base)
 			b = binary.AppendUvarint(b, l.dep)
-			b = appendBytes(b, g.noteOf(key<<chunkShift|uint64(l.low), l))
+			b = codec.AppendBytes(b, g.noteOf(key<<chunkShift|uint64(l.low), l))
 		}
 		low, granted, epoch, ms = l.low, l.granted, l.epoch, l.stream.Ms
 	}
@@ -139,7 +141,7 @@ func appendTime(b []byte, at, from int64) []byte {
 }
 
 func (r *reader) time(from int64) int64 {
-	u := r.uvarint()
+	u := r.Uvarint()
 	if u&1 != 0 {
 		return never
 	}
@@ -157,37 +159,37 @@ const (
 
 // parseChunk reads the chunk of g with that key; notes go to the group.
 func parseChunk(g *group, key uint64, row []byte) (*chunk, error) {
-	r := reader{b: row}
-	if v := r.u8(); v != rowVersion {
+	r := newReader(row)
+	if v := r.Byte(); v != rowVersion {
 		return nil, rowError(rowChunk, v)
 	}
-	more := r.flags(1) != 0
-	n := r.count(10)
+	more := r.Flags(1) != 0
+	n := r.Count(10)
 	if n > chunkMask+1 {
 		return nil, errMalformed
 	}
 	c := &chunk{slots: make([]lease, 0, n), stored: true}
 	var prev lease
 	for i := range n {
-		d := r.upTo(chunkMask)
+		d := r.UpTo(chunkMask)
 		if i > 0 && d == 0 || uint64(prev.low)+d > chunkMask {
 			return nil, errMalformed
 		}
-		state := r.u8()
-		l := lease{low: prev.low + uint16(d), state: leaseState(state & stateMask), why: ParkReason(state & whyMask >> whyShift), routed: state&routedBit != 0, count: uint32(r.upTo(1<<32 - 1)), consumer: uint32(r.upTo(1<<32 - 1))}
+		state := r.Byte()
+		l := lease{low: prev.low + uint16(d), state: leaseState(state & stateMask), why: ParkReason(state & whyMask >> whyShift), routed: state&routedBit != 0, count: uint32(r.UpTo(1<<32 - 1)), consumer: uint32(r.UpTo(1<<32 - 1))}
 		l.routed = l.routed && l.state == leased // some were stored with the bit after XNACK
-		l.epoch = prev.epoch + uint64(r.varint())
-		l.granted = prev.granted + r.varint()
+		l.epoch = prev.epoch + uint64(r.Varint())
+		l.granted = prev.granted + r.Varint()
 		l.deadline = r.time(l.granted)
 		l.expiry = r.time(l.granted)
-		l.stream = StreamID{Ms: prev.stream.Ms + uint64(r.varint()), Seq: r.uvarint()}
+		l.stream = StreamID{Ms: prev.stream.Ms + uint64(r.Varint()), Seq: r.Uvarint()}
 		if more {
-			base := r.upTo(1<<33 - 1) // above the count where that once overflowed
+			base := r.UpTo(1<<33 - 1) // above the count where that once overflowed
 			l.base, l.kept = uint32(base>>1), base&1 != 0
-			l.dep = r.uvarint()
-			g.loadNote(key<<chunkShift|uint64(l.low), r.bytes())
+			l.dep = r.Uvarint()
+			g.loadNote(key<<chunkShift|uint64(l.low), r.Bytes())
 		}
-		if r.bad || state&^(stateMask|whyMask|routedBit) != 0 || l.state == slotFree || l.state > parked ||
+		if r.Failed || state&^(stateMask|whyMask|routedBit) != 0 || l.state == slotFree || l.state > parked ||
 			l.why > parkReasonLast || l.why != ParkUnknown && l.state != parked {
 			return nil, errMalformed
 		}
@@ -195,7 +197,7 @@ func parseChunk(g *group, key uint64, row []byte) (*chunk, error) {
 		prev = l
 	}
 	c.live = n
-	return c, r.err()
+	return c, r.Err()
 }
 
 // addChunk puts a loaded chunk into the set.
@@ -276,7 +278,7 @@ func (g *group) appendChunks(b []byte, now int64) []byte {
 	for _, key := range sortedKeys(g.chunks) {
 		if row = g.chunks[key].appendRow(row[:0], g, key, now); len(row) > 0 {
 			b = binary.AppendUvarint(b, key+1)
-			b = appendBytes(b, row)
+			b = codec.AppendBytes(b, row)
 		}
 	}
 	return b

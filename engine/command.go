@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -117,16 +118,16 @@ func seconds(d time.Duration) uint64 {
 // AppendTo implements Command.
 func (c *Init) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdInit), commandVersion)
-	b = appendBytes(b, c.ClusterID)
-	b = appendBytes(b, c.Secret)
+	b = codec.AppendBytes(b, c.ClusterID)
+	b = codec.AppendBytes(b, c.Secret)
 	b = binary.AppendUvarint(b, uint64(c.Level))
-	return appendBool(b, c.Refound)
+	return codec.AppendBool(b, c.Refound)
 }
 
 // AppendTo implements Command.
 func (c *OpenIntake) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdOpenIntake), commandVersion)
-	b = appendBytes(b, c.Node)
+	b = codec.AppendBytes(b, c.Node)
 	return binary.AppendUvarint(b, c.Nonce)
 }
 
@@ -136,7 +137,7 @@ func (c *Tick) AppendTo(b []byte) []byte { return append(b, byte(CmdTick), comma
 // AppendTo implements Command.
 func (c *Publish) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdPublish), commandVersion)
-	b = appendBytes(b, c.Topic)
+	b = codec.AppendBytes(b, c.Topic)
 	b = binary.AppendUvarint(b, uint64(len(c.Messages)))
 	for i := range c.Messages {
 		b = c.Messages[i].appendRecord(b)
@@ -148,28 +149,28 @@ func (c *Publish) AppendTo(b []byte) []byte {
 // flags, retention, the optional fields, content type, headers, and the body as what is left.
 func (m *NewMessage) appendRecord(b []byte) []byte {
 	var flags byte
-	n := 1 + uvarintLen(seconds(m.Retention))
+	n := 1 + codec.UvarintLen(seconds(m.Retention))
 	if m.Delay > 0 {
 		flags |= recordDelay
-		n += uvarintLen(seconds(m.Delay))
+		n += codec.UvarintLen(seconds(m.Delay))
 	}
 	if m.Key != "" {
 		flags |= recordKey
-		n += uvarintLen(uint64(len(m.Key))) + len(m.Key)
+		n += codec.UvarintLen(uint64(len(m.Key))) + len(m.Key)
 	}
 	if m.Deployment != "" {
 		flags |= recordDeployment
-		n += uvarintLen(uint64(len(m.Deployment))) + len(m.Deployment)
+		n += codec.UvarintLen(uint64(len(m.Deployment))) + len(m.Deployment)
 	}
 	if m.Fields != nil || m.Large != nil && m.Large.Fields {
 		flags |= recordFields
 	}
-	n += uvarintLen(uint64(len(m.ContentType))) + len(m.ContentType)
+	n += codec.UvarintLen(uint64(len(m.ContentType))) + len(m.ContentType)
 	if len(m.Headers) > 0 {
 		flags |= recordHeaders
-		n += uvarintLen(uint64(len(m.Headers)))
+		n += codec.UvarintLen(uint64(len(m.Headers)))
 		for _, h := range m.Headers {
-			n += uvarintLen(uint64(len(h.Name))) + len(h.Name) + uvarintLen(uint64(len(h.Value))) + len(h.Value)
+			n += codec.UvarintLen(uint64(len(h.Name))) + len(h.Name) + codec.UvarintLen(uint64(len(h.Value))) + len(h.Value)
 		}
 	}
 	if m.RetentionDefault {
@@ -191,17 +192,17 @@ func (m *NewMessage) appendRecord(b []byte) []byte {
 		b = binary.AppendUvarint(b, seconds(m.Delay))
 	}
 	if m.Key != "" {
-		b = appendBytes(b, m.Key)
+		b = codec.AppendBytes(b, m.Key)
 	}
 	if m.Deployment != "" {
-		b = appendBytes(b, m.Deployment)
+		b = codec.AppendBytes(b, m.Deployment)
 	}
-	b = appendBytes(b, m.ContentType)
+	b = codec.AppendBytes(b, m.ContentType)
 	if len(m.Headers) > 0 {
 		b = binary.AppendUvarint(b, uint64(len(m.Headers)))
 		for _, h := range m.Headers {
-			b = appendBytes(b, h.Name)
-			b = appendBytes(b, h.Value)
+			b = codec.AppendBytes(b, h.Name)
+			b = codec.AppendBytes(b, h.Value)
 		}
 	}
 	if m.Large != nil {
@@ -232,11 +233,11 @@ const retentionLimit = 1 << 33
 // recordHead reads the size of the record at the head of r, its flags and its retention, and leaves r
 // behind the record. rest is what follows the retention.
 func recordHead(r *reader) (flags byte, retention uint64, rest reader) {
-	rest = reader{b: r.bytes(), bad: r.bad}
-	flags = rest.u8()
-	retention = rest.upTo(retentionLimit)
-	if rest.bad || flags&^recordKnownFlags != 0 {
-		r.fail()
+	rest = r.nested()
+	flags = rest.Byte()
+	retention = rest.UpTo(retentionLimit)
+	if rest.Failed || flags&^recordKnownFlags != 0 {
+		r.Fail()
 	}
 	return flags, retention, rest
 }
@@ -247,31 +248,31 @@ func parseRecord(r *reader, rec *record) {
 	var in reader
 	rec.flags, rec.retention, in = recordHead(r)
 	if rec.flags&recordDelay != 0 {
-		rec.delay = in.upTo(retentionLimit)
+		rec.delay = in.UpTo(retentionLimit)
 	}
 	if rec.flags&recordKey != 0 {
-		rec.key = in.bytes()
+		rec.key = in.Bytes()
 	}
 	if rec.flags&recordDeployment != 0 {
-		rec.deployment = in.bytes()
+		rec.deployment = in.Bytes()
 	}
-	rec.contentType = in.bytes()
+	rec.contentType = in.Bytes()
 	if rec.flags&recordHeaders != 0 {
-		rec.headers = in.count(2)
-		rec.headerBytes = in.b
+		rec.headers = in.Count(2)
+		rec.headerBytes = in.Rest
 		for range rec.headers {
-			in.bytes()
-			in.bytes()
+			in.Bytes()
+			in.Bytes()
 		}
 	}
-	if in.bad || rec.flags&(recordFields|recordLarge) == recordFields && !checkFields(in.b) {
-		r.fail()
+	if in.Failed || rec.flags&(recordFields|recordLarge) == recordFields && !checkFields(in.Rest) {
+		r.Fail()
 		return
 	}
-	rec.body = in.b
+	rec.body = in.Rest
 	if rec.flags&recordLarge != 0 {
 		if _, ok := parseLarge(rec.body); !ok {
-			r.fail()
+			r.Fail()
 		}
 	}
 }
@@ -307,10 +308,10 @@ func (rec *record) decodeHeaders() []Header {
 	if rec.headers == 0 {
 		return nil
 	}
-	in := reader{b: rec.headerBytes}
+	in := newReader(rec.headerBytes)
 	out := make([]Header, rec.headers)
 	for i := range out {
-		out[i] = Header{Name: in.str(), Value: in.str()}
+		out[i] = Header{Name: in.Text(), Value: in.Text()}
 	}
 	return out
 }
@@ -321,12 +322,12 @@ const receiveExisting = 4
 // AppendTo implements Command.
 func (c *Receive) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdReceive), commandVersion)
-	b = appendBytes(b, c.Topic)
-	b = appendBytes(b, c.Group)
+	b = codec.AppendBytes(b, c.Topic)
+	b = codec.AppendBytes(b, c.Group)
 	b = binary.AppendUvarint(b, uint64(max(c.Max, 0)))
 	b = binary.AppendUvarint(b, seconds(c.Visibility))
 	b = binary.AppendUvarint(b, uint64(max(c.MaxConcurrency, 0)))
-	b = appendBytes(b, c.Deployment)
+	b = codec.AppendBytes(b, c.Deployment)
 	var flags byte
 	if c.Latest {
 		flags |= 1
@@ -345,16 +346,16 @@ func appendBy(b []byte, by string) []byte {
 	if by == "" {
 		return b
 	}
-	return appendBytes(b, by)
+	return codec.AppendBytes(b, by)
 }
 
 // by reads what appendBy wrote.
 func (r *reader) by() (by []byte) {
-	if len(r.b) == 0 {
+	if len(r.Rest) == 0 {
 		return nil
 	}
-	if by = r.bytes(); len(by) == 0 || len(by) > limits.NameBytesMax {
-		r.fail()
+	if by = r.Bytes(); len(by) == 0 || len(by) > limits.NameBytesMax {
+		r.Fail()
 	}
 	return by
 }
@@ -383,30 +384,30 @@ func (i *CommandInfo) byLen() int {
 	if len(i.By) == 0 {
 		return 0
 	}
-	return uvarintLen(uint64(len(i.By))) + len(i.By)
+	return codec.UvarintLen(uint64(len(i.By))) + len(i.By)
 }
 
 // AppendTo implements Command.
 func (c *ReceiveID) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdReceiveID), commandVersion)
-	b = appendBytes(b, c.Topic)
-	b = appendBytes(b, c.Group)
+	b = codec.AppendBytes(b, c.Topic)
+	b = codec.AppendBytes(b, c.Group)
 	b = c.ID.append(b)
 	b = binary.AppendUvarint(b, seconds(c.Visibility))
 	b = binary.AppendUvarint(b, uint64(max(c.MaxConcurrency, 0)))
-	return appendBy(appendBytes(b, c.Deployment), c.By)
+	return appendBy(codec.AppendBytes(b, c.Deployment), c.By)
 }
 
 // AppendTo implements Command.
 func (c *Settle) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdSettle), commandVersion)
-	b = appendBytes(b, c.Topic)
-	b = appendBytes(b, c.Group)
+	b = codec.AppendBytes(b, c.Topic)
+	b = codec.AppendBytes(b, c.Group)
 	b = append(b, byte(c.Op))
 	b = binary.AppendUvarint(b, seconds(c.Visibility))
-	b = appendBytes(b, c.Deployment)
+	b = codec.AppendBytes(b, c.Deployment)
 	if c.Op == Release {
-		b = appendBytes(b, c.Reason)
+		b = codec.AppendBytes(b, c.Reason)
 	}
 	b = binary.AppendUvarint(b, uint64(len(c.Receipts)))
 	for i := range c.Receipts {
@@ -418,14 +419,14 @@ func (c *Settle) AppendTo(b []byte) []byte {
 // AppendTo implements Command.
 func (c *Shrink) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdShrink), commandVersion)
-	b = appendBytes(b, c.Node)
+	b = codec.AppendBytes(b, c.Node)
 	return binary.AppendUvarint(b, c.Epoch)
 }
 
 // AppendTo implements Command.
 func (c *Expand) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdExpand), commandVersion)
-	b = appendBytes(b, c.Node)
+	b = codec.AppendBytes(b, c.Node)
 	return binary.AppendUvarint(b, c.Epoch)
 }
 
@@ -455,11 +456,11 @@ func (id MessageID) append(b []byte) []byte {
 }
 
 func (r *reader) messageID() MessageID {
-	id := MessageID{Shard: uint16(r.upTo(1<<16 - 1)), Index: r.uvarint(), Pos: uint32(r.upTo(1<<32 - 1)), Kind: MessageKind(r.u8())}
+	id := MessageID{Shard: uint16(r.UpTo(1<<16 - 1)), Index: r.Uvarint(), Pos: uint32(r.UpTo(1<<32 - 1)), Kind: MessageKind(r.Byte())}
 	if id.Kind == KindDuplicate {
-		id.OriginalIndex, id.OriginalPos, id.OriginalKind = r.uvarint(), uint32(r.upTo(1<<32-1)), MessageKind(r.u8())
+		id.OriginalIndex, id.OriginalPos, id.OriginalKind = r.Uvarint(), uint32(r.UpTo(1<<32-1)), MessageKind(r.Byte())
 		if id.OriginalKind == KindDuplicate {
-			r.fail()
+			r.Fail()
 		}
 	}
 	return id
@@ -474,7 +475,7 @@ func (rc Receipt) append(b []byte) []byte {
 }
 
 func (r *reader) receipt() Receipt {
-	return Receipt{Shard: uint16(r.upTo(1<<16 - 1)), Topic: r.uvarint(), Group: r.uvarint(), Offset: r.uvarint(), Epoch: r.uvarint()}
+	return Receipt{Shard: uint16(r.UpTo(1<<16 - 1)), Topic: r.Uvarint(), Group: r.Uvarint(), Offset: r.Uvarint(), Epoch: r.Uvarint()}
 }
 
 // visibilityLimit bounds what a command may carry in seconds, so that no sum of times overflows.
@@ -493,7 +494,7 @@ func openCommand(cmd []byte) (Kind, reader, error) {
 	if cmd[1] != commandVersion {
 		return 0, reader{}, &UnknownError{What: fmt.Sprintf("version of command kind %d", k), Value: uint64(cmd[1])}
 	}
-	return k, reader{b: cmd[2:]}, nil
+	return k, newReader(cmd[2:]), nil
 }
 
 // UnknownError says that the log holds something a newer release wrote.
@@ -519,18 +520,18 @@ func DecodeCommand(cmd []byte) (Command, error) {
 	var c Command
 	switch k {
 	case CmdInit:
-		c = &Init{ClusterID: r.str(), Secret: append([]byte(nil), r.bytes()...), Level: uint32(r.upTo(1<<32 - 1)), Refound: r.bool()}
+		c = &Init{ClusterID: r.Text(), Secret: append([]byte(nil), r.Bytes()...), Level: uint32(r.UpTo(1<<32 - 1)), Refound: r.Bool()}
 	case CmdOpenIntake:
-		c = &OpenIntake{Node: NodeID(r.bytes()), Nonce: r.uvarint()}
+		c = &OpenIntake{Node: NodeID(r.Bytes()), Nonce: r.Uvarint()}
 	case CmdTick:
 		c = &Tick{}
 	case CmdPublish:
-		p := &Publish{Topic: r.str()}
-		n := r.count(recordBytesMin)
+		p := &Publish{Topic: r.Text()}
+		n := r.Count(recordBytesMin)
 		var rec record
 		for range n {
 			parseRecord(&r, &rec)
-			if r.bad {
+			if r.Failed {
 				break
 			}
 			p.Messages = append(p.Messages, rec.message())
@@ -555,17 +556,17 @@ func DecodeCommand(cmd []byte) (Command, error) {
 		}
 		c = s
 	case CmdShrink:
-		c = &Shrink{Node: NodeID(r.bytes()), Epoch: r.uvarint()}
+		c = &Shrink{Node: NodeID(r.Bytes()), Epoch: r.Uvarint()}
 	case CmdExpand:
-		c = &Expand{Node: NodeID(r.bytes()), Epoch: r.uvarint()}
+		c = &Expand{Node: NodeID(r.Bytes()), Epoch: r.Uvarint()}
 	case CmdAdvance:
-		c = &Advance{By: time.Duration(r.upTo(advanceLimit)) * time.Millisecond}
+		c = &Advance{By: time.Duration(r.UpTo(advanceLimit)) * time.Millisecond}
 	case CmdLevel:
-		c = &Level{Level: uint32(r.upTo(1<<32 - 1))}
+		c = &Level{Level: uint32(r.UpTo(1<<32 - 1))}
 	default:
 		c = decodeQueue(k, &r)
 	}
-	if err := r.err(); err != nil {
+	if err := r.Err(); err != nil {
 		return nil, err
 	}
 	return c, nil
@@ -577,14 +578,6 @@ const advanceLimit = 100 * 366 * 86400 * 1000
 // recordBytesMin is the size of the smallest record: size, flags, retention, content type length.
 const recordBytesMin = 4
 
-func (r *reader) bool() bool {
-	v := r.u8()
-	if v > 1 {
-		r.fail()
-	}
-	return v == 1
-}
-
 // receiveView is a Receive as apply reads it: names point into the entry. Times are milliseconds.
 type receiveView struct {
 	topic, group, deployment []byte
@@ -595,14 +588,14 @@ type receiveView struct {
 }
 
 func (v *receiveView) parse(r *reader) {
-	v.topic, v.group = r.bytes(), r.bytes()
-	v.max = int(r.upTo(1 << 20))
-	v.visibility = int64(r.upTo(visibilityLimit)) * 1000
-	v.maxConcurrency = int(r.upTo(1 << 31))
-	v.deployment = r.bytes()
-	flags := r.u8()
+	v.topic, v.group = r.Bytes(), r.Bytes()
+	v.max = int(r.UpTo(1 << 20))
+	v.visibility = int64(r.UpTo(visibilityLimit)) * 1000
+	v.maxConcurrency = int(r.UpTo(1 << 31))
+	v.deployment = r.Bytes()
+	flags := r.Byte()
 	if flags > 7 {
-		r.fail()
+		r.Fail()
 	}
 	v.latest, v.park, v.existing = flags&1 != 0, flags&2 != 0, flags&receiveExisting != 0
 	v.by = r.by()
@@ -617,11 +610,11 @@ type receiveIDView struct {
 }
 
 func (v *receiveIDView) parse(r *reader) {
-	v.topic, v.group = r.bytes(), r.bytes()
+	v.topic, v.group = r.Bytes(), r.Bytes()
 	v.id = r.messageID()
-	v.visibility = int64(r.upTo(visibilityLimit)) * 1000
-	v.maxConcurrency = int(r.upTo(1 << 31))
-	v.deployment = r.bytes()
+	v.visibility = int64(r.UpTo(visibilityLimit)) * 1000
+	v.maxConcurrency = int(r.UpTo(1 << 31))
+	v.deployment = r.Bytes()
 	v.by = r.by()
 }
 
@@ -634,14 +627,14 @@ type settleView struct {
 }
 
 func (v *settleView) parse(r *reader) {
-	v.topic, v.group = r.bytes(), r.bytes()
-	v.op = SettleOp(r.u8())
-	v.visibility = int64(r.upTo(visibilityLimit)) * 1000
-	v.deployment = r.bytes()
+	v.topic, v.group = r.Bytes(), r.Bytes()
+	v.op = SettleOp(r.Byte())
+	v.visibility = int64(r.UpTo(visibilityLimit)) * 1000
+	v.deployment = r.Bytes()
 	if v.op == Release {
-		v.reason = r.bytes()
+		v.reason = r.Bytes()
 	}
-	v.count = r.count(5)
+	v.count = r.Count(5)
 }
 
 // CommandInfo is what the coalescer needs to know of an encoded command. Topic and Group point into it.
@@ -678,19 +671,19 @@ func Inspect(cmd []byte) (CommandInfo, error) {
 	}
 	switch k {
 	case CmdInit:
-		r.bytes()
-		r.bytes()
-		r.upTo(1<<32 - 1)
-		r.bool()
+		r.Bytes()
+		r.Bytes()
+		r.UpTo(1<<32 - 1)
+		r.Bool()
 	case CmdOpenIntake, CmdShrink, CmdExpand:
-		r.bytes()
-		r.uvarint()
+		r.Bytes()
+		r.Uvarint()
 	case CmdTick:
 	case CmdPublish:
-		info.Topic = r.bytes()
-		info.Messages = r.count(recordBytesMin)
+		info.Topic = r.Bytes()
+		info.Messages = r.Count(recordBytesMin)
 		var rec record
-		for i := 0; i < info.Messages && !r.bad; i++ {
+		for i := 0; i < info.Messages && !r.Failed; i++ {
 			parseRecord(&r, &rec)
 		}
 	case CmdReceive:
@@ -705,17 +698,17 @@ func Inspect(cmd []byte) (CommandInfo, error) {
 		var v settleView
 		v.parse(&r)
 		info.Topic, info.Group = v.topic, v.group
-		for i := 0; i < v.count && !r.bad; i++ {
+		for i := 0; i < v.count && !r.Failed; i++ {
 			r.receipt()
 		}
 	case CmdAdvance:
-		r.upTo(advanceLimit)
+		r.UpTo(advanceLimit)
 	case CmdLevel:
-		r.upTo(1<<32 - 1)
+		r.UpTo(1<<32 - 1)
 	default:
 		inspectQueue(k, &r, &info)
 	}
-	if err := r.err(); err != nil {
+	if err := r.Err(); err != nil {
 		return CommandInfo{}, err
 	}
 	return info, nil

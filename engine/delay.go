@@ -12,6 +12,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -271,22 +272,22 @@ func appendRuns(b []byte, cluster, wall int64, runs []refRun) []byte {
 }
 
 func parseRuns(kind byte, index uint64, row []byte) ([]refRun, error) {
-	r := reader{b: row}
-	if v := r.u8(); v != rowVersion {
+	r := newReader(row)
+	if v := r.Byte(); v != rowVersion {
 		return nil, rowError(kind, v)
 	}
-	r.upTo(0)
-	cluster, wall := int64(r.upTo(1<<60)), int64(r.upTo(1<<60))
+	r.UpTo(0)
+	cluster, wall := int64(r.UpTo(1<<60)), int64(r.UpTo(1<<60))
 	var runs []refRun
-	for range r.count(6) {
-		run := refRun{index: index, cluster: cluster, wall: wall, pos: uint32(r.upTo(math.MaxUint32)), count: uint32(r.upTo(math.MaxUint32)),
-			due: int64(r.upTo(1 << 61)), retention: uint32(r.upTo(math.MaxUint32)), bytes: uint32(r.upTo(math.MaxUint32)), dep: r.uvarint()}
+	for range r.Count(6) {
+		run := refRun{index: index, cluster: cluster, wall: wall, pos: uint32(r.UpTo(math.MaxUint32)), count: uint32(r.UpTo(math.MaxUint32)),
+			due: int64(r.UpTo(1 << 61)), retention: uint32(r.UpTo(math.MaxUint32)), bytes: uint32(r.UpTo(math.MaxUint32)), dep: r.Uvarint()}
 		if run.count == 0 || uint64(run.pos)+uint64(run.count) > math.MaxUint32 {
 			return nil, errMalformed
 		}
 		runs = append(runs, run)
 	}
-	return runs, r.err()
+	return runs, r.Err()
 }
 
 // stage takes a delayed message of the entry being applied.
@@ -321,7 +322,7 @@ func (e *Engine) putStaged(batch *pebble.Batch, t *topic, entry []byte) {
 	runs := e.stagedRuns(t)
 	size := 0
 	for i := range t.staged {
-		size += int(t.staged[i].size) + uvarintLen(uint64(t.staged[i].pos))
+		size += int(t.staged[i].size) + codec.UvarintLen(uint64(t.staged[i].pos))
 	}
 	head := payloadHead(nil, uint32(len(t.staged)))
 	op := batch.SetDeferred(3+16, len(head)+size)
@@ -745,12 +746,12 @@ func (e *Engine) placeOf(t *topic, id MessageID) (off uint64, ok bool, err error
 
 // parsePlace returns the index of the entry in which messages matured, where they stand and how many they are.
 func parsePlace(row []byte) (index, base, count uint64, err error) {
-	r := reader{b: row}
-	if v := r.u8(); v != rowVersion {
+	r := newReader(row)
+	if v := r.Byte(); v != rowVersion {
 		return 0, 0, 0, rowError(rowPlace, v)
 	}
-	index, base, count = r.uvarint(), r.uvarint(), r.uvarint()
-	return index, base, count, r.err()
+	index, base, count = r.Uvarint(), r.Uvarint(), r.Uvarint()
+	return index, base, count, r.Err()
 }
 
 // waiting returns the run of the one delayed message of that ID, if it has not matured, with the time at which it
@@ -808,8 +809,8 @@ func (e *Engine) stagedBy(x stagedEntry) ([]refRun, error) {
 }
 
 func (e *Engine) applyDelayed(r *reader, res *Result) error {
-	topic, id, cancel, delay := r.str(), r.messageID(), r.flags(1) != 0, r.duration()
-	if r.err() != nil {
+	topic, id, cancel, delay := r.Text(), r.messageID(), r.Flags(1) != 0, r.duration()
+	if r.Err() != nil {
 		res.Code = errs.BadRequest
 		return nil
 	}
@@ -871,14 +872,14 @@ func (c *delayChange) appendRow(b []byte) []byte {
 }
 
 func parseChange(k delayKey, row []byte) (*delayChange, error) {
-	r := reader{b: row}
-	if v := r.u8(); v != rowVersion {
+	r := newReader(row)
+	if v := r.Byte(); v != rowVersion {
 		return nil, rowError(rowChange, v)
 	}
-	c := &delayChange{stored: true, cancelled: r.flags(1) != 0, due: int64(r.upTo(never))}
-	c.run = refRun{index: k.index, pos: k.pos, count: 1, cluster: int64(r.upTo(1 << 61)), wall: int64(r.upTo(1 << 61)), due: int64(r.upTo(1 << 61)),
-		retention: uint32(r.upTo(math.MaxUint32)), bytes: uint32(r.upTo(math.MaxUint32)), dep: r.uvarint()}
-	return c, r.err()
+	c := &delayChange{stored: true, cancelled: r.Flags(1) != 0, due: int64(r.UpTo(never))}
+	c.run = refRun{index: k.index, pos: k.pos, count: 1, cluster: int64(r.UpTo(1 << 61)), wall: int64(r.UpTo(1 << 61)), due: int64(r.UpTo(1 << 61)),
+		retention: uint32(r.UpTo(math.MaxUint32)), bytes: uint32(r.UpTo(math.MaxUint32)), dep: r.Uvarint()}
+	return c, r.Err()
 }
 
 func (e *Engine) encodeChanges(batch *pebble.Batch) {
@@ -923,7 +924,7 @@ func (e *Engine) canonicalChanges(b []byte) []byte {
 		for _, v := range []uint64{k.topic, k.index, uint64(k.pos)} {
 			b = binary.AppendUvarint(b, v)
 		}
-		b = appendBytes(b, e.changes.find(k).appendRow(nil))
+		b = codec.AppendBytes(b, e.changes.find(k).appendRow(nil))
 	}
 	return b
 }
@@ -939,19 +940,19 @@ func (e *Engine) loadStaged(d *Delivery) (ok bool, err error) {
 		return false, fmt.Errorf("engine: reading staged messages of entry %d: %w", d.ID.Index, err)
 	}
 	defer func() { _ = closer.Close() }()
-	r := reader{b: v}
-	if ver := r.u8(); ver != rowVersion {
+	r := newReader(v)
+	if ver := r.Byte(); ver != rowVersion {
 		return false, rowError(rowStaged, ver)
 	}
-	for range r.count(recordBytesMin + 1) {
-		pos := r.uvarint()
+	for range r.Count(recordBytesMin + 1) {
+		pos := r.Uvarint()
 		if pos != uint64(d.ID.Pos) {
-			r.bytes()
+			r.Bytes()
 			continue
 		}
 		var rec record
 		parseRecord(&r, &rec)
-		if r.bad {
+		if r.Failed {
 			break
 		}
 		d.fill(&rec)

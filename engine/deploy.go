@@ -150,16 +150,16 @@ func (b *block) appendDeps(dst []byte) []byte {
 }
 
 func (b *block) parseDeps(r *reader) {
-	for k := range r.count(9) {
-		d := depRun{r.u64(), uint32(r.upTo(uint64(b.count) - 1))}
+	for k := range r.Count(9) {
+		d := depRun{r.Uint64(), uint32(r.UpTo(uint64(b.count) - 1))}
 		if k == 0 && d.from != 0 || k > 0 && d.from <= b.deps[k-1].from {
-			r.fail()
+			r.Fail()
 			return
 		}
 		b.deps = append(b.deps, d)
 	}
 	if len(b.deps) == 0 {
-		r.fail()
+		r.Fail()
 	}
 }
 
@@ -213,13 +213,13 @@ func (e *Engine) nextOf(t *topic, dep, off uint64, now int64) (found *block, at 
 			if err != nil {
 				return nil, 0, fmt.Errorf("reading postings: %w", err)
 			}
-			r := reader{b: v}
-			if ver := r.u8(); ver != rowVersion {
+			r := newReader(v)
+			if ver := r.Byte(); ver != rowVersion {
 				return nil, 0, rowError(rowPosting, ver)
 			}
-			r.uvarint()
-			last := int64(r.upTo(1 << 61))
-			if err := r.err(); err != nil {
+			r.Uvarint()
+			last := int64(r.UpTo(1 << 61))
+			if err := r.Err(); err != nil {
 				return nil, 0, err
 			}
 			if last != 0 && last <= now {
@@ -597,17 +597,17 @@ func (g *group) appendParts(b []byte) []byte {
 }
 
 func (g *group) parseParts(r *reader) {
-	n := r.count(10)
+	n := r.Count(10)
 	if n > 0 {
 		g.parts = make(map[uint64]*partition, n)
 	}
 	for range n {
-		d := r.u64()
-		p := &partition{next: r.uvarint()}
-		for range r.count(4) {
-			s := span{from: r.uvarint(), to: r.uvarint(), after: r.streamID()}
+		d := r.Uint64()
+		p := &partition{next: r.Uvarint()}
+		for range r.Count(4) {
+			s := span{from: r.Uvarint(), to: r.Uvarint(), after: r.streamID()}
 			if k := len(p.open); s.from > s.to || k > 0 && s.from < p.open[k-1].to {
-				r.fail()
+				r.Fail()
 				return
 			}
 			p.open = append(p.open, s)
@@ -615,7 +615,7 @@ func (g *group) parseParts(r *reader) {
 		g.parts[d] = p
 	}
 	if len(g.parts) != n {
-		r.fail()
+		r.Fail()
 	}
 	g.countBehind()
 }

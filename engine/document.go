@@ -6,6 +6,7 @@ import (
 	"sort"
 	"unicode/utf8"
 
+	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -31,11 +32,11 @@ func validName(name []byte, limit int) bool {
 }
 
 func (e *Engine) applyDocument(r *reader, res *Result) {
-	f := r.flags(2)
+	f := r.Flags(2)
 	ifAbsent, remove := f&1 != 0, f&2 != 0
-	table, key, revision, value := r.bytes(), r.bytes(), r.uvarint(), r.bytes()
+	table, key, revision, value := r.Bytes(), r.Bytes(), r.Uvarint(), r.Bytes()
 	switch {
-	case r.err() != nil || remove && (ifAbsent || len(value) > 0):
+	case r.Err() != nil || remove && (ifAbsent || len(value) > 0):
 		res.Code = errs.BadRequest
 		return
 	case !validName(table, limits.DocumentTableBytesMax) || !validName(key, limits.DocumentKeyBytesMax):
@@ -89,16 +90,16 @@ func (d *document) appendRow(b []byte) []byte {
 }
 
 func parseDocument(row []byte) (*document, error) {
-	r := reader{b: row}
-	if v := r.u8(); v != rowVersion {
+	r := newReader(row)
+	if v := r.Byte(); v != rowVersion {
 		return nil, rowError(rowDocument, v)
 	}
-	r.upTo(0)
-	d := &document{revision: r.uvarint()}
-	if r.bad || len(r.b) > limits.DocumentBytesMax {
+	r.UpTo(0)
+	d := &document{revision: r.Uvarint()}
+	if r.Failed || len(r.Rest) > limits.DocumentBytesMax {
 		return nil, errMalformed
 	}
-	d.value = slices.Clone(r.b)
+	d.value = slices.Clone(r.Rest)
 	return d, nil
 }
 
@@ -141,9 +142,9 @@ func (e *Engine) canonicalDocuments(b []byte) []byte {
 	for _, table := range sortedKeys(e.documents) {
 		t := e.documents[table]
 		for _, key := range sortedKeys(t.docs) {
-			b = appendBytes(b, table)
-			b = appendBytes(b, key)
-			b = appendBytes(b, t.docs[key].appendRow(nil))
+			b = codec.AppendBytes(b, table)
+			b = codec.AppendBytes(b, key)
+			b = codec.AppendBytes(b, t.docs[key].appendRow(nil))
 		}
 	}
 	return append(b, 0)

@@ -1,6 +1,10 @@
 package engine
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+
+	"tercet.dev/tercet/internal/codec"
+)
 
 // entryVersion is the first byte of every entry this release writes.
 const entryVersion = 1
@@ -48,7 +52,7 @@ func (eb *EntryBuilder) Add(intake IntakeID, number, lowest uint64, cmd []byte) 
 	}
 	eb.buf = append(eb.buf, tagCommand)
 	eb.buf = binary.AppendUvarint(eb.buf, number)
-	eb.buf = appendBytes(eb.buf, cmd)
+	eb.buf = codec.AppendBytes(eb.buf, cmd)
 	eb.count++
 }
 
@@ -72,21 +76,21 @@ type entryHead struct {
 
 func parseEntryHead(r *reader) (entryHead, error) {
 	var h entryHead
-	v := r.u8()
-	if r.bad {
+	v := r.Byte()
+	if r.Failed {
 		return h, errMalformed
 	}
 	if v != entryVersion {
 		return h, &UnknownError{What: "entry version", Value: uint64(v)}
 	}
-	level := r.upTo(1<<32 - 1)
-	if !r.bad && level > levelMax {
+	level := r.UpTo(1<<32 - 1)
+	if !r.Failed && level > levelMax {
 		return h, &UnknownError{What: "feature level", Value: level}
 	}
 	h.level = uint32(level)
-	h.stamp.Cluster = int64(r.upTo(1 << 60))
-	h.stamp.Wall = int64(r.upTo(1 << 60))
-	if r.bad {
+	h.stamp.Cluster = int64(r.UpTo(1 << 60))
+	h.stamp.Wall = int64(r.UpTo(1 << 60))
+	if r.Failed {
 		return h, errMalformed
 	}
 	return h, nil
@@ -104,19 +108,19 @@ type entryItem struct {
 // nextItem reads the next command; ok is false at the end. it carries the section from call to call.
 func nextItem(r *reader, it *entryItem) (ok bool, err error) {
 	it.opened = false
-	for len(r.b) > 0 {
-		switch r.u8() {
+	for len(r.Rest) > 0 {
+		switch r.Byte() {
 		case tagIntake:
-			it.intake = IntakeID(r.u64())
-			it.lowest = r.uvarint()
+			it.intake = IntakeID(r.Uint64())
+			it.lowest = r.Uvarint()
 			it.opened = true
-			if r.bad {
+			if r.Failed {
 				return false, errMalformed
 			}
 		case tagCommand:
-			it.number = r.uvarint()
-			it.command = r.bytes()
-			if r.bad {
+			it.number = r.Uvarint()
+			it.command = r.Bytes()
+			if r.Failed {
 				return false, errMalformed
 			}
 			return true, nil
@@ -124,7 +128,7 @@ func nextItem(r *reader, it *entryItem) (ok bool, err error) {
 			return false, errMalformed
 		}
 	}
-	if r.bad {
+	if r.Failed {
 		return false, errMalformed
 	}
 	return false, nil
@@ -139,14 +143,14 @@ type EntryInfo struct {
 
 // EntryStamp returns the stamp of an entry from its head alone.
 func EntryStamp(entry []byte) (Stamp, error) {
-	r := reader{b: entry}
+	r := newReader(entry)
 	h, err := parseEntryHead(&r)
 	return h.stamp, err
 }
 
 // InspectEntry reads an entry without applying it.
 func InspectEntry(entry []byte) (EntryInfo, error) {
-	r := reader{b: entry}
+	r := newReader(entry)
 	h, err := parseEntryHead(&r)
 	if err != nil {
 		return EntryInfo{}, err

@@ -104,11 +104,11 @@ func (s *Sealer) ParseMessageID(text string) (MessageID, error) {
 	if err != nil || len(b) <= idCheckBytes {
 		return MessageID{}, errs.Of(errs.MessageNotFound)
 	}
-	r := reader{b: b[:len(b)-idCheckBytes]}
+	r := newReader(b[:len(b)-idCheckBytes])
 	id := r.messageID()
 	sum := s.idCheck(id)
 	same := subtle.ConstantTimeCompare(sum[:idCheckBytes], b[len(b)-idCheckBytes:]) == 1
-	if !r.done() || !same || s.MessageID(id) != text {
+	if !r.Done() || !same || s.MessageID(id) != text {
 		return MessageID{}, errs.Of(errs.MessageNotFound)
 	}
 	return id, nil
@@ -151,12 +151,12 @@ func (s *Sealer) ParseReceipt(text string) (Receipt, error) {
 	if !hmac.Equal(m.h.Sum(m.sum[:0])[:receiptMACBytes], code) {
 		return Receipt{}, errs.Of(errs.InvalidReceipt)
 	}
-	r := reader{b: body}
-	if r.u8() != receiptVersion {
+	r := newReader(body)
+	if r.Byte() != receiptVersion {
 		return Receipt{}, errs.Of(errs.InvalidReceipt)
 	}
 	rc := r.receipt()
-	if !r.done() {
+	if !r.Done() {
 		return Receipt{}, errs.Of(errs.InvalidReceipt)
 	}
 	return rc, nil

@@ -116,19 +116,19 @@ func (p *packs) readLog(at place) ([]byte, error) {
 		return buf, nil
 	}
 	rest := buf[n:]
-	r := reader{b: []byte(at.ranges)}
-	for len(r.b) > 0 {
-		times, gap, size := r.uvarint(), r.uvarint(), r.uvarint()
+	r := newReader([]byte(at.ranges))
+	for len(r.Rest) > 0 {
+		times, gap, size := r.Uvarint(), r.Uvarint(), r.Uvarint()
 		for ; times > 0; times-- {
 			if size == 0 || gap > uint64(len(rest)) || size > uint64(len(rest))-gap {
-				r.fail()
+				r.Fail()
 				break
 			}
 			n += copy(buf[n:], rest[gap:gap+size])
 			rest = rest[gap+size:]
 		}
 	}
-	if r.bad {
+	if r.Failed {
 		return nil, fmt.Errorf("engine: the table of the payload at byte %d of %s: %w", at.offset, packName(at.pack), errMalformed)
 	}
 	if n < len(buf)/2 {

@@ -446,8 +446,8 @@ func TestRanges(t *testing.T) {
 			t.Fatal(err)
 		}
 		at := place{pack: 1, offset: 6, length: uint32(len(region)), inLog: true, sum: xxhash.Sum64(region), head: "head", ranges: string(appendRanges(nil, list))}
-		r := reader{b: at.append(nil)}
-		if back := r.place(); back != at || !r.done() {
+		r := newReader(at.append(nil))
+		if back := r.place(); back != at || !r.Done() {
 			t.Fatalf("%+v came back as %+v", at, back)
 		}
 		got, err := p.read(0, 0, at)
@@ -463,8 +463,8 @@ func TestRanges(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	r := reader{b: place{}.append(nil)}
-	if at := r.place(); at != (place{}) || !r.done() {
+	r := newReader(place{}.append(nil))
+	if at := r.place(); at != (place{}) || !r.Done() {
 		t.Fatalf("no place came back as %+v", at)
 	}
 }

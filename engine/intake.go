@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"slices"
 
+	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -161,9 +162,9 @@ const intakeRowVersion = 1
 
 func (in *intake) appendRow(b []byte) []byte {
 	b = append(b, intakeRowVersion)
-	b = appendBytes(b, in.node)
+	b = codec.AppendBytes(b, in.node)
 	b = binary.AppendUvarint(b, in.nonce)
-	b = appendVarint(b, in.heard)
+	b = codec.AppendVarint(b, in.heard)
 	b = binary.AppendUvarint(b, in.lowest)
 	b = binary.AppendUvarint(b, in.high)
 	last := in.lowest
@@ -183,30 +184,30 @@ func (in *intake) appendRow(b []byte) []byte {
 }
 
 func parseIntake(id IntakeID, row []byte) (*intake, error) {
-	r := reader{b: row}
-	if r.u8() != intakeRowVersion {
+	r := newReader(row)
+	if r.Byte() != intakeRowVersion {
 		return nil, errMalformed
 	}
-	in := &intake{id: id, node: NodeID(r.bytes()), nonce: r.uvarint(), heard: r.varint(), lowest: r.uvarint()}
-	high := r.uvarint()
-	if r.bad || high < in.lowest || high-in.lowest > limits.IntakeOpenMax {
+	in := &intake{id: id, node: NodeID(r.Bytes()), nonce: r.Uvarint(), heard: r.Varint(), lowest: r.Uvarint()}
+	high := r.Uvarint()
+	if r.Failed || high < in.lowest || high-in.lowest > limits.IntakeOpenMax {
 		return nil, errMalformed
 	}
 	in.high = in.lowest
 	n := in.lowest
-	for len(r.b) > 0 {
-		n += r.uvarint()
-		head := r.take(4)
-		if r.bad || n < in.lowest || n >= high {
+	for len(r.Rest) > 0 {
+		n += r.Uvarint()
+		head := r.Take(4)
+		if r.Failed || n < in.lowest || n >= high {
 			return nil, errMalformed
 		}
-		res, err := DecodeResult(r.take(uint64(binary.LittleEndian.Uint32(head))))
+		res, err := DecodeResult(r.Take(uint64(binary.LittleEndian.Uint32(head))))
 		if err != nil {
 			return nil, err
 		}
 		in.record(n, &res)
 	}
-	if r.bad {
+	if r.Failed {
 		return nil, errMalformed
 	}
 	// Numbers without a result up to high need slots as well.

@@ -8,6 +8,8 @@ import (
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"tercet.dev/tercet/internal/codec"
 )
 
 // Parked messages may outlive their block. Every checkpoint copies what has been parked for longer than the message
@@ -209,22 +211,22 @@ func appendKept(b []byte, d *Delivery, dep uint64) []byte {
 	b = append(b, rowVersion)
 	b = d.ID.append(b)
 	b = d.Stream.append(b)
-	b = appendVarint(b, d.PublishedAt)
+	b = codec.AppendVarint(b, d.PublishedAt)
 	b = binary.AppendUvarint(b, dep)
 	m := NewMessage{ContentType: d.ContentType, Headers: d.Headers, Deployment: d.Deployment, Body: d.Body, Large: d.Large, Fields: d.fields}
 	return m.appendRecord(b)
 }
 
 func parseKept(row []byte, d *Delivery, contents bool) (dep uint64, err error) {
-	r := reader{b: row}
-	if v := r.u8(); v != rowVersion {
+	r := newReader(row)
+	if v := r.Byte(); v != rowVersion {
 		return 0, rowError(rowKept, v)
 	}
-	id, stream, published := r.messageID(), r.streamID(), r.varint()
-	dep = r.uvarint()
+	id, stream, published := r.messageID(), r.streamID(), r.Varint()
+	dep = r.Uvarint()
 	var rec record
 	parseRecord(&r, &rec)
-	if err := r.err(); err != nil {
+	if err := r.Err(); err != nil {
 		return 0, err
 	}
 	d.ID, d.Stream, d.PublishedAt = id, stream, published

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -89,7 +90,7 @@ func (b keyBucket) over(now int64) bool { return (b.epoch+1)*keyWidth(b.class) <
 func (e *Engine) hashKey(t *topic, deployment, key []byte) keyHash {
 	b := e.rowBuf[:0]
 	b = binary.BigEndian.AppendUint64(b, max(t.inc, t.keySpace)^e.keySecret())
-	b = appendBytes(b, deployment)
+	b = codec.AppendBytes(b, deployment)
 	b = append(b, key...)
 	e.rowBuf = b[:0]
 	sum := sha256.Sum256(b)
@@ -239,16 +240,16 @@ func appendKeys(b []byte, bucket keyBucket, keys []keyEntry, places []uint32) []
 
 // parseKeys visits the keys of a row until visit returns false. After a crash some may be there twice.
 func parseKeys(row []byte, bucket keyBucket, visit func(*keyEntry) bool) error {
-	r := reader{b: row}
+	r := newReader(row)
 	from := bucket.epoch * keyWidth(bucket.class)
-	for len(r.b) > 0 {
-		if v := r.u8(); v != keyRowVersion {
+	for len(r.Rest) > 0 {
+		if v := r.Byte(); v != keyRowVersion {
 			return rowError(rowKey, v)
 		}
-		for range r.count(20) {
-			k := keyEntry{hash: keyHash{r.u64(), r.u64()}}
-			k.ref = keyRef{class: uint8(bucket.class), kind: MessageKind(r.u8()), index: r.uvarint(), pos: uint32(r.upTo(1<<32 - 1)), expiry: int64(from + r.upTo(keyWidth(bucket.class)-1))}
-			if r.bad {
+		for range r.Count(20) {
+			k := keyEntry{hash: keyHash{r.Uint64(), r.Uint64()}}
+			k.ref = keyRef{class: uint8(bucket.class), kind: MessageKind(r.Byte()), index: r.Uvarint(), pos: uint32(r.UpTo(1<<32 - 1)), expiry: int64(from + r.UpTo(keyWidth(bucket.class)-1))}
+			if r.Failed {
 				return errMalformed
 			}
 			if !visit(&k) {
@@ -256,7 +257,7 @@ func parseKeys(row []byte, bucket keyBucket, visit func(*keyEntry) bool) error {
 			}
 		}
 	}
-	return r.err()
+	return r.Err()
 }
 
 // dropKeyBuckets removes the buckets that are over as of a checkpoint.

@@ -13,7 +13,7 @@ func (e *Engine) applyReceive(r *reader, res *Result) error {
 	var v receiveView
 	v.parse(r)
 	switch {
-	case r.err() != nil || v.max < 1 || v.visibility <= 0:
+	case r.Err() != nil || v.max < 1 || v.visibility <= 0:
 		res.Code = errs.BadRequest
 		return nil
 	}
@@ -335,7 +335,7 @@ func (e *Engine) applyReceiveID(r *reader, res *Result) error {
 	var v receiveIDView
 	v.parse(r)
 	switch {
-	case r.err() != nil || v.visibility <= 0:
+	case r.Err() != nil || v.visibility <= 0:
 		res.Code = errs.BadRequest
 		return nil
 	}
@@ -441,7 +441,7 @@ func (e *Engine) applySettle(r *reader, res *Result) error {
 	var v settleView
 	v.parse(r)
 	switch {
-	case r.bad || v.count == 0 || len(v.reason) > limits.ReasonBytesMax || v.op < Acknowledge || v.op > TakeBack || v.op == TakeBack && e.level < levelTwo:
+	case r.Failed || v.count == 0 || len(v.reason) > limits.ReasonBytesMax || v.op < Acknowledge || v.op > TakeBack || v.op == TakeBack && e.level < levelTwo:
 		res.Code = errs.BadRequest
 		return nil
 	}
@@ -449,7 +449,7 @@ func (e *Engine) applySettle(r *reader, res *Result) error {
 	for range v.count {
 		at.receipt()
 	}
-	if at.err() != nil {
+	if at.Err() != nil {
 		res.Code = errs.BadRequest
 		return nil
 	}

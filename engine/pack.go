@@ -13,6 +13,8 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"tercet.dev/tercet/internal/codec"
 )
 
 // Payloads stand in packs: files beside Pebble's that are only appended to, a chunk at a time. A block's header says
@@ -73,17 +75,17 @@ func (k *pack) wasted(alive uint64) bool {
 func (k *pack) appendRow(b []byte) []byte {
 	b = append(b, rowVersion, flags(k.inLog))
 	b = binary.AppendUvarint(b, k.size)
-	return appendVarint(b, k.expiry)
+	return codec.AppendVarint(b, k.expiry)
 }
 
 func parsePack(number uint64, row []byte) (*pack, error) {
-	r := reader{b: row}
-	if v := r.u8(); v != rowVersion {
+	r := newReader(row)
+	if v := r.Byte(); v != rowVersion {
 		return nil, rowError(rowPack, v)
 	}
-	k := &pack{number: number, inLog: r.flags(1) != 0, size: r.uvarint(), expiry: r.varint()}
+	k := &pack{number: number, inLog: r.Flags(1) != 0, size: r.Uvarint(), expiry: r.Varint()}
 	k.listed = k.size
-	return k, r.err()
+	return k, r.Err()
 }
 
 // place is where a block's payload stands. Nothing stands at length 0: for references, and for blocks in which nothing was
@@ -107,20 +109,20 @@ func (at place) append(b []byte) []byte {
 	b = binary.AppendUvarint(b, uint64(at.length))
 	if at.inLog {
 		b = binary.LittleEndian.AppendUint64(b, at.sum)
-		b = appendBytes(b, at.head)
-		b = appendBytes(b, at.ranges)
+		b = codec.AppendBytes(b, at.head)
+		b = codec.AppendBytes(b, at.ranges)
 	}
 	return b
 }
 
 func (r *reader) place() place {
-	at := place{pack: r.uvarint(), offset: r.uvarint()}
+	at := place{pack: r.Uvarint(), offset: r.Uvarint()}
 	if at.pack == 0 && at.offset != 0 {
-		at.inLog, at.pack, at.offset = true, at.offset, r.uvarint()
+		at.inLog, at.pack, at.offset = true, at.offset, r.Uvarint()
 	}
-	at.length = uint32(r.upTo(1<<32 - 1))
+	at.length = uint32(r.UpTo(1<<32 - 1))
 	if at.inLog {
-		at.sum, at.head, at.ranges = r.u64(), r.str(), r.str()
+		at.sum, at.head, at.ranges = r.Uint64(), r.Text(), r.Text()
 	}
 	return at
 }

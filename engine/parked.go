@@ -233,7 +233,7 @@ func (e *Engine) selected(g *group, f *ParkedFilter, from uint64, limit int, now
 
 func (e *Engine) applyParked(r *reader, res *Result) error {
 	c := r.parkedCommand()
-	if r.err() != nil || c.Op != Redrive && c.Op != Drop || c.Max < 1 || len(c.Filter.IDs)+len(c.Filter.Streams) > limits.ParkedPerCommandMax {
+	if r.Err() != nil || c.Op != Redrive && c.Op != Drop || c.Max < 1 || len(c.Filter.IDs)+len(c.Filter.Streams) > limits.ParkedPerCommandMax {
 		res.Code = errs.BadRequest
 		return nil
 	}

@@ -21,25 +21,25 @@ type special struct {
 
 // applyPublish appends messages to a topic. end is where the command ends in the entry.
 func (e *Engine) applyPublish(r *reader, end uint32, res *Result) error {
-	name := r.bytes()
-	n := r.count(recordBytesMin)
+	name := r.Bytes()
+	n := r.Count(recordBytesMin)
 	e.beginPublish()
 	var rec record
 	for range n {
-		size := len(r.b)
+		size := len(r.Rest)
 		start := end - uint32(size)
 		parseRecord(r, &rec)
-		if r.bad {
+		if r.Failed {
 			break
 		}
-		if code := e.noteRecord(&rec, start, uint32(size-len(r.b))); code != errs.OK && res.Code == errs.OK {
+		if code := e.noteRecord(&rec, start, uint32(size-len(r.Rest))); code != errs.OK && res.Code == errs.OK {
 			res.Code = code
 		}
 		if rec.flags&recordLarge != 0 {
 			res.Code = errs.BadRequest
 		}
 	}
-	if r.err() != nil || n == 0 {
+	if r.Err() != nil || n == 0 {
 		res.Code = errs.BadRequest
 	}
 	if res.Code != errs.OK {
@@ -538,18 +538,18 @@ type expiring struct {
 }
 
 func parseExpiry(row []byte) (blocks []expiring, err error) {
-	r := reader{b: row}
-	if v := r.u8(); v != rowVersion {
+	r := newReader(row)
+	if v := r.Byte(); v != rowVersion {
 		return nil, rowError(rowExpiry, v)
 	}
-	for len(r.b) > 0 {
-		x := expiring{topic: r.uvarint(), base: r.uvarint()}
-		for range r.count(8) {
-			x.deps = append(x.deps, r.u64())
+	for len(r.Rest) > 0 {
+		x := expiring{topic: r.Uvarint(), base: r.Uvarint()}
+		for range r.Count(8) {
+			x.deps = append(x.deps, r.Uint64())
 		}
 		blocks = append(blocks, x)
 	}
-	return blocks, r.err()
+	return blocks, r.Err()
 }
 
 func (e *Engine) put(batch *pebble.Batch, value []byte, kind byte, parts ...uint64) {

@@ -32,7 +32,7 @@ func (e *Engine) applyQueue(k Kind, r *reader, end uint32, res *Result) error {
 	default:
 		decodeQueue(k, r)
 		res.Code = errs.Unsupported
-		if r.err() != nil {
+		if r.Err() != nil {
 			res.Code = errs.BadRequest
 		}
 	}

@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"slices"
 	"time"
+
+	"tercet.dev/tercet/internal/codec"
 )
 
 // Durations of settings travel in milliseconds, those of messages and leases in seconds.
@@ -12,21 +14,21 @@ func appendMillis(b []byte, d time.Duration) []byte {
 }
 
 func (r *reader) duration() time.Duration {
-	return time.Duration(r.upTo(advanceLimit)) * time.Millisecond
+	return time.Duration(r.UpTo(advanceLimit)) * time.Millisecond
 }
 
 func appendStrings(b []byte, list []string) []byte {
 	b = binary.AppendUvarint(b, uint64(len(list)))
 	for _, s := range list {
-		b = appendBytes(b, s)
+		b = codec.AppendBytes(b, s)
 	}
 	return b
 }
 
 func (r *reader) strings() []string {
 	var out []string
-	for range r.count(1) {
-		out = append(out, r.str())
+	for range r.Count(1) {
+		out = append(out, r.Text())
 	}
 	return out
 }
@@ -41,7 +43,7 @@ func appendIDs(b []byte, list []MessageID) []byte {
 
 func (r *reader) ids() []MessageID {
 	var out []MessageID
-	for range r.count(4) {
+	for range r.Count(4) {
 		out = append(out, r.messageID())
 	}
 	return out
@@ -58,28 +60,19 @@ func flags(list ...bool) byte {
 	return b
 }
 
-// flags reads a byte of at most n flags.
-func (r *reader) flags(n int) byte {
-	b := r.u8()
-	if b>>n != 0 {
-		r.fail()
-	}
-	return b
-}
-
 // AppendTo implements Command.
 func (c *Document) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdDocument), commandVersion, flags(c.IfAbsent, c.Delete))
-	b = appendBytes(b, c.Table)
-	b = appendBytes(b, c.Key)
+	b = codec.AppendBytes(b, c.Table)
+	b = codec.AppendBytes(b, c.Key)
 	b = binary.AppendUvarint(b, c.IfRevision)
-	return appendBytes(b, c.Value)
+	return codec.AppendBytes(b, c.Value)
 }
 
 func (r *reader) document() *Document {
-	f := r.flags(2)
-	c := &Document{IfAbsent: f&1 != 0, Delete: f&2 != 0, Table: r.str(), Key: r.str(), IfRevision: r.uvarint()}
-	if v := r.bytes(); len(v) > 0 {
+	f := r.Flags(2)
+	c := &Document{IfAbsent: f&1 != 0, Delete: f&2 != 0, Table: r.Text(), Key: r.Text(), IfRevision: r.Uvarint()}
+	if v := r.Bytes(); len(v) > 0 {
 		c.Value = v
 	}
 	return c
@@ -88,7 +81,7 @@ func (r *reader) document() *Document {
 // AppendTo implements Command.
 func (c *TopicSet) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdTopicSet), commandVersion)
-	b = appendBytes(b, c.Topic)
+	b = codec.AppendBytes(b, c.Topic)
 	b = append(b, flags(c.Create, c.Settings != nil))
 	if c.Settings != nil {
 		b = binary.AppendUvarint(c.Settings.append(b), uint64(c.Only))
@@ -105,13 +98,13 @@ func (s *TopicSettings) append(b []byte) []byte {
 }
 
 func (r *reader) topicSettings() TopicSettings {
-	f := r.flags(2)
-	return TopicSettings{Paused: f&1 != 0, DropAcknowledged: f&2 != 0, RetentionDefault: r.duration(), RetentionMax: r.duration(), MessageBytesMax: int64(r.upTo(1 << 50)), DepthMax: r.uvarint()}
+	f := r.Flags(2)
+	return TopicSettings{Paused: f&1 != 0, DropAcknowledged: f&2 != 0, RetentionDefault: r.duration(), RetentionMax: r.duration(), MessageBytesMax: int64(r.UpTo(1 << 50)), DepthMax: r.Uvarint()}
 }
 
 func (r *reader) topicSet() *TopicSet {
-	c := &TopicSet{Topic: r.str()}
-	f := r.flags(2)
+	c := &TopicSet{Topic: r.Text()}
+	f := r.Flags(2)
 	c.Create = f&1 != 0
 	if f&2 != 0 {
 		s := r.topicSettings()
@@ -122,23 +115,23 @@ func (r *reader) topicSet() *TopicSet {
 
 // AppendTo implements Command.
 func (c *TopicDelete) AppendTo(b []byte) []byte {
-	return appendBytes(append(b, byte(CmdTopicDelete), commandVersion), c.Topic)
+	return codec.AppendBytes(append(b, byte(CmdTopicDelete), commandVersion), c.Topic)
 }
 
 // AppendTo implements Command.
 func (c *Purge) AppendTo(b []byte) []byte {
-	return appendBytes(append(b, byte(CmdPurge), commandVersion), c.Topic)
+	return codec.AppendBytes(append(b, byte(CmdPurge), commandVersion), c.Topic)
 }
 
 // AppendTo implements Command.
 func (c *GroupSet) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdGroupSet), commandVersion)
-	b = appendBytes(b, c.Topic)
-	b = appendBytes(b, c.Group)
+	b = codec.AppendBytes(b, c.Topic)
+	b = codec.AppendBytes(b, c.Group)
 	b = append(b, flags(c.Create, c.Seek, c.Settings != nil), byte(c.Start.Kind))
 	switch c.Start.Kind {
 	case StartTime:
-		b = appendVarint(b, c.Start.Time)
+		b = codec.AppendVarint(b, c.Start.Time)
 	case StartID:
 		b = c.Start.ID.append(b)
 	}
@@ -148,7 +141,7 @@ func (c *GroupSet) AppendTo(b []byte) []byte {
 	return b
 }
 
-func (r *reader) settingMask() SettingMask { return SettingMask(r.upTo(1<<settingMasks - 1)) }
+func (r *reader) settingMask() SettingMask { return SettingMask(r.UpTo(1<<settingMasks - 1)) }
 
 func (s *GroupSettings) append(b []byte) []byte {
 	b = append(b, flags(s.Paused, s.Park))
@@ -158,33 +151,33 @@ func (s *GroupSettings) append(b []byte) []byte {
 	}
 	b = binary.AppendUvarint(b, uint64(max(s.NotBefore, 0)))
 	b = binary.AppendUvarint(b, uint64(max(s.MaxConcurrency, 0)))
-	b = appendBytes(b, s.Deployment)
+	b = codec.AppendBytes(b, s.Deployment)
 	return appendStrings(b, s.ExcludeDeployments)
 }
 
 func (r *reader) groupSettings() GroupSettings {
-	f := r.flags(2)
-	s := GroupSettings{Paused: f&1 != 0, Park: f&2 != 0, MaxDeliveries: uint32(r.upTo(1<<32 - 1)), ParkedRetention: r.duration()}
+	f := r.Flags(2)
+	s := GroupSettings{Paused: f&1 != 0, Park: f&2 != 0, MaxDeliveries: uint32(r.UpTo(1<<32 - 1)), ParkedRetention: r.duration()}
 	r.duration()
 	s.InitialDelay, s.StartDelay, s.Visibility = r.duration(), r.duration(), r.duration()
-	s.NotBefore, s.MaxConcurrency = int64(r.upTo(1<<61)), int(r.upTo(1<<31))
-	s.Deployment, s.ExcludeDeployments = r.str(), r.strings()
+	s.NotBefore, s.MaxConcurrency = int64(r.UpTo(1<<61)), int(r.UpTo(1<<31))
+	s.Deployment, s.ExcludeDeployments = r.Text(), r.strings()
 	return s
 }
 
 func (r *reader) groupSet() *GroupSet {
-	c := &GroupSet{Topic: r.str(), Group: r.str()}
-	f := r.flags(3)
+	c := &GroupSet{Topic: r.Text(), Group: r.Text()}
+	f := r.Flags(3)
 	c.Create, c.Seek = f&1 != 0, f&2 != 0
-	c.Start.Kind = StartKind(r.u8())
+	c.Start.Kind = StartKind(r.Byte())
 	switch c.Start.Kind {
 	case StartBeginning, StartEnd:
 	case StartTime:
-		c.Start.Time = r.varint()
+		c.Start.Time = r.Varint()
 	case StartID:
 		c.Start.ID = r.streamID()
 	default:
-		r.fail()
+		r.Fail()
 	}
 	if f&4 != 0 {
 		s := r.groupSettings()
@@ -195,15 +188,15 @@ func (r *reader) groupSet() *GroupSet {
 
 // AppendTo implements Command.
 func (c *GroupDelete) AppendTo(b []byte) []byte {
-	b = appendBytes(append(b, byte(CmdGroupDelete), commandVersion), c.Topic)
-	return appendBytes(b, c.Group)
+	b = codec.AppendBytes(append(b, byte(CmdGroupDelete), commandVersion), c.Topic)
+	return codec.AppendBytes(b, c.Group)
 }
 
 // AppendTo implements Command.
 func (c *Parked) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdParked), commandVersion)
-	b = appendBytes(b, c.Topic)
-	b = appendBytes(b, c.Group)
+	b = codec.AppendBytes(b, c.Topic)
+	b = codec.AppendBytes(b, c.Group)
 	b = append(b, byte(c.Op), flags(c.DryRun))
 	b = binary.AppendUvarint(b, uint64(max(c.Max, 0)))
 	b = binary.AppendUvarint(b, c.From)
@@ -213,17 +206,17 @@ func (c *Parked) AppendTo(b []byte) []byte {
 func (f *ParkedFilter) append(b []byte) []byte {
 	b = appendIDs(b, f.IDs)
 	b = appendStreamIDs(b, f.Streams)
-	b = appendBytes(b, f.Error)
-	b = appendVarint(b, f.Since)
-	return appendVarint(b, f.Until)
+	b = codec.AppendBytes(b, f.Error)
+	b = codec.AppendVarint(b, f.Since)
+	return codec.AppendVarint(b, f.Until)
 }
 
 func (r *reader) parkedFilter() ParkedFilter {
-	return ParkedFilter{IDs: r.ids(), Streams: r.streamIDs(), Error: r.str(), Since: r.varint(), Until: r.varint()}
+	return ParkedFilter{IDs: r.ids(), Streams: r.streamIDs(), Error: r.Text(), Since: r.Varint(), Until: r.Varint()}
 }
 
 func (r *reader) parkedCommand() *Parked {
-	c := &Parked{Topic: r.str(), Group: r.str(), Op: ParkedOp(r.u8()), DryRun: r.flags(1) != 0, Max: int(r.upTo(1 << 31)), From: r.uvarint()}
+	c := &Parked{Topic: r.Text(), Group: r.Text(), Op: ParkedOp(r.Byte()), DryRun: r.Flags(1) != 0, Max: int(r.UpTo(1 << 31)), From: r.Uvarint()}
 	c.Filter = r.parkedFilter()
 	return c
 }
@@ -231,7 +224,7 @@ func (r *reader) parkedCommand() *Parked {
 // AppendTo implements Command.
 func (c *Delayed) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdDelayed), commandVersion)
-	b = appendBytes(b, c.Topic)
+	b = codec.AppendBytes(b, c.Topic)
 	b = c.ID.append(b)
 	b = append(b, flags(c.Cancel))
 	return appendMillis(b, c.Delay)
@@ -240,9 +233,9 @@ func (c *Delayed) AppendTo(b []byte) []byte {
 // AppendTo implements Command.
 func (c *UploadOpen) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdUploadOpen), commandVersion)
-	b = appendBytes(b, c.Topic)
-	b = appendBytes(b, c.Key)
-	return appendBytes(b, c.Deployment)
+	b = codec.AppendBytes(b, c.Topic)
+	b = codec.AppendBytes(b, c.Key)
+	return codec.AppendBytes(b, c.Deployment)
 }
 
 // AppendTo implements Command.
@@ -250,7 +243,7 @@ func (c *UploadPart) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdUploadPart), commandVersion)
 	b = binary.AppendUvarint(b, c.Upload)
 	b = binary.AppendUvarint(b, uint64(c.Number))
-	return appendBytes(b, c.Data)
+	return codec.AppendBytes(b, c.Data)
 }
 
 // AppendTo implements Command.
@@ -282,18 +275,18 @@ func (l *Large) appendWhole(b []byte) []byte {
 }
 
 func (r *reader) large() *Large {
-	return &Large{Topic: r.uvarint(), Upload: r.uvarint(), Parts: uint32(r.upTo(1<<32 - 1)), Bytes: int64(r.upTo(1 << 50)), CRC: uint32(r.upTo(1<<32 - 1)), Fields: r.bool()}
+	return &Large{Topic: r.Uvarint(), Upload: r.Uvarint(), Parts: uint32(r.UpTo(1<<32 - 1)), Bytes: int64(r.UpTo(1 << 50)), CRC: uint32(r.UpTo(1<<32 - 1)), Fields: r.Bool()}
 }
 
 func (l *Large) size() int {
-	return uvarintLen(l.Upload) + uvarintLen(uint64(l.Parts)) + uvarintLen(uint64(max(l.Bytes, 0))) + uvarintLen(uint64(l.CRC))
+	return codec.UvarintLen(l.Upload) + codec.UvarintLen(uint64(l.Parts)) + codec.UvarintLen(uint64(max(l.Bytes, 0))) + codec.UvarintLen(uint64(l.CRC))
 }
 
 // parseLarge reads the body of a record with recordLarge; the zero value and false if it is none.
 func parseLarge(body []byte) (Large, bool) {
-	r := reader{b: body}
-	l := Large{Upload: r.uvarint(), Parts: uint32(r.upTo(1<<32 - 1)), Bytes: int64(r.upTo(1 << 50)), CRC: uint32(r.upTo(1<<32 - 1))}
-	return l, r.done()
+	r := newReader(body)
+	l := Large{Upload: r.Uvarint(), Parts: uint32(r.UpTo(1<<32 - 1)), Bytes: int64(r.UpTo(1 << 50)), CRC: uint32(r.UpTo(1<<32 - 1))}
+	return l, r.Done()
 }
 
 // decodeQueue decodes the commands of this file.
@@ -304,28 +297,28 @@ func decodeQueue(k Kind, r *reader) Command {
 	case CmdTopicSet:
 		return r.topicSet()
 	case CmdTopicDelete:
-		return &TopicDelete{Topic: r.str()}
+		return &TopicDelete{Topic: r.Text()}
 	case CmdPurge:
-		return &Purge{Topic: r.str()}
+		return &Purge{Topic: r.Text()}
 	case CmdGroupSet:
 		return r.groupSet()
 	case CmdGroupDelete:
-		return &GroupDelete{Topic: r.str(), Group: r.str()}
+		return &GroupDelete{Topic: r.Text(), Group: r.Text()}
 	case CmdParked:
 		return r.parkedCommand()
 	case CmdDelayed:
-		return &Delayed{Topic: r.str(), ID: r.messageID(), Cancel: r.flags(1) != 0, Delay: r.duration()}
+		return &Delayed{Topic: r.Text(), ID: r.messageID(), Cancel: r.Flags(1) != 0, Delay: r.duration()}
 	case CmdUploadOpen:
-		return &UploadOpen{Topic: r.str(), Key: r.str(), Deployment: r.str()}
+		return &UploadOpen{Topic: r.Text(), Key: r.Text(), Deployment: r.Text()}
 	case CmdUploadPart:
-		return &UploadPart{Upload: r.uvarint(), Number: uint32(r.upTo(1<<32 - 1)), Data: r.bytes()}
+		return &UploadPart{Upload: r.Uvarint(), Number: uint32(r.UpTo(1<<32 - 1)), Data: r.Bytes()}
 	case CmdUploadCommit:
-		c := &UploadCommit{Upload: r.uvarint()}
+		c := &UploadCommit{Upload: r.Uvarint()}
 		var rec record
 		parseRecord(r, &rec)
 		l, ok := parseLarge(rec.body)
 		if !ok || rec.flags&recordLarge == 0 || l.Upload != c.Upload {
-			r.fail()
+			r.Fail()
 			return c
 		}
 		c.Parts, c.Bytes, c.CRC = l.Parts, l.Bytes, l.CRC
@@ -333,21 +326,21 @@ func decodeQueue(k Kind, r *reader) Command {
 		c.Message.Large = nil
 		return c
 	}
-	return &UploadAbort{Upload: r.uvarint()}
+	return &UploadAbort{Upload: r.Uvarint()}
 }
 
 // inspectQueue checks the commands of this file. They are rare, or large beside what decoding allocates.
 func inspectQueue(k Kind, r *reader, info *CommandInfo) {
-	at := reader{b: slices.Clip(r.b)}
+	at := newReader(slices.Clip(r.Rest))
 	switch k {
 	case CmdTopicSet, CmdTopicDelete, CmdPurge, CmdDelayed, CmdUploadOpen:
-		info.Topic = at.bytes()
+		info.Topic = at.Bytes()
 	case CmdGroupSet, CmdGroupDelete, CmdParked:
-		info.Topic, info.Group = at.bytes(), at.bytes()
+		info.Topic, info.Group = at.Bytes(), at.Bytes()
 	case CmdUploadPart:
-		r.uvarint()
-		r.upTo(1<<32 - 1)
-		r.bytes()
+		r.Uvarint()
+		r.UpTo(1<<32 - 1)
+		r.Bytes()
 		return
 	}
 	decodeQueue(k, r)
@@ -356,23 +349,23 @@ func inspectQueue(k Kind, r *reader, info *CommandInfo) {
 // append appends the query's filters behind the fields all queries have.
 func (f *MessageFilter) append(b []byte) []byte {
 	b = append(b, byte(f.State))
-	b = appendVarint(b, f.Since)
-	b = appendVarint(b, f.Until)
-	b = appendBytes(b, f.Header)
-	return appendBytes(b, f.Value)
+	b = codec.AppendVarint(b, f.Since)
+	b = codec.AppendVarint(b, f.Until)
+	b = codec.AppendBytes(b, f.Header)
+	return codec.AppendBytes(b, f.Value)
 }
 
 func (r *reader) messageFilter() MessageFilter {
-	return MessageFilter{State: MessageState(r.u8()), Since: r.varint(), Until: r.varint(), Header: r.str(), Value: r.str()}
+	return MessageFilter{State: MessageState(r.Byte()), Since: r.Varint(), Until: r.Varint(), Header: r.Text(), Value: r.Text()}
 }
 
 func appendDocuments(b []byte, list []StoredDocument) []byte {
 	b = binary.AppendUvarint(b, uint64(len(list)))
 	for i := range list {
 		d := &list[i]
-		b = appendBytes(b, d.Table)
-		b = appendBytes(b, d.Key)
-		b = appendBytes(b, d.Value)
+		b = codec.AppendBytes(b, d.Table)
+		b = codec.AppendBytes(b, d.Key)
+		b = codec.AppendBytes(b, d.Value)
 		b = binary.AppendUvarint(b, d.Revision)
 	}
 	return b
@@ -380,12 +373,12 @@ func appendDocuments(b []byte, list []StoredDocument) []byte {
 
 func (r *reader) documents() []StoredDocument {
 	var out []StoredDocument
-	for range r.count(4) {
-		d := StoredDocument{Table: r.str(), Key: r.str()}
-		if v := r.bytes(); len(v) > 0 {
+	for range r.Count(4) {
+		d := StoredDocument{Table: r.Text(), Key: r.Text()}
+		if v := r.Bytes(); len(v) > 0 {
 			d.Value = v
 		}
-		d.Revision = r.uvarint()
+		d.Revision = r.Uvarint()
 		out = append(out, d)
 	}
 	return out
@@ -395,18 +388,18 @@ func appendParked(b []byte, list []ParkedMessage) []byte {
 	b = binary.AppendUvarint(b, uint64(len(list)))
 	for i := range list {
 		b = appendDeliveries(b, []Delivery{list[i].Delivery})
-		b = appendVarint(b, list[i].ParkedAt)
+		b = codec.AppendVarint(b, list[i].ParkedAt)
 		b = append(b, byte(list[i].Reason))
-		b = appendBytes(b, list[i].Error)
+		b = codec.AppendBytes(b, list[i].Error)
 	}
 	return b
 }
 
 func (r *reader) parkedMessages() []ParkedMessage {
 	var out []ParkedMessage
-	for range r.count(deliveryBytesMin) {
+	for range r.Count(deliveryBytesMin) {
 		d := r.oneDelivery()
-		out = append(out, ParkedMessage{Delivery: d, ParkedAt: r.varint(), Reason: ParkReason(r.u8()), Error: r.str()})
+		out = append(out, ParkedMessage{Delivery: d, ParkedAt: r.Varint(), Reason: ParkReason(r.Byte()), Error: r.Text()})
 	}
 	return out
 }
@@ -415,47 +408,47 @@ func (r *reader) parkedMessages() []ParkedMessage {
 func (r *reader) oneDelivery() Delivery {
 	ds := r.deliveries()
 	if len(ds) != 1 {
-		r.fail()
+		r.Fail()
 		return Delivery{}
 	}
 	return ds[0]
 }
 
 func (s *Story) append(b []byte) []byte {
-	b = appendBool(b, s != nil)
+	b = codec.AppendBool(b, s != nil)
 	if s == nil {
 		return b
 	}
 	b = appendDeliveries(b, []Delivery{s.Message})
 	b = append(b, byte(s.State))
-	b = appendVarint(b, s.VisibleAt)
-	b = appendVarint(b, s.Bytes)
+	b = codec.AppendVarint(b, s.VisibleAt)
+	b = codec.AppendVarint(b, s.Bytes)
 	b = binary.AppendUvarint(b, uint64(s.CRC))
 	b = binary.AppendUvarint(b, uint64(len(s.Groups)))
 	for i := range s.Groups {
 		g := &s.Groups[i]
-		b = appendBytes(b, g.Group)
+		b = codec.AppendBytes(b, g.Group)
 		b = append(b, byte(g.State))
 		b = binary.AppendUvarint(b, uint64(g.Count))
 		for _, at := range []int64{g.LeasedAt, g.LeasedUntil, g.NextAt, g.ParkedAt} {
-			b = appendVarint(b, at)
+			b = codec.AppendVarint(b, at)
 		}
 		b = append(b, byte(g.Reason))
-		b = appendBytes(b, g.Error)
-		b = appendBytes(b, g.Consumer)
-		b = appendBytes(b, g.By)
+		b = codec.AppendBytes(b, g.Error)
+		b = codec.AppendBytes(b, g.Consumer)
+		b = codec.AppendBytes(b, g.By)
 	}
 	return b
 }
 
 func (r *reader) story() *Story {
-	if !r.bool() {
+	if !r.Bool() {
 		return nil
 	}
-	s := &Story{Message: r.oneDelivery(), State: MessageState(r.u8()), VisibleAt: r.varint(), Bytes: r.varint(), CRC: uint32(r.upTo(1<<32 - 1))}
-	for range r.count(11) {
-		s.Groups = append(s.Groups, GroupStory{Group: r.str(), State: MessageState(r.u8()), Count: uint32(r.upTo(1<<32 - 1)),
-			LeasedAt: r.varint(), LeasedUntil: r.varint(), NextAt: r.varint(), ParkedAt: r.varint(), Reason: ParkReason(r.u8()), Error: r.str(), Consumer: r.str(), By: r.str()})
+	s := &Story{Message: r.oneDelivery(), State: MessageState(r.Byte()), VisibleAt: r.Varint(), Bytes: r.Varint(), CRC: uint32(r.UpTo(1<<32 - 1))}
+	for range r.Count(11) {
+		s.Groups = append(s.Groups, GroupStory{Group: r.Text(), State: MessageState(r.Byte()), Count: uint32(r.UpTo(1<<32 - 1)),
+			LeasedAt: r.Varint(), LeasedUntil: r.Varint(), NextAt: r.Varint(), ParkedAt: r.Varint(), Reason: ParkReason(r.Byte()), Error: r.Text(), Consumer: r.Text(), By: r.Text()})
 	}
 	return s
 }

@@ -5,6 +5,7 @@ import (
 	"math"
 	"time"
 
+	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -80,19 +81,19 @@ func AppendResult(b []byte, r *Result) []byte {
 		}
 	}
 	if flags&resultRetryAfter != 0 {
-		b = appendVarint(b, int64(r.RetryAfter/time.Millisecond))
+		b = codec.AppendVarint(b, int64(r.RetryAfter/time.Millisecond))
 	}
 	if flags&resultInflight != 0 {
 		b = binary.AppendUvarint(b, uint64(max(r.Inflight, 0)))
 	}
 	if flags&resultExpiresAt != 0 {
-		b = appendVarint(b, r.ExpiresAt)
+		b = codec.AppendVarint(b, r.ExpiresAt)
 	}
 	if flags&resultOriginal != 0 {
 		b = r.Original.append(b)
 	}
 	if flags&resultCount != 0 {
-		b = appendVarint(b, r.Count)
+		b = codec.AppendVarint(b, r.Count)
 	}
 	if flags&resultRevision != 0 {
 		b = binary.AppendUvarint(b, r.Revision)
@@ -118,9 +119,9 @@ func AppendResult(b []byte, r *Result) []byte {
 
 // DecodeResult decodes what AppendResult wrote. Bodies point into b.
 func DecodeResult(b []byte) (Result, error) {
-	r := reader{b: b}
+	r := newReader(b)
 	out := r.result(0)
-	if err := r.err(); err != nil {
+	if err := r.Err(); err != nil {
 		return Result{}, err
 	}
 	return out, nil
@@ -129,56 +130,56 @@ func DecodeResult(b []byte) (Result, error) {
 // result reads a Result; depth counts the transactions around it, of which there is one at most.
 func (r *reader) result(depth int) Result {
 	var out Result
-	if r.u8() != resultVersion {
-		r.fail()
+	if r.Byte() != resultVersion {
+		r.Fail()
 	}
-	out.Code = errs.Code(r.upTo(1<<16 - 1))
-	flags := r.upTo(resultFlagsEnd - 1)
+	out.Code = errs.Code(r.UpTo(1<<16 - 1))
+	flags := r.UpTo(resultFlagsEnd - 1)
 	out.Repeat = flags&resultRepeat != 0
 	out.Parked = flags&resultParked != 0
 	if flags&resultIntake != 0 {
-		out.Intake = IntakeID(r.uvarint())
+		out.Intake = IntakeID(r.Uvarint())
 	}
 	if flags&resultPublished != 0 {
-		out.Published = Published{Shard: uint16(r.upTo(1<<16 - 1)), Index: r.uvarint(), Pos: uint32(r.upTo(1<<32 - 1)), Count: uint32(r.upTo(1<<32 - 1)), Offset: r.uvarint(), Stream: r.streamID()}
+		out.Published = Published{Shard: uint16(r.UpTo(1<<16 - 1)), Index: r.Uvarint(), Pos: uint32(r.UpTo(1<<32 - 1)), Count: uint32(r.UpTo(1<<32 - 1)), Offset: r.Uvarint(), Stream: r.streamID()}
 	}
 	if flags&resultDeliveries != 0 {
 		out.Deliveries = r.deliveries()
 	}
 	if flags&resultCodes != 0 {
-		n := r.count(1)
+		n := r.Count(1)
 		for range n {
-			out.Codes = append(out.Codes, errs.Code(r.upTo(1<<16-1)))
+			out.Codes = append(out.Codes, errs.Code(r.UpTo(1<<16-1)))
 		}
 	}
 	if flags&resultRetryAfter != 0 {
 		out.RetryAfter = r.millis()
 	}
 	if flags&resultInflight != 0 {
-		out.Inflight = int(r.upTo(1 << 40))
+		out.Inflight = int(r.UpTo(1 << 40))
 	}
 	if flags&resultExpiresAt != 0 {
-		out.ExpiresAt = r.varint()
+		out.ExpiresAt = r.Varint()
 	}
 	if flags&resultOriginal != 0 {
 		out.Original = r.messageID()
 	}
 	if flags&resultCount != 0 {
-		out.Count = r.varint()
+		out.Count = r.Varint()
 	}
 	if flags&resultRevision != 0 {
-		out.Revision = r.uvarint()
+		out.Revision = r.Uvarint()
 	}
 	if flags&resultNext != 0 {
-		out.Next = r.uvarint()
+		out.Next = r.Uvarint()
 	}
 	if flags&resultUpload != 0 {
-		out.Upload = r.uvarint()
+		out.Upload = r.Uvarint()
 	}
 	if flags&resultKinds != 0 {
 		duplicates := 0
-		for range r.count(1) {
-			k := MessageKind(r.u8())
+		for range r.Count(1) {
+			k := MessageKind(r.Byte())
 			if k == KindDuplicate {
 				duplicates++
 			}
@@ -186,7 +187,7 @@ func (r *reader) result(depth int) Result {
 		}
 		out.Published.Originals = r.ids()
 		if uint64(len(out.Published.Kinds)) != uint64(out.Published.Count) || len(out.Published.Originals) != duplicates {
-			r.fail()
+			r.Fail()
 		}
 	}
 	if flags&resultStream != 0 {
@@ -197,9 +198,9 @@ func (r *reader) result(depth int) Result {
 
 // millis reads a duration in milliseconds that cannot overflow.
 func (r *reader) millis() time.Duration {
-	ms := r.varint()
+	ms := r.Varint()
 	if ms > advanceLimit || ms < -advanceLimit {
-		r.fail()
+		r.Fail()
 		return 0
 	}
 	return time.Duration(ms) * time.Millisecond
@@ -221,7 +222,7 @@ func (id StreamID) next() StreamID {
 	return id
 }
 
-func (r *reader) streamID() StreamID { return StreamID{Ms: r.uvarint(), Seq: r.uvarint()} }
+func (r *reader) streamID() StreamID { return StreamID{Ms: r.Uvarint(), Seq: r.Uvarint()} }
 
 func appendDeliveries(b []byte, ds []Delivery) []byte {
 	b = binary.AppendUvarint(b, uint64(len(ds)))
@@ -231,19 +232,19 @@ func appendDeliveries(b []byte, ds []Delivery) []byte {
 		b = d.Receipt.append(b)
 		b = d.Stream.append(b)
 		b = binary.AppendUvarint(b, uint64(d.Count))
-		b = appendVarint(b, d.PublishedAt)
-		b = appendVarint(b, d.ExpiresAt)
-		b = appendVarint(b, d.LeaseUntil)
-		b = appendBool(b, d.Gone)
-		b = appendBytes(b, d.ContentType)
+		b = codec.AppendVarint(b, d.PublishedAt)
+		b = codec.AppendVarint(b, d.ExpiresAt)
+		b = codec.AppendVarint(b, d.LeaseUntil)
+		b = codec.AppendBool(b, d.Gone)
+		b = codec.AppendBytes(b, d.ContentType)
 		b = binary.AppendUvarint(b, uint64(len(d.Headers)))
 		for _, h := range d.Headers {
-			b = appendBytes(b, h.Name)
-			b = appendBytes(b, h.Value)
+			b = codec.AppendBytes(b, h.Name)
+			b = codec.AppendBytes(b, h.Value)
 		}
-		b = appendBytes(b, d.Deployment)
-		b = appendBytes(b, d.Body)
-		b = appendBool(b, d.Large != nil)
+		b = codec.AppendBytes(b, d.Deployment)
+		b = codec.AppendBytes(b, d.Body)
+		b = codec.AppendBool(b, d.Large != nil)
 		if d.Large != nil {
 			b = d.Large.appendWhole(b)
 		}
@@ -255,24 +256,24 @@ func appendDeliveries(b []byte, ds []Delivery) []byte {
 const deliveryBytesMin = 4 + 5 + 2 + 1 + 3 + 1 + 5
 
 func (r *reader) deliveries() []Delivery {
-	n := r.count(deliveryBytesMin)
+	n := r.Count(deliveryBytesMin)
 	var out []Delivery
 	for range n {
-		d := Delivery{ID: r.messageID(), Receipt: r.receipt(), Stream: r.streamID(), Count: uint32(r.upTo(1<<32 - 1)),
-			PublishedAt: r.varint(), ExpiresAt: r.varint(), LeaseUntil: r.varint(), Gone: r.bool(), ContentType: r.str()}
-		if hs := r.count(2); hs > 0 {
+		d := Delivery{ID: r.messageID(), Receipt: r.receipt(), Stream: r.streamID(), Count: uint32(r.UpTo(1<<32 - 1)),
+			PublishedAt: r.Varint(), ExpiresAt: r.Varint(), LeaseUntil: r.Varint(), Gone: r.Bool(), ContentType: r.Text()}
+		if hs := r.Count(2); hs > 0 {
 			for range hs {
-				d.Headers = append(d.Headers, Header{Name: r.str(), Value: r.str()})
+				d.Headers = append(d.Headers, Header{Name: r.Text(), Value: r.Text()})
 			}
 		}
-		d.Deployment = r.str()
-		if body := r.bytes(); len(body) > 0 {
+		d.Deployment = r.Text()
+		if body := r.Bytes(); len(body) > 0 {
 			d.Body = body
 		}
-		if r.bool() {
+		if r.Bool() {
 			d.Large = r.large()
 		}
-		if r.bad {
+		if r.Failed {
 			return nil
 		}
 		out = append(out, d)

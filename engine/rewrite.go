@@ -232,17 +232,17 @@ func appendThinned(dst, payload []byte, dead []bool) []byte {
 	if !slices.Contains(dead, true) {
 		return append(dst, payload...)
 	}
-	r := reader{b: payload}
-	r.u8()
-	r.uvarint()
-	dst = append(dst, payload[:len(payload)-len(r.b)]...)
+	r := newReader(payload)
+	r.Byte()
+	r.Uvarint()
+	dst = append(dst, payload[:len(payload)-len(r.Rest)]...)
 	for i := range dead {
-		rest := r.b
-		r.bytes()
+		rest := r.Rest
+		r.Bytes()
 		if dead[i] {
 			dst = append(dst, 0)
 		} else {
-			dst = append(dst, rest[:len(rest)-len(r.b)]...)
+			dst = append(dst, rest[:len(rest)-len(r.Rest)]...)
 		}
 	}
 	return dst

@@ -6,6 +6,8 @@ import (
 	"maps"
 	"slices"
 	"sort"
+
+	"tercet.dev/tercet/internal/codec"
 )
 
 // Row kinds: the first byte of every key; the shard follows. Letters that later features will use are
@@ -318,7 +320,7 @@ func (b *block) appendHeader(dst []byte) []byte {
 	}
 	last := b.stream
 	for _, id := range b.ids[min(1, len(b.ids)):] {
-		dst = appendVarint(dst, int64(id.Ms-last.Ms))
+		dst = codec.AppendVarint(dst, int64(id.Ms-last.Ms))
 		dst = binary.AppendUvarint(dst, id.Seq)
 		last = id
 	}
@@ -329,17 +331,17 @@ func (b *block) appendHeader(dst []byte) []byte {
 }
 
 func parseBlock(topic, base uint64, row []byte) (*block, error) {
-	r := reader{b: row}
-	if v := r.u8(); v != rowVersion {
+	r := newReader(row)
+	if v := r.Byte(); v != rowVersion {
 		return nil, rowError(rowBlock, v)
 	}
-	flags := r.u8()
+	flags := r.Byte()
 	if flags&^(blockRetentionTable|blockRunTable|blockIDTable|blockReferences|blockDeployments|blockSizeTable) != 0 || flags&blockReferences != 0 && flags&^blockReferences != 0 {
 		return nil, &UnknownError{What: "block header flags", Value: uint64(flags)}
 	}
-	b := &block{topic: topic, base: base, index: r.uvarint(), cluster: int64(r.upTo(1 << 60)), wall: int64(r.upTo(1 << 60)), stream: r.streamID(), bytes: r.uvarint()}
-	n := r.uvarint()
-	if r.bad || n == 0 || n > b.bytes {
+	b := &block{topic: topic, base: base, index: r.Uvarint(), cluster: int64(r.UpTo(1 << 60)), wall: int64(r.UpTo(1 << 60)), stream: r.streamID(), bytes: r.Uvarint()}
+	n := r.Uvarint()
+	if r.Failed || n == 0 || n > b.bytes {
 		return nil, errMalformed
 	}
 	b.count = uint32(n)
@@ -350,24 +352,24 @@ func parseBlock(topic, base uint64, row []byte) (*block, error) {
 		b.parseDeps(&r)
 	}
 	if flags&blockRetentionTable == 0 {
-		b.uniform, b.retention0 = true, uint32(r.upTo(1<<32-1))
+		b.uniform, b.retention0 = true, uint32(r.UpTo(1<<32-1))
 		b.lastExpiry = b.expiry(0)
 	} else {
-		if n > uint64(len(r.b)) {
+		if n > uint64(len(r.Rest)) {
 			return nil, errMalformed
 		}
 		b.retention = make([]uint32, n)
 		for i := range b.retention {
-			b.retention[i] = uint32(r.upTo(1<<32 - 1))
+			b.retention[i] = uint32(r.UpTo(1<<32 - 1))
 			b.lastExpiry = max(b.lastExpiry, b.expiry(uint32(i)))
 		}
 	}
 	if flags&blockRunTable == 0 {
-		b.runs = append(b.run0[:0], posRun{uint32(r.upTo(1<<32 - 1)), b.count})
+		b.runs = append(b.run0[:0], posRun{uint32(r.UpTo(1<<32 - 1)), b.count})
 	} else {
 		total := uint64(0)
-		for range r.count(2) {
-			run := posRun{uint32(r.upTo(1<<32 - 1)), uint32(r.upTo(1<<32 - 1))}
+		for range r.Count(2) {
+			run := posRun{uint32(r.UpTo(1<<32 - 1)), uint32(r.UpTo(1<<32 - 1))}
 			b.runs = append(b.runs, run)
 			total += uint64(run.count)
 		}
@@ -376,26 +378,26 @@ func parseBlock(topic, base uint64, row []byte) (*block, error) {
 		}
 	}
 	if flags&blockIDTable != 0 {
-		if n > uint64(len(r.b))/2+1 {
+		if n > uint64(len(r.Rest))/2+1 {
 			return nil, errMalformed
 		}
 		b.ids = make([]StreamID, n)
 		b.ids[0] = b.stream
 		for i := 1; i < len(b.ids); i++ {
-			b.ids[i] = StreamID{Ms: b.ids[i-1].Ms + uint64(r.varint()), Seq: r.uvarint()}
+			b.ids[i] = StreamID{Ms: b.ids[i-1].Ms + uint64(r.Varint()), Seq: r.Uvarint()}
 		}
 	}
 	if flags&blockSizeTable != 0 {
-		if n > uint64(len(r.b)) {
+		if n > uint64(len(r.Rest)) {
 			return nil, errMalformed
 		}
 		b.sizes = make([]uint32, n)
 		for i := range b.sizes {
-			b.sizes[i] = uint32(r.upTo(1<<32 - 1))
+			b.sizes[i] = uint32(r.UpTo(1<<32 - 1))
 		}
 	}
 	b.at = r.place()
-	if err := r.err(); err != nil {
+	if err := r.Err(); err != nil {
 		return nil, err
 	}
 	return b, nil
@@ -415,9 +417,9 @@ func (b *block) appendRefs(dst []byte) []byte {
 
 func (b *block) parseRefs(r *reader) error {
 	from, bytes := uint64(0), uint64(0)
-	for range r.count(9) {
-		run := refRun{index: r.uvarint(), pos: uint32(r.upTo(1<<32 - 1)), count: uint32(r.upTo(1<<32 - 1)), cluster: int64(r.upTo(1 << 60)), wall: int64(r.upTo(1 << 60)),
-			due: int64(r.upTo(1 << 61)), retention: uint32(r.upTo(1<<32 - 1)), bytes: uint32(r.upTo(1<<32 - 1)), dep: r.uvarint(), from: uint32(from)}
+	for range r.Count(9) {
+		run := refRun{index: r.Uvarint(), pos: uint32(r.UpTo(1<<32 - 1)), count: uint32(r.UpTo(1<<32 - 1)), cluster: int64(r.UpTo(1 << 60)), wall: int64(r.UpTo(1 << 60)),
+			due: int64(r.UpTo(1 << 61)), retention: uint32(r.UpTo(1<<32 - 1)), bytes: uint32(r.UpTo(1<<32 - 1)), dep: r.Uvarint(), from: uint32(from)}
 		if run.count == 0 {
 			return errMalformed
 		}
@@ -429,10 +431,10 @@ func (b *block) parseRefs(r *reader) error {
 		b.refs = append(b.refs, run)
 		b.lastExpiry = max(b.lastExpiry, run.expiry())
 	}
-	if r.bad || from != uint64(b.count) || bytes != b.bytes {
+	if r.Failed || from != uint64(b.count) || bytes != b.bytes {
 		return errMalformed
 	}
-	return r.err()
+	return r.Err()
 }
 
 func rowError(kind byte, version byte) error {
@@ -442,7 +444,7 @@ func rowError(kind byte, version byte) error {
 func (t *topic) appendRow(b []byte) []byte {
 	more := t.hasMore()
 	b = append(b, rowVersion, flags(more))
-	b = appendBytes(b, t.name)
+	b = codec.AppendBytes(b, t.name)
 	b = binary.AppendUvarint(b, t.next)
 	b = t.last.append(b)
 	b = binary.AppendUvarint(b, t.published)
@@ -454,25 +456,25 @@ func (t *topic) appendRow(b []byte) []byte {
 }
 
 func parseTopic(inc uint64, row []byte) (*topic, error) {
-	r := reader{b: row}
-	if v := r.u8(); v != rowVersion {
+	r := newReader(row)
+	if v := r.Byte(); v != rowVersion {
 		return nil, rowError(rowTopic, v)
 	}
-	f := r.flags(1)
-	t := newTopic(r.str(), inc)
-	t.next, t.last, t.published, t.bytes = r.uvarint(), r.streamID(), r.uvarint(), r.uvarint()
+	f := r.Flags(1)
+	t := newTopic(r.Text(), inc)
+	t.next, t.last, t.published, t.bytes = r.Uvarint(), r.streamID(), r.Uvarint(), r.Uvarint()
 	if f&1 != 0 {
 		t.parseMore(&r)
 	}
 	t.streamPart = r.streamPart()
 	t.gone = t.first
-	return t, r.err()
+	return t, r.Err()
 }
 
 func (g *group) appendRow(b []byte) []byte {
 	more := !g.settings.isZero()
 	b = append(b, rowVersion, flags(more, len(g.parts) > 0))
-	b = appendBytes(b, g.name)
+	b = codec.AppendBytes(b, g.name)
 	b = g.pos.append(b)
 	b = binary.AppendUvarint(b, g.next)
 	b = binary.AppendUvarint(b, g.epoch)
@@ -489,14 +491,14 @@ func (g *group) appendRow(b []byte) []byte {
 }
 
 func parseGroup(t *topic, inc uint64, row []byte) (*group, error) {
-	r := reader{b: row}
-	if v := r.u8(); v != rowVersion {
+	r := newReader(row)
+	if v := r.Byte(); v != rowVersion {
 		return nil, rowError(rowGroup, v)
 	}
-	f := r.flags(2)
-	g := newGroup(t, r.str(), inc)
-	g.pos, g.next, g.epoch = r.streamID(), r.uvarint(), r.uvarint()
-	g.delivered, g.redelivered, g.acked = r.uvarint(), r.uvarint(), r.uvarint()
+	f := r.Flags(2)
+	g := newGroup(t, r.Text(), inc)
+	g.pos, g.next, g.epoch = r.streamID(), r.Uvarint(), r.Uvarint()
+	g.delivered, g.redelivered, g.acked = r.Uvarint(), r.Uvarint(), r.Uvarint()
 	if f&1 != 0 {
 		g.settings = r.groupSettings()
 		g.compile()
@@ -505,7 +507,7 @@ func parseGroup(t *topic, inc uint64, row []byte) (*group, error) {
 		g.parseParts(&r)
 	}
 	g.streamGroup = r.streamGroup()
-	return g, r.err()
+	return g, r.Err()
 }
 
 // goneSlots is how many places names share in state.gone.
@@ -546,8 +548,8 @@ func (s *state) appendRest(b []byte) []byte {
 	b = binary.AppendUvarint(b, uint64(s.stamp.Cluster))
 	b = binary.AppendUvarint(b, uint64(s.stamp.Wall))
 	b = binary.AppendUvarint(b, uint64(s.level))
-	b = appendBytes(b, s.clusterID)
-	b = appendBytes(b, s.secret)
+	b = codec.AppendBytes(b, s.clusterID)
+	b = codec.AppendBytes(b, s.secret)
 	b = binary.LittleEndian.AppendUint64(b, s.chain)
 	b = binary.AppendUvarint(b, s.incarnations)
 	b = binary.AppendUvarint(b, s.intakeCount)
@@ -555,14 +557,14 @@ func (s *state) appendRest(b []byte) []byte {
 	b = binary.AppendUvarint(b, s.inSync.Epoch)
 	b = binary.AppendUvarint(b, uint64(len(s.inSync.Nodes)))
 	for _, n := range s.inSync.Nodes {
-		b = appendBytes(b, n)
+		b = codec.AppendBytes(b, n)
 	}
 	b = binary.AppendUvarint(b, uint64(len(s.members)))
 	for _, m := range s.members {
-		b = appendBytes(b, m.ID)
-		b = appendBool(b, m.Voter)
+		b = codec.AppendBytes(b, m.ID)
+		b = codec.AppendBool(b, m.Voter)
 	}
-	b = appendBytes(b, s.configuration)
+	b = codec.AppendBytes(b, s.configuration)
 	b = binary.AppendUvarint(b, s.configurationIndex)
 	b = binary.AppendUvarint(b, uint64(s.matured.due))
 	b = binary.AppendUvarint(b, s.matured.topic)
@@ -577,33 +579,33 @@ func (s *state) appendRest(b []byte) []byte {
 }
 
 func parseState(row []byte) (state, error) {
-	r := reader{b: row}
-	if v := r.u8(); v != rowVersion {
+	r := newReader(row)
+	if v := r.Byte(); v != rowVersion {
 		return state{}, rowError(rowState, v)
 	}
 	var s state
-	s.index, s.term = r.uvarint(), r.uvarint()
-	s.stamp = Stamp{Cluster: int64(r.upTo(1 << 61)), Wall: int64(r.upTo(1 << 61))}
-	s.level = uint32(r.upTo(1<<32 - 1))
-	s.clusterID = r.str()
-	s.secret = slices.Clone(r.bytes())
-	s.chain = r.u64()
-	s.incarnations, s.intakeCount, s.absent = r.uvarint(), r.uvarint(), r.uvarint()
-	s.inSync.Epoch = r.uvarint()
-	for range r.count(1) {
-		s.inSync.Nodes = append(s.inSync.Nodes, NodeID(r.bytes()))
+	s.index, s.term = r.Uvarint(), r.Uvarint()
+	s.stamp = Stamp{Cluster: int64(r.UpTo(1 << 61)), Wall: int64(r.UpTo(1 << 61))}
+	s.level = uint32(r.UpTo(1<<32 - 1))
+	s.clusterID = r.Text()
+	s.secret = slices.Clone(r.Bytes())
+	s.chain = r.Uint64()
+	s.incarnations, s.intakeCount, s.absent = r.Uvarint(), r.Uvarint(), r.Uvarint()
+	s.inSync.Epoch = r.Uvarint()
+	for range r.Count(1) {
+		s.inSync.Nodes = append(s.inSync.Nodes, NodeID(r.Bytes()))
 	}
-	for range r.count(2) {
-		s.members = append(s.members, Member{ID: NodeID(r.bytes()), Voter: r.bool()})
+	for range r.Count(2) {
+		s.members = append(s.members, Member{ID: NodeID(r.Bytes()), Voter: r.Bool()})
 	}
-	s.configuration = slices.Clone(r.bytes())
-	s.configurationIndex = r.uvarint()
-	s.matured = dueKey{due: int64(r.upTo(1 << 61)), topic: r.uvarint(), index: r.uvarint()}
-	for len(r.b) > 0 && !r.bad {
-		i := r.upTo(goneSlots - 1)
-		s.gone[i] = r.uvarint()
+	s.configuration = slices.Clone(r.Bytes())
+	s.configurationIndex = r.Uvarint()
+	s.matured = dueKey{due: int64(r.UpTo(1 << 61)), topic: r.Uvarint(), index: r.Uvarint()}
+	for len(r.Rest) > 0 && !r.Failed {
+		i := r.UpTo(goneSlots - 1)
+		s.gone[i] = r.Uvarint()
 	}
-	if err := r.err(); err != nil {
+	if err := r.Err(); err != nil {
 		return state{}, err
 	}
 	if s.level > levelMax {
@@ -630,12 +632,12 @@ func (f floor) appendRow(b []byte) []byte {
 }
 
 func parseFloor(row []byte) (floor, error) {
-	r := reader{b: row}
-	if v := r.u8(); v != rowVersion {
+	r := newReader(row)
+	if v := r.Byte(); v != rowVersion {
 		return floor{}, rowError(rowFloor, v)
 	}
-	f := floor{offset: r.uvarint(), index: r.uvarint(), stream: r.streamID()}
-	return f, r.err()
+	f := floor{offset: r.Uvarint(), index: r.Uvarint(), stream: r.streamID()}
+	return f, r.Err()
 }
 
 // sortedKeys returns the keys of m in order; apply and the encoders never range over a map otherwise.

@@ -61,7 +61,7 @@ func (e *Engine) applyTopicSet(r *reader, res *Result) {
 		}
 		s = s.over(old, c.Only)
 	}
-	if r.err() != nil || s != nil && (s.RetentionDefault%time.Second != 0 || s.RetentionMax%time.Second != 0 || s.RetentionMax > 0 && s.RetentionDefault > s.RetentionMax) {
+	if r.Err() != nil || s != nil && (s.RetentionDefault%time.Second != 0 || s.RetentionMax%time.Second != 0 || s.RetentionMax > 0 && s.RetentionDefault > s.RetentionMax) {
 		res.Code = errs.BadRequest
 		return
 	}
@@ -152,10 +152,10 @@ func (s *GroupSettings) over(old GroupSettings, only SettingMask) *GroupSettings
 }
 
 func (e *Engine) applyTopicDelete(r *reader, res *Result) {
-	name := r.str()
+	name := r.Text()
 	t := e.topics[name]
 	switch {
-	case r.err() != nil:
+	case r.Err() != nil:
 		res.Code = errs.BadRequest
 	case t == nil:
 		res.Code = errs.TopicNotFound
@@ -212,10 +212,10 @@ func (e *Engine) dropGroup(g *group) {
 }
 
 func (e *Engine) applyPurge(r *reader, res *Result) {
-	name := r.str()
+	name := r.Text()
 	t := e.topics[name]
 	switch {
-	case r.err() != nil:
+	case r.Err() != nil:
 		res.Code = errs.BadRequest
 	case t == nil:
 		res.Code = errs.TopicNotFound
@@ -272,8 +272,8 @@ func (g *group) clear(all bool) {
 }
 
 func (e *Engine) applyGroupDelete(r *reader, res *Result) {
-	topic, name := r.str(), r.str()
-	if r.err() != nil {
+	topic, name := r.Text(), r.Text()
+	if r.Err() != nil {
 		res.Code = errs.BadRequest
 		return
 	}
@@ -300,7 +300,7 @@ func (s *GroupSettings) valid() bool {
 
 func (e *Engine) applyGroupSet(r *reader, res *Result) error {
 	c := r.groupSet()
-	if r.err() != nil || c.Settings != nil && !c.Settings.valid() {
+	if r.Err() != nil || c.Settings != nil && !c.Settings.valid() {
 		res.Code = errs.BadRequest
 		return nil
 	}
@@ -446,8 +446,8 @@ func (t *topic) hasMore() bool {
 
 func (t *topic) parseMore(r *reader) {
 	t.settings = r.topicSettings()
-	t.first, t.firstIndex, t.firstPos = r.uvarint(), r.uvarint(), uint32(r.upTo(math.MaxUint32))
-	t.keySpace, t.delayed = r.uvarint(), r.uvarint()
+	t.first, t.firstIndex, t.firstPos = r.Uvarint(), r.Uvarint(), uint32(r.UpTo(math.MaxUint32))
+	t.keySpace, t.delayed = r.Uvarint(), r.Uvarint()
 }
 
 func (s *GroupSettings) isZero() bool {

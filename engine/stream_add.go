@@ -12,18 +12,18 @@ func (e *Engine) applyStreamAdd(in *reader, end uint32, res *Result) error {
 	v.parse(in)
 	e.beginPublish()
 	var rec record
-	for n := 0; n == 0 || len(in.b) > 0; n++ {
-		start := end - uint32(len(in.b))
+	for n := 0; n == 0 || len(in.Rest) > 0; n++ {
+		start := end - uint32(len(in.Rest))
 		v.record(in, n, &rec)
-		if in.bad {
+		if in.Failed {
 			break
 		}
-		if code := e.noteRecord(&rec, start, end-uint32(len(in.b))-start); res.Code == errs.OK {
+		if code := e.noteRecord(&rec, start, end-uint32(len(in.Rest))-start); res.Code == errs.OK {
 			res.Code = code
 		}
 	}
 	switch {
-	case in.err() != nil:
+	case in.Err() != nil:
 		res.Code = errs.BadRequest
 	case v.by == AddExplicit && v.id == StreamID{}:
 		res.Code = errs.StreamIDZero

@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"slices"
 	"time"
+
+	"tercet.dev/tercet/internal/codec"
 )
 
 // Encodings of the stream commands, their results, queries and answers: see DESIGN.md, section Formats.
@@ -63,9 +65,9 @@ func (c *Flush) Kind() Kind { return CmdFlush }
 func (c *Exec) Kind() Kind { return CmdExec }
 
 func fieldsLen(fields [][]byte) int {
-	n := uvarintLen(uint64(len(fields)))
+	n := codec.UvarintLen(uint64(len(fields)))
 	for _, f := range fields {
-		n += uvarintLen(uint64(len(f))) + len(f)
+		n += codec.UvarintLen(uint64(len(f))) + len(f)
 	}
 	return n
 }
@@ -74,27 +76,27 @@ func fieldsLen(fields [][]byte) int {
 func appendFields(b []byte, fields [][]byte) []byte {
 	b = binary.AppendUvarint(b, uint64(len(fields)))
 	for _, f := range fields {
-		b = appendBytes(b, f)
+		b = codec.AppendBytes(b, f)
 	}
 	return b
 }
 
 // checkFields reports whether body is a list of names and values in turn.
 func checkFields(body []byte) bool {
-	r := reader{b: body}
-	n := r.count(1)
+	r := newReader(body)
+	n := r.Count(1)
 	for range n {
-		r.bytes()
+		r.Bytes()
 	}
-	return r.done() && n%2 == 0
+	return r.Done() && n%2 == 0
 }
 
 // decodeFields takes a checked body apart; the fields point into it.
 func decodeFields(body []byte) [][]byte {
-	r := reader{b: body}
-	out := make([][]byte, r.count(1))
+	r := newReader(body)
+	out := make([][]byte, r.Count(1))
 	for i := range out {
-		out[i] = r.bytes()
+		out[i] = r.Bytes()
 	}
 	return out
 }
@@ -108,7 +110,7 @@ func appendStreamIDs(b []byte, ids []StreamID) []byte {
 }
 
 func (r *reader) streamIDs() []StreamID {
-	n := r.count(2)
+	n := r.Count(2)
 	if n == 0 {
 		return nil
 	}
@@ -138,22 +140,22 @@ func (t *Trim) append(b []byte) []byte {
 }
 
 func (r *reader) trim() Trim {
-	f := r.flags(3)
+	f := r.Flags(3)
 	t := Trim{By: TrimBy(f & 3), Approx: f&4 != 0}
 	if t.By == TrimNone {
 		return t
 	}
-	t.Refs, t.MaxLen, t.MinID, t.Limit = r.refs(), r.uvarint(), r.streamID(), r.uvarint()
+	t.Refs, t.MaxLen, t.MinID, t.Limit = r.refs(), r.Uvarint(), r.streamID(), r.Uvarint()
 	if t.By > TrimMinID {
-		r.fail()
+		r.Fail()
 	}
 	return t
 }
 
 func (r *reader) refs() RefPolicy {
-	p := RefPolicy(r.u8())
+	p := RefPolicy(r.Byte())
 	if p > Acked {
-		r.fail()
+		r.Fail()
 	}
 	return p
 }
@@ -161,7 +163,7 @@ func (r *reader) refs() RefPolicy {
 // AppendTo implements Command.
 func (c *StreamAdd) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdStreamAdd), commandVersion)
-	b = appendBytes(b, c.Key)
+	b = codec.AppendBytes(b, c.Key)
 	b = append(b, byte(c.By)|bit(c.NoCreate, 4))
 	b = c.ID.append(b)
 	b = c.Trim.append(b)
@@ -199,13 +201,13 @@ type addView struct {
 }
 
 func (v *addView) parse(r *reader) {
-	v.key = r.bytes()
-	f := r.flags(3)
+	v.key = r.Bytes()
+	f := r.Flags(3)
 	v.by, v.noCreate = AddID(f&3), f&4 != 0
 	v.id = r.streamID()
 	v.trim = r.trim()
 	if v.by > AddExplicit {
-		r.fail()
+		r.Fail()
 	}
 }
 
@@ -217,14 +219,14 @@ func (v *addView) record(r *reader, n int, rec *record) {
 		v.flags, v.retention = rec.flags, rec.retention
 	}
 	if rec.flags&recordFields == 0 || n > 0 && (v.by != AddAuto || v.flags|rec.flags != recordFields || rec.retention != v.retention) {
-		r.fail()
+		r.Fail()
 	}
 }
 
 // walk parses a whole StreamAdd and returns the number of entries; rec is left with the last one's record.
 func (v *addView) walk(r *reader, rec *record) (n int) {
 	v.parse(r)
-	for ; n == 0 || len(r.b) > 0; n++ {
+	for ; n == 0 || len(r.Rest) > 0; n++ {
 		v.record(r, n, rec)
 	}
 	return n
@@ -233,7 +235,7 @@ func (v *addView) walk(r *reader, rec *record) (n int) {
 // AppendTo implements Command.
 func (c *StreamDelete) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdStreamDelete), commandVersion)
-	b = appendBytes(b, c.Key)
+	b = codec.AppendBytes(b, c.Key)
 	b = append(b, bit(c.Each, 1), byte(c.Refs))
 	return appendStreamIDs(b, c.IDs)
 }
@@ -241,40 +243,40 @@ func (c *StreamDelete) AppendTo(b []byte) []byte {
 // AppendTo implements Command.
 func (c *StreamTrim) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdStreamTrim), commandVersion)
-	b = appendBytes(b, c.Key)
+	b = codec.AppendBytes(b, c.Key)
 	return c.Trim.append(b)
 }
 
 // AppendTo implements Command.
 func (c *StreamSetID) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdStreamSetID), commandVersion)
-	b = appendBytes(b, c.Key)
+	b = codec.AppendBytes(b, c.Key)
 	b = c.ID.append(b)
-	b = appendVarint(b, c.EntriesAdded)
+	b = codec.AppendVarint(b, c.EntriesAdded)
 	return c.MaxDeleted.append(b)
 }
 
 // AppendTo implements Command.
 func (c *StreamGroup) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdStreamGroup), commandVersion, byte(c.Op))
-	b = appendBytes(b, c.Key)
-	b = appendBytes(b, c.Group)
-	b = appendBytes(b, c.Consumer)
+	b = codec.AppendBytes(b, c.Key)
+	b = codec.AppendBytes(b, c.Group)
+	b = codec.AppendBytes(b, c.Consumer)
 	b = append(b, bit(c.Last, 1)|bit(c.Create, 2))
 	b = c.ID.append(b)
-	return appendVarint(b, c.EntriesRead)
+	return codec.AppendVarint(b, c.EntriesRead)
 }
 
 // AppendTo implements Command.
 func (c *StreamReadGroup) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdStreamReadGroup), commandVersion)
-	b = appendBytes(b, c.Group)
-	b = appendBytes(b, c.Consumer)
+	b = codec.AppendBytes(b, c.Group)
+	b = codec.AppendBytes(b, c.Consumer)
 	b = appendPositions(b, c.Streams)
 	b = binary.AppendUvarint(b, c.Count)
 	b = binary.AppendUvarint(b, c.Total)
 	b = binary.AppendUvarint(b, c.Size)
-	b = appendVarint(b, c.ClaimIdle)
+	b = codec.AppendVarint(b, c.ClaimIdle)
 	return append(b, bit(c.NoAck, 1)|bit(c.Park, 2)|bit(c.Claim, 4))
 }
 
@@ -282,7 +284,7 @@ func appendPositions(b []byte, list []StreamPosition) []byte {
 	b = binary.AppendUvarint(b, uint64(len(list)))
 	for i := range list {
 		p := &list[i]
-		b = appendBytes(b, p.Key)
+		b = codec.AppendBytes(b, p.Key)
 		b = append(b, bit(p.New, 1)|bit(p.Tail, 2))
 		b = p.ID.append(b)
 	}
@@ -290,14 +292,14 @@ func appendPositions(b []byte, list []StreamPosition) []byte {
 }
 
 func (r *reader) positions() []StreamPosition {
-	n := r.count(4)
+	n := r.Count(4)
 	if n == 0 {
 		return nil
 	}
 	out := make([]StreamPosition, n)
 	for i := range out {
-		out[i].Key = r.str()
-		f := r.flags(2)
+		out[i].Key = r.Text()
+		f := r.Flags(2)
 		out[i].New, out[i].Tail = f&1 != 0, f&2 != 0
 		out[i].ID = r.streamID()
 	}
@@ -307,8 +309,8 @@ func (r *reader) positions() []StreamPosition {
 // AppendTo implements Command.
 func (c *StreamAck) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdStreamAck), commandVersion)
-	b = appendBytes(b, c.Key)
-	b = appendBytes(b, c.Group)
+	b = codec.AppendBytes(b, c.Key)
+	b = codec.AppendBytes(b, c.Group)
 	b = append(b, bit(c.Delete, 1)|bit(c.Each, 2), byte(c.Refs))
 	return appendStreamIDs(b, c.IDs)
 }
@@ -316,14 +318,14 @@ func (c *StreamAck) AppendTo(b []byte) []byte {
 // AppendTo implements Command.
 func (c *StreamClaim) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdStreamClaim), commandVersion)
-	b = appendBytes(b, c.Key)
-	b = appendBytes(b, c.Group)
-	b = appendBytes(b, c.Consumer)
-	b = appendVarint(b, c.MinIdle)
+	b = codec.AppendBytes(b, c.Key)
+	b = codec.AppendBytes(b, c.Group)
+	b = codec.AppendBytes(b, c.Consumer)
+	b = codec.AppendVarint(b, c.MinIdle)
 	b = appendStreamIDs(b, c.IDs)
-	b = appendVarint(b, c.Idle)
-	b = appendVarint(b, c.Time)
-	b = appendVarint(b, c.RetryCount)
+	b = codec.AppendVarint(b, c.Idle)
+	b = codec.AppendVarint(b, c.Time)
+	b = codec.AppendVarint(b, c.RetryCount)
 	b = append(b, bit(c.Force, 1)|bit(c.JustID, 2))
 	return c.LastID.append(b)
 }
@@ -331,10 +333,10 @@ func (c *StreamClaim) AppendTo(b []byte) []byte {
 // AppendTo implements Command.
 func (c *StreamAutoClaim) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdStreamAutoClaim), commandVersion)
-	b = appendBytes(b, c.Key)
-	b = appendBytes(b, c.Group)
-	b = appendBytes(b, c.Consumer)
-	b = appendVarint(b, c.MinIdle)
+	b = codec.AppendBytes(b, c.Key)
+	b = codec.AppendBytes(b, c.Group)
+	b = codec.AppendBytes(b, c.Consumer)
+	b = codec.AppendVarint(b, c.MinIdle)
 	b = c.Start.append(b)
 	b = binary.AppendUvarint(b, c.Count)
 	return append(b, bit(c.JustID, 1))
@@ -343,10 +345,10 @@ func (c *StreamAutoClaim) AppendTo(b []byte) []byte {
 // AppendTo implements Command.
 func (c *StreamNack) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdStreamNack), commandVersion)
-	b = appendBytes(b, c.Key)
-	b = appendBytes(b, c.Group)
+	b = codec.AppendBytes(b, c.Key)
+	b = codec.AppendBytes(b, c.Group)
 	b = append(b, byte(c.Mode), bit(c.Force, 1))
-	b = appendVarint(b, c.RetryCount)
+	b = codec.AppendVarint(b, c.RetryCount)
 	return appendStreamIDs(b, c.IDs)
 }
 
@@ -358,32 +360,32 @@ func (c *KeyDelete) AppendTo(b []byte) []byte {
 // AppendTo implements Command.
 func (c *KeyRename) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdKeyRename), commandVersion)
-	b = appendBytes(b, c.From)
-	b = appendBytes(b, c.To)
-	return appendBool(b, c.KeepTarget)
+	b = codec.AppendBytes(b, c.From)
+	b = codec.AppendBytes(b, c.To)
+	return codec.AppendBool(b, c.KeepTarget)
 }
 
 // AppendTo implements Command.
 func (c *KeyCopy) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdKeyCopy), commandVersion)
-	b = appendBytes(b, c.From)
-	b = appendBytes(b, c.To)
-	return appendBool(b, c.Replace)
+	b = codec.AppendBytes(b, c.From)
+	b = codec.AppendBytes(b, c.To)
+	return codec.AppendBool(b, c.Replace)
 }
 
 func (d *Deadline) append(b []byte) []byte {
-	return appendVarint(append(b, bit(d.Set, 1)|bit(d.Absolute, 2)), d.Ms)
+	return codec.AppendVarint(append(b, bit(d.Set, 1)|bit(d.Absolute, 2)), d.Ms)
 }
 
 func (r *reader) deadline() Deadline {
-	f := r.flags(2)
-	return Deadline{Set: f&1 != 0, Absolute: f&2 != 0, Ms: r.varint()}
+	f := r.Flags(2)
+	return Deadline{Set: f&1 != 0, Absolute: f&2 != 0, Ms: r.Varint()}
 }
 
 func (r *reader) when(last When) When {
-	w := When(r.u8())
+	w := When(r.Byte())
 	if w > last {
-		r.fail()
+		r.Fail()
 	}
 	return w
 }
@@ -391,21 +393,21 @@ func (r *reader) when(last When) When {
 // AppendTo implements Command.
 func (c *KeyExpire) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdKeyExpire), commandVersion)
-	b = appendBytes(b, c.Key)
+	b = codec.AppendBytes(b, c.Key)
 	return append(c.By.append(b), byte(c.When))
 }
 
 // AppendTo implements Command.
 func (c *StringSet) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdStringSet), commandVersion)
-	b = appendBytes(b, c.Key)
+	b = codec.AppendBytes(b, c.Key)
 	b = append(c.By.append(b), bit(c.KeepTTL, 1)|bit(c.Get, 2), byte(c.When))
-	return appendBytes(b, c.Value)
+	return codec.AppendBytes(b, c.Value)
 }
 
 // AppendTo implements Command.
 func (c *StringGetDel) AppendTo(b []byte) []byte {
-	return appendBytes(append(b, byte(CmdStringGetDel), commandVersion), c.Key)
+	return codec.AppendBytes(append(b, byte(CmdStringGetDel), commandVersion), c.Key)
 }
 
 // AppendTo implements Command.
@@ -416,7 +418,7 @@ func (c *Exec) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdExec), commandVersion)
 	b = binary.AppendUvarint(b, uint64(len(c.Watches)))
 	for i := range c.Watches {
-		b = appendBytes(b, c.Watches[i].Key)
+		b = codec.AppendBytes(b, c.Watches[i].Key)
 		b = binary.AppendUvarint(b, c.Watches[i].Version)
 	}
 	b = binary.AppendUvarint(b, uint64(len(c.Ops)))
@@ -430,7 +432,7 @@ func (c *Exec) AppendTo(b []byte) []byte {
 			b = append(b, 0)
 			op = o.Command.AppendTo(op[:0])
 		}
-		b = appendBytes(b, op)
+		b = codec.AppendBytes(b, op)
 	}
 	return b
 }
@@ -444,19 +446,19 @@ type execItem struct {
 
 // execWatches leaves the reader at the first of the ops.
 func (r *reader) execWatches() []Watch {
-	n := r.count(2)
+	n := r.Count(2)
 	var out []Watch
 	for range n {
-		out = append(out, Watch{Key: r.str(), Version: r.uvarint()})
+		out = append(out, Watch{Key: r.Text(), Version: r.Uvarint()})
 	}
 	return out
 }
 
 func (r *reader) execItem() execItem {
-	it := execItem{read: r.bool()}
-	n := r.uvarint()
-	it.at = len(r.b)
-	it.bytes = r.take(n)
+	it := execItem{read: r.Bool()}
+	n := r.Uvarint()
+	it.at = len(r.Rest)
+	it.bytes = r.Take(n)
 	return it
 }
 
@@ -481,77 +483,77 @@ func decodeStream(k Kind, r *reader) (Command, error) {
 		m := rec.message()
 		add := &StreamAdd{Key: string(v.key), By: v.by, ID: v.id, NoCreate: v.noCreate, Trim: v.trim, Token: m.Key, Delay: m.Delay, Retention: m.Retention, Fields: m.Fields,
 			Large: m.Large, ContentType: m.ContentType}
-		for len(r.b) > 0 {
-			if v.record(r, 1, &rec); !r.bad {
+		for len(r.Rest) > 0 {
+			if v.record(r, 1, &rec); !r.Failed {
 				add.More = append(add.More, decodeFields(rec.body))
 			}
 		}
 		c = add
 	case CmdStreamDelete:
-		c = &StreamDelete{Key: r.str(), Each: r.bool(), Refs: r.refs(), IDs: r.streamIDs()}
+		c = &StreamDelete{Key: r.Text(), Each: r.Bool(), Refs: r.refs(), IDs: r.streamIDs()}
 	case CmdStreamTrim:
-		c = &StreamTrim{Key: r.str(), Trim: r.trim()}
+		c = &StreamTrim{Key: r.Text(), Trim: r.trim()}
 	case CmdStreamSetID:
-		c = &StreamSetID{Key: r.str(), ID: r.streamID(), EntriesAdded: r.varint(), MaxDeleted: r.streamID()}
+		c = &StreamSetID{Key: r.Text(), ID: r.streamID(), EntriesAdded: r.Varint(), MaxDeleted: r.streamID()}
 	case CmdStreamGroup:
-		g := &StreamGroup{Op: GroupOp(r.u8()), Key: r.str(), Group: r.str(), Consumer: r.str()}
-		f := r.flags(2)
+		g := &StreamGroup{Op: GroupOp(r.Byte()), Key: r.Text(), Group: r.Text(), Consumer: r.Text()}
+		f := r.Flags(2)
 		g.Last, g.Create = f&1 != 0, f&2 != 0
-		g.ID, g.EntriesRead = r.streamID(), r.varint()
+		g.ID, g.EntriesRead = r.streamID(), r.Varint()
 		if g.Op < GroupCreate || g.Op > GroupDelConsumer {
-			r.fail()
+			r.Fail()
 		}
 		c = g
 	case CmdStreamReadGroup:
-		g := &StreamReadGroup{Group: r.str(), Consumer: r.str(), Streams: r.positions(), Count: r.uvarint(), Total: r.uvarint(), Size: r.uvarint(), ClaimIdle: r.varint()}
-		f := r.flags(3)
+		g := &StreamReadGroup{Group: r.Text(), Consumer: r.Text(), Streams: r.positions(), Count: r.Uvarint(), Total: r.Uvarint(), Size: r.Uvarint(), ClaimIdle: r.Varint()}
+		f := r.Flags(3)
 		g.NoAck, g.Park, g.Claim = f&1 != 0, f&2 != 0, f&4 != 0
 		if len(g.Streams) == 0 || g.Park && !g.parks() {
-			r.fail()
+			r.Fail()
 		}
 		c = g
 	case CmdStreamAck:
-		m := &StreamAck{Key: r.str(), Group: r.str()}
-		f := r.flags(2)
+		m := &StreamAck{Key: r.Text(), Group: r.Text()}
+		f := r.Flags(2)
 		m.Delete, m.Each, m.Refs, m.IDs = f&1 != 0, f&2 != 0, r.refs(), r.streamIDs()
 		c = m
 	case CmdStreamClaim:
-		m := &StreamClaim{Key: r.str(), Group: r.str(), Consumer: r.str(), MinIdle: r.varint(), IDs: r.streamIDs(), Idle: r.varint(), Time: r.varint(), RetryCount: r.varint()}
-		f := r.flags(2)
+		m := &StreamClaim{Key: r.Text(), Group: r.Text(), Consumer: r.Text(), MinIdle: r.Varint(), IDs: r.streamIDs(), Idle: r.Varint(), Time: r.Varint(), RetryCount: r.Varint()}
+		f := r.Flags(2)
 		m.Force, m.JustID = f&1 != 0, f&2 != 0
 		m.LastID = r.streamID()
 		c = m
 	case CmdStreamAutoClaim:
-		c = &StreamAutoClaim{Key: r.str(), Group: r.str(), Consumer: r.str(), MinIdle: r.varint(), Start: r.streamID(), Count: r.uvarint(), JustID: r.bool()}
+		c = &StreamAutoClaim{Key: r.Text(), Group: r.Text(), Consumer: r.Text(), MinIdle: r.Varint(), Start: r.streamID(), Count: r.Uvarint(), JustID: r.Bool()}
 	case CmdStreamNack:
-		m := &StreamNack{Key: r.str(), Group: r.str(), Mode: NackMode(r.u8()), Force: r.bool(), RetryCount: r.varint(), IDs: r.streamIDs()}
+		m := &StreamNack{Key: r.Text(), Group: r.Text(), Mode: NackMode(r.Byte()), Force: r.Bool(), RetryCount: r.Varint(), IDs: r.streamIDs()}
 		if m.Mode > NackFatal {
-			r.fail()
+			r.Fail()
 		}
 		c = m
 	case CmdKeyDelete:
 		c = &KeyDelete{Keys: r.strings()}
 	case CmdKeyRename:
-		c = &KeyRename{From: r.str(), To: r.str(), KeepTarget: r.bool()}
+		c = &KeyRename{From: r.Text(), To: r.Text(), KeepTarget: r.Bool()}
 	case CmdKeyCopy:
-		c = &KeyCopy{From: r.str(), To: r.str(), Replace: r.bool()}
+		c = &KeyCopy{From: r.Text(), To: r.Text(), Replace: r.Bool()}
 	case CmdKeyExpire:
-		c = &KeyExpire{Key: r.str(), By: r.deadline(), When: r.when(IfSooner)}
+		c = &KeyExpire{Key: r.Text(), By: r.deadline(), When: r.when(IfSooner)}
 	case CmdStringSet:
-		s := &StringSet{Key: r.str(), By: r.deadline()}
-		f := r.flags(2)
+		s := &StringSet{Key: r.Text(), By: r.deadline()}
+		f := r.Flags(2)
 		s.KeepTTL, s.Get = f&1 != 0, f&2 != 0
-		s.When, s.Value = r.when(IfPresent), slices.Clone(r.bytes())
+		s.When, s.Value = r.when(IfPresent), slices.Clone(r.Bytes())
 		c = s
 	case CmdStringGetDel:
-		c = &StringGetDel{Key: r.str()}
+		c = &StringGetDel{Key: r.Text()}
 	case CmdFlush:
 		c = &Flush{}
 	case CmdExec:
 		x := &Exec{Watches: r.execWatches()}
-		for range r.count(2) {
+		for range r.Count(2) {
 			it := r.execItem()
-			if r.bad {
+			if r.Failed {
 				break
 			}
 			op, err := it.decode()
@@ -562,7 +564,7 @@ func decodeStream(k Kind, r *reader) (Command, error) {
 		}
 		c = x
 	}
-	if err := r.err(); err != nil {
+	if err := r.Err(); err != nil {
 		return nil, err
 	}
 	return c, nil
@@ -597,7 +599,7 @@ func (it *execItem) check() (upload uint64, large bool, err error) {
 	var v addView
 	var rec record
 	v.walk(&r, &rec)
-	if err := r.err(); err != nil || v.flags&recordLarge == 0 {
+	if err := r.Err(); err != nil || v.flags&recordLarge == 0 {
 		return 0, false, err
 	}
 	return rec.large(0).Upload, true, nil
@@ -636,17 +638,17 @@ func inspectStream(k Kind, r *reader, info *CommandInfo) (err error) {
 		var rec record
 		info.Messages = v.walk(r, &rec)
 		info.Topic = v.key
-		err = r.err()
+		err = r.Err()
 	case CmdExec:
 		r.execWatches()
-		for n := r.count(2); n > 0 && err == nil; n-- {
+		for n := r.Count(2); n > 0 && err == nil; n-- {
 			it := r.execItem()
 			if _, _, err = it.check(); err == nil && !it.read {
 				info.Stores = info.Stores || stores(it.bytes)
 			}
 		}
 		if err == nil {
-			err = r.err()
+			err = r.Err()
 		}
 	default:
 		var c Command
@@ -697,16 +699,16 @@ func (s *StreamResult) append(b []byte) []byte {
 		}
 	}
 	if flags&streamValue != 0 {
-		b = appendBytes(b, s.Value)
+		b = codec.AppendBytes(b, s.Value)
 	}
 	if flags&streamExec != 0 {
 		b = binary.AppendUvarint(b, uint64(len(s.Exec)))
 		for i := range s.Exec {
 			x := &s.Exec[i]
 			b = append(b, bit(x.read, 1)|bit(x.Answer != nil, 2))
-			b = appendBytes(b, AppendResult(nil, &x.Result))
+			b = codec.AppendBytes(b, AppendResult(nil, &x.Result))
 			if x.Answer != nil {
-				b = appendBytes(b, AppendAnswer(nil, x.Answer))
+				b = codec.AppendBytes(b, AppendAnswer(nil, x.Answer))
 			}
 		}
 	}
@@ -714,9 +716,9 @@ func (s *StreamResult) append(b []byte) []byte {
 }
 
 func (r *reader) streamResult(depth int) *StreamResult {
-	flags := r.flags(streamFlags)
+	flags := r.Flags(streamFlags)
 	if depth > 0 && flags&streamExec != 0 {
-		r.fail()
+		r.Fail()
 	}
 	s := &StreamResult{}
 	if flags&streamReads != 0 {
@@ -732,36 +734,36 @@ func (r *reader) streamResult(depth int) *StreamResult {
 		s.Next = r.streamID()
 	}
 	if flags&streamStatuses != 0 {
-		for range r.count(1) {
-			s.Statuses = append(s.Statuses, int8(r.u8()))
+		for range r.Count(1) {
+			s.Statuses = append(s.Statuses, int8(r.Byte()))
 		}
 	}
 	if flags&streamValue != 0 {
-		s.Value = append([]byte{}, r.bytes()...)
+		s.Value = append([]byte{}, r.Bytes()...)
 	}
-	if flags&streamExec != 0 && !r.bad {
-		for range r.count(2) {
-			f := r.flags(2)
-			in := reader{b: r.bytes(), bad: r.bad}
+	if flags&streamExec != 0 && !r.Failed {
+		for range r.Count(2) {
+			f := r.Flags(2)
+			in := r.nested()
 			x := ExecResult{read: f&1 != 0, Result: in.result(depth + 1)}
-			if !in.done() {
-				r.fail()
+			if !in.Done() {
+				r.Fail()
 			}
 			if f&2 != 0 {
-				in := reader{b: r.bytes(), bad: r.bad}
+				in := r.nested()
 				a := in.answer()
-				if !in.done() {
-					r.fail()
+				if !in.Done() {
+					r.Fail()
 				}
 				x.Answer = &a
 			}
-			if r.bad {
+			if r.Failed {
 				return nil
 			}
 			s.Exec = append(s.Exec, x)
 		}
 	}
-	if r.bad {
+	if r.Failed {
 		return nil
 	}
 	return s
@@ -798,9 +800,9 @@ func appendReads(b []byte, list []StreamRead) []byte {
 	b = binary.AppendUvarint(b, uint64(len(list)))
 	for i := range list {
 		s := &list[i]
-		b = appendBytes(b, s.Key)
+		b = codec.AppendBytes(b, s.Key)
 		b = s.From.append(b)
-		b = appendBool(b, s.Cut)
+		b = codec.AppendBool(b, s.Cut)
 		b = appendStreamEntries(b, s.Entries)
 	}
 	return b
@@ -808,9 +810,9 @@ func appendReads(b []byte, list []StreamRead) []byte {
 
 func (r *reader) reads() []StreamRead {
 	var out []StreamRead
-	for range r.count(5) {
-		out = append(out, StreamRead{Key: r.str(), From: r.streamID(), Cut: r.bool(), Entries: r.streamEntries()})
-		if r.bad {
+	for range r.Count(5) {
+		out = append(out, StreamRead{Key: r.Text(), From: r.streamID(), Cut: r.Bool(), Entries: r.streamEntries()})
+		if r.Failed {
 			return nil
 		}
 	}
@@ -834,7 +836,7 @@ func appendStreamEntries(b []byte, list []StreamEntry) []byte {
 		b = s.ID.append(b)
 		b = append(b, bit(s.Deleted, entryDeleted)|bit(s.Claimed, entryClaimed)|bit(s.loaded, entryLoaded)|bit(s.stagedIndex != 0, entryStaged)|bit(s.large != nil, entryLarge))
 		if s.Claimed {
-			b = appendVarint(b, s.Idle)
+			b = codec.AppendVarint(b, s.Idle)
 			b = binary.AppendUvarint(b, s.Count)
 		}
 		b = binary.AppendUvarint(b, s.topic)
@@ -855,36 +857,36 @@ func appendStreamEntries(b []byte, list []StreamEntry) []byte {
 }
 
 func (r *reader) streamEntries() []StreamEntry {
-	n := r.count(5)
+	n := r.Count(5)
 	if n == 0 {
 		return nil
 	}
 	out := make([]StreamEntry, 0, n)
 	for range n {
 		s := StreamEntry{ID: r.streamID()}
-		f := r.flags(entryFlags)
+		f := r.Flags(entryFlags)
 		s.Deleted, s.Claimed, s.loaded = f&entryDeleted != 0, f&entryClaimed != 0, f&entryLoaded != 0
 		if s.Claimed {
-			s.Idle, s.Count = r.varint(), r.uvarint()
+			s.Idle, s.Count = r.Varint(), r.Uvarint()
 		}
-		s.topic, s.offset = r.uvarint(), r.uvarint()
+		s.topic, s.offset = r.Uvarint(), r.Uvarint()
 		if f&entryStaged != 0 {
-			s.stagedIndex, s.stagedPos = r.uvarint(), uint32(r.upTo(1<<32-1))
+			s.stagedIndex, s.stagedPos = r.Uvarint(), uint32(r.UpTo(1<<32-1))
 		}
 		if s.loaded {
-			k := r.count(1)
+			k := r.Count(1)
 			if k > 0 {
 				s.Fields = make([][]byte, k)
 			}
 			for i := range s.Fields {
-				s.Fields[i] = r.bytes()
+				s.Fields[i] = r.Bytes()
 			}
 		}
 		if f&entryLarge != 0 {
-			s.index = r.uvarint()
+			s.index = r.Uvarint()
 			s.large = r.large()
 		}
-		if r.bad {
+		if r.Failed {
 			return nil
 		}
 		out = append(out, s)
@@ -898,27 +900,27 @@ func (q *StreamQuery) append(b []byte) []byte {
 		return append(b, 0)
 	}
 	b = append(b, 1, bit(q.Reverse, 1)|bit(q.Full, 2))
-	b = appendBytes(b, q.Consumer)
+	b = codec.AppendBytes(b, q.Consumer)
 	b = q.Start.append(b)
 	b = q.End.append(b)
 	b = binary.AppendUvarint(b, q.Count)
 	b = binary.AppendUvarint(b, q.Total)
 	b = binary.AppendUvarint(b, q.Size)
-	b = appendVarint(b, q.MinIdle)
+	b = codec.AppendVarint(b, q.MinIdle)
 	b = appendPositions(b, q.Streams)
 	b = appendStrings(b, q.Keys)
 	b = binary.AppendUvarint(b, q.Cursor)
-	b = appendBytes(b, q.Match)
-	return appendBytes(b, q.Type)
+	b = codec.AppendBytes(b, q.Match)
+	return codec.AppendBytes(b, q.Type)
 }
 
 func (r *reader) streamQuery() *StreamQuery {
-	if !r.bool() {
+	if !r.Bool() {
 		return nil
 	}
-	f := r.flags(2)
-	return &StreamQuery{Reverse: f&1 != 0, Full: f&2 != 0, Consumer: r.str(), Start: r.streamID(), End: r.streamID(), Count: r.uvarint(), Total: r.uvarint(), Size: r.uvarint(), MinIdle: r.varint(),
-		Streams: r.positions(), Keys: r.strings(), Cursor: r.uvarint(), Match: r.str(), Type: r.str()}
+	f := r.Flags(2)
+	return &StreamQuery{Reverse: f&1 != 0, Full: f&2 != 0, Consumer: r.Text(), Start: r.streamID(), End: r.streamID(), Count: r.Uvarint(), Total: r.Uvarint(), Size: r.Uvarint(), MinIdle: r.Varint(),
+		Streams: r.positions(), Keys: r.strings(), Cursor: r.Uvarint(), Match: r.Text(), Type: r.Text()}
 }
 
 // Flags of a StreamAnswer.
@@ -950,15 +952,15 @@ func (a *StreamAnswer) append(b []byte) []byte {
 	b = binary.AppendUvarint(b, uint64(len(a.Keys)))
 	for i := range a.Keys {
 		k := &a.Keys[i]
-		b = appendBytes(b, k.Name)
+		b = codec.AppendBytes(b, k.Name)
 		b = append(b, byte(k.Type))
-		b = appendVarint(b, k.TTL)
-		b = appendVarint(b, k.ExpiresAt)
+		b = codec.AppendVarint(b, k.TTL)
+		b = codec.AppendVarint(b, k.ExpiresAt)
 		b = binary.AppendUvarint(b, k.Version)
 	}
 	b = binary.AppendUvarint(b, a.Next)
 	if a.Value != nil {
-		b = appendBytes(b, a.Value)
+		b = codec.AppendBytes(b, a.Value)
 	}
 	entries := make([]StreamEntry, 0, len(a.Parked))
 	for i := range a.Parked {
@@ -966,32 +968,32 @@ func (a *StreamAnswer) append(b []byte) []byte {
 	}
 	b = appendStreamEntries(b, entries)
 	for i := range a.Parked {
-		b = appendBytes(b, a.Parked[i].Error)
+		b = codec.AppendBytes(b, a.Parked[i].Error)
 	}
 	return b
 }
 
 func (r *reader) streamAnswer() *StreamAnswer {
-	if !r.bool() {
+	if !r.Bool() {
 		return nil
 	}
-	f := r.flags(answerFlags)
-	a := &StreamAnswer{Reads: r.reads(), Count: r.uvarint()}
+	f := r.Flags(answerFlags)
+	a := &StreamAnswer{Reads: r.reads(), Count: r.Uvarint()}
 	if f&answerInfo != 0 {
 		a.Info = r.streamInfo()
 	}
 	if f&answerPending != 0 {
-		a.Pending = &PendingInfo{Total: r.uvarint(), Min: r.streamID(), Max: r.streamID(), Consumers: r.consumers(), Entries: r.pendingEntries()}
+		a.Pending = &PendingInfo{Total: r.Uvarint(), Min: r.streamID(), Max: r.streamID(), Consumers: r.consumers(), Entries: r.pendingEntries()}
 	}
-	for range r.count(5) {
-		a.Keys = append(a.Keys, KeyInfo{Name: r.str(), Type: KeyType(r.u8()), TTL: r.varint(), ExpiresAt: r.varint(), Version: r.uvarint()})
+	for range r.Count(5) {
+		a.Keys = append(a.Keys, KeyInfo{Name: r.Text(), Type: KeyType(r.Byte()), TTL: r.Varint(), ExpiresAt: r.Varint(), Version: r.Uvarint()})
 	}
-	a.Next = r.uvarint()
+	a.Next = r.Uvarint()
 	if f&answerValue != 0 {
-		a.Value = append([]byte{}, r.bytes()...)
+		a.Value = append([]byte{}, r.Bytes()...)
 	}
 	for _, e := range r.streamEntries() {
-		a.Parked = append(a.Parked, ParkedEntry{Entry: e, Error: r.str()})
+		a.Parked = append(a.Parked, ParkedEntry{Entry: e, Error: r.Text()})
 	}
 	return a
 }
@@ -1014,10 +1016,10 @@ func (s *StreamInfo) append(b []byte) []byte {
 	b = binary.AppendUvarint(b, uint64(len(s.Groups)))
 	for i := range s.Groups {
 		g := &s.Groups[i]
-		b = appendBytes(b, g.Name)
+		b = codec.AppendBytes(b, g.Name)
 		b = g.LastDelivered.append(b)
-		b = appendVarint(b, g.EntriesRead)
-		b = appendVarint(b, g.Lag)
+		b = codec.AppendVarint(b, g.EntriesRead)
+		b = codec.AppendVarint(b, g.Lag)
 		b = binary.AppendUvarint(b, g.Pending)
 		b = binary.AppendUvarint(b, uint64(g.ConsumerCount))
 		b = appendPendingEntries(b, g.Entries)
@@ -1027,20 +1029,20 @@ func (s *StreamInfo) append(b []byte) []byte {
 }
 
 func (r *reader) streamInfo() *StreamInfo {
-	s := &StreamInfo{Length: r.uvarint(), Last: r.streamID(), MaxDeleted: r.streamID(), EntriesAdded: r.uvarint(), FirstID: r.streamID(),
-		GroupCount: int(r.upTo(1 << 31)), RadixKeys: r.uvarint(), RadixNodes: r.uvarint()}
+	s := &StreamInfo{Length: r.Uvarint(), Last: r.streamID(), MaxDeleted: r.streamID(), EntriesAdded: r.Uvarint(), FirstID: r.streamID(),
+		GroupCount: int(r.UpTo(1 << 31)), RadixKeys: r.Uvarint(), RadixNodes: r.Uvarint()}
 	switch ends := r.streamEntries(); len(ends) {
 	case 0:
 	case 2:
 		s.First, s.Final = &ends[0], &ends[1]
 	default:
-		r.fail()
+		r.Fail()
 	}
 	s.Entries = r.streamEntries()
-	for range r.count(9) {
-		s.Groups = append(s.Groups, StreamGroupInfo{Name: r.str(), LastDelivered: r.streamID(), EntriesRead: r.varint(), Lag: r.varint(), Pending: r.uvarint(),
-			ConsumerCount: int(r.upTo(1 << 31)), Entries: r.pendingEntries(), Consumers: r.consumers()})
-		if r.bad {
+	for range r.Count(9) {
+		s.Groups = append(s.Groups, StreamGroupInfo{Name: r.Text(), LastDelivered: r.streamID(), EntriesRead: r.Varint(), Lag: r.Varint(), Pending: r.Uvarint(),
+			ConsumerCount: int(r.UpTo(1 << 31)), Entries: r.pendingEntries(), Consumers: r.consumers()})
+		if r.Failed {
 			return nil
 		}
 	}
@@ -1051,12 +1053,12 @@ func appendConsumers(b []byte, list []ConsumerInfo) []byte {
 	b = binary.AppendUvarint(b, uint64(len(list)))
 	for i := range list {
 		c := &list[i]
-		b = appendBytes(b, c.Name)
+		b = codec.AppendBytes(b, c.Name)
 		b = binary.AppendUvarint(b, c.Pending)
-		b = appendVarint(b, c.SeenAt)
-		b = appendVarint(b, c.ActiveAt)
-		b = appendVarint(b, c.Idle)
-		b = appendVarint(b, c.Inactive)
+		b = codec.AppendVarint(b, c.SeenAt)
+		b = codec.AppendVarint(b, c.ActiveAt)
+		b = codec.AppendVarint(b, c.Idle)
+		b = codec.AppendVarint(b, c.Inactive)
 		b = appendPendingEntries(b, c.Entries)
 	}
 	return b
@@ -1064,9 +1066,9 @@ func appendConsumers(b []byte, list []ConsumerInfo) []byte {
 
 func (r *reader) consumers() []ConsumerInfo {
 	var out []ConsumerInfo
-	for range r.count(7) {
-		out = append(out, ConsumerInfo{Name: r.str(), Pending: r.uvarint(), SeenAt: r.varint(), ActiveAt: r.varint(), Idle: r.varint(), Inactive: r.varint(), Entries: r.pendingEntries()})
-		if r.bad {
+	for range r.Count(7) {
+		out = append(out, ConsumerInfo{Name: r.Text(), Pending: r.Uvarint(), SeenAt: r.Varint(), ActiveAt: r.Varint(), Idle: r.Varint(), Inactive: r.Varint(), Entries: r.pendingEntries()})
+		if r.Failed {
 			return nil
 		}
 	}
@@ -1078,22 +1080,22 @@ func appendPendingEntries(b []byte, list []PendingEntry) []byte {
 	for i := range list {
 		p := &list[i]
 		b = p.ID.append(b)
-		b = appendBytes(b, p.Consumer)
-		b = appendVarint(b, p.Idle)
-		b = appendVarint(b, p.DeliveredAt)
+		b = codec.AppendBytes(b, p.Consumer)
+		b = codec.AppendVarint(b, p.Idle)
+		b = codec.AppendVarint(b, p.DeliveredAt)
 		b = binary.AppendUvarint(b, p.Count)
 	}
 	return b
 }
 
 func (r *reader) pendingEntries() []PendingEntry {
-	n := r.count(6)
+	n := r.Count(6)
 	if n == 0 {
 		return nil
 	}
 	out := make([]PendingEntry, 0, n)
 	for range n {
-		out = append(out, PendingEntry{ID: r.streamID(), Consumer: r.str(), Idle: r.varint(), DeliveredAt: r.varint(), Count: r.uvarint()})
+		out = append(out, PendingEntry{ID: r.streamID(), Consumer: r.Text(), Idle: r.Varint(), DeliveredAt: r.Varint(), Count: r.Uvarint()})
 	}
 	return out
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sort"
 
+	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -74,9 +75,9 @@ func (c *recordCopy) take(rec *record) {
 	b = append(b, flags)
 	b = binary.AppendUvarint(b, uint64(c.retention))
 	if flags&recordDeployment != 0 {
-		b = appendBytes(b, rec.deployment)
+		b = codec.AppendBytes(b, rec.deployment)
 	}
-	b = appendBytes(b, rec.contentType)
+	b = codec.AppendBytes(b, rec.contentType)
 	if flags&recordHeaders != 0 {
 		b = binary.AppendUvarint(b, uint64(rec.headers))
 		b = append(b, headers...)

@@ -10,12 +10,12 @@ import (
 func (e *Engine) applyExec(in *reader, end uint32, res *Result) error {
 	x := *in
 	watches := x.execWatches()
-	n := x.count(2)
+	n := x.Count(2)
 	items := make([]execItem, 0, n)
 	for range n {
 		items = append(items, x.execItem())
 	}
-	if x.err() != nil {
+	if x.Err() != nil {
 		res.Code = errs.BadRequest
 		return nil
 	}

@@ -46,9 +46,9 @@ func (rec *record) fields() [][]byte {
 		body = nil
 	}
 	out = append(out, []byte(fieldBody), body, []byte(fieldContentType), rec.contentType)
-	in := reader{b: rec.headerBytes}
+	in := newReader(rec.headerBytes)
 	for range rec.headers {
-		out = append(out, in.bytes(), in.bytes())
+		out = append(out, in.Bytes(), in.Bytes())
 	}
 	return out
 }

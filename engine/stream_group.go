@@ -7,6 +7,8 @@ import (
 	"sort"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"tercet.dev/tercet/internal/codec"
 )
 
 // streamGroup is a group's state as Valkey knows it. Its pending list is the unsettled set: what the queue protocol
@@ -43,29 +45,29 @@ const (
 
 func (s *streamGroup) append(b []byte) []byte {
 	b = append(b, bit(s.valkey, groupValkey))
-	b = appendVarint(b, s.entriesRead)
+	b = codec.AppendVarint(b, s.entriesRead)
 	return binary.AppendUvarint(b, uint64(s.consumerCount))
 }
 
 func (r *reader) streamGroup() streamGroup {
-	f := r.flags(groupFlags)
-	return streamGroup{valkey: f&groupValkey != 0, entriesRead: r.varint(), consumerCount: uint32(r.upTo(1<<32 - 1))}
+	f := r.Flags(groupFlags)
+	return streamGroup{valkey: f&groupValkey != 0, entriesRead: r.Varint(), consumerCount: uint32(r.UpTo(1<<32 - 1))}
 }
 
 func (c *consumer) appendRow(b []byte) []byte {
 	b = append(b, rowVersion)
-	b = appendBytes(b, c.name)
-	b = appendVarint(b, c.seen)
-	return appendVarint(b, c.active)
+	b = codec.AppendBytes(b, c.name)
+	b = codec.AppendVarint(b, c.seen)
+	return codec.AppendVarint(b, c.active)
 }
 
 func parseConsumer(num uint32, row []byte) (*consumer, error) {
-	r := reader{b: row}
-	if v := r.u8(); v != rowVersion {
+	r := newReader(row)
+	if v := r.Byte(); v != rowVersion {
 		return nil, rowError(rowConsumer, v)
 	}
-	c := &consumer{num: num, name: r.str(), seen: r.varint(), active: r.varint(), stored: true}
-	return c, r.err()
+	c := &consumer{num: num, name: r.Text(), seen: r.Varint(), active: r.Varint(), stored: true}
+	return c, r.Err()
 }
 
 func (g *group) addConsumer(c *consumer) {

@@ -9,6 +9,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -40,20 +41,20 @@ func (s *stringKey) bytes() int64 { return int64(len(s.name)+len(s.value)) + 128
 
 func (s *stringKey) appendRow(b []byte) []byte {
 	b = append(b, rowVersion)
-	b = appendBytes(b, s.name)
+	b = codec.AppendBytes(b, s.name)
 	b = binary.AppendUvarint(b, s.changed)
-	b = appendVarint(b, s.expireAt)
-	b = appendVarint(b, s.expireWall)
-	return appendBytes(b, s.value)
+	b = codec.AppendVarint(b, s.expireAt)
+	b = codec.AppendVarint(b, s.expireWall)
+	return codec.AppendBytes(b, s.value)
 }
 
 func parseString(inc uint64, row []byte) (*stringKey, error) {
-	r := reader{b: row}
-	if v := r.u8(); v != rowVersion {
+	r := newReader(row)
+	if v := r.Byte(); v != rowVersion {
 		return nil, rowError(rowString, v)
 	}
-	s := &stringKey{inc: inc, name: r.str(), changed: r.uvarint(), expireAt: r.varint(), expireWall: r.varint(), value: slices.Clone(r.bytes())}
-	return s, r.err()
+	s := &stringKey{inc: inc, name: r.Text(), changed: r.Uvarint(), expireAt: r.Varint(), expireWall: r.Varint(), value: slices.Clone(r.Bytes())}
+	return s, r.Err()
 }
 
 func (e *Engine) loadString(key, v []byte) error {

@@ -9,6 +9,8 @@ import (
 	"sort"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"tercet.dev/tercet/internal/codec"
 )
 
 // This file is a topic's log as streams need it: entries found by their stream IDs, walked in both directions, and
@@ -200,19 +202,19 @@ func (c *markChunk) appendRow(b []byte) []byte {
 }
 
 func parseMarks(row []byte) (*markChunk, error) {
-	r := reader{b: row}
-	if v := r.u8(); v != rowVersion {
+	r := newReader(row)
+	if v := r.Byte(); v != rowVersion {
 		return nil, rowError(rowMarks, v)
 	}
 	c := &markChunk{stored: true}
 	for i := range c.bits {
-		c.bits[i] = r.uvarint()
+		c.bits[i] = r.Uvarint()
 		c.n += uint64(bits.OnesCount64(c.bits[i]))
 	}
 	if c.n == 0 {
-		r.fail()
+		r.Fail()
 	}
-	return c, r.err()
+	return c, r.Err()
 }
 
 // append appends what a topic's row holds of it. The marks have rows of their own.
@@ -221,15 +223,15 @@ func (s *streamPart) append(b []byte) []byte {
 	b = binary.AppendUvarint(b, s.added)
 	b = s.maxDeleted.append(b)
 	b = binary.AppendUvarint(b, s.changed)
-	b = appendVarint(b, s.expireAt)
-	b = appendVarint(b, s.expireWall)
-	return appendVarint(b, s.topExpiry)
+	b = codec.AppendVarint(b, s.expireAt)
+	b = codec.AppendVarint(b, s.expireWall)
+	return codec.AppendVarint(b, s.topExpiry)
 }
 
 func (r *reader) streamPart() streamPart {
-	f := r.flags(4)
-	return streamPart{rewound: f&1 != 0, expires: f&2 != 0, mixed: f&4 != 0, catching: f&8 != 0, added: r.uvarint(), maxDeleted: r.streamID(),
-		changed: r.uvarint(), expireAt: r.varint(), expireWall: r.varint(), topExpiry: r.varint()}
+	f := r.Flags(4)
+	return streamPart{rewound: f&1 != 0, expires: f&2 != 0, mixed: f&4 != 0, catching: f&8 != 0, added: r.Uvarint(), maxDeleted: r.streamID(),
+		changed: r.Uvarint(), expireAt: r.Varint(), expireWall: r.Varint(), topExpiry: r.Varint()}
 }
 
 // blockOf returns the topic's block of the entry being applied, into which n more records will come.
@@ -302,9 +304,9 @@ func (e *Engine) seekStored(t *topic, id StreamID) (off uint64, err error) {
 		if err != nil {
 			return 0, fmt.Errorf("engine: reading the ID index: %w", err)
 		}
-		r := reader{b: v}
-		index := r.uvarint()
-		if err := r.err(); err != nil {
+		r := newReader(v)
+		index := r.Uvarint()
+		if err := r.Err(); err != nil {
 			return 0, fmt.Errorf("engine: ID row %x: %w", it.Key(), err)
 		}
 		if !e.seeLaterRows && (index > e.index || e.applying && index == e.index) {

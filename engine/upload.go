@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -55,8 +56,8 @@ type newLarge struct {
 }
 
 func (e *Engine) applyUploadOpen(r *reader, res *Result) error {
-	name, key, deployment := r.bytes(), r.bytes(), r.bytes()
-	if r.err() != nil || len(key) > limits.IdempotencyKeyBytesMax || len(deployment) > limits.NameBytesMax {
+	name, key, deployment := r.Bytes(), r.Bytes(), r.Bytes()
+	if r.Err() != nil || len(key) > limits.IdempotencyKeyBytesMax || len(deployment) > limits.NameBytesMax {
 		res.Code = errs.BadRequest
 		return nil
 	}
@@ -118,10 +119,10 @@ func (e *Engine) applyUploadOpen(r *reader, res *Result) error {
 }
 
 func (e *Engine) applyUploadPart(r *reader, end uint32, res *Result) {
-	id, number, data := r.uvarint(), uint32(r.upTo(math.MaxUint32)), r.bytes()
+	id, number, data := r.Uvarint(), uint32(r.UpTo(math.MaxUint32)), r.Bytes()
 	u := e.uploads[id]
 	switch {
-	case r.err() != nil || len(data) == 0 || len(data) > limits.PartBytes:
+	case r.Err() != nil || len(data) == 0 || len(data) > limits.PartBytes:
 		res.Code = errs.BadRequest
 		return
 	case u == nil:
@@ -152,14 +153,14 @@ func (e *Engine) applyUploadPart(r *reader, end uint32, res *Result) {
 
 // applyUploadCommit makes the message visible. end is where the command ends in the entry.
 func (e *Engine) applyUploadCommit(r *reader, end uint32, res *Result) error {
-	id := r.uvarint()
-	start, size := end-uint32(len(r.b)), uint32(len(r.b))
+	id := r.Uvarint()
+	start, size := end-uint32(len(r.Rest)), uint32(len(r.Rest))
 	var rec record
 	parseRecord(r, &rec)
 	l, ok := parseLarge(rec.body)
 	u := e.uploads[id]
 	switch {
-	case r.err() != nil || !ok || rec.flags&(recordLarge|recordFields) != recordLarge || l.Upload != id:
+	case r.Err() != nil || !ok || rec.flags&(recordLarge|recordFields) != recordLarge || l.Upload != id:
 		res.Code = errs.BadRequest
 		return nil
 	case u == nil || u.topic == 0:
@@ -195,10 +196,10 @@ func (e *Engine) endLarge(u *upload, t *topic, res *Result) {
 }
 
 func (e *Engine) applyUploadAbort(r *reader, res *Result) {
-	id := r.uvarint()
+	id := r.Uvarint()
 	u := e.uploads[id]
 	switch {
-	case r.err() != nil:
+	case r.Err() != nil:
 		res.Code = errs.BadRequest
 	case u == nil:
 		res.Code = errs.UploadNotFound
@@ -307,12 +308,12 @@ func (l *newLarge) appendRow(b []byte, index uint64) []byte {
 }
 
 func parseLargeRow(row []byte) (l newLarge, index uint64, err error) {
-	r := reader{b: row}
-	if v := r.u8(); v != rowVersion {
+	r := newReader(row)
+	if v := r.Byte(); v != rowVersion {
 		return l, 0, rowError(rowLarge, v)
 	}
-	index, l.topic, l.large.Topic, l.id = r.uvarint(), r.uvarint(), r.uvarint(), r.messageID()
-	return l, index, r.err()
+	index, l.topic, l.large.Topic, l.id = r.Uvarint(), r.Uvarint(), r.Uvarint(), r.messageID()
+	return l, index, r.Err()
 }
 
 // goneLarge lists the large messages that have expired or were removed as of the entry applied.
@@ -401,11 +402,11 @@ func (e *Engine) readPart(topic, upload uint64, number uint32, disk bool) ([]byt
 	if stored == nil || err != nil {
 		return nil, err
 	}
-	r := reader{b: stored}
-	if n := r.uvarint(); r.bad || n != uint64(number) {
+	r := newReader(stored)
+	if n := r.Uvarint(); r.Failed || n != uint64(number) {
 		return nil, fmt.Errorf("engine: part %d of upload %d is part %d: %w", number, upload, n, errMalformed)
 	}
-	return r.b, nil
+	return r.Rest, nil
 }
 
 // appendPart appends the row of a part: by which entry it came and where it stands.
@@ -416,13 +417,13 @@ func appendPart(b []byte, index uint64, at place) []byte {
 }
 
 func parsePart(row []byte) (index uint64, at place, err error) {
-	r := reader{b: row}
-	if v := r.u8(); v != rowVersion {
+	r := newReader(row)
+	if v := r.Byte(); v != rowVersion {
 		return 0, place{}, rowError(rowPart, v)
 	}
-	index = r.uvarint()
+	index = r.Uvarint()
 	at = r.place()
-	return index, at, r.err()
+	return index, at, r.Err()
 }
 
 func (u *upload) appendRow(b []byte) []byte {
@@ -434,13 +435,13 @@ func (u *upload) appendRow(b []byte) []byte {
 }
 
 func parseUpload(id uint64, row []byte) (*upload, error) {
-	r := reader{b: row}
-	if v := r.u8(); v != rowVersion {
+	r := newReader(row)
+	if v := r.Byte(); v != rowVersion {
 		return nil, rowError(rowUpload, v)
 	}
-	u := &upload{id: id, ended: r.flags(1) != 0, topic: r.uvarint(), intake: IntakeID(r.uvarint()), parts: uint32(r.upTo(math.MaxUint32)),
-		bytes: int64(r.upTo(1 << 50)), crc: uint32(r.upTo(math.MaxUint32)), deadline: int64(r.upTo(1 << 61))}
-	return u, r.err()
+	u := &upload{id: id, ended: r.Flags(1) != 0, topic: r.Uvarint(), intake: IntakeID(r.Uvarint()), parts: uint32(r.UpTo(math.MaxUint32)),
+		bytes: int64(r.UpTo(1 << 50)), crc: uint32(r.UpTo(math.MaxUint32)), deadline: int64(r.UpTo(1 << 61))}
+	return u, r.Err()
 }
 
 func (e *Engine) encodeUploads(batch *pebble.Batch) {
@@ -466,7 +467,7 @@ func (e *Engine) canonicalUploads(b []byte) []byte {
 	b = binary.AppendUvarint(b, uint64(len(e.uploads)))
 	for _, id := range sortedKeys(e.uploads) {
 		b = binary.AppendUvarint(b, id)
-		b = appendBytes(b, e.uploads[id].appendRow(nil))
+		b = codec.AppendBytes(b, e.uploads[id].appendRow(nil))
 	}
 	return b
 }
