@@ -27,8 +27,8 @@ func ownPaths() (paths adminPaths, err error) {
 		{"GET", "/v1/openapi.yaml", 0, (*exchange).openAPIYAML},
 		{"GET", "/v1/openapi.json", 0, (*exchange).openAPIJSON},
 
-		{"GET", "/v1/node", Admin, (*exchange).showNode},
-		{"GET", "/v1/cluster", Admin, (*exchange).showCluster},
+		{"GET", "/v1/node", Admin | Monitor, (*exchange).showNode},
+		{"GET", "/v1/cluster", Admin | Monitor, (*exchange).showCluster},
 		{"POST", "/v1/cluster/members", Admin, (*exchange).addMember},
 		{"DELETE", "/v1/cluster/members/{id}", Admin, (*exchange).removeMember},
 		{"POST", "/v1/cluster/members/{id}/replace", Admin, (*exchange).replaceMember},
@@ -40,8 +40,8 @@ func ownPaths() (paths adminPaths, err error) {
 		{"POST", "/v1/tokens", Admin, (*exchange).createToken},
 		{"DELETE", "/v1/tokens/{name}", Admin, (*exchange).revokeToken},
 
-		{"GET", "/v1/topics", Look | someTopics, (*exchange).listTopics},
-		{"GET", "/v1/topics/{topic}", Look, (*exchange).showTopic},
+		{"GET", "/v1/topics", Observe | someTopics, (*exchange).listTopics},
+		{"GET", "/v1/topics/{topic}", Observe, (*exchange).showTopic},
 		{"PUT", "/v1/topics/{topic}", Admin, (*exchange).createTopic},
 		{"PATCH", "/v1/topics/{topic}", Admin, (*exchange).changeTopic},
 		{"DELETE", "/v1/topics/{topic}", Admin, (*exchange).deleteTopic},
@@ -49,8 +49,8 @@ func ownPaths() (paths adminPaths, err error) {
 		{"POST", "/v1/topics/{topic}/resume", Admin, (*exchange).resumeTopic},
 		{"POST", "/v1/topics/{topic}/purge", Admin, (*exchange).purgeTopic},
 
-		{"GET", "/v1/topics/{topic}/groups", Look, (*exchange).listGroups},
-		{"GET", "/v1/topics/{topic}/groups/{group}", Look, (*exchange).showGroup},
+		{"GET", "/v1/topics/{topic}/groups", Observe, (*exchange).listGroups},
+		{"GET", "/v1/topics/{topic}/groups/{group}", Observe, (*exchange).showGroup},
 		{"PUT", "/v1/topics/{topic}/groups/{group}", Admin, (*exchange).createGroup},
 		{"PATCH", "/v1/topics/{topic}/groups/{group}", Admin, (*exchange).changeGroup},
 		{"DELETE", "/v1/topics/{topic}/groups/{group}", Admin, (*exchange).deleteGroup},
@@ -322,7 +322,7 @@ func (x *exchange) listTopics() {
 		}
 		for i := range answer.Topics {
 			after = answer.Topics[i].Name
-			if !x.principal.Allows(Look, after) {
+			if !x.principal.Allows(Observe, after) {
 				continue
 			}
 			if out.Topics = append(out.Topics, topicOf(&answer.Topics[i])); len(out.Topics) == limit {

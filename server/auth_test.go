@@ -40,6 +40,7 @@ func authenticator(t testing.TB, scopes map[string]string, limits auth.Limits) *
 func TestScopes(t *testing.T) {
 	a := authenticator(t, map[string]string{
 		"all": "publish,receive,admin", "pub": "publish:orders-*", "rec": "receive:orders-*", "one": "publish,receive:orders-1", "adm": "admin:orders-*",
+		"mon": "monitor", "few": "monitor:orders-*",
 	}, auth.Limits{})
 	backend := &fakeBackend{status: fakeStatus}
 	_, base := start(t, Options{Backend: backend, Authorizer: a})
@@ -55,16 +56,19 @@ func TestScopes(t *testing.T) {
 		{"POST", "/api/v3/topic/bills/consumer/g", "", "all"},
 		{"DELETE", "/api/v3/topic/orders-1/consumer/g/lease/" + receipt, "", "all rec one"},
 		{"PATCH", "/api/v3/topic/orders-2/consumer/g/lease/" + receipt, `{"visibilityTimeoutSeconds":1}`, "all rec"},
-		{"GET", "/v1/topics", "", "all rec one adm"},
-		{"GET", "/v1/topics/orders-2/groups", "", "all rec adm"},
+		{"GET", "/v1/topics", "", "all rec one adm mon few"},
+		{"GET", "/v1/topics/orders-2/groups", "", "all rec adm mon few"},
 		{"GET", "/v1/topics/orders-2/messages", "", "all rec"},
-		{"GET", "/v1/cluster", "", "all"},
+		{"GET", "/v1/cluster", "", "all mon"},
+		{"GET", "/v1/node", "", "all mon"},
+		{"GET", "/v1/tokens", "", "all"},
+		{"GET", "/v1/topics/orders-2/groups/g/parked", "", "all rec"},
 		{"POST", "/v1/cluster/transfer", "{}", "all"},
-		{"GET", "/metrics", "", "all"},
-		{"GET", "/metrics/topics?match=*", "", "all rec one adm"},
-		{"GET", "/", "", "all"},
+		{"GET", "/metrics", "", "all mon"},
+		{"GET", "/metrics/topics?match=*", "", "all rec one adm mon few"},
+		{"GET", "/", "", "all mon"},
 	} {
-		for _, name := range []string{"all", "pub", "rec", "one", "adm"} {
+		for _, name := range []string{"all", "pub", "rec", "one", "adm", "mon", "few"} {
 			r := call(t, c.method, base+c.path, []byte(c.body), "Authorization", "Bearer "+name+"-secret", "Accept", wire.MediaMultipart)
 			may := strings.Contains(" "+c.allowed+" ", " "+name+" ")
 			if may != (r.status < 300) || !may && (r.status != 403 || r.code() != "forbidden") {

@@ -39,7 +39,8 @@ type batch struct {
 	// verdicts has one entry per message of the request: nil for one that is in messages.
 	verdicts []*errs.Error
 
-	base messageHead // what the request's own headers say of every message
+	dropped headerSet
+	base    messageHead // what the request's own headers say of every message
 	// head is the last message's head and parsed what it said: producers send the same head again and again.
 	head   []byte
 	parsed messageHead
@@ -74,7 +75,7 @@ func (x *exchange) sendBatch() {
 		x.fail(e)
 		return
 	}
-	b.bodyMax = x.s.batchBodyMax
+	b.bodyMax, b.dropped = x.s.batchBodyMax, x.s.dropped
 	if x.s.spool != "" && x.r.ContentLength > limits.BatchBytesMax {
 		x.sendSpooled(b, nil, boundary, require)
 		return
@@ -259,7 +260,10 @@ func (b *batch) parseHead(head []byte) *errs.Error {
 			}
 		case !validToken(string(name)) || !validValue(string(value)):
 			return errs.New(errs.InvalidHeader, "a line of the message's head is not a header")
-		case stored(textproto.CanonicalMIMEHeaderKey(string(name))):
+		default:
+			if canonical = textproto.CanonicalMIMEHeaderKey(string(name)); !stored(canonical) || b.dropped.has(canonical) {
+				continue
+			}
 			if e := p.keep(strings.ToLower(string(name)), string(value)); e != nil {
 				return e
 			}

@@ -63,7 +63,7 @@ func (c *Call) Decode(document any) error {
 // an asterisk.
 func (c *Call) Allows(access Access, pattern string) error {
 	if !c.x.principal.AllowsPattern(access, pattern) {
-		return errs.New(errs.Forbidden, "the token does not allow to %s %q", access, pattern)
+		return forbidden(access, pattern)
 	}
 	return nil
 }

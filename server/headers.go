@@ -171,25 +171,3 @@ func ofDelivery(name string) bool {
 	const prefix = "Vqs-"
 	return len(name) >= len(prefix) && strings.EqualFold(name[:len(prefix)], prefix) || strings.EqualFold(name, "Content-Type")
 }
-
-// stored reports whether a request header belongs to the message and is given back to consumers. What
-// describes the connection, the client or the request is not stored, nor what may carry credentials.
-// The name is in canonical form.
-func stored(name string) bool {
-	switch name {
-	case "Accept", "Accept-Charset", "Accept-Encoding", "Accept-Language", "Alt-Used", "Authorization",
-		"Cache-Control", "Cdn-Loop", "Connection", "Content-Length", "Content-Type", "Cookie", "Date", "Dnt",
-		"Expect", "Forwarded", "Host", "If-Match", "If-Modified-Since", "If-None-Match", "If-Range",
-		"If-Unmodified-Since", "Keep-Alive", "Max-Forwards", "Origin", "Pragma", "Priority", "Range",
-		"Referer", "Retry-After", "Set-Cookie", "Te", "Trailer", "Transfer-Encoding", "Upgrade",
-		"Upgrade-Insecure-Requests", "User-Agent", "Via", "Warning", "Www-Authenticate", "X-Api-Key",
-		"X-Real-Ip", "X-Request-Id":
-		return false
-	}
-	for _, prefix := range [...]string{"Vqs-", "Tercet-", "Sec-", "Proxy-", "X-Forwarded-", "X-Vercel-"} {
-		if strings.HasPrefix(name, prefix) {
-			return false
-		}
-	}
-	return true
-}

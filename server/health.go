@@ -121,7 +121,7 @@ func (x *exchange) topicMetrics() {
 		c.cut = last < prefix || strings.HasPrefix(last, prefix)
 	}
 	for _, t := range answer.Topics {
-		if wild && !strings.HasPrefix(t.Name, prefix) || !wild && t.Name != pattern || !x.principal.Allows(Look, t.Name) {
+		if wild && !strings.HasPrefix(t.Name, prefix) || !wild && t.Name != pattern || !x.principal.Allows(Observe, t.Name) {
 			continue
 		}
 		c.topics = append(c.topics, t)

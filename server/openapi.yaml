@@ -754,7 +754,7 @@ components:
       minItems: 1
       items:
         type: string
-        pattern: "^(publish|receive|admin)(,(publish|receive|admin))*(:[^*]*\\*?)?$"
+        pattern: "^(publish|receive|admin|monitor)(,(publish|receive|admin|monitor))*(:[^*]*\\*?)?$"
         examples: ["publish:orders-*", "receive,admin", "publish,receive:orders"]
     TokenLimits:
       type: object
@@ -786,3 +786,4 @@ components:
         createdAt: {type: string, format: date-time}
         expiresAt: {type: string, format: date-time}
         secret: {type: string, description: "The text to present. It is shown this once."}
+        warning: {type: string, description: "Access to the same data that tokens do not protect, such as a Valkey port without a password."}

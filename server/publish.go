@@ -83,7 +83,7 @@ func (x *exchange) sendHead() (*sendHead, *errs.Error) {
 	if h.require, e = requireOf(x.r.Header); e != nil {
 		return nil, e
 	}
-	if h.msg, e = messageOf(x.r.Header); e == nil && direct {
+	if h.msg, e = messageOf(x.r.Header, x.s.dropped); e == nil && direct {
 		w.d.sent = h
 	}
 	return h, e
@@ -246,7 +246,7 @@ func requireOf(h http.Header) (raft.Require, *errs.Error) {
 }
 
 // messageOf reads what the request's headers say of a message. The body is left empty.
-func messageOf(h http.Header) (engine.NewMessage, *errs.Error) {
+func messageOf(h http.Header, dropped headerSet) (engine.NewMessage, *errs.Error) {
 	var p messageHead
 	p.init()
 	for name, values := range h {
@@ -260,7 +260,7 @@ func messageOf(h http.Header) (engine.NewMessage, *errs.Error) {
 				return p.msg, e
 			}
 		default:
-			if !stored(name) {
+			if !stored(name) || dropped.has(name) || hopByHop(h, name) {
 				continue
 			}
 			name = strings.ToLower(name)
@@ -306,7 +306,7 @@ func (p *messageHead) set(name, value string) (e *errs.Error) {
 		p.delay, e = number(name, value, 0, delayMax)
 	case wire.HeaderIdempotencyKey:
 		if len(value) == 0 || len(value) > limits.IdempotencyKeyBytesMax || !validValue(value) {
-			return errs.New(errs.InvalidHeader, "%s must have 1 to %d characters and no control characters", name, limits.IdempotencyKeyBytesMax)
+			return errs.New(errs.InvalidHeader, "%s must have 1 to %d bytes and no control characters", name, limits.IdempotencyKeyBytesMax)
 		}
 		p.msg.Key = value
 	case wire.HeaderDeployment:

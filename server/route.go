@@ -43,11 +43,11 @@ func (x *exchange) route() (handler, Access, *errs.Error) {
 	case "/healthz":
 		return x.methods(opHealth, 0, "GET, HEAD", (*exchange).healthz)
 	case "/metrics":
-		return x.methods(opOther, Look, "GET, HEAD", (*exchange).showMetrics)
+		return x.methods(opOther, Observe, "GET, HEAD", (*exchange).showMetrics)
 	case "/metrics/topics":
-		return x.methods(opOther, Look|someTopics, "GET, HEAD", (*exchange).topicMetrics)
+		return x.methods(opOther, Observe|someTopics, "GET, HEAD", (*exchange).topicMetrics)
 	case "/":
-		return x.methods(opOther, Look, "GET, HEAD", (*exchange).statusPage)
+		return x.methods(opOther, Observe, "GET, HEAD", (*exchange).statusPage)
 	}
 	x.op = opOther
 	return nil, 0, errs.Of(errs.NotFound)

@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"runtime/debug"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -49,6 +50,12 @@ type Options struct {
 	Spool string
 	// PublicHosts are host names, besides IP literals and localhost, that requests may be addressed to.
 	PublicHosts []string
+	// DropHeaders extends the built-in list of request headers that are not stored with a message: names, or prefixes
+	// followed by an asterisk, in any letter case.
+	DropHeaders []string
+	// TokenWarning, if set, describes access to the same data that tokens do not protect, or returns "". The response to
+	// POST /v1/tokens carries the text.
+	TokenWarning func() string
 	// VirtualClock offers POST /v1/clock/advance.
 	VirtualClock bool
 	// TLS makes the listeners speak TLS, and HTTP/2 with clients that negotiate it where NextProtos offers it.
@@ -123,7 +130,9 @@ const (
 	Publish = auth.Publish
 	Receive = auth.Receive
 	Admin   = auth.Admin
+	Monitor = auth.Monitor
 	Look    = auth.Look
+	Observe = auth.Observe
 )
 
 // someTopics marks the access of a path that names no topic itself: the handler shows only what the client may see.
@@ -147,20 +156,22 @@ type Authorizer interface {
 // node's Leave (nothing depends on it any more, requests are passed on), Linger (clients learn to go elsewhere),
 // Shutdown (no new requests, those in flight finish) with the node's Drain, and the node's Close.
 type Server struct {
-	backend    Backend
-	version    string
-	log        hclog.Logger
-	gatherer   prometheus.Gatherer
-	authorizer Authorizer
-	hosts      map[string]bool
-	hostSeen   atomic.Pointer[string]
-	keyed      atomic.Pointer[keyed]
-	paths      adminPaths
-	contact    ContactStore
-	openAPI    func() (openAPI, error)
-	rates      rates
-	largeMax   int64 // bytes of a message in parts
-	spool      string
+	backend      Backend
+	version      string
+	log          hclog.Logger
+	gatherer     prometheus.Gatherer
+	authorizer   Authorizer
+	hosts        map[string]bool
+	dropped      headerSet
+	tokenWarning func() string
+	hostSeen     atomic.Pointer[string]
+	keyed        atomic.Pointer[keyed]
+	paths        adminPaths
+	contact      ContactStore
+	openAPI      func() (openAPI, error)
+	rates        rates
+	largeMax     int64 // bytes of a message in parts
+	spool        string
 	// batchBodyMax bounds the messages of a batch, where they may be stored in parts.
 	batchBodyMax int64
 	tls          *tls.Config
@@ -193,6 +204,9 @@ func New(o Options) (*Server, error) {
 	if o.Backend == nil {
 		return nil, errors.New("server: no backend")
 	}
+	if err := CheckDropHeaders(o.DropHeaders); err != nil {
+		return nil, fmt.Errorf("server: DropHeaders: %w", err)
+	}
 	o.Limits.setDefaults()
 	if o.Logger == nil {
 		o.Logger = hclog.NewNullLogger()
@@ -202,18 +216,20 @@ func New(o Options) (*Server, error) {
 		o.Registerer, o.Gatherer = registry, registry
 	}
 	s := &Server{
-		backend:    o.Backend,
-		version:    o.Version,
-		log:        o.Logger,
-		gatherer:   o.Gatherer,
-		authorizer: o.Authorizer,
-		hosts:      map[string]bool{"localhost": true},
-		tls:        o.TLS,
-		largeMax:   limits.LargeMessageBytesMax,
-		spool:      o.Spool,
-		contact:    o.Contact,
-		virtual:    o.VirtualClock,
-		limits:     o.Limits,
+		backend:      o.Backend,
+		version:      o.Version,
+		log:          o.Logger,
+		gatherer:     o.Gatherer,
+		authorizer:   o.Authorizer,
+		hosts:        map[string]bool{"localhost": true},
+		dropped:      newHeaderSet(o.DropHeaders),
+		tokenWarning: o.TokenWarning,
+		tls:          o.TLS,
+		largeMax:     limits.LargeMessageBytesMax,
+		spool:        o.Spool,
+		contact:      o.Contact,
+		virtual:      o.VirtualClock,
+		limits:       o.Limits,
 	}
 	if s.spool != "" {
 		s.batchBodyMax = s.largeMax
@@ -406,11 +422,14 @@ func (x *exchange) audit() {
 
 // forbidden names the scope that is missing.
 func forbidden(access Access, topic string) *errs.Error {
-	scope := (access &^ someTopics).String()
-	if topic != "" {
-		scope += ":" + topic
+	scope := strings.ReplaceAll((access &^ someTopics).String(), ",", " or ")
+	switch {
+	case topic != "":
+		scope += " for topic " + topic
+	case access&someTopics == 0:
+		scope += " without a topic restriction"
 	}
-	return errs.New(errs.Forbidden, "the token does not have the scope %s", scope)
+	return errs.New(errs.Forbidden, "the token needs the scope %s", scope)
 }
 
 // authorize finds out who asks and whether they may.

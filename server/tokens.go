@@ -70,7 +70,7 @@ func (x *exchange) createToken() {
 		return
 	}
 	if x.s.authorizer == nil {
-		x.fail(errs.New(errs.Precondition, "this node checks no tokens"))
+		x.fail(errs.New(errs.Precondition, "this node runs without authentication, so it cannot create tokens"))
 		return
 	}
 	out := wire.CreatedToken{}
@@ -85,13 +85,17 @@ func (x *exchange) createToken() {
 		return
 	}
 	if !in.ExpiresAt.IsZero() && !in.ExpiresAt.After(now) {
-		x.fail(errs.New(errs.InvalidBody, "the token would have expired already"))
+		x.fail(errs.New(errs.InvalidBody, "expiresAt is in the past"))
+		return
+	}
+	if e := x.checkScopeLevel(&t); e != nil {
+		x.fail(e)
 		return
 	}
 	ctx, cancel := x.commandContext()
 	defer cancel()
 	if !x.s.authorizer.Required() && (!t.Everything(Admin) || !t.Expires.IsZero()) {
-		e := errs.New(errs.Precondition, "the first token needs the scope admin, for everything and for ever: from then on every request needs a token")
+		e := errs.New(errs.Precondition, "the first token must be a non-expiring admin token for all topics, because it turns authentication on")
 		e.Hint = "create a token with the scope admin first"
 		x.fail(e)
 		return
@@ -104,14 +108,33 @@ func (x *exchange) createToken() {
 	document := engine.Document{Table: auth.Table, Key: t.Name, Value: value, IfAbsent: true}
 	if e := x.command(ctx, &document); e != nil {
 		if e.Code == errs.Conflict {
-			e = errs.New(errs.Conflict, "there is a token %s already", t.Name)
-			e.Hint = "choose another name: several tokens are good at once, and the old one can be revoked later"
+			e = errs.New(errs.Conflict, "token %s already exists", t.Name)
+			e.Hint = "to rotate a token, create one with another name, then revoke the old one"
 		}
 		x.fail(e)
 		return
 	}
 	out.Token = tokenOf(&t, tokenOfCluster)
+	if x.s.tokenWarning != nil {
+		out.Warning = x.s.tokenWarning()
+	}
 	x.answerStatus(http.StatusCreated, out)
+}
+
+// monitorLevel is the feature level from which every node knows the monitor scope.
+const monitorLevel = 3
+
+// checkScopeLevel refuses to store a token that older nodes cannot parse: they would reject it whole, so that it works on
+// some nodes only, or on none after a rollback.
+func (x *exchange) checkScopeLevel(t *auth.Token) *errs.Error {
+	scopes, _ := auth.ParseScopes(t.Scopes) // checked by the caller
+	level := x.s.backend.Status().Level
+	if level >= monitorLevel || !slices.ContainsFunc(scopes, func(s auth.Scope) bool { return s.Access&Monitor != 0 }) {
+		return nil
+	}
+	e := errs.New(errs.Precondition, "the monitor scope needs feature level %d, and the cluster is at level %d", monitorLevel, level)
+	e.Hint = "upgrade every node, then run tercet cluster finalize"
+	return e
 }
 
 // command has a command carried out and returns only whether it was.
@@ -151,15 +174,15 @@ func (x *exchange) revokeToken() {
 	open := x.r.URL.Query().Get("open")
 	switch {
 	case !found:
-		e = errs.New(errs.NotFound, "there is no token of that name in the cluster")
-		e.Hint = "tokens of the configuration are taken out of the file"
+		e = errs.New(errs.NotFound, "the cluster has no token of that name")
+		e.Hint = "to revoke a token from the configuration file, remove it there and send SIGHUP"
 	case len(left) > 0 && !administered && slices.ContainsFunc(stored, func(t auth.Token) bool { return t.Name == name && t.Everything(Admin) }):
-		e = errs.New(errs.Precondition, "no token would be left that may administer the cluster for ever, while others are")
-		e.Hint = "create another one with the scope admin and without an end first, or revoke the others first"
+		e = errs.New(errs.Precondition, "cannot revoke the last non-expiring admin token while other tokens exist")
+		e.Hint = "create another non-expiring admin token, or revoke the other tokens first"
 	case len(left) == 0 && open != "true":
 		// What this node's configuration has says nothing of the others'.
-		e = errs.New(errs.Precondition, "this is the cluster's last token: without it, every node whose configuration has none accepts requests from everybody")
-		e.Hint = "say so with ?open=true (--open) if that is meant"
+		e = errs.New(errs.Precondition, "revoking the cluster's last token turns authentication off on every node that has no configured token")
+		e.Hint = "confirm with ?open=true (--open)"
 	}
 	if e != nil {
 		x.fail(e)

@@ -85,6 +85,7 @@ const (
 	CopyTooLarge
 	TooManyConsumers
 	ReplyTooLarge
+	IssuerUnavailable
 	codeCount
 )
 
@@ -164,6 +165,7 @@ var catalogue = [codeCount]Info{
 	CopyTooLarge:        {"copy_too_large", 413, None, "the stream is too large for COPY, which takes 100000 entries and 16 MiB", "trim it first, or read it and add its entries elsewhere"},
 	TooManyConsumers:    {"too_many_consumers", 429, None, "the consumer group has as many consumers as it may", "delete those that are gone (XGROUP DELCONSUMER), and use names again"},
 	ReplyTooLarge:       {"reply_too_large", 413, None, "the transaction's reply has no room for what this command gives", "ask for it outside of the transaction, or for less"},
+	IssuerUnavailable:   {"issuer_unavailable", 503, None, "the token cannot be verified because the OIDC issuer's keys could not be fetched", "retry after Retry-After seconds; the node's log has the cause"},
 }
 
 // Info returns the catalogue's entry; an unknown code reads as Internal.

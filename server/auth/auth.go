@@ -20,15 +20,19 @@ const (
 	Receive
 	// Admin changes or shows topics, groups and the cluster.
 	Admin
+	// Monitor reads metrics and status, and never a payload.
+	Monitor
 
 	// Look shows figures and no contents: whoever may receive or administer may.
 	Look = Receive | Admin
+	// Observe is Look or Monitor: the access that metrics and counters need.
+	Observe = Look | Monitor
 )
 
 var accessNames = []struct {
 	access Access
 	name   string
-}{{Publish, "publish"}, {Receive, "receive"}, {Admin, "admin"}}
+}{{Publish, "publish"}, {Receive, "receive"}, {Admin, "admin"}, {Monitor, "monitor"}}
 
 // String returns the names as scopes spell them.
 func (a Access) String() string {
@@ -62,7 +66,7 @@ next:
 				continue next
 			}
 		}
-		return Scope{}, fmt.Errorf("scope %q: want publish, receive or admin, joined by commas, then : and a topic or PREFIX*", s)
+		return Scope{}, fmt.Errorf("scope %q: want publish, receive, admin or monitor, joined by commas, and optionally :TOPIC or :PREFIX*", s)
 	}
 	if !limited {
 		return scope, nil
@@ -78,7 +82,7 @@ next:
 // ParseScopes reads a list of scopes that is not empty.
 func ParseScopes(list []string) ([]Scope, error) {
 	if len(list) == 0 {
-		return nil, errors.New("no scopes: a token without any allows nothing")
+		return nil, errors.New("at least one scope is required")
 	}
 	scopes := make([]Scope, 0, len(list))
 	for _, s := range list {

@@ -16,10 +16,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
+
 	"tercet.dev/tercet/internal/errs"
 )
 
-var errLimits = errors.New("limits: want no negative numbers, and burst only with requests-per-second")
+var errLimits = errors.New("limits must not be negative, and burst needs requests-per-second")
 
 // Token is a bearer token as it is kept: by its hash. What bears it is known to its holder alone.
 type Token struct {
@@ -102,6 +104,8 @@ type Options struct {
 	Client *http.Client
 	// Now is the time; the default is time.Now.
 	Now func() time.Time
+	// Logger receives failures to fetch an issuer's keys; the default discards them.
+	Logger hclog.Logger
 }
 
 // Authenticator checks credentials. It is safe for concurrent use.
@@ -137,16 +141,19 @@ func New(o Options) (*Authenticator, error) {
 	if a.now == nil {
 		a.now = time.Now
 	}
+	if o.Logger == nil {
+		o.Logger = hclog.NewNullLogger()
+	}
 	if err := checkTokens(o.Tokens); err != nil {
 		return nil, err
 	}
 	for _, c := range o.Issuers {
-		i, err := newIssuer(c, o.Client, a.now)
+		i, err := newIssuer(c, o.Client, a.now, o.Logger)
 		if err != nil {
 			return nil, err
 		}
 		if a.issuers[c.Issuer] != nil {
-			return nil, fmt.Errorf("issuer %s stands twice", c.Issuer)
+			return nil, fmt.Errorf("issuer %s is listed twice", c.Issuer)
 		}
 		a.issuers[c.Issuer] = i
 	}
@@ -161,7 +168,7 @@ func checkTokens(tokens []Token) error {
 			return err
 		}
 		if names[t.Name] {
-			return fmt.Errorf("token %s stands twice", t.Name)
+			return fmt.Errorf("token %s is listed twice", t.Name)
 		}
 		names[t.Name] = true
 	}
@@ -177,7 +184,7 @@ func (a *Authenticator) SetConfigured(tokens []Token) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if len(tokens) == 0 && len(a.configured) > 0 {
-		return errors.New("the last token of the configuration is gone; that needs a restart, since it may open the node to everybody")
+		return errors.New("removing the last configured token needs a restart, because it may turn authentication off")
 	}
 	a.configured = tokens
 	_ = a.build() // of stored tokens that cannot be used, which SetStored has told
@@ -266,7 +273,8 @@ func (a *Authenticator) Authenticate(r *http.Request) (*Principal, error) {
 	return a.Check(r.Context(), credential)
 }
 
-// Check returns who bears a token, or an *errs.Error of code Unauthorized that says nothing of why.
+// Check returns who bears a token, or an *errs.Error of code Unauthorized that says nothing of why. The error has a
+// retryable code if the token cannot be checked at the moment.
 func (a *Authenticator) Check(ctx context.Context, credential string) (*Principal, error) {
 	if len(credential) == 0 || len(credential) > credentialBytesMax {
 		return nil, errCredential
@@ -292,5 +300,5 @@ func (a *Authenticator) Check(ctx context.Context, credential string) (*Principa
 
 // notLoaded is a refusal that is over in a moment: the credential may be one of the stored ones.
 func notLoaded() error {
-	return errs.New(errs.NoLeader, "this node has not read the cluster's tokens yet")
+	return errs.New(errs.NoLeader, "this node has not loaded the cluster's tokens yet")
 }

@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"net/netip"
 	"net/url"
@@ -18,6 +17,7 @@ import (
 
 	"github.com/coreos/go-oidc/v3/oidc"
 	"github.com/go-jose/go-jose/v4"
+	"github.com/hashicorp/go-hclog"
 )
 
 // Issuer is an OpenID Connect issuer whose JWTs are accepted.
@@ -42,13 +42,6 @@ type Issuer struct {
 const (
 	// leeway is how far clocks may differ.
 	leeway = time.Minute
-	// keysEvery is how often keys are fetched at most, whatever tokens arrive and whether or not it works.
-	keysEvery = time.Minute
-	// keysFresh is how long keys are used without asking whether one was withdrawn.
-	keysFresh = time.Hour
-	// fetchTimeout and fetchBytesMax bound one document of an issuer.
-	fetchTimeout  = 5 * time.Second
-	fetchBytesMax = 256 << 10
 	// verifiedMax bounds the remembered tokens and subjects, verifiedFor how long a signature is not checked again.
 	verifiedMax = 4096
 	verifiedFor = time.Minute
@@ -62,6 +55,7 @@ var algorithms = []jose.SignatureAlgorithm{jose.RS256, jose.ES256, jose.EdDSA}
 type issuer struct {
 	config   Issuer
 	scopes   []Scope
+	keys     *keySet
 	verifier *oidc.IDTokenVerifier
 	now      func() time.Time
 
@@ -74,7 +68,7 @@ type verified struct {
 	until     time.Time
 }
 
-func newIssuer(c Issuer, client *http.Client, now func() time.Time) (*issuer, error) {
+func newIssuer(c Issuer, client *http.Client, now func() time.Time, log hclog.Logger) (*issuer, error) {
 	if err := checkURL(c.Issuer); err != nil {
 		return nil, fmt.Errorf("issuer %q: %w", c.Issuer, err)
 	}
@@ -84,7 +78,7 @@ func newIssuer(c Issuer, client *http.Client, now func() time.Time) (*issuer, er
 		}
 	}
 	if c.Audience == "" {
-		return nil, fmt.Errorf("issuer %s: no audience: any token of the issuer, made for whomever, would be accepted", c.Issuer)
+		return nil, fmt.Errorf("issuer %s: audience is required: without it, tokens issued for other services would be accepted", c.Issuer)
 	}
 	i := &issuer{config: c, now: now, verified: make(map[[sha256.Size]byte]verified)}
 	if len(c.Scopes) > 0 || c.ScopesClaim == "" {
@@ -108,8 +102,8 @@ func newIssuer(c Issuer, client *http.Client, now func() time.Time) (*issuer, er
 	for n, alg := range algorithms {
 		names[n] = string(alg)
 	}
-	keys := &keySet{issuer: c.Issuer, url: c.JWKSURL, client: client, now: now, gate: make(chan struct{}, 1)}
-	i.verifier = oidc.NewVerifier(c.Issuer, keys, &oidc.Config{
+	i.keys = &keySet{issuer: c.Issuer, url: c.JWKSURL, client: client, now: now, log: log, gate: make(chan struct{}, 1)}
+	i.verifier = oidc.NewVerifier(c.Issuer, i.keys, &oidc.Config{
 		ClientID: c.Audience, SupportedSigningAlgs: names,
 		SkipExpiryCheck: true, // checked here, with a leeway in both directions
 	})
@@ -162,6 +156,9 @@ func (i *issuer) check(ctx context.Context, jwt string, hash [sha256.Size]byte) 
 	}
 	token, err := i.verifier.Verify(ctx, jwt)
 	if err != nil {
+		if e := i.keys.unavailable(jwt); e != nil {
+			return nil, e
+		}
 		return nil, errCredential
 	}
 	claims := make(map[string]any)
@@ -223,158 +220,4 @@ func texts(v any) (out []string) {
 		}
 	}
 	return out
-}
-
-// keySet holds an issuer's keys. In contrast to go-oidc's it fetches at most once a minute, whatever key ids arrive, and
-// goes on with the keys it has while the issuer does not answer.
-type keySet struct {
-	issuer, url string
-	client      *http.Client
-	now         func() time.Time
-	// gate is held by whoever fetches; the others wait for the result.
-	gate chan struct{}
-
-	mu      sync.Mutex
-	keys    []jose.JSONWebKey
-	fetched time.Time // successfully
-	tried   time.Time
-}
-
-// VerifySignature implements oidc.KeySet.
-func (k *keySet) VerifySignature(ctx context.Context, jwt string) ([]byte, error) {
-	jws, err := jose.ParseSignedCompact(jwt, algorithms)
-	if err != nil {
-		return nil, err
-	}
-	header := jws.Signatures[0].Header
-	try := func() ([]byte, bool) {
-		k.mu.Lock()
-		keys := k.keys
-		k.mu.Unlock()
-		for i := range keys {
-			key := &keys[i]
-			if header.KeyID != "" && key.KeyID != header.KeyID || key.Algorithm != "" && key.Algorithm != header.Algorithm {
-				continue
-			}
-			if payload, err := jws.Verify(key); err == nil {
-				return payload, true
-			}
-		}
-		return nil, false
-	}
-	if k.stale(keysFresh) {
-		k.refresh(ctx)
-	}
-	payload, ok := try()
-	if !ok {
-		if !k.refresh(ctx) {
-			return nil, errors.New("no key of the issuer made the signature")
-		}
-		if payload, ok = try(); !ok {
-			return nil, errors.New("no key of the issuer made the signature")
-		}
-	}
-	return payload, nil
-}
-
-// stale reports whether the keys were fetched longer ago than age.
-func (k *keySet) stale(age time.Duration) bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.fetched.IsZero() || k.now().Sub(k.fetched) > age
-}
-
-// refresh fetches the keys unless that was tried a moment ago, and reports whether there are other keys to try.
-func (k *keySet) refresh(ctx context.Context) bool {
-	asked := k.now()
-	select {
-	case k.gate <- struct{}{}:
-		defer func() { <-k.gate }()
-	case <-ctx.Done():
-		return false
-	}
-	k.mu.Lock()
-	tried, fetched := k.tried, k.fetched
-	recent := !tried.IsZero() && k.now().Sub(tried) < keysEvery
-	if !recent {
-		k.tried = k.now()
-	}
-	k.mu.Unlock()
-	if recent {
-		return !fetched.Before(asked) // somebody fetched them while this one waited
-	}
-	// The fetch serves all who wait and outlives the request that began it.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), fetchTimeout)
-	defer cancel()
-	keys, err := k.fetch(ctx)
-	if err != nil {
-		return false
-	}
-	k.mu.Lock()
-	k.keys, k.fetched = keys, k.now()
-	k.mu.Unlock()
-	return true
-}
-
-// fetch reads the keys from the issuer.
-func (k *keySet) fetch(ctx context.Context) ([]jose.JSONWebKey, error) {
-	address := k.url
-	if address == "" {
-		var discovery struct {
-			Issuer  string `json:"issuer"`
-			JWKSURL string `json:"jwks_uri"`
-		}
-		if err := k.get(ctx, strings.TrimSuffix(k.issuer, "/")+"/.well-known/openid-configuration", &discovery); err != nil {
-			return nil, err
-		}
-		if discovery.Issuer != k.issuer {
-			return nil, fmt.Errorf("the discovery document is of issuer %q", discovery.Issuer)
-		}
-		if err := checkURL(discovery.JWKSURL); err != nil {
-			return nil, err
-		}
-		address = discovery.JWKSURL
-	}
-	var raw struct {
-		Keys []json.RawMessage `json:"keys"`
-	}
-	if err := k.get(ctx, address, &raw); err != nil {
-		return nil, err
-	}
-	var keys []jose.JSONWebKey
-	for _, text := range raw.Keys {
-		// A key of a kind that is not known here does not spoil the others.
-		var key jose.JSONWebKey
-		if json.Unmarshal(text, &key) == nil && key.Valid() && key.IsPublic() && (key.Use == "" || key.Use == "sig") {
-			keys = append(keys, key)
-		}
-	}
-	if len(keys) == 0 {
-		return nil, errors.New("the issuer has no keys that can be used")
-	}
-	return keys, nil
-}
-
-// get fetches one JSON document.
-func (k *keySet) get(ctx context.Context, address string, document any) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
-	if err != nil {
-		return err
-	}
-	res, err := k.client.Do(req)
-	if err != nil {
-		return err
-	}
-	defer res.Body.Close()
-	if res.StatusCode != http.StatusOK {
-		return fmt.Errorf("%s answered %s", address, res.Status)
-	}
-	data, err := io.ReadAll(io.LimitReader(res.Body, fetchBytesMax+1))
-	if err != nil {
-		return err
-	}
-	if len(data) > fetchBytesMax {
-		return fmt.Errorf("%s: the document has more than %d bytes", address, fetchBytesMax)
-	}
-	return json.Unmarshal(data, document)
 }

@@ -255,7 +255,7 @@ func TestIssuerOfAnotherName(t *testing.T) {
 		t.Fatal(err)
 	}
 	token := i.sign(t, jose.RS256, "r1", i.rsa, map[string]any{"iss": i.URL + "/", "aud": "tercet", "sub": "s", "exp": time.Now().Unix() + 600})
-	if _, err := a.Check(context.Background(), token); errs.CodeOf(err) != errs.Unauthorized {
+	if _, err := a.Check(context.Background(), token); errs.CodeOf(err) != errs.IssuerUnavailable {
 		t.Errorf("accepted: %v", err)
 	}
 }

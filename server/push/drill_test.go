@@ -889,6 +889,36 @@ func TestScopes(t *testing.T) {
 	}
 }
 
+// A monitor token sees how a subscription is doing, but neither the secret part of its URL nor what the endpoint responded.
+func TestMonitorScope(t *testing.T) {
+	r, app := newRig(t), newEndpointServer(t)
+	a, err := auth.New(auth.Options{Tokens: []auth.Token{{Name: "m", SHA256: fmt.Sprintf("%x", sha256.Sum256([]byte("m"))), Scopes: []string{"monitor"}}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s, err := server.New(server.Options{Backend: r.node, Authorizer: a, Extensions: []server.Extension{r.d.Extension()}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { s.Close() })
+	sub := r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL + "/hook/private?key=private"})
+	r.publish("orders", "private")
+	app.next().reply(500, "", "cannot handle private")
+	r.state(sub.ID, func(s *wire.SubscriptionState) bool { return strings.Contains(s.LastError, "private") })
+	for request, want := range map[string]int{
+		"GET ": 200, "GET /" + sub.ID: 200, "POST ": 403, "DELETE /" + sub.ID: 403, "POST /" + sub.ID + "/secret": 403,
+	} {
+		method, path, _ := strings.Cut(request, " ")
+		q := httptest.NewRequest(method, "http://127.0.0.1/v1/subscriptions"+path, nil)
+		q.Header.Set("Authorization", "Bearer m")
+		w := httptest.NewRecorder()
+		s.ServeHTTP(w, q)
+		if body := w.Body.String(); w.Code != want || strings.Contains(body, "private") || want == 200 && !strings.Contains(body, `"lastError":"HTTP 500"`) {
+			t.Errorf("%s: %d %s", request, w.Code, body)
+		}
+	}
+}
+
 // Dead letters are a subscription's affair: with a pattern, each topic that appears has a group that parks.
 func TestPark(t *testing.T) {
 	r, app := newRig(t), newEndpointServer(t)

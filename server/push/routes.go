@@ -5,7 +5,9 @@ import (
 	_ "embed"
 	"encoding/json"
 	"net/http"
+	"net/url"
 	"strconv"
+	"strings"
 	"time"
 
 	"tercet.dev/tercet/engine"
@@ -22,11 +24,34 @@ var openAPI []byte
 // listMax bounds one page of subscriptions.
 const listMax = 1000
 
+// readAccess is what reading a subscription's settings and state needs.
+const readAccess = server.Admin | server.Monitor
+
+// redact removes what a monitor token must not see: a webhook's path and query are often its secret, and an endpoint's
+// error response may quote the payload.
+func redact(c *server.Call, s *wire.Subscription) {
+	if c.Allows(server.Admin, s.Topic) == nil {
+		return
+	}
+	origin := ""
+	if u, err := url.Parse(s.URL); err == nil {
+		origin = u.Scheme + "://" + u.Host
+	}
+	s.URL = origin
+	if s.State != nil && strings.HasPrefix(s.State.LastError, "HTTP ") {
+		s.State.LastError, _, _ = strings.Cut(s.State.LastError, ":")
+	}
+}
+
 // Extension returns the routes of subscriptions for the HTTP server. Whoever may administrate the topics of a
 // subscription may see and delete it; to create or replace one takes the right to receive as well.
 func (d *Dispatcher) Extension() server.Extension {
 	route := func(method, pattern string, handle func(*server.Call) (int, any, error)) server.Route {
-		return server.Route{Method: method, Pattern: pattern, Access: server.Admin, Scoped: true, Handle: handle}
+		access := server.Admin
+		if method == http.MethodGet {
+			access = readAccess
+		}
+		return server.Route{Method: method, Pattern: pattern, Access: access, Scoped: true, Handle: handle}
 	}
 	return server.Extension{OpenAPI: openAPI, Busy: d.busy, Routes: []server.Route{
 		route("POST", "/v1/subscriptions", d.serveCreate),
@@ -86,7 +111,7 @@ func (d *Dispatcher) serveList(c *server.Call) (int, any, error) {
 	}
 	kept := out.Subscriptions[:0]
 	for _, s := range out.Subscriptions {
-		if c.Allows(server.Admin, s.Topic) == nil {
+		if c.Allows(readAccess, s.Topic) == nil {
 			kept = append(kept, s)
 		}
 	}
@@ -96,6 +121,9 @@ func (d *Dispatcher) serveList(c *server.Call) (int, any, error) {
 		asked[i] = &out.Subscriptions[i]
 	}
 	d.fillStates(c.Context(), asked)
+	for _, s := range asked {
+		redact(c, s)
+	}
 	return http.StatusOK, out, nil
 }
 
@@ -104,10 +132,11 @@ func (d *Dispatcher) serveGet(c *server.Call) (int, any, error) {
 	if err != nil {
 		return 0, nil, err
 	}
-	if err := c.Allows(server.Admin, out.Topic); err != nil {
+	if err := c.Allows(readAccess, out.Topic); err != nil {
 		return 0, nil, err
 	}
 	d.fillStates(c.Context(), []*wire.Subscription{&out})
+	redact(c, &out)
 	return http.StatusOK, out, nil
 }
 
@@ -147,8 +176,8 @@ func (d *Dispatcher) serveDrain(c *server.Call) (int, any, error) {
 		return 0, nil, err
 	}
 	for _, g := range out.Groups {
-		if c.Allows(server.Admin, g.Topic) != nil {
-			return 0, nil, errs.New(errs.Forbidden, "the token does not allow to admin all topics of the deployment") // whose names it need not know
+		if c.Allows(readAccess, g.Topic) != nil {
+			return 0, nil, errs.New(errs.Forbidden, "the token needs the scope admin or monitor for every topic of the deployment") // whose names it need not know
 		}
 	}
 	return http.StatusOK, out, nil

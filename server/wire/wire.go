@@ -542,4 +542,6 @@ type CreatedToken struct {
 	Token
 	// Secret is the text to present, shown this once; empty when the client chose it.
 	Secret string `json:"secret,omitempty"`
+	// Warning describes access to the same data that tokens do not protect.
+	Warning string `json:"warning,omitempty"`
 }
