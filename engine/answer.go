@@ -130,6 +130,9 @@ func (e *Engine) queryLocked(q *Query) (Answer, []uint64, error) {
 	case QueryDelayed:
 		a, err := e.delayedAnswer(t, q, limit, now)
 		return a, nil, err
+	case QueryGroupLimit, QueryNewestUndelivered:
+		a, err := e.undeliveredAnswer(t, q, now)
+		return a, nil, err
 	case QueryDelayedOf:
 		count, next, err := e.delayedOf(t, deployment(q.Deployment), q.From, now)
 		a.Topics, a.Next = []TopicInfo{{Name: t.name, Delayed: count}}, next

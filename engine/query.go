@@ -50,6 +50,11 @@ const (
 	// QueryDelayedOf counts the delayed messages of Deployment in Topic: Topics has the topic's name and, in Delayed, the number among
 	// those looked at, Next the From of the query that goes on, 0 at the end.
 	QueryDelayedOf QueryKind = 15
+	// QueryGroupLimit sets Refusal if a limit keeps Group from receiving new messages.
+	QueryGroupLimit QueryKind = 30
+	// QueryNewestUndelivered is QueryGroupLimit, and otherwise puts into Story.Message, without contents, the last message that
+	// Group has never received and could receive now for Deployment. Story is nil if there is none.
+	QueryNewestUndelivered QueryKind = 31
 )
 
 // DrainNone is the Query.DrainRate of a group that takes nothing.

@@ -83,7 +83,9 @@ type Dispatcher struct {
 	loads   *semaphore.Weighted
 	bodies  *semaphore.Weighted
 	share   int64
-	sealer  atomic.Pointer[engine.Sealer]
+	// stuckAfter is canaryGap, except in tests.
+	stuckAfter time.Duration
+	sealer     atomic.Pointer[engine.Sealer]
 
 	// life ends with Close: then requests in progress are cut off.
 	life   context.Context
@@ -114,6 +116,11 @@ type feed struct {
 	lanes  map[string]*lane
 	ctx    context.Context
 	cancel context.CancelFunc
+	// claiming is held exclusively from the choice of a canary until it is leased. Meanwhile no lease becomes routing-only, which
+	// the canary's receive by ID would take over, and no probe takes the last slot of a deployment's maxConcurrency.
+	claiming sync.RWMutex
+	// overLimit is set while lanesMax leaves some of its topics without a lane.
+	overLimit atomic.Bool
 }
 
 // New makes a Dispatcher.
@@ -133,7 +140,7 @@ func New(o Options) (*Dispatcher, error) {
 	d := &Dispatcher{
 		backend: o.Backend, log: o.Logger, region: o.Region, agent: "tercet/" + o.Version, pool: pool{free: poolMax},
 		loads: semaphore.NewWeighted(loadsMax), bodies: semaphore.NewWeighted(o.BodyBytes), share: o.BodyBytes / bodyShare,
-		feeds: make(map[string]*feed),
+		feeds: make(map[string]*feed), stuckAfter: canaryGap,
 	}
 	own := ownAddresses{nodes: func() []raft.NodeStatus { return d.backend.Status().Nodes }, lookup: net.DefaultResolver.LookupNetIP}
 	d.guard = &Guard{Allow: o.Allow, Own: own.has}
@@ -168,7 +175,7 @@ func (d *Dispatcher) Drain(ctx context.Context) {
 	if d.stop != nil {
 		d.stop()
 	}
-	d.loop.Wait() // only lanes begin pushes
+	d.loop.Wait() // only lanes and canaries begin pushes
 	d.pushes.Wait()
 }
 
@@ -306,6 +313,7 @@ func (d *Dispatcher) newFeed(s *Subscription) *feed {
 	f := &feed{sub: s, ep: newEndpoint(s, &d.pool), lanes: make(map[string]*lane)}
 	f.http = newRequester(s, d.guard, f.ep.most)
 	f.ctx, f.cancel = context.WithCancel(d.life)
+	d.loop.Go((&canaries{d: d, feed: f}).run)
 	return f
 }
 
@@ -328,6 +336,7 @@ func (d *Dispatcher) setLanes(f *feed, p *plan) {
 		}
 		if d.lanes >= lanesMax {
 			d.log.Error("more topics are subscribed to than a node can serve", "max", lanesMax, "subscription", f.sub.ID)
+			f.overLimit.Store(true)
 			return
 		}
 		l := &lane{d: d, feed: f, topic: topic, ended: make(chan struct{}, 1)}
@@ -341,6 +350,7 @@ func (d *Dispatcher) setLanes(f *feed, p *plan) {
 			l.run()
 		}()
 	}
+	f.overLimit.Store(false)
 }
 
 // plan says which subscription pushes which topics, and how the groups have to be set for that.

@@ -127,9 +127,9 @@ func TestEndpointHangs(t *testing.T) {
 	if !strings.Contains(st.LastError, "no answer in time") || st.Limit != 1 {
 		t.Errorf("%+v", st)
 	}
-	// Probes come after 1, 2, 4… seconds: the time that has passed holds so many.
+	// Probes and canaries each come after 1, 2, 4… seconds: the time that has passed holds so many.
 	n := len(slow.requests)
-	if most := startLimit + bits.Len(uint(time.Since(begun)/time.Second)); n > most {
+	if most := startLimit + 2*bits.Len(uint(time.Since(begun)/time.Second)); n > most {
 		t.Errorf("%d requests to an endpoint that hangs, want %d at most", n, most)
 	}
 }
@@ -138,6 +138,9 @@ func TestEndpointHangs(t *testing.T) {
 // for. It returns how many wait.
 func (r *rig) hangs(w wire.Subscription, hung *testEndpointServer, topics []string) (waiting int) {
 	r.t.Helper()
+	r.d.mu.Lock()
+	r.d.stuckAfter = time.Hour // no canary, however slow the machine is
+	r.d.mu.Unlock()
 	for _, topic := range topics {
 		if _, err := apply(r.t.Context(), r.node, &engine.TopicSet{Topic: topic, Create: true}); err != nil {
 			r.t.Fatal(err)

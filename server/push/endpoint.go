@@ -135,6 +135,8 @@ type endpoint struct {
 	// retired: nobody asks for messages on its behalf any more. What was granted is attempted, the breaker open or not.
 	retired bool
 
+	canary canaryState
+
 	requests, succeeded, failed uint64
 	lastError                   string
 	lastErrorAt, lastPushAt     time.Time
@@ -145,6 +147,7 @@ func newEndpoint(s *Subscription, p *pool) *endpoint {
 	if s.MaxConcurrency > 0 && s.Topic[len(s.Topic)-1] != '*' {
 		e.most = int(min(int64(e.most), s.MaxConcurrency))
 	}
+	e.canary.wake = make(chan struct{}, 1)
 	e.limit = float64(min(startLimit, e.most))
 	e.opened, e.open = context.WithCancel(context.Background())
 	return e
@@ -153,6 +156,7 @@ func newEndpoint(s *Subscription, p *pool) *endpoint {
 // changeLocked wakes the lanes that wait for a change of state, if there may be something for them to do: they are thousands, and a place
 // that goes to a message that waited for one is none of theirs.
 func (e *endpoint) changeLocked() {
+	e.wakeCanariesLocked()
 	if e.breaker == breakerClosed && e.roomLocked() <= 0 {
 		return
 	}
@@ -160,8 +164,10 @@ func (e *endpoint) changeLocked() {
 	e.changed = make(chan struct{})
 }
 
-// placesLocked is how many requests may run, those that have stalled included.
-func (e *endpoint) placesLocked() int { return min(max(int(e.limit), 1)+e.stalled, requestsMax) }
+// placesLocked is how many requests may run, stalled requests and canaries included.
+func (e *endpoint) placesLocked() int {
+	return min(max(int(e.limit), 1)+e.stalled+e.canary.inflight, requestsMax)
+}
 
 // roomLocked is for how many messages there would be a place.
 func (e *endpoint) roomLocked() int { return e.placesLocked() - e.inflight - len(e.waiters) }
@@ -277,12 +283,16 @@ type ticket struct {
 	ready chan struct{}
 	// stalled and over are the request's; guarded by the endpoint.
 	stalled, over bool
+	// canary is known once there is a place; candidate is set while a waiting message could become one.
+	canary    bool
+	candidate *candidate
 }
 
 // enter takes a place for one request, or the last position among those who wait. A probe always has a place.
 func (e *endpoint) enter(probe bool) *ticket {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	defer e.wakeCanariesLocked()
 	t := &ticket{e: e, probe: probe}
 	switch {
 	case probe:
@@ -322,6 +332,12 @@ func (t *ticket) leave() {
 		}
 	}
 	t.e.mu.Unlock()
+	t.cancel()
+}
+
+// cancel gives back a place that no request was made with.
+func (t *ticket) cancel() {
+	t.end()
 	t.e.cancelled(t.probe)
 }
 
@@ -333,10 +349,11 @@ func (t *ticket) stall(reason string) bool {
 	if t.over {
 		return false
 	}
+	t.dropCanaryLocked()
 	t.stalled = true
 	e.stalled++
 	e.lastError, e.lastErrorAt = reason, now
-	if t.probe || e.breaker != breakerProbing { // an older request says nothing of the probe, and each would have another one sent
+	if t.probe || !t.canary && e.breaker != breakerProbing { // an older request says nothing of the probe, and each would have another one sent
 		e.overloadedLocked(now, 0)
 	}
 	e.pumpLocked()
@@ -350,7 +367,7 @@ func (t *ticket) inHand() {
 	e := t.e
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if !t.probe || t.over {
+	if !t.probe && !(t.canary && e.breaker != breakerClosed) || t.over {
 		return
 	}
 	t.probe = false
@@ -359,16 +376,17 @@ func (t *ticket) inHand() {
 	e.changeLocked()
 }
 
-// end says that the request is over, before its place is given back, and reports whether an overload would be no news: it had stalled, or it is
+// end says that the request is over, before its place is given back, and reports whether an overload would be no news: it had stalled, it is a canary, or it is
 // older than the probe that is under way, and says nothing of that.
 func (t *ticket) end() bool {
 	t.e.mu.Lock()
 	defer t.e.mu.Unlock()
+	t.dropCanaryLocked()
 	t.over = true
 	if t.stalled {
 		t.e.stalled--
 	}
-	return t.stalled || !t.probe && t.e.breaker == breakerProbing
+	return t.stalled || t.canary || !t.probe && t.e.breaker == breakerProbing
 }
 
 // admitLocked takes a place if there is one.
@@ -376,6 +394,15 @@ func (e *endpoint) admitLocked() bool {
 	if e.inflight >= e.placesLocked() || time.Now().Before(e.notBefore) || e.breaker != breakerClosed && !e.retired {
 		return false
 	}
+	if !e.takeLocked() {
+		return false
+	}
+	e.canary.admittedAt = time.Now()
+	return true
+}
+
+// takeLocked counts one more request, unless it needs a place in the pool and there is none.
+func (e *endpoint) takeLocked() bool {
 	if e.inflight-e.pooled >= requestsFree {
 		switch {
 		case e.offered > 0:

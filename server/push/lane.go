@@ -47,6 +47,12 @@ type lane struct {
 	// underway counts the pushes that something is expected of; ended tells that there is one less.
 	underway atomic.Int64
 	ended    chan struct{}
+	// configured is set once the group has the subscription's settings.
+	configured atomic.Bool
+
+	// Owned by canaries.run. Messages from offset canarySeen on are new arrivals; canaryAt is the lane's last turn.
+	canarySeen uint64
+	canaryAt   time.Time
 
 	// Of run alone. group is the incarnation of the group that messages last came of. found tells that the last receive brought any.
 	ensured *groupSettings
@@ -92,9 +98,14 @@ func (l *lane) step() error {
 	if err := l.ensure(); err != nil {
 		return err
 	}
+	l.configured.Store(true)
 	t, err := l.feed.ep.await(l.ctx, l.resting)
 	if err != nil {
 		return err
+	}
+	if t.probe {
+		l.feed.claiming.RLock()
+		defer l.feed.claiming.RUnlock()
 	}
 	room := l.room()
 	switch {
@@ -128,7 +139,7 @@ func (l *lane) step() error {
 			return err
 		}
 		// Its place is taken before anything else may look at the breaker.
-		l.start(ds[0], reply.Bare, true, granted)
+		l.start(ds[0], reply.Bare, l.feed.ep.enter(true), granted)
 		return nil
 	}
 	if err != nil {
@@ -146,7 +157,7 @@ func (l *lane) step() error {
 		l.want = min(4*l.want, laneMax)
 	}
 	for i := range ds {
-		l.start(ds[i], reply.Bare, false, granted)
+		l.start(ds[i], reply.Bare, l.feed.ep.enter(false), granted)
 	}
 	return nil
 }
@@ -238,13 +249,14 @@ func (l *lane) receive(t turn, most int) (raft.Reply, error) {
 	return reply, e
 }
 
-// start begins the push of one message. From here on it is attempted, whatever becomes of the lane.
-func (l *lane) start(delivery engine.Delivery, bare, probe bool, granted time.Time) {
+// start begins the push of one message. From here on it is attempted, whatever becomes of the lane. The caller takes the
+// ticket, because what the lane asks for next depends on it.
+func (l *lane) start(delivery engine.Delivery, bare bool, t *ticket, granted time.Time) {
 	l.d.pushes.Add(1)
 	l.d.underway.Add(1)
 	l.count(1)
-	// The position is taken here and not on the push's own goroutine: what the lane asks for next depends on it.
-	p := &push{d: l.d, feed: l.feed, topic: l.topic, lane: l, delivery: delivery, bare: bare, ticket: l.feed.ep.enter(probe), begun: granted}
+	t.offer(l, &delivery)
+	p := &push{d: l.d, feed: l.feed, topic: l.topic, lane: l, delivery: delivery, bare: bare, ticket: t, begun: granted}
 	p.until = p.begun.Add(p.lease())
 	go func() {
 		defer l.d.pushes.Done()
@@ -292,13 +304,13 @@ func (p *push) run() {
 	defer p.letGo()
 	sub, ep := p.feed.sub, p.feed.ep
 	if p.exceeds() {
-		ep.cancelled(p.ticket.probe)
+		p.ticket.cancel()
 		p.settle(engine.Settle{Op: engine.Acknowledge})
 		return
 	}
 	ready := p.load()
 	if !ready {
-		ep.cancelled(p.ticket.probe)
+		p.ticket.cancel()
 		return
 	}
 	a := p.send()
@@ -307,6 +319,7 @@ func (p *push) run() {
 		a.verdict = told
 	}
 	ep.release(a.verdict, a.reason, a.pause)
+	p.ticket.observe(&a)
 	if a.silent && p.inHand() {
 		return
 	}
@@ -468,6 +481,8 @@ func (p *push) load() bool {
 	}
 	p.routing = true
 	p.delivery.Body = nil
+	p.feed.claiming.RLock()
+	defer p.feed.claiming.RUnlock()
 	return p.settle(engine.Settle{Op: engine.Route})
 }
 
@@ -500,7 +515,7 @@ func (p *push) letGo() {
 func (p *push) send() answer {
 	d, sub := p.d, p.feed.sub
 	if p.feed.http.err != nil {
-		return answer{verdict: overloaded, kind: "blocked", reason: p.feed.http.err.Error()}
+		return answer{verdict: overloaded, kind: "blocked", unreachable: true, reason: p.feed.http.err.Error()}
 	}
 	ctx, cancel := context.WithTimeout(d.life, time.Duration(sub.Timeout)*time.Second)
 	defer cancel()

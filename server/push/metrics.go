@@ -71,14 +71,14 @@ func (c *stateCollector) Describe(ch chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (c *stateCollector) Collect(ch chan<- prometheus.Metric) {
-	count := map[string]int{"active": 0, "paused": 0, "throttled": 0, "failing": 0}
+	count := map[string]int{"active": 0, "paused": 0, "throttled": 0, "failing": 0, "blocked": 0}
 	c.d.mu.Lock()
 	lanes := c.d.lanes
 	feeds := slices.Collect(maps.Values(c.d.feeds))
 	c.d.mu.Unlock()
 	stalled, oldest := 0, time.Duration(0)
 	for _, f := range feeds {
-		s := f.ep.snapshot()
+		s, _ := c.d.snapshotOf(f)
 		count[s.state]++
 		stalled += s.stalled
 		if begun := f.http.oldest(); !begun.IsZero() {

@@ -109,7 +109,8 @@ components:
       description: What the leader knows since it leads; missing where it could not be asked.
       required: [state, breaker, inflight, limit, stalled, topics, requests, succeeded, failed]
       properties:
-        state: {type: string, enum: [active, paused, throttled, failing]}
+        state: {type: string, enum: [active, paused, throttled, failing, blocked]}
+        blockedReason: {type: string, description: The limit that stops a blocked subscription.}
         breaker: {type: string, enum: [closed, open, probing]}
         openSince: {type: string, format: date-time}
         nextProbe: {type: string, format: date-time}

@@ -167,6 +167,8 @@ type answer struct {
 	pause time.Duration
 	// silent: whoever answered, if anybody did, it was not the handler, which may be at work.
 	silent bool
+	// unreachable: no connection could be made, so the message played no part in the failure.
+	unreachable bool
 	// through: the public client has answered. It is through with the message then, and has acknowledged it or extended its lease
 	// until it is to come again.
 	through bool
@@ -243,6 +245,9 @@ func judgeError(err error) answer {
 	a := answer{verdict: overloaded, kind: "connection", silent: true}
 	if u, ok := errors.AsType[*url.Error](err); ok {
 		err = u.Err
+	}
+	if op, ok := errors.AsType[*net.OpError](err); ok {
+		a.unreachable = op.Op == "dial"
 	}
 	blocked, isBlocked := errors.AsType[*BlockedError](err)
 	switch {

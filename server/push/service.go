@@ -388,9 +388,9 @@ func (d *Dispatcher) State(id string, revision uint64) *wire.SubscriptionState {
 	if f == nil || f.sub.Revision != revision {
 		return nil
 	}
-	s := f.ep.snapshot()
+	s, reason := d.snapshotOf(f)
 	return &wire.SubscriptionState{
-		State: s.state, Breaker: s.breaker, OpenSince: text(s.openSince), NextProbe: text(s.nextProbe), Inflight: s.inflight, Limit: s.limit, Stalled: s.stalled,
+		State: s.state, BlockedReason: reason, Breaker: s.breaker, OpenSince: text(s.openSince), NextProbe: text(s.nextProbe), Inflight: s.inflight, Limit: s.limit, Stalled: s.stalled,
 		Topics: topics, Requests: s.requests, Succeeded: s.succeeded, Failed: s.failed, LastError: s.lastError, LastErrorAt: text(s.lastErrorAt),
 		LastPushAt: text(s.lastPushAt), OldestPushAt: text(f.http.oldest()),
 	}

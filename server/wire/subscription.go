@@ -70,8 +70,10 @@ type Subscription struct {
 
 // SubscriptionState is what the leader knows of a subscription since it leads.
 type SubscriptionState struct {
-	// State is active, paused, throttled (the endpoint asked for a pause) or failing (the breaker is open).
-	State string `json:"state"`
+	// State is active, paused, throttled (the endpoint asked for a pause), failing (the breaker is open) or blocked (a limit
+	// stops it, which BlockedReason names).
+	State         string `json:"state"`
+	BlockedReason string `json:"blockedReason,omitempty"`
 	// Breaker is closed, open or probing; OpenSince and NextProbe belong to one that is not closed.
 	Breaker   string `json:"breaker"`
 	OpenSince string `json:"openSince,omitempty"`

@@ -1,0 +1,34 @@
+package push
+
+import (
+	"fmt"
+
+	"tercet.dev/tercet/engine"
+)
+
+// snapshotOf describes a feed. A subscription that would be active is "blocked" while a limit stops one of its topics, and
+// the reason says which.
+func (d *Dispatcher) snapshotOf(f *feed) (s snapshot, reason string) {
+	if s = f.ep.snapshot(); s.state == "active" {
+		if reason = d.blockedBy(f); reason != "" {
+			s.state = "blocked"
+		}
+	}
+	return s, reason
+}
+
+func (d *Dispatcher) blockedBy(f *feed) string {
+	if f.overLimit.Load() {
+		return fmt.Sprintf("some topics are not pushed: all subscriptions together have reached the limit of %d topics", lanesMax)
+	}
+	first := ""
+	for _, l := range d.lanesOf(f) {
+		if a, err := l.peek(engine.QueryGroupLimit); err == nil && a.Refusal != nil && (first == "" || l.topic < first) {
+			first = l.topic
+		}
+	}
+	if first == "" {
+		return ""
+	}
+	return fmt.Sprintf("the consumer group has reached its limit of unacknowledged or parked messages in topic %s", first)
+}

@@ -1,0 +1,299 @@
+package push
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft"
+)
+
+// A run of poison messages looks like an endpoint that is down: every request fails or hangs. Probes take the oldest message,
+// so they would keep confirming it. A canary is the newest message that was never delivered, pushed out of order while the
+// subscription is stuck. If it is served, the breaker closes. If it fails, the breaker and the limit stay as they are.
+const (
+	// canaryGap is the minimum time between canaries for newly arrived messages, and how long all slots must have been taken
+	// without a new request before a subscription counts as stuck.
+	canaryGap = 4 * time.Second
+	// canaryBackoff is the first pause before an older message is tried. It doubles up to retryAfterSeconds.
+	canaryBackoff = 2 * time.Second
+	// canaryPoll is how often a stuck subscription looks for a candidate. It is below probeMin, so that the first canary comes
+	// before the first probe when only one message may be in flight.
+	canaryPoll = probeMin / 2
+)
+
+// candidate is a message that could be the next canary.
+type candidate struct {
+	lane        *lane
+	id          engine.MessageID
+	offset      uint64
+	publishedAt int64
+	// waiter is set if the message is leased already and waits for a slot.
+	waiter *ticket
+}
+
+func candidateOf(l *lane, d *engine.Delivery, waiter *ticket) *candidate {
+	return &candidate{lane: l, id: d.ID, offset: d.Receipt.Offset, publishedAt: d.PublishedAt, waiter: waiter}
+}
+
+// before orders candidates: topics take turns, and of those that never had one the newest message goes first.
+func (c *candidate) before(other *candidate) bool {
+	if other == nil {
+		return true
+	}
+	if order := c.lane.canaryAt.Compare(other.lane.canaryAt); order != 0 {
+		return order < 0
+	}
+	return c.publishedAt > other.publishedAt
+}
+
+// canaries picks and paces the canaries of one subscription.
+type canaries struct {
+	d    *Dispatcher
+	feed *feed
+	// arrivalAt and backlogAt are the earliest times for a canary that is newly arrived, and for an older one.
+	arrivalAt, backlogAt time.Time
+	backoff              time.Duration
+}
+
+// run sends canaries whenever the subscription is stuck, until its feed stops.
+func (c *canaries) run() {
+	for ep := c.feed.ep; ; {
+		stuck, healthy, next := ep.stuck(c.d.stuckAfter)
+		if stuck {
+			c.step(healthy)
+		}
+		if waitUntil(c.feed.ctx, ep.canary.wake, next) != nil {
+			return
+		}
+	}
+}
+
+// step sends one canary if one is due. healthy means that the last one was served, so the endpoint needs no sparing.
+func (c *canaries) step(healthy bool) {
+	now := time.Now()
+	if healthy {
+		c.arrivalAt, c.backlogAt, c.backoff = now, now, canaryBackoff/2
+	}
+	if now.Before(c.arrivalAt) && now.Before(c.backlogAt) {
+		return
+	}
+	c.feed.claiming.Lock()
+	defer c.feed.claiming.Unlock()
+	all := c.candidates()
+	var arrival, backlog *candidate
+	for _, m := range all {
+		if isNew := m.offset >= m.lane.canarySeen; isNew && m.before(arrival) {
+			arrival = m
+		} else if !isNew && m.before(backlog) {
+			backlog = m
+		}
+	}
+	switch {
+	case arrival != nil && !now.Before(c.arrivalAt):
+		if !c.send(arrival) {
+			return
+		}
+		for _, m := range all {
+			m.lane.canarySeen = max(m.lane.canarySeen, m.offset+1)
+		}
+		c.arrivalAt, c.backoff = now.Add(canaryGap), canaryBackoff
+	case backlog != nil && !now.Before(c.backlogAt):
+		if !c.send(backlog) {
+			return
+		}
+		c.backoff = max(min(2*c.backoff, c.feed.ep.probeMax), canaryBackoff)
+	default:
+		return
+	}
+	c.backlogAt = now.Add(c.backoff)
+}
+
+// candidates returns the newest undelivered message of each topic that has one.
+func (c *canaries) candidates() map[*lane]*candidate {
+	newest := c.feed.ep.waitingCandidates()
+	for _, l := range c.d.lanesOf(c.feed) {
+		if !l.configured.Load() || l.room() <= 0 {
+			continue
+		}
+		a, err := l.peek(engine.QueryNewestUndelivered)
+		if err != nil || a.Story == nil {
+			continue
+		}
+		if m := candidateOf(l, &a.Story.Message, nil); newest[l] == nil || m.offset > newest[l].offset {
+			newest[l] = m
+		}
+	}
+	return newest
+}
+
+// send starts the push of a candidate, and reports false if it has no slot or is no longer available.
+func (c *canaries) send(m *candidate) bool {
+	l, sub := m.lane, c.feed.sub
+	l.canaryAt = time.Now() // also when it fails: a topic at its maxConcurrency must not hold up the others
+	t := c.feed.ep.admitCanary(m.waiter)
+	if t == nil || m.waiter != nil {
+		return t != nil
+	}
+	r := engine.ReceiveID{Topic: l.topic, Group: sub.Group, ID: m.id, Visibility: time.Duration(sub.Lease) * time.Second,
+		MaxConcurrency: int(l.settings.Load().maxConcurrency), Deployment: sub.Deployment, By: sub.ID}
+	ctx, cancel := context.WithTimeout(c.d.life, laneTimeout)
+	defer cancel()
+	reply, err := c.d.backend.Propose(ctx, raft.Proposal{Command: r.AppendTo(nil), Bare: true})
+	if err != nil || reply.Code != errs.OK || len(reply.Deliveries) == 0 {
+		t.cancel()
+		return false
+	}
+	c.feed.ep.canarySent()
+	l.start(reply.Deliveries[0], reply.Bare, t, time.Now())
+	return true
+}
+
+// lanesOf returns the current lanes of a feed.
+func (d *Dispatcher) lanesOf(f *feed) []*lane {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return slices.Collect(maps.Values(f.lanes))
+}
+
+// staleReader is a Backend that can read its own state without a quorum check.
+type staleReader interface {
+	StaleQuery(q engine.Query) (engine.Answer, error)
+}
+
+var _ staleReader = (*raft.Node)(nil)
+
+// peek queries the lane's group. The result is a hint, and a subscription may have thousands of lanes, so the leader's own
+// state is enough.
+func (l *lane) peek(kind engine.QueryKind) (engine.Answer, error) {
+	q := engine.Query{Kind: kind, Topic: l.topic, Group: l.feed.sub.Group, Deployment: l.feed.sub.Deployment}
+	if b, ok := l.d.backend.(staleReader); ok {
+		return b.StaleQuery(q)
+	}
+	ctx, cancel := context.WithTimeout(l.ctx, askTimeout)
+	defer cancel()
+	return l.d.backend.Query(ctx, q)
+}
+
+// canaryState is the endpoint's part of the mechanism. The endpoint's mutex guards it.
+type canaryState struct {
+	// inflight counts canaries that have neither ended nor stalled. They take no slot from other messages.
+	inflight int
+	// admittedAt is when the last other request got its slot.
+	admittedAt time.Time
+	// healthy is set while the last served request was the last canary.
+	healthy bool
+	// unreachable is set while the last request could not even connect. No message causes that, so no canary is sent.
+	unreachable bool
+	// asleep is set while canaries.run waits for wake without a timer.
+	asleep bool
+	wake   chan struct{}
+}
+
+// closedToNewLocked reports whether a new message cannot be pushed in the ordinary way.
+func (e *endpoint) closedToNewLocked() bool {
+	return (e.breaker != breakerClosed || e.roomLocked() <= 0) && !e.canary.unreachable && !e.paused
+}
+
+// wakeCanariesLocked is called after every change that can make the subscription stuck.
+func (e *endpoint) wakeCanariesLocked() {
+	if c := &e.canary; (c.asleep || c.healthy) && e.closedToNewLocked() {
+		c.asleep = false
+		select {
+		case c.wake <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// stuck reports whether a canary may be sent now, and when to look again: the zero time means when woken.
+func (e *endpoint) stuck(after time.Duration) (stuck, healthy bool, next time.Time) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.canary.asleep = !e.closedToNewLocked(); e.canary.asleep {
+		return false, false, time.Time{}
+	}
+	now := time.Now()
+	from := e.canary.admittedAt.Add(after)
+	if e.breaker != breakerClosed {
+		from = e.openSince.Add(canaryPoll)
+	}
+	next = now.Add(canaryPoll)
+	if from.After(now) && from.Before(next) {
+		next = from
+	}
+	return !now.Before(e.notBefore) && (e.canary.healthy || !now.Before(from)), e.canary.healthy, next
+}
+
+// offer makes a message on its first delivery a candidate while it waits for a slot.
+func (t *ticket) offer(l *lane, d *engine.Delivery) {
+	if t.ready == nil || d.Count != 1 {
+		return
+	}
+	t.e.mu.Lock()
+	defer t.e.mu.Unlock()
+	t.candidate = candidateOf(l, d, t)
+}
+
+// waitingCandidates returns the newest offered message of each lane.
+func (e *endpoint) waitingCandidates() map[*lane]*candidate {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	newest := make(map[*lane]*candidate)
+	for _, t := range e.waiters {
+		if m := t.candidate; m != nil && (newest[m.lane] == nil || m.offset > newest[m.lane].offset) {
+			newest[m.lane] = m
+		}
+	}
+	return newest
+}
+
+// admitCanary takes a slot beyond the adaptive limit, for a waiting ticket or, given nil, for a new one. It returns nil if
+// maxConcurrency or the node's limits leave none.
+func (e *endpoint) admitCanary(t *ticket) *ticket {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	at := slices.Index(e.waiters, t)
+	if t != nil && at < 0 || e.inflight-e.stalled >= e.most || e.inflight >= requestsMax || !e.takeLocked() {
+		return nil
+	}
+	e.canary.inflight++
+	if t == nil {
+		return &ticket{e: e, canary: true}
+	}
+	e.waiters = slices.Delete(e.waiters, at, at+1)
+	t.canary = true
+	e.canarySentLocked()
+	close(t.ready)
+	return t
+}
+
+func (e *endpoint) canarySent() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.canarySentLocked()
+}
+
+func (e *endpoint) canarySentLocked() { e.canary.healthy, e.lastPushAt = false, time.Now() }
+
+// dropCanaryLocked gives up the extra slot of a canary that has ended or stalled.
+func (t *ticket) dropCanaryLocked() {
+	if t.canary && !t.over && !t.stalled {
+		t.e.canary.inflight--
+	}
+}
+
+// observe records what a finished request says about the need for canaries.
+func (t *ticket) observe(a *answer) {
+	e := t.e
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.canary.unreachable = a.unreachable
+	if a.verdict == served {
+		e.canary.healthy = t.canary
+	}
+	e.wakeCanariesLocked()
+}
