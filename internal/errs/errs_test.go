@@ -18,7 +18,7 @@ const page = "../../docs/errors.md"
 // TestPage keeps docs/errors.md equal to the catalogue.
 func TestPage(t *testing.T) {
 	var table bytes.Buffer
-	table.WriteString("| code | status | on send and batch | outcome | meaning | way out |\n| --- | --- | --- | --- | --- | --- |\n")
+	table.WriteString("| code | status | on send and batch | outcome | meaning | hint |\n| --- | --- | --- | --- | --- | --- |\n")
 	for _, c := range Codes() {
 		info := c.Info()
 		publish := info.Status
