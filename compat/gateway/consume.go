@@ -30,7 +30,7 @@ func grantNumber(count uint64, granted int64) uint64 {
 func (g *Gateway) delivery(topic, group string, row []valkey.ValkeyMessage, leased bool) (engine.Delivery, error) {
 	var d engine.Delivery
 	bad := func(err error) (engine.Delivery, error) {
-		return d, errs.New(errs.Internal, "the upstream answered with a message that is none: %v", err)
+		return d, errs.New(errs.Internal, "malformed message from upstream: %v", err)
 	}
 	if len(row) != 5 {
 		return bad(nil)
@@ -149,7 +149,7 @@ func (g *Gateway) tryReceive(ctx context.Context, c *engine.Receive) (raft.Reply
 			return err
 		}
 		if len(answer) != 4 {
-			return errs.New(errs.Internal, "the upstream answered the receive script with %d parts", len(answer))
+			return errs.New(errs.Internal, "malformed upstream response to the receive script: %d elements", len(answer))
 		}
 		rows, err := answer[0].ToArray()
 		if err != nil {
@@ -258,7 +258,7 @@ func (g *Gateway) byID(ctx context.Context, c *engine.ReceiveID, peek, stale boo
 			return err
 		}
 		if len(answer) == 0 {
-			return errs.New(errs.Internal, "the upstream answered the script of a receive by ID with nothing")
+			return errs.New(errs.Internal, "empty upstream response to a receive by ID")
 		}
 		status, err := answer[0].ToString()
 		if err != nil {
@@ -298,7 +298,7 @@ func (g *Gateway) byID(ctx context.Context, c *engine.ReceiveID, peek, stale boo
 		case "limited":
 			reply.Code, reply.Inflight, reply.Count = errs.ConcurrencyLimit, int(n), int64(c.MaxConcurrency)
 		default:
-			return errs.New(errs.Internal, "the upstream answered a receive by ID with %q", status)
+			return errs.New(errs.Internal, "malformed upstream response to a receive by ID: %q", status)
 		}
 		return nil
 	}
@@ -343,11 +343,11 @@ func (g *Gateway) settle(ctx context.Context, c *engine.Settle) (raft.Reply, err
 			return err
 		}
 		if len(answer) != 2 {
-			return errs.New(errs.Internal, "the upstream answered the settle script with %d parts", len(answer))
+			return errs.New(errs.Internal, "malformed upstream response to the settle script: %d elements", len(answer))
 		}
 		codes, err := answer[0].AsStrSlice()
 		if err != nil || len(codes) != len(asked) {
-			return errs.New(errs.Internal, "the upstream answered the settle script with %d codes for %d leases: %v", len(codes), len(asked), err)
+			return errs.New(errs.Internal, "malformed upstream response to the settle script: %d codes for %d leases: %v", len(codes), len(asked), err)
 		}
 		for i, code := range codes {
 			reply.Codes[asked[i]] = settled[code]
@@ -390,7 +390,7 @@ func (g *Gateway) peek(ctx context.Context, q engine.Query) ([]engine.Delivery, 
 				return err
 			}
 			if len(answer) != 2 {
-				return errs.New(errs.Internal, "the upstream answered the script of a peek with %d parts", len(answer))
+				return errs.New(errs.Internal, "malformed upstream response to the peek script: %d elements", len(answer))
 			}
 			rows, err := answer[0].ToArray()
 			if err != nil {

@@ -95,7 +95,7 @@ func (c *Contact) consume(ctx context.Context, v valkey.Client, consumer string)
 			return nil, err
 		}
 		if len(claimed) < 2 {
-			return nil, errs.New(errs.Internal, "the upstream answered XAUTOCLAIM with %d parts", len(claimed))
+			return nil, errs.New(errs.Internal, "malformed upstream response to XAUTOCLAIM: %d elements", len(claimed))
 		}
 		entries, err := claimed[1].AsXRange()
 		if err != nil {
@@ -146,7 +146,7 @@ type pendingEntry struct {
 func pendingOf(row valkey.ValkeyMessage) (p pendingEntry, err error) {
 	parts, err := row.ToArray()
 	if err != nil || len(parts) != 4 {
-		return p, errs.New(errs.Internal, "the upstream answered XPENDING with a line of %d parts: %v", len(parts), err)
+		return p, errs.New(errs.Internal, "malformed upstream response to XPENDING: a row of %d elements: %v", len(parts), err)
 	}
 	if p.id, err = parts[0].ToString(); err != nil {
 		return p, err

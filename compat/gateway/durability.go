@@ -103,7 +103,7 @@ type Report struct {
 	// AppendOnly tells whether the server keeps an append-only file, and Fsync its policy ("" where not readable).
 	AppendOnly bool
 	Fsync      string
-	// MaxMemoryPolicy is how the server makes room ("" where not readable). Anything but noeviction may drop streams.
+	// MaxMemoryPolicy is how the server makes room ("" where not readable). The allkeys-* policies may drop streams.
 	MaxMemoryPolicy string
 	// TLS tells whether the connection is encrypted.
 	TLS bool
@@ -126,11 +126,11 @@ type Report struct {
 // Allows refuses an upstream with problems, or one below a level.
 func (r Report) Allows(want Level) error {
 	if len(r.Problems) > 0 {
-		return fmt.Errorf("the upstream does not fit: %s", strings.Join(r.Problems, "; "))
+		return fmt.Errorf("the upstream is not usable: %s", strings.Join(r.Problems, "; "))
 	}
 	if !r.Level.covers(want) {
-		return fmt.Errorf("a publish to this upstream is worth %s, and %s is required: wait for more (--wait-replicas, --wait-fsync), "+
-			"or use an upstream that gives it", r.Level, want)
+		return fmt.Errorf("the durability of a publish to this upstream is %s, and %s is required: raise it with --wait-replicas or --wait-fsync, "+
+			"or use another upstream", r.Level, want)
 	}
 	if r.Level.rank != rankMultiAZ && want.replicas > r.Replicas {
 		return fmt.Errorf("%s is required, and the number of connected replicas is %d: add replicas, or wait until they are back", want, r.Replicas)
@@ -223,6 +223,15 @@ func probe(ctx context.Context, c valkey.Client, t Target, w Worth) (Report, err
 	if r.Mode == Single && r.Role != "master" {
 		problem("the node that answered is a replica: use the primary endpoint")
 	}
+	if r.Mode == Cluster && t.Mode == Single {
+		if shards := shardCount(ctx, c); shards > 1 {
+			problem("the upstream is a cluster of %d shards, and --upstream-mode single reaches only one: leave the flag out", shards)
+		}
+	}
+	noWait := lacksCommand(one.Do(ctx, one.B().Wait().Numreplicas(0).Timeout(1).Build()).Error())
+	if noWait {
+		remark("the server has no WAIT command, like ElastiCache Serverless: publishes with Tercet-Durability: all are refused")
+	}
 	if w.Replicas > r.Replicas {
 		// No problem: after a failover a replica is away for minutes, and a gateway that starts then has messages to hand out.
 		remark("--wait-replicas is %d and the number of connected replicas %d: publishes are refused until there are as many; add replicas, or wait for fewer", w.Replicas, r.Replicas)
@@ -232,6 +241,8 @@ func probe(ctx context.Context, c valkey.Client, t Target, w Worth) (Report, err
 	}
 	if w.MultiAZLog {
 		switch {
+		case t.serverless() || noWait:
+			problem("ElastiCache Serverless has no durability option: leave --multi-az-log out, or use a node-based cluster")
 		case r.Server != "valkey" || major < 9:
 			problem("the durability option needs Valkey 9.0 and this is %s %s: leave --multi-az-log out", r.Server, r.Version)
 		case r.Mode != Cluster:
@@ -241,11 +252,11 @@ func probe(ctx context.Context, c valkey.Client, t Target, w Worth) (Report, err
 		case r.Replicas == 0:
 			problem("the durability option needs at least one replica: add one, or leave --multi-az-log out")
 		default:
-			remark("the durability option was declared and could not be checked: see that it is sync")
+			remark("the durability option cannot be verified from the server: check that it is set to sync")
 		}
 	}
-	if p := r.MaxMemoryPolicy; p != "" && p != "noeviction" {
-		remark("maxmemory-policy is %s: under memory pressure the server may drop whole streams; set noeviction", p)
+	if p := r.MaxMemoryPolicy; strings.HasPrefix(p, "allkeys") { // no key of the gateway has a TTL, so volatile-* evicts none
+		remark("maxmemory-policy is %s: under memory pressure the server may evict whole streams and idempotency keys; set noeviction or a volatile-* policy", p)
 	}
 	if r.Level.rank == rankMemory {
 		remark("a publish is acknowledged from the primary's memory alone: a failover loses what was not replicated; wait for replicas with --wait-replicas")
@@ -308,7 +319,7 @@ func fewestReplicas(ctx context.Context, c valkey.Client) (fewest int, away []st
 // rightsFor is what the access string of the gateway's user has to have. A server that does not know WAITAOF refuses a
 // string that names it.
 func rightsFor(w Worth) string {
-	s := "+@stream +@sortedset +@hash +@string +@scripting +@connection +info +time +wait"
+	s := "+@stream +@sortedset +@hash +@string +@scripting +@connection +info +time " + clusterRights + " +wait"
 	if w.Fsync {
 		s += " +waitaof"
 	}
@@ -320,7 +331,7 @@ func refusedOutright(command string, err error, w Worth) error {
 	if err != nil && strings.HasPrefix(err.Error(), "NOPERM") {
 		return fmt.Errorf("the user may not call %s (%w): add to its access string %s", command, err, rightsFor(w))
 	}
-	return fmt.Errorf("the upstream does not answer %s: %w", command, err)
+	return fmt.Errorf("the upstream does not respond to %s: %w", command, err)
 }
 
 // probePrefix begins the keys that are the gateway's own, and the one that is asked about and never exists.
@@ -370,7 +381,7 @@ func (r *Report) rights(ctx context.Context, c valkey.Client, w Worth) (unknown 
 		text := ""
 		if err := c.Do(ctx, b.Build()).Error(); err != nil {
 			if !isServerError(err) && !valkey.IsValkeyNil(err) {
-				r.Remarks = append(r.Remarks, fmt.Sprintf("what the user may do could not be found out: %v", err))
+				r.Remarks = append(r.Remarks, fmt.Sprintf("cannot determine the user's permissions: %v", err))
 				return unknown, keys
 			}
 			text = err.Error()

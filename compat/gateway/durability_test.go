@@ -25,7 +25,7 @@ func TestDurabilityIsTold(t *testing.T) {
 	r := redistest.Start(t)
 	target := Target{Addr: r.Addr(), Mode: Single}
 	if _, err := Open(t.Context(), Options{Target: target, Require: Level{rankReplicas, 1}}); err == nil ||
-		!strings.Contains(err.Error(), "is worth memory, and replicas=1 is required") {
+		!strings.Contains(err.Error(), "upstream is memory, and replicas=1 is required") {
 		t.Errorf("a gateway that gives less than is required: %v", err)
 	}
 	plain := open(t, Options{Target: target, Worth: Worth{Timeout: time.Minute}})
@@ -356,6 +356,7 @@ func TestRightsAreWhole(t *testing.T) {
 		"INFO": true, "PING": true, "TIME": true, // without these there is no report at all
 		"CONFIG": true, "ACL": true, // the report is shorter without
 		"COMMAND": true, "CLUSTER": true, // of what passes commands on, and of the client
+		"HELLO":     true, // needs no permission
 		"ARBITRARY": true, // the name follows
 	}
 	for _, words := range append([][]string{usedToWait, usedForDisks}, used...) {

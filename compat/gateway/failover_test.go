@@ -109,6 +109,10 @@ func TestFailover(t *testing.T) {
 			stop()
 			wg.Wait()
 			t.Logf("outcomes by status: %v", outcomes)
+			// The client picks one of a few connections at random. One that was cut while idle would make a receive's outcome unknown.
+			for range 100 {
+				a.g.Ready()
+			}
 
 			found := make(map[string]int)
 			empty := 0

@@ -69,6 +69,9 @@ type Gateway struct {
 // leaves a request the time to be repeated, if it can be. Waits for replicas and for messages have their own.
 const silence = 4 * time.Second
 
+// startTimeouts is the deadline for probing the upstream and loading the secret, in response timeouts.
+const startTimeouts = 5
+
 // Open connects to the upstream, looks at what it is, and refuses if it promises less than Options.Require.
 func Open(ctx context.Context, o Options) (*Gateway, error) {
 	if o.Logger == nil {
@@ -92,6 +95,9 @@ func Open(ctx context.Context, o Options) (*Gateway, error) {
 		up.Close()
 		return nil, err
 	}
+	// Upstream.call retries for as long as its context lasts.
+	ctx, cancel := context.WithTimeout(ctx, startTimeouts*o.Target.silence)
+	defer cancel()
 	g.found, err = probe(ctx, up.current.Load().Client, o.Target, o.Worth)
 	if err == nil {
 		if o.Reading.wanted() {
@@ -182,7 +188,7 @@ func (g *Gateway) Ready() error {
 		return anyServer(c, func(c valkey.Client) error { return c.Do(ctx, c.B().Ping().Build()).Error() })
 	})
 	if err != nil {
-		return errs.New(errs.NoLeader, "the upstream does not answer: %v", err)
+		return errs.New(errs.NoLeader, "the upstream does not respond: %v", err)
 	}
 	return nil
 }
@@ -254,7 +260,7 @@ func (g *Gateway) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, err
 		reply, err = g.changeParked(ctx, c)
 		g.metrics.observe("parked", start, err)
 	case *engine.UploadOpen:
-		return raft.Reply{}, errs.New(errs.MessageTooLarge, "the gateway takes messages of %d bytes at most, and batches of 3 MiB; a Tercet cluster takes larger ones", limits.MessageBytesMax)
+		return raft.Reply{}, errs.New(errs.MessageTooLarge, "the gateway accepts messages up to %d bytes and batches up to 3 MiB; a Tercet cluster accepts larger ones", limits.MessageBytesMax)
 	default:
 		return raft.Reply{}, errs.New(errs.Unsupported, "the gateway does not support this; a Tercet cluster does")
 	}

@@ -241,7 +241,7 @@ func (l *lanes) carry(conn *dedicated, batch []*laneJob) {
 	} else {
 		copies, waitErr = answers[last].AsInt64()
 	}
-	if waitErr == nil && int(copies) < l.g.o.Worth.Replicas {
+	if waitErr == nil && int(copies) < l.g.o.Worth.Replicas || waitRefused(waitErr) {
 		l.lacked.Store(time.Now().Unix())
 	}
 	broken := false
@@ -259,6 +259,11 @@ func (l *lanes) carry(conn *dedicated, batch []*laneJob) {
 	}
 }
 
+// waitRefused reports whether an error of WAIT is permanent: the command is missing or forbidden.
+func waitRefused(err error) bool {
+	return lacksCommand(err) || isServerError(err) && strings.HasPrefix(err.Error(), "NOPERM")
+}
+
 // countReplicas has the jobs that wait for all replicas wait for those that are connected now. Where a publish has just waited in vain it refuses what
 // cannot be confirmed either: it would be stored, and stored again by publishers that repeat it.
 func (l *lanes) countReplicas(ctx context.Context, c valkey.DedicatedClient, batch []*laneJob) error {
@@ -267,7 +272,11 @@ func (l *lanes) countReplicas(ctx context.Context, c valkey.DedicatedClient, bat
 		return nil
 	}
 	// The key leads to the shard that is asked.
-	answers := c.DoMulti(ctx, c.B().Xlen().Key(batch[0].topic).Build(), c.B().Info().Section("replication").Build())
+	answers := c.DoMulti(ctx, c.B().Xlen().Key(batch[0].topic).Build(), c.B().Info().Section("replication").Build(),
+		c.B().Wait().Numreplicas(0).Timeout(1).Build())
+	if err := answers[2].Error(); waitRefused(err) {
+		return errs.New(errs.Unsupported, "this publish must wait for replicas, and the upstream refuses WAIT (ElastiCache Serverless does not have it), so nothing was stored: %v", err)
+	}
 	info, err := answers[1].ToString()
 	if err != nil && !isServerError(err) {
 		return unheardError{err} // nothing was published yet

@@ -72,7 +72,7 @@ func (g *Gateway) parked(ctx context.Context, c *engine.Parked, operation, deplo
 			return err
 		}
 		if len(answer) != 3 {
-			return errs.New(errs.Internal, "the upstream answered the script of dead letters with %d parts", len(answer))
+			return errs.New(errs.Internal, "malformed upstream response to the dead letter script: %d elements", len(answer))
 		}
 		if count, err = answer[0].AsInt64(); err != nil {
 			return err
@@ -88,7 +88,7 @@ func (g *Gateway) parked(ctx context.Context, c *engine.Parked, operation, deplo
 		for _, row := range list {
 			parts, err := row.ToArray()
 			if err != nil || len(parts) != 6 {
-				return errs.New(errs.Internal, "the upstream answered with a dead letter that is none: %v", err)
+				return errs.New(errs.Internal, "malformed dead letter from upstream: %v", err)
 			}
 			p := engine.ParkedMessage{}
 			if p.Delivery, err = g.delivery(c.Topic, c.Group, parts[:5], false); err != nil {

@@ -90,7 +90,7 @@ func (g *Gateway) store(ctx context.Context, job *publishJob, repeatable bool) (
 	})
 	switch {
 	case err != nil && broke != nil:
-		return raft.Reply{}, errs.New(errs.OutcomeUnknown, "the connection to the upstream broke while it worked: %v", broke)
+		return raft.Reply{}, errs.New(errs.OutcomeUnknown, "the connection to the upstream broke during the request: %v", broke)
 	case err != nil:
 		return raft.Reply{}, err
 	case job.unsynced:
@@ -124,7 +124,7 @@ type publishJob struct {
 
 // script makes one script call of all messages.
 func (j *publishJob) script(c *engine.Publish) {
-	j.keys = keysOf(c.Topic, "")
+	j.keys = append(keysOf(c.Topic, ""), keyIndex(c.Topic))
 	for i := range c.Messages {
 		m := &c.Messages[i]
 		key := 0
@@ -188,7 +188,7 @@ func (j *publishJob) judge(a valkey.ValkeyResult) error {
 		}
 		id, ok := parseID(text)
 		if !ok {
-			return errs.New(errs.Internal, "the upstream answered XADD with %q", text)
+			return errs.New(errs.Internal, "malformed upstream response to XADD: %q", text)
 		}
 		j.ids = []engine.MessageID{id.message()}
 		return nil
@@ -201,7 +201,7 @@ func (j *publishJob) judge(a valkey.ValkeyResult) error {
 	for i, row := range rows {
 		texts, err := row.AsStrSlice()
 		if err != nil || len(texts) < 2 {
-			return errs.New(errs.Internal, "the upstream answered the publish script with row %d that is none: %v", i, err)
+			return errs.New(errs.Internal, "malformed row %d in the upstream response to the publish script: %v", i, err)
 		}
 		if j.ids[i], err = publishedID(texts); err != nil {
 			return err
@@ -233,7 +233,7 @@ func publishedID(row []string) (engine.MessageID, error) {
 			}
 		}
 	}
-	return engine.MessageID{}, errs.New(errs.Internal, "the upstream answered the publish script with %q", row)
+	return engine.MessageID{}, errs.New(errs.Internal, "malformed upstream response to the publish script: %q", row)
 }
 
 // streamID is the ID of an entry.

@@ -32,6 +32,8 @@ var (
 	luaParked string
 	//go:embed lua/secret.lua
 	luaSecret string
+	//go:embed lua/expirekeys.lua
+	luaExpireKeys string
 
 	// The looks are read-only, so that replicas run them.
 	scriptLook   = valkey.NewLuaScriptReadOnly(luaCommon + luaPeek)
@@ -48,6 +50,8 @@ var (
 
 	scriptTasks  = valkey.NewLuaScript(luaAlways + luaTasks)
 	scriptSecret = valkey.NewLuaScript(luaAlways + luaSecret)
+
+	scriptExpireKeys = valkey.NewLuaScript(luaAlways + luaExpireKeys)
 )
 
 // luaAlways has a script run on a server that is at its memory limit. Those that hand messages out, settle and remove them have to: nobody else makes
@@ -63,9 +67,4 @@ func keysOf(topic, group string) []string {
 		topic, base + "delayed", base + "staged", base + "placed",
 		g + "leases", g + "next", g + "held", g + "aside", g + "parked", g + "why", g + "late",
 	}
-}
-
-// idempotencyKey is the key that remembers an idempotency key of a topic's partition.
-func idempotencyKey(topic, deployment, key string) string {
-	return "{" + topic + "}:tercet:key:" + deployment + ":" + key
 }

@@ -132,7 +132,7 @@ func (t *tasks) run() {
 			told = ""
 		} else if t.g.ctx.Err() == nil && err.Error() != told {
 			told = err.Error()
-			t.g.log.Warn("cannot share the tasks of topics: expired messages stay", "key", tasksKey, "error", err)
+			t.g.log.Warn("cannot fetch maintenance tasks: expired messages are not being removed", "key", tasksKey, "error", err)
 		}
 	}
 }
@@ -204,7 +204,7 @@ func (t *tasks) exchange(ctx context.Context) (due []task, err error) {
 
 // do carries a task out, and plans the next one of its kind if the topic needs it.
 func (t *tasks) do(ctx context.Context, k task) {
-	work, pause := t.g.sweep, sweepEvery
+	work, pause := t.g.expire, sweepEvery
 	if k.age == 0 {
 		work, pause = t.g.place, 0
 	}
@@ -214,7 +214,7 @@ func (t *tasks) do(ctx context.Context, k task) {
 		return
 	case err != nil && errs.From(err).Code == errs.Conflict: // the key holds something else by now
 	case err != nil && errs.From(err).Code == errs.Forbidden:
-		t.g.log.Info("leaves a topic to gateways whose user may use it", "topic", k.topic, "error", err)
+		t.g.log.Info("no access to the topic: leaving its maintenance to other gateways", "topic", k.topic, "error", err)
 		t.leave(k)
 	case err != nil:
 		t.g.log.Warn("cannot remove expired messages, or place delayed ones", "topic", k.topic, "error", err)
@@ -260,7 +260,7 @@ func (g *Gateway) sweep(ctx context.Context, k task) (time.Duration, error) {
 				return err
 			}
 			if len(answer) != 4 {
-				return errs.New(errs.Internal, "the upstream answered the sweep script with %d parts", len(answer))
+				return errs.New(errs.Internal, "malformed upstream response to the sweep script: %d elements", len(answer))
 			}
 			if place, err = answer[0].ToString(); err != nil {
 				return err
@@ -276,7 +276,7 @@ func (g *Gateway) sweep(ctx context.Context, k task) (time.Duration, error) {
 			for _, row := range rows {
 				m, err := row.AsStrSlice()
 				if err != nil || len(m) != 3 {
-					return errs.New(errs.Internal, "the upstream answered the sweep script with %q for a message: %v", m, err)
+					return errs.New(errs.Internal, "malformed message %q in the upstream response to the sweep script: %v", m, err)
 				}
 				messages = append(messages, m)
 			}

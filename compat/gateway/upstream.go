@@ -238,6 +238,11 @@ func (t Target) dialOne() (valkey.Client, error) {
 		o.InitAddress = []string{t.Addr, t.Addr}
 	}
 	c, err := valkey.NewClient(o)
+	if err == nil {
+		if err = t.checkFallback(c); err != nil {
+			c.Close()
+		}
+	}
 	if err != nil {
 		return nil, fmt.Errorf("cannot connect to %s: %w%s", t, err, t.advice(err))
 	}
@@ -251,7 +256,7 @@ func (t Target) advice(err error) string {
 	var name x509.HostnameError
 	switch {
 	case errors.As(err, &authority):
-		return "; if the authority is your own, name its certificate with --upstream-ca"
+		return "; for a private CA, pass its certificate with --upstream-ca"
 	case errors.As(err, &name):
 		return "; use the endpoint's name, which its certificate is for"
 	case refusedLogin(err) && t.IAM != nil:
@@ -266,6 +271,8 @@ func (t Target) advice(err error) string {
 		return "; a server without encryption in transit never answers rediss://: write redis://"
 	case t.Mode == Cluster && strings.Contains(err.Error(), "cluster support disabled"):
 		return "; leave --upstream-mode out"
+	case strings.HasPrefix(err.Error(), "NOPERM") && strings.Contains(err.Error(), "cluster"):
+		return "; add " + clusterRights + " to the user's access string"
 	case t.TLS == nil && broken(err):
 		return "; a server with encryption in transit closes plain connections: write rediss://"
 	}
@@ -289,14 +296,16 @@ type Upstream struct {
 // last of them has returned. Closing it under a call would make that call's outcome unknowable.
 type clientRef struct {
 	valkey.Client
-	users sync.RWMutex
-	since time.Time
+	users   sync.RWMutex
+	retired bool
+	since   time.Time
 }
 
 // retire closes the client once nobody uses it.
 func (r *clientRef) retire() {
 	r.users.Lock()
 	defer r.users.Unlock()
+	r.retired = true
 	r.Client.Close()
 }
 
@@ -304,6 +313,9 @@ func (r *clientRef) retire() {
 func (r *clientRef) use(f func(valkey.Client) error) error {
 	r.users.RLock()
 	defer r.users.RUnlock()
+	if r.retired {
+		return unheardError{valkey.ErrClosing}
+	}
 	return f(r.Client)
 }
 
@@ -378,7 +390,7 @@ func (u *Upstream) redial(old *clientRef, why error) (*dialling, error) {
 				err = errClosed
 			default:
 				u.turn = turn
-				u.log.Warn("dialled the upstream anew", "upstream", u.target.String(), "reason", why)
+				u.log.Warn("reconnected to the upstream", "upstream", u.target.String(), "reason", why)
 				u.current.Store(&clientRef{Client: c, since: time.Now()})
 			}
 			u.mu.Unlock()
@@ -498,7 +510,7 @@ func (u *Upstream) call(ctx context.Context, repeatable bool, f func(valkey.Clie
 			return u.serverError(err)
 		case !repeatable:
 			_, _ = u.redial(ref, err) // the caller need not wait for it
-			return errs.New(errs.OutcomeUnknown, "the connection to the upstream broke while it worked: %v", err)
+			return errs.New(errs.OutcomeUnknown, "the connection to the upstream broke during the request: %v", err)
 		}
 		if !passing(err) {
 			if e := u.replace(ctx, ref, err); e != nil && u.isClosed() {
@@ -512,7 +524,7 @@ func (u *Upstream) call(ctx context.Context, repeatable bool, f func(valkey.Clie
 		case <-timer.C:
 		}
 		if ctx.Err() != nil {
-			return errs.New(errs.NoLeader, "the upstream does not take requests: %v", err)
+			return errs.New(errs.NoLeader, "the upstream is not accepting requests: %v", err)
 		}
 		delay = min(2*delay, time.Second)
 	}
@@ -527,15 +539,16 @@ func (u *Upstream) isClosed() bool {
 // unknownOr is what is said of a call that was given up while it ran.
 func unknownOr(repeatable bool, err error) error {
 	if repeatable {
-		return errs.New(errs.NoLeader, "the upstream did not answer in time: %v", err)
+		return errs.New(errs.NoLeader, "the upstream did not respond in time: %v", err)
 	}
-	return errs.New(errs.OutcomeUnknown, "the upstream did not answer in time: %v", err)
+	return errs.New(errs.OutcomeUnknown, "the upstream did not respond in time: %v", err)
 }
 
-// neverSent reports whether there was no connection over which anything could have been asked.
+// neverSent reports whether there was no connection over which anything could have been asked. A bare valkey.ErrClosing does not
+// show that: the client also returns it for commands in flight on a connection that it closes, such as one to a node that left the cluster.
 func neverSent(err error) bool {
 	_, unheard := errors.AsType[unheardError](err)
-	return notDialled(err) || unheard || errors.Is(err, valkey.ErrClosing) || errors.Is(err, valkey.ErrNoSlot)
+	return notDialled(err) || unheard || errors.Is(err, valkey.ErrNoSlot)
 }
 
 // notDialled reports whether nobody took the connection.
@@ -618,7 +631,7 @@ func (u *Upstream) serverError(err error) error {
 	case strings.HasPrefix(text, "NOPERM"):
 		return errs.New(errs.Forbidden, "the upstream does not allow it: %s", text)
 	case strings.Contains(text, "WRONGTYPE"):
-		return errs.New(errs.Conflict, "the key holds something else than a stream")
+		return errs.New(errs.Conflict, "the key holds a value that is not a stream")
 	case strings.HasPrefix(text, "MISCONF"):
 		return errs.New(errs.DiskFull, "the upstream cannot write to its disk: %s", text)
 	}

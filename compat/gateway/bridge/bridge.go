@@ -757,12 +757,12 @@ func fromXRead(answer any) ([]entry, error) {
 	for _, row := range rows {
 		parts, ok := row.([]any)
 		if !ok || len(parts) != 2 {
-			return nil, fmt.Errorf("the source answered XREAD with an entry that is none")
+			return nil, fmt.Errorf("malformed entry in the source's response to XREAD")
 		}
 		id, _ := parts[0].(string)
 		fields, ok := parts[1].([]any)
 		if id == "" || !ok {
-			return nil, fmt.Errorf("the source answered XREAD with an entry that is none")
+			return nil, fmt.Errorf("malformed entry in the source's response to XREAD")
 		}
 		pairs := make([]string, len(fields))
 		for i, f := range fields {

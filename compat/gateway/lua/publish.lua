@@ -1,12 +1,21 @@
--- Publishes messages that have an idempotency key or a delay. Keys behind the common ones: the idempotency keys.
+-- Publishes messages that have an idempotency key or a delay. Keys behind the common ones: the index of idempotency keys, then the keys.
 -- ARGV: for each message: index of its key in KEYS or 0, the key's life in ms, delay in ms, its fields as one packed list: serverless caches take
 --       less than 4000 arguments.
 -- Answer: for each message {kind, id[, original]}; kinds: p plain, d delayed, x duplicate.
+local index = KEYS[12]
+
+-- original returns the message that was published under an idempotency key, unless the key has expired. A key that is not in the index
+-- was written by an older gateway and has a TTL.
+local function original(key)
+  local expires = redis.call('ZSCORE', index, key)
+  return (not expires or tonumber(expires) > now) and redis.call('GET', key)
+end
+
 mature(100)
 local answer = {}
 for at = 1, #ARGV, 4 do
   local key, life, delay, pairs = tonumber(ARGV[at]), tonumber(ARGV[at + 1]), tonumber(ARGV[at + 2]), cmsgpack.unpack(ARGV[at + 3])
-  local known = key > 0 and redis.call('GET', KEYS[key])
+  local known = key > 0 and original(KEYS[key])
   if known then
     answer[#answer + 1] = { 'x', fresh(), known }
   else
@@ -25,7 +34,10 @@ for at = 1, #ARGV, 4 do
     else
       kind, id = 'p', redis.call('XADD', stream, '*', unpack(pairs))
     end
-    if key > 0 then redis.call('SET', KEYS[key], kind .. id, 'PX', life) end
+    if key > 0 then
+      redis.call('SET', KEYS[key], kind .. id)
+      redis.call('ZADD', index, now + life, KEYS[key])
+    end
     answer[#answer + 1] = { kind, id }
   end
 end

@@ -1,0 +1,61 @@
+package gateway
+
+import (
+	"context"
+	"strconv"
+	"time"
+
+	"github.com/valkey-io/valkey-go"
+
+	"tercet.dev/tercet/internal/errs"
+)
+
+// idempotencyKey is the upstream key that stores an idempotency key of a topic and deployment. It has no TTL, because the
+// volatile-* eviction policies (ElastiCache's default) evict exactly the keys that have one. Its expiry time is in keyIndex.
+func idempotencyKey(topic, deployment, key string) string {
+	return "{" + topic + "}:tercet:key:" + deployment + ":" + key
+}
+
+// keyIndex is the sorted set of a topic's idempotency keys by expiry time.
+func keyIndex(topic string) string { return "{" + topic + "}:tercet:keys" }
+
+// expireKeys deletes a topic's expired idempotency keys. It returns the time until the next one expires: 0 if more have
+// expired already, negative if there is none.
+func (g *Gateway) expireKeys(ctx context.Context, topic string) (time.Duration, error) {
+	var expired []string
+	for range sweepRounds {
+		keys := append([]string{keyIndex(topic)}, expired...)
+		var left int64
+		err := g.up.call(ctx, true, func(c valkey.Client) error {
+			result, err := scriptExpireKeys.Exec(ctx, c, keys, []string{strconv.Itoa(sweepMost)}).ToArray()
+			if err != nil {
+				return err
+			}
+			if len(result) != 2 {
+				return errs.New(errs.Internal, "malformed upstream response to the key expiry script: %d elements", len(result))
+			}
+			if expired, err = result[0].AsStrSlice(); err != nil {
+				return err
+			}
+			left, err = result[1].ToInt64()
+			return err
+		})
+		if err != nil || len(expired) == 0 {
+			return time.Duration(left) * time.Millisecond, err
+		}
+	}
+	return 0, nil
+}
+
+// expire removes a topic's expired messages and idempotency keys, and returns the time until there are more, like sweep.
+func (g *Gateway) expire(ctx context.Context, k task) (time.Duration, error) {
+	keys, err := g.expireKeys(ctx, k.topic)
+	if err != nil {
+		return 0, err
+	}
+	messages, err := g.sweep(ctx, k)
+	if keys < 0 || messages < 0 {
+		return max(keys, messages), err
+	}
+	return min(keys, messages), err
+}
