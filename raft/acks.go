@@ -13,6 +13,8 @@ type acks struct {
 	watermark func() (inSync, all uint64)
 	// zones counts the zones that hold an index.
 	zones func(index uint64) int
+	// intended returns how many zones AllZones requires at least, however few voters there are.
+	intended func() int
 
 	mu     sync.Mutex
 	closed bool
@@ -55,14 +57,20 @@ func (a *acks) advance() {
 	}
 	var index uint64
 	zones := 0
+	reply := ready[:0]
 	for _, o := range ready {
 		if o.reply.Index != index {
 			index = o.reply.Index
 			zones = a.zones(index)
 		}
+		if o.require == AllZones && zones < a.intended() {
+			o.endUnreplicated() // a voter was removed after the publish was proposed
+			continue
+		}
 		o.reply.Zones = zones
+		reply = append(reply, o)
 	}
-	repliedTo(ready)
+	repliedTo(reply)
 }
 
 // giveUp ends the publishes that wait for every voter, now that one is away. Until their deadlines they would hold back the
@@ -74,8 +82,13 @@ func (a *acks) giveUp() {
 	a.all = nil
 	a.mu.Unlock()
 	for _, o := range out {
-		o.end(outcome{kind: refused, err: errs.New(errs.OutcomeUnknown, "the command was carried out, and a zone is away that does not have it yet")})
+		o.endUnreplicated()
 	}
+}
+
+// endUnreplicated ends a committed op that required every zone and cannot reach one.
+func (o *op) endUnreplicated() {
+	o.end(outcome{kind: refused, err: errs.New(errs.OutcomeUnknown, "committed, but not yet replicated to a zone that is unreachable or was removed")})
 }
 
 // reached takes the head of queue: what lies up to index mark is ready, and what nobody waits for any more need not stay.

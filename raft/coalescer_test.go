@@ -433,7 +433,7 @@ func TestAcks(t *testing.T) {
 			return 3
 		}
 		return 2
-	}}
+	}, intended: func() int { return 3 }}
 	var out outcomes
 	add := func(number, index uint64, r Require) {
 		o := publishOp(number, 1, &out)
@@ -478,5 +478,23 @@ func TestAcks(t *testing.T) {
 		if got, ok := out.of(number); !ok || got.kind != again || !got.proposed {
 			t.Errorf("publish %d: %+v, %v", number, got, ok)
 		}
+	}
+}
+
+// A publish that requires every zone is not acknowledged by the voters that remain after a removal.
+func TestAcksWithFewerVotersThanIntended(t *testing.T) {
+	a := &acks{watermark: func() (uint64, uint64) { return 10, 10 }, zones: func(uint64) int { return 2 }, intended: func() int { return 3 }}
+	var out outcomes
+	for number, r := range []Require{AllZones, InSyncZones} {
+		o := publishOp(uint64(number), 1, &out)
+		o.reply.Index, o.require = 10, r
+		a.add(o)
+	}
+	a.advance()
+	if got, ok := out.of(0); !ok || got.kind != refused || got.err.Code != errs.OutcomeUnknown {
+		t.Errorf("all: %+v, %v", got, ok)
+	}
+	if got, ok := out.of(1); !ok || got.kind != replied || got.zones != 2 {
+		t.Errorf("in-sync: %+v, %v", got, ok)
 	}
 }

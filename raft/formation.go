@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"slices"
 	"sync"
@@ -163,6 +164,14 @@ func (n *Node) ask(ctx context.Context, addr string, q introduction) (introducti
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	remote, raw, err := n.mesh.Introduce(ctx, addr, kindIntroduce, body)
+	if refusal, ok := errors.AsType[*peer.RefusedError](err); ok && refusal.Code == peer.RefusedPlaintext {
+		return introduction{}, &StartError{Kind: ErrRefused, Remedy: certificateRemedy(n.cfg.Name),
+			Message: fmt.Sprintf("the node at %s requires TLS between nodes, and %s has neither a certificate nor a join token", addr, n.cfg.Name)}
+	}
+	if errors.Is(err, io.EOF) && n.cfg.PeerTLS == nil {
+		// Earlier releases close the connection without a reason.
+		return introduction{}, fmt.Errorf("%w; if the cluster uses TLS between nodes: %s", err, certificateRemedy(n.cfg.Name))
+	}
 	if err != nil {
 		return introduction{}, err
 	}
@@ -171,6 +180,12 @@ func (n *Node) ask(ctx context.Context, addr string, q introduction) (introducti
 		return introduction{}, errMalformed
 	}
 	return a, nil
+}
+
+// certificateRemedy tells a node without TLS how to enter a cluster that requires it.
+func certificateRemedy(name string) string {
+	return fmt.Sprintf("run: tercet cluster token create %s --server URL, and start this node with that --peer-token and --join; "+
+		"a new cluster needs its founding token on every node, and one with your own CA needs --peer-tls-cert, --peer-tls-key and --peer-tls-ca", name)
 }
 
 // takePart makes an empty node part of a cluster. Others need nothing.
@@ -281,6 +296,9 @@ func (n *Node) found(ctx context.Context) (hraft.Configuration, error) {
 				continue
 			}
 			a, err := n.ask(ctx, p.Addr, introduction{Want: "found", View: f.view()})
+			if errors.Is(err, ErrRefused) {
+				return hraft.Configuration{}, err
+			}
 			if err != nil {
 				missing, why = p.Name, err
 				continue
@@ -351,7 +369,7 @@ func (n *Node) foundedConfiguration(a introduction) (hraft.Configuration, error)
 func (n *Node) wiped(a introduction) error {
 	return &StartError{Kind: ErrWiped,
 		Message: fmt.Sprintf("%s is empty, and the cluster knows %s as %s", n.cfg.Dir, n.cfg.Name, a.Known),
-		Remedy:  fmt.Sprintf("tercet cluster replace %s --server URL; then: tercet server --node-id %s … --join H:P[,H:P]", n.cfg.Name, n.cfg.Name)}
+		Remedy:  replaceRemedy(n.cfg.Name)}
 }
 
 // join asks the members at these addresses for admission until this node is one.
@@ -377,6 +395,9 @@ func (n *Node) join(ctx context.Context, members []string) error {
 			}
 			asked[addr] = true
 			a, err := n.ask(ctx, addr, introduction{Want: "join"})
+			if errors.Is(err, ErrRefused) {
+				return err
+			}
 			if err != nil {
 				last = err
 				continue

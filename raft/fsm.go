@@ -142,6 +142,7 @@ func (m *machine) Restore(r io.ReadCloser) error {
 	_, term := m.n.eng.Applied()
 	m.n.clock.follow(term, m.n.eng.Stamp())
 	m.n.noteEffects(&engine.Effects{InSync: true, Configuration: true})
+	m.n.loadZones()
 	m.n.watches.signalAll()
 	m.n.applied()
 	return nil

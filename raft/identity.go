@@ -178,7 +178,8 @@ func (d *dataDir) join(name string) string { return filepath.Join(d.path, name) 
 
 // replaceRemedy is what brings a node with a lost or damaged directory back.
 func replaceRemedy(name string) string {
-	return fmt.Sprintf("on another node: tercet cluster replace %s --server URL; then empty the directory and: tercet server --node-id %s … --join H:P[,H:P]", name, name)
+	return fmt.Sprintf("run: tercet cluster replace %[1]s --server URL; then empty the directory and start this node with --join H:P[,H:P]; "+
+		"if the cluster issues node certificates, also with a --peer-token from: tercet cluster token create %[1]s --server URL", name)
 }
 
 // smallFileMax bounds the files that readFile reads.

@@ -70,6 +70,7 @@ func (n *Node) stepMembership() {
 	if n.openTerm.Load() == 0 || n.draining.Load() || n.changing.Load() {
 		return
 	}
+	n.stepZones()
 	if own := hraft.ServerAddress(n.cfg.PeerAddr); len(config.Servers) == 1 && config.Servers[0].Address != own {
 		// Most clusters that begin with one node begin on an address that only this machine can reach.
 		n.change("moving", func() hraft.IndexFuture { return n.raft.AddNonvoter(hraft.ServerID(n.id), own, 0, 0) })
@@ -280,7 +281,7 @@ func (n *Node) admin(ctx context.Context, a adminRequest) error {
 		}
 		select {
 		case <-ctx.Done():
-			return err
+			return n.explain(errs.From(err))
 		case <-n.stop:
 			return errs.Of(errs.Draining)
 		case <-time.After(4 * againDelay):
@@ -355,6 +356,9 @@ func (n *Node) remove(ctx context.Context, name string, must bool) error {
 			return err
 		}
 		return errs.Of(errs.NotLeader)
+	}
+	if err := n.recordZones(ctx); err != nil {
+		return err
 	}
 	err := n.await(n.raft.RemoveServer(hraft.ServerID(id), 0, 0))
 	switch {

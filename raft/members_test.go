@@ -272,6 +272,7 @@ func TestAddAndRemoveAMember(t *testing.T) {
 	c.members(via.RemoveMember, "n4")
 	c.stop("n4")
 	c.inSync(3)
+	c.setZones(via, 3)
 	c.allZones(via, 3)
 	if err := via.RemoveMember(testContext(t), "n9"); errs.CodeOf(err) != errs.NotFound {
 		t.Fatalf("removing a stranger: %v", err)

@@ -9,7 +9,6 @@ type metrics struct {
 	registry      *prometheus.Registry
 	registerer    prometheus.Registerer
 	collectors    []prometheus.Collector
-	inSync        prometheus.Gauge
 	isLeader      prometheus.Gauge
 	leaderChanges prometheus.Counter
 	fsync         prometheus.Histogram
@@ -22,8 +21,6 @@ func newMetrics(n *Node) *metrics {
 	if m.registerer == nil {
 		m.registerer = m.registry
 	}
-	m.inSync = prometheus.NewGauge(prometheus.GaugeOpts{Name: "tercet_insync_zones",
-		Help: "Zones in the replicated in-sync set."})
 	m.isLeader = prometheus.NewGauge(prometheus.GaugeOpts{Name: "tercet_raft_is_leader",
 		Help: "1 while this node leads."})
 	m.leaderChanges = prometheus.NewCounter(prometheus.CounterOpts{Name: "tercet_raft_leader_changes_total",
@@ -44,7 +41,12 @@ func newMetrics(n *Node) *metrics {
 			return f()
 		})
 	}
-	m.collectors = []prometheus.Collector{m.inSync, m.isLeader, m.leaderChanges, m.fsync, m.synced, m.checkpoint,
+	m.collectors = []prometheus.Collector{m.isLeader, m.leaderChanges, m.fsync, m.synced, m.checkpoint,
+		gauge("tercet_insync_zones", "Zones in the in-sync set; without a quorum, those of them that this node reaches.", func() float64 { return float64(len(n.Status().InSync)) }),
+		gauge("tercet_intended_zones", "Zones that durability all requires.", func() float64 { return float64(n.Status().IntendedZones) }),
+		gauge("tercet_raft_reachable_voters", "Voters that this node reaches, itself included.", func() float64 { return float64(n.quorum().reachable()) }),
+		gauge("tercet_raft_has_quorum", "1 while this node reaches a leader or a majority of the voters, also during an election.", func() float64 { return oneIf(!n.quorum().lost()) }),
+		gauge("tercet_raft_has_leader", "1 while this node knows a leader and reaches it.", func() float64 { return oneIf(n.quorum().leader != "") }),
 		gauge("tercet_raft_term", "The term this node is in.", func() float64 { return float64(n.raft.CurrentTerm()) }),
 		gauge("tercet_raft_last_index", "The last entry of this node's log.", func() float64 { return float64(n.logs.Last()) }),
 		gauge("tercet_raft_durable_index", "The last entry this node's disk holds.", func() float64 { return float64(n.logs.Durable()) }),
@@ -72,19 +74,9 @@ func newMetrics(n *Node) *metrics {
 		}),
 		gauge("tercet_requests_outstanding", "Commands of this node without an outcome.", func() float64 { return float64(n.intake.outstanding()) }),
 		gauge("tercet_receives_parked", "Receives that wait on this node as leader.", func() float64 { return float64(n.coal.lot.len()) }),
-		gauge("tercet_unsettled_full", "1 while groups that hold more than a few messages are given no new ones, since all groups together hold as many as they may.", func() float64 {
-			if n.eng.Full() {
-				return 1
-			}
-			return 0
-		}),
+		gauge("tercet_unsettled_full", "1 while groups that hold more than a few messages are given no new ones, since all groups together hold as many as they may.", func() float64 { return oneIf(n.eng.Full()) }),
 		gauge("tercet_publishes_awaiting_zones", "Applied publishes that wait for the disks of the zones they require.", func() float64 { return float64(n.acks.waiting()) }),
-		gauge("tercet_raft_stalled", "1 while this node's disk is stalled.", func() float64 {
-			if n.stalled.Load() {
-				return 1
-			}
-			return 0
-		}),
+		gauge("tercet_raft_stalled", "1 while this node's disk is stalled.", func() float64 { return oneIf(n.stalled.Load()) }),
 	}
 	for _, c := range m.collectors {
 		if err := m.registerer.Register(c); err != nil {
@@ -99,4 +91,11 @@ func (m *metrics) unregister() {
 	for _, c := range m.collectors {
 		m.registerer.Unregister(c)
 	}
+}
+
+func oneIf(b bool) float64 {
+	if b {
+		return 1
+	}
+	return 0
 }

@@ -137,6 +137,7 @@ type Node struct {
 	fullDisk  atomic.Pointer[string]
 	clusterID atomic.Pointer[string]
 	config    atomic.Pointer[hraft.Configuration]
+	zones     atomic.Pointer[zonesDocument]
 
 	// evidence wakes tick when a link reports something.
 	evidence chan struct{}
@@ -457,7 +458,7 @@ func (n *Node) recoverState() error {
 	n.configured(index, config)
 
 	n.clock = n.recoveredClock()
-	n.acks = &acks{watermark: n.watermark, zones: n.holding, closed: true}
+	n.acks = &acks{watermark: n.watermark, zones: n.holding, intended: n.recordedZones, closed: true}
 	n.coal = newCoalescer(coalescerEnv{
 		stamp: n.clock.stamp, level: n.eng.Level,
 		propose: func(entry []byte) { n.raft.ApplyLog(hraft.Log{Data: entry}, 0) },
@@ -474,6 +475,7 @@ func (n *Node) recoverState() error {
 	set := n.eng.InSync()
 	n.inSync.Store(&set)
 	n.policy.observe(n.now(), set)
+	n.loadZones()
 	first, _ := n.eng.Applied()
 	through, err := store.ReplayCommitted(first, n.machine.apply)
 	if err != nil {
@@ -527,7 +529,6 @@ func damaged(name string, err error) error {
 func (n *Node) sinceSync() {
 	set := n.eng.InSync()
 	n.inSync.Store(&set)
-	n.metrics.inSync.Set(float64(len(set.Nodes)))
 	n.requireSet(set)
 }
 
@@ -767,7 +768,7 @@ func (n *Node) Propose(ctx context.Context, p Proposal) (Reply, error) {
 	}
 	reply, refused := n.intake.do(ctx, c)
 	if refused != nil {
-		return Reply{}, refused
+		return Reply{}, n.explain(refused)
 	}
 	if reply.Bare = p.Bare && c.isLocal; c.isLocal && reply.HasContents() && !p.Bare {
 		if err := n.load(c.first.kind, &reply.Result); err != nil {
@@ -794,7 +795,7 @@ func (n *Node) Submit(p Proposal, done func(Reply, error)) {
 	c.notify = func(c *call) {
 		switch {
 		case c.err != nil:
-			done(Reply{}, c.err)
+			done(Reply{}, n.explain(c.err))
 		case !c.isLocal || !c.reply.HasContents():
 			done(*c.reply, nil)
 		case !n.spawn(func() {

@@ -122,7 +122,7 @@ func (n *Node) Query(ctx context.Context, q engine.Query) (engine.Answer, error)
 		case <-ctx.Done():
 			e := errs.From(err)
 			e.RetryAfter = time.Second
-			return engine.Answer{}, e
+			return engine.Answer{}, n.explain(e)
 		case <-time.After(againDelay):
 		case <-n.stop:
 			return engine.Answer{}, errs.Of(errs.Draining)

@@ -37,6 +37,7 @@ type RecoverReport struct {
 // Recover turns the stopped node in dir into a cluster of one (decision 8). It appends to the log, in a new term, a
 // configuration with this node alone and an entry that gives the cluster a new id, and keeps everything before them:
 // what is not known to be committed is kept, not cut, so nothing that this node acknowledged or holds is lost.
+// The intended number of zones stays what it was (see Node.SetIntendedZones).
 // Nodes of the old cluster carry another cluster id and cannot rejoin by themselves. Without force it only reports.
 func Recover(dir string, force bool) (RecoverReport, error) {
 	return recoverDir(disk.OS(), vfs.Default, dir, force)
@@ -90,7 +91,11 @@ func recoverDir(files disk.FS, store vfs.FS, dir string, force bool) (report Rec
 	}
 	_, config := log.Configuration()
 	addr := hraft.ServerAddress("")
+	voters := 0
 	for _, m := range config.Servers {
+		if m.Suffrage == hraft.Voter {
+			voters++
+		}
 		if engine.NodeID(m.ID) == n.id {
 			addr = m.Address
 			continue
@@ -141,6 +146,9 @@ func recoverDir(files disk.FS, store vfs.FS, dir string, force bool) (report Rec
 	cmd := refound.AppendTo(nil)
 	eb.Reset(eng.Level(), eng.Stamp(), len(cmd)+engine.EntryOverhead)
 	eb.Add(0, 0, 0, cmd)
+	if voters > 1 {
+		eb.Add(0, 0, 0, zonesDocument{}.raise(voters).AppendTo(nil)) // no effect if the number is recorded already
+	}
 	now := time.Now()
 	alone := hraft.Configuration{Servers: []hraft.Server{{ID: hraft.ServerID(n.id), Address: addr}}}
 	return report, log.StoreLogs([]*hraft.Log{

@@ -75,6 +75,7 @@ func TestRecoverFromEachZone(t *testing.T) {
 			if r := must(t, c.node(survivor), Proposal{Command: publishCommand("load", "new")}); r.Zones != 1 {
 				t.Fatalf("zones %d", r.Zones)
 			}
+			c.refusesAll(survivor, 1)
 			// A node of the old cluster does not come back by itself.
 			other := founders[0]
 			if other == survivor {

@@ -14,6 +14,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 )
@@ -112,6 +113,17 @@ func TestPeerTLS(t *testing.T) {
 		if err == nil {
 			_ = n.Close()
 			t.Errorf("a node with %s joined", what)
+		}
+	}
+	// A node without TLS stops with the remedy, whether it joins or bootstraps.
+	for _, join := range [][]string{{c.addrs["n1"]}, nil} {
+		cfg := c.configOf("n3")
+		cfg.Dir, cfg.PeerAddr, cfg.PeerTLS, cfg.Join = t.TempDir(), freeAddr(t), nil, join
+		if join != nil {
+			cfg.Peers = nil
+		}
+		if err := c.startWith(cfg); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "tercet cluster token create n3") {
+			t.Errorf("without TLS, joining %v: %v", join, err)
 		}
 	}
 	cfg := c.configOf("n3")

@@ -112,7 +112,6 @@ func (n *Node) noteEffects(fx *engine.Effects) {
 		n.policyMu.Lock()
 		n.policy.observe(n.now(), set)
 		n.policyMu.Unlock()
-		n.metrics.inSync.Set(float64(len(set.Nodes)))
 		n.requireSet(set)
 		n.acks.advance()
 	}
@@ -130,6 +129,9 @@ func (n *Node) noteEffects(fx *engine.Effects) {
 		n.watches.signal(WatchTopics, "")
 	}
 	for _, table := range fx.Documents {
+		if table == clusterTable {
+			n.loadZones()
+		}
 		n.watches.signal(WatchDocuments, table)
 	}
 	for _, w := range fx.Unused { // what has come to the topic meanwhile keeps it
@@ -180,15 +182,21 @@ func (n *Node) watermark() (inSync, all uint64) {
 	return level.Required, level.All
 }
 
-// complete reports whether every voter is in the in-sync set, and which zones are not.
-func (n *Node) complete() (missing []string) {
-	set := n.inSync.Load()
+// incomplete says why a publish cannot reach every intended zone now, "" if it can.
+func (n *Node) incomplete() string {
+	set, voters := n.inSync.Load(), 0
 	for _, s := range n.configuration().Servers {
-		if s.Suffrage == hraft.Voter && (set == nil || !slices.Contains(set.Nodes, engine.NodeID(s.ID))) {
-			missing = append(missing, n.directory.zone(engine.NodeID(s.ID)))
+		if s.Suffrage != hraft.Voter {
+			continue
+		}
+		if voters++; !slices.Contains(set.Nodes, engine.NodeID(s.ID)) {
+			return "zone " + n.directory.zone(engine.NodeID(s.ID)) + " is not in sync"
 		}
 	}
-	return missing
+	if intended := n.recordedZones(); voters < intended {
+		return missingZones(voters, intended)
+	}
+	return ""
 }
 
 // refuse says why an op must not be proposed now (decisions 10, 26).
@@ -200,8 +208,8 @@ func (n *Node) refuse(o *op) *errs.Error {
 		return nil
 	}
 	if o.require == AllZones {
-		if missing := n.complete(); len(missing) > 0 {
-			e := errs.New(errs.ZonesUnavailable, "durability all was asked for and zone %s is away", missing[0])
+		if why := n.incomplete(); why != "" {
+			e := errs.New(errs.ZonesUnavailable, "durability all was requested, but %s", why)
 			e.RetryAfter = time.Second
 			return e
 		}

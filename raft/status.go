@@ -22,7 +22,10 @@ func (n *Node) Status() Status {
 	s.Level = n.eng.Level()
 	s.Term = n.raft.CurrentTerm()
 	_, leader := n.raft.LeaderWithID()
-	s.Leader = nameOf(engine.NodeID(leader))
+	q := n.quorum()
+	if !q.lost() {
+		s.Leader = nameOf(engine.NodeID(leader))
+	}
 	set := n.inSync.Load()
 	leads := n.raft.State() == hraft.Leader
 	s.Role = Outsider
@@ -31,7 +34,8 @@ func (n *Node) Status() Status {
 		name, incarnation := splitID(id)
 		c, at := n.directory.get(id)
 		node := NodeStatus{ID: name, Incarnation: incarnation, Zone: n.directory.zone(id), Peer: string(server.Address),
-			HTTP: c.HTTP, Valkey: c.Valkey, Role: Follower, InSync: set != nil && slices.Contains(set.Nodes, id)}
+			HTTP: c.HTTP, Valkey: c.Valkey, Role: Follower, Unreachable: slices.Contains(q.unreachable, id)}
+		node.InSync = slices.Contains(set.Nodes, id) && (!node.Unreachable || !q.lost())
 		if n.now().Sub(at) < diskNewsMax {
 			node.DiskFree = c.Free
 		}
@@ -61,6 +65,8 @@ func (n *Node) Status() Status {
 		}
 		s.Nodes = append(s.Nodes, node)
 	}
+	s.IntendedZones = max(q.voters, n.recordedZones())
+	s.Health, s.Hint = q.health(len(s.InSync), s.IntendedZones)
 	slices.Sort(s.InSync)
 	slices.SortFunc(s.Nodes, func(a, b NodeStatus) int {
 		if a.ID < b.ID {
@@ -83,6 +89,13 @@ const readyLagMax = 4096
 
 // Ready returns nil when requests sent to this node can be expected to succeed, else why not.
 func (n *Node) Ready() error {
+	if err := n.notReady(); err != nil {
+		return n.explain(err)
+	}
+	return nil
+}
+
+func (n *Node) notReady() *errs.Error {
 	switch {
 	case n.closing.Load(), n.draining.Load():
 		return errs.Of(errs.Draining)

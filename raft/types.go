@@ -21,8 +21,8 @@ const (
 	// InSync acknowledges a publish when every zone of the replicated in-sync set has it on disk. The
 	// default.
 	InSync Durability = iota
-	// All acknowledges a publish when every voter's zone has it on disk, and refuses publishes while a
-	// zone is away.
+	// All acknowledges a publish when every intended zone has it on disk, and refuses publishes while one
+	// is missing or not in sync.
 	All
 	// OnlyMajority acknowledges a publish when a majority has it on disk, which promises less. It is there to be
 	// measured beside the others, and no flag that is documented leads to it.
@@ -125,7 +125,7 @@ const (
 	// Majority waits for the commit by a majority, and the apply on the leader.
 	Majority
 	// AllZones waits for every voter's disk. It is refused, with nothing proposed, while the in-sync set
-	// is not complete.
+	// has fewer zones than Status.IntendedZones.
 	AllZones
 	// InSyncZones waits for the disk of every zone of the in-sync set.
 	InSyncZones
@@ -206,8 +206,14 @@ type Status struct {
 	Durability Durability
 	// Level is the replicated feature level.
 	Level uint32
-	// InSync lists the zones of the in-sync set, sorted.
+	// InSync lists the zones of the in-sync set, sorted. Without a quorum the set cannot change, and unreachable zones are
+	// left out here.
 	InSync []string
+	// IntendedZones is how many zones durability all requires.
+	IntendedZones int
+	// Health says whether the cluster can serve. Unless it is Healthy, Hint gives the cause and the remedy.
+	Health Health
+	Hint   string
 	// Nodes lists the members, sorted by name.
 	Nodes []NodeStatus
 	// Draining is set once Drain or Close was called.
@@ -221,6 +227,8 @@ type NodeStatus struct {
 	HTTP, Peer, Valkey string
 	Role               Role
 	InSync             bool
+	// Unreachable is set when the member's port is closed or it has been silent for 2 s.
+	Unreachable bool
 	// MatchIndex is the last entry the member is known to have on disk. Only the leader knows it of the
 	// others.
 	MatchIndex uint64

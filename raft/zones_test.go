@@ -3,6 +3,8 @@ package raft
 import (
 	"context"
 	"errors"
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -173,5 +175,56 @@ func TestOnlyMajority(t *testing.T) {
 	}
 	if set := n.Status().InSync; len(set) != 3 {
 		t.Fatalf("in sync: %v", set)
+	}
+}
+
+// setZones sets the intended number of zones, through an election if there is one.
+func (c *cluster) setZones(via *Node, zones int) {
+	c.t.Helper()
+	c.eventually("the intended zones to be set", func() bool { return via.SetIntendedZones(testContext(c.t), zones) == nil })
+}
+
+// refusesAll checks that a node refuses durability all for lack of a third zone, and accepts in-sync.
+func (c *cluster) refusesAll(name string, voters int) {
+	c.t.Helper()
+	c.inSync(voters)
+	n := c.node(name)
+	c.eventually("a refusal", func() bool {
+		r, err := n.Propose(testContext(c.t), Proposal{Command: publishCommand("a", "x"), Require: AllZones})
+		if err == nil {
+			c.t.Fatalf("durability all succeeded with %d zones", r.Zones)
+		}
+		return errs.CodeOf(err) == errs.ZonesUnavailable && strings.Contains(err.Error(), fmt.Sprintf("%d of its 3 intended zones", voters))
+	})
+	must(c.t, n, Proposal{Command: publishCommand("a", "x")})
+	c.eventually("a degraded cluster", func() bool { s := n.Status(); return s.IntendedZones == 3 && s.Health == Degraded })
+}
+
+// Durability all requires the intended zones through a replacement, a restart and a recovery, until an operator lowers
+// the number.
+func TestAllRequiresTheIntendedZones(t *testing.T) {
+	c := newCluster(t, nil)
+	c.start(founders...)
+	c.inSync(3)
+	if err := c.node("n1").SetIntendedZones(testContext(t), 2); errs.CodeOf(err) != errs.Precondition {
+		t.Fatalf("fewer zones than voters: %v", err)
+	}
+	c.stop("n3")
+	c.members(c.node("n1").ReplaceMember, "n3")
+	c.refusesAll("n1", 2)
+	c.refusesAll("n2", 2)
+	c.stop("n1")
+	c.stop("n2")
+	if _, err := Recover(c.dirs["n1"], true); err != nil {
+		t.Fatal(err)
+	}
+	c.start("n1")
+	c.refusesAll("n1", 1)
+	c.setZones(c.node("n1"), 1)
+	c.stop("n1")
+	c.start("n1")
+	c.allZones(c.node("n1"), 1)
+	if s := c.node("n1").Status(); s.IntendedZones != 1 || s.Health != Healthy || s.Hint != "" {
+		t.Fatalf("after lowering: %+v", s)
 	}
 }

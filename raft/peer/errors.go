@@ -39,6 +39,8 @@ const (
 	RefusedPolicy RefusedCode = 7
 	// RefusedProtocol: what arrived was no handshake.
 	RefusedProtocol RefusedCode = 8
+	// RefusedPlaintext: the node requires TLS, and the other one spoke without it.
+	RefusedPlaintext RefusedCode = 9
 )
 
 // String returns the reason's stable name.
@@ -60,6 +62,8 @@ func (c RefusedCode) String() string {
 		return "policy"
 	case RefusedProtocol:
 		return "protocol"
+	case RefusedPlaintext:
+		return "plaintext"
 	default:
 		return fmt.Sprintf("code %d", uint8(c))
 	}

@@ -709,6 +709,10 @@ func (m *Mesh) serve(nc net.Conn, greeted func()) {
 		tc := tls.Server(nc, m.o.TLS)
 		if err := tc.HandshakeContext(m.ctx); err != nil {
 			m.seldom(hclog.Warn, "connection without a valid certificate", "from", nc.RemoteAddr().String(), "error", err)
+			if plain, ok := errors.AsType[tls.RecordHeaderError](err); ok && plain.Conn != nil {
+				// Without this, a node that was started without its token sees only EOF.
+				_ = writeFrame(nc, kindRefuse, encodeRefusal(&RefusedError{Code: RefusedPlaintext, Reason: "this cluster requires TLS between nodes"}))
+			}
 			_ = nc.Close()
 			return
 		}

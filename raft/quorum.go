@@ -1,0 +1,111 @@
+package raft
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	hraft "github.com/hashicorp/raft"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+)
+
+// Health summarises whether the cluster can serve, as one node sees it.
+type Health string
+
+// The states of a cluster.
+const (
+	// Healthy: there is a leader, and every intended zone is reachable and in sync.
+	Healthy Health = "ok"
+	// Degraded: there is a leader, but a zone is missing, unreachable or not in sync.
+	Degraded Health = "degraded"
+	// Electing: a majority of the voters is reachable and has no leader yet.
+	Electing Health = "electing"
+	// NoQuorum: this node cannot reach a majority of the voters.
+	NoQuorum Health = "no_quorum"
+)
+
+// unreachableAfter is how long a member may be silent before it counts as unreachable: four exchanges of node status.
+const unreachableAfter = 4 * exchangeEvery
+
+const noQuorumRemedy = "start the unreachable nodes or repair the network; if their data is lost for good, " +
+	"stop this node and run: tercet cluster recover --data DIR"
+
+// quorumView is which members one node can reach at one moment.
+type quorumView struct {
+	voters int
+	// unreachable lists members, lostVoters the names of the voters among them.
+	unreachable []engine.NodeID
+	lostVoters  []string
+	// leader is the known leader if it is reachable.
+	leader engine.NodeID
+}
+
+func (n *Node) quorum() quorumView {
+	var q quorumView
+	now := n.now()
+	for _, s := range n.configuration().Servers {
+		id := engine.NodeID(s.ID)
+		lost := id != n.id && (n.refusing(id) || now.Sub(n.lastHeard(id)) > unreachableAfter)
+		if lost {
+			q.unreachable = append(q.unreachable, id)
+		}
+		if s.Suffrage != hraft.Voter {
+			continue
+		}
+		q.voters++
+		if lost {
+			q.lostVoters = append(q.lostVoters, nameOf(id))
+		}
+	}
+	slices.Sort(q.lostVoters)
+	_, leader := n.raft.LeaderWithID()
+	// A leader that has lost its majority has not noticed yet; a follower leaves that judgement to its leader.
+	if id := engine.NodeID(leader); !slices.Contains(q.unreachable, id) && (id != n.id || q.majority()) {
+		q.leader = id
+	}
+	return q
+}
+
+func (q quorumView) reachable() int { return q.voters - len(q.lostVoters) }
+
+func (q quorumView) majority() bool { return q.reachable() > q.voters/2 }
+
+// lost reports whether the cluster cannot elect a leader. A joining node that has no configuration yet cannot tell.
+func (q quorumView) lost() bool { return q.leader == "" && q.voters > 0 && !q.majority() }
+
+func (q quorumView) String() string {
+	return fmt.Sprintf("no quorum: %d of %d voters reachable, %d needed (unreachable: %s)",
+		q.reachable(), q.voters, q.voters/2+1, strings.Join(q.lostVoters, ", "))
+}
+
+// health classifies the cluster and says what to do about it.
+func (q quorumView) health(inSync, intended int) (Health, string) {
+	switch {
+	case q.lost():
+		return NoQuorum, q.String() + "; " + noQuorumRemedy
+	case q.leader == "":
+		return Electing, "a leader election is in progress; it usually takes one to two seconds"
+	case len(q.lostVoters) > 0:
+		return Degraded, "unreachable: " + strings.Join(q.lostVoters, ", ") +
+			"; start the node, or if its data is lost run: tercet cluster replace NODE"
+	case q.voters < intended:
+		return Degraded, missingZones(q.voters, intended)
+	case inSync < intended:
+		return Degraded, fmt.Sprintf("%d of %d zones are in sync; a node returns to the in-sync set when it has caught up", inSync, intended)
+	}
+	return Healthy, ""
+}
+
+// explain replaces an error that suggests waiting for an election when there is no quorum to hold one.
+func (n *Node) explain(e *errs.Error) *errs.Error {
+	if e.Code != errs.NoLeader && e.Code != errs.NotLeader {
+		return e
+	}
+	q := n.quorum()
+	if !q.lost() {
+		return e
+	}
+	return &errs.Error{Code: errs.NoLeader, Message: q.String(), Hint: noQuorumRemedy, RetryAfter: e.RetryAfter}
+}
