@@ -449,8 +449,7 @@ func (n *Node) handOn(ctx context.Context, to engine.NodeID) error {
 			return err
 		}
 	}
-	ask := &hraft.TimeoutNowRequest{RPCHeader: hraft.RPCHeader{ProtocolVersion: hraft.ProtocolVersionMax}}
-	if err := n.trans.Load().TimeoutNow(hraft.ServerID(to), "", ask, new(hraft.TimeoutNowResponse)); err != nil {
+	if err := n.askToCampaign(to); err != nil {
 		return err
 	}
 	return wait("it was not elected", func() bool { return n.raft.State() != hraft.Leader })

@@ -149,6 +149,7 @@ type Node struct {
 	lastLeader, former engine.NodeID
 	// Of tick alone.
 	membersNext time.Time
+	abdicatedAt time.Time // when watchReplication last asked for an election
 	shownLeader engine.NodeID
 	electedIn   uint64 // the term when the election time-out was last looked at
 	votedOn     int    // terms since there was a leader

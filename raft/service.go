@@ -373,6 +373,7 @@ func (n *Node) tick() {
 		}
 		n.watchDisk()
 		n.watchOpening()
+		n.watchReplication()
 		n.stepElections()
 		n.updateRoute()
 		n.keepIntake()
