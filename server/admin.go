@@ -34,6 +34,7 @@ func ownPaths() (paths adminPaths, err error) {
 		{"POST", "/v1/cluster/members/{id}/replace", Admin, (*exchange).replaceMember},
 		{"POST", "/v1/cluster/transfer", Admin, (*exchange).transfer},
 		{"POST", "/v1/cluster/finalize", Admin, (*exchange).finalize},
+		{"PUT", "/v1/cluster/zones", Admin, (*exchange).setZones},
 		{"POST", "/v1/clock/advance", Admin, (*exchange).advanceClock},
 
 		{"GET", "/v1/tokens", Admin, (*exchange).listTokens},
@@ -146,6 +147,7 @@ func (x *exchange) showCluster() { x.answerJSON(clusterOf(x.s.backend.Status()))
 func clusterOf(st raft.Status) wire.Cluster {
 	c := wire.Cluster{
 		ClusterID: st.ClusterID, Term: st.Term, Leader: st.Leader, Durability: st.Durability.String(), InSync: st.InSync,
+		Health: string(st.Health), Hint: st.Hint, IntendedZones: st.IntendedZones,
 		Level: st.Level, Nodes: make([]wire.ClusterNode, 0, len(st.Nodes)),
 	}
 	if c.InSync == nil {
@@ -154,7 +156,7 @@ func clusterOf(st raft.Status) wire.Cluster {
 	for _, n := range st.Nodes {
 		c.Nodes = append(c.Nodes, wire.ClusterNode{
 			ID: n.ID, Zone: n.Zone, Incarnation: n.Incarnation, HTTP: n.HTTP, Peer: n.Peer, Valkey: n.Valkey, Role: string(n.Role),
-			InSync: n.InSync, MatchIndex: n.MatchIndex, DiskFree: n.DiskFree, LevelMax: n.LevelMax,
+			InSync: n.InSync, Unreachable: n.Unreachable, MatchIndex: n.MatchIndex, DiskFree: n.DiskFree, LevelMax: n.LevelMax,
 		})
 	}
 	return c
@@ -247,6 +249,27 @@ func (x *exchange) finalize() {
 	ctx, cancel := x.commandContext()
 	defer cancel()
 	if err := b.Finalize(ctx); err != nil {
+		x.fail(errs.From(err))
+		return
+	}
+	x.showCluster()
+}
+
+// setZones answers PUT /v1/cluster/zones {"zones"}: how many zones durability all requires.
+func (x *exchange) setZones() {
+	b, ok := x.s.backend.(zoneSetter)
+	if !ok {
+		x.fail(errs.Of(errs.Unsupported))
+		return
+	}
+	var z wire.Zones
+	if e := x.readJSON(&z); e != nil {
+		x.fail(e)
+		return
+	}
+	ctx, cancel := x.commandContext()
+	defer cancel()
+	if err := b.SetIntendedZones(ctx, z.Zones); err != nil {
 		x.fail(errs.From(err))
 		return
 	}

@@ -42,6 +42,11 @@ type finalizer interface {
 	Finalize(ctx context.Context) error
 }
 
+// zoneSetter is a Backend whose cluster has an intended number of zones.
+type zoneSetter interface {
+	SetIntendedZones(ctx context.Context, zones int) error
+}
+
 // asker is a Backend of several nodes, the servers of which ask the one of the node that leads.
 type asker interface {
 	OnAsk(subject string, answer func(question []byte) ([]byte, error))
@@ -52,5 +57,6 @@ var (
 	_ Backend      = (*raft.Node)(nil)
 	_ asker        = (*raft.Node)(nil)
 	_ finalizer    = (*raft.Node)(nil)
+	_ zoneSetter   = (*raft.Node)(nil)
 	_ memberReader = (*raft.Node)(nil)
 )

@@ -97,6 +97,17 @@ paths:
       responses:
         "200": {$ref: "#/components/responses/Cluster"}
         default: {$ref: "#/components/responses/Error"}
+  /v1/cluster/zones:
+    put:
+      tags: [cluster]
+      operationId: setIntendedZones
+      summary: Sets how many zones durability all requires. 412 if the cluster has more voters than that.
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/Zones"}}}
+      responses:
+        "200": {$ref: "#/components/responses/Cluster"}
+        default: {$ref: "#/components/responses/Error"}
   /v1/clock/advance:
     post:
       tags: [cluster]
@@ -481,6 +492,15 @@ components:
         inSync: {type: array, items: {type: string}}
         featureLevel: {type: integer, format: int32, description: What all members know and may be used.}
         nodes: {type: array, items: {$ref: "#/components/schemas/ClusterNode"}}
+        health: {type: string, enum: [ok, degraded, electing, no_quorum], description: Whether the cluster can serve. Absent on a gateway.}
+        hint: {type: string, description: Cause and remedy unless health is ok.}
+        intendedZones: {type: integer, description: How many zones durability all requires.}
+    Zones:
+      type: object
+      additionalProperties: false
+      required: [zones]
+      properties:
+        zones: {type: integer, minimum: 1, maximum: 15}
     ClusterNode:
       type: object
       required: [id, zone, incarnation, http, peer, valkey, role, inSync, matchIndex, diskFree, featureLevelMax]
@@ -496,6 +516,7 @@ components:
         matchIndex: {type: integer, format: int64}
         diskFree: {type: integer, format: int64, description: What the member last reported; 0 where unknown.}
         featureLevelMax: {type: integer, format: int32, description: The highest level the member's release knows; 0 where unknown.}
+        unreachable: {type: boolean, description: Set when the responding node cannot reach the member.}
     Member:
       type: object
       additionalProperties: false

@@ -189,6 +189,17 @@ type Cluster struct {
 	// Level is the feature level: what releases older than all members of it do not know is not in use below it.
 	Level uint32        `json:"featureLevel"`
 	Nodes []ClusterNode `json:"nodes"`
+	// Health is "ok", "degraded", "electing" or "no_quorum". Unless it is "ok", Hint gives the cause and the remedy. A
+	// gateway reports neither.
+	Health string `json:"health,omitempty"`
+	Hint   string `json:"hint,omitempty"`
+	// IntendedZones is how many zones durability all requires.
+	IntendedZones int `json:"intendedZones,omitempty"`
+}
+
+// Zones is the body of PUT /v1/cluster/zones.
+type Zones struct {
+	Zones int `json:"zones"`
 }
 
 // ClusterNode is one member in Cluster.
@@ -206,6 +217,8 @@ type ClusterNode struct {
 	DiskFree int64 `json:"diskFree"`
 	// LevelMax is the highest feature level the member's release knows, 0 where unknown.
 	LevelMax uint32 `json:"featureLevelMax"`
+	// Unreachable is set when the responding node cannot reach the member. Role is then the last one known.
+	Unreachable bool `json:"unreachable,omitempty"`
 }
 
 // Member names a node in a membership request.
