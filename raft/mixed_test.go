@@ -76,10 +76,10 @@ func receivedBy(t *testing.T, n *Node) bool {
 
 // Decision 15: two releases run side by side, while one node after the other is brought to the newer one, and back again.
 // In each mixture every command goes through every node and is carried out as in any other, the cluster stays at the older
-// one's level, and all states agree. The older release is played by nodes that claim to know a level less.
+// one's level, and all states agree. The older release is played by nodes that claim to know only level 1.
 func TestMixedReleases(t *testing.T) {
 	names, commands := everyCommand(t)
-	older, newer := engine.LevelMax()-1, engine.LevelMax()
+	older, newer := uint32(1), engine.LevelMax()
 	var mu sync.Mutex
 	claims := map[string]uint32{"n1": older, "n2": older, "n3": older}
 	c := newCluster(t, func(cfg *Config) {
