@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 	"go.yaml.in/yaml/v3"
 
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/client"
 	"tercet.dev/tercet/internal/vercel"
 	"tercet.dev/tercet/server/wire"
@@ -327,31 +328,31 @@ func differences(a, b *wire.Subscription) []string {
 }
 
 func (a *app) applyCommand() *cobra.Command {
-	var c connection
+	var c cli.Connection
 	var file string
 	var prune, dryRun bool
 	cmd := &cobra.Command{
 		Use:     "apply",
 		Short:   "Make the subscriptions fit a file",
-		GroupID: groupEveryday,
+		GroupID: cli.GroupEveryday,
 		Long: `Creates and changes subscriptions so that they are what a YAML file says; doing it again changes nothing.
 Nothing is changed if one of them is not valid. With --prune, subscriptions that an earlier version of the file made
 and that it no longer has are deleted; the source that the file names tells which those are. See docs/push.md for the
 file; it can name a vercel.json as it stands.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet apply -f subscriptions.yaml
 			tercet apply -f subscriptions.yaml --prune --dry-run
 			generate | tercet apply -f -`),
 		Args: cobra.NoArgs,
-		RunE: a.withClient(&c, func(ctx context.Context, cl *client.Client, _ []string) error {
-			source, subs, err := readManifest(file, prune, a.in, a.getenv, a.note)
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, _ []string) error {
+			source, subs, err := readManifest(file, prune, a.In, a.Getenv, a.Note)
 			if err != nil {
-				return usageError{err}
+				return cli.Usage(err)
 			}
 			counts := map[string]int{}
 			err = applySubscriptions(ctx, cl, source, subs, prune, dryRun, func(s applied) error {
 				counts[s.Change]++
-				return a.print(s, func(w io.Writer) error { return writeApplied(w, s) })
+				return a.Print(s, func(w io.Writer) error { return writeApplied(w, s) })
 			})
 			if err != nil {
 				return err
@@ -360,11 +361,11 @@ file; it can name a vercel.json as it stands.`,
 			if dryRun {
 				verb = "would be "
 			}
-			a.note("%s%d created, %d changed, %d deleted, %d unchanged", verb, counts["created"], counts["changed"], counts["deleted"], counts["unchanged"])
+			a.Note("%s%d created, %d changed, %d deleted, %d unchanged", verb, counts["created"], counts["changed"], counts["deleted"], counts["unchanged"])
 			return nil
 		}),
 	}
-	c.register(cmd)
+	c.Register(cmd)
 	cmd.Flags().StringVarP(&file, "file", "f", "", "YAML `file`, - for stdin (required)")
 	cmd.Flags().BoolVar(&prune, "prune", false, "delete subscriptions of the same source that the file does not have")
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "say what would be done, and do nothing")

@@ -15,15 +15,12 @@ import (
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
 
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/certs"
 	"tercet.dev/tercet/server/auth"
 )
 
-// authKey is the one key of the configuration file that has a structure and no flag of its name: what it holds is too
-// much for a command line, and much of it should not stand on one.
-const authKey = "auth"
-
-// authSettings is what stands there.
+// authSettings is what stands under the key auth of the configuration file.
 type authSettings struct {
 	Tokens []auth.Token  `yaml:"tokens"`
 	OIDC   []auth.Issuer `yaml:"oidc"`
@@ -84,7 +81,7 @@ func (o *securityOptions) check() error {
 		problems = append(problems, errors.New("--tls-client-optional needs --tls-client-ca"))
 	}
 	if _, err := auth.New(o.options()); err != nil {
-		problems = append(problems, fmt.Errorf("%s: %w", authKey, err))
+		problems = append(problems, fmt.Errorf("auth: %w", err))
 	}
 	return errors.Join(problems...)
 }
@@ -112,13 +109,13 @@ type security struct {
 func (o *securityOptions) open(log hclog.Logger, registry prometheus.Registerer) (*security, error) {
 	tokens, err := auth.New(o.options())
 	if err != nil {
-		return nil, usageError{fmt.Errorf("%s: %w", authKey, err)}
+		return nil, cli.Usage(fmt.Errorf("auth: %w", err))
 	}
 	s := &security{tokens: tokens}
 	var reloader *certs.Reloader
 	if o.files.Cert != "" {
 		if reloader, err = certs.New(o.files, log.Named("tls")); err != nil {
-			return nil, codedError{exitPrecondition, fmt.Errorf("--tls-cert: %w", err)}
+			return nil, cli.WithExit(cli.ExitPrecondition, fmt.Errorf("--tls-cert: %w", err))
 		}
 		s.tls = reloader.Config()
 		registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/client"
 	"tercet.dev/tercet/server/wire"
 )
@@ -22,7 +23,7 @@ func (a *app) authorityCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "authority",
 		Short: "Look at what signs the nodes' certificates, and replace it",
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet cluster authority show
 			tercet cluster authority show -o json | jq -r .fingerprint
 			tercet cluster authority rotate`),
@@ -70,18 +71,18 @@ Join tokens that were not used by then are of no use afterwards.`, `
 				if err := a.printAuthority(now); err != nil || !now.Rotating {
 					return err
 				}
-				return codedError{exitUnavailable, fmt.Errorf("not finished yet: it goes on when these members are ready: %s", strings.Join(now.WaitingFor, ", "))}
+				return cli.WithExit(cli.ExitUnavailable, fmt.Errorf("not finished yet: it goes on when these members are ready: %s", strings.Join(now.WaitingFor, ", ")))
 			}),
 	)
 	return cmd
 }
 
 func (a *app) printAuthority(now wire.NodeAuthority) error {
-	return a.print(now, func(w io.Writer) error {
+	return a.Print(now, func(w io.Writer) error {
 		rows := [][]string{{"fingerprint", now.Fingerprint}, {"expires", now.ExpiresAt.Format(time.RFC3339)}}
 		if now.Rotating {
 			rows = append(rows, []string{"being replaced", "waits for " + strings.Join(now.WaitingFor, ", ")})
 		}
-		return table(w, rows)
+		return cli.Table(w, rows)
 	})
 }

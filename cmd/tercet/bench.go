@@ -21,6 +21,7 @@ import (
 	"golang.org/x/term"
 
 	"tercet.dev/tercet/bench"
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/local"
 	"tercet.dev/tercet/internal/freeport"
 	"tercet.dev/tercet/internal/limits"
@@ -30,10 +31,10 @@ func (a *app) benchCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "bench",
 		Short:   "Measure a cluster and the disk under it",
-		GroupID: groupDiagnose,
+		GroupID: cli.GroupDiagnose,
 		Long: `Measures a cluster and the disk under it. Every figure comes with what the disk could do in the same
 minute and with the CPU time that others took meanwhile. docs/benchmarks.md says what each one means.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet bench publish --via leader --publishers 256 --size 1024
 			tercet bench publish --kill leader
 			tercet bench disk`),
@@ -65,7 +66,7 @@ func (o *benchCluster) register(cmd *cobra.Command) {
 
 func (o *benchCluster) check() error {
 	if o.durability != "in-sync" && o.durability != "all" {
-		return usageError{fmt.Errorf("--durability %q: want in-sync or all", o.durability)}
+		return cli.Usage(fmt.Errorf("--durability %q: want in-sync or all", o.durability))
 	}
 	return nil
 }
@@ -86,7 +87,7 @@ func (o *benchCluster) start(ctx context.Context, a *app, variant, binary string
 // discard removes the servers' data, or says where it is.
 func (o *benchCluster) discard(a *app, dir string) {
 	if o.keep {
-		fmt.Fprintf(a.err, "data and logs of the servers are in %s\n", dir)
+		fmt.Fprintf(a.Err, "data and logs of the servers are in %s\n", dir)
 		return
 	}
 	_ = os.RemoveAll(dir) // what cannot be removed stays in the temporary directory
@@ -121,7 +122,7 @@ func (o *benchCluster) startIn(ctx context.Context, dir, variant, binary string,
 		},
 	})
 	if err != nil {
-		return nil, nil, fromLocal(err)
+		return nil, nil, cli.FromLocal(err)
 	}
 	stop := func() {
 		cluster.Kill() // the data is of no more use
@@ -131,7 +132,7 @@ func (o *benchCluster) startIn(ctx context.Context, dir, variant, binary string,
 	defer cancel()
 	if _, err := cluster.WaitInSync(wait); err != nil {
 		stop()
-		return nil, nil, fromLocal(err)
+		return nil, nil, cli.FromLocal(err)
 	}
 	s := &bench.Subject{
 		Variant: variant, Dir: dir, Delay: o.delay,
@@ -155,15 +156,15 @@ func (o *benchCluster) startIn(ctx context.Context, dir, variant, binary string,
 
 // ended prefers the reason for which a context ended to the error that this led to.
 func ended(ctx context.Context, err error) error {
-	if err != nil && errors.Is(context.Cause(ctx), errInterrupted) {
-		return errInterrupted
+	if err != nil && errors.Is(context.Cause(ctx), cli.ErrInterrupted) {
+		return cli.ErrInterrupted
 	}
 	return err
 }
 
 // progress shows a line on a terminal that the next one overwrites, and nothing elsewhere.
 func (a *app) progress() func(published, acknowledged int64) {
-	f, ok := a.err.(*os.File)
+	f, ok := a.Err.(*os.File)
 	if !ok || !term.IsTerminal(int(f.Fd())) {
 		return nil
 	}
@@ -205,7 +206,7 @@ func (o *benchServer) open(node bench.Node, log hclog.Logger) (func(), error) {
 	}
 	endpoint, err := bench.Listen(o.listen, node)
 	if err != nil {
-		return nil, codedError{exitPrecondition, fmt.Errorf("--bench-listen: %w", err)}
+		return nil, cli.WithExit(cli.ExitPrecondition, fmt.Errorf("--bench-listen: %w", err))
 	}
 	log.Warn("--bench-listen: whoever can connect to this address can generate load and take profiles", "address", endpoint.Addr())
 	return func() { endpoint.Close() }, nil
@@ -223,12 +224,12 @@ func commandLine() string {
 // workloadFlags are the flags of what is published.
 type workloadFlags struct {
 	bench.Workload
-	size  byteSize
+	size  cli.ByteSize
 	sizes []string
 }
 
 func (o *workloadFlags) registerShape(cmd *cobra.Command, publishers, size, batch int) {
-	o.size = byteSize(size)
+	o.size = cli.ByteSize(size)
 	f := cmd.Flags()
 	f.IntVar(&o.Publishers, "publishers", publishers, "publishers, each with one request in flight")
 	f.Var(&o.size, "size", "size of a message's body")
@@ -239,14 +240,14 @@ func (o *workloadFlags) workload() (bench.Workload, error) {
 	w := o.Workload
 	w.Size = int(o.size)
 	for _, text := range o.sizes {
-		var size byteSize
+		var size cli.ByteSize
 		if err := size.Set(text); err != nil {
-			return w, usageError{fmt.Errorf("--mixed-sizes %w", err)}
+			return w, cli.Usage(fmt.Errorf("--mixed-sizes %w", err))
 		}
 		w.Sizes = append(w.Sizes, int(size))
 	}
 	if err := w.Validate(); err != nil {
-		return w, usageError{err}
+		return w, cli.Usage(err)
 	}
 	return w, nil
 }
@@ -281,7 +282,7 @@ counts from the moment it was due, so that a stall is charged to all messages it
 
 --kill publishes to all servers, kills, terminates or pauses one of them, reports the longest time without
 an acknowledgement by the others, and receives everything afterwards to prove that nothing was lost.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet bench publish --via leader --publishers 256 --size 1024
 			tercet bench publish --via leader --publishers 1 --emulate-sync 5ms
 			tercet bench publish --via leader --publishers 256 --baseline --pairs 4
@@ -292,7 +293,7 @@ an acknowledgement by the others, and receives everything afterwards to prove th
 			tercet bench publish --kill term-leader
 			tercet bench publish --server http://10.0.0.1:7300,http://10.0.0.2:7300`),
 		Args:        cobra.NoArgs,
-		Annotations: map[string]string{annotationCommandLine: "all"},
+		Annotations: map[string]string{cli.AnnotationCommandLine: "all"},
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if o.kill != "" {
 				return a.benchKill(cmd, o)
@@ -351,7 +352,7 @@ func (o *publishFlags) check() error {
 	problem(o.kill != "" && o.via != "http", "--kill publishes over HTTP: leave out --via %s", o.via)
 	problem(o.baseline && o.via != "leader", "--baseline has no HTTP interface: add --via leader")
 	if err := errors.Join(problems...); err != nil {
-		return usageError{err}
+		return cli.Usage(err)
 	}
 	return o.benchCluster.check()
 }
@@ -364,7 +365,7 @@ func (o *publishFlags) plan(a *app, w bench.Workload) bench.Plan {
 	if o.profile != "" {
 		p.During = func(ctx context.Context, s *bench.Subject, leader string) {
 			if err := profileAll(ctx, s, leader, o.profile, w.Duration); err != nil {
-				fmt.Fprintf(a.err, "profile: %v\n", err)
+				fmt.Fprintf(a.Err, "profile: %v\n", err)
 			}
 		}
 	}
@@ -452,7 +453,7 @@ func (a *app) benchPublish(ctx context.Context, o publishFlags) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := a.interruptible(ctx)
+	ctx, cancel := a.Interruptible(ctx)
 	defer cancel()
 	plan := o.plan(a, w)
 	if len(o.servers) > 0 {
@@ -465,7 +466,7 @@ func (a *app) benchPublish(ctx context.Context, o publishFlags) error {
 			return ended(ctx, err)
 		}
 		r.Command = commandLine()
-		return a.print(r, r.Text)
+		return a.Print(r, r.Text)
 	}
 	binary, err := os.Executable()
 	if err != nil {
@@ -489,7 +490,7 @@ func (a *app) benchPublish(ctx context.Context, o publishFlags) error {
 		if err != nil {
 			return err
 		}
-		return a.print(r, r.Text)
+		return a.Print(r, r.Text)
 	}
 	baseline, remove, err := findBaseline(ctx, o.baselineBinary)
 	if err != nil {
@@ -507,7 +508,7 @@ func (a *app) benchPublish(ctx context.Context, o publishFlags) error {
 		}
 		all.Pairs = append(all.Pairs, bench.Compare(pair[0], pair[1]))
 	}
-	return a.print(all, func(out io.Writer) error {
+	return a.Print(all, func(out io.Writer) error {
 		for _, r := range all.Runs {
 			if err := r.Text(out); err != nil {
 				return err
@@ -527,7 +528,7 @@ func foreignSubject(servers []string) (*bench.Subject, error) {
 	for _, text := range servers {
 		u, err := url.Parse(text)
 		if err != nil || u.Scheme != "http" || u.Host == "" || strings.Trim(u.Path, "/") != "" {
-			return nil, usageError{fmt.Errorf("--server %q: want http://HOST:PORT", text)}
+			return nil, cli.Usage(fmt.Errorf("--server %q: want http://HOST:PORT", text))
 		}
 		s.Nodes = append(s.Nodes, bench.SubjectNode{HTTP: u.Host})
 	}
@@ -551,7 +552,7 @@ func findBaseline(ctx context.Context, given string) (binary string, remove func
 		}
 		up := filepath.Dir(dir)
 		if up == dir {
-			return "", nil, usageError{errors.New("--baseline: no bench/baseline above the working directory; run it in the source tree or name a binary with --baseline-binary")}
+			return "", nil, cli.Usage(errors.New("--baseline: no bench/baseline above the working directory; run it in the source tree or name a binary with --baseline-binary"))
 		}
 		dir = up
 	}
@@ -580,7 +581,7 @@ func (a *app) benchKill(cmd *cobra.Command, o publishFlags) error {
 	}
 	d, err := bench.ParseDisruption(o.kill)
 	if err != nil {
-		return usageError{fmt.Errorf("--kill %w", err)}
+		return cli.Usage(fmt.Errorf("--kill %w", err))
 	}
 	given := cmd.Flags().Changed
 	if !given("duration") {
@@ -605,7 +606,7 @@ func (a *app) benchKill(cmd *cobra.Command, o publishFlags) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := a.interruptible(cmd.Context())
+	ctx, cancel := a.Interruptible(cmd.Context())
 	defer cancel()
 	s, stop, err := o.start(ctx, a, "tercet", binary, true)
 	if err != nil {
@@ -617,7 +618,7 @@ func (a *app) benchKill(cmd *cobra.Command, o publishFlags) error {
 		return ended(ctx, err)
 	}
 	r.Command, r.Version = commandLine(), version
-	if err := a.print(r, r.Text); err != nil {
+	if err := a.Print(r, r.Text); err != nil {
 		return err
 	}
 	if r.Balance.Lost > 0 || !r.Equal {
@@ -646,7 +647,7 @@ A server's log writes over prefilled blocks, direct where the file system allows
 in much less than its seek or flash program time has a cache; whether that survives a power failure cannot be
 measured from here. Below the table stands what the kernel knows about it: the disk, whether its cache forgets
 with the power and syncs flush it (write back) or not (write through), and whether it can write past it (FUA).`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet bench disk
 			tercet bench disk --dir /var/lib/tercet --duration 5s
 			tercet bench disk --size 4KiB,64KiB -o json`),
@@ -664,19 +665,19 @@ with the power and syncs flush it (write back) or not (write through), and wheth
 func (a *app) benchDisk(ctx context.Context, o diskFlags) error {
 	var sizes []int64
 	for _, text := range o.sizes {
-		var size byteSize
+		var size cli.ByteSize
 		if err := size.Set(text); err != nil {
-			return usageError{fmt.Errorf("--size %w", err)}
+			return cli.Usage(fmt.Errorf("--size %w", err))
 		}
 		if size < 1 || size > 64<<20 {
-			return usageError{fmt.Errorf("--size %s: want 1 byte to 64 MiB", text)}
+			return cli.Usage(fmt.Errorf("--size %s: want 1 byte to 64 MiB", text))
 		}
 		sizes = append(sizes, int64(size))
 	}
 	if o.dir == "" {
 		o.dir = os.TempDir()
 	}
-	ctx, cancel := a.interruptible(ctx)
+	ctx, cancel := a.Interruptible(ctx)
 	defer cancel()
 	modes := []bool{false}
 	if bench.DirectWorks(o.dir) {
@@ -705,7 +706,7 @@ func (a *app) benchDisk(ctx context.Context, o diskFlags) error {
 		Machine bench.Machine       `json:"machine"`
 		Probes  []bench.ProbeResult `json:"probes"`
 	}{commandLine(), o.dir, bench.ThisMachine(o.dir), results}
-	return a.print(report, func(w io.Writer) error {
+	return a.Print(report, func(w io.Writer) error {
 		return errors.Join(bench.ProbeTable(w, results), bench.DiskText(w, report.Machine.Disks, bench.QuickestSync(results)))
 	})
 }
@@ -714,7 +715,7 @@ func (a *app) benchDisk(ctx context.Context, o diskFlags) error {
 type campaignFlags struct {
 	benchCluster
 	workloadFlags
-	topicSize byteSize
+	topicSize cli.ByteSize
 	wait      time.Duration
 }
 
@@ -732,7 +733,7 @@ func (a *app) campaign(ctx context.Context, o *campaignFlags, restart bool, run 
 	if err != nil {
 		return err
 	}
-	ctx, cancel := a.interruptible(ctx)
+	ctx, cancel := a.Interruptible(ctx)
 	defer cancel()
 	s, stop, err := o.start(ctx, a, "tercet", binary, restart)
 	if err != nil {
@@ -740,7 +741,7 @@ func (a *app) campaign(ctx context.Context, o *campaignFlags, restart bool, run 
 	}
 	defer stop()
 	if err := bench.Fits(s.Dir, w, len(s.Nodes)); err != nil {
-		return codedError{exitPrecondition, err}
+		return cli.WithExit(cli.ExitPrecondition, err)
 	}
 	return ended(ctx, run(ctx, s, w))
 }
@@ -752,7 +753,7 @@ func (a *app) benchBacklogCommand() *cobra.Command {
 		Short: "Fill a topic, and report memory and restart time of the nodes",
 		Long: `Publishes a number of messages that nobody receives, reports the memory and disk space that each node
 takes, and then kills the nodes one after the other (SIGKILL) and reports how long each takes until it is ready.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet bench backlog
 			tercet bench backlog --messages 100000 --size 1KiB
 			tercet bench backlog --messages 10000000 --server-arg --memory=256MiB -o json`),
@@ -764,7 +765,7 @@ takes, and then kills the nodes one after the other (SIGKILL) and reports how lo
 					return err
 				}
 				r.Command, r.Version = commandLine(), version
-				return a.print(r, r.Text)
+				return a.Print(r, r.Text)
 			})
 		},
 	}
@@ -782,7 +783,7 @@ func (a *app) benchDrainedCommand() *cobra.Command {
 		Short: "Compare receives behind many acknowledged messages with receives from an empty topic",
 		Long: `Publishes a number of messages, has all of them received and acknowledged, and then times receives of
 single messages, in turn from that topic and from one that never had any.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet bench drained
 			tercet bench drained --messages 100000
 			tercet bench drained --messages 1000000 --consumers 64 -o json`),
@@ -794,7 +795,7 @@ single messages, in turn from that topic and from one that never had any.`,
 					return err
 				}
 				r.Command, r.Version = commandLine(), version
-				return a.print(r, r.Text)
+				return a.Print(r, r.Text)
 			})
 		},
 	}
@@ -814,7 +815,7 @@ func (a *app) benchExpiryCommand() *cobra.Command {
 		Short: "Publish much with a short retention, and report what stays on the disk",
 		Long: `Publishes a number of bytes with a retention of 60 s and reports the size of the data directories while
 it does, at the end, and when all messages have been expired for a while.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet bench expiry
 			tercet bench expiry --bytes 1GiB --wait 90s
 			tercet bench expiry --bytes 10GiB -o json`),
@@ -829,7 +830,7 @@ it does, at the end, and when all messages have been expired for a while.`,
 					return err
 				}
 				r.Command, r.Version = commandLine(), version
-				return a.print(r, r.Text)
+				return a.Print(r, r.Text)
 			})
 		},
 	}

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/bench"
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
 )
 
 func TestBenchUsage(t *testing.T) {
@@ -38,7 +39,7 @@ func TestBenchUsage(t *testing.T) {
 		"the retention must be 1m0s to": "bench backlog --retention 1s",
 	} {
 		code, out, stderr := invoke("", strings.Fields(line)...)
-		if code != exitUsage || out != "" || !strings.Contains(stderr, want) {
+		if code != cli.ExitUsage || out != "" || !strings.Contains(stderr, want) {
 			t.Errorf("%s: exit %d, stdout %q, stderr %q, want %q in it", line, code, out, stderr, want)
 		}
 	}
@@ -48,7 +49,7 @@ func TestBenchUsage(t *testing.T) {
 func TestBenchIgnoresTheEnvironment(t *testing.T) {
 	var out, stderr bytes.Buffer
 	a := newApp(strings.NewReader(""), &out, &stderr, nil)
-	a.getenv = func(name string) (string, bool) {
+	a.Getenv = func(name string) (string, bool) {
 		if name == "TERCET_SERVER" {
 			return "http://production:7300", true
 		}
@@ -56,7 +57,7 @@ func TestBenchIgnoresTheEnvironment(t *testing.T) {
 	}
 	// With --server set the complaint would be that there is nothing to kill.
 	code := a.run([]string{"bench", "publish", "--kill", "leader", "--publishers", "0"})
-	if code != exitUsage || !strings.Contains(stderr.String(), "neither publishers") {
+	if code != cli.ExitUsage || !strings.Contains(stderr.String(), "neither publishers") {
 		t.Errorf("exit %d, stderr %q", code, stderr.String())
 	}
 }
@@ -65,7 +66,7 @@ func TestBenchDisk(t *testing.T) {
 	dir := t.TempDir()
 	args := []string{"bench", "disk", "--dir", dir, "--size", "4KiB,5000", "--duration", "1ms"}
 	code, out, stderr := invoke("", append(args, "-o", "json")...)
-	if code != exitOK {
+	if code != cli.ExitOK {
 		t.Fatalf("exit %d, stderr %q", code, stderr)
 	}
 	var report struct{ Probes []bench.ProbeResult }
@@ -92,7 +93,7 @@ func TestBenchDisk(t *testing.T) {
 	}
 	code, out, stderr = invoke("", args...)
 	table, rest, _ := strings.Cut(out, "\n\n")
-	if lines := strings.Count(strings.TrimSpace(table), "\n"); code != exitOK || lines != 8*modes {
+	if lines := strings.Count(strings.TrimSpace(table), "\n"); code != cli.ExitOK || lines != 8*modes {
 		t.Errorf("exit %d, %d lines, stderr %q", code, lines, stderr)
 	}
 	if disks := bench.ThisMachine(dir).Disks; len(disks) > 0 && !strings.HasPrefix(rest, disks[0].Name) {
@@ -105,7 +106,7 @@ func TestBenchDisk(t *testing.T) {
 
 func TestFindBaseline(t *testing.T) {
 	t.Chdir(t.TempDir())
-	if _, _, err := findBaseline(t.Context(), ""); err == nil || exitCode(err) != exitUsage {
+	if _, _, err := findBaseline(t.Context(), ""); err == nil || cli.ExitCode(err) != cli.ExitUsage {
 		t.Errorf("outside the source tree: %v", err)
 	}
 	given := filepath.Join(t.TempDir(), "baseline")

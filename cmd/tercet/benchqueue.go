@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"tercet.dev/tercet/bench"
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -22,7 +23,7 @@ func (a *app) queueFigure(ctx context.Context, o *benchCluster, w bench.Workload
 	if err != nil {
 		return err
 	}
-	ctx, cancel := a.interruptible(ctx)
+	ctx, cancel := a.Interruptible(ctx)
 	defer cancel()
 	o.serverArgs = append([]string{"--push-allow=127.0.0.0/8"}, o.serverArgs...)
 	s, stop, err := o.start(ctx, a, "tercet", binary, false)
@@ -31,14 +32,14 @@ func (a *app) queueFigure(ctx context.Context, o *benchCluster, w bench.Workload
 	}
 	defer stop()
 	if err := bench.Fits(s.Dir, w, len(s.Nodes)); err != nil {
-		return codedError{exitPrecondition, err}
+		return cli.WithExit(cli.ExitPrecondition, err)
 	}
 	r, err := measure(ctx, s)
 	if err != nil {
 		return ended(ctx, err)
 	}
 	r.Command, r.Version = commandLine(), version
-	return a.print(r, r.Text)
+	return a.Print(r, r.Text)
 }
 
 func (a *app) benchPushCommand() *cobra.Command {
@@ -54,7 +55,7 @@ which gives the rate, and then at half of that, which gives the time from publis
 
 --kill pushes 500 messages a second instead, kills, terminates or pauses the leader, and reports the longest time
 without a push: until the next leader has taken over.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet bench push
 			tercet bench push --kill leader --duration 10s
 			tercet bench push --concurrency 16 --duration 30s
@@ -68,12 +69,12 @@ without a push: until the next leader has taken over.`,
 			}
 			for _, c := range concurrencies {
 				if c < 1 || c > 1024 {
-					return usageError{fmt.Errorf("--concurrency %d: want 1 to 1024", c)}
+					return cli.Usage(fmt.Errorf("--concurrency %d: want 1 to 1024", c))
 				}
 			}
 			d := bench.Disruption(kill)
 			if kill != "" && d != bench.KillLeader && d != bench.TermLeader && d != bench.PauseLeader {
-				return usageError{fmt.Errorf("--kill %q: want %s, %s or %s", kill, bench.KillLeader, bench.TermLeader, bench.PauseLeader)}
+				return cli.Usage(fmt.Errorf("--kill %q: want %s, %s or %s", kill, bench.KillLeader, bench.TermLeader, bench.PauseLeader))
 			}
 			return a.queueFigure(cmd.Context(), &o.benchCluster, w, func(ctx context.Context, s *bench.Subject) (*bench.QueueReport, error) {
 				if kill != "" {
@@ -104,7 +105,7 @@ func (a *app) benchKeysCommand() *cobra.Command {
 		Long: `Publishes over HTTP, without and with an idempotency key for each message, in turn in one run, and compares
 the rates: single messages, then batches of 100. --live messages with keys of their own are published before
 and stay known meanwhile.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet bench keys
 			tercet bench keys --live 10000000
 			tercet bench keys --duration 10s --pairs 3 -o json`),
@@ -116,7 +117,7 @@ and stay known meanwhile.`,
 				return err
 			}
 			if live < 0 || pairs < 1 {
-				return usageError{errors.New("--live must not be negative, and --pairs at least 1")}
+				return cli.Usage(errors.New("--live must not be negative, and --pairs at least 1"))
 			}
 			return a.queueFigure(cmd.Context(), &o.benchCluster, w, func(ctx context.Context, s *bench.Subject) (*bench.QueueReport, error) {
 				return bench.Keys(ctx, s, w, live, pairs, a.progress())
@@ -143,7 +144,7 @@ func (a *app) benchDelayedCommand() *cobra.Command {
 		Long: `Publishes messages that fall due evenly within a time, beginning 10 s after the last one was published, and
 reports how long after that moment consumers inside the leader's process have them, and what memory the
 nodes take.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet bench delayed
 			tercet bench delayed --messages 10000 --within 5s
 			tercet bench delayed --messages 1000000 --within 1m -o json`),
@@ -155,7 +156,7 @@ nodes take.`,
 				return err
 			}
 			if within < time.Second || w.Messages < 1 {
-				return usageError{errors.New("want --messages of at least 1 and --within of at least 1s")}
+				return cli.Usage(errors.New("want --messages of at least 1 and --within of at least 1s"))
 			}
 			return a.queueFigure(cmd.Context(), &o.benchCluster, w, func(ctx context.Context, s *bench.Subject) (*bench.QueueReport, error) {
 				return bench.Delayed(ctx, s, w, within, a.progress())
@@ -173,7 +174,7 @@ nodes take.`,
 
 func (a *app) benchLargeCommand() *cobra.Command {
 	var o campaignFlags
-	size := byteSize(100 << 20)
+	size := cli.ByteSize(100 << 20)
 	var rounds, atOnce int
 	cmd := &cobra.Command{
 		Use:   "large",
@@ -183,14 +184,14 @@ receiving take and what memory the nodes need for it.
 
 With --beside it publishes small messages at a given rate instead, first alone and then while so many clients
 send and receive large messages, and reports what that does to the latency of the small ones.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet bench large
 			tercet bench large --size 8MiB --rounds 20
 			tercet bench large --beside 10 --duration 30s -o json`),
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if size < 1 || int64(size) > limits.LargeMessageBytesMax || rounds < 1 || atOnce < 0 || atOnce > 100 {
-				return usageError{fmt.Errorf("want --size of 1 byte to %s, --rounds of at least 1, and --beside of 0 to 100", bench.FormatBytes(limits.LargeMessageBytesMax))}
+				return cli.Usage(fmt.Errorf("want --size of 1 byte to %s, --rounds of at least 1, and --beside of 0 to 100", bench.FormatBytes(limits.LargeMessageBytesMax)))
 			}
 			if atOnce == 0 {
 				w := bench.Workload{Publishers: 1, Messages: int64(rounds), Size: int(size)}

@@ -19,6 +19,7 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/term"
 
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/compat/gateway"
 	"tercet.dev/tercet/compat/gateway/bridge"
 )
@@ -63,7 +64,7 @@ func (a *app) bridgeCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "bridge",
 		Short:   "Keep a stream in step with a stream on another server",
-		GroupID: groupRun,
+		GroupID: cli.GroupRun,
 		Long: `Copies a stream from one server to another over the Valkey protocol, and follows it: from a real ElastiCache to a
 Tercet cluster, or the other way round. Entries keep their IDs. The place up to which the copy is complete is stored
 on the receiving side in the same transaction as the entries, so a bridge that was killed goes on exactly there.
@@ -71,13 +72,13 @@ Positions and pending entries of consumer groups, with the consumers that hold t
 seconds. Messages of the queue protocol stay messages on either side.
 
 One bridge copies in one direction.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet bridge --from rediss://app@master.orders.use1.cache.amazonaws.com:6379 --from-password-file secret --to localhost:6379 --stream orders
 			tercet bridge --from node1:6379,node2:6379,node3:6379 --to rediss://app@master.orders.use1.cache.amazonaws.com:6379 --to-password-file secret --stream orders
 			tercet bridge --from localhost:6380 --to localhost:6379 --stream orders --once
 			tercet bridge migrate --from rediss://app@master.orders.use1.cache.amazonaws.com:6379 --from-password-file secret --stream orders`),
 		Args:        cobra.NoArgs,
-		Annotations: map[string]string{annotationCommandLine: "all"},
+		Annotations: map[string]string{cli.AnnotationCommandLine: "all"},
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.bridge(cmd.Context(), &o, func(ctx context.Context, b *bridge.Bridge, _ *bridgeView) error {
 				return stopped(ctx, b.Run(ctx, !o.once))
@@ -93,11 +94,11 @@ One bridge copies in one direction.`,
 // bridge opens a bridge, shows its progress, and runs it.
 func (a *app) bridge(ctx context.Context, o *bridgeOptions, run func(context.Context, *bridge.Bridge, *bridgeView) error) error {
 	if o.from == "" || o.stream == "" {
-		return usageError{errors.New("--from and --stream are required")}
+		return cli.Usage(errors.New("--from and --stream are required"))
 	}
 	log, err := (&serverOptions{logFormat: o.logFormat, logLevel: o.logLevel}).logger(os.Stderr)
 	if err != nil {
-		return usageError{err}
+		return cli.Usage(err)
 	}
 	if err := o.sides(ctx); err != nil {
 		return err
@@ -119,9 +120,9 @@ func (a *app) bridge(ctx context.Context, o *bridgeOptions, run func(context.Con
 	})
 	switch {
 	case err != nil && gateway.Unreachable(err):
-		return codedError{exitUnavailable, err}
+		return cli.WithExit(cli.ExitUnavailable, err)
 	case err != nil:
-		return codedError{exitPrecondition, err}
+		return cli.WithExit(cli.ExitPrecondition, err)
 	}
 	defer b.Close()
 	return run(ctx, b, shown)
@@ -153,7 +154,7 @@ func (o *bridgeOptions) sides(ctx context.Context) (err error) {
 			o.upstreamSide = "to"
 		}
 	default:
-		return usageError{fmt.Errorf("--upstream-side %q: want from or to", o.upstreamSide)}
+		return cli.Usage(fmt.Errorf("--upstream-side %q: want from or to", o.upstreamSide))
 	}
 	if o.source, err = o.side(ctx, "from", o.from, o.fromPassword); err != nil {
 		return err
@@ -177,7 +178,7 @@ func (o *bridgeOptions) side(ctx context.Context, name, addr, passwordFile strin
 	}
 	if passwordFile != "" {
 		if addr, err = withPassword(addr, passwordFile); err != nil {
-			return t, usageError{fmt.Errorf("--%s-password-file: %w", name, err)}
+			return t, cli.Usage(fmt.Errorf("--%s-password-file: %w", name, err))
 		}
 	}
 	t, err = u.target(ctx, "--"+name, addr)
@@ -186,7 +187,7 @@ func (o *bridgeOptions) side(ctx context.Context, name, addr, passwordFile strin
 	}
 	pair, err := tls.LoadX509KeyPair(o.cert, o.key)
 	if err != nil {
-		return t, usageError{fmt.Errorf("--cert, --key: %w", err)}
+		return t, cli.Usage(fmt.Errorf("--cert, --key: %w", err))
 	}
 	t.TLS.Certificates = []tls.Certificate{pair}
 	return t, nil
@@ -231,7 +232,7 @@ type bridgeView struct {
 }
 
 func (a *app) newBridgeView(o *bridgeOptions) *bridgeView {
-	f, ok := a.err.(*os.File)
+	f, ok := a.Err.(*os.File)
 	v := &bridgeView{a: a, live: ok && term.IsTerminal(int(f.Fd())), registry: prometheus.NewRegistry()}
 	gauge := func(name, help string) prometheus.Gauge {
 		g := prometheus.NewGauge(prometheus.GaugeOpts{Name: name, Help: help, ConstLabels: prometheus.Labels{"stream": o.stream}})
@@ -248,7 +249,7 @@ func (a *app) newBridgeView(o *bridgeOptions) *bridgeView {
 
 func (v *bridgeView) serve(ctx context.Context, addr string) (func(), error) {
 	if err := checkAddress(addr, false, false); err != nil {
-		return nil, usageError{fmt.Errorf("--metrics: %w", err)}
+		return nil, cli.Usage(fmt.Errorf("--metrics: %w", err))
 	}
 	ls, err := listenAs(ctx, "--metrics", addr)
 	if err != nil {
@@ -301,11 +302,11 @@ func (v *bridgeView) show(p bridge.Progress) {
 		line += fmt.Sprintf("; the source trimmed %d before they were copied", p.Trimmed)
 	}
 	if v.live {
-		fmt.Fprintf(v.a.err, "\r\x1b[K%s", line)
+		fmt.Fprintf(v.a.Err, "\r\x1b[K%s", line)
 		v.drawn = true
 		return
 	}
-	v.a.note("%s", line)
+	v.a.Note("%s", line)
 }
 
 // end shows where it ended, and leaves the terminal on a line of its own.
@@ -314,7 +315,7 @@ func (v *bridgeView) end() {
 		v.show(*v.untold)
 	}
 	if v.drawn {
-		fmt.Fprintln(v.a.err)
+		fmt.Fprintln(v.a.Err)
 		v.drawn = false
 	}
 }
@@ -378,12 +379,12 @@ delayed ones: stop the gateways, too. A cluster's delayed messages, and dead let
 they are: with any of them it refuses, unless --partial is given.
 
 The way back is the same command with --from and --to exchanged: entries written since the switch are copied back.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet bridge migrate --from rediss://app@master.orders.use1.cache.amazonaws.com:6379 --from-password-file secret --stream orders
 			tercet bridge migrate --from localhost:6379 --to rediss://app@master.orders.use1.cache.amazonaws.com:6379 --to-password-file secret --stream orders
 			tercet bridge migrate --from localhost:6380 --to localhost:6379 --stream orders --verify-only -o json`),
 		Args:        cobra.NoArgs,
-		Annotations: map[string]string{annotationCommandLine: "all"},
+		Annotations: map[string]string{cli.AnnotationCommandLine: "all"},
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.bridge(cmd.Context(), &o, func(ctx context.Context, b *bridge.Bridge, shown *bridgeView) error {
 				if verifyOnly {
@@ -395,10 +396,10 @@ The way back is the same command with --from and --to exchanged: entries written
 					return early(ctx, err)
 				}
 				if len(left) > 0 && !o.partial {
-					return codedError{exitPrecondition, fmt.Errorf("the source has what is not carried along as it is: %s; settle that first, or go on all the same (--partial)",
-						strings.Join(left, "; "))}
+					return cli.WithExit(cli.ExitPrecondition, fmt.Errorf("the source has what is not carried along as it is: %s; settle that first, or go on all the same (--partial)",
+						strings.Join(left, "; ")))
 				}
-				a.note("back-filling %s", o.stream)
+				a.Note("back-filling %s", o.stream)
 				if err := b.Run(ctx, false); err != nil {
 					return early(ctx, err)
 				}
@@ -407,15 +408,15 @@ The way back is the same command with --from and --to exchanged: entries written
 				if err != nil {
 					return early(ctx, err)
 				}
-				a.note("The copy is complete and follows the source. To switch: stop the clients of %s, producers and consumers; then press Ctrl-C.", o.source)
-				a.note("What is left is copied and compared then, in the time that a few entries take, and you start the clients at %s.", o.receiving)
+				a.Note("The copy is complete and follows the source. To switch: stop the clients of %s, producers and consumers; then press Ctrl-C.", o.source)
+				a.Note("What is left is copied and compared then, in the time that a few entries take, and you start the clients at %s.", o.receiving)
 				if err := b.Run(ctx, true); stopped(ctx, err) != nil {
 					return err
 				}
 				rest, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Minute)
 				defer cancel()
 				shown.end()
-				a.note("copying what is left")
+				a.Note("copying what is left")
 				if err := b.Run(rest, false); err != nil {
 					return err
 				}
@@ -426,7 +427,7 @@ The way back is the same command with --from and --to exchanged: entries written
 				if err := a.finish(rest, b, &o); err != nil {
 					return err
 				}
-				a.note("Done: start the clients at %s. The way back: the same command with --from and --to exchanged.", o.receiving)
+				a.Note("Done: start the clients at %s. The way back: the same command with --from and --to exchanged.", o.receiving)
 				return nil
 			})
 		},
@@ -443,19 +444,19 @@ func (a *app) finish(ctx context.Context, b *bridge.Bridge, o *bridgeOptions) er
 		return err
 	}
 	if newer != "" {
-		return codedError{exitPrecondition, fmt.Errorf("somebody still writes to %s at %s: entry %s came after the last one that was copied. "+
-			"Stop the clients there, and run the same command again", o.stream, o.source, newer)}
+		return cli.WithExit(cli.ExitPrecondition, fmt.Errorf("somebody still writes to %s at %s: entry %s came after the last one that was copied. "+
+			"Stop the clients there, and run the same command again", o.stream, o.source, newer))
 	}
 	moved, err := b.MoveDelayed(ctx)
 	if err != nil {
 		return err
 	}
 	if moved > 0 {
-		a.note("%d delayed messages were moved", moved)
+		a.Note("%d delayed messages were moved", moved)
 	}
 	left, err := b.Left(ctx)
 	for _, what := range left {
-		a.note("Not carried along as it was: %s.", what)
+		a.Note("Not carried along as it was: %s.", what)
 	}
 	return err
 }
@@ -466,7 +467,7 @@ func (a *app) compare(ctx context.Context, b *bridge.Bridge, o *bridgeOptions, s
 	c, err := b.Verify(ctx, since, func(n int64) {
 		if time.Now().After(next) {
 			next = time.Now().Add(2 * time.Second)
-			a.note("compared %d entries", n)
+			a.Note("compared %d entries", n)
 		}
 	})
 	if err != nil {
@@ -476,7 +477,7 @@ func (a *app) compare(ctx context.Context, b *bridge.Bridge, o *bridgeOptions, s
 		Stream: o.stream, Position: c.Position, Source: c.Source, Copy: c.Copy, Missing: c.Missing, Foreign: c.Foreign,
 		Different: c.Different, Deleted: c.Deleted, Trimmed: c.Trimmed, First: c.FirstDifference, Checksum: fmt.Sprintf("%016x", c.Sum), Equal: c.Equal(),
 	}
-	if err = a.print(m, m.text); err == nil {
+	if err = a.Print(m, m.text); err == nil {
 		err = obstacle(c, o.partial)
 	}
 	return c, err
@@ -486,14 +487,14 @@ func (a *app) compare(ctx context.Context, b *bridge.Bridge, o *bridgeOptions, s
 func obstacle(c bridge.Comparison, partial bool) error {
 	switch {
 	case c.Missing > 0 || c.Different > 0:
-		return codedError{exitPrecondition, errors.New("the copy is not the source: copy into another stream (--copy NAME), or delete the copy first")}
+		return cli.WithExit(cli.ExitPrecondition, errors.New("the copy is not the source: copy into another stream (--copy NAME), or delete the copy first"))
 	case partial:
 	case c.Foreign > 0:
-		return codedError{exitPrecondition, fmt.Errorf("the copy has %d entries that the source has not: the source lost them in a failover, or somebody else wrote them. "+
-			"Go on with them (--partial), copy into another stream (--copy NAME), or delete the copy first", c.Foreign)}
+		return cli.WithExit(cli.ExitPrecondition, fmt.Errorf("the copy has %d entries that the source has not: the source lost them in a failover, or somebody else wrote them. "+
+			"Go on with them (--partial), copy into another stream (--copy NAME), or delete the copy first", c.Foreign))
 	case c.Trimmed > 0:
-		return codedError{exitPrecondition, fmt.Errorf("the source trimmed %d entries before they were copied, and nobody has them any more: go on without them (--partial). "+
-			"A higher MAXLEN at the source's producers keeps the next ones long enough", c.Trimmed)}
+		return cli.WithExit(cli.ExitPrecondition, fmt.Errorf("the source trimmed %d entries before they were copied, and nobody has them any more: go on without them (--partial). "+
+			"A higher MAXLEN at the source's producers keeps the next ones long enough", c.Trimmed))
 	}
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/compat/gateway"
 	"tercet.dev/tercet/compat/gateway/bridge"
 	"tercet.dev/tercet/internal/freeport"
@@ -19,7 +20,7 @@ import (
 // Where progress goes to a file it is shown now and then, and at the end in any case: the last line is where it ended.
 func TestBridgeProgressEnds(t *testing.T) {
 	var shown bytes.Buffer
-	v := (&app{out: io.Discard, err: &shown}).newBridgeView(&bridgeOptions{stream: "orders"})
+	v := newApp(nil, io.Discard, &shown, nil).newBridgeView(&bridgeOptions{stream: "orders"})
 	for n := int64(1); n <= 3; n++ {
 		v.tell(bridge.Progress{Copied: n, Total: 3, Lag: 3 - n, Following: n == 3, Position: "5-0"})
 	}
@@ -34,7 +35,7 @@ func TestBridgeProgressEnds(t *testing.T) {
 
 // The metrics are served under the names that docs/from-elasticache.md has.
 func TestBridgeMetrics(t *testing.T) {
-	v := (&app{out: io.Discard, err: io.Discard}).newBridgeView(&bridgeOptions{stream: "orders"})
+	v := newApp(nil, io.Discard, io.Discard, nil).newBridgeView(&bridgeOptions{stream: "orders"})
 	port, err := freeport.Choose(1)
 	if err != nil {
 		t.Fatal(err)
@@ -146,7 +147,7 @@ func TestBridgeSides(t *testing.T) {
 		"--cert, --key":                   {"--from", "rediss://a:1", "--cert", secret, "--key", secret},
 	} {
 		code, _, stderr := invoke("", append([]string{"bridge", "--from", "a:1", "--stream", "s"}, args...)...)
-		if code != exitUsage || !strings.Contains(stderr, want) {
+		if code != cli.ExitUsage || !strings.Contains(stderr, want) {
 			t.Errorf("%q: exit %d, %q, want %q", args, code, stderr, want)
 		}
 	}

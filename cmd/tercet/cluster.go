@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/client"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
@@ -21,8 +22,8 @@ func (a *app) clusterCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "cluster",
 		Short:   "Look at the cluster and change its members",
-		GroupID: groupCluster,
-		Example: examples(`
+		GroupID: cli.GroupCluster,
+		Example: cli.Examples(`
 			tercet cluster status
 			tercet cluster replace n2
 			tercet cluster transfer n3`),
@@ -66,17 +67,17 @@ The others serve on meanwhile and send it a snapshot.`, `
 }
 
 func (a *app) clusterStatusCommand() *cobra.Command {
-	var c connection
+	var c cli.Connection
 	cmd := &cobra.Command{
 		Use:   "status",
 		Short: "Show members, leader, and the zones that are in sync",
 		Long:  `Shows the cluster as the node sees it that is asked. How far each node's log is, the leader alone knows of all.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet cluster status
 			tercet cluster status --server http://127.0.0.1:7302
 			tercet cluster status -o json | jq -r .leader`),
 		Args: cobra.NoArgs,
-		RunE: a.withClient(&c, func(ctx context.Context, cl *client.Client, _ []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, _ []string) error {
 			s, err := cl.Cluster(ctx)
 			if err != nil {
 				return err
@@ -84,13 +85,13 @@ func (a *app) clusterStatusCommand() *cobra.Command {
 			return a.printCluster(s)
 		}),
 	}
-	c.register(cmd)
+	c.Register(cmd)
 	return cmd
 }
 
 // printCluster prints the cluster document.
 func (a *app) printCluster(s wire.Cluster) error {
-	return a.print(s, func(w io.Writer) error {
+	return a.Print(s, func(w io.Writer) error {
 		leader := s.Leader
 		if leader == "" {
 			leader = "none"
@@ -106,69 +107,51 @@ func (a *app) printCluster(s wire.Cluster) error {
 				inSync = "yes"
 			}
 			rows = append(rows, []string{
-				n.ID, n.Zone, n.Role, inSync, orUnknown(n.MatchIndex != 0, strconv.FormatUint(n.MatchIndex, 10)),
-				orUnknown(n.HTTP != "", n.HTTP), n.Peer, orUnknown(n.DiskFree != 0, sizeText(n.DiskFree)),
+				n.ID, n.Zone, n.Role, inSync, cli.OrUnknown(n.MatchIndex != 0, strconv.FormatUint(n.MatchIndex, 10)),
+				cli.OrUnknown(n.HTTP != "", n.HTTP), n.Peer, cli.OrUnknown(n.DiskFree != 0, cli.SizeText(n.DiskFree)),
 			})
 		}
-		return table(w, rows)
+		return cli.Table(w, rows)
 	})
-}
-
-func orUnknown(known bool, text string) string {
-	if !known {
-		return "-"
-	}
-	return text
-}
-
-// sizeText writes a size for people.
-func sizeText(n int64) string {
-	switch {
-	case n >= 1<<30:
-		return fmt.Sprintf("%.1f GiB", float64(n)/(1<<30))
-	case n >= 1<<20:
-		return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20))
-	}
-	return fmt.Sprintf("%d B", n)
 }
 
 // memberCommand is a command that changes the membership of one node and prints the cluster as it then is. joins says that
 // the node is to become a member, which takes it a moment.
 func (a *app) memberCommand(use, short, long, example string, joins bool, change func(*client.Client, context.Context, string) (wire.Cluster, error)) *cobra.Command {
-	var c connection
+	var c cli.Connection
 	cmd := &cobra.Command{
 		Use:     use,
 		Short:   short,
 		Long:    long,
-		Example: examples(example),
+		Example: cli.Examples(example),
 		Args:    cobra.ExactArgs(1),
-		RunE: a.withClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
 			s, err := change(cl, ctx, args[0])
 			if err != nil {
 				return err
 			}
 			if member := func(n wire.ClusterNode) bool { return n.ID == args[0] }; joins && !slices.ContainsFunc(s.Nodes, member) {
-				a.note("%s is let in once it asks, with an empty data directory; tercet cluster status shows it then", args[0])
+				a.Note("%s is let in once it asks, with an empty data directory; tercet cluster status shows it then", args[0])
 			}
 			return a.printCluster(s)
 		}),
 	}
-	c.register(cmd)
+	c.Register(cmd)
 	return cmd
 }
 
 func (a *app) clusterTransferCommand() *cobra.Command {
-	var c connection
+	var c cli.Connection
 	cmd := &cobra.Command{
 		Use:   "transfer [NODE]",
 		Short: "Hand leadership to another node",
 		Long:  `Hands leadership to NODE, or to the most advanced of the others.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet cluster transfer
 			tercet cluster transfer n3
 			tercet cluster transfer n3 -o json | jq -r .leader`),
 		Args: cobra.MaximumNArgs(1),
-		RunE: a.withClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
 			to := ""
 			if len(args) > 0 {
 				to = args[0]
@@ -180,24 +163,24 @@ func (a *app) clusterTransferCommand() *cobra.Command {
 			return a.printCluster(s)
 		}),
 	}
-	c.register(cmd)
+	c.Register(cmd)
 	return cmd
 }
 
 func (a *app) clusterFinalizeCommand() *cobra.Command {
-	var c connection
+	var c cli.Connection
 	cmd := &cobra.Command{
 		Use:   "finalize",
 		Short: "Put what a newer release can do into use",
 		Long: `Raises the cluster's feature level to what every member's release knows, after all nodes were upgraded.
 Until then nothing is written that the older release does not understand, and the upgrade can be taken
 back; afterwards nodes of the older release are refused. While a member is away nothing is changed.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet cluster finalize
 			tercet cluster finalize --server http://127.0.0.1:7302
 			tercet cluster finalize -o json | jq .featureLevel`),
 		Args: cobra.NoArgs,
-		RunE: a.withClient(&c, func(ctx context.Context, cl *client.Client, _ []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, _ []string) error {
 			s, err := cl.Finalize(ctx)
 			if err != nil {
 				return err
@@ -205,7 +188,7 @@ back; afterwards nodes of the older release are refused. While a member is away 
 			return a.printCluster(s)
 		}),
 	}
-	c.register(cmd)
+	c.Register(cmd)
 	return cmd
 }
 
@@ -234,20 +217,20 @@ acknowledged while this node's zone was in sync is there. The nodes of the old c
 ones with --join and admit them with 'tercet cluster add'.
 
 Without --force it only says what would happen.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet cluster recover --data /var/lib/tercet
 			tercet cluster recover --data /var/lib/tercet --force
 			tercet cluster recover --data /var/lib/tercet --force -o json`),
 		Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			if data == "" {
-				return usageError{errors.New("--data is required")}
+				return cli.Usage(errors.New("--data is required"))
 			}
 			report, err := raft.Recover(data, force)
 			if err != nil {
 				var refusal *raft.StartError
 				if errors.As(err, &refusal) {
-					return codedError{exitPrecondition, err}
+					return cli.WithExit(cli.ExitPrecondition, err)
 				}
 				return err
 			}
@@ -269,11 +252,11 @@ func (a *app) printRecovery(r raft.RecoverReport, done bool) error {
 	if !r.At.IsZero() {
 		doc.LastAt = r.At.UTC().Format(time.RFC3339Nano)
 	}
-	if err := a.print(doc, func(w io.Writer) error {
+	if err := a.Print(doc, func(w io.Writer) error {
 		fmt.Fprintf(w, "node       %s\n", doc.Node)
 		fmt.Fprintf(w, "committed  up to log entry %d for certain\n", doc.Committed)
-		fmt.Fprintf(w, "kept       up to log entry %d, appended %s\n", doc.Last, orUnknown(doc.LastAt != "", doc.LastAt))
-		fmt.Fprintf(w, "members    that are no longer part of the cluster: %s\n", orUnknown(len(doc.Lost) > 0, strings.Join(doc.Lost, ", ")))
+		fmt.Fprintf(w, "kept       up to log entry %d, appended %s\n", doc.Last, cli.OrUnknown(doc.LastAt != "", doc.LastAt))
+		fmt.Fprintf(w, "members    that are no longer part of the cluster: %s\n", cli.OrUnknown(len(doc.Lost) > 0, strings.Join(doc.Lost, ", ")))
 		fmt.Fprintf(w, "may be lost: publishes that were acknowledged with fewer zones after this node had left the in-sync set\n")
 		_, err := fmt.Fprintf(w, "may come again: messages that consumers acknowledged shortly before the other zones were lost\n")
 		return err
@@ -281,8 +264,8 @@ func (a *app) printRecovery(r raft.RecoverReport, done bool) error {
 		return err
 	}
 	if !done {
-		return codedError{exitPrecondition, errors.New("nothing was changed; add --force to do it")}
+		return cli.WithExit(cli.ExitPrecondition, errors.New("nothing was changed; add --force to do it"))
 	}
-	a.note("the node is a cluster of its own now, %s; start it as before, without --peers or --join", doc.ClusterID)
+	a.Note("the node is a cluster of its own now, %s; start it as before, without --peers or --join", doc.ClusterID)
 	return nil
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/local"
 )
 
@@ -44,20 +45,20 @@ func (a *app) devCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "dev",
 		Short:   "Run three nodes on this machine",
-		GroupID: groupRun,
+		GroupID: cli.GroupRun,
 		Long: `Runs a cluster of three nodes on this machine, one child process per zone a, b and c, on 127.0.0.1
 and ::1. Says when all zones are in sync, starts a node again 2 seconds after it died, and stops all of
 them on Ctrl-C. The data stays; the next run goes on with it, and shows TERCET_TOKEN if the cluster has tokens.
 
 With --app, messages are pushed to an application on this machine: each function that the vercel.json gives a
 queue trigger gets the messages of its topic, at the route that Next.js or Vercel serve it under.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet dev
 			tercet dev --app http://localhost:3000 --vercel-json ./vercel.json
 			tercet dev --data /tmp/second --http-port 7311 --peer-port 7411
 			tercet dev -o json | jq -r '.nodes[].http'`),
 		Args:        cobra.NoArgs,
-		Annotations: map[string]string{annotationNode: "all"},
+		Annotations: map[string]string{cli.AnnotationNode: "all"},
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.dev(cmd.Context(), o)
 		},
@@ -100,24 +101,24 @@ type devNode struct {
 func (a *app) dev(ctx context.Context, o devOptions) error {
 	for flag, port := range map[string]int{"--http-port": o.httpPort, "--peer-port": o.peerPort} {
 		if port < 1 || port > 65533 {
-			return usageError{fmt.Errorf("%s %d: want a port from 1 to 65533", flag, port)}
+			return cli.Usage(fmt.Errorf("%s %d: want a port from 1 to 65533", flag, port))
 		}
 	}
 	if o.valkeyPort < 0 || o.valkeyPort > 65533 {
-		return usageError{fmt.Errorf("--valkey-port %d: want a port from 1 to 65533, or 0 for none", o.valkeyPort)}
+		return cli.Usage(fmt.Errorf("--valkey-port %d: want a port from 1 to 65533, or 0 for none", o.valkeyPort))
 	}
 	if o.valkeyMode != "standalone" && o.valkeyMode != "cluster" {
-		return usageError{fmt.Errorf("--valkey-mode %q: want standalone or cluster", o.valkeyMode)}
+		return cli.Usage(fmt.Errorf("--valkey-mode %q: want standalone or cluster", o.valkeyMode))
 	}
 	if o.durability != "in-sync" && o.durability != "all" {
-		return usageError{fmt.Errorf("--durability %q: want in-sync or all", o.durability)}
+		return cli.Usage(fmt.Errorf("--durability %q: want in-sync or all", o.durability))
 	}
 	binary, err := os.Executable()
 	if err != nil {
 		return err
 	}
 	if err := o.checkApp(); err != nil {
-		return usageError{err}
+		return cli.Usage(err)
 	}
 	args := []string{"--durability", o.durability, "--valkey-mode", o.valkeyMode, "--flush-allowed", "--push-allow", "127.0.0.0/8,::1/128"}
 	var env []string
@@ -129,7 +130,7 @@ func (a *app) dev(ctx context.Context, o devOptions) error {
 	if o.virtualClock {
 		args = append(args, "--virtual-clock")
 	}
-	token, err := new(connection).token(a.getenv)
+	token, err := new(cli.Connection).Token(a.Getenv)
 	if err != nil {
 		return err
 	}
@@ -138,10 +139,10 @@ func (a *app) dev(ctx context.Context, o devOptions) error {
 		Args:   func(int) []string { return args },
 		Env:    env,
 		Token:  token,
-		Notice: func(line string) { a.note("%s", line) },
+		Notice: func(line string) { a.Note("%s", line) },
 	})
 	if err != nil {
-		return fromLocal(err)
+		return cli.FromLocal(err)
 	}
 	defer cluster.Stop()
 
@@ -154,7 +155,7 @@ func (a *app) dev(ctx context.Context, o devOptions) error {
 	go func() {
 		s, err := cluster.WaitInSync(ctx)
 		if errors.Is(err, local.ErrToken) {
-			a.note("the nodes are ready at %s and the next two ports; %v: set TERCET_TOKEN for more", cluster.Nodes[0].HTTP, err)
+			a.Note("the nodes are ready at %s and the next two ports; %v: set TERCET_TOKEN for more", cluster.Nodes[0].HTTP, err)
 			err = nil
 		} else if err == nil {
 			err = a.printDev(cluster, o, s)
@@ -167,7 +168,7 @@ func (a *app) dev(ctx context.Context, o devOptions) error {
 		select {
 		case err := <-ready:
 			if err != nil {
-				return fromLocal(err)
+				return cli.FromLocal(err)
 			}
 			ready = nil
 			slow.Stop()
@@ -175,11 +176,11 @@ func (a *app) dev(ctx context.Context, o devOptions) error {
 				following.Go(func() { a.followVercel(ctx, cluster, o, token) })
 			}
 		case err := <-cluster.Failed():
-			return fromLocal(err)
+			return cli.FromLocal(err)
 		case <-slow.C:
-			a.note("still waiting for all zones to come in sync; the logs are in %s", o.data)
-		case <-a.signals:
-			a.note("stopping; press Ctrl-C again to kill the nodes")
+			a.Note("still waiting for all zones to come in sync; the logs are in %s", o.data)
+		case <-a.Signals:
+			a.Note("stopping; press Ctrl-C again to kill the nodes")
 			cancel()
 			following.Wait()
 			return a.stopDev(cluster)
@@ -193,26 +194,13 @@ func (a *app) stopDev(cluster *local.Cluster) error {
 	go func() { cluster.Stop(); close(stopped) }()
 	select {
 	case <-stopped:
-		a.note("stopped")
+		a.Note("stopped")
 		return nil
-	case <-a.signals:
+	case <-a.Signals:
 		cluster.Kill()
 		<-stopped
 		return errors.New("killed; nothing is lost by that")
 	}
-}
-
-// fromLocal gives an error of the local cluster its exit code.
-func fromLocal(err error) error {
-	var port *local.PortError
-	if errors.As(err, &port) {
-		return codedError{exitPrecondition, err}
-	}
-	var exit *local.ExitError
-	if errors.As(err, &exit) && exit.Code > 0 {
-		return codedError{exit.Code, err}
-	}
-	return err
 }
 
 func (a *app) printDev(cluster *local.Cluster, o devOptions, s local.Status) error {
@@ -225,12 +213,12 @@ func (a *app) printDev(cluster *local.Cluster, o devOptions, s local.Status) err
 			leaderPid = pids[i]
 		}
 	}
-	return a.print(doc, func(w io.Writer) error {
+	return a.Print(doc, func(w io.Writer) error {
 		rows := [][]string{{"NODE", "ZONE", "PID", "HTTP", "PEER", "VALKEY", "LOG"}}
 		for _, n := range doc.Nodes {
 			rows = append(rows, []string{n.ID, n.Zone, strconv.Itoa(n.Pid), n.HTTP, n.Peer, n.Valkey, n.Log})
 		}
-		if err := table(w, rows); err != nil {
+		if err := cli.Table(w, rows); err != nil {
 			return err
 		}
 		self, servers := os.Args[0], ""

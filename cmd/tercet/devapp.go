@@ -8,6 +8,7 @@ import (
 	"os"
 	"time"
 
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/local"
 	"tercet.dev/tercet/internal/client"
 )
@@ -46,7 +47,7 @@ func (a *app) followVercel(ctx context.Context, cluster *local.Cluster, o devOpt
 	}
 	cl, err := client.New(client.Options{Servers: servers, Token: token, UserAgent: "tercet/" + version})
 	if err != nil {
-		a.note("--app: %v", err)
+		a.Note("--app: %v", err)
 		return
 	}
 	defer cl.Close()
@@ -56,14 +57,14 @@ func (a *app) followVercel(ctx context.Context, cluster *local.Cluster, o devOpt
 		if data, err := os.ReadFile(o.vercelJSON); err == nil && string(data) != applied && string(data) != failed {
 			if err := a.applyVercel(ctx, cl, o); err == nil {
 				applied, failed = string(data), ""
-			} else if code := exitCode(err); ctx.Err() == nil && (code == exitUnavailable || code == exitOutcomeUnknown) {
-				a.note("%v; trying again", err)
+			} else if code := cli.ExitCode(err); ctx.Err() == nil && (code == cli.ExitUnavailable || code == cli.ExitOutcomeUnknown) {
+				a.Note("%v; trying again", err)
 			} else if ctx.Err() == nil {
 				failed = string(data)
-				a.note("%v; the subscriptions stay as they are until the file changes", err)
+				a.Note("%v; the subscriptions stay as they are until the file changes", err)
 			}
 		}
-		if !pause(ctx, vercelEvery) {
+		if !cli.Pause(ctx, vercelEvery) {
 			return
 		}
 	}
@@ -71,22 +72,22 @@ func (a *app) followVercel(ctx context.Context, cluster *local.Cluster, o devOpt
 
 // applyVercel makes the subscriptions what the vercel.json says now.
 func (a *app) applyVercel(ctx context.Context, cl *client.Client, o devOptions) error {
-	subs, err := readVercel(o.vercelJSON, o.app, o.deployment, devSource, a.note)
+	subs, err := readVercel(o.vercelJSON, o.app, o.deployment, devSource, a.Note)
 	if err != nil {
 		return err
 	}
 	if len(subs) == 0 {
-		a.note("%s has no queue triggers", o.vercelJSON)
+		a.Note("%s has no queue triggers", o.vercelJSON)
 	}
 	return applySubscriptions(ctx, cl, devSource, subs, true, false, func(s applied) error {
 		switch s.Change {
 		case "created", "changed":
-			a.note("pushing %s to %s, as group %s", s.Topic, s.URL, s.ConsumerGroup)
+			a.Note("pushing %s to %s, as group %s", s.Topic, s.URL, s.ConsumerGroup)
 		case "deleted":
-			a.note("no longer pushing %s to %s", s.Topic, s.URL)
+			a.Note("no longer pushing %s to %s", s.Topic, s.URL)
 		case "unchanged":
 			if ctx.Err() == nil {
-				a.note("pushing %s to %s, as group %s, as before", s.Topic, s.URL, s.ConsumerGroup)
+				a.Note("pushing %s to %s, as group %s, as before", s.Topic, s.URL, s.ConsumerGroup)
 			}
 		}
 		return nil

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"tercet.dev/tercet/bench"
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/freeport"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
@@ -26,7 +27,7 @@ type durabilityFlags struct {
 	workloadFlags
 	faults []string
 	every  time.Duration
-	volume byteSize
+	volume cli.ByteSize
 }
 
 func (a *app) benchDurabilityCommand() *cobra.Command {
@@ -41,7 +42,7 @@ accounts for every acknowledged message: through the healed cluster, and in each
 
 Losses of power need root, loop devices and mkfs.ext4, because each server gets a file system of its own;
 --faults kill,pause goes without.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			sudo tercet bench durability
 			tercet bench durability --faults kill,pause --duration 10m
 			sudo tercet bench durability --faults power --every 5s --seed 7 -o json`),
@@ -66,7 +67,7 @@ func (a *app) benchDurability(ctx context.Context, o durabilityFlags) error {
 	}
 	kinds, err := bench.ParseFaults(o.faults)
 	if err != nil {
-		return usageError{fmt.Errorf("--faults %w", err)}
+		return cli.Usage(fmt.Errorf("--faults %w", err))
 	}
 	o.Topic, o.Retention, o.Stamped, o.Warmup = "bench", limits.RetentionDefault, true, time.Second
 	w, err := o.workload()
@@ -77,7 +78,7 @@ func (a *app) benchDurability(ctx context.Context, o durabilityFlags) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := a.interruptible(ctx)
+	ctx, cancel := a.Interruptible(ctx)
 	defer cancel()
 	dir, err := os.MkdirTemp(o.dir, "tercet-bench-")
 	if err != nil {
@@ -85,7 +86,7 @@ func (a *app) benchDurability(ctx context.Context, o durabilityFlags) error {
 	}
 	volumes, unmount, err := o.volumes(ctx, dir, kinds)
 	if err != nil {
-		return codedError{exitPrecondition, errors.Join(fmt.Errorf("%w; --faults kill,pause goes without", err), os.RemoveAll(dir))}
+		return cli.WithExit(cli.ExitPrecondition, errors.Join(fmt.Errorf("%w; --faults kill,pause goes without", err), os.RemoveAll(dir)))
 	}
 	before := func(i int) {
 		if v := volumes[fmt.Sprintf("n%d", i+1)]; v != nil {
@@ -101,13 +102,13 @@ func (a *app) benchDurability(ctx context.Context, o durabilityFlags) error {
 	defer func() {
 		stop()
 		if err := unmount(); err != nil {
-			fmt.Fprintf(a.err, "%v\n", err)
+			fmt.Fprintf(a.Err, "%v\n", err)
 		}
 		o.discard(a, dir)
 	}()
 	r, err := bench.Durability(ctx, s, bench.DurabilityPlan{
 		Workload: w, Faults: kinds, Every: o.every, Seed: o.Seed, Volumes: volumes, Progress: a.progress(),
-		Notice: func(line string) { fmt.Fprintln(a.err, line) },
+		Notice: func(line string) { fmt.Fprintln(a.Err, line) },
 		Alone: func(ctx context.Context, node string) (*bench.Subject, func(), error) {
 			stop()
 			return startAlone(ctx, binary, filepath.Join(dir, node), node)
@@ -117,7 +118,7 @@ func (a *app) benchDurability(ctx context.Context, o durabilityFlags) error {
 		return ended(ctx, err)
 	}
 	r.Command, r.Version = commandLine(), version
-	if printed := a.print(r, r.Text); printed != nil || err != nil {
+	if printed := a.Print(r, r.Text); printed != nil || err != nil {
 		return errors.Join(printed, ended(ctx, err))
 	}
 	if lost := r.Lost(); lost > 0 || !r.Equal {

@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/client"
 	"tercet.dev/tercet/internal/freeport"
 	"tercet.dev/tercet/internal/limits"
@@ -65,23 +66,23 @@ func await(t *testing.T, what string, holds func() bool) {
 	}
 }
 
-// cli runs commands against one server.
-type cli struct {
+// shell runs commands against one server.
+type shell struct {
 	t   *testing.T
 	url string
 }
 
-func (c cli) run(args ...string) (code int, stdout, stderr string) {
+func (c shell) run(args ...string) (code int, stdout, stderr string) {
 	return c.pipe("", args...)
 }
 
-func (c cli) pipe(stdin string, args ...string) (code int, stdout, stderr string) {
+func (c shell) pipe(stdin string, args ...string) (code int, stdout, stderr string) {
 	c.t.Helper()
 	return invoke(stdin, append(args, "--server", c.url)...)
 }
 
 // must runs a command that has to succeed and returns its output.
-func (c cli) must(args ...string) string {
+func (c shell) must(args ...string) string {
 	c.t.Helper()
 	code, out, stderr := c.run(args...)
 	if code != 0 {
@@ -91,7 +92,7 @@ func (c cli) must(args ...string) string {
 }
 
 // fails runs a command that has to end with the exit code and returns what it wrote to stderr.
-func (c cli) fails(code int, args ...string) string {
+func (c shell) fails(code int, args ...string) string {
 	c.t.Helper()
 	got, out, stderr := c.run(args...)
 	if got != code {
@@ -125,7 +126,7 @@ func TestMessageWithoutEnd(t *testing.T) {
 // TestSendIsStoredOnce: the connection ends under the request although the message was stored. It is sent again, and
 // stored once.
 func TestSendIsStoredOnce(t *testing.T) {
-	c := cli{t, startNode(t)}
+	c := shell{t, startNode(t)}
 	target, err := url.Parse(c.url)
 	if err != nil {
 		t.Fatal(err)
@@ -163,7 +164,7 @@ func TestSendIsStoredOnce(t *testing.T) {
 
 // TestEveryday walks a message through the commands of every day.
 func TestEveryday(t *testing.T) {
-	c := cli{t, startNode(t)}
+	c := shell{t, startNode(t)}
 
 	id := strings.TrimSpace(c.must("send", "orders", `{"id": 1}`))
 	if id == "" {
@@ -197,7 +198,7 @@ func TestEveryday(t *testing.T) {
 		t.Fatalf("stderr %q", stderr)
 	}
 	c.must(strings.Fields(paste[1])...)
-	c.fails(exitNotFound, strings.Fields(paste[1])...)
+	c.fails(cli.ExitNotFound, strings.Fields(paste[1])...)
 
 	got := messages(t, c.must("receive", "orders", "--group", "billing", "--max", "5", "-o", "json"))
 	if len(got) != 2 || string(got[0].Body) != "text" || got[0].ContentType != "text/plain; charset=utf-8" || got[0].DeliveryCount != 1 ||
@@ -209,18 +210,18 @@ func TestEveryday(t *testing.T) {
 	}
 	c.must("extend", "orders", "--group", "billing", "--lease", "10m", got[0].ReceiptHandle)
 	c.must("release", "orders", "--group", "billing", got[0].ReceiptHandle)
-	c.fails(exitPrecondition, "extend", "orders", "--group", "billing", "--lease", "10m", got[0].ReceiptHandle)
+	c.fails(cli.ExitPrecondition, "extend", "orders", "--group", "billing", "--lease", "10m", got[0].ReceiptHandle)
 	again := messages(t, c.must("receive", "orders", "--group", "billing", "-o", "json"))
 	if len(again) != 1 || again[0].MessageID != got[0].MessageID || again[0].DeliveryCount != 2 {
 		t.Fatalf("received again %+v", again)
 	}
 	// One good receipt of two: the good one is settled, the exit code tells of the other.
 	code, out, _ = c.run("ack", "orders", "--group", "billing", got[0].ReceiptHandle, again[0].ReceiptHandle)
-	if code != exitPrecondition || out != "acknowledged\n" {
+	if code != cli.ExitPrecondition || out != "acknowledged\n" {
 		t.Errorf("exit %d, %q", code, out)
 	}
 	c.must("ack", "orders", "--group", "billing", got[1].ReceiptHandle)
-	if stderr := c.fails(exitOK, "receive", "orders", "--group", "billing"); !strings.Contains(stderr, "no messages") {
+	if stderr := c.fails(cli.ExitOK, "receive", "orders", "--group", "billing"); !strings.Contains(stderr, "no messages") {
 		t.Errorf("stderr %q", stderr)
 	}
 	// Another group has seen nothing of all that.
@@ -236,43 +237,43 @@ func TestEveryday(t *testing.T) {
 }
 
 func TestMistakes(t *testing.T) {
-	c := cli{t, startNode(t)}
+	c := shell{t, startNode(t)}
 	for _, x := range []struct {
 		code int
 		want string
 		args []string
 	}{
-		{exitUsage, "name", []string{"send", "no such topic", "x"}},
-		{exitUsage, "--retention", []string{"send", "t", "x", "--retention", "1s"}},
-		{exitUsage, "whole seconds", []string{"send", "t", "x", "--delay", "1500ms"}},
-		{exitUsage, "--delay 200h0m0s: want 0s to 168h0m0s", []string{"send", "t", "x", "--delay", "200h"}},
-		{exitUsage, "--durability", []string{"send", "t", "x", "--durability", "most"}},
-		{exitUsage, "--header", []string{"send", "t", "x", "--header", "novalue"}},
-		{exitUsage, "--header", []string{"send", "t", "x", "--header", "a b: c"}},
-		{exitUsage, "--header", []string{"send", "t", "x", "--header", "ä: b"}},
-		{exitUsage, "--header", []string{"send", "t", "x", "--header", "a: b\nc"}},
-		{exitUsage, "blank", []string{"send", "t", "x", "--idempotency-key", "k "}},
-		{exitUsage, "--batch", []string{"send", "t", "x", "--batch", "101"}},
-		{exitUsage, "--inflight", []string{"send", "t", "x", "--inflight", "0"}},
-		{exitUsage, "--idempotency-key", []string{"send", "t", "--jsonl", "--idempotency-key", "k"}},
-		{exitUsage, "leave MESSAGE out", []string{"send", "t", "x", "--jsonl"}},
-		{exitUsage, "--max", []string{"receive", "t", "--max", "-1"}},
-		{exitOK, "nothing was published to this topic", []string{"receive", "odrers"}},
-		{exitUsage, "--wait", []string{"receive", "t", "--wait", "61s"}},
-		{exitUsage, "--lease", []string{"receive", "t", "--lease", "2h"}},
-		{exitUsage, "exclude each other", []string{"receive", "t", "--ack", "--exec", "true"}},
-		{exitUsage, "--parallel", []string{"receive", "t", "--parallel", "0"}},
-		{exitUsage, "arg", []string{"ack", "t"}},
-		{exitUsage, "--lease", []string{"extend", "t", "r", "--lease", "0s"}},
-		{exitUsage, "--max", []string{"peek", "t", "--max", "0"}},
-		{exitUsage, "--max", []string{"peek", "t", "--group", "g", "--max", "11"}},
-		{exitUsage, "exclude each other", []string{"peek", "t", "--group", "g", "--from", "1"}},
-		{exitUsage, "receipt", []string{"ack", "t", "nonsense"}},
-		{exitUsage, "--timeout", []string{"peek", "t", "--timeout", "-1s"}},
-		{exitNotFound, "", []string{"cluster", "remove", "n9"}},
-		{exitNotFound, "no such directory", []string{"wal", "verify", "--data", "/nonexistent"}},
-		{exitNotFound, "no log there", []string{"wal", "verify", "--data", t.TempDir()}},
-		{exitUsage, "--data", []string{"cluster", "recover"}},
+		{cli.ExitUsage, "name", []string{"send", "no such topic", "x"}},
+		{cli.ExitUsage, "--retention", []string{"send", "t", "x", "--retention", "1s"}},
+		{cli.ExitUsage, "whole seconds", []string{"send", "t", "x", "--delay", "1500ms"}},
+		{cli.ExitUsage, "--delay 200h0m0s: want 0s to 168h0m0s", []string{"send", "t", "x", "--delay", "200h"}},
+		{cli.ExitUsage, "--durability", []string{"send", "t", "x", "--durability", "most"}},
+		{cli.ExitUsage, "--header", []string{"send", "t", "x", "--header", "novalue"}},
+		{cli.ExitUsage, "--header", []string{"send", "t", "x", "--header", "a b: c"}},
+		{cli.ExitUsage, "--header", []string{"send", "t", "x", "--header", "ä: b"}},
+		{cli.ExitUsage, "--header", []string{"send", "t", "x", "--header", "a: b\nc"}},
+		{cli.ExitUsage, "blank", []string{"send", "t", "x", "--idempotency-key", "k "}},
+		{cli.ExitUsage, "--batch", []string{"send", "t", "x", "--batch", "101"}},
+		{cli.ExitUsage, "--inflight", []string{"send", "t", "x", "--inflight", "0"}},
+		{cli.ExitUsage, "--idempotency-key", []string{"send", "t", "--jsonl", "--idempotency-key", "k"}},
+		{cli.ExitUsage, "leave MESSAGE out", []string{"send", "t", "x", "--jsonl"}},
+		{cli.ExitUsage, "--max", []string{"receive", "t", "--max", "-1"}},
+		{cli.ExitOK, "nothing was published to this topic", []string{"receive", "odrers"}},
+		{cli.ExitUsage, "--wait", []string{"receive", "t", "--wait", "61s"}},
+		{cli.ExitUsage, "--lease", []string{"receive", "t", "--lease", "2h"}},
+		{cli.ExitUsage, "exclude each other", []string{"receive", "t", "--ack", "--exec", "true"}},
+		{cli.ExitUsage, "--parallel", []string{"receive", "t", "--parallel", "0"}},
+		{cli.ExitUsage, "arg", []string{"ack", "t"}},
+		{cli.ExitUsage, "--lease", []string{"extend", "t", "r", "--lease", "0s"}},
+		{cli.ExitUsage, "--max", []string{"peek", "t", "--max", "0"}},
+		{cli.ExitUsage, "--max", []string{"peek", "t", "--group", "g", "--max", "11"}},
+		{cli.ExitUsage, "exclude each other", []string{"peek", "t", "--group", "g", "--from", "1"}},
+		{cli.ExitUsage, "receipt", []string{"ack", "t", "nonsense"}},
+		{cli.ExitUsage, "--timeout", []string{"peek", "t", "--timeout", "-1s"}},
+		{cli.ExitNotFound, "", []string{"cluster", "remove", "n9"}},
+		{cli.ExitNotFound, "no such directory", []string{"wal", "verify", "--data", "/nonexistent"}},
+		{cli.ExitNotFound, "no log there", []string{"wal", "verify", "--data", t.TempDir()}},
+		{cli.ExitUsage, "--data", []string{"cluster", "recover"}},
 	} {
 		args := x.args
 		if x.args[0] != "wal" && !(x.args[0] == "cluster" && x.args[1] == "recover") {
@@ -287,7 +288,7 @@ func TestMistakes(t *testing.T) {
 
 // TestDrain receives everything there is with several requests at once: each message is printed once.
 func TestDrain(t *testing.T) {
-	c := cli{t, startNode(t)}
+	c := shell{t, startNode(t)}
 	const n = 1000
 	if code, _, stderr := c.pipe(numbered(n), "send", "lines", "--jsonl"); code != 0 {
 		t.Fatal(stderr)
@@ -318,7 +319,7 @@ func TestDrain(t *testing.T) {
 
 // TestDrainAfterLoss: one answer never arrives and another one breaks off. What they leased is waited for.
 func TestDrainAfterLoss(t *testing.T) {
-	c := cli{t, startNode(t)}
+	c := shell{t, startNode(t)}
 	const n = 150
 	if code, _, stderr := c.pipe(numbered(n), "send", "lines", "--jsonl"); code != 0 {
 		t.Fatal(stderr)
@@ -352,7 +353,7 @@ func TestDrainAfterLoss(t *testing.T) {
 		receives.Store(0)
 		code, out, stderr := invoke("", "receive", "lines", "--group", fmt.Sprint("g", try), "--max", "0", "--ack", "--lease", "3s", "--server", cutting.URL)
 		got := strings.Count(out, "\n")
-		if code == exitOK && got == n {
+		if code == cli.ExitOK && got == n {
 			break
 		}
 		if try == 3 {
@@ -379,7 +380,7 @@ func (s *slowReader) Write(p []byte) (int, error) {
 // TestSlowReader: whoever reads the output takes longer for a message than its lease lasts. Each comes once, and what was printed is
 // acknowledged before the rest.
 func TestSlowReader(t *testing.T) {
-	c := cli{t, startNode(t)}
+	c := shell{t, startNode(t)}
 	const n = 100
 	if code, _, stderr := c.pipe(numbered(n), "send", "lines", "--jsonl"); code != 0 {
 		t.Fatal(stderr)
@@ -399,7 +400,7 @@ func TestSlowReader(t *testing.T) {
 		await(t, "the first leases to be over", func() bool { return r.extended.Load() >= 3 || over(group) })
 		close(r.out.on)
 		code := <-r.ended
-		if got := strings.Count(r.out.String(), "\n"); code == exitOK && got == n && r.acknowledged.Load() >= 2 {
+		if got := strings.Count(r.out.String(), "\n"); code == cli.ExitOK && got == n && r.acknowledged.Load() >= 2 {
 			break
 		} else if lease == 9 {
 			t.Fatalf("exit %d, %d lines of %d, %d acknowledgements after %d extensions: %s", code, got, n, r.acknowledged.Load(), r.extended.Load(), r.stderr.String())
@@ -409,7 +410,7 @@ func TestSlowReader(t *testing.T) {
 	r := receiveSlowly(t, c.url, "lines", "--group", "own", "--max", "10", "--lease", "1s")
 	await(t, "the leases to be over", func() bool { return over("own") })
 	close(r.out.on)
-	if code := <-r.ended; code != exitOK || r.extended.Load() > 0 {
+	if code := <-r.ended; code != cli.ExitOK || r.extended.Load() > 0 {
 		t.Errorf("exit %d after %d extensions: %s", code, r.extended.Load(), r.stderr.String())
 	}
 }
@@ -451,7 +452,7 @@ func receiveSlowly(t *testing.T, server string, args ...string) *slowReceive {
 }
 
 func TestExec(t *testing.T) {
-	c := cli{t, startNode(t)}
+	c := shell{t, startNode(t)}
 	c.must("send", "jobs", "one")
 	c.must("send", "jobs", "two")
 	dir := t.TempDir()
@@ -468,7 +469,7 @@ func TestExec(t *testing.T) {
 	}
 	// A failing command gives the message back, for later, and the run ends. Every delivery is an attempt.
 	c.must("group", "set", "jobs", "g", "--max-deliveries", "99")
-	stderr := c.fails(exitFailure, "receive", "jobs", "--group", "g", "--max", "0", "--lease", "1s", "--parallel", "4", "--exec", "exit 7")
+	stderr := c.fails(cli.ExitFailure, "receive", "jobs", "--group", "g", "--max", "0", "--lease", "1s", "--parallel", "4", "--exec", "exit 7")
 	if !strings.Contains(stderr, "exit status 7; released") {
 		t.Errorf("stderr %q", stderr)
 	}
@@ -480,7 +481,7 @@ func TestExec(t *testing.T) {
 
 // TestReceiveLimited: a run that has as much at work as its group may is not refused for it. It waits for itself.
 func TestReceiveLimited(t *testing.T) {
-	c := cli{t, startNode(t)}
+	c := shell{t, startNode(t)}
 	for range 3 {
 		c.must("send", "jobs", "job")
 	}
@@ -498,12 +499,12 @@ func TestReceiveLimited(t *testing.T) {
 	c.must("group", "create", "jobs", "held")
 	c.must("group", "set", "jobs", "held", "--max-concurrency", "1")
 	c.must("receive", "jobs", "--group", "held", "--lease", "1h")
-	c.fails(exitUnavailable, "receive", "jobs", "--group", "held", "--ack", "--timeout", "0s")
+	c.fails(cli.ExitUnavailable, "receive", "jobs", "--group", "held", "--ack", "--timeout", "0s")
 }
 
 // TestExecOfOthers: that one message cannot be acknowledged ends the run, and not the command that works on another one.
 func TestExecOfOthers(t *testing.T) {
-	c := cli{t, startNode(t)}
+	c := shell{t, startNode(t)}
 	c.must("send", "jobs", "quick")
 	c.must("send", "jobs", "slow")
 	target, err := url.Parse(c.url)
@@ -528,33 +529,33 @@ func TestExecOfOthers(t *testing.T) {
 	defer refusing.Close()
 	script := fmt.Sprintf(`cd %s; test $(cat) = quick || { until test -e refused; do sleep 0.02; done; sleep 0.2; touch done; }`, dir)
 	code, _, stderr := invoke("", "receive", "jobs", "--max", "2", "--parallel", "2", "--exec", script, "--server", refusing.URL)
-	if _, err := os.Stat(filepath.Join(dir, "done")); err != nil || code != exitPrecondition {
+	if _, err := os.Stat(filepath.Join(dir, "done")); err != nil || code != cli.ExitPrecondition {
 		t.Errorf("exit %d, %v: %s", code, err, stderr)
 	}
 }
 
 // TestExecProlongs: the lease is extended while the command runs, so that its acknowledgement counts.
 func TestExecProlongs(t *testing.T) {
-	c := cli{t, startNode(t)}
+	c := shell{t, startNode(t)}
 	c.must("send", "jobs", "slow")
 	// A machine that stands still lets a short lease run out: then a longer one has to do.
 	for lease := 1; ; lease *= 3 {
 		code, _, stderr := c.run("receive", "jobs", "--wait", "60s", "--lease", fmt.Sprintf("%ds", lease), "--exec", fmt.Sprintf("sleep %d", 2*lease))
-		if code == exitOK {
+		if code == cli.ExitOK {
 			break
 		}
 		if lease == 9 {
 			t.Fatalf("exit %d: %s", code, stderr)
 		}
 	}
-	if stderr := c.fails(exitOK, "receive", "jobs", "--wait", "1s"); !strings.Contains(stderr, "no messages") {
+	if stderr := c.fails(cli.ExitOK, "receive", "jobs", "--wait", "1s"); !strings.Contains(stderr, "no messages") {
 		t.Errorf("it came again: %q", stderr)
 	}
 }
 
 // TestExecInterrupted: what is at work when the run is interrupted comes to its end, the shell with all that it has begun.
 func TestExecInterrupted(t *testing.T) {
-	c := cli{t, startNode(t)}
+	c := shell{t, startNode(t)}
 	c.must("send", "jobs", "begun")
 	dir := t.TempDir()
 	exists := func(name string) bool {
@@ -572,10 +573,10 @@ func TestExecInterrupted(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "on"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if code := <-ended; code != exitOK || !exists("done") {
+	if code := <-ended; code != cli.ExitOK || !exists("done") {
 		t.Errorf("exit %d: %s", code, stderr.String())
 	}
-	if said := c.fails(exitOK, "receive", "jobs"); !strings.Contains(said, "no messages") {
+	if said := c.fails(cli.ExitOK, "receive", "jobs"); !strings.Contains(said, "no messages") {
 		t.Errorf("it was not acknowledged: %q", said)
 	}
 }
@@ -600,7 +601,7 @@ func (w *writer) String() string {
 
 // TestTail follows a topic from before it exists until an interrupt, which is no failure.
 func TestTail(t *testing.T) {
-	c := cli{t, startNode(t)}
+	c := shell{t, startNode(t)}
 	var out, stderr writer
 	signals := make(chan os.Signal, 1)
 	a := newApp(strings.NewReader(""), &out, &stderr, signals)
@@ -640,7 +641,7 @@ func TestTail(t *testing.T) {
 }
 
 func TestClusterStatus(t *testing.T) {
-	c := cli{t, startNode(t)}
+	c := shell{t, startNode(t)}
 	out := c.must("cluster", "status")
 	for _, want := range []string{"leader n1", "durability in-sync", "in sync: a", "NODE", "n1", "leader", "yes"} {
 		if !strings.Contains(out, want) {
@@ -667,7 +668,7 @@ func TestServerCommand(t *testing.T) {
 	go func() {
 		ended <- a.run([]string{"server", "--node-id", "n1", "--data", dir, "--http", addr, "--peer", "127.0.0.1:0", "--wal-segment-size", "8MiB", "--log-level", "error"})
 	}()
-	c := cli{t, "http://" + addr}
+	c := shell{t, "http://" + addr}
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
 	await(t, "readiness", func() bool {
 		resp, err := client.Get(c.url + "/readyz")
@@ -693,7 +694,7 @@ func TestServerCommand(t *testing.T) {
 	}
 	c.must("send", "orders", "kept")
 	for _, verb := range []string{"verify", "dump"} {
-		if code, out, said := invoke("", "wal", verb, "--data", dir); code != exitUnavailable || out != "" || !strings.Contains(said, "stop its node first") {
+		if code, out, said := invoke("", "wal", verb, "--data", dir); code != cli.ExitUnavailable || out != "" || !strings.Contains(said, "stop its node first") {
 			t.Errorf("wal %s beside the node: exit %d\n%s%s", verb, code, out, said)
 		}
 	}
@@ -702,33 +703,33 @@ func TestServerCommand(t *testing.T) {
 		t.Fatalf("exit %d: %s", code, stderr.String())
 	}
 
-	out := cli{t, ""}.offline("wal", "verify", "--data", dir)
+	out := shell{t, ""}.offline("wal", "verify", "--data", dir)
 	if !strings.Contains(out, "sound") || !strings.Contains(out, "shard 0: entries ") {
 		t.Errorf("verify says\n%s", out)
 	}
-	out = cli{t, ""}.offline("wal", "dump", "--data", dir, "--kind", "entry")
+	out = shell{t, ""}.offline("wal", "dump", "--data", dir, "--kind", "entry")
 	if !strings.Contains(out, " commands  ") || strings.Contains(out, "kept") {
 		t.Errorf("dump says\n%s", out)
 	}
 	// Recovery says what it would do, and does it when told so; a cluster of one loses nobody.
 	code, out, stderr2 := invoke("", "cluster", "recover", "--data", dir)
-	if code != exitPrecondition || !strings.Contains(stderr2, "--force") || !strings.Contains(out, "committed") {
+	if code != cli.ExitPrecondition || !strings.Contains(stderr2, "--force") || !strings.Contains(out, "committed") {
 		t.Errorf("exit %d\n%s%s", code, out, stderr2)
 	}
 	damage(t, dir)
 	code, out, stderr2 = invoke("", "wal", "verify", "--data", dir)
-	if code != exitPrecondition || strings.Contains(out, "sound\n") || !strings.Contains(stderr2, "tercet cluster replace") {
+	if code != cli.ExitPrecondition || strings.Contains(out, "sound\n") || !strings.Contains(stderr2, "tercet cluster replace") {
 		t.Errorf("after damage: exit %d\n%s%s", code, out, stderr2)
 	}
 	// Who recovers has no other nodes from which this one could be replaced.
 	code, out, stderr2 = invoke("", "cluster", "recover", "--data", dir)
-	if code != exitPrecondition || !strings.Contains(stderr2, "another node's directory") || strings.Contains(stderr2, "cluster replace") {
+	if code != cli.ExitPrecondition || !strings.Contains(stderr2, "another node's directory") || strings.Contains(stderr2, "cluster replace") {
 		t.Errorf("recovery after damage: exit %d\n%s%s", code, out, stderr2)
 	}
 }
 
 // offline runs a command that needs no server.
-func (c cli) offline(args ...string) string {
+func (c shell) offline(args ...string) string {
 	c.t.Helper()
 	code, out, stderr := invoke("", args...)
 	if code != 0 {
@@ -746,7 +747,7 @@ func damage(t *testing.T, dir string) {
 			End  int64
 		}
 	}
-	if err := json.Unmarshal([]byte(cli{t, ""}.offline("wal", "verify", "--data", dir, "-o", "json")), &report); err != nil {
+	if err := json.Unmarshal([]byte(shell{t, ""}.offline("wal", "verify", "--data", dir, "-o", "json")), &report); err != nil {
 		t.Fatal(err)
 	}
 	s := report.Segments[0]

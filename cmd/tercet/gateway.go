@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/compat/gateway"
 	"tercet.dev/tercet/server"
 )
@@ -40,23 +41,23 @@ func (o *upstreamOptions) register(f *pflag.FlagSet) {
 func (o *upstreamOptions) target(ctx context.Context, flag, addr string) (gateway.Target, error) {
 	t, err := gateway.ParseTarget(addr, o.ca)
 	if err != nil {
-		return t, usageError{fmt.Errorf("%s: %w", flag, err)}
+		return t, cli.Usage(fmt.Errorf("%s: %w", flag, err))
 	}
 	switch t.Mode = gateway.Mode(o.mode); t.Mode {
 	case gateway.Auto, gateway.Single, gateway.Cluster:
 	default:
-		return t, usageError{fmt.Errorf("--upstream-mode %q: want auto, single or cluster", o.mode)}
+		return t, cli.Usage(fmt.Errorf("--upstream-mode %q: want auto, single or cluster", o.mode))
 	}
 	if o.iamCache == "" {
 		return t, nil
 	}
 	switch {
 	case o.iamUser == "":
-		return t, usageError{errors.New("--iam-cache needs --iam-user")}
+		return t, cli.Usage(errors.New("--iam-cache needs --iam-user"))
 	case t.TLS == nil:
-		return t, usageError{errors.New("--iam-cache needs TLS: write rediss://")}
+		return t, cli.Usage(errors.New("--iam-cache needs TLS: write rediss://"))
 	case t.Password != "":
-		return t, usageError{errors.New("--iam-cache makes the password: leave it out of the address")}
+		return t, cli.Usage(errors.New("--iam-cache makes the password: leave it out of the address"))
 	}
 	t.IAM, err = gateway.NewIAM(ctx, o.iamCache, o.iamUser, o.iamRegion, o.iamServerless)
 	return t, err
@@ -121,11 +122,11 @@ func (o *gatewayOptions) registerUpstream(f *pflag.FlagSet) {
 func (o *gatewayOptions) worth() (gateway.Worth, gateway.Level, error) {
 	w := gateway.Worth{Replicas: o.waitReplicas, Fsync: o.waitFsync, MultiAZLog: o.multiAZLog, Timeout: o.waitTimeout}
 	if o.waitReplicas < 0 {
-		return w, gateway.Level{}, usageError{errors.New("--wait-replicas is negative")}
+		return w, gateway.Level{}, cli.Usage(errors.New("--wait-replicas is negative"))
 	}
 	level, err := gateway.ParseLevel(o.requireDurability)
 	if err != nil {
-		return w, level, usageError{fmt.Errorf("--require-durability: %w", err)}
+		return w, level, cli.Usage(fmt.Errorf("--require-durability: %w", err))
 	}
 	return w, level, nil
 }
@@ -133,7 +134,7 @@ func (o *gatewayOptions) worth() (gateway.Worth, gateway.Level, error) {
 func (o *gatewayOptions) reading() (gateway.Reading, error) {
 	r, err := gateway.ParseReading(o.reader, o.az)
 	if err != nil {
-		return r, usageError{fmt.Errorf("--upstream-reader: %w", err)}
+		return r, cli.Usage(fmt.Errorf("--upstream-reader: %w", err))
 	}
 	return r, nil
 }
@@ -143,7 +144,7 @@ func (a *app) upstreamAddress(given string) string {
 	if given != "" {
 		return given
 	}
-	if v, ok := a.getenv("VALKEY_ENDPOINT"); ok && v != "" {
+	if v, ok := a.Getenv("VALKEY_ENDPOINT"); ok && v != "" {
 		return v
 	}
 	return defaultUpstream
@@ -154,20 +155,20 @@ func (a *app) gatewayCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "gateway",
 		Short:   "Serve the queue protocol on streams in ElastiCache, Valkey or Redis",
-		GroupID: groupRun,
+		GroupID: cli.GroupRun,
 		Long: `Serves the queue protocol (send, receive, acknowledge, extend, by id, keys, delays, groups) with streams of an
 upstream as the store; no Tercet cluster is needed. A gateway keeps no state of its own: run as many as you like.
 
 A publish is worth what the upstream gives, and each answer says it (Tercet-Durability): memory, replicas=N
 (--wait-replicas N), fsync=N (--wait-fsync), or multi-az-log (--multi-az-log). --require-durability refuses to
 start below a level. "tercet gateway test" looks at an upstream and says what it found.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet gateway --upstream localhost:6379
 			tercet gateway --upstream rediss://app:secret@master.orders.use1.cache.amazonaws.com:6379 --wait-replicas 1
 			tercet gateway --upstream rediss://orders.serverless.use1.cache.amazonaws.com:6379 --iam-cache orders --iam-user app --iam-serverless
 			tercet gateway test rediss://app:secret@master.orders.use1.cache.amazonaws.com:6379`),
 		Args:        cobra.NoArgs,
-		Annotations: map[string]string{annotationNode: "all"},
+		Annotations: map[string]string{cli.AnnotationNode: "all"},
 		RunE:        func(cmd *cobra.Command, _ []string) error { return a.gateway(cmd.Context(), &o) },
 	}
 	o.registerUpstream(cmd.Flags())
@@ -180,14 +181,14 @@ start below a level. "tercet gateway test" looks at an upstream and says what it
 func (a *app) gateway(ctx context.Context, o *gatewayOptions) error {
 	log, err := (&serverOptions{logFormat: o.logFormat, logLevel: o.logLevel}).logger(os.Stderr)
 	if err != nil {
-		return usageError{err}
+		return cli.Usage(err)
 	}
 	o.security.alone = true
 	if err := o.security.check(); err != nil {
-		return usageError{err}
+		return cli.Usage(err)
 	}
 	if err := checkAddress(o.http, o.security.authenticated(), o.insecure); err != nil {
-		return usageError{fmt.Errorf("--http: %w", err)}
+		return cli.Usage(fmt.Errorf("--http: %w", err))
 	}
 	worth, level, err := o.worth()
 	if err != nil {
@@ -221,9 +222,9 @@ func (a *app) gateway(ctx context.Context, o *gatewayOptions) error {
 	})
 	if err != nil {
 		if gateway.Unreachable(err) {
-			return codedError{exitUnavailable, err}
+			return cli.WithExit(cli.ExitUnavailable, err)
 		}
-		return codedError{exitPrecondition, err}
+		return cli.WithExit(cli.ExitPrecondition, err)
 	}
 	defer g.Close()
 	report := g.Report()
@@ -275,16 +276,16 @@ func (a *app) untilSignal(ctx context.Context, log hclog.Logger) (context.Contex
 	ended := make(chan struct{})
 	go func() {
 		select {
-		case s := <-a.signals:
+		case s := <-a.Signals:
 			log.Info("stopping", "signal", s)
 			stop(errStopped)
 		case <-ended:
 			return
 		}
 		select {
-		case s := <-a.signals:
+		case s := <-a.Signals:
 			log.Warn("stopping at once", "signal", s)
-			os.Exit(exitFailure)
+			os.Exit(cli.ExitFailure)
 		case <-ended:
 		}
 	}()
@@ -323,12 +324,12 @@ func (a *app) gatewayTestCommand() *cobra.Command {
 		Long: `Connects as "tercet gateway" would with the same flags, environment and configuration file, and prints version, mode, replicas,
 durability, rights and latency, and for all that is missing how to get it. It changes nothing. It exits with 4 if the gateway
 would not start.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet gateway test localhost:6379
 			tercet gateway test rediss://app:secret@master.orders.use1.cache.amazonaws.com:6379 --wait-replicas 2 --require-durability replicas=2
 			tercet gateway test rediss://orders.serverless.use1.cache.amazonaws.com:6379 --iam-cache orders --iam-user app --iam-serverless -o json`),
 		Args:        cobra.MaximumNArgs(1),
-		Annotations: map[string]string{annotationNode: "all"},
+		Annotations: map[string]string{cli.AnnotationNode: "all"},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			addr := a.upstreamAddress(cmp.Or(strings.Join(args, ""), o.upstream))
 			worth, level, err := o.worth()
@@ -347,7 +348,7 @@ would not start.`,
 			defer cancel()
 			r, err := gateway.Probe(ctx, target, worth, reading)
 			if err != nil {
-				return codedError{exitUnavailable, err}
+				return cli.WithExit(cli.ExitUnavailable, err)
 			}
 			refusal := r.Allows(level)
 			p := probed{
@@ -357,11 +358,11 @@ would not start.`,
 				Readers: r.Readers, Problems: []string{}, Remarks: []string{},
 			}
 			p.Problems, p.Remarks = append(p.Problems, r.Problems...), append(p.Remarks, r.Remarks...)
-			if err := a.print(p, p.text); err != nil {
+			if err := a.Print(p, p.text); err != nil {
 				return err
 			}
 			if refusal != nil {
-				return codedError{exitPrecondition, refusal}
+				return cli.WithExit(cli.ExitPrecondition, refusal)
 			}
 			return nil
 		},
@@ -428,7 +429,7 @@ func (p probed) text(w io.Writer) error {
 		}
 		rows = append(rows, []string{"peeks are answered by", r.Addr + ", " + what})
 	}
-	if err := table(w, rows); err != nil {
+	if err := cli.Table(w, rows); err != nil {
 		return err
 	}
 	for _, s := range p.Problems {

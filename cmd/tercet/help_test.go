@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -41,7 +42,7 @@ func golden(t *testing.T, name, got string) {
 func invoke(stdin string, args ...string) (code int, stdout, stderr string) {
 	var out, err writer
 	a := newApp(strings.NewReader(stdin), &out, &err, nil)
-	a.getenv = func(string) (string, bool) { return "", false }
+	a.Getenv = func(string) (string, bool) { return "", false }
 	code = a.run(args)
 	return code, out.String(), err.String()
 }
@@ -91,7 +92,7 @@ func TestUsageErrors(t *testing.T) {
 		{"subscription", "create", "orders", "--group", "g", "--url", "https://x.example.com", "--retry-after", "1500ms"},
 	} {
 		code, out, stderr := invoke("", args...)
-		if code != exitUsage || out != "" || !strings.HasPrefix(stderr, "tercet: ") || !strings.Contains(stderr, "--help") {
+		if code != cli.ExitUsage || out != "" || !strings.HasPrefix(stderr, "tercet: ") || !strings.Contains(stderr, "--help") {
 			t.Errorf("%q: exit %d, stdout %q, stderr %q", args, code, out, stderr)
 		}
 	}
@@ -160,8 +161,8 @@ func TestWrittenCommands(t *testing.T) {
 func TestExitCodes(t *testing.T) {
 	var b strings.Builder
 	for _, c := range errs.Codes() {
-		code := exitCode(errs.Of(c))
-		if c.Info().Outcome == errs.Unknown && code != exitOutcomeUnknown {
+		code := cli.ExitCode(errs.Of(c))
+		if c.Info().Outcome == errs.Unknown && code != cli.ExitOutcomeUnknown {
 			t.Errorf("%s: outcome unknown exits with %d", c, code)
 		}
 		b.WriteString(c.String() + " " + string(rune('0'+code)) + "\n")
@@ -174,7 +175,7 @@ func TestSuggestions(t *testing.T) {
 		"publish orders": "did you mean send?", "receivee orders": "did you mean receive?", "cluster stat": "did you mean status?",
 		"send": "usage: tercet send TOPIC [MESSAGE]",
 	} {
-		if code, _, stderr := invoke("", strings.Fields(line)...); code != exitUsage || !strings.Contains(stderr, want) {
+		if code, _, stderr := invoke("", strings.Fields(line)...); code != cli.ExitUsage || !strings.Contains(stderr, want) {
 			t.Errorf("%s: exit %d, %s", line, code, stderr)
 		}
 	}

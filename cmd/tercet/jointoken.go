@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/client"
 	"tercet.dev/tercet/internal/nodecert"
 	"tercet.dev/tercet/server/wire"
@@ -21,7 +22,7 @@ func (a *app) joinTokenCommand() *cobra.Command {
 		Long: `Nodes that show each other certificates are started with --peer-token. The founding nodes share one token,
 made with --founding; every later node has one of its own, good for one certificate. Whom clients are is
 another matter: see 'tercet token'.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet cluster token create --founding > founding.token
 			tercet cluster token create n4 > n4.token
 			tercet cluster token list`),
@@ -38,7 +39,7 @@ type foundingToken struct {
 }
 
 func (a *app) joinTokenCreateCommand() *cobra.Command {
-	var c connection
+	var c cli.Connection
 	var founding bool
 	var ttl time.Duration
 	cmd := &cobra.Command{
@@ -51,7 +52,7 @@ Certificates are renewed by the nodes themselves.
 With --founding no server is asked. The token printed is for all founding nodes of one new cluster, and
 for one that begins with a single node. Whoever has it can make certificates of that cluster: keep it
 from others, and delete it once the cluster is there.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet cluster token create --founding > founding.token && TERCET_PEER_TOKEN_FILE=founding.token tercet server --node-id n1 --data /var/lib/tercet
 			tercet cluster token create n4 --server https://queue-1.example.com:7300
 			tercet cluster token create n4 --ttl 10m -o json | jq -r .token`),
@@ -59,54 +60,54 @@ from others, and delete it once the cluster is there.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			switch {
 			case founding == (len(args) == 1):
-				return usageError{errors.New("want the id of a node, or --founding")}
+				return cli.Usage(errors.New("want the id of a node, or --founding"))
 			case founding:
 				t := foundingToken{nodecert.NewFounding(time.Now())}
-				return a.print(t, func(w io.Writer) error {
+				return a.Print(t, func(w io.Writer) error {
 					_, err := fmt.Fprintln(w, t.Token)
 					return err
 				})
 			case ttl < 0:
-				return usageError{fmt.Errorf("--ttl %s: want no negative time", ttl)}
+				return cli.Usage(fmt.Errorf("--ttl %s: want no negative time", ttl))
 			}
-			return a.withClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
+			return a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
 				created, err := cl.CreateJoinToken(ctx, wire.NewJoinToken{Node: args[0], TTLSeconds: int64((ttl + time.Second - 1) / time.Second)})
 				if err != nil {
 					return err
 				}
-				a.note("for %s, once, until %s; then admit the node: tercet cluster add %s (or replace, where it was a member)",
+				a.Note("for %s, once, until %s; then admit the node: tercet cluster add %s (or replace, where it was a member)",
 					created.Node, created.ExpiresAt.Format(time.RFC3339), created.Node)
-				return a.print(created, func(w io.Writer) error {
+				return a.Print(created, func(w io.Writer) error {
 					_, err := fmt.Fprintln(w, created.Token)
 					return err
 				})
 			})(cmd, args)
 		},
 	}
-	c.register(cmd)
+	c.Register(cmd)
 	cmd.Flags().BoolVar(&founding, "founding", false, "make the token of a new cluster's founding nodes")
 	cmd.Flags().DurationVar(&ttl, "ttl", 0, "how long the token can be used (default 1h, at most a week)")
 	return cmd
 }
 
 func (a *app) joinTokenListCommand() *cobra.Command {
-	var c connection
+	var c cli.Connection
 	cmd := &cobra.Command{
 		Use:   "list",
 		Short: "List join tokens, those of the last day that are of no use any more included",
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet cluster token list
 			tercet cluster token list --server http://127.0.0.1:7301
 			tercet cluster token list -o json | jq -r '.tokens[] | select(.used | not) | .id'`),
 		Args: cobra.NoArgs,
-		RunE: a.withClient(&c, func(ctx context.Context, cl *client.Client, _ []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, _ []string) error {
 			list, err := cl.JoinTokens(ctx)
 			if err != nil {
 				return err
 			}
-			return a.print(list, func(w io.Writer) error {
+			return a.Print(list, func(w io.Writer) error {
 				if len(list.Tokens) == 0 {
-					a.note("no join tokens")
+					a.Note("no join tokens")
 					return nil
 				}
 				rows := [][]string{{"ID", "NODE", "STATE", "EXPIRES"}}
@@ -120,26 +121,26 @@ func (a *app) joinTokenListCommand() *cobra.Command {
 					}
 					rows = append(rows, []string{t.ID, t.Node, state, t.ExpiresAt.Format(time.RFC3339)})
 				}
-				return table(w, rows)
+				return cli.Table(w, rows)
 			})
 		}),
 	}
-	c.register(cmd)
+	c.Register(cmd)
 	return cmd
 }
 
 func (a *app) joinTokenRevokeCommand() *cobra.Command {
-	var c connection
+	var c cli.Connection
 	cmd := &cobra.Command{
 		Use:   "revoke ID...",
 		Short: "End join tokens",
 		Long:  `Ends join tokens by their ids. A node that has its certificate already keeps it.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet cluster token revoke 6f1d0c8a2b9e4475
 			tercet cluster token revoke 6f1d0c8a2b9e4475 90aa1f4e7c3b2d16
 			tercet cluster token list -o json | jq -r '.tokens[].id' | xargs tercet cluster token revoke`),
 		Args: cobra.MinimumNArgs(1),
-		RunE: a.withClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
 			var failure error
 			for _, id := range args {
 				if err := cl.RevokeJoinToken(ctx, id); err != nil {
@@ -149,6 +150,6 @@ func (a *app) joinTokenRevokeCommand() *cobra.Command {
 			return failure
 		}),
 	}
-	c.register(cmd)
+	c.Register(cmd)
 	return cmd
 }

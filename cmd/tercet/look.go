@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/client"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -22,32 +23,32 @@ const tailEvery = 250 * time.Millisecond
 const browsePage = 100
 
 func (a *app) peekCommand() *cobra.Command {
-	var c connection
+	var c cli.Connection
 	var group string
 	var from uint64
 	var most int
 	cmd := &cobra.Command{
 		Use:     "peek TOPIC",
 		Short:   "Look at messages without taking them",
-		GroupID: groupEveryday,
+		GroupID: cli.GroupEveryday,
 		Long: `Prints stored messages, from the oldest on, whatever any group did with them. With --group it prints
 what the group would be given next. Neither changes anything: not the messages, not their delivery counts,
 not the group.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet peek orders
 			tercet peek orders --group billing --max 10
 			tercet peek orders --from 1000 --max 100 -o json`),
 		Args: cobra.ExactArgs(1),
-		RunE: a.withClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
 			switch {
 			case most < 1:
-				return usageError{fmt.Errorf("--max %d: want 1 or more", most)}
+				return cli.Usage(fmt.Errorf("--max %d: want 1 or more", most))
 			case group == "":
 				return a.browse(ctx, cl, args[0], from, most)
 			case from != 0:
-				return usageError{errors.New("--from and --group exclude each other")}
+				return cli.Usage(errors.New("--from and --group exclude each other"))
 			case most > limits.ReceiveMessagesMax:
-				return usageError{fmt.Errorf("--max %d: want 1 to %d with --group", most, limits.ReceiveMessagesMax)}
+				return cli.Usage(fmt.Errorf("--max %d: want 1 to %d with --group", most, limits.ReceiveMessagesMax))
 			}
 			ds, err := cl.Receive(ctx, args[0], group, client.ReceiveOptions{Max: most, Peek: true})
 			if err != nil {
@@ -58,17 +59,17 @@ not the group.`,
 				return err
 			}
 			for _, d := range messages {
-				if err := a.print(wireMessage(d), func(w io.Writer) error { return writeLine(w, d.Body) }); err != nil {
+				if err := a.Print(wireMessage(d), func(w io.Writer) error { return writeLine(w, d.Body) }); err != nil {
 					return err
 				}
 			}
 			if len(messages) == 0 {
-				a.note("no messages")
+				a.Note("no messages")
 			}
 			return nil
 		}),
 	}
-	c.register(cmd)
+	c.Register(cmd)
 	f := cmd.Flags()
 	f.StringVar(&group, "group", "", "consumer `group` to look for (default: none, all stored messages)")
 	f.Uint64Var(&from, "from", 0, "`offset` in the topic to begin at")
@@ -96,15 +97,15 @@ func (a *app) browse(ctx context.Context, cl *client.Client, topic string, from 
 		from = page.Next
 	}
 	if shown == 0 {
-		a.note("no messages")
+		a.Note("no messages")
 	}
 	return nil
 }
 
 func (a *app) printStored(m *wire.BrowsedMessage) error {
-	return a.print(m, func(w io.Writer) error {
+	return a.Print(m, func(w io.Writer) error {
 		if len(m.Body) == 0 && m.Bytes > 0 {
-			a.note("message %s has %s: too large to be shown here", m.MessageID, sizeText(m.Bytes))
+			a.Note("message %s has %s: too large to be shown here", m.MessageID, cli.SizeText(m.Bytes))
 			return nil
 		}
 		return writeLine(w, m.Body)
@@ -112,28 +113,28 @@ func (a *app) printStored(m *wire.BrowsedMessage) error {
 }
 
 func (a *app) tailCommand() *cobra.Command {
-	var c connection
+	var c cli.Connection
 	var last uint64
 	cmd := &cobra.Command{
 		Use:     "tail TOPIC",
 		Short:   "Follow a topic's messages as they are published",
-		GroupID: groupEveryday,
+		GroupID: cli.GroupEveryday,
 		Long: `Prints the last messages of a topic and then each new one, until it is interrupted. It takes nothing
 away from any group. The topic need not exist yet.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet tail orders
 			tercet tail orders --last 100
 			tercet tail orders -o json | jq -r .messageId`),
 		Args: cobra.ExactArgs(1),
-		RunE: a.withClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
 			err := a.tail(ctx, cl, args[0], last)
-			if errors.Is(context.Cause(ctx), errInterrupted) {
+			if errors.Is(context.Cause(ctx), cli.ErrInterrupted) {
 				return nil
 			}
 			return err
 		}),
 	}
-	c.register(cmd)
+	c.Register(cmd)
 	cmd.Flags().Uint64Var(&last, "last", 10, "`number` of stored messages to begin with")
 	return cmd
 }
@@ -160,7 +161,7 @@ func (a *app) tail(ctx context.Context, cl *client.Client, topic string, last ui
 			from = page.Next
 			continue
 		}
-		if !pause(ctx, tailEvery) {
+		if !cli.Pause(ctx, tailEvery) {
 			return context.Cause(ctx)
 		}
 		now, err := cl.Topic(ctx, topic)

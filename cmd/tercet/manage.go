@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/client"
 	"tercet.dev/tercet/server/wire"
 )
@@ -20,7 +21,7 @@ import (
 // noun is a command that only holds others.
 func (a *app) noun(use, short, example string, verbs ...*cobra.Command) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: use, Short: short, Example: examples(example), GroupID: groupManage, Args: cobra.NoArgs,
+		Use: use, Short: short, Example: cli.Examples(example), GroupID: cli.GroupManage, Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(verbs...)
@@ -29,9 +30,9 @@ func (a *app) noun(use, short, example string, verbs ...*cobra.Command) *cobra.C
 
 // verb makes a command of an action.
 func (a *app) verb(use, short, long, example string, args cobra.PositionalArgs, flags func(*pflag.FlagSet), do func(ctx context.Context, cl *client.Client, args []string) error) *cobra.Command {
-	var c connection
-	cmd := &cobra.Command{Use: use, Short: short, Long: long, Example: examples(example), Args: args, RunE: a.withClient(&c, do)}
-	c.register(cmd)
+	var c cli.Connection
+	cmd := &cobra.Command{Use: use, Short: short, Long: long, Example: cli.Examples(example), Args: args, RunE: a.WithClient(&c, do)}
+	c.Register(cmd)
 	if flags != nil {
 		flags(cmd.Flags())
 	}
@@ -83,7 +84,7 @@ func (s *settingFlags) given() (client.Settings, error) {
 		}
 		value := f.value()
 		if d, ok := value.(time.Duration); ok {
-			if err := wholeSeconds("--"+f.flag, d); err != nil {
+			if err := cli.WholeSeconds("--"+f.flag, d); err != nil {
 				return nil, err
 			}
 			value = int64(d / time.Second)
@@ -117,7 +118,7 @@ func printTopics(w io.Writer, list []wire.Topic) error {
 	for _, t := range list {
 		rows = append(rows, []string{printable(t.Name), strconv.FormatUint(t.NextOffset-t.FirstOffset, 10), strconv.FormatUint(t.Delayed, 10), strconv.Itoa(t.Groups), t.OldestAt, stateOf(t.Settings.Paused)})
 	}
-	return table(w, rows)
+	return cli.Table(w, rows)
 }
 
 func stateOf(paused bool) string {
@@ -140,7 +141,7 @@ func printGroups(w io.Writer, list []wire.Group) error {
 	for _, g := range list {
 		rows = append(rows, []string{printable(g.Name), strconv.FormatUint(g.Ready, 10), strconv.Itoa(g.Inflight), strconv.Itoa(g.Returned), strconv.Itoa(g.Parked), g.OldestAt, stateOf(g.Settings.Paused)})
 	}
-	return table(w, rows)
+	return cli.Table(w, rows)
 }
 
 // fields prints a document as names and values, in the order and by the names of its JSON.
@@ -190,15 +191,15 @@ func fields(w io.Writer, document any) error {
 	if err := read(""); err != nil {
 		return err
 	}
-	return table(w, rows)
+	return cli.Table(w, rows)
 }
 
 func (a *app) printTopic(t wire.Topic) error {
-	return a.print(t, func(w io.Writer) error { return fields(w, t) })
+	return a.Print(t, func(w io.Writer) error { return fields(w, t) })
 }
 
 func (a *app) printGroup(g wire.Group) error {
-	return a.print(g, func(w io.Writer) error { return fields(w, g) })
+	return a.Print(g, func(w io.Writer) error { return fields(w, g) })
 }
 
 func (a *app) topicCommand() *cobra.Command {
@@ -278,7 +279,7 @@ func (a *app) topicCommand() *cobra.Command {
 					return err
 				}
 				if len(settings) == 0 {
-					return usageError{errors.New("nothing to set: name a setting")}
+					return cli.Usage(errors.New("nothing to set: name a setting"))
 				}
 				t, err := cl.ChangeTopic(ctx, args[0], settings)
 				if err != nil {
@@ -317,11 +318,11 @@ func (a *app) topicCommand() *cobra.Command {
 
 // printEach prints a list: as lines of JSON, one value each, or as a table.
 func printEach[T any](a *app, list []T, rows func(io.Writer, []T) error) error {
-	if a.output != outputJSON {
-		return rows(a.out, list)
+	if a.Output != cli.OutputJSON {
+		return rows(a.Out, list)
 	}
 	for i := range list {
-		if err := a.print(list[i], nil); err != nil {
+		if err := a.Print(list[i], nil); err != nil {
 			return err
 		}
 	}
@@ -331,7 +332,7 @@ func printEach[T any](a *app, list []T, rows func(io.Writer, []T) error) error {
 // confirmed checks that whoever destroys something has said its name twice.
 func confirmed(name, again string) error {
 	if name != again {
-		return usageError{fmt.Errorf("this cannot be undone: repeat the name with --confirm %s", printable(name))}
+		return cli.Usage(fmt.Errorf("this cannot be undone: repeat the name with --confirm %s", printable(name)))
 	}
 	return nil
 }
@@ -355,9 +356,9 @@ func (s *startFlags) start(must bool) (out wire.Start, err error) {
 	}
 	switch {
 	case n > 1:
-		return out, usageError{errors.New("--at, --time, --message and --id exclude each other")}
+		return out, cli.Usage(errors.New("--at, --time, --message and --id exclude each other"))
 	case n == 0 && must:
-		return out, usageError{errors.New("say where to: --at, --time, --message or --id")}
+		return out, cli.Usage(errors.New("say where to: --at, --time, --message or --id"))
 	case s.time != "":
 		t, err := moment("--time", s.time)
 		return wire.Start{At: "time", Time: t.UTC().Format(time.RFC3339Nano)}, err
@@ -366,7 +367,7 @@ func (s *startFlags) start(must bool) (out wire.Start, err error) {
 	case s.id != "":
 		return wire.Start{At: "id", ID: s.id}, nil
 	case s.at != "" && s.at != "beginning" && s.at != "end":
-		return out, usageError{fmt.Errorf("--at %s: want beginning or end", s.at)}
+		return out, cli.Usage(fmt.Errorf("--at %s: want beginning or end", s.at))
 	}
 	return wire.Start{At: s.at}, nil
 }
@@ -381,7 +382,7 @@ func moment(flag, text string) (time.Time, error) {
 	}
 	t, err := time.Parse(time.RFC3339Nano, text)
 	if err != nil {
-		return t, usageError{fmt.Errorf("%s %s: want a time such as 2026-11-22T06:00:00Z, or how long ago such as 2h", flag, text)}
+		return t, cli.Usage(fmt.Errorf("%s %s: want a time such as 2026-11-22T06:00:00Z, or how long ago such as 2h", flag, text))
 	}
 	return t, nil
 }
@@ -455,7 +456,7 @@ func (a *app) groupCommand() *cobra.Command {
 					return err
 				}
 				if none == nil && at != (wire.Start{}) {
-					a.note("the group was there already and has not been moved; tercet group seek moves it")
+					a.Note("the group was there already and has not been moved; tercet group seek moves it")
 				}
 				return a.printGroup(g)
 			}),
@@ -469,7 +470,7 @@ func (a *app) groupCommand() *cobra.Command {
 					return err
 				}
 				if len(settings) == 0 {
-					return usageError{errors.New("nothing to set: name a setting")}
+					return cli.Usage(errors.New("nothing to set: name a setting"))
 				}
 				g, err := cl.ChangeGroup(ctx, args[0], args[1], settings)
 				if err != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/client"
 	"tercet.dev/tercet/server/wire"
 )
@@ -76,11 +77,11 @@ func (a *app) messageCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := a.print(s, func(w io.Writer) error { return printStory(w, &s) }); err != nil {
+			if err := a.Print(s, func(w io.Writer) error { return printStory(w, &s) }); err != nil {
 				return err
 			}
 			if s.Verified != nil && !*s.Verified {
-				return codedError{exitPrecondition, errors.New("not every zone holds the same bytes")}
+				return cli.WithExit(cli.ExitPrecondition, errors.New("not every zone holds the same bytes"))
 			}
 			return nil
 		}),
@@ -99,9 +100,9 @@ func (a *app) messageCommand() *cobra.Command {
 			f.Lookup("delay").DefValue = "0s" // a zero is not shown as a default
 		}, func(ctx context.Context, cl *client.Client, args []string) error {
 			if delay < 0 {
-				return usageError{errors.New("say when: --delay, 0s for at once")}
+				return cli.Usage(errors.New("say when: --delay, 0s for at once"))
 			}
-			if err := wholeSeconds("--delay", delay); err != nil {
+			if err := cli.WholeSeconds("--delay", delay); err != nil {
 				return err
 			}
 			return eachOf(args[1:], func(id string) error { return cl.MoveDelayed(ctx, args[0], id, delay) })
@@ -134,7 +135,7 @@ func (a *app) findMessages(ctx context.Context, cl *client.Client, topic string,
 		}
 		for i := range page.Messages {
 			m := &page.Messages[i]
-			if err := a.print(m, func(w io.Writer) error {
+			if err := a.Print(m, func(w io.Writer) error {
 				_, err := fmt.Fprintf(w, "%s  %s  %d bytes  %s\n", m.MessageID, m.Timestamp, m.Bytes, excerpt(m.Body))
 				return err
 			}); err != nil {
@@ -148,7 +149,7 @@ func (a *app) findMessages(ctx context.Context, cl *client.Client, topic string,
 		}
 	}
 	if shown == 0 {
-		a.note("no messages")
+		a.Note("no messages")
 	}
 	return nil
 }
@@ -187,7 +188,7 @@ func printStory(w io.Writer, s *wire.Story) error {
 	for _, name := range names {
 		add("header "+name, printable(s.Headers[name]))
 	}
-	if err := table(w, rows); err != nil {
+	if err := cli.Table(w, rows); err != nil {
 		return err
 	}
 	if len(s.Groups) > 0 {
@@ -199,7 +200,7 @@ func printStory(w io.Writer, s *wire.Story) error {
 			}
 			rows = append(rows, []string{printable(g.Group), g.State, deliveries, printable(cmp.Or(g.By, g.Consumer)), g.LeasedAt, g.LeasedUntil, g.NextAt, g.ParkedAt, g.Reason, g.LastError})
 		}
-		if err := table(w, rows); err != nil {
+		if err := cli.Table(w, rows); err != nil {
 			return err
 		}
 	}
@@ -212,7 +213,7 @@ func printStory(w io.Writer, s *wire.Story) error {
 			}
 			rows = append(rows, []string{z.Zone, z.Node, strconv.FormatInt(z.Bytes, 10), z.CRC32C, same})
 		}
-		return table(w, rows)
+		return cli.Table(w, rows)
 	}
 	return nil
 }
@@ -265,13 +266,13 @@ func (a *app) parkedCommand() *cobra.Command {
 				return err
 			}
 			if some := len(args) > 2 || what.Error != "" || what.Since != "" || what.Until != ""; some == what.All {
-				return usageError{errors.New("say which: IDs, --error, --since or --until, or --all of them")}
+				return cli.Usage(errors.New("say which: IDs, --error, --since or --until, or --all of them"))
 			}
 			n, err := do(cl, ctx, args[0], args[1], what)
 			if err != nil {
 				return err
 			}
-			return a.print(n, func(w io.Writer) error {
+			return a.Print(n, func(w io.Writer) error {
 				if n.DryRun {
 					_, err := fmt.Fprintf(w, "%d would be %s\n", n.Count, done)
 					return err
@@ -305,7 +306,7 @@ func (a *app) parkedCommand() *cobra.Command {
 				}
 				for i := range page.Messages {
 					m := &page.Messages[i]
-					if err := a.print(m, func(w io.Writer) error {
+					if err := a.Print(m, func(w io.Writer) error {
 						_, err := fmt.Fprintf(w, "%s  parked %s after %d deliveries  %s  %s  %s\n", m.MessageID, m.ParkedAt, m.Deliveries, m.Reason, printable(m.LastError), excerpt(m.Body))
 						return err
 					}); err != nil {
@@ -318,7 +319,7 @@ func (a *app) parkedCommand() *cobra.Command {
 				}
 			}
 			if shown == 0 {
-				a.note("nothing is parked")
+				a.Note("nothing is parked")
 			}
 			return nil
 		}),

@@ -17,6 +17,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/client"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -52,7 +53,7 @@ const lostMargin = 3 * time.Second
 
 // receiveOptions are the flags of `tercet receive`.
 type receiveOptions struct {
-	connection
+	cli.Connection
 	group    string
 	max      int
 	wait     time.Duration
@@ -68,7 +69,7 @@ func (a *app) receiveCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "receive TOPIC",
 		Short:   "Receive messages: lease them, print them, acknowledge them",
-		GroupID: groupEveryday,
+		GroupID: cli.GroupEveryday,
 		Long: `Receives up to --max messages and prints their bodies, one a line (with -o json each message as the
 HTTP API writes it, its body in base64). Received messages are leased: nobody else of the group gets them
 until --lease has passed.
@@ -79,16 +80,16 @@ TERCET_MESSAGE_ID, TERCET_TOPIC, TERCET_GROUP, TERCET_DELIVERY_COUNT and TERCET_
 environment; its exit status 0 acknowledges the message, any other releases it, to come again after --lease,
 and the lease is extended while it runs. Without either, the receipt for ack, release and extend is on
 stderr.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet receive orders --group billing
 			tercet receive orders --group billing --max 0 --ack -o json
 			tercet receive orders --group mail --max 100 --wait 20s --exec './send-mail.sh'`),
 		Args: cobra.ExactArgs(1),
-		RunE: a.withClient(&o.connection, func(ctx context.Context, cl *client.Client, args []string) error {
+		RunE: a.WithClient(&o.Connection, func(ctx context.Context, cl *client.Client, args []string) error {
 			return a.receive(ctx, cl, args[0], &o)
 		}),
 	}
-	o.register(cmd)
+	o.Register(cmd)
 	f := cmd.Flags()
 	f.StringVar(&o.group, "group", defaultGroup, "consumer `group`; groups are independent of each other")
 	f.IntVar(&o.max, "max", 1, "`number` of messages to receive; 0: all there are")
@@ -118,9 +119,9 @@ func (o *receiveOptions) check() error {
 	if o.parallel < 1 || o.parallel > 256 {
 		problems = append(problems, fmt.Errorf("--parallel %d: want 1 to 256", o.parallel))
 	}
-	problems = append(problems, wholeSeconds("--wait", o.wait), wholeSeconds("--lease", o.lease))
+	problems = append(problems, cli.WholeSeconds("--wait", o.wait), cli.WholeSeconds("--lease", o.lease))
 	if err := errors.Join(problems...); err != nil {
-		return usageError{err}
+		return cli.Usage(err)
 	}
 	return nil
 }
@@ -192,10 +193,10 @@ func (a *app) receive(ctx context.Context, cl *client.Client, topic string, o *r
 	}
 	switch {
 	case r.received == 0:
-		a.note("no messages%s", r.whyNone(ctx))
+		a.Note("no messages%s", r.whyNone(ctx))
 	case o.max == 0 && o.settles(): // else what is left is what was printed
 		if why := r.whyNone(ctx); why != "" {
-			a.note("no more messages%s", why)
+			a.Note("no more messages%s", why)
 		}
 	}
 	return nil
@@ -272,12 +273,12 @@ func (r *receiver) work(ctx context.Context) error {
 				return err
 			case r.holds():
 				others = time.Now()
-			case time.Since(others) > r.o.timeout:
+			case time.Since(others) > r.o.Timeout:
 				return err
 			}
 			r.left.Add(int64(n))
 			wait = max(wait, time.Second)
-			pause(ctx, fullPause)
+			cli.Pause(ctx, fullPause)
 			continue
 		}
 		got, err := r.handle(ctx, ds)
@@ -339,7 +340,7 @@ func (r *receiver) outstanding(ctx context.Context, waited bool) bool {
 	}
 	if waited {
 		r.told.Do(func() {
-			r.app.note("an answer was lost on its way; waiting until its messages come again, %s at most", r.o.lease)
+			r.app.Note("an answer was lost on its way; waiting until its messages come again, %s at most", r.o.lease)
 		})
 	}
 	return true
@@ -422,7 +423,7 @@ func (r *receiver) acknowledge(receipts []string) {
 		// Printed is done: an interrupt does not take that back.
 		if err := r.client.AcknowledgeAll(context.Background(), r.topic, r.o.group, receipts); err != nil {
 			err = fmt.Errorf("acknowledge: %w", err)
-			r.app.note("%v; what was printed may come again", err)
+			r.app.Note("%v; what was printed may come again", err)
 			r.fail(err)
 		}
 		r.held.Add(-int64(len(receipts)))
@@ -435,9 +436,9 @@ func (r *receiver) show(d *client.Delivery) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.received++
-	return r.app.print(wireMessage(d), func(w io.Writer) error {
+	return r.app.Print(wireMessage(d), func(w io.Writer) error {
 		if !r.o.ack {
-			r.app.note("message %s, delivery %d, leased for %s\n  tercet ack %s --group %s %s", d.ID, d.Count, r.o.lease, r.topic, r.o.group, d.Receipt)
+			r.app.Note("message %s, delivery %d, leased for %s\n  tercet ack %s --group %s %s", d.ID, d.Count, r.o.lease, r.topic, r.o.group, d.Receipt)
 		}
 		return writeLine(w, d.Body)
 	})
@@ -480,12 +481,12 @@ func (r *receiver) run(ctx context.Context, d *client.Delivery) error {
 	defer ended()
 	go r.prolong(leaseCtx, func() {
 		if err := r.client.Extend(leaseCtx, r.topic, r.o.group, d.Receipt, r.o.lease); err != nil && leaseCtx.Err() == nil {
-			r.app.note("the lease of %s could not be extended: %v", d.ID, err)
+			r.app.Note("the lease of %s could not be extended: %v", d.ID, err)
 		}
 	})
 	cmd := exec.CommandContext(ctx, "sh", "-c", r.o.exec)
 	cmd.Stdin = bytes.NewReader(d.Body)
-	cmd.Stdout, cmd.Stderr = r.app.out, r.app.err
+	cmd.Stdout, cmd.Stderr = r.app.Out, r.app.Err
 	cmd.Env = append(os.Environ(),
 		"TERCET_MESSAGE_ID="+d.ID, "TERCET_TOPIC="+r.topic, "TERCET_GROUP="+r.o.group,
 		"TERCET_DELIVERY_COUNT="+strconv.FormatUint(uint64(d.Count), 10), "TERCET_CONTENT_TYPE="+d.ContentType)
@@ -505,7 +506,7 @@ func (r *receiver) run(ctx context.Context, d *client.Delivery) error {
 		r.mu.Unlock()
 		return nil
 	}
-	r.app.note("message %s, delivery %d: %s; released", d.ID, d.Count, failure)
+	r.app.Note("message %s, delivery %d: %s; released", d.ID, d.Count, failure)
 	r.mu.Lock()
 	r.failed[d.ID] = true
 	r.mu.Unlock()
@@ -514,7 +515,7 @@ func (r *receiver) run(ctx context.Context, d *client.Delivery) error {
 		delay = 0 // this run will not receive it, and nothing works on it any more
 	}
 	if err := r.client.Release(context.Background(), r.topic, r.o.group, d.Receipt, delay, failure.Error()); err != nil {
-		r.app.note("message %s could not be released and comes back when its lease is over: %v", d.ID, err)
+		r.app.Note("message %s could not be released and comes back when its lease is over: %v", d.ID, err)
 	}
 	return nil
 }

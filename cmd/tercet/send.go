@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/client"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -23,7 +24,7 @@ import (
 
 // sendOptions are the flags of `tercet send`.
 type sendOptions struct {
-	connection
+	cli.Connection
 	contentType string
 	retention   time.Duration
 	delay       time.Duration
@@ -52,7 +53,7 @@ func (a *app) sendCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "send TOPIC [MESSAGE]",
 		Short:   "Publish a message, or a message per line",
-		GroupID: groupEveryday,
+		GroupID: cli.GroupEveryday,
 		Long: `Publishes MESSAGE, or all of stdin without one, and prints the message's id once every in-sync zone has
 it on disk. Should a node die under the request it is repeated at the next one, under an idempotency key, so
 that the message is stored once; --idempotency-key chooses it, and makes a later send of it a duplicate as well.
@@ -64,7 +65,7 @@ random unless --run names it, and the line's number and text, or it is what --ke
 send that was broken off can be started over with the same run, and only adds what is missing. A line that
 has another number by then is stored again. Lines that are not JSON or are refused for good are named, left
 out, and make the command fail at the end.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet send orders '{"id": 1}'
 			echo hello | tercet send greetings --retention 1h --delay 30s
 			tercet send invoices '{"month": "2026-11"}' --idempotency-key invoice-2026-11
@@ -73,17 +74,17 @@ out, and make the command fail at the end.`,
 			tercet send orders --jsonl --key-field orderId < orders.jsonl
 			tercet send orders '{"id": 2}' --durability all -o json`),
 		Args: cobra.RangeArgs(1, 2),
-		RunE: a.withClient(&o.connection, func(ctx context.Context, cl *client.Client, args []string) error {
+		RunE: a.WithClient(&o.Connection, func(ctx context.Context, cl *client.Client, args []string) error {
 			if o.jsonl {
 				if len(args) > 1 {
-					return usageError{errors.New("--jsonl reads the messages from stdin: leave MESSAGE out")}
+					return cli.Usage(errors.New("--jsonl reads the messages from stdin: leave MESSAGE out"))
 				}
 				return a.sendLines(ctx, cl, args[0], &o)
 			}
 			return a.sendOne(ctx, cl, args, &o)
 		}),
 	}
-	o.register(cmd)
+	o.Register(cmd)
 	f := cmd.Flags()
 	f.StringVar(&o.contentType, "content-type", "", "media `type` of the messages (default: JSON or UTF-8 text if they are)")
 	f.DurationVar(&o.retention, "retention", 0, "how long the messages are kept, from 1m to 168h (default 24h)")
@@ -107,12 +108,12 @@ func (o *sendOptions) message() (client.Message, client.Durability, error) {
 		if o.retention < limits.RetentionMin || o.retention > limits.RetentionMax {
 			problems = append(problems, fmt.Errorf("--retention %s: want %s to %s", o.retention, limits.RetentionMin, limits.RetentionMax))
 		}
-		problems = append(problems, wholeSeconds("--retention", o.retention))
+		problems = append(problems, cli.WholeSeconds("--retention", o.retention))
 	}
 	if o.delay < 0 || o.delay > limits.DelayMax {
 		problems = append(problems, fmt.Errorf("--delay %s: want 0s to %s", o.delay, limits.DelayMax))
 	}
-	problems = append(problems, wholeSeconds("--delay", o.delay))
+	problems = append(problems, cli.WholeSeconds("--delay", o.delay))
 	for _, h := range o.headers {
 		name, value, ok := strings.Cut(h, ":")
 		if !ok || name == "" || control(strings.ReplaceAll(h, "\t", " ")) || strings.ContainsAny(name, "\t \"(),/;<=>?@[\\]{}") ||
@@ -157,7 +158,7 @@ func (o *sendOptions) message() (client.Message, client.Durability, error) {
 		problems = append(problems, fmt.Errorf("--inflight %d: want 1 to 256", o.inflight))
 	}
 	if err := errors.Join(problems...); err != nil {
-		return m, "", usageError{err}
+		return m, "", cli.Usage(err)
 	}
 	return m, client.Durability(o.durability), nil
 }
@@ -170,15 +171,15 @@ func (a *app) sendOne(ctx context.Context, cl *client.Client, args []string, o *
 	if len(args) > 1 {
 		m.Body = []byte(args[1])
 	} else {
-		if f, ok := a.in.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
-			a.note("type the message; Ctrl-D on a line of its own ends it")
+		if f, ok := a.In.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
+			a.Note("type the message; Ctrl-D on a line of its own ends it")
 		}
-		if m.Body, err = a.readAll(ctx, limits.LargeMessageBytesMax+1); err != nil {
+		if m.Body, err = a.ReadAll(ctx, limits.LargeMessageBytesMax+1); err != nil {
 			return err
 		}
 	}
 	if len(m.Body) > limits.LargeMessageBytesMax {
-		return usageError{fmt.Errorf("the message is larger than %d bytes", limits.LargeMessageBytesMax)}
+		return cli.Usage(fmt.Errorf("the message is larger than %d bytes", limits.LargeMessageBytesMax))
 	}
 	if m.ContentType == "" {
 		m.ContentType = sniff(m.Body)
@@ -188,12 +189,12 @@ func (a *app) sendOne(ctx context.Context, cl *client.Client, args []string, o *
 	}
 	id, stored, err := cl.Send(ctx, args[0], m, durability)
 	if e, ok := errors.AsType[*client.Error](err); ok && e.Outcome == errs.Unknown && o.key == "" {
-		a.note("send it again with --idempotency-key %s: it is stored once, whatever became of this", m.Key)
+		a.Note("send it again with --idempotency-key %s: it is stored once, whatever became of this", m.Key)
 	}
 	if err != nil {
 		return err
 	}
-	return a.print(sent{id, stored.Zones}, func(w io.Writer) error {
+	return a.Print(sent{id, stored.Zones}, func(w io.Writer) error {
 		_, err := fmt.Fprintln(w, id)
 		return err
 	})

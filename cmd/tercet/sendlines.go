@@ -20,6 +20,7 @@ import (
 
 	"golang.org/x/term"
 
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/client"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -95,7 +96,7 @@ func (a *app) sendLines(ctx context.Context, cl *client.Client, topic string, o 
 	start := time.Now()
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	s := &lineSender{app: a, client: cl, topic: topic, form: form, durability: durability, run: o.run, keyField: o.keyField, patience: o.timeout, stop: stop}
+	s := &lineSender{app: a, client: cl, topic: topic, form: form, durability: durability, run: o.run, keyField: o.keyField, patience: o.Timeout, stop: stop}
 	if s.run == "" && s.keyField == "" {
 		s.run = rand.Text()
 	}
@@ -104,7 +105,7 @@ func (a *app) sendLines(ctx context.Context, cl *client.Client, topic string, o 
 	lines, batches := make(chan line, 4*o.batch), make(chan []line)
 	readErr := make(chan error, 1)
 	go func() {
-		readErr <- s.read(ctx, a.in, lines)
+		readErr <- s.read(ctx, a.In, lines)
 		close(lines)
 	}()
 	go func() {
@@ -127,7 +128,7 @@ func (a *app) sendLines(ctx context.Context, cl *client.Client, topic string, o 
 	defer s.mu.Unlock()
 	s.sum.Unsent = s.sum.Lines - s.sum.Sent - s.sum.Refused
 	s.sum.Seconds = time.Since(start).Seconds()
-	if err := a.print(s.sum, s.sum.text); err != nil {
+	if err := a.Print(s.sum, s.sum.text); err != nil {
 		return err
 	}
 	err = cmp.Or(s.failure, context.Cause(ctx))
@@ -142,7 +143,7 @@ func (a *app) sendLines(ctx context.Context, cl *client.Client, topic string, o 
 		if s.run != "" {
 			again = " with --run " + s.run
 		}
-		a.note("%s; send the same input again%s: what is stored is not stored twice", what, again)
+		a.Note("%s; send the same input again%s: what is stored is not stored twice", what, again)
 		return err
 	}
 	if s.sum.Refused > 0 {
@@ -252,7 +253,7 @@ func (s *lineSender) refuse(number int, why string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.sum.Refused++
-	s.app.note("line %d was left out: %s", number, why)
+	s.app.Note("line %d was left out: %s", number, why)
 }
 
 // group collects lines into batches. A batch is offered to the senders from its first line on and grows until one
@@ -321,23 +322,11 @@ func (s *lineSender) send(ctx context.Context, batch []line) {
 		if len(again) < len(batch) {
 			begun = time.Now()
 		}
-		if len(again) > 0 && (time.Since(begun)+linesAgainAfter > s.patience || !pause(ctx, linesAgainAfter)) {
+		if len(again) > 0 && (time.Since(begun)+linesAgainAfter > s.patience || !cli.Pause(ctx, linesAgainAfter)) {
 			s.giveUp(ctx, again, err)
 			return
 		}
 		batch = again
-	}
-}
-
-// pause waits; it reports false when the context ends first.
-func pause(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }
 
@@ -377,7 +366,7 @@ func (s *lineSender) giveUp(ctx context.Context, batch []line, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	// Batches that end because another one was given up on have no reason of their own.
-	if s.failure == nil && !errors.Is(context.Cause(ctx), errInterrupted) {
+	if s.failure == nil && !errors.Is(context.Cause(ctx), cli.ErrInterrupted) {
 		s.failure = err
 	}
 	if first := batch[0].number; s.sum.FirstUnsent == 0 || first < s.sum.FirstUnsent {
@@ -389,7 +378,7 @@ func (s *lineSender) giveUp(ctx context.Context, batch []line, err error) {
 // progress shows on stderr how far it is: on a terminal in one line that is written over, else every few seconds.
 func (s *lineSender) progress(start time.Time) (end func()) {
 	every, format, last := 5*time.Second, "%d messages sent, %.0f a second\n", ""
-	if f, ok := s.app.err.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
+	if f, ok := s.app.Err.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
 		every, format, last = 200*time.Millisecond, "\r%d messages sent, %.0f a second ", "\r\x1b[K"
 	}
 	done, ended := make(chan struct{}), make(chan struct{})
@@ -403,9 +392,9 @@ func (s *lineSender) progress(start time.Time) (end func()) {
 				s.mu.Lock()
 				n := s.sum.Sent
 				s.mu.Unlock()
-				fmt.Fprintf(s.app.err, format, n, float64(n)/time.Since(start).Seconds())
+				fmt.Fprintf(s.app.Err, format, n, float64(n)/time.Since(start).Seconds())
 			case <-done:
-				fmt.Fprint(s.app.err, last)
+				fmt.Fprint(s.app.Err, last)
 				return
 			}
 		}

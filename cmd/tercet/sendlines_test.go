@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/wire"
 )
@@ -125,7 +126,7 @@ func TestSendLinesKeys(t *testing.T) {
 	input := `{"id":"a b"}` + "\n" + `{"id":"a b "}` + "\n" + `{"id":-1.50}` + "\n" + `{"id":""}` + "\n" + `{"id":{}}` + "\n" + `{"other":1}` + "\n" + `[1]` + "\n" +
 		`{"id":"x\nVqs-Delay-Seconds: 7"}` + "\n" + `{"id":"` + strings.Repeat("k", limits.IdempotencyKeyBytesMax+1) + `"}` + "\n"
 	code, sum, stderr = sendLinesTo(t, q, input, "--key-field", "id")
-	if code != exitFailure || sum.Sent != 2 || sum.Refused != 7 || sum.Run != "" {
+	if code != cli.ExitFailure || sum.Sent != 2 || sum.Refused != 7 || sum.Run != "" {
 		t.Errorf("exit %d, %+v, %s", code, sum, stderr)
 	}
 	if q.keys["a b"] == "" || q.keys["-1.50"] == "" || len(q.keys) != 2 {
@@ -134,11 +135,11 @@ func TestSendLinesKeys(t *testing.T) {
 	for _, args := range [][]string{
 		{"--run", "r", "--key-field", "id"}, {"--run", "a\nb"}, {"--run", strings.Repeat("r", 256)}, {"--idempotency-key", "k"},
 	} {
-		if code, _, _ := sendLinesTo(t, q, "1\n", args...); code != exitUsage {
+		if code, _, _ := sendLinesTo(t, q, "1\n", args...); code != cli.ExitUsage {
 			t.Errorf("%q: exit %d", args, code)
 		}
 	}
-	if code, _, _ := invoke("1\n", "send", "topic", "1", "--run", "r", "--server", q.URL); code != exitUsage {
+	if code, _, _ := invoke("1\n", "send", "topic", "1", "--run", "r", "--server", q.URL); code != cli.ExitUsage {
 		t.Errorf("--run without --jsonl: exit %d", code)
 	}
 }
@@ -148,7 +149,7 @@ func TestSendLinesRefused(t *testing.T) {
 	q.refuse[`{"n":3}`] = true
 	input := numbered(5) + "not json\n" + `"` + strings.Repeat("x", limits.MessageBytesMax) + "\"\n" + numbered(1) + "[\n"
 	code, sum, stderr := sendLinesTo(t, q, input)
-	if code != exitFailure || sum.Lines != 9 || sum.Sent != 5 || sum.Refused != 4 || sum.Unsent != 0 {
+	if code != cli.ExitFailure || sum.Lines != 9 || sum.Sent != 5 || sum.Refused != 4 || sum.Unsent != 0 {
 		t.Fatalf("exit %d, %+v, %s", code, sum, stderr)
 	}
 	for _, want := range []string{
@@ -171,7 +172,7 @@ func TestSendLinesAgain(t *testing.T) {
 	}
 	q.later[`{"n":8}`] = 1 << 30
 	code, sum, stderr = sendLinesTo(t, q, numbered(9), "--timeout", "1ms", "--inflight", "1", "--run", "r8")
-	if code != exitUnavailable || sum.Sent != 8 || sum.Refused != 0 || sum.Unsent != 1 || sum.FirstUnsent != 9 || !strings.Contains(stderr, "again with --run r8") {
+	if code != cli.ExitUnavailable || sum.Sent != 8 || sum.Refused != 0 || sum.Unsent != 1 || sum.FirstUnsent != 9 || !strings.Contains(stderr, "again with --run r8") {
 		t.Errorf("exit %d, %+v, %s", code, sum, stderr)
 	}
 }
@@ -192,7 +193,7 @@ func TestSendLinesInterrupted(t *testing.T) {
 	go func() { _, _ = io.WriteString(input, numbered(3)) }() // and no end
 	var out, stderr bytes.Buffer
 	a := newApp(in, &out, &stderr, signals)
-	a.getenv = func(string) (string, bool) { return "", false }
+	a.Getenv = func(string) (string, bool) { return "", false }
 	code := a.run([]string{"send", "topic", "--jsonl", "--server", q.URL})
 	if code == 0 || !strings.Contains(stderr.String(), "send the same input again with --run ") {
 		t.Errorf("exit %d, %s", code, stderr.String())
@@ -207,8 +208,8 @@ func TestSendInterrupted(t *testing.T) {
 	signals <- os.Interrupt
 	var out, stderr bytes.Buffer
 	a := newApp(in, &out, &stderr, signals)
-	a.getenv = func(string) (string, bool) { return "", false }
-	if code := a.run([]string{"send", "topic"}); code != exitFailure || !strings.Contains(stderr.String(), "interrupted") {
+	a.Getenv = func(string) (string, bool) { return "", false }
+	if code := a.run([]string{"send", "topic"}); code != cli.ExitFailure || !strings.Contains(stderr.String(), "interrupted") {
 		t.Errorf("exit %d, %s", code, stderr.String())
 	}
 }
@@ -223,7 +224,7 @@ func TestSendUnknown(t *testing.T) {
 	}))
 	defer web.Close()
 	code, _, stderr := invoke("", "send", "topic", "x", "--server", web.URL, "--timeout", "0s")
-	if code != exitOutcomeUnknown || key == "" || !strings.Contains(stderr, "--idempotency-key "+key+":") {
+	if code != cli.ExitOutcomeUnknown || key == "" || !strings.Contains(stderr, "--idempotency-key "+key+":") {
 		t.Errorf("exit %d, key %q, %s", code, key, stderr)
 	}
 }
@@ -238,7 +239,7 @@ func TestSendLinesGivesUp(t *testing.T) {
 		return true, 0, ""
 	}
 	code, sum, stderr := sendLinesTo(t, q, numbered(1000), "--timeout", "1ms", "--inflight", "1", "--run", "r7")
-	if code != exitOutcomeUnknown || sum.Sent == 0 || sum.Unsent == 0 || sum.FirstUnsent != sum.Sent+1 {
+	if code != cli.ExitOutcomeUnknown || sum.Sent == 0 || sum.Unsent == 0 || sum.FirstUnsent != sum.Sent+1 {
 		t.Fatalf("exit %d, %+v, %s", code, sum, stderr)
 	}
 	if !strings.Contains(stderr, fmt.Sprintf("line %d the first of them", sum.FirstUnsent)) || !strings.Contains(stderr, "again with --run r7") || !strings.Contains(stderr, "may have been done") {
@@ -251,7 +252,7 @@ func TestSendUnreachable(t *testing.T) {
 	q.Close()
 	for _, args := range [][]string{{"send", "topic", "x"}, {"send", "topic", "--jsonl"}, {"receive", "topic"}, {"cluster", "status"}} {
 		code, out, stderr := invoke("1\n", append(args, "--server", q.URL, "--timeout", "0s")...)
-		if code != exitUnavailable || !strings.Contains(stderr, "tercet dev") {
+		if code != cli.ExitUnavailable || !strings.Contains(stderr, "tercet dev") {
 			t.Errorf("%v: exit %d, stdout %q, stderr %q", args, code, out, stderr)
 		}
 	}

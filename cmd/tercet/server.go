@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/compat"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/nodecert"
@@ -52,9 +53,9 @@ type serverOptions struct {
 	durability         string
 	zoneTimeout        time.Duration
 	drainGrace         time.Duration
-	diskReserve        byteSize
-	walSegmentSize     byteSize
-	memory             byteSize
+	diskReserve        cli.ByteSize
+	walSegmentSize     cli.ByteSize
+	memory             cli.ByteSize
 	insecure           bool
 	virtualClock       bool
 	logFormat          string
@@ -101,7 +102,7 @@ func (a *app) serverCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "server",
 		Short:   "Run one node",
-		GroupID: groupRun,
+		GroupID: cli.GroupRun,
 		Long: `Runs one node. Empty data directories form a cluster when all --peers are present and empty; later
 starts need no --peers. With neither --peers nor --join the node is a cluster of one.
 
@@ -111,13 +112,13 @@ that holds the value) and in a YAML file. A flag comes before the environment, t
 SIGTERM drains: /readyz turns 503, waiting receives are sent elsewhere, leadership is handed on, requests
 are served on open connections for --drain-grace and told to go elsewhere. A second signal ends the process
 at once.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet server --node-id n1 --data /var/lib/tercet
 			tercet server --node-id n1 --zone a --data /var/lib/tercet --peers n1=127.0.0.1:7401,n2=127.0.0.1:7402,n3=127.0.0.1:7403 --peer 127.0.0.1:7401
 			tercet server --config /etc/tercet.yaml --log-format json
 			tercet server --node-id n2 --zone b --data /var/lib/tercet --join 127.0.0.1:7401`),
 		Args:        cobra.NoArgs,
-		Annotations: map[string]string{annotationNode: "all"},
+		Annotations: map[string]string{cli.AnnotationNode: "all"},
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.server(cmd.Context(), &o)
 		},
@@ -302,7 +303,7 @@ func (a *app) server(ctx context.Context, o *serverOptions) error {
 		badNetwork = fmt.Errorf("--push-allow: %w", badNetwork)
 	}
 	if err := errors.Join(problem, err, badNetwork); err != nil {
-		return usageError{err}
+		return cli.Usage(err)
 	}
 
 	// From here on a first signal ends what is going on in good order, and a second one ends the process.
@@ -312,16 +313,16 @@ func (a *app) server(ctx context.Context, o *serverOptions) error {
 	defer close(ended)
 	go func() {
 		select {
-		case s := <-a.signals:
+		case s := <-a.Signals:
 			log.Info("stopping", "signal", s)
 			stop(errStopped)
 		case <-ended:
 			return
 		}
 		select {
-		case s := <-a.signals:
+		case s := <-a.Signals:
 			log.Warn("stopping at once", "signal", s)
-			os.Exit(exitFailure)
+			os.Exit(cli.ExitFailure)
 		case <-ended:
 		}
 	}()
@@ -374,7 +375,7 @@ func (a *app) server(ctx context.Context, o *serverOptions) error {
 	if o.peerTLS != (raft.PeerFiles{}) {
 		if cfg.PeerTLS, err = raft.PeerTLS(o.peerTLS); err != nil {
 			closeAll(cfg.PeerListeners)
-			return codedError{exitPrecondition, fmt.Errorf("--peer-tls-cert: %w", err)}
+			return cli.WithExit(cli.ExitPrecondition, fmt.Errorf("--peer-tls-cert: %w", err))
 		}
 	}
 	var keeper *nodecert.Keeper
@@ -459,7 +460,7 @@ func startFailure(ctx context.Context, err error) error {
 	}
 	var refusal *raft.StartError
 	if errors.As(err, &refusal) {
-		return codedError{exitPrecondition, err}
+		return cli.WithExit(cli.ExitPrecondition, err)
 	}
 	return err
 }
@@ -527,7 +528,7 @@ func drain(log hclog.Logger, srv *server.Server, pusher *push.Dispatcher, valkey
 func listenAs(ctx context.Context, flag, addr string) ([]net.Listener, error) {
 	ls, err := server.Listen(ctx, addr)
 	if err != nil {
-		return nil, codedError{exitPrecondition, fmt.Errorf("%s %s: %w", flag, addr, err)}
+		return nil, cli.WithExit(cli.ExitPrecondition, fmt.Errorf("%s %s: %w", flag, addr, err))
 	}
 	return ls, nil
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/nodecert"
 	"tercet.dev/tercet/raft"
 )
@@ -107,7 +108,7 @@ func TestServerConfigErrors(t *testing.T) {
 		}
 	}
 	code, _, stderr := invoke("", "server", "--log-level", "loud")
-	if code != exitUsage || !strings.Contains(stderr, "--node-id") || !strings.Contains(stderr, "--log-level") {
+	if code != cli.ExitUsage || !strings.Contains(stderr, "--node-id") || !strings.Contains(stderr, "--log-level") {
 		t.Errorf("exit %d: %s", code, stderr)
 	}
 }
@@ -125,7 +126,7 @@ func TestPeerTokenFileGone(t *testing.T) {
 		if err := flags.Parse([]string{"--data", dir}); err != nil {
 			t.Fatal(err)
 		}
-		return overlay(flags, func(*pflag.Flag) bool { return true }, getenv, "")
+		return cli.Overlay(flags, func(*pflag.Flag) bool { return true }, getenv, "")
 	}
 	if err := read(); err == nil {
 		t.Error("a node without a certificate starts without its token")
@@ -145,7 +146,7 @@ func TestExampleConfig(t *testing.T) {
 	flags := pflag.NewFlagSet("server", pflag.ContinueOnError)
 	o.register(flags)
 	none := func(string) (string, bool) { return "", false }
-	if err := overlay(flags, func(*pflag.Flag) bool { return true }, none, path); err != nil {
+	if err := cli.Overlay(flags, func(*pflag.Flag) bool { return true }, none, path); err != nil {
 		t.Fatal(err)
 	}
 	o.security.config = path

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/client"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -31,10 +32,10 @@ func (a *app) settleEach(receipts []string, done string, settle func(receipt str
 			if failure == nil {
 				failure = err
 			} else {
-				a.note("tercet: %s", describe(err))
+				a.Note("tercet: %s", cli.Describe(err))
 			}
 		}
-		if err := a.print(doc, func(w io.Writer) error {
+		if err := a.Print(doc, func(w io.Writer) error {
 			if !doc.OK {
 				return nil
 			}
@@ -48,48 +49,48 @@ func (a *app) settleEach(receipts []string, done string, settle func(receipt str
 }
 
 func (a *app) ackCommand() *cobra.Command {
-	var c connection
+	var c cli.Connection
 	var group string
 	cmd := &cobra.Command{
 		Use:     "ack TOPIC RECEIPT...",
 		Short:   "Acknowledge received messages: the group is done with them",
-		GroupID: groupEveryday,
-		Example: examples(`
+		GroupID: cli.GroupEveryday,
+		Example: cli.Examples(`
 			tercet ack orders --group billing RECEIPT
 			tercet receive orders --group billing -o json | jq -r .receiptHandle | xargs tercet ack orders --group billing
 			tercet ack orders --group billing RECEIPT1 RECEIPT2 -o json`),
 		Args: cobra.MinimumNArgs(2),
-		RunE: a.withClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
 			return a.settleEach(args[1:], "acknowledged", func(receipt string) error {
 				return cl.Acknowledge(ctx, args[0], group, receipt)
 			})
 		}),
 	}
-	c.register(cmd)
+	c.Register(cmd)
 	cmd.Flags().StringVar(&group, "group", defaultGroup, "consumer `group` that received the messages")
 	return cmd
 }
 
 func (a *app) releaseCommand() *cobra.Command {
-	var c connection
+	var c cli.Connection
 	var group, reason string
 	var delay time.Duration
 	cmd := &cobra.Command{
 		Use:     "release TOPIC RECEIPT...",
 		Short:   "Give received messages back: they are delivered again, at once or later",
-		GroupID: groupEveryday,
+		GroupID: cli.GroupEveryday,
 		Long: `Ends the leases. The messages are delivered again after --delay, and --reason is kept as the last
 error of the message for the group (see tercet message show, tercet parked list).`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet release orders --group billing RECEIPT
 			tercet receive orders -o json | jq -r .receiptHandle | xargs tercet release orders
 			tercet release orders RECEIPT --delay 5m --reason 'no stock'`),
 		Args: cobra.MinimumNArgs(2),
-		RunE: a.withClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
 			if delay < 0 || delay > limits.VisibilityMax {
-				return usageError{fmt.Errorf("--delay %s: want 0s to %s", delay, limits.VisibilityMax)}
+				return cli.Usage(fmt.Errorf("--delay %s: want 0s to %s", delay, limits.VisibilityMax))
 			}
-			if err := wholeSeconds("--delay", delay); err != nil {
+			if err := cli.WholeSeconds("--delay", delay); err != nil {
 				return err
 			}
 			return a.settleEach(args[1:], "released", func(receipt string) error {
@@ -97,7 +98,7 @@ error of the message for the group (see tercet message show, tercet parked list)
 			})
 		}),
 	}
-	c.register(cmd)
+	c.Register(cmd)
 	cmd.Flags().StringVar(&group, "group", defaultGroup, "consumer `group` that received the messages")
 	cmd.Flags().DurationVar(&delay, "delay", 0, "how long until the messages are delivered again")
 	cmd.Flags().StringVar(&reason, "reason", "", "why, kept with the message for people to read")
@@ -105,33 +106,33 @@ error of the message for the group (see tercet message show, tercet parked list)
 }
 
 func (a *app) extendCommand() *cobra.Command {
-	var c connection
+	var c cli.Connection
 	var group string
 	var lease time.Duration
 	cmd := &cobra.Command{
 		Use:     "extend TOPIC RECEIPT...",
 		Short:   "Change how long received messages stay leased",
-		GroupID: groupEveryday,
+		GroupID: cli.GroupEveryday,
 		Long: `Makes the leases end --lease from now, later or earlier than before. A lease cannot outlive its
 message.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet extend orders --group billing --lease 5m RECEIPT
 			tercet extend orders --lease 10s RECEIPT
 			tercet extend orders --lease 1h RECEIPT1 RECEIPT2 -o json`),
 		Args: cobra.MinimumNArgs(2),
-		RunE: a.withClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
 			if lease < time.Second || lease > limits.VisibilityMax {
-				return usageError{fmt.Errorf("--lease %s: want 1s to %s", lease, limits.VisibilityMax)}
+				return cli.Usage(fmt.Errorf("--lease %s: want 1s to %s", lease, limits.VisibilityMax))
 			}
-			if err := errors.Join(wholeSeconds("--lease", lease)); err != nil {
-				return usageError{err}
+			if err := errors.Join(cli.WholeSeconds("--lease", lease)); err != nil {
+				return cli.Usage(err)
 			}
 			return a.settleEach(args[1:], fmt.Sprintf("leased for %s from now", lease), func(receipt string) error {
 				return cl.Extend(ctx, args[0], group, receipt, lease)
 			})
 		}),
 	}
-	c.register(cmd)
+	c.Register(cmd)
 	cmd.Flags().StringVar(&group, "group", defaultGroup, "consumer `group` that received the messages")
 	cmd.Flags().DurationVar(&lease, "lease", limits.VisibilityDefault, "how long from now the messages stay leased")
 	return cmd

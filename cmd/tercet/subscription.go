@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/client"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/wire"
@@ -24,10 +25,10 @@ func (a *app) subscriptionCommand() *cobra.Command {
 		Use:     "subscription",
 		Aliases: []string{"sub"},
 		Short:   "Have messages pushed to HTTP endpoints",
-		GroupID: groupEveryday,
+		GroupID: cli.GroupEveryday,
 		Long: `A subscription has the messages of a topic, or of all topics with a prefix, sent to a URL, for one
 consumer group. See docs/push.md.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet subscription create orders --group billing --url https://app.example.com/api/queues/billing
 			tercet subscription list
 			tercet subscription show sub_abc`),
@@ -67,7 +68,7 @@ func (s *wholeTime) Set(text string) error {
 func (s *wholeTime) Type() string { return "time" }
 
 func (a *app) subscriptionCreate() *cobra.Command {
-	var c connection
+	var c cli.Connection
 	var s wire.Subscription
 	var n struct{ concurrency, deliveries, inline int64 }
 	retry, delay, lease, timeout, keep := wholeTime(60), wholeTime(0), wholeTime(60), wholeTime(1800), wholeTime(0)
@@ -81,12 +82,12 @@ command ends; its group starts at the beginning of the topic.
 
 A new subscription gets a random secret that its pushes are signed with (Standard Webhooks). It is printed
 once, here. Secrets are read from files, so that they stand in no history.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet subscription create orders --group billing --url https://app.example.com/api/queues/billing
 			tercet subscription create 'order-*' --group audit --url https://app.example.com/audit --max-concurrency 8
 			tercet subscription create orders --group billing --url https://x.example.com/b --deployment dpl_1 -o json | jq -r .secret`),
 		Args: cobra.ExactArgs(1),
-		RunE: a.withClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
 			s.Topic = args[0]
 			for name, f := range map[string]struct {
 				from *int64
@@ -121,7 +122,7 @@ once, here. Secrets are read from files, so that they stand in no history.`,
 			if err != nil {
 				return err
 			}
-			return a.print(out, func(w io.Writer) error {
+			return a.Print(out, func(w io.Writer) error {
 				if _, err := fmt.Fprintf(w, "%s %s\n", out.ID, out.Change); err != nil {
 					return err
 				}
@@ -133,7 +134,7 @@ once, here. Secrets are read from files, so that they stand in no history.`,
 			})
 		}),
 	}
-	c.register(cmd)
+	c.Register(cmd)
 	flags = cmd.Flags()
 	flags.StringVar(&s.ConsumerGroup, "group", "", "consumer `group` (required)")
 	flags.StringVar(&s.URL, "url", "", "`URL` that messages are sent to (required)")
@@ -160,30 +161,30 @@ once, here. Secrets are read from files, so that they stand in no history.`,
 }
 
 func (a *app) subscriptionList() *cobra.Command {
-	var c connection
+	var c cli.Connection
 	cmd := &cobra.Command{
 		Use:   "list",
 		Short: "List the subscriptions and how their endpoints fare",
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet subscription list
 			tercet subscription list -o json | jq -r 'select(.state.breaker=="open") | .url'
 			tercet subscription list -o json | jq -r 'select(.source=="dev") | .id'`),
 		Args: cobra.NoArgs,
-		RunE: a.withClient(&c, func(ctx context.Context, cl *client.Client, _ []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, _ []string) error {
 			all, err := cl.Subscriptions(ctx)
 			if err != nil {
 				return err
 			}
-			if a.output == outputJSON {
+			if a.Output == cli.OutputJSON {
 				for i := range all {
-					if err := a.print(all[i], nil); err != nil {
+					if err := a.Print(all[i], nil); err != nil {
 						return err
 					}
 				}
 				return nil
 			}
 			if len(all) == 0 {
-				a.note("no subscriptions")
+				a.Note("no subscriptions")
 				return nil
 			}
 			rows := [][]string{{"ID", "TOPIC", "GROUP", "DEPLOYMENT", "STATE", "IN FLIGHT", "FAILED", "URL"}}
@@ -194,10 +195,10 @@ func (a *app) subscriptionList() *cobra.Command {
 				}
 				rows = append(rows, []string{s.ID, s.Topic, s.ConsumerGroup, orDash(s.DeploymentID), state, inflight, failed, s.URL})
 			}
-			return table(a.out, rows)
+			return cli.Table(a.Out, rows)
 		}),
 	}
-	c.register(cmd)
+	c.Register(cmd)
 	return cmd
 }
 
@@ -209,24 +210,24 @@ func orDash(s string) string {
 }
 
 func (a *app) subscriptionShow() *cobra.Command {
-	var c connection
+	var c cli.Connection
 	cmd := &cobra.Command{
 		Use:   "show ID",
 		Short: "Show one subscription: its settings, and the state of its endpoint",
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet subscription show sub_abc
 			tercet subscription show sub_abc -o json | jq .state
 			tercet subscription show sub_abc --server https://queue.example.com:7300`),
 		Args: cobra.ExactArgs(1),
-		RunE: a.withClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
 			s, err := cl.Subscription(ctx, args[0])
 			if err != nil {
 				return err
 			}
-			return a.print(s, func(w io.Writer) error { return showSubscription(w, &s) })
+			return a.Print(s, func(w io.Writer) error { return showSubscription(w, &s) })
 		}),
 	}
-	c.register(cmd)
+	c.Register(cmd)
 	return cmd
 }
 
@@ -261,7 +262,7 @@ func showSubscription(w io.Writer, s *wire.Subscription) error {
 	} else {
 		add("state", "? (the leader could not be asked)")
 	}
-	return table(w, rows)
+	return cli.Table(w, rows)
 }
 
 // afterDeliveries says what becomes of a message after its last delivery.
@@ -292,33 +293,33 @@ func bound(v *int64) string {
 }
 
 func (a *app) subscriptionDelete() *cobra.Command {
-	var c connection
+	var c cli.Connection
 	cmd := &cobra.Command{
 		Use:   "delete ID...",
 		Short: "Delete subscriptions",
 		Long: `Deletes subscriptions. Their groups stay, with what they have done: a subscription that is created again goes
 on where this one stopped.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet subscription delete sub_abc
 			tercet subscription delete sub_abc sub_def
 			tercet subscription list -o json | jq -r 'select(.deploymentId=="dpl_1") | .id' | xargs tercet subscription delete`),
 		Args: cobra.MinimumNArgs(1),
-		RunE: a.withClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
 			for _, id := range args {
 				if err := cl.DeleteSubscription(ctx, id); err != nil {
 					return err
 				}
-				a.note("deleted %s", id)
+				a.Note("deleted %s", id)
 			}
 			return nil
 		}),
 	}
-	c.register(cmd)
+	c.Register(cmd)
 	return cmd
 }
 
 func (a *app) subscriptionRotate() *cobra.Command {
-	var c connection
+	var c cli.Connection
 	var file string
 	var overlap time.Duration
 	cmd := &cobra.Command{
@@ -326,13 +327,13 @@ func (a *app) subscriptionRotate() *cobra.Command {
 		Short: "Give a subscription a new signing secret",
 		Long: `Gives a subscription a new signing secret and prints it. Pushes are signed with the old one as well until the
 overlap is over, so that the endpoint can be changed in between.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet subscription rotate sub_abc
 			tercet subscription rotate sub_abc --overlap 1h
 			tercet subscription rotate sub_abc --overlap 0s --secret-file new.txt`),
 		Args: cobra.ExactArgs(1),
-		RunE: a.withClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
-			if err := wholeSeconds("--overlap", overlap); err != nil {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
+			if err := cli.WholeSeconds("--overlap", overlap); err != nil {
 				return err
 			}
 			s := int64(overlap / time.Second)
@@ -348,13 +349,13 @@ overlap is over, so that the endpoint can be changed in between.`,
 			if err != nil {
 				return err
 			}
-			return a.print(out, func(w io.Writer) error {
+			return a.Print(out, func(w io.Writer) error {
 				_, err := fmt.Fprintln(w, out.Secret)
 				return err
 			})
 		}),
 	}
-	c.register(cmd)
+	c.Register(cmd)
 	cmd.Flags().DurationVar(&overlap, "overlap", 24*time.Hour, "how long the old secret is used beside the new one")
 	cmd.Flags().StringVar(&file, "secret-file", "", "`file` with the new secret (whsec_…) instead of a random one")
 	return cmd
@@ -364,7 +365,7 @@ overlap is over, so that the endpoint can be changed in between.`,
 var errNotDrained = errors.New("messages of the deployment are left")
 
 func (a *app) subscriptionDrain() *cobra.Command {
-	var c connection
+	var c cli.Connection
 	var wait time.Duration
 	cmd := &cobra.Command{
 		Use:   "drain DEPLOYMENT",
@@ -372,12 +373,12 @@ func (a *app) subscriptionDrain() *cobra.Command {
 		Long: `Prints, for each group that a subscription of the deployment feeds, how many of the deployment's messages are
 delayed, how many were never delivered, and how many were delivered and not acknowledged. Exits with 4 while
 something is left. A deployment is stopped without loss when nothing publishes for it any more and nothing is left.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet subscription drain dpl_1
 			tercet subscription drain dpl_1 -o json | jq .groups
 			tercet subscription drain dpl_1 --wait 10m && stop-old-deployment`),
 		Args: cobra.ExactArgs(1),
-		RunE: a.withClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
 			until := time.Now().Add(wait)
 			for {
 				d, err := cl.DrainDeployment(ctx, args[0])
@@ -385,12 +386,12 @@ something is left. A deployment is stopped without loss when nothing publishes f
 					return err
 				}
 				if !d.Drained && time.Now().Before(until) {
-					if !pause(ctx, time.Second) {
+					if !cli.Pause(ctx, time.Second) {
 						return context.Cause(ctx)
 					}
 					continue
 				}
-				err = a.print(d, func(w io.Writer) error {
+				err = a.Print(d, func(w io.Writer) error {
 					if d.Drained {
 						_, err := fmt.Fprintln(w, "nothing is left")
 						return err
@@ -399,16 +400,16 @@ something is left. A deployment is stopped without loss when nothing publishes f
 					for _, g := range d.Groups {
 						rows = append(rows, []string{g.Topic, g.ConsumerGroup, strconv.FormatUint(g.Delayed, 10), strconv.FormatUint(g.Ready, 10), strconv.FormatUint(g.Unsettled, 10)})
 					}
-					return table(w, rows)
+					return cli.Table(w, rows)
 				})
 				if err == nil && !d.Drained {
-					err = codedError{exitPrecondition, errNotDrained}
+					err = cli.WithExit(cli.ExitPrecondition, errNotDrained)
 				}
 				return err
 			}
 		}),
 	}
-	c.register(cmd)
+	c.Register(cmd)
 	cmd.Flags().DurationVar(&wait, "wait", 0, "how long to wait until nothing is left")
 	return cmd
 }

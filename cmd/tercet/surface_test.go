@@ -4,12 +4,14 @@ import (
 	"io"
 	"strings"
 	"testing"
+
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
 )
 
 // TestSurface: what scripts and other programs hold on to is there under exactly these names. A line may be added here,
 // never changed or taken away.
 func TestSurface(t *testing.T) {
-	root := (&app{out: io.Discard, err: io.Discard}).root()
+	root := newApp(nil, io.Discard, io.Discard, nil).root()
 	for command, flags := range map[string]string{
 		"dev": "data http-port peer-port valkey-port valkey-mode virtual-clock app vercel-json deployment-id",
 		"server": "node-id zone data http peer valkey peers join durability zone-timeout region flush-allowed push-allow disk-reserve " +
@@ -52,8 +54,8 @@ func TestSurface(t *testing.T) {
 		}
 	}
 	for name, code := range map[string][2]int{
-		"failure": {exitFailure, 1}, "usage": {exitUsage, 2}, "not found": {exitNotFound, 3}, "precondition": {exitPrecondition, 4},
-		"unavailable": {exitUnavailable, 5}, "outcome unknown": {exitOutcomeUnknown, 6},
+		"failure": {cli.ExitFailure, 1}, "usage": {cli.ExitUsage, 2}, "not found": {cli.ExitNotFound, 3}, "precondition": {cli.ExitPrecondition, 4},
+		"unavailable": {cli.ExitUnavailable, 5}, "outcome unknown": {cli.ExitOutcomeUnknown, 6},
 	} {
 		if code[0] != code[1] {
 			t.Errorf("the exit code of %s is %d, want %d", name, code[0], code[1])

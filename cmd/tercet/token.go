@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/client"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/auth"
@@ -21,8 +22,8 @@ func (a *app) tokenCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "token",
 		Short:   "Say who may publish, receive and administer",
-		GroupID: groupCluster,
-		Example: examples(`
+		GroupID: cli.GroupCluster,
+		Example: cli.Examples(`
 			tercet token create root --scope admin,publish,receive
 			tercet token list
 			tercet token revoke shop`),
@@ -34,7 +35,7 @@ func (a *app) tokenCommand() *cobra.Command {
 }
 
 func (a *app) tokenCreateCommand() *cobra.Command {
-	var c connection
+	var c cli.Connection
 	var t wire.NewToken
 	var valueFile string
 	var ttl time.Duration
@@ -46,18 +47,18 @@ admin, several joined by commas, and holds for everything or, behind a colon, fo
 
 From the first token on every request needs one, so the first one has to have the scope admin. Several
 tokens are good at once: to replace one, create another, change the clients, then revoke the old one.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet token create root --scope admin,publish,receive
 			tercet token create shop --scope publish:orders-* --scope receive:bills --requests-per-second 100
 			tercet token create ci --scope publish --value-file ./ci.token --ttl 720h -o json`),
 		Args: cobra.ExactArgs(1),
-		RunE: a.withClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
 			t.Name = args[0]
 			if _, err := auth.ParseScopes(t.Scopes); err != nil {
-				return usageError{fmt.Errorf("--scope: %w", err)}
+				return cli.Usage(fmt.Errorf("--scope: %w", err))
 			}
 			if ttl < 0 {
-				return usageError{fmt.Errorf("--ttl %s: want no negative time", ttl)}
+				return cli.Usage(fmt.Errorf("--ttl %s: want no negative time", ttl))
 			}
 			if ttl > 0 {
 				t.ExpiresAt = time.Now().Add(ttl).UTC().Truncate(time.Second)
@@ -67,28 +68,28 @@ tokens are good at once: to replace one, create another, change the clients, the
 			if valueFile != "" {
 				data, err := a.readValue(ctx, valueFile)
 				if err != nil {
-					return usageError{fmt.Errorf("--value-file: %w", err)}
+					return cli.Usage(fmt.Errorf("--value-file: %w", err))
 				}
 				secret = strings.TrimSpace(string(data))
 			}
 			hash, err := auth.HashSecret(secret)
 			if err != nil {
-				return usageError{err}
+				return cli.Usage(err)
 			}
 			t.SHA256 = hash
 			created, err := cl.CreateToken(ctx, t)
 			if e, ok := errors.AsType[*client.Error](err); ok && e.Outcome == errs.Unknown && valueFile == "" {
 				// Every request may need it from now on.
-				a.note("it is not known whether the token was made; if it was, this is it: %s", secret)
+				a.Note("it is not known whether the token was made; if it was, this is it: %s", secret)
 			}
 			if err != nil {
 				return err
 			}
 			if valueFile == "" {
 				created.Secret = secret
-				a.note("the token, shown this once; present it as TERCET_TOKEN, in a --token-file, or as Authorization: Bearer TOKEN")
+				a.Note("the token, shown this once; present it as TERCET_TOKEN, in a --token-file, or as Authorization: Bearer TOKEN")
 			}
-			return a.print(created, func(w io.Writer) error {
+			return a.Print(created, func(w io.Writer) error {
 				if created.Secret == "" {
 					return nil
 				}
@@ -97,7 +98,7 @@ tokens are good at once: to replace one, create another, change the clients, the
 			})
 		}),
 	}
-	c.register(cmd)
+	c.Register(cmd)
 	f := cmd.Flags()
 	f.StringArrayVar(&t.Scopes, "scope", nil, "what the token may do: `ACCESS[:TOPIC]`, several times")
 	f.StringVar(&valueFile, "value-file", "", "`file` with the token to use instead of a new one; - is stdin")
@@ -112,29 +113,29 @@ tokens are good at once: to replace one, create another, change the clients, the
 // readValue reads a file, or what is there for -.
 func (a *app) readValue(ctx context.Context, file string) ([]byte, error) {
 	if file == "-" {
-		return a.readAll(ctx, 64<<10)
+		return a.ReadAll(ctx, 64<<10)
 	}
 	return os.ReadFile(file)
 }
 
 func (a *app) tokenListCommand() *cobra.Command {
-	var c connection
+	var c cli.Connection
 	cmd := &cobra.Command{
 		Use:   "list",
 		Short: "List tokens and what they may do",
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet token list
 			tercet token list --server http://127.0.0.1:7301
 			tercet token list -o json | jq -r '.tokens[].name'`),
 		Args: cobra.NoArgs,
-		RunE: a.withClient(&c, func(ctx context.Context, cl *client.Client, _ []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, _ []string) error {
 			list, err := cl.Tokens(ctx)
 			if err != nil {
 				return err
 			}
-			return a.print(list, func(w io.Writer) error {
+			return a.Print(list, func(w io.Writer) error {
 				if len(list.Tokens) == 0 {
-					a.note("no tokens: requests need none")
+					a.Note("no tokens: requests need none")
 					return nil
 				}
 				rows := [][]string{{"NAME", "SCOPES", "LIMITS", "SOURCE", "EXPIRES"}}
@@ -145,11 +146,11 @@ func (a *app) tokenListCommand() *cobra.Command {
 					}
 					rows = append(rows, []string{t.Name, strings.Join(t.Scopes, " "), limitsOf(t.Limits), t.Source, expires})
 				}
-				return table(w, rows)
+				return cli.Table(w, rows)
 			})
 		}),
 	}
-	c.register(cmd)
+	c.Register(cmd)
 	return cmd
 }
 
@@ -172,7 +173,7 @@ func limitsOf(l wire.TokenLimits) string {
 }
 
 func (a *app) tokenRevokeCommand() *cobra.Command {
-	var c connection
+	var c cli.Connection
 	var open bool
 	cmd := &cobra.Command{
 		Use:   "revoke NAME...",
@@ -180,12 +181,12 @@ func (a *app) tokenRevokeCommand() *cobra.Command {
 		Long: `Ends tokens at once, on every node that is up to date. The last token that may administer the cluster
 for ever stays while there are others, and the last one of all needs --open: without any token requests
 are accepted from everybody who reaches the cluster.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet token revoke shop
 			tercet token revoke ci ci-2
 			tercet token revoke root --open`),
 		Args: cobra.MinimumNArgs(1),
-		RunE: a.withClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
 			var failure error
 			for _, name := range args {
 				if err := cl.RevokeToken(ctx, name, open); err != nil {
@@ -195,7 +196,7 @@ are accepted from everybody who reaches the cluster.`,
 			return failure
 		}),
 	}
-	c.register(cmd)
+	c.Register(cmd)
 	cmd.Flags().BoolVar(&open, "open", false, "revoke the last token too, so that requests need none")
 	return cmd
 }

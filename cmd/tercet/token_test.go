@@ -14,6 +14,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/auth"
@@ -53,7 +54,7 @@ func startSecured(t *testing.T) string {
 }
 
 func TestTokenCommands(t *testing.T) {
-	c := cli{t, startSecured(t)}
+	c := shell{t, startSecured(t)}
 	file := func(name, content string) string {
 		path := filepath.Join(t.TempDir(), name)
 		if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
@@ -69,38 +70,41 @@ func TestTokenCommands(t *testing.T) {
 		}
 		return out
 	}
-	expect(exitUsage, "token", "create", "x")
-	expect(exitUsage, "token", "create", "x", "--scope", "write")
-	expect(exitUsage, "token", "create", "x", "--scope", "admin", "--value-file", file("short", "short"))
-	expect(exitPrecondition, "token", "create", "x", "--scope", "publish")
+	expect(cli.ExitUsage, "token", "create", "x")
+	expect(cli.ExitUsage, "token", "create", "x", "--scope", "write")
+	expect(cli.ExitUsage, "token", "create", "x", "--scope", "admin", "--value-file", file("short", "short"))
+	expect(cli.ExitPrecondition, "token", "create", "x", "--scope", "publish")
 	var root wire.CreatedToken
-	if err := json.Unmarshal([]byte(expect(exitOK, "token", "create", "root", "--scope", "admin", "-o", "json")), &root); err != nil || root.Secret == "" {
+	if err := json.Unmarshal([]byte(expect(cli.ExitOK, "token", "create", "root", "--scope", "admin", "-o", "json")), &root); err != nil || root.Secret == "" {
 		t.Fatalf("%+v, %v", root, err)
 	}
 	as := file("root", root.Secret+"\n")
-	await(t, "tokens to be required", func() bool { code, _, _ := c.run("token", "list"); return code != exitOK })
-	expect(exitFailure, "send", "orders", "x")
-	expect(exitUsage, "send", "orders", "x", "--token-file", as+"-none")
-	shop := strings.TrimSpace(expect(exitOK, "token", "create", "shop", "--scope", "publish:orders", "--token-file", as))
+	await(t, "tokens to be required", func() bool { code, _, _ := c.run("token", "list"); return code != cli.ExitOK })
+	expect(cli.ExitFailure, "send", "orders", "x")
+	expect(cli.ExitUsage, "send", "orders", "x", "--token-file", as+"-none")
+	shop := strings.TrimSpace(expect(cli.ExitOK, "token", "create", "shop", "--scope", "publish:orders", "--token-file", as))
 	chosen := file("chosen", "a-text-that-was-chosen-by-me")
-	if out := expect(exitOK, "token", "create", "mine", "--scope", "publish", "--value-file", chosen, "--ttl", "1h", "--token-file", as); out != "" {
+	if out := expect(cli.ExitOK, "token", "create", "mine", "--scope", "publish", "--value-file", chosen, "--ttl", "1h", "--token-file", as); out != "" {
 		t.Errorf("a chosen token is shown: %q", out)
 	}
-	await(t, "the new tokens", func() bool { code, _, _ := c.run("send", "orders", "x", "--token-file", chosen); return code == exitOK })
-	expect(exitOK, "send", "orders", "x", "--token-file", file("shop", shop))
-	expect(exitFailure, "send", "bills", "x", "--token-file", file("shop", shop))
-	list := expect(exitOK, "token", "list", "--token-file", as)
+	await(t, "the new tokens", func() bool {
+		code, _, _ := c.run("send", "orders", "x", "--token-file", chosen)
+		return code == cli.ExitOK
+	})
+	expect(cli.ExitOK, "send", "orders", "x", "--token-file", file("shop", shop))
+	expect(cli.ExitFailure, "send", "bills", "x", "--token-file", file("shop", shop))
+	list := expect(cli.ExitOK, "token", "list", "--token-file", as)
 	for _, want := range []string{"root", "shop", "mine", "publish:orders"} {
 		if !strings.Contains(list, want) {
 			t.Errorf("the list lacks %s:\n%s", want, list)
 		}
 	}
-	expect(exitNotFound, "token", "revoke", "none", "--token-file", as)
-	expect(exitPrecondition, "token", "revoke", "root", "--token-file", as)
-	expect(exitOK, "token", "revoke", "shop", "mine", "--token-file", as)
-	expect(exitPrecondition, "token", "revoke", "root", "--token-file", as)
-	expect(exitOK, "token", "revoke", "root", "--open", "--token-file", as)
-	await(t, "no token to be required", func() bool { code, _, _ := c.run("send", "orders", "x"); return code == exitOK })
+	expect(cli.ExitNotFound, "token", "revoke", "none", "--token-file", as)
+	expect(cli.ExitPrecondition, "token", "revoke", "root", "--token-file", as)
+	expect(cli.ExitOK, "token", "revoke", "shop", "mine", "--token-file", as)
+	expect(cli.ExitPrecondition, "token", "revoke", "root", "--token-file", as)
+	expect(cli.ExitOK, "token", "revoke", "root", "--open", "--token-file", as)
+	await(t, "no token to be required", func() bool { code, _, _ := c.run("send", "orders", "x"); return code == cli.ExitOK })
 }
 
 // TestTokenOfUnknownOutcome: a token that may have been made is shown: every request may need it.
@@ -118,7 +122,7 @@ func TestTokenOfUnknownOutcome(t *testing.T) {
 	code, _, stderr := invoke("", "token", "create", "root", "--scope", "admin", "--server", web.URL)
 	_, secret, _ := strings.Cut(stderr, "if it was, this is it: ")
 	secret, _, _ = strings.Cut(secret, "\n")
-	if shown, err := auth.HashSecret(secret); code != exitOutcomeUnknown || err != nil || shown != hash {
+	if shown, err := auth.HashSecret(secret); code != cli.ExitOutcomeUnknown || err != nil || shown != hash {
 		t.Errorf("exit %d, %s", code, stderr)
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/client"
 	"tercet.dev/tercet/server/wire"
 )
@@ -19,8 +20,8 @@ func (a *app) userCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "user",
 		Short:   "Say who may do what on the Valkey port",
-		GroupID: groupCluster,
-		Example: examples(`
+		GroupID: cli.GroupCluster,
+		Example: cli.Examples(`
 			tercet user set alice on '~orders:*' +@stream --password-file ./alice.password
 			tercet user list
 			tercet user show alice`),
@@ -32,7 +33,7 @@ func (a *app) userCommand() *cobra.Command {
 }
 
 func (a *app) userSetCommand() *cobra.Command {
-	var c connection
+	var c cli.Connection
 	var passwordFile string
 	cmd := &cobra.Command{
 		Use:   "set NAME RULE...",
@@ -42,12 +43,12 @@ SETUSER: on, off, ~KEYS, %R~KEYS, &CHANNELS, +COMMAND, +@CATEGORY, nopass, >PASS
 not seen by others on this machine, and only its hash is sent.
 
 Other users do not close the port: "tercet user set default off" does.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet user set alice on '~orders:*' +@stream --password-file ./alice.password
 			tercet user set reader on nopass '%R~*' +@read --server http://127.0.0.1:7301
 			tercet user set default off`),
 		Args: cobra.MinimumNArgs(2),
-		RunE: a.withClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
 			rules := args[1:]
 			if passwordFile != "" {
 				password, err := a.readValue(ctx, passwordFile)
@@ -55,7 +56,7 @@ Other users do not close the port: "tercet user set default off" does.`,
 					err = errors.New("it is empty")
 				}
 				if err != nil {
-					return usageError{fmt.Errorf("--password-file: %w", err)}
+					return cli.Usage(fmt.Errorf("--password-file: %w", err))
 				}
 				rules = append(rules, fmt.Sprintf("#%x", sha256.Sum256(password)))
 			}
@@ -66,61 +67,61 @@ Other users do not close the port: "tercet user set default off" does.`,
 			return a.printUser(u)
 		}),
 	}
-	c.register(cmd)
+	c.Register(cmd)
 	cmd.Flags().StringVar(&passwordFile, "password-file", "", "`file` with the user's password; - is stdin")
 	return cmd
 }
 
 func (a *app) printUser(u wire.ACLUser) error {
-	return a.print(u, func(w io.Writer) error {
+	return a.Print(u, func(w io.Writer) error {
 		_, err := fmt.Fprintln(w, strings.Join(u.Rules, " "))
 		return err
 	})
 }
 
 func (a *app) userListCommand() *cobra.Command {
-	var c connection
+	var c cli.Connection
 	cmd := &cobra.Command{
 		Use:   "list",
 		Short: "List the users of the Valkey port",
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet user list
 			tercet user list --server http://127.0.0.1:7301
 			tercet user list -o json | jq -r '.users[].name'`),
 		Args: cobra.NoArgs,
-		RunE: a.withClient(&c, func(ctx context.Context, cl *client.Client, _ []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, _ []string) error {
 			list, err := cl.Users(ctx)
 			if err != nil {
 				return err
 			}
-			return a.print(list, func(w io.Writer) error {
+			return a.Print(list, func(w io.Writer) error {
 				if len(list.Users) == 0 {
-					a.note("no users: clients of the nodes' own machines are let in without a password")
+					a.Note("no users: clients of the nodes' own machines are let in without a password")
 					return nil
 				}
 				rows := [][]string{{"NAME", "RULES"}}
 				for _, u := range list.Users {
 					rows = append(rows, []string{u.Name, strings.Join(u.Rules, " ")})
 				}
-				return table(w, rows)
+				return cli.Table(w, rows)
 			})
 		}),
 	}
-	c.register(cmd)
+	c.Register(cmd)
 	return cmd
 }
 
 func (a *app) userShowCommand() *cobra.Command {
-	var c connection
+	var c cli.Connection
 	cmd := &cobra.Command{
 		Use:   "show NAME",
 		Short: "Show a user's rules",
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet user show alice
 			tercet user show alice -o json
 			tercet user show default --server http://127.0.0.1:7301`),
 		Args: cobra.ExactArgs(1),
-		RunE: a.withClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
 			u, err := cl.User(ctx, args[0])
 			if err != nil {
 				return err
@@ -128,22 +129,22 @@ func (a *app) userShowCommand() *cobra.Command {
 			return a.printUser(u)
 		}),
 	}
-	c.register(cmd)
+	c.Register(cmd)
 	return cmd
 }
 
 func (a *app) userDeleteCommand() *cobra.Command {
-	var c connection
+	var c cli.Connection
 	cmd := &cobra.Command{
 		Use:   "delete NAME...",
 		Short: "End users",
 		Long:  `Ends users and cuts off their clients. The user default stays: "tercet user set default off" closes the port to it.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet user delete alice
 			tercet user delete alice bob
 			tercet user delete alice --server http://127.0.0.1:7301`),
 		Args: cobra.MinimumNArgs(1),
-		RunE: a.withClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
+		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
 			var failure error
 			for _, name := range args {
 				if err := cl.DeleteUser(ctx, name); err != nil {
@@ -153,6 +154,6 @@ func (a *app) userDeleteCommand() *cobra.Command {
 			return failure
 		}),
 	}
-	c.register(cmd)
+	c.Register(cmd)
 	return cmd
 }

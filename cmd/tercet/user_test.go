@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/compat"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/servertest"
@@ -20,7 +21,7 @@ func TestUserCommands(t *testing.T) {
 	}
 	web := httptest.NewServer(srv)
 	t.Cleanup(web.Close)
-	c := cli{t, web.URL}
+	c := shell{t, web.URL}
 	password := filepath.Join(t.TempDir(), "password")
 	if err := os.WriteFile(password, []byte("secret\n"), 0o600); err != nil {
 		t.Fatal(err)
@@ -31,17 +32,17 @@ func TestUserCommands(t *testing.T) {
 		line string
 		says string
 	}{
-		{exitOK, "user list", ""},
-		{exitUsage, "user set alice", ""},
-		{exitUsage, "user set alice on --password-file " + password + "-none", ""},
-		{exitOK, "user set alice on ~orders:* +@stream --password-file " + password, hash},
-		{exitOK, "user show alice", "~orders:*"},
-		{exitOK, "user set alice on nopass +ping", "nopass"},
-		{exitOK, "user list", "alice"},
-		{exitNotFound, "user show bob", ""},
-		{exitPrecondition, "user delete default", ""},
-		{exitOK, "user delete alice", ""},
-		{exitNotFound, "user delete alice", ""},
+		{cli.ExitOK, "user list", ""},
+		{cli.ExitUsage, "user set alice", ""},
+		{cli.ExitUsage, "user set alice on --password-file " + password + "-none", ""},
+		{cli.ExitOK, "user set alice on ~orders:* +@stream --password-file " + password, hash},
+		{cli.ExitOK, "user show alice", "~orders:*"},
+		{cli.ExitOK, "user set alice on nopass +ping", "nopass"},
+		{cli.ExitOK, "user list", "alice"},
+		{cli.ExitNotFound, "user show bob", ""},
+		{cli.ExitPrecondition, "user delete default", ""},
+		{cli.ExitOK, "user delete alice", ""},
+		{cli.ExitNotFound, "user delete alice", ""},
 	} {
 		code, out, stderr := c.run(strings.Fields(x.line)...)
 		if code != x.want || !strings.Contains(out, x.says) {

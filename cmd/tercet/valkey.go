@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/spf13/pflag"
 
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/compat"
 	"tercet.dev/tercet/raft"
 )
@@ -113,7 +114,7 @@ func (o *valkeyOptions) open(node *raft.Node, listeners []net.Listener, secured 
 	if o.acl != "" {
 		users, err := compat.LoadUsersFile(o.acl)
 		if err != nil {
-			return nil, codedError{exitPrecondition, fmt.Errorf("--valkey-acl: %w", err)}
+			return nil, cli.WithExit(cli.ExitPrecondition, fmt.Errorf("--valkey-acl: %w", err))
 		}
 		options.Users, options.UsersFrom = users, o.acl
 	}

@@ -7,6 +7,8 @@ import (
 	"runtime/debug"
 
 	"github.com/spf13/cobra"
+
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
 )
 
 // build is what `tercet version` prints.
@@ -37,15 +39,15 @@ func (a *app) versionCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:     "version",
 		Short:   "Print the version of this binary",
-		GroupID: groupDiagnose,
-		Example: examples(`
+		GroupID: cli.GroupDiagnose,
+		Example: cli.Examples(`
 			tercet version
 			tercet version -o json
 			tercet version -o json | jq -r .version`),
 		Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			b := thisBuild()
-			return a.print(b, func(w io.Writer) error {
+			return a.Print(b, func(w io.Writer) error {
 				_, err := fmt.Fprintf(w, "tercet %s (%s, %s)\n", b.Version, b.Go, b.Platform)
 				return err
 			})

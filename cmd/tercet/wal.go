@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/wal"
 	"tercet.dev/tercet/wal/disk"
@@ -20,8 +21,8 @@ func (a *app) walCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "wal",
 		Short:   "Read the log of a stopped node",
-		GroupID: groupDiagnose,
-		Example: examples(`
+		GroupID: cli.GroupDiagnose,
+		Example: cli.Examples(`
 			tercet wal verify --data /var/lib/tercet
 			tercet wal dump --data /var/lib/tercet --kind entry --from 1000
 			tercet wal dump --data tercet-data/n1 -o json | jq -r .kind | sort | uniq -c`),
@@ -35,17 +36,17 @@ func (a *app) walCommand() *cobra.Command {
 // logDirectory finds the log below a node's data directory; the log's own directory will do as well.
 func logDirectory(data string) (string, error) {
 	if data == "" {
-		return "", usageError{errors.New("--data is required")}
+		return "", cli.Usage(errors.New("--data is required"))
 	}
 	if !isDirectory(data) {
-		return "", codedError{exitNotFound, fmt.Errorf("--data %s: no such directory", data)}
+		return "", cli.WithExit(cli.ExitNotFound, fmt.Errorf("--data %s: no such directory", data))
 	}
 	dir := filepath.Join(data, "wal")
 	if !isDirectory(dir) {
 		dir = data
 	}
 	if segments, err := filepath.Glob(filepath.Join(dir, "*.wal")); err != nil || len(segments) == 0 {
-		return "", codedError{exitNotFound, fmt.Errorf("--data %s: no log there; name the data directory of one node", data)}
+		return "", cli.WithExit(cli.ExitNotFound, fmt.Errorf("--data %s: no log there; name the data directory of one node", data))
 	}
 	return dir, nil
 }
@@ -79,7 +80,7 @@ func (a *app) walDumpCommand() *cobra.Command {
 		Long: `Prints every record in the order it was written: entries with index, term, time and number of commands,
 votes and other stable values, truncations, and the state at the head of each segment. It changes nothing. The
 contents of messages are not printed.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet wal dump --data /var/lib/tercet
 			tercet wal dump --data /var/lib/tercet --kind entry --from 1000 --to 1010
 			tercet wal dump --data tercet-data/n1 -o json | jq -r .kind | sort | uniq -c`),
@@ -113,7 +114,7 @@ func (a *app) printRecord(r *wal.Record) error {
 			WallTime: time.UnixMilli(info.Stamp.Wall).UTC().Format(time.RFC3339Nano),
 		}
 	}
-	return a.print(doc, func(w io.Writer) error {
+	return a.Print(doc, func(w io.Writer) error {
 		_, err := fmt.Fprintf(w, "%8d:%-10d %-8s shard %d", r.Segment, r.Offset, r.Kind, r.Shard)
 		if err != nil {
 			return err
@@ -143,7 +144,7 @@ func (a *app) printRecord(r *wal.Record) error {
 
 func shardText(s wal.ShardSummary) string {
 	return fmt.Sprintf("shard %d: entries %d to %d, committed %d, stable %s", s.Shard, s.First, s.Last, s.Commit,
-		orUnknown(len(s.Stable) > 0, strings.Join(s.Stable, ", ")))
+		cli.OrUnknown(len(s.Stable) > 0, strings.Join(s.Stable, ", ")))
 }
 
 // walError gives damage its exit code: the node would not start with it. That the node runs has another one.
@@ -151,9 +152,9 @@ func (a *app) walError(err error) error {
 	var damage *wal.CorruptionError
 	switch {
 	case errors.As(err, &damage):
-		return codedError{exitPrecondition, err}
+		return cli.WithExit(cli.ExitPrecondition, err)
 	case errors.Is(err, disk.ErrLocked):
-		return codedError{exitUnavailable, err}
+		return cli.WithExit(cli.ExitUnavailable, err)
 	}
 	return err
 }
@@ -165,7 +166,7 @@ func (a *app) walVerifyCommand() *cobra.Command {
 		Short: "Check a stopped node's log as a start would",
 		Long: `Reads the whole log, checks every checksum, and tells a torn tail, which a start cuts, from damage, with
 which the node does not start. It changes nothing. Exits with 4 when there is damage, with 5 when the node runs.`,
-		Example: examples(`
+		Example: cli.Examples(`
 			tercet wal verify --data /var/lib/tercet
 			tercet wal verify --data tercet-data/n1 && echo sound
 			tercet wal verify --data /var/lib/tercet -o json | jq .shards`),
@@ -179,7 +180,7 @@ which the node does not start. It changes nothing. Exits with 4 when there is da
 			if err != nil {
 				return a.walError(err)
 			}
-			if err := a.print(report, func(w io.Writer) error { return verifyText(w, report) }); err != nil {
+			if err := a.Print(report, func(w io.Writer) error { return verifyText(w, report) }); err != nil {
 				return err
 			}
 			if report.Corruption != nil {
@@ -197,7 +198,7 @@ func verifyText(w io.Writer, r *wal.Report) error {
 	for _, s := range r.Segments {
 		rows = append(rows, []string{fmt.Sprint(s.Segment), s.File, fmt.Sprint(s.Batches), fmt.Sprint(s.Records), fmt.Sprint(s.End)})
 	}
-	if err := table(w, rows); err != nil {
+	if err := cli.Table(w, rows); err != nil {
 		return err
 	}
 	fmt.Fprintln(w)

@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"context"
@@ -19,25 +19,26 @@ import (
 // localServers are the nodes of `tercet dev`: what the client commands talk to unless told otherwise.
 var localServers = []string{"http://127.0.0.1:7301", "http://127.0.0.1:7302", "http://127.0.0.1:7303"}
 
-// connection is the flags of every command that talks to servers.
-type connection struct {
+// Connection is the flags of every command that talks to servers.
+type Connection struct {
 	servers       []string
-	timeout       time.Duration
+	Timeout       time.Duration
 	tokenFile     string
 	ca, cert, key string
 }
 
-func (c *connection) register(cmd *cobra.Command) {
+// Register adds the flags to cmd.
+func (c *Connection) Register(cmd *cobra.Command) {
 	cmd.Flags().StringSliceVar(&c.servers, "server", localServers, "base `URLs` of nodes of the cluster (TERCET_SERVER)")
-	cmd.Flags().DurationVar(&c.timeout, "timeout", 15*time.Second, "how long to try again what was refused for the moment (TERCET_TIMEOUT)")
+	cmd.Flags().DurationVar(&c.Timeout, "timeout", 15*time.Second, "how long to try again what was refused for the moment (TERCET_TIMEOUT)")
 	cmd.Flags().StringVar(&c.tokenFile, "token-file", "", "`file` with the token to present (TERCET_TOKEN_FILE; TERCET_TOKEN holds the token itself)")
 	cmd.Flags().StringVar(&c.ca, "ca", "", "PEM `file` of the authorities of https servers (TERCET_CA; default: the system's)")
 	cmd.Flags().StringVar(&c.cert, "cert", "", "PEM `file` with a client certificate (TERCET_CERT)")
 	cmd.Flags().StringVar(&c.key, "key", "", "PEM `file` with its private key (TERCET_KEY)")
 }
 
-// token is what the client presents. It never stands on the command line, which others on the machine can read.
-func (c *connection) token(getenv func(string) (string, bool)) (string, error) {
+// Token is what the client presents. It never stands on the command line, which others on the machine can read.
+func (c *Connection) Token(getenv func(string) (string, bool)) (string, error) {
 	value, set := getenv("TERCET_TOKEN")
 	if c.tokenFile == "" {
 		return strings.TrimSpace(value), nil
@@ -53,7 +54,7 @@ func (c *connection) token(getenv func(string) (string, bool)) (string, error) {
 }
 
 // tls is how https servers are spoken to; nil for the system's way.
-func (c *connection) tls() (*tls.Config, error) {
+func (c *Connection) tls() (*tls.Config, error) {
 	if c.ca == "" && c.cert == "" && c.key == "" {
 		return nil, nil
 	}
@@ -75,15 +76,15 @@ func (c *connection) tls() (*tls.Config, error) {
 	return cfg, nil
 }
 
-func (c *connection) open(a *app) (*client.Client, error) {
-	if c.timeout < 0 {
-		return nil, usageError{fmt.Errorf("--timeout %s: want no negative time", c.timeout)}
+func (c *Connection) open(a *App) (*client.Client, error) {
+	if c.Timeout < 0 {
+		return nil, usageError{fmt.Errorf("--timeout %s: want no negative time", c.Timeout)}
 	}
-	patience := c.timeout
+	patience := c.Timeout
 	if patience == 0 {
 		patience = -1 // the client's way to say never
 	}
-	token, err := c.token(a.getenv)
+	token, err := c.Token(a.Getenv)
 	if err != nil {
 		return nil, err
 	}
@@ -92,8 +93,8 @@ func (c *connection) open(a *app) (*client.Client, error) {
 		return nil, err
 	}
 	cl, err := client.New(client.Options{
-		Servers: c.servers, UserAgent: "tercet/" + version, Patience: patience, Token: token, TLS: secured,
-		Waiting: func(why error) { a.note("%v; trying again for %s", why, c.timeout) },
+		Servers: c.servers, UserAgent: "tercet/" + a.Version, Patience: patience, Token: token, TLS: secured,
+		Waiting: func(why error) { a.Note("%v; trying again for %s", why, c.Timeout) },
 	})
 	if err != nil {
 		return nil, usageError{fmt.Errorf("--server: %w", err)}
@@ -101,30 +102,30 @@ func (c *connection) open(a *app) (*client.Client, error) {
 	return cl, nil
 }
 
-// errInterrupted is the cause of a context that a signal ended.
-var errInterrupted = errors.New("interrupted")
+// ErrInterrupted is the cause of a context that a signal ended.
+var ErrInterrupted = errors.New("interrupted")
 
-// interruptible returns a context that ends with a signal.
-func (a *app) interruptible(ctx context.Context) (context.Context, context.CancelFunc) {
+// Interruptible returns a context that ends with a signal.
+func (a *App) Interruptible(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	go func() {
 		select {
-		case <-a.signals:
-			cancel(errInterrupted)
+		case <-a.Signals:
+			cancel(ErrInterrupted)
 		case <-ctx.Done():
 		}
 	}()
 	return ctx, func() { cancel(nil) }
 }
 
-// readAll reads stdin to its end, most bytes of it at most. While somebody types, a signal ends it; the read itself ends with the
+// ReadAll reads stdin to its end, most bytes of it at most. While somebody types, a signal ends it; the read itself ends with the
 // process.
-func (a *app) readAll(ctx context.Context, most int64) ([]byte, error) {
+func (a *App) ReadAll(ctx context.Context, most int64) ([]byte, error) {
 	var data []byte
 	ended := make(chan error, 1)
 	go func() {
 		var err error
-		data, err = io.ReadAll(io.LimitReader(a.in, most))
+		data, err = io.ReadAll(io.LimitReader(a.In, most))
 		ended <- err
 	}()
 	select {
@@ -135,24 +136,36 @@ func (a *app) readAll(ctx context.Context, most int64) ([]byte, error) {
 	}
 }
 
-// withClient wraps what a client command does: it gets a client, and a context that ends with a signal.
-func (a *app) withClient(c *connection, f func(ctx context.Context, cl *client.Client, args []string) error) func(*cobra.Command, []string) error {
+// WithClient wraps what a client command does: it gets a client, and a context that ends with a signal.
+func (a *App) WithClient(c *Connection, f func(ctx context.Context, cl *client.Client, args []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		cl, err := c.open(a)
 		if err != nil {
 			return err
 		}
 		defer cl.Close()
-		ctx, cancel := a.interruptible(cmd.Context())
+		ctx, cancel := a.Interruptible(cmd.Context())
 		defer cancel()
 		return f(ctx, cl, args)
 	}
 }
 
-// wholeSeconds checks a duration that travels in seconds.
-func wholeSeconds(flag string, d time.Duration) error {
+// WholeSeconds checks a duration that travels in seconds.
+func WholeSeconds(flag string, d time.Duration) error {
 	if d < 0 || d%time.Second != 0 {
 		return usageError{fmt.Errorf("%s %s: want whole seconds", flag, d)}
 	}
 	return nil
+}
+
+// Pause waits; it reports false when the context ends first.
+func Pause(ctx context.Context, d time.Duration) bool {
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-t.C:
+		return true
+	case <-ctx.Done():
+		return false
+	}
 }

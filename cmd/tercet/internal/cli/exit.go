@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"context"
@@ -8,25 +8,29 @@ import (
 	"net/http"
 	"strings"
 
+	"tercet.dev/tercet/cmd/tercet/internal/local"
 	"tercet.dev/tercet/internal/client"
 	"tercet.dev/tercet/internal/errs"
 )
 
 // The exit codes. Scripts branch on them: they never change.
 const (
-	exitOK             = 0
-	exitFailure        = 1
-	exitUsage          = 2
-	exitNotFound       = 3
-	exitPrecondition   = 4
-	exitUnavailable    = 5
-	exitOutcomeUnknown = 6
+	ExitOK             = 0
+	ExitFailure        = 1
+	ExitUsage          = 2
+	ExitNotFound       = 3
+	ExitPrecondition   = 4
+	ExitUnavailable    = 5
+	ExitOutcomeUnknown = 6
 )
 
 // usageError is a mistake in the command line, the environment or the configuration file.
 type usageError struct{ error }
 
 func (e usageError) Unwrap() error { return e.error }
+
+// Usage marks err as a usage error, which exits with ExitUsage.
+func Usage(err error) error { return usageError{err} }
 
 // codedError is an error whose exit code its origin knows better than its type tells.
 type codedError struct {
@@ -36,11 +40,11 @@ type codedError struct {
 
 func (e codedError) Unwrap() error { return e.error }
 
-// errReported marks an error that has already been printed.
-var errReported = errors.New("already reported")
+// WithExit gives err an exit code.
+func WithExit(code int, err error) error { return codedError{code, err} }
 
-// exitCode maps an error to the process's exit code.
-func exitCode(err error) int {
+// ExitCode maps an error to the process's exit code.
+func ExitCode(err error) int {
 	var (
 		usage  usageError
 		coded  codedError
@@ -50,21 +54,21 @@ func exitCode(err error) int {
 	)
 	switch {
 	case err == nil:
-		return exitOK
+		return ExitOK
 	case errors.As(err, &coded):
 		return coded.code
 	case errors.As(err, &usage), isCobraUsage(err):
-		return exitUsage
+		return ExitUsage
 	case errors.As(err, &answer):
 		return exitOfAnswer(answer)
 	case errors.As(err, &known):
 		return exitOf(known.Code)
 	case errors.Is(err, context.DeadlineExceeded):
-		return exitUnavailable
+		return ExitUnavailable
 	case errors.As(err, &dial) && dial.Op == "dial":
-		return exitUnavailable
+		return ExitUnavailable
 	}
-	return exitFailure
+	return ExitFailure
 }
 
 // exitOf maps a code of the catalogue. What the catalogue answers with 400 is a mistake of the command line.
@@ -72,9 +76,9 @@ func exitOf(c errs.Code) int {
 	info := c.Info()
 	switch {
 	case c == errs.OK:
-		return exitOK
+		return ExitOK
 	case info.Outcome == errs.Unknown:
-		return exitOutcomeUnknown
+		return ExitOutcomeUnknown
 	}
 	return exitOfStatus(info.Status)
 }
@@ -83,15 +87,15 @@ func exitOf(c errs.Code) int {
 func exitOfStatus(status int) int {
 	switch status {
 	case http.StatusBadRequest, http.StatusMethodNotAllowed, http.StatusRequestEntityTooLarge:
-		return exitUsage
+		return ExitUsage
 	case http.StatusNotFound:
-		return exitNotFound
+		return ExitNotFound
 	case http.StatusConflict, http.StatusGone, http.StatusPreconditionFailed:
-		return exitPrecondition
+		return ExitPrecondition
 	case http.StatusRequestTimeout, http.StatusTooManyRequests, http.StatusServiceUnavailable:
-		return exitUnavailable
+		return ExitUnavailable
 	}
-	return exitFailure
+	return ExitFailure
 }
 
 // exitOfAnswer maps what a request ended with. The outcome comes first: whether something may have happened is what
@@ -99,9 +103,9 @@ func exitOfStatus(status int) int {
 func exitOfAnswer(e *client.Error) int {
 	switch {
 	case e.Outcome == errs.Unknown:
-		return exitOutcomeUnknown
+		return ExitOutcomeUnknown
 	case e.Status == 0:
-		return exitUnavailable // no server could be reached
+		return ExitUnavailable // no server could be reached
 	}
 	if code, ok := errs.ByName(e.Code); ok {
 		return exitOf(code)
@@ -114,8 +118,8 @@ func isCobraUsage(err error) bool {
 	return strings.HasPrefix(err.Error(), "unknown command ") || strings.HasPrefix(err.Error(), "required flag(s) ")
 }
 
-// describe is what a person reads: the error, and the way out where there is one.
-func describe(err error) string {
+// Describe is what a person reads: the error, and the way out where there is one.
+func Describe(err error) string {
 	text, hint := err.Error(), ""
 	var answer *client.Error
 	var known *errs.Error
@@ -140,4 +144,17 @@ func describe(err error) string {
 		return text
 	}
 	return fmt.Sprintf("%s\nhint: %s", text, hint)
+}
+
+// FromLocal gives an error of the local cluster its exit code.
+func FromLocal(err error) error {
+	var port *local.PortError
+	if errors.As(err, &port) {
+		return codedError{ExitPrecondition, err}
+	}
+	var exit *local.ExitError
+	if errors.As(err, &exit) && exit.Code > 0 {
+		return codedError{exit.Code, err}
+	}
+	return err
 }

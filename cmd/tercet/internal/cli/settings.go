@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"errors"
@@ -19,9 +19,9 @@ import (
 // the default. The name is the same everywhere: flag --zone-timeout, environment TERCET_ZONE_TIMEOUT (or
 // TERCET_ZONE_TIMEOUT_FILE, a file that holds the value), key zone-timeout of the file.
 
-// overlay sets each covered flag that the command line left alone from the environment, else from the
+// Overlay sets each covered flag that the command line left alone from the environment, else from the
 // configuration file (none if file is empty).
-func overlay(flags *pflag.FlagSet, covered func(*pflag.Flag) bool, getenv func(string) (string, bool), file string) error {
+func Overlay(flags *pflag.FlagSet, covered func(*pflag.Flag) bool, getenv func(string) (string, bool), file string) error {
 	values, err := readSettings(file)
 	if err != nil {
 		return err
@@ -155,8 +155,8 @@ func settingValue(node *yaml.Node) (string, error) {
 	return "", errors.New("want a plain value or a list")
 }
 
-// byteSize is a flag of a number of bytes: 1048576, 64MiB, 1GiB, 500MB.
-type byteSize int64
+// ByteSize is a flag of a number of bytes: 1048576, 64MiB, 1GiB, 500MB.
+type ByteSize int64
 
 var byteUnits = []struct {
 	suffix string
@@ -167,7 +167,7 @@ var byteUnits = []struct {
 }
 
 // String implements pflag.Value with the largest binary unit that divides the size.
-func (b *byteSize) String() string {
+func (b *ByteSize) String() string {
 	n := int64(*b)
 	for i := 3; i >= 0; i-- {
 		if u := byteUnits[i]; n != 0 && n%u.factor == 0 {
@@ -178,10 +178,10 @@ func (b *byteSize) String() string {
 }
 
 // Type implements pflag.Value.
-func (*byteSize) Type() string { return "bytes" }
+func (*ByteSize) Type() string { return "bytes" }
 
 // Set implements pflag.Value.
-func (b *byteSize) Set(s string) error {
+func (b *ByteSize) Set(s string) error {
 	number, factor := s, int64(1)
 	for _, u := range byteUnits {
 		if rest, ok := strings.CutSuffix(s, u.suffix); ok {
@@ -193,6 +193,10 @@ func (b *byteSize) Set(s string) error {
 	if err != nil || n < 0 || n > (1<<62)/factor {
 		return fmt.Errorf("%q is not a size such as 67108864 or 64MiB", s)
 	}
-	*b = byteSize(n * factor)
+	*b = ByteSize(n * factor)
 	return nil
 }
+
+// authKey is the one key of the configuration file that has a structure and no flag of its name: what it holds is too
+// much for a command line, and much of it should not stand on one.
+const authKey = "auth"

@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"os"
@@ -18,7 +18,7 @@ func settingsOf(t *testing.T, args []string, env map[string]string, file string)
 	flags.Duration("zone-timeout", 2*time.Second, "")
 	flags.StringSlice("peers", nil, "")
 	flags.Bool("insecure", false, "")
-	reserve := byteSize(1 << 30)
+	reserve := ByteSize(1 << 30)
 	flags.Var(&reserve, "disk-reserve", "")
 	flags.String("once", "", "")
 	flags.String("config", "", "")
@@ -34,7 +34,7 @@ func settingsOf(t *testing.T, args []string, env map[string]string, file string)
 	}
 	getenv := func(name string) (string, bool) { v, ok := env[name]; return v, ok }
 	covered := func(f *pflag.Flag) bool { return f.Name != "once" }
-	err := overlay(flags, covered, getenv, path)
+	err := Overlay(flags, covered, getenv, path)
 	return flags, err
 }
 
@@ -105,7 +105,7 @@ func TestByteSize(t *testing.T) {
 	for in, want := range map[string]string{
 		"0": "0", "1048576": "1MiB", "64MiB": "64MiB", "1GiB": "1GiB", "500MB": "500000000", "1536KiB": "1536KiB",
 	} {
-		var b byteSize
+		var b ByteSize
 		if err := b.Set(in); err != nil {
 			t.Errorf("%q: %v", in, err)
 		}
@@ -114,7 +114,7 @@ func TestByteSize(t *testing.T) {
 		}
 	}
 	for _, in := range []string{"", "-1", "1.5GiB", "GiB", "9999999TiB", "1 G"} {
-		var b byteSize
+		var b ByteSize
 		if b.Set(in) == nil {
 			t.Errorf("%q was accepted as %d", in, b)
 		}

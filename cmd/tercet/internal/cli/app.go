@@ -1,0 +1,180 @@
+// Package cli is what all commands of tercet share: the streams, output formats, exit codes, settings from the environment
+// and the configuration file, and the connection to a cluster.
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"sync"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// App is what every command shares: the streams, the signals, and the flags of the root.
+type App struct {
+	In       io.Reader
+	Out, Err io.Writer
+	Signals  <-chan os.Signal
+	Getenv   func(string) (string, bool)
+
+	// Version is the version of the binary.
+	Version string
+
+	Output OutputFormat
+	// notes keeps lines on err whole.
+	notes sync.Mutex
+}
+
+// New returns an App that reads the process's environment and prints text.
+func New(in io.Reader, out, err io.Writer, signals <-chan os.Signal) *App {
+	return &App{In: in, Out: out, Err: err, Signals: signals, Getenv: os.LookupEnv, Output: OutputText}
+}
+
+// Run executes one command line and returns the exit code.
+func (a *App) Run(root *cobra.Command, args []string) int {
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	root.SetArgs(args)
+	cmd, err := root.ExecuteContextC(ctx)
+	if err == nil {
+		return ExitOK
+	}
+	fmt.Fprintf(a.Err, "tercet: %s\n", Describe(err))
+	if ExitCode(err) == ExitUsage && cmd != nil {
+		fmt.Fprintf(a.Err, "Try: %s --help\n", cmd.CommandPath())
+	}
+	return ExitCode(err)
+}
+
+// The groups under which the root's help lists the commands.
+const (
+	GroupRun      = "run"
+	GroupEveryday = "everyday"
+	GroupManage   = "manage"
+	GroupCluster  = "cluster"
+	GroupDiagnose = "diagnose"
+)
+
+// Root returns the root command with commands below it.
+func (a *App) Root(commands ...*cobra.Command) *cobra.Command {
+	root := &cobra.Command{
+		Use:   "tercet",
+		Short: "A durable message queue on three nodes",
+		Long: `Tercet is a durable message queue: a message is on the disks of all three zones before its
+publisher is told so, and is then leased, retried and acknowledged by independent consumer groups.
+
+Data goes to stdout, everything else to stderr. Every command takes -o json.
+
+Exit codes: 0 ok, 1 failure, 2 usage, 3 not found, 4 precondition, 5 unavailable,
+6 the outcome is not known: the request may have been carried out.`,
+		Example: Examples(`
+			tercet dev
+			tercet send orders '{"id": 1}'
+			tercet receive orders --group billing --ack`),
+		Args:          cobra.NoArgs,
+		SilenceErrors: true,
+		SilenceUsage:  true,
+		RunE:          func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
+			return a.prepare(cmd)
+		},
+	}
+	root.SetIn(a.In)
+	root.SetOut(a.Out)
+	root.SetErr(a.Err)
+	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
+	root.CompletionOptions.HiddenDefaultCmd = true
+	root.PersistentFlags().VarP(&a.Output, "output", "o", "what to print: text or json (one value a line)")
+	root.AddGroup(
+		&cobra.Group{ID: GroupRun, Title: "Run:"},
+		&cobra.Group{ID: GroupEveryday, Title: "Every day:"},
+		&cobra.Group{ID: GroupManage, Title: "Topics, groups and messages:"},
+		&cobra.Group{ID: GroupCluster, Title: "Cluster:"},
+		&cobra.Group{ID: GroupDiagnose, Title: "Diagnose:"},
+	)
+	root.AddCommand(commands...)
+	asUsage(root)
+	return root
+}
+
+// prepare lays environment and configuration file under the flags that the command line did not set.
+func (a *App) prepare(cmd *cobra.Command) error {
+	covered := func(f *pflag.Flag) bool {
+		// A script's flags for one call (--force, --max) are its own affair; what says where the servers are
+		// and how a node is set up may come from the surroundings.
+		return cmd.Annotations[AnnotationNode] != "" || cmd.InheritedFlags().Lookup(f.Name) != nil ||
+			clientFlags[f.Name] && cmd.Annotations[AnnotationCommandLine] == ""
+	}
+	file := ""
+	if f := cmd.Flags().Lookup("config"); f != nil {
+		if err := fromEnvironment(f, a.Getenv); err != nil {
+			return usageError{err}
+		}
+		file = f.Value.String()
+	}
+	if err := Overlay(cmd.Flags(), covered, a.Getenv, file); err != nil {
+		return usageError{err}
+	}
+	return nil
+}
+
+// AnnotationNode marks the commands that run nodes: all their flags may come from environment and file.
+const AnnotationNode = "node"
+
+// AnnotationCommandLine marks the commands whose flags come from the command line alone: a load test must not hit a
+// cluster because a variable happens to name it.
+const AnnotationCommandLine = "command line"
+
+// clientFlags are those of client commands that may come from the environment.
+var clientFlags = map[string]bool{"server": true, "timeout": true, "token-file": true, "ca": true, "cert": true, "key": true}
+
+// otherNames are what other queues call a command.
+var otherNames = map[string][]string{
+	"tercet send":    {"publish", "produce", "push", "enqueue", "add"},
+	"tercet receive": {"consume", "subscribe", "pull", "poll", "read"},
+	"tercet ack":     {"acknowledge", "delete", "done"},
+	"tercet release": {"nack"},
+	"tercet dev":     {"start", "run", "up"},
+	"tercet server":  {"serve", "node"},
+	"tercet cluster": {"status", "nodes", "members"},
+	"tercet topic":   {"queue", "stream"},
+	"tercet parked":  {"dlq", "dead", "redrive"},
+}
+
+// asUsage makes wrong arguments exit with the usage code and say what would be right, for all commands below c.
+func asUsage(c *cobra.Command) {
+	c.SuggestionsMinimumDistance = 2
+	c.SuggestFor = otherNames[c.CommandPath()]
+	if args := c.Args; args != nil {
+		c.Args = func(cmd *cobra.Command, given []string) error {
+			err := args(cmd, given)
+			if err == nil {
+				return nil
+			}
+			if !cmd.HasSubCommands() {
+				return usageError{fmt.Errorf("%w\nusage: %s", err, cmd.UseLine())}
+			}
+			if like := cmd.SuggestionsFor(given[0]); len(like) > 0 {
+				return usageError{fmt.Errorf("%w; did you mean %s?", err, strings.Join(like, " or "))}
+			}
+			return usageError{err}
+		}
+	}
+	for _, child := range c.Commands() {
+		asUsage(child)
+	}
+}
+
+// Examples formats the example block of a help page: its lines without the source's indentation.
+func Examples(block string) string {
+	var b strings.Builder
+	for line := range strings.Lines(strings.Trim(block, "\n")) {
+		b.WriteString("  ")
+		b.WriteString(strings.TrimLeft(line, "\t"))
+	}
+	return b.String()
+}

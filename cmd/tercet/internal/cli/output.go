@@ -1,0 +1,78 @@
+package cli
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"strings"
+	"text/tabwriter"
+)
+
+// OutputFormat is the value of -o.
+type OutputFormat string
+
+// The values of -o.
+const (
+	OutputText OutputFormat = "text"
+	OutputJSON OutputFormat = "json"
+)
+
+func (o *OutputFormat) String() string { return string(*o) }
+
+// Type implements pflag.Value.
+func (o *OutputFormat) Type() string { return "text|json" }
+
+// Set implements pflag.Value.
+func (o *OutputFormat) Set(s string) error {
+	switch f := OutputFormat(s); f {
+	case OutputText, OutputJSON:
+		*o = f
+		return nil
+	}
+	return fmt.Errorf("%q is neither text nor json", s)
+}
+
+// Print writes one value: as a line of JSON, or by the text function.
+func (a *App) Print(value any, text func(io.Writer) error) error {
+	if a.Output == OutputJSON {
+		enc := json.NewEncoder(a.Out)
+		enc.SetEscapeHTML(false)
+		return enc.Encode(value)
+	}
+	return text(a.Out)
+}
+
+// Note writes one line for people to stderr.
+func (a *App) Note(format string, args ...any) {
+	a.notes.Lock()
+	defer a.notes.Unlock()
+	fmt.Fprintf(a.Err, format+"\n", args...)
+}
+
+// Table writes rows in aligned columns, the first row being the headings.
+func Table(w io.Writer, rows [][]string) error {
+	tw := tabwriter.NewWriter(w, 0, 8, 2, ' ', 0)
+	for _, row := range rows {
+		fmt.Fprintln(tw, strings.Join(row, "\t"))
+	}
+	return tw.Flush()
+}
+
+// OrUnknown returns text if it is known, and a dash otherwise.
+func OrUnknown(known bool, text string) string {
+	if !known {
+		return "-"
+	}
+	return text
+}
+
+// SizeText writes a size for people.
+func SizeText(n int64) string {
+	switch {
+	case n >= 1<<30:
+		return fmt.Sprintf("%.1f GiB", float64(n)/(1<<30))
+	case n >= 1<<20:
+		return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20))
+	}
+	return fmt.Sprintf("%d B", n)
+}
