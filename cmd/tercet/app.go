@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
+	"tercet.dev/tercet/cmd/tercet/internal/clientcmd"
 )
 
 // app is the receiver of this package's commands.
@@ -22,13 +23,11 @@ func newApp(in io.Reader, out, err io.Writer, signals <-chan os.Signal) *app {
 func (a *app) run(args []string) int { return a.Run(a.root(), args) }
 
 // root returns the whole command tree.
-func (a *app) root() *cobra.Command {
-	return a.Root(
+func (a *app) root() *cobra.Command { return a.Root(a.commands()...) }
+
+func (a *app) commands() []*cobra.Command {
+	return append(clientcmd.Commands(a.App, a.clusterRecoverCommand()),
 		a.devCommand(), a.serverCommand(), a.gatewayCommand(), a.bridgeCommand(),
-		a.sendCommand(), a.receiveCommand(), a.ackCommand(), a.releaseCommand(), a.extendCommand(), a.peekCommand(), a.tailCommand(),
-		a.topicCommand(), a.groupCommand(), a.messageCommand(), a.parkedCommand(), a.subscriptionCommand(), a.applyCommand(),
-		a.clusterCommand(), a.tokenCommand(), a.userCommand(),
-		a.benchCommand(),
-		a.walCommand(), a.versionCommand(),
+		a.benchCommand(), a.walCommand(), a.versionCommand(),
 	)
 }

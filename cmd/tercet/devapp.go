@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
+	"tercet.dev/tercet/cmd/tercet/internal/clientcmd"
 	"tercet.dev/tercet/cmd/tercet/internal/local"
 	"tercet.dev/tercet/internal/client"
 )
@@ -32,7 +33,7 @@ func (o *devOptions) checkApp() error {
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
 		return fmt.Errorf("--app %q: want an http or https URL", o.app)
 	}
-	_, err = readVercel(o.vercelJSON, o.app, o.deployment, devSource, func(string, ...any) {})
+	_, err = clientcmd.ReadVercel(o.vercelJSON, o.app, o.deployment, devSource, func(string, ...any) {})
 	if err != nil {
 		return fmt.Errorf("--vercel-json: %w", err)
 	}
@@ -72,14 +73,14 @@ func (a *app) followVercel(ctx context.Context, cluster *local.Cluster, o devOpt
 
 // applyVercel makes the subscriptions what the vercel.json says now.
 func (a *app) applyVercel(ctx context.Context, cl *client.Client, o devOptions) error {
-	subs, err := readVercel(o.vercelJSON, o.app, o.deployment, devSource, a.Note)
+	subs, err := clientcmd.ReadVercel(o.vercelJSON, o.app, o.deployment, devSource, a.Note)
 	if err != nil {
 		return err
 	}
 	if len(subs) == 0 {
 		a.Note("%s has no queue triggers", o.vercelJSON)
 	}
-	return applySubscriptions(ctx, cl, devSource, subs, true, false, func(s applied) error {
+	return clientcmd.ApplySubscriptions(ctx, cl, devSource, subs, true, false, func(s clientcmd.Applied) error {
 		switch s.Change {
 		case "created", "changed":
 			a.Note("pushing %s to %s, as group %s", s.Topic, s.URL, s.ConsumerGroup)

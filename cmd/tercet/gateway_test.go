@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"tercet.dev/tercet/cmd/tercet/internal/clitest"
 	"tercet.dev/tercet/server"
 )
 
@@ -60,7 +61,7 @@ func TestStopServing(t *testing.T) {
 		defer close(stopped)
 		stopServing(hclog.NewNullLogger(), srv, 2*time.Minute)
 	}()
-	await(t, "the stop to begin", srv.Draining)
+	clitest.Await(t, "the stop to begin", srv.Draining)
 	if !closes() {
 		t.Error("the answer while it stops leaves the connection open")
 	}

@@ -38,15 +38,6 @@ func golden(t *testing.T, name, got string) {
 	}
 }
 
-// invoke runs one command line in process.
-func invoke(stdin string, args ...string) (code int, stdout, stderr string) {
-	var out, err writer
-	a := newApp(strings.NewReader(stdin), &out, &err, nil)
-	a.Getenv = func(string) (string, bool) { return "", false }
-	code = a.run(args)
-	return code, out.String(), err.String()
-}
-
 // visit calls f for every command that people can see, with its path below the root.
 func visit(c *cobra.Command, path []string, f func(c *cobra.Command, path []string)) {
 	f(c, path)

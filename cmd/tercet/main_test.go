@@ -5,9 +5,11 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/spf13/cobra"
 	"go.uber.org/goleak"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
+	"tercet.dev/tercet/cmd/tercet/internal/clitest"
 )
 
 func TestMain(m *testing.M) {
@@ -29,4 +31,9 @@ func TestCommandOf(t *testing.T) {
 			t.Errorf("%q: %q", args, got)
 		}
 	}
+}
+
+// invoke runs one command line in process.
+func invoke(stdin string, args ...string) (code int, stdout, stderr string) {
+	return clitest.Invoke(func(a *cli.App) []*cobra.Command { return (&app{a}).commands() }, stdin, args...)
 }

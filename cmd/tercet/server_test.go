@@ -1,7 +1,10 @@
 package main
 
 import (
+	"encoding/json"
+	"io"
 	"net"
+	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -13,6 +16,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
+	"tercet.dev/tercet/cmd/tercet/internal/clitest"
+	"tercet.dev/tercet/internal/freeport"
 	"tercet.dev/tercet/internal/nodecert"
 	"tercet.dev/tercet/raft"
 )
@@ -190,4 +195,171 @@ func TestNotifySystemd(t *testing.T) {
 	}
 	t.Setenv("NOTIFY_SOCKET", filepath.Join(t.TempDir(), "nobody"))
 	notifySystemd("STOPPING=1") // must not fail
+}
+
+// TestServerCommand runs `tercet server` as its process does, and reads its log afterwards.
+func TestServerCommand(t *testing.T) {
+	dir := t.TempDir()
+	addr, err := freeport.Address()
+	if err != nil {
+		t.Fatal(err)
+	}
+	signals := make(chan os.Signal, 2)
+	var stderr clitest.Buffer
+	a := newApp(strings.NewReader(""), io.Discard, &stderr, signals)
+	ended := make(chan int)
+	go func() {
+		ended <- a.run([]string{"server", "--node-id", "n1", "--data", dir, "--http", addr, "--peer", "127.0.0.1:0", "--wal-segment-size", "8MiB", "--log-level", "error"})
+	}()
+	url := "http://" + addr
+	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+	clitest.Await(t, "readiness", func() bool {
+		resp, err := client.Get(url + "/readyz")
+		if err != nil {
+			return false
+		}
+		defer resp.Body.Close()
+		return resp.StatusCode == http.StatusOK
+	})
+	resp, err := client.Get(url + "/metrics")
+	if err != nil {
+		t.Fatal(err)
+	}
+	metrics, err := io.ReadAll(resp.Body)
+	resp.Body.Close()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []string{"\ntercet_build_info{", "\ntercet_insecure 0\n", "\ntercet_insync_zones 1\n", "\ngo_goroutines "} {
+		if !strings.Contains(string(metrics), want) {
+			t.Errorf("metrics lack %q", want)
+		}
+	}
+	mustInvoke(t, "send", "orders", "kept", "--server", url)
+	for _, verb := range []string{"verify", "dump"} {
+		if code, out, said := invoke("", "wal", verb, "--data", dir); code != cli.ExitUnavailable || out != "" || !strings.Contains(said, "stop its node first") {
+			t.Errorf("wal %s beside the node: exit %d\n%s%s", verb, code, out, said)
+		}
+	}
+	signals <- os.Interrupt
+	if code := <-ended; code != 0 {
+		t.Fatalf("exit %d: %s", code, stderr.String())
+	}
+
+	out := mustInvoke(t, "wal", "verify", "--data", dir)
+	if !strings.Contains(out, "sound") || !strings.Contains(out, "shard 0: entries ") {
+		t.Errorf("verify says\n%s", out)
+	}
+	out = mustInvoke(t, "wal", "dump", "--data", dir, "--kind", "entry")
+	if !strings.Contains(out, " commands  ") || strings.Contains(out, "kept") {
+		t.Errorf("dump says\n%s", out)
+	}
+	// Recovery says what it would do, and does it when told so; a cluster of one loses nobody.
+	code, out, stderr2 := invoke("", "cluster", "recover", "--data", dir)
+	if code != cli.ExitPrecondition || !strings.Contains(stderr2, "--force") || !strings.Contains(out, "committed") {
+		t.Errorf("exit %d\n%s%s", code, out, stderr2)
+	}
+	damage(t, dir)
+	code, out, stderr2 = invoke("", "wal", "verify", "--data", dir)
+	if code != cli.ExitPrecondition || strings.Contains(out, "sound\n") || !strings.Contains(stderr2, "tercet cluster replace") {
+		t.Errorf("after damage: exit %d\n%s%s", code, out, stderr2)
+	}
+	// Who recovers has no other nodes from which this one could be replaced.
+	code, out, stderr2 = invoke("", "cluster", "recover", "--data", dir)
+	if code != cli.ExitPrecondition || !strings.Contains(stderr2, "another node's directory") || strings.Contains(stderr2, "cluster replace") {
+		t.Errorf("recovery after damage: exit %d\n%s%s", code, out, stderr2)
+	}
+}
+
+// mustInvoke runs a command that has to succeed.
+func mustInvoke(t *testing.T, args ...string) string {
+	t.Helper()
+	code, out, stderr := invoke("", args...)
+	if code != 0 {
+		t.Fatalf("%q: exit %d\n%s%s", args, code, out, stderr)
+	}
+	return out
+}
+
+// damage flips a bit in the middle of the first segment's records.
+func damage(t *testing.T, dir string) {
+	t.Helper()
+	var report struct {
+		Segments []struct {
+			File string
+			End  int64
+		}
+	}
+	if err := json.Unmarshal([]byte(mustInvoke(t, "wal", "verify", "--data", dir, "-o", "json")), &report); err != nil {
+		t.Fatal(err)
+	}
+	s := report.Segments[0]
+	path := s.File
+	if !filepath.IsAbs(path) {
+		path = filepath.Join(dir, "wal", filepath.Base(path))
+	}
+	f, err := os.OpenFile(path, os.O_RDWR, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	b := make([]byte, 1)
+	if _, err := f.ReadAt(b, s.End/8); err != nil {
+		t.Fatal(err)
+	}
+	b[0] ^= 1
+	if _, err := f.WriteAt(b, s.End/8); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestAuthSettings reads what the configuration file says of tokens, and names mistakes.
+func TestAuthSettings(t *testing.T) {
+	write := func(text string) string {
+		path := filepath.Join(t.TempDir(), "tercet.yaml")
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return path
+	}
+	hash := strings.Repeat("ab", 32)
+	o := securityOptions{config: write("zone: a\nauth:\n  tokens:\n    - {name: ci, sha256: " + hash + ", scopes: [\"publish:a*\"], limits: {bytes-per-day: 5}, expires: 2030-01-01T00:00:00Z}\n" +
+		"  oidc:\n    - {issuer: \"https://i.example\", audience: tercet, scopes: [receive], claims: {project: [p1]}}\n")}
+	if err := o.check(); err != nil {
+		t.Fatal(err)
+	}
+	if tok := o.from.Tokens; len(tok) != 1 || tok[0].Limits.BytesPerDay != 5 || tok[0].Expires.Year() != 2030 || len(o.from.OIDC) != 1 || o.from.OIDC[0].Claims["project"][0] != "p1" {
+		t.Errorf("%+v", o.from)
+	}
+	if !o.authenticated() {
+		t.Error("tokens are no authentication")
+	}
+	for text, want := range map[string]string{
+		"auth:\n  token: []\n":                                                       "tercet.yaml",
+		"auth:\n  tokens:\n    - {name: x, hash: y}\n":                               "line 3",
+		"auth:\n  tokens:\n    - {name: x, sha256: " + hash + ", scopes: [write]}\n": "write",
+		"auth:\n  oidc:\n    - {issuer: \"https://i.example\", scopes: [admin]}\n":   "audience",
+	} {
+		bad := securityOptions{config: write(text)}
+		if err := bad.check(); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v, want %q", text, err, want)
+		}
+	}
+	for _, files := range [][3]string{{"c", "", ""}, {"", "k", ""}, {"", "", "ca"}} {
+		bad := securityOptions{}
+		bad.files.Cert, bad.files.Key, bad.files.ClientCA = files[0], files[1], files[2]
+		if bad.check() == nil {
+			t.Errorf("%v: accepted", files)
+		}
+	}
+}
+
+func TestOfflineMistakes(t *testing.T) {
+	for line, want := range map[string]int{
+		"wal verify --data /nonexistent": cli.ExitNotFound, "wal verify --data " + t.TempDir(): cli.ExitNotFound, "cluster recover": cli.ExitUsage,
+	} {
+		if code, out, stderr := invoke("", strings.Fields(line)...); code != want || out != "" || !strings.Contains(stderr, "--data") {
+			t.Errorf("%s: exit %d, stdout %q, stderr %q", line, code, out, stderr)
+		}
+	}
 }

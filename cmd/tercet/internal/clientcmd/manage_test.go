@@ -1,4 +1,4 @@
-package main
+package clientcmd
 
 import (
 	"encoding/json"
@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
+	"tercet.dev/tercet/cmd/tercet/internal/clitest"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -74,7 +75,7 @@ func TestManageCommands(t *testing.T) {
 		t.Fatal(err)
 	}
 	expect(cli.ExitOK, "release", "orders", "--group", "billing", got.ReceiptHandle, "--reason", "no stock")
-	await(t, "the message to be parked", func() bool {
+	clitest.Await(t, "the message to be parked", func() bool {
 		return strings.Contains(expect(cli.ExitOK, "parked", "list", "orders", "billing"), "no stock")
 	})
 	expect(cli.ExitUsage, "parked", "redrive", "orders", "billing")
@@ -83,7 +84,7 @@ func TestManageCommands(t *testing.T) {
 	contains(expect(cli.ExitOK, "parked", "drop", "orders", "billing", "--all"), "0 dropped")
 	expect(cli.ExitOK, "group", "create", "orders", "mail", "--max-deliveries", "1", "--park")
 	expect(cli.ExitFailure, "receive", "orders", "--group", "mail", "--max", "0", "--exec", "exit 3")
-	await(t, "the message to be parked", func() bool {
+	clitest.Await(t, "the message to be parked", func() bool {
 		return strings.Contains(expect(cli.ExitOK, "parked", "list", "orders", "mail"), "exit status 3")
 	})
 	delayed := strings.TrimSpace(expect(cli.ExitOK, "send", "orders", "later", "--delay", "1h"))

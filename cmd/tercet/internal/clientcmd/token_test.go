@@ -1,4 +1,4 @@
-package main
+package clientcmd
 
 import (
 	"context"
@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
+	"tercet.dev/tercet/cmd/tercet/internal/clitest"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/auth"
@@ -49,7 +50,7 @@ func startSecured(t *testing.T) string {
 	}
 	web := httptest.NewServer(srv)
 	t.Cleanup(web.Close)
-	await(t, "the tokens", func() bool { return node.Ready() == nil && !tokens.Required() })
+	clitest.Await(t, "the tokens", func() bool { return node.Ready() == nil && !tokens.Required() })
 	return web.URL
 }
 
@@ -79,7 +80,7 @@ func TestTokenCommands(t *testing.T) {
 		t.Fatalf("%+v, %v", root, err)
 	}
 	as := file("root", root.Secret+"\n")
-	await(t, "tokens to be required", func() bool { code, _, _ := c.run("token", "list"); return code != cli.ExitOK })
+	clitest.Await(t, "tokens to be required", func() bool { code, _, _ := c.run("token", "list"); return code != cli.ExitOK })
 	expect(cli.ExitFailure, "send", "orders", "x")
 	expect(cli.ExitUsage, "send", "orders", "x", "--token-file", as+"-none")
 	shop := strings.TrimSpace(expect(cli.ExitOK, "token", "create", "shop", "--scope", "publish:orders", "--token-file", as))
@@ -87,7 +88,7 @@ func TestTokenCommands(t *testing.T) {
 	if out := expect(cli.ExitOK, "token", "create", "mine", "--scope", "publish", "--value-file", chosen, "--ttl", "1h", "--token-file", as); out != "" {
 		t.Errorf("a chosen token is shown: %q", out)
 	}
-	await(t, "the new tokens", func() bool {
+	clitest.Await(t, "the new tokens", func() bool {
 		code, _, _ := c.run("send", "orders", "x", "--token-file", chosen)
 		return code == cli.ExitOK
 	})
@@ -104,7 +105,7 @@ func TestTokenCommands(t *testing.T) {
 	expect(cli.ExitOK, "token", "revoke", "shop", "mine", "--token-file", as)
 	expect(cli.ExitPrecondition, "token", "revoke", "root", "--token-file", as)
 	expect(cli.ExitOK, "token", "revoke", "root", "--open", "--token-file", as)
-	await(t, "no token to be required", func() bool { code, _, _ := c.run("send", "orders", "x"); return code == cli.ExitOK })
+	clitest.Await(t, "no token to be required", func() bool { code, _, _ := c.run("send", "orders", "x"); return code == cli.ExitOK })
 }
 
 // TestTokenOfUnknownOutcome: a token that may have been made is shown: every request may need it.
@@ -124,46 +125,5 @@ func TestTokenOfUnknownOutcome(t *testing.T) {
 	secret, _, _ = strings.Cut(secret, "\n")
 	if shown, err := auth.HashSecret(secret); code != cli.ExitOutcomeUnknown || err != nil || shown != hash {
 		t.Errorf("exit %d, %s", code, stderr)
-	}
-}
-
-// TestAuthSettings reads what the configuration file says of tokens, and names mistakes.
-func TestAuthSettings(t *testing.T) {
-	write := func(text string) string {
-		path := filepath.Join(t.TempDir(), "tercet.yaml")
-		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		return path
-	}
-	hash := strings.Repeat("ab", 32)
-	o := securityOptions{config: write("zone: a\nauth:\n  tokens:\n    - {name: ci, sha256: " + hash + ", scopes: [\"publish:a*\"], limits: {bytes-per-day: 5}, expires: 2030-01-01T00:00:00Z}\n" +
-		"  oidc:\n    - {issuer: \"https://i.example\", audience: tercet, scopes: [receive], claims: {project: [p1]}}\n")}
-	if err := o.check(); err != nil {
-		t.Fatal(err)
-	}
-	if tok := o.from.Tokens; len(tok) != 1 || tok[0].Limits.BytesPerDay != 5 || tok[0].Expires.Year() != 2030 || len(o.from.OIDC) != 1 || o.from.OIDC[0].Claims["project"][0] != "p1" {
-		t.Errorf("%+v", o.from)
-	}
-	if !o.authenticated() {
-		t.Error("tokens are no authentication")
-	}
-	for text, want := range map[string]string{
-		"auth:\n  token: []\n":                                                       "tercet.yaml",
-		"auth:\n  tokens:\n    - {name: x, hash: y}\n":                               "line 3",
-		"auth:\n  tokens:\n    - {name: x, sha256: " + hash + ", scopes: [write]}\n": "write",
-		"auth:\n  oidc:\n    - {issuer: \"https://i.example\", scopes: [admin]}\n":   "audience",
-	} {
-		bad := securityOptions{config: write(text)}
-		if err := bad.check(); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v, want %q", text, err, want)
-		}
-	}
-	for _, files := range [][3]string{{"c", "", ""}, {"", "k", ""}, {"", "", "ca"}} {
-		bad := securityOptions{}
-		bad.files.Cert, bad.files.Key, bad.files.ClientCA = files[0], files[1], files[2]
-		if bad.check() == nil {
-			t.Errorf("%v: accepted", files)
-		}
 	}
 }

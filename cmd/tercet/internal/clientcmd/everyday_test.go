@@ -1,4 +1,4 @@
-package main
+package clientcmd
 
 import (
 	"encoding/json"
@@ -16,11 +16,10 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
+	"tercet.dev/tercet/cmd/tercet/internal/clitest"
 	"tercet.dev/tercet/internal/client"
-	"tercet.dev/tercet/internal/freeport"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
@@ -48,22 +47,8 @@ func startNode(t *testing.T) string {
 	}
 	web := httptest.NewServer(srv)
 	t.Cleanup(web.Close)
-	await(t, "a leader", func() bool { return node.Ready() == nil })
+	clitest.Await(t, "a leader", func() bool { return node.Ready() == nil })
 	return web.URL
-}
-
-// await waits for a condition.
-func await(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for timeout := time.After(2 * time.Minute); !holds(); {
-		select {
-		case <-tick.C:
-		case <-timeout:
-			t.Fatalf("waited in vain for %s", what)
-		}
-	}
 }
 
 // shell runs commands against one server.
@@ -271,14 +256,9 @@ func TestMistakes(t *testing.T) {
 		{cli.ExitUsage, "receipt", []string{"ack", "t", "nonsense"}},
 		{cli.ExitUsage, "--timeout", []string{"peek", "t", "--timeout", "-1s"}},
 		{cli.ExitNotFound, "", []string{"cluster", "remove", "n9"}},
-		{cli.ExitNotFound, "no such directory", []string{"wal", "verify", "--data", "/nonexistent"}},
-		{cli.ExitNotFound, "no log there", []string{"wal", "verify", "--data", t.TempDir()}},
-		{cli.ExitUsage, "--data", []string{"cluster", "recover"}},
 	} {
 		args := x.args
-		if x.args[0] != "wal" && !(x.args[0] == "cluster" && x.args[1] == "recover") {
-			args = append(args[:len(args):len(args)], "--server", c.url)
-		}
+		args = append(args[:len(args):len(args)], "--server", c.url)
 		code, out, stderr := invoke("", args...)
 		if code != x.code || out != "" || !strings.Contains(stderr, x.want) {
 			t.Errorf("%q: exit %d, want %d, stdout %q, stderr %q", x.args, code, x.code, out, stderr)
@@ -364,7 +344,7 @@ func TestDrainAfterLoss(t *testing.T) {
 
 // slowReader takes the first write only once it is told to.
 type slowReader struct {
-	writer
+	clitest.Buffer
 	first       sync.Once
 	blocked, on chan struct{}
 }
@@ -374,7 +354,7 @@ func (s *slowReader) Write(p []byte) (int, error) {
 		close(s.blocked)
 		<-s.on
 	})
-	return s.writer.Write(p)
+	return s.Buffer.Write(p)
 }
 
 // TestSlowReader: whoever reads the output takes longer for a message than its lease lasts. Each comes once, and what was printed is
@@ -397,7 +377,7 @@ func TestSlowReader(t *testing.T) {
 	for lease := 1; ; lease *= 3 { // a machine that stands still lets a short lease run out
 		group := fmt.Sprint("g", lease)
 		r := receiveSlowly(t, c.url, "lines", "--group", group, "--max", "0", "--ack", "--lease", fmt.Sprintf("%ds", lease))
-		await(t, "the first leases to be over", func() bool { return r.extended.Load() >= 3 || over(group) })
+		clitest.Await(t, "the first leases to be over", func() bool { return r.extended.Load() >= 3 || over(group) })
 		close(r.out.on)
 		code := <-r.ended
 		if got := strings.Count(r.out.String(), "\n"); code == cli.ExitOK && got == n && r.acknowledged.Load() >= 2 {
@@ -408,7 +388,7 @@ func TestSlowReader(t *testing.T) {
 	}
 	// Without --ack the leases are the reader's, who has the receipts.
 	r := receiveSlowly(t, c.url, "lines", "--group", "own", "--max", "10", "--lease", "1s")
-	await(t, "the leases to be over", func() bool { return over("own") })
+	clitest.Await(t, "the leases to be over", func() bool { return over("own") })
 	close(r.out.on)
 	if code := <-r.ended; code != cli.ExitOK || r.extended.Load() > 0 {
 		t.Errorf("exit %d after %d extensions: %s", code, r.extended.Load(), r.stderr.String())
@@ -418,7 +398,7 @@ func TestSlowReader(t *testing.T) {
 // slowReceive is a `tercet receive` whose output is read only once out.on is closed.
 type slowReceive struct {
 	out                    *slowReader
-	stderr                 writer
+	stderr                 clitest.Buffer
 	ended                  chan int
 	extended, acknowledged atomic.Int32
 }
@@ -562,13 +542,13 @@ func TestExecInterrupted(t *testing.T) {
 		_, err := os.Stat(filepath.Join(dir, name))
 		return err == nil
 	}
-	var out, stderr writer
+	var out, stderr clitest.Buffer
 	signals := make(chan os.Signal, 1)
 	a := newApp(strings.NewReader(""), &out, &stderr, signals)
 	ended := make(chan int)
 	script := fmt.Sprintf(`cd %s; touch begun; until test -e on; do sleep 0.02; done; touch done`, dir)
 	go func() { ended <- a.run([]string{"receive", "jobs", "--exec", script, "--server", c.url}) }()
-	await(t, "the command to begin", func() bool { return exists("begun") })
+	clitest.Await(t, "the command to begin", func() bool { return exists("begun") })
 	signals <- os.Interrupt
 	if err := os.WriteFile(filepath.Join(dir, "on"), nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -581,38 +561,20 @@ func TestExecInterrupted(t *testing.T) {
 	}
 }
 
-// writer is a goroutine-safe buffer.
-type writer struct {
-	mu sync.Mutex
-	b  strings.Builder
-}
-
-func (w *writer) Write(p []byte) (int, error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.b.Write(p)
-}
-
-func (w *writer) String() string {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.b.String()
-}
-
 // TestTail follows a topic from before it exists until an interrupt, which is no failure.
 func TestTail(t *testing.T) {
 	c := shell{t, startNode(t)}
-	var out, stderr writer
+	var out, stderr clitest.Buffer
 	signals := make(chan os.Signal, 1)
 	a := newApp(strings.NewReader(""), &out, &stderr, signals)
 	ended := make(chan int)
 	go func() { ended <- a.run([]string{"tail", "news", "--server", c.url}) }()
 	c.must("send", "news", "first")
-	await(t, "the first message", func() bool { return out.String() == "first\n" })
+	clitest.Await(t, "the first message", func() bool { return out.String() == "first\n" })
 	for i := range 150 {
 		c.must("send", "news", fmt.Sprint(i))
 	}
-	await(t, "the others", func() bool { return strings.HasSuffix(out.String(), "\n149\n") })
+	clitest.Await(t, "the others", func() bool { return strings.HasSuffix(out.String(), "\n149\n") })
 	signals <- os.Interrupt
 	if code := <-ended; code != 0 {
 		t.Errorf("exit %d: %s", code, stderr.String())
@@ -622,20 +584,20 @@ func TestTail(t *testing.T) {
 	}
 
 	// --last begins before the end.
-	out = writer{}
+	out = clitest.Buffer{}
 	go func() { ended <- a.run([]string{"tail", "news", "--last", "2", "--server", c.url}) }()
-	await(t, "the last two", func() bool { return out.String() == "148\n149\n" })
+	clitest.Await(t, "the last two", func() bool { return out.String() == "148\n149\n" })
 	signals <- os.Interrupt
 	<-ended
 
 	// A topic that is made anew is followed from its first message on.
 	c.must("send", "notes", "one")
-	out = writer{}
+	out = clitest.Buffer{}
 	go func() { ended <- a.run([]string{"tail", "notes", "--server", c.url}) }()
-	await(t, "the old one's message", func() bool { return out.String() == "one\n" })
+	clitest.Await(t, "the old one's message", func() bool { return out.String() == "one\n" })
 	c.must("topic", "delete", "notes", "--confirm", "notes")
 	c.must("send", "notes", "two")
-	await(t, "the new one's message", func() bool { return out.String() == "one\ntwo\n" })
+	clitest.Await(t, "the new one's message", func() bool { return out.String() == "one\ntwo\n" })
 	signals <- os.Interrupt
 	<-ended
 }
@@ -651,121 +613,5 @@ func TestClusterStatus(t *testing.T) {
 	var doc wire.Cluster
 	if err := json.Unmarshal([]byte(c.must("cluster", "status", "-o", "json")), &doc); err != nil || doc.Leader != "n1" || len(doc.Nodes) != 1 {
 		t.Errorf("%+v, %v", doc, err)
-	}
-}
-
-// TestServerCommand runs `tercet server` as its process does, and reads its log afterwards.
-func TestServerCommand(t *testing.T) {
-	dir := t.TempDir()
-	addr, err := freeport.Address()
-	if err != nil {
-		t.Fatal(err)
-	}
-	signals := make(chan os.Signal, 2)
-	var stderr writer
-	a := newApp(strings.NewReader(""), io.Discard, &stderr, signals)
-	ended := make(chan int)
-	go func() {
-		ended <- a.run([]string{"server", "--node-id", "n1", "--data", dir, "--http", addr, "--peer", "127.0.0.1:0", "--wal-segment-size", "8MiB", "--log-level", "error"})
-	}()
-	c := shell{t, "http://" + addr}
-	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
-	await(t, "readiness", func() bool {
-		resp, err := client.Get(c.url + "/readyz")
-		if err != nil {
-			return false
-		}
-		defer resp.Body.Close()
-		return resp.StatusCode == http.StatusOK
-	})
-	resp, err := client.Get(c.url + "/metrics")
-	if err != nil {
-		t.Fatal(err)
-	}
-	metrics, err := io.ReadAll(resp.Body)
-	resp.Body.Close()
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, want := range []string{"\ntercet_build_info{", "\ntercet_insecure 0\n", "\ntercet_insync_zones 1\n", "\ngo_goroutines "} {
-		if !strings.Contains(string(metrics), want) {
-			t.Errorf("metrics lack %q", want)
-		}
-	}
-	c.must("send", "orders", "kept")
-	for _, verb := range []string{"verify", "dump"} {
-		if code, out, said := invoke("", "wal", verb, "--data", dir); code != cli.ExitUnavailable || out != "" || !strings.Contains(said, "stop its node first") {
-			t.Errorf("wal %s beside the node: exit %d\n%s%s", verb, code, out, said)
-		}
-	}
-	signals <- os.Interrupt
-	if code := <-ended; code != 0 {
-		t.Fatalf("exit %d: %s", code, stderr.String())
-	}
-
-	out := shell{t, ""}.offline("wal", "verify", "--data", dir)
-	if !strings.Contains(out, "sound") || !strings.Contains(out, "shard 0: entries ") {
-		t.Errorf("verify says\n%s", out)
-	}
-	out = shell{t, ""}.offline("wal", "dump", "--data", dir, "--kind", "entry")
-	if !strings.Contains(out, " commands  ") || strings.Contains(out, "kept") {
-		t.Errorf("dump says\n%s", out)
-	}
-	// Recovery says what it would do, and does it when told so; a cluster of one loses nobody.
-	code, out, stderr2 := invoke("", "cluster", "recover", "--data", dir)
-	if code != cli.ExitPrecondition || !strings.Contains(stderr2, "--force") || !strings.Contains(out, "committed") {
-		t.Errorf("exit %d\n%s%s", code, out, stderr2)
-	}
-	damage(t, dir)
-	code, out, stderr2 = invoke("", "wal", "verify", "--data", dir)
-	if code != cli.ExitPrecondition || strings.Contains(out, "sound\n") || !strings.Contains(stderr2, "tercet cluster replace") {
-		t.Errorf("after damage: exit %d\n%s%s", code, out, stderr2)
-	}
-	// Who recovers has no other nodes from which this one could be replaced.
-	code, out, stderr2 = invoke("", "cluster", "recover", "--data", dir)
-	if code != cli.ExitPrecondition || !strings.Contains(stderr2, "another node's directory") || strings.Contains(stderr2, "cluster replace") {
-		t.Errorf("recovery after damage: exit %d\n%s%s", code, out, stderr2)
-	}
-}
-
-// offline runs a command that needs no server.
-func (c shell) offline(args ...string) string {
-	c.t.Helper()
-	code, out, stderr := invoke("", args...)
-	if code != 0 {
-		c.t.Fatalf("%q: exit %d\n%s%s", args, code, out, stderr)
-	}
-	return out
-}
-
-// damage flips a bit in the middle of the first segment's records.
-func damage(t *testing.T, dir string) {
-	t.Helper()
-	var report struct {
-		Segments []struct {
-			File string
-			End  int64
-		}
-	}
-	if err := json.Unmarshal([]byte(shell{t, ""}.offline("wal", "verify", "--data", dir, "-o", "json")), &report); err != nil {
-		t.Fatal(err)
-	}
-	s := report.Segments[0]
-	path := s.File
-	if !filepath.IsAbs(path) {
-		path = filepath.Join(dir, "wal", filepath.Base(path))
-	}
-	f, err := os.OpenFile(path, os.O_RDWR, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer f.Close()
-	b := make([]byte, 1)
-	if _, err := f.ReadAt(b, s.End/8); err != nil {
-		t.Fatal(err)
-	}
-	b[0] ^= 1
-	if _, err := f.WriteAt(b, s.End/8); err != nil {
-		t.Fatal(err)
 	}
 }

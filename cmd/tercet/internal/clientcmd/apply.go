@@ -1,4 +1,4 @@
-package main
+package clientcmd
 
 import (
 	"context"
@@ -171,7 +171,7 @@ func readManifest(file string, prune bool, in io.Reader, getenv func(string) (st
 		if v.File == "" {
 			v.File = "vercel.json"
 		}
-		more, err := readVercel(relativeTo(dir, v.File), v.App, v.DeploymentID, source, warn)
+		more, err := ReadVercel(relativeTo(dir, v.File), v.App, v.DeploymentID, source, warn)
 		if err != nil {
 			problems = append(problems, err)
 		}
@@ -202,8 +202,8 @@ func readManifest(file string, prune bool, in io.Reader, getenv func(string) (st
 	return source, subs, errors.Join(problems...)
 }
 
-// readVercel makes subscriptions of a vercel.json's queue triggers; warn is told of those it cannot make any of.
-func readVercel(file, app, deployment, source string, warn func(string, ...any)) ([]wire.Subscription, error) {
+// ReadVercel makes subscriptions of a vercel.json's queue triggers; warn is told of those it cannot make any of.
+func ReadVercel(file, app, deployment, source string, warn func(string, ...any)) ([]wire.Subscription, error) {
 	base, err := url.Parse(app)
 	if err != nil || base.Host == "" || base.Scheme != "http" && base.Scheme != "https" || base.RawQuery != "" || base.Fragment != "" {
 		return nil, fmt.Errorf("the application's address %q is no http or https URL", app)
@@ -231,8 +231,8 @@ func readVercel(file, app, deployment, source string, warn func(string, ...any))
 	return subs, nil
 }
 
-// applied is what became of one subscription.
-type applied struct {
+// Applied is what became of one subscription.
+type Applied struct {
 	Change        string `json:"change"`
 	ID            string `json:"id"`
 	Topic         string `json:"topic"`
@@ -244,9 +244,9 @@ type applied struct {
 	Secret string   `json:"secret,omitempty"`
 }
 
-// applySubscriptions makes the cluster's subscriptions fit: those given are created or changed, and with prune those of
+// ApplySubscriptions makes the cluster's subscriptions fit: those given are created or changed, and with prune those of
 // the same source that are not given are deleted. tell is called for each.
-func applySubscriptions(ctx context.Context, cl *client.Client, source string, subs []wire.Subscription, prune, dryRun bool, tell func(applied) error) error {
+func ApplySubscriptions(ctx context.Context, cl *client.Client, source string, subs []wire.Subscription, prune, dryRun bool, tell func(Applied) error) error {
 	have, err := cl.Subscriptions(ctx)
 	if err != nil {
 		return err
@@ -270,7 +270,7 @@ func applySubscriptions(ctx context.Context, cl *client.Client, source string, s
 			return fmt.Errorf("topic %q, group %q: %w", s.Topic, s.ConsumerGroup, err)
 		}
 		kept[out.ID] = true
-		line := applied{Change: out.Change, ID: out.ID, Topic: out.Topic, ConsumerGroup: out.ConsumerGroup, DeploymentID: out.DeploymentID, URL: out.URL, Secret: out.Secret}
+		line := Applied{Change: out.Change, ID: out.ID, Topic: out.Topic, ConsumerGroup: out.ConsumerGroup, DeploymentID: out.DeploymentID, URL: out.URL, Secret: out.Secret}
 		if old, ok := before[out.ID]; ok && out.Change == "changed" {
 			line.Fields = differences(&old, &out)
 		}
@@ -287,7 +287,7 @@ func applySubscriptions(ctx context.Context, cl *client.Client, source string, s
 				return err
 			}
 		}
-		if err := tell(applied{Change: "deleted", ID: s.ID, Topic: s.Topic, ConsumerGroup: s.ConsumerGroup, DeploymentID: s.DeploymentID, URL: s.URL}); err != nil {
+		if err := tell(Applied{Change: "deleted", ID: s.ID, Topic: s.Topic, ConsumerGroup: s.ConsumerGroup, DeploymentID: s.DeploymentID, URL: s.URL}); err != nil {
 			return err
 		}
 	}
@@ -350,7 +350,7 @@ file; it can name a vercel.json as it stands.`,
 				return cli.Usage(err)
 			}
 			counts := map[string]int{}
-			err = applySubscriptions(ctx, cl, source, subs, prune, dryRun, func(s applied) error {
+			err = ApplySubscriptions(ctx, cl, source, subs, prune, dryRun, func(s Applied) error {
 				counts[s.Change]++
 				return a.Print(s, func(w io.Writer) error { return writeApplied(w, s) })
 			})
@@ -376,7 +376,7 @@ file; it can name a vercel.json as it stands.`,
 // signs stand before the lines of apply.
 var signs = map[string]string{"created": "+", "changed": "~", "deleted": "-", "unchanged": "="}
 
-func writeApplied(w io.Writer, s applied) error {
+func writeApplied(w io.Writer, s Applied) error {
 	name := s.Topic + " " + s.ConsumerGroup
 	if s.DeploymentID != "" {
 		name += " " + s.DeploymentID

@@ -1,0 +1,26 @@
+package clientcmd
+
+import (
+	"io"
+	"os"
+	"testing"
+
+	"github.com/spf13/cobra"
+	"go.uber.org/goleak"
+
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
+	"tercet.dev/tercet/cmd/tercet/internal/clitest"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+func newApp(in io.Reader, out, err io.Writer, signals <-chan os.Signal) *app {
+	return &app{cli.New(in, out, err, signals)}
+}
+
+func (a *app) run(args []string) int { return a.Run(a.Root(Commands(a.App)...), args) }
+
+// invoke runs one command line in process.
+func invoke(stdin string, args ...string) (code int, stdout, stderr string) {
+	return clitest.Invoke(func(a *cli.App) []*cobra.Command { return Commands(a) }, stdin, args...)
+}
