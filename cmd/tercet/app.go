@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"tercet.dev/tercet/cmd/tercet/internal/benchcmd"
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/clientcmd"
 )
@@ -28,6 +29,6 @@ func (a *app) root() *cobra.Command { return a.Root(a.commands()...) }
 func (a *app) commands() []*cobra.Command {
 	return append(clientcmd.Commands(a.App, a.clusterRecoverCommand()),
 		a.devCommand(), a.serverCommand(), a.gatewayCommand(), a.bridgeCommand(),
-		a.benchCommand(), a.walCommand(), a.versionCommand(),
+		benchcmd.Command(a.App), a.walCommand(), a.versionCommand(),
 	)
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"tercet.dev/tercet/cmd/tercet/internal/benchcmd"
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/compat"
 	"tercet.dev/tercet/internal/limits"
@@ -60,7 +61,7 @@ type serverOptions struct {
 	virtualClock       bool
 	logFormat          string
 	logLevel           string
-	bench              benchServer
+	bench              benchcmd.ServerFlags
 	security           securityOptions
 	contact            contactOptions
 }
@@ -91,7 +92,7 @@ func (o *serverOptions) register(f *pflag.FlagSet) {
 	f.BoolVar(&o.virtualClock, "virtual-clock", false, "let POST /v1/clock/advance move the cluster's time, for tests")
 	f.StringVar(&o.logFormat, "log-format", "text", "`format` of the log: text or json")
 	f.StringVar(&o.logLevel, "log-level", "info", "lowest `level` that is logged: trace, debug, info, warn or error")
-	o.bench.register(f)
+	o.bench.Register(f)
 	o.security.register(f)
 	o.contact.register(f)
 	f.StringVar(&o.security.config, "config", "", "YAML `file` with the same names as keys; flags and environment come first")
@@ -139,7 +140,7 @@ func (o *serverOptions) config() (raft.Config, error) {
 	cfg := raft.Config{
 		Name: o.nodeID, Zone: o.zone, Dir: o.data, Version: version, Join: o.join,
 		ZoneTimeout: o.zoneTimeout, DiskReserve: int64(o.diskReserve), WALSegmentSize: int64(o.walSegmentSize),
-		MemoryBudget: int64(o.memory), VirtualClock: o.virtualClock, SyncDelay: o.bench.delay,
+		MemoryBudget: int64(o.memory), VirtualClock: o.virtualClock, SyncDelay: o.bench.Delay,
 	}
 	if o.nodeID == "" {
 		problem("--node-id is required")
@@ -181,7 +182,7 @@ func (o *serverOptions) config() (raft.Config, error) {
 		problem("--durability: %w", err)
 	}
 	cfg.Durability = durability
-	if o.bench.majority {
+	if o.bench.Majority {
 		cfg.Durability = raft.OnlyMajority
 	}
 	if err := o.security.check(); err != nil {
@@ -431,7 +432,7 @@ func (a *app) server(ctx context.Context, o *serverOptions) error {
 		return err
 	}
 	defer valkey.close()
-	closeBench, err := o.bench.open(node, log)
+	closeBench, err := o.bench.Open(node, log)
 	if err != nil {
 		return err
 	}

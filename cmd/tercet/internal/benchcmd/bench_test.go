@@ -1,4 +1,4 @@
-package main
+package benchcmd
 
 import (
 	"bytes"
@@ -48,7 +48,7 @@ func TestBenchUsage(t *testing.T) {
 // TestBenchIgnoresTheEnvironment: what says to everyday commands where the cluster is must not aim a load test at it.
 func TestBenchIgnoresTheEnvironment(t *testing.T) {
 	var out, stderr bytes.Buffer
-	a := newApp(strings.NewReader(""), &out, &stderr, nil)
+	a := cli.New(strings.NewReader(""), &out, &stderr, nil)
 	a.Getenv = func(name string) (string, bool) {
 		if name == "TERCET_SERVER" {
 			return "http://production:7300", true
@@ -56,7 +56,7 @@ func TestBenchIgnoresTheEnvironment(t *testing.T) {
 		return "", false
 	}
 	// With --server set the complaint would be that there is nothing to kill.
-	code := a.run([]string{"bench", "publish", "--kill", "leader", "--publishers", "0"})
+	code := a.Run(a.Root(Command(a)), []string{"bench", "publish", "--kill", "leader", "--publishers", "0"})
 	if code != cli.ExitUsage || !strings.Contains(stderr.String(), "neither publishers") {
 		t.Errorf("exit %d, stderr %q", code, stderr.String())
 	}

@@ -1,4 +1,4 @@
-package main
+package benchcmd
 
 import (
 	"bytes"
@@ -117,7 +117,7 @@ func (a *app) benchDurability(ctx context.Context, o durabilityFlags) error {
 	if r == nil {
 		return ended(ctx, err)
 	}
-	r.Command, r.Version = commandLine(), version
+	r.Command, r.Version = commandLine(), a.Version
 	if printed := a.Print(r, r.Text); printed != nil || err != nil {
 		return errors.Join(printed, ended(ctx, err))
 	}

@@ -1,4 +1,5 @@
-package main
+// Package benchcmd holds `tercet bench`.
+package benchcmd
 
 import (
 	"context"
@@ -14,9 +15,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/hashicorp/go-hclog"
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/term"
 
@@ -27,7 +26,12 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-func (a *app) benchCommand() *cobra.Command {
+// app is the receiver of this package's commands.
+type app struct{ *cli.App }
+
+// Command returns `tercet bench`.
+func Command(shared *cli.App) *cobra.Command {
+	a := &app{shared}
 	cmd := &cobra.Command{
 		Use:     "bench",
 		Short:   "Measure a cluster and the disk under it",
@@ -175,41 +179,6 @@ func (a *app) progress() func(published, acknowledged int64) {
 			bench.FormatCount(float64(acknowledged)), bench.FormatCount(float64(now-last)))
 		last = now
 	}
-}
-
-// benchServer are the hidden flags by which `tercet bench` looks into the servers it starts.
-type benchServer struct {
-	listen   string
-	delay    time.Duration
-	majority bool
-}
-
-func (o *benchServer) register(f *pflag.FlagSet) {
-	f.StringVar(&o.listen, "bench-listen", "", "loopback `address` of the load generator inside this process")
-	f.DurationVar(&o.delay, "emulate-sync", 0, "make every sync of the log take this much longer")
-	f.BoolVar(&o.majority, "bench-majority", false, "acknowledge publishes when a majority has them on disk, to measure what the third zone costs")
-	for _, name := range []string{"bench-listen", "emulate-sync", "bench-majority"} {
-		_ = f.MarkHidden(name) // fails for unknown names only
-	}
-}
-
-// open opens the endpoint if it was asked for. The returned function closes it.
-func (o *benchServer) open(node bench.Node, log hclog.Logger) (func(), error) {
-	if o.delay > 0 {
-		log.Warn("--emulate-sync: every sync of the log takes longer than it has to", "by", o.delay)
-	}
-	if o.majority {
-		log.Warn("--bench-majority: publishes are acknowledged although one zone may not have them")
-	}
-	if o.listen == "" {
-		return func() {}, nil
-	}
-	endpoint, err := bench.Listen(o.listen, node)
-	if err != nil {
-		return nil, cli.WithExit(cli.ExitPrecondition, fmt.Errorf("--bench-listen: %w", err))
-	}
-	log.Warn("--bench-listen: whoever can connect to this address can generate load and take profiles", "address", endpoint.Addr())
-	return func() { endpoint.Close() }, nil
 }
 
 // commandLine is what was typed, for reports.
@@ -482,7 +451,7 @@ func (a *app) benchPublish(ctx context.Context, o publishFlags) error {
 		if err != nil {
 			return nil, ended(ctx, err)
 		}
-		r.Command, r.Version = commandLine(), version
+		r.Command, r.Version = commandLine(), a.Version
 		return r, nil
 	}
 	if !o.baseline {
@@ -617,7 +586,7 @@ func (a *app) benchKill(cmd *cobra.Command, o publishFlags) error {
 	if err != nil {
 		return ended(ctx, err)
 	}
-	r.Command, r.Version = commandLine(), version
+	r.Command, r.Version = commandLine(), a.Version
 	if err := a.Print(r, r.Text); err != nil {
 		return err
 	}
@@ -764,7 +733,7 @@ takes, and then kills the nodes one after the other (SIGKILL) and reports how lo
 				if err != nil {
 					return err
 				}
-				r.Command, r.Version = commandLine(), version
+				r.Command, r.Version = commandLine(), a.Version
 				return a.Print(r, r.Text)
 			})
 		},
@@ -794,7 +763,7 @@ single messages, in turn from that topic and from one that never had any.`,
 				if err != nil {
 					return err
 				}
-				r.Command, r.Version = commandLine(), version
+				r.Command, r.Version = commandLine(), a.Version
 				return a.Print(r, r.Text)
 			})
 		},
@@ -829,7 +798,7 @@ it does, at the end, and when all messages have been expired for a while.`,
 				if err != nil {
 					return err
 				}
-				r.Command, r.Version = commandLine(), version
+				r.Command, r.Version = commandLine(), a.Version
 				return a.Print(r, r.Text)
 			})
 		},

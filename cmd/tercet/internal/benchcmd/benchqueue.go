@@ -1,4 +1,4 @@
-package main
+package benchcmd
 
 import (
 	"context"
@@ -38,7 +38,7 @@ func (a *app) queueFigure(ctx context.Context, o *benchCluster, w bench.Workload
 	if err != nil {
 		return ended(ctx, err)
 	}
-	r.Command, r.Version = commandLine(), version
+	r.Command, r.Version = commandLine(), a.Version
 	return a.Print(r, r.Text)
 }
 
