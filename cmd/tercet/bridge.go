@@ -22,6 +22,7 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/compat/gateway"
 	"tercet.dev/tercet/compat/gateway/bridge"
+	"tercet.dev/tercet/internal/daemon"
 )
 
 // bridgeOptions are the flags of `tercet bridge` and `tercet bridge migrate`.
@@ -96,7 +97,7 @@ func (a *app) bridge(ctx context.Context, o *bridgeOptions, run func(context.Con
 	if o.from == "" || o.stream == "" {
 		return cli.Usage(errors.New("--from and --stream are required"))
 	}
-	log, err := (&serverOptions{logFormat: o.logFormat, logLevel: o.logLevel}).logger(os.Stderr)
+	log, err := newLogger(o.logFormat, o.logLevel)
 	if err != nil {
 		return cli.Usage(err)
 	}
@@ -248,12 +249,12 @@ func (a *app) newBridgeView(o *bridgeOptions) *bridgeView {
 }
 
 func (v *bridgeView) serve(ctx context.Context, addr string) (func(), error) {
-	if err := checkAddress(addr, false, false); err != nil {
+	if err := daemon.CheckAddress(addr, false, false); err != nil {
 		return nil, cli.Usage(fmt.Errorf("--metrics: %w", err))
 	}
-	ls, err := listenAs(ctx, "--metrics", addr)
+	ls, err := daemon.Listen(ctx, "--metrics", addr)
 	if err != nil {
-		return nil, err
+		return nil, fromDaemon(err)
 	}
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", promhttp.HandlerFor(v.registry, promhttp.HandlerOpts{}))

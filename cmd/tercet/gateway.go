@@ -18,6 +18,7 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/compat/gateway"
+	"tercet.dev/tercet/internal/daemon"
 	"tercet.dev/tercet/server"
 )
 
@@ -78,8 +79,8 @@ type gatewayOptions struct {
 	maxDeliveries       int
 	park, insecure      bool
 	logFormat, logLevel string
-	security            securityOptions
-	contact             contactOptions
+	security            daemon.SecurityConfig
+	contact             server.ContactOptions
 }
 
 // defaultUpstream is where the contact-form template looks, and the port every server listens on.
@@ -93,17 +94,17 @@ const upstreamPatience = 15 * time.Second
 
 // registerServing registers what says whom the gateway serves, and how.
 func (o *gatewayOptions) registerServing(f *pflag.FlagSet) {
-	f.StringVar(&o.http, "http", defaultHTTP, "HTTP `address`; without a host 127.0.0.1 and ::1")
+	f.StringVar(&o.http, "http", daemon.DefaultHTTP, "HTTP `address`; without a host 127.0.0.1 and ::1")
 	f.StringSliceVar(&o.publicHosts, "public-host", nil, "host `names`, besides addresses and localhost, that requests may be addressed to")
 	f.StringVar(&o.consumer, "consumer", "tercet", "`name` under which leases stand in pending entries lists")
 	f.IntVar(&o.maxDeliveries, "max-deliveries", 0, "give a message to a group this often at most; 0 is no limit")
 	f.BoolVar(&o.park, "park", false, "keep what reached --max-deliveries as dead letters instead of dropping it for the group")
-	o.contact.register(f)
+	registerContact(f, &o.contact)
 	f.BoolVar(&o.insecure, "insecure", false, "allow addresses that others can reach although there is no authentication")
 	f.StringVar(&o.logFormat, "log-format", "text", "`format` of the log: text or json")
 	f.StringVar(&o.logLevel, "log-level", "info", "lowest `level` that is logged: trace, debug, info, warn or error")
-	o.security.register(f)
-	f.StringVar(&o.security.config, "config", "", "YAML `file` with the same names as keys; flags and environment come first")
+	registerSecurity(f, &o.security)
+	f.StringVar(&o.security.File, "config", "", "YAML `file` with the same names as keys; flags and environment come first")
 }
 
 // registerUpstream registers what says where the upstream is, and what is asked of it.
@@ -179,15 +180,15 @@ start below a level. "tercet gateway test" looks at an upstream and says what it
 
 // gateway runs a gateway until a signal.
 func (a *app) gateway(ctx context.Context, o *gatewayOptions) error {
-	log, err := (&serverOptions{logFormat: o.logFormat, logLevel: o.logLevel}).logger(os.Stderr)
+	log, err := newLogger(o.logFormat, o.logLevel)
 	if err != nil {
 		return cli.Usage(err)
 	}
-	o.security.alone = true
-	if err := o.security.check(); err != nil {
+	o.security.Alone = true
+	if err := o.security.Check(); err != nil {
 		return cli.Usage(err)
 	}
-	if err := checkAddress(o.http, o.security.authenticated(), o.insecure); err != nil {
+	if err := daemon.CheckAddress(o.http, o.security.Authenticated(), o.insecure); err != nil {
 		return cli.Usage(fmt.Errorf("--http: %w", err))
 	}
 	worth, level, err := o.worth()
@@ -204,18 +205,20 @@ func (a *app) gateway(ctx context.Context, o *gatewayOptions) error {
 	}
 	ctx, stop := a.untilSignal(ctx, log)
 	defer stop()
-	listeners, err := listenAs(ctx, "--http", o.http)
+	listeners, err := daemon.Listen(ctx, "--http", o.http)
 	if err != nil {
-		return err
+		return fromDaemon(err)
 	}
-	defer closeAll(listeners)
+	defer daemon.CloseAll(listeners)
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	secured, err := o.security.open(log, registry)
+	hangups, ignore := notifyHangup()
+	defer ignore()
+	secured, err := o.security.Open(log, registry, hangups)
 	if err != nil {
-		return err
+		return fromDaemon(err)
 	}
-	defer secured.stop()
+	defer secured.Close()
 	g, err := gateway.Open(ctx, gateway.Options{
 		Target: target, Worth: worth, Reading: reading, Require: level, Consumer: o.consumer, MaxDeliveries: o.maxDeliveries, Park: o.park,
 		Version: version, Patience: upstreamPatience, Logger: log, Registerer: registry,
@@ -235,7 +238,7 @@ func (a *app) gateway(ctx context.Context, o *gatewayOptions) error {
 	}
 	srv, err := server.New(server.Options{
 		Backend: g, Version: version, Logger: log.Named("http"), Registerer: registry, Gatherer: registry, PublicHosts: o.publicHosts,
-		Contact: g.Contact(o.contact.options()), Authorizer: secured.tokens, TLS: secured.tls,
+		Contact: g.Contact(o.contact), Authorizer: secured.Tokens, TLS: secured.TLS,
 	})
 	if err != nil {
 		return err
@@ -263,35 +266,10 @@ func stopServing(log hclog.Logger, srv *server.Server, grace time.Duration) {
 	lingering, end := context.WithTimeout(context.Background(), grace)
 	defer end()
 	srv.Linger(lingering)
-	ctx, cancel := context.WithTimeout(context.Background(), shutdownPatience)
+	ctx, cancel := context.WithTimeout(context.Background(), daemon.ShutdownPatience)
 	defer cancel()
 	if err := srv.Shutdown(ctx); err != nil {
 		log.Warn("some requests were cut off", "error", err)
-	}
-}
-
-// untilSignal returns a context that a first signal ends; a second one ends the process.
-func (a *app) untilSignal(ctx context.Context, log hclog.Logger) (context.Context, func()) {
-	ctx, stop := context.WithCancelCause(ctx)
-	ended := make(chan struct{})
-	go func() {
-		select {
-		case s := <-a.Signals:
-			log.Info("stopping", "signal", s)
-			stop(errStopped)
-		case <-ended:
-			return
-		}
-		select {
-		case s := <-a.Signals:
-			log.Warn("stopping at once", "signal", s)
-			os.Exit(cli.ExitFailure)
-		case <-ended:
-		}
-	}()
-	return ctx, func() {
-		close(ended)
-		stop(nil)
 	}
 }
 

@@ -31,7 +31,7 @@ func parseServer(t *testing.T, args ...string) (raft.Config, error) {
 	if err := flags.Parse(args); err != nil {
 		t.Fatal(err)
 	}
-	return o.config()
+	return o.Raft()
 }
 
 func TestServerConfig(t *testing.T) {
@@ -154,9 +154,9 @@ func TestExampleConfig(t *testing.T) {
 	if err := cli.Overlay(flags, func(*pflag.Flag) bool { return true }, none, path); err != nil {
 		t.Fatal(err)
 	}
-	o.security.config = path
-	o.peerToken = nodecert.NewFounding(time.Now()) // which the first start is given
-	if _, err := o.config(); err != nil {
+	o.Security.File = path
+	o.PeerToken = nodecert.NewFounding(time.Now()) // which the first start is given
+	if _, err := o.Raft(); err != nil {
 		t.Error(err)
 	}
 	content, err := os.ReadFile(path)
@@ -310,47 +310,6 @@ func damage(t *testing.T, dir string) {
 	b[0] ^= 1
 	if _, err := f.WriteAt(b, s.End/8); err != nil {
 		t.Fatal(err)
-	}
-}
-
-// TestAuthSettings reads what the configuration file says of tokens, and names mistakes.
-func TestAuthSettings(t *testing.T) {
-	write := func(text string) string {
-		path := filepath.Join(t.TempDir(), "tercet.yaml")
-		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		return path
-	}
-	hash := strings.Repeat("ab", 32)
-	o := securityOptions{config: write("zone: a\nauth:\n  tokens:\n    - {name: ci, sha256: " + hash + ", scopes: [\"publish:a*\"], limits: {bytes-per-day: 5}, expires: 2030-01-01T00:00:00Z}\n" +
-		"  oidc:\n    - {issuer: \"https://i.example\", audience: tercet, scopes: [receive], claims: {project: [p1]}}\n")}
-	if err := o.check(); err != nil {
-		t.Fatal(err)
-	}
-	if tok := o.from.Tokens; len(tok) != 1 || tok[0].Limits.BytesPerDay != 5 || tok[0].Expires.Year() != 2030 || len(o.from.OIDC) != 1 || o.from.OIDC[0].Claims["project"][0] != "p1" {
-		t.Errorf("%+v", o.from)
-	}
-	if !o.authenticated() {
-		t.Error("tokens are no authentication")
-	}
-	for text, want := range map[string]string{
-		"auth:\n  token: []\n":                                                       "tercet.yaml",
-		"auth:\n  tokens:\n    - {name: x, hash: y}\n":                               "line 3",
-		"auth:\n  tokens:\n    - {name: x, sha256: " + hash + ", scopes: [write]}\n": "write",
-		"auth:\n  oidc:\n    - {issuer: \"https://i.example\", scopes: [admin]}\n":   "audience",
-	} {
-		bad := securityOptions{config: write(text)}
-		if err := bad.check(); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v, want %q", text, err, want)
-		}
-	}
-	for _, files := range [][3]string{{"c", "", ""}, {"", "k", ""}, {"", "", "ca"}} {
-		bad := securityOptions{}
-		bad.files.Cert, bad.files.Key, bad.files.ClientCA = files[0], files[1], files[2]
-		if bad.check() == nil {
-			t.Errorf("%v: accepted", files)
-		}
 	}
 }
 

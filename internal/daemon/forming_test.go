@@ -1,4 +1,4 @@
-package main
+package daemon
 
 import (
 	"encoding/json"
@@ -19,7 +19,7 @@ func TestForming(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer closeAll(listeners)
+	defer CloseAll(listeners)
 	stop := serveForming(listeners, nil, hclog.NewNullLogger())
 	defer stop()
 	client := &http.Client{Transport: &http.Transport{}}

@@ -1,0 +1,115 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"os/signal"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/spf13/pflag"
+
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
+	"tercet.dev/tercet/internal/daemon"
+	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server"
+)
+
+// This file holds what the long-running commands (server, gateway, bridge) share.
+
+// newLogger returns the log that --log-format and --log-level ask for.
+func newLogger(format, levelName string) (hclog.Logger, error) {
+	level := hclog.LevelFromString(levelName)
+	if level == hclog.NoLevel {
+		return nil, fmt.Errorf("--log-level %q: want trace, debug, info, warn or error", levelName)
+	}
+	if format != "text" && format != "json" {
+		return nil, fmt.Errorf("--log-format %q: want text or json", format)
+	}
+	return hclog.New(&hclog.LoggerOptions{
+		Name: "tercet", Level: level, Output: os.Stderr, JSONFormat: format == "json",
+		TimeFormat: "2006-01-02T15:04:05.000Z07:00", TimeFn: func() time.Time { return time.Now().UTC() },
+	}), nil
+}
+
+// fromDaemon gives a refusal to start its exit code.
+func fromDaemon(err error) error {
+	if errors.As(err, new(daemon.SetupError)) || errors.As(err, new(*raft.StartError)) {
+		return cli.WithExit(cli.ExitPrecondition, err)
+	}
+	return err
+}
+
+// notifyHangup delivers SIGHUP until stop is called.
+func notifyHangup() (hangups <-chan os.Signal, stop func()) {
+	c := make(chan os.Signal, 1)
+	signal.Notify(c, syscall.SIGHUP)
+	return c, func() { signal.Stop(c) }
+}
+
+// errStopped is the cause of a context that a signal ended.
+var errStopped = errors.New("stopped by a signal")
+
+// untilSignal returns a context that a first signal ends; a second one ends the process.
+func (a *app) untilSignal(ctx context.Context, log hclog.Logger) (context.Context, func()) {
+	ctx, stop := context.WithCancelCause(ctx)
+	ended := make(chan struct{})
+	go func() {
+		select {
+		case s := <-a.Signals:
+			log.Info("stopping", "signal", s)
+			stop(errStopped)
+		case <-ended:
+			return
+		}
+		select {
+		case s := <-a.Signals:
+			log.Warn("stopping at once", "signal", s)
+			os.Exit(cli.ExitFailure)
+		case <-ended:
+		}
+	}()
+	return ctx, func() {
+		close(ended)
+		stop(nil)
+	}
+}
+
+// notifySystemd tells a supervisor that asked for it (NOTIFY_SOCKET) about the process's state. A supervisor that
+// cannot be told is no reason to fail.
+func notifySystemd(state string) {
+	path := os.Getenv("NOTIFY_SOCKET")
+	if path == "" {
+		return
+	}
+	if strings.HasPrefix(path, "@") {
+		path = "\x00" + path[1:] // an abstract socket
+	}
+	conn, err := net.DialUnix("unixgram", nil, &net.UnixAddr{Name: path, Net: "unixgram"})
+	if err != nil {
+		return
+	}
+	defer conn.Close()
+	_, _ = conn.Write([]byte(state))
+}
+
+// registerSecurity registers the TLS flags of nodes and gateways.
+func registerSecurity(f *pflag.FlagSet, o *daemon.SecurityConfig) {
+	f.StringVar(&o.Files.Cert, "tls-cert", "", "PEM `file` with the certificate of the HTTP address; read again when it changes and on SIGHUP")
+	f.StringVar(&o.Files.Key, "tls-key", "", "PEM `file` with the certificate's private key")
+	f.StringVar(&o.Files.ClientCA, "tls-client-ca", "", "PEM `file` of authorities; clients then have to present a certificate that one of them signed")
+	f.BoolVar(&o.Files.ClientsOptional, "tls-client-optional", false, "let clients without a certificate in as well, by their token or password; needs --tls-client-ca")
+}
+
+// registerContact registers the flags of the contact-form template's routes, on nodes and gateways alike.
+func registerContact(f *pflag.FlagSet, o *server.ContactOptions) {
+	f.StringVar(&o.Stream, "contact-stream", "contact-messages", "`stream` behind /api/messages/…, the contact-form template's routes")
+	f.StringVar(&o.Group, "contact-group", "contact-processors", "consumer `group` of that stream")
+	f.StringSliceVar(&o.Fields, "contact-fields", []string{"name", "email", "message"}, "`fields` of the form, all of which are required")
+	f.DurationVar(&o.Timeout, "contact-timeout", time.Minute, "how long a consumer may hold a message of that stream")
+}

@@ -1,0 +1,220 @@
+package daemon
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/nodecert"
+	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server"
+	"tercet.dev/tercet/server/push"
+)
+
+// DefaultHTTP is the default HTTP address of nodes and gateways.
+const DefaultHTTP = ":7300"
+
+// Config holds the settings of a node. Most fields are flags of `tercet server`, whose help describes them, and errors name
+// them by their flags. Start from Defaults.
+type Config struct {
+	NodeID, Zone, Data string
+	HTTP, Peer         string
+	PeerTLS            raft.PeerFiles
+	PeerToken          string
+	Peers, Join        []string
+	PublicHosts        []string
+	Region             string
+	PushAllow          []string
+	Durability         string
+	ZoneTimeout        time.Duration
+	DrainGrace         time.Duration
+	DiskReserve        int64
+	WALSegmentSize     int64
+	Memory             int64
+	Insecure           bool
+	VirtualClock       bool
+	Valkey             ValkeyConfig
+	Security           SecurityConfig
+	Contact            server.ContactOptions
+
+	// SyncDelay and Majority are for benchmarks: a slower disk, and acknowledgements that do not wait for the third zone.
+	SyncDelay time.Duration
+	Majority  bool
+
+	Version string
+	Logger  hclog.Logger
+	// Hangups makes the node read its certificates and tokens again. It may be nil.
+	Hangups <-chan os.Signal
+}
+
+// Defaults returns the default settings. NodeID and Data have none.
+func Defaults() Config {
+	return Config{
+		HTTP: DefaultHTTP, Peer: ":7400", Region: "iad1", Durability: "in-sync", ZoneTimeout: 2 * time.Second, DrainGrace: time.Second,
+		Valkey: ValkeyConfig{Mode: "standalone"}, Logger: hclog.NewNullLogger(),
+	}
+}
+
+// regionCode is what the public client takes for a region; it answers 500 to pushes that name another.
+var regionCode = regexp.MustCompile(`^[a-z]{2,5}[0-9]{1,2}$`)
+
+var nodeName = regexp.MustCompile(`^[A-Za-z0-9_-]{1,64}$`)
+
+// Raft checks all settings and returns those of the consensus layer. It opens nothing.
+func (o *Config) Raft() (raft.Config, error) {
+	var problems []error
+	problem := func(format string, args ...any) { problems = append(problems, fmt.Errorf(format, args...)) }
+	cfg := raft.Config{
+		Name: o.NodeID, Zone: o.Zone, Dir: o.Data, Version: o.Version, Join: o.Join,
+		ZoneTimeout: o.ZoneTimeout, DiskReserve: o.DiskReserve, WALSegmentSize: o.WALSegmentSize,
+		MemoryBudget: o.Memory, VirtualClock: o.VirtualClock, SyncDelay: o.SyncDelay,
+	}
+	if o.NodeID == "" {
+		problem("--node-id is required")
+	} else if !nodeName.MatchString(o.NodeID) {
+		problem("--node-id %q: want 1 to 64 characters out of A-Z a-z 0-9 _ -", o.NodeID)
+	}
+	if cfg.Zone == "" {
+		cfg.Zone = o.NodeID
+	} else if !nodeName.MatchString(cfg.Zone) {
+		problem("--zone %q: want 1 to 64 characters out of A-Z a-z 0-9 _ -", o.Zone)
+	}
+	if !regionCode.MatchString(o.Region) {
+		problem("--region %q: want two to five letters and one or two digits, as in iad1", o.Region)
+	}
+	if o.Data == "" {
+		problem("--data is required")
+	}
+	if o.ZoneTimeout < 500*time.Millisecond {
+		problem("--zone-timeout %s: want at least 500ms", o.ZoneTimeout)
+	}
+	// An entry takes half a segment at most, and one that the log does not take would be tried again for ever.
+	if n := o.WALSegmentSize; n != 0 && (n < 2*limits.EntryBytesMax || n%4096 != 0) {
+		problem("--wal-segment-size %d: want a multiple of 4096 from %d MiB up", n, 2*limits.EntryBytesMax>>20)
+	}
+	securePeers := o.securePeers()
+	if o.PeerToken != "" {
+		if err := nodecert.CheckToken(o.PeerToken); err != nil {
+			problem("--peer-token: %w", err)
+		}
+		if o.PeerTLS != (raft.PeerFiles{}) {
+			problem("--peer-token and --peer-tls-cert exclude each other: the one obtains a certificate, the other names one")
+		}
+	}
+	if o.PeerTLS != (raft.PeerFiles{}) && (o.PeerTLS.Cert == "" || o.PeerTLS.Key == "" || o.PeerTLS.CA == "") {
+		problem("--peer-tls-cert, --peer-tls-key and --peer-tls-ca belong together")
+	}
+	durability, err := raft.ParseDurability(o.Durability)
+	if err != nil {
+		problem("--durability: %w", err)
+	}
+	cfg.Durability = durability
+	if o.Majority {
+		cfg.Durability = raft.OnlyMajority
+	}
+	if err := o.Security.Check(); err != nil {
+		problem("%w", err)
+	}
+	for _, f := range []struct {
+		flag, addr    string
+		authenticated bool
+	}{{"--http", o.HTTP, o.Security.Authenticated()}, {"--peer", o.Peer, true}} {
+		if f.addr == "" {
+			continue
+		}
+		if err := CheckAddress(f.addr, f.authenticated, o.Insecure); err != nil {
+			problem("%s: %w", f.flag, err)
+		}
+	}
+	if public, _ := server.CheckBind(o.Peer, true, false); public && !securePeers && !o.Insecure {
+		problem("--peer: address %q can be reached from other machines: give the nodes certificates with --peer-token or --peer-tls-cert, or pass --insecure", o.Peer)
+	}
+	if err := o.Valkey.check(o.Security.Files.ClientCA != ""); err != nil {
+		problem("%w", err)
+	}
+	if o.HTTP == o.Peer && !strings.HasSuffix(o.HTTP, ":0") {
+		problem("--http and --peer are both %s", o.HTTP)
+	}
+	cfg.HTTPAddr, cfg.PeerAddr, cfg.ValkeyAddr = advertised(o.HTTP), advertised(o.Peer), o.Valkey.advertised()
+	cfg.Peers, err = parsePeers(o.Peers)
+	if err != nil {
+		problem("--peers: %w", err)
+	}
+	own := false
+	for _, p := range cfg.Peers {
+		if p.Name == o.NodeID {
+			own = true
+			cfg.PeerAddr = p.Addr
+		}
+	}
+	if len(o.Join) > 0 || !own && raft.Belongs(o.Data) {
+		cfg.Peers = nil
+	}
+	if len(cfg.Peers) > 0 && !own {
+		problem("--peers names no node %q, which --node-id says this is", o.NodeID)
+	}
+	if host, _, err := net.SplitHostPort(cfg.PeerAddr); err == nil {
+		if ip, err := netip.ParseAddr(host); err == nil && ip.IsUnspecified() {
+			problem("--peer %s is no address that others can dial: name one, or give this node's in --peers", o.Peer)
+		}
+	}
+	if _, err := push.ParseAllow(o.PushAllow); err != nil {
+		problem("--push-allow: %w", err)
+	}
+	return cfg, errors.Join(problems...)
+}
+
+// securePeers reports whether the nodes show each other certificates.
+func (o *Config) securePeers() bool {
+	return o.PeerTLS != raft.PeerFiles{} || o.ownCertificates()
+}
+
+// ownCertificates reports whether the node's certificate comes from the cluster's own authority.
+func (o *Config) ownCertificates() bool {
+	return o.PeerToken != "" || o.PeerTLS == raft.PeerFiles{} && o.Data != "" && nodecert.Has(o.Data)
+}
+
+// CheckAddress refuses addresses that are malformed, or that others can reach although nobody is asked who they are.
+func CheckAddress(addr string, authenticated, insecure bool) error {
+	if strings.Contains(addr, "://") {
+		return fmt.Errorf("address %q: want HOST:PORT without a scheme", addr)
+	}
+	_, err := server.CheckBind(addr, authenticated, insecure)
+	return err
+}
+
+// advertised is how others reach what listens on addr.
+func advertised(addr string) string {
+	if host, port, err := net.SplitHostPort(addr); err == nil && host == "" {
+		return net.JoinHostPort("127.0.0.1", port)
+	}
+	return addr
+}
+
+func parsePeers(list []string) ([]raft.Peer, error) {
+	var peers []raft.Peer
+	seen := map[string]bool{}
+	for _, item := range list {
+		name, addr, ok := strings.Cut(strings.TrimSpace(item), "=")
+		if !ok || !nodeName.MatchString(name) {
+			return nil, fmt.Errorf("%q: want NAME=HOST:PORT", item)
+		}
+		if _, _, err := net.SplitHostPort(addr); err != nil {
+			return nil, fmt.Errorf("%q: want NAME=HOST:PORT", item)
+		}
+		if seen[name] || seen[addr] {
+			return nil, fmt.Errorf("%q: its name or address stands twice", item)
+		}
+		seen[name], seen[addr] = true, true
+		peers = append(peers, raft.Peer{Name: name, Addr: addr})
+	}
+	return peers, nil
+}

@@ -1,0 +1,328 @@
+// Package daemon assembles a node: consensus, the HTTP server, push delivery and the Valkey port. `tercet server` and package
+// server/node both start nodes through it. It leaves signals, memory limits and other process-wide state to its caller.
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+
+	"tercet.dev/tercet/compat"
+	"tercet.dev/tercet/internal/buildinfo"
+	"tercet.dev/tercet/internal/nodecert"
+	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server"
+	"tercet.dev/tercet/server/push"
+)
+
+// SetupError is a port, certificate or other file that a node cannot start with.
+type SetupError struct{ error }
+
+// Unwrap returns the cause.
+func (e SetupError) Unwrap() error { return e.error }
+
+// Node is a running node.
+type Node struct {
+	// Raft is the consensus layer.
+	Raft *raft.Node
+	// HTTPAddr and ValkeyAddr are the advertised addresses. ValkeyAddr is empty without a Valkey port.
+	HTTPAddr, ValkeyAddr string
+
+	cfg      Config
+	log      hclog.Logger
+	registry *prometheus.Registry
+	security *Security
+	http     *server.Server
+	pusher   *push.Dispatcher
+	valkey   *valkeyPort
+	failed   chan error // of the HTTP listeners
+	// closers run in reverse order at Close.
+	closers []func()
+}
+
+// Start starts a node and returns when it serves requests, which for a new cluster is after bootstrap. ctx bounds the start
+// only.
+func Start(ctx context.Context, c Config) (*Node, error) {
+	n := &Node{cfg: c, log: c.Logger, registry: newRegistry(&c)}
+	if err := n.start(ctx); err != nil {
+		n.Close()
+		return nil, err
+	}
+	return n, nil
+}
+
+func (n *Node) start(ctx context.Context) error {
+	c := &n.cfg
+	cfg, err := c.Raft()
+	if err != nil {
+		return err
+	}
+	if n.security, err = c.Security.Open(n.log, n.registry, c.Hangups); err != nil {
+		return err
+	}
+	n.onClose(n.security.Close)
+	n.logExposure()
+
+	httpListeners, err := n.listen(ctx, "--http", c.HTTP, &cfg.HTTPAddr)
+	if err != nil {
+		return err
+	}
+	var valkeyListeners []net.Listener
+	if c.Valkey.Addr != "" {
+		if valkeyListeners, err = n.listen(ctx, "--valkey", c.Valkey.Addr, &cfg.ValkeyAddr); err != nil {
+			return err
+		}
+	}
+	if cfg.PeerListeners, err = n.listen(ctx, "--peer", c.Peer, &cfg.PeerAddr); err != nil {
+		return err
+	}
+	n.HTTPAddr, n.ValkeyAddr = cfg.HTTPAddr, cfg.ValkeyAddr
+	keeper, err := n.openPeerTLS(ctx, &cfg)
+	if err != nil {
+		return err
+	}
+	n.log.Info("starting", "version", c.Version, "node", cfg.Name, "zone", cfg.Zone, "data", cfg.Dir,
+		"http", c.HTTP, "peer", c.Peer, "valkey", c.Valkey.Addr, "durability", cfg.Durability, "pid", os.Getpid())
+
+	cfg.Logger, cfg.Registerer = n.log, n.registry
+	formed := serveForming(httpListeners, n.security.TLS, n.log.Named("server"))
+	n.Raft, err = raft.Start(ctx, cfg)
+	formed()
+	if err != nil {
+		return err
+	}
+	n.onClose(func() { _ = n.Raft.Close() }) // Shutdown reports the error
+	n.background(func(ctx context.Context) { n.security.Tokens.Follow(ctx, n.Raft, n.log.Named("auth")) })
+	if keeper != nil {
+		n.background(func(ctx context.Context) { keeper.Follow(ctx, n.Raft) })
+	}
+
+	if err := n.serveHTTP(httpListeners); err != nil {
+		return err
+	}
+	n.valkey, err = c.Valkey.open(n.Raft, valkeyListeners, n.security, c.Security.certified(), c.Insecure, c.Version, n.log, n.registry)
+	n.onClose(n.valkey.close)
+	return err
+}
+
+// newRegistry returns a registry with the metrics of the process.
+func newRegistry(c *Config) *prometheus.Registry {
+	insecure := prometheus.NewGauge(prometheus.GaugeOpts{
+		Name: "tercet_insecure",
+		Help: "1 when --insecure allows addresses that others can reach without authentication.",
+	})
+	if c.Insecure {
+		insecure.Set(1)
+	}
+	built := buildinfo.Read(c.Version)
+	info := prometheus.NewGauge(prometheus.GaugeOpts{
+		Name:        "tercet_build_info",
+		Help:        "1, labelled with what the binary was built from.",
+		ConstLabels: prometheus.Labels{"version": built.Version, "go": built.Go, "raft": built.Raft, "pebble": built.Pebble},
+	})
+	info.Set(1)
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), insecure, info)
+	return registry
+}
+
+// logExposure tells the operator who can reach the node.
+func (n *Node) logExposure() {
+	c := &n.cfg
+	if c.Insecure {
+		n.log.Warn("--insecure: whoever reaches this node's addresses can read and write everything")
+	}
+	public, _ := server.CheckBind(c.HTTP, true, false)
+	if public && n.security.TLS == nil {
+		n.log.Warn("--http can be reached from other machines without TLS: tokens and messages cross the network in clear text", "address", c.HTTP)
+	}
+	if !public && !c.Security.Authenticated() {
+		n.log.Info("no tokens, issuers or client certificates are configured: HTTP is bound to the loopback interface only", "address", c.HTTP)
+	}
+}
+
+// listen opens a port until Close. An advertised address with port 0 gets the port that the system chose.
+func (n *Node) listen(ctx context.Context, flag, addr string, advertised *string) ([]net.Listener, error) {
+	listeners, err := Listen(ctx, flag, addr)
+	if err != nil {
+		return nil, err
+	}
+	n.onClose(func() { CloseAll(listeners) })
+	if host, port, _ := net.SplitHostPort(*advertised); port == "0" {
+		_, port, _ = net.SplitHostPort(listeners[0].Addr().String())
+		*advertised = net.JoinHostPort(host, port)
+	}
+	return listeners, nil
+}
+
+// openPeerTLS sets up TLS between nodes. It returns a keeper if the certificate comes from the cluster's own CA.
+func (n *Node) openPeerTLS(ctx context.Context, cfg *raft.Config) (keeper *nodecert.Keeper, err error) {
+	c := &n.cfg
+	if c.PeerTLS != (raft.PeerFiles{}) {
+		if cfg.PeerTLS, err = raft.PeerTLS(c.PeerTLS); err != nil {
+			return nil, SetupError{fmt.Errorf("--peer-tls-cert: %w", err)}
+		}
+	}
+	if !c.ownCertificates() {
+		return nil, nil
+	}
+	keeper, err = nodecert.Open(ctx, nodecert.Options{Dir: cfg.Dir, Name: cfg.Name, Token: c.PeerToken, Join: cfg.Join, Logger: n.log.Named("certificate")})
+	if err != nil {
+		return nil, err
+	}
+	cfg.PeerTLS, cfg.Enrol = keeper.TLS(), keeper.Enrol
+	n.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "tercet_peer_certificate_expiry_timestamp_seconds",
+		Help: "When the certificate that this node shows the others expires. The node renews it when a third of its life is left.",
+	}, func() float64 { return float64(keeper.NotAfter().Unix()) }))
+	return keeper, nil
+}
+
+// serveHTTP starts the HTTP server and push delivery.
+func (n *Node) serveHTTP(listeners []net.Listener) error {
+	c := &n.cfg
+	allow, err := push.ParseAllow(c.PushAllow)
+	if err != nil {
+		return err
+	}
+	n.pusher, err = push.New(push.Options{Backend: n.Raft, Region: c.Region, Allow: allow, Version: c.Version, Logger: n.log.Named("push"), Registerer: n.registry})
+	if err != nil {
+		return err
+	}
+	n.onClose(func() { n.pusher.Close() })
+	n.http, err = server.New(server.Options{
+		Backend: n.Raft, Spool: c.Data, Version: c.Version, Logger: n.log.Named("http"), Registerer: n.registry, Gatherer: n.registry,
+		PublicHosts: c.PublicHosts, VirtualClock: c.VirtualClock, Contact: server.NewNodeContact(n.Raft, c.Contact),
+		Authorizer: n.security.Tokens, TLS: n.security.TLS,
+		Extensions: []server.Extension{
+			n.pusher.Extension(),
+			nodecert.Extension(n.Raft),
+			compat.UsersExtension(n.Raft, c.Valkey.ACL),
+		},
+	})
+	if err != nil {
+		return err
+	}
+	n.onClose(func() { _ = n.http.Close() })
+	n.pusher.Start()
+	n.failed = make(chan error, len(listeners))
+	for _, l := range listeners {
+		go func() { n.failed <- n.http.Serve(l) }()
+	}
+	return nil
+}
+
+func (n *Node) onClose(f func()) { n.closers = append(n.closers, f) }
+
+// background runs f until Close.
+func (n *Node) background(f func(context.Context)) {
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	running.Go(func() { f(ctx) })
+	n.onClose(func() { cancel(); running.Wait() })
+}
+
+// Wait returns nil when ctx ends, or the error that stops the node before that.
+func (n *Node) Wait(ctx context.Context) error {
+	select {
+	case <-ctx.Done():
+		return nil
+	case <-n.Raft.Done():
+		return fmt.Errorf("the node stopped: %w", n.Raft.Err())
+	case err := <-n.failed:
+		return fmt.Errorf("HTTP server: %w", err)
+	case err := <-n.valkey.failures():
+		return fmt.Errorf("the Valkey port: %w", err)
+	}
+}
+
+// Shutdown drains the node and closes it.
+func (n *Node) Shutdown() error {
+	defer n.Close()
+	return drain(n.log, n.http, n.pusher, n.valkey, n.Raft, n.cfg.DrainGrace)
+}
+
+// Close stops the node without draining it. It does nothing after Shutdown or Close.
+func (n *Node) Close() {
+	for _, f := range slices.Backward(n.closers) {
+		f()
+	}
+	n.closers = nil
+}
+
+// Listen listens on the address of a flag.
+func Listen(ctx context.Context, flag, addr string) ([]net.Listener, error) {
+	ls, err := server.Listen(ctx, addr)
+	if err != nil {
+		return nil, SetupError{fmt.Errorf("%s %s: %w", flag, addr, err)}
+	}
+	return ls, nil
+}
+
+// ShutdownPatience bounds each step of an orderly stop; what is not done by then is cut off, which loses nothing
+// that was acknowledged.
+const ShutdownPatience = 10 * time.Second
+
+// pushPatience is how long a stopping node waits for the answers to its pushes.
+const pushPatience = time.Second
+
+// drain stops a serving node without consequences for its clients. Requests are served, by passing them on, until
+// nobody has a connection open or the grace is over: a client that finds out from an answer goes elsewhere, one that
+// finds its connection closed under a request knows nothing.
+func drain(log hclog.Logger, srv *server.Server, pusher *push.Dispatcher, valkey *valkeyPort, node *raft.Node, grace time.Duration) error {
+	start := time.Now()
+	srv.Drain()
+	lingering, stop := context.WithTimeout(context.Background(), grace)
+	defer stop()
+	ctx, cancel := context.WithTimeout(context.Background(), ShutdownPatience)
+	defer cancel()
+	switch err := node.Leave(ctx); {
+	case errors.Is(err, raft.ErrNoMajority):
+		// What waits here, or comes now, is decided by nobody: it is answered as that.
+		_ = node.Drain(ctx) // says the same again
+	case err != nil:
+		log.Warn("the node is still needed", "error", err)
+	}
+	go func() {
+		select {
+		case <-node.Done():
+			stop()
+		case <-lingering.Done():
+		}
+	}()
+	srv.Linger(lingering)
+	// Another node pushes by now. What this one has begun goes on without it: the leases say what becomes of it.
+	pushed, cut := context.WithTimeout(context.Background(), pushPatience)
+	pusher.Drain(pushed)
+	cut()
+	// The node passes requests on to the leader until it is drained, so HTTP ends first.
+	ctx, cancel = context.WithTimeout(context.Background(), ShutdownPatience)
+	defer cancel()
+	if err := errors.Join(valkey.shutdown(ctx), srv.Shutdown(ctx)); err != nil {
+		log.Warn("some requests were cut off", "error", err)
+	}
+	if err := node.Drain(ctx); err != nil {
+		log.Warn("the node was not drained in full", "error", err)
+	}
+	if err := node.Close(); err != nil {
+		return fmt.Errorf("close the node: %w", err)
+	}
+	log.Info("stopped", "after", time.Since(start).Round(time.Millisecond))
+	return nil
+}
+
+// CloseAll closes listeners.
+func CloseAll(ls []net.Listener) {
+	for _, l := range ls {
+		l.Close()
+	}
+}

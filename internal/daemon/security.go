@@ -1,0 +1,152 @@
+package daemon
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/prometheus/client_golang/prometheus"
+	"go.yaml.in/yaml/v3"
+
+	"tercet.dev/tercet/internal/certs"
+	"tercet.dev/tercet/server/auth"
+)
+
+// authSettings is what stands under the key auth of the configuration file.
+type authSettings struct {
+	Tokens []auth.Token  `yaml:"tokens"`
+	OIDC   []auth.Issuer `yaml:"oidc"`
+}
+
+// readAuth reads the part of a configuration file.
+func readAuth(file string) (s authSettings, err error) {
+	if file == "" {
+		return s, nil
+	}
+	f, err := os.Open(file)
+	if err != nil {
+		return s, err
+	}
+	defer f.Close()
+	var document struct {
+		Auth authSettings         `yaml:"auth"`
+		Rest map[string]yaml.Node `yaml:",inline"`
+	}
+	dec := yaml.NewDecoder(f)
+	dec.KnownFields(true)
+	if err := dec.Decode(&document); err != nil && !errors.Is(err, io.EOF) {
+		return s, fmt.Errorf("%s: %w", file, err)
+	}
+	return document.Auth, nil
+}
+
+// SecurityConfig says how the HTTP and Valkey ports authenticate clients and encrypt connections.
+type SecurityConfig struct {
+	File  string // the file that auth is read from
+	Files certs.Files
+	from  authSettings
+	Alone bool // no cluster keeps further tokens
+}
+
+// Check reads what the configuration file says of tokens, and checks that the flags fit together.
+func (o *SecurityConfig) Check() error {
+	var problems []error
+	from, err := readAuth(o.File)
+	if err != nil {
+		problems = append(problems, err)
+	}
+	o.from = from
+	if (o.Files.Cert == "") != (o.Files.Key == "") {
+		problems = append(problems, errors.New("--tls-cert and --tls-key belong together"))
+	}
+	if o.Files.ClientCA != "" && o.Files.Cert == "" {
+		problems = append(problems, errors.New("--tls-client-ca needs --tls-cert and --tls-key"))
+	}
+	if o.Files.ClientsOptional && o.Files.ClientCA == "" {
+		problems = append(problems, errors.New("--tls-client-optional needs --tls-client-ca"))
+	}
+	if _, err := auth.New(o.options()); err != nil {
+		problems = append(problems, fmt.Errorf("auth: %w", err))
+	}
+	return errors.Join(problems...)
+}
+
+func (o *SecurityConfig) options() auth.Options {
+	return auth.Options{Tokens: o.from.Tokens, Issuers: o.from.OIDC, Stored: !o.Alone}
+}
+
+// Authenticated reports whether requests are asked who they come from whatever the cluster's own tokens are.
+func (o *SecurityConfig) Authenticated() bool {
+	return len(o.from.Tokens)+len(o.from.OIDC) > 0 || o.certified()
+}
+
+// certified reports whether every client has shown a certificate.
+func (o *SecurityConfig) certified() bool { return o.Files.ClientCA != "" && !o.Files.ClientsOptional }
+
+// Security is the authenticator and the TLS configuration of a running process.
+type Security struct {
+	Tokens *auth.Authenticator
+	TLS    *tls.Config // nil without TLS
+	stop   func()
+}
+
+// Open loads certificates and tokens, and loads them again whenever hangups delivers a signal.
+func (o *SecurityConfig) Open(log hclog.Logger, registry prometheus.Registerer, hangups <-chan os.Signal) (*Security, error) {
+	tokens, err := auth.New(o.options())
+	if err != nil {
+		return nil, SetupError{fmt.Errorf("auth: %w", err)}
+	}
+	s := &Security{Tokens: tokens}
+	var reloader *certs.Reloader
+	if o.Files.Cert != "" {
+		if reloader, err = certs.New(o.Files, log.Named("tls")); err != nil {
+			return nil, SetupError{fmt.Errorf("--tls-cert: %w", err)}
+		}
+		s.TLS = reloader.Config()
+		registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "tercet_tls_certificate_expiry_timestamp_seconds",
+			Help: "When the certificate of the HTTP address expires.",
+		}, func() float64 { return float64(reloader.NotAfter().Unix()) }))
+	}
+	done := make(chan struct{})
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		for {
+			select {
+			case <-hangups:
+				o.reload(log, reloader, tokens)
+			case <-done:
+				return
+			}
+		}
+	}()
+	s.stop = func() { close(done); <-ended }
+	return s, nil
+}
+
+// reload reads certificates and tokens again. What cannot be used changes nothing.
+func (o *SecurityConfig) reload(log hclog.Logger, reloader *certs.Reloader, tokens *auth.Authenticator) {
+	if reloader != nil {
+		if err := reloader.Reload(); err != nil {
+			log.Warn("SIGHUP: the certificates in use stay", "error", err)
+		} else {
+			log.Info("SIGHUP: certificates loaded", "expires", reloader.NotAfter().UTC())
+		}
+	}
+	from, err := readAuth(o.File)
+	if err == nil {
+		err = tokens.SetConfigured(from.Tokens)
+	}
+	if err != nil {
+		log.Warn("SIGHUP: the tokens of the configuration stay as they are", "error", err)
+		return
+	}
+	log.Info("SIGHUP: tokens of the configuration loaded", "tokens", len(from.Tokens))
+}
+
+// Close stops reloading.
+func (s *Security) Close() { s.stop() }

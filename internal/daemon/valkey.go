@@ -1,0 +1,120 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"tercet.dev/tercet/compat"
+	"tercet.dev/tercet/raft"
+)
+
+// ValkeyConfig holds the settings of the Valkey port. Without Addr there is none.
+type ValkeyConfig struct {
+	Addr, Announce string
+	Mode           string
+	ACL            string
+	CertUsers      bool
+	FlushAllowed   bool
+	// Upstream is a real server beside the log, UpstreamKeep the patterns of the keys that are the log's.
+	Upstream     compat.Upstream
+	UpstreamKeep []string
+}
+
+// check checks the flags; clientCA says that clients' certificates are looked at.
+func (o *ValkeyConfig) check(clientCA bool) error {
+	var problems []error
+	if o.Addr != "" {
+		// Any address will do: as long as the default user has no password, the port turns other machines away.
+		if err := CheckAddress(o.Addr, true, false); err != nil {
+			problems = append(problems, fmt.Errorf("--valkey: %w", err))
+		}
+	}
+	if o.Mode != "standalone" && o.Mode != "cluster" {
+		problems = append(problems, fmt.Errorf("--valkey-mode %q: want standalone or cluster", o.Mode))
+	}
+	if o.Announce != "" {
+		if _, _, err := net.SplitHostPort(o.Announce); err != nil {
+			problems = append(problems, fmt.Errorf("--valkey-announce %q: want HOST:PORT", o.Announce))
+		}
+	}
+	if o.CertUsers && !clientCA {
+		problems = append(problems, errors.New("--valkey-cert-users needs --tls-client-ca: nobody else says whom a certificate is to be believed from"))
+	}
+	return errors.Join(problems...)
+}
+
+// advertised is what others are told about where this node's Valkey port is.
+func (o *ValkeyConfig) advertised() string {
+	switch {
+	case o.Announce != "":
+		return o.Announce
+	case o.Addr == "":
+		return ""
+	}
+	return advertised(o.Addr)
+}
+
+// valkeyMemory is what the buffers of Valkey clients may take beside a node's budget: a quarter as much, within bounds. An
+// entry of any size has to fit in.
+func valkeyMemory(budget int64) int64 { return min(max(budget/4, 64<<20), 256<<20) }
+
+// valkeyPort is the running front end; nil when there is none.
+type valkeyPort struct {
+	srv       *compat.Server
+	listeners []net.Listener
+	failed    chan error
+}
+
+// open makes the front end.
+func (o *ValkeyConfig) open(node *raft.Node, listeners []net.Listener, secured *Security, clientCerts, insecure bool, version string, log hclog.Logger, registry prometheus.Registerer) (*valkeyPort, error) {
+	if o.Addr == "" {
+		return nil, nil
+	}
+	options := compat.Options{
+		Backend: node, Version: version, Logger: log.Named("valkey"), Registerer: registry, Cluster: o.Mode == "cluster",
+		Limits: compat.Limits{MemoryBytes: valkeyMemory(node.MemoryBudget())}, FlushAllowed: o.FlushAllowed, Insecure: insecure, TLS: secured.TLS, ClientCertificates: clientCerts, CertificateUsers: o.CertUsers,
+	}
+	options.Upstream, options.UpstreamKeep = o.Upstream, o.UpstreamKeep
+	if o.ACL != "" {
+		users, err := compat.LoadUsersFile(o.ACL)
+		if err != nil {
+			return nil, SetupError{fmt.Errorf("--valkey-acl: %w", err)}
+		}
+		options.Users, options.UsersFrom = users, o.ACL
+	}
+	srv, err := compat.New(options)
+	if err != nil {
+		return nil, err
+	}
+	p := &valkeyPort{srv: srv, listeners: listeners, failed: make(chan error, len(listeners))}
+	for _, l := range listeners {
+		go func() { p.failed <- srv.Serve(l) }()
+	}
+	return p, nil
+}
+
+func (p *valkeyPort) shutdown(ctx context.Context) error {
+	if p == nil {
+		return nil
+	}
+	return p.srv.Shutdown(ctx)
+}
+
+func (p *valkeyPort) close() {
+	if p != nil {
+		_ = p.srv.Close()
+	}
+}
+
+// failures delivers what ends the port; it never does without one.
+func (p *valkeyPort) failures() <-chan error {
+	if p == nil {
+		return nil
+	}
+	return p.failed
+}
