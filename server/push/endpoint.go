@@ -3,6 +3,7 @@ package push
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 )
@@ -140,6 +141,7 @@ type endpoint struct {
 	requests, succeeded, failed uint64
 	lastError                   string
 	lastErrorAt, lastPushAt     time.Time
+	recent                      recentErrors
 }
 
 func newEndpoint(s *Subscription, p *pool) *endpoint {
@@ -353,6 +355,7 @@ func (t *ticket) stall(reason string) bool {
 	t.stalled = true
 	e.stalled++
 	e.lastError, e.lastErrorAt = reason, now
+	e.recent.note(reason, now)
 	if t.probe || !t.canary && e.breaker != breakerProbing { // an older request says nothing of the probe, and each would have another one sent
 		e.overloadedLocked(now, 0)
 	}
@@ -457,6 +460,7 @@ func (e *endpoint) release(v verdict, reason string, pause time.Duration) {
 	} else {
 		e.failed++
 		e.lastError, e.lastErrorAt = reason, now
+		e.recent.note(reason, now)
 	}
 	switch v {
 	case served:
@@ -569,6 +573,7 @@ type snapshot struct {
 	requests, succeeded, failed uint64
 	lastError                   string
 	lastErrorAt, lastPushAt     time.Time
+	recent                      recentErrors
 }
 
 func (e *endpoint) snapshot() snapshot {
@@ -577,6 +582,7 @@ func (e *endpoint) snapshot() snapshot {
 	s := snapshot{
 		state: "active", breaker: e.breaker.String(), inflight: e.inflight - e.stalled, limit: max(int(e.limit), 1), stalled: e.stalled,
 		requests: e.requests, succeeded: e.succeeded, failed: e.failed, lastError: e.lastError, lastErrorAt: e.lastErrorAt, lastPushAt: e.lastPushAt,
+		recent: slices.Clone(e.recent),
 	}
 	switch {
 	case e.paused:

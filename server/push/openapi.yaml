@@ -123,6 +123,10 @@ components:
         failed: {type: integer}
         lastError: {type: string}
         lastErrorAt: {type: string, format: date-time}
+        recentErrors:
+          type: array
+          description: The latest five distinct errors, newest first. Shown to the scope admin only.
+          items: {type: object, properties: {error: {type: string}, at: {type: string, format: date-time}, count: {type: integer}}}
         lastPushAt: {type: string, format: date-time}
         oldestPushAt: {type: string, format: date-time, description: When the oldest request was made that still waits for its answer.}
     Subscriptions:

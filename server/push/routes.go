@@ -38,6 +38,9 @@ func redact(c *server.Call, s *wire.Subscription) {
 		origin = u.Scheme + "://" + u.Host
 	}
 	s.URL = origin
+	if s.State != nil {
+		s.State.RecentErrors = nil
+	}
 	if s.State != nil && strings.HasPrefix(s.State.LastError, "HTTP ") {
 		s.State.LastError, _, _ = strings.Cut(s.State.LastError, ":")
 	}

@@ -95,6 +95,18 @@ type SubscriptionState struct {
 	LastPushAt  string `json:"lastPushAt,omitempty"`
 	// OldestPushAt is when the oldest request was made that still waits for its answer.
 	OldestPushAt string `json:"oldestPushAt,omitempty"`
+	// RecentErrors is a pointer so that SubscriptionState stays comparable.
+	RecentErrors *PushErrors `json:"recentErrors,omitempty"`
+}
+
+// PushErrors are the latest distinct errors of an endpoint, newest first.
+type PushErrors []PushError
+
+// PushError says how often an error occurred, and when it last did.
+type PushError struct {
+	Error string `json:"error"`
+	At    string `json:"at"`
+	Count uint64 `json:"count"`
 }
 
 // Subscriptions is the answer to GET /v1/subscriptions.
