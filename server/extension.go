@@ -18,6 +18,8 @@ type Extension struct {
 	OpenAPI []byte
 	// Busy, if set, reports whether it is in the middle of something that the virtual clock is to wait for.
 	Busy func(context.Context) bool
+	// Pages, if set, serves GET / in place of the status page, and the paths below /console/. They need no token.
+	Pages http.Handler
 }
 
 // Route is one method of one path.
@@ -70,6 +72,11 @@ func (c *Call) Allows(access Access, pattern string) error {
 
 // Principal is who asks; nil while no authentication is configured.
 func (c *Call) Principal() *auth.Principal { return c.x.principal }
+
+// pagesPrefix is where the files of Extension.Pages are.
+const pagesPrefix = "/console/"
+
+func (x *exchange) servePage() { x.s.pages.ServeHTTP(x.w, x.r) }
 
 // handler wraps the route's for the server.
 func (r *Route) handler() handler {

@@ -35,6 +35,9 @@ func (x *exchange) route() (handler, Access, *errs.Error) {
 	if rest, ok := strings.CutPrefix(path, adminPrefix); ok {
 		return x.routeAdmin(rest, escaped)
 	}
+	if x.s.pages != nil && (path == "/" || strings.HasPrefix(path, pagesPrefix)) {
+		return x.methods(opOther, 0, "GET, HEAD", (*exchange).servePage)
+	}
 	switch path {
 	case "/livez":
 		return x.methods(opHealth, 0, "GET, HEAD", (*exchange).livez)

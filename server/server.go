@@ -167,6 +167,7 @@ type Server struct {
 	hostSeen     atomic.Pointer[string]
 	keyed        atomic.Pointer[keyed]
 	paths        adminPaths
+	pages        http.Handler
 	contact      ContactStore
 	openAPI      func() (openAPI, error)
 	rates        rates
@@ -242,6 +243,9 @@ func New(o Options) (*Server, error) {
 		b.OnAsk(meterSubject, s.meters.Answer)
 	}
 	for _, extension := range o.Extensions {
+		if extension.Pages != nil {
+			s.pages = extension.Pages
+		}
 		if extension.Busy != nil {
 			s.busy = append(s.busy, extension.Busy)
 		}
