@@ -52,17 +52,29 @@ func hexID(name string) string {
 	return hex.EncodeToString(sum[:20])
 }
 
-// splitAddr splits a node's announced address. One without a host is where the client has come to.
-func splitAddr(addr string, c *conn) (host, port string) {
-	host, port, err := net.SplitHostPort(addr)
+// addressOf returns where the client can reach the Valkey port of node n; self is this node's name.
+//
+// A node that listens on all interfaces announces no usable host. This node is then at the address that the client connected to.
+// Another node is at the host of its peer address, unless that is a loopback address and the client is on another machine.
+func (c *conn) addressOf(n *raft.NodeStatus, self string) (host, port string) {
+	host, port, err := net.SplitHostPort(n.Valkey)
 	if err != nil {
 		return "", "0"
 	}
-	if ip := net.ParseIP(host); host == "" || ip != nil && ip.IsUnspecified() {
-		host, _, _ = net.SplitHostPort(c.nc.LocalAddr().String())
+	if !isWildcard(host) {
+		return host, port
 	}
-	return host, port
+	local, _, _ := net.SplitHostPort(c.nc.LocalAddr().String())
+	peer, _, _ := net.SplitHostPort(n.Peer)
+	if n.ID == self || isWildcard(peer) || isLoopback(peer) && !isLoopback(local) {
+		return local, port
+	}
+	return peer, port
 }
+
+func isWildcard(host string) bool { return host == "" || net.ParseIP(host).IsUnspecified() }
+
+func isLoopback(host string) bool { return host == "localhost" || net.ParseIP(host).IsLoopback() }
 
 // redirect sends a client of cluster mode to the node that leads, when the command has keys and that is another one. While
 // nobody leads the command is passed on as in standalone mode, which holds it through the election.
@@ -80,7 +92,7 @@ func (c *conn) redirect(spec *command.Spec, args [][]byte) bool {
 	st := c.s.backend.Status()
 	for _, n := range st.Nodes {
 		if n.ID == st.Leader && n.ID != st.ID && n.Valkey != "" {
-			host, port := splitAddr(n.Valkey, c)
+			host, port := c.addressOf(&n, st.ID)
 			c.reject(spec, fmt.Sprintf("MOVED %d %s:%s", keySlot(args[c.keyUses[0].Index]), host, port))
 			return true
 		}
@@ -104,7 +116,7 @@ func (c *conn) shard() []shardNode {
 		if n.Valkey == "" {
 			continue
 		}
-		host, port := splitAddr(n.Valkey, c)
+		host, port := c.addressOf(&n, st.ID)
 		k := shardNode{NodeStatus: n, host: host, port: port, id: hexID(n.ID + "." + n.Incarnation), leader: n.ID == st.Leader,
 			online: n.InSync || n.ID == st.ID, offset: max(n.MatchIndex, 0)}
 		if k.leader {

@@ -210,7 +210,7 @@ func infoReplication(c *conn, b *strings.Builder) {
 		linkStatus := "down"
 		for _, n := range st.Nodes {
 			if n.ID == st.Leader {
-				host, port = splitAddr(n.Valkey, c)
+				host, port = c.addressOf(&n, st.ID)
 				linkStatus = "up"
 			}
 		}
@@ -234,7 +234,7 @@ func infoReplication(c *conn, b *strings.Builder) {
 			if n.ID == st.ID {
 				continue
 			}
-			host, port := splitAddr(n.Valkey, c)
+			host, port := c.addressOf(&n, st.ID)
 			state := "online"
 			if !n.InSync {
 				state = "wait_bgsave"
@@ -302,7 +302,7 @@ func cmdRole(c *conn, _ [][]byte) {
 		state := "connect"
 		for _, n := range st.Nodes {
 			if n.ID == st.Leader {
-				host, port = splitAddr(n.Valkey, c)
+				host, port = c.addressOf(&n, st.ID)
 				state = "connected"
 			}
 		}
@@ -326,7 +326,7 @@ func cmdRole(c *conn, _ [][]byte) {
 	}
 	c.w.Array(len(others))
 	for _, n := range others {
-		host, port := splitAddr(n.Valkey, c)
+		host, port := c.addressOf(&n, st.ID)
 		c.w.Array(3)
 		c.w.String(host)
 		c.w.String(port)
