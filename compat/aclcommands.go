@@ -83,7 +83,7 @@ func cmdACLLog(c *conn, a [][]byte) {
 		}
 		limit = max(n, 0)
 	} else if len(a) > 3 {
-		c.w.Error("ERR syntax error")
+		c.w.Error(subcommandSyntax(a))
 		return
 	}
 	l.mu.Lock()
@@ -274,7 +274,7 @@ func cmdACLDelUser(c *conn, a [][]byte) {
 
 func cmdACLCat(c *conn, a [][]byte) {
 	if len(a) > 3 {
-		c.w.Error("ERR unknown subcommand or wrong number of arguments for 'CAT'. Try ACL HELP.")
+		c.w.Error(subcommandSyntax(a))
 		return
 	}
 	if len(a) == 2 {
@@ -306,7 +306,7 @@ func cmdACLGenPass(c *conn, a [][]byte) {
 		}
 		bits = n
 	} else if len(a) > 3 {
-		c.w.Error("ERR unknown subcommand or wrong number of arguments for 'GENPASS'. Try ACL HELP.")
+		c.w.Error(subcommandSyntax(a))
 		return
 	}
 	digits := int(bits+3) / 4

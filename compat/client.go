@@ -389,7 +389,7 @@ func cmdClientSetInfo(c *conn, a [][]byte) {
 		return
 	}
 	if !validName(a[3]) {
-		c.w.Error("ERR " + lower(option) + " cannot contain spaces, newlines or special characters.")
+		c.w.Error("ERR " + clip(option, 128) + " cannot contain spaces, newlines or special characters.")
 		return
 	}
 	c.desc.set(func(d *description) {
@@ -568,7 +568,7 @@ func cmdClientUnblock(c *conn, a [][]byte) {
 		}
 	}
 	if len(a) > 4 {
-		c.w.Error("ERR unknown subcommand or wrong number of arguments for 'UNBLOCK'. Try CLIENT HELP.")
+		c.w.Error(subcommandSyntax(a))
 		return
 	}
 	n, ok := resp.ParseInt(a[2])

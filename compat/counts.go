@@ -15,6 +15,22 @@ type counts struct {
 	input, output, reads, writes atomic.Uint64
 	errors                       errorCounts
 	rates                        rates
+	// expiredBefore is the engine's count of expired keys at the last reset.
+	expiredBefore atomic.Uint64
+}
+
+// reset sets every total to zero, for CONFIG RESETSTAT. Prometheus counters are separate and never go down.
+func (c *counts) reset(now time.Time, expired uint64) {
+	c.expiredBefore.Store(expired)
+	c.errors.mu.Lock()
+	clear(c.errors.by)
+	c.errors.mu.Unlock()
+	c.rates.mu.Lock()
+	defer c.rates.mu.Unlock()
+	for _, total := range []*atomic.Uint64{&c.connections, &c.commands, &c.rejected, &c.input, &c.output, &c.reads, &c.writes} {
+		total.Store(0)
+	}
+	c.rates.last, c.rates.base = sample{at: now}, sample{}
 }
 
 // counted counts what is read from a client.
@@ -70,9 +86,9 @@ type sample struct {
 }
 
 func (r *rates) look(at time.Time, c *counts) sample {
-	now := sample{at, float64(c.commands.Load()), float64(c.input.Load()), float64(c.output.Load())}
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	now := sample{at, float64(c.commands.Load()), float64(c.input.Load()), float64(c.output.Load())}
 	if now.at.Sub(r.last.at) >= time.Second {
 		r.base, r.last = r.last, now
 	}

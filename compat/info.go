@@ -177,7 +177,8 @@ func infoStats(c *conn, b *strings.Builder) {
 	line(b, "total_net_input_bytes", s.counts.input.Load())
 	line(b, "total_net_output_bytes", s.counts.output.Load())
 	fmt.Fprintf(b, "instantaneous_input_kbps:%.2f\r\ninstantaneous_output_kbps:%.2f\r\n", now.input/1024, now.output/1024)
-	line(b, "expired_keys", s.backend.Keyspace().Expired)
+	before := s.counts.expiredBefore.Load() // first, so that a concurrent reset cannot put it ahead
+	line(b, "expired_keys", s.backend.Keyspace().Expired-before)
 	line(b, "evicted_keys", 0)
 	channels, patterns, shard := s.bus.sizes()
 	line(b, "pubsub_channels", channels)
@@ -742,6 +743,9 @@ func cmdConfigGet(c *conn, a [][]byte) {
 	for _, kv := range c.s.configuration(c) {
 		for _, pattern := range a[2:] {
 			if acl.Match(lower(pattern), kv[0]) {
+				if is(pattern, kv[0]) {
+					kv[0] = clip(pattern, len(kv[0])) // an exact name is echoed in the client's letter case
+				}
 				found = append(found, kv)
 				break
 			}
@@ -761,11 +765,19 @@ func cmdConfigSet(c *conn, a [][]byte) {
 	}
 	for _, kv := range c.s.configuration(c) {
 		if is(a[2], kv[0]) {
-			c.w.Error("ERR CONFIG SET failed (possibly related to argument '" + kv[0] + "') - can't set immutable config")
+			c.w.Error("ERR CONFIG SET failed (possibly related to argument '" + clip(a[2], 128) + "') - can't set immutable config")
 			return
 		}
 	}
 	c.w.Error("ERR Unknown option or number of arguments for CONFIG SET - '" + string(a[2]) + "'")
+}
+
+func cmdConfigResetStat(c *conn, _ [][]byte) {
+	if !c.inExec {
+		c.settle() // errors of earlier commands in the pipeline are counted when their replies are written
+	}
+	c.s.counts.reset(time.Now(), c.s.backend.Keyspace().Expired)
+	c.w.OK()
 }
 
 func cmdConfigRewrite(c *conn, _ [][]byte) {
@@ -779,6 +791,10 @@ func cmdZero(c *conn, _ [][]byte) { c.w.Int(0) }
 func cmdEmpty(c *conn, _ [][]byte) { c.w.Array(0) }
 
 func cmdSlowlogGet(c *conn, a [][]byte) {
+	if len(a) > 3 {
+		c.w.Error(subcommandSyntax(a))
+		return
+	}
 	if len(a) > 2 {
 		if n, ok := resp.ParseInt(a[2]); !ok || n < -1 {
 			c.w.Error("ERR count should be greater than or equal to -1")

@@ -385,7 +385,7 @@ func publishCommand(shard bool) func(c *conn, a [][]byte) {
 func pubsubChannels(kind int) func(c *conn, a [][]byte) {
 	return func(c *conn, a [][]byte) {
 		if len(a) > 3 {
-			c.w.Error("ERR Unknown PUBSUB subcommand or wrong number of arguments for '" + string(a[1]) + "'")
+			c.w.Error(subcommandSyntax(a))
 			return
 		}
 		pattern := "*"
