@@ -84,6 +84,7 @@ func (e *Engine) empty(r *Receive, topic string, now Stamp) (bool, error) {
 		if now.Wall-c.seen >= seenEvery {
 			return false, nil // whoever only ever finds nothing is still there
 		}
+		c.polled = now.Wall
 	}
 	if r.claim == nil && !r.Park && g.live >= e.unsettledLimit(g) {
 		return false, nil // it is not just empty, and its answer says so

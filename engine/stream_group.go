@@ -35,6 +35,8 @@ type consumer struct {
 	seen, active  int64
 	pending       int
 	dirty, stored bool
+	// polled is the wall time of the last empty poll that this node answered without a log entry. It is not replicated.
+	polled int64
 }
 
 // Flags of a group's row.

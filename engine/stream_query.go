@@ -635,7 +635,8 @@ func (e *Engine) consumerFacts(g *group, now int64) []ConsumerInfo {
 	var out []ConsumerInfo
 	for _, name := range sortedKeys(g.consumers) {
 		c := g.consumers[name]
-		f := ConsumerInfo{Name: name, Pending: counts[c.num], SeenAt: c.seen, ActiveAt: c.active, Idle: max(wall-c.seen, 0), Inactive: -1}
+		seen := max(c.seen, c.polled)
+		f := ConsumerInfo{Name: name, Pending: counts[c.num], SeenAt: seen, ActiveAt: c.active, Idle: max(wall-seen, 0), Inactive: -1}
 		if c.active >= 0 {
 			f.Inactive = max(wall-c.active, 0)
 		}
