@@ -5,12 +5,14 @@ import (
 	"flag"
 	"fmt"
 	"go/ast"
+	"go/build"
 	"go/constant"
 	"go/importer"
 	"go/parser"
 	"go/token"
 	"go/types"
 	"os"
+	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -22,6 +24,11 @@ const page = "../../docs/limits.md"
 
 // TestPage keeps docs/limits.md equal to this package: every constant with its value and its comment.
 func TestPage(t *testing.T) {
+	goroot, err := exec.Command("go", "env", "GOROOT").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	build.Default.GOROOT = strings.TrimSpace(string(goroot)) // -trimpath leaves it empty
 	fset := token.NewFileSet()
 	file, err := parser.ParseFile(fset, "limits.go", nil, parser.ParseComments)
 	if err != nil {
