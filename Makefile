@@ -9,13 +9,13 @@ GO       ?= go
 VERSION  ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 LDFLAGS  := -s -w -X main.version=$(VERSION)
 # Packages with unit tests; the end-to-end tests run afterwards and alone, since they time real processes.
-UNIT      = $(shell $(GO) list ./... | grep -v -e '/test/e2e' -e '/test/compat')
+UNIT      = $(shell $(GO) list ./... | grep -v -e '/test/e2e' -e '/test/compat' -e '/test/upgrade')
 # A test that has not ended after this is stuck.
 TIMEOUT  ?= 30m
 # Tests of a package that run beside each other wait more than they compute: one more at a time than there are processors.
 PARALLEL ?= $(shell echo $$(( $$(getconf _NPROCESSORS_ONLN) + 1 )))
 
-.PHONY: help run build test test-integration test-all unit e2e race lint fuzz bench bench-build bench-baseline bench-report \
+.PHONY: help run build test test-integration test-all unit e2e race lint apidiff fuzz bench bench-build bench-baseline bench-report \
 	bench-core bench-queue bench-valkey bench-gateway bench-smoke bench-compare deps clean
 
 help: ## list the targets
@@ -39,7 +39,7 @@ unit:
 	TERCET_TEST_ALL= $(GO) test $(TESTFLAGS) -timeout $(TIMEOUT) -tags invariants -run 'Model|Scenarios' ./engine
 
 e2e: ## the end-to-end part of `make test`: three real processes, real clients
-	$(GO) test $(TESTFLAGS) -parallel $(PARALLEL) -count=1 -timeout $(TIMEOUT) ./test/e2e/... ./test/compat/...
+	$(GO) test $(TESTFLAGS) -parallel $(PARALLEL) -count=1 -timeout $(TIMEOUT) ./test/e2e/... ./test/compat/... ./test/upgrade/...
 
 test-integration: deps ## tests that are slow or need Node.js, Chromium, Redis or root (PACKAGES=./dir/... for some)
 	.ci/integration $(TESTFLAGS) -parallel $(PARALLEL) -count=1 -timeout $(TIMEOUT)
@@ -57,6 +57,9 @@ race: deps ## unit tests under the race detector
 lint: ## go vet, and golangci-lint at its pinned version
 	$(GO) vet -tags integration ./...
 	.ci/lint
+
+apidiff: ## check the exported Go API against the last release
+	.ci/apidiff
 
 fuzz: ## every fuzz target for 10 s each (FUZZTIME=10m for longer)
 	.ci/fuzz
