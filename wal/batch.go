@@ -56,8 +56,8 @@ func (w *WAL) reserve(n int64) *batch {
 		}
 		w.seal()
 	}
-	// A segment keeps a block for the marker behind its last batch.
-	if w.tail.off+disk.AlignUp(batchHeaderSize+n)+blockSize > w.opts.SegmentSize {
+	// A segment keeps a block for the marker behind its last batch. A large record skips the segments that are too small for it.
+	for w.tail.off+disk.AlignUp(batchHeaderSize+n)+blockSize > w.tail.seg.size {
 		w.rotate()
 		if b := w.cur; b.n+n <= b.limit {
 			return b
@@ -70,7 +70,7 @@ func (w *WAL) reserve(n int64) *batch {
 
 // newBatch begins a batch at the tail with room for a record of n bytes. Called with mu.
 func (w *WAL) newBatch(n int64) *batch {
-	room := w.opts.SegmentSize - blockSize - w.tail.off
+	room := w.tail.seg.size - blockSize - w.tail.off
 	capacity := min(max(batchBytes, disk.AlignUp(batchHeaderSize+n)), room)
 	b := &batch{
 		seg: w.tail.seg, off: w.tail.off, lsn: w.tail.lsn, n: batchHeaderSize, limit: capacity,
@@ -171,7 +171,7 @@ func (w *WAL) putCommits(b *batch) {
 // the shards' state. Called with mu; nothing is being filled.
 func (w *WAL) rotate() {
 	old, end := w.tail.seg, w.tail.off
-	w.tail.seg = newSegment(w.opts.Dir, old.id+1, w.opts.SegmentSize)
+	w.tail.seg = newSegment(w.opts.Dir, old.id+1, w.segmentSize(old.id+1))
 	w.tail.off, w.tail.prev = 0, 0
 	w.segs = append(w.segs, w.tail.seg)
 	w.rotations.Add(1)

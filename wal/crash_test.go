@@ -223,10 +223,14 @@ const (
 )
 
 func (l *life) options() Options {
-	return Options{
+	o := Options{
 		Dir: lifeDir, FS: l.fs(l.disk), SegmentSize: 32 << 10, Prefill: 1, RingBytes: 6 << 10, stepped: true,
 		stream: 1 + l.rng.Uint64()>>1, MarkerDelay: 1,
 	}
+	if o.stream%8 == 0 { // starts with segments of 32 KiB, then grows
+		o.SegmentSize, o.growFrom = 40<<10, 1
+	}
+	return o
 }
 
 // round opens the log with a crash ahead, checks it, and works until the crash. The error is a violation.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -23,8 +24,9 @@ const (
 	rateSpan = 50 * time.Millisecond
 	// keeperRetry is how long the keeper waits when the disk is full or a freed segment is still being read.
 	keeperRetry = 100 * time.Millisecond
-	// poolSpare is how many freed segments beyond Prefill are kept for reuse.
+	// poolSpare is how many freed segments beyond Prefill are kept for reuse. One fewer is kept once no segment was begun for spareIdle.
 	poolSpare = 2
+	spareIdle = time.Minute
 	// rewriteAfter is how many segments the log may consist of before the oldest is emptied by moving its entries,
 	// rewriteShare the share of a segment, as a divisor, that they may take for that. A shard at work lets go of its
 	// entries before the log is that long: moving them would only make it and its callers wait for the disk.
@@ -42,6 +44,8 @@ type keeper struct {
 	// filling is the new segment being filled, nil when there is none. Guarded by work.
 	filling *filling
 	zeros   []byte // what is written; only as long as something is being filled
+	// small is the finished file for the wanted segment, if that is smaller than those of the pool. Guarded by work.
+	small string
 	// mustFill says that the file system cannot allocate without writing.
 	mustFill bool
 	// busy tells that the log writes more than fillRate, as of looked, when it had written so many bytes. Guarded by work.
@@ -57,6 +61,9 @@ type keeper struct {
 	wanted  uint64
 	waiting bool // the committer is in take
 	full    bool // the disk was full at the last try
+	low     bool // the free space was below the reserve when Space was last called
+	// rotated is when the committer last took a segment.
+	rotated time.Time
 	pool    []string
 	poolSeq uint64
 	tempSeq uint64
@@ -73,6 +80,7 @@ type filling struct {
 	file disk.File
 	name string
 	off  int64
+	size int64
 }
 
 func (k *keeper) init(w *WAL) {
@@ -100,10 +108,22 @@ func (k *keeper) stats() (n int, bytes int64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	n = len(k.pool)
+	bytes = int64(n) * k.w.opts.SegmentSize
 	if k.next != nil {
 		n++
+		bytes += k.w.segmentSize(k.nextID)
 	}
-	return n, int64(n) * k.w.opts.SegmentSize
+	return n, bytes
+}
+
+// setLow records whether the free space is below the reserve.
+func (k *keeper) setLow(low bool) {
+	k.mu.Lock()
+	k.low = low
+	k.mu.Unlock()
+	if low {
+		k.poke()
+	}
 }
 
 // addPool takes a file found at start into the pool, if it can be a segment. Called before the keeper runs.
@@ -189,7 +209,7 @@ func (k *keeper) take(seg *segment) (disk.File, error) {
 	}
 	f := k.next
 	k.next, k.nextID = nil, 0
-	k.wanted = seg.id + 1
+	k.wanted, k.rotated = seg.id+1, time.Now()
 	k.poke()
 	return f, nil
 }
@@ -252,7 +272,7 @@ func (k *keeper) pass() (again bool) {
 		}
 		k.full = full
 		hurry := k.waiting
-		again = full || busy || len(k.freed) > 0
+		again = full || busy || len(k.freed) > 0 || len(k.pool) == w.opts.Prefill+poolSpare
 		k.mu.Unlock()
 		switch {
 		case full:
@@ -298,9 +318,12 @@ func (k *keeper) advance() (more bool, err error) {
 	if err := k.prepare(); err != nil {
 		return false, err
 	}
+	if err := k.trim(); err != nil {
+		return false, err
+	}
 	k.mu.Lock()
-	ready := k.nextID == k.wanted
-	lacking := len(k.pool) < k.w.opts.Prefill
+	ready, size := k.nextID == k.wanted, k.w.segmentSize(k.wanted)
+	lacking := len(k.pool) < k.w.opts.Prefill && k.wanted > k.w.fullFrom
 	hurry := k.waiting && (k.started || k.w.opts.stepped) // not for the first segment of all
 	k.mu.Unlock()
 	if k.started {
@@ -310,7 +333,10 @@ func (k *keeper) advance() (more bool, err error) {
 		return false, nil
 	}
 	if !ready && (hurry || k.busy) && !k.mustFill {
-		err := k.allocate()
+		if size < k.w.opts.SegmentSize {
+			k.dropFilling() // no later segment has its size
+		}
+		err := k.allocate(size)
 		if err == nil {
 			return true, k.prepare()
 		}
@@ -322,11 +348,11 @@ func (k *keeper) advance() (more bool, err error) {
 		return false, nil
 	}
 	if k.filling == nil {
-		room := k.w.opts.SegmentSize
+		room := size
 		if ready {
 			room += k.w.opts.Reserve
 		}
-		if k.filling, err = k.create(room, k.w.mode); err != nil {
+		if k.filling, err = k.create(size, room, k.w.mode); err != nil {
 			return false, err
 		}
 	}
@@ -384,7 +410,33 @@ func (k *keeper) recycle() error {
 func (k *keeper) room() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return len(k.pool) < k.w.opts.Prefill+poolSpare
+	return len(k.pool) < k.poolMax()
+}
+
+// poolMax is how many files the pool may hold now. Called with mu.
+func (k *keeper) poolMax() int {
+	switch {
+	case k.low:
+		return k.w.opts.Prefill
+	case k.started && time.Since(k.rotated) > spareIdle:
+		return k.w.opts.Prefill + poolSpare - 1
+	}
+	return k.w.opts.Prefill + poolSpare
+}
+
+// trim deletes the files that the pool holds beyond poolMax.
+func (k *keeper) trim() error {
+	k.mu.Lock()
+	keep := min(len(k.pool), k.poolMax())
+	surplus := slices.Clone(k.pool[keep:])
+	k.pool = k.pool[:keep]
+	k.mu.Unlock()
+	for _, path := range surplus {
+		if err := k.w.fs.Remove(path); err != nil {
+			return fmt.Errorf("remove %s: %w", path, err)
+		}
+	}
+	return nil
 }
 
 // adopt removes the name that a kept segment has outside of the log, and takes the file into the pool if that was its last
@@ -423,26 +475,39 @@ func (k *keeper) pooled(path string) error {
 	return nil
 }
 
-// prepare makes the file of the wanted segment from the pool, unless it stands ready or the pool is empty. Its name is
+// finished takes a new file that has its size and is synced. Called with work.
+func (k *keeper) finished(f *filling) error {
+	if f.size < k.w.opts.SegmentSize {
+		k.small = f.name
+		return nil
+	}
+	return k.pooled(f.name)
+}
+
+// prepare makes the file of the wanted segment, unless it stands ready or there is no file of its size. Its name is
 // durable before anything is written to it. Called with work.
 func (k *keeper) prepare() error {
 	w := k.w
 	k.mu.Lock()
 	id, n := k.wanted, len(k.pool)
-	if k.nextID == id || n == 0 {
-		k.mu.Unlock()
+	from := k.small
+	if k.nextID != id && n > 0 && w.segmentSize(id) == w.opts.SegmentSize {
+		from, k.pool = k.pool[n-1], k.pool[:n-1]
+	}
+	k.mu.Unlock()
+	if from == "" {
 		return nil
 	}
-	from := k.pool[n-1]
-	k.pool = k.pool[:n-1]
-	k.mu.Unlock()
 	to := w.path(segmentName(id))
 	if err := w.fs.Rename(from, to); err != nil {
-		k.mu.Lock()
-		k.pool = append(k.pool, from)
-		k.mu.Unlock()
+		if k.small == "" {
+			k.mu.Lock()
+			k.pool = append(k.pool, from)
+			k.mu.Unlock()
+		}
 		return fmt.Errorf("name segment %d: %w", id, err)
 	}
+	k.small = ""
 	if err := w.fs.SyncDir(w.opts.Dir); err != nil {
 		return fmt.Errorf("sync %s: %w", w.opts.Dir, err)
 	}
@@ -459,7 +524,7 @@ func (k *keeper) prepare() error {
 
 // create begins a segment file under a temporary name. With less than room bytes free it does not: trying would
 // take the last space from everybody else.
-func (k *keeper) create(room int64, mode disk.Mode) (*filling, error) {
+func (k *keeper) create(size, room int64, mode disk.Mode) (*filling, error) {
 	w := k.w
 	if free, err := w.fs.Free(w.opts.Dir); err != nil {
 		return nil, fmt.Errorf("free space: %w", err)
@@ -472,31 +537,30 @@ func (k *keeper) create(room int64, mode disk.Mode) (*filling, error) {
 	if err != nil {
 		return nil, fmt.Errorf("begin a segment: %w", err)
 	}
-	return &filling{file: f, name: name}, nil
+	return &filling{file: f, name: name, size: size}, nil
 }
 
-// allocate takes a segment into the pool whose blocks have room on the disk and were never written. Called with work.
-func (k *keeper) allocate() error {
-	f, err := k.create(k.w.opts.SegmentSize, disk.Buffered)
+// allocate makes a segment file whose blocks have room on the disk and were never written. Called with work.
+func (k *keeper) allocate(size int64) error {
+	f, err := k.create(size, size, disk.Buffered)
 	if err != nil {
 		return err
 	}
-	if err = f.file.Allocate(k.w.opts.SegmentSize); err == nil {
+	if err = f.file.Allocate(size); err == nil {
 		err = f.file.Sync()
 	}
 	if err = errors.Join(err, f.file.Close()); err != nil {
 		_ = k.w.fs.Remove(f.name) // else the next start does
 		return fmt.Errorf("allocate a segment: %w", err)
 	}
-	return k.pooled(f.name)
+	return k.finished(f)
 }
 
-// fill writes a piece of the segment being filled, and with the last one takes it into the pool. The zeros are real and
+// fill writes a piece of the segment being filled. The zeros are real and
 // synced: space that is merely allocated would make each later sync of the log wait for the file system's journal.
 func (k *keeper) fill() error {
-	size := k.w.opts.SegmentSize
 	f := k.filling
-	n := min(fillChunk, size-f.off)
+	n := min(fillChunk, f.size-f.off)
 	if k.zeros == nil {
 		k.zeros = disk.Aligned(int(n))
 	}
@@ -509,14 +573,14 @@ func (k *keeper) fill() error {
 		k.dropFilling()
 		return fmt.Errorf("fill a segment: %w", err)
 	}
-	if f.off < size {
+	if f.off < f.size {
 		return nil
 	}
 	k.filling, k.zeros = nil, nil
 	if err := f.file.Close(); err != nil {
 		return fmt.Errorf("close a filled segment: %w", err)
 	}
-	return k.pooled(f.name)
+	return k.finished(f)
 }
 
 // dropFilling gives up on the segment being filled. What cannot be removed is removed at the next start.

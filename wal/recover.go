@@ -654,9 +654,10 @@ func (w *WAL) begin(f *found) error {
 	for _, unused := range f.chain.unused {
 		w.keeper.addPool(w.path(segmentName(unused)))
 	}
+	w.planGrowth(id)
 	w.keeper.wanted = id
 	w.mu.Lock()
-	w.tail.seg = newSegment(w.opts.Dir, id, w.opts.SegmentSize)
+	w.tail.seg = newSegment(w.opts.Dir, id, w.segmentSize(id))
 	w.segs = append(w.segs, w.tail.seg)
 	w.beginSegment(f.prevSeg, uint64(f.prevEnd))
 	w.mu.Unlock()

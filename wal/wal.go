@@ -37,8 +37,8 @@ const (
 
 // Defaults and bounds of the options.
 const (
-	// SegmentSizeDefault is the size of a segment file. Each start begins a segment, and the prepared next one and the
-	// pool stand beside it, so that a node at rest takes about four times this.
+	// SegmentSizeDefault is the size of a segment file. With the prepared next segment and the pool, a log that has seen load
+	// takes at least four times this.
 	SegmentSizeDefault = 64 << 20
 	// SegmentSizeMin leaves room for a state record, a record of half a segment and a marker in each segment.
 	SegmentSizeMin = 32 << 10
@@ -59,6 +59,7 @@ type Options struct {
 	// FS is the file system, disk.OS() by default.
 	FS disk.FS
 	// SegmentSize is the size of new segment files, a multiple of 4096; segments of other sizes are read all the same.
+	// From 16 MiB up, a log without spare segments starts with three smaller ones.
 	SegmentSize int64
 	// Prefill is how many segments are kept filled in the pool, beside the one that is prepared to be next.
 	// Negative means none.
@@ -84,6 +85,8 @@ type Options struct {
 	stepped bool
 	// stream fixes the stream id of a new log, for golden files.
 	stream uint64
+	// growFrom overrides growFromDefault, for tests.
+	growFrom int64
 }
 
 func (o *Options) withDefaults() error {
@@ -99,6 +102,9 @@ func (o *Options) withDefaults() error {
 	if o.SegmentSize < SegmentSizeMin || o.SegmentSize > SegmentSizeMax || o.SegmentSize%blockSize != 0 {
 		return fmt.Errorf("wal: segment size %d is not a multiple of %d from %d to %d",
 			o.SegmentSize, blockSize, SegmentSizeMin, SegmentSizeMax)
+	}
+	if o.growFrom == 0 {
+		o.growFrom = growFromDefault
 	}
 	if o.Prefill == 0 {
 		o.Prefill = PrefillDefault
@@ -131,6 +137,8 @@ type WAL struct {
 	mode   disk.Mode
 	lock   io.Closer
 	stream uint64 // of this log directory, in every batch
+	// fullFrom is the first segment since Open that has the full size; see growth.go.
+	fullFrom uint64
 
 	// mu orders the stream: whatever is appended is appended under it.
 	mu     sync.Mutex
@@ -438,23 +446,26 @@ type Space struct {
 func (s Space) Low() bool { return s.Free < s.Reserve }
 
 // Space returns the room on the file system, and the reserve: the option's, the prefilled segments that the pool
-// still lacks, and as many as the log has that are kept by others: it cannot use them again.
+// still lacks, and as many as the log has that are kept by others: it cannot use them again. While the space is low,
+// the log deletes its spare segments.
 func (w *WAL) Space() (Space, error) {
 	free, err := w.fs.Free(w.opts.Dir)
 	if err != nil {
 		return Space{}, fmt.Errorf("wal: free space of %s: %w", w.opts.Dir, err)
 	}
-	pool, _ := w.keeper.stats()
-	lacking := max(w.opts.Prefill+1-pool, 0)
+	_, pooled := w.keeper.stats()
+	lacking := max(int64(w.opts.Prefill+1)*w.opts.SegmentSize-pooled, 0)
 	w.mu.Lock()
 	segs := slices.Clone(w.segs)
 	w.mu.Unlock()
 	for _, seg := range segs {
 		if n, err := w.fs.Links(seg.path); err == nil && n > 1 {
-			lacking++
+			lacking += seg.size
 		}
 	}
-	return Space{Free: free, Reserve: w.opts.Reserve + int64(lacking)*w.opts.SegmentSize}, nil
+	s := Space{Free: free, Reserve: w.opts.Reserve + lacking}
+	w.keeper.setLow(s.Low())
+	return s, nil
 }
 
 // Close writes what is buffered, a marker behind it, and closes the files. Waiters get ErrClosed unless what they wait

@@ -1,0 +1,30 @@
+package wal
+
+// A log that starts without spare segments grows with its load: it begins with three smaller segments, and fills its pool only when it
+// has reached a full-size one. With the default size an idle log takes 4 + 16 MiB instead of 4 × 64 MiB.
+
+// growthShifts are the sizes of the small segments, as right shifts of Options.SegmentSize. The second is twice the largest state record.
+var growthShifts = [...]uint{4, 2, 1}
+
+// growFromDefault is the smallest segment size for which growing saves enough to matter.
+const growFromDefault = 16 << 20
+
+// planGrowth decides whether the segments from first on start small. It is called once, before the first one is made.
+func (w *WAL) planGrowth(first uint64) {
+	if w.opts.SegmentSize < w.opts.growFrom || len(w.keeper.pool) > 0 {
+		return
+	}
+	w.fullFrom = first + uint64(len(growthShifts))
+	if 2*int64(w.stateBytes) > w.segmentSize(first) {
+		w.fullFrom = 0
+	}
+}
+
+// segmentSize returns the size of a segment that was begun since Open, or will be.
+func (w *WAL) segmentSize(id uint64) int64 {
+	if id >= w.fullFrom {
+		return w.opts.SegmentSize
+	}
+	shift := growthShifts[len(growthShifts)-int(w.fullFrom-id)]
+	return max(w.opts.SegmentSize>>shift&^(blockSize-1), SegmentSizeMin)
+}
