@@ -145,10 +145,7 @@ func chainHash(chain, index uint64, entry []byte) uint64 {
 
 func (e *Engine) begin(index, term uint64, entry []byte, fx *Effects) {
 	e.index, e.term = index, term
-	e.applying, e.entry, e.fx = true, entry, fx
-	e.pos, e.advance, e.copied = uint32(e.incarnations/refoundSkip)<<24, 0, 0
-	e.open, e.touched, e.done = e.open[:0], e.touched[:0], e.done[:0]
-	e.staging, e.newParts, e.newLarge = e.staging[:0], e.newParts[:0], e.newLarge[:0]
+	e.entryScratch.begin(entry, fx, uint32(e.incarnations/refoundSkip)<<24)
 }
 
 func (e *Engine) end() {

@@ -144,18 +144,10 @@ func (e *Engine) flush() error {
 // so that equal histories write equal batches. Apply waits meanwhile: of a million topics and strings only those that
 // changed are sorted.
 func (e *Engine) encodeDirty(batch *pebble.Batch) error {
-	now := e.stamp.Cluster
 	for _, inc := range e.removedStrings {
 		_ = batch.Delete(e.keys.key(rowString, inc), nil) // a batch in memory takes everything
 	}
 	e.removedStrings = nil
-	for _, id := range e.removedIntakes {
-		_ = batch.Delete(e.keys.key(rowIntake, uint64(id)), nil) // a batch in memory takes everything
-	}
-	e.removedIntakes = nil
-	for _, id := range sortedKeys(e.intakes) {
-		e.put(batch, e.intakes[id].appendRow(nil), rowIntake, uint64(id))
-	}
 	for _, incs := range e.removedRanges() {
 		e.packs.grown.loosened = true
 		for _, kind := range topicRows {
@@ -172,28 +164,12 @@ func (e *Engine) encodeDirty(batch *pebble.Batch) error {
 		}
 	}
 	e.removedTopics, e.removedGroups = nil, nil
-	e.encodeChanges(batch)
-	e.encodeUploads(batch)
-	e.dropKeyBuckets(batch, now)
-	var from dueKey
-	if d := e.durable.Load(); d != nil {
-		from = d.matured
+	if len(e.deadParts) > 0 {
+		e.packs.grown.loosened = true
 	}
-	if at := e.matured; at != from {
-		_ = batch.DeleteRange(e.keys.key(rowDue, uint64(from.due), from.topic, from.index), append(e.keys.key(rowDue, uint64(at.due), at.topic, at.index), 0), nil)
-	}
-	for _, n := range e.removedDocuments {
-		_ = batch.Delete(e.keys.documentKey(n.table, n.key), nil) // before what took its name
-	}
-	e.removedDocuments = nil
-	for _, table := range sortedKeys(e.documents) {
-		t := e.documents[table]
-		for _, key := range sortedKeys(t.docs) {
-			if d := t.docs[key]; d.dirty {
-				d.dirty = false
-				_ = batch.Set(e.keys.documentKey(table, key), d.appendRow(e.rowBuf[:0]), nil)
-			}
-		}
+	w := checkpointWriter{batch: batch, keys: e.keys, state: &e.state, previous: cmp.Or(e.durable.Load(), &state{})}
+	for _, p := range e.parts() {
+		p.save(&w)
 	}
 	for _, inc := range sortedWhere(e.byInc, func(t *topic) bool { return t.dirty || t.cut.offset > t.floor.offset }) {
 		t := e.byInc[inc]
@@ -693,14 +669,9 @@ func (e *Engine) removeBlock(batch *pebble.Batch, inc, base uint64, gone *goneBl
 func (e *Engine) appendCanonical(b []byte) []byte {
 	now := e.stamp.Cluster
 	b = e.state.appendRest(b)
-	b = binary.AppendUvarint(b, uint64(len(e.intakes)))
-	for _, id := range sortedKeys(e.intakes) {
-		b = binary.AppendUvarint(b, uint64(id))
-		b = codec.AppendBytes(b, e.intakes[id].appendRow(nil))
+	for _, p := range e.parts() {
+		b = p.appendHash(b)
 	}
-	b = e.canonicalDocuments(b)
-	b = e.canonicalChanges(b)
-	b = e.canonicalUploads(b)
 	b = e.appendStrings(b)
 	var row []byte
 	b = binary.AppendUvarint(b, uint64(len(e.byInc)))

@@ -118,8 +118,35 @@ func splitDocumentKey(row []byte) (table, key string, ok bool) {
 	return string(rest[:i]), string(rest[i+1:]), true
 }
 
+// documentState is the statePart of the documents.
+type documentState struct {
+	// documents are the tables of configuration.
+	documents        map[string]*documentTable
+	removedDocuments []documentName
+}
+
+func (s *documentState) reset() { *s = documentState{documents: make(map[string]*documentTable)} }
+
+func (s *documentState) load(scan scanFunc) error { return scan(rowDocument, s.loadDocument) }
+
+func (s *documentState) save(w *checkpointWriter) {
+	for _, n := range s.removedDocuments {
+		_ = w.batch.Delete(w.keys.documentKey(n.table, n.key), nil) // before what took its name
+	}
+	s.removedDocuments = nil
+	for _, table := range sortedKeys(s.documents) {
+		t := s.documents[table]
+		for _, key := range sortedKeys(t.docs) {
+			if d := t.docs[key]; d.dirty {
+				d.dirty = false
+				_ = w.batch.Set(w.keys.documentKey(table, key), d.appendRow(nil), nil)
+			}
+		}
+	}
+}
+
 // loadDocument takes a stored row into memory.
-func (e *Engine) loadDocument(rowKey, row []byte) error {
+func (s *documentState) loadDocument(rowKey, row []byte) error {
 	table, key, ok := splitDocumentKey(rowKey)
 	if !ok {
 		return errMalformed
@@ -128,19 +155,19 @@ func (e *Engine) loadDocument(rowKey, row []byte) error {
 	if err != nil {
 		return err
 	}
-	t := e.documents[table]
+	t := s.documents[table]
 	if t == nil {
 		t = &documentTable{docs: make(map[string]*document)}
-		e.documents[table] = t
+		s.documents[table] = t
 	}
 	t.docs[key] = d
 	return nil
 }
 
-// canonicalDocuments appends the documents in the form that replicas agree upon.
-func (e *Engine) canonicalDocuments(b []byte) []byte {
-	for _, table := range sortedKeys(e.documents) {
-		t := e.documents[table]
+// appendHash appends the documents in the form that replicas agree upon.
+func (s *documentState) appendHash(b []byte) []byte {
+	for _, table := range sortedKeys(s.documents) {
+		t := s.documents[table]
 		for _, key := range sortedKeys(t.docs) {
 			b = codec.AppendBytes(b, table)
 			b = codec.AppendBytes(b, key)
@@ -151,9 +178,9 @@ func (e *Engine) canonicalDocuments(b []byte) []byte {
 }
 
 // queryDocuments answers QueryDocuments.
-func (e *Engine) queryDocuments(q *Query, limit int) Answer {
+func (s *documentState) queryDocuments(q *Query, limit int) Answer {
 	var a Answer
-	t := e.documents[q.Table]
+	t := s.documents[q.Table]
 	if t == nil {
 		return a
 	}

@@ -82,7 +82,6 @@ type Engine struct {
 	// installed is the state CURRENT points to when an install has been committed and not reopened yet.
 	installed *state
 	swept     int64 // expired blocks up to this tick have been removed
-	keysTaken int   // how many new idempotency keys the last checkpoint found
 
 	// dbMu is held for reading by whoever reads the store outside mu, and for writing while it is replaced.
 	dbMu sync.RWMutex
@@ -97,31 +96,17 @@ type Engine struct {
 	secretSeen atomic.Pointer[[]byte]
 	topics     map[string]*topic
 	byInc      map[uint64]*topic
-	intakes    map[IntakeID]*intake
-	// documents are the tables of configuration.
-	documents        map[string]*documentTable
-	removedDocuments []documentName
-	// keyFilters are the buckets of the idempotency keys in the store. newKeys are not there yet, leavingKeys are those that a
-	// checkpoint is writing.
-	keyFilters           map[keyBucket]*keyFilter
-	newKeys, leavingKeys *keyTable
-	// changes are the delayed messages that were moved, moved is their order. settled are those that the next checkpoint takes out of what
-	// is staged, leaving those that one is taking out; nobody changes that.
-	changes          delayChanges
-	removedChanges   []delayKey
-	moved            []movedItem
-	settled, leaving settledDelays
-	// askedRuns is what the entry asked staged; see stagedBy.
-	asked     stagedEntry
-	askedRuns []refRun
+
+	// The parts; see parts.go.
+	intakeState
+	documentState
+	delayState
+	uploadState
+	dedupState
+	entryScratch
+
 	// catching are the topics whose flag of that name is set.
 	catching map[uint64]bool
-	// delayNext is no later than the first time at which a delayed message is due; 0 before that was looked up.
-	delayNext int64
-	// uploads are the large messages under way.
-	uploads        map[uint64]*upload
-	removedUploads []uint64
-	deadParts      []deadParts
 	// keptUploads are the large messages whose parts have to outlive them.
 	keptUploads map[uint64]bool
 	// removedTopics and removedGroups (topic, group) have rows that go with the next checkpoint.
@@ -132,8 +117,6 @@ type Engine struct {
 	crowd         crowd
 	past          pastLeases
 	groups        []*group // all of them; the place is the group's number in due
-	// removed lists rows of intakes that no longer exist.
-	removedIntakes []IntakeID
 
 	recent      []recentEntry
 	recentHead  int
@@ -141,29 +124,6 @@ type Engine struct {
 	headers     headerCache
 	payloads    payloadCache
 	packs       *packs
-
-	// What the entry being applied gathers.
-	applying bool
-	entry    []byte
-	fx       *Effects
-	// giving is what the commands of the transaction in hand may still give, nil outside of one.
-	giving   *answerRoom
-	pos      uint32
-	open     []*topic
-	heads    []recordHeadNote
-	specials []special
-	// deploymentNames is a cache.
-	deploymentNames map[string]uint64
-	staging         []*topic
-	newParts        []part
-	newLarge        []newLarge
-	copied          int64    // bytes that the entry's COPYs took
-	intake          IntakeID // of the command being applied
-	scratch         []Delivery
-	done            []doneNote
-	touched         []*group
-	advance         int64
-	rowBuf          []byte
 
 	due       timers // parked groups by the time at which something becomes deliverable
 	tidyAt    int
@@ -318,24 +278,19 @@ func (e *Engine) resetMemory() {
 	e.state = state{}
 	e.topics = make(map[string]*topic)
 	e.byInc = make(map[uint64]*topic)
-	e.intakes = make(map[IntakeID]*intake)
-	e.documents = make(map[string]*documentTable)
-	e.groups, e.removedIntakes, e.removedDocuments = nil, nil, nil
+	for _, p := range e.parts() {
+		p.reset()
+	}
+	e.groups = nil
 	e.removedTopics, e.removedGroups, e.freeGroups = nil, nil, nil
 	e.slots = slotPool{}
 	e.crowd.held, e.crowd.full = 0, false
 	e.past = pastLeases{stamp: &e.stamp, last: make([]pastLease, pastLeasesMax)}
-	e.changes, e.removedChanges, e.moved = delayChanges{}, nil, nil
-	e.settled, e.leaving = nil, nil
-	e.asked, e.askedRuns = stagedEntry{}, nil
-	e.keyFilters, e.newKeys, e.leavingKeys = make(map[keyBucket]*keyFilter), newKeyTable(0), nil
-	e.uploads, e.removedUploads, e.deadParts = make(map[uint64]*upload), nil, nil
-	e.delayNext = never
 	e.catching = make(map[uint64]bool)
 	e.keptUploads = make(map[uint64]bool)
 	e.recent, e.recentHead, e.recentBytes = nil, 0, 0
 	e.due, e.tidyAt = nil, 0
-	e.touched, e.open = nil, nil
+	e.entryScratch.reset()
 	e.headers.reset()
 	e.headers.limit = max(e.o.CacheBytes/8, 1<<20)
 	e.payloads.reset(max(e.o.CacheBytes/2, 1<<20))
@@ -438,38 +393,12 @@ func (e *Engine) load() error {
 	for _, g := range e.groups {
 		g.rebuild()
 	}
-	err = e.scan(rowIntake, func(key, v []byte) error {
-		id, _ := keyPart(key, 0)
-		in, err := parseIntake(IntakeID(id), v)
-		if err != nil {
+	for _, p := range e.parts() {
+		if err := p.load(e.scan); err != nil {
 			return err
 		}
-		e.intakes[IntakeID(id)] = in
-		return nil
-	})
-	if err != nil {
-		return err
-	}
-	if err := e.scan(rowChange, e.loadChange); err != nil {
-		return err
-	}
-	if err := e.loadKeys(); err != nil {
-		return err
 	}
 	if err := e.scan(rowKept, e.loadKeptRow); err != nil {
-		return err
-	}
-	e.delayNext = 0
-	err = e.scan(rowUpload, func(key, v []byte) error {
-		id, _ := keyPart(key, 0)
-		u, err := parseUpload(id, v)
-		e.uploads[id] = u
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	if err := e.scan(rowDocument, e.loadDocument); err != nil {
 		return err
 	}
 	e.swept = 0

@@ -147,7 +147,7 @@ func (e *Engine) keyRows(visit func(key, value []byte) error, now int64) error {
 		row = row[:0]
 		return nil
 	}
-	err := e.storedKeys(func(b keyBucket, k *keyEntry) error {
+	err := storedKeys(e.scan, func(b keyBucket, k *keyEntry) error {
 		if len(row) > 0 && (b != at || k.hash.row() != row[0].hash.row()) {
 			if err := flush(); err != nil {
 				return err

@@ -220,3 +220,39 @@ func parseIntake(id IntakeID, row []byte) (*intake, error) {
 	}
 	return in, nil
 }
+
+// intakeState is the statePart of the intakes.
+type intakeState struct {
+	intakes map[IntakeID]*intake
+	// removedIntakes have rows that the next checkpoint deletes.
+	removedIntakes []IntakeID
+}
+
+func (s *intakeState) reset() { *s = intakeState{intakes: make(map[IntakeID]*intake)} }
+
+func (s *intakeState) load(scan scanFunc) error {
+	return scan(rowIntake, func(key, row []byte) (err error) {
+		id, _ := keyPart(key, 0)
+		s.intakes[IntakeID(id)], err = parseIntake(IntakeID(id), row)
+		return err
+	})
+}
+
+func (s *intakeState) save(w *checkpointWriter) {
+	for _, id := range s.removedIntakes {
+		w.delete(rowIntake, uint64(id))
+	}
+	s.removedIntakes = nil
+	for _, id := range sortedKeys(s.intakes) {
+		w.put(s.intakes[id].appendRow(nil), rowIntake, uint64(id))
+	}
+}
+
+func (s *intakeState) appendHash(b []byte) []byte {
+	b = binary.AppendUvarint(b, uint64(len(s.intakes)))
+	for _, id := range sortedKeys(s.intakes) {
+		b = binary.AppendUvarint(b, uint64(id))
+		b = codec.AppendBytes(b, s.intakes[id].appendRow(nil))
+	}
+	return b
+}

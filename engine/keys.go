@@ -85,6 +85,22 @@ func bucketOf(class uint64, expiry int64) keyBucket {
 // over reports that everything in the bucket has expired.
 func (b keyBucket) over(now int64) bool { return (b.epoch+1)*keyWidth(b.class) <= uint64(now) }
 
+// dedupState is the statePart of the idempotency keys.
+type dedupState struct {
+	// keyFilters are the buckets of the idempotency keys in the store. newKeys are not there yet, leavingKeys are those that a
+	// checkpoint is writing.
+	keyFilters           map[keyBucket]*keyFilter
+	newKeys, leavingKeys *keyTable
+	keysTaken            int // how many new idempotency keys the last checkpoint found
+}
+
+func (s *dedupState) reset() {
+	*s = dedupState{keyFilters: make(map[keyBucket]*keyFilter), newKeys: newKeyTable(0)}
+}
+
+// appendHash appends nothing: which keys are in memory depends on when a node made its checkpoints. FullHash covers them.
+func (s *dedupState) appendHash(b []byte) []byte { return b }
+
 // hashKey hashes a key with its scope. A purge gives the topic another number to hash with. The cluster's secret is in it so that
 // nobody can choose keys that meet in one place of a table, a filter or a row.
 func (e *Engine) hashKey(t *topic, deployment, key []byte) keyHash {
@@ -207,13 +223,13 @@ func (e *Engine) putKeys(keys []keyEntry, rows map[keyBucket][]uint32) error {
 }
 
 // filterKeys adds keys that are in the store to the filters of their buckets.
-func (e *Engine) filterKeys(keys []keyEntry, rows map[keyBucket][]uint32) {
+func (s *dedupState) filterKeys(keys []keyEntry, rows map[keyBucket][]uint32) {
 	for b, places := range rows {
-		f := e.keyFilters[b]
+		f := s.keyFilters[b]
 		if f == nil {
 			// The bucket before it says how many keys to expect, if there is one.
-			f = newKeyFilter(max(4*len(places), e.keyFilters[keyBucket{b.class, b.epoch - 1}].count()))
-			e.keyFilters[b] = f
+			f = newKeyFilter(max(4*len(places), s.keyFilters[keyBucket{b.class, b.epoch - 1}].count()))
+			s.keyFilters[b] = f
 		}
 		f.expect(len(places))
 		for _, i := range places {
@@ -260,19 +276,18 @@ func parseKeys(row []byte, bucket keyBucket, visit func(*keyEntry) bool) error {
 	return r.Err()
 }
 
-// dropKeyBuckets removes the buckets that are over as of a checkpoint.
-func (e *Engine) dropKeyBuckets(batch *pebble.Batch, now int64) {
-	for b := range e.keyFilters {
-		if b.over(now) {
-			delete(e.keyFilters, b)
-			_ = batch.DeleteRange(e.keys.key(rowKey, b.class, b.epoch), e.keys.key(rowKey, b.class, b.epoch+1), nil)
+// save removes the buckets that are over as of a checkpoint. New keys are written by saveKeys, outside the lock.
+func (s *dedupState) save(w *checkpointWriter) {
+	for b := range s.keyFilters {
+		if b.over(w.state.stamp.Cluster) {
+			delete(s.keyFilters, b)
+			_ = w.batch.DeleteRange(w.keys.key(rowKey, b.class, b.epoch), w.keys.key(rowKey, b.class, b.epoch+1), nil)
 		}
 	}
 }
 
-// loadKeys makes the filters from the rows. Rows of later entries are among them, which does no harm.
-func (e *Engine) loadKeys() error {
-	e.keyFilters = make(map[keyBucket]*keyFilter)
+// load makes the filters from the rows. Rows of later entries are among them, which does no harm.
+func (s *dedupState) load(scan scanFunc) error {
 	var at keyBucket
 	var hashes []keyHash
 	flush := func() {
@@ -283,10 +298,10 @@ func (e *Engine) loadKeys() error {
 		for _, h := range hashes {
 			f.add(h)
 		}
-		e.keyFilters[at] = f
+		s.keyFilters[at] = f
 		hashes = hashes[:0]
 	}
-	err := e.storedKeys(func(b keyBucket, k *keyEntry) error {
+	err := storedKeys(scan, func(b keyBucket, k *keyEntry) error {
 		if b != at {
 			flush()
 			at = b
@@ -299,8 +314,8 @@ func (e *Engine) loadKeys() error {
 }
 
 // storedKeys visits all keys in the store, bucket by bucket.
-func (e *Engine) storedKeys(visit func(b keyBucket, k *keyEntry) error) error {
-	return e.scan(rowKey, func(key, row []byte) error {
+func storedKeys(scan scanFunc, visit func(b keyBucket, k *keyEntry) error) error {
+	return scan(rowKey, func(key, row []byte) error {
 		class, _ := keyPart(key, 0)
 		epoch, ok := keyPart(key, 1)
 		if !ok || class > keyClassMax {

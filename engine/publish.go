@@ -215,18 +215,18 @@ func (e *Engine) publishEach(t *topic, _ StreamID, res *Result) error {
 }
 
 // deploymentOf is deployment with a memory of the last names: those of an application change rarely.
-func (e *Engine) deploymentOf(name []byte) uint64 {
+func (s *entryScratch) deploymentOf(name []byte) uint64 {
 	if len(name) == 0 {
 		return 0
 	}
-	if d, ok := e.deploymentNames[string(name)]; ok {
+	if d, ok := s.deploymentNames[string(name)]; ok {
 		return d
 	}
-	if e.deploymentNames == nil || len(e.deploymentNames) >= 256 {
-		e.deploymentNames = make(map[string]uint64)
+	if s.deploymentNames == nil || len(s.deploymentNames) >= 256 {
+		s.deploymentNames = make(map[string]uint64)
 	}
 	d := deployment(name)
-	e.deploymentNames[string(name)] = d
+	s.deploymentNames[string(name)] = d
 	return d
 }
 

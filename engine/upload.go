@@ -444,30 +444,45 @@ func parseUpload(id uint64, row []byte) (*upload, error) {
 	return u, r.Err()
 }
 
-func (e *Engine) encodeUploads(batch *pebble.Batch) {
-	for _, id := range e.removedUploads {
-		_ = batch.Delete(e.keys.key(rowUpload, id), nil)
+// uploadState is the statePart of the uploads.
+type uploadState struct {
+	// uploads are the large messages under way.
+	uploads        map[uint64]*upload
+	removedUploads []uint64
+	deadParts      []deadParts
+}
+
+func (s *uploadState) reset() { *s = uploadState{uploads: make(map[uint64]*upload)} }
+
+func (s *uploadState) load(scan scanFunc) error {
+	return scan(rowUpload, func(key, row []byte) (err error) {
+		id, _ := keyPart(key, 0)
+		s.uploads[id], err = parseUpload(id, row)
+		return err
+	})
+}
+
+func (s *uploadState) save(w *checkpointWriter) {
+	for _, id := range s.removedUploads {
+		w.delete(rowUpload, id)
 	}
-	if len(e.deadParts) > 0 {
-		e.packs.grown.loosened = true
+	for _, d := range s.deadParts {
+		_ = w.batch.DeleteRange(w.keys.key(rowPart, d.topic, d.from), w.keys.key(rowPart, d.topic, d.to), nil)
 	}
-	for _, d := range e.deadParts {
-		_ = batch.DeleteRange(e.keys.key(rowPart, d.topic, d.from), e.keys.key(rowPart, d.topic, d.to), nil)
-	}
-	e.removedUploads, e.deadParts = nil, nil
-	for _, id := range sortedKeys(e.uploads) {
-		if u := e.uploads[id]; u.dirty {
+	s.removedUploads, s.deadParts = nil, nil
+	for _, id := range sortedKeys(s.uploads) {
+		if u := s.uploads[id]; u.dirty {
 			u.dirty = false
-			e.put(batch, u.appendRow(e.rowBuf[:0]), rowUpload, id)
+			w.put(u.appendRow(nil), rowUpload, id)
 		}
 	}
 }
 
-func (e *Engine) canonicalUploads(b []byte) []byte {
-	b = binary.AppendUvarint(b, uint64(len(e.uploads)))
-	for _, id := range sortedKeys(e.uploads) {
+func (s *uploadState) appendHash(b []byte) []byte {
+	b = binary.AppendUvarint(b, uint64(len(s.uploads)))
+	for _, id := range sortedKeys(s.uploads) {
 		b = binary.AppendUvarint(b, id)
-		b = codec.AppendBytes(b, e.uploads[id].appendRow(nil))
+		b = codec.AppendBytes(b, s.uploads[id].appendRow(nil))
 	}
 	return b
 }

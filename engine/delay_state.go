@@ -1,0 +1,278 @@
+package engine
+
+import (
+	"cmp"
+	"encoding/binary"
+	"math"
+	"slices"
+
+	"tercet.dev/tercet/internal/codec"
+)
+
+// delayState is the statePart of the delayed messages: what has happened to them since their rows were written.
+type delayState struct {
+	// changes are the delayed messages that were moved, moved is their order. settled are those that the next checkpoint takes out of what
+	// is staged, leaving those that one is taking out; nobody changes that.
+	changes          delayChanges
+	removedChanges   []delayKey
+	moved            []movedItem
+	settled, leaving settledDelays
+	// askedRuns is what the entry asked staged; see stagedBy.
+	asked     stagedEntry
+	askedRuns []refRun
+	// delayNext is no later than the first time at which a delayed message is due; 0 before that was looked up.
+	delayNext int64
+}
+
+func (d *delayState) reset() { *d = delayState{delayNext: never} }
+
+func (d *delayState) load(scan scanFunc) error {
+	d.delayNext = 0
+	return scan(rowChange, d.loadChange)
+}
+
+func (d *delayState) save(w *checkpointWriter) {
+	for _, k := range d.removedChanges {
+		w.delete(rowChange, k.topic, k.index, uint64(k.pos))
+	}
+	d.removedChanges = nil
+	for _, changes := range d.changes.of {
+		for k, c := range changes { // rows of different keys: their order in the batch does not show
+			if c.dirty {
+				c.dirty, c.stored = false, true
+				w.put(c.appendRow(nil), rowChange, k.topic, k.index, uint64(k.pos))
+			}
+		}
+	}
+	if from, to := w.previous.matured, w.state.matured; to != from {
+		_ = w.batch.DeleteRange(w.keys.key(rowDue, uint64(from.due), from.topic, from.index), append(w.keys.key(rowDue, uint64(to.due), to.topic, to.index), 0), nil)
+	}
+}
+
+// delayKey names a delayed message.
+type delayKey struct {
+	topic, index uint64
+	pos          uint32
+}
+
+// delayChange says that a delayed message was moved. It stays until that has matured or is cancelled; below feature level 2, where
+// there are changes of cancelled messages too, until the cursor has passed the message's first place as well.
+type delayChange struct {
+	run       refRun // of the one message; due is where it was staged
+	due       int64  // where it was moved to; never if it was cancelled or has matured
+	cancelled bool
+
+	dirty, stored bool
+}
+
+// movedItem is an entry of the heap of moved messages.
+type movedItem struct {
+	due int64
+	key delayKey
+}
+
+func (a movedItem) before(b movedItem) bool {
+	x, y := dueKey{a.due, a.key.topic, a.key.index}, dueKey{b.due, b.key.topic, b.key.index}
+	return x.before(y) || x == y && a.key.pos < b.key.pos
+}
+
+// delayChanges are those of all topics, by topic.
+type delayChanges struct {
+	of map[uint64]map[delayKey]*delayChange
+	n  int
+}
+
+func (s *delayChanges) find(k delayKey) *delayChange { return s.of[k.topic][k] }
+
+func (s *delayChanges) add(k delayKey, c *delayChange) {
+	if s.of == nil {
+		s.of = make(map[uint64]map[delayKey]*delayChange)
+	}
+	if s.of[k.topic] == nil {
+		s.of[k.topic] = make(map[delayKey]*delayChange)
+	}
+	s.of[k.topic][k] = c
+	s.n++
+}
+
+func (s *delayChanges) remove(k delayKey) {
+	delete(s.of[k.topic], k)
+	if len(s.of[k.topic]) == 0 {
+		delete(s.of, k.topic)
+	}
+	s.n--
+}
+
+// keys lists them in order.
+func (s *delayChanges) keys() []delayKey {
+	keys := make([]delayKey, 0, s.n)
+	for _, topic := range sortedKeys(s.of) {
+		from := len(keys)
+		for k := range s.of[topic] {
+			keys = append(keys, k)
+		}
+		slices.SortFunc(keys[from:], func(a, b delayKey) int { return cmp.Or(cmp.Compare(a.index, b.index), cmp.Compare(a.pos, b.pos)) })
+	}
+	return keys
+}
+
+// settledDelays are delayed messages, by topic, of which nothing comes at their first time, which is their value.
+type settledDelays map[uint64]map[delayKey]int64
+
+func (s *settledDelays) add(k delayKey, due int64) {
+	if *s == nil {
+		*s = make(settledDelays)
+	}
+	if (*s)[k.topic] == nil {
+		(*s)[k.topic] = make(map[delayKey]int64)
+	}
+	(*s)[k.topic][k] = due
+}
+
+func (s settledDelays) has(k delayKey) bool {
+	_, ok := s[k.topic][k]
+	return ok
+}
+
+// without returns runs of a topic's delayed messages without those that are settled.
+func (s settledDelays) without(topic uint64, runs []refRun) []refRun {
+	if len(s[topic]) == 0 {
+		return runs
+	}
+	var left []refRun
+	for _, r := range runs {
+		from := len(left)
+		for pos := r.pos; pos < r.pos+r.count; pos++ {
+			one := r
+			one.pos, one.count, one.bytes = pos, 1, r.bytes/r.count
+			switch k := len(left) - 1; {
+			case s.has(delayKey{topic, r.index, pos}):
+			case k >= from && left[k].follows(&one):
+				left[k].count++
+				left[k].addBytes(one.bytes)
+			default:
+				left = append(left, one)
+			}
+		}
+		if len(left) == from+1 && left[from].count == r.count {
+			left[from] = r // untouched, with all its bytes
+		}
+	}
+	return left
+}
+
+// runsOf parses a row of a topic's delayed messages as the next checkpoint will leave it.
+func (d *delayState) runsOf(kind byte, topic, index uint64, row []byte) ([]refRun, error) {
+	runs, err := parseRuns(kind, index, row)
+	return d.leaving.without(topic, d.settled.without(topic, runs)), err
+}
+
+func (d *delayState) pushMoved(m movedItem) {
+	s := append(d.moved, m)
+	for i := len(s) - 1; i > 0; {
+		p := (i - 1) / 2
+		if !s[i].before(s[p]) {
+			break
+		}
+		s[i], s[p] = s[p], s[i]
+		i = p
+	}
+	d.moved = s
+	d.delayNext = min(d.delayNext, m.due)
+	if len(d.moved) > 2*d.changes.n+64 { // most say where messages were to go before they were moved again
+		d.moved = d.moved[:0]
+		for _, changes := range d.changes.of {
+			for k, c := range changes {
+				if c.due != never {
+					d.pushMoved(movedItem{c.due, k})
+				}
+			}
+		}
+	}
+}
+
+func (d *delayState) popMoved() {
+	s := d.moved
+	n := len(s) - 1
+	s[0] = s[n]
+	s = s[:n]
+	for i := 0; ; {
+		c := 2*i + 1
+		if c >= n {
+			break
+		}
+		if c+1 < n && s[c+1].before(s[c]) {
+			c++
+		}
+		if !s[c].before(s[i]) {
+			break
+		}
+		s[i], s[c] = s[c], s[i]
+		i = c
+	}
+	d.moved = s
+}
+
+// firstMoved returns the moved message that matures first; items that are obsolete are dropped.
+func (d *delayState) firstMoved() (movedItem, *delayChange) {
+	for len(d.moved) > 0 {
+		m := d.moved[0]
+		if c := d.changes.find(m.key); c != nil && c.due == m.due {
+			return m, c
+		}
+		d.popMoved()
+	}
+	return movedItem{}, nil
+}
+
+func (c *delayChange) appendRow(b []byte) []byte {
+	b = append(b, rowVersion, flags(c.cancelled))
+	b = binary.AppendUvarint(b, uint64(c.due))
+	for _, v := range []int64{c.run.cluster, c.run.wall, c.run.due, int64(c.run.retention), int64(c.run.bytes)} {
+		b = binary.AppendUvarint(b, uint64(v))
+	}
+	return binary.AppendUvarint(b, c.run.dep)
+}
+
+func parseChange(k delayKey, row []byte) (*delayChange, error) {
+	r := newReader(row)
+	if v := r.Byte(); v != rowVersion {
+		return nil, rowError(rowChange, v)
+	}
+	c := &delayChange{stored: true, cancelled: r.Flags(1) != 0, due: int64(r.UpTo(never))}
+	c.run = refRun{index: k.index, pos: k.pos, count: 1, cluster: int64(r.UpTo(1 << 61)), wall: int64(r.UpTo(1 << 61)), due: int64(r.UpTo(1 << 61)),
+		retention: uint32(r.UpTo(math.MaxUint32)), bytes: uint32(r.UpTo(math.MaxUint32)), dep: r.Uvarint()}
+	return c, r.Err()
+}
+
+func (d *delayState) loadChange(key, row []byte) error {
+	topic, _ := keyPart(key, 0)
+	index, _ := keyPart(key, 1)
+	pos, ok := keyPart(key, 2)
+	if !ok || pos > math.MaxUint32 {
+		return errMalformed
+	}
+	k := delayKey{topic, index, uint32(pos)}
+	c, err := parseChange(k, row)
+	if err != nil {
+		return err
+	}
+	d.changes.add(k, c)
+	if c.due != never {
+		d.pushMoved(movedItem{c.due, k})
+	}
+	return nil
+}
+
+// appendHash appends the changes in the form that replicas agree upon.
+func (d *delayState) appendHash(b []byte) []byte {
+	keys := d.changes.keys()
+	b = binary.AppendUvarint(b, uint64(len(keys)))
+	for _, k := range keys {
+		for _, v := range []uint64{k.topic, k.index, uint64(k.pos)} {
+			b = binary.AppendUvarint(b, v)
+		}
+		b = codec.AppendBytes(b, d.changes.find(k).appendRow(nil))
+	}
+	return b
+}

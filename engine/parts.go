@@ -1,0 +1,76 @@
+package engine
+
+import "github.com/cockroachdb/pebble/v2"
+
+// A statePart is a piece of the replicated state that owns its memory and its checkpoint rows. Engine embeds each part, and Engine.mu
+// guards it. To add one, embed it and append it to Engine.parts.
+type statePart interface {
+	// reset empties the part.
+	reset()
+	// load reads the part's rows of the last checkpoint. It follows reset.
+	load(scan scanFunc) error
+	// save adds what changed since the last checkpoint to the next one.
+	save(w *checkpointWriter)
+	// appendHash appends the part in the canonical encoding that StateHash covers.
+	appendHash(b []byte) []byte
+}
+
+// parts lists the parts. Their order is part of the state hash, which replicas of different releases compare.
+func (e *Engine) parts() []statePart {
+	return []statePart{&e.intakeState, &e.documentState, &e.delayState, &e.uploadState, &e.dedupState}
+}
+
+// scanFunc visits all stored rows of a kind.
+type scanFunc func(kind byte, visit func(key, value []byte) error) error
+
+// checkpointWriter adds rows to the batch of a checkpoint. Writes to a batch that is not indexed cannot fail.
+type checkpointWriter struct {
+	batch *pebble.Batch
+	keys  keyspace
+	// state is that of the checkpoint, previous that of the durable one before it.
+	state, previous *state
+}
+
+func (w *checkpointWriter) put(value []byte, kind byte, parts ...uint64) {
+	_ = w.batch.Set(w.keys.key(kind, parts...), value, nil)
+}
+
+func (w *checkpointWriter) delete(kind byte, parts ...uint64) {
+	_ = w.batch.Delete(w.keys.key(kind, parts...), nil)
+}
+
+// entryScratch is what the entry being applied gathers. It holds no state between entries, only buffers for reuse.
+type entryScratch struct {
+	applying bool
+	entry    []byte
+	fx       *Effects
+	// giving is what the commands of the transaction in hand may still give, nil outside of one.
+	giving   *answerRoom
+	pos      uint32
+	open     []*topic
+	heads    []recordHeadNote
+	specials []special
+	// deploymentNames is a cache.
+	deploymentNames map[string]uint64
+	staging         []*topic
+	newParts        []part
+	newLarge        []newLarge
+	copied          int64    // bytes that the entry's COPYs took
+	intake          IntakeID // of the command being applied
+	scratch         []Delivery
+	done            []doneNote
+	touched         []*group
+	advance         int64
+	rowBuf          []byte
+}
+
+// reset drops the references to topics and groups, which a load replaces.
+func (s *entryScratch) reset() { s.touched, s.open = nil, nil }
+
+// begin prepares for an entry whose first message gets position pos.
+func (s *entryScratch) begin(entry []byte, fx *Effects, pos uint32) {
+	s.applying, s.entry, s.fx = true, entry, fx
+	s.pos, s.advance, s.copied = pos, 0, 0
+	s.open, s.touched, s.done = s.open[:0], s.touched[:0], s.done[:0]
+	s.staging, s.newParts, s.newLarge = s.staging[:0], s.newParts[:0], s.newLarge[:0]
+}
