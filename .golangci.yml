@@ -35,6 +35,9 @@ linters:
         codec:
           files: ["**/internal/codec/**"]
           allow: [$gostd]
+        dedup:
+          files: ["**/engine/internal/dedup/**", "!$test"]
+          allow: [$gostd, tercet.dev/tercet/internal/codec]
         wal:
           files: ["**/wal/**"]
           deny:

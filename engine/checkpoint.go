@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/dedup"
 	"tercet.dev/tercet/internal/codec"
 )
 
@@ -49,7 +50,7 @@ func (e *Engine) checkpoint() (Meta, error) {
 		e.fail(err)
 		return Meta{}, err
 	}
-	nextKeys := newKeyTable(e.keysTaken) // the last checkpoint says how many to expect
+	nextKeys := dedup.NewTable(e.keysTaken) // the last checkpoint says how many to expect
 	e.mu.Lock()
 	s := e.cloneState()
 	e.newKeys, e.leavingKeys = nextKeys, e.newKeys

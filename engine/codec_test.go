@@ -19,6 +19,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"tercet.dev/tercet/engine/internal/dedup"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -549,7 +550,7 @@ func FuzzRows(f *testing.F) {
 				t.Fatalf("change %+v came back as %+v: %v", x, again, err)
 			}
 		}
-		_ = parseKeys(b, keyBucket{9, 99}, func(*keyEntry) bool { return true })
+		_ = parseKeys(b, dedup.Bucket{Class: 9, Epoch: 99}, func(*dedup.Entry) bool { return true })
 		_, _ = parseDocument(b)
 		_, _ = parseTopic(1, b)
 		_, _ = parseGroup(newTopic("t", 1), 1, b)

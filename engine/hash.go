@@ -8,6 +8,8 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 	"github.com/cockroachdb/pebble/v2"
+
+	"tercet.dev/tercet/engine/internal/dedup"
 )
 
 // StateHash returns the applied index and a hash of everything replicas have to agree upon at it: all
@@ -132,29 +134,29 @@ func (e *Engine) logicalRows(visit func(key, value []byte) error) (err error) {
 
 // keyRows visits each key that is held as if it had a row of its own: replicas write them together in different ways.
 func (e *Engine) keyRows(visit func(key, value []byte) error, now int64) error {
-	var row []keyEntry
-	var at keyBucket
+	var row []dedup.Entry
+	var at dedup.Bucket
 	flush := func() error {
-		slices.SortFunc(row, func(a, b keyEntry) int {
-			return cmp.Or(cmp.Compare(a.hash.hi, b.hash.hi), cmp.Compare(a.hash.lo, b.hash.lo))
+		slices.SortFunc(row, func(a, b dedup.Entry) int {
+			return cmp.Or(cmp.Compare(a.Hash.Hi, b.Hash.Hi), cmp.Compare(a.Hash.Lo, b.Hash.Lo))
 		})
 		row = slices.Compact(row)
 		for i, k := range row {
-			if err := visit(e.keys.key(rowKey, at.class, at.epoch, k.hash.hi, k.hash.lo), appendKeys(nil, at, row, []uint32{uint32(i)})); err != nil {
+			if err := visit(e.keys.key(rowKey, at.Class, at.Epoch, k.Hash.Hi, k.Hash.Lo), dedup.AppendRow(nil, at, row, []uint32{uint32(i)})); err != nil {
 				return err
 			}
 		}
 		row = row[:0]
 		return nil
 	}
-	err := storedKeys(e.scan, func(b keyBucket, k *keyEntry) error {
-		if len(row) > 0 && (b != at || k.hash.row() != row[0].hash.row()) {
+	err := storedKeys(e.scan, func(b dedup.Bucket, k *dedup.Entry) error {
+		if len(row) > 0 && (b != at || k.Hash.Row() != row[0].Hash.Row()) {
 			if err := flush(); err != nil {
 				return err
 			}
 		}
 		at = b
-		if k.ref.index <= e.index && k.ref.expiry > now {
+		if k.Ref.Index <= e.index && k.Ref.Expiry > now {
 			row = append(row, *k)
 		}
 		return nil

@@ -8,6 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"tercet.dev/tercet/engine/internal/dedup"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/memfs"
 )
@@ -127,54 +128,9 @@ func TestKeysBesideCheckpoint(t *testing.T) {
 	}
 }
 
-// TestKeyTable: whatever was added is found as it was last, through growth and clearing, and rows has what has not expired, once.
-func TestKeyTable(t *testing.T) {
-	rng := rand.New(rand.NewPCG(5, 9))
-	table := newKeyTable(0)
-	for round := range 3 {
-		want := map[keyHash]keyRef{}
-		live := 0
-		for i := range 5000 {
-			h := keyHash{rng.Uint64N(50), rng.Uint64N(50)} // many share their slot, some come again
-			if rng.IntN(2) == 0 {
-				h = keyHash{rng.Uint64(), rng.Uint64()}
-			}
-			ref := keyRef{index: uint64(i), expiry: 1 + rng.Int64N(1000), class: uint8(rng.IntN(3))}
-			table.add(h, ref)
-			want[h] = ref
-			if ref.expiry > 500 {
-				live++
-			}
-			if miss := (keyHash{rng.Uint64N(50), 50}); table.find(miss) != nil {
-				t.Fatalf("%v was found and never added", miss)
-			}
-		}
-		for h, ref := range want {
-			if got := table.find(h); got == nil || *got != ref {
-				t.Fatalf("round %d: %v leads to %v, want %v", round, h, got, ref)
-			}
-		}
-		for b, places := range table.rows(500) {
-			last := uint64(0)
-			for _, i := range places {
-				k := &table.keys[i]
-				if k.ref.expiry <= 500 || bucketOf(uint64(k.ref.class), k.ref.expiry) != b || k.hash.row() < last {
-					t.Fatalf("bucket %v has %+v behind row %d", b, k, last)
-				}
-				last = k.hash.row()
-				live--
-			}
-		}
-		if live != 0 {
-			t.Fatalf("rows leaves out %d keys", live)
-		}
-		table.clear()
-	}
-}
-
 // TestKeysAreSecret: where a key goes cannot be worked out without the cluster's secret.
 func TestKeysAreSecret(t *testing.T) {
-	seen := map[keyHash]bool{}
+	seen := map[dedup.Hash]bool{}
 	for _, secret := range []string{"0123456789abcdef", "1123456789abcdef"} {
 		l := openTest(t, Options{})
 		l.apply(&Init{ClusterID: "c", Secret: []byte(secret)}, &Publish{Topic: "t", Messages: []NewMessage{{Body: []byte("x")}}})

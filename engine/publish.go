@@ -382,7 +382,7 @@ func (e *Engine) store(entry []byte) error {
 			return err
 		}
 	}
-	if e.newKeys.len() >= e.newKeysMax {
+	if e.newKeys.Len() >= e.newKeysMax {
 		if err := e.spillKeys(); err != nil {
 			return err
 		}

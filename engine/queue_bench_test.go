@@ -1,10 +1,8 @@
 package engine
 
 import (
-	"cmp"
 	"flag"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"testing"
 	"time"
@@ -19,105 +17,6 @@ var (
 	delayedCount  = flag.Int("delayed", 100_000, "messages of BenchmarkDelayedMass; decision 20 speaks of a million")
 	deployedCount = flag.Int("deployed", 200_000, "messages of BenchmarkDeploymentBehind; decision 23 speaks of ten million")
 )
-
-// TestKeyFilterMemory (decision 21): ten million keys of retentions from a minute to a week take at most 32 MiB, and few of those
-// that are not there cost a look at the store. The default run is a tenth of that.
-func TestKeyFilterMemory(t *testing.T) {
-	n := 1_000_000
-	if campaign() {
-		n = 10_000_000
-	}
-	rng := rand.New(rand.NewPCG(1, 2))
-	filters := map[keyBucket]*keyFilter{}
-	now := int64(1_000_000_000)
-	for range n {
-		// As many of each order of magnitude.
-		window := int64(60_000) << rng.IntN(14)
-		window = min(window+rng.Int64N(window), limits.RetentionMax.Milliseconds())
-		b := bucketOf(keyClass(window), now+window)
-		f := filters[b]
-		if f == nil {
-			f = newKeyFilter(0)
-			filters[b] = f
-		}
-		f.expect(1)
-		f.add(keyHash{rng.Uint64(), rng.Uint64()})
-	}
-	total, wrong, looks := 0, 0, 100_000
-	for _, f := range filters {
-		total += f.bytes()
-	}
-	for range looks {
-		h := keyHash{rng.Uint64(), rng.Uint64()}
-		for _, f := range filters {
-			if f.has(h) {
-				wrong++
-			}
-		}
-	}
-	t.Logf("%d keys in %d buckets take %d KiB; a key that is not there costs %.3f reads", n, len(filters), total>>10, float64(wrong)/float64(looks))
-	if total > 32<<20*n/10_000_000 {
-		t.Errorf("%d bytes for %d keys", total, n)
-	}
-	if wrong > looks {
-		t.Errorf("%d reads for %d keys that are not there", wrong, looks)
-	}
-}
-
-// TestKeyFilter: what was added is found, whatever the layers, and hardly anything else, though keys come in their order.
-func TestKeyFilter(t *testing.T) {
-	f := newKeyFilter(0)
-	rng := rand.New(rand.NewPCG(3, 4))
-	var list []keyHash
-	for range 20 {
-		run := make([]keyHash, 10_000)
-		for i := range run {
-			run[i] = keyHash{rng.Uint64(), rng.Uint64()}
-		}
-		slices.SortFunc(run, func(a, b keyHash) int { return cmp.Compare(a.hi, b.hi) })
-		f.expect(len(run))
-		for _, h := range run {
-			f.add(h)
-		}
-		list = append(list, run...)
-	}
-	if len(f.layers) < 3 {
-		t.Fatalf("%d layers: nothing has grown", len(f.layers))
-	}
-	for _, h := range list {
-		if !f.has(h) {
-			t.Fatal("a key was lost")
-		}
-	}
-	wrong := 0
-	for range 100_000 {
-		if f.has(keyHash{rng.Uint64(), rng.Uint64()}) {
-			wrong++
-		}
-	}
-	t.Logf("%d layers, %d of 100000 keys that are not there were found", len(f.layers), wrong)
-	if wrong > 2_000 {
-		t.Errorf("%d of 100000 keys that are not there were found", wrong)
-	}
-}
-
-// TestKeyBuckets: a key that has expired and comes again never writes the row it had.
-func TestKeyBuckets(t *testing.T) {
-	rng := rand.New(rand.NewPCG(5, 6))
-	for range 100_000 {
-		window := 1000 + rng.Int64N(8*86_400_000)
-		again := 1000 + rng.Int64N(8*86_400_000)
-		now := rng.Int64N(1 << 40)
-		first := bucketOf(keyClass(window), now+window)
-		later := now + window + rng.Int64N(1000)
-		if second := bucketOf(keyClass(again), later+again); second == first {
-			t.Fatalf("windows of %d and, from %d on, %d share a bucket", window, later-now, again)
-		}
-		if first.over(now + window - 1) {
-			t.Fatalf("a window of %d outlives its bucket", window)
-		}
-	}
-}
 
 // TestDelayedMass (decision 20): many messages fall due within a minute, a million in a campaign. No entry makes more of them
 // visible than it may, which bounds how long it takes, and they come in the order of their due times.

@@ -1,0 +1,111 @@
+// Package dedup has the data structures behind idempotency keys: a table for keys that are not stored yet, a Bloom filter for those
+// that are, and the format of their rows. Keys are stored in buckets by expiry, and a bucket is deleted as a whole.
+//
+// Class c holds windows of [2^c, 2^(c+1)) seconds, in buckets of half of 2^c. So no bucket has two messages for one key: what
+// takes up an expired key again, within the same class, expires at least 2^c after the one before it did, which is beyond
+// the end of that one's bucket.
+package dedup
+
+import (
+	"encoding/binary"
+	"fmt"
+	"math/bits"
+
+	"tercet.dev/tercet/internal/codec"
+)
+
+// Hash is 128 bits of SHA-256 over topic, deployment and key.
+type Hash struct{ Hi, Lo uint64 }
+
+// Bucket names a bucket.
+type Bucket struct {
+	Class uint64
+	Epoch uint64
+}
+
+// Ref is what a key leads to.
+type Ref struct {
+	Index  uint64
+	Expiry int64
+	Pos    uint32
+	Kind   uint8
+	Class  uint8 // of its bucket; in the store the row's key says it
+}
+
+// Entry is a key on its way to or from the store.
+type Entry struct {
+	Hash Hash
+	Ref  Ref
+}
+
+// rowBits is how many bits of the hash name the row of a key in its bucket. With a million keys in a bucket a row has 61,
+// and a search for one that is there reads 1.6 KB.
+const rowBits = 14
+
+// Row returns the number of the row that holds the key within its bucket.
+func (h Hash) Row() uint64 { return h.Hi >> (64 - rowBits) }
+
+// ClassMax is the highest class.
+const ClassMax = 40
+
+// Class returns the class of a deduplication window in milliseconds.
+func Class(window int64) uint64 {
+	s := uint64(max(window/1000, 1))
+	return min(uint64(bits.Len64(s))-1, ClassMax)
+}
+
+// width is how long a bucket of the class is, in milliseconds.
+func width(class uint64) uint64 { return 500 << class }
+
+// BucketOf returns the bucket of a key that expires at a cluster time.
+func BucketOf(class uint64, expiry int64) Bucket {
+	return Bucket{Class: class, Epoch: uint64(expiry) / width(class)}
+}
+
+// Over reports that everything in the bucket has expired.
+func (b Bucket) Over(now int64) bool { return (b.Epoch+1)*width(b.Class) <= uint64(now) }
+
+// AppendRow appends what a row is given at a time.
+func AppendRow(b []byte, bucket Bucket, keys []Entry, places []uint32) []byte {
+	b = append(b, rowVersion)
+	b = binary.AppendUvarint(b, uint64(len(places)))
+	for _, i := range places {
+		k := &keys[i]
+		b = binary.LittleEndian.AppendUint64(b, k.Hash.Hi)
+		b = binary.LittleEndian.AppendUint64(b, k.Hash.Lo)
+		b = append(b, k.Ref.Kind)
+		b = binary.AppendUvarint(b, k.Ref.Index)
+		b = binary.AppendUvarint(b, uint64(k.Ref.Pos))
+		b = binary.AppendUvarint(b, uint64(k.Ref.Expiry)-bucket.Epoch*width(bucket.Class))
+	}
+	return b
+}
+
+// ParseRow visits the keys of a row until visit returns false. After a crash some may be there twice.
+func ParseRow(row []byte, bucket Bucket, visit func(*Entry) bool) error {
+	r := codec.Reader{Rest: row}
+	from := bucket.Epoch * width(bucket.Class)
+	for len(r.Rest) > 0 {
+		if v := r.Byte(); v != rowVersion {
+			return VersionError(v)
+		}
+		for range r.Count(20) {
+			k := Entry{Hash: Hash{r.Uint64(), r.Uint64()}}
+			k.Ref = Ref{Class: uint8(bucket.Class), Kind: r.Byte(), Index: r.Uvarint(), Pos: uint32(r.UpTo(1<<32 - 1)), Expiry: int64(from + r.UpTo(width(bucket.Class)-1))}
+			if r.Failed {
+				return codec.ErrMalformed
+			}
+			if !visit(&k) {
+				return nil
+			}
+		}
+	}
+	return r.Err()
+}
+
+const rowVersion = 2
+
+// VersionError is the version of a row that this release cannot read.
+type VersionError byte
+
+func (v VersionError) Error() string { return fmt.Sprintf("dedup: unknown row version %d", byte(v)) }
