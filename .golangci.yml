@@ -38,6 +38,9 @@ linters:
         dedup:
           files: ["**/engine/internal/dedup/**", "!$test"]
           allow: [$gostd, tercet.dev/tercet/internal/codec]
+        pack:
+          files: ["**/engine/internal/pack/**", "!$test"]
+          allow: [$gostd, github.com/cespare/xxhash/v2, github.com/cockroachdb/pebble/v2/vfs, github.com/hashicorp/go-hclog, golang.org/x/sys/unix, tercet.dev/tercet/internal/codec]
         wal:
           files: ["**/wal/**"]
           deny:

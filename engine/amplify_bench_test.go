@@ -21,7 +21,7 @@ type countingFS struct {
 func (c *countingFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	f, err := c.FS.Create(name, category)
 	n := &c.store
-	if strings.HasPrefix(c.PathBase(name), packPrefix) {
+	if strings.HasPrefix(c.PathBase(name), "pack-") {
 		n = &c.packs
 	}
 	return countingFile{f, n}, err

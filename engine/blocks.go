@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -31,7 +32,7 @@ type topic struct {
 	open     *block // the block of the entry being applied
 	staged   []stagedMessage
 	maturing *block
-	ranges   []byteRange
+	ranges   []pack.Range
 	// recent are the blocks whose entries are kept in memory, from head on, without gaps.
 	recent   []*block
 	head     int
@@ -58,9 +59,6 @@ type topic struct {
 	// made is the index of the entry in which an upload made the topic, 0 if somebody has asked for it.
 	made uint64
 }
-
-// byteRange is a part of an entry that holds consecutive records.
-type byteRange struct{ from, to uint32 }
 
 func newTopic(name string, inc uint64) *topic {
 	return &topic{name: name, inc: inc, groups: make(map[string]*group), byInc: make(map[uint64]*group)}
@@ -153,10 +151,10 @@ func (e *Engine) compactRecords(blocks []*block, bytes uint64) []byte {
 		}
 		i := 0
 		for _, s := range e.byInc[b.topic].ranges {
-			for ; i < len(b.starts) && b.starts[i] < s.to; i++ {
-				b.starts[i] += uint32(len(out)) - s.from
+			for ; i < len(b.starts) && b.starts[i] < s.To; i++ {
+				b.starts[i] += uint32(len(out)) - s.From
 			}
-			out = append(out, b.data[s.from:s.to]...)
+			out = append(out, b.data[s.From:s.To]...)
 		}
 		b.data = out[:len(out):cap(out)]
 	}

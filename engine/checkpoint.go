@@ -91,7 +91,7 @@ func (e *Engine) checkpoint() (Meta, error) {
 		e.fail(err)
 		return Meta{}, err
 	}
-	if err := packs.sync(e.packs); err != nil {
+	if err := packs.Sync(); err != nil {
 		e.fail(err)
 		return Meta{}, err
 	}
@@ -118,9 +118,8 @@ func (e *Engine) checkpoint() (Meta, error) {
 	}
 	e.mu.Unlock()
 	e.swept = swept
-	e.packs.durable = packs.listed
 	e.durable.Store(&s)
-	e.removePacks(packs.dead)
+	packs.Finish()
 	e.logBytes.Add(-logBytes)
 	e.dirtRough.Add(-dirt)
 	return s.meta(), nil
@@ -150,7 +149,7 @@ func (e *Engine) encodeDirty(batch *pebble.Batch) error {
 	}
 	e.removedStrings = nil
 	for _, incs := range e.removedRanges() {
-		e.packs.grown.loosened = true
+		e.packs.Loosen()
 		for _, kind := range topicRows {
 			_ = batch.DeleteRange(e.keys.key(kind, incs[0]), e.keys.key(kind, incs[1]), nil)
 		}
@@ -166,7 +165,7 @@ func (e *Engine) encodeDirty(batch *pebble.Batch) error {
 	}
 	e.removedTopics, e.removedGroups = nil, nil
 	if len(e.deadParts) > 0 {
-		e.packs.grown.loosened = true
+		e.packs.Loosen()
 	}
 	w := checkpointWriter{batch: batch, keys: e.keys, state: &e.state, previous: cmp.Or(e.durable.Load(), &state{})}
 	for _, p := range e.parts() {
@@ -181,7 +180,7 @@ func (e *Engine) encodeDirty(batch *pebble.Batch) error {
 			e.removePurged(batch, t)
 		}
 		if t.cut.offset > t.floor.offset {
-			e.packs.grown.loosened = true
+			e.packs.Loosen()
 			if err := e.removeBelow(batch, t, t.cut); err != nil {
 				return err
 			}
@@ -354,7 +353,9 @@ func (e *Engine) sweep(batch *pebble.Batch, s *state, removed map[uint64]removed
 			}
 		}
 	}
-	e.loosen(gone.packs)
+	e.mu.Lock()
+	e.packs.LoosenIn(gone.packs)
+	e.mu.Unlock()
 	if err := e.dropStaged(batch, &gone, s); err != nil {
 		return nil, 0, err
 	}
@@ -483,7 +484,7 @@ type goneBlocks struct {
 }
 
 func (g *goneBlocks) note(b *block) {
-	g.packs[b.at.pack] = true
+	g.packs[b.at.Pack] = true
 	for i := range b.refs {
 		g.staged[stagedEntry{b.topic, b.refs[i].index}] = true
 	}

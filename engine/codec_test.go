@@ -20,6 +20,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"tercet.dev/tercet/engine/internal/dedup"
+	"tercet.dev/tercet/engine/internal/pack"
+	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -135,8 +137,11 @@ func goldenVectors(t testing.TB) map[string][]byte {
 	out["message id of a duplicate"] = []byte(s.MessageID(MessageID{Shard: 1, Index: 123456, Pos: 7, Kind: KindDuplicate, OriginalIndex: 99, OriginalPos: 2, OriginalKind: KindDelayed}))
 	out["receipt"] = []byte(s.Receipt(Receipt{Shard: 1, Topic: 2, Group: 3, Offset: 4, Epoch: 5}))
 
-	out["place"] = place{pack: 1, offset: 2, length: 3}.append(nil)
-	out["place in the log"] = place{pack: 1, offset: 2, length: 300, inLog: true, sum: 4, head: "h", ranges: string(appendRanges(nil, []byteRange{{7, 9}, {20, 30}, {33, 43}, {46, 56}}))}.append(nil)
+	for name, at := range map[string][]byte{"place": {1, 2, 3},
+		"place in the log": codec.AppendBytes([]byte("\x00\x01\x02\xac\x02\x04\x00\x00\x00\x00\x00\x00\x00\x01h"),
+			pack.AppendRanges(nil, []pack.Range{{From: 7, To: 9}, {From: 20, To: 30}, {From: 33, To: 43}, {From: 46, To: 56}}))} {
+		out[name] = pack.ReadPlace(&codec.Reader{Rest: at}).Append(nil)
+	}
 
 	l := openTest(t, Options{RecentBytes: -1})
 	l.apply(&Init{ClusterID: "c", Secret: []byte("s"), Level: 1}, &OpenIntake{Node: "n1", Nonce: 2}, &Document{Table: "tokens", Key: "k", Value: []byte("v")})
@@ -184,7 +189,7 @@ func goldenVectors(t testing.TB) map[string][]byte {
 			t.Fatal(err)
 		}
 	}
-	f, err := l.o.FS.Open(l.e.packs.path(1))
+	f, err := l.o.FS.Open(l.e.packs.Path(1))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -192,7 +197,7 @@ func goldenVectors(t testing.TB) map[string][]byte {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(packed)%packBlock != 0 {
+	if len(packed)%4096 != 0 {
 		t.Fatalf("the pack has %d bytes", len(packed))
 	}
 	out["pack"] = bytes.TrimRight(packed, "\x00") // what a chunk ends with

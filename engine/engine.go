@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/go-hclog"
 
+	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -123,7 +124,7 @@ type Engine struct {
 	recentBytes int64
 	headers     headerCache
 	payloads    payloadCache
-	packs       *packs
+	packs       *pack.Set
 
 	due       timers // parked groups by the time at which something becomes deliverable
 	tidyAt    int
@@ -335,11 +336,7 @@ func (e *Engine) load() error {
 		e.swept = 0
 		return nil
 	}
-	err = e.scan(rowPack, func(key, v []byte) error {
-		number, _ := keyPart(key, 0)
-		return e.packs.load(number, v)
-	})
-	if err != nil {
+	if err := e.scan(rowPack, e.loadPack); err != nil {
 		return err
 	}
 	err = e.scan(rowTopic, func(key, v []byte) error {

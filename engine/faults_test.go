@@ -584,7 +584,7 @@ func TestBitFlips(t *testing.T) {
 				kind = "OPTIONS"
 			} else if strings.Contains(path, "marker.") {
 				kind = "marker"
-			} else if strings.Contains(path, packPrefix) {
+			} else if strings.Contains(path, "pack-") {
 				kind = "pack"
 			}
 			err := guarded(&o, func() error {

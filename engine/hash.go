@@ -216,7 +216,7 @@ func (e *Engine) logicalPayload(t *topic, b *block) ([]byte, error) {
 	if alive == 0 {
 		return nil, nil
 	}
-	payload, err := e.packs.read(t.inc, b.base, b.at)
+	payload, err := e.packs.Read(t.inc, b.base, b.at)
 	if err != nil {
 		return nil, err
 	}

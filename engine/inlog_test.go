@@ -13,11 +13,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cespare/xxhash/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/testenv"
 )
 
 // segmentLog is a log in which payloads may stay. An entry is written when it is asked for the first time, which is early enough
@@ -188,8 +187,8 @@ func TestPayloadsStayInTheLog(t *testing.T) {
 	}
 	l.checkpoint()
 	inLog, copied := 0, 0
-	for _, k := range l.e.packs.list {
-		if k.inLog {
+	for _, k := range l.e.packs.Durable() {
+		if k.InLog {
 			inLog++
 		} else {
 			copied++
@@ -257,7 +256,7 @@ func TestSegmentsAreRewritten(t *testing.T) {
 		}
 		most = max(most, packTotal(t, l)-before+int64(s.recycled-had)*s.limit)
 	}
-	if checkpoints < 2 || most > 2*rewritePacksMax*l.o.packBytes {
+	if checkpoints < 2 || most > 2*pack.RewriteMax*l.o.packBytes {
 		t.Errorf("%d checkpoints, one of which copied %d bytes", checkpoints, most)
 	}
 	if n := packTotal(t, l); n > 100_000 {
@@ -418,53 +417,4 @@ func TestSegmentIsKeptAgain(t *testing.T) {
 		t.Errorf("%d segments were kept %d times and given back %d times", s.segment, s.linked, s.recycled)
 	}
 	l.close()
-}
-
-// TestRanges: a payload is put together again from its place, whatever lies between its records.
-func TestRanges(t *testing.T) {
-	seed := testenv.Seed(t)
-	rng := rand.New(rand.NewPCG(seed, 1))
-	for range 300 {
-		var region, want []byte
-		var list []byteRange
-		for range 1 + rng.IntN(40) {
-			if len(list) > 0 {
-				region = append(region, strings.Repeat("-", 1+rng.IntN(2)*rng.IntN(20))...)
-			}
-			from := uint32(len(region))
-			record := strings.Repeat(string(rune('a'+rng.IntN(26))), 1+rng.IntN(3)*rng.IntN(100))
-			region, want = append(region, record...), append(want, record...)
-			list = append(list, byteRange{from + 7, from + 7 + uint32(len(record))})
-		}
-		fs := vfs.NewMem()
-		p := newPacks(&Options{FS: fs}, "", newPackQueue(nil, nil))
-		f, err := fs.Create(p.path(1), vfs.WriteCategoryUnspecified)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := f.Write(append([]byte("before"), region...)); err != nil {
-			t.Fatal(err)
-		}
-		at := place{pack: 1, offset: 6, length: uint32(len(region)), inLog: true, sum: xxhash.Sum64(region), head: "head", ranges: string(appendRanges(nil, list))}
-		r := newReader(at.append(nil))
-		if back := r.place(); back != at || !r.Done() {
-			t.Fatalf("%+v came back as %+v", at, back)
-		}
-		got, err := p.read(0, 0, at)
-		if err != nil || string(got) != "head"+string(want) {
-			t.Fatalf("%q is %q, %v", region, got, err)
-		}
-		at.sum++
-		if _, err := p.read(0, 0, at); !errors.As(err, new(*CorruptError)) {
-			t.Fatalf("damage gave %v", err)
-		}
-		p.close()
-		if err := f.Close(); err != nil {
-			t.Fatal(err)
-		}
-	}
-	r := newReader(place{}.append(nil))
-	if at := r.place(); at != (place{}) || !r.Done() {
-		t.Fatalf("no place came back as %+v", at)
-	}
 }

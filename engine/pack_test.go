@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"tercet.dev/tercet/engine/internal/pack"
 )
 
 // packFiles returns the sizes of the packs in the engine's directory.
@@ -20,7 +22,7 @@ func packFiles(t *testing.T, l *testLog) map[uint64]int64 {
 		t.Fatal(err)
 	}
 	for _, name := range names {
-		n, ok := packNumber(name)
+		n, ok := pack.Number(name)
 		if !ok {
 			continue
 		}
@@ -189,7 +191,7 @@ func packMoved(t *testing.T, l *testLog) {
 		l.apply(&Publish{Topic: "t", Messages: ms})
 	}
 	inc := l.e.topics["t"].inc
-	where := func() place {
+	where := func() pack.Place {
 		v, closer, err := l.e.db.Get(l.e.keys.key(rowBlock, inc, 0))
 		if err != nil {
 			t.Fatal(err)
@@ -218,15 +220,10 @@ func packMoved(t *testing.T, l *testLog) {
 	}
 	// A place that nothing explains is damage.
 	l.e.payloads.reset(0)
-	if err := l.o.FS.Remove(l.e.packs.path(where().pack)); err != nil {
+	if err := l.o.FS.Remove(l.e.packs.Path(where().Pack)); err != nil {
 		t.Fatal(err)
 	}
-	l.e.packs.mu.Lock()
-	for n, f := range l.e.packs.open {
-		_ = f.Close()
-		delete(l.e.packs.open, n)
-	}
-	l.e.packs.mu.Unlock()
+	l.e.packs.CloseFiles()
 	if _, err := l.e.payload(inc, 0, where(), false); !errors.As(err, new(*CorruptError)) {
 		t.Fatalf("a missing pack gave %v", err)
 	}
@@ -247,9 +244,9 @@ func TestLooksWhereSomethingWent(t *testing.T) {
 				l.apply(&StreamTrim{Key: "t", Trim: Trim{By: TrimMaxLen, MaxLen: left}})
 			}
 			l.apply(&Tick{})
-			l.e.packs.grown.loosened = false // as after a look
+			l.e.packs.ScanDue(l.now.Cluster + int64(l.next())*time.Hour.Milliseconds()) // as after a look
 			l.checkpoint()
-			want(t, fmt.Sprintf("%d left, trimmed since the last checkpoint: %t", left, fresh), l.e.packs.grown.loosened, fresh)
+			want(t, fmt.Sprintf("%d left, trimmed since the last checkpoint: %t", left, fresh), l.e.packs.Loosened(), fresh)
 		}
 	}
 	l.close()
@@ -278,7 +275,7 @@ func TestNothingAliveInBlock(t *testing.T) {
 	if after := l.fullHash(); after != before {
 		t.Errorf("hash is %x, was %x", after, before)
 	}
-	if b, err := l.e.payload(l.e.topics["t"].inc, 0, place{}, false); b != nil || err != nil {
+	if b, err := l.e.payload(l.e.topics["t"].inc, 0, pack.Place{}, false); b != nil || err != nil {
 		t.Errorf("payload of %d bytes, %v", len(b), err)
 	}
 	if got := drain(t, l, "t", "g"); len(got) != 1 || got["kept"] != 1 {
@@ -292,7 +289,7 @@ func TestPacksAreListed(t *testing.T) {
 	l := openTest(t, Options{FS: vfs.NewMem()})
 	l.apply(&Publish{Topic: "t", Messages: messages(time.Hour, strings.Repeat("x", 1000))})
 	l.checkpoint()
-	path := l.e.packs.path(1)
+	path := l.e.packs.Path(1)
 	l.close()
 	f, err := l.o.FS.Create(path, vfs.WriteCategoryUnspecified) // empty
 	if err != nil {
@@ -313,3 +310,6 @@ func TestPacksAreListed(t *testing.T) {
 		}
 	}
 }
+
+// beside is the Spawn of tests in which files are written beside Apply, as on a node.
+func beside(f func()) { go f() }

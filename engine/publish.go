@@ -8,6 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -154,10 +155,10 @@ func (e *Engine) publishAt(t *topic, at StreamID, res *Result) error {
 			b.starts = append(b.starts, b.ownRecord(e.entry, h.start, h.size))
 		} else {
 			b.starts = append(b.starts, h.start)
-			if k := len(t.ranges); k > 0 && t.ranges[k-1].to == h.start {
-				t.ranges[k-1].to = h.start + h.size
+			if k := len(t.ranges); k > 0 && t.ranges[k-1].To == h.start {
+				t.ranges[k-1].To = h.start + h.size
 			} else {
-				t.ranges = append(t.ranges, byteRange{h.start, h.start + h.size})
+				t.ranges = append(t.ranges, pack.Range{From: h.start, To: h.start + h.size})
 			}
 		}
 		t.bytes += uint64(h.size)
@@ -410,7 +411,7 @@ func (e *Engine) store(entry []byte) error {
 			blocks = append(blocks, t.open)
 		}
 		e.putExpiries(batch, blocks, false)
-		if err := e.packs.end(); err != nil {
+		if err := e.packs.End(); err != nil {
 			return err
 		}
 	}
@@ -464,20 +465,16 @@ func (e *Engine) putBlock(batch *pebble.Batch, t *topic, entry []byte) error {
 }
 
 // copyBlock puts a topic's block into the pack.
-func (e *Engine) copyBlock(t *topic, entry []byte) error {
-	p, b := e.packs, t.open
-	if err := p.begin(&p.cur, false); err != nil {
-		return err
-	}
-	before := p.cur.size
-	b.at = p.cur.add(b, func(dst []byte) []byte {
+func (e *Engine) copyBlock(t *topic, entry []byte) (err error) {
+	b := t.open
+	b.at, err = e.packs.Append(b.topic, b.base, int(b.bytes), b.lastExpiry, func(dst []byte) []byte {
 		dst = payloadHead(dst, b.count)
 		from := len(dst)
 		if b.own {
 			dst = append(dst, b.data...)
 		} else {
 			for _, s := range t.ranges {
-				dst = append(dst, entry[s.from:s.to]...)
+				dst = append(dst, entry[s.From:s.To]...)
 			}
 		}
 		if n := len(dst) - from; n != int(b.bytes) {
@@ -485,8 +482,7 @@ func (e *Engine) copyBlock(t *topic, entry []byte) error {
 		}
 		return dst
 	})
-	p.grown.appended += p.cur.size - before
-	return nil
+	return err
 }
 
 // putHeader writes a block's header and the rows that lead to it by stream ID and deployment.

@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"tercet.dev/tercet/engine/internal/pack"
 )
 
 // rewritePacks rewrites, at a checkpoint, the packs of which little is alive: what lives is copied into
@@ -15,18 +17,14 @@ import (
 //
 // A part of a large message is alive as long as it has a row; what this checkpoint removes is left to the next look. gone are messages that
 // need theirs no more.
-func (e *Engine) rewritePacks(batch *pebble.Batch) (rewritten []uint64, gone []Large, err error) {
+func (e *Engine) rewritePacks(batch *pebble.Batch) (rewritten map[uint64]bool, gone []Large, err error) {
 	p := e.packs
-	if _, err := p.fs.Stat(e.exportDir()); err == nil {
+	if _, err := e.o.FS.Stat(e.exportDir()); err == nil {
 		return nil, nil, nil // it has links to the packs: what they take would not be free
 	}
 	e.mu.Lock()
 	now, applied := e.stamp.Cluster, e.index
-	total := uint64(0)
-	for _, k := range p.list {
-		total += k.takes()
-	}
-	look := len(p.durable) > 0 && p.grown.due(p.limit, total, now)
+	look := p.ScanDue(now)
 	e.mu.Unlock()
 	if !look {
 		return nil, nil, nil
@@ -38,142 +36,80 @@ func (e *Engine) rewritePacks(batch *pebble.Batch) (rewritten []uint64, gone []L
 	if err != nil || len(victims) == 0 {
 		return nil, gone, err
 	}
-	blocks, parts := packCopy{e: e}, packCopy{e: e, parts: true}
+	blocks, parts := p.NewCopier(&e.mu), p.NewCopier(&e.mu)
 	err = e.eachStored(func(b *block) error {
-		if !victims[b.at.pack] || b.index > applied {
+		if !victims[b.at.Pack] || b.index > applied {
 			return nil
 		}
 		n, dead := e.aliveIn(b, now, true)
 		if n == 0 {
 			// The header stays until its last message expires, if one was removed before that: it has no payload any more.
-			b.at = place{}
+			b.at = pack.Place{}
 			_ = batch.Set(e.keys.key(rowBlock, b.topic, b.base), b.appendRow(nil), nil) // a batch in memory takes everything
 			return nil
 		}
-		payload, err := p.read(b.topic, b.base, b.at)
+		payload, err := p.Read(b.topic, b.base, b.at)
 		if err != nil {
 			return err
 		}
-		w, err := blocks.writer()
-		if err != nil {
-			return err
-		}
-		b.at = w.add(b, func(dst []byte) []byte { return appendThinned(dst, payload, dead) })
+		b.at, err = blocks.Append(b.topic, b.base, int(b.bytes), b.lastExpiry, func(dst []byte) []byte { return appendThinned(dst, payload, dead) })
 		_ = batch.Set(e.keys.key(rowBlock, b.topic, b.base), b.appendRow(nil), nil) // a batch in memory takes everything
-		return w.write(false)
+		return err
 	})
 	if err == nil {
-		err = e.eachPart(func(key []byte, index uint64, at place) error {
-			if !victims[at.pack] || index > applied {
+		err = e.eachPart(func(key []byte, index uint64, at pack.Place) error {
+			if !victims[at.Pack] || index > applied {
 				return nil
 			}
 			topic, _ := keyPart(key, 0)
 			upload, _ := keyPart(key, 1)
-			part, err := p.read(topic, upload, at)
+			part, err := p.Read(topic, upload, at)
 			if err != nil {
 				return err
 			}
-			w, err := parts.writer()
-			if err != nil {
-				return err
-			}
-			at = w.append(topic, upload, len(part), func(dst []byte) []byte { return append(dst, part...) })
+			at, err = parts.Append(topic, upload, len(part), never, func(dst []byte) []byte { return append(dst, part...) })
 			_ = batch.Set(key, appendPart(nil, index, at), nil) // a batch in memory takes everything
-			return w.write(false)
+			return err
 		})
 	}
-	if err = errors.Join(err, blocks.seal(), parts.seal()); err != nil {
+	if err = errors.Join(err, blocks.Close(), parts.Close()); err != nil {
 		return nil, nil, fmt.Errorf("engine: rewriting packs: %w", err)
 	}
-	return sortedKeys(victims), gone, nil
+	return victims, gone, nil
 }
-
-// rewritePacksMax is about how many packs one checkpoint writes: the room of what they replace is free only afterwards. On a disk that is nearly
-// full, which may be why something was purged, it writes less.
-const rewritePacksMax = 4
 
 // wastedPacks finds the packs to be rewritten.
 func (e *Engine) wastedPacks(now int64, applied uint64) (victims map[uint64]bool, err error) {
-	p := e.packs
 	alive := make(map[uint64]uint64)
 	err = e.eachStored(func(b *block) error {
-		bytes := uint64(b.at.length)
-		if b.at.inLog {
+		bytes := uint64(b.at.Length)
+		if b.at.InLog {
 			bytes = b.bytes // others have their share of the same place
 		}
 		if b.index <= applied {
 			n, _ := e.aliveIn(b, now, false)
 			bytes = bytes * uint64(n) / uint64(b.count)
 		}
-		alive[b.at.pack] += bytes
+		alive[b.at.Pack] += bytes
 		return nil
 	})
 	if err == nil {
-		err = e.eachPart(func(_ []byte, _ uint64, at place) error {
-			alive[at.pack] += uint64(at.length)
+		err = e.eachPart(func(_ []byte, _ uint64, at pack.Place) error {
+			alive[at.Pack] += uint64(at.Length)
 			return nil
 		})
 	}
 	if err != nil {
 		return nil, err
 	}
-	victims = make(map[uint64]bool)
-	copied, room := uint64(0), roomOn(p.fs, p.dir)
+	room := roomOn(e.o.FS, e.o.Dir)
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	for _, n := range sortedKeys(p.list) {
-		// One that has got something since the last checkpoint holds what was not looked at.
-		k := p.list[n]
-		if k.size != k.listed || k == p.tail || p.cur != nil && p.cur.pack == k || !k.wasted(alive[n]) {
-			continue
-		}
-		if copied > 0 && copied+alive[n] > rewritePacksMax*p.limit || copied+alive[n] > room/2 {
-			p.grown.more = true
-			continue
-		}
-		copied += alive[n]
-		if p.parts != nil && p.parts.pack == k {
-			if err := p.seal(&p.parts); err != nil {
-				return nil, err
-			}
-		}
-		victims[n] = true
-	}
-	return victims, nil
-}
-
-// packCopy is where rewriting puts what lives on: packs of its own, beside those that Apply adds to.
-type packCopy struct {
-	e     *Engine
-	parts bool
-	w     *packWriter
-}
-
-// writer returns a pack with room.
-func (c *packCopy) writer() (w *packWriter, err error) {
-	if c.w != nil && c.w.size >= c.e.packs.limit {
-		err = c.seal()
-	}
-	if err == nil && c.w == nil {
-		c.e.mu.Lock()
-		c.w, err = c.e.packs.create(c.parts)
-		c.e.mu.Unlock()
-	}
-	return c.w, err
-}
-
-func (c *packCopy) seal() error {
-	if c.w == nil {
-		return nil
-	}
-	err := c.w.write(true) // it may wait for the disk: not while Apply waits for mu
-	c.e.mu.Lock()
-	defer c.e.mu.Unlock()
-	return errors.Join(err, c.e.packs.seal(&c.w))
+	return e.packs.Victims(alive, room)
 }
 
 // eachPart visits the rows of all parts.
-func (e *Engine) eachPart(visit func(key []byte, index uint64, at place) error) error {
+func (e *Engine) eachPart(visit func(key []byte, index uint64, at pack.Place) error) error {
 	return e.scan(rowPart, func(key, row []byte) error {
 		index, at, err := parsePart(row)
 		if err != nil {
@@ -189,7 +125,7 @@ func (e *Engine) eachStored(visit func(b *block) error) error {
 		topic, _ := keyPart(key, 0)
 		base, _ := keyPart(key, 1)
 		b, err := parseBlock(topic, base, row)
-		if err != nil || b.at.length == 0 {
+		if err != nil || b.at.Length == 0 {
 			return err
 		}
 		return visit(b)

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sort"
 
+	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/internal/codec"
 )
 
@@ -103,7 +104,7 @@ type block struct {
 	deps []depRun
 
 	// at is where the payload stood when the header was written or read; blocks of references have none.
-	at place
+	at pack.Place
 
 	// data and starts are set while the entry is kept in memory: where each record begins in it. A block that COPY made
 	// has bytes of its own instead of the entry's.
@@ -263,7 +264,7 @@ const (
 func (b *block) appendRow(dst []byte) []byte {
 	dst = b.appendHeader(dst)
 	if b.refs == nil {
-		dst = b.at.append(dst)
+		dst = b.at.Append(dst)
 	}
 	return dst
 }
@@ -396,7 +397,7 @@ func parseBlock(topic, base uint64, row []byte) (*block, error) {
 			b.sizes[i] = uint32(r.UpTo(1<<32 - 1))
 		}
 	}
-	b.at = r.place()
+	b.at = pack.ReadPlace(&r.Reader)
 	if err := r.Err(); err != nil {
 		return nil, err
 	}

@@ -17,6 +17,8 @@ import (
 	sblock "github.com/cockroachdb/pebble/v2/sstable/block"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/go-hclog"
+
+	"tercet.dev/tercet/engine/internal/pack"
 )
 
 // Names in the engine's directory.
@@ -187,12 +189,12 @@ func (e *Engine) openGeneration(gen uint64) error {
 	if err != nil {
 		return fmt.Errorf("engine: opening %s: %w", generationName(gen), err)
 	}
-	e.packs.close()
+	e.packs.Close()
 	e.db, e.gen = db, gen
-	e.packs = newPacks(&e.o, e.o.FS.PathJoin(e.o.Dir, generationName(gen)), newPackQueue(e.o.Spawn, e.fail))
+	e.packs = e.newPacks(e.o.FS.PathJoin(e.o.Dir, generationName(gen)))
 	err = e.load()
 	if err == nil {
-		err = e.packs.removeUnlisted()
+		err = e.packs.RemoveUnlisted()
 	}
 	if err != nil {
 		return errors.Join(err, e.closeStore())
@@ -202,7 +204,7 @@ func (e *Engine) openGeneration(gen uint64) error {
 
 // closeStore closes the files of the generation in use.
 func (e *Engine) closeStore() error {
-	e.packs.close()
+	e.packs.Close()
 	return e.db.Close()
 }
 
@@ -374,17 +376,17 @@ func (e *Engine) Export() (*Export, error) {
 		return nil, fmt.Errorf("engine: exporting: %w", err)
 	}
 	sizes, more := make(map[string]int64), uint64(0)
-	for i := range e.packs.durable {
-		more += e.packs.durable[i].takes()
+	packs := e.packs.Durable()
+	for _, k := range packs {
+		more += k.DiskBytes
 	}
-	for i := range e.packs.durable {
-		k := &e.packs.durable[i]
-		more -= k.takes()
-		name := packName(k.number)
-		if err := (storeFS{fs}).link(e.packs.path(k.number), fs.PathJoin(x.dir, name), more); err != nil {
+	for _, k := range packs {
+		more -= k.DiskBytes
+		name := pack.Name(k.Number)
+		if err := (storeFS{fs}).link(e.packs.Path(k.Number), fs.PathJoin(x.dir, name), more); err != nil {
 			return nil, errors.Join(fmt.Errorf("engine: exporting: %w", err), x.Close())
 		}
-		sizes[name] = int64(k.listed)
+		sizes[name] = int64(k.Size)
 	}
 	names, err := fs.List(x.dir)
 	if err != nil {
@@ -539,7 +541,7 @@ func (in *Install) verify(m Meta) (*state, error) {
 	v.db = db
 	var s *state
 	v.gen = in.gen
-	v.packs = newPacks(&v.o, in.dir, newPackQueue(v.o.Spawn, v.fail))
+	v.packs = v.newPacks(in.dir)
 	check := func() (err error) {
 		defer v.damaged(&err)
 		if err := v.load(); err != nil {
@@ -564,17 +566,17 @@ func (in *Install) verify(m Meta) (*state, error) {
 			if b.index > s.index {
 				return nil // of an entry that the log brings again
 			}
-			_, err := v.packs.read(b.topic, b.base, b.at)
+			_, err := v.packs.Read(b.topic, b.base, b.at)
 			return err
 		})
 		if err == nil {
-			err = v.eachPart(func(key []byte, index uint64, at place) error {
+			err = v.eachPart(func(key []byte, index uint64, at pack.Place) error {
 				if index > s.index {
 					return nil // the same
 				}
 				topic, _ := keyPart(key, 0)
 				upload, _ := keyPart(key, 1)
-				_, err := v.packs.read(topic, upload, at)
+				_, err := v.packs.Read(topic, upload, at)
 				return err
 			})
 		}

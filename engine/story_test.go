@@ -20,7 +20,7 @@ import (
 func overwrite(t *testing.T, l *testLog, what []byte) bool {
 	t.Helper()
 	for n := range packFiles(t, l) {
-		f, err := l.o.FS.OpenReadWrite(l.e.packs.path(n), vfs.WriteCategoryUnspecified)
+		f, err := l.o.FS.OpenReadWrite(l.e.packs.Path(n), vfs.WriteCategoryUnspecified)
 		if err != nil {
 			t.Fatal(err)
 		}

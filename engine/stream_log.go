@@ -610,7 +610,7 @@ func (e *Engine) takeRemoved() map[uint64]removedBlocks {
 	out := make(map[uint64]removedBlocks)
 	for inc, t := range e.byInc {
 		if len(t.dead) > 0 || t.first > t.firstThen {
-			e.packs.grown.loosened = true
+			e.packs.Loosen()
 		}
 		t.firstThen = t.first
 		if len(t.dead) > 0 || t.first > t.floor.offset || t.rewound {

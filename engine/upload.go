@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -267,7 +268,7 @@ func (e *Engine) putParts(batch *pebble.Batch) error {
 		e.rowBuf = appendPart(e.rowBuf[:0], e.index, at)
 		e.put(batch, e.rowBuf, rowPart, p.topic, p.upload, uint64(p.number))
 	}
-	if err := e.packs.endParts(); err != nil {
+	if err := e.packs.EndParts(); err != nil {
 		return err
 	}
 	for _, l := range e.newLarge {
@@ -281,21 +282,14 @@ func (e *Engine) putParts(batch *pebble.Batch) error {
 }
 
 // putPart leaves a part in the log, or puts it into the pack of parts.
-func (e *Engine) putPart(p *part) (at place, err error) {
+func (e *Engine) putPart(p *part) (at pack.Place, err error) {
 	head := binary.AppendUvarint(nil, uint64(p.number))
-	if p.start > 0 && e.packs.leaves(uint64(len(p.data))) {
-		if at, ok := e.inLog(p.data, p.start, string(head), "", never); ok {
+	if p.start > 0 && e.packs.Leaves(uint64(len(p.data))) {
+		if at, ok := e.packs.Link(e.index, p.data, p.start, string(head), "", never); ok {
 			return at, nil
 		}
 	}
-	if err := e.packs.begin(&e.packs.parts, true); err != nil {
-		return place{}, err
-	}
-	w := e.packs.parts
-	before := w.size
-	at = w.append(p.topic, p.upload, len(p.data), func(dst []byte) []byte { return append(append(dst, head...), p.data...) })
-	e.packs.grown.appended += w.size - before
-	return at, nil
+	return e.packs.AppendPart(p.topic, p.upload, len(p.data), func(dst []byte) []byte { return append(append(dst, head...), p.data...) })
 }
 
 // appendRow appends the row that leads from an upload to the message that it has become.
@@ -345,7 +339,7 @@ func (e *Engine) dropLarge(batch *pebble.Batch, gone []Large) {
 		if e.keptUploads[l.Upload] {
 			continue
 		}
-		e.packs.grown.loosened = true
+		e.packs.Loosen()
 		_ = batch.DeleteRange(e.keys.key(rowPart, l.Topic, l.Upload), e.keys.key(rowPart, l.Topic, l.Upload+1), nil)
 		_ = batch.Delete(e.keys.key(rowLarge, l.Upload), nil)
 	}
@@ -383,19 +377,19 @@ func (e *Engine) LoadPart(l Large, number uint32) (data []byte, err error) {
 
 // readPart reads a stored part; it returns nil if there is none. With disk it is what the disk has.
 func (e *Engine) readPart(topic, upload uint64, number uint32, disk bool) ([]byte, error) {
-	lookup := func() (place, error) {
+	lookup := func() (pack.Place, error) {
 		v, closer, err := e.db.Get(e.keys.key(rowPart, topic, upload, uint64(number)))
 		if errors.Is(err, pebble.ErrNotFound) {
-			return place{}, nil
+			return pack.Place{}, nil
 		}
 		if err != nil {
-			return place{}, fmt.Errorf("engine: reading part %d of upload %d: %w", number, upload, err)
+			return pack.Place{}, fmt.Errorf("engine: reading part %d of upload %d: %w", number, upload, err)
 		}
 		_, at, err := parsePart(v)
 		return at, errors.Join(err, closer.Close())
 	}
 	at, err := lookup()
-	if err != nil || at.length == 0 {
+	if err != nil || at.Length == 0 {
 		return nil, err
 	}
 	stored, err := e.readPack(topic, upload, at, disk, lookup)
@@ -410,19 +404,19 @@ func (e *Engine) readPart(topic, upload uint64, number uint32, disk bool) ([]byt
 }
 
 // appendPart appends the row of a part: by which entry it came and where it stands.
-func appendPart(b []byte, index uint64, at place) []byte {
+func appendPart(b []byte, index uint64, at pack.Place) []byte {
 	b = append(b, rowVersion)
 	b = binary.AppendUvarint(b, index)
-	return at.append(b)
+	return at.Append(b)
 }
 
-func parsePart(row []byte) (index uint64, at place, err error) {
+func parsePart(row []byte) (index uint64, at pack.Place, err error) {
 	r := newReader(row)
 	if v := r.Byte(); v != rowVersion {
-		return 0, place{}, rowError(rowPart, v)
+		return 0, pack.Place{}, rowError(rowPart, v)
 	}
 	index = r.Uvarint()
-	at = r.place()
+	at = pack.ReadPlace(&r.Reader)
 	return index, at, r.Err()
 }
 
@@ -517,7 +511,7 @@ func (e *Engine) sweepLarge(batch *pebble.Batch, upto int64) error {
 	}
 	if any {
 		e.mu.Lock()
-		e.packs.grown.loosened = true
+		e.packs.Loosen()
 		e.mu.Unlock()
 		_ = batch.DeleteRange(from, to, nil)
 	}

@@ -359,10 +359,7 @@ func TestPartsAreNotKept(t *testing.T) {
 		t.Errorf("%d bytes are kept of an entry of %d", n, len(entry))
 	}
 	// Without the files only what is in memory can be read.
-	l.e.packs.mu.Lock()
-	open := l.e.packs.open
-	l.e.packs.open = nil
-	l.e.packs.mu.Unlock()
+	l.e.packs.Close()
 	for topic, want := range map[string]string{"t": "abde", "u": "c"} {
 		got := drain(t, l, topic, "g")
 		for _, body := range strings.Split(want, "") {
@@ -371,9 +368,6 @@ func TestPartsAreNotKept(t *testing.T) {
 			}
 		}
 	}
-	l.e.packs.mu.Lock()
-	l.e.packs.open = open
-	l.e.packs.mu.Unlock()
 }
 
 // TestPartPacks: what the parts of large messages took is given back when the messages are gone, also where others of

@@ -1,4 +1,4 @@
-package engine
+package pack
 
 import (
 	"fmt"
@@ -42,8 +42,8 @@ type packPart struct {
 }
 
 // holds tells whether all of a block's payload is in the chunk.
-func (c *packPart) holds(at place, n int) bool {
-	return c.pack == at.pack && c.start <= at.offset && at.offset+uint64(n) <= c.start+uint64(len(c.buf))
+func (c *packPart) holds(at Place, n int) bool {
+	return c.pack == at.Pack && c.start <= at.offset && at.offset+uint64(n) <= c.start+uint64(len(c.buf))
 }
 
 // packQueue writes chunks in the order in which they are handed over, one at a time, and gives back to readers what is
@@ -148,7 +148,7 @@ func (c *packPart) write() error {
 		err = io.ErrShortWrite
 	}
 	if err != nil {
-		return fmt.Errorf("engine: writing %s: %w", packName(c.pack), err)
+		return fmt.Errorf("engine: writing %s: %w", Name(c.pack), err)
 	}
 	return nil
 }
@@ -192,7 +192,7 @@ func (q *packQueue) idle() {
 }
 
 // read copies the bytes at a place into buf, if they are not in the file yet.
-func (q *packQueue) read(at place, buf []byte) bool {
+func (q *packQueue) read(at Place, buf []byte) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	from := q.find(at, len(buf))
@@ -204,14 +204,14 @@ func (q *packQueue) read(at place, buf []byte) bool {
 }
 
 // holds tells whether a block at a place is not in the file yet.
-func (q *packQueue) holds(at place) bool {
+func (q *packQueue) holds(at Place) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.find(at, packHead+int(at.length)) != nil
+	return q.find(at, packHead+int(at.Length)) != nil
 }
 
 // find returns the part that has the n bytes at a place, nil if they are in the file. mu is held.
-func (q *packQueue) find(at place, n int) *packPart {
+func (q *packQueue) find(at Place, n int) *packPart {
 	if q.open.holds(at, n) {
 		return &q.open
 	}

@@ -1,4 +1,4 @@
-package engine
+package pack
 
 import (
 	"bytes"
@@ -8,9 +8,6 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
-
-// beside is the Spawn of tests in which files are written beside Apply, as on a node.
-func beside(f func()) { go f() }
 
 // slowFile writes what it is allowed to.
 type slowFile struct {
@@ -35,12 +32,11 @@ func TestPackQueue(t *testing.T) {
 		f := &slowFile{allow: make(chan error)}
 		q := newPackQueue(beside, func(err error) { t.Errorf("failed: %v", err) })
 		w := &packWriter{pack: &pack{number: 7}, q: q, packPart: packPart{f: f, pack: 7}}
-		var places []place
+		var places []Place
 		var bodies [][]byte
 		add := func() {
 			body := bytes.Repeat([]byte{byte('a' + len(bodies))}, packChunk/4)
-			b := &block{topic: 1, base: uint64(len(bodies)), bytes: uint64(len(body))}
-			places = append(places, w.add(b, func(dst []byte) []byte { return append(dst, body...) }))
+			places = append(places, w.append(1, uint64(len(bodies)), len(body), Never, func(dst []byte) []byte { return append(dst, body...) }))
 			bodies = append(bodies, body)
 			if err := w.write(false); err != nil {
 				t.Error(err)
@@ -52,7 +48,7 @@ func TestPackQueue(t *testing.T) {
 		check := func() {
 			t.Helper()
 			for i, at := range places {
-				buf := make([]byte, packHead+int(at.length))
+				buf := make([]byte, packHead+int(at.Length))
 				if !q.read(at, buf) {
 					copy(buf, f.wrote.Bytes()[at.offset:])
 				}
@@ -69,8 +65,8 @@ func TestPackQueue(t *testing.T) {
 		full, synced := make(chan bool, 1), make(chan error, 1)
 		go func() { add(); full <- true }()
 		go func() {
-			work := packWork{ticket: q.ticket()}
-			synced <- work.sync(&packs{queue: q})
+			work := Checkpoint{p: &Set{queue: q}, ticket: q.ticket()}
+			synced <- work.Sync()
 		}()
 		synctest.Wait()
 		select {
@@ -146,3 +142,5 @@ func TestPackPadding(t *testing.T) {
 		t.Errorf("the file has %q", f.wrote.Bytes())
 	}
 }
+
+func beside(f func()) { go f() }

@@ -1,6 +1,6 @@
 //go:build !linux
 
-package engine
+package pack
 
 import "github.com/cockroachdb/pebble/v2/vfs"
 

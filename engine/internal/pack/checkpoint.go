@@ -1,0 +1,123 @@
+package pack
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// Checkpoint is the packs' share of a checkpoint of the engine.
+type Checkpoint struct {
+	p      *Set
+	ticket uint64
+	sealed []vfs.File
+	open   []vfs.File
+	made   bool
+	dead   []*pack
+	listed []pack
+}
+
+// Checkpoint starts a checkpoint that drops the rewritten packs, and those whose last payload expires at or before expired. It calls row
+// for each pack whose row changes, with nil for a row to delete.
+func (p *Set) Checkpoint(expired int64, rewritten map[uint64]bool, row func(number uint64, row []byte)) (*Checkpoint, error) {
+	var err error
+	switch {
+	case p.cur == nil:
+	case p.cur.expiry <= expired:
+		err = p.seal(&p.cur)
+	default:
+		err = p.cur.write(true)
+	}
+	if err != nil {
+		return nil, err
+	}
+	c := &Checkpoint{p: p, ticket: p.queue.ticket(), sealed: p.sealed, made: p.made}
+	p.sealed, p.made = nil, false
+	for _, open := range []*packWriter{p.cur, p.parts} {
+		if open != nil {
+			c.open = append(c.open, open.f)
+		}
+	}
+	for _, n := range slices.Sorted(maps.Keys(p.list)) {
+		k := p.list[n]
+		if k.expiry <= expired || rewritten[n] {
+			c.dead = append(c.dead, k)
+			delete(p.list, n)
+			if k == p.tail {
+				p.leaveSegment()
+			}
+			row(n, nil)
+			continue
+		}
+		if k.size != k.listed {
+			k.listed = k.size
+			row(n, k.appendRow(nil))
+		}
+		c.listed = append(c.listed, *k)
+	}
+	return c, nil
+}
+
+// Sync makes what the checkpoint lists durable. It does not need the engine's lock.
+func (c *Checkpoint) Sync() error {
+	if err := c.p.queue.wait(c.ticket); err != nil {
+		return err
+	}
+	for i, f := range c.sealed {
+		if err := errors.Join(f.Sync(), f.Close()); err != nil {
+			for _, f := range c.sealed[i+1:] {
+				_ = f.Close()
+			}
+			return fmt.Errorf("engine: syncing a pack: %w", err)
+		}
+	}
+	for _, f := range c.open {
+		if err := f.Sync(); err != nil {
+			return fmt.Errorf("engine: syncing a pack: %w", err)
+		}
+	}
+	if c.made {
+		return c.p.o.SyncDir()
+	}
+	return nil
+}
+
+// Finish deletes the dropped packs once the checkpoint is durable. One that cannot be deleted goes at the next start. It does not need the
+// engine's lock.
+func (c *Checkpoint) Finish() {
+	p := c.p
+	p.durable = c.listed
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, k := range c.dead {
+		if f := p.open[k.number]; f != nil {
+			_ = f.Close() // read only
+			delete(p.open, k.number)
+		}
+		remove := p.fs.Remove
+		if k.inLog && p.o.Log != nil {
+			remove = p.o.Log.Recycle
+		}
+		if err := remove(p.Path(k.number)); err != nil {
+			p.o.Logger.Warn("a file that is not needed any more cannot be removed", "file", p.Path(k.number), "error", err)
+		}
+	}
+}
+
+// File describes a pack of a checkpoint. Size is how much of it is listed, DiskBytes what its file takes.
+type File struct {
+	Number, Size, DiskBytes uint64
+	InLog                   bool
+}
+
+// Durable returns the packs that the durable checkpoint lists. It must not run beside a checkpoint.
+func (p *Set) Durable() []File {
+	files := make([]File, len(p.durable))
+	for i, k := range p.durable {
+		files[i] = File{Number: k.number, Size: k.listed, DiskBytes: k.takes(), InLog: k.inLog}
+	}
+	return files
+}

@@ -1,0 +1,325 @@
+// Package pack stores message payloads in append-only files beside Pebble's. A pack is either written here, a chunk at a time, or is a
+// hard link to a segment of the write-ahead log that already holds the payloads. The engine stores the Place of each payload.
+//
+// A pack is synced before the checkpoint that lists it is committed, and is read only up to the listed size. Bytes beyond that, and
+// unlisted packs, belong to entries that the log replays.
+package pack
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+
+	"github.com/cespare/xxhash/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/hashicorp/go-hclog"
+
+	"tercet.dev/tercet/internal/codec"
+)
+
+const (
+	packPrefix = "pack-"
+	// packHead stands before every payload: checksum of what follows u64, topic u64, base offset u64, length u32, all
+	// little endian.
+	packHead = 8 + 8 + 8 + 4
+	// Never is the expiry of payloads that do not expire.
+	Never = math.MaxInt64
+	// packHandles is how many packs are open for reading at most.
+	packHandles = 64
+	// packLookMillis is how long at least, in cluster time, lies between two looks for what explicit removals have left.
+	packLookMillis = 60_000
+)
+
+// Name returns the file name of a pack.
+func Name(n uint64) string { return fmt.Sprintf("%s%06d", packPrefix, n) }
+
+// Number is the inverse of Name.
+func Number(name string) (uint64, bool) {
+	digits, ok := strings.CutPrefix(name, packPrefix)
+	if !ok || len(digits) < 6 {
+		return 0, false
+	}
+	n, err := strconv.ParseUint(digits, 10, 64)
+	return n, err == nil && Name(n) == name
+}
+
+// pack is what is known of one of the files.
+type pack struct {
+	number uint64
+	size   uint64
+	expiry int64  // when the last of its messages expires: never for parts of large ones
+	listed uint64 // the size that its row tells
+	inLog  bool   // it is a segment of the log
+	room   uint64 // what the file of a segment takes on the disk
+}
+
+// takes is how much of the disk a pack takes.
+func (k *pack) takes() uint64 { return max(k.size, k.room) }
+
+// wasted reports whether so little of a pack is alive that it is rewritten. A segment of the log has held other things from the start.
+func (k *pack) wasted(alive uint64) bool {
+	if k.inLog {
+		return alive*2 < k.takes()
+	}
+	return alive*4 < k.size
+}
+
+func (k *pack) appendRow(b []byte) []byte {
+	b = codec.AppendBool(b, k.inLog)
+	b = binary.AppendUvarint(b, k.size)
+	return codec.AppendVarint(b, k.expiry)
+}
+
+func parsePack(number uint64, row []byte) (*pack, error) {
+	r := codec.Reader{Rest: row}
+	k := &pack{number: number, inLog: r.Bool(), size: r.Uvarint(), expiry: r.Varint()}
+	k.listed = k.size
+	return k, r.Err()
+}
+
+// packWriter appends to one pack.
+type packWriter struct {
+	*pack
+	q *packQueue
+	packPart
+}
+
+// append puts a payload behind what was added before and says where it stands.
+func (w *packWriter) append(topic, base uint64, size int, expiry int64, payload func(dst []byte) []byte) Place {
+	w.expiry = max(w.expiry, expiry)
+	if room := packHead + 16 + size; cap(w.buf)-len(w.buf) < room {
+		grown := w.q.buffer(max(len(w.buf)+room, packChunk+packChunk/4))
+		w.buf = append(grown, w.buf...)
+	}
+	at := len(w.buf)
+	buf := append(w.buf, make([]byte, packHead)...)
+	buf = payload(buf)
+	head := buf[at:]
+	length := uint32(len(head) - packHead)
+	binary.LittleEndian.PutUint64(head[8:], topic)
+	binary.LittleEndian.PutUint64(head[16:], base)
+	binary.LittleEndian.PutUint32(head[24:], length)
+	binary.LittleEndian.PutUint64(head, xxhash.Sum64(head[8:]))
+	w.buf = buf
+	w.size = w.start + uint64(len(buf))
+	return Place{Pack: w.number, offset: w.start + uint64(at), Length: length}
+}
+
+// write has what was added written, if it is a chunk by now or has to be on its way.
+func (w *packWriter) write(now bool) error {
+	if len(w.buf) == 0 || !now && len(w.buf) < packChunk {
+		return nil
+	}
+	c := w.packPart
+	w.start += uint64(alignUp(len(w.buf)))
+	w.size, w.buf = w.start, nil
+	return w.q.hand(c)
+}
+
+// Options configure a Set.
+type Options struct {
+	FS  vfs.FS
+	Dir string
+	// Limit is the size at which a pack ends.
+	Limit uint64
+	// Payloads of at least InLogBytes may stay in Log. With a nil Log all are copied.
+	Log        Log
+	InLogBytes uint64
+	Logger     hclog.Logger
+	// Spawn runs the writing of chunks beside its caller. Fail is called when a write fails.
+	Spawn func(func())
+	Fail  func(error)
+	// SyncDir syncs Dir.
+	SyncDir func() error
+	// Corrupt makes the error for a damaged file.
+	Corrupt func(file, detail string) error
+}
+
+// Set is the packs of one generation of the store. Reading is safe from any goroutine. The other methods need the engine's lock unless they
+// say otherwise.
+type Set struct {
+	o     Options
+	fs    vfs.FS
+	queue *packQueue
+
+	// Guarded by Engine.mu.
+
+	list map[uint64]*pack
+	// cur takes the payloads of blocks, parts the parts of large messages.
+	cur, parts *packWriter
+	// sealed are files to which nothing is added any more and that were not synced yet, made tells that the directory was not.
+	sealed []vfs.File
+	made   bool
+	last   uint64 // the highest number in use
+	grown  growth
+	// tail is the pack that is the log's segment of that number, nil while there is none. copies tells that payloads cannot stay in the log.
+	tail    *pack
+	segment uint64
+	copies  bool
+
+	// Guarded by Engine.cpMu.
+
+	durable []pack // those that the durable checkpoint lists
+
+	// mu guards the files open for reading. It is held while one is read, so that none is closed meanwhile.
+	mu   sync.RWMutex
+	open map[uint64]vfs.File
+}
+
+// New returns an empty set. Load adds the packs of a checkpoint.
+func New(o Options) *Set {
+	return &Set{o: o, fs: o.FS, queue: newPackQueue(o.Spawn, o.Fail), list: make(map[uint64]*pack), open: make(map[uint64]vfs.File)}
+}
+
+// Path returns the path of a pack.
+func (p *Set) Path(number uint64) string { return p.fs.PathJoin(p.o.Dir, Name(number)) }
+
+// create begins a new pack.
+func (p *Set) create() (*packWriter, error) {
+	p.last++
+	f, err := p.fs.Create(p.Path(p.last), vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return nil, fmt.Errorf("creating %s: %w", Name(p.last), err)
+	}
+	p.made = true
+	k := &pack{number: p.last}
+	p.list[k.number] = k
+	return &packWriter{pack: k, q: p.queue, packPart: packPart{f: openPast(f), pack: k.number}}, nil
+}
+
+// throughCache has the system begin to write what it is given, so that a checkpoint finds little left to do.
+func throughCache(f vfs.File) vfs.File {
+	return cachedFile{vfs.NewSyncingFile(f, vfs.SyncingFileOptions{NoSyncOnClose: true, BytesPerSync: packChunk})}
+}
+
+// cachedFile writes a copy: a vfs.File may change what it is given, and readers look at it meanwhile.
+type cachedFile struct{ vfs.File }
+
+func (f cachedFile) Write(b []byte) (int, error) { return f.File.Write(slices.Clone(b)) }
+
+// Append adds the payload of a block, which is needed until expiry. payload appends its bytes, about size of them, to dst. Topic and base
+// offset are stored with it and checked by Read.
+func (p *Set) Append(topic, base uint64, size int, expiry int64, payload func(dst []byte) []byte) (Place, error) {
+	return p.append(&p.cur, topic, base, size, expiry, payload)
+}
+
+// AppendPart adds a part of a large message. Parts have packs of their own, which never expire: a part is written before its message's
+// retention is known.
+func (p *Set) AppendPart(topic, upload uint64, size int, payload func(dst []byte) []byte) (Place, error) {
+	return p.append(&p.parts, topic, upload, size, Never, payload)
+}
+
+func (p *Set) append(w **packWriter, topic, base uint64, size int, expiry int64, payload func(dst []byte) []byte) (at Place, err error) {
+	if *w != nil && (*w).size >= p.o.Limit {
+		err = p.seal(w)
+	}
+	if err == nil && *w == nil {
+		*w, err = p.create()
+	}
+	if err != nil {
+		return at, err
+	}
+	before := (*w).size
+	at = (*w).append(topic, base, size, expiry, payload)
+	p.grown.appended += (*w).size - before
+	return at, nil
+}
+
+// seal ends a pack.
+func (p *Set) seal(w **packWriter) error {
+	err := (*w).write(true)
+	p.sealed = append(p.sealed, (*w).f)
+	*w = nil
+	return err
+}
+
+// EndParts is called when an entry's parts were added, if it had any to copy. They are handed over at once: readers see the open chunk of blocks only.
+func (p *Set) EndParts() error {
+	if p.parts == nil {
+		return nil
+	}
+	return p.parts.write(true)
+}
+
+// End is called when an entry's payloads were added.
+func (p *Set) End() error {
+	if p.cur == nil {
+		return nil
+	}
+	if err := p.cur.write(false); err != nil {
+		return err
+	}
+	return p.queue.show(p.cur.packPart)
+}
+
+// Close closes all files, without writing or syncing the rest: what is not synced is not listed.
+func (p *Set) Close() {
+	if p == nil {
+		return
+	}
+	p.queue.idle()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, f := range p.sealed {
+		_ = f.Close()
+	}
+	for _, w := range []*packWriter{p.cur, p.parts} {
+		if w != nil {
+			_ = w.f.Close()
+		}
+	}
+	for _, f := range p.open {
+		_ = f.Close() // read only
+	}
+	p.sealed, p.cur, p.parts, p.open = nil, nil, nil, nil
+}
+
+// Load notes a listed pack.
+func (p *Set) Load(number uint64, row []byte) error {
+	k, err := parsePack(number, row)
+	if err != nil {
+		return err
+	}
+	st, err := p.fs.Stat(p.Path(number))
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return p.o.Corrupt(p.Path(number), "missing")
+	case err != nil:
+		return fmt.Errorf("engine: looking for %s: %w", Name(number), err)
+	case st.Size() < int64(k.size):
+		return p.o.Corrupt(p.Path(number), fmt.Sprintf("has %d bytes of %d", st.Size(), k.size))
+	}
+	if k.inLog {
+		k.room = uint64(st.Size())
+	}
+	p.list[number] = k
+	p.grown.loosened = true // nobody remembers
+	p.last = max(p.last, number)
+	p.durable = append(p.durable, *k)
+	return nil
+}
+
+// RemoveUnlisted removes the packs of entries that the log brings again.
+func (p *Set) RemoveUnlisted() error {
+	names, err := p.fs.List(p.o.Dir)
+	if err != nil {
+		return fmt.Errorf("engine: listing %s: %w", p.o.Dir, err)
+	}
+	for _, name := range names {
+		n, ok := Number(name)
+		if !ok || p.list[n] != nil {
+			continue
+		}
+		p.last = max(p.last, n)
+		if err := p.fs.Remove(p.Path(n)); err != nil {
+			return fmt.Errorf("engine: removing %s: %w", name, err)
+		}
+	}
+	return nil
+}

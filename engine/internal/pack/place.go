@@ -1,0 +1,48 @@
+package pack
+
+import (
+	"encoding/binary"
+
+	"tercet.dev/tercet/internal/codec"
+)
+
+// Place is where a block's payload stands. Nothing stands at length 0: for references, and for blocks in which nothing was
+// alive when their pack was rewritten.
+type Place struct {
+	Pack, offset uint64
+	Length       uint32
+	// InLog says that these bytes are a part of an entry as the log has it. sum is their xxHash64, head what stands before the records in a
+	// pack, and ranges which of the bytes are records; see AppendRanges.
+	InLog        bool
+	sum          uint64
+	head, ranges string
+}
+
+// Append appends the encoded place.
+func (at Place) Append(b []byte) []byte {
+	if at.InLog {
+		b = append(b, 0) // no pack has that number
+	}
+	b = binary.AppendUvarint(b, at.Pack)
+	b = binary.AppendUvarint(b, at.offset)
+	b = binary.AppendUvarint(b, uint64(at.Length))
+	if at.InLog {
+		b = binary.LittleEndian.AppendUint64(b, at.sum)
+		b = codec.AppendBytes(b, at.head)
+		b = codec.AppendBytes(b, at.ranges)
+	}
+	return b
+}
+
+// ReadPlace decodes what Place.Append wrote.
+func ReadPlace(r *codec.Reader) Place {
+	at := Place{Pack: r.Uvarint(), offset: r.Uvarint()}
+	if at.Pack == 0 && at.offset != 0 {
+		at.InLog, at.Pack, at.offset = true, at.offset, r.Uvarint()
+	}
+	at.Length = uint32(r.UpTo(1<<32 - 1))
+	if at.InLog {
+		at.sum, at.head, at.ranges = r.Uint64(), r.Text(), r.Text()
+	}
+	return at
+}

@@ -1,0 +1,130 @@
+package pack
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+
+	"github.com/cespare/xxhash/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// ErrGone is returned for a pack that was removed since its place was looked up.
+var ErrGone = errors.New("engine: the pack is gone")
+
+// Read returns the payload of a block.
+func (p *Set) Read(topic, base uint64, at Place) ([]byte, error) {
+	if at.InLog {
+		return p.readLog(at)
+	}
+	buf := make([]byte, packHead+int(at.Length))
+	if p.queue.read(at, buf) {
+		return buf[packHead:], nil
+	}
+	if err := p.readAt(at.Pack, buf, int64(at.offset)); err != nil {
+		if errors.Is(err, io.EOF) {
+			return nil, p.cut(at)
+		}
+		return nil, err
+	}
+	if xxhash.Sum64(buf[8:]) != binary.LittleEndian.Uint64(buf) || binary.LittleEndian.Uint64(buf[8:]) != topic ||
+		binary.LittleEndian.Uint64(buf[16:]) != base || binary.LittleEndian.Uint32(buf[24:]) != at.Length {
+		return nil, p.damaged(at)
+	}
+	return buf[packHead:], nil
+}
+
+func (p *Set) cut(at Place) error {
+	return p.o.Corrupt(p.Path(at.Pack), fmt.Sprintf("ends within the block at byte %d", at.offset))
+}
+
+func (p *Set) damaged(at Place) error {
+	return p.o.Corrupt(p.Path(at.Pack), fmt.Sprintf("the block at byte %d is damaged", at.offset))
+}
+
+func (p *Set) readAt(number uint64, buf []byte, off int64) error {
+	return p.use(number, func(f vfs.File) error { return readFull(f, buf, off) })
+}
+
+// use does something with the file of a pack, open for reading.
+func (p *Set) use(number uint64, do func(f vfs.File) error) error {
+	p.mu.RLock()
+	f := p.open[number]
+	if f != nil {
+		defer p.mu.RUnlock()
+		return do(f)
+	}
+	p.mu.RUnlock()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if f = p.open[number]; f == nil {
+		if p.open == nil {
+			return fs.ErrClosed
+		}
+		var err error
+		if f, err = p.fs.Open(p.Path(number), vfs.RandomReadsOption); errors.Is(err, fs.ErrNotExist) {
+			return ErrGone
+		} else if err != nil {
+			return fmt.Errorf("engine: opening %s: %w", Name(number), err)
+		}
+		for n, other := range p.open { // any of them: which one has no effect but on time
+			if len(p.open) < packHandles {
+				break
+			}
+			_ = other.Close() // read only
+			delete(p.open, n)
+		}
+		p.open[number] = f
+	}
+	return do(f)
+}
+
+func readFull(f vfs.File, buf []byte, off int64) error {
+	n, err := f.ReadAt(buf, off)
+	if n == len(buf) {
+		return nil
+	}
+	if err == nil {
+		err = io.EOF
+	}
+	return fmt.Errorf("engine: reading a pack: %w", err)
+}
+
+// Unwritten reports whether a payload is still in memory only.
+func (p *Set) Unwritten(at Place) bool { return p.queue.holds(at) }
+
+// Flush starts writing the open chunk, and returns a function that waits until everything appended so far is in its file. Flush needs the
+// engine's lock; the function does not.
+func (p *Set) Flush() (wait func() error) {
+	var err error
+	if p.cur != nil {
+		err = p.cur.write(true)
+	}
+	ticket := p.queue.ticket()
+	return func() error {
+		if err != nil {
+			return err
+		}
+		return p.queue.wait(ticket)
+	}
+}
+
+// Evict drops a payload from the page cache, so that the next read comes from the disk.
+func (p *Set) Evict(at Place) error {
+	return p.use(at.Pack, func(f vfs.File) error {
+		forget(f, int64(at.offset), packHead+int64(at.Length))
+		return nil
+	})
+}
+
+// CloseFiles closes the files that are open for reading. Read opens them again.
+func (p *Set) CloseFiles() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, f := range p.open {
+		_ = f.Close() // read only
+	}
+	clear(p.open)
+}

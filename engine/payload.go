@@ -1,0 +1,167 @@
+package engine
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"tercet.dev/tercet/engine/internal/pack"
+)
+
+// packBytes is where a pack ends and the next begins.
+const packBytes = 64 << 20
+
+// newPacks returns an empty set of packs in a generation's directory.
+func (e *Engine) newPacks(dir string) *pack.Set {
+	o := &e.o
+	return pack.New(pack.Options{FS: o.FS, Dir: dir, Limit: uint64(o.packBytes), Log: o.Log, InLogBytes: uint64(o.InLogBytes),
+		Logger: o.Logger, Spawn: o.Spawn, Fail: e.fail,
+		SyncDir: func() error { return syncDir(o.FS, dir) },
+		Corrupt: func(file, detail string) error {
+			return &CorruptError{File: file, Detail: detail, Remedy: remedyReplace}
+		}})
+}
+
+func (e *Engine) loadPack(key, row []byte) error {
+	r := newReader(row)
+	if v := r.Byte(); v != rowVersion {
+		return rowError(rowPack, v)
+	}
+	number, _ := keyPart(key, 0)
+	return e.packs.Load(number, r.Rest)
+}
+
+// takePacks lists the packs in the batch of a checkpoint, but for those of which everything has expired by then, and
+// those in rewritten. mu is held.
+func (e *Engine) takePacks(batch *pebble.Batch, rewritten map[uint64]bool) (*pack.Checkpoint, error) {
+	expired := max(e.stamp.Cluster/expiryUnit, e.swept) * expiryUnit
+	return e.packs.Checkpoint(expired, rewritten, func(number uint64, row []byte) {
+		if row == nil {
+			_ = batch.Delete(e.keys.key(rowPack, number), nil) // a batch in memory takes everything
+			return
+		}
+		e.put(batch, append([]byte{rowVersion}, row...), rowPack, number)
+	})
+}
+
+// payload returns a block's payload, nil if it is not stored any more. at is its place as it was read. With disk it is what the disk has.
+func (e *Engine) payload(topic, base uint64, at pack.Place, disk bool) ([]byte, error) {
+	if b := e.payloads.get(topic, base); b != nil && !disk {
+		return b, nil
+	}
+	if at.Length == 0 {
+		return nil, nil
+	}
+	b, err := e.readPack(topic, base, at, disk, func() (pack.Place, error) {
+		v, closer, err := e.db.Get(e.keys.key(rowBlock, topic, base))
+		if errors.Is(err, pebble.ErrNotFound) {
+			return pack.Place{}, nil
+		}
+		if err != nil {
+			return pack.Place{}, fmt.Errorf("engine: reading a block header: %w", err)
+		}
+		h, err := parseBlock(topic, base, v)
+		if err = errors.Join(err, closer.Close()); err != nil {
+			return pack.Place{}, err
+		}
+		return h.at, nil
+	})
+	if b == nil || err != nil {
+		return nil, err
+	}
+	if !disk {
+		e.payloads.put(topic, base, b)
+	}
+	return b, nil
+}
+
+// readPack reads what stands at a place, or where lookup says that it stands now: it may have been rewritten or removed
+// since the place was read. It returns nil for what is not stored any more. With disk it is read from the disk itself, and the
+// engine goes on if it is damaged: whoever looks decides what to do about it.
+func (e *Engine) readPack(topic, base uint64, at pack.Place, disk bool, lookup func() (pack.Place, error)) ([]byte, error) {
+	if disk {
+		if err := e.toDisk(at); err != nil {
+			return nil, err
+		}
+	}
+	b, err := e.packs.Read(topic, base, at)
+	for errors.Is(err, pack.ErrGone) {
+		old := at
+		if at, err = lookup(); err != nil || at.Length == 0 {
+			return nil, err
+		}
+		if at == old {
+			err = &CorruptError{File: e.packs.Path(at.Pack), Detail: "missing", Remedy: remedyReplace}
+			break
+		}
+		b, err = e.packs.Read(topic, base, at)
+	}
+	if err != nil {
+		if c := (*CorruptError)(nil); errors.As(err, &c) && !disk {
+			e.fail(err)
+		}
+		return nil, err
+	}
+	return b, nil
+}
+
+// toDisk sees to it that what stands at a place is in the file, and that the next read of it comes from the disk.
+func (e *Engine) toDisk(at pack.Place) error {
+	if e.packs.Unwritten(at) {
+		e.mu.Lock()
+		wait := e.packs.Flush()
+		e.mu.Unlock()
+		if err := wait(); err != nil {
+			return err
+		}
+	}
+	err := e.packs.Evict(at)
+	if errors.Is(err, pack.ErrGone) {
+		return nil // it was rewritten: the reader looks it up again
+	}
+	return err
+}
+
+// payloadCache holds payloads read last, the oldest dropped first: whoever reads a backlog asks for each block many
+// times over.
+type payloadCache struct {
+	mu    sync.Mutex
+	m     map[headerKey][]byte
+	order []headerKey
+	bytes int64
+	limit int64
+}
+
+func (c *payloadCache) get(topic, base uint64) []byte {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.m[headerKey{topic, base}]
+}
+
+func (c *payloadCache) put(topic, base uint64, payload []byte) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	k := headerKey{topic, base}
+	if c.m[k] != nil {
+		return
+	}
+	if c.m == nil {
+		c.m = make(map[headerKey][]byte)
+	}
+	c.m[k] = payload
+	c.order = append(c.order, k)
+	c.bytes += int64(len(payload)) + 64
+	for c.bytes > c.limit && len(c.order) > 0 {
+		c.bytes -= int64(len(c.m[c.order[0]])) + 64
+		delete(c.m, c.order[0])
+		c.order = c.order[1:]
+	}
+}
+
+func (c *payloadCache) reset(limit int64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.m, c.order, c.bytes, c.limit = nil, nil, 0, limit
+}
