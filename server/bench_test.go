@@ -111,7 +111,7 @@ func BenchmarkLoopbackSend1K(b *testing.B) {
 		b.Run(run.name, func(b *testing.B) {
 			s := benchServer(b)
 			if run.handler != nil {
-				s.http.Handler = run.handler
+				s.conns.HTTP.Handler = run.handler
 			}
 			listeners, err := Listen(b.Context(), "127.0.0.1:0")
 			if err != nil {
@@ -121,7 +121,7 @@ func BenchmarkLoopbackSend1K(b *testing.B) {
 			if run.handler == nil {
 				go s.Serve(l)
 			} else {
-				go s.http.Serve(l)
+				go s.conns.HTTP.Serve(l)
 			}
 			defer s.Close()
 			b.ReportAllocs()

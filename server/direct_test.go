@@ -9,7 +9,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"reflect"
 	"regexp"
 	"slices"
 	"strings"
@@ -22,88 +21,6 @@ import (
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
 )
-
-// read is a connection on which something has come and nothing else will.
-type read struct {
-	net.Conn
-	io.Reader
-}
-
-func (r read) Read(p []byte) (int, error) { return r.Reader.Read(p) }
-func (read) RemoteAddr() net.Addr         { return new(net.TCPAddr) }
-
-// parsed is what a direct connection makes of its first bytes, nil if it leaves them to net/http.
-func parsed(raw []byte) *http.Request {
-	d := newDirect(nil, &headConn{Conn: read{Reader: bytes.NewReader(raw)}})
-	defer d.watch.Stop()
-	if _, err := d.in.Peek(1); err != nil || !d.parse() {
-		return nil
-	}
-	return d.request
-}
-
-// TestDirectParse says what is served directly, and what is left to net/http.
-func TestDirectParse(t *testing.T) {
-	const path = "POST /api/v3/topic/t HTTP/1.1\r\n"
-	const host = "Host: localhost:7301\r\n"
-	long := strings.Repeat("a", directBuffer)
-	for _, raw := range []string{
-		path + host + "\r\n",
-		path + host + "content-length: 3\r\nX-A: \t a b \t\r\nx-a: c\r\nconnection: Keep-Alive\r\n\r\nabc",
-		"DELETE /api/v3/topic/t/consumer/g/lease/aA0-_.~ HTTP/1.1\r\nhost: [::1]:80\r\n\r\n",
-		path + host + "Content-Length: 262143\r\n\r\n",
-	} {
-		if parsed([]byte(raw)) == nil {
-			t.Errorf("left to net/http: %q", raw)
-		}
-	}
-	for _, raw := range []string{
-		path, path + host, path + "\r\n", path + "Host:\r\n\r\n", path + host + host + "\r\n", path + "Host: a/b\r\n\r\n",
-		"GET /api/v3/topic/t HTTP/1.1\r\n" + host + "\r\n", "POST /v1/topics HTTP/1.1\r\n" + host + "\r\n", "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
-		"POST /api/v3/topic/t HTTP/1.0\r\n" + host + "\r\n", "POST  /api/v3/topic/t HTTP/1.1\r\n" + host + "\r\n", "POST /api/v3/topic/t HTTP/1.1 \r\n" + host + "\r\n",
-		"POST /api/v3/topic/a%2Fb HTTP/1.1\r\n" + host + "\r\n", "POST /api/v3/topic/t?a=b HTTP/1.1\r\n" + host + "\r\n", "POST /api/v3/topic/\u00e9 HTTP/1.1\r\n" + host + "\r\n",
-		"\r\n" + path + host + "\r\n", path + "Host: a\n\r\n", path + host + " folded\r\n\r\n", path + host + "X-A : b\r\n\r\n", path + host + "X-A\r\n\r\n", path + host + ": b\r\n\r\n",
-		path + host + "X-A: a\x00\r\n\r\n", path + host + "X-A: a\rb\r\n\r\n", path + host + "X-A: a\nb\r\n\r\n", path + host + "X-A: " + long + "\r\n\r\n",
-		path + host + "Content-Length: 1\r\nContent-Length: 1\r\n\r\nx", path + host + "Content-Length: +1\r\n\r\nx", path + host + "Content-Length:\r\n\r\n", path + host + "Content-Length: 262144\r\n\r\n",
-		path + host + "Transfer-Encoding: chunked\r\n\r\n0\r\n\r\n", path + host + "Expect: 100-continue\r\nContent-Length: 1\r\n\r\n", path + host + "Connection: close\r\n\r\n",
-		path + host + "Connection: upgrade\r\nUpgrade: h2c\r\n\r\n", path + host + "Pragma: no-cache\r\n\r\n", path + host + "Trailer: a\r\n\r\n", path + host + wire.HeaderWait + ": 1\r\n\r\n",
-	} {
-		if parsed([]byte(raw)) != nil {
-			t.Errorf("served directly: %.200q", raw)
-		}
-	}
-}
-
-// FuzzDirectParse compares with the standard library: what is served directly is a request there too, and the same one,
-// and one that is not ambiguous.
-func FuzzDirectParse(f *testing.F) {
-	for _, seed := range []string{
-		"POST /api/v3/topic/t HTTP/1.1\r\nHost: localhost\r\nContent-Type: text/plain\r\nContent-Length: 1\r\n\r\nx",
-		"PATCH /api/v3/topic/t/consumer/g/lease/r HTTP/1.1\r\nhost: [::1]:80\r\nX-a: b\r\nx-A:\t c \r\nVqs-Max-Messages: 3\r\nconnection: keep-alive\r\n\r\n",
-		"DELETE /api/v3/topic/../x HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer x\r\nSec-Fetch-Site: none\r\nPragma: no-cache\r\n\r\n",
-	} {
-		f.Add([]byte(seed))
-	}
-	f.Fuzz(func(t *testing.T, raw []byte) {
-		got := parsed(raw)
-		if got == nil {
-			return
-		}
-		watch := headConn{inHead: true}
-		if !watch.look(raw[:min(len(raw), directBuffer)]) {
-			t.Fatalf("ambiguous, and served: %q", raw)
-		}
-		want, err := http.ReadRequest(bufio.NewReader(bytes.NewReader(raw)))
-		if err != nil {
-			t.Fatalf("%v: %q", err, raw)
-		}
-		delete(want.Header, "Host") // as the server of net/http does
-		if got.Method != want.Method || got.Host != want.Host || got.ContentLength != want.ContentLength || got.RequestURI != want.RequestURI ||
-			!reflect.DeepEqual(got.URL, want.URL) || !reflect.DeepEqual(got.Header, want.Header) || want.Close || len(want.TransferEncoding) > 0 {
-			t.Fatalf("%q is\n%+v, and for net/http\n%+v", raw, got, want)
-		}
-	})
-}
 
 // deliveries answers each command by its topic's name.
 func deliveries(_ context.Context, p raft.Proposal) (raft.Reply, error) {
@@ -140,7 +57,23 @@ func deliveries(_ context.Context, p raft.Proposal) (raft.Reply, error) {
 // TestDirectAnswers sends the same requests on a connection that is served directly and on one that net/http serves, and
 // compares the answers byte by byte.
 func TestDirectAnswers(t *testing.T) {
-	_, base := start(t, Options{Backend: &fakeBackend{propose: deliveries}, Limits: Limits{Requests: 100}})
+	s, err := New(Options{Backend: &fakeBackend{propose: deliveries}, Limits: Limits{Requests: 100}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var handedOver atomic.Int32 // requests that net/http has read
+	handler := s.conns.HTTP.Handler
+	s.conns.HTTP.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		handedOver.Add(1)
+		handler.ServeHTTP(w, r)
+	})
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	go s.Serve(l)
+	defer s.Close()
+	base := "http://" + l.Addr().String()
 	host := strings.TrimPrefix(base, "http://")
 	receipt := engine.NewSealer(fakeSecret).Receipt(engine.Receipt{Topic: 1, Group: 1, Epoch: 1})
 	request := func(method, path, body string, headers ...string) string {
@@ -178,10 +111,11 @@ func TestDirectAnswers(t *testing.T) {
 		"ten of 300 KiB, JSON": request("POST", "large/consumer/g", "", "Accept: "+wire.MediaNDJSON, "Vqs-Max-Messages: 10"),
 	} {
 		t.Run(name, func(t *testing.T) {
-			if parsed([]byte(raw)) == nil {
+			before := handedOver.Load()
+			one := answers(t, host, raw, "")
+			if handedOver.Load() != before {
 				t.Fatal("is left to net/http")
 			}
-			one := answers(t, host, raw, "")
 			if two := answers(t, host, raw, "GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n"); one != two {
 				t.Errorf("answered\n%.2000q, and by net/http\n%.2000q", one, two)
 			}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"math"
 	"net/http"
 	"slices"
@@ -157,4 +158,15 @@ func appendJSON(b []byte, s string) []byte {
 		i++
 	}
 	return append(b, '"')
+}
+
+// rawError is a complete HTTP/1.1 error response, for a connection that is closed before a request is read.
+func rawError(code errs.Code, message, hint string) []byte {
+	body := appendError(nil, &errs.Error{Code: code, Message: message, Hint: hint}, "")
+	st, retry := code.Info().Status, ""
+	if st == http.StatusTooManyRequests {
+		retry = "Retry-After: 1\r\n"
+	}
+	return fmt.Appendf(nil, "HTTP/1.1 %d %s\r\nContent-Type: %s\r\n%sConnection: close\r\nContent-Length: %d\r\n\r\n%s",
+		st, http.StatusText(st), wire.MediaJSON, retry, len(body), body)
 }

@@ -150,7 +150,7 @@ func TestConnectionBound(t *testing.T) {
 		defer conn.Close()
 		open = append(open, conn)
 	}
-	waitFor(t, func() bool { return s.load.connections.count() == 2 })
+	waitFor(t, func() bool { return s.conns.Open() == 2 })
 	conn, err := net.Dial("tcp", host)
 	if err != nil {
 		t.Fatal(err)
@@ -168,7 +168,7 @@ func TestConnectionBound(t *testing.T) {
 		t.Errorf("the connection above the bound: %s %s", res.Status, body)
 	}
 	open[0].Close()
-	waitFor(t, func() bool { return s.load.connections.count() == 1 })
+	waitFor(t, func() bool { return s.conns.Open() == 1 })
 	expect(t, call(t, "POST", base+"/api/v3/topic/t", []byte("x")), 201, "")
 }
 
@@ -180,7 +180,7 @@ func TestSlowClients(t *testing.T) {
 		TransferGrace: 500 * time.Millisecond, TransferRate: 1 << 20,
 	}})
 	servertest.Slow(t, servertest.Target{URL: base})
-	waitFor(t, func() bool { return s.load.bytes.Load() == 0 && s.load.connections.count() == 0 })
+	waitFor(t, func() bool { return s.load.bytes.Load() == 0 && s.conns.Open() == 0 })
 }
 
 // TestReaderThatNeverReads: a reader that takes nothing has the time for a piece of its answer and not for all of it, which would
@@ -204,7 +204,7 @@ func TestReaderThatNeverReads(t *testing.T) {
 	waitFor(t, func() bool { return s.load.bytes.Load() == int64(messages*len(body)) })
 	sendMessage(t, base, "beside", []byte("x"))
 	http.DefaultTransport.(*http.Transport).CloseIdleConnections()
-	waitFor(t, func() bool { return s.load.bytes.Load() == 0 && s.load.connections.count() == 0 })
+	waitFor(t, func() bool { return s.load.bytes.Load() == 0 && s.conns.Open() == 0 })
 	manager{t, base}.advance(time.Hour)
 	if got := receiveMessages(t, base, "t", "g", wire.MediaMultipart, wire.HeaderMaxMessages, "10"); len(got) != messages {
 		t.Errorf("%d messages came again, want %d", len(got), messages)
@@ -325,7 +325,7 @@ func testLinger(t *testing.T, request string) {
 		t.Fatal("an answer ends its connection before the drain")
 	}
 	fresh, fromFresh := dial()
-	waitFor(t, func() bool { return s.load.connections.count() == 2 })
+	waitFor(t, func() bool { return s.conns.Open() == 2 })
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	over := make(chan struct{})
@@ -349,7 +349,7 @@ func testLinger(t *testing.T, request string) {
 	}
 	<-over // nobody is left, and the time is not over
 	idle, fromIdle := dial()
-	waitFor(t, func() bool { return s.load.connections.count() == 1 })
+	waitFor(t, func() bool { return s.conns.Open() == 1 })
 	cancel()
 	s.Linger(ctx) // returns although a connection is open
 	if err := s.Shutdown(t.Context()); err != nil {
@@ -397,7 +397,7 @@ func TestCommandEndsWithItsClient(t *testing.T) {
 	fmt.Fprintf(conn, "POST /api/v3/topic/t HTTP/1.1\r\nHost: %s\r\nContent-Length: 1\r\n\r\nx", host)
 	<-b.entered
 	conn.Close()
-	waitFor(t, func() bool { return s.load.requests.Load() == 0 && s.load.connections.count() == 0 })
+	waitFor(t, func() bool { return s.load.requests.Load() == 0 && s.conns.Open() == 0 })
 }
 
 // A wait is not cut short by the deadline that was meant for the request's arrival.

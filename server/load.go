@@ -1,7 +1,6 @@
 package server
 
 import (
-	"net/netip"
 	"sync"
 	"sync/atomic"
 
@@ -14,16 +13,10 @@ type load struct {
 	requestsMax, waitsMax, bytesMax int64
 
 	requests, waits, bytes, spooled atomic.Int64
-
-	connectionsMax, perAddrMax int
-	connections                connections
 }
 
 func (l *load) init(limits *Limits) {
 	l.requestsMax, l.waitsMax, l.bytesMax = int64(limits.Requests), int64(limits.Waits), limits.InflightBytes
-	l.connectionsMax, l.perAddrMax = limits.Connections, limits.ConnectionsPerAddr
-	l.connections.byAddr = make(map[netip.Addr]int)
-	l.connections.open = make(map[*headConn]struct{})
 }
 
 // take adds n to a counter unless that exceeds its bound.
@@ -38,7 +31,7 @@ func take(counter *atomic.Int64, n, bound int64) bool {
 // holdBytes takes n more bytes of memory for a body.
 func (x *exchange) holdBytes(n int64) *errs.Error {
 	if !take(&x.s.load.bytes, n, x.s.load.bytesMax) {
-		x.s.metrics.refused.bytes.Inc()
+		x.s.metrics.refused.bytes.Add(1)
 		return errs.New(errs.Overloaded, "too many bytes are in flight on this node")
 	}
 	x.bytes += n
@@ -64,7 +57,7 @@ func (x *exchange) holdSlot() *errs.Error {
 		x.slot = take(&l.requests, 1, l.requestsMax)
 	}
 	if !x.slot {
-		x.s.metrics.refused.requests.Inc()
+		x.s.metrics.refused.requests.Add(1)
 		return errs.New(errs.Overloaded, "too many requests are in flight on this node")
 	}
 	return nil

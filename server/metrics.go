@@ -18,8 +18,7 @@ type metrics struct {
 	observers [opCount][outcomeCount]atomic.Pointer[prometheus.Observer]
 	publishes *prometheus.CounterVec
 	zones     [8]atomic.Pointer[prometheus.Counter]
-	refused   struct{ connections, requests, bytes prometheus.Counter }
-	conns     prometheus.Gauge
+	refused   struct{ requests, bytes atomic.Uint64 }
 }
 
 // durationBuckets span a cached read and a request that sat through an election.
@@ -36,23 +35,21 @@ func newMetrics(reg prometheus.Registerer, s *Server) (*metrics, error) {
 			Name: "tercet_publish_total",
 			Help: "Messages acknowledged to HTTP publishers, by the number of zones that held them.",
 		}, []string{"zones"}),
-		conns: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "tercet_http_connections",
-			Help: "Open HTTP connections.",
-		}),
 	}
-	refused := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "tercet_http_overload_total",
-		Help: "Connections and requests refused because a bound of this node was reached.",
-	}, []string{"bound"})
-	m.refused.connections = refused.WithLabelValues("connections")
-	m.refused.requests = refused.WithLabelValues("requests")
-	m.refused.bytes = refused.WithLabelValues("bytes")
+	refused := func(bound string, count func() uint64) prometheus.Collector {
+		return prometheus.NewCounterFunc(prometheus.CounterOpts{
+			Name:        "tercet_http_overload_total",
+			Help:        "Connections and requests refused because a bound of this node was reached.",
+			ConstLabels: prometheus.Labels{"bound": bound},
+		}, func() float64 { return float64(count()) })
+	}
 	gauge := func(name, help string, v *atomic.Int64) prometheus.Collector {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 { return float64(v.Load()) })
 	}
 	for _, c := range []prometheus.Collector{
-		m.durations, m.publishes, m.conns, refused,
+		m.durations, m.publishes,
+		refused("connections", s.conns.Refused), refused("requests", m.refused.requests.Load), refused("bytes", m.refused.bytes.Load),
+		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "tercet_http_connections", Help: "Open HTTP connections."}, func() float64 { return float64(s.conns.Open()) }),
 		gauge("tercet_http_inflight_bytes", "Bytes of request bodies and answers in memory.", &s.load.bytes),
 		gauge("tercet_http_inflight_requests", "Requests whose command is being carried out.", &s.load.requests),
 		gauge("tercet_http_waiting_receives", "Receives that may wait for messages.", &s.load.waits),

@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/internal/httpconn"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -74,9 +75,11 @@ type sendHead struct {
 
 // sendHead reads the request's headers, unless they are those of the connection's last send.
 func (x *exchange) sendHead() (*sendHead, *errs.Error) {
-	w, direct := x.w.(*directAnswer)
-	if direct && w.d.sent != nil {
-		return w.d.sent, nil
+	w, direct := x.w.(*httpconn.Response)
+	if direct {
+		if h, ok := w.Memo().(*sendHead); ok {
+			return h, nil
+		}
 	}
 	h := new(sendHead)
 	var e *errs.Error
@@ -84,7 +87,7 @@ func (x *exchange) sendHead() (*sendHead, *errs.Error) {
 		return nil, e
 	}
 	if h.msg, e = messageOf(x.r.Header, x.s.dropped); e == nil && direct {
-		w.d.sent = h
+		w.SetMemo(h)
 	}
 	return h, e
 }
@@ -97,9 +100,9 @@ func (x *exchange) answerSent(reply raft.Reply, buf []byte) []byte {
 		return buf
 	}
 	id := sealer.MessageID(reply.Published.ID(0))
-	if w, ok := x.w.(*directAnswer); ok && w.unbegun() && reply.Worth == "" {
+	if w, ok := x.w.(*httpconn.Response); ok && w.Untouched() && reply.Worth == "" {
 		x.s.metrics.published(reply.Zones, int(reply.Published.Count))
-		w.created(reply, id, x.requestID())
+		w.Created(reply.Published.Index, reply.Term, reply.Zones, id, x.requestID())
 		return buf
 	}
 	out := x.published(reply, 2)

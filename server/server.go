@@ -23,6 +23,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/auth"
+	"tercet.dev/tercet/server/internal/httpconn"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -175,22 +176,16 @@ type Server struct {
 	spool        string
 	// batchBodyMax bounds the messages of a batch, where they may be stored in parts.
 	batchBodyMax int64
-	tls          *tls.Config
 	virtual      bool
 	busy         []func(context.Context) bool
 	limits       Limits
 	meters       auth.Meters
 	load         load
 	metrics      *metrics
-	http         *http.Server
+	conns        *httpconn.Server
 
 	idPrefix string
 	idNext   atomic.Uint64
-
-	// mu guards what Shutdown and Serve have in common.
-	mu        sync.Mutex
-	stopping  bool
-	listeners []*listener
 
 	// drained is done once Drain was called; waiting receives end with it.
 	drained context.Context
@@ -225,7 +220,6 @@ func New(o Options) (*Server, error) {
 		hosts:        map[string]bool{"localhost": true},
 		dropped:      newHeaderSet(o.DropHeaders),
 		tokenWarning: o.TokenWarning,
-		tls:          o.TLS,
 		largeMax:     limits.LargeMessageBytesMax,
 		spool:        o.Spool,
 		contact:      o.Contact,
@@ -269,42 +263,22 @@ func New(o Options) (*Server, error) {
 	rand.Read(random[:])
 	s.idPrefix = hex.EncodeToString(random[:]) + "-"
 	s.drained, s.drain = context.WithCancelCause(context.Background())
+	s.conns = httpconn.New(httpconn.Config{
+		Handler: s.ServeHTTP, DirectPrefix: topicPrefix, Log: s.log, TLS: o.TLS, H2C: o.H2C,
+		Connections: s.limits.Connections, ConnectionsPerAddr: s.limits.ConnectionsPerAddr, HeaderBytesMax: headerBytesMax,
+		HeaderTimeout: s.limits.HeaderTimeout, BodyTimeout: s.limits.BodyTimeout, IdleTimeout: s.limits.IdleTimeout,
+		WriteTimeout: waitMax + s.limits.RequestTimeout + s.limits.BodyTimeout + s.limits.TransferGrace,
+		TooMany:      rawError(errs.Overloaded, "too many connections to this node", "close idle connections, or use other nodes"),
+		PlainHTTP:    rawError(errs.BadRequest, "this port requires TLS", "use https:// in the address"),
+	})
 	if s.metrics, err = newMetrics(o.Registerer, s); err != nil {
 		return nil, fmt.Errorf("server: %w", err)
-	}
-	var protocols http.Protocols
-	protocols.SetHTTP1(true)
-	// TLS ends below net/http (see headConn): what it calls unencrypted is what comes out of that.
-	protocols.SetUnencryptedHTTP2(o.H2C || o.TLS != nil)
-	s.http = &http.Server{
-		Handler:                      s,
-		Protocols:                    &protocols,
-		ReadHeaderTimeout:            s.limits.HeaderTimeout,
-		ReadTimeout:                  s.limits.BodyTimeout,
-		WriteTimeout:                 waitMax + s.limits.RequestTimeout + s.limits.BodyTimeout + s.limits.TransferGrace,
-		IdleTimeout:                  s.limits.IdleTimeout,
-		MaxHeaderBytes:               headerBytesMax,
-		DisableGeneralOptionsHandler: true,
-		ErrorLog:                     s.log.StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug}),
-		ConnState:                    connState,
-		ConnContext:                  connContext,
 	}
 	return s, nil
 }
 
 // Serve answers requests on the listener until Shutdown or Close, and then returns nil. The listener is closed.
-func (s *Server) Serve(l net.Listener) error {
-	bound, err := s.listen(l)
-	if err != nil {
-		return l.Close() // a stop has begun
-	}
-	go bound.run()
-	err = s.http.Serve(bound)
-	if errors.Is(err, http.ErrServerClosed) {
-		return nil
-	}
-	return err
-}
+func (s *Server) Serve(l net.Listener) error { return s.conns.Serve(l) }
 
 // exchange is one request and its answer.
 type exchange struct {
@@ -348,9 +322,6 @@ var exchanges = sync.Pool{New: func() any { return new(exchange) }}
 
 // ServeHTTP implements http.Handler.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if !headRead(r) {
-		panic(http.ErrAbortHandler)
-	}
 	x := exchanges.Get().(*exchange)
 	*x = exchange{s: s, w: w, r: r, start: time.Now()}
 	defer func() {

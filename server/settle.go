@@ -88,7 +88,7 @@ func plainHandles(body string) (handles []string, ok bool) {
 		return nil, false
 	}
 	handles = strings.Split(body, `","`)
-	return handles, !slices.ContainsFunc(handles, func(h string) bool { return !plainText(h, "-_~") })
+	return handles, !slices.ContainsFunc(handles, func(h string) bool { return !validName(strings.TrimSuffix(h, wire.HandedOver)) })
 }
 
 // extendMany answers POST /api/v3/topic/{topic}/consumer/{group}/extend.

@@ -102,7 +102,7 @@ func (s *spool) reader(at extent) io.Reader { return io.NewSectionReader(s.f, at
 func (x *exchange) sendSpooled(b *batch, begun []byte, boundary string, require raft.Require) {
 	load := &x.s.load
 	if !take(&load.spooled, 1, spoolsMax) {
-		x.s.metrics.refused.bytes.Inc()
+		x.s.metrics.refused.bytes.Add(1)
 		x.close = true
 		x.fail(errs.New(errs.Overloaded, "this node is receiving %d large batches", spoolsMax))
 		return

@@ -75,7 +75,7 @@ func TestHTTP2(t *testing.T) {
 	servertest.HTTP2(t, servertest.Target{URL: strings.Replace(base, "http:", "https:", 1), TLS: &tls.Config{RootCAs: roots}})
 	waitFor(t, func() bool {
 		l := &s.load
-		return l.requests.Load() == 0 && l.waits.Load() == 0 && l.bytes.Load() == 0 && l.connections.count() == 0
+		return l.requests.Load() == 0 && l.waits.Load() == 0 && l.bytes.Load() == 0 && s.conns.Open() == 0
 	})
 }
 
@@ -86,7 +86,7 @@ func TestSlowBodies(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.http.WriteTimeout = 6 * time.Second // the first bytes come within it on any machine
+	s.conns.HTTP.WriteTimeout = 6 * time.Second // the first bytes come within it on any machine
 	listeners, err := Listen(t.Context(), "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -107,10 +107,10 @@ func TestSlowBodies(t *testing.T) {
 	for _, n := range []int{4 << 10, 2 << 20} {
 		body, sender := io.Pipe()
 		clients.Go(func() {
-			tick := time.NewTicker(s.http.WriteTimeout / 8)
+			tick := time.NewTicker(s.conns.HTTP.WriteTimeout / 8)
 			defer tick.Stop()
 			_, _ = sender.Write(make([]byte, n))
-			for begun := time.Now(); time.Since(begun) <= s.http.WriteTimeout; <-tick.C { // until an answer would be too late
+			for begun := time.Now(); time.Since(begun) <= s.conns.HTTP.WriteTimeout; <-tick.C { // until an answer would be too late
 				_, _ = sender.Write([]byte("x"))
 			}
 			sender.Close()

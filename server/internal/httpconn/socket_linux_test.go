@@ -1,4 +1,4 @@
-package server
+package httpconn
 
 import (
 	"bufio"
@@ -12,10 +12,7 @@ import (
 // TestShutdownServesTheQueue fills a listener's queue before anybody accepts, and stops the server: who was let in is
 // answered, who comes later is refused.
 func TestShutdownServesTheQueue(t *testing.T) {
-	s, err := New(Options{Backend: &fakeBackend{}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	s := New(testConfig(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusCreated) }))
 	var config net.ListenConfig
 	inner, err := config.Listen(t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
@@ -46,7 +43,7 @@ func TestShutdownServesTheQueue(t *testing.T) {
 	served, stopped := make(chan error, 1), make(chan error, 1)
 	go func() { stopped <- s.Shutdown(t.Context()) }()
 	go l.run()
-	go func() { served <- s.http.Serve(l) }()
+	go func() { served <- s.HTTP.Serve(l) }()
 	for i, conn := range conns {
 		if res, err := http.ReadResponse(bufio.NewReader(conn), nil); err != nil || res.StatusCode != 201 {
 			t.Errorf("client %d of the queue: %v, %v", i, res, err)

@@ -1,6 +1,8 @@
-package server
+package httpconn
 
-import "bytes"
+import (
+	"bytes"
+)
 
 // headLineMax is how much of a line is kept when it comes in pieces: enough to know the two names that matter and
 // whether it ends in CR LF.

@@ -1,4 +1,4 @@
-package server
+package httpconn
 
 import (
 	"bufio"
@@ -15,7 +15,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -29,11 +28,11 @@ type direct struct {
 
 	// line and fields are the last request's head, which most clients repeat: what is repeated is not parsed again.
 	line, fields string
-	// sent is what fields says of a message, once one was sent with it.
-	sent    *sendHead
+	// memo is what the handler has derived from fields.
+	memo    any
 	request *http.Request
 	body    directBody
-	answer  directAnswer
+	answer  Response
 
 	// gone ends the requests' context.
 	gone context.CancelFunc
@@ -52,16 +51,6 @@ type direct struct {
 	date   []byte
 	dateAt int64
 }
-
-const (
-	// directBuffer is what a head has to fit into, the size of net/http's buffer.
-	directBuffer = 4 << 10
-	// directBodyMax bounds bodies: what a handler leaves of a smaller one is read, so that the connection lives on. net/http
-	// draws the line at the same size.
-	directBodyMax = 256<<10 - 1
-	// watchEvery is how often a client is looked after that waits for its answer.
-	watchEvery = 100 * time.Millisecond
-)
 
 func newDirect(s *Server, c *headConn) *direct {
 	ctx, cancel := context.WithCancel(context.Background())
@@ -83,7 +72,7 @@ func (s *Server) serveDirect(c *headConn) bool {
 		d.over.Store(true)
 		d.watch.Stop()
 	}()
-	c.SetReadDeadline(time.Now().Add(s.limits.HeaderTimeout))
+	c.SetReadDeadline(time.Now().Add(s.config.HeaderTimeout))
 	for {
 		if _, err := d.in.Peek(1); err != nil || !c.begin() {
 			c.Close()
@@ -105,7 +94,7 @@ func (s *Server) serveDirect(c *headConn) bool {
 		}
 		c.state.Store(connIdle)
 		d.now = time.Now()
-		d.readUntil = d.extend(d.readUntil, s.limits.IdleTimeout, c.SetReadDeadline)
+		d.readUntil = d.extend(d.readUntil, s.config.IdleTimeout, c.SetReadDeadline)
 	}
 }
 
@@ -150,7 +139,7 @@ func (d *direct) parseLine(line string) bool {
 	if proto != "HTTP/1.1" || method != http.MethodPost && method != http.MethodDelete && method != http.MethodPatch {
 		return false
 	}
-	if !strings.HasPrefix(path, topicPrefix) || !plainText(path, "/-_.~") {
+	if !strings.HasPrefix(path, d.s.config.DirectPrefix) || !plainText(path, "/-_.~") {
 		return false
 	}
 	d.line, d.request.Method, d.request.RequestURI, d.request.URL.Path = line, method, path, path
@@ -159,7 +148,7 @@ func (d *direct) parseLine(line string) bool {
 
 // parseFields reads a block of header lines, each ended by CR LF.
 func (d *direct) parseFields(fields string) bool {
-	d.fields, d.sent = "", nil
+	d.fields, d.memo = "", nil
 	r, h := d.request, d.request.Header
 	clear(h)
 	r.Host, r.ContentLength = "", 0
@@ -186,11 +175,11 @@ func (d *direct) parseFields(fields string) bool {
 			r.Host = value
 			continue
 		case "Content-Length":
-			n, ok := decimal(value)
-			if !ok || n > directBodyMax || h[name] != nil {
+			n, err := strconv.ParseUint(value, 10, 63)
+			if err != nil || n > directBodyMax || h[name] != nil {
 				return false
 			}
-			r.ContentLength = n
+			r.ContentLength = int64(n)
 		case "Connection":
 			if !strings.EqualFold(value, "keep-alive") {
 				return false
@@ -227,7 +216,7 @@ func plainText(s, also string) bool {
 func (d *direct) serve() (again bool) {
 	w := &d.answer
 	w.reset()
-	d.writeUntil = d.extend(d.writeUntil, d.s.http.WriteTimeout, d.conn.SetWriteDeadline)
+	d.writeUntil = d.extend(d.writeUntil, d.s.HTTP.WriteTimeout, d.conn.SetWriteDeadline)
 	d.requests.Add(1)
 	if !d.watching.Load() {
 		d.watching.Store(true)
@@ -239,11 +228,11 @@ func (d *direct) serve() (again bool) {
 		if p := recover(); p != nil {
 			again = false // what was sent of the answer is not to be taken for all of it
 			if e, ok := p.(error); !ok || !errors.Is(e, http.ErrAbortHandler) {
-				d.s.log.Error("panic in an answer", "panic", p, "stack", string(debug.Stack()))
+				d.s.config.Log.Error("panic in an answer", "panic", p, "stack", string(debug.Stack()))
 			}
 		}
 	}()
-	d.s.ServeHTTP(w, d.request)
+	d.s.config.Handler(w, d.request)
 	return w.end() == nil && !w.close
 }
 
@@ -282,7 +271,7 @@ func (b *directBody) Read(p []byte) (int, error) {
 	}
 	if b.d.in.Buffered() == 0 && !b.timed {
 		b.timed = true
-		_ = b.d.answer.SetReadDeadline(time.Now().Add(b.d.s.limits.BodyTimeout))
+		_ = b.d.answer.SetReadDeadline(time.Now().Add(b.d.s.config.BodyTimeout))
 	}
 	n, err := b.d.in.Read(p[:min(int64(len(p)), b.left)])
 	b.left -= int64(n)
@@ -297,186 +286,3 @@ func (b *directBody) Read(p []byte) (int, error) {
 
 // Close implements io.Closer.
 func (b *directBody) Close() error { return nil }
-
-// directAnswer is the answer to a request. It goes out in one piece, unless its handler flushes it.
-type directAnswer struct {
-	d      *direct
-	header http.Header
-	status int
-	buf    *buffer // what has been written and not sent
-	// begun is set once the head is sent, chunked when the body's length is not known by then.
-	begun, chunked bool
-	close          bool
-	err            error
-}
-
-func (w *directAnswer) reset() {
-	clear(w.header)
-	*w = directAnswer{d: w.d, header: w.header, buf: getBuffer(0)}
-}
-
-// Header implements http.ResponseWriter.
-func (w *directAnswer) Header() http.Header { return w.header }
-
-// WriteHeader implements http.ResponseWriter.
-func (w *directAnswer) WriteHeader(status int) {
-	if w.status == 0 {
-		w.status = status
-	}
-}
-
-// Write implements http.ResponseWriter.
-func (w *directAnswer) Write(p []byte) (int, error) {
-	w.WriteHeader(http.StatusOK)
-	if len(p) >= flushAfter {
-		return len(p), w.send(p, false)
-	}
-	w.buf.b = append(w.buf.b, p...)
-	if len(w.buf.b) >= flushAfter {
-		return len(p), w.send(nil, false)
-	}
-	return len(p), w.err
-}
-
-// FlushError is called by http.ResponseController.
-func (w *directAnswer) FlushError() error { return w.send(nil, false) }
-
-// SetReadDeadline is called by http.ResponseController.
-func (w *directAnswer) SetReadDeadline(t time.Time) error {
-	w.d.readUntil = time.Time{}
-	return w.d.conn.SetReadDeadline(t)
-}
-
-// SetWriteDeadline is called by http.ResponseController.
-func (w *directAnswer) SetWriteDeadline(t time.Time) error {
-	w.d.writeUntil = time.Time{}
-	return w.d.conn.SetWriteDeadline(t)
-}
-
-// end completes the answer.
-func (w *directAnswer) end() error {
-	w.WriteHeader(http.StatusOK)
-	return w.send(nil, true)
-}
-
-// send sends what has been written, and p behind it.
-func (w *directAnswer) send(p []byte, last bool) error {
-	if w.err != nil {
-		return w.err
-	}
-	out := getBuffer(0)
-	defer putBuffer(out)
-	b := out.b
-	size := len(w.buf.b) + len(p)
-	if !w.begun {
-		b = w.appendHead(b, size, last)
-	}
-	if w.chunked && size > 0 {
-		b = strconv.AppendInt(b, int64(size), 16)
-		b = append(b, "\r\n"...)
-	}
-	b = append(b, w.buf.b...)
-	w.buf.b = w.buf.b[:0]
-	if len(p) > 0 {
-		// The beginning of a body goes with what is before it, as net/http sends it: the parser of @vercel/queue 0.1.1 gives up
-		// on a long body whose part's head comes alone.
-		n := min(len(p), directBuffer)
-		b = append(b, p[:n]...)
-		if _, w.err = w.d.conn.Conn.Write(b); w.err == nil && n < len(p) {
-			_, w.err = w.d.conn.Conn.Write(p[n:])
-		}
-		b = b[:0]
-	}
-	if w.chunked && size > 0 {
-		b = append(b, "\r\n"...)
-	}
-	if w.chunked && last {
-		b = append(b, "0\r\n\r\n"...)
-	}
-	if len(b) > 0 && w.err == nil {
-		_, w.err = w.d.conn.Conn.Write(b)
-	}
-	out.b = b
-	return w.err
-}
-
-// appendHead appends the head of an answer as net/http makes it.
-func (w *directAnswer) appendHead(b []byte, size int, last bool) []byte {
-	w.begun = true
-	if body := &w.d.body; body.left > 0 && w.header["Connection"] == nil {
-		// Clients may send all of a request before they read, and the next one begins behind it.
-		if _, err := io.Copy(io.Discard, body); err != nil {
-			w.header["Connection"] = connectionClose
-		}
-	}
-	w.close = w.header["Connection"] != nil
-	_, sized := w.header["Content-Length"]
-	b = append(b, "HTTP/1.1 "...)
-	b = strconv.AppendInt(b, int64(w.status), 10)
-	b = append(b, ' ')
-	b = append(b, http.StatusText(w.status)...)
-	b = append(b, "\r\n"...)
-	head := buffer{b}
-	_ = w.header.Write(&head)
-	b = w.d.appendDate(head.b)
-	switch {
-	case sized || w.status == http.StatusNoContent:
-	case last:
-		b = append(b, "Content-Length: "...)
-		b = strconv.AppendInt(b, int64(size), 10)
-		b = append(b, "\r\n"...)
-	default:
-		w.chunked = true
-		b = append(b, "Transfer-Encoding: chunked\r\n"...)
-	}
-	return append(b, "\r\n"...)
-}
-
-// appendDate appends the Date header.
-func (d *direct) appendDate(b []byte) []byte {
-	if at := time.Now(); at.Unix() != d.dateAt {
-		d.dateAt = at.Unix()
-		d.date = at.UTC().AppendFormat(append(d.date[:0], "Date: "...), http.TimeFormat+"\r\n")
-	}
-	return append(b, d.date...)
-}
-
-// unbegun reports whether nothing has been said of the answer yet.
-func (w *directAnswer) unbegun() bool {
-	return !w.begun && len(w.header) == 0 && w.d.body.left == 0 && w.err == nil
-}
-
-// created answers the publish of one message, with the bytes that the usual way makes: that way, through a map of headers, costs as
-// much as everything else that is done for such a request here.
-func (w *directAnswer) created(reply raft.Reply, id, requestID string) {
-	b := append(w.buf.b, "HTTP/1.1 201 Created\r\nContent-Type: "+wire.MediaJSON+"\r\n"+wire.HeaderPosition+": "...)
-	b = strconv.AppendUint(b, reply.Published.Index, 10)
-	b = append(b, "\r\n"+wire.HeaderTerm+": "...)
-	b = strconv.AppendUint(b, reply.Term, 10)
-	b = append(b, "\r\n"+wire.HeaderZones+": "...)
-	b = strconv.AppendInt(b, int64(reply.Zones), 10)
-	b = append(b, "\r\n"+wire.HeaderMessageID+": "...)
-	b = append(b, id...)
-	b = append(b, "\r\n"+wire.HeaderRequestID+": "...)
-	b = append(b, requestID...)
-	b = w.d.appendDate(append(b, "\r\n"...))
-	const before, behind = `{"messageId":"`, `"}`
-	b = append(b, "Content-Length: "...)
-	b = strconv.AppendInt(b, int64(len(before)+len(id)+len(behind)), 10)
-	b = append(b, "\r\n\r\n"+before...)
-	b = append(b, id...)
-	w.buf.b = append(b, behind...)
-	w.status, w.begun = http.StatusCreated, true // end sends it, once the request has given back what it holds
-}
-
-// Write and WriteString make a buffer take a head.
-func (b *buffer) Write(p []byte) (int, error) {
-	b.b = append(b.b, p...)
-	return len(p), nil
-}
-
-// WriteString implements io.StringWriter.
-func (b *buffer) WriteString(s string) (int, error) {
-	b.b = append(b.b, s...)
-	return len(s), nil
-}

@@ -1,0 +1,225 @@
+package httpconn
+
+import (
+	"io"
+	"net/http"
+	"strconv"
+	"sync"
+	"time"
+
+	"tercet.dev/tercet/server/wire"
+)
+
+const (
+	// directBuffer is what a head has to fit into, the size of net/http's buffer.
+	directBuffer = 4 << 10
+	// directBodyMax bounds bodies: what a handler leaves of a smaller one is read, so that the connection lives on. net/http
+	// draws the line at the same size.
+	directBodyMax = 256<<10 - 1
+	// watchEvery is how often a client is looked after that waits for its answer.
+	watchEvery = 100 * time.Millisecond
+)
+
+// Response is the http.ResponseWriter of the direct loop. It goes out in one piece, unless its handler flushes it.
+type Response struct {
+	d      *direct
+	header http.Header
+	status int
+	buf    *buffer // what has been written and not sent
+	// begun is set once the head is sent, chunked when the body's length is not known by then.
+	begun, chunked bool
+	close          bool
+	err            error
+}
+
+func (w *Response) reset() {
+	clear(w.header)
+	*w = Response{d: w.d, header: w.header, buf: getBuffer()}
+}
+
+// Header implements http.ResponseWriter.
+func (w *Response) Header() http.Header { return w.header }
+
+// WriteHeader implements http.ResponseWriter.
+func (w *Response) WriteHeader(status int) {
+	if w.status == 0 {
+		w.status = status
+	}
+}
+
+// Write implements http.ResponseWriter.
+func (w *Response) Write(p []byte) (int, error) {
+	w.WriteHeader(http.StatusOK)
+	if len(p) >= flushAfter {
+		return len(p), w.send(p, false)
+	}
+	w.buf.b = append(w.buf.b, p...)
+	if len(w.buf.b) >= flushAfter {
+		return len(p), w.send(nil, false)
+	}
+	return len(p), w.err
+}
+
+// FlushError is called by http.ResponseController.
+func (w *Response) FlushError() error { return w.send(nil, false) }
+
+// SetReadDeadline is called by http.ResponseController.
+func (w *Response) SetReadDeadline(t time.Time) error {
+	w.d.readUntil = time.Time{}
+	return w.d.conn.SetReadDeadline(t)
+}
+
+// SetWriteDeadline is called by http.ResponseController.
+func (w *Response) SetWriteDeadline(t time.Time) error {
+	w.d.writeUntil = time.Time{}
+	return w.d.conn.SetWriteDeadline(t)
+}
+
+// end completes the answer.
+func (w *Response) end() error {
+	w.WriteHeader(http.StatusOK)
+	return w.send(nil, true)
+}
+
+// send sends what has been written, and p behind it.
+func (w *Response) send(p []byte, last bool) error {
+	if w.err != nil {
+		return w.err
+	}
+	out := getBuffer()
+	defer putBuffer(out)
+	b := out.b
+	size := len(w.buf.b) + len(p)
+	if !w.begun {
+		b = w.appendHead(b, size, last)
+	}
+	if w.chunked && size > 0 {
+		b = strconv.AppendInt(b, int64(size), 16)
+		b = append(b, "\r\n"...)
+	}
+	b = append(b, w.buf.b...)
+	w.buf.b = w.buf.b[:0]
+	if len(p) > 0 {
+		// The beginning of a body goes with what is before it, as net/http sends it: the parser of @vercel/queue 0.1.1 gives up
+		// on a long body whose part's head comes alone.
+		n := min(len(p), directBuffer)
+		b = append(b, p[:n]...)
+		if _, w.err = w.d.conn.Conn.Write(b); w.err == nil && n < len(p) {
+			_, w.err = w.d.conn.Conn.Write(p[n:])
+		}
+		b = b[:0]
+	}
+	if w.chunked && size > 0 {
+		b = append(b, "\r\n"...)
+	}
+	if w.chunked && last {
+		b = append(b, "0\r\n\r\n"...)
+	}
+	if len(b) > 0 && w.err == nil {
+		_, w.err = w.d.conn.Conn.Write(b)
+	}
+	out.b = b
+	return w.err
+}
+
+// appendHead appends the head of an answer as net/http makes it.
+func (w *Response) appendHead(b []byte, size int, last bool) []byte {
+	w.begun = true
+	if body := &w.d.body; body.left > 0 && w.header["Connection"] == nil {
+		// Clients may send all of a request before they read, and the next one begins behind it.
+		if _, err := io.Copy(io.Discard, body); err != nil {
+			w.header["Connection"] = []string{"close"}
+		}
+	}
+	w.close = w.header["Connection"] != nil
+	_, sized := w.header["Content-Length"]
+	b = append(b, "HTTP/1.1 "...)
+	b = strconv.AppendInt(b, int64(w.status), 10)
+	b = append(b, ' ')
+	b = append(b, http.StatusText(w.status)...)
+	b = append(b, "\r\n"...)
+	head := buffer{b}
+	_ = w.header.Write(&head)
+	b = w.d.appendDate(head.b)
+	switch {
+	case sized || w.status == http.StatusNoContent:
+	case last:
+		b = append(b, "Content-Length: "...)
+		b = strconv.AppendInt(b, int64(size), 10)
+		b = append(b, "\r\n"...)
+	default:
+		w.chunked = true
+		b = append(b, "Transfer-Encoding: chunked\r\n"...)
+	}
+	return append(b, "\r\n"...)
+}
+
+// appendDate appends the Date header.
+func (d *direct) appendDate(b []byte) []byte {
+	if at := time.Now(); at.Unix() != d.dateAt {
+		d.dateAt = at.Unix()
+		d.date = at.UTC().AppendFormat(append(d.date[:0], "Date: "...), http.TimeFormat+"\r\n")
+	}
+	return append(b, d.date...)
+}
+
+// Memo returns what SetMemo stored for an earlier request of this connection, as long as the header fields have not changed.
+func (w *Response) Memo() any { return w.d.memo }
+
+// SetMemo stores something derived from the request's header fields alone.
+func (w *Response) SetMemo(v any) { w.d.memo = v }
+
+// Untouched reports whether Created may be called: the body has been read, and no header is set.
+func (w *Response) Untouched() bool {
+	return !w.begun && len(w.header) == 0 && w.d.body.left == 0 && w.err == nil
+}
+
+// Created answers the publish of one message, with the bytes that the usual way makes: that way, through a map of headers, costs as
+// much as everything else that is done for such a request here.
+func (w *Response) Created(position, term uint64, zones int, id, requestID string) {
+	b := append(w.buf.b, "HTTP/1.1 201 Created\r\nContent-Type: "+wire.MediaJSON+"\r\n"+wire.HeaderPosition+": "...)
+	b = strconv.AppendUint(b, position, 10)
+	b = append(b, "\r\n"+wire.HeaderTerm+": "...)
+	b = strconv.AppendUint(b, term, 10)
+	b = append(b, "\r\n"+wire.HeaderZones+": "...)
+	b = strconv.AppendInt(b, int64(zones), 10)
+	b = append(b, "\r\n"+wire.HeaderMessageID+": "...)
+	b = append(b, id...)
+	b = append(b, "\r\n"+wire.HeaderRequestID+": "...)
+	b = append(b, requestID...)
+	b = w.d.appendDate(append(b, "\r\n"...))
+	const before, behind = `{"messageId":"`, `"}`
+	b = append(b, "Content-Length: "...)
+	b = strconv.AppendInt(b, int64(len(before)+len(id)+len(behind)), 10)
+	b = append(b, "\r\n\r\n"+before...)
+	b = append(b, id...)
+	w.buf.b = append(b, behind...)
+	w.status, w.begun = http.StatusCreated, true // end sends it, once the request has given back what it holds
+}
+
+// Write and WriteString make a buffer take a head.
+func (b *buffer) Write(p []byte) (int, error) {
+	b.b = append(b.b, p...)
+	return len(p), nil
+}
+
+// WriteString implements io.StringWriter.
+func (b *buffer) WriteString(s string) (int, error) {
+	b.b = append(b.b, s...)
+	return len(s), nil
+}
+
+// flushAfter is how many bytes of a response are buffered before they are sent.
+const flushAfter = 16 << 10
+
+// buffer is a pooled byte slice, so that an idle connection holds none.
+type buffer struct{ b []byte }
+
+var buffers = sync.Pool{New: func() any { return &buffer{make([]byte, 0, directBuffer)} }}
+
+func getBuffer() *buffer { return buffers.Get().(*buffer) }
+
+func putBuffer(buf *buffer) {
+	buf.b = buf.b[:0]
+	buffers.Put(buf)
+}

@@ -1,0 +1,63 @@
+package httpconn
+
+import (
+	"context"
+	"errors"
+	"time"
+)
+
+const (
+	// stopPoll is the pace at which a stop looks whether connections are left.
+	stopPoll = 2 * time.Millisecond
+	// newConnGrace is how long a stop waits for the first request of a connection that it has only just accepted: a
+	// client that dials has something to say, unless it keeps spare connections. With TLS that takes some round trips.
+	newConnGrace = time.Second
+)
+
+// Linger returns when no connection is open or ctx ends.
+func (s *Server) Linger(ctx context.Context) {
+	poll(ctx, func() bool { return s.Open() == 0 })
+}
+
+// Shutdown stops accepting, serves the connections accepted so far until none is busy or ctx ends, and closes the rest.
+func (s *Server) Shutdown(ctx context.Context) error {
+	s.mu.Lock()
+	s.stopping = true
+	listeners := s.listeners
+	s.mu.Unlock()
+	for _, l := range listeners {
+		if l.refuse() {
+			select {
+			case <-l.drained: // whoever was let in is counted
+			case <-ctx.Done():
+			}
+		}
+	}
+	// Only then: net/http drops a request whose head it has read after the beginning of its own Shutdown.
+	poll(ctx, func() bool { return s.connections.settle(time.Now().Add(-newConnGrace)) })
+	err := s.HTTP.Shutdown(ctx)
+	if err == nil && s.connections.count() > 0 {
+		err = ctx.Err()
+	}
+	return errors.Join(err, s.Close())
+}
+
+// Close closes all listeners and connections at once.
+func (s *Server) Close() error {
+	err := s.HTTP.Close()
+	s.connections.close() // net/http does not know them all
+	return err
+}
+
+// poll waits until done reports true or ctx ends.
+func poll(ctx context.Context, done func() bool) {
+	tick := time.NewTicker(stopPoll)
+	defer tick.Stop()
+	for !done() {
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
