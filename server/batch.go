@@ -65,6 +65,9 @@ func (x *exchange) sendBatch() {
 		return
 	}
 	boundary, e := batchForm(h)
+	if e == nil {
+		e = x.decodeBody()
+	}
 	if e != nil {
 		x.fail(e)
 		return
@@ -83,7 +86,7 @@ func (x *exchange) sendBatch() {
 	// It starts with a buffer that the last batch may have left: what is announced may never come.
 	buf := getBuffer(smallBuffer + 1)
 	defer putBuffer(buf)
-	buf.b, e = x.readBody(buf.b, limits.BatchBytesMax)
+	buf.b, e = x.readRaw(buf.b, limits.BatchBytesMax)
 	if e != nil && e.Code == errs.MessageTooLarge && x.s.spool != "" {
 		// A body of unknown length that turns out to be large: what has been read is its beginning.
 		x.close = false
@@ -142,6 +145,7 @@ func refused(e *errs.Error) bool {
 
 // answerBatch says what became of each message.
 func (x *exchange) answerBatch(b *batch, buf *buffer) {
+	x.warnOfDelays(b.messages[:len(b.ids)]...)
 	head := x.w.Header()
 	head[wire.HeaderRequestID] = []string{x.requestID()}
 	sealer, e := x.sealer()

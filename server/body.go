@@ -16,13 +16,21 @@ const bodyPiece = 4 << 10
 
 const bodyPacedAfter = 250 * time.Millisecond
 
-// readBody appends the request's body to dst, whose capacity it may use, and refuses one above max bytes. The
+// readBody is readRaw for a body that the server parses, and that may therefore be compressed.
+func (x *exchange) readBody(dst []byte, max int) ([]byte, *errs.Error) {
+	if e := x.decodeBody(); e != nil {
+		return dst, e
+	}
+	return x.readRaw(dst, max)
+}
+
+// readRaw appends the request's body to dst, whose capacity it may use, and refuses one above max bytes. The
 // memory it takes follows what has arrived, not what was announced, and is taken from the budget of bytes.
 //
 // Time: until bodyPacedAfter has passed, the connection's deadline of Limits.BodyTimeout is all there is, and a body
 // that arrives at once costs no timer; from then on the client is held to the minimum rate. net/http lifts the deadline
 // at the end of the body.
-func (x *exchange) readBody(dst []byte, max int) ([]byte, *errs.Error) {
+func (x *exchange) readRaw(dst []byte, max int) ([]byte, *errs.Error) {
 	length := x.r.ContentLength
 	if length > int64(max) {
 		x.close = true

@@ -87,6 +87,7 @@ func TestLimitsPage(t *testing.T) {
 		"body of a visibility change":                          strconv.Itoa(extendBodyMax>>10) + " KiB",
 		"body of an administrative request":                    strconv.Itoa(adminBodyMax>>10) + " KiB",
 		"time for the head of a request":                       strconv.FormatFloat(l.HeaderTimeout.Seconds(), 'f', -1, 64) + " s",
+		"time for the first byte of a connection":              strconv.FormatFloat(l.FirstByteTimeout.Seconds(), 'f', -1, 64) + " s",
 		"time between two requests":                            strconv.FormatFloat(l.IdleTimeout.Minutes(), 'f', -1, 64) + " min",
 		"time until a body begins":                             strconv.FormatFloat(l.BodyTimeout.Seconds(), 'f', -1, 64) + " s",
 		"slowest body, slowest reader":                         strconv.FormatInt(l.TransferRate>>10, 10) + " KiB/s after " + strconv.FormatFloat(l.TransferGrace.Seconds(), 'f', -1, 64) + " s",

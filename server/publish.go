@@ -32,13 +32,16 @@ func (x *exchange) send() {
 		return
 	}
 	msg, require := head.msg, head.require
+	if msg.Delay > 0 {
+		x.warnOfDelays(msg)
+	}
 	if x.r.ContentLength > limits.MessageBytesMax {
 		x.sendLarge(msg, nil, require)
 		return
 	}
 	buf := getBuffer(int(min(max(x.r.ContentLength, 0), bodyPiece)))
 	defer putBuffer(buf)
-	buf.b, e = x.readBody(buf.b, limits.MessageBytesMax)
+	buf.b, e = x.readRaw(buf.b, limits.MessageBytesMax)
 	if e != nil && e.Code == errs.MessageTooLarge {
 		// A body of unknown length that turns out to be large: what has been read is its beginning.
 		x.close = false

@@ -75,6 +75,9 @@ type Limits struct {
 	Requests, Waits int
 	// InflightBytes bounds request bodies and answers in memory (default 64 MiB).
 	InflightBytes int64
+	// FirstByteTimeout bounds the silence of a new connection (default 60 s, or HeaderTimeout if that is set). At a connection
+	// limit, one that has been silent for HeaderTimeout is closed in favour of a new one.
+	FirstByteTimeout time.Duration
 	// HeaderTimeout bounds the arrival of a request's head (default 5 s), IdleTimeout the silence between two
 	// requests (2 min).
 	HeaderTimeout, IdleTimeout time.Duration
@@ -107,6 +110,8 @@ func (l *Limits) setDefaults() {
 	if l.InflightBytes <= 0 {
 		l.InflightBytes = 64 << 20
 	}
+	defTime(&l.FirstByteTimeout, l.HeaderTimeout)
+	defTime(&l.FirstByteTimeout, time.Minute)
 	defTime(&l.HeaderTimeout, 5*time.Second)
 	defTime(&l.IdleTimeout, 2*time.Minute)
 	defTime(&l.BodyTimeout, 20*time.Second)
@@ -266,7 +271,7 @@ func New(o Options) (*Server, error) {
 	s.conns = httpconn.New(httpconn.Config{
 		Handler: s.ServeHTTP, DirectPrefix: topicPrefix, Log: s.log, TLS: o.TLS, H2C: o.H2C,
 		Connections: s.limits.Connections, ConnectionsPerAddr: s.limits.ConnectionsPerAddr, HeaderBytesMax: headerBytesMax,
-		HeaderTimeout: s.limits.HeaderTimeout, BodyTimeout: s.limits.BodyTimeout, IdleTimeout: s.limits.IdleTimeout,
+		FirstByteTimeout: s.limits.FirstByteTimeout, HeaderTimeout: s.limits.HeaderTimeout, BodyTimeout: s.limits.BodyTimeout, IdleTimeout: s.limits.IdleTimeout,
 		WriteTimeout: waitMax + s.limits.RequestTimeout + s.limits.BodyTimeout + s.limits.TransferGrace,
 		TooMany:      rawError(errs.Overloaded, "too many connections to this node", "close idle connections, or use other nodes"),
 		PlainHTTP:    rawError(errs.BadRequest, "this port requires TLS", "use https:// in the address"),
@@ -358,7 +363,8 @@ func (x *exchange) serve() {
 		return
 	}
 	handle, access, e := x.route()
-	if e == nil {
+	// Load balancers probe with HTTP/1.0 and no Host, which no browser can send.
+	if e == nil && (x.op != opHealth || r.Host != "") {
 		e = s.checkHost(r)
 	}
 	if e == nil {

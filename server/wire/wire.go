@@ -29,6 +29,7 @@ const (
 	HeaderZones      = "Tercet-Zones"
 	HeaderPosition   = "Tercet-Position"
 	HeaderTerm       = "Tercet-Term"
+	HeaderWarning    = "Tercet-Warning"
 
 	HeaderRequestID = "X-Request-Id"
 )

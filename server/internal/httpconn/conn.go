@@ -1,9 +1,11 @@
 package httpconn
 
 import (
+	"container/list"
 	"context"
 	"crypto/tls"
 	"errors"
+	"io"
 	"net"
 	"net/http"
 	"net/netip"
@@ -28,7 +30,8 @@ type headConn struct {
 	raw  net.Conn
 	s    *Server
 	addr netip.Addr
-	once sync.Once
+	// silent and silentOfAddr are its entries in the lists of connections; their mutex guards them.
+	silent, silentOfAddr *list.Element
 	// state is one of connSilent, connBusy, connIdle and connEnded.
 	state    atomic.Int32
 	accepted time.Time
@@ -67,13 +70,26 @@ func (c *headConn) Read(p []byte) (int, error) {
 			return 0, errHead
 		}
 	}
-	if err != nil && c.raw != nil {
-		if e, ok := errors.AsType[tls.RecordHeaderError](err); ok && e.Conn != nil && looksLikeHTTP(e.RecordHeader[:]) {
-			c.raw.SetWriteDeadline(time.Now().Add(50 * time.Millisecond))
-			_, _ = c.raw.Write(c.s.config.PlainHTTP)
-		}
-	}
 	return n, err
+}
+
+// awaitTLS completes the handshake and waits for the first byte of a request, which net/http would allow only HeaderTimeout
+// for. It closes the connection and reports false if none comes.
+func (c *headConn) awaitTLS() bool {
+	c.SetDeadline(c.accepted.Add(c.s.config.FirstByteTimeout))
+	first := make([]byte, 1)
+	_, err := io.ReadFull(c.Conn, first)
+	if e, ok := errors.AsType[tls.RecordHeaderError](err); ok && e.Conn != nil && looksLikeHTTP(e.RecordHeader[:]) {
+		c.raw.SetWriteDeadline(time.Now().Add(50 * time.Millisecond))
+		_, _ = c.raw.Write(c.s.config.PlainHTTP)
+	}
+	if err != nil {
+		c.Close()
+		return false
+	}
+	c.SetDeadline(time.Time{})
+	c.replay = first
+	return true
 }
 
 // looksLikeHTTP reports whether a first record's head is the beginning of a request in clear text.
@@ -88,7 +104,7 @@ func looksLikeHTTP(head []byte) bool {
 
 // Close implements net.Conn.
 func (c *headConn) Close() error {
-	c.once.Do(func() { c.s.connections.leave(c) })
+	c.s.connections.leave(c)
 	return c.Conn.Close()
 }
 
@@ -149,11 +165,20 @@ const (
 	connSilent int32 = iota // nothing has come on it yet
 	connBusy                // a request comes, is carried out, or is answered
 	connIdle                // its last request was answered
-	connEnded               // a stop has closed it: what comes now is not carried out
+	connEnded               // a stop or an eviction has closed it: what comes now is not carried out
 )
 
 // begin notes that a request comes, and reports false on a connection that a stop has closed.
 func (c *headConn) begin() bool {
 	state := c.state.Load()
-	return state == connBusy || state != connEnded && c.state.CompareAndSwap(state, connBusy)
+	if state == connBusy {
+		return true
+	}
+	if state == connEnded || !c.state.CompareAndSwap(state, connBusy) {
+		return false
+	}
+	if state == connSilent {
+		c.s.connections.heard(c)
+	}
+	return true
 }

@@ -1,6 +1,7 @@
 package httpconn
 
 import (
+	"container/list"
 	"maps"
 	"net"
 	"net/netip"
@@ -9,36 +10,105 @@ import (
 	"time"
 )
 
-// connections are the open ones, and how many there are by remote address.
+// connections are the open ones.
 type connections struct {
 	max, perAddrMax int
+	// grace is how long a new connection may stay silent before it yields to another one at a limit.
+	grace time.Duration
 
 	mu     sync.Mutex
 	open   map[*headConn]struct{}
-	byAddr map[netip.Addr]int
+	byAddr map[netip.Addr]*remote
+	// silent lists the connections that have not sent a byte, oldest first.
+	silent list.List
 }
 
-// admit counts a new connection in, unless a bound is reached.
+// remote holds the connections from one address.
+type remote struct {
+	open   int
+	silent list.List
+}
+
+// admit counts a new connection in, unless a limit is reached and no silent connection can be closed instead.
 func (k *connections) admit(c *headConn) bool {
 	if tcp, ok := c.RemoteAddr().(*net.TCPAddr); ok {
 		c.addr = tcp.AddrPort().Addr().Unmap()
 	}
+	var evicted *headConn
+	defer func() {
+		if evicted != nil {
+			evicted.Close() // takes the lock
+		}
+	}()
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if len(k.open) >= k.max || k.byAddr[c.addr] >= k.perAddrMax {
-		return false
+	var full *list.List
+	if r := k.byAddr[c.addr]; r != nil && r.open >= k.perAddrMax {
+		full = &r.silent
+	} else if len(k.open) >= k.max {
+		full = &k.silent
 	}
+	if full != nil {
+		if evicted = k.evictLocked(full, c.accepted.Add(-k.grace)); evicted == nil {
+			return false
+		}
+	}
+	r := k.byAddr[c.addr]
+	if r == nil {
+		r = new(remote)
+		k.byAddr[c.addr] = r
+	}
+	r.open++
 	k.open[c] = struct{}{}
-	k.byAddr[c.addr]++
+	c.silent, c.silentOfAddr = k.silent.PushBack(c), r.silent.PushBack(c)
 	return true
 }
 
-// leave counts a connection out.
+// evictLocked counts out the oldest silent connection of a list if it was accepted before the given time. The caller closes it.
+func (k *connections) evictLocked(silent *list.List, before time.Time) *headConn {
+	for e := silent.Front(); e != nil; e = e.Next() {
+		c := e.Value.(*headConn)
+		if !c.accepted.Before(before) {
+			break
+		}
+		if c.state.CompareAndSwap(connSilent, connEnded) {
+			k.leaveLocked(c)
+			return c
+		}
+	}
+	return nil
+}
+
+// heard notes that a connection has sent its first byte.
+func (k *connections) heard(c *headConn) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.heardLocked(c)
+}
+
+func (k *connections) heardLocked(c *headConn) {
+	if c.silent != nil {
+		k.silent.Remove(c.silent)
+		k.byAddr[c.addr].silent.Remove(c.silentOfAddr)
+		c.silent, c.silentOfAddr = nil, nil
+	}
+}
+
+// leave counts a connection out, if it is still counted.
 func (k *connections) leave(c *headConn) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	k.leaveLocked(c)
+}
+
+func (k *connections) leaveLocked(c *headConn) {
+	if _, open := k.open[c]; !open {
+		return
+	}
+	k.heardLocked(c)
 	delete(k.open, c)
-	if k.byAddr[c.addr]--; k.byAddr[c.addr] == 0 {
+	r := k.byAddr[c.addr]
+	if r.open--; r.open == 0 {
 		delete(k.byAddr, c.addr)
 	}
 }

@@ -72,9 +72,9 @@ func (s *Server) serveDirect(c *headConn) bool {
 		d.over.Store(true)
 		d.watch.Stop()
 	}()
-	c.SetReadDeadline(time.Now().Add(s.config.HeaderTimeout))
+	c.SetReadDeadline(c.accepted.Add(s.config.FirstByteTimeout))
 	for {
-		if _, err := d.in.Peek(1); err != nil || !c.begin() {
+		if !d.await() || !c.begin() {
 			c.Close()
 			return false
 		}
@@ -95,6 +95,21 @@ func (s *Server) serveDirect(c *headConn) bool {
 		c.state.Store(connIdle)
 		d.now = time.Now()
 		d.readUntil = d.extend(d.readUntil, s.config.IdleTimeout, c.SetReadDeadline)
+	}
+}
+
+// await waits for the first byte of the next request. Like net/http, it skips up to four CR or LF bytes after a POST: some
+// clients end the body with a line break that Content-Length does not count.
+func (d *direct) await() bool {
+	for skipped := 0; ; skipped++ {
+		next, err := d.in.Peek(1)
+		if err != nil {
+			return false
+		}
+		if next[0] != '\r' && next[0] != '\n' || skipped == 4 || d.request.Method != http.MethodPost {
+			return true
+		}
+		_, _ = d.in.Discard(1) // it is there
 	}
 }
 
@@ -169,7 +184,7 @@ func (d *direct) parseFields(fields string) bool {
 		name = textproto.CanonicalMIMEHeaderKey(name)
 		switch name {
 		case "Host":
-			if r.Host != "" || !plainText(value, "-.:[]") {
+			if r.Host != "" || value == "" || !plainText(value, "-.:[]") {
 				return false
 			}
 			r.Host = value

@@ -102,6 +102,6 @@ func FuzzDirectParse(f *testing.F) {
 func testConfig(handler http.HandlerFunc) Config {
 	return Config{
 		Handler: handler, DirectPrefix: "/api/v3/topic/", Log: hclog.NewNullLogger(), Connections: 100, ConnectionsPerAddr: 100,
-		HeaderTimeout: time.Hour, BodyTimeout: time.Hour, WriteTimeout: time.Hour, IdleTimeout: time.Hour,
+		FirstByteTimeout: time.Hour, HeaderTimeout: time.Hour, BodyTimeout: time.Hour, WriteTimeout: time.Hour, IdleTimeout: time.Hour,
 	}
 }

@@ -60,15 +60,18 @@ func (l *listener) pass(a accepted) bool {
 func (l *listener) run() {
 	for {
 		conn, err := l.take()
-		if err == nil && l.s.config.TLS == nil {
-			go func() {
-				if l.s.serveDirect(conn) {
-					l.pass(accepted{conn: conn})
-				}
-			}()
-		} else if !l.pass(accepted{conn, err}) {
+		if err == nil {
+			go l.serve(conn)
+		} else if !l.pass(accepted{err: err}) {
 			return
 		}
+	}
+}
+
+// serve has a connection until it is closed or net/http takes over.
+func (l *listener) serve(conn *headConn) {
+	if conn.raw != nil && conn.awaitTLS() || conn.raw == nil && l.s.serveDirect(conn) {
+		l.pass(accepted{conn: conn})
 	}
 }
 
@@ -83,7 +86,7 @@ func (l *listener) take() (*headConn, error) {
 		}
 		conn := &headConn{Conn: c, s: l.s, accepted: time.Now(), inHead: true}
 		if l.s.config.TLS != nil {
-			// Heads are looked at behind TLS. The handshake is part of the first read, and of its time.
+			// Heads are looked at behind TLS.
 			conn.raw, conn.Conn = c, tls.Server(c, l.s.config.TLS)
 		}
 		if l.s.connections.admit(conn) {

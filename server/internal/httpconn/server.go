@@ -27,9 +27,11 @@ type Config struct {
 	// H2C offers HTTP/2 without TLS to clients that begin with it.
 	H2C bool
 
-	Connections, ConnectionsPerAddr                       int
-	HeaderBytesMax                                        int
-	HeaderTimeout, BodyTimeout, WriteTimeout, IdleTimeout time.Duration
+	Connections, ConnectionsPerAddr int
+	HeaderBytesMax                  int
+	// FirstByteTimeout bounds the time from accept to the first byte of a request, a TLS handshake included. HeaderTimeout
+	// counts from that byte.
+	FirstByteTimeout, HeaderTimeout, BodyTimeout, WriteTimeout, IdleTimeout time.Duration
 
 	// TooMany is the raw response to a connection above the limits, PlainHTTP the one to a clear-text request on a TLS port.
 	TooMany, PlainHTTP []byte
@@ -53,7 +55,8 @@ type Server struct {
 // New makes a Server. It starts no goroutine.
 func New(c Config) *Server {
 	s := &Server{config: c, connections: connections{
-		max: c.Connections, perAddrMax: c.ConnectionsPerAddr, open: make(map[*headConn]struct{}), byAddr: make(map[netip.Addr]int),
+		max: c.Connections, perAddrMax: c.ConnectionsPerAddr, grace: c.HeaderTimeout,
+		open: make(map[*headConn]struct{}), byAddr: make(map[netip.Addr]*remote),
 	}}
 	var protocols http.Protocols
 	protocols.SetHTTP1(true)

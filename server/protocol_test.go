@@ -1,0 +1,114 @@
+package server
+
+import (
+	"bufio"
+	"bytes"
+	"compress/gzip"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/server/wire"
+)
+
+// Load balancers probe with HTTP/1.0 and no Host. Other paths still need one.
+func TestHealthWithoutHost(t *testing.T) {
+	_, base := start(t, Options{Backend: &fakeBackend{}})
+	for path, want := range map[string]int{"/livez": 200, "/readyz": 200, "/healthz?verbose": 200, "/v1/topics": 400} {
+		conn, err := net.Dial("tcp", strings.TrimPrefix(base, "http://"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		io.WriteString(conn, "GET "+path+" HTTP/1.0\r\n\r\n")
+		if res, err := http.ReadResponse(bufio.NewReader(conn), nil); err != nil || res.StatusCode != want {
+			t.Errorf("%s: %v, %v; want %d", path, res, err, want)
+		}
+		conn.Close()
+	}
+}
+
+func TestDelayWarning(t *testing.T) {
+	t.Parallel()
+	_, base := start(t, Options{Backend: newNode(t)})
+	for topic, settings := range map[string]string{"long": `{"retentionDefaultSeconds":172800}`, "capped": `{"retentionMaxSeconds":600}`} {
+		if r := call(t, "PUT", base+"/v1/topics/"+topic, []byte(settings)); r.status > 201 {
+			t.Fatal(r)
+		}
+	}
+	for _, c := range []struct {
+		topic, delay, retention string
+		warns                   bool
+	}{
+		{"new", "86400", "", true}, {"new", "86399", "", false}, {"new", "86400", "90000", false}, {"new", "60", "60", true},
+		{"long", "86400", "", false}, {"long", "172800", "", true}, {"capped", "600", "3600", true}, {"capped", "599", "", false},
+	} {
+		headers := []string{wire.HeaderDelay, c.delay}
+		if c.retention != "" {
+			headers = append(headers, wire.HeaderRetention, c.retention)
+		}
+		sent := call(t, "POST", base+"/api/v3/topic/"+c.topic, []byte("x"), headers...)
+		expect(t, sent, 201, "")
+		frames := wire.AppendFrame(wire.AppendFrame(nil, nil, []byte("x")), []byte(wire.HeaderDelay+": 0\n"), []byte("y"))
+		batch := call(t, "POST", base+"/api/v3/topic/"+c.topic+"/batch", frames, append(headers, "Content-Type", wire.MediaBatch)...)
+		expect(t, batch, 200, "")
+		one, many := sent.header.Get(wire.HeaderWarning), batch.header.Get(wire.HeaderWarning)
+		if strings.Contains(one, c.delay+" s") != c.warns || strings.HasPrefix(many, "1 of 2 ") != c.warns {
+			t.Errorf("%+v: %q, %q", c, one, many)
+		}
+	}
+}
+
+func gzipped(b []byte) []byte {
+	var out bytes.Buffer
+	w, _ := gzip.NewWriterLevel(&out, gzip.BestSpeed)
+	w.Write(b)
+	w.Close()
+	return out.Bytes()
+}
+
+func TestCompressedBatch(t *testing.T) {
+	t.Parallel()
+	backend := &fakeBackend{}
+	_, base := start(t, Options{Backend: backend})
+	send := func(encoding string, body []byte) reply {
+		return call(t, "POST", base+"/api/v3/topic/t/batch", body, "Content-Type", "multipart/mixed; boundary=b", "Content-Encoding", encoding)
+	}
+	batch := func(n int, body string) []byte {
+		return gzipped([]byte(strings.Repeat("--b\r\nContent-Type: text/plain\r\n\r\n"+body+"\r\n", n) + "--b--"))
+	}
+	for _, body := range []string{"small", strings.Repeat("spooled ", 100<<10)} {
+		expect(t, send("gzip", batch(5, body)), 200, "")
+		if m := backend.last().(*engine.Publish).Messages[0]; string(m.Body) != body || len(m.Headers) > 0 {
+			t.Errorf("stored %.40q with the headers %v", m.Body, m.Headers)
+		}
+	}
+	stored, good := backend.last(), batch(1, "x")
+	for name, c := range map[string]struct {
+		r    reply
+		code string
+		says string
+	}{
+		"another encoding": {send("br", good), "invalid_header", `\"br\"`},
+		"not gzip":         {send("gzip", []byte("--b\r\n\r\nx\r\n--b--")), "invalid_body", "gzip"},
+		"truncated":        {send("gzip", good[:len(good)-3]), "invalid_body", "gzip"},
+		"too large":        {send("gzip", bytes.Repeat(gzipped(make([]byte, 1<<20)), limits.LargeBatchBytesMax>>20+1)), "message_too_large", "bytes"},
+	} {
+		if c.r.code() != c.code || !strings.Contains(string(c.r.body), c.says) || backend.last() != stored {
+			t.Errorf("%s: %v", name, c.r)
+		}
+	}
+	handles := gzipped([]byte(`{"receiptHandles":["` + engine.NewSealer(fakeSecret).Receipt(engine.Receipt{Topic: 1, Group: 1, Epoch: 1}) + `"]}`))
+	expect(t, call(t, "POST", base+"/api/v3/topic/t/consumer/g/acknowledge", handles, "Content-Encoding", "gzip"), 200, "")
+}
+
+func TestKeyLimitIsInBytes(t *testing.T) {
+	_, base := start(t, Options{Backend: &fakeBackend{}})
+	r := call(t, "POST", base+"/api/v3/topic/t", []byte("x"), wire.HeaderIdempotencyKey, strings.Repeat("ü", 129))
+	if expect(t, r, 400, "invalid_header"); !strings.Contains(string(r.body), "256 bytes") {
+		t.Error(r)
+	}
+}
