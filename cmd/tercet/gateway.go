@@ -238,7 +238,7 @@ func (a *app) gateway(ctx context.Context, o *gatewayOptions) error {
 	}
 	srv, err := server.New(server.Options{
 		Backend: g, Version: version, Logger: log.Named("http"), Registerer: registry, Gatherer: registry, PublicHosts: o.publicHosts,
-		Contact: g.Contact(o.contact), Authorizer: secured.Tokens, TLS: secured.TLS,
+		Contact: g.Contact(o.contact), Authorizer: secured.Tokens, TLS: secured.TLS, DropHeaders: o.security.DropHeaders,
 	})
 	if err != nil {
 		return err

@@ -42,6 +42,8 @@ type Stored struct {
 	// Repeated reports that an earlier attempt at the same request may have stored it already. With an idempotency
 	// key it is stored once nevertheless.
 	Repeated bool
+	// Warning is the server's text about a message that was stored but will not be delivered.
+	Warning string
 }
 
 // Durability is what a publish asks for.
@@ -105,6 +107,7 @@ func (c *Client) Send(ctx context.Context, topic string, m Message, d Durability
 }
 
 func storedOf(h http.Header) (s Stored) {
+	s.Warning = h.Get(wire.HeaderWarning)
 	s.Zones, _ = strconv.Atoi(h.Get(wire.HeaderZones))
 	s.Position, _ = strconv.ParseUint(h.Get(wire.HeaderPosition), 10, 64)
 	s.Term, _ = strconv.ParseUint(h.Get(wire.HeaderTerm), 10, 64)
@@ -262,6 +265,8 @@ type Deliveries struct {
 	// Repeated reports that an earlier attempt at the same request went without an answer. Messages that it leased never
 	// arrived; they are delivered again when their lease is over.
 	Repeated bool
+	// Warning is the server's text about a message that was stored but will not be delivered.
+	Warning string
 
 	body   io.ReadCloser // nil without messages
 	frames *wire.Reader

@@ -10,6 +10,7 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -44,7 +45,9 @@ type Node struct {
 	http     *server.Server
 	pusher   *push.Dispatcher
 	valkey   *valkeyPort
-	failed   chan error // of the HTTP listeners
+	// valkeyServer is valkey.srv for HTTP requests, which may arrive while the port is being opened.
+	valkeyServer atomic.Pointer[compat.Server]
+	failed       chan error // of the HTTP listeners
 	// closers run in reverse order at Close.
 	closers []func()
 }
@@ -111,6 +114,10 @@ func (n *Node) start(ctx context.Context) error {
 	}
 	n.valkey, err = c.Valkey.open(n.Raft, valkeyListeners, n.security, c.Security.certified(), c.Insecure, c.Version, n.log, n.registry)
 	n.onClose(n.valkey.close)
+	if n.valkey != nil {
+		n.valkeyServer.Store(n.valkey.srv)
+		n.background(n.warnOfOpenPort)
+	}
 	return err
 }
 
@@ -202,7 +209,7 @@ func (n *Node) serveHTTP(listeners []net.Listener) error {
 	n.http, err = server.New(server.Options{
 		Backend: n.Raft, Spool: c.Data, Version: c.Version, Logger: n.log.Named("http"), Registerer: n.registry, Gatherer: n.registry,
 		PublicHosts: c.PublicHosts, VirtualClock: c.VirtualClock, Contact: server.NewNodeContact(n.Raft, c.Contact),
-		Authorizer: n.security.Tokens, TLS: n.security.TLS,
+		Authorizer: n.security.Tokens, TLS: n.security.TLS, DropHeaders: c.Security.DropHeaders, TokenWarning: n.openPortWarning,
 		Extensions: []server.Extension{
 			n.pusher.Extension(),
 			nodecert.Extension(n.Raft),

@@ -12,6 +12,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"tercet.dev/tercet/internal/certs"
+	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/auth"
 )
 
@@ -47,8 +48,10 @@ func readAuth(file string) (s authSettings, err error) {
 type SecurityConfig struct {
 	File  string // the file that auth is read from
 	Files certs.Files
-	from  authSettings
-	Alone bool // no cluster keeps further tokens
+	// DropHeaders are further request headers that are not stored with messages.
+	DropHeaders []string
+	from        authSettings
+	Alone       bool // no cluster keeps further tokens
 }
 
 // Check reads what the configuration file says of tokens, and checks that the flags fit together.
@@ -67,6 +70,9 @@ func (o *SecurityConfig) Check() error {
 	}
 	if o.Files.ClientsOptional && o.Files.ClientCA == "" {
 		problems = append(problems, errors.New("--tls-client-optional needs --tls-client-ca"))
+	}
+	if err := server.CheckDropHeaders(o.DropHeaders); err != nil {
+		problems = append(problems, fmt.Errorf("--drop-header: %w", err))
 	}
 	if _, err := auth.New(o.options()); err != nil {
 		problems = append(problems, fmt.Errorf("auth: %w", err))
@@ -95,7 +101,9 @@ type Security struct {
 
 // Open loads certificates and tokens, and loads them again whenever hangups delivers a signal.
 func (o *SecurityConfig) Open(log hclog.Logger, registry prometheus.Registerer, hangups <-chan os.Signal) (*Security, error) {
-	tokens, err := auth.New(o.options())
+	options := o.options()
+	options.Logger = log.Named("auth")
+	tokens, err := auth.New(options)
 	if err != nil {
 		return nil, SetupError{fmt.Errorf("auth: %w", err)}
 	}

@@ -146,7 +146,7 @@ func (o *sendOptions) message() (client.Message, client.Durability, error) {
 	}
 	if o.run != "" {
 		if len(o.run) > runBytesMax {
-			problems = append(problems, fmt.Errorf("--run: at most %d characters", runBytesMax))
+			problems = append(problems, fmt.Errorf("--run: at most %d bytes", runBytesMax))
 		} else if err := validKey(o.run); err != nil {
 			problems = append(problems, fmt.Errorf("--run: %w", err))
 		}
@@ -193,6 +193,9 @@ func (a *app) sendOne(ctx context.Context, cl *client.Client, args []string, o *
 	}
 	if err != nil {
 		return err
+	}
+	if stored.Warning != "" {
+		a.Note("warning: %s", stored.Warning)
 	}
 	return a.Print(sent{id, stored.Zones}, func(w io.Writer) error {
 		_, err := fmt.Fprintln(w, id)

@@ -83,6 +83,7 @@ type lineSender struct {
 	mu      sync.Mutex
 	sum     sentLines
 	failure error // the first
+	warned  sync.Once
 }
 
 func (a *app) sendLines(ctx context.Context, cl *client.Client, topic string, o *sendOptions) error {
@@ -332,6 +333,9 @@ func (s *lineSender) send(ctx context.Context, batch []line) {
 
 // tally takes note of the results of a batch. It returns the lines that are to be sent again, and why.
 func (s *lineSender) tally(batch []line, results []client.SentMessage, stored client.Stored) (again []line, why error) {
+	if stored.Warning != "" {
+		s.warned.Do(func() { s.app.Note("warning for the batch at line %d: %s", batch[0].number, stored.Warning) })
+	}
 	refused := map[int]string{}
 	unknown := 0
 	for i, r := range results {

@@ -245,6 +245,7 @@ func showSubscription(w io.Writer, s *wire.Subscription) error {
 	}
 	if t := s.State; t != nil {
 		add("state", t.State)
+		add("blocked by", t.BlockedReason)
 		add("breaker", t.Breaker)
 		add("open since", t.OpenSince)
 		add("next probe", t.NextProbe)

@@ -42,11 +42,13 @@ func (a *app) tokenCreateCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "create NAME --scope SCOPE...",
 		Short: "Make a token",
-		Long: `Makes a token and prints it, this once: the cluster keeps its hash. A scope is publish, receive or
-admin, several joined by commas, and holds for everything or, behind a colon, for a topic or a PREFIX*.
+		Long: `Creates a token and prints it once; the cluster stores only its hash. A scope is publish, receive,
+admin or monitor (metrics and status, no payloads). Join several with commas, and add :TOPIC or
+:PREFIX* to restrict them.
 
-From the first token on every request needs one, so the first one has to have the scope admin. Several
-tokens are good at once: to replace one, create another, change the clients, then revoke the old one.`,
+The first token turns authentication on, so it must have the scope admin. Tokens do not protect the
+Valkey port: see 'tercet user'. To rotate a token, create another, update the clients, then revoke
+the old one.`,
 		Example: cli.Examples(`
 			tercet token create root --scope admin,publish,receive
 			tercet token create shop --scope publish:orders-* --scope receive:bills --requests-per-second 100
@@ -84,6 +86,9 @@ tokens are good at once: to replace one, create another, change the clients, the
 			}
 			if err != nil {
 				return err
+			}
+			if created.Warning != "" {
+				a.Note("warning: %s", created.Warning)
 			}
 			if valueFile == "" {
 				created.Secret = secret
