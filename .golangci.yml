@@ -53,6 +53,9 @@ linters:
           deny:
             - {pkg: tercet.dev/tercet/server, desc: imports point down}
             - {pkg: tercet.dev/tercet/bench, desc: imports point down}
+        httpconn:
+          files: ["**/server/internal/httpconn/**"]
+          allow: [$gostd, github.com/hashicorp/go-hclog, golang.org/x/sys/unix, tercet.dev/tercet/server/wire]
         consensus:
           files: ["!**/raft/**", "!**/bench/baseline/**"]
           deny:

@@ -3,9 +3,7 @@ package server
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"net/url"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -13,7 +11,6 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -293,179 +290,4 @@ func (x *exchange) changeDelayed(change engine.Delayed) {
 		}
 		return nil, e
 	})
-}
-
-// parkedQuery reads which parked messages are meant from a query.
-func parkedQuery(q url.Values) (f engine.ParkedFilter, e *errs.Error) {
-	f.Error = q.Get("error")
-	if f.Since, e = timeOf("since", q.Get("since")); e == nil {
-		f.Until, e = timeOf("until", q.Get("until"))
-	}
-	return f, e
-}
-
-// listParked answers GET /v1/topics/{topic}/groups/{group}/parked.
-func (x *exchange) listParked() {
-	q, limit, e := x.page()
-	if e != nil {
-		x.fail(e)
-		return
-	}
-	from, e := offsetOf(q, "from")
-	if e != nil {
-		x.fail(e)
-		return
-	}
-	filter, e := parkedQuery(q)
-	if e != nil {
-		x.fail(e)
-		return
-	}
-	answer, e := x.ask(engine.Query{Kind: engine.QueryParked, Topic: x.topic, Group: x.group, From: from, Max: limit, Parked: filter})
-	if e != nil {
-		x.fail(e)
-		return
-	}
-	sealer, e := x.sealer()
-	if e != nil {
-		x.fail(e)
-		return
-	}
-	bodies := q.Get("body") != "false"
-	out := wire.Parked{Messages: make([]wire.ParkedMessage, 0, len(answer.Parked)), Next: answer.Next}
-	for i := range answer.Parked {
-		p := &answer.Parked[i]
-		x.chargeBytes(int64(len(p.Delivery.Body)))
-		out.Messages = append(out.Messages, wire.ParkedMessage{
-			BrowsedMessage: browsed(sealer, &p.Delivery, bodies), Deliveries: p.Delivery.Count, ParkedAt: timeText(p.ParkedAt), Reason: p.Reason.String(), LastError: p.Error,
-		})
-	}
-	x.answerJSON(out)
-}
-
-// redriveParked answers POST …/parked/redrive, dropParked …/parked/drop.
-func (x *exchange) redriveParked() { x.changeParked(engine.Redrive) }
-func (x *exchange) dropParked()    { x.changeParked(engine.Drop) }
-
-// parkedIDsMax bounds the messages that one change names.
-const parkedIDsMax = 1000
-
-// parkedChange reads what a change is about.
-func (x *exchange) parkedChange(op engine.ParkedOp) (in wire.ParkedChange, c engine.Parked, e *errs.Error) {
-	body, e := x.body()
-	if e != nil {
-		return in, c, e
-	}
-	if e = decodeOver(body, &in); e != nil {
-		return in, c, e
-	}
-	c = engine.Parked{Topic: x.topic, Group: x.group, Op: op, DryRun: in.DryRun}
-	c.Filter.Error = in.Error
-	if c.Filter.Since, e = timeOf("since", in.Since); e != nil {
-		return in, c, e
-	}
-	if c.Filter.Until, e = timeOf("until", in.Until); e != nil {
-		return in, c, e
-	}
-	if len(in.MessageIDs) > parkedIDsMax {
-		return in, c, errs.New(errs.InvalidBody, "messageIds has more than %d members", parkedIDsMax)
-	}
-	sealer, e := x.sealer()
-	if e != nil {
-		return in, c, e
-	}
-	for _, text := range in.MessageIDs {
-		id, err := sealer.ParseMessageID(text)
-		if err != nil {
-			return in, c, errs.New(errs.InvalidBody, "messageIds holds something that is no message id")
-		}
-		if id = id.Original(); !slices.Contains(c.Filter.IDs, id) {
-			c.Filter.IDs = append(c.Filter.IDs, id)
-		}
-	}
-	conditions := len(in.MessageIDs) > 0 || in.Error != "" || in.Since != "" || in.Until != ""
-	switch {
-	case conditions == in.All:
-		e = errs.New(errs.InvalidBody, `name messages by messageIds, error, since or until, or say "all": true`)
-	case in.Max < 0 || in.RatePerSecond < 0:
-		e = errs.New(errs.InvalidBody, "max and ratePerSecond must not be negative")
-	}
-	return in, c, e
-}
-
-// changeParked redrives or drops parked messages, some at a time: a command works on a thousand at most, and with a rate
-// each second has its share. A client that goes away ends it; what was done is done.
-func (x *exchange) changeParked(op engine.ParkedOp) {
-	in, command, e := x.parkedChange(op)
-	if e != nil {
-		x.fail(e)
-		return
-	}
-	_ = http.NewResponseController(x.w).SetWriteDeadline(time.Time{})
-	out := wire.ParkedChanged{DryRun: in.DryRun}
-	ids := command.Filter.IDs
-	for {
-		step := limits.ParkedPerCommandMax
-		if in.RatePerSecond > 0 && !in.DryRun {
-			step = min(step, in.RatePerSecond)
-		}
-		if in.Max > 0 {
-			step = min(step, in.Max-int(out.Count))
-		}
-		command.Max = step
-		if len(ids) > 0 {
-			// Messages that are named have no order to go on in: each step has some of the names.
-			n := min(step, len(ids))
-			command.Filter.IDs, ids = ids[:n], ids[n:]
-		}
-		ctx, cancel := x.commandContext()
-		reply, e := x.commandReply(ctx, &command)
-		cancel()
-		if e != nil {
-			x.fail(endedEarly(e, op, &out))
-			return
-		}
-		out.Count += reply.Count
-		command.From = reply.Next
-		if reply.Next == 0 && len(ids) == 0 || in.Max > 0 && int(out.Count) >= in.Max {
-			break
-		}
-		if in.RatePerSecond > 0 && !in.DryRun {
-			pause := time.Duration(float64(reply.Count) / float64(in.RatePerSecond) * float64(time.Second))
-			if !x.pause(pause) {
-				x.fail(endedEarly(errs.Of(errs.Draining), op, &out))
-				return
-			}
-		}
-	}
-	x.answerJSON(out)
-}
-
-// endedEarly is the error of a change that has not come to its end. Once it has changed something it is not to be
-// repeated as it was, which a refusal would invite to.
-func endedEarly(e *errs.Error, op engine.ParkedOp, sofar *wire.ParkedChanged) *errs.Error {
-	if sofar.Count == 0 || sofar.DryRun {
-		return e
-	}
-	what := "redrive"
-	if op == engine.Drop {
-		what = "drop"
-	}
-	early := errs.New(errs.OutcomeUnknown, "the %s ended early, after %d messages: %s", what, sofar.Count, e.Text()).With(e)
-	early.Hint = "ask again for the rest"
-	early.Fields = map[string]any{"count": sofar.Count}
-	return early
-}
-
-// pause waits, and reports whether there is anybody left to go on for.
-func (x *exchange) pause(d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-x.r.Context().Done():
-	case <-x.s.drained.Done():
-	}
-	return false
 }

@@ -1,0 +1,275 @@
+package server
+
+import (
+	"bytes"
+	"encoding/binary"
+	"mime"
+	"net/http"
+	"net/textproto"
+	"strings"
+
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/server/wire"
+)
+
+// partHeadBytesMax bounds the head of one message in a batch.
+const partHeadBytesMax = limits.HeaderBytesMax + 4<<10
+
+// batchForm tells the boundary of a multipart batch; it is empty for the compact framing.
+func batchForm(h http.Header) (boundary string, e *errs.Error) {
+	value, _, e := one(h, "Content-Type")
+	if e != nil {
+		return "", e
+	}
+	if value == mediaBatch {
+		return "", nil
+	}
+	media, params, err := mime.ParseMediaType(value)
+	if err == nil && media == mediaBatch {
+		return "", nil
+	}
+	boundary = params["boundary"]
+	if err != nil || media != mediaMultipart || len(boundary) == 0 || len(boundary) > 70 || !validValue(boundary) {
+		return "", errs.New(errs.InvalidHeader, "Content-Type must be %s with a boundary of 1 to 70 characters, or %s", mediaMultipart, mediaBatch)
+	}
+	return boundary, nil
+}
+
+// defaults reads what the request's headers say of all messages.
+func (b *batch) defaults(h http.Header) *errs.Error {
+	b.base.init()
+	for _, name := range [...]string{wire.HeaderRetention, wire.HeaderDelay, wire.HeaderDeployment} {
+		value, present, e := one(h, name)
+		if e != nil {
+			return e
+		}
+		if present {
+			if e := b.base.set(name, value); e != nil {
+				return e
+			}
+		}
+	}
+	if _, present := h[wire.HeaderIdempotencyKey]; present {
+		return errs.New(errs.InvalidHeader, "%s belongs to the messages of a batch, not to the request", wire.HeaderIdempotencyKey)
+	}
+	return nil
+}
+
+// add judges one message, whose body is at an extent of src.
+func (b *batch) add(head []byte, src source, at extent) *errs.Error {
+	if len(b.verdicts) == limits.BatchMessagesMax {
+		return errs.New(errs.InvalidBody, "the batch has more than %d messages", limits.BatchMessagesMax)
+	}
+	if b.head == nil || !bytes.Equal(head, b.head) {
+		b.err = b.parseHead(head)
+		b.head = head
+	}
+	e := b.err
+	if most := max(b.bodyMax, limits.MessageBytesMax); e == nil && at.len() > most {
+		e = errs.New(errs.MessageTooLarge, "the message has %d bytes and may have %d", at.len(), most)
+	}
+	b.verdicts = append(b.verdicts, e)
+	if e == nil {
+		b.messages = append(b.messages, b.parsed.msg)
+		b.extents = append(b.extents, at)
+		b.longest = max(b.longest, at.len())
+		if m, ok := src.(memory); ok {
+			b.messages[len(b.messages)-1].Body = m[at.from:at.to]
+		}
+	}
+	return nil
+}
+
+// parseHead reads the lines of a message's head into parsed.
+func (b *batch) parseHead(head []byte) *errs.Error {
+	last := b.parsed.msg.ContentType
+	b.parsed = b.base
+	if len(head) > partHeadBytesMax {
+		return errs.New(errs.InvalidHeader, "the message's headers have more than %d bytes", partHeadBytesMax)
+	}
+	p := &b.parsed
+	var seen uint
+	for len(head) > 0 {
+		var line []byte
+		line, head, _ = bytes.Cut(head, []byte{'\n'})
+		line = bytes.TrimSuffix(line, []byte{'\r'})
+		colon := bytes.IndexByte(line, ':')
+		if colon <= 0 {
+			return errs.New(errs.InvalidHeader, "a line of the message's head is not a header")
+		}
+		name, value := line[:colon], bytes.Trim(line[colon+1:], " \t")
+		canonical, bit := partHeader(name)
+		switch {
+		case bit != 0:
+			if seen&bit != 0 {
+				return errs.New(errs.InvalidHeader, "%s appears more than once", canonical)
+			}
+			seen |= bit
+			text := last
+			if bit != 1 || string(value) != last {
+				text = string(value)
+			}
+			if e := p.set(canonical, text); e != nil {
+				return e
+			}
+		case !validToken(string(name)) || !validValue(string(value)):
+			return errs.New(errs.InvalidHeader, "a line of the message's head is not a header")
+		default:
+			if canonical = textproto.CanonicalMIMEHeaderKey(string(name)); !stored(canonical) || b.dropped.has(canonical) {
+				continue
+			}
+			if e := p.keep(strings.ToLower(string(name)), string(value)); e != nil {
+				return e
+			}
+		}
+	}
+	return p.check()
+}
+
+// partHeader recognises the headers with a meaning and gives each a bit. The content type's is 1.
+func partHeader(name []byte) (canonical string, bit uint) {
+	var candidates [2]string
+	switch len(name) {
+	case len("Content-Type"):
+		candidates[0] = "Content-Type"
+		bit = 1
+	case len(wire.HeaderRetention):
+		candidates[0] = wire.HeaderRetention
+		bit = 2
+	case len(wire.HeaderIdempotencyKey):
+		candidates[0] = wire.HeaderIdempotencyKey
+		bit = 4
+	case len(wire.HeaderDelay):
+		candidates = [2]string{wire.HeaderDelay, wire.HeaderDeployment}
+		bit = 8
+	}
+	for i, c := range candidates {
+		if c != "" && len(c) == len(name) && strings.EqualFold(c, string(name)) {
+			return c, bit << i
+		}
+	}
+	return "", 0
+}
+
+func (b *batch) parse(src source, boundary string) *errs.Error {
+	if boundary == "" {
+		return b.parseFrames(src)
+	}
+	return b.parseMultipart(src, boundary)
+}
+
+// parseFrames reads a body in the compact framing.
+func (b *batch) parseFrames(src source) *errs.Error {
+	malformed := func() *errs.Error {
+		return errs.New(errs.InvalidBody, "frame %d of the batch is malformed or ends early", len(b.verdicts)+1)
+	}
+	for at, size := int64(0), src.size(); at < size; {
+		prefix, e := src.bytes(at, min(at+2*binary.MaxVarintLen64, size))
+		if e != nil {
+			return e
+		}
+		head, frame, err := wire.FrameHead(prefix, size-at)
+		if err != nil {
+			return malformed()
+		}
+		body := extent{at + head.From + head.Length, at + frame}
+		// A head that is too long is an error of this message: so much of it is enough to see that.
+		text, e := src.bytes(at+head.From, at+head.From+min(head.Length, partHeadBytesMax+1))
+		if e != nil {
+			return e
+		}
+		if e := b.add(text, src, body); e != nil {
+			return e
+		}
+		at += frame
+	}
+	return b.whole()
+}
+
+func (b *batch) whole() *errs.Error {
+	if len(b.verdicts) == 0 {
+		return errs.New(errs.InvalidBody, "the batch has no message")
+	}
+	return nil
+}
+
+// parseMultipart reads a body in multipart form. There must be nothing before the first delimiter and nothing but
+// white space behind the last one.
+func (b *batch) parseMultipart(src source, boundary string) *errs.Error {
+	malformed := func(what string) *errs.Error {
+		return errs.New(errs.InvalidBody, "part %d of the batch: %s", len(b.verdicts)+1, what)
+	}
+	// Every delimiter but the first has a CRLF before it that is its own. The needle is made once.
+	delimiter := append(append(make([]byte, 0, len(boundary)+4), "\r\n--"...), boundary...)
+	size := src.size()
+	at := int64(len(delimiter) - 2)
+	if begin, e := src.bytes(0, min(at, size)); e != nil {
+		return e
+	} else if !bytes.Equal(begin, delimiter[2:]) {
+		return errs.New(errs.InvalidBody, "the batch does not begin with its boundary")
+	}
+	for {
+		// Here at is behind a delimiter.
+		behind, e := src.bytes(at, min(at+2, size))
+		if e != nil {
+			return e
+		}
+		if string(behind) == "--" {
+			rest, e := src.bytes(at+2, min(at+2+partHeadBytesMax, size))
+			if e != nil {
+				return e
+			}
+			if len(bytes.Trim(rest, " \t\r\n")) > 0 || size-at-2 > partHeadBytesMax {
+				return malformed("there is more behind the last delimiter")
+			}
+			return b.whole()
+		}
+		if string(behind) != "\r\n" {
+			return malformed("no line end behind the delimiter")
+		}
+		part := extent{from: at} // from the line end on, so that a part without headers and body is found too
+		for from := at; part.to == 0; {
+			i, e := src.index(from, size, delimiter)
+			if e != nil {
+				return e
+			}
+			if i < 0 {
+				return malformed("the body ends before the last delimiter")
+			}
+			from = i + int64(len(delimiter))
+			rest, e := src.bytes(from, min(from+2, size))
+			switch {
+			case e != nil:
+				return e
+			case string(rest) == "\r\n", string(rest) == "--":
+				part.to, at = i, from
+			case len(rest) > 0 && strings.IndexByte(" \t\r\n-", rest[0]) >= 0:
+				// A delimiter to some readers and content to others.
+				return malformed("no line end behind the delimiter")
+			}
+		}
+		blank, e := src.index(part.from, part.to, []byte("\r\n\r\n"))
+		if e != nil {
+			return e
+		}
+		if blank < 0 {
+			return malformed("no empty line behind the headers")
+		}
+		// A head that is too long is an error of this message: so much of it is enough to see that.
+		head, e := src.bytes(part.from, min(blank, part.from+partHeadBytesMax+3))
+		if e != nil {
+			return e
+		}
+		if len(head) >= 2 {
+			head = head[2:]
+		}
+		if bytes.Count(head, []byte("\n")) != bytes.Count(head, []byte("\r\n")) {
+			// Some readers take a line feed alone for the end of a line, and find the end of the head elsewhere.
+			return malformed("a header line that does not end in CR LF")
+		}
+		if e := b.add(head, src, extent{blank + 4, part.to}); e != nil {
+			return e
+		}
+	}
+}

@@ -1,0 +1,297 @@
+package server
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/base64"
+	"encoding/hex"
+	"maps"
+	"net/http"
+	"slices"
+	"strconv"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/wire"
+)
+
+// flushAfter is how many bytes may wait for company: an answer of small messages is one write, a large message is
+// on its way before the next one is touched.
+const flushAfter = 16 << 10
+
+// deliver writes messages in one of the three forms, each part as soon as there is enough to send.
+func (x *exchange) deliver(f form, messages []engine.Delivery) {
+	n := 0
+	size := int64(0)
+	for i := range messages {
+		// A message that expired between the grant and now must not be shown.
+		if !messages[i].Gone {
+			n++
+			if messages[i].Large != nil {
+				size += largeMemory
+			}
+			size += int64(len(messages[i].Body))
+		}
+	}
+	h := x.w.Header()
+	h[wire.HeaderRequestID] = []string{x.requestID()}
+	if n == 0 {
+		x.w.WriteHeader(http.StatusNoContent)
+		return
+	}
+	sealer, e := x.sealer()
+	if e != nil {
+		x.fail(e)
+		return
+	}
+	x.chargeBytes(size)
+	h["Cache-Control"] = noStore
+	h["X-Content-Type-Options"] = noSniff
+	m := messageWriter{x: x, f: f, sealer: sealer, buf: getBuffer(smallBuffer)}
+	defer putBuffer(m.buf)
+	switch f {
+	case formMultipart:
+		m.boundary = newBoundary()
+		h["Content-Type"] = []string{mediaMultipart + "; boundary=" + m.boundary}
+	case formNDJSON:
+		h["Content-Type"] = ndjsonType
+	case formFrames:
+		h["Content-Type"] = batchType
+	}
+	for i := range messages {
+		if messages[i].Gone {
+			continue
+		}
+		if err := m.write(&messages[i]); err != nil {
+			x.outcome = outcomeGone
+			if m.late {
+				x.takeBack(messages[i:])
+			}
+			return
+		}
+	}
+	if err := m.end(); err != nil {
+		x.outcome = outcomeGone
+	}
+}
+
+// takeBack makes messages deliverable again of which the client was sent nothing: it was no delivery. Where that cannot be done their leases
+// run out.
+func (x *exchange) takeBack(messages []engine.Delivery) {
+	settle := engine.Settle{Topic: x.topic, Group: x.group, Op: engine.TakeBack}
+	if x.op == opReceiveID {
+		settle.Op = engine.Extend // by no time: a lease that it took over is a delivery of the push that had it
+	}
+	for i := range messages {
+		if d := &messages[i]; !d.Gone && d.Receipt.Epoch != 0 { // a peek leases nothing
+			settle.Receipts = append(settle.Receipts, d.Receipt)
+		}
+	}
+	if len(settle.Receipts) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(x.r.Context()), abortPatience)
+	defer cancel()
+	reply, err := x.s.backend.Propose(ctx, raft.Proposal{Command: settle.AppendTo(nil)})
+	if err == nil && reply.Code != errs.OK {
+		err = errs.Of(reply.Code)
+	}
+	if err != nil {
+		x.s.log.Debug("messages that could not be sent stay leased", "request_id", x.requestID(), "error", err)
+	}
+}
+
+// newBoundary returns a boundary that no payload can have known: 128 random bits, fresh for each answer.
+func newBoundary() string {
+	var random [16]byte
+	rand.Read(random[:])
+	text := append(make([]byte, 0, 40), "tercet-"...)
+	return string(hex.AppendEncode(text, random[:]))
+}
+
+// messageWriter writes the messages of one answer.
+type messageWriter struct {
+	x        *exchange
+	f        form
+	sealer   *engine.Sealer
+	boundary string
+	buf      *buffer
+	written  int
+	head     []byte
+	// sent is set once part of the answer was handed over.
+	sent bool
+	// late is set when the node did not come to have a large message in time, and sent nothing of its body.
+	late bool
+}
+
+// write writes one message.
+func (m *messageWriter) write(d *engine.Delivery) error {
+	m.written++
+	b := m.buf.b
+	switch m.f {
+	case formMultipart:
+		if m.written > 1 {
+			b = append(b, '\r', '\n')
+		}
+		b = append(b, '-', '-')
+		b = append(b, m.boundary...)
+		b = append(b, '\r', '\n')
+		b = m.appendHead(b, d, "\r\n")
+		b = append(b, '\r', '\n')
+	case formFrames:
+		m.head = m.appendHead(m.head[:0], d, "\n")
+		size := len(d.Body)
+		if d.Large != nil {
+			size = int(d.Large.Bytes)
+		}
+		b = wire.AppendFrameHead(b, m.head, size)
+	case formNDJSON:
+		b = m.appendLine(b, d)
+	}
+	if d.Large != nil {
+		m.buf.b = b
+		return m.writeLarge(d)
+	}
+	if m.f == formNDJSON {
+		m.buf.b = b
+		return m.flush(false)
+	}
+	if len(d.Body) < flushAfter {
+		m.buf.b = append(b, d.Body...)
+		return m.flush(false)
+	}
+	// A large body goes to the connection from where it is.
+	m.buf.b = b
+	if err := m.flush(true); err != nil {
+		return err
+	}
+	if err := m.send(d.Body); err != nil {
+		return err
+	}
+	return http.NewResponseController(m.x.w).Flush()
+}
+
+// send hands bytes to the connection piece by piece. Each has a deadline from the minimum rate: one for all of a large answer
+// would let a reader that takes nothing hold it for many minutes.
+func (m *messageWriter) send(b []byte) error {
+	for len(b) > 0 {
+		n := min(len(b), limits.PartBytes)
+		m.x.writeDeadline(int64(n))
+		if _, err := m.x.w.Write(b[:n]); err != nil {
+			return err
+		}
+		b = b[n:]
+	}
+	return nil
+}
+
+// flush hands over what is buffered once it is worth it, or in any case.
+func (m *messageWriter) flush(always bool) error {
+	if len(m.buf.b) < flushAfter && !always || len(m.buf.b) == 0 {
+		return nil
+	}
+	m.sent = true
+	err := m.send(m.buf.b)
+	m.buf.b = m.buf.b[:0]
+	if err != nil || always {
+		return err
+	}
+	return http.NewResponseController(m.x.w).Flush()
+}
+
+// end closes the answer. Nothing may follow the last delimiter of a multipart answer, not even a line end: the
+// public client's parser takes it for an error when it arrives in a packet of its own.
+func (m *messageWriter) end() error {
+	b := m.buf.b
+	if m.f == formMultipart {
+		b = append(b, "\r\n--"...)
+		b = append(b, m.boundary...)
+		b = append(b, '-', '-')
+	}
+	m.buf.b = b
+	if !m.sent {
+		// The whole answer at once: no chunks.
+		m.x.w.Header()["Content-Length"] = []string{strconv.Itoa(len(b))}
+	}
+	return m.flush(true)
+}
+
+// appendHead appends the headers of a part, each line ended by eol.
+func (m *messageWriter) appendHead(b []byte, d *engine.Delivery, eol string) []byte {
+	line := func(name, value string) {
+		b = append(b, name...)
+		b = append(b, ':', ' ')
+		b = append(b, value...)
+		b = append(b, eol...)
+	}
+	line("Content-Type", contentType(d))
+	line(wire.HeaderMessageID, m.sealer.MessageID(d.ID))
+	line(wire.HeaderReceipt, m.sealer.Receipt(d.Receipt)+m.x.receiptEnd)
+	b = append(b, wire.HeaderDeliveryCount+": "...)
+	b = strconv.AppendUint(b, uint64(d.Count), 10)
+	b = append(b, eol...)
+	b = append(b, wire.HeaderTimestamp+": "...)
+	b = wire.AppendTime(b, d.PublishedAt)
+	b = append(b, eol...)
+	if d.ExpiresAt > 0 {
+		b = append(b, wire.HeaderExpiresAt+": "...)
+		b = wire.AppendTime(b, d.ExpiresAt)
+		b = append(b, eol...)
+	}
+	room := limits.HeaderBytesMax
+	for _, h := range d.Headers {
+		// What was checked on the way in is checked again on the way out: the other protocol stores here too.
+		if room -= len(h.Name) + len(h.Value); room >= 0 && validToken(h.Name) && validValue(h.Value) && !ofDelivery(h.Name) {
+			line(h.Name, h.Value)
+		}
+	}
+	return b
+}
+
+// contentType is the message's content type, or the default for one that could break the answer's form.
+func contentType(d *engine.Delivery) string {
+	if d.ContentType == "" || len(d.ContentType) > limits.ContentTypeBytesMax || !validValue(d.ContentType) {
+		return wire.MediaOctets
+	}
+	return d.ContentType
+}
+
+// appendLine appends a message as a line of JSON.
+func (m *messageWriter) appendLine(b []byte, d *engine.Delivery) []byte {
+	b = append(b, `{"messageId":"`...)
+	b = append(b, m.sealer.MessageID(d.ID)...)
+	b = append(b, `","receiptHandle":"`...)
+	b = append(b, m.sealer.Receipt(d.Receipt)...)
+	b = append(b, m.x.receiptEnd...)
+	b = append(b, `","deliveryCount":`...)
+	b = strconv.AppendUint(b, uint64(d.Count), 10)
+	b = append(b, `,"timestamp":"`...)
+	b = wire.AppendTime(b, d.PublishedAt)
+	if d.ExpiresAt > 0 {
+		b = append(b, `","expiresAt":"`...)
+		b = wire.AppendTime(b, d.ExpiresAt)
+	}
+	b = append(b, `","contentType":`...)
+	b = appendJSON(b, contentType(d))
+	if len(d.Headers) > 0 {
+		b = append(b, `,"headers":{`...)
+		headers := headersOf(d.Headers)
+		for i, name := range slices.Sorted(maps.Keys(headers)) {
+			if i > 0 {
+				b = append(b, ',')
+			}
+			b = appendJSON(b, name)
+			b = append(b, ':')
+			b = appendJSON(b, headers[name])
+		}
+		b = append(b, '}')
+	}
+	b = append(b, `,"body":"`...)
+	if d.Large != nil {
+		return b // the body follows in parts
+	}
+	b = base64.StdEncoding.AppendEncode(b, d.Body)
+	return append(b, '"', '}', '\n')
+}

@@ -1,0 +1,130 @@
+package server
+
+import (
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/server/wire"
+)
+
+// Bounds in seconds.
+const (
+	retentionMin     = int64(limits.RetentionMin / time.Second)
+	retentionMax     = int64(limits.RetentionMax / time.Second)
+	retentionDefault = int64(limits.RetentionDefault / time.Second)
+	delayMax         = int64(limits.DelayMax / time.Second)
+)
+
+// messageOf reads what the request's headers say of a message. The body is left empty.
+func messageOf(h http.Header, dropped headerSet) (engine.NewMessage, *errs.Error) {
+	var p messageHead
+	p.init()
+	for name, values := range h {
+		switch name {
+		case "Content-Type", wire.HeaderRetention, wire.HeaderDelay, wire.HeaderIdempotencyKey, wire.HeaderDeployment:
+			value, _, e := one(h, name)
+			if e != nil {
+				return p.msg, e
+			}
+			if e := p.set(name, value); e != nil {
+				return p.msg, e
+			}
+		default:
+			if !stored(name) || dropped.has(name) || hopByHop(h, name) {
+				continue
+			}
+			name = strings.ToLower(name)
+			for _, value := range values {
+				if e := p.keep(name, value); e != nil {
+					return p.msg, e
+				}
+			}
+		}
+	}
+	if len(p.msg.Headers) > 1 {
+		// The order on the wire is lost in the map; a fixed one keeps equal requests equal.
+		slices.SortStableFunc(p.msg.Headers, func(a, b engine.Header) int { return strings.Compare(a.Name, b.Name) })
+	}
+	return p.msg, p.check()
+}
+
+// messageHead collects a message's headers, from a request or from a part of a batch.
+type messageHead struct {
+	msg       engine.NewMessage
+	bytes     int // of the kept headers
+	delay     int64
+	retention int64 // seconds
+	typed     bool
+	// retained is set when the retention was named; else it is the topic's.
+	retained bool
+}
+
+func (p *messageHead) init() { *p = messageHead{retention: retentionDefault} }
+
+// set takes one of the headers with a meaning, by its canonical name.
+func (p *messageHead) set(name, value string) (e *errs.Error) {
+	switch name {
+	case "Content-Type":
+		if e := checkContentType(value); e != nil {
+			return e
+		}
+		p.msg.ContentType, p.typed = value, true
+	case wire.HeaderRetention:
+		p.retention, e = number(name, value, retentionMin, retentionMax)
+		p.retained = true
+	case wire.HeaderDelay:
+		p.delay, e = number(name, value, 0, delayMax)
+	case wire.HeaderIdempotencyKey:
+		if len(value) == 0 || len(value) > limits.IdempotencyKeyBytesMax || !validValue(value) {
+			return errs.New(errs.InvalidHeader, "%s must have 1 to %d bytes and no control characters", name, limits.IdempotencyKeyBytesMax)
+		}
+		p.msg.Key = value
+	case wire.HeaderDeployment:
+		p.msg.Deployment, e = deploymentOf(value)
+	}
+	return e
+}
+
+func deploymentOf(value string) (string, *errs.Error) {
+	if !validName(value) {
+		return "", errs.New(errs.InvalidHeader, "%s must have 1 to %d characters out of A-Z a-z 0-9 _ -", wire.HeaderDeployment, limits.NameBytesMax)
+	}
+	return value, nil
+}
+
+// keep takes an application header, by its name in lower case.
+func (p *messageHead) keep(name, value string) *errs.Error {
+	p.bytes += len(name) + len(value)
+	if p.bytes > limits.HeaderBytesMax {
+		return errs.New(errs.InvalidHeader, "the message's headers have more than %d bytes", limits.HeaderBytesMax)
+	}
+	if len(p.msg.Headers) == messageHeadersMax {
+		return errs.New(errs.InvalidHeader, "the message has more than %d headers", messageHeadersMax)
+	}
+	p.msg.Headers = append(p.msg.Headers, engine.Header{Name: name, Value: value})
+	return nil
+}
+
+// messageHeadersMax bounds the application headers of one message.
+const messageHeadersMax = 128
+
+// check completes the message once all headers are known.
+func (p *messageHead) check() *errs.Error {
+	// Without a retention it is the topic's, which the engine knows.
+	if p.retained && p.delay > p.retention {
+		return errs.New(errs.InvalidHeader, "%s is longer than the retention of %d seconds", wire.HeaderDelay, p.retention)
+	}
+	if !p.typed {
+		p.msg.ContentType = wire.MediaOctets
+	}
+	if p.msg.RetentionDefault = !p.retained; p.retained {
+		p.msg.Retention = time.Duration(p.retention) * time.Second
+	}
+	p.msg.Delay = time.Duration(p.delay) * time.Second
+	return nil
+}

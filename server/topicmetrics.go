@@ -1,0 +1,144 @@
+package server
+
+import (
+	"strings"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+)
+
+// topicMetricsMax and groupMetricsMax bound the topics and groups of one scrape of /metrics/topics.
+const (
+	topicMetricsMax = 1000
+	groupMetricsMax = 10_000
+)
+
+// topicMetrics answers /metrics/topics?match=PATTERN: series per topic and group, which /metrics never has. The
+// pattern is a name, or a prefix followed by an asterisk.
+func (x *exchange) topicMetrics() {
+	pattern := x.r.URL.Query().Get("match")
+	if pattern == "" {
+		x.fail(errs.New(errs.BadRequest, "name the topics: ?match=orders or ?match=order-*"))
+		return
+	}
+	prefix, wild := strings.CutSuffix(pattern, "*")
+	ctx, cancel := x.commandContext()
+	defer cancel()
+	q := engine.Query{Kind: engine.QueryTopic, Topic: pattern, Max: 1}
+	if wild {
+		q = engine.Query{Kind: engine.QueryTopics, After: before(prefix), Max: topicMetricsMax}
+	}
+	answer, err := x.s.backend.Query(ctx, q)
+	if err != nil {
+		x.fail(errs.From(err))
+		return
+	}
+	registry := prometheus.NewRegistry()
+	c := &topicCollector{}
+	if n := len(answer.Topics); wild && answer.More {
+		last := answer.Topics[n-1].Name
+		c.cut = last < prefix || strings.HasPrefix(last, prefix)
+	}
+	for _, t := range answer.Topics {
+		if wild && !strings.HasPrefix(t.Name, prefix) || !wild && t.Name != pattern || !x.principal.Allows(Observe, t.Name) {
+			continue
+		}
+		c.topics = append(c.topics, t)
+		for q := (engine.Query{Kind: engine.QueryGroups, Topic: t.Name}); ; q.After = c.groups[len(c.groups)-1].Name {
+			if q.Max = groupMetricsMax - len(c.groups); q.Max == 0 {
+				c.cut = c.cut || t.Groups > 0
+				break
+			}
+			page, err := x.s.backend.Query(ctx, q)
+			if err != nil && errs.CodeOf(err) != errs.TopicNotFound { // a topic that was deleted meanwhile has no groups
+				x.fail(errs.From(err))
+				return
+			}
+			if c.groups = append(c.groups, page.Groups...); !page.More {
+				break
+			}
+		}
+	}
+	if err := registry.Register(c); err != nil {
+		x.fail(errs.Of(errs.Internal).With(err))
+		return
+	}
+	promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).ServeHTTP(x.w, x.r)
+}
+
+// before returns a name behind which every name with the prefix comes, and few others.
+func before(prefix string) string {
+	if prefix == "" {
+		return ""
+	}
+	last := len(prefix) - 1
+	if prefix[last] == 0 {
+		return prefix[:last]
+	}
+	return prefix[:last] + string([]byte{prefix[last] - 1, 0xff})
+}
+
+// topicCollector shows one answer of the engine.
+type topicCollector struct {
+	topics []engine.TopicInfo
+	groups []engine.GroupInfo
+	cut    bool // there are more
+}
+
+var (
+	topicsCut      = prometheus.NewDesc("tercet_topic_metrics_truncated", "1 when topics or groups that match were left out, since there are too many for one scrape.", nil, nil)
+	topicPublished = prometheus.NewDesc("tercet_topic_published_total", "Messages published to the topic.", []string{"topic"}, nil)
+	topicBytes     = prometheus.NewDesc("tercet_topic_published_bytes_total", "Bytes published to the topic, as stored.", []string{"topic"}, nil)
+	topicOldest    = prometheus.NewDesc("tercet_topic_oldest_message_timestamp_seconds", "When the oldest message of the topic was published; 0 without any.", []string{"topic"}, nil)
+	topicDelayed   = prometheus.NewDesc("tercet_topic_delayed_messages", "Messages of the topic that are not visible yet.", []string{"topic"}, nil)
+	groupMessages  = prometheus.NewDesc("tercet_group_messages", "Messages of the group by state.", []string{"topic", "group", "state"}, nil)
+	groupDelivered = prometheus.NewDesc("tercet_group_delivered_total", "Deliveries to the group.", []string{"topic", "group"}, nil)
+	groupAgain     = prometheus.NewDesc("tercet_group_redelivered_total", "Deliveries to the group that were not the first of their message.", []string{"topic", "group"}, nil)
+	groupAcked     = prometheus.NewDesc("tercet_group_acknowledged_total", "Messages the group acknowledged.", []string{"topic", "group"}, nil)
+	groupOldest    = prometheus.NewDesc("tercet_group_oldest_message_timestamp_seconds", "When the oldest message the group has not settled was published; 0 without any.", []string{"topic", "group"}, nil)
+	groupCountMax  = prometheus.NewDesc("tercet_group_deliveries_max", "Greatest number of deliveries of a message that the group has not settled, or has within the last one to two minutes; 0 without any.", []string{"topic", "group"}, nil)
+	groupAgeMax    = prometheus.NewDesc("tercet_group_receive_age_max_seconds", "Greatest age, since it was published, of a message at its delivery to the group within the last one to two minutes; 0 without any.", []string{"topic", "group"}, nil)
+)
+
+// Describe implements prometheus.Collector.
+func (c *topicCollector) Describe(ch chan<- *prometheus.Desc) {
+	for _, d := range []*prometheus.Desc{topicsCut, topicPublished, topicBytes, topicOldest, topicDelayed, groupMessages, groupDelivered, groupAgain, groupAcked, groupOldest, groupCountMax, groupAgeMax} {
+		ch <- d
+	}
+}
+
+// Collect implements prometheus.Collector.
+func (c *topicCollector) Collect(ch chan<- prometheus.Metric) {
+	send := func(d *prometheus.Desc, kind prometheus.ValueType, v float64, labels ...string) {
+		for i := range labels {
+			labels[i] = strings.ToValidUTF8(labels[i], "\ufffd")
+		}
+		ch <- prometheus.MustNewConstMetric(d, kind, v, labels...)
+	}
+	cut := 0.0
+	if c.cut {
+		cut = 1
+	}
+	send(topicsCut, prometheus.GaugeValue, cut)
+	for _, t := range c.topics {
+		send(topicPublished, prometheus.CounterValue, float64(t.Published), t.Name)
+		send(topicBytes, prometheus.CounterValue, float64(t.Bytes), t.Name)
+		send(topicOldest, prometheus.GaugeValue, float64(t.OldestAt)/1000, t.Name)
+		send(topicDelayed, prometheus.GaugeValue, float64(t.Delayed), t.Name)
+	}
+	for _, g := range c.groups {
+		send(groupMessages, prometheus.GaugeValue, float64(g.Ready), g.Topic, g.Name, "ready")
+		send(groupMessages, prometheus.GaugeValue, float64(g.Inflight), g.Topic, g.Name, "inflight")
+		send(groupMessages, prometheus.GaugeValue, float64(g.Unsettled-g.Inflight), g.Topic, g.Name, "returned")
+		send(groupMessages, prometheus.GaugeValue, float64(g.Parked), g.Topic, g.Name, "parked")
+		send(groupDelivered, prometheus.CounterValue, float64(g.Delivered), g.Topic, g.Name)
+		send(groupAgain, prometheus.CounterValue, float64(g.Redelivered), g.Topic, g.Name)
+		send(groupAcked, prometheus.CounterValue, float64(g.Acknowledged), g.Topic, g.Name)
+		send(groupOldest, prometheus.GaugeValue, float64(g.OldestAt)/1000, g.Topic, g.Name)
+		send(groupCountMax, prometheus.GaugeValue, float64(g.CountMax), g.Topic, g.Name)
+		send(groupAgeMax, prometheus.GaugeValue, float64(g.AgeMax)/1000, g.Topic, g.Name)
+	}
+}
