@@ -2,7 +2,6 @@ package engine
 
 import (
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -232,69 +231,6 @@ func (e *Engine) closeIntake(id IntakeID) {
 	e.removedIntakes = append(e.removedIntakes, id)
 }
 
-// command applies one command; at is where it begins in the entry. An error halts the node; whatever a client
-// can cause ends as a code in res.
-func (e *Engine) command(cmd []byte, at uint32, res *Result) error {
-	kind, r, err := openCommand(cmd)
-	if errors.Is(err, errMalformed) {
-		res.Code = errs.BadRequest
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	if kind >= cmdStreamFirst {
-		return e.applyStream(kind, &r, at+uint32(len(cmd)), res)
-	}
-	switch kind {
-	case CmdInit:
-		return e.applyInit(&r, res)
-	case CmdOpenIntake:
-		e.applyOpenIntake(&r, res)
-	case CmdTick:
-	case CmdPublish:
-		return e.applyPublish(&r, at+uint32(len(cmd)), res)
-	case CmdReceive:
-		return e.applyReceive(&r, res)
-	case CmdReceiveID:
-		return e.applyReceiveID(&r, res)
-	case CmdSettle:
-		return e.applySettle(&r, res)
-	case CmdShrink:
-		e.applyShrink(&r, res)
-	case CmdExpand:
-		e.applyExpand(&r, res)
-	case CmdAdvance:
-		ms := r.UpTo(advanceLimit)
-		if r.Err() != nil {
-			res.Code = errs.BadRequest
-			return nil
-		}
-		// In force from the next entry on, so that all messages of an entry carry one stamp.
-		e.advance += int64(ms)
-	case CmdLevel:
-		level := r.UpTo(math.MaxUint32)
-		if r.Err() != nil {
-			res.Code = errs.BadRequest
-			return nil
-		}
-		if level > levelMax {
-			return &UnknownError{What: "feature level", Value: level}
-		}
-		if uint32(level) > e.level {
-			for _, g := range e.groups {
-				if g != nil {
-					e.fold(g) // what was given up by now was so at the level before
-				}
-			}
-			e.level = uint32(level)
-		}
-	default:
-		return e.applyQueue(kind, &r, at+uint32(len(cmd)), res)
-	}
-	return nil
-}
-
 func (e *Engine) applyInit(r *reader, res *Result) error {
 	id, secret, level, refound := r.Text(), r.Bytes(), r.UpTo(math.MaxUint32), r.Bool()
 	if r.Err() != nil || id == "" {
@@ -466,4 +402,34 @@ func (e *Engine) tidy() {
 		g.fold(e.stamp.Cluster, limits.FoldPerCommandMax)
 	}
 	e.tidyAt++
+}
+
+func (e *Engine) applyAdvance(r *reader, res *Result) {
+	ms := r.UpTo(advanceLimit)
+	if r.Err() != nil {
+		res.Code = errs.BadRequest
+		return
+	}
+	// In force from the next entry on, so that all messages of an entry carry one stamp.
+	e.advance += int64(ms)
+}
+
+func (e *Engine) applyLevel(r *reader, res *Result) error {
+	level := r.UpTo(math.MaxUint32)
+	if r.Err() != nil {
+		res.Code = errs.BadRequest
+		return nil
+	}
+	if level > levelMax {
+		return &UnknownError{What: "feature level", Value: level}
+	}
+	if uint32(level) > e.level {
+		for _, g := range e.groups {
+			if g != nil {
+				e.fold(g) // what was given up by now was so at the level before
+			}
+		}
+		e.level = uint32(level)
+	}
+	return nil
 }

@@ -2,7 +2,6 @@ package engine
 
 import (
 	"encoding/binary"
-	"fmt"
 	"slices"
 	"time"
 
@@ -53,15 +52,6 @@ const TakeBackLevel = levelTwo
 
 // LevelMax returns the highest feature level this release understands, for the announcement to the leader.
 func LevelMax() uint32 { return levelMax }
-
-// Level returns the feature level a command belongs to. What a cluster needs to exist belongs to none.
-func (k Kind) Level() uint32 {
-	switch k {
-	case CmdInit, CmdOpenIntake, CmdTick, CmdShrink, CmdExpand, CmdLevel:
-		return 0
-	}
-	return 1
-}
 
 // Flags of a message record.
 const (
@@ -481,97 +471,6 @@ func (r *reader) receipt() Receipt {
 // visibilityLimit bounds what a command may carry in seconds, so that no sum of times overflows.
 const visibilityLimit = 1 << 32
 
-// openCommand checks kind and version. An unknown one must halt the node: whoever proposed it knows
-// something this release does not, and guessing would part the replicas.
-func openCommand(cmd []byte) (Kind, reader, error) {
-	if len(cmd) < 2 {
-		return 0, reader{}, errMalformed
-	}
-	k := Kind(cmd[0])
-	if (k < CmdInit || k > cmdQueueLast) && (k < cmdStreamFirst || k > cmdStreamLast) {
-		return 0, reader{}, &UnknownError{What: "command kind", Value: uint64(cmd[0])}
-	}
-	if cmd[1] != commandVersion {
-		return 0, reader{}, &UnknownError{What: fmt.Sprintf("version of command kind %d", k), Value: uint64(cmd[1])}
-	}
-	return k, newReader(cmd[2:]), nil
-}
-
-// UnknownError says that the log holds something a newer release wrote.
-type UnknownError struct {
-	What  string
-	Value uint64
-}
-
-// Error implements error.
-func (e *UnknownError) Error() string {
-	return fmt.Sprintf("engine: the log holds %s %d, which this release does not know: install the release that the other members run, then start this node again", e.What, e.Value)
-}
-
-// DecodeCommand decodes a command. Message bodies point into cmd.
-func DecodeCommand(cmd []byte) (Command, error) {
-	k, r, err := openCommand(cmd)
-	if err != nil {
-		return nil, err
-	}
-	if k >= cmdStreamFirst {
-		return decodeStream(k, &r)
-	}
-	var c Command
-	switch k {
-	case CmdInit:
-		c = &Init{ClusterID: r.Text(), Secret: append([]byte(nil), r.Bytes()...), Level: uint32(r.UpTo(1<<32 - 1)), Refound: r.Bool()}
-	case CmdOpenIntake:
-		c = &OpenIntake{Node: NodeID(r.Bytes()), Nonce: r.Uvarint()}
-	case CmdTick:
-		c = &Tick{}
-	case CmdPublish:
-		p := &Publish{Topic: r.Text()}
-		n := r.Count(recordBytesMin)
-		var rec record
-		for range n {
-			parseRecord(&r, &rec)
-			if r.Failed {
-				break
-			}
-			p.Messages = append(p.Messages, rec.message())
-		}
-		c = p
-	case CmdReceive:
-		var v receiveView
-		v.parse(&r)
-		c = &Receive{Topic: string(v.topic), Group: string(v.group), Max: v.max, Visibility: time.Duration(v.visibility) * time.Millisecond,
-			MaxConcurrency: v.maxConcurrency, Deployment: string(v.deployment), Latest: v.latest, Park: v.park, Existing: v.existing, By: string(v.by)}
-	case CmdReceiveID:
-		var v receiveIDView
-		v.parse(&r)
-		c = &ReceiveID{Topic: string(v.topic), Group: string(v.group), ID: v.id, Visibility: time.Duration(v.visibility) * time.Millisecond,
-			MaxConcurrency: v.maxConcurrency, Deployment: string(v.deployment), By: string(v.by)}
-	case CmdSettle:
-		var v settleView
-		v.parse(&r)
-		s := &Settle{Topic: string(v.topic), Group: string(v.group), Op: v.op, Visibility: time.Duration(v.visibility) * time.Millisecond, Deployment: string(v.deployment), Reason: string(v.reason)}
-		for range v.count {
-			s.Receipts = append(s.Receipts, r.receipt())
-		}
-		c = s
-	case CmdShrink:
-		c = &Shrink{Node: NodeID(r.Bytes()), Epoch: r.Uvarint()}
-	case CmdExpand:
-		c = &Expand{Node: NodeID(r.Bytes()), Epoch: r.Uvarint()}
-	case CmdAdvance:
-		c = &Advance{By: time.Duration(r.UpTo(advanceLimit)) * time.Millisecond}
-	case CmdLevel:
-		c = &Level{Level: uint32(r.UpTo(1<<32 - 1))}
-	default:
-		c = decodeQueue(k, &r)
-	}
-	if err := r.Err(); err != nil {
-		return nil, err
-	}
-	return c, nil
-}
-
 // advanceLimit bounds one step of the virtual clock, in milliseconds: 100 years.
 const advanceLimit = 100 * 366 * 86400 * 1000
 
@@ -637,83 +536,6 @@ func (v *settleView) parse(r *reader) {
 	v.count = r.Count(5)
 }
 
-// CommandInfo is what the coalescer needs to know of an encoded command. Topic and Group point into it.
-type CommandInfo struct {
-	Kind Kind
-	// Stores is set for a command that adds to what is stored, and for a transaction with one: its acknowledgement waits for all
-	// in-sync zones by default, and it is refused while a disk is full. What only moves along what is stored (receives,
-	// acknowledgements, claims) waits for a majority.
-	Stores       bool
-	Topic, Group []byte
-	// Messages is the number of messages of a Publish, 1 for a StreamAdd.
-	Messages int
-	// Max and Park are a Receive's, and those of a StreamReadGroup that may park: new entries alone. Topic, that of the
-	// first stream, and Group are set for both, Others has the other streams.
-	Max    int
-	Park   bool
-	Others []string
-	// Consumer is a StreamReadGroup's, where Topic and Group are set.
-	Consumer []byte
-	// By is a Receive's and a ReceiveID's.
-	By []byte
-}
-
-// Inspect checks an encoded command completely, as Apply would read it, and says what it is about. A node
-// calls it on every command it did not encode itself before it is proposed. It does not allocate.
-func Inspect(cmd []byte) (CommandInfo, error) {
-	k, r, err := openCommand(cmd)
-	if err != nil {
-		return CommandInfo{}, err
-	}
-	info := CommandInfo{Kind: k, Stores: stores(cmd)}
-	if k >= cmdStreamFirst {
-		return info, inspectStream(k, &r, &info)
-	}
-	switch k {
-	case CmdInit:
-		r.Bytes()
-		r.Bytes()
-		r.UpTo(1<<32 - 1)
-		r.Bool()
-	case CmdOpenIntake, CmdShrink, CmdExpand:
-		r.Bytes()
-		r.Uvarint()
-	case CmdTick:
-	case CmdPublish:
-		info.Topic = r.Bytes()
-		info.Messages = r.Count(recordBytesMin)
-		var rec record
-		for i := 0; i < info.Messages && !r.Failed; i++ {
-			parseRecord(&r, &rec)
-		}
-	case CmdReceive:
-		var v receiveView
-		v.parse(&r)
-		info.Topic, info.Group, info.Max, info.Park, info.By = v.topic, v.group, v.max, v.park, v.by
-	case CmdReceiveID:
-		var v receiveIDView
-		v.parse(&r)
-		info.Topic, info.Group, info.By = v.topic, v.group, v.by
-	case CmdSettle:
-		var v settleView
-		v.parse(&r)
-		info.Topic, info.Group = v.topic, v.group
-		for i := 0; i < v.count && !r.Failed; i++ {
-			r.receipt()
-		}
-	case CmdAdvance:
-		r.UpTo(advanceLimit)
-	case CmdLevel:
-		r.UpTo(1<<32 - 1)
-	default:
-		inspectQueue(k, &r, &info)
-	}
-	if err := r.Err(); err != nil {
-		return CommandInfo{}, err
-	}
-	return info, nil
-}
-
 // WithPark returns an encoded Receive or StreamReadGroup with its Park flag set or cleared, without decoding
 // it. The given slice is not changed. A StreamReadGroup that cannot park is errs.BadRequest.
 func WithPark(cmd []byte, park bool) ([]byte, error) {
@@ -753,4 +575,92 @@ func ParkProbe(cmd []byte) *Receive {
 		}
 	}
 	return nil
+}
+
+func decodeInit(r *reader) Command {
+	return &Init{ClusterID: r.Text(), Secret: append([]byte(nil), r.Bytes()...), Level: uint32(r.UpTo(1<<32 - 1)), Refound: r.Bool()}
+}
+
+func decodeOpenIntake(r *reader) Command {
+	return &OpenIntake{Node: NodeID(r.Bytes()), Nonce: r.Uvarint()}
+}
+
+func decodeTick(_ *reader) Command { return &Tick{} }
+
+func decodePublish(r *reader) Command {
+	p := &Publish{Topic: r.Text()}
+	n := r.Count(recordBytesMin)
+	var rec record
+	for range n {
+		parseRecord(r, &rec)
+		if r.Failed {
+			break
+		}
+		p.Messages = append(p.Messages, rec.message())
+	}
+	return p
+}
+
+func decodeReceive(r *reader) Command {
+	var v receiveView
+	v.parse(r)
+	return &Receive{Topic: string(v.topic), Group: string(v.group), Max: v.max, Visibility: time.Duration(v.visibility) * time.Millisecond,
+		MaxConcurrency: v.maxConcurrency, Deployment: string(v.deployment), Latest: v.latest, Park: v.park, Existing: v.existing, By: string(v.by)}
+}
+
+func decodeReceiveID(r *reader) Command {
+	var v receiveIDView
+	v.parse(r)
+	return &ReceiveID{Topic: string(v.topic), Group: string(v.group), ID: v.id, Visibility: time.Duration(v.visibility) * time.Millisecond,
+		MaxConcurrency: v.maxConcurrency, Deployment: string(v.deployment), By: string(v.by)}
+}
+
+func decodeSettle(r *reader) Command {
+	var v settleView
+	v.parse(r)
+	s := &Settle{Topic: string(v.topic), Group: string(v.group), Op: v.op, Visibility: time.Duration(v.visibility) * time.Millisecond, Deployment: string(v.deployment), Reason: string(v.reason)}
+	for range v.count {
+		s.Receipts = append(s.Receipts, r.receipt())
+	}
+	return s
+}
+
+func decodeShrink(r *reader) Command { return &Shrink{Node: NodeID(r.Bytes()), Epoch: r.Uvarint()} }
+
+func decodeExpand(r *reader) Command { return &Expand{Node: NodeID(r.Bytes()), Epoch: r.Uvarint()} }
+
+func decodeAdvance(r *reader) Command {
+	return &Advance{By: time.Duration(r.UpTo(advanceLimit)) * time.Millisecond}
+}
+
+func decodeLevel(r *reader) Command { return &Level{Level: uint32(r.UpTo(1<<32 - 1))} }
+
+func inspectPublish(r reader) (CommandInfo, error) {
+	info := CommandInfo{Topic: r.Bytes(), Messages: r.Count(recordBytesMin)}
+	var rec record
+	for i := 0; i < info.Messages && !r.Failed; i++ {
+		parseRecord(&r, &rec)
+	}
+	return info, r.Err()
+}
+
+func inspectReceive(r reader) (CommandInfo, error) {
+	var v receiveView
+	v.parse(&r)
+	return CommandInfo{Topic: v.topic, Group: v.group, Max: v.max, Park: v.park, By: v.by}, r.Err()
+}
+
+func inspectReceiveID(r reader) (CommandInfo, error) {
+	var v receiveIDView
+	v.parse(&r)
+	return CommandInfo{Topic: v.topic, Group: v.group, By: v.by}, r.Err()
+}
+
+func inspectSettle(r reader) (CommandInfo, error) {
+	var v settleView
+	v.parse(&r)
+	for i := 0; i < v.count && !r.Failed; i++ {
+		r.receipt()
+	}
+	return CommandInfo{Topic: v.topic, Group: v.group}, r.Err()
 }

@@ -190,7 +190,7 @@ func foldingRun(t *testing.T, seed uint64) bool {
 		if r.IntN(4) == 0 {
 			x := &Exec{}
 			for _, c := range cmds {
-				if c.Kind() >= cmdStreamFirst {
+				if c.Kind() >= CmdStreamAdd {
 					x.Ops = append(x.Ops, ExecOp{Command: c})
 				}
 			}

@@ -2,7 +2,6 @@ package engine
 
 import (
 	"encoding/binary"
-	"slices"
 	"time"
 
 	"tercet.dev/tercet/internal/codec"
@@ -289,63 +288,6 @@ func parseLarge(body []byte) (Large, bool) {
 	return l, r.Done()
 }
 
-// decodeQueue decodes the commands of this file.
-func decodeQueue(k Kind, r *reader) Command {
-	switch k {
-	case CmdDocument:
-		return r.document()
-	case CmdTopicSet:
-		return r.topicSet()
-	case CmdTopicDelete:
-		return &TopicDelete{Topic: r.Text()}
-	case CmdPurge:
-		return &Purge{Topic: r.Text()}
-	case CmdGroupSet:
-		return r.groupSet()
-	case CmdGroupDelete:
-		return &GroupDelete{Topic: r.Text(), Group: r.Text()}
-	case CmdParked:
-		return r.parkedCommand()
-	case CmdDelayed:
-		return &Delayed{Topic: r.Text(), ID: r.messageID(), Cancel: r.Flags(1) != 0, Delay: r.duration()}
-	case CmdUploadOpen:
-		return &UploadOpen{Topic: r.Text(), Key: r.Text(), Deployment: r.Text()}
-	case CmdUploadPart:
-		return &UploadPart{Upload: r.Uvarint(), Number: uint32(r.UpTo(1<<32 - 1)), Data: r.Bytes()}
-	case CmdUploadCommit:
-		c := &UploadCommit{Upload: r.Uvarint()}
-		var rec record
-		parseRecord(r, &rec)
-		l, ok := parseLarge(rec.body)
-		if !ok || rec.flags&recordLarge == 0 || l.Upload != c.Upload {
-			r.Fail()
-			return c
-		}
-		c.Parts, c.Bytes, c.CRC = l.Parts, l.Bytes, l.CRC
-		c.Message = rec.message()
-		c.Message.Large = nil
-		return c
-	}
-	return &UploadAbort{Upload: r.Uvarint()}
-}
-
-// inspectQueue checks the commands of this file. They are rare, or large beside what decoding allocates.
-func inspectQueue(k Kind, r *reader, info *CommandInfo) {
-	at := newReader(slices.Clip(r.Rest))
-	switch k {
-	case CmdTopicSet, CmdTopicDelete, CmdPurge, CmdDelayed, CmdUploadOpen:
-		info.Topic = at.Bytes()
-	case CmdGroupSet, CmdGroupDelete, CmdParked:
-		info.Topic, info.Group = at.Bytes(), at.Bytes()
-	case CmdUploadPart:
-		r.Uvarint()
-		r.UpTo(1<<32 - 1)
-		r.Bytes()
-		return
-	}
-	decodeQueue(k, r)
-}
-
 // append appends the query's filters behind the fields all queries have.
 func (f *MessageFilter) append(b []byte) []byte {
 	b = append(b, byte(f.State))
@@ -452,3 +394,46 @@ func (r *reader) story() *Story {
 	}
 	return s
 }
+
+func decodeDocument(r *reader) Command { return r.document() }
+
+func decodeTopicSet(r *reader) Command { return r.topicSet() }
+
+func decodeTopicDelete(r *reader) Command { return &TopicDelete{Topic: r.Text()} }
+
+func decodePurge(r *reader) Command { return &Purge{Topic: r.Text()} }
+
+func decodeGroupSet(r *reader) Command { return r.groupSet() }
+
+func decodeGroupDelete(r *reader) Command { return &GroupDelete{Topic: r.Text(), Group: r.Text()} }
+
+func decodeParked(r *reader) Command { return r.parkedCommand() }
+
+func decodeDelayed(r *reader) Command {
+	return &Delayed{Topic: r.Text(), ID: r.messageID(), Cancel: r.Flags(1) != 0, Delay: r.duration()}
+}
+
+func decodeUploadOpen(r *reader) Command {
+	return &UploadOpen{Topic: r.Text(), Key: r.Text(), Deployment: r.Text()}
+}
+
+func decodeUploadPart(r *reader) Command {
+	return &UploadPart{Upload: r.Uvarint(), Number: uint32(r.UpTo(1<<32 - 1)), Data: r.Bytes()}
+}
+
+func decodeUploadCommit(r *reader) Command {
+	c := &UploadCommit{Upload: r.Uvarint()}
+	var rec record
+	parseRecord(r, &rec)
+	l, ok := parseLarge(rec.body)
+	if !ok || rec.flags&recordLarge == 0 || l.Upload != c.Upload {
+		r.Fail()
+		return c
+	}
+	c.Parts, c.Bytes, c.CRC = l.Parts, l.Bytes, l.CRC
+	c.Message = rec.message()
+	c.Message.Large = nil
+	return c
+}
+
+func decodeUploadAbort(r *reader) Command { return &UploadAbort{Upload: r.Uvarint()} }

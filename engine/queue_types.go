@@ -16,8 +16,6 @@ const (
 	CmdUploadPart   Kind = 21
 	CmdUploadCommit Kind = 22
 	CmdUploadAbort  Kind = 23
-
-	cmdQueueLast = CmdUploadAbort
 )
 
 // Document sets or deletes one document: a replicated key and value of configuration, kept in memory. Tables

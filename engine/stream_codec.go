@@ -462,120 +462,12 @@ func (r *reader) execItem() execItem {
 	return it
 }
 
-// execAllows reports whether a command of that kind may be part of a transaction.
-func execAllows(k Kind) bool {
-	switch k {
-	case CmdPublish, CmdTopicSet, CmdGroupSet, CmdParked, CmdDelayed:
-		return true
-	}
-	return k >= cmdStreamFirst && k <= cmdStreamLast && k != CmdExec
-}
-
-// decodeStream decodes the body of a stream command.
-func decodeStream(k Kind, r *reader) (Command, error) {
-	var c Command
-	switch k {
-	case CmdStreamAdd:
-		var v addView
-		v.parse(r)
-		var rec record
-		v.record(r, 0, &rec)
-		m := rec.message()
-		add := &StreamAdd{Key: string(v.key), By: v.by, ID: v.id, NoCreate: v.noCreate, Trim: v.trim, Token: m.Key, Delay: m.Delay, Retention: m.Retention, Fields: m.Fields,
-			Large: m.Large, ContentType: m.ContentType}
-		for len(r.Rest) > 0 {
-			if v.record(r, 1, &rec); !r.Failed {
-				add.More = append(add.More, decodeFields(rec.body))
-			}
-		}
-		c = add
-	case CmdStreamDelete:
-		c = &StreamDelete{Key: r.Text(), Each: r.Bool(), Refs: r.refs(), IDs: r.streamIDs()}
-	case CmdStreamTrim:
-		c = &StreamTrim{Key: r.Text(), Trim: r.trim()}
-	case CmdStreamSetID:
-		c = &StreamSetID{Key: r.Text(), ID: r.streamID(), EntriesAdded: r.Varint(), MaxDeleted: r.streamID()}
-	case CmdStreamGroup:
-		g := &StreamGroup{Op: GroupOp(r.Byte()), Key: r.Text(), Group: r.Text(), Consumer: r.Text()}
-		f := r.Flags(2)
-		g.Last, g.Create = f&1 != 0, f&2 != 0
-		g.ID, g.EntriesRead = r.streamID(), r.Varint()
-		if g.Op < GroupCreate || g.Op > GroupDelConsumer {
-			r.Fail()
-		}
-		c = g
-	case CmdStreamReadGroup:
-		g := &StreamReadGroup{Group: r.Text(), Consumer: r.Text(), Streams: r.positions(), Count: r.Uvarint(), Total: r.Uvarint(), Size: r.Uvarint(), ClaimIdle: r.Varint()}
-		f := r.Flags(3)
-		g.NoAck, g.Park, g.Claim = f&1 != 0, f&2 != 0, f&4 != 0
-		if len(g.Streams) == 0 || g.Park && !g.parks() {
-			r.Fail()
-		}
-		c = g
-	case CmdStreamAck:
-		m := &StreamAck{Key: r.Text(), Group: r.Text()}
-		f := r.Flags(2)
-		m.Delete, m.Each, m.Refs, m.IDs = f&1 != 0, f&2 != 0, r.refs(), r.streamIDs()
-		c = m
-	case CmdStreamClaim:
-		m := &StreamClaim{Key: r.Text(), Group: r.Text(), Consumer: r.Text(), MinIdle: r.Varint(), IDs: r.streamIDs(), Idle: r.Varint(), Time: r.Varint(), RetryCount: r.Varint()}
-		f := r.Flags(2)
-		m.Force, m.JustID = f&1 != 0, f&2 != 0
-		m.LastID = r.streamID()
-		c = m
-	case CmdStreamAutoClaim:
-		c = &StreamAutoClaim{Key: r.Text(), Group: r.Text(), Consumer: r.Text(), MinIdle: r.Varint(), Start: r.streamID(), Count: r.Uvarint(), JustID: r.Bool()}
-	case CmdStreamNack:
-		m := &StreamNack{Key: r.Text(), Group: r.Text(), Mode: NackMode(r.Byte()), Force: r.Bool(), RetryCount: r.Varint(), IDs: r.streamIDs()}
-		if m.Mode > NackFatal {
-			r.Fail()
-		}
-		c = m
-	case CmdKeyDelete:
-		c = &KeyDelete{Keys: r.strings()}
-	case CmdKeyRename:
-		c = &KeyRename{From: r.Text(), To: r.Text(), KeepTarget: r.Bool()}
-	case CmdKeyCopy:
-		c = &KeyCopy{From: r.Text(), To: r.Text(), Replace: r.Bool()}
-	case CmdKeyExpire:
-		c = &KeyExpire{Key: r.Text(), By: r.deadline(), When: r.when(IfSooner)}
-	case CmdStringSet:
-		s := &StringSet{Key: r.Text(), By: r.deadline()}
-		f := r.Flags(2)
-		s.KeepTTL, s.Get = f&1 != 0, f&2 != 0
-		s.When, s.Value = r.when(IfPresent), slices.Clone(r.Bytes())
-		c = s
-	case CmdStringGetDel:
-		c = &StringGetDel{Key: r.Text()}
-	case CmdFlush:
-		c = &Flush{}
-	case CmdExec:
-		x := &Exec{Watches: r.execWatches()}
-		for range r.Count(2) {
-			it := r.execItem()
-			if r.Failed {
-				break
-			}
-			op, err := it.decode()
-			if err != nil {
-				return nil, err
-			}
-			x.Ops = append(x.Ops, op)
-		}
-		c = x
-	}
-	if err := r.Err(); err != nil {
-		return nil, err
-	}
-	return c, nil
-}
-
 func (it *execItem) decode() (ExecOp, error) {
 	if it.read {
 		q, err := DecodeQuery(it.bytes)
 		return ExecOp{Query: &q}, err
 	}
-	if len(it.bytes) == 0 || !execAllows(Kind(it.bytes[0])) {
+	if len(it.bytes) == 0 || !kinds[it.bytes[0]].inExec {
 		return ExecOp{}, errMalformed
 	}
 	c, err := DecodeCommand(it.bytes)
@@ -628,40 +520,6 @@ func (c *StreamReadGroup) others() []string {
 		}
 	}
 	return out
-}
-
-// inspectStream is Inspect's part for stream commands.
-func inspectStream(k Kind, r *reader, info *CommandInfo) (err error) {
-	switch k {
-	case CmdStreamAdd:
-		var v addView
-		var rec record
-		info.Messages = v.walk(r, &rec)
-		info.Topic = v.key
-		err = r.Err()
-	case CmdExec:
-		r.execWatches()
-		for n := r.Count(2); n > 0 && err == nil; n-- {
-			it := r.execItem()
-			if _, _, err = it.check(); err == nil && !it.read {
-				info.Stores = info.Stores || stores(it.bytes)
-			}
-		}
-		if err == nil {
-			err = r.Err()
-		}
-	default:
-		var c Command
-		c, err = decodeStream(k, r)
-		if g, ok := c.(*StreamReadGroup); ok && g.parks() {
-			info.Topic, info.Group, info.Consumer = []byte(g.Streams[0].Key), []byte(g.Group), []byte(g.Consumer)
-			info.Max, info.Park, info.Others = int(min(g.Count, 1<<20)), g.Park, g.others()
-		}
-	}
-	if err != nil {
-		*info = CommandInfo{}
-	}
-	return err
 }
 
 // Flags of a StreamResult: which parts follow.
@@ -1098,4 +956,153 @@ func (r *reader) pendingEntries() []PendingEntry {
 		out = append(out, PendingEntry{ID: r.streamID(), Consumer: r.Text(), Idle: r.Varint(), DeliveredAt: r.Varint(), Count: r.Uvarint()})
 	}
 	return out
+}
+
+func decodeStreamAdd(r *reader) Command {
+	var v addView
+	v.parse(r)
+	var rec record
+	v.record(r, 0, &rec)
+	m := rec.message()
+	add := &StreamAdd{Key: string(v.key), By: v.by, ID: v.id, NoCreate: v.noCreate, Trim: v.trim, Token: m.Key, Delay: m.Delay, Retention: m.Retention, Fields: m.Fields,
+		Large: m.Large, ContentType: m.ContentType}
+	for len(r.Rest) > 0 {
+		if v.record(r, 1, &rec); !r.Failed {
+			add.More = append(add.More, decodeFields(rec.body))
+		}
+	}
+	return add
+}
+
+func decodeStreamDelete(r *reader) Command {
+	return &StreamDelete{Key: r.Text(), Each: r.Bool(), Refs: r.refs(), IDs: r.streamIDs()}
+}
+
+func decodeStreamTrim(r *reader) Command { return &StreamTrim{Key: r.Text(), Trim: r.trim()} }
+
+func decodeStreamSetID(r *reader) Command {
+	return &StreamSetID{Key: r.Text(), ID: r.streamID(), EntriesAdded: r.Varint(), MaxDeleted: r.streamID()}
+}
+
+func decodeStreamGroup(r *reader) Command {
+	g := &StreamGroup{Op: GroupOp(r.Byte()), Key: r.Text(), Group: r.Text(), Consumer: r.Text()}
+	f := r.Flags(2)
+	g.Last, g.Create = f&1 != 0, f&2 != 0
+	g.ID, g.EntriesRead = r.streamID(), r.Varint()
+	if g.Op < GroupCreate || g.Op > GroupDelConsumer {
+		r.Fail()
+	}
+	return g
+}
+
+func decodeStreamReadGroup(r *reader) Command {
+	g := &StreamReadGroup{Group: r.Text(), Consumer: r.Text(), Streams: r.positions(), Count: r.Uvarint(), Total: r.Uvarint(), Size: r.Uvarint(), ClaimIdle: r.Varint()}
+	f := r.Flags(3)
+	g.NoAck, g.Park, g.Claim = f&1 != 0, f&2 != 0, f&4 != 0
+	if len(g.Streams) == 0 || g.Park && !g.parks() {
+		r.Fail()
+	}
+	return g
+}
+
+func decodeStreamAck(r *reader) Command {
+	m := &StreamAck{Key: r.Text(), Group: r.Text()}
+	f := r.Flags(2)
+	m.Delete, m.Each, m.Refs, m.IDs = f&1 != 0, f&2 != 0, r.refs(), r.streamIDs()
+	return m
+}
+
+func decodeStreamClaim(r *reader) Command {
+	m := &StreamClaim{Key: r.Text(), Group: r.Text(), Consumer: r.Text(), MinIdle: r.Varint(), IDs: r.streamIDs(), Idle: r.Varint(), Time: r.Varint(), RetryCount: r.Varint()}
+	f := r.Flags(2)
+	m.Force, m.JustID = f&1 != 0, f&2 != 0
+	m.LastID = r.streamID()
+	return m
+}
+
+func decodeStreamAutoClaim(r *reader) Command {
+	return &StreamAutoClaim{Key: r.Text(), Group: r.Text(), Consumer: r.Text(), MinIdle: r.Varint(), Start: r.streamID(), Count: r.Uvarint(), JustID: r.Bool()}
+}
+
+func decodeStreamNack(r *reader) Command {
+	m := &StreamNack{Key: r.Text(), Group: r.Text(), Mode: NackMode(r.Byte()), Force: r.Bool(), RetryCount: r.Varint(), IDs: r.streamIDs()}
+	if m.Mode > NackFatal {
+		r.Fail()
+	}
+	return m
+}
+
+func decodeKeyDelete(r *reader) Command { return &KeyDelete{Keys: r.strings()} }
+
+func decodeKeyRename(r *reader) Command {
+	return &KeyRename{From: r.Text(), To: r.Text(), KeepTarget: r.Bool()}
+}
+
+func decodeKeyCopy(r *reader) Command {
+	return &KeyCopy{From: r.Text(), To: r.Text(), Replace: r.Bool()}
+}
+
+func decodeKeyExpire(r *reader) Command {
+	return &KeyExpire{Key: r.Text(), By: r.deadline(), When: r.when(IfSooner)}
+}
+
+func decodeStringSet(r *reader) Command {
+	s := &StringSet{Key: r.Text(), By: r.deadline()}
+	f := r.Flags(2)
+	s.KeepTTL, s.Get = f&1 != 0, f&2 != 0
+	s.When, s.Value = r.when(IfPresent), slices.Clone(r.Bytes())
+	return s
+}
+
+func decodeStringGetDel(r *reader) Command { return &StringGetDel{Key: r.Text()} }
+
+func decodeFlush(_ *reader) Command { return &Flush{} }
+
+func decodeExec(r *reader) Command {
+	x := &Exec{Watches: r.execWatches()}
+	for range r.Count(2) {
+		it := r.execItem()
+		if r.Failed {
+			break
+		}
+		op, err := it.decode()
+		if err != nil {
+			r.Fail()
+			break
+		}
+		x.Ops = append(x.Ops, op)
+	}
+	return x
+}
+
+func inspectStreamAdd(r reader) (CommandInfo, error) {
+	var v addView
+	var rec record
+	n := v.walk(&r, &rec)
+	return CommandInfo{Topic: v.key, Messages: n}, r.Err()
+}
+
+func inspectStreamReadGroup(r reader) (info CommandInfo, err error) {
+	if g := decodeStreamReadGroup(&r).(*StreamReadGroup); r.Done() && g.parks() {
+		info.Topic, info.Group, info.Consumer = []byte(g.Streams[0].Key), []byte(g.Group), []byte(g.Consumer)
+		info.Max, info.Park, info.Others = int(min(g.Count, 1<<20)), g.Park, g.others()
+	}
+	return info, r.Err()
+}
+
+func inspectExec(r reader) (info CommandInfo, err error) {
+	r.execWatches()
+	for range r.Count(2) {
+		it := r.execItem()
+		if _, _, err := it.check(); err != nil {
+			return info, err
+		}
+		info.Stores = info.Stores || !it.read && stores(it.bytes)
+	}
+	return info, r.Err()
+}
+
+// groupOpStores reports whether the body of a StreamGroup creates something.
+func groupOpStores(body []byte) bool {
+	return len(body) > 0 && (GroupOp(body[0]) == GroupCreate || GroupOp(body[0]) == GroupAddConsumer)
 }

@@ -453,11 +453,22 @@ func (e *Engine) applyStringGetDel(c *StringGetDel, res *Result) {
 	}
 }
 
-func (e *Engine) applyFlush() {
+func (e *Engine) applyFlush(*Flush, *Result) {
 	for _, name := range sortedKeys(e.topics) {
 		e.dropTopic(e.topics[name])
 	}
 	for _, name := range sortedKeys(e.strings) {
 		e.dropString(e.strings[name])
 	}
+}
+
+// stream returns the topic of a key, nil with a code if there is none or the key holds a string.
+func (e *Engine) stream(key string) (*topic, errs.Code) {
+	if t := e.topics[key]; t != nil {
+		return t, errs.OK
+	}
+	if e.strings[key] != nil {
+		return nil, errs.WrongType
+	}
+	return nil, errs.TopicNotFound
 }

@@ -44,21 +44,7 @@ const (
 	CmdStringGetDel    Kind = 79 // GETDEL
 	CmdFlush           Kind = 80 // FLUSHALL, FLUSHDB
 	CmdExec            Kind = 81 // MULTI … EXEC
-
-	cmdStreamFirst = CmdStreamAdd
-	cmdStreamLast  = CmdExec
 )
-
-// stores is CommandInfo.Stores for all but a transaction.
-func stores(cmd []byte) bool {
-	switch Kind(cmd[0]) {
-	case CmdPublish, CmdUploadOpen, CmdUploadPart, CmdUploadCommit, CmdStreamAdd, CmdStreamSetID, CmdKeyRename, CmdKeyCopy, CmdStringSet:
-		return true
-	case CmdStreamGroup:
-		return len(cmd) > 2 && (GroupOp(cmd[2]) == GroupCreate || GroupOp(cmd[2]) == GroupAddConsumer)
-	}
-	return false
-}
 
 // HTTPConsumer is the name under which leases of the queue protocol show among a group's consumers. Nobody
 // else may use it.
@@ -490,7 +476,6 @@ const (
 	QueryStreamParked QueryKind = 77
 
 	queryStreamFirst = QueryStreamRange
-	queryStreamLast  = QueryStreamParked
 )
 
 // StreamQuery is the part of a Query that stream and key queries need.

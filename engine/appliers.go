@@ -1,0 +1,103 @@
+package engine
+
+import (
+	"errors"
+
+	"tercet.dev/tercet/internal/errs"
+)
+
+// applier applies the body of a command, which ends at offset end of the entry. An error halts the node; whatever a client can
+// cause is a code in res.
+type applier func(e *Engine, r reader, end uint32, res *Result) error
+
+// appliers is indexed by Kind. init fills it, because a transaction's applier refers back to it. The frequent kinds are spelled
+// out: a direct call keeps their reader on the stack.
+var appliers [256]applier
+
+func init() {
+	appliers = [256]applier{
+		CmdInit:       parsing((*Engine).applyInit),
+		CmdOpenIntake: parsing(infallible((*Engine).applyOpenIntake)),
+		CmdTick:       func(*Engine, reader, uint32, *Result) error { return nil },
+		CmdPublish:    func(e *Engine, r reader, end uint32, res *Result) error { return e.applyPublish(&r, end, res) },
+		CmdReceive:    func(e *Engine, r reader, _ uint32, res *Result) error { return e.applyReceive(&r, res) },
+		CmdReceiveID:  func(e *Engine, r reader, _ uint32, res *Result) error { return e.applyReceiveID(&r, res) },
+		CmdSettle:     func(e *Engine, r reader, _ uint32, res *Result) error { return e.applySettle(&r, res) },
+		CmdShrink:     parsing(infallible((*Engine).applyShrink)),
+		CmdExpand:     parsing(infallible((*Engine).applyExpand)),
+		CmdAdvance:    parsing(infallible((*Engine).applyAdvance)),
+		CmdLevel:      parsing((*Engine).applyLevel),
+
+		CmdDocument:     parsing(infallible((*Engine).applyDocument)),
+		CmdTopicSet:     parsing(infallible((*Engine).applyTopicSet)),
+		CmdTopicDelete:  parsing(infallible((*Engine).applyTopicDelete)),
+		CmdPurge:        parsing(infallible((*Engine).applyPurge)),
+		CmdGroupSet:     parsing((*Engine).applyGroupSet),
+		CmdGroupDelete:  parsing(infallible((*Engine).applyGroupDelete)),
+		CmdParked:       parsing((*Engine).applyParked),
+		CmdDelayed:      parsing((*Engine).applyDelayed),
+		CmdUploadOpen:   parsing((*Engine).applyUploadOpen),
+		CmdUploadPart:   func(e *Engine, r reader, end uint32, res *Result) error { e.applyUploadPart(&r, end, res); return nil },
+		CmdUploadCommit: func(e *Engine, r reader, end uint32, res *Result) error { return e.applyUploadCommit(&r, end, res) },
+		CmdUploadAbort:  parsing(infallible((*Engine).applyUploadAbort)),
+
+		CmdStreamAdd:       func(e *Engine, r reader, end uint32, res *Result) error { return e.applyStreamAdd(&r, end, res) },
+		CmdStreamDelete:    decoded((*Engine).applyStreamDelete),
+		CmdStreamTrim:      decoded((*Engine).applyStreamTrim),
+		CmdStreamSetID:     decoded((*Engine).applyStreamSetID),
+		CmdStreamGroup:     decoded((*Engine).applyStreamGroup),
+		CmdStreamReadGroup: decoded((*Engine).applyStreamReadGroup),
+		CmdStreamAck:       decoded((*Engine).applyStreamAck),
+		CmdStreamClaim:     decoded((*Engine).applyStreamClaim),
+		CmdStreamAutoClaim: decoded((*Engine).applyStreamAutoClaim),
+		CmdStreamNack:      decoded((*Engine).applyStreamNack),
+		CmdKeyDelete:       decoded(infallible((*Engine).applyKeyDelete)),
+		CmdKeyRename:       decoded(infallible((*Engine).applyKeyRename)),
+		CmdKeyCopy:         decoded((*Engine).applyKeyCopy),
+		CmdKeyExpire:       decoded(infallible((*Engine).applyKeyExpire)),
+		CmdStringSet:       decoded(infallible((*Engine).applyStringSet)),
+		CmdStringGetDel:    decoded(infallible((*Engine).applyStringGetDel)),
+		CmdFlush:           decoded(infallible((*Engine).applyFlush)),
+		CmdExec:            func(e *Engine, r reader, end uint32, res *Result) error { return e.applyExec(&r, end, res) },
+	}
+}
+
+// command applies one command that begins at offset at of the entry.
+func (e *Engine) command(cmd []byte, at uint32, res *Result) error {
+	kind, r, err := openCommand(cmd)
+	if errors.Is(err, errMalformed) {
+		res.Code = errs.BadRequest
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return appliers[kind](e, r, at+uint32(len(cmd)), res)
+}
+
+// parsing adapts a method that parses the body itself.
+func parsing(apply func(*Engine, *reader, *Result) error) applier {
+	return func(e *Engine, r reader, _ uint32, res *Result) error { return apply(e, &r, res) }
+}
+
+// decoded adapts a method that takes the decoded command.
+func decoded[C Command](apply func(*Engine, C, *Result) error) applier {
+	var none C
+	kind := &kinds[none.Kind()]
+	return func(e *Engine, r reader, _ uint32, res *Result) error {
+		c, err := kind.decodeAll(r)
+		if err != nil {
+			res.Code = errs.BadRequest
+			return nil
+		}
+		return apply(e, c.(C), res)
+	}
+}
+
+// infallible adapts a method that cannot halt the node.
+func infallible[C any](apply func(*Engine, C, *Result)) func(*Engine, C, *Result) error {
+	return func(e *Engine, c C, res *Result) error {
+		apply(e, c, res)
+		return nil
+	}
+}

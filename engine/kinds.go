@@ -1,0 +1,185 @@
+package engine
+
+import "fmt"
+
+// kindInfo describes the encoding of one Kind. The table appliers says how it is applied.
+type kindInfo struct {
+	// decode reads the body of a command. A malformed body fails the reader.
+	decode func(r *reader) Command
+	// inspect checks the body without building the command; without it, Inspect uses decode and route. It takes the reader by
+	// value, because a pointer passed through a function value would move the reader to the heap.
+	inspect func(r reader) (CommandInfo, error)
+	route   routing
+	// level is the feature level that introduces the kind; 0 for what a cluster needs in order to form.
+	level uint32
+	// stores computes CommandInfo.Stores from the body; nil means false.
+	stores func(body []byte) bool
+	// inExec allows the kind inside a transaction.
+	inExec bool
+}
+
+// routing says which names a command's body begins with.
+type routing uint8
+
+const (
+	byTopic routing = iota + 1
+	byGroup         // the topic, then the group
+)
+
+// kinds is indexed by Kind. init fills it, because a transaction's decoder refers back to it.
+var kinds [256]kindInfo
+
+func init() {
+	always := func([]byte) bool { return true }
+	kinds = [256]kindInfo{
+		CmdInit:       {decode: decodeInit},
+		CmdOpenIntake: {decode: decodeOpenIntake},
+		CmdTick:       {decode: decodeTick},
+		CmdPublish:    {decode: decodePublish, inspect: inspectPublish, level: 1, stores: always, inExec: true},
+		CmdReceive:    {decode: decodeReceive, inspect: inspectReceive, level: 1},
+		CmdReceiveID:  {decode: decodeReceiveID, inspect: inspectReceiveID, level: 1},
+		CmdSettle:     {decode: decodeSettle, inspect: inspectSettle, level: 1},
+		CmdShrink:     {decode: decodeShrink},
+		CmdExpand:     {decode: decodeExpand},
+		CmdAdvance:    {decode: decodeAdvance, level: 1},
+		CmdLevel:      {decode: decodeLevel},
+
+		CmdDocument:     {decode: decodeDocument, level: 1},
+		CmdTopicSet:     {decode: decodeTopicSet, route: byTopic, level: 1, inExec: true},
+		CmdTopicDelete:  {decode: decodeTopicDelete, route: byTopic, level: 1},
+		CmdPurge:        {decode: decodePurge, route: byTopic, level: 1},
+		CmdGroupSet:     {decode: decodeGroupSet, route: byGroup, level: 1, inExec: true},
+		CmdGroupDelete:  {decode: decodeGroupDelete, route: byGroup, level: 1},
+		CmdParked:       {decode: decodeParked, route: byGroup, level: 1, inExec: true},
+		CmdDelayed:      {decode: decodeDelayed, route: byTopic, level: 1, inExec: true},
+		CmdUploadOpen:   {decode: decodeUploadOpen, route: byTopic, level: 1, stores: always},
+		CmdUploadPart:   {decode: decodeUploadPart, level: 1, stores: always},
+		CmdUploadCommit: {decode: decodeUploadCommit, level: 1, stores: always},
+		CmdUploadAbort:  {decode: decodeUploadAbort, level: 1},
+
+		CmdStreamAdd:       {decode: decodeStreamAdd, inspect: inspectStreamAdd, level: 1, stores: always, inExec: true},
+		CmdStreamDelete:    {decode: decodeStreamDelete, level: 1, inExec: true},
+		CmdStreamTrim:      {decode: decodeStreamTrim, level: 1, inExec: true},
+		CmdStreamSetID:     {decode: decodeStreamSetID, level: 1, stores: always, inExec: true},
+		CmdStreamGroup:     {decode: decodeStreamGroup, level: 1, stores: groupOpStores, inExec: true},
+		CmdStreamReadGroup: {decode: decodeStreamReadGroup, inspect: inspectStreamReadGroup, level: 1, inExec: true},
+		CmdStreamAck:       {decode: decodeStreamAck, level: 1, inExec: true},
+		CmdStreamClaim:     {decode: decodeStreamClaim, level: 1, inExec: true},
+		CmdStreamAutoClaim: {decode: decodeStreamAutoClaim, level: 1, inExec: true},
+		CmdStreamNack:      {decode: decodeStreamNack, level: 1, inExec: true},
+		CmdKeyDelete:       {decode: decodeKeyDelete, level: 1, inExec: true},
+		CmdKeyRename:       {decode: decodeKeyRename, level: 1, stores: always, inExec: true},
+		CmdKeyCopy:         {decode: decodeKeyCopy, level: 1, stores: always, inExec: true},
+		CmdKeyExpire:       {decode: decodeKeyExpire, level: 1, inExec: true},
+		CmdStringSet:       {decode: decodeStringSet, level: 1, stores: always, inExec: true},
+		CmdStringGetDel:    {decode: decodeStringGetDel, level: 1, inExec: true},
+		CmdFlush:           {decode: decodeFlush, level: 1, inExec: true},
+		CmdExec:            {decode: decodeExec, inspect: inspectExec, level: 1},
+	}
+}
+
+// Level returns the feature level a command belongs to. What a cluster needs to exist belongs to none.
+func (k Kind) Level() uint32 {
+	if kinds[k].decode == nil {
+		return 1
+	}
+	return kinds[k].level
+}
+
+// stores is CommandInfo.Stores for a well-formed command other than a transaction.
+func stores(cmd []byte) bool {
+	f := kinds[cmd[0]].stores
+	return f != nil && f(cmd[2:])
+}
+
+// openCommand checks kind and version. An unknown one must halt the node: whoever proposed it knows
+// something this release does not, and guessing would part the replicas.
+func openCommand(cmd []byte) (Kind, reader, error) {
+	if len(cmd) < 2 {
+		return 0, reader{}, errMalformed
+	}
+	k := Kind(cmd[0])
+	if kinds[k].decode == nil {
+		return 0, reader{}, &UnknownError{What: "command kind", Value: uint64(cmd[0])}
+	}
+	if cmd[1] != commandVersion {
+		return 0, reader{}, &UnknownError{What: fmt.Sprintf("version of command kind %d", k), Value: uint64(cmd[1])}
+	}
+	return k, newReader(cmd[2:]), nil
+}
+
+// UnknownError says that the log holds something a newer release wrote.
+type UnknownError struct {
+	What  string
+	Value uint64
+}
+
+// Error implements error.
+func (e *UnknownError) Error() string {
+	return fmt.Sprintf("engine: the log holds %s %d, which this release does not know: install the release that the other members run, then start this node again", e.What, e.Value)
+}
+
+// DecodeCommand decodes a command. Message bodies point into cmd.
+func DecodeCommand(cmd []byte) (Command, error) {
+	k, r, err := openCommand(cmd)
+	if err != nil {
+		return nil, err
+	}
+	return kinds[k].decodeAll(r)
+}
+
+// decodeAll decodes a body and checks that nothing follows it.
+func (k *kindInfo) decodeAll(r reader) (Command, error) {
+	c := k.decode(&r)
+	if err := r.Err(); err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+// CommandInfo is what the coalescer needs to know of an encoded command. Topic and Group point into it.
+type CommandInfo struct {
+	Kind Kind
+	// Stores is set for a command that adds to what is stored, and for a transaction with one: its acknowledgement waits for all
+	// in-sync zones by default, and it is refused while a disk is full. What only moves along what is stored (receives,
+	// acknowledgements, claims) waits for a majority.
+	Stores       bool
+	Topic, Group []byte
+	// Messages is the number of messages of a Publish, 1 for a StreamAdd.
+	Messages int
+	// Max and Park are a Receive's, and those of a StreamReadGroup that may park: new entries alone. Topic, that of the
+	// first stream, and Group are set for both, Others has the other streams.
+	Max    int
+	Park   bool
+	Others []string
+	// Consumer is a StreamReadGroup's, where Topic and Group are set.
+	Consumer []byte
+	// By is a Receive's and a ReceiveID's.
+	By []byte
+}
+
+// Inspect checks an encoded command completely, as Apply would read it, and says what it is about. A node calls it on every
+// command before it is proposed. It does not allocate for Publish, StreamAdd, Receive, ReceiveID and Settle.
+func Inspect(cmd []byte) (CommandInfo, error) {
+	k, r, err := openCommand(cmd)
+	if err != nil {
+		return CommandInfo{}, err
+	}
+	var info CommandInfo
+	if kind := &kinds[k]; kind.inspect != nil {
+		info, err = kind.inspect(r)
+	} else {
+		_, err = kind.decodeAll(r)
+		if kind.route >= byTopic {
+			info.Topic = r.Bytes()
+		}
+		if kind.route == byGroup {
+			info.Group = r.Bytes()
+		}
+	}
+	if err != nil {
+		return CommandInfo{}, err
+	}
+	info.Kind, info.Stores = k, info.Stores || stores(cmd)
+	return info, nil
+}

@@ -1,0 +1,42 @@
+package engine
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"testing"
+)
+
+// TestKindTablesHaveNoGap: every Kind that the source declares has a row in both tables and a sample for the codec tests, and no
+// other number has a row.
+func TestKindTablesHaveNoGap(t *testing.T) {
+	var declared [256]string
+	files, _ := filepath.Glob("*.go")
+	constant := regexp.MustCompile(`(?m)^(?:\t|const )(Cmd\w+) +Kind = (\d+)`)
+	for _, file := range files {
+		source, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, m := range constant.FindAllStringSubmatch(string(source), -1) {
+			k, _ := strconv.Atoi(m[2])
+			if declared[k] != "" {
+				t.Errorf("%s and %s are both kind %d", declared[k], m[1], k)
+			}
+			declared[k] = m[1]
+		}
+	}
+	var sampled [256]bool
+	for name, c := range sampleCommands() {
+		sampled[c.Kind()] = true
+		if got, err := DecodeCommand(c.AppendTo(nil)); err != nil || got.Kind() != c.Kind() {
+			t.Errorf("%s decodes to %T, %v", name, got, err)
+		}
+	}
+	for k, name := range declared {
+		if want := name != ""; (kinds[k].decode != nil) != want || (appliers[k] != nil) != want || sampled[k] != want {
+			t.Errorf("kind %d %s: row in kinds %t, row in appliers %t, sample %t", k, name, kinds[k].decode != nil, appliers[k] != nil, sampled[k])
+		}
+	}
+}
