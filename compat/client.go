@@ -687,16 +687,4 @@ func cmdAsking(c *conn, _ [][]byte) {
 	c.w.OK()
 }
 
-func help(lines ...string) func(c *conn, a [][]byte) {
-	return func(c *conn, a [][]byte) {
-		name := strings.ToUpper(string(a[0]))
-		all := append([]string{name + " <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"}, lines...)
-		all = append(all, "HELP", "    Print this help.")
-		c.w.Array(len(all))
-		for _, l := range all {
-			c.w.Simple(l)
-		}
-	}
-}
-
 func itoa(n int64) string { return strconv.FormatInt(n, 10) }

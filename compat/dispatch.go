@@ -15,16 +15,6 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// handler carries a command out. One of its members is set.
-type handler struct {
-	// local answers without the engine, into c.w.
-	local func(c *conn, args [][]byte)
-	// build makes an engine command or query. When the arguments are wrong it writes the error into c.w and reports false.
-	build func(c *conn, args [][]byte) (operation, bool)
-	// audit says when it leaves a line in the node's log.
-	audit auditing
-}
-
 // operation is what a command asks of the engine: a command or a query.
 type operation struct {
 	command engine.Command
@@ -44,9 +34,6 @@ type operation struct {
 
 // noBlock is the block of an operation that does not wait.
 const noBlock = time.Duration(-1)
-
-// handlers are by command.ID; those of names that are not answered are empty.
-var handlers []handler
 
 // dispatch carries one command out.
 func (c *conn) dispatch(args [][]byte) {

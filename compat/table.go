@@ -1,180 +1,228 @@
 package compat
 
 import (
-	"fmt"
-
 	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/engine"
 )
 
-type localFunc = func(c *conn, a [][]byte)
-type buildFunc = func(c *conn, a [][]byte) (operation, bool)
-
-// locals are the commands that need no engine, or ask it by themselves.
-var locals = map[string]localFunc{
-	"ping": cmdPing, "echo": cmdEcho, "quit": cmdQuit, "select": cmdSelect, "reset": cmdReset, "hello": cmdHello, "auth": cmdAuth,
-	"readonly": cmdReadOnly, "readwrite": cmdReadWrite, "asking": cmdAsking,
-
-	"client|id": cmdClientID, "client|info": cmdClientInfo, "client|list": cmdClientList, "client|kill": cmdClientKill,
-	"client|unblock": cmdClientUnblock, "client|setname": cmdClientSetName, "client|getname": cmdClientGetName,
-	"client|setinfo": cmdClientSetInfo, "client|no-evict": cmdClientNoEvict, "client|no-touch": cmdClientNoTouch,
-	"client|reply": cmdClientReply, "client|capa": cmdClientCapa, "client|tracking": cmdClientTracking,
-	"client|trackinginfo": cmdClientTrackingInfo, "client|caching": cmdClientCaching, "client|getredir": cmdClientGetRedir,
-	"client|pause": cmdClientPause, "client|unpause": cmdOK,
-
-	"info": cmdInfo, "time": cmdTime, "lastsave": cmdLastSave, "lolwut": cmdLolwut, "role": cmdRole, "wait": cmdWait, "waitaof": cmdWaitAOF,
-	"command": cmdCommand, "command|count": cmdCommandCount, "command|info": cmdCommandInfo, "command|docs": cmdCommandDocs,
-	"command|list": cmdCommandList, "command|getkeys": cmdCommandGetKeys, "command|getkeysandflags": cmdCommandGetKeysAndFlags,
-	"config|get": cmdConfigGet, "config|set": cmdConfigSet, "config|resetstat": cmdConfigResetStat, "config|rewrite": cmdConfigRewrite,
-	"slowlog|get": cmdSlowlogGet, "slowlog|len": cmdZero, "slowlog|reset": cmdOK,
-	"latency|doctor": cmdLatencyDoctor, "latency|graph": cmdLatencyGraph, "latency|histogram": cmdEmptyMap, "latency|history": cmdEmpty,
-	"latency|latest": cmdEmpty, "latency|reset": cmdLatencyReset,
-
-	"cluster|slots": clustered(cmdClusterSlots), "cluster|shards": clustered(cmdClusterShards), "cluster|nodes": clustered(cmdClusterNodes),
-	"cluster|info": clustered(cmdClusterInfo), "cluster|myid": clustered(cmdClusterMyID), "cluster|myshardid": clustered(cmdClusterMyShardID),
-	"cluster|keyslot": clustered(cmdClusterKeySlot), "cluster|countkeysinslot": clustered(cmdClusterCountKeys),
-	"cluster|getkeysinslot": clustered(cmdClusterGetKeys), "cluster|replicas": clustered(cmdClusterReplicas),
-	"cluster|slaves": clustered(cmdClusterReplicas), "cluster|links": clustered(cmdEmpty),
-	"cluster|saveconfig": clustered(cmdOK), "cluster|reset": clustered(cmdClusterRefused), "cluster|meet": clustered(cmdClusterRefused),
-	"cluster|forget": clustered(cmdClusterRefused), "cluster|failover": clustered(cmdClusterRefused), "cluster|replicate": clustered(cmdClusterRefused),
-	"cluster|addslots": clustered(cmdClusterRefused), "cluster|delslots": clustered(cmdClusterRefused), "cluster|setslot": clustered(cmdClusterRefused),
-	"cluster|addslotsrange": clustered(cmdClusterRefused), "cluster|delslotsrange": clustered(cmdClusterRefused), "cluster|flushslots": clustered(cmdClusterRefused),
-	"cluster|bumpepoch": clustered(cmdClusterRefused), "cluster|set-config-epoch": clustered(cmdClusterRefused),
-	"cluster|count-failure-reports": clustered(cmdClusterRefused), "cluster|slot-stats": clustered(cmdClusterRefused),
-
-	"acl|cat": cmdACLCat, "acl|deluser": cmdACLDelUser, "acl|dryrun": cmdACLDryRun, "acl|genpass": cmdACLGenPass, "acl|getuser": cmdACLGetUser,
-	"acl|list": cmdACLList, "acl|load": cmdACLLoad, "acl|log": cmdACLLog, "acl|save": cmdACLSave, "acl|setuser": cmdACLSetUser,
-	"acl|users": cmdACLUsers, "acl|whoami": cmdACLWhoami,
-
-	"multi": cmdMulti, "exec": cmdExec, "discard": cmdDiscard, "watch": cmdWatch, "unwatch": cmdUnwatch,
-
-	"subscribe": subscribe(subChannel), "psubscribe": subscribe(subPattern), "ssubscribe": subscribe(subShard),
-	"unsubscribe": unsubscribe(subChannel), "punsubscribe": unsubscribe(subPattern), "sunsubscribe": unsubscribe(subShard),
-	"publish": publishCommand(false), "spublish": publishCommand(true),
-	"pubsub|channels": pubsubChannels(subChannel), "pubsub|shardchannels": pubsubChannels(subShard),
-	"pubsub|numsub": pubsubNumSub(subChannel), "pubsub|shardnumsub": pubsubNumSub(subShard), "pubsub|numpat": cmdPubsubNumPat,
-
-	"keys": cmdKeys, "randomkey": cmdRandomKey,
-
-	"tercet|help": help(tercetHelp...),
-
-	"acl|help": help(
-		"CAT [<category>]", "    List all commands that belong to <category>, or all command categories", "    when no category is specified.",
-		"DELUSER <username> [<username> ...]", "    Delete a list of users.",
-		"DRYRUN <username> <command> [<arg> ...]", "    Returns whether the user can execute the given command without executing the command.",
-		"GETUSER <username>", "    Get the user's details.",
-		"GENPASS [<bits>]", "    Generate a password.",
-		"LIST", "    Show users details in config file format.",
-		"LOAD", "    Reload users from the ACL file.",
-		"LOG [<count> | RESET]", "    Show the ACL log entries of this node.",
-		"SAVE", "    Does nothing: users are durable once set.",
-		"SETUSER <username> <attribute> [<attribute> ...]", "    Create or modify a user with the specified attributes.",
-		"USERS", "    List all the registered usernames.",
-		"WHOAMI", "    Return the current connection username."),
-	"client|help": help(
-		"CACHING (YES|NO)", "    Enable/disable tracking of the keys for next command in OPTIN/OPTOUT modes.",
-		"CAPA <option> [options...]", "    The client claims its some capability options.",
-		"GETNAME", "    Return the name of the current connection.",
-		"GETREDIR", "    Return the client ID we are redirecting to when tracking is enabled.",
-		"ID", "    Return the ID of the current connection.",
-		"INFO", "    Return information about the current client connection.",
-		"KILL <ip:port>", "    Kill connection made from <ip:port>.",
-		"KILL <option> <value> [<option> <value> [...]]", "    Kill connections by ADDR, LADDR, ID, TYPE, USER, MAXAGE, SKIPME.",
-		"LIST [options ...]", "    Return information about client connections of this node.",
-		"NO-EVICT (ON|OFF)", "    Accepted; clients are not evicted.",
-		"NO-TOUCH (ON|OFF)", "    Accepted; access times are not kept.",
-		"REPLY (ON|OFF|SKIP)", "    Control the replies sent to the current connection.",
-		"SETINFO <option> <value>", "    Set lib-name or lib-ver.",
-		"SETNAME <name>", "    Assign the name <name> to the current connection.",
-		"TRACKING (ON|OFF) [REDIRECT <id>] [BCAST] [PREFIX <prefix> [...]] [OPTIN] [OPTOUT] [NOLOOP]", "    Control server assisted client side caching.",
-		"TRACKINGINFO", "    Report tracking status for the current connection.",
-		"UNBLOCK <clientid> [TIMEOUT|ERROR]", "    Unblock the specified blocked client."),
-	"command|help": help(
-		"(no subcommand)", "    Return details about all commands.",
-		"COUNT", "    Return the total number of commands in this server.",
-		"LIST", "    Return a list of all commands in this server.",
-		"INFO [<command-name> ...]", "    Return details about multiple commands.",
-		"DOCS [<command-name> ...]", "    Return documentation details about multiple commands.",
-		"GETKEYS <full-command>", "    Return the keys from a full command.",
-		"GETKEYSANDFLAGS <full-command>", "    Return the keys and the access flags from a full command."),
-	"config|help":  help("GET <pattern>", "    Return parameters matching the glob-like <pattern> and their values.", "RESETSTAT", "    Reset the statistics that INFO reports for this node."),
-	"slowlog|help": help("GET [<count>]", "    Return nothing: see /metrics.", "LEN", "    Return 0.", "RESET", "    Does nothing."),
-	"latency|help": help("DOCTOR", "    Say where latency is measured.", "GRAPH <event>", "HISTOGRAM [COMMAND ...]", "HISTORY <event>", "LATEST", "RESET [<event> ...]", "    Answer that nothing was sampled."),
-	"memory|help":  help("USAGE <key> [SAMPLES <count>]", "    Return an estimate of what the key costs in memory."),
-	"object|help":  help("ENCODING <key>", "    Return the kind of internal representation.", "FREQ <key>", "IDLETIME <key>", "REFCOUNT <key>", "    Answered for compatibility."),
-	"pubsub|help": help("CHANNELS [<pattern>]", "    Return the currently active channels matching a <pattern> (default: '*').", "NUMPAT", "    Return number of subscriptions to patterns.",
-		"NUMSUB [<channel> ...]", "    Return the number of subscribers for the specified channels.", "SHARDCHANNELS [<pattern>]", "SHARDNUMSUB [<shardchannel> ...]", "    The same for shard channels."),
-	"cluster|help": clustered(help("COUNTKEYSINSLOT <slot>", "GETKEYSINSLOT <slot> <count>", "INFO", "KEYSLOT <key>", "LINKS", "MYID", "MYSHARDID", "NODES", "REPLICAS <node-id>", "SHARDS", "SLOTS", "    As in Valkey, for one shard.")),
-	"xgroup|help": help(
-		"CREATE <key> <groupname> <id|$> [option]", "    Create a new consumer group. Options are:", "    * MKSTREAM", "      Create the empty stream if it does not exist.",
-		"    * ENTRIESREAD entries_read", "      Set the group's entries_read counter (internal use).",
-		"CREATECONSUMER <key> <groupname> <consumer>", "    Create a new consumer in the specified group.",
-		"DELCONSUMER <key> <groupname> <consumer>", "    Remove the specified consumer.",
-		"DESTROY <key> <groupname>", "    Remove the specified group.",
-		"SETID <key> <groupname> <id|$> [ENTRIESREAD entries_read]", "    Set the current group ID and entries_read counter."),
-	"xinfo|help": help(
-		"CONSUMERS <key> <groupname>", "    Show consumers of <groupname>.",
-		"GROUPS <key>", "    Show the stream consumer groups.",
-		"STREAM <key> [FULL [COUNT <count>]", "    Show information about the stream."),
+// handler executes a command. A command that has both local and build uses build inside a transaction.
+type handler struct {
+	// local replies by itself, into c.w.
+	local func(c *conn, args [][]byte)
+	// build makes an engine command or query. When the arguments are wrong it writes the error into c.w and reports false.
+	build func(c *conn, args [][]byte) (operation, bool)
+	// audit says when the command is written to the audit log.
+	audit auditing
 }
 
-// builders are the commands that the engine carries out or answers.
-var builders = map[string]buildFunc{
-	"xadd": buildXAdd, "xlen": buildXLen, "xrange": buildRange(false), "xrevrange": buildRange(true), "xdel": buildXDel, "xtrim": buildXTrim,
-	"xsetid": buildXSetID, "xread": buildXRead, "xreadgroup": buildXReadGroup, "xack": buildXAck, "xclaim": buildXClaim, "xautoclaim": buildXAutoClaim,
-	"xpending": buildXPending, "xgroup|create": buildXGroupCreate, "xgroup|setid": buildXGroupSetID, "xgroup|destroy": buildXGroup(engine.GroupDestroy),
-	"xgroup|createconsumer": buildXGroup(engine.GroupAddConsumer), "xgroup|delconsumer": buildXGroup(engine.GroupDelConsumer),
-	"xinfo|stream": buildXInfoStream, "xinfo|groups": buildXInfoGroups, "xinfo|consumers": buildXInfoConsumers,
-	"tercet|getgroup": buildGetGroup, "tercet|setgroup": buildSetGroup, "tercet|getstream": buildGetStream, "tercet|setstream": buildSetStream,
-	"tercet|parked": buildParked, "tercet|redrive": buildParkedOp(engine.Redrive), "tercet|drop": buildParkedOp(engine.Drop), "tercet|cancel": buildCancel,
+// handlers is indexed by command.ID. Commands that Tercet does not implement have the zero handler.
+var handlers []handler
 
-	"xdelex": buildXDelEx, "xackdel": buildXAckDel, "xnack": buildXNack,
-
-	"del": buildDel, "unlink": buildDel, "exists": buildExists, "touch": buildExists, "type": buildType,
-	"ttl": buildTTL(false, true), "pttl": buildTTL(false, false), "expiretime": buildTTL(true, true), "pexpiretime": buildTTL(true, false),
-	"expire": buildExpire("expire", false, true), "pexpire": buildExpire("pexpire", false, false),
-	"expireat": buildExpire("expireat", true, true), "pexpireat": buildExpire("pexpireat", true, false), "persist": buildPersist,
-	"rename": buildRename(false), "renamenx": buildRename(true), "copy": buildCopy, "scan": buildScan, "keys": buildKeys, "dbsize": buildDBSize, "randomkey": buildRandomKey,
-	"object|encoding": buildObject("encoding"), "object|freq": buildObject("freq"), "object|idletime": buildObject("idletime"), "object|refcount": buildObject("refcount"),
-	"memory|usage": buildMemoryUsage,
-	"set":          buildSet, "get": buildGet, "getdel": buildGetDel, "flushall": buildFlush, "flushdb": buildFlush,
-}
-
-// auditedNames are the commands that leave a line in the log.
-var auditedNames = [...][]string{
-	audited: {"xgroup|create", "xgroup|setid", "xgroup|destroy", "xgroup|delconsumer", "tercet|setgroup", "tercet|setstream", "tercet|redrive", "tercet|drop", "tercet|cancel",
-		"flushall", "flushdb"},
-	auditedOnStreams:  {"del", "unlink", "rename", "renamenx", "copy", "set", "expire", "pexpire", "expireat", "pexpireat"},
-	auditedNowAndThen: {"xadd", "xtrim", "xdel", "xdelex", "xackdel"},
-}
-
-// init binds the handlers to the catalogue and makes sure that nothing is left over.
+// init binds a handler to every command of the catalog, and panics on a gap.
 func init() {
 	handlers = make([]handler, command.Count())
-	for name, f := range locals {
-		handlers[idOf(name)].local = f
-	}
-	for name, f := range builders {
-		handlers[idOf(name)].build = f
-	}
-	for how, names := range auditedNames {
-		for _, name := range names {
-			handlers[idOf(name)].audit = auditing(how)
+	for name, h := range map[string]handler{
+		"acl|cat":                       {local: cmdACLCat},
+		"acl|deluser":                   {local: cmdACLDelUser},
+		"acl|dryrun":                    {local: cmdACLDryRun},
+		"acl|genpass":                   {local: cmdACLGenPass},
+		"acl|getuser":                   {local: cmdACLGetUser},
+		"acl|help":                      {local: help(aclHelp...)},
+		"acl|list":                      {local: cmdACLList},
+		"acl|load":                      {local: cmdACLLoad},
+		"acl|log":                       {local: cmdACLLog},
+		"acl|save":                      {local: cmdACLSave},
+		"acl|setuser":                   {local: cmdACLSetUser},
+		"acl|users":                     {local: cmdACLUsers},
+		"acl|whoami":                    {local: cmdACLWhoami},
+		"asking":                        {local: cmdAsking},
+		"auth":                          {local: cmdAuth},
+		"client|caching":                {local: cmdClientCaching},
+		"client|capa":                   {local: cmdClientCapa},
+		"client|getname":                {local: cmdClientGetName},
+		"client|getredir":               {local: cmdClientGetRedir},
+		"client|help":                   {local: help(clientHelp...)},
+		"client|id":                     {local: cmdClientID},
+		"client|info":                   {local: cmdClientInfo},
+		"client|kill":                   {local: cmdClientKill},
+		"client|list":                   {local: cmdClientList},
+		"client|no-evict":               {local: cmdClientNoEvict},
+		"client|no-touch":               {local: cmdClientNoTouch},
+		"client|pause":                  {local: cmdClientPause},
+		"client|reply":                  {local: cmdClientReply},
+		"client|setinfo":                {local: cmdClientSetInfo},
+		"client|setname":                {local: cmdClientSetName},
+		"client|tracking":               {local: cmdClientTracking},
+		"client|trackinginfo":           {local: cmdClientTrackingInfo},
+		"client|unblock":                {local: cmdClientUnblock},
+		"client|unpause":                {local: cmdOK},
+		"cluster|addslots":              {local: clustered(cmdClusterRefused)},
+		"cluster|addslotsrange":         {local: clustered(cmdClusterRefused)},
+		"cluster|bumpepoch":             {local: clustered(cmdClusterRefused)},
+		"cluster|count-failure-reports": {local: clustered(cmdClusterRefused)},
+		"cluster|countkeysinslot":       {local: clustered(cmdClusterCountKeys)},
+		"cluster|delslots":              {local: clustered(cmdClusterRefused)},
+		"cluster|delslotsrange":         {local: clustered(cmdClusterRefused)},
+		"cluster|failover":              {local: clustered(cmdClusterRefused)},
+		"cluster|flushslots":            {local: clustered(cmdClusterRefused)},
+		"cluster|forget":                {local: clustered(cmdClusterRefused)},
+		"cluster|getkeysinslot":         {local: clustered(cmdClusterGetKeys)},
+		"cluster|help":                  {local: clustered(help(clusterHelp...))},
+		"cluster|info":                  {local: clustered(cmdClusterInfo)},
+		"cluster|keyslot":               {local: clustered(cmdClusterKeySlot)},
+		"cluster|links":                 {local: clustered(cmdEmpty)},
+		"cluster|meet":                  {local: clustered(cmdClusterRefused)},
+		"cluster|myid":                  {local: clustered(cmdClusterMyID)},
+		"cluster|myshardid":             {local: clustered(cmdClusterMyShardID)},
+		"cluster|nodes":                 {local: clustered(cmdClusterNodes)},
+		"cluster|replicas":              {local: clustered(cmdClusterReplicas)},
+		"cluster|replicate":             {local: clustered(cmdClusterRefused)},
+		"cluster|reset":                 {local: clustered(cmdClusterRefused)},
+		"cluster|saveconfig":            {local: clustered(cmdOK)},
+		"cluster|set-config-epoch":      {local: clustered(cmdClusterRefused)},
+		"cluster|setslot":               {local: clustered(cmdClusterRefused)},
+		"cluster|shards":                {local: clustered(cmdClusterShards)},
+		"cluster|slaves":                {local: clustered(cmdClusterReplicas)},
+		"cluster|slot-stats":            {local: clustered(cmdClusterRefused)},
+		"cluster|slots":                 {local: clustered(cmdClusterSlots)},
+		"command":                       {local: cmdCommand},
+		"command|count":                 {local: cmdCommandCount},
+		"command|docs":                  {local: cmdCommandDocs},
+		"command|getkeys":               {local: cmdCommandGetKeys},
+		"command|getkeysandflags":       {local: cmdCommandGetKeysAndFlags},
+		"command|help":                  {local: help(commandHelp...)},
+		"command|info":                  {local: cmdCommandInfo},
+		"command|list":                  {local: cmdCommandList},
+		"config|get":                    {local: cmdConfigGet},
+		"config|help":                   {local: help(configHelp...)},
+		"config|resetstat":              {local: cmdConfigResetStat},
+		"config|rewrite":                {local: cmdConfigRewrite},
+		"config|set":                    {local: cmdConfigSet},
+		"copy":                          {build: buildCopy, audit: auditedOnStreams},
+		"dbsize":                        {build: buildDBSize},
+		"del":                           {build: buildDel, audit: auditedOnStreams},
+		"discard":                       {local: cmdDiscard},
+		"echo":                          {local: cmdEcho},
+		"exec":                          {local: cmdExec},
+		"exists":                        {build: buildExists},
+		"expire":                        {build: buildExpire("expire", false, true), audit: auditedOnStreams},
+		"expireat":                      {build: buildExpire("expireat", true, true), audit: auditedOnStreams},
+		"expiretime":                    {build: buildTTL(true, true)},
+		"flushall":                      {build: buildFlush, audit: audited},
+		"flushdb":                       {build: buildFlush, audit: audited},
+		"get":                           {build: buildGet},
+		"getdel":                        {build: buildGetDel},
+		"hello":                         {local: cmdHello},
+		"info":                          {local: cmdInfo},
+		"keys":                          {local: cmdKeys, build: buildKeys},
+		"lastsave":                      {local: cmdLastSave},
+		"latency|doctor":                {local: cmdLatencyDoctor},
+		"latency|graph":                 {local: cmdLatencyGraph},
+		"latency|help":                  {local: help(latencyHelp...)},
+		"latency|histogram":             {local: cmdEmptyMap},
+		"latency|history":               {local: cmdEmpty},
+		"latency|latest":                {local: cmdEmpty},
+		"latency|reset":                 {local: cmdLatencyReset},
+		"lolwut":                        {local: cmdLolwut},
+		"memory|help":                   {local: help(memoryHelp...)},
+		"memory|usage":                  {build: buildMemoryUsage},
+		"multi":                         {local: cmdMulti},
+		"object|encoding":               {build: buildObject("encoding")},
+		"object|freq":                   {build: buildObject("freq")},
+		"object|help":                   {local: help(objectHelp...)},
+		"object|idletime":               {build: buildObject("idletime")},
+		"object|refcount":               {build: buildObject("refcount")},
+		"persist":                       {build: buildPersist},
+		"pexpire":                       {build: buildExpire("pexpire", false, false), audit: auditedOnStreams},
+		"pexpireat":                     {build: buildExpire("pexpireat", true, false), audit: auditedOnStreams},
+		"pexpiretime":                   {build: buildTTL(true, false)},
+		"ping":                          {local: cmdPing},
+		"psubscribe":                    {local: subscribe(subPattern)},
+		"pttl":                          {build: buildTTL(false, false)},
+		"publish":                       {local: publishCommand(false)},
+		"pubsub|channels":               {local: pubsubChannels(subChannel)},
+		"pubsub|help":                   {local: help(pubsubHelp...)},
+		"pubsub|numpat":                 {local: cmdPubsubNumPat},
+		"pubsub|numsub":                 {local: pubsubNumSub(subChannel)},
+		"pubsub|shardchannels":          {local: pubsubChannels(subShard)},
+		"pubsub|shardnumsub":            {local: pubsubNumSub(subShard)},
+		"punsubscribe":                  {local: unsubscribe(subPattern)},
+		"quit":                          {local: cmdQuit},
+		"randomkey":                     {local: cmdRandomKey, build: buildRandomKey},
+		"readonly":                      {local: cmdReadOnly},
+		"readwrite":                     {local: cmdReadWrite},
+		"rename":                        {build: buildRename(false), audit: auditedOnStreams},
+		"renamenx":                      {build: buildRename(true), audit: auditedOnStreams},
+		"reset":                         {local: cmdReset},
+		"role":                          {local: cmdRole},
+		"scan":                          {build: buildScan},
+		"select":                        {local: cmdSelect},
+		"set":                           {build: buildSet, audit: auditedOnStreams},
+		"slowlog|get":                   {local: cmdSlowlogGet},
+		"slowlog|help":                  {local: help(slowlogHelp...)},
+		"slowlog|len":                   {local: cmdZero},
+		"slowlog|reset":                 {local: cmdOK},
+		"spublish":                      {local: publishCommand(true)},
+		"ssubscribe":                    {local: subscribe(subShard)},
+		"subscribe":                     {local: subscribe(subChannel)},
+		"sunsubscribe":                  {local: unsubscribe(subShard)},
+		"tercet|cancel":                 {build: buildCancel, audit: audited},
+		"tercet|drop":                   {build: buildParkedOp(engine.Drop), audit: audited},
+		"tercet|getgroup":               {build: buildGetGroup},
+		"tercet|getstream":              {build: buildGetStream},
+		"tercet|help":                   {local: help(tercetHelp...)},
+		"tercet|parked":                 {build: buildParked},
+		"tercet|redrive":                {build: buildParkedOp(engine.Redrive), audit: audited},
+		"tercet|setgroup":               {build: buildSetGroup, audit: audited},
+		"tercet|setstream":              {build: buildSetStream, audit: audited},
+		"time":                          {local: cmdTime},
+		"touch":                         {build: buildExists},
+		"ttl":                           {build: buildTTL(false, true)},
+		"type":                          {build: buildType},
+		"unlink":                        {build: buildDel, audit: auditedOnStreams},
+		"unsubscribe":                   {local: unsubscribe(subChannel)},
+		"unwatch":                       {local: cmdUnwatch},
+		"wait":                          {local: cmdWait},
+		"waitaof":                       {local: cmdWaitAOF},
+		"watch":                         {local: cmdWatch},
+		"xack":                          {build: buildXAck},
+		"xackdel":                       {build: buildXAckDel, audit: auditedNowAndThen},
+		"xadd":                          {build: buildXAdd, audit: auditedNowAndThen},
+		"xautoclaim":                    {build: buildXAutoClaim},
+		"xclaim":                        {build: buildXClaim},
+		"xdel":                          {build: buildXDel, audit: auditedNowAndThen},
+		"xdelex":                        {build: buildXDelEx, audit: auditedNowAndThen},
+		"xgroup|create":                 {build: buildXGroupCreate, audit: audited},
+		"xgroup|createconsumer":         {build: buildXGroup(engine.GroupAddConsumer)},
+		"xgroup|delconsumer":            {build: buildXGroup(engine.GroupDelConsumer), audit: audited},
+		"xgroup|destroy":                {build: buildXGroup(engine.GroupDestroy), audit: audited},
+		"xgroup|help":                   {local: help(xgroupHelp...)},
+		"xgroup|setid":                  {build: buildXGroupSetID, audit: audited},
+		"xinfo|consumers":               {build: buildXInfoConsumers},
+		"xinfo|groups":                  {build: buildXInfoGroups},
+		"xinfo|help":                    {local: help(xinfoHelp...)},
+		"xinfo|stream":                  {build: buildXInfoStream},
+		"xlen":                          {build: buildXLen},
+		"xnack":                         {build: buildXNack},
+		"xpending":                      {build: buildXPending},
+		"xrange":                        {build: buildRange(false)},
+		"xread":                         {build: buildXRead},
+		"xreadgroup":                    {build: buildXReadGroup},
+		"xrevrange":                     {build: buildRange(true)},
+		"xsetid":                        {build: buildXSetID},
+		"xtrim":                         {build: buildXTrim, audit: auditedNowAndThen},
+	} {
+		spec := command.Lookup(name)
+		if spec == nil {
+			panic("compat: " + name + " is not in the catalog")
 		}
+		handlers[spec.ID] = h
 	}
 	for _, s := range command.Specs() {
 		for _, k := range append([]*command.Spec{s}, s.Subcommands...) {
 			if h := handlers[k.ID]; h.local == nil && h.build == nil && len(k.Subcommands) == 0 {
-				panic("compat: nothing answers " + k.Name)
+				panic("compat: " + k.Name + " has no handler")
 			}
 		}
 	}
-}
-
-func idOf(name string) command.ID {
-	s := command.Lookup(name)
-	if s == nil {
-		panic(fmt.Sprintf("compat: %s is not in the catalogue", name))
-	}
-	return s.ID
 }

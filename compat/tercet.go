@@ -14,45 +14,6 @@ import (
 // What goes beyond Valkey: the TERCET commands, and the options of XADD that have no counterpart there. All of it is off
 // unless it is asked for, and all durations are whole seconds.
 
-// tercetHelp lists what goes beyond Valkey.
-var tercetHelp = []string{
-	"GETGROUP <key> <group>", "    Return the settings of a group and how many entries it has parked.",
-	"SETGROUP <key> <group> <setting> <value> [<setting> <value> ...]", "    Change settings of a group; those not named stay. 0 turns a setting off. Settings are:",
-	"    * PENDING <seconds>", "      Entries that were not acknowledged within this time are given out again by XREADGROUP >, after new ones.",
-	"    * MAXDELIVERIES <n>", "      After n deliveries an entry is given up: it is no longer pending, and dropped unless PARK is set.",
-	"    * PARK YES|NO", "      Keep what is given up, for TERCET PARKED, REDRIVE and DROP.",
-	"    * PARKEDRETENTION <seconds>", "      Keep parked entries this long at least, also beyond their retention.",
-	"    * INITIALDELAY <seconds>", "      Keep each entry from the group until it is that old.",
-	"    * PAUSED YES|NO", "      Give the group nothing.",
-	"    * MAXCONCURRENCY <n>", "      Give receives of the queue protocol nothing while n messages are under lease.",
-	"    * DEPLOYMENT <id>", "      Give receives that name no deployment the messages of this one; an empty id, of all.",
-	"    * EXCLUDEDEPLOYMENTS <id>[,<id> ...]", "      Give receives that name no deployment no messages of these. It takes the place of DEPLOYMENT, and the other way round.",
-	"GETSTREAM <key>", "    Return the settings of a stream.",
-	"SETSTREAM <key> <setting> <value> [<setting> <value> ...]", "    Change settings of a stream; those not named stay. 0 turns a setting off. Settings are:",
-	"    * RETENTION <seconds>", "      Entries that name no retention of their own vanish after this time.",
-	"    * RETENTIONMAX <seconds>", "      No entry stays longer than this.",
-	"    * MAXENTRIES <n>", "      Refuse entries while the stream holds n.",
-	"    * MAXBYTES <n>", "      Refuse entries larger than n bytes.",
-	"    * DROPACKNOWLEDGED YES|NO", "      Remove an entry once every group has acknowledged it.",
-	"    * PAUSED YES|NO", "      Give its groups nothing.",
-	"PARKED <key> <group> [FROM <cursor>] [COUNT <n>]", "    List parked entries: id, fields, deliveries, milliseconds since it was parked, last error.",
-	"REDRIVE <key> <group> *|<id> [<id> ...]", "    Make parked entries deliverable again, at most 1000 at a time. Return their number.",
-	"DROP <key> <group> *|<id> [<id> ...]", "    Acknowledge parked entries, at most 1000 at a time. Return their number.",
-	"CANCEL <key> <message-id>", "    Drop an entry that was added with DELAY and is not in the stream yet. Return 1 if it was there.",
-	"Beyond Valkey, in its own commands:",
-	"XADD <key> IDMP <producer> <id> * ...", "    Add once: a repetition with the same producer and id answers the first entry's ID.",
-	"XADD <key> IDMPAUTO <producer> * ...", "    The same, with an id made of the fields.",
-	"XADD <key> DELAY <seconds> * ...", "    Add later. The reply is a message id, since the entry has a stream ID only once it is there; with IDMP a",
-	"    repetition answers that message id, or the stream ID once there is one.",
-	"XADD <key> RETENTION <seconds> ...", "    The entry vanishes after this time.",
-	"XADD, XTRIM ... KEEPREF|DELREF|ACKED", "    Trim with regard to groups.",
-	"XREADGROUP ... CLAIM <min-idle-ms> ...", "    Take over idle pending entries together with the new ones.",
-	"XREAD, XREADGROUP ... MAXCOUNT <n> MAXSIZE <bytes>", "    Bound the reply over all streams.",
-	"XNACK <key> <group> SILENT|FAIL|FATAL IDS <n> <id> ... [RETRYCOUNT <n>] [FORCE]", "    Give entries back to the group at once.",
-	"XACKDEL, XDELEX [KEEPREF|DELREF|ACKED] IDS <n> <id> ...", "    Acknowledge and delete, delete with regard to groups.",
-	"CLIENT CAPA stale", "    With READONLY and RESP3: replies from a node that does not lead carry the attribute stale.",
-}
-
 // setting is one name and value of SETGROUP or SETSTREAM.
 type setting struct {
 	name string
@@ -311,7 +272,7 @@ func buildParked(c *conn, a [][]byte) (operation, bool) {
 }
 
 // buildParkedOp builds REDRIVE and DROP.
-func buildParkedOp(op engine.ParkedOp) buildFunc {
+func buildParkedOp(op engine.ParkedOp) func(c *conn, a [][]byte) (operation, bool) {
 	return func(c *conn, a [][]byte) (operation, bool) {
 		key, group := string(a[2]), string(a[3])
 		cmd := &engine.Parked{Topic: key, Group: group, Op: op, Max: limits.ParkedPerCommandMax}

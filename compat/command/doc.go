@@ -36,7 +36,9 @@ type Spec struct {
 	// Subcommands are sorted by name.
 	Subcommands []*Spec
 
-	flags Flag
+	// syntax is Syntax as the table writes it.
+	syntax string
+	flags  Flag
 	// uses are the keys' flags; the last one holds for all keys that follow.
 	uses []KeyUse
 }
@@ -84,6 +86,7 @@ func init() {
 	for i := range specs {
 		s := &specs[i]
 		s.ID = add(s.Name, s.Categories)
+		s.Syntax = split(s.syntax)
 		byName[s.Name] = s
 		for f := range strings.FieldsSeq(s.Flags) {
 			s.flags |= map[string]Flag{"write": Write, "readonly": ReadOnly, "no_auth": NoAuth, "no_multi": NoMulti, "pubsub": PubSub, "admin": Admin}[f]
@@ -99,7 +102,6 @@ func init() {
 			top = append(top, s)
 		}
 	}
-	document()
 	for _, f := range foreign {
 		for name := range strings.FieldsSeq(f.names) {
 			if _, ok := ids[name]; !ok {
@@ -282,4 +284,27 @@ func (s *Spec) Keys(dst []KeyUse, args [][]byte) []KeyUse {
 		dst = append(dst, u)
 	}
 	return dst
+}
+
+// split cuts a syntax at the blanks that stand outside of brackets.
+func split(syntax string) []string {
+	var out []string
+	from, depth := 0, 0
+	for i := range len(syntax) {
+		switch syntax[i] {
+		case '[':
+			depth++
+		case ']':
+			depth--
+		case ' ':
+			if depth == 0 {
+				out = append(out, syntax[from:i])
+				from = i + 1
+			}
+		}
+	}
+	if from < len(syntax) {
+		out = append(out, syntax[from:])
+	}
+	return out
 }
