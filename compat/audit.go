@@ -63,6 +63,16 @@ func (l *audits) due(user, command string, key []byte) bool {
 
 // audit leaves the line of a command that was built and is about to be carried out.
 func (c *conn) audit(spec *command.Spec, args [][]byte, how auditing) {
+	if handlers[spec.ID].call != nil {
+		var keys [][]byte // never the values
+		for _, u := range spec.Keys(nil, args) {
+			keys = append(keys, args[u.Index])
+		}
+		if c.namesStream(keys) {
+			c.logAudit(spec.Name, quoteArguments(keys))
+		}
+		return
+	}
 	args = args[1+strings.Count(spec.Name, "|"):]
 	switch spec.Name {
 	case "xadd":
@@ -87,11 +97,15 @@ func (c *conn) audit(spec *command.Spec, args [][]byte, how auditing) {
 			return
 		}
 	}
+	c.logAudit(spec.Name, quoteArguments(args))
+}
+
+func quoteArguments(args [][]byte) string {
 	words := make([]string, 0, min(len(args), auditArguments))
 	for _, a := range args[:cap(words)] {
 		words = append(words, strconv.Quote(string(a[:min(len(a), auditBytes)])))
 	}
-	c.logAudit(spec.Name, strings.Join(words, " "))
+	return strings.Join(words, " ")
 }
 
 // removedKeys are those of a command's arguments whose keys it removes, replaces, moves or has expire.

@@ -49,6 +49,7 @@ func TestAudit(t *testing.T) {
 		"XADD k 1-1 f secret", "XADD k MAXLEN ~ 10 1-2 f secret", "XADD k MAXLEN ~ 10 1-3 f secret", "XADD l MINID 0 1-1 f secret", "XTRIM k MAXLEN 10", "XDEL k 1-1",
 		"XDEL k 1-2", "XDELEX k IDS 0 1-1", "XDELEX k IDS 1 1-2", "XGROUP CREATE k g 0", "XACKDEL k g IDS 1 1-3", "XGROUP DELCONSUMER k g c", "SET s v EX 100", "EXPIRE s 100", "EXPIRE k 100",
 		"COPY k s", "COPY s k REPLACE", "SET l secret",
+		"SETEX l 100 secret", "XADD m 1-1 f v", "SETEX m 100 secret",
 	} {
 		c.do(strings.Fields(line)...)
 	}
@@ -69,6 +70,7 @@ func TestAudit(t *testing.T) {
 		`who="\"default\"" did=EXPIRE on="\"k\" \"100\""`,
 		`who="\"default\"" did=COPY on="\"s\" \"k\" \"REPLACE\""`,
 		`who="\"default\"" did=SET on="\"l\""`,
+		`who="\"default\"" did=SETEX on="\"m\""`,
 	}, "\n")
 	if got := log.audits(); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)

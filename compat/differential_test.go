@@ -427,6 +427,7 @@ func (g *generator) command() step {
 			return s
 		}},
 		{2, func() step { return step{g.pick("GET", "GET", "GETDEL"), g.key()} }},
+		{2, g.stringCommand},
 		{1, func() step { return step{"OBJECT", "REFCOUNT", g.pick("s1", "nokey")} }},
 		{1, func() step {
 			return step{g.pick("XADD", "XREAD", "XACK", "XGROUP", "XINFO", "XPENDING", "NOSUCH", "DEL"), g.pick("s1", "CREATE", "")}

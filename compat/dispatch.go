@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
 )
@@ -20,6 +21,8 @@ type operation struct {
 	command engine.Command
 	query   *engine.Query
 	word    wordFunc
+	// call is set for a command of internal/kv.
+	call *kv.Command
 	// block is how long a read that finds nothing waits; negative is not at all, 0 for ever.
 	block time.Duration
 	// group is set for XREADGROUP with ">" alone, which may wait.
@@ -95,6 +98,12 @@ func (c *conn) dispatch(args [][]byte) {
 		c.reject(spec, subscribedOnly(spec.Name))
 		return
 	}
+	if call := handlers[spec.ID].call; call != nil {
+		if text := s.belowLevel(call); text != "" {
+			c.reject(spec, text)
+			return
+		}
+	}
 	if c.multi != nil {
 		switch spec.Name {
 		case "exec", "discard", "quit", "reset", "multi", "watch":
@@ -164,9 +173,13 @@ func (c *conn) beforeRemoval(cmd engine.Command) {
 	if !c.getting {
 		return
 	}
-	switch cmd.(type) {
+	switch cmd := cmd.(type) {
 	case *engine.KeyDelete, *engine.KeyRename, *engine.StringGetDel, *engine.Flush:
 		c.getting = !c.settle()
+	case *engine.Call:
+		if kv.Lookup(cmd.Args[0]).Deletes() {
+			c.getting = !c.settle()
+		}
 	}
 }
 
@@ -185,7 +198,7 @@ func (c *conn) poll(op *operation) {
 func (c *conn) submitRead(op *operation) {
 	q, word := *op.query, op.word
 	c.reading = c.reading || q.Kind == engine.QueryStreamRange || q.Kind == engine.QueryStreamRead
-	c.getting = c.getting || q.Kind == engine.QueryString
+	c.getting = c.getting || q.Kind == engine.QueryString || q.Kind == engine.QueryCall
 	s := c.newSlot()
 	s.silent = c.silence()
 	s.word = func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
@@ -242,7 +255,7 @@ const givingAhead = 16
 
 // replyRoom is what an operation takes of what a client may have under way, beside its own bytes.
 func (c *conn) replyRoom(op *operation) int {
-	gives := false
+	gives := op.call != nil && op.call.LargeReply
 	switch cmd := op.command.(type) {
 	case nil:
 		switch op.query.Kind {

@@ -549,7 +549,7 @@ func writeKeySpecs(w *resp.Buffer, s *command.Spec) {
 		w.String("lastkey")
 		w.Int(int64(last))
 		w.String("keystep")
-		w.Int(1)
+		w.Int(int64(max(s.Step, 1)))
 		w.String("limit")
 		w.Int(int64(limit))
 	}

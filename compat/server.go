@@ -124,7 +124,8 @@ type Server struct {
 	metrics  *metrics
 	users    *acl.Store
 	usersRev atomic.Uint64
-	usersMu  sync.Mutex // orders loads of the users
+	level    atomic.Uint32 // the feature level when it was last asked for
+	usersMu  sync.Mutex    // orders loads of the users
 	// usersFresh is when a failed login last had them read, in nanoseconds.
 	usersFresh atomic.Int64
 	start      sync.Once

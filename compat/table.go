@@ -3,6 +3,7 @@ package compat
 import (
 	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/kv"
 )
 
 // handler executes a command. A command that has both local and build uses build inside a transaction.
@@ -13,12 +14,14 @@ type handler struct {
 	build func(c *conn, args [][]byte) (operation, bool)
 	// audit says when the command is written to the audit log.
 	audit auditing
+	// call is the row of a command that the engine executes from its arguments.
+	call *kv.Command
 }
 
 // handlers is indexed by command.ID. Commands that Tercet does not implement have the zero handler.
 var handlers []handler
 
-// init binds a handler to every command of the catalog, and panics on a gap.
+// init binds a handler to every command of the catalog, and panics on a gap. The commands of internal/kv need no line here.
 func init() {
 	handlers = make([]handler, command.Count())
 	for name, h := range map[string]handler{
@@ -217,6 +220,10 @@ func init() {
 			panic("compat: " + name + " is not in the catalog")
 		}
 		handlers[spec.ID] = h
+	}
+	for i := range kv.Commands() {
+		cmd := &kv.Commands()[i]
+		handlers[command.Lookup(cmd.Name).ID] = callHandler(cmd)
 	}
 	for _, s := range command.Specs() {
 		for _, k := range append([]*command.Spec{s}, s.Subcommands...) {

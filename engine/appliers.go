@@ -59,6 +59,8 @@ func init() {
 		CmdStringGetDel:    decoded(infallible((*Engine).applyStringGetDel)),
 		CmdFlush:           decoded(infallible((*Engine).applyFlush)),
 		CmdExec:            func(e *Engine, r reader, end uint32, res *Result) error { return e.applyExec(&r, end, res) },
+
+		CmdCall: decoded((*Engine).applyCall),
 	}
 }
 

@@ -1,6 +1,10 @@
 package engine
 
-import "fmt"
+import (
+	"fmt"
+
+	"tercet.dev/tercet/internal/kv"
+)
 
 // kindInfo describes the encoding of one Kind. The table appliers says how it is applied.
 type kindInfo struct {
@@ -75,6 +79,8 @@ func init() {
 		CmdStringGetDel:    {decode: decodeStringGetDel, level: 1, inExec: true},
 		CmdFlush:           {decode: decodeFlush, level: 1, inExec: true},
 		CmdExec:            {decode: decodeExec, inspect: inspectExec, level: 1},
+
+		CmdCall: {decode: decodeCall, level: kv.FirstLevel, stores: callStores, inExec: true},
 	}
 }
 

@@ -21,7 +21,8 @@ func (e *Engine) applyExec(in *reader, end uint32, res *Result) error {
 	}
 	for i := range items {
 		upload, large, err := items[i].check()
-		if err != nil {
+		// To a release that does not know a kind, the whole transaction is malformed.
+		if err != nil || !items[i].read && Kind(items[i].bytes[0]).Level() > max(e.level, 1) {
 			res.Code = errs.BadRequest
 			return nil
 		}
@@ -108,7 +109,7 @@ func (e *Engine) givesAll(it *execItem, room *answerRoom) (bool, error) {
 	switch {
 	case err != nil:
 		return true, nil // the reply says so, as below
-	case q.Kind == QueryStreamRange, q.Kind == QueryString:
+	case q.Kind == QueryStreamRange, q.Kind == QueryString, q.Kind == QueryCall:
 	case q.Kind == QueryStreamRead && q.Stream != nil && q.Stream.Size == 0:
 	default:
 		return true, nil
@@ -119,7 +120,7 @@ func (e *Engine) givesAll(it *execItem, room *answerRoom) (bool, error) {
 		if errs.CodeOf(err) == errs.Internal {
 			return false, err
 		}
-		return true, nil
+		return errs.CodeOf(err) != errs.ReplyTooLarge, nil
 	}
 	for i := range a.Stream.Reads {
 		read := &a.Stream.Reads[i]

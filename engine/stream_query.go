@@ -66,6 +66,9 @@ func (e *Engine) answerStream(q *Query, room *answerRoom) (Answer, error) {
 	}
 	now := max(q.Now, e.stamp.Cluster)
 	out := &StreamAnswer{}
+	if q.Kind == QueryCall {
+		return Answer{Stream: out}, e.answerCall(s.Keys, now, out)
+	}
 	err := e.answerKeys(q, s, now, room, out)
 	if errors.Is(err, errNotKeys) {
 		err = e.answerTopic(q, s, now, room, out)

@@ -139,7 +139,10 @@ func (s *streamCommands) draw() Command {
 		return &KeyDelete{Keys: []string{key, "string"}}
 	case 35:
 		return &KeyRename{From: key, To: []string{"a", "b", "c"}[rng.IntN(3)], KeepTarget: rng.IntN(2) == 0}
-	case 36, 37:
+	case 36:
+		calls := [][]string{{"incr", "string"}, {"setnx", key, "1"}, {"psetex", "string", "9000", "7"}, {"getset", "copy", "x"}}
+		return &Call{Args: fieldsOf(calls[rng.IntN(len(calls))]...)}
+	case 37:
 		return &StringSet{Key: "string", Value: []byte{byte(rng.Uint32())}, By: Deadline{Set: rng.IntN(2) == 0, Ms: s.number(30_000)}, Get: rng.IntN(2) == 0}
 	case 38:
 		if rng.IntN(2) == 0 {

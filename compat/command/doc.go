@@ -9,6 +9,8 @@ package command
 import (
 	"slices"
 	"strings"
+
+	"tercet.dev/tercet/internal/kv"
 )
 
 // Spec describes one command, or one subcommand as "xgroup|create". The values are those that Valkey's COMMAND INFO gives.
@@ -83,6 +85,11 @@ func init() {
 		}
 		return id
 	}
+	for _, c := range kv.Commands() {
+		specs = append(specs, Spec{Name: c.Name, Arity: c.Arity, Flags: c.Flags, First: c.First, Last: c.Last, Step: c.Step, KeyFlags: c.KeyFlags,
+			Categories: c.Categories, Tips: c.Tips, Since: c.Since, Group: c.Group, Summary: c.Summary, syntax: c.Syntax})
+	}
+	slices.SortFunc(specs, func(a, b Spec) int { return strings.Compare(a.Name, b.Name) })
 	for i := range specs {
 		s := &specs[i]
 		s.ID = add(s.Name, s.Categories)

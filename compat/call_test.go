@@ -1,0 +1,135 @@
+package compat
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"tercet.dev/tercet/compat/internal/redistest"
+	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/server/servertest"
+)
+
+// stringCommand draws a string command of internal/kv for the differential tests.
+func (g *generator) stringCommand() step {
+	key := g.pick("str", "str", "number", "number", "s3")
+	number := g.pick("1", "7", "-3", "0", "007", "+1", "-0", " 1", "1.5", "", "9223372036854775807", "-9223372036854775808", "9223372036854775808")
+	switch name := g.pick("INCR", "DECR", "STRLEN", "INCRBY", "DECRBY", "SETNX", "GETSET", "SETEX", "PSETEX", "MGET"); name {
+	case "INCR", "DECR", "STRLEN":
+		return step{g.mixed(name), key}
+	case "SETEX", "PSETEX":
+		return step{g.mixed(name), key, g.pick("100000000", "100000000", "0", "-1", "x", "9223372036854775807"), number}
+	case "MGET":
+		return step{name, key, g.key(), g.key()}
+	default:
+		return step{name, key, number}
+	}
+}
+
+// TestTableCommands sends the commands of internal/kv through each node of a cluster: alone, in a pipeline and in a transaction.
+func TestTableCommands(t *testing.T) {
+	for _, n := range servertest.Nodes(t, 3) {
+		_, addr := start(t, Options{Backend: n, FlushAllowed: true})
+		c := dial(t, addr)
+		c.check([][2]string{
+			{"FLUSHALL", "+OK"},
+			{"XADD s 1-1 f v", "$3|1-1"},
+			{"SETNX s 1", ":0"},
+			{"INCR s", "-" + errWrongType},
+			{"STRLEN s", "-" + errWrongType},
+			{"setnx k 10", ":1"},
+			{"SETNX k 20", ":0"},
+			{"SetEx k 0 1", "-ERR invalid expire time in 'setex' command"},
+			{"SETEX k 100000 40", "+OK"},
+			{"INCRBY k 3", ":43"},
+			{"DECR k", ":42"},
+			{"PERSIST k", ":1"},
+			{"MGET k s none", "*3|$2|42|$-1|$-1"},
+			{"GETSET k 9223372036854775807", "$2|42"},
+			{"INCR k", "-ERR increment or decrement would overflow"},
+			{"DECRBY k 01", "-" + errNotInteger},
+			{"STRLEN k", ":19"},
+			{"INCR", "-ERR wrong number of arguments for 'incr' command"},
+			{"MULTI", "+OK"},
+			{"INCR n", "+QUEUED"},
+			{"MGET n", "+QUEUED"},
+			{"INCR s", "+QUEUED"},
+			{"DECRBY n 5", "+QUEUED"},
+			{"EXEC", "*4|:1|*1|$1|1|-" + errWrongType + "|:-4"},
+			{"WATCH n", "+OK"},
+			{"INCR n", ":-3"},
+			{"MULTI", "+OK"},
+			{"EXEC", "*-1"},
+		})
+		c.raw(strings.Repeat("INCR p\r\nMGET p\r\n", 100))
+		for i := 1; i <= 100; i++ {
+			if got, want := c.reply()+c.reply(), fmt.Sprintf(":%d*1|$%d|%d", i, len(fmt.Sprint(i)), i); got != want {
+				t.Fatalf("in a pipeline: %s, want %s", got, want)
+			}
+		}
+	}
+}
+
+func TestTableCommandLimitsAndRules(t *testing.T) {
+	_, addr := nodeServer(t)
+	c, cache := dial(t, addr), dial(t, addr)
+	large := strings.Repeat("x", limits.StringBytesMax)
+	c.wantLarge("too large a value", c.do("SETNX", "k", large+"x")[:4], "-OOM")
+	c.wantLarge("the largest value", c.do("SETNX", "k", large), ":1")
+	c.want("MGET k k k", "-ERR the reply would be larger than 3 MiB: read less at a time")
+	cache.do("HELLO", "3")
+	cache.want("CLIENT TRACKING ON", "+OK")
+	cache.want("MGET n", "*1|_")
+	c.want("INCR n", ":1")
+	c.wantLarge("tracking", cache.reply(), ">2|$10|invalidate|*1|$1|n")
+	c.want("ACL SETUSER reader on nopass ~n +@read", "+OK")
+	c.want("AUTH reader x", "+OK")
+	c.want("STRLEN n", ":1")
+	c.want("MGET n k", "-NOPERM No permissions to access a key")
+	c.want("INCR n", "-NOPERM User reader has no permissions to run the 'incr' command")
+}
+
+// TestTableCommandBeforeFinalize: nothing reaches a cluster that may still have older nodes, not even part of a transaction.
+func TestTableCommandBeforeFinalize(t *testing.T) {
+	f := newFake()
+	f.status.Level = kv.FirstLevel - 1
+	_, addr := start(t, Options{Backend: f})
+	dial(t, addr).check([][2]string{
+		{"STRLEN k", "-ERR 'strlen' needs feature level 3 and the cluster is at level 2: upgrade all nodes, then run tercet cluster finalize"},
+		{"MULTI", "+OK"},
+		{"SET k 1", "+QUEUED"},
+		{"INCR k", "-ERR 'incr' needs feature level 3…"},
+		{"EXEC", "-EXECABORT…"},
+	})
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if len(f.commands) > 0 {
+		t.Errorf("proposed: %+v", f.commands)
+	}
+}
+
+// TestTableCommandsPassThrough: with an upstream, each of them goes there unless its keys are Tercet's.
+func TestTableCommandsPassThrough(t *testing.T) {
+	testenv.Integration(t)
+	r := redistest.Start(t)
+	_, addr := start(t, Options{Backend: servertest.Nodes(t, 1)[0], Upstream: Target(r.Addr()), UpstreamKeep: []string{"order*"}})
+	shared, own := dial(t, addr), dial(t, addr)
+	own.want("SELECT 0", "+OK")
+	for _, cmd := range kv.Commands() {
+		for _, c := range []*client{shared, own} {
+			args := []string{cmd.Name, "k", "100000", "1"}[:max(cmd.Arity, -cmd.Arity)]
+			r.Do("CONFIG", "RESETSTAT")
+			if got := c.do(args...); got[0] == '-' || !strings.Contains(r.Do("INFO", "commandstats"), "cmdstat_"+cmd.Name+":calls=1,") {
+				t.Errorf("%q was not passed through: %s", args, got)
+			}
+			r.Do("DEL", "k")
+		}
+	}
+	shared.want("INCR orders:count", ":1")
+	shared.want("MGET orders:count", "*1|$1|1")
+	if got := shared.do("MGET", "orders:count", "k"); !strings.HasPrefix(got, "-ERR") || r.Do("DBSIZE") != "0" {
+		t.Errorf("MGET of both sides: %s; the upstream has %s keys", got, r.Do("DBSIZE"))
+	}
+}

@@ -1,0 +1,91 @@
+// Package kv is the table of the Valkey data commands that the engine executes from their arguments, and their implementations.
+//
+// A command is one row in table.go and one function. From the row, the front end derives the arity check, access rules, key routing
+// and COMMAND output, and the engine derives the feature level and the durability. A write is replicated as its argument vector
+// and runs on every replica, so its function must be deterministic: no clock but DB.Now, no randomness, no map order. Its effect
+// and its reply are part of the log format: once released, they change only behind a new feature level.
+package kv
+
+import "strings"
+
+// Command is one row of the table.
+type Command struct {
+	// Name is in lower case.
+	Name string
+	// Arity counts the arguments, including the name. A negative arity is a minimum.
+	Arity int
+	// First, Last and Step locate the keys. A negative Last counts from the end.
+	First, Last, Step int
+	// Flags, KeyFlags, Categories and Tips are space-separated, as Valkey's COMMAND INFO reports them. Three of them have an effect:
+	// the flag denyoom (see Stores), the key flags (access rules, and see Deletes) and the categories (access rules).
+	Flags, KeyFlags, Categories, Tips string
+	// Since, Group, Summary and Syntax are what COMMAND DOCS reports.
+	Since, Group, Summary, Syntax string
+
+	// Read or Write implements the command. args has the right arity and is valid until the reply is encoded. An error that the
+	// client caused is a Value; the error result is only for passing on an error of db.
+	Read  func(db Reader, args [][]byte) (Value, error)
+	Write func(db DB, args [][]byte) (Value, error)
+
+	// LargeReply marks a command whose reply contains stored values. Few of them are in flight per connection.
+	LargeReply bool
+	// Overwrites marks a command that replaces keys of any type. It is written to the audit log when it replaces a stream.
+	Overwrites bool
+	// Level is the feature level that introduces the command, if that is above FirstLevel.
+	Level uint32
+}
+
+// FirstLevel is the feature level that introduces the table.
+const FirstLevel = 3
+
+// MinLevel returns the lowest feature level at which the command may run.
+func (c *Command) MinLevel() uint32 { return max(c.Level, FirstLevel) }
+
+// Accepts reports whether the command takes n arguments, including its name.
+func (c *Command) Accepts(n int) bool { return n == c.Arity || c.Arity < 0 && n >= -c.Arity }
+
+// Stores reports whether the command can add data. Such a command waits for all in-sync zones and is refused while a disk is full.
+func (c *Command) Stores() bool { return strings.Contains(c.Flags, "denyoom") }
+
+// Deletes reports whether the command removes data that an earlier read in the same pipeline may still need.
+func (c *Command) Deletes() bool { return strings.Contains(c.KeyFlags, "delete") }
+
+// Commands returns the table. The caller must not change it.
+func Commands() []Command { return table }
+
+// Lookup returns the command with the given lower-case name, or nil.
+func Lookup(name []byte) *Command { return byName[string(name)] }
+
+var byName = func() map[string]*Command {
+	m := make(map[string]*Command, len(table))
+	for i := range table {
+		m[table[i].Name] = &table[i]
+	}
+	return m
+}()
+
+// Reader is the keyspace as a read sees it. Expired keys do not exist.
+type Reader interface {
+	// Now returns the replicated time in Unix milliseconds.
+	Now() int64
+	// Exists reports whether key holds a value of any type.
+	Exists(key []byte) bool
+	// String returns the value of key, which the caller must not change. The error is errs.WrongType if key holds another type.
+	String(key []byte) (value []byte, found bool, err error)
+}
+
+// DB is the keyspace as a write sees it. There is no rollback: a command makes all its checks before its first change.
+type DB interface {
+	Reader
+	// Reserve claims room for n bytes of stored values in the reply. The error is errs.ReplyTooLarge.
+	Reserve(n int) error
+	// SetString replaces whatever key holds by a copy of value. ttl is in milliseconds, or NoTTL or KeepTTL. After an error
+	// (errs.InvalidName, errs.MemoryLimit) nothing has changed.
+	SetString(key, value []byte, ttl int64) error
+}
+
+// Special values of the ttl of DB.SetString.
+const (
+	NoTTL   = 0
+	KeepTTL = -1
+)
