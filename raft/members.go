@@ -14,6 +14,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/raft/internal/insync"
 	"tercet.dev/tercet/raft/peer"
 )
 
@@ -43,7 +44,7 @@ const strangerLife = 5 * time.Second
 const membershipEvery = 200 * time.Millisecond
 
 // catchUpBytesMax is how far behind a non-voter may be to become a voter.
-const catchUpBytesMax = returnBytesMax
+const catchUpBytesMax = insync.ReturnBytesMax
 
 // stepMembership takes the next step of a change under way, if there is one.
 func (n *Node) stepMembership() {

@@ -61,6 +61,6 @@ func TestZonesHaveTimeForSyncs(t *testing.T) {
 		must(t, n, Proposal{Command: publishCommand("t", "x")})
 		n.policyMu.Lock()
 		defer n.policyMu.Unlock()
-		return n.policy.timeout > n.cfg.ZoneTimeout+sync
+		return n.policy.Timeout > n.cfg.ZoneTimeout+sync
 	})
 }

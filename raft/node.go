@@ -20,6 +20,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/raft/internal/insync"
 	"tercet.dev/tercet/raft/logstore"
 	"tercet.dev/tercet/raft/peer"
 	"tercet.dev/tercet/raft/transport"
@@ -131,7 +132,7 @@ type Node struct {
 	changing          atomic.Bool // a membership change is under way
 
 	policyMu sync.Mutex
-	policy   *zonePolicy
+	policy   *insync.Policy
 	inSync   atomic.Pointer[engine.InSync]
 	// fullDisk names a node of the in-sync set that has reached its disk reserve.
 	fullDisk  atomic.Pointer[string]
@@ -272,7 +273,7 @@ func (c *Config) fill() error {
 		c.Zone = c.Name
 	}
 	if c.ZoneTimeout <= 0 {
-		c.ZoneTimeout = zoneTimeoutDefault
+		c.ZoneTimeout = insync.TimeoutDefault
 	}
 	if c.WALSegmentSize == 0 {
 		c.WALSegmentSize = wal.SegmentSizeDefault
@@ -310,7 +311,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 		cfg: cfg, log: cfg.Logger.Named("raft").With("node", cfg.Name),
 		notify: make(chan bool, 64), evidence: make(chan struct{}, 1), exchangeKick: make(chan struct{}, 1),
 		strangers: make(map[string]stranger), stop: make(chan struct{}), done: make(chan struct{}),
-		policy: newZonePolicy(cfg.ZoneTimeout),
+		policy: insync.New(cfg.ZoneTimeout),
 	}
 	n.beginReign()
 	n.inbox.ops = make(map[forwardKey]*op)
@@ -475,7 +476,7 @@ func (n *Node) recoverState() error {
 	n.machine.fx.Waits = n.coal.lot.waits
 	set := n.eng.InSync()
 	n.inSync.Store(&set)
-	n.policy.observe(n.now(), set)
+	n.policy.Observe(n.now(), set)
 	n.loadZones()
 	first, _ := n.eng.Applied()
 	through, err := store.ReplayCommitted(first, n.machine.apply)

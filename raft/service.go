@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/raft/internal/insync"
 )
 
 // This file is what a node does while it leads.
@@ -110,7 +111,7 @@ func (n *Node) noteEffects(fx *engine.Effects) {
 		set := n.eng.InSync()
 		n.inSync.Store(&set)
 		n.policyMu.Lock()
-		n.policy.observe(n.now(), set)
+		n.policy.Observe(n.now(), set)
 		n.policyMu.Unlock()
 		n.requireSet(set)
 		n.acks.advance()
@@ -260,7 +261,7 @@ func (n *Node) lead() {
 		}
 	}
 	n.policyMu.Lock()
-	n.policy.lead(now, voters, since)
+	n.policy.Lead(now, voters, since)
 	n.policyMu.Unlock()
 	n.acks.setClosed(false)
 	n.leadAt = now
@@ -353,7 +354,7 @@ func (n *Node) closeService() {
 	n.acks.setClosed(true)
 	n.watches.signal(WatchLeader, "")
 	n.policyMu.Lock()
-	n.policy.follow()
+	n.policy.Follow()
 	n.policyMu.Unlock()
 }
 
@@ -469,7 +470,7 @@ func (n *Node) stepPolicy() {
 	}
 	head := n.logs.Last()
 	now := n.now()
-	var views []voterView
+	var views []insync.Voter
 	for _, s := range n.configuration().Servers {
 		if id := engine.NodeID(s.ID); id != n.id && s.Suffrage == hraft.Voter {
 			views = append(views, n.view(id, head, now))
@@ -477,10 +478,10 @@ func (n *Node) stepPolicy() {
 	}
 	n.nudge(head, views)
 	n.policyMu.Lock()
-	n.policy.leaving = n.draining.Load()
-	n.policy.timeout = n.cfg.ZoneTimeout + 2*n.synced.takes() // one that keeps up is behind that long at times
-	change, ok := n.policy.step(now, n.id, head, views)
-	lacking := n.policy.lacking
+	n.policy.Leaving = n.draining.Load()
+	n.policy.Timeout = n.cfg.ZoneTimeout + 2*n.synced.takes() // one that keeps up is behind that long at times
+	change, ok := n.policy.Step(now, n.id, head, views)
+	lacking := n.policy.Lacking
 	n.policyMu.Unlock()
 	if lacking {
 		n.acks.giveUp()
@@ -500,9 +501,9 @@ func (n *Node) stepPolicy() {
 
 // view returns what this leader knows of another voter. One that is stopping counts as not connected, so that it does not return to the
 // in-sync set: publishes would wait for it when it has gone.
-func (n *Node) view(id engine.NodeID, head uint64, now time.Time) voterView {
+func (n *Node) view(id engine.NodeID, head uint64, now time.Time) insync.Voter {
 	match := n.match(id)
-	return voterView{ID: id, Match: match, BehindBytes: n.meter.between(match, head, n.wal.Written()),
+	return insync.Voter{ID: id, Match: match, BehindBytes: n.meter.between(match, head, n.wal.Written()),
 		Connected: n.mesh.Connected(peerID(id)) && n.stays(id), Refused: n.refusing(id), Stalled: n.directory.stalled(id, now)}
 }
 
@@ -538,7 +539,7 @@ func (n *Node) stepDue() {
 // nudge keeps the log flowing to a voter that is behind. Raft sends at most maxAppendEntries entries for each entry that
 // is appended, and what is left waits for the next one or a quarter of a second: a voter that was slow for a
 // moment would trickle along just when publishers wait for it and append nothing.
-func (n *Node) nudge(head uint64, voters []voterView) {
+func (n *Node) nudge(head uint64, voters []insync.Voter) {
 	for _, v := range voters {
 		moving := n.now().Sub(n.trans.Load().Watermark().Progress(hraft.ServerID(v.ID)).MatchAt) < time.Second
 		if moving && !v.Refused && v.Match+maxAppendEntries < head {

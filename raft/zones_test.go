@@ -54,7 +54,7 @@ func TestAllWithAZoneLostAfterProposing(t *testing.T) {
 	n, away := c.node("n1"), "n3"
 	// The set is kept complete by hand: nobody proposes the shrink.
 	n.policyMu.Lock()
-	n.policy.follow()
+	n.policy.Follow()
 	n.policyMu.Unlock()
 	c.stop(away)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -83,7 +83,7 @@ func TestAllWithAZoneLostAfterProposing(t *testing.T) {
 	c.eventually("the second publish to wait for it", func() bool { return n.acks.waiting() > 0 })
 	voters := n.voters()
 	n.policyMu.Lock()
-	n.policy.lead(n.now(), voters, nil)
+	n.policy.Lead(n.now(), voters, nil)
 	n.policyMu.Unlock()
 	unknown(<-second)
 	// It was committed all the same.
@@ -166,7 +166,7 @@ func TestOnlyMajority(t *testing.T) {
 	c.allZones(n, 3)
 	// As above: nobody proposes the shrink.
 	n.policyMu.Lock()
-	n.policy.follow()
+	n.policy.Follow()
 	n.policyMu.Unlock()
 	c.stop(away)
 	// What is counted in the reply is known for certain, which may be less than what the commit implies.

@@ -1,4 +1,4 @@
-package raft
+package insync
 
 import (
 	"math/rand/v2"
@@ -10,36 +10,36 @@ import (
 	"tercet.dev/tercet/internal/testenv"
 )
 
-// zoneWorld drives a zonePolicy against three voters and applies what it proposes.
+// zoneWorld drives a Policy against three voters and applies what it proposes.
 type zoneWorld struct {
 	t      *testing.T
-	p      *zonePolicy
+	p      *Policy
 	now    time.Time
 	head   uint64
-	views  map[engine.NodeID]*voterView
+	views  map[engine.NodeID]*Voter
 	set    engine.InSync
 	shrunk []time.Time
 }
 
 func newZoneWorld(t *testing.T) *zoneWorld {
-	w := &zoneWorld{t: t, p: newZonePolicy(2 * time.Second), now: time.Unix(0, 0), head: 100,
-		views: map[engine.NodeID]*voterView{
+	w := &zoneWorld{t: t, p: New(2 * time.Second), now: time.Unix(0, 0), head: 100,
+		views: map[engine.NodeID]*Voter{
 			"b": {ID: "b", Match: 100, Connected: true},
 			"c": {ID: "c", Match: 100, Connected: true},
 		},
 		set: engine.InSync{Epoch: 1, Nodes: []engine.NodeID{"a", "b", "c"}},
 	}
-	w.p.observe(w.now, w.set)
-	w.p.lead(w.now, []engine.NodeID{"a", "b", "c"}, nil)
+	w.p.Observe(w.now, w.set)
+	w.p.Lead(w.now, []engine.NodeID{"a", "b", "c"}, nil)
 	return w
 }
 
 // tick lets d pass with a step every 50 ms and returns the changes made.
-func (w *zoneWorld) tick(d time.Duration) []zoneChange {
+func (w *zoneWorld) tick(d time.Duration) []Change {
 	w.t.Helper()
-	var made []zoneChange
+	var made []Change
 	for end := w.now.Add(d); w.now.Before(end); w.now = w.now.Add(50 * time.Millisecond) {
-		c, ok := w.p.step(w.now, "a", w.head, []voterView{*w.views["b"], *w.views["c"]})
+		c, ok := w.p.Step(w.now, "a", w.head, []Voter{*w.views["b"], *w.views["c"]})
 		if !ok {
 			continue
 		}
@@ -52,7 +52,7 @@ func (w *zoneWorld) tick(d time.Duration) []zoneChange {
 	return made
 }
 
-func (w *zoneWorld) apply(c zoneChange) {
+func (w *zoneWorld) apply(c Change) {
 	if c.Out {
 		if len(w.set.Nodes) == 1 {
 			return // the engine refuses to empty the set
@@ -64,7 +64,7 @@ func (w *zoneWorld) apply(c zoneChange) {
 		slices.Sort(w.set.Nodes)
 	}
 	w.set.Epoch++
-	w.p.observe(w.now, w.set)
+	w.p.Observe(w.now, w.set)
 }
 
 func TestZonePolicyHealthyChangesNothing(t *testing.T) {
@@ -86,12 +86,12 @@ func TestZonePolicyHealthyChangesNothing(t *testing.T) {
 func TestZonePolicyRefusedRedialDropsAtOnce(t *testing.T) {
 	w := newZoneWorld(t)
 	w.views["c"].Refused, w.views["c"].Connected = true, false
-	c, ok := w.p.step(w.now, "a", w.head, []voterView{*w.views["b"], *w.views["c"]})
-	if !ok || c != (zoneChange{Node: "c", Out: true, Epoch: 1}) {
+	c, ok := w.p.Step(w.now, "a", w.head, []Voter{*w.views["b"], *w.views["c"]})
+	if !ok || c != (Change{Node: "c", Out: true, Epoch: 1}) {
 		t.Fatalf("got %+v, %v", c, ok)
 	}
 	// Under way: not proposed again on the same epoch.
-	if c, ok := w.p.step(w.now, "a", w.head, []voterView{*w.views["b"], *w.views["c"]}); ok {
+	if c, ok := w.p.Step(w.now, "a", w.head, []Voter{*w.views["b"], *w.views["c"]}); ok {
 		t.Fatalf("proposed %+v twice", c)
 	}
 }
@@ -115,7 +115,7 @@ func TestZonePolicyLacking(t *testing.T) {
 	w := newZoneWorld(t)
 	w.views["c"].Stalled = true
 	w.tick(100 * time.Millisecond)
-	if !w.p.lacking {
+	if !w.p.Lacking {
 		t.Error("a zone that is out and away is not lacking")
 	}
 	w.views["c"].Stalled = false
@@ -124,7 +124,7 @@ func TestZonePolicyLacking(t *testing.T) {
 		w.views["b"].Match = w.head
 		w.views["c"].Match += 5
 		w.tick(50 * time.Millisecond)
-		if w.p.lacking {
+		if w.p.Lacking {
 			t.Fatal("a zone that catches up is lacking")
 		}
 	}
@@ -159,10 +159,10 @@ func TestZonePolicySlowIsNotSilent(t *testing.T) {
 // A new leader counts the former leader's silence from the last frame it had of it.
 func TestZonePolicyNewLeaderKeepsCounting(t *testing.T) {
 	w := newZoneWorld(t)
-	w.p.follow()
+	w.p.Follow()
 	w.now = w.now.Add(time.Minute)
 	lastFrame := w.now.Add(-1200 * time.Millisecond)
-	w.p.lead(w.now, []engine.NodeID{"a", "b", "c"}, map[engine.NodeID]time.Time{"c": lastFrame})
+	w.p.Lead(w.now, []engine.NodeID{"a", "b", "c"}, map[engine.NodeID]time.Time{"c": lastFrame})
 	w.head++
 	w.views["b"].Match, w.views["c"].Match = w.head, 0
 	start := w.now
@@ -250,17 +250,17 @@ func TestZonePolicyTrustsAgainAfterQuiet(t *testing.T) {
 func TestZonePolicyOrder(t *testing.T) {
 	w := newZoneWorld(t)
 	w.set = engine.InSync{Epoch: 3, Nodes: []engine.NodeID{"b"}}
-	w.p.observe(w.now, w.set)
+	w.p.Observe(w.now, w.set)
 	w.views["b"].Refused, w.views["b"].Connected = true, false
 	made := w.tick(3 * time.Second)
-	want := []zoneChange{{"a", false, 3}, {"b", true, 4}, {"c", false, 5}}
+	want := []Change{{"a", false, 3}, {"b", true, 4}, {"c", false, 5}}
 	if !slices.Equal(made, want) {
 		t.Fatalf("got %+v, want %+v", made, want)
 	}
 	w.views["c"].Refused, w.views["c"].Connected = true, false
 	lost := 0
 	for range 100 {
-		c, ok := w.p.step(w.now, "a", w.head, []voterView{*w.views["b"], *w.views["c"]})
+		c, ok := w.p.Step(w.now, "a", w.head, []Voter{*w.views["b"], *w.views["c"]})
 		if ok {
 			if c.Node != "c" || !c.Out {
 				t.Fatalf("proposed %+v", c)
@@ -310,9 +310,9 @@ func TestZonePolicyRandom(t *testing.T) {
 // A leader that left on purpose stays out while another node of the set lives, and returns when none does.
 func TestZonePolicyLeavingLeader(t *testing.T) {
 	w := newZoneWorld(t)
-	w.p.leaving = true
-	w.apply(zoneChange{Node: "a", Out: true})
-	w.apply(zoneChange{Node: "c", Out: true})
+	w.p.Leaving = true
+	w.apply(Change{Node: "a", Out: true})
+	w.apply(Change{Node: "c", Out: true})
 	w.views["c"].Connected = false
 	if made := w.tick(time.Minute); len(made) != 0 {
 		t.Fatalf("proposed %+v", made)

@@ -1,4 +1,5 @@
-package raft
+// Package insync decides when the leader proposes to shrink or expand the in-sync set. It has no clock and does no I/O.
+package insync
 
 import (
 	"slices"
@@ -24,20 +25,20 @@ import (
 //	                                                 └─────────┘
 
 const (
-	// zoneTimeoutDefault is how long a zone may be behind without progress.
-	zoneTimeoutDefault = 2 * time.Second
+	// TimeoutDefault is how long a zone may be behind without progress.
+	TimeoutDefault = 2 * time.Second
 	// returnAfterMin is how long a zone has to be close to the head before it returns, doubled with each
 	// fall up to returnAfterMax.
 	returnAfterMin = 2 * time.Second
 	returnAfterMax = 60 * time.Second
 	// fallsForgottenAfter in the set without a fall, a zone is trusted like a new one.
 	fallsForgottenAfter = 5 * time.Minute
-	// returnBytesMax is how far behind the head a zone may be to count as close.
-	returnBytesMax = 1 << 20
+	// ReturnBytesMax is how far behind the head a zone may be to count as close.
+	ReturnBytesMax = 1 << 20
 )
 
-// voterView is what the leader's transport knows of a voter at an instant.
-type voterView struct {
+// Voter is what the leader's transport knows of a voter at an instant.
+type Voter struct {
 	ID engine.NodeID
 	// Match is the last index the voter is known to have on disk in this term.
 	Match uint64
@@ -51,26 +52,27 @@ type voterView struct {
 	Stalled bool
 }
 
-// zoneChange is a proposal: Shrink when Out, else Expand.
-type zoneChange struct {
+// Change is a proposal: Shrink when Out, else Expand.
+type Change struct {
 	Node  engine.NodeID
 	Out   bool
 	Epoch uint64
 }
 
-// zonePolicy keeps what the decision needs from one step to the next. The falls are kept on every node, from
+// Policy keeps what the decision needs from one step to the next. The falls are kept on every node, from
 // the applied changes, so that a new leader does not trust a flapping zone anew; the rest is a leader's.
-type zonePolicy struct {
-	timeout time.Duration
+type Policy struct {
+	// Timeout is how long a voter may be behind without progress.
+	Timeout time.Duration
 	set     engine.InSync
 	falls   map[engine.NodeID]*fallRecord
 
 	leading bool
-	// leaving says that the leader has left the set on purpose, and returns only if the set would be without a living node.
-	leaving bool
+	// Leaving says that the leader has left the set on purpose, and returns only if the set would be without a living node.
+	Leaving bool
 	voters  map[engine.NodeID]*voterRecord
-	// lacking says that a voter out of the set is away, as of the last step: nothing will be on every voter's disk soon.
-	lacking bool
+	// Lacking says that a voter out of the set is away, as of the last step: nothing will be on every voter's disk soon.
+	Lacking bool
 	// proposedEpoch is the epoch of the set for which a change is under way.
 	proposedEpoch uint64
 	proposedAt    time.Time
@@ -92,15 +94,16 @@ type voterRecord struct {
 	closeSince time.Time
 }
 
-func newZonePolicy(timeout time.Duration) *zonePolicy {
+// New returns the policy of a node that does not lead.
+func New(timeout time.Duration) *Policy {
 	if timeout <= 0 {
-		timeout = zoneTimeoutDefault
+		timeout = TimeoutDefault
 	}
-	return &zonePolicy{timeout: timeout, falls: make(map[engine.NodeID]*fallRecord)}
+	return &Policy{Timeout: timeout, falls: make(map[engine.NodeID]*fallRecord)}
 }
 
-// observe takes note of the set as applied.
-func (p *zonePolicy) observe(now time.Time, set engine.InSync) {
+// Observe takes note of the set as applied.
+func (p *Policy) Observe(now time.Time, set engine.InSync) {
 	for _, id := range p.set.Nodes {
 		if slices.Contains(set.Nodes, id) {
 			continue
@@ -124,9 +127,9 @@ func (p *zonePolicy) observe(now time.Time, set engine.InSync) {
 	p.set = engine.InSync{Epoch: set.Epoch, Nodes: slices.Clone(set.Nodes)}
 }
 
-// lead starts a term of leadership. since holds, per voter, from when its silence counts: the last frame of the
+// Lead starts a term of leadership. since holds, per voter, from when its silence counts: the last frame of the
 // former leader for that one; voters that are missing count from now.
-func (p *zonePolicy) lead(now time.Time, voters []engine.NodeID, since map[engine.NodeID]time.Time) {
+func (p *Policy) Lead(now time.Time, voters []engine.NodeID, since map[engine.NodeID]time.Time) {
 	p.leading = true
 	p.proposedEpoch = 0
 	p.voters = make(map[engine.NodeID]*voterRecord, len(voters))
@@ -139,20 +142,20 @@ func (p *zonePolicy) lead(now time.Time, voters []engine.NodeID, since map[engin
 	}
 }
 
-// follow ends it.
-func (p *zonePolicy) follow() {
+// Follow ends it.
+func (p *Policy) Follow() {
 	p.leading = false
 	p.voters = nil
 }
 
-// step decides. self is the leader, head the last index of its log, voters all voters but itself. At most one
+// Step decides. self is the leader, head the last index of its log, voters all voters but itself. At most one
 // change is under way at a time, since each applies only to the epoch it was decided on; the dead go first.
-func (p *zonePolicy) step(now time.Time, self engine.NodeID, head uint64, voters []voterView) (zoneChange, bool) {
+func (p *Policy) Step(now time.Time, self engine.NodeID, head uint64, voters []Voter) (Change, bool) {
 	if !p.leading {
-		return zoneChange{}, false
+		return Change{}, false
 	}
 	var leaves, returns engine.NodeID
-	p.lacking = false
+	p.Lacking = false
 	for _, v := range voters {
 		r := p.voters[v.ID]
 		if r == nil {
@@ -165,46 +168,46 @@ func (p *zonePolicy) step(now time.Time, self engine.NodeID, head uint64, voters
 		}
 		in := slices.Contains(p.set.Nodes, v.ID)
 		// Being close includes moving: one that stands still a few entries behind would fall at once.
-		close := v.Connected && !v.Refused && !v.Stalled && v.Match > 0 && v.BehindBytes <= returnBytesMax &&
-			now.Sub(r.since) < p.timeout/2
+		close := v.Connected && !v.Refused && !v.Stalled && v.Match > 0 && v.BehindBytes <= ReturnBytesMax &&
+			now.Sub(r.since) < p.Timeout/2
 		switch {
 		case in || !close:
 			r.closeSince = time.Time{}
 		case r.closeSince.IsZero():
 			r.closeSince = now
 		}
-		away := v.Refused || v.Stalled || now.Sub(r.since) >= p.timeout
+		away := v.Refused || v.Stalled || now.Sub(r.since) >= p.Timeout
 		switch {
 		case in && away:
 			leaves = v.ID
 		case in:
 		case away:
-			p.lacking = true
+			p.Lacking = true
 		case !r.closeSince.IsZero() && now.Sub(r.closeSince) >= p.returnAfter(v.ID):
 			returns = v.ID
 		}
 	}
-	if p.proposedEpoch == p.set.Epoch && p.proposedEpoch != 0 && now.Sub(p.proposedAt) < p.timeout {
-		return zoneChange{}, false
+	if p.proposedEpoch == p.set.Epoch && p.proposedEpoch != 0 && now.Sub(p.proposedAt) < p.Timeout {
+		return Change{}, false
 	}
-	change := zoneChange{Epoch: p.set.Epoch}
+	change := Change{Epoch: p.set.Epoch}
 	switch {
 	case leaves != "" && len(p.set.Nodes) > 1: // the set is never empty: the last one leaves when another is in
 		change.Node, change.Out = leaves, true
-	case !slices.Contains(p.set.Nodes, self) && (!p.leaving || leaves != ""):
+	case !slices.Contains(p.set.Nodes, self) && (!p.Leaving || leaves != ""):
 		// What the leader appends is on its own disk when it counts, so it is never behind itself.
 		change.Node = self
 	case returns != "":
 		change.Node = returns
 	default:
-		return zoneChange{}, false
+		return Change{}, false
 	}
 	p.proposedEpoch, p.proposedAt = p.set.Epoch, now
 	return change, true
 }
 
 // returnAfter is how long a node has to be close to the head before it may return.
-func (p *zonePolicy) returnAfter(id engine.NodeID) time.Duration {
+func (p *Policy) returnAfter(id engine.NodeID) time.Duration {
 	f := p.falls[id]
 	if f == nil || f.count <= 1 {
 		return returnAfterMin
