@@ -73,7 +73,7 @@ func (m *machine) apply(l *hraft.Log) error {
 			return err
 		}
 		m.results = results
-		m.n.clock.follow(l.Term, eng.Stamp())
+		m.n.clock.Follow(l.Term, eng.Stamp())
 		m.n.noteEffects(&m.fx)
 		if b != nil {
 			if len(results) != len(b.ops) {
@@ -140,7 +140,7 @@ func (m *machine) Restore(r io.ReadCloser) error {
 	durable := m.n.eng.Durable()
 	m.n.logs.SetBase(durable.ConfigurationIndex, hraft.DecodeConfiguration(durable.Configuration))
 	_, term := m.n.eng.Applied()
-	m.n.clock.follow(term, m.n.eng.Stamp())
+	m.n.clock.Follow(term, m.n.eng.Stamp())
 	m.n.noteEffects(&engine.Effects{InSync: true, Configuration: true})
 	m.n.loadZones()
 	m.n.watches.signalAll()

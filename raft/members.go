@@ -586,7 +586,7 @@ func (n *Node) sendCard(id peer.ID, body []byte) {
 func (n *Node) noteCard(c card) {
 	n.directory.put(c, n.now())
 	if c.Leads != 0 {
-		n.clock.hear(c.Leads, c.Clock)
+		n.clock.Hear(c.Leads, c.Clock)
 	}
 }
 
@@ -615,7 +615,7 @@ func (n *Node) card() card {
 	leads, level := n.openTerm.Load(), n.levelMax()
 	var clock int64
 	if leads != 0 {
-		clock = n.clock.now().Cluster
+		clock = n.clock.Now().Cluster
 	}
 	return card{ID: n.id, Zone: n.cfg.Zone, Peer: n.cfg.PeerAddr, HTTP: n.cfg.HTTPAddr, Valkey: n.cfg.ValkeyAddr,
 		Version: n.cfg.Version, Free: free, Reserve: reserve, Applied: index, Level: &level, Leads: leads, Clock: clock, Stalled: n.stalled.Load(), Draining: n.draining.Load(),

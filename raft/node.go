@@ -20,6 +20,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/raft/internal/clock"
 	"tercet.dev/tercet/raft/internal/insync"
 	"tercet.dev/tercet/raft/logstore"
 	"tercet.dev/tercet/raft/peer"
@@ -101,7 +102,7 @@ type Node struct {
 	directory *directory
 	metrics   *metrics
 
-	clock  *clusterClock
+	clock  *clock.Clock
 	coal   *coalescer
 	acks   *acks
 	intake *intake
@@ -220,7 +221,7 @@ func (l *logs) StoreLogs(entries []*hraft.Log) error {
 			continue
 		}
 		if s, err := engine.EntryStamp(e.Data); err == nil { // else applying it will tell
-			l.node.clock.follow(e.Term, s)
+			l.node.clock.Follow(e.Term, s)
 		}
 	}
 	return nil
@@ -462,7 +463,7 @@ func (n *Node) recoverState() error {
 	n.clock = n.recoveredClock()
 	n.acks = &acks{watermark: n.watermark, zones: n.holding, intended: n.recordedZones, closed: true}
 	n.coal = newCoalescer(coalescerEnv{
-		stamp: n.clock.stamp, level: n.eng.Level,
+		stamp: n.clock.Stamp, level: n.eng.Level,
 		propose: func(entry []byte) { n.raft.ApplyLog(hraft.Log{Data: entry}, 0) },
 		pressed: n.pressed, refuse: n.refuse, eng: n.eng, fatal: n.fatal,
 	}, max(n.cfg.MemoryBudget/8, 16<<20))
@@ -502,19 +503,19 @@ func (n *Node) recoverState() error {
 
 // recoveredClock makes a clock that goes on from what this node has: what it holds was received when its process
 // began, as far as clocks go.
-func (n *Node) recoveredClock() *clusterClock {
+func (n *Node) recoveredClock() *clock.Clock {
 	_, term := n.eng.Applied()
-	c := newClusterClock(time.Now, n.cfg.test.wall, n.cfg.VirtualClock, term, n.eng.Stamp())
+	c := clock.New(time.Now, n.cfg.test.wall, n.cfg.VirtualClock, term, n.eng.Stamp())
 	applied, _ := n.eng.Applied()
 	var l hraft.Log
 	for index := n.logs.Last(); index > applied; index-- {
 		if err := n.logs.Store.GetLog(index, &l); err != nil {
 			break // what cannot be read is found when it has to be applied
 		}
-		c.term = max(c.term, l.Term)
+		c.SeeTerm(l.Term)
 		if l.Type == hraft.LogCommand {
 			if s, err := engine.EntryStamp(l.Data); err == nil {
-				c.follow(l.Term, s)
+				c.Follow(l.Term, s)
 			}
 			break
 		}

@@ -84,7 +84,7 @@ func TestRestartOfAllNodes(t *testing.T) {
 	tick := (&engine.Tick{}).AppendTo(nil)
 	for i := 0; i < entries; i++ {
 		var eb engine.EntryBuilder
-		eb.Reset(lead.eng.Level(), lead.clock.now(), len(tick)+engine.EntryOverhead)
+		eb.Reset(lead.eng.Level(), lead.clock.Now(), len(tick)+engine.EntryOverhead)
 		eb.Add(0, 0, 0, tick)
 		applied := lead.raft.ApplyLog(hraft.Log{Data: eb.Bytes()}, 0)
 		if i%8 == 7 {

@@ -163,7 +163,7 @@ func (n *Node) askLeader(ctx context.Context, leader engine.NodeID, body []byte)
 // StaleQuery reads what this node has applied, which may be behind what was acknowledged.
 func (n *Node) StaleQuery(q engine.Query) (engine.Answer, error) {
 	if q.Now == 0 {
-		q.Now = n.clock.now().Cluster
+		q.Now = n.clock.Now().Cluster
 	}
 	a, err := n.eng.Query(q)
 	if err != nil {
@@ -305,7 +305,7 @@ func (n *Node) readLocal(ctx context.Context, q *engine.Query) (engine.Answer, e
 	}
 	query := *q
 	if query.Now == 0 {
-		query.Now = n.clock.now().Cluster
+		query.Now = n.clock.Now().Cluster
 	}
 	a, err := n.eng.Query(query)
 	if err != nil {
@@ -336,7 +336,7 @@ func (n *Node) readWaiting(ctx context.Context, q *engine.Query) (engine.Answer,
 		}
 		query := *q
 		if query.Now == 0 {
-			query.Now = n.clock.now().Cluster
+			query.Now = n.clock.Now().Cluster
 		}
 		a, err := n.eng.Query(query)
 		switch {

@@ -30,7 +30,7 @@ func (n *Node) accept(o *op) {
 		if o.parkUntil.IsZero() {
 			park = func() { place = timeOver }
 		}
-		empty, err := n.eng.Park(o.receive, n.clock.now(), park)
+		empty, err := n.eng.Park(o.receive, n.clock.Now(), park)
 		if err != nil {
 			n.fatal(err)
 			o.endAgain(false)
@@ -530,7 +530,7 @@ func (n *Node) stepDue() {
 	if n.openTerm.Load() == 0 || n.raft.State() != hraft.Leader {
 		return
 	}
-	if at, ok := n.eng.NextTick(); !ok || at > n.clock.now().Cluster {
+	if at, ok := n.eng.NextTick(); !ok || at > n.clock.Now().Cluster {
 		return
 	}
 	n.urge(&engine.Tick{}, func(*op, outcome) {})

@@ -1,4 +1,4 @@
-package raft
+package clock
 
 import (
 	"testing"
@@ -28,16 +28,16 @@ func (c *testClock) pass(d time.Duration) {
 
 func TestClusterClockRunsAtTheMonotonicRate(t *testing.T) {
 	tc := newTestClock()
-	c := newClusterClock(tc.monoNow, tc.wallNow, false, 1, engine.Stamp{Cluster: 5_000})
+	c := New(tc.monoNow, tc.wallNow, false, 1, engine.Stamp{Cluster: 5_000})
 	// A leader that stamps every 10 ms and sees each entry applied 7 ms later, with four in flight.
 	var stamps []engine.Stamp
 	for range 1_000 {
-		stamps = append(stamps, c.now())
+		stamps = append(stamps, c.Now())
 		tc.pass(7 * time.Millisecond)
-		c.follow(1, stamps[len(stamps)-1])
+		c.Follow(1, stamps[len(stamps)-1])
 		tc.pass(3 * time.Millisecond)
 	}
-	if got := c.now().Cluster; got != 5_000+10_000 {
+	if got := c.Now().Cluster; got != 5_000+10_000 {
 		t.Fatalf("cluster time after 10 s: %d, want 15000", got)
 	}
 }
@@ -45,11 +45,11 @@ func TestClusterClockRunsAtTheMonotonicRate(t *testing.T) {
 func TestClusterClockIgnoresSteps(t *testing.T) {
 	for _, step := range []time.Duration{time.Hour, -time.Hour} {
 		tc := newTestClock()
-		c := newClusterClock(tc.monoNow, tc.wallNow, false, 1, engine.Stamp{Cluster: 1, Wall: tc.wall.UnixMilli()})
-		before := c.now()
+		c := New(tc.monoNow, tc.wallNow, false, 1, engine.Stamp{Cluster: 1, Wall: tc.wall.UnixMilli()})
+		before := c.Now()
 		tc.wall = tc.wall.Add(step)
 		tc.pass(time.Second)
-		after := c.now()
+		after := c.Now()
 		if d := after.Cluster - before.Cluster; d != 1000 {
 			t.Errorf("step %v: cluster time moved by %d ms in a second", step, d)
 		}
@@ -67,8 +67,8 @@ func TestClusterClockStandsStillWhileNothingRuns(t *testing.T) {
 	tc := newTestClock()
 	recovered := engine.Stamp{Cluster: 77_000, Wall: tc.wall.UnixMilli()}
 	tc.pass(time.Hour)
-	c := newClusterClock(tc.monoNow, tc.wallNow, false, 1, recovered)
-	s := c.now()
+	c := New(tc.monoNow, tc.wallNow, false, 1, recovered)
+	s := c.Now()
 	if s.Cluster != 77_000 {
 		t.Errorf("cluster time %d, want 77000", s.Cluster)
 	}
@@ -80,19 +80,19 @@ func TestClusterClockStandsStillWhileNothingRuns(t *testing.T) {
 // A follower that becomes leader goes on from the last stamp it saw, and never below.
 func TestClusterClockFollower(t *testing.T) {
 	tc := newTestClock()
-	c := newClusterClock(tc.monoNow, tc.wallNow, false, 1, engine.Stamp{})
+	c := New(tc.monoNow, tc.wallNow, false, 1, engine.Stamp{})
 	tc.pass(time.Minute)
-	c.follow(1, engine.Stamp{Cluster: 500_000, Wall: tc.wall.UnixMilli() + 9_000})
+	c.Follow(1, engine.Stamp{Cluster: 500_000, Wall: tc.wall.UnixMilli() + 9_000})
 	tc.pass(2 * time.Second)
-	s := c.now()
+	s := c.Now()
 	if s.Cluster != 502_000 {
 		t.Errorf("cluster time %d, want 502000", s.Cluster)
 	}
 	if s.Wall != tc.wall.UnixMilli()+7_000 {
 		t.Errorf("wall stamp %d is below one already used", s.Wall)
 	}
-	c.follow(1, engine.Stamp{Cluster: 400_000, Wall: 1})
-	if again := c.now(); again != s {
+	c.Follow(1, engine.Stamp{Cluster: 400_000, Wall: 1})
+	if again := c.Now(); again != s {
 		t.Errorf("an old stamp moved the clock from %v to %v", s, again)
 	}
 }
@@ -100,12 +100,12 @@ func TestClusterClockFollower(t *testing.T) {
 // The virtual clock advances both clocks, and both go on from there.
 func TestClusterClockVirtual(t *testing.T) {
 	tc := newTestClock()
-	c := newClusterClock(tc.monoNow, tc.wallNow, true, 1, engine.Stamp{})
-	s := c.now()
+	c := New(tc.monoNow, tc.wallNow, true, 1, engine.Stamp{})
+	s := c.Now()
 	hour := time.Hour.Milliseconds()
-	c.follow(1, engine.Stamp{Cluster: s.Cluster + hour, Wall: s.Wall + hour})
+	c.Follow(1, engine.Stamp{Cluster: s.Cluster + hour, Wall: s.Wall + hour})
 	tc.pass(time.Second)
-	got := c.now()
+	got := c.Now()
 	if got.Cluster != s.Cluster+hour+1000 || got.Wall != s.Wall+hour+1000 {
 		t.Errorf("one second after advancing an hour: %+v, from %+v", got, s)
 	}
@@ -115,19 +115,19 @@ func TestClusterClockVirtual(t *testing.T) {
 func TestClusterClockNeverFalls(t *testing.T) {
 	for _, virtual := range []bool{false, true} {
 		tc := newTestClock()
-		c := newClusterClock(tc.monoNow, tc.wallNow, virtual, 1, engine.Stamp{})
+		c := New(tc.monoNow, tc.wallNow, virtual, 1, engine.Stamp{})
 		var last engine.Stamp
 		steps := []time.Duration{0, time.Millisecond, -time.Hour, time.Hour, -2 * time.Hour, 3 * time.Second}
 		for i := range 600 {
 			tc.wall = tc.wall.Add(steps[i%len(steps)])
 			tc.pass(time.Duration(i%5) * time.Millisecond)
-			s := c.now()
+			s := c.Now()
 			if s.Cluster < last.Cluster || s.Wall < last.Wall {
 				t.Fatalf("virtual %v, step %d: %+v after %+v", virtual, i, s, last)
 			}
 			last = s
 			if i%3 == 0 {
-				c.follow(1, s)
+				c.Follow(1, s)
 			}
 		}
 	}
@@ -135,16 +135,16 @@ func TestClusterClockNeverFalls(t *testing.T) {
 
 func TestClusterClockOfALongerLivedFollowerIsNotAhead(t *testing.T) {
 	tc := newTestClock()
-	c := newClusterClock(tc.monoNow, tc.wallNow, false, 1, engine.Stamp{Cluster: 1_000})
+	c := New(tc.monoNow, tc.wallNow, false, 1, engine.Stamp{Cluster: 1_000})
 	tc.pass(5 * time.Second) // this node runs alone before its leader does
-	c.follow(7, engine.Stamp{Cluster: 1_200})
+	c.Follow(7, engine.Stamp{Cluster: 1_200})
 	tc.pass(2 * time.Second)
-	if got := c.now().Cluster; got != 3_200 {
+	if got := c.Now().Cluster; got != 3_200 {
 		t.Fatalf("cluster time two seconds after the leader's stamp of 1200: %d, want 3200", got)
 	}
 	// Within a term the higher of the two counts, so that no entry's travelling time is lost.
-	c.follow(7, engine.Stamp{Cluster: 3_100})
-	if got := c.now().Cluster; got != 3_200 {
+	c.Follow(7, engine.Stamp{Cluster: 3_100})
+	if got := c.Now().Cluster; got != 3_200 {
 		t.Fatalf("cluster time after a stamp that travelled 100 ms: %d, want 3200", got)
 	}
 }
@@ -152,19 +152,19 @@ func TestClusterClockOfALongerLivedFollowerIsNotAhead(t *testing.T) {
 // A leader's own first entry sets nothing back, however long it takes to the log: its clock is cluster time.
 func TestClusterClockOfALeaderIsItsOwn(t *testing.T) {
 	tc := newTestClock()
-	c := newClusterClock(tc.monoNow, tc.wallNow, false, 3, engine.Stamp{Cluster: 10_000})
+	c := New(tc.monoNow, tc.wallNow, false, 3, engine.Stamp{Cluster: 10_000})
 	tc.pass(time.Second)
-	own := c.stamp()
+	own := c.Stamp()
 	tc.pass(2 * time.Second) // a slow disk
-	c.follow(4, own)
-	if got := c.now().Cluster; got != 13_000 {
+	c.Follow(4, own)
+	if got := c.Now().Cluster; got != 13_000 {
 		t.Fatalf("cluster time two seconds after the stamp of 11000: %d, want 13000", got)
 	}
 	// Another leader's does, once, and not that of an entry of an earlier term that is applied later.
-	c.follow(5, engine.Stamp{Cluster: 12_990})
+	c.Follow(5, engine.Stamp{Cluster: 12_990})
 	tc.pass(time.Second)
-	c.follow(4, engine.Stamp{Cluster: 11_500})
-	if got := c.now().Cluster; got != 13_990 {
+	c.Follow(4, engine.Stamp{Cluster: 11_500})
+	if got := c.Now().Cluster; got != 13_990 {
 		t.Fatalf("cluster time a second after another leader's stamp of 12990: %d, want 13990", got)
 	}
 }
@@ -173,19 +173,19 @@ func TestClusterClockOfALeaderIsItsOwn(t *testing.T) {
 func TestClusterClockHearsTheLeader(t *testing.T) {
 	for _, virtual := range []bool{false, true} {
 		tc := newTestClock()
-		c := newClusterClock(tc.monoNow, tc.wallNow, virtual, 3, engine.Stamp{Cluster: 10_000})
-		c.follow(3, engine.Stamp{Cluster: 11_000}) // stamped half a minute ago
-		before := c.now()
-		c.hear(3, 41_000)
-		c.hear(2, 90_000) // a leader that is none any more
-		c.hear(3, 40_000) // overtaken on its way
-		s := c.now()
+		c := New(tc.monoNow, tc.wallNow, virtual, 3, engine.Stamp{Cluster: 10_000})
+		c.Follow(3, engine.Stamp{Cluster: 11_000}) // stamped half a minute ago
+		before := c.Now()
+		c.Hear(3, 41_000)
+		c.Hear(2, 90_000) // a leader that is none any more
+		c.Hear(3, 40_000) // overtaken on its way
+		s := c.Now()
 		if s.Cluster != 41_000 || s.Wall != before.Wall {
 			t.Fatalf("virtual %v: %+v, then %+v", virtual, before, s)
 		}
-		c.hear(4, 40_500)
+		c.Hear(4, 40_500)
 		tc.pass(time.Second)
-		if got := c.now().Cluster; got != 41_500 {
+		if got := c.Now().Cluster; got != 41_500 {
 			t.Fatalf("a second after the new leader said 40500: %d", got)
 		}
 	}

@@ -1,4 +1,5 @@
-package raft
+// Package clock keeps the cluster time and wall time that a Raft group's entries are stamped with.
+package clock
 
 import (
 	"sync"
@@ -7,7 +8,7 @@ import (
 	"tercet.dev/tercet/engine"
 )
 
-// clusterClock estimates the two clocks an entry is stamped with (R9).
+// Clock estimates the two clocks an entry is stamped with (R9).
 //
 // Cluster time is the highest of: each stamp of the present term that has reached this node, plus the monotonic time
 // since it did. Stamps come with the entries when they are stored in the log, and with the cards of the node that
@@ -20,7 +21,7 @@ import (
 // Wall time is this machine's, but never lower than a stamp already used; with a virtual clock it also keeps whatever
 // lead the last stamp had. The wall clock is read nowhere else in the decision path: a step of it moves dates, and
 // nothing that decides.
-type clusterClock struct {
+type Clock struct {
 	// mono and wall are time.Now unless a test replaces them.
 	mono func() time.Time
 	wall func() time.Time
@@ -36,13 +37,20 @@ type clusterClock struct {
 	stamped int64
 }
 
-// newClusterClock makes a clock that goes on from the stamp that was recovered, and the term it is of.
-func newClusterClock(mono, wall func() time.Time, virtual bool, term uint64, recovered engine.Stamp) *clusterClock {
-	return &clusterClock{mono: mono, wall: wall, virtual: virtual, term: term, base: recovered, at: mono()}
+// New makes a clock that goes on from the stamp that was recovered, and the term it is of.
+func New(mono, wall func() time.Time, virtual bool, term uint64, recovered engine.Stamp) *Clock {
+	return &Clock{mono: mono, wall: wall, virtual: virtual, term: term, base: recovered, at: mono()}
 }
 
-// follow takes note of the stamp of an entry of the given term.
-func (c *clusterClock) follow(term uint64, s engine.Stamp) {
+// SeeTerm takes note of a term that was in the log at start, so that its stamps do not count as a new leader's.
+func (c *Clock) SeeTerm(term uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.term = max(c.term, term)
+}
+
+// Follow takes note of the stamp of an entry of the given term.
+func (c *Clock) Follow(term uint64, s engine.Stamp) {
 	now := c.mono()
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -68,8 +76,8 @@ func (c *clusterClock) follow(term uint64, s engine.Stamp) {
 	c.base.Wall = max(c.base.Wall, s.Wall-c.virtualLead(lead))
 }
 
-// hear takes note of the cluster time that the leader of a term has just told.
-func (c *clusterClock) hear(term uint64, cluster int64) {
+// Hear takes note of the cluster time that the leader of a term has just told.
+func (c *Clock) Hear(term uint64, cluster int64) {
 	now := c.mono()
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -81,30 +89,30 @@ func (c *clusterClock) hear(term uint64, cluster int64) {
 }
 
 // setLocked makes cluster the cluster time of now, and leaves wall time where it is.
-func (c *clusterClock) setLocked(cluster int64, now time.Time) {
+func (c *Clock) setLocked(cluster int64, now time.Time) {
 	c.base.Wall += c.virtualLead(now.Sub(c.at).Milliseconds())
 	c.base.Cluster, c.at = cluster, now
 }
 
 // virtualLead is what must be taken off a wall stamp seen lead after base, so that base plus lead is that stamp.
-func (c *clusterClock) virtualLead(lead int64) int64 {
+func (c *Clock) virtualLead(lead int64) int64 {
 	if c.virtual {
 		return lead
 	}
 	return 0
 }
 
-// stamp returns the stamp for an entry that is proposed now.
-func (c *clusterClock) stamp() engine.Stamp {
-	s := c.now()
+// Stamp returns the stamp for an entry that is proposed now.
+func (c *Clock) Stamp() engine.Stamp {
+	s := c.Now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.stamped = max(c.stamped, s.Cluster)
 	return s
 }
 
-// now returns the stamp that an entry proposed now would get.
-func (c *clusterClock) now() engine.Stamp {
+// Now returns the stamp that an entry proposed now would get.
+func (c *Clock) Now() engine.Stamp {
 	mono, wall := c.mono(), c.wall().UnixMilli()
 	c.mu.Lock()
 	defer c.mu.Unlock()
