@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/raft/internal/datadir"
 )
 
 const (
@@ -53,10 +54,10 @@ func (n *Node) checkpoints() {
 // disk.
 func (n *Node) saveDirectory() {
 	if err := n.directory.save(func(id engine.NodeID, heard bool) bool {
-		_, member := n.memberID(nameOf(id))
+		_, member := n.memberID(datadir.NameOf(id))
 		return member || heard
 	}); err != nil {
-		n.logEvery("members", "cannot write "+membersName, "error", err)
+		n.logEvery("members", "cannot write "+datadir.MembersName, "error", err)
 	}
 }
 

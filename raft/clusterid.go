@@ -5,6 +5,8 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/raft/internal/datadir"
+	"tercet.dev/tercet/wal/disk"
 )
 
 // A log holds one cluster ID from its bootstrap and one more for each recovery. A node that replays it from the start
@@ -13,7 +15,7 @@ import (
 
 // checkClusterID compares the replayed state with node.json at start.
 func (n *Node) checkClusterID() error {
-	have, ident := n.eng.ClusterID(), n.dir.id
+	have, ident := n.eng.ClusterID(), n.dir.Identity
 	switch {
 	case ident.Joins && ident.Cluster == "":
 		// It asks for admission again, and learns the ID then.
@@ -22,10 +24,10 @@ func (n *Node) checkClusterID() error {
 	case n.isAppliedMember(n.id):
 		// Earlier releases wrote the first ID that a joining node replayed. The state lists this directory's random
 		// incarnation, so it is this node's, and it has passed the node's admission, so its ID is the current one.
-		n.log.Warn("correcting the cluster ID in "+identityName, "from", ident.Cluster, "to", have)
+		n.log.Warn("correcting the cluster ID in "+datadir.IdentityName, "from", ident.Cluster, "to", have)
 		n.adoptClusterID(have)
 	default:
-		return &StartError{Kind: ErrForeign, Remedy: replaceRemedy(n.cfg.Name),
+		return &StartError{Kind: ErrForeign, Remedy: datadir.ReplaceRemedy(n.cfg.Name),
 			Message: fmt.Sprintf("%s holds the state of cluster %s and the identity of cluster %s", n.cfg.Dir, have, ident.Cluster)}
 	}
 	return nil
@@ -39,7 +41,7 @@ func (n *Node) followClusterID() {
 	case have == "":
 	case want == "" || want == have:
 		n.adoptClusterID(have)
-	case n.dir.id.Previous == "":
+	case n.dir.Identity.Previous == "":
 		n.saveClusterID(want, have)
 	}
 }
@@ -48,7 +50,7 @@ func (n *Node) followClusterID() {
 func (n *Node) adoptClusterID(id string) {
 	n.clusterID.Store(&id)
 	n.mesh.SetCluster(id)
-	ident := n.dir.id
+	ident := n.dir.Identity
 	if ident.Cluster == id && ident.Previous == "" {
 		return
 	}
@@ -63,14 +65,20 @@ func (n *Node) adoptClusterID(id string) {
 }
 
 func (n *Node) saveClusterID(id, previous string) {
-	ident := n.dir.id
+	ident := n.dir.Identity
 	ident.Cluster, ident.Previous = id, previous
-	if err := n.dir.setIdentity(ident); err != nil {
-		n.fatal(fmt.Errorf("writing %s: %w", identityName, err))
+	if err := n.dir.SetIdentity(ident); err != nil {
+		n.fatal(fmt.Errorf("writing %s: %w", datadir.IdentityName, err))
 	}
 }
 
 // isAppliedMember reports whether the last applied configuration lists id.
 func (n *Node) isAppliedMember(id engine.NodeID) bool {
 	return slices.ContainsFunc(n.eng.Members(), func(m engine.Member) bool { return m.ID == id })
+}
+
+// Belongs reports whether a data directory is that of a cluster's member, for which who founded it matters no more.
+func Belongs(dir string) bool {
+	id, err := datadir.ReadIdentity(disk.OS(), dir)
+	return err == nil && id.Cluster != ""
 }

@@ -2,11 +2,11 @@ package raft
 
 import (
 	"encoding/json"
-	"path/filepath"
 	"sync"
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/wal/disk"
 )
 
@@ -50,7 +50,6 @@ const leaderNewsMax = 1500 * time.Millisecond
 type directory struct {
 	fs   disk.FS
 	path string
-	self engine.NodeID
 
 	mu    sync.Mutex
 	cards map[engine.NodeID]cardAt
@@ -70,11 +69,11 @@ type directoryFile struct {
 	Expected map[string]int64 `json:"expected,omitempty"`
 }
 
-func openDirectory(d *dataDir) *directory {
-	dir := &directory{fs: d.fs, path: filepath.Join(d.path, membersName), self: d.id.id(),
+func openDirectory(d *datadir.Dir) *directory {
+	dir := &directory{fs: d.FS, path: d.Join(datadir.MembersName),
 		cards: make(map[engine.NodeID]cardAt), expected: make(map[string]time.Time)}
 	var f directoryFile
-	if raw, err := readFile(d.fs, dir.path); err == nil && json.Unmarshal(raw, &f) == nil {
+	if raw, err := datadir.ReadFile(d.FS, dir.path); err == nil && json.Unmarshal(raw, &f) == nil {
 		for _, c := range f.Cards {
 			dir.cards[c.ID] = cardAt{card: c}
 		}
@@ -146,7 +145,7 @@ func (d *directory) zone(id engine.NodeID) string {
 	if c, ok := d.cards[id]; ok && c.Zone != "" {
 		return c.Zone
 	}
-	return nameOf(id)
+	return datadir.NameOf(id)
 }
 
 // invite lets a node of this name join.
@@ -220,5 +219,5 @@ func (d *directory) save(keep func(id engine.NodeID, heard bool) bool) error {
 	if err != nil {
 		return err
 	}
-	return writeFile(d.fs, d.path, append(raw, '\n'))
+	return datadir.WriteFile(d.fs, d.path, append(raw, '\n'))
 }

@@ -14,6 +14,7 @@ import (
 	hraft "github.com/hashicorp/raft"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/peer"
 	"tercet.dev/tercet/raft/transport"
 )
@@ -92,7 +93,7 @@ func (f *founding) saw(id engine.NodeID, names int) {
 	if f.frozen {
 		return
 	}
-	f.ids[nameOf(id)] = id
+	f.ids[datadir.NameOf(id)] = id
 	f.frozen = len(f.ids) == names
 }
 
@@ -107,7 +108,7 @@ func (n *Node) introduce(_ context.Context, from peer.Remote, body []byte) ([]by
 	config := n.configuration()
 	if len(config.Servers) == 0 {
 		if f := n.foundingNow(); f != nil {
-			if q.Want == "found" && slices.ContainsFunc(n.cfg.Peers, func(p Peer) bool { return p.Name == nameOf(q.ID) }) {
+			if q.Want == "found" && slices.ContainsFunc(n.cfg.Peers, func(p Peer) bool { return p.Name == datadir.NameOf(q.ID) }) {
 				n.directory.putLevel(q.ID, q.Level)
 				f.saw(q.ID, len(n.cfg.Peers))
 			}
@@ -127,7 +128,7 @@ func (n *Node) introduce(_ context.Context, from peer.Remote, body []byte) ([]by
 		case id == q.ID:
 			// Who joins asks no more once it is told so, and what has not been committed may never be.
 			a.Admitted = q.Want == "found" || n.isAppliedMember(id)
-		case nameOf(id) == nameOf(q.ID):
+		case datadir.NameOf(id) == datadir.NameOf(q.ID):
 			a.Known = id
 		case string(s.Address) == q.Addr:
 			a.Taken = id
@@ -141,10 +142,10 @@ func (n *Node) introduce(_ context.Context, from peer.Remote, body []byte) ([]by
 		case n.tooOld(*q.Level):
 			a.NeedLevel = n.eng.Level()
 		}
-		if q.Want == "join" && !a.Admitted && a.NeedLevel == 0 && validName(nameOf(q.ID)) {
+		if q.Want == "join" && !a.Admitted && a.NeedLevel == 0 && validName(datadir.NameOf(q.ID)) {
 			n.strangersMu.Lock()
-			if _, known := n.strangers[nameOf(q.ID)]; known || len(n.strangers) < 64 {
-				n.strangers[nameOf(q.ID)] = stranger{id: q.ID, addr: q.Addr, at: n.now()}
+			if _, known := n.strangers[datadir.NameOf(q.ID)]; known || len(n.strangers) < 64 {
+				n.strangers[datadir.NameOf(q.ID)] = stranger{id: q.ID, addr: q.Addr, at: n.now()}
 			}
 			n.strangersMu.Unlock()
 			n.directory.put(card{ID: q.ID, Zone: q.Zone, Peer: q.Addr, Level: q.Level}, n.now())
@@ -205,8 +206,8 @@ func (n *Node) takePart(ctx context.Context) error {
 		}
 	}
 	// A term and nothing else, not even a cluster, is what bootstrap leaves when it is broken off: raft has never run here.
-	if len(snapshots) > 0 || n.logs.Last() > 0 || term > 0 && n.dir.id.Cluster != "" {
-		if members := slices.Concat(others, n.cfg.Join); n.dir.id.Joins && n.dir.id.Cluster == "" && len(members) > 0 {
+	if len(snapshots) > 0 || n.logs.Last() > 0 || term > 0 && n.dir.Identity.Cluster != "" {
+		if members := slices.Concat(others, n.cfg.Join); n.dir.Identity.Joins && n.dir.Identity.Cluster == "" && len(members) > 0 {
 			// It was sent the beginning of the log and not yet the cluster's name: without that it would take a leader for a stranger
 			// whom that beginning does not list.
 			return n.join(ctx, members)
@@ -214,12 +215,12 @@ func (n *Node) takePart(ctx context.Context) error {
 		return nil
 	}
 	switch {
-	case n.dir.id.Cluster != "":
-		return &StartError{Kind: ErrWiped, Message: fmt.Sprintf("%s belongs to cluster %s and holds no log", n.cfg.Dir, n.dir.id.Cluster),
-			Remedy: replaceRemedy(n.cfg.Name)}
+	case n.dir.Identity.Cluster != "":
+		return &StartError{Kind: ErrWiped, Message: fmt.Sprintf("%s belongs to cluster %s and holds no log", n.cfg.Dir, n.dir.Identity.Cluster),
+			Remedy: datadir.ReplaceRemedy(n.cfg.Name)}
 	case len(n.cfg.Join) > 0:
 		return n.join(ctx, n.cfg.Join)
-	case n.dir.id.Joins && len(others) == 0:
+	case n.dir.Identity.Joins && len(others) == 0:
 		return &StartError{Kind: ErrRefused, Message: fmt.Sprintf("%s has not been admitted to a cluster yet", n.cfg.Name),
 			Remedy: "start it with --join; or empty its directory, and it founds a cluster"}
 	case len(others) > 0:
@@ -303,13 +304,13 @@ func (n *Node) found(ctx context.Context) (hraft.Configuration, error) {
 				missing, why = p.Name, err
 				continue
 			}
-			if nameOf(a.ID) != p.Name {
+			if datadir.NameOf(a.ID) != p.Name {
 				return hraft.Configuration{}, &StartError{Kind: ErrRefused,
-					Message: fmt.Sprintf("the node at %s is %s, and --peers says %s", p.Addr, nameOf(a.ID), p.Name), Remedy: "check --peers"}
+					Message: fmt.Sprintf("the node at %s is %s, and --peers says %s", p.Addr, datadir.NameOf(a.ID), p.Name), Remedy: "check --peers"}
 			}
 			n.directory.put(card{ID: a.ID, Zone: a.Zone, Peer: a.Addr}, n.now())
 			switch {
-			case a.Founded && a.Admitted && a.Cluster == "" && !n.dir.id.Joins:
+			case a.Founded && a.Admitted && a.Cluster == "" && !n.dir.Identity.Joins:
 				return n.foundedConfiguration(a)
 			case a.Founded && a.Known != "":
 				return hraft.Configuration{}, n.wiped(a)
@@ -351,7 +352,7 @@ func (n *Node) found(ctx context.Context) (hraft.Configuration, error) {
 func (n *Node) foundedConfiguration(a introduction) (hraft.Configuration, error) {
 	view := make(map[string]engine.NodeID)
 	for id := range a.Members {
-		view[nameOf(id)] = id
+		view[datadir.NameOf(id)] = id
 	}
 	same := len(view) == len(n.cfg.Peers)
 	for _, p := range n.cfg.Peers {
@@ -369,14 +370,14 @@ func (n *Node) foundedConfiguration(a introduction) (hraft.Configuration, error)
 func (n *Node) wiped(a introduction) error {
 	return &StartError{Kind: ErrWiped,
 		Message: fmt.Sprintf("%s is empty, and the cluster knows %s as %s", n.cfg.Dir, n.cfg.Name, a.Known),
-		Remedy:  replaceRemedy(n.cfg.Name)}
+		Remedy:  datadir.ReplaceRemedy(n.cfg.Name)}
 }
 
 // join asks the members at these addresses for admission until this node is one.
 func (n *Node) join(ctx context.Context, members []string) error {
-	if ident := n.dir.id; !ident.Joins {
+	if ident := n.dir.Identity; !ident.Joins {
 		ident.Joins = true
-		if err := n.dir.setIdentity(ident); err != nil {
+		if err := n.dir.SetIdentity(ident); err != nil {
 			return err
 		}
 	}
@@ -419,7 +420,7 @@ func (n *Node) join(ctx context.Context, members []string) error {
 				return n.wiped(a)
 			}
 			last = fmt.Errorf("not invited yet: run tercet cluster add %s --server URL", n.cfg.Name)
-			if taken := nameOf(a.Taken); taken != "" {
+			if taken := datadir.NameOf(a.Taken); taken != "" {
 				last = fmt.Errorf("%s is still listed at this node's address: if it is gone for good, run tercet cluster remove %s --server URL", taken, taken)
 			}
 			if a.Leader != "" {

@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	hraft "github.com/hashicorp/raft"
 
+	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/logstore"
 	"tercet.dev/tercet/raft/peer"
 	"tercet.dev/tercet/wal"
@@ -30,15 +31,15 @@ func (c *cluster) breakOff(name string, entries ...*hraft.Log) {
 			c.t.Fatal(err)
 		}
 	}
-	for _, sub := range []string{walDirName, storeDirName} {
+	for _, sub := range []string{datadir.WALDirName, datadir.StoreDirName} {
 		check(os.RemoveAll(filepath.Join(c.dirs[name], sub)))
 	}
-	d, err := openDataDir(disk.OS(), c.dirs[name], name)
+	d, err := datadir.Open(disk.OS(), c.dirs[name], name)
 	check(err)
-	id := d.id
+	id := d.Identity
 	id.Cluster = ""
-	check(d.setIdentity(id))
-	w, err := wal.Open(wal.Options{Dir: d.join(walDirName), SegmentSize: 4 << 20, Prefill: -1})
+	check(d.SetIdentity(id))
+	w, err := wal.Open(wal.Options{Dir: d.Join(datadir.WALDirName), SegmentSize: 4 << 20, Prefill: -1})
 	check(err)
 	log, err := logstore.Open(logstore.Options{WAL: w, Shard: w.Shard(shard)})
 	check(err)
@@ -46,7 +47,7 @@ func (c *cluster) breakOff(name string, entries ...*hraft.Log) {
 	check(log.StoreLogs(entries))
 	check(log.Close())
 	check(w.Close())
-	check(d.close())
+	check(d.Close())
 }
 
 // A node that was killed while it founded takes part all the same: it founds, or does what the others have done.

@@ -6,6 +6,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft/internal/datadir"
 )
 
 // How releases mix (decision 15). The replicated state holds a feature level. Each node tells the others the highest one
@@ -53,7 +54,7 @@ func (n *Node) levelOfAll() (uint32, error) {
 		}
 		c, at := n.directory.get(id)
 		if !c.levelKnown() || at.IsZero() || now.Sub(at) > levelNewsMax {
-			return 0, errs.New(errs.Precondition, "node %s is away: which feature level its release knows is not certain", nameOf(id))
+			return 0, errs.New(errs.Precondition, "node %s is away: which feature level its release knows is not certain", datadir.NameOf(id))
 		}
 		level = min(level, *c.Level)
 	}

@@ -262,7 +262,7 @@ func (n *Node) close() error {
 		}
 	}
 	if n.dir != nil {
-		errList = append(errList, n.dir.close())
+		errList = append(errList, n.dir.Close())
 	}
 	n.metrics.unregister()
 	return errors.Join(errList...)

@@ -14,6 +14,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/insync"
 	"tercet.dev/tercet/raft/peer"
 )
@@ -59,7 +60,7 @@ func (n *Node) stepMembership() {
 	for _, s := range config.Servers {
 		if s.Suffrage == hraft.Voter {
 			id := engine.NodeID(s.ID)
-			voterOf[nameOf(id)] = id
+			voterOf[datadir.NameOf(id)] = id
 			zoneVoter[n.directory.zone(id)] = id
 		}
 	}
@@ -108,7 +109,7 @@ func (n *Node) stepMembership() {
 		if placeTaken(config.Servers, st) {
 			continue
 		}
-		if !n.directory.invited(nameOf(st.id), now) {
+		if !n.directory.invited(datadir.NameOf(st.id), now) {
 			continue
 		}
 		n.change("admitting", func() hraft.IndexFuture { return n.admit(st) })
@@ -131,7 +132,7 @@ func (n *Node) admit(st stranger) hraft.IndexFuture {
 // placeTaken reports whether a newcomer has to wait: a member has its name, or the address that another has left is still listed for that one.
 func placeTaken(members []hraft.Server, st stranger) bool {
 	return slices.ContainsFunc(members, func(s hraft.Server) bool {
-		return nameOf(engine.NodeID(s.ID)) == nameOf(st.id) || string(s.Address) == st.addr
+		return datadir.NameOf(engine.NodeID(s.ID)) == datadir.NameOf(st.id) || string(s.Address) == st.addr
 	})
 }
 
@@ -328,7 +329,7 @@ func (n *Node) administer(ctx context.Context, a adminRequest) error {
 // memberID returns the member of that name.
 func (n *Node) memberID(name string) (engine.NodeID, bool) {
 	for _, s := range n.configuration().Servers {
-		if nameOf(engine.NodeID(s.ID)) == name {
+		if datadir.NameOf(engine.NodeID(s.ID)) == name {
 			return engine.NodeID(s.ID), true
 		}
 	}
@@ -384,18 +385,18 @@ func (n *Node) spare(id engine.NodeID) error {
 	}
 	left := len(voters) - 1
 	if left == 0 {
-		return errs.New(errs.Precondition, "%s is the only voter", nameOf(id))
+		return errs.New(errs.Precondition, "%s is the only voter", datadir.NameOf(id))
 	}
 	var away []string
 	for _, v := range voters {
 		if v != id && v != n.id && (!n.mesh.Connected(peerID(v)) || n.now().Sub(n.lastHeard(v)) > n.cfg.ZoneTimeout) {
-			away = append(away, nameOf(v))
+			away = append(away, datadir.NameOf(v))
 		}
 	}
 	if left-len(away) > left/2 {
 		return nil
 	}
-	e := errs.New(errs.Precondition, "the cluster cannot go on without %s: of the others that vote, %s is away", nameOf(id), strings.Join(away, ", "))
+	e := errs.New(errs.Precondition, "the cluster cannot go on without %s: of the others that vote, %s is away", datadir.NameOf(id), strings.Join(away, ", "))
 	e.Hint = "start the node that is away, or remove that one first if it is lost"
 	return e
 }
@@ -419,7 +420,7 @@ func (n *Node) transfer(ctx context.Context, name string) error {
 	if err := n.handOn(ctx, to); err != nil {
 		n.serve(term, open)
 		n.log.Warn("leadership was not handed on", "to", to, "error", err)
-		return errs.New(errs.Conflict, "leadership was not handed to %s: %v", nameOf(to), err)
+		return errs.New(errs.Conflict, "leadership was not handed to %s: %v", datadir.NameOf(to), err)
 	}
 	n.log.Info("handed leadership on", "to", to)
 	return nil
@@ -471,17 +472,17 @@ func (n *Node) successor(name string) (engine.NodeID, error) {
 	why := ""
 	for _, id := range n.voters() {
 		if id == n.id {
-			if nameOf(id) == name {
+			if datadir.NameOf(id) == name {
 				return id, nil
 			}
 			continue
 		}
 		not := n.unfit(id)
 		switch {
-		case nameOf(id) != name && not != "":
-			unable = append(unable, nameOf(id)+" "+not)
-		case nameOf(id) != name:
-			able = append(able, nameOf(id))
+		case datadir.NameOf(id) != name && not != "":
+			unable = append(unable, datadir.NameOf(id)+" "+not)
+		case datadir.NameOf(id) != name:
+			able = append(able, datadir.NameOf(id))
 			if best == "" || n.match(id) > n.match(best) {
 				best = id
 			}
@@ -649,7 +650,7 @@ func (n *Node) noteDisk() {
 			continue
 		}
 		if c.Free < c.Reserve {
-			name := nameOf(id)
+			name := datadir.NameOf(id)
 			full = &name
 			n.logEvery("disk", "a disk has reached its reserve: publishes are refused", "node", id, "free", c.Free, "reserve", c.Reserve)
 		}

@@ -21,6 +21,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft/internal/clock"
+	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/insync"
 	"tercet.dev/tercet/raft/logstore"
 	"tercet.dev/tercet/raft/peer"
@@ -88,7 +89,7 @@ type Node struct {
 	// incarnation is the part of id that was drawn with the data directory.
 	incarnation string
 
-	dir       *dataDir
+	dir       *datadir.Dir
 	wal       *wal.WAL
 	synced    *syncedLog
 	eng       *engine.Engine
@@ -331,18 +332,18 @@ func (n *Node) start(ctx context.Context) error {
 	cfg := &n.cfg
 	var err error
 	n.metrics = newMetrics(n)
-	if n.dir, err = openDataDir(cfg.test.disk, cfg.Dir, cfg.Name); err != nil {
+	if n.dir, err = datadir.Open(cfg.test.disk, cfg.Dir, cfg.Name); err != nil {
 		closeAll(cfg.PeerListeners)
 		return err
 	}
-	n.id, n.incarnation = n.dir.id.id(), n.dir.id.Incarnation
+	n.id, n.incarnation = n.dir.Identity.ID(), n.dir.Identity.Incarnation
 	n.log = n.log.With("incarnation", n.incarnation)
 	n.directory = openDirectory(n.dir)
 	listener, err := listen(cfg.PeerAddr, cfg.PeerListeners)
 	if err != nil {
 		return err
 	}
-	n.mesh = peer.New(peer.Options{ID: peerID(n.id), Zone: cfg.Zone, Cluster: n.dir.id.Cluster, Listener: listener,
+	n.mesh = peer.New(peer.Options{ID: peerID(n.id), Zone: cfg.Zone, Cluster: n.dir.Identity.Cluster, Listener: listener,
 		TLS: cfg.PeerTLS, Enrol: cfg.Enrol, Admit: admitPeer, Dial: cfg.test.dial, Told: n.told, Logger: n.log, Observe: n.observe, Take: n.take, Forward: n.forward, Introduce: n.introduce,
 		ForwardMax: cfg.test.forwardMax})
 	if err := n.openStorage(); err != nil {
@@ -386,7 +387,7 @@ func (n *Node) openStorage() error {
 	}
 	cfg.DiskReserve = max(reserve, memTable)
 	var err error
-	n.wal, err = wal.Open(wal.Options{Dir: n.dir.join(walDirName), FS: cfg.test.disk, SegmentSize: cfg.WALSegmentSize,
+	n.wal, err = wal.Open(wal.Options{Dir: n.dir.Join(datadir.WALDirName), FS: cfg.test.disk, SegmentSize: cfg.WALSegmentSize,
 		RingBytes: max(budget/8, 8<<20), Reserve: cfg.DiskReserve, Logger: n.log, Direct: cfg.test.direct,
 		OnFatal: func(err error) { n.fatal(fmt.Errorf("write-ahead log: %w", err)) },
 		ObserveSync: func(d time.Duration, bytes int) {
@@ -395,7 +396,7 @@ func (n *Node) openStorage() error {
 		}})
 	if err != nil {
 		if errors.Is(err, wal.ErrCorrupt) {
-			return &StartError{Kind: ErrDamaged, Message: "the write-ahead log is damaged", Remedy: replaceRemedy(cfg.Name), Cause: err}
+			return &StartError{Kind: ErrDamaged, Message: "the write-ahead log is damaged", Remedy: datadir.ReplaceRemedy(cfg.Name), Cause: err}
 		}
 		return err
 	}
@@ -403,13 +404,13 @@ func (n *Node) openStorage() error {
 	if !cfg.test.oneDisk {
 		log = nil
 	}
-	n.eng, err = engine.Open(engine.Options{Dir: n.dir.join(storeDirName), FS: cfg.test.fs, Shard: shard, Log: log, InLogBytes: cfg.test.inLogBytes,
+	n.eng, err = engine.Open(engine.Options{Dir: n.dir.Join(datadir.StoreDirName), FS: cfg.test.fs, Shard: shard, Log: log, InLogBytes: cfg.test.inLogBytes,
 		CacheBytes: max(budget/4, 8<<20), MemTableBytes: memTable, RecentBytes: max(budget/8, 4<<20),
 		CheckpointLogBytes: cfg.test.checkpointLogBytes, Logger: n.log, Spawn: func(f func()) { go f() },
 		OnFatal: func(err error) { n.fatal(fmt.Errorf("store: %w", err)) }})
 	if err != nil {
 		if _, damaged := errors.AsType[*engine.CorruptError](err); damaged {
-			return &StartError{Kind: ErrDamaged, Message: "the store is damaged", Remedy: replaceRemedy(cfg.Name), Cause: err}
+			return &StartError{Kind: ErrDamaged, Message: "the store is damaged", Remedy: datadir.ReplaceRemedy(cfg.Name), Cause: err}
 		}
 		return err
 	}
@@ -525,7 +526,7 @@ func (n *Node) recoveredClock() *clock.Clock {
 
 // damaged makes an error about log and store a refusal to start.
 func damaged(name string, err error) error {
-	return &StartError{Kind: ErrDamaged, Message: "log and store do not fit together", Remedy: replaceRemedy(name), Cause: err}
+	return &StartError{Kind: ErrDamaged, Message: "log and store do not fit together", Remedy: datadir.ReplaceRemedy(name), Cause: err}
 }
 
 // sinceSync publishes the set as recovered.

@@ -9,6 +9,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft/internal/datadir"
 )
 
 // Health summarises whether the cluster can serve, as one node sees it.
@@ -56,7 +57,7 @@ func (n *Node) quorum() quorumView {
 		}
 		q.voters++
 		if lost {
-			q.lostVoters = append(q.lostVoters, nameOf(id))
+			q.lostVoters = append(q.lostVoters, datadir.NameOf(id))
 		}
 	}
 	slices.Sort(q.lostVoters)

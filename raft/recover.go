@@ -5,17 +5,13 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
-	"path/filepath"
-	"syscall"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/hashicorp/go-hclog"
 	hraft "github.com/hashicorp/raft"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/logstore"
 	"tercet.dev/tercet/wal"
 	"tercet.dev/tercet/wal/disk"
@@ -44,22 +40,18 @@ func Recover(dir string, force bool) (RecoverReport, error) {
 }
 
 func recoverDir(files disk.FS, store vfs.FS, dir string, force bool) (report RecoverReport, err error) {
-	raw, err := readFile(files, filepath.Join(dir, identityName))
+	ident, err := datadir.ReadIdentity(files, dir)
 	if err != nil {
 		return report, &StartError{Kind: ErrForeign, Message: fmt.Sprintf("%s is not the data directory of a node", dir), Cause: err}
 	}
-	var ident identity
-	if err := parseIdentity(raw, &ident); err != nil {
-		return report, err
-	}
-	d, err := openDataDir(files, dir, ident.Name)
+	d, err := datadir.Open(files, dir, ident.Name)
 	if err != nil {
 		return report, err
 	}
-	defer func() { err = errors.Join(err, d.close()) }()
-	defer func() { err = errors.Join(err, d.giveBack()) }()
-	n := &Node{cfg: Config{Name: ident.Name, Dir: dir}, dir: d, id: d.id.id(), log: hclog.NewNullLogger()}
-	w, err := wal.Open(wal.Options{Dir: d.join(walDirName), FS: files, Prefill: -1})
+	defer func() { err = errors.Join(err, d.Close()) }()
+	defer func() { err = errors.Join(err, d.GiveBack()) }()
+	self := d.Identity.ID()
+	w, err := wal.Open(wal.Options{Dir: d.Join(datadir.WALDirName), FS: files, Prefill: -1})
 	if err != nil {
 		if errors.Is(err, wal.ErrCorrupt) {
 			err = damagedSurvivor("the write-ahead log is damaged", err)
@@ -67,7 +59,7 @@ func recoverDir(files disk.FS, store vfs.FS, dir string, force bool) (report Rec
 		return report, err
 	}
 	defer func() { err = errors.Join(err, w.Close()) }()
-	eng, err := engine.Open(engine.Options{Dir: d.join(storeDirName), FS: store, Shard: shard})
+	eng, err := engine.Open(engine.Options{Dir: d.Join(datadir.StoreDirName), FS: store, Shard: shard})
 	if err != nil {
 		if _, damaged := errors.AsType[*engine.CorruptError](err); damaged {
 			err = damagedSurvivor("the store is damaged", err)
@@ -96,13 +88,13 @@ func recoverDir(files disk.FS, store vfs.FS, dir string, force bool) (report Rec
 		if m.Suffrage == hraft.Voter {
 			voters++
 		}
-		if engine.NodeID(m.ID) == n.id {
+		if engine.NodeID(m.ID) == self {
 			addr = m.Address
 			continue
 		}
-		report.Lost = append(report.Lost, nameOf(engine.NodeID(m.ID)))
+		report.Lost = append(report.Lost, datadir.NameOf(engine.NodeID(m.ID)))
 	}
-	report.Node, report.ClusterID = string(n.id), d.id.Cluster
+	report.Node, report.ClusterID = string(self), d.Identity.Cluster
 	report.Applied = max(s.Committed(), durable.Index)
 	var last hraft.Log
 	last.Index, last.Term = durable.Index, durable.Term
@@ -115,21 +107,21 @@ func recoverDir(files disk.FS, store vfs.FS, dir string, force bool) (report Rec
 	report.Applied = min(report.Applied, report.Last)
 	switch {
 	case addr == "":
-		return report, &StartError{Kind: ErrForeign, Message: fmt.Sprintf("%s is not a member of the configuration in its log", n.id),
+		return report, &StartError{Kind: ErrForeign, Message: fmt.Sprintf("%s is not a member of the configuration in its log", self),
 			Remedy: "recover from another node's directory"}
-	case d.id.Cluster == "":
+	case d.Identity.Cluster == "":
 		return report, &StartError{Kind: ErrForeign, Message: fmt.Sprintf("%s belongs to no cluster yet", dir), Remedy: "empty the directory and found a new cluster"}
 	case !force:
 		return report, nil
 	}
-	next := d.id
+	next := d.Identity
 	if next.Previous == "" || len(report.Lost) > 0 { // else this is a repetition, and the ID drawn before is still unused
 		var b [16]byte
 		_, _ = rand.Read(b[:]) // never fails, by its contract
 		next.Previous, next.Cluster = next.Cluster, hex.EncodeToString(b[:])
 	}
 	// The identity first: a crash after it leaves a node that nobody talks to, and on which this is repeated.
-	if err := d.setIdentity(next); err != nil {
+	if err := d.SetIdentity(next); err != nil {
 		return report, err
 	}
 	report.ClusterID = next.Cluster
@@ -150,42 +142,11 @@ func recoverDir(files disk.FS, store vfs.FS, dir string, force bool) (report Rec
 		eb.Add(0, 0, 0, zonesDocument{}.raise(voters).AppendTo(nil)) // no effect if the number is recorded already
 	}
 	now := time.Now()
-	alone := hraft.Configuration{Servers: []hraft.Server{{ID: hraft.ServerID(n.id), Address: addr}}}
+	alone := hraft.Configuration{Servers: []hraft.Server{{ID: hraft.ServerID(self), Address: addr}}}
 	return report, log.StoreLogs([]*hraft.Log{
 		{Index: last.Index + 1, Term: term, Type: hraft.LogConfiguration, Data: hraft.EncodeConfiguration(alone), AppendedAt: now},
 		{Index: last.Index + 2, Term: term, Type: hraft.LogCommand, Data: eb.Bytes(), AppendedAt: now},
 	})
-}
-
-// giveBack has log, store and identity belong to the user whose log it is. Opening them writes already, and root may do it for a
-// node that runs as somebody else, who could not read them then.
-func (d *dataDir) giveBack() error {
-	st, err := os.Stat(d.join(walDirName))
-	if err != nil {
-		return err
-	}
-	owner, ok := st.Sys().(*syscall.Stat_t)
-	if !ok || os.Geteuid() != 0 || owner.Uid == 0 {
-		return nil
-	}
-	uid, gid := int(owner.Uid), int(owner.Gid)
-	for _, name := range []string{lockName, identityName} {
-		err = errors.Join(err, os.Lchown(d.join(name), uid, gid))
-	}
-	for _, name := range []string{walDirName, storeDirName} {
-		root, e := os.OpenRoot(d.join(name)) // so that no link leads to files elsewhere
-		if e != nil {
-			err = errors.Join(err, e)
-			continue
-		}
-		err = errors.Join(err, fs.WalkDir(root.FS(), ".", func(name string, _ fs.DirEntry, err error) error {
-			if err != nil {
-				return err
-			}
-			return root.Lchown(name, uid, gid)
-		}), root.Close())
-	}
-	return err
 }
 
 // damagedSurvivor makes damage a refusal to recover. Errors about damage send the operator to the other nodes, which are

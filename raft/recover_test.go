@@ -13,6 +13,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/memfs"
+	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/wal/disk"
 )
 
@@ -138,13 +139,13 @@ func TestRecoveredIdentityFitsTheState(t *testing.T) {
 	c.tweak = func(cfg *Config) {
 		cfg.Peers, cfg.test.fs = nil, store
 		cfg.test.disk = renames{disk.OS(), func(to string) {
-			if to == identityName {
+			if to == datadir.IdentityName {
 				changed <- store.CrashClone(vfs.CrashCloneCfg{})
 			}
 		}}
 	}
 	c.start("n1")
-	eng, err := engine.Open(engine.Options{Dir: filepath.Join(c.dirs["n1"], storeDirName), FS: <-changed, Shard: shard})
+	eng, err := engine.Open(engine.Options{Dir: filepath.Join(c.dirs["n1"], datadir.StoreDirName), FS: <-changed, Shard: shard})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -182,7 +183,7 @@ func TestStartRefusals(t *testing.T) {
 			t.Fatalf("got %v", err)
 		}
 	})
-	identity := filepath.Join(c.dirs["n1"], identityName)
+	identity := filepath.Join(c.dirs["n1"], datadir.IdentityName)
 	raw, err := os.ReadFile(identity)
 	if err != nil {
 		t.Fatal(err)
@@ -212,7 +213,7 @@ func TestStartRefusals(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Run("modes", func(t *testing.T) {
-		for name, want := range map[string]os.FileMode{"": 0o700, walDirName: 0o700, storeDirName: 0o700, identityName: 0o600} {
+		for name, want := range map[string]os.FileMode{"": 0o700, datadir.WALDirName: 0o700, datadir.StoreDirName: 0o700, datadir.IdentityName: 0o600} {
 			st, err := os.Stat(filepath.Join(c.dirs["n1"], name))
 			if err != nil || st.Mode().Perm()&^want != 0 {
 				t.Errorf("%q: %v, %v", name, st.Mode(), err)
@@ -220,7 +221,7 @@ func TestStartRefusals(t *testing.T) {
 		}
 	})
 	t.Run("emptied but for the identity", func(t *testing.T) {
-		for _, sub := range []string{walDirName, storeDirName} {
+		for _, sub := range []string{datadir.WALDirName, datadir.StoreDirName} {
 			if err := os.RemoveAll(filepath.Join(c.dirs["n1"], sub)); err != nil {
 				t.Fatal(err)
 			}
@@ -319,20 +320,20 @@ func TestNodeThatJoinedARecoveredClusterRestarts(t *testing.T) {
 func TestStaleClusterIDIsCorrected(t *testing.T) {
 	c, before, after := recoverAndJoin(t)
 	c.stop("n2")
-	file := filepath.Join(c.dirs["n2"], identityName)
+	file := filepath.Join(c.dirs["n2"], datadir.IdentityName)
 	good, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
 	stale := bytes.ReplaceAll(good, []byte(after), []byte(before))
 	if bytes.Equal(stale, good) {
-		t.Fatalf("%s does not name cluster %s: %s", identityName, after, good)
+		t.Fatalf("%s does not name cluster %s: %s", datadir.IdentityName, after, good)
 	}
 	if err := os.WriteFile(file, stale, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	restartsAs(t, c, after)
 	if now, err := os.ReadFile(file); err != nil || !bytes.Equal(now, good) {
-		t.Errorf("%s holds %s (%v), want %s", identityName, now, err, good)
+		t.Errorf("%s holds %s (%v), want %s", datadir.IdentityName, now, err, good)
 	}
 }

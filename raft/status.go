@@ -9,6 +9,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/raft/internal/datadir"
 )
 
 // Status returns this node's view of the cluster. It never waits for other nodes.
@@ -24,14 +25,14 @@ func (n *Node) Status() Status {
 	_, leader := n.raft.LeaderWithID()
 	q := n.quorum()
 	if !q.lost() {
-		s.Leader = nameOf(engine.NodeID(leader))
+		s.Leader = datadir.NameOf(engine.NodeID(leader))
 	}
 	set := n.inSync.Load()
 	leads := n.raft.State() == hraft.Leader
 	s.Role = Outsider
 	for _, server := range n.configuration().Servers {
 		id := engine.NodeID(server.ID)
-		name, incarnation := splitID(id)
+		name, incarnation := datadir.SplitID(id)
 		c, at := n.directory.get(id)
 		node := NodeStatus{ID: name, Incarnation: incarnation, Zone: n.directory.zone(id), Peer: string(server.Address),
 			HTTP: c.HTTP, Valkey: c.Valkey, Role: Follower, Unreachable: slices.Contains(q.unreachable, id)}

@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/raft/internal/datadir"
 )
 
 // Durability says what the acknowledgement of a publish requires.
@@ -241,51 +242,20 @@ type NodeStatus struct {
 // Errors that keep a node from starting, found with errors.Is in a *StartError.
 var (
 	// ErrWiped: the data directory is empty and the cluster knows a member of this name.
-	ErrWiped = errors.New("the data directory of a member is empty")
+	ErrWiped = datadir.ErrWiped
 	// ErrForeign: the data directory belongs to another node, another cluster, or a newer release.
-	ErrForeign = errors.New("the data directory is another node's, another cluster's, or a newer release's")
+	ErrForeign = datadir.ErrForeign
 	// ErrLocked: another process uses the data directory.
-	ErrLocked = errors.New("the data directory is in use")
+	ErrLocked = datadir.ErrLocked
 	// ErrDamaged: log or store are damaged.
-	ErrDamaged = errors.New("the data directory is damaged")
+	ErrDamaged = datadir.ErrDamaged
 	// ErrRefused: the other nodes refused this one.
-	ErrRefused = errors.New("refused by the other nodes")
+	ErrRefused = datadir.ErrRefused
 )
 
-// StartError is a refusal to start on purpose: a precondition that an operator has to restore. Programs exit
-// with status 4.
-type StartError struct {
-	// Kind is one of the errors above.
-	Kind error
-	// Message says what was found where.
-	Message string
-	// Remedy is the way out, in words an operator can type.
-	Remedy string
-	Cause  error
-}
-
-// Error implements error.
-func (e *StartError) Error() string {
-	s := e.Kind.Error()
-	if e.Message != "" {
-		s = e.Message
-	}
-	if e.Cause != nil {
-		s += ": " + e.Cause.Error()
-	}
-	if e.Remedy != "" {
-		s += " (" + e.Remedy + ")"
-	}
-	return s
-}
-
-// Unwrap makes errors.Is find Kind and Cause.
-func (e *StartError) Unwrap() []error {
-	if e.Cause == nil {
-		return []error{e.Kind}
-	}
-	return []error{e.Kind, e.Cause}
-}
+// StartError is a deliberate refusal to start: a precondition that an operator has to restore. Its Kind is one of the
+// errors above, Message says what was found where, and Remedy what to do. Programs exit with status 4.
+type StartError = datadir.StartError
 
 // ErrClosed is what Err returns after Close.
 var ErrClosed = errors.New("the node is closed")

@@ -1,4 +1,5 @@
-package raft
+// Package datadir opens and locks a node's data directory, keeps its identity, and defines the errors that refuse a start.
+package datadir
 
 import (
 	"crypto/rand"
@@ -7,8 +8,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
+	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/wal/disk"
@@ -23,17 +27,17 @@ import (
 //	engine/       the store
 const (
 	lockName     = "lock"
-	identityName = "node.json"
-	membersName  = "members.json"
-	walDirName   = "wal"
-	storeDirName = "engine"
+	IdentityName = "node.json"
+	MembersName  = "members.json"
+	WALDirName   = "wal"
+	StoreDirName = "engine"
 )
 
 // dataFormat is the layout this release writes and the newest it reads.
 const dataFormat = 1
 
-// identity is the content of node.json.
-type identity struct {
+// Identity is the content of node.json.
+type Identity struct {
 	Format int `json:"format"`
 	// Name and Incarnation make the node's ID. The incarnation is drawn when the directory is born, so a node
 	// that lost its directory comes back as a stranger (R1).
@@ -49,14 +53,14 @@ type identity struct {
 	Previous string `json:"previous,omitempty"`
 }
 
-// id is the node's identity in the cluster.
-func (i identity) id() engine.NodeID { return nodeID(i.Name, i.Incarnation) }
+// ID is the node's identity in the cluster.
+func (i Identity) ID() engine.NodeID { return nodeID(i.Name, i.Incarnation) }
 
 // nodeID joins a name and an incarnation.
 func nodeID(name, incarnation string) engine.NodeID { return engine.NodeID(name + "." + incarnation) }
 
-// splitID is the inverse of nodeID.
-func splitID(id engine.NodeID) (name, incarnation string) {
+// SplitID is the inverse of nodeID.
+func SplitID(id engine.NodeID) (name, incarnation string) {
 	i := strings.LastIndexByte(string(id), '.')
 	if i < 0 {
 		return string(id), ""
@@ -64,24 +68,22 @@ func splitID(id engine.NodeID) (name, incarnation string) {
 	return string(id[:i]), string(id[i+1:])
 }
 
-// nameOf returns the name in an identity.
-func nameOf(id engine.NodeID) string {
-	name, _ := splitID(id)
+// NameOf returns the name in an identity.
+func NameOf(id engine.NodeID) string {
+	name, _ := SplitID(id)
 	return name
 }
 
-// dataDir is an opened, locked data directory.
-type dataDir struct {
-	fs   disk.FS
-	path string
-	lock io.Closer
-	id   identity
-	// born says that the directory was empty.
-	born bool
+// Dir is an opened, locked data directory.
+type Dir struct {
+	FS       disk.FS
+	path     string
+	lock     io.Closer
+	Identity Identity
 }
 
-// openDataDir locks dir and reads or makes its identity.
-func openDataDir(fs disk.FS, path, name string) (*dataDir, error) {
+// Open locks dir and reads or makes its identity.
+func Open(fs disk.FS, path, name string) (*Dir, error) {
 	if err := fs.MkdirAll(path); err != nil {
 		return nil, err
 	}
@@ -93,7 +95,7 @@ func openDataDir(fs disk.FS, path, name string) (*dataDir, error) {
 		}
 		return nil, err
 	}
-	d := &dataDir{fs: fs, path: path, lock: lock}
+	d := &Dir{FS: fs, path: path, lock: lock}
 	if err := d.load(name); err != nil {
 		_ = lock.Close()
 		return nil, err
@@ -101,18 +103,18 @@ func openDataDir(fs disk.FS, path, name string) (*dataDir, error) {
 	return d, nil
 }
 
-func (d *dataDir) load(name string) error {
-	raw, err := readFile(d.fs, filepath.Join(d.path, identityName))
+func (d *Dir) load(name string) error {
+	raw, err := ReadFile(d.FS, filepath.Join(d.path, IdentityName))
 	if errors.Is(err, disk.ErrNotExist) {
 		return d.birth(name)
 	}
 	if err != nil {
 		return err
 	}
-	var id identity
+	var id Identity
 	if err := parseIdentity(raw, &id); err != nil {
-		return &StartError{Kind: ErrDamaged, Message: fmt.Sprintf("%s cannot be read", filepath.Join(d.path, identityName)),
-			Remedy: replaceRemedy(name), Cause: err}
+		return &StartError{Kind: ErrDamaged, Message: fmt.Sprintf("%s cannot be read", filepath.Join(d.path, IdentityName)),
+			Remedy: ReplaceRemedy(name), Cause: err}
 	}
 	if id.Format > dataFormat {
 		return &StartError{Kind: ErrForeign, Message: fmt.Sprintf("%s was written by a newer release (format %d, this one reads up to %d)", d.path, id.Format, dataFormat),
@@ -122,19 +124,21 @@ func (d *dataDir) load(name string) error {
 		return &StartError{Kind: ErrForeign, Message: fmt.Sprintf("%s belongs to node %s, not to %s", d.path, id.Name, name),
 			Remedy: "check --node-id and --data"}
 	}
-	d.id = id
+	d.Identity = id
 	return nil
 }
 
-// Belongs reports whether a data directory is that of a cluster's member, for which who founded it matters no more.
-func Belongs(dir string) bool {
-	raw, err := readFile(disk.OS(), filepath.Join(dir, identityName))
-	var id identity
-	return err == nil && parseIdentity(raw, &id) == nil && id.Cluster != ""
+// ReadIdentity reads node.json without locking the directory.
+func ReadIdentity(fs disk.FS, dir string) (id Identity, err error) {
+	raw, err := ReadFile(fs, filepath.Join(dir, IdentityName))
+	if err == nil {
+		err = parseIdentity(raw, &id)
+	}
+	return id, err
 }
 
 // parseIdentity reads the content of node.json.
-func parseIdentity(raw []byte, id *identity) error {
+func parseIdentity(raw []byte, id *Identity) error {
 	if err := json.Unmarshal(raw, id); err != nil {
 		return err
 	}
@@ -146,46 +150,48 @@ func parseIdentity(raw []byte, id *identity) error {
 
 // birth gives an empty directory its identity. A directory that holds a log or a store but no identity is not
 // empty, and not ours to begin anew in.
-func (d *dataDir) birth(name string) error {
-	for _, sub := range []string{walDirName, storeDirName} {
-		if names, err := d.fs.List(filepath.Join(d.path, sub)); err == nil && len(names) > 0 {
-			return &StartError{Kind: ErrDamaged, Message: fmt.Sprintf("%s holds %s but no %s", d.path, sub, identityName),
-				Remedy: replaceRemedy(name)}
+func (d *Dir) birth(name string) error {
+	for _, sub := range []string{WALDirName, StoreDirName} {
+		if names, err := d.FS.List(filepath.Join(d.path, sub)); err == nil && len(names) > 0 {
+			return &StartError{Kind: ErrDamaged, Message: fmt.Sprintf("%s holds %s but no %s", d.path, sub, IdentityName),
+				Remedy: ReplaceRemedy(name)}
 		}
 	}
 	var b [8]byte
 	_, _ = rand.Read(b[:]) // never fails, by its contract
-	d.born = true
-	return d.setIdentity(identity{Format: dataFormat, Name: name, Incarnation: hex.EncodeToString(b[:])})
+	return d.SetIdentity(Identity{Format: dataFormat, Name: name, Incarnation: hex.EncodeToString(b[:])})
 }
 
-// setIdentity writes node.json.
-func (d *dataDir) setIdentity(id identity) error {
+// SetIdentity writes node.json.
+func (d *Dir) SetIdentity(id Identity) error {
 	raw, err := json.MarshalIndent(id, "", "  ")
 	if err != nil {
 		return err
 	}
-	if err := writeFile(d.fs, filepath.Join(d.path, identityName), append(raw, '\n')); err != nil {
+	if err := WriteFile(d.FS, filepath.Join(d.path, IdentityName), append(raw, '\n')); err != nil {
 		return err
 	}
-	d.id = id
+	d.Identity = id
 	return nil
 }
 
-func (d *dataDir) close() error { return d.lock.Close() }
+// Close releases the lock.
+func (d *Dir) Close() error { return d.lock.Close() }
 
-func (d *dataDir) join(name string) string { return filepath.Join(d.path, name) }
+// Join returns the path of a file in the directory.
+func (d *Dir) Join(name string) string { return filepath.Join(d.path, name) }
 
-// replaceRemedy is what brings a node with a lost or damaged directory back.
-func replaceRemedy(name string) string {
+// ReplaceRemedy is what brings a node with a lost or damaged directory back.
+func ReplaceRemedy(name string) string {
 	return fmt.Sprintf("run: tercet cluster replace %[1]s --server URL; then empty the directory and start this node with --join H:P[,H:P]; "+
 		"if the cluster issues node certificates, also with a --peer-token from: tercet cluster token create %[1]s --server URL", name)
 }
 
-// smallFileMax bounds the files that readFile reads.
+// smallFileMax bounds the files that ReadFile reads.
 const smallFileMax = 1 << 20
 
-func readFile(fs disk.FS, name string) ([]byte, error) {
+// ReadFile reads a small file.
+func ReadFile(fs disk.FS, name string) ([]byte, error) {
 	f, err := fs.Open(name, disk.ReadOnly)
 	if err != nil {
 		return nil, err
@@ -205,8 +211,8 @@ func readFile(fs disk.FS, name string) ([]byte, error) {
 	return b, nil
 }
 
-// writeFile replaces a small file: the new content is on disk before the name leads to it.
-func writeFile(fs disk.FS, name string, content []byte) error {
+// WriteFile replaces a small file: the new content is on disk before the name leads to it.
+func WriteFile(fs disk.FS, name string, content []byte) error {
 	tmp := name + ".tmp"
 	if err := fs.Remove(tmp); err != nil && !errors.Is(err, disk.ErrNotExist) {
 		return err
@@ -228,4 +234,35 @@ func writeFile(fs disk.FS, name string, content []byte) error {
 		return err
 	}
 	return fs.SyncDir(filepath.Dir(name))
+}
+
+// GiveBack has log, store and identity belong to the user whose log it is. Opening them writes already, and root may do it for a
+// node that runs as somebody else, who could not read them then.
+func (d *Dir) GiveBack() error {
+	st, err := os.Stat(d.Join(WALDirName))
+	if err != nil {
+		return err
+	}
+	owner, ok := st.Sys().(*syscall.Stat_t)
+	if !ok || os.Geteuid() != 0 || owner.Uid == 0 {
+		return nil
+	}
+	uid, gid := int(owner.Uid), int(owner.Gid)
+	for _, name := range []string{lockName, IdentityName} {
+		err = errors.Join(err, os.Lchown(d.Join(name), uid, gid))
+	}
+	for _, name := range []string{WALDirName, StoreDirName} {
+		root, e := os.OpenRoot(d.Join(name)) // so that no link leads to files elsewhere
+		if e != nil {
+			err = errors.Join(err, e)
+			continue
+		}
+		err = errors.Join(err, fs.WalkDir(root.FS(), ".", func(name string, _ fs.DirEntry, err error) error {
+			if err != nil {
+				return err
+			}
+			return root.Lchown(name, uid, gid)
+		}), root.Close())
+	}
+	return err
 }

@@ -1,0 +1,54 @@
+package datadir
+
+import (
+	"errors"
+)
+
+// Errors that keep a node from starting, found with errors.Is in a *StartError.
+var (
+	// ErrWiped: the data directory is empty and the cluster knows a member of this name.
+	ErrWiped = errors.New("the data directory of a member is empty")
+	// ErrForeign: the data directory belongs to another node, another cluster, or a newer release.
+	ErrForeign = errors.New("the data directory is another node's, another cluster's, or a newer release's")
+	// ErrLocked: another process uses the data directory.
+	ErrLocked = errors.New("the data directory is in use")
+	// ErrDamaged: log or store are damaged.
+	ErrDamaged = errors.New("the data directory is damaged")
+	// ErrRefused: the other nodes refused this one.
+	ErrRefused = errors.New("refused by the other nodes")
+)
+
+// StartError is a refusal to start on purpose: a precondition that an operator has to restore. Programs exit
+// with status 4.
+type StartError struct {
+	// Kind is one of the errors above.
+	Kind error
+	// Message says what was found where.
+	Message string
+	// Remedy is the way out, in words an operator can type.
+	Remedy string
+	Cause  error
+}
+
+// Error implements error.
+func (e *StartError) Error() string {
+	s := e.Kind.Error()
+	if e.Message != "" {
+		s = e.Message
+	}
+	if e.Cause != nil {
+		s += ": " + e.Cause.Error()
+	}
+	if e.Remedy != "" {
+		s += " (" + e.Remedy + ")"
+	}
+	return s
+}
+
+// Unwrap makes errors.Is find Kind and Cause.
+func (e *StartError) Unwrap() []error {
+	if e.Cause == nil {
+		return []error{e.Kind}
+	}
+	return []error{e.Kind, e.Cause}
+}
