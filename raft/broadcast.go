@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/peer"
 )
@@ -83,7 +84,7 @@ func (n *Node) AskLeader(ctx context.Context, subject string, question []byte) (
 // serveAsk answers another node's question.
 func (n *Node) serveAsk(body []byte) ([]byte, error) {
 	if len(body) == 0 || len(body) < 1+int(body[0]) {
-		return nil, errMalformed
+		return nil, codec.ErrMalformed
 	}
 	subject, question := body[1:1+int(body[0])], body[1+int(body[0]):]
 	return n.answer(string(subject), question)

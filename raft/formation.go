@@ -14,6 +14,7 @@ import (
 	hraft "github.com/hashicorp/raft"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/peer"
 	"tercet.dev/tercet/raft/transport"
@@ -101,7 +102,7 @@ func (f *founding) saw(id engine.NodeID, names int) {
 func (n *Node) introduce(_ context.Context, from peer.Remote, body []byte) ([]byte, error) {
 	var q introduction
 	if err := json.Unmarshal(body, &q); err != nil || q.ID != engine.NodeID(from.ID) {
-		return nil, errMalformed
+		return nil, codec.ErrMalformed
 	}
 	level := n.levelMax()
 	a := introduction{ID: n.id, Zone: n.cfg.Zone, Addr: n.cfg.PeerAddr, Level: &level}
@@ -178,7 +179,7 @@ func (n *Node) ask(ctx context.Context, addr string, q introduction) (introducti
 	}
 	var a introduction
 	if err := json.Unmarshal(raw, &a); err != nil || a.ID != engine.NodeID(remote.ID) {
-		return introduction{}, errMalformed
+		return introduction{}, codec.ErrMalformed
 	}
 	return a, nil
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/peer"
 )
@@ -55,8 +56,6 @@ const (
 	againProposed = 1
 )
 
-var errMalformed = errors.New("malformed request between nodes")
-
 func appendCommand(b []byte, o *op, now time.Time) []byte {
 	flags := byte(o.require)
 	if o.require == InSyncZones {
@@ -91,30 +90,30 @@ func appendCommand(b []byte, o *op, now time.Time) []byte {
 const waitMaxMs = uint64(time.Hour / time.Millisecond)
 
 func decodeForwarded(b []byte, now time.Time) (*op, error) {
-	r := wireReader{b: b}
-	if r.u8() != forwardVersion {
-		return nil, errMalformed
+	r := codec.Reader{Rest: b}
+	if r.Byte() != forwardVersion {
+		return nil, codec.ErrMalformed
 	}
-	flags := r.u8()
-	if len(r.b) < 8 {
-		return nil, errMalformed
+	flags := r.Byte()
+	if len(r.Rest) < 8 {
+		return nil, codec.ErrMalformed
 	}
-	o := &op{intake: engine.IntakeID(binary.LittleEndian.Uint64(r.b))}
-	r.b = r.b[8:]
-	o.number, o.lowest = r.uvarint(), r.uvarint()
-	waited, wait := r.uvarint(), r.uvarint()
+	o := &op{intake: engine.IntakeID(binary.LittleEndian.Uint64(r.Rest))}
+	r.Rest = r.Rest[8:]
+	o.number, o.lowest = r.Uvarint(), r.Uvarint()
+	waited, wait := r.Uvarint(), r.Uvarint()
 	if o.ordered = flags&commandOrdered != 0; o.ordered {
-		o.after, o.floor = r.uvarint(), r.uvarint()
+		o.after, o.floor = r.Uvarint(), r.Uvarint()
 	}
-	if r.bad || o.ordered && (o.after >= o.number || o.floor > o.number) || waited > waitMaxMs || wait > waitMaxMs || flags&commandRequireMask > byte(AllZones) {
-		return nil, errMalformed
+	if r.Failed || o.ordered && (o.after >= o.number || o.floor > o.number) || waited > waitMaxMs || wait > waitMaxMs || flags&commandRequireMask > byte(AllZones) {
+		return nil, codec.ErrMalformed
 	}
 	o.require = Require(flags & commandRequireMask)
 	if o.require == Default && flags&commandInSync != 0 {
 		o.require = InSyncZones
 	}
 	o.repeat = flags&commandRepeat != 0
-	o.cmd = r.b
+	o.cmd = r.Rest
 	if err := o.inspect(); err != nil {
 		return nil, err
 	}
@@ -162,7 +161,7 @@ func appendOutcome(b []byte, o *op, out outcome) []byte {
 		b = engine.AppendResult(b, &o.reply.Result)
 	case refused:
 		b = binary.AppendUvarint(b, uint64(out.err.Code))
-		b = appendBytes(b, out.err.Message)
+		b = codec.AppendBytes(b, out.err.Message)
 		b = binary.AppendUvarint(b, uint64(max(out.err.RetryAfter.Milliseconds(), 0)))
 	case again:
 		var flags byte
@@ -189,44 +188,44 @@ func outcomeFrame(o *op, out outcome) []byte {
 
 // decodeOutcome reads an outcome into o.
 func decodeOutcome(b []byte, o *op) (outcome, error) {
-	r := wireReader{b: b}
-	if r.u8() != forwardVersion {
-		return outcome{}, errMalformed
+	r := codec.Reader{Rest: b}
+	if r.Byte() != forwardVersion {
+		return outcome{}, codec.ErrMalformed
 	}
-	out := outcome{kind: outcomeKind(r.u8())}
+	out := outcome{kind: outcomeKind(r.Byte())}
 	switch out.kind {
 	case replied:
-		o.reply.Index, o.reply.Term = r.uvarint(), r.uvarint()
-		out.zones = int(r.uvarint())
-		if r.bad {
-			return outcome{}, errMalformed
+		o.reply.Index, o.reply.Term = r.Uvarint(), r.Uvarint()
+		out.zones = int(r.Uvarint())
+		if r.Failed {
+			return outcome{}, codec.ErrMalformed
 		}
 		var err error
-		if o.reply.Result, err = engine.DecodeResult(r.b); err != nil {
+		if o.reply.Result, err = engine.DecodeResult(r.Rest); err != nil {
 			return outcome{}, err
 		}
-		r.b = nil
+		r.Rest = nil
 	case refused:
-		code := r.uvarint()
-		message := string(r.bytes())
-		retry := r.uvarint()
+		code := r.Uvarint()
+		message := string(r.Bytes())
+		retry := r.Uvarint()
 		if code > 1<<16-1 || retry > waitMaxMs {
-			return outcome{}, errMalformed
+			return outcome{}, codec.ErrMalformed
 		}
 		out.err = &errs.Error{Code: errs.Code(code), Message: message, RetryAfter: time.Duration(retry) * time.Millisecond}
 	case again:
-		out.proposed = r.u8()&againProposed != 0
+		out.proposed = r.Byte()&againProposed != 0
 	case stillWaiting:
-		code := r.uvarint()
+		code := r.Uvarint()
 		if code > 1<<16-1 {
-			return outcome{}, errMalformed
+			return outcome{}, codec.ErrMalformed
 		}
 		o.reply.Result = engine.Result{Code: errs.Code(code)}
 	default:
-		return outcome{}, errMalformed
+		return outcome{}, codec.ErrMalformed
 	}
-	if r.bad || len(r.b) > 0 {
-		return outcome{}, errMalformed
+	if r.Failed || len(r.Rest) > 0 {
+		return outcome{}, codec.ErrMalformed
 	}
 	return out, nil
 }
@@ -403,15 +402,15 @@ func (n *Node) dropOp(o *op) {
 }
 
 func (n *Node) serveWithdraw(body []byte) ([]byte, error) {
-	r := wireReader{b: body}
-	if len(r.b) < 8 {
-		return nil, errMalformed
+	r := codec.Reader{Rest: body}
+	if len(r.Rest) < 8 {
+		return nil, codec.ErrMalformed
 	}
-	key := forwardKey{intake: engine.IntakeID(binary.LittleEndian.Uint64(r.b))}
-	r.b = r.b[8:]
-	key.number = r.uvarint()
-	if r.bad {
-		return nil, errMalformed
+	key := forwardKey{intake: engine.IntakeID(binary.LittleEndian.Uint64(r.Rest))}
+	r.Rest = r.Rest[8:]
+	key.number = r.Uvarint()
+	if r.Failed {
+		return nil, codec.ErrMalformed
 	}
 	n.inbox.mu.Lock()
 	o := n.inbox.ops[key]
@@ -450,7 +449,7 @@ func (n *Node) forward(ctx context.Context, from peer.Remote, kind peer.Kind, bo
 	case kindAdmin:
 		var a adminRequest
 		if err := json.Unmarshal(body, &a); err != nil {
-			return nil, errMalformed
+			return nil, codec.ErrMalformed
 		}
 		return json.Marshal(adminReplyOf(n.administer(ctx, a)))
 	default:

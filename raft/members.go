@@ -12,6 +12,7 @@ import (
 	hraft "github.com/hashicorp/raft"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft/internal/datadir"
@@ -603,7 +604,7 @@ func (n *Node) exchangeNow() {
 func (n *Node) serveCard(from engine.NodeID, body []byte) ([]byte, error) {
 	var c card
 	if err := json.Unmarshal(body, &c); err != nil || c.ID != from {
-		return nil, errMalformed
+		return nil, codec.ErrMalformed
 	}
 	n.noteCard(c)
 	return json.Marshal(n.card())

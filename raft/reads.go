@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/peer"
 )
@@ -264,15 +265,15 @@ func (n *Node) QueryMember(ctx context.Context, name string, q engine.Query) (en
 
 // readAnswer reads what answerOf wrote.
 func readAnswer(reply []byte) (engine.Answer, error) {
-	r := wireReader{b: reply}
-	code := errs.Code(r.uvarint())
-	if r.bad {
-		return engine.Answer{}, errs.Of(errs.NotLeader).With(errMalformed)
+	r := codec.Reader{Rest: reply}
+	code := errs.Code(r.Uvarint())
+	if r.Failed {
+		return engine.Answer{}, errs.Of(errs.NotLeader).With(codec.ErrMalformed)
 	}
 	if code != errs.OK {
-		return engine.Answer{}, &errs.Error{Code: code, Message: string(r.b)}
+		return engine.Answer{}, &errs.Error{Code: code, Message: string(r.Rest)}
 	}
-	a, err := engine.DecodeAnswer(r.b)
+	a, err := engine.DecodeAnswer(r.Rest)
 	if err != nil {
 		return engine.Answer{}, errs.Of(errs.Internal).With(err)
 	}

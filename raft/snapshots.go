@@ -18,6 +18,7 @@ import (
 	hraft "github.com/hashicorp/raft"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/codec"
 )
 
 // A snapshot on its way between nodes is a stream:
@@ -161,10 +162,10 @@ func encodeSnapshotHeader(x *engine.Export) []byte {
 	b = binary.AppendUvarint(b, x.Meta.Index)
 	b = binary.AppendUvarint(b, x.Meta.Term)
 	b = binary.AppendUvarint(b, x.Meta.ConfigurationIndex)
-	b = appendBytes(b, x.Meta.Configuration)
+	b = codec.AppendBytes(b, x.Meta.Configuration)
 	b = binary.AppendUvarint(b, uint64(len(x.Files)))
 	for _, f := range x.Files {
-		b = appendBytes(b, f.Name)
+		b = codec.AppendBytes(b, f.Name)
 		b = binary.AppendUvarint(b, uint64(f.Size))
 	}
 	binary.LittleEndian.PutUint32(b, snapshotMagic)
@@ -408,70 +409,27 @@ func (k *sink) receiveFile(r io.Reader, f engine.ExportFile) error {
 }
 
 func decodeSnapshotHeader(b []byte) (engine.Meta, []engine.ExportFile, error) {
-	r := wireReader{b: b}
-	if v := r.u8(); v != snapshotVersion {
+	r := codec.Reader{Rest: b}
+	if v := r.Byte(); v != snapshotVersion {
 		return engine.Meta{}, nil, fmt.Errorf("snapshot version %d is unknown", v)
 	}
-	m := engine.Meta{Index: r.uvarint(), Term: r.uvarint(), ConfigurationIndex: r.uvarint()}
-	m.Configuration = append([]byte(nil), r.bytes()...)
-	n := r.uvarint()
-	if n > uint64(len(r.b)) {
-		r.bad = true
+	m := engine.Meta{Index: r.Uvarint(), Term: r.Uvarint(), ConfigurationIndex: r.Uvarint()}
+	m.Configuration = append([]byte(nil), r.Bytes()...)
+	n := r.Uvarint()
+	if n > uint64(len(r.Rest)) {
+		r.Failed = true
 		n = 0
 	}
 	files := make([]engine.ExportFile, 0, n)
 	for range n {
-		f := engine.ExportFile{Name: string(r.bytes()), Size: int64(r.uvarint())}
+		f := engine.ExportFile{Name: string(r.Bytes()), Size: int64(r.Uvarint())}
 		if f.Size < 0 || len(f.Name) == 0 || len(f.Name) > snapshotNameMax || strings.ContainsAny(f.Name, "/\\\x00") || f.Name == "." || f.Name == ".." {
-			r.bad = true
+			r.Failed = true
 		}
 		files = append(files, f)
 	}
-	if r.bad || len(r.b) > 0 {
+	if r.Failed || len(r.Rest) > 0 {
 		return engine.Meta{}, nil, errors.New("the snapshot's header cannot be read")
 	}
 	return m, files, nil
-}
-
-// wireReader reads what the append functions of this package wrote. After a bad read everything is zero.
-type wireReader struct {
-	b   []byte
-	bad bool
-}
-
-func (r *wireReader) u8() byte {
-	if len(r.b) == 0 {
-		r.bad = true
-		return 0
-	}
-	v := r.b[0]
-	r.b = r.b[1:]
-	return v
-}
-
-func (r *wireReader) uvarint() uint64 {
-	v, n := binary.Uvarint(r.b)
-	if n <= 0 {
-		r.bad, r.b = true, nil
-		return 0
-	}
-	r.b = r.b[n:]
-	return v
-}
-
-func (r *wireReader) bytes() []byte {
-	n := r.uvarint()
-	if n > uint64(len(r.b)) {
-		r.bad, r.b = true, nil
-		return nil
-	}
-	v := r.b[:n:n]
-	r.b = r.b[n:]
-	return v
-}
-
-// appendBytes appends a length and the bytes.
-func appendBytes[T ~string | ~[]byte](b []byte, s T) []byte {
-	b = binary.AppendUvarint(b, uint64(len(s)))
-	return append(b, s...)
 }
