@@ -19,16 +19,22 @@ import (
 	hraft "github.com/hashicorp/raft"
 	"go.uber.org/goleak"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft/internal/rafttest"
 )
 
 func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// testTimeout bounds everything a test waits for. It is a bound for broken code, not an assertion.
-const testTimeout = 2 * time.Minute
+const testTimeout = rafttest.Timeout
+
+var (
+	poll           = rafttest.Poll
+	publishCommand = rafttest.Publish
+	receiveCommand = rafttest.Receive
+	ackCommand     = rafttest.Ack
+)
 
 // cluster is three nodes in one process.
 type cluster struct {
@@ -174,19 +180,6 @@ func (c *cluster) eventually(what string, ok func() bool) {
 	}
 }
 
-// poll waits until ok holds.
-func poll(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	deadline := time.After(testTimeout)
-	for !ok() {
-		select {
-		case <-deadline:
-			t.Fatalf("waited %v for: %s", testTimeout, what)
-		case <-time.After(time.Millisecond):
-		}
-	}
-}
-
 // leader waits for a leader that is open for service and known to all running nodes, and returns its name.
 func (c *cluster) leader() string {
 	c.t.Helper()
@@ -298,7 +291,7 @@ func (c *cluster) holdsSince(n *Node, before uint64, text string) bool {
 // parked counts the receives that wait with whoever leads.
 func (c *cluster) parked() (n int) {
 	for _, node := range c.all() {
-		n += node.coal.lot.len()
+		n += node.leader.Parked()
 	}
 	return n
 }
@@ -352,28 +345,6 @@ func testContext(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	t.Cleanup(cancel)
 	return ctx
-}
-
-// publishCommand makes a publish of one message for each body.
-func publishCommand(topic string, bodies ...string) []byte {
-	p := &engine.Publish{Topic: topic}
-	for _, b := range bodies {
-		p.Messages = append(p.Messages, engine.NewMessage{ContentType: "text/plain", Retention: time.Hour, Body: []byte(b)})
-	}
-	return p.AppendTo(nil)
-}
-
-func receiveCommand(topic, group string, limit int) []byte {
-	r := &engine.Receive{Topic: topic, Group: group, Max: limit, Visibility: time.Minute}
-	return r.AppendTo(nil)
-}
-
-func ackCommand(topic, group string, ds ...engine.Delivery) []byte {
-	s := &engine.Settle{Topic: topic, Group: group, Op: engine.Acknowledge}
-	for _, d := range ds {
-		s.Receipts = append(s.Receipts, d.Receipt)
-	}
-	return s.AppendTo(nil)
 }
 
 // must proposes and fails the test on anything but success.

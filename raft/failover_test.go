@@ -134,49 +134,6 @@ func leaderKilled(t *testing.T) {
 	c.agree()
 }
 
-// A receive that an earlier leader may have proposed is proposed again though nothing is deliverable: what it was
-// given then is found under its number. Answering it from the applied state would leave the message leased to nobody.
-func TestRepeatedReceiveGetsWhatItWasGiven(t *testing.T) {
-	c := newCluster(t, func(cfg *Config) { cfg.Peers = nil })
-	c.start("n1")
-	n := c.node(c.leader())
-	must(t, n, Proposal{Command: publishCommand("t", "x")})
-	for name, wait := range map[string]time.Duration{"poll": 0, "waiting": time.Minute} {
-		group := "g-" + name
-		cmd, err := engine.WithPark(receiveCommand("t", group, 1), wait > 0)
-		if err != nil {
-			t.Fatal(err)
-		}
-		give := func(repeat bool) *op {
-			o := &op{intake: n.intake.id, number: 1 << 10, lowest: 1, request: request{cmd: cmd}, repeat: repeat}
-			if err := o.inspect(); err != nil {
-				t.Fatal(err)
-			}
-			if name == "waiting" {
-				o.number++
-				o.since, o.parkUntil = time.Now(), time.Now().Add(wait)
-			}
-			done := make(chan outcome, 1)
-			o.from = originFunc(func(_ *op, out outcome) { done <- out })
-			n.accept(o)
-			select {
-			case out := <-done:
-				if out.kind != replied {
-					t.Fatalf("%s: outcome %+v", name, out)
-				}
-			case <-testContext(t).Done():
-				t.Fatalf("%s: no outcome", name)
-			}
-			return o
-		}
-		first, again := give(false), give(true)
-		if len(first.reply.Result.Deliveries) != 1 || len(again.reply.Result.Deliveries) != 1 || !again.reply.Result.Repeat ||
-			first.reply.Result.Deliveries[0].Receipt != again.reply.Result.Deliveries[0].Receipt {
-			t.Fatalf("%s: first %+v, again %+v", name, first.reply.Result, again.reply.Result)
-		}
-	}
-}
-
 // A follower whose log ends far behind the leader's is not ready, though it has applied all of its own.
 func TestReadyFarBehind(t *testing.T) {
 	c := newCluster(t, nil)
@@ -204,7 +161,7 @@ func TestNoMajority(t *testing.T) {
 			c.stop(name)
 		}
 	}
-	c.eventually("the loss of the leader", func() bool { return c.node(stay).Ready() != nil && !c.node(stay).coal.isOpen() })
+	c.eventually("the loss of the leader", func() bool { return c.node(stay).Ready() != nil && !c.node(stay).leader.IsOpen() })
 	ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
 	defer cancel()
 	_, err := c.node(stay).Propose(ctx, Proposal{Command: publishCommand("a", "x")})

@@ -2,431 +2,44 @@ package raft
 
 import (
 	"context"
-	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"sync"
-	"time"
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft/internal/proposal"
 	"tercet.dev/tercet/raft/peer"
 )
 
-// Kinds of the requests that nodes pass to each other, on forward connections. One command is one request; many
-// travel in one write, since a connection sends everything queued at once.
+// Kinds of the requests that nodes pass to each other on forward connections, after those of package proposal.
 const (
-	// kindCommand carries an op to the leader, and its outcome back.
-	kindCommand = peer.KindUser + 32 + iota
-	// kindWithdraw says that nobody waits for a command any more.
-	kindWithdraw
 	// kindQuery carries a read to the leader, and its answer back.
-	kindQuery
+	kindQuery = proposal.KindWithdraw + 1 + iota
 	// kindCard exchanges what nodes tell each other about themselves.
 	kindCard
-	// kindAdmin carries an operator's wish to the leader.
+	// kindAdmin carries a membership operation to the leader.
 	kindAdmin
 	// kindQueryHere carries a read of what the asked node itself has applied.
 	kindQueryHere
 )
 
-// The body of kindCommand:
-//
-//	version u8 | flags u8 | intake u64 | number, lowest uvarint | waited, wait ms uvarint | if ordered: after, floor uvarint | command
-//
-// and of its answer:
-//
-//	version u8 | outcome u8 | by outcome: replied  index, term, zones uvarint | result (length-prefixed)
-//	                                      refused  code uvarint | message | retry after ms uvarint
-//	                                      again    flags u8
-//	                                      stillWaiting  code uvarint
-const (
-	forwardVersion = 1
-
-	commandRequireMask = 3
-	commandRepeat      = 4
-	commandParks       = 8
-	commandOrdered     = 16
-	// commandInSync makes Default mean InSyncZones. An older release does not know it and does what its leader's
-	// Durability says.
-	commandInSync = 32
-
-	againProposed = 1
-)
-
-func appendCommand(b []byte, o *op, now time.Time) []byte {
-	flags := byte(o.require)
-	if o.require == InSyncZones {
-		flags = byte(Default) | commandInSync
-	}
-	if o.repeat {
-		flags |= commandRepeat
-	}
-	var waited, wait int64
-	if !o.parkUntil.IsZero() {
-		flags |= commandParks
-		waited = max(now.Sub(o.since).Milliseconds(), 0)
-		wait = max(o.parkUntil.Sub(now).Milliseconds(), 0)
-	}
-	if o.ordered {
-		flags |= commandOrdered
-	}
-	b = append(b, forwardVersion, flags)
-	b = binary.LittleEndian.AppendUint64(b, uint64(o.intake))
-	b = binary.AppendUvarint(b, o.number)
-	b = binary.AppendUvarint(b, o.lowest)
-	b = binary.AppendUvarint(b, uint64(waited))
-	b = binary.AppendUvarint(b, uint64(wait))
-	if o.ordered {
-		b = binary.AppendUvarint(b, o.after)
-		b = binary.AppendUvarint(b, o.floor)
-	}
-	return b // the command follows as a part of its own, uncopied
-}
-
-// waitMaxMs bounds the waiting times that another node may ask for.
-const waitMaxMs = uint64(time.Hour / time.Millisecond)
-
-func decodeForwarded(b []byte, now time.Time) (*op, error) {
-	r := codec.Reader{Rest: b}
-	if r.Byte() != forwardVersion {
-		return nil, codec.ErrMalformed
-	}
-	flags := r.Byte()
-	if len(r.Rest) < 8 {
-		return nil, codec.ErrMalformed
-	}
-	o := &op{intake: engine.IntakeID(binary.LittleEndian.Uint64(r.Rest))}
-	r.Rest = r.Rest[8:]
-	o.number, o.lowest = r.Uvarint(), r.Uvarint()
-	waited, wait := r.Uvarint(), r.Uvarint()
-	if o.ordered = flags&commandOrdered != 0; o.ordered {
-		o.after, o.floor = r.Uvarint(), r.Uvarint()
-	}
-	if r.Failed || o.ordered && (o.after >= o.number || o.floor > o.number) || waited > waitMaxMs || wait > waitMaxMs || flags&commandRequireMask > byte(AllZones) {
-		return nil, codec.ErrMalformed
-	}
-	o.require = Require(flags & commandRequireMask)
-	if o.require == Default && flags&commandInSync != 0 {
-		o.require = InSyncZones
-	}
-	o.repeat = flags&commandRepeat != 0
-	o.cmd = r.Rest
-	if err := o.inspect(); err != nil {
-		return nil, err
-	}
-	if flags&commandParks != 0 {
-		o.since = now.Add(-time.Duration(waited) * time.Millisecond)
-		o.parkUntil = now.Add(time.Duration(wait) * time.Millisecond)
-	}
-	return o, nil
-}
-
-// inspect fills what the leader needs to know of a command from its bytes.
-func (o *op) inspect() error {
-	info, err := engine.Inspect(o.cmd)
-	if err != nil {
-		return err
-	}
-	o.kind, o.stores = info.Kind, info.Stores
-	switch info.Kind {
-	case engine.CmdPublish, engine.CmdStreamAdd:
-		o.topic, o.count = info.Topic, info.Messages
-	case engine.CmdStreamReadGroup, engine.CmdStreamAutoClaim:
-		if o.receive = engine.ParkProbe(o.cmd); o.receive != nil {
-			o.refs = o.receive.Refs()
-			o.count = info.Max
-		}
-	case engine.CmdReceive:
-		c, err := engine.DecodeCommand(o.cmd)
-		if err != nil {
-			return err
-		}
-		o.receive = c.(*engine.Receive)
-		o.refs = o.receive.Refs()
-		o.count = info.Max
-	}
-	return nil
-}
-
-func appendOutcome(b []byte, o *op, out outcome) []byte {
-	b = append(b, forwardVersion, byte(out.kind))
-	switch out.kind {
-	case replied:
-		b = binary.AppendUvarint(b, o.reply.Index)
-		b = binary.AppendUvarint(b, o.reply.Term)
-		b = binary.AppendUvarint(b, uint64(out.zones))
-		b = engine.AppendResult(b, &o.reply.Result)
-	case refused:
-		b = binary.AppendUvarint(b, uint64(out.err.Code))
-		b = codec.AppendBytes(b, out.err.Message)
-		b = binary.AppendUvarint(b, uint64(max(out.err.RetryAfter.Milliseconds(), 0)))
-	case again:
-		var flags byte
-		if out.proposed {
-			flags = againProposed
-		}
-		b = append(b, flags)
-	case stillWaiting:
-		b = binary.AppendUvarint(b, uint64(o.reply.Result.Code))
-	}
-	return b
-}
-
-// outcomeFrame encodes an outcome for the node that asked. A result that no frame holds is told as unknown: the command was
-// carried out, and asking again would bring the same result.
-func outcomeFrame(o *op, out outcome) []byte {
-	b := appendOutcome(make([]byte, 0, 64), o, out)
-	if len(b) <= peer.BodyMax {
-		return b
-	}
-	err := errs.New(errs.OutcomeUnknown, "the command was carried out, and its result is too large to be passed on")
-	return appendOutcome(b[:0], o, outcome{kind: refused, err: err})
-}
-
-// decodeOutcome reads an outcome into o.
-func decodeOutcome(b []byte, o *op) (outcome, error) {
-	r := codec.Reader{Rest: b}
-	if r.Byte() != forwardVersion {
-		return outcome{}, codec.ErrMalformed
-	}
-	out := outcome{kind: outcomeKind(r.Byte())}
-	switch out.kind {
-	case replied:
-		o.reply.Index, o.reply.Term = r.Uvarint(), r.Uvarint()
-		out.zones = int(r.Uvarint())
-		if r.Failed {
-			return outcome{}, codec.ErrMalformed
-		}
-		var err error
-		if o.reply.Result, err = engine.DecodeResult(r.Rest); err != nil {
-			return outcome{}, err
-		}
-		r.Rest = nil
-	case refused:
-		code := r.Uvarint()
-		message := string(r.Bytes())
-		retry := r.Uvarint()
-		if code > 1<<16-1 || retry > waitMaxMs {
-			return outcome{}, codec.ErrMalformed
-		}
-		out.err = &errs.Error{Code: errs.Code(code), Message: message, RetryAfter: time.Duration(retry) * time.Millisecond}
-	case again:
-		out.proposed = r.Byte()&againProposed != 0
-	case stillWaiting:
-		code := r.Uvarint()
-		if code > 1<<16-1 {
-			return outcome{}, codec.ErrMalformed
-		}
-		o.reply.Result = engine.Result{Code: errs.Code(code)}
-	default:
-		return outcome{}, codec.ErrMalformed
-	}
-	if r.Failed || len(r.Rest) > 0 {
-		return outcome{}, codec.ErrMalformed
-	}
-	return out, nil
-}
-
-// outbox implements sender: it brings this process's ops to the leader.
-type outbox struct {
-	self engine.NodeID
-	mesh *peer.Mesh
-	now  func() time.Time
-	// local takes ops when this node leads, dropLocal takes one back.
-	local, dropLocal func(o *op)
-}
-
-func (b *outbox) send(to engine.NodeID, ops []*op) bool {
-	if to == b.self {
-		for _, o := range ops {
-			b.local(o)
-		}
-		return true
-	}
-	link, err := b.mesh.Link(peer.ID(to), peer.Forward)
-	if err != nil {
-		return false
-	}
-	conn := link.Current()
-	if conn == nil {
-		return false
-	}
-	now := b.now()
-	for _, o := range ops {
-		head := appendCommand(make([]byte, 0, 64), o, now)
-		conn.Go(kindCommand, 0, [][]byte{head, o.cmd}, func(reply []byte, err error) {
-			out := outcome{kind: again, proposed: o.repeat}
-			if err == nil {
-				if out, err = decodeOutcome(reply, o); err != nil {
-					out = outcome{kind: again, proposed: true}
-				}
-			} else {
-				out.proposed = out.proposed || reachedPeer(err)
-			}
-			o.end(out)
-		})
-		if o.dropped.Load() {
-			b.withdraw(to, o) // the one before may have been ahead of the command
-		}
-	}
-	return true
-}
-
-// reachedPeer tells whether a request that failed may have been carried out.
-func reachedPeer(err error) bool {
-	if remote, ok := errors.AsType[*peer.RemoteError](err); ok {
-		return remote.Code == peer.CodeFailed
-	}
-	if conn, ok := errors.AsType[*peer.ConnError](err); ok {
-		return conn.Sent
-	}
-	return false
-}
-
-func (b *outbox) withdraw(to engine.NodeID, o *op) {
-	if to == b.self {
-		b.dropLocal(o)
-		return
-	}
-	if o.parkUntil.IsZero() {
-		return // it is answered soon, and nobody listens
-	}
-	o.dropped.Store(true)
-	link, err := b.mesh.Link(peer.ID(to), peer.Forward)
-	if err != nil {
-		return
-	}
-	if conn := link.Current(); conn != nil {
-		body := binary.LittleEndian.AppendUint64(nil, uint64(o.intake))
-		body = binary.AppendUvarint(body, o.number)
-		conn.Go(kindWithdraw, 0, [][]byte{body}, func([]byte, error) {})
-	}
-}
-
-// inbox is the leader's side: forwarded receives without an outcome.
-type inbox struct {
-	mu  sync.Mutex
-	ops map[forwardKey]*op
-}
-
-type forwardKey struct {
-	intake engine.IntakeID
-	number uint64
-}
-
-// forwarded is the origin of a forwarded op.
-type forwarded struct {
-	n *Node
-	r *peer.Request
-	// left ends the watch for the end of the connection; nil without one.
-	left func() bool
-}
-
-func (f *forwarded) finish(o *op, out outcome) {
-	if f.left != nil {
-		f.left()
-		key := forwardKey{o.intake, o.number}
-		f.n.inbox.mu.Lock()
-		if f.n.inbox.ops[key] == o {
-			delete(f.n.inbox.ops, key)
-		}
-		f.n.inbox.mu.Unlock()
-	}
-	if out.kind != replied || !o.reply.Result.HasContents() {
-		f.r.Reply(outcomeFrame(o, out))
-		return
-	}
-	f.n.spawn(func() { // unless the node stops: then the connection's end is the answer
-		if err := f.n.load(o.kind, &o.reply.Result); err != nil {
-			f.r.Fail(peer.CodeFailed, err.Error())
-			return
-		}
-		f.r.Reply(outcomeFrame(o, out))
-	})
-}
-
-// received reads a forwarded command. An older release leaves it to the leader what Default means.
-func (n *Node) received(body []byte) (*op, error) {
-	o, err := decodeForwarded(body, n.now())
-	if err != nil {
-		return nil, err
-	}
-	o.require = n.cfg.Durability.required(o.require, o.stores)
-	return o, nil
-}
-
-// take accepts forwarded commands in the order in which they arrive, but for receives that are not part of an order: what they
-// ask the engine waits for an apply.
+// take is offered each forwarded request in the order of arrival, and passes commands on in that order.
 func (n *Node) take(r *peer.Request) bool {
 	if r.Kind == kindQuery {
 		if q, err := engine.DecodeQuery(r.Body); err == nil && q.Wait > 0 {
 			r.Rest() // as for receives that wait
 		}
 	}
-	if r.Kind != kindCommand || !n.running() {
-		return false
-	}
-	o, err := n.received(r.Body)
-	if err != nil {
-		// Its origin has read it, and so runs a newer release. What this one does not know no leader has proposed.
-		r.Reply(appendOutcome(nil, nil, outcome{kind: refused, err: errs.New(errs.Unsupported, "the node that leads does not know this command: upgrade all nodes, then tercet cluster finalize")}))
-		return true
-	}
-	f := &forwarded{n: n, r: r}
-	o.from = f
-	if o.receive == nil || o.ordered {
-		// A connection that ends takes nothing back: the origin repeats what it got no answer to, and what was accepted
-		// keeps its place in the order.
-		n.accept(o)
-		return true
-	}
-	if !o.parkUntil.IsZero() {
-		r.Rest() // thousands that wait are no reason to turn a publish away
-	}
-	n.inbox.mu.Lock()
-	n.inbox.ops[forwardKey{o.intake, o.number}] = o
-	n.inbox.mu.Unlock()
-	f.left = context.AfterFunc(r.Session.Context(), func() { n.dropOp(o) }) // nobody is left to answer
-	return n.spawn(func() { n.accept(o) })
-}
-
-// dropOp takes an op back for which nobody waits.
-func (n *Node) dropOp(o *op) {
-	o.withdraw()
-	if !o.parkUntil.IsZero() {
-		n.coal.lot.expire(o)
-	}
-}
-
-func (n *Node) serveWithdraw(body []byte) ([]byte, error) {
-	r := codec.Reader{Rest: body}
-	if len(r.Rest) < 8 {
-		return nil, codec.ErrMalformed
-	}
-	key := forwardKey{intake: engine.IntakeID(binary.LittleEndian.Uint64(r.Rest))}
-	r.Rest = r.Rest[8:]
-	key.number = r.Uvarint()
-	if r.Failed {
-		return nil, codec.ErrMalformed
-	}
-	n.inbox.mu.Lock()
-	o := n.inbox.ops[key]
-	n.inbox.mu.Unlock()
-	if o != nil {
-		n.coal.lot.expire(o)
-	}
-	return nil, nil
+	return r.Kind == proposal.KindCommand && n.running() && n.leader.Take(r)
 }
 
 // forward serves what other nodes pass on.
 func (n *Node) forward(ctx context.Context, from peer.Remote, kind peer.Kind, body []byte) ([]byte, error) {
 	switch {
-	case kind == kindCommand:
-		// Left by take, since the node was starting or stopping. An error would leave open whether it was proposed.
-		return appendOutcome(nil, nil, outcome{kind: again}), nil
+	case kind == proposal.KindCommand:
+		return proposal.NotServing(), nil // left by take
 	case n.running():
 	case kind == kindAdmin:
 		return json.Marshal(adminReplyOf(errs.Of(errs.NotLeader))) // for the same reason
@@ -434,8 +47,8 @@ func (n *Node) forward(ctx context.Context, from peer.Remote, kind peer.Kind, bo
 		return nil, errors.New("the node is starting or stopping")
 	}
 	switch kind {
-	case kindWithdraw:
-		return n.serveWithdraw(body)
+	case proposal.KindWithdraw:
+		return n.leader.ServeWithdraw(body)
 	case kindQuery:
 		return n.serveQuery(ctx, body)
 	case kindQueryHere:

@@ -63,7 +63,7 @@ func (m *machine) apply(l *hraft.Log) error {
 	eng := m.n.eng
 	switch l.Type {
 	case hraft.LogCommand:
-		b := m.n.coal.take(l.Data)
+		b := m.n.leader.Claim(l.Data)
 		if applied, _ := eng.Applied(); l.Index <= applied {
 			return nil // replayed before hraft started; nobody waits for it
 		}
@@ -76,13 +76,12 @@ func (m *machine) apply(l *hraft.Log) error {
 		m.n.clock.Follow(l.Term, eng.Stamp())
 		m.n.noteEffects(&m.fx)
 		if b != nil {
-			if len(results) != len(b.ops) {
-				return fmt.Errorf("%d results for %d commands", len(results), len(b.ops))
+			if err := m.n.leader.Settle(b, l.Index, l.Term, results); err != nil {
+				return err
 			}
-			m.n.settle(b, l.Index, l.Term, results)
 		}
-		m.n.wakeReceives(&m.fx) // those that this entry parked as well
-		clear(m.results)        // they hold on to deliveries
+		m.n.leader.Wake(&m.fx) // those that this entry parked as well
+		clear(m.results)       // they hold on to deliveries
 		return nil
 	case hraft.LogConfiguration:
 		if applied, _ := eng.Applied(); l.Index <= applied {
@@ -93,7 +92,7 @@ func (m *machine) apply(l *hraft.Log) error {
 			return err
 		}
 		m.n.noteEffects(&m.fx)
-		m.n.wakeReceives(&m.fx)
+		m.n.leader.Wake(&m.fx)
 		return nil
 	case hraft.LogNoop, hraft.LogBarrier:
 		if applied, _ := eng.Applied(); l.Index <= applied {

@@ -38,7 +38,7 @@ func TestAdvanceIsNotSilence(t *testing.T) {
 	}
 	ids := make(map[string]engine.IntakeID)
 	for _, name := range founders {
-		ids[name] = c.node(name).intake.id
+		ids[name] = c.node(name).intake.ID()
 	}
 	advance := &engine.Advance{By: 700 * time.Second}
 	must(t, c.node(lead), Proposal{Command: advance.AppendTo(nil)})
@@ -50,7 +50,7 @@ func TestAdvanceIsNotSilence(t *testing.T) {
 	}
 	for _, name := range founders {
 		must(t, c.node(name), Proposal{Command: publishCommand("after", name)})
-		if id := c.node(name).intake.id; id != ids[name] {
+		if id := c.node(name).intake.ID(); id != ids[name] {
 			t.Errorf("%s has another intake, %d after %d", name, id, ids[name])
 		}
 	}
@@ -69,10 +69,9 @@ func TestClosedIntakeIsOpenedAnew(t *testing.T) {
 		// What closes an intake: another opening of its node, or silence.
 		opening := &engine.OpenIntake{Node: n.id, Nonce: 4711}
 		c.eventually("the intake to be closed", func() bool { // unless the leader changes
-			closed := make(chan outcome, 1)
-			c.node(c.leader()).coal.enqueue(&op{request: request{cmd: opening.AppendTo(nil), kind: opening.Kind(), require: Majority},
-				from: originFunc(func(_ *op, out outcome) { closed <- out })})
-			return (<-closed).kind == replied
+			closed := make(chan bool, 1)
+			c.node(c.leader()).leader.Urge(opening, func(applied bool) { closed <- applied })
+			return <-closed
 		})
 		ctx, cancel := context.WithTimeout(context.Background(), testTimeout/2)
 		r, err := n.Propose(ctx, Proposal{Command: publishCommand("after", name)})
@@ -91,7 +90,7 @@ func TestIdleIntakeIsKeptAlive(t *testing.T) {
 	c.inSync(3)
 	for _, name := range founders {
 		n := c.node(name)
-		from := n.intake.lowestNumber()
-		c.eventually(name+" to keep its intake alive", func() bool { return n.intake.lowestNumber() >= from+3 })
+		from := n.intake.LowestNumber()
+		c.eventually(name+" to keep its intake alive", func() bool { return n.intake.LowestNumber() >= from+3 })
 	}
 }

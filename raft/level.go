@@ -89,8 +89,8 @@ func (n *Node) Finalize(ctx context.Context) error {
 }
 
 // belowLevel refuses a command that the cluster's level does not have.
-func (n *Node) belowLevel(o *op) *errs.Error {
-	if need, have := o.kind.Level(), n.eng.Level(); need > have {
+func (n *Node) belowLevel(kind engine.Kind) *errs.Error {
+	if need, have := kind.Level(), n.eng.Level(); need > have {
 		return errs.New(errs.Unsupported, "the cluster is at feature level %d, and this needs %d: upgrade all nodes, then tercet cluster finalize", have, need)
 	}
 	return nil

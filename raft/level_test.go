@@ -25,14 +25,6 @@ func TestFeatureLevel(t *testing.T) {
 	})
 	c.start(founders...)
 	c.inSync(3)
-	lead, follower := c.roles()
-	// What a newer release's node passes on to one that does not know it was not proposed.
-	unknown := make(chan outcome, 1)
-	o := &op{request: request{cmd: []byte{0, 0}}, from: originFunc(func(_ *op, out outcome) { unknown <- out })}
-	c.eventually("a connection to the leader", func() bool { return c.node(follower).outbox.send(c.node(lead).id, []*op{o}) })
-	if out := <-unknown; out.kind != refused || out.err.Code != errs.Unsupported {
-		t.Fatalf("an unknown command: %+v", out)
-	}
 	for _, n := range c.all() {
 		if got := n.Status().Level; got != 0 {
 			t.Fatalf("%s: founded at level %d", n.cfg.Name, got)

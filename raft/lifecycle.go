@@ -10,6 +10,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft/internal/proposal"
 )
 
 // drainPoll is how often Drain looks whether what it waits for has come.
@@ -111,15 +112,15 @@ func (n *Node) Drain(ctx context.Context) error {
 	err := n.Leave(ctx)
 	// From here on new requests are refused and waiting receives are answered; what else was taken finishes at
 	// the leader.
-	n.intake.refuse(errs.Of(errs.Draining))
+	n.intake.Refuse(errs.Of(errs.Draining))
 	if len(n.voters()) > 1 {
 		var stop context.CancelFunc
 		ctx, stop = n.whileMajority(ctx, n.runs)
 		defer stop()
 	}
-	for n.intake.outstanding() > 0 {
+	for n.intake.Outstanding() > 0 {
 		if perr := n.pause(ctx); perr != nil {
-			n.intake.close(errs.Of(errs.Draining))
+			n.intake.Close(errs.Of(errs.Draining))
 			return errors.Join(err, perr)
 		}
 	}
@@ -172,8 +173,11 @@ func (n *Node) leaveSet(ctx context.Context) error {
 		return nil
 	}
 	cmd := &engine.Shrink{Node: n.id, Epoch: set.Epoch}
-	c := &call{first: op{request: request{cmd: cmd.AppendTo(nil), kind: cmd.Kind(), require: Majority}}}
-	if _, err := n.intake.do(ctx, c); err != nil {
+	c, err := proposal.NewCall(Proposal{Command: cmd.AppendTo(nil)}, Majority)
+	if err != nil {
+		return err
+	}
+	if _, err := n.intake.Do(ctx, c); err != nil {
 		return err
 	}
 	return nil
@@ -228,9 +232,9 @@ func (n *Node) Close() error {
 func (n *Node) close() error {
 	var errList []error
 	if n.intake != nil {
-		n.intake.close(errs.Of(errs.Draining))
+		n.intake.Close(errs.Of(errs.Draining))
 	}
-	if n.coal != nil {
+	if n.leader != nil {
 		n.serviceMu.Lock()
 		n.closeService()
 		n.serviceMu.Unlock()

@@ -17,6 +17,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/insync"
+	"tercet.dev/tercet/raft/internal/proposal"
 	"tercet.dev/tercet/raft/peer"
 )
 
@@ -162,7 +163,7 @@ func (n *Node) beginChange(ctx context.Context) error {
 			return errs.New(errs.Conflict, "another membership change is under way")
 		case <-n.stop:
 			return errs.Of(errs.Draining)
-		case <-time.After(againDelay):
+		case <-time.After(proposal.AgainDelay):
 		}
 	}
 	return nil
@@ -271,7 +272,7 @@ func (n *Node) admin(ctx context.Context, a adminRequest) error {
 				if err = json.Unmarshal(raw, &r); err == nil {
 					err = r.err()
 				}
-			} else if reachedPeer(err) {
+			} else if proposal.ReachedPeer(err) {
 				return errs.Of(errs.OutcomeUnknown).With(err)
 			} else {
 				err = errs.Of(errs.NotLeader).With(err)
@@ -287,7 +288,7 @@ func (n *Node) admin(ctx context.Context, a adminRequest) error {
 			return n.explain(errs.From(err))
 		case <-n.stop:
 			return errs.Of(errs.Draining)
-		case <-time.After(4 * againDelay):
+		case <-time.After(4 * proposal.AgainDelay):
 		}
 	}
 }
@@ -415,11 +416,11 @@ func (n *Node) transfer(ctx context.Context, name string) error {
 		return err
 	}
 	term := n.openTerm.Load()
-	if !n.serve(term, paused) {
+	if !n.serve(term, proposal.Paused) {
 		return errs.Of(errs.NotLeader)
 	}
 	if err := n.handOn(ctx, to); err != nil {
-		n.serve(term, open)
+		n.serve(term, proposal.Open)
 		n.log.Warn("leadership was not handed on", "to", to, "error", err)
 		return errs.New(errs.Conflict, "leadership was not handed to %s: %v", datadir.NameOf(to), err)
 	}
@@ -443,11 +444,11 @@ func (n *Node) handOn(ctx context.Context, to engine.NodeID) error {
 		return nil
 	}
 	// It gets votes only with all that the others have.
-	if err := wait("it does not catch up", func() bool { return n.coal.flying() == 0 && n.match(to) >= n.logs.Last() }); err != nil {
+	if err := wait("it does not catch up", func() bool { return n.leader.InFlight() == 0 && n.match(to) >= n.logs.Last() }); err != nil {
 		return err
 	}
 	// Publishes that wait for a zone are best answered here. The next leader does it, too, if that takes longer.
-	for until := n.now().Add(100 * time.Millisecond); n.acks.waiting() > 0 && n.now().Before(until); {
+	for until := n.now().Add(100 * time.Millisecond); n.leader.AwaitingZones() > 0 && n.now().Before(until); {
 		if err := n.pause(ctx); err != nil {
 			return err
 		}

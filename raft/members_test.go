@@ -18,6 +18,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft/internal/proposal"
 	"tercet.dev/tercet/raft/peer"
 )
 
@@ -525,11 +526,11 @@ func TestTransferToAnAbsentNode(t *testing.T) {
 	// One at a time: the first to fail would open the service under the other.
 	c.eventually("somebody to transfer to", func() bool { return n.unfit(c.node(lead).id) == "" })
 	term := n.openTerm.Load()
-	if n.serve(term, paused) {
+	if n.serve(term, proposal.Paused) {
 		if err := n.transfer(testContext(t), ""); errs.CodeOf(err) != errs.NotLeader {
 			t.Errorf("a transfer beside another: %v", err)
 		}
-		n.serve(term, open)
+		n.serve(term, proposal.Open)
 	}
 	must(t, n, Proposal{Command: publishCommand("t", "x")})
 }

@@ -72,10 +72,10 @@ func newMetrics(n *Node) *metrics {
 			_, reserve := n.space()
 			return float64(reserve)
 		}),
-		gauge("tercet_requests_outstanding", "Commands of this node without an outcome.", func() float64 { return float64(n.intake.outstanding()) }),
-		gauge("tercet_receives_parked", "Receives that wait on this node as leader.", func() float64 { return float64(n.coal.lot.len()) }),
+		gauge("tercet_requests_outstanding", "Commands of this node without an outcome.", func() float64 { return float64(n.intake.Outstanding()) }),
+		gauge("tercet_receives_parked", "Receives that wait on this node as leader.", func() float64 { return float64(n.leader.Parked()) }),
 		gauge("tercet_unsettled_full", "1 while groups that hold more than a few messages are given no new ones, since all groups together hold as many as they may.", func() float64 { return oneIf(n.eng.Full()) }),
-		gauge("tercet_publishes_awaiting_zones", "Applied publishes that wait for the disks of the zones they require.", func() float64 { return float64(n.acks.waiting()) }),
+		gauge("tercet_publishes_awaiting_zones", "Applied publishes that wait for the disks of the zones they require.", func() float64 { return float64(n.leader.AwaitingZones()) }),
 		gauge("tercet_raft_stalled", "1 while this node's disk is stalled.", func() float64 { return oneIf(n.stalled.Load()) }),
 	}
 	for _, c := range m.collectors {

@@ -294,9 +294,9 @@ func TestFollowerThatDoesNotKeepUp(t *testing.T) {
 	results := make(chan result, 1<<10)
 	taken := 0
 	for refused := false; !refused; {
-		before := lead.intake.outstanding()
+		before := lead.intake.Outstanding()
 		lead.Submit(Proposal{Command: publishCommand("t", body)}, func(r Reply, err error) { results <- result{r, err} })
-		if refused = lead.intake.outstanding() == before; !refused {
+		if refused = lead.intake.Outstanding() == before; !refused {
 			taken++
 		}
 		if taken == cap(results) {
@@ -307,10 +307,10 @@ func TestFollowerThatDoesNotKeepUp(t *testing.T) {
 	if e := errs.From(r.err); r.err == nil || e.Code != errs.Overloaded || e.Outcome() != errs.None || e.RetryAfter <= 0 {
 		t.Errorf("the first to end: %+v, %v", r.r, r.err)
 	}
-	if bound := lead.intake.bytesMax; int64(taken*len(body)) > bound {
+	if bound := lead.queueBytes(); int64(taken*len(body)) > bound {
 		t.Errorf("%d publishes of 64 KiB taken, %d bytes may be", taken, bound)
 	}
-	c.eventually("all to be applied", func() bool { return lead.acks.waiting() == taken })
+	c.eventually("all to be applied", func() bool { return lead.leader.AwaitingZones() == taken })
 	if s := lead.wal.Stats(); s.RingBytes > max(lead.cfg.MemoryBudget/8, 8<<20) {
 		t.Errorf("%d bytes of the log in memory", s.RingBytes)
 	}

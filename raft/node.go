@@ -19,10 +19,10 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft/internal/clock"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/insync"
+	"tercet.dev/tercet/raft/internal/proposal"
 	"tercet.dev/tercet/raft/logstore"
 	"tercet.dev/tercet/raft/peer"
 	"tercet.dev/tercet/raft/transport"
@@ -77,6 +77,8 @@ type testHooks struct {
 	// patience overrides raft's time-outs, when not zero: a node campaigns when it is told to, and a leader that hears
 	// of nobody goes on believing that it leads.
 	patience time.Duration
+	// noWatermark acknowledges publishes without waiting for any disk but those of a majority, against R4.
+	noWatermark bool
 	// evidence wraps what reads wait for.
 	evidence func(evidence) evidence
 }
@@ -104,11 +106,8 @@ type Node struct {
 	metrics   *metrics
 
 	clock  *clock.Clock
-	coal   *coalescer
-	acks   *acks
-	intake *intake
-	outbox *outbox
-	inbox  inbox
+	leader *proposal.Leader
+	intake *proposal.Intake
 	reads  *readRounds
 	parts  *partPacer
 	meter  logMeter
@@ -156,11 +155,6 @@ type Node struct {
 	shownLeader engine.NodeID
 	electedIn   uint64 // the term when the election time-out was last looked at
 	votedOn     int    // terms since there was a leader
-	opening     struct {
-		number uint64
-		route  route
-		next   time.Time
-	}
 
 	// broadcast answers the messages that front ends of other nodes send to all.
 	broadcast atomic.Pointer[func([]byte) []byte]
@@ -316,7 +310,6 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 		policy: insync.New(cfg.ZoneTimeout),
 	}
 	n.beginReign()
-	n.inbox.ops = make(map[forwardKey]*op)
 	n.machine = &machine{n: n}
 	n.appliedSignal.init()
 	n.config.Store(&hraft.Configuration{})
@@ -352,7 +345,6 @@ func (n *Node) start(ctx context.Context) error {
 	if err := n.recoverState(); err != nil {
 		return err
 	}
-	n.buildService()
 	n.mesh.Start()
 	if err := n.takePart(ctx); err != nil {
 		return err
@@ -365,10 +357,10 @@ func (n *Node) start(ctx context.Context) error {
 	n.spawn(n.tick)
 	n.spawn(n.exchange)
 	n.spawn(n.checkpoints)
-	n.spawn(func() { n.coal.run(n.stop) })
-	n.spawn(func() { n.intake.run(n.stop) })
+	n.spawn(func() { n.leader.Run(n.stop) })
+	n.spawn(func() { n.intake.Run(n.stop) })
 	if n.cfg.test.parkSlice == 0 {
-		n.spawn(func() { n.intake.renewals(n.stop) })
+		n.spawn(func() { n.intake.Renewals(n.stop) })
 	}
 	n.spawn(func() {
 		n.reads.run(n.stop)
@@ -456,26 +448,13 @@ func (n *Node) recoverState() error {
 	n.meter.recover(s.Sizes())
 	n.synced = &syncedLog{log: n.wal, now: n.now}
 	n.trans.Store(transport.New(transport.Options{Mesh: n.mesh, Shard: shard, Address: hraft.ServerAddress(n.cfg.PeerAddr),
-		Log: store, WAL: n.synced, OnAdvance: func(transport.Advance) { n.acks.advance() }, Logger: n.log, CallTimeout: n.cfg.test.patience}))
+		Log: store, WAL: n.synced, OnAdvance: func(transport.Advance) { n.leader.Advance() }, Logger: n.log, CallTimeout: n.cfg.test.patience}))
 	// What the marks hold was told to the store's callbacks before there was a transport.
 	index, config := store.Configuration()
 	n.configured(index, config)
 
 	n.clock = n.recoveredClock()
-	n.acks = &acks{watermark: n.watermark, zones: n.holding, intended: n.recordedZones, closed: true}
-	n.coal = newCoalescer(coalescerEnv{
-		stamp: n.clock.Stamp, level: n.eng.Level,
-		propose: func(entry []byte) { n.raft.ApplyLog(hraft.Log{Data: entry}, 0) },
-		pressed: n.pressed, refuse: n.refuse, eng: n.eng, fatal: n.fatal,
-	}, max(n.cfg.MemoryBudget/8, 16<<20))
-	n.coal.lot.expired = n.foundNothing
-	n.coal.lot.deleted = func(ops []*op) {
-		for _, o := range ops {
-			o.reply = Reply{}
-		}
-		repliedTo(ops)
-	}
-	n.machine.fx.Waits = n.coal.lot.waits
+	n.buildService()
 	set := n.eng.InSync()
 	n.inSync.Store(&set)
 	n.policy.Observe(n.now(), set)
@@ -551,12 +530,6 @@ func (n *Node) requireSet(set engine.InSync) {
 
 // buildService makes what serves commands and reads.
 func (n *Node) buildService() {
-	n.outbox = &outbox{self: n.id, mesh: n.mesh, now: n.now, local: n.accept, dropLocal: n.dropOp}
-	n.intake = newIntake(n.id, n.outbox, n.now, max(n.cfg.MemoryBudget/8, 16<<20))
-	n.intake.release = n.release
-	if n.cfg.test.parkSlice != 0 {
-		n.intake.slice = n.cfg.test.parkSlice
-	}
 	if n.cfg.test.keepIntake == 0 {
 		n.cfg.test.keepIntake = keepIntakeEvery
 	}
@@ -566,6 +539,22 @@ func (n *Node) buildService() {
 	}
 	n.parts = newPartPacer()
 	n.reads = newReadRounds(n.now, wait)
+	watermark := n.watermark
+	if n.cfg.test.noWatermark {
+		watermark = func() (uint64, uint64) { return math.MaxUint64, math.MaxUint64 }
+	}
+	n.leader = proposal.NewLeader(proposal.Env{Engine: n.eng, Clock: n.clock,
+		Propose: func(entry []byte) { n.raft.ApplyLog(hraft.Log{Data: entry}, 0) },
+		Pressed: n.pressed, Refuse: n.refuse, Watermark: watermark, Holding: n.holding, Intended: n.recordedZones,
+		Confirm: n.reads.confirm, Spawn: n.spawn, Fatal: n.fatal, Publishes: n.cfg.Durability.require(), BytesMax: n.queueBytes()})
+	n.machine.fx.Waits = n.leader.Waits
+	n.intake = proposal.NewIntake(proposal.IntakeOptions{Self: n.id, Leader: n.leader, Mesh: n.mesh, Release: n.release,
+		BytesMax: n.queueBytes(), ParkSlice: n.cfg.test.parkSlice})
+}
+
+// queueBytes bounds each of the two queues of commands, the intake's and the leader's.
+func (n *Node) queueBytes() int64 {
+	return max(n.cfg.MemoryBudget/8, 16<<20)
 }
 
 func (n *Node) raftConfig() *hraft.Config {
@@ -710,23 +699,6 @@ func (n *Node) pressed() bool {
 	return bytes > unsyncedBytesMax || oldest > unsyncedAgeMax
 }
 
-// load fills the contents of what a command gave.
-func (n *Node) load(kind engine.Kind, r *engine.Result) error {
-	err := n.eng.LoadResult(r)
-	switch {
-	case err == nil:
-		return nil
-	case errs.CodeOf(err) == errs.MessageNotFound:
-		// Some have expired or were removed since: they are not delivered, and no reason to keep the others back.
-		r.Deliveries = slices.DeleteFunc(r.Deliveries, func(d engine.Delivery) bool { return d.Gone })
-		if kind == engine.CmdReceiveID {
-			r.Code = errs.MessageNotFound
-		}
-		return nil
-	}
-	return errs.Of(errs.OutcomeUnknown).With(err)
-}
-
 // Load fills the contents of deliveries that were asked for without them. An error is errs.MessageNotFound when one of
 // them has expired meanwhile (Delivery.Gone).
 func (n *Node) Load(ds []engine.Delivery) error { return n.eng.Load(ds) }
@@ -770,12 +742,12 @@ func (n *Node) Propose(ctx context.Context, p Proposal) (Reply, error) {
 	if err != nil {
 		return Reply{}, err
 	}
-	reply, refused := n.intake.do(ctx, c)
+	reply, refused := n.intake.Do(ctx, c)
 	if refused != nil {
 		return Reply{}, n.explain(refused)
 	}
-	if reply.Bare = p.Bare && c.isLocal; c.isLocal && reply.HasContents() && !p.Bare {
-		if err := n.load(c.first.kind, &reply.Result); err != nil {
+	if reply.Bare = p.Bare && c.Local(); c.Local() && reply.HasContents() && !p.Bare {
+		if err := proposal.Load(n.eng, c.Kind(), &reply.Result); err != nil {
 			return Reply{}, err
 		}
 	}
@@ -795,63 +767,36 @@ func (n *Node) Submit(p Proposal, done func(Reply, error)) {
 		done(Reply{}, err)
 		return
 	}
-	c.ordered = c.waitUntil.IsZero()
-	c.notify = func(c *call) {
-		switch {
-		case c.err != nil:
-			done(Reply{}, n.explain(c.err))
-		case !c.isLocal || !c.reply.HasContents():
-			done(*c.reply, nil)
+	n.intake.Submit(c, func(c *proposal.Call) {
+		switch reply, refused := c.Outcome(); {
+		case refused != nil:
+			done(Reply{}, n.explain(refused))
+		case !c.Local() || !reply.HasContents():
+			done(*reply, nil)
 		case !n.spawn(func() {
-			if err := n.load(c.first.kind, &c.reply.Result); err != nil {
+			if err := proposal.Load(n.eng, c.Kind(), &reply.Result); err != nil {
 				done(Reply{}, err)
 				return
 			}
-			done(*c.reply, nil)
+			done(*reply, nil)
 		}):
 			done(Reply{}, errs.Of(errs.OutcomeUnknown).With(ErrClosed))
 		}
-	}
-	n.intake.submit(c)
+	})
 }
 
-// commandBytesMax is what a command may have to fit one entry.
-const commandBytesMax = limits.EntryBytesMax - engine.EntryOverhead - 64
-
 // newCall makes a call of a proposal, if clients may propose it.
-func (n *Node) newCall(p Proposal) (*call, error) {
-	if len(p.Command) > commandBytesMax {
-		return nil, errs.New(errs.MessageTooLarge, "the command takes %d bytes of the log's %d for one: split it", len(p.Command), commandBytesMax)
-	}
+func (n *Node) newCall(p Proposal) (*proposal.Call, error) {
 	if n.eng.Level() < engine.ByLevel {
 		p.Command = engine.WithoutBy(p.Command)
 	}
-	c := &call{first: op{request: request{cmd: p.Command, require: p.Require}}}
-	probe := &c.first
-	if err := probe.inspect(); err != nil {
-		return nil, errs.Of(errs.BadRequest).With(err)
+	c, err := proposal.NewCall(p, n.cfg.Durability.require())
+	if err != nil {
+		return nil, err
 	}
-	probe.require = n.cfg.Durability.required(p.Require, probe.stores)
-	if p.Timeout > 0 {
-		c.deadline = n.now().Add(p.Timeout)
-	}
-	switch probe.kind {
+	switch c.Kind() {
 	case engine.CmdInit, engine.CmdOpenIntake, engine.CmdShrink, engine.CmdExpand, engine.CmdLevel:
-		return nil, errs.New(errs.BadRequest, "command kind %d is not for clients", probe.kind)
-	case engine.CmdReceive, engine.CmdStreamReadGroup:
-		wait := p.Wait > 0 && probe.receive != nil
-		if probe.receive != nil && probe.receive.Park != wait {
-			cmd, err := engine.WithPark(p.Command, wait)
-			if err != nil {
-				return nil, errs.From(err)
-			}
-			probe.cmd, probe.receive.Park = cmd, wait
-		}
-		if wait {
-			probe.since = n.now()
-			c.waitUntil = probe.since.Add(p.Wait)
-			c.stop = p.Stop
-		}
+		return nil, errs.New(errs.BadRequest, "command kind %d is not for clients", c.Kind())
 	case engine.CmdAdvance:
 		if !n.cfg.VirtualClock {
 			return nil, errs.New(errs.Unsupported, "the clock is not virtual")
@@ -862,10 +807,10 @@ func (n *Node) newCall(p Proposal) (*call, error) {
 }
 
 // release gives back what a receive was given whose client is gone: nobody has seen it.
-func (n *Node) release(c *call, ds []engine.Delivery) {
+func (n *Node) release(receive []byte, ds []engine.Delivery) {
 	var topic, group string
 	op := engine.Extend // by no time
-	switch cmd, err := engine.DecodeCommand(c.first.cmd); cmd := cmd.(type) {
+	switch cmd, err := engine.DecodeCommand(receive); cmd := cmd.(type) {
 	case *engine.Receive:
 		topic, group = cmd.Topic, cmd.Group
 		if n.eng.Level() >= engine.TakeBackLevel {
@@ -882,7 +827,7 @@ func (n *Node) release(c *call, ds []engine.Delivery) {
 		s.Receipts = append(s.Receipts, ds[i].Receipt)
 	}
 	n.spawn(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), abandonedMax)
+		ctx, cancel := context.WithTimeout(context.Background(), proposal.AbandonedMax)
 		defer cancel()
 		if _, err := n.Propose(ctx, Proposal{Command: s.AppendTo(nil)}); err != nil && !n.closing.Load() {
 			n.log.Warn("what an abandoned receive was given stays leased until its deadline", "topic", topic, "group", group, "error", err)

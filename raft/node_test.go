@@ -20,6 +20,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft/internal/proposal"
 	"tercet.dev/tercet/wal"
 	"tercet.dev/tercet/wal/disk"
 )
@@ -314,11 +315,11 @@ func TestDeliveredAndGone(t *testing.T) {
 		t.Fatalf("%+v, %v", ds, err)
 	}
 	r := engine.Result{Deliveries: slices.Clone(ds)}
-	if err := n.load(engine.CmdReceive, &r); err != nil || r.Code != errs.OK || len(r.Deliveries) != 1 || string(r.Deliveries[0].Body) != "x" {
+	if err := proposal.Load(n.eng, engine.CmdReceive, &r); err != nil || r.Code != errs.OK || len(r.Deliveries) != 1 || string(r.Deliveries[0].Body) != "x" {
 		t.Errorf("%+v, %v", r, err)
 	}
 	r = engine.Result{Deliveries: slices.Clone(ds[:1])}
-	if err := n.load(engine.CmdReceiveID, &r); err != nil || r.Code != errs.MessageNotFound || len(r.Deliveries) != 0 {
+	if err := proposal.Load(n.eng, engine.CmdReceiveID, &r); err != nil || r.Code != errs.MessageNotFound || len(r.Deliveries) != 0 {
 		t.Errorf("by its ID: %+v, %v", r, err)
 	}
 }
@@ -351,7 +352,7 @@ func TestCloseWhenRaftHasEnded(t *testing.T) {
 	}))
 	n.raft.AddNonvoter("n2.x", hraft.ServerAddress(freeAddr(t)), 0, 0)
 	<-ended
-	n.spawn(func() { n.coal.env.propose([]byte("x")) })
+	n.spawn(func() { n.raft.ApplyLog(hraft.Log{Data: []byte("x")}, 0) })
 	closed := make(chan struct{})
 	go func() {
 		defer close(closed)

@@ -11,6 +11,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft/internal/proposal"
 )
 
 // parkedCommand is a receive that may wait.
@@ -209,7 +210,7 @@ func TestAbandonedReceive(t *testing.T) {
 	must(t, c.node(lead), Proposal{Command: publishCommand("t", "unseen")})
 	long := (&engine.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Hour}).AppendTo(nil)
 	given := must(t, c.node(lead), Proposal{Command: long}).Deliveries
-	c.node(lead).release(&call{first: op{request: request{cmd: long}}}, given)
+	c.node(lead).release(long, given)
 	if r := must(t, c.node(lead), Proposal{Command: long, Wait: time.Minute}).Deliveries; len(given) != 1 || len(r) != 1 || r[0].ID != given[0].ID || r[0].Count != 1 {
 		t.Errorf("given back %+v, delivered %+v", given, r)
 	}
@@ -345,12 +346,12 @@ func TestEachCauseWakes(t *testing.T) {
 		c.eventually("a leader that gathers", func() bool {
 			lead = c.node(c.leader())
 			term, _ = lead.Leading()
-			return lead.serve(term, gathering)
+			return lead.serve(term, proposal.Gathering)
 		})
 		got := make(chan int, 1)
 		lead.Submit(Proposal{Command: parkedCommand("one", "g", 1), Wait: time.Hour}, func(r Reply, _ error) { got <- len(r.Deliveries) })
 		lead.Submit(Proposal{Command: publishCommand("one", "second")}, func(Reply, error) {})
-		lead.serve(term, open)
+		lead.serve(term, proposal.Open)
 		c.eventually("the receive to wake", func() bool { return len(got) == 1 })
 		if n := <-got; n != 1 {
 			t.Errorf("given %d messages", n)
@@ -443,36 +444,5 @@ func TestStoppedWaitsLoseNothing(t *testing.T) {
 			}
 		}
 		t.Logf("through %s: %d of 60 waits were given the message", name, given)
-	}
-}
-
-// A receive whose waiting ends while it is on its way to the leader does not wait there.
-func TestWithdrawnOnTheWay(t *testing.T) {
-	c := ruled(t, nil)
-	n, leader := c.node("n2"), c.node("n1").id
-	must(t, n, Proposal{Command: publishCommand("t", "x")})
-	must(t, n, Proposal{Command: receiveCommand("t", "g", 1)})
-	cmd, err := engine.WithPark(receiveCommand("t", "g", 1), true)
-	if err != nil {
-		t.Fatal(err)
-	}
-	done := make(chan outcome, 1)
-	o := &op{intake: n.intake.id, number: 1 << 10, lowest: 1, request: request{cmd: cmd, since: n.now()}, parkUntil: n.now().Add(time.Hour),
-		from: originFunc(func(_ *op, out outcome) { done <- out })}
-	if err := o.inspect(); err != nil {
-		t.Fatal(err)
-	}
-	n.outbox.withdraw(leader, o)
-	must(t, n, Proposal{Command: publishCommand("other", "x")}) // what was sent before has arrived
-	if !n.outbox.send(leader, []*op{o}) {
-		t.Fatal("not sent")
-	}
-	select {
-	case out := <-done:
-		if out.kind != stillWaiting {
-			t.Errorf("outcome %+v", out)
-		}
-	case <-testContext(t).Done():
-		t.Error("it waits")
 	}
 }

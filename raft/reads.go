@@ -9,6 +9,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft/internal/proposal"
 	"tercet.dev/tercet/raft/peer"
 )
 
@@ -124,7 +125,7 @@ func (n *Node) Query(ctx context.Context, q engine.Query) (engine.Answer, error)
 			e := errs.From(err)
 			e.RetryAfter = time.Second
 			return engine.Answer{}, n.explain(e)
-		case <-time.After(againDelay):
+		case <-time.After(proposal.AgainDelay):
 		case <-n.stop:
 			return engine.Answer{}, errs.Of(errs.Draining)
 		}

@@ -12,6 +12,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft/internal/proposal"
 )
 
 // In these tests leaders change when the test says so (testHooks.patience), and what is told to a node, or applied by it,
@@ -84,17 +85,12 @@ func TestRuleOfAcknowledging(t *testing.T) {
 		for _, kept := range []bool{true, false} {
 			t.Run(fmt.Sprintf("all=%t/kept=%t", require == AllZones, kept), func(t *testing.T) {
 				w := newNetwork(t)
-				c := ruled(t, func(cfg *Config) { w.use(cfg); cfg.ZoneTimeout = time.Hour })
+				c := ruled(t, func(cfg *Config) { w.use(cfg); cfg.ZoneTimeout, cfg.test.noWatermark = time.Hour, !kept })
 				lead, last := c.node("n1"), c.node("n3")
-				if !kept {
-					lead.acks.mu.Lock()
-					lead.acks.watermark = func() (uint64, uint64) { return ^uint64(0), ^uint64(0) }
-					lead.acks.mu.Unlock()
-				}
 				w.hold(link{"n1", "n3"})
 				acked := propose(t, lead, Proposal{Command: publishCommand("t", "x"), Require: require})
 				if kept {
-					c.eventually("the publish to wait for n3", func() bool { return lead.acks.waiting() == 1 })
+					c.eventually("the publish to wait for n3", func() bool { return lead.leader.AwaitingZones() == 1 })
 					w.hold()
 				}
 				r := <-acked
@@ -121,9 +117,9 @@ func TestRuleOfAcknowledgingWithoutALeader(t *testing.T) {
 		}
 		acked <- r
 	})
-	c.eventually("the publish to wait for n3", func() bool { return lead.acks.waiting() == 1 })
-	lead.intake.setRoute(route{})
-	lead.acks.advance()
+	c.eventually("the publish to wait for n3", func() bool { return lead.leader.AwaitingZones() == 1 })
+	lead.intake.SetRoute(proposal.Route{})
+	lead.leader.Advance()
 	select {
 	case r := <-acked:
 		t.Fatalf("acknowledged with %d zones", r.Zones)

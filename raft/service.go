@@ -13,97 +13,10 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft/internal/insync"
+	"tercet.dev/tercet/raft/internal/proposal"
 )
 
 // This file is what a node does while it leads.
-
-// accept takes an op on the node that leads, from its own intake or another node's.
-func (n *Node) accept(o *op) {
-	// A repeat is always proposed: an earlier leader's entry may have leased something under its number.
-	// An ordered poll has to see what was submitted before it, which may not be applied yet.
-	if o.receive != nil && !o.repeat && !o.ordered && n.coal.isOpen() {
-		// A poll that finds nothing costs no entry: it is answered, or parked, from the applied state. It has
-		// to be proposed when it creates the group, or when its answer is that the group is at a limit, and
-		// engine.Park says no to that.
-		place := parked
-		park := func() { place = n.coal.lot.add(o) }
-		if o.parkUntil.IsZero() {
-			park = func() { place = timeOver }
-		}
-		empty, err := n.eng.Park(o.receive, n.clock.Now(), park)
-		if err != nil {
-			n.fatal(err)
-			o.endAgain(false)
-			return
-		}
-		if empty {
-			n.placed(o, place)
-			return
-		}
-	}
-	n.coal.enqueue(o)
-}
-
-// placed ends a receive that could not be parked.
-func (n *Node) placed(o *op, place parking) {
-	switch place {
-	case timeOver:
-		n.foundNothing(o)
-	case lotClosed:
-		o.endAgain(false)
-	}
-}
-
-// foundNothing answers a receive for which nothing was deliverable, once it is certain that this node led when it
-// looked (decision 13).
-func (n *Node) foundNothing(o *op) {
-	if o.dropped.Load() {
-		o.end(outcome{kind: stillWaiting})
-		return
-	}
-	n.reads.confirm(func(err error) {
-		if err != nil {
-			o.endAgain(false)
-			return
-		}
-		o.end(outcome{kind: stillWaiting})
-	})
-}
-
-// settle hands the results of an applied entry on. It runs on the apply goroutine, between this apply and the
-// next: that is what makes parking here safe (R8).
-func (n *Node) settle(b *batch, index, term uint64, results []engine.Result) {
-	zones := 0
-	ended := b.ops[:0]
-	for i, o := range b.ops {
-		o.reply.Result, o.reply.Index, o.reply.Term = results[i], index, term
-		switch {
-		case o.reply.Parked:
-			// Nothing is recorded under the number, and no entry of an earlier term can come any more: it has not
-			// been proposed, as far as anyone can tell.
-			o.repeat = false
-			o.phase.Store(phaseQueued)
-			n.placed(o, n.coal.lot.add(o))
-			continue
-		case o.reply.Code == errs.OK && (o.require == AllZones || o.require == InSyncZones):
-			n.acks.add(o)
-			continue
-		}
-		if !o.parkUntil.IsZero() {
-			n.coal.lot.done(o)
-			for _, ref := range o.refs {
-				n.coal.lot.wake(ref) // there may be more, or the same refusal for all
-			}
-		}
-		if zones == 0 {
-			zones = n.holding(index)
-		}
-		o.reply.Zones = zones
-		ended = append(ended, o)
-	}
-	repliedTo(ended)
-	n.acks.advance()
-}
 
 // noteEffects acts on what an apply changed. Followers only keep track.
 func (n *Node) noteEffects(fx *engine.Effects) {
@@ -114,7 +27,7 @@ func (n *Node) noteEffects(fx *engine.Effects) {
 		n.policy.Observe(n.now(), set)
 		n.policyMu.Unlock()
 		n.requireSet(set)
-		n.acks.advance()
+		n.leader.Advance()
 	}
 	for _, topic := range fx.Appended {
 		n.watches.signal(WatchTopic, topic)
@@ -137,17 +50,7 @@ func (n *Node) noteEffects(fx *engine.Effects) {
 	}
 	for _, w := range fx.Unused { // what has come to the topic meanwhile keeps it
 		remove := engine.ExecOp{Command: &engine.KeyDelete{Keys: []string{w.Key}}}
-		n.urge(&engine.Exec{Ops: []engine.ExecOp{remove}, Watches: []engine.Watch{w}}, func(*op, outcome) {})
-	}
-}
-
-// wakeReceives tells the lot what an apply made deliverable, now or by time.
-func (n *Node) wakeReceives(fx *engine.Effects) {
-	for _, ref := range fx.Deliverable {
-		n.coal.lot.wake(ref)
-	}
-	for _, ref := range fx.Due {
-		n.coal.lot.touch(ref)
+		n.leader.Urge(&engine.Exec{Ops: []engine.ExecOp{remove}, Watches: []engine.Watch{w}}, nil)
 	}
 }
 
@@ -200,15 +103,15 @@ func (n *Node) incomplete() string {
 	return ""
 }
 
-// refuse says why an op must not be proposed now (decisions 10, 26).
-func (n *Node) refuse(o *op) *errs.Error {
-	if err := n.belowLevel(o); err != nil {
+// refuse says why a command must not be proposed now (decisions 10, 26).
+func (n *Node) refuse(kind engine.Kind, stores bool, require Require) *errs.Error {
+	if err := n.belowLevel(kind); err != nil {
 		return err
 	}
-	if !o.stores {
+	if !stores {
 		return nil
 	}
-	if o.require == AllZones {
+	if require == AllZones {
 		if why := n.incomplete(); why != "" {
 			e := errs.New(errs.ZonesUnavailable, "durability all was requested, but %s", why)
 			e.RetryAfter = time.Second
@@ -263,10 +166,9 @@ func (n *Node) lead() {
 	n.policyMu.Lock()
 	n.policy.Lead(now, voters, since)
 	n.policyMu.Unlock()
-	n.acks.setClosed(false)
 	n.leadAt = now
 	n.opensIn.Store(term)
-	n.coal.setMode(gathering)
+	n.leader.SetMode(proposal.Gathering)
 	n.metrics.isLeader.Set(1)
 	n.log.Info("leading", "term", term)
 
@@ -276,18 +178,8 @@ func (n *Node) lead() {
 		_, _ = rand.Read(b[:]) // never fails, by its contract
 		cmd = &engine.Init{ClusterID: hex.EncodeToString(b[:16]), Secret: b[16:], Level: n.foundingLevel()}
 	}
-	n.urge(cmd, func(*op, outcome) {})
+	n.leader.Urge(cmd, nil)
 }
-
-// urge enqueues a command of this leader before all that waits.
-func (n *Node) urge(cmd engine.Command, then originFunc) {
-	n.coal.enqueue(&op{request: request{cmd: cmd.AppendTo(nil), kind: cmd.Kind(), require: Majority}, urgent: true, from: then})
-}
-
-// originFunc makes a function an origin.
-type originFunc func(*op, outcome)
-
-func (f originFunc) finish(o *op, out outcome) { f(o, out) }
 
 // opened opens the service: an entry of the term was applied.
 func (n *Node) opened(term uint64) {
@@ -301,30 +193,30 @@ func (n *Node) opened(term uint64) {
 	n.opensIn.Store(0)
 	n.trans.Load().Watermark().Lead(term)
 	n.openTerm.Store(term)
-	n.coal.setMode(open)
+	n.leader.SetMode(proposal.Open)
 	n.watches.signal(WatchLeader, "")
 	n.log.Info("open for service", "term", term)
 }
 
 // serve opens or pauses the service, if this node still leads in that term. It reports false as well when there is nothing to
 // change: who finds it paused leaves the transfer to who paused it.
-func (n *Node) serve(term uint64, m serviceMode) bool {
+func (n *Node) serve(term uint64, m proposal.Mode) bool {
 	n.serviceMu.Lock()
 	defer n.serviceMu.Unlock()
-	if term == 0 || n.openTerm.Load() != term || n.coal.isOpen() == (m == open) {
+	if term == 0 || n.openTerm.Load() != term || n.leader.IsOpen() == (m == proposal.Open) {
 		return false
 	}
-	n.coal.setMode(m)
+	n.leader.SetMode(m)
 	return true
 }
 
 // urgently has a command of this leader applied, before all that waits.
 func (n *Node) urgently(ctx context.Context, cmd engine.Command) error {
-	done := make(chan outcome, 1)
-	n.urge(cmd, func(_ *op, out outcome) { done <- out })
+	done := make(chan bool, 1)
+	n.leader.Urge(cmd, func(applied bool) { done <- applied })
 	select {
-	case out := <-done:
-		if out.kind != replied {
+	case applied := <-done:
+		if !applied {
 			return errs.Of(errs.OutcomeUnknown)
 		}
 		return nil
@@ -350,8 +242,7 @@ func (n *Node) closeService() {
 		n.trans.Load().LeadershipLost(term)
 	}
 	n.opensIn.Store(0)
-	n.coal.setMode(closed)
-	n.acks.setClosed(true)
+	n.leader.SetMode(proposal.Closed)
 	n.watches.signal(WatchLeader, "")
 	n.policyMu.Lock()
 	n.policy.Follow()
@@ -377,7 +268,7 @@ func (n *Node) tick() {
 		n.watchReplication()
 		n.stepElections()
 		n.updateRoute()
-		n.keepIntake()
+		n.intake.KeepAlive(n.cfg.test.keepIntake)
 		n.stepPolicy()
 		n.stepMembership()
 		n.stepDue()
@@ -484,7 +375,7 @@ func (n *Node) stepPolicy() {
 	lacking := n.policy.Lacking
 	n.policyMu.Unlock()
 	if lacking {
-		n.acks.giveUp()
+		n.leader.GiveUpAll()
 	}
 	if !ok {
 		return
@@ -496,7 +387,7 @@ func (n *Node) stepPolicy() {
 	} else {
 		n.log.Info("taking zone into the in-sync set", "node", change.Node, "zone", n.directory.zone(change.Node))
 	}
-	n.urge(cmd, func(*op, outcome) {})
+	n.leader.Urge(cmd, nil)
 }
 
 // view returns what this leader knows of another voter. One that is stopping counts as not connected, so that it does not return to the
@@ -533,7 +424,7 @@ func (n *Node) stepDue() {
 	if at, ok := n.eng.NextTick(); !ok || at > n.clock.Now().Cluster {
 		return
 	}
-	n.urge(&engine.Tick{}, func(*op, outcome) {})
+	n.leader.Urge(&engine.Tick{}, nil)
 }
 
 // nudge keeps the log flowing to a voter that is behind. Raft sends at most maxAppendEntries entries for each entry that
@@ -543,7 +434,7 @@ func (n *Node) nudge(head uint64, voters []insync.Voter) {
 	for _, v := range voters {
 		moving := n.now().Sub(n.trans.Load().Watermark().Progress(hraft.ServerID(v.ID)).MatchAt) < time.Second
 		if moving && !v.Refused && v.Match+maxAppendEntries < head {
-			n.urge(&engine.Tick{}, func(*op, outcome) {})
+			n.leader.Urge(&engine.Tick{}, nil)
 			return
 		}
 	}
@@ -566,18 +457,18 @@ func (n *Node) updateRoute() {
 	if node == n.id && n.stalled.Load() {
 		node = ""
 	}
-	r := route{node: node, term: n.raft.CurrentTerm()}
+	r := proposal.Route{Node: node, Term: n.raft.CurrentTerm()}
 	if node == "" {
 		// Raft cannot say who leads while this node's disk is stalled: it would have to save the term first. The
 		// leader itself can, and what it is sent needs no disk here.
 		if id, term := n.directory.leader(n.now()); id != n.id {
-			r = route{node: id, term: term}
+			r = proposal.Route{Node: id, Term: term}
 			node = id
 		}
 	}
-	n.intake.setRoute(r)
+	n.intake.SetRoute(r)
 	if node != "" {
-		n.openIntake(r)
+		n.intake.Open(r)
 	}
 }
 
@@ -596,41 +487,3 @@ func (n *Node) leaderNow() engine.NodeID {
 // keepIntakeEvery is how long this process's intake may be idle before something is brought in that only shows it is
 // there. The cluster closes an intake after limits.IntakeSilenceMax.
 const keepIntakeEvery = limits.IntakeSilenceMax / 5
-
-// keepIntake keeps an idle intake alive.
-func (n *Node) keepIntake() {
-	if n.intake.idle(n.cfg.test.keepIntake) {
-		cmd := &engine.Tick{}
-		n.intake.submit(&call{first: op{request: request{cmd: cmd.AppendTo(nil), kind: cmd.Kind(), require: Majority}}, notify: func(*call) {}})
-	}
-}
-
-// openIntake opens this process's intake when it is not: at start, and after the cluster closed it.
-func (n *Node) openIntake(r route) {
-	if n.intake.isOpen() {
-		n.opening.number = 0
-		return
-	}
-	now := n.now()
-	if n.opening.route == r && now.Before(n.opening.next) {
-		return
-	}
-	if n.opening.number == 0 {
-		// A nonce per opening: repeats of one give the same intake.
-		var b [8]byte
-		_, _ = rand.Read(b[:]) // never fails, by its contract
-		for i, v := range b {
-			n.opening.number |= uint64(v) << (8 * i)
-		}
-		n.opening.number |= 1
-	}
-	n.opening.route, n.opening.next = r, now.Add(250*time.Millisecond)
-	cmd := &engine.OpenIntake{Node: n.id, Nonce: n.opening.number}
-	o := &op{request: request{cmd: cmd.AppendTo(nil), kind: cmd.Kind(), require: Majority}, repeat: true}
-	o.from = originFunc(func(o *op, out outcome) {
-		if out.kind == replied && o.reply.Code == errs.OK && o.reply.Intake != 0 {
-			n.intake.opened(o.reply.Intake)
-		}
-	})
-	n.outbox.send(r.node, []*op{o})
-}

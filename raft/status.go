@@ -104,7 +104,7 @@ func (n *Node) notReady() *errs.Error {
 		return errs.New(errs.Overloaded, "the disk is stalled")
 	case n.clusterID.Load() == nil:
 		return errs.New(errs.NoLeader, "the cluster is not founded yet")
-	case !n.intake.isOpen():
+	case n.intake.ID() == 0:
 		return errs.New(errs.NoLeader, "no leader has taken this node's requests yet")
 	}
 	_, leader := n.raft.LeaderWithID()

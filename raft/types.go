@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/raft/internal/datadir"
+	"tercet.dev/tercet/raft/internal/proposal"
 )
 
 // Durability says what the acknowledgement of a publish requires.
@@ -118,65 +118,37 @@ type Config struct {
 }
 
 // Require says what must hold of a proposal's entry before Propose returns its result.
-type Require uint8
+type Require = proposal.Require
 
 const (
 	// Default is the node's Durability for a publish, and Majority for every other command.
-	Default Require = iota
+	Default = proposal.Default
 	// Majority waits for the commit by a majority, and the apply on the leader.
-	Majority
+	Majority = proposal.Majority
 	// AllZones waits for every voter's disk. It is refused, with nothing proposed, while the in-sync set
 	// has fewer zones than Status.IntendedZones.
-	AllZones
+	AllZones = proposal.AllZones
 	// InSyncZones waits for the disk of every zone of the in-sync set.
-	InSyncZones
+	InSyncZones = proposal.InSyncZones
 )
 
-// required resolves Default for a command that stores something or does not. The node that was given a command does it, so that
-// its leader need not be configured alike.
-func (d Durability) required(r Require, stores bool) Require {
-	switch {
-	case r != Default:
-		return r
-	case !stores || d == OnlyMajority:
-		return Majority
-	case d == All:
+// require returns what Default means for a publish.
+func (d Durability) require() Require {
+	switch d {
+	case All:
 		return AllZones
+	case OnlyMajority:
+		return Majority
 	}
 	return InSyncZones
 }
 
-// Proposal is one command for the replicated engine.
-type Proposal struct {
-	// Command is an encoded engine command. The caller must not change it afterwards.
-	Command []byte
-	Require Require
-	// Wait makes an engine.Receive that finds nothing wait this long for something to be delivered.
-	Wait time.Duration
-	// Stop, when it is closed, ends the waiting of a receive: Propose returns what it was given, or nothing, as soon as
-	// that is certain. A context that ends gives up instead, with an outcome that may be unknown.
-	Stop <-chan struct{}
-	// Timeout is how long the outcome is awaited, 0 for as long as the node runs, and for Propose its context. It is looked at ten
-	// times a second, and so costs less than a context with a deadline.
-	Timeout time.Duration
-	// Bare leaves the contents of deliveries out where this node can load them later (Reply.Bare).
-	Bare bool
-}
+// Proposal is one command for the replicated engine: the encoded Command, what it has to Require, how long a receive
+// may Wait and what can Stop that, and a Timeout for the outcome.
+type Proposal = proposal.Proposal
 
-// Reply is the result of a proposal.
-type Reply struct {
-	engine.Result
-	// Index and Term are those of the entry that carried the command to its result. Zero for an empty
-	// receive that was answered without an entry.
-	Index, Term uint64
-	// Zones is the number of zones that held the entry on disk when the reply was made.
-	Zones int
-	// Worth is what a publish through a gateway is worth, as Tercet-Durability says it. Empty on a node, where that is a matter
-	// of zones.
-	Worth string
-	// Bare is set when the deliveries are without their contents: Node.Load fills them.
-	Bare bool
-}
+// Reply is the engine.Result of a proposal, with the Index and Term of its entry and the number of Zones that held it.
+type Reply = proposal.Reply
 
 // Role is a node's part in the cluster at the moment.
 type Role string

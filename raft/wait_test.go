@@ -8,6 +8,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft/internal/proposal"
 )
 
 func addCommand(key string, fields ...string) []byte {
@@ -30,8 +31,8 @@ func readGroupCommand(group string, count uint64, keys ...string) []byte {
 // it, and nothing of it stays in the lines of the others.
 func TestParkedReadOfSeveralStreams(t *testing.T) {
 	c := newCluster(t, func(cfg *Config) {
-		cfg.test.parkSlice = time.Hour        // none is on its way back when an entry comes
-		cfg.test.forwardMax = ridersAlone / 2 // what waits takes no place from others
+		cfg.test.parkSlice = time.Hour                 // none is on its way back when an entry comes
+		cfg.test.forwardMax = proposal.RidersAlone / 2 // what waits takes no place from others
 	})
 	c.start(founders...)
 	c.inSync(3)
@@ -69,12 +70,9 @@ func TestParkedReadOfSeveralStreams(t *testing.T) {
 		if r.err != nil || r.r.Stream == nil || len(r.r.Stream.Reads) != 1 || r.r.Stream.Reads[0].Key != k || r.r.Index != p.Index {
 			t.Fatalf("round %d: added in entry %d, read %+v in entry %d, %v", i, p.Index, r.r.Stream, r.r.Index, r.err)
 		}
-		l := c.node(lead).coal.lot
-		l.mu.Lock()
-		if l.size != 0 || len(l.groups) != 0 || len(l.topics) != 0 {
-			t.Errorf("left in the lot: %d, %v, %v", l.size, l.groups, l.topics)
+		if left := c.node(lead).leader.Parked(); left != 0 {
+			t.Errorf("%d reads are still parked", left)
 		}
-		l.mu.Unlock()
 	}
 	// In the order of waiting, whatever else each waits for.
 	first, second, third := wait(1, "a", "b"), wait(2, "b"), wait(3, "c", "b")
@@ -89,7 +87,7 @@ func TestParkedReadOfSeveralStreams(t *testing.T) {
 		t.Errorf("when its time was over: %+v, %v", r.r, r.err)
 	}
 	var all []chan result
-	for i := range ridersAlone + 1 {
+	for i := range proposal.RidersAlone + 1 {
 		all = append(all, wait(i+1, "a", "b"))
 	}
 	must(t, c.node(lead), Proposal{Command: (&engine.StreamGroup{Op: engine.GroupDestroy, Key: "b", Group: "g"}).AppendTo(nil)})

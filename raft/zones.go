@@ -74,7 +74,7 @@ func (n *Node) recordZones(ctx context.Context) error {
 // write the document where there is none.
 func (n *Node) stepZones() {
 	if d, voters := n.zones.Load(), len(n.voters()); d.revision != 0 && d.zones < voters {
-		n.urge(d.raise(voters), func(*op, outcome) {})
+		n.leader.Urge(d.raise(voters), nil)
 	}
 }
 

@@ -77,10 +77,10 @@ func TestAllWithAZoneLostAfterProposing(t *testing.T) {
 	cancel() // its time is over
 	unknown(<-result)
 	// Nor does it hold its number until its time is over once the set has shrunk.
-	c.eventually("nothing to wait for the zone", func() bool { n.acks.advance(); return n.acks.waiting() == 0 })
+	c.eventually("nothing to wait for the zone", func() bool { n.leader.Advance(); return n.leader.AwaitingZones() == 0 })
 	second := make(chan error, 1)
 	n.Submit(Proposal{Command: publishCommand("a", "y"), Require: AllZones}, func(_ Reply, err error) { second <- err })
-	c.eventually("the second publish to wait for it", func() bool { return n.acks.waiting() > 0 })
+	c.eventually("the second publish to wait for it", func() bool { return n.leader.AwaitingZones() > 0 })
 	voters := n.voters()
 	n.policyMu.Lock()
 	n.policy.Lead(n.now(), voters, nil)
@@ -91,7 +91,7 @@ func TestAllWithAZoneLostAfterProposing(t *testing.T) {
 	if len(got.Deliveries) != 1 {
 		t.Fatalf("%+v", got)
 	}
-	c.eventually("nothing waiting for the lost zone", func() bool { n.acks.advance(); return n.intake.outstanding() == 0 })
+	c.eventually("nothing waiting for the lost zone", func() bool { n.leader.Advance(); return n.intake.Outstanding() == 0 })
 }
 
 // Durability all as the node's default.

@@ -1,4 +1,4 @@
-package raft
+package proposal
 
 import (
 	"sync"
@@ -29,7 +29,7 @@ func (f *fakeLeader) env(t *testing.T) coalescerEnv {
 			f.entries = append(f.entries, entry)
 		},
 		pressed: func() bool { f.mu.Lock(); defer f.mu.Unlock(); f.asked++; return f.press },
-		refuse:  func(*op) *errs.Error { f.mu.Lock(); defer f.mu.Unlock(); return f.refusal },
+		refuse:  func(engine.Kind, bool, Require) *errs.Error { f.mu.Lock(); defer f.mu.Unlock(); return f.refusal },
 		fatal:   func(err error) { t.Error(err) },
 	}
 }
@@ -91,7 +91,7 @@ func TestCoalescerBatches(t *testing.T) {
 	f := &fakeLeader{}
 	c := startCoalescer(t, f, 64<<20)
 	var out outcomes
-	c.setMode(open)
+	c.setMode(Open)
 	for i := range uint64(entriesInFlight) {
 		c.enqueue(publishOp(i, 10, &out))
 		poll(t, "an entry for each", func() bool { return len(f.proposed()) == int(i)+1 })
@@ -141,7 +141,7 @@ type fedCoalescer struct {
 
 func newFedCoalescer(t *testing.T) *fedCoalescer {
 	c := &fedCoalescer{t: t, coalescer: newCoalescer((&fakeLeader{}).env(t), 64<<20)}
-	c.setMode(open)
+	c.setMode(Open)
 	return c
 }
 
@@ -262,7 +262,7 @@ func TestCoalescerParts(t *testing.T) {
 		parts = len(f.proposed()[i]) / limits.PartBytes
 		return parts, info.Commands - parts
 	}
-	c.setMode(open)
+	c.setMode(Open)
 	at := 0
 	expect := func(what string, parts, others int) {
 		t.Helper()
@@ -305,7 +305,7 @@ func TestCoalescerPartsRest(t *testing.T) {
 		c.signal()
 	}
 	rest(time.Now().Add(time.Hour))
-	c.setMode(open)
+	c.setMode(Open)
 	cmd := engine.UploadPart{Upload: 1, Data: make([]byte, limits.PartBytes)}
 	part := &op{intake: 1, number: 1, lowest: 1, request: request{cmd: cmd.AppendTo(nil)}, from: &out}
 	if err := part.inspect(); err != nil {
@@ -329,13 +329,13 @@ func TestCoalescerLargeCommand(t *testing.T) {
 	f := &fakeLeader{}
 	c := startCoalescer(t, f, 64<<20)
 	var out outcomes
-	c.setMode(gathering)
+	c.setMode(Gathering)
 	c.enqueue(publishOp(1, 1<<20, &out))
 	c.enqueue(publishOp(2, 10, &out))
 	if n := len(f.proposed()); n != 0 {
 		t.Fatalf("%d entries before the service is open", n)
 	}
-	c.setMode(open)
+	c.setMode(Open)
 	poll(t, "two entries", func() bool { return len(f.proposed()) == 2 })
 }
 
@@ -344,7 +344,7 @@ func TestCoalescerRefusals(t *testing.T) {
 	f := &fakeLeader{press: true}
 	c := startCoalescer(t, f, 10<<10)
 	var out outcomes
-	c.setMode(open)
+	c.setMode(Open)
 	poll(t, "the pressure to be seen", func() bool { return c.isPressed() })
 	expect := func(number uint64, code errs.Code) {
 		t.Helper()
@@ -388,7 +388,7 @@ func TestCoalescerRefusals(t *testing.T) {
 	poll(t, "the refusal of what no leader proposes", func() bool { _, ok := out.of(6); return ok })
 	expect(6, errs.Unsupported)
 
-	c.setMode(gathering)
+	c.setMode(Gathering)
 	for i := range uint64(4) {
 		c.enqueue(publishOp(10+i, 4<<10, &out))
 	}
@@ -400,17 +400,17 @@ func TestCoalescerClose(t *testing.T) {
 	f := &fakeLeader{}
 	c := startCoalescer(t, f, 64<<20)
 	var out outcomes
-	c.setMode(open)
+	c.setMode(Open)
 	c.enqueue(publishOp(1, 10, &out))
 	poll(t, "an entry", func() bool { return len(f.proposed()) == 1 })
-	c.setMode(gathering)
+	c.setMode(Gathering)
 	c.enqueue(publishOp(2, 10, &out))
 	withdrawn := publishOp(3, 10, &out)
 	c.enqueue(withdrawn)
 	if !withdrawn.withdraw() {
 		t.Fatal("a queued op cannot be taken back")
 	}
-	c.setMode(closed)
+	c.setMode(Closed)
 	c.enqueue(publishOp(4, 10, &out))
 	for number, proposed := range map[uint64]bool{1: true, 2: false, 3: false, 4: false} {
 		if got, ok := out.of(number); !ok || got.kind != again || got.proposed != proposed {

@@ -1,4 +1,4 @@
-package raft
+package proposal
 
 import (
 	"container/heap"
@@ -114,9 +114,9 @@ const (
 // ridersBytesMax bounds the receives that ride behind one entry's publishes.
 const ridersBytesMax = 64 << 10
 
-// ridersAlone is how many receives of one group are proposed when something became deliverable without a
+// RidersAlone is how many receives of one group are proposed when something became deliverable without a
 // publish to count. When all of them are served, the next ones follow.
-const ridersAlone = 16
+const RidersAlone = 16
 
 // dueRetryMs is how soon a due time is acted on again that had no effect, as one whose group is at its
 // concurrency limit.
@@ -368,7 +368,7 @@ func (l *lot) alone(eng parker, now engine.Stamp, ride []*op) ([]*op, error) {
 			continue
 		}
 		l.mu.Lock()
-		ride = l.takeLocked(w, min(ridersAlone, len(w.ops)), ride)
+		ride = l.takeLocked(w, min(RidersAlone, len(w.ops)), ride)
 		l.mu.Unlock()
 	}
 }

@@ -1,4 +1,4 @@
-package raft
+package proposal
 
 import (
 	"context"
@@ -12,13 +12,14 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/testenv"
 )
 
 // fakeCluster stands for everything behind an intake: nodes of which one leads, whose replies may be lost, late, or
 // given by several. Like the engine it applies each number once and refuses those below the lowest.
 type fakeCluster struct {
 	t  *testing.T
-	in *intake
+	in *Intake
 
 	mu      sync.Mutex
 	rnd     *rand.Rand
@@ -97,14 +98,14 @@ func (f *fakeCluster) step() {
 		f.late = f.late[:n-1]
 	}
 	change := f.rnd.IntN(30) == 0
-	var r route
+	var r Route
 	if change {
 		f.leader = []engine.NodeID{"self", "b", "c"}[f.rnd.IntN(3)]
-		r = route{node: f.leader, term: uint64(f.rnd.IntN(1000))}
+		r = Route{Node: f.leader, Term: uint64(f.rnd.IntN(1000))}
 	}
 	f.mu.Unlock()
 	if change {
-		f.in.setRoute(r)
+		f.in.SetRoute(r)
 	}
 	if do != nil {
 		do()
@@ -115,7 +116,7 @@ func (f *fakeCluster) step() {
 // Whatever becomes of routes and replies: each command takes effect once, its caller gets that effect's result, and
 // the lowest number never passes one whose outcome is awaited.
 func TestIntakeDoesEachCommandOnce(t *testing.T) {
-	seed := testSeed(t)
+	seed := testenv.Seed(t)
 	f := &fakeCluster{t: t, rnd: rand.New(rand.NewPCG(seed, 3)), applied: make(map[uint64]engine.MessageID)}
 	var clock sync.Mutex
 	now := time.Unix(0, 0)
@@ -133,8 +134,8 @@ func TestIntakeDoesEachCommandOnce(t *testing.T) {
 	for k := range callers {
 		wg.Go(func() {
 			for i := range each {
-				c := &call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdPublish}}}
-				r, err := f.in.do(context.Background(), c)
+				c := &Call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdPublish}}}
+				r, err := f.in.Do(context.Background(), c)
 				if err != nil {
 					t.Errorf("caller %d, command %d: %v", k, i, err)
 					return
@@ -157,7 +158,7 @@ func TestIntakeDoesEachCommandOnce(t *testing.T) {
 			if int(f.next) != callers*each || len(effects) != callers*each {
 				t.Fatalf("%d commands had %d effects", callers*each, f.next)
 			}
-			if n := f.in.outstanding(); n != 0 {
+			if n := f.in.Outstanding(); n != 0 {
 				t.Fatalf("%d calls are left", n)
 			}
 			return
@@ -199,25 +200,25 @@ func TestIntakeOutcomeAtTheDeadline(t *testing.T) {
 	defer cancel()
 	for _, c := range []struct {
 		name string
-		prep func(in *intake)
+		prep func(in *Intake)
 		want errs.Code
 	}{
-		{"no leader", func(in *intake) { in.opened(1) }, errs.NoLeader},
-		{"intake not open", func(in *intake) { in.setRoute(route{node: "self"}) }, errs.NotLeader},
-		{"queued here", func(in *intake) { in.opened(1); in.setRoute(route{node: "self"}) }, errs.NotLeader},
-		{"sent to another node", func(in *intake) { in.opened(1); in.setRoute(route{node: "b"}) }, errs.OutcomeUnknown},
+		{"no leader", func(in *Intake) { in.opened(1) }, errs.NoLeader},
+		{"intake not open", func(in *Intake) { in.SetRoute(Route{Node: "self"}) }, errs.NotLeader},
+		{"queued here", func(in *Intake) { in.opened(1); in.SetRoute(Route{Node: "self"}) }, errs.NotLeader},
+		{"sent to another node", func(in *Intake) { in.opened(1); in.SetRoute(Route{Node: "b"}) }, errs.OutcomeUnknown},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			in := newIntake("self", &quietSender{}, time.Now, 1<<20)
 			c.prep(in)
-			_, err := in.do(over, &call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdPublish}}})
+			_, err := in.Do(over, &Call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdPublish}}})
 			if err == nil || err.Code != c.want {
 				t.Fatalf("got %v, want %v", err, c.want)
 			}
 			if late := errors.Is(err, context.DeadlineExceeded); late != (err.Outcome() == errs.Unknown) {
 				t.Errorf("%v names the deadline: %t", err, late)
 			}
-			if n := in.outstanding(); n != 0 {
+			if n := in.Outstanding(); n != 0 {
 				t.Fatalf("%d calls are left", n)
 			}
 		})
@@ -228,12 +229,12 @@ func TestIntakeOutcomeAtTheDeadline(t *testing.T) {
 func TestIntakeDeadline(t *testing.T) {
 	in := newIntake("self", &quietSender{}, time.Now, 1<<20)
 	in.opened(1)
-	in.setRoute(route{node: "b"})
+	in.SetRoute(Route{Node: "b"})
 	stop := make(chan struct{})
 	defer close(stop)
-	go in.run(stop)
-	c := &call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdPublish}}, deadline: time.Now().Add(10 * time.Millisecond)}
-	if _, err := in.do(context.Background(), c); err == nil || err.Code != errs.OutcomeUnknown || !errors.Is(err, context.DeadlineExceeded) {
+	go in.Run(stop)
+	c := &Call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdPublish}}, deadline: time.Now().Add(10 * time.Millisecond)}
+	if _, err := in.Do(context.Background(), c); err == nil || err.Code != errs.OutcomeUnknown || !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("got %v", err)
 	}
 }
@@ -243,23 +244,23 @@ func TestIntakeReleasesWhatAnAbandonedReceiveWasGiven(t *testing.T) {
 	s := &quietSender{}
 	in := newIntake("self", s, time.Now, 1<<20)
 	var released []engine.Delivery
-	in.release = func(_ *call, ds []engine.Delivery) { released = append(released, ds...) }
+	in.release = func(_ []byte, ds []engine.Delivery) { released = append(released, ds...) }
 	in.opened(1)
-	in.setRoute(route{node: "b"})
+	in.SetRoute(Route{Node: "b"})
 	over, cancel := context.WithCancel(context.Background())
 	cancel()
-	c := &call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdReceive, since: time.Now()}}, waitUntil: time.Now().Add(time.Hour)}
-	if _, err := in.do(over, c); err == nil || err.Code != errs.OutcomeUnknown {
+	c := &Call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdReceive, since: time.Now()}}, waitUntil: time.Now().Add(time.Hour)}
+	if _, err := in.Do(over, c); err == nil || err.Code != errs.OutcomeUnknown {
 		t.Fatalf("got %v", err)
 	}
 	o := s.sent()[0]
-	if len(s.withdrawn) != 1 || s.withdrawn[0] != o || in.outstanding() != 1 {
-		t.Fatalf("withdrawn %v, outstanding %d", s.withdrawn, in.outstanding())
+	if len(s.withdrawn) != 1 || s.withdrawn[0] != o || in.Outstanding() != 1 {
+		t.Fatalf("withdrawn %v, outstanding %d", s.withdrawn, in.Outstanding())
 	}
 	o.reply.Result.Deliveries = []engine.Delivery{{Count: 1}}
 	o.end(outcome{kind: replied})
-	if len(released) != 1 || in.outstanding() != 0 {
-		t.Fatalf("released %v, outstanding %d", released, in.outstanding())
+	if len(released) != 1 || in.Outstanding() != 0 {
+		t.Fatalf("released %v, outstanding %d", released, in.Outstanding())
 	}
 }
 
@@ -267,13 +268,13 @@ func TestIntakeReleasesWhatAnAbandonedReceiveWasGiven(t *testing.T) {
 func TestIntakeStopsWaiting(t *testing.T) {
 	for _, c := range []struct {
 		name string
-		prep func(in *intake)
+		prep func(in *Intake)
 		end  func(o *op)
 		want int
 	}{
-		{"held", func(*intake) {}, nil, 0},
-		{"nothing given", func(in *intake) { in.setRoute(route{node: "b"}) }, func(o *op) { o.end(outcome{kind: stillWaiting}) }, 0},
-		{"given", func(in *intake) { in.setRoute(route{node: "b"}) }, func(o *op) {
+		{"held", func(*Intake) {}, nil, 0},
+		{"nothing given", func(in *Intake) { in.SetRoute(Route{Node: "b"}) }, func(o *op) { o.end(outcome{kind: stillWaiting}) }, 0},
+		{"given", func(in *Intake) { in.SetRoute(Route{Node: "b"}) }, func(o *op) {
 			o.reply.Result.Deliveries = []engine.Delivery{{Count: 1}}
 			o.end(outcome{kind: replied})
 		}, 1},
@@ -281,7 +282,7 @@ func TestIntakeStopsWaiting(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			s := &quietSender{}
 			in := newIntake("self", s, time.Now, 1<<20)
-			in.release = func(*call, []engine.Delivery) { t.Error("released what the caller was given") }
+			in.release = func([]byte, []engine.Delivery) { t.Error("released what the caller was given") }
 			in.opened(1)
 			c.prep(in)
 			stop := make(chan struct{})
@@ -291,11 +292,11 @@ func TestIntakeStopsWaiting(t *testing.T) {
 			}
 			got := make(chan answer, 1)
 			go func() {
-				r, err := in.do(context.Background(), &call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdReceive, since: time.Now()}}, stop: stop,
+				r, err := in.Do(context.Background(), &Call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdReceive, since: time.Now()}}, stop: stop,
 					waitUntil: time.Now().Add(time.Hour)})
 				got <- answer{r, err}
 			}()
-			poll(t, "the call", func() bool { return in.outstanding() == 1 })
+			poll(t, "the call", func() bool { return in.Outstanding() == 1 })
 			if c.end != nil {
 				poll(t, "the op", func() bool { return len(s.sent()) == 1 })
 			}
@@ -307,7 +308,7 @@ func TestIntakeStopsWaiting(t *testing.T) {
 			if a := <-got; a.err != nil || len(a.r.Deliveries) != c.want {
 				t.Fatalf("%+v, %v", a.r, a.err)
 			}
-			if n := in.outstanding(); n != 0 {
+			if n := in.Outstanding(); n != 0 {
 				t.Fatalf("%d calls are left", n)
 			}
 		})
@@ -320,17 +321,17 @@ func TestIntakeTakesNoOldWordForNothing(t *testing.T) {
 	now := time.Unix(100, 0)
 	in := newIntake("self", s, func() time.Time { return now }, 1<<20)
 	in.opened(1)
-	in.setRoute(route{node: "b"})
-	c := &call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdReceive, since: now}}, waitUntil: now}
+	in.SetRoute(Route{Node: "b"})
+	c := &Call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdReceive, since: now}}, waitUntil: now}
 	var got []*Reply
-	c.notify = func(c *call) { got = append(got, c.reply) }
+	c.notify = func(c *Call) { got = append(got, c.reply) }
 	in.submit(c)
-	in.setRoute(route{})
+	in.SetRoute(Route{})
 	s.sent()[0].end(outcome{kind: stillWaiting})
 	if len(got) != 0 {
 		t.Fatal("the former leader's word was taken")
 	}
-	in.setRoute(route{node: "c"})
+	in.SetRoute(Route{Node: "c"})
 	in.flush()
 	s.sent()[1].end(outcome{kind: stillWaiting})
 	if len(got) != 1 {
@@ -339,8 +340,8 @@ func TestIntakeTakesNoOldWordForNothing(t *testing.T) {
 }
 
 // waitingCall is a receive that waits for a minute.
-func waitingCall(now time.Time, notify func(*call)) *call {
-	return &call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdReceive, since: now}}, waitUntil: now.Add(time.Minute), notify: notify}
+func waitingCall(now time.Time, notify func(*Call)) *Call {
+	return &Call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdReceive, since: now}}, waitUntil: now.Add(time.Minute), notify: notify}
 }
 
 // A receive that waits gets a new number with each slice, so that the lowest one rises, and keeps its place. It is brought to
@@ -351,9 +352,9 @@ func TestIntakeRenewsTheNumberOfAWaitingReceive(t *testing.T) {
 	now := start
 	in := newIntake("self", s, func() time.Time { return now }, 1<<20)
 	in.opened(1)
-	in.setRoute(route{node: "b"})
+	in.SetRoute(Route{Node: "b"})
 	over := false
-	in.submit(waitingCall(now, func(*call) { over = true }))
+	in.submit(waitingCall(now, func(*Call) { over = true }))
 	sent := 0
 	for ; !over; sent++ {
 		ops := s.sent()
@@ -374,15 +375,15 @@ func TestIntakeRenewsWhatHoldsTooMuchBack(t *testing.T) {
 	s := &quietSender{}
 	in := newIntake("self", s, time.Now, 1<<20)
 	in.opened(1)
-	in.setRoute(route{node: "b"})
+	in.SetRoute(Route{Node: "b"})
 	renewed := func() int {
 		for turn := range uint64(renewRounds) {
 			in.renew(turn)
 		}
 		return len(s.withdrawn)
 	}
-	in.submit(waitingCall(time.Now(), func(*call) { t.Error("the receive has ended") }))
-	in.submit(&call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdReceive}}, notify: func(*call) {}})
+	in.submit(waitingCall(time.Now(), func(*Call) { t.Error("the receive has ended") }))
+	in.submit(&Call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdReceive}}, notify: func(*Call) {}})
 	if n := renewed(); n != 0 {
 		t.Fatal("renewed for nothing")
 	}
@@ -400,7 +401,7 @@ func TestIntakeRenewsWhatHoldsTooMuchBack(t *testing.T) {
 	}
 	// Before the numbers run out it is renewed whoever's turn it is.
 	for range limits.IntakeOpenMax / 2 {
-		in.submit(&call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdReceive}}, notify: func(*call) {}})
+		in.submit(&Call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdReceive}}, notify: func(*Call) {}})
 		s.ops[len(s.ops)-1].end(outcome{kind: replied})
 	}
 	if in.renew(4); len(s.withdrawn) != 2 {
@@ -415,12 +416,12 @@ func TestIntakeKeepsNearTheLowestNumber(t *testing.T) {
 	now := time.Unix(100, 0)
 	in := newIntake("self", s, func() time.Time { return now }, 1<<20)
 	in.opened(1)
-	in.setRoute(route{node: "b"})
+	in.SetRoute(Route{Node: "b"})
 	const more = 100
 	submitted, done := 0, 0
 	submit := func() {
 		submitted++
-		in.submit(&call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdSettle}}, ordered: submitted%2 == 0, notify: func(c *call) {
+		in.submit(&Call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdSettle}}, ordered: submitted%2 == 0, notify: func(c *Call) {
 			if c.err != nil {
 				t.Fatalf("command %d of %d: %v", c.number, submitted, c.err)
 			}
@@ -439,7 +440,7 @@ func TestIntakeKeepsNearTheLowestNumber(t *testing.T) {
 	submit()
 	waits := s.ops[0]
 	s.ops = nil
-	in.submit(waitingCall(now, func(*call) {}))
+	in.submit(waitingCall(now, func(*Call) {}))
 	s.ops = nil // it stays where it waits: under another number it would be too far ahead
 	for range limits.IntakeOpenMax + more {
 		submit()
@@ -449,14 +450,14 @@ func TestIntakeKeepsNearTheLowestNumber(t *testing.T) {
 		in.renew(turn)
 	}
 	in.flush()
-	if answer(); done != limits.IntakeOpenMax-3 || in.outstanding() != submitted+1-done || len(s.withdrawn) > 0 {
-		t.Fatalf("%d of %d are done, %d are left, %d withdrawn", done, submitted, in.outstanding(), len(s.withdrawn))
+	if answer(); done != limits.IntakeOpenMax-3 || in.Outstanding() != submitted+1-done || len(s.withdrawn) > 0 {
+		t.Fatalf("%d of %d are done, %d are left, %d withdrawn", done, submitted, in.Outstanding(), len(s.withdrawn))
 	}
 	// Callers that go away leave their numbers, for which there is an end.
 	over, cancel := context.WithCancel(context.Background())
 	cancel()
 	for code := errs.OK; code != errs.Overloaded; {
-		_, err := in.do(over, &call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdSettle}}})
+		_, err := in.Do(over, &Call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdSettle}}})
 		if code = err.Code; in.next-in.lowest > 2*limits.IntakeOpenMax {
 			t.Fatal("numbers without end")
 		}
@@ -464,52 +465,13 @@ func TestIntakeKeepsNearTheLowestNumber(t *testing.T) {
 	waits.end(outcome{kind: replied})
 	in.renew(0)
 	s.withdrawn[0].end(outcome{kind: stillWaiting})
-	now = now.Add(againDelay)
+	now = now.Add(AgainDelay)
 	for range 2 { // then it is the receive's turn
 		in.flush()
 		answer()
 	}
-	if done != submitted || in.outstanding() != 0 {
-		t.Fatalf("%d of %d are done, %d are left", done, submitted, in.outstanding())
-	}
-}
-
-// Through a node whose publishes wait for a silent zone nothing else is refused, however much it is.
-func TestAcknowledgementsBesideASilentZone(t *testing.T) {
-	w := newNetwork(t)
-	c := ruled(t, func(cfg *Config) { w.use(cfg); cfg.ZoneTimeout = time.Hour })
-	lead := c.node("n1")
-	for _, via := range []*Node{lead, c.node("n2")} {
-		topic := "t-" + via.cfg.Name
-		must(t, via, Proposal{Command: publishCommand(topic, make([]string, 100)...)})
-		leased := must(t, via, Proposal{Command: receiveCommand(topic, "g", 100)}).Deliveries
-		w.hold(link{"n1", "n3"})
-		published := propose(t, via, Proposal{Command: publishCommand(topic, "x")})
-		c.eventually("the publish to wait for n3", func() bool { return lead.acks.waiting() == 1 })
-		// As many commands come and go as there are numbers, but for a few.
-		in := via.intake
-		in.mu.Lock()
-		calls := make([]*call, limits.IntakeOpenMax)
-		for i := in.lowest; i < in.next; i++ {
-			calls[i%limits.IntakeOpenMax] = in.calls[i%uint64(len(in.calls))]
-		}
-		in.calls = calls
-		in.next += limits.IntakeOpenMax - 50
-		in.mu.Unlock()
-		var acks submitted
-		for _, d := range leased {
-			acks.add(via, Proposal{Command: ackCommand(topic, "g", d)})
-		}
-		w.hold()
-		acks.left.Wait()
-		for i, r := range acks.replies {
-			if acks.errs[i] != nil || r.Code != errs.OK || r.Codes[0] != errs.OK {
-				t.Fatalf("acknowledgement %d of %d through %s: %+v, %v", i, len(leased), via.cfg.Name, r.Result, acks.errs[i])
-			}
-		}
-		if r := <-published; r.Zones != 3 || len(leased) != 100 {
-			t.Errorf("published to %d zones, %d messages leased", r.Zones, len(leased))
-		}
+	if done != submitted || in.Outstanding() != 0 {
+		t.Fatalf("%d of %d are done, %d are left", done, submitted, in.Outstanding())
 	}
 }
 
@@ -517,19 +479,19 @@ func TestAcknowledgementsBesideASilentZone(t *testing.T) {
 func TestIntakeBounds(t *testing.T) {
 	in := newIntake("self", &quietSender{}, time.Now, 1000)
 	in.opened(1)
-	go func() { _, _ = in.do(context.Background(), &call{first: op{request: request{cmd: make([]byte, 900)}}}) }()
-	poll(t, "the first call", func() bool { return in.outstanding() == 1 })
-	_, err := in.do(context.Background(), &call{first: op{request: request{cmd: make([]byte, 300)}}})
+	go func() { _, _ = in.Do(context.Background(), &Call{first: op{request: request{cmd: make([]byte, 900)}}}) }()
+	poll(t, "the first call", func() bool { return in.Outstanding() == 1 })
+	_, err := in.Do(context.Background(), &Call{first: op{request: request{cmd: make([]byte, 300)}}})
 	if err == nil || err.Code != errs.Overloaded || err.RetryAfter <= 0 {
 		t.Fatalf("got %v", err)
 	}
 	// What is as small as an acknowledgement is taken all the same.
-	in.submit(&call{first: op{request: request{cmd: make([]byte, 200)}}, notify: func(*call) {}})
-	if n := in.outstanding(); n != 2 {
+	in.submit(&Call{first: op{request: request{cmd: make([]byte, 200)}}, notify: func(*Call) {}})
+	if n := in.Outstanding(); n != 2 {
 		t.Fatalf("%d calls are open", n)
 	}
-	in.close(errs.Of(errs.Draining))
-	if _, err := in.do(context.Background(), &call{first: op{request: request{cmd: []byte("x")}}}); err == nil || err.Code != errs.Draining {
+	in.Close(errs.Of(errs.Draining))
+	if _, err := in.Do(context.Background(), &Call{first: op{request: request{cmd: []byte("x")}}}); err == nil || err.Code != errs.Draining {
 		t.Fatalf("got %v", err)
 	}
 }
@@ -540,20 +502,20 @@ func TestIntakeClosedByTheCluster(t *testing.T) {
 	s := &quietSender{}
 	in := newIntake("self", s, time.Now, 1<<20)
 	in.opened(1)
-	in.setRoute(route{node: "b", term: 1})
-	call := func(cmd string, sent int) chan *errs.Error {
+	in.SetRoute(Route{Node: "b", Term: 1})
+	Call := func(cmd string, sent int) chan *errs.Error {
 		result := make(chan *errs.Error, 1)
 		go func() {
-			_, err := in.do(context.Background(), &call{first: op{request: request{cmd: []byte(cmd)}}})
+			_, err := in.Do(context.Background(), &Call{first: op{request: request{cmd: []byte(cmd)}}})
 			result <- err
 		}()
 		poll(t, cmd, func() bool { return len(s.sent()) == sent })
 		return result
 	}
-	first := call("x", 1)
-	in.setRoute(route{node: "c", term: 2}) // the first may have been proposed by b
+	first := Call("x", 1)
+	in.SetRoute(Route{Node: "c", Term: 2}) // the first may have been proposed by b
 	in.flush()
-	second, third := call("y", 3), call("z", 4)
+	second, third := Call("y", 3), Call("z", 4)
 	s.sent()[3].endAgain(true) // it waits for its repetition, and may have been applied
 	for _, o := range s.sent()[1:3] {
 		o.reply.Result.Code = errs.IntakeClosed
@@ -562,7 +524,7 @@ func TestIntakeClosedByTheCluster(t *testing.T) {
 	if err := <-first; err == nil || err.Code != errs.OutcomeUnknown {
 		t.Fatalf("first: %v", err)
 	}
-	if in.isOpen() {
+	if in.ID() != 0 {
 		t.Fatal("the closed intake is still used")
 	}
 	in.opened(2)

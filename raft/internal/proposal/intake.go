@@ -1,4 +1,4 @@
-package raft
+package proposal
 
 import (
 	"cmp"
@@ -38,18 +38,18 @@ const (
 	renewRounds  = 16
 )
 
-// againDelay is how long an op that was sent back is held before it is tried on the same node again.
-const againDelay = 15 * time.Millisecond
+// AgainDelay is how long an op that was sent back is held before it is tried on the same node again.
+const AgainDelay = 15 * time.Millisecond
 
-// abandonedMax is how long the outcome of a receive that nobody waits for is awaited, so that what it may have
+// AbandonedMax is how long the outcome of a receive that nobody waits for is awaited, so that what it may have
 // leased can be released.
-const abandonedMax = 30 * time.Second
+const AbandonedMax = 30 * time.Second
 
-// route is where commands go at the moment.
-type route struct {
-	// node leads; empty when nobody is known to.
-	node engine.NodeID
-	term uint64
+// Route is where commands go at the moment.
+type Route struct {
+	// Node leads; empty when nobody is known to.
+	Node engine.NodeID
+	Term uint64
 }
 
 // sender brings ops to the node of a route. Its methods are called without locks held and do not block.
@@ -60,34 +60,40 @@ type sender interface {
 	withdraw(to engine.NodeID, o *op)
 }
 
-// intake numbers this process's commands and sees each to its outcome.
-type intake struct {
+// Intake numbers this process's commands and sees each to its outcome.
+type Intake struct {
 	self   engine.NodeID
 	sender sender
 	now    func() time.Time
 	// release gives back what an abandoned receive was given.
-	release  func(call *call, deliveries []engine.Delivery)
+	release  func(receive []byte, deliveries []engine.Delivery)
 	bytesMax int64
 	// slice is parkSliceMax, unless a test wants to see wake-ups that are lost.
 	slice time.Duration
+	// opening belongs to the caller of Open.
+	opening struct {
+		number uint64
+		route  Route
+		next   time.Time
+	}
 
 	mu      sync.Mutex
 	id      engine.IntakeID // 0: not open yet
-	route   route
+	route   Route
 	closing *errs.Error // set once: nothing is taken any more
 	// calls is a ring over the numbers lowest to next-1.
-	calls        []*call
+	calls        []*Call
 	lowest, next uint64
 	// open counts the calls without an outcome, bytes those of their commands.
 	open  int
 	bytes int64
-	held  []*call
+	held  []*Call
 	// orderedFirst and orderedLast are the ends of the list of ordered calls without an outcome, by number; orderedHeld
 	// counts those of them that are held.
-	orderedFirst, orderedLast *call
+	orderedFirst, orderedLast *Call
 	orderedHeld               int
 	// outgoing are ordered calls on their way to the sender, each once; pumping while a goroutine passes them on.
-	outgoing []*call
+	outgoing []*Call
 	pumping  bool
 	// numberedAt is when a number was last given out.
 	numberedAt time.Time
@@ -96,13 +102,13 @@ type intake struct {
 	// timed counts the calls with a deadline of their own.
 	timed int
 	// told are calls whose outcome is to be passed on once the lock is released.
-	told []*call
+	told []*Call
 	// kick wakes the flusher when something is held and could be sent.
 	kick chan struct{}
 }
 
-// call is one command of this process.
-type call struct {
+// Call is one command of this process.
+type Call struct {
 	number  uint64
 	attempt uint32
 	// given is the intake's when the call got its number.
@@ -129,7 +135,7 @@ type call struct {
 	// ordered calls form a list; unlinked ones have no outcome to wait for.
 	ordered      bool
 	isOutgoing   bool
-	before, next *call
+	before, next *Call
 	// deadline ends a call with a time of its own (Proposal.Timeout); zero for none.
 	deadline time.Time
 
@@ -137,18 +143,18 @@ type call struct {
 	first op
 	// done is told of the outcome, unless there is a function to call. reply is nil with err, and the op's with a reply.
 	done   chan struct{}
-	notify func(*call)
+	notify func(*Call)
 	reply  *Reply
 	err    *errs.Error
 }
 
-func newIntake(self engine.NodeID, s sender, now func() time.Time, bytesMax int64) *intake {
-	return &intake{self: self, sender: s, now: now, bytesMax: bytesMax, slice: parkSliceMax, calls: make([]*call, 256), lowest: 1, next: 1,
-		kick: make(chan struct{}, 1), release: func(*call, []engine.Delivery) {}}
+func newIntake(self engine.NodeID, s sender, now func() time.Time, bytesMax int64) *Intake {
+	return &Intake{self: self, sender: s, now: now, bytesMax: bytesMax, slice: parkSliceMax, calls: make([]*Call, 256), lowest: 1, next: 1,
+		kick: make(chan struct{}, 1), release: func([]byte, []engine.Delivery) {}}
 }
 
 // unlock releases the intake and passes on the outcomes that were found under its lock.
-func (in *intake) unlock() {
+func (in *Intake) unlock() {
 	told := in.told
 	in.told = nil
 	in.mu.Unlock()
@@ -158,7 +164,7 @@ func (in *intake) unlock() {
 }
 
 // tellLocked gives c's caller the outcome, once.
-func (in *intake) tellLocked(c *call, reply *Reply, err *errs.Error) {
+func (in *Intake) tellLocked(c *Call, reply *Reply, err *errs.Error) {
 	c.reply, c.err = reply, err
 	if !c.deadline.IsZero() {
 		in.timed--
@@ -167,7 +173,7 @@ func (in *intake) tellLocked(c *call, reply *Reply, err *errs.Error) {
 }
 
 // tell passes the outcome on, without the intake's lock: whoever is woken may come back at once.
-func (c *call) tell() {
+func (c *Call) tell() {
 	if c.notify != nil {
 		c.notify(c)
 		return
@@ -180,7 +186,7 @@ var doneChannels = sync.Pool{New: func() any { return make(chan struct{}, 1) }}
 
 // submit takes a command without waiting for its outcome: c.notify is called with it. Ordered calls are applied in the
 // order in which they were submitted.
-func (in *intake) submit(c *call) {
+func (in *Intake) submit(c *Call) {
 	in.mu.Lock()
 	defer in.unlock()
 	err := in.closing
@@ -209,7 +215,7 @@ func (in *intake) submit(c *call) {
 		in.passLocked(c)
 		in.pumpLocked()
 	default:
-		to, o := in.route.node, in.sendLocked(c)
+		to, o := in.route.Node, in.sendLocked(c)
 		in.unlock()
 		in.sendOne(to, o)
 		in.mu.Lock()
@@ -217,21 +223,21 @@ func (in *intake) submit(c *call) {
 }
 
 // idle reports whether nothing was brought in for a while, and could be.
-func (in *intake) idle(every time.Duration) bool {
+func (in *Intake) idle(every time.Duration) bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	return in.id != 0 && in.route.node != "" && in.now().Sub(in.numberedAt) >= every
+	return in.id != 0 && in.route.Node != "" && in.now().Sub(in.numberedAt) >= every
 }
 
-// lowestNumber returns the lowest number without an outcome.
-func (in *intake) lowestNumber() uint64 {
+// LowestNumber returns the lowest number without an outcome.
+func (in *Intake) LowestNumber() uint64 {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	return in.lowest
 }
 
 // passLocked puts c among the outgoing calls.
-func (in *intake) passLocked(c *call) {
+func (in *Intake) passLocked(c *Call) {
 	if !c.isOutgoing {
 		c.isOutgoing = true
 		in.outgoing = append(in.outgoing, c)
@@ -240,7 +246,7 @@ func (in *intake) passLocked(c *call) {
 
 // pumpLocked passes the outgoing calls on, in their order, unless another goroutine is doing so: then that one takes
 // these along. It releases the lock while it sends.
-func (in *intake) pumpLocked() {
+func (in *Intake) pumpLocked() {
 	if in.pumping {
 		return
 	}
@@ -248,7 +254,7 @@ func (in *intake) pumpLocked() {
 	for len(in.outgoing) > 0 {
 		batch := in.outgoing
 		in.outgoing = nil
-		slices.SortFunc(batch, func(a, b *call) int { return cmp.Compare(a.number, b.number) })
+		slices.SortFunc(batch, func(a, b *Call) int { return cmp.Compare(a.number, b.number) })
 		ops := make([]*op, 0, len(batch))
 		for _, c := range batch {
 			c.isOutgoing = false
@@ -266,7 +272,7 @@ func (in *intake) pumpLocked() {
 		if len(ops) == 0 {
 			continue
 		}
-		to := in.route.node
+		to := in.route.Node
 		in.unlock()
 		in.sendAll(to, ops)
 		in.mu.Lock()
@@ -275,7 +281,7 @@ func (in *intake) pumpLocked() {
 }
 
 // sendAll sends ops; when nothing can be sent, they are held again.
-func (in *intake) sendAll(to engine.NodeID, ops []*op) {
+func (in *Intake) sendAll(to engine.NodeID, ops []*op) {
 	if in.sender.send(to, ops) {
 		return
 	}
@@ -284,8 +290,8 @@ func (in *intake) sendAll(to engine.NodeID, ops []*op) {
 	}
 }
 
-// do sees a command to its outcome.
-func (in *intake) do(ctx context.Context, c *call) (Reply, *errs.Error) {
+// Do sees a command to its outcome.
+func (in *Intake) Do(ctx context.Context, c *Call) (Reply, *errs.Error) {
 	in.mu.Lock()
 	if in.closing != nil {
 		in.mu.Unlock()
@@ -301,7 +307,7 @@ func (in *intake) do(ctx context.Context, c *call) (Reply, *errs.Error) {
 		in.holdLocked(c)
 		in.mu.Unlock()
 	} else {
-		to, o := in.route.node, in.sendLocked(c)
+		to, o := in.route.Node, in.sendLocked(c)
 		in.mu.Unlock()
 		in.sendOne(to, o)
 	}
@@ -331,15 +337,15 @@ func (in *intake) do(ctx context.Context, c *call) (Reply, *errs.Error) {
 
 // earlyLocked reports whether c cannot be sent yet. The engine remembers results for IntakeOpenMax numbers from the lowest one on. When a
 // publish that waits for a silent zone holds that one back, they may be used up: what comes then waits here.
-func (in *intake) earlyLocked(c *call) bool {
-	return in.id == 0 || in.route.node == "" || c.number-in.lowest >= limits.IntakeOpenMax-1
+func (in *Intake) earlyLocked(c *Call) bool {
+	return in.id == 0 || in.route.Node == "" || c.number-in.lowest >= limits.IntakeOpenMax-1
 }
 
 // smallCommand is less than a call takes besides its command.
 const smallCommand = 256
 
 // roomLocked refuses what would break the intake's bounds.
-func (in *intake) roomLocked(n int) *errs.Error {
+func (in *Intake) roomLocked(n int) *errs.Error {
 	// Callers that go away while they are held leave their numbers behind: those have a bound of their own.
 	if in.open >= limits.IntakeOpenMax-1 || in.next-in.lowest >= 2*limits.IntakeOpenMax {
 		return &errs.Error{Code: errs.Overloaded, Message: "this node holds as many requests as it may", RetryAfter: time.Second}
@@ -352,7 +358,7 @@ func (in *intake) roomLocked(n int) *errs.Error {
 }
 
 // takeLocked makes c one of the calls whose outcome is awaited.
-func (in *intake) takeLocked(c *call) {
+func (in *Intake) takeLocked(c *Call) {
 	in.numberLocked(c)
 	in.open++
 	in.bytes += int64(len(c.first.cmd))
@@ -362,12 +368,12 @@ func (in *intake) takeLocked(c *call) {
 }
 
 // numberLocked gives c the next number.
-func (in *intake) numberLocked(c *call) {
+func (in *Intake) numberLocked(c *Call) {
 	c.number, c.given = in.next, in.given
 	in.next++
 	in.numberedAt = in.now()
 	if n := uint64(len(in.calls)); in.next-in.lowest > n {
-		bigger := make([]*call, 2*n)
+		bigger := make([]*Call, 2*n)
 		for i := in.lowest; i < c.number; i++ {
 			bigger[i%(2*n)] = in.calls[i%n]
 		}
@@ -377,7 +383,7 @@ func (in *intake) numberLocked(c *call) {
 }
 
 // forgetLocked frees c's number.
-func (in *intake) forgetLocked(c *call) {
+func (in *Intake) forgetLocked(c *Call) {
 	if c.ordered {
 		c.ordered = false
 		if c.isHeld {
@@ -403,7 +409,7 @@ func (in *intake) forgetLocked(c *call) {
 }
 
 // findLocked returns the call with that number, nil when its outcome is known.
-func (in *intake) findLocked(number uint64) *call {
+func (in *Intake) findLocked(number uint64) *Call {
 	if number < in.lowest || number >= in.next {
 		return nil
 	}
@@ -411,10 +417,10 @@ func (in *intake) findLocked(number uint64) *call {
 }
 
 // foreign reports whether c may have been applied under another intake than this: nobody would know it for a repetition.
-func (c *call) foreign(id engine.IntakeID) bool { return c.proposed && c.intake != id }
+func (c *Call) foreign(id engine.IntakeID) bool { return c.proposed && c.intake != id }
 
 // sendLocked makes the op of c's next attempt, for the route of the moment.
-func (in *intake) sendLocked(c *call) *op {
+func (in *Intake) sendLocked(c *Call) *op {
 	o := &c.first
 	if c.present != nil {
 		o = &op{request: c.first.request}
@@ -422,8 +428,8 @@ func (in *intake) sendLocked(c *call) *op {
 	c.attempt++
 	c.sent++
 	in.unholdLocked(c)
-	c.sentTo = in.route.node
-	c.isLocal = in.route.node == in.self
+	c.sentTo = in.route.Node
+	c.isLocal = in.route.Node == in.self
 	c.intake = in.id
 	c.present = o
 	o.intake, o.number, o.lowest, o.attempt = in.id, c.number, in.lowest, c.attempt
@@ -446,13 +452,13 @@ func (in *intake) sendLocked(c *call) *op {
 }
 
 // sendOne sends one op; when nothing can be sent, it is held again.
-func (in *intake) sendOne(to engine.NodeID, o *op) {
+func (in *Intake) sendOne(to engine.NodeID, o *op) {
 	o.self[0] = o
 	in.sendAll(to, o.self[:])
 }
 
 // takeBackLocked takes back the present attempt of c and reports whether it is certain that no node proposed it.
-func (c *call) takeBackLocked() bool {
+func (c *Call) takeBackLocked() bool {
 	if c.proposed {
 		return false
 	}
@@ -463,7 +469,7 @@ func (c *call) takeBackLocked() bool {
 }
 
 // holdLocked keeps c until it can be sent.
-func (in *intake) holdLocked(c *call) {
+func (in *Intake) holdLocked(c *Call) {
 	if c.isHeld {
 		return
 	}
@@ -480,7 +486,7 @@ func (in *intake) holdLocked(c *call) {
 }
 
 // unholdLocked says that c is not held any more.
-func (in *intake) unholdLocked(c *call) {
+func (in *Intake) unholdLocked(c *Call) {
 	if c.isHeld && c.ordered {
 		in.orderedHeld--
 	}
@@ -488,7 +494,7 @@ func (in *intake) unholdLocked(c *call) {
 }
 
 // endLocked gives c its outcome.
-func (in *intake) endLocked(c *call, reply *Reply, err *errs.Error) {
+func (in *Intake) endLocked(c *Call, reply *Reply, err *errs.Error) {
 	in.forgetLocked(c)
 	in.open--
 	in.bytes -= int64(len(c.first.cmd))
@@ -504,7 +510,7 @@ func (in *intake) endLocked(c *call, reply *Reply, err *errs.Error) {
 }
 
 // complete takes an outcome from the node that an attempt was sent to.
-func (in *intake) complete(number uint64, attempt uint32, reply *Reply, out outcome) {
+func (in *Intake) complete(number uint64, attempt uint32, reply *Reply, out outcome) {
 	in.mu.Lock()
 	c := in.findLocked(number)
 	if c == nil || c.attempt != attempt && out.kind != replied {
@@ -527,7 +533,7 @@ func (in *intake) complete(number uint64, attempt uint32, reply *Reply, out outc
 		in.endLocked(c, reply, nil)
 		in.unlock()
 		if abandoned && len(reply.Deliveries) > 0 {
-			in.release(c, reply.Deliveries)
+			in.release(c.first.cmd, reply.Deliveries)
 		}
 		return
 	case refused:
@@ -555,7 +561,7 @@ func (in *intake) complete(number uint64, attempt uint32, reply *Reply, out outc
 			in.holdLocked(c)
 			break
 		}
-		to, o := in.route.node, in.sendLocked(c)
+		to, o := in.route.Node, in.sendLocked(c)
 		in.unlock()
 		in.sendOne(to, o)
 		return
@@ -564,13 +570,13 @@ func (in *intake) complete(number uint64, attempt uint32, reply *Reply, out outc
 }
 
 // finish makes the intake the origin of the ops it sends to its own node.
-func (in *intake) finish(o *op, out outcome) {
+func (in *Intake) finish(o *op, out outcome) {
 	o.reply.Zones = out.zones
 	in.complete(o.number, o.attempt, &o.reply, out)
 }
 
 // finishAll finishes ops that have replies, all under one lock.
-func (in *intake) finishAll(ops []*op) {
+func (in *Intake) finishAll(ops []*op) {
 	in.mu.Lock()
 	defer in.unlock()
 	in.told = slices.Grow(in.told, len(ops))
@@ -594,7 +600,7 @@ func (in *intake) finishAll(ops []*op) {
 
 // closedLocked handles the answer that the intake is closed: the entry was refused, not applied. What was
 // certainly proposed only this once is brought in again under the next intake.
-func (in *intake) closedLocked(c *call) {
+func (in *Intake) closedLocked(c *Call) {
 	if in.id == c.intake {
 		in.id = 0
 	}
@@ -607,7 +613,7 @@ func (in *intake) closedLocked(c *call) {
 }
 
 // endWait ends the waiting of a receive: what it was given meanwhile is its outcome, or that it was given nothing.
-func (in *intake) endWait(c *call) {
+func (in *Intake) endWait(c *Call) {
 	in.mu.Lock()
 	var to engine.NodeID
 	var o *op
@@ -621,7 +627,7 @@ func (in *intake) endWait(c *call) {
 }
 
 // endWaitLocked returns what to withdraw from which node.
-func (in *intake) endWaitLocked(c *call) (to engine.NodeID, o *op) {
+func (in *Intake) endWaitLocked(c *Call) (to engine.NodeID, o *op) {
 	switch {
 	case c.isHeld && !c.proposed:
 		in.endLocked(c, new(Reply), nil)
@@ -636,7 +642,7 @@ func (in *intake) endWaitLocked(c *call) (to engine.NodeID, o *op) {
 }
 
 // abandon is called when the caller does not wait any longer.
-func (in *intake) abandon(c *call) {
+func (in *Intake) abandon(c *Call) {
 	in.mu.Lock()
 	if in.findLocked(c.number) != c || !c.abandoned.IsZero() {
 		in.mu.Unlock()
@@ -650,13 +656,13 @@ func (in *intake) abandon(c *call) {
 }
 
 // giveUpLocked ends a call before its outcome is known, and returns what to withdraw from which node.
-func (in *intake) giveUpLocked(c *call) (to engine.NodeID, o *op) {
+func (in *Intake) giveUpLocked(c *Call) (to engine.NodeID, o *op) {
 	var err *errs.Error
 	possible := !c.takeBackLocked()
 	switch {
 	case possible:
 		err = errs.Of(errs.OutcomeUnknown)
-	case in.route.node == "":
+	case in.route.Node == "":
 		err = errs.Of(errs.NoLeader)
 	default:
 		err = errs.Of(errs.NotLeader)
@@ -676,9 +682,9 @@ func (in *intake) giveUpLocked(c *call) (to engine.NodeID, o *op) {
 	return to, o
 }
 
-// setRoute says who leads. Everything outstanding goes to a new leader under its number: the old one may be
+// SetRoute says who leads. Everything outstanding goes to a new leader under its number: the old one may be
 // unable to answer, and applying is idempotent.
-func (in *intake) setRoute(r route) {
+func (in *Intake) SetRoute(r Route) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if r == in.route {
@@ -698,7 +704,7 @@ func (in *intake) setRoute(r route) {
 }
 
 // opened says that the intake is open under id.
-func (in *intake) opened(id engine.IntakeID) {
+func (in *Intake) opened(id engine.IntakeID) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	in.id = id
@@ -706,15 +712,8 @@ func (in *intake) opened(id engine.IntakeID) {
 	in.kickLocked()
 }
 
-// isOpen reports whether the cluster knows this intake.
-func (in *intake) isOpen() bool {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	return in.id != 0
-}
-
-// refuse takes no new calls from now on, and ends the waiting of receives.
-func (in *intake) refuse(err *errs.Error) {
+// Refuse takes no new calls from now on, and ends the waiting of receives.
+func (in *Intake) Refuse(err *errs.Error) {
 	in.mu.Lock()
 	if in.closing == nil {
 		in.closing = err
@@ -739,15 +738,15 @@ func (in *intake) refuse(err *errs.Error) {
 	}
 }
 
-func (in *intake) kickLocked() {
+func (in *Intake) kickLocked() {
 	select {
 	case in.kick <- struct{}{}:
 	default:
 	}
 }
 
-// run sends what is held, until stop is closed.
-func (in *intake) run(stop <-chan struct{}) {
+// Run sends what is held, until stop is closed.
+func (in *Intake) Run(stop <-chan struct{}) {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	for {
@@ -761,8 +760,8 @@ func (in *intake) run(stop <-chan struct{}) {
 	}
 }
 
-// renewals renews waiting receives until stop is closed.
-func (in *intake) renewals(stop <-chan struct{}) {
+// Renewals renews waiting receives until stop is closed.
+func (in *Intake) Renewals(stop <-chan struct{}) {
 	t := time.NewTicker(time.Second / renewRounds)
 	defer t.Stop()
 	for round := uint64(0); ; round++ {
@@ -777,10 +776,10 @@ func (in *intake) renewals(stop <-chan struct{}) {
 
 // renew takes back the waiting receives whose numbers hold too much back, of those whose turn it is: they come back as still waiting,
 // and go on under new numbers.
-func (in *intake) renew(turn uint64) {
+func (in *Intake) renew(turn uint64) {
 	var ops []*op
 	in.mu.Lock()
-	to, soon := in.route.node, in.now().Add(time.Second)
+	to, soon := in.route.Node, in.now().Add(time.Second)
 	for n := in.lowest; n < in.next; n++ {
 		c := in.calls[n%uint64(len(in.calls))]
 		if c == nil {
@@ -805,18 +804,18 @@ const deadlineEvery = 100 * time.Millisecond
 
 // flush sends the held calls whose time has come, in the order of their numbers, gives up those whose deadline is
 // over, and returns when to look again.
-func (in *intake) flush() time.Duration {
+func (in *Intake) flush() time.Duration {
 	in.expire()
 	now := in.now()
 	in.mu.Lock()
 	defer in.unlock()
 	in.sweepLocked(now)
 	next := deadlineEvery
-	if in.id == 0 || in.route.node == "" || len(in.held) == 0 {
+	if in.id == 0 || in.route.Node == "" || len(in.held) == 0 {
 		in.held = compact(in.held)
 		return next
 	}
-	slices.SortFunc(in.held, func(a, b *call) int { return cmp.Compare(a.number, b.number) })
+	slices.SortFunc(in.held, func(a, b *Call) int { return cmp.Compare(a.number, b.number) })
 	var batch []*op
 	rest := in.held[:0]
 	blocked := false // an ordered call waits: those behind it do as well
@@ -824,9 +823,9 @@ func (in *intake) flush() time.Duration {
 		var wait time.Duration
 		switch {
 		case in.earlyLocked(c):
-			wait = againDelay
+			wait = AgainDelay
 		case c.sent > 0:
-			wait = againDelay - now.Sub(c.heldAt)
+			wait = AgainDelay - now.Sub(c.heldAt)
 		}
 		switch {
 		case !c.isHeld:
@@ -847,7 +846,7 @@ func (in *intake) flush() time.Duration {
 	}
 	clear(in.held[len(rest):])
 	in.held = rest
-	to := in.route.node
+	to := in.route.Node
 	if len(batch) > 0 {
 		in.unlock()
 		in.sendAll(to, batch)
@@ -858,7 +857,7 @@ func (in *intake) flush() time.Duration {
 }
 
 // expire gives up the calls whose deadline is over.
-func (in *intake) expire() {
+func (in *Intake) expire() {
 	type withdrawal struct {
 		to engine.NodeID
 		o  *op
@@ -887,7 +886,7 @@ func (in *intake) expire() {
 }
 
 // sweepLocked forgets abandoned calls whose outcome does not come.
-func (in *intake) sweepLocked(now time.Time) {
+func (in *Intake) sweepLocked(now time.Time) {
 	for n := in.lowest; n < in.next; n++ {
 		c := in.calls[n%uint64(len(in.calls))]
 		if c == nil || c.abandoned.IsZero() {
@@ -896,7 +895,7 @@ func (in *intake) sweepLocked(now time.Time) {
 			}
 			continue
 		}
-		if now.Sub(c.abandoned) < abandonedMax {
+		if now.Sub(c.abandoned) < AbandonedMax {
 			break
 		}
 		in.endLocked(c, new(Reply), nil)
@@ -904,7 +903,7 @@ func (in *intake) sweepLocked(now time.Time) {
 }
 
 // compact drops calls that are not held any more.
-func compact(held []*call) []*call {
+func compact(held []*Call) []*Call {
 	rest := held[:0]
 	for _, c := range held {
 		if c.isHeld {
@@ -915,8 +914,8 @@ func compact(held []*call) []*call {
 	return rest
 }
 
-// close ends everything outstanding: what may have been proposed as unknown, the rest with err.
-func (in *intake) close(err *errs.Error) {
+// Close ends everything outstanding: what may have been proposed as unknown, the rest with err.
+func (in *Intake) Close(err *errs.Error) {
 	in.mu.Lock()
 	defer in.unlock()
 	if in.closing == nil {
@@ -936,8 +935,8 @@ func (in *intake) close(err *errs.Error) {
 	in.held = nil
 }
 
-// outstanding returns the number of calls without an outcome.
-func (in *intake) outstanding() int {
+// Outstanding returns the number of calls without an outcome.
+func (in *Intake) Outstanding() int {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	return in.open

@@ -1,4 +1,4 @@
-package raft
+package proposal
 
 import (
 	"sync/atomic"
@@ -94,7 +94,7 @@ type origin interface {
 // The ops' reply.Zones are set.
 func repliedTo(ops []*op) {
 	for i := 0; i < len(ops); {
-		in, many := ops[i].from.(*intake)
+		in, many := ops[i].from.(*Intake)
 		if !many {
 			ops[i].end(outcome{kind: replied, zones: ops[i].reply.Zones})
 			i++
@@ -142,3 +142,8 @@ func (o *op) end(out outcome) {
 
 // endAgain sends the op back to its origin.
 func (o *op) endAgain(proposed bool) { o.end(outcome{kind: again, proposed: proposed || o.repeat}) }
+
+// originFunc makes a function an origin.
+type originFunc func(*op, outcome)
+
+func (f originFunc) finish(o *op, out outcome) { f(o, out) }

@@ -1,4 +1,4 @@
-package raft
+package proposal
 
 import (
 	"runtime"
@@ -53,7 +53,7 @@ type coalescerEnv struct {
 	// pressed reports that the log has more unsynced data than it should.
 	pressed func() bool
 	// refuse returns why an op must not be proposed now.
-	refuse func(o *op) *errs.Error
+	refuse func(kind engine.Kind, stores bool, require Require) *errs.Error
 	// eng answers for the parking lot.
 	eng parker
 	// fatal stops the node.
@@ -70,7 +70,7 @@ type coalescer struct {
 
 	wake  chan struct{}
 	mu    sync.Mutex
-	mode  serviceMode
+	mode  Mode
 	queue []*op
 	// head is where the queue begins in its slice.
 	head   int
@@ -100,7 +100,7 @@ type coalescer struct {
 	misses, alone int
 	// inFlight holds the proposed entries by the address of their bytes, which raft hands to the state machine
 	// unchanged.
-	inFlight map[*byte]*batch
+	inFlight map[*byte]*Batch
 }
 
 // lane is the ordered part of one intake since the coalescer was last closed or paused. Its ops are judged when they come,
@@ -175,22 +175,22 @@ func (c *coalescer) stillInOrder(o *op) bool {
 	return c.laneLocked(o.intake).proposed.accept(o)
 }
 
-// serviceMode says what the leader's side of this node does with ops.
-type serviceMode uint8
+// Mode says what the leader's side of this node does with ops.
+type Mode uint8
 
 const (
-	// closed: the node does not lead, or must not; ops are sent back to their origins.
-	closed serviceMode = iota
-	// gathering: the node leads but has not yet applied an entry of its term; only urgent ops are proposed.
-	gathering
-	// open: ops are proposed.
-	open
-	// paused: the node is about to hand leadership on; ops are sent back, urgent ones wait, and nothing is proposed.
-	paused
+	// Closed: the node does not lead, or must not; ops are sent back to their origins.
+	Closed Mode = iota
+	// Gathering: the node leads but has not yet applied an entry of its term; only urgent ops are proposed.
+	Gathering
+	// Open: ops are proposed.
+	Open
+	// Paused: the node is about to hand leadership on; ops are sent back, urgent ones wait, and nothing is proposed.
+	Paused
 )
 
-// batch is one proposed entry.
-type batch struct {
+// Batch is one proposed entry.
+type Batch struct {
 	entry []byte
 	ops   []*op
 	// part tells that a part of a large message is among them.
@@ -201,7 +201,7 @@ type batch struct {
 
 func newCoalescer(env coalescerEnv, bytesMax int64) *coalescer {
 	c := &coalescer{env: env, bytesMax: bytesMax, wake: make(chan struct{}, 1),
-		inFlight: make(map[*byte]*batch, entriesInFlight)}
+		inFlight: make(map[*byte]*Batch, entriesInFlight)}
 	c.lot = newLot(c.signal)
 	return c
 }
@@ -217,7 +217,7 @@ func (c *coalescer) signal() {
 // enqueue takes an op, or ends it.
 func (c *coalescer) enqueue(o *op) {
 	c.mu.Lock()
-	if c.mode == closed || c.mode == paused && !o.urgent {
+	if c.mode == Closed || c.mode == Paused && !o.urgent {
 		c.mu.Unlock()
 		o.endAgain(false)
 		return
@@ -270,7 +270,7 @@ func (c *coalescer) enqueue(o *op) {
 func (c *coalescer) enoughLocked() bool {
 	n := len(c.queue) - c.head + len(c.parts)
 	switch {
-	case len(c.urgent) > 0 || c.mode != open || c.bytes >= limits.EntryBytesTarget/2:
+	case len(c.urgent) > 0 || c.mode != Open || c.bytes >= limits.EntryBytesTarget/2:
 		return true
 	case len(c.inFlight) == 0:
 		return n >= c.company
@@ -279,9 +279,9 @@ func (c *coalescer) enoughLocked() bool {
 }
 
 // expectLocked says what the next entry waits for, now that nothing is in flight any more.
-func (c *coalescer) expectLocked(b *batch) {
+func (c *coalescer) expectLocked(b *Batch) {
 	switch {
-	case len(b.ops) < companyMin || c.mode != open:
+	case len(b.ops) < companyMin || c.mode != Open:
 	case c.alone > 0:
 		c.alone--
 	default:
@@ -313,26 +313,26 @@ func (c *coalescer) companyLocked() time.Duration {
 func (c *coalescer) isOpen() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.mode == open
+	return c.mode == Open
 }
 
 // setMode changes what happens to ops. Closing sends everything queued, parked and in flight back to the
 // origins: they bring it to the next leader under the same numbers.
-func (c *coalescer) setMode(m serviceMode) {
+func (c *coalescer) setMode(m Mode) {
 	c.mu.Lock()
 	c.mode = m
 	var queued, parked []*op
-	var flying []*batch
-	if m == closed || m == paused {
+	var flying []*Batch
+	if m == Closed || m == Paused {
 		queued = append(append(queued, c.queue[c.head:]...), c.parts...)
 		c.queue, c.head, c.parts, c.bytes = nil, 0, nil, 0
 		c.lanes = nil // what was accepted may go back: the order begins anew
 		parked = c.lot.close()
 	}
-	if m == open {
+	if m == Open {
 		c.lot.open()
 	}
-	if m == closed {
+	if m == Closed {
 		queued = append(queued, c.urgent...)
 		c.urgent = nil
 		for key, b := range c.inFlight {
@@ -357,7 +357,7 @@ func (c *coalescer) setMode(m serviceMode) {
 }
 
 // take returns the batch whose entry this is, if this node proposed it and still waits for it.
-func (c *coalescer) take(entry []byte) *batch {
+func (c *coalescer) take(entry []byte) *Batch {
 	key := unsafe.SliceData(entry)
 	c.mu.Lock()
 	b := c.inFlight[key]
@@ -418,7 +418,7 @@ func (c *coalescer) settleDown() {
 	for range gatherRounds {
 		c.mu.Lock()
 		n := len(c.queue) - c.head
-		full := c.mode != open || len(c.inFlight) >= entriesInFlight
+		full := c.mode != Open || len(c.inFlight) >= entriesInFlight
 		c.mu.Unlock()
 		if full || n == seen {
 			return
@@ -430,12 +430,12 @@ func (c *coalescer) settleDown() {
 
 // next builds the next entry. When there is nothing to propose it returns nil, and after how long to look
 // again, 0 for when woken.
-func (c *coalescer) next() (*batch, time.Duration) {
+func (c *coalescer) next() (*Batch, time.Duration) {
 	var stamp engine.Stamp
 	var ride []*op
 	var wait time.Duration
 	c.mu.Lock()
-	if c.mode == open && len(c.inFlight) < entriesInFlight {
+	if c.mode == Open && len(c.inFlight) < entriesInFlight {
 		c.mu.Unlock()
 		// The lot asks the engine, whose lock is held for as long as an apply takes: not under ours.
 		if pressed := c.env.pressed(); pressed {
@@ -489,12 +489,12 @@ func (c *coalescer) isPressed() bool {
 // gatherLocked takes what goes into the next entry.
 func (c *coalescer) gatherLocked(riders bool) []*op {
 	c.idle, c.resting = true, 0
-	if c.mode == closed || c.mode == paused || len(c.inFlight) >= entriesInFlight || !riders && !c.enoughLocked() {
+	if c.mode == Closed || c.mode == Paused || len(c.inFlight) >= entriesInFlight || !riders && !c.enoughLocked() {
 		return nil
 	}
 	ops := c.urgent
 	c.urgent = nil
-	if c.mode == open && !c.pressed {
+	if c.mode == Open && !c.pressed {
 		size, small := 0, false
 		for c.head < len(c.queue) {
 			o := c.queue[c.head]
@@ -563,7 +563,7 @@ func (c *coalescer) partLocked(ops []*op) []*op {
 }
 
 // build makes the entry and enters it among those in flight. It returns nil when nothing is left to propose.
-func (c *coalescer) build(ops, ride []*op) *batch {
+func (c *coalescer) build(ops, ride []*op) *Batch {
 	kept := ops[:0]
 	size, part := 0, false
 	keep := func(o *op) bool {
@@ -585,7 +585,7 @@ func (c *coalescer) build(ops, ride []*op) *batch {
 	for _, o := range ops {
 		// A repeat may have been proposed by an earlier leader, but not if it is above the cluster's level: that would stop the
 		// nodes of an older release.
-		if err := c.env.refuse(o); err != nil && (!o.repeat || err.Code == errs.Unsupported) {
+		if err := c.env.refuse(o.kind, o.stores, o.require); err != nil && (!o.repeat || err.Code == errs.Unsupported) {
 			if o.phase.CompareAndSwap(phaseQueued, phaseWithdrawn) {
 				c.leaveOut(o)
 				o.end(outcome{kind: refused, err: err})
@@ -653,9 +653,9 @@ func (c *coalescer) build(ops, ride []*op) *batch {
 	for _, o := range kept {
 		eb.Add(o.intake, o.number, *lowest(o), o.cmd)
 	}
-	b := &batch{entry: eb.Bytes(), ops: kept, part: part, since: time.Now()}
+	b := &Batch{entry: eb.Bytes(), ops: kept, part: part, since: time.Now()}
 	c.mu.Lock()
-	if c.mode == closed || c.mode == paused {
+	if c.mode == Closed || c.mode == Paused {
 		// Since a moment ago: nothing was handed to raft.
 		c.mu.Unlock()
 		for _, o := range kept {

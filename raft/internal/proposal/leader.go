@@ -1,0 +1,211 @@
+package proposal
+
+import (
+	"fmt"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft/internal/clock"
+)
+
+// Env is what a Leader needs of its Raft group.
+type Env struct {
+	Engine *engine.Engine
+	Clock  *clock.Clock
+	// Propose appends an entry to the log. The same bytes come back to Claim when the entry is applied.
+	Propose func(entry []byte)
+	// Pressed reports that the log has more unsynced data than it should.
+	Pressed func() bool
+	// Refuse returns why a command must not be proposed now, or nil.
+	Refuse func(kind engine.Kind, stores bool, require Require) *errs.Error
+	// Watermark returns the last index that every node of the in-sync set, and every voter, has on disk.
+	Watermark func() (inSync, all uint64)
+	// Holding counts the zones that have an index on disk; Intended is how many AllZones requires at least.
+	Holding  func(index uint64) int
+	Intended func() int
+	// Confirm calls done once this node is known to have led after the call (R7).
+	Confirm func(done func(error))
+	// Spawn runs f on a goroutine, or reports false because the node is stopping.
+	Spawn func(f func()) bool
+	// Fatal stops the node.
+	Fatal func(error)
+	// Publishes is what Default means for a publish that an earlier release forwards.
+	Publishes Require
+	// BytesMax bounds the commands that wait for an entry.
+	BytesMax int64
+}
+
+// Leader is the leader's side of proposals. It is Closed while its node does not lead.
+type Leader struct {
+	env   Env
+	coal  *coalescer
+	acks  *acks
+	inbox inbox
+}
+
+// NewLeader returns a closed Leader.
+func NewLeader(env Env) *Leader {
+	l := &Leader{env: env, inbox: inbox{ops: make(map[forwardKey]*op)}}
+	l.acks = &acks{watermark: env.Watermark, zones: env.Holding, intended: env.Intended, closed: true}
+	l.coal = newCoalescer(coalescerEnv{stamp: env.Clock.Stamp, level: env.Engine.Level, propose: env.Propose,
+		pressed: env.Pressed, refuse: env.Refuse, eng: env.Engine, fatal: env.Fatal}, env.BytesMax)
+	l.coal.lot.expired = l.foundNothing
+	l.coal.lot.deleted = func(ops []*op) {
+		for _, o := range ops {
+			o.reply = Reply{}
+		}
+		repliedTo(ops)
+	}
+	return l
+}
+
+// Run builds and proposes entries until stop is closed.
+func (l *Leader) Run(stop <-chan struct{}) { l.coal.run(stop) }
+
+// SetMode changes what happens to commands. Closing returns everything queued, parked, in flight or waiting for zones
+// to its intake, which sends it to the next leader.
+func (l *Leader) SetMode(m Mode) {
+	if m == Gathering {
+		l.acks.setClosed(false)
+	}
+	l.coal.setMode(m)
+	if m == Closed {
+		l.acks.setClosed(true)
+	}
+}
+
+// IsOpen reports whether commands are being proposed.
+func (l *Leader) IsOpen() bool { return l.coal.isOpen() }
+
+// Urge queues a command of the leader itself ahead of all others. done, unless nil, learns whether it is known to have
+// been applied, and must not block.
+func (l *Leader) Urge(cmd engine.Command, done func(applied bool)) {
+	l.coal.enqueue(&op{request: ownRequest(cmd), urgent: true, from: originFunc(func(_ *op, out outcome) {
+		if done != nil {
+			done(out.kind == replied)
+		}
+	})})
+}
+
+// Claim returns the batch of an entry that is about to be applied, or nil if nobody waits for it here.
+func (l *Leader) Claim(entry []byte) *Batch { return l.coal.take(entry) }
+
+// Waits reports whether receives are parked for a group.
+func (l *Leader) Waits(ref engine.GroupRef) bool { return l.coal.lot.waits(ref) }
+
+// Advance acknowledges the publishes that the watermark has reached. Call it when the watermark or the in-sync set changes.
+func (l *Leader) Advance() { l.acks.advance() }
+
+// GiveUpAll ends the publishes that wait for every voter with an unknown outcome.
+func (l *Leader) GiveUpAll() { l.acks.giveUp() }
+
+// InFlight counts the entries that are proposed and not yet applied.
+func (l *Leader) InFlight() int { return l.coal.flying() }
+
+// Parked counts the receives that wait for messages.
+func (l *Leader) Parked() int { return l.coal.lot.len() }
+
+// AwaitingZones counts the applied publishes that wait for the disks of other zones.
+func (l *Leader) AwaitingZones() int { return l.acks.waiting() }
+
+// accept takes an op on the node that leads, from its own intake or another node's.
+func (l *Leader) accept(o *op) {
+	// A repeat is always proposed: an earlier leader's entry may have leased something under its number.
+	// An ordered poll has to see what was submitted before it, which may not be applied yet.
+	if o.receive != nil && !o.repeat && !o.ordered && l.coal.isOpen() {
+		// A poll that finds nothing costs no entry: it is answered, or parked, from the applied state. It has
+		// to be proposed when it creates the group, or when its answer is that the group is at a limit, and
+		// engine.Park says no to that.
+		place := parked
+		park := func() { place = l.coal.lot.add(o) }
+		if o.parkUntil.IsZero() {
+			park = func() { place = timeOver }
+		}
+		empty, err := l.env.Engine.Park(o.receive, l.env.Clock.Now(), park)
+		if err != nil {
+			l.env.Fatal(err)
+			o.endAgain(false)
+			return
+		}
+		if empty {
+			l.placed(o, place)
+			return
+		}
+	}
+	l.coal.enqueue(o)
+}
+
+// placed ends a receive that could not be parked.
+func (l *Leader) placed(o *op, place parking) {
+	switch place {
+	case timeOver:
+		l.foundNothing(o)
+	case lotClosed:
+		o.endAgain(false)
+	}
+}
+
+// foundNothing answers a receive for which nothing was deliverable, once it is certain that this node led when it
+// looked (decision 13).
+func (l *Leader) foundNothing(o *op) {
+	if o.dropped.Load() {
+		o.end(outcome{kind: stillWaiting})
+		return
+	}
+	l.env.Confirm(func(err error) {
+		if err != nil {
+			o.endAgain(false)
+			return
+		}
+		o.end(outcome{kind: stillWaiting})
+	})
+}
+
+// Settle hands the results of an applied entry on. It runs on the apply goroutine, between this apply and the
+// next: that is what makes parking here safe (R8).
+func (l *Leader) Settle(b *Batch, index, term uint64, results []engine.Result) error {
+	if len(results) != len(b.ops) {
+		return fmt.Errorf("%d results for %d commands", len(results), len(b.ops))
+	}
+	zones := 0
+	ended := b.ops[:0]
+	for i, o := range b.ops {
+		o.reply.Result, o.reply.Index, o.reply.Term = results[i], index, term
+		switch {
+		case o.reply.Parked:
+			// Nothing is recorded under the number, and no entry of an earlier term can come any more: it has not
+			// been proposed, as far as anyone can tell.
+			o.repeat = false
+			o.phase.Store(phaseQueued)
+			l.placed(o, l.coal.lot.add(o))
+			continue
+		case o.reply.Code == errs.OK && (o.require == AllZones || o.require == InSyncZones):
+			l.acks.add(o)
+			continue
+		}
+		if !o.parkUntil.IsZero() {
+			l.coal.lot.done(o)
+			for _, ref := range o.refs {
+				l.coal.lot.wake(ref) // there may be more, or the same refusal for all
+			}
+		}
+		if zones == 0 {
+			zones = l.env.Holding(index)
+		}
+		o.reply.Zones = zones
+		ended = append(ended, o)
+	}
+	repliedTo(ended)
+	l.acks.advance()
+	return nil
+}
+
+// Wake tells the lot what an apply made deliverable, now or by time.
+func (l *Leader) Wake(fx *engine.Effects) {
+	for _, ref := range fx.Deliverable {
+		l.coal.lot.wake(ref)
+	}
+	for _, ref := range fx.Due {
+		l.coal.lot.touch(ref)
+	}
+}

@@ -1,0 +1,260 @@
+package proposal
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"net"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"go.uber.org/goleak"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/raft/internal/clock"
+	"tercet.dev/tercet/raft/internal/rafttest"
+	"tercet.dev/tercet/raft/peer"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+const testTimeout = rafttest.Timeout
+
+var (
+	poll           = rafttest.Poll
+	publishCommand = rafttest.Publish
+	receiveCommand = rafttest.Receive
+	ackCommand     = rafttest.Ack
+)
+
+// group is a leader with a real engine, whose entries are applied as soon as they are proposed, and the intakes of the
+// leader's node and of another node that reaches it over loopback.
+type group struct {
+	t             *testing.T
+	leader        *Leader
+	local, remote *Intake
+	// mark is the watermark: set it to 0 and publishes wait as for a silent zone.
+	mark atomic.Uint64
+}
+
+const leaderID, followerID engine.NodeID = "n1.a", "n2.b"
+
+func newGroup(t *testing.T) *group {
+	t.Helper()
+	eng, err := engine.Open(engine.Options{Dir: "/s", FS: vfs.NewMem(), MemTableBytes: 1 << 20, CacheBytes: 1 << 20})
+	if err != nil {
+		t.Fatal(err)
+	}
+	g := &group{t: t}
+	g.mark.Store(math.MaxUint64)
+	var wg sync.WaitGroup
+	var fx engine.Effects
+	var index uint64
+	g.leader = NewLeader(Env{Engine: eng, Clock: clock.New(time.Now, time.Now, false, 1, engine.Stamp{}), BytesMax: 16 << 20,
+		Propose: func(entry []byte) {
+			b := g.leader.Claim(entry)
+			index++
+			fx.Answer, fx.Waits = true, g.leader.Waits
+			results, err := eng.Apply(index, 1, entry, nil, &fx)
+			if err == nil {
+				err = g.leader.Settle(b, index, 1, results)
+			}
+			if err != nil {
+				t.Error(err)
+			}
+			g.leader.Wake(&fx)
+		},
+		Pressed:   func() bool { return false },
+		Refuse:    func(engine.Kind, bool, Require) *errs.Error { return nil },
+		Watermark: func() (uint64, uint64) { return g.mark.Load(), g.mark.Load() },
+		Holding:   func(uint64) int { return 3 },
+		Intended:  func() int { return 3 },
+		Confirm:   func(done func(error)) { done(nil) },
+		Spawn:     func(f func()) bool { wg.Go(f); return true },
+		Fatal:     func(err error) { t.Error(err) }})
+	stop := make(chan struct{})
+	addrs, meshes := map[peer.ID]string{}, map[engine.NodeID]*peer.Mesh{}
+	for _, id := range []engine.NodeID{leaderID, followerID} {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		addrs[peer.ID(id)] = l.Addr().String()
+		meshes[id] = peer.New(peer.Options{ID: peer.ID(id), Cluster: "c", Listener: l,
+			Take: func(r *peer.Request) bool { return r.Kind == KindCommand && g.leader.Take(r) },
+			Forward: func(_ context.Context, _ peer.Remote, _ peer.Kind, body []byte) ([]byte, error) {
+				return g.leader.ServeWithdraw(body)
+			}})
+	}
+	t.Cleanup(func() {
+		for _, m := range meshes {
+			_ = m.Close()
+		}
+		close(stop)
+		wg.Wait()
+		g.leader.SetMode(Closed)
+		_ = eng.Close()
+	})
+	wg.Go(func() { g.leader.Run(stop) })
+	g.leader.SetMode(Gathering)
+	applied := make(chan bool, 1)
+	g.leader.Urge(&engine.Init{ClusterID: "c", Secret: make([]byte, 32), Level: engine.LevelMax()}, func(ok bool) { applied <- ok })
+	if !<-applied {
+		t.Fatal("the first entry was not applied")
+	}
+	g.leader.SetMode(Open)
+	for _, m := range meshes {
+		m.SetPeers(addrs)
+		m.Start()
+	}
+	open := func(id engine.NodeID) *Intake {
+		in := NewIntake(IntakeOptions{Self: id, Leader: g.leader, Mesh: meshes[id], BytesMax: 16 << 20, Release: func([]byte, []engine.Delivery) {}})
+		wg.Go(func() { in.Run(stop) })
+		to := Route{Node: leaderID, Term: 1}
+		in.SetRoute(to)
+		poll(t, "the intake to open", func() bool { in.Open(to); return in.ID() != 0 })
+		return in
+	}
+	g.local, g.remote = open(leaderID), open(followerID)
+	return g
+}
+
+// submit returns where the reply will be. Anything but success fails the test.
+func (g *group) submit(in *Intake, p Proposal) <-chan Reply {
+	g.t.Helper()
+	c, err := NewCall(p, InSyncZones)
+	if err != nil {
+		g.t.Fatal(err)
+	}
+	done := make(chan Reply, 1)
+	in.Submit(c, func(c *Call) {
+		r, err := c.Outcome()
+		if err != nil || r.Code != errs.OK {
+			g.t.Errorf("through %s: %+v, %v", in.self, r, err)
+			r = new(Reply)
+		}
+		done <- *r
+	})
+	return done
+}
+
+// bring sends an op as an intake would, and waits for its outcome.
+func (g *group) bring(in *Intake, o *op) outcome {
+	g.t.Helper()
+	done := make(chan outcome, 1)
+	o.from = originFunc(func(_ *op, out outcome) { done <- out })
+	poll(g.t, "a connection to the leader", func() bool { return in.sender.send(leaderID, []*op{o}) })
+	poll(g.t, "an outcome", func() bool { return len(done) == 1 })
+	return <-done
+}
+
+// receiveOp makes a receive of topic t under a number that the intake does not reach.
+func (g *group) receiveOp(in *Intake, group string, number uint64, wait time.Duration) *op {
+	g.t.Helper()
+	c, err := NewCall(Proposal{Command: receiveCommand("t", group, 1), Wait: wait}, InSyncZones)
+	if err != nil {
+		g.t.Fatal(err)
+	}
+	return &op{request: c.first.request, intake: in.ID(), number: 1<<10 + number, lowest: 1, parkUntil: c.waitUntil}
+}
+
+// A receive that an earlier leader may have proposed is proposed again though nothing is deliverable: what it was
+// given then is found under its number. Answering it from the applied state would leave the message leased to nobody.
+func TestRepeatedReceiveGetsWhatItWasGiven(t *testing.T) {
+	g := newGroup(t)
+	<-g.submit(g.local, Proposal{Command: publishCommand("t", "x")})
+	for i, wait := range []time.Duration{0, time.Minute} {
+		give := func(repeat bool) *Reply {
+			o := g.receiveOp(g.local, fmt.Sprint("g", i), uint64(i), wait)
+			o.repeat = repeat
+			if out := g.bring(g.local, o); out.kind != replied || len(o.reply.Deliveries) != 1 {
+				t.Fatalf("waiting %v: outcome %+v, %+v", wait, out, o.reply.Result)
+			}
+			return &o.reply
+		}
+		if first, second := give(false), give(true); !second.Repeat || first.Deliveries[0].Receipt != second.Deliveries[0].Receipt {
+			t.Fatalf("waiting %v: first %+v, again %+v", wait, first.Result, second.Result)
+		}
+	}
+}
+
+// A withdrawal that overtakes its receive on the way to the leader still ends the waiting.
+func TestWithdrawnOnTheWay(t *testing.T) {
+	g := newGroup(t)
+	<-g.submit(g.remote, Proposal{Command: publishCommand("t", "x")})
+	<-g.submit(g.remote, Proposal{Command: receiveCommand("t", "g", 1)})
+	o := g.receiveOp(g.remote, "g", 0, time.Hour)
+	g.remote.sender.withdraw(leaderID, o)
+	<-g.submit(g.remote, Proposal{Command: publishCommand("other", "x")}) // what was sent before has arrived
+	if out := g.bring(g.remote, o); out.kind != stillWaiting {
+		t.Errorf("outcome %+v", out)
+	}
+}
+
+// What a newer release forwards to a leader that does not know it is not proposed.
+func TestUnknownForwardedCommand(t *testing.T) {
+	g := newGroup(t)
+	if out := g.bring(g.remote, &op{request: request{cmd: []byte{0, 0}}}); out.kind != refused || out.err.Code != errs.Unsupported {
+		t.Fatalf("outcome %+v", out)
+	}
+}
+
+func TestNotServingMeansNotProposed(t *testing.T) {
+	if out, err := decodeOutcome(NotServing(), new(op)); err != nil || out.kind != again || out.proposed {
+		t.Errorf("%+v, %v", out, err)
+	}
+}
+
+// A read of several streams that one of them serves leaves the lines of all.
+func TestServedReadLeavesEveryLine(t *testing.T) {
+	l := newLot(func() {})
+	l.open()
+	o := &op{parkUntil: time.Now().Add(time.Hour), request: request{receive: &engine.Receive{},
+		refs: []engine.GroupRef{{Topic: "a", Group: "g"}, {Topic: "b", Group: "g"}}}}
+	l.add(o)
+	defer l.done(o)
+	if ride, _ := l.behind("b", 1, ridersBytesMax, nil); len(ride) != 1 || l.size != 0 || len(l.groups) != 0 || len(l.topics) != 0 {
+		t.Errorf("%d ride; left in the lot: %d, %v, %v", len(ride), l.size, l.groups, l.topics)
+	}
+}
+
+// Through a node whose publishes wait for a silent zone, commands beyond the intake's window wait and are not refused.
+func TestAcknowledgementsBesideASilentZone(t *testing.T) {
+	g := newGroup(t)
+	for i, in := range []*Intake{g.local, g.remote} {
+		topic := fmt.Sprint("t", i)
+		<-g.submit(in, Proposal{Command: publishCommand(topic, make([]string, 100)...)})
+		leased := (<-g.submit(in, Proposal{Command: receiveCommand(topic, "g", 100)})).Deliveries
+		g.mark.Store(0)
+		published := g.submit(in, Proposal{Command: publishCommand(topic, "x")})
+		poll(t, "the publish to wait", func() bool { return g.leader.AwaitingZones() == 1 })
+		// As many commands come and go as there are numbers, but for a few.
+		in.mu.Lock()
+		calls := make([]*Call, limits.IntakeOpenMax)
+		for i := in.lowest; i < in.next; i++ {
+			calls[i%limits.IntakeOpenMax] = in.calls[i%uint64(len(in.calls))]
+		}
+		in.calls = calls
+		in.next += limits.IntakeOpenMax - 50
+		in.mu.Unlock()
+		var acks []<-chan Reply
+		for _, d := range leased {
+			acks = append(acks, g.submit(in, Proposal{Command: ackCommand(topic, "g", d)}))
+		}
+		g.mark.Store(math.MaxUint64)
+		g.leader.Advance()
+		for i, ack := range acks {
+			if r := <-ack; len(r.Codes) != 1 || r.Codes[0] != errs.OK {
+				t.Fatalf("acknowledgement %d through %s: %+v", i, in.self, r.Result)
+			}
+		}
+		if r := <-published; r.Zones != 3 || len(leased) != 100 {
+			t.Errorf("published to %d zones, %d messages leased", r.Zones, len(leased))
+		}
+	}
+}

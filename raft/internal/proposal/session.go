@@ -1,0 +1,86 @@
+package proposal
+
+import (
+	"cmp"
+	"crypto/rand"
+	"time"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft/peer"
+)
+
+// IntakeOptions configure an Intake.
+type IntakeOptions struct {
+	Self engine.NodeID
+	// Leader takes the commands while this node leads, Mesh leads to the others.
+	Leader *Leader
+	Mesh   *peer.Mesh
+	// Release gives back the deliveries of a receive whose caller is gone.
+	Release func(receive []byte, deliveries []engine.Delivery)
+	// BytesMax bounds the commands without an outcome.
+	BytesMax int64
+	// ParkSlice, if not zero, replaces the time for which a receive waits under one number.
+	ParkSlice time.Duration
+}
+
+// NewIntake returns an intake that holds its commands until it has a route and is open.
+func NewIntake(o IntakeOptions) *Intake {
+	out := &outbox{self: o.Self, mesh: o.Mesh, now: time.Now, local: o.Leader.accept, dropLocal: o.Leader.dropOp}
+	in := newIntake(o.Self, out, time.Now, o.BytesMax)
+	in.release, in.slice = o.Release, cmp.Or(o.ParkSlice, in.slice)
+	return in
+}
+
+// Submit takes a call without waiting, and calls notify with it when it has ended. Submitted calls are applied in the
+// order of submission (R12), except receives that wait.
+func (in *Intake) Submit(c *Call, notify func(*Call)) {
+	c.ordered, c.notify = c.waitUntil.IsZero(), notify
+	in.submit(c)
+}
+
+// KeepAlive sends an empty command if the intake has been idle for this long. The cluster closes an intake after
+// limits.IntakeSilenceMax.
+func (in *Intake) KeepAlive(every time.Duration) {
+	if in.idle(every) {
+		in.submit(&Call{first: op{request: ownRequest(&engine.Tick{})}, notify: func(*Call) {}})
+	}
+}
+
+// ID returns the intake's ID in the replicated state, 0 while it is not open.
+func (in *Intake) ID() engine.IntakeID {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	return in.id
+}
+
+// Open opens the intake at the leader if it is not open: at start, and after the cluster closed it. One goroutine calls
+// it regularly.
+func (in *Intake) Open(r Route) {
+	if in.ID() != 0 {
+		in.opening.number = 0
+		return
+	}
+	now := in.now()
+	if in.opening.route == r && now.Before(in.opening.next) {
+		return
+	}
+	if in.opening.number == 0 {
+		// A nonce per opening: repeats of one give the same intake.
+		var b [8]byte
+		_, _ = rand.Read(b[:]) // never fails, by its contract
+		for i, v := range b {
+			in.opening.number |= uint64(v) << (8 * i)
+		}
+		in.opening.number |= 1
+	}
+	in.opening.route, in.opening.next = r, now.Add(250*time.Millisecond)
+	cmd := &engine.OpenIntake{Node: in.self, Nonce: in.opening.number}
+	o := &op{request: ownRequest(cmd), repeat: true}
+	o.from = originFunc(func(o *op, out outcome) {
+		if out.kind == replied && o.reply.Code == errs.OK && o.reply.Intake != 0 {
+			in.opened(o.reply.Intake)
+		}
+	})
+	in.sender.send(r.Node, []*op{o})
+}

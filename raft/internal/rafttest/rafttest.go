@@ -1,0 +1,49 @@
+// Package rafttest holds what the tests of raft and its internal packages share.
+package rafttest
+
+import (
+	"testing"
+	"time"
+
+	"tercet.dev/tercet/engine"
+)
+
+// Timeout bounds everything a test waits for. It is a bound for broken code, not an assertion.
+const Timeout = 2 * time.Minute
+
+// Poll waits until ok holds.
+func Poll(t testing.TB, what string, ok func() bool) {
+	t.Helper()
+	deadline := time.After(Timeout)
+	for !ok() {
+		select {
+		case <-deadline:
+			t.Fatalf("waited %v for: %s", Timeout, what)
+		case <-time.After(time.Millisecond):
+		}
+	}
+}
+
+// Publish makes a publish of one message for each body.
+func Publish(topic string, bodies ...string) []byte {
+	p := &engine.Publish{Topic: topic}
+	for _, b := range bodies {
+		p.Messages = append(p.Messages, engine.NewMessage{ContentType: "text/plain", Retention: time.Hour, Body: []byte(b)})
+	}
+	return p.AppendTo(nil)
+}
+
+// Receive makes a receive with a lease of a minute.
+func Receive(topic, group string, limit int) []byte {
+	r := &engine.Receive{Topic: topic, Group: group, Max: limit, Visibility: time.Minute}
+	return r.AppendTo(nil)
+}
+
+// Ack makes the acknowledgement of deliveries.
+func Ack(topic, group string, ds ...engine.Delivery) []byte {
+	s := &engine.Settle{Topic: topic, Group: group, Op: engine.Acknowledge}
+	for _, d := range ds {
+		s.Receipts = append(s.Receipts, d.Receipt)
+	}
+	return s.AppendTo(nil)
+}
