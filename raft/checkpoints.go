@@ -25,7 +25,7 @@ func (n *Node) checkpoints() {
 	last := n.now()
 	for {
 		select {
-		case <-n.stop:
+		case <-n.tasks.Done():
 			return
 		case <-t.C:
 		}

@@ -342,7 +342,7 @@ func (n *Node) found(ctx context.Context) (hraft.Configuration, error) {
 		select {
 		case <-ctx.Done():
 			return hraft.Configuration{}, fmt.Errorf("waiting for the founding members: %w", context.Cause(ctx))
-		case <-n.stop:
+		case <-n.tasks.Done():
 			return hraft.Configuration{}, ErrClosed
 		case <-t.C:
 		}
@@ -432,7 +432,7 @@ func (n *Node) join(ctx context.Context, members []string) error {
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("waiting for admission: %w (%w)", context.Cause(ctx), last)
-		case <-n.stop:
+		case <-n.tasks.Done():
 			return ErrClosed
 		case <-t.C:
 		}

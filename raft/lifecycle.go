@@ -69,14 +69,14 @@ func (n *Node) whileMajority(ctx context.Context, there func(engine.NodeID) bool
 		cancel(ErrNoMajority)
 		return ctx, func() {}
 	}
-	if !n.spawn(func() {
+	if !n.tasks.Go(func() {
 		t := time.NewTicker(policyEvery)
 		defer t.Stop()
 		for looks := 0; ; {
 			select {
 			case <-ctx.Done():
 				return
-			case <-n.stop:
+			case <-n.tasks.Done():
 				return
 			case <-t.C:
 			}
@@ -119,7 +119,7 @@ func (n *Node) Drain(ctx context.Context) error {
 		defer stop()
 	}
 	for n.intake.Outstanding() > 0 {
-		if perr := n.pause(ctx); perr != nil {
+		if perr := n.tasks.Sleep(ctx, drainPoll); perr != nil {
 			n.intake.Close(errs.Of(errs.Draining))
 			return errors.Join(err, perr)
 		}
@@ -160,7 +160,7 @@ func (n *Node) handOver(ctx context.Context) error {
 				rest = handOverRest
 			}
 		}
-		if err := n.pauseFor(ctx, rest); err != nil {
+		if err := n.tasks.Sleep(ctx, rest); err != nil {
 			return err
 		}
 	}
@@ -196,20 +196,6 @@ func (n *Node) stepDown(ctx context.Context, in bool) error {
 	return n.transfer(ctx, "")
 }
 
-// pause waits a moment.
-func (n *Node) pause(ctx context.Context) error { return n.pauseFor(ctx, drainPoll) }
-
-func (n *Node) pauseFor(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	case <-n.stop:
-		return ErrClosed
-	}
-}
-
 // Close stops the node. It does not wait for other nodes; call Drain first for a stop without consequences.
 //
 // The order: requests end (with an unknown outcome where they may have been proposed); the service closes; the
@@ -219,9 +205,7 @@ func (n *Node) pauseFor(ctx context.Context, d time.Duration) error {
 func (n *Node) Close() error {
 	n.setErr(ErrClosed)
 	n.closeOnce.Do(func() {
-		n.spawnMu.Lock()
-		n.closing.Store(true)
-		n.spawnMu.Unlock()
+		n.tasks.Stop()
 		n.closeErr = n.close()
 		close(n.done)
 	})
@@ -239,12 +223,11 @@ func (n *Node) close() error {
 		n.closeService()
 		n.serviceMu.Unlock()
 	}
-	close(n.stop)
 	var down hraft.Future
 	if n.raft != nil {
 		down = n.raft.Shutdown()
 	}
-	n.wg.Wait()
+	n.tasks.Wait()
 	if down != nil {
 		_ = n.trans.Load().Close() // returns nil
 		errList = append(errList, down.Error())

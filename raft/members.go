@@ -143,7 +143,7 @@ func (n *Node) change(what string, do func() hraft.IndexFuture) {
 	if !n.changing.CompareAndSwap(false, true) {
 		return
 	}
-	n.spawn(func() {
+	n.tasks.Go(func() {
 		defer n.changing.Store(false)
 		f := do()
 		if f == nil {
@@ -161,7 +161,7 @@ func (n *Node) beginChange(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return errs.New(errs.Conflict, "another membership change is under way")
-		case <-n.stop:
+		case <-n.tasks.Done():
 			return errs.Of(errs.Draining)
 		case <-time.After(proposal.AgainDelay):
 		}
@@ -176,7 +176,7 @@ func (n *Node) await(f hraft.Future) error {
 	select {
 	case err := <-done:
 		return err
-	case <-n.stop:
+	case <-n.tasks.Done():
 		return ErrClosed
 	}
 }
@@ -286,7 +286,7 @@ func (n *Node) admin(ctx context.Context, a adminRequest) error {
 		select {
 		case <-ctx.Done():
 			return n.explain(errs.From(err))
-		case <-n.stop:
+		case <-n.tasks.Done():
 			return errs.Of(errs.Draining)
 		case <-time.After(4 * proposal.AgainDelay):
 		}
@@ -437,7 +437,7 @@ func (n *Node) handOn(ctx context.Context, to engine.NodeID) error {
 			if n.refusing(to) || !n.mesh.Connected(peerID(to)) {
 				return errors.New("it has gone")
 			}
-			if err := n.pause(ctx); err != nil {
+			if err := n.tasks.Sleep(ctx, drainPoll); err != nil {
 				return err
 			}
 		}
@@ -449,7 +449,7 @@ func (n *Node) handOn(ctx context.Context, to engine.NodeID) error {
 	}
 	// Publishes that wait for a zone are best answered here. The next leader does it, too, if that takes longer.
 	for until := n.now().Add(100 * time.Millisecond); n.leader.AwaitingZones() > 0 && n.now().Before(until); {
-		if err := n.pause(ctx); err != nil {
+		if err := n.tasks.Sleep(ctx, drainPoll); err != nil {
 			return err
 		}
 	}
@@ -559,7 +559,7 @@ func (n *Node) exchange() {
 		}
 		n.noteDisk()
 		select {
-		case <-n.stop:
+		case <-n.tasks.Done():
 			return
 		case <-t.C:
 		case <-n.exchangeKick:

@@ -23,6 +23,7 @@ import (
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/insync"
 	"tercet.dev/tercet/raft/internal/proposal"
+	"tercet.dev/tercet/raft/internal/tasks"
 	"tercet.dev/tercet/raft/logstore"
 	"tercet.dev/tercet/raft/peer"
 	"tercet.dev/tercet/raft/transport"
@@ -128,7 +129,6 @@ type Node struct {
 	stalled  atomic.Bool
 	// draining is set by Leave, drained by Drain.
 	draining, drained atomic.Bool
-	closing           atomic.Bool
 	ready             atomic.Bool // hraft runs
 	changing          atomic.Bool // a membership change is under way
 
@@ -171,9 +171,7 @@ type Node struct {
 	appended atomic.Uint64
 	quiet    sync.Map // string → time.Time of the last such line
 
-	stop    chan struct{}
-	spawnMu sync.Mutex // orders spawn with the end of it
-	wg      sync.WaitGroup
+	tasks *tasks.Group
 	// waitingReads counts the reads of streams that wait here for something to come.
 	waitingReads atomic.Int64
 	done         chan struct{}
@@ -306,7 +304,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	n := &Node{
 		cfg: cfg, log: cfg.Logger.Named("raft").With("node", cfg.Name),
 		notify: make(chan bool, 64), evidence: make(chan struct{}, 1), exchangeKick: make(chan struct{}, 1),
-		strangers: make(map[string]stranger), stop: make(chan struct{}), done: make(chan struct{}),
+		strangers: make(map[string]stranger), tasks: tasks.New(), done: make(chan struct{}),
 		policy: insync.New(cfg.ZoneTimeout),
 	}
 	n.beginReign()
@@ -353,17 +351,17 @@ func (n *Node) start(ctx context.Context) error {
 		return fmt.Errorf("starting raft: %w", err)
 	}
 	n.ready.Store(true)
-	n.spawn(n.leadership)
-	n.spawn(n.tick)
-	n.spawn(n.exchange)
-	n.spawn(n.checkpoints)
-	n.spawn(func() { n.leader.Run(n.stop) })
-	n.spawn(func() { n.intake.Run(n.stop) })
+	n.tasks.Go(n.leadership)
+	n.tasks.Go(n.tick)
+	n.tasks.Go(n.exchange)
+	n.tasks.Go(n.checkpoints)
+	n.tasks.Go(func() { n.leader.Run(n.tasks.Done()) })
+	n.tasks.Go(func() { n.intake.Run(n.tasks.Done()) })
 	if n.cfg.test.parkSlice == 0 {
-		n.spawn(func() { n.intake.Renewals(n.stop) })
+		n.tasks.Go(func() { n.intake.Renewals(n.tasks.Done()) })
 	}
-	n.spawn(func() {
-		n.reads.run(n.stop)
+	n.tasks.Go(func() {
+		n.reads.run(n.tasks.Done())
 	})
 	return nil
 }
@@ -410,7 +408,7 @@ func (n *Node) openStorage() error {
 		s, err := n.wal.Space()
 		return s.Free - s.Reserve, err
 	}, n.log)
-	n.snaps.stop = n.stop
+	n.snaps.stop = n.tasks.Done()
 	if cfg.test.installGrace != 0 {
 		n.snaps.grace = cfg.test.installGrace
 	}
@@ -546,7 +544,7 @@ func (n *Node) buildService() {
 	n.leader = proposal.NewLeader(proposal.Env{Engine: n.eng, Clock: n.clock,
 		Propose: func(entry []byte) { n.raft.ApplyLog(hraft.Log{Data: entry}, 0) },
 		Pressed: n.pressed, Refuse: n.refuse, Watermark: watermark, Holding: n.holding, Intended: n.recordedZones,
-		Confirm: n.reads.confirm, Spawn: n.spawn, Fatal: n.fatal, Publishes: n.cfg.Durability.require(), BytesMax: n.queueBytes()})
+		Confirm: n.reads.confirm, Spawn: n.tasks.Go, Fatal: n.fatal, Publishes: n.cfg.Durability.require(), BytesMax: n.queueBytes()})
 	n.machine.fx.Waits = n.leader.Waits
 	n.intake = proposal.NewIntake(proposal.IntakeOptions{Self: n.id, Leader: n.leader, Mesh: n.mesh, Release: n.release,
 		BytesMax: n.queueBytes(), ParkSlice: n.cfg.test.parkSlice})
@@ -641,7 +639,7 @@ func (n *Node) match(id engine.NodeID) uint64 {
 }
 
 // waitDurable waits until this node's disk holds the log up to index.
-func (n *Node) waitDurable(index uint64) error { return n.logs.WaitDurable(index, n.stop) }
+func (n *Node) waitDurable(index uint64) error { return n.logs.WaitDurable(index, n.tasks.Done()) }
 
 // evidenceSince waits until a majority answered something sent at or after since (decision 13).
 func (n *Node) evidenceSince(ctx context.Context, since time.Time) error {
@@ -706,22 +704,7 @@ func (n *Node) Load(ds []engine.Delivery) error { return n.eng.Load(ds) }
 func (n *Node) now() time.Time { return time.Now() }
 
 // running reports whether requests of other nodes can be served.
-func (n *Node) running() bool { return n.ready.Load() && !n.closing.Load() }
-
-// spawn runs f on a goroutine that Close waits for, unless the node is closing: then it reports false.
-func (n *Node) spawn(f func()) bool {
-	n.spawnMu.Lock()
-	defer n.spawnMu.Unlock()
-	if n.closing.Load() {
-		return false
-	}
-	n.wg.Add(1)
-	go func() {
-		defer n.wg.Done()
-		f()
-	}()
-	return true
-}
+func (n *Node) running() bool { return n.ready.Load() && !n.tasks.Stopping() }
 
 // logEvery logs a warning, at most once in ten seconds for each key.
 func (n *Node) logEvery(key, msg string, args ...any) {
@@ -773,7 +756,7 @@ func (n *Node) Submit(p Proposal, done func(Reply, error)) {
 			done(Reply{}, n.explain(refused))
 		case !c.Local() || !reply.HasContents():
 			done(*reply, nil)
-		case !n.spawn(func() {
+		case !n.tasks.Go(func() {
 			if err := proposal.Load(n.eng, c.Kind(), &reply.Result); err != nil {
 				done(Reply{}, err)
 				return
@@ -826,10 +809,10 @@ func (n *Node) release(receive []byte, ds []engine.Delivery) {
 	for i := range ds {
 		s.Receipts = append(s.Receipts, ds[i].Receipt)
 	}
-	n.spawn(func() {
+	n.tasks.Go(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), proposal.AbandonedMax)
 		defer cancel()
-		if _, err := n.Propose(ctx, Proposal{Command: s.AppendTo(nil)}); err != nil && !n.closing.Load() {
+		if _, err := n.Propose(ctx, Proposal{Command: s.AppendTo(nil)}); err != nil && !n.tasks.Stopping() {
 			n.log.Warn("what an abandoned receive was given stays leased until its deadline", "topic", topic, "group", group, "error", err)
 		}
 	})
@@ -859,7 +842,7 @@ func (n *Node) setErr(err error) {
 // fatal stops the node for an error that it must not survive: what is on its disk, or what it applied, may differ
 // from what it promised. It may be called from any goroutine.
 func (n *Node) fatal(err error) {
-	if n.closing.Load() && (errors.Is(err, wal.ErrClosed) || errors.Is(err, wal.ErrCanceled)) {
+	if n.tasks.Stopping() && (errors.Is(err, wal.ErrClosed) || errors.Is(err, wal.ErrCanceled)) {
 		return
 	}
 	n.setErr(err)

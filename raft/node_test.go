@@ -21,6 +21,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/proposal"
+	"tercet.dev/tercet/raft/internal/tasks"
 	"tercet.dev/tercet/wal"
 	"tercet.dev/tercet/wal/disk"
 )
@@ -327,7 +328,8 @@ func TestDeliveredAndGone(t *testing.T) {
 // What ends because the node closes is no reason to stop it, nor to say so.
 func TestClosingIsNoFailure(t *testing.T) {
 	n := &Node{log: hclog.NewNullLogger()}
-	n.closing.Store(true)
+	n.tasks = tasks.New()
+	n.tasks.Stop()
 	for _, err := range []error{wal.ErrClosed, wal.ErrCanceled} {
 		if n.fatal(err); n.Err() != nil {
 			t.Fatal(n.Err())
@@ -352,7 +354,7 @@ func TestCloseWhenRaftHasEnded(t *testing.T) {
 	}))
 	n.raft.AddNonvoter("n2.x", hraft.ServerAddress(freeAddr(t)), 0, 0)
 	<-ended
-	n.spawn(func() { n.raft.ApplyLog(hraft.Log{Data: []byte("x")}, 0) })
+	n.tasks.Go(func() { n.raft.ApplyLog(hraft.Log{Data: []byte("x")}, 0) })
 	closed := make(chan struct{})
 	go func() {
 		defer close(closed)

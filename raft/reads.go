@@ -117,7 +117,7 @@ func (n *Node) Query(ctx context.Context, q engine.Query) (engine.Answer, error)
 		default:
 			return engine.Answer{}, err
 		}
-		if n.closing.Load() {
+		if n.tasks.Stopping() {
 			return engine.Answer{}, errs.Of(errs.Draining)
 		}
 		select {
@@ -126,7 +126,7 @@ func (n *Node) Query(ctx context.Context, q engine.Query) (engine.Answer, error)
 			e.RetryAfter = time.Second
 			return engine.Answer{}, n.explain(e)
 		case <-time.After(proposal.AgainDelay):
-		case <-n.stop:
+		case <-n.tasks.Done():
 			return engine.Answer{}, errs.Of(errs.Draining)
 		}
 	}
@@ -205,7 +205,7 @@ func (n *Node) waitApplied(ctx context.Context, entry uint64) error {
 		case <-changed:
 		case <-ctx.Done():
 			return errs.Of(errs.RequestTimeout).With(ctx.Err())
-		case <-n.stop:
+		case <-n.tasks.Done():
 			return errs.Of(errs.Draining)
 		}
 	}
@@ -354,7 +354,7 @@ func (n *Node) readWaiting(ctx context.Context, q *engine.Query) (engine.Answer,
 			return engine.Answer{Stream: &engine.StreamAnswer{}}, nil
 		case <-ctx.Done():
 			return engine.Answer{}, errs.Of(errs.NotLeader).With(ctx.Err())
-		case <-n.stop:
+		case <-n.tasks.Done():
 			return engine.Answer{}, errs.Of(errs.NotLeader)
 		}
 	}

@@ -43,7 +43,7 @@ func (n *Node) watchReplication() {
 	}
 	n.abdicatedAt = now
 	n.log.Error("followers answer heartbeats but receive no entries: giving up leadership", "for", limit.Round(time.Second), "to", successor)
-	n.spawn(func() {
+	n.tasks.Go(func() {
 		if err := n.askToCampaign(successor); err != nil {
 			n.log.Warn("cannot ask a follower to start an election", "node", successor, "error", err)
 		}

@@ -137,7 +137,7 @@ func (n *Node) leadership() {
 			} else {
 				n.follow()
 			}
-		case <-n.stop:
+		case <-n.tasks.Done():
 			return
 		}
 	}
@@ -149,7 +149,7 @@ func (n *Node) lead() {
 	n.serviceMu.Lock()
 	defer n.serviceMu.Unlock()
 	// Whoever has seen that this node leads may have been asleep since.
-	if n.closing.Load() || n.stalled.Load() || n.raft.State() != hraft.Leader {
+	if n.tasks.Stopping() || n.stalled.Load() || n.raft.State() != hraft.Leader {
 		return
 	}
 	term := n.raft.CurrentTerm()
@@ -187,7 +187,7 @@ func (n *Node) opened(term uint64) {
 	// never while they wait for an apply.
 	n.serviceMu.Lock()
 	defer n.serviceMu.Unlock()
-	if n.raft.State() != hraft.Leader || n.raft.CurrentTerm() != term || n.stalled.Load() || n.closing.Load() {
+	if n.raft.State() != hraft.Leader || n.raft.CurrentTerm() != term || n.stalled.Load() || n.tasks.Stopping() {
 		return
 	}
 	n.opensIn.Store(0)
@@ -222,7 +222,7 @@ func (n *Node) urgently(ctx context.Context, cmd engine.Command) error {
 		return nil
 	case <-ctx.Done():
 		return errs.Of(errs.OutcomeUnknown).With(context.Cause(ctx))
-	case <-n.stop:
+	case <-n.tasks.Done():
 		return errs.Of(errs.Draining)
 	}
 }
@@ -258,7 +258,7 @@ func (n *Node) tick() {
 	defer t.Stop()
 	for {
 		select {
-		case <-n.stop:
+		case <-n.tasks.Done():
 			return
 		case <-t.C:
 		case <-n.evidence:

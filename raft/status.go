@@ -15,7 +15,7 @@ import (
 // Status returns this node's view of the cluster. It never waits for other nodes.
 func (n *Node) Status() Status {
 	s := Status{ID: n.cfg.Name, Zone: n.cfg.Zone, Incarnation: n.incarnation, Version: n.cfg.Version,
-		Durability: n.cfg.Durability, Draining: n.draining.Load() || n.closing.Load()}
+		Durability: n.cfg.Durability, Draining: n.draining.Load() || n.tasks.Stopping()}
 	s.AppliedIndex, _ = n.eng.Applied()
 	if id := n.clusterID.Load(); id != nil {
 		s.ClusterID = *id
@@ -98,7 +98,7 @@ func (n *Node) Ready() error {
 
 func (n *Node) notReady() *errs.Error {
 	switch {
-	case n.closing.Load(), n.draining.Load():
+	case n.tasks.Stopping(), n.draining.Load():
 		return errs.Of(errs.Draining)
 	case n.stalled.Load():
 		return errs.New(errs.Overloaded, "the disk is stalled")

@@ -3,7 +3,6 @@ package raft
 import (
 	"context"
 	"crypto/tls"
-	"errors"
 	"fmt"
 	"net"
 	"time"
@@ -13,6 +12,7 @@ import (
 
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/proposal"
+	"tercet.dev/tercet/raft/internal/tasks"
 )
 
 // Durability says what the acknowledgement of a publish requires.
@@ -230,4 +230,4 @@ var (
 type StartError = datadir.StartError
 
 // ErrClosed is what Err returns after Close.
-var ErrClosed = errors.New("the node is closed")
+var ErrClosed = tasks.ErrClosed

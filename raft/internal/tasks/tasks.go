@@ -1,0 +1,65 @@
+// Package tasks tracks the goroutines of a node or a replica, so that closing it can wait for them.
+package tasks
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// ErrClosed is the error of a wait that Stop ended.
+var ErrClosed = errors.New("the node is closed")
+
+// Group is a set of goroutines that stop together. Unlike a sync.WaitGroup it may be offered work while it stops.
+type Group struct {
+	mu       sync.Mutex // orders Go with Stop
+	stopping atomic.Bool
+	done     chan struct{}
+	wg       sync.WaitGroup
+}
+
+// New returns a running group.
+func New() *Group { return &Group{done: make(chan struct{})} }
+
+// Go runs f on a goroutine that Wait waits for. After Stop it does not, and reports false.
+func (g *Group) Go(f func()) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.stopping.Load() {
+		return false
+	}
+	g.wg.Go(f)
+	return true
+}
+
+// Stop closes Done. It does not wait.
+func (g *Group) Stop() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if !g.stopping.Swap(true) {
+		close(g.done)
+	}
+}
+
+// Stopping reports whether Stop was called.
+func (g *Group) Stopping() bool { return g.stopping.Load() }
+
+// Done is closed by Stop.
+func (g *Group) Done() <-chan struct{} { return g.done }
+
+// Wait waits for the goroutines. Call Stop first.
+func (g *Group) Wait() { g.wg.Wait() }
+
+// Sleep waits for d. It returns an error if ctx ends or the group stops first.
+func (g *Group) Sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	case <-g.done:
+		return ErrClosed
+	}
+}
