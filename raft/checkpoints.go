@@ -53,7 +53,7 @@ func (n *Node) checkpoints() {
 // saveDirectory writes what is known of the others, if that has changed. It happens here because it may wait for the
 // disk.
 func (n *Node) saveDirectory() {
-	if err := n.directory.save(func(id engine.NodeID, heard bool) bool {
+	if err := n.directory.Save(func(id engine.NodeID, heard bool) bool {
 		_, member := n.memberID(datadir.NameOf(id))
 		return member || heard
 	}); err != nil {

@@ -141,9 +141,9 @@ func TestReadyFarBehind(t *testing.T) {
 	c.inSync(3)
 	n, leader := c.node(c.follower()), c.node(c.leader()).id
 	c.eventually("the follower to be unready", func() bool {
-		news, at := n.directory.get(leader)
+		news, at := n.directory.Get(leader)
 		news.Applied = 1 << 40
-		n.directory.put(news, at)
+		n.directory.Put(news, at)
 		return n.Ready() != nil
 	})
 	// What the leader tells next is the truth.

@@ -16,6 +16,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/raft/internal/datadir"
+	"tercet.dev/tercet/raft/internal/directory"
 	"tercet.dev/tercet/raft/peer"
 	"tercet.dev/tercet/raft/transport"
 )
@@ -110,7 +111,7 @@ func (n *Node) introduce(_ context.Context, from peer.Remote, body []byte) ([]by
 	if len(config.Servers) == 0 {
 		if f := n.foundingNow(); f != nil {
 			if q.Want == "found" && slices.ContainsFunc(n.cfg.Peers, func(p Peer) bool { return p.Name == datadir.NameOf(q.ID) }) {
-				n.directory.putLevel(q.ID, q.Level)
+				n.directory.PutLevel(q.ID, q.Level)
 				f.saw(q.ID, len(n.cfg.Peers))
 			}
 			a.View = f.view()
@@ -149,7 +150,7 @@ func (n *Node) introduce(_ context.Context, from peer.Remote, body []byte) ([]by
 				n.strangers[datadir.NameOf(q.ID)] = stranger{id: q.ID, addr: q.Addr, at: n.now()}
 			}
 			n.strangersMu.Unlock()
-			n.directory.put(card{ID: q.ID, Zone: q.Zone, Peer: q.Addr, Level: q.Level}, n.now())
+			n.directory.Put(directory.Card{ID: q.ID, Zone: q.Zone, Peer: q.Addr, Level: q.Level}, n.now())
 		}
 	}
 	return json.Marshal(a)
@@ -309,7 +310,7 @@ func (n *Node) found(ctx context.Context) (hraft.Configuration, error) {
 				return hraft.Configuration{}, &StartError{Kind: ErrRefused,
 					Message: fmt.Sprintf("the node at %s is %s, and --peers says %s", p.Addr, datadir.NameOf(a.ID), p.Name), Remedy: "check --peers"}
 			}
-			n.directory.put(card{ID: a.ID, Zone: a.Zone, Peer: a.Addr}, n.now())
+			n.directory.Put(directory.Card{ID: a.ID, Zone: a.Zone, Peer: a.Addr}, n.now())
 			switch {
 			case a.Founded && a.Admitted && a.Cluster == "" && !n.dir.Identity.Joins:
 				return n.foundedConfiguration(a)
@@ -323,7 +324,7 @@ func (n *Node) found(ctx context.Context) (hraft.Configuration, error) {
 				f = begin()
 				break round
 			}
-			n.directory.putLevel(a.ID, a.Level)
+			n.directory.PutLevel(a.ID, a.Level)
 			f.saw(a.ID, len(n.cfg.Peers))
 			if view := f.view(); view != nil {
 				// Whoever founds first connects at once, and should not be taken for a stranger.
@@ -408,7 +409,7 @@ func (n *Node) join(ctx context.Context, members []string) error {
 				last = fmt.Errorf("the node at %s is part of no cluster yet", addr)
 				continue
 			}
-			n.directory.put(card{ID: a.ID, Zone: a.Zone, Peer: a.Addr, Level: a.Level}, n.now())
+			n.directory.Put(directory.Card{ID: a.ID, Zone: a.Zone, Peer: a.Addr, Level: a.Level}, n.now())
 			if a.NeedLevel != 0 {
 				return &StartError{Kind: ErrRefused, Message: fmt.Sprintf("the cluster is at feature level %d, and this release knows %d", a.NeedLevel, level),
 					Remedy: sameRelease}

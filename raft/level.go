@@ -35,7 +35,7 @@ func (n *Node) foundingLevel() uint32 {
 	for _, s := range n.configuration().Servers {
 		if id := engine.NodeID(s.ID); id != n.id {
 			// The founders have told it when they came to know each other; one that was restarted since has its card.
-			if c, _ := n.directory.get(id); c.levelKnown() {
+			if c, _ := n.directory.Get(id); c.LevelKnown() {
 				level = min(level, *c.Level)
 			}
 		}
@@ -52,8 +52,8 @@ func (n *Node) levelOfAll() (uint32, error) {
 		if id == n.id {
 			continue
 		}
-		c, at := n.directory.get(id)
-		if !c.levelKnown() || at.IsZero() || now.Sub(at) > levelNewsMax {
+		c, at := n.directory.Get(id)
+		if !c.LevelKnown() || at.IsZero() || now.Sub(at) > levelNewsMax {
 			return 0, errs.New(errs.Precondition, "node %s is away: which feature level its release knows is not certain", datadir.NameOf(id))
 		}
 		level = min(level, *c.Level)

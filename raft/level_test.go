@@ -9,6 +9,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft/internal/directory"
 )
 
 // Decision 15: a cluster in which one node runs an older release is founded at what that one knows, does nothing that
@@ -99,7 +100,7 @@ func TestLevelRisesWhileANodeJoins(t *testing.T) {
 	n := c.node("n1")
 	newer, older := engine.LevelMax(), engine.LevelMax()-1
 	st := stranger{id: "n2.a", addr: c.addrs["n2"]}
-	n.directory.put(card{ID: st.id, Level: &older}, n.now())
+	n.directory.Put(directory.Card{ID: st.id, Level: &older}, n.now())
 	if n.admit(st) != nil {
 		t.Error("an older release was admitted")
 	}
@@ -113,7 +114,7 @@ func TestLevelRisesWhileANodeJoins(t *testing.T) {
 	if err := n.Finalize(testContext(t)); err != nil {
 		t.Error(err)
 	}
-	n.directory.put(card{ID: st.id, Level: &newer}, n.now())
+	n.directory.Put(directory.Card{ID: st.id, Level: &newer}, n.now())
 	if f := n.admit(st); f == nil || f.Error() != nil {
 		t.Error("a node of this release was not admitted")
 	}

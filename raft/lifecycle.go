@@ -32,7 +32,7 @@ func (n *Node) Leave(ctx context.Context) error {
 	if len(n.voters()) <= 1 || !n.isVoter(n.id) {
 		return nil
 	}
-	ctx, stop := n.whileMajority(ctx, n.stays)
+	ctx, stop := n.whileMajority(ctx, n.directory.Stays)
 	defer stop()
 	err := n.handOver(ctx)
 	switch {
@@ -93,14 +93,6 @@ func (n *Node) whileMajority(ctx context.Context, there func(engine.NodeID) bool
 	return ctx, func() { cancel(nil) }
 }
 
-// runs reports whether a node's port is not known to be closed, stays whether it is not stopping either.
-func (n *Node) runs(id engine.NodeID) bool { return !n.refusing(id) }
-
-func (n *Node) stays(id engine.NodeID) bool {
-	c, at := n.directory.get(id)
-	return n.runs(id) && !(c.Draining && n.now().Sub(at) < leaderNewsMax)
-}
-
 // Drain takes the node out of service without an unknown outcome (decision 28): it does what Leave does, refuses new
 // requests, and waits until what was taken is done. What nobody decides any more, or not until ctx ends, is answered as that.
 // Messages of other nodes are passed on until Close.
@@ -115,7 +107,7 @@ func (n *Node) Drain(ctx context.Context) error {
 	n.intake.Refuse(errs.Of(errs.Draining))
 	if len(n.voters()) > 1 {
 		var stop context.CancelFunc
-		ctx, stop = n.whileMajority(ctx, n.runs)
+		ctx, stop = n.whileMajority(ctx, func(id engine.NodeID) bool { return !n.directory.Refusing(id) })
 		defer stop()
 	}
 	for n.intake.Outstanding() > 0 {

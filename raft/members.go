@@ -16,6 +16,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft/internal/datadir"
+	"tercet.dev/tercet/raft/internal/directory"
 	"tercet.dev/tercet/raft/internal/insync"
 	"tercet.dev/tercet/raft/internal/proposal"
 	"tercet.dev/tercet/raft/peer"
@@ -63,12 +64,12 @@ func (n *Node) stepMembership() {
 		if s.Suffrage == hraft.Voter {
 			id := engine.NodeID(s.ID)
 			voterOf[datadir.NameOf(id)] = id
-			zoneVoter[n.directory.zone(id)] = id
+			zoneVoter[n.directory.Zone(id)] = id
 		}
 	}
-	for name := range n.directory.invitations(now) {
+	for name := range n.directory.Invitations(now) {
 		if _, ok := voterOf[name]; ok {
-			n.directory.settled(name)
+			n.directory.Settled(name)
 		}
 	}
 	if n.openTerm.Load() == 0 || n.draining.Load() || n.changing.Load() {
@@ -100,8 +101,8 @@ func (n *Node) stepMembership() {
 		if match == 0 || n.meter.between(match, head, n.wal.Written()) > catchUpBytesMax {
 			continue
 		}
-		if other, taken := zoneVoter[n.directory.zone(id)]; taken {
-			n.logEvery("zone-taken", "a non-voter waits: its zone has a voter", "node", id, "zone", n.directory.zone(id), "voter", other)
+		if other, taken := zoneVoter[n.directory.Zone(id)]; taken {
+			n.logEvery("zone-taken", "a non-voter waits: its zone has a voter", "node", id, "zone", n.directory.Zone(id), "voter", other)
 			continue
 		}
 		n.change("promoting", func() hraft.IndexFuture { return n.raft.AddVoter(s.ID, s.Address, 0, 0) })
@@ -111,7 +112,7 @@ func (n *Node) stepMembership() {
 		if placeTaken(config.Servers, st) {
 			continue
 		}
-		if !n.directory.invited(datadir.NameOf(st.id), now) {
+		if !n.directory.Invited(datadir.NameOf(st.id), now) {
 			continue
 		}
 		n.change("admitting", func() hraft.IndexFuture { return n.admit(st) })
@@ -125,7 +126,7 @@ func (n *Node) stepMembership() {
 // admit makes a node a non-voter, unless the feature level has risen since it asked: it does not while a change is under way. Then there
 // is no future.
 func (n *Node) admit(st stranger) hraft.IndexFuture {
-	if c, _ := n.directory.get(st.id); c.levelKnown() && n.tooOld(*c.Level) {
+	if c, _ := n.directory.Get(st.id); c.LevelKnown() && n.tooOld(*c.Level) {
 		return nil
 	}
 	return n.raft.AddNonvoter(hraft.ServerID(st.id), hraft.ServerAddress(st.addr), 0, 0)
@@ -307,7 +308,7 @@ func (n *Node) administer(ctx context.Context, a adminRequest) error {
 		if id, ok := n.memberID(a.Name); ok {
 			return errs.New(errs.Conflict, "%s is a member already (%s)", a.Name, id)
 		}
-		n.directory.invite(a.Name, now.Add(invitationLife))
+		n.directory.Invite(a.Name, now.Add(directory.InvitationLife))
 		n.exchangeNow()
 		return nil
 	case "remove":
@@ -316,7 +317,7 @@ func (n *Node) administer(ctx context.Context, a adminRequest) error {
 		if err := n.remove(ctx, a.Name, false); err != nil {
 			return err
 		}
-		n.directory.invite(a.Name, now.Add(invitationLife))
+		n.directory.Invite(a.Name, now.Add(directory.InvitationLife))
 		n.exchangeNow()
 		return nil
 	case "transfer":
@@ -434,7 +435,7 @@ func (n *Node) handOn(ctx context.Context, to engine.NodeID) error {
 		ctx, cancel := context.WithTimeoutCause(ctx, transferMax, errors.New(what))
 		defer cancel()
 		for !ok() {
-			if n.refusing(to) || !n.mesh.Connected(peerID(to)) {
+			if n.directory.Refusing(to) || !n.mesh.Connected(peerID(to)) {
 				return errors.New("it has gone")
 			}
 			if err := n.tasks.Sleep(ctx, drainPoll); err != nil {
@@ -518,11 +519,11 @@ func (n *Node) successor(name string) (engine.NodeID, error) {
 func (n *Node) unfit(id engine.NodeID) string {
 	set := n.inSync.Load()
 	switch {
-	case n.refusing(id) || !n.mesh.Connected(peerID(id)) || n.now().Sub(n.lastHeard(id)) > heartbeatTimeout:
+	case n.directory.Refusing(id) || !n.mesh.Connected(peerID(id)) || n.now().Sub(n.lastHeard(id)) > heartbeatTimeout:
 		return "is away"
-	case !n.stays(id):
+	case !n.directory.Stays(id):
 		return "is stopping"
-	case n.directory.stalled(id, n.now()):
+	case n.directory.Stalled(id, n.now()):
 		return "has a stalled disk"
 	case set == nil || !slices.Contains(set.Nodes, id):
 		return "is not in sync"
@@ -550,7 +551,7 @@ func (n *Node) exchange() {
 	defer t.Stop()
 	for {
 		mine := n.card()
-		n.directory.put(mine, n.now())
+		n.directory.Put(mine, n.now())
 		body, err := json.Marshal(mine)
 		if err == nil {
 			for id := range n.mesh.Peers() {
@@ -578,7 +579,7 @@ func (n *Node) sendCard(id peer.ID, body []byte) {
 		return
 	}
 	conn.Go(kindCard, 0, [][]byte{body}, func(reply []byte, err error) {
-		var c card
+		var c directory.Card
 		if err == nil && json.Unmarshal(reply, &c) == nil && c.ID == engine.NodeID(id) {
 			n.noteCard(c)
 		}
@@ -586,8 +587,8 @@ func (n *Node) sendCard(id peer.ID, body []byte) {
 }
 
 // noteCard takes note of another node's card.
-func (n *Node) noteCard(c card) {
-	n.directory.put(c, n.now())
+func (n *Node) noteCard(c directory.Card) {
+	n.directory.Put(c, n.now())
 	if c.Leads != 0 {
 		n.clock.Hear(c.Leads, c.Clock)
 	}
@@ -603,7 +604,7 @@ func (n *Node) exchangeNow() {
 
 // serveCard takes another node's card and answers with this one's.
 func (n *Node) serveCard(from engine.NodeID, body []byte) ([]byte, error) {
-	var c card
+	var c directory.Card
 	if err := json.Unmarshal(body, &c); err != nil || c.ID != from {
 		return nil, codec.ErrMalformed
 	}
@@ -612,7 +613,7 @@ func (n *Node) serveCard(from engine.NodeID, body []byte) ([]byte, error) {
 }
 
 // card describes this node.
-func (n *Node) card() card {
+func (n *Node) card() directory.Card {
 	free, reserve := n.space()
 	index, _ := n.eng.Applied()
 	leads, level := n.openTerm.Load(), n.levelMax()
@@ -620,9 +621,9 @@ func (n *Node) card() card {
 	if leads != 0 {
 		clock = n.clock.Now().Cluster
 	}
-	return card{ID: n.id, Zone: n.cfg.Zone, Peer: n.cfg.PeerAddr, HTTP: n.cfg.HTTPAddr, Valkey: n.cfg.ValkeyAddr,
+	return directory.Card{ID: n.id, Zone: n.cfg.Zone, Peer: n.cfg.PeerAddr, HTTP: n.cfg.HTTPAddr, Valkey: n.cfg.ValkeyAddr,
 		Version: n.cfg.Version, Free: free, Reserve: reserve, Applied: index, Level: &level, Leads: leads, Clock: clock, Stalled: n.stalled.Load(), Draining: n.draining.Load(),
-		Expected: n.directory.invitations(n.now())}
+		Expected: n.directory.Invitations(n.now())}
 }
 
 // space returns the free bytes of the data directory and the reserve.
@@ -647,7 +648,7 @@ func (n *Node) noteDisk() {
 	now := n.now()
 	var full *string
 	for _, id := range set.Nodes {
-		c, at := n.directory.get(id)
+		c, at := n.directory.Get(id)
 		if at.IsZero() || now.Sub(at) > diskNewsMax || c.Reserve == 0 {
 			continue
 		}
@@ -657,7 +658,7 @@ func (n *Node) noteDisk() {
 			n.logEvery("disk", "a disk has reached its reserve: publishes are refused", "node", id, "free", c.Free, "reserve", c.Reserve)
 		}
 	}
-	n.fullDisk.Store(full)
+	n.directory.FullDisk.Store(full)
 }
 
 // validName checks a node id.

@@ -327,7 +327,7 @@ func TestAdmittedWhenCommitted(t *testing.T) {
 		return a.Admitted
 	}
 	w.hold(around("n1")...)
-	lead.directory.invite("n4", lead.now().Add(time.Hour))
+	lead.directory.Invite("n4", lead.now().Add(time.Hour))
 	told := false
 	c.eventually("the change of the members", func() bool {
 		told = told || admitted()
@@ -377,8 +377,8 @@ func TestOneVoterInAZone(t *testing.T) {
 	c.eventually("the end of the invitation", func() bool {
 		over := true
 		for _, n := range c.all() {
-			over = over && !n.directory.invited("n4", n.now())
-			n.directory.settled("n4")
+			over = over && !n.directory.Invited("n4", n.now())
+			n.directory.Settled("n4")
 		}
 		return over
 	})

@@ -21,6 +21,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/clock"
 	"tercet.dev/tercet/raft/internal/datadir"
+	"tercet.dev/tercet/raft/internal/directory"
 	"tercet.dev/tercet/raft/internal/insync"
 	"tercet.dev/tercet/raft/internal/proposal"
 	"tercet.dev/tercet/raft/internal/tasks"
@@ -103,7 +104,7 @@ type Node struct {
 	notify    chan bool
 	machine   *machine
 	snaps     *snapshots
-	directory *directory
+	directory *directory.Directory
 	metrics   *metrics
 
 	clock  *clock.Clock
@@ -132,18 +133,15 @@ type Node struct {
 	ready             atomic.Bool // hraft runs
 	changing          atomic.Bool // a membership change is under way
 
-	policyMu sync.Mutex
-	policy   *insync.Policy
-	inSync   atomic.Pointer[engine.InSync]
-	// fullDisk names a node of the in-sync set that has reached its disk reserve.
-	fullDisk  atomic.Pointer[string]
+	policyMu  sync.Mutex
+	policy    *insync.Policy
+	inSync    atomic.Pointer[engine.InSync]
 	clusterID atomic.Pointer[string]
 	config    atomic.Pointer[hraft.Configuration]
 	zones     atomic.Pointer[zonesDocument]
 
 	// evidence wakes tick when a link reports something.
 	evidence chan struct{}
-	refused  sync.Map // engine.NodeID → time.Time of the refusal
 
 	exchangeKick chan struct{}
 
@@ -329,7 +327,7 @@ func (n *Node) start(ctx context.Context) error {
 	}
 	n.id, n.incarnation = n.dir.Identity.ID(), n.dir.Identity.Incarnation
 	n.log = n.log.With("incarnation", n.incarnation)
-	n.directory = openDirectory(n.dir)
+	n.directory = directory.Open(n.dir)
 	listener, err := listen(cfg.PeerAddr, cfg.PeerListeners)
 	if err != nil {
 		return err
@@ -609,7 +607,7 @@ func (n *Node) syncPeers() {
 
 // told returns the address at which a node may be if it is not where the configuration says.
 func (n *Node) told(id peer.ID) string {
-	card, heard := n.directory.get(engine.NodeID(id))
+	card, heard := n.directory.Get(engine.NodeID(id))
 	if !heard.IsZero() {
 		return card.Peer
 	}
@@ -659,10 +657,10 @@ func (n *Node) observe(e peer.Event) {
 	switch e.Kind {
 	case peer.PortRefused:
 		if e.Redial {
-			n.refused.Store(id, e.At)
+			n.directory.SetRefusing(id, true)
 		}
 	case peer.Up:
-		n.refused.Delete(id)
+		n.directory.SetRefusing(id, false)
 	default:
 		return
 	}
@@ -670,12 +668,6 @@ func (n *Node) observe(e peer.Event) {
 	case n.evidence <- struct{}{}:
 	default:
 	}
-}
-
-// refusing reports that a node's port refused the last redial.
-func (n *Node) refusing(id engine.NodeID) bool {
-	_, ok := n.refused.Load(id)
-	return ok
 }
 
 // lastHeard returns when anything last came from a node.

@@ -48,7 +48,7 @@ func (n *Node) quorum() quorumView {
 	now := n.now()
 	for _, s := range n.configuration().Servers {
 		id := engine.NodeID(s.ID)
-		lost := id != n.id && (n.refusing(id) || now.Sub(n.lastHeard(id)) > unreachableAfter)
+		lost := id != n.id && (n.directory.Refusing(id) || now.Sub(n.lastHeard(id)) > unreachableAfter)
 		if lost {
 			q.unreachable = append(q.unreachable, id)
 		}

@@ -31,7 +31,7 @@ func (n *Node) watchReplication() {
 	blocked := 0
 	for _, id := range voters {
 		p := marks.Progress(hraft.ServerID(id))
-		if id == n.id || p.Silent(now) < limit || now.Sub(p.Answered) > beat || n.directory.stalled(id, now) {
+		if id == n.id || p.Silent(now) < limit || now.Sub(p.Answered) > beat || n.directory.Stalled(id, now) {
 			continue
 		}
 		if blocked++; successor == "" || p.Match > n.match(successor) {

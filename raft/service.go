@@ -94,7 +94,7 @@ func (n *Node) incomplete() string {
 			continue
 		}
 		if voters++; !slices.Contains(set.Nodes, engine.NodeID(s.ID)) {
-			return "zone " + n.directory.zone(engine.NodeID(s.ID)) + " is not in sync"
+			return "zone " + n.directory.Zone(engine.NodeID(s.ID)) + " is not in sync"
 		}
 	}
 	if intended := n.recordedZones(); voters < intended {
@@ -118,7 +118,7 @@ func (n *Node) refuse(kind engine.Kind, stores bool, require Require) *errs.Erro
 			return e
 		}
 	}
-	if name := n.fullDisk.Load(); name != nil {
+	if name := n.directory.FullDisk.Load(); name != nil {
 		e := errs.New(errs.DiskFull, "the disk of node %s has reached its reserve", *name)
 		e.RetryAfter = 5 * time.Second
 		return e
@@ -382,10 +382,10 @@ func (n *Node) stepPolicy() {
 	}
 	var cmd engine.Command = &engine.Expand{Node: change.Node, Epoch: change.Epoch}
 	if change.Out {
-		n.log.Warn("zone is away: leaving it out of the in-sync set", "node", change.Node, "zone", n.directory.zone(change.Node))
+		n.log.Warn("zone is away: leaving it out of the in-sync set", "node", change.Node, "zone", n.directory.Zone(change.Node))
 		cmd = &engine.Shrink{Node: change.Node, Epoch: change.Epoch}
 	} else {
-		n.log.Info("taking zone into the in-sync set", "node", change.Node, "zone", n.directory.zone(change.Node))
+		n.log.Info("taking zone into the in-sync set", "node", change.Node, "zone", n.directory.Zone(change.Node))
 	}
 	n.leader.Urge(cmd, nil)
 }
@@ -395,7 +395,7 @@ func (n *Node) stepPolicy() {
 func (n *Node) view(id engine.NodeID, head uint64, now time.Time) insync.Voter {
 	match := n.match(id)
 	return insync.Voter{ID: id, Match: match, BehindBytes: n.meter.between(match, head, n.wal.Written()),
-		Connected: n.mesh.Connected(peerID(id)) && n.stays(id), Refused: n.refusing(id), Stalled: n.directory.stalled(id, now)}
+		Connected: n.mesh.Connected(peerID(id)) && n.directory.Stays(id), Refused: n.directory.Refusing(id), Stalled: n.directory.Stalled(id, now)}
 }
 
 // ringKeep is how much of the log stays in memory although this node has applied it and every other one has it.
@@ -461,7 +461,7 @@ func (n *Node) updateRoute() {
 	if node == "" {
 		// Raft cannot say who leads while this node's disk is stalled: it would have to save the term first. The
 		// leader itself can, and what it is sent needs no disk here.
-		if id, term := n.directory.leader(n.now()); id != n.id {
+		if id, term := n.directory.Leader(n.now()); id != n.id {
 			r = proposal.Route{Node: id, Term: term}
 			node = id
 		}
@@ -477,7 +477,7 @@ func (n *Node) leaderNow() engine.NodeID {
 	_, id := n.raft.LeaderWithID()
 	node := engine.NodeID(id)
 	if node == "" || node == n.id && n.stalled.Load() {
-		if other, _ := n.directory.leader(n.now()); other != n.id {
+		if other, _ := n.directory.Leader(n.now()); other != n.id {
 			return other
 		}
 	}

@@ -33,8 +33,8 @@ func (n *Node) Status() Status {
 	for _, server := range n.configuration().Servers {
 		id := engine.NodeID(server.ID)
 		name, incarnation := datadir.SplitID(id)
-		c, at := n.directory.get(id)
-		node := NodeStatus{ID: name, Incarnation: incarnation, Zone: n.directory.zone(id), Peer: string(server.Address),
+		c, at := n.directory.Get(id)
+		node := NodeStatus{ID: name, Incarnation: incarnation, Zone: n.directory.Zone(id), Peer: string(server.Address),
 			HTTP: c.HTTP, Valkey: c.Valkey, Role: Follower, Unreachable: slices.Contains(q.unreachable, id)}
 		node.InSync = slices.Contains(set.Nodes, id) && (!node.Unreachable || !q.lost())
 		if n.now().Sub(at) < diskNewsMax {
@@ -43,7 +43,7 @@ func (n *Node) Status() Status {
 		switch {
 		case id == n.id:
 			node.LevelMax = n.levelMax()
-		case c.levelKnown():
+		case c.LevelKnown():
 			node.LevelMax = *c.Level
 		}
 		switch {
@@ -121,7 +121,7 @@ func (n *Node) notReady() *errs.Error {
 			return errs.New(errs.NoLeader, "this node cannot reach the leader")
 		}
 		// A node that was away has an old log, too.
-		card, at := n.directory.get(id)
+		card, at := n.directory.Get(id)
 		if at.IsZero() {
 			return errs.New(errs.NoLeader, "this node has not heard yet how far the leader is")
 		}

@@ -1,8 +1,11 @@
-package raft
+// Package directory holds what a node knows of the other nodes outside the Raft log: the status cards they exchange,
+// invitations to join, and whose port is closed.
+package directory
 
 import (
 	"encoding/json"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"tercet.dev/tercet/engine"
@@ -10,9 +13,9 @@ import (
 	"tercet.dev/tercet/wal/disk"
 )
 
-// card is what a node tells the others about itself, twice a second. Nothing of it is needed for safety; the
+// Card is what a node tells the others about itself, twice a second. Nothing of it is needed for safety; the
 // leader uses the free space to refuse publishes in time, and the zones to keep one voter in each.
-type card struct {
+type Card struct {
 	ID      engine.NodeID `json:"id"`
 	Zone    string        `json:"zone"`
 	Peer    string        `json:"peer,omitempty"`
@@ -38,16 +41,17 @@ type card struct {
 	Expected map[string]int64 `json:"expected,omitempty"`
 }
 
-func (c *card) levelKnown() bool { return c.Level != nil }
+// LevelKnown reports whether the node has told its feature level.
+func (c *Card) LevelKnown() bool { return c.Level != nil }
 
-// invitationLife is how long an operator's invitation holds.
-const invitationLife = 24 * time.Hour
+// InvitationLife is how long an operator's invitation holds.
+const InvitationLife = 24 * time.Hour
 
 // leaderNewsMax is how old a card may be that says who leads.
 const leaderNewsMax = 1500 * time.Millisecond
 
-// directory is what a node knows of the others' cards, kept in members.json across restarts.
-type directory struct {
+// Directory is what a node knows of the others' cards, kept in members.json across restarts.
+type Directory struct {
 	fs   disk.FS
 	path string
 
@@ -56,26 +60,31 @@ type directory struct {
 	// expected are the names an operator has invited, with the end of the invitation.
 	expected map[string]time.Time
 	dirty    bool
+
+	refusing sync.Map // engine.NodeID → struct{}
+	// FullDisk names a node of the in-sync set that has reached its disk reserve; nil if none has.
+	FullDisk atomic.Pointer[string]
 }
 
 type cardAt struct {
-	card
+	Card
 	at time.Time
 }
 
 // directoryFile is the content of members.json.
 type directoryFile struct {
-	Cards    []card           `json:"cards"`
+	Cards    []Card           `json:"cards"`
 	Expected map[string]int64 `json:"expected,omitempty"`
 }
 
-func openDirectory(d *datadir.Dir) *directory {
-	dir := &directory{fs: d.FS, path: d.Join(datadir.MembersName),
+// Open loads members.json. A missing or damaged file gives an empty directory.
+func Open(d *datadir.Dir) *Directory {
+	dir := &Directory{fs: d.FS, path: d.Join(datadir.MembersName),
 		cards: make(map[engine.NodeID]cardAt), expected: make(map[string]time.Time)}
 	var f directoryFile
 	if raw, err := datadir.ReadFile(d.FS, dir.path); err == nil && json.Unmarshal(raw, &f) == nil {
 		for _, c := range f.Cards {
-			dir.cards[c.ID] = cardAt{card: c}
+			dir.cards[c.ID] = cardAt{Card: c}
 		}
 		for name, until := range f.Expected {
 			dir.expected[name] = time.Unix(until, 0)
@@ -84,15 +93,15 @@ func openDirectory(d *datadir.Dir) *directory {
 	return dir
 }
 
-// put takes note of a card.
-func (d *directory) put(c card, now time.Time) {
+// Put takes note of a card.
+func (d *Directory) Put(c Card, now time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	old := d.cards[c.ID]
 	if old.Zone != c.Zone || old.HTTP != c.HTTP || old.Peer != c.Peer || old.Valkey != c.Valkey {
 		d.dirty = true
 	}
-	d.cards[c.ID] = cardAt{card: c, at: now}
+	d.cards[c.ID] = cardAt{Card: c, at: now}
 	for name, until := range c.Expected {
 		if t := time.Unix(until, 0); t.After(d.expected[name]) {
 			d.expected[name] = t
@@ -101,8 +110,8 @@ func (d *directory) put(c card, now time.Time) {
 	}
 }
 
-// putLevel takes note of the level a node's release knows, as it says when it introduces itself.
-func (d *directory) putLevel(id engine.NodeID, level *uint32) {
+// PutLevel takes note of the level a node's release knows, as it says when it introduces itself.
+func (d *Directory) PutLevel(id engine.NodeID, level *uint32) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	c := d.cards[id]
@@ -110,16 +119,16 @@ func (d *directory) putLevel(id engine.NodeID, level *uint32) {
 	d.cards[id] = c
 }
 
-// get returns a node's card and when it came, zero when it is from before this process.
-func (d *directory) get(id engine.NodeID) (card, time.Time) {
+// Get returns a node's card and when it came, zero when it is from before this process.
+func (d *Directory) Get(id engine.NodeID) (Card, time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	c := d.cards[id]
-	return c.card, c.at
+	return c.Card, c.at
 }
 
-// leader returns the node that says of itself, lately, that it leads in the newest term.
-func (d *directory) leader(now time.Time) (id engine.NodeID, term uint64) {
+// Leader returns the node that says of itself, lately, that it leads in the newest term.
+func (d *Directory) Leader(now time.Time) (id engine.NodeID, term uint64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, c := range d.cards {
@@ -130,16 +139,16 @@ func (d *directory) leader(now time.Time) (id engine.NodeID, term uint64) {
 	return id, term
 }
 
-// stalled reports whether a node says of itself, lately, that its disk is stalled.
-func (d *directory) stalled(id engine.NodeID, now time.Time) bool {
+// Stalled reports whether a node says of itself, lately, that its disk is stalled.
+func (d *Directory) Stalled(id engine.NodeID, now time.Time) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	c, ok := d.cards[id]
 	return ok && c.Stalled && now.Sub(c.at) < leaderNewsMax
 }
 
-// zone returns the zone of a node; a node that was never heard of is taken to be its own.
-func (d *directory) zone(id engine.NodeID) string {
+// Zone returns the zone of a node; a node that was never heard of is taken to be its own.
+func (d *Directory) Zone(id engine.NodeID) string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if c, ok := d.cards[id]; ok && c.Zone != "" {
@@ -148,16 +157,16 @@ func (d *directory) zone(id engine.NodeID) string {
 	return datadir.NameOf(id)
 }
 
-// invite lets a node of this name join.
-func (d *directory) invite(name string, until time.Time) {
+// Invite lets a node of this name join.
+func (d *Directory) Invite(name string, until time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.expected[name] = until
 	d.dirty = true
 }
 
-// settled ends an invitation.
-func (d *directory) settled(name string) {
+// Settled ends an invitation.
+func (d *Directory) Settled(name string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if _, ok := d.expected[name]; ok {
@@ -166,16 +175,16 @@ func (d *directory) settled(name string) {
 	}
 }
 
-// invited reports whether a node of this name may join.
-func (d *directory) invited(name string, now time.Time) bool {
+// Invited reports whether a node of this name may join.
+func (d *Directory) Invited(name string, now time.Time) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	until, ok := d.expected[name]
 	return ok && now.Before(until)
 }
 
-// invitations returns what goes into this node's card.
-func (d *directory) invitations(now time.Time) map[string]int64 {
+// Invitations returns what goes into this node's card.
+func (d *Directory) Invitations(now time.Time) map[string]int64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	var out map[string]int64
@@ -191,9 +200,9 @@ func (d *directory) invitations(now time.Time) map[string]int64 {
 	return out
 }
 
-// save writes members.json if something worth keeping changed. keep says which nodes are still of interest.
+// Save writes members.json if something worth keeping changed. keep says which nodes are still of interest.
 // It is called with the directory's lock held.
-func (d *directory) save(keep func(id engine.NodeID, heard bool) bool) error {
+func (d *Directory) Save(keep func(id engine.NodeID, heard bool) bool) error {
 	d.mu.Lock()
 	if !d.dirty {
 		d.mu.Unlock()
@@ -206,7 +215,7 @@ func (d *directory) save(keep func(id engine.NodeID, heard bool) bool) error {
 			delete(d.cards, id)
 			continue
 		}
-		f.Cards = append(f.Cards, card{ID: c.ID, Zone: c.Zone, Peer: c.Peer, HTTP: c.HTTP, Valkey: c.Valkey})
+		f.Cards = append(f.Cards, Card{ID: c.ID, Zone: c.Zone, Peer: c.Peer, HTTP: c.HTTP, Valkey: c.Valkey})
 	}
 	for name, until := range d.expected {
 		if f.Expected == nil {
@@ -220,4 +229,25 @@ func (d *directory) save(keep func(id engine.NodeID, heard bool) bool) error {
 		return err
 	}
 	return datadir.WriteFile(d.fs, d.path, append(raw, '\n'))
+}
+
+// SetRefusing records whether a node's port refused the last redial.
+func (d *Directory) SetRefusing(id engine.NodeID, refusing bool) {
+	if refusing {
+		d.refusing.Store(id, struct{}{})
+	} else {
+		d.refusing.Delete(id)
+	}
+}
+
+// Refusing reports whether a node's port refused the last redial.
+func (d *Directory) Refusing(id engine.NodeID) bool {
+	_, ok := d.refusing.Load(id)
+	return ok
+}
+
+// Stays reports whether a node is neither known to be down nor about to stop.
+func (d *Directory) Stays(id engine.NodeID) bool {
+	c, at := d.Get(id)
+	return !d.Refusing(id) && (!c.Draining || time.Since(at) >= leaderNewsMax)
 }
