@@ -58,7 +58,7 @@ func benchmarkPublish(b *testing.B, publishers int) {
 	var lead *Node
 	poll(b, "a leader with all zones in sync", func() bool {
 		for _, n := range nodes {
-			if n.openTerm.Load() != 0 && n.Ready() == nil && len(n.Status().InSync) == 3 {
+			if n.replica.OpenTerm() != 0 && n.Ready() == nil && len(n.Status().InSync) == 3 {
 				lead = n
 			}
 		}

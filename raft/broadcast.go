@@ -67,7 +67,7 @@ func (n *Node) OnAsk(subject string, answer func(question []byte) ([]byte, error
 // AskLeader puts a question to the node that leads, as far as this one knows; to itself if that is the case. It promises
 // nothing: what the leader knows and does not keep may be gone with the next election.
 func (n *Node) AskLeader(ctx context.Context, subject string, question []byte) ([]byte, error) {
-	switch leader := n.leaderNow(); leader {
+	switch leader := n.replica.LeaderNow(); leader {
 	case "":
 		return nil, errs.Of(errs.NoLeader)
 	case n.id:

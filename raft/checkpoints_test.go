@@ -7,7 +7,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/hashicorp/go-hclog"
 
@@ -19,7 +18,7 @@ import (
 // was there before would still have what n3 lacks on its way to it.
 func (c *cluster) leaveBehind() (last uint64) {
 	c.t.Helper()
-	logs := c.node("n3").logs
+	logs := c.node("n3").replica.Log
 	c.stop("n3")
 	last = logs.Last()
 	c.elect("n2", "n1")
@@ -33,7 +32,7 @@ func (c *cluster) outrun(n *Node, index uint64) {
 	body := strings.Repeat("x", 64<<10)
 	c.eventually("the log to be cut", func() bool {
 		must(c.t, n, Proposal{Command: publishCommand("fill", body), Require: Majority})
-		return n.logs.shard.First() >= index
+		return n.replica.Log.Shard.First() >= index
 	})
 }
 
@@ -54,7 +53,7 @@ func TestOneSnapshotIsEnough(t *testing.T) {
 		cfg.test.dial = func(ctx context.Context, address string) (net.Conn, error) {
 			// A snapshot has a connection of its own.
 			if n := lead.Load(); n != nil {
-				if _, sending := n.snaps.floor(); sending {
+				if _, sending := probe(n).SnapshotFloor(); sending {
 					<-release
 					ctx = context.Background()
 				}
@@ -69,14 +68,10 @@ func TestOneSnapshotIsEnough(t *testing.T) {
 	c.start("n3")
 	var from uint64
 	c.eventually("a snapshot to be on its way", func() (sending bool) {
-		from, sending = n.snaps.floor()
+		from, sending = probe(n).SnapshotFloor()
 		return sending
 	})
-	n.snaps.mu.Lock()
-	for e := range n.snaps.exports {
-		e.openedAt = e.openedAt.Add(time.Hour) // it waits for as long as the test does
-	}
-	n.snaps.mu.Unlock()
+	probe(n).ProlongSnapshots() // it waits for as long as the test does
 	c.outrun(n, from)
 	goOn()
 	c.inSync(3)
@@ -105,18 +100,14 @@ func TestLogKeptForASnapshotIsBounded(t *testing.T) {
 	c.leader()
 	n := c.node("n1")
 	must(t, n, Proposal{Command: publishCommand("t", "x")})
-	n.snaps.mu.Lock()
-	n.snaps.exports[&export{s: n.snaps, index: 1, openedAt: time.Now().Add(time.Hour)}] = struct{}{}
-	n.snaps.mu.Unlock()
-	applied, _ := n.eng.Applied()
-	n.meter.mu.Lock()
-	n.meter.samples = []meterSample{{index: applied, at: n.meter.recovered + n.wal.Written() - 1}} // the others were dropped
-	n.meter.mu.Unlock()
-	if below := n.keptBelow(); below != 0 {
+	probe(n).PretendSnapshot(1)
+	applied, _ := n.replica.Engine.Applied()
+	probe(n).SetMeter(applied, true) // the others were dropped
+	if below := probe(n).KeptBelow(); below != 0 {
 		t.Errorf("with room for all of it the log may be cut up to %d", below)
 	}
 	free.Store(n.wal.Stats().Bytes)
-	if below := n.keptBelow(); below < applied {
+	if below := probe(n).KeptBelow(); below < applied {
 		t.Errorf("without, it may be cut only up to %d", below)
 	}
 }
@@ -125,17 +116,17 @@ func TestLogKeptForASnapshotIsBounded(t *testing.T) {
 // zones that go are left out, and reads are answered.
 func TestLeadingAfterAnInstall(t *testing.T) {
 	c := ruled(t, func(cfg *Config) { cfg.test.installGrace = 0 })
-	if first := c.node("n3").logs.shard.First(); first != 1 {
+	if first := c.node("n3").replica.Log.Shard.First(); first != 1 {
 		t.Fatalf("the log begins at %d", first)
 	}
 	last := c.leaveBehind()
 	c.start("n3")
 	next := c.node("n3")
 	c.inSync(3)
-	if first := next.logs.shard.First(); first <= last+1 {
+	if first := next.replica.Log.Shard.First(); first <= last+1 {
 		t.Fatalf("no snapshot was installed: the log begins at %d", first)
 	}
-	if index, config := next.logs.Configuration(); len(config.Servers) != 3 || index == 0 || len(next.Status().Nodes) != 3 {
+	if index, config := next.replica.Log.Configuration(); len(config.Servers) != 3 || index == 0 || len(next.Status().Nodes) != 3 {
 		t.Errorf("entry %d has %+v", index, config)
 	}
 	c.elect("n3", "n1")
@@ -163,21 +154,19 @@ func TestLogIsKeptForRaft(t *testing.T) {
 	c.tweak = func(cfg *Config) { cfg.test.keepLogBytes = 1 }
 	c.start("n1")
 	n := c.node("n1")
-	if err := n.logs.Set([]byte("written"), []byte("since the start")); err != nil {
+	if err := n.replica.Log.Set([]byte("written"), []byte("since the start")); err != nil {
 		t.Fatal(err)
 	}
-	applied, _ := n.eng.Applied()
-	n.meter.mu.Lock()
-	n.meter.samples = []meterSample{{index: applied}} // as if it were far back
-	n.meter.mu.Unlock()
-	if n.keptBelow() < applied || n.raft.AppliedIndex() >= applied {
-		t.Fatalf("the engine has applied %d, raft %d; the others need nothing up to %d", applied, n.raft.AppliedIndex(), n.keptBelow())
+	applied, _ := n.replica.Engine.Applied()
+	probe(n).SetMeter(applied, false) // as if it were far back
+	if probe(n).KeptBelow() < applied || n.replica.Raft.AppliedIndex() >= applied {
+		t.Fatalf("the engine has applied %d, raft %d; the others need nothing up to %d", applied, n.replica.Raft.AppliedIndex(), probe(n).KeptBelow())
 	}
-	m, err := n.eng.Checkpoint()
+	m, err := n.replica.Engine.Checkpoint()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := n.cutLog(m.Index); err != nil {
+	if err := probe(n).CutLog(m.Index); err != nil {
 		t.Fatal(err)
 	}
 	c.tweak = nil
@@ -194,17 +183,15 @@ func TestLogIsKeptForRaft(t *testing.T) {
 func TestLogIsKeptForTheNextEntry(t *testing.T) {
 	c := ruled(t, func(cfg *Config) { cfg.test.keepLogBytes = 1 })
 	n := c.node("n1")
-	m, err := n.eng.Checkpoint()
+	m, err := n.replica.Engine.Checkpoint()
 	if err != nil {
 		t.Fatal(err)
 	}
-	n.meter.mu.Lock()
-	n.meter.samples = []meterSample{{index: m.Index}} // as if much had been written behind it
-	n.meter.mu.Unlock()
-	if n.keptBelow() < m.Index {
-		t.Fatalf("the log is kept from entry %d on, and the checkpoint is at %d", n.keptBelow()+1, m.Index)
+	probe(n).SetMeter(m.Index, false) // as if much had been written behind it
+	if probe(n).KeptBelow() < m.Index {
+		t.Fatalf("the log is kept from entry %d on, and the checkpoint is at %d", probe(n).KeptBelow()+1, m.Index)
 	}
-	if err := n.cutLog(m.Index); err != nil {
+	if err := probe(n).CutLog(m.Index); err != nil {
 		t.Fatal(err)
 	}
 	must(t, n, Proposal{Command: publishCommand("t", "x")})

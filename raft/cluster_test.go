@@ -21,6 +21,7 @@ import (
 
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/rafttest"
+	"tercet.dev/tercet/raft/internal/replica"
 )
 
 func TestMain(m *testing.M) {
@@ -197,7 +198,7 @@ func (c *cluster) leader() string {
 			name = s.Leader
 		}
 		l := c.node(name)
-		return l != nil && l.openTerm.Load() != 0
+		return l != nil && l.replica.OpenTerm() != 0
 	})
 	return name
 }
@@ -278,7 +279,7 @@ func (c *cluster) holdsSince(n *Node, before uint64, text string) bool {
 	last := n.Status().AppliedIndex
 	for i := before + 1; i <= last; i++ {
 		var l hraft.Log
-		if err := n.logs.GetLog(i, &l); err != nil {
+		if err := n.replica.Log.GetLog(i, &l); err != nil {
 			c.t.Fatal(err)
 		}
 		if bytes.Contains(l.Data, []byte(text)) {
@@ -291,7 +292,7 @@ func (c *cluster) holdsSince(n *Node, before uint64, text string) bool {
 // parked counts the receives that wait with whoever leads.
 func (c *cluster) parked() (n int) {
 	for _, node := range c.all() {
-		n += node.leader.Parked()
+		n += node.replica.Service.Parked()
 	}
 	return n
 }
@@ -324,7 +325,7 @@ func (c *cluster) agree() {
 	c.eventually("equal applied indexes and states", func() bool {
 		var index, hash uint64
 		for i, n := range c.all() {
-			ni, nh, err := n.eng.FullHash()
+			ni, nh, err := n.replica.Engine.FullHash()
 			if err != nil {
 				c.t.Fatal(err)
 			}
@@ -339,6 +340,8 @@ func (c *cluster) agree() {
 		return true
 	})
 }
+
+func probe(n *Node) replica.Probe { return replica.NewProbe(n.replica) }
 
 func testContext(t *testing.T) context.Context {
 	t.Helper()

@@ -15,7 +15,7 @@ import (
 
 // checkClusterID compares the replayed state with node.json at start.
 func (n *Node) checkClusterID() error {
-	have, ident := n.eng.ClusterID(), n.dir.Identity
+	have, ident := n.replica.Engine.ClusterID(), n.dir.Identity
 	switch {
 	case ident.Joins && ident.Cluster == "":
 		// It asks for admission again, and learns the ID then.
@@ -33,10 +33,17 @@ func (n *Node) checkClusterID() error {
 	return nil
 }
 
+// applied runs on the apply goroutine after each batch of entries.
+func (n *Node) applied() {
+	if n.clusterID.Load() == nil {
+		n.followClusterID()
+	}
+}
+
 // followClusterID adopts the ID of the applied state if it is the expected one. Otherwise it records in node.json that
 // the state is still that of an earlier cluster.
 func (n *Node) followClusterID() {
-	have, want := n.eng.ClusterID(), n.mesh.Cluster()
+	have, want := n.replica.Engine.ClusterID(), n.mesh.Cluster()
 	switch {
 	case have == "":
 	case want == "" || want == have:
@@ -56,7 +63,7 @@ func (n *Node) adoptClusterID(id string) {
 	}
 	if ident.Previous != "" || ident.Joins {
 		// A power loss may take the state back to the last checkpoint, which must not hold an earlier ID then.
-		if _, err := n.eng.Checkpoint(); err != nil {
+		if _, err := n.replica.Engine.Checkpoint(); err != nil {
 			n.fatal(fmt.Errorf("checkpoint: %w", err))
 			return
 		}
@@ -74,7 +81,7 @@ func (n *Node) saveClusterID(id, previous string) {
 
 // isAppliedMember reports whether the last applied configuration lists id.
 func (n *Node) isAppliedMember(id engine.NodeID) bool {
-	return slices.ContainsFunc(n.eng.Members(), func(m engine.Member) bool { return m.ID == id })
+	return slices.ContainsFunc(n.replica.Engine.Members(), func(m engine.Member) bool { return m.ID == id })
 }
 
 // Belongs reports whether a data directory is that of a cluster's member, for which who founded it matters no more.

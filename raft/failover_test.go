@@ -161,7 +161,7 @@ func TestNoMajority(t *testing.T) {
 			c.stop(name)
 		}
 	}
-	c.eventually("the loss of the leader", func() bool { return c.node(stay).Ready() != nil && !c.node(stay).leader.IsOpen() })
+	c.eventually("the loss of the leader", func() bool { return c.node(stay).Ready() != nil && !c.node(stay).replica.Service.IsOpen() })
 	ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
 	defer cancel()
 	_, err := c.node(stay).Propose(ctx, Proposal{Command: publishCommand("a", "x")})
@@ -184,29 +184,22 @@ func TestOpeningTakesItsTime(t *testing.T) {
 	w := newNetwork(t)
 	c := ruled(t, w.use)
 	n := c.node("n1")
-	long := func() time.Time { return n.now().Add(-2 * openingMax) }
-	since := func(set time.Time) time.Time {
-		n.serviceMu.Lock()
-		defer n.serviceMu.Unlock()
-		if !set.IsZero() {
-			n.leadAt = set
-		}
-		return n.leadAt
-	}
+	long := func() time.Time { return n.now().Add(-time.Minute) }
+	since := probe(n).LeadAt
 	w.hold(outOf("n1")...)
-	n.reopen()
-	c.eventually("the first entry to be in the log", n.opensLater)
+	probe(n).Reopen()
+	c.eventually("the first entry to be in the log", probe(n).OpensLater)
 	began := since(long())
-	n.watchOpening()
+	probe(n).WatchOpening()
 	if !since(time.Time{}).Equal(began) {
 		t.Error("the service opens anew while its first entry waits for disks")
 	}
 	w.hold()
-	c.eventually("the service to open", func() bool { return n.openTerm.Load() != 0 })
+	c.eventually("the service to open", func() bool { return n.replica.OpenTerm() != 0 })
 
-	n.follow() // nothing of it is in the log
+	probe(n).Follow() // nothing of it is in the log
 	since(long())
-	c.eventually("the service to open anew", func() bool { return n.openTerm.Load() != 0 })
+	c.eventually("the service to open anew", func() bool { return n.replica.OpenTerm() != 0 })
 }
 
 // A leader is found although the vote that it needs waits for a slow disk, longer than a candidate does at first.
@@ -221,11 +214,11 @@ func TestElectionWithASlowDisk(t *testing.T) {
 	c.stop(lead)
 	must(t, c.node(slow), Proposal{Command: publishCommand("t", "x")})
 	c.eventually("the next candidate to have more time than a sync takes", func() bool {
-		return c.node(slow).raft.ReloadableConfig().ElectionTimeout > timeout
+		return c.node(slow).replica.Raft.ReloadableConfig().ElectionTimeout > timeout
 	})
 	m.logs[slow].SetSyncLatency(nil)
 	c.eventually("candidates to have no more time than before", func() bool {
 		must(t, c.node(slow), Proposal{Command: publishCommand("t", "x")})
-		return !slices.ContainsFunc(c.all(), func(n *Node) bool { return n.raft.ReloadableConfig().ElectionTimeout != timeout })
+		return !slices.ContainsFunc(c.all(), func(n *Node) bool { return n.replica.Raft.ReloadableConfig().ElectionTimeout != timeout })
 	})
 }

@@ -107,7 +107,7 @@ func (n *Node) introduce(_ context.Context, from peer.Remote, body []byte) ([]by
 	}
 	level := n.levelMax()
 	a := introduction{ID: n.id, Zone: n.cfg.Zone, Addr: n.cfg.PeerAddr, Level: &level}
-	config := n.configuration()
+	config := n.replica.Configuration()
 	if len(config.Servers) == 0 {
 		if f := n.foundingNow(); f != nil {
 			if q.Want == "found" && slices.ContainsFunc(n.cfg.Peers, func(p Peer) bool { return p.Name == datadir.NameOf(q.ID) }) {
@@ -137,12 +137,12 @@ func (n *Node) introduce(_ context.Context, from peer.Remote, body []byte) ([]by
 		}
 	}
 	if n.ready.Load() {
-		addr, _ := n.raft.LeaderWithID()
+		addr, _ := n.replica.Raft.LeaderWithID()
 		a.Leader = string(addr)
 		switch {
 		case q.Level == nil || q.Want != "join":
 		case n.tooOld(*q.Level):
-			a.NeedLevel = n.eng.Level()
+			a.NeedLevel = n.replica.Engine.Level()
 		}
 		if q.Want == "join" && !a.Admitted && a.NeedLevel == 0 && validName(datadir.NameOf(q.ID)) {
 			n.strangersMu.Lock()
@@ -193,11 +193,7 @@ func certificateRemedy(name string) string {
 
 // takePart makes an empty node part of a cluster. Others need nothing.
 func (n *Node) takePart(ctx context.Context) error {
-	snapshots, err := n.snaps.List()
-	if err != nil {
-		return err
-	}
-	term, err := n.logs.GetUint64(currentTerm)
+	entries, term, err := n.replica.Stored()
 	if err != nil {
 		return err
 	}
@@ -208,7 +204,7 @@ func (n *Node) takePart(ctx context.Context) error {
 		}
 	}
 	// A term and nothing else, not even a cluster, is what bootstrap leaves when it is broken off: raft has never run here.
-	if len(snapshots) > 0 || n.logs.Last() > 0 || term > 0 && n.dir.Identity.Cluster != "" {
+	if entries || term > 0 && n.dir.Identity.Cluster != "" {
 		if members := slices.Concat(others, n.cfg.Join); n.dir.Identity.Joins && n.dir.Identity.Cluster == "" && len(members) > 0 {
 			// It was sent the beginning of the log and not yet the cluster's name: without that it would take a leader for a stranger
 			// whom that beginning does not list.
@@ -233,26 +229,10 @@ func (n *Node) takePart(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		return n.bootstrap(config)
+		return n.replica.Bootstrap(config)
 	default:
-		return n.bootstrap(hraft.Configuration{Servers: []hraft.Server{{ID: hraft.ServerID(n.id), Address: hraft.ServerAddress(n.cfg.PeerAddr)}}})
+		return n.replica.Bootstrap(hraft.Configuration{Servers: []hraft.Server{{ID: hraft.ServerID(n.id), Address: hraft.ServerAddress(n.cfg.PeerAddr)}}})
 	}
-}
-
-// currentTerm is the key of raft's term in its stable store.
-var currentTerm = []byte("CurrentTerm")
-
-// bootstrap writes the first configuration, as hraft.BootstrapCluster does. That refuses to go on where it was broken off.
-func (n *Node) bootstrap(c hraft.Configuration) error {
-	n.log.Info("founding the cluster", "members", describe(c))
-	err := n.logs.SetUint64(currentTerm, 1)
-	if err == nil {
-		err = n.logs.StoreLog(&hraft.Log{Index: 1, Term: 1, Type: hraft.LogConfiguration, Data: hraft.EncodeConfiguration(c)})
-	}
-	if err != nil {
-		return fmt.Errorf("founding the cluster: %w", err)
-	}
-	return nil
 }
 
 // configurationOf makes the configuration that the founding members stand for: sorted by name, so that it is the

@@ -15,6 +15,7 @@ import (
 	hraft "github.com/hashicorp/raft"
 
 	"tercet.dev/tercet/raft/internal/datadir"
+	"tercet.dev/tercet/raft/internal/replica"
 	"tercet.dev/tercet/raft/logstore"
 	"tercet.dev/tercet/raft/peer"
 	"tercet.dev/tercet/wal"
@@ -43,7 +44,7 @@ func (c *cluster) breakOff(name string, entries ...*hraft.Log) {
 	check(err)
 	log, err := logstore.Open(logstore.Options{WAL: w, Shard: w.Shard(shard)})
 	check(err)
-	check(log.SetUint64(currentTerm, 1))
+	check(log.SetUint64(replica.CurrentTerm, 1))
 	check(log.StoreLogs(entries))
 	check(log.Close())
 	check(w.Close())

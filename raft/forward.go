@@ -32,7 +32,7 @@ func (n *Node) take(r *peer.Request) bool {
 			r.Rest() // as for receives that wait
 		}
 	}
-	return r.Kind == proposal.KindCommand && n.running() && n.leader.Take(r)
+	return r.Kind == proposal.KindCommand && n.running() && n.replica.Service.Take(r)
 }
 
 // forward serves what other nodes pass on.
@@ -48,7 +48,7 @@ func (n *Node) forward(ctx context.Context, from peer.Remote, kind peer.Kind, bo
 	}
 	switch kind {
 	case proposal.KindWithdraw:
-		return n.leader.ServeWithdraw(body)
+		return n.replica.Service.ServeWithdraw(body)
 	case kindQuery:
 		return n.serveQuery(ctx, body)
 	case kindQueryHere:

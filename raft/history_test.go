@@ -278,7 +278,7 @@ func TestHistoryIsLinearizable(t *testing.T) {
 			t.Cleanup(thaw)
 			c.eventually("another leader that is open", func() bool {
 				for _, n := range c.all() {
-					if n.cfg.Name != lead && n.openTerm.Load() != 0 {
+					if n.cfg.Name != lead && n.replica.OpenTerm() != 0 {
 						return true
 					}
 				}

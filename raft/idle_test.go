@@ -70,7 +70,7 @@ func TestClosedIntakeIsOpenedAnew(t *testing.T) {
 		opening := &engine.OpenIntake{Node: n.id, Nonce: 4711}
 		c.eventually("the intake to be closed", func() bool { // unless the leader changes
 			closed := make(chan bool, 1)
-			c.node(c.leader()).leader.Urge(opening, func(applied bool) { closed <- applied })
+			c.node(c.leader()).replica.Service.Urge(opening, func(applied bool) { closed <- applied })
 			return <-closed
 		})
 		ctx, cancel := context.WithTimeout(context.Background(), testTimeout/2)

@@ -32,7 +32,7 @@ func (n *Node) levelMax() uint32 {
 // foundingLevel is the level a cluster begins with.
 func (n *Node) foundingLevel() uint32 {
 	level := n.levelMax()
-	for _, s := range n.configuration().Servers {
+	for _, s := range n.replica.Configuration().Servers {
 		if id := engine.NodeID(s.ID); id != n.id {
 			// The founders have told it when they came to know each other; one that was restarted since has its card.
 			if c, _ := n.directory.Get(id); c.LevelKnown() {
@@ -47,7 +47,7 @@ func (n *Node) foundingLevel() uint32 {
 func (n *Node) levelOfAll() (uint32, error) {
 	level := n.levelMax()
 	now := n.now()
-	for _, s := range n.configuration().Servers {
+	for _, s := range n.replica.Configuration().Servers {
 		id := engine.NodeID(s.ID)
 		if id == n.id {
 			continue
@@ -71,10 +71,10 @@ func (n *Node) finalize(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if level <= n.eng.Level() {
+	if level <= n.replica.Engine.Level() {
 		return nil
 	}
-	if err := n.urgently(ctx, &engine.Level{Level: level}); err != nil {
+	if err := n.replica.Urgently(ctx, &engine.Level{Level: level}); err != nil {
 		return err
 	}
 	n.log.Info("the feature level has risen", "level", level)
@@ -88,13 +88,5 @@ func (n *Node) Finalize(ctx context.Context) error {
 	return n.admin(ctx, adminRequest{Do: "finalize"})
 }
 
-// belowLevel refuses a command that the cluster's level does not have.
-func (n *Node) belowLevel(kind engine.Kind) *errs.Error {
-	if need, have := kind.Level(), n.eng.Level(); need > have {
-		return errs.New(errs.Unsupported, "the cluster is at feature level %d, and this needs %d: upgrade all nodes, then tercet cluster finalize", have, need)
-	}
-	return nil
-}
-
 // tooOld reports whether a node that knows that level cannot be a member.
-func (n *Node) tooOld(level uint32) bool { return level < n.eng.Level() }
+func (n *Node) tooOld(level uint32) bool { return level < n.replica.Engine.Level() }

@@ -29,7 +29,7 @@ func (n *Node) Leave(ctx context.Context) error {
 		n.log.Info("draining")
 		n.exchangeNow()
 	}
-	if len(n.voters()) <= 1 || !n.isVoter(n.id) {
+	if len(n.replica.Voters()) <= 1 || !n.replica.IsVoter(n.id) {
 		return nil
 	}
 	ctx, stop := n.whileMajority(ctx, n.directory.Stays)
@@ -57,9 +57,9 @@ const silentLooks = 20
 func (n *Node) whileMajority(ctx context.Context, there func(engine.NodeID) bool) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	missing := func(silent bool) bool {
-		voters, left := n.voters(), 0
+		voters, left := n.replica.Voters(), 0
 		for _, id := range voters {
-			if id == n.id || there(id) && !(silent && n.now().Sub(n.lastHeard(id)) > n.cfg.ZoneTimeout) {
+			if id == n.id || there(id) && !(silent && n.now().Sub(n.replica.LastHeard(id)) > n.cfg.ZoneTimeout) {
 				left++
 			}
 		}
@@ -105,7 +105,7 @@ func (n *Node) Drain(ctx context.Context) error {
 	// From here on new requests are refused and waiting receives are answered; what else was taken finishes at
 	// the leader.
 	n.intake.Refuse(errs.Of(errs.Draining))
-	if len(n.voters()) > 1 {
+	if len(n.replica.Voters()) > 1 {
 		var stop context.CancelFunc
 		ctx, stop = n.whileMajority(ctx, func(id engine.NodeID) bool { return !n.directory.Refusing(id) })
 		defer stop()
@@ -128,13 +128,13 @@ const (
 // handOver takes the node out of the in-sync set, and out of the lead.
 func (n *Node) handOver(ctx context.Context) error {
 	for tries := 1; ; {
-		set := n.inSync.Load()
+		set := n.replica.InSync()
 		in := set != nil && slices.Contains(set.Nodes, n.id)
-		leads := n.raft.State() == hraft.Leader
+		leads := n.replica.Raft.State() == hraft.Leader
 		rest := drainPoll
 		switch {
 		case !leads && !in:
-			if n.leaderNow() != "" {
+			if n.replica.LeaderNow() != "" {
 				return nil
 			}
 			// Whoever is elected next may be this node.
@@ -144,7 +144,7 @@ func (n *Node) handOver(ctx context.Context) error {
 				return err
 			}
 		default:
-			if err := n.stepDown(ctx, in); err != nil && n.raft.State() == hraft.Leader {
+			if err := n.replica.StepDown(ctx, in); err != nil && n.replica.Raft.State() == hraft.Leader {
 				if tries == handOverTries {
 					return err
 				}
@@ -160,7 +160,7 @@ func (n *Node) handOver(ctx context.Context) error {
 
 // leaveSet proposes this node's own shrink through the leader.
 func (n *Node) leaveSet(ctx context.Context) error {
-	set := n.inSync.Load()
+	set := n.replica.InSync()
 	if len(set.Nodes) == 1 {
 		return nil
 	}
@@ -175,25 +175,11 @@ func (n *Node) leaveSet(ctx context.Context) error {
 	return nil
 }
 
-// stepDown does what a leader does before it leaves.
-func (n *Node) stepDown(ctx context.Context, in bool) error {
-	if _, err := n.successor(""); err != nil {
-		return err
-	}
-	if in {
-		if err := n.urgently(ctx, &engine.Shrink{Node: n.id, Epoch: n.inSync.Load().Epoch}); err != nil {
-			return err
-		}
-	}
-	return n.transfer(ctx, "")
-}
-
 // Close stops the node. It does not wait for other nodes; call Drain first for a stop without consequences.
 //
-// The order: requests end (with an unknown outcome where they may have been proposed); the service closes; the
-// node's own goroutines; raft, with its transport, since its replication goroutines wait in there; the mesh, whose
-// handlers may still read the store; the store; the log; the directory's lock. Raft is told before the goroutines are waited
-// for: they may be handing it what it never takes, if its own goroutine has ended (logs.GetLog).
+// The order: requests end (with an unknown outcome where they may have been proposed); the replica stops; the node's own
+// goroutines, which may have been waiting in raft; the mesh, whose handlers may still read the store; the replica's
+// log and store; the write-ahead log; the directory's lock.
 func (n *Node) Close() error {
 	n.setErr(ErrClosed)
 	n.closeOnce.Do(func() {
@@ -210,30 +196,15 @@ func (n *Node) close() error {
 	if n.intake != nil {
 		n.intake.Close(errs.Of(errs.Draining))
 	}
-	if n.leader != nil {
-		n.serviceMu.Lock()
-		n.closeService()
-		n.serviceMu.Unlock()
-	}
-	var down hraft.Future
-	if n.raft != nil {
-		down = n.raft.Shutdown()
+	if n.replica != nil {
+		errList = append(errList, n.replica.Stop())
 	}
 	n.tasks.Wait()
-	if down != nil {
-		_ = n.trans.Load().Close() // returns nil
-		errList = append(errList, down.Error())
-	} else if t := n.trans.Load(); t != nil {
-		_ = t.Close() // returns nil
-	}
 	if n.mesh != nil {
 		errList = append(errList, n.mesh.Close())
 	}
-	if n.logs != nil {
-		errList = append(errList, n.logs.Close())
-	}
-	if n.eng != nil {
-		errList = append(errList, n.eng.Close())
+	if n.replica != nil {
+		errList = append(errList, n.replica.Close())
 	}
 	if n.wal != nil {
 		if err := n.wal.Close(); err != nil && n.wal.Err() == nil {

@@ -3,21 +3,15 @@ package raft
 import (
 	"context"
 	"encoding/json"
-	"errors"
-	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	hraft "github.com/hashicorp/raft"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/directory"
-	"tercet.dev/tercet/raft/internal/insync"
 	"tercet.dev/tercet/raft/internal/proposal"
 	"tercet.dev/tercet/raft/peer"
 )
@@ -47,9 +41,6 @@ const strangerLife = 5 * time.Second
 // membershipEvery is how often the leader looks whether there is a step to take.
 const membershipEvery = 200 * time.Millisecond
 
-// catchUpBytesMax is how far behind a non-voter may be to become a voter.
-const catchUpBytesMax = insync.ReturnBytesMax
-
 // stepMembership takes the next step of a change under way, if there is one.
 func (n *Node) stepMembership() {
 	now := n.now()
@@ -57,7 +48,7 @@ func (n *Node) stepMembership() {
 		return
 	}
 	n.membersNext = now.Add(membershipEvery)
-	config := n.configuration()
+	config := n.replica.Configuration()
 	voterOf := make(map[string]engine.NodeID)   // by name
 	zoneVoter := make(map[string]engine.NodeID) // by zone
 	for _, s := range config.Servers {
@@ -72,16 +63,15 @@ func (n *Node) stepMembership() {
 			n.directory.Settled(name)
 		}
 	}
-	if n.openTerm.Load() == 0 || n.draining.Load() || n.changing.Load() {
+	if n.replica.OpenTerm() == 0 || n.draining.Load() || n.changing.Load() {
 		return
 	}
-	n.stepZones()
+	n.replica.StepZones()
 	if own := hraft.ServerAddress(n.cfg.PeerAddr); len(config.Servers) == 1 && config.Servers[0].Address != own {
 		// Most clusters that begin with one node begin on an address that only this machine can reach.
-		n.change("moving", func() hraft.IndexFuture { return n.raft.AddNonvoter(hraft.ServerID(n.id), own, 0, 0) })
+		n.change("moving", func() hraft.IndexFuture { return n.replica.Raft.AddNonvoter(hraft.ServerID(n.id), own, 0, 0) })
 		return
 	}
-	head := n.logs.Last()
 	var moving func() hraft.IndexFuture // after all else: it is reached all the same
 	for _, s := range config.Servers {
 		id := engine.NodeID(s.ID)
@@ -91,21 +81,20 @@ func (n *Node) stepMembership() {
 		if at != "" && !taken && at == n.told(peerID(id)) {
 			moving = func() hraft.IndexFuture {
 				n.log.Info("member has moved", "node", id, "address", at)
-				return n.raft.AddNonvoter(s.ID, hraft.ServerAddress(at), 0, 0) // leaves a voter what it is
+				return n.replica.Raft.AddNonvoter(s.ID, hraft.ServerAddress(at), 0, 0) // leaves a voter what it is
 			}
 		}
 		if s.Suffrage == hraft.Voter {
 			continue
 		}
-		match := n.match(id)
-		if match == 0 || n.meter.between(match, head, n.wal.Written()) > catchUpBytesMax {
+		if !n.replica.CaughtUp(id) {
 			continue
 		}
 		if other, taken := zoneVoter[n.directory.Zone(id)]; taken {
 			n.logEvery("zone-taken", "a non-voter waits: its zone has a voter", "node", id, "zone", n.directory.Zone(id), "voter", other)
 			continue
 		}
-		n.change("promoting", func() hraft.IndexFuture { return n.raft.AddVoter(s.ID, s.Address, 0, 0) })
+		n.change("promoting", func() hraft.IndexFuture { return n.replica.Raft.AddVoter(s.ID, s.Address, 0, 0) })
 		return
 	}
 	for _, st := range n.strangersNow(now) {
@@ -129,7 +118,7 @@ func (n *Node) admit(st stranger) hraft.IndexFuture {
 	if c, _ := n.directory.Get(st.id); c.LevelKnown() && n.tooOld(*c.Level) {
 		return nil
 	}
-	return n.raft.AddNonvoter(hraft.ServerID(st.id), hraft.ServerAddress(st.addr), 0, 0)
+	return n.replica.Raft.AddNonvoter(hraft.ServerID(st.id), hraft.ServerAddress(st.addr), 0, 0)
 }
 
 // placeTaken reports whether a newcomer has to wait: a member has its name, or the address that another has left is still listed for that one.
@@ -150,7 +139,7 @@ func (n *Node) change(what string, do func() hraft.IndexFuture) {
 		if f == nil {
 			return
 		}
-		if err := n.await(f); err != nil {
+		if err := n.replica.Await(f); err != nil {
 			n.log.Warn("membership change failed", "change", what, "error", err)
 		}
 	})
@@ -168,18 +157,6 @@ func (n *Node) beginChange(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-// await waits for one of hraft's futures, or for the node to stop.
-func (n *Node) await(f hraft.Future) error {
-	done := make(chan error, 1)
-	go func() { done <- f.Error() }()
-	select {
-	case err := <-done:
-		return err
-	case <-n.tasks.Done():
-		return ErrClosed
-	}
 }
 
 // strangersNow returns who asked to join lately.
@@ -251,7 +228,7 @@ func (n *Node) TransferLeadership(ctx context.Context, name string) error {
 // admin has the leader do what an operator wants.
 func (n *Node) admin(ctx context.Context, a adminRequest) error {
 	for {
-		leader := n.leaderNow()
+		leader := n.replica.LeaderNow()
 		err := error(errs.Of(errs.NoLeader))
 		switch leader {
 		case "":
@@ -296,7 +273,7 @@ func (n *Node) admin(ctx context.Context, a adminRequest) error {
 
 // administer carries an operator's wish out, on the leader.
 func (n *Node) administer(ctx context.Context, a adminRequest) error {
-	if n.openTerm.Load() == 0 {
+	if n.replica.OpenTerm() == 0 {
 		return errs.Of(errs.NotLeader)
 	}
 	if !validName(a.Name) && !((a.Do == "transfer" || a.Do == "finalize") && a.Name == "") {
@@ -321,7 +298,7 @@ func (n *Node) administer(ctx context.Context, a adminRequest) error {
 		n.exchangeNow()
 		return nil
 	case "transfer":
-		return n.transfer(ctx, a.Name)
+		return n.replica.Transfer(ctx, a.Name)
 	case "finalize":
 		return n.finalize(ctx)
 	default:
@@ -331,7 +308,7 @@ func (n *Node) administer(ctx context.Context, a adminRequest) error {
 
 // memberID returns the member of that name.
 func (n *Node) memberID(name string) (engine.NodeID, bool) {
-	for _, s := range n.configuration().Servers {
+	for _, s := range n.replica.Configuration().Servers {
 		if datadir.NameOf(engine.NodeID(s.ID)) == name {
 			return engine.NodeID(s.ID), true
 		}
@@ -352,313 +329,7 @@ func (n *Node) remove(ctx context.Context, name string, must bool) error {
 		return err
 	}
 	defer n.changing.Store(false)
-	if err := n.spare(id); err != nil {
-		return err
-	}
-	if id == n.id {
-		// The one who leads cannot replicate its own leaving well: another leader does it.
-		if err := n.transfer(ctx, ""); err != nil {
-			return err
-		}
-		return errs.Of(errs.NotLeader)
-	}
-	if err := n.recordZones(ctx); err != nil {
-		return err
-	}
-	err := n.await(n.raft.RemoveServer(hraft.ServerID(id), 0, 0))
-	switch {
-	case err == nil:
-		n.log.Info("removed member", "node", id)
-		return nil
-	case errors.Is(err, hraft.ErrNotLeader):
-		return errs.Of(errs.NotLeader)
-	case errors.Is(err, hraft.ErrLeadershipLost), errors.Is(err, ErrClosed), errors.Is(err, hraft.ErrRaftShutdown):
-		return errs.Of(errs.OutcomeUnknown).With(err)
-	default:
-		return errs.New(errs.Conflict, "%v", err)
-	}
-}
-
-// spare returns an error unless the voters that remain without a node can go on. Otherwise they could not even decide on
-// its removal, nor on anything after it, until those return that are away.
-func (n *Node) spare(id engine.NodeID) error {
-	voters := n.voters()
-	if !slices.Contains(voters, id) {
-		return nil
-	}
-	left := len(voters) - 1
-	if left == 0 {
-		return errs.New(errs.Precondition, "%s is the only voter", datadir.NameOf(id))
-	}
-	var away []string
-	for _, v := range voters {
-		if v != id && v != n.id && (!n.mesh.Connected(peerID(v)) || n.now().Sub(n.lastHeard(v)) > n.cfg.ZoneTimeout) {
-			away = append(away, datadir.NameOf(v))
-		}
-	}
-	if left-len(away) > left/2 {
-		return nil
-	}
-	e := errs.New(errs.Precondition, "the cluster cannot go on without %s: of the others that vote, %s is away", datadir.NameOf(id), strings.Join(away, ", "))
-	e.Hint = "start the node that is away, or remove that one first if it is lost"
-	return e
-}
-
-// Each half of a transfer, getting ready and taking over, may take transferMax: each waits for two syncs, of disks that may be slow. What
-// waits meanwhile is served by whoever leads then.
-const transferMax = time.Second + 2*limits.StallMax
-
-// transfer hands leadership on. Nothing is proposed meanwhile: what comes in waits at its origins for the next leader, or
-// for this one if it stays. Raft's own transfer is not used: once its successor has gone it may go on refusing entries until
-// that returns.
-func (n *Node) transfer(ctx context.Context, name string) error {
-	to, err := n.successor(name)
-	if err != nil || to == n.id {
-		return err
-	}
-	term := n.openTerm.Load()
-	if !n.serve(term, proposal.Paused) {
-		return errs.Of(errs.NotLeader)
-	}
-	if err := n.handOn(ctx, to); err != nil {
-		n.serve(term, proposal.Open)
-		n.log.Warn("leadership was not handed on", "to", to, "error", err)
-		return errs.New(errs.Conflict, "leadership was not handed to %s: %v", datadir.NameOf(to), err)
-	}
-	n.log.Info("handed leadership on", "to", to)
-	return nil
-}
-
-// handOn has a node take over that is there, while nothing is proposed.
-func (n *Node) handOn(ctx context.Context, to engine.NodeID) error {
-	wait := func(what string, ok func() bool) error {
-		ctx, cancel := context.WithTimeoutCause(ctx, transferMax, errors.New(what))
-		defer cancel()
-		for !ok() {
-			if n.directory.Refusing(to) || !n.mesh.Connected(peerID(to)) {
-				return errors.New("it has gone")
-			}
-			if err := n.tasks.Sleep(ctx, drainPoll); err != nil {
-				return err
-			}
-		}
-		return nil
-	}
-	// It gets votes only with all that the others have.
-	if err := wait("it does not catch up", func() bool { return n.leader.InFlight() == 0 && n.match(to) >= n.logs.Last() }); err != nil {
-		return err
-	}
-	// Publishes that wait for a zone are best answered here. The next leader does it, too, if that takes longer.
-	for until := n.now().Add(100 * time.Millisecond); n.leader.AwaitingZones() > 0 && n.now().Before(until); {
-		if err := n.tasks.Sleep(ctx, drainPoll); err != nil {
-			return err
-		}
-	}
-	if err := n.askToCampaign(to); err != nil {
-		return err
-	}
-	return wait("it was not elected", func() bool { return n.raft.State() != hraft.Leader })
-}
-
-// reopen opens the service anew, through a new entry of the term: what raft may have given up meanwhile is ended first.
-func (n *Node) reopen() {
-	n.follow()
-	if n.raft.State() == hraft.Leader {
-		n.lead()
-	}
-}
-
-// successor picks who leads next: the named voter, or of those that can the one whose disk has most.
-func (n *Node) successor(name string) (engine.NodeID, error) {
-	var best engine.NodeID
-	var able, unable []string
-	why := ""
-	for _, id := range n.voters() {
-		if id == n.id {
-			if datadir.NameOf(id) == name {
-				return id, nil
-			}
-			continue
-		}
-		not := n.unfit(id)
-		switch {
-		case datadir.NameOf(id) != name && not != "":
-			unable = append(unable, datadir.NameOf(id)+" "+not)
-		case datadir.NameOf(id) != name:
-			able = append(able, datadir.NameOf(id))
-			if best == "" || n.match(id) > n.match(best) {
-				best = id
-			}
-		case not == "":
-			return id, nil
-		default:
-			why = not
-		}
-	}
-	var e *errs.Error
-	switch {
-	case name == "" && best != "":
-		return best, nil
-	case name == "" && len(unable) == 0:
-		return "", errs.New(errs.Precondition, "there is no other voter")
-	case name == "":
-		return "", errs.New(errs.Precondition, "no other node can lead now: %s", strings.Join(unable, ", "))
-	case why == "":
-		e = errs.New(errs.NotFound, "%s is not a voter", name)
-	default:
-		e = errs.New(errs.Precondition, "%s cannot lead now: it %s", name, why)
-	}
-	e.Hint = "nobody else can take over from " + n.cfg.Name
-	if len(able) > 0 {
-		e.Hint = "can take over from " + n.cfg.Name + ": " + strings.Join(able, ", ")
-	}
-	return "", e
-}
-
-// unfit says why another voter cannot lead now, "" if it can.
-func (n *Node) unfit(id engine.NodeID) string {
-	set := n.inSync.Load()
-	switch {
-	case n.directory.Refusing(id) || !n.mesh.Connected(peerID(id)) || n.now().Sub(n.lastHeard(id)) > heartbeatTimeout:
-		return "is away"
-	case !n.directory.Stays(id):
-		return "is stopping"
-	case n.directory.Stalled(id, n.now()):
-		return "has a stalled disk"
-	case set == nil || !slices.Contains(set.Nodes, id):
-		return "is not in sync"
-	}
-	return ""
-}
-
-// voters returns the voters of the latest configuration.
-func (n *Node) voters() []engine.NodeID {
-	var out []engine.NodeID
-	for _, s := range n.configuration().Servers {
-		if s.Suffrage == hraft.Voter {
-			out = append(out, engine.NodeID(s.ID))
-		}
-	}
-	return out
-}
-
-// exchangeEvery is how often nodes exchange cards.
-const exchangeEvery = 500 * time.Millisecond
-
-// exchange sends this node's card to the others and takes theirs, until the node stops.
-func (n *Node) exchange() {
-	t := time.NewTicker(exchangeEvery)
-	defer t.Stop()
-	for {
-		mine := n.card()
-		n.directory.Put(mine, n.now())
-		body, err := json.Marshal(mine)
-		if err == nil {
-			for id := range n.mesh.Peers() {
-				n.sendCard(id, body)
-			}
-		}
-		n.noteDisk()
-		select {
-		case <-n.tasks.Done():
-			return
-		case <-t.C:
-		case <-n.exchangeKick:
-		}
-	}
-}
-
-// sendCard sends a card without waiting for the answer.
-func (n *Node) sendCard(id peer.ID, body []byte) {
-	link, err := n.mesh.Link(id, peer.Forward)
-	if err != nil {
-		return
-	}
-	conn := link.Current()
-	if conn == nil {
-		return
-	}
-	conn.Go(kindCard, 0, [][]byte{body}, func(reply []byte, err error) {
-		var c directory.Card
-		if err == nil && json.Unmarshal(reply, &c) == nil && c.ID == engine.NodeID(id) {
-			n.noteCard(c)
-		}
-	})
-}
-
-// noteCard takes note of another node's card.
-func (n *Node) noteCard(c directory.Card) {
-	n.directory.Put(c, n.now())
-	if c.Leads != 0 {
-		n.clock.Hear(c.Leads, c.Clock)
-	}
-}
-
-// exchangeNow has the cards exchanged at once.
-func (n *Node) exchangeNow() {
-	select {
-	case n.exchangeKick <- struct{}{}:
-	default:
-	}
-}
-
-// serveCard takes another node's card and answers with this one's.
-func (n *Node) serveCard(from engine.NodeID, body []byte) ([]byte, error) {
-	var c directory.Card
-	if err := json.Unmarshal(body, &c); err != nil || c.ID != from {
-		return nil, codec.ErrMalformed
-	}
-	n.noteCard(c)
-	return json.Marshal(n.card())
-}
-
-// card describes this node.
-func (n *Node) card() directory.Card {
-	free, reserve := n.space()
-	index, _ := n.eng.Applied()
-	leads, level := n.openTerm.Load(), n.levelMax()
-	var clock int64
-	if leads != 0 {
-		clock = n.clock.Now().Cluster
-	}
-	return directory.Card{ID: n.id, Zone: n.cfg.Zone, Peer: n.cfg.PeerAddr, HTTP: n.cfg.HTTPAddr, Valkey: n.cfg.ValkeyAddr,
-		Version: n.cfg.Version, Free: free, Reserve: reserve, Applied: index, Level: &level, Leads: leads, Clock: clock, Stalled: n.stalled.Load(), Draining: n.draining.Load(),
-		Expected: n.directory.Invitations(n.now())}
-}
-
-// space returns the free bytes of the data directory and the reserve.
-func (n *Node) space() (free, reserve int64) {
-	s, err := n.wal.Space()
-	if err != nil {
-		n.logEvery("space", "cannot read the free space", "error", err)
-		return 0, 0
-	}
-	return s.Free, max(s.Reserve, n.cfg.DiskReserve)
-}
-
-// diskNewsMax is how old a card may be for its free space to count.
-const diskNewsMax = 10 * time.Second
-
-// noteDisk finds out whether a node of the in-sync set has reached its reserve.
-func (n *Node) noteDisk() {
-	set := n.inSync.Load()
-	if set == nil {
-		return
-	}
-	now := n.now()
-	var full *string
-	for _, id := range set.Nodes {
-		c, at := n.directory.Get(id)
-		if at.IsZero() || now.Sub(at) > diskNewsMax || c.Reserve == 0 {
-			continue
-		}
-		if c.Free < c.Reserve {
-			name := datadir.NameOf(id)
-			full = &name
-			n.logEvery("disk", "a disk has reached its reserve: publishes are refused", "node", id, "free", c.Free, "reserve", c.Reserve)
-		}
-	}
-	n.directory.FullDisk.Store(full)
+	return n.replica.Remove(ctx, id)
 }
 
 // validName checks a node id.
@@ -678,15 +349,3 @@ func validName(name string) bool {
 
 // peerID translates an identity for package peer.
 func peerID(id engine.NodeID) peer.ID { return peer.ID(id) }
-
-// describe names members for a log line.
-func describe(c hraft.Configuration) string {
-	out := ""
-	for i, s := range c.Servers {
-		if i > 0 {
-			out += ", "
-		}
-		out += fmt.Sprintf("%s at %s (%s)", s.ID, s.Address, s.Suffrage)
-	}
-	return out
-}

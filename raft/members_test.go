@@ -175,7 +175,7 @@ func TestDrainOfAFollower(t *testing.T) {
 func TestStoppingZoneStaysOut(t *testing.T) {
 	c := ruled(t, nil)
 	lead, leaver := c.node("n1"), c.node("n2")
-	mayReturn := func() bool { return lead.view(leaver.id, lead.logs.Last(), lead.now()).Connected }
+	mayReturn := func() bool { return probe(lead).View(leaver.id).Connected }
 	c.eventually("n2 to be connected", mayReturn)
 	if err := leaver.Leave(testContext(t)); err != nil {
 		t.Fatal(err)
@@ -198,7 +198,7 @@ func TestReplaceAWipedNodeUnderLoad(t *testing.T) {
 	l := startLoad(t, 8, func() *Node { return c.node(lead) })
 	c.eventually("the log to be cut", func() bool { // the newcomer needs a snapshot, whoever leads then
 		for _, n := range c.all() {
-			if n.logs.shard.First() == 1 {
+			if n.replica.Log.Shard.First() == 1 {
 				return false
 			}
 		}
@@ -231,7 +231,7 @@ func TestReplaceAWipedNodeUnderLoad(t *testing.T) {
 	if s.Incarnation == old || s.Role != Follower && s.Role != Leader {
 		t.Fatalf("after the replacement: %+v", s)
 	}
-	if first := c.node(victim).logs.shard.First(); first == 1 {
+	if first := c.node(victim).replica.Log.Shard.First(); first == 1 {
 		t.Fatal("the newcomer got the whole log: no snapshot was installed")
 	}
 	c.agree()
@@ -368,7 +368,7 @@ func TestOneVoterInAZone(t *testing.T) {
 	c.eventually("the newcomer to catch up", func() bool {
 		l := c.node(c.leader()) // who knows how far the others are
 		id, ok := l.memberID("n4")
-		return ok && l.match(id) > 0 && l.match(id) == l.logs.Last()
+		return ok && l.replica.Match(id) > 0 && l.replica.Match(id) == l.replica.Log.Last()
 	})
 	if r := role(); r != NonVoter {
 		t.Fatalf("n4 is a %s", r)
@@ -414,7 +414,7 @@ func TestRemoveKeepsAMajority(t *testing.T) {
 	must(t, via, Proposal{Command: publishCommand("t", "x")})
 	c.members(via.RemoveMember, lost)
 	must(t, via, Proposal{Command: publishCommand("t", "x")})
-	if voters := via.voters(); len(voters) != 2 {
+	if voters := via.replica.Voters(); len(voters) != 2 {
 		t.Errorf("voters: %v", voters)
 	}
 }
@@ -457,7 +457,7 @@ func TestMemberThatMoved(t *testing.T) {
 	c.eventually("its address in the configuration", func() bool {
 		return slices.ContainsFunc(c.node(moved).Status().Nodes, func(s NodeStatus) bool { return s.Peer == c.addrs[moved] })
 	})
-	if n := c.node(moved); !n.isVoter(n.id) {
+	if n := c.node(moved); !n.replica.IsVoter(n.id) {
 		t.Errorf("%s does not vote any more", moved)
 	}
 }
@@ -493,7 +493,7 @@ func TestLoneNodeThatMoved(t *testing.T) {
 		t.Fatal(err)
 	}
 	must(t, c.node("n2"), Proposal{Command: publishCommand("t", "x")})
-	if n := c.node("n1"); !n.isVoter(n.id) {
+	if n := c.node("n1"); !n.replica.IsVoter(n.id) {
 		t.Error("n1 does not vote any more")
 	}
 }
@@ -508,7 +508,7 @@ func TestTransferToAnAbsentNode(t *testing.T) {
 	gone := c.node(away).id
 	c.stop(away)
 	n := c.node(lead)
-	c.eventually("it to be missed", func() bool { return n.unfit(gone) != "" && n.unfit(c.node(other).id) == "" })
+	c.eventually("it to be missed", func() bool { return probe(n).Unfit(gone) != "" && probe(n).Unfit(c.node(other).id) == "" })
 	for range 2 {
 		err := n.TransferLeadership(testContext(t), away)
 		if e := errs.From(err); errs.CodeOf(err) != errs.Precondition || !strings.Contains(e.Error(), "is away") || !strings.Contains(e.Hint, other) {
@@ -519,18 +519,18 @@ func TestTransferToAnAbsentNode(t *testing.T) {
 	c.makeLeader(other)
 	n = c.node(other)
 	for range 2 {
-		if err := n.handOn(testContext(t), gone); err == nil {
+		if err := probe(n).HandOn(testContext(t), gone); err == nil {
 			t.Errorf("%s took over", away)
 		}
 	}
 	// One at a time: the first to fail would open the service under the other.
-	c.eventually("somebody to transfer to", func() bool { return n.unfit(c.node(lead).id) == "" })
-	term := n.openTerm.Load()
-	if n.serve(term, proposal.Paused) {
-		if err := n.transfer(testContext(t), ""); errs.CodeOf(err) != errs.NotLeader {
+	c.eventually("somebody to transfer to", func() bool { return probe(n).Unfit(c.node(lead).id) == "" })
+	term := n.replica.OpenTerm()
+	if probe(n).Serve(term, proposal.Paused) {
+		if err := n.replica.Transfer(testContext(t), ""); errs.CodeOf(err) != errs.NotLeader {
 			t.Errorf("a transfer beside another: %v", err)
 		}
-		n.serve(term, proposal.Open)
+		probe(n).Serve(term, proposal.Open)
 	}
 	must(t, n, Proposal{Command: publishCommand("t", "x")})
 }
@@ -549,7 +549,7 @@ func TestTransferToASlowDisk(t *testing.T) {
 		done := make(chan error, 1)
 		go func() { done <- c.node(lead).TransferLeadership(testContext(t), slow) }()
 		c.eventually("a sync to take its time", func() bool {
-			_, since := n.synced.Unsynced()
+			_, since := probe(n).Unsynced()
 			return since > 1100*time.Millisecond || len(done) > 0
 		})
 		m.logs[slow].Thaw()
@@ -575,7 +575,7 @@ func TestLeaveWaitsForTheNextLeader(t *testing.T) {
 	if err := n.Leave(testContext(t)); err != nil {
 		t.Fatal(err)
 	}
-	if l := n.leaderNow(); l == "" || l == n.id {
+	if l := n.replica.LeaderNow(); l == "" || l == n.id {
 		t.Errorf("left while the leader is %q", l)
 	}
 }
@@ -588,7 +588,7 @@ func TestStoppingLeaderServes(t *testing.T) {
 	lead, follower := c.roles()
 	n := c.node(lead)
 	n.draining.Store(true)
-	n.reopen()
+	probe(n).Reopen()
 	must(t, c.node(follower), Proposal{Command: publishCommand("t", "x")})
 }
 
@@ -699,17 +699,5 @@ func TestPlaceTaken(t *testing.T) {
 		if got := placeTaken(members, st); got != want {
 			t.Errorf("%+v: %t", st, got)
 		}
-	}
-}
-
-// TestFormerLeader: a new leader knows whom it follows before it has looked at the route.
-func TestFormerLeader(t *testing.T) {
-	n := &Node{id: "b", lastLeader: "a", former: "c"}
-	if got := n.formerLeader(); got != "a" {
-		t.Errorf("elected a moment ago: %q", got)
-	}
-	n.lastLeader, n.former = "b", "a"
-	if got := n.formerLeader(); got != "a" {
-		t.Errorf("later: %q", got)
 	}
 }

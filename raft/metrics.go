@@ -2,18 +2,18 @@ package raft
 
 import (
 	"github.com/prometheus/client_golang/prometheus"
+
+	"tercet.dev/tercet/raft/internal/replica"
 )
 
 // metrics are what a node exports. Gauges that can be read when asked for are.
 type metrics struct {
-	registry      *prometheus.Registry
-	registerer    prometheus.Registerer
-	collectors    []prometheus.Collector
-	isLeader      prometheus.Gauge
-	leaderChanges prometheus.Counter
-	fsync         prometheus.Histogram
-	synced        prometheus.Counter
-	checkpoint    prometheus.Histogram
+	registry   *prometheus.Registry
+	registerer prometheus.Registerer
+	collectors []prometheus.Collector
+	replica    replica.Metrics
+	fsync      prometheus.Histogram
+	synced     prometheus.Counter
 }
 
 func newMetrics(n *Node) *metrics {
@@ -21,16 +21,16 @@ func newMetrics(n *Node) *metrics {
 	if m.registerer == nil {
 		m.registerer = m.registry
 	}
-	m.isLeader = prometheus.NewGauge(prometheus.GaugeOpts{Name: "tercet_raft_is_leader",
+	m.replica.IsLeader = prometheus.NewGauge(prometheus.GaugeOpts{Name: "tercet_raft_is_leader",
 		Help: "1 while this node leads."})
-	m.leaderChanges = prometheus.NewCounter(prometheus.CounterOpts{Name: "tercet_raft_leader_changes_total",
+	m.replica.LeaderChanges = prometheus.NewCounter(prometheus.CounterOpts{Name: "tercet_raft_leader_changes_total",
 		Help: "Times this node began or ceased to lead."})
 	m.fsync = prometheus.NewHistogram(prometheus.HistogramOpts{Name: "tercet_wal_fsync_duration_seconds",
 		Help:    "Time to write and sync one batch of the write-ahead log.",
 		Buckets: []float64{.00005, .0001, .0002, .0004, .0008, .0016, .0032, .0064, .0128, .0256, .0512, .1, .2, .4, .8, 1.6, 3.2}})
 	m.synced = prometheus.NewCounter(prometheus.CounterOpts{Name: "tercet_wal_synced_bytes_total",
 		Help: "Bytes written by the synced batches of the write-ahead log."})
-	m.checkpoint = prometheus.NewHistogram(prometheus.HistogramOpts{Name: "tercet_checkpoint_duration_seconds",
+	m.replica.Checkpoint = prometheus.NewHistogram(prometheus.HistogramOpts{Name: "tercet_checkpoint_duration_seconds",
 		Help:    "Time to make the engine's state durable.",
 		Buckets: prometheus.ExponentialBuckets(.001, 2, 14)})
 	gauge := func(name, help string, f func() float64) prometheus.Collector {
@@ -41,25 +41,25 @@ func newMetrics(n *Node) *metrics {
 			return f()
 		})
 	}
-	m.collectors = []prometheus.Collector{m.isLeader, m.leaderChanges, m.fsync, m.synced, m.checkpoint,
+	m.collectors = []prometheus.Collector{m.replica.IsLeader, m.replica.LeaderChanges, m.fsync, m.synced, m.replica.Checkpoint,
 		gauge("tercet_insync_zones", "Zones in the in-sync set; without a quorum, those of them that this node reaches.", func() float64 { return float64(len(n.Status().InSync)) }),
 		gauge("tercet_intended_zones", "Zones that durability all requires.", func() float64 { return float64(n.Status().IntendedZones) }),
 		gauge("tercet_raft_reachable_voters", "Voters that this node reaches, itself included.", func() float64 { return float64(n.quorum().reachable()) }),
 		gauge("tercet_raft_has_quorum", "1 while this node reaches a leader or a majority of the voters, also during an election.", func() float64 { return oneIf(!n.quorum().lost()) }),
 		gauge("tercet_raft_has_leader", "1 while this node knows a leader and reaches it.", func() float64 { return oneIf(n.quorum().leader != "") }),
-		gauge("tercet_raft_term", "The term this node is in.", func() float64 { return float64(n.raft.CurrentTerm()) }),
-		gauge("tercet_raft_last_index", "The last entry of this node's log.", func() float64 { return float64(n.logs.Last()) }),
-		gauge("tercet_raft_durable_index", "The last entry this node's disk holds.", func() float64 { return float64(n.logs.Durable()) }),
+		gauge("tercet_raft_term", "The term this node is in.", func() float64 { return float64(n.replica.Raft.CurrentTerm()) }),
+		gauge("tercet_raft_last_index", "The last entry of this node's log.", func() float64 { return float64(n.replica.Log.Last()) }),
+		gauge("tercet_raft_durable_index", "The last entry this node's disk holds.", func() float64 { return float64(n.replica.Log.Durable()) }),
 		gauge("tercet_raft_applied_index", "The last entry in the engine's state.", func() float64 {
-			index, _ := n.eng.Applied()
+			index, _ := n.replica.Engine.Applied()
 			return float64(index)
 		}),
 		gauge("tercet_raft_commit_lag_entries", "Entries of the log that are not applied yet.", func() float64 {
-			index, _ := n.eng.Applied()
-			return float64(n.logs.Last()) - float64(index)
+			index, _ := n.replica.Engine.Applied()
+			return float64(n.replica.Log.Last()) - float64(index)
 		}),
 		gauge("tercet_raft_leader_contact_seconds", "Time since this node heard of a leader.", func() float64 { return n.lag().Seconds() }),
-		gauge("tercet_checkpoint_index", "The last entry covered by the durable checkpoint.", func() float64 { return float64(n.eng.Durable().Index) }),
+		gauge("tercet_checkpoint_index", "The last entry covered by the durable checkpoint.", func() float64 { return float64(n.replica.Engine.Durable().Index) }),
 		gauge("tercet_wal_unsynced_bytes", "Bytes of the log that wait for the disk.", func() float64 {
 			bytes, _ := n.wal.Unsynced()
 			return float64(bytes)
@@ -73,10 +73,10 @@ func newMetrics(n *Node) *metrics {
 			return float64(reserve)
 		}),
 		gauge("tercet_requests_outstanding", "Commands of this node without an outcome.", func() float64 { return float64(n.intake.Outstanding()) }),
-		gauge("tercet_receives_parked", "Receives that wait on this node as leader.", func() float64 { return float64(n.leader.Parked()) }),
-		gauge("tercet_unsettled_full", "1 while groups that hold more than a few messages are given no new ones, since all groups together hold as many as they may.", func() float64 { return oneIf(n.eng.Full()) }),
-		gauge("tercet_publishes_awaiting_zones", "Applied publishes that wait for the disks of the zones they require.", func() float64 { return float64(n.leader.AwaitingZones()) }),
-		gauge("tercet_raft_stalled", "1 while this node's disk is stalled.", func() float64 { return oneIf(n.stalled.Load()) }),
+		gauge("tercet_receives_parked", "Receives that wait on this node as leader.", func() float64 { return float64(n.replica.Service.Parked()) }),
+		gauge("tercet_unsettled_full", "1 while groups that hold more than a few messages are given no new ones, since all groups together hold as many as they may.", func() float64 { return oneIf(n.replica.Engine.Full()) }),
+		gauge("tercet_publishes_awaiting_zones", "Applied publishes that wait for the disks of the zones they require.", func() float64 { return float64(n.replica.Service.AwaitingZones()) }),
+		gauge("tercet_raft_stalled", "1 while this node's disk is stalled.", func() float64 { return oneIf(n.replica.Stalled()) }),
 	}
 	for _, c := range m.collectors {
 		if err := m.registerer.Register(c); err != nil {

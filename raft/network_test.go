@@ -245,7 +245,7 @@ func TestPartitions(t *testing.T) {
 		if cut == "all" {
 			c.eventually("nobody to lead", func() bool {
 				for _, n := range c.all() {
-					if n.openTerm.Load() != 0 {
+					if n.replica.OpenTerm() != 0 {
 						return false
 					}
 				}
@@ -310,7 +310,7 @@ func TestFollowerThatDoesNotKeepUp(t *testing.T) {
 	if bound := lead.queueBytes(); int64(taken*len(body)) > bound {
 		t.Errorf("%d publishes of 64 KiB taken, %d bytes may be", taken, bound)
 	}
-	c.eventually("all to be applied", func() bool { return lead.leader.AwaitingZones() == taken })
+	c.eventually("all to be applied", func() bool { return lead.replica.Service.AwaitingZones() == taken })
 	if s := lead.wal.Stats(); s.RingBytes > max(lead.cfg.MemoryBudget/8, 8<<20) {
 		t.Errorf("%d bytes of the log in memory", s.RingBytes)
 	}

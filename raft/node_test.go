@@ -86,9 +86,9 @@ func TestRestartOfAllNodes(t *testing.T) {
 	tick := (&engine.Tick{}).AppendTo(nil)
 	for i := 0; i < entries; i++ {
 		var eb engine.EntryBuilder
-		eb.Reset(lead.eng.Level(), lead.clock.Now(), len(tick)+engine.EntryOverhead)
+		eb.Reset(lead.replica.Engine.Level(), lead.replica.Clock.Now(), len(tick)+engine.EntryOverhead)
 		eb.Add(0, 0, 0, tick)
-		applied := lead.raft.ApplyLog(hraft.Log{Data: eb.Bytes()}, 0)
+		applied := lead.replica.Raft.ApplyLog(hraft.Log{Data: eb.Bytes()}, 0)
 		if i%8 == 7 {
 			err := applied.Error()
 			if errors.Is(err, hraft.ErrLeadershipLost) || errors.Is(err, hraft.ErrNotLeader) {
@@ -111,17 +111,17 @@ func TestRestartOfAllNodes(t *testing.T) {
 	c.stop("n3")
 	// From here on nothing is committed. How far the log is goes to the disk with the next write, whatever that is.
 	n1 := c.node("n1")
-	if err := n1.logs.Set([]byte("written"), []byte("last")); err != nil {
+	if err := n1.replica.Log.Set([]byte("written"), []byte("last")); err != nil {
 		t.Fatal(err)
 	}
-	index, hash, err := n1.eng.FullHash()
+	index, hash, err := n1.replica.Engine.FullHash()
 	if err != nil {
 		t.Fatal(err)
 	}
 	c.stop("n1")
 	c.tweak = func(cfg *Config) { cfg.Peers = nil }
 	c.start("n1")
-	if i, h, err := c.node("n1").eng.FullHash(); err != nil || i != index || h != hash {
+	if i, h, err := c.node("n1").replica.Engine.FullHash(); err != nil || i != index || h != hash {
 		t.Fatalf("the state was %x at entry %d and is %x at entry %d: %v", hash, index, h, i, err)
 	}
 	c.start("n2", "n3")
@@ -169,7 +169,7 @@ func TestLogIsCutAcrossRestarts(t *testing.T) {
 	}
 	c.eventually("a log of about what is kept", func() bool {
 		var held int64
-		for _, size := range c.node("n1").logs.shard.Sizes() {
+		for _, size := range c.node("n1").replica.Log.Shard.Sizes() {
 			held += size
 		}
 		return held < 2*keep
@@ -192,10 +192,10 @@ func TestCopyWithoutLinks(t *testing.T) {
 		for i := range 30 {
 			body := strings.Repeat(fmt.Sprintf("%d-%d ", life, i), 10_000)
 			r := must(t, c.node("n1"), Proposal{Command: publishCommand("t", body)})
-			sums[r.Published.ID(0)] = crc32.Checksum([]byte(body), castagnoli)
+			sums[r.Published.ID(0)] = crc32.Checksum([]byte(body), crc32.MakeTable(crc32.Castagnoli))
 		}
 		for id, sum := range sums {
-			a, err := c.node("n1").eng.Query(engine.Query{Kind: engine.QueryVerify, Topic: "t", ID: id})
+			a, err := c.node("n1").replica.Engine.Query(engine.Query{Kind: engine.QueryVerify, Topic: "t", ID: id})
 			if err != nil || a.Story.CRC != sum {
 				t.Fatalf("message %+v in life %d: %v", id, life, err)
 			}
@@ -312,15 +312,15 @@ func TestDeliveredAndGone(t *testing.T) {
 		ds = append(ds, must(t, n, Proposal{Command: receiveCommand(topic, "g", 1), Bare: true}).Deliveries...)
 	}
 	must(t, n, Proposal{Command: (&engine.TopicDelete{Topic: "gone"}).AppendTo(nil)})
-	if _, err := n.eng.Checkpoint(); err != nil || len(ds) != 2 {
+	if _, err := n.replica.Engine.Checkpoint(); err != nil || len(ds) != 2 {
 		t.Fatalf("%+v, %v", ds, err)
 	}
 	r := engine.Result{Deliveries: slices.Clone(ds)}
-	if err := proposal.Load(n.eng, engine.CmdReceive, &r); err != nil || r.Code != errs.OK || len(r.Deliveries) != 1 || string(r.Deliveries[0].Body) != "x" {
+	if err := proposal.Load(n.replica.Engine, engine.CmdReceive, &r); err != nil || r.Code != errs.OK || len(r.Deliveries) != 1 || string(r.Deliveries[0].Body) != "x" {
 		t.Errorf("%+v, %v", r, err)
 	}
 	r = engine.Result{Deliveries: slices.Clone(ds[:1])}
-	if err := proposal.Load(n.eng, engine.CmdReceiveID, &r); err != nil || r.Code != errs.MessageNotFound || len(r.Deliveries) != 0 {
+	if err := proposal.Load(n.replica.Engine, engine.CmdReceiveID, &r); err != nil || r.Code != errs.MessageNotFound || len(r.Deliveries) != 0 {
 		t.Errorf("by its ID: %+v, %v", r, err)
 	}
 }
@@ -345,16 +345,16 @@ func TestCloseWhenRaftHasEnded(t *testing.T) {
 	c.leader()
 	n := c.node("n1")
 	ended := make(chan struct{})
-	n.raft.RegisterObserver(hraft.NewObserver(nil, false, func(o *hraft.Observation) bool {
+	n.replica.Raft.RegisterObserver(hraft.NewObserver(nil, false, func(o *hraft.Observation) bool {
 		if _, ok := o.Data.(hraft.PeerObservation); ok { // that goroutine tells it
 			close(ended)
 			runtime.Goexit()
 		}
 		return false
 	}))
-	n.raft.AddNonvoter("n2.x", hraft.ServerAddress(freeAddr(t)), 0, 0)
+	n.replica.Raft.AddNonvoter("n2.x", hraft.ServerAddress(freeAddr(t)), 0, 0)
 	<-ended
-	n.tasks.Go(func() { n.raft.ApplyLog(hraft.Log{Data: []byte("x")}, 0) })
+	n.tasks.Go(func() { n.replica.Raft.ApplyLog(hraft.Log{Data: []byte("x")}, 0) })
 	closed := make(chan struct{})
 	go func() {
 		defer close(closed)

@@ -346,12 +346,12 @@ func TestEachCauseWakes(t *testing.T) {
 		c.eventually("a leader that gathers", func() bool {
 			lead = c.node(c.leader())
 			term, _ = lead.Leading()
-			return lead.serve(term, proposal.Gathering)
+			return probe(lead).Serve(term, proposal.Gathering)
 		})
 		got := make(chan int, 1)
 		lead.Submit(Proposal{Command: parkedCommand("one", "g", 1), Wait: time.Hour}, func(r Reply, _ error) { got <- len(r.Deliveries) })
 		lead.Submit(Proposal{Command: publishCommand("one", "second")}, func(Reply, error) {})
-		lead.serve(term, proposal.Open)
+		probe(lead).Serve(term, proposal.Open)
 		c.eventually("the receive to wake", func() bool { return len(got) == 1 })
 		if n := <-got; n != 1 {
 			t.Errorf("given %d messages", n)

@@ -173,11 +173,11 @@ func TestPowerLossDuringInstall(t *testing.T) {
 	l := startLoad(t, 4, func() *Node { return c.node(lead) })
 	installs := 0
 	for range losses {
-		last := c.node(victim).logs.Last()
+		last := c.node(victim).replica.Log.Last()
 		m.powerLoss(c, victim)
 		l.paused.Store(false)
 		// More than is kept of the log: only a snapshot brings the node back.
-		c.eventually("the log to be cut beyond the victim", func() bool { return c.node(lead).logs.shard.First() > last })
+		c.eventually("the log to be cut beyond the victim", func() bool { return c.node(lead).replica.Log.Shard.First() > last })
 		l.paused.Store(true) // the state should not outgrow the test
 		m.mu.Lock()
 		d := m.logs[victim]
@@ -189,11 +189,11 @@ func TestPowerLossDuringInstall(t *testing.T) {
 			c.eventually("the power to fail", func() bool {
 				// The log of a node that only catches up is quiet soon: something has to be written.
 				_, _ = c.node(lead).Propose(testContext(t), Proposal{Command: (&engine.Tick{}).AppendTo(nil)})
-				installing = installing || c.node(victim).eng.Durable().Index > last
+				installing = installing || c.node(victim).replica.Engine.Durable().Index > last
 				return d.Crashed()
 			})
 		} else {
-			c.eventually("the snapshot to be installed", func() bool { return c.node(victim).eng.Durable().Index > last })
+			c.eventually("the snapshot to be installed", func() bool { return c.node(victim).replica.Engine.Durable().Index > last })
 			installing = true
 		}
 		if installing {
@@ -302,14 +302,14 @@ func TestFrozenDiskOfTheLeader(t *testing.T) {
 	t.Cleanup(thaw)
 	c.eventually("another leader that is open", func() bool {
 		for _, name := range founders {
-			if name != lead && c.node(name).openTerm.Load() != 0 {
+			if name != lead && c.node(name).replica.OpenTerm() != 0 {
 				return true
 			}
 		}
 		return false
 	})
 	l.more(c, 300)
-	if c.node(lead).openTerm.Load() != 0 {
+	if c.node(lead).replica.OpenTerm() != 0 {
 		t.Error("the node with the frozen disk is still open for service")
 	}
 	thaw()

@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/datadir"
+	"tercet.dev/tercet/raft/internal/replica"
 )
 
 // Health summarises whether the cluster can serve, as one node sees it.
@@ -46,9 +47,9 @@ type quorumView struct {
 func (n *Node) quorum() quorumView {
 	var q quorumView
 	now := n.now()
-	for _, s := range n.configuration().Servers {
+	for _, s := range n.replica.Configuration().Servers {
 		id := engine.NodeID(s.ID)
-		lost := id != n.id && (n.directory.Refusing(id) || now.Sub(n.lastHeard(id)) > unreachableAfter)
+		lost := id != n.id && (n.directory.Refusing(id) || now.Sub(n.replica.LastHeard(id)) > unreachableAfter)
 		if lost {
 			q.unreachable = append(q.unreachable, id)
 		}
@@ -61,9 +62,9 @@ func (n *Node) quorum() quorumView {
 		}
 	}
 	slices.Sort(q.lostVoters)
-	_, leader := n.raft.LeaderWithID()
+	leader := n.replica.RaftLeader()
 	// A leader that has lost its majority has not noticed yet; a follower leaves that judgement to its leader.
-	if id := engine.NodeID(leader); !slices.Contains(q.unreachable, id) && (id != n.id || q.majority()) {
+	if id := leader; !slices.Contains(q.unreachable, id) && (id != n.id || q.majority()) {
 		q.leader = id
 	}
 	return q
@@ -92,7 +93,7 @@ func (q quorumView) health(inSync, intended int) (Health, string) {
 		return Degraded, "unreachable: " + strings.Join(q.lostVoters, ", ") +
 			"; start the node, or if its data is lost run: tercet cluster replace NODE"
 	case q.voters < intended:
-		return Degraded, missingZones(q.voters, intended)
+		return Degraded, replica.MissingZones(q.voters, intended)
 	case inSync < intended:
 		return Degraded, fmt.Sprintf("%d of %d zones are in sync; a node returns to the in-sync set when it has caught up", inSync, intended)
 	}

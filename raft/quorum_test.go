@@ -57,7 +57,7 @@ func TestLostQuorumIsReported(t *testing.T) {
 					t.Errorf("%s is %v, want %v", name, got, want)
 				}
 			}
-			c.eventually("the node to give up its leader", func() bool { return n.leaderNow() == "" })
+			c.eventually("the node to give up its leader", func() bool { return n.replica.LeaderNow() == "" })
 			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 			defer cancel()
 			_, read := n.Query(ctx, engine.Query{Kind: engine.QueryTopics})

@@ -3,7 +3,6 @@ package raft
 import (
 	"context"
 	"encoding/binary"
-	"sync"
 	"time"
 
 	"tercet.dev/tercet/engine"
@@ -12,97 +11,6 @@ import (
 	"tercet.dev/tercet/raft/internal/proposal"
 	"tercet.dev/tercet/raft/peer"
 )
-
-// readTimeout bounds one round of evidence. A leader without a majority loses its lease long before.
-const readTimeout = 2 * time.Second
-
-// evidence waits until a majority of voters is known to have answered something sent at or after the given time, in the
-// term this node leads.
-type evidence func(ctx context.Context, since time.Time) error
-
-// readRounds makes reads linearizable (R7, decision 13): a majority answered a request that was sent after the
-// read arrived, in the present term. Reads that arrive while a round is under way wait for the next one, together.
-type readRounds struct {
-	evidence evidence
-	now      func() time.Time
-
-	wake chan struct{}
-
-	mu      sync.Mutex
-	ctx     context.Context // ends with run
-	closed  bool
-	waiting []func(error)
-}
-
-func newReadRounds(now func() time.Time, wait evidence) *readRounds {
-	return &readRounds{now: now, evidence: wait, wake: make(chan struct{}, 1)}
-}
-
-// confirm calls done once this node is known to have led after the call, or with why that is not known. done must
-// not block.
-func (r *readRounds) confirm(done func(error)) {
-	r.mu.Lock()
-	if r.closed {
-		r.mu.Unlock()
-		done(context.Canceled)
-		return
-	}
-	r.waiting = append(r.waiting, done)
-	first := len(r.waiting) == 1
-	r.mu.Unlock()
-	if first {
-		select {
-		case r.wake <- struct{}{}:
-		default:
-		}
-	}
-}
-
-// run holds the rounds until stop is closed.
-func (r *readRounds) run(stop <-chan struct{}) {
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
-	r.mu.Lock()
-	r.ctx = ctx
-	r.mu.Unlock()
-	go func() {
-		select {
-		case <-stop:
-			cancel()
-		case <-ctx.Done():
-		}
-	}()
-	for {
-		select {
-		case <-r.wake:
-			r.round(nil)
-		case <-stop:
-			r.mu.Lock()
-			r.closed = true
-			r.mu.Unlock()
-			r.round(context.Canceled)
-			return
-		}
-	}
-}
-
-func (r *readRounds) round(err error) {
-	r.mu.Lock()
-	waiting := r.waiting
-	r.waiting = nil
-	r.mu.Unlock()
-	if len(waiting) == 0 {
-		return
-	}
-	if err == nil {
-		ctx, cancel := context.WithTimeout(r.ctx, readTimeout)
-		err = r.evidence(ctx, r.now())
-		cancel()
-	}
-	for _, done := range waiting {
-		done(err)
-	}
-}
 
 // Query reads the applied state. The answer is linearizable: it holds everything that was acknowledged before
 // the call.
@@ -153,7 +61,7 @@ func (n *Node) askLeader(ctx context.Context, leader engine.NodeID, body []byte)
 	if err != nil {
 		return nil, err
 	}
-	if n.leaderNow() != leader {
+	if n.replica.LeaderNow() != leader {
 		return nil, errs.Of(errs.NotLeader) // reign may be the next one's
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -163,16 +71,7 @@ func (n *Node) askLeader(ctx context.Context, leader engine.NodeID, body []byte)
 }
 
 // StaleQuery reads what this node has applied, which may be behind what was acknowledged.
-func (n *Node) StaleQuery(q engine.Query) (engine.Answer, error) {
-	if q.Now == 0 {
-		q.Now = n.clock.Now().Cluster
-	}
-	a, err := n.eng.Query(q)
-	if err != nil {
-		return engine.Answer{}, errs.From(err)
-	}
-	return a, nil
-}
+func (n *Node) StaleQuery(q engine.Query) (engine.Answer, error) { return n.replica.StaleQuery(q) }
 
 // LoadPart returns one part of a large message that was delivered or browsed (engine.Engine.LoadPart), from this
 // node's own store. A node that is behind waits until it has applied the message's entry, and while others publish it hands parts
@@ -181,44 +80,27 @@ func (n *Node) LoadPart(ctx context.Context, d *engine.Delivery, number uint32) 
 	if d.Large == nil {
 		return nil, errs.New(errs.BadRequest, "the message is not in parts")
 	}
-	if err := n.waitApplied(ctx, d.ID.Index); err != nil {
+	if err := n.replica.WaitApplied(ctx, d.ID.Index); err != nil {
 		return nil, err
 	}
-	if err := n.parts.wait(ctx, n.now(), n.appended.Load()); err != nil {
+	if err := n.parts.wait(ctx, n.now(), n.replica.Appended()); err != nil {
 		return nil, errs.Of(errs.RequestTimeout).With(err)
 	}
-	data, err := n.eng.LoadPart(*d.Large, number)
+	data, err := n.replica.Engine.LoadPart(*d.Large, number)
 	if err != nil {
 		return nil, errs.From(err)
 	}
 	return data, nil
 }
 
-// waitApplied waits until this node has applied an entry.
-func (n *Node) waitApplied(ctx context.Context, entry uint64) error {
-	for {
-		changed := n.appliedSignal.next()
-		if index, _ := n.eng.Applied(); index >= entry {
-			return nil
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return errs.Of(errs.RequestTimeout).With(ctx.Err())
-		case <-n.tasks.Done():
-			return errs.Of(errs.Draining)
-		}
-	}
-}
-
 // tryQuery asks the leader of the moment once.
 func (n *Node) tryQuery(ctx context.Context, q *engine.Query) (engine.Answer, error) {
-	leader := n.leaderNow()
+	leader := n.replica.LeaderNow()
 	switch leader {
 	case "":
 		return engine.Answer{}, errs.Of(errs.NoLeader)
 	case n.id:
-		return n.readLocal(ctx, q)
+		return n.replica.ReadLocal(ctx, q)
 	}
 	reply, err := n.askLeader(ctx, leader, engine.AppendQuery(nil, q))
 	if err != nil {
@@ -239,7 +121,7 @@ func (n *Node) readHere(ctx context.Context, q *engine.Query) (engine.Answer, er
 		err = errs.Of(errs.NotLeader).With(err) // of a read there is nothing to know
 	}
 	if err == nil {
-		err = n.waitApplied(ctx, r.Index)
+		err = n.replica.WaitApplied(ctx, r.Index)
 	}
 	if err != nil {
 		return engine.Answer{}, err
@@ -281,92 +163,13 @@ func readAnswer(reply []byte) (engine.Answer, error) {
 	return a, nil
 }
 
-// readLocal reads on the node that leads.
-func (n *Node) readLocal(ctx context.Context, q *engine.Query) (engine.Answer, error) {
-	if n.openTerm.Load() == 0 {
-		return engine.Answer{}, errs.Of(errs.NotLeader)
-	}
-	confirmed := make(chan error, 1)
-	n.reads.confirm(func(err error) { confirmed <- err })
-	select {
-	case err := <-confirmed:
-		if err != nil {
-			return engine.Answer{}, errs.Of(errs.NotLeader).With(err)
-		}
-	case <-ctx.Done():
-		return engine.Answer{}, errs.Of(errs.NotLeader).With(ctx.Err())
-	}
-	if q.Wait > 0 && q.Kind == engine.QueryStreamRead && q.Stream != nil {
-		return n.readWaiting(ctx, q)
-	}
-	if q.Kind >= engine.QueryStreamRange { // of streams and keys
-		// Another node may have applied more than this one, and told clients that cache: what they read now must hold it.
-		if err := n.waitApplied(ctx, n.raft.CommitIndex()); err != nil {
-			return engine.Answer{}, err
-		}
-	}
-	query := *q
-	if query.Now == 0 {
-		query.Now = n.clock.Now().Cluster
-	}
-	a, err := n.eng.Query(query)
-	if err != nil {
-		return engine.Answer{}, errs.From(err)
-	}
-	return a, nil
-}
-
-// readWaiting reads streams on the node that leads, and waits there for something to come: whoever asks from another
-// node learns of it with the apply of the leader, and not when its own node has learned of the commit. What it is given
-// was committed when it is given, so no further evidence of leading is needed; while the node waits, it may lose the
-// lead, and whoever asks goes to the next leader.
-func (n *Node) readWaiting(ctx context.Context, q *engine.Query) (engine.Answer, error) {
-	woken := make(chan struct{}, 1)
-	ended, end := n.watches.addChannel(watchKey{WatchLeader, ""}, make(chan struct{}, 1))
-	defer end()
-	for i := range q.Stream.Streams {
-		_, end := n.watches.addChannel(watchKey{WatchTopic, q.Stream.Streams[i].Key}, woken)
-		defer end()
-	}
-	n.waitingReads.Add(1)
-	defer n.waitingReads.Add(-1)
-	over := time.NewTimer(q.Wait)
-	defer over.Stop()
-	for {
-		if n.openTerm.Load() == 0 {
-			return engine.Answer{}, errs.Of(errs.NotLeader)
-		}
-		query := *q
-		if query.Now == 0 {
-			query.Now = n.clock.Now().Cluster
-		}
-		a, err := n.eng.Query(query)
-		switch {
-		case err == nil && a.Stream.HasEntries():
-			return a, nil
-		case err != nil && errs.CodeOf(err) != errs.WrongType:
-			return engine.Answer{}, errs.From(err)
-		}
-		select {
-		case <-woken:
-		case <-ended:
-		case <-over.C:
-			return engine.Answer{Stream: &engine.StreamAnswer{}}, nil
-		case <-ctx.Done():
-			return engine.Answer{}, errs.Of(errs.NotLeader).With(ctx.Err())
-		case <-n.tasks.Done():
-			return engine.Answer{}, errs.Of(errs.NotLeader)
-		}
-	}
-}
-
 // serveQuery answers another node.
 func (n *Node) serveQuery(ctx context.Context, body []byte) ([]byte, error) {
 	q, err := engine.DecodeQuery(body)
 	if err != nil {
 		return nil, err
 	}
-	return answerOf(n.readLocal(ctx, &q)), nil
+	return answerOf(n.replica.ReadLocal(ctx, &q)), nil
 }
 
 // serveQueryHere answers another node from this one's own state.
@@ -392,7 +195,7 @@ func answerOf(a engine.Answer, err error) []byte {
 }
 
 // Totals returns this node's figures of all topics and groups together (engine.Engine.Totals).
-func (n *Node) Totals() engine.Totals { return n.eng.Totals() }
+func (n *Node) Totals() engine.Totals { return n.replica.Engine.Totals() }
 
 // Keyspace returns this node's figures of all keys together (engine.Engine.Keyspace).
-func (n *Node) Keyspace() engine.Keyspace { return n.eng.Keyspace() }
+func (n *Node) Keyspace() engine.Keyspace { return n.replica.Engine.Keyspace() }

@@ -12,6 +12,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/raft/internal/datadir"
+	"tercet.dev/tercet/raft/internal/replica"
 	"tercet.dev/tercet/raft/logstore"
 	"tercet.dev/tercet/wal"
 	"tercet.dev/tercet/wal/disk"
@@ -125,12 +126,12 @@ func recoverDir(files disk.FS, store vfs.FS, dir string, force bool) (report Rec
 		return report, err
 	}
 	report.ClusterID = next.Cluster
-	current, err := log.GetUint64(currentTerm)
+	current, err := log.GetUint64(replica.CurrentTerm)
 	if err != nil {
 		return report, err
 	}
 	term := max(current, last.Term) + 1
-	if err := log.SetUint64(currentTerm, term); err != nil {
+	if err := log.SetUint64(replica.CurrentTerm, term); err != nil {
 		return report, err
 	}
 	refound := &engine.Init{ClusterID: next.Cluster, Level: eng.Level(), Refound: true}
@@ -139,7 +140,7 @@ func recoverDir(files disk.FS, store vfs.FS, dir string, force bool) (report Rec
 	eb.Reset(eng.Level(), eng.Stamp(), len(cmd)+engine.EntryOverhead)
 	eb.Add(0, 0, 0, cmd)
 	if voters > 1 {
-		eb.Add(0, 0, 0, zonesDocument{}.raise(voters).AppendTo(nil)) // no effect if the number is recorded already
+		eb.Add(0, 0, 0, replica.KeepZones(voters).AppendTo(nil)) // no effect if the number is recorded already
 	}
 	now := time.Now()
 	alone := hraft.Configuration{Servers: []hraft.Server{{ID: hraft.ServerID(self), Address: addr}}}

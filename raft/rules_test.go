@@ -13,6 +13,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/proposal"
+	"tercet.dev/tercet/raft/internal/replica"
 )
 
 // In these tests leaders change when the test says so (testHooks.patience), and what is told to a node, or applied by it,
@@ -43,13 +44,12 @@ func (c *cluster) elect(name, voter string) {
 	// campaign in between.
 	for next, other := name, voter; ; next, other = other, next {
 		n := c.node(next)
-		ask := &hraft.TimeoutNowRequest{RPCHeader: hraft.RPCHeader{ProtocolVersion: hraft.ProtocolVersionMax}}
-		if err := c.node(other).trans.Load().TimeoutNow(hraft.ServerID(n.id), "", ask, new(hraft.TimeoutNowResponse)); err != nil {
+		if err := probe(c.node(other)).AskToCampaign(n.id); err != nil {
 			c.t.Logf("%s does not campaign: %v", next, err)
 		}
 		again := time.Now().Add(10 * time.Second)
-		c.eventually(next+" to lead", func() bool { return n.raft.State() == hraft.Leader || time.Now().After(again) })
-		if next == name && n.raft.State() == hraft.Leader {
+		c.eventually(next+" to lead", func() bool { return n.replica.Raft.State() == hraft.Leader || time.Now().After(again) })
+		if next == name && n.replica.Raft.State() == hraft.Leader {
 			return
 		}
 	}
@@ -90,12 +90,12 @@ func TestRuleOfAcknowledging(t *testing.T) {
 				w.hold(link{"n1", "n3"})
 				acked := propose(t, lead, Proposal{Command: publishCommand("t", "x"), Require: require})
 				if kept {
-					c.eventually("the publish to wait for n3", func() bool { return lead.leader.AwaitingZones() == 1 })
+					c.eventually("the publish to wait for n3", func() bool { return lead.replica.Service.AwaitingZones() == 1 })
 					w.hold()
 				}
 				r := <-acked
-				at := last.logs.Position(r.Index) // what the store says of itself lags behind its disk
-				if there := last.logs.Last() >= r.Index && at <= last.wal.Durable(); there != kept {
+				at := last.replica.Log.Position(r.Index) // what the store says of itself lags behind its disk
+				if there := last.replica.Log.Last() >= r.Index && at <= last.wal.Durable(); there != kept {
 					t.Errorf("acknowledged, and on the third disk: %t", there)
 				}
 			})
@@ -117,16 +117,16 @@ func TestRuleOfAcknowledgingWithoutALeader(t *testing.T) {
 		}
 		acked <- r
 	})
-	c.eventually("the publish to wait for n3", func() bool { return lead.leader.AwaitingZones() == 1 })
+	c.eventually("the publish to wait for n3", func() bool { return lead.replica.Service.AwaitingZones() == 1 })
 	lead.intake.SetRoute(proposal.Route{})
-	lead.leader.Advance()
+	lead.replica.Service.Advance()
 	select {
 	case r := <-acked:
 		t.Fatalf("acknowledged with %d zones", r.Zones)
 	default:
 	}
 	w.hold()
-	if r := <-acked; r.Code != errs.OK || r.Zones != 3 || last.logs.Last() < r.Index {
+	if r := <-acked; r.Code != errs.OK || r.Zones != 3 || last.replica.Log.Last() < r.Index {
 		t.Errorf("%v, %d zones", r.Code, r.Zones)
 	}
 }
@@ -150,13 +150,13 @@ func TestRuleOfOpening(t *testing.T) {
 			must(t, c.node("n1"), Proposal{Command: publishCommand("t", "second")})
 			c.elect("n2", "n3")
 			if !kept {
-				next.opened(next.raft.CurrentTerm())
+				probe(next).Opened(next.replica.Raft.CurrentTerm())
 				if got := count(t, next, "t"); got != 1 {
 					t.Errorf("open too early, it has %d messages", got)
 				}
 				return
 			}
-			if next.openTerm.Load() != 0 {
+			if next.replica.OpenTerm() != 0 {
 				t.Error("open with entries that it has not applied")
 			}
 			got := make(chan uint64, 1)
@@ -183,7 +183,7 @@ func TestRuleOfReading(t *testing.T) {
 					return
 				}
 				cfg.ZoneTimeout = time.Hour // it proposes nothing by itself
-				cfg.test.evidence = func(wait evidence) evidence {
+				cfg.test.evidence = func(wait replica.Evidence) replica.Evidence {
 					return func(ctx context.Context, since time.Time) error {
 						asked.Add(1)
 						if !kept {
@@ -220,7 +220,7 @@ func TestRuleOfReading(t *testing.T) {
 			}
 			must(t, next, Proposal{Command: ackCommand("t", "h", all...)})
 
-			if old.openTerm.Load() == 0 {
+			if old.replica.OpenTerm() == 0 {
 				t.Fatal("the old leader has noticed")
 			}
 			before := asked.Load()
@@ -237,11 +237,11 @@ func TestRuleOfReading(t *testing.T) {
 				}
 				return
 			}
-			last := old.logs.Last()
+			last := old.replica.Log.Last()
 			acked := propose(t, old, Proposal{Command: ackCommand("t", "g", leased[0])})
-			c.eventually("the acknowledgement in its log", func() bool { return old.logs.Last() > last })
+			c.eventually("the acknowledgement in its log", func() bool { return old.replica.Log.Last() > last })
 			other := propose(t, old, receive("h", 1))
-			c.eventually("the receive in its log", func() bool { return old.logs.Last() > last+1 })
+			c.eventually("the receive in its log", func() bool { return old.replica.Log.Last() > last+1 })
 			w.hold()
 			if n := <-counted; n != 4 {
 				t.Errorf("it counts %d messages, four were acknowledged", n)

@@ -8,7 +8,6 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft/internal/datadir"
 )
 
@@ -16,21 +15,21 @@ import (
 func (n *Node) Status() Status {
 	s := Status{ID: n.cfg.Name, Zone: n.cfg.Zone, Incarnation: n.incarnation, Version: n.cfg.Version,
 		Durability: n.cfg.Durability, Draining: n.draining.Load() || n.tasks.Stopping()}
-	s.AppliedIndex, _ = n.eng.Applied()
+	s.AppliedIndex, _ = n.replica.Engine.Applied()
 	if id := n.clusterID.Load(); id != nil {
 		s.ClusterID = *id
 	}
-	s.Level = n.eng.Level()
-	s.Term = n.raft.CurrentTerm()
-	_, leader := n.raft.LeaderWithID()
+	s.Level = n.replica.Engine.Level()
+	s.Term = n.replica.Raft.CurrentTerm()
+	leader := n.replica.RaftLeader()
 	q := n.quorum()
 	if !q.lost() {
-		s.Leader = datadir.NameOf(engine.NodeID(leader))
+		s.Leader = datadir.NameOf(leader)
 	}
-	set := n.inSync.Load()
-	leads := n.raft.State() == hraft.Leader
+	set := n.replica.InSync()
+	leads := n.replica.Raft.State() == hraft.Leader
 	s.Role = Outsider
-	for _, server := range n.configuration().Servers {
+	for _, server := range n.replica.Configuration().Servers {
 		id := engine.NodeID(server.ID)
 		name, incarnation := datadir.SplitID(id)
 		c, at := n.directory.Get(id)
@@ -49,24 +48,24 @@ func (n *Node) Status() Status {
 		switch {
 		case server.Suffrage != hraft.Voter:
 			node.Role = NonVoter
-		case id == engine.NodeID(leader):
+		case id == leader:
 			node.Role = Leader
-		case id == n.id && n.raft.State() == hraft.Candidate:
+		case id == n.id && n.replica.Raft.State() == hraft.Candidate:
 			node.Role = Candidate
 		}
 		switch {
 		case id == n.id:
 			s.Role = node.Role
-			node.MatchIndex = n.logs.Durable()
+			node.MatchIndex = n.replica.Log.Durable()
 		case leads:
-			node.MatchIndex = n.match(id)
+			node.MatchIndex = n.replica.Match(id)
 		}
 		if node.InSync && server.Suffrage == hraft.Voter {
 			s.InSync = append(s.InSync, node.Zone)
 		}
 		s.Nodes = append(s.Nodes, node)
 	}
-	s.IntendedZones = max(q.voters, n.recordedZones())
+	s.IntendedZones = max(q.voters, n.replica.RecordedZones())
 	s.Health, s.Hint = q.health(len(s.InSync), s.IntendedZones)
 	slices.Sort(s.InSync)
 	slices.SortFunc(s.Nodes, func(a, b NodeStatus) int {
@@ -83,7 +82,7 @@ func (n *Node) MemoryBudget() int64 { return n.cfg.MemoryBudget }
 
 // StateHash returns the applied index and the hash of the replicated state at it. It reads all state in memory, and holds up what
 // is applied for as long: Status, which clients ask for whenever they connect, goes without.
-func (n *Node) StateHash() (index, hash uint64) { return n.eng.StateHash() }
+func (n *Node) StateHash() (index, hash uint64) { return n.replica.Engine.StateHash() }
 
 // readyLagMax is how many entries a follower may be behind the leader, and behind what it has on disk, and be ready.
 const readyLagMax = 4096
@@ -100,22 +99,22 @@ func (n *Node) notReady() *errs.Error {
 	switch {
 	case n.tasks.Stopping(), n.draining.Load():
 		return errs.Of(errs.Draining)
-	case n.stalled.Load():
+	case n.replica.Stalled():
 		return errs.New(errs.Overloaded, "the disk is stalled")
 	case n.clusterID.Load() == nil:
 		return errs.New(errs.NoLeader, "the cluster is not founded yet")
 	case n.intake.ID() == 0:
 		return errs.New(errs.NoLeader, "no leader has taken this node's requests yet")
 	}
-	_, leader := n.raft.LeaderWithID()
+	leader := n.replica.RaftLeader()
 	switch {
 	case leader == "":
 		return errs.Of(errs.NoLeader)
-	case engine.NodeID(leader) == n.id && n.openTerm.Load() == 0:
+	case leader == n.id && n.replica.OpenTerm() == 0:
 		return errs.New(errs.NoLeader, "this node has just been elected")
 	}
-	last := n.logs.Last()
-	if id := engine.NodeID(leader); id != n.id {
+	last := n.replica.Log.Last()
+	if id := leader; id != n.id {
 		// Hearing the leader is not enough: requests go there by a connection of this node's own.
 		if _, err := n.toLeader(id); err != nil {
 			return errs.New(errs.NoLeader, "this node cannot reach the leader")
@@ -127,7 +126,7 @@ func (n *Node) notReady() *errs.Error {
 		}
 		last = max(last, card.Applied)
 	}
-	if applied, _ := n.eng.Applied(); last > applied+readyLagMax {
+	if applied, _ := n.replica.Engine.Applied(); last > applied+readyLagMax {
 		return errs.New(errs.Overloaded, "this node is catching up")
 	}
 	return nil
@@ -141,21 +140,15 @@ func (n *Node) Live() error {
 	if err := n.wal.Err(); err != nil {
 		return err
 	}
-	return n.eng.Err()
+	return n.replica.Engine.Err()
 }
-
-// Where the coalescer stops proposing.
-const (
-	unsyncedBytesMax = limits.UnsyncedBytesMax
-	unsyncedAgeMax   = limits.UnsyncedAgeMax
-)
 
 // lag is how long ago this node heard of a leader.
 func (n *Node) lag() time.Duration {
-	if n.raft == nil || n.raft.State() == hraft.Leader {
+	if n.replica.Raft.State() == hraft.Leader {
 		return 0
 	}
-	at := n.raft.LastContact()
+	at := n.replica.Raft.LastContact()
 	if at.IsZero() {
 		return 0
 	}

@@ -188,7 +188,7 @@ func TestWatch(t *testing.T) {
 				cancel()
 				cancel() // harmless
 			}
-			if count := n.watches.count.Load(); count != 0 {
+			if count := probe(n).Watches(); count != 0 {
 				t.Errorf("%s: %d watches are left", name, count)
 			}
 		}()

@@ -70,7 +70,7 @@ func TestParkedReadOfSeveralStreams(t *testing.T) {
 		if r.err != nil || r.r.Stream == nil || len(r.r.Stream.Reads) != 1 || r.r.Stream.Reads[0].Key != k || r.r.Index != p.Index {
 			t.Fatalf("round %d: added in entry %d, read %+v in entry %d, %v", i, p.Index, r.r.Stream, r.r.Index, r.err)
 		}
-		if left := c.node(lead).leader.Parked(); left != 0 {
+		if left := c.node(lead).replica.Service.Parked(); left != 0 {
 			t.Errorf("%d reads are still parked", left)
 		}
 	}
@@ -127,7 +127,7 @@ func TestWaitingRead(t *testing.T) {
 	for range inHand + 1 { // those that wait take no place from others
 		all = append(all, read(time.Hour))
 	}
-	waiting := func() bool { lead = c.leader(); return c.node(lead).waitingReads.Load() == inHand+1 }
+	waiting := func() bool { lead = c.leader(); return probe(c.node(lead)).WaitingReads() == inHand+1 }
 	c.eventually("the reads to wait on the leader", waiting)
 	// Another kind of key in the stream's place ends nothing.
 	must(t, c.node(lead), Proposal{Command: (&engine.StringSet{Key: "b", Value: []byte("x")}).AppendTo(nil)})
@@ -140,7 +140,7 @@ func TestWaitingRead(t *testing.T) {
 			t.Fatalf("%+v, %v", r.a.Stream, r.err)
 		}
 	}
-	c.eventually("nobody to wait", func() bool { return c.node(c.leader()).waitingReads.Load() == 0 })
+	c.eventually("nobody to wait", func() bool { return probe(c.node(c.leader())).WaitingReads() == 0 })
 }
 
 // Whoever heard from another node that a key has changed reads the new value, though the leader has yet to apply it.

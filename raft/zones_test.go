@@ -10,6 +10,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft/internal/insync"
 )
 
 // One zone away: in-sync goes on with two, all is refused with nothing stored; back, it is three again.
@@ -53,9 +54,7 @@ func TestAllWithAZoneLostAfterProposing(t *testing.T) {
 	c := ruled(t, func(cfg *Config) { cfg.ZoneTimeout = time.Hour }) // the leader stays
 	n, away := c.node("n1"), "n3"
 	// The set is kept complete by hand: nobody proposes the shrink.
-	n.policyMu.Lock()
-	n.policy.Follow()
-	n.policyMu.Unlock()
+	probe(n).Policy((*insync.Policy).Follow)
 	c.stop(away)
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -77,21 +76,19 @@ func TestAllWithAZoneLostAfterProposing(t *testing.T) {
 	cancel() // its time is over
 	unknown(<-result)
 	// Nor does it hold its number until its time is over once the set has shrunk.
-	c.eventually("nothing to wait for the zone", func() bool { n.leader.Advance(); return n.leader.AwaitingZones() == 0 })
+	c.eventually("nothing to wait for the zone", func() bool { n.replica.Service.Advance(); return n.replica.Service.AwaitingZones() == 0 })
 	second := make(chan error, 1)
 	n.Submit(Proposal{Command: publishCommand("a", "y"), Require: AllZones}, func(_ Reply, err error) { second <- err })
-	c.eventually("the second publish to wait for it", func() bool { return n.leader.AwaitingZones() > 0 })
-	voters := n.voters()
-	n.policyMu.Lock()
-	n.policy.Lead(n.now(), voters, nil)
-	n.policyMu.Unlock()
+	c.eventually("the second publish to wait for it", func() bool { return n.replica.Service.AwaitingZones() > 0 })
+	voters := n.replica.Voters()
+	probe(n).Policy(func(p *insync.Policy) { p.Lead(n.now(), voters, nil) })
 	unknown(<-second)
 	// It was committed all the same.
 	got := must(t, n, Proposal{Command: receiveCommand("a", "g", 1)})
 	if len(got.Deliveries) != 1 {
 		t.Fatalf("%+v", got)
 	}
-	c.eventually("nothing waiting for the lost zone", func() bool { n.leader.Advance(); return n.intake.Outstanding() == 0 })
+	c.eventually("nothing waiting for the lost zone", func() bool { n.replica.Service.Advance(); return n.intake.Outstanding() == 0 })
 }
 
 // Durability all as the node's default.
@@ -165,9 +162,7 @@ func TestOnlyMajority(t *testing.T) {
 	n, away := c.node("n1"), "n3"
 	c.allZones(n, 3)
 	// As above: nobody proposes the shrink.
-	n.policyMu.Lock()
-	n.policy.Follow()
-	n.policyMu.Unlock()
+	probe(n).Policy((*insync.Policy).Follow)
 	c.stop(away)
 	// What is counted in the reply is known for certain, which may be less than what the commit implies.
 	if r := must(t, n, Proposal{Command: publishCommand("a", "y")}); r.Zones < 1 || r.Zones > 2 {
@@ -227,4 +222,19 @@ func TestAllRequiresTheIntendedZones(t *testing.T) {
 	if s := c.node("n1").Status(); s.IntendedZones != 1 || s.Health != Healthy || s.Hint != "" {
 		t.Fatalf("after lowering: %+v", s)
 	}
+}
+
+// A zone that keeps up lacks something for two syncs at times, so it is not taken for silent before they are over.
+func TestZonesHaveTimeForSyncs(t *testing.T) {
+	const sync = 100 * time.Millisecond
+	m := newMachines(1)
+	c := ruled(t, m.use)
+	n := c.node("n1")
+	m.logs["n1"].SetSyncLatency(func() time.Duration { return sync })
+	c.eventually("more time for zones", func() bool {
+		must(t, n, Proposal{Command: publishCommand("t", "x")})
+		var timeout time.Duration
+		probe(n).Policy(func(p *insync.Policy) { timeout = p.Timeout })
+		return timeout > n.cfg.ZoneTimeout+sync
+	})
 }

@@ -1,4 +1,4 @@
-package raft
+package replica
 
 import (
 	"time"
@@ -17,41 +17,41 @@ const blockedBeats = 10
 // watchReplication asks a follower to start an election when this leader cannot replicate to a majority. It does so only
 // if the blocked followers are a majority by themselves: otherwise this node is needed for every commit anyway, and an
 // election would only interrupt a slow follower or a snapshot transfer.
-func (n *Node) watchReplication() {
-	if n.raft.State() != hraft.Leader || n.stalled.Load() {
+func (r *Replica) watchReplication() {
+	if r.Raft.State() != hraft.Leader || r.stalled.Load() {
 		return
 	}
-	now, beat := n.now(), n.raft.ReloadableConfig().HeartbeatTimeout
-	limit := blockedBeats*beat + 2*n.synced.takes()
-	if now.Sub(n.abdicatedAt) < limit {
+	now, beat := time.Now(), r.Raft.ReloadableConfig().HeartbeatTimeout
+	limit := blockedBeats*beat + 2*r.synced.takes()
+	if now.Sub(r.abdicatedAt) < limit {
 		return
 	}
-	marks, voters := n.trans.Load().Watermark(), n.voters()
+	marks, voters := r.trans.Load().Watermark(), r.Voters()
 	var successor engine.NodeID
 	blocked := 0
 	for _, id := range voters {
 		p := marks.Progress(hraft.ServerID(id))
-		if id == n.id || p.Silent(now) < limit || now.Sub(p.Answered) > beat || n.directory.Stalled(id, now) {
+		if id == r.cfg.ID || p.Silent(now) < limit || now.Sub(p.Answered) > beat || r.cfg.Directory.Stalled(id, now) {
 			continue
 		}
-		if blocked++; successor == "" || p.Match > n.match(successor) {
+		if blocked++; successor == "" || p.Match > r.Match(successor) {
 			successor = id
 		}
 	}
 	if blocked <= len(voters)/2 {
 		return
 	}
-	n.abdicatedAt = now
-	n.log.Error("followers answer heartbeats but receive no entries: giving up leadership", "for", limit.Round(time.Second), "to", successor)
-	n.tasks.Go(func() {
-		if err := n.askToCampaign(successor); err != nil {
-			n.log.Warn("cannot ask a follower to start an election", "node", successor, "error", err)
+	r.abdicatedAt = now
+	r.log.Error("followers answer heartbeats but receive no entries: giving up leadership", "for", limit.Round(time.Second), "to", successor)
+	r.tasks.Go(func() {
+		if err := r.askToCampaign(successor); err != nil {
+			r.log.Warn("cannot ask a follower to start an election", "node", successor, "error", err)
 		}
 	})
 }
 
 // askToCampaign makes a voter start an election at once, which the others join although they have a leader.
-func (n *Node) askToCampaign(id engine.NodeID) error {
+func (r *Replica) askToCampaign(id engine.NodeID) error {
 	ask := &hraft.TimeoutNowRequest{RPCHeader: hraft.RPCHeader{ProtocolVersion: hraft.ProtocolVersionMax}}
-	return n.trans.Load().TimeoutNow(hraft.ServerID(id), "", ask, new(hraft.TimeoutNowResponse))
+	return r.trans.Load().TimeoutNow(hraft.ServerID(id), "", ask, new(hraft.TimeoutNowResponse))
 }

@@ -1,4 +1,4 @@
-package raft
+package replica
 
 import (
 	"testing"
@@ -48,19 +48,4 @@ func TestSlowIsNotStalled(t *testing.T) {
 	now = now.Add(time.Hour)
 	f.oldest = time.Millisecond
 	look(time.Millisecond)
-}
-
-// A zone that keeps up lacks something for two syncs at times, so it is not taken for silent before they are over.
-func TestZonesHaveTimeForSyncs(t *testing.T) {
-	const sync = 100 * time.Millisecond
-	m := newMachines(1)
-	c := ruled(t, m.use)
-	n := c.node("n1")
-	m.logs["n1"].SetSyncLatency(func() time.Duration { return sync })
-	c.eventually("more time for zones", func() bool {
-		must(t, n, Proposal{Command: publishCommand("t", "x")})
-		n.policyMu.Lock()
-		defer n.policyMu.Unlock()
-		return n.policy.Timeout > n.cfg.ZoneTimeout+sync
-	})
 }

@@ -1,11 +1,8 @@
-package raft
+package replica
 
 import (
 	"fmt"
 	"time"
-
-	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/raft/internal/datadir"
 )
 
 const (
@@ -19,85 +16,73 @@ const (
 )
 
 // checkpoints makes the engine's state durable now and then, and cuts the log below it.
-func (n *Node) checkpoints() {
+func (r *Replica) checkpoints() {
 	t := time.NewTicker(checkpointLook)
 	defer t.Stop()
-	last := n.now()
+	last := time.Now()
 	for {
 		select {
-		case <-n.tasks.Done():
+		case <-r.tasks.Done():
 			return
 		case <-t.C:
 		}
-		n.saveDirectory()
-		applied, _ := n.eng.Applied()
-		due := n.now().Sub(last) >= checkpointEvery && applied > n.eng.Durable().Index
-		if !due && !n.eng.NeedsCheckpoint() {
+		applied, _ := r.Engine.Applied()
+		due := time.Now().Sub(last) >= checkpointEvery && applied > r.Engine.Durable().Index
+		if !due && !r.Engine.NeedsCheckpoint() {
 			continue
 		}
-		start := n.now()
-		m, err := n.eng.Checkpoint()
+		start := time.Now()
+		m, err := r.Engine.Checkpoint()
 		if err != nil {
-			n.fatal(fmt.Errorf("checkpoint: %w", err))
+			r.cfg.Fatal(fmt.Errorf("checkpoint: %w", err))
 			return
 		}
-		last = n.now()
-		n.metrics.checkpoint.Observe(last.Sub(start).Seconds())
-		if err := n.cutLog(m.Index); err != nil {
-			n.fatal(fmt.Errorf("cutting the log: %w", err))
+		last = time.Now()
+		r.cfg.Metrics.Checkpoint.Observe(last.Sub(start).Seconds())
+		if err := r.cutLog(m.Index); err != nil {
+			r.cfg.Fatal(fmt.Errorf("cutting the log: %w", err))
 			return
 		}
-	}
-}
-
-// saveDirectory writes what is known of the others, if that has changed. It happens here because it may wait for the
-// disk.
-func (n *Node) saveDirectory() {
-	if err := n.directory.Save(func(id engine.NodeID, heard bool) bool {
-		_, member := n.memberID(datadir.NameOf(id))
-		return member || heard
-	}); err != nil {
-		n.logEvery("members", "cannot write "+datadir.MembersName, "error", err)
 	}
 }
 
 // cutLog drops the log below a checkpoint, except for what others may still need, and what raft has yet to hand over: after
 // a start it begins with the last checkpoint, though the engine has replayed more. The checkpoint's own last entry stays: raft names
 // its term with the one after it, and without it would send the same snapshot again and again to who has all up to there.
-func (n *Node) cutLog(index uint64) error {
-	first := n.logs.shard.First()
-	cut := min(index-1, n.keptBelow(), n.raft.AppliedIndex())
+func (r *Replica) cutLog(index uint64) error {
+	first := r.Log.Shard.First()
+	cut := min(index-1, r.keptBelow(), r.Raft.AppliedIndex())
 	if first == 0 || cut < first {
 		return nil
 	}
-	return n.logs.DeleteRange(first, cut)
+	return r.Log.DeleteRange(first, cut)
 }
 
 // keptBelow returns the highest index that may be cut as far as the others are concerned: about keepLogBytes
 // stay, and everything from a snapshot on that is on its way, up to a quarter of the free space. The snapshot's own last
 // entry is part of that: raft names its term to the follower with the first entry after it.
-func (n *Node) keptBelow() uint64 {
+func (r *Replica) keptBelow() uint64 {
 	keep := int64(keepLogBytes)
-	if n.cfg.test.keepLogBytes != 0 {
-		keep = n.cfg.test.keepLogBytes
+	if r.cfg.Test.KeepLogBytes != 0 {
+		keep = r.cfg.Test.KeepLogBytes
 	}
-	end := n.wal.Written()
-	below := n.meter.indexBehind(keep, end)
-	if floor, ok := n.snaps.floor(); ok && floor <= below {
+	end := r.cfg.WAL.Written()
+	below := r.meter.indexBehind(keep, end)
+	if floor, ok := r.snaps.floor(); ok && floor <= below {
 		// The meter knows how far back an entry lies only up to some point; beyond it the log as a whole has to do.
-		free, _ := n.space()
-		if n.meter.between(floor, below, end) < keep || n.wal.Stats().Bytes < free/4 {
+		space, _ := r.cfg.WAL.Space() // without it, as on a full disk
+		if r.meter.between(floor, below, end) < keep || r.cfg.WAL.Stats().Bytes < space.Free/4 {
 			return floor - 1
 		}
-		n.logEvery("retain", "the log since the snapshot being sent is too large to keep", "from", floor)
+		r.warnRetain.Do(func() { r.log.Warn("the log since the snapshot being sent is too large to keep", "from", floor) })
 	}
 	return below
 }
 
 // retainFrom is the lowest index that a prefix deletion must leave in the log.
-func (n *Node) retainFrom() uint64 {
-	if n.snaps == nil {
+func (r *Replica) retainFrom() uint64 {
+	if r.snaps == nil {
 		return 0
 	}
-	return n.keptBelow() + 1
+	return r.keptBelow() + 1
 }

@@ -1,8 +1,9 @@
-package raft
+package replica
 
 import (
 	"fmt"
 	"io"
+	"time"
 
 	hraft "github.com/hashicorp/raft"
 
@@ -12,7 +13,7 @@ import (
 // machine adapts the engine to hraft. Its methods run on hraft's apply goroutine, one at a time; replay runs
 // them before there is one.
 type machine struct {
-	n *Node
+	r *Replica
 
 	fx      engine.Effects
 	results []engine.Result
@@ -38,7 +39,7 @@ func (m *machine) ApplyBatch(logs []*hraft.Log) []any {
 	}
 	// A follower may learn of a commit before its own disk has the entries. Nothing is applied that a crash
 	// could take out of the local log again (R3).
-	if err := m.n.waitDurable(logs[len(logs)-1].Index); err != nil {
+	if err := m.r.Log.WaitDurable(logs[len(logs)-1].Index, m.r.tasks.Done()); err != nil {
 		m.die(err)
 		return responses
 	}
@@ -48,22 +49,22 @@ func (m *machine) ApplyBatch(logs []*hraft.Log) []any {
 			break
 		}
 	}
-	m.n.applied()
+	m.r.applied()
 	return responses
 }
 
 // die stops the node for an error that must not be survived: the engine's state may differ from the others'.
 func (m *machine) die(err error) {
 	m.dead = true
-	m.n.fatal(err)
+	m.r.cfg.Fatal(err)
 }
 
 // apply applies one entry.
 func (m *machine) apply(l *hraft.Log) error {
-	eng := m.n.eng
+	eng := m.r.Engine
 	switch l.Type {
 	case hraft.LogCommand:
-		b := m.n.leader.Claim(l.Data)
+		b := m.r.Service.Claim(l.Data)
 		if applied, _ := eng.Applied(); l.Index <= applied {
 			return nil // replayed before hraft started; nobody waits for it
 		}
@@ -73,15 +74,15 @@ func (m *machine) apply(l *hraft.Log) error {
 			return err
 		}
 		m.results = results
-		m.n.clock.Follow(l.Term, eng.Stamp())
-		m.n.noteEffects(&m.fx)
+		m.r.Clock.Follow(l.Term, eng.Stamp())
+		m.r.noteEffects(&m.fx)
 		if b != nil {
-			if err := m.n.leader.Settle(b, l.Index, l.Term, results); err != nil {
+			if err := m.r.Service.Settle(b, l.Index, l.Term, results); err != nil {
 				return err
 			}
 		}
-		m.n.leader.Wake(&m.fx) // those that this entry parked as well
-		clear(m.results)       // they hold on to deliveries
+		m.r.Service.Wake(&m.fx) // those that this entry parked as well
+		clear(m.results)        // they hold on to deliveries
 		return nil
 	case hraft.LogConfiguration:
 		if applied, _ := eng.Applied(); l.Index <= applied {
@@ -91,8 +92,8 @@ func (m *machine) apply(l *hraft.Log) error {
 		if err := eng.ApplyConfiguration(l.Index, l.Term, l.Data, members, &m.fx); err != nil {
 			return err
 		}
-		m.n.noteEffects(&m.fx)
-		m.n.leader.Wake(&m.fx)
+		m.r.noteEffects(&m.fx)
+		m.r.Service.Wake(&m.fx)
 		return nil
 	case hraft.LogNoop, hraft.LogBarrier:
 		if applied, _ := eng.Applied(); l.Index <= applied {
@@ -129,20 +130,68 @@ func (m *machine) Snapshot() (hraft.FSMSnapshot, error) { return nil, hraft.ErrN
 
 // Restore implements hraft.FSM. The state came with the sink, and its Close made it the node's state on disk;
 // here it only becomes the one in use.
-func (m *machine) Restore(r io.ReadCloser) error {
-	_ = r.Close() // an empty reader: see snapshots.Open
-	if err := m.n.eng.Reopen(); err != nil {
+func (m *machine) Restore(rc io.ReadCloser) error {
+	_ = rc.Close() // an empty reader: see snapshots.Open
+	if err := m.r.Engine.Reopen(); err != nil {
 		m.die(fmt.Errorf("opening the installed state: %w", err))
 		return err
 	}
 	// Raft deletes the log next, and with it what that said of the members.
-	durable := m.n.eng.Durable()
-	m.n.logs.SetBase(durable.ConfigurationIndex, hraft.DecodeConfiguration(durable.Configuration))
-	_, term := m.n.eng.Applied()
-	m.n.clock.Follow(term, m.n.eng.Stamp())
-	m.n.noteEffects(&engine.Effects{InSync: true, Configuration: true})
-	m.n.loadZones()
-	m.n.watches.signalAll()
-	m.n.applied()
+	durable := m.r.Engine.Durable()
+	m.r.Log.SetBase(durable.ConfigurationIndex, hraft.DecodeConfiguration(durable.Configuration))
+	_, term := m.r.Engine.Applied()
+	m.r.Clock.Follow(term, m.r.Engine.Stamp())
+	m.r.noteEffects(&engine.Effects{InSync: true, Configuration: true})
+	m.r.loadZones()
+	m.r.Watches.signalAll()
+	m.r.applied()
 	return nil
+}
+
+// noteEffects acts on what an apply changed. Followers only keep track.
+func (r *Replica) noteEffects(fx *engine.Effects) {
+	if fx.InSync {
+		set := r.Engine.InSync()
+		r.inSync.Store(&set)
+		r.policyMu.Lock()
+		r.policy.Observe(time.Now(), set)
+		r.policyMu.Unlock()
+		r.requireSet(set)
+		r.Service.Advance()
+	}
+	for _, topic := range fx.Appended {
+		r.Watches.signal(WatchTopic, topic)
+	}
+	if len(fx.Appended) > 0 {
+		r.appended.Add(1)
+		r.Watches.keysChanged(fx.Appended)
+	}
+	if len(fx.Keys) > 0 {
+		r.Watches.keysChanged(fx.Keys)
+	}
+	if fx.Topics {
+		r.Watches.signal(WatchTopics, "")
+	}
+	for _, table := range fx.Documents {
+		if table == clusterTable {
+			r.loadZones()
+		}
+		r.Watches.signal(WatchDocuments, table)
+	}
+	for _, w := range fx.Unused { // what has come to the topic meanwhile keeps it
+		remove := engine.ExecOp{Command: &engine.KeyDelete{Keys: []string{w.Key}}}
+		r.Service.Urge(&engine.Exec{Ops: []engine.ExecOp{remove}, Watches: []engine.Watch{w}}, nil)
+	}
+}
+
+// applied is called after each batch that was applied.
+func (r *Replica) applied() {
+	index, term := r.Engine.Applied()
+	r.Log.StageCommit(index)
+	r.meter.note(index, r.cfg.WAL.Written())
+	r.cfg.OnApplied()
+	if r.opensIn.Load() == term {
+		r.opened(term)
+	}
+	r.appliedSignal.broadcast()
 }

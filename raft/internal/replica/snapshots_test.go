@@ -1,4 +1,4 @@
-package raft
+package replica
 
 import (
 	"bytes"
@@ -12,6 +12,8 @@ import (
 	hraft "github.com/hashicorp/raft"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/raft/internal/rafttest"
 )
 
 // snapshotPair is an engine with a checkpoint, and an empty one to receive it.
@@ -36,7 +38,7 @@ func snapshotPair(t *testing.T) (from, to *engine.Engine, source, target *snapsh
 		t.Fatal(err)
 	}
 	var eb engine.EntryBuilder
-	cmd := publishCommand("t", strings.Repeat("a", 100_000), "b")
+	cmd := rafttest.Publish("t", strings.Repeat("a", 100_000), "b")
 	eb.Reset(1, engine.Stamp{Cluster: 1, Wall: 1}, len(cmd)+engine.EntryOverhead)
 	eb.Add(0, 0, 0, cmd)
 	if _, err := from.Apply(2, 1, eb.Bytes(), nil, &fx); err != nil {
@@ -138,7 +140,7 @@ func TestSnapshotDamage(t *testing.T) {
 		}
 	}
 	step := max(1, len(b)/300)
-	if campaign() {
+	if testenv.Campaign() {
 		step = 1
 	}
 	for i := 0; i < len(b); i += step {
@@ -195,7 +197,7 @@ func TestSnapshotThatNobodyReads(t *testing.T) {
 	if err := next.Close(); err != nil {
 		t.Fatal(err)
 	}
-	poll(t, "the log to be free", func() bool { _, kept := source.floor(); return !kept })
+	rafttest.Poll(t, "the log to be free", func() bool { _, kept := source.floor(); return !kept })
 	if _, err := r.Read(make([]byte, 10)); !errors.Is(err, errUnread) {
 		t.Fatalf("reading it: %v", err)
 	}

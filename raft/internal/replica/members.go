@@ -1,0 +1,78 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	hraft "github.com/hashicorp/raft"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft/internal/datadir"
+	"tercet.dev/tercet/raft/internal/insync"
+	"tercet.dev/tercet/raft/internal/tasks"
+	"tercet.dev/tercet/raft/peer"
+)
+
+// CaughtUp reports whether a member is close enough to the head of this leader's log to become a voter.
+func (r *Replica) CaughtUp(id engine.NodeID) bool {
+	match := r.Match(id)
+	return match != 0 && r.meter.between(match, r.Log.Last(), r.cfg.WAL.Written()) <= insync.ReturnBytesMax
+}
+
+// Remove takes a member out of the group that this replica leads.
+func (r *Replica) Remove(ctx context.Context, id engine.NodeID) error {
+	if err := r.spare(id); err != nil {
+		return err
+	}
+	if id == r.cfg.ID {
+		// The one who leads cannot replicate its own leaving well: another leader does it.
+		if err := r.Transfer(ctx, ""); err != nil {
+			return err
+		}
+		return errs.Of(errs.NotLeader)
+	}
+	if err := r.recordZones(ctx); err != nil {
+		return err
+	}
+	err := r.Await(r.Raft.RemoveServer(hraft.ServerID(id), 0, 0))
+	switch {
+	case err == nil:
+		r.log.Info("removed member", "node", id)
+		return nil
+	case errors.Is(err, hraft.ErrNotLeader):
+		return errs.Of(errs.NotLeader)
+	case errors.Is(err, hraft.ErrLeadershipLost), errors.Is(err, tasks.ErrClosed), errors.Is(err, hraft.ErrRaftShutdown):
+		return errs.Of(errs.OutcomeUnknown).With(err)
+	default:
+		return errs.New(errs.Conflict, "%v", err)
+	}
+}
+
+// spare returns an error unless the voters that remain without a node can go on. Otherwise they could not even decide on
+// its removal, nor on anything after it, until those return that are away.
+func (r *Replica) spare(id engine.NodeID) error {
+	voters := r.Voters()
+	if !slices.Contains(voters, id) {
+		return nil
+	}
+	left := len(voters) - 1
+	if left == 0 {
+		return errs.New(errs.Precondition, "%s is the only voter", datadir.NameOf(id))
+	}
+	var away []string
+	for _, v := range voters {
+		if v != id && v != r.cfg.ID && (!r.cfg.Mesh.Connected(peer.ID(v)) || time.Now().Sub(r.LastHeard(v)) > r.cfg.ZoneTimeout) {
+			away = append(away, datadir.NameOf(v))
+		}
+	}
+	if left-len(away) > left/2 {
+		return nil
+	}
+	e := errs.New(errs.Precondition, "the cluster cannot go on without %s: of the others that vote, %s is away", datadir.NameOf(id), strings.Join(away, ", "))
+	e.Hint = "start the node that is away, or remove that one first if it is lost"
+	return e
+}

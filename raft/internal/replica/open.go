@@ -1,0 +1,154 @@
+package replica
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math"
+	"time"
+
+	hraft "github.com/hashicorp/raft"
+	"golang.org/x/time/rate"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/raft/internal/clock"
+	"tercet.dev/tercet/raft/internal/datadir"
+	"tercet.dev/tercet/raft/internal/insync"
+	"tercet.dev/tercet/raft/internal/proposal"
+	"tercet.dev/tercet/raft/internal/tasks"
+	"tercet.dev/tercet/raft/logstore"
+	"tercet.dev/tercet/raft/transport"
+	"tercet.dev/tercet/wal"
+)
+
+// Open opens the engine and the group's part of the log, and replays what is known to be committed (R2). Damage is a
+// *datadir.StartError.
+func Open(cfg Config) (*Replica, error) {
+	eng, err := engine.Open(cfg.Store)
+	if _, corrupt := errors.AsType[*engine.CorruptError](err); corrupt {
+		return nil, &datadir.StartError{Kind: datadir.ErrDamaged, Message: "the store is damaged", Remedy: datadir.ReplaceRemedy(datadir.NameOf(cfg.ID)), Cause: err}
+	}
+	if err != nil {
+		return nil, err
+	}
+	r := &Replica{Engine: eng, cfg: cfg, log: cfg.Logger, tasks: tasks.New(), notify: make(chan bool, 64),
+		policy: insync.New(cfg.ZoneTimeout), synced: &syncedLog{log: cfg.WAL, now: time.Now}, warnRetain: rate.Sometimes{Interval: 10 * time.Second}}
+	r.machine = &machine{r: r}
+	r.appliedSignal.init()
+	r.config.Store(&hraft.Configuration{})
+	r.snaps = newSnapshots(eng, func() (int64, error) {
+		s, err := cfg.WAL.Space()
+		return s.Free - s.Reserve, err
+	}, r.log)
+	r.snaps.stop, r.snaps.grace = r.tasks.Done(), cmp.Or(cfg.Test.InstallGrace, installGrace)
+	if err := r.openLog(); err != nil {
+		return nil, errors.Join(damaged(datadir.NameOf(cfg.ID), err), r.Close())
+	}
+	r.Clock = r.recoveredClock()
+	r.buildService()
+	if err := r.replay(); err != nil {
+		return nil, errors.Join(err, r.Stop(), r.Close())
+	}
+	return r, nil
+}
+
+// openLog opens the log as raft sees it, and the transport.
+func (r *Replica) openLog() error {
+	durable := r.Engine.Durable()
+	var base hraft.Configuration
+	if len(durable.Configuration) > 0 {
+		base = hraft.DecodeConfiguration(durable.Configuration)
+	}
+	s := r.cfg.WAL.Shard(r.cfg.Store.Shard)
+	store, err := logstore.Open(logstore.Options{WAL: r.cfg.WAL, Shard: s, Base: base, BaseIndex: durable.ConfigurationIndex,
+		OnConfiguration: r.configured,
+		OnTerm: func(term uint64) {
+			if t := r.trans.Load(); t != nil {
+				t.ObserveTerm(term)
+			}
+		},
+		OnDurable: func() {
+			if t := r.trans.Load(); t != nil {
+				t.LogDurable()
+			}
+		},
+		RetainFrom: r.retainFrom, Logger: r.log})
+	if err != nil {
+		return err
+	}
+	r.Log = &Log{Store: store, Shard: s, r: r}
+	if _, err := store.Reconcile(durable.Index, durable.Term); err != nil {
+		return err
+	}
+	r.meter.recover(s.Sizes())
+	r.trans.Store(transport.New(transport.Options{Mesh: r.cfg.Mesh, Shard: r.cfg.Store.Shard, Address: hraft.ServerAddress(r.cfg.Addr),
+		Log: store, WAL: r.synced, OnAdvance: func(transport.Advance) { r.Service.Advance() }, Logger: r.log, CallTimeout: r.cfg.Test.Patience}))
+	// What the marks hold was told to the store's callbacks before there was a transport.
+	r.configured(store.Configuration())
+	return nil
+}
+
+// buildService makes what serves commands and reads.
+func (r *Replica) buildService() {
+	wait, watermark := Evidence(r.evidenceSince), r.watermark
+	if r.cfg.Test.Evidence != nil {
+		wait = r.cfg.Test.Evidence(wait)
+	}
+	if r.cfg.Test.NoWatermark {
+		watermark = func() (uint64, uint64) { return math.MaxUint64, math.MaxUint64 }
+	}
+	r.reads = newReadRounds(time.Now, wait)
+	r.Service = proposal.NewLeader(proposal.Env{Engine: r.Engine, Clock: r.Clock,
+		Propose: func(entry []byte) { r.Raft.ApplyLog(hraft.Log{Data: entry}, 0) },
+		Pressed: r.pressed, Refuse: r.refuse, Watermark: watermark, Holding: r.holding, Intended: r.RecordedZones,
+		Confirm: r.reads.confirm, Spawn: r.tasks.Go, Fatal: r.cfg.Fatal, Publishes: r.cfg.Publishes, BytesMax: r.cfg.QueueBytes})
+	r.machine.fx.Waits = r.Service.Waits
+}
+
+// replay applies the committed entries after the engine's checkpoint (decision 1).
+func (r *Replica) replay() error {
+	set := r.Engine.InSync()
+	r.inSync.Store(&set)
+	r.policy.Observe(time.Now(), set)
+	r.requireSet(set)
+	r.loadZones()
+	first, _ := r.Engine.Applied()
+	through, err := r.Log.ReplayCommitted(first, r.machine.apply)
+	if _, corrupt := errors.AsType[*wal.CorruptionError](err); corrupt {
+		return damaged(datadir.NameOf(r.cfg.ID), err)
+	}
+	if err != nil {
+		return fmt.Errorf("replaying the log: %w", err)
+	}
+	if through > first {
+		r.log.Info("replayed the log", "from", first+1, "through", through)
+	}
+	return nil
+}
+
+// recoveredClock makes a clock that goes on from what this node has: what it holds was received when its process
+// began, as far as clocks go.
+func (r *Replica) recoveredClock() *clock.Clock {
+	_, term := r.Engine.Applied()
+	c := clock.New(time.Now, r.cfg.Wall, r.cfg.VirtualClock, term, r.Engine.Stamp())
+	applied, _ := r.Engine.Applied()
+	var l hraft.Log
+	for index := r.Log.Last(); index > applied; index-- {
+		if err := r.Log.Store.GetLog(index, &l); err != nil {
+			break // what cannot be read is found when it has to be applied
+		}
+		c.SeeTerm(l.Term)
+		if l.Type == hraft.LogCommand {
+			if s, err := engine.EntryStamp(l.Data); err == nil {
+				c.Follow(l.Term, s)
+			}
+			break
+		}
+	}
+	return c
+}
+
+// damaged makes an error about log and store a refusal to start.
+func damaged(name string, err error) error {
+	return &datadir.StartError{Kind: datadir.ErrDamaged, Message: "log and store do not fit together", Remedy: datadir.ReplaceRemedy(name), Cause: err}
+}

@@ -1,0 +1,92 @@
+package replica
+
+import (
+	"context"
+	"time"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/raft/internal/insync"
+	"tercet.dev/tercet/raft/internal/proposal"
+)
+
+// TestHooks are what the cluster tests of package raft replace. The zero value replaces nothing.
+type TestHooks struct {
+	// Patience overrides raft's time-outs, KeepLogBytes keepLogBytes, and InstallGrace installGrace.
+	Patience, InstallGrace time.Duration
+	KeepLogBytes           int64
+	// NoWatermark breaks R4; Evidence wraps what reads wait for, and can break R7.
+	NoWatermark bool
+	Evidence    func(Evidence) Evidence
+}
+
+// Probe lets those tests, which need whole nodes, drive single steps of a replica. Nothing else uses it.
+type Probe struct {
+	Reopen, Follow, WatchOpening func()
+	OpensLater                   func() bool
+	Opened                       func(term uint64)
+	Serve                        func(term uint64, m proposal.Mode) bool
+	Unfit                        func(engine.NodeID) string
+	AskToCampaign                func(engine.NodeID) error
+	HandOn                       func(context.Context, engine.NodeID) error
+	KeptBelow                    func() uint64
+	CutLog                       func(index uint64) error
+	SnapshotFloor                func() (uint64, bool)
+	Unsynced                     func() (int64, time.Duration)
+	WaitingReads, Watches        func() int64
+
+	r *Replica
+}
+
+// NewProbe returns the probe of r.
+func NewProbe(r *Replica) Probe {
+	return Probe{r: r, Reopen: r.reopen, Follow: r.follow, WatchOpening: r.watchOpening, OpensLater: r.opensLater, Opened: r.opened,
+		Serve: r.serve, Unfit: r.unfit, AskToCampaign: r.askToCampaign, HandOn: r.handOn, KeptBelow: r.keptBelow, CutLog: r.cutLog,
+		SnapshotFloor: r.snaps.floor, Unsynced: r.synced.Unsynced, WaitingReads: r.waitingReads.Load, Watches: r.Watches.count.Load}
+}
+
+// LeadAt returns when the service last began to open, after setting that unless set is zero.
+func (p Probe) LeadAt(set time.Time) time.Time {
+	p.r.serviceMu.Lock()
+	defer p.r.serviceMu.Unlock()
+	if !set.IsZero() {
+		p.r.leadAt = set
+	}
+	return p.r.leadAt
+}
+
+// Policy calls f with the in-sync policy, under its lock.
+func (p Probe) Policy(f func(*insync.Policy)) {
+	p.r.policyMu.Lock()
+	defer p.r.policyMu.Unlock()
+	f(p.r.policy)
+}
+
+// View returns what the policy is told of a voter.
+func (p Probe) View(id engine.NodeID) insync.Voter { return p.r.view(id, p.r.Log.Last(), time.Now()) }
+
+// ProlongSnapshots makes the snapshots being sent wait another hour for their receivers.
+func (p Probe) ProlongSnapshots() {
+	p.r.snaps.mu.Lock()
+	defer p.r.snaps.mu.Unlock()
+	for e := range p.r.snaps.exports {
+		e.openedAt = e.openedAt.Add(time.Hour)
+	}
+}
+
+// PretendSnapshot registers a snapshot at index as being sent for an hour.
+func (p Probe) PretendSnapshot(index uint64) {
+	p.r.snaps.mu.Lock()
+	defer p.r.snaps.mu.Unlock()
+	p.r.snaps.exports[&export{s: p.r.snaps, index: index, openedAt: time.Now().Add(time.Hour)}] = struct{}{}
+}
+
+// SetMeter leaves the log meter one sample, which puts index at the end of the log or at its start.
+func (p Probe) SetMeter(index uint64, atEnd bool) {
+	m := &p.r.meter
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.samples = []meterSample{{index: index}}
+	if atEnd {
+		m.samples[0].at = m.recovered + p.r.cfg.WAL.Written() - 1
+	}
+}

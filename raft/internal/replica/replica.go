@@ -1,0 +1,254 @@
+package replica
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	hraft "github.com/hashicorp/raft"
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/time/rate"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/raft/internal/clock"
+	"tercet.dev/tercet/raft/internal/directory"
+	"tercet.dev/tercet/raft/internal/insync"
+	"tercet.dev/tercet/raft/internal/proposal"
+	"tercet.dev/tercet/raft/internal/tasks"
+	"tercet.dev/tercet/raft/peer"
+	"tercet.dev/tercet/raft/transport"
+	"tercet.dev/tercet/wal"
+)
+
+// Config is what a replica is opened with. All fields but Test are required.
+type Config struct {
+	// ID and Addr are the node's identity and peer address.
+	ID   engine.NodeID
+	Addr string
+	// Store configures the engine; its Shard is the number of the group.
+	Store engine.Options
+
+	// WAL, Mesh and Directory belong to the node and outlive the replica.
+	WAL       *wal.WAL
+	Mesh      *peer.Mesh
+	Directory *directory.Directory
+
+	// ZoneTimeout is how long a silent zone stays in the in-sync set.
+	ZoneTimeout time.Duration
+	// Publishes is what a publish requires that names no requirement. QueueBytes bounds the leader's queue.
+	Publishes  proposal.Require
+	QueueBytes int64
+	// Wall is the wall clock; VirtualClock keeps the lead that engine.Advance gave it.
+	Wall         func() time.Time
+	VirtualClock bool
+
+	// OnConfiguration is told the latest configuration whenever it changes, committed or not, from Open on.
+	OnConfiguration func(hraft.Configuration)
+	// OnApplied runs on the apply goroutine after each batch of entries, from Start on.
+	OnApplied func()
+	// OnStall is called when the disk stalls and when it recovers.
+	OnStall func()
+	// FirstLevel returns the feature level that a new cluster starts with.
+	FirstLevel func() uint32
+	// Bootstrapping reports that the cluster has no ID yet, so that an election is no reason to warn.
+	Bootstrapping func() bool
+	// Fatal stops the node. It may be called from any goroutine.
+	Fatal func(error)
+
+	Logger  hclog.Logger
+	Metrics Metrics
+	Test    TestHooks
+}
+
+// Metrics are the instruments that a replica updates.
+type Metrics struct {
+	IsLeader      prometheus.Gauge
+	LeaderChanges prometheus.Counter
+	Checkpoint    prometheus.Histogram
+}
+
+// Replica is one member of a Raft group. Its methods may be called from any goroutine unless they say otherwise.
+type Replica struct {
+	Engine *engine.Engine
+	Log    *Log
+	// Raft is nil before Start.
+	Raft  *hraft.Raft
+	Clock *clock.Clock
+	// Service takes commands while this replica leads.
+	Service *proposal.Leader
+	Watches Watches
+
+	cfg   Config
+	log   hclog.Logger
+	tasks *tasks.Group
+
+	trans   atomic.Pointer[transport.Transport]
+	notify  chan bool
+	started atomic.Bool
+	machine *machine
+	snaps   *snapshots
+	synced  *syncedLog
+	meter   logMeter
+	reads   *readRounds
+
+	// config is the latest configuration; inSync and zones are as applied.
+	config atomic.Pointer[hraft.Configuration]
+	inSync atomic.Pointer[engine.InSync]
+	zones  atomic.Pointer[zonesDocument]
+
+	appliedSignal signal
+	appended      atomic.Uint64
+	// waitingReads counts the reads of streams that wait here for something to come.
+	waitingReads atomic.Int64
+	warnRetain   rate.Sometimes
+
+	// serviceMu orders the openings and closings of the service.
+	serviceMu sync.Mutex
+	// leadAt is when the service last began to open.
+	leadAt time.Time
+	// opensIn is the term whose first applied entry opens the service, 0 while none does.
+	opensIn  atomic.Uint64
+	openTerm atomic.Uint64
+	stalled  atomic.Bool
+
+	policyMu sync.Mutex
+	policy   *insync.Policy
+	// lastLeader and former are the leader this node knew last and the one before; guarded by policyMu.
+	lastLeader, former engine.NodeID
+
+	// Of Tick alone.
+	shownLeader engine.NodeID
+	abdicatedAt time.Time // when watchReplication last asked for an election
+	electedIn   uint64    // the term when the election time-out was last looked at
+	votedOn     int       // terms since there was a leader
+}
+
+// Start begins to take part in elections and replication.
+func (r *Replica) Start() (err error) {
+	if r.Raft, err = hraft.NewRaft(r.raftConfig(), r.machine, r.Log, r.Log, r.snaps, r.trans.Load()); err != nil {
+		return fmt.Errorf("starting raft: %w", err)
+	}
+	r.started.Store(true)
+	r.tasks.Go(r.leadership)
+	r.tasks.Go(r.checkpoints)
+	r.tasks.Go(func() { r.Service.Run(r.tasks.Done()) })
+	r.tasks.Go(func() { r.reads.run(r.tasks.Done()) })
+	return nil
+}
+
+// Stop ends the service, the replica's goroutines and raft. The state can be read until Close.
+func (r *Replica) Stop() error {
+	r.tasks.Stop()
+	r.serviceMu.Lock()
+	r.closeService()
+	r.serviceMu.Unlock()
+	// Raft is told before the goroutines are waited for: they may be handing it what it never takes, if its own
+	// goroutine has ended (Log.GetLog). It is waited for after the transport, in which its replication goroutines wait.
+	var down hraft.Future
+	if r.Raft != nil {
+		down = r.Raft.Shutdown()
+	}
+	r.tasks.Wait()
+	_ = r.trans.Load().Close() // returns nil
+	if down == nil {
+		return nil
+	}
+	return down.Error()
+}
+
+// Close closes the log and the engine of a stopped replica.
+func (r *Replica) Close() error {
+	var err error
+	if r.Log != nil {
+		err = r.Log.Close()
+	}
+	return errors.Join(err, r.Engine.Close())
+}
+
+// OpenTerm returns the term in which this replica is open for service as leader, 0 while it is not.
+func (r *Replica) OpenTerm() uint64 { return r.openTerm.Load() }
+
+// Stalled reports whether the disk has not synced for limits.StallMax.
+func (r *Replica) Stalled() bool { return r.stalled.Load() }
+
+// InSync returns the applied in-sync set. The caller must not change it.
+func (r *Replica) InSync() *engine.InSync { return r.inSync.Load() }
+
+// Appended counts the applied entries that brought messages.
+func (r *Replica) Appended() uint64 { return r.appended.Load() }
+
+// RaftLeader returns the leader that raft knows, "" for none.
+func (r *Replica) RaftLeader() engine.NodeID {
+	_, id := r.Raft.LeaderWithID()
+	return engine.NodeID(id)
+}
+
+// configured is told the latest configuration whenever it changes, committed or not.
+func (r *Replica) configured(_ uint64, c hraft.Configuration) {
+	c = c.Clone()
+	r.config.Store(&c)
+	r.cfg.OnConfiguration(c)
+	if t := r.trans.Load(); t != nil {
+		t.SetConfiguration(0, c)
+	}
+}
+
+// requireSet tells the watermark whom acknowledgements wait for.
+func (r *Replica) requireSet(set engine.InSync) {
+	t := r.trans.Load()
+	if t == nil {
+		return
+	}
+	ids := make([]hraft.ServerID, len(set.Nodes))
+	for i, id := range set.Nodes {
+		ids[i] = hraft.ServerID(id)
+	}
+	t.Watermark().SetRequired(ids...)
+}
+
+// Configuration returns the latest configuration.
+func (r *Replica) Configuration() hraft.Configuration { return *r.config.Load() }
+
+// Match returns the index up to which a node's disk holds the log, as far as this leader knows.
+func (r *Replica) Match(id engine.NodeID) uint64 {
+	return r.trans.Load().Watermark().Match(hraft.ServerID(id))
+}
+
+// LastHeard returns when anything last came from a node.
+func (r *Replica) LastHeard(id engine.NodeID) time.Time { return r.cfg.Mesh.LastHeard(peer.ID(id)) }
+
+// IsVoter reports whether a node votes in the latest configuration.
+func (r *Replica) IsVoter(id engine.NodeID) bool { return slices.Contains(r.Voters(), id) }
+
+// Voters returns the voters of the latest configuration.
+func (r *Replica) Voters() []engine.NodeID {
+	var out []engine.NodeID
+	for _, s := range r.Configuration().Servers {
+		if s.Suffrage == hraft.Voter {
+			out = append(out, engine.NodeID(s.ID))
+		}
+	}
+	return out
+}
+
+// LeaderNow returns the leader this node knows, by raft or by the leader's own word.
+func (r *Replica) LeaderNow() engine.NodeID {
+	_, id := r.Raft.LeaderWithID()
+	node := engine.NodeID(id)
+	if node == "" || node == r.cfg.ID && r.stalled.Load() {
+		if other, _ := r.cfg.Directory.Leader(time.Now()); other != r.cfg.ID {
+			return other
+		}
+	}
+	return node
+}
+
+// Leading reports whether the replica is the leader and open for service, and in which term.
+func (r *Replica) Leading() (term uint64, ok bool) {
+	term = r.openTerm.Load()
+	return term, term != 0
+}

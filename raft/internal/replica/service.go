@@ -1,0 +1,221 @@
+package replica
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"slices"
+	"time"
+
+	hraft "github.com/hashicorp/raft"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/raft/internal/proposal"
+)
+
+// This file is what a node does while it leads.
+
+// holding counts the voters whose disks hold index.
+func (r *Replica) holding(index uint64) int {
+	marks := r.trans.Load().Watermark()
+	count := 0
+	for _, s := range r.Configuration().Servers {
+		if s.Suffrage == hraft.Voter && marks.Match(s.ID) >= index {
+			count++
+		}
+	}
+	return count
+}
+
+// watermark returns the last index that every node of the in-sync set, and every voter, has on disk.
+func (r *Replica) watermark() (inSync, all uint64) {
+	level := r.trans.Load().Watermark().Level()
+	return level.Required, level.All
+}
+
+// incomplete says why a publish cannot reach every intended zone now, "" if it can.
+func (r *Replica) incomplete() string {
+	set, voters := r.inSync.Load(), 0
+	for _, s := range r.Configuration().Servers {
+		if s.Suffrage != hraft.Voter {
+			continue
+		}
+		if voters++; !slices.Contains(set.Nodes, engine.NodeID(s.ID)) {
+			return "zone " + r.cfg.Directory.Zone(engine.NodeID(s.ID)) + " is not in sync"
+		}
+	}
+	if intended := r.RecordedZones(); voters < intended {
+		return MissingZones(voters, intended)
+	}
+	return ""
+}
+
+// refuse says why a command must not be proposed now (decisions 10, 26).
+func (r *Replica) refuse(kind engine.Kind, stores bool, require proposal.Require) *errs.Error {
+	if err := r.belowLevel(kind); err != nil {
+		return err
+	}
+	if !stores {
+		return nil
+	}
+	if require == proposal.AllZones {
+		if why := r.incomplete(); why != "" {
+			e := errs.New(errs.ZonesUnavailable, "durability all was requested, but %s", why)
+			e.RetryAfter = time.Second
+			return e
+		}
+	}
+	if name := r.cfg.Directory.FullDisk.Load(); name != nil {
+		e := errs.New(errs.DiskFull, "the disk of node %s has reached its reserve", *name)
+		e.RetryAfter = 5 * time.Second
+		return e
+	}
+	return nil
+}
+
+// leadership follows hraft's notifications.
+func (r *Replica) leadership() {
+	for {
+		select {
+		case leads := <-r.notify:
+			r.cfg.Metrics.LeaderChanges.Inc()
+			if leads {
+				r.lead()
+			} else {
+				r.follow()
+			}
+		case <-r.tasks.Done():
+			return
+		}
+	}
+}
+
+// lead begins to serve: ops gather until an entry of this term has been applied, since only then the state is
+// certain to hold everything that was acknowledged before (R6).
+func (r *Replica) lead() {
+	r.serviceMu.Lock()
+	defer r.serviceMu.Unlock()
+	// Whoever has seen that this node leads may have been asleep since.
+	if r.tasks.Stopping() || r.stalled.Load() || r.Raft.State() != hraft.Leader {
+		return
+	}
+	term := r.Raft.CurrentTerm()
+	// The transport does this with the first thing it sends; a cluster of one has nobody to send to.
+	r.trans.Load().Watermark().Lead(term)
+	now := time.Now()
+	since := make(map[engine.NodeID]time.Time)
+	voters := r.Voters()
+	if former := r.formerLeader(); former != "" {
+		if at := r.LastHeard(former); !at.IsZero() {
+			since[former] = at
+		}
+	}
+	r.policyMu.Lock()
+	r.policy.Lead(now, voters, since)
+	r.policyMu.Unlock()
+	r.leadAt = now
+	r.opensIn.Store(term)
+	r.Service.SetMode(proposal.Gathering)
+	r.cfg.Metrics.IsLeader.Set(1)
+	r.log.Info("leading", "term", term)
+
+	var cmd engine.Command = &engine.Tick{}
+	if r.Engine.ClusterID() == "" {
+		var b [48]byte
+		_, _ = rand.Read(b[:]) // never fails, by its contract
+		cmd = &engine.Init{ClusterID: hex.EncodeToString(b[:16]), Secret: b[16:], Level: r.cfg.FirstLevel()}
+	}
+	r.Service.Urge(cmd, nil)
+}
+
+// opened opens the service: an entry of the term was applied.
+func (r *Replica) opened(term uint64) {
+	// Runs on the apply goroutine, which must not wait for serviceMu: lead and follow hold it only briefly, and
+	// never while they wait for an apply.
+	r.serviceMu.Lock()
+	defer r.serviceMu.Unlock()
+	if r.Raft.State() != hraft.Leader || r.Raft.CurrentTerm() != term || r.stalled.Load() || r.tasks.Stopping() {
+		return
+	}
+	r.opensIn.Store(0)
+	r.trans.Load().Watermark().Lead(term)
+	r.openTerm.Store(term)
+	r.Service.SetMode(proposal.Open)
+	r.Watches.signal(WatchLeader, "")
+	r.log.Info("open for service", "term", term)
+}
+
+// serve opens or pauses the service, if this node still leads in that term. It reports false as well when there is nothing to
+// change: who finds it paused leaves the transfer to who paused it.
+func (r *Replica) serve(term uint64, m proposal.Mode) bool {
+	r.serviceMu.Lock()
+	defer r.serviceMu.Unlock()
+	if term == 0 || r.openTerm.Load() != term || r.Service.IsOpen() == (m == proposal.Open) {
+		return false
+	}
+	r.Service.SetMode(m)
+	return true
+}
+
+// Urgently has a command of this leader applied, before all that waits.
+func (r *Replica) Urgently(ctx context.Context, cmd engine.Command) error {
+	done := make(chan bool, 1)
+	r.Service.Urge(cmd, func(applied bool) { done <- applied })
+	select {
+	case applied := <-done:
+		if !applied {
+			return errs.Of(errs.OutcomeUnknown)
+		}
+		return nil
+	case <-ctx.Done():
+		return errs.Of(errs.OutcomeUnknown).With(context.Cause(ctx))
+	case <-r.tasks.Done():
+		return errs.Of(errs.Draining)
+	}
+}
+
+// follow ends the service: what is queued, parked, in flight or waiting for the watermark goes back to where it
+// came from, to be brought to the next leader under its number.
+func (r *Replica) follow() {
+	r.serviceMu.Lock()
+	defer r.serviceMu.Unlock()
+	r.closeService()
+	r.cfg.Metrics.IsLeader.Set(0)
+}
+
+func (r *Replica) closeService() {
+	if term := r.openTerm.Swap(0); term != 0 && r.Raft != nil && r.Raft.State() != hraft.Leader {
+		// Only of a term that is certain: by now this node may lead in a later one.
+		r.trans.Load().LeadershipLost(term)
+	}
+	r.opensIn.Store(0)
+	r.Service.SetMode(proposal.Closed)
+	r.Watches.signal(WatchLeader, "")
+	r.policyMu.Lock()
+	r.policy.Follow()
+	r.policyMu.Unlock()
+}
+
+// pressed reports that the log has more unsynced data than it should (decision 5).
+func (r *Replica) pressed() bool {
+	bytes, oldest := r.cfg.WAL.Unsynced()
+	return bytes > limits.UnsyncedBytesMax || oldest > limits.UnsyncedAgeMax
+}
+
+// belowLevel refuses a command that the cluster's level does not have.
+func (r *Replica) belowLevel(kind engine.Kind) *errs.Error {
+	if need, have := kind.Level(), r.Engine.Level(); need > have {
+		return errs.New(errs.Unsupported, "the cluster is at feature level %d, and this needs %d: upgrade all nodes, then tercet cluster finalize", have, need)
+	}
+	return nil
+}
+
+// reopen opens the service anew, through a new entry of the term: what raft may have given up meanwhile is ended first.
+func (r *Replica) reopen() {
+	r.follow()
+	if r.Raft.State() == hraft.Leader {
+		r.lead()
+	}
+}

@@ -1,0 +1,153 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	hraft "github.com/hashicorp/raft"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/raft/internal/datadir"
+	"tercet.dev/tercet/raft/internal/proposal"
+	"tercet.dev/tercet/raft/peer"
+)
+
+// transferPoll is how often a transfer looks whether what it waits for has come.
+const transferPoll = 2 * time.Millisecond
+
+// Each half of a transfer, getting ready and taking over, may take transferMax: each waits for two syncs, of disks that may be slow. What
+// waits meanwhile is served by whoever leads then.
+const transferMax = time.Second + 2*limits.StallMax
+
+// Transfer hands leadership on. Nothing is proposed meanwhile: what comes in waits at its origins for the next leader, or
+// for this one if it stays. Raft's own transfer is not used: once its successor has gone it may go on refusing entries until
+// that returns.
+func (r *Replica) Transfer(ctx context.Context, name string) error {
+	to, err := r.successor(name)
+	if err != nil || to == r.cfg.ID {
+		return err
+	}
+	term := r.openTerm.Load()
+	if !r.serve(term, proposal.Paused) {
+		return errs.Of(errs.NotLeader)
+	}
+	if err := r.handOn(ctx, to); err != nil {
+		r.serve(term, proposal.Open)
+		r.log.Warn("leadership was not handed on", "to", to, "error", err)
+		return errs.New(errs.Conflict, "leadership was not handed to %s: %v", datadir.NameOf(to), err)
+	}
+	r.log.Info("handed leadership on", "to", to)
+	return nil
+}
+
+// handOn has a node take over that is there, while nothing is proposed.
+func (r *Replica) handOn(ctx context.Context, to engine.NodeID) error {
+	wait := func(what string, ok func() bool) error {
+		ctx, cancel := context.WithTimeoutCause(ctx, transferMax, errors.New(what))
+		defer cancel()
+		for !ok() {
+			if r.cfg.Directory.Refusing(to) || !r.cfg.Mesh.Connected(peer.ID(to)) {
+				return errors.New("it has gone")
+			}
+			if err := r.tasks.Sleep(ctx, transferPoll); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	// It gets votes only with all that the others have.
+	if err := wait("it does not catch up", func() bool { return r.Service.InFlight() == 0 && r.Match(to) >= r.Log.Last() }); err != nil {
+		return err
+	}
+	// Publishes that wait for a zone are best answered here. The next leader does it, too, if that takes longer.
+	for until := time.Now().Add(100 * time.Millisecond); r.Service.AwaitingZones() > 0 && time.Now().Before(until); {
+		if err := r.tasks.Sleep(ctx, transferPoll); err != nil {
+			return err
+		}
+	}
+	if err := r.askToCampaign(to); err != nil {
+		return err
+	}
+	return wait("it was not elected", func() bool { return r.Raft.State() != hraft.Leader })
+}
+
+// successor picks who leads next: the named voter, or of those that can the one whose disk has most.
+func (r *Replica) successor(name string) (engine.NodeID, error) {
+	var best engine.NodeID
+	var able, unable []string
+	why := ""
+	for _, id := range r.Voters() {
+		if id == r.cfg.ID {
+			if datadir.NameOf(id) == name {
+				return id, nil
+			}
+			continue
+		}
+		not := r.unfit(id)
+		switch {
+		case datadir.NameOf(id) != name && not != "":
+			unable = append(unable, datadir.NameOf(id)+" "+not)
+		case datadir.NameOf(id) != name:
+			able = append(able, datadir.NameOf(id))
+			if best == "" || r.Match(id) > r.Match(best) {
+				best = id
+			}
+		case not == "":
+			return id, nil
+		default:
+			why = not
+		}
+	}
+	var e *errs.Error
+	switch {
+	case name == "" && best != "":
+		return best, nil
+	case name == "" && len(unable) == 0:
+		return "", errs.New(errs.Precondition, "there is no other voter")
+	case name == "":
+		return "", errs.New(errs.Precondition, "no other node can lead now: %s", strings.Join(unable, ", "))
+	case why == "":
+		e = errs.New(errs.NotFound, "%s is not a voter", name)
+	default:
+		e = errs.New(errs.Precondition, "%s cannot lead now: it %s", name, why)
+	}
+	e.Hint = "nobody else can take over from " + datadir.NameOf(r.cfg.ID)
+	if len(able) > 0 {
+		e.Hint = "can take over from " + datadir.NameOf(r.cfg.ID) + ": " + strings.Join(able, ", ")
+	}
+	return "", e
+}
+
+// unfit says why another voter cannot lead now, "" if it can.
+func (r *Replica) unfit(id engine.NodeID) string {
+	set := r.inSync.Load()
+	switch {
+	case r.cfg.Directory.Refusing(id) || !r.cfg.Mesh.Connected(peer.ID(id)) || time.Now().Sub(r.LastHeard(id)) > heartbeatTimeout:
+		return "is away"
+	case !r.cfg.Directory.Stays(id):
+		return "is stopping"
+	case r.cfg.Directory.Stalled(id, time.Now()):
+		return "has a stalled disk"
+	case set == nil || !slices.Contains(set.Nodes, id):
+		return "is not in sync"
+	}
+	return ""
+}
+
+// StepDown does what a leader does before it leaves.
+func (r *Replica) StepDown(ctx context.Context, in bool) error {
+	if _, err := r.successor(""); err != nil {
+		return err
+	}
+	if in {
+		if err := r.Urgently(ctx, &engine.Shrink{Node: r.cfg.ID, Epoch: r.inSync.Load().Epoch}); err != nil {
+			return err
+		}
+	}
+	return r.Transfer(ctx, "")
+}

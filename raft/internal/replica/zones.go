@@ -1,0 +1,86 @@
+package replica
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+)
+
+// Durability all requires the intended number of zones: the larger of the number of voters and a replicated document.
+// The document is written before the voters become fewer, by a removal or by Recover, and only SetIntendedZones lowers
+// it. Documents exist at every feature level, so nodes of an earlier release replicate it without knowing it.
+const (
+	clusterTable = "cluster"
+	zonesKey     = "zones"
+)
+
+// zonesDocument is the applied document. It is zero while there is none.
+type zonesDocument struct {
+	zones    int
+	revision uint64
+}
+
+// PutZones returns the command that sets the intended number of zones.
+func PutZones(zones int) *engine.Document {
+	return &engine.Document{Table: clusterTable, Key: zonesKey, Value: strconv.AppendInt(nil, int64(zones), 10)}
+}
+
+// KeepZones returns the command that sets the number unless it is recorded already.
+func KeepZones(zones int) *engine.Document { return zonesDocument{}.raise(zones) }
+
+// raise returns the command that replaces d, and fails if the document has changed meanwhile.
+func (d zonesDocument) raise(zones int) *engine.Document {
+	put := PutZones(zones)
+	put.IfRevision, put.IfAbsent = d.revision, d.revision == 0
+	return put
+}
+
+// loadZones reads the document from the applied state.
+func (r *Replica) loadZones() {
+	var d zonesDocument
+	a, err := r.Engine.Query(engine.Query{Kind: engine.QueryDocuments, Table: clusterTable, Key: zonesKey})
+	if err == nil && len(a.Documents) > 0 {
+		d.revision = a.Documents[0].Revision
+		d.zones, err = strconv.Atoi(string(a.Documents[0].Value))
+	}
+	if err != nil {
+		r.log.Error("cannot read the intended number of zones", "error", err)
+	}
+	r.zones.Store(&d)
+}
+
+// RecordedZones returns the number in the document, 0 if there is none.
+func (r *Replica) RecordedZones() int { return r.zones.Load().zones }
+
+// recordZones makes the document cover the current voters. The leader calls it before it removes one.
+func (r *Replica) recordZones(ctx context.Context) error {
+	for {
+		d, voters := r.zones.Load(), len(r.Voters())
+		if d.zones >= voters {
+			return nil
+		}
+		if err := r.Urgently(ctx, d.raise(voters)); err != nil {
+			return errs.Of(errs.NotLeader).With(err) // whatever became of the document, nobody was removed
+		}
+		if r.zones.Load() == d {
+			return errs.New(errs.Internal, "cannot record the intended number of zones")
+		}
+	}
+}
+
+// StepZones keeps an existing document from falling below the voters: Recover does not replay the log, and can only
+// write the document where there is none.
+func (r *Replica) StepZones() {
+	if d, voters := r.zones.Load(), len(r.Voters()); d.revision != 0 && d.zones < voters {
+		r.Service.Urge(d.raise(voters), nil)
+	}
+}
+
+// MissingZones describes a cluster that has fewer voters than intended.
+func MissingZones(voters, intended int) string {
+	return fmt.Sprintf("the cluster has %d of its %d intended zones: add a node, or lower the number with: tercet cluster zones %d",
+		voters, intended, voters)
+}
