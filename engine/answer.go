@@ -64,9 +64,10 @@ func (e *Engine) Query(q Query) (Answer, error) {
 }
 
 // query fills the answer except for contents; sizes are estimates of the messages' bytes.
-func (e *Engine) query(q *Query) (Answer, []uint64, error) {
+func (e *Engine) query(q *Query) (a Answer, sizes []uint64, err error) {
 	e.mu.RLock()
 	defer e.mu.RUnlock()
+	defer e.recoverPageFault(&err)
 	return e.queryLocked(q)
 }
 
@@ -226,7 +227,8 @@ func (e *Engine) peek(t *topic, g *group, deployed string, limit int, now int64)
 		deployed = g.named(deployed)
 	}
 	dep := deployment(deployed)
-	room := func() bool { return len(a.Messages) < limit && (g == nil || e.room(g) && !g.paused()) }
+	open := g == nil || !g.paused() && e.roomAt(g, now)
+	room := func() bool { return open && len(a.Messages) < limit }
 	fresh := func(off uint64) (*block, uint32, error) {
 		if g == nil {
 			return e.nextOf(t, dep, off, now)
@@ -289,7 +291,7 @@ func (e *Engine) peek(t *topic, g *group, deployed string, limit int, now int64)
 		}
 		off++
 	}
-	if g == nil || g.paused() || len(a.Messages) == limit {
+	if g == nil || g.paused() || len(a.Messages) == limit || !open && e.level >= levelThree {
 		return a, sizes, nil
 	}
 	for _, x := range g.dueRetries(dep, limit-len(a.Messages), now) {

@@ -47,7 +47,8 @@ func (fx *Effects) reset() {
 	fx.Topics, fx.InSync, fx.Configuration = false, false, false
 }
 
-func (e *Engine) apply(index, term uint64, entry []byte, results []Result, fx *Effects) ([]Result, error) {
+func (e *Engine) apply(index, term uint64, entry []byte, results []Result, fx *Effects) (_ []Result, err error) {
+	defer e.recoverPageFault(&err)
 	r := newReader(entry)
 	head, err := parseEntryHead(&r)
 	if err != nil {
@@ -110,6 +111,7 @@ func (e *Engine) apply(index, term uint64, entry []byte, results []Result, fx *E
 		if it.intake != 0 && !res.Parked {
 			in.record(it.number, res)
 		}
+		e.pager.trim()
 	}
 	if err := e.dropDone(); err != nil {
 		return results, err
@@ -130,6 +132,7 @@ func (e *Engine) apply(index, term uint64, entry []byte, results []Result, fx *E
 	if err := e.report(); err != nil {
 		return results, err
 	}
+	e.pager.trim()
 	e.logBytes.Add(int64(len(entry)))
 	return results, nil
 }
@@ -242,7 +245,8 @@ func (e *Engine) applyInit(r *reader, res *Result) error {
 	}
 	switch {
 	case e.clusterID == "":
-		e.clusterID, e.secret, e.level = id, slices.Clone(secret), uint32(level)
+		e.clusterID, e.secret = id, slices.Clone(secret)
+		e.setLevel(uint32(level))
 	case refound:
 		e.clusterID = id
 		if len(secret) > 0 {
@@ -424,12 +428,7 @@ func (e *Engine) applyLevel(r *reader, res *Result) error {
 		return &UnknownError{What: "feature level", Value: level}
 	}
 	if uint32(level) > e.level {
-		for _, g := range e.groups {
-			if g != nil {
-				e.fold(g) // what was given up by now was so at the level before
-			}
-		}
-		e.level = uint32(level)
+		e.setLevel(uint32(level))
 	}
 	return nil
 }

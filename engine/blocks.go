@@ -68,6 +68,7 @@ func (e *Engine) addGroup(t *topic, g *group) {
 	t.groups[g.name] = g
 	t.byInc[g.inc] = g
 	g.pool, g.crowd, g.past, g.level = &e.slots, &e.crowd, &e.past, &e.level
+	g.pager, g.shift = &e.pager, e.chunkShift()
 	e.crowd.held += g.unsettled()
 	if n := len(e.freeGroups); n > 0 {
 		g.number = e.freeGroups[n-1]

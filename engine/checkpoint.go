@@ -43,6 +43,10 @@ func (e *Engine) checkpoint() (Meta, error) {
 		return d.meta(), nil
 	}
 	e.mu.Unlock()
+	if err := e.copyEarly(); err != nil {
+		e.fail(err)
+		return Meta{}, err
+	}
 	batch := e.db.NewBatch()
 	defer func() { _ = batch.Close() }()
 	rewritten, gone, err := e.rewritePacks(batch)
@@ -55,9 +59,9 @@ func (e *Engine) checkpoint() (Meta, error) {
 	s := e.cloneState()
 	e.newKeys, e.leavingKeys = nextKeys, e.newKeys
 	packs, err := e.takePacks(batch, rewritten)
-	var kept []keptItem
+	var copies copyWork
 	if err == nil {
-		kept, err = e.gatherKept(batch)
+		copies, err = e.gatherCopies(batch)
 	}
 	settled := e.removedChanges
 	e.leaving, e.settled = e.settled, nil
@@ -72,7 +76,7 @@ func (e *Engine) checkpoint() (Meta, error) {
 		e.fail(err)
 		return Meta{}, err
 	}
-	if err := e.copyKept(batch, kept); err != nil {
+	if err := e.writeCopies(&copies); err != nil {
 		e.fail(err)
 		return Meta{}, err
 	}
@@ -100,7 +104,10 @@ func (e *Engine) checkpoint() (Meta, error) {
 		e.fail(err)
 		return Meta{}, err
 	}
-	err = e.flush()
+	err = e.dropCopies(&copies)
+	if err == nil {
+		err = e.flush()
+	}
 	if err == nil {
 		err = e.writeDurable(&s)
 	}
@@ -110,6 +117,7 @@ func (e *Engine) checkpoint() (Meta, error) {
 	}
 	e.mu.Lock()
 	e.leaving, e.asked, e.askedRuns = nil, stagedEntry{}, nil
+	e.pager.saved()
 	for inc, f := range floors {
 		if t := e.byInc[inc]; t != nil {
 			t.floor = f

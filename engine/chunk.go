@@ -5,29 +5,89 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/cespare/xxhash/v2"
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/internal/codec"
 )
 
-// Chunks of the unsettled set.
+// A chunk of the unsettled set covers 1<<chunkShift consecutive offsets, as one of removal marks does. From level 3 on it covers 1<<pageShift:
+// the chunk is the unit of paging, and retries that come due in random order read and write one each.
 const (
 	chunkShift = 12
 	chunkMask  = 1<<chunkShift - 1
+	pageShift  = 9
 )
 
-// chunk holds the unsettled messages of 4096 consecutive offsets: slots sorted by offset, freed ones among
-// them until there are too many.
+// chunk holds the unsettled messages of a range of offsets: slots sorted by offset, freed ones among
+// them until there are too many. slots and notes are nil while it is evicted.
 type chunk struct {
-	key    uint64 // its offsets over 4096
+	key    uint64 // base >> group.shift
+	base   uint64 // the first offset of the range
 	slots  []lease
+	notes  map[uint16]string // the last error of messages that were released with one
 	live   int
 	who    uint64 // a bit for the number modulo 64 of each consumer that may have entries here
 	oldest int64  // nothing that is pending here was given before that; not known if it is not above 0
-	dirty  bool   // differs from its stored row
-	stored bool   // has a stored row
 
 	lowest, highest StreamID // no entry has an ID outside
+
+	residency
+	dirty  bool // differs from its stored row
+	stored bool // has a stored row
+}
+
+func (c *chunk) offset(l *lease) uint64 { return c.base + uint64(l.low) }
+
+// endOf is the first offset behind a chunk's range.
+func (g *group) endOf(c *chunk) uint64 { return c.base + 1<<g.shift }
+
+// firstID is at most the ID of the chunk's first entry, and above those of earlier chunks if IDs rise with the offsets.
+func (c *chunk) firstID() StreamID {
+	if c.evicted() {
+		return c.lowest
+	}
+	return c.slots[0].stream
+}
+
+func (c *chunk) noteConsumer(num uint32) {
+	if num != 0 {
+		c.who |= 1 << (num & 63)
+	}
+}
+
+// mayHold reports whether a consumer may have entries in the chunk. The queue protocol's, number 0, has only its live leases.
+func (c *chunk) mayHold(num uint32) bool {
+	if c.evicted() {
+		return c.summary.has(func(k entryClass) bool { return k.consumer == num && (num != 0 || k.kind == kindLeased) })
+	}
+	return num == 0 || c.who&(1<<(num&63)) != 0
+}
+
+func (c *chunk) setNote(low uint16, text string) {
+	if text == "" {
+		return
+	}
+	if c.notes == nil {
+		c.notes = make(map[uint16]string)
+	}
+	c.notes[low] = text
+}
+
+// noteOf is group.noteOf for an entry of a resident chunk.
+func (c *chunk) noteOf(l *lease) string {
+	if !l.noted() {
+		return ""
+	}
+	return c.notes[l.low]
+}
+
+func (c *chunk) noteBytes() int {
+	n := 0
+	for _, text := range c.notes {
+		n += len(text)
+	}
+	return n
 }
 
 // cover notes the ID of an entry, the first one or another.
@@ -65,10 +125,10 @@ func (c *chunk) find(low uint16) *lease {
 	return nil
 }
 
-// appendRow appends the chunk of g with that key as of now: what has expired is left out, and what is spent has
+// appendRow appends a resident chunk of g as of now: what has expired is left out, and what is spent has
 // the form that folding gives it, so that two replicas that tidied at different moments write the same bytes. It
 // returns nil if nothing is left.
-func (c *chunk) appendRow(b []byte, g *group, key uint64, now int64) []byte {
+func (c *chunk) appendRow(b []byte, g *group, now int64) []byte {
 	n := 0
 	more := false // some entry has what most have not
 	for i := range c.slots {
@@ -76,9 +136,9 @@ func (c *chunk) appendRow(b []byte, g *group, key uint64, now int64) []byte {
 		if l.state == slotFree {
 			continue
 		}
-		if v, ok := g.view(key<<chunkShift|uint64(l.low), l, now); ok {
+		if v, ok := g.view(c.offset(l), l, now); ok {
 			n++
-			more = more || v.kept || l.base != 0 || l.dep != 0 || g.noteOf(key<<chunkShift|uint64(l.low), &v) != ""
+			more = more || v.kept || l.base != 0 || l.dep != 0 || c.noteOf(&v) != ""
 		}
 	}
 	if n == 0 {
@@ -94,7 +154,7 @@ func (c *chunk) appendRow(b []byte, g *group, key uint64, now int64) []byte {
 		if l.state == slotFree {
 			continue
 		}
-		v, ok := g.view(key<<chunkShift|uint64(l.low), l, now)
+		v, ok := g.view(c.offset(l), l, now)
 		if !ok {
 			continue
 		}
@@ -123,7 +183,7 @@ func (c *chunk) appendRow(b []byte, g *group, key uint64, now int64) []byte {
 			}
 			b = binary.AppendUvarint(b, base)
 			b = binary.AppendUvarint(b, l.dep)
-			b = codec.AppendBytes(b, g.noteOf(key<<chunkShift|uint64(l.low), l))
+			b = codec.AppendBytes(b, c.noteOf(l))
 		}
 		low, granted, epoch, ms = l.low, l.granted, l.epoch, l.stream.Ms
 	}
@@ -157,7 +217,7 @@ const (
 	routedBit = 0x80
 )
 
-// parseChunk reads the chunk of g with that key; notes go to the group.
+// parseChunk reads the chunk of g with that key.
 func parseChunk(g *group, key uint64, row []byte) (*chunk, error) {
 	r := newReader(row)
 	if v := r.Byte(); v != rowVersion {
@@ -165,14 +225,15 @@ func parseChunk(g *group, key uint64, row []byte) (*chunk, error) {
 	}
 	more := r.Flags(1) != 0
 	n := r.Count(10)
-	if n > chunkMask+1 {
+	mask := uint64(1)<<g.shift - 1
+	if uint64(n) > mask+1 {
 		return nil, errMalformed
 	}
-	c := &chunk{slots: make([]lease, 0, n), stored: true}
+	c := &chunk{key: key, base: key << g.shift, slots: make([]lease, 0, n), stored: true}
 	var prev lease
 	for i := range n {
-		d := r.UpTo(chunkMask)
-		if i > 0 && d == 0 || uint64(prev.low)+d > chunkMask {
+		d := r.UpTo(mask)
+		if i > 0 && d == 0 || uint64(prev.low)+d > mask {
 			return nil, errMalformed
 		}
 		state := r.Byte()
@@ -187,7 +248,7 @@ func parseChunk(g *group, key uint64, row []byte) (*chunk, error) {
 			base := r.UpTo(1<<33 - 1) // above the count where that once overflowed
 			l.base, l.kept = uint32(base>>1), base&1 != 0
 			l.dep = r.Uvarint()
-			g.loadNote(key<<chunkShift|uint64(l.low), r.Bytes())
+			c.setNote(l.low, r.Text())
 		}
 		if r.Failed || state&^(stateMask|whyMask|routedBit) != 0 || l.state == slotFree || l.state > parked ||
 			l.why > parkReasonLast || l.why != ParkUnknown && l.state != parked {
@@ -200,24 +261,109 @@ func parseChunk(g *group, key uint64, row []byte) (*chunk, error) {
 	return c, r.Err()
 }
 
-// addChunk puts a loaded chunk into the set.
+// putChunk makes a resident chunk the group's. It counts no entries.
+func (g *group) putChunk(key uint64, c *chunk) {
+	c.key, c.base, c.group, g.chunks[key] = key, key<<g.shift, g, c
+	if n := len(g.order); n == 0 || g.order[n-1] < key {
+		g.order = append(g.order, key)
+	} else {
+		i, _ := slices.BinarySearch(g.order, key)
+		g.order = slices.Insert(g.order, i, key)
+	}
+	g.pager.link(c)
+}
+
+// deleteChunk removes a chunk. Its row goes with the next checkpoint.
+func (g *group) deleteChunk(c *chunk) {
+	if c.stored {
+		g.gone = append(g.gone, c.key)
+	}
+	if !c.evicted() {
+		g.pager.unlink(c)
+	}
+	delete(g.chunks, c.key)
+	g.lastChunk.Store(nil)
+	if i, _ := slices.BinarySearch(g.order, c.key); i == 0 && len(g.order) > 64 {
+		g.order = g.order[1:] // a long set mostly shrinks from the front
+	} else {
+		g.order = slices.Delete(g.order, i, i+1)
+	}
+}
+
+// chunkShift is the size of chunks at the present feature level.
+func (e *Engine) chunkShift() uint8 {
+	if e.level < levelThree {
+		return chunkShift
+	}
+	return e.o.pageShift
+}
+
+// setLevel changes the feature level, and migrates the unsettled sets to the chunks of that level. The next checkpoint replaces their rows
+// in the batch that stores the level. The limits of level 2 bound the work.
+func (e *Engine) setLevel(level uint32) {
+	for _, g := range e.groups {
+		if g != nil {
+			e.fold(g) // what was given up by now was so at the level before
+		}
+	}
+	e.level = level
+	for _, g := range e.groups {
+		if g != nil && g.shift != e.chunkShift() {
+			e.dirtRough.Add(int64(24 * g.live))
+			g.rechunk(e.chunkShift())
+		}
+	}
+}
+
+// rechunk moves the entries into chunks of another size. Counters and heap items stay as they are.
+func (g *group) rechunk(shift uint8) {
+	old := slices.Collect(g.chunksIn(0, endless))
+	for _, c := range old {
+		g.deleteChunk(g.pager.open(c))
+	}
+	g.shift, g.dirty = shift, true
+	for _, from := range old {
+		for _, l := range from.slots {
+			if l.state == slotFree {
+				continue
+			}
+			off, note := from.offset(&l), from.notes[l.low]
+			c := g.chunk(off)
+			if c == nil {
+				c = &chunk{dirty: true}
+				g.putChunk(off>>shift, c)
+			}
+			l.low = uint16(off - c.base)
+			c.cover(l.stream, c.live == 0)
+			c.noteConsumer(l.consumer)
+			c.setNote(l.low, note)
+			c.slots = append(c.slots, l)
+			c.live++
+			g.pager.charge(c)
+		}
+		from.slots = nil
+	}
+}
+
+// addChunk puts a loaded chunk into the set. Its entries get their heap items with the next rebuild.
 func (g *group) addChunk(key uint64, c *chunk) error {
-	c.key, g.chunks[key] = key, c
-	g.newChunk(key)
+	g.putChunk(key, c)
+	g.noteBytes += c.noteBytes() // whatever the limit: rows may have notes that time has ended since
 	g.live += c.live
+	g.indexed += c.live
 	g.crowd.held += c.live
 	for i := range c.slots {
 		l := &c.slots[i]
 		c.cover(l.stream, i == 0)
-		if !g.passed(key<<chunkShift|uint64(l.low), l.dep) {
+		if !g.passed(c.offset(l), l.dep) {
 			g.ahead++
 		}
 		if l.kept {
-			g.keep(key<<chunkShift | uint64(l.low))
+			g.keep(c.offset(l))
 		}
 		switch l.state {
 		case leased:
-			g.inflight++
+			g.countInflight(1)
 		case parked:
 			g.countParked(1)
 		}
@@ -225,7 +371,7 @@ func (g *group) addChunk(key uint64, c *chunk) error {
 			g.settled++
 		}
 		if l.consumer != 0 {
-			c.who |= 1 << (l.consumer & 63)
+			c.noteConsumer(l.consumer)
 			if owner := g.byNum[l.consumer]; owner != nil {
 				owner.pending++
 			} else {
@@ -249,35 +395,56 @@ func (e *Engine) loadChunk(key, v []byte) error {
 	if err != nil {
 		return err
 	}
-	return t.byInc[ginc].addChunk(no, c)
+	g := t.byInc[ginc]
+	if err := g.addChunk(no, c); err != nil || e.level < levelThree {
+		return err
+	}
+	g.foldChunk(c, e.stamp.Cluster) // expired leases would count as live, and raise the pager's budget
+	e.pager.evictIfOver(c)
+	return nil
 }
 
 // encodeChunks puts the changed chunks of a group into a checkpoint.
 func (e *Engine) encodeChunks(batch *pebble.Batch, g *group) {
-	tinc, now := g.topic.inc, e.stamp.Cluster
-	for _, key := range sortedKeys(g.chunks) {
-		c := g.chunks[key]
+	for c := range g.chunksIn(0, endless) {
 		if !c.dirty {
 			continue
 		}
-		c.dirty = false
-		if row := c.appendRow(e.rowBuf[:0], g, key, now); row != nil {
-			e.rowBuf = row[:0]
-			e.put(batch, row, rowChunk, tinc, g.inc, key)
-			c.stored = true
-		} else if c.stored {
-			_ = batch.Delete(e.keys.key(rowChunk, tinc, g.inc, key), nil)
-			c.stored = false
+		c.dirty, c.saving = false, true
+		e.pager.saving = append(e.pager.saving, c)
+		row := c.unsaved
+		if !c.evicted() {
+			if row = c.appendRow(e.rowBuf[:0], g, e.stamp.Cluster); row != nil {
+				e.rowBuf = row[:0]
+			}
 		}
+		if row != nil {
+			e.put(batch, row, rowChunk, g.topic.inc, g.inc, c.key)
+		} else if c.stored {
+			_ = batch.Delete(e.keys.key(rowChunk, g.topic.inc, g.inc, c.key), nil)
+		}
+		c.stored = row != nil
 	}
 }
 
-// appendChunks appends the canonical form of the unsettled set.
+// appendChunks appends the canonical form of the unsettled set: the row of each chunk as of now or, from level 3 on, the hash of that row,
+// which the summary of an evicted chunk has.
 func (g *group) appendChunks(b []byte, now int64) []byte {
 	var row []byte
-	for _, key := range sortedKeys(g.chunks) {
-		if row = g.chunks[key].appendRow(row[:0], g, key, now); len(row) > 0 {
-			b = binary.AppendUvarint(b, key+1)
+	for c := range g.chunksIn(0, endless) {
+		switch s := c.summary; {
+		case s != nil && s.expired(now):
+			continue
+		case s != nil && s.current(now):
+			b = binary.LittleEndian.AppendUint64(binary.AppendUvarint(b, c.key+1), s.hash)
+			continue
+		}
+		if row = g.pager.open(c).appendRow(row[:0], g, now); len(row) == 0 {
+			continue
+		}
+		if b = binary.AppendUvarint(b, c.key+1); *g.level >= levelThree {
+			b = binary.LittleEndian.AppendUint64(b, xxhash.Sum64(row))
+		} else {
 			b = codec.AppendBytes(b, row)
 		}
 	}

@@ -530,7 +530,7 @@ func FuzzRows(f *testing.F) {
 		}
 		g := newGroup(newTopic("t", 1), "g", 2)
 		if x, err := parseChunk(g, 3, b); err == nil {
-			row := x.appendRow(nil, g, 3, -1<<63)
+			row := x.appendRow(nil, g, -1<<63)
 			if again, err := parseChunk(g, 3, row); row != nil && (err != nil || !reflect.DeepEqual(again, x)) {
 				t.Fatalf("chunk %+v came back as %+v: %v", x, again, err)
 			}

@@ -347,7 +347,8 @@ func crashRun(t testing.TB, seed uint64, entries, every int, broken breakRules) 
 	fs := memfs.New()
 	c := newCrasher(fs, rng, every)
 	o := Options{FS: errorfs.Wrap(fs, c), Dir: "engine", RecentBytes: []int64{-1, 2000, 1 << 20}[rng.IntN(3)], MemTableBytes: 256 << 10, CacheBytes: 1 << 20, packBytes: []int64{1, 4 << 10, 1 << 20}[rng.IntN(3)]}
-	keysMax := 1 + int(seed%2)*newKeysMax // half of the runs write keys with their entries, so that rows of later ones are there
+	o.residentSlots = []int{-1, -1, 100, 0}[rng.IntN(4)] // the workload's own engine evicted nothing
+	keysMax := 1 + int(seed%2)*newKeysMax                // half of the runs write keys with their entries, so that rows of later ones are there
 	log := w.stays(&o, rng)
 	defer log.close()
 	e, err := Open(o)

@@ -9,6 +9,8 @@ type crowd struct {
 	// held counts the entries of all of them, but for those that are parked: with them each entry of the log would have to look at all
 	// groups once there are many.
 	held int
+	// leases counts their live leases, which are all that counts from level 3 on.
+	leases int
 	// always is how many entries a set may have in any case; sets with fewer do not count. most is how many entries
 	// all others may have together.
 	always, most int
@@ -25,7 +27,11 @@ const fullAgain = 1000
 func (e *Engine) recount() {
 	c := &e.crowd
 	was := c.full
-	c.full = c.held >= c.most && e.larger() >= c.most
+	counted := c.held
+	if e.level >= levelThree {
+		counted = c.leases
+	}
+	c.full = counted >= c.most && e.larger() >= c.most
 	if was && !c.full {
 		for _, g := range e.groups {
 			if g != nil && g.parked {
@@ -42,7 +48,7 @@ func (e *Engine) larger() (held int) {
 			continue
 		}
 		g.fold(e.stamp.Cluster, foldAll)
-		if n := g.unsettled(); n >= e.crowd.always {
+		if n := g.counted(); n >= e.crowd.always {
 			held += n
 		}
 	}
@@ -52,7 +58,7 @@ func (e *Engine) larger() (held int) {
 // crowded reports whether a topic has one of the larger sets.
 func (e *Engine) crowded(t *topic) bool {
 	for _, g := range t.byInc {
-		if g.unsettled() >= e.crowd.always {
+		if g.counted() >= e.crowd.always {
 			return true
 		}
 	}

@@ -380,22 +380,11 @@ func (g *group) pass(dep uint64, p *partition, next uint64) {
 			g.ahead--
 		}
 	}
-	if g.ahead > 0 && next-first <= 2*chunkMask {
-		for off := first; off < next && g.ahead > 0; off++ {
-			if l := g.find(off); l != nil {
-				visit(off, l)
+	if g.ahead > 0 {
+		for c := range g.chunksIn(first, next) {
+			if !c.evicted() || c.summary.has(func(k entryClass) bool { return k.dep == dep }) {
+				g.eachIn(c, first, next, visit)
 			}
-		}
-	} else if g.ahead > 0 {
-		var offs []uint64
-		g.each(func(off uint64, _ *lease) {
-			if off >= first && off < next {
-				offs = append(offs, off)
-			}
-		})
-		slices.Sort(offs)
-		for _, off := range offs {
-			visit(off, g.find(off))
 		}
 	}
 	was := p.behind()
@@ -540,44 +529,6 @@ func (e *Engine) forgetParts(g *group) error {
 	}
 	g.countAhead() // the set may hold what only a dropped cursor had passed: messages parked for longer than they live
 	return nil
-}
-
-// retryOf returns the retried message of a deployment that is first in order, nil without one. The group is folded.
-func (g *group) retryOf(dep uint64) (uint64, *lease) {
-	ready := g.readyOf[dep]
-	for len(ready) > 0 {
-		t := ready[0]
-		if l := g.find(t.off); l != nil && l.flags&flagReady != 0 && l.due() == t.at {
-			g.readyOf[dep] = ready
-			return t.off, l
-		}
-		ready.pop()
-		g.readyParts--
-	}
-	delete(g.readyOf, dep)
-	return 0, nil
-}
-
-// pushReady puts a deliverable entry into the heaps it is looked for in.
-func (g *group) pushReady(off uint64, l *lease) {
-	t := timer{l.due(), off}
-	if !g.excluded(l.dep) {
-		g.ready.push(t)
-	}
-	if l.dep != 0 {
-		if g.readyOf == nil {
-			g.readyOf = make(map[uint64]timers)
-		}
-		ready := g.readyOf[l.dep]
-		ready.push(t)
-		g.readyOf[l.dep] = ready
-		g.readyParts++
-	}
-}
-
-// overgrown reports that a heap of ready messages holds mostly what is obsolete.
-func (g *group) overgrown() bool {
-	return max(len(g.ready), g.readyParts) > 2*g.live+64
 }
 
 func (g *group) appendParts(b []byte) []byte {

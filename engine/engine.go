@@ -2,6 +2,7 @@ package engine
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"slices"
 	"sync"
@@ -41,6 +42,10 @@ type Options struct {
 	Log        Log
 	InLogBytes int64
 
+	// For tests: the budget of resident slots (negative evicts all), pageShift and limits.ScannedPerCommandMax.
+	residentSlots, scanLimit int
+	pageShift                uint8
+
 	packBytes int64  // where a pack ends; for tests
 	fatal     func() // called instead of panicking where Pebble cannot go on; for tests, must not return
 }
@@ -61,6 +66,8 @@ func (o *Options) defaults() {
 	def(&o.CheckpointDirtyBytes, 32<<20)
 	def(&o.packBytes, packBytes)
 	def(&o.InLogBytes, inLogBytes)
+	o.residentSlots, o.scanLimit = cmp.Or(o.residentSlots, residentSlots), cmp.Or(o.scanLimit, limits.ScannedPerCommandMax)
+	o.pageShift = cmp.Or(o.pageShift, pageShift)
 	if o.Spawn == nil {
 		o.Spawn = func(f func()) { f() }
 	}
@@ -115,6 +122,7 @@ type Engine struct {
 	removedGroups [][2]uint64
 	freeGroups    []uint64
 	slots         slotPool
+	pager         pager
 	crowd         crowd
 	past          pastLeases
 	groups        []*group // all of them; the place is the group's number in due
@@ -285,7 +293,8 @@ func (e *Engine) resetMemory() {
 	e.groups = nil
 	e.removedTopics, e.removedGroups, e.freeGroups = nil, nil, nil
 	e.slots = slotPool{}
-	e.crowd.held, e.crowd.full = 0, false
+	e.crowd.held, e.crowd.leases, e.crowd.full = 0, 0, false
+	e.pager = pager{e: e}
 	e.past = pastLeases{stamp: &e.stamp, last: make([]pastLease, pastLeasesMax)}
 	e.catching = make(map[uint64]bool)
 	e.keptUploads = make(map[uint64]bool)
@@ -319,10 +328,11 @@ func (e *Engine) resetMemory() {
 }
 
 // load reads the last checkpoint from the open store into memory.
-func (e *Engine) load() error {
+func (e *Engine) load() (err error) {
+	defer e.recoverPageFault(&err)
 	e.resetMemory()
 	var have bool
-	err := e.scan(rowState, func(key, v []byte) (err error) {
+	err = e.scan(rowState, func(key, v []byte) (err error) {
 		have = true
 		e.state, err = parseState(v)
 		return err
@@ -395,7 +405,7 @@ func (e *Engine) load() error {
 			return err
 		}
 	}
-	if err := e.scan(rowKept, e.loadKeptRow); err != nil {
+	if err := e.loadCopies(); err != nil {
 		return err
 	}
 	e.swept = 0

@@ -25,17 +25,24 @@ func TestFoldingDoesNotShow(t *testing.T) {
 		first, seeds = *streamSeed, 1
 	}
 	for n := range seeds {
-		if !foldingRun(t, first+uint64(n)) {
+		if !foldingRun(t, first+uint64(n), false) {
 			t.Fatalf("repeat with -streamseed %d", first+uint64(n))
 		}
 	}
 }
 
-func foldingRun(t *testing.T, seed uint64) bool {
+// foldingRun compares two engines. With paged it does so at level 3, where one of them evicts chunks.
+func foldingRun(t *testing.T, seed uint64, paged bool) bool {
 	r := rand.New(rand.NewPCG(seed, 2))
-	l := openTest(t, Options{FS: vfs.NewMem(), RecentBytes: []int64{-1, 2000, 1 << 20}[r.IntN(3)], MemTableBytes: 64 << 10, CacheBytes: 1 << 20, packBytes: 4096})
+	o := Options{FS: vfs.NewMem(), RecentBytes: []int64{-1, 2000, 1 << 20}[r.IntN(3)], MemTableBytes: 64 << 10, CacheBytes: 1 << 20, packBytes: 4096}
+	other, level := Options{FS: vfs.NewMem(), Dir: "engine", MemTableBytes: 64 << 10, CacheBytes: 1 << 20}, uint32(levelTwo)
+	if paged {
+		pageOne(r, &o, &other)
+		level = levelThree
+	}
+	l := openTest(t, o)
 	defer func() { l.close() }()
-	lazy, err := Open(Options{FS: vfs.NewMem(), Dir: "engine", MemTableBytes: 64 << 10, CacheBytes: 1 << 20})
+	lazy, err := Open(other)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -81,7 +88,7 @@ func foldingRun(t *testing.T, seed uint64) bool {
 		}
 		return a == b
 	}
-	apply(&Init{ClusterID: "c", Secret: []byte("a secret"), Level: uint32(1 + r.IntN(2))})
+	apply(&Init{ClusterID: "c", Secret: []byte("a secret"), Level: level - uint32(r.IntN(2))})
 	var idle []Command
 	for i := range 40 { // which keep the other engine's tidying busy
 		idle = append(idle, &Receive{Topic: "idle", Group: fmt.Sprint(i), Max: 1, Visibility: time.Second})
@@ -130,7 +137,7 @@ func foldingRun(t *testing.T, seed uint64) bool {
 			case 1:
 				return &Purge{Topic: topic}
 			case 2:
-				return &Level{Level: 2}
+				return &Level{Level: level}
 			case 3:
 				return &GroupDelete{Topic: topic, Group: group}
 			}
@@ -178,7 +185,10 @@ func foldingRun(t *testing.T, seed uint64) bool {
 		}
 		return c
 	}
-	for range 150 {
+	for step := range 150 {
+		if paged && step == 50 && !apply(&Level{Level: level}) {
+			return false
+		}
 		if r.IntN(2) == 0 {
 			l.pass(time.Duration(r.IntN(4000)) * time.Millisecond)
 		}
@@ -198,6 +208,12 @@ func foldingRun(t *testing.T, seed uint64) bool {
 		}
 		if !apply(cmds...) {
 			return false
+		}
+		if paged {
+			if err := sameAnswers(l.e, lazy, keys[r.IntN(2)], []string{"g", "h"}[r.IntN(2)], l.now.Cluster+int64(r.IntN(2)*r.IntN(8000))); err != nil {
+				t.Errorf("%s\n%v", strings.Join(trace[max(0, len(trace)-40):], "\n"), err)
+				return false
+			}
 		}
 		if r.IntN(10) == 0 {
 			_, h, err := lazy.FullHash()

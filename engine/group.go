@@ -50,6 +50,9 @@ const (
 // idle reports that time does nothing to the entry but expire it.
 func (l *lease) idle() bool { return l.state >= settledAhead }
 
+// running reports that the entry counts as a live lease: it is leased, and folding has not noted the end of that.
+func (l *lease) running() bool { return l.state == leased && l.flags&flagLapsed == 0 }
+
 const (
 	flagLapsed = 1 << iota // the end of the lease was noted and is no longer counted as in flight
 	flagReady              // it stands in the ready heap
@@ -79,63 +82,6 @@ func (l *lease) due() int64 {
 	return l.deadline
 }
 
-// wake is when folding has something to do about it.
-func (l *lease) wake() int64 {
-	if l.state == leased && l.flags&flagLapsed == 0 {
-		return l.deadline
-	}
-	return l.due()
-}
-
-// timer is a heap item: what happens at a time to an offset.
-type timer struct {
-	at  int64
-	off uint64
-}
-
-func (a timer) before(b timer) bool { return a.at < b.at || a.at == b.at && a.off < b.off }
-
-// timers is a binary heap by (at, off). Items are not removed when they become obsolete: whoever takes one
-// off checks it against the lease it speaks of.
-type timers []timer
-
-func (h *timers) push(t timer) {
-	s := append(*h, t)
-	i := len(s) - 1
-	for i > 0 {
-		p := (i - 1) / 2
-		if !s[i].before(s[p]) {
-			break
-		}
-		s[i], s[p] = s[p], s[i]
-		i = p
-	}
-	*h = s
-}
-
-func (h *timers) pop() {
-	s := *h
-	n := len(s) - 1
-	s[0] = s[n]
-	s = s[:n]
-	i := 0
-	for {
-		c := 2*i + 1
-		if c >= n {
-			break
-		}
-		if c+1 < n && s[c+1].before(s[c]) {
-			c++
-		}
-		if !s[c].before(s[i]) {
-			break
-		}
-		s[i], s[c] = s[c], s[i]
-		i = c
-	}
-	*h = s
-}
-
 // group is a consumer group: its position in the topic and its unsettled set.
 type group struct {
 	topic *topic
@@ -146,20 +92,21 @@ type group struct {
 	pos  StreamID
 	next uint64
 	// epoch numbers the grants. It never falls, so no receipt is given out twice.
-	epoch                         uint64
-	delivered, redelivered, acked uint64
-	chunks                        map[uint64]*chunk
-	lastChunk                     atomic.Pointer[chunk] // a cache that queries, of which several run at once, fill as well
-	live                          int                   // entries of the set
-	ahead                         int                   // those of them that no cursor has passed
-	inflight                      int                   // leased and not noted as over
-	pending, ready, expiring      timers
-	gone                          []uint64 // stored rows of chunks that no longer exist
-	dirty                         bool
-	settings                      GroupSettings
-	parkedCount                   int // entries of the set that are parked
-	// notes holds the last error of messages that were released with one; noteBytes is what they take.
-	notes     map[uint64]string
+	epoch                               uint64
+	delivered, redelivered, acked       uint64
+	chunks                              map[uint64]*chunk
+	lastChunk                           atomic.Pointer[chunk] // a cache that queries, of which several run at once, fill as well
+	live                                int                   // entries of the set
+	ahead                               int                   // those of them that no cursor has passed
+	inflight                            int                   // leased and not noted as over
+	leaseEnds, pending, ready, expiring timers
+	indexed                             int      // what may have heap items: resident entries, and the classes of evicted chunks
+	shift                               uint8    // a chunk covers 1<<shift offsets
+	gone                                []uint64 // stored rows of chunks that no longer exist
+	dirty                               bool
+	settings                            GroupSettings
+	parkedCount                         int // entries of the set that are parked
+	// noteBytes is what the notes of all chunks take.
 	noteBytes int
 	streamGroup
 	// parts are the cursors of the deployments that the group was read with, excludes those that receives without a
@@ -168,15 +115,16 @@ type group struct {
 	excludes map[uint64]bool
 	behind   int // parts with messages below next for receives without a deployment
 	// readyOf orders the deliverable messages of each deployment, as ready does those of all; readyParts counts its items.
-	readyOf    map[uint64]timers
+	readyOf    map[uint64]*timers
 	readyParts int
 	// waits are the deployments that receives parked here wait for, each with the index of the last entry when one was parked.
 	waits map[string]uint64
 	// kept are the offsets of entries that outlive their messages.
-	kept map[uint64]bool
+	kept offsetSet
 
 	// What follows is memory of this node alone.
 	pool    *slotPool
+	pager   *pager
 	crowd   *crowd
 	level   *uint32 // the shard's feature level
 	cur     *block  // where next was found last
@@ -191,10 +139,12 @@ type group struct {
 }
 
 func newGroup(t *topic, name string, inc uint64) *group {
-	return &group{topic: t, name: name, inc: inc, chunks: make(map[uint64]*chunk), pool: &slotPool{}, crowd: &crowd{}, level: new(uint32), armed: never, told: never, streamGroup: streamGroup{entriesRead: -1}}
+	return &group{topic: t, name: name, inc: inc, chunks: make(map[uint64]*chunk), shift: chunkShift, pool: &slotPool{}, pager: &pager{}, crowd: &crowd{}, level: new(uint32), armed: never, told: never, streamGroup: streamGroup{entriesRead: -1}}
 }
 
-func (g *group) chunk(key uint64) *chunk {
+// chunk returns the chunk that covers an offset, nil without one. It may be evicted.
+func (g *group) chunk(off uint64) *chunk {
+	key := off >> g.shift
 	if c := g.lastChunk.Load(); c != nil && c.key == key {
 		return c
 	}
@@ -228,41 +178,43 @@ func (p *slotPool) give(s []lease) {
 	}
 }
 
-// find returns the entry of an offset, nil if the set has none. It is valid until the next insert.
+// find returns the entry of an offset, nil if the set has none. It is valid until the next insert or eviction, and only Apply may change it.
 func (g *group) find(off uint64) *lease {
-	if c := g.chunk(off >> chunkShift); c != nil {
-		return c.find(uint16(off & chunkMask))
+	if c := g.chunk(off); c != nil {
+		return g.pager.open(c).find(uint16(off - c.base))
 	}
 	return nil
 }
 
 // touch marks the offset's chunk, and with it the group, as changed.
 func (g *group) touch(off uint64) {
-	c := g.chunk(off >> chunkShift)
-	c.dirty, c.oldest = true, 0
+	c := g.chunk(off)
+	c.dirty, c.used, c.oldest = true, true, 0
 	g.dirty = true
 }
 
 // insert adds an entry for a message of a deployment that has none.
 func (g *group) insert(off, dep uint64, stream StreamID) *lease {
-	key, low := off>>chunkShift, uint16(off&chunkMask)
-	c := g.chunk(key)
+	c := g.chunk(off)
 	if c == nil {
-		c = &chunk{key: key, slots: g.pool.take()}
-		g.chunks[key] = c
-		g.newChunk(key)
+		c = &chunk{slots: g.pool.take()}
+		g.putChunk(off>>g.shift, c)
 		g.lastChunk.Store(c)
 	}
+	c = g.pager.open(c)
+	low := uint16(off - c.base)
 	c.cover(stream, c.live == 0)
 	i, ok := c.at(low)
 	if !ok {
 		c.slots = slices.Insert(c.slots, i, lease{low: low, dep: dep, stream: stream})
+		g.pager.charge(c)
 	} else {
 		c.slots[i] = lease{low: low, dep: dep, stream: stream}
 	}
 	c.live++
 	c.dirty, g.dirty = true, true
 	g.live++
+	g.indexed++
 	g.crowd.held++
 	if !g.passed(off, dep) {
 		g.ahead++
@@ -273,8 +225,8 @@ func (g *group) insert(off, dep uint64, stream StreamID) *lease {
 // remove takes the entry of an offset out of the set.
 func (g *group) remove(off uint64, l *lease) {
 	g.over(off, l)
-	if l.state == leased && l.flags&flagLapsed == 0 {
-		g.inflight--
+	if l.running() {
+		g.countInflight(-1)
 	}
 	if !g.passed(off, l.dep) {
 		g.ahead--
@@ -286,6 +238,7 @@ func (g *group) remove(off uint64, l *lease) {
 		g.own(off, l, nil)
 	}
 	g.live--
+	g.indexed--
 	g.crowd.held--
 	if l.state == parked {
 		g.countParked(-1)
@@ -293,21 +246,14 @@ func (g *group) remove(off uint64, l *lease) {
 	g.note(off, nil)
 	if l.kept {
 		l.kept = false
-		delete(g.kept, off)
-		g.topic.keptOver = append(g.topic.keptOver, off)
+		g.unkeep(off, off+1)
 	}
-	key := off >> chunkShift
-	c := g.chunk(key)
+	c := g.chunk(off)
 	l.state, l.flags = slotFree, 0
 	c.live--
 	c.dirty, g.dirty = true, true
 	if c.live == 0 {
-		if c.stored {
-			g.gone = append(g.gone, key)
-		}
-		delete(g.chunks, key)
-		g.dropChunk(key)
-		g.lastChunk.Store(nil)
+		g.deleteChunk(c)
 		g.pool.give(c.slots)
 		return
 	}
@@ -332,151 +278,19 @@ func (g *group) advance(next uint64) {
 			g.ahead--
 		}
 	}
-	if g.ahead > 0 && next-g.next <= 2*chunkMask {
-		for off := g.next; off < next && g.ahead > 0; off++ {
-			if l := g.find(off); l != nil {
-				pass(off, l)
-			}
-		}
-	} else if g.ahead > 0 {
-		var offs []uint64
-		g.each(func(off uint64, _ *lease) {
-			if off >= g.next && off < next {
-				offs = append(offs, off)
-			}
-		})
-		for _, off := range offs {
-			pass(off, g.find(off))
+	if g.ahead > 0 {
+		for c := range g.chunksIn(g.next, next) {
+			g.eachIn(c, g.next, next, pass)
 		}
 	}
 	g.next = next
 	g.dirty = true
 }
 
-func (g *group) pushPending(t timer) {
-	if t.at == never {
-		return
-	}
-	g.pending.push(t)
-	if len(g.pending) > 2*g.live+64 {
-		g.rebuild()
-	}
-}
-
-// rebuild makes the heaps anew from the set.
-func (g *group) rebuild() {
-	g.pending, g.ready, g.expiring = g.pending[:0], g.ready[:0], g.expiring[:0]
-	clear(g.readyOf)
-	g.readyParts = 0
-	g.each(func(off uint64, l *lease) {
-		if l.expiry != never {
-			g.expiring.push(timer{l.expiry, off})
-		}
-		switch {
-		case l.idle():
-		case l.flags&flagReady != 0:
-			g.pushReady(off, l)
-		case l.wake() != never:
-			g.pending.push(timer{l.wake(), off})
-		}
-	})
-}
-
-// each visits the set in no particular order.
-func (g *group) each(visit func(off uint64, l *lease)) {
-	for key, c := range g.chunks {
-		for i := range c.slots {
-			if l := &c.slots[i]; l.state != slotFree {
-				visit(key<<chunkShift|uint64(l.low), l)
-			}
-		}
-	}
-}
-
-// fold notes what time has brought: leases that ran out, messages that became deliverable, messages that
-// expired, at most limit of them; it returns how many. Every answer compares deadlines with a time of its
-// own after folding the group completely, so nothing depends on when else it is called.
-func (g *group) fold(now int64, limit int) int {
-	n := 0
-	for len(g.expiring) > 0 && g.expiring[0].at <= now && n < limit {
-		t := g.expiring[0]
-		g.expiring.pop()
-		if l := g.find(t.off); l != nil && l.expiry == t.at {
-			if g.spent(l, now) {
-				g.giveUp(t.off, l, now, ParkLeaseExpired)
-			} else {
-				g.remove(t.off, l)
-			}
-			n++
-		}
-	}
-	for len(g.pending) > 0 && g.pending[0].at <= now && n < limit {
-		t := g.pending[0]
-		g.pending.pop()
-		l := g.find(t.off)
-		if l == nil || l.flags&flagReady != 0 || l.idle() || l.wake() != t.at {
-			continue
-		}
-		n++
-		if g.spent(l, now) {
-			g.giveUp(t.off, l, now, ParkLeaseExpired)
-			continue
-		}
-		if l.state == leased && l.flags&flagLapsed == 0 {
-			l.flags |= flagLapsed
-			g.inflight--
-			if d := l.due(); d > now {
-				g.pending.push(timer{d, t.off})
-				continue
-			}
-		}
-		l.flags |= flagReady
-		g.pushReady(t.off, l)
-	}
-	if g.overgrown() {
-		g.rebuild()
-	}
-	return n
-}
-
-// retry returns the retried message that is first in order, nil without one. The group is folded.
-func (g *group) retry() (uint64, *lease) {
-	for len(g.ready) > 0 {
-		t := g.ready[0]
-		if l := g.find(t.off); l != nil && l.flags&flagReady != 0 && l.due() == t.at {
-			return t.off, l
-		}
-		g.ready.pop()
-	}
-	return 0, nil
-}
-
-// nextEvent returns when time will next do something to the set of a folded group, never if it will not: a
-// lease ends, a message becomes deliverable, or one expires, which makes room in a full set.
-func (g *group) nextEvent() int64 {
-	at := int64(never)
-	for len(g.expiring) > 0 {
-		t := g.expiring[0]
-		if l := g.find(t.off); l != nil && l.expiry == t.at {
-			at = t.at
-			break
-		}
-		g.expiring.pop()
-	}
-	for len(g.pending) > 0 {
-		t := g.pending[0]
-		if l := g.find(t.off); l != nil && l.flags&flagReady == 0 && !l.idle() && l.wake() == t.at {
-			return min(at, t.at)
-		}
-		g.pending.pop()
-	}
-	return at
-}
-
 // grant leases an entry of the set, or a new one.
 func (g *group) grant(off uint64, l *lease, now, visibility int64) {
-	if l.state == leased && l.flags&flagLapsed == 0 {
-		g.inflight--
+	if l.running() {
+		g.countInflight(-1)
 	}
 	if l.consumer != 0 {
 		g.own(off, l, nil)
@@ -486,13 +300,13 @@ func (g *group) grant(off uint64, l *lease, now, visibility int64) {
 	l.count = min(l.count, math.MaxUint32-1) + 1 // XNACK FATAL and RETRYCOUNT may have set it to the highest
 	l.granted, l.deadline = now, now+visibility
 	l.state, l.flags, l.routed = leased, 0, false
-	g.inflight++
+	g.countInflight(1)
 	g.delivered++
 	if l.count > 1 {
 		g.redelivered++
 	}
 	g.touch(off)
-	g.pushPending(timer{l.deadline, off})
+	g.schedule(&g.leaseEnds, timer{l.deadline, off})
 }
 
 // takeOver hands a routed lease to whoever asked for the message by its ID. It is a new grant, but not another
@@ -502,7 +316,7 @@ func (g *group) takeOver(off uint64, l *lease, now, visibility int64) {
 	l.epoch = g.epoch
 	l.granted, l.deadline, l.routed = now, now+visibility, false
 	g.touch(off)
-	g.pushPending(timer{l.deadline, off})
+	g.schedule(&g.leaseEnds, timer{l.deadline, off})
 }
 
 // grantOf leases a message of a deployment for the first time.
@@ -510,34 +324,25 @@ func (g *group) grantOf(off, dep uint64, stream StreamID, expiry, now, visibilit
 	l := g.insert(off, dep, stream)
 	l.expiry = expiry
 	g.grant(off, l, now, visibility)
-	if expiry != never {
-		g.pushExpiring(timer{expiry, off})
-	}
+	g.schedule(&g.expiring, timer{expiry, off})
 	return l
-}
-
-func (g *group) pushExpiring(t timer) {
-	g.expiring.push(t)
-	if len(g.expiring) > 2*g.live+64 {
-		g.rebuild()
-	}
 }
 
 // release ends a lease and makes the message deliverable again at a time, or later if it has been delivered too
 // often.
 func (g *group) release(off uint64, l *lease, at int64) {
 	at = max(at, l.granted+backoff(l.count))
-	g.inflight--
+	g.countInflight(-1)
 	l.state, l.flags, l.deadline, l.routed = released, 0, at, false
 	g.touch(off)
-	g.pushPending(timer{at, off})
+	g.schedule(&g.pending, timer{at, off})
 }
 
 // extend moves the end of a running lease.
 func (g *group) extend(off uint64, l *lease, deadline int64) {
 	l.deadline = deadline
 	g.touch(off)
-	g.pushPending(timer{deadline, off})
+	g.schedule(&g.leaseEnds, timer{deadline, off})
 }
 
 // acknowledge ends a message for the group.
@@ -554,8 +359,8 @@ func (g *group) acknowledge(off uint64, l *lease) {
 // settleAhead keeps an entry that is done in the set, since the cursor has not come to it.
 func (g *group) settleAhead(off uint64, l *lease) {
 	g.over(off, l)
-	if l.state == leased && l.flags&flagLapsed == 0 {
-		g.inflight--
+	if l.running() {
+		g.countInflight(-1)
 	}
 	if l.consumer != 0 {
 		g.own(off, l, nil)
@@ -563,17 +368,6 @@ func (g *group) settleAhead(off uint64, l *lease) {
 	l.state, l.flags, l.deadline, l.routed = settledAhead, 0, never, false
 	g.settled++
 	g.touch(off)
-}
-
-// inflightAt counts the leases that run at now without folding anything.
-func (g *group) inflightAt(now int64) int {
-	n := 0
-	g.each(func(_ uint64, l *lease) {
-		if l.state == leased && l.deadline > now && l.expiry > now {
-			n++
-		}
-	})
-	return n
 }
 
 // pastLease is the last lease of a message that a group has done with. Of one that it has not done with it tells nothing but by whom.
@@ -673,8 +467,22 @@ func (p peak) greatest(now int64) int64 {
 	return max(p.now, p.before)
 }
 
-// unsettled is what counts against the limit of the set.
+// unsettled counts the entries of the set that are not parked.
 func (g *group) unsettled() int { return g.live - g.parkedCount }
+
+// counted is what counts against the group's limit: its live leases, or below level 3 all that is unsettled.
+func (g *group) counted() int {
+	if *g.level >= levelThree {
+		return g.inflight
+	}
+	return g.unsettled()
+}
+
+// countInflight notes that n leases more are live, or fewer.
+func (g *group) countInflight(n int) {
+	g.inflight += n
+	g.crowd.leases += n
+}
 
 // countParked notes that n entries of the set more are parked, or fewer.
 func (g *group) countParked(n int) {

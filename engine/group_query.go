@@ -1,46 +1,147 @@
 package engine
 
 import (
+	"cmp"
 	"math"
-	"sort"
+	"slices"
 )
+
+// Queries of the unsettled set. They hold only the read lock, so they fold nothing and judge each entry by view. An evicted chunk is
+// counted from its summary unless time has changed some of its entries but not expired all.
+
+// scanAt calls summarized for each evicted chunk whose summary holds at now, and visit for the entries of all other chunks. If
+// summarized returns false, that chunk is read too.
+func (g *group) scanAt(now int64, summarized func(c *chunk) bool, visit func(off uint64, l *lease)) {
+	for c := range g.chunksIn(0, endless) {
+		if s := c.summary; s == nil || !s.expired(now) && !(s.current(now) && summarized(c)) {
+			g.eachIn(c, 0, endless, visit)
+		}
+	}
+}
 
 // dueRetries returns the first retries, at most limit, that a receive for a deployment (0: none) would deliver at now.
 func (g *group) dueRetries(dep uint64, limit int, now int64) []timer {
-	t := g.topic
+	receives := func(of uint64) bool { return dep == 0 && !g.excluded(of) || dep != 0 && of == dep }
 	var due []timer
-	g.each(func(off uint64, l *lease) {
-		if v, ok := g.view(off, l, now); ok && !v.idle() && v.due() <= now && !t.removed(off) && (dep == 0 && !g.excluded(l.dep) || dep != 0 && l.dep == dep) {
-			due = append(due, timer{l.due(), off})
+	bound := timer{now, endless} // what is not before it is not among the first
+	cut := func() {
+		slices.SortFunc(due, func(a, b timer) int { return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.off, b.off)) })
+		if len(due) > limit {
+			due, bound = due[:limit], due[limit]
+		}
+	}
+	g.scanAt(now, func(c *chunk) bool {
+		return !c.summary.has(func(k entryClass) bool { return receives(k.dep) && c.firstRetry(&k).before(bound) })
+	}, func(off uint64, l *lease) {
+		if v, ok := g.view(off, l, now); ok && !v.idle() && (timer{v.due(), off}).before(bound) && !g.topic.removed(off) && receives(l.dep) {
+			if due = append(due, timer{v.due(), off}); len(due) > 2*limit {
+				cut()
+			}
 		}
 	})
-	sort.Slice(due, func(i, j int) bool { return due[i].before(due[j]) })
-	return due[:min(len(due), limit)]
+	cut()
+	return due
 }
 
 // tally adds the counts of the unsettled set at now to info, for one deployment unless only is 0. It returns the lowest pending offset
 // whose message is still stored, or never.
 func (g *group) tally(info *GroupInfo, only uint64, now int64) uint64 {
-	t := g.topic
-	oldest := uint64(never)
-	g.each(func(off uint64, l *lease) {
+	t, oldest := g.topic, uint64(never)
+	counts := func(dep uint64) bool { return only == 0 || dep == only }
+	add := func(kind entryKind, n int, count uint32) {
+		switch kind {
+		case kindParked:
+			info.Parked += n
+		case kindLeased:
+			info.Inflight += n
+			fallthrough
+		case kindWaiting:
+			info.Unsettled += n
+			if count != math.MaxUint32 { // XNACK FATAL's mark
+				info.CountMax = max(info.CountMax, int64(count))
+			}
+		case kindSettled:
+		}
+	}
+	g.scanAt(now, func(c *chunk) bool {
+		if oldest == never && g.endOf(c) > t.first && c.summary.has(func(k entryClass) bool { return k.kind.pending() && counts(k.dep) }) {
+			return false // it may hold the oldest
+		}
+		for _, k := range c.summary.classes {
+			if counts(k.dep) {
+				add(k.kind, int(k.n), k.countMax)
+			}
+		}
+		return true
+	}, func(off uint64, l *lease) {
 		v, ok := g.view(off, l, now)
-		switch {
-		case !ok || v.state == settledAhead || only != 0 && l.dep != only:
-		case v.state == parked:
-			info.Parked++
-		default:
-			info.Unsettled++
-			if v.count != math.MaxUint32 { // XNACK FATAL's mark
-				info.CountMax = max(info.CountMax, int64(v.count))
-			}
-			if v.state == leased && v.deadline > now {
-				info.Inflight++
-			}
-			if !t.removed(off) {
-				oldest = min(oldest, off)
-			}
+		if !ok || !counts(l.dep) {
+			return
+		}
+		if v.deadline <= now {
+			v.flags |= flagLapsed
+		}
+		if add(v.kind(), 1, v.count); !v.idle() && !t.removed(off) {
+			oldest = min(oldest, off)
 		}
 	})
 	return oldest
+}
+
+// inflightAt counts the leases that run at now without folding anything.
+func (g *group) inflightAt(now int64) int {
+	n := 0
+	g.scanAt(now, func(c *chunk) bool {
+		for _, k := range c.summary.classes {
+			if k.kind == kindLeased {
+				n += int(k.n)
+			}
+		}
+		return true
+	}, func(_ uint64, l *lease) {
+		if l.state == leased && l.deadline > now && l.expiry > now {
+			n++
+		}
+	})
+	return n
+}
+
+// countPending adds the pending entries of each consumer at now to counts. 0 is the queue protocol's consumer.
+func (g *group) countPending(counts map[uint32]uint64, now int64) {
+	g.scanAt(now, func(c *chunk) bool {
+		for _, k := range c.summary.classes {
+			switch {
+			case k.kind == kindWaiting && k.consumer == 0:
+				counts[nobody] += uint64(k.n)
+			case k.kind.pending():
+				counts[k.consumer] += uint64(k.n)
+			}
+		}
+		return true
+	}, func(_ uint64, l *lease) {
+		switch {
+		case !g.pends(l, now):
+		case l.nobodys(now):
+			counts[nobody]++
+		default:
+			counts[l.consumer]++
+		}
+	})
+}
+
+// lastPending returns the ID of the pending entry with the highest offset, 0-0 without one.
+func (g *group) lastPending(now int64) StreamID {
+	for _, key := range slices.Backward(g.order) {
+		c := g.chunks[key]
+		if !c.mayPend(now) {
+			continue
+		}
+		slots := g.pager.open(c).slots
+		for i := len(slots) - 1; i >= 0; i-- {
+			if g.pends(&slots[i], now) {
+				return slots[i].stream
+			}
+		}
+	}
+	return StreamID{}
 }

@@ -13,10 +13,12 @@ import (
 )
 
 // StateHash returns the applied index and a hash of everything replicas have to agree upon at it: all
-// entries applied so far, and the state in memory. It reads nothing from the store.
+// entries applied so far, and the state in memory. It reads only evicted chunks in which a lease has ended or
+// a message has expired, and that were not folded since.
 func (e *Engine) StateHash() (index uint64, hash uint64) {
 	e.mu.RLock()
 	defer e.mu.RUnlock()
+	defer e.recoverPageFault(nil)
 	return e.index, xxhash.Sum64(e.appendCanonical(nil))
 }
 
@@ -30,6 +32,7 @@ func (e *Engine) FullHash() (index uint64, hash uint64, err error) {
 	defer e.dbMu.RUnlock()
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	defer e.recoverPageFault(&err)
 	if err := e.spillKeys(); err != nil {
 		return e.index, 0, err
 	}

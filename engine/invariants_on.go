@@ -4,6 +4,8 @@ package engine
 
 import (
 	"fmt"
+	"math/bits"
+	"reflect"
 	"slices"
 
 	"tercet.dev/tercet/internal/limits"
@@ -25,7 +27,7 @@ func (e *Engine) checkInvariants() {
 		kept += r.bytes
 	}
 	assert(kept == e.recentBytes && (e.recentBytes <= max(e.o.RecentBytes, 0) || e.recentHead == len(e.recent)), "I12", kept, e.recentBytes)
-	held := 0
+	held, leases, slots := 0, 0, 0
 	for _, t := range e.byInc {
 		assert(e.topics[t.name] == t && t.inc <= e.incarnations, "I3", t.name)
 		assert(t.open == nil, "I4", t.name)
@@ -45,9 +47,15 @@ func (e *Engine) checkInvariants() {
 		for _, g := range t.byInc {
 			e.checkGroup(g, assert)
 			held += g.unsettled()
+			leases += g.inflight
+			for _, c := range g.chunks {
+				slots += int(c.cost)
+			}
 		}
 	}
 	assert(held == e.crowd.held, "I9", held, e.crowd.held)
+	assert(leases == e.crowd.leases, "I9", leases, e.crowd.leases)
+	assert(slots == e.pager.slots && !e.pager.over(), "I21", slots, e.pager.slots)
 	for id, in := range e.intakes {
 		assert(in.id == id && uint64(id) <= e.intakeCount && in.lowest <= in.high && in.high-in.lowest <= limits.IntakeOpenMax, "I10", id)
 		assert(e.stamp.Cluster-in.heard <= e.advance+limits.IntakeSilenceMax.Milliseconds(), "I10", id)
@@ -60,19 +68,35 @@ func (e *Engine) checkInvariants() {
 
 func (e *Engine) checkGroup(g *group, assert func(bool, string, ...any)) {
 	assert(g.next <= g.topic.next && g.inc <= e.incarnations, "I5", g.name, g.next)
-	live, ahead, inflight, parkedCount := 0, 0, 0, 0
-	epochs := make(map[uint64]bool)
-	pending, ready, expiring := make(map[timer]bool), make(map[timer]bool), make(map[timer]bool)
-	for _, t := range g.pending {
-		pending[t] = true
+	now := e.stamp.Cluster
+	live, ahead, inflight, leasedNow, parkedCount, settled, indexed, noteBytes, kept := 0, 0, 0, 0, 0, 0, 0, 0, 0
+	epochs, owned := make(map[uint64]bool), make(map[uint32]int)
+	items := func(h timers) map[timer]bool {
+		set := make(map[timer]bool, len(h))
+		for _, t := range h {
+			set[t] = true
+		}
+		return set
 	}
-	for _, t := range g.ready {
-		ready[t] = true
+	leaseEnds, pending, ready, expiring := items(g.leaseEnds), items(g.pending), items(g.ready), items(g.expiring)
+	isReady := func(t timer, dep uint64) bool {
+		return t.at <= now && (ready[t] || g.excluded(dep)) && (dep == 0 || g.readyOf[dep] != nil && slices.Contains(*g.readyOf[dep], t))
 	}
-	for _, t := range g.expiring {
-		expiring[t] = true
-	}
-	for key, c := range g.chunks {
+	assert(g.shift == e.chunkShift() && slices.Equal(g.order, sortedKeys(g.chunks)), "I6", g.name)
+	for key, stub := range g.chunks {
+		c, s := e.pager.open(stub), stub.summary
+		if s == nil {
+			indexed += c.live
+		} else {
+			indexed += len(s.classes)
+			assert(reflect.DeepEqual(s, c.summarize(s.at, s.hash)) && (stub.unsaved != nil || stub.stored && !stub.dirty), "I21", g.name, key)
+			assert(s.firstExpiry == never || expiring[timer{s.firstExpiry, c.base}], "I8", g.name, key)
+			assert(s.leaseEnd == never || leaseEnds[timer{s.leaseEnd, c.base}], "I8", g.name, key)
+			for _, k := range s.classes {
+				assert(k.due == never || pending[c.firstRetry(&k)] || isReady(c.firstRetry(&k), k.dep), "I8", g.name, key)
+			}
+		}
+		noteBytes += c.noteBytes()
 		n := 0
 		for i := range c.slots {
 			l := &c.slots[i]
@@ -81,35 +105,59 @@ func (e *Engine) checkGroup(g *group, assert func(bool, string, ...any)) {
 				continue
 			}
 			n++
-			off := key<<chunkShift | uint64(l.low)
-			assert(off < g.topic.next, "I6", g.name, off)
+			off := c.offset(l)
+			assert(off < g.topic.next && off>>g.shift == key && l.kept == g.kept.has(off), "I6", g.name, off)
 			if !g.passed(off, l.dep) {
 				ahead++
 			}
-			if l.state == parked {
+			switch l.kind() {
+			case kindLeased:
+				if inflight++; min(l.deadline, l.expiry) > now {
+					leasedNow++
+				}
+			case kindParked:
 				parkedCount++
+			case kindSettled:
+				settled++
+			case kindWaiting:
 			}
-			if l.state == leased && l.flags&flagLapsed == 0 {
-				inflight++
+			if l.kept {
+				kept++
 			}
+			owned[l.consumer]++
 			assert(l.state != settledAhead || !g.passed(off, l.dep), "I6", g.name, off)
 			assert(l.epoch > 0 && l.epoch <= g.epoch && !epochs[l.epoch], "I7", g.name, off, l.epoch)
 			epochs[l.epoch] = true
-			assert((l.count > 0 || l.state == released || g.consumerCount > 0) && l.granted <= e.stamp.Cluster, "I7", g.name, off)
+			assert((l.count > 0 || l.state == released || g.consumerCount > 0) && l.granted <= now, "I7", g.name, off)
+			if s != nil {
+				continue
+			}
 			assert(l.expiry == never || expiring[timer{l.expiry, off}], "I8", g.name, off)
 			switch {
 			case l.idle():
 			case l.flags&flagReady != 0:
-				assert((ready[timer{l.due(), off}] || g.excluded(l.dep)) && l.due() <= e.stamp.Cluster, "I8", g.name, off)
-				assert(l.dep == 0 || slices.Contains(g.readyOf[l.dep], timer{l.due(), off}), "I8", g.name, off)
-			case l.wake() != never:
-				assert(pending[timer{l.wake(), off}], "I8", g.name, off)
+				assert(isReady(timer{l.due(), off}, l.dep), "I8", g.name, off)
+			case l.running():
+				assert(l.deadline == never || leaseEnds[timer{l.deadline, off}], "I8", g.name, off)
+			default:
+				assert(l.due() == never || pending[timer{l.due(), off}], "I8", g.name, off)
 			}
 		}
-		assert(n == c.live && n > 0, "I6", g.name, key)
+		assert(n == stub.live && n > 0, "I6", g.name, key)
 		live += n
 	}
+	for _, mask := range g.kept {
+		kept -= bits.OnesCount64(mask)
+	}
+	for num, c := range g.byNum {
+		assert(c.pending == owned[num], "I6", g.name, c.name, c.pending, owned[num])
+	}
 	assert(live == g.live && ahead == g.ahead && inflight == g.inflight, "I6", g.name, live, g.live, ahead, g.ahead, inflight, g.inflight)
-	assert(parkedCount == g.parkedCount, "I6", g.name, parkedCount, g.parkedCount)
-	assert(g.unsettled()-g.settled <= e.groupLimit(g) && g.parkedCount <= limits.ParkedPerGroupMax+e.groupLimit(g), "I9", g.name, g.live, g.parkedCount)
+	assert(parkedCount == g.parkedCount && settled == g.settled && kept == 0, "I6", g.name, parkedCount, g.parkedCount, settled, g.settled, kept)
+	assert(indexed == g.indexed && noteBytes == g.noteBytes, "I21", g.name, indexed, g.indexed, noteBytes, g.noteBytes)
+	if e.level < levelThree {
+		assert(g.unsettled()-g.settled <= e.groupLimit(g) && g.parkedCount <= limits.ParkedPerGroupMax+e.groupLimit(g), "I9", g.name, g.live, g.parkedCount)
+	} else {
+		assert(leasedNow <= e.groupLimit(g) || g.consumerCount > 0, "I9", g.name, leasedNow) // claims are not refused
+	}
 }

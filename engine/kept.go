@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -17,56 +16,6 @@ import (
 // since a message is parked before it expires. The copies are physical: an entry of the set reads its message from
 // the block while that is there, and from the copy afterwards, with the same result.
 
-// keptCopies tracks the copies of a topic's messages.
-type keptCopies struct {
-	// keptRows are the copies of parked messages that are stored, by offset. keptIDs leads to them from the messages' IDs.
-	keptRows map[uint64]keptRow
-	keptIDs  map[MessageID]uint64
-	// keptNew are the offsets that may lack a copy, keptOver those whose copy may be needed no more, since the last checkpoint looked. No copy
-	// is of a message below keptLowest.
-	keptNew, keptOver []uint64
-	keptLowest        uint64
-}
-
-// keptRow is what is known of a copy: the message's ID, and the upload of a large one.
-type keptRow struct {
-	id     MessageID
-	upload uint64
-}
-
-// noteKept notes that there is a copy of a message.
-func (e *Engine) noteKept(t *topic, off uint64, d *Delivery) {
-	if t.keptRows == nil {
-		t.keptRows, t.keptIDs = make(map[uint64]keptRow), make(map[MessageID]uint64)
-	}
-	row := keptRow{id: d.ID}
-	if d.Large != nil {
-		row.upload = d.Large.Upload
-		e.keptUploads[row.upload] = true
-	}
-	if len(t.keptRows) == 0 || off < t.keptLowest {
-		t.keptLowest = off
-	}
-	t.keptRows[off], t.keptIDs[d.ID] = row, off
-}
-
-// keptItem is a message to be copied.
-type keptItem struct {
-	topic *topic
-	off   uint64
-	dep   uint64
-	d     Delivery
-}
-
-// keep notes that an entry of the set outlives its message.
-func (g *group) keep(off uint64) {
-	if g.kept == nil {
-		g.kept = make(map[uint64]bool)
-	}
-	g.kept[off] = true
-	g.topic.keptNew = append(g.topic.keptNew, off)
-}
-
 // offsetOf returns the place of a message by its ID, also if it has expired and a group has parked it for longer: until a checkpoint has
 // made the copy, the rows that lead from the ID are there.
 func (e *Engine) offsetOf(t *topic, id MessageID) (uint64, bool, error) {
@@ -74,8 +23,10 @@ func (e *Engine) offsetOf(t *topic, id MessageID) (uint64, bool, error) {
 	if b != nil {
 		return b.base + uint64(i), true, nil
 	}
-	off, ok := t.keptIDs[id]
-	return off, ok, err
+	if err != nil {
+		return 0, false, err
+	}
+	return e.copyOf(t, id)
 }
 
 // expiredRouted returns the message of a routed lease by its ID, if that has expired: its group had parked it for longer,
@@ -92,118 +43,6 @@ func (e *Engine) expiredRouted(g *group, id MessageID, now int64) (*block, uint3
 		return nil, 0, nil
 	}
 	return e.blockAt(g.topic, nil, off)
-}
-
-// gatherKept finds what has to be copied since the last checkpoint, and drops the copies that nobody needs any more.
-func (e *Engine) gatherKept(batch *pebble.Batch) ([]keptItem, error) {
-	now := e.stamp.Cluster
-	var items []keptItem
-	for _, inc := range sortedWhere(e.byInc, (*topic).mayKeep) {
-		t := e.byInc[inc]
-		var parking []*group // few have anything parked for longer
-		for _, g := range t.byInc {
-			if g.settings.ParkedRetention > 0 {
-				g.fold(now, foldAll)
-			}
-			if len(g.kept) > 0 {
-				parking = append(parking, g)
-			}
-		}
-		keeps := func(off uint64) bool {
-			return !t.removed(off) && slices.ContainsFunc(parking, func(g *group) bool { return g.kept[off] })
-		}
-		if t.first > t.keptLowest { // what was trimmed
-			t.keptLowest = t.next
-			for off := range t.keptRows {
-				if off < t.first {
-					t.keptOver = append(t.keptOver, off)
-				} else {
-					t.keptLowest = min(t.keptLowest, off)
-				}
-			}
-		}
-		for _, off := range t.keptOver {
-			row, ok := t.keptRows[off]
-			if !ok || keeps(off) {
-				continue
-			}
-			delete(t.keptRows, off)
-			delete(t.keptIDs, row.id)
-			delete(e.keptUploads, row.upload)
-			_ = batch.Delete(e.keys.key(rowKept, inc, off), nil)
-		}
-		slices.Sort(t.keptNew)
-		fresh := slices.Compact(t.keptNew)
-		t.keptNew, t.keptOver = nil, nil
-		for _, off := range fresh {
-			if _, ok := t.keptRows[off]; ok || !keeps(off) {
-				continue
-			}
-			b, i, err := e.blockAt(t, nil, off)
-			if err != nil {
-				return nil, err
-			}
-			items = append(items, keptItem{topic: t, off: off, dep: b.dep(i), d: e.stored1(t, nil, b, i)})
-		}
-	}
-	return items, nil
-}
-
-// mayKeep reports whether there are copies of the topic's messages, or may have to be. Of most topics there are none.
-func (t *topic) mayKeep() bool {
-	if len(t.keptRows)+len(t.keptNew)+len(t.keptOver) > 0 {
-		return true
-	}
-	for _, g := range t.byInc {
-		if g.settings.ParkedRetention > 0 || len(g.kept) > 0 {
-			return true
-		}
-	}
-	return false
-}
-
-// keptBatchBytes is where copies go to the store before the checkpoint they belong to: nothing asks for them earlier.
-const keptBatchBytes = 8 << 20
-
-// copyKept writes the copies, without holding mu.
-func (e *Engine) copyKept(batch *pebble.Batch, items []keptItem) error {
-	var early *pebble.Batch
-	for at := 0; at < len(items); at += 64 {
-		some := items[at:min(at+64, len(items))]
-		ds := make([]Delivery, len(some))
-		for i := range some {
-			ds[i] = some[i].d
-			ds[i].keep = true
-		}
-		if err := e.loadAll(ds); err != nil {
-			return fmt.Errorf("engine: copying parked messages: %w", err)
-		}
-		to := batch
-		if len(items) > 64 {
-			if early == nil {
-				early = e.db.NewBatch()
-			}
-			to = early
-		}
-		for i := range some {
-			k := &some[i]
-			_ = to.Set(e.keys.key(rowKept, k.topic.inc, k.off), appendKept(nil, &ds[i], k.dep), nil)
-			k.d.Large, k.d.Body = ds[i].Large, nil
-			e.mu.Lock()
-			if e.byInc[k.topic.inc] == k.topic {
-				e.noteKept(k.topic, k.off, &ds[i])
-				k.topic.keptOver = append(k.topic.keptOver, k.off) // it may have been removed meanwhile
-			}
-			e.mu.Unlock()
-		}
-		if early != nil && (early.Len() >= keptBatchBytes || at+64 >= len(items)) {
-			if err := errors.Join(early.Commit(pebble.NoSync), early.Close()); err != nil {
-				return fmt.Errorf("engine: copying parked messages: %w", err)
-			}
-			early = nil
-		}
-	}
-	return nil
 }
 
 // appendKept appends a copy: ID, times and contents of a message.
@@ -265,7 +104,7 @@ func (t *topic) keeps(off uint64) bool {
 		return false
 	}
 	for _, g := range t.groups {
-		if g.kept[off] {
+		if g.kept.has(off) {
 			return true
 		}
 	}
@@ -328,32 +167,8 @@ func (l *lease) sizeIn(b *block, i uint32) uint64 {
 	return b.sizeOf(i)
 }
 
-// loadKeptRow notes a copy that is stored.
-func (e *Engine) loadKeptRow(key, row []byte) error {
-	topic, _ := keyPart(key, 0)
-	off, ok := keyPart(key, 1)
-	t := e.byInc[topic]
-	if !ok || t == nil {
-		return nil // of a topic deleted after the copy was made, or before the checkpoint it was made for
-	}
-	var d Delivery
-	if _, err := parseKept(row, &d, true); err != nil {
-		return err
-	}
-	e.noteKept(t, off, &d)
-	t.keptOver = append(t.keptOver, off) // it may have been made for a checkpoint that was cut off
-	return nil
-}
-
 // keptAgain is when the parts of a kept large message are looked at again, in ticks of the expiry index.
 func keptAgain(upto int64) uint64 { return uint64(min(upto+3600*1000/expiryUnit, math.MaxInt64)) }
-
-// recheckCopy has the next checkpoint look at the copy of a message that was removed.
-func (t *topic) recheckCopy(off uint64) {
-	if _, ok := t.keptRows[off]; ok {
-		t.keptOver = append(t.keptOver, off)
-	}
-}
 
 // firstKept returns an offset below which no group has an entry that outlives its message: one is found by its place, as long as
 // that is not removed.
@@ -364,9 +179,7 @@ func (e *Engine) firstKept(t *topic) uint64 {
 			e.fold(g)
 		}
 		if len(g.kept) > 0 {
-			c := g.chunks[g.order[0]]
-			i := slices.IndexFunc(c.slots, func(l lease) bool { return l.state != slotFree })
-			first = min(first, c.key<<chunkShift|uint64(c.slots[i].low))
+			first = min(first, g.firstOffset())
 		}
 	}
 	return first

@@ -74,7 +74,7 @@ func (e *Engine) applyReceive(r *reader, res *Result) error {
 			ds = append(ds, e.delivery(b, i, g, g.grantOf(off, dep, b.streamOf(i), b.expiry(i), now, v.visibility)))
 		}
 	}
-	for looks := looksMax; !held && len(ds) < room && e.room(g); {
+	for looks, skips := looksMax, e.scanLimit(); !held && len(ds) < room && e.room(g) && skips > 0; {
 		b, i, err := e.atCursor(g, now)
 		if err != nil {
 			return err
@@ -102,6 +102,7 @@ func (e *Engine) applyReceive(r *reader, res *Result) error {
 		g.advance(off + 1)
 		g.pos = b.streamOf(i)
 		if known {
+			skips--
 			continue // given out through its ID before
 		}
 		g.entriesRead = -1 // estimated from here on, since keeping it costs every receive
@@ -132,7 +133,11 @@ func (e *Engine) applyReceive(r *reader, res *Result) error {
 		res.Code, res.Inflight = errs.UnsettledLimit, g.inflight
 	}
 	if res.Code != errs.OK {
-		if at := g.nextEvent(); at != never {
+		at := g.nextRoom()
+		if e.level < levelThree {
+			at = g.nextEvent()
+		}
+		if at != never {
 			res.RetryAfter = time.Duration(max(at-now, 0)) * time.Millisecond
 		}
 	}
@@ -151,7 +156,7 @@ func (e *Engine) receiveOf(g *group, v *receiveView, ds []Delivery, room int, by
 		res.Code = code
 		return ds, err
 	}
-	for len(ds) < room && e.room(g) {
+	for skips := e.scanLimit(); len(ds) < room && e.room(g) && skips > 0; {
 		b, i, after, err := e.unreadOf(g, dep, 0, now)
 		if err != nil {
 			return ds, err
@@ -166,6 +171,7 @@ func (e *Engine) receiveOf(g *group, v *receiveView, ds []Delivery, room int, by
 			break
 		}
 		if g.pass(dep, p, off+1); known || skipped {
+			skips--
 			continue
 		}
 		g.entriesRead = -1
@@ -224,7 +230,7 @@ func (e *Engine) follow(g *group, now int64) error {
 // when one fails, always at the same one: so a message on its last delivery comes first in an answer of few, and no other one on its last
 // comes with it. What is pushed, which is of what exists, has a request of its own for each message.
 func (e *Engine) retried(g *group, v *receiveView, ds []Delivery, room int, bytes *answerRoom, now int64, next func() (uint64, *lease)) ([]Delivery, error) {
-	for oneLast := false; len(ds) < room; {
+	for oneLast := false; len(ds) < room && e.roomForRetry(g); {
 		off, l := next()
 		if l == nil {
 			break
@@ -254,16 +260,33 @@ func (e *Engine) retried(g *group, v *receiveView, ds []Delivery, room int, byte
 	return ds, nil
 }
 
-// room reports whether the group may be given the messages that come next in order. What was settled out of turn leaves the set
-// only as the cursor passes it: a set full of that would never be given anything again, so a few go out beside it.
+// room reports whether the group may be given the messages that come next in order. Below level 3, what was settled out of turn counts
+// until the cursor passes it: a set full of that would never be given anything again, so a few go out beside it.
 func (e *Engine) room(g *group) bool {
-	return e.roomByID(g) || e.level >= levelTwo && g.parkedCount < limits.ParkedPerGroupMax &&
+	return e.roomByID(g) || e.level == levelTwo && g.parkedCount < limits.ParkedPerGroupMax &&
 		g.unsettled()-g.settled < min(e.crowd.always, e.groupLimit(g))
 }
 
 // roomByID reports whether the group may be given a message out of turn that it was never given.
 func (e *Engine) roomByID(g *group) bool {
-	return g.unsettled() < e.unsettledLimit(g) && g.parkedCount < limits.ParkedPerGroupMax
+	return g.counted() < e.unsettledLimit(g) && (e.level >= levelThree || g.parkedCount < limits.ParkedPerGroupMax)
+}
+
+// roomForRetry reports whether the group may lease a message of its set again. Below level 3 that message is counted already.
+func (e *Engine) roomForRetry(g *group) bool { return e.level < levelThree || e.room(g) }
+
+// roomAt is room for a query, which cannot fold away the leases that have expired by now.
+func (e *Engine) roomAt(g *group, now int64) bool {
+	return e.room(g) || e.level >= levelThree && g.inflightAt(now) < e.unsettledLimit(g)
+}
+
+// scanLimit is how many entries of a set one command passes over in search of a message. The next command goes on from there. Below
+// level 3 the limits of the set bound that.
+func (e *Engine) scanLimit() int {
+	if e.level < levelThree {
+		return math.MaxInt
+	}
+	return e.o.scanLimit
 }
 
 // passGiven moves the cursors over what was given through IDs. A group that is only read by them would keep all that it has settled, and be
@@ -418,7 +441,7 @@ func (e *Engine) applyReceiveID(r *reader, res *Result) error {
 	case most > 0 && g.inflight >= most:
 		res.Code, res.Inflight, res.Count = errs.ConcurrencyLimit, g.inflight, int64(most)
 		return nil
-	case l == nil && !e.roomByID(g):
+	case l == nil && !e.roomByID(g), !e.roomForRetry(g):
 		res.Code, res.Inflight = errs.UnsettledLimit, g.inflight
 		return nil
 	case l == nil:

@@ -32,6 +32,8 @@ type model struct {
 	unsettledMax int
 	always, most int
 	full         bool
+	// leasesOnly says that only live leases count against the limits, as from level 3 on.
+	leasesOnly bool
 }
 
 type modelTopic struct {
@@ -89,6 +91,9 @@ func (m *model) limit() int {
 
 // room reports whether the group may be given what comes next: a few even if what was done out of turn fills its set.
 func (m *model) room(t *modelTopic, g *modelGroup) bool {
+	if m.leasesOnly {
+		return m.inflight(t, g) < m.limit()
+	}
 	n, given := m.unsettled(t, g), 0
 	for off := range g.given {
 		if m.live(t, off) {
@@ -98,12 +103,23 @@ func (m *model) room(t *modelTopic, g *modelGroup) bool {
 	return n < m.limit() || given < min(m.always, m.unsettledMax)
 }
 
+// counted is what counts against the limits.
+func (m *model) counted(t *modelTopic, g *modelGroup) int {
+	if m.leasesOnly {
+		return m.inflight(t, g)
+	}
+	return m.unsettled(t, g)
+}
+
+// roomForRetry reports whether the group may lease a message again.
+func (m *model) roomForRetry(t *modelTopic, g *modelGroup) bool { return !m.leasesOnly || m.room(t, g) }
+
 // recount finds out whether groups that hold more than they always may hold as much as they may together.
 func (m *model) recount() {
 	held := 0
 	for _, t := range m.topics {
 		for _, g := range t.groups {
-			if n := m.unsettled(t, g); n >= m.always {
+			if n := m.counted(t, g); n >= m.always {
 				held += n
 			}
 		}
@@ -186,13 +202,16 @@ func (m *model) deliverable(topic, group string, conc int) bool {
 		return false
 	}
 	fresh, retried := m.order(t, g)
-	return len(retried) > 0 || len(fresh) > 0 && m.room(t, g)
+	return len(retried) > 0 && m.roomForRetry(t, g) || len(fresh) > 0 && m.room(t, g)
 }
 
 // earliest is when, from now on, the next lease ends, message becomes due, or message expires.
 func (m *model) earliest(topic, group string) int64 {
 	t := m.topics[topic]
 	at := int64(never)
+	// While a retry is due and cannot be leased, it is no event that another one comes due.
+	_, due := m.order(t, t.groups[group])
+	blocked := m.leasesOnly && len(due) > 0
 	for off, l := range t.groups[group].given {
 		if !m.live(t, off) {
 			continue
@@ -200,7 +219,7 @@ func (m *model) earliest(topic, group string) int64 {
 		if !l.released && l.deadline > m.now {
 			at = min(at, l.deadline)
 		}
-		if l.due() > m.now {
+		if l.due() > m.now && !blocked {
 			at = min(at, l.due())
 		}
 		at = min(at, t.messages[off].expiry)
@@ -257,7 +276,7 @@ func (m *model) receive(c *Receive) string {
 		g.next = len(t.messages)
 	}
 	for _, off := range retried {
-		if room <= 0 {
+		if room <= 0 || !m.roomForRetry(t, g) {
 			break
 		}
 		out += m.grant(g, off, c.Visibility)
@@ -307,7 +326,7 @@ func (m *model) receiveID(c *ReceiveID) string {
 		return errs.NotYetVisible.String()
 	case c.MaxConcurrency > 0 && m.inflight(t, g) >= c.MaxConcurrency:
 		return errs.ConcurrencyLimit.String()
-	case l == nil && m.unsettled(t, g) >= m.limit():
+	case l == nil && m.counted(t, g) >= m.limit(), !m.roomForRetry(t, g):
 		return errs.UnsettledLimit.String()
 	}
 	return "ok " + m.grant(g, off, c.Visibility)
@@ -711,6 +730,12 @@ func checkUntil(t *testing.T, run func(*rapid.T, map[string]int), wants ...strin
 	t.Errorf("the runs never came to %q: %v", missing, hits)
 }
 
+// drawPaging draws the size of chunks at level 3, and whether they are evicted.
+func drawPaging(rt *rapid.T, o *Options) {
+	o.pageShift = rapid.SampledFrom([]uint8{1, 2, pageShift}).Draw(rt, "page")
+	o.residentSlots = rapid.SampledFrom([]int{-1, 20, residentSlots}).Draw(rt, "resident")
+}
+
 func modelRun(rt *rapid.T, hits map[string]int) {
 	limit := rapid.SampledFrom([]int{4, 9, 1000}).Draw(rt, "limit")
 	most := rapid.SampledFrom([]int{7, 1000}).Draw(rt, "all")
@@ -719,12 +744,24 @@ func modelRun(rt *rapid.T, hits map[string]int) {
 	mc := &machine{fs: fs, m: newModel(limit, always, most), waiters: map[GroupRef]*waiter{}, results: map[uint64]string{}, numbers: map[uint64]Command{}, hits: hits,
 		h: history{until: map[grantKey]int64{}, count: map[grantKey]uint32{}, epochs: map[string]uint64{}, acked: map[grantKey]bool{}, routed: map[grantKey]bool{}}}
 	o := Options{FS: fs, Dir: "engine", RecentBytes: rapid.SampledFrom([]int64{-1, 300, 1 << 20}).Draw(rt, "recent"), CacheBytes: 1 << 20, MemTableBytes: 256 << 10}
+	drawPaging(rt, &o)
 	mc.l = &testLog{t: rt, o: o, now: testStart, unsettledMax: limit, always: always, most: most}
 	mc.l.open()
 	defer func() { mc.l.close() }()
 	mc.m.now = mc.l.now.Cluster
-	mc.l.apply(&Init{ClusterID: "c", Level: levelMax})
+	mc.m.leasesOnly = rapid.Bool().Draw(rt, "level 3")
+	mc.l.apply(&Init{ClusterID: "c", Level: map[bool]uint32{false: levelTwo, true: levelMax}[mc.m.leasesOnly]})
 	rt.Repeat(map[string]func(*rapid.T){
+		"finalize": func(rt *rapid.T) {
+			if mc.m.leasesOnly || rapid.IntRange(0, 3).Draw(rt, "really") > 0 {
+				rt.Skip()
+			}
+			mc.apply(rt, nil, false)
+			mc.l.apply(&Level{Level: levelMax})
+			mc.m.leasesOnly = true
+			mc.m.recount()
+			clear(mc.waiters)
+		},
 		"apply": func(rt *rapid.T) {
 			mc.l.pass(rapid.SampledFrom([]time.Duration{0, 0, time.Millisecond, time.Second, 3 * time.Second}).Draw(rt, "pass"))
 			var cmds []Command

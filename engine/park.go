@@ -32,6 +32,7 @@ func (r *Receive) Bound() int {
 func (e *Engine) Park(r *Receive, now Stamp, register func()) (parked bool, err error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	defer e.recoverPageFault(&err)
 	if err := e.Err(); err != nil {
 		return false, err
 	}
@@ -86,7 +87,11 @@ func (e *Engine) empty(r *Receive, topic string, now Stamp) (bool, error) {
 		}
 		c.polled = now.Wall
 	}
-	if r.claim == nil && !r.Park && g.live >= e.unsettledLimit(g) {
+	held := g.live
+	if e.level >= levelThree {
+		held = g.inflight
+	}
+	if r.claim == nil && !r.Park && held >= e.unsettledLimit(g) {
 		return false, nil // it is not just empty, and its answer says so
 	}
 	at := max(now.Cluster, e.stamp.Cluster)
@@ -130,6 +135,7 @@ func (e *Engine) claimsNothing(g *group, c *StreamAutoClaim, now int64) bool {
 func (e *Engine) NextDue(topic, group string) (cluster int64, ok bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	defer e.recoverPageFault(nil)
 	t := e.topics[topic]
 	if t == nil || t.groups[group] == nil {
 		return 0, false
@@ -172,7 +178,7 @@ func (e *Engine) park(g *group, deployment string) {
 // a message that is kept from it until then.
 func (e *Engine) nextEvent(g *group, now int64, apply bool) (int64, error) {
 	at := g.nextEvent()
-	if e.crowd.full && g.unsettled() >= e.crowd.always {
+	if e.crowd.full && g.counted() >= e.crowd.always {
 		at = min(at, now+fullAgain)
 	}
 	if g.settings.NotBefore <= now && g.settings.InitialDelay == 0 {
@@ -214,7 +220,7 @@ func (g *group) named(deployment string) string {
 }
 
 // fresh returns the first message at or behind off that the group was never given and has not expired, nil
-// without one. Having passed over much that is other deployments', it takes the next for one: whoever asks for it goes
+// without one. Having passed over much that is other deployments' or in the set, it takes the next for one: whoever asks for it goes
 // on from there.
 func (e *Engine) fresh(g *group, off uint64, now int64, apply bool) (*block, uint32, error) {
 	return e.unpassed(g, off, now, false, apply)
@@ -222,7 +228,7 @@ func (e *Engine) fresh(g *group, off uint64, now int64, apply bool) (*block, uin
 
 // unpassed is fresh or, with pending, also finds what is in the set and XREADGROUP would be given again.
 func (e *Engine) unpassed(g *group, off uint64, now int64, pending, apply bool) (*block, uint32, error) {
-	for looks := looksMax; ; {
+	for looks, skips := looksMax, e.scanLimit(); ; skips-- {
 		b, i, err := e.firstLive(g.topic, g.cur, off, now, apply)
 		if err != nil || b == nil {
 			return nil, 0, err
@@ -239,7 +245,7 @@ func (e *Engine) unpassed(g *group, off uint64, now int64, pending, apply bool) 
 		if g.ahead > 0 {
 			l = g.find(off)
 		}
-		if (l == nil || pending && !l.passedOver(now)) && g.pos.less(b.streamOf(i)) {
+		if (l == nil || pending && !l.passedOver(now)) && g.pos.less(b.streamOf(i)) || skips <= 0 {
 			return b, i, nil
 		}
 		off++
@@ -294,11 +300,16 @@ func (g *group) appendRefs(refs []GroupRef, deployment string) []GroupRef {
 
 // freshOf is fresh for a deployment, below an offset.
 func (e *Engine) freshOf(g *group, dep, end uint64, now int64) (*block, uint32, error) {
-	return e.freshFrom(g, dep, 0, end, now)
+	return e.freshWithin(g, dep, 0, end, e.scanLimit(), now)
 }
 
 func (e *Engine) freshFrom(g *group, dep, off, end uint64, now int64) (*block, uint32, error) {
-	for ; ; off++ {
+	return e.freshWithin(g, dep, off, end, math.MaxInt, now)
+}
+
+// freshWithin is freshFrom, but takes the next message for a new one after it has passed over skips others.
+func (e *Engine) freshWithin(g *group, dep, off, end uint64, skips int, now int64) (*block, uint32, error) {
+	for ; ; off, skips = off+1, skips-1 {
 		b, i, after, err := e.unreadOf(g, dep, off, now)
 		if err != nil || b == nil {
 			return nil, 0, err
@@ -306,7 +317,7 @@ func (e *Engine) freshFrom(g *group, dep, off, end uint64, now int64) (*block, u
 		if off = b.base + uint64(i); off >= end {
 			return nil, 0, nil
 		}
-		if g.find(off) == nil && after.less(b.streamOf(i)) {
+		if g.find(off) == nil && after.less(b.streamOf(i)) || skips <= 0 {
 			return b, i, nil
 		}
 	}
@@ -471,6 +482,9 @@ func (e *Engine) deliverable(g *group, deployed string, now int64, apply bool) (
 			return true, nil
 		}
 	}
+	if !e.roomForRetry(g) {
+		return g.nextRoom() <= now, nil
+	}
 	if deployed != "" {
 		_, l := g.retryOf(deployment(deployed))
 		return l != nil || g.nextEvent() <= now, nil
@@ -502,7 +516,7 @@ func (e *Engine) retakes(g *group, now int64, apply bool) (bool, error) {
 // inflightAtMost bounds the leases that run at now from above without visiting them all: those that have
 // just run out show as an earliest time that has passed, which deliverable then finds.
 func (g *group) inflightAtMost(now int64) int {
-	if g.nextEvent() <= now {
+	if g.nextRoom() <= now {
 		return g.inflightAt(now)
 	}
 	return g.inflight

@@ -54,7 +54,7 @@ func (g *group) giveUp(off uint64, l *lease, now int64, why ParkReason) {
 		g.note(off, nil)
 	}
 	if l.flags&flagLapsed == 0 {
-		g.inflight--
+		g.countInflight(-1)
 	}
 	if l.consumer != 0 {
 		g.own(off, l, nil)
@@ -67,7 +67,7 @@ func (g *group) giveUp(off uint64, l *lease, now int64, why ParkReason) {
 	}
 	g.countParked(1)
 	if later {
-		g.pushExpiring(timer{p.expiry, off})
+		g.schedule(&g.expiring, timer{p.expiry, off})
 	}
 }
 
@@ -124,37 +124,25 @@ func (l *lease) noted() bool {
 
 // noteOf is the reason that the last release of an entry gave, if any. l is the entry as of now.
 func (g *group) noteOf(off uint64, l *lease) string {
-	if !l.noted() {
-		return ""
+	if c := g.chunk(off); c != nil && g.noteBytes > 0 && l.noted() {
+		return g.pager.open(c).notes[uint16(off-c.base)]
 	}
-	return g.notes[off]
+	return ""
 }
 
-// note keeps the last error of an entry, or forgets it. The set's bytes are bounded; what is beyond is dropped.
+// note keeps the last error of a resident entry, or forgets it. The set's bytes are bounded; what is beyond is dropped.
 func (g *group) note(off uint64, text []byte) {
-	if g.notes == nil && len(text) == 0 {
+	if g.noteBytes == 0 && len(text) == 0 {
 		return
 	}
-	if old, ok := g.notes[off]; ok {
-		g.noteBytes -= len(old)
-		delete(g.notes, off)
-	}
+	c := g.chunk(off)
+	low := uint16(off - c.base)
+	g.noteBytes -= len(c.notes[low])
+	delete(c.notes, low)
 	if g.noteBytes+len(text) <= limits.ReasonsPerGroupBytesMax {
-		g.loadNote(off, text)
+		c.setNote(low, string(text))
+		g.noteBytes += len(text)
 	}
-}
-
-// loadNote takes the note of an entry that has none, whatever there is room for: the bound was kept when it was made, and rows may
-// still have notes that time has ended since.
-func (g *group) loadNote(off uint64, text []byte) {
-	if len(text) == 0 {
-		return
-	}
-	if g.notes == nil {
-		g.notes = make(map[uint64]string)
-	}
-	g.notes[off] = string(text)
-	g.noteBytes += len(text)
 }
 
 // matches reports whether a parked entry meets the filter, as far as that shows without the message.
@@ -168,20 +156,13 @@ func (e *Engine) wallAt(cluster int64) int64 { return e.stamp.Wall + cluster - e
 
 // parkedFrom visits the parked entries from an offset on in their order until visit returns false.
 func (g *group) parkedFrom(from uint64, now int64, visit func(off uint64, l *lease) bool) {
-	for _, key := range sortedKeys(g.chunks) {
-		if key < from>>chunkShift {
-			continue
-		}
-		c := g.chunks[key]
-		for i := range c.slots {
-			l := &c.slots[i]
-			off := key<<chunkShift | uint64(l.low)
-			if l.state == slotFree || off < from {
-				continue
-			}
-			if v, ok := g.view(off, l, now); ok && v.state == parked && !g.topic.removed(off) && !visit(off, &v) {
-				return
-			}
+	from = max(from, g.topic.first)
+	for c := range g.chunksIn(from, endless) {
+		if c.mayBeParked(now) && !g.scanChunk(c, from, func(off uint64, l *lease) bool {
+			v, ok := g.view(off, l, now)
+			return !ok || v.state != parked || g.topic.removed(off) || visit(off, &v)
+		}) {
+			return
 		}
 	}
 }
@@ -217,7 +198,12 @@ func (e *Engine) selected(g *group, f *ParkedFilter, from uint64, limit int, now
 		}
 		return offs, 0, nil
 	}
+	looks := e.scanLimit()
 	g.parkedFrom(from, now, func(off uint64, l *lease) bool {
+		if looks--; looks < 0 {
+			next = off
+			return false
+		}
 		if !f.matches(g, off, l, e.wallAt) {
 			return true
 		}
@@ -259,7 +245,7 @@ func (e *Engine) applyParked(r *reader, res *Result) error {
 			g.countParked(-1)
 			l.state, l.deadline, l.base = released, now, l.count
 			g.touch(off)
-			g.pushPending(timer{now, off})
+			g.schedule(&g.pending, timer{now, off})
 		case Drop:
 			g.acked++
 			e.noteDone(g, off)

@@ -1262,6 +1262,7 @@ func queueModelRun(rt *rapid.T, hits map[string]int) {
 	q := &queueMachine{fs: fs, m: &queueModel{done: map[*qTopic][]int{}, catching: map[*qTopic]bool{}, topics: map[string]*qTopic{}, uploads: map[uint64]*qUpload{}}, seen: map[[3]uint64]*qSeen{}, epochs: map[[2]uint64]uint64{},
 		bodies: map[string]int64{}, keyed: map[string]MessageID{}, waiters: map[GroupRef]bool{}, hits: hits}
 	o := Options{FS: fs, Dir: "engine", RecentBytes: rapid.SampledFrom([]int64{-1, 300, 1 << 20}).Draw(rt, "recent"), CacheBytes: 1 << 20, MemTableBytes: 256 << 10}
+	drawPaging(rt, &o)
 	q.l = &testLog{t: rt, o: o, now: testStart, changesMax: changesMax}
 	q.l.open()
 	defer func() { q.l.close() }()

@@ -32,6 +32,7 @@ const (
 	rowChange       = 'J' // topic, raft index, position -> a delayed message that was moved; checkpoint
 	rowPosting      = 'B' // topic, deployment, base offset -> raft index, expiry; written once
 	rowKept         = 'p' // topic, offset -> copy of a parked message that outlives its block; checkpoint, not part of the logical state
+	rowKeptID       = 'q' // topic, message ID -> offset of its copy; from level 3 on, written and removed with the copy
 	rowPart         = 'L' // topic, upload, number -> where a part stands; written once, but for the place
 	rowLargeExpiry  = 'H' // expiry tick, topic, upload; written once
 	rowLarge        = 'l' // upload -> the message it became; written once
@@ -46,7 +47,7 @@ const (
 
 // topicRows are the kinds whose key begins with a topic.
 var topicRows = []byte{rowBlock, rowByIndex, rowByStream, rowTopic, rowGroup, rowChunk, rowFloor, rowStaged, rowStagedIndex, rowPlace, rowPart, rowPosting, rowKept,
-	rowMarks, rowConsumer}
+	rowKeptID, rowMarks, rowConsumer}
 
 const rowVersion = 1
 

@@ -176,8 +176,8 @@ func (e *Engine) dropTopic(t *topic) {
 	delete(e.byInc, t.inc)
 	delete(e.byExpiry, t.inc)
 	delete(e.catching, t.inc)
-	for _, row := range t.keptRows {
-		delete(e.keptUploads, row.upload)
+	for _, upload := range t.copyUploads {
+		delete(e.keptUploads, upload)
 	}
 	e.dropChanges(t.inc)
 	e.keyGone(t.name)
@@ -196,14 +196,14 @@ func (e *Engine) dropGroup(g *group) {
 	g.topic.parked = slices.DeleteFunc(g.topic.parked, func(o *group) bool { return o == g })
 	delete(g.topic.groups, g.name)
 	delete(g.topic.byInc, g.inc)
-	for off := range g.kept {
-		g.topic.keptOver = append(g.topic.keptOver, off)
-	}
+	g.unkeepAll()
+	e.pager.forget(g)
 	g.topic.changed, g.topic.dirty = e.index, true
 	e.noteKey(g.topic.name)
 	e.touched = slices.DeleteFunc(e.touched, func(o *group) bool { return o == g })
 	e.groups[g.number] = nil
 	e.crowd.held -= g.unsettled()
+	e.crowd.leases -= g.inflight
 	g.crowd = &crowd{}
 	e.freeGroups = append(e.freeGroups, g.number)
 	e.catchUp(g.topic)
@@ -259,15 +259,7 @@ func (e *Engine) purge(t *topic) {
 
 // clear empties the unsettled set, parked messages only if told to.
 func (g *group) clear(all bool) {
-	var offs []uint64
-	g.each(func(off uint64, l *lease) {
-		if all || l.state != parked {
-			offs = append(offs, off)
-		}
-	})
-	for _, off := range offs {
-		g.remove(off, g.find(off))
-	}
+	g.removeAll(removal{to: endless, wanted: func(kind entryKind, _ uint32) bool { return all || kind != kindParked }})
 	g.rebuild()
 }
 
@@ -364,18 +356,13 @@ func (g *group) set(s *GroupSettings, now int64) {
 	g.compile()
 	// What the old settings made of the set is written as it is: the rows would be read under the new ones. What
 	// is spent under the new ones is given up now.
-	var offs []uint64
-	for _, c := range g.chunks {
-		c.dirty = true
-	}
-	g.each(func(off uint64, l *lease) {
-		if g.spent(l, now) {
-			offs = append(offs, off)
+	for c := range g.chunksIn(0, endless) {
+		if !c.evicted() {
+			c.dirty = true
+			g.foldChunk(c, now)
+		} else if most := own.MaxDeliveries; most > 0 && c.summary.deliveries >= most {
+			g.foldEvicted(c, now)
 		}
-	})
-	slices.Sort(offs)
-	for _, off := range offs {
-		g.giveUp(off, g.find(off), now, ParkLeaseExpired)
 	}
 	g.rebuild()
 }

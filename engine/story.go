@@ -126,8 +126,12 @@ func (e *Engine) storyAnswer(t *topic, q *Query, now int64) (Answer, error) {
 	var a Answer
 	id := q.ID.Original()
 	b, i, err := e.byID(t, id)
-	off, copied := t.keptIDs[id]
-	if copied = copied && b == nil && err == nil && t.keeps(off); copied {
+	var off uint64
+	var copied bool
+	if b == nil && err == nil {
+		off, copied, err = e.copyOf(t, id)
+	}
+	if copied = copied && err == nil && t.keeps(off); copied {
 		b, i, err = e.blockAt(t, nil, off)
 	}
 	over := b != nil && (copied || b.expiry(i) <= now) // to all but groups that have parked it for longer

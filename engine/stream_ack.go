@@ -108,8 +108,8 @@ func (e *Engine) applyStreamNack(c *StreamNack, res *Result) error {
 // unasked. Whoever claims gets it, and at once: it counts as delivered when time began, as on Valkey.
 func (e *Engine) giveBack(g *group, off uint64, l *lease, count uint32) {
 	now := e.stamp.Cluster
-	if l.state == leased && l.flags&flagLapsed == 0 {
-		g.inflight--
+	if l.running() {
+		g.countInflight(-1)
 	}
 	g.own(off, l, nil)
 	g.epoch++
@@ -120,5 +120,5 @@ func (e *Engine) giveBack(g *group, off uint64, l *lease, count uint32) {
 		l.granted, l.deadline = now-e.stamp.Wall, never
 	}
 	g.touch(off)
-	g.pushPending(timer{l.deadline, off})
+	g.schedule(&g.pending, timer{l.deadline, off})
 }

@@ -83,18 +83,11 @@ func (e *Engine) applyStreamGroup(c *StreamGroup, res *Result) error {
 			return nil
 		}
 		e.fold(g)
-		var offs []uint64
-		g.eachFrom(StreamIDMin, k, e.stamp.Cluster, func(off uint64, _ *lease) bool {
-			offs = append(offs, off)
-			return true
-		})
-		for _, off := range offs {
-			g.remove(off, g.find(off))
-		}
+		n := g.removeAll(removal{to: endless, owner: k.num, wanted: func(kind entryKind, consumer uint32) bool { return kind.pending() && consumer == k.num }})
 		e.catchUp(g.topic)
-		res.Count = int64(len(offs))
+		res.Count = int64(n)
 		g.forget(k)
-		e.dirtRough.Add(int64(24 * len(offs)))
+		e.dirtRough.Add(int64(24 * n))
 		if g.parked {
 			e.look(g)
 		}

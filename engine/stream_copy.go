@@ -210,17 +210,12 @@ func (e *Engine) copyPlan(src *topic) (*copyPlan, error) {
 		if count += len(g.byNum) + g.live + 1; count > 2*limits.CopyEntriesMax {
 			return nil, nil
 		}
-		for _, key := range g.order {
-			s := g.chunks[key].slots
-			for k := range s {
-				off := key<<chunkShift | uint64(s[k].low)
-				if s[k].state == slotFree || missing[off] || !src.removed(off) || !g.pends(&s[k], now) {
-					continue
-				}
+		g.each(func(off uint64, l *lease) {
+			if !missing[off] && src.removed(off) && g.pends(l, now) {
 				missing[off] = true
-				items = append(items, copyItem{id: s[k].stream, off: off, dep: s[k].dep, expiry: s[k].expiry})
+				items = append(items, copyItem{id: l.stream, off: off, dep: l.dep, expiry: l.expiry})
 			}
-		}
+		})
 	}
 	p := &copyPlan{items: items, byOff: make([]int, len(items))}
 	if len(missing) > 0 {
@@ -387,42 +382,36 @@ func (e *Engine) copyGroup(t *topic, from *group, p *copyPlan) error {
 // copyLeases gives a copied group its unsettled set. What is parked or settled and no more in the stream stays behind.
 func (e *Engine) copyLeases(g, from *group, p *copyPlan, now int64) error {
 	type placed struct {
-		off uint64
-		l   lease
+		off  uint64
+		l    lease
+		note string
 	}
 	var all []placed
-	for _, key := range from.order {
-		s := from.chunks[key].slots
-		for i := range s {
-			off := key<<chunkShift | uint64(s[i].low)
-			if s[i].state == slotFree {
-				continue
-			}
-			l, ok := from.view(off, &s[i], now)
-			place, there := p.place(off)
-			if !ok || !there {
-				continue
-			}
-			it := &p.items[place]
-			if it.block == nil && l.idle() {
-				continue // another group has it pending
-			}
-			to := uint64(place)
-			l.flags, l.low = 0, uint16(to&chunkMask)
-			if it.block != nil && !l.kept && it.expiry != never {
-				l.expiry = now + (it.expiry-now+999)/1000*1000 // as the copy's record says
-			}
-			g.note(to, []byte(from.noteOf(off, &l)))
-			all = append(all, placed{to, l})
+	from.each(func(off uint64, entry *lease) {
+		l, ok := from.view(off, entry, now)
+		place, there := p.place(off)
+		if !ok || !there {
+			return
 		}
-	}
+		it := &p.items[place]
+		if it.block == nil && l.idle() {
+			return // another group has it pending
+		}
+		to := uint64(place)
+		l.flags, l.low = 0, uint16(to%(1<<g.shift))
+		if it.block != nil && !l.kept && it.expiry != never {
+			l.expiry = now + (it.expiry-now+999)/1000*1000 // as the copy's record says
+		}
+		all = append(all, placed{to, l, from.noteOf(off, &l)})
+	})
 	slices.SortFunc(all, func(a, b placed) int { return cmp.Compare(a.off, b.off) })
 	for len(all) > 0 {
-		key := all[0].off >> chunkShift
-		n := sort.Search(len(all), func(i int) bool { return all[i].off>>chunkShift > key })
+		key := all[0].off >> g.shift
+		n := sort.Search(len(all), func(i int) bool { return all[i].off>>g.shift > key })
 		c := &chunk{slots: make([]lease, 0, n), live: n, dirty: true}
 		for i := range all[:n] {
 			c.slots = append(c.slots, all[i].l)
+			c.setNote(all[i].l.low, all[i].note)
 		}
 		if err := g.addChunk(key, c); err != nil {
 			return err

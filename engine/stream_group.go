@@ -155,7 +155,7 @@ func (g *group) own(off uint64, l *lease, c *consumer) {
 	if c != nil {
 		l.consumer = c.num
 		c.pending++
-		g.chunk(off >> chunkShift).who |= 1 << (c.num & 63)
+		g.chunk(off).noteConsumer(c.num)
 	}
 }
 
@@ -183,99 +183,79 @@ func (l *lease) passedOver(now int64) bool {
 	return l.state == settledAhead || l.state == parked || l.heldByHTTP(now)
 }
 
-// newChunk and dropChunk keep the order of the chunks.
-func (g *group) newChunk(key uint64) {
-	if n := len(g.order); n == 0 || g.order[n-1] < key {
-		g.order = append(g.order, key)
-		return
-	}
-	i, _ := slices.BinarySearch(g.order, key)
-	g.order = slices.Insert(g.order, i, key)
-}
-
-func (g *group) dropChunk(key uint64) {
-	if i, ok := slices.BinarySearch(g.order, key); ok {
-		g.order = slices.Delete(g.order, i, i+1)
-	}
-}
-
 // findID returns the pending entry with that ID, nil if there is none.
 func (g *group) findID(id StreamID, now int64) (uint64, *lease) {
 	return g.findWith(id, func(_ uint64, l *lease) bool { return g.pends(l, now) })
 }
 
-// findWith returns the entry of the set with that ID that is as wanted, nil if there is none.
+// chunkFor returns the place in order of the last chunk that begins at or before an ID, -1 without one. IDs rise with the offsets.
+func (g *group) chunkFor(id StreamID) int {
+	return sort.Search(len(g.order), func(i int) bool { return id.less(g.chunks[g.order[i]].firstID()) }) - 1
+}
+
+// findWith returns the entry of the set with that ID that is as wanted, nil if there is none. It invalidates every other *lease.
 func (g *group) findWith(id StreamID, wanted func(off uint64, l *lease) bool) (uint64, *lease) {
-	k := sort.Search(len(g.order), func(i int) bool { return id.less(g.chunks[g.order[i]].slots[0].stream) }) - 1
-	if k >= 0 {
-		key := g.order[k]
-		s := g.chunks[key].slots
-		i := sort.Search(len(s), func(i int) bool { return !s[i].stream.less(id) })
-		for ; i < len(s) && s[i].stream == id; i++ {
-			if off := key<<chunkShift | uint64(s[i].low); s[i].state != slotFree && wanted(off, &s[i]) {
-				return off, &s[i]
-			}
-		}
-	}
-	if g.topic.rewound { // IDs may not rise with the offsets
-		for _, key := range g.order {
-			if !g.chunks[key].covers(id) {
-				continue
-			}
-			s := g.chunks[key].slots
-			for i := range s {
-				if off := key<<chunkShift | uint64(s[i].low); s[i].stream == id && s[i].state != slotFree && wanted(off, &s[i]) {
+	g.pager.trimInApply()
+	// Where IDs do not rise, the outcome of a bisection depends on what is evicted.
+	if k := g.chunkFor(id); k >= 0 && (!g.topic.rewound || *g.level < levelThree) {
+		if c := g.chunks[g.order[k]]; !c.evicted() || c.covers(id) {
+			s := g.pager.open(c).slots
+			i := sort.Search(len(s), func(i int) bool { return !s[i].stream.less(id) })
+			for ; i < len(s) && s[i].stream == id; i++ {
+				if off := c.offset(&s[i]); s[i].state != slotFree && wanted(off, &s[i]) {
 					return off, &s[i]
 				}
 			}
 		}
 	}
-	return 0, nil
+	if !g.topic.rewound {
+		return 0, nil
+	}
+	return g.searchAll(id, wanted)
+}
+
+// searchAll is findWith for a topic whose IDs may not rise with the offsets.
+func (g *group) searchAll(id StreamID, wanted func(off uint64, l *lease) bool) (at uint64, found *lease) {
+	for c := range g.chunksIn(0, endless) {
+		if c.covers(id) && !g.scanChunk(c, 0, func(off uint64, l *lease) bool {
+			if l.stream == id && wanted(off, l) {
+				at, found = off, l
+			}
+			return found == nil
+		}) {
+			break
+		}
+	}
+	return at, found
 }
 
 // eachFrom visits the pending entries with IDs not below from in order, those of one consumer if c is not nil, until
 // visit returns false. visit may remove the entry it is given, and no other.
 func (g *group) eachFrom(from StreamID, c *consumer, now int64, visit func(off uint64, l *lease) bool) {
-	k := 0
-	if !g.topic.rewound {
-		k = max(0, sort.Search(len(g.order), func(i int) bool { return from.less(g.chunks[g.order[i]].slots[0].stream) })-1)
+	start := uint64(0)
+	if k := g.chunkFor(from); k >= 0 && !g.topic.rewound {
+		first := g.chunks[g.order[k]]
+		start = first.base
+		if i := sort.Search(len(first.slots), func(i int) bool { return !first.slots[i].stream.less(from) }); i > 0 {
+			start = first.offset(&first.slots[i-1])
+		}
 	}
-	for _, key := range slices.Clone(g.order[k:]) {
-		ch := g.chunks[key]
-		if c != nil && c.num != 0 && ch.who&(1<<(c.num&63)) == 0 {
+	for ch := range g.chunksIn(start, endless) {
+		if !ch.mayPend(now) || c != nil && !ch.mayHold(c.num) {
 			continue
 		}
-		s := ch.slots
-		i := 0
-		if !g.topic.rewound && len(s) > 0 && s[0].stream.less(from) {
-			i = sort.Search(len(s), func(i int) bool { return !s[i].stream.less(from) })
-		}
-		for lows := s; i < len(lows); i++ {
-			// Removing an entry may pack the chunk's slots into their own memory: they are looked at by offset.
-			low := lows[i].low
-			l := &lows[i]
-			if !g.pends(l, now) || l.stream.less(from) || c != nil && l.consumer != c.num {
-				continue
-			}
-			n := len(ch.slots)
-			if !visit(key<<chunkShift|uint64(low), l) {
-				return
-			}
-			if len(ch.slots) != n {
-				lows = ch.slots
-				i = sort.Search(len(lows), func(i int) bool { return lows[i].low > low }) - 1
-			}
-			if g.chunks[key] != ch {
-				break
-			}
+		if !g.scanChunk(ch, start, func(off uint64, l *lease) bool {
+			return !g.pends(l, now) || l.stream.less(from) || c != nil && l.consumer != c.num || visit(off, l)
+		}) {
+			return
 		}
 	}
 }
 
 // take gives an entry of the set to a consumer, as of a time, with a count.
 func (g *group) take(off uint64, l *lease, c *consumer, granted, deadline int64, count uint32) {
-	if l.state == leased && l.flags&flagLapsed == 0 {
-		g.inflight--
+	if l.running() {
+		g.countInflight(-1)
 	}
 	if l.state == settledAhead {
 		g.settled--
@@ -286,9 +266,9 @@ func (g *group) take(off uint64, l *lease, c *consumer, granted, deadline int64,
 	l.granted, l.deadline, l.count = granted, deadline, count
 	l.base = min(l.base, count) // XCLAIM RETRYCOUNT may set the count back
 	l.state, l.flags, l.routed = leased, 0, false
-	g.inflight++
+	g.countInflight(1)
 	g.touch(off)
-	g.pushPending(timer{l.wake(), off})
+	g.schedule(&g.leaseEnds, timer{deadline, off})
 }
 
 // put puts an entry into the set that is not in it.
@@ -296,7 +276,7 @@ func (g *group) put(off, dep uint64, stream StreamID, expiry int64) *lease {
 	l := g.insert(off, dep, stream)
 	l.expiry = expiry
 	if expiry != never {
-		if len(g.expiring) > 2*g.live+64 {
+		if g.overgrown(len(g.expiring)) {
 			g.rebuild() // before the entry's own item is there: it has no state yet
 		}
 		g.expiring.push(timer{expiry, off})
@@ -304,14 +284,22 @@ func (g *group) put(off, dep uint64, stream StreamID, expiry int64) *lease {
 	return l
 }
 
-// countAhead counts the entries that no cursor has passed.
+// countAhead counts the entries that no cursor has passed. The group is folded.
 func (g *group) countAhead() {
 	g.ahead = 0
-	g.each(func(off uint64, l *lease) {
-		if !g.passed(off, l.dep) {
-			g.ahead++
+	for c := range g.chunksIn(0, endless) {
+		if c.evicted() {
+			if n, ok := g.aheadIn(c); ok {
+				g.ahead += n
+				continue
+			}
 		}
-	})
+		g.eachIn(c, 0, endless, func(off uint64, l *lease) {
+			if !g.passed(off, l.dep) {
+				g.ahead++
+			}
+		})
+	}
 }
 
 // rewind moves the cursor back.
@@ -335,7 +323,7 @@ func (g *group) drop(off uint64, l *lease) {
 	g.remove(off, l)
 }
 
-// unsettledLimit bounds the set of a group as things are.
+// unsettledLimit bounds what a group counts (group.counted) as things are.
 func (e *Engine) unsettledLimit(g *group) int {
 	if e.crowd.full {
 		return min(e.crowd.always, e.groupLimit(g))
@@ -343,7 +331,7 @@ func (e *Engine) unsettledLimit(g *group) int {
 	return e.groupLimit(g)
 }
 
-// groupLimit bounds the set of a group in any case.
+// groupLimit bounds it in any case.
 func (e *Engine) groupLimit(g *group) int {
 	if g.valkey {
 		return e.valkeyMax

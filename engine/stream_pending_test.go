@@ -31,7 +31,7 @@ func TestNackOfRoutedLease(t *testing.T) {
 		again()
 		g := l.e.topics["s"].groups["g"]
 		g.find(0).routed = true
-		c, err := parseChunk(g, 0, g.chunks[0].appendRow(nil, g, 0, l.now.Cluster))
+		c, err := parseChunk(g, 0, g.chunks[0].appendRow(nil, g, l.now.Cluster))
 		if err != nil || c.slots[0].routed {
 			t.Errorf("a stored one is read as %+v, %v", c, err)
 		}
@@ -389,8 +389,8 @@ func TestKeptCopies(t *testing.T) {
 		allocated := testing.AllocsPerRun(10, func() {
 			batch := l.e.db.NewBatch()
 			defer func() { _ = batch.Close() }()
-			if items, err := l.e.gatherKept(batch); err != nil || len(items) > 0 {
-				t.Fatal(len(items), err)
+			if work, err := l.e.gatherCopies(batch); err != nil || len(work.missing) > 0 {
+				t.Fatal(len(work.missing), err)
 			}
 		})
 		if allocated > 10 {

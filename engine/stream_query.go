@@ -12,9 +12,7 @@ import (
 
 // streamQuery answers the stream and key queries, with dbMu held. Entries come loaded.
 func (e *Engine) streamQuery(q *Query) (Answer, error) {
-	e.mu.RLock()
-	a, err := e.answerStream(q, &answerRoom{left: answerBytes})
-	e.mu.RUnlock()
+	a, err := e.lockedStreamAnswer(q)
 	if err != nil {
 		return Answer{}, err
 	}
@@ -23,6 +21,13 @@ func (e *Engine) streamQuery(q *Query) (Answer, error) {
 	}
 	a.Stream.DropGone()
 	return a, nil
+}
+
+func (e *Engine) lockedStreamAnswer(q *Query) (a Answer, err error) {
+	e.mu.RLock()
+	defer e.mu.RUnlock()
+	defer e.recoverPageFault(&err)
+	return e.answerStream(q, &answerRoom{left: answerBytes})
 }
 
 // DropGone leaves out entries that are Deleted: a checkpoint removed them before they could be loaded.
@@ -619,15 +624,7 @@ func (g *group) pendingBy(now int64) map[uint32]uint64 {
 		}
 		clear(out) // whether somebody has the others is a matter of time
 	}
-	g.each(func(_ uint64, l *lease) {
-		switch {
-		case !g.pends(l, now):
-		case l.nobodys(now):
-			out[nobody]++
-		default:
-			out[l.consumer]++
-		}
-	})
+	g.countPending(out, now)
 	return out
 }
 
@@ -711,15 +708,7 @@ func (e *Engine) pendingSummary(g *group, now int64) *PendingInfo {
 		p.Min = l.stream
 		return false
 	})
-	for k := len(g.order) - 1; k >= 0 && p.Max == (StreamID{}); k-- {
-		s := g.chunks[g.order[k]].slots
-		for i := len(s) - 1; i >= 0; i-- {
-			if g.pends(&s[i], now) {
-				p.Max = s[i].stream
-				break
-			}
-		}
-	}
+	p.Max = g.lastPending(now)
 	return p
 }
 

@@ -2,7 +2,6 @@ package engine
 
 import (
 	"math"
-	"slices"
 
 	"tercet.dev/tercet/internal/errs"
 )
@@ -171,7 +170,7 @@ func (e *Engine) readNew(g *group, k *consumer, c *StreamReadGroup, count uint64
 	if done, full, err := e.readBehind(g, k, c, count, read, room); err != nil || done || full {
 		return full, err
 	}
-	for looks := looksMax; uint64(len(read.Entries)) < count; {
+	for looks, skips := looksMax, e.scanLimit(); uint64(len(read.Entries)) < count && skips > 0; {
 		b, i, err := e.atCursor(g, now)
 		if err != nil {
 			return false, err
@@ -217,6 +216,7 @@ func (e *Engine) readNew(g *group, k *consumer, c *StreamReadGroup, count uint64
 		g.pos = id
 		g.advance(off + 1)
 		if passed {
+			skips--
 			continue
 		}
 		if l != nil {
@@ -239,6 +239,9 @@ func (e *Engine) readNew(g *group, k *consumer, c *StreamReadGroup, count uint64
 		off, l := g.retry()
 		if l == nil {
 			break
+		}
+		if !c.NoAck && !e.roomForRetry(g) {
+			return true, nil
 		}
 		if t.removed(off) {
 			g.remove(off, l)
@@ -277,23 +280,21 @@ func (e *Engine) readNew(g *group, k *consumer, c *StreamReadGroup, count uint64
 func (e *Engine) readIdle(g *group, k *consumer, idle int64, count uint64, read *StreamRead, room *answerRoom) error {
 	t, now := g.topic, e.stamp.Cluster
 	var offs []uint64
-	for _, key := range slices.Clone(g.order) {
-		c := g.chunks[key]
-		if c.oldest > 0 && now-c.oldest < idle {
+	for c := range g.chunksIn(t.first, endless) {
+		if !c.mayPend(now) || c.oldest > 0 && now-c.oldest < idle {
 			continue
 		}
 		offs = offs[:0]
 		oldest := now
-		for i := 0; i < len(c.slots) && uint64(len(offs)) < count; i++ {
-			l, off := &c.slots[i], key<<chunkShift|uint64(c.slots[i].low)
-			if !g.pends(l, now) || t.removed(off) {
-				continue
+		g.scanChunk(c, 0, func(off uint64, l *lease) bool {
+			if g.pends(l, now) && !t.removed(off) {
+				oldest = min(oldest, l.granted)
+				if now-l.granted >= idle && !l.heldByHTTP(now) {
+					offs = append(offs, off)
+				}
 			}
-			oldest = min(oldest, l.granted)
-			if now-l.granted >= idle && !l.heldByHTTP(now) {
-				offs = append(offs, off)
-			}
-		}
+			return uint64(len(offs)) < count
+		})
 		if len(offs) == 0 {
 			c.oldest = oldest
 			continue

@@ -136,22 +136,7 @@ func (t *topic) needed(b *block, i uint32, now int64) bool {
 func (e *Engine) dropRefs(t *topic, to uint64) {
 	for _, inc := range sortedKeys(t.byInc) {
 		g := t.byInc[inc]
-		var offs []uint64
-		for _, key := range g.order {
-			if key > to>>chunkShift {
-				break
-			}
-			for i := range g.chunks[key].slots {
-				l := &g.chunks[key].slots[i]
-				if off := key<<chunkShift | uint64(l.low); l.state != slotFree && off < to && !t.removed(off) {
-					offs = append(offs, off)
-				}
-			}
-		}
-		for _, off := range offs {
-			g.remove(off, g.find(off))
-		}
-		e.dirtRough.Add(int64(24 * len(offs)))
+		e.dirtRough.Add(int64(24 * g.removeAll(removal{to: to, stored: true})))
 		if g.parked {
 			e.look(g)
 		}
@@ -160,8 +145,8 @@ func (e *Engine) dropRefs(t *topic, to uint64) {
 
 // makeRoom drops what stands before a stream's beginning from pending lists that are full, and from the parked entries of a group that
 // has as many as it may: nobody can have it any more, and it would keep the groups from new entries for good.
+// From level 3 on only live leases block a group, but the same thresholds bound what a capped stream leaves in its sets.
 func (e *Engine) makeRoom(t *topic) {
-	now := e.stamp.Cluster
 	most := limits.ParkedPerGroupMax
 	if e.level < levelTwo {
 		most = math.MaxInt
@@ -173,23 +158,10 @@ func (e *Engine) makeRoom(t *topic) {
 		if !pending && !parkedFull {
 			continue
 		}
-		var offs []uint64
-		for _, key := range g.order {
-			if key > t.first>>chunkShift {
-				break
-			}
-			for i := range g.chunks[key].slots {
-				l := &g.chunks[key].slots[i]
-				off := key<<chunkShift | uint64(l.low)
-				if off < t.first && (pending && g.pends(l, now) && !l.heldByHTTP(now) || parkedFull && l.state == parked) {
-					offs = append(offs, off)
-				}
-			}
-		}
-		for _, off := range offs {
-			g.remove(off, g.find(off))
-		}
-		e.dirtRough.Add(int64(24 * len(offs)))
+		n := g.removeAll(removal{to: t.first, wanted: func(kind entryKind, consumer uint32) bool {
+			return pending && (kind == kindWaiting || kind == kindLeased && consumer != 0) || parkedFull && kind == kindParked
+		}})
+		e.dirtRough.Add(int64(24 * n))
 		if g.parked {
 			e.look(g)
 		}

@@ -24,6 +24,7 @@ func (e *Engine) Totals() Totals {
 func (e *Engine) addTotals(out *Totals, incs []uint64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	defer e.recoverPageFault(nil)
 	now := e.stamp.Cluster
 	for _, inc := range incs {
 		t := e.byInc[inc]

@@ -81,15 +81,17 @@ const (
 
 // Groups.
 const (
-	// UnsettledPerGroupMax bounds everything a queue group has been given and has not settled.
+	// UnsettledPerGroupMax bounds the live leases of a group. Below feature level 3, waiting retries count too.
 	UnsettledPerGroupMax = 100_000
-	// UnsettledPerValkeyGroupMax is the same for a group that Valkey commands created.
+	// UnsettledPerValkeyGroupMax is the same limit for a group made by XGROUP CREATE. A pending entry that a consumer holds is a live lease.
 	UnsettledPerValkeyGroupMax = 1_000_000
-	// UnsettledPerShardMax bounds the same for all groups together, but for those with fewer than UnsettledAlways: about half
-	// a GiB on each node.
+	// UnsettledPerShardMax is the same limit for all groups together, not counting those below UnsettledAlways. That is about 0.5 GiB of
+	// memory on each node.
 	UnsettledPerShardMax = 4_000_000
-	// UnsettledAlways is how much a group may be given whatever others hold.
+	// UnsettledAlways is the number of leases that a group may hold even when UnsettledPerShardMax is reached.
 	UnsettledAlways = 256
+	// ScannedPerCommandMax bounds the retries and dead letters that one command skips or tests against a filter; the next command continues.
+	ScannedPerCommandMax = 100_000
 	// FoldPerCommandMax bounds the expired leases that one command tidies.
 	FoldPerCommandMax = 1000
 	// GroupsPerTopicMax bounds the consumer groups of one topic.
@@ -110,7 +112,7 @@ const (
 	ReasonBytesMax = 1 << 10
 	// ReasonsPerGroupBytesMax bounds the reasons that a group keeps; later ones are dropped.
 	ReasonsPerGroupBytesMax = 16 << 20
-	// ParkedPerGroupMax bounds the messages a group has parked; at the limit no more are given up.
+	// ParkedPerGroupMax applies below feature level 3 only: a group with this many dead letters receives no new messages.
 	ParkedPerGroupMax = 100_000
 	// ParkedRetentionMax bounds how long a parked message is kept beyond its own retention.
 	ParkedRetentionMax = 30 * 24 * time.Hour

@@ -1,0 +1,304 @@
+package engine
+
+// A group has four lazily cleaned heaps: leaseEnds, pending (retries that are not due yet), ready (retries that are due; readyOf has one
+// more for each deployment) and expiring. A resident entry has items of its own. An evicted chunk has one for its first lease end, one for
+// its first expiry and one for the first retry of each class, so its retries come due without a read.
+
+// timer is a heap item: what happens at a time to an offset.
+type timer struct {
+	at  int64
+	off uint64
+}
+
+func (a timer) before(b timer) bool { return a.at < b.at || a.at == b.at && a.off < b.off }
+
+// timers is a binary heap by (at, off). Items are not removed when they become obsolete: whoever takes one
+// off checks it against the lease it speaks of.
+type timers []timer
+
+func (h *timers) push(t timer) {
+	s := append(*h, t)
+	i := len(s) - 1
+	for i > 0 {
+		p := (i - 1) / 2
+		if !s[i].before(s[p]) {
+			break
+		}
+		s[i], s[p] = s[p], s[i]
+		i = p
+	}
+	*h = s
+}
+
+func (h *timers) pop() {
+	s := *h
+	n := len(s) - 1
+	s[0] = s[n]
+	s = s[:n]
+	i := 0
+	for {
+		c := 2*i + 1
+		if c >= n {
+			break
+		}
+		if c+1 < n && s[c+1].before(s[c]) {
+			c++
+		}
+		if !s[c].before(s[i]) {
+			break
+		}
+		s[i], s[c] = s[c], s[i]
+		i = c
+	}
+	*h = s
+}
+
+// index pushes the heap items of a resident entry.
+func (g *group) index(off uint64, l *lease) {
+	if l.expiry != never {
+		g.expiring.push(timer{l.expiry, off})
+	}
+	switch {
+	case l.idle():
+	case l.flags&flagReady != 0:
+		g.pushReady(timer{l.due(), off}, l.dep)
+	case l.running():
+		g.leaseEnds.pushUnlessNever(timer{l.deadline, off})
+	default:
+		g.pending.pushUnlessNever(timer{l.due(), off})
+	}
+}
+
+// indexSummary pushes the heap items of an evicted chunk.
+func (g *group) indexSummary(c *chunk) {
+	s := c.summary
+	g.expiring.pushUnlessNever(timer{s.firstExpiry, c.base})
+	g.leaseEnds.pushUnlessNever(timer{s.leaseEnd, c.base})
+	for i := range s.classes {
+		if k := &s.classes[i]; k.due <= g.pager.e.stamp.Cluster {
+			g.pushReady(c.firstRetry(k), k.dep)
+		} else {
+			g.pending.pushUnlessNever(c.firstRetry(k))
+		}
+	}
+}
+
+func (h *timers) pushUnlessNever(t timer) {
+	if t.at != never {
+		h.push(t)
+	}
+}
+
+// schedule pushes an item for an entry that has just changed.
+func (g *group) schedule(h *timers, t timer) {
+	if h.pushUnlessNever(t); g.overgrown(len(*h)) {
+		g.rebuild()
+	}
+}
+
+// pushReady puts a deliverable entry into the heaps it is looked for in.
+func (g *group) pushReady(t timer, dep uint64) {
+	if !g.excluded(dep) {
+		g.ready.push(t)
+	}
+	if dep != 0 {
+		if g.readyOf == nil {
+			g.readyOf = make(map[uint64]*timers)
+		}
+		if g.readyOf[dep] == nil {
+			g.readyOf[dep] = &timers{}
+		}
+		g.readyOf[dep].push(t)
+		g.readyParts++
+	}
+}
+
+// overgrown reports that a heap of that many items holds mostly obsolete ones.
+func (g *group) overgrown(items int) bool { return items > 2*g.indexed+64 }
+
+func (g *group) compactHeaps() {
+	if g.overgrown(max(len(g.leaseEnds), len(g.pending), len(g.ready), len(g.expiring), g.readyParts)) {
+		g.rebuild()
+	}
+}
+
+// rebuild makes the heaps anew from the set.
+func (g *group) rebuild() {
+	for _, h := range []*timers{&g.leaseEnds, &g.pending, &g.ready, &g.expiring} {
+		if *h = (*h)[:0]; cap(*h) > 4*g.indexed+4096 {
+			*h = nil // the group's chunks were evicted: the memory is for other groups
+		}
+	}
+	clear(g.readyOf)
+	g.readyParts = 0
+	for _, c := range g.chunks {
+		if c.evicted() {
+			g.indexSummary(c)
+		}
+		for i := range c.slots {
+			if l := &c.slots[i]; l.state != slotFree {
+				g.index(c.offset(l), l)
+			}
+		}
+	}
+}
+
+// locate returns the resident entry at an offset, or else the evicted chunk that covers it, or neither. It reads nothing.
+func (g *group) locate(off uint64) (*lease, *chunk) {
+	switch c := g.chunk(off); {
+	case c == nil:
+		return nil, nil
+	case c.evicted():
+		return nil, c
+	default:
+		return c.find(uint16(off - c.base)), nil
+	}
+}
+
+// The next three report whether an item of expiring, leaseEnds or pending still holds for what locate found.
+
+func expiresAt(t timer, l *lease, c *chunk) bool {
+	return l != nil && l.expiry == t.at || c != nil && c.summary.firstExpiry == t.at
+}
+
+func leaseEndsAt(t timer, l *lease, c *chunk) bool {
+	return l != nil && l.running() && l.deadline == t.at || c != nil && c.summary.leaseEnd == t.at
+}
+
+func comesDueAt(t timer, l *lease, c *chunk) bool {
+	return l != nil && l.kind() == kindWaiting && l.flags&flagReady == 0 && l.due() == t.at || c != nil && c.classDue(t) != nil
+}
+
+// fold notes what time has brought: leases that ran out, messages that became deliverable, messages that
+// expired, about limit of them at most; it returns how many. Every answer compares deadlines with a time of its
+// own after folding the group completely, so nothing depends on when else it is called.
+func (g *group) fold(now int64, limit int) int {
+	n := 0
+	for n < limit {
+		h, holds := &g.expiring, expiresAt
+		if !h.due(now) {
+			h, holds = &g.leaseEnds, leaseEndsAt
+		}
+		if !h.due(now) {
+			h, holds = &g.pending, comesDueAt
+		}
+		if !h.due(now) {
+			break
+		}
+		t := (*h)[0]
+		h.pop()
+		switch l, c := g.locate(t.off); {
+		case !holds(t, l, c):
+		case l != nil:
+			g.foldEntry(t.off, l, now)
+			n++
+		case h == &g.pending:
+			g.pushReady(t, c.classDue(t).dep)
+			n++
+		default:
+			n += c.live
+			if !c.summary.expired(now) || !g.discard(c) {
+				g.foldEvicted(c, now)
+			}
+		}
+	}
+	if n > 0 {
+		g.compactHeaps()
+	}
+	return n
+}
+
+func (h timers) due(now int64) bool { return len(h) > 0 && h[0].at <= now }
+
+// foldEntry folds one resident entry.
+func (g *group) foldEntry(off uint64, l *lease, now int64) {
+	switch {
+	case g.spent(l, now):
+		g.giveUp(off, l, now, ParkLeaseExpired)
+		return
+	case l.expiry <= now:
+		g.remove(off, l)
+		return
+	case l.running() && l.deadline <= now:
+		l.flags |= flagLapsed
+		g.countInflight(-1)
+		if due := l.due(); due > now {
+			g.pending.push(timer{due, off})
+		}
+	}
+	if l.kind() == kindWaiting && l.flags&flagReady == 0 && l.due() <= now {
+		l.flags |= flagReady
+		g.pushReady(timer{l.due(), off}, l.dep)
+	}
+}
+
+// foldChunk folds all entries of a resident chunk.
+func (g *group) foldChunk(c *chunk, now int64) {
+	g.eachIn(c, 0, endless, func(off uint64, l *lease) { g.foldEntry(off, l, now) })
+}
+
+func (g *group) foldEvicted(c *chunk, now int64) {
+	g.pager.pageIn(c)
+	g.foldChunk(c, now)
+	g.pager.evictIfOver(c)
+}
+
+// retry returns the retried message that is first in order, nil without one. The group is folded. It invalidates every other *lease.
+func (g *group) retry() (uint64, *lease) {
+	g.pager.trim()
+	off, l, _ := g.firstReady(&g.ready)
+	return off, l
+}
+
+// retryOf is retry for the messages of a deployment.
+func (g *group) retryOf(dep uint64) (uint64, *lease) {
+	g.pager.trim() // before the heap is looked up: it may rebuild the heaps
+	h := g.readyOf[dep]
+	if h == nil {
+		return 0, nil
+	}
+	off, l, dropped := g.firstReady(h)
+	if g.readyParts -= dropped; l == nil {
+		delete(g.readyOf, dep)
+	}
+	return off, l
+}
+
+// firstReady returns the entry at the top of a ready heap, and how many obsolete items it dropped on the way.
+func (g *group) firstReady(h *timers) (off uint64, l *lease, dropped int) {
+	for len(*h) > 0 {
+		t := (*h)[0]
+		switch l, c := g.locate(t.off); {
+		case l != nil && l.flags&flagReady != 0 && l.due() == t.at:
+			return t.off, l, dropped
+		case c != nil && c.classDue(t) != nil:
+			g.pager.pageIn(c)
+		default:
+			h.pop()
+			dropped++
+		}
+	}
+	return 0, nil, dropped
+}
+
+// earliest returns the time of the first item of a heap that still holds, or never.
+func (g *group) earliest(h *timers, holds func(timer, *lease, *chunk) bool) int64 {
+	for ; len(*h) > 0; h.pop() {
+		t := (*h)[0]
+		if l, c := g.locate(t.off); holds(t, l, c) {
+			return t.at
+		}
+	}
+	return never
+}
+
+// nextRoom returns when time will next end a lease or expire an entry of a folded group, never if it will not. It is the same on all nodes.
+func (g *group) nextRoom() int64 {
+	return min(g.earliest(&g.expiring, expiresAt), g.earliest(&g.leaseEnds, leaseEndsAt))
+}
+
+// nextEvent is nextRoom, or the time at which a retry comes due if that is earlier. It leaves out retries that wait behind a due one of
+// their class in an evicted chunk, so from level 3 on it must not go into a result.
+func (g *group) nextEvent() int64 {
+	return min(g.nextRoom(), g.earliest(&g.pending, comesDueAt))
+}

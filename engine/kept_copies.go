@@ -1,0 +1,427 @@
+package engine
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"iter"
+	"math/bits"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
+)
+
+// Bookkeeping of the copies of parked messages (kept.go). There may be millions, so memory holds one bit for each, and from feature level 3
+// on the index by message ID is in the store.
+
+// offsetSet is a bitmap of offsets: a word for each 64 of them that has any.
+type offsetSet map[uint64]uint64
+
+const wordShift = 6
+
+func offsetBit(off uint64) uint64 { return 1 << (off % (1 << wordShift)) }
+
+func (s offsetSet) has(off uint64) bool { return s[off>>wordShift]&offsetBit(off) != 0 }
+
+func (s *offsetSet) add(word, mask uint64) {
+	if *s == nil {
+		*s = make(offsetSet)
+	}
+	(*s)[word] |= mask
+}
+
+func (s offsetSet) remove(word, mask uint64) {
+	if rest := s[word] &^ mask; rest != 0 {
+		s[word] = rest
+	} else {
+		delete(s, word)
+	}
+}
+
+// offsetsIn yields the offsets of the bits of a word.
+func offsetsIn(word, mask uint64) iter.Seq[uint64] {
+	return func(yield func(uint64) bool) {
+		for ; mask != 0 && yield(word<<wordShift+uint64(bits.TrailingZeros64(mask))); mask &= mask - 1 {
+		}
+	}
+}
+
+// keptCopies tracks the copies of a topic's messages.
+type keptCopies struct {
+	// copied are the offsets that have a copy. recheck are those that the next checkpoint looks at: they may lack one, or need it no more.
+	copied, recheck offsetSet
+	// copiesFrom is the topic's first offset when a checkpoint last looked for copies of trimmed messages.
+	copiesFrom uint64
+	// unindexed leads from an ID to a copy that has no index row: all of them below level 3, none after the first checkpoint at it.
+	unindexed map[MessageID]uint64
+	// copyUploads are the uploads of the copies of large messages, by offset.
+	copyUploads map[uint64]uint64
+}
+
+// keep notes that an entry of the set outlives its message.
+func (g *group) keep(off uint64) {
+	g.kept.add(off>>wordShift, offsetBit(off))
+	g.topic.recheck.add(off>>wordShift, offsetBit(off))
+}
+
+// unkeep notes that the entries with offsets in [from, to) have left the set.
+func (g *group) unkeep(from, to uint64) {
+	for ; from < to && len(g.kept) > 0; from = (from>>wordShift + 1) << wordShift {
+		word, mask := from>>wordShift, ^(offsetBit(from) - 1)
+		if to>>wordShift == word {
+			mask &= offsetBit(to) - 1
+		}
+		if mask &= g.kept[word]; mask != 0 {
+			g.kept.remove(word, mask)
+			g.topic.recheck.add(word, mask)
+		}
+	}
+}
+
+// unkeepAll is unkeep for a group that is deleted.
+func (g *group) unkeepAll() {
+	for word, mask := range g.kept {
+		g.topic.recheck.add(word, mask)
+	}
+}
+
+// recheckCopy has the next checkpoint look at the copy of a message that was removed.
+func (t *topic) recheckCopy(off uint64) {
+	if t.copied.has(off) {
+		t.recheck.add(off>>wordShift, offsetBit(off))
+	}
+}
+
+// noteCopy notes that there is a copy of a message; upload is 0 unless that is a large one. The next checkpoint looks at it again: the
+// message may have been removed meanwhile, or the copy made for a checkpoint that a crash cut off.
+func (e *Engine) noteCopy(t *topic, off, upload uint64) {
+	t.copied.add(off>>wordShift, offsetBit(off))
+	t.recheck.add(off>>wordShift, offsetBit(off))
+	if upload != 0 {
+		if t.copyUploads == nil {
+			t.copyUploads = make(map[uint64]uint64)
+		}
+		t.copyUploads[off], e.keptUploads[upload] = upload, true
+	}
+}
+
+func (t *topic) noteUnindexed(id MessageID, off uint64) {
+	if t.unindexed == nil {
+		t.unindexed = make(map[MessageID]uint64)
+	}
+	t.unindexed[id] = off
+}
+
+func (d *Delivery) upload() uint64 {
+	if d.Large == nil {
+		return 0
+	}
+	return d.Large.Upload
+}
+
+func (k keyspace) keptIDKey(topic uint64, id MessageID) []byte {
+	return k.key(rowKeptID, topic, id.Index, uint64(id.Pos)<<8|uint64(id.Kind))
+}
+
+func appendKeptID(b []byte, off, upload uint64) []byte {
+	return binary.AppendUvarint(binary.AppendUvarint(append(b, rowVersion), off), upload)
+}
+
+func parseKeptID(row []byte) (off, upload uint64, err error) {
+	r := newReader(row)
+	if v := r.Byte(); v != rowVersion {
+		return 0, 0, rowError(rowKeptID, v)
+	}
+	off, upload = r.Uvarint(), r.Uvarint()
+	return off, upload, r.Err()
+}
+
+// copyOf returns the offset of the message with an ID, if there is a copy of it.
+func (e *Engine) copyOf(t *topic, id MessageID) (off uint64, ok bool, err error) {
+	if off, ok = t.unindexed[id]; ok || e.level < levelThree || len(t.copied) == 0 || id.Shard != e.o.Shard {
+		return off, ok, nil
+	}
+	defer e.damaged(&err)
+	row, closer, err := e.db.Get(e.keys.keptIDKey(t.inc, id))
+	if errors.Is(err, pebble.ErrNotFound) {
+		return 0, false, nil
+	}
+	if err != nil {
+		return 0, false, fmt.Errorf("engine: looking up a parked message: %w", err)
+	}
+	off, _, err = parseKeptID(row)
+	return off, err == nil, errors.Join(err, closer.Close())
+}
+
+// loadCopies notes the stored copies. From level 3 on it reads their index and not the messages.
+func (e *Engine) loadCopies() error {
+	kind := byte(rowKeptID)
+	if e.level < levelThree {
+		kind = rowKept
+	}
+	return e.scan(kind, func(key, row []byte) error {
+		inc, _ := keyPart(key, 0)
+		t := e.byInc[inc]
+		if t == nil {
+			return nil // of a topic deleted after the copy was made, or before the checkpoint it was made for
+		}
+		if kind == rowKeptID {
+			off, upload, err := parseKeptID(row)
+			e.noteCopy(t, off, upload)
+			return err
+		}
+		var d Delivery
+		off, _ := keyPart(key, 1)
+		_, err := parseKept(row, &d, true)
+		e.noteCopy(t, off, d.upload())
+		t.noteUnindexed(d.ID, off)
+		return err
+	})
+}
+
+// copyWord is a word of a topic's offsets.
+type copyWord struct {
+	topic      *topic
+	word, mask uint64
+}
+
+// keptItem is a message to be copied.
+type keptItem struct {
+	topic *topic
+	dep   uint64
+	d     Delivery
+}
+
+// copyWork is what a checkpoint has to do about copies.
+type copyWork struct {
+	missing []keptItem
+	// obsolete are the copies that nobody needs as of the checkpoint.
+	obsolete []copyWord
+	// indexed says that the level is 3 or above. migrated are the topics whose unindexed copies get their index rows.
+	indexed  bool
+	migrated []*topic
+}
+
+// mayKeep reports whether there are copies of the topic's messages, or may have to be. Of most topics there are none.
+func (t *topic) mayKeep() bool {
+	if len(t.copied)+len(t.recheck) > 0 {
+		return true
+	}
+	for _, g := range t.byInc {
+		if g.settings.ParkedRetention > 0 || len(g.kept) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// wordsToCheck lists the words in which copies may be missing or obsolete, each with the offsets that need a copy now.
+func (e *Engine) wordsToCheck() (words []copyWord, err error) {
+	defer e.recoverPageFault(&err)
+	for _, inc := range sortedWhere(e.byInc, (*topic).mayKeep) {
+		t := e.byInc[inc]
+		var parking []*group // few have anything parked for longer
+		for _, g := range t.byInc {
+			if g.settings.ParkedRetention > 0 {
+				e.fold(g)
+			}
+			if len(g.kept) > 0 {
+				parking = append(parking, g)
+			}
+		}
+		if t.first > t.copiesFrom {
+			t.copiesFrom = t.first
+			for word, mask := range t.copied {
+				if word<<wordShift < t.first {
+					t.recheck.add(word, mask)
+				}
+			}
+		}
+		for _, word := range sortedKeys(t.recheck) {
+			w := copyWord{topic: t, word: word}
+			for _, g := range parking {
+				w.mask |= g.kept[word]
+			}
+			words = append(words, w)
+		}
+	}
+	return words, nil
+}
+
+// needed leaves out the offsets of messages that were removed.
+func (w copyWord) needed() uint64 {
+	mask := w.mask
+	for off := range offsetsIn(w.word, w.mask) {
+		if w.topic.removed(off) {
+			mask &^= offsetBit(off)
+		}
+	}
+	return mask
+}
+
+// missingCopies describes the messages that need a copy and have none.
+func (e *Engine) missingCopies(words []copyWord) ([]keptItem, error) {
+	var items []keptItem
+	for _, w := range words {
+		if w.mask &^= w.topic.copied[w.word]; e.byInc[w.topic.inc] != w.topic {
+			continue
+		}
+		var b *block
+		for off := range offsetsIn(w.word, w.needed()) {
+			var i uint32
+			var err error
+			if b, i, err = e.blockAt(w.topic, b, off); err != nil {
+				return nil, err
+			}
+			items = append(items, keptItem{topic: w.topic, dep: b.dep(i), d: e.stored1(w.topic, nil, b, i)})
+		}
+	}
+	return items, nil
+}
+
+// earlyWords is how many words copyEarly looks at each time it holds Apply up.
+const earlyWords = 64
+
+// copyEarly makes most of the copies that the coming checkpoint needs, a few thousand at a time: one change of settings may have parked
+// millions of messages. Their blocks are there until that checkpoint removes them.
+func (e *Engine) copyEarly() error {
+	e.mu.Lock()
+	words, err := e.wordsToCheck()
+	e.mu.Unlock()
+	for ; err == nil && len(words) > earlyWords; words = words[earlyWords:] {
+		var work copyWork
+		e.mu.Lock()
+		work.indexed = e.level >= levelThree
+		work.missing, err = e.missingCopies(words[:earlyWords])
+		e.mu.Unlock()
+		if err == nil {
+			err = e.writeCopies(&work)
+		}
+	}
+	return err
+}
+
+// gatherCopies finds the copies that are missing or obsolete as of the checkpoint. mu is held.
+func (e *Engine) gatherCopies(batch *pebble.Batch) (work copyWork, err error) {
+	work.indexed = e.level >= levelThree
+	words, err := e.wordsToCheck()
+	if err != nil {
+		return work, err
+	}
+	for _, w := range words {
+		t := w.topic
+		t.recheck = nil
+		if w.mask = t.copied[w.word] &^ w.needed(); w.mask == 0 {
+			continue
+		}
+		t.copied.remove(w.word, w.mask)
+		work.obsolete = append(work.obsolete, w)
+		for off := range offsetsIn(w.word, w.mask) {
+			delete(e.keptUploads, t.copyUploads[off])
+			delete(t.copyUploads, off)
+		}
+	}
+	for _, inc := range sortedWhere(e.byInc, func(t *topic) bool { return work.indexed && len(t.unindexed) > 0 }) {
+		t := e.byInc[inc]
+		work.migrated = append(work.migrated, t)
+		for id, off := range t.unindexed {
+			_ = batch.Set(e.keys.keptIDKey(inc, id), appendKeptID(nil, off, t.copyUploads[off]), nil) // a batch in memory takes everything
+		}
+	}
+	work.missing, err = e.missingCopies(words)
+	return work, err
+}
+
+// keptBatchBytes bounds a batch of copies, or of their deletions.
+const keptBatchBytes = 8 << 20
+
+// commitCopies commits a batch that is full, or the last one, and empties it.
+func commitCopies(batch *pebble.Batch, last bool) error {
+	if batch.Empty() || !last && batch.Len() < keptBatchBytes {
+		return nil
+	}
+	if err := batch.Commit(pebble.NoSync); err != nil {
+		return fmt.Errorf("engine: writing copies of parked messages: %w", err)
+	}
+	batch.Reset()
+	return nil
+}
+
+// writeCopies writes the missing copies, without holding mu. Their batches precede the checkpoint's, so the disk has them if it has that.
+func (e *Engine) writeCopies(work *copyWork) error {
+	if len(work.missing) == 0 {
+		return nil
+	}
+	batch := e.db.NewBatch()
+	defer func() { _ = batch.Close() }()
+	for items := range slices.Chunk(work.missing, 64) {
+		ds := make([]Delivery, len(items))
+		for i := range items {
+			ds[i] = items[i].d
+			ds[i].keep = true
+		}
+		if err := e.loadAll(ds); err != nil {
+			return fmt.Errorf("engine: copying parked messages: %w", err)
+		}
+		e.mu.Lock()
+		for i, k := range items {
+			if e.byInc[k.topic.inc] != k.topic {
+				continue
+			}
+			if e.noteCopy(k.topic, k.d.Receipt.Offset, ds[i].upload()); !work.indexed {
+				k.topic.noteUnindexed(k.d.ID, k.d.Receipt.Offset)
+			}
+		}
+		e.mu.Unlock()
+		for i, k := range items {
+			off := k.d.Receipt.Offset
+			_ = batch.Set(e.keys.key(rowKept, k.topic.inc, off), appendKept(nil, &ds[i], k.dep), nil)
+			if work.indexed {
+				_ = batch.Set(e.keys.keptIDKey(k.topic.inc, k.d.ID), appendKeptID(nil, off, ds[i].upload()), nil)
+			}
+		}
+		if err := commitCopies(batch, false); err != nil {
+			return err
+		}
+	}
+	return commitCopies(batch, true)
+}
+
+// dropCopies deletes the obsolete copies, without holding mu. Its batches follow the checkpoint's, so the disk has that if it has them.
+// What a crash leaves is found at the next start.
+func (e *Engine) dropCopies(work *copyWork) error {
+	e.mu.Lock()
+	for _, t := range work.migrated {
+		t.unindexed = nil
+	}
+	e.mu.Unlock()
+	batch := e.db.NewBatch()
+	defer func() { _ = batch.Close() }()
+	for _, w := range work.obsolete {
+		var ids []MessageID
+		for off := range offsetsIn(w.word, w.mask) {
+			var d Delivery
+			found, err := e.loadKept(w.topic.inc, off, &d, false)
+			if err != nil {
+				return err
+			}
+			if found {
+				ids = append(ids, d.ID)
+				_ = batch.Delete(e.keys.key(rowKept, w.topic.inc, off), nil)
+				// Below level 3 too: a checkpoint at level 3 that a crash cut off may have left the row.
+				_ = batch.Delete(e.keys.keptIDKey(w.topic.inc, d.ID), nil)
+			}
+		}
+		if !work.indexed {
+			e.mu.Lock()
+			for _, id := range ids {
+				delete(w.topic.unindexed, id)
+			}
+			e.mu.Unlock()
+		}
+		if err := commitCopies(batch, false); err != nil {
+			return err
+		}
+	}
+	return commitCopies(batch, true)
+}

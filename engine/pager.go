@@ -1,0 +1,256 @@
+package engine
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/cespare/xxhash/v2"
+)
+
+// Paging of unsettled sets. From feature level 3 on, the number of waiting retries and dead letters is not limited, so memory holds only
+// recently used chunks. The others are evicted: their entries are in the chunk's row, and a summary stays behind (summary.go).
+//
+// Which chunks are resident is local to a node, like folding. No result, stored row or hash depends on it.
+//
+// A *lease points into a resident chunk. Eviction therefore happens only where nobody holds one: in trim, and in evictIfOver for a
+// chunk that the caller itself has just paged in.
+
+const (
+	// residentSlots is the default budget of resident slots, on top of one for each live lease: about 65 MiB with their heap items.
+	residentSlots = 1 << 19
+	// chunkOverhead is what a resident chunk costs beside its slots, in slots.
+	chunkOverhead = 4
+)
+
+// pager decides which chunks of a shard's groups are resident. The zero value never evicts.
+type pager struct {
+	e *Engine
+	// slots is the cost of all resident chunks.
+	slots int
+	// oldest and newest are the ends of the queue of resident chunks. Eviction is second chance: a used chunk goes to the back once.
+	oldest, newest *chunk
+	// saving are the chunks in the checkpoint batch that is not committed yet.
+	saving []*chunk
+	// copies caches evicted chunks that were decoded for queries, which hold only the read lock.
+	copies [8]atomic.Pointer[chunkCopy]
+}
+
+// residency is the pager's part of a chunk.
+type residency struct {
+	group        *group
+	older, newer *chunk
+	// summary is set while the chunk is evicted.
+	summary *summary
+	// unsaved is the row of an evicted chunk until a checkpoint has put it into the store.
+	unsaved []byte
+	cost    int32
+	used    bool
+	saving  bool
+}
+
+// chunkCopy is a read-only copy of an evicted chunk. Each eviction makes a new summary, so that identifies the version.
+type chunkCopy struct {
+	of    *summary
+	chunk *chunk
+}
+
+func (c *chunk) evicted() bool { return c.summary != nil }
+
+// link puts a resident chunk at the back of the queue.
+func (p *pager) link(c *chunk) {
+	c.older, c.newer = p.newest, nil
+	if p.newest != nil {
+		p.newest.newer = c
+	} else {
+		p.oldest = c
+	}
+	p.newest = c
+	p.charge(c)
+}
+
+func (p *pager) unlink(c *chunk) {
+	if c.older != nil {
+		c.older.newer = c.newer
+	} else {
+		p.oldest = c.newer
+	}
+	if c.newer != nil {
+		c.newer.older = c.older
+	} else {
+		p.newest = c.older
+	}
+	p.slots -= int(c.cost)
+	c.older, c.newer, c.cost = nil, nil, 0
+}
+
+// charge accounts for the present capacity of a resident chunk.
+func (p *pager) charge(c *chunk) {
+	cost := cap(c.slots) + chunkOverhead
+	p.slots += cost - int(c.cost)
+	c.cost = int32(cost)
+}
+
+// forget takes the chunks of a deleted group out of the queue.
+func (p *pager) forget(g *group) {
+	for _, c := range g.chunks {
+		if !c.evicted() {
+			p.unlink(c)
+		}
+	}
+}
+
+func (p *pager) over() bool {
+	if p.e == nil || p.oldest == nil || p.e.level < levelThree {
+		return false
+	}
+	return p.e.o.residentSlots < 0 || p.slots > p.e.o.residentSlots+p.e.crowd.leases
+}
+
+// trim evicts chunks until the budget is kept. It invalidates every *lease.
+func (p *pager) trim() {
+	for p.over() {
+		c := p.oldest
+		if !c.used {
+			p.evict(c)
+			continue
+		}
+		c.used = false
+		p.unlink(c)
+		p.link(c)
+	}
+}
+
+// trimInApply is trim for code that queries run too, which hold only the read lock.
+func (p *pager) trimInApply() {
+	if p.e != nil && p.e.applying {
+		p.trim()
+	}
+}
+
+// evictIfOver evicts a chunk that was paged in for one pass, so that a scan of a large set neither fills memory nor displaces the
+// chunks in use.
+func (p *pager) evictIfOver(c *chunk) {
+	if c.live > 0 && p.over() {
+		p.evict(c)
+	}
+}
+
+// evict replaces the entries of a resident chunk by their summary.
+func (p *pager) evict(c *chunk) {
+	g, now := c.group, p.e.stamp.Cluster
+	// The row shows the entries as of now. The group's counters have to agree with it when it is read back.
+	if g.foldChunk(c, now); c.live == 0 {
+		return
+	}
+	row := c.appendRow(p.e.rowBuf[:0], g, now)
+	p.e.rowBuf = row[:0]
+	if c.dirty || c.saving {
+		c.unsaved = bytes.Clone(row)
+		p.e.dirtRough.Add(int64(len(row)))
+	}
+	p.unlink(c)
+	c.summary = c.summarize(now, xxhash.Sum64(row))
+	c.slots, c.notes = nil, nil
+	g.indexed += len(c.summary.classes) - c.live
+	g.indexSummary(c)
+	g.compactHeaps()
+}
+
+// pageIn makes an evicted chunk resident. The write lock is held.
+func (p *pager) pageIn(c *chunk) {
+	g, s, read := c.group, c.summary, p.read(c)
+	c.slots, c.notes, c.summary, c.unsaved, c.used = read.slots, read.notes, nil, nil, true
+	p.link(c)
+	g.indexed += c.live - len(s.classes)
+	for i := range c.slots {
+		l := &c.slots[i]
+		if !l.idle() && !l.running() && l.due() <= p.e.stamp.Cluster {
+			l.flags |= flagReady // a group that is folded stays so
+		}
+		g.index(c.offset(l), l)
+	}
+}
+
+// open returns a chunk with its entries. Apply pages it in; everybody else gets a copy, which must not be changed.
+func (p *pager) open(c *chunk) *chunk {
+	if !c.evicted() {
+		return c
+	}
+	if p.e.applying {
+		p.pageIn(c)
+		return c
+	}
+	cache := &p.copies[c.key%uint64(len(p.copies))]
+	if last := cache.Load(); last != nil && last.of == c.summary {
+		return last.chunk
+	}
+	read := p.read(c)
+	cache.Store(&chunkCopy{of: c.summary, chunk: read})
+	return read
+}
+
+// pageFault is the panic by which a failed read of a chunk leaves the code of the groups. The engine cannot go on after one, so the
+// error goes straight to the exported method: see recoverPageFault.
+type pageFault struct{ error }
+
+// recoverPageFault, deferred, turns a pageFault into an error. err may be nil.
+func (e *Engine) recoverPageFault(err *error) {
+	p := recover()
+	if p == nil {
+		return
+	}
+	fault, ok := p.(pageFault)
+	if !ok {
+		panic(p)
+	}
+	e.fail(fault.error)
+	if err != nil {
+		*err = fault.error
+	}
+}
+
+// read decodes an evicted chunk.
+func (p *pager) read(c *chunk) *chunk {
+	read, err := p.decode(c)
+	if err != nil {
+		panic(pageFault{fmt.Errorf("engine: reading unacknowledged messages of group %q at offset %d: %w", c.group.name, c.base, err)})
+	}
+	for i := range read.slots {
+		if l := &read.slots[i]; l.state == leased && l.deadline <= c.summary.at {
+			l.flags = flagLapsed
+		}
+	}
+	return read
+}
+
+func (p *pager) decode(c *chunk) (read *chunk, err error) {
+	e, g, row := p.e, c.group, c.unsaved
+	defer e.damaged(&err)
+	if row == nil {
+		if e.db == nil {
+			return nil, ErrClosed
+		}
+		stored, closer, getErr := e.db.Get(e.keys.key(rowChunk, g.topic.inc, g.inc, c.key))
+		if getErr != nil {
+			return nil, getErr
+		}
+		defer func() { err = errors.Join(err, closer.Close()) }()
+		row = stored
+	}
+	if xxhash.Sum64(row) != c.summary.hash {
+		return nil, &CorruptError{File: e.o.FS.PathJoin(e.o.Dir, generationName(e.gen)), Detail: "the row differs from the one that was evicted", Remedy: remedyReplace}
+	}
+	return parseChunk(g, c.key, row)
+}
+
+// saved notes that the checkpoint's batch is committed: the store has the rows of its chunks.
+func (p *pager) saved() {
+	for _, c := range p.saving {
+		if c.saving = false; !c.dirty {
+			c.unsaved = nil
+		}
+	}
+	p.saving = nil
+}

@@ -1,0 +1,308 @@
+package engine
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"reflect"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/testenv"
+)
+
+// TestPagingDoesNotShow gives random commands and queries of both protocols to two engines, of which one evicts chunks. Half of the runs
+// begin at level 2 and migrate.
+func TestPagingDoesNotShow(t *testing.T) {
+	seeds := 16
+	if campaign() {
+		seeds = 1000
+	}
+	first := testenv.Seed(t)
+	if *streamSeed != 0 {
+		first, seeds = *streamSeed, 1
+	}
+	for n := range uint64(seeds) {
+		if !foldingRun(t, first+n, true) {
+			t.Fatalf("repeat with -streamseed %d", first+n)
+		}
+	}
+}
+
+// pageOne makes one of two engines evict chunks. The chunks are small enough for a test's groups to have many.
+func pageOne(r *rand.Rand, a, b *Options) {
+	a.pageShift, a.scanLimit = uint8(1+r.IntN(3)), []int{2, 1000}[r.IntN(2)]
+	b.pageShift, b.scanLimit = a.pageShift, a.scanLimit
+	[]*Options{a, b}[r.IntN(2)].residentSlots = []int{-1, -1, 30}[r.IntN(3)]
+}
+
+// sameAnswers asks two engines everything that reads the unsettled set of a group.
+func sameAnswers(a, b *Engine, topic, group string, now int64) error {
+	all := StreamQuery{End: StreamIDMax, Count: 1000}
+	queries := []Query{
+		{Kind: QueryGroup}, {Kind: QueryGroup, Deployment: "x"}, {Kind: QueryParked, Max: 3}, {Kind: QueryParked, Max: 1000},
+		{Kind: QueryBrowse, Max: 1000, Filter: MessageFilter{State: StateWaiting}},
+		{Kind: QueryPending}, {Kind: QueryStreamConsumers}, {Kind: QueryPendingRange, Stream: &all}, {Kind: QueryStreamParked, Stream: &all},
+		{Kind: QueryPendingRange, Stream: &StreamQuery{End: StreamIDMax, Count: 1000, Consumer: HTTPConsumer}},
+	}
+	for _, q := range queries {
+		q.Topic, q.Group, q.Now = topic, group, now
+		x, errX := a.Query(q)
+		y, errY := b.Query(q)
+		for _, groups := range [][]GroupInfo{x.Groups, y.Groups} {
+			for i := range groups {
+				groups[i].AgeMax, groups[i].CountMax = 0, 0 // each node notes these for itself
+				groups[i].Ready = 0                         // an estimate, which changes with folding
+			}
+		}
+		if errs.CodeOf(errX) != errs.CodeOf(errY) || !reflect.DeepEqual(AppendAnswer(nil, &x), AppendAnswer(nil, &y)) {
+			return fmt.Errorf("query %+v:\n%+v %+v, %v\n%+v %+v, %v", q, x, x.Stream, errX, y, y.Stream, errY)
+		}
+	}
+	if t := a.topics[topic]; t != nil && t.groups[group] != nil {
+		g, h := t.groups[group], b.topics[topic].groups[group]
+		for _, dep := range []uint64{0, deployment("x")} {
+			if x, y := fmt.Sprint(g.dueRetries(dep, 2, now), g.inflightAt(now)), fmt.Sprint(h.dueRetries(dep, 2, now), h.inflightAt(now)); x != y {
+				return fmt.Errorf("first retries and live leases: %s, %s", x, y)
+			}
+		}
+	}
+	return nil
+}
+
+// backlogLog is a group "g" of topic "t" at a feature level.
+type backlogLog struct {
+	*testLog
+	t *testing.T
+}
+
+func openBacklog(t *testing.T, level uint32, o Options, s GroupSettings) backlogLog {
+	l := backlogLog{openTest(t, o), t}
+	t.Cleanup(l.close)
+	l.apply(&Init{ClusterID: "c", Level: level}, &GroupSet{Topic: "t", Group: "g", Create: true, Settings: &s})
+	return l
+}
+
+// fail publishes n messages, receives them and releases them for a delay. With a negative delay their leases are left to expire.
+func (l backlogLog) fail(n int, retention, delay time.Duration) (ids []MessageID, receipts []Receipt) {
+	l.t.Helper()
+	p := &Publish{Topic: "t", Messages: make([]NewMessage, n)}
+	for i := range p.Messages {
+		p.Messages[i] = NewMessage{Retention: retention, Body: []byte("poison")}
+	}
+	got := l.apply(p, &Receive{Topic: "t", Group: "g", Max: n, Visibility: time.Second})[1]
+	for _, d := range got.Deliveries {
+		ids, receipts = append(ids, d.ID), append(receipts, d.Receipt)
+	}
+	if len(ids) != n {
+		l.t.Fatalf("received %d of %d new messages: %v", len(ids), n, got.Code)
+	}
+	if delay >= 0 {
+		l.apply(&Settle{Topic: "t", Group: "g", Op: Release, Visibility: delay, Reason: "no", Receipts: receipts})
+	}
+	return ids, receipts
+}
+
+// receive describes the next delivery, or the refusal.
+func (l backlogLog) receive() string {
+	r := l.do(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute})
+	if len(r.Deliveries) == 0 {
+		return r.Code.String()
+	}
+	return fmt.Sprintf("%s #%d", r.Deliveries[0].Body, r.Deliveries[0].Count)
+}
+
+func (l backlogLog) counts() string {
+	l.t.Helper()
+	a, err := l.e.Query(Query{Kind: QueryGroup, Topic: "t", Group: "g", Now: l.now.Cluster})
+	if err != nil {
+		l.t.Fatal(err)
+	}
+	g := a.Groups[0]
+	return fmt.Sprintf("%d unsettled, %d in flight, %d parked", g.Unsettled, g.Inflight, g.Parked)
+}
+
+func (l backlogLog) restart() {
+	l.t.Helper()
+	before := l.fullHash()
+	l.checkpoint()
+	l.close()
+	l.open()
+	want(l.t, "hash after a restart", l.fullHash(), before)
+}
+
+// TestPoisonBlocksNothing: as many released, expired or parked messages as the limit do not keep a new one back. They do at level 2,
+// until the level rises.
+func TestPoisonBlocksNothing(t *testing.T) {
+	for name, c := range map[string]struct {
+		settings    GroupSettings
+		delay       time.Duration
+		before, end string
+	}{
+		"released": {delay: time.Hour, before: "unsettled_limit", end: "ok"},
+		"expired":  {delay: -1, before: "poison #2", end: "poison #2"},
+		"parked":   {settings: GroupSettings{MaxDeliveries: 1, Park: true}, before: "unsettled_limit", end: "ok"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			l := openBacklog(t, levelTwo, Options{residentSlots: 4000}, c.settings)
+			l.fail(limits.UnsettledPerGroupMax, 0, c.delay)
+			l.pass(time.Minute)
+			l.apply(&Publish{Topic: "t", Messages: messages(0, "good")})
+			want(t, "at level 2", l.receive(), c.before)
+			l.checkpoint()
+			want(t, "rows at level 2", rowCount(t, l.e, rowChunk), limits.UnsettledPerGroupMax>>chunkShift+1)
+			counts := l.counts()
+			l.apply(&Level{Level: levelThree})
+			want(t, "counts at level 3", l.counts(), counts)
+			l.restart()
+			want(t, "rows at level 3", rowCount(t, l.e, rowChunk), limits.UnsettledPerGroupMax>>pageShift+1)
+			want(t, "at level 3", l.receive(), "good #1")
+			want(t, "after it", l.receive(), c.end)
+			if n := l.e.pager.slots; n > 4000+2 {
+				t.Errorf("%d slots are resident", n)
+			}
+		})
+	}
+}
+
+// TestLiveLeasesAreLimited: retries count against the limit once they are leased again.
+func TestLiveLeasesAreLimited(t *testing.T) {
+	l := openBacklog(t, levelThree, Options{residentSlots: -1}, GroupSettings{})
+	l.e.unsettledMax = 3
+	ids, _ := l.fail(3, 0, time.Second)
+	l.fail(3, 0, time.Second)
+	l.pass(time.Second)
+	got := l.do(&Receive{Topic: "t", Group: "g", Max: 10, Visibility: time.Minute}).Deliveries
+	want(t, "retries", len(got), 3)
+	r := l.do(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute})
+	want(t, "refusal", fmt.Sprint(r.Code, r.Inflight, r.RetryAfter), "unsettled_limit 3 1m0s")
+	want(t, "XREADGROUP", l.do(&StreamReadGroup{Group: "g", Consumer: "c", Streams: []StreamPosition{{Key: "t", New: true}}}).Code, errs.UnsettledLimit)
+	l.apply(&Settle{Topic: "t", Group: "g", Op: Release, Receipts: []Receipt{got[0].Receipt}}, &Publish{Topic: "t", Messages: messages(0, "good")})
+	want(t, "the free place", l.receive(), "good #1")
+	want(t, "a retry by its ID", l.do(&ReceiveID{Topic: "t", Group: "g", ID: ids[0], Visibility: time.Minute}).Code, errs.UnsettledLimit)
+}
+
+// loseChunks deletes the rows of all evicted chunks, so that reading one fails.
+func (l backlogLog) loseChunks() {
+	l.checkpoint()
+	if err := l.e.db.DeleteRange(l.e.keys.key(rowChunk), keyspaceEnd(l.e.keys, rowChunk), pebble.NoSync); err != nil {
+		l.t.Fatal(err)
+	}
+}
+
+// TestBulkChangesReadNoChunks: what changes or counts a whole set works from the summaries.
+func TestBulkChangesReadNoChunks(t *testing.T) {
+	const none = "0 unsettled, 0 in flight, 0 parked"
+	for name, c := range map[string]struct {
+		pass time.Duration
+		do   Command
+		left string
+	}{
+		"expiry": {2 * time.Hour, &Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Second}, none},
+		"purge":  {0, &Purge{Topic: "t"}, none},
+		"trim":   {0, &StreamTrim{Key: "t", Trim: Trim{By: TrimMaxLen, Refs: DelRef}}, none},
+		"seek":   {0, &GroupSet{Topic: "t", Group: "g", Seek: true, Start: Start{Kind: StartEnd}}, "0 unsettled, 0 in flight, 64 parked"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := openBacklog(t, levelThree, Options{residentSlots: -1, pageShift: 3}, GroupSettings{MaxDeliveries: 1, Park: true})
+			l.fail(64, time.Hour, 0)
+			l.apply(&GroupSet{Topic: "t", Group: "g", Settings: &GroupSettings{}})
+			l.fail(64, time.Hour, time.Minute)
+			l.loseChunks()
+			l.e.beforeStore = func(*Engine) error { return nil } // turns off the invariant checks, which read every chunk
+			l.pass(2 * time.Minute)
+			l.apply(&GroupSet{Topic: "t", Group: "g", Settings: &GroupSettings{MaxDeliveries: 1}}) // the retries come due
+			l.e.StateHash()
+			want(t, "waiting", l.e.Totals().Waiting, 64)
+			l.pass(c.pass)
+			want(t, "result", l.do(c.do).Code, errs.OK)
+			want(t, "left", l.counts(), c.left)
+		})
+	}
+}
+
+// TestLostChunkStopsTheEngine: a chunk that cannot be read back is an error, never an empty chunk.
+func TestLostChunkStopsTheEngine(t *testing.T) {
+	for name, use := range map[string]func(l backlogLog) error{
+		"apply": func(l backlogLog) error {
+			_, err := l.e.Apply(l.next(), 1, entryOf(l.now, []Command{&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Second}}), nil, nil)
+			return err
+		},
+		"query": func(l backlogLog) error {
+			_, err := l.e.Query(Query{Kind: QueryPeek, Topic: "t", Group: "g"})
+			return err
+		},
+		"XPENDING": func(l backlogLog) error {
+			_, err := l.e.Query(Query{Kind: QueryPending, Topic: "t", Group: "g"})
+			return err
+		},
+		"park": func(l backlogLog) error {
+			_, err := l.e.Park(&Receive{Topic: "t", Group: "g", Max: 1}, l.now, nil)
+			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := openBacklog(t, levelThree, Options{residentSlots: -1}, GroupSettings{})
+			l.e.beforeStore = func(*Engine) error { return nil } // the invariant checks would cache a copy
+			l.fail(3, 0, 0)
+			l.loseChunks()
+			if err := use(l); !errors.Is(err, pebble.ErrNotFound) || l.e.Err() == nil {
+				t.Errorf("got %v, and the engine says %v", err, l.e.Err())
+			}
+		})
+	}
+}
+
+// TestCopiesAreFoundByID: dead letters that outlive their messages are found by ID through the index rows, whether they were copied
+// before the level rose or after, and copies and index rows go together.
+func TestCopiesAreFoundByID(t *testing.T) {
+	const many = (earlyWords + 2) << wordShift
+	l := openBacklog(t, levelTwo, Options{residentSlots: -1, RecentBytes: -1}, GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: time.Hour})
+	old, _ := l.fail(5, time.Minute, 0)
+	l.restart()
+	want(t, "index rows at level 2", rowCount(t, l.e, rowKeptID), 0)
+	l.apply(&Level{Level: levelThree})
+	recent, _ := l.fail(many, time.Minute, 0)
+	l.pass(10 * time.Minute)
+	l.apply(&Tick{})
+	l.checkpoint()
+	want(t, "IDs in memory", len(l.e.topics["t"].unindexed), 0)
+	l.restart()
+	want(t, "blocks, copies, index rows", fmt.Sprint(rowCount(t, l.e, rowBlock), rowCount(t, l.e, rowKept), rowCount(t, l.e, rowKeptID)), fmt.Sprint(0, many+5, many+5))
+	for _, id := range []MessageID{old[2], recent[0], recent[many-1]} {
+		a, err := l.e.Query(Query{Kind: QueryStory, Topic: "t", ID: id})
+		if err != nil {
+			t.Fatal(err)
+		}
+		want(t, "story", fmt.Sprintf("%s %v %s", a.Story.Message.Body, a.Story.Groups[0].State == StateParked, a.Story.Groups[0].Error), "poison true no")
+		want(t, "redriven", l.do(&Parked{Topic: "t", Group: "g", Op: Redrive, Max: 1, Filter: ParkedFilter{IDs: []MessageID{id}}}).Count, 1)
+		want(t, "delivered", l.receive(), "poison #2")
+	}
+	l.pass(2 * time.Hour)
+	l.apply(&Tick{})
+	l.checkpoint()
+	want(t, "rows after the parked retention", rowCount(t, l.e, rowKept, rowKeptID, rowChunk), 0)
+}
+
+// TestScansAreBounded: a command passes over a bounded number of dead letters, and the next one goes on.
+func TestScansAreBounded(t *testing.T) {
+	l := openBacklog(t, levelThree, Options{residentSlots: -1, pageShift: 2, scanLimit: 10}, GroupSettings{MaxDeliveries: 1, Park: true})
+	l.fail(25, 0, 0)
+	drop := &Parked{Topic: "t", Group: "g", Op: Drop, Max: 100, Filter: ParkedFilter{Error: "another"}}
+	for _, next := range []uint64{10, 20, 0} {
+		drop.From = l.do(drop).Next
+		want(t, "where the drop goes on", drop.From, next)
+	}
+	l.apply(&Publish{Topic: "t", Messages: messages(0, "good")}, &GroupSet{Topic: "t", Group: "g", Seek: true, Start: Start{Kind: StartBeginning}})
+	for _, next := range []string{"ok", "ok", "good #1"} {
+		if waits, err := l.e.Park(&Receive{Topic: "t", Group: "g", Max: 1, Park: true}, l.now, nil); waits || err != nil {
+			t.Fatalf("a receive would wait: %v, %v", waits, err)
+		}
+		want(t, "after the seek", l.receive(), next)
+	}
+}

@@ -1,0 +1,184 @@
+package engine
+
+import (
+	"math"
+	"slices"
+)
+
+// summary is what stays in memory of an evicted chunk: enough to count its entries, to know when time changes one, and to find the next
+// retry, without reading the row.
+type summary struct {
+	// at is the cluster time of the eviction. The entries were folded up to it.
+	at int64
+	// leaseEnd is the earliest deadline of a live lease, firstExpiry and lastExpiry bound the expiries.
+	leaseEnd, firstExpiry, lastExpiry int64
+	hash                              uint64 // of the row
+	classes                           []entryClass
+	noteBytes                         int32
+	// deliveries is the highest number of deliveries since a redrive among the expired leases: a lower MaxDeliveries gives them up.
+	deliveries uint32
+}
+
+// entryKind is the state of a folded entry.
+type entryKind uint8
+
+const (
+	kindLeased  entryKind = iota // a live lease
+	kindWaiting                  // released, or its lease has expired
+	kindParked
+	kindSettled // acknowledged ahead of the cursor
+)
+
+// pending reports whether entries of this kind are in the Valkey pending list.
+func (k entryKind) pending() bool { return k <= kindWaiting }
+
+func (l *lease) kind() entryKind {
+	switch {
+	case l.running():
+		return kindLeased
+	case l.state == parked:
+		return kindParked
+	case l.state == settledAhead:
+		return kindSettled
+	}
+	return kindWaiting
+}
+
+// entryClass counts the entries of an evicted chunk that have the same kind, deployment and consumer.
+type entryClass struct {
+	dep uint64
+	// due and dueLow are the first retry of a waiting class, in delivery order. due is never if there is none.
+	due      int64
+	consumer uint32
+	countMax uint32 // the highest delivery count, without XNACK FATAL's mark
+	n        uint16
+	low      uint16 // of the first entry
+	dueLow   uint16
+	kind     entryKind
+}
+
+// summarize describes a resident chunk that is folded up to now. It also makes the chunk's filters exact.
+func (c *chunk) summarize(now int64, hash uint64) *summary {
+	s := &summary{at: now, leaseEnd: never, firstExpiry: never, hash: hash, noteBytes: int32(c.noteBytes())}
+	c.who, c.oldest = 0, now
+	for i := range c.slots {
+		l := &c.slots[i]
+		if l.state == slotFree {
+			continue
+		}
+		c.cover(l.stream, len(s.classes) == 0)
+		c.noteConsumer(l.consumer)
+		s.firstExpiry, s.lastExpiry = min(s.firstExpiry, l.expiry), max(s.lastExpiry, l.expiry)
+		k := s.classOf(l)
+		k.n++
+		if l.count != math.MaxUint32 {
+			k.countMax = max(k.countMax, l.count)
+		}
+		if k.kind.pending() {
+			c.oldest = min(c.oldest, l.granted)
+		}
+		if k.kind == kindLeased {
+			s.leaseEnd = min(s.leaseEnd, l.deadline)
+		}
+		if k.kind == kindWaiting && l.due() < k.due {
+			k.due, k.dueLow = l.due(), l.low
+		}
+		if k.kind == kindWaiting && l.state == leased {
+			s.deliveries = max(s.deliveries, l.count-l.base)
+		}
+	}
+	return s
+}
+
+// classOf returns the class of an entry, adding it if the entry is its first.
+func (s *summary) classOf(l *lease) *entryClass {
+	kind := l.kind()
+	for i := len(s.classes) - 1; i >= 0; i-- {
+		if k := &s.classes[i]; k.kind == kind && k.dep == l.dep && k.consumer == l.consumer {
+			return k
+		}
+	}
+	s.classes = append(s.classes, entryClass{dep: l.dep, due: never, consumer: l.consumer, low: l.low, kind: kind})
+	return &s.classes[len(s.classes)-1]
+}
+
+// current reports that no lease has ended and no entry has expired by now: the classes and the hash still hold.
+func (s *summary) current(now int64) bool { return now < min(s.leaseEnd, s.firstExpiry) }
+
+// expired reports that all entries have expired by now. One with a lease that ends may be parked for longer instead.
+func (s *summary) expired(now int64) bool { return s.lastExpiry <= now && s.leaseEnd == never }
+
+func (s *summary) has(wanted func(k entryClass) bool) bool {
+	return slices.ContainsFunc(s.classes, wanted)
+}
+
+// mayPend reports whether a chunk may have pending entries at now.
+func (c *chunk) mayPend(now int64) bool {
+	return !c.evicted() || !c.summary.expired(now) && c.summary.has(func(k entryClass) bool { return k.kind.pending() })
+}
+
+// mayBeParked reports whether a chunk may have parked entries at now.
+func (c *chunk) mayBeParked(now int64) bool {
+	s := c.summary
+	return s == nil || !s.expired(now) && (s.leaseEnd <= now || s.has(func(k entryClass) bool { return k.kind == kindParked }))
+}
+
+// firstRetry is the heap item of a class of an evicted chunk.
+func (c *chunk) firstRetry(k *entryClass) timer { return timer{k.due, c.base + uint64(k.dueLow)} }
+
+// classDue returns the class of an evicted chunk whose first retry a heap item names, nil if the item is obsolete.
+func (c *chunk) classDue(t timer) *entryClass {
+	for i := range c.summary.classes {
+		if k := &c.summary.classes[i]; c.firstRetry(k) == t {
+			return k
+		}
+	}
+	return nil
+}
+
+// aheadIn counts the entries of an evicted chunk that no cursor has passed. ok is false if the summary does not tell.
+func (g *group) aheadIn(c *chunk) (n int, ok bool) {
+	for _, k := range c.summary.classes {
+		first := c.base + uint64(k.low)
+		if from, _, _ := g.unread(k.dep, first); from >= g.endOf(c) {
+			continue
+		}
+		if g.parts[k.dep] != nil || first < g.next {
+			return 0, false
+		}
+		n += int(k.n)
+	}
+	return n, true
+}
+
+// discard removes all entries of an evicted chunk without reading them. It reports false, and does nothing, if a cursor stands within it.
+func (g *group) discard(c *chunk) bool {
+	ahead, ok := g.aheadIn(c)
+	if !ok {
+		return false
+	}
+	for _, k := range c.summary.classes {
+		n := int(k.n)
+		switch k.kind {
+		case kindLeased:
+			g.countInflight(-n)
+		case kindParked:
+			g.countParked(-n)
+		case kindSettled:
+			g.settled -= n
+		case kindWaiting:
+		}
+		if k.consumer != 0 {
+			g.byNum[k.consumer].pending -= n
+		}
+	}
+	g.ahead -= ahead
+	g.live -= c.live
+	g.crowd.held -= c.live
+	g.indexed -= len(c.summary.classes)
+	g.noteBytes -= int(c.summary.noteBytes)
+	g.unkeep(c.base, g.endOf(c))
+	c.live, g.dirty = 0, true
+	g.deleteChunk(c)
+	return true
+}
