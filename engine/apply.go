@@ -56,8 +56,7 @@ func (e *Engine) apply(index, term uint64, entry []byte, results []Result, fx *E
 	}
 	e.begin(index, term, entry, fx)
 	defer e.end()
-	e.stamp.Cluster = max(e.stamp.Cluster, head.stamp.Cluster)
-	e.stamp.Wall = max(e.stamp.Wall, head.stamp.Wall)
+	e.raiseStamp(head.stamp)
 	e.closeSilent()
 	if len(e.uploads) > 0 {
 		e.endUploads(func(u *upload) bool { return u.deadline <= e.stamp.Cluster })

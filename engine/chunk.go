@@ -307,6 +307,7 @@ func (e *Engine) setLevel(level uint32) {
 		}
 	}
 	e.level = level
+	e.noteWall(e.stamp.Cluster)
 	for _, g := range e.groups {
 		if g != nil && g.shift != e.chunkShift() {
 			e.dirtRough.Add(int64(24 * g.live))

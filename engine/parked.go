@@ -146,13 +146,10 @@ func (g *group) note(off uint64, text []byte) {
 }
 
 // matches reports whether a parked entry meets the filter, as far as that shows without the message.
-func (f *ParkedFilter) matches(g *group, off uint64, l *lease, wallAt func(int64) int64) bool {
-	at := wallAt(l.deadline)
+func (f *ParkedFilter) matches(g *group, off uint64, l *lease, wallWhen func(int64) int64) bool {
+	at := wallWhen(l.deadline)
 	return (f.Since == 0 || at >= f.Since) && (f.Until == 0 || at < f.Until) && (f.Error == "" || strings.Contains(g.noteOf(off, l), f.Error))
 }
-
-// wallAt converts a time of the cluster to what people are told.
-func (e *Engine) wallAt(cluster int64) int64 { return e.stamp.Wall + cluster - e.stamp.Cluster }
 
 // parkedFrom visits the parked entries from an offset on in their order until visit returns false.
 func (g *group) parkedFrom(from uint64, now int64, visit func(off uint64, l *lease) bool) {
@@ -176,7 +173,7 @@ func (e *Engine) selected(g *group, f *ParkedFilter, from uint64, limit int, now
 			if l == nil || seen[off] || off < from || len(offs) == limit || g.topic.removed(off) {
 				return
 			}
-			if v, ok := g.view(off, l, now); ok && v.state == parked && f.matches(g, off, &v, e.wallAt) {
+			if v, ok := g.view(off, l, now); ok && v.state == parked && f.matches(g, off, &v, e.wallWhen) {
 				seen[off] = true
 				offs = append(offs, off)
 			}
@@ -204,7 +201,7 @@ func (e *Engine) selected(g *group, f *ParkedFilter, from uint64, limit int, now
 			next = off
 			return false
 		}
-		if !f.matches(g, off, l, e.wallAt) {
+		if !f.matches(g, off, l, e.wallWhen) {
 			return true
 		}
 		if len(offs) == limit {

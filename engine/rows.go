@@ -536,6 +536,7 @@ type state struct {
 	configurationIndex uint64
 	// matured is the last of the due messages that were looked at.
 	matured dueKey
+	walls   wallHistory
 }
 
 func (s *state) appendRow(b []byte) []byte {
@@ -571,6 +572,9 @@ func (s *state) appendRest(b []byte) []byte {
 	b = binary.AppendUvarint(b, uint64(s.matured.due))
 	b = binary.AppendUvarint(b, s.matured.topic)
 	b = binary.AppendUvarint(b, s.matured.index)
+	if s.level >= levelThree {
+		b = s.walls.append(b)
+	}
 	for i, index := range s.gone {
 		if index > 0 {
 			b = binary.AppendUvarint(b, uint64(i))
@@ -603,6 +607,9 @@ func parseState(row []byte) (state, error) {
 	s.configuration = slices.Clone(r.Bytes())
 	s.configurationIndex = r.Uvarint()
 	s.matured = dueKey{due: int64(r.UpTo(1 << 61)), topic: r.Uvarint(), index: r.Uvarint()}
+	if s.level >= levelThree {
+		s.walls = parseWallHistory(&r)
+	}
 	for len(r.Rest) > 0 && !r.Failed {
 		i := r.UpTo(goneSlots - 1)
 		s.gone[i] = r.Uvarint()

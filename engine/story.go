@@ -99,7 +99,7 @@ func (e *Engine) parkedAnswer(g *group, q *Query, limit int, now int64) (Answer,
 		}
 		d.Count = v.count
 		a.Messages = append(a.Messages, d)
-		a.Parked = append(a.Parked, ParkedMessage{ParkedAt: e.wallAt(v.deadline), Reason: v.why, Error: g.lastError(off, &v)})
+		a.Parked = append(a.Parked, ParkedMessage{ParkedAt: e.wallWhen(v.deadline), Reason: v.why, Error: g.lastError(off, &v)})
 		sizes = append(sizes, size)
 	}
 	a.Next, a.More = next, next != 0
@@ -166,7 +166,7 @@ func (e *Engine) storyAnswer(t *topic, q *Query, now int64) (Answer, error) {
 		until = max(until, l.expiry)
 		s := GroupStory{Group: name, State: state, Count: l.count, Error: g.lastError(off, &l)}
 		if l.count > 0 {
-			s.LeasedAt = e.wallAt(l.granted)
+			s.LeasedAt = e.wallWhen(l.granted)
 		}
 		if l.state == leased || l.state == released {
 			s.Consumer, s.By = g.holder(l.consumer), e.past.by(g.inc, off, l.epoch)
@@ -178,7 +178,7 @@ func (e *Engine) storyAnswer(t *topic, q *Query, now int64) (Answer, error) {
 		case StateWaiting:
 			s.NextAt = e.wallAt(l.due())
 		case StateParked:
-			s.ParkedAt, s.Reason = e.wallAt(l.deadline), l.why
+			s.ParkedAt, s.Reason = e.wallWhen(l.deadline), l.why
 		case StateReady:
 			if held := g.held(b, i); l.count == 0 && held > now {
 				s.NextAt = e.wallAt(held)
@@ -186,7 +186,7 @@ func (e *Engine) storyAnswer(t *topic, q *Query, now int64) (Answer, error) {
 		case StateAcknowledged:
 			if p := e.past.place(g.inc, off); p.group == g.inc && p.off == off && p.until > 0 {
 				s.By = e.past.by(g.inc, off, p.epoch)
-				s.Count, s.Consumer, s.LeasedAt, s.LeasedUntil = p.count, g.holder(p.consumer), e.wallAt(p.granted), e.wallAt(p.until)
+				s.Count, s.Consumer, s.LeasedAt, s.LeasedUntil = p.count, g.holder(p.consumer), e.wallWhen(p.granted), e.wallWhen(p.until)
 			}
 		case StateAny, StateDelayed:
 		}
