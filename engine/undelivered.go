@@ -8,7 +8,7 @@ func (e *Engine) undeliveredAnswer(t *topic, q *Query, now int64) (a Answer, err
 	switch {
 	case g == nil:
 		return a, errs.New(errs.GroupNotFound, "consumer group %q not found", q.Group)
-	case !e.room(g):
+	case !e.roomAt(g, now):
 		a.Refusal = &Result{Code: errs.UnsettledLimit}
 	case q.Kind == QueryNewestUndelivered && !g.paused():
 		a.Story, err = e.newestUndelivered(g, deployment(g.named(q.Deployment)), now)
@@ -32,7 +32,7 @@ func (e *Engine) newestUndelivered(g *group, dep uint64, now int64) (*Story, err
 		if err != nil {
 			return nil, err
 		}
-		if b == nil || b.base+uint64(i) >= high || g.held(b, i) > now || dep == 0 && g.skips(b, i) > 0 {
+		if b == nil || b.base+uint64(i) >= high || g.held(b, i) > now || dep == 0 && (g.skips(b, i) > 0 || g.find(b.base+uint64(i)) != nil) {
 			high = from
 			continue
 		}
