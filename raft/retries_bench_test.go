@@ -1,0 +1,158 @@
+package raft_test
+
+import (
+	"flag"
+	"math/rand/v2"
+	"os"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/freeport"
+	"tercet.dev/tercet/raft"
+)
+
+var retries = flag.Int("retries", 300_000, "waiting retries and dead letters of BenchmarkRetries; the target is stated for 5000000")
+
+// peakMemory is the highest resident size that this process has had, in MiB.
+func peakMemory(b *testing.B) float64 {
+	status, err := os.ReadFile("/proc/self/status")
+	if err != nil {
+		b.Skip(err)
+	}
+	_, rest, _ := strings.Cut(string(status), "VmHWM:")
+	kib, err := strconv.ParseFloat(strings.Fields(rest)[0], 64)
+	if err != nil {
+		b.Fatal(err)
+	}
+	return kib / 1024
+}
+
+// retryNode is a single node with default settings, and one group of one topic.
+type retryNode struct {
+	*raft.Node
+	b   *testing.B
+	cfg raft.Config
+}
+
+func (n *retryNode) start() {
+	var err error
+	if n.Node, err = raft.Start(n.b.Context(), n.cfg); err != nil {
+		n.b.Fatal(err)
+	}
+	for tick := time.Tick(2 * time.Millisecond); n.Ready() != nil; <-tick {
+		if err := n.Err(); err != nil {
+			n.b.Fatal(err)
+		}
+	}
+}
+
+func (n *retryNode) do(c engine.Command) raft.Reply {
+	r, err := n.Propose(n.b.Context(), raft.Proposal{Command: c.AppendTo(nil), Timeout: time.Minute})
+	if err != nil || r.Code != errs.OK {
+		n.b.Fatalf("%T: %v, %v", c, r.Code, err)
+	}
+	return r
+}
+
+func (n *retryNode) set(s engine.GroupSettings) {
+	n.do(&engine.GroupSet{Topic: "t", Group: "g", Create: true, Settings: &s})
+}
+
+func (n *retryNode) receive(most int, lease time.Duration) []engine.Delivery {
+	return n.do(&engine.Receive{Topic: "t", Group: "g", Max: most, Visibility: lease}).Deliveries
+}
+
+func (n *retryNode) settle(op engine.SettleOp, delay time.Duration, ds []engine.Delivery) {
+	c := &engine.Settle{Topic: "t", Group: "g", Op: op, Visibility: delay}
+	for i := range ds {
+		c.Receipts = append(c.Receipts, ds[i].Receipt)
+	}
+	n.do(c)
+}
+
+// fill publishes and receives count messages of 100 bytes, 2000 at a time, and hands their deliveries to then. They must all be new.
+func (n *retryNode) fill(count int, lease time.Duration, then func([]engine.Delivery)) {
+	for ; count > 0; count -= 2000 {
+		p := &engine.Publish{Topic: "t", Messages: make([]engine.NewMessage, min(count, 2000))}
+		for i := range p.Messages {
+			p.Messages[i] = engine.NewMessage{Retention: 24 * time.Hour, Body: make([]byte, 100)}
+		}
+		n.do(p)
+		ds := n.receive(len(p.Messages), lease)
+		if len(ds) != len(p.Messages) || ds[0].Count != 1 || ds[len(ds)-1].Count != 1 {
+			n.b.Fatalf("%d deliveries for %d new messages, or retries among them", len(ds), len(p.Messages))
+		}
+		then(ds)
+	}
+}
+
+func (n *retryNode) timed(name string, f func()) {
+	start := time.Now()
+	f()
+	n.b.ReportMetric(float64(time.Since(start).Microseconds())/1000, name+"-ms")
+}
+
+// BenchmarkRetries fills one group with dead letters that outlive their messages, released messages and expired leases, a third each. It
+// reports the peak memory of the node, checks that a new message comes first, also after a restart, and times what works on all of them.
+//
+//	go test ./raft -run '^$' -bench Retries -benchtime 1x -retries 5000000
+func BenchmarkRetries(b *testing.B) {
+	third := (*retries + 2) / 3
+	for b.Loop() {
+		addr, err := freeport.Address()
+		if err != nil {
+			b.Fatal(err)
+		}
+		n := &retryNode{b: b, cfg: raft.Config{Name: "n1", Dir: b.TempDir(), PeerAddr: addr, DiskReserve: 1 << 20}}
+		n.cfg.Peers = []raft.Peer{{Name: "n1", Addr: n.cfg.PeerAddr}}
+		n.start()
+		b.Cleanup(func() { _ = n.Close() })
+		newFirst := func() {
+			n.fill(1, time.Minute, func(ds []engine.Delivery) { n.settle(engine.Acknowledge, 0, ds) })
+		}
+		counts := func(waiting, parked int) {
+			a, err := n.Query(b.Context(), engine.Query{Kind: engine.QueryGroup, Topic: "t", Group: "g"})
+			if err != nil || a.Groups[0].Unsettled != waiting || a.Groups[0].Parked != parked {
+				b.Fatalf("%+v, %v; want %d waiting and %d parked", a.Groups, err, waiting, parked)
+			}
+		}
+		parking := engine.GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: 14 * 24 * time.Hour}
+		n.set(parking)
+		n.fill(third, time.Minute, func(ds []engine.Delivery) { n.settle(engine.Release, 0, ds) })
+		n.set(engine.GroupSettings{})
+		rng := rand.New(rand.NewPCG(1, 1))
+		n.fill(third, time.Minute, func(ds []engine.Delivery) {
+			n.settle(engine.Release, time.Hour-time.Duration(rng.IntN(600))*time.Second, ds)
+		})
+		n.fill(third, 10*time.Millisecond, func([]engine.Delivery) {})
+		n.timed("new-message", newFirst)
+		n.timed("group-info", func() { counts(2*third, third) })
+		n.timed("state-hash", func() { n.StateHash() })
+		b.ReportMetric(peakMemory(b), "filled-peak-MiB")
+
+		if err := n.Close(); err != nil {
+			b.Fatal(err)
+		}
+		n.timed("restart", n.start)
+		newFirst()
+		n.timed("100000-retries", func() {
+			for range min(third, 100_000) / 1000 {
+				ds := n.receive(1000, time.Minute)
+				if len(ds) != 1000 || ds[0].Count != 2 {
+					b.Fatalf("%d retries", len(ds))
+				}
+				n.settle(engine.Release, time.Hour, ds)
+			}
+		})
+		retried := min(third, 100_000) / 1000 * 1000
+		n.timed("park-expired", func() { n.set(parking) })
+		counts(third+retried, 2*third-retried)
+		n.timed("purge", func() { n.do(&engine.Purge{Topic: "t"}) })
+		counts(0, 0)
+		b.ReportMetric(peakMemory(b), "peak-MiB")
+	}
+}
