@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/userfile"
 	"tercet.dev/tercet/raft"
 )
 
@@ -281,12 +283,11 @@ func deleteUser(ctx context.Context, b UserDocuments, name string) (bool, error)
 
 // LoadUsersFile reads a file of users for Options.Users.
 func LoadUsersFile(name string) ([]*acl.User, error) {
-	f, err := openFile(name)
+	text, err := userfile.Read(name)
 	if err != nil {
 		return nil, err
 	}
-	defer f.Close()
-	users, err := acl.Parse(f)
+	users, err := acl.Parse(bytes.NewReader(text))
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}

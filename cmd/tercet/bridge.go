@@ -23,6 +23,7 @@ import (
 	"tercet.dev/tercet/compat/gateway"
 	"tercet.dev/tercet/compat/gateway/bridge"
 	"tercet.dev/tercet/internal/daemon"
+	"tercet.dev/tercet/internal/userfile"
 )
 
 // bridgeOptions are the flags of `tercet bridge` and `tercet bridge migrate`.
@@ -186,7 +187,7 @@ func (o *bridgeOptions) side(ctx context.Context, name, addr, passwordFile strin
 	if err != nil || t.TLS == nil || o.cert == "" && o.key == "" {
 		return t, err
 	}
-	pair, err := tls.LoadX509KeyPair(o.cert, o.key)
+	pair, err := userfile.KeyPair(o.cert, o.key)
 	if err != nil {
 		return t, cli.Usage(fmt.Errorf("--cert, --key: %w", err))
 	}
@@ -196,7 +197,7 @@ func (o *bridgeOptions) side(ctx context.Context, name, addr, passwordFile strin
 
 // withPassword puts the password of a file into an address.
 func withPassword(addr, file string) (string, error) {
-	data, err := os.ReadFile(file)
+	password, err := userfile.Secret(file)
 	if err != nil {
 		return "", err
 	}
@@ -214,7 +215,7 @@ func withPassword(addr, file string) (string, error) {
 	if user, err = url.PathUnescape(user); err != nil {
 		return "", errors.New("the address's user cannot be read")
 	}
-	return scheme + "://" + url.UserPassword(user, strings.TrimSpace(string(data))).String() + "@" + hosts, nil
+	return scheme + "://" + url.UserPassword(user, password).String() + "@" + hosts, nil
 }
 
 // bridgeView shows progress on a terminal, as lines elsewhere, and as metrics.

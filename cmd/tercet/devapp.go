@@ -77,9 +77,6 @@ func (a *app) applyVercel(ctx context.Context, cl *client.Client, o devOptions) 
 	if err != nil {
 		return err
 	}
-	if len(subs) == 0 {
-		a.Note("%s has no queue triggers", o.vercelJSON)
-	}
 	return clientcmd.ApplySubscriptions(ctx, cl, devSource, subs, true, false, func(s clientcmd.Applied) error {
 		switch s.Change {
 		case "created", "changed":

@@ -3,6 +3,8 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
+	"io"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -16,6 +18,7 @@ import (
 type serverOptions struct {
 	daemon.Config
 	logFormat, logLevel string
+	checkOnly           bool
 	// upstream is the address of Valkey.Upstream.
 	upstream string
 	login    upstreamOptions
@@ -85,6 +88,7 @@ at once.`,
 		Example: cli.Examples(`
 			tercet server --node-id n1 --data /var/lib/tercet
 			tercet server --node-id n1 --zone a --data /var/lib/tercet --peers n1=127.0.0.1:7401,n2=127.0.0.1:7402,n3=127.0.0.1:7403 --peer 127.0.0.1:7401
+			tercet server --config /etc/tercet.yaml --check-config
 			tercet server --config /etc/tercet.yaml --log-format json
 			tercet server --node-id n2 --zone b --data /var/lib/tercet --join 127.0.0.1:7401`),
 		Args:        cobra.NoArgs,
@@ -94,6 +98,7 @@ at once.`,
 		},
 	}
 	o.register(cmd.Flags())
+	cmd.Flags().BoolVar(&o.checkOnly, "check-config", false, "check the settings and the files they name, then exit; opens no port and changes no data")
 	return cmd
 }
 
@@ -123,6 +128,15 @@ func (a *app) server(ctx context.Context, o *serverOptions) error {
 		if o.Valkey.Upstream, err = o.login.target(ctx, "--upstream", o.upstream); err != nil {
 			return err
 		}
+	}
+	if o.checkOnly {
+		if err := o.CheckFiles(); err != nil {
+			return fromDaemon(err)
+		}
+		return a.Print(map[string]bool{"valid": true}, func(w io.Writer) error {
+			_, err := fmt.Fprintln(w, "the configuration is valid")
+			return err
+		})
 	}
 	ctx, stop := a.untilSignal(ctx, log)
 	defer stop()

@@ -10,7 +10,6 @@ import (
 	"io"
 	"net"
 	"net/url"
-	"os"
 	"strconv"
 	"strings"
 	"sync"
@@ -21,6 +20,7 @@ import (
 	"github.com/valkey-io/valkey-go"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/userfile"
 )
 
 // Mode says how the upstream is addressed.
@@ -122,16 +122,12 @@ func ParseTarget(s, caFile string) (Target, error) {
 		if t.TLS == nil {
 			return t, errors.New("upstream: trusted certificates without TLS; write rediss://")
 		}
-		pem, err := os.ReadFile(caFile)
-		if err != nil {
-			return t, fmt.Errorf("upstream: trusted certificates: %w", err)
-		}
 		pool, err := x509.SystemCertPool()
 		if err != nil {
 			pool = x509.NewCertPool()
 		}
-		if !pool.AppendCertsFromPEM(pem) {
-			return t, fmt.Errorf("%s holds no certificate", caFile)
+		if err := userfile.AddCertificates(pool, caFile); err != nil {
+			return t, fmt.Errorf("upstream: trusted certificates: %w", err)
 		}
 		t.TLS.RootCAs = pool
 	}

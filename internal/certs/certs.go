@@ -5,7 +5,6 @@ package certs
 import (
 	"crypto/tls"
 	"crypto/x509"
-	"errors"
 	"fmt"
 	"os"
 	"sync"
@@ -13,6 +12,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+
+	"tercet.dev/tercet/internal/userfile"
 )
 
 // Files name what a server presents and whom it believes.
@@ -72,7 +73,7 @@ func (r *Reloader) Reload() error {
 }
 
 func (r *Reloader) load() error {
-	pair, err := tls.LoadX509KeyPair(r.files.Cert, r.files.Key)
+	pair, err := userfile.KeyPair(r.files.Cert, r.files.Key)
 	if err != nil {
 		return fmt.Errorf("certificate %s, key %s: %w", r.files.Cert, r.files.Key, err)
 	}
@@ -103,13 +104,9 @@ func expired(pair *tls.Certificate, now time.Time) error {
 
 // Pool reads a PEM file of certificates.
 func Pool(file string) (*x509.CertPool, error) {
-	data, err := os.ReadFile(file)
-	if err != nil {
-		return nil, err
-	}
 	pool := x509.NewCertPool()
-	if !pool.AppendCertsFromPEM(data) {
-		return nil, fmt.Errorf("%s: %w", file, errors.New("no certificate in it"))
+	if err := userfile.AddCertificates(pool, file); err != nil {
+		return nil, err
 	}
 	return pool, nil
 }

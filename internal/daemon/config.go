@@ -12,6 +12,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"tercet.dev/tercet/compat"
+	"tercet.dev/tercet/internal/certs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/nodecert"
 	"tercet.dev/tercet/raft"
@@ -170,6 +172,29 @@ func (o *Config) Raft() (raft.Config, error) {
 		problem("--push-allow: %w", err)
 	}
 	return cfg, errors.Join(problems...)
+}
+
+// CheckFiles loads the certificates and the ACL file as Start would, and reports every one that is unusable.
+func (o *Config) CheckFiles() error {
+	var problems []error
+	check := func(flag string, err error) {
+		if err != nil {
+			problems = append(problems, SetupError{fmt.Errorf("%s: %w", flag, err)})
+		}
+	}
+	if o.Security.Files.Cert != "" {
+		_, err := certs.New(o.Security.Files, nil)
+		check("--tls-cert", err)
+	}
+	if o.PeerTLS != (raft.PeerFiles{}) {
+		_, err := raft.PeerTLS(o.PeerTLS)
+		check("--peer-tls-cert", err)
+	}
+	if o.Valkey.ACL != "" {
+		_, err := compat.LoadUsersFile(o.Valkey.ACL)
+		check("--valkey-acl", err)
+	}
+	return errors.Join(problems...)
 }
 
 // securePeers reports whether the nodes show each other certificates.

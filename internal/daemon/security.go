@@ -4,7 +4,6 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 
 	"github.com/hashicorp/go-hclog"
@@ -12,6 +11,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"tercet.dev/tercet/internal/certs"
+	"tercet.dev/tercet/internal/userfile"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/auth"
 )
@@ -27,21 +27,20 @@ func readAuth(file string) (s authSettings, err error) {
 	if file == "" {
 		return s, nil
 	}
-	f, err := os.Open(file)
+	text, err := userfile.Read(file)
 	if err != nil {
 		return s, err
 	}
-	defer f.Close()
+	root, err := userfile.ParseYAML(file, text)
+	if err != nil || root == nil {
+		return s, err
+	}
 	var document struct {
 		Auth authSettings         `yaml:"auth"`
 		Rest map[string]yaml.Node `yaml:",inline"`
 	}
-	dec := yaml.NewDecoder(f)
-	dec.KnownFields(true)
-	if err := dec.Decode(&document); err != nil && !errors.Is(err, io.EOF) {
-		return s, fmt.Errorf("%s: %w", file, err)
-	}
-	return document.Auth, nil
+	err = userfile.DecodeYAML(file, root, &document)
+	return document.Auth, err
 }
 
 // SecurityConfig says how the HTTP and Valkey ports authenticate clients and encrypt connections.

@@ -30,7 +30,7 @@ func TestAuthSettings(t *testing.T) {
 	}
 	for text, want := range map[string]string{
 		"auth:\n  token: []\n":                                                       "tercet.yaml",
-		"auth:\n  tokens:\n    - {name: x, hash: y}\n":                               "line 3",
+		"auth:\n  tokens:\n    - {name: x, hash: y}\n":                               `:3: unknown key "hash"`,
 		"auth:\n  tokens:\n    - {name: x, sha256: " + hash + ", scopes: [write]}\n": "write",
 		"auth:\n  oidc:\n    - {issuer: \"https://i.example\", scopes: [admin]}\n":   "audience",
 	} {

@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"math"
 	"path"
 	"slices"
@@ -96,6 +95,9 @@ func located(data []byte, err error) error {
 	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
 		return fmt.Errorf("line %d: %w", 1+bytes.Count(data[:syntax.Offset], []byte("\n")), err)
 	}
+	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+		return fmt.Errorf("want a JSON object, found a JSON %s", wrong.Value)
+	}
 	return err
 }
 
@@ -104,7 +106,9 @@ func located(data []byte, err error) error {
 // at once.
 func Parse(data []byte, project fs.FS) ([]Consumer, error) {
 	var c config
-	data = bytes.TrimPrefix(data, []byte("\ufeff"))
+	if len(bytes.TrimSpace(data)) == 0 {
+		return nil, errors.New("not a vercel.json: the file is empty")
+	}
 	if err := json.Unmarshal(data, &c); err != nil {
 		return nil, fmt.Errorf("not a vercel.json: %w", located(data, err))
 	}
@@ -131,36 +135,6 @@ func Parse(data []byte, project fs.FS) ([]Consumer, error) {
 		}
 	}
 	return out, errors.Join(problems...)
-}
-
-// PassedOver names the places in a vercel.json at which queue triggers stand that Parse does not read, such as those in
-// services: who answers for them, and under which path, the file does not tell.
-func PassedOver(data []byte) []string {
-	var file map[string]any
-	if json.Unmarshal(bytes.TrimPrefix(data, []byte("\ufeff")), &file) != nil {
-		return nil
-	}
-	delete(file, "functions")
-	var places []string
-	var walk func(v any, place string)
-	walk = func(v any, place string) {
-		switch v := v.(type) {
-		case map[string]any:
-			if kind, ok := v["type"].(string); ok && strings.HasPrefix(kind, "queue/") {
-				places = append(places, place)
-				return
-			}
-			for _, name := range slices.Sorted(maps.Keys(v)) {
-				walk(v[name], strings.TrimPrefix(place+"."+name, "."))
-			}
-		case []any:
-			for i := range v {
-				walk(v[i], fmt.Sprintf("%s[%d]", place, i))
-			}
-		}
-	}
-	walk(file, "")
-	return places
 }
 
 // queueTriggers drops what is none of queues' (cron jobs and whatever comes).

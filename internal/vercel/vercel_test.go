@@ -68,7 +68,7 @@ func TestParse(t *testing.T) {
 		"pages/api/old.js":                       {},
 		"pages/api/plain.js":                     {},
 	}
-	got, err := Parse([]byte("\ufeff"+`{
+	got, err := Parse([]byte(`{
 		"$schema": "https://openapi.vercel.sh/vercel.json", "crons": [{"path": "/x", "schedule": "* * * * *"}],
 		"functions": {
 			"app/api/queues/a/route.ts": {"maxDuration": 30, "experimentalTriggers": [
@@ -150,17 +150,21 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-func TestPassedOver(t *testing.T) {
+func TestIgnored(t *testing.T) {
 	const trigger = `[{"type":"queue/v2beta","topic":"orders"}]`
 	for file, want := range map[string]string{
-		`{"functions":{"api/x.ts":{"experimentalTriggers":` + trigger + `}}}`:                                                             "",
-		`{"services":{"web":{"functions":{"api/x.ts":{"experimentalTriggers":` + trigger + `}}}}}`:                                        "services.web.functions.api/x.ts.experimentalTriggers[0]",
-		"\ufeff" + `{"b":[{"triggers":` + trigger + `}],"a":` + trigger + `,"crons":[{"type":"schedule"}],"type":"queue","c":{"type":1}}`: "a[0] b[0].triggers[0]",
+		`{"functions":{"api/x.ts":{"experimentalTriggers":` + trigger + `}}}`:                                                  "",
+		`{"services":{"web":{"functions":{"api/x.ts":{"experimentalTriggers":` + trigger + `}}}}}`:                             "services.web.functions.api/x.ts.experimentalTriggers[0]",
+		`{"b":[{"triggers":` + trigger + `}],"a":` + trigger + `,"crons":[{"type":"schedule"}],"type":"queue","c":{"type":1}}`: "a[0] b[0].triggers[0]",
 		`[]`:   "",
 		`null`: "",
 		`{`:    "",
 	} {
-		if got := strings.Join(PassedOver([]byte(file)), " "); got != want {
+		var places []string
+		for _, warning := range Ignored([]byte(file)) {
+			places = append(places, strings.Fields(strings.TrimPrefix(warning, "the queue trigger at "))[0])
+		}
+		if got := strings.Join(places, " "); got != want {
 			t.Errorf("%s: %q, want %q", file, got, want)
 		}
 	}

@@ -6,14 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"tercet.dev/tercet/internal/certs"
 	"tercet.dev/tercet/internal/client"
+	"tercet.dev/tercet/internal/userfile"
 )
 
 // localServers are the nodes of `tercet dev`: what the client commands talk to unless told otherwise.
@@ -41,16 +40,16 @@ func (c *Connection) Register(cmd *cobra.Command) {
 func (c *Connection) Token(getenv func(string) (string, bool)) (string, error) {
 	value, set := getenv("TERCET_TOKEN")
 	if c.tokenFile == "" {
-		return strings.TrimSpace(value), nil
+		return userfile.Trim(value), nil
 	}
 	if set {
 		return "", usageError{errors.New("TERCET_TOKEN and a token file are both given")}
 	}
-	data, err := os.ReadFile(c.tokenFile)
+	token, err := userfile.Secret(c.tokenFile)
 	if err != nil {
 		return "", usageError{fmt.Errorf("--token-file: %w", err)}
 	}
-	return strings.TrimSpace(string(data)), nil
+	return token, nil
 }
 
 // tls is how https servers are spoken to; nil for the system's way.
@@ -67,7 +66,7 @@ func (c *Connection) tls() (*tls.Config, error) {
 		cfg.RootCAs = pool
 	}
 	if c.cert != "" || c.key != "" {
-		pair, err := tls.LoadX509KeyPair(c.cert, c.key)
+		pair, err := userfile.KeyPair(c.cert, c.key)
 		if err != nil {
 			return nil, usageError{fmt.Errorf("--cert, --key: %w", err)}
 		}

@@ -3,9 +3,10 @@ package cli
 import (
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
-	"os"
+	"maps"
+	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -13,6 +14,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"tercet.dev/tercet/internal/nodecert"
+	"tercet.dev/tercet/internal/userfile"
 )
 
 // A setting's value comes from the first of: the command line, the environment, the configuration file,
@@ -26,13 +28,13 @@ func Overlay(flags *pflag.FlagSet, covered func(*pflag.Flag) bool, getenv func(s
 	if err != nil {
 		return err
 	}
-	known := map[string]bool{}
+	known := []string{authKey}
 	var problems []error
 	flags.VisitAll(func(f *pflag.Flag) {
-		if f.Name == "help" || f.Name == "config" || !covered(f) {
+		if f.Name == "help" || f.Name == "config" || f.Name == "check-config" || !covered(f) {
 			return
 		}
-		known[f.Name] = true
+		known = append(known, f.Name)
 		if f.Changed {
 			return
 		}
@@ -44,15 +46,20 @@ func Overlay(flags *pflag.FlagSet, covered func(*pflag.Flag) bool, getenv func(s
 			return
 		}
 		if v, ok := values[f.Name]; ok && !f.Changed {
-			if err := flags.Set(f.Name, v.value); err != nil {
-				problems = append(problems, fmt.Errorf("%s:%d: %s: %w", file, v.line, f.Name, errors.Unwrap(err)))
+			if err := set(f, v.value); err != nil {
+				problems = append(problems, fmt.Errorf("%s:%d: %s: %w", file, v.line, f.Name, err))
 			}
 		}
 	})
-	for _, v := range values {
-		if !known[v.key] {
-			problems = append(problems, fmt.Errorf("%s:%d: unknown key %q", file, v.line, v.key))
+	for _, v := range slices.SortedFunc(maps.Values(values), func(a, b setting) int { return a.line - b.line }) {
+		if slices.Contains(known, v.key) {
+			continue
 		}
+		err := fmt.Errorf("%s:%d: unknown key %q", file, v.line, v.key)
+		if similar := userfile.Similar(v.key, known); similar != "" {
+			err = fmt.Errorf("%w; did you mean %s?", err, similar)
+		}
+		problems = append(problems, err)
 	}
 	return errors.Join(problems...)
 }
@@ -68,20 +75,56 @@ func fromEnvironment(f *pflag.Flag, getenv func(string) (string, bool)) error {
 		if ok {
 			return fmt.Errorf("%s and %s_FILE are both set", name, name)
 		}
-		content, err := os.ReadFile(path)
+		content, err := userfile.Secret(path)
 		if err != nil {
 			return fmt.Errorf("%s_FILE: %w", name, err)
 		}
-		value, ok = strings.TrimRight(string(content), "\r\n"), true
+		value, ok = content, true
 	}
 	if !ok {
 		return nil
 	}
-	if err := f.Value.Set(value); err != nil {
+	if err := set(f, value); err != nil {
 		return fmt.Errorf("%s: %w", name, err)
+	}
+	return nil
+}
+
+// set sets a flag from the environment or a file.
+func set(f *pflag.Flag, value string) error {
+	switch f.Value.Type() {
+	case "bool":
+		if b, ok := userfile.ParseBool(value); ok {
+			value = strconv.FormatBool(b)
+		}
+	case "stringSlice":
+		// The flag would keep the blank after a comma, and drop every line but the first.
+		value = listSeparator.ReplaceAllString(strings.TrimSpace(value), ",")
+	}
+	if err := f.Value.Set(value); err != nil {
+		return badValue(f, value, err)
 	}
 	f.Changed = true
 	return nil
+}
+
+var listSeparator = regexp.MustCompile(`\s*[,\n]\s*`)
+
+// badValue replaces the error of one of Go's parsers by what the flag takes.
+func badValue(f *pflag.Flag, value string, err error) error {
+	switch kind := f.Value.Type(); {
+	case kind == "bool":
+		return fmt.Errorf("%q: want true or false", value)
+	case kind == "duration":
+		return fmt.Errorf("%q: want a duration with a unit, such as 500ms, 30s, 5m or 72h", value)
+	case kind == "float64":
+		return fmt.Errorf("%q: want a number", value)
+	case strings.HasPrefix(kind, "int"):
+		return fmt.Errorf("%q: want a whole number", value)
+	case strings.HasPrefix(kind, "uint"):
+		return fmt.Errorf("%q: want a whole number, 0 or more", value)
+	}
+	return err
 }
 
 // environmentName is the variable of a flag.
@@ -100,22 +143,14 @@ func readSettings(file string) (map[string]setting, error) {
 	if file == "" {
 		return nil, nil
 	}
-	f, err := os.Open(file)
+	text, err := userfile.Read(file)
 	if err != nil {
 		return nil, err
 	}
-	defer f.Close()
-	var doc yaml.Node
-	if err := yaml.NewDecoder(f).Decode(&doc); err != nil {
-		if errors.Is(err, io.EOF) {
-			return nil, nil
-		}
-		return nil, fmt.Errorf("%s: %w", file, err)
+	root, err := userfile.ParseYAML(file, text)
+	if err != nil || root == nil {
+		return nil, err
 	}
-	if len(doc.Content) == 0 {
-		return nil, nil
-	}
-	root := doc.Content[0]
 	if root.Kind != yaml.MappingNode {
 		return nil, fmt.Errorf("%s:%d: want a mapping of settings", file, root.Line)
 	}
@@ -123,13 +158,13 @@ func readSettings(file string) (map[string]setting, error) {
 	for i := 0; i+1 < len(root.Content); i += 2 {
 		key, node := root.Content[i], root.Content[i+1]
 		if _, ok := values[key.Value]; ok {
-			return nil, fmt.Errorf("%s:%d: key %q stands twice", file, key.Line, key.Value)
+			return nil, fmt.Errorf("%s:%d: duplicate key %q", file, key.Line, key.Value)
 		}
 		if key.Value == authKey {
-			continue // see readAuth
+			continue // package daemon reads it
 		}
 		value, err := settingValue(node)
-		if err != nil {
+		if err != nil && userfile.Similar(key.Value, []string{authKey}) == "" { // Overlay reports a misspelt auth
 			return nil, fmt.Errorf("%s:%d: %s: %w", file, node.Line, key.Value, err)
 		}
 		values[key.Value] = setting{key.Value, value, key.Line}
@@ -140,6 +175,8 @@ func readSettings(file string) (map[string]setting, error) {
 // settingValue is a node's text as the flag of its name reads it.
 func settingValue(node *yaml.Node) (string, error) {
 	switch {
+	case node.Kind == yaml.AliasNode:
+		return settingValue(node.Alias)
 	case node.Kind == yaml.ScalarNode && node.Tag != "!!null":
 		return node.Value, nil
 	case node.Kind == yaml.SequenceNode:

@@ -61,7 +61,7 @@ func TestSettingsPrecedence(t *testing.T) {
 
 func TestSettingsFromSecretFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "secret")
-	if err := os.WriteFile(path, []byte("zone-x\n"), 0o600); err != nil {
+	if err := os.WriteFile(path, []byte("\ufeffzone-x \r\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	flags, err := settingsOf(t, nil, map[string]string{"TERCET_ZONE_FILE": path}, "")
@@ -84,7 +84,7 @@ func TestSettingsErrorsNameTheirPlace(t *testing.T) {
 		{"bad size", "disk-reserve: 64QiB\n", "tercet.yaml:1: disk-reserve:"},
 		{"nested", "zone:\n  name: a\n", "tercet.yaml:2: zone: want a plain value"},
 		{"null", "zone:\n", "tercet.yaml:1: zone: want a plain value"},
-		{"twice", "zone: a\nzone: b\n", `tercet.yaml:2: key "zone" stands twice`},
+		{"twice", "zone: a\nzone: b\n", `tercet.yaml:2: duplicate key "zone"`},
 		{"no mapping", "- a\n", "tercet.yaml:1: want a mapping"},
 		{"no yaml", "zone: [a\n", "tercet.yaml: yaml:"},
 	} {
@@ -135,4 +135,17 @@ func FuzzSettings(f *testing.F) {
 			t.Errorf("error without a place: %v", err)
 		}
 	})
+}
+
+func TestSettingsAsPeopleWriteThem(t *testing.T) {
+	for _, file := range []string{"insecure: on\npeers: a, b\n", "insecure: 'Yes'\npeers: |\n  a\n  b\n"} {
+		flags, err := settingsOf(t, nil, nil, file)
+		if got := flags.Lookup("insecure").Value.String() + flags.Lookup("peers").Value.String(); err != nil || got != "true[a,b]" {
+			t.Errorf("%q: %s, %v", file, got, err)
+		}
+	}
+	_, err := settingsOf(t, nil, map[string]string{"TERCET_ZONE_FILE": os.DevNull}, "")
+	if err == nil || !strings.Contains(err.Error(), "is empty") {
+		t.Errorf("an empty file: %v", err)
+	}
 }

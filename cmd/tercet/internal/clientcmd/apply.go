@@ -9,13 +9,13 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 	"go.yaml.in/yaml/v3"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/client"
+	"tercet.dev/tercet/internal/userfile"
 	"tercet.dev/tercet/internal/vercel"
 	"tercet.dev/tercet/server/wire"
 )
@@ -62,6 +62,8 @@ type secret struct {
 	Value string `yaml:"value"`
 	File  string `yaml:"file"`
 	Env   string `yaml:"env"`
+	// mapping tells {file: ""}, which a template leaves of an unset variable, from no secret at all.
+	mapping bool
 }
 
 // UnmarshalYAML implements yaml.Unmarshaler.
@@ -70,25 +72,28 @@ func (s *secret) UnmarshalYAML(node *yaml.Node) error {
 		return node.Decode(&s.Value)
 	}
 	type plain secret
+	s.mapping = true
 	return node.Decode((*plain)(s))
 }
 
 // read returns the value. Files are found beside the manifest.
-func (s *secret) read(dir string, getenv func(string) (string, bool)) (string, error) {
+func (s *secret) read(dir string, getenv func(string) (string, bool), readFile func(string) (string, error)) (string, error) {
 	switch {
 	case s.File != "" && s.Env == "" && s.Value == "":
-		content, err := os.ReadFile(relativeTo(dir, s.File))
-		return strings.TrimRight(string(content), "\r\n"), err
+		return readFile(relativeTo(dir, s.File))
 	case s.Env != "" && s.File == "" && s.Value == "":
 		v, ok := getenv(s.Env)
 		if !ok {
 			return "", fmt.Errorf("the variable %s is not set", s.Env)
 		}
+		if v = userfile.Trim(v); v == "" {
+			return "", fmt.Errorf("the variable %s is empty", s.Env)
+		}
 		return v, nil
-	case s.File != "" || s.Env != "":
-		return "", errors.New("give one of a value, file and env")
+	case s.File != "" || s.Env != "" || s.mapping && s.Value == "":
+		return "", errors.New("want a value, {file: PATH} or {env: NAME}")
 	}
-	return s.Value, nil
+	return userfile.Trim(s.Value), nil
 }
 
 func relativeTo(dir, file string) string {
@@ -112,34 +117,34 @@ type manifestVercel struct {
 // readManifest reads and checks a manifest; all problems are reported at once, and warn is told what is left out. To prune,
 // it has to name its source itself: files of one name in two projects would delete each other's subscriptions.
 func readManifest(file string, prune bool, in io.Reader, getenv func(string) (string, bool), warn func(string, ...any)) (source string, subs []wire.Subscription, err error) {
-	dir := "."
-	r := in
-	if file != "-" {
-		f, err := os.Open(file)
-		if err != nil {
-			return "", nil, err
-		}
-		defer f.Close()
-		r, dir = f, filepath.Dir(file)
+	var text []byte
+	dir, stdin := filepath.Dir(file), file == "-"
+	if stdin {
+		file = "stdin"
+		text, err = userfile.ReadAll(file, in)
+	} else {
+		text, err = userfile.Read(file)
+	}
+	if err != nil {
+		return "", nil, err
+	}
+	root, err := userfile.ParseYAML(file, text)
+	if err != nil {
+		return "", nil, err
+	}
+	if root == nil {
+		return "", nil, fmt.Errorf("%s is empty; for no subscriptions, write \"subscriptions: []\"", file)
 	}
 	var m manifest
-	dec := yaml.NewDecoder(r)
-	dec.KnownFields(true)
-	if err := dec.Decode(&m); errors.Is(err, io.EOF) {
-		return "", nil, fmt.Errorf("%s is empty; to have no subscriptions it says \"subscriptions: []\"", file)
-	} else if err != nil {
-		return "", nil, fmt.Errorf("%s: %w", file, err)
-	}
-	// What stands in another one would be passed over, and --prune would delete it.
-	if err := dec.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
-		return "", nil, fmt.Errorf("%s holds more than one YAML document (---); put all subscriptions into one", file)
+	if err := userfile.DecodeYAML(file, root, &m); err != nil {
+		return "", nil, err
 	}
 	if source = m.Source; source == "" {
 		if prune {
 			return "", nil, fmt.Errorf("%s has no \"source: NAME\", which tells --prune whose subscriptions it may delete", file)
 		}
 		source = "apply"
-		if file != "-" {
+		if !stdin {
 			source = "apply:" + filepath.Base(file)
 		}
 	}
@@ -153,14 +158,16 @@ func readManifest(file string, prune bool, in io.Reader, getenv func(string) (st
 			Park: s.Park, ParkedRetentionSeconds: s.ParkedRetentionSeconds,
 		}
 		for _, v := range []struct {
-			name string
-			from *secret
-			to   *string
+			name     string
+			from     *secret
+			to       *string
+			readFile func(string) (string, error)
 		}{
-			{"secret", &s.Secret, &w.Secret}, {"bearerToken", &s.BearerToken, &w.BearerToken}, {"clientCertificate", &s.ClientCertificate, &w.ClientCertificate},
-			{"clientKey", &s.ClientKey, &w.ClientKey}, {"caCertificate", &s.CACertificate, &w.CACertificate},
+			{"secret", &s.Secret, &w.Secret, userfile.Secret}, {"bearerToken", &s.BearerToken, &w.BearerToken, userfile.Secret},
+			{"clientCertificate", &s.ClientCertificate, &w.ClientCertificate, readPEM}, {"clientKey", &s.ClientKey, &w.ClientKey, readPEM},
+			{"caCertificate", &s.CACertificate, &w.CACertificate, readPEM},
 		} {
-			if *v.to, err = v.from.read(dir, getenv); err != nil {
+			if *v.to, err = v.from.read(dir, getenv, v.readFile); err != nil {
 				problems = append(problems, fmt.Errorf("%s: subscription %d: %s: %w", file, i+1, v.name, err))
 			}
 		}
@@ -175,11 +182,11 @@ func readManifest(file string, prune bool, in io.Reader, getenv func(string) (st
 		if err != nil {
 			problems = append(problems, err)
 		}
-		token, err := v.BearerToken.read(dir, getenv)
+		token, err := v.BearerToken.read(dir, getenv, userfile.Secret)
 		if err != nil {
 			problems = append(problems, fmt.Errorf("%s: vercel %d: bearerToken: %w", file, i+1, err))
 		}
-		signing, err := v.Secret.read(dir, getenv)
+		signing, err := v.Secret.read(dir, getenv, userfile.Secret)
 		if err != nil {
 			problems = append(problems, fmt.Errorf("%s: vercel %d: secret: %w", file, i+1, err))
 		}
@@ -195,7 +202,7 @@ func readManifest(file string, prune bool, in io.Reader, getenv func(string) (st
 	for _, s := range subs {
 		key := [3]string{s.Topic, s.ConsumerGroup, s.DeploymentID}
 		if seen[key] {
-			problems = append(problems, fmt.Errorf("%s: topic %q, group %q, deployment %q stand twice", file, s.Topic, s.ConsumerGroup, s.DeploymentID))
+			problems = append(problems, fmt.Errorf("%s: topic %q, group %q, deployment %q: defined twice", file, s.Topic, s.ConsumerGroup, s.DeploymentID))
 		}
 		seen[key] = true
 	}
@@ -208,17 +215,23 @@ func ReadVercel(file, app, deployment, source string, warn func(string, ...any))
 	if err != nil || base.Host == "" || base.Scheme != "http" && base.Scheme != "https" || base.RawQuery != "" || base.Fragment != "" {
 		return nil, fmt.Errorf("the application's address %q is no http or https URL", app)
 	}
-	data, err := os.ReadFile(file)
+	data, err := userfile.Read(file)
 	if err != nil {
 		return nil, err
 	}
-	for _, place := range vercel.PassedOver(data) {
-		warn("WARNING: %s: the queue trigger at %s is not pushed to: only those of the top-level functions are read. Make a subscription for it.", file, place)
+	if err := userfile.CheckUTF8(file, data); err != nil {
+		return nil, err
+	}
+	for _, ignored := range vercel.Ignored(data) {
+		warn("WARNING: %s: %s", file, ignored)
 	}
 	project := os.DirFS(filepath.Dir(file))
 	consumers, err := vercel.Parse(data, project)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", file, err)
+	}
+	if len(consumers) == 0 {
+		warn("WARNING: %s has no queue trigger in functions.*.experimentalTriggers", file)
 	}
 	var subs []wire.Subscription
 	for _, c := range consumers {

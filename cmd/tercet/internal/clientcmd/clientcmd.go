@@ -2,9 +2,14 @@
 package clientcmd
 
 import (
+	"bytes"
+	"context"
+	"strings"
+
 	"github.com/spf13/cobra"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
+	"tercet.dev/tercet/internal/userfile"
 )
 
 // app is the receiver of this package's commands.
@@ -18,4 +23,25 @@ func Commands(shared *cli.App, offline ...*cobra.Command) []*cobra.Command {
 		a.topicCommand(), a.groupCommand(), a.messageCommand(), a.parkedCommand(), a.subscriptionCommand(), a.applyCommand(),
 		a.clusterCommand(offline), a.tokenCommand(), a.userCommand(),
 	}
+}
+
+// readSecret reads a token or password from a file, or from stdin for -.
+func (a *app) readSecret(ctx context.Context, file string) (string, error) {
+	if file != "-" {
+		return userfile.Secret(file)
+	}
+	data, err := a.ReadAll(ctx, userfile.BytesMax+1)
+	if err == nil {
+		data, err = userfile.ReadAll("stdin", bytes.NewReader(data))
+	}
+	if err != nil {
+		return "", err
+	}
+	return userfile.ParseSecret("stdin", data)
+}
+
+// readPEM reads certificates or a key to be sent as a JSON string.
+func readPEM(file string) (string, error) {
+	text, err := userfile.PEM(file)
+	return strings.TrimRight(string(text), "\r\n"), err
 }

@@ -1,6 +1,7 @@
 package clientcmd
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -20,6 +21,7 @@ import (
 	"tercet.dev/tercet/internal/client"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/userfile"
 )
 
 // sendOptions are the flags of `tercet send`.
@@ -181,6 +183,9 @@ func (a *app) sendOne(ctx context.Context, cl *client.Client, args []string, o *
 	if len(m.Body) > limits.LargeMessageBytesMax {
 		return cli.Usage(fmt.Errorf("the message is larger than %d bytes", limits.LargeMessageBytesMax))
 	}
+	if m.Body, err = normalizeJSON(m.Body, m.ContentType); err != nil {
+		return err
+	}
 	if m.ContentType == "" {
 		m.ContentType = sniff(m.Body)
 	}
@@ -212,4 +217,23 @@ func sniff(body []byte) string {
 		return "text/plain; charset=utf-8"
 	}
 	return "application/octet-stream"
+}
+
+// normalizeJSON returns a JSON body as UTF-8 without a byte order mark. Any other body is opaque and stays as it is.
+func normalizeJSON(body []byte, contentType string) ([]byte, error) {
+	media, _, _ := strings.Cut(strings.ToLower(contentType), ";")
+	if media = strings.TrimSpace(media); media != "" && media != "application/json" && !strings.HasSuffix(media, "+json") {
+		return body, nil
+	}
+	text, err := io.ReadAll(userfile.NewReader(bytes.NewReader(body)))
+	if media == "" && (err != nil || !json.Valid(text)) {
+		return body, nil
+	}
+	if err == nil && !utf8.Valid(text) {
+		err = userfile.ErrNotUTF8
+	}
+	if err != nil {
+		return nil, fmt.Errorf("the JSON message: %w, or send its bytes with --content-type application/octet-stream", err)
+	}
+	return text, nil
 }

@@ -12,11 +12,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"time"
+	"unicode/utf8"
 
 	"golang.org/x/term"
 
@@ -24,6 +27,7 @@ import (
 	"tercet.dev/tercet/internal/client"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/userfile"
 )
 
 // batchBytesTarget is where a batch of lines is closed: well below what a server takes.
@@ -132,11 +136,7 @@ func (a *app) sendLines(ctx context.Context, cl *client.Client, topic string, o 
 	if err := a.Print(s.sum, s.sum.text); err != nil {
 		return err
 	}
-	err = cmp.Or(s.failure, context.Cause(ctx))
-	if err == nil {
-		err = <-readErr
-	}
-	if err != nil {
+	if err := cmp.Or(s.failure, context.Cause(ctx)); err != nil {
 		what, again := "the input was not sent to its end", ""
 		if s.sum.FirstUnsent > 0 {
 			what = fmt.Sprintf("%d lines were not sent, line %d the first of them", s.sum.Unsent, s.sum.FirstUnsent)
@@ -145,6 +145,12 @@ func (a *app) sendLines(ctx context.Context, cl *client.Client, topic string, o 
 			again = " with --run " + s.run
 		}
 		a.Note("%s; send the same input again%s: what is stored is not stored twice", what, again)
+		return err
+	}
+	if err := <-readErr; err != nil {
+		if s.sum.Sent > 0 && s.run != "" {
+			a.Note("send the corrected input with --run %s: lines that keep their number and text are not stored twice", s.run)
+		}
 		return err
 	}
 	if s.sum.Refused > 0 {
@@ -156,60 +162,94 @@ func (a *app) sendLines(ctx context.Context, cl *client.Client, topic string, o 
 // read cuts the input into lines. It returns when the input or the context ends; a read that waits for input at
 // that moment ends with the process.
 func (s *lineSender) read(ctx context.Context, in io.Reader, lines chan<- line) error {
-	r := bufio.NewReaderSize(in, 256<<10)
+	r := bufio.NewReaderSize(userfile.NewReader(in), 256<<10)
+	first := true
 	for number := 1; ; number++ {
 		body, tooLong, err := readLine(r, limits.MessageBytesMax)
-		body = bytes.TrimSpace(body)
+		if err != nil && !errors.Is(err, io.EOF) {
+			return fmt.Errorf("line %d: %w", number, err)
+		}
+		// Files that were joined with cat have a byte order mark at the start of each.
+		body = bytes.TrimSpace(bytes.TrimPrefix(body, []byte(userfile.BOM)))
 		if len(body) > 0 || tooLong {
 			s.mu.Lock()
 			s.sum.Lines++
 			s.mu.Unlock()
+			key, problem := s.check(number, body, tooLong)
 			switch {
-			case tooLong:
-				s.refuse(number, fmt.Sprintf("longer than %d bytes", limits.MessageBytesMax))
-			case string(body) == "[" || string(body) == "{":
-				s.refuse(number, "a JSON document of several lines; jq -c . makes one line of it, jq -c '.[]' a line of each of its elements")
-			case !json.Valid(body):
-				s.refuse(number, "not JSON")
-			default:
-				key, err := s.key(number, body)
-				if err != nil {
-					s.refuse(number, err.Error())
-					break
-				}
+			case problem == nil:
 				select {
 				case lines <- line{number, key, body}:
 				case <-ctx.Done():
 					return nil
 				}
+			case opensDocument(body, first):
+				// Some of its lines may be valid JSON by themselves, and none of them is meant as a message.
+				s.refuse(number, "a JSON document of several lines; jq -c . makes one line of it, jq -c '.[]' a line of each of its elements")
+				return fmt.Errorf("stopped at line %d: --jsonl takes one JSON value per line", number)
+			default:
+				s.refuse(number, problem.Error())
 			}
-		}
-		if errors.Is(err, io.EOF) {
-			return nil
+			first = false
 		}
 		if err != nil {
-			return fmt.Errorf("read line %d: %w", number, err)
+			return nil
 		}
 	}
 }
 
-// key is the idempotency key of a line.
-func (s *lineSender) key(number int, body []byte) (string, error) {
-	if s.keyField == "" {
-		// The text belongs to it: a query may give its rows in another order the next time, and none is to be taken for another.
-		sum := sha256.Sum256(body)
-		return s.run + "-" + strconv.Itoa(number) + "-" + base64.RawURLEncoding.EncodeToString(sum[:8]), nil
+// check returns the idempotency key of a line, or why the line is no message.
+func (s *lineSender) check(number int, body []byte, tooLong bool) (key string, err error) {
+	switch {
+	case tooLong:
+		return "", fmt.Errorf("longer than %d bytes", limits.MessageBytesMax)
+	case !utf8.Valid(body):
+		return "", userfile.ErrNotUTF8
+	case !json.Valid(body):
+		if bytes.Contains(body, []byte("\r")) {
+			return "", errors.New("not JSON: it contains a carriage return; lines must end with LF or CRLF")
+		}
+		return "", fmt.Errorf("not JSON: %w", json.Unmarshal(body, new(json.RawMessage)))
+	case s.keyField != "":
+		return fieldKey(body, s.keyField)
 	}
+	// The text belongs to it: a query may give its rows in another order the next time, and none is to be taken for another.
+	sum := sha256.Sum256(body)
+	return s.run + "-" + strconv.Itoa(number) + "-" + base64.RawURLEncoding.EncodeToString(sum[:8]), nil
+}
+
+// opensDocument reports whether a line begins a JSON value that goes on in the next lines. After the first line it takes an
+// opening bracket at the end to tell that from a record that was cut off.
+func opensDocument(body []byte, first bool) bool {
+	if !errors.Is(json.NewDecoder(bytes.NewReader(body)).Decode(new(json.RawMessage)), io.ErrUnexpectedEOF) {
+		return false
+	}
+	last := body[len(body)-1]
+	return last == '[' || last == '{' || first && (body[0] == '[' || last == ',')
+}
+
+// fieldKey returns a field of a JSON object as an idempotency key.
+func fieldKey(body []byte, field string) (key string, err error) {
 	var fields map[string]json.RawMessage
 	if json.Unmarshal(body, &fields) != nil {
 		return "", errors.New("not a JSON object, which --key-field needs")
 	}
-	raw := fields[s.keyField]
-	var key string
-	if len(raw) > 0 && (raw[0] == '-' || raw[0] >= '0' && raw[0] <= '9') {
+	switch raw, ok := fields[field]; {
+	case !ok:
+		if similar := userfile.Similar(field, slices.Sorted(maps.Keys(fields))); similar != "" {
+			return "", fmt.Errorf("it has no field %q (there is %q)", field, similar)
+		}
+		return "", fmt.Errorf("it has no field %q", field)
+	case string(raw) == "null":
+		return "", fmt.Errorf("the key field %q is null", field)
+	case raw[0] == '-' || raw[0] >= '0' && raw[0] <= '9':
 		key = string(raw)
-	} else if json.Unmarshal(raw, &key) != nil {
-		return "", fmt.Errorf("its field %q, the key, is neither text nor a number", s.keyField)
+	case json.Unmarshal(raw, &key) != nil:
+		return "", fmt.Errorf("the key field %q must be a string or a number", field)
+	case key == "":
+		return "", fmt.Errorf("the key field %q is empty", field)
+	case strings.ContainsRune(key, utf8.RuneError):
+		return "", fmt.Errorf("the key field %q contains U+FFFD or an unpaired surrogate, so different keys could become equal", field)
 	}
 	return key, validKey(key)
 }
@@ -254,7 +294,7 @@ func (s *lineSender) refuse(number int, why string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.sum.Refused++
-	s.app.Note("line %d was left out: %s", number, why)
+	s.app.Note("line %d was skipped: %s", number, why)
 }
 
 // group collects lines into batches. A batch is offered to the senders from its first line on and grows until one

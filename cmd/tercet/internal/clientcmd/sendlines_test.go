@@ -153,8 +153,8 @@ func TestSendLinesRefused(t *testing.T) {
 		t.Fatalf("exit %d, %+v, %s", code, sum, stderr)
 	}
 	for _, want := range []string{
-		"line 4 was left out: too large for the test", "line 6 was left out: not JSON", "line 7 was left out: longer than 1048576 bytes",
-		"line 9 was left out: a JSON document of several lines", "4 of 9 lines were refused",
+		"line 4 was skipped: too large for the test", "line 6 was skipped: not JSON", "line 7 was skipped: longer than 1048576 bytes",
+		"line 9 was skipped: a JSON document of several lines", "stopped at line 9",
 	} {
 		if !strings.Contains(stderr, want) {
 			t.Errorf("stderr lacks %q: %s", want, stderr)

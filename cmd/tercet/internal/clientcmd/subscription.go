@@ -1,14 +1,11 @@
 package clientcmd
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -17,6 +14,7 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/client"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/userfile"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -105,18 +103,20 @@ once, here. Secrets are read from files, so that they stand in no history.`,
 			for _, f := range []struct {
 				flag, file string
 				to         *string
+				read       func(file string) (string, error)
 			}{
-				{"--secret-file", files.secret, &s.Secret}, {"--bearer-token-file", files.token, &s.BearerToken}, {"--client-cert", files.cert, &s.ClientCertificate},
-				{"--client-key", files.key, &s.ClientKey}, {"--endpoint-ca", files.ca, &s.CACertificate},
+				{"--secret-file", files.secret, &s.Secret, userfile.Secret}, {"--bearer-token-file", files.token, &s.BearerToken, userfile.Secret},
+				{"--client-cert", files.cert, &s.ClientCertificate, readPEM}, {"--client-key", files.key, &s.ClientKey, readPEM},
+				{"--endpoint-ca", files.ca, &s.CACertificate, readPEM},
 			} {
 				if f.file == "" {
 					continue
 				}
-				content, err := os.ReadFile(f.file)
+				content, err := f.read(f.file)
 				if err != nil {
-					return fmt.Errorf("%s: %w", f.flag, err)
+					return cli.Usage(fmt.Errorf("%s: %w", f.flag, err))
 				}
-				*f.to = strings.TrimRight(string(content), "\r\n")
+				*f.to = content
 			}
 			out, err := cl.CreateSubscription(ctx, s, false)
 			if err != nil {
@@ -340,11 +340,11 @@ overlap is over, so that the endpoint can be changed in between.`,
 			s := int64(overlap / time.Second)
 			r := wire.RotateSecret{OverlapSeconds: &s}
 			if file != "" {
-				content, err := os.ReadFile(file)
+				content, err := userfile.Secret(file)
 				if err != nil {
-					return fmt.Errorf("--secret-file: %w", err)
+					return cli.Usage(fmt.Errorf("--secret-file: %w", err))
 				}
-				r.Secret = string(bytes.TrimSpace(content))
+				r.Secret = content
 			}
 			out, err := cl.RotateSecret(ctx, args[0], r)
 			if err != nil {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"strings"
 	"time"
 
@@ -68,11 +67,11 @@ the old one.`,
 			// The text is made here, so that it never crosses the network but where it is used.
 			secret := auth.NewSecret()
 			if valueFile != "" {
-				data, err := a.readValue(ctx, valueFile)
+				value, err := a.readSecret(ctx, valueFile)
 				if err != nil {
 					return cli.Usage(fmt.Errorf("--value-file: %w", err))
 				}
-				secret = strings.TrimSpace(string(data))
+				secret = value
 			}
 			hash, err := auth.HashSecret(secret)
 			if err != nil {
@@ -113,14 +112,6 @@ the old one.`,
 	f.Int64Var(&t.Limits.BytesPerSecond, "bytes-per-second", 0, "published `bytes` a second that the cluster allows (default: any)")
 	f.Int64Var(&t.Limits.BytesPerDay, "bytes-per-day", 0, "published `bytes` a day, midnight to midnight UTC, that the cluster allows (default: any)")
 	return cmd
-}
-
-// readValue reads a file, or what is there for -.
-func (a *app) readValue(ctx context.Context, file string) ([]byte, error) {
-	if file == "-" {
-		return a.ReadAll(ctx, 64<<10)
-	}
-	return os.ReadFile(file)
 }
 
 func (a *app) tokenListCommand() *cobra.Command {

@@ -1,7 +1,6 @@
 package clientcmd
 
 import (
-	"bytes"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -51,14 +50,11 @@ Other users do not close the port: "tercet user set default off" does.`,
 		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
 			rules := args[1:]
 			if passwordFile != "" {
-				password, err := a.readValue(ctx, passwordFile)
-				if password = bytes.TrimRight(password, "\r\n"); err == nil && len(password) == 0 {
-					err = errors.New("it is empty")
-				}
+				password, err := a.readSecret(ctx, passwordFile)
 				if err != nil {
 					return cli.Usage(fmt.Errorf("--password-file: %w", err))
 				}
-				rules = append(rules, fmt.Sprintf("#%x", sha256.Sum256(password)))
+				rules = append(rules, fmt.Sprintf("#%x", sha256.Sum256([]byte(password))))
 			}
 			u, err := cl.SetUser(ctx, args[0], rules)
 			if err != nil {

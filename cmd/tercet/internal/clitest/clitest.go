@@ -2,14 +2,19 @@
 package clitest
 
 import (
+	"encoding/binary"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
 	"time"
+	"unicode/utf16"
 
 	"github.com/spf13/cobra"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
+	"tercet.dev/tercet/internal/userfile"
 )
 
 // Commands builds the commands under test.
@@ -54,4 +59,23 @@ func (w *Buffer) String() string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.b.String()
+}
+
+// File writes a temporary file and returns its name.
+func File(t *testing.T, content string) string {
+	t.Helper()
+	name := filepath.Join(t.TempDir(), "file")
+	if err := os.WriteFile(name, []byte(content), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return name
+}
+
+// UTF16 returns text as Windows PowerShell saves it.
+func UTF16(text string) string {
+	var out []byte
+	for _, unit := range utf16.Encode([]rune(userfile.BOM + text)) {
+		out = binary.LittleEndian.AppendUint16(out, unit)
+	}
+	return string(out)
 }

@@ -1,0 +1,57 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
+	"tercet.dev/tercet/cmd/tercet/internal/clitest"
+	"tercet.dev/tercet/internal/userfile"
+)
+
+func TestCheckConfig(t *testing.T) {
+	data := filepath.Join(t.TempDir(), "data")
+	base := "node-id: n1\r\ndata: " + data + "\r\n"
+	token := "auth:\n  tokens:\n  - {name: root, scopes: [admin], sha256: " + strings.Repeat("ab", 32)
+	for _, k := range []struct {
+		file string
+		code int
+		said string
+	}{
+		{base, 0, "valid"},
+		{clitest.UTF16(base + "http: 192.0.2.1:7300\n" + token + "}\n"), 0, "valid"},
+		{userfile.BOM + "---\n" + base + "virtual-clock: yes\n---\n", 0, "valid"},
+		{base + "valkey: ':1'\nvalkey-acl: " + clitest.File(t, clitest.UTF16("user default off\r\n")), 0, "valid"},
+		{base + "---\n" + token + "}\n", cli.ExitUsage, ":3: more than one YAML document"},
+		{base + token + ", limits: {bytesPerDay: 1}}\n", cli.ExitUsage, "did you mean bytes-per-day?"},
+		{base + "zone_timeout: 3s\n", cli.ExitUsage, "did you mean zone-timeout?"},
+		{base + "Auth: {}\n", cli.ExitUsage, "did you mean auth?"},
+		{base + "insecure: maybe\n", cli.ExitUsage, "want true or false"},
+		{base + "zone-timeout: 3\n", cli.ExitUsage, "want a duration"},
+		{base + "check-config: true\n", cli.ExitUsage, "unknown key"},
+		{base + "http: 192.0.2.1:7300\n", cli.ExitUsage, "--insecure"},
+		{base + "tls-cert: " + clitest.File(t, "") + "\ntls-key: k\n", cli.ExitPrecondition, "is empty"},
+		{base + "peer-tls-ca: " + clitest.File(t, "x") + "\npeer-tls-cert: c\npeer-tls-key: k\n", cli.ExitPrecondition, "holds no certificate"},
+		{base + "valkey: ':1'\nvalkey-acl: " + clitest.File(t, "default off\n"), cli.ExitPrecondition, "line 1"},
+	} {
+		code, out, stderr := invoke("", "server", "--check-config", "--config", clitest.File(t, k.file))
+		if code != k.code || !strings.Contains(out+stderr, k.said) {
+			t.Errorf("%q: exit %d, %s%s", k.file, code, out, stderr)
+		}
+	}
+	if _, err := os.Stat(data); err == nil {
+		t.Error("--check-config created the data directory")
+	}
+}
+
+func TestBridgePasswordFile(t *testing.T) {
+	addr, err := withPassword("rediss://app@db:6379", clitest.File(t, clitest.UTF16("sesame\r\n")))
+	if addr != "rediss://app:sesame@db:6379" || err != nil {
+		t.Errorf("%s, %v", addr, err)
+	}
+	if _, err := withPassword("db:6379", clitest.File(t, "")); err == nil {
+		t.Error("an empty file is a password")
+	}
+}

@@ -1,0 +1,158 @@
+package userfile
+
+import (
+	"bufio"
+	"crypto/ed25519"
+	"crypto/x509"
+	"encoding/binary"
+	"encoding/pem"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/iotest"
+	"time"
+	"unicode/utf16"
+)
+
+func inUTF16(order binary.AppendByteOrder, text string) string {
+	var out []byte
+	for _, unit := range utf16.Encode([]rune(BOM + text)) {
+		out = order.AppendUint16(out, unit)
+	}
+	return string(out)
+}
+
+func write(t *testing.T, content string) string {
+	t.Helper()
+	name := filepath.Join(t.TempDir(), "file")
+	if err := os.WriteFile(name, []byte(content), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return name
+}
+
+func wantError(t *testing.T, input string, err error, want string) {
+	t.Helper()
+	if err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("%q: error %v, want %q", input, err, want)
+	}
+}
+
+func TestEncodings(t *testing.T) {
+	for _, text := range []string{"", "x", "Grüße 🚚\r\n", strings.Repeat("€🚚a", 5000)} {
+		for _, saved := range []string{text, BOM + text, inUTF16(binary.LittleEndian, text), inUTF16(binary.BigEndian, text)} {
+			if err := iotest.TestReader(NewReader(iotest.HalfReader(strings.NewReader(saved))), []byte(text)); err != nil {
+				t.Errorf("%.20q: %.200v", saved, err)
+			}
+		}
+	}
+	for saved, want := range map[string]string{
+		"\xff\xfea\x00b":                "not valid UTF-16",
+		"\xff\xfe\x3d\xd8a\x00":         "not valid UTF-16",
+		"\xff\xfe\x3d\xd8":              "not valid UTF-16",
+		"{\x00}\x00":                    "UTF-16 without a byte order mark",
+		"\xff\xfe\x00\x00a\x00\x00\x00": "UTF-32",
+	} {
+		_, err := ReadAll("f", strings.NewReader(saved))
+		wantError(t, saved, err, want)
+	}
+	_, err := ReadAll("f", strings.NewReader(strings.Repeat("x", BytesMax+1)))
+	wantError(t, "a large file", err, "larger than 16 MiB")
+}
+
+// A line is returned while the writer of a pipe is still silent.
+func TestReaderDoesNotWait(t *testing.T) {
+	for _, saved := range []string{"1\n", inUTF16(binary.LittleEndian, "1\n")} {
+		r, w := io.Pipe()
+		go io.WriteString(w, saved)
+		if line, err := bufio.NewReader(NewReader(r)).ReadString('\n'); line != "1\n" || err != nil {
+			t.Errorf("%q, %v", line, err)
+		}
+		w.Close()
+	}
+}
+
+func TestSecret(t *testing.T) {
+	for _, saved := range []string{"open sesame", BOM + "open sesame\n", " open sesame \r\n\r\n", inUTF16(binary.LittleEndian, "open sesame\r\n")} {
+		if got, err := Secret(write(t, saved)); got != "open sesame" || err != nil {
+			t.Errorf("%q: %q, %v", saved, got, err)
+		}
+	}
+	for saved, want := range map[string]string{"": "is empty", BOM + " \r\n": "is empty", "one\ntwo\n": "several lines", "s\xe9same": ":1: not valid UTF-8"} {
+		_, err := Secret(write(t, saved))
+		wantError(t, saved, err, want)
+	}
+}
+
+func TestPEM(t *testing.T) {
+	public, private, err := ed25519.GenerateKey(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	der, err := x509.CreateCertificate(strings.NewReader(strings.Repeat("\x01", 64)), &x509.Certificate{}, &x509.Certificate{}, public, private)
+	if err != nil {
+		t.Fatal(err)
+	}
+	keyDER, err := x509.MarshalPKCS8PrivateKey(private)
+	if err != nil {
+		t.Fatal(err)
+	}
+	cert := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
+	key := strings.ReplaceAll(string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER})), "\n", "\r\n")
+	pair, err := KeyPair(write(t, BOM+cert+BOM+cert), write(t, inUTF16(binary.LittleEndian, key)))
+	if err != nil || len(pair.Certificate) != 2 {
+		t.Errorf("a chain of %d, %v", len(pair.Certificate), err)
+	}
+	for saved, want := range map[string]string{
+		"\n": "is empty", string(der): "DER", cert + cert[:100]: "1 of 2 PEM blocks", strings.TrimSpace(cert) + cert: "PEM blocks are damaged", key: "holds no certificate",
+	} {
+		wantError(t, saved, AddCertificates(x509.NewCertPool(), write(t, saved)), want)
+	}
+}
+
+type document struct {
+	Name  string     `yaml:"name"`
+	Limit *int64     `yaml:"rate-limit"`
+	Share float64    `yaml:"share"`
+	On    bool       `yaml:"enabled"`
+	Until time.Time  `yaml:"until"`
+	Parts []document `yaml:"parts"`
+}
+
+func decode(text string) (d document, err error) {
+	root, err := ParseYAML("f", []byte(text))
+	if err == nil && root != nil {
+		err = DecodeYAML("f", root, &d)
+	}
+	return d, err
+}
+
+func TestYAML(t *testing.T) {
+	d, err := decode("# comment\n---\nname: 7\nrate-limit: \"20\"\nshare: '0.5'\nenabled: \"Yes\"\nuntil: 2030-01-31\nparts:\n- &a {name: a}\n- {<<: *a, share: 2}\n---\n")
+	if err != nil || d.Name != "7" || *d.Limit != 20 || d.Share != 0.5 || !d.On || d.Until.Year() != 2030 || d.Parts[1].Name != "a" {
+		t.Errorf("%+v, %v", d, err)
+	}
+	for text, want := range map[string]string{
+		"name: a\n---\nshare: 1\n":        "f:2: more than one YAML document",
+		"name: a\nrateLimit: 1\n":         `f:2: unknown key "rateLimit"; did you mean rate-limit?`,
+		"parts:\n- {<<: {colour: red}}\n": `f:2: unknown key "colour"; the keys here are enabled, name,`,
+		"rate-limit: many\n":              "f:1: rate-limit must be a number",
+		"rate-limit: 2.5\n":               "rate-limit must be a whole number",
+		"rate-limit: 1e30\n":              "rate-limit must be a whole number",
+		"enabled: perhaps\n":              "enabled must be true or false",
+		"until: tomorrow\n":               "until must be a time",
+		"parts: a\n":                      "parts must be a list",
+		"parts: [a]\n":                    "each item of parts must be a mapping",
+		"name: {a}\n":                     "name must be text",
+		"- name: a\n":                     "the file must be a mapping",
+		"name: a\nname: b\n":              `"name" already defined`,
+		"parts: &a [{parts: *a}]\n":       "contains itself",
+		"parts:\n\t- name: a\n":           "not tabs",
+		"\n# M\xfcller\n":                 "f:2: not valid UTF-8",
+	} {
+		_, err := decode(text)
+		wantError(t, text, err, want)
+	}
+}

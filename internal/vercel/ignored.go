@@ -1,0 +1,57 @@
+package vercel
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// triggerKeys are the keys of a queue trigger: the fields of trigger.
+var triggerKeys = []string{"type", "topic", "consumer", "retryAfterSeconds", "initialDelaySeconds", "maxConcurrency", "maxDeliveries"}
+
+// Ignored describes what looks like queue configuration in a vercel.json and has no effect on Parse: triggers in other places,
+// triggers with a topic but no queue type, and unknown keys of triggers. These are warnings, because the format is Vercel's and
+// may grow.
+func Ignored(data []byte) []string {
+	var file any
+	if json.Unmarshal(data, &file) != nil {
+		return nil
+	}
+	return ignored(file, nil)
+}
+
+// ignored searches v, which is at the given keys and indexes.
+func ignored(v any, at []string) (warnings []string) {
+	switch v := v.(type) {
+	case []any:
+		for i, item := range v {
+			warnings = append(warnings, ignored(item, append(at, fmt.Sprintf("[%d]", i)))...)
+		}
+	case map[string]any:
+		keys := slices.Sorted(maps.Keys(v))
+		place := strings.ReplaceAll(strings.Join(at, "."), ".[", "[")
+		kind, _ := v["type"].(string)
+		queue := strings.HasPrefix(kind, "queue/")
+		// encoding/json matches keys without regard to case.
+		read := len(at) == 4 && strings.EqualFold(at[0], "functions") && strings.EqualFold(at[2], "experimentalTriggers")
+		switch {
+		case queue && !read:
+			return []string{fmt.Sprintf("the queue trigger at %s is ignored: only functions.*.experimentalTriggers is read. Move it there, or create a subscription for it", place)}
+		case queue:
+			for _, key := range keys {
+				if !slices.ContainsFunc(triggerKeys, func(known string) bool { return strings.EqualFold(known, key) }) {
+					warnings = append(warnings, fmt.Sprintf("unknown key %q of the trigger at %s is ignored; the keys are %s", key, place, strings.Join(triggerKeys, ", ")))
+				}
+			}
+		case read && v["topic"] != nil:
+			return []string{fmt.Sprintf("the trigger at %s is ignored: it has a topic, but type %q instead of %s or %s", place, kind, V2Beta, V1Beta)}
+		default:
+			for _, key := range keys {
+				warnings = append(warnings, ignored(v[key], append(at, key))...)
+			}
+		}
+	}
+	return warnings
+}
