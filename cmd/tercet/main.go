@@ -3,18 +3,21 @@
 package main
 
 import (
+	"cmp"
 	"os"
 	"os/signal"
 	"strings"
 	"syscall"
 
+	"tercet.dev/tercet/internal/buildinfo"
 	"tercet.dev/tercet/internal/timerslack"
 )
 
-// version is set by the linker (see Makefile).
-var version = "dev"
+// version is set by the linker (see Makefile). Without that, main takes the version of the module.
+var version string
 
 func main() {
+	version = cmp.Or(version, buildinfo.Version())
 	command := commandOf(os.Args[1:])
 	if command == "server" {
 		timerslack.Widen()

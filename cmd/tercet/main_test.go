@@ -2,6 +2,7 @@ package main
 
 import (
 	"os"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -36,4 +37,12 @@ func TestCommandOf(t *testing.T) {
 // invoke runs one command line in process.
 func invoke(stdin string, args ...string) (code int, stdout, stderr string) {
 	return clitest.Invoke(func(a *cli.App) []*cobra.Command { return (&app{a}).commands() }, stdin, args...)
+}
+
+func TestVersionFlag(t *testing.T) {
+	for _, format := range []string{"text", "json"} {
+		if got, want := mustInvoke(t, "--version", "-o", format), mustInvoke(t, "version", "-o", format); got != want || !strings.Contains(got, runtime.Version()) {
+			t.Errorf("%q, want %q", got, want)
+		}
+	}
 }

@@ -1,13 +1,9 @@
 package main
 
 import (
-	"fmt"
-	"io"
-
 	"github.com/spf13/cobra"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/internal/buildinfo"
 )
 
 func (a *app) versionCommand() *cobra.Command {
@@ -20,12 +16,6 @@ func (a *app) versionCommand() *cobra.Command {
 			tercet version -o json
 			tercet version -o json | jq -r .version`),
 		Args: cobra.NoArgs,
-		RunE: func(*cobra.Command, []string) error {
-			b := buildinfo.Read(version)
-			return a.Print(b, func(w io.Writer) error {
-				_, err := fmt.Fprintf(w, "tercet %s (%s, %s)\n", b.Version, b.Go, b.Platform)
-				return err
-			})
-		},
+		RunE: func(*cobra.Command, []string) error { return a.PrintVersion() },
 	}
 }

@@ -4,6 +4,7 @@ package buildinfo
 import (
 	"runtime"
 	"runtime/debug"
+	"strings"
 )
 
 // Build is what `tercet version` prints.
@@ -29,4 +30,22 @@ func Read(version string) Build {
 		}
 	}
 	return b
+}
+
+// Version returns the version of the Tercet module that the go command recorded in this binary, as `go install` does, or "dev".
+func Version() string {
+	info, ok := debug.ReadBuildInfo()
+	if !ok {
+		return "dev"
+	}
+	return versionIn(info)
+}
+
+func versionIn(info *debug.BuildInfo) string {
+	for _, m := range append([]*debug.Module{&info.Main}, info.Deps...) {
+		if m.Path == "tercet.dev/tercet" && strings.HasPrefix(m.Version, "v") {
+			return m.Version
+		}
+	}
+	return "dev"
 }

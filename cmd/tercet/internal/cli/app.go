@@ -62,6 +62,7 @@ const (
 
 // Root returns the root command with commands below it.
 func (a *App) Root(commands ...*cobra.Command) *cobra.Command {
+	var version bool
 	root := &cobra.Command{
 		Use:   "tercet",
 		Short: "A durable message queue on three nodes",
@@ -79,7 +80,12 @@ Exit codes: 0 ok, 1 failure, 2 usage, 3 not found, 4 precondition, 5 unavailable
 		Args:          cobra.NoArgs,
 		SilenceErrors: true,
 		SilenceUsage:  true,
-		RunE:          func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if version {
+				return a.PrintVersion()
+			}
+			return cmd.Help()
+		},
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
 			return a.prepare(cmd)
 		},
@@ -94,6 +100,7 @@ Exit codes: 0 ok, 1 failure, 2 usage, 3 not found, 4 precondition, 5 unavailable
 		return usageError{err}
 	})
 	root.CompletionOptions.HiddenDefaultCmd = true
+	root.Flags().BoolVarP(&version, "version", "v", false, "print the version")
 	root.PersistentFlags().VarP(&a.Output, "output", "o", "what to print: text or json (one value a line)")
 	root.AddGroup(
 		&cobra.Group{ID: GroupRun, Title: "Run:"},

@@ -6,6 +6,8 @@ import (
 	"io"
 	"strings"
 	"text/tabwriter"
+
+	"tercet.dev/tercet/internal/buildinfo"
 )
 
 // OutputFormat is the value of -o.
@@ -75,4 +77,13 @@ func SizeText(n int64) string {
 		return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20))
 	}
 	return fmt.Sprintf("%d B", n)
+}
+
+// PrintVersion prints the version of the binary.
+func (a *App) PrintVersion() error {
+	b := buildinfo.Read(a.Version)
+	return a.Print(b, func(w io.Writer) error {
+		_, err := fmt.Fprintf(w, "tercet %s (%s, %s)\n", b.Version, b.Go, b.Platform)
+		return err
+	})
 }
