@@ -161,6 +161,9 @@ func (e *Error) Is(target error) bool {
 	return ok && e.Code != "" && t.Code.String() == e.Code
 }
 
+// Misconfigured reports a TLS handshake that one side refused. Trying again does not help.
+func (e *Error) Misconfigured() bool { return e.handshake }
+
 // transient reports whether the refusal is over in a moment by itself, so that the same request may then succeed.
 func (e *Error) transient() bool {
 	if e.Outcome != errs.None {

@@ -3,6 +3,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -237,6 +238,9 @@ func (n *Node) background(f func(context.Context)) {
 	running.Go(func() { f(ctx) })
 	n.onClose(func() { cancel(); running.Wait() })
 }
+
+// Ready returns nil when the node can serve requests.
+func (n *Node) Ready() error { return cmp.Or(n.Raft.Ready(), n.security.Tokens.Ready()) }
 
 // Wait returns nil when ctx ends, or the error that stops the node before that.
 func (n *Node) Wait(ctx context.Context) error {

@@ -1,0 +1,168 @@
+// Package client is the Go client of Tercet. It publishes messages and runs consumers over the HTTP API of a cluster or a
+// gateway.
+//
+// A [Client] uses one node until that node fails or stops responding, then moves to the next. It retries requests during a
+// leader election, and every publish carries an idempotency key, so a retry never stores a message twice.
+//
+// Delivery is at least once: a handler can see a message again, for example after a crash, and should be idempotent.
+package client
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"crypto/tls"
+	"fmt"
+	"net/http"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	api "tercet.dev/tercet/internal/client"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// Config configures a [Client]. Only Servers is required.
+type Config struct {
+	// Servers are the nodes of one cluster, as URLs or HOST:PORT. List them all for failover.
+	Servers []string
+	// Token is the bearer token, if the cluster requires one.
+	Token string
+	// TLS configures connections to https servers. The default trusts the system's CAs.
+	TLS *tls.Config
+	// RetryTimeout is how long a request is retried while no node can serve it. The default is 15 seconds; a negative value
+	// disables retries and failover. The request's context bounds it as well.
+	RetryTimeout time.Duration
+	// RequireAllZones makes a publish fail with [ErrUnavailable] unless every zone can store it. By default the node's
+	// --durability setting applies.
+	RequireAllZones bool
+}
+
+// Client is a connection to a cluster. It is safe for concurrent use.
+type Client struct {
+	api        *api.Client
+	durability api.Durability
+}
+
+// New returns a Client. It connects on first use.
+func New(cfg Config) (*Client, error) {
+	c, err := api.New(api.Options{Servers: cfg.Servers, Token: cfg.Token, TLS: cfg.TLS, Patience: cfg.RetryTimeout, UserAgent: "tercet-go"})
+	if err != nil {
+		return nil, fmt.Errorf("tercet: %w", err)
+	}
+	if cfg.RequireAllZones {
+		return &Client{c, api.All}, nil
+	}
+	return &Client{c, api.Default}, nil
+}
+
+// Close closes idle connections. Call it after all consumers have returned.
+func (c *Client) Close() { c.api.Close() }
+
+// Message is a message to publish. Durations are rounded up to whole seconds.
+type Message struct {
+	Body []byte
+	// ContentType is the media type of Body. The default is application/octet-stream.
+	ContentType string
+	// Header holds application headers, which are delivered with the message.
+	Header http.Header
+	// IdempotencyKey deduplicates publishes: of all messages of a topic with the same key, one is delivered. Set it if you repeat
+	// a publish yourself, as after [ErrOutcomeUnknown]. The default is a random key, which covers the Client's own retries.
+	IdempotencyKey string
+	// Delay is how long the message stays invisible to consumers.
+	Delay time.Duration
+	// Retention is how long the message is kept, counted from the publish. The default is the topic's.
+	Retention time.Duration
+}
+
+// Publish stores a message in a topic, creating the topic if needed, and returns the message's ID once it is durable.
+func (c *Client) Publish(ctx context.Context, topic string, m Message) (id string, err error) {
+	prepared, err := m.prepare()
+	if err != nil {
+		return "", err
+	}
+	id, _, err = c.api.Send(ctx, topic, prepared, c.durability)
+	return id, convert(ctx, err)
+}
+
+// MaxBatch is the largest number of messages in one call of [Client.PublishBatch].
+const MaxBatch = limits.BatchMessagesMax
+
+// Result is the result of one message of a batch: its ID, or why it failed.
+type Result struct {
+	ID  string
+	Err error
+}
+
+// PublishBatch stores up to [MaxBatch] messages, in order, with one request. It returns one result per message, and an error if
+// any message failed: the first of the results' errors. A message that the cluster rejects does not affect the others.
+func (c *Client) PublishBatch(ctx context.Context, topic string, messages []Message) ([]Result, error) {
+	results := make([]Result, len(messages))
+	sent, err := c.sendBatch(ctx, topic, messages)
+	first := err
+	for i := range results {
+		switch {
+		case err != nil:
+			results[i].Err = err
+		case sent[i].Err != nil:
+			results[i].Err = convert(ctx, sent[i].Err)
+			first = cmp.Or(first, results[i].Err)
+		default:
+			results[i].ID = sent[i].ID
+		}
+	}
+	return results, first
+}
+
+func (c *Client) sendBatch(ctx context.Context, topic string, messages []Message) (sent []api.SentMessage, err error) {
+	if len(messages) == 0 {
+		return nil, nil
+	}
+	if len(messages) > MaxBatch {
+		return nil, invalid("a batch has at most %d messages, not %d", MaxBatch, len(messages))
+	}
+	prepared := make([]api.Message, len(messages))
+	for i := range messages {
+		if prepared[i], err = messages[i].prepare(); err != nil {
+			return nil, fmt.Errorf("message %d: %w", i, err)
+		}
+	}
+	sent, _, err = c.api.SendBatch(ctx, topic, prepared, c.durability)
+	return sent, convert(ctx, err)
+}
+
+// prepare checks what the server cannot: text that would change on its way through a header.
+func (m *Message) prepare() (api.Message, error) {
+	out := api.Message{
+		Body: m.Body, ContentType: cmp.Or(m.ContentType, "application/octet-stream"), Header: m.Header,
+		Key: m.IdempotencyKey, Delay: roundUp(m.Delay), Retention: roundUp(m.Retention),
+	}
+	if out.Key == "" {
+		out.Key = rand.Text()
+	}
+	switch {
+	case m.Delay < 0 || m.Retention < 0:
+		return out, invalid("Delay and Retention must not be negative")
+	case hasControl(out.Key) || out.Key != strings.TrimSpace(out.Key):
+		return out, invalid("IdempotencyKey %q has a control character, or white space at an end", out.Key)
+	case hasControl(out.ContentType):
+		return out, invalid("ContentType %q has a control character", out.ContentType)
+	}
+	for name, values := range m.Header {
+		if !headerName.MatchString(name) || slices.ContainsFunc(values, hasControl) {
+			return out, invalid("header %q has an invalid name, or a control character in its value", name)
+		}
+	}
+	return out, nil
+}
+
+// headerName matches a token of RFC 9110.
+var headerName = regexp.MustCompile("^[0-9A-Za-z!#$%&'*+.^_`|~-]+$")
+
+func hasControl(text string) bool {
+	return strings.ContainsFunc(text, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f })
+}
+
+// roundUp rounds to whole seconds, the unit of the protocol.
+func roundUp(d time.Duration) time.Duration { return (d + time.Second - 1).Truncate(time.Second) }
