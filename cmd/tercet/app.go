@@ -29,6 +29,6 @@ func (a *app) root() *cobra.Command { return a.Root(a.commands()...) }
 func (a *app) commands() []*cobra.Command {
 	return append(clientcmd.Commands(a.App, a.clusterRecoverCommand()),
 		a.devCommand(), a.serverCommand(), a.gatewayCommand(), a.bridgeCommand(),
-		benchcmd.Command(a.App), a.walCommand(), a.versionCommand(),
+		benchcmd.Command(a.App), a.walCommand(), a.versionCommand(), a.CompletionCommand(),
 	)
 }

@@ -225,7 +225,8 @@ func (a *app) printDev(cluster *local.Cluster, o devOptions, s local.Status) err
 		if filepath.Base(self) == self {
 			self = "tercet"
 		}
-		if o.httpPort != devHTTPPort {
+		// With a context selected, the commands below would go to that cluster.
+		if contexts, err := a.LoadContexts(); err != nil || a.DefaultContext(contexts) != "" || o.httpPort != devHTTPPort {
 			servers = fmt.Sprintf("  export TERCET_SERVER=%s,%s,%s\n", cluster.Nodes[0].HTTP, cluster.Nodes[1].HTTP, cluster.Nodes[2].HTTP)
 		}
 		_, err := fmt.Fprintf(w, `

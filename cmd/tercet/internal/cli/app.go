@@ -58,6 +58,7 @@ const (
 	GroupManage   = "manage"
 	GroupCluster  = "cluster"
 	GroupDiagnose = "diagnose"
+	GroupSetup    = "setup"
 )
 
 // Root returns the root command with commands below it.
@@ -99,7 +100,7 @@ Exit codes: 0 ok, 1 failure, 2 usage, 3 not found, 4 precondition, 5 unavailable
 		}
 		return usageError{err}
 	})
-	root.CompletionOptions.HiddenDefaultCmd = true
+	root.CompletionOptions.DisableDefaultCmd = true
 	root.Flags().BoolVarP(&version, "version", "v", false, "print the version")
 	root.PersistentFlags().VarP(&a.Output, "output", "o", "what to print: text or json (one value a line)")
 	root.AddGroup(
@@ -108,6 +109,7 @@ Exit codes: 0 ok, 1 failure, 2 usage, 3 not found, 4 precondition, 5 unavailable
 		&cobra.Group{ID: GroupManage, Title: "Topics, groups and messages:"},
 		&cobra.Group{ID: GroupCluster, Title: "Cluster:"},
 		&cobra.Group{ID: GroupDiagnose, Title: "Diagnose:"},
+		&cobra.Group{ID: GroupSetup, Title: "Set up the CLI:"},
 	)
 	root.AddCommand(commands...)
 	asUsage(root)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"tercet.dev/tercet/internal/certs"
 	"tercet.dev/tercet/internal/client"
@@ -24,10 +25,16 @@ type Connection struct {
 	Timeout       time.Duration
 	tokenFile     string
 	ca, cert, key string
+	context       string
+	// contextToken says that the context has a token file, which takes precedence over TERCET_TOKEN.
+	contextToken bool
+	flags        *pflag.FlagSet
 }
 
 // Register adds the flags to cmd.
 func (c *Connection) Register(cmd *cobra.Command) {
+	c.flags = cmd.Flags()
+	cmd.Flags().StringVar(&c.context, "context", "", "`name` of the saved connection settings to use (TERCET_CONTEXT; see tercet context)")
 	cmd.Flags().StringSliceVar(&c.servers, "server", localServers, "base `URLs` of nodes of the cluster (TERCET_SERVER)")
 	cmd.Flags().DurationVar(&c.Timeout, "timeout", 15*time.Second, "how long to try again what was refused for the moment (TERCET_TIMEOUT)")
 	cmd.Flags().StringVar(&c.tokenFile, "token-file", "", "`file` with the token to present (TERCET_TOKEN_FILE; TERCET_TOKEN holds the token itself)")
@@ -42,7 +49,7 @@ func (c *Connection) Token(getenv func(string) (string, bool)) (string, error) {
 	if c.tokenFile == "" {
 		return userfile.Trim(value), nil
 	}
-	if set {
+	if set && !c.contextToken {
 		return "", usageError{errors.New("TERCET_TOKEN and a token file are both given")}
 	}
 	token, err := userfile.Secret(c.tokenFile)
@@ -76,6 +83,9 @@ func (c *Connection) tls() (*tls.Config, error) {
 }
 
 func (c *Connection) open(a *App) (*client.Client, error) {
+	if err := c.applyContext(a); err != nil {
+		return nil, err
+	}
 	if c.Timeout < 0 {
 		return nil, usageError{fmt.Errorf("--timeout %s: want no negative time", c.Timeout)}
 	}

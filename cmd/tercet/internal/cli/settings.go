@@ -87,8 +87,15 @@ func fromEnvironment(f *pflag.Flag, getenv func(string) (string, bool)) error {
 	if err := set(f, value); err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
+	if f.Annotations == nil {
+		f.Annotations = map[string][]string{}
+	}
+	f.Annotations[annotationFromEnvironment] = []string{name}
 	return nil
 }
+
+// annotationFromEnvironment marks a flag whose value came from a variable.
+const annotationFromEnvironment = "from environment"
 
 // set sets a flag from the environment or a file.
 func set(f *pflag.Flag, value string) error {

@@ -18,11 +18,15 @@ type app struct{ *cli.App }
 // Commands returns the commands. offline are the subcommands of `tercet cluster` that work on a data directory instead.
 func Commands(shared *cli.App, offline ...*cobra.Command) []*cobra.Command {
 	a := &app{shared}
-	return []*cobra.Command{
+	commands := []*cobra.Command{
 		a.sendCommand(), a.receiveCommand(), a.ackCommand(), a.releaseCommand(), a.extendCommand(), a.peekCommand(), a.tailCommand(),
 		a.topicCommand(), a.groupCommand(), a.messageCommand(), a.parkedCommand(), a.subscriptionCommand(), a.applyCommand(),
-		a.clusterCommand(offline), a.tokenCommand(), a.userCommand(),
+		a.clusterCommand(offline), a.tokenCommand(), a.userCommand(), a.contextCommand(),
 	}
+	for _, cmd := range commands {
+		a.addCompletion(cmd)
+	}
+	return commands
 }
 
 // readSecret reads a token or password from a file, or from stdin for -.
