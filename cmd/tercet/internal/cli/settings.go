@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
+	"os"
 	"regexp"
 	"slices"
 	"strconv"
@@ -168,7 +169,11 @@ func readSettings(file string) (map[string]setting, error) {
 			return nil, fmt.Errorf("%s:%d: duplicate key %q", file, key.Line, key.Value)
 		}
 		if key.Value == authKey {
-			continue // package daemon reads it
+			// Package daemon reads it, at the start and on SIGHUP. A pipe would be empty by then, and authentication off.
+			if info, err := os.Stat(file); err != nil || !info.Mode().IsRegular() {
+				return nil, fmt.Errorf("%s:%d: auth must be in a regular file, not a pipe, because it is read more than once", file, key.Line)
+			}
+			continue
 		}
 		value, err := settingValue(node)
 		if err != nil && userfile.Similar(key.Value, []string{authKey}) == "" { // Overlay reports a misspelt auth

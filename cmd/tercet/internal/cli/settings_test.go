@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -147,5 +148,18 @@ func TestSettingsAsPeopleWriteThem(t *testing.T) {
 	_, err := settingsOf(t, nil, map[string]string{"TERCET_ZONE_FILE": os.DevNull}, "")
 	if err == nil || !strings.Contains(err.Error(), "is empty") {
 		t.Errorf("an empty file: %v", err)
+	}
+}
+
+func TestAuthInPipeIsRefused(t *testing.T) {
+	r, w, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Close()
+	w.WriteString("auth: {tokens: []}\n")
+	w.Close()
+	if _, err := readSettings(fmt.Sprint("/dev/fd/", r.Fd())); err == nil || !strings.Contains(err.Error(), "regular file") {
+		t.Errorf("error %v", err)
 	}
 }

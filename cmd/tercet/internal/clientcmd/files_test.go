@@ -61,7 +61,7 @@ func TestSendOneEncodings(t *testing.T) {
 		{userfile.BOM + `"é"`, "", `"é"`, "application/json"},
 		{clitest.UTF16(`"é"`), "application/ld+json", `"é"`, "application/ld+json"},
 		{clitest.UTF16("a;b"), "", clitest.UTF16("a;b"), "application/octet-stream"},
-		{"\x00\x01", "", "\x00\x01", "application/octet-stream"},
+		{"\x00\xff", "", "\x00\xff", "application/octet-stream"},
 		{"\"\xe9\"", "application/octet-stream", "\"\xe9\"", "application/octet-stream"},
 	} {
 		if code, _, stderr := c.pipe(k.input, "send", "t", "--content-type", k.contentType); code != 0 {

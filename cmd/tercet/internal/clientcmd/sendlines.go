@@ -60,7 +60,10 @@ type sentLines struct {
 }
 
 func (s *sentLines) text(w io.Writer) error {
-	_, err := fmt.Fprintf(w, "%d of %d messages sent in %.1f s, each on %d zones or more", s.Sent, s.Lines, s.Seconds, s.Zones)
+	_, err := fmt.Fprintf(w, "%d of %d messages sent in %.1f s", s.Sent, s.Lines, s.Seconds)
+	if err == nil && s.Sent > 0 {
+		_, err = fmt.Fprintf(w, ", each on %d zones or more", s.Zones)
+	}
 	if err == nil && s.Repeated > 0 {
 		_, err = fmt.Fprintf(w, "; %d of them more than once, and stored once", s.Repeated)
 	}
