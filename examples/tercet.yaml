@@ -1,30 +1,30 @@
-# The settings of `tercet server`, with their defaults where they have one. Each is also a flag (--zone-timeout) and an
-# environment variable (TERCET_ZONE_TIMEOUT, or TERCET_ZONE_TIMEOUT_FILE naming a file that holds the value); both come
-# before this file.
+# Settings of `tercet server`. Where a setting has a default, that is the value shown. Each key is also a flag (--zone-timeout) and
+# an environment variable (TERCET_ZONE_TIMEOUT, or TERCET_ZONE_TIMEOUT_FILE naming a file that holds the value); both override
+# this file. Check your changes with: tercet server --config FILE --check-config
 
 # Name of this node, unique in the cluster. Required.
 node-id: n1
-# Failure domain; the default is the node id.
+# Failure domain. The default is the node id.
 zone: a
 # Data directory. Required.
 data: /var/lib/tercet
 
-# Addresses. Without a host: 127.0.0.1 and ::1. Those that other machines can reach need authentication: http has auth below, peer
-# the peer-token that the first start is given (at the end of this file). Without, it takes insecure: true, which also opens the Valkey
-# port to clients without a password.
+# Addresses for clients and for the other nodes. The defaults are :7300 and :7400; without a host, a node binds 127.0.0.1 and ::1.
+# A non-loopback http address needs auth or tls-client-ca. A non-loopback peer address needs TLS between nodes (see the end of this file).
 http: 10.0.0.1:7300
 peer: 10.0.0.1:7400
+# Lifts both requirements, and lets remote Valkey clients connect without a password.
 # insecure: true
 
-# TLS for the HTTP address: PEM files, read again when they change and on SIGHUP. With tls-client-ca clients have to
-# present a certificate of one of its authorities.
+# TLS for the HTTP and Valkey ports. The PEM files are reloaded when they change and on SIGHUP.
 # tls-cert: /etc/tercet/tls.crt
 # tls-key: /etc/tercet/tls.key
-# tls-client-ca: /etc/tercet/clients.crt
-# tls-client-optional: true                   # those without a certificate come by their token or password
+# tls-client-ca: /etc/tercet/clients.crt      # require a client certificate signed by one of these CAs
+# tls-client-optional: true                   # also accept clients with only a token or password
 
-# Who is let in, besides the tokens that `tercet token create` makes. sha256 is the hash of the token's text
-# (printf %s "$TOKEN" | sha256sum); a scope is publish, receive or admin, for everything or for a topic or PREFIX*.
+# HTTP authentication, in addition to the tokens of `tercet token create`. Tokens are reloaded on SIGHUP.
+# sha256 is the hash of the token: printf %s "$TOKEN" | sha256sum
+# A scope is publish, receive, monitor or admin. Add :TOPIC or :PREFIX* to limit it to those topics.
 auth:
   tokens:
     - name: root
@@ -40,55 +40,57 @@ auth:
   #     audience: tercet
   #     claims: {project: [shop]}
   #     scopes: [publish, receive]
-# Host names, besides addresses and localhost, that requests may be addressed to.
+# Host names to accept in the Host header, besides IP addresses and localhost.
 public-host: [queue.example.com]
+# Request headers that are not stored with messages, besides the credentials of common proxies.
+# drop-header: [X-Internal-Token]
 
-# For Valkey and Redis clients; without it there is no such port.
+# Address for Valkey and Redis clients. Without this key there is no Valkey port.
 valkey: ":6379"
-valkey-mode: standalone      # or cluster: one shard, clients are sent to the node that leads
-# valkey-announce: queue-1.example.com:6379   # what cluster clients are told instead
-# valkey-acl: /etc/tercet/users.acl           # users in Valkey's form; without it ACL SETUSER keeps them in the cluster
-# valkey-cert-users: true                     # clients are the users that their certificates name, see tls-client-ca
-# flush-allowed: true                         # offer FLUSHALL
+valkey-mode: standalone                       # or cluster: one shard, and clients are redirected to the leader
+# valkey-announce: queue-1.example.com:6379   # address to advertise to cluster clients
+# valkey-acl: /etc/tercet/users.acl           # ACL file in Valkey's format; without it, ACL SETUSER stores users in the cluster
+# valkey-cert-users: true                     # authenticate clients as their certificate's common name; needs tls-client-ca
+# flush-allowed: true                         # allow FLUSHALL and FLUSHDB
 
-# The founding members, the same on all of them. Later the node takes its own address from here, and looks here for members that have moved.
+# Initial members, the same on every node. After bootstrap, a node uses the list for its own address and to find members that have moved.
 peers: [n1=10.0.0.1:7400, n2=10.0.0.2:7400, n3=10.0.0.3:7400]
-# Instead of peers, for a node that joins a cluster or replaces a member:
+# Instead of peers, for a node that joins an existing cluster or replaces a member:
 # join: [10.0.0.2:7400, 10.0.0.3:7400]
 
-# Region that pushed messages name.
+# Region code sent with pushed messages.
 region: iad1
-# Networks that messages may be pushed to although they are not public, also without TLS.
+# Private networks that pushes may go to, with or without TLS.
 push-allow: [10.1.0.0/16]
 
-# What a publish waits for: in-sync (the disks of the zones that are in sync) or all (and refuse while one is away).
+# Which disks a publish waits for: those of the in-sync zones, or all. With all, publishes fail while a zone is down.
 durability: in-sync
-# How long a silent zone stays in the in-sync set. One that refuses connections is dropped at once.
+# How long an unresponsive zone stays in the in-sync set. A zone that refuses connections is removed at once.
 zone-timeout: 2s
-# How long to go on serving after /readyz turned 503 at a stop, for load balancers that poll it.
+# How long to keep serving at shutdown after /readyz turns 503, so that load balancers can notice.
 drain-grace: 1s
 
 # Free space below which publishes are refused. The default is 5 % of the disk, at most 1 GiB.
 # disk-reserve: 1GiB
-# Size of a log segment.
+# Size of a write-ahead log segment.
 wal-segment-size: 64MiB
 # Budget for caches, buffers and queues. The default is a quarter of the machine's or cgroup's memory, at most 1 GiB.
 # memory: 1GiB
 
-# Log: text or json, from level info (trace, debug, info, warn, error) up, on stderr.
+# The log goes to stderr. Formats: text, json. Levels: trace, debug, info, warn, error.
 log-format: text
 log-level: info
 
 # Lets POST /v1/clock/advance move the cluster's time. For tests.
 virtual-clock: false
 
-# The contact-form template's routes (/api/messages/…): where their messages are, what the form asks for, and how long a reviewer may hold one.
+# Routes of the contact-form template (/api/messages/…): its stream and consumer group, the form's required fields, and the lease time.
 # contact-stream: contact-messages
 # contact-group: contact-processors
 # contact-fields: [name, email, message]
 # contact-timeout: 1m
 
-# A real Valkey, Redis or ElastiCache server beside the log: keys that match upstream-except are Tercet's, all others its.
+# Pass-through to a Valkey, Redis or ElastiCache server. Tercet stores the keys that match upstream-except and forwards all others.
 # upstream: rediss://app@master.orders.example.com:6379
 # upstream-except: [orders*, contact-*]
 # upstream-ca: /etc/tercet/upstream-ca.pem
@@ -98,11 +100,11 @@ virtual-clock: false
 # iam-region: us-east-1
 # iam-serverless: false
 
-# Mutual TLS between the nodes, with certificates that the cluster makes and renews itself. The token is read while the data
-# directory holds no certificate: one of `tercet cluster token create --founding` for all founding nodes, later one of
-# `tercet cluster token create NODE` for each node. Better in a file, by TERCET_PEER_TOKEN_FILE.
+# Mutual TLS between nodes, with certificates that the cluster issues and renews itself. A node needs a token until it has its
+# certificate: the initial members share one from `tercet cluster token create --founding`, and each later node gets its own from
+# `tercet cluster token create NODE`. Prefer TERCET_PEER_TOKEN_FILE to writing it here.
 # peer-token: tercet-found-...
-# Or with certificates of your own: this node's certificate, which names it, its key, and the authority of all of them.
+# Or with your own certificates. The DNS names of a node's certificate must include its node id.
 # peer-tls-cert: /etc/tercet/n1.pem
 # peer-tls-key: /etc/tercet/n1.key
 # peer-tls-ca: /etc/tercet/nodes-ca.pem
