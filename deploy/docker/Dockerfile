@@ -1,0 +1,25 @@
+# Build from the repository root:
+#   docker build -f deploy/docker/Dockerfile --build-arg VERSION="$(git describe --tags --always)" -t tercet .
+FROM --platform=$BUILDPLATFORM golang:1.26 AS build
+WORKDIR /src
+COPY go.mod go.sum ./
+RUN go mod download
+COPY . .
+ARG TARGETOS
+ARG TARGETARCH
+ARG VERSION=dev
+RUN CGO_ENABLED=0 GOOS=$TARGETOS GOARCH=$TARGETARCH go build -trimpath -ldflags "-s -w -X main.version=$VERSION" -o /out/tercet ./cmd/tercet
+RUN mkdir /out/empty
+
+FROM scratch
+# For push endpoints, OIDC issuers and S3.
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
+COPY --from=build /out/tercet /usr/local/bin/tercet
+# A new named volume inherits this owner.
+COPY --from=build --chown=65532:65532 /out/empty /var/lib/tercet
+COPY --from=build --chown=65532:65532 /out/empty /tmp
+USER 65532:65532
+# HTTP, peers, Valkey.
+EXPOSE 7300 7400 6379
+ENTRYPOINT ["/usr/local/bin/tercet"]
+CMD ["help"]

@@ -1,0 +1,124 @@
+{{- $name := include "tercet.name" . }}
+{{- $domain := include "tercet.domain" . }}
+{{- $peers := list }}
+{{- $addresses := list }}
+{{- range until 3 }}
+  {{- $address := printf "%s-%d.%s:7400" $name . $domain }}
+  {{- $addresses = append $addresses $address }}
+  {{- $peers = append $peers (printf "%s-%d=%s" $name . $address) }}
+{{- end }}
+{{- $scheme := ternary "HTTPS" "HTTP" .Values.tls }}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  labels: {{- include "tercet.labels" . | nindent 4 }}
+spec:
+  replicas: 3
+  serviceName: {{ $name }}-peers
+  # Bootstrap needs all three pods, and a restart needs two, before any of them is ready.
+  podManagementPolicy: Parallel
+  # Time for a restarted node to rejoin the in-sync set before the next one stops.
+  minReadySeconds: 15
+  selector:
+    matchLabels: {{- include "tercet.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "tercet.selector" . | nindent 8 }}
+      annotations: {{- toYaml .Values.podAnnotations | nindent 8 }}
+    spec:
+      automountServiceAccountToken: false
+      # Service links would add TERCET_* variables, which is the prefix of Tercet's settings.
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 60
+      imagePullSecrets: {{- toYaml .Values.imagePullSecrets | nindent 8 }}
+      nodeSelector: {{- toYaml .Values.nodeSelector | nindent 8 }}
+      tolerations: {{- toYaml .Values.tolerations | nindent 8 }}
+      {{- if .Values.zoneLabel }}
+      topologySpreadConstraints:
+        - topologyKey: {{ .Values.zoneLabel | quote }}
+          maxSkew: 1
+          minDomains: 3
+          whenUnsatisfiable: DoNotSchedule
+          labelSelector:
+            matchLabels: {{- include "tercet.selector" . | nindent 14 }}
+      {{- end }}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      containers:
+        - name: tercet
+          image: {{ required "set image to an image built from deploy/docker/Dockerfile" .Values.image | quote }}
+          imagePullPolicy: {{ .Values.imagePullPolicy }}
+          args:
+            - server
+            - --config=/etc/tercet/tercet.yaml
+            - --node-id=$(POD_NAME)
+            - --data=/var/lib/tercet/data
+            - --http=0.0.0.0:7300
+            - --peer=0.0.0.0:7400
+            - --peers={{ join "," $peers }}
+            {{- if not .Values.bootstrap }}
+            - --join={{ join "," $addresses }}
+            {{- end }}
+            {{- if .Values.valkey }}
+            - --valkey=0.0.0.0:6379
+            - --valkey-announce=$(POD_NAME).{{ $domain }}:6379
+            {{- end }}
+            {{- if .Values.tls }}
+            - --tls-cert=/etc/tercet/tls.crt
+            - --tls-key=/etc/tercet/tls.key
+            {{- end }}
+            - --drain-grace=10s
+            - --log-format=json
+            {{- range .Values.extraArgs }}
+            - {{ quote . }}
+            {{- end }}
+          env:
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - {name: TERCET_PEER_TOKEN_FILE, value: /etc/tercet/peer-token}
+          ports:
+            - {name: http, containerPort: 7300}
+            - {name: peer, containerPort: 7400}
+            {{- if .Values.valkey }}
+            - {name: valkey, containerPort: 6379}
+            {{- end }}
+          startupProbe:
+            httpGet: {path: /livez, port: http, scheme: {{ $scheme }}}
+            periodSeconds: 2
+            failureThreshold: 300
+          livenessProbe:
+            httpGet: {path: /livez, port: http, scheme: {{ $scheme }}}
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /readyz, port: http, scheme: {{ $scheme }}}
+            periodSeconds: 2
+            timeoutSeconds: 2
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/tercet}
+            - {name: config, mountPath: /etc/tercet, readOnly: true}
+      volumes:
+        - name: config
+          secret:
+            secretName: {{ required "set existingSecret to a Secret with the keys tercet.yaml and peer-token" .Values.existingSecret | quote }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests: {storage: {{ .Values.storage.size | quote }}}

@@ -1,0 +1,135 @@
+package deploy
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"go.yaml.in/yaml/v3"
+
+	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/test/harness"
+)
+
+// A manifest holds the fields of a Service or StatefulSet that decide how pods start and find each other.
+type manifest struct {
+	Kind     string
+	Metadata struct{ Name string }
+	Spec     struct {
+		PublishNotReadyAddresses bool   `yaml:"publishNotReadyAddresses"`
+		PodManagementPolicy      string `yaml:"podManagementPolicy"`
+		ServiceName              string `yaml:"serviceName"`
+		Replicas                 int
+		Template                 struct {
+			Spec struct {
+				Containers []struct {
+					Args []string
+					Env  []struct{ Name, Value string }
+				}
+			}
+		}
+	}
+}
+
+// render lints the chart with the given values and returns its StatefulSet.
+func render(t *testing.T, values string) manifest {
+	t.Helper()
+	env := []string{"KUBECONFIG=" + filepath.Join(t.TempDir(), "none")}
+	args := []string{"deploy/helm/tercet", "--kube-version=1.30.0", "--set=image=tercet:test,existingSecret=tercet," + values}
+	run(t, env, append([]string{"helm", "lint", "--strict"}, args...)...)
+	documents := yaml.NewDecoder(strings.NewReader(run(t, env, append([]string{"helm", "template", "--namespace=queue", "prod"}, args...)...)))
+	all := map[string]manifest{}
+	for {
+		var m manifest
+		if err := documents.Decode(&m); errors.Is(err, io.EOF) {
+			break
+		} else if err != nil {
+			t.Fatal(err)
+		}
+		all[m.Kind+"/"+m.Metadata.Name] = m
+	}
+	set := all["StatefulSet/prod-tercet"]
+	if set.Spec.PodManagementPolicy != "Parallel" || !all["Service/"+set.Spec.ServiceName].Spec.PublishNotReadyAddresses {
+		t.Fatalf("pods would wait for each other to become ready: %+v", all)
+	}
+	return set
+}
+
+// TestHelmChart runs the pods that the chart renders through the procedures of docs/deploying.md: install, switch from
+// bootstrap to join, and replace a pod's volume.
+func TestHelmChart(t *testing.T) {
+	testenv.Integration(t)
+	t.Parallel()
+	const token = "helm-test-admin-token-0123456789"
+	set := render(t, "valkey=true")
+	var hosts []string
+	for i := range set.Spec.Replicas {
+		hosts = append(hosts, fmt.Sprintf("%s-%d.%s.queue.svc.cluster.local", set.Metadata.Name, i, set.Spec.ServiceName))
+	}
+	pods := newContainers(t, hosts...)
+	secret := func(key, value string) {
+		for _, pod := range pods {
+			writeFile(t, pod.root+"/etc/tercet/"+key, value)
+		}
+	}
+	start := func(pod *container) {
+		name, _, _ := strings.Cut(pod.host, ".")
+		spec := set.Spec.Template.Spec.Containers[0]
+		var env []string
+		for _, v := range spec.Env {
+			env = append(env, v.Name+"="+v.Value)
+		}
+		args := slices.Clone(spec.Args)
+		for i := range args {
+			args[i] = strings.ReplaceAll(args[i], "$(POD_NAME)", name)
+		}
+		pod.start(env, args)
+	}
+	client := []string{"TERCET_TOKEN=" + token, "TERCET_SERVER=http://" + hosts[0] + ":7300"}
+	startAll := func() {
+		for _, pod := range pods {
+			pod.kill()
+		}
+		for _, pod := range pods {
+			start(pod)
+		}
+		for _, pod := range pods {
+			pod.waitInSync(client)
+		}
+	}
+
+	secret("tercet.yaml", fmt.Sprintf("auth:\n  tokens:\n    - {name: root, sha256: %x, scopes: [admin, publish, receive]}\n", sha256.Sum256([]byte(token))))
+	secret("peer-token", run(t, nil, harness.Binary(t), "cluster", "token", "create", "--founding"))
+	startAll()
+	pods[1].exec(client, "send", "orders", "from helm")
+
+	// The test certificates are valid for localhost, so from here on each client talks to its own pod.
+	certs := harness.NewCertificates(t, t.TempDir())
+	for key, path := range map[string]string{"tls.crt": certs.ServerCert, "tls.key": certs.ServerKey, "ca.crt": certs.CA} {
+		content, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		secret(key, string(content))
+	}
+	client = []string{"TERCET_TOKEN=" + token, "TERCET_SERVER=https://localhost:7300", "TERCET_CA=/etc/tercet/ca.crt"}
+	set = render(t, "bootstrap=false,tls=true,extraArgs={--durability=all}")
+	for _, pod := range pods {
+		os.Remove(pod.root + "/etc/tercet/peer-token")
+	}
+	startAll()
+
+	pods[2].kill()
+	pods[0].exec(client, "cluster", "replace", "prod-tercet-2")
+	secret("peer-token", pods[0].exec(client, "cluster", "token", "create", "prod-tercet-2"))
+	pods[2].newVolume()
+	start(pods[2])
+	pods[2].waitInSync(client)
+	pods[2].wantMessage(client, "billing", "from helm")
+}
