@@ -5,18 +5,31 @@ SHELL       := /usr/bin/env bash
 # Everything is tested as it ships. Only the race detector needs cgo.
 export CGO_ENABLED := 0
 
-GO       ?= go
-VERSION  ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
-LDFLAGS  := -s -w -X main.version=$(VERSION)
-# Packages with unit tests; the end-to-end tests run afterwards and alone, since they time real processes.
-UNIT      = $(shell $(GO) list ./... | grep -v -e '/test/e2e' -e '/test/compat' -e '/test/upgrade')
+GO        ?= go
+VERSION   ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
+LDFLAGS   := -s -w -X main.version=$(VERSION)
+PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64
+# The same flag for builds and tests, so that they share compiled packages.
+export GOFLAGS := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpath
+# Where .ci/deps puts programs from conda-forge, and where Debian puts nginx, ip and mkfs.
+export PATH := $(PATH):$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/tercet/conda/bin:/usr/sbin:/sbin
+
+# Packages whose tests run the binary, and all others.
+E2E       = ./test/e2e/... ./test/compat/... ./test/upgrade/... ./test/deploy/...
+UNIT      = $(shell $(GO) list ./... | grep -vE '/test/(e2e|compat|upgrade|deploy)')
+# The engine's tests that run with its invariant checks, which scan the whole state after every entry.
+MODELS   := Model|Scenarios
 # A test that has not ended after this is stuck.
 TIMEOUT  ?= 30m
-# Tests of a package that run beside each other wait more than they compute: one more at a time than there are processors.
+# Parallel tests wait more than they compute: one more at a time than there are processors.
 PARALLEL ?= $(shell echo $$(( $$(getconf _NPROCESSORS_ONLN) + 1 )))
+GOTEST    = $(GO) test $(TESTFLAGS) -parallel $(PARALLEL) -timeout $(TIMEOUT)
+# With TERCET_TEST_RACE the harness builds its own binary.
+BINARY    = $(if $(TERCET_TEST_RACE)$(TERCET_TEST_BINARY),,TERCET_TEST_BINARY='$(CURDIR)/bin/tercet')
 
-.PHONY: help run build test test-integration test-all unit e2e race lint apidiff fuzz bench bench-build bench-baseline bench-report \
-	bench-core bench-queue bench-valkey bench-gateway bench-smoke bench-compare deps clean
+.PHONY: help run build dist test test-integration test-all unit unit-engine unit-others e2e race lint apidiff fuzz \
+	bench bench-build bench-baseline bench-report bench-core bench-queue bench-valkey bench-gateway bench-smoke \
+	bench-compare deps clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## /{printf "  make %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -27,22 +40,32 @@ run: build ## build, then start three nodes on this machine (Ctrl-C stops them)
 build: ## build bin/tercet
 	$(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/tercet ./cmd/tercet
 
+dist: ## archives, .deb and .rpm packages and checksums, into dist/ (PLATFORMS=linux/amd64 for one)
+	GO='$(GO)' deploy/package/build '$(VERSION)' $(PLATFORMS)
+
 deps: ## install what the integration tests need, or print the command that does
 	@.ci/deps
 
+# Two jobs, because the engine's tests compute and most others wait.
 test: export TERCET_TEST_ONLY_GO = 1
-test: unit e2e ## unit tests and end-to-end tests that need only Go
+test: ## unit tests and end-to-end tests that need only Go
+	@$(MAKE) --no-print-directory -j2 unit-others unit-engine e2e
 
-# The checks of the engine's invariants look at the whole state after every entry: a sample will do, in campaigns too.
-unit:
-	$(GO) test $(TESTFLAGS) -parallel $(PARALLEL) -timeout $(TIMEOUT) $(UNIT)
-	TERCET_TEST_ALL= $(GO) test $(TESTFLAGS) -timeout $(TIMEOUT) -tags invariants -run 'Model|Scenarios' ./engine
+unit: unit-others unit-engine ## the unit tests of `make test`
 
-e2e: ## the end-to-end part of `make test`: three real processes, real clients
-	$(GO) test $(TESTFLAGS) -parallel $(PARALLEL) -count=1 -timeout $(TIMEOUT) ./test/e2e/... ./test/compat/... ./test/upgrade/...
+unit-others:
+	@$(GOTEST) $(filter-out %/engine,$(UNIT))
 
-test-integration: deps ## tests that are slow or need Node.js, Chromium, Redis or root (PACKAGES=./dir/... for some)
-	.ci/integration $(TESTFLAGS) -parallel $(PARALLEL) -count=1 -timeout $(TIMEOUT)
+# A campaign runs the models at full length without the invariant checks, and the usual sample with them.
+unit-engine:
+	$(GOTEST) $(if $(TERCET_TEST_ALL),,-skip '$(MODELS)') ./engine
+	TERCET_SEED=$(or $(TERCET_SEED),$(if $(TERCET_TEST_ALL),random)) TERCET_TEST_ALL= $(GOTEST) -tags invariants -run '$(MODELS)' ./engine
+
+e2e: build ## the end-to-end tests of `make test`: real processes, real clients
+	$(BINARY) $(GOTEST) -count=1 $(E2E)
+
+test-integration: deps build ## tests that are slow or need Node.js, Chromium, Redis or root (PACKAGES=./dir/... for some)
+	$(BINARY) .ci/integration $(TESTFLAGS) -parallel $(PARALLEL) -count=1 -timeout $(TIMEOUT)
 
 # One package after the other and with -v, so that progress and seeds are seen while a campaign runs.
 test-all: export TERCET_TEST_ALL = 1
@@ -51,11 +74,10 @@ test-all: TESTFLAGS = -v -p 1 -count=1 -tags integration
 test-all: deps unit e2e ## all tests with fresh seeds and the full counts of crashes and power losses (hours)
 
 # -short: the engine's models, on one goroutine, take ten times as long here and show nothing more.
-race: deps ## unit tests under the race detector
-	CGO_ENABLED=1 $(GO) test -race -short -tags integration -timeout 40m $(UNIT)
+race: deps ## unit tests, the slow ones included, under the race detector
+	@CGO_ENABLED=1 $(GO) test -race -short -tags integration -parallel $(PARALLEL) -timeout 40m $(UNIT)
 
-lint: ## go vet, and golangci-lint at its pinned version
-	$(GO) vet -tags integration ./...
+lint: ## golangci-lint, which includes go vet, and the console's linter and type checker
 	.ci/lint
 
 apidiff: ## check the exported Go API against the last release
@@ -99,4 +121,4 @@ bench-compare: ## the Go benchmarks of wal, codec, engine and RESP, here and at 
 	.ci/bench-compare $(BASE)
 
 clean: ## remove what the other targets made, the data of `make run` included
-	rm -rf bin dist tercet-data {test/e2e/sdk,test/e2e/push,test/compat/node,examples/contact-form}/node_modules
+	rm -rf bin dist tercet-data {test/e2e/sdk,test/e2e/push,test/compat/node,test/deploy/lint,server/console,examples/contact-form}/node_modules

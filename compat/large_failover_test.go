@@ -10,6 +10,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/servertest"
 )
@@ -37,6 +38,7 @@ func (b *stepBackend) Submit(p raft.Proposal, done func(raft.Reply, error)) {
 // with the XADD itself. The client of another node hears that the entry was added, and it is there once and whole; or it
 // hears that nothing was done, and nothing is there. With TERCET_CAMPAIGN=1 it is lost at every step.
 func TestLargeLeaderLost(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	value := noise(1, limits.FieldsBytesMax+limits.PartBytes, true)
 	parts := int64(len(value)/limits.PartBytes + 1)

@@ -13,6 +13,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/servertest"
 )
@@ -58,6 +59,7 @@ func openUploads(nodes []*raft.Node) (n int) {
 // TestLargeEntries: entries far above what one entry of the log holds are added through every node, and each command that
 // gives entries gives them whole, in its place in a pipeline.
 func TestLargeEntries(t *testing.T) {
+	testenv.Integration(t)
 	nodes := servertest.Nodes(t, 3)
 	var clients [3]*client
 	for i, n := range nodes {

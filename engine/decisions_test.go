@@ -14,6 +14,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/memfs"
+	"tercet.dev/tercet/internal/testenv"
 )
 
 // Tests that the project's decisions name and that belong to no other file: docs/testing.md lists them.
@@ -142,6 +143,7 @@ func unsettledBacklog(campaigns int) (limit, total int) {
 // Decision 17: a consumer that never acknowledges works its way through a backlog that is much larger than what may be
 // unsettled. From the limit on it is given retried messages and nothing else, the set does not grow, nor does memory.
 func TestConsumerThatNeverAcknowledges(t *testing.T) {
+	testenv.Integration(t)
 	limit, total := unsettledBacklog(limits.UnsettledPerGroupMax)
 	f := newFlood(t, limit, Options{RecentBytes: -1, MemTableBytes: 1 << 20, CacheBytes: 1 << 20})
 	const every = 50 * time.Millisecond
@@ -169,6 +171,7 @@ func TestConsumerThatNeverAcknowledges(t *testing.T) {
 
 // Decision 17, by XREADGROUP with CLAIM, which is how a group of Valkey's gets its retries.
 func TestReaderThatNeverAcknowledges(t *testing.T) {
+	testenv.Integration(t)
 	limit, total := unsettledBacklog(limits.UnsettledPerValkeyGroupMax)
 	f := newFlood(t, limit, Options{RecentBytes: -1, MemTableBytes: 1 << 20, CacheBytes: 1 << 20})
 	if r := f.apply(&StreamGroup{Op: GroupCreate, Key: "t", Group: "g", Create: true})[0]; r.Code != errs.OK {

@@ -120,6 +120,7 @@ func (f *failing) String() string { return "failing" }
 // of it. Whatever the engine said was durable is there afterwards, it never gave a wrong result, and the
 // state it comes back with is that of the log.
 func TestEveryOperationFails(t *testing.T) {
+	testenv.Integration(t)
 	if !inChild(t) {
 		return
 	}

@@ -12,6 +12,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/testenv"
 )
 
 // everyCommand returns a sample of each command of the engine, of which the golden vectors hold at least one, by name.
@@ -78,6 +79,7 @@ func receivedBy(t *testing.T, n *Node) bool {
 // In each mixture every command goes through every node and is carried out as in any other, the cluster stays at the older
 // one's level, and all states agree. The older release is played by nodes that claim to know only level 1.
 func TestMixedReleases(t *testing.T) {
+	testenv.Integration(t)
 	names, commands := everyCommand(t)
 	older, newer := uint32(1), engine.LevelMax()
 	var mu sync.Mutex

@@ -20,6 +20,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/raft/internal/proposal"
 	"tercet.dev/tercet/raft/internal/tasks"
 	"tercet.dev/tercet/wal"
@@ -65,6 +66,7 @@ func TestPublishReceiveAcknowledgeThroughEachNode(t *testing.T) {
 // All nodes stop without notice and start again: members, state (by its hash) and messages are what they were, without
 // a snapshot and with --peers no longer needed.
 func TestRestartOfAllNodes(t *testing.T) {
+	testenv.Integration(t)
 	c := newCluster(t, nil)
 	c.start(founders...)
 	c.inSync(3)

@@ -502,6 +502,7 @@ func (r *run) judge(ctx context.Context) error {
 
 // TestCrashSimulation: with the gate, no acknowledged message is lost, however many nodes lose power at once.
 func TestCrashSimulation(t *testing.T) {
+	testenv.Integration(t)
 	losses, runs := 6, 1
 	if campaign() {
 		losses, runs = 60, 4

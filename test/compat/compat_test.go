@@ -149,6 +149,9 @@ func TestGoClients(t *testing.T) {
 				env = append(env, more...)
 			}
 			t.Run(strings.ReplaceAll(name, " ", "-"), func(t *testing.T) {
+				if secured {
+					testenv.Integration(t)
+				}
 				c := harness.Start(t, opts)
 				env := append(env, "TERCET_VALKEY="+addresses(c), "TERCET_CONTROL="+control(t, c))
 				out := run(t, "go", env, "go", "test", "-count=1", "-v", "./...")

@@ -14,12 +14,14 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 )
 
 // TestManyConnections: blocked readers on all nodes, in many groups; whoever else comes is served at once, each reader is
 // woken by what it waits for, half of them vanish, and what a node keeps for one is bounded.
 func TestManyConnections(t *testing.T) {
+	testenv.Integration(t)
 	n := harness.Scale(600, 10_000)
 	var files syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files); err != nil {

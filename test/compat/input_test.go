@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -64,6 +65,7 @@ var badInput = []struct {
 
 // TestBadInput sends each of them to the leader and to a follower: an error to the sender, and nothing to anyone else.
 func TestBadInput(t *testing.T) {
+	testenv.Integration(t)
 	c := harness.Start(t, harness.Options{})
 	followers, leader := c.Followers()
 	for _, n := range []*harness.Node{leader, followers[0]} {

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -21,6 +22,7 @@ var (
 // TestTransactionsThroughKills: transactions that add to two streams, through every node, while the leader and then all nodes
 // are killed with SIGKILL. Both streams hold the same, each transaction at most once, and all that were confirmed (S14).
 func TestTransactionsThroughKills(t *testing.T) {
+	testenv.Integration(t)
 	c := harness.Start(t, harness.Options{})
 	var mu sync.Mutex
 	confirmed := map[string]bool{}
@@ -125,6 +127,7 @@ func TestTransactionsThroughKills(t *testing.T) {
 // TestPendingList: a hundred thousand pending entries in one group, through the death of the leader, claimed and acknowledged
 // by another consumer.
 func TestPendingList(t *testing.T) {
+	testenv.Integration(t)
 	const n, step = 100_000, 1_000
 	c := harness.Start(t, harness.Options{})
 	followers, leader := c.Followers()

@@ -3,6 +3,7 @@ package e2e
 import (
 	"testing"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/server/servertest"
 	"tercet.dev/tercet/test/harness"
 )
@@ -10,6 +11,7 @@ import (
 // TestBadInput sends malformed, oversized and hostile requests to the leader and to a follower. Afterwards the three
 // states are one, and no node has noticed.
 func TestBadInput(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	c := harness.Start(t, harness.Options{})
 	followers, leader := c.Followers()

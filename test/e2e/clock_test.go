@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 	"tercet.dev/tercet/test/history"
 )
@@ -12,6 +13,7 @@ import (
 // TestLeaseAcrossLeaders gives one node's process a head start of five seconds, has another node grant leases, and
 // hands leadership to the early one: however long each process has been running, no lease ends before its time (S4).
 func TestLeaseAcrossLeaders(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	c := harness.Start(t, harness.Options{})
 	const visibility = 8 * time.Second

@@ -48,6 +48,7 @@ func TestContactRequests(t *testing.T) {
 // TestContactRoutes sends the requests of the contact-form template's README to the nodes of a cluster, each to another
 // one, through the death of the leader.
 func TestContactRoutes(t *testing.T) {
+	testenv.Integration(t)
 	// How long a message may be held is up to the node that is asked: the last one has no patience.
 	c := harness.Start(t, harness.Options{NodeArgs: func(id string) []string {
 		return []string{"--contact-timeout", map[bool]string{true: "1s", false: "1h"}[id == "n3"]}

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 	"tercet.dev/tercet/test/workload"
 )
@@ -16,6 +17,7 @@ import (
 // TestDamagedLog flips a bit in the middle of a stopped follower's log. The node does not start with it; it names
 // the file and the remedy, `tercet wal verify` finds the same place, the other nodes go on, and the remedy works.
 func TestDamagedLog(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	seed := harness.Seed(t)
 	c := harness.Start(t, harness.Options{})

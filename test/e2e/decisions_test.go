@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -24,6 +25,7 @@ func jsonBody(v any) io.Reader {
 // third, which has not, come back: no majority may form without the confirmed messages. When the first goes on they
 // are all there. (Decision 7.)
 func TestWipedNodeGivesNoVote(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	c := harness.Start(t, harness.Options{})
 	followers, leader := c.Followers()
@@ -84,6 +86,7 @@ func TestWipedNodeGivesNoVote(t *testing.T) {
 // TestNewGroupIsGivenEverything acknowledges all messages in all groups there are: a group that comes later is given
 // them all the same, before and after the nodes have restarted. (Decision 18.)
 func TestNewGroupIsGivenEverything(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	c := harness.Start(t, harness.Options{})
 	cl := client(t, c.Nodes[0])

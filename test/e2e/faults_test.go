@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 	"tercet.dev/tercet/test/history"
 	"tercet.dev/tercet/test/workload"
@@ -14,6 +15,7 @@ import (
 // TestHealthy runs consumers that acknowledge in time against a cluster that nothing happens to: each message comes
 // once to each group, and nothing is refused or left open.
 func TestHealthy(t *testing.T) {
+	testenv.Integration(t)
 	seed := harness.Seed(t)
 	for try := 1; ; try++ {
 		problem, elections, stalls := healthy(t, seed)
@@ -87,6 +89,9 @@ func TestFault(t *testing.T) {
 	}
 	for _, f := range faults {
 		t.Run(f.name, func(t *testing.T) {
+			if f.name != "kill leader" {
+				testenv.Integration(t)
+			}
 			beside(t)
 			seed := harness.Seed(t)
 			rounds := harness.Scale(1, 20)
@@ -166,6 +171,7 @@ func valid(t *testing.T, r *history.Report, publishes int) {
 // TestKillAll kills all three nodes at once under load and starts them again: what was acknowledged is there, and
 // the three states are one (S12, S13).
 func TestKillAll(t *testing.T) {
+	testenv.Integration(t)
 	beside(t)
 	seed := harness.Seed(t)
 	c := harness.Start(t, harness.Options{})

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"
 )
@@ -15,6 +16,7 @@ import (
 // TestGroupFigures asks all three nodes how a group gets on: at rest, after some work, and after the leader was killed.
 // The figures are those of the cluster wherever they are asked for, and the rates of the nodes that stay go on.
 func TestGroupFigures(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	c := harness.Start(t, harness.Options{})
 	cl := client(t, c.Nodes[0])

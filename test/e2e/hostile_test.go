@@ -7,12 +7,14 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/server/servertest"
 	"tercet.dev/tercet/test/harness"
 )
 
 // TestHTTP2 floods the leader and a follower with frames, behind TLS. No node is harmed, and the states are one.
 func TestHTTP2(t *testing.T) {
+	testenv.Integration(t)
 	beside(t)
 	certs := harness.NewCertificates(t, t.TempDir())
 	c := harness.Start(t, harness.Options{TLS: certs})
@@ -32,6 +34,7 @@ func TestHTTP2(t *testing.T) {
 // TestSlowClients: 500 clients that take their time, 5000 in a campaign, and others beside them, who are all served. What it
 // costs those is logged.
 func TestSlowClients(t *testing.T) {
+	testenv.Integration(t)
 	beside(t)
 	n := harness.Scale(500, 5000)
 	c := harness.Start(t, harness.Options{})

@@ -23,6 +23,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -79,6 +80,7 @@ func sourceLines(t *testing.T, count int) [][]byte {
 // groups, and compares: nothing is lost and nothing is there twice. What the leader took with it was sent again under its
 // keys.
 func TestRealInput(t *testing.T) {
+	testenv.Integration(t)
 	lines := sourceLines(t, harness.Scale(100_000, 400_000))
 	c := harness.Start(t, harness.Options{})
 	// The leader comes first and gets all requests: a follower would hold them through the election, and the sender would

@@ -6,12 +6,14 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 )
 
 // TestInSyncZones takes a zone away and brings it back: three zones hold each message, then two, then three again.
 // While a zone is away a publish that asks for all of them is refused, and nothing of it is stored.
 func TestInSyncZones(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	all := map[string]string{"Tercet-Durability": "all"}
 	for _, how := range []struct {
@@ -95,6 +97,7 @@ func TestInSyncZones(t *testing.T) {
 // TestDurabilityAll runs the cluster with --durability all: without all zones nothing is taken, and what consumers
 // do goes on.
 func TestDurabilityAll(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	c := harness.Start(t, harness.Options{Args: []string{"--durability", "all"}})
 	followers, leader := c.Followers()

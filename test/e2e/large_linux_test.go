@@ -19,6 +19,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -66,6 +67,7 @@ func (p *patterned) Read(b []byte) (int, error) {
 // as it may take for its caches by default does not matter, since large messages pass through none. Small publishes beside them succeed, and
 // an upload that breaks off leaves nothing behind after a minute of the cluster's time.
 func TestLargeMessagesMemory(t *testing.T) {
+	testenv.Integration(t)
 	t.Run("default", func(t *testing.T) { largeMessagesMemory(t) })
 	if harness.Campaign() {
 		t.Run("64 MiB of caches", func(t *testing.T) { largeMessagesMemory(t, "--memory", "64MiB") })

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 	"tercet.dev/tercet/test/workload"
 )
@@ -121,6 +122,7 @@ func fillCounting(t *testing.T, c *harness.Cluster, topic string, total int64, h
 // TestReplaceNode wipes a node and replaces it under load. The wiped node under its old identity is refused, with
 // the way out; the new one gets a snapshot, and in the end the three states are one.
 func TestReplaceNode(t *testing.T) {
+	testenv.Integration(t)
 	beside(t)
 	seed := harness.Seed(t)
 	c := harness.Start(t, harness.Options{})

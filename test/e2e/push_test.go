@@ -890,6 +890,7 @@ func (p *pushes) count(id string) int {
 // TestPushFailover kills the leader in the middle of pushing: the next one goes on at once, and what was in flight,
 // and only that, comes again when its lease is over.
 func TestPushFailover(t *testing.T) {
+	testenv.Integration(t)
 	c := harness.Start(t, harness.Options{Args: pushArgs})
 	followers, leader := c.Followers()
 	via := client(t, followers[0])
@@ -977,6 +978,7 @@ func TestPushFailover(t *testing.T) {
 
 // A follower that is killed costs pushes nothing, and a leader that is stopped hands them over.
 func TestPushRollingRestart(t *testing.T) {
+	testenv.Integration(t)
 	c := harness.Start(t, harness.Options{Args: pushArgs})
 	_, leader := c.Followers()
 	var via []*harness.Client

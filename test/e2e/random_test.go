@@ -4,12 +4,14 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 	"tercet.dev/tercet/test/workload"
 )
 
 // TestRandomFaults mixes faults on all nodes, several at a time included.
 func TestRandomFaults(t *testing.T) {
+	testenv.Integration(t)
 	beside(t)
 	seed := harness.Seed(t)
 	rng := harness.Rand(seed, "faults")

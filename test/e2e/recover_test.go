@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 	"tercet.dev/tercet/test/workload"
 )
@@ -12,6 +13,7 @@ import (
 // published with three zones is there. Leases and acknowledgements need a majority only, so their last ones may be
 // forgotten, but no receipt of them fits another lease. Each zone in turn is the survivor.
 func TestRecover(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	for i := range harness.Scale(2, 3) {
 		seed := harness.Seed(t)

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -13,6 +14,7 @@ import (
 // 10 GiB in real time, and all the time no node holds more than what may be alive or not yet reclaimed, and 1 GiB for log,
 // memtables and compactions; otherwise the virtual clock lets each part expire, and segments are small so that less shows.
 func TestRetentionFreesDisk(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	const (
 		parts     = 2

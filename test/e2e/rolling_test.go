@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 	"tercet.dev/tercet/test/workload"
 )
@@ -11,6 +12,7 @@ import (
 // TestRollingRestart restarts each node in turn with SIGTERM. Clients that try again what was refused, at another
 // node, see no unknown outcome.
 func TestRollingRestart(t *testing.T) {
+	testenv.Integration(t)
 	seed := harness.Seed(t)
 	c := harness.Start(t, harness.Options{Args: []string{"--drain-grace", "5s"}}) // longer than this process stands still
 	// A client that gives up by itself does not know the outcome either: here none does.

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"
 	"tercet.dev/tercet/test/workload"
@@ -145,6 +146,7 @@ func (c call) judge(a harness.Answer, whole bool) error {
 // with a single node left. A send or batch is answered 429 with Retry-After when nothing was proposed, 500 or 504 when
 // its outcome is not known, never 502 or 503; all else 429 or 503 (decision 27).
 func TestStatuses(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel() // it mostly waits: a call is held for 15 s in the hope of a leader
 	c := harness.Start(t, harness.Options{Args: []string{"--virtual-clock"}})
 	id := publish(t, client(t, c.Nodes[0]), "statuses", []byte("kept")).ID

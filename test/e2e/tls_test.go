@@ -23,6 +23,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -144,6 +145,7 @@ func worksThrough(t *testing.T, from, to *harness.Node, topic string) {
 // TestJoinToken: three nodes that share a founding token form a cluster whose nodes show each other certificates; a fourth
 // one gets in with a one-time token; nobody else does.
 func TestJoinToken(t *testing.T) {
+	testenv.Integration(t)
 	beside(t)
 	c := harness.New(t, harness.Options{Nodes: 4})
 	var peers []string
@@ -231,6 +233,7 @@ func TestJoinToken(t *testing.T) {
 // node, each of them once. A member that is away holds it up and nothing else. Afterwards the old authority's certificates
 // are refused.
 func TestRotateAuthority(t *testing.T) {
+	testenv.Integration(t)
 	beside(t)
 	c := harness.New(t, harness.Options{Nodes: 3})
 	var peers []string
@@ -338,6 +341,7 @@ func TestRotateAuthority(t *testing.T) {
 // TestPeerCertificateFiles: the same with an operator's own certificates. A replaced file is used without a restart, and a
 // node whose certificate names another one is refused.
 func TestPeerCertificateFiles(t *testing.T) {
+	testenv.Integration(t)
 	beside(t)
 	ours := newAuthority(t)
 	for _, id := range []string{"n1", "n2", "n3", "n4"} {
@@ -394,6 +398,7 @@ func TestPeerCertificateFiles(t *testing.T) {
 // TestHTTPS: everything clients do works behind TLS, over HTTP/2 and HTTP/1.1: sending, receiving, waiting for messages,
 // 4 MiB streams, the state of pushes through every node. A replaced certificate is used without a restart.
 func TestHTTPS(t *testing.T) {
+	testenv.Integration(t)
 	beside(t)
 	ours := newAuthority(t)
 	ours.issue("http", "localhost")

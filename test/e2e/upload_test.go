@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 	"tercet.dev/tercet/test/workload"
 )
@@ -18,6 +19,7 @@ import (
 // node: in the middle and when all parts are there, in a campaign behind each of them. What was confirmed is there once and
 // whole, what was refused is not there, and after the deadline nothing is left of any upload.
 func TestUploadThroughKills(t *testing.T) {
+	testenv.Integration(t)
 	beside(t)
 	c := harness.Start(t, harness.Options{Args: []string{"--virtual-clock"}})
 	const parts = 12
