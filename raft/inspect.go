@@ -1,0 +1,92 @@
+package raft
+
+import (
+	"context"
+	"errors"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft/peer"
+)
+
+// Stats returns the counters of all topics as this node has applied them (engine.Engine.Stats). It needs no quorum.
+func (n *Node) Stats() (topics []engine.TopicStats, wall int64, err error) {
+	return n.replica.Engine.Stats(n.replica.Clock.Now().Cluster)
+}
+
+// StatsOf is Stats for one topic.
+func (n *Node) StatsOf(topic string) (s engine.TopicStats, wall int64, err error) {
+	return n.replica.Engine.StatsOf(topic, n.replica.Clock.Now().Cluster)
+}
+
+// Consumers lists the consumers of a topic's groups as this node knows them (engine.Engine.Consumers).
+func (n *Node) Consumers(topic string) map[string][]engine.ConsumerStats {
+	return n.replica.Engine.Consumers(topic, n.replica.Clock.Now().Cluster)
+}
+
+// OldestOffset returns the offset of a group's oldest unacknowledged message (engine.Engine.OldestOffset).
+func (n *Node) OldestOffset(topic, group string) (uint64, error) {
+	return n.replica.Engine.OldestOffset(topic, group, n.replica.Clock.Now().Cluster)
+}
+
+// DiskStats describes a node's disk.
+type DiskStats struct {
+	// Free is the free space in bytes. Below Reserve, publishes are refused.
+	Free, Reserve int64
+	// Syncs counts the WAL's fsyncs since the node started, and SyncSeconds is their total duration.
+	Syncs       uint64
+	SyncSeconds float64
+	// SyncBuckets is the cumulative histogram of their durations.
+	SyncBuckets []SyncBucket
+}
+
+// SyncBucket counts the fsyncs that took at most Seconds.
+type SyncBucket struct {
+	Seconds float64
+	Count   uint64
+}
+
+// DiskStats returns the free space and fsync latency of this node's disk.
+func (n *Node) DiskStats() (DiskStats, error) {
+	var s DiskStats
+	s.Free, s.Reserve = n.space()
+	// Gathering the node's own registry would run every collector, and some of them visit all topics.
+	registry := prometheus.NewRegistry()
+	if err := registry.Register(n.metrics.fsync); err != nil {
+		return s, err
+	}
+	families, err := registry.Gather()
+	if err != nil {
+		return s, err
+	}
+	h := families[0].GetMetric()[0].GetHistogram()
+	s.Syncs, s.SyncSeconds = h.GetSampleCount(), h.GetSampleSum()
+	for _, b := range h.GetBucket() {
+		s.SyncBuckets = append(s.SyncBuckets, SyncBucket{b.GetUpperBound(), b.GetCumulativeCount()})
+	}
+	return s, nil
+}
+
+// AskMember is AskLeader for any member, this node included. It needs no quorum. The error is errs.Overloaded if the member does not
+// respond, and errs.Precondition if it responds with an error, as a release that does not know the subject does.
+func (n *Node) AskMember(ctx context.Context, name, subject string, question []byte) ([]byte, error) {
+	id, ok := n.memberID(name)
+	switch {
+	case name == n.cfg.Name:
+		return n.answer(subject, question)
+	case !ok:
+		return nil, errs.New(errs.NotFound, "there is no member %q", name)
+	case !n.mesh.Connected(peerID(id)):
+		return nil, errs.New(errs.Overloaded, "node %s is not connected", name)
+	}
+	reply, err := n.mesh.Call(ctx, peerID(id), kindAsk, []byte{byte(len(subject))}, []byte(subject), question)
+	if remote, ok := errors.AsType[*peer.RemoteError](err); ok {
+		return nil, errs.New(errs.Precondition, "node %s: %s", name, remote.Text)
+	}
+	if err != nil {
+		return nil, errs.New(errs.Overloaded, "node %s does not respond", name).With(err)
+	}
+	return reply, nil
+}

@@ -1,0 +1,27 @@
+package wire
+
+// ValkeyActivity describes the clients of one node's Valkey port.
+type ValkeyActivity struct {
+	// Connections counts all open connections; Clients may list fewer.
+	Connections int            `json:"connections"`
+	Clients     []ValkeyClient `json:"clients"`
+	// Unsupported counts, by name, the commands that clients sent and Tercet does not implement.
+	Unsupported map[string]uint64 `json:"unsupported"`
+}
+
+// ValkeyClient is one connection to the Valkey port.
+type ValkeyClient struct {
+	ID             uint64 `json:"id"`
+	Address        string `json:"address"`
+	Name           string `json:"name"`
+	User           string `json:"user"`
+	Library        string `json:"library"`
+	LibraryVersion string `json:"libraryVersion"`
+	// Protocol is the RESP version.
+	Protocol    int    `json:"protocol"`
+	LastCommand string `json:"lastCommand"`
+	// Blocked is set while the client waits in a blocking read.
+	Blocked     bool  `json:"blocked"`
+	AgeSeconds  int64 `json:"ageSeconds"`
+	IdleSeconds int64 `json:"idleSeconds"`
+}
