@@ -322,7 +322,7 @@ func (x *exchange) ask(q engine.Query) (engine.Answer, *errs.Error) {
 	}
 	ctx, cancel := x.commandContext()
 	defer cancel()
-	answer, err := x.s.backend.Query(ctx, q)
+	answer, err := x.readState(ctx, q)
 	if err != nil {
 		return answer, errs.From(err)
 	}

@@ -251,7 +251,7 @@ func (x *exchange) manage(do func(ctx context.Context) (document any, e *errs.Er
 
 // look reads the engine's state while a slot is held.
 func (x *exchange) look(ctx context.Context, q engine.Query) (engine.Answer, *errs.Error) {
-	answer, err := x.s.backend.Query(ctx, q)
+	answer, err := x.readState(ctx, q)
 	if err != nil {
 		return answer, errs.From(err)
 	}
