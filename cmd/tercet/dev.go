@@ -120,7 +120,7 @@ func (a *app) dev(ctx context.Context, o devOptions) error {
 	if err := o.checkApp(); err != nil {
 		return cli.Usage(err)
 	}
-	args := []string{"--durability", o.durability, "--valkey-mode", o.valkeyMode, "--flush-allowed", "--push-allow", "127.0.0.0/8,::1/128"}
+	args := []string{"--durability", o.durability, "--valkey-mode", o.valkeyMode, "--flush-allowed", "--console-kill", "--push-allow", "127.0.0.0/8,::1/128"}
 	var env []string
 	if o.upstream != "" || len(o.upstreamExcept) > 0 {
 		// The address may hold a password, and everybody on the machine can read command lines.
@@ -236,8 +236,8 @@ Zones %s are in sync, node %s leads. Try, in another terminal:
   kill -9 %d      # the leader; send again meanwhile, it comes back after %s
   %s receive orders --group billing --ack
 
-Ctrl-C stops all three; the data stays in %s.
-`, strings.Join(s.InSync, ", "), s.Leader, servers, self, leaderPid, "2 s", self, o.data)
+The console is at %s. Ctrl-C stops all three; the data stays in %s.
+`, strings.Join(s.InSync, ", "), s.Leader, servers, self, leaderPid, "2 s", self, cluster.Nodes[0].HTTP, o.data)
 		return err
 	})
 }

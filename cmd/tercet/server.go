@@ -52,6 +52,8 @@ func (o *serverOptions) register(f *pflag.FlagSet) {
 	f.BoolVar(&o.VirtualClock, "virtual-clock", false, "let POST /v1/clock/advance move the cluster's time, for tests")
 	f.StringVar(&o.logFormat, "log-format", "text", "`format` of the log: text or json")
 	f.StringVar(&o.logLevel, "log-level", "info", "lowest `level` that is logged: trace, debug, info, warn or error")
+	f.BoolVar(&o.ConsoleKill, "console-kill", false, "let the console kill this node; set by tercet dev")
+	f.Lookup("console-kill").Hidden = true
 	o.bench.Register(f)
 	registerSecurity(f, &o.Security)
 	registerContact(f, &o.Contact)

@@ -50,6 +50,8 @@ type Config struct {
 	// SyncDelay and Majority are for benchmarks: a slower disk, and acknowledgements that do not wait for the third zone.
 	SyncDelay time.Duration
 	Majority  bool
+	// ConsoleKill lets the console kill the process. `tercet dev` sets it.
+	ConsoleKill bool
 
 	Version string
 	Logger  hclog.Logger

@@ -23,6 +23,7 @@ import (
 	"tercet.dev/tercet/internal/nodecert"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
+	"tercet.dev/tercet/server/console"
 	"tercet.dev/tercet/server/push"
 )
 
@@ -45,6 +46,7 @@ type Node struct {
 	security *Security
 	http     *server.Server
 	pusher   *push.Dispatcher
+	console  *console.Console
 	valkey   *valkeyPort
 	// valkeyServer is valkey.srv for HTTP requests, which may arrive while the port is being opened.
 	valkeyServer atomic.Pointer[compat.Server]
@@ -110,11 +112,15 @@ func (n *Node) start(ctx context.Context) error {
 		n.background(func(ctx context.Context) { keeper.Follow(ctx, n.Raft) })
 	}
 
+	n.openConsole()
 	if err := n.serveHTTP(httpListeners); err != nil {
 		return err
 	}
 	n.valkey, err = c.Valkey.open(n.Raft, valkeyListeners, n.security, c.Security.certified(), c.Insecure, c.Version, n.log, n.registry)
 	n.onClose(n.valkey.close)
+	if n.valkey != nil {
+		n.console.SetValkey(n.valkey.srv)
+	}
 	if n.valkey != nil {
 		n.valkeyServer.Store(n.valkey.srv)
 		n.background(n.warnOfOpenPort)
@@ -213,6 +219,7 @@ func (n *Node) serveHTTP(listeners []net.Listener) error {
 		Authorizer: n.security.Tokens, TLS: n.security.TLS, DropHeaders: c.Security.DropHeaders, TokenWarning: n.openPortWarning,
 		Extensions: []server.Extension{
 			n.pusher.Extension(),
+			n.console.Extension(),
 			nodecert.Extension(n.Raft),
 			compat.UsersExtension(n.Raft, c.Valkey.ACL),
 		},

@@ -1,0 +1,21 @@
+package daemon
+
+import (
+	"os"
+
+	"tercet.dev/tercet/server/console"
+)
+
+// openConsole starts the console's sampling.
+func (n *Node) openConsole() {
+	o := console.Options{Node: n.Raft, Logger: n.log.Named("console")}
+	if n.cfg.ConsoleKill {
+		o.Kill = func() {
+			if self, err := os.FindProcess(os.Getpid()); err == nil {
+				_ = self.Kill() // a process may always signal itself
+			}
+		}
+	}
+	n.console = console.New(o)
+	n.onClose(n.console.Close)
+}

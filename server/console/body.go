@@ -1,0 +1,46 @@
+package console
+
+import (
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/server"
+)
+
+// bodyBytesMax bounds the part of a message that the console shows.
+const bodyBytesMax = 256 << 10
+
+// bodyResponse is the start of a message's body. Bytes is the size of all of it.
+type bodyResponse struct {
+	Body  []byte `json:"body"`
+	Bytes int64  `json:"bytes"`
+}
+
+// serveBody reads a message by ID in any state, which no route of the queue protocol does.
+func (c *Console) serveBody(call *server.Call) (any, error) {
+	secret := c.node.Secret()
+	if secret == nil {
+		return nil, errs.Of(errs.NoLeader)
+	}
+	id, err := engine.NewSealer(secret).ParseMessageID(call.Param("messageId"))
+	if err != nil {
+		return nil, err
+	}
+	q := engine.Query{Kind: engine.QueryStory, Topic: call.Param("topic"), ID: id.Original()}
+	a, err := c.node.StaleQuery(q)
+	if err != nil && c.node.Ready() == nil { // this node may not have applied a new message yet
+		a, err = c.node.Query(call.Context(), q)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if a.Story == nil {
+		return nil, errs.Of(errs.MessageNotFound)
+	}
+	body := a.Story.Message.Body
+	if a.Story.Message.Large != nil {
+		if body, err = c.node.LoadPart(call.Context(), &a.Story.Message, 0); err != nil {
+			return nil, err
+		}
+	}
+	return bodyResponse{Body: append([]byte{}, body[:min(len(body), bodyBytesMax)]...), Bytes: a.Story.Bytes}, nil
+}

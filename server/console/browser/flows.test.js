@@ -1,0 +1,277 @@
+// What a person does in the console, in order. TestBrowser starts the cluster.
+
+import assert from "node:assert/strict";
+import { readFile } from "node:fs/promises";
+import { createServer } from "node:http";
+import { after, afterEach, before, test } from "node:test";
+import { api, cluster, fail, home, launch, receive, send, useToken, valkey } from "./cluster.js";
+
+const markup = "<img/src=x/onerror=alert(1)><b>bold</b>";
+const problems = [];
+const secrets = {};
+let browser, page, failed;
+
+async function newPage() {
+  const context = await browser.newContext();
+  context.setDefaultTimeout(Number(process.env.PATIENCE_MS ?? 60_000));
+  context.on("request", (request) => request.url().startsWith(home.http) || problems.push(`request to ${request.url()}`));
+  context.on("weberror", (error) => problems.push(error.error().stack));
+  context.on("dialog", (dialog) => problems.push(`alert ${dialog.message()}`));
+  // Violations of the Content Security Policy are logged as errors.
+  context.on("console", (m) => m.type() === "error" && !m.text().startsWith("Failed to load resource") && problems.push(m.text()));
+  return context.newPage();
+}
+
+const open = (path, on = page) => on.goto(`${home.http}/#/${path}`);
+const see = (text, within = page) => within.getByText(text).first().waitFor();
+const click = (name, within = page) => within.getByRole("button", { name, exact: true }).click();
+const follow = (name, within = page.getByRole("main")) => within.getByRole("link", { name, exact: true }).first().click();
+const region = (name) => page.getByRole("region", { name, exact: true });
+const dialog = () => page.getByRole("dialog");
+const group = (path) => api("GET", `/v1/topics/${path}?rates=false`);
+
+async function confirm(action) {
+  await click(action, dialog());
+  await dialog().waitFor({ state: "detached" });
+}
+
+async function seeMarkupAsText(within = page) {
+  await see(markup, within);
+  assert.equal(await page.locator("main img, main b").count(), 0);
+}
+
+async function logIn(on, secret) {
+  await on.getByLabel("Token").fill(secret);
+  await on.keyboard.press("Enter");
+}
+
+before(async () => {
+  browser = await launch();
+  page = await newPage();
+});
+after(() => browser.close());
+afterEach(() => assert.deepEqual(problems.splice(0), []));
+
+test("a new cluster shows its health and the next command", async () => {
+  await open("");
+  await see("All 3 nodes are in sync");
+  await see("tercet send orders");
+});
+
+test("log in", async () => {
+  for (const [name, scope] of [["root", "admin,publish,receive"], ["viewer", "receive:orders"]]) {
+    secrets[name] = (await api("POST", "/v1/tokens", { name, scopes: [scope] })).secret;
+    useToken(secrets.root);
+    while ((await fetch(`${home.http}/v1/console/status`, { headers: { Authorization: `Bearer ${secrets[name]}` } }).then((r) => r.json())).token !== name);
+  }
+  await logIn(page, "tct_this-token-does-not-exist");
+  await see("This token is not valid.");
+  await logIn(page, secrets.root);
+  await see("Token root");
+  assert.deepEqual(await page.context().cookies(), []);
+
+  const second = await page.context().newPage();
+  await open("topics", second);
+  await see("Token root", second);
+  await second.close();
+});
+
+test("find a failed message and redrive it", async () => {
+  await api("PUT", "/v1/topics/orders/groups/billing", { settings: { maxDeliveries: 1, park: true } });
+  failed = await send("orders", `{"note":"${markup}","big":12345678901234567890}`, { "Content-Type": "application/json", "X-Note": markup });
+  for (let i = 0; i < 4; i++) await send("orders", `order ${i}`);
+  const reasons = [markup, "card 1001 declined", "card 1002 declined", "card 1003 declined twice", "timeout"];
+  for (const [i, message] of (await receive("orders", "billing")).entries()) await fail("orders", "billing", message, reasons[i]);
+
+  await follow("Dead letters", page.getByRole("navigation", { name: "Sections" }));
+  await follow("orders / billing");
+  await seeMarkupAsText(region("By reason"));
+  await follow("Preview", region("By reason").getByRole("row").filter({ hasText: markup }));
+  await follow(failed, region("Messages with this reason"));
+  for (const name of ["Body", "Headers", "Timeline"]) await seeMarkupAsText(region(name));
+  await see("12345678901234567890", region("Body"));
+  await click("Redrive");
+  await confirm("Redrive");
+  await see("Waiting for a consumer");
+  assert.deepEqual((await receive("orders", "billing")).map((m) => m.messageId), [failed]);
+  await see("Delivered to root");
+});
+
+test("redrive one reason, then all, with progress", async () => {
+  await open("topics/orders/groups/billing/dead-letters");
+  await click("Redrive", region("By reason").getByRole("row").filter({ has: page.getByText("card # declined", { exact: true }) }));
+  await see("Redrive 2 dead letters?");
+  await dialog().getByLabel("Rate").selectOption("1");
+  await click("Redrive", dialog());
+  await dialog().getByRole("progressbar").waitFor();
+  await see("Redrove 2 messages.");
+  assert.deepEqual((await api("GET", "/v1/topics/orders/groups/billing/parked")).messages.map((m) => m.lastError), ["card 1003 declined twice", "timeout"]);
+  await page.getByText("card # declined", { exact: true }).waitFor({ state: "detached" });
+  await click("Redrive all");
+  await confirm("Redrive");
+  await see("No dead letters");
+});
+
+test("browse by state and ID without disturbing delivery", async () => {
+  const binary = await send("orders", new Uint8Array([0, 1, 0xfe, 0x41]));
+  const delayed = await send("orders", "later", { "Vqs-Delay-Seconds": 600 });
+  const counts = await group("orders/groups/billing");
+  await open("topics/orders/messages");
+  await seeMarkupAsText();
+  for (const [state, id] of [["Delayed", delayed], ["In flight", failed], ["Ready", binary]]) {
+    await follow(state);
+    await see(id, region(state));
+  }
+  await page.keyboard.press("/");
+  await page.keyboard.type(binary);
+  await page.keyboard.press("Enter");
+  await see("00 01 fe 41");
+  assert.deepEqual(await group("orders/groups/billing"), counts);
+  await open("topics/orders/messages/nonsense");
+  await page.locator("main .notice.bad").waitFor();
+});
+
+test("send a test message", async () => {
+  await open("topics/orders");
+  await region("Consumer groups").waitFor();
+  await click("Send message");
+  await dialog().getByLabel("Body").fill("from the console");
+  await dialog().getByLabel("Headers").fill("X-Trace: 7");
+  await confirm("Send");
+  await follow("Follow it", page);
+  await see("from the console", region("Body"));
+  await see("x-trace", region("Headers"));
+});
+
+test("search, sort, pause, edit, seek and purge", async () => {
+  await api("PUT", "/v1/topics/audit", {});
+  await open("topics");
+  await see("2 topics");
+  await follow("Ready");
+  await page.locator("tbody tr:first-child", { hasText: "orders" }).waitFor();
+  await page.getByLabel("Search topics").pressSequentially("aud");
+  await page.getByRole("heading", { name: "1 topic" }).waitFor();
+  assert.match(page.url(), /sort=ready&search=aud$/);
+
+  await open("topics/orders/groups/billing");
+  await see("root", region("Consumers"));
+  await see("will expire unprocessed");
+  await click("Pause");
+  await confirm("Pause");
+  await click("Edit");
+  await dialog().getByLabel("Maximum deliveries").fill("9");
+  await confirm("Save");
+  const { settings } = await group("orders/groups/billing");
+  assert.deepEqual([settings.paused, settings.maxDeliveries, settings.park], [true, 9, true]);
+  await click("Resume");
+  await confirm("Resume");
+  await click("Seek");
+  await dialog().getByLabel("New position").selectOption("end");
+  await confirm("Seek");
+  assert.equal((await group("orders/groups/billing")).depth, 0);
+
+  await send("audit", "x");
+  await open("topics/audit");
+  await see("No consumer groups");
+  await click("Purge");
+  assert.ok(await dialog().getByRole("button", { name: "Purge topic" }).isDisabled());
+  await page.keyboard.type("audit");
+  await confirm("Purge topic");
+  assert.deepEqual((await api("GET", "/v1/topics/audit/messages")).messages, []);
+  assert.match(await readFile(home.log, "utf8"), /audit: who=\S*root.*purge/);
+});
+
+test("a failing subscription says why", async (t) => {
+  const endpoint = createServer((_, response) => response.writeHead(500).end(markup)).listen(0, "127.0.0.1");
+  t.after(() => endpoint.close().closeAllConnections());
+  await send("hooks", "x");
+  await api("POST", "/v1/subscriptions", { topic: "hooks", consumerGroup: "web", url: `http://127.0.0.1:${endpoint.address().port}/` });
+  await open("subscriptions");
+  await see("Last errors");
+  await see("500", region("hooks / web").getByRole("table").first());
+  await see(/will be pushed again|keeps failing/);
+  assert.equal(await page.locator("main img, main b").count(), 0);
+});
+
+test("Valkey keys, clients and unsupported commands", async (t) => {
+  const socket = await valkey(["CLIENT", "SETNAME", markup], ["XADD", markup, "*", "f", markup], ["XGROUP", "CREATE", markup, markup, "0"], ["<b>no</b>"], ["<b>no</b>"]);
+  t.after(() => socket.destroy());
+  await open("valkey");
+  await seeMarkupAsText(region("Clients"));
+  await region("Unsupported commands").getByRole("row", { name: "<B>NO</B> 2" }).waitFor();
+  await follow(markup, region("Keys"));
+  await follow(markup, region("Consumer groups"));
+  await region("Consumers").waitFor();
+  await seeMarkupAsText(page.getByRole("heading", { level: 1 }));
+});
+
+test("scopes hide topics and actions", async () => {
+  const viewer = await newPage();
+  await open("topics", viewer);
+  await logIn(viewer, secrets.viewer);
+  await viewer.getByRole("heading", { name: "1 topic" }).waitFor();
+  await follow("orders", viewer.getByRole("main"));
+  await see("Consumer groups", viewer);
+  assert.equal(await viewer.getByRole("button", { name: /Purge|Delete|Pause|Edit|Send/ }).count(), 0);
+  await open("cluster", viewer);
+  await see("Not allowed", viewer);
+  await api("DELETE", "/v1/tokens/viewer");
+  await see("Your token has expired or was revoked.", viewer);
+  await viewer.context().close();
+});
+
+test("another site's form changes nothing", async () => {
+  const other = await page.context().newPage();
+  await other.setContent(`<form method="post" action="${home.http}/v1/topics/orders/pause"><button>Go</button></form>`);
+  const [response] = await Promise.all([other.waitForResponse(/pause$/), click("Go", other)]);
+  assert.equal(response.status(), 403);
+  await other.close();
+});
+
+test("charts are there on opening, and pages fit a phone", async () => {
+  await page.setViewportSize({ width: 375, height: 700 });
+  await open("");
+  await page.getByRole("img", { name: /^Backlog over the last/ }).hover();
+  await page.locator(".cursor").waitFor();
+  for (const [path, text] of [["", "Busiest topics"], ["topics", "Ready"], ["topics/orders", "Settings"], [`topics/orders/messages/${failed}`, "Timeline"], ["cluster", "Elections"], ["valkey", "Unsupported"]]) {
+    await open(path);
+    await see(text, page.getByRole("main"));
+    assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 375, path);
+  }
+  await page.setViewportSize({ width: 1280, height: 720 });
+});
+
+test("without quorum it says what is wrong and still shows the data", async (t) => {
+  const others = cluster.nodes.filter((node) => node !== home);
+  t.after(() => others.forEach((node) => process.kill(node.pid, "SIGCONT")));
+  others.forEach((node) => process.kill(node.pid, "SIGSTOP"));
+  await open("topics");
+  await see(`No quorum: ${others[0].id} and ${others[1].id} are unreachable.`);
+  await follow("orders");
+  await see("billing", region("Consumer groups"));
+  await follow("Messages");
+  await follow(failed);
+  await seeMarkupAsText(region("Body"));
+});
+
+test("transfer leadership, kill the leader and watch the failover", async () => {
+  await open("cluster");
+  await see("All 3 nodes are in sync");
+  const { leader } = await api("GET", "/v1/cluster");
+  const victim = cluster.nodes.find((node) => node !== home && node.id !== leader).id;
+  await click("Make leader", region(`Node ${victim}`));
+  await confirm("Transfer leadership");
+  await see(`All 3 nodes are in sync and ${victim} is the leader.`);
+
+  await click("Kill", region(`Node ${victim}`));
+  await confirm("Kill node");
+  await see("Unreachable", region(`Node ${victim}`));
+  await see(new RegExp(`All 3 nodes are in sync and (?!${victim})`));
+  assert.notEqual(await region("Elections").locator("tbody strong").first().textContent(), victim);
+  assert.match(await readFile(home.log, "utf8"), /audit: who=\S*root.*kill/);
+});
+
+test("log out", async () => {
+  await click("Log out");
+  await see("Log in to Tercet");
+});

@@ -1,0 +1,192 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"maps"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server"
+)
+
+// The subjects that the consoles of a cluster ask each other about.
+const (
+	subjectReport  = "console report"
+	subjectHistory = "console history"
+	subjectValkey  = "console valkey"
+	subjectKill    = "console kill"
+)
+
+const (
+	// askTimeout keeps a page under a second when a node hangs.
+	askTimeout = 700 * time.Millisecond
+	membersTTL = 400 * time.Millisecond
+	// killDelay lets the response and the audit record leave before the process ends.
+	killDelay = 200 * time.Millisecond
+)
+
+// report is what a node says about itself.
+type report struct {
+	Version string `json:"version"`
+	// Problem is why the node is not ready.
+	Problem       string       `json:"problem,omitempty"`
+	AppliedIndex  uint64       `json:"appliedIndex"`
+	UptimeSeconds int64        `json:"uptimeSeconds"`
+	DiskFree      int64        `json:"diskFree"`
+	DiskReserve   int64        `json:"diskReserve"`
+	Fsync         fsyncLatency `json:"fsync"`
+	Killable      bool         `json:"killable"`
+	Elections     []election   `json:"elections"`
+	// Match has the last log index on each member's disk. Only the leader sets it.
+	Match map[string]uint64 `json:"match,omitempty"`
+}
+
+func (c *Console) answerReport([]byte) ([]byte, error) {
+	status := c.node.Status()
+	disk, err := c.node.DiskStats()
+	if err != nil {
+		return nil, err
+	}
+	r := report{Version: status.Version, AppliedIndex: status.AppliedIndex, UptimeSeconds: int64(time.Since(c.started).Seconds()),
+		DiskFree: disk.Free, DiskReserve: disk.Reserve, Fsync: c.observer.latency(disk), Killable: c.kill != nil, Elections: c.observer.recentElections()}
+	if err := c.node.Ready(); err != nil {
+		r.Problem = errs.From(err).Text()
+	}
+	if status.Role == raft.Leader {
+		r.Match = make(map[string]uint64)
+		for _, n := range status.Nodes {
+			r.Match[n.ID] = n.MatchIndex
+		}
+	}
+	return json.Marshal(r)
+}
+
+// reply is one member's response to a question.
+type reply[T any] struct {
+	node  raft.NodeStatus
+	value T
+	err   error
+}
+
+// askMembers asks all members at once, this node included. It takes no request's context, because requests share the result.
+func askMembers[T any](c *Console, subject string, question []byte) []reply[T] {
+	ctx, cancel := context.WithTimeout(context.Background(), askTimeout)
+	defer cancel()
+	nodes := c.node.Status().Nodes
+	replies := make([]reply[T], len(nodes))
+	var wg sync.WaitGroup
+	for i, n := range nodes {
+		wg.Go(func() {
+			r := &replies[i]
+			r.node = n
+			if n.Unreachable {
+				r.err = errs.New(errs.Overloaded, "node %s is unreachable", n.ID)
+				return
+			}
+			var body []byte
+			if body, r.err = c.node.AskMember(ctx, n.ID, subject, question); r.err == nil {
+				r.err = json.Unmarshal(body, &r.value)
+			}
+		})
+	}
+	wg.Wait()
+	return replies
+}
+
+// member is a node as the cluster page shows it.
+type member struct {
+	ID        string `json:"id"`
+	Zone      string `json:"zone"`
+	Role      string `json:"role"`
+	HTTP      string `json:"http"`
+	InSync    bool   `json:"inSync"`
+	Reachable bool   `json:"reachable"`
+	// Lag counts the leader's log entries that the member's disk lacks. It is nil without a leader.
+	Lag *uint64 `json:"lag"`
+	// Report is nil for a node that is unreachable, slow, starting, or of a release without a console.
+	Report *report `json:"report"`
+}
+
+func (c *Console) currentMembers() []member {
+	members, _ := c.members.get(struct{}{}, func() ([]member, error) {
+		replies := askMembers[report](c, subjectReport, nil)
+		var leader reply[report]
+		if i := slices.IndexFunc(replies, func(r reply[report]) bool { return r.node.Role == raft.Leader }); i >= 0 {
+			leader = replies[i]
+		}
+		members := make([]member, len(replies))
+		for i, r := range replies {
+			m := member{ID: r.node.ID, Zone: r.node.Zone, Role: string(r.node.Role), HTTP: r.node.HTTP, InSync: r.node.InSync,
+				Reachable: !r.node.Unreachable}
+			if r.err == nil {
+				m.Report = &r.value
+			}
+			if match := leader.value.Match[m.ID]; match > 0 {
+				last := leader.value.Match[leader.node.ID]
+				m.Lag = new(last - min(match, last))
+			}
+			members[i] = m
+		}
+		return members, nil
+	})
+	return members
+}
+
+// clusterResponse is the response to GET /v1/console/cluster.
+type clusterResponse struct {
+	ClusterID    string   `json:"clusterId"`
+	Term         uint64   `json:"term"`
+	Durability   string   `json:"durability"`
+	FeatureLevel uint32   `json:"featureLevel"`
+	Nodes        []member `json:"nodes"`
+	// Elections are the latest that any reachable node saw, newest first.
+	Elections []election `json:"elections"`
+}
+
+func (c *Console) serveCluster(*server.Call) (any, error) {
+	status := c.node.Status()
+	out := clusterResponse{ClusterID: status.ClusterID, Term: status.Term, Durability: status.Durability.String(), FeatureLevel: status.Level, Nodes: c.currentMembers()}
+	byTerm := make(map[uint64]election)
+	for _, m := range out.Nodes {
+		if m.Report == nil {
+			continue
+		}
+		for _, e := range m.Report.Elections {
+			if known, ok := byTerm[e.Term]; !ok || e.At < known.At {
+				byTerm[e.Term] = e
+			}
+		}
+	}
+	out.Elections = slices.AppendSeq([]election{}, maps.Values(byTerm))
+	slices.SortFunc(out.Elections, func(a, b election) int { return cmp.Compare(b.Term, a.Term) })
+	return out, nil
+}
+
+func (c *Console) serveKill(call *server.Call) (int, any, error) {
+	if c.kill == nil {
+		return 0, nil, errNotKillable()
+	}
+	_, err := c.node.AskMember(call.Context(), call.Param("id"), subjectKill, nil)
+	return http.StatusNoContent, nil, err
+}
+
+func (c *Console) answerKill([]byte) ([]byte, error) {
+	if c.kill == nil {
+		return nil, errNotKillable()
+	}
+	c.log.Warn("the console kills this node")
+	time.AfterFunc(killDelay, c.kill)
+	return nil, nil
+}
+
+func errNotKillable() error {
+	e := errs.New(errs.Precondition, "the console can kill a node only under tercet dev")
+	e.Hint = "stop the node with its service manager"
+	return e
+}

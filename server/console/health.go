@@ -1,0 +1,160 @@
+package console
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server"
+)
+
+// The levels of health.
+const (
+	levelOK       = "ok"
+	levelWarning  = "warning"
+	levelCritical = "critical"
+)
+
+// health is the state of the cluster in one sentence, with what follows from it.
+type health struct {
+	Level   string `json:"level"`
+	Summary string `json:"summary"`
+	Detail  string `json:"detail"`
+}
+
+// statusResponse is the response to GET /v1/console/status, which every page polls.
+type statusResponse struct {
+	Node    string `json:"node"`
+	Version string `json:"version"`
+	// Token is the name of the request's token, empty while the cluster requires none.
+	Token string `json:"token"`
+	// Observe, Publish, Cluster, Admin and Subscriptions tell which pages and actions the token's scopes allow.
+	Observe       bool `json:"observe"`
+	Publish       bool `json:"publish"`
+	Cluster       bool `json:"cluster"`
+	Admin         bool `json:"admin"`
+	Subscriptions bool `json:"subscriptions"`
+	// Serving is false while requests that need a leader would wait for one.
+	Serving bool   `json:"serving"`
+	Health  health `json:"health"`
+}
+
+func (c *Console) serveStatus(call *server.Call) (any, error) {
+	p, status, members := call.Principal(), c.node.Status(), c.currentMembers()
+	out := statusResponse{Node: status.ID, Version: status.Version, Observe: p.AllowsSome(server.Observe), Publish: p.AllowsSome(server.Publish),
+		Cluster: p.Allows(server.Admin|server.Monitor, ""), Admin: p.Allows(server.Admin, ""), Subscriptions: p.AllowsSome(server.Admin | server.Monitor),
+		Serving: c.node.Ready() == nil && hasQuorum(members)}
+	if p != nil {
+		out.Token = p.Name
+	}
+	s, err := c.tracker.current()
+	if err != nil {
+		return nil, err
+	}
+	stalled := 0
+	for t := range s.visible(p) {
+		for i := range t.groups {
+			if t.groups[i].State == stateStalled {
+				stalled++
+			}
+		}
+	}
+	out.Health = clusterHealth(members, status.Durability == raft.All)
+	if out.Health.Level == levelOK && status.Health != raft.Healthy {
+		out.Health = health{levelWarning, "The cluster is degraded.", status.Hint}
+	}
+	if !out.Cluster {
+		out.Health = health{Level: out.Health.Level, Summary: restrictedSummaries[out.Health.Level]}
+	}
+	out.Health = out.Health.withStalled(stalled)
+	return out, nil
+}
+
+// restrictedSummaries are for tokens that may not see the cluster's members.
+var restrictedSummaries = map[string]string{
+	levelOK:       "The cluster is healthy.",
+	levelWarning:  "The cluster is serving requests, but it is degraded.",
+	levelCritical: "The cluster cannot accept messages at the moment.",
+}
+
+func (h health) withStalled(groups int) health {
+	if groups == 0 || h.Level != levelOK {
+		return h
+	}
+	subject := "1 consumer group is"
+	if groups > 1 {
+		subject = fmt.Sprintf("%d consumer groups are", groups)
+	}
+	return health{levelWarning, "The cluster is healthy, but " + subject + " stalled.",
+		"A stalled group has ready messages and has received none for a minute. Check that its consumers are running."}
+}
+
+func isVoter(m *member) bool { return m.Role != string(raft.NonVoter) }
+
+// names lists the members that meet a condition.
+func names(members []member, match func(*member) bool) []string {
+	var out []string
+	for i := range members {
+		if match(&members[i]) {
+			out = append(out, members[i].ID)
+		}
+	}
+	return out
+}
+
+func hasQuorum(members []member) bool {
+	return len(names(members, func(m *member) bool { return isVoter(m) && m.Reachable })) > len(names(members, isVoter))/2
+}
+
+// are writes "n1 is" or "n1 and n2 are".
+func are(ids []string) string {
+	last := len(ids) - 1
+	if last == 0 {
+		return ids[0] + " is"
+	}
+	return strings.Join(ids[:last], ", ") + " and " + ids[last] + " are"
+}
+
+// clusterHealth names the most serious problem. needsAllZones is the durability "all".
+func clusterHealth(members []member, needsAllZones bool) health {
+	voters := len(names(members, isVoter))
+	down := names(members, func(m *member) bool { return isVoter(m) && !m.Reachable })
+	behind := names(members, func(m *member) bool { return isVoter(m) && !m.InSync })
+	leader := names(members, func(m *member) bool { return m.Role == string(raft.Leader) && m.Reachable })
+	full := names(members, func(m *member) bool { return m.Report != nil && m.Report.DiskFree < m.Report.DiskReserve })
+	low := names(members, func(m *member) bool { return m.Report != nil && m.Report.DiskFree < 2*m.Report.DiskReserve })
+	var versions []string
+	for _, m := range members {
+		if m.Report != nil && !slices.Contains(versions, m.Report.Version) {
+			versions = append(versions, m.Report.Version)
+		}
+	}
+	degraded, publishes := levelWarning, "Publishes are stored on the other nodes."
+	if needsAllZones {
+		degraded, publishes = levelCritical, "Publishes are refused, because the durability setting requires all zones."
+	}
+	switch {
+	case voters == 0:
+		return health{levelCritical, "This node is not a member of a cluster.", "It is waiting to join, or it was removed."}
+	case !hasQuorum(members):
+		return health{levelCritical, fmt.Sprintf("No quorum: %s unreachable.", are(down)),
+			fmt.Sprintf("Publishes and deliveries are refused until %d of the %d nodes can reach each other. Start the nodes or repair the network. The console shows this node's copy of the data.", voters/2+1, voters)}
+	case len(leader) == 0:
+		return health{levelCritical, "The cluster is electing a leader.", "Requests wait for the election, which normally takes one to two seconds."}
+	case len(full) > 0:
+		return health{levelCritical, fmt.Sprintf("%s out of disk space.", are(full)), "Publishes are refused while a node that is in sync is below its disk reserve. Free space or purge a topic."}
+	case len(down) > 0:
+		return health{degraded, fmt.Sprintf("%s unreachable; %s leads the remaining %d of %d nodes.", are(down), leader[0], voters-len(down), voters),
+			publishes + " A node that returns catches up by itself."}
+	case len(behind) > 0:
+		return health{degraded, fmt.Sprintf("%s catching up; %s is the leader.", are(behind), leader[0]), publishes}
+	case len(low) > 0:
+		return health{levelWarning, fmt.Sprintf("%s low on disk space.", are(low)), "Free space is below twice the reserve at which publishes are refused."}
+	case len(versions) > 1:
+		return health{levelWarning, "The nodes run different versions: " + strings.Join(versions, ", ") + ".", "Finish the rolling upgrade."}
+	case voters == 1:
+		return health{levelOK, fmt.Sprintf("The only node, %s, is healthy.", leader[0]), "Messages are stored on one disk."}
+	}
+	return health{levelOK, fmt.Sprintf("All %d nodes are in sync and %s is the leader.", voters, leader[0]), fmt.Sprintf("A publish is acknowledged once it is on %d disks.", voters)}
+}

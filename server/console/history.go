@@ -1,0 +1,202 @@
+package console
+
+import (
+	"math"
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	// historySpan is how far back the charts go.
+	historySpan = time.Hour
+	// readingsPerSpan bounds the readings stored for topics and groups within one historySpan, at 40 bytes each.
+	readingsPerSpan = 250_000
+)
+
+// seriesKey names a topic, or with Group a group. The zero key is the whole cluster.
+type seriesKey struct{ Topic, Group string }
+
+// point is one step of a chart.
+type point struct {
+	// At is Unix ms.
+	At            int64   `json:"at"`
+	PublishRate   float64 `json:"publishRate"`
+	AckRate       float64 `json:"ackRate"`
+	Backlog       uint64  `json:"backlog"`
+	OldestSeconds float64 `json:"oldestSeconds"`
+}
+
+// values are the state of a series. published and acked only rise, even when a topic or group that contributed to them is deleted.
+type values struct {
+	published, acked, backlog uint64
+	oldestAt                  int64
+}
+
+// reading holds from its time, in Unix ms, until the next one.
+type reading struct {
+	at int64
+	values
+}
+
+// round is one time at which series were recorded. wall is that time by the cluster's clock.
+type round struct{ at, wall int64 }
+
+// series stores a reading only when it differs from the previous one, so an idle topic costs one reading.
+type series struct {
+	latest   values
+	readings []reading
+	seen     int64
+}
+
+// store records the latest values and reports whether that took a new reading.
+func (s *series) store(at int64) bool {
+	expired := 0
+	for expired+1 < len(s.readings) && s.readings[expired+1].at <= at-historySpan.Milliseconds() {
+		expired++
+	}
+	s.readings = s.readings[expired:]
+	if n := len(s.readings); n > 0 && s.readings[n-1].values == s.latest {
+		return false
+	}
+	s.readings = append(s.readings, reading{at, s.latest})
+	return true
+}
+
+// history holds the last hour of the cluster and of every topic and group, in memory.
+//
+// The cluster's series has a reading per sample. Topics and groups share readingsPerSpan: the more of them change, the longer the
+// pause before their next round.
+type history struct {
+	mu           sync.Mutex
+	total        series
+	totalRounds  []round
+	detail       map[seriesKey]*series
+	detailRounds []round
+	nextDetail   int64
+	// counters are the engine's counters at the previous sample.
+	counters map[trendKey]uint64
+}
+
+func appendRound(rounds []round, r round) []round {
+	first := slices.IndexFunc(rounds, func(old round) bool { return old.at >= r.at-historySpan.Milliseconds() })
+	if first < 0 {
+		first = len(rounds)
+	}
+	return append(rounds[first:], r)
+}
+
+func (h *history) record(s *snapshot) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	now := round{s.at.UnixMilli(), s.wall}
+	if h.detail == nil {
+		h.detail = make(map[seriesKey]*series)
+	}
+	counters := make(map[trendKey]uint64, len(h.counters))
+	delta := func(key trendKey, counter uint64) uint64 {
+		counters[key] = counter
+		return counter - min(h.counters[key], counter)
+	}
+	var sum figures
+	var published, acked uint64
+	for i := range s.topics {
+		t := &s.topics[i]
+		topicPublished, topicAcked := delta(trendKey{topic: t.incarnation}, t.published), uint64(0)
+		for j := range t.groups {
+			g := &t.groups[j]
+			groupAcked := delta(trendKey{t.incarnation, g.incarnation}, g.acked)
+			h.seriesOf(seriesKey{t.name, g.name}).update(now.at, topicPublished, groupAcked, &g.figures)
+			topicAcked += groupAcked
+		}
+		h.seriesOf(seriesKey{Topic: t.name}).update(now.at, topicPublished, topicAcked, &t.figures)
+		published, acked = published+topicPublished, acked+topicAcked
+		sum.addGroups(&t.figures)
+	}
+	h.counters = counters
+	h.total.update(now.at, published, acked, &sum)
+	h.total.store(now.at)
+	h.totalRounds = appendRound(h.totalRounds, now)
+
+	due, stored := now.at >= h.nextDetail, int64(0)
+	for key, series := range h.detail {
+		if series.seen != now.at {
+			delete(h.detail, key)
+		} else if due && series.store(now.at) && len(series.readings) > 1 {
+			stored++
+		}
+	}
+	if due {
+		h.detailRounds = appendRound(h.detailRounds, now)
+		h.nextDetail = now.at + stored*historySpan.Milliseconds()/readingsPerSpan
+	}
+}
+
+func (h *history) seriesOf(key seriesKey) *series {
+	s := h.detail[key]
+	if s == nil {
+		s = new(series)
+		h.detail[key] = s
+	}
+	return s
+}
+
+func (s *series) update(at int64, published, acked uint64, f *figures) {
+	s.latest = values{s.latest.published + published, s.latest.acked + acked, f.backlog(), f.oldestAt}
+	s.seen = at
+}
+
+// points returns the sum of some series, oldest first.
+func (h *history) points(keys ...seriesKey) []point {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if len(keys) == 1 && keys[0] == (seriesKey{}) {
+		return pointsOf(h.totalRounds, []*series{&h.total})
+	}
+	var list []*series
+	for _, key := range keys {
+		if s := h.detail[key]; s != nil {
+			list = append(list, s)
+		}
+	}
+	rounds := h.detailRounds
+	if n := len(h.totalRounds); n > 0 && len(rounds) > 0 && h.totalRounds[n-1].at > rounds[len(rounds)-1].at {
+		rounds = append(slices.Clip(rounds), h.totalRounds[n-1]) // the latest values, which are not stored yet
+	}
+	return pointsOf(rounds, list)
+}
+
+// pointsOf adds up series. The first round is only the baseline of the rates, and the last one has the series' latest values.
+func pointsOf(rounds []round, list []*series) []point {
+	if len(rounds) < 2 {
+		return nil
+	}
+	sums := make([]values, len(rounds))
+	for _, s := range list {
+		var v values
+		next := 0
+		for i, r := range rounds {
+			for ; next < len(s.readings) && s.readings[next].at <= r.at; next++ {
+				v = s.readings[next].values
+			}
+			if i == len(rounds)-1 {
+				v = s.latest
+			}
+			sum := &sums[i]
+			sum.published, sum.acked, sum.backlog = sum.published+v.published, sum.acked+v.acked, sum.backlog+v.backlog
+			if v.oldestAt != 0 && (sum.oldestAt == 0 || v.oldestAt < sum.oldestAt) {
+				sum.oldestAt = v.oldestAt
+			}
+		}
+	}
+	points := make([]point, 0, len(rounds)-1)
+	for i := 1; i < len(rounds); i++ {
+		seconds := float64(max(rounds[i].at-rounds[i-1].at, 1)) / 1000
+		rate := func(now, before uint64) float64 { return math.Round(float64(now-before)/seconds*100) / 100 }
+		points = append(points, point{
+			At: rounds[i].at, PublishRate: rate(sums[i].published, sums[i-1].published), AckRate: rate(sums[i].acked, sums[i-1].acked),
+			Backlog: sums[i].backlog, OldestSeconds: ageSeconds(sums[i].oldestAt, rounds[i].wall),
+		})
+	}
+	return points
+}

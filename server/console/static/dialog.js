@@ -1,0 +1,75 @@
+// Modal forms and notifications.
+
+import { byId, h, patch } from "./dom.js";
+import { refresh } from "./location.js";
+import { button, errorNotice } from "./ui.js";
+
+/** @param {Child} content */
+export function toast(content) {
+  const element = byId("toasts").appendChild(h("div", { class: "toast" }, content));
+  setTimeout(() => element.remove(), 6000);
+}
+
+/**
+ * @param {string} label
+ * @param {Child} control
+ * @param {string} [help]
+ */
+export const field = (label, control, help) => h("label", { class: "field" }, h("span", {}, label), control, help && h("small", {}, help));
+
+/**
+ * @param {string} name
+ * @param {[string, string][]} options values and labels
+ */
+export const select = (name, options) => h("select", { name }, options.map(([value, label]) => h("option", { value }, label)));
+
+/**
+ * @typedef {object} Form
+ * @property {string} title
+ * @property {Child} content
+ * @property {string} action the label of the button that submits
+ * @property {boolean} [danger]
+ * @property {string} [typeToConfirm] a name that has to be typed first
+ * @property {(value: (name: string) => string, closed: AbortSignal) => Promise<Child>} submit returns the notification of success
+ */
+
+/**
+ * Opens a modal form. It stays open, with the error, if submitting fails.
+ * @param {Form} form
+ */
+export function ask({ title, content, action, danger, typeToConfirm, submit }) {
+  const closed = new AbortController();
+  const problem = h("div", { role: "alert" });
+  /** @type {HTMLInputElement} */
+  const typed = h("input", { autocomplete: "off", spellcheck: "false", oninput: () => (confirm.disabled = typed.value !== typeToConfirm) });
+  const confirm = h("button", { class: danger ? "primary danger" : "primary", disabled: typeToConfirm !== undefined }, action);
+  /** @param {Event} event */
+  const onsubmit = async (event) => {
+    event.preventDefault();
+    const data = new FormData(form);
+    confirm.disabled = true;
+    patch(problem, null);
+    try {
+      toast(await submit((name) => String(data.get(name) ?? ""), closed.signal));
+      dialog.close();
+    } catch (error) {
+      if (dialog.open) patch(problem, errorNotice(error));
+      else toast(errorNotice(error));
+    }
+    confirm.disabled = false;
+    refresh();
+  };
+  const form = h("form", { onsubmit },
+    h("h2", {}, title),
+    content,
+    typeToConfirm !== undefined && field(`Type ${typeToConfirm} to confirm`, typed),
+    problem,
+    h("div", { class: "actions" }, button("Cancel", () => dialog.close()), confirm));
+  const onclose = () => {
+    closed.abort();
+    dialog.remove();
+  };
+  /** @type {HTMLDialogElement} */
+  const dialog = document.body.appendChild(h("dialog", { "aria-label": title, onclose }, form));
+  dialog.showModal();
+}

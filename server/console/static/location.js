@@ -1,0 +1,28 @@
+// The URL's fragment holds the view: #/path?query.
+
+export function current() {
+  const [path = "", query = ""] = location.hash.replace(/^#\/?/, "").split(/\?(.*)/s);
+  return { path, query: new URLSearchParams(query) };
+}
+
+/**
+ * Returns the link to the current view with other parameters. An empty value removes one.
+ * @param {Record<string, string | number | null>} changes
+ */
+export function withQuery(changes) {
+  const { path, query } = current();
+  for (const [name, value] of Object.entries(changes)) {
+    if (value === null || value === "") query.delete(name);
+    else query.set(name, String(value));
+  }
+  return `#/${path}${query.size ? `?${query}` : ""}`;
+}
+
+/** Loads the current view again. */
+export const refresh = () => dispatchEvent(new Event("refresh"));
+
+/** @param {string} link */
+export function go(link) {
+  if (location.hash === link) refresh();
+  else location.hash = link;
+}

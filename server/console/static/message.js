@@ -1,0 +1,111 @@
+// One message: its body, headers and timeline in each group.
+
+import { get, read } from "./api.js";
+import { asText, decode, hexView, isJSON, jsonView } from "./body.js";
+import { h } from "./dom.js";
+import { nameLink } from "./figures.js";
+import { bytes, count, plural } from "./format.js";
+import { withQuery } from "./location.js";
+import { stateLabels } from "./messages.js";
+import { reasonLabel } from "./reasons.js";
+import { redriveMessage } from "./redrive.js";
+import { crumbsOf, receiveCommand } from "./topics.js";
+import { badge, button, card, empty, facts, footer, heading, moment, notice, table, tabs } from "./ui.js";
+
+/** @type {Record<string, Tone>} */
+const tones = { ready: "info", delayed: "muted", leased: "info", waiting: "warn", parked: "bad", acknowledged: "good" };
+
+/** @type {{path: string, data: Uint8Array} | undefined} a body never changes, so a refresh does not load it again */
+let loaded;
+
+/** @param {string} path */
+async function loadBody(path) {
+  if (loaded?.path !== path) {
+    /** @type {{body: string}} */
+    const { body } = await get(`v1/console/${path}/body`);
+    loaded = { path, data: decode(body) };
+  }
+  return loaded.data;
+}
+
+/**
+ * @param {Uint8Array} data
+ * @param {number} size of the whole body
+ * @param {string | null} wanted
+ */
+function bodyCard(data, size, wanted) {
+  const text = asText(data);
+  const views = text === undefined ? ["Hex", "Text"] : isJSON(text) ? ["JSON", "Text", "Hex"] : ["Text", "Hex"];
+  const view = views.find((name) => name.toLowerCase() === wanted) ?? views[0];
+  const content = view === "Hex" ? hexView(data) : view === "JSON" ? jsonView(text ?? "") : new TextDecoder().decode(data);
+  return card("Body", tabs("Body format", views.map((label) => ({ label, href: withQuery({ view: label.toLowerCase() }), current: label === view }))),
+    size === 0 ? empty("The body is empty") : h("pre", { class: view === "Hex" ? "body hex" : "body", tabindex: 0 }, content),
+    size > data.length && footer(`The first ${bytes(data.length)} of ${bytes(size)}`));
+}
+
+/**
+ * The engine keeps a message's latest delivery and the number of earlier ones.
+ * @param {Story} story
+ * @param {GroupStory} g
+ */
+function timeline(story, g) {
+  /** @type {(tone: Tone | "future", label: string, at?: string, detail?: string) => Child} */
+  const step = (tone, label, at, detail) =>
+    h("li", { class: tone }, h("div", {}, h("span", {}, label), at && moment(at)), detail && h("code", {}, detail));
+  const consumer = g.by ?? (g.consumer === "tercet:http" ? undefined : g.consumer);
+  const wasDelayed = story.visibleAt && Date.parse(story.visibleAt) - Date.parse(story.publishedAt) >= 1000;
+  const failed = g.state === "waiting" || (g.state === "ready" && g.deliveries > 0);
+  const rejected = g.reason === "rejected"; // its delivery count is a marker
+  return h("ol", { class: "timeline" },
+    step("muted", "Published", story.publishedAt),
+    g.state === "delayed" ? step("future", "Becomes visible", story.visibleAt) : wasDelayed && step("muted", "Became visible", story.visibleAt),
+    g.deliveries > 1 && !rejected && step("warn", `${count(g.deliveries - 1)} earlier ${g.deliveries === 2 ? "delivery" : "deliveries"} not acknowledged`, undefined, failed || g.state === "parked" ? undefined : g.lastError),
+    g.deliveries > 0 && step("info", `Delivered${consumer ? ` to ${consumer}` : ""}`, g.leasedAt),
+    g.state === "leased" && step("future", "Lease ends", g.leasedUntil),
+    failed && step("warn", "Not acknowledged", undefined, g.lastError),
+    (g.state === "waiting" || g.state === "ready") && step("future", g.nextAt ? "Next delivery" : "Waiting for a consumer", g.nextAt),
+    g.state === "parked" && step("bad", `Dead letter: ${reasonLabel(g.reason).toLowerCase()}`, g.parkedAt, g.lastError),
+    g.state === "acknowledged" && step("good", g.deliveries > 0 ? "Acknowledged" : "Acknowledged or skipped", g.leasedUntil));
+}
+
+const groupsShownMax = 100;
+
+/** @param {Route} route */
+export async function messagePage(route) {
+  const [topicPath = "", id = ""] = route.args;
+  const path = `topics/${topicPath}/messages/${id}`;
+  /** @type {[TopicDetail, Story, Uint8Array]} */
+  const [{ topic, may }, story, data] = await Promise.all([get(`v1/console/topics/${topicPath}`, { limit: 1 }), read(route, `v1/${path}`), loadBody(path)]);
+  const headers = Object.entries(story.headers ?? {});
+  /** @param {GroupStory} g */
+  const groupSection = (g) => {
+    const groupPath = encodeURIComponent(g.group);
+    return h("section", { class: "story", "aria-label": `Group ${g.group}` },
+      h("div", { class: "bar" },
+        h("div", { class: "title" }, nameLink(g.group, `#/topics/${topicPath}/groups/${groupPath}`), badge(tones[g.state] ?? "muted", stateLabels[g.state] ?? g.state)),
+        g.state === "parked" && may.admin && button("Redrive", () => redriveMessage({ ...topic, group: g.group, groupPath }, story.messageId), "small")),
+      timeline(story, g));
+  };
+  return [
+    heading(story.messageId, { crumbs: [...crumbsOf(topic), ["Messages", `#/topics/${topicPath}/messages`]] }),
+    story.duplicateOf && notice("info", "This send was a duplicate.", `Its idempotency key was already in use. The page shows the original, ${story.duplicateOf}.`),
+    h("div", { class: "card" }, facts([
+      ["Published", moment(story.publishedAt)],
+      ["Expires", story.expiresAt ? moment(story.expiresAt) : "never"],
+      ["Content type", story.contentType],
+      ["Size", bytes(story.bytes)],
+      story.state !== "delayed" && ["Offset", count(story.offset)],
+      story.deploymentId !== undefined && ["Deployment", story.deploymentId],
+    ])),
+    h("div", { class: "pair" },
+      h("div", { class: "stack" },
+        bodyCard(data, story.bytes, route.query.get("view")),
+        headers.length > 0 && card("Headers", null, table([
+          { title: "Name", cell: ([name]) => h("code", {}, name) },
+          { title: "Value", class: "wrap", cell: ([, value]) => h("code", {}, value) },
+        ], headers))),
+      card("Timeline", null,
+        story.groups.length === 0 ? empty("No consumer groups", "The first receive creates its group.", receiveCommand(topic, "workers")) : story.groups.slice(0, groupsShownMax).map(groupSection),
+        story.groups.length > groupsShownMax && footer(`The first ${groupsShownMax} of ${plural(story.groups.length, "group")}`))),
+  ];
+}

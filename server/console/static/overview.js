@@ -1,0 +1,41 @@
+// The overview page.
+
+import { get } from "./api.js";
+import { charts, loadSeries } from "./charts.js";
+import { h } from "./dom.js";
+import { columns, countTiles } from "./figures.js";
+import { count, plural, sentence } from "./format.js";
+import { noTopics } from "./topics.js";
+import { card, empty, heading, notice, table, tiles } from "./ui.js";
+
+/** @param {Status} status */
+export const healthNotice = ({ health }) =>
+  notice(/** @type {const} */ ({ ok: "good", warning: "warn", critical: "bad" })[health.level], health.summary, sentence(health.detail));
+
+/** @param {Route} route */
+export async function overviewPage(route) {
+  const { status } = route;
+  if (!status.observe) {
+    return [heading("Overview"), healthNotice(status),
+      empty("This token can only publish", "The console needs a token with the scope monitor, receive or admin.", "tercet token create console --scope monitor")];
+  }
+  /** @type {[Overview, Series]} */
+  const [o, series] = await Promise.all([get("v1/console/overview"), loadSeries(route)]);
+  const top = [heading("Overview", { note: `${plural(o.topics, "topic")}, ${plural(o.groups, "consumer group")}` }), healthNotice(status)];
+  if (o.topics === 0) return [top, h("div", { class: "card" }, noTopics())];
+  const { attention, busiest } = o;
+  return [
+    top,
+    tiles(countTiles(o.totals)),
+    charts(series, o.totals),
+    h("div", { class: "pair" },
+      card("Needs attention", attention.total > attention.rows.length && h("a", { href: "#/topics?sort=state" }, `All ${count(attention.total)}`),
+        attention.total === 0
+          ? empty("Nothing needs attention", "No group is stalled, falling behind or holding dead letters.")
+          : table([columns.topicAndGroup, columns.state, columns.backlog, columns.dead], attention.rows)),
+      card("Busiest topics", h("a", { href: "#/topics?sort=publishRate" }, "All topics"),
+        busiest.total === 0
+          ? empty("No traffic", "Nothing was published in the last few seconds.")
+          : table([columns.topic, columns.publishRate, columns.ackRate, columns.backlog], busiest.rows))),
+  ];
+}

@@ -1,0 +1,102 @@
+// Redrives or drops dead letters in batches, with progress.
+
+import { change, get, getGroup, pathOf } from "./api.js";
+import { ask, field, select } from "./dialog.js";
+import { h, patch } from "./dom.js";
+import { count, plural } from "./format.js";
+import { causeOf } from "./reasons.js";
+
+const batchMax = 500;
+
+/**
+ * @param {Row} group
+ * @param {string} messageId
+ */
+export const redriveMessage = (group, messageId) => ask({
+  title: "Redrive this message?",
+  content: h("p", {}, `Group ${group.group} receives it again, with a fresh allowance of deliveries.`),
+  action: "Redrive",
+  submit: async () => {
+    /** @type {{count: number}} */
+    const result = await change("POST", `v1/${pathOf(group)}/parked/redrive`, { messageIds: [messageId] });
+    return `Redrove ${plural(result.count, "message")}.`;
+  },
+});
+
+/**
+ * Changes batch after batch, and yields how many dead letters each one examined and changed. Messages that fail again meanwhile are
+ * left alone: they died after `until`.
+ * @param {string} path of the group's dead letters
+ * @param {string} verb
+ * @param {string | undefined} cause all causes if undefined
+ * @param {string} until
+ * @param {number} size
+ */
+async function* batches(path, verb, cause, until, size) {
+  /** @type {(body: object) => Promise<number>} */
+  const apply = async (body) => /** @type {{count: number}} */ (await change("POST", `${path}/${verb}`, body)).count;
+  if (cause === undefined) {
+    for (let changed = size; changed === size; ) {
+      changed = await apply({ until, max: size });
+      yield { examined: changed, changed };
+    }
+    return;
+  }
+  // The API filters by a substring of the error, which would also select other causes. So the messages are named by ID.
+  let from = 0;
+  do {
+    /** @type {MessagePage<DeadLetter>} */
+    const page = await get(path, { from, until, limit: 1000, body: false });
+    const ids = page.messages.filter((letter) => causeOf(letter) === cause).map((letter) => letter.messageId);
+    yield { examined: page.messages.length - ids.length, changed: 0 };
+    for (let i = 0; i < ids.length; i += size) {
+      const messageIds = ids.slice(i, i + size);
+      yield { examined: messageIds.length, changed: await apply({ messageIds }) };
+    }
+    from = page.next;
+  } while (from !== 0);
+}
+
+/**
+ * @param {"redrive" | "drop"} verb
+ * @param {GroupDetail} group
+ * @param {{cause: string, label: Child, amount: string}} [selection] all dead letters if undefined
+ */
+export function changeDeadLetters(verb, group, selection) {
+  const redrive = verb === "redrive";
+  const [label, past] = redrive ? ["Redrive", "Redrove"] : ["Drop", "Dropped"];
+  const progress = h("div", { class: "progress", role: "status" });
+  ask({
+    title: `${label} ${selection?.amount ?? plural(group.dead, "dead letter")}?`,
+    content: [
+      h("p", {}, redrive ? `Group ${group.group} receives them again, with a fresh allowance of deliveries.` : `Group ${group.group} will never receive them. This cannot be undone.`),
+      selection && h("p", {}, selection.label),
+      redrive && field("Rate", select("rate", [["", "As fast as possible"], ["500", "500 a second"], ["100", "100 a second"], ["10", "10 a second"], ["1", "1 a second"]])),
+      progress,
+    ],
+    action: label,
+    danger: !redrive,
+    submit: async (value, closed) => {
+      const perSecond = Number(value("rate"));
+      const { detail, group: { dead } } = await getGroup(group.topicPath, group.groupPath);
+      const size = perSecond ? Math.ceil(perSecond / 4) : batchMax;
+      const started = Date.now();
+      let examined = 0;
+      let changed = 0;
+      try {
+        for await (const batch of batches(`v1/${pathOf(group)}/parked`, verb, selection?.cause, new Date(detail.now + 1).toISOString(), size)) {
+          examined += batch.examined;
+          changed += batch.changed;
+          patch(progress, [h("progress", { max: Math.max(dead, 1), value: examined, "aria-label": "Progress" }),
+            h("small", {}, `${past} ${count(changed)}; examined ${count(examined)} of ${count(dead)}. Cancel stops here.`)]);
+          if (perSecond) await new Promise((resolve) => setTimeout(resolve, started + (changed / perSecond) * 1000 - Date.now()));
+          if (closed.aborted) return `Stopped. ${past} ${plural(changed, "message")}.`;
+        }
+      } catch (error) {
+        if (changed > 0 && error instanceof Error) error.message = `stopped after ${plural(changed, "message")}: ${error.message}`;
+        throw error;
+      }
+      return `${past} ${plural(changed, "message")}.`;
+    },
+  });
+}

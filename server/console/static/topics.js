@@ -1,0 +1,132 @@
+// The list of topics, and the pages of one topic and one group.
+
+import { deleteButton, pauseButton, purgeButton, seekButton, sendButton } from "./actions.js";
+import { get, getGroup, pathOf, read } from "./api.js";
+import { charts, loadSeries } from "./charts.js";
+import { h } from "./dom.js";
+import { columns, countTiles, deadLettersLink, figure, stateBadge } from "./figures.js";
+import { count, duration, plural, shellWord } from "./format.js";
+import { settingsCard } from "./settings.js";
+import { card, empty, footer, heading, linkButton, listing, notice, pager, search, table, tiles } from "./ui.js";
+
+export const noTopics = () => empty("No topics yet", "The first message creates its topic.", `tercet send orders '{"id": 1}' --server ${location.origin}`);
+
+/**
+ * A searchable, sortable table of all topics.
+ * @param {Route} route
+ * @param {Column<Row>[]} shown
+ */
+export async function topicTable(route, shown) {
+  const wanted = listing(route.query);
+  /** @type {List} */
+  const list = await get("v1/console/topics", wanted);
+  const none = wanted.search ? empty("No topic matches") : noTopics();
+  return card(plural(list.total, "topic"), search("Search topics"), list.total === 0 ? none : table(shown, list.rows, wanted), pager(wanted.offset, list.total));
+}
+
+/** @param {Route} route */
+export async function topicsPage(route) {
+  const c = columns;
+  return [
+    heading("Topics", { actions: route.status.publish && sendButton() }),
+    await topicTable(route, [c.topic, c.state, c.ready, c.delayed, c.inflight, c.retrying, c.dead, { ...c.publishRate, class: "num wide" }, c.ackRate, c.oldest, c.drain]),
+  ];
+}
+
+/**
+ * @param {Row} row
+ * @returns {[string, string][]}
+ */
+export const crumbsOf = (row) => [["Topics", "#/topics"], [row.topic, `#/topics/${row.topicPath}`]];
+
+/**
+ * @param {Row} row
+ * @param {string} group
+ */
+export const receiveCommand = (row, group) => `tercet receive ${shellWord(row.topic)} --group ${shellWord(group)} --ack`;
+
+/** @param {Route} route */
+export async function topicPage(route) {
+  const [topicPath = ""] = route.args;
+  const wanted = listing(route.query);
+  /** @type {[TopicDetail, StoredTopic, Series]} */
+  const [{ topic, groups, total, may }, stored, series] = await Promise.all([
+    get(`v1/console/topics/${topicPath}`, wanted), read(route, `v1/topics/${topicPath}`), loadSeries(route, topicPath),
+  ]);
+  const c = columns;
+  /** @type {Column<GroupDetail>[]} */
+  const shown = [c.group, c.state, c.ready, c.inflight, c.retrying, c.dead, c.ackRate,
+    { title: "Consumers", class: "num wide", cell: (g) => figure(g.consumerCount) },
+    c.drain,
+    { title: "Will expire", class: "num", cell: (g) => (g.expiring > 0 ? h("span", { class: "warn" }, count(g.expiring)) : figure(0)) }];
+  const none = wanted.search ? empty("No group matches") : empty("No consumer groups", "The first receive creates its group.", receiveCommand(topic, "workers"));
+  return [
+    heading(topic.topic, {
+      crumbs: [["Topics", "#/topics"]],
+      badge: stateBadge(topic),
+      note: `${plural(topic.published, "message")} published`,
+      actions: [
+        may.receive && linkButton("Messages", `#/${pathOf(topic)}/messages`),
+        may.admin && [pauseButton(topic), purgeButton(topic), deleteButton(topic)],
+        may.publish && sendButton(topic),
+      ],
+    }),
+    tiles(countTiles(topic)),
+    charts(series, topic),
+    card("Consumer groups", (topic.groups > 5 || Boolean(wanted.search)) && search("Search groups"), total === 0 ? none : table(shown, groups, wanted), pager(wanted.offset, total)),
+    settingsCard(topic, stored.settings, may.admin),
+  ];
+}
+
+/**
+ * @param {GroupDetail} group
+ * @param {Row} topic
+ */
+function groupNotices(group, topic) {
+  return [
+    topic.paused && notice("warn", "The topic is paused.", "No group receives messages until it is resumed."),
+    group.state === "stalled" && notice("bad", "This group is stalled.", "It has ready messages and has received none for a minute. Check that its consumers are running."),
+    group.expiring > 0 && notice("warn", `${plural(group.expiring, "message")} will expire unprocessed.`,
+      group.ackRate > 0 ? "At its current rate the group does not reach them within their retention. Add consumers." : "They expire unless the group starts consuming again."),
+  ];
+}
+
+/** @param {GroupDetail} group */
+function consumersCard(group) {
+  const consumers = group.consumers ?? [];
+  if (consumers.length === 0) return card("Consumers", null, empty("No consumers", "No client has received a message in the last 5 minutes.", receiveCommand(group, group.group)));
+  return card("Consumers", null,
+    table([
+      { title: "Consumer", cell: (c) => h("span", { class: "name" }, c.name) },
+      { title: "Protocol", cell: (c) => c.protocol },
+      { title: "In flight", class: "num", cell: (c) => figure(c.inflight) },
+      { title: "Last active", class: "num", cell: (c) => (c.idleSeconds < 1 ? "now" : `${duration(c.idleSeconds)} ago`) },
+    ], consumers),
+    group.consumerCount > consumers.length && footer(`The first ${count(consumers.length)} of ${count(group.consumerCount)}`));
+}
+
+/** @param {Route} route */
+export async function groupPage(route) {
+  const [topicPath = "", groupPath = ""] = route.args;
+  /** @type {[Awaited<ReturnType<typeof getGroup>>, {settings: Settings}, Series]} */
+  const [{ detail: { topic, may }, group }, stored, series] = await Promise.all([
+    getGroup(topicPath, groupPath), read(route, `v1/${pathOf({ topicPath, groupPath })}`, { rates: false }), loadSeries(route, topicPath, groupPath),
+  ]);
+  return [
+    heading(group.group, {
+      crumbs: crumbsOf(group),
+      badge: stateBadge(group),
+      note: plural(group.consumerCount, "consumer"),
+      actions: [
+        may.receive && linkButton("Messages", `#/${pathOf(topic)}/messages?group=${groupPath}&state=ready`),
+        linkButton("Dead letters", deadLettersLink(group)),
+        may.admin && [pauseButton(group), seekButton(group), deleteButton(group)],
+      ],
+    }),
+    h("div", { class: "stack" }, groupNotices(group, topic)),
+    tiles([...countTiles(group), { label: "Will expire", value: count(group.expiring), tone: group.expiring > 0 && "warn", help: "Ready messages that expire before the group reaches them" }]),
+    charts(series, group),
+    consumersCard(group),
+    settingsCard(group, stored.settings, may.admin),
+  ];
+}

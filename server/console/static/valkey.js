@@ -1,0 +1,76 @@
+// The Valkey port: keys, clients and unsupported commands.
+
+import { get } from "./api.js";
+import { h } from "./dom.js";
+import { nameLink } from "./figures.js";
+import { count, duration, plural, sentence } from "./format.js";
+import { withQuery } from "./location.js";
+import { badge, card, empty, footer, heading, linkButton, muted, notice, search, table, tiles } from "./ui.js";
+
+/**
+ * @param {Route} route
+ * @param {string} cli
+ */
+async function keysCard({ query, status }, cli) {
+  if (!status.admin) return card("Keys", null, empty("Keys are hidden", "Listing keys needs a token with the scope admin."));
+  const text = query.get("match") ?? "";
+  const cursor = query.get("cursor");
+  /** @type {Keys} */
+  const { keys, next } = await get("v1/console/valkey/keys", { match: text === "" || /[*?[]/.test(text) ? text : `*${text}*`, cursor });
+  const none = text || cursor ? empty(next ? "No match so far" : "No key matches") : empty("No keys", undefined, `${cli} XADD events '*' type signup`);
+  return card("Keys", search("Search keys, or a glob", "match"),
+    keys.length === 0 ? none : table([
+      { title: "Key", class: "grow", cell: (k) => (k.type === "stream" ? nameLink(k.name, `#/topics/${k.path}`) : h("span", { class: "name", title: k.name }, k.name)) },
+      { title: "Type", cell: (k) => k.type },
+      { title: "TTL", class: "num", cell: (k) => (k.ttlSeconds === null ? muted("none") : duration(k.ttlSeconds)) },
+    ], keys),
+    Boolean(cursor || next) && footer("In the order of SCAN",
+      linkButton("First", cursor !== null && withQuery({ cursor: null }), "small"), linkButton("Next", next !== "" && withQuery({ cursor: next }), "small")));
+}
+
+/** @param {Route} route */
+export async function valkeyPage(route) {
+  /** @type {Valkey} */
+  const { keys, nodes } = await get("v1/console/valkey/activity");
+  const addresses = nodes.map((n) => n.address).filter(Boolean);
+  const [, host, port] = /^\[?(.*?)\]?:(\d+)$/.exec(addresses[0] ?? "") ?? [];
+  if (!port) {
+    return [heading("Valkey"), h("div", { class: "card" },
+      empty("The Valkey port is off", "Start the nodes with --valkey to accept Valkey and Redis clients.", "tercet server --node-id n1 --data ./n1 --valkey :6379"))];
+  }
+  const cli = `valkey-cli -h ${host} -p ${port}`;
+  const clients = nodes.flatMap((n) => (n.activity?.clients ?? []).map((client) => ({ ...client, node: n.id })));
+  const connections = nodes.reduce((total, n) => total + (n.activity?.connections ?? 0), 0);
+  /** @type {Map<string, number>} */
+  const unsupported = new Map();
+  for (const [name, calls] of nodes.flatMap((n) => Object.entries(n.activity?.unsupported ?? {}))) unsupported.set(name, (unsupported.get(name) ?? 0) + calls);
+  return [
+    heading("Valkey", { note: addresses.join(" · ") }),
+    h("div", { class: "stack" }, nodes.map((n) => n.error && notice("warn", `The clients of ${n.id} are missing.`, sentence(n.error)))),
+    tiles([
+      { label: "Keys", value: count(keys) },
+      { label: "Connected clients", value: count(connections) },
+      { label: "Unsupported commands", value: count(unsupported.size), tone: unsupported.size > 0 && "warn" },
+    ]),
+    h("div", { class: "pair" },
+      await keysCard(route, cli),
+      card("Unsupported commands", null, unsupported.size === 0
+        ? empty("None", "Clients have sent only supported commands since the nodes started.")
+        : table([
+          { title: "Command", cell: ([name]) => h("code", {}, name.toUpperCase()) },
+          { title: "Calls", class: "num", cell: ([, calls]) => count(calls) },
+        ], [...unsupported].sort((a, b) => b[1] - a[1])))),
+    card("Clients", null,
+      clients.length === 0 ? empty("No clients are connected", undefined, cli) : table([
+        { title: "Address", cell: (c) => h("code", {}, c.address) },
+        { title: "Name", cell: (c) => (c.name ? h("span", { class: "name", title: c.name }, c.name) : muted("–")) },
+        { title: "Node", cell: (c) => c.node },
+        { title: "User", class: "wide", cell: (c) => h("span", { class: "name" }, c.user) },
+        { title: "Library", class: "wide", cell: (c) => h("span", { class: "name" }, `${c.library} ${c.libraryVersion} RESP${c.protocol}`) },
+        { title: "Last command", cell: (c) => [h("code", {}, c.lastCommand.toUpperCase() || "–"), " ", c.blocked && badge("info", "blocked")] },
+        { title: "Idle", class: "num wide", cell: (c) => duration(c.idleSeconds) },
+        { title: "Connected", class: "num wide", cell: (c) => duration(c.ageSeconds) },
+      ], clients),
+      connections > clients.length && footer(`${count(clients.length)} of ${plural(connections, "client")}`)),
+  ];
+}

@@ -1,0 +1,344 @@
+package console
+
+import (
+	"cmp"
+	"iter"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/server"
+	"tercet.dev/tercet/server/auth"
+)
+
+// row is a topic or, with Group set, a consumer group.
+type row struct {
+	Topic string `json:"topic"`
+	Group string `json:"group,omitempty"`
+	// TopicPath and GroupPath are the names, percent-encoded.
+	TopicPath string `json:"topicPath"`
+	GroupPath string `json:"groupPath,omitempty"`
+	// Paused is the row's own setting. State is also "paused" for a group of a paused topic.
+	Paused bool `json:"paused"`
+	// Published and Groups describe the topic.
+	Published uint64 `json:"published"`
+	Groups    int    `json:"groups"`
+	figures
+}
+
+// entry refers to a topic or, with group set, a group of a snapshot.
+type entry struct {
+	topic *topicFigures
+	group *groupFigures
+}
+
+func (e entry) figures() *figures {
+	if e.group != nil {
+		return &e.group.figures
+	}
+	return &e.topic.figures
+}
+
+func (e entry) row() row {
+	t := e.topic
+	r := row{Topic: t.name, TopicPath: escape(t.name), Paused: t.paused, Published: t.published, Groups: len(t.groups), figures: *e.figures()}
+	if g := e.group; g != nil {
+		r.Group, r.GroupPath, r.Paused = g.name, escape(g.name), g.paused
+	}
+	return r
+}
+
+func (e entry) compareName(o entry) int {
+	if order := cmp.Compare(e.topic.name, o.topic.name); order != 0 || e.group == nil {
+		return order
+	}
+	return cmp.Compare(e.group.name, o.group.name)
+}
+
+// visible yields the topics that a token may see.
+func (s *snapshot) visible(p *auth.Principal) iter.Seq[*topicFigures] {
+	return func(yield func(*topicFigures) bool) {
+		for i := range s.topics {
+			if t := &s.topics[i]; p.Allows(server.Observe, t.name) && !yield(t) {
+				return
+			}
+		}
+	}
+}
+
+// sortKeys are the columns that a list can be sorted by, besides the name.
+var sortKeys = map[string]func(*figures) float64{
+	"backlog":     func(f *figures) float64 { return float64(f.backlog()) },
+	"ready":       func(f *figures) float64 { return float64(f.Ready) },
+	"delayed":     func(f *figures) float64 { return float64(f.Delayed) },
+	"inflight":    func(f *figures) float64 { return float64(f.Inflight) },
+	"retrying":    func(f *figures) float64 { return float64(f.Retrying) },
+	"dead":        func(f *figures) float64 { return float64(f.Dead) },
+	"publishRate": func(f *figures) float64 { return f.PublishRate },
+	"ackRate":     func(f *figures) float64 { return f.AckRate },
+	"oldest":      func(f *figures) float64 { return f.OldestSeconds },
+	"state":       func(f *figures) float64 { return float64(severity[f.State]) },
+	"drain": func(f *figures) float64 {
+		switch {
+		case f.SecondsToDrain != nil:
+			return *f.SecondsToDrain
+		case f.backlog() > 0:
+			return math.Inf(1)
+		}
+		return 0
+	},
+}
+
+// listing says which page of a list is wanted.
+type listing struct {
+	search, sort  string
+	descending    bool
+	offset, limit int
+}
+
+func listingOf(q *params) listing {
+	return listing{
+		search: strings.ToLower(q.Get("search")), sort: q.choice("sort", append([]string{"name"}, slices.Sorted(maps.Keys(sortKeys))...)...),
+		descending: q.choice("order", "asc", "desc") == "desc", offset: q.number("offset", 0, 0, math.MaxInt32), limit: q.number("limit", 50, 1, 1000),
+	}
+}
+
+func (l *listing) matches(name string) bool {
+	return l.search == "" || strings.Contains(strings.ToLower(name), l.search)
+}
+
+// page sorts the entries and returns those of the page. Ties are in the order of their names.
+func (l *listing) page(entries []entry) []entry {
+	key, sign := sortKeys[l.sort], 1
+	if l.descending {
+		sign = -1
+	}
+	slices.SortFunc(entries, func(a, b entry) int {
+		if key == nil {
+			return sign * a.compareName(b)
+		}
+		if order := cmp.Compare(key(a.figures()), key(b.figures())); order != 0 {
+			return sign * order
+		}
+		return a.compareName(b)
+	})
+	entries = entries[min(l.offset, len(entries)):]
+	return entries[:min(l.limit, len(entries))]
+}
+
+// list is one page of topics or groups. Total counts all that match.
+type list struct {
+	Total int   `json:"total"`
+	Rows  []row `json:"rows"`
+}
+
+func (l *listing) list(entries []entry) list {
+	out := list{Total: len(entries), Rows: []row{}}
+	for _, e := range l.page(entries) {
+		out.Rows = append(out.Rows, e.row())
+	}
+	return out
+}
+
+func (c *Console) serveTopics(call *server.Call) (any, error) {
+	q := params{Values: call.Query()}
+	l := listingOf(&q)
+	s, err := c.tracker.current()
+	if err := cmp.Or(q.err, err); err != nil {
+		return nil, err
+	}
+	var entries []entry
+	for t := range s.visible(call.Principal()) {
+		if l.matches(t.name) {
+			entries = append(entries, entry{topic: t})
+		}
+	}
+	return l.list(entries), nil
+}
+
+func (c *Console) serveGroups(call *server.Call) (any, error) {
+	q := params{Values: call.Query()}
+	l, deadOnly, names := listingOf(&q), q.choice("dead", "false", "true") == "true", q.Values["name"]
+	s, err := c.tracker.current()
+	if err := cmp.Or(q.err, err); err != nil {
+		return nil, err
+	}
+	var entries []entry
+	for t := range s.visible(call.Principal()) {
+		for i := range t.groups {
+			g := &t.groups[i]
+			if (!deadOnly || g.Dead > 0) && (len(names) == 0 || slices.Contains(names, g.name)) && (l.matches(t.name) || l.matches(g.name)) {
+				entries = append(entries, entry{t, g})
+			}
+		}
+	}
+	return l.list(entries), nil
+}
+
+// overview is the response to GET /v1/console/overview.
+type overview struct {
+	Totals figures `json:"totals"`
+	Topics int     `json:"topics"`
+	Groups int     `json:"groups"`
+	// Attention lists groups that are stalled, falling behind, paused with a backlog or have dead letters.
+	Attention list `json:"attention"`
+	Busiest   list `json:"busiest"`
+}
+
+const overviewRows = 6
+
+func (c *Console) serveOverview(call *server.Call) (any, error) {
+	s, err := c.tracker.current()
+	if err != nil {
+		return nil, err
+	}
+	out := overview{Totals: figures{State: stateNoGroups}}
+	var attention, busy, idle []entry
+	for t := range s.visible(call.Principal()) {
+		out.Totals.addTopic(&t.figures)
+		out.Topics++
+		out.Groups += len(t.groups)
+		if t.PublishRate > 0 {
+			busy = append(busy, entry{topic: t})
+		} else if len(idle) < overviewRows+1 {
+			idle = append(idle, entry{topic: t})
+		}
+		for i := range t.groups {
+			if g := &t.groups[i]; g.Dead > 0 || severity[g.State] >= severity[statePaused] && g.backlog() > 0 {
+				attention = append(attention, entry{t, g})
+			}
+		}
+	}
+	if out.Topics <= overviewRows { // of many idle topics, the scan would pick different ones each time
+		busy = append(busy, idle...)
+	}
+	out.Attention = (&listing{sort: "state", descending: true, limit: overviewRows}).list(attention)
+	out.Busiest = (&listing{sort: "publishRate", descending: true, limit: overviewRows}).list(busy)
+	return out, nil
+}
+
+// topicResponse is the response to GET /v1/console/topics/{topic}.
+type topicResponse struct {
+	Topic row `json:"topic"`
+	// Total counts the groups that match; Groups is one page of them.
+	Total  int           `json:"total"`
+	Groups []groupDetail `json:"groups"`
+	May    permissions   `json:"may"`
+	// Now is the cluster's clock in Unix ms.
+	Now int64 `json:"now"`
+}
+
+type groupDetail struct {
+	row
+	// Expiring estimates how many ready messages will expire before the group reaches them at its current rate.
+	Expiring      uint64 `json:"expiring"`
+	ConsumerCount int    `json:"consumerCount"`
+	// Consumers and OldestOffset, where a search for unacknowledged messages starts, are set only when one group is requested.
+	Consumers    []consumer `json:"consumers,omitempty"`
+	OldestOffset uint64     `json:"oldestOffset"`
+}
+
+type consumer struct {
+	Name        string  `json:"name"`
+	Protocol    string  `json:"protocol"`
+	Inflight    uint64  `json:"inflight"`
+	IdleSeconds float64 `json:"idleSeconds"`
+}
+
+// permissions are the token's scopes for one topic.
+type permissions struct {
+	Publish bool `json:"publish"`
+	Receive bool `json:"receive"`
+	Admin   bool `json:"admin"`
+}
+
+const (
+	consumersMax = 200
+	// httpConsumerIdleMax is how long an HTTP consumer is listed after its last delivery. It has no registration that could end.
+	httpConsumerIdleMax = 5 * time.Minute
+)
+
+func (c *Console) serveTopic(call *server.Call) (any, error) {
+	q := params{Values: call.Query()}
+	name, only, l := call.Param("topic"), q.Get("group"), listingOf(&q)
+	stats, wall, err := c.node.StatsOf(name)
+	if err := cmp.Or(q.err, err); err != nil {
+		return nil, err
+	}
+	t := c.tracker.topic(&stats, wall)
+	var entries []entry
+	for i := range t.groups {
+		if g := &t.groups[i]; (only == "" || g.name == only) && l.matches(g.name) {
+			entries = append(entries, entry{&t, g})
+		}
+	}
+	if only != "" && len(entries) == 0 {
+		return nil, errs.New(errs.GroupNotFound, "consumer group %q not found", only)
+	}
+	p := call.Principal()
+	out := topicResponse{Topic: entry{topic: &t}.row(), Total: len(entries), Groups: []groupDetail{}, Now: wall,
+		May: permissions{p.Allows(server.Publish, name), p.Allows(server.Receive, name), p.Allows(server.Admin, name)}}
+	consumers := c.node.Consumers(name)
+	for _, e := range l.page(entries) {
+		g := groupDetail{row: e.row()}
+		if g.Expiring, err = c.expiringOf(name, e.group); err != nil {
+			return nil, err
+		}
+		list := activeConsumers(consumers[e.group.name], wall)
+		if g.ConsumerCount = len(list); only != "" {
+			g.Consumers = list[:min(len(list), consumersMax)]
+			if g.OldestOffset, err = c.node.OldestOffset(name, only); err != nil {
+				return nil, err
+			}
+		}
+		out.Groups = append(out.Groups, g)
+	}
+	return out, nil
+}
+
+func activeConsumers(all []engine.ConsumerStats, wall int64) []consumer {
+	var out []consumer
+	for _, s := range all {
+		c := consumer{Name: s.Name, Protocol: "Valkey", Inflight: s.Inflight, IdleSeconds: ageSeconds(s.LastAt, wall)}
+		if s.HTTP {
+			if s.Inflight == 0 && (s.LastAt == 0 || c.IdleSeconds > httpConsumerIdleMax.Seconds()) {
+				continue
+			}
+			c.Protocol = "HTTP"
+		}
+		out = append(out, c)
+	}
+	return out
+}
+
+// groupKey includes whether the group is consuming, so that a cached estimate ends when consumers start or stop.
+type groupKey struct {
+	topic, group string
+	consuming    bool
+}
+
+// expiringTTL is long because an estimate visits up to a million messages.
+const expiringTTL = 20 * time.Second
+
+func (c *Console) expiringOf(topic string, g *groupFigures) (uint64, error) {
+	if g.Ready == 0 || g.State == stateKeepingUp {
+		return 0, nil
+	}
+	key := groupKey{topic, g.name, g.AckRate > 0 && g.State != statePaused}
+	share, err := c.expiring.get(key, func() (float64, error) {
+		rate := uint64(engine.DrainNone)
+		if key.consuming {
+			rate = max(uint64(g.AckRate*1000), 1)
+		}
+		a, err := c.node.StaleQuery(engine.Query{Kind: engine.QueryGroup, Topic: topic, Group: g.name, DrainRate: rate})
+		if err != nil || len(a.Groups) == 0 || a.Groups[0].Ready == 0 {
+			return 0, err
+		}
+		return min(float64(a.Groups[0].Expiring)/float64(a.Groups[0].Ready), 1), nil
+	})
+	return uint64(math.Round(share * float64(g.Ready))), err
+}

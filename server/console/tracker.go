@@ -1,0 +1,288 @@
+package console
+
+import (
+	"math"
+	"sync"
+	"time"
+
+	"tercet.dev/tercet/engine"
+)
+
+const (
+	// rateWindow is the shortest time that a rate is averaged over, once a topic or group is that old. The longest is twice that.
+	rateWindow = 10 * time.Second
+	// stalledAfter is how long a group with ready messages may go without a delivery or an acknowledgement.
+	stalledAfter = time.Minute
+	// keepingUp is the backlog, in time at the current ack rate, up to which a group counts as keeping up.
+	keepingUp = 3 * time.Second
+	// scanShare limits the scans that requests trigger to one part in scanShare of the time.
+	scanShare = 200
+)
+
+// The states of a group, from best to worst. A topic has the worst state of its groups.
+const (
+	stateNoGroups  = "no_groups"
+	stateEmpty     = "empty"
+	stateKeepingUp = "keeping_up"
+	stateDraining  = "draining"
+	stateSteady    = "steady"
+	statePaused    = "paused"
+	stateGrowing   = "growing"
+	stateStalled   = "stalled"
+)
+
+var severity = map[string]int{stateEmpty: 1, stateKeepingUp: 2, stateDraining: 3, stateSteady: 4, statePaused: 5, stateGrowing: 6, stateStalled: 7}
+
+// figures describe a group, a topic (the sum of its groups) or several topics.
+type figures struct {
+	Ready    uint64 `json:"ready"`
+	Delayed  uint64 `json:"delayed"`
+	Inflight uint64 `json:"inflight"`
+	// Retrying counts messages that were delivered, are not acknowledged and are not in flight.
+	Retrying    uint64  `json:"retrying"`
+	Dead        uint64  `json:"dead"`
+	PublishRate float64 `json:"publishRate"`
+	AckRate     float64 `json:"ackRate"`
+	// OldestSeconds is the age of the oldest unacknowledged message.
+	OldestSeconds float64 `json:"oldestSeconds"`
+	// SecondsToDrain is nil unless the backlog is empty or shrinking.
+	SecondsToDrain *float64 `json:"secondsToDrain"`
+	State          string   `json:"state"`
+
+	oldestAt int64
+}
+
+func (f *figures) backlog() uint64 { return f.Ready + f.Inflight + f.Retrying }
+
+// addGroups adds what consumer groups contribute to a sum. A sum has drained when its slowest part has.
+func (f *figures) addGroups(o *figures) {
+	f.Ready += o.Ready
+	f.Inflight += o.Inflight
+	f.Retrying += o.Retrying
+	f.Dead += o.Dead
+	f.AckRate += o.AckRate
+	if o.oldestAt != 0 && (f.oldestAt == 0 || o.oldestAt < f.oldestAt) {
+		f.oldestAt, f.OldestSeconds = o.oldestAt, o.OldestSeconds
+	}
+	if o.State == stateNoGroups {
+		return
+	}
+	first := severity[f.State] == 0
+	if first || o.SecondsToDrain == nil || f.SecondsToDrain != nil && *o.SecondsToDrain > *f.SecondsToDrain {
+		f.SecondsToDrain = o.SecondsToDrain
+	}
+	if severity[o.State] > severity[f.State] {
+		f.State = o.State
+	}
+}
+
+func (f *figures) addTopic(t *figures) {
+	f.addGroups(t)
+	f.Delayed += t.Delayed
+	f.PublishRate += t.PublishRate
+}
+
+// topicFigures and groupFigures are the result of a scan. published and acked are the engine's counters.
+type topicFigures struct {
+	figures
+	name        string
+	incarnation uint64
+	paused      bool
+	published   uint64
+	groups      []groupFigures
+}
+
+type groupFigures struct {
+	figures
+	name        string
+	incarnation uint64
+	paused      bool
+	acked       uint64
+}
+
+// snapshot holds the figures of all topics, in no particular order. It is immutable.
+type snapshot struct {
+	at time.Time
+	// wall is at by the cluster's clock, in Unix ms.
+	wall   int64
+	topics []topicFigures
+}
+
+// mark is a reading of a topic's or group's counters.
+type mark struct {
+	at time.Time
+	// count is messages published to a topic, or acknowledged by a group.
+	count, backlog uint64
+}
+
+// trend is what the tracker remembers of one topic or group.
+type trend struct {
+	// base is the reading that rates compare with; next replaces it.
+	base, next mark
+	// progress is deliveries plus acknowledgements. progressAt is when it last changed, or the group last had nothing to do.
+	progress   uint64
+	progressAt time.Time
+	seen       time.Time
+}
+
+// rates returns the change per second of the count and of the backlog.
+func (t *trend) rates(now mark) (count, backlog float64) {
+	if t == nil {
+		return 0, 0
+	}
+	seconds := now.at.Sub(t.base.at).Seconds()
+	if seconds < 0.5 || now.count < t.base.count {
+		return 0, 0
+	}
+	return float64(now.count-t.base.count) / seconds, (float64(now.backlog) - float64(t.base.backlog)) / seconds
+}
+
+// trendKey is a topic (group 0) or a group, by incarnation: a name that is deleted and created again starts anew.
+type trendKey struct{ topic, group uint64 }
+
+// tracker turns the engine's counters into rates and states.
+type tracker struct {
+	scan func() ([]engine.TopicStats, int64, error)
+
+	mu     sync.Mutex
+	trends map[trendKey]*trend
+	last   *snapshot
+	// cost is how long the last scan took.
+	cost time.Duration
+}
+
+// measure scans all topics and moves the rate windows. The sampler calls it.
+func (t *tracker) measure() (*snapshot, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.rescan(true)
+}
+
+// current returns recent figures of all topics. With many topics it returns the sampler's.
+func (t *tracker) current() (*snapshot, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.last != nil && time.Since(t.last.at) < min(scanShare*t.cost, 2*sampleInterval) {
+		return t.last, nil
+	}
+	return t.rescan(false)
+}
+
+func (t *tracker) rescan(remember bool) (*snapshot, error) {
+	start := time.Now()
+	stats, wall, err := t.scan()
+	if err != nil {
+		return nil, err
+	}
+	t.last = t.snapshotOf(stats, start, wall, remember)
+	t.cost = time.Since(start)
+	return t.last, nil
+}
+
+func (t *tracker) snapshotOf(stats []engine.TopicStats, at time.Time, wall int64, remember bool) *snapshot {
+	s := &snapshot{at: at, wall: wall, topics: make([]topicFigures, len(stats))}
+	for i := range stats {
+		if remember {
+			t.remember(&stats[i], at)
+		}
+		s.topics[i] = t.figuresOf(&stats[i], at, wall)
+	}
+	if remember {
+		for key, trend := range t.trends {
+			if !trend.seen.Equal(at) {
+				delete(t.trends, key)
+			}
+		}
+	}
+	return s
+}
+
+// topic returns the figures of one topic whose counters were just read.
+func (t *tracker) topic(stats *engine.TopicStats, wall int64) topicFigures {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.figuresOf(stats, time.Now(), wall)
+}
+
+func groupMark(g *engine.GroupInfo, at time.Time) mark {
+	return mark{at, g.Acknowledged, g.Ready + uint64(g.Unsettled)}
+}
+
+func (t *tracker) remember(s *engine.TopicStats, at time.Time) {
+	t.advance(trendKey{topic: s.Incarnation}, mark{at: at, count: s.Published})
+	for i := range s.Groups {
+		g := &s.Groups[i]
+		trend := t.advance(trendKey{s.Incarnation, g.Incarnation}, groupMark(g, at))
+		if progress := g.Delivered + g.Acknowledged; progress != trend.progress || g.Ready == 0 || s.Paused || g.Settings.Paused {
+			trend.progress, trend.progressAt = progress, at
+		}
+	}
+}
+
+func (t *tracker) advance(key trendKey, now mark) *trend {
+	tr := t.trends[key]
+	switch {
+	case tr == nil:
+		if t.trends == nil {
+			t.trends = make(map[trendKey]*trend)
+		}
+		tr = &trend{base: now, next: now, progressAt: now.at}
+		t.trends[key] = tr
+	case now.at.Sub(tr.next.at) >= rateWindow-sampleInterval/2:
+		tr.base, tr.next = tr.next, now
+	}
+	tr.seen = now.at
+	return tr
+}
+
+func (t *tracker) figuresOf(s *engine.TopicStats, at time.Time, wall int64) topicFigures {
+	topic := topicFigures{name: s.Name, incarnation: s.Incarnation, paused: s.Paused, published: s.Published, groups: make([]groupFigures, len(s.Groups))}
+	topic.Delayed, topic.State = s.Delayed, stateNoGroups
+	topic.PublishRate, _ = t.trends[trendKey{topic: s.Incarnation}].rates(mark{at: at, count: s.Published})
+	for i := range s.Groups {
+		info, g := &s.Groups[i], &topic.groups[i]
+		*g = groupFigures{name: info.Name, incarnation: info.Incarnation, paused: info.Settings.Paused, acked: info.Acknowledged, figures: figures{
+			Ready: info.Ready, Inflight: uint64(info.Inflight), Retrying: uint64(info.Unsettled - info.Inflight), Dead: uint64(info.Parked),
+			Delayed: s.Delayed, PublishRate: topic.PublishRate, oldestAt: info.OldestAt, OldestSeconds: ageSeconds(info.OldestAt, wall),
+		}}
+		trend := t.trends[trendKey{s.Incarnation, info.Incarnation}]
+		var growth float64
+		g.AckRate, growth = trend.rates(groupMark(info, at))
+		stalled := trend != nil && info.Ready > 0 && trend.progress == info.Delivered+info.Acknowledged &&
+			at.Sub(trend.progressAt) >= stalledAfter+info.Settings.InitialDelay
+		g.State, g.SecondsToDrain = classify(float64(g.backlog()), g.AckRate, growth, s.Paused || g.paused, stalled)
+		topic.addGroups(&g.figures)
+	}
+	if s.Paused {
+		topic.State = statePaused
+	}
+	return topic
+}
+
+// classify names a group's state and estimates its time to drain. growth is the change of the backlog per second.
+func classify(backlog, ackRate, growth float64, paused, stalled bool) (state string, secondsToDrain *float64) {
+	switch {
+	case paused && backlog == 0:
+		return statePaused, new(0.0)
+	case paused:
+		return statePaused, nil
+	case backlog == 0 && ackRate == 0:
+		return stateEmpty, new(0.0)
+	case backlog <= ackRate*keepingUp.Seconds():
+		return stateKeepingUp, new(0.0)
+	case stalled:
+		return stateStalled, nil
+	case growth < 0:
+		return stateDraining, new(math.Ceil(backlog / -growth))
+	case growth > 0:
+		return stateGrowing, nil
+	}
+	return stateSteady, nil
+}
+
+func ageSeconds(at, wall int64) float64 {
+	if at == 0 {
+		return 0
+	}
+	return float64(max(wall-at, 0)) / 1000
+}

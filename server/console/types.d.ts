@@ -1,0 +1,254 @@
+// The JSON documents that the console reads. The Go types in this package and in server/wire define them.
+
+type GroupState = "no_groups" | "empty" | "keeping_up" | "draining" | "steady" | "paused" | "growing" | "stalled";
+
+interface Figures {
+  ready: number;
+  delayed: number;
+  inflight: number;
+  retrying: number;
+  dead: number;
+  publishRate: number;
+  ackRate: number;
+  oldestSeconds: number;
+  secondsToDrain: number | null;
+  state: GroupState;
+}
+
+interface Row extends Figures {
+  topic: string;
+  topicPath: string;
+  group?: string;
+  groupPath?: string;
+  paused: boolean;
+  published: number;
+  groups: number;
+}
+
+interface List {
+  total: number;
+  rows: Row[];
+}
+
+interface GroupDetail extends Row {
+  group: string;
+  groupPath: string;
+  expiring: number;
+  oldestOffset: number;
+  consumerCount: number;
+  consumers?: { name: string; protocol: string; inflight: number; idleSeconds: number }[];
+}
+
+interface TopicDetail {
+  topic: Row;
+  total: number;
+  groups: GroupDetail[];
+  may: { publish: boolean; receive: boolean; admin: boolean };
+  now: number;
+}
+
+interface Overview {
+  totals: Figures;
+  topics: number;
+  groups: number;
+  attention: List;
+  busiest: List;
+}
+
+interface Status {
+  node: string;
+  version: string;
+  token: string;
+  observe: boolean;
+  publish: boolean;
+  cluster: boolean;
+  admin: boolean;
+  subscriptions: boolean;
+  serving: boolean;
+  health: { level: "ok" | "warning" | "critical"; summary: string; detail: string };
+}
+
+interface Point {
+  at: number;
+  publishRate: number;
+  ackRate: number;
+  backlog: number;
+  oldestSeconds: number;
+}
+
+interface Series {
+  from: number;
+  to: number;
+  points: Point[];
+  charts: Record<string, { svg: string; left: number; right: number }>;
+}
+
+interface Member {
+  id: string;
+  zone: string;
+  role: string;
+  http: string;
+  inSync: boolean;
+  reachable: boolean;
+  lag: number | null;
+  report: {
+    version: string;
+    problem?: string;
+    appliedIndex: number;
+    uptimeSeconds: number;
+    diskFree: number;
+    diskReserve: number;
+    fsync: { count: number; meanSeconds: number; p99Seconds: number };
+    killable: boolean;
+  } | null;
+}
+
+interface Cluster {
+  clusterId: string;
+  term: number;
+  durability: string;
+  featureLevel: number;
+  nodes: Member[];
+  elections: { at: number; term: number; leader: string }[];
+}
+
+type Settings = Record<string, unknown>;
+
+interface StoredTopic {
+  firstOffset: number;
+  nextOffset: number;
+  settings: Settings;
+}
+
+interface Message {
+  messageId: string;
+  offset: number;
+  timestamp: string;
+  contentType: string;
+  bytes: number;
+  body?: string;
+}
+
+interface DeadLetter extends Message {
+  deliveries: number;
+  parkedAt: string;
+  reason?: string;
+  lastError?: string;
+}
+
+interface MessagePage<T> {
+  messages: T[];
+  next: number;
+  after?: string;
+}
+
+interface GroupStory {
+  group: string;
+  state: string;
+  deliveries: number;
+  consumer?: string;
+  by?: string;
+  leasedAt?: string;
+  leasedUntil?: string;
+  nextAt?: string;
+  parkedAt?: string;
+  reason?: string;
+  lastError?: string;
+}
+
+interface Story {
+  messageId: string;
+  state: string;
+  duplicateOf?: string;
+  offset: number;
+  publishedAt: string;
+  visibleAt?: string;
+  expiresAt?: string;
+  contentType: string;
+  deploymentId?: string;
+  headers?: Record<string, string>;
+  bytes: number;
+  crc32c: string;
+  groups: GroupStory[];
+}
+
+interface Subscription {
+  id: string;
+  topic: string;
+  consumerGroup: string;
+  url: string;
+  deploymentId?: string;
+  maxConcurrency?: number;
+  initialDelaySeconds?: number;
+  paused?: boolean;
+  state?: {
+    state: string;
+    blockedReason?: string;
+    openSince?: string;
+    nextProbe?: string;
+    inflight: number;
+    limit: number;
+    stalled: number;
+    topics: number;
+    succeeded: number;
+    failed: number;
+    lastError?: string;
+    lastErrorAt?: string;
+    recentErrors?: { error: string; at: string; count: number }[];
+    lastPushAt?: string;
+  };
+}
+
+interface ValkeyClient {
+  address: string;
+  name: string;
+  user: string;
+  library: string;
+  libraryVersion: string;
+  protocol: number;
+  lastCommand: string;
+  blocked: boolean;
+  ageSeconds: number;
+  idleSeconds: number;
+}
+
+interface Valkey {
+  keys: number;
+  nodes: {
+    id: string;
+    address: string;
+    error?: string;
+    activity: { connections: number; clients: ValkeyClient[] | null; unsupported: Record<string, number> } | null;
+  }[];
+}
+
+interface Keys {
+  keys: { name: string; path: string; type: string; ttlSeconds: number | null }[];
+  next: string;
+}
+
+// What the console's own modules pass to each other.
+
+type Child = Node | string | null | undefined | false | Child[];
+
+type Tone = "good" | "info" | "warn" | "bad" | "muted";
+
+interface Route {
+  /** The variable segments of the path, still percent-encoded. */
+  args: string[];
+  query: URLSearchParams;
+  status: Status;
+}
+
+interface Column<T> {
+  title: string;
+  cell: (row: T) => Child;
+  /** The server's sort key, if the column has one. */
+  sort?: string;
+  /** Class names: "num" aligns right, "wide" hides the column on a phone. */
+  class?: string;
+}
+
+interface Window {
+  trustedTypes?: { createPolicy(name: string, rules: { createHTML(text: string): string }): { createHTML(text: string): string } };
+}

@@ -1,0 +1,103 @@
+package console
+
+import (
+	"encoding/json"
+	"strconv"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/server"
+	"tercet.dev/tercet/server/wire"
+)
+
+const (
+	clientsPerNodeMax = 200
+	keysPerPage       = 50
+	// keysExaminedMax bounds the work of one request whose pattern matches few keys; keysPerStep how long it holds the engine's lock.
+	keysExaminedMax = 100_000
+	keysPerStep     = 1000
+)
+
+func (c *Console) answerValkey([]byte) ([]byte, error) {
+	port := c.valkey.Load()
+	if port == nil {
+		return json.Marshal(nil)
+	}
+	activity, err := (*port).Activity(clientsPerNodeMax)
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(activity)
+}
+
+// valkeyNode is one node's Valkey port. Activity is nil if it has none, or if Error is set.
+type valkeyNode struct {
+	ID       string               `json:"id"`
+	Address  string               `json:"address"`
+	Activity *wire.ValkeyActivity `json:"activity"`
+	Error    string               `json:"error,omitempty"`
+}
+
+type valkeyResponse struct {
+	Keys  int          `json:"keys"`
+	Nodes []valkeyNode `json:"nodes"`
+}
+
+func (c *Console) serveValkey(*server.Call) (any, error) {
+	out := valkeyResponse{Keys: c.node.Keyspace().Keys, Nodes: []valkeyNode{}}
+	for _, r := range askMembers[*wire.ValkeyActivity](c, subjectValkey, nil) {
+		n := valkeyNode{ID: r.node.ID, Address: r.node.Valkey, Activity: r.value}
+		if r.err != nil {
+			n.Error = errs.From(r.err).Text()
+		}
+		out.Nodes = append(out.Nodes, n)
+	}
+	return out, nil
+}
+
+type key struct {
+	Name string `json:"name"`
+	Path string `json:"path"`
+	Type string `json:"type"`
+	// TTLSeconds is nil for a key that does not expire.
+	TTLSeconds *float64 `json:"ttlSeconds"`
+}
+
+// keysResponse is a page of keys in the order of SCAN. Next is the cursor of the next page, empty at the end.
+type keysResponse struct {
+	Keys []key  `json:"keys"`
+	Next string `json:"next"`
+}
+
+func (c *Console) serveKeys(call *server.Call) (any, error) {
+	q := call.Query()
+	scan := engine.StreamQuery{Match: q.Get("match")}
+	if text := q.Get("cursor"); text != "" {
+		var err error
+		if scan.Cursor, err = strconv.ParseUint(text, 10, 64); err != nil {
+			return nil, errs.New(errs.BadRequest, "cursor must be the next of a page")
+		}
+	}
+	out := keysResponse{Keys: []key{}}
+	for examined := uint64(0); len(out.Keys) < keysPerPage && examined < keysExaminedMax; examined += scan.Count {
+		if scan.Count = uint64(keysPerPage - len(out.Keys)); examined >= keysPerStep {
+			scan.Count = keysPerStep // matches are rare; the page may come out longer
+		}
+		a, err := c.node.StaleQuery(engine.Query{Kind: engine.QueryScan, Stream: &scan})
+		if err != nil {
+			return nil, err
+		}
+		for _, info := range a.Stream.Keys {
+			k := key{Name: info.Name, Path: escape(info.Name), Type: info.Type.String()}
+			if info.TTL >= 0 {
+				k.TTLSeconds = new(float64(info.TTL) / 1000)
+			}
+			out.Keys = append(out.Keys, k)
+		}
+		if scan.Cursor = a.Stream.Next; scan.Cursor == 0 {
+			return out, nil
+		}
+	}
+	out.Next = strconv.FormatUint(scan.Cursor, 10)
+	return out, nil
+}
