@@ -130,6 +130,11 @@ func (e *Engine) checkpoint() (Meta, error) {
 	packs.Finish()
 	e.logBytes.Add(-logBytes)
 	e.dirtRough.Add(-dirt)
+	if err := e.compactStaged(); err != nil {
+		err = fmt.Errorf("engine: compacting delayed messages: %w", err)
+		e.fail(err)
+		return Meta{}, err
+	}
 	return s.meta(), nil
 }
 
@@ -157,6 +162,7 @@ func (e *Engine) encodeDirty(batch *pebble.Batch) error {
 	}
 	e.removedStrings = nil
 	for _, incs := range e.removedRanges() {
+		e.stagedPurged = true
 		e.packs.Loosen()
 		for _, kind := range topicRows {
 			_ = batch.DeleteRange(e.keys.key(kind, incs[0]), e.keys.key(kind, incs[1]), nil)
@@ -240,7 +246,7 @@ func (e *Engine) removePurged(batch *pebble.Batch, t *topic) {
 	if t.firstIndex <= t.stagedFrom {
 		return
 	}
-	t.stagedFrom = t.firstIndex
+	t.stagedFrom, e.stagedPurged = t.firstIndex, true
 	for _, kind := range []byte{rowStaged, rowStagedIndex, rowPlace} {
 		_ = batch.DeleteRange(e.keys.key(kind, t.inc), e.keys.key(kind, t.inc, t.firstIndex), nil)
 	}
@@ -499,6 +505,7 @@ func (g *goneBlocks) note(b *block) {
 }
 
 func (e *Engine) removeStaged(batch *pebble.Batch, x stagedEntry, matured bool) {
+	e.stagedDeleted++
 	_ = batch.Delete(e.keys.key(rowStaged, x.topic, x.index), nil)
 	_ = batch.Delete(e.keys.key(rowStagedIndex, x.topic, x.index), nil)
 	if matured { // many ranges are hard on Pebble

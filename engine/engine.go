@@ -91,6 +91,8 @@ type Engine struct {
 	installed *state
 	swept     int64 // expired blocks up to this tick have been removed
 
+	reclaimState
+
 	// dbMu is held for reading by whoever reads the store outside mu, and for writing while it is replaced.
 	dbMu sync.RWMutex
 

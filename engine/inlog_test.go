@@ -246,6 +246,7 @@ func TestSegmentsAreRewritten(t *testing.T) {
 		t.Fatalf("%d segments were rewritten on a full disk", s.recycled)
 	}
 	disk.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 1 << 30})
+	l.pass(time.Minute)
 	checkpoints, most := 0, int64(0)
 	for s.recycled < s.linked-1 { // the last one goes on
 		before, had := packTotal(t, l), s.recycled
@@ -386,7 +387,7 @@ func TestSegmentsBesideApply(t *testing.T) {
 	}
 	stays := func(what string, counted uint64) {
 		t.Helper()
-		if victims, err := l.e.wastedPacks(l.now.Cluster, counted); len(victims) > 0 || err != nil {
+		if victims, err := l.e.wastedPacks(l.e.packs.BeginScan(), l.now.Cluster, counted); len(victims) > 0 || err != nil {
 			t.Errorf("%s: %v would go, %v", what, victims, err)
 		}
 	}

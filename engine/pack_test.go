@@ -244,7 +244,7 @@ func TestLooksWhereSomethingWent(t *testing.T) {
 				l.apply(&StreamTrim{Key: "t", Trim: Trim{By: TrimMaxLen, MaxLen: left}})
 			}
 			l.apply(&Tick{})
-			l.e.packs.ScanDue(l.now.Cluster + int64(l.next())*time.Hour.Milliseconds()) // as after a look
+			l.e.packs.BeginScan() // as after a look
 			l.checkpoint()
 			want(t, fmt.Sprintf("%d left, trimmed since the last checkpoint: %t", left, fresh), l.e.packs.Loosened(), fresh)
 		}
@@ -265,6 +265,7 @@ func TestNothingAliveInBlock(t *testing.T) {
 	if n := l.apply(&StreamDelete{Key: "t", IDs: []StreamID{id}})[0].Count; n != 1 {
 		t.Fatalf("%d removed", n)
 	}
+	l.checkpoint()
 	l.pass(2 * time.Minute)
 	l.apply(&Tick{})
 	before := l.fullHash()

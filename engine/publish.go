@@ -459,6 +459,7 @@ func (e *Engine) putBlock(batch *pebble.Batch, t *topic, entry []byte) error {
 			return err
 		}
 	}
+	b.addLive(e.packs.Lifetimes(b.at), e.stamp.Cluster, nil)
 	e.put(batch, binary.AppendUvarint(e.rowBuf[:0], b.base), rowByIndex, t.inc, b.index)
 	e.putHeader(batch, b)
 	return nil

@@ -24,15 +24,18 @@ func (e *Engine) rewritePacks(batch *pebble.Batch) (rewritten map[uint64]bool, g
 	}
 	e.mu.Lock()
 	now, applied := e.stamp.Cluster, e.index
-	look := p.ScanDue(now)
+	var scan *pack.Scan
+	if e.durable.Load() != nil && p.ScanDue(now, e.pressure.Load()) {
+		scan = p.BeginScan()
+	}
 	e.mu.Unlock()
-	if !look {
+	if scan == nil {
 		return nil, nil, nil
 	}
 	if gone, err = e.goneLarge(applied, now); err != nil {
 		return nil, nil, err
 	}
-	victims, err := e.wastedPacks(now, applied)
+	victims, err := e.wastedPacks(scan, now, applied)
 	if err != nil || len(victims) == 0 {
 		return nil, gone, err
 	}
@@ -41,7 +44,7 @@ func (e *Engine) rewritePacks(batch *pebble.Batch) (rewritten map[uint64]bool, g
 		if !victims[b.at.Pack] || b.index > applied {
 			return nil
 		}
-		n, dead := e.aliveIn(b, now, true)
+		n, dead := e.aliveIn(b, now)
 		if n == 0 {
 			// The header stays until its last message expires, if one was removed before that: it has no payload any more.
 			b.at = pack.Place{}
@@ -53,8 +56,12 @@ func (e *Engine) rewritePacks(batch *pebble.Batch) (rewritten map[uint64]bool, g
 			return err
 		}
 		b.at, err = blocks.Append(b.topic, b.base, int(b.bytes), b.lastExpiry, func(dst []byte) []byte { return appendThinned(dst, payload, dead) })
+		if err != nil {
+			return err
+		}
+		b.addLive(blocks.Lifetimes(), now, dead)
 		_ = batch.Set(e.keys.key(rowBlock, b.topic, b.base), b.appendRow(nil), nil) // a batch in memory takes everything
-		return err
+		return nil
 	})
 	if err == nil {
 		err = e.eachPart(func(key []byte, index uint64, at pack.Place) error {
@@ -68,8 +75,12 @@ func (e *Engine) rewritePacks(batch *pebble.Batch) (rewritten map[uint64]bool, g
 				return err
 			}
 			at, err = parts.Append(topic, upload, len(part), never, func(dst []byte) []byte { return append(dst, part...) })
+			if err != nil {
+				return err
+			}
+			addPart(parts.Lifetimes(), at)
 			_ = batch.Set(key, appendPart(nil, index, at), nil) // a batch in memory takes everything
-			return err
+			return nil
 		})
 	}
 	if err = errors.Join(err, blocks.Close(), parts.Close()); err != nil {
@@ -79,23 +90,22 @@ func (e *Engine) rewritePacks(batch *pebble.Batch) (rewritten map[uint64]bool, g
 }
 
 // wastedPacks finds the packs to be rewritten.
-func (e *Engine) wastedPacks(now int64, applied uint64) (victims map[uint64]bool, err error) {
-	alive := make(map[uint64]uint64)
+func (e *Engine) wastedPacks(scan *pack.Scan, now int64, applied uint64) (victims map[uint64]bool, err error) {
 	err = e.eachStored(func(b *block) error {
-		bytes := uint64(b.at.Length)
-		if b.at.InLog {
-			bytes = b.bytes // others have their share of the same place
+		live := scan.Lifetimes(b.at)
+		if b.index > applied {
+			return nil // Apply counts it
 		}
-		if b.index <= applied {
-			n, _ := e.aliveIn(b, now, false)
-			bytes = bytes * uint64(n) / uint64(b.count)
+		if n, dead := e.aliveIn(b, now); n > 0 {
+			b.addLive(live, now, dead)
 		}
-		alive[b.at.Pack] += bytes
 		return nil
 	})
 	if err == nil {
-		err = e.eachPart(func(_ []byte, _ uint64, at pack.Place) error {
-			alive[at.Pack] += uint64(at.Length)
+		err = e.eachPart(func(_ []byte, index uint64, at pack.Place) error {
+			if index <= applied {
+				addPart(scan.Lifetimes(at), at)
+			}
 			return nil
 		})
 	}
@@ -105,8 +115,25 @@ func (e *Engine) wastedPacks(now int64, applied uint64) (victims map[uint64]bool
 	room := roomOn(e.o.FS, e.o.Dir)
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.packs.Victims(alive, room)
+	return scan.Victims(now, e.pressure.Load(), room)
 }
+
+// addLive counts the stored bytes of a block's messages, except for those marked in dead, which may be nil.
+func (b *block) addLive(l *pack.Lifetimes, now int64, dead []bool) {
+	l.Add(now, b.lastExpiry, b.at.Overhead())
+	if b.uniform && dead == nil {
+		l.Add(now, b.lastExpiry, b.bytes)
+		return
+	}
+	for i := range b.count {
+		if dead == nil || !dead[i] {
+			l.Add(now, b.expiry(i), min(recordSize(b.sizeOf(i)), b.bytes))
+		}
+	}
+}
+
+// addPart counts the stored bytes of a part of a large message.
+func addPart(l *pack.Lifetimes, at pack.Place) { l.Add(0, never, at.Overhead()+uint64(at.Length)) }
 
 // eachPart visits the rows of all parts.
 func (e *Engine) eachPart(visit func(key []byte, index uint64, at pack.Place) error) error {
@@ -132,9 +159,9 @@ func (e *Engine) eachStored(visit func(b *block) error) error {
 	})
 }
 
-// aliveIn counts the messages of a block that are neither expired nor removed and, if asked, says which are not; nil
+// aliveIn counts the messages of a block that are neither expired nor removed and says which are not; nil
 // means that all are alive.
-func (e *Engine) aliveIn(b *block, now int64, which bool) (n uint32, dead []bool) {
+func (e *Engine) aliveIn(b *block, now int64) (n uint32, dead []bool) {
 	e.mu.RLock()
 	defer e.mu.RUnlock()
 	t := e.byInc[b.topic]
@@ -144,7 +171,7 @@ func (e *Engine) aliveIn(b *block, now int64, which bool) (n uint32, dead []bool
 	if b.uniform && t.marked == 0 && b.base >= t.first {
 		return b.count, nil
 	}
-	return t.aliveIn(b, now, which)
+	return t.aliveIn(b, now, true)
 }
 
 func (t *topic) aliveIn(b *block, now int64, which bool) (n uint32, dead []bool) {

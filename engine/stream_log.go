@@ -652,6 +652,7 @@ func (e *Engine) encodeMarks(batch *pebble.Batch, t *topic) {
 	for _, key := range sortedKeys(t.marks) {
 		if c := t.marks[key]; c.dirty {
 			c.dirty, c.stored = false, true
+			e.packs.Loosen() // blocks may be mostly dead without being wholly so
 			e.put(batch, c.appendRow(e.rowBuf[:0]), rowMarks, t.inc, key)
 		}
 	}

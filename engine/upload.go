@@ -265,6 +265,7 @@ func (e *Engine) putParts(batch *pebble.Batch) error {
 		if err != nil {
 			return err
 		}
+		addPart(e.packs.Lifetimes(at), at)
 		e.rowBuf = appendPart(e.rowBuf[:0], e.index, at)
 		e.put(batch, e.rowBuf, rowPart, p.topic, p.upload, uint64(p.number))
 	}

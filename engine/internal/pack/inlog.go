@@ -35,7 +35,6 @@ func (p *Set) Link(index uint64, region []byte, from uint32, head, ranges string
 		p.last, p.made, p.list[next] = next, true, p.tail
 		if st, err := p.fs.Stat(p.Path(next)); err == nil { // else what is used of it counts
 			p.tail.room = uint64(st.Size())
-			p.grown.appended += p.tail.room
 		}
 	}
 	k := p.tail

@@ -32,8 +32,6 @@ const (
 	Never = math.MaxInt64
 	// packHandles is how many packs are open for reading at most.
 	packHandles = 64
-	// packLookMillis is how long at least, in cluster time, lies between two looks for what explicit removals have left.
-	packLookMillis = 60_000
 )
 
 // Name returns the file name of a pack.
@@ -57,18 +55,11 @@ type pack struct {
 	listed uint64 // the size that its row tells
 	inLog  bool   // it is a segment of the log
 	room   uint64 // what the file of a segment takes on the disk
+	usage
 }
 
 // takes is how much of the disk a pack takes.
 func (k *pack) takes() uint64 { return max(k.size, k.room) }
-
-// wasted reports whether so little of a pack is alive that it is rewritten. A segment of the log has held other things from the start.
-func (k *pack) wasted(alive uint64) bool {
-	if k.inLog {
-		return alive*2 < k.takes()
-	}
-	return alive*4 < k.size
-}
 
 func (k *pack) appendRow(b []byte) []byte {
 	b = codec.AppendBool(b, k.inLog)
@@ -157,7 +148,7 @@ type Set struct {
 	sealed []vfs.File
 	made   bool
 	last   uint64 // the highest number in use
-	grown  growth
+	scans  scans
 	// tail is the pack that is the log's segment of that number, nil while there is none. copies tells that payloads cannot stay in the log.
 	tail    *pack
 	segment uint64
@@ -225,10 +216,7 @@ func (p *Set) append(w **packWriter, topic, base uint64, size int, expiry int64,
 	if err != nil {
 		return at, err
 	}
-	before := (*w).size
-	at = (*w).append(topic, base, size, expiry, payload)
-	p.grown.appended += (*w).size - before
-	return at, nil
+	return (*w).append(topic, base, size, expiry, payload), nil
 }
 
 // seal ends a pack.
@@ -299,7 +287,8 @@ func (p *Set) Load(number uint64, row []byte) error {
 		k.room = uint64(st.Size())
 	}
 	p.list[number] = k
-	p.grown.loosened = true // nobody remembers
+	k.scanned.Add(0, k.expiry, k.takes()) // until the first scan
+	p.Loosen()
 	p.last = max(p.last, number)
 	p.durable = append(p.durable, *k)
 	return nil

@@ -1,8 +1,8 @@
 package pack
 
 import (
+	"cmp"
 	"errors"
-	"maps"
 	"slices"
 	"sync"
 )
@@ -11,28 +11,156 @@ import (
 // full, which may be why something was purged, it writes less.
 const RewriteMax = 4
 
-// growth is what happened since the last look at what is alive: it tells when to look again.
-type growth struct {
-	appended uint64 // bytes
-	loosened bool   // something was removed that does not go by itself
-	more     bool   // that look has left something to the next checkpoint
-	looked   int64  // cluster time of that look
-}
+// Times are cluster time, in milliseconds.
+const (
+	// Scans are at least scanEveryMin apart, and up to scanEveryMax for large stores: one millisecond for each scanRowsPerMilli rows.
+	scanEveryMin     = 10_000
+	scanEveryMax     = 60_000
+	scanRowsPerMilli = 10
+	// expiresSoon is how close to its expiry a pack is left to go by itself.
+	expiresSoon = 30_000
+	// openWaste is the share of Options.Limit, as a divisor, that must be dead in a pack that is still open before it is rewritten.
+	openWaste = 8
+)
 
-// due reports whether to look again, and takes that as done. total is what is stored.
-func (g *growth) due(limit, total uint64, now int64) bool {
-	if !g.more && g.appended < max(limit, total/4) && (!g.loosened || now < g.looked+packLookMillis) {
-		return false
-	}
-	*g = growth{looked: now}
-	return true
+// scans decides when to scan the store for live payloads.
+type scans struct {
+	next     int64 // earliest time of the next scan
+	loosened bool  // payloads were removed before their expiry, which only a scan shows
+	more     bool  // the last scan found more than its checkpoint could rewrite
 }
 
 // Loosen notes that payloads were removed before their expiry.
-func (p *Set) Loosen() { p.grown.loosened = true }
+func (p *Set) Loosen() { p.scans.loosened = true }
 
-// Loosened reports whether payloads were removed since the last scan.
-func (p *Set) Loosened() bool { return p.grown.loosened }
+// Loosened reports whether payloads were removed since the last scan began.
+func (p *Set) Loosened() bool { return p.scans.loosened }
+
+// candidate is a pack worth rewriting, with its live bytes.
+type candidate struct {
+	*pack
+	live uint64
+}
+
+// candidates returns the packs worth rewriting at now, the emptiest first. worthScan is false while they hold too little garbage to pay for a
+// scan of the store.
+//
+// A pack qualifies when less than a quarter of it is live. The threshold is a half for segments of the log, which hold other data from the
+// start, and for all packs while they take more than twice their live bytes together. Under disk pressure it is three quarters.
+func (p *Set) candidates(now int64, pressure bool) (list []candidate, worthScan bool) {
+	var live, stored, garbage uint64
+	for _, k := range p.list {
+		least, _ := k.live(now)
+		live, stored = live+least, stored+k.takes()
+	}
+	overBound := stored > 2*live
+	for _, k := range p.list {
+		if k.size != k.listed || k == p.tail {
+			continue // it has payloads that no checkpoint covers, or is about to get more
+		}
+		quarters := uint64(1)
+		switch {
+		case pressure:
+			quarters = 3
+		case overBound || k.inLog:
+			quarters = 2
+		}
+		least, _ := k.live(now)
+		dead := k.takes() - least
+		switch {
+		case 4*least >= quarters*k.takes():
+		case p.cur != nil && p.cur.pack == k && dead < p.o.Limit/openWaste:
+		case least > 0 && (dead < packBlock || k.expiry <= now+expiresSoon && !pressure):
+		default:
+			list = append(list, candidate{k, least})
+			garbage += dead
+		}
+	}
+	slices.SortFunc(list, func(a, b candidate) int {
+		return cmp.Or(cmp.Compare(a.live*b.takes(), b.live*a.takes()), cmp.Compare(a.number, b.number))
+	})
+	return list, garbage > 0 && (pressure || overBound || garbage >= stored/4)
+}
+
+// ScanDue reports whether a checkpoint at now should scan the store for live payloads.
+func (p *Set) ScanDue(now int64, pressure bool) bool {
+	if len(p.list) == 0 || now < p.scans.next && !p.scans.more {
+		return false
+	}
+	_, worthScan := p.candidates(now, pressure)
+	return worthScan || p.scans.loosened || p.scans.more
+}
+
+// Unfinished reports whether the last scan left packs for the next checkpoint to rewrite.
+func (p *Set) Unfinished() bool { return p.scans.more }
+
+// Expired reports whether enough packs have expired by now to be worth a checkpoint, which deletes them.
+func (p *Set) Expired(now int64) bool {
+	bytes := uint64(0)
+	for _, k := range p.list {
+		if k.expiry <= now {
+			bytes += k.takes()
+		}
+	}
+	return bytes >= p.o.Limit/openWaste && bytes > 0
+}
+
+// Scan collects the live payloads that the engine finds in its store.
+type Scan struct {
+	p     *Set
+	rows  int64
+	found map[uint64]*Lifetimes
+}
+
+// BeginScan starts a scan of all payloads appended so far.
+func (p *Set) BeginScan() *Scan {
+	p.scans.loosened, p.scans.more = false, false
+	for _, k := range p.list {
+		k.scanned, k.added = append(k.scanned, k.added...), nil
+	}
+	return &Scan{p: p, found: make(map[uint64]*Lifetimes)}
+}
+
+// Lifetimes returns where to count the payload at a place. It does not need the engine's lock.
+func (s *Scan) Lifetimes(at Place) *Lifetimes {
+	s.rows++
+	l := s.found[at.Pack]
+	if l == nil {
+		l = new(Lifetimes)
+		s.found[at.Pack] = l
+	}
+	return l
+}
+
+// Victims ends the scan and picks the packs to rewrite. room is the free space of the disk, of which rewriting uses at most half.
+func (s *Scan) Victims(now int64, pressure bool, room uint64) (map[uint64]bool, error) {
+	p := s.p
+	p.scans.next = now + min(max(s.rows/scanRowsPerMilli, scanEveryMin), scanEveryMax)
+	for n, k := range p.list {
+		k.scanned = nil
+		if l := s.found[n]; l != nil {
+			k.scanned = *l
+		}
+	}
+	list, _ := p.candidates(now, pressure)
+	victims, copied := make(map[uint64]bool), uint64(0)
+	for _, k := range list {
+		if copied > 0 && copied+k.live > RewriteMax*p.o.Limit || copied+k.live > room/2 {
+			p.scans.more = len(victims) > 0 // without room, the next try waits its turn
+			break
+		}
+		copied += k.live
+		for _, w := range []**packWriter{&p.cur, &p.parts} {
+			if *w != nil && (*w).pack == k.pack {
+				if err := p.seal(w); err != nil {
+					return nil, err
+				}
+			}
+		}
+		victims[k.number] = true
+	}
+	return victims, nil
+}
 
 // LoosenIn notes that payloads of these packs have gone. A pack that holds one without expiry does not go by itself.
 func (p *Set) LoosenIn(numbers map[uint64]bool) {
@@ -41,39 +169,6 @@ func (p *Set) LoosenIn(numbers map[uint64]bool) {
 			p.Loosen()
 		}
 	}
-}
-
-// ScanDue reports whether to scan for live payloads, and takes that as done.
-func (p *Set) ScanDue(now int64) bool {
-	total := uint64(0)
-	for _, k := range p.list {
-		total += k.takes()
-	}
-	return len(p.durable) > 0 && p.grown.due(p.o.Limit, total, now)
-}
-
-// Victims picks the packs to rewrite, from the live bytes of each and the free bytes of the disk.
-func (p *Set) Victims(alive map[uint64]uint64, room uint64) (map[uint64]bool, error) {
-	victims, copied := make(map[uint64]bool), uint64(0)
-	for _, n := range slices.Sorted(maps.Keys(p.list)) {
-		// One that has got something since the last checkpoint holds what was not looked at.
-		k := p.list[n]
-		if k.size != k.listed || k == p.tail || p.cur != nil && p.cur.pack == k || !k.wasted(alive[n]) {
-			continue
-		}
-		if copied > 0 && copied+alive[n] > RewriteMax*p.o.Limit || copied+alive[n] > room/2 {
-			p.grown.more = true
-			continue
-		}
-		copied += alive[n]
-		if p.parts != nil && p.parts.pack == k {
-			if err := p.seal(&p.parts); err != nil {
-				return nil, err
-			}
-		}
-		victims[n] = true
-	}
-	return victims, nil
 }
 
 // Copier writes the live payloads of rewritten packs into new ones, beside those that Append adds to.
@@ -94,6 +189,7 @@ func (c *Copier) Append(topic, base uint64, size int, expiry int64, payload func
 	if err == nil && c.w == nil {
 		c.mu.Lock()
 		c.w, err = c.p.create()
+		delete(c.p.list, c.p.last) // until Close: the pack changes outside the lock
 		c.mu.Unlock()
 	}
 	if err != nil {
@@ -103,6 +199,9 @@ func (c *Copier) Append(topic, base uint64, size int, expiry int64, payload func
 	return at, c.w.write(false)
 }
 
+// Lifetimes returns where to count the payload that was appended last.
+func (c *Copier) Lifetimes() *Lifetimes { return &c.w.scanned }
+
 // Close ends the current pack. The next checkpoint lists it.
 func (c *Copier) Close() error {
 	if c.w == nil {
@@ -111,5 +210,8 @@ func (c *Copier) Close() error {
 	err := c.w.write(true) // it may wait for the disk: not while Apply waits for mu
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	k := c.w.pack
+	k.full, _ = k.scanned.live(0)
+	c.p.list[k.number] = k
 	return errors.Join(err, c.p.seal(&c.w))
 }
