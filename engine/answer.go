@@ -32,6 +32,7 @@ func (e *Engine) Query(q Query) (Answer, error) {
 	case q.Kind == QueryVerify:
 		return e.verifyAnswer(&q)
 	}
+	e.warmCounts(&q)
 	a, sizes, err := e.query(&q)
 	if err != nil {
 		return Answer{}, err
@@ -347,7 +348,12 @@ func (e *Engine) topicInfo(t *topic, now int64) (TopicInfo, error) {
 		return info, nil
 	}
 	info.First, info.OldestAt = b.base+uint64(i), b.publishedWall(i)
-	return info, nil
+	if e.level < levelThree {
+		return info, nil
+	}
+	live, err := e.liveFrom(t, info.First, now)
+	info.Dead = t.next - info.First - live
+	return info, err
 }
 
 // groupInfo describes a group: all of it, or what is a deployment's.
@@ -474,13 +480,14 @@ func AppendAnswer(b []byte, a *Answer) []byte {
 	if a.Refusal != nil {
 		b = codec.AppendBytes(b, AppendResult(nil, a.Refusal))
 	}
-	return a.Stream.append(b)
+	return appendDead(a.Stream.append(b), a.Topics)
 }
 
 // DecodeAnswer decodes what AppendAnswer wrote. Bodies point into b.
 func DecodeAnswer(b []byte) (Answer, error) {
 	r := newReader(b)
 	a := r.answer()
+	r.dead(a.Topics)
 	if err := r.Err(); err != nil {
 		return Answer{}, err
 	}

@@ -43,6 +43,7 @@ type topic struct {
 	firstPos          uint32
 	// keySpace is what idempotency keys are hashed with besides, 0 for the incarnation.
 	keySpace uint64
+	depth    depthBound
 	// delayed counts messages that are not visible yet.
 	delayed uint64
 	// gone is a cache: all below it has expired as of the last applied stamp, or was removed. front is the block in which the first

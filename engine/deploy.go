@@ -598,8 +598,7 @@ func (e *Engine) readyOf(g *group, dep uint64, now int64) (count uint64, err err
 }
 
 // readyOfAll counts the messages that the group was never given, whatever their deployment, and finds the first one.
-// Where deployments have cursors of their own it looks at so many blocks of each and takes the rest for ready; some may
-// have expired in either case.
+// Where deployments have cursors of their own it looks at so many blocks of each and takes the live rest for ready.
 func (e *Engine) readyOfAll(g *group, now int64) (count, first uint64, err error) {
 	t := g.topic
 	first = endless
@@ -631,18 +630,20 @@ func (e *Engine) readyOfAll(g *group, now int64) (count, first uint64, err error
 	}
 	off := b.base + uint64(i)
 	if len(g.parts) == 0 {
-		if n := t.next - off; n > uint64(g.ahead) {
-			note(off, n-uint64(g.ahead))
+		n, err := e.undeliveredFrom(g, off, now)
+		if n > 0 {
+			note(off, n)
 		}
-		return count, first, nil
+		return count, first, err
 	}
 	for looks := 2 * looksMax; b != nil; looks-- {
 		if looks == 0 {
-			note(off, t.next-off)
-			break
+			n, err := e.liveFrom(t, off, now)
+			note(off, n)
+			return count, first, err
 		}
 		for ; off < b.end(); off++ {
-			if !g.passed(off, b.dep(uint32(off-b.base))) && (g.ahead == 0 || g.find(off) == nil) {
+			if i := uint32(off - b.base); b.expiry(i) > now && !t.removed(off) && !g.passed(off, b.dep(i)) && (g.ahead == 0 || g.find(off) == nil) {
 				note(off, 1)
 			}
 		}

@@ -262,7 +262,15 @@ func (e *Engine) bound(t *topic) (errs.Code, error) {
 			return errs.OK, err
 		}
 		held := t.delayed + uint64(len(e.heads))
-		if b != nil {
+		switch {
+		case b == nil:
+		case e.level >= levelThree:
+			live, err := e.depth(t, b.base+uint64(i), s.DepthMax-min(held, s.DepthMax))
+			if err != nil {
+				return errs.OK, err
+			}
+			held += live
+		default:
 			first := b.base + uint64(i)
 			held += t.next - first
 			if held > s.DepthMax && e.level >= levelTwo { // what is acknowledged may have been dropped behind one that stays

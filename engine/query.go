@@ -121,7 +121,9 @@ type TopicInfo struct {
 	Incarnation uint64
 	// First is the lowest offset that may still be stored, Next the one the next message gets.
 	First, Next uint64
-	Last        StreamID
+	// Dead counts the messages from First to Next that have expired or were removed; the others are live. It is 0 below feature level 3.
+	Dead uint64
+	Last StreamID
 	// Published and Bytes count everything ever published, as stored.
 	Published, Bytes uint64
 	Groups           int
@@ -139,7 +141,7 @@ type GroupInfo struct {
 	// Position is the ID of the last message passed, Offset the first offset not yet looked at.
 	Position StreamID
 	Offset   uint64
-	// Ready counts messages the group has not been given (some may have expired), Unsettled all it was given
+	// Ready counts live messages the group has not been given, Unsettled all it was given
 	// and has not settled, Inflight those of them under a lease that runs.
 	Ready     uint64
 	Unsettled int

@@ -505,9 +505,8 @@ func (m *queueModel) publish(t *qTopic, index uint64, pos *uint32, messages []Ne
 	}
 	if s.DepthMax > 0 {
 		held := len(t.delayed) + len(messages)
-		begun := false
 		for _, x := range t.messages {
-			if begun = begun || !x.gone && x.expiry > m.now; begun && !x.gone {
+			if !x.gone && x.expiry > m.now {
 				held++
 			}
 		}

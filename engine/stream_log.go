@@ -460,9 +460,6 @@ func (e *Engine) liveBelow(t *topic, to uint64, now int64) (uint64, error) {
 	e.countMu.Lock()
 	defer e.countMu.Unlock()
 	first := max(t.first, t.gone) >> chunkShift
-	if uint64(len(t.counts)) > t.next>>chunkShift-first+1 {
-		maps.DeleteFunc(t.counts, func(key uint64, _ rangeCount) bool { return key < first })
-	}
 	n := uint64(0)
 	for key := first; key<<chunkShift < to; key++ {
 		if to < min((key+1)<<chunkShift, t.next) {
@@ -495,6 +492,9 @@ func (e *Engine) countChunk(t *topic, key uint64, now int64) (uint64, error) {
 		c = rangeCount{n: c.n + more.n, from: max(c.from, more.from), until: min(c.until, more.until), first: from, to: to, marks: marks}
 		if t.counts == nil {
 			t.counts = make(map[uint64]rangeCount)
+		}
+		if first := max(t.first, t.gone) >> chunkShift; uint64(len(t.counts)) > t.next>>chunkShift-first+1 {
+			maps.DeleteFunc(t.counts, func(key uint64, _ rangeCount) bool { return key < first })
 		}
 		t.counts[key] = c
 	}

@@ -3,11 +3,12 @@ package engine
 // totalsTopics bounds the topics that are looked at in one go, while Apply waits.
 const totalsTopics = 256
 
-// Totals returns figures of all topics and groups together. It visits every group, and reads at most one block
-// header a topic, which is kept. Apply is let in between so many topics: the figures are those of no one moment.
+// Totals returns figures of all topics and groups together. It visits every group.
+// Apply is let in between so many topics: the figures are those of no one moment.
 func (e *Engine) Totals() Totals {
 	e.dbMu.RLock()
 	defer e.dbMu.RUnlock()
+	e.warmCounts(&Query{Kind: QueryTopics})
 	e.mu.RLock()
 	incs := sortedKeys(e.byInc)
 	out := Totals{Topics: len(e.topics), Uploads: len(e.uploads)}
@@ -36,9 +37,8 @@ func (e *Engine) addTotals(out *Totals, incs []uint64) {
 		lowest := t.next
 		for _, g := range t.byInc {
 			g.fold(now, foldAll)
-			from := max(g.next, t.first, t.gone)
-			lowest = min(lowest, from)
-			out.Ready += t.next - from - min(uint64(g.ahead), t.next-from)
+			lowest = min(lowest, max(g.next, t.first, t.gone))
+			out.Ready += e.readyTotal(g, now)
 			out.Inflight += uint64(g.inflight)
 			out.Parked += uint64(g.parkedCount)
 			out.Waiting += uint64(max(g.unsettled()-g.ahead-g.inflight, 0))
@@ -54,4 +54,17 @@ func (e *Engine) addTotals(out *Totals, incs []uint64) {
 			out.OldestAt = at
 		}
 	}
+}
+
+// readyTotal counts the live messages behind a group's cursor that it has not received, 0 if the store cannot be read.
+func (e *Engine) readyTotal(g *group, now int64) uint64 {
+	if e.db == nil {
+		return 0
+	}
+	b, i, err := e.firstLive(g.topic, nil, g.next, now, false)
+	if err != nil || b == nil {
+		return 0
+	}
+	n, _ := e.undeliveredFrom(g, b.base+uint64(i), now)
+	return n
 }

@@ -1,0 +1,141 @@
+package engine
+
+import (
+	"encoding/binary"
+	"slices"
+)
+
+// Message counts leave out what has expired or was removed behind a message that is still live. Where messages expire out of order
+// (topic.mixed), that takes a look at every block header; countChunk caches the result for each chunk of offsets.
+
+// liveFrom counts the messages that are live at now, from the live one at off to the end of the topic.
+func (e *Engine) liveFrom(t *topic, off uint64, now int64) (uint64, error) {
+	if !t.mixed {
+		return t.next - off - t.marksIn(off, t.next), nil
+	}
+	e.countMu.Lock()
+	defer e.countMu.Unlock()
+	total := uint64(0)
+	for key := off >> chunkShift; key<<chunkShift < t.next; key++ {
+		n, err := e.countChunk(t, key, now)
+		if err != nil {
+			return 0, err
+		}
+		if from, to := max(key<<chunkShift, t.first, t.gone), min((key+1)<<chunkShift, t.next); off > from {
+			if n == to-from {
+				n = to - off
+			} else {
+				c, err := e.countRange(t, off, to, now)
+				if err != nil {
+					return 0, err
+				}
+				n = c.n
+			}
+		}
+		total += n
+	}
+	return total, nil
+}
+
+// undeliveredFrom is liveFrom without the messages that the group has received by ID ahead of its cursor.
+func (e *Engine) undeliveredFrom(g *group, off uint64, now int64) (uint64, error) {
+	t := g.topic
+	n, err := e.liveFrom(t, off, now)
+	if err != nil || g.ahead == 0 {
+		return n, err
+	}
+	ahead := uint64(0)
+	for c := range g.chunksIn(off, t.next) {
+		if c.evicted() && c.base >= off && c.summary.current(now) && t.marksIn(c.base, g.endOf(c)) == 0 {
+			if k, ok := g.aheadIn(c); ok {
+				ahead += uint64(k)
+				continue
+			}
+		}
+		g.eachIn(c, off, t.next, func(at uint64, l *lease) {
+			if !g.passed(at, l.dep) && l.expiry > now && !t.removed(at) {
+				ahead++
+			}
+		})
+	}
+	return n - min(ahead, n), nil
+}
+
+// depthBound remembers that a topic had live messages when its next offset was next. Only publishing raises the count, so that
+// gives an upper bound at any later time.
+type depthBound struct{ live, next uint64 }
+
+// depth returns the number of live messages from the live one at first on, or an upper bound if that is at most enough. Only Apply may
+// call it.
+func (e *Engine) depth(t *topic, first, enough uint64) (uint64, error) {
+	if bound := min(t.next-first, t.depth.live+t.next-t.depth.next); bound <= enough {
+		return bound, nil
+	}
+	n, err := e.liveFrom(t, first, e.stamp.Cluster)
+	if err == nil {
+		t.depth = depthBound{n, t.next}
+	}
+	return n, err
+}
+
+// warmCounts fills the cached counts of the topics that a query will count, one chunk at a time, so that Apply does not wait while
+// the query reads the headers of a large backlog. dbMu is held.
+func (e *Engine) warmCounts(q *Query) {
+	var topics []*topic
+	add := func(t *topic) {
+		if t != nil && t.mixed && t.next-max(t.first, t.gone) > chunkMask {
+			topics = append(topics, t)
+		}
+	}
+	e.mu.RLock()
+	switch q.Kind {
+	case QueryTopic, QueryGroup, QueryGroups:
+		add(e.topics[q.Topic])
+	case QueryTopics:
+		for _, t := range e.topics {
+			add(t)
+		}
+	}
+	e.mu.RUnlock()
+	for _, t := range topics {
+		for key, more := uint64(0), true; more; key++ {
+			e.mu.RLock()
+			key = max(key, max(t.first, t.gone)>>chunkShift)
+			if more = e.db != nil && e.byInc[t.inc] == t && key<<chunkShift < t.next; more {
+				e.countMu.Lock()
+				_, err := e.countChunk(t, key, max(q.Now, e.stamp.Cluster))
+				e.countMu.Unlock()
+				more = err == nil // the query meets the error again and reports it
+			}
+			e.mu.RUnlock()
+		}
+	}
+}
+
+// appendDead appends TopicInfo.Dead of each topic to an encoded Answer, unless all are 0. Nodes below feature level 3 reject these bytes,
+// which is why Dead is 0 there.
+func appendDead(b []byte, topics []TopicInfo) []byte {
+	if !anyDead(topics) {
+		return b
+	}
+	for i := range topics {
+		b = binary.AppendUvarint(b, topics[i].Dead)
+	}
+	return b
+}
+
+func (r *reader) dead(topics []TopicInfo) {
+	if len(r.Rest) == 0 {
+		return
+	}
+	for i := range topics {
+		topics[i].Dead = r.Uvarint()
+	}
+	if !anyDead(topics) {
+		r.Fail()
+	}
+}
+
+func anyDead(topics []TopicInfo) bool {
+	return slices.ContainsFunc(topics, func(t TopicInfo) bool { return t.Dead > 0 })
+}
