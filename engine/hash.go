@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine/internal/dedup"
+	"tercet.dev/tercet/internal/codec"
 )
 
 // StateHash returns the applied index and a hash of everything replicas have to agree upon at it: all
@@ -233,4 +234,38 @@ func listed(row []byte, b *block) error {
 		err = fmt.Errorf("engine: no row of the expiry index leads to the block at offset %d: %w", b.base, errMalformed)
 	}
 	return err
+}
+
+// appendCanonical appends the replicated state in memory in its one form: what has expired is left out.
+func (e *Engine) appendCanonical(b []byte) []byte {
+	now := e.stamp.Cluster
+	b = e.state.appendRest(b)
+	for _, p := range e.parts() {
+		b = p.appendHash(b)
+	}
+	b = e.appendStrings(b)
+	var row []byte
+	b = binary.AppendUvarint(b, uint64(len(e.byInc)))
+	for _, inc := range sortedKeys(e.byInc) {
+		t := e.byInc[inc]
+		b = binary.AppendUvarint(b, inc)
+		row = t.appendRow(row[:0])
+		b = codec.AppendBytes(b, row)
+		for _, key := range sortedKeys(t.marks) {
+			b = binary.AppendUvarint(b, key+1)
+			b = t.marks[key].appendRow(b)
+		}
+		b = append(b, 0)
+		b = binary.AppendUvarint(b, uint64(len(t.byInc)))
+		for _, ginc := range sortedKeys(t.byInc) {
+			g := t.byInc[ginc]
+			b = binary.AppendUvarint(b, ginc)
+			row = g.appendRow(row[:0])
+			b = codec.AppendBytes(b, row)
+			b = g.appendConsumers(b)
+			b = g.appendChunks(b, now)
+			b = append(b, 0)
+		}
+	}
+	return b
 }

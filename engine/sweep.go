@@ -1,0 +1,245 @@
+package engine
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
+)
+
+// removedRanges joins the numbers of the topics that were removed into ranges in which none exists: Pebble takes few long ranges far more
+// easily than many short ones, which FLUSHALL would leave.
+func (e *Engine) removedRanges() (ranges [][2]uint64) {
+	if len(e.removedTopics) == 0 {
+		return nil
+	}
+	slices.Sort(e.removedTopics)
+	exist, last := sortedKeys(e.byInc), -1
+	for _, inc := range e.removedTopics {
+		next, _ := slices.BinarySearch(exist, inc)
+		if next != last {
+			ranges = append(ranges, [2]uint64{inc})
+			last = next
+		}
+		ranges[len(ranges)-1][1] = inc + 1
+	}
+	return ranges
+}
+
+// removePurged removes what was delayed before a topic's last purge.
+func (e *Engine) removePurged(batch *pebble.Batch, t *topic) {
+	if t.firstIndex <= t.stagedFrom {
+		return
+	}
+	t.stagedFrom, e.stagedPurged = t.firstIndex, true
+	for _, kind := range []byte{rowStaged, rowStagedIndex, rowPlace} {
+		_ = batch.DeleteRange(e.keys.key(kind, t.inc), e.keys.key(kind, t.inc, t.firstIndex), nil)
+	}
+}
+
+// removeBelow removes the rows of all blocks of a topic below f, which something explicit has emptied.
+func (e *Engine) removeBelow(batch *pebble.Batch, t *topic, f floor) error {
+	old := t.floor
+	if err := e.removeBlocks(batch, t.inc, old, f, t.rewound); err != nil {
+		return err
+	}
+	t.floor = f
+	e.put(batch, f.appendRow(nil), rowFloor, t.inc)
+	return nil
+}
+
+// removeBlocks removes the rows of all blocks of a topic between two floors.
+func (e *Engine) removeBlocks(batch *pebble.Batch, inc uint64, from, to floor, rewound bool) error {
+	switch {
+	case rewound:
+		// IDs do not rise with the offsets: a range of them may hold those of others.
+		if err := e.removeIDs(batch, inc, from.offset, to.offset); err != nil {
+			return err
+		}
+	case from.stream.less(to.stream):
+		_ = batch.DeleteRange(e.keys.key(rowByStream, inc, from.stream.Ms, from.stream.Seq), e.keys.key(rowByStream, inc, to.stream.Ms, to.stream.Seq), nil)
+	}
+	_ = batch.DeleteRange(e.keys.key(rowBlock, inc, from.offset), e.keys.key(rowBlock, inc, to.offset), nil)
+	_ = batch.DeleteRange(e.keys.key(rowByIndex, inc, from.index), e.keys.key(rowByIndex, inc, to.index), nil)
+	return nil
+}
+
+// sweep adds to the checkpoint of s the removal of all blocks whose last message had expired or was removed by
+// then. Dead blocks at the head of a topic go with one range deletion per kind, from where the last one ended;
+// others one by one. What was staged goes with the last block that refers to it, or when the last of its changes is settled. It returns the
+// floors that move with the checkpoint.
+func (e *Engine) sweep(batch *pebble.Batch, s *state, removed map[uint64]removedBlocks, settled []delayKey) (floors map[uint64]floor, swept int64, err error) {
+	defer e.damaged(&err)
+	now := s.stamp.Cluster
+	upto := max(now/expiryUnit, e.swept)
+	if upto == e.swept && len(removed) == 0 && len(settled) == 0 && len(e.leaving) == 0 {
+		return nil, e.swept, nil
+	}
+	// The base offsets of dead blocks.
+	byTopic := make(map[uint64][]uint64)
+	for inc, r := range removed {
+		byTopic[inc] = r.dead
+	}
+	it, err := e.db.NewIter(&pebble.IterOptions{
+		LowerBound: e.keys.key(rowExpiry, uint64(e.swept)), UpperBound: e.keys.key(rowExpiry, uint64(upto)+1)})
+	if err != nil {
+		return nil, 0, fmt.Errorf("engine: reading the expiry index: %w", err)
+	}
+	defer func() { _ = it.Close() }()
+	for it.First(); it.Valid(); it.Next() {
+		v, err := it.ValueAndErr()
+		if err != nil {
+			return nil, 0, fmt.Errorf("engine: reading the expiry index: %w", err)
+		}
+		blocks, err := parseExpiry(v)
+		if err != nil {
+			return nil, 0, fmt.Errorf("engine: expiry row %x: %w", it.Key(), err)
+		}
+		for _, x := range blocks {
+			byTopic[x.topic] = append(byTopic[x.topic], x.base)
+			for _, d := range x.deps {
+				_ = batch.Delete(e.keys.key(rowPosting, x.topic, d, x.base), nil)
+			}
+		}
+	}
+	if err := it.Error(); err != nil {
+		return nil, 0, fmt.Errorf("engine: reading the expiry index: %w", err)
+	}
+	floors = make(map[uint64]floor)
+	gone := goneBlocks{floors: floors, dead: make(map[uint64]map[uint64]bool), staged: make(map[stagedEntry]bool), packs: make(map[uint64]bool)}
+	for _, k := range settled {
+		gone.staged[stagedEntry{k.topic, k.index}] = true
+	}
+	for _, of := range e.leaving {
+		for k := range of {
+			gone.staged[stagedEntry{k.topic, k.index}] = true
+		}
+	}
+	for _, inc := range sortedKeys(byTopic) {
+		set := make(map[uint64]bool, len(byTopic[inc]))
+		gone.dead[inc] = set
+		for _, base := range byTopic[inc] {
+			set[base] = true
+		}
+		e.mu.RLock()
+		t := e.byInc[inc]
+		var old floor
+		if t != nil {
+			old = t.floor
+		}
+		deleted := slices.Contains(e.removedTopics, inc) // after s, for which its blocks have to agree with the packs
+		e.mu.RUnlock()
+		if t == nil && !deleted {
+			continue
+		}
+		f, err := e.raiseFloor(inc, old, &gone, removed[inc].first, s)
+		if err != nil {
+			return nil, 0, err
+		}
+		if f != old {
+			floors[inc] = f
+			if err := e.removeBlocks(batch, inc, old, f, removed[inc].rewound); err != nil {
+				return nil, 0, err
+			}
+			e.put(batch, f.appendRow(nil), rowFloor, inc)
+		}
+		for _, base := range byTopic[inc] {
+			if base < f.offset {
+				continue
+			}
+			if err := e.removeBlock(batch, inc, base, &gone); err != nil {
+				return nil, 0, err
+			}
+		}
+	}
+	e.mu.Lock()
+	e.packs.LoosenIn(gone.packs)
+	e.mu.Unlock()
+	if err := e.dropStaged(batch, &gone, s); err != nil {
+		return nil, 0, err
+	}
+	if err := e.sweepStaged(batch, upto); err != nil {
+		return nil, 0, err
+	}
+	if err := e.sweepLarge(batch, upto); err != nil {
+		return nil, 0, err
+	}
+	if upto > e.swept {
+		_ = batch.DeleteRange(e.keys.key(rowExpiry, uint64(e.swept)), e.keys.key(rowExpiry, uint64(upto)+1), nil)
+	}
+	e.put(batch, floor{offset: uint64(upto)}.appendRow(nil), rowFloor, 0)
+	return floors, upto, nil
+}
+
+// goneBlocks are the blocks that go with a checkpoint: those below the floors that move, and the dead ones by topic and base offset.
+type goneBlocks struct {
+	floors map[uint64]floor
+	dead   map[uint64]map[uint64]bool
+	// staged is what they refer to, and what else may be needed no more; true if messages of it may have matured.
+	staged map[stagedEntry]bool
+	// packs are those that had their payloads.
+	packs map[uint64]bool
+}
+
+func (g *goneBlocks) note(b *block) {
+	g.packs[b.at.Pack] = true
+	for i := range b.refs {
+		g.staged[stagedEntry{b.topic, b.refs[i].index}] = true
+	}
+}
+
+// raiseFloor walks the stored headers of a topic from its floor over dead ones, and those that end at first or
+// below, and returns where the first other block begins.
+func (e *Engine) raiseFloor(inc uint64, old floor, gone *goneBlocks, first uint64, s *state) (floor, error) {
+	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: e.keys.key(rowBlock, inc, old.offset), UpperBound: e.keys.key(rowBlock, inc+1)})
+	if err != nil {
+		return old, fmt.Errorf("engine: reading block headers: %w", err)
+	}
+	defer func() { _ = it.Close() }()
+	f := old
+	for it.First(); it.Valid(); it.Next() {
+		base, _ := keyPart(it.Key(), 1)
+		v, err := it.ValueAndErr()
+		if err != nil {
+			return old, fmt.Errorf("engine: reading a block header: %w", err)
+		}
+		b, err := parseBlock(inc, base, v)
+		if err != nil {
+			return old, fmt.Errorf("engine: block header at offset %d: %w", base, err)
+		}
+		if !gone.dead[inc][base] && b.end() > first || b.index > s.index {
+			if f == old {
+				return old, nil
+			}
+			return floor{offset: base, index: b.index, stream: b.stream}, nil
+		}
+		gone.note(b)
+		f = floor{offset: b.end(), index: b.index + 1, stream: b.streamOf(b.count - 1).next()}
+	}
+	return f, it.Error()
+}
+
+// removeBlock removes the rows of one block.
+func (e *Engine) removeBlock(batch *pebble.Batch, inc, base uint64, gone *goneBlocks) error {
+	key := e.keys.key(rowBlock, inc, base)
+	v, closer, err := e.db.Get(key)
+	if errors.Is(err, pebble.ErrNotFound) {
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("engine: reading a block header: %w", err)
+	}
+	b, err := parseBlock(inc, base, v)
+	_ = closer.Close()
+	if err != nil {
+		return fmt.Errorf("engine: block header at offset %d: %w", base, err)
+	}
+	gone.note(b)
+	_ = batch.Delete(key, nil)
+	if b.refs == nil {
+		_ = batch.Delete(e.keys.key(rowByIndex, inc, b.index), nil)
+	}
+	_ = batch.Delete(e.keys.key(rowByStream, inc, b.stream.Ms, b.stream.Seq, base), nil)
+	return nil
+}
