@@ -3,7 +3,6 @@ package engine
 import (
 	"errors"
 	"fmt"
-	"sync"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -122,46 +121,4 @@ func (e *Engine) toDisk(at pack.Place) error {
 		return nil // it was rewritten: the reader looks it up again
 	}
 	return err
-}
-
-// payloadCache holds payloads read last, the oldest dropped first: whoever reads a backlog asks for each block many
-// times over.
-type payloadCache struct {
-	mu    sync.Mutex
-	m     map[headerKey][]byte
-	order []headerKey
-	bytes int64
-	limit int64
-}
-
-func (c *payloadCache) get(topic, base uint64) []byte {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.m[headerKey{topic, base}]
-}
-
-func (c *payloadCache) put(topic, base uint64, payload []byte) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	k := headerKey{topic, base}
-	if c.m[k] != nil {
-		return
-	}
-	if c.m == nil {
-		c.m = make(map[headerKey][]byte)
-	}
-	c.m[k] = payload
-	c.order = append(c.order, k)
-	c.bytes += int64(len(payload)) + 64
-	for c.bytes > c.limit && len(c.order) > 0 {
-		c.bytes -= int64(len(c.m[c.order[0]])) + 64
-		delete(c.m, c.order[0])
-		c.order = c.order[1:]
-	}
-}
-
-func (c *payloadCache) reset(limit int64) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.m, c.order, c.bytes, c.limit = nil, nil, 0, limit
 }

@@ -1,0 +1,183 @@
+package engine
+
+import "sync"
+
+// recentEntry is an entry kept in memory with the blocks made from it.
+type recentEntry struct {
+	bytes  int64
+	blocks []*block
+}
+
+// keep puts the blocks of an entry into the ring and drops the oldest beyond its size.
+func (e *Engine) keep(entry []byte, blocks []*block) {
+	if cap(entry) >= keepCopied {
+		var bytes uint64
+		for _, b := range blocks {
+			if !b.own {
+				bytes += b.bytes
+			}
+		}
+		if bytes < uint64(cap(entry))/2 {
+			entry = e.compactRecords(blocks, bytes)
+		}
+	}
+	var records int64
+	for _, b := range blocks {
+		t := e.byInc[b.topic]
+		t.recent = append(t.recent, b)
+		records += 4*int64(cap(b.starts)) + headerBytes(b) // which is more than a small message has
+		if b.own {
+			records += int64(cap(b.data))
+		}
+	}
+	e.recent = append(e.recent, recentEntry{bytes: int64(cap(entry)) + records, blocks: blocks})
+	e.recentBytes += int64(cap(entry)) + records
+	e.trimRecent()
+}
+
+// keepCopied is the size from which on an entry is not kept for the sake of a few messages in it: parts of large messages come in
+// such entries, and would be kept with every small message that came beside them.
+const keepCopied = 64 << 10
+
+// compactRecords lets the blocks of the entry being applied have copies of their records in place of the entry.
+func (e *Engine) compactRecords(blocks []*block, bytes uint64) []byte {
+	out := make([]byte, 0, bytes)
+	for _, b := range blocks {
+		if b.own {
+			continue
+		}
+		i := 0
+		for _, s := range e.byInc[b.topic].ranges {
+			for ; i < len(b.starts) && b.starts[i] < s.To; i++ {
+				b.starts[i] += uint32(len(out)) - s.From
+			}
+			out = append(out, b.data[s.From:s.To]...)
+		}
+		b.data = out[:len(out):cap(out)]
+	}
+	return out
+}
+
+// trimRecent drops the oldest entries beyond the ring's size.
+func (e *Engine) trimRecent() {
+	for e.recentBytes > e.o.RecentBytes && e.recentHead < len(e.recent) {
+		old := &e.recent[e.recentHead]
+		for _, b := range old.blocks {
+			b.data, b.starts = nil, nil // groups hold on to the header
+			t := e.byInc[b.topic]
+			if t == nil {
+				continue // deleted meanwhile
+			}
+			t.recent[t.head] = nil
+			t.head++
+			if t.head > 32 && t.head > len(t.recent)/2 {
+				n := copy(t.recent, t.recent[t.head:])
+				clear(t.recent[n:])
+				t.recent, t.head = t.recent[:n], 0
+			}
+		}
+		e.recentBytes -= old.bytes
+		*old = recentEntry{}
+		e.recentHead++
+	}
+	if e.recentHead > 64 && e.recentHead > len(e.recent)/2 {
+		n := copy(e.recent, e.recent[e.recentHead:])
+		clear(e.recent[n:])
+		e.recent, e.recentHead = e.recent[:n], 0
+	}
+}
+
+// headerCache holds decoded headers of stored blocks, the oldest dropped first.
+type headerCache struct {
+	mu    sync.Mutex
+	m     map[headerKey]*block
+	order []headerKey
+	head  int
+	bytes int64
+	limit int64
+}
+
+type headerKey struct{ topic, base uint64 }
+
+func headerBytes(b *block) int64 {
+	return 312 + 4*int64(cap(b.retention)+cap(b.sizes)) + 8*int64(len(b.runs)) + 16*int64(cap(b.ids))
+}
+
+func (c *headerCache) get(topic, base uint64) *block {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.m[headerKey{topic, base}]
+}
+
+func (c *headerCache) put(b *block) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	k := headerKey{b.topic, b.base}
+	if _, ok := c.m[k]; ok {
+		return
+	}
+	if c.m == nil {
+		c.m = make(map[headerKey]*block)
+	}
+	c.m[k] = b
+	c.order = append(c.order, k)
+	c.bytes += headerBytes(b)
+	for c.bytes > c.limit && c.head < len(c.order) {
+		old := c.order[c.head]
+		c.bytes -= headerBytes(c.m[old])
+		delete(c.m, old)
+		c.head++
+	}
+	if c.head > 256 && c.head > len(c.order)/2 {
+		n := copy(c.order, c.order[c.head:])
+		c.order, c.head = c.order[:n], 0
+	}
+}
+
+func (c *headerCache) reset() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.m, c.order, c.head, c.bytes = nil, nil, 0, 0
+}
+
+// payloadCache holds payloads read last, the oldest dropped first: whoever reads a backlog asks for each block many
+// times over.
+type payloadCache struct {
+	mu    sync.Mutex
+	m     map[headerKey][]byte
+	order []headerKey
+	bytes int64
+	limit int64
+}
+
+func (c *payloadCache) get(topic, base uint64) []byte {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.m[headerKey{topic, base}]
+}
+
+func (c *payloadCache) put(topic, base uint64, payload []byte) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	k := headerKey{topic, base}
+	if c.m[k] != nil {
+		return
+	}
+	if c.m == nil {
+		c.m = make(map[headerKey][]byte)
+	}
+	c.m[k] = payload
+	c.order = append(c.order, k)
+	c.bytes += int64(len(payload)) + 64
+	for c.bytes > c.limit && len(c.order) > 0 {
+		c.bytes -= int64(len(c.m[c.order[0]])) + 64
+		delete(c.m, c.order[0])
+		c.order = c.order[1:]
+	}
+}
+
+func (c *payloadCache) reset(limit int64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.m, c.order, c.bytes, c.limit = nil, nil, 0, limit
+}

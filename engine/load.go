@@ -1,0 +1,234 @@
+package engine
+
+import (
+	"encoding/binary"
+	"fmt"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"tercet.dev/tercet/internal/errs"
+)
+
+// contentType is string(b) without an allocation for those that most messages have.
+func contentType(b []byte) string {
+	switch string(b) {
+	case "":
+		return ""
+	case "application/json":
+		return "application/json"
+	case "application/octet-stream":
+		return "application/octet-stream"
+	case "text/plain":
+		return "text/plain"
+	}
+	return string(b)
+}
+
+// fill puts the contents of a record into a delivery.
+func (d *Delivery) fill(rec *record) {
+	if d.copy != nil {
+		d.copy.take(rec)
+		d.Body = []byte{}
+		return
+	}
+	if d.asFields {
+		d.fields, d.Body = rec.fields(), []byte{}
+		if rec.flags&recordLarge != 0 {
+			l := rec.large(d.Receipt.Topic)
+			d.Large = &l
+		}
+		return
+	}
+	d.ContentType = contentType(rec.contentType)
+	d.Headers = rec.decodeHeaders()
+	d.Deployment = string(rec.deployment)
+	d.Body = rec.body
+	switch {
+	case rec.flags&recordLarge != 0:
+		l := rec.large(d.Receipt.Topic)
+		d.Large, d.Body = &l, []byte{}
+	case rec.flags&recordFields != 0 && d.keep:
+		d.fields, d.Body = decodeFields(rec.body), []byte{}
+	case rec.flags&recordFields != 0:
+		d.show(decodeFields(rec.body))
+	}
+}
+
+// Load fills the contents of deliveries that Apply granted or a Query found. It may be called from any
+// goroutine. Bodies of recent messages point into the entry they came in and must not be changed. A message
+// that expired and was removed in the meantime is marked Gone, and Load then returns errs.MessageNotFound
+// after it has loaded the others.
+func (e *Engine) Load(ds []Delivery) error {
+	e.dbMu.RLock()
+	defer e.dbMu.RUnlock()
+	return e.loadAll(ds)
+}
+
+// loadAll is Load with dbMu held.
+func (e *Engine) loadAll(ds []Delivery) error {
+	if err := e.Err(); err != nil {
+		return err
+	}
+	e.mu.RLock()
+	cold, err := e.loadRecent(ds)
+	e.mu.RUnlock()
+	if !cold || err != nil {
+		return err
+	}
+	return e.loadStored(ds)
+}
+
+// loadRecent loads the deliveries whose entries are in memory, with mu held. It reports whether there are others.
+func (e *Engine) loadRecent(ds []Delivery) (cold bool, err error) {
+	for i := range ds {
+		d := &ds[i]
+		t := e.byInc[d.Receipt.Topic]
+		if d.ID.Kind == KindDelayed || t == nil || d.Receipt.Offset < t.memoryBase() {
+			cold = true
+			continue
+		}
+		b := t.inMemory(d.Receipt.Offset)
+		if b == nil || b.data == nil || d.Receipt.Offset < b.base {
+			cold = true
+			continue
+		}
+		var rec record
+		r := newReader(b.data[b.starts[d.Receipt.Offset-b.base]:])
+		parseRecord(&r, &rec)
+		if r.Failed {
+			return false, fmt.Errorf("engine: record at offset %d of topic %q: %w", d.Receipt.Offset, t.name, errMalformed)
+		}
+		d.fill(&rec)
+		d.index = b.index
+		if d.Body == nil {
+			d.Body = []byte{}
+		}
+	}
+	return cold, nil
+}
+
+// loadStored loads the deliveries that have no body yet from the store.
+func (e *Engine) loadStored(ds []Delivery) (err error) {
+	defer e.damaged(&err)
+	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: e.keys.key(rowBlock), UpperBound: keyspaceEnd(e.keys, rowBlock)})
+	if err != nil {
+		return fmt.Errorf("engine: reading messages: %w", err)
+	}
+	defer func() { _ = it.Close() }()
+	gone := false
+	var (
+		topic, base, count uint64 // what rest has been read of: record count of the block at base
+		rest               reader
+		at                 uint64 // place of the record at the head of rest
+		index              uint64 // of the block's entry
+		valid              bool
+		key                []byte
+	)
+	for i := range ds {
+		d := &ds[i]
+		if d.Body != nil {
+			continue
+		}
+		if d.ID.Kind == KindDelayed {
+			d.index = d.ID.Index
+			ok, err := e.loadStaged(d)
+			if err == nil && !ok {
+				ok, err = e.loadKept(d.Receipt.Topic, d.Receipt.Offset, d, true)
+			}
+			if err != nil {
+				return err
+			}
+			d.Gone = !ok
+			gone = gone || !ok
+			continue
+		}
+		off := d.Receipt.Offset
+		if !valid || topic != d.Receipt.Topic || off < base+at || off >= base+count {
+			key = e.keys.append(key[:0], rowBlock, d.Receipt.Topic, off+1)
+			valid = it.SeekLT(key)
+			if !valid {
+				if err := it.Error(); err != nil {
+					return fmt.Errorf("engine: reading messages: %w", err)
+				}
+				ok, err := e.loadKept(d.Receipt.Topic, off, d, true)
+				if err != nil {
+					return err
+				}
+				d.Gone = !ok
+				gone = gone || !ok
+				continue
+			}
+			topic, _ = keyPart(it.Key(), 0)
+			base, _ = keyPart(it.Key(), 1)
+			v, err := it.ValueAndErr()
+			if err != nil {
+				return fmt.Errorf("engine: reading the block at offset %d: %w", base, err)
+			}
+			b, err := parseBlock(topic, base, v)
+			if err != nil {
+				return fmt.Errorf("engine: block header of topic %d at offset %d: %w", topic, base, err)
+			}
+			v = nil
+			if topic == d.Receipt.Topic && off < b.end() && b.refs == nil {
+				if v, err = e.payload(topic, base, b.at, d.disk); err != nil {
+					return err
+				}
+			}
+			rest, at, index = newReader(v), 0, b.index
+			if v == nil { // no block has it any more
+				ok, err := e.loadKept(d.Receipt.Topic, off, d, true)
+				if err != nil {
+					return err
+				}
+				valid, d.Gone = false, !ok
+				gone = gone || !ok
+				continue
+			}
+			if ver := rest.Byte(); ver != rowVersion {
+				return fmt.Errorf("engine: payload of topic %d at offset %d: %w", topic, base, errMalformed)
+			}
+			count = rest.Uvarint()
+			if topic != d.Receipt.Topic || off-base >= count {
+				ok, err := e.loadKept(d.Receipt.Topic, off, d, true)
+				if err != nil {
+					return err
+				}
+				valid, d.Gone = false, !ok
+				gone = gone || !ok
+				continue
+			}
+		}
+		for ; at < off-base; at++ {
+			rest.Bytes()
+		}
+		if len(rest.Rest) > 0 && rest.Rest[0] == 0 { // dropped when the block was rewritten
+			ok, err := e.loadKept(d.Receipt.Topic, off, d, true)
+			if err != nil {
+				return err
+			}
+			d.Gone = !ok
+			gone = gone || !ok
+			continue
+		}
+		var rec record
+		r := rest
+		parseRecord(&r, &rec)
+		if r.Failed {
+			return fmt.Errorf("engine: record %d of the block at offset %d: %w", off-base, base, errMalformed)
+		}
+		d.fill(&rec)
+		d.index = index
+		// A delivery must not hold on to its whole block.
+		d.Body = append(make([]byte, 0, len(d.Body)), d.Body...)
+		d.fields = cloneFields(d.fields)
+	}
+	if gone {
+		return errs.New(errs.MessageNotFound, "a message expired while it was being delivered")
+	}
+	return nil
+}
+
+// payloadHead is what stands before the records of a payload row.
+func payloadHead(dst []byte, count uint32) []byte {
+	return binary.AppendUvarint(append(dst, rowVersion), uint64(count))
+}

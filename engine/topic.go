@@ -1,0 +1,106 @@
+package engine
+
+import (
+	"encoding/binary"
+
+	"tercet.dev/tercet/engine/internal/pack"
+	"tercet.dev/tercet/internal/codec"
+)
+
+// topic is one topic's log and groups.
+type topic struct {
+	name string
+	inc  uint64
+	// next is the offset of the next message, last the highest stream ID given out.
+	next uint64
+	last StreamID
+	// published and bytes count everything ever published.
+	published, bytes uint64
+	groups           map[string]*group
+	byInc            map[uint64]*group
+	dirty            bool
+	streamPart
+
+	// What follows is memory of this node alone.
+
+	open     *block // the block of the entry being applied
+	staged   []stagedMessage
+	maturing *block
+	ranges   []pack.Range
+	// recent are the blocks whose entries are kept in memory, from head on, without gaps.
+	recent   []*block
+	head     int
+	settings TopicSettings
+	// first is the offset below which everything was removed explicitly. Delayed messages published before
+	// firstIndex, or in that entry before position firstPos, went with it.
+	first, firstIndex uint64
+	firstPos          uint32
+	// keySpace is what idempotency keys are hashed with besides, 0 for the incarnation.
+	keySpace uint64
+	depth    depthBound
+	// delayed counts messages that are not visible yet.
+	delayed uint64
+	// gone is a cache: all below it has expired as of the last applied stamp, or was removed. front is the block in which the first
+	// message that lives was found last.
+	gone  uint64
+	front *block
+	keptCopies
+	// cut is where stored rows may be removed up to with the next checkpoint, by an explicit removal.
+	cut   floor
+	floor floor
+	// stagedFrom is the raft index below which checkpoints have removed what was delayed.
+	stagedFrom uint64
+	parked     []*group
+	// made is the index of the entry in which an upload made the topic, 0 if somebody has asked for it.
+	made uint64
+}
+
+func newTopic(name string, inc uint64) *topic {
+	return &topic{name: name, inc: inc, groups: make(map[string]*group), byInc: make(map[uint64]*group)}
+}
+
+func (e *Engine) addGroup(t *topic, g *group) {
+	t.groups[g.name] = g
+	t.byInc[g.inc] = g
+	g.pool, g.crowd, g.past, g.level = &e.slots, &e.crowd, &e.past, &e.level
+	g.pager, g.shift = &e.pager, e.chunkShift()
+	e.crowd.held += g.unsettled()
+	if n := len(e.freeGroups); n > 0 {
+		g.number = e.freeGroups[n-1]
+		e.freeGroups = e.freeGroups[:n-1]
+		e.groups[g.number] = g
+		return
+	}
+	g.number = uint64(len(e.groups))
+	e.groups = append(e.groups, g)
+}
+
+func (t *topic) appendRow(b []byte) []byte {
+	more := t.hasMore()
+	b = append(b, rowVersion, flags(more))
+	b = codec.AppendBytes(b, t.name)
+	b = binary.AppendUvarint(b, t.next)
+	b = t.last.append(b)
+	b = binary.AppendUvarint(b, t.published)
+	b = binary.AppendUvarint(b, t.bytes)
+	if more {
+		b = t.appendMore(b)
+	}
+	return t.streamPart.append(b)
+}
+
+func parseTopic(inc uint64, row []byte) (*topic, error) {
+	r := newReader(row)
+	if v := r.Byte(); v != rowVersion {
+		return nil, rowError(rowTopic, v)
+	}
+	f := r.Flags(1)
+	t := newTopic(r.Text(), inc)
+	t.next, t.last, t.published, t.bytes = r.Uvarint(), r.streamID(), r.Uvarint(), r.Uvarint()
+	if f&1 != 0 {
+		t.parseMore(&r)
+	}
+	t.streamPart = r.streamPart()
+	t.gone = t.first
+	return t, r.Err()
+}
