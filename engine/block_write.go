@@ -1,0 +1,195 @@
+package engine
+
+import (
+	"encoding/binary"
+	"fmt"
+
+	"github.com/cockroachdb/pebble/v2"
+)
+
+// store writes the blocks of the entry and keeps them in memory.
+func (e *Engine) store(entry []byte) error {
+	if e.beforeStore != nil {
+		if err := e.beforeStore(e); err != nil {
+			return err
+		}
+	}
+	if e.newKeys.Len() >= e.newKeysMax {
+		if err := e.spillKeys(); err != nil {
+			return err
+		}
+	}
+	if len(e.open) == 0 && len(e.staging) == 0 && len(e.newParts) == 0 && len(e.newLarge) == 0 {
+		return nil
+	}
+	size := 128 * len(e.newParts)
+	for _, t := range e.staging {
+		for i := range t.staged {
+			size += int(t.staged[i].size) + 128
+		}
+	}
+	for _, t := range e.open {
+		size += 512 + len(t.open.retention)*4
+	}
+	batch := e.db.NewBatchWithSize(size)
+	defer func() { _ = batch.Close() }()
+	blocks := make([]*block, 0, len(e.open))
+	if len(e.open) > 0 {
+		for _, t := range e.open {
+			if err := e.putBlock(batch, t, entry); err != nil {
+				return err
+			}
+			blocks = append(blocks, t.open)
+		}
+		e.putExpiries(batch, blocks, false)
+		if err := e.packs.End(); err != nil {
+			return err
+		}
+	}
+	for _, t := range e.staging {
+		e.putStaged(batch, t, entry)
+		t.staged = t.staged[:0]
+	}
+	if err := e.putParts(batch); err != nil {
+		return err
+	}
+	e.staging, e.newLarge = e.staging[:0], e.newLarge[:0]
+	clear(e.newParts) // they hold on to the entry
+	e.newParts = e.newParts[:0]
+	if err := batch.Commit(pebble.NoSync); err != nil {
+		return fmt.Errorf("writing blocks: %w", err)
+	}
+	stay := blocks[:0]
+	for _, t := range e.open {
+		b := t.open
+		t.open = nil
+		if e.byInc[t.inc] != t {
+			continue // dropped by the same entry
+		}
+		stay = append(stay, b)
+		if t.marked > 0 {
+			t.noteDead(b)
+		}
+		if e.fx != nil {
+			e.fx.Appended = append(e.fx.Appended, t.name)
+		}
+	}
+	if len(stay) > 0 {
+		e.keep(entry, stay)
+	}
+	return nil
+}
+
+// putBlock puts a topic's block into the pack, or leaves it in the log, and writes its rows: all are written once, and each tells the entry it
+// is of, or the place of the payload.
+func (e *Engine) putBlock(batch *pebble.Batch, t *topic, entry []byte) error {
+	b := t.open
+	var ok bool
+	if b.at, ok = e.leave(t, entry); !ok {
+		if err := e.copyBlock(t, entry); err != nil {
+			return err
+		}
+	}
+	b.addLive(e.packs.Lifetimes(b.at), e.stamp.Cluster, nil)
+	e.put(batch, binary.AppendUvarint(e.rowBuf[:0], b.base), rowByIndex, t.inc, b.index)
+	e.putHeader(batch, b)
+	return nil
+}
+
+// copyBlock puts a topic's block into the pack.
+func (e *Engine) copyBlock(t *topic, entry []byte) (err error) {
+	b := t.open
+	b.at, err = e.packs.Append(b.topic, b.base, int(b.bytes), b.lastExpiry, func(dst []byte) []byte {
+		dst = payloadHead(dst, b.count)
+		from := len(dst)
+		if b.own {
+			dst = append(dst, b.data...)
+		} else {
+			for _, s := range t.ranges {
+				dst = append(dst, entry[s.From:s.To]...)
+			}
+		}
+		if n := len(dst) - from; n != int(b.bytes) {
+			panic(fmt.Sprintf("engine: block of %d bytes has %d", b.bytes, n)) // I4: sizes were counted from the same bytes
+		}
+		return dst
+	})
+	return err
+}
+
+// putHeader writes a block's header and the rows that lead to it by stream ID and deployment.
+func (e *Engine) putHeader(batch *pebble.Batch, b *block) {
+	e.rowBuf = b.appendRow(e.rowBuf[:0])
+	e.put(batch, e.rowBuf, rowBlock, b.topic, b.base)
+	e.put(batch, binary.AppendUvarint(e.rowBuf[:0], b.index), rowByStream, b.topic, b.stream.Ms, b.stream.Seq, b.base)
+	e.putPostings(batch, b, b.deployments())
+}
+
+// putExpiries writes the rows by which a checkpoint finds the entry's blocks when their last message has expired, one
+// for each time at which some do. matured tells blocks of references from the others of the entry.
+func (e *Engine) putExpiries(batch *pebble.Batch, blocks []*block, matured bool) {
+	ticks := make(map[uint64][]byte)
+	for _, b := range blocks {
+		if b.lastExpiry == never {
+			continue
+		}
+		row := ticks[expiryTick(b.lastExpiry)]
+		if row == nil {
+			row = append(make([]byte, 0, 1+8*len(blocks)), rowVersion)
+		}
+		deps := b.deployments()
+		row = binary.AppendUvarint(row, b.topic)
+		row = binary.AppendUvarint(row, b.base)
+		row = binary.AppendUvarint(row, uint64(len(deps)))
+		for _, d := range deps {
+			row = binary.LittleEndian.AppendUint64(row, d)
+		}
+		ticks[expiryTick(b.lastExpiry)] = row
+	}
+	for _, tick := range sortedKeys(ticks) {
+		e.put(batch, ticks[tick], rowExpiry, expiryKey(tick, e.index, matured)...)
+	}
+}
+
+func expiryKey(tick, index uint64, matured bool) []uint64 {
+	key := []uint64{tick, index, 0}
+	if matured {
+		key[2] = 1
+	}
+	return key
+}
+
+// expiring is a block in a row of the expiry index, with the deployments whose postings go with it.
+type expiring struct {
+	topic, base uint64
+	deps        []uint64
+}
+
+func parseExpiry(row []byte) (blocks []expiring, err error) {
+	r := newReader(row)
+	if v := r.Byte(); v != rowVersion {
+		return nil, rowError(rowExpiry, v)
+	}
+	for len(r.Rest) > 0 {
+		x := expiring{topic: r.Uvarint(), base: r.Uvarint()}
+		for range r.Count(8) {
+			x.deps = append(x.deps, r.Uint64())
+		}
+		blocks = append(blocks, x)
+	}
+	return blocks, r.Err()
+}
+
+func (e *Engine) put(batch *pebble.Batch, value []byte, kind byte, parts ...uint64) {
+	op := batch.SetDeferred(3+8*len(parts), len(value))
+	e.keys.append(op.Key[:0], kind, parts...)
+	copy(op.Value, value)
+	_ = op.Finish()
+}
+
+// expiryUnit is how fine the expiry index tells times apart, in milliseconds. There is one row a block
+// whatever it is; a coarse unit keeps what has expired on the disk until the unit has passed.
+const expiryUnit = 1000
+
+// expiryTick is the first tick of the expiry index at or after a time.
+func expiryTick(at int64) uint64 { return uint64((at + expiryUnit - 1) / expiryUnit) }

@@ -1,0 +1,138 @@
+package engine
+
+import (
+	"encoding/binary"
+
+	"tercet.dev/tercet/internal/codec"
+)
+
+const (
+	queryVersion  = 1
+	answerVersion = 2
+)
+
+// AppendQuery appends the encoded query, for the way to the leader.
+func AppendQuery(b []byte, q *Query) []byte {
+	b = append(b, queryVersion, byte(q.Kind))
+	b = codec.AppendBytes(b, q.Topic)
+	b = codec.AppendBytes(b, q.Group)
+	b = binary.AppendUvarint(b, uint64(max(q.Max, 0)))
+	b = binary.AppendUvarint(b, q.From)
+	b = codec.AppendBytes(b, q.After)
+	b = q.ID.append(b)
+	b = codec.AppendBytes(b, q.Deployment)
+	b = codec.AppendVarint(b, q.Now)
+	b = codec.AppendBytes(b, q.Table)
+	b = codec.AppendBytes(b, q.Key)
+	b = q.Filter.append(b)
+	b = q.Parked.append(b)
+	b = binary.AppendUvarint(b, q.DrainRate)
+	b = appendMillis(b, q.Wait)
+	return q.Stream.append(b)
+}
+
+// DecodeQuery decodes what AppendQuery wrote.
+func DecodeQuery(b []byte) (Query, error) {
+	r := newReader(b)
+	if r.Byte() != queryVersion {
+		return Query{}, errMalformed
+	}
+	q := Query{Kind: QueryKind(r.Byte()), Topic: r.Text(), Group: r.Text(), Max: int(r.UpTo(1 << 31)), From: r.Uvarint(), After: r.Text(),
+		ID: r.messageID(), Deployment: r.Text(), Now: r.Varint(), Table: r.Text(), Key: r.Text(), Filter: r.messageFilter(), Parked: r.parkedFilter(),
+		DrainRate: r.Uvarint(), Wait: r.duration(), Stream: r.streamQuery()}
+	if err := r.Err(); err != nil {
+		return Query{}, err
+	}
+	return q, nil
+}
+
+// AppendAnswer appends the encoded answer, for the way back.
+func AppendAnswer(b []byte, a *Answer) []byte {
+	b = append(b, answerVersion)
+	b = appendDeliveries(b, a.Messages)
+	b = binary.AppendUvarint(b, uint64(len(a.Topics)))
+	for i := range a.Topics {
+		t := &a.Topics[i]
+		b = codec.AppendBytes(b, t.Name)
+		b = binary.AppendUvarint(b, t.Incarnation)
+		b = binary.AppendUvarint(b, t.First)
+		b = binary.AppendUvarint(b, t.Next)
+		b = t.Last.append(b)
+		b = binary.AppendUvarint(b, t.Published)
+		b = binary.AppendUvarint(b, t.Bytes)
+		b = binary.AppendUvarint(b, uint64(t.Groups))
+		b = codec.AppendVarint(b, t.OldestAt)
+		b = binary.AppendUvarint(b, t.Delayed)
+		b = t.Settings.append(b)
+	}
+	b = binary.AppendUvarint(b, uint64(len(a.Groups)))
+	for i := range a.Groups {
+		g := &a.Groups[i]
+		b = codec.AppendBytes(b, g.Topic)
+		b = codec.AppendBytes(b, g.Name)
+		b = binary.AppendUvarint(b, g.Incarnation)
+		b = g.Position.append(b)
+		b = binary.AppendUvarint(b, g.Offset)
+		b = binary.AppendUvarint(b, g.Ready)
+		b = binary.AppendUvarint(b, uint64(g.Unsettled))
+		b = binary.AppendUvarint(b, uint64(g.Inflight))
+		b = binary.AppendUvarint(b, g.Delivered)
+		b = binary.AppendUvarint(b, g.Redelivered)
+		b = binary.AppendUvarint(b, g.Acknowledged)
+		b = codec.AppendVarint(b, g.OldestAt)
+		b = codec.AppendVarint(b, g.AgeMax)
+		b = codec.AppendVarint(b, g.CountMax)
+		b = binary.AppendUvarint(b, uint64(g.Parked))
+		b = binary.AppendUvarint(b, g.Expiring)
+		b = g.Settings.append(b)
+	}
+	b = binary.AppendUvarint(b, a.Next)
+	b = codec.AppendBool(b, a.More)
+	b = appendDocuments(b, a.Documents)
+	b = appendParked(b, a.Parked)
+	b = a.Story.append(b)
+	b = codec.AppendBytes(b, a.Last)
+	b = codec.AppendBool(b, a.Refusal != nil)
+	if a.Refusal != nil {
+		b = codec.AppendBytes(b, AppendResult(nil, a.Refusal))
+	}
+	return appendDead(a.Stream.append(b), a.Topics)
+}
+
+// DecodeAnswer decodes what AppendAnswer wrote. Bodies point into b.
+func DecodeAnswer(b []byte) (Answer, error) {
+	r := newReader(b)
+	a := r.answer()
+	r.dead(a.Topics)
+	if err := r.Err(); err != nil {
+		return Answer{}, err
+	}
+	return a, nil
+}
+
+func (r *reader) answer() Answer {
+	if r.Byte() != answerVersion {
+		r.Fail()
+	}
+	a := Answer{Messages: r.deliveries()}
+	for range r.Count(10) {
+		a.Topics = append(a.Topics, TopicInfo{Name: r.Text(), Incarnation: r.Uvarint(), First: r.Uvarint(), Next: r.Uvarint(), Last: r.streamID(),
+			Published: r.Uvarint(), Bytes: r.Uvarint(), Groups: int(r.UpTo(1 << 40)), OldestAt: r.Varint(), Delayed: r.Uvarint(), Settings: r.topicSettings()})
+	}
+	for range r.Count(15) {
+		a.Groups = append(a.Groups, GroupInfo{Topic: r.Text(), Name: r.Text(), Incarnation: r.Uvarint(), Position: r.streamID(), Offset: r.Uvarint(),
+			Ready: r.Uvarint(), Unsettled: int(r.UpTo(1 << 40)), Inflight: int(r.UpTo(1 << 40)), Delivered: r.Uvarint(), Redelivered: r.Uvarint(),
+			Acknowledged: r.Uvarint(), OldestAt: r.Varint(), AgeMax: r.Varint(), CountMax: r.Varint(), Parked: int(r.UpTo(1 << 40)), Expiring: r.Uvarint(), Settings: r.groupSettings()})
+	}
+	a.Next, a.More = r.Uvarint(), r.Bool()
+	a.Documents, a.Parked, a.Story, a.Last = r.documents(), r.parkedMessages(), r.story(), r.Text()
+	if r.Bool() {
+		refusal := newReader(r.Bytes())
+		result := refusal.result(1) // no transaction's
+		if a.Refusal = &result; !refusal.Done() {
+			r.Fail()
+		}
+	}
+	a.Stream = r.streamAnswer()
+	return a
+}
