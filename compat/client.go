@@ -236,8 +236,9 @@ func cmdHello(c *conn, a [][]byte) {
 		c.desc.set(func(d *description) { d.name = string(name) })
 	}
 	if proto != 0 {
-		if c.w.V3 != (proto == 3) {
-			c.leaveUpstream() // its sessions speak the other version
+		if c.up != nil && c.w.V3 != (proto == 3) {
+			c.dropUpstreamMulti()
+			c.up.Leave() // its sessions speak the other version
 		}
 		c.w.V3 = proto == 3
 		c.desc.set(func(d *description) { d.proto = proto })

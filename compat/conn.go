@@ -12,6 +12,7 @@ import (
 
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/proxy"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
@@ -64,28 +65,10 @@ type conn struct {
 	// changesUsers is set while the client changes users: it hears the reply even if it is not one any more.
 	changesUsers atomic.Bool
 
-	// ups are the sessions on the upstream, by address, once there were commands for them; upLeft is set when the reader
-	// has ended. upOne is the session of an upstream that is one server.
-	upMu   sync.Mutex
-	ups    map[string]*upstreamConn
-	upLeft bool
-	upOne  *upstreamConn
-	upV3   atomic.Bool
-	// upOwn is set once the client needs a session of its own there; until then its commands share one with other clients'.
-	// upLarge is set by a reply that others should not have to wait for, and by a client that is behind with taking its replies.
-	upOwn bool
+	// up is the client's side of the upstream, nil without one.
+	up *proxy.Client
 	// upWrote is set once the client has sent something there that may write.
 	upWrote bool
-	// upDatabase is the database that the client has selected there, noDatabase for the one of the address.
-	upDatabase atomic.Int32
-	upLarge    atomic.Bool
-	shared     sharedRun
-	// routes is the map of the upstream's slots that the client's commands follow.
-	routes *routes
-	// upWatch is the session that watches keys, upChannels the one that has subscriptions other than to a shard's channels;
-	// upSubscribing is set once there was any.
-	upWatch, upChannels *upstreamConn
-	upSubscribing       bool
 	// upMulti says where an open transaction runs, upQueue what is in it, upDirty that a command of it was refused.
 	upMulti multiSide
 	upQueue upstreamQueue
@@ -176,8 +159,6 @@ const outFree = 16 << 10
 func newConn(s *Server, nc net.Conn) *conn {
 	c := &conn{s: s, nc: nc, since: time.Now(), wake: make(chan struct{}, 1), done: make(chan struct{}), readEnd: make(chan struct{})}
 	c.changed.L = &c.mu
-	c.upQueue.slot = -1
-	c.upDatabase.Store(noDatabase)
 	c.r = resp.NewReader(counted{nc, &s.counts}, s.memory.take)
 	c.w.OnError, c.out.OnError = s.counts.errors.add, s.counts.errors.add
 	c.desc.lastAt.Store(c.since.UnixNano())
@@ -329,8 +310,9 @@ func (c *conn) leave() {
 	c.dropQueued()
 	c.endTracking()
 	c.unwatch()
-	if c.s.opts.Upstream != nil {
-		c.endUpstream()
+	if c.up != nil {
+		c.dropUpstreamMulti()
+		c.up.Close(c.upWaits)
 	}
 	c.r.Release()
 }
@@ -691,6 +673,14 @@ func (c *conn) submit(cmd []byte, word wordFunc, staged *staging, room int) {
 	c.beforeWrite()
 	c.enqueue(s, len(cmd)+room)
 	c.s.backend.Submit(raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout}, s.complete)
+}
+
+// passOn sends what is held back to go with what follows: the run of commands, and what is buffered for the upstream.
+func (c *conn) passOn() {
+	c.sendRun()
+	if c.up != nil {
+		c.up.Flush()
+	}
 }
 
 // beforeWrite is called before a write that may remove entries takes its place. A read of entries under way may still have to be asked for the rest, or once more: it must

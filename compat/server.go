@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"tercet.dev/tercet/compat/acl"
+	"tercet.dev/tercet/compat/internal/proxy"
 )
 
 // Options are what a Server is made with. Backend is required; the zero value of everything else means its default.
@@ -146,7 +147,7 @@ type Server struct {
 	counts         counts
 	logins         logins
 	upstream       upstreamTable
-	relays         relays
+	proxy          *proxy.Pool // nil without an upstream
 
 	// draining is closed by Drain, closing when no more connections are taken.
 	draining, closing chan struct{}
@@ -206,6 +207,9 @@ func New(o Options) (*Server, error) {
 	var err error
 	if s.metrics, err = newMetrics(o.Registerer, s); err != nil {
 		return nil, fmt.Errorf("compat: %w", err)
+	}
+	if o.Upstream != nil {
+		s.proxy = s.newProxy()
 	}
 	return s, nil
 }
@@ -307,6 +311,9 @@ func (s *Server) accept(nc net.Conn) {
 	if !s.clients.add(c, s.limits.Connections) {
 		refuse("connections", errTooMany)
 		return
+	}
+	if s.proxy != nil {
+		c.up = s.proxy.NewClient(proxied{c}, c.id)
 	}
 	s.mu.Lock()
 	if s.closed {

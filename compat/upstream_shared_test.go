@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/compat/internal/proxy"
 	"tercet.dev/tercet/compat/internal/redistest"
 	"tercet.dev/tercet/internal/testenv"
 )
@@ -67,14 +68,14 @@ func TestSharedLogin(t *testing.T) {
 	testenv.Integration(t)
 	r := redistest.Start(t)
 	_, addr := startOn(t, renewing{Target(r.Addr()), time.Nanosecond})
-	for range 2 * relayCount {
+	for range 2 * proxy.RelayCount {
 		c := dial(t, addr)
 		for i := range 5 {
 			c.want(fmt.Sprintf("SET k %d", i), "+OK")
 			c.want("GET k", "$1|"+fmt.Sprint(i))
 		}
 	}
-	if n := loginsAt(r); n < 2*relayCount*5 {
+	if n := loginsAt(r); n < 2*proxy.RelayCount*5 {
 		t.Errorf("%d logins", n)
 	}
 }
@@ -99,19 +100,13 @@ func TestRefusedLogin(t *testing.T) {
 	s, addr := start(t, Options{Upstream: &locked{Upstream: Target(r.Addr())}, UpstreamKeep: []string{"order*"}})
 	c := dial(t, addr)
 	c.want("SET k v", "+OK")
-	left := func(l *upstreamLogin) error {
-		if d := l.left(); d > upstreamLoginRetry {
-			return fmt.Errorf("the next login is due in %v", d)
-		}
-		return nil
-	}
 	redistest.Until(t, 30*time.Second, "the shared connection to know", func() error {
-		s.relays.mu.Lock()
-		defer s.relays.mu.Unlock()
-		for _, r := range s.relays.open {
-			return left(&r.login)
+		for _, r := range s.proxy.Relays() {
+			if r.Conn != nil && r.NextLogin <= proxy.LoginRetry {
+				return nil
+			}
 		}
-		return errors.New("there is none")
+		return errors.New("no shared connection will log in again soon")
 	})
 	c.want("SET k w", "+OK")
 }
@@ -120,15 +115,9 @@ func TestRefusedLogin(t *testing.T) {
 func awaitShared(t *testing.T, s *Server, n int) {
 	t.Helper()
 	redistest.Until(t, 30*time.Second, "the commands on their way", func() error {
-		s.relays.mu.Lock()
-		defer s.relays.mu.Unlock()
 		have := 0
-		for _, r := range s.relays.open {
-			r.mu.Lock()
-			for _, w := range r.waiting {
-				have += w.left
-			}
-			r.mu.Unlock()
+		for _, r := range s.proxy.Relays() {
+			have += r.Waiting
 		}
 		if have != n {
 			return fmt.Errorf("%d, want %d", have, n)
@@ -143,7 +132,7 @@ func TestSharedLoss(t *testing.T) {
 	up := &oneServer{twoShards{asked: make(chan shardCommand, 16), over: t.Context().Done()}}
 	s, addr := start(t, Options{Upstream: up, UpstreamKeep: []string{"order*"}, Limits: Limits{UpstreamSilence: time.Hour}})
 	const each = 3
-	clients := make([]*client, 2*relayCount)
+	clients := make([]*client, 2*proxy.RelayCount)
 	for i := range clients {
 		clients[i] = dial(t, addr)
 		for range each {
@@ -151,10 +140,10 @@ func TestSharedLoss(t *testing.T) {
 		}
 	}
 	awaitShared(t, s, each*len(clients))
-	for range relayCount {
+	for range proxy.RelayCount {
 		(<-up.asked).answer <- "+OK"
 	}
-	for range relayCount {
+	for range proxy.RelayCount {
 		(<-up.asked).answer <- ""
 	}
 	done := 0
@@ -171,8 +160,8 @@ func TestSharedLoss(t *testing.T) {
 			}
 		}
 	}
-	if done != relayCount {
-		t.Errorf("%d commands succeeded, want %d", done, relayCount)
+	if done != proxy.RelayCount {
+		t.Errorf("%d commands succeeded, want %d", done, proxy.RelayCount)
 	}
 	for _, c := range clients {
 		c.send("SET", "k", "again")
@@ -182,9 +171,8 @@ func TestSharedLoss(t *testing.T) {
 		}
 	}
 	// A server that does not lead any more is left: its name leads to another one.
-	s.relays.mu.Lock()
-	old := s.relays.open[relayKey{n: clients[0].number(t, s) % relayCount}]
-	s.relays.mu.Unlock()
+	n := clients[0].number(t, s) % proxy.RelayCount
+	old := s.proxy.Relays()[n].Conn
 	clients[0].send("SET", "k", "refused")
 	(<-up.asked).answer <- "-READONLY You can't write against a read only replica."
 	if got := clients[0].reply(); !strings.HasPrefix(got, "-READONLY") {
@@ -195,7 +183,7 @@ func TestSharedLoss(t *testing.T) {
 	if got := clients[0].reply(); got != "+OK" {
 		t.Errorf("after the replica: %s", got)
 	}
-	if old.join() {
+	if s.proxy.Relays()[n].Conn == old {
 		t.Error("the connection to the replica is still used")
 	}
 }
@@ -260,7 +248,7 @@ func TestSharedOrder(t *testing.T) {
 	wg.Wait()
 	redistest.Until(t, 20*time.Second, "sessions for half of the clients", func() error {
 		// The one that asks is counted, too.
-		if _, got, _ := strings.Cut(r.Do("INFO", "clients"), "connected_clients:"); strings.Fields(got)[0] != fmt.Sprint(clients/2+relayCount+1) {
+		if _, got, _ := strings.Cut(r.Do("INFO", "clients"), "connected_clients:"); strings.Fields(got)[0] != fmt.Sprint(clients/2+proxy.RelayCount+1) {
 			return fmt.Errorf("connected clients: %.10s", got)
 		}
 		return nil
@@ -276,7 +264,7 @@ func TestSharedLargeReplies(t *testing.T) {
 	r.Do("SETRANGE", "large", fmt.Sprint(1<<20), "x")
 	const asked = 16
 	var slow, quick []*client
-	for range 2 * relayCount {
+	for range 2 * proxy.RelayCount {
 		slow, quick = append(slow, dial(t, addr)), append(quick, dial(t, addr))
 	}
 	for _, c := range slow {

@@ -1,4 +1,4 @@
-package compat
+package proxy
 
 import (
 	"bytes"
@@ -10,8 +10,6 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/compat/acl"
-	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/resp"
 )
 
@@ -28,9 +26,9 @@ type relayKey struct {
 }
 
 const (
-	// relayCount is how many connections share the clients of a version: while the upstream works on what one has brought,
+	// RelayCount is how many connections share the clients of a version: while the upstream works on what one has brought,
 	// another is filled.
-	relayCount = 2
+	RelayCount = 2
 	// relayLarge bounds the commands and the replies for which others wait. A client that has larger ones gets a session of its own.
 	relayLarge = 64 << 10
 	// relayBuffer bounds what is not yet sent; clients wait beyond.
@@ -41,13 +39,13 @@ const (
 // read goes out in one piece and has one place in the order of replies, whatever the number of its commands; and one write
 // carries what all clients have brought in the meantime.
 type relay struct {
-	s     *Server
+	p     *Pool
 	ready chan struct{} // closed when it is dialled, or err says why not
 	err   error
 	nc    net.Conn
 	wake  chan struct{} // of the writer
 
-	login upstreamLogin
+	login login
 
 	mu      sync.Mutex
 	moved   sync.Cond
@@ -62,128 +60,66 @@ type relay struct {
 
 // relayWait is a place in the order of replies.
 type relayWait struct {
-	s    *slot // takes them; nil when nobody wants them
+	c    *Client
+	s    Reply // takes them; nil when nobody wants them
 	left int   // how many are due
 }
 
 // sharedRun are the commands of a client, standing behind one another in what has been read, that go to its relay together.
 type sharedRun struct {
 	at    *relay
-	slot  *slot
+	slot  Reply
 	raw   []byte // in the reader's buffer; nil when no run is open
 	count int
 }
 
-// plainCommand is a sessionless command as sharePlain needs it.
-type plainCommand struct {
-	UpstreamCommand
-	id   command.ID
-	spec *command.Spec
+// MayShare reports whether a command that needs no session can use a shared connection. raw is the command as the client sent it.
+func (c *Client) MayShare(raw []byte) bool {
+	return !c.own && !c.p.Clustered() && !c.large.Load() && raw[0] == '*' && len(raw) <= relayLarge
 }
 
-func plainCommands(table map[string]UpstreamCommand) *map[string]*plainCommand {
-	plain := make(map[string]*plainCommand)
-	for name, u := range table {
-		if id, ok := command.AnyID(name); ok && u.Sessionless {
-			plain[name] = &plainCommand{u, id, command.Lookup(name)}
-		}
-	}
-	return &plain
-}
+// StopSharing gives the client a session of its own from its next command on. Any goroutine may call it.
+func (c *Client) StopSharing() { c.large.Store(true) }
 
-// sharePlain takes the commands that nearly all of a cache's are, and reports whether it did: sessionless, on the upstream's keys
-// alone, by a user who may. It decides nothing that passThrough would not, only sooner.
-func (c *conn) sharePlain(args [][]byte) bool {
-	plain := c.s.upstream.plain.Load()
-	if plain == nil || c.upMulti != multiNone || c.multi != nil || !c.authenticated || c.usersRev != c.s.usersRev.Load() || !c.mayShare() {
-		return false
-	}
-	var low [24]byte
-	if len(args[0]) > len(low) {
-		return false
-	}
-	for i, b := range args[0] {
-		if b >= 'A' && b <= 'Z' {
-			b += 'a' - 'A'
-		}
-		low[i] = b
-	}
-	known := (*plain)[string(low[:len(args[0])])]
-	if known == nil {
-		return false
-	}
-	c.keyUses = known.keys(c.keyUses[:0], args)
-	for _, u := range c.keyUses {
-		if c.s.kept(args[u.Index]) {
-			return false
-		}
-	}
-	if verdict, _ := c.user.Check(&acl.Access{Command: known.id, Args: args, Keys: c.keyUses}); verdict != acl.Allowed {
-		return false
-	}
-	c.desc.lastCommand.Store(known.spec)
-	c.upWrote = c.upWrote || known.Writes
-	c.share()
-	return true
-}
-
-// mayShare reports whether the command in hand, which needs no session, can go without one.
-func (c *conn) mayShare() bool {
-	if c.upOwn || c.skipReply || c.noReply || c.s.upstream.clustered() || c.upLarge.Load() {
-		return false
-	}
-	if c.tracking.on && !c.tracking.bcast {
-		return false // invalidations stand between its replies
-	}
-	raw := c.r.Raw()
-	return raw[0] == '*' && len(raw) <= relayLarge
-}
-
-// share takes the command in hand into the client's run.
-func (c *conn) share() {
-	r, raw := &c.shared, c.r.Raw()
+// Share takes a command into the client's run. raw must stay valid until Flush.
+func (c *Client) Share(raw []byte) {
+	r := &c.shared
 	if r.raw != nil && cap(r.raw)-len(r.raw) == cap(raw) { // nothing stands between them
 		r.raw = r.raw[:len(r.raw)+len(raw)]
 		r.count++
 		return
 	}
-	c.passOn()
-	r.slot, r.raw, r.count = c.place(nil), raw, 1
+	c.conn.PassOn()
+	r.slot, r.raw, r.count = c.conn.Place(nil), raw, 1
 }
 
 // sendShared sends the open run.
-func (c *conn) sendShared() {
+func (c *Client) sendShared() {
 	r := &c.shared
 	if r.raw == nil {
 		return
 	}
-	c.mu.Lock()
-	for c.upDue > 0 && c.upDue+r.count > upstreamAhead && !c.dead {
-		c.waitLocked()
-	}
-	c.upDue += r.count
-	r.slot.run = r.count
-	c.mu.Unlock()
+	r.slot.Expect(r.count)
 	var err error
-	for r.at == nil || !r.at.take(r.raw, relayWait{r.slot, r.count}) {
+	for r.at == nil || !r.at.take(r.raw, relayWait{c, r.slot, r.count}) {
 		c.leaveShared()
-		if r.at, err = c.s.relays.join(c.s, relayKey{c.w.V3, c.id % relayCount}); err != nil {
+		if r.at, err = c.p.relays.join(c.p, relayKey{c.conn.V3(), c.id % RelayCount}); err != nil {
 			break
 		}
 	}
 	if err == nil {
-		c.s.metrics.passed.Add(float64(r.count))
+		c.p.Passed(r.count)
 	} else {
-		c.s.metrics.upstream.WithLabelValues("refused").Add(float64(r.count))
-		if r.slot.add(bytes.Repeat([]byte("-"+c.unreachableText(err)+"\r\n"), r.count), true) {
-			c.flush()
+		c.p.Refused(r.count)
+		if r.slot.Add(bytes.Repeat([]byte("-"+c.unreachableText(err)+"\r\n"), r.count), true) {
+			c.conn.Flush()
 		}
 	}
 	r.slot, r.raw = nil, nil
 }
 
 // leaveShared ends the client's part in its relay, which goes with the last one.
-func (c *conn) leaveShared() {
+func (c *Client) leaveShared() {
 	r := c.shared.at
 	if r == nil {
 		return
@@ -197,23 +133,23 @@ func (c *conn) leaveShared() {
 }
 
 // join returns a relay, which is dialled unless there is one. Who comes while it is being dialled shares the outcome.
-func (p *relays) join(s *Server, key relayKey) (*relay, error) {
-	p.mu.Lock()
-	r := p.open[key]
+func (rs *relays) join(p *Pool, key relayKey) (*relay, error) {
+	rs.mu.Lock()
+	r := rs.open[key]
 	if r != nil && r.join() {
-		p.mu.Unlock()
+		rs.mu.Unlock()
 		if <-r.ready; r.err != nil {
 			return nil, r.err
 		}
 		return r, nil
 	}
-	r = &relay{s: s, ready: make(chan struct{}), wake: make(chan struct{}, 1), clients: 1}
+	r = &relay{p: p, ready: make(chan struct{}), wake: make(chan struct{}, 1), clients: 1}
 	r.moved.L = &r.mu
-	if p.open == nil {
-		p.open = make(map[relayKey]*relay)
+	if rs.open == nil {
+		rs.open = make(map[relayKey]*relay)
 	}
-	p.open[key] = r
-	p.mu.Unlock()
+	rs.open[key] = r
+	rs.mu.Unlock()
 	defer close(r.ready)
 	if r.err = r.dial(key.v3); r.err != nil {
 		return nil, r.err
@@ -232,13 +168,13 @@ func (r *relay) join() bool {
 }
 
 func (r *relay) dial(v3 bool) error {
-	ctx, cancel := context.WithTimeout(context.Background(), upstreamDial)
+	ctx, cancel := context.WithTimeout(context.Background(), DialTimeout)
 	defer cancel()
 	version := 2
 	if v3 {
 		version = 3
 	}
-	nc, err := r.s.opts.Upstream.Session(ctx, "", version, noDatabase)
+	nc, err := r.p.Upstream.Session(ctx, "", version, noDatabase)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err != nil {
@@ -246,14 +182,14 @@ func (r *relay) dial(v3 bool) error {
 		return err
 	}
 	r.nc = nc
-	r.login.begin(ctx, r.s)
-	r.s.wg.Add(2)
+	r.login.begin(ctx, r.p)
+	r.p.Group.Add(2)
 	go func() {
-		defer r.s.wg.Done()
+		defer r.p.Group.Done()
 		r.write()
 	}()
 	go func() {
-		defer r.s.wg.Done()
+		defer r.p.Group.Done()
 		r.receive()
 	}()
 	return nil
@@ -268,13 +204,13 @@ func (r *relay) endLocked() {
 	if len(r.waiting) == 0 {
 		r.nc.Close()
 	} else {
-		_ = r.nc.SetReadDeadline(time.Now().Add(upstreamLinger))
+		_ = r.nc.SetReadDeadline(time.Now().Add(linger))
 	}
 }
 
 // take buffers commands and the place of their replies. It reports false, with nothing done, when the connection is over.
 func (r *relay) take(raw []byte, w relayWait) bool {
-	r.login.renew(r.s, func(login []byte) { r.enqueue(login, relayWait{left: 1}) })
+	r.login.renew(r.p, func(auth []byte) { r.enqueue(auth, relayWait{left: 1}) })
 	return r.enqueue(raw, w)
 }
 
@@ -320,11 +256,11 @@ func (r *relay) write() {
 		r.out = spare[:0]
 		r.moved.Broadcast()
 		r.mu.Unlock()
-		_ = r.nc.SetWriteDeadline(time.Now().Add(r.s.limits.WriteTimeout))
+		_ = r.nc.SetWriteDeadline(time.Now().Add(r.p.WriteTimeout))
 		if _, err := r.nc.Write(buf); err != nil {
 			r.nc.Close() // the receiver tells the clients
 		}
-		if spare = buf; cap(spare) > 2*upstreamBuffer {
+		if spare = buf; cap(spare) > 2*sendBuffer {
 			spare = nil
 		}
 	}
@@ -339,11 +275,11 @@ func (r *relay) over() bool {
 		return true
 	}
 	if r.owed && !r.heard {
-		r.s.log.Warn("the upstream owes replies and sends nothing: its name is dialled anew", "upstream", r.s.opts.Upstream.String())
+		r.p.Log.Warn("the upstream owes replies and sends nothing: its name is dialled anew", "upstream", r.p.Upstream.String())
 		return true
 	}
 	r.owed, r.heard = len(r.waiting) > 0, false
-	_ = r.nc.SetReadDeadline(time.Now().Add(r.s.limits.UpstreamSilence))
+	_ = r.nc.SetReadDeadline(time.Now().Add(r.p.Silence))
 	return false
 }
 
@@ -351,7 +287,7 @@ func (r *relay) over() bool {
 func (r *relay) receive() {
 	r.over()
 	var scan resp.Scanner
-	buf := replyBuffer{s: r.s, size: upstreamBuffer}
+	buf := replyBuffer{p: r.p, size: sendBuffer}
 	for {
 		used, cause := r.handOut(&scan, buf.b)
 		if cause == nil {
@@ -377,9 +313,9 @@ func (r *relay) receive() {
 	r.rouse()
 	for _, w := range rest {
 		if w.s != nil {
-			c := w.s.c
-			w.s.add(bytes.Repeat([]byte(errBrokeOff), w.left), true)
-			c.flush()
+			c := w.c
+			w.s.Add(bytes.Repeat([]byte(errBrokeOff), w.left), true)
+			c.conn.Flush()
 		}
 	}
 }
@@ -426,48 +362,43 @@ func (r *relay) handOut(scan *resp.Scanner, buf []byte) (used int, err error) {
 		}
 		r.mu.Unlock()
 		if w.s == nil {
-			r.login.answered(r.s, buf[from:used])
+			r.login.answered(r.p, buf[from:used])
 			continue
 		}
-		c := w.s.c
+		c := w.c
 		if large {
-			c.upLarge.Store(true)
+			c.large.Store(true)
 		}
-		if w.s.add(buf[from:used], w.left == 0) {
-			c.flush()
+		if w.s.Add(buf[from:used], w.left == 0) {
+			c.conn.Flush()
 		}
 	}
 }
 
-// add puts replies behind those that the slot has; last completes it. It reports whether the client's writer has to be woken.
-func (s *slot) add(raw []byte, last bool) bool {
-	c := s.c
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.dead {
-		return false
+// RelayStatus describes a shared connection.
+type RelayStatus struct {
+	Conn net.Conn
+	// Waiting counts the replies that are due.
+	Waiting int
+	// NextLogin is the time until the connection authenticates again.
+	NextLogin time.Duration
+}
+
+// Relays describes the shared RESP2 connections by number, so that tests can wait for a state.
+func (p *Pool) Relays() (out [RelayCount]RelayStatus) {
+	p.relays.mu.Lock()
+	defer p.relays.mu.Unlock()
+	for n := range out {
+		r := p.relays.open[relayKey{n: uint64(n)}]
+		if r == nil {
+			continue
+		}
+		r.mu.Lock()
+		out[n] = RelayStatus{Conn: r.nc, NextLogin: r.login.left()}
+		for _, w := range r.waiting {
+			out[n].Waiting += w.left
+		}
+		r.mu.Unlock()
 	}
-	first := c.queue[c.head] == s
-	if first {
-		// It is the client's next reply: there is no need to keep it.
-		c.out.B = append(append(c.out.B, s.raw...), raw...)
-		s.raw = nil
-		c.behind -= s.behind
-		s.behind = 0
-	} else {
-		s.raw = append(s.raw, raw...)
-		s.behind += len(raw)
-		c.behind += len(raw)
-	}
-	c.allowLocked(len(raw))
-	c.accountLocked()
-	if len(c.out.B)+c.writing+c.behind > c.s.limits.OutputBytes/2 {
-		c.upLarge.Store(true) // a session of its own waits for it
-	}
-	s.ready = last
-	if last {
-		c.upDue -= s.run
-		c.wakeLocked()
-	}
-	return first
+	return out
 }

@@ -1,0 +1,289 @@
+package proxy
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+
+	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/resp"
+)
+
+// Send sends a command to whoever has its slot, -1 for one without keys.
+func (c *Client) Send(args [][]byte, slot int, after []byte) {
+	u, err := c.sessionOf(slot)
+	if err != nil {
+		c.Unreachable(err)
+		return
+	}
+	c.sendTo(u, args, 1, after)
+}
+
+// sendTo sends a command to one server. replies is 1, or -1 for a command that is answered by messages; after follows the reply.
+func (c *Client) sendTo(u *session, args [][]byte, replies int, after []byte) {
+	c.loginAgain(u)
+	full := u.room()
+	c.p.Passed(1)
+	var raw resp.Buffer
+	var w *wait
+	if u.addr != "" {
+		appendCommand(&raw, args)
+	}
+	switch {
+	case replies > 0:
+		w = &wait{s: c.conn.Place(after)}
+		if u.addr != "" {
+			w.sent = &sentCommand{raw: raw.B, replies: 1}
+		} else if s := selectionOf(args); s != nil {
+			w.sent = &sentCommand{replies: 1, selects: s}
+		}
+	case command.Is(args[0], "ping"), len(args) == 1 && strings.Contains(command.Lower(args[0]), "unsub"):
+		// The end of all subscriptions has as many answers as there are, and cannot fail.
+	default:
+		w = &wait{sent: &sentCommand{raw: raw.B, replies: max(len(args)-1, 1), sub: command.Lower(args[0])}}
+	}
+	if raw.B != nil {
+		c.deliver(u, nil, raw.B, w)
+	} else {
+		c.deliver(u, args, nil, w)
+	}
+	if full {
+		u.send()
+	}
+}
+
+// deliver enqueues, and answers for a session that is over.
+func (c *Client) deliver(u *session, args [][]byte, raw []byte, w *wait) {
+	switch {
+	case u.enqueue(args, raw, w):
+	case w == nil:
+		c.conn.Push([]byte(errBroken))
+	default:
+		if u.answer(w, []byte(errBroken)) {
+			c.conn.Flush()
+		}
+	}
+}
+
+// Exec sends a transaction. after follows its reply.
+func (c *Client) Exec(t *Transaction, after []byte) {
+	watched := c.watch
+	c.watch = nil
+	var u *session
+	var err error
+	if t.commands == 0 {
+		t.raw.Array(1)
+		t.raw.String("MULTI")
+		u = watched
+	} else if u, err = c.sessionOf(t.Slot()); err != nil {
+		c.Unreachable(err)
+		return
+	}
+	if watched != nil && (u != watched || u.over()) {
+		// The watch is somewhere else, or went with its connection: whether its keys changed is not known.
+		if !watched.over() {
+			watched.enqueue([][]byte{[]byte("UNWATCH")}, nil, &wait{})
+			watched.send()
+		}
+		c.conn.Respond((*resp.Buffer).NullArray)
+		return
+	}
+	t.raw.Array(1)
+	t.raw.String("EXEC")
+	c.loginAgain(u)
+	u.room()
+	sent := &sentCommand{raw: t.raw.B, replies: t.commands + 2, watched: watched != nil, v3: c.conn.V3(), selects: t.selects}
+	c.p.Passed(t.commands)
+	c.deliver(u, nil, sent.raw, &wait{s: c.conn.Place(after), sent: sent})
+}
+
+// waitChannel is where nobody listens.
+const waitChannel = "tercet:wait"
+
+// Wait passes WAIT or WAITAOF on. Both speak of what their own connection wrote, and the client's writes may have gone over others: those
+// that clients share, or one that broke. So the connection writes last: a replica that has that has all before it.
+func (c *Client) Wait(args [][]byte) {
+	u, err := c.sessionOf(-1)
+	if err != nil {
+		c.Unreachable(err)
+		return
+	}
+	c.loginAgain(u)
+	u.room()
+	c.p.Passed(1)
+	var raw resp.Buffer
+	appendCommand(&raw, [][]byte{[]byte("PUBLISH"), []byte(waitChannel), nil})
+	appendCommand(&raw, args)
+	c.deliver(u, nil, raw.B, &wait{s: c.conn.Place(nil), sent: &sentCommand{raw: raw.B, replies: 2, strict: true}})
+}
+
+// Watch has keys watched. What it finds out is needed to judge EXEC, so it waits for the answer.
+func (c *Client) Watch(args [][]byte, slot int) {
+	u, err := c.sessionOf(slot)
+	switch {
+	case err != nil:
+		c.Unreachable(err)
+		return
+	case c.watch != nil && c.watch != u && !c.watch.over():
+		c.conn.Respond(func(w *resp.Buffer) { w.Error("CROSSSLOT Keys that are watched together have to be on one shard") })
+		return
+	case c.watch != nil && c.watch != u:
+		// What was watched first is not watched any more, and EXEC has to say so.
+		c.conn.Respond((*resp.Buffer).OK)
+		return
+	}
+	c.loginAgain(u)
+	u.room()
+	var raw resp.Buffer
+	appendCommand(&raw, args)
+	sent := &sentCommand{raw: raw.B, replies: 1, at: u}
+	c.deliver(u, nil, raw.B, &wait{s: c.conn.Place(nil), sent: sent})
+	if c.conn.Settle() {
+		c.watch = sent.at
+	}
+}
+
+// Unwatch ends the watch that there is.
+func (c *Client) Unwatch() {
+	if u := c.watch; u != nil {
+		c.watch = nil
+		u.enqueue([][]byte{[]byte("UNWATCH")}, nil, &wait{})
+	}
+}
+
+// Unreachable says that there is nobody to pass a command to.
+func (c *Client) Unreachable(err error) {
+	c.p.Refused(1)
+	c.conn.Refuse(c.unreachableText(err))
+}
+
+func (c *Client) unreachableText(err error) string {
+	return "ERR the upstream " + c.p.Upstream.String() + " cannot be reached: " + oneLine(err.Error())
+}
+
+func oneLine(s string) string {
+	return strings.Map(func(r rune) rune {
+		if r == '\r' || r == '\n' {
+			return ' '
+		}
+		return r
+	}, s)
+}
+
+// Subscribe sends what begins or ends subscriptions. Its answers are messages.
+func (c *Client) Subscribe(name string, args [][]byte, slot int) {
+	c.subscribing = true
+	sharded := name == "ssubscribe" || name == "sunsubscribe"
+	clustered := c.p.Clustered()
+	if !sharded || !clustered {
+		slot = -1 // messages go to every shard
+	}
+	if sharded && clustered && slot < 0 {
+		// All channels of all shards.
+		any := false
+		for _, u := range c.allSessions() {
+			if u.subscribed() {
+				any = true
+				c.sendTo(u, args, -1, nil)
+			}
+		}
+		if any {
+			return
+		}
+	}
+	u, err := c.channels, error(nil)
+	if u == nil || u.over() || slot >= 0 {
+		if u, err = c.sessionOf(slot); err != nil {
+			c.Unreachable(err)
+			return
+		}
+	}
+	if slot < 0 {
+		c.channels = u
+	}
+	u.mu.Lock()
+	u.subscribing = true
+	u.mu.Unlock()
+	c.sendTo(u, args, -1, nil)
+}
+
+// SendKeyless sends a command without keys to whom it concerns: to all shards if everywhere is set, or to any. how is the
+// response policy by which the replies become one.
+func (c *Client) SendKeyless(name string, args [][]byte, everywhere bool, how string) {
+	switch {
+	case name == "select" && (len(args) != 2 || string(args[1]) != "0"):
+		c.conn.Respond(func(w *resp.Buffer) { w.Error("ERR SELECT is not allowed in cluster mode") })
+		return
+	case name == "scan":
+		c.scan(args)
+		return
+	case !everywhere:
+		c.Send(args, -1, nil)
+		return
+	}
+	if _, err := c.sessionOf(-1); err != nil {
+		c.Unreachable(err)
+		return
+	}
+	if c.routes.patched {
+		// A shard that lost its slots must not be counted.
+		_ = c.p.refresh()
+		c.adoptRoutes()
+	}
+	if name == "randomkey" {
+		how = "first"
+	}
+	var raw resp.Buffer
+	appendCommand(&raw, args)
+	targets := c.routes.serving()
+	f := &fold{s: c.conn.Place(nil), how: how, replies: make([][]byte, len(targets)), left: len(targets)}
+	c.p.Passed(1)
+	for i, at := range targets {
+		w := &wait{sent: &sentCommand{fold: f, part: i, replies: 1}}
+		u, err := c.sessionAt(c.routes.shards[at])
+		if err != nil {
+			if f.take(i, []byte("-ERR the upstream's shard "+c.routes.shards[at]+" cannot be reached: "+oneLine(err.Error())+"\r\n")) {
+				c.conn.Flush()
+			}
+			continue
+		}
+		c.loginAgain(u)
+		u.room()
+		if !u.enqueue(nil, raw.B, w) && f.take(i, []byte(errBroken)) {
+			c.conn.Flush()
+		}
+	}
+}
+
+// scan goes through the shards one after the other. Which one it is at is part of the cursor.
+func (c *Client) scan(args [][]byte) {
+	if _, err := c.sessionOf(-1); err != nil {
+		c.Unreachable(err)
+		return
+	}
+	serving := c.routes.serving()
+	n := uint64(len(serving))
+	cursor, err := uint64(0), error(nil)
+	if len(args) > 1 {
+		cursor, err = strconv.ParseUint(string(args[1]), 10, 64)
+	}
+	if len(args) < 2 || err != nil {
+		c.Send(args, -1, nil) // its error is the upstream's to word
+		return
+	}
+	at := cursor % n
+	u, err := c.sessionAt(c.routes.shards[serving[at]])
+	if err != nil {
+		c.Unreachable(err)
+		return
+	}
+	words := slices.Clone(args)
+	words[1] = strconv.AppendUint(nil, cursor/n, 10)
+	f := &fold{s: c.conn.Place(nil), how: "scan", shard: at, shards: n, replies: make([][]byte, 1), left: 1}
+	c.p.Passed(1)
+	c.loginAgain(u)
+	u.room()
+	if !u.enqueue(words, nil, &wait{sent: &sentCommand{fold: f, replies: 1}}) && f.take(0, []byte(errBroken)) {
+		c.conn.Flush()
+	}
+}

@@ -1,0 +1,161 @@
+package proxy
+
+import (
+	"bytes"
+	"fmt"
+	"math"
+	"strconv"
+	"sync"
+
+	"tercet.dev/tercet/compat/resp"
+)
+
+// fold makes one reply of those of several shards.
+type fold struct {
+	s   Reply
+	how string
+	// shard of shards is where a SCAN is.
+	shard, shards uint64
+
+	mu      sync.Mutex
+	left    int
+	replies [][]byte
+}
+
+// take takes one shard's reply, and reports whether the client's writer has to be woken.
+func (f *fold) take(part int, reply []byte) bool {
+	f.mu.Lock()
+	f.replies[part] = reply
+	f.left--
+	left := f.left
+	f.mu.Unlock()
+	return left == 0 && f.s.Fill(f.whole())
+}
+
+// whole is the reply to the client.
+func (f *fold) whole() []byte {
+	first := f.replies[0]
+	var failed, succeeded []byte
+	for _, r := range f.replies {
+		if r[0] == '-' || r[0] == '!' {
+			failed = r
+		} else {
+			succeeded = r
+		}
+	}
+	switch {
+	case f.how == "one_succeeded" && succeeded != nil:
+		return succeeded
+	case failed != nil:
+		return failed
+	}
+	switch f.how {
+	case "scan":
+		return f.scanned(first)
+	case "first":
+		for _, r := range f.replies {
+			if !bytes.HasPrefix(r, []byte("$-1")) && r[0] != '_' {
+				return r
+			}
+		}
+		return first
+	case "all_succeeded", "special":
+		return first
+	case "agg_sum", "agg_min", "agg_max":
+		return f.aggregated()
+	case "agg_logical_and", "agg_logical_or":
+		return f.logical()
+	}
+	return f.joined()
+}
+
+// scanned puts the shard into the cursor of a SCAN's reply.
+func (f *fold) scanned(reply []byte) []byte {
+	head, rest, ok := bytes.Cut(reply, []byte("\r\n"))
+	_, rest, ok2 := bytes.Cut(rest, []byte("\r\n"))
+	number, rest, ok3 := bytes.Cut(rest, []byte("\r\n"))
+	cursor, err := strconv.ParseUint(string(number), 10, 64)
+	if !ok || !ok2 || !ok3 || err != nil || string(head) != "*2" {
+		return reply
+	}
+	switch {
+	case cursor > (math.MaxUint64-f.shard)/f.shards:
+		return []byte("-ERR the upstream's cursor is too large to be passed on\r\n")
+	case cursor != 0:
+		cursor = cursor*f.shards + f.shard
+	case f.shard+1 < f.shards:
+		cursor = f.shard + 1
+	}
+	var b resp.Buffer
+	b.Array(2)
+	b.Uint(cursor)
+	b.Raw(rest)
+	return b.B
+}
+
+// aggregated is the sum, least or greatest of integers, or of arrays of them, place by place.
+func (f *fold) aggregated() []byte {
+	lines := bytes.SplitAfter(f.replies[0], []byte("\r\n"))
+	for _, r := range f.replies[1:] {
+		other := bytes.SplitAfter(r, []byte("\r\n"))
+		if len(other) != len(lines) {
+			return f.replies[0]
+		}
+		for i, line := range lines {
+			if len(line) == 0 || line[0] != ':' {
+				continue
+			}
+			a, err1 := strconv.ParseInt(string(bytes.TrimSpace(line[1:])), 10, 64)
+			b, err2 := strconv.ParseInt(string(bytes.TrimSpace(other[i][1:])), 10, 64)
+			if err1 != nil || err2 != nil || other[i][0] != ':' {
+				return f.replies[0]
+			}
+			switch f.how {
+			case "agg_sum":
+				a += b
+			case "agg_min":
+				a = min(a, b)
+			default:
+				a = max(a, b)
+			}
+			lines[i] = fmt.Appendf(nil, ":%d\r\n", a)
+		}
+	}
+	return bytes.Join(lines, nil)
+}
+
+// logical joins arrays of integers that are truths, place by place.
+func (f *fold) logical() []byte {
+	lines := bytes.SplitAfter(f.replies[0], []byte("\r\n"))
+	for _, r := range f.replies[1:] {
+		other := bytes.SplitAfter(r, []byte("\r\n"))
+		if len(other) != len(lines) {
+			return f.replies[0]
+		}
+		for i := 1; i < len(lines); i++ {
+			if len(lines[i]) != 4 || len(other[i]) != 4 {
+				continue
+			}
+			if set := f.how == "agg_logical_or"; (other[i][1] == '1') == set {
+				lines[i] = other[i]
+			}
+		}
+	}
+	return bytes.Join(lines, nil)
+}
+
+// joined puts arrays behind each other.
+func (f *fold) joined() []byte {
+	count := int64(0)
+	var all []byte
+	for _, r := range f.replies {
+		head, rest, _ := bytes.Cut(r, []byte("\r\n"))
+		n, err := strconv.ParseInt(string(head[1:]), 10, 64)
+		if err != nil || r[0] != f.replies[0][0] || r[0] != '*' && r[0] != '~' && r[0] != '%' {
+			return f.replies[0]
+		}
+		count += max(n, 0)
+		all = append(all, rest...)
+	}
+	return append(fmt.Appendf(nil, "%c%d\r\n", f.replies[0][0], count), all...)
+}

@@ -1,0 +1,255 @@
+package proxy
+
+import (
+	"context"
+	"errors"
+	"math"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"tercet.dev/tercet/compat/resp"
+)
+
+// routes is a map of a cluster's slots. It does not change; a new one takes its place.
+type routes struct {
+	shards []string // addresses of primaries
+	slot   [slotCount]uint16
+	// patched is set when redirections changed the map since the cluster was asked for it.
+	patched bool
+}
+
+// noShard marks a slot that nobody has.
+const noShard = math.MaxUint16
+
+// RetryAfter is how long a failure to ask is remembered, and how long a map of the slots is good enough.
+const RetryAfter = time.Second
+
+// hopsMax bounds the redirections that a command follows.
+const hopsMax = 16
+
+// LoadShards finds out whether the upstream is a cluster. It must have succeeded before a Client sends anything.
+func (p *Pool) LoadShards(ctx context.Context) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.ask(ctx)
+}
+
+// ask asks for the map of the slots, with the lock held.
+func (p *Pool) ask(ctx context.Context) error {
+	var known []string
+	old := p.routes.Load()
+	if old != nil {
+		known = old.shards
+	}
+	p.asked = time.Now()
+	shards, err := p.Shards(ctx, known)
+	if err != nil {
+		return err
+	}
+	if shards == nil {
+		return nil
+	}
+	r := &routes{}
+	for i := range r.slot {
+		r.slot[i] = noShard
+	}
+	slices.SortFunc(shards, func(a, b Shard) int { return strings.Compare(a.Addr, b.Addr) })
+	for i, s := range shards {
+		r.shards = append(r.shards, s.Addr)
+		for _, span := range s.Slots {
+			for n := max(span[0], 0); n <= min(span[1], slotCount-1); n++ {
+				r.slot[n] = uint16(i)
+			}
+		}
+	}
+	if old == nil || old.patched || old.slot != r.slot || !slices.Equal(old.shards, r.shards) {
+		p.routes.Store(r)
+	}
+	return nil
+}
+
+// refresh asks again, unless that was done a moment ago.
+func (p *Pool) refresh() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if time.Since(p.asked) < RetryAfter {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), DialTimeout)
+	defer cancel()
+	return p.ask(ctx)
+}
+
+// moved notes where a slot is now.
+func (p *Pool) moved(slot int, addr string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	old := p.routes.Load()
+	if n := old.slot[slot]; n != noShard && old.shards[n] == addr {
+		return
+	}
+	r := &routes{shards: old.shards, slot: old.slot, patched: true}
+	i := slices.Index(r.shards, addr)
+	if i < 0 {
+		i = len(r.shards)
+		r.shards = append(slices.Clone(r.shards), addr)
+	}
+	r.slot[slot] = uint16(i)
+	p.routes.Store(r)
+}
+
+// Clustered reports whether the upstream is known to be in cluster mode.
+func (p *Pool) Clustered() bool { return p.routes.Load() != nil }
+
+// errUnserved says that nobody has a slot.
+var errUnserved = errors.New("no shard serves the slot of the key")
+
+// sessionOf returns the session with whoever has a slot; -1 is for commands without keys, which go to any shard, for a
+// client always to the same.
+func (c *Client) sessionOf(slot int) (*session, error) {
+	if c.v3.Load() != c.conn.V3() {
+		c.v3.Store(c.conn.V3())
+	}
+	if c.one != nil && !c.one.over() {
+		return c.one, nil
+	}
+	if !c.p.Clustered() {
+		if !c.own {
+			c.conn.Settle() // what went over the shared connection comes first
+			c.leaveShared()
+			c.own = true
+		}
+		u, err := c.sessionAt("")
+		if err == nil {
+			c.one = u
+		}
+		return u, err
+	}
+	c.adoptRoutes()
+	u, err := c.shardOf(slot)
+	if err != nil {
+		// Somebody else may have its place.
+		if again := c.p.refresh(); again != nil {
+			return nil, err
+		}
+		c.adoptRoutes()
+		u, err = c.shardOf(slot)
+	}
+	return u, err
+}
+
+func (c *Client) shardOf(slot int) (*session, error) {
+	r := c.routes
+	if slot < 0 {
+		return c.sessionAt(r.shards[c.id%uint64(len(r.shards))])
+	}
+	if r.slot[slot] == noShard {
+		return nil, errUnserved
+	}
+	return c.sessionAt(r.shards[r.slot[slot]])
+}
+
+// adoptRoutes makes the client follow the newest map. Everything sent by an older one is answered first: so two commands
+// on one key, of which the first is redirected, arrive in their order.
+func (c *Client) adoptRoutes() {
+	r := c.p.routes.Load()
+	if c.routes == r {
+		return
+	}
+	if r.patched && c.p.refresh() == nil {
+		r = c.p.routes.Load()
+	}
+	if c.routes != nil {
+		c.conn.Settle()
+	}
+	c.routes = r
+}
+
+// follow sends a command after its slot, and reports whether the answer will come from there.
+func (u *session) follow(w *wait) bool {
+	sent, c := w.sent, u.c
+	words := strings.Fields(sent.redirect)
+	sent.redirect = ""
+	if len(words) != 3 || sent.fold != nil || sent.hops >= hopsMax || !c.p.Clustered() {
+		return false
+	}
+	slot, err := strconv.Atoi(words[1])
+	if err != nil || slot < 0 || slot >= slotCount {
+		return false
+	}
+	host, port, err := net.SplitHostPort(words[2])
+	if err != nil {
+		return false
+	}
+	if host == "" { // the one that answered, at another port
+		host, _, _ = net.SplitHostPort(u.addr)
+	}
+	addr := net.JoinHostPort(host, port)
+	if words[0] == "MOVED" {
+		c.p.moved(slot, addr)
+	}
+	if sent.watched {
+		// There the keys are not watched: as if they had changed.
+		null := resp.Buffer{V3: sent.v3}
+		null.NullArray()
+		if w.s.Fill(null.B) {
+			c.conn.Flush()
+		}
+		return true
+	}
+	sent.hops++
+	next := wait{s: w.s, sent: sent}
+	to, err := c.sessionAt(addr)
+	refusal := errBroken
+	if err != nil {
+		refusal = "-ERR the upstream's shard " + addr + " cannot be reached, nothing was done: " + oneLine(err.Error()) + "\r\n"
+	} else if to.enqueueAfter(words[0] == "ASK", next) {
+		to.send()
+		c.conn.Recheck() // its receiver may wait for this very reply
+		return true
+	}
+	if u.answer(&next, []byte(refusal)) {
+		c.conn.Flush()
+	}
+	return true
+}
+
+// enqueueAfter is enqueue for a command that was redirected. With asking it is preceded by ASKING, whose reply nobody
+// wants; in a transaction that holds up to its end.
+func (u *session) enqueueAfter(asking bool, w wait) bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.closed {
+		return false
+	}
+	if asking {
+		u.waiting = append(u.waiting, wait{})
+		u.out.Raw([]byte("*1\r\n$6\r\nASKING\r\n"))
+	}
+	w.sent.left = w.sent.replies
+	u.kept += len(w.sent.raw)
+	u.subscribing = u.subscribing || w.sent.sub != ""
+	u.waiting = append(u.waiting, w)
+	u.out.Raw(w.sent.raw)
+	return true
+}
+
+// serving returns the shards that have slots.
+func (r *routes) serving() []int {
+	has := make([]bool, len(r.shards))
+	for _, n := range r.slot {
+		if n != noShard {
+			has[n] = true
+		}
+	}
+	var list []int
+	for i, ok := range has {
+		if ok {
+			list = append(list, i)
+		}
+	}
+	return list
+}

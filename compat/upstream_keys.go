@@ -1,0 +1,167 @@
+package compat
+
+import (
+	"bytes"
+	"slices"
+	"strconv"
+
+	"tercet.dev/tercet/compat/acl"
+	"tercet.dev/tercet/compat/command"
+)
+
+// sideOf decides by the keys. What has none is the upstream's, unless only the log knows it.
+func (c *conn) sideOf(spec *command.Spec, name string, args [][]byte, known UpstreamCommand, ok bool) side {
+	c.keyUses = c.keyUses[:0]
+	switch {
+	case spec != nil && (spec.First != 0 || name == "xread" || name == "xreadgroup"):
+		c.keyUses = spec.Keys(c.keyUses, args)
+	case ok:
+		c.keyUses = known.keys(c.keyUses, args)
+		if name == "sort" || name == "sort_ro" {
+			c.keyUses = sortKeys(c.keyUses, args)
+		}
+	}
+	if spec != nil && spec.Parent != nil && !ok && len(c.keyUses) == 0 {
+		return sideLog
+	}
+	logs := 0
+	for _, u := range c.keyUses {
+		if u.Index < len(args) && c.s.kept(args[u.Index]) {
+			logs++
+		}
+	}
+	switch {
+	case len(c.keyUses) == 0:
+		return sideUpstream
+	case logs == 0:
+		return sideUpstream
+	case spec == nil:
+		return sideNone
+	case logs < len(c.keyUses):
+		return sideBoth
+	}
+	return sideLog
+}
+
+// keys appends where the keys are among args.
+func (u *UpstreamCommand) keys(dst []command.KeyUse, args [][]byte) []command.KeyUse {
+	for i := range u.Keys {
+		k := &u.Keys[i]
+		first := k.First
+		if k.Keyword != "" {
+			if first = behind(args, k.Keyword, first); first == 0 {
+				continue
+			}
+		}
+		last := first + k.Last
+		switch {
+		case k.Counted:
+			n := 0
+			if at := first + k.Count; at < len(args) {
+				n, _ = strconv.Atoi(string(args[at])) // the upstream says what is wrong with it
+			}
+			first += k.Skip
+			last = first + (min(n, len(args))-1)*k.Step
+		case k.Last < 0:
+			last = len(args) + k.Last
+		}
+		for at := first; at <= last && at < len(args); at += max(k.Step, 1) {
+			dst = append(dst, command.KeyUse{Index: at, Read: k.Read, Write: k.Write})
+		}
+	}
+	return dst
+}
+
+// behind finds the word behind a keyword, which is looked for from a word on, or backwards if that is negative; 0 for none.
+func behind(args [][]byte, keyword string, from int) int {
+	step := 1
+	if from < 0 {
+		from, step = len(args)+from, -1
+	}
+	for ; from > 0 && from < len(args); from += step {
+		if is(args[from], keyword) {
+			return from + 1
+		}
+	}
+	return 0
+}
+
+// byPattern marks a use of whatever keys a pattern leads to.
+const byPattern = "pattern"
+
+// sortKeys appends the keys of SORT that COMMAND cannot describe: the one of STORE, and the patterns of BY and GET.
+func sortKeys(dst []command.KeyUse, args [][]byte) []command.KeyUse {
+	for i := 2; i+1 < len(args); i++ {
+		switch {
+		case is(args[i], "limit"):
+			i += 2
+		case is(args[i], "store"):
+			i++
+			dst = append(dst, command.KeyUse{Index: i, Write: true})
+		case is(args[i], "by"), is(args[i], "get"):
+			i++
+			if bytes.IndexByte(args[i], '*') >= 0 {
+				dst = append(dst, command.KeyUse{Index: i, Read: true, Flags: byPattern})
+			}
+		}
+	}
+	return dst
+}
+
+// kept reports whether a key is the log's. What Tercet's own programs put beside a stream, under its hash tag, goes with it.
+func (s *Server) kept(key []byte) bool {
+	if name, rest, ok := bytes.Cut(key, []byte("}")); ok && len(name) > 1 && name[0] == '{' && bytes.HasPrefix(rest, []byte(":tercet:")) {
+		key = name[1:]
+	}
+	for _, p := range s.opts.UpstreamKeep {
+		if acl.Match(p, string(key)) {
+			return true
+		}
+	}
+	return false
+}
+
+// upstreamPermission checks what the client's user may do on the upstream. The upstream itself knows one user: the one of
+// the session.
+func (c *conn) upstreamPermission(spec *command.Spec, name string, args [][]byte) string {
+	id, ok := command.AnyID(name)
+	switch {
+	case spec != nil:
+		id = spec.ID
+	case !ok:
+		// Newer than the catalogue: who may do what is dangerous may do this.
+		id, _ = command.AnyID("debug")
+	case len(c.keyUses) == 0 && len(args) > 1 && len(args[1]) <= 32:
+		if sub, ok := command.AnyID(name + "|" + lower(args[1])); ok {
+			id = sub
+		}
+	}
+	a := acl.Access{Command: id, Args: args, Keys: c.keyUses}
+	nameChannels(&a, name)
+	verdict, object := c.user.Check(&a)
+	if verdict == acl.Allowed && !c.user.AllKeys() {
+		if i := slices.IndexFunc(c.keyUses, func(u command.KeyUse) bool { return u.Flags == byPattern }); i >= 0 {
+			verdict, object = acl.DeniedKey, c.keyUses[i].Index
+		}
+	}
+	if verdict == acl.Allowed {
+		return ""
+	}
+	c.s.metrics.refused.WithLabelValues("permission").Inc()
+	what := name
+	if verdict != acl.DeniedCommand {
+		what = string(args[object])
+	}
+	c.s.aclLog.add(verdict.String(), c.context(), what, c.user.Name, c)
+	return denial(verdict, c.user.Name, name)
+}
+
+// side is where a command goes.
+type side uint8
+
+const (
+	sideLog side = iota
+	sideUpstream
+	sideBoth // its keys lie on both sides
+	sideNone // the log does not know it, and a key is the log's
+)

@@ -1,0 +1,175 @@
+package compat
+
+import (
+	"tercet.dev/tercet/compat/internal/proxy"
+	"tercet.dev/tercet/compat/resp"
+)
+
+// inTransaction takes a command that concerns neither side into the transaction that is open, wherever that runs.
+func (c *conn) inTransaction(name string, args [][]byte) bool {
+	switch c.upMulti {
+	case multiUpstream:
+		table, _ := c.s.upstreamCommands()
+		known, ok := lookUp(table, name, args)
+		c.keyUses = c.keyUses[:0]
+		if text := c.upstreamPermission(nil, name, args); text != "" {
+			c.refuseInMulti(text)
+			return true
+		}
+		c.queueUpstream(args, known, ok, -1)
+		return true
+	case multiOpen:
+		if c.multi == nil {
+			c.multi = &transaction{} // until it is known to be the upstream's
+		}
+	}
+	return false
+}
+
+// decideMulti says where the open transaction runs. The commands that came before and concern neither side go there.
+func (c *conn) decideMulti(side multiSide) {
+	c.upMulti = side
+	early := c.multi
+	if early == nil {
+		early = &transaction{}
+	}
+	if side == multiLog {
+		early.dirty = early.dirty || c.upDirty
+		c.multi = early
+		return
+	}
+	commands := early.commands
+	c.dropQueued()
+	c.multi, c.upDirty = nil, c.upDirty || early.dirty
+	table, _ := c.s.upstreamCommands()
+	uses := c.keyUses // of the command in hand
+	c.keyUses = nil
+	for _, q := range commands {
+		known, ok := lookUp(table, lower(q.args[0]), q.args)
+		if c.addUpstream(q.args, known, ok, -1) != "" {
+			c.upDirty = true
+		}
+	}
+	c.keyUses = uses
+}
+
+// multiSide says where an open transaction runs. The first command that is about one side decides.
+type multiSide uint8
+
+const (
+	multiNone multiSide = iota
+	multiOpen
+	multiLog
+	multiUpstream
+)
+
+// refuseInMulti answers a command with an error; a transaction that is open fails with it.
+func (c *conn) refuseInMulti(text string) {
+	if c.upMulti != multiNone {
+		c.upDirty = true
+	}
+	if c.multi != nil {
+		c.multi.dirty = true
+		c.dropQueued()
+	}
+	c.w.Error(text)
+	c.emit()
+}
+
+// queueUpstream answers a command of a transaction that will run on the upstream.
+func (c *conn) queueUpstream(args [][]byte, known UpstreamCommand, isKnown bool, slot int) {
+	if refusal := c.addUpstream(args, known, isKnown, slot); refusal != "" {
+		c.refuseInMulti(refusal)
+		return
+	}
+	c.w.Simple("QUEUED")
+	c.emit()
+}
+
+// addUpstream keeps a command of such a transaction, or says why not. The transaction goes there as one when
+// EXEC comes: only then is it known to be on one shard, and it can follow its slot to another.
+func (c *conn) addUpstream(args [][]byte, known UpstreamCommand, isKnown bool, slot int) (refusal string) {
+	t := &c.upQueue
+	switch {
+	case isKnown && (known.Arity > 0 && len(args) != known.Arity || len(args) < -known.Arity):
+		return "ERR wrong number of arguments for '" + lower(args[0]) + "' command"
+	case isKnown && known.NoMulti:
+		return "ERR Command not allowed inside a transaction"
+	case slot >= 0 && t.Slot() >= 0 && slot != t.Slot() && c.s.proxy.Clustered():
+		return "CROSSSLOT Keys in request don't hash to the same slot"
+	}
+	size := queuedOverhead
+	for _, a := range args {
+		size += len(a) + queuedOverhead
+	}
+	if !c.s.memory.take(size) {
+		return "ERR no memory for a transaction of this size"
+	}
+	t.taken += size
+	t.Add(args, slot)
+	if c.tracking.on && known.ReadOnly {
+		for _, u := range c.keyUses {
+			t.reads = append(t.reads, string(args[u.Index]))
+		}
+	}
+	return ""
+}
+
+// upstreamQueue is the transaction that a client is putting together.
+type upstreamQueue struct {
+	proxy.Transaction
+	taken int      // of the budget
+	reads []string // the keys that were read under tracking
+}
+
+// dropUpstreamMulti forgets the open transaction.
+func (c *conn) dropUpstreamMulti() {
+	c.s.memory.take(-c.upQueue.taken)
+	c.upQueue = upstreamQueue{}
+	c.upMulti, c.upDirty = multiNone, false
+}
+
+// endUpstreamMulti handles EXEC and DISCARD of a transaction whose side is open or the upstream's.
+func (c *conn) endUpstreamMulti(name string) bool {
+	switch {
+	case c.upMulti != multiOpen || c.multi == nil:
+	case c.up.Watching(): // nothing in it was about a side, but this is
+		c.decideMulti(multiUpstream)
+	default:
+		c.decideMulti(multiLog)
+	}
+	if c.upMulti == multiNone || c.upMulti == multiLog {
+		c.upMulti, c.upDirty = multiNone, false
+		return false
+	}
+	defer c.dropUpstreamMulti()
+	c.endTransaction() // the log's keys are not watched any more either
+	switch {
+	case name == "discard":
+		c.up.Unwatch()
+		c.w.OK()
+	case c.upDirty:
+		c.up.Unwatch()
+		c.w.Error("EXECABORT Transaction discarded because of previous errors.")
+	case c.upMulti == multiOpen && !c.up.Watching():
+		c.w.Array(0)
+	default:
+		c.execUpstream()
+		return true
+	}
+	c.emit()
+	return true
+}
+
+// execUpstream sends the transaction that was put together.
+func (c *conn) execUpstream() {
+	if _, err := c.s.upstreamCommands(); err != nil {
+		c.up.Unreachable(err)
+		return
+	}
+	after := resp.Buffer{V3: true}
+	if c.tracking.tracked() {
+		c.invalidateNames(&after, c.upQueue.reads)
+	}
+	c.up.Exec(&c.upQueue.Transaction, after.B)
+}

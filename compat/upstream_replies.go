@@ -1,0 +1,145 @@
+package compat
+
+import (
+	"tercet.dev/tercet/compat/internal/proxy"
+	"tercet.dev/tercet/compat/resp"
+)
+
+// proxied is a connection as package proxy sees it.
+type proxied struct{ c *conn }
+
+func (p proxied) V3() bool { return p.c.w.V3 }
+
+func (p proxied) Refuse(text string) { p.c.refuseInMulti(text) }
+
+func (p proxied) PassOn() { p.c.passOn() }
+
+func (p proxied) Settle() bool { return p.c.settle() }
+
+func (p proxied) Push(message []byte) { p.c.push(message) }
+
+func (p proxied) Flush() { p.c.flush() }
+
+func (p proxied) Close() { p.c.kill("upstream") }
+
+func (p proxied) Respond(write func(w *resp.Buffer)) {
+	write(&p.c.w)
+	p.c.emit()
+}
+
+func (p proxied) Place(after []byte) proxy.Reply {
+	c := p.c
+	s := c.newSlot()
+	s.silent, s.after = c.silence(), after
+	c.mu.Lock()
+	c.queue = append(c.queue, s)
+	c.mu.Unlock()
+	return s
+}
+
+func (p proxied) Recheck() {
+	p.c.mu.Lock()
+	defer p.c.mu.Unlock()
+	p.c.wakeLocked()
+}
+
+func (p proxied) AwaitRoom(next proxy.Reply, from proxy.Receiver) {
+	c := p.c
+	waited := false
+	c.mu.Lock()
+	for {
+		c.drainLocked() // the writer does not while the client takes nothing
+		if c.dead || c.head == len(c.queue) {
+			break
+		}
+		// The client's next reply waits for the client alone. Any other one waits for those before it, too, of which this session may owe the first:
+		// a command that was redirected stands behind later ones.
+		first := c.queue[c.head] == next
+		held := c.behind
+		if first {
+			held = len(c.out.B) + c.writing
+		}
+		if held <= c.s.limits.OutputBytes/2 || !first && from.Owes(c.queue[c.head]) {
+			break
+		}
+		waited = true
+		from.SetUntaken(first)
+		c.flush()
+		c.waitLocked()
+	}
+	c.mu.Unlock()
+	if waited {
+		from.SetUntaken(false)
+	}
+}
+
+// Fill completes a slot with a reply that is ready, and reports whether the client's writer has to be woken.
+func (s *slot) Fill(raw []byte) bool {
+	c := s.c
+	c.mu.Lock()
+	s.raw, s.size, s.ready = raw, len(raw), true
+	c.allowLocked(len(raw))
+	s.keepLocked(len(raw))
+	first := c.head < len(c.queue) && c.queue[c.head] == s
+	if c.waiting {
+		c.changed.Broadcast()
+	}
+	c.mu.Unlock()
+	return first
+}
+
+// Expect implements proxy.Reply.
+func (s *slot) Expect(n int) {
+	c := s.c
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for c.upDue > 0 && c.upDue+n > proxy.Ahead && !c.dead {
+		c.waitLocked()
+	}
+	c.upDue += n
+	s.run = n
+}
+
+// Add puts replies behind those that the slot has; last completes it. It reports whether the client's writer has to be woken.
+func (s *slot) Add(raw []byte, last bool) bool {
+	c := s.c
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.dead {
+		return false
+	}
+	first := c.queue[c.head] == s
+	if first {
+		// It is the client's next reply: there is no need to keep it.
+		c.out.B = append(append(c.out.B, s.raw...), raw...)
+		s.raw = nil
+		c.behind -= s.behind
+		s.behind = 0
+	} else {
+		s.raw = append(s.raw, raw...)
+		s.behind += len(raw)
+		c.behind += len(raw)
+	}
+	c.allowLocked(len(raw))
+	c.accountLocked()
+	if len(c.out.B)+c.writing+c.behind > c.s.limits.OutputBytes/2 {
+		c.up.StopSharing() // a session of its own waits for it
+	}
+	s.ready = last
+	if last {
+		c.upDue -= s.run
+		c.wakeLocked()
+	}
+	return first
+}
+
+// allowLocked makes room for n bytes more from the upstream. A single reply may be above the limit, or it could never be read.
+func (c *conn) allowLocked(n int) {
+	half := c.s.limits.OutputBytes / 2
+	switch {
+	case n > half:
+		c.upWhole = max(c.upWhole, n)
+	case len(c.out.B)+c.writing+c.behind <= half:
+		c.upWhole = 0
+	}
+}

@@ -1,0 +1,289 @@
+package compat
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+
+	"tercet.dev/tercet/compat/acl"
+	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/resp"
+)
+
+// passThrough takes a command that is the upstream's, and reports whether it did. spec is nil for a name that the log does
+// not know.
+func (c *conn) passThrough(spec *command.Spec, args [][]byte) bool {
+	name := lower(args[0][:min(len(args[0]), 64)])
+	if endsEarly(name, args) {
+		c.refuseInMulti(unknownCommand(args))
+		return true
+	}
+	switch name {
+	case "hello", "auth", "client", "quit", "echo", "acl", "command", "config", "info", "cluster", "readonly", "readwrite", "role", "tercet", "time",
+		"lolwut", "asking", "latency", "slowlog":
+		if spec != nil {
+			if (name == "hello" || name == "auth") && (c.upMulti == multiOpen || c.upMulti == multiUpstream) {
+				c.refuseInMulti("ERR Command not allowed inside a transaction")
+				return true
+			}
+			// It would tell of a stream that no other command reaches here.
+			if name == "tercet" && spec.First != 0 && spec.First < len(args) && !c.s.kept(args[spec.First]) {
+				c.refuseInMulti("ERR 'tercet' runs in the log only, and keys that match none of " + strings.Join(c.s.opts.UpstreamKeep, " ") +
+					" are on the upstream: use keys that match one of these")
+				return true
+			}
+			return c.inTransaction(name, args)
+		}
+	case "wait", "waitaof":
+		// What the log has acknowledged is where it has to be. The upstream speaks for what was written there.
+		if !c.upWrote || c.upMulti != multiNone {
+			return c.inTransaction(name, args)
+		}
+	case "reset":
+		c.dropUpstreamMulti()
+		c.up.Reset()
+		c.upWrote = false
+		return false
+	case "unwatch":
+		if !c.up.Watching() || c.upMulti != multiNone {
+			return c.inTransaction(name, args)
+		}
+		c.watches = nil
+		c.up.Unwatch()
+		c.w.OK()
+		c.emit()
+		return true
+	case "ping":
+		return c.up.Ping(args) || c.inTransaction(name, args)
+	case "multi":
+		if c.multi == nil && c.upMulti == multiNone {
+			c.upMulti = multiOpen
+			c.w.OK()
+		} else {
+			c.upDirty = c.upDirty || c.upMulti != multiNone
+			c.w.Error("ERR MULTI calls can not be nested")
+		}
+		c.emit()
+		return true
+	case "exec", "discard":
+		return c.endUpstreamMulti(name)
+	}
+	var table map[string]UpstreamCommand
+	var err error
+	// What is the log's alone does not wait for an upstream that has not been met yet.
+	if c.s.upstream.known.Load() != nil || spec == nil || c.sideOf(spec, name, args, UpstreamCommand{}, false) != sideLog || len(c.keyUses) == 0 {
+		table, err = c.s.upstreamCommands()
+	}
+	if err != nil && spec == nil {
+		c.up.Unreachable(err)
+		return true
+	}
+	known, isKnown := lookUp(table, name, args)
+	where := c.sideOf(spec, name, args, known, isKnown)
+	if (where == sideLog || where == sideUpstream) && (c.up.Watching() && where == sideLog || len(c.watches) > 0 && where == sideUpstream) &&
+		(name == "watch" || c.upMulti == multiOpen) {
+		where = sideBoth
+	}
+	switch where {
+	case sideLog:
+		if c.upMulti == multiUpstream {
+			c.refuseInMulti("ERR this transaction runs on the upstream, and the command is about keys of the log: use two transactions")
+			return true
+		}
+		if c.upMulti == multiOpen {
+			c.decideMulti(multiLog)
+		}
+		return false
+	case sideBoth:
+		what := "the keys of this command"
+		if c.upMulti != multiNone || name == "watch" {
+			what = "the keys of this command, and those that are watched,"
+		}
+		c.refuseInMulti("ERR " + what + " are on both sides: those that match " + strings.Join(c.s.opts.UpstreamKeep, " ") +
+			" are in the log, others on the upstream; use one command for each side")
+		return true
+	case sideNone:
+		c.refuseInMulti("ERR '" + name + "' runs on the upstream only, and keys that match " + strings.Join(c.s.opts.UpstreamKeep, " ") +
+			" are in the log: use keys that match none of these")
+		return true
+	}
+	if c.upMulti == multiLog {
+		c.refuseInMulti("ERR this transaction runs in the log, and the command belongs to the upstream: use two transactions")
+		return true
+	}
+	if text := c.upstreamPermission(spec, name, args); text != "" {
+		c.refuseInMulti(text)
+		return true
+	}
+	slot := -1
+	if c.s.proxy.Clustered() && len(c.keyUses) > 0 && c.keyUses[0].Index < len(args) {
+		slot = keySlot(args[c.keyUses[0].Index])
+	}
+	switch name {
+	case "subscribe", "psubscribe", "ssubscribe", "unsubscribe", "punsubscribe", "sunsubscribe":
+		if c.upMulti != multiNone {
+			c.refuseInMulti("ERR Command not allowed inside a transaction")
+			return true
+		}
+		c.settle() // messages overtake nothing
+		if err != nil {
+			c.up.Unreachable(err)
+		} else {
+			c.up.Subscribe(name, args, slot)
+		}
+		return true
+	}
+	if !c.w.V3 && c.up.Subscribed() {
+		c.refuseInMulti(subscribedOnly(name))
+		return true
+	}
+	c.upWrote = c.upWrote || known.Writes
+	waits := known.Waits && c.upMulti == multiNone && (name != "xread" && name != "xreadgroup" || behind(args, "block", 1) > 0)
+	c.upWaits = waits || c.upWaits && c.owes()
+	if c.upMulti == multiOpen {
+		c.decideMulti(multiUpstream)
+	}
+	if c.upMulti == multiUpstream {
+		c.queueUpstream(args, known, isKnown, slot)
+		return true
+	}
+	switch {
+	case err != nil:
+		c.up.Unreachable(err)
+	case name == "watch":
+		c.up.Watch(args, slot)
+	case (name == "wait" || name == "waitaof") && !c.s.proxy.Clustered():
+		c.up.Wait(args)
+	case slot < 0 && c.s.proxy.Clustered():
+		c.up.SendKeyless(name, args, known.Everywhere, known.Fold)
+	case known.Sessionless && c.mayShare():
+		c.up.Share(c.r.Raw())
+	default:
+		c.up.Send(args, slot, c.trackUpstream(args, known))
+	}
+	return true
+}
+
+// trackUpstream returns the invalidation that follows the reply to a read under tracking, nil for none.
+func (c *conn) trackUpstream(args [][]byte, known UpstreamCommand) []byte {
+	if !c.tracking.tracked() || !known.ReadOnly {
+		return nil
+	}
+	names := make([]string, len(c.keyUses))
+	for i, k := range c.keyUses {
+		names[i] = string(args[k.Index])
+	}
+	w := resp.Buffer{V3: true}
+	c.invalidateNames(&w, names)
+	return w.B
+}
+
+// refuseTracking says why CLIENT TRACKING cannot be had beside an upstream, empty for no reason. Of what others change there
+// nobody hears. Channels are the upstream's, and another connection would be told of a read before its reply is there.
+func (c *conn) refuseTracking(t *tracking) string {
+	switch {
+	case c.s.opts.Upstream == nil:
+		return ""
+	case t.bcast && (len(t.prefixes) == 0 || slices.ContainsFunc(t.prefixes, func(p string) bool { return !c.s.keptPrefix(p) })):
+		return "ERR beside an upstream BCAST tells of the log's keys alone: give a PREFIX whose keys all match " + strings.Join(c.s.opts.UpstreamKeep, " ")
+	case t.redirect != 0:
+		return "ERR beside an upstream invalidations cannot be redirected: speak RESP3 (HELLO 3)"
+	}
+	return ""
+}
+
+// keptPrefix reports whether all keys that begin so are the log's.
+func (s *Server) keptPrefix(prefix string) bool {
+	return slices.ContainsFunc(s.opts.UpstreamKeep, func(p string) bool {
+		return strings.HasSuffix(p, "*") && !strings.HasSuffix(p, `\*`) && acl.Match(p, prefix)
+	})
+}
+
+// endsEarly reports a zero byte in the words that name a command. An upstream compares them up to there, and may find a command that no rule here
+// has seen.
+func endsEarly(name string, args [][]byte) bool {
+	if bytes.IndexByte(args[0], 0) >= 0 {
+		return true
+	}
+	if len(args) == 1 {
+		return false
+	}
+	word, _, cut := bytes.Cut(args[1], []byte{0})
+	if !cut || len(word) > 32 {
+		return false
+	}
+	_, known := command.AnyID(name + "|" + lower(word))
+	return known
+}
+
+// lookUp finds a command, or the subcommand that args name, in the upstream's own account.
+func lookUp(table map[string]UpstreamCommand, name string, args [][]byte) (UpstreamCommand, bool) {
+	known, ok := table[name]
+	if ok && len(known.Keys) == 0 && len(args) > 1 && len(args[1]) <= 32 {
+		if sub, ok := table[name+"|"+lower(args[1])]; ok {
+			return sub, true
+		}
+	}
+	return known, ok
+}
+
+// plainCommand is a sessionless command as sharePlain needs it.
+type plainCommand struct {
+	UpstreamCommand
+	id   command.ID
+	spec *command.Spec
+}
+
+func plainCommands(table map[string]UpstreamCommand) *map[string]*plainCommand {
+	plain := make(map[string]*plainCommand)
+	for name, u := range table {
+		if id, ok := command.AnyID(name); ok && u.Sessionless {
+			plain[name] = &plainCommand{u, id, command.Lookup(name)}
+		}
+	}
+	return &plain
+}
+
+// sharePlain takes the commands that nearly all of a cache's are, and reports whether it did: sessionless, on the upstream's keys
+// alone, by a user who may. It decides nothing that passThrough would not, only sooner.
+func (c *conn) sharePlain(args [][]byte) bool {
+	plain := c.s.upstream.plain.Load()
+	if plain == nil || c.upMulti != multiNone || c.multi != nil || !c.authenticated || c.usersRev != c.s.usersRev.Load() || !c.mayShare() {
+		return false
+	}
+	var low [24]byte
+	if len(args[0]) > len(low) {
+		return false
+	}
+	for i, b := range args[0] {
+		if b >= 'A' && b <= 'Z' {
+			b += 'a' - 'A'
+		}
+		low[i] = b
+	}
+	known := (*plain)[string(low[:len(args[0])])]
+	if known == nil {
+		return false
+	}
+	c.keyUses = known.keys(c.keyUses[:0], args)
+	for _, u := range c.keyUses {
+		if c.s.kept(args[u.Index]) {
+			return false
+		}
+	}
+	if verdict, _ := c.user.Check(&acl.Access{Command: known.id, Args: args, Keys: c.keyUses}); verdict != acl.Allowed {
+		return false
+	}
+	c.desc.lastCommand.Store(known.spec)
+	c.upWrote = c.upWrote || known.Writes
+	c.up.Share(c.r.Raw())
+	return true
+}
+
+// mayShare reports whether the command in hand, which needs no session, can go without one.
+func (c *conn) mayShare() bool {
+	if c.skipReply || c.noReply || c.tracking.on && !c.tracking.bcast { // invalidations stand between its replies
+		return false
+	}
+	return c.up.MayShare(c.r.Raw())
+}
