@@ -161,7 +161,7 @@ func cmdReset(c *conn, _ [][]byte) {
 	c.dropQueued()
 	c.multi = nil
 	c.unwatch()
-	c.s.bus.leave(c)
+	c.unsubscribeAll()
 	c.subs = nil
 	c.endTracking()
 	c.noReply, c.skipReply, c.readOnly, c.asking = false, false, false, false

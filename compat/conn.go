@@ -306,7 +306,7 @@ func (c *conn) ended(err error) {
 // leave gives back what the reader holds.
 func (c *conn) leave() {
 	c.sendRun()
-	c.s.bus.leave(c)
+	c.unsubscribeAll()
 	c.dropQueued()
 	c.endTracking()
 	c.unwatch()

@@ -133,7 +133,7 @@ func infoClients(c *conn, b *strings.Builder) {
 	line(b, "cluster_connections", 0)
 	line(b, "maxclients", s.limits.Connections)
 	line(b, "blocked_clients", s.blocked.Load())
-	line(b, "pubsub_clients", s.bus.clients())
+	line(b, "pubsub_clients", s.bus.Clients())
 }
 
 func infoMemory(c *conn, b *strings.Builder) {
@@ -180,7 +180,7 @@ func infoStats(c *conn, b *strings.Builder) {
 	before := s.counts.expiredBefore.Load() // first, so that a concurrent reset cannot put it ahead
 	line(b, "expired_keys", s.backend.Keyspace().Expired-before)
 	line(b, "evicted_keys", 0)
-	channels, patterns, shard := s.bus.sizes()
+	channels, patterns, shard := s.bus.Sizes()
 	line(b, "pubsub_channels", channels)
 	line(b, "pubsub_patterns", patterns)
 	line(b, "pubsubshard_channels", shard)

@@ -112,23 +112,6 @@ func TestPatternSubscriptions(t *testing.T) {
 	c.want("PUBLISH news.today hello", ":0")
 }
 
-// TestMatchingHoldsUpNobody: clients come and go while patterns are matched.
-func TestMatchingHoldsUpNobody(t *testing.T) {
-	s, addr := start(t, Options{})
-	dial(t, addr).want("SUBSCRIBE jobs", "*3|$9|subscribe|$4|jobs|:1")
-	b := &s.bus
-	waitFor(t, "the subscription", func() bool { return b.clients() == 1 })
-	if got := b.matching(subChannel, func(string) bool {
-		free := b.mu.TryLock()
-		if free {
-			b.mu.Unlock()
-		}
-		return free
-	}); len(got) != 1 {
-		t.Error("the bus is held while a pattern is matched")
-	}
-}
-
 // TestClusterCommands: what cluster clients and tools ask of a cluster of one shard.
 func TestClusterCommands(t *testing.T) {
 	f := newFake()

@@ -5,11 +5,10 @@ import (
 	"encoding/binary"
 	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"tercet.dev/tercet/compat/acl"
-	"tercet.dev/tercet/compat/resp"
+	"tercet.dev/tercet/compat/internal/pubsub"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -25,53 +24,31 @@ type Broadcaster interface {
 // broadcastTimeout bounds how long PUBLISH waits for another node. Pub/sub promises nothing to those who are not there.
 const broadcastTimeout = 500 * time.Millisecond
 
-// The three kinds of subscription.
-const (
-	subChannel = iota
-	subPattern
-	subShard
-	subKinds
-)
+// listener is a connection as package pubsub sees it.
+type listener struct{ c *conn }
 
-var subWords = [subKinds][3]string{
-	subChannel: {"subscribe", "unsubscribe", "message"},
-	subPattern: {"psubscribe", "punsubscribe", "pmessage"},
-	subShard:   {"ssubscribe", "sunsubscribe", "smessage"},
-}
+func (l listener) V3() bool { return l.c.desc.isV3() }
 
-// bus knows who has subscribed to what on this node.
-type bus struct {
-	mu   sync.RWMutex
-	subs [subKinds]map[string]map[*conn]struct{}
-	// members are the connections with any subscription.
-	members map[*conn]struct{}
-}
-
-func (b *bus) init() {
-	for i := range b.subs {
-		b.subs[i] = map[string]map[*conn]struct{}{}
-	}
-	b.members = map[*conn]struct{}{}
-}
+func (l listener) Push(message []byte) { l.c.push(message) }
 
 // subscriber is what one connection has subscribed to.
 type subscriber struct {
-	names [subKinds]map[string]struct{}
+	names [pubsub.Kinds]map[string]struct{}
 }
 
 func (s *subscriber) count() int {
 	if s == nil {
 		return 0
 	}
-	return len(s.names[subChannel]) + len(s.names[subPattern]) + len(s.names[subShard])
+	return len(s.names[pubsub.Channel]) + len(s.names[pubsub.Pattern]) + len(s.names[pubsub.Shard])
 }
 
 // number is what a confirmation tells: shard channels count apart.
 func (s *subscriber) number(kind int) int64 {
-	if kind == subShard {
-		return int64(len(s.names[subShard]))
+	if kind == pubsub.Shard {
+		return int64(len(s.names[pubsub.Shard]))
 	}
-	return int64(len(s.names[subChannel]) + len(s.names[subPattern]))
+	return int64(len(s.names[pubsub.Channel]) + len(s.names[pubsub.Pattern]))
 }
 
 // within reports whether a user may hear all of it; nil may hear nothing.
@@ -81,7 +58,7 @@ func (s *subscriber) within(u *acl.User) bool {
 	}
 	for kind := range s.names {
 		for name := range s.names[kind] {
-			if !u.MayReceive(name, kind == subPattern) {
+			if !u.MayReceive(name, kind == pubsub.Pattern) {
 				return false
 			}
 		}
@@ -92,126 +69,25 @@ func (s *subscriber) within(u *acl.User) bool {
 // subscriptionsMax bounds the subscriptions of one connection.
 const subscriptionsMax = 10000
 
-func (b *bus) add(c *conn, kind int, name string) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	set := b.subs[kind][name]
-	if set == nil {
-		set = map[*conn]struct{}{}
-		b.subs[kind][name] = set
-	}
-	set[c] = struct{}{}
-	b.members[c] = struct{}{}
-}
-
-func (b *bus) remove(c *conn, kind int, name string) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.removeLocked(c, kind, name)
-}
-
-func (b *bus) removeLocked(c *conn, kind int, name string) {
-	if set := b.subs[kind][name]; set != nil {
-		delete(set, c)
-		if len(set) == 0 {
-			delete(b.subs[kind], name)
-		}
-	}
-}
-
-// leave ends all subscriptions of a connection.
-func (b *bus) leave(c *conn) {
+// unsubscribeAll ends all subscriptions of a connection.
+func (c *conn) unsubscribeAll() {
 	if c.subs == nil {
 		return
 	}
 	c.remember(subscribedNames, 0)
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for kind := range c.subs.names {
-		for name := range c.subs.names[kind] {
-			b.removeLocked(c, kind, name)
-		}
-	}
-	delete(b.members, c)
+	c.s.bus.Leave(listener{c}, &c.subs.names)
 	c.subs = nil
 }
 
 // outdated returns the clients that have subscribed to what their users, who have changed, may not hear any more.
-func (b *bus) outdated(changed map[string]*acl.User) []*conn {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	var out []*conn
-	for kind := range b.subs {
-		for name, set := range b.subs[kind] {
-			for c := range set {
-				if u := changed[c.desc.userName()]; u != nil && !u.MayReceive(name, kind == subPattern) {
-					out = append(out, c)
-				}
-			}
+func (s *Server) outdated(changed map[string]*acl.User) (out []*conn) {
+	s.bus.Each(func(client pubsub.Client, kind int, name string) {
+		c := client.(listener).c
+		if u := changed[c.desc.userName()]; u != nil && !u.MayReceive(name, kind == pubsub.Pattern) {
+			out = append(out, c)
 		}
-	}
+	})
 	return out
-}
-
-func (b *bus) clients() int {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	return len(b.members)
-}
-
-func (b *bus) sizes() (channels, patterns, shard int) {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	return len(b.subs[subChannel]), len(b.subs[subPattern]), len(b.subs[subShard])
-}
-
-// matching returns what is subscribed to and matches. Matching may take long, and holds up nobody.
-func (b *bus) matching(kind int, matches func(name string) bool) []string {
-	b.mu.RLock()
-	names := slices.Collect(maps.Keys(b.subs[kind]))
-	b.mu.RUnlock()
-	return slices.DeleteFunc(names, func(name string) bool { return !matches(name) })
-}
-
-// deliver hands a message to the subscribers of this node and returns their number.
-func (b *bus) deliver(shard bool, channel, message string) int {
-	var patterns []string
-	if !shard {
-		patterns = b.matching(subPattern, func(pattern string) bool { return acl.Match(pattern, channel) })
-	}
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	n := 0
-	kind := subChannel
-	if shard {
-		kind = subShard
-	}
-	send := func(set map[*conn]struct{}, words ...string) {
-		var forms [2][]byte
-		for c := range set {
-			v3 := 0
-			if c.desc.isV3() {
-				v3 = 1
-			}
-			if forms[v3] == nil {
-				w := resp.Buffer{V3: v3 == 1}
-				w.Push(len(words))
-				for _, word := range words {
-					w.String(word)
-				}
-				forms[v3] = w.B
-			}
-			c.push(forms[v3])
-			n++
-		}
-	}
-	if set := b.subs[kind][channel]; set != nil {
-		send(set, subWords[kind][2], channel, message)
-	}
-	for _, pattern := range patterns {
-		send(b.subs[subPattern][pattern], "pmessage", pattern, channel, message)
-	}
-	return n
 }
 
 func (d *description) userName() string {
@@ -228,15 +104,15 @@ func (d *description) isV3() bool {
 
 // publish hands a message to the subscribers of all nodes.
 func (s *Server) publish(shard bool, channel, message []byte) int {
-	n := s.bus.deliver(shard, string(channel), string(message))
+	n := s.bus.Deliver(shard, string(channel), string(message))
 	others, ok := s.backend.(Broadcaster)
 	if !ok {
 		return n
 	}
 	payload := make([]byte, 0, len(channel)+len(message)+12)
-	kind := byte(subChannel)
+	kind := byte(pubsub.Channel)
 	if shard {
-		kind = subShard
+		kind = pubsub.Shard
 	}
 	payload = append(payload, kind)
 	payload = binary.AppendUvarint(payload, uint64(len(channel)))
@@ -261,7 +137,7 @@ func (s *Server) received(payload []byte) []byte {
 		return nil
 	}
 	rest := payload[1+k:]
-	n := s.bus.deliver(payload[0] == subShard, string(rest[:size]), string(rest[size:]))
+	n := s.bus.Deliver(payload[0] == pubsub.Shard, string(rest[:size]), string(rest[size:]))
 	return binary.AppendUvarint(nil, uint64(n))
 }
 
@@ -292,12 +168,12 @@ func subscribe(kind int) func(c *conn, a [][]byte) {
 			}
 			c.subs.names[kind][name] = struct{}{}
 			c.w.Push(3)
-			c.w.String(subWords[kind][0])
+			c.w.String(pubsub.Words[kind][0])
 			c.w.String(name)
 			c.w.Int(c.subs.number(kind))
 			// The confirmation goes out before any message.
 			c.emitConfirmation()
-			c.s.bus.add(c, kind, name)
+			c.s.bus.Add(listener{c}, kind, name)
 		}
 		c.remember(subscribedNames, bytes)
 		c.describeSubscriptions()
@@ -327,7 +203,7 @@ func unsubscribe(kind int) func(c *conn, a [][]byte) {
 		}
 		confirm := func(name string, null bool) {
 			c.w.Push(3)
-			c.w.String(subWords[kind][1])
+			c.w.String(pubsub.Words[kind][1])
 			if null {
 				c.w.Null()
 			} else {
@@ -349,7 +225,7 @@ func unsubscribe(kind int) func(c *conn, a [][]byte) {
 					c.remember(subscribedNames, c.names[subscribedNames]-len(name))
 				}
 				delete(c.subs.names[kind], name)
-				c.s.bus.remove(c, kind, name)
+				c.s.bus.Remove(listener{c}, kind, name)
 			}
 			confirm(name, false)
 		}
@@ -358,16 +234,16 @@ func unsubscribe(kind int) func(c *conn, a [][]byte) {
 }
 
 func (c *conn) describeSubscriptions() {
-	var n [subKinds]int
+	var n [pubsub.Kinds]int
 	if c.subs != nil {
 		for kind := range n {
 			n[kind] = len(c.subs.names[kind])
 		}
 		if c.subs.count() == 0 {
-			c.s.bus.leave(c)
+			c.unsubscribeAll()
 		}
 	}
-	c.desc.set(func(d *description) { d.sub, d.psub, d.ssub = n[subChannel], n[subPattern], n[subShard] })
+	c.desc.set(func(d *description) { d.sub, d.psub, d.ssub = n[pubsub.Channel], n[pubsub.Pattern], n[pubsub.Shard] })
 }
 
 // publishCommand answers PUBLISH. A message never overtakes the writes that stand before it in the pipeline.
@@ -392,7 +268,7 @@ func pubsubChannels(kind int) func(c *conn, a [][]byte) {
 		if len(a) == 3 {
 			pattern = string(a[2])
 		}
-		names := c.s.bus.matching(kind, func(name string) bool { return acl.Match(pattern, name) })
+		names := c.s.bus.Matching(kind, func(name string) bool { return acl.Match(pattern, name) })
 		slices.Sort(names)
 		c.w.Array(len(names))
 		for _, n := range names {
@@ -403,18 +279,15 @@ func pubsubChannels(kind int) func(c *conn, a [][]byte) {
 
 func pubsubNumSub(kind int) func(c *conn, a [][]byte) {
 	return func(c *conn, a [][]byte) {
-		b := &c.s.bus
-		b.mu.RLock()
-		defer b.mu.RUnlock()
 		c.w.Array(2 * (len(a) - 2))
 		for _, name := range a[2:] {
 			c.w.Bulk(name)
-			c.w.Int(int64(len(b.subs[kind][string(name)])))
+			c.w.Int(int64(c.s.bus.Subscribers(kind, string(name))))
 		}
 	}
 }
 
 func cmdPubsubNumPat(c *conn, _ [][]byte) {
-	_, patterns, _ := c.s.bus.sizes()
+	_, patterns, _ := c.s.bus.Sizes()
 	c.w.Int(int64(patterns))
 }

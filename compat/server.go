@@ -17,6 +17,7 @@ import (
 
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/compat/internal/proxy"
+	"tercet.dev/tercet/compat/internal/pubsub"
 )
 
 // Options are what a Server is made with. Backend is required; the zero value of everything else means its default.
@@ -138,7 +139,7 @@ type Server struct {
 	staged, wholes *semaphore.Weighted
 	wholesMax      int64
 	clients        clients
-	bus            bus
+	bus            *pubsub.Bus
 	trackers       trackers
 	blocked        atomic.Int64
 	started        time.Time
@@ -200,7 +201,7 @@ func New(o Options) (*Server, error) {
 	s.wholesMax = max(o.Limits.MemoryBytes/2, 1)
 	s.staged, s.wholes = semaphore.NewWeighted(stagedMax), semaphore.NewWeighted(s.wholesMax)
 	s.clients.init()
-	s.bus.init()
+	s.bus = pubsub.NewBus()
 	if o.UsersFrom != "" {
 		s.users.Replace(o.Users, true)
 	}

@@ -2,6 +2,7 @@ package compat
 
 import (
 	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/pubsub"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/kv"
 )
@@ -140,16 +141,16 @@ func init() {
 		"pexpireat":                     {build: buildExpire("pexpireat", true, false), audit: auditedOnStreams},
 		"pexpiretime":                   {build: buildTTL(true, false)},
 		"ping":                          {local: cmdPing},
-		"psubscribe":                    {local: subscribe(subPattern)},
+		"psubscribe":                    {local: subscribe(pubsub.Pattern)},
 		"pttl":                          {build: buildTTL(false, false)},
 		"publish":                       {local: publishCommand(false)},
-		"pubsub|channels":               {local: pubsubChannels(subChannel)},
+		"pubsub|channels":               {local: pubsubChannels(pubsub.Channel)},
 		"pubsub|help":                   {local: help(pubsubHelp...)},
 		"pubsub|numpat":                 {local: cmdPubsubNumPat},
-		"pubsub|numsub":                 {local: pubsubNumSub(subChannel)},
-		"pubsub|shardchannels":          {local: pubsubChannels(subShard)},
-		"pubsub|shardnumsub":            {local: pubsubNumSub(subShard)},
-		"punsubscribe":                  {local: unsubscribe(subPattern)},
+		"pubsub|numsub":                 {local: pubsubNumSub(pubsub.Channel)},
+		"pubsub|shardchannels":          {local: pubsubChannels(pubsub.Shard)},
+		"pubsub|shardnumsub":            {local: pubsubNumSub(pubsub.Shard)},
+		"punsubscribe":                  {local: unsubscribe(pubsub.Pattern)},
 		"quit":                          {local: cmdQuit},
 		"randomkey":                     {local: cmdRandomKey, build: buildRandomKey},
 		"readonly":                      {local: cmdReadOnly},
@@ -166,9 +167,9 @@ func init() {
 		"slowlog|len":                   {local: cmdZero},
 		"slowlog|reset":                 {local: cmdOK},
 		"spublish":                      {local: publishCommand(true)},
-		"ssubscribe":                    {local: subscribe(subShard)},
-		"subscribe":                     {local: subscribe(subChannel)},
-		"sunsubscribe":                  {local: unsubscribe(subShard)},
+		"ssubscribe":                    {local: subscribe(pubsub.Shard)},
+		"subscribe":                     {local: subscribe(pubsub.Channel)},
+		"sunsubscribe":                  {local: unsubscribe(pubsub.Shard)},
 		"tercet|cancel":                 {build: buildCancel, audit: audited},
 		"tercet|drop":                   {build: buildParkedOp(engine.Drop), audit: audited},
 		"tercet|getgroup":               {build: buildGetGroup},
@@ -183,7 +184,7 @@ func init() {
 		"ttl":                           {build: buildTTL(false, true)},
 		"type":                          {build: buildType},
 		"unlink":                        {build: buildDel, audit: auditedOnStreams},
-		"unsubscribe":                   {local: unsubscribe(subChannel)},
+		"unsubscribe":                   {local: unsubscribe(pubsub.Channel)},
 		"unwatch":                       {local: cmdUnwatch},
 		"wait":                          {local: cmdWait},
 		"waitaof":                       {local: cmdWaitAOF},

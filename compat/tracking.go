@@ -233,7 +233,7 @@ func (c *conn) invalidate(redirect uint64, keys []string) {
 	case w.V3:
 		w.Push(2)
 		w.String("invalidate")
-	case redirect != 0 && c.s.bus.has(to, invalidateChannel):
+	case redirect != 0 && c.s.bus.Has(listener{to}, invalidateChannel):
 		w.Array(3)
 		w.String("message")
 		w.String(invalidateChannel)
@@ -253,14 +253,6 @@ func appendKeys(w *resp.Buffer, keys []string) {
 	for _, k := range keys {
 		w.String(k)
 	}
-}
-
-// has reports whether a client has subscribed to a channel.
-func (b *bus) has(c *conn, channel string) bool {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	_, ok := b.subs[subChannel][channel][c]
-	return ok
 }
 
 func cmdClientTracking(c *conn, a [][]byte) {

@@ -102,7 +102,7 @@ func (s *Server) cutOff(changed map[string]*acl.User) {
 			c.kill("user deleted")
 		}
 	}
-	for _, c := range s.bus.outdated(changed) {
+	for _, c := range s.outdated(changed) {
 		if !c.changesUsers.Load() {
 			c.kill("permission")
 		}

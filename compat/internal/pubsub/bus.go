@@ -1,0 +1,183 @@
+// Package pubsub keeps the subscriptions of one node and delivers messages to them.
+package pubsub
+
+import (
+	"maps"
+	"slices"
+	"sync"
+
+	"tercet.dev/tercet/compat/resp"
+	"tercet.dev/tercet/internal/glob"
+)
+
+// Client is a subscriber. It must be comparable, and its methods are called from any goroutine and must not block.
+type Client interface {
+	// V3 reports whether the client speaks RESP3.
+	V3() bool
+	// Push sends an encoded message.
+	Push(message []byte)
+}
+
+// The three kinds of subscription.
+const (
+	Channel = iota
+	Pattern
+	Shard
+	Kinds
+)
+
+// Words are the names of a kind's two confirmations and of its messages.
+var Words = [Kinds][3]string{
+	Channel: {"subscribe", "unsubscribe", "message"},
+	Pattern: {"psubscribe", "punsubscribe", "pmessage"},
+	Shard:   {"ssubscribe", "sunsubscribe", "smessage"},
+}
+
+// Bus knows who has subscribed to what on this node.
+type Bus struct {
+	mu   sync.RWMutex
+	subs [Kinds]map[string]map[Client]struct{}
+	// members are the connections with any subscription.
+	members map[Client]struct{}
+}
+
+// NewBus returns a bus without subscriptions.
+func NewBus() *Bus {
+	b := &Bus{members: map[Client]struct{}{}}
+	for i := range b.subs {
+		b.subs[i] = map[string]map[Client]struct{}{}
+	}
+	return b
+}
+
+// Add subscribes a client.
+func (b *Bus) Add(c Client, kind int, name string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	set := b.subs[kind][name]
+	if set == nil {
+		set = map[Client]struct{}{}
+		b.subs[kind][name] = set
+	}
+	set[c] = struct{}{}
+	b.members[c] = struct{}{}
+}
+
+// Remove ends one subscription.
+func (b *Bus) Remove(c Client, kind int, name string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.removeLocked(c, kind, name)
+}
+
+func (b *Bus) removeLocked(c Client, kind int, name string) {
+	if set := b.subs[kind][name]; set != nil {
+		delete(set, c)
+		if len(set) == 0 {
+			delete(b.subs[kind], name)
+		}
+	}
+}
+
+// Leave ends the given subscriptions, which must be all that the client has.
+func (b *Bus) Leave(c Client, names *[Kinds]map[string]struct{}) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for kind := range names {
+		for name := range names[kind] {
+			b.removeLocked(c, kind, name)
+		}
+	}
+	delete(b.members, c)
+}
+
+// Each calls f for every subscription, with the bus locked.
+func (b *Bus) Each(f func(c Client, kind int, name string)) {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	for kind := range b.subs {
+		for name, set := range b.subs[kind] {
+			for c := range set {
+				f(c, kind, name)
+			}
+		}
+	}
+}
+
+// Subscribers counts the subscribers of a name.
+func (b *Bus) Subscribers(kind int, name string) int {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	return len(b.subs[kind][name])
+}
+
+// Has reports whether a client has subscribed to a channel.
+func (b *Bus) Has(c Client, channel string) bool {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	_, ok := b.subs[Channel][channel][c]
+	return ok
+}
+
+// Clients counts the clients that have subscriptions.
+func (b *Bus) Clients() int {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	return len(b.members)
+}
+
+// Sizes counts the names that have subscribers.
+func (b *Bus) Sizes() (channels, patterns, shard int) {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	return len(b.subs[Channel]), len(b.subs[Pattern]), len(b.subs[Shard])
+}
+
+// Matching returns what is subscribed to and matches. Matching may take long, and holds up nobody.
+func (b *Bus) Matching(kind int, matches func(name string) bool) []string {
+	b.mu.RLock()
+	names := slices.Collect(maps.Keys(b.subs[kind]))
+	b.mu.RUnlock()
+	return slices.DeleteFunc(names, func(name string) bool { return !matches(name) })
+}
+
+// Deliver hands a message to the subscribers of this node and returns their number.
+func (b *Bus) Deliver(shard bool, channel, message string) int {
+	var patterns []string
+	if !shard {
+		patterns = b.Matching(Pattern, func(pattern string) bool { return glob.Match(pattern, channel) })
+	}
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	n := 0
+	kind := Channel
+	if shard {
+		kind = Shard
+	}
+	send := func(set map[Client]struct{}, words ...string) {
+		var forms [2][]byte
+		for c := range set {
+			v3 := 0
+			if c.V3() {
+				v3 = 1
+			}
+			if forms[v3] == nil {
+				w := resp.Buffer{V3: v3 == 1}
+				w.Push(len(words))
+				for _, word := range words {
+					w.String(word)
+				}
+				forms[v3] = w.B
+			}
+			c.Push(forms[v3])
+			n++
+		}
+	}
+	if set := b.subs[kind][channel]; set != nil {
+		send(set, Words[kind][2], channel, message)
+	}
+	for _, pattern := range patterns {
+		send(b.subs[Pattern][pattern], "pmessage", pattern, channel, message)
+	}
+	return n
+}
