@@ -56,6 +56,19 @@ linters:
         httpconn:
           files: ["**/server/internal/httpconn/**"]
           allow: [$gostd, github.com/hashicorp/go-hclog, golang.org/x/sys/unix, tercet.dev/tercet/server/wire]
+        glob:
+          files: ["**/internal/glob/**"]
+          allow: [$gostd]
+        # The engine and the Valkey port both read this table, so it knows neither.
+        kv:
+          files: ["**/internal/kv/**"]
+          allow: [$gostd, tercet.dev/tercet/internal/codec, tercet.dev/tercet/internal/errs, tercet.dev/tercet/internal/limits]
+        proxy:
+          files: ["**/compat/internal/proxy/**"]
+          allow: [$gostd, github.com/hashicorp/go-hclog, tercet.dev/tercet/compat/command, tercet.dev/tercet/compat/resp]
+        pubsub:
+          files: ["**/compat/internal/pubsub/**"]
+          allow: [$gostd, tercet.dev/tercet/compat/resp, tercet.dev/tercet/internal/glob]
         consensus:
           files: ["!**/raft/**", "!**/bench/baseline/**"]
           deny:

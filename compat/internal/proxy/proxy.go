@@ -1,3 +1,7 @@
+// Package proxy carries commands to a real Valkey server, the upstream, and puts the replies into the client's reply queue.
+//
+// It owns the connections: a client's own sessions, the connections that clients share, and the shards of a cluster. Package compat
+// decides which commands come here.
 package proxy
 
 import (
