@@ -2,15 +2,11 @@ package compat
 
 import (
 	"bytes"
-	"math"
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/compat/command"
-	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
@@ -193,62 +189,6 @@ func (c *conn) poll(op *operation) {
 	c.emit()
 }
 
-// submitRead has a read answered at its place in the log, so that what stands behind it in the pipeline need not wait for the
-// writes before it. Only writes wait for a read of entries (beforeWrite).
-func (c *conn) submitRead(op *operation) {
-	q, word := *op.query, op.word
-	c.reading = c.reading || q.Kind == engine.QueryStreamRange || q.Kind == engine.QueryStreamRead
-	c.getting = c.getting || q.Kind == engine.QueryString || q.Kind == engine.QueryCall
-	s := c.newSlot()
-	s.silent = c.silence()
-	s.word = func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
-		if r.Stream == nil {
-			word(w, r, nil) // a refusal
-			return
-		}
-		x := &r.Stream.Exec[0]
-		if x.Answer != nil && x.Answer.Stream != nil {
-			x.Answer.Stream.DropGone()
-		}
-		word(w, &x.Result, x.Answer)
-	}
-	exec := engine.Exec{Ops: []engine.ExecOp{{Query: &q}}}
-	cmd := exec.AppendTo(make([]byte, 0, op.size+64))
-	c.passOn()
-	c.enqueue(s, len(cmd)+c.replyRoom(op))
-	c.s.backend.Submit(raft.Proposal{Command: cmd, Require: raft.Majority, Timeout: c.s.limits.RequestTimeout}, func(r raft.Reply, err error) {
-		r.Zones = 0 // it wrote nothing
-		if err == nil && r.Code == errs.OK && r.Stream != nil && len(r.Stream.Exec) == 1 {
-			switch x := &r.Stream.Exec[0]; {
-			case x.Answer != nil && cutShort(&q, x.Answer):
-				go s.goOnLater(&q, r)
-				return
-			case x.Answer != nil, x.Result.Code != errs.OK && isRefusal(x.Result.Code):
-				s.complete(r, nil)
-				return
-			}
-		}
-		// The log takes no more, or it was asked twice, over a change of leaders. A read can always be asked again.
-		go s.askLater(q)
-	})
-}
-
-// goOnLater completes what XRANGE was given at its place, once all that stands before it has its outcome.
-func (s *slot) goOnLater(q *engine.Query, r raft.Reply) {
-	if s.awaitTurn(math.MaxInt) {
-		s.complete(r, s.c.goOn(q, r.Stream.Exec[0].Answer, s.c.ask))
-	}
-}
-
-// askLater asks a query once all that stands before it has its outcome.
-func (s *slot) askLater(q engine.Query) {
-	if !s.awaitTurn(math.MaxInt) {
-		return
-	}
-	a, err := s.c.wholeAnswer(&q, s.c.ask)
-	s.complete(raft.Reply{Result: engine.Result{Stream: &engine.StreamResult{Exec: []engine.ExecResult{{Answer: &a}}}}}, err)
-}
-
 // givingAhead is how many commands that may give entries a client has under way at once. Each can give 4 MiB, which this node
 // holds until the reply's turn has come.
 const givingAhead = 16
@@ -332,70 +272,4 @@ func allowedWhileSubscribed(spec *command.Spec) bool {
 // subscribedOnly is what a RESP2 client with subscriptions hears that sends anything else.
 func subscribedOnly(name string) string {
 	return "ERR Can't execute '" + strings.ReplaceAll(name, "|", " ") + "': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
-}
-
-// permission checks what the client's user may do and returns the refusal, empty for none.
-func (c *conn) permission(spec *command.Spec, args [][]byte) string {
-	c.keyUses = spec.Keys(c.keyUses[:0], args)
-	a := acl.Access{Command: spec.ID, Args: args, Keys: c.keyUses}
-	nameChannels(&a, spec.Name)
-	verdict, object := c.user.Check(&a)
-	if verdict == acl.Allowed {
-		return ""
-	}
-	c.s.metrics.refused.WithLabelValues("permission").Inc()
-	what := spec.Name
-	if verdict != acl.DeniedCommand {
-		what = string(args[object])
-	}
-	c.s.aclLog.add(verdict.String(), c.context(), what, c.user.Name, c)
-	return denial(verdict, c.user.Name, spec.Name)
-}
-
-// nameChannels says which arguments of a command are channels.
-func nameChannels(a *acl.Access, name string) {
-	switch name {
-	case "subscribe", "ssubscribe":
-		a.ChannelsFrom, a.ChannelsTo = 1, len(a.Args)
-	case "psubscribe":
-		a.ChannelsFrom, a.ChannelsTo, a.Literal = 1, len(a.Args), true
-	case "publish", "spublish":
-		a.ChannelsFrom, a.ChannelsTo = 1, min(2, len(a.Args))
-	}
-	if name == "ssubscribe" || name == "spublish" {
-		a.Keys = nil // they tell the slot, and are no keys
-	}
-}
-
-func denial(v acl.Verdict, user, name string) string {
-	switch v {
-	case acl.DeniedKey:
-		return "NOPERM No permissions to access a key"
-	case acl.DeniedChannel:
-		return "NOPERM No permissions to access a channel"
-	}
-	return "NOPERM User " + user + " has no permissions to run the '" + name + "' command"
-}
-
-func (c *conn) context() string {
-	if c.multi != nil {
-		return "multi"
-	}
-	return "toplevel"
-}
-
-// refreshUser looks the client's user up again after users have changed. A client whose user is gone is cut off.
-func (c *conn) refreshUser(rev uint64) bool {
-	c.usersRev = rev
-	u := c.s.users.Get(c.user.Name)
-	if u == nil {
-		c.kill("user deleted")
-		return false
-	}
-	if !c.authenticated && u.Name == acl.DefaultName {
-		c.setUser(u, u.Enabled && u.NoPassword)
-		return true
-	}
-	c.user = u
-	return true
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"unsafe"
 
+	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 )
@@ -201,3 +202,10 @@ func writeID(w *resp.Buffer, id engine.StreamID) {
 	var d [41]byte
 	w.Bulk(appendID(d[:0], id))
 }
+
+// lower returns an argument in lower case.
+func lower(b []byte) string { return command.Lower(b) }
+
+func is(b []byte, name string) bool { return command.Is(b, name) }
+
+func itoa(n int64) string { return strconv.FormatInt(n, 10) }

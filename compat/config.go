@@ -1,0 +1,95 @@
+package compat
+
+import (
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"tercet.dev/tercet/compat/acl"
+	"tercet.dev/tercet/compat/resp"
+)
+
+// bound lists the addresses that the server listens on.
+func (s *Server) bound() string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var hosts []string
+	for l := range s.listeners {
+		if host, _, err := net.SplitHostPort(l.Addr().String()); err == nil && !slices.Contains(hosts, host) {
+			hosts = append(hosts, host)
+		}
+	}
+	slices.Sort(hosts)
+	return strings.Join(hosts, " ")
+}
+
+// configuration is what CONFIG GET answers: what clients and tools ask for.
+func (s *Server) configuration(c *conn) [][2]string {
+	return [][2]string{
+		{"appendfsync", "always"},
+		{"appendonly", "yes"},
+		{"bind", s.bound()},
+		{"cluster-enabled", map[bool]string{true: "yes", false: "no"}[s.opts.Cluster]},
+		{"databases", "1"},
+		{"maxclients", strconv.Itoa(s.limits.Connections)},
+		{"maxmemory", "0"},
+		{"maxmemory-policy", "noeviction"},
+		{"notify-keyspace-events", ""},
+		{"port", localPort(c.nc)},
+		{"proto-max-bulk-len", strconv.Itoa(resp.BulkMax)},
+		{"save", ""},
+		{"slowlog-log-slower-than", "-1"},
+		{"slowlog-max-len", "0"},
+		{"stream-node-max-bytes", "4096"},
+		{"stream-node-max-entries", "100"},
+		{"timeout", itoa(int64(s.limits.IdleTimeout.Seconds()))},
+	}
+}
+
+func cmdConfigGet(c *conn, a [][]byte) {
+	var found [][2]string
+	for _, kv := range c.s.configuration(c) {
+		for _, pattern := range a[2:] {
+			if acl.Match(lower(pattern), kv[0]) {
+				if is(pattern, kv[0]) {
+					kv[0] = clip(pattern, len(kv[0])) // an exact name is echoed in the client's letter case
+				}
+				found = append(found, kv)
+				break
+			}
+		}
+	}
+	c.w.Map(len(found))
+	for _, kv := range found {
+		c.w.String(kv[0])
+		c.w.String(kv[1])
+	}
+}
+
+func cmdConfigSet(c *conn, a [][]byte) {
+	if len(a)%2 != 0 {
+		c.w.Error("ERR wrong number of arguments for 'config|set' command")
+		return
+	}
+	for _, kv := range c.s.configuration(c) {
+		if is(a[2], kv[0]) {
+			c.w.Error("ERR CONFIG SET failed (possibly related to argument '" + clip(a[2], 128) + "') - can't set immutable config")
+			return
+		}
+	}
+	c.w.Error("ERR Unknown option or number of arguments for CONFIG SET - '" + string(a[2]) + "'")
+}
+
+func cmdConfigResetStat(c *conn, _ [][]byte) {
+	if !c.inExec {
+		c.settle() // errors of earlier commands in the pipeline are counted when their replies are written
+	}
+	c.s.counts.reset(time.Now(), c.s.backend.Keyspace().Expired)
+	c.w.OK()
+}
+
+func cmdConfigRewrite(c *conn, _ [][]byte) {
+	c.w.Error("ERR The server is running without a config file")
+}

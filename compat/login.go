@@ -1,0 +1,152 @@
+package compat
+
+import (
+	"sync"
+	"time"
+
+	"tercet.dev/tercet/compat/acl"
+	"tercet.dev/tercet/compat/resp"
+)
+
+func cmdHello(c *conn, a [][]byte) {
+	proto := 0
+	if len(a) > 1 {
+		n, ok := resp.ParseInt(a[1])
+		if !ok {
+			c.w.Error("ERR Protocol version is not an integer or out of range")
+			return
+		}
+		if n < 2 || n > 3 {
+			c.w.Error("NOPROTO unsupported protocol version")
+			return
+		}
+		proto = int(n)
+	}
+	var user, password, name []byte
+	hasAuth, hasName := false, false
+	for i := 2; i < len(a); i++ {
+		more := len(a) - 1 - i
+		switch {
+		case is(a[i], "auth") && more >= 2:
+			hasAuth, user, password = true, a[i+1], a[i+2]
+			i += 2
+		case is(a[i], "setname") && more >= 1:
+			hasName, name = true, a[i+1]
+			if !validName(name) {
+				c.w.Error(errName)
+				return
+			}
+			i++
+		default:
+			c.w.Error("ERR Syntax error in HELLO option '" + string(a[i]) + "'")
+			return
+		}
+	}
+	if hasAuth && !c.login(string(user), string(password)) {
+		return
+	}
+	if !c.authenticated {
+		c.w.Error("NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time")
+		return
+	}
+	if hasName {
+		c.desc.set(func(d *description) { d.name = string(name) })
+	}
+	if proto != 0 {
+		if c.up != nil && c.w.V3 != (proto == 3) {
+			c.dropUpstreamMulti()
+			c.up.Leave() // its sessions speak the other version
+		}
+		c.w.V3 = proto == 3
+		c.desc.set(func(d *description) { d.proto = proto })
+	}
+	w := &c.w
+	w.Map(8)
+	w.String("server")
+	w.String("valkey")
+	w.String("version")
+	w.String(valkeyVersion)
+	w.String("proto")
+	if w.V3 {
+		w.Int(3)
+	} else {
+		w.Int(2)
+	}
+	w.String("id")
+	w.Int(int64(c.id))
+	w.String("mode")
+	w.String(c.s.mode())
+	w.String("role")
+	w.String(c.s.role())
+	w.String("modules")
+	w.Array(0)
+	w.String("availability_zone")
+	w.String(c.s.zone)
+}
+
+func cmdAuth(c *conn, a [][]byte) {
+	if len(a) > 3 {
+		c.w.Error("ERR syntax error")
+		return
+	}
+	user, password := acl.DefaultName, string(a[1])
+	if len(a) == 3 {
+		user, password = string(a[1]), string(a[2])
+	} else if c.s.users.Default().NoPassword {
+		c.w.Error("ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?")
+		return
+	}
+	if c.login(user, password) {
+		c.w.OK()
+	}
+}
+
+// login makes the client that user, or writes why not.
+func (c *conn) login(user, password string) bool {
+	u := c.s.users.Get(user)
+	if (u == nil || !u.Authenticate(password)) && c.s.freshUsers() {
+		// Another node may have set the user a moment ago.
+		u = c.s.users.Get(user)
+	}
+	if u == nil || !u.Authenticate(password) {
+		if u == nil {
+			acl.HashPassword(password) // a name that does not exist takes as long
+		}
+		c.s.metrics.refused.WithLabelValues("password").Inc()
+		c.s.logins.failed(c)
+		c.s.aclLog.add("auth", c.context(), "AUTH", user, c)
+		c.w.Error("WRONGPASS invalid username-password pair or user is disabled.")
+		return false
+	}
+	c.setUser(u, true)
+	return true
+}
+
+// logins slows down failing logins: above the allowed number in a second, each waits for a place in a queue.
+type logins struct {
+	mu   sync.Mutex
+	next time.Time
+}
+
+func (l *logins) failed(c *conn) {
+	every := time.Second / time.Duration(c.s.limits.AuthFailures)
+	now := time.Now()
+	l.mu.Lock()
+	// A second's worth may come at once.
+	if earliest := now.Add(-time.Second); l.next.Before(earliest) {
+		l.next = earliest
+	}
+	l.next = l.next.Add(every)
+	wait := min(l.next.Sub(now), 2*time.Second)
+	l.mu.Unlock()
+	if wait <= 0 {
+		return
+	}
+	t := time.NewTimer(wait)
+	defer t.Stop()
+	select {
+	case <-t.C:
+	case <-c.done:
+	case <-c.s.closing:
+	}
+}

@@ -1,0 +1,72 @@
+package compat
+
+import (
+	"tercet.dev/tercet/compat/acl"
+	"tercet.dev/tercet/compat/command"
+)
+
+// permission checks what the client's user may do and returns the refusal, empty for none.
+func (c *conn) permission(spec *command.Spec, args [][]byte) string {
+	c.keyUses = spec.Keys(c.keyUses[:0], args)
+	a := acl.Access{Command: spec.ID, Args: args, Keys: c.keyUses}
+	nameChannels(&a, spec.Name)
+	verdict, object := c.user.Check(&a)
+	if verdict == acl.Allowed {
+		return ""
+	}
+	c.s.metrics.refused.WithLabelValues("permission").Inc()
+	what := spec.Name
+	if verdict != acl.DeniedCommand {
+		what = string(args[object])
+	}
+	c.s.aclLog.add(verdict.String(), c.context(), what, c.user.Name, c)
+	return denial(verdict, c.user.Name, spec.Name)
+}
+
+// nameChannels says which arguments of a command are channels.
+func nameChannels(a *acl.Access, name string) {
+	switch name {
+	case "subscribe", "ssubscribe":
+		a.ChannelsFrom, a.ChannelsTo = 1, len(a.Args)
+	case "psubscribe":
+		a.ChannelsFrom, a.ChannelsTo, a.Literal = 1, len(a.Args), true
+	case "publish", "spublish":
+		a.ChannelsFrom, a.ChannelsTo = 1, min(2, len(a.Args))
+	}
+	if name == "ssubscribe" || name == "spublish" {
+		a.Keys = nil // they tell the slot, and are no keys
+	}
+}
+
+func denial(v acl.Verdict, user, name string) string {
+	switch v {
+	case acl.DeniedKey:
+		return "NOPERM No permissions to access a key"
+	case acl.DeniedChannel:
+		return "NOPERM No permissions to access a channel"
+	}
+	return "NOPERM User " + user + " has no permissions to run the '" + name + "' command"
+}
+
+func (c *conn) context() string {
+	if c.multi != nil {
+		return "multi"
+	}
+	return "toplevel"
+}
+
+// refreshUser looks the client's user up again after users have changed. A client whose user is gone is cut off.
+func (c *conn) refreshUser(rev uint64) bool {
+	c.usersRev = rev
+	u := c.s.users.Get(c.user.Name)
+	if u == nil {
+		c.kill("user deleted")
+		return false
+	}
+	if !c.authenticated && u.Name == acl.DefaultName {
+		c.setUser(u, u.Enabled && u.NoPassword)
+		return true
+	}
+	c.user = u
+	return true
+}

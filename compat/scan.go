@@ -1,0 +1,176 @@
+package compat
+
+import (
+	"math/rand/v2"
+	"strconv"
+
+	"tercet.dev/tercet/compat/acl"
+	"tercet.dev/tercet/compat/resp"
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+)
+
+// scanCountMax bounds the keys one step of SCAN looks at, keysMax what KEYS answers.
+const (
+	scanCountMax = 10000
+	keysMax      = 1000000
+)
+
+func buildScan(c *conn, a [][]byte) (operation, bool) {
+	cursor, err := strconv.ParseUint(string(a[1]), 10, 64)
+	if err != nil {
+		return c.fail("ERR invalid cursor")
+	}
+	sq := &engine.StreamQuery{Cursor: cursor, Count: 10}
+	none := false
+	for i := 2; i < len(a); i += 2 {
+		if i+1 == len(a) {
+			return c.fail(errSyntax)
+		}
+		switch v := a[i+1]; {
+		case is(a[i], "count"):
+			n, ok := c.integer(v)
+			if !ok {
+				return operation{}, false
+			}
+			if n < 1 {
+				return c.fail(errSyntax)
+			}
+			sq.Count = uint64(min(n, scanCountMax))
+		case is(a[i], "match"):
+			sq.Match = string(v)
+		case is(a[i], "type"):
+			sq.Type = lower(v)
+			none = sq.Type != "stream" && sq.Type != "string"
+		default:
+			return c.fail(errSyntax)
+		}
+	}
+	if sq.Match == "*" {
+		sq.Match = ""
+	}
+	if none {
+		// No key has such a type: the cursor moves on all the same.
+		sq.Type = ""
+	}
+	user := c.user
+	return operation{query: &engine.Query{Kind: engine.QueryScan, Stream: sq}, block: noBlock,
+		word: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+			if r.Code != errs.OK {
+				w.Error(refusalText(r.Code))
+				return
+			}
+			var keys []string
+			for i := range a.Stream.Keys {
+				if name := a.Stream.Keys[i].Name; !none && user.MayRead(name) {
+					keys = append(keys, name)
+				}
+			}
+			w.Array(2)
+			w.Uint(a.Stream.Next)
+			w.Array(len(keys))
+			for _, k := range keys {
+				w.String(k)
+			}
+		}}, true
+}
+
+// cmdKeys answers KEYS with as many steps of SCAN as that takes, each of which lets others in between.
+func cmdKeys(c *conn, a [][]byte) {
+	pattern := string(a[1])
+	q := engine.Query{Kind: engine.QueryScan, Stream: &engine.StreamQuery{Count: scanCountMax}}
+	var keys []string
+	bytes := 0
+	for {
+		answer, err := c.read(&q)
+		if err != nil {
+			c.w.Error(errorText(err))
+			return
+		}
+		for i := range answer.Stream.Keys {
+			name := answer.Stream.Keys[i].Name
+			if (pattern == "*" || acl.Match(pattern, name)) && c.user.MayRead(name) {
+				keys = append(keys, name)
+				bytes += len(name) + 16
+			}
+		}
+		if len(keys) > keysMax || bytes > c.s.limits.OutputBytes/2 {
+			c.w.Error("ERR too many keys: use SCAN")
+			return
+		}
+		if answer.Stream.Next == 0 {
+			break
+		}
+		q.Stream.Cursor = answer.Stream.Next
+	}
+	c.w.Array(len(keys))
+	for _, k := range keys {
+		c.w.String(k)
+	}
+}
+
+// buildKeys is KEYS in a transaction: one step at its place among the other commands, for as many keys as a step looks at.
+func buildKeys(c *conn, a [][]byte) (operation, bool) {
+	pattern, user := string(a[1]), c.user
+	return operation{query: &engine.Query{Kind: engine.QueryScan, Stream: &engine.StreamQuery{Count: scanCountMax}}, block: noBlock,
+		word: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+			switch {
+			case r.Code != errs.OK:
+				w.Error(refusalText(r.Code))
+				return
+			case a.Stream.Next != 0:
+				w.Error("ERR too many keys for KEYS in a transaction: use SCAN")
+				return
+			}
+			var keys []string
+			for i := range a.Stream.Keys {
+				if name := a.Stream.Keys[i].Name; (pattern == "*" || acl.Match(pattern, name)) && user.MayRead(name) {
+					keys = append(keys, name)
+				}
+			}
+			w.Array(len(keys))
+			for _, k := range keys {
+				w.String(k)
+			}
+		}}, true
+}
+
+func buildDBSize(_ *conn, _ [][]byte) (operation, bool) {
+	return operation{query: &engine.Query{Kind: engine.QueryDBSize}, block: noBlock, word: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+		if r.Code != errs.OK {
+			w.Error(refusalText(r.Code))
+			return
+		}
+		w.Int(int64(a.Stream.Count))
+	}}, true
+}
+
+// randomKeyTries is how many keys RANDOMKEY looks at for one that the client's user may read.
+const randomKeyTries = 16
+
+func cmdRandomKey(c *conn, a [][]byte) {
+	for tries := 1; ; tries++ {
+		op, _ := buildRandomKey(c, a)
+		answer, err := c.read(op.query)
+		if err != nil || tries == randomKeyTries || len(answer.Stream.Keys) == 0 || c.user.MayRead(answer.Stream.Keys[0].Name) {
+			c.wordRead(&answer, err, &op)
+			return
+		}
+	}
+}
+
+// buildRandomKey is RANDOMKEY in a transaction, which looks at one key.
+func buildRandomKey(c *conn, _ [][]byte) (operation, bool) {
+	user := c.user
+	q := &engine.Query{Kind: engine.QueryRandomKey, Stream: &engine.StreamQuery{Cursor: rand.Uint64()}}
+	return operation{query: q, block: noBlock, word: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+		switch {
+		case r.Code != errs.OK:
+			w.Error(refusalText(r.Code))
+		case len(a.Stream.Keys) == 0 || !user.MayRead(a.Stream.Keys[0].Name):
+			w.Null()
+		default:
+			w.String(a.Stream.Keys[0].Name)
+		}
+	}}, true
+}

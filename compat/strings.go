@@ -1,0 +1,89 @@
+package compat
+
+import (
+	"tercet.dev/tercet/compat/resp"
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+)
+
+func buildSet(c *conn, a [][]byte) (operation, bool) {
+	cmd := &engine.StringSet{Key: string(a[1]), Value: a[2]}
+	var expire []byte
+	var absolute, seconds bool
+	for i := 3; i < len(a); i++ {
+		more := i+1 < len(a)
+		opt := lower(a[i])
+		switch {
+		case opt == "nx" && cmd.When != engine.IfPresent:
+			cmd.When = engine.IfAbsent
+		case opt == "xx" && cmd.When != engine.IfAbsent:
+			cmd.When = engine.IfPresent
+		case opt == "get":
+			cmd.Get = true
+		case opt == "keepttl" && expire == nil:
+			cmd.KeepTTL = true
+		case (opt == "ex" || opt == "px" || opt == "exat" || opt == "pxat") && more && expire == nil && !cmd.KeepTTL:
+			i++
+			expire, absolute, seconds = a[i], len(opt) == 4, opt[0] == 'e'
+		default:
+			return c.fail(errSyntax)
+		}
+	}
+	if expire != nil {
+		n, ok := c.integer(expire)
+		if !ok {
+			return operation{}, false
+		}
+		if n <= 0 {
+			return c.fail(errExpire("set"))
+		}
+		if cmd.By, ok = deadline(n, absolute, seconds); !ok {
+			return c.fail(errExpire("set"))
+		}
+	}
+	return operation{command: cmd, size: len(a[1]) + len(a[2]), word: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+		switch {
+		case r.Code != errs.OK:
+			w.Error(refusalText(r.Code))
+		case cmd.Get:
+			writeValue(w, r.Stream)
+		case r.Count == 0:
+			w.Null()
+		default:
+			w.OK()
+		}
+	}}, true
+}
+
+func writeValue(w *resp.Buffer, s *engine.StreamResult) {
+	if s == nil || s.Value == nil {
+		w.Null()
+		return
+	}
+	w.Bulk(s.Value)
+}
+
+func buildGet(_ *conn, a [][]byte) (operation, bool) {
+	return operation{query: &engine.Query{Kind: engine.QueryString, Topic: string(a[1])}, block: noBlock, word: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+		switch {
+		case r.Code == errs.TopicNotFound:
+			w.Null()
+		case r.Code != errs.OK:
+			w.Error(refusalText(r.Code))
+		case a.Stream == nil || a.Stream.Value == nil:
+			w.Null()
+		default:
+			w.Bulk(a.Stream.Value)
+		}
+	}}, true
+}
+
+func buildGetDel(_ *conn, a [][]byte) (operation, bool) {
+	return operation{command: &engine.StringGetDel{Key: string(a[1])}, size: len(a[1]), word: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+		if r.Code != errs.OK {
+			w.Error(refusalText(r.Code))
+			return
+		}
+		writeValue(w, r.Stream)
+	}}, true
+}

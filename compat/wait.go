@@ -1,0 +1,119 @@
+package compat
+
+import (
+	"context"
+	"time"
+
+	"tercet.dev/tercet/compat/resp"
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/raft"
+)
+
+// cmdWait tells how many other zones hold what the client has written. Writes are acknowledged once every in-sync zone
+// holds them, so there is only something to wait for while a zone is away.
+func cmdWait(c *conn, a [][]byte) {
+	n, ok1 := resp.ParseInt(a[1])
+	timeout, ok2 := resp.ParseInt(a[2])
+	switch {
+	case !ok1:
+		c.w.Error("ERR value is not an integer or out of range")
+	case !ok2:
+		c.w.Error("ERR timeout is not an integer or out of range")
+	case timeout < 0:
+		c.w.Error("ERR timeout is negative")
+	default:
+		if others, ok := c.replicas(n, timeout); ok {
+			c.w.Int(others)
+		}
+	}
+}
+
+func cmdWaitAOF(c *conn, a [][]byte) {
+	local, ok0 := resp.ParseInt(a[1])
+	n, ok1 := resp.ParseInt(a[2])
+	timeout, ok2 := resp.ParseInt(a[3])
+	switch {
+	case !ok0 || !ok1:
+		c.w.Error("ERR value is not an integer or out of range")
+	case local < 0 || local > 1:
+		c.w.Error("ERR value is out of range, value must between 0 and 1")
+	case n < 0:
+		c.w.Error("ERR value is out of range, must be positive")
+	case !ok2:
+		c.w.Error("ERR timeout is not an integer or out of range")
+	case timeout < 0:
+		c.w.Error("ERR timeout is negative")
+	default:
+		if others, ok := c.replicas(n, timeout); ok {
+			c.w.Array(2)
+			c.w.Int(1)
+			c.w.Int(others)
+		}
+	}
+}
+
+// zonesEvery is how often WAIT looks whether a zone that was away is back.
+const zonesEvery = 50 * time.Millisecond
+
+// waitMax bounds the time-out of WAIT, in milliseconds.
+const waitMax = int64(1 << 40)
+
+// replicas waits until n other zones hold the client's writes, at most timeout milliseconds or, with 0, for ever, and returns
+// their number. In a transaction it does not wait. It reports false when the client has gone, or was told otherwise.
+func (c *conn) replicas(n, timeout int64) (held int64, ok bool) {
+	if !c.settle() {
+		return 0, false
+	}
+	held = int64(c.lastZones.Load()) - 1
+	if !c.wrote.Load() {
+		held = int64(len(c.s.backend.Status().InSync)) - 1
+	}
+	held = max(held, 0)
+	if held >= n || c.inExec {
+		return held, true
+	}
+	most := time.Duration(min(timeout, waitMax)) * time.Millisecond
+	if held = max(held, c.heldNow(n, most)); held >= n {
+		return held, true
+	}
+	b := c.block(most)
+	defer b.end()
+	for held < n {
+		look := time.AfterFunc(zonesEvery, func() { signal(b.wake) })
+		ended := b.next()
+		look.Stop()
+		switch ended {
+		case woken:
+			held = max(held, c.heldNow(n, most))
+		case clientGone:
+			return 0, false
+		case unblockedError:
+			c.w.Error(errUnblocked)
+			return 0, false
+		default:
+			return held, true
+		}
+	}
+	return held, true
+}
+
+// heldNow returns how many other zones hold everything written so far, 0 while fewer than n are in sync. A zone that holds an
+// entry holds all that came before it.
+func (c *conn) heldNow(n int64, most time.Duration) int64 {
+	if int64(len(c.s.backend.Status().InSync)) <= n {
+		return 0
+	}
+	// A zone that goes away now must not hold this up: it is looked for again.
+	limit := time.Second
+	if most > 0 {
+		limit = min(limit, most)
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
+	defer cancel()
+	tick := engine.Tick{}
+	reply, err := c.s.backend.Propose(ctx, raft.Proposal{Command: tick.AppendTo(nil), Require: raft.InSyncZones})
+	if err != nil {
+		return 0
+	}
+	return int64(reply.Zones) - 1
+}

@@ -1,0 +1,115 @@
+package compat
+
+import (
+	"errors"
+	"io"
+	"os"
+	"time"
+)
+
+// write sends replies until the connection is closed.
+func (c *conn) write() {
+	defer func() {
+		c.kill("")
+		c.s.clients.remove(c)
+		c.mu.Lock()
+		c.s.memory.take(-c.taken)
+		c.taken = 0
+		for _, s := range c.queue[c.head:] {
+			c.s.wholes.Release(s.held)
+			s.held = 0
+		}
+		c.mu.Unlock()
+	}()
+	for range c.wake {
+		for {
+			c.mu.Lock()
+			if c.dead {
+				c.mu.Unlock()
+				return
+			}
+			c.drainLocked()
+			buf := c.out.B
+			if len(buf) == 0 {
+				end := c.finishing && len(c.queue) == c.head
+				reason := c.reason
+				c.mu.Unlock()
+				if end && c.readerEnded() {
+					c.linger(reason)
+					return
+				}
+				break
+			}
+			c.out.B, c.writing = c.spare[:0], len(buf)
+			c.mu.Unlock()
+			err := c.send(buf)
+			c.mu.Lock()
+			c.writing = 0
+			c.wakeLocked()
+			if cap(buf) <= outFree {
+				c.spare = buf[:0]
+			} else {
+				c.spare = nil
+			}
+			c.accountLocked()
+			c.mu.Unlock()
+			if err != nil {
+				if errors.Is(err, os.ErrDeadlineExceeded) {
+					c.kill("slow")
+				}
+				return
+			}
+		}
+	}
+}
+
+// readerEnded reports whether the reader has ended, which it does soon once the connection is finishing. It wakes the
+// writer when it does.
+func (c *conn) readerEnded() bool {
+	select {
+	case <-c.readEnd:
+		return true
+	default:
+		return false
+	}
+}
+
+// writeChunk is what one write deadline is given for.
+const writeChunk = 64 << 10
+
+// send writes buf. Each piece has at least three quarters of the time-out: the deadline is not set anew for every reply.
+func (c *conn) send(buf []byte) error {
+	for len(buf) > 0 {
+		n := min(len(buf), writeChunk)
+		if now, limit := time.Now(), c.s.limits.WriteTimeout; c.writeUntil.Sub(now) < limit/4*3 {
+			c.writeUntil = now.Add(limit)
+			c.nc.SetWriteDeadline(c.writeUntil)
+		}
+		if _, err := c.nc.Write(buf[:n]); err != nil {
+			return err
+		}
+		c.s.counts.writes.Add(1)
+		c.s.counts.output.Add(uint64(n))
+		buf = buf[n:]
+	}
+	return nil
+}
+
+// linger ends this side of the connection first, and for a moment takes what the client is still sending: a connection
+// that is closed over unread input takes the last replies with it.
+func (c *conn) linger(reason string) {
+	if half, ok := c.nc.(interface{ CloseWrite() error }); ok && reason != "" {
+		_ = half.CloseWrite()
+		c.nc.SetReadDeadline(time.Now().Add(100 * time.Millisecond))
+		_, _ = io.CopyN(io.Discard, c.nc, 1<<20)
+	}
+	c.kill("")
+}
+
+// flush wakes the writer.
+func (c *conn) flush() {
+	select {
+	case c.wake <- struct{}{}:
+	default:
+	}
+}
