@@ -112,7 +112,7 @@ func (c *conn) remember(kind, bytes int) bool {
 	return true
 }
 
-var errRemembered = "ERR the channels, patterns, watched keys and tracked prefixes of a connection may take " + itoa(limits.RememberedBytesMax) + " bytes"
+var errRemembered = "ERR the channels, patterns, watched keys and tracked prefixes of a connection are limited to " + itoa(limits.RememberedBytesMax) + " bytes"
 
 func cmdClientID(c *conn, _ [][]byte) { c.w.Int(int64(c.id)) }
 
@@ -205,7 +205,7 @@ func cmdClientCapa(c *conn, a [][]byte) {
 }
 
 func cmdClientPause(c *conn, _ [][]byte) {
-	c.w.Error("ERR CLIENT PAUSE is not supported: other nodes would go on")
+	c.w.Error("ERR CLIENT PAUSE is not supported: the other nodes would keep serving")
 }
 
 func cmdClientCaching(c *conn, a [][]byte) {

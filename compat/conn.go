@@ -190,7 +190,7 @@ func (c *conn) begin() bool {
 		u = c.s.users.Get(name) // another node may have set the user a moment ago
 	}
 	if u == nil || !u.Enabled {
-		c.s.log.Debug("a client's certificate names nobody who may log in", "client", c.nc.RemoteAddr(), "name", name)
+		c.s.log.Debug("the client certificate does not name an enabled user", "client", c.nc.RemoteAddr(), "name", name)
 		return true
 	}
 	c.setUser(u, true)

@@ -64,7 +64,7 @@ func refusalOf(code errs.Code, text string) string {
 	case errs.Overloaded, errs.Draining:
 		return "TRYAGAIN " + text + ", nothing was done"
 	case errs.TooManyConsumers:
-		return "ERR " + text + ": delete those that are gone with XGROUP DELCONSUMER, and use names again"
+		return "ERR " + text + ": delete unused consumers with XGROUP DELCONSUMER, and reuse consumer names"
 	case errs.MessageTooLarge:
 		if text == code.Info().Text {
 			text = "Elements are too large to be stored"

@@ -46,13 +46,13 @@ func (c *conn) stage(adds ...*engine.StreamAdd) (*staging, error) {
 	err := c.s.staged.Acquire(ctx, st.places)
 	cancel()
 	if err != nil {
-		return nil, errs.New(errs.Overloaded, "too many large entries are on their way")
+		return nil, errs.New(errs.Overloaded, "too many large entries are being written")
 	}
 	for _, add := range adds {
 		if err := c.stageOne(st, add); err != nil {
 			st.end(true)
 			if e := errs.From(err); e.Outcome() == errs.Unknown {
-				err = errs.New(errs.Overloaded, "the entry could not be stored in parts").With(err)
+				err = errs.New(errs.Overloaded, "the large entry could not be uploaded").With(err)
 			}
 			return nil, err
 		}
@@ -139,7 +139,7 @@ func (st *staging) end(drop bool) {
 			defer cancel()
 			for _, id := range st.uploads {
 				if _, err := st.s.backend.Propose(ctx, raft.Proposal{Command: (&engine.UploadAbort{Upload: id}).AppendTo(nil)}); err != nil {
-					st.s.log.Debug("an upload that was broken off ends by its deadline", "error", err)
+					st.s.log.Debug("cannot abort an upload; it will expire", "error", err)
 					return
 				}
 			}
@@ -224,7 +224,7 @@ func (c *conn) putOneTogether(s *engine.StreamEntry) error {
 		body = append(body, part...)
 	}
 	if crc32.Checksum(body, castagnoli) != d.Large.CRC {
-		return errs.New(errs.Internal, "the parts of an entry are not what was sent")
+		return errs.New(errs.Internal, "the stored parts of a large entry are corrupt")
 	}
 	return s.SetBody(body)
 }
@@ -265,7 +265,7 @@ func contentBytes(s *engine.StreamResult) (n int) {
 }
 
 // errGiven is what a client hears of entries that it was given and cannot be sent.
-var errGiven = errs.New(errs.RequestTimeout, "the entries could not be put together in time: they are pending, and can be claimed")
+var errGiven = errs.New(errs.RequestTimeout, "timed out loading large entries; they are pending and can be claimed")
 
 // completeLater completes the reply of a submitted command whose turn it is not yet.
 func (s *slot) completeLater(r raft.Reply, entries []*engine.StreamEntry) {
@@ -304,7 +304,7 @@ func (c *conn) stageExec(ops []operation) (*staging, error) {
 		large = append(large, ops[i].command.(*engine.StreamAdd))
 	}
 	if size > execRoom {
-		return nil, errs.New(errs.MessageTooLarge, "it has more than %d bytes beside its large entries", execRoom)
+		return nil, errs.New(errs.MessageTooLarge, "it has more than %d bytes, not counting its large entries", execRoom)
 	}
 	if len(large) == 0 {
 		return nil, nil

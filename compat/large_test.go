@@ -137,11 +137,11 @@ func TestLongRange(t *testing.T) {
 	c.want("MULTI", "+OK")
 	c.want("XRANGE k - +", "+QUEUED")
 	c.want("DEL k", "+QUEUED")
-	c.want("EXEC", "-EXECABORT Transaction discarded because of: its reply has no room for all that is read before something is written, use COUNT or a narrower range")
+	c.want("EXEC", "-EXECABORT Transaction discarded because of: the replies of the reads before a write would be too large, use COUNT or a narrower range")
 	slices.Reverse(entries)
 	want = "*8|" + strings.Join(entries, "|")
 	c.wantLarge("XREVRANGE", c.do("XREVRANGE", "k", "+", "-"), want)
-	const noRoom = "-ERR the reply has no room for all entries, use COUNT or a narrower range"
+	const noRoom = "-ERR the reply would be too large, use COUNT or a narrower range"
 	c.want("MULTI", "+OK")
 	c.want("XRANGE k - +", "+QUEUED")
 	c.wantLarge("XRANGE in a transaction", c.do("EXEC"), "*1|"+noRoom)
@@ -192,7 +192,7 @@ func TestLargeTransaction(t *testing.T) {
 	for range limits.EntryBytesMax>>20 + 1 {
 		c.wantLarge("queue", c.do("SET", "str", medium), "+QUEUED")
 	}
-	c.want("EXEC", fmt.Sprintf("-EXECABORT Transaction discarded because of: it has more than %d bytes beside its large entries", execRoom))
+	c.want("EXEC", fmt.Sprintf("-EXECABORT Transaction discarded because of: it has more than %d bytes, not counting its large entries", execRoom))
 	queue()
 	c.want("DISCARD", "+OK")
 	queue()

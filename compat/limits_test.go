@@ -244,7 +244,7 @@ func TestTransactionLimit(t *testing.T) {
 		t.Errorf("a refused transaction takes %d bytes of the budget", used)
 	}
 	c.want("EXEC", "-EXECABORT Transaction discarded because of previous errors.")
-	c.want("WATCH a b c d", "-ERR a transaction may watch 3 keys")
+	c.want("WATCH a b c d", "-ERR a transaction may watch at most 3 keys")
 }
 
 // TestPipelineOrder: replies come in the order of commands whatever completes first, and a read that the log does not take waits

@@ -147,7 +147,7 @@ func subscribe(kind int) func(c *conn, a [][]byte) {
 			c.subs = &subscriber{}
 		}
 		if c.subs.count()+len(a)-1 > subscriptionsMax {
-			c.w.Error("ERR a connection may have " + itoa(subscriptionsMax) + " subscriptions")
+			c.w.Error("ERR a connection may have at most " + itoa(subscriptionsMax) + " subscriptions")
 			return
 		}
 		bytes, most := c.names[subscribedNames], c.names[subscribedNames]
@@ -250,7 +250,7 @@ func (c *conn) describeSubscriptions() {
 func publishCommand(shard bool) func(c *conn, a [][]byte) {
 	return func(c *conn, a [][]byte) {
 		if len(a[1])+len(a[2]) > limits.BroadcastBytesMax {
-			c.w.Error("ERR a message to subscribers may have " + itoa(limits.BroadcastBytesMax) + " bytes with its channel")
+			c.w.Error("ERR a message and its channel name may have at most " + itoa(limits.BroadcastBytesMax) + " bytes")
 			return
 		}
 		c.settle()

@@ -124,7 +124,7 @@ func TestWhatUsersMayAsk(t *testing.T) {
 		{"CONFIG SET maxmemory 1", "-ERR …"},
 	})
 	pattern := strings.Repeat("*a", 1<<19)
-	admin.wantLarge("a rule of 1 MiB", admin.do("ACL", "SETUSER", "bob", "~"+pattern), "-ERR the rules of a user may take 65536 bytes")
+	admin.wantLarge("a rule of 1 MiB", admin.do("ACL", "SETUSER", "bob", "~"+pattern), "-ERR the rules of a user may have at most 65536 bytes")
 	bob.wantLarge("PSUBSCRIBE", bob.do("PSUBSCRIBE", pattern), "-NOPERM No permissions to access a channel")
 	admin.wantLarge("PSUBSCRIBE", admin.do("PSUBSCRIBE", pattern), "*3|$10|psubscribe|"+bulk(pattern)+"|:1")
 	bob.want("PUBLISH news "+strings.Repeat("a", 1<<16), ":0")

@@ -300,7 +300,7 @@ func (s *Server) accept(nc net.Conn) {
 	}
 	if s.protected(nc) {
 		s.warnOnce.Do(func() {
-			s.log.Warn("a client of another machine was turned away, as all are until the default user has a password or is off", "client", nc.RemoteAddr().String())
+			s.log.Warn("protected mode refused a remote client; give the default user a password or turn it off", "client", nc.RemoteAddr().String())
 		})
 		refuse("protected", errProtected)
 		return

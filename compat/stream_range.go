@@ -75,7 +75,7 @@ func buildRange(reverse bool) func(c *conn, a [][]byte) (operation, bool) {
 // wordWholeRange words the answer to a client that asked for all there is. It may delete the stream next, so a part of it is an error.
 func wordWholeRange(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 	if r.Code == errs.OK && len(a.Stream.Reads) == 1 && a.Stream.Reads[0].Cut {
-		w.Error("ERR the reply has no room for all entries, use COUNT or a narrower range")
+		w.Error("ERR the reply would be too large, use COUNT or a narrower range")
 		return
 	}
 	wordRange(w, r, a)

@@ -268,7 +268,7 @@ func buildXReadGroup(c *conn, a [][]byte) (operation, bool) {
 		size += len(cmd.Streams[i].Key) + 24
 	}
 	if len(cmd.Streams) > engine.ParkStreamsMax && onlyNew && r.block >= 0 {
-		return c.fail("ERR a read that waits may name " + itoa(engine.ParkStreamsMax) + " streams")
+		return c.fail("ERR a blocking read may name at most " + itoa(engine.ParkStreamsMax) + " streams")
 	}
 	op := operation{command: cmd, size: size, word: wordReadGroup(cmd), block: noBlock}
 	if onlyNew && r.block >= 0 {

@@ -77,7 +77,7 @@ func (c *conn) parseSettings(a [][]byte, known []setting, g *engine.GroupSetting
 		if s.names != nil {
 			list := strings.FieldsFunc(string(a[i+1]), func(r rune) bool { return r == ',' })
 			if len(list) > s.namesMost || !allDeployments(list) {
-				c.w.Error("ERR the value of '" + s.name + "' must be " + map[bool]string{true: "the id of a deployment", false: "ids of deployments with commas between them"}[s.namesMost == 1])
+				c.w.Error("ERR the value of '" + s.name + "' must be " + map[bool]string{true: "a deployment ID", false: "a comma-separated list of deployment IDs"}[s.namesMost == 1])
 				return 0, false
 			}
 			s.names(g, list)
@@ -301,7 +301,7 @@ func buildCancel(c *conn, a [][]byte) (operation, bool) {
 	}
 	id, err := s.ParseMessageID(string(a[3]))
 	if err != nil {
-		return c.fail("ERR the message id is none that XADD has answered")
+		return c.fail("ERR invalid message ID: use the one that XADD with DELAY returned")
 	}
 	if id.Kind == engine.KindDuplicate {
 		id = id.Original()

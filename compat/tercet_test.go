@@ -111,8 +111,8 @@ func TestTercetSettings(t *testing.T) {
 	}
 	c.want("TERCET GETGROUP k g", "*20|$7|pending|:5|$13|maxdeliveries|:2|$4|park|$2|no|$15|parkedretention|:3600|$12|initialdelay|:0|$6|paused|$2|no|"+rest+"$6|parked|:0")
 	// Whatever /v1 can set of a group.
-	c.want("TERCET SETGROUP k g DEPLOYMENT d/1", "-ERR the value of 'deployment' must be the id of a deployment")
-	c.want("TERCET SETGROUP k g EXCLUDEDEPLOYMENTS d1,d.2", "-ERR the value of 'excludedeployments' must be ids of deployments with commas between them")
+	c.want("TERCET SETGROUP k g DEPLOYMENT d/1", "-ERR the value of 'deployment' must be a deployment ID")
+	c.want("TERCET SETGROUP k g EXCLUDEDEPLOYMENTS d1,d.2", "-ERR the value of 'excludedeployments' must be a comma-separated list of deployment IDs")
 	c.want("TERCET SETGROUP k g DEPLOYMENT d1 MAXCONCURRENCY 9 INITIALDELAY 0", "+OK")
 	c.want("TERCET SETGROUP k g EXCLUDEDEPLOYMENTS d3,d2", "+OK")
 	if got := c.do("TERCET", "GETGROUP", "k", "g"); !strings.Contains(got, "|$14|maxconcurrency|:9|$10|deployment|$0||$18|excludedeployments|$5|d2,d3|") {
@@ -224,7 +224,7 @@ func TestTercetDelay(t *testing.T) {
 	}
 	c.want("TERCET CANCEL k "+text, ":1")
 	c.want("TERCET CANCEL k "+text, ":0")
-	c.want("TERCET CANCEL k nosuch", "-ERR the message id is none that XADD has answered")
+	c.want("TERCET CANCEL k nosuch", "-ERR invalid message ID: use the one that XADD with DELAY returned")
 	other.send("XREAD", "BLOCK", "0", "STREAMS", "k", "0")
 	if got := ask("POST", "/v1/clock/advance", `{"seconds":60}`); !strings.HasPrefix(got, "200") {
 		t.Fatalf("advance the clock: %s", got)

@@ -318,7 +318,7 @@ func cmdClientTracking(c *conn, a [][]byte) {
 	case t.bcast && !follows:
 		c.w.Error("ERR CLIENT TRACKING BCAST is not available here")
 	case t.bcast && len(old.prefixes)+len(t.prefixes) > prefixesMax:
-		c.w.Error("ERR a client may track " + itoa(prefixesMax) + " prefixes")
+		c.w.Error("ERR a client may track at most " + itoa(prefixesMax) + " prefixes")
 	default:
 		if text := overlap(old.prefixes, t.prefixes); text != "" {
 			c.w.Error(text)

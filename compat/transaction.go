@@ -187,7 +187,7 @@ func cmdExec(c *conn, _ [][]byte) {
 			return
 		}
 		if r.Code == errs.ReplyTooLarge {
-			w.Error("EXECABORT Transaction discarded because of: its reply has no room for all that is read before something is written, use COUNT or a narrower range")
+			w.Error("EXECABORT Transaction discarded because of: the replies of the reads before a write would be too large, use COUNT or a narrower range")
 			return
 		}
 		if r.Code != errs.OK || r.Stream == nil {
@@ -278,7 +278,7 @@ func (c *conn) localReply(q queued) []byte {
 
 func cmdWatch(c *conn, a [][]byte) {
 	if len(c.watches)+len(a)-1 > c.s.limits.Watches {
-		c.w.Error("ERR a transaction may watch " + itoa(int64(c.s.limits.Watches)) + " keys")
+		c.w.Error("ERR a transaction may watch at most " + itoa(int64(c.s.limits.Watches)) + " keys")
 		return
 	}
 	keys := make([]string, len(a)-1)

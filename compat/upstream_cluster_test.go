@@ -47,7 +47,7 @@ func TestPassThroughCluster(t *testing.T) {
 	c.want("DEL "+keys[1]+"s", ":1")
 	c.want("MSET "+keys[0]+" 1 "+same+" 2", "+OK")
 	c.want("MGET "+keys[0]+" "+keys[1], "-CROSSSLOT Keys in request don't hash to the same slot")
-	c.want("DEL "+keys[0]+" orders", "-ERR the keys of this command are on both sides: those that match order* are in the log, others on the upstream; use one command for each side")
+	c.want("DEL "+keys[0]+" orders", "-ERR the keys of this command are on two servers: those that match order* are in Tercet, others on the upstream; use one command for each server")
 	c.want("EVAL return{KEYS[1],redis.call('get',KEYS[1])} 1 "+keys[2], "*2|$2|"+keys[2]+"|$2|v2")
 
 	// A script is loaded everywhere.
@@ -107,12 +107,12 @@ func TestPassThroughCluster(t *testing.T) {
 	c.want("EXEC", "-EXECABORT Transaction discarded because of previous errors.")
 	c.want("MULTI", "+OK")
 	c.want("SET "+keys[0]+" 5", "+QUEUED")
-	c.want("XADD orders * a b", "-ERR this transaction runs on the upstream, and the command is about keys of the log: use two transactions")
+	c.want("XADD orders * a b", "-ERR this transaction runs on the upstream, and the command uses keys stored in Tercet: use two transactions")
 	c.want("DISCARD", "+OK")
 	c.want("GET "+keys[0], "$1|2")
 
 	c.want("WATCH "+keys[0], "+OK")
-	c.want("WATCH "+keys[1], "-CROSSSLOT Keys that are watched together have to be on one shard")
+	c.want("WATCH "+keys[1], "-CROSSSLOT Watched keys must be on the same shard")
 	shards[0].Do("SET", keys[0], "changed")
 	c.want("MULTI", "+OK")
 	c.want("SET "+keys[0]+" 6", "+QUEUED")

@@ -28,7 +28,7 @@ func (c *conn) passThrough(spec *command.Spec, args [][]byte) bool {
 			}
 			// It would tell of a stream that no other command reaches here.
 			if name == "tercet" && spec.First != 0 && spec.First < len(args) && !c.s.kept(args[spec.First]) {
-				c.refuseInMulti("ERR 'tercet' runs in the log only, and keys that match none of " + strings.Join(c.s.opts.UpstreamKeep, " ") +
+				c.refuseInMulti("ERR 'tercet' runs in Tercet only, and keys that match none of " + strings.Join(c.s.opts.UpstreamKeep, " ") +
 					" are on the upstream: use keys that match one of these")
 				return true
 			}
@@ -87,7 +87,7 @@ func (c *conn) passThrough(spec *command.Spec, args [][]byte) bool {
 	switch where {
 	case sideLog:
 		if c.upMulti == multiUpstream {
-			c.refuseInMulti("ERR this transaction runs on the upstream, and the command is about keys of the log: use two transactions")
+			c.refuseInMulti("ERR this transaction runs on the upstream, and the command uses keys stored in Tercet: use two transactions")
 			return true
 		}
 		if c.upMulti == multiOpen {
@@ -97,18 +97,18 @@ func (c *conn) passThrough(spec *command.Spec, args [][]byte) bool {
 	case sideBoth:
 		what := "the keys of this command"
 		if c.upMulti != multiNone || name == "watch" {
-			what = "the keys of this command, and those that are watched,"
+			what = "the keys of this command and the watched keys"
 		}
-		c.refuseInMulti("ERR " + what + " are on both sides: those that match " + strings.Join(c.s.opts.UpstreamKeep, " ") +
-			" are in the log, others on the upstream; use one command for each side")
+		c.refuseInMulti("ERR " + what + " are on two servers: those that match " + strings.Join(c.s.opts.UpstreamKeep, " ") +
+			" are in Tercet, others on the upstream; use one command for each server")
 		return true
 	case sideNone:
 		c.refuseInMulti("ERR '" + name + "' runs on the upstream only, and keys that match " + strings.Join(c.s.opts.UpstreamKeep, " ") +
-			" are in the log: use keys that match none of these")
+			" are in Tercet: use keys that match none of these")
 		return true
 	}
 	if c.upMulti == multiLog {
-		c.refuseInMulti("ERR this transaction runs in the log, and the command belongs to the upstream: use two transactions")
+		c.refuseInMulti("ERR this transaction runs in Tercet, and the command belongs to the upstream: use two transactions")
 		return true
 	}
 	if text := c.upstreamPermission(spec, name, args); text != "" {
@@ -185,9 +185,9 @@ func (c *conn) refuseTracking(t *tracking) string {
 	case c.s.opts.Upstream == nil:
 		return ""
 	case t.bcast && (len(t.prefixes) == 0 || slices.ContainsFunc(t.prefixes, func(p string) bool { return !c.s.keptPrefix(p) })):
-		return "ERR beside an upstream BCAST tells of the log's keys alone: give a PREFIX whose keys all match " + strings.Join(c.s.opts.UpstreamKeep, " ")
+		return "ERR with --upstream, BCAST covers only keys stored in Tercet: give a PREFIX whose keys all match " + strings.Join(c.s.opts.UpstreamKeep, " ")
 	case t.redirect != 0:
-		return "ERR beside an upstream invalidations cannot be redirected: speak RESP3 (HELLO 3)"
+		return "ERR with --upstream, invalidations cannot be redirected: use RESP3 (HELLO 3)"
 	}
 	return ""
 }

@@ -78,15 +78,15 @@ func TestPassThrough(t *testing.T) {
 	c.want("MSET a 1 b 2", "+OK")
 	c.want("NOSUCHCOMMAND a", "-ERR unknown command 'NOSUCHCOMMAND', with args beginning with: 'a' ")
 	c.want("DBSIZE", ":6")
-	spans := "-ERR the keys of this command are on both sides: those that match order* are in the log, others on the upstream; use one command for each side"
+	spans := "-ERR the keys of this command are on two servers: those that match order* are in Tercet, others on the upstream; use one command for each server"
 	c.want("DEL k orders", spans)
-	only := " runs on the upstream only, and keys that match order* are in the log: use keys that match none of these"
+	only := " runs on the upstream only, and keys that match order* are in Tercet: use keys that match none of these"
 	c.want("LPUSH orders 1", "-ERR 'lpush'"+only)
 	c.want("MSET a 1 orders 2", "-ERR 'mset'"+only)
 	c.want("EVAL return(1) 1 orders", "-ERR 'eval'"+only)
 	c.want("EVAL return(1) 2 k orders", "-ERR 'eval'"+only)
 	c.want("TERCET GETSTREAM orders", "-ERR no such key")
-	c.want("TERCET GETSTREAM elsewhere", "-ERR 'tercet' runs in the log only, and keys that match none of order* are on the upstream: use keys that match one of these")
+	c.want("TERCET GETSTREAM elsewhere", "-ERR 'tercet' runs in Tercet only, and keys that match none of order* are on the upstream: use keys that match one of these")
 	// Keys that only the arguments tell.
 	c.want("ZADD z 1 a", ":1")
 	c.want("ZUNIONSTORE out 2 z orders", "-ERR 'zunionstore'"+only)
@@ -116,7 +116,7 @@ func TestPassThrough(t *testing.T) {
 	c.want("MULTI", "+OK")
 	c.want("XADD orders * a b", "+QUEUED")
 	c.want("SET {orders}:tercet:bridge x", "+QUEUED")
-	c.want("SET {elsewhere}:tercet:bridge x", "-ERR this transaction runs in the log, and the command belongs to the upstream: use two transactions")
+	c.want("SET {elsewhere}:tercet:bridge x", "-ERR this transaction runs in Tercet, and the command belongs to the upstream: use two transactions")
 	c.want("DISCARD", "+OK")
 	// HELLO changes the version on both sides.
 	if got := c.do("HELLO", "3"); !strings.HasPrefix(got, "%") {
@@ -182,13 +182,13 @@ func TestPassThroughTransactions(t *testing.T) {
 
 	c.want("MULTI", "+OK")
 	c.want("SET a 5", "+QUEUED")
-	c.want("XADD orders * a b", "-ERR this transaction runs on the upstream, and the command is about keys of the log: use two transactions")
+	c.want("XADD orders * a b", "-ERR this transaction runs on the upstream, and the command uses keys stored in Tercet: use two transactions")
 	c.want("EXEC", "-EXECABORT Transaction discarded because of previous errors.")
 	c.want("GET a", "$1|2")
 
 	c.want("MULTI", "+OK")
 	c.want("XADD orders * a b", "+QUEUED")
-	c.want("SET a 5", "-ERR this transaction runs in the log, and the command belongs to the upstream: use two transactions")
+	c.want("SET a 5", "-ERR this transaction runs in Tercet, and the command belongs to the upstream: use two transactions")
 	c.want("EXEC", "-EXECABORT Transaction discarded because of previous errors.")
 	c.want("GET a", "$1|2")
 
@@ -211,7 +211,7 @@ func TestPassThroughTransactions(t *testing.T) {
 	c.want("DISCARD", "+OK")
 
 	// What is watched and what is written is on one side.
-	both := "-ERR the keys of this command, and those that are watched, are on both sides: those that match order* are in the log, others on the upstream; use one command for each side"
+	both := "-ERR the keys of this command and the watched keys are on two servers: those that match order* are in Tercet, others on the upstream; use one command for each server"
 	c.want("WATCH a", "+OK")
 	c.want("WATCH orders", both)
 	c.want("MULTI", "+OK")
@@ -453,10 +453,10 @@ func TestPassThroughTracking(t *testing.T) {
 	c.want("CLIENT TRACKING ON BCAST PREFIX order", "+OK")
 	c.want("CLIENT TRACKING OFF", "+OK")
 	for _, prefixes := range []string{"", " PREFIX session:", " PREFIX ord", " PREFIX order: PREFIX session:"} {
-		c.want("CLIENT TRACKING ON BCAST"+prefixes, "-ERR beside an upstream BCAST tells of the log's keys alone: give a PREFIX whose keys all match order*")
+		c.want("CLIENT TRACKING ON BCAST"+prefixes, "-ERR with --upstream, BCAST covers only keys stored in Tercet: give a PREFIX whose keys all match order*")
 	}
 	id := strings.TrimPrefix(dial(t, addr).do("CLIENT", "ID"), ":")
-	c.want("CLIENT TRACKING ON REDIRECT "+id, "-ERR beside an upstream invalidations cannot be redirected: speak RESP3 (HELLO 3)")
+	c.want("CLIENT TRACKING ON REDIRECT "+id, "-ERR with --upstream, invalidations cannot be redirected: use RESP3 (HELLO 3)")
 }
 
 // TestPassThroughCache has a client keep what it reads, while another program changes it.

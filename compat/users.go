@@ -90,7 +90,7 @@ func (s *Server) setUsers(users []*acl.User) {
 		s.cutOff(changed)
 	}
 	if u := s.users.Default(); len(users) > 0 && u.Enabled && u.NoPassword {
-		s.log.Warn("there are users, and clients without a password are still let in: ACL SETUSER default off, once yours can log in")
+		s.log.Warn("ACL users exist, but the default user needs no password; run ACL SETUSER default off once your clients authenticate")
 	}
 }
 
@@ -139,7 +139,7 @@ func (s *Server) firstUsers() {
 		s.log.Error("cannot read the users", "error", err)
 		return
 	}
-	s.log.Warn("no leader yet: the users are those this node knows")
+	s.log.Warn("no leader yet; using this node's copy of the ACL users")
 	s.usersMu.Lock()
 	s.setUsers(users)
 	s.usersMu.Unlock()
@@ -224,7 +224,7 @@ func changeUser(ctx context.Context, b UserDocuments, name string, change userCh
 			case len(a.Documents) > 0:
 				u, err := acl.NewUser(name).Set(strings.Fields(string(a.Documents[0].Value))...)
 				if err != nil {
-					err = fmt.Errorf("the rules that are stored for the user cannot be read, begin with reset to replace them: %w", err)
+					err = fmt.Errorf("the user's stored rules are invalid; begin with reset to replace them: %w", err)
 				}
 				return u, err
 			case name == acl.DefaultName:
@@ -243,7 +243,7 @@ func changeUser(ctx context.Context, b UserDocuments, name string, change userCh
 		case reply.Code == errs.Conflict && attempt < 10:
 			continue
 		case reply.Code == errs.MessageTooLarge:
-			return nil, errs.New(reply.Code, "the rules of a user may take %d bytes", limits.DocumentBytesMax)
+			return nil, errs.New(reply.Code, "the rules of a user may have at most %d bytes", limits.DocumentBytesMax)
 		case reply.Code != errs.OK:
 			return nil, errs.Of(reply.Code)
 		}

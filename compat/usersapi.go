@@ -89,11 +89,11 @@ func (u usersAPI) set(c *server.Call) (int, any, error) {
 	}
 	name := c.Param("name")
 	if !validUser(name) {
-		return 0, nil, errs.New(errs.InvalidName, "%q is no user name: want 1 to 1024 characters without blanks", name)
+		return 0, nil, errs.New(errs.InvalidName, "%q is not a valid user name: use 1 to 1024 characters without spaces", name)
 	}
 	for _, r := range in.Rules {
 		if !validRule(r) {
-			return 0, nil, errs.New(errs.InvalidBody, "the rule %q has blanks", r)
+			return 0, nil, errs.New(errs.InvalidBody, "the rule %q contains spaces", r)
 		}
 	}
 	next, err := changeUser(c.Context(), u.b, name, func(func() (*acl.User, error)) (*acl.User, error) { return acl.NewUser(name).Set(in.Rules...) })

@@ -226,9 +226,9 @@ func TestParse(t *testing.T) {
 		t.Errorf("%+v", users)
 	}
 	for in, want := range map[string]string{
-		"alice on":                "line 1: want user NAME and rules",
-		"user":                    "line 1: want user NAME and rules",
-		"user a on\nuser a off":   "line 2: user a stands twice",
+		"alice on":                "line 1: expected \"user NAME RULE...\"",
+		"user":                    "line 1: expected \"user NAME RULE...\"",
+		"user a on\nuser a off":   "line 2: user a is defined twice",
 		"user a on\nuser b bogus": "line 2: Error in ACL SETUSER modifier 'bogus': Syntax error",
 	} {
 		if _, err := Parse(strings.NewReader(in)); err == nil || err.Error() != want {

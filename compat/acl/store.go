@@ -78,14 +78,14 @@ func Parse(r io.Reader) ([]*User, error) {
 		}
 		words := strings.Fields(line)
 		if words[0] != "user" || len(words) < 2 {
-			return nil, fmt.Errorf("line %d: want user NAME and rules", n)
+			return nil, fmt.Errorf("line %d: expected \"user NAME RULE...\"", n)
 		}
 		name := words[1]
 		if !ValidName(name) {
-			return nil, fmt.Errorf("line %d: %q is no user name", n, name)
+			return nil, fmt.Errorf("line %d: %q is not a valid user name", n, name)
 		}
 		if seen[name] {
-			return nil, fmt.Errorf("line %d: user %s stands twice", n, name)
+			return nil, fmt.Errorf("line %d: user %s is defined twice", n, name)
 		}
 		seen[name] = true
 		u, err := NewUser(name).Set(words[2:]...)

@@ -34,7 +34,7 @@ func (r *replyBuffer) room(used int) error {
 
 func (r *replyBuffer) resize(size int) error {
 	if !r.account(size) {
-		return errors.New("there is no memory for a reply")
+		return errors.New("the memory limit for client buffers is reached")
 	}
 	r.b = append(make([]byte, 0, size), r.b...)
 	return nil

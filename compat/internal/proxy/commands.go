@@ -125,7 +125,7 @@ func (c *Client) Watch(args [][]byte, slot int) {
 		c.Unreachable(err)
 		return
 	case c.watch != nil && c.watch != u && !c.watch.over():
-		c.conn.Respond(func(w *resp.Buffer) { w.Error("CROSSSLOT Keys that are watched together have to be on one shard") })
+		c.conn.Respond(func(w *resp.Buffer) { w.Error("CROSSSLOT Watched keys must be on the same shard") })
 		return
 	case c.watch != nil && c.watch != u:
 		// What was watched first is not watched any more, and EXEC has to say so.

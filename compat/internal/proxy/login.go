@@ -58,7 +58,7 @@ func (l *login) left() time.Duration { return time.Until(time.Unix(0, l.due.Load
 func (l *login) answered(p *Pool, reply []byte) {
 	if l.expires && reply[0] == '-' {
 		l.dueIn(LoginRetry)
-		p.Log.Warn("the upstream refuses a new login", "upstream", p.Upstream.String(), "error", string(bytes.TrimSpace(reply[1:])))
+		p.Log.Warn("the upstream rejected reauthentication", "upstream", p.Upstream.String(), "error", string(bytes.TrimSpace(reply[1:])))
 	}
 }
 
@@ -76,7 +76,7 @@ func (l *login) renew(p *Pool, send func(raw []byte)) {
 	defer cancel()
 	words, again, err := p.Upstream.Login(ctx)
 	if err != nil || words == nil {
-		p.Log.Warn("cannot log in to the upstream anew", "upstream", p.Upstream.String(), "error", err)
+		p.Log.Warn("cannot reauthenticate with the upstream", "upstream", p.Upstream.String(), "error", err)
 		l.dueIn(LoginRetry)
 		return
 	}

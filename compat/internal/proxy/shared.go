@@ -275,7 +275,7 @@ func (r *relay) over() bool {
 		return true
 	}
 	if r.owed && !r.heard {
-		r.p.Log.Warn("the upstream owes replies and sends nothing: its name is dialled anew", "upstream", r.p.Upstream.String())
+		r.p.Log.Warn("the upstream stopped responding; reconnecting", "upstream", r.p.Upstream.String())
 		return true
 	}
 	r.owed, r.heard = len(r.waiting) > 0, false
