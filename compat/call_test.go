@@ -16,7 +16,7 @@ import (
 func (g *generator) stringCommand() step {
 	key := g.pick("str", "str", "number", "number", "s3")
 	number := g.pick("1", "7", "-3", "0", "007", "+1", "-0", " 1", "1.5", "", "9223372036854775807", "-9223372036854775808", "9223372036854775808")
-	switch name := g.pick("INCR", "DECR", "STRLEN", "INCRBY", "DECRBY", "SETNX", "GETSET", "SETEX", "PSETEX", "MGET"); name {
+	switch name := g.pick("INCR", "DECR", "STRLEN", "INCRBY", "DECRBY", "SETNX", "APPEND", "GETSET", "SETEX", "PSETEX", "MGET"); name {
 	case "INCR", "DECR", "STRLEN":
 		return step{g.mixed(name), key}
 	case "SETEX", "PSETEX":
@@ -51,6 +51,7 @@ func TestTableCommands(t *testing.T) {
 			{"INCR k", "-ERR increment or decrement would overflow"},
 			{"DECRBY k 01", "-" + errNotInteger},
 			{"STRLEN k", ":19"},
+			{"APPEND k xy", ":21"},
 			{"INCR", "-ERR wrong number of arguments for 'incr' command"},
 			{"MULTI", "+OK"},
 			{"INCR n", "+QUEUED"},

@@ -2,6 +2,7 @@ package kv
 
 import (
 	"math"
+	"slices"
 	"strconv"
 
 	"tercet.dev/tercet/internal/errs"
@@ -72,6 +73,15 @@ func getSet(db DB, args [][]byte) (Value, error) {
 		reply = Bulk(old)
 	}
 	return reply, db.SetString(args[1], args[2], NoTTL)
+}
+
+func appendString(db DB, args [][]byte) (Value, error) {
+	old, _, err := db.String(args[1])
+	if err != nil {
+		return Null, err
+	}
+	value := slices.Concat(old, args[2])
+	return Int(len(value)), db.SetString(args[1], value, KeepTTL)
 }
 
 func incr(db DB, args [][]byte) (Value, error) { return add(db, args[1], 1) }

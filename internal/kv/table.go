@@ -1,6 +1,8 @@
 package kv
 
 var table = []Command{
+	{Name: "append", Write: appendString, Arity: 3, First: 1, Last: 1, Step: 1, Flags: "write denyoom fast", KeyFlags: "RW insert", Categories: "write string fast",
+		Since: "2.0.0", Group: "string", Summary: "Appends to a string and returns its new length.", Syntax: "key value"},
 	{Name: "decr", Write: decr, Arity: 2, First: 1, Last: 1, Step: 1, Flags: "write denyoom fast", KeyFlags: "RW access update", Categories: "write string fast",
 		Since: "1.0.0", Group: "string", Summary: "Subtracts 1 from the integer in a string.", Syntax: "key"},
 	{Name: "decrby", Write: decrBy, Arity: 3, First: 1, Last: 1, Step: 1, Flags: "write denyoom fast", KeyFlags: "RW access update", Categories: "write string fast",
