@@ -40,7 +40,7 @@ func TestUnreadableRules(t *testing.T) {
 	c = dial(t, addr)
 	c.want("PING", "-NOAUTH Authentication required.")
 	c.want("AUTH admin x", "+OK")
-	if got := c.do("ACL", "SETUSER", "default", "+ping"); !strings.Contains(got, "cannot be read, begin with reset to replace them") {
+	if got := c.do("ACL", "SETUSER", "default", "+ping"); !strings.Contains(got, "stored rules are invalid; begin with reset") {
 		t.Errorf("a change of them: %s", got)
 	}
 	c.want("ACL SETUSER default reset on nopass +@all", "+OK")
