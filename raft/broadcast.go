@@ -93,7 +93,7 @@ func (n *Node) serveAsk(body []byte) ([]byte, error) {
 func (n *Node) answer(subject string, question []byte) ([]byte, error) {
 	answer, ok := n.asked.Load(subject)
 	if !ok {
-		return nil, errs.New(errs.NotFound, "nobody here answers questions about %q", subject)
+		return nil, errs.New(errs.NotFound, "the leader has no handler for %q requests", subject)
 	}
 	return answer.(func([]byte) ([]byte, error))(question)
 }

@@ -220,7 +220,7 @@ func (n *Node) takePart(ctx context.Context) error {
 		return n.join(ctx, n.cfg.Join)
 	case n.dir.Identity.Joins && len(others) == 0:
 		return &StartError{Kind: ErrRefused, Message: fmt.Sprintf("%s has not been admitted to a cluster yet", n.cfg.Name),
-			Remedy: "start it with --join; or empty its directory, and it founds a cluster"}
+			Remedy: "start it with --join, or empty its directory to bootstrap a new cluster"}
 	case len(others) > 0:
 		config, err := n.found(ctx)
 		if errors.Is(err, errFounded) {
@@ -256,7 +256,7 @@ func (n *Node) foundingNow() *founding { return n.foundingPtr.Load() }
 
 // errFounded says that the others are a cluster already, whose members may have changed since: what this one would found with
 // need not be the first entry of the others' log.
-var errFounded = errors.New("the cluster was founded without this node")
+var errFounded = errors.New("the cluster was bootstrapped without this node")
 
 // found waits until all founding members agree on who they are.
 func (n *Node) found(ctx context.Context) (hraft.Configuration, error) {
@@ -318,11 +318,11 @@ func (n *Node) found(ctx context.Context) (hraft.Configuration, error) {
 			return n.configurationOf(view), nil
 		}
 		if missing != "" {
-			n.logEvery("founding", "waiting for the founding members", "missing", missing, "error", why)
+			n.logEvery("founding", "waiting for all --peers to bootstrap the cluster", "missing", missing, "error", why)
 		}
 		select {
 		case <-ctx.Done():
-			return hraft.Configuration{}, fmt.Errorf("waiting for the founding members: %w", context.Cause(ctx))
+			return hraft.Configuration{}, fmt.Errorf("waiting for all --peers to bootstrap the cluster: %w", context.Cause(ctx))
 		case <-n.tasks.Done():
 			return hraft.Configuration{}, ErrClosed
 		case <-t.C:
@@ -342,7 +342,7 @@ func (n *Node) foundedConfiguration(a introduction) (hraft.Configuration, error)
 		same = same && ok && a.Members[id] == p.Addr
 	}
 	if !same {
-		return hraft.Configuration{}, &StartError{Kind: ErrRefused, Message: "the cluster was founded with other members than --peers lists",
+		return hraft.Configuration{}, &StartError{Kind: ErrRefused, Message: "the cluster was bootstrapped with a different --peers list",
 			Remedy: "make --peers the same on all nodes"}
 	}
 	return n.configurationOf(view), nil
@@ -351,7 +351,7 @@ func (n *Node) foundedConfiguration(a introduction) (hraft.Configuration, error)
 // wiped is the refusal of a node whose name another incarnation has.
 func (n *Node) wiped(a introduction) error {
 	return &StartError{Kind: ErrWiped,
-		Message: fmt.Sprintf("%s is empty, and the cluster knows %s as %s", n.cfg.Dir, n.cfg.Name, a.Known),
+		Message: fmt.Sprintf("%s is empty, but %s is already a member, as %s", n.cfg.Dir, n.cfg.Name, a.Known),
 		Remedy:  datadir.ReplaceRemedy(n.cfg.Name)}
 }
 
@@ -386,7 +386,7 @@ func (n *Node) join(ctx context.Context, members []string) error {
 				continue
 			}
 			if !a.Founded {
-				last = fmt.Errorf("the node at %s is part of no cluster yet", addr)
+				last = fmt.Errorf("the node at %s is not in a cluster yet", addr)
 				continue
 			}
 			n.directory.Put(directory.Card{ID: a.ID, Zone: a.Zone, Peer: a.Addr, Level: a.Level}, n.now())
@@ -401,7 +401,7 @@ func (n *Node) join(ctx context.Context, members []string) error {
 			if a.Known != "" {
 				return n.wiped(a)
 			}
-			last = fmt.Errorf("not invited yet: run tercet cluster add %s --server URL", n.cfg.Name)
+			last = fmt.Errorf("this node has not been added yet: run tercet cluster add %s --server URL", n.cfg.Name)
 			if taken := datadir.NameOf(a.Taken); taken != "" {
 				last = fmt.Errorf("%s is still listed at this node's address: if it is gone for good, run tercet cluster remove %s --server URL", taken, taken)
 			}

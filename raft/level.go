@@ -54,7 +54,7 @@ func (n *Node) levelOfAll() (uint32, error) {
 		}
 		c, at := n.directory.Get(id)
 		if !c.LevelKnown() || at.IsZero() || now.Sub(at) > levelNewsMax {
-			return 0, errs.New(errs.Precondition, "node %s is away: which feature level its release knows is not certain", datadir.NameOf(id))
+			return 0, errs.New(errs.Precondition, "node %s is unreachable, so its feature level is unknown: start or remove it first", datadir.NameOf(id))
 		}
 		level = min(level, *c.Level)
 	}
@@ -77,7 +77,7 @@ func (n *Node) finalize(ctx context.Context) error {
 	if err := n.replica.Urgently(ctx, &engine.Level{Level: level}); err != nil {
 		return err
 	}
-	n.log.Info("the feature level has risen", "level", level)
+	n.log.Info("raised the feature level", "level", level)
 	return nil
 }
 

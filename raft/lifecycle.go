@@ -38,16 +38,16 @@ func (n *Node) Leave(ctx context.Context) error {
 	switch {
 	case err == nil:
 	case errors.Is(context.Cause(ctx), ErrNoMajority):
-		n.log.Info("not handing over", "reason", ErrNoMajority)
+		n.log.Info("not transferring leadership", "reason", ErrNoMajority)
 		return ErrNoMajority
 	default:
-		n.log.Warn("leaving without having handed over", "error", err)
+		n.log.Warn("stopping without a leadership transfer", "error", err)
 	}
 	return err
 }
 
 // ErrNoMajority ends what only a majority could bring about.
-var ErrNoMajority = errors.New("a majority of the voters has gone or is stopping")
+var ErrNoMajority = errors.New("a majority of the voters is unreachable or stopping")
 
 // silentLooks is at how many looks in a row a node has to be silent to count as gone: when this process has stood still all
 // of them seem to be, for a moment.

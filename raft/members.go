@@ -302,7 +302,7 @@ func (n *Node) administer(ctx context.Context, a adminRequest) error {
 	case "finalize":
 		return n.finalize(ctx)
 	default:
-		return errs.New(errs.BadRequest, "unknown wish %q", a.Do)
+		return errs.New(errs.BadRequest, "unknown membership operation %q: the leader may run an older release", a.Do)
 	}
 }
 

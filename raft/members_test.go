@@ -406,7 +406,7 @@ func TestRemoveKeepsAMajority(t *testing.T) {
 		}
 		for what, change := range map[string]func(context.Context, string) error{"remove": via.RemoveMember, "replace": via.ReplaceMember} {
 			err := change(testContext(t), name)
-			if errs.CodeOf(err) != errs.Precondition || !strings.Contains(err.Error(), lost+" is away") {
+			if errs.CodeOf(err) != errs.Precondition || !strings.Contains(err.Error(), lost+" is unreachable") {
 				t.Errorf("%s %s: %v", what, name, err)
 			}
 		}
@@ -511,7 +511,7 @@ func TestTransferToAnAbsentNode(t *testing.T) {
 	c.eventually("it to be missed", func() bool { return probe(n).Unfit(gone) != "" && probe(n).Unfit(c.node(other).id) == "" })
 	for range 2 {
 		err := n.TransferLeadership(testContext(t), away)
-		if e := errs.From(err); errs.CodeOf(err) != errs.Precondition || !strings.Contains(e.Error(), "is away") || !strings.Contains(e.Hint, other) {
+		if e := errs.From(err); errs.CodeOf(err) != errs.Precondition || !strings.Contains(e.Error(), "is unreachable") || !strings.Contains(e.Hint, other) {
 			t.Errorf("transfer to %s: %v", away, err)
 		}
 	}

@@ -132,7 +132,7 @@ func (c *Config) fill() error {
 	case c.PeerAddr == "":
 		return errors.New("no peer address given")
 	case len(c.Peers) > 0 && len(c.Join) > 0:
-		return errors.New("give either founding peers or nodes to join, not both")
+		return errors.New("--peers and --join cannot be used together")
 	}
 	if len(c.Peers) > 0 {
 		names := make(map[string]bool)
@@ -140,14 +140,14 @@ func (c *Config) fill() error {
 		for _, p := range c.Peers {
 			switch {
 			case !validName(p.Name) || p.Addr == "":
-				return fmt.Errorf("founding peer %q=%q is not a node id and an address", p.Name, p.Addr)
+				return fmt.Errorf("peer %q=%q: want a node id and an address", p.Name, p.Addr)
 			case names[p.Name] || addrs[p.Addr]:
-				return fmt.Errorf("founding peer %s or its address %s is listed twice", p.Name, p.Addr)
+				return fmt.Errorf("peer %s or its address %s is listed twice", p.Name, p.Addr)
 			}
 			names[p.Name], addrs[p.Addr] = true, true
 		}
 		if !names[c.Name] {
-			return fmt.Errorf("the founding peers do not list this node, %s", c.Name)
+			return fmt.Errorf("the peers do not list this node, %s", c.Name)
 		}
 	}
 	if c.Zone == "" {

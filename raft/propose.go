@@ -94,7 +94,7 @@ func (n *Node) release(receive []byte, ds []engine.Delivery) {
 	case *engine.ReceiveID:
 		topic, group = cmd.Topic, cmd.Group // a lease that it took over is a delivery of the one who had it
 	default:
-		n.log.Warn("cannot release what an abandoned receive was given", "error", err)
+		n.log.Warn("cannot release the messages of an abandoned receive", "error", err)
 		return
 	}
 	s := &engine.Settle{Topic: topic, Group: group, Op: op}
@@ -105,7 +105,7 @@ func (n *Node) release(receive []byte, ds []engine.Delivery) {
 		ctx, cancel := context.WithTimeout(context.Background(), proposal.AbandonedMax)
 		defer cancel()
 		if _, err := n.Propose(ctx, Proposal{Command: s.AppendTo(nil)}); err != nil && !n.tasks.Stopping() {
-			n.log.Warn("what an abandoned receive was given stays leased until its deadline", "topic", topic, "group", group, "error", err)
+			n.log.Warn("messages of an abandoned receive stay leased until the lease expires", "topic", topic, "group", group, "error", err)
 		}
 	})
 }

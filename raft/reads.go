@@ -141,7 +141,7 @@ func (n *Node) QueryMember(ctx context.Context, name string, q engine.Query) (en
 	}
 	reply, err := n.mesh.Call(ctx, peerID(id), kindQueryHere, engine.AppendQuery(nil, &q))
 	if err != nil {
-		return engine.Answer{}, errs.New(errs.Overloaded, "node %s does not answer", name).With(err)
+		return engine.Answer{}, errs.New(errs.Overloaded, "node %s does not respond", name).With(err)
 	}
 	return readAnswer(reply)
 }
@@ -188,7 +188,7 @@ func answerOf(a engine.Answer, err error) []byte {
 		if len(b) <= peer.BodyMax {
 			return b
 		}
-		err = errs.New(errs.ReplyTooLarge, "the answer takes %d bytes, and one between nodes may have %d: ask the node itself", len(b), peer.BodyMax)
+		err = errs.New(errs.ReplyTooLarge, "the response is %d bytes long, and the limit between nodes is %d: send the request to that node", len(b), peer.BodyMax)
 	}
 	e := errs.From(err)
 	return append(binary.AppendUvarint(nil, uint64(e.Code)), e.Text()...)

@@ -76,11 +76,11 @@ func recoverDir(files disk.FS, store vfs.FS, dir string, force bool) (report Rec
 	s := w.Shard(shard)
 	log, err := logstore.Open(logstore.Options{WAL: w, Shard: s, Base: base, BaseIndex: durable.ConfigurationIndex})
 	if err != nil {
-		return report, damagedSurvivor("log and store do not fit together", err)
+		return report, damagedSurvivor("the log and the store are inconsistent", err)
 	}
 	defer func() { err = errors.Join(err, log.Close()) }()
 	if _, err := log.Reconcile(durable.Index, durable.Term); err != nil {
-		return report, damagedSurvivor("log and store do not fit together", err)
+		return report, damagedSurvivor("the log and the store are inconsistent", err)
 	}
 	_, config := log.Configuration()
 	addr := hraft.ServerAddress("")
@@ -111,7 +111,7 @@ func recoverDir(files disk.FS, store vfs.FS, dir string, force bool) (report Rec
 		return report, &StartError{Kind: ErrForeign, Message: fmt.Sprintf("%s is not a member of the configuration in its log", self),
 			Remedy: "recover from another node's directory"}
 	case d.Identity.Cluster == "":
-		return report, &StartError{Kind: ErrForeign, Message: fmt.Sprintf("%s belongs to no cluster yet", dir), Remedy: "empty the directory and found a new cluster"}
+		return report, &StartError{Kind: ErrForeign, Message: fmt.Sprintf("%s belongs to no cluster yet", dir), Remedy: "empty the directory and bootstrap a new cluster"}
 	case !force:
 		return report, nil
 	}

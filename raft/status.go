@@ -102,9 +102,9 @@ func (n *Node) notReady() *errs.Error {
 	case n.replica.Stalled():
 		return errs.New(errs.Overloaded, "the disk is stalled")
 	case n.clusterID.Load() == nil:
-		return errs.New(errs.NoLeader, "the cluster is not founded yet")
+		return errs.New(errs.NoLeader, "the cluster is not bootstrapped yet")
 	case n.intake.ID() == 0:
-		return errs.New(errs.NoLeader, "no leader has taken this node's requests yet")
+		return errs.New(errs.NoLeader, "this node has no session with a leader yet")
 	}
 	leader := n.replica.RaftLeader()
 	switch {
@@ -122,7 +122,7 @@ func (n *Node) notReady() *errs.Error {
 		// A node that was away has an old log, too.
 		card, at := n.directory.Get(id)
 		if at.IsZero() {
-			return errs.New(errs.NoLeader, "this node has not heard yet how far the leader is")
+			return errs.New(errs.NoLeader, "this node has not received the leader's log position yet")
 		}
 		last = max(last, card.Applied)
 	}

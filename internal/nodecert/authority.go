@@ -95,7 +95,7 @@ func decodeAuthority(b []byte) (*authority, error) {
 
 func (s *storedAuthority) authority() (*authority, error) {
 	if len(s.Key) != ed25519.SeedSize {
-		return nil, errors.New("the key has another length")
+		return nil, errors.New("the key has the wrong length")
 	}
 	cert, err := x509.ParseCertificate(s.Certificate)
 	if err != nil {

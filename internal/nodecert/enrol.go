@@ -113,10 +113,10 @@ func (k *Keeper) admit(ctx context.Context, q *enrolRequest) (certificate []byte
 	case err != nil:
 		return nil, nil, err
 	case h == nil:
-		return nil, nil, errs.New(errs.NoLeader, "the cluster has no authority yet")
+		return nil, nil, errs.New(errs.NoLeader, "the cluster has no CA yet")
 	case !h.cert.Equal(k.current.Load().authority):
 		// The newcomer believes the authority that this node has shown it, and no other.
-		return nil, nil, errs.New(errs.Overloaded, "the cluster's authority is being replaced")
+		return nil, nil, errs.New(errs.Overloaded, "the cluster's CA is being rotated")
 	}
 	for {
 		public, again, err := k.useToken(ctx, *backend, q)
@@ -192,7 +192,7 @@ func (k *Keeper) useToken(ctx context.Context, b Backend, q *enrolRequest) (publ
 // join asks members for a certificate until one signs it or refuses.
 func (k *Keeper) join(ctx context.Context, token *joining) error {
 	if len(k.o.Join) == 0 {
-		return &raft.StartError{Kind: raft.ErrRefused, Message: "the token is one to join with, and --join names no member to ask", Remedy: "add --join H:P[,H:P]"}
+		return &raft.StartError{Kind: raft.ErrRefused, Message: "a join token needs --join", Remedy: "add --join H:P[,H:P]"}
 	}
 	key, err := k.pendingKey()
 	if err != nil {
@@ -248,7 +248,7 @@ func ask(ctx context.Context, address string, token *joining, q *enrolRequest) (
 		InsecureSkipVerify: true, //nolint:gosec // see above
 		VerifyConnection: func(s tls.ConnectionState) error {
 			if len(s.PeerCertificates) < 2 || fingerprint(s.PeerCertificates[len(s.PeerCertificates)-1]) != token.fingerprint {
-				return refuse("the node there is not of the cluster that the token is from, or its authority was replaced since")
+				return refuse("the token is from another cluster, or the CA was rotated after it was created")
 			}
 			authority = s.PeerCertificates[len(s.PeerCertificates)-1]
 			roots := x509.NewCertPool()

@@ -140,7 +140,7 @@ func Open(ctx context.Context, o Options) (*Keeper, error) {
 			return k, k.join(ctx, join)
 		}
 		return nil, &raft.StartError{Kind: raft.ErrRefused,
-			Message: fmt.Sprintf("the node's certificate expired on %s while the node was away", c.pair.Leaf.NotAfter.UTC().Format(time.DateOnly)),
+			Message: fmt.Sprintf("the node's certificate expired on %s while the node was down", c.pair.Leaf.NotAfter.UTC().Format(time.DateOnly)),
 			Remedy:  fmt.Sprintf("tercet cluster token create %s --server URL; then start this node once with --peer-token TOKEN --join H:P[,H:P]", o.Name)}
 	}
 	k.current.Store(c)
@@ -219,7 +219,7 @@ func parseCredentials(raw []byte) (*credentials, error) {
 		return nil, err
 	}
 	if len(pair.Certificate) < 2 {
-		return nil, errors.New("it holds no authority's certificate")
+		return nil, errors.New("it holds no CA certificate")
 	}
 	c := &credentials{pair: &pair, pool: x509.NewCertPool()}
 	for _, raw := range pair.Certificate[1:] {
@@ -283,7 +283,7 @@ func (k *Keeper) Follow(ctx context.Context, b Backend) {
 		if err != nil {
 			wait = storeRetry
 			if c := errs.CodeOf(err); ctx.Err() == nil && c != errs.NoLeader && c != errs.NotLeader && c != errs.Draining {
-				k.o.Logger.Warn("the cluster's authority cannot be used; trying again", "error", err)
+				k.o.Logger.Warn("cannot use the cluster's CA; retrying", "error", err)
 			}
 		}
 		t := time.NewTimer(wait)
@@ -329,7 +329,7 @@ func (k *Keeper) handOver(ctx context.Context, b Backend) error {
 		if reply.Code != errs.OK && reply.Code != errs.Conflict {
 			return errs.Of(reply.Code)
 		}
-		k.o.Logger.Info("the cluster keeps its authority itself from now on; the founding token is of no further use and should be deleted")
+		k.o.Logger.Info("the CA is now stored in the cluster; delete the founding token")
 	}
 	if err := k.o.fs.Remove(k.path(authorityFile)); err != nil && !errors.Is(err, disk.ErrNotExist) {
 		return err
@@ -351,7 +351,7 @@ func (k *Keeper) renew(ctx context.Context, b Backend) (rotating bool, err error
 		return false, err
 	}
 	if h == nil {
-		return false, errors.New("the cluster holds no authority")
+		return false, errors.New("the cluster holds no CA")
 	}
 	if err := k.conform(h); err != nil || !h.rotating() {
 		return false, err
@@ -434,7 +434,7 @@ func (k *Keeper) read(name string) ([]byte, error) {
 		return nil, err
 	}
 	if size > fileMax {
-		return nil, fmt.Errorf("%s: %d bytes are too many", k.path(name), size)
+		return nil, fmt.Errorf("%s is too large (%d bytes)", k.path(name), size)
 	}
 	b := make([]byte, size)
 	if _, err := f.ReadAt(b, 0); err != nil && !(errors.Is(err, io.EOF) && size == 0) {

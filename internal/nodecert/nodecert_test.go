@@ -214,7 +214,7 @@ func TestJoin(t *testing.T) {
 		{"an expired token", "n5", expired.text(), "expired at"},
 		{"a revoked token", "n5", revoked.Token, "does not know this token"},
 		{"another node's token", "n6", fresh.text(), "is for node n5"},
-		{"the address of another cluster", "n5", elsewhere.text(), "not of the cluster"},
+		{"the address of another cluster", "n5", elsewhere.text(), "from another cluster"},
 		{"a token that was cut", "n5", fresh.text()[:60], "damaged"},
 		{"a token with a wrong letter", "n5", fresh.text()[:40] + string(fresh.text()[40]^1) + fresh.text()[41:], "damaged"},
 		{"no token", "n5", "", "want a token"},
@@ -474,7 +474,7 @@ func TestRotate(t *testing.T) {
 	if before.authority.Equal(after.authority) {
 		t.Error("the authority is the old one")
 	}
-	if _, err := m.join(t.TempDir(), "n5", late); err == nil || !strings.Contains(err.Error(), "replaced since") {
+	if _, err := m.join(t.TempDir(), "n5", late); err == nil || !strings.Contains(err.Error(), "CA was rotated") {
 		t.Errorf("a token of the old authority: %v", err)
 	}
 	again, err := Open(ctx, m.keeper.o)

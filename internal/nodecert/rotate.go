@@ -157,7 +157,7 @@ func (k *Keeper) step(ctx context.Context, b Backend, h *held) error {
 		return nil
 	default:
 		next = *h.advanced()
-		k.o.Logger.Info("all members are ready with a step of the authority's rotation", "authority", fingerprintText(next.cert), "finished", !next.rotating())
+		k.o.Logger.Info("all members completed a step of the CA rotation", "authority", fingerprintText(next.cert), "finished", !next.rotating())
 	}
 	err := next.put(ctx, b, h.revision)
 	if errs.CodeOf(err) == errs.Conflict {
@@ -176,7 +176,7 @@ func (t tokens) held(ctx context.Context) (*held, error) {
 	h, err := storedOf(ctx, t.b)
 	if err == nil && h == nil {
 		e := errs.New(errs.Precondition, "the nodes of this cluster do not get their certificates from the cluster")
-		e.Hint = "found it with a token of `tercet cluster token create --founding`; with --peer-tls-cert, certificates and authorities are files of your own"
+		e.Hint = "bootstrap it with a token from `tercet cluster token create --founding`; with --peer-tls-cert you manage certificates and the CA yourself"
 		err = e
 	}
 	return h, err

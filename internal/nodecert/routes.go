@@ -108,7 +108,7 @@ func (t tokens) create(c *server.Call) (int, any, error) {
 		return 0, nil, err
 	}
 	if a.rotating() {
-		e := errs.New(errs.Conflict, "the cluster's authority is being replaced, and a token is for one authority")
+		e := errs.New(errs.Conflict, "join tokens cannot be created during a CA rotation")
 		e.Hint = "wait until `tercet cluster authority rotate` has ended"
 		return 0, nil, e
 	}

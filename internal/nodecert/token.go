@@ -64,11 +64,11 @@ func wrap(prefix string, b []byte) string {
 func unwrap(prefix, text string, size int) ([]byte, error) {
 	b, err := base64.RawURLEncoding.Strict().DecodeString(strings.TrimPrefix(text, prefix))
 	if err != nil || len(b) != size+checkBytes {
-		return nil, errors.New("the token is damaged: it has been cut or mistyped")
+		return nil, errors.New("the token is damaged: it was truncated or mistyped")
 	}
 	check := sha256.Sum256(append([]byte(prefix), b[:size]...))
 	if !bytes.Equal(check[:checkBytes], b[size:]) {
-		return nil, errors.New("the token is damaged: it has been cut or mistyped")
+		return nil, errors.New("the token is damaged: it was truncated or mistyped")
 	}
 	return b[:size], nil
 }

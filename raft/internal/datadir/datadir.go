@@ -143,7 +143,7 @@ func parseIdentity(raw []byte, id *Identity) error {
 		return err
 	}
 	if id.Incarnation == "" || id.Name == "" {
-		return errors.New("it names no node")
+		return errors.New("the node name or incarnation is missing")
 	}
 	return nil
 }
@@ -202,7 +202,7 @@ func ReadFile(fs disk.FS, name string) ([]byte, error) {
 		return nil, err
 	}
 	if size > smallFileMax {
-		return nil, fmt.Errorf("%s: %d bytes are too many", name, size)
+		return nil, fmt.Errorf("%s is too large (%d bytes)", name, size)
 	}
 	b := make([]byte, size)
 	if _, err := f.ReadAt(b, 0); err != nil && !(errors.Is(err, io.EOF) && size == 0) {

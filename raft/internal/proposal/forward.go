@@ -172,7 +172,7 @@ func outcomeFrame(o *op, out outcome) []byte {
 	if len(b) <= peer.BodyMax {
 		return b
 	}
-	err := errs.New(errs.OutcomeUnknown, "the command was carried out, and its result is too large to be passed on")
+	err := errs.New(errs.OutcomeUnknown, "committed, but the result is too large to forward")
 	return appendOutcome(b[:0], o, outcome{kind: refused, err: err})
 }
 
@@ -354,7 +354,7 @@ func (l *Leader) Take(r *peer.Request) bool {
 	o, err := l.received(r.Body)
 	if err != nil {
 		// Its origin has read it, and so runs a newer release. What this one does not know no leader has proposed.
-		r.Reply(appendOutcome(nil, nil, outcome{kind: refused, err: errs.New(errs.Unsupported, "the node that leads does not know this command: upgrade all nodes, then tercet cluster finalize")}))
+		r.Reply(appendOutcome(nil, nil, outcome{kind: refused, err: errs.New(errs.Unsupported, "the leader does not support this command: upgrade all nodes, then tercet cluster finalize")}))
 		return true
 	}
 	f := &forwarded{l: l, r: r}

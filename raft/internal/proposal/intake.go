@@ -348,11 +348,11 @@ const smallCommand = 256
 func (in *Intake) roomLocked(n int) *errs.Error {
 	// Callers that go away while they are held leave their numbers behind: those have a bound of their own.
 	if in.open >= limits.IntakeOpenMax-1 || in.next-in.lowest >= 2*limits.IntakeOpenMax {
-		return &errs.Error{Code: errs.Overloaded, Message: "this node holds as many requests as it may", RetryAfter: time.Second}
+		return &errs.Error{Code: errs.Overloaded, Message: "too many requests are outstanding on this node", RetryAfter: time.Second}
 	}
 	// Publishes that wait for a zone may fill the queue. Acknowledgements are bounded by their number.
 	if n > smallCommand && in.bytes > 0 && in.bytes+int64(n) > in.bytesMax {
-		return &errs.Error{Code: errs.Overloaded, Message: "the requests this node holds fill its queue", RetryAfter: time.Second}
+		return &errs.Error{Code: errs.Overloaded, Message: "this node's request queue is full", RetryAfter: time.Second}
 	}
 	return nil
 }

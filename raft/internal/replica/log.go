@@ -70,13 +70,13 @@ var CurrentTerm = []byte("CurrentTerm")
 
 // Bootstrap writes the first configuration, as hraft.BootstrapCluster does. That refuses to go on where it was broken off.
 func (r *Replica) Bootstrap(c hraft.Configuration) error {
-	r.log.Info("founding the cluster", "members", describe(c))
+	r.log.Info("bootstrapping the cluster", "members", describe(c))
 	err := r.Log.SetUint64(CurrentTerm, 1)
 	if err == nil {
 		err = r.Log.StoreLog(&hraft.Log{Index: 1, Term: 1, Type: hraft.LogConfiguration, Data: hraft.EncodeConfiguration(c)})
 	}
 	if err != nil {
-		return fmt.Errorf("founding the cluster: %w", err)
+		return fmt.Errorf("bootstrapping the cluster: %w", err)
 	}
 	return nil
 }

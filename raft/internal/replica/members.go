@@ -72,7 +72,7 @@ func (r *Replica) spare(id engine.NodeID) error {
 	if left-len(away) > left/2 {
 		return nil
 	}
-	e := errs.New(errs.Precondition, "the cluster cannot go on without %s: of the others that vote, %s is away", datadir.NameOf(id), strings.Join(away, ", "))
-	e.Hint = "start the node that is away, or remove that one first if it is lost"
+	e := errs.New(errs.Precondition, "removing %s would lose the quorum: %s is unreachable", datadir.NameOf(id), strings.Join(away, ", "))
+	e.Hint = "start the unreachable node, or remove it first if it is lost"
 	return e
 }

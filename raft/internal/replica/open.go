@@ -150,5 +150,5 @@ func (r *Replica) recoveredClock() *clock.Clock {
 
 // damaged makes an error about log and store a refusal to start.
 func damaged(name string, err error) error {
-	return &datadir.StartError{Kind: datadir.ErrDamaged, Message: "log and store do not fit together", Remedy: datadir.ReplaceRemedy(name), Cause: err}
+	return &datadir.StartError{Kind: datadir.ErrDamaged, Message: "the log and the store are inconsistent", Remedy: datadir.ReplaceRemedy(name), Cause: err}
 }

@@ -64,7 +64,7 @@ func (r *Replica) watchDisk() {
 	r.serviceMu.Unlock()
 	r.cfg.OnStall() // the next leader need not wait for this zone
 	if !stalled {
-		r.log.Warn("the disk answers again")
+		r.log.Warn("the disk responds again")
 		if r.Raft.State() == hraft.Leader {
 			r.lead()
 		}
@@ -153,10 +153,10 @@ func (r *Replica) stepPolicy(draining bool) {
 	}
 	var cmd engine.Command = &engine.Expand{Node: change.Node, Epoch: change.Epoch}
 	if change.Out {
-		r.log.Warn("zone is away: leaving it out of the in-sync set", "node", change.Node, "zone", r.cfg.Directory.Zone(change.Node))
+		r.log.Warn("removing an unreachable or lagging zone from the in-sync set", "node", change.Node, "zone", r.cfg.Directory.Zone(change.Node))
 		cmd = &engine.Shrink{Node: change.Node, Epoch: change.Epoch}
 	} else {
-		r.log.Info("taking zone into the in-sync set", "node", change.Node, "zone", r.cfg.Directory.Zone(change.Node))
+		r.log.Info("adding a zone to the in-sync set", "node", change.Node, "zone", r.cfg.Directory.Zone(change.Node))
 	}
 	r.Service.Urge(cmd, nil)
 }

@@ -38,10 +38,10 @@ func (r *Replica) Transfer(ctx context.Context, name string) error {
 	}
 	if err := r.handOn(ctx, to); err != nil {
 		r.serve(term, proposal.Open)
-		r.log.Warn("leadership was not handed on", "to", to, "error", err)
-		return errs.New(errs.Conflict, "leadership was not handed to %s: %v", datadir.NameOf(to), err)
+		r.log.Warn("leadership transfer failed", "to", to, "error", err)
+		return errs.New(errs.Conflict, "cannot transfer leadership to %s: %v", datadir.NameOf(to), err)
 	}
-	r.log.Info("handed leadership on", "to", to)
+	r.log.Info("transferred leadership", "to", to)
 	return nil
 }
 
@@ -52,7 +52,7 @@ func (r *Replica) handOn(ctx context.Context, to engine.NodeID) error {
 		defer cancel()
 		for !ok() {
 			if r.cfg.Directory.Refusing(to) || !r.cfg.Mesh.Connected(peer.ID(to)) {
-				return errors.New("it has gone")
+				return errors.New("it became unreachable")
 			}
 			if err := r.tasks.Sleep(ctx, transferPoll); err != nil {
 				return err
@@ -116,9 +116,9 @@ func (r *Replica) successor(name string) (engine.NodeID, error) {
 	default:
 		e = errs.New(errs.Precondition, "%s cannot lead now: it %s", name, why)
 	}
-	e.Hint = "nobody else can take over from " + datadir.NameOf(r.cfg.ID)
+	e.Hint = "no other node can take over from " + datadir.NameOf(r.cfg.ID)
 	if len(able) > 0 {
-		e.Hint = "can take over from " + datadir.NameOf(r.cfg.ID) + ": " + strings.Join(able, ", ")
+		e.Hint = "nodes that can take over from " + datadir.NameOf(r.cfg.ID) + ": " + strings.Join(able, ", ")
 	}
 	return "", e
 }
@@ -128,7 +128,7 @@ func (r *Replica) unfit(id engine.NodeID) string {
 	set := r.inSync.Load()
 	switch {
 	case r.cfg.Directory.Refusing(id) || !r.cfg.Mesh.Connected(peer.ID(id)) || time.Now().Sub(r.LastHeard(id)) > heartbeatTimeout:
-		return "is away"
+		return "is unreachable"
 	case !r.cfg.Directory.Stays(id):
 		return "is stopping"
 	case r.cfg.Directory.Stalled(id, time.Now()):
