@@ -31,13 +31,15 @@ func (a *app) clusterRecoverCommand() *cobra.Command {
 	var force bool
 	cmd := &cobra.Command{
 		Use:   "recover",
-		Short: "Make the last surviving node a cluster of its own",
-		Long: `For the case that two of three zones are gone for good. Works on the data directory of the stopped
-survivor: makes it a cluster of one, with everything that it holds, under a new cluster id. Every message that was
-acknowledged while this node's zone was in sync is there. The nodes of the old cluster cannot rejoin; start new
-ones with --join and admit them with 'tercet cluster add'.
+		Short: "Recover a cluster from its last surviving node",
+		Long: `Use this when a majority of the nodes is lost for good. It turns the data directory of the stopped survivor
+into a one-node cluster with a new cluster ID. Every publish that was acknowledged while the survivor was in
+sync is kept.
 
-Without --force it only says what would happen.`,
+Nodes of the old cluster cannot rejoin with their data; add new ones with 'tercet cluster add'. Durability
+all is refused until the cluster has as many zones as before, or 'tercet cluster zones' lowers the number.
+
+Without --force it only reports what it would do.`,
 		Example: cli.Examples(`
 			tercet cluster recover --data /var/lib/tercet
 			tercet cluster recover --data /var/lib/tercet --force
@@ -59,7 +61,7 @@ Without --force it only says what would happen.`,
 		},
 	}
 	cmd.Flags().StringVar(&data, "data", "", "data `directory` of the stopped survivor (required)")
-	cmd.Flags().BoolVar(&force, "force", false, "do it")
+	cmd.Flags().BoolVar(&force, "force", false, "change the data directory instead of only reporting")
 	return cmd
 }
 
@@ -75,18 +77,21 @@ func (a *app) printRecovery(r raft.RecoverReport, done bool) error {
 	}
 	if err := a.Print(doc, func(w io.Writer) error {
 		fmt.Fprintf(w, "node       %s\n", doc.Node)
-		fmt.Fprintf(w, "committed  up to log entry %d for certain\n", doc.Committed)
+		fmt.Fprintf(w, "committed  at least up to log entry %d\n", doc.Committed)
 		fmt.Fprintf(w, "kept       up to log entry %d, appended %s\n", doc.Last, cli.OrUnknown(doc.LastAt != "", doc.LastAt))
-		fmt.Fprintf(w, "members    that are no longer part of the cluster: %s\n", cli.OrUnknown(len(doc.Lost) > 0, strings.Join(doc.Lost, ", ")))
+		fmt.Fprintf(w, "removed    %s\n", cli.OrUnknown(len(doc.Lost) > 0, strings.Join(doc.Lost, ", ")))
 		fmt.Fprintf(w, "may be lost: publishes that were acknowledged with fewer zones after this node had left the in-sync set\n")
-		_, err := fmt.Fprintf(w, "may come again: messages that consumers acknowledged shortly before the other zones were lost\n")
+		_, err := fmt.Fprintf(w, "may be redelivered: messages that consumers acknowledged shortly before the other zones were lost\n")
 		return err
 	}); err != nil {
 		return err
 	}
 	if !done {
-		return cli.WithExit(cli.ExitPrecondition, errors.New("nothing was changed; add --force to do it"))
+		return cli.WithExit(cli.ExitPrecondition, errors.New("nothing was changed; add --force to recover"))
 	}
-	a.Note("the node is a cluster of its own now, %s; start it as before, without --peers or --join", doc.ClusterID)
+	a.Note("the node is now the only member of cluster %s; start it as before, then add nodes with 'tercet cluster add'", doc.ClusterID)
+	if len(doc.Lost) > 0 {
+		a.Note("durability all is refused until the lost zones are replaced; to stay with one zone, run: tercet cluster zones 1")
+	}
 	return nil
 }

@@ -72,6 +72,16 @@ func (c *Client) Finalize(ctx context.Context) (s wire.Cluster, err error) {
 	return s, err
 }
 
+// SetZones sets how many zones durability all requires.
+func (c *Client) SetZones(ctx context.Context, zones int) (s wire.Cluster, err error) {
+	body, err := json.Marshal(wire.Zones{Zones: zones})
+	if err != nil {
+		return s, err
+	}
+	err = c.json(ctx, request{method: http.MethodPut, path: "/v1/cluster/zones", header: http.Header{"Content-Type": {wire.MediaJSON}}, body: body}, &s)
+	return s, err
+}
+
 // AdvanceClock moves the virtual clock.
 func (c *Client) AdvanceClock(ctx context.Context, by time.Duration) error {
 	return c.post(ctx, "/v1/clock/advance", wire.Advance{Seconds: int64(by / time.Second)}, nil)

@@ -22,7 +22,7 @@ func (a *app) authorityCommand() *cobra.Command {
 	var wait time.Duration
 	cmd := &cobra.Command{
 		Use:   "authority",
-		Short: "Look at what signs the nodes' certificates, and replace it",
+		Short: "Show or rotate the CA that signs node certificates",
 		Example: cli.Examples(`
 			tercet cluster authority show
 			tercet cluster authority show -o json | jq -r .fingerprint
@@ -31,7 +31,7 @@ func (a *app) authorityCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(
-		a.verb("show", "Show the authority that signs the certificates of the nodes", "", `
+		a.verb("show", "Show the CA that signs node certificates", "", `
 			tercet cluster authority show
 			tercet cluster authority show --server http://127.0.0.1:7302
 			tercet cluster authority show -o json | jq -r .fingerprint`, cobra.NoArgs, nil,
@@ -42,16 +42,16 @@ func (a *app) authorityCommand() *cobra.Command {
 				}
 				return a.printAuthority(now)
 			}),
-		a.verb("rotate", "Replace the authority by a new one, while the cluster works",
-			`The nodes first trust a new authority beside the old one, then show certificates of the new one, then forget
-the old one. Each step waits for every member; one that is away holds it up, and nothing else. The command
-waits for the end; should it be broken off, the rotation goes on, and the same command waits for it again.
+		a.verb("rotate", "Rotate the CA without downtime",
+			`Rotates the CA in three steps: all nodes trust the new CA as well as the old one, switch to certificates from
+the new one, and drop the old one. Each step waits for every member, so an unreachable member delays the
+rotation, but not the cluster's work. If you interrupt the command, the rotation continues; run it again to wait.
 
-Join tokens that were not used by then are of no use afterwards.`, `
+Unused join tokens become invalid.`, `
 			tercet cluster authority rotate
 			tercet cluster authority rotate --wait 10m --server http://127.0.0.1:7301
 			tercet cluster authority rotate --wait 0s -o json | jq -r '.waitingFor[]'`, cobra.NoArgs, func(f *pflag.FlagSet) {
-				f.DurationVar(&wait, "wait", time.Minute, "how long to wait for the end")
+				f.DurationVar(&wait, "wait", time.Minute, "how long to wait for the rotation to finish")
 			},
 			func(ctx context.Context, cl *client.Client, _ []string) error {
 				now, err := cl.RotateNodeAuthority(ctx)
@@ -71,7 +71,7 @@ Join tokens that were not used by then are of no use afterwards.`, `
 				if err := a.printAuthority(now); err != nil || !now.Rotating {
 					return err
 				}
-				return cli.WithExit(cli.ExitUnavailable, fmt.Errorf("not finished yet: it goes on when these members are ready: %s", strings.Join(now.WaitingFor, ", ")))
+				return cli.WithExit(cli.ExitUnavailable, fmt.Errorf("the rotation is not finished; it is waiting for: %s", strings.Join(now.WaitingFor, ", ")))
 			}),
 	)
 	return cmd
@@ -81,7 +81,7 @@ func (a *app) printAuthority(now wire.NodeAuthority) error {
 	return a.Print(now, func(w io.Writer) error {
 		rows := [][]string{{"fingerprint", now.Fingerprint}, {"expires", now.ExpiresAt.Format(time.RFC3339)}}
 		if now.Rotating {
-			rows = append(rows, []string{"being replaced", "waits for " + strings.Join(now.WaitingFor, ", ")})
+			rows = append(rows, []string{"rotating", "waiting for " + strings.Join(now.WaitingFor, ", ")})
 		}
 		return cli.Table(w, rows)
 	})

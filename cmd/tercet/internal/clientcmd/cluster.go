@@ -2,6 +2,7 @@ package clientcmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -18,7 +19,7 @@ import (
 func (a *app) clusterCommand(offline []*cobra.Command) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "cluster",
-		Short:   "Look at the cluster and change its members",
+		Short:   "Show the cluster and change its members",
 		GroupID: cli.GroupCluster,
 		Example: cli.Examples(`
 			tercet cluster status
@@ -29,31 +30,40 @@ func (a *app) clusterCommand(offline []*cobra.Command) *cobra.Command {
 	}
 	cmd.AddCommand(
 		a.clusterStatusCommand(),
-		a.memberCommand("add NODE", "Admit a node that waits for admission",
-			`Admits the node that was started as NODE with --join and an empty data directory: it first catches up, then
-votes. If its zone has a node already, it votes once that one is removed.`, `
+		a.memberCommand("add NODE", "Add a node to the cluster",
+			`Lets NODE join within the next 24 hours. Start it, before or after this command, with an empty data directory
+and --join. If the cluster issues node certificates, it also needs a --peer-token from
+'tercet cluster token create NODE'.
+
+The node catches up as a non-voter and then becomes a voter. If its zone already has a voter, it waits until
+that one is removed.`, `
 			tercet cluster add n4
 			tercet cluster add n4 --server http://127.0.0.1:7301
 			tercet cluster add n4 -o json | jq -r '.nodes[].id'`,
 			true, (*client.Client).AddMember),
-		a.memberCommand("remove NODE", "Take a node out of the cluster for good",
-			`Takes NODE out of the cluster. It cannot come back by itself; stop it before or after. That is refused if
-another node is away and the rest could not go on.`, `
+		a.memberCommand("remove NODE", "Remove a node from the cluster permanently",
+			`Removes NODE from the cluster. It cannot rejoin by itself; stop it before or after. The removal is refused
+if the remaining reachable voters would not be a quorum.
+
+Durability all still requires as many zones as before. Add another node, or lower the number with
+'tercet cluster zones'.`, `
 			tercet cluster remove n2
 			tercet cluster remove n2 --server http://127.0.0.1:7301
 			tercet cluster remove n2 -o json`,
 			false, (*client.Client).RemoveMember),
 		a.memberCommand("replace NODE", "Replace a node whose data is lost or damaged",
-			`Removes NODE as it was and admits the next one that asks under the same name. Then start the node with an
-empty data directory:
+			`Removes NODE and lets a new node of the same name join. Then start it with an empty data directory:
 
-  tercet server --node-id NODE … --join H:P[,H:P]
+  tercet cluster token create NODE > NODE.token
+  TERCET_PEER_TOKEN_FILE=NODE.token tercet server --node-id NODE … --join H:P[,H:P]
 
-The others serve on meanwhile and send it a snapshot.`, `
+Leave the token out if the cluster does not issue node certificates. The other nodes keep serving and send
+NODE a snapshot. Publishes with durability all are refused until it is in sync.`, `
 			tercet cluster replace n2
 			tercet cluster replace n2 --server http://127.0.0.1:7301
 			tercet cluster replace n2 -o json`,
 			true, (*client.Client).ReplaceMember),
+		a.clusterZonesCommand(),
 		a.joinTokenCommand(),
 		a.authorityCommand(),
 		a.clusterTransferCommand(),
@@ -68,7 +78,11 @@ func (a *app) clusterStatusCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "status",
 		Short: "Show members, leader, and the zones that are in sync",
-		Long:  `Shows the cluster as the node sees it that is asked. How far each node's log is, the leader alone knows of all.`,
+		Long: `Shows the cluster as the responding node sees it. A member is unreachable when its port is closed or it has
+been silent for 2 seconds. Only the leader knows the log index of the other nodes.
+
+The exit code is 5 if the node cannot reach a quorum. It is 0 during an election and while a zone is
+missing; scripts read "health" in the JSON output: ok, degraded, electing or no_quorum.`,
 		Example: cli.Examples(`
 			tercet cluster status
 			tercet cluster status --server http://127.0.0.1:7302
@@ -79,12 +93,18 @@ func (a *app) clusterStatusCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.printCluster(s)
+			if err := a.printCluster(s); err != nil || s.Health != healthNoQuorum {
+				return err
+			}
+			return cli.WithExit(cli.ExitUnavailable, errors.New("the cluster has no quorum"))
 		}),
 	}
 	c.Register(cmd)
 	return cmd
 }
+
+// healthNoQuorum is the wire.Cluster.Health of a cluster that cannot elect a leader.
+const healthNoQuorum = "no_quorum"
 
 // printCluster prints the cluster document.
 func (a *app) printCluster(s wire.Cluster) error {
@@ -103,12 +123,20 @@ func (a *app) printCluster(s wire.Cluster) error {
 			if n.InSync {
 				inSync = "yes"
 			}
+			role := n.Role
+			if n.Unreachable {
+				role = "unreachable"
+			}
 			rows = append(rows, []string{
-				n.ID, n.Zone, n.Role, inSync, cli.OrUnknown(n.MatchIndex != 0, strconv.FormatUint(n.MatchIndex, 10)),
+				n.ID, n.Zone, role, inSync, cli.OrUnknown(n.MatchIndex != 0, strconv.FormatUint(n.MatchIndex, 10)),
 				cli.OrUnknown(n.HTTP != "", n.HTTP), n.Peer, cli.OrUnknown(n.DiskFree != 0, cli.SizeText(n.DiskFree)),
 			})
 		}
-		return cli.Table(w, rows)
+		if err := cli.Table(w, rows); err != nil || s.Hint == "" {
+			return err
+		}
+		_, err := fmt.Fprintf(w, "\n%s\n", s.Hint)
+		return err
 	})
 }
 
@@ -128,7 +156,8 @@ func (a *app) memberCommand(use, short, long, example string, joins bool, change
 				return err
 			}
 			if member := func(n wire.ClusterNode) bool { return n.ID == args[0] }; joins && !slices.ContainsFunc(s.Nodes, member) {
-				a.Note("%s is let in once it asks, with an empty data directory; tercet cluster status shows it then", args[0])
+				a.Note("%[1]s can join now: start it with an empty data directory and --join, and, if the cluster issues node certificates, "+
+					"a --peer-token from: tercet cluster token create %[1]s", args[0])
 			}
 			return a.printCluster(s)
 		}),
@@ -137,12 +166,34 @@ func (a *app) memberCommand(use, short, long, example string, joins bool, change
 	return cmd
 }
 
+func (a *app) clusterZonesCommand() *cobra.Command {
+	return a.verb("zones COUNT", "Set how many zones durability all requires",
+		`Sets the intended number of zones. A publish with durability all is refused unless that many zones are in
+sync. The number rises by itself when nodes are added, and stays when they are removed, replaced or lost in a
+recovery: this command is the only way to lower it. It cannot be less than the number of voters.`, `
+			tercet cluster zones 1
+			tercet cluster zones 3 --server http://127.0.0.1:7302
+			tercet cluster zones 3 -o json | jq .intendedZones`, cobra.ExactArgs(1), nil,
+		func(ctx context.Context, cl *client.Client, args []string) error {
+			zones, err := strconv.Atoi(args[0])
+			if err != nil {
+				return cli.Usage(fmt.Errorf("%q is not a number of zones", args[0]))
+			}
+			s, err := cl.SetZones(ctx, zones)
+			if err != nil {
+				return err
+			}
+			a.Note("zones that durability all requires: %d", zones)
+			return a.printCluster(s)
+		})
+}
+
 func (a *app) clusterTransferCommand() *cobra.Command {
 	var c cli.Connection
 	cmd := &cobra.Command{
 		Use:   "transfer [NODE]",
-		Short: "Hand leadership to another node",
-		Long:  `Hands leadership to NODE, or to the most advanced of the others.`,
+		Short: "Transfer leadership to another node",
+		Long:  `Transfers leadership to NODE, or to the in-sync voter with the longest log.`,
 		Example: cli.Examples(`
 			tercet cluster transfer
 			tercet cluster transfer n3
@@ -168,10 +219,10 @@ func (a *app) clusterFinalizeCommand() *cobra.Command {
 	var c cli.Connection
 	cmd := &cobra.Command{
 		Use:   "finalize",
-		Short: "Put what a newer release can do into use",
-		Long: `Raises the cluster's feature level to what every member's release knows, after all nodes were upgraded.
-Until then nothing is written that the older release does not understand, and the upgrade can be taken
-back; afterwards nodes of the older release are refused. While a member is away nothing is changed.`,
+		Short: "Enable a new release's features after an upgrade",
+		Long: `Raises the cluster's feature level to the highest that every member supports. Run it after all nodes are
+upgraded. Until then the cluster writes nothing that the older release cannot read, and you can downgrade;
+afterwards nodes of the older release are refused. It fails while a member is unreachable.`,
 		Example: cli.Examples(`
 			tercet cluster finalize
 			tercet cluster finalize --server http://127.0.0.1:7302

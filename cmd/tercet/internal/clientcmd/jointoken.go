@@ -18,10 +18,10 @@ import (
 func (a *app) joinTokenCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "token",
-		Short: "Give nodes the certificates they show each other",
-		Long: `Nodes that show each other certificates are started with --peer-token. The founding nodes share one token,
-made with --founding; every later node has one of its own, good for one certificate. Whom clients are is
-another matter: see 'tercet token'.`,
+		Short: "Manage the tokens that nodes obtain their TLS certificates with",
+		Long: `For TLS between nodes, each node starts once with --peer-token. The nodes that bootstrap a cluster share
+one founding token. Every later node needs its own join token, which is valid for one certificate. For the
+tokens of clients, see 'tercet token'.`,
 		Example: cli.Examples(`
 			tercet cluster token create --founding > founding.token
 			tercet cluster token create n4 > n4.token
@@ -44,14 +44,13 @@ func (a *app) joinTokenCreateCommand() *cobra.Command {
 	var ttl time.Duration
 	cmd := &cobra.Command{
 		Use:   "create NODE | create --founding",
-		Short: "Make a token that a node obtains its certificate with",
-		Long: `Makes the token that NODE is started with once, as --peer-token beside --join, and prints it, this once: the
-cluster keeps its hash. NODE asks a member for its certificate with it; afterwards the token is used up.
-Certificates are renewed by the nodes themselves.
+		Short: "Create a join token or a founding token",
+		Long: `Creates a join token for NODE and prints it once; the cluster stores only its hash. Start NODE with it as
+--peer-token, together with --join. The node exchanges it for a certificate, which it then renews by itself.
 
-With --founding no server is asked. The token printed is for all founding nodes of one new cluster, and
-for one that begins with a single node. Whoever has it can make certificates of that cluster: keep it
-from others, and delete it once the cluster is there.`,
+--founding contacts no server. It prints the token for all nodes that bootstrap one new cluster, also a
+single node. Whoever has it can issue certificates for that cluster: keep it secret, and delete it once the
+cluster runs.`,
 		Example: cli.Examples(`
 			tercet cluster token create --founding > founding.token && TERCET_PEER_TOKEN_FILE=founding.token tercet server --node-id n1 --data /var/lib/tercet
 			tercet cluster token create n4 --server https://queue-1.example.com:7300
@@ -75,7 +74,7 @@ from others, and delete it once the cluster is there.`,
 				if err != nil {
 					return err
 				}
-				a.Note("for %s, once, until %s; then admit the node: tercet cluster add %s (or replace, where it was a member)",
+				a.Note("valid once, for %s, until %s; also run: tercet cluster add %s (or replace, if it was a member)",
 					created.Node, created.ExpiresAt.Format(time.RFC3339), created.Node)
 				return a.Print(created, func(w io.Writer) error {
 					_, err := fmt.Fprintln(w, created.Token)
@@ -85,7 +84,7 @@ from others, and delete it once the cluster is there.`,
 		},
 	}
 	c.Register(cmd)
-	cmd.Flags().BoolVar(&founding, "founding", false, "make the token of a new cluster's founding nodes")
+	cmd.Flags().BoolVar(&founding, "founding", false, "create the token that bootstraps a new cluster")
 	cmd.Flags().DurationVar(&ttl, "ttl", 0, "how long the token can be used (default 1h, at most a week)")
 	return cmd
 }
@@ -94,7 +93,7 @@ func (a *app) joinTokenListCommand() *cobra.Command {
 	var c cli.Connection
 	cmd := &cobra.Command{
 		Use:   "list",
-		Short: "List join tokens, those of the last day that are of no use any more included",
+		Short: "List join tokens, including the last day's used and expired ones",
 		Example: cli.Examples(`
 			tercet cluster token list
 			tercet cluster token list --server http://127.0.0.1:7301
@@ -133,8 +132,8 @@ func (a *app) joinTokenRevokeCommand() *cobra.Command {
 	var c cli.Connection
 	cmd := &cobra.Command{
 		Use:   "revoke ID...",
-		Short: "End join tokens",
-		Long:  `Ends join tokens by their ids. A node that has its certificate already keeps it.`,
+		Short: "Revoke join tokens",
+		Long:  `Revokes join tokens by ID. A node that already has its certificate keeps it.`,
 		Example: cli.Examples(`
 			tercet cluster token revoke 6f1d0c8a2b9e4475
 			tercet cluster token revoke 6f1d0c8a2b9e4475 90aa1f4e7c3b2d16
