@@ -164,6 +164,9 @@ func normalize(v any) any {
 		for _, key := range []string{"idle", "inactive", "parkedAt"} {
 			delete(v, key)
 		}
+		if _, parked := v["reason"]; parked {
+			delete(v, "expiresAt") // converted from cluster time, so it moves by the downtime
+		}
 	}
 	return v
 }
