@@ -5,9 +5,9 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 
+	"tercet.dev/tercet/internal/userfile"
 	"tercet.dev/tercet/raft/peer"
 )
 
@@ -22,13 +22,9 @@ type PeerFiles struct{ Cert, Key, CA string }
 // authorities alone, and then compared with the identity its holder claims (see admitPeer).
 func PeerTLS(f PeerFiles) (*tls.Config, error) {
 	authorities := func() (*x509.CertPool, error) {
-		pem, err := os.ReadFile(f.CA)
-		if err != nil {
-			return nil, err
-		}
 		pool := x509.NewCertPool()
-		if !pool.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("%s holds no certificate", f.CA)
+		if err := userfile.AddCertificates(pool, f.CA); err != nil {
+			return nil, err
 		}
 		return pool, nil
 	}
@@ -36,7 +32,7 @@ func PeerTLS(f PeerFiles) (*tls.Config, error) {
 		return nil, err
 	}
 	load := func() (*tls.Certificate, error) {
-		pair, err := tls.LoadX509KeyPair(f.Cert, f.Key)
+		pair, err := userfile.KeyPair(f.Cert, f.Key)
 		if err != nil {
 			return nil, err
 		}
