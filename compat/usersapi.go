@@ -29,7 +29,7 @@ func UsersExtension(b UserDocuments, from string) server.Extension {
 		return server.Route{Method: method, Pattern: pattern, Access: server.Admin, Handle: func(c *server.Call) (int, any, error) {
 			if u.from != "" {
 				e := errs.New(errs.Precondition, "the users of this node come from the file %s", u.from)
-				e.Hint = "change it on every node and run ACL LOAD"
+				e.Hint = "edit the ACL file on every node and run ACL LOAD"
 				return 0, nil, e
 			}
 			return handle(c)
@@ -107,7 +107,7 @@ func (u usersAPI) remove(c *server.Call) (int, any, error) {
 	name := c.Param("name")
 	if name == acl.DefaultName {
 		e := errs.New(errs.Precondition, "the user default cannot be removed")
-		e.Hint = "switch it off: PUT with the rule off"
+		e.Hint = "disable it instead: tercet user set default off"
 		return 0, nil, e
 	}
 	switch gone, err := deleteUser(c.Context(), u.b, name); {

@@ -45,18 +45,18 @@ type bridgeOptions struct {
 func (o *bridgeOptions) register(f *pflag.FlagSet) {
 	o.upstreamOptions.register(f)
 	f.StringVar(&o.from, "from", "", "`address` of the source (required)")
-	f.StringVar(&o.to, "to", "localhost:6379", "`address` of the receiving side: Valkey ports of a Tercet cluster (a:6379,b:6379,c:6379), or a real server for the way back")
-	f.StringVar(&o.fromPassword, "from-password-file", "", "`file` with the password for --from, which then names the user alone")
+	f.StringVar(&o.to, "to", "localhost:6379", "`address` of the destination: the Valkey ports of a Tercet cluster (a:6379,b:6379,c:6379), or any other server")
+	f.StringVar(&o.fromPassword, "from-password-file", "", "`file` with the password for --from, whose address then has only the user name")
 	f.StringVar(&o.toPassword, "to-password-file", "", "`file` with the password for --to")
 	f.StringVar(&o.cert, "cert", "", "PEM `file` with a client certificate, for rediss:// servers that ask for one")
 	f.StringVar(&o.key, "key", "", "PEM `file` with its private key")
-	f.StringVar(&o.upstreamSide, "upstream-side", "", "`side` that --upstream-mode and --iam-… are about: from or to (default: from, unless only --to is rediss://)")
+	f.StringVar(&o.upstreamSide, "upstream-side", "", "`side` that --upstream-mode and --iam-… apply to: from or to (default: from, unless only --to is rediss://)")
 	f.StringVar(&o.stream, "stream", "", "`name` of the source's stream (required)")
-	f.StringVar(&o.copy, "copy", "", "`name` of the receiving stream (default: the same)")
-	f.BoolVar(&o.noGroups, "no-groups", false, "leave the state of consumer groups out")
-	f.StringVar(&o.consumer, "gateway-consumer", "tercet", "`name` under which gateways hold messages on a real server: their --consumer")
-	f.BoolVar(&o.partial, "partial", false, "copy although something cannot be carried along; the refusal says what")
-	f.StringVar(&o.metrics, "metrics", "", "loopback `address` that answers /metrics (default: none)")
+	f.StringVar(&o.copy, "copy", "", "`name` of the destination stream (default: the same)")
+	f.BoolVar(&o.noGroups, "no-groups", false, "do not copy consumer groups")
+	f.StringVar(&o.consumer, "gateway-consumer", "tercet", "consumer `name` that gateways on the other server use (their --consumer)")
+	f.BoolVar(&o.partial, "partial", false, "proceed even if some state cannot be copied; without this flag, the error lists it")
+	f.StringVar(&o.metrics, "metrics", "", "loopback `address` to serve /metrics on (default: none)")
 	f.StringVar(&o.logFormat, "log-format", "text", "`format` of the log: text or json")
 	f.StringVar(&o.logLevel, "log-level", "warn", "lowest `level` that is logged: trace, debug, info, warn or error")
 }
@@ -65,13 +65,13 @@ func (a *app) bridgeCommand() *cobra.Command {
 	var o bridgeOptions
 	cmd := &cobra.Command{
 		Use:     "bridge",
-		Short:   "Keep a stream in step with a stream on another server",
+		Short:   "Replicate a stream from one server to another",
 		GroupID: cli.GroupRun,
-		Long: `Copies a stream from one server to another over the Valkey protocol, and follows it: from a real ElastiCache to a
-Tercet cluster, or the other way round. Entries keep their IDs. The place up to which the copy is complete is stored
-on the receiving side in the same transaction as the entries, so a bridge that was killed goes on exactly there.
-Positions and pending entries of consumer groups, with the consumers that hold them, are carried along every few
-seconds. Messages of the queue protocol stay messages on either side.
+		Long: `Copies a stream over the Valkey protocol and keeps following it: from ElastiCache to a Tercet cluster, or
+the reverse. Entries keep their IDs. The copy position is stored on the destination in the same
+transaction as the entries, so a bridge resumes exactly after a crash. Consumer group positions, pending
+entries and consumers are copied every few seconds. Messages of the queue protocol stay valid on either
+side.
 
 One bridge copies in one direction.`,
 		Example: cli.Examples(`
@@ -88,7 +88,7 @@ One bridge copies in one direction.`,
 		},
 	}
 	o.register(cmd.Flags())
-	cmd.Flags().BoolVar(&o.once, "once", false, "stop when nothing is missing instead of following")
+	cmd.Flags().BoolVar(&o.once, "once", false, "exit once the copy has caught up")
 	cmd.AddCommand(a.migrateCommand())
 	return cmd
 }
@@ -367,20 +367,20 @@ func (a *app) migrateCommand() *cobra.Command {
 	var verifyOnly bool
 	cmd := &cobra.Command{
 		Use:   "migrate",
-		Short: "Move a stream: back-fill, compare, say when to switch, follow until the switch",
-		Long: `Back-fills the stream, follows it until nothing is missing, compares every entry on both sides by count and
-checksum, and says when to switch the clients. It goes on following until you stop the clients and interrupt it
-(Ctrl-C): it copies what is left, carries the groups' state over a last time, compares what came since, and says that
-the clients can be started at the receiving side. That pause takes a few seconds, however long the stream is.
+		Short: "Migrate a stream: backfill, verify, and follow until the cutover",
+		Long: `Backfills the stream, catches up, verifies both sides by count and checksum, and tells you when to cut
+over. It keeps following until you stop the clients and press Ctrl-C. It then copies and verifies the
+remaining entries and the consumer groups, and tells you to start the clients on the destination. This
+takes a few seconds, whatever the stream's length.
 
-What the source deletes or trims after it was copied stays in the copy; the comparison counts it and goes on. What it
-trims before it was copied is lost: the comparison fails and says how many, unless --partial is given.
+Entries that the source deletes after they were copied stay in the copy, and are counted. Entries that it
+trims before they were copied are lost: verification then fails, unless you pass --partial.
 
-Where the source is a gateway's server, its messages go along, the leased ones to be given out again, and at the end the
-delayed ones: stop the gateways, too. A cluster's delayed messages, and dead letters on either side, do not go along as
-they are: with any of them it refuses, unless --partial is given.
+If gateways use the source, stop them too. Their leased messages are redelivered, and their delayed
+messages are moved at the end. A cluster's delayed messages and either side's dead letters cannot be
+migrated as such; if there are any, the command refuses to run without --partial.
 
-The way back is the same command with --from and --to exchanged: entries written since the switch are copied back.`,
+To roll back, swap --from and --to: entries written since the cutover are copied back.`,
 		Example: cli.Examples(`
 			tercet bridge migrate --from rediss://app@master.orders.use1.cache.amazonaws.com:6379 --from-password-file secret --stream orders
 			tercet bridge migrate --from localhost:6379 --to rediss://app@master.orders.use1.cache.amazonaws.com:6379 --to-password-file secret --stream orders
@@ -398,7 +398,7 @@ The way back is the same command with --from and --to exchanged: entries written
 					return early(ctx, err)
 				}
 				if len(left) > 0 && !o.partial {
-					return cli.WithExit(cli.ExitPrecondition, fmt.Errorf("the source has what is not carried along as it is: %s; settle that first, or go on all the same (--partial)",
+					return cli.WithExit(cli.ExitPrecondition, fmt.Errorf("the source has state that cannot be migrated: %s; resolve that first, or pass --partial",
 						strings.Join(left, "; ")))
 				}
 				a.Note("back-filling %s", o.stream)

@@ -33,7 +33,7 @@ func TestCheckConfig(t *testing.T) {
 		{base + "check-config: true\n", cli.ExitUsage, "unknown key"},
 		{base + "http: 192.0.2.1:7300\n", cli.ExitUsage, "--insecure"},
 		{base + "tls-cert: " + clitest.File(t, "") + "\ntls-key: k\n", cli.ExitPrecondition, "is empty"},
-		{base + "peer-tls-ca: " + clitest.File(t, "x") + "\npeer-tls-cert: c\npeer-tls-key: k\n", cli.ExitPrecondition, "holds no certificate"},
+		{base + "peer-tls-ca: " + clitest.File(t, "x") + "\npeer-tls-cert: c\npeer-tls-key: k\n", cli.ExitPrecondition, "PEM"},
 		{base + "valkey: ':1'\nvalkey-acl: " + clitest.File(t, "default off\n"), cli.ExitPrecondition, "line 1"},
 	} {
 		code, out, stderr := invoke("", "server", "--check-config", "--config", clitest.File(t, k.file))

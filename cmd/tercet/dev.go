@@ -46,12 +46,12 @@ func (a *app) devCommand() *cobra.Command {
 		Use:     "dev",
 		Short:   "Run three nodes on this machine",
 		GroupID: cli.GroupRun,
-		Long: `Runs a cluster of three nodes on this machine, one child process per zone a, b and c, on 127.0.0.1
-and ::1. Says when all zones are in sync, starts a node again 2 seconds after it died, and stops all of
-them on Ctrl-C. The data stays; the next run goes on with it, and shows TERCET_TOKEN if the cluster has tokens.
+		Long: `Runs a three-node cluster on 127.0.0.1 and ::1, with one child process for each of the zones a, b and c.
+A node that dies is restarted after 2 seconds, and Ctrl-C stops them all. The data is kept for the next
+run. If the cluster has tokens, set TERCET_TOKEN.
 
-With --app, messages are pushed to an application on this machine: each function that the vercel.json gives a
-queue trigger gets the messages of its topic, at the route that Next.js or Vercel serve it under.`,
+With --app, messages are pushed to a local application: each function with a queue trigger in vercel.json
+gets the messages of its topic, at the route where Next.js or Vercel serves it.`,
 		Example: cli.Examples(`
 			tercet dev
 			tercet dev --app http://localhost:3000 --vercel-json ./vercel.json
@@ -68,11 +68,11 @@ queue trigger gets the messages of its topic, at the route that Next.js or Verce
 	f.IntVar(&o.httpPort, "http-port", devHTTPPort, "HTTP `port` of node 1; nodes 2 and 3 count up")
 	f.IntVar(&o.peerPort, "peer-port", devPeerPort, "node-to-node `port` of node 1; nodes 2 and 3 count up")
 	f.IntVar(&o.valkeyPort, "valkey-port", devValkeyPort, "Valkey `port` of node 1; nodes 2 and 3 count up; 0 for none")
-	f.StringVar(&o.upstream, "upstream", "", "`address` of a real server that answers Valkey clients for all keys but --upstream-except")
-	f.StringSliceVar(&o.upstreamExcept, "upstream-except", nil, "`patterns` of the keys whose streams Tercet keeps in spite of --upstream")
-	f.StringVar(&o.valkeyMode, "valkey-mode", "standalone", "what Valkey clients see: standalone or cluster")
+	f.StringVar(&o.upstream, "upstream", "", "`address` of a Valkey or Redis server that serves all keys except --upstream-except")
+	f.StringSliceVar(&o.upstreamExcept, "upstream-except", nil, "with --upstream: `patterns` of the keys that Tercet stores itself")
+	f.StringVar(&o.valkeyMode, "valkey-mode", "standalone", "topology reported to Valkey clients: standalone or cluster")
 	f.StringVar(&o.durability, "durability", "in-sync", "what a publish waits for: in-sync or all zones")
-	f.StringVar(&o.app, "app", "", "base `URL` of the application that messages are pushed to, as its --vercel-json says")
+	f.StringVar(&o.app, "app", "", "base `URL` of the application to push to, using the triggers in --vercel-json")
 	f.StringVar(&o.vercelJSON, "vercel-json", "vercel.json", "`file` with the application's queue triggers; read again when it changes")
 	f.StringVar(&o.deployment, "deployment-id", "", "push only messages of this deployment `ID`")
 	f.BoolVar(&o.virtualClock, "virtual-clock", false, "let POST /v1/clock/advance move the cluster's time, for tests")
@@ -199,7 +199,7 @@ func (a *app) stopDev(cluster *local.Cluster) error {
 	case <-a.Signals:
 		cluster.Kill()
 		<-stopped
-		return errors.New("killed; nothing is lost by that")
+		return errors.New("killed the nodes; no acknowledged message is lost")
 	}
 }
 

@@ -25,7 +25,7 @@ const (
 func (o *devOptions) checkApp() error {
 	if o.app == "" {
 		if o.deployment != "" {
-			return errors.New("--deployment-id belongs to --app")
+			return errors.New("--deployment-id needs --app")
 		}
 		return nil
 	}

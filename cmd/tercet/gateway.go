@@ -30,8 +30,8 @@ type upstreamOptions struct {
 }
 
 func (o *upstreamOptions) register(f *pflag.FlagSet) {
-	f.StringVar(&o.ca, "upstream-ca", "", "`file` of certificates to trust besides the system's, for rediss://")
-	f.StringVar(&o.mode, "upstream-mode", "auto", "how the upstream is addressed: auto, single or cluster")
+	f.StringVar(&o.ca, "upstream-ca", "", "PEM `file` of additional CAs to trust for rediss://")
+	f.StringVar(&o.mode, "upstream-mode", "auto", "topology of the upstream: auto, single or cluster")
 	f.StringVar(&o.iamCache, "iam-cache", "", "log in by AWS IAM: `name` of the replication group or serverless cache")
 	f.StringVar(&o.iamUser, "iam-user", "", "ElastiCache `user` for --iam-cache")
 	f.StringVar(&o.iamRegion, "iam-region", "", "AWS `region` of the cache (default: AWS_REGION)")
@@ -95,28 +95,28 @@ const upstreamPatience = 15 * time.Second
 // registerServing registers what says whom the gateway serves, and how.
 func (o *gatewayOptions) registerServing(f *pflag.FlagSet) {
 	f.StringVar(&o.http, "http", daemon.DefaultHTTP, "HTTP `address`; without a host 127.0.0.1 and ::1")
-	f.StringSliceVar(&o.publicHosts, "public-host", nil, "host `names`, besides addresses and localhost, that requests may be addressed to")
-	f.StringVar(&o.consumer, "consumer", "tercet", "`name` under which leases stand in pending entries lists")
-	f.IntVar(&o.maxDeliveries, "max-deliveries", 0, "give a message to a group this often at most; 0 is no limit")
-	f.BoolVar(&o.park, "park", false, "keep what reached --max-deliveries as dead letters instead of dropping it for the group")
+	f.StringSliceVar(&o.publicHosts, "public-host", nil, "host `names` to accept in the Host header, besides IP addresses and localhost")
+	f.StringVar(&o.consumer, "consumer", "tercet", "consumer `name` of leased messages in XPENDING")
+	f.IntVar(&o.maxDeliveries, "max-deliveries", 0, "maximum number of deliveries per message and group; 0 for no limit")
+	f.BoolVar(&o.park, "park", false, "keep messages that reach --max-deliveries as dead letters instead of dropping them")
 	registerContact(f, &o.contact)
-	f.BoolVar(&o.insecure, "insecure", false, "allow addresses that others can reach although there is no authentication")
+	f.BoolVar(&o.insecure, "insecure", false, "allow non-loopback addresses without authentication")
 	f.StringVar(&o.logFormat, "log-format", "text", "`format` of the log: text or json")
 	f.StringVar(&o.logLevel, "log-level", "info", "lowest `level` that is logged: trace, debug, info, warn or error")
 	registerSecurity(f, &o.security)
-	f.StringVar(&o.security.File, "config", "", "YAML `file` with the same names as keys; flags and environment come first")
+	f.StringVar(&o.security.File, "config", "", "YAML `file` whose keys are the flag names; flags and environment override it")
 }
 
 // registerUpstream registers what says where the upstream is, and what is asked of it.
 func (o *gatewayOptions) registerUpstream(f *pflag.FlagSet) {
 	o.upstreamOptions.register(f)
 	f.StringVar(&o.upstream, "upstream", "", "`address` of the upstream: rediss://user:password@host:port (default: VALKEY_ENDPOINT, or "+defaultUpstream+")")
-	f.IntVar(&o.waitReplicas, "wait-replicas", 0, "replicas that must hold a message before its publisher is told (WAIT)")
-	f.BoolVar(&o.waitFsync, "wait-fsync", false, "and have it on disk, the primary included (WAITAOF)")
+	f.IntVar(&o.waitReplicas, "wait-replicas", 0, "number of replicas that must have a message before the publish is acknowledged (WAIT)")
+	f.BoolVar(&o.waitFsync, "wait-fsync", false, "also wait for fsync on the primary and those replicas (WAITAOF)")
 	f.BoolVar(&o.multiAZLog, "multi-az-log", false, "declare that ElastiCache's synchronous durability option is on; refused where that cannot be")
 	f.DurationVar(&o.waitTimeout, "wait-timeout", 5*time.Second, "how long to wait for replicas before the outcome is unknown")
-	f.StringVar(&o.reader, "upstream-reader", "", "`addresses`, host:port,…, of the reader endpoint or of replicas: peeks, which may be a moment old, are answered there")
-	f.StringVar(&o.az, "az", "", "availability `zone` whose replicas answer peeks if they can; with cluster mode disabled it needs --upstream-reader")
+	f.StringVar(&o.reader, "upstream-reader", "", "`addresses` (host:port,…) of the reader endpoint or replicas, which serve peeks and may lag slightly")
+	f.StringVar(&o.az, "az", "", "prefer replicas in this availability `zone` for peeks; with cluster mode disabled it needs --upstream-reader")
 	f.StringVar(&o.requireDurability, "require-durability", "memory", "refuse to start below this `level`: memory, replicas=N, fsync=N or multi-az-log")
 }
 
@@ -157,12 +157,12 @@ func (a *app) gatewayCommand() *cobra.Command {
 		Use:     "gateway",
 		Short:   "Serve the queue protocol on streams in ElastiCache, Valkey or Redis",
 		GroupID: cli.GroupRun,
-		Long: `Serves the queue protocol (send, receive, acknowledge, extend, by id, keys, delays, groups) with streams of an
-upstream as the store; no Tercet cluster is needed. A gateway keeps no state of its own: run as many as you like.
+		Long: `Serves the HTTP queue protocol and stores the messages in streams of an upstream server; no Tercet
+cluster is needed. A gateway is stateless, so you can run any number of them.
 
-A publish is worth what the upstream gives, and each answer says it (Tercet-Durability): memory, replicas=N
-(--wait-replicas N), fsync=N (--wait-fsync), or multi-az-log (--multi-az-log). --require-durability refuses to
-start below a level. "tercet gateway test" looks at an upstream and says what it found.`,
+Durability depends on the upstream, and each response reports it in Tercet-Durability: memory, replicas=N
+(--wait-replicas N), fsync=N (--wait-fsync) or multi-az-log (--multi-az-log). --require-durability
+refuses to start below a level. "tercet gateway test" checks an upstream.`,
 		Example: cli.Examples(`
 			tercet gateway --upstream localhost:6379
 			tercet gateway --upstream rediss://app:secret@master.orders.use1.cache.amazonaws.com:6379 --wait-replicas 1
@@ -298,10 +298,10 @@ func (a *app) gatewayTestCommand() *cobra.Command {
 	var o gatewayOptions
 	cmd := &cobra.Command{
 		Use:   "test [ADDRESS]",
-		Short: "Look at an upstream and say what it gives and what is missing",
-		Long: `Connects as "tercet gateway" would with the same flags, environment and configuration file, and prints version, mode, replicas,
-durability, rights and latency, and for all that is missing how to get it. It changes nothing. It exits with 4 if the gateway
-would not start.`,
+		Short: "Check whether an upstream meets the gateway's requirements",
+		Long: `Connects as "tercet gateway" would with the same flags, environment and configuration file. Prints the
+upstream's version, mode, replicas, durability, permissions and latency, and how to fix each problem. It
+changes nothing. The exit code is 4 if the gateway would not start.`,
 		Example: cli.Examples(`
 			tercet gateway test localhost:6379
 			tercet gateway test rediss://app:secret@master.orders.use1.cache.amazonaws.com:6379 --wait-replicas 2 --require-durability replicas=2

@@ -101,10 +101,10 @@ func notifySystemd(state string) {
 // registerSecurity registers the TLS flags of nodes and gateways.
 func registerSecurity(f *pflag.FlagSet, o *daemon.SecurityConfig) {
 	f.StringSliceVar(&o.DropHeaders, "drop-header", nil, "header `names` or PREFIX* never to store with a message, in addition to the built-in list of credential headers")
-	f.StringVar(&o.Files.Cert, "tls-cert", "", "PEM `file` with the certificate of the HTTP address; read again when it changes and on SIGHUP")
+	f.StringVar(&o.Files.Cert, "tls-cert", "", "PEM `file` with the certificate of the HTTP and Valkey ports; reloaded on change and on SIGHUP")
 	f.StringVar(&o.Files.Key, "tls-key", "", "PEM `file` with the certificate's private key")
-	f.StringVar(&o.Files.ClientCA, "tls-client-ca", "", "PEM `file` of authorities; clients then have to present a certificate that one of them signed")
-	f.BoolVar(&o.Files.ClientsOptional, "tls-client-optional", false, "let clients without a certificate in as well, by their token or password; needs --tls-client-ca")
+	f.StringVar(&o.Files.ClientCA, "tls-client-ca", "", "PEM `file` of CAs; clients must then present a certificate signed by one of them")
+	f.BoolVar(&o.Files.ClientsOptional, "tls-client-optional", false, "also accept clients that have a token or password but no certificate; needs --tls-client-ca")
 }
 
 // registerContact registers the flags of the contact-form template's routes, on nodes and gateways alike.

@@ -32,23 +32,23 @@ func (o *serverOptions) register(f *pflag.FlagSet) {
 	f.StringVar(&o.Data, "data", "", "data `directory` (required)")
 	f.StringVar(&o.HTTP, "http", o.HTTP, "HTTP `address`; without a host 127.0.0.1 and ::1")
 	f.StringVar(&o.Peer, "peer", o.Peer, "`address` for the other nodes; without a host 127.0.0.1 and ::1")
-	f.StringVar(&o.PeerTLS.Cert, "peer-tls-cert", "", "PEM `file` with this node's certificate for the other nodes, its DNS names holding the node id")
+	f.StringVar(&o.PeerTLS.Cert, "peer-tls-cert", "", "PEM `file` with this node's certificate for peer connections; its DNS names must include the node id")
 	f.StringVar(&o.PeerTLS.Key, "peer-tls-key", "", "PEM `file` with that certificate's private key")
-	f.StringVar(&o.PeerTLS.CA, "peer-tls-ca", "", "PEM `file` of the authorities that sign the nodes' certificates")
-	f.StringVar(&o.PeerToken, "peer-token", "", "`token` of 'tercet cluster token create' that secures the connections between nodes; read while the data directory holds no certificate")
+	f.StringVar(&o.PeerTLS.CA, "peer-tls-ca", "", "PEM `file` with the CAs that sign the nodes' certificates")
+	f.StringVar(&o.PeerToken, "peer-token", "", "bootstrap or join `token` from 'tercet cluster token create', for TLS between nodes; needed until the node has its certificate")
 	o.registerValkey(f)
-	f.StringSliceVar(&o.Peers, "peers", nil, "founding members as `n1=H:P,n2=H:P,…`, the same on all of them; read while the data directory is empty, and to find members that have moved")
-	f.StringSliceVar(&o.Join, "join", nil, "`addresses` of members to ask for admission with an empty data directory, instead of --peers")
-	f.StringSliceVar(&o.PublicHosts, "public-host", nil, "host `names`, besides addresses and localhost, that requests may be addressed to")
-	f.StringVar(&o.Region, "region", o.Region, "region `code` that pushed messages name")
-	f.StringSliceVar(&o.PushAllow, "push-allow", nil, "`networks` (10.1.0.0/16, …) that messages may be pushed to although they are not public, also without TLS")
+	f.StringSliceVar(&o.Peers, "peers", nil, "initial members as `n1=H:P,n2=H:P,…`, the same on every node; used for bootstrap and to find members whose address has changed")
+	f.StringSliceVar(&o.Join, "join", nil, "peer `addresses` of an existing cluster to join with an empty data directory, instead of --peers")
+	f.StringSliceVar(&o.PublicHosts, "public-host", nil, "host `names` to accept in the Host header, besides IP addresses and localhost")
+	f.StringVar(&o.Region, "region", o.Region, "region `code` sent with pushed messages")
+	f.StringSliceVar(&o.PushAllow, "push-allow", nil, "private `networks` (10.1.0.0/16, …) that pushes may go to, with or without TLS")
 	f.StringVar(&o.Durability, "durability", o.Durability, "what a publish waits for: the disks of the in-sync zones, or of `all` zones")
-	f.DurationVar(&o.ZoneTimeout, "zone-timeout", o.ZoneTimeout, "how long a silent zone stays in the in-sync set")
-	f.DurationVar(&o.DrainGrace, "drain-grace", o.DrainGrace, "how long to go on serving at a stop, with /readyz at 503, while connections are open")
+	f.DurationVar(&o.ZoneTimeout, "zone-timeout", o.ZoneTimeout, "how long an unresponsive zone stays in the in-sync set")
+	f.DurationVar(&o.DrainGrace, "drain-grace", o.DrainGrace, "how long to keep serving open connections at shutdown, with /readyz at 503")
 	f.Var((*cli.ByteSize)(&o.DiskReserve), "disk-reserve", "free space below which publishes are refused (default: 5 % of the disk, at most 1 GiB)")
 	f.Var((*cli.ByteSize)(&o.WALSegmentSize), "wal-segment-size", "size of a log segment (default 64 MiB)")
 	f.Var((*cli.ByteSize)(&o.Memory), "memory", "budget for caches, buffers and queues (default: a quarter of the memory, at most 1 GiB)")
-	f.BoolVar(&o.Insecure, "insecure", false, "allow addresses that others can reach although there is no authentication")
+	f.BoolVar(&o.Insecure, "insecure", false, "allow non-loopback addresses without authentication")
 	f.BoolVar(&o.VirtualClock, "virtual-clock", false, "let POST /v1/clock/advance move the cluster's time, for tests")
 	f.StringVar(&o.logFormat, "log-format", "text", "`format` of the log: text or json")
 	f.StringVar(&o.logLevel, "log-level", "info", "lowest `level` that is logged: trace, debug, info, warn or error")
@@ -57,19 +57,19 @@ func (o *serverOptions) register(f *pflag.FlagSet) {
 	o.bench.Register(f)
 	registerSecurity(f, &o.Security)
 	registerContact(f, &o.Contact)
-	f.StringVar(&o.Security.File, "config", "", "YAML `file` with the same names as keys; flags and environment come first")
+	f.StringVar(&o.Security.File, "config", "", "YAML `file` whose keys are the flag names; flags and environment override it")
 }
 
 func (o *serverOptions) registerValkey(f *pflag.FlagSet) {
-	f.StringVar(&o.Valkey.Addr, "valkey", "", "`address` for Valkey and Redis clients; without a host 127.0.0.1 and ::1; without this flag there is none")
-	f.StringVar(&o.Valkey.Announce, "valkey-announce", "", "`address` that cluster clients and the other nodes are told instead of --valkey")
-	f.StringVar(&o.Valkey.Mode, "valkey-mode", o.Valkey.Mode, "what Valkey clients see: standalone (every node takes everything) or cluster (one shard, clients are sent to the leader)")
-	f.StringVar(&o.Valkey.ACL, "valkey-acl", "", "`file` of users in Valkey's form; without it users are the cluster's own (ACL SETUSER)")
-	f.BoolVar(&o.Valkey.CertUsers, "valkey-cert-users", false, "let Valkey clients in as the user that the common name of their certificate says; needs --tls-client-ca")
-	f.StringVar(&o.upstream, "upstream", "", "`address` of a real server, rediss://user:password@host:port: commands on keys that match no --upstream-except, and commands that Tercet does not know, are passed to it")
-	f.StringSliceVar(&o.Valkey.UpstreamKeep, "upstream-except", nil, "`patterns` of the keys whose streams Tercet keeps in spite of --upstream: 'orders*,contact-*'")
+	f.StringVar(&o.Valkey.Addr, "valkey", "", "`address` for Valkey and Redis clients; without a host 127.0.0.1 and ::1 (default: no Valkey port)")
+	f.StringVar(&o.Valkey.Announce, "valkey-announce", "", "Valkey `address` to advertise to cluster clients and other nodes (default: --valkey)")
+	f.StringVar(&o.Valkey.Mode, "valkey-mode", o.Valkey.Mode, "topology reported to Valkey clients: standalone (any node serves any command) or cluster (one shard; clients are redirected to the leader)")
+	f.StringVar(&o.Valkey.ACL, "valkey-acl", "", "ACL `file` in Valkey's format (default: users are stored in the cluster with ACL SETUSER)")
+	f.BoolVar(&o.Valkey.CertUsers, "valkey-cert-users", false, "authenticate Valkey clients as the common name of their certificate; needs --tls-client-ca")
+	f.StringVar(&o.upstream, "upstream", "", "`address` of a Valkey or Redis server, rediss://user:password@host:port, that gets unknown commands and all keys except --upstream-except")
+	f.StringSliceVar(&o.Valkey.UpstreamKeep, "upstream-except", nil, "with --upstream: `patterns` of the keys that Tercet stores itself, such as 'orders*,contact-*'")
 	o.login.register(f)
-	f.BoolVar(&o.Valkey.FlushAllowed, "flush-allowed", false, "offer FLUSHALL and FLUSHDB to Valkey clients")
+	f.BoolVar(&o.Valkey.FlushAllowed, "flush-allowed", false, "allow FLUSHALL and FLUSHDB")
 }
 
 func (a *app) serverCommand() *cobra.Command {
@@ -78,15 +78,16 @@ func (a *app) serverCommand() *cobra.Command {
 		Use:     "server",
 		Short:   "Run one node",
 		GroupID: cli.GroupRun,
-		Long: `Runs one node. Empty data directories form a cluster when all --peers are present and empty; later
-starts need no --peers. With neither --peers nor --join the node is a cluster of one.
+		Long: `Runs one node. A new cluster bootstraps when all --peers are running with empty data directories; later
+starts do not need --peers. With neither --peers nor --join, the node is a cluster of one.
 
-Each flag can also be set as TERCET_… (--zone-timeout is TERCET_ZONE_TIMEOUT; TERCET_…_FILE names a file
-that holds the value) and in a YAML file. A flag comes before the environment, that before the file.
+Every setting is also an environment variable (--zone-timeout is TERCET_ZONE_TIMEOUT, or
+TERCET_ZONE_TIMEOUT_FILE for a file that holds the value) and a key of the --config file. Flags override
+the environment, which overrides the file.
 
-SIGTERM drains: /readyz turns 503, waiting receives are sent elsewhere, leadership is handed on, requests
-are served on open connections for --drain-grace and told to go elsewhere. A second signal ends the process
-at once.`,
+SIGTERM drains the node: /readyz returns 503, long polls end, leadership is transferred, and open
+connections are served for --drain-grace. A second signal exits at once. SIGHUP reloads certificates and
+the tokens of the --config file.`,
 		Example: cli.Examples(`
 			tercet server --node-id n1 --data /var/lib/tercet
 			tercet server --node-id n1 --zone a --data /var/lib/tercet --peers n1=127.0.0.1:7401,n2=127.0.0.1:7402,n3=127.0.0.1:7403 --peer 127.0.0.1:7401
@@ -108,11 +109,11 @@ at once.`,
 func (o *serverOptions) checkUpstream() error {
 	switch {
 	case o.upstream != "" && len(o.Valkey.UpstreamKeep) == 0:
-		return errors.New("--upstream needs --upstream-except: without it nothing would be Tercet's")
+		return errors.New("--upstream needs --upstream-except, the patterns of the keys that Tercet stores")
 	case o.upstream != "" && o.Valkey.Addr == "":
-		return errors.New("--upstream needs --valkey: commands are passed on from there")
+		return errors.New("--upstream needs --valkey: only Valkey commands are forwarded")
 	case o.upstream != "" && o.Valkey.Mode == "cluster":
-		return errors.New("--upstream and --valkey-mode cluster exclude each other: the slots could be on one side only")
+		return errors.New("--upstream and --valkey-mode cluster exclude each other: hash slots cannot be split between Tercet and the upstream")
 	case o.upstream == "" && len(o.Valkey.UpstreamKeep) > 0:
 		return errors.New("--upstream-except needs --upstream")
 	}

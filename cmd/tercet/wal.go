@@ -20,7 +20,7 @@ import (
 func (a *app) walCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "wal",
-		Short:   "Read the log of a stopped node",
+		Short:   "Inspect the write-ahead log of a stopped node",
 		GroupID: cli.GroupDiagnose,
 		Example: cli.Examples(`
 			tercet wal verify --data /var/lib/tercet
@@ -163,9 +163,10 @@ func (a *app) walVerifyCommand() *cobra.Command {
 	var data string
 	cmd := &cobra.Command{
 		Use:   "verify",
-		Short: "Check a stopped node's log as a start would",
-		Long: `Reads the whole log, checks every checksum, and tells a torn tail, which a start cuts, from damage, with
-which the node does not start. It changes nothing. Exits with 4 when there is damage, with 5 when the node runs.`,
+		Short: "Verify the checksums of a stopped node's log",
+		Long: `Reads the whole log and verifies every checksum. It distinguishes a torn tail, which the next start
+truncates, from corruption, which prevents a start. It changes nothing. The exit code is 4 for corruption
+and 5 if the node is running.`,
 		Example: cli.Examples(`
 			tercet wal verify --data /var/lib/tercet
 			tercet wal verify --data tercet-data/n1 && echo sound

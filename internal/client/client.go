@@ -80,7 +80,7 @@ func New(o Options) (*Client, error) {
 		c.bases = append(c.bases, u)
 	}
 	if len(c.bases) == 0 {
-		return nil, errors.New("no server named")
+		return nil, errors.New("at least one server address is required")
 	}
 	if c.agent == "" {
 		c.agent = "tercet"
@@ -257,7 +257,7 @@ func final(e *Error, unknown bool) *Error {
 }
 
 // errStandsStill is why a request ends that its server never answered.
-var errStandsStill = errors.New("the server stands still: it answers nothing at all")
+var errStandsStill = errors.New("the server stopped responding")
 
 // whileAnswering derives a context that ends when the server answers nothing any more. Its end has to be called.
 func (c *Client) whileAnswering(ctx context.Context, base *url.URL) (while context.Context, end func()) {
@@ -356,7 +356,7 @@ func (c *Client) once(ctx context.Context, base *url.URL, q request) (*http.Resp
 		data, err := io.ReadAll(io.LimitReader(res.Body, shortBytesMax))
 		res.Body.Close()
 		if err != nil {
-			return nil, &Error{Status: res.StatusCode, Outcome: errs.Unknown, Message: "the answer broke off", Server: base.String(), Cause: err}
+			return nil, &Error{Status: res.StatusCode, Outcome: errs.Unknown, Message: "the response was cut off", Server: base.String(), Cause: err}
 		}
 		res.Body = io.NopCloser(bytes.NewReader(data))
 	}
@@ -369,10 +369,10 @@ const shortBytesMax = 1 << 20
 // handshakeHint says what to do about a TLS handshake that one side refused; it is empty for all other errors.
 func handshakeHint(err error) string {
 	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
-		return "name the authority of the server's certificate with --ca (TERCET_CA), and the server by a name that the certificate has"
+		return "pass the CA of the server's certificate with --ca (TERCET_CA), and use a host name that the certificate lists"
 	}
 	if errors.Is(err, http.ErrSchemeMismatch) {
-		return "this port speaks no TLS: use http:// in the address"
+		return "this port does not use TLS: use http:// in the address"
 	}
 	// An alert about the client's certificate, or the lack of one; crypto/tls has no type for it.
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" && strings.Contains(op.Err.Error(), "certificate") {
@@ -425,7 +425,7 @@ func decode(res *http.Response, document any) error {
 		return err
 	}
 	if err := json.NewDecoder(res.Body).Decode(document); err != nil {
-		return &Error{Status: res.StatusCode, Outcome: errs.Unknown, Message: "the answer could not be read", Cause: err}
+		return &Error{Status: res.StatusCode, Outcome: errs.Unknown, Message: "the response could not be read", Cause: err}
 	}
 	return nil
 }

@@ -148,7 +148,7 @@ func (c *Client) SendBatch(ctx context.Context, topic string, messages []Message
 			break
 		}
 		if err != nil {
-			return nil, at, &Error{Status: res.StatusCode, Outcome: errs.Unknown, Message: "the answer to the batch could not be read", Cause: err}
+			return nil, at, &Error{Status: res.StatusCode, Outcome: errs.Unknown, Message: "the response to the batch could not be read", Cause: err}
 		}
 		if len(head) == 0 {
 			out = append(out, SentMessage{ID: string(body)})
@@ -167,7 +167,7 @@ func (c *Client) SendBatch(ctx context.Context, topic string, messages []Message
 		out = append(out, SentMessage{Err: e})
 	}
 	if len(out) != len(messages) {
-		return nil, at, &Error{Status: res.StatusCode, Outcome: errs.Unknown, Message: fmt.Sprintf("the answer holds %d results for %d messages", len(out), len(messages))}
+		return nil, at, &Error{Status: res.StatusCode, Outcome: errs.Unknown, Message: fmt.Sprintf("the response has %d results for %d messages", len(out), len(messages))}
 	}
 	return out, at, nil
 }

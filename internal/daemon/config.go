@@ -110,11 +110,11 @@ func (o *Config) Raft() (raft.Config, error) {
 			problem("--peer-token: %w", err)
 		}
 		if o.PeerTLS != (raft.PeerFiles{}) {
-			problem("--peer-token and --peer-tls-cert exclude each other: the one obtains a certificate, the other names one")
+			problem("--peer-token and --peer-tls-cert exclude each other: use the cluster's CA or your own certificates")
 		}
 	}
 	if o.PeerTLS != (raft.PeerFiles{}) && (o.PeerTLS.Cert == "" || o.PeerTLS.Key == "" || o.PeerTLS.CA == "") {
-		problem("--peer-tls-cert, --peer-tls-key and --peer-tls-ca belong together")
+		problem("--peer-tls-cert, --peer-tls-key and --peer-tls-ca must be set together")
 	}
 	durability, err := raft.ParseDurability(o.Durability)
 	if err != nil {
@@ -163,11 +163,11 @@ func (o *Config) Raft() (raft.Config, error) {
 		cfg.Peers = nil
 	}
 	if len(cfg.Peers) > 0 && !own {
-		problem("--peers names no node %q, which --node-id says this is", o.NodeID)
+		problem("--peers names no node %q: the list must include this node", o.NodeID)
 	}
 	if host, _, err := net.SplitHostPort(cfg.PeerAddr); err == nil {
 		if ip, err := netip.ParseAddr(host); err == nil && ip.IsUnspecified() {
-			problem("--peer %s is no address that others can dial: name one, or give this node's in --peers", o.Peer)
+			problem("--peer %s is not an address that others can dial: use a specific one, or list this node in --peers", o.Peer)
 		}
 	}
 	if _, err := push.ParseAllow(o.PushAllow); err != nil {
@@ -238,7 +238,7 @@ func parsePeers(list []string) ([]raft.Peer, error) {
 			return nil, fmt.Errorf("%q: want NAME=HOST:PORT", item)
 		}
 		if seen[name] || seen[addr] {
-			return nil, fmt.Errorf("%q: its name or address stands twice", item)
+			return nil, fmt.Errorf("%q: its name or address is listed twice", item)
 		}
 		seen[name], seen[addr] = true, true
 		peers = append(peers, raft.Peer{Name: name, Addr: addr})

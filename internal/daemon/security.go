@@ -62,7 +62,7 @@ func (o *SecurityConfig) Check() error {
 	}
 	o.from = from
 	if (o.Files.Cert == "") != (o.Files.Key == "") {
-		problems = append(problems, errors.New("--tls-cert and --tls-key belong together"))
+		problems = append(problems, errors.New("--tls-cert and --tls-key must be set together"))
 	}
 	if o.Files.ClientCA != "" && o.Files.Cert == "" {
 		problems = append(problems, errors.New("--tls-client-ca needs --tls-cert and --tls-key"))

@@ -43,7 +43,7 @@ func (o *ValkeyConfig) check(clientCA bool) error {
 		}
 	}
 	if o.CertUsers && !clientCA {
-		problems = append(problems, errors.New("--valkey-cert-users needs --tls-client-ca: nobody else says whom a certificate is to be believed from"))
+		problems = append(problems, errors.New("--valkey-cert-users needs --tls-client-ca to verify the certificates"))
 	}
 	return errors.Join(problems...)
 }

@@ -91,7 +91,7 @@ func TestExitCodes(t *testing.T) {
 			conn.Close()
 		}
 	}()
-	run([]step{{6, "not known", []string{"ack", "codes", "--group", "g", receipt, "--server", "http://" + l.Addr().String(), "--timeout", "0s"}}})
+	run([]step{{6, "outcome unknown", []string{"ack", "codes", "--group", "g", receipt, "--server", "http://" + l.Addr().String(), "--timeout", "0s"}}})
 	l.Close()
 	<-cut
 }

@@ -36,8 +36,8 @@ func Command(shared *cli.App) *cobra.Command {
 		Use:     "bench",
 		Short:   "Measure a cluster and the disk under it",
 		GroupID: cli.GroupDiagnose,
-		Long: `Measures a cluster and the disk under it. Every figure comes with what the disk could do in the same
-minute and with the CPU time that others took meanwhile. docs/benchmarks.md says what each one means.`,
+		Long: `Measures a cluster and its disk. Each result includes a disk probe from the same minute and the CPU time
+that other processes used. docs/benchmarks.md explains the figures.`,
 		Example: cli.Examples(`
 			tercet bench publish --via leader --publishers 256 --size 1024
 			tercet bench publish --kill leader
@@ -241,16 +241,14 @@ func (a *app) benchPublishCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "publish",
 		Short: "Publish, and report rates, latencies, CPU time and the disk",
-		Long: `Starts three servers of its own in a temporary directory (or uses those of --server), publishes to
-them, and reports rates, latencies, CPU time, and what the disk could do in the same minute. The messages
-have 60 s retention; a run that would not fit the disk is refused.
+		Long: `Starts three nodes in a temporary directory, or uses those of --server, publishes to them, and reports
+rates, latencies, CPU time and a disk probe. Messages have 60 s retention; a run that would not fit on
+the disk is refused.
 
---via leader runs the publishers inside the leader's process: the replicated queue without HTTP. Without
---rate each publisher waits for its acknowledgement before it sends again; with it a message's latency
-counts from the moment it was due, so that a stall is charged to all messages it held up.
-
---kill publishes to all servers, kills, terminates or pauses one of them, reports the longest time without
-an acknowledgement by the others, and receives everything afterwards to prove that nothing was lost.`,
+--via leader runs the publishers inside the leader's process, which measures the replicated queue without
+HTTP. Without --rate, each publisher waits for an acknowledgement before it sends again (closed loop).
+With --rate, latency counts from a message's scheduled time (open loop), so a stall is charged to every
+message that it delayed.`,
 		Example: cli.Examples(`
 			tercet bench publish --via leader --publishers 256 --size 1024
 			tercet bench publish --via leader --publishers 1 --emulate-sync 5ms
@@ -280,24 +278,24 @@ an acknowledgement by the others, and receives everything afterwards to prove th
 	f.IntVar(&o.Consumers, "consumers", 0, "consumers that receive and acknowledge meanwhile")
 	f.IntVar(&o.ReceiveMax, "receive-max", limits.ReceiveBatchMax, "messages that a receive takes at most")
 	f.DurationVar(&o.Duration, "duration", 10*time.Second, "how long to measure")
-	f.DurationVar(&o.Warmup, "warmup", 10*time.Second, "how long to publish before that; under load a new server's log has all its files after about 8 s")
+	f.DurationVar(&o.Warmup, "warmup", 10*time.Second, "warm-up time; a new node's log needs about 8 s under load to allocate its files")
 	f.BoolVar(&o.AllZones, "all-zones", false, "ask for durability all with each publish")
 	f.DurationVar(&o.Retention, "retention", limits.RetentionMin, "retention of the messages")
 	f.StringVar(&o.Topic, "topic", "bench", "topic to publish to")
 	f.StringVar(&o.Group, "group", "bench", "consumer group")
-	f.IntVar(&o.Window, "window", 1, "requests that a publisher has under way at once; more than 1 with --via leader or resp")
+	f.IntVar(&o.Window, "window", 1, "requests in flight per publisher; more than 1 with --via leader or resp")
 	f.StringSliceVar(&o.sizes, "mixed-sizes", nil, "`sizes` of bodies that take turns, instead of --size")
 	f.IntVar(&o.Topics, "topics", 1, "topics that the messages are spread over")
 	f.IntVar(&o.Groups, "groups", 1, "consumer groups that each receive every message")
 	f.BoolVar(&o.Timed, "end-to-end", false, "measure the time from when a message was due until a consumer has it")
-	f.Uint64Var(&o.Seed, "seed", 1, "what the bodies are made from")
+	f.Uint64Var(&o.Seed, "seed", 1, "random seed of the message bodies")
 	f.DurationVar(&o.probe, "probe", time.Second, "how long each disk probe takes; 0 for none")
 	f.StringSliceVar(&o.servers, "server", nil, "base `URLs` of a running cluster's servers, instead of starting one")
 	f.StringVar(&o.token, "token", "", "bearer token for --server")
 	f.BoolVar(&o.baseline, "baseline", false, "also run the same engine on hashicorp/raft-wal and the stock transport, in turn, and print ratios")
 	f.StringVar(&o.baselineBinary, "baseline-binary", "", "`path` of the baseline (default: built from bench/baseline, which needs Go)")
 	f.IntVar(&o.pairs, "pairs", 2, "runs of each with --baseline")
-	f.StringVar(&o.kill, "kill", "", "`whom` to disrupt: leader or follower (SIGKILL), term-leader, or pause-leader")
+	f.StringVar(&o.kill, "kill", "", "`node` to disrupt: leader or follower (SIGKILL), term-leader, or pause-leader")
 	f.StringVar(&o.profile, "profile", "", "write CPU, allocation, block and mutex profiles and a trace of each server into this `directory`")
 	return cmd
 }
@@ -608,14 +606,14 @@ func (a *app) benchDiskCommand() *cobra.Command {
 	var o diskFlags
 	cmd := &cobra.Command{
 		Use:   "disk",
-		Short: "Measure what synced writes to a disk take",
-		Long: `Writes and syncs, and reports how long that takes: by size, through O_DIRECT|O_DSYNC and through
-fdatasync, over blocks written before and at the end of a growing file, by one stream and by three at once.
+		Short: "Measure the latency of synced writes to a disk",
+		Long: `Reports the latency of synced writes by size, with O_DIRECT|O_DSYNC and with fdatasync, overwriting and
+appending, from one stream and from three.
 
-A server's log writes over prefilled blocks, direct where the file system allows it. A disk that syncs 4 KiB
-in much less than its seek or flash program time has a cache; whether that survives a power failure cannot be
-measured from here. Below the table stands what the kernel knows about it: the disk, whether its cache forgets
-with the power and syncs flush it (write back) or not (write through), and whether it can write past it (FUA).`,
+A node's log overwrites preallocated blocks, with direct I/O where the file system allows it. A disk that
+syncs 4 KiB in much less than its seek or flash program time has a write cache; this test cannot tell
+whether that cache survives a power failure. Below the table is what the kernel reports: the disk, its
+cache mode (write back or write through), and whether it supports FUA.`,
 		Example: cli.Examples(`
 			tercet bench disk
 			tercet bench disk --dir /var/lib/tercet --duration 5s
@@ -781,7 +779,7 @@ func (a *app) benchExpiryCommand() *cobra.Command {
 	o.topicSize = 10 << 30
 	cmd := &cobra.Command{
 		Use:   "expiry",
-		Short: "Publish much with a short retention, and report what stays on the disk",
+		Short: "Report the disk space left after messages expire",
 		Long: `Publishes a number of bytes with a retention of 60 s and reports the size of the data directories while
 it does, at the end, and when all messages have been expired for a while.`,
 		Example: cli.Examples(`
@@ -806,7 +804,7 @@ it does, at the end, and when all messages have been expired for a while.`,
 	o.registerShape(cmd, 64, 1024, 100)
 	o.register(cmd)
 	cmd.Flags().Var(&o.topicSize, "bytes", "bytes of bodies to publish")
-	cmd.Flags().DurationVar(&o.wait, "wait", time.Minute, "how long to look on after the last message expired")
+	cmd.Flags().DurationVar(&o.wait, "wait", time.Minute, "how long to keep measuring after the last message expired")
 	cmd.Flags().DurationVar(&o.Retention, "retention", limits.RetentionMin, "retention of the messages")
 	return cmd
 }

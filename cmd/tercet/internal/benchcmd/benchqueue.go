@@ -48,13 +48,13 @@ func (a *app) benchPushCommand() *cobra.Command {
 	var kill string
 	cmd := &cobra.Command{
 		Use:   "push",
-		Short: "Have messages pushed, and report rates and the time from publish to callback",
-		Long: `Publishes over HTTP and has the messages pushed to an endpoint in this process, which acknowledges each by its
-receipt and answers. For each concurrency (the subscription's maxConcurrency) it does so as fast as it goes,
-which gives the rate, and then at half of that, which gives the time from publish to callback.
+		Short: "Measure the rate and latency of push delivery",
+		Long: `Publishes over HTTP and pushes the messages to an endpoint in this process, which acknowledges each one.
+For each concurrency (the subscription's maxConcurrency) it measures the maximum rate, and then the
+latency from publish to callback at half that rate.
 
---kill pushes 500 messages a second instead, kills, terminates or pauses the leader, and reports the longest time
-without a push: until the next leader has taken over.`,
+--kill instead pushes 500 messages a second, kills, terminates or pauses the leader, and reports the
+longest gap between pushes.`,
 		Example: cli.Examples(`
 			tercet bench push
 			tercet bench push --kill leader --duration 10s
@@ -90,7 +90,7 @@ without a push: until the next leader has taken over.`,
 	f.IntSliceVar(&concurrencies, "concurrency", []int{1, 16, 256}, "pushes at once, one measurement after the other")
 	f.StringVar(&kill, "kill", "", "`what` to do to the leader: leader (SIGKILL), term-leader, or pause-leader")
 	f.DurationVar(&o.Duration, "duration", 5*time.Second, "how long each part is measured")
-	f.DurationVar(&o.Warmup, "warmup", time.Second, "how long to publish before that")
+	f.DurationVar(&o.Warmup, "warmup", time.Second, "warm-up time")
 	f.DurationVar(&o.Retention, "retention", 10*time.Minute, "retention of the messages")
 	return cmd
 }
@@ -130,7 +130,7 @@ and stay known meanwhile.`,
 	f.Int64Var(&live, "live", 0, "messages with keys that are published before")
 	f.IntVar(&pairs, "pairs", 2, "measurements of each, in turn")
 	f.DurationVar(&o.Duration, "duration", 4*time.Second, "how long each part is measured")
-	f.DurationVar(&o.Warmup, "warmup", time.Second, "how long to publish before that")
+	f.DurationVar(&o.Warmup, "warmup", time.Second, "warm-up time")
 	f.DurationVar(&o.Retention, "retention", limits.RetentionMin, "retention of the messages that are measured")
 	return cmd
 }
@@ -140,7 +140,7 @@ func (a *app) benchDelayedCommand() *cobra.Command {
 	within := time.Minute
 	cmd := &cobra.Command{
 		Use:   "delayed",
-		Short: "Have many delayed messages fall due, and report how late consumers get them",
+		Short: "Measure how late delayed messages are delivered",
 		Long: `Publishes messages that fall due evenly within a time, beginning 10 s after the last one was published, and
 reports how long after that moment consumers inside the leader's process have them, and what memory the
 nodes take.`,
@@ -214,10 +214,10 @@ send and receive large messages, and reports what that does to the latency of th
 	f := cmd.Flags()
 	f.Var(&size, "size", "size of the message")
 	f.IntVar(&rounds, "rounds", 5, "how many messages")
-	f.IntVar(&atOnce, "beside", 0, "clients with large messages beside whom small ones are published")
+	f.IntVar(&atOnce, "beside", 0, "number of clients that send large messages while small ones are measured")
 	f.Float64Var(&o.Rate, "rate", 200, "small messages a second")
 	f.DurationVar(&o.Duration, "duration", 10*time.Second, "how long small messages are measured, alone and beside large ones")
-	f.DurationVar(&o.Warmup, "warmup", 2*time.Second, "how long to publish before that")
+	f.DurationVar(&o.Warmup, "warmup", 2*time.Second, "warm-up time")
 	f.DurationVar(&o.Retention, "retention", limits.RetentionMin, "retention of the small messages")
 	return cmd
 }

@@ -34,14 +34,13 @@ func (a *app) benchDurabilityCommand() *cobra.Command {
 	o := durabilityFlags{volume: 4 << 30}
 	cmd := &cobra.Command{
 		Use:   "durability",
-		Short: "Break servers under load, and prove that nothing acknowledged is lost",
-		Long: `Starts three servers and publishes to all of them while one after the other, and now and then all at
-once, are killed, paused, and lose power: cut off from their disks, so that what was not synced is gone. Then it
-accounts for every acknowledged message: through the healed cluster, and in each zone alone, which
-'cluster recover' turns into a cluster of its own. Exit status 1 if a single one is missing anywhere.
+		Short: "Inject faults under load and verify that no acknowledged message is lost",
+		Long: `Starts three nodes and publishes to all of them while killing them, pausing them and simulating power
+loss, singly and all at once. It then checks that every acknowledged message is in the recovered cluster,
+and in each zone alone after 'cluster recover'. The exit code is 1 if any is missing.
 
-Losses of power need root, loop devices and mkfs.ext4, because each server gets a file system of its own;
---faults kill,pause goes without.`,
+Power loss needs root, loop devices and mkfs.ext4, because each node gets its own file system; --faults
+kill,pause needs none of them.`,
 		Example: cli.Examples(`
 			sudo tercet bench durability
 			tercet bench durability --faults kill,pause --duration 10m
@@ -52,11 +51,11 @@ Losses of power need root, loop devices and mkfs.ext4, because each server gets 
 	o.registerShape(cmd, 24, 256, 1)
 	o.register(cmd)
 	f := cmd.Flags()
-	f.StringSliceVar(&o.faults, "faults", []string{"kill", "pause", "power"}, "what happens to servers")
+	f.StringSliceVar(&o.faults, "faults", []string{"kill", "pause", "power"}, "kinds of fault to inject")
 	f.DurationVar(&o.every, "every", 8*time.Second, "time between two faults")
-	f.DurationVar(&o.Duration, "duration", time.Minute, "time under faults")
+	f.DurationVar(&o.Duration, "duration", time.Minute, "how long to inject faults")
 	f.Float64Var(&o.Rate, "rate", 2000, "messages a second of all publishers together")
-	f.Uint64Var(&o.Seed, "seed", 1, "what decides which fault comes when")
+	f.Uint64Var(&o.Seed, "seed", 1, "random seed of the fault schedule")
 	f.Var(&o.volume, "volume", "size of each server's file system")
 	return cmd
 }

@@ -67,13 +67,13 @@ func (a *App) Root(commands ...*cobra.Command) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "tercet",
 		Short: "A durable message queue on three nodes",
-		Long: `Tercet is a durable message queue: a message is on the disks of all three zones before its
-publisher is told so, and is then leased, retried and acknowledged by independent consumer groups.
+		Long: `Tercet is a durable message queue. A publish is acknowledged once the message is on disk in every in-sync
+zone. Independent consumer groups then lease, retry and acknowledge it.
 
 Data goes to stdout, everything else to stderr. Every command takes -o json.
 
-Exit codes: 0 ok, 1 failure, 2 usage, 3 not found, 4 precondition, 5 unavailable,
-6 the outcome is not known: the request may have been carried out.`,
+Exit codes: 0 ok, 1 failure, 2 usage, 3 not found, 4 failed precondition, 5 unavailable, 6 outcome
+unknown (the request may have been carried out).`,
 		Example: Examples(`
 			tercet dev
 			tercet send orders '{"id": 1}'
@@ -102,10 +102,10 @@ Exit codes: 0 ok, 1 failure, 2 usage, 3 not found, 4 precondition, 5 unavailable
 	})
 	root.CompletionOptions.DisableDefaultCmd = true
 	root.Flags().BoolVarP(&version, "version", "v", false, "print the version")
-	root.PersistentFlags().VarP(&a.Output, "output", "o", "what to print: text or json (one value a line)")
+	root.PersistentFlags().VarP(&a.Output, "output", "o", "output format: text, or json with one value per line")
 	root.AddGroup(
 		&cobra.Group{ID: GroupRun, Title: "Run:"},
-		&cobra.Group{ID: GroupEveryday, Title: "Every day:"},
+		&cobra.Group{ID: GroupEveryday, Title: "Send and receive:"},
 		&cobra.Group{ID: GroupManage, Title: "Topics, groups and messages:"},
 		&cobra.Group{ID: GroupCluster, Title: "Cluster:"},
 		&cobra.Group{ID: GroupDiagnose, Title: "Diagnose:"},

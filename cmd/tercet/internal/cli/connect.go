@@ -36,9 +36,9 @@ func (c *Connection) Register(cmd *cobra.Command) {
 	c.flags = cmd.Flags()
 	cmd.Flags().StringVar(&c.context, "context", "", "`name` of the saved connection settings to use (TERCET_CONTEXT; see tercet context)")
 	cmd.Flags().StringSliceVar(&c.servers, "server", localServers, "base `URLs` of nodes of the cluster (TERCET_SERVER)")
-	cmd.Flags().DurationVar(&c.Timeout, "timeout", 15*time.Second, "how long to try again what was refused for the moment (TERCET_TIMEOUT)")
-	cmd.Flags().StringVar(&c.tokenFile, "token-file", "", "`file` with the token to present (TERCET_TOKEN_FILE; TERCET_TOKEN holds the token itself)")
-	cmd.Flags().StringVar(&c.ca, "ca", "", "PEM `file` of the authorities of https servers (TERCET_CA; default: the system's)")
+	cmd.Flags().DurationVar(&c.Timeout, "timeout", 15*time.Second, "how long to retry while the cluster is unavailable (TERCET_TIMEOUT)")
+	cmd.Flags().StringVar(&c.tokenFile, "token-file", "", "`file` with the bearer token (TERCET_TOKEN_FILE; or set TERCET_TOKEN to the token)")
+	cmd.Flags().StringVar(&c.ca, "ca", "", "PEM `file` with the CAs of https servers (TERCET_CA; default: the system's)")
 	cmd.Flags().StringVar(&c.cert, "cert", "", "PEM `file` with a client certificate (TERCET_CERT)")
 	cmd.Flags().StringVar(&c.key, "key", "", "PEM `file` with its private key (TERCET_KEY)")
 }
@@ -50,7 +50,7 @@ func (c *Connection) Token(getenv func(string) (string, bool)) (string, error) {
 		return userfile.Trim(value), nil
 	}
 	if set && !c.contextToken {
-		return "", usageError{errors.New("TERCET_TOKEN and a token file are both given")}
+		return "", usageError{errors.New("both TERCET_TOKEN and a token file are set; use one")}
 	}
 	token, err := userfile.Secret(c.tokenFile)
 	if err != nil {
@@ -87,7 +87,7 @@ func (c *Connection) open(a *App) (*client.Client, error) {
 		return nil, err
 	}
 	if c.Timeout < 0 {
-		return nil, usageError{fmt.Errorf("--timeout %s: want no negative time", c.Timeout)}
+		return nil, usageError{fmt.Errorf("--timeout %s: must not be negative", c.Timeout)}
 	}
 	patience := c.Timeout
 	if patience == 0 {

@@ -127,10 +127,10 @@ func Describe(err error) string {
 	case errors.As(err, &answer):
 		hint = answer.Hint
 		if hint == "" && answer.Status == 0 && answer.Outcome == errs.None {
-			hint = "is the cluster running, and --server right? `tercet dev` starts one on this machine"
+			hint = "check that the cluster is running and that --server or the context names it; `tercet dev` starts a local one"
 		}
 		if answer.Outcome == errs.Unknown {
-			text += "\nthe outcome is not known: it may have been done"
+			text += "\noutcome unknown: the request may have been carried out"
 		}
 		if answer.RequestID != "" {
 			text += "\nrequest " + answer.RequestID

@@ -141,7 +141,7 @@ func readManifest(file string, prune bool, in io.Reader, getenv func(string) (st
 	}
 	if source = m.Source; source == "" {
 		if prune {
-			return "", nil, fmt.Errorf("%s has no \"source: NAME\", which tells --prune whose subscriptions it may delete", file)
+			return "", nil, fmt.Errorf("%s has no \"source: NAME\", which --prune needs to find the file's own subscriptions", file)
 		}
 		source = "apply"
 		if !stdin {
@@ -213,7 +213,7 @@ func readManifest(file string, prune bool, in io.Reader, getenv func(string) (st
 func ReadVercel(file, app, deployment, source string, warn func(string, ...any)) ([]wire.Subscription, error) {
 	base, err := url.Parse(app)
 	if err != nil || base.Host == "" || base.Scheme != "http" && base.Scheme != "https" || base.RawQuery != "" || base.Fragment != "" {
-		return nil, fmt.Errorf("the application's address %q is no http or https URL", app)
+		return nil, fmt.Errorf("the application's address %q is not an http or https URL", app)
 	}
 	data, err := userfile.Read(file)
 	if err != nil {
@@ -346,12 +346,12 @@ func (a *app) applyCommand() *cobra.Command {
 	var prune, dryRun bool
 	cmd := &cobra.Command{
 		Use:     "apply",
-		Short:   "Make the subscriptions fit a file",
+		Short:   "Create and update subscriptions from a YAML file",
 		GroupID: cli.GroupEveryday,
-		Long: `Creates and changes subscriptions so that they are what a YAML file says; doing it again changes nothing.
-Nothing is changed if one of them is not valid. With --prune, subscriptions that an earlier version of the file made
-and that it no longer has are deleted; the source that the file names tells which those are. See docs/push.md for the
-file; it can name a vercel.json as it stands.`,
+		Long: `Creates and updates subscriptions to match a YAML file, which can also refer to a vercel.json. Applying
+the same file again changes nothing, and neither does a file with an invalid subscription. --prune
+deletes the subscriptions that have the file's source and are no longer in it. docs/push.md describes the
+format.`,
 		Example: cli.Examples(`
 			tercet apply -f subscriptions.yaml
 			tercet apply -f subscriptions.yaml --prune --dry-run
@@ -380,8 +380,8 @@ file; it can name a vercel.json as it stands.`,
 	}
 	c.Register(cmd)
 	cmd.Flags().StringVarP(&file, "file", "f", "", "YAML `file`, - for stdin (required)")
-	cmd.Flags().BoolVar(&prune, "prune", false, "delete subscriptions of the same source that the file does not have")
-	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "say what would be done, and do nothing")
+	cmd.Flags().BoolVar(&prune, "prune", false, "delete subscriptions with the same source that are not in the file")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "print the changes without making them")
 	_ = cmd.MarkFlagRequired("file") // there is such a flag
 	return cmd
 }

@@ -237,7 +237,7 @@ func TestMistakes(t *testing.T) {
 		{cli.ExitUsage, "--header", []string{"send", "t", "x", "--header", "a b: c"}},
 		{cli.ExitUsage, "--header", []string{"send", "t", "x", "--header", "ä: b"}},
 		{cli.ExitUsage, "--header", []string{"send", "t", "x", "--header", "a: b\nc"}},
-		{cli.ExitUsage, "blank", []string{"send", "t", "x", "--idempotency-key", "k "}},
+		{cli.ExitUsage, "a space", []string{"send", "t", "x", "--idempotency-key", "k "}},
 		{cli.ExitUsage, "--batch", []string{"send", "t", "x", "--batch", "101"}},
 		{cli.ExitUsage, "--inflight", []string{"send", "t", "x", "--inflight", "0"}},
 		{cli.ExitUsage, "--idempotency-key", []string{"send", "t", "--jsonl", "--idempotency-key", "k"}},

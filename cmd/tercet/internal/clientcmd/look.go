@@ -29,11 +29,10 @@ func (a *app) peekCommand() *cobra.Command {
 	var most int
 	cmd := &cobra.Command{
 		Use:     "peek TOPIC",
-		Short:   "Look at messages without taking them",
+		Short:   "Print messages without leasing them",
 		GroupID: cli.GroupEveryday,
-		Long: `Prints stored messages, from the oldest on, whatever any group did with them. With --group it prints
-what the group would be given next. Neither changes anything: not the messages, not their delivery counts,
-not the group.`,
+		Long: `Prints stored messages, oldest first, including acknowledged ones. With --group it prints the messages
+that the group would receive next. Delivery counts and group positions do not change.`,
 		Example: cli.Examples(`
 			tercet peek orders
 			tercet peek orders --group billing --max 10
@@ -71,7 +70,7 @@ not the group.`,
 	}
 	c.Register(cmd)
 	f := cmd.Flags()
-	f.StringVar(&group, "group", "", "consumer `group` to look for (default: none, all stored messages)")
+	f.StringVar(&group, "group", "", "print this consumer `group`'s next messages (default: all stored messages)")
 	f.Uint64Var(&from, "from", 0, "`offset` in the topic to begin at")
 	f.IntVar(&most, "max", 10, "`number` of messages to print at most")
 	return cmd
@@ -119,8 +118,8 @@ func (a *app) tailCommand() *cobra.Command {
 		Use:     "tail TOPIC",
 		Short:   "Follow a topic's messages as they are published",
 		GroupID: cli.GroupEveryday,
-		Long: `Prints the last messages of a topic and then each new one, until it is interrupted. It takes nothing
-away from any group. The topic need not exist yet.`,
+		Long: `Prints a topic's last messages and then each new one, until interrupted. Consumer groups are not
+affected. The topic need not exist yet.`,
 		Example: cli.Examples(`
 			tercet tail orders
 			tercet tail orders --last 100

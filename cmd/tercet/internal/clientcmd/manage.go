@@ -96,21 +96,21 @@ func (s *settingFlags) given() (client.Settings, error) {
 
 func (s *settingFlags) topic(f *pflag.FlagSet) {
 	s.flags = f
-	s.seconds("retention", "retentionDefaultSeconds", "how long messages live that do not say (0: a day)")
-	s.seconds("retention-max", "retentionMaxSeconds", "longest retention; longer ones are cut (0: 7 days)")
+	s.seconds("retention", "retentionDefaultSeconds", "retention of messages that set none (0: 24h)")
+	s.seconds("retention-max", "retentionMaxSeconds", "maximum retention; longer ones are reduced to it (0: 7 days)")
 	s.number("message-bytes-max", "messageBytesMax", "largest message in `bytes` (0: the cluster's limit)")
-	s.number("depth-max", "depthMax", "most `messages` the topic may hold (0: any number)")
+	s.number("depth-max", "depthMax", "maximum number of `messages` in the topic (0: no limit)")
 	s.bool("drop-acknowledged", "dropAcknowledged", "remove a message once every group has acknowledged it, instead of when it expires")
 }
 
 func (s *settingFlags) group(f *pflag.FlagSet) {
 	s.flags = f
-	s.number("max-deliveries", "maxDeliveries", "`number` of deliveries after which a message is given up (0: never)")
-	s.bool("park", "park", "park what is given up, instead of dropping it")
-	s.seconds("parked-retention", "parkedRetentionSeconds", "how long parked messages are kept at least")
-	s.seconds("initial-delay", "initialDelaySeconds", "keep each message from the group until it is that old")
-	s.number("max-concurrency", "maxConcurrency", "most `messages` under lease at a time (0: any number)")
-	s.text("deployment", "deploymentId", "`deployment` of receives that name none")
+	s.number("max-deliveries", "maxDeliveries", "maximum `number` of deliveries; then a message is dropped or parked (0: no limit)")
+	s.bool("park", "park", "keep messages that reach --max-deliveries as dead letters instead of dropping them")
+	s.seconds("parked-retention", "parkedRetentionSeconds", "minimum retention of dead letters")
+	s.seconds("initial-delay", "initialDelaySeconds", "minimum age of a message before its first delivery")
+	s.number("max-concurrency", "maxConcurrency", "maximum number of `messages` in flight (0: no limit)")
+	s.text("deployment", "deploymentId", "default `deployment` ID of receives")
 }
 
 func printTopics(w io.Writer, list []wire.Topic) error {
@@ -206,7 +206,7 @@ func (a *app) topicCommand() *cobra.Command {
 	var create, change settingFlags
 	var yes string
 	confirm := func(f *pflag.FlagSet) {
-		f.StringVar(&yes, "confirm", "", "the topic's `name` again: this cannot be undone")
+		f.StringVar(&yes, "confirm", "", "repeat the topic's `name`; this cannot be undone")
 	}
 	pause := func(use, short string, paused bool) *cobra.Command {
 		return a.verb(use+" TOPIC", short, "", fmt.Sprintf(`
@@ -221,7 +221,7 @@ func (a *app) topicCommand() *cobra.Command {
 				return a.printTopic(t)
 			})
 	}
-	return a.noun("topic", "Look at topics and change them", `
+	return a.noun("topic", "Inspect and manage topics", `
 			tercet topic list
 			tercet topic create orders --retention 72h
 			tercet topic show orders`,
@@ -254,7 +254,7 @@ func (a *app) topicCommand() *cobra.Command {
 				}
 				return a.printTopic(t)
 			}),
-		a.verb("create TOPIC", "Make a topic, with settings", "A topic needs no making: it exists once something is published to it. This sets what it is to be like.", `
+		a.verb("create TOPIC", "Create a topic with settings", "The first publish creates a topic automatically. Use this command to give it settings beforehand.", `
 			tercet topic create orders
 			tercet topic create orders --retention 72h --depth-max 1000000
 			tercet topic create orders --message-bytes-max 65536 -o json`, cobra.ExactArgs(1), create.topic,
@@ -269,7 +269,7 @@ func (a *app) topicCommand() *cobra.Command {
 				}
 				return a.printTopic(t)
 			}),
-		a.verb("set TOPIC", "Change a topic's settings", "Settings that are not named stay as they are; 0 leaves the cluster's limit in force.", `
+		a.verb("set TOPIC", "Change a topic's settings", "Changes only the settings that you name. 0 restores the cluster's default.", `
 			tercet topic set orders --retention 72h
 			tercet topic set orders --depth-max 0
 			tercet topic set orders --message-bytes-max 65536 -o json`, cobra.ExactArgs(1), change.topic,
@@ -279,7 +279,7 @@ func (a *app) topicCommand() *cobra.Command {
 					return err
 				}
 				if len(settings) == 0 {
-					return cli.Usage(errors.New("nothing to set: name a setting"))
+					return cli.Usage(errors.New("nothing to change: pass at least one setting flag"))
 				}
 				t, err := cl.ChangeTopic(ctx, args[0], settings)
 				if err != nil {
@@ -287,9 +287,10 @@ func (a *app) topicCommand() *cobra.Command {
 				}
 				return a.printTopic(t)
 			}),
-		pause("pause", "Stop all deliveries of a topic; publishes go on", true),
-		pause("resume", "Let deliveries of a topic go on", false),
-		a.verb("purge TOPIC", "Drop every message of a topic", "Drops everything that is stored, delayed messages included, for all groups. Groups and settings stay. It cannot be undone;\n`tercet topic pause` can.", `
+		pause("pause", "Pause delivery from a topic; publishing continues", true),
+		pause("resume", "Resume delivery from a topic", false),
+		a.verb("purge TOPIC", "Delete all messages of a topic", `Deletes all messages, including delayed ones, for all groups. Groups and settings remain. This cannot be
+undone; to stop delivery temporarily, use tercet topic pause.`, `
 			tercet topic purge orders --confirm orders
 			tercet topic purge orders --confirm orders --server http://127.0.0.1:7301
 			tercet topic purge orders --confirm orders -o json`, cobra.ExactArgs(1), confirm,
@@ -303,7 +304,8 @@ func (a *app) topicCommand() *cobra.Command {
 				}
 				return a.printTopic(t)
 			}),
-		a.verb("delete TOPIC", "Delete a topic with its groups and messages", "A topic of that name that appears later is another one: receipts and message ids of the old one end in 404.", `
+		a.verb("delete TOPIC", "Delete a topic with its groups and messages", `A topic created later with the same name is a new one: the old receipt handles and message IDs return
+404.`, `
 			tercet topic delete orders --confirm orders
 			tercet topic delete orders --confirm orders --server http://127.0.0.1:7301
 			tercet topic delete old --confirm old --timeout 5s`, cobra.ExactArgs(1), confirm,
@@ -341,10 +343,10 @@ func confirmed(name, again string) error {
 type startFlags struct{ at, time, message, id string }
 
 func (s *startFlags) register(f *pflag.FlagSet) {
-	f.StringVar(&s.at, "at", "", "`place`: beginning or end (default: the beginning)")
-	f.StringVar(&s.time, "time", "", "at the first message published at this `time` or later (2026-11-22T06:00:00Z, or 2h for two hours ago)")
-	f.StringVar(&s.message, "message", "", "at the message with this `ID`")
-	f.StringVar(&s.id, "id", "", "behind this stream `ID` of the Valkey port")
+	f.StringVar(&s.at, "at", "", "`position`: beginning or end (default: beginning)")
+	f.StringVar(&s.time, "time", "", "start at the first message published at or after this `time` (2026-11-22T06:00:00Z, or 2h for two hours ago)")
+	f.StringVar(&s.message, "message", "", "start at the message with this `ID`")
+	f.StringVar(&s.id, "id", "", "start after this Valkey stream `ID`")
 }
 
 func (s *startFlags) start(must bool) (out wire.Start, err error) {
@@ -358,7 +360,7 @@ func (s *startFlags) start(must bool) (out wire.Start, err error) {
 	case n > 1:
 		return out, cli.Usage(errors.New("--at, --time, --message and --id exclude each other"))
 	case n == 0 && must:
-		return out, cli.Usage(errors.New("say where to: --at, --time, --message or --id"))
+		return out, cli.Usage(errors.New("a position is required: --at, --time, --message or --id"))
 	case s.time != "":
 		t, err := moment("--time", s.time)
 		return wire.Start{At: "time", Time: t.UTC().Format(time.RFC3339Nano)}, err
@@ -404,7 +406,7 @@ func (a *app) groupCommand() *cobra.Command {
 				return a.printGroup(g)
 			})
 	}
-	return a.noun("group", "Look at consumer groups and change them", `
+	return a.noun("group", "Inspect and manage consumer groups", `
 			tercet group list orders
 			tercet group show orders billing
 			tercet group seek orders billing --time 2h`,
@@ -426,7 +428,7 @@ func (a *app) groupCommand() *cobra.Command {
 				}
 				return printEach(a, all, printGroups)
 			}),
-		a.verb("show TOPIC GROUP", "Show a group: depth, rates, when it is done, what will expire unreached", "The node compares two looks at the group; who asks for the first time waits half a second for the second one.", `
+		a.verb("show TOPIC GROUP", "Show a group's backlog, rates, time to drain and messages at risk of expiring", "Rates come from two samples of the group, so the first call takes half a second.", `
 			tercet group show orders billing
 			tercet group show orders billing --server http://127.0.0.1:7302
 			tercet group show orders billing -o json | jq .rates`, cobra.ExactArgs(2), nil,
@@ -437,7 +439,8 @@ func (a *app) groupCommand() *cobra.Command {
 				}
 				return a.printGroup(g)
 			}),
-		a.verb("create TOPIC GROUP", "Make a group, at a place and with settings", "A group needs no making: it exists once something is received with it, at the beginning of its topic. A group that exists is not\nmoved by this.", `
+		a.verb("create TOPIC GROUP", "Create a group with a start position and settings", `The first receive creates a group automatically, at the beginning of its topic. Use this command to
+choose another start position or settings. An existing group keeps its position.`, `
 			tercet group create orders billing
 			tercet group create orders billing --at end
 			tercet group create orders billing --time 2h --max-deliveries 5 --park`, cobra.ExactArgs(2), func(f *pflag.FlagSet) { create.group(f); begin.register(f) },
@@ -456,11 +459,11 @@ func (a *app) groupCommand() *cobra.Command {
 					return err
 				}
 				if none == nil && at != (wire.Start{}) {
-					a.Note("the group was there already and has not been moved; tercet group seek moves it")
+					a.Note("the group already exists and keeps its position; tercet group seek moves it")
 				}
 				return a.printGroup(g)
 			}),
-		a.verb("set TOPIC GROUP", "Change a group's settings", "Settings that are not named stay as they are.", `
+		a.verb("set TOPIC GROUP", "Change a group's settings", "Changes only the settings that you name.", `
 			tercet group set orders billing --max-deliveries 5 --park
 			tercet group set orders billing --max-concurrency 0
 			tercet group set orders billing --park=false -o json`, cobra.ExactArgs(2), change.group,
@@ -470,7 +473,7 @@ func (a *app) groupCommand() *cobra.Command {
 					return err
 				}
 				if len(settings) == 0 {
-					return cli.Usage(errors.New("nothing to set: name a setting"))
+					return cli.Usage(errors.New("nothing to change: pass at least one setting flag"))
 				}
 				g, err := cl.ChangeGroup(ctx, args[0], args[1], settings)
 				if err != nil {
@@ -478,9 +481,9 @@ func (a *app) groupCommand() *cobra.Command {
 				}
 				return a.printGroup(g)
 			}),
-		pause("pause", "Stop deliveries to a group; leases can still be settled", true),
-		pause("resume", "Let deliveries to a group go on", false),
-		a.verb("seek TOPIC GROUP", "Move a group to another place in its topic", "All its leases end, and everything from there on is delivered anew. Parked messages stay parked.", `
+		pause("pause", "Pause delivery to a group; messages in flight can still be acknowledged", true),
+		pause("resume", "Resume delivery to a group", false),
+		a.verb("seek TOPIC GROUP", "Move a group to another position in its topic", "Ends the group's leases and delivers all messages from the new position again. Dead letters stay parked.", `
 			tercet group seek orders billing --at beginning
 			tercet group seek orders billing --time 2h
 			tercet group seek orders billing --message ID
@@ -496,11 +499,11 @@ func (a *app) groupCommand() *cobra.Command {
 				}
 				return a.printGroup(g)
 			}),
-		a.verb("delete TOPIC GROUP", "Delete a group with its leases and parked messages", "", `
+		a.verb("delete TOPIC GROUP", "Delete a group with its leases and dead letters", "", `
 			tercet group delete orders billing --confirm billing
 			tercet group delete orders billing --confirm billing --server http://127.0.0.1:7301
 			tercet group delete orders old --confirm old --timeout 5s`, cobra.ExactArgs(2), func(f *pflag.FlagSet) {
-			f.StringVar(&yes, "confirm", "", "the group's `name` again: this cannot be undone")
+			f.StringVar(&yes, "confirm", "", "repeat the group's `name`; this cannot be undone")
 		},
 			func(ctx context.Context, cl *client.Client, args []string) error {
 				if err := confirmed(args[1], yes); err != nil {

@@ -42,8 +42,8 @@ func (o *findFlags) options(limit int) (b client.BrowseOptions, err error) {
 }
 
 func (o *findFlags) times(f *pflag.FlagSet, what string) {
-	f.StringVar(&o.since, "since", "", what+" at this `time` or later, or so long ago (2h)")
-	f.StringVar(&o.until, "until", "", what+" before this `time`, or so long ago")
+	f.StringVar(&o.since, "since", "", what+" at or after this `time`; 2h means two hours ago")
+	f.StringVar(&o.until, "until", "", what+" before this `time`; 2h means two hours ago")
 	f.Uint64Var(&o.from, "from", 0, "`offset` in the topic to begin at")
 	f.IntVar(&o.most, "max", 100, "`number` of messages to print at most")
 }
@@ -52,22 +52,24 @@ func (a *app) messageCommand() *cobra.Command {
 	var o findFlags
 	var verify bool
 	var delay time.Duration
-	return a.noun("message", "Find messages and follow what became of them", `
+	return a.noun("message", "Find messages and trace their deliveries", `
 			tercet message list orders --group billing --state waiting
 			tercet message show orders ID
 			tercet message cancel orders ID`,
-		a.verb("list TOPIC", "Find messages by state, time or header", "Looking changes nothing: not the messages, not their delivery counts, not the groups. States are delayed and, for a\ngroup, ready, leased, waiting, parked and acknowledged.", `
+		a.verb("list TOPIC", "Find messages by state, time or header", `Listing does not affect delivery. --state is delayed or, with --group, one of ready, leased, waiting (for
+a retry), parked and acknowledged.`, `
 			tercet message list orders --group billing --state waiting
 			tercet message list orders --state delayed
 			tercet message list orders --header x-customer=17 --since 2h -o json | jq -r .messageId`, cobra.ExactArgs(1), func(f *pflag.FlagSet) {
-			f.StringVar(&o.group, "group", "", "consumer `group` whose state is meant")
+			f.StringVar(&o.group, "group", "", "consumer `group` that --state refers to")
 			f.StringVar(&o.state, "state", "", "only messages in this `state`")
 			f.StringVar(&o.header, "header", "", "only messages with this header: `NAME`, NAME=VALUE or 'NAME: VALUE'")
 			o.times(f, "published")
 		}, func(ctx context.Context, cl *client.Client, args []string) error {
 			return a.findMessages(ctx, cl, args[0], &o)
 		}),
-		a.verb("show TOPIC ID", "Tell what became of one message, group by group", "With --verify every node reads the message from its own disk, and sizes and checksums are compared; a difference, or a\nnode that does not answer, exits with 4.", `
+		a.verb("show TOPIC ID", "Show a message's delivery state in each group", `With --verify, every node reads the message from its own disk, and the sizes and checksums are compared.
+The exit code is 4 if they differ or a node does not respond.`, `
 			tercet message show orders ID
 			tercet message show orders ID --verify
 			tercet message show orders ID -o json | jq .groups`, cobra.ExactArgs(2), func(f *pflag.FlagSet) {
@@ -85,14 +87,15 @@ func (a *app) messageCommand() *cobra.Command {
 			}
 			return nil
 		}),
-		a.verb("cancel TOPIC ID...", "Cancel delayed messages", "Only what is not visible yet can be cancelled.", `
+		a.verb("cancel TOPIC ID...", "Cancel delayed messages", "Only messages whose delay has not passed can be cancelled.", `
 			tercet message cancel orders ID
 			tercet message cancel orders ID1 ID2
 			tercet message list orders --state delayed -o json | jq -r .messageId | xargs tercet message cancel orders`, cobra.MinimumNArgs(2), nil,
 			func(ctx context.Context, cl *client.Client, args []string) error {
 				return eachOf(args[1:], func(id string) error { return cl.CancelDelayed(ctx, args[0], id) })
 			}),
-		a.verb("move TOPIC ID...", "Make delayed messages visible at another time", "The delay counts from now; 0 makes a message visible at once. It cannot be longer than the message lives.", `
+		a.verb("move TOPIC ID...", "Reschedule delayed messages", `The delay counts from now; 0s makes a message deliverable at once. It cannot outlast the message's
+retention.`, `
 			tercet message move orders ID --delay 10m
 			tercet message move orders ID --delay 0s
 			tercet message move orders ID1 ID2 --delay 1h`, cobra.MinimumNArgs(2), func(f *pflag.FlagSet) {
@@ -100,7 +103,7 @@ func (a *app) messageCommand() *cobra.Command {
 			f.Lookup("delay").DefValue = "0s" // a zero is not shown as a default
 		}, func(ctx context.Context, cl *client.Client, args []string) error {
 			if delay < 0 {
-				return cli.Usage(errors.New("say when: --delay, 0s for at once"))
+				return cli.Usage(errors.New("--delay is required; 0s delivers at once"))
 			}
 			if err := cli.WholeSeconds("--delay", delay); err != nil {
 				return err
@@ -226,12 +229,12 @@ type parkedFlags struct {
 }
 
 func (o *parkedFlags) register(f *pflag.FlagSet) {
-	f.StringVar(&o.reason, "error", "", "only those whose last error contains this `text`")
-	f.StringVar(&o.since, "since", "", "only those parked at this `time` or later, or so long ago (2h)")
-	f.StringVar(&o.until, "until", "", "only those parked before this `time`, or so long ago")
-	f.BoolVar(&o.all, "all", false, "all of them")
+	f.StringVar(&o.reason, "error", "", "only dead letters whose last error contains this `text`")
+	f.StringVar(&o.since, "since", "", "only dead letters parked at or after this `time`; 2h means two hours ago")
+	f.StringVar(&o.until, "until", "", "only dead letters parked before this `time`; 2h means two hours ago")
+	f.BoolVar(&o.all, "all", false, "select all dead letters of the group")
 	f.IntVar(&o.most, "max", 0, "`number` of messages to change at most (default: all that match)")
-	f.BoolVar(&o.dryRun, "dry-run", false, "only count them")
+	f.BoolVar(&o.dryRun, "dry-run", false, "count the matching dead letters and change nothing")
 }
 
 func (o *parkedFlags) change(ids []string) (c wire.ParkedChange, err error) {
@@ -266,7 +269,7 @@ func (a *app) parkedCommand() *cobra.Command {
 				return err
 			}
 			if some := len(args) > 2 || what.Error != "" || what.Since != "" || what.Until != ""; some == what.All {
-				return cli.Usage(errors.New("say which: IDs, --error, --since or --until, or --all of them"))
+				return cli.Usage(errors.New("select dead letters either by ID, --error, --since and --until, or with --all"))
 			}
 			n, err := do(cl, ctx, args[0], args[1], what)
 			if err != nil {
@@ -282,15 +285,15 @@ func (a *app) parkedCommand() *cobra.Command {
 			})
 		}
 	}
-	return a.noun("parked", "Look at what groups have given up, and redrive it", `
+	return a.noun("parked", "Inspect, redrive and drop dead letters", `
 			tercet parked list orders billing
 			tercet parked redrive orders billing --error timeout --rate 50
 			tercet parked drop orders billing --until 168h --dry-run`,
-		a.verb("list TOPIC GROUP", "List what a group has given up, with the last error", "", `
+		a.verb("list TOPIC GROUP", "List a group's dead letters with their last errors", "", `
 			tercet parked list orders billing
 			tercet parked list orders billing --error timeout --since 24h
 			tercet parked list orders billing -o json | jq -r .lastError | sort | uniq -c`, cobra.ExactArgs(2), func(f *pflag.FlagSet) {
-			f.StringVar(&reason, "error", "", "only those whose last error contains this `text`")
+			f.StringVar(&reason, "error", "", "only dead letters whose last error contains this `text`")
 			o.times(f, "parked")
 		}, func(ctx context.Context, cl *client.Client, args []string) error {
 			options, err := o.options(0)
@@ -319,18 +322,19 @@ func (a *app) parkedCommand() *cobra.Command {
 				}
 			}
 			if shown == 0 {
-				a.Note("nothing is parked")
+				a.Note("no dead letters")
 			}
 			return nil
 		}),
-		a.verb("redrive TOPIC GROUP [ID...]", "Make parked messages deliverable again", "Which ones: those with the ids, or those that the flags select, or --all of them. Their count of deliveries goes on;\n--max-deliveries counts anew.", `
+		a.verb("redrive TOPIC GROUP [ID...]", "Return dead letters to the group for delivery", `Select dead letters by ID, with the filter flags, or with --all. Their delivery counts keep rising, but
+each gets --max-deliveries new attempts.`, `
 			tercet parked redrive orders billing --all --dry-run
 			tercet parked redrive orders billing --error timeout --rate 50
 			tercet parked redrive orders billing ID1 ID2`, cobra.MinimumNArgs(2), func(f *pflag.FlagSet) {
 			redrive.register(f)
 			f.IntVar(&redrive.rate, "rate", 0, "`messages` a second (default: all at once)")
 		}, change(&redrive, "redriven", (*client.Client).Redrive)),
-		a.verb("drop TOPIC GROUP [ID...]", "End parked messages for the group, for good", "Which ones: those with the ids, or those that the flags select, or --all of them.", `
+		a.verb("drop TOPIC GROUP [ID...]", "Discard dead letters permanently", "Select dead letters by ID, with the filter flags, or with --all.", `
 			tercet parked drop orders billing --until 168h --dry-run
 			tercet parked drop orders billing --all
 			tercet parked drop orders billing ID1 ID2`, cobra.MinimumNArgs(2), drop.register, change(&drop, "dropped", (*client.Client).DropParked)),

@@ -68,18 +68,20 @@ func (a *app) receiveCommand() *cobra.Command {
 	var o receiveOptions
 	cmd := &cobra.Command{
 		Use:     "receive TOPIC",
-		Short:   "Receive messages: lease them, print them, acknowledge them",
+		Short:   "Lease messages for a consumer group and print them",
 		GroupID: cli.GroupEveryday,
-		Long: `Receives up to --max messages and prints their bodies, one a line (with -o json each message as the
-HTTP API writes it, its body in base64). Received messages are leased: nobody else of the group gets them
-until --lease has passed.
+		Long: `Receives up to --max messages and prints their bodies, one per line. With -o json it prints each message
+as the HTTP API does, with the body in base64. A received message is leased: no other consumer of the
+group gets it until --lease has passed.
 
---ack acknowledges each message once it is printed; leases are extended while a slow reader of the output
-holds that up. --exec runs a shell command for each message instead of printing it, the body on its stdin and
-TERCET_MESSAGE_ID, TERCET_TOPIC, TERCET_GROUP, TERCET_DELIVERY_COUNT and TERCET_CONTENT_TYPE in its
-environment; its exit status 0 acknowledges the message, any other releases it, to come again after --lease,
-and the lease is extended while it runs. Without either, the receipt for ack, release and extend is on
-stderr.`,
+--ack acknowledges each message after printing it, and renews the leases while a slow reader blocks the
+output.
+
+--exec runs a shell command for each message and renews the lease while it runs. The body is on stdin,
+and TERCET_MESSAGE_ID, TERCET_TOPIC, TERCET_GROUP, TERCET_DELIVERY_COUNT and TERCET_CONTENT_TYPE are set.
+Exit status 0 acknowledges the message; any other releases it for redelivery after --lease.
+
+Without either flag, the receipt handle for ack, release and extend is printed on stderr.`,
 		Example: cli.Examples(`
 			tercet receive orders --group billing
 			tercet receive orders --group billing --max 0 --ack -o json
@@ -92,20 +94,20 @@ stderr.`,
 	o.Register(cmd)
 	f := cmd.Flags()
 	f.StringVar(&o.group, "group", defaultGroup, "consumer `group`; groups are independent of each other")
-	f.IntVar(&o.max, "max", 1, "`number` of messages to receive; 0: all there are")
+	f.IntVar(&o.max, "max", 1, "`number` of messages to receive; 0 for all available")
 	f.DurationVar(&o.wait, "wait", 0, "how long to wait for a message when there is none, up to 60s at a time")
 	f.DurationVar(&o.lease, "lease", limits.VisibilityDefault, "how long the messages are leased")
 	f.BoolVar(&o.ack, "ack", false, "acknowledge each message once it is printed")
 	f.StringVar(&o.exec, "exec", "", "shell `command` to run for each message")
-	f.BoolVar(&o.latest, "latest", false, "a group that this command creates starts after what is stored now")
-	f.IntVar(&o.parallel, "parallel", 1, "`requests` (and commands of --exec) at once; more than 1 gives up the order")
+	f.BoolVar(&o.latest, "latest", false, "if the group is new, skip the messages already stored")
+	f.IntVar(&o.parallel, "parallel", 1, "`number` of concurrent requests and --exec commands; above 1, order is not kept")
 	return cmd
 }
 
 func (o *receiveOptions) check() error {
 	var problems []error
 	if o.max < 0 {
-		problems = append(problems, fmt.Errorf("--max %d: want no negative number", o.max))
+		problems = append(problems, fmt.Errorf("--max %d: must not be negative", o.max))
 	}
 	if o.wait > limits.WaitMax {
 		problems = append(problems, fmt.Errorf("--wait %s: want at most %s", o.wait, limits.WaitMax))
@@ -219,7 +221,7 @@ func (r *receiver) whyNone(ctx context.Context) string {
 	case g.Settings.Paused:
 		return fmt.Sprintf(": the group is paused (tercet group resume %s %s)", r.topic, r.o.group)
 	case g.Inflight+g.Returned > 0 || t.Delayed > 0:
-		return fmt.Sprintf(" at the moment (%d leased, %d to come again later, %d delayed)", g.Inflight, g.Returned, t.Delayed)
+		return fmt.Sprintf(" at the moment (%d leased, %d waiting for a retry, %d delayed)", g.Inflight, g.Returned, t.Delayed)
 	}
 	return ""
 }
@@ -340,7 +342,7 @@ func (r *receiver) outstanding(ctx context.Context, waited bool) bool {
 	}
 	if waited {
 		r.told.Do(func() {
-			r.app.Note("an answer was lost on its way; waiting until its messages come again, %s at most", r.o.lease)
+			r.app.Note("a response was lost; waiting up to %s for its messages to be redelivered", r.o.lease)
 		})
 	}
 	return true
@@ -423,7 +425,7 @@ func (r *receiver) acknowledge(receipts []string) {
 		// Printed is done: an interrupt does not take that back.
 		if err := r.client.AcknowledgeAll(context.Background(), r.topic, r.o.group, receipts); err != nil {
 			err = fmt.Errorf("acknowledge: %w", err)
-			r.app.Note("%v; what was printed may come again", err)
+			r.app.Note("%v; the printed messages may be delivered again", err)
 			r.fail(err)
 		}
 		r.held.Add(-int64(len(receipts)))
@@ -515,7 +517,7 @@ func (r *receiver) run(ctx context.Context, d *client.Delivery) error {
 		delay = 0 // this run will not receive it, and nothing works on it any more
 	}
 	if err := r.client.Release(context.Background(), r.topic, r.o.group, d.Receipt, delay, failure.Error()); err != nil {
-		r.app.Note("message %s could not be released and comes back when its lease is over: %v", d.ID, err)
+		r.app.Note("message %s could not be released and is redelivered when its lease expires: %v", d.ID, err)
 	}
 	return nil
 }

@@ -56,17 +56,17 @@ func (a *app) sendCommand() *cobra.Command {
 		Use:     "send TOPIC [MESSAGE]",
 		Short:   "Publish a message, or a message per line",
 		GroupID: cli.GroupEveryday,
-		Long: `Publishes MESSAGE, or all of stdin without one, and prints the message's id once every in-sync zone has
-it on disk. Should a node die under the request it is repeated at the next one, under an idempotency key, so
-that the message is stored once; --idempotency-key chooses it, and makes a later send of it a duplicate as well.
+		Long: `Publishes MESSAGE, or all of stdin, and prints the message ID once every in-sync zone has it on disk. If
+a node fails, the request is retried on the next one with an idempotency key, so the message is stored
+once. Choose the key with --idempotency-key to deduplicate later sends too.
 
-With --jsonl each line of stdin is a message, sent in batches, several of them on their way at once, so
-that the order is kept only roughly (--inflight 1 keeps it). A batch whose outcome is not known is sent
-again; each line has an idempotency key, so that it is stored once. The key is made of the run, which is
-random unless --run names it, and the line's number and text, or it is what --key-field finds in the line: a
-send that was broken off can be started over with the same run, and only adds what is missing. A line that
-has another number by then is stored again. Lines that are not JSON or are refused for good are named, left
-out, and make the command fail at the end.`,
+With --jsonl, each line of stdin is one message. Lines go in concurrent batches, so their order is
+approximate; --inflight 1 keeps it exact. Lines that are invalid or rejected are reported and skipped,
+and the command then exits with 1.
+
+Each line has an idempotency key: the field that --key-field names, or else the run name, line number and
+text. To resume an interrupted import, send the same input with the same --run: only the missing lines
+are added. A line whose number has changed is stored again.`,
 		Example: cli.Examples(`
 			tercet send orders '{"id": 1}'
 			echo hello | tercet send greetings --retention 1h --delay 30s
@@ -88,17 +88,17 @@ out, and make the command fail at the end.`,
 	}
 	o.Register(cmd)
 	f := cmd.Flags()
-	f.StringVar(&o.contentType, "content-type", "", "media `type` of the messages (default: JSON or UTF-8 text if they are)")
+	f.StringVar(&o.contentType, "content-type", "", "media `type` of the messages (default: detect JSON and UTF-8 text)")
 	f.DurationVar(&o.retention, "retention", 0, "how long the messages are kept, from 1m to 168h (default 24h)")
-	f.DurationVar(&o.delay, "delay", 0, "how long until they become visible")
+	f.DurationVar(&o.delay, "delay", 0, "delay before the messages can be delivered")
 	f.StringArrayVar(&o.headers, "header", nil, "application `header` as 'Name: value', may be repeated")
-	f.StringVar(&o.durability, "durability", "", "in-sync or all; all is refused while a `zone` is away (default: the servers')")
-	f.StringVar(&o.key, "idempotency-key", "", "of all messages with this `key` one is delivered (default: a random one)")
-	f.StringVar(&o.run, "run", "", "with --jsonl: `name` of the run, for the idempotency keys (default: a random one)")
+	f.StringVar(&o.durability, "durability", "", "`level`: in-sync, or all, which fails while a zone is down (default: the node's setting)")
+	f.StringVar(&o.key, "idempotency-key", "", "deduplication `key`: only the first message with it is delivered (default: random)")
+	f.StringVar(&o.run, "run", "", "with --jsonl: `name` of this import, to resume it without duplicates (default: random)")
 	f.StringVar(&o.keyField, "key-field", "", "with --jsonl: the `field` of each line that is its idempotency key")
 	f.BoolVar(&o.jsonl, "jsonl", false, "send each line of stdin as a message")
 	f.IntVar(&o.batch, "batch", limits.BatchMessagesMax, "with --jsonl: messages per `request`, up to 100")
-	f.IntVar(&o.inflight, "inflight", 4, "with --jsonl: `requests` on their way at once")
+	f.IntVar(&o.inflight, "inflight", 4, "with --jsonl: number of concurrent `requests`")
 	return cmd
 }
 
@@ -144,7 +144,7 @@ func (o *sendOptions) message() (client.Message, client.Durability, error) {
 		problems = append(problems, errors.New("--run and --key-field are for --jsonl"))
 	}
 	if o.run != "" && o.keyField != "" {
-		problems = append(problems, errors.New("--run and --key-field: either the run and the line are the key, or the field"))
+		problems = append(problems, errors.New("--run and --key-field exclude each other: both determine the idempotency key"))
 	}
 	if o.run != "" {
 		if len(o.run) > runBytesMax {
@@ -194,7 +194,7 @@ func (a *app) sendOne(ctx context.Context, cl *client.Client, args []string, o *
 	}
 	id, stored, err := cl.Send(ctx, args[0], m, durability)
 	if e, ok := errors.AsType[*client.Error](err); ok && e.Outcome == errs.Unknown && o.key == "" {
-		a.Note("send it again with --idempotency-key %s: it is stored once, whatever became of this", m.Key)
+		a.Note("send it again with --idempotency-key %s to avoid a duplicate", m.Key)
 	}
 	if err != nil {
 		return err

@@ -140,14 +140,14 @@ func (a *app) sendLines(ctx context.Context, cl *client.Client, topic string, o 
 		return err
 	}
 	if err := cmp.Or(s.failure, context.Cause(ctx)); err != nil {
-		what, again := "the input was not sent to its end", ""
+		what, again := "part of the input was not sent", ""
 		if s.sum.FirstUnsent > 0 {
 			what = fmt.Sprintf("%d lines were not sent, line %d the first of them", s.sum.Unsent, s.sum.FirstUnsent)
 		}
 		if s.run != "" {
 			again = " with --run " + s.run
 		}
-		a.Note("%s; send the same input again%s: what is stored is not stored twice", what, again)
+		a.Note("%s; send the same input again%s: lines already stored are not duplicated", what, again)
 		return err
 	}
 	if err := <-readErr; err != nil {
@@ -263,10 +263,10 @@ func validKey(key string) error {
 		return fmt.Errorf("an idempotency key has 1 to %d bytes", limits.IdempotencyKeyBytesMax)
 	}
 	if control(key) {
-		return errors.New("an idempotency key has no control characters")
+		return errors.New("an idempotency key must not contain control characters")
 	}
 	if key != strings.Trim(key, " ") {
-		return errors.New("an idempotency key neither begins nor ends with a blank: headers lose it, and two keys would be one")
+		return errors.New("an idempotency key must not begin or end with a space: HTTP headers drop it")
 	}
 	return nil
 }

@@ -224,7 +224,7 @@ func TestSendUnknown(t *testing.T) {
 	}))
 	defer web.Close()
 	code, _, stderr := invoke("", "send", "topic", "x", "--server", web.URL, "--timeout", "0s")
-	if code != cli.ExitOutcomeUnknown || key == "" || !strings.Contains(stderr, "--idempotency-key "+key+":") {
+	if code != cli.ExitOutcomeUnknown || key == "" || !strings.Contains(stderr, "--idempotency-key "+key+" ") {
 		t.Errorf("exit %d, key %q, %s", code, key, stderr)
 	}
 }
@@ -242,7 +242,7 @@ func TestSendLinesGivesUp(t *testing.T) {
 	if code != cli.ExitOutcomeUnknown || sum.Sent == 0 || sum.Unsent == 0 || sum.FirstUnsent != sum.Sent+1 {
 		t.Fatalf("exit %d, %+v, %s", code, sum, stderr)
 	}
-	if !strings.Contains(stderr, fmt.Sprintf("line %d the first of them", sum.FirstUnsent)) || !strings.Contains(stderr, "again with --run r7") || !strings.Contains(stderr, "may have been done") {
+	if !strings.Contains(stderr, fmt.Sprintf("line %d the first of them", sum.FirstUnsent)) || !strings.Contains(stderr, "again with --run r7") || !strings.Contains(stderr, "may have been carried out") {
 		t.Errorf("stderr %s", stderr)
 	}
 }

@@ -53,7 +53,7 @@ func (a *app) ackCommand() *cobra.Command {
 	var group string
 	cmd := &cobra.Command{
 		Use:     "ack TOPIC RECEIPT...",
-		Short:   "Acknowledge received messages: the group is done with them",
+		Short:   "Acknowledge messages, so the group does not get them again",
 		GroupID: cli.GroupEveryday,
 		Example: cli.Examples(`
 			tercet ack orders --group billing RECEIPT
@@ -77,10 +77,10 @@ func (a *app) releaseCommand() *cobra.Command {
 	var delay time.Duration
 	cmd := &cobra.Command{
 		Use:     "release TOPIC RECEIPT...",
-		Short:   "Give received messages back: they are delivered again, at once or later",
+		Short:   "Release messages for redelivery, now or after a delay",
 		GroupID: cli.GroupEveryday,
-		Long: `Ends the leases. The messages are delivered again after --delay, and --reason is kept as the last
-error of the message for the group (see tercet message show, tercet parked list).`,
+		Long: `Ends the leases. The messages are redelivered after --delay. --reason is recorded as each message's last
+error, which tercet message show and tercet parked list display.`,
 		Example: cli.Examples(`
 			tercet release orders --group billing RECEIPT
 			tercet receive orders -o json | jq -r .receiptHandle | xargs tercet release orders
@@ -101,7 +101,7 @@ error of the message for the group (see tercet message show, tercet parked list)
 	c.Register(cmd)
 	cmd.Flags().StringVar(&group, "group", defaultGroup, "consumer `group` that received the messages")
 	cmd.Flags().DurationVar(&delay, "delay", 0, "how long until the messages are delivered again")
-	cmd.Flags().StringVar(&reason, "reason", "", "why, kept with the message for people to read")
+	cmd.Flags().StringVar(&reason, "reason", "", "error text to record with the message")
 	return cmd
 }
 
@@ -113,8 +113,8 @@ func (a *app) extendCommand() *cobra.Command {
 		Use:     "extend TOPIC RECEIPT...",
 		Short:   "Change how long received messages stay leased",
 		GroupID: cli.GroupEveryday,
-		Long: `Makes the leases end --lease from now, later or earlier than before. A lease cannot outlive its
-message.`,
+		Long: `Sets the leases to expire --lease from now, which may be later or earlier than before. A lease cannot
+outlast the message's retention.`,
 		Example: cli.Examples(`
 			tercet extend orders --group billing --lease 5m RECEIPT
 			tercet extend orders --lease 10s RECEIPT

@@ -22,9 +22,9 @@ func (a *app) subscriptionCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "subscription",
 		Aliases: []string{"sub"},
-		Short:   "Have messages pushed to HTTP endpoints",
+		Short:   "Push messages to HTTP endpoints",
 		GroupID: cli.GroupEveryday,
-		Long: `A subscription has the messages of a topic, or of all topics with a prefix, sent to a URL, for one
+		Long: `A subscription pushes the messages of a topic, or of all topics with a prefix, to a URL on behalf of one
 consumer group. See docs/push.md.`,
 		Example: cli.Examples(`
 			tercet subscription create orders --group billing --url https://app.example.com/api/queues/billing
@@ -75,11 +75,11 @@ func (a *app) subscriptionCreate() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "create TOPIC",
 		Short: "Create a subscription, or replace the one of the same topic, group and deployment",
-		Long: `Creates a subscription. TOPIC is a name, or a prefix of names followed by one *. It is in force when the
-command ends; its group starts at the beginning of the topic.
+		Long: `Creates a subscription. TOPIC is a name, or a prefix followed by *. The subscription is active when the
+command returns, and a new group starts at the beginning of the topic.
 
-A new subscription gets a random secret that its pushes are signed with (Standard Webhooks). It is printed
-once, here. Secrets are read from files, so that they stand in no history.`,
+A new subscription gets a random secret that signs its pushes (Standard Webhooks). The secret is printed
+only once. Your own secrets are read from files, to keep them out of the shell's history.`,
 		Example: cli.Examples(`
 			tercet subscription create orders --group billing --url https://app.example.com/api/queues/billing
 			tercet subscription create 'order-*' --group audit --url https://app.example.com/audit --max-concurrency 8
@@ -139,22 +139,22 @@ once, here. Secrets are read from files, so that they stand in no history.`,
 	flags.StringVar(&s.ConsumerGroup, "group", "", "consumer `group` (required)")
 	flags.StringVar(&s.URL, "url", "", "`URL` that messages are sent to (required)")
 	flags.StringVar(&s.DeploymentID, "deployment", "", "only messages of this deployment `ID`")
-	flags.StringVar(&s.Type, "type", wire.PushV2Beta, "form of the requests: queue/v2beta, or queue/v1beta, which never carries the message")
-	flags.Var(&retry, "retry-after", "`time` from a failed delivery to the next")
-	flags.Var(&delay, "initial-delay", "`time` that messages, and the subscription itself, are held back at first")
-	flags.Int64Var(&n.concurrency, "max-concurrency", 0, "`number` of messages in flight in each topic (default: no bound)")
-	flags.Int64Var(&n.deliveries, "max-deliveries", 0, "`number` of deliveries after which a message is given up (default: never)")
-	flags.BoolVar(&s.Park, "park", false, "park what is given up, instead of dropping it")
-	flags.Var(&keep, "parked-retention", "`time` that parked messages are kept at least (default: as long as any message)")
-	flags.Int64Var(&n.inline, "inline-bytes", 256<<10, "size in `bytes` up to which a message travels with its request; 0: never")
-	flags.Var(&lease, "lease", "`time` of the lease that a push begins with")
-	flags.Var(&timeout, "answer-timeout", "`time` that an answer is waited for")
-	flags.BoolVar(&s.Paused, "paused", false, "store the subscription and push nothing yet")
+	flags.StringVar(&s.Type, "type", wire.PushV2Beta, "request format: queue/v2beta, or queue/v1beta, which never includes the payload")
+	flags.Var(&retry, "retry-after", "`time` to wait before retrying a failed delivery")
+	flags.Var(&delay, "initial-delay", "`time` before the first delivery of each message, and before the subscription starts")
+	flags.Int64Var(&n.concurrency, "max-concurrency", 0, "maximum `number` of messages in flight per topic (default: no limit)")
+	flags.Int64Var(&n.deliveries, "max-deliveries", 0, "maximum `number` of deliveries; then a message is dropped or parked (default: no limit)")
+	flags.BoolVar(&s.Park, "park", false, "keep messages that reach --max-deliveries as dead letters instead of dropping them")
+	flags.Var(&keep, "parked-retention", "minimum `time` to keep dead letters (default: the message's retention)")
+	flags.Int64Var(&n.inline, "inline-bytes", 256<<10, "largest payload in `bytes` to include in the request; 0 for none")
+	flags.Var(&lease, "lease", "initial lease `time` of a pushed message")
+	flags.Var(&timeout, "answer-timeout", "`time` to wait for the endpoint's response")
+	flags.BoolVar(&s.Paused, "paused", false, "create the subscription paused")
 	flags.StringVar(&files.secret, "secret-file", "", "`file` with the signing secret (whsec_…) instead of a random one")
 	flags.StringVar(&files.token, "bearer-token-file", "", "`file` with a token to send in the Authorization header")
 	flags.StringVar(&files.cert, "client-cert", "", "PEM `file` with a certificate to present to the endpoint")
 	flags.StringVar(&files.key, "client-key", "", "PEM `file` with the certificate's key")
-	flags.StringVar(&files.ca, "endpoint-ca", "", "PEM `file` with the authority of the endpoint's certificate, instead of the system's")
+	flags.StringVar(&files.ca, "endpoint-ca", "", "PEM `file` with the CA of the endpoint's certificate, instead of the system's")
 	_ = cmd.MarkFlagRequired("group") // there is such a flag
 	_ = cmd.MarkFlagRequired("url")
 	return cmd
@@ -164,7 +164,7 @@ func (a *app) subscriptionList() *cobra.Command {
 	var c cli.Connection
 	cmd := &cobra.Command{
 		Use:   "list",
-		Short: "List the subscriptions and how their endpoints fare",
+		Short: "List subscriptions and the state of their endpoints",
 		Example: cli.Examples(`
 			tercet subscription list
 			tercet subscription list -o json | jq -r 'select(.state.breaker=="open") | .url'
@@ -251,7 +251,7 @@ func showSubscription(w io.Writer, s *wire.Subscription) error {
 		add("next probe", t.NextProbe)
 		add("in flight", fmt.Sprintf("%d of %d", t.Inflight, t.Limit))
 		if t.Stalled > 0 {
-			add("stalled", fmt.Sprintf("%d: no answer when the lease was over", t.Stalled))
+			add("stalled", fmt.Sprintf("%d: no response before the lease expired", t.Stalled))
 		}
 		add("oldest since", t.OldestPushAt)
 		add("topics", strconv.Itoa(t.Topics))
@@ -261,7 +261,7 @@ func showSubscription(w io.Writer, s *wire.Subscription) error {
 			add("last error", t.LastErrorAt+" "+t.LastError)
 		}
 	} else {
-		add("state", "? (the leader could not be asked)")
+		add("state", "? (the leader is unreachable)")
 	}
 	return cli.Table(w, rows)
 }
@@ -298,8 +298,8 @@ func (a *app) subscriptionDelete() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "delete ID...",
 		Short: "Delete subscriptions",
-		Long: `Deletes subscriptions. Their groups stay, with what they have done: a subscription that is created again goes
-on where this one stopped.`,
+		Long: `Deletes subscriptions. Their consumer groups remain, so a subscription that is created again resumes
+where this one stopped.`,
 		Example: cli.Examples(`
 			tercet subscription delete sub_abc
 			tercet subscription delete sub_abc sub_def
@@ -326,8 +326,8 @@ func (a *app) subscriptionRotate() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "rotate ID",
 		Short: "Give a subscription a new signing secret",
-		Long: `Gives a subscription a new signing secret and prints it. Pushes are signed with the old one as well until the
-overlap is over, so that the endpoint can be changed in between.`,
+		Long: `Gives a subscription a new signing secret and prints it. During --overlap, pushes are signed with both
+secrets, so you can update the endpoint without failures.`,
 		Example: cli.Examples(`
 			tercet subscription rotate sub_abc
 			tercet subscription rotate sub_abc --overlap 1h
@@ -370,10 +370,10 @@ func (a *app) subscriptionDrain() *cobra.Command {
 	var wait time.Duration
 	cmd := &cobra.Command{
 		Use:   "drain DEPLOYMENT",
-		Short: "Say what a deployment's subscriptions have left to do",
-		Long: `Prints, for each group that a subscription of the deployment feeds, how many of the deployment's messages are
-delayed, how many were never delivered, and how many were delivered and not acknowledged. Exits with 4 while
-something is left. A deployment is stopped without loss when nothing publishes for it any more and nothing is left.`,
+		Short: "Show the messages that a deployment has yet to process",
+		Long: `For each group that the deployment subscribes to, prints how many of its messages are delayed,
+undelivered and unacknowledged. The exit code is 4 while any remain. It is safe to stop a deployment once
+nothing publishes to it and none remain.`,
 		Example: cli.Examples(`
 			tercet subscription drain dpl_1
 			tercet subscription drain dpl_1 -o json | jq .groups
@@ -411,7 +411,7 @@ something is left. A deployment is stopped without loss when nothing publishes f
 		}),
 	}
 	c.Register(cmd)
-	cmd.Flags().DurationVar(&wait, "wait", 0, "how long to wait until nothing is left")
+	cmd.Flags().DurationVar(&wait, "wait", 0, "how long to wait for the deployment to drain")
 	return cmd
 }
 

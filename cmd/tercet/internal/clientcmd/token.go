@@ -20,7 +20,7 @@ import (
 func (a *app) tokenCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "token",
-		Short:   "Say who may publish, receive and administer",
+		Short:   "Manage access tokens for the HTTP API",
 		GroupID: cli.GroupCluster,
 		Example: cli.Examples(`
 			tercet token create root --scope admin,publish,receive
@@ -40,7 +40,7 @@ func (a *app) tokenCreateCommand() *cobra.Command {
 	var ttl time.Duration
 	cmd := &cobra.Command{
 		Use:   "create NAME --scope SCOPE...",
-		Short: "Make a token",
+		Short: "Create a token",
 		Long: `Creates a token and prints it once; the cluster stores only its hash. A scope is publish, receive,
 admin or monitor (metrics and status, no payloads). Join several with commas, and add :TOPIC or
 :PREFIX* to restrict them.
@@ -59,7 +59,7 @@ the old one.`,
 				return cli.Usage(fmt.Errorf("--scope: %w", err))
 			}
 			if ttl < 0 {
-				return cli.Usage(fmt.Errorf("--ttl %s: want no negative time", ttl))
+				return cli.Usage(fmt.Errorf("--ttl %s: must not be negative", ttl))
 			}
 			if ttl > 0 {
 				t.ExpiresAt = time.Now().Add(ttl).UTC().Truncate(time.Second)
@@ -81,7 +81,7 @@ the old one.`,
 			created, err := cl.CreateToken(ctx, t)
 			if e, ok := errors.AsType[*client.Error](err); ok && e.Outcome == errs.Unknown && valueFile == "" {
 				// Every request may need it from now on.
-				a.Note("it is not known whether the token was made; if it was, this is it: %s", secret)
+				a.Note("the token may or may not have been created; if it was, this is it: %s", secret)
 			}
 			if err != nil {
 				return err
@@ -91,7 +91,7 @@ the old one.`,
 			}
 			if valueFile == "" {
 				created.Secret = secret
-				a.Note("the token, shown this once; present it as TERCET_TOKEN, in a --token-file, or as Authorization: Bearer TOKEN")
+				a.Note("this token is shown only once; pass it as TERCET_TOKEN, in a --token-file, or as Authorization: Bearer TOKEN")
 			}
 			return a.Print(created, func(w io.Writer) error {
 				if created.Secret == "" {
@@ -104,13 +104,13 @@ the old one.`,
 	}
 	c.Register(cmd)
 	f := cmd.Flags()
-	f.StringArrayVar(&t.Scopes, "scope", nil, "what the token may do: `ACCESS[:TOPIC]`, several times")
+	f.StringArrayVar(&t.Scopes, "scope", nil, "permission as `ACCESS[:TOPIC]`; may be repeated")
 	f.StringVar(&valueFile, "value-file", "", "`file` with the token to use instead of a new one; - is stdin")
-	f.DurationVar(&ttl, "ttl", 0, "how long the token is good (default: until it is revoked)")
-	f.Float64Var(&t.Limits.RequestsPerSecond, "requests-per-second", 0, "`rate` that the cluster allows the token (default: any)")
-	f.IntVar(&t.Limits.Burst, "burst", 0, "`number` of requests that may come at once (default: one second's worth)")
-	f.Int64Var(&t.Limits.BytesPerSecond, "bytes-per-second", 0, "published `bytes` a second that the cluster allows (default: any)")
-	f.Int64Var(&t.Limits.BytesPerDay, "bytes-per-day", 0, "published `bytes` a day, midnight to midnight UTC, that the cluster allows (default: any)")
+	f.DurationVar(&ttl, "ttl", 0, "lifetime of the token (default: until it is revoked)")
+	f.Float64Var(&t.Limits.RequestsPerSecond, "requests-per-second", 0, "cluster-wide request `rate` limit (default: none)")
+	f.IntVar(&t.Limits.Burst, "burst", 0, "`number` of requests allowed in a burst (default: one second's worth)")
+	f.Int64Var(&t.Limits.BytesPerSecond, "bytes-per-second", 0, "cluster-wide limit of published `bytes` per second (default: none)")
+	f.Int64Var(&t.Limits.BytesPerDay, "bytes-per-day", 0, "cluster-wide quota of published `bytes` per UTC day (default: none)")
 	return cmd
 }
 
@@ -131,7 +131,7 @@ func (a *app) tokenListCommand() *cobra.Command {
 			}
 			return a.Print(list, func(w io.Writer) error {
 				if len(list.Tokens) == 0 {
-					a.Note("no tokens: requests need none")
+					a.Note("no tokens: HTTP requests are not authenticated")
 					return nil
 				}
 				rows := [][]string{{"NAME", "SCOPES", "LIMITS", "SOURCE", "EXPIRES"}}
@@ -173,10 +173,10 @@ func (a *app) tokenRevokeCommand() *cobra.Command {
 	var open bool
 	cmd := &cobra.Command{
 		Use:   "revoke NAME...",
-		Short: "End tokens",
-		Long: `Ends tokens at once, on every node that is up to date. The last token that may administer the cluster
-for ever stays while there are others, and the last one of all needs --open: without any token requests
-are accepted from everybody who reaches the cluster.`,
+		Short: "Revoke tokens",
+		Long: `Revokes tokens immediately on every node that is up to date. The last non-expiring admin token cannot be
+revoked while other tokens exist. Revoking the very last token needs --open, because it turns
+authentication off.`,
 		Example: cli.Examples(`
 			tercet token revoke shop
 			tercet token revoke ci ci-2
@@ -193,6 +193,6 @@ are accepted from everybody who reaches the cluster.`,
 		}),
 	}
 	c.Register(cmd)
-	cmd.Flags().BoolVar(&open, "open", false, "revoke the last token too, so that requests need none")
+	cmd.Flags().BoolVar(&open, "open", false, "allow revoking the last token, which turns authentication off")
 	return cmd
 }

@@ -18,7 +18,7 @@ import (
 func (a *app) userCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "user",
-		Short:   "Say who may do what on the Valkey port",
+		Short:   "Manage ACL users of the Valkey port",
 		GroupID: cli.GroupCluster,
 		Example: cli.Examples(`
 			tercet user set alice on '~orders:*' +@stream --password-file ./alice.password
@@ -36,12 +36,12 @@ func (a *app) userSetCommand() *cobra.Command {
 	var passwordFile string
 	cmd := &cobra.Command{
 		Use:   "set NAME RULE...",
-		Short: "Make a user, or make one anew",
-		Long: `Makes a user of the Valkey port out of these rules alone, whatever it was before. Rules are those of ACL
-SETUSER: on, off, ~KEYS, %R~KEYS, &CHANNELS, +COMMAND, +@CATEGORY, nopass, >PASSWORD. A password in a file is
-not seen by others on this machine, and only its hash is sent.
+		Short: "Create or replace a user",
+		Long: `Creates a user of the Valkey port, or replaces all rules of an existing one. The rules are those of ACL
+SETUSER: on, off, ~KEYS, %R~KEYS, &CHANNELS, +COMMAND, +@CATEGORY, nopass, >PASSWORD. --password-file
+keeps the password out of the process list and sends only its hash.
 
-Other users do not close the port: "tercet user set default off" does.`,
+Adding users does not turn off access without a password; "tercet user set default off" does.`,
 		Example: cli.Examples(`
 			tercet user set alice on '~orders:*' +@stream --password-file ./alice.password
 			tercet user set reader on nopass '%R~*' +@read --server http://127.0.0.1:7301
@@ -92,7 +92,7 @@ func (a *app) userListCommand() *cobra.Command {
 			}
 			return a.Print(list, func(w io.Writer) error {
 				if len(list.Users) == 0 {
-					a.Note("no users: clients of the nodes' own machines are let in without a password")
+					a.Note("no users: local clients can connect without a password")
 					return nil
 				}
 				rows := [][]string{{"NAME", "RULES"}}
@@ -133,8 +133,9 @@ func (a *app) userDeleteCommand() *cobra.Command {
 	var c cli.Connection
 	cmd := &cobra.Command{
 		Use:   "delete NAME...",
-		Short: "End users",
-		Long:  `Ends users and cuts off their clients. The user default stays: "tercet user set default off" closes the port to it.`,
+		Short: "Delete users",
+		Long:  `Deletes users and disconnects their clients. The default user cannot be deleted; disable it with "tercet
+user set default off".`,
 		Example: cli.Examples(`
 			tercet user delete alice
 			tercet user delete alice bob

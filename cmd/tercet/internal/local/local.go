@@ -568,7 +568,7 @@ func (c *Cluster) stop() {
 			case <-lastPatience:
 				c.signal(syscall.SIGTERM, i)
 			case <-patience:
-				c.notice("some nodes did not stop within %s and are killed; nothing is lost by that", stopPatience)
+				c.notice("some nodes did not stop within %s and are killed the nodes; no acknowledged message is lost", stopPatience)
 				c.Kill()
 			}
 		}
