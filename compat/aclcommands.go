@@ -4,8 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/hex"
-	"io"
-	"os"
 	"strconv"
 	"strings"
 	"sync"
@@ -15,8 +13,6 @@ import (
 	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/resp"
 )
-
-func openFile(name string) (io.ReadCloser, error) { return os.Open(name) }
 
 // aclLogMax is the number of entries that ACL LOG keeps; aclLogMerge is how long equal ones are counted together.
 const (

@@ -49,6 +49,9 @@ func ReadAll(name string, r io.Reader) ([]byte, error) {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	case len(text) > BytesMax:
 		return nil, fmt.Errorf("%s is larger than %d MiB", name, BytesMax>>20)
+	case !bytes.Contains(text, []byte("\n")):
+		// With CR line endings, a comment in the first line would hide the whole file.
+		return bytes.ReplaceAll(text, []byte("\r"), []byte("\n")), nil
 	}
 	return text, nil
 }

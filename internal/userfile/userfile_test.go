@@ -156,3 +156,9 @@ func TestYAML(t *testing.T) {
 		wantError(t, text, err, want)
 	}
 }
+
+func TestCarriageReturnsEndLines(t *testing.T) {
+	if text, err := Read(write(t, "# users\ruser default off\r")); string(text) != "# users\nuser default off\n" || err != nil {
+		t.Errorf("%q, %v", text, err)
+	}
+}
