@@ -29,7 +29,7 @@ func defaultMemoryBudget() int64 {
 			}
 		}
 	}
-	if group := memory.CgroupLimit(os.ReadFile); group > 0 {
+	if group := memory.CgroupLimit(); group > 0 {
 		limit = min(limit, group)
 	}
 	return min(limit/4, memoryBudgetMax)

@@ -14,7 +14,7 @@ const hugeHeap = 1 << 30
 
 // prepareMemory sets the process's memory up before the node starts.
 func prepareMemory(log hclog.Logger) {
-	limit := memory.CgroupLimit(os.ReadFile)
+	limit := memory.CgroupLimit()
 	if limit == 0 || limit >= 4*hugeHeap {
 		if err := memory.AdviseHuge(hugeHeap); err != nil {
 			log.Debug("no huge pages", "error", err)

@@ -4,13 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"os/signal"
-	"strings"
 	"syscall"
 	"time"
 
+	systemd "github.com/coreos/go-systemd/v22/daemon"
 	"github.com/hashicorp/go-hclog"
 	"github.com/spf13/pflag"
 
@@ -80,24 +79,6 @@ func (a *app) untilSignal(ctx context.Context, log hclog.Logger) (context.Contex
 	}
 }
 
-// notifySystemd tells a supervisor that asked for it (NOTIFY_SOCKET) about the process's state. A supervisor that
-// cannot be told is no reason to fail.
-func notifySystemd(state string) {
-	path := os.Getenv("NOTIFY_SOCKET")
-	if path == "" {
-		return
-	}
-	if strings.HasPrefix(path, "@") {
-		path = "\x00" + path[1:] // an abstract socket
-	}
-	conn, err := net.DialUnix("unixgram", nil, &net.UnixAddr{Name: path, Net: "unixgram"})
-	if err != nil {
-		return
-	}
-	defer conn.Close()
-	_, _ = conn.Write([]byte(state))
-}
-
 // registerSecurity registers the TLS flags of nodes and gateways.
 func registerSecurity(f *pflag.FlagSet, o *daemon.SecurityConfig) {
 	f.StringSliceVar(&o.DropHeaders, "drop-header", nil, "header `names` or PREFIX* never to store with a message, in addition to the built-in list of credential headers")
@@ -113,4 +94,9 @@ func registerContact(f *pflag.FlagSet, o *server.ContactOptions) {
 	f.StringVar(&o.Group, "contact-group", "contact-processors", "consumer `group` of that stream")
 	f.StringSliceVar(&o.Fields, "contact-fields", []string{"name", "email", "message"}, "`fields` of the form, all of which are required")
 	f.DurationVar(&o.Timeout, "contact-timeout", time.Minute, "how long a consumer may hold a message of that stream")
+}
+
+// notifySystemd reports the process's state to a supervisor that set NOTIFY_SOCKET.
+func notifySystemd(state string) {
+	_, _ = systemd.SdNotify(false, state) // an unreachable supervisor is no reason to fail
 }
