@@ -134,7 +134,7 @@ func (a *app) userDeleteCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "delete NAME...",
 		Short: "Delete users",
-		Long:  `Deletes users and disconnects their clients. The default user cannot be deleted; disable it with "tercet
+		Long: `Deletes users and disconnects their clients. The default user cannot be deleted; disable it with "tercet
 user set default off".`,
 		Example: cli.Examples(`
 			tercet user delete alice
