@@ -598,7 +598,7 @@ func (e *Engine) readyOf(g *group, dep uint64, now int64) (count uint64, err err
 }
 
 // readyOfAll counts the messages that the group was never given, whatever their deployment, and finds the first one.
-// Where deployments have cursors of their own it looks at so many blocks of each and takes the live rest for ready.
+// Of each deployment that is or was excluded it looks at so many blocks before the group's cursor.
 func (e *Engine) readyOfAll(g *group, now int64) (count, first uint64, err error) {
 	t := g.topic
 	first = endless
@@ -624,35 +624,7 @@ func (e *Engine) readyOfAll(g *group, now int64) (count, first uint64, err error
 			}
 		}
 	}
-	b, i, err := e.firstLive(t, nil, g.next, now, false)
-	if err != nil || b == nil {
-		return count, first, err
-	}
-	off := b.base + uint64(i)
-	if len(g.parts) == 0 {
-		n, err := e.undeliveredFrom(g, off, now)
-		if n > 0 {
-			note(off, n)
-		}
-		return count, first, err
-	}
-	for looks := 2 * looksMax; b != nil; looks-- {
-		if looks == 0 {
-			n, err := e.liveFrom(t, off, now)
-			note(off, n)
-			return count, first, err
-		}
-		for ; off < b.end(); off++ {
-			if i := uint32(off - b.base); b.expiry(i) > now && !t.removed(off) && !g.passed(off, b.dep(i)) && (g.ahead == 0 || g.find(off) == nil) {
-				note(off, 1)
-			}
-		}
-		if b, i, err = e.firstLive(t, b, b.end(), now, false); err != nil {
-			return count, first, err
-		}
-		if b != nil {
-			off = b.base + uint64(i)
-		}
-	}
-	return count, first, nil
+	n, at, err := e.backlog(g, 2*looksMax, now)
+	note(at, n)
+	return count, first, err
 }

@@ -3,6 +3,9 @@ package engine
 // totalsTopics bounds the topics that are looked at in one go, while Apply waits.
 const totalsTopics = 256
 
+// totalsBlocks is how many blocks of a group that is read by deployment are counted before the rest is sampled.
+const totalsBlocks = 256
+
 // Totals returns figures of all topics and groups together. It visits every group.
 // Apply is let in between so many topics: the figures are those of no one moment.
 func (e *Engine) Totals() Totals {
@@ -61,10 +64,6 @@ func (e *Engine) readyTotal(g *group, now int64) uint64 {
 	if e.db == nil {
 		return 0
 	}
-	b, i, err := e.firstLive(g.topic, nil, g.next, now, false)
-	if err != nil || b == nil {
-		return 0
-	}
-	n, _ := e.undeliveredFrom(g, b.base+uint64(i), now)
+	n, _, _ := e.backlog(g, totalsBlocks, now)
 	return n
 }

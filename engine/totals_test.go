@@ -24,3 +24,40 @@ func TestTotals(t *testing.T) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }
+
+// TestBacklogBehindRetiredDeployment: messages that a retired deployment left unread hold the group's cursor back. What other deployments
+// have received since is no backlog, however much it is.
+func TestBacklogBehindRetiredDeployment(t *testing.T) {
+	l := openTest(t, Options{})
+	defer l.close()
+	l.apply(&Init{ClusterID: "c", Level: levelMax})
+	publish := func(deployment string) Command {
+		return &Publish{Topic: "t", Messages: []NewMessage{{Deployment: deployment, Body: []byte("m")}}}
+	}
+	serve := func(n int, also ...Command) {
+		for range n {
+			r := l.apply(append([]Command{publish("new"), &Receive{Topic: "t", Group: "g", Deployment: "new", Max: 1, Visibility: time.Minute}}, also...)...)
+			l.apply(&Settle{Topic: "t", Group: "g", Op: Acknowledge, Receipts: []Receipt{r[1].Deliveries[0].Receipt}})
+		}
+	}
+	backlog := func(exact, tolerance int64) {
+		t.Helper()
+		a, err := l.e.Query(Query{Kind: QueryGroup, Topic: "t", Group: "g"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for what, got := range map[string]uint64{"totals": l.e.Totals().Ready, "group": a.Groups[0].Ready} {
+			if distance(int64(got), exact) > tolerance {
+				t.Errorf("%s: backlog %d, want %d", what, got, exact)
+			}
+		}
+	}
+	l.apply(publish("old"), publish("old"), publish("old"))
+	serve(10)
+	backlog(3, 0)
+	serve(2 * looksMax)
+	backlog(3, 0)
+	serve(1000, publish("unread")) // beyond the blocks that are counted
+	l.apply(publish("new"))
+	backlog(1004, 150)
+}

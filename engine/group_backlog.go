@@ -1,0 +1,83 @@
+package engine
+
+import "math"
+
+// backlogSamples is how many messages backlog samples where it does not count.
+const backlogSamples = 128
+
+// backlog counts the live messages from the group's cursor on that it has not received, and finds the first one (endless without one).
+//
+// Unread messages of a retired deployment hold that cursor back while other deployments' cursors move on. Up to the furthest cursor a
+// message's deployment therefore decides whether it was received. That range is counted for a number of blocks and sampled beyond them.
+func (e *Engine) backlog(g *group, blocks int, now int64) (count, first uint64, err error) {
+	t, reach, off := g.topic, g.furthestCursor(), g.next
+	first = endless
+	var b *block
+	for ; ; blocks-- {
+		var i uint32
+		if b, i, err = e.firstLive(t, b, off, now, false); err != nil || b == nil {
+			return count, first, err
+		}
+		if off = b.base + uint64(i); off >= reach || blocks == 0 {
+			break
+		}
+		for ; off < min(b.end(), reach); off++ {
+			if g.undelivered(b, uint32(off-b.base), now) {
+				count, first = count+1, min(first, off)
+			}
+		}
+	}
+	if off < reach {
+		n, at, err := e.sampleBacklog(g, off, reach, now)
+		if err != nil {
+			return 0, endless, err
+		}
+		count, first = count+n, min(first, at)
+		b, i, err := e.firstLive(t, nil, reach, now, false)
+		if err != nil || b == nil {
+			return count, first, err
+		}
+		off = b.base + uint64(i)
+	}
+	n, err := e.undeliveredFrom(g, off, now)
+	if n > 0 {
+		count, first = count+n, min(first, off)
+	}
+	return count, first, err
+}
+
+// furthestCursor returns the offset from which on no cursor of the group has passed anything.
+func (g *group) furthestCursor() uint64 {
+	reach := g.next
+	for _, p := range g.parts {
+		if reach = max(reach, p.next); p.excluded() {
+			reach = max(reach, p.open[len(p.open)-1].from)
+		}
+	}
+	return reach
+}
+
+// undelivered reports whether a message is live and the group has not received it.
+func (g *group) undelivered(b *block, i uint32, now int64) bool {
+	off := b.base + uint64(i)
+	return b.expiry(i) > now && !g.topic.removed(off) && !g.passed(off, b.dep(i)) && (g.ahead == 0 || g.find(off) == nil)
+}
+
+// sampleBacklog estimates the undelivered messages with offsets in [from, to), and returns the lowest that it saw.
+func (e *Engine) sampleBacklog(g *group, from, to uint64, now int64) (count, first uint64, err error) {
+	first = endless
+	n := min(to-from, backlogSamples)
+	for k := range n {
+		// One sample from each of n equal parts, at a varying place, since deployments may alternate in a fixed pattern.
+		_, within := math.Modf(float64(k) * math.Phi)
+		off := from + uint64((float64(k)+within)*float64(to-from)/float64(n))
+		b, err := e.blockFor(g.topic, off)
+		if err != nil {
+			return 0, endless, err
+		}
+		if b != nil && b.base <= off && g.undelivered(b, uint32(off-b.base), now) {
+			count, first = count+1, min(first, off)
+		}
+	}
+	return count * (to - from) / n, first, nil
+}
