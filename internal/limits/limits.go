@@ -7,33 +7,33 @@ import "time"
 
 // Names.
 const (
-	// NameBytesMax bounds a topic, consumer group or deployment name on the queue protocol.
+	// NameBytesMax bounds a topic, consumer group or deployment name over HTTP.
 	NameBytesMax = 256
-	// KeyBytesMax bounds any topic name inside the engine: a Valkey key may be longer than a queue name.
+	// KeyBytesMax bounds a Valkey key, group or consumer name.
 	KeyBytesMax = 16 << 10
 )
 
 // Messages.
 const (
-	// MessageBytesMax bounds one message's body. Larger ones need staged parts.
+	// MessageBytesMax bounds a message body that is stored in one piece. Larger bodies are stored in parts.
 	MessageBytesMax = 1 << 20
-	// StreamEntryBytesMax bounds the names and values of one entry of XADD, with a few bytes for each.
+	// StreamEntryBytesMax bounds the fields and values of one XADD entry, including a few bytes of overhead for each.
 	StreamEntryBytesMax = 40 << 20
-	// FieldsBytesMax bounds those of an entry that is stored in one piece. Larger ones are stored in parts.
+	// FieldsBytesMax bounds an XADD entry that is stored in one piece. Larger entries are stored in parts.
 	FieldsBytesMax = 3 << 20
 	// HeaderBytesMax bounds all application headers of one message together (names and values).
 	HeaderBytesMax = 16 << 10
 	// ContentTypeBytesMax bounds a content type.
 	ContentTypeBytesMax = 1 << 10
-	// BatchMessagesMax bounds the messages of one publish command.
+	// BatchMessagesMax bounds the messages of one batch.
 	BatchMessagesMax = 100
-	// BatchBytesMax bounds the body of a batch that is held in memory and stored by one entry, framing included.
+	// BatchBytesMax bounds a batch body, framing included, that is held in memory and stored as one log entry.
 	BatchBytesMax = 3 << 20
 	// LargeBatchBytesMax bounds the body of one batch request, framing included.
 	LargeBatchBytesMax = 100 << 20
 	// ReceiveMessagesMax bounds the messages of one receive.
 	ReceiveMessagesMax = 10
-	// ReceiveBatchMax bounds the messages of one receive in the compact framing, and the leases that one request ends or changes.
+	// ReceiveBatchMax bounds the messages of one receive in the compact framing, and the leases that one request acknowledges or changes.
 	ReceiveBatchMax = 100
 	// IdempotencyKeyBytesMax bounds an idempotency key.
 	IdempotencyKeyBytesMax = 256
@@ -45,13 +45,13 @@ const (
 	RetentionMin = 60 * time.Second
 	// RetentionMax is the longest retention of a message.
 	RetentionMax = 7 * 24 * time.Hour
-	// RetentionDefault is the retention of a message that names none.
+	// RetentionDefault is the default retention.
 	RetentionDefault = 24 * time.Hour
-	// DelayMax bounds a message's delay, which is never longer than its retention either.
+	// DelayMax bounds a message's delay. The delay must not exceed the retention either.
 	DelayMax = 7 * 24 * time.Hour
-	// VisibilityMax bounds a lease, and each extension of one, counted from the request.
+	// VisibilityMax bounds a lease or an extension, counted from the request.
 	VisibilityMax = time.Hour
-	// VisibilityDefault is the lease of a receive that names none.
+	// VisibilityDefault is the default lease.
 	VisibilityDefault = 60 * time.Second
 	// WaitMax bounds a long poll.
 	WaitMax = 60 * time.Second
@@ -59,23 +59,23 @@ const (
 
 // Replication.
 const (
-	// EntryBytesTarget is where the coalescer closes a raft entry.
+	// EntryBytesTarget is the size at which the leader stops adding commands to a Raft entry.
 	EntryBytesTarget = 512 << 10
-	// EntryBytesMax bounds one raft entry; a command that would exceed it is refused before it is proposed.
+	// EntryBytesMax bounds a Raft entry. A larger command is refused before it is proposed.
 	EntryBytesMax = 4 << 20
-	// FrameBytesMax bounds one frame between nodes; checked before anything is allocated.
+	// FrameBytesMax bounds a frame between nodes. It is checked before memory is allocated.
 	FrameBytesMax = 8 << 20
 	// WALRecordBytesMax bounds one record of the write-ahead log.
 	WALRecordBytesMax = 8 << 20
-	// UnsyncedBytesMax is how much unsynced data makes the coalescer stop proposing.
+	// UnsyncedBytesMax is the amount of unsynced log data at which the leader pauses proposals.
 	UnsyncedBytesMax = 32 << 20
-	// UnsyncedAgeMax is how old unsynced data makes the coalescer stop proposing.
+	// UnsyncedAgeMax is the age of unsynced log data at which the leader pauses proposals.
 	UnsyncedAgeMax = 500 * time.Millisecond
-	// StallMax is how long data may wait without anything becoming durable before a node withholds heartbeats and closes for service.
+	// StallMax is the time without a completed disk sync, while data waits, after which a node stops its heartbeats and refuses requests.
 	StallMax = 2 * time.Second
-	// IntakeSilenceMax of cluster time closes an intake.
+	// IntakeSilenceMax is the cluster time after which a node's idle session with the leader expires.
 	IntakeSilenceMax = 10 * time.Minute
-	// IntakeOpenMax bounds the commands of one intake without a settled outcome.
+	// IntakeOpenMax bounds the commands of one node's session that await their outcome.
 	IntakeOpenMax = 1 << 16
 )
 
@@ -92,44 +92,44 @@ const (
 	UnsettledAlways = 256
 	// ScannedPerCommandMax bounds the retries and dead letters that one command skips or tests against a filter; the next command continues.
 	ScannedPerCommandMax = 100_000
-	// FoldPerCommandMax bounds the expired leases that one command tidies.
+	// FoldPerCommandMax bounds the expired leases and messages that background clean-up handles per log entry.
 	FoldPerCommandMax = 1000
 	// GroupsPerTopicMax bounds the consumer groups of one topic.
 	GroupsPerTopicMax = 4096
 	// TopicsMax bounds the topics of one shard.
 	TopicsMax = 1_000_000
-	// ConsumersPerGroupMax bounds the named consumers of one group.
+	// ConsumersPerGroupMax bounds the Valkey consumers of one group.
 	ConsumersPerGroupMax = 100_000
-	// StringBytesMax bounds the value of a key that holds a string.
+	// StringBytesMax bounds the value of a Valkey string.
 	StringBytesMax = 1 << 20
-	// StringsBytesMax bounds all such keys together, which are kept in memory, with 128 bytes for each beyond name and value.
+	// StringsBytesMax bounds all Valkey strings together. They are kept in memory, and each counts 128 bytes plus its key and value.
 	StringsBytesMax = 64 << 20
-	// CopyBytesMax bounds the bytes of a stream that COPY copies, and of all that one entry of the log copies.
+	// CopyBytesMax bounds a stream that COPY copies, and all copies made by one log entry together.
 	CopyBytesMax = 16 << 20
-	// CopyEntriesMax bounds the entries of a stream that COPY copies; with pending entries, consumers and groups they may be twice as many.
+	// CopyEntriesMax bounds the entries of a stream that COPY copies. Entries, pending entries, consumers and groups together may be twice that.
 	CopyEntriesMax = 100_000
-	// ReasonBytesMax bounds the reason given with a release.
+	// ReasonBytesMax bounds the error text of a release.
 	ReasonBytesMax = 1 << 10
-	// ReasonsPerGroupBytesMax bounds the reasons that a group keeps; later ones are dropped.
+	// ReasonsPerGroupBytesMax bounds the error texts that one group stores. Beyond it, messages are released or parked without their text.
 	ReasonsPerGroupBytesMax = 16 << 20
 	// ParkedPerGroupMax applies below feature level 3 only: a group with this many dead letters receives no new messages.
 	ParkedPerGroupMax = 100_000
-	// ParkedRetentionMax bounds how long a parked message is kept beyond its own retention.
+	// ParkedRetentionMax bounds how long a dead letter is kept after it was parked, if that outlasts its retention.
 	ParkedRetentionMax = 30 * 24 * time.Hour
-	// ParkedPerCommandMax bounds the messages that one redrive or drop works on.
+	// ParkedPerCommandMax bounds the dead letters that one redrive or drop command handles. An HTTP request runs as many commands as it needs.
 	ParkedPerCommandMax = 1000
-	// DeploymentsPerGroupMax bounds the deployments that a group keeps positions of.
+	// DeploymentsPerGroupMax bounds the deployments for which one group keeps a position.
 	DeploymentsPerGroupMax = 4096
 )
 
 // Delays.
 const (
-	// MaturePerEntryMax bounds the delayed messages that one entry makes visible.
+	// MaturePerEntryMax bounds the delayed messages that one log entry makes visible.
 	MaturePerEntryMax = 1000
-	// DropPerEntryMax bounds the messages at the head of a topic with dropAcknowledged that one entry looks at.
+	// DropPerEntryMax bounds the messages that one log entry checks at the start of a topic with dropAcknowledged.
 	DropPerEntryMax = 1000
-	// DelayedChangesMax bounds the delayed messages of a topic that were moved and wait. All topics together may have twice as many, of
-	// which each leaves as many free as it has.
+	// DelayedChangesMax bounds the rescheduled messages of one topic that are still delayed. All topics together may have twice as many, and a
+	// topic must leave as many of those free as it uses.
 	DelayedChangesMax = 100_000
 )
 
@@ -137,43 +137,42 @@ const (
 const (
 	// LargeMessageBytesMax bounds the body of a message that is uploaded in parts.
 	LargeMessageBytesMax = 100 << 20
-	// PartBytes is the size of each part of an upload but the last.
+	// PartBytes is the size of each part of a large message except the last.
 	PartBytes = 256 << 10
-	// PartBytesBesideOthers is how many bytes of such messages a node hands out a second, for each of its processors, while others publish.
+	// PartBytesBesideOthers is the rate, per second and CPU, at which a node delivers large messages while other clients publish.
 	PartBytesBesideOthers = 64 << 20
-	// UploadsPerNodeMax bounds the uploads one node has open.
+	// UploadsPerNodeMax bounds the large messages that one node is receiving at a time.
 	UploadsPerNodeMax = 32
-	// UploadIdleMax of cluster time without a part ends an upload.
+	// UploadIdleMax is the cluster time without a new part after which an upload is aborted.
 	UploadIdleMax = 60 * time.Second
 )
 
 // Valkey clients.
 const (
-	// ClientNameBytesMax bounds the name of a Valkey connection, and those of its library and the library's version.
+	// ClientNameBytesMax bounds a Valkey connection's name, library name and library version.
 	ClientNameBytesMax = 1 << 10
-	// RememberedBytesMax bounds the names that one Valkey connection has a node remember: channels, patterns, watched keys,
-	// tracked prefixes and, as hashes, keys read under tracking.
+	// RememberedBytesMax bounds the channels, patterns, watched keys, tracked prefixes and tracked key hashes of one Valkey connection.
 	RememberedBytesMax = 4 << 20
-	// BroadcastBytesMax bounds a message of PUBLISH with its channel.
+	// BroadcastBytesMax bounds a PUBLISH message together with its channel.
 	BroadcastBytesMax = 4 << 20
 )
 
 // Nodes.
 const (
-	// JoinTokenLifeMax bounds how long a token that lets a node into the cluster can be used.
+	// JoinTokenLifeMax bounds the lifetime of a join token.
 	JoinTokenLifeMax = 7 * 24 * time.Hour
 )
 
 // Documents: replicated configuration.
 const (
-	// DocumentBytesMax bounds a document.
+	// DocumentBytesMax bounds a document: one item of replicated configuration, such as a token or a push subscription.
 	DocumentBytesMax = 64 << 10
 	// DocumentKeyBytesMax bounds a document's key.
 	DocumentKeyBytesMax = 1 << 10
-	// DocumentTableBytesMax bounds a table's name.
+	// DocumentTableBytesMax bounds the name of a table of documents.
 	DocumentTableBytesMax = 256
-	// DocumentsPerTableMax bounds the documents of a table.
+	// DocumentsPerTableMax bounds the documents of one table.
 	DocumentsPerTableMax = 10_000
-	// DocumentTablesMax bounds the tables.
+	// DocumentTablesMax bounds the tables of documents.
 	DocumentTablesMax = 64
 )

@@ -39,7 +39,7 @@ func TestPage(t *testing.T) {
 		t.Fatal(err)
 	}
 	var table bytes.Buffer
-	table.WriteString("| constant | value | what it bounds |\n| --- | --- | --- |\n")
+	table.WriteString("| constant | value | applies to |\n| --- | --- | --- |\n")
 	for _, decl := range file.Decls {
 		g, ok := decl.(*ast.GenDecl)
 		if !ok || g.Tok != token.CONST {
@@ -108,9 +108,10 @@ func value(t *testing.T, c *types.Const) string {
 	return fmt.Sprint(n)
 }
 
-// sentence is a doc comment without the name it begins with, on one line.
+// sentence is a doc comment without the name and verb it begins with, on one line.
 func sentence(name, doc string) string {
 	s := strings.Join(strings.Fields(doc), " ")
 	s = strings.TrimPrefix(s, name+" ")
-	return strings.TrimPrefix(s, "is ")
+	s = strings.TrimPrefix(strings.TrimPrefix(s, "is "), "bounds ")
+	return strings.ToUpper(s[:min(1, len(s))]) + s[min(1, len(s)):]
 }
