@@ -31,7 +31,7 @@ func peakMemory(b *testing.B) float64 {
 	return kib / 1024
 }
 
-// retryNode is a single node with default settings, and one group of one topic.
+// retryNode is a single node with default memory settings, and one group of one topic.
 type retryNode struct {
 	*raft.Node
 	b   *testing.B
@@ -94,6 +94,7 @@ func (n *retryNode) timed(name string, f func()) {
 	start := time.Now()
 	f()
 	n.b.ReportMetric(float64(time.Since(start).Microseconds())/1000, name+"-ms")
+	n.b.Logf("%s: %v, peak %.0f MiB", name, time.Since(start), peakMemory(n.b))
 }
 
 // BenchmarkRetries fills one group with dead letters that outlive their messages, released messages and expired leases, a third each. It
@@ -107,7 +108,7 @@ func BenchmarkRetries(b *testing.B) {
 		if err != nil {
 			b.Fatal(err)
 		}
-		n := &retryNode{b: b, cfg: raft.Config{Name: "n1", Dir: b.TempDir(), PeerAddr: addr, DiskReserve: 1 << 20}}
+		n := &retryNode{b: b, cfg: raft.Config{Name: "n1", Dir: b.TempDir(), PeerAddr: addr, DiskReserve: 1 << 20, VirtualClock: true}}
 		n.cfg.Peers = []raft.Peer{{Name: "n1", Addr: n.cfg.PeerAddr}}
 		n.start()
 		b.Cleanup(func() { _ = n.Close() })
@@ -122,13 +123,17 @@ func BenchmarkRetries(b *testing.B) {
 		}
 		parking := engine.GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: 14 * 24 * time.Hour}
 		n.set(parking)
-		n.fill(third, time.Minute, func(ds []engine.Delivery) { n.settle(engine.Release, 0, ds) })
+		n.timed("fill-parked", func() {
+			n.fill(third, time.Minute, func(ds []engine.Delivery) { n.settle(engine.Release, 0, ds) })
+		})
 		n.set(engine.GroupSettings{})
 		rng := rand.New(rand.NewPCG(1, 1))
-		n.fill(third, time.Minute, func(ds []engine.Delivery) {
-			n.settle(engine.Release, time.Hour-time.Duration(rng.IntN(600))*time.Second, ds)
+		n.timed("fill-waiting", func() {
+			n.fill(third, time.Minute, func(ds []engine.Delivery) {
+				n.settle(engine.Release, 2*time.Hour-time.Duration(rng.IntN(600))*time.Second, ds)
+			})
+			n.fill(third, time.Second, func([]engine.Delivery) { n.do(&engine.Advance{By: time.Second}) })
 		})
-		n.fill(third, 10*time.Millisecond, func([]engine.Delivery) {})
 		n.timed("new-message", newFirst)
 		n.timed("group-info", func() { counts(2*third, third) })
 		n.timed("state-hash", func() { n.StateHash() })
@@ -145,7 +150,7 @@ func BenchmarkRetries(b *testing.B) {
 				if len(ds) != 1000 || ds[0].Count != 2 {
 					b.Fatalf("%d retries", len(ds))
 				}
-				n.settle(engine.Release, time.Hour, ds)
+				n.settle(engine.Release, 2*time.Hour, ds)
 			}
 		})
 		retried := min(third, 100_000) / 1000 * 1000
