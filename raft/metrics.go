@@ -72,6 +72,12 @@ func newMetrics(n *Node) *metrics {
 			_, reserve := n.space()
 			return float64(reserve)
 		}),
+		gauge("tercet_live_bytes", "Estimated bytes of the messages that have neither expired nor been removed.", func() float64 {
+			return float64(n.replica.Engine.DiskUsage(n.replica.Clock.Now().Cluster).Live)
+		}),
+		gauge("tercet_stored_bytes", "Bytes of the message store on disk, including space not yet reclaimed. The write-ahead log takes up to 600 MiB more.", func() float64 {
+			return float64(n.replica.Engine.DiskUsage(0).Stored)
+		}),
 		gauge("tercet_requests_outstanding", "Commands of this node without an outcome.", func() float64 { return float64(n.intake.Outstanding()) }),
 		gauge("tercet_receives_parked", "Receives that wait on this node as leader.", func() float64 { return float64(n.replica.Service.Parked()) }),
 		gauge("tercet_unsettled_full", "1 while groups that hold more than a few messages are given no new ones, since all groups together hold as many as they may.", func() float64 { return oneIf(n.replica.Engine.Full()) }),

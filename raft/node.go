@@ -283,7 +283,7 @@ func (n *Node) openStorage() error {
 		ID: n.id, Addr: cfg.PeerAddr, Store: store, WAL: n.wal, Mesh: n.mesh, Directory: n.directory,
 		ZoneTimeout: cfg.ZoneTimeout, Publishes: cfg.Durability.require(), QueueBytes: n.queueBytes(),
 		Wall: cfg.test.wall, VirtualClock: cfg.VirtualClock, Logger: n.log, Metrics: n.metrics.replica, Fatal: n.fatal,
-		OnConfiguration: n.syncPeers, OnApplied: n.applied, OnStall: n.exchangeNow, FirstLevel: n.foundingLevel,
+		OnConfiguration: n.syncPeers, OnApplied: n.applied, OnStall: n.exchangeNow, Tick: func() { n.intake.Tick() }, FirstLevel: n.foundingLevel,
 		Bootstrapping: func() bool { return n.clusterID.Load() == nil },
 		Test: replica.TestHooks{Patience: cfg.test.patience, KeepLogBytes: cfg.test.keepLogBytes, InstallGrace: cfg.test.installGrace,
 			NoWatermark: cfg.test.noWatermark, Evidence: cfg.test.evidence}})

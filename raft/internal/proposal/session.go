@@ -43,8 +43,13 @@ func (in *Intake) Submit(c *Call, notify func(*Call)) {
 // limits.IntakeSilenceMax.
 func (in *Intake) KeepAlive(every time.Duration) {
 	if in.idle(every) {
-		in.submit(&Call{first: op{request: ownRequest(&engine.Tick{})}, notify: func(*Call) {}})
+		in.Tick()
 	}
+}
+
+// Tick sends an empty command, which advances the state's time on every node. It does not wait for the result.
+func (in *Intake) Tick() {
+	in.submit(&Call{first: op{request: ownRequest(&engine.Tick{})}, notify: func(*Call) {}})
 }
 
 // ID returns the intake's ID in the replicated state, 0 while it is not open.

@@ -13,6 +13,10 @@ const (
 	// keepLogBytes is how much of the log below the checkpoint stays for followers that lag: catching up from
 	// the log is cheaper than a snapshot, for them and for the leader.
 	keepLogBytes = 128 << 20
+	// keepLogBytesFull replaces it while the disk is below its reserve.
+	keepLogBytesFull = 32 << 20
+	// reclaimLook is how often the loop asks whether a checkpoint would free disk space.
+	reclaimLook = time.Second
 )
 
 // checkpoints makes the engine's state durable now and then, and cuts the log below it.
@@ -20,6 +24,7 @@ func (r *Replica) checkpoints() {
 	t := time.NewTicker(checkpointLook)
 	defer t.Stop()
 	last := time.Now()
+	var reclaim reclaimer
 	for {
 		select {
 		case <-r.tasks.Done():
@@ -28,7 +33,7 @@ func (r *Replica) checkpoints() {
 		}
 		applied, _ := r.Engine.Applied()
 		due := time.Now().Sub(last) >= checkpointEvery && applied > r.Engine.Durable().Index
-		if !due && !r.Engine.NeedsCheckpoint() {
+		if !reclaim.due(r, applied) && !due && !r.Engine.NeedsCheckpoint() {
 			continue
 		}
 		start := time.Now()
@@ -44,6 +49,34 @@ func (r *Replica) checkpoints() {
 			return
 		}
 	}
+}
+
+// reclaimer starts checkpoints that free disk space, also while nothing is published.
+type reclaimer struct {
+	looked time.Time
+	// waiting is set from proposing a tick until an entry after index has been applied.
+	waiting bool
+	index   uint64
+}
+
+// due reports whether to make a checkpoint now. Messages expire for the engine only with an entry, so it first proposes a tick.
+func (c *reclaimer) due(r *Replica, applied uint64) bool {
+	if c.waiting {
+		c.waiting = applied == c.index
+		return !c.waiting
+	}
+	if time.Since(c.looked) < reclaimLook {
+		return false
+	}
+	c.looked = time.Now()
+	// Reclaiming hard a little above the reserve may avoid refusing publishes at all.
+	space, err := r.cfg.WAL.Space()
+	r.Engine.SetDiskPressure(err == nil && space.Free < space.Reserve+space.Reserve/4)
+	if r.Engine.NeedsReclaim(r.Clock.Now().Cluster) {
+		c.waiting, c.index = true, applied
+		r.cfg.Tick()
+	}
+	return false
 }
 
 // cutLog drops the log below a checkpoint, except for what others may still need, and what raft has yet to hand over: after
@@ -62,7 +95,11 @@ func (r *Replica) cutLog(index uint64) error {
 // stay, and everything from a snapshot on that is on its way, up to a quarter of the free space. The snapshot's own last
 // entry is part of that: raft names its term to the follower with the first entry after it.
 func (r *Replica) keptBelow() uint64 {
+	space, _ := r.cfg.WAL.Space() // without it, as on a full disk
 	keep := int64(keepLogBytes)
+	if space.Low() {
+		keep = keepLogBytesFull
+	}
 	if r.cfg.Test.KeepLogBytes != 0 {
 		keep = r.cfg.Test.KeepLogBytes
 	}
@@ -70,7 +107,6 @@ func (r *Replica) keptBelow() uint64 {
 	below := r.meter.indexBehind(keep, end)
 	if floor, ok := r.snaps.floor(); ok && floor <= below {
 		// The meter knows how far back an entry lies only up to some point; beyond it the log as a whole has to do.
-		space, _ := r.cfg.WAL.Space() // without it, as on a full disk
 		if r.meter.between(floor, below, end) < keep || r.cfg.WAL.Stats().Bytes < space.Free/4 {
 			return floor - 1
 		}

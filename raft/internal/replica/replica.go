@@ -52,6 +52,8 @@ type Config struct {
 	OnApplied func()
 	// OnStall is called when the disk stalls and when it recovers.
 	OnStall func()
+	// Tick proposes an empty command through the leader, without waiting for it.
+	Tick func()
 	// FirstLevel returns the feature level that a new cluster starts with.
 	FirstLevel func() uint32
 	// Bootstrapping reports that the cluster has no ID yet, so that an election is no reason to warn.
