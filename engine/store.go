@@ -353,22 +353,31 @@ type ExportFile struct {
 }
 
 func (e *Engine) exportDir() string { return e.o.FS.PathJoin(e.o.Dir, exportPrefix+"000001") }
+func (e *Engine) backupDir() string { return e.o.FS.PathJoin(e.o.Dir, exportPrefix+"000002") }
 
 // Export copies the durable checkpoint, making one first if there is none. Close deletes the copy. One export
 // is open at a time, so that forgotten ones cannot fill the disk: an earlier one that was left open is deleted.
-func (e *Engine) Export() (*Export, error) {
+func (e *Engine) Export() (*Export, error) { return e.export(e.exportDir(), false) }
+
+// ExportBackup is Export of a new checkpoint, and can be open beside an Export.
+func (e *Engine) ExportBackup() (*Export, error) { return e.export(e.backupDir(), true) }
+
+func (e *Engine) export(dir string, fresh bool) (*Export, error) {
 	e.cpMu.Lock()
 	defer e.cpMu.Unlock()
 	if err := e.Err(); err != nil {
 		return nil, err
 	}
-	if e.durable.Load() == nil {
+	if e.installed != nil && fresh {
+		return nil, errors.New("engine: a snapshot is being installed")
+	}
+	if fresh || e.durable.Load() == nil {
 		if _, err := e.checkpoint(); err != nil {
 			return nil, err
 		}
 	}
 	fs := e.o.FS
-	x := &Export{Meta: e.durable.Load().meta(), fs: fs, dir: e.exportDir()}
+	x := &Export{Meta: e.durable.Load().meta(), fs: fs, dir: dir}
 	if err := fs.RemoveAll(x.dir); err != nil {
 		return nil, fmt.Errorf("engine: removing an earlier export: %w", err)
 	}

@@ -117,24 +117,34 @@ func recoverDir(files disk.FS, store vfs.FS, dir string, force bool) (report Rec
 	}
 	next := d.Identity
 	if next.Previous == "" || len(report.Lost) > 0 { // else this is a repetition, and the ID drawn before is still unused
-		var b [16]byte
-		_, _ = rand.Read(b[:]) // never fails, by its contract
-		next.Previous, next.Cluster = next.Cluster, hex.EncodeToString(b[:])
+		next.Previous, next.Cluster = next.Cluster, newClusterID()
 	}
 	// The identity first: a crash after it leaves a node that nobody talks to, and on which this is repeated.
 	if err := d.SetIdentity(next); err != nil {
 		return report, err
 	}
 	report.ClusterID = next.Cluster
+	return report, appendTakeover(log, eng, last, hraft.Server{ID: hraft.ServerID(self), Address: addr}, next.Cluster, voters)
+}
+
+func newClusterID() string {
+	var b [16]byte
+	_, _ = rand.Read(b[:]) // never fails, by its contract
+	return hex.EncodeToString(b[:])
+}
+
+// appendTakeover appends, in a new term after last, the entries that make self the only member of a cluster with a new ID. voters
+// is the old cluster's number of voters, or 0 to leave the intended zones as recorded.
+func appendTakeover(log *logstore.Store, eng *engine.Engine, last hraft.Log, self hraft.Server, clusterID string, voters int) error {
 	current, err := log.GetUint64(replica.CurrentTerm)
 	if err != nil {
-		return report, err
+		return err
 	}
 	term := max(current, last.Term) + 1
 	if err := log.SetUint64(replica.CurrentTerm, term); err != nil {
-		return report, err
+		return err
 	}
-	refound := &engine.Init{ClusterID: next.Cluster, Level: eng.Level(), Refound: true}
+	refound := &engine.Init{ClusterID: clusterID, Level: eng.Level(), Refound: true}
 	var eb engine.EntryBuilder
 	cmd := refound.AppendTo(nil)
 	eb.Reset(eng.Level(), eng.Stamp(), len(cmd)+engine.EntryOverhead)
@@ -143,8 +153,8 @@ func recoverDir(files disk.FS, store vfs.FS, dir string, force bool) (report Rec
 		eb.Add(0, 0, 0, replica.KeepZones(voters).AppendTo(nil)) // no effect if the number is recorded already
 	}
 	now := time.Now()
-	alone := hraft.Configuration{Servers: []hraft.Server{{ID: hraft.ServerID(self), Address: addr}}}
-	return report, log.StoreLogs([]*hraft.Log{
+	alone := hraft.Configuration{Servers: []hraft.Server{self}}
+	return log.StoreLogs([]*hraft.Log{
 		{Index: last.Index + 1, Term: term, Type: hraft.LogConfiguration, Data: hraft.EncodeConfiguration(alone), AppendedAt: now},
 		{Index: last.Index + 2, Term: term, Type: hraft.LogCommand, Data: eb.Bytes(), AppendedAt: now},
 	})

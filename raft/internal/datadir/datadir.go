@@ -84,6 +84,19 @@ type Dir struct {
 
 // Open locks dir and reads or makes its identity.
 func Open(fs disk.FS, path, name string) (*Dir, error) {
+	d, err := lock(fs, path)
+	if err != nil {
+		return nil, err
+	}
+	if err := d.load(name); err != nil {
+		_ = d.Close()
+		return nil, err
+	}
+	return d, nil
+}
+
+// lock creates the directory if it is missing, and locks it.
+func lock(fs disk.FS, path string) (*Dir, error) {
 	if err := fs.MkdirAll(path); err != nil {
 		return nil, err
 	}
@@ -95,12 +108,7 @@ func Open(fs disk.FS, path, name string) (*Dir, error) {
 		}
 		return nil, err
 	}
-	d := &Dir{FS: fs, path: path, lock: lock}
-	if err := d.load(name); err != nil {
-		_ = lock.Close()
-		return nil, err
-	}
-	return d, nil
+	return &Dir{FS: fs, path: path, lock: lock}, nil
 }
 
 func (d *Dir) load(name string) error {
@@ -157,9 +165,13 @@ func (d *Dir) birth(name string) error {
 				Remedy: ReplaceRemedy(name)}
 		}
 	}
+	return d.SetIdentity(newIdentity(name))
+}
+
+func newIdentity(name string) Identity {
 	var b [8]byte
 	_, _ = rand.Read(b[:]) // never fails, by its contract
-	return d.SetIdentity(Identity{Format: dataFormat, Name: name, Incarnation: hex.EncodeToString(b[:])})
+	return Identity{Format: dataFormat, Name: name, Incarnation: hex.EncodeToString(b[:])}
 }
 
 // SetIdentity writes node.json.
@@ -239,7 +251,12 @@ func WriteFile(fs disk.FS, name string, content []byte) error {
 // GiveBack has log, store and identity belong to the user whose log it is. Opening them writes already, and root may do it for a
 // node that runs as somebody else, who could not read them then.
 func (d *Dir) GiveBack() error {
-	st, err := os.Stat(d.Join(WALDirName))
+	return d.chownLike(WALDirName, []string{lockName, IdentityName}, []string{WALDirName, StoreDirName})
+}
+
+// chownLike gives files and trees to the owner of model, if this process runs as root.
+func (d *Dir) chownLike(model string, files, trees []string) error {
+	st, err := os.Stat(d.Join(model))
 	if err != nil {
 		return err
 	}
@@ -248,10 +265,10 @@ func (d *Dir) GiveBack() error {
 		return nil
 	}
 	uid, gid := int(owner.Uid), int(owner.Gid)
-	for _, name := range []string{lockName, IdentityName} {
+	for _, name := range files {
 		err = errors.Join(err, os.Lchown(d.Join(name), uid, gid))
 	}
-	for _, name := range []string{WALDirName, StoreDirName} {
+	for _, name := range trees {
 		root, e := os.OpenRoot(d.Join(name)) // so that no link leads to files elsewhere
 		if e != nil {
 			err = errors.Join(err, e)

@@ -88,7 +88,7 @@ func (m *machine) apply(l *hraft.Log) error {
 		if applied, _ := eng.Applied(); l.Index <= applied {
 			return nil
 		}
-		members := members(hraft.DecodeConfiguration(l.Data))
+		members := Members(hraft.DecodeConfiguration(l.Data))
 		if err := eng.ApplyConfiguration(l.Index, l.Term, l.Data, members, &m.fx); err != nil {
 			return err
 		}
@@ -105,8 +105,8 @@ func (m *machine) apply(l *hraft.Log) error {
 	}
 }
 
-// members translates a configuration.
-func members(c hraft.Configuration) []engine.Member {
+// Members translates a configuration.
+func Members(c hraft.Configuration) []engine.Member {
 	out := make([]engine.Member, 0, len(c.Servers))
 	for _, s := range c.Servers {
 		out = append(out, engine.Member{ID: engine.NodeID(s.ID), Voter: s.Suffrage == hraft.Voter})

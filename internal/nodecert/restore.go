@@ -1,0 +1,26 @@
+package nodecert
+
+import (
+	"time"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/wal/disk"
+)
+
+// IssueFromState writes a node certificate into a restored data directory, signed by the CA in the restored state. No member
+// exists yet that could sign it. It does nothing if the state holds no CA.
+func IssueFromState(dir, name string, e *engine.Engine) error {
+	answer, err := e.Query(engine.Query{Kind: engine.QueryDocuments, Table: authorityTable, Key: authorityKey, Max: 1})
+	if err != nil || len(answer.Documents) == 0 {
+		return err
+	}
+	h, err := decodeHeld(answer.Documents[0].Value)
+	if err != nil {
+		return err
+	}
+	k := &Keeper{o: Options{Dir: dir, Name: name, fs: disk.OS(), now: time.Now}}
+	if err := k.o.fs.MkdirAll(k.path("")); err != nil {
+		return err
+	}
+	return k.selfIssue(h.authority, h.others()...)
+}

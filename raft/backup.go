@@ -1,0 +1,145 @@
+package raft
+
+import (
+	"bufio"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+
+	hraft "github.com/hashicorp/raft"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft/internal/replica"
+)
+
+// logTailName is the file of a backup that holds the log entries after its checkpoint. The engine writes some rows while it
+// applies an entry, so a checkpoint can contain rows of later entries and is consistent only once those are replayed. The
+// file is a sequence of tailHeader and entry data.
+const logTailName = "LOG-TAIL"
+
+// tailHeader precedes the data of an entry in the log tail, little-endian.
+type tailHeader struct {
+	Index, Term uint64
+	Type        hraft.LogType
+	Size        uint32
+}
+
+// Backup is a consistent copy of a node's state: hard links to a checkpoint, and the log entries after it. It holds on to
+// that disk space until Close.
+type Backup struct {
+	// Index and Term identify the checkpoint.
+	Index, Term uint64
+	// Files are the files that Restore needs.
+	Files []engine.ExportFile
+
+	export *engine.Export
+	tail   *os.File
+}
+
+// Backup returns a copy of the state that includes everything acknowledged before the call. It works on any member while
+// there is a quorum, and does not pause the node. At most one Backup of a node may be open at a time.
+func (n *Node) Backup(ctx context.Context) (*Backup, error) {
+	x, err := n.replica.Engine.ExportBackup()
+	if err != nil {
+		return nil, err
+	}
+	b := &Backup{Index: x.Meta.Index, Term: x.Meta.Term, Files: slices.Clone(x.Files), export: x}
+	if err := n.copyTail(ctx, b); err != nil {
+		return nil, errors.Join(err, b.Close())
+	}
+	return b, nil
+}
+
+// copyTail copies the log from the checkpoint up to a new entry. That entry follows every acknowledged one, and every entry
+// that has rows in the checkpoint.
+func (n *Node) copyTail(ctx context.Context, b *Backup) error {
+	barrier, err := n.Propose(ctx, Proposal{Command: (&engine.Tick{}).AppendTo(nil)})
+	if errs.CodeOf(err) == errs.OutcomeUnknown {
+		err = errs.Of(errs.NoLeader).With(err) // a tick changes nothing that the caller cares about
+	}
+	if err == nil {
+		err = n.replica.WaitApplied(ctx, barrier.Index)
+	}
+	if err != nil {
+		return err
+	}
+	if b.tail, err = anonymousFile(n.cfg.Dir); err != nil {
+		return err
+	}
+	w := bufio.NewWriter(b.tail)
+	for index := b.Index + 1; index <= barrier.Index; index++ {
+		var e hraft.Log
+		if err := n.replica.Log.GetLog(index, &e); err != nil {
+			return errs.New(errs.Overloaded, "this node is too far behind the leader to take a backup").With(err)
+		}
+		_ = binary.Write(w, binary.LittleEndian, tailHeader{e.Index, e.Term, e.Type, uint32(len(e.Data))}) // Flush reports errors
+		_, _ = w.Write(e.Data)
+	}
+	if err := w.Flush(); err != nil {
+		return fmt.Errorf("copying the log for a backup: %w", err)
+	}
+	size, err := b.tail.Seek(0, io.SeekCurrent)
+	b.Files = append(b.Files, engine.ExportFile{Name: logTailName, Size: size})
+	return err
+}
+
+// anonymousFile creates a file in dir that disappears when it is closed.
+func anonymousFile(dir string) (*os.File, error) {
+	f, err := os.CreateTemp(dir, "backup-*")
+	if err != nil {
+		return nil, err
+	}
+	if err := os.Remove(f.Name()); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return f, nil
+}
+
+// Open opens one of Files.
+func (b *Backup) Open(name string) (io.ReadCloser, error) {
+	if name == logTailName {
+		return io.NopCloser(io.NewSectionReader(b.tail, 0, b.Files[len(b.Files)-1].Size)), nil
+	}
+	return b.export.Open(name)
+}
+
+// Close releases the copy.
+func (b *Backup) Close() error {
+	if b.tail != nil {
+		b.tail.Close()
+	}
+	return b.export.Close()
+}
+
+// replayTail applies the entries of a log tail.
+func replayTail(eng *engine.Engine, tail io.Reader) error {
+	r := bufio.NewReader(tail)
+	var fx engine.Effects
+	for {
+		var h tailHeader
+		if err := binary.Read(r, binary.LittleEndian, &h); errors.Is(err, io.EOF) {
+			return nil
+		} else if err != nil {
+			return fmt.Errorf("reading %s: %w", logTailName, err)
+		}
+		data := make([]byte, h.Size)
+		_, err := io.ReadFull(r, data)
+		switch {
+		case err != nil:
+		case h.Type == hraft.LogCommand:
+			_, err = eng.Apply(h.Index, h.Term, data, nil, &fx)
+		case h.Type == hraft.LogConfiguration:
+			err = eng.ApplyConfiguration(h.Index, h.Term, data, replica.Members(hraft.DecodeConfiguration(data)), &fx)
+		default:
+			err = eng.ApplyEmpty(h.Index, h.Term)
+		}
+		if err != nil {
+			return fmt.Errorf("replaying entry %d of %s: %w", h.Index, logTailName, err)
+		}
+	}
+}

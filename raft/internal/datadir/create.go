@@ -1,0 +1,46 @@
+package datadir
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+
+	"tercet.dev/tercet/wal/disk"
+)
+
+// mountPointEntry is in the root of an otherwise empty file system.
+const mountPointEntry = "lost+found"
+
+// Create locks an empty or absent directory and lets fill populate it and complete its new identity. The identity is written
+// last, so Open refuses what a crash leaves behind. After an error the directory is empty again.
+func Create(path, name string, fill func(*Dir) error) (err error) {
+	entries, err := os.ReadDir(path)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	for _, e := range entries {
+		if e.Name() != mountPointEntry {
+			return &StartError{Kind: ErrForeign, Message: fmt.Sprintf("%s is not empty: it contains %s", path, e.Name()), Remedy: "use a new or empty directory"}
+		}
+	}
+	d, err := lock(disk.OS(), path)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, d.Close()) }()
+	d.Identity = newIdentity(name)
+	if err = fill(d); err == nil {
+		err = d.SetIdentity(d.Identity)
+	}
+	if err == nil {
+		return d.chownLike(".", nil, []string{"."}) // root may restore into a service user's directory
+	}
+	entries, _ = os.ReadDir(path)
+	for _, e := range entries {
+		if e.Name() != mountPointEntry {
+			err = errors.Join(err, os.RemoveAll(d.Join(e.Name())))
+		}
+	}
+	return err
+}
