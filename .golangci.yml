@@ -120,6 +120,10 @@ linters:
           deny:
             - {pkg: tercet.dev/tercet/cmd/tercet/internal/clientcmd, desc: groups of commands do not know each other}
             - {pkg: tercet.dev/tercet/internal/daemon, desc: benchmarks start nodes as processes}
+        s3:
+          files: ["!**/internal/backup/s3store/**", "!$test"]
+          deny:
+            - {pkg: github.com/aws/aws-sdk-go-v2/service/s3, desc: an embedded node must not link the S3 client}
         commands:
           files: ["!**/cmd/**"]
           deny:

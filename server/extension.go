@@ -33,7 +33,7 @@ type Route struct {
 	// Scoped leaves the choice of topics to Handle, which asks Call.Allows: some access of the kind is enough to get
 	// there. Without it, a path without {topic} needs the access to everything.
 	Scoped bool
-	// Handle answers. The document is written as JSON with the status; 204 has none. An error becomes an error document.
+	// Handle answers. The document is written as JSON with the status, unless it is a Stream; 204 has none. An error becomes an error document.
 	Handle func(*Call) (status int, document any, err error)
 }
 
@@ -85,13 +85,16 @@ func (r *Route) handler() handler {
 			x.fail(e)
 			return
 		}
+		request := x.r.Context()
 		ctx, cancel := x.commandContext()
 		defer cancel()
 		x.r = x.r.WithContext(ctx)
 		status, document, err := r.Handle(&Call{x})
-		switch {
+		switch stream, streamed := document.(Stream); {
 		case err != nil:
 			x.fail(errs.From(err))
+		case streamed:
+			x.respondStream(request, status, stream)
 		case status == http.StatusNoContent:
 			x.noContent()
 		default:

@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"tercet.dev/tercet/cmd/tercet/internal/backupcmd"
 	"tercet.dev/tercet/cmd/tercet/internal/benchcmd"
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/clientcmd"
@@ -29,6 +30,6 @@ func (a *app) root() *cobra.Command { return a.Root(a.commands()...) }
 func (a *app) commands() []*cobra.Command {
 	return append(clientcmd.Commands(a.App, a.clusterRecoverCommand()),
 		a.devCommand(), a.serverCommand(), a.gatewayCommand(), a.bridgeCommand(),
-		benchcmd.Command(a.App), a.walCommand(), a.versionCommand(), a.CompletionCommand(),
+		backupcmd.Command(a.App), benchcmd.Command(a.App), a.walCommand(), a.versionCommand(), a.CompletionCommand(),
 	)
 }

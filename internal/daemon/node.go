@@ -19,6 +19,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"tercet.dev/tercet/compat"
+	"tercet.dev/tercet/internal/backup"
 	"tercet.dev/tercet/internal/buildinfo"
 	"tercet.dev/tercet/internal/nodecert"
 	"tercet.dev/tercet/raft"
@@ -125,6 +126,7 @@ func (n *Node) start(ctx context.Context) error {
 		n.valkeyServer.Store(n.valkey.srv)
 		n.background(n.warnOfOpenPort)
 	}
+	n.registerDiagnostics(&cfg)
 	return err
 }
 
@@ -221,6 +223,7 @@ func (n *Node) serveHTTP(listeners []net.Listener) error {
 			n.pusher.Extension(),
 			n.console.Extension(),
 			nodecert.Extension(n.Raft),
+			backup.Extension(n.Raft),
 			compat.UsersExtension(n.Raft, c.Valkey.ACL),
 		},
 	})

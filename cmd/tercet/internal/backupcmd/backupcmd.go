@@ -1,0 +1,294 @@
+// Package backupcmd implements `tercet backup`.
+package backupcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
+	"tercet.dev/tercet/internal/backup"
+	"tercet.dev/tercet/internal/backup/s3store"
+	"tercet.dev/tercet/internal/client"
+	"tercet.dev/tercet/raft"
+)
+
+type app struct {
+	*cli.App
+	s3Endpoint string
+}
+
+// Command returns `tercet backup` with its subcommands.
+func Command(shared *cli.App) *cobra.Command {
+	a := &app{App: shared}
+	cmd := &cobra.Command{
+		Use:     "backup",
+		Short:   "Back up a running cluster, and restore it",
+		GroupID: cli.GroupCluster,
+		Long: `DEST is a directory or s3://BUCKET/PREFIX. It holds any number of backups, which share their unchanged data.
+S3 credentials and the region come from the usual AWS variables and files.
+
+A backup contains every message and the cluster's secrets, unencrypted. Protect it like a data directory.`,
+		Example: cli.Examples(`
+			tercet backup create /mnt/backups/tercet
+			tercet backup list s3://acme-backups/tercet
+			tercet backup restore /mnt/backups/tercet --data /var/lib/tercet`),
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+	}
+	cmd.PersistentFlags().StringVar(&a.s3Endpoint, "s3-endpoint", "", "`URL` of an S3-compatible server (default: AWS_ENDPOINT_URL_S3, AWS_ENDPOINT_URL, or AWS)")
+	cmd.AddCommand(a.create(), a.list(), a.verify(), a.prune(), a.restore())
+	return cmd
+}
+
+func (a *app) open(ctx context.Context, dest string) (backup.Store, error) {
+	switch {
+	case strings.HasPrefix(dest, s3store.Scheme):
+		s, err := s3store.Open(ctx, dest, a.s3Endpoint)
+		if err != nil {
+			return nil, cli.Usage(err)
+		}
+		return s, nil
+	case dest == "" || strings.Contains(dest, "://"):
+		return nil, cli.Usage(fmt.Errorf("destination %q: want a directory or s3://BUCKET/PREFIX", dest))
+	}
+	return backup.Dir(dest), nil
+}
+
+// withStore wraps a command whose argument is a destination.
+func (a *app) withStore(f func(context.Context, backup.Store) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		ctx, cancel := a.Interruptible(cmd.Context())
+		defer cancel()
+		s, err := a.open(ctx, args[0])
+		if err != nil {
+			return err
+		}
+		return withExitCode(f(ctx, s))
+	}
+}
+
+func withExitCode(err error) error {
+	_, refused := errors.AsType[*raft.StartError](err)
+	switch {
+	case refused, errors.Is(err, backup.ErrDamaged):
+		return cli.WithExit(cli.ExitPrecondition, err)
+	case errors.Is(err, backup.ErrNotFound):
+		return cli.WithExit(cli.ExitNotFound, err)
+	case errors.Is(err, backup.ErrLocked):
+		return cli.WithExit(cli.ExitUnavailable, err)
+	}
+	return err
+}
+
+// summary is a backup in JSON output.
+type summary struct {
+	ID        string    `json:"id"`
+	Created   time.Time `json:"created"`
+	ClusterID string    `json:"clusterId"`
+	Node      string    `json:"node"`
+	Version   string    `json:"version"`
+	Bytes     int64     `json:"bytes"`
+}
+
+func summarize(m *backup.Manifest) summary {
+	return summary{m.ID(), m.Created, m.Cluster, m.Node, m.Version, m.Size()}
+}
+
+// report prints a result as JSON or as one sentence.
+func (a *app) report(value any, format string, args ...any) error {
+	return a.Print(value, func(w io.Writer) error {
+		_, err := fmt.Fprintf(w, format+"\n", args...)
+		return err
+	})
+}
+
+// defaultRate leaves most of a node's disk and CPU to its clients.
+const defaultRate = 64 << 20
+
+func (a *app) create() *cobra.Command {
+	var conn cli.Connection
+	rate := cli.ByteSize(defaultRate)
+	cmd := &cobra.Command{
+		Use:   "create DEST",
+		Short: "Take a consistent backup of a running cluster",
+		Long: `Copies everything that was acknowledged before the command started, from the first node in --server that responds.
+Only data that DEST lacks is transferred, so use the same node each time. An interrupted backup is never listed, and the next
+one reuses what it copied. Needs the admin scope.`,
+		Example: cli.Examples(`
+			tercet backup create /mnt/backups/tercet
+			tercet backup create s3://acme-backups/tercet --server https://n3.example.com:7300 --token-file admin.token
+			tercet backup create s3://backups/tercet --s3-endpoint http://127.0.0.1:8333 --rate 200MiB`),
+		Args: cobra.ExactArgs(1),
+		RunE: a.WithClient(&conn, func(ctx context.Context, cl *client.Client, args []string) error {
+			s, err := a.open(ctx, args[0])
+			if err != nil {
+				return err
+			}
+			bar := newBar(a.App, "backing up")
+			m, copied, err := backup.Create(ctx, s, func(ctx context.Context, request []byte) (io.ReadCloser, error) {
+				return cl.Backup(ctx, request, int64(rate))
+			}, bar.update)
+			bar.end()
+			if err != nil {
+				return withExitCode(err)
+			}
+			return a.report(struct {
+				summary
+				CopiedBytes int64 `json:"copiedBytes"`
+			}{summarize(m), copied}, "created backup %s from node %s: %s, of which %s new", m.ID(), m.Node, cli.SizeText(m.Size()), cli.SizeText(copied))
+		}),
+	}
+	conn.Register(cmd)
+	cmd.Flags().Var(&rate, "rate", "bytes per second that the node reads at most; 0 is no limit")
+	return cmd
+}
+
+func (a *app) list() *cobra.Command {
+	return &cobra.Command{
+		Use:   "list DEST",
+		Short: "List the complete backups, oldest first",
+		Example: cli.Examples(`
+			tercet backup list /mnt/backups/tercet
+			tercet backup list s3://acme-backups/tercet
+			tercet backup list /mnt/backups/tercet -o json`),
+		Args: cobra.ExactArgs(1),
+		RunE: a.withStore(func(ctx context.Context, s backup.Store) error {
+			all, unreadable := backup.List(ctx, s)
+			if len(all) == 0 && unreadable == nil {
+				a.Note("no backups in %s; take one with: tercet backup create DEST", s.Path(""))
+			}
+			rows := [][]string{{"ID", "SIZE", "NODE", "CLUSTER", "VERSION"}}
+			for _, m := range all {
+				rows = append(rows, []string{m.ID(), cli.SizeText(m.Size()), m.Node, m.Cluster, m.Version})
+				if err := a.Print(summarize(m), func(io.Writer) error { return nil }); err != nil {
+					return err
+				}
+			}
+			if a.Output == cli.OutputText && len(all) > 0 {
+				return errors.Join(cli.Table(a.Out, rows), unreadable)
+			}
+			return unreadable
+		}),
+	}
+}
+
+func (a *app) verify() *cobra.Command {
+	var id string
+	cmd := &cobra.Command{
+		Use:   "verify DEST",
+		Short: "Read the backups and check every checksum",
+		Long: `Names each missing or damaged file and exits with 4 if there is one. Delete a damaged file, so that the next backup
+copies it again instead of sharing it.`,
+		Example: cli.Examples(`
+			tercet backup verify /mnt/backups/tercet
+			tercet backup verify s3://acme-backups/tercet
+			tercet backup verify /mnt/backups/tercet --id 20270114T020000.000Z`),
+		Args: cobra.ExactArgs(1),
+		RunE: a.withStore(func(ctx context.Context, s backup.Store) error {
+			m, err := backup.Find(ctx, s, id)
+			backups := []*backup.Manifest{m}
+			if id == "" && !errors.Is(err, backup.ErrNotFound) {
+				backups, err = backup.List(ctx, s)
+			} else if err != nil {
+				return err
+			}
+			bar := newBar(a.App, "verifying")
+			err = errors.Join(err, backup.Verify(ctx, s, backups, bar.update))
+			bar.end()
+			if err != nil {
+				return err
+			}
+			return a.report(map[string]int{"verified": len(backups)}, "verified %s", count(len(backups)))
+		}),
+	}
+	cmd.Flags().StringVar(&id, "id", "", "`ID` of the only backup to verify (default: all)")
+	return cmd
+}
+
+func (a *app) prune() *cobra.Command {
+	var o backup.PruneOptions
+	cmd := &cobra.Command{
+		Use:   "prune DEST",
+		Short: "Delete old backups and the data that only they use",
+		Long:  `Without --keep or --id it deletes only the leftovers of interrupted backups.`,
+		Example: cli.Examples(`
+			tercet backup prune /mnt/backups/tercet --keep 7
+			tercet backup prune s3://acme-backups/tercet --keep 30 --dry-run
+			tercet backup prune /mnt/backups/tercet --id 20270114T020000.000Z`),
+		Args: cobra.ExactArgs(1),
+		PreRunE: func(cmd *cobra.Command, _ []string) error {
+			if cmd.Flags().Changed("keep") && o.Keep < 1 {
+				return cli.Usage(fmt.Errorf("--keep %d: want at least 1", o.Keep))
+			}
+			return nil
+		},
+		RunE: a.withStore(func(ctx context.Context, s backup.Store) error {
+			p, err := backup.Prune(ctx, s, o)
+			if err != nil {
+				return err
+			}
+			verb, which := "deleted", ""
+			if o.DryRun {
+				verb = "would delete"
+			}
+			if len(p.Deleted) > 0 {
+				which = " (" + strings.Join(p.Deleted, ", ") + ")"
+			}
+			return a.report(p, "%s %s%s and %s of data, leaving %s", verb, count(len(p.Deleted)), which, cli.SizeText(p.FreedBytes), count(p.Kept))
+		}),
+	}
+	cmd.Flags().IntVar(&o.Keep, "keep", 0, "keep the newest `N` backups of each cluster and delete the others")
+	cmd.Flags().StringSliceVar(&o.Delete, "id", nil, "`IDs` of backups to delete")
+	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "report what would be deleted")
+	return cmd
+}
+
+func (a *app) restore() *cobra.Command {
+	var id, data, node string
+	cmd := &cobra.Command{
+		Use:   "restore DEST --data DIR",
+		Short: "Create the data directory of a new cluster from a backup",
+		Long: `Writes a data directory that 'tercet server' starts as a new single-node cluster, which other nodes can then join.
+DIR must be empty or absent. The new cluster resumes the push subscriptions in the backup as soon as it starts.`,
+		Example: cli.Examples(`
+			tercet backup restore /mnt/backups/tercet --data /var/lib/tercet
+			tercet backup restore s3://acme-backups/tercet --data /var/lib/tercet --id 20270114T020000.000Z
+			tercet backup restore /mnt/backups/tercet --data /var/lib/tercet --node-id tercet-0`),
+		Args: cobra.ExactArgs(1),
+		RunE: a.withStore(func(ctx context.Context, s backup.Store) error {
+			if data == "" {
+				return cli.Usage(errors.New("--data is required"))
+			}
+			m, err := backup.Find(ctx, s, id)
+			if err != nil {
+				return err
+			}
+			bar := newBar(a.App, "restoring")
+			cluster, err := backup.Restore(ctx, s, m, data, node, bar.update)
+			bar.end()
+			if err != nil {
+				return err
+			}
+			return a.report(map[string]string{"id": m.ID(), "node": node, "clusterId": cluster},
+				"restored backup %s as cluster %s\nstart it with: tercet server --node-id %s --data %s", m.ID(), cluster, node, data)
+		}),
+	}
+	cmd.Flags().StringVar(&data, "data", "", "new data `directory` (required)")
+	cmd.Flags().StringVar(&id, "id", "", "`ID` of the backup (default: the newest)")
+	cmd.Flags().StringVar(&node, "node-id", "n1", "`ID` of the new cluster's first node")
+	return cmd
+}
+
+func count(backups int) string {
+	if backups == 1 {
+		return "1 backup"
+	}
+	return strconv.Itoa(backups) + " backups"
+}

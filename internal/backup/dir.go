@@ -1,0 +1,104 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+)
+
+// Dir is a Store in a directory. Only its owner can read what it writes, because backups contain secrets.
+type Dir string
+
+// Path implements Store.
+func (d Dir) Path(name string) string { return filepath.Join(string(d), filepath.FromSlash(name)) }
+
+// Put implements Store. A crash can leave a temporary file, which Prune removes.
+func (d Dir) Put(_ context.Context, name string, data []byte) error {
+	path := d.Path(name)
+	folder := filepath.Dir(path)
+	f, err := os.CreateTemp(folder, filepath.Base(path)+".*"+tempSuffix)
+	if errors.Is(err, fs.ErrNotExist) {
+		if err = errors.Join(os.MkdirAll(folder, 0o700), syncDir(string(d)), syncDir(filepath.Join(string(d), ".."))); err == nil {
+			f, err = os.CreateTemp(folder, filepath.Base(path)+".*"+tempSuffix)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	if _, err = f.Write(data); err == nil {
+		err = f.Sync()
+	}
+	if err = errors.Join(err, f.Close()); err == nil {
+		err = os.Rename(f.Name(), path)
+	}
+	if err != nil {
+		return errors.Join(err, os.Remove(f.Name()))
+	}
+	return syncDir(folder)
+}
+
+// tempSuffix ends the name of a file that is being written.
+const tempSuffix = ".tmp"
+
+// Get implements Store.
+func (d Dir) Get(_ context.Context, name string) ([]byte, error) { return os.ReadFile(d.Path(name)) }
+
+// List implements Store.
+func (d Dir) List(_ context.Context, folder string) (map[string]int64, error) {
+	entries, err := os.ReadDir(d.Path(folder))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	sizes := make(map[string]int64, len(entries))
+	for _, e := range entries {
+		if info, err := e.Info(); err == nil {
+			sizes[e.Name()] = info.Size()
+		} else if !errors.Is(err, fs.ErrNotExist) { // a concurrent backup renames its temporary files
+			return nil, err
+		}
+	}
+	return sizes, nil
+}
+
+// Delete implements Store.
+func (d Dir) Delete(_ context.Context, name string) error {
+	if err := os.Remove(d.Path(name)); err != nil {
+		return err
+	}
+	return syncDir(filepath.Dir(d.Path(name)))
+}
+
+// Lock implements Store. It creates the directory.
+func (d Dir) Lock(_ context.Context, exclusive bool) (unlock func(), err error) {
+	if err := os.MkdirAll(string(d), 0o700); err != nil {
+		return nil, err
+	}
+	f, err := os.OpenFile(d.Path("lock"), os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	how := unix.LOCK_SH
+	if exclusive {
+		how = unix.LOCK_EX
+	}
+	if err := unix.Flock(int(f.Fd()), how|unix.LOCK_NB); err != nil {
+		f.Close()
+		if errors.Is(err, unix.EWOULDBLOCK) {
+			return nil, ErrLocked
+		}
+		return nil, &fs.PathError{Op: "lock", Path: f.Name(), Err: err}
+	}
+	return func() { f.Close() }, nil
+}
+
+func syncDir(path string) error {
+	d, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	return errors.Join(d.Sync(), d.Close())
+}

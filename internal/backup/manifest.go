@@ -1,0 +1,134 @@
+package backup
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+)
+
+// Format is the version of the manifest and the stream that this release writes, and the newest that it reads.
+const Format = 1
+
+// chunkBytes is the size of every chunk of a file but the last.
+const chunkBytes = 4 << 20
+
+// The folders of a destination.
+const (
+	manifestDir = "backups"
+	chunkDir    = "chunks"
+)
+
+// Manifest describes one backup.
+type Manifest struct {
+	Format  int       `json:"format"`
+	Created time.Time `json:"created"`
+	// Cluster, Node and Version identify the node that made the checkpoint and its release.
+	Cluster string `json:"clusterId"`
+	Node    string `json:"node"`
+	Version string `json:"version"`
+	// FeatureLevel is the level that a release must support to restore the backup.
+	FeatureLevel uint32 `json:"featureLevel"`
+	// Index and Term identify the checkpoint.
+	Index uint64 `json:"index"`
+	Term  uint64 `json:"term"`
+	Files []File `json:"files"`
+}
+
+// File is one file of a backup.
+type File struct {
+	Name   string   `json:"name"`
+	Size   int64    `json:"size"`
+	Chunks []digest `json:"chunks,omitempty"`
+}
+
+// ID names the backup. IDs sort by creation time.
+func (m *Manifest) ID() string { return m.Created.UTC().Format("20060102T150405.000Z") }
+
+// Size is the total size of the backup's files.
+func (m *Manifest) Size() (size int64) {
+	for _, f := range m.Files {
+		size += f.Size
+	}
+	return size
+}
+
+// chunks lists the chunks of all files in order.
+func (m *Manifest) chunks() (all []chunk) {
+	for _, f := range m.Files {
+		for i, sum := range f.Chunks {
+			all = append(all, chunk{sum, f.chunkSize(i)})
+		}
+	}
+	return all
+}
+
+func (f *File) chunkCount() int { return int((f.Size + chunkBytes - 1) / chunkBytes) }
+
+func (f *File) chunkSize(i int) uint32 { return uint32(min(chunkBytes, f.Size-int64(i)*chunkBytes)) }
+
+// digest is a SHA-256, in hexadecimal as text.
+type digest [sha256.Size]byte
+
+func (d digest) String() string { return hex.EncodeToString(d[:]) }
+
+// MarshalText implements encoding.TextMarshaler.
+func (d digest) MarshalText() ([]byte, error) { return hex.AppendEncode(nil, d[:]), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (d *digest) UnmarshalText(text []byte) error {
+	if len(text) != hex.EncodedLen(len(d)) {
+		return fmt.Errorf("%q is not a SHA-256", text)
+	}
+	_, err := hex.Decode(d[:], text)
+	return err
+}
+
+// chunk identifies a chunk. With the size in it, a truncated copy at the destination does not count as the chunk.
+type chunk struct {
+	Sum  digest
+	Size uint32
+}
+
+func (c chunk) path() string { return chunkDir + "/" + c.Sum.String() }
+
+func manifestPath(id string) string { return manifestDir + "/" + id + ".json" }
+
+// manifestFile is a stored manifest with the checksum of its bytes.
+type manifestFile struct {
+	SHA256   digest          `json:"sha256"`
+	Manifest json.RawMessage `json:"manifest"`
+}
+
+func (m *Manifest) encode() ([]byte, error) {
+	raw, err := json.Marshal(m)
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(manifestFile{sha256.Sum256(raw), raw})
+}
+
+func decodeManifest(data []byte) (*Manifest, error) {
+	var file manifestFile
+	if err := json.Unmarshal(data, &file); err != nil {
+		return nil, err
+	}
+	if sha256.Sum256(file.Manifest) != file.SHA256 {
+		return nil, errors.New("checksum mismatch")
+	}
+	m := new(Manifest)
+	if err := json.Unmarshal(file.Manifest, m); err != nil {
+		return nil, err
+	}
+	return m, nil
+}
+
+// checkFormat refuses a manifest of a later format.
+func (m *Manifest) checkFormat() error {
+	if m.Format != Format {
+		return fmt.Errorf("the backup has format %d, and this release reads format %d: use tercet %s or later", m.Format, Format, m.Version)
+	}
+	return nil
+}

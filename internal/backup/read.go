@@ -1,0 +1,139 @@
+package backup
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io/fs"
+	"iter"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+)
+
+// ids returns the IDs of the complete backups, oldest first.
+func ids(ctx context.Context, s Store) (ids []string, err error) {
+	files, err := s.List(ctx, manifestDir)
+	for _, name := range slices.Sorted(maps.Keys(files)) {
+		if id, ok := strings.CutSuffix(name, ".json"); ok && !strings.HasPrefix(id, ".") {
+			ids = append(ids, id)
+		}
+	}
+	return ids, err
+}
+
+func readStored(ctx context.Context, s Store, id string) (*Manifest, error) {
+	data, err := s.Get(ctx, manifestPath(id))
+	if err != nil {
+		return nil, err
+	}
+	m, err := decodeManifest(data)
+	if err == nil && m.ID() != id {
+		err = fmt.Errorf("it is the manifest of backup %s", m.ID())
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w: %s: %w", ErrDamaged, s.Path(manifestPath(id)), err)
+	}
+	return m, m.checkFormat()
+}
+
+// List returns the complete backups, oldest first. If some manifests cannot be read, it returns the others and an error.
+func List(ctx context.Context, s Store) (all []*Manifest, err error) {
+	names, err := ids(ctx, s)
+	for _, id := range names {
+		m, readErr := readStored(ctx, s, id)
+		if err = errors.Join(err, readErr); readErr == nil {
+			all = append(all, m)
+		}
+	}
+	return all, err
+}
+
+// Find returns the backup with the ID, or the newest one for "". It does not fall back to an older one if that is damaged.
+func Find(ctx context.Context, s Store, id string) (*Manifest, error) {
+	names, err := ids(ctx, s)
+	switch {
+	case err != nil:
+		return nil, err
+	case len(names) == 0:
+		return nil, fmt.Errorf("%w in %s", ErrNotFound, s.Path(""))
+	case id == "":
+		id = names[len(names)-1]
+	case !slices.Contains(names, id):
+		return nil, fmt.Errorf("%w with ID %q in %s", ErrNotFound, id, s.Path(""))
+	}
+	return readStored(ctx, s, id)
+}
+
+// Verify reads every chunk of the backups once. Its error names each missing or damaged one and the backups that need it.
+func Verify(ctx context.Context, s Store, backups []*Manifest, progress Progress) error {
+	var chunks []chunk
+	var done, total int64
+	users := make(map[chunk][]string)
+	for _, m := range backups {
+		for _, c := range m.chunks() {
+			if users[c] == nil {
+				chunks, total = append(chunks, c), total+int64(c.Size)
+			}
+			if !slices.Contains(users[c], m.ID()) {
+				users[c] = append(users[c], m.ID())
+			}
+		}
+	}
+	var damage []error
+	for f := range fetch(ctx, s, chunks) {
+		if errors.Is(f.err, ErrDamaged) {
+			damage = append(damage, fmt.Errorf("%w (needed by %s)", f.err, strings.Join(users[f.chunk], ", ")))
+		} else if f.err != nil {
+			return errors.Join(append(damage, f.err)...)
+		}
+		done += int64(f.Size)
+		progress(done, total)
+	}
+	return errors.Join(damage...)
+}
+
+// fetched is a chunk that was read and verified, or the reason why not.
+type fetched struct {
+	chunk
+	data []byte
+	err  error
+}
+
+// fetch yields the chunks in order, reading a few ahead.
+func fetch(ctx context.Context, s Store, chunks []chunk) iter.Seq[fetched] {
+	return func(yield func(fetched) bool) {
+		var reads sync.WaitGroup
+		defer reads.Wait()
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		var pending []chan fetched
+		for len(chunks)+len(pending) > 0 {
+			for ; len(chunks) > 0 && len(pending) < parallel; chunks = chunks[1:] {
+				c, result := chunks[0], make(chan fetched, 1)
+				pending = append(pending, result)
+				reads.Go(func() { result <- fetchOne(ctx, s, c) })
+			}
+			if !yield(<-pending[0]) {
+				return
+			}
+			pending = pending[1:]
+		}
+	}
+}
+
+func fetchOne(ctx context.Context, s Store, c chunk) fetched {
+	if ctx.Err() != nil {
+		return fetched{chunk: c, err: context.Cause(ctx)}
+	}
+	data, err := s.Get(ctx, c.path())
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		err = fmt.Errorf("%w: %s is missing", ErrDamaged, s.Path(c.path()))
+	case err == nil && sha256.Sum256(data) != c.Sum:
+		err = fmt.Errorf("%w: %s does not match its checksum", ErrDamaged, s.Path(c.path()))
+	}
+	return fetched{c, data, err}
+}

@@ -1,0 +1,53 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/nodecert"
+	"tercet.dev/tercet/raft"
+)
+
+// Restore makes dir, which must be empty, the data directory of a new single-node cluster with the backup's state. It
+// returns the new cluster's ID. If the state holds a cluster CA, the node gets a certificate from it.
+func Restore(ctx context.Context, s Store, m *Manifest, dir, node string, progress Progress) (clusterID string, err error) {
+	if m.FeatureLevel > engine.LevelMax() {
+		return "", fmt.Errorf("the backup needs feature level %d, and this release supports %d: use tercet %s or later", m.FeatureLevel, engine.LevelMax(), m.Version)
+	}
+	return raft.Restore(raft.RestoreOptions{
+		Dir: dir, Name: node, Index: m.Index, Term: m.Term,
+		Copy:    func(create func(string) (io.WriteCloser, error)) error { return copyFiles(ctx, s, m, create, progress) },
+		Prepare: func(e *engine.Engine) error { return nodecert.IssueFromState(dir, node, e) },
+	})
+}
+
+func copyFiles(ctx context.Context, s Store, m *Manifest, create func(string) (io.WriteCloser, error), progress Progress) error {
+	next, stop := iter.Pull(fetch(ctx, s, m.chunks()))
+	defer stop()
+	done, total := int64(0), m.Size()
+	for _, f := range m.Files {
+		w, err := create(f.Name)
+		if err != nil {
+			return err
+		}
+		for range f.Chunks {
+			c, _ := next()
+			if err = c.err; err == nil {
+				_, err = w.Write(c.data)
+			}
+			if err != nil {
+				break
+			}
+			done += int64(c.Size)
+			progress(done, total)
+		}
+		if err := errors.Join(err, w.Close()); err != nil {
+			return fmt.Errorf("restoring %s: %w", f.Name, err)
+		}
+	}
+	return nil
+}

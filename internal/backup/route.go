@@ -1,0 +1,74 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	_ "embed"
+	"errors"
+	"io"
+	"net/http"
+	"strconv"
+	"sync"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server"
+)
+
+//go:embed openapi.yaml
+var openAPI []byte
+
+// Extension returns the route that streams a backup of the node.
+func Extension(n *raft.Node) server.Extension {
+	s := &source{node: n}
+	return server.Extension{OpenAPI: openAPI, Routes: []server.Route{
+		{Method: http.MethodPost, Pattern: "/v1/backup", Access: server.Admin, Handle: s.serve},
+	}}
+}
+
+type source struct {
+	node *raft.Node
+	// running is held while a backup is streamed: a node allows one at a time.
+	running sync.Mutex
+}
+
+func (s *source) serve(c *server.Call) (int, any, error) {
+	perSecond, err := strconv.ParseUint(cmp.Or(c.Query().Get("bytesPerSecond"), "0"), 10, 63)
+	if err != nil {
+		return 0, nil, errs.New(errs.BadRequest, "bytesPerSecond must be a whole number, or 0 for no limit")
+	}
+	limit := rate.NewLimiter(rate.Inf, chunkBytes)
+	if perSecond > 0 {
+		limit.SetLimit(rate.Limit(perSecond))
+	}
+	known, err := decodeKnown(c.Request().Body)
+	if err != nil {
+		return 0, nil, errs.New(errs.InvalidBody, "the body is not a list of chunks: %v", err)
+	}
+	if !s.running.TryLock() {
+		e := errs.New(errs.Overloaded, "another backup of this node is running")
+		e.Hint, e.RetryAfter = "wait for it to finish, or back up another node", time.Second
+		return 0, nil, e
+	}
+	created := time.Now()
+	b, err := s.node.Backup(c.Context())
+	if err != nil {
+		s.running.Unlock()
+		return 0, nil, err
+	}
+	status := s.node.Status()
+	m := &Manifest{
+		Format: Format, Created: created.UTC().Truncate(time.Millisecond), Cluster: status.ClusterID, Node: status.ID, Version: status.Version,
+		FeatureLevel: status.Level, Index: b.Index, Term: b.Term,
+	}
+	for _, f := range b.Files {
+		m.Files = append(m.Files, File{Name: f.Name, Size: f.Size})
+	}
+	return http.StatusOK, server.Stream(func(ctx context.Context, w io.Writer) error {
+		defer s.running.Unlock()
+		return errors.Join(send(ctx, w, m, b, known, limit), b.Close())
+	}), nil
+}

@@ -1,0 +1,136 @@
+// Package s3store keeps backups in Amazon S3 or a compatible object store.
+package s3store
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/md5"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"path"
+	"strings"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/config"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+)
+
+// Scheme begins the address of a destination in S3.
+const Scheme = "s3://"
+
+// requestTimeout bounds one request with its retries, so that a server that stops responding fails the backup.
+const requestTimeout = 5 * time.Minute
+
+// Store implements backup.Store on a bucket and a key prefix.
+type Store struct {
+	client         *s3.Client
+	bucket, prefix string
+}
+
+// Open prepares the destination s3://BUCKET[/PREFIX]. Credentials, region and endpoint come from the AWS SDK's usual sources;
+// a non-empty endpoint overrides the last.
+func Open(ctx context.Context, address, endpoint string) (*Store, error) {
+	bucket, prefix, _ := strings.Cut(strings.TrimPrefix(address, Scheme), "/")
+	if bucket == "" {
+		return nil, fmt.Errorf("%q names no bucket: want s3://BUCKET/PREFIX", address)
+	}
+	cfg, err := config.LoadDefaultConfig(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("AWS configuration: %w", err)
+	}
+	client := s3.NewFromConfig(cfg, func(o *s3.Options) {
+		o.Region = cmp.Or(o.Region, "us-east-1")
+		if endpoint != "" {
+			o.BaseEndpoint = &endpoint
+		}
+		// Many compatible servers support neither virtual-hosted buckets nor trailing checksums.
+		o.UsePathStyle = o.BaseEndpoint != nil
+		o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
+		o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
+	})
+	return &Store{client, bucket, strings.Trim(prefix, "/")}, nil
+}
+
+func (s *Store) key(name string) *string { return aws.String(path.Join(s.prefix, name)) }
+
+// Path implements backup.Store.
+func (s *Store) Path(name string) string { return Scheme + path.Join(s.bucket, s.prefix, name) }
+
+func (s *Store) wrap(name string, err error) error {
+	if err == nil {
+		return nil
+	}
+	if _, missing := errors.AsType[*types.NoSuchKey](err); missing {
+		err = fs.ErrNotExist
+	}
+	return fmt.Errorf("%s: %w", s.Path(name), err)
+}
+
+// Put implements backup.Store.
+func (s *Store) Put(ctx context.Context, name string, data []byte) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	sum := md5.Sum(data) // the one upload checksum that every S3 server verifies
+	_, err := s.client.PutObject(ctx, &s3.PutObjectInput{
+		Bucket: &s.bucket, Key: s.key(name), Body: bytes.NewReader(data), ContentMD5: aws.String(base64.StdEncoding.EncodeToString(sum[:])),
+	})
+	return s.wrap(name, err)
+}
+
+// Get implements backup.Store.
+func (s *Store) Get(ctx context.Context, name string) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	out, err := s.client.GetObject(ctx, &s3.GetObjectInput{Bucket: &s.bucket, Key: s.key(name)})
+	if err != nil {
+		return nil, s.wrap(name, err)
+	}
+	defer out.Body.Close()
+	data, err := io.ReadAll(out.Body)
+	return data, s.wrap(name, err)
+}
+
+// Delete implements backup.Store.
+func (s *Store) Delete(ctx context.Context, name string) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	_, err := s.client.DeleteObject(ctx, &s3.DeleteObjectInput{Bucket: &s.bucket, Key: s.key(name)})
+	return s.wrap(name, err)
+}
+
+// List implements backup.Store.
+func (s *Store) List(ctx context.Context, folder string) (map[string]int64, error) {
+	objects, err := s.objects(ctx, folder)
+	sizes := make(map[string]int64, len(objects))
+	for name, o := range objects {
+		sizes[name] = aws.ToInt64(o.Size)
+	}
+	return sizes, err
+}
+
+// objects returns the objects directly in a folder by file name.
+func (s *Store) objects(ctx context.Context, folder string) (map[string]types.Object, error) {
+	prefix := *s.key(folder) + "/"
+	objects := make(map[string]types.Object)
+	pages := s3.NewListObjectsV2Paginator(s.client, &s3.ListObjectsV2Input{Bucket: &s.bucket, Prefix: &prefix, Delimiter: aws.String("/")})
+	for pages.HasMorePages() {
+		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+		page, err := pages.NextPage(ctx)
+		cancel()
+		if err != nil {
+			return nil, s.wrap(folder, err)
+		}
+		for _, o := range page.Contents {
+			if name := strings.TrimPrefix(aws.ToString(o.Key), prefix); name != "" {
+				objects[name] = o
+			}
+		}
+	}
+	return objects, nil
+}

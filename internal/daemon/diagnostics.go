@@ -1,0 +1,41 @@
+package daemon
+
+import (
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server"
+)
+
+// registerDiagnostics adds the metrics with which `tercet doctor` and the alert rules check a node's setup.
+func (n *Node) registerDiagnostics(cfg *raft.Config) {
+	gauge := func(name, help string, labels prometheus.Labels, value func() float64) {
+		n.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help, ConstLabels: labels}, value))
+	}
+	gauge("tercet_node_info", "1, labelled with the node's ID and zone.", prometheus.Labels{"node": cfg.Name, "zone": n.Raft.Status().Zone},
+		func() float64 { return 1 })
+	gauge("tercet_clock_timestamp_seconds", "The node's wall clock at the time of the scrape.", nil,
+		func() float64 { return float64(time.Now().UnixMicro()) / 1e6 })
+
+	port := func(name, addr string, open func() bool) {
+		bind := "loopback"
+		// Without --insecure, a port that lacks authentication turns away other machines or does not open at all.
+		if public, _ := server.CheckBind(addr, true, false); public && n.cfg.Insecure {
+			bind = "network"
+		}
+		gauge("tercet_port_unauthenticated", "1 while the port serves clients without credentials. bind is where such clients can come from: loopback or network.",
+			prometheus.Labels{"port": name, "bind": bind}, func() float64 {
+				if open() {
+					return 1
+				}
+				return 0
+			})
+	}
+	port("http", n.cfg.HTTP, func() bool { return !n.security.Tokens.Required() && !n.cfg.Security.certified() })
+	port("peer", n.cfg.Peer, func() bool { return cfg.PeerTLS == nil })
+	if n.valkey != nil {
+		port("valkey", n.cfg.Valkey.Addr, n.valkey.srv.Passwordless)
+	}
+}

@@ -1,0 +1,43 @@
+package server
+
+import (
+	"context"
+	"io"
+	"net/http"
+
+	"tercet.dev/tercet/server/wire"
+)
+
+// A Stream is a binary response body of any length, which a Route returns in place of a document. It is called exactly once.
+// Its context ends when the client disconnects or the server drains. If it fails, the connection is aborted, so the client
+// cannot mistake the response for a complete one.
+type Stream func(ctx context.Context, w io.Writer) error
+
+func (x *exchange) respondStream(ctx context.Context, status int, stream Stream) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(x.s.drained, cancel)()
+	h := x.w.Header()
+	h.Set("Content-Type", "application/octet-stream")
+	h.Set("X-Accel-Buffering", "no") // nginx would spool the response to its own disk
+	h["Cache-Control"] = noStore
+	h["X-Content-Type-Options"] = noSniff
+	h[wire.HeaderRequestID] = []string{x.requestID()}
+	x.w.WriteHeader(status)
+	if err := stream(ctx, streamWriter{x}); err != nil {
+		x.s.log.Warn("response aborted", "path", x.path.pattern, "request_id", x.requestID(), "error", err)
+		x.aborted = true
+	}
+}
+
+// streamWriter sends each write at once, under the deadline for its size.
+type streamWriter struct{ x *exchange }
+
+func (w streamWriter) Write(p []byte) (int, error) {
+	w.x.writeDeadline(int64(len(p)))
+	n, err := w.x.w.Write(p)
+	if err != nil {
+		return n, err
+	}
+	return n, http.NewResponseController(w.x.w).Flush()
+}

@@ -1,0 +1,54 @@
+package upgrade
+
+import (
+	"net/http"
+	"strings"
+	"testing"
+
+	"tercet.dev/tercet/test/harness"
+)
+
+// TestBackupHoldsAllState backs up a running node that has every kind of state, restores it with the command line, lets a
+// second node join with the restored CA, restarts both, and checks the state on the node that joined.
+func TestBackupHoldsAllState(t *testing.T) {
+	t.Parallel()
+	binary, dest := harness.Binary(t), t.TempDir()
+	datasets := readDatasets(t)
+	original := startOnReleasedData(t, binary).Nodes[0]
+	s := connect(t, original)
+	if a := s.http.Do(t.Context(), "POST", "/v1/backup", map[string]string{"Authorization": "Bearer " + datasets[0].token()}, nil); a.Status != http.StatusForbidden {
+		t.Errorf("a backup without the admin scope: %v", a)
+	}
+	id := decode[struct{ ID string }](t, s.cli("backup create -o json "+dest)).ID
+	s.close()
+	original.Kill()
+	for command, want := range map[string]string{"list": id, "verify": "verified 1 backup", "prune": "leaving 1 backup"} {
+		if out := string(run(t, binary, nil, "backup", command, dest)); !strings.Contains(out, want) {
+			t.Errorf("backup %s: %q, want %q", command, out, want)
+		}
+	}
+
+	c := harness.New(t, options(2, binary))
+	n1, n2 := c.Nodes[0], c.Nodes[1]
+	run(t, binary, nil, "backup", "restore", dest, "--data", n1.Data)
+	n1.StartWith()
+	n1.WaitReady()
+	s = connect(t, n1)
+	n2.StartWith("--join", n1.Peer, "--peer-token", strings.TrimSpace(string(s.cli("cluster token create n2"))))
+	s.cli("cluster add n2")
+	s.close()
+	c.WaitInSync(c.Zones()...)
+	for _, n := range c.Nodes {
+		n.Kill()
+	}
+	for _, n := range c.Nodes {
+		n.StartWith()
+	}
+	c.WaitInSync(c.Zones()...)
+	c.EqualHashes()
+	s = connect(t, n2)
+	for _, d := range datasets {
+		d.compare(s)
+	}
+	use(s, datasets...)
+}
