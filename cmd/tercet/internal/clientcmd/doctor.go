@@ -1,0 +1,76 @@
+package clientcmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/spf13/cobra"
+
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
+	"tercet.dev/tercet/internal/client"
+	"tercet.dev/tercet/internal/doctor"
+)
+
+func (a *app) doctorCommand() *cobra.Command {
+	var conn cli.Connection
+	var stuckAfter time.Duration
+	cmd := &cobra.Command{
+		Use:     "doctor",
+		Short:   "Check a running cluster and name the fix for each problem",
+		GroupID: cli.GroupDiagnose,
+		Long: `Checks quorum, replication lag, disk space, fsync latency, clock skew, certificate expiry, mixed versions, ports without
+authentication, stuck consumer groups and failing push endpoints. It changes nothing and needs the monitor scope.
+
+Exits with 0 if there are only warnings, 1 if a check fails, and 5 if no node responds.`,
+		Example: cli.Examples(`
+			tercet doctor
+			tercet doctor --server https://n1.example.com:7300 --token-file monitor.token
+			tercet doctor --stuck-after 1h -o json`),
+		Args: cobra.NoArgs,
+		RunE: a.WithClient(&conn, func(ctx context.Context, cl *client.Client, _ []string) error {
+			facts, err := doctor.Gather(ctx, cl, stuckAfter)
+			if err != nil {
+				return err
+			}
+			failures := 0
+			for _, f := range doctor.Diagnose(facts) {
+				if f.Status == doctor.Failure {
+					failures++
+				}
+				if err := a.Print(f, func(w io.Writer) error { return printFinding(w, f) }); err != nil {
+					return err
+				}
+			}
+			if failures > 0 {
+				return fmt.Errorf("failed checks: %d", failures)
+			}
+			return nil
+		}),
+	}
+	conn.Register(cmd)
+	cmd.Flags().DurationVar(&stuckAfter, "stuck-after", 15*time.Minute, "report groups whose oldest unacknowledged message is this old")
+	return cmd
+}
+
+func printFinding(w io.Writer, f doctor.Finding) error {
+	text := fmt.Sprintf("%-5s %-15s %s\n", f.Status, f.Check, withoutControls(f.Message))
+	if f.Fix != "" {
+		text += fmt.Sprintf("%21s %s\n", "fix:", withoutControls(f.Fix))
+	}
+	_, err := io.WriteString(w, text)
+	return err
+}
+
+// withoutControls keeps names chosen by clients from sending escape sequences to the terminal.
+func withoutControls(s string) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsControl(r) {
+			return unicode.ReplacementChar
+		}
+		return r
+	}, s)
+}

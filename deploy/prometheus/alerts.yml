@@ -1,0 +1,134 @@
+# Alert rules for Tercet. They expect the jobs and the cluster label of prometheus.yml.
+# runbook_url is relative to the repository: prefix it with the address of your copy of the docs.
+groups:
+  - name: tercet
+    rules:
+      - alert: TercetNoQuorum
+        expr: max by (cluster) (tercet_raft_has_quorum) == 0 or max by (cluster) (up{job="tercet"}) == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "No node reaches a majority, so the cluster serves no requests."
+          runbook_url: docs/monitoring.md#tercetnoquorum
+
+      - alert: TercetNoLeader
+        expr: max by (cluster) (tercet_raft_has_leader) == 0 and max by (cluster) (tercet_raft_has_quorum) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "A majority is reachable but has elected no leader."
+          runbook_url: docs/monitoring.md#tercetnoleader
+
+      - alert: TercetNodeDown
+        expr: up{job="tercet"} == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot be scraped."
+          runbook_url: docs/monitoring.md#tercetnodedown
+
+      - alert: TercetZoneOutOfSync
+        expr: max by (cluster) (tercet_insync_zones and tercet_raft_is_leader == 1) < max by (cluster) (tercet_intended_zones)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Publishes are stored in fewer zones than intended."
+          runbook_url: docs/monitoring.md#tercetzoneoutofsync
+
+      - alert: TercetLeaderFlapping
+        expr: sum by (cluster) (increase(tercet_raft_leader_changes_total[15m])) > 10
+        labels: {severity: warning}
+        annotations:
+          summary: "The leader has changed more than five times in 15 minutes."
+          runbook_url: docs/monitoring.md#tercetleaderflapping
+
+      - alert: TercetDiskFull
+        expr: tercet_disk_free_bytes <= tercet_disk_reserve_bytes and tercet_disk_reserve_bytes > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has reached its reserve, so publishes are refused."
+          runbook_url: docs/monitoring.md#tercetdiskfull
+
+      - alert: TercetDiskFilling
+        expr: predict_linear(tercet_disk_free_bytes[1h], 6 * 3600) < tercet_disk_reserve_bytes
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} will reach its reserve within six hours at the current rate."
+          runbook_url: docs/monitoring.md#tercetdiskfilling
+
+      - alert: TercetSlowDisk
+        expr: histogram_quantile(0.99, rate(tercet_wal_fsync_duration_seconds_bucket[5m])) > 0.1 or tercet_raft_stalled == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is stalled, or its fsync p99 is above 100 ms."
+          runbook_url: docs/monitoring.md#tercetslowdisk
+
+      - alert: TercetRequestErrors
+        expr: >-
+          sum by (cluster) (rate(tercet_request_duration_seconds_count{outcome=~"unavailable|unknown"}[5m]))
+          / sum by (cluster) (rate(tercet_request_duration_seconds_count[5m])) > 0.01
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "More than 1 % of HTTP requests fail as unavailable or with an unknown outcome."
+          runbook_url: docs/monitoring.md#tercetrequesterrors
+
+      - alert: TercetGroupBehind
+        expr: time() - min by (cluster, topic, group) (tercet_group_oldest_message_timestamp_seconds > 0) > 900
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Group {{ $labels.group }} of topic {{ $labels.topic }} has an unacknowledged message older than 15 minutes."
+          runbook_url: docs/monitoring.md#tercetgroupbehind
+
+      - alert: TercetDeadLetters
+        expr: max by (cluster, topic, group) (delta(tercet_group_messages{state="parked"}[15m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Group {{ $labels.group }} of topic {{ $labels.topic }} has new dead letters."
+          runbook_url: docs/monitoring.md#tercetdeadletters
+
+      - alert: TercetPushFailing
+        expr: sum by (cluster) (tercet_push_subscriptions{state=~"failing|blocked"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A push subscription is failing or blocked."
+          runbook_url: docs/monitoring.md#tercetpushfailing
+
+      - alert: TercetCertificateExpiring
+        expr: >-
+          tercet_tls_certificate_expiry_timestamp_seconds - time() < 21 * 86400
+          or tercet_peer_certificate_expiry_timestamp_seconds - time() < 21 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "A certificate of {{ $labels.instance }} expires within 21 days."
+          runbook_url: docs/monitoring.md#tercetcertificateexpiring
+
+      - alert: TercetClockSkew
+        expr: >-
+          max by (cluster) (tercet_clock_timestamp_seconds - timestamp(tercet_clock_timestamp_seconds))
+          - min by (cluster) (tercet_clock_timestamp_seconds - timestamp(tercet_clock_timestamp_seconds)) > 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The nodes' clocks differ by more than a second."
+          runbook_url: docs/monitoring.md#tercetclockskew
+
+      - alert: TercetMixedVersions
+        expr: count by (cluster) (count by (cluster, version) (tercet_build_info)) > 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "The nodes have run different versions for 30 minutes."
+          runbook_url: docs/monitoring.md#tercetmixedversions
+
+      - alert: TercetUnauthenticatedPort
+        expr: tercet_port_unauthenticated{bind="network"} == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The {{ $labels.port }} port of {{ $labels.instance }} accepts unauthenticated connections from the network."
+          runbook_url: docs/monitoring.md#tercetunauthenticatedport

@@ -1,0 +1,227 @@
+# Run with: promtool test rules alerts_test.yml
+# Each alert is silent at 10 minutes, when its series are healthy, and fires at 60.
+rule_files: [alerts.yml]
+evaluation_interval: 1m
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'tercet_raft_has_quorum{cluster="c",instance="n1"}', values: 1x10 0x60}
+      - {series: 'tercet_raft_has_quorum{cluster="c",instance="n2"}', values: 0x70}
+    alert_rule_test:
+      - {alertname: TercetNoQuorum, eval_time: 10m}
+      - alertname: TercetNoQuorum
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: c}
+            exp_annotations:
+              summary: "No node reaches a majority, so the cluster serves no requests."
+              runbook_url: docs/monitoring.md#tercetnoquorum
+
+  - interval: 1m
+    input_series:
+      - {series: 'tercet_raft_has_leader{cluster="c",instance="n1"}', values: 1x10 0x60}
+      - {series: 'tercet_raft_has_quorum{cluster="c",instance="n1"}', values: 1x70}
+    alert_rule_test:
+      - {alertname: TercetNoLeader, eval_time: 10m}
+      - alertname: TercetNoLeader
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: c}
+            exp_annotations:
+              summary: "A majority is reachable but has elected no leader."
+              runbook_url: docs/monitoring.md#tercetnoleader
+
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="tercet",instance="n1"}', values: 1x10 0x60}
+    alert_rule_test:
+      - {alertname: TercetNodeDown, eval_time: 10m}
+      - alertname: TercetNodeDown
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tercet, instance: n1}
+            exp_annotations:
+              summary: "n1 cannot be scraped."
+              runbook_url: docs/monitoring.md#tercetnodedown
+
+  - interval: 1m
+    input_series:
+      - {series: 'tercet_insync_zones{cluster="c",instance="n1"}', values: 3x10 2x60}
+      - {series: 'tercet_raft_is_leader{cluster="c",instance="n1"}', values: 1x70}
+      - {series: 'tercet_intended_zones{cluster="c",instance="n1"}', values: 3x70}
+      - {series: 'tercet_insync_zones{cluster="c",instance="n2"}', values: 3x70}
+    alert_rule_test:
+      - {alertname: TercetZoneOutOfSync, eval_time: 10m}
+      - alertname: TercetZoneOutOfSync
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: c}
+            exp_annotations:
+              summary: "Publishes are stored in fewer zones than intended."
+              runbook_url: docs/monitoring.md#tercetzoneoutofsync
+
+  - interval: 1m
+    input_series:
+      - {series: 'tercet_raft_leader_changes_total{cluster="c",instance="n1"}', values: 1x10 1+1x60}
+    alert_rule_test:
+      - {alertname: TercetLeaderFlapping, eval_time: 10m}
+      - alertname: TercetLeaderFlapping
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: c}
+            exp_annotations:
+              summary: "The leader has changed more than five times in 15 minutes."
+              runbook_url: docs/monitoring.md#tercetleaderflapping
+
+  - interval: 1m
+    input_series:
+      - {series: 'tercet_disk_free_bytes{instance="n1"}', values: 900x10 90x60}
+      - {series: 'tercet_disk_reserve_bytes{instance="n1"}', values: 100x70}
+    alert_rule_test:
+      - {alertname: TercetDiskFull, eval_time: 10m}
+      - alertname: TercetDiskFull
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: n1}
+            exp_annotations:
+              summary: "The disk of n1 has reached its reserve, so publishes are refused."
+              runbook_url: docs/monitoring.md#tercetdiskfull
+
+  - interval: 1m
+    input_series:
+      - {series: 'tercet_disk_free_bytes{instance="n1"}', values: 9000x10 9000-100x60}
+      - {series: 'tercet_disk_reserve_bytes{instance="n1"}', values: 100x70}
+    alert_rule_test:
+      - {alertname: TercetDiskFilling, eval_time: 10m}
+      - alertname: TercetDiskFilling
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: n1}
+            exp_annotations:
+              summary: "The disk of n1 will reach its reserve within six hours at the current rate."
+              runbook_url: docs/monitoring.md#tercetdiskfilling
+
+  - interval: 1m
+    input_series:
+      - {series: 'tercet_wal_fsync_duration_seconds_bucket{instance="n1",le="0.1"}', values: 0+100x10 1000x60}
+      - {series: 'tercet_wal_fsync_duration_seconds_bucket{instance="n1",le="0.4"}', values: 0+100x71}
+      - {series: 'tercet_wal_fsync_duration_seconds_bucket{instance="n1",le="+Inf"}', values: 0+100x71}
+    alert_rule_test:
+      - {alertname: TercetSlowDisk, eval_time: 10m}
+      - alertname: TercetSlowDisk
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: n1}
+            exp_annotations:
+              summary: "The disk of n1 is stalled, or its fsync p99 is above 100 ms."
+              runbook_url: docs/monitoring.md#tercetslowdisk
+
+  - interval: 1m
+    input_series:
+      - {series: 'tercet_request_duration_seconds_count{cluster="c",outcome="ok"}', values: 0+100x70}
+      - {series: 'tercet_request_duration_seconds_count{cluster="c",outcome="unknown"}', values: 0x10 0+5x60}
+    alert_rule_test:
+      - {alertname: TercetRequestErrors, eval_time: 10m}
+      - alertname: TercetRequestErrors
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: c}
+            exp_annotations:
+              summary: "More than 1 % of HTTP requests fail as unavailable or with an unknown outcome."
+              runbook_url: docs/monitoring.md#tercetrequesterrors
+
+  - interval: 1m
+    input_series:
+      - {series: 'tercet_group_oldest_message_timestamp_seconds{topic="t",group="g"}', values: 0x10 600x60}
+      - {series: 'tercet_group_oldest_message_timestamp_seconds{topic="t",group="empty"}', values: 0x70}
+    alert_rule_test:
+      - {alertname: TercetGroupBehind, eval_time: 10m}
+      - alertname: TercetGroupBehind
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, topic: t, group: g}
+            exp_annotations:
+              summary: "Group g of topic t has an unacknowledged message older than 15 minutes."
+              runbook_url: docs/monitoring.md#tercetgroupbehind
+
+  - interval: 1m
+    input_series:
+      - {series: 'tercet_group_messages{topic="t",group="g",state="parked"}', values: 4x50 5x20}
+    alert_rule_test:
+      - {alertname: TercetDeadLetters, eval_time: 10m}
+      - alertname: TercetDeadLetters
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, topic: t, group: g}
+            exp_annotations:
+              summary: "Group g of topic t has new dead letters."
+              runbook_url: docs/monitoring.md#tercetdeadletters
+
+  - interval: 1m
+    input_series:
+      - {series: 'tercet_push_subscriptions{cluster="c",state="failing"}', values: 0x10 1x60}
+      - {series: 'tercet_push_subscriptions{cluster="c",state="active"}', values: 2x70}
+    alert_rule_test:
+      - {alertname: TercetPushFailing, eval_time: 10m}
+      - alertname: TercetPushFailing
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: c}
+            exp_annotations:
+              summary: "A push subscription is failing or blocked."
+              runbook_url: docs/monitoring.md#tercetpushfailing
+
+  - interval: 1m
+    input_series:
+      - {series: 'tercet_tls_certificate_expiry_timestamp_seconds{instance="n1"}', values: 1816000x70}
+    alert_rule_test:
+      - {alertname: TercetCertificateExpiring, eval_time: 10m}
+      - alertname: TercetCertificateExpiring
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: n1}
+            exp_annotations:
+              summary: "A certificate of n1 expires within 21 days."
+              runbook_url: docs/monitoring.md#tercetcertificateexpiring
+
+  - interval: 1m
+    input_series:
+      - {series: 'tercet_clock_timestamp_seconds{cluster="c",instance="n1"}', values: 0+60x70}
+      - {series: 'tercet_clock_timestamp_seconds{cluster="c",instance="n2"}', values: 0+60x10 663+60x60}
+    alert_rule_test:
+      - {alertname: TercetClockSkew, eval_time: 10m}
+      - alertname: TercetClockSkew
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: c}
+            exp_annotations:
+              summary: "The nodes' clocks differ by more than a second."
+              runbook_url: docs/monitoring.md#tercetclockskew
+
+  - interval: 1m
+    input_series:
+      - {series: 'tercet_build_info{cluster="c",version="v1"}', values: 1x70}
+      - {series: 'tercet_build_info{cluster="c",version="v2"}', values: _x10 1x60}
+    alert_rule_test:
+      - {alertname: TercetMixedVersions, eval_time: 10m}
+      - alertname: TercetMixedVersions
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: c}
+            exp_annotations:
+              summary: "The nodes have run different versions for 30 minutes."
+              runbook_url: docs/monitoring.md#tercetmixedversions
+
+  - interval: 1m
+    input_series:
+      - {series: 'tercet_port_unauthenticated{instance="n1",port="http",bind="network"}', values: 0x10 1x60}
+      - {series: 'tercet_port_unauthenticated{instance="n1",port="valkey",bind="loopback"}', values: 1x70}
+    alert_rule_test:
+      - {alertname: TercetUnauthenticatedPort, eval_time: 10m}
+      - alertname: TercetUnauthenticatedPort
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: n1, port: http, bind: network}
+            exp_annotations:
+              summary: "The http port of n1 accepts unauthenticated connections from the network."
+              runbook_url: docs/monitoring.md#tercetunauthenticatedport

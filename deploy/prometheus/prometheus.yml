@@ -1,0 +1,21 @@
+# Scrapes the cluster that `make run` starts. For production, replace the targets and the cluster label, and add to both jobs:
+#
+#   scheme: https
+#   authorization: {credentials_file: /etc/prometheus/tercet.token}   # a token with the monitor scope
+global:
+  scrape_interval: 15s
+  evaluation_interval: 15s
+
+rule_files: [alerts.yml]
+
+scrape_configs:
+  - job_name: tercet
+    static_configs: &nodes
+      - targets: ["127.0.0.1:7301", "127.0.0.1:7302", "127.0.0.1:7303"]
+        labels: {cluster: dev}
+
+  # Series per topic and group, for up to 1,000 topics. Beyond that, use one job per prefix, such as "orders*".
+  - job_name: tercet-topics
+    metrics_path: /metrics/topics
+    params: {match: ["*"]}
+    static_configs: *nodes

@@ -1,0 +1,316 @@
+package doctor
+
+import (
+	"cmp"
+	"fmt"
+	"iter"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"tercet.dev/tercet/server/wire"
+)
+
+// Status is the severity of a finding.
+type Status string
+
+// A warning needs attention. A failure means that service, durability or security is impaired now.
+const (
+	OK      Status = "ok"
+	Warning Status = "warn"
+	Failure Status = "fail"
+)
+
+// Finding is one result of a check. Fix is set unless Status is OK.
+type Finding struct {
+	Check   string `json:"check"`
+	Status  Status `json:"status"`
+	Message string `json:"message"`
+	Fix     string `json:"fix,omitempty"`
+}
+
+// The thresholds. docs/monitoring.md lists them.
+const (
+	lagEntriesMax   = 5000
+	fsyncP99Max     = 100 * time.Millisecond
+	skewWarning     = 500 * time.Millisecond
+	skewFailure     = 5 * time.Second
+	expiryWarning   = 21 * 24 * time.Hour // node certificates renew themselves with 30 days left
+	reserveMultiple = 2
+)
+
+// report records a problem.
+type report func(status Status, message, fix string)
+
+// checks report problems, and return the message for when there are none.
+var checks = []struct {
+	name string
+	run  func(*Facts, report) (ok string)
+}{
+	{"quorum", checkQuorum},
+	{"nodes", checkNodes},
+	{"lag", checkLag},
+	{"disk", checkDisk},
+	{"fsync", checkFsync},
+	{"clock", checkClock},
+	{"certificates", checkCertificates},
+	{"versions", checkVersions},
+	{"authentication", checkAuthentication},
+	{"groups", checkGroups},
+	{"endpoints", checkEndpoints},
+}
+
+// Diagnose runs every check. Each yields its problems, or one OK finding.
+func Diagnose(f *Facts) (findings []Finding) {
+	for _, c := range checks {
+		before := len(findings)
+		ok := c.run(f, func(status Status, message, fix string) {
+			findings = append(findings, Finding{c.name, status, message, fix})
+		})
+		if len(findings) == before {
+			findings = append(findings, Finding{Check: c.name, Status: OK, Message: ok})
+		}
+	}
+	return findings
+}
+
+// gauges yields a gauge of each node that exports it.
+func (f *Facts) gauges(name string) iter.Seq2[*Node, float64] {
+	return func(yield func(*Node, float64) bool) {
+		for i := range f.Nodes {
+			if v, ok := f.Nodes[i].Metrics.gauge(name); ok && !yield(&f.Nodes[i], v) {
+				return
+			}
+		}
+	}
+}
+
+func seconds(s float64) time.Duration { return time.Duration(s * float64(time.Second)) }
+
+func checkQuorum(f *Facts, report report) string {
+	c := &f.Cluster
+	fix := cmp.Or(c.Hint, "see which nodes are missing with `tercet cluster status`, and start them")
+	switch {
+	case c.Health == "no_quorum":
+		report(Failure, "no quorum: the cluster cannot serve requests", fix)
+	case c.Leader == "":
+		report(Failure, "no leader", fix)
+	case len(c.InSync) < max(c.IntendedZones, 1):
+		report(Failure, fmt.Sprintf("only %d of %d zones are in sync", len(c.InSync), c.IntendedZones), fix)
+	}
+	return fmt.Sprintf("%s leads; zones in sync: %s", c.Leader, strings.Join(c.InSync, ", "))
+}
+
+func checkNodes(f *Facts, report report) string {
+	for _, n := range f.Nodes {
+		switch {
+		case n.Unreachable:
+			report(Failure, n.ID+" is unreachable", fmt.Sprintf("start it or repair its network; if its disk is lost, run `tercet cluster replace %s`", n.ID))
+		case n.Err != nil:
+			report(Warning, fmt.Sprintf("%s was not checked: %v", n.ID, n.Err), "list a URL for every node in --server, with a token that has the monitor scope")
+		}
+	}
+	return fmt.Sprintf("%d of %d respond", len(f.Nodes), len(f.Nodes))
+}
+
+func checkLag(f *Facts, report report) string {
+	var newest, worst float64
+	for _, applied := range f.gauges("tercet_raft_applied_index") {
+		newest = max(newest, applied)
+	}
+	for n, applied := range f.gauges("tercet_raft_applied_index") {
+		if worst = max(worst, newest-applied); newest-applied > lagEntriesMax {
+			report(Warning, fmt.Sprintf("%s is %.0f log entries behind", n.ID, newest-applied),
+				"wait if it has just restarted or joined; otherwise check its disk, CPU and network")
+		}
+	}
+	return fmt.Sprintf("at most %.0f log entries", worst)
+}
+
+func checkDisk(f *Facts, report report) string {
+	const fix = "grow the volume, or free space with `tercet topic purge` or a shorter retention"
+	gib := func(bytes float64) string { return fmt.Sprintf("%.1f GiB", bytes/(1<<30)) }
+	var frees []float64
+	for n, free := range f.gauges("tercet_disk_free_bytes") {
+		frees = append(frees, free)
+		switch reserve, _ := n.Metrics.gauge("tercet_disk_reserve_bytes"); {
+		case free <= reserve:
+			report(Failure, fmt.Sprintf("%s has %s free, within its reserve of %s: publishes are refused", n.ID, gib(free), gib(reserve)), fix)
+		case free <= reserveMultiple*reserve:
+			report(Warning, fmt.Sprintf("%s has %s free, and refuses publishes at %s", n.ID, gib(free), gib(reserve)), fix)
+		}
+	}
+	if len(frees) == 0 {
+		return "no node was checked"
+	}
+	return "at least " + gib(slices.Min(frees)) + " free"
+}
+
+func checkFsync(f *Facts, report report) string {
+	var worst time.Duration
+	for n, stalled := range f.gauges("tercet_raft_stalled") {
+		p99 := seconds(n.Metrics.quantile("tercet_wal_fsync_duration_seconds", 0.99))
+		worst = max(worst, p99)
+		switch {
+		case stalled != 0:
+			report(Failure, "the disk of "+n.ID+" is stalled", fmt.Sprintf("check the volume and the kernel log; if it has failed, run `tercet cluster replace %s`", n.ID))
+		case p99 > fsyncP99Max:
+			report(Warning, fmt.Sprintf("fsync p99 on %s since its start is about %v", n.ID, p99), "every publish waits for the slowest zone: give the node a faster or dedicated volume")
+		}
+	}
+	return fmt.Sprintf("p99 at most %v", worst)
+}
+
+// checkClock compares the nodes' clocks with each other, through this machine's. Only skew beyond the measurement error counts.
+func checkClock(f *Facts, report report) string {
+	var skew time.Duration
+	var ahead, behind string
+	for a, clockA := range f.gauges("tercet_clock_timestamp_seconds") {
+		for b, clockB := range f.gauges("tercet_clock_timestamp_seconds") {
+			if least := seconds(clockA-clockB) - a.Responded.Sub(b.Asked); least > skew {
+				skew, ahead, behind = least, a.ID, b.ID
+			}
+		}
+	}
+	if skew > skewWarning {
+		status := Warning
+		if skew > skewFailure {
+			status = Failure
+		}
+		report(status, fmt.Sprintf("the clock of %s is %v ahead of %s", ahead, skew.Round(time.Millisecond), behind),
+			"run NTP or chrony on every node: timestamps and absolute expiry times follow the leader's clock")
+	}
+	return fmt.Sprintf("skew is below %v", skewWarning)
+}
+
+func checkCertificates(f *Facts, report report) string {
+	var first time.Time
+	for _, c := range []struct{ kind, metric, fix string }{
+		{"TLS", "tercet_tls_certificate_expiry_timestamp_seconds", "replace the files of --tls-cert and --tls-key; the node reloads them"},
+		{"peer", "tercet_peer_certificate_expiry_timestamp_seconds", "replace the files of --peer-tls-cert and --peer-tls-key; with the cluster's own CA, see the node's log for why renewal fails"},
+	} {
+		for n, at := range f.gauges(c.metric) {
+			expiry := time.Unix(int64(at), 0).UTC()
+			if first.IsZero() || expiry.Before(first) {
+				first = expiry
+			}
+			switch left := expiry.Sub(f.Time); {
+			case left <= 0:
+				report(Failure, fmt.Sprintf("the %s certificate of %s expired on %s", c.kind, n.ID, expiry.Format(time.DateOnly)), c.fix)
+			case left < expiryWarning:
+				report(Warning, fmt.Sprintf("the %s certificate of %s expires on %s", c.kind, n.ID, expiry.Format(time.DateOnly)), c.fix)
+			}
+		}
+	}
+	if first.IsZero() {
+		return "none in use"
+	}
+	return "valid until " + first.Format(time.DateOnly)
+}
+
+func checkVersions(f *Facts, report report) string {
+	nodes := make(map[string][]string)
+	var levels []uint32
+	for _, n := range f.Nodes {
+		levels = append(levels, n.LevelMax)
+		if v := n.Metrics.label("tercet_build_info", "version"); v != "" {
+			nodes[v] = append(nodes[v], n.ID)
+		}
+	}
+	var versions []string
+	for _, v := range slices.Sorted(maps.Keys(nodes)) {
+		versions = append(versions, v+" on "+strings.Join(nodes[v], ", "))
+	}
+	switch {
+	case len(versions) > 1:
+		report(Warning, "mixed versions: "+strings.Join(versions, "; "), "finish the rolling upgrade, then run `tercet cluster finalize`")
+	case len(levels) > 0 && slices.Min(levels) > f.Cluster.Level:
+		report(Warning, fmt.Sprintf("the cluster is at feature level %d, and every node supports %d", f.Cluster.Level, slices.Min(levels)),
+			"run `tercet cluster finalize` once you no longer need to roll back")
+	}
+	return fmt.Sprintf("%s; feature level %d", strings.Join(versions, ""), f.Cluster.Level)
+}
+
+func checkAuthentication(f *Facts, report report) string {
+	fixes := map[string]string{
+		"http":   "create a token with `tercet token create`, or configure auth",
+		"valkey": "give the default user a password with --valkey-acl or `tercet user set`, or turn the port off",
+		"peer":   "start the nodes with --peer-token or --peer-tls-cert, and without --insecure",
+	}
+	ok := "required on every client port"
+	for _, n := range f.Nodes {
+		open := make(map[string]string) // port → the interface that it is bound to
+		for _, s := range n.Metrics.series("tercet_port_unauthenticated") {
+			if s.GetGauge().GetValue() != 0 {
+				open[labelOf(s, "port")] = labelOf(s, "bind")
+			}
+		}
+		for _, port := range slices.Sorted(maps.Keys(open)) {
+			switch {
+			case open[port] != "loopback":
+				report(Failure, fmt.Sprintf("the %s port of %s accepts unauthenticated connections from the network", port, n.ID), fixes[port])
+			case port == "valkey" && open["http"] == "":
+				report(Warning, fmt.Sprintf("HTTP needs a token, but the Valkey port of %s serves the same topics to local clients without a password", n.ID), fixes[port])
+			case port != "peer":
+				ok = "ports without authentication listen on loopback only"
+			}
+		}
+	}
+	return ok
+}
+
+func checkGroups(f *Facts, report report) string {
+	if f.GroupsErr != nil {
+		report(Warning, fmt.Sprintf("groups were not checked: %v", f.GroupsErr), uncheckedFix)
+	}
+	slices.SortFunc(f.OldGroups, func(a, b wire.Group) int { return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Name, b.Name)) })
+	for _, g := range f.OldGroups {
+		backlog := fmt.Sprintf("%d unacknowledged messages, the oldest from %s", g.Depth, g.OldestAt)
+		show := fmt.Sprintf("; see `tercet group show %s %s`", shellWord(g.Topic), shellWord(g.Name))
+		switch {
+		case g.Ready > 0 && g.Inflight == 0 && (g.Rates == nil || g.Rates.DrainPerSecond == 0):
+			report(Failure, fmt.Sprintf("group %q of topic %q is stuck: nothing consumes its %s", g.Name, g.Topic, backlog), "start a consumer, or pause or delete the group if it is unused"+show)
+		case g.Ready > 0:
+			report(Warning, fmt.Sprintf("group %q of topic %q is behind: %s", g.Name, g.Topic, backlog), "add consumers, or raise the group's maxConcurrency"+show)
+		default:
+			report(Warning, fmt.Sprintf("group %q of topic %q keeps retrying or holding %s", g.Name, g.Topic, backlog), "fix the consumer, or set maxDeliveries and park to make such messages dead letters"+show)
+		}
+	}
+	return "none is stuck"
+}
+
+const uncheckedFix = "fix the failures above, and use a token with the monitor scope"
+
+// shellWord quotes a name for a command that the user may paste. Valkey keys and groups can contain any character.
+func shellWord(s string) string {
+	if s != "" && strings.Trim(s, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-.:") == "" {
+		return s
+	}
+	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
+}
+
+func checkEndpoints(f *Facts, report report) string {
+	if f.SubscriptionsErr != nil {
+		report(Warning, fmt.Sprintf("subscriptions were not checked: %v", f.SubscriptionsErr), uncheckedFix)
+	}
+	for _, s := range f.Subscriptions {
+		if s.State == nil {
+			continue
+		}
+		name := fmt.Sprintf("subscription %s (topic %q, group %q)", s.ID, s.Topic, s.ConsumerGroup)
+		show := fmt.Sprintf("; see `tercet subscription show %s`", s.ID)
+		switch state := s.State; {
+		case state.State == "paused":
+		case state.State == "failing":
+			report(Failure, fmt.Sprintf("%s is failing: %q", name, state.LastError), "repair the endpoint or correct its URL; delivery resumes by itself"+show)
+		case state.State == "blocked":
+			report(Failure, fmt.Sprintf("%s is blocked: %s", name, state.BlockedReason), "acknowledge or drop messages until the group is below the limit"+show)
+		case state.State == "throttled":
+			report(Warning, name+" is throttled by its endpoint", "scale the endpoint, or lower maxConcurrency"+show)
+		case state.Failed > 0 && state.Succeeded == 0:
+			report(Warning, fmt.Sprintf("%s has had no successful push: %q", name, state.LastError), "repair the endpoint or correct its URL"+show)
+		}
+	}
+	return fmt.Sprintf("%d push subscriptions, none failing", len(f.Subscriptions))
+}

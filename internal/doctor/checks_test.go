@@ -1,0 +1,112 @@
+package doctor
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"tercet.dev/tercet/server/wire"
+)
+
+const healthyMetrics = `# TYPE tercet_wal_fsync_duration_seconds histogram
+tercet_wal_fsync_duration_seconds_bucket{le="0.002"} 995
+tercet_wal_fsync_duration_seconds_bucket{le="0.4"} 1000
+tercet_wal_fsync_duration_seconds_bucket{le="+Inf"} 1000
+tercet_wal_fsync_duration_seconds_count 1000
+tercet_raft_applied_index 90000
+tercet_raft_stalled 0
+tercet_disk_free_bytes 5e10
+tercet_disk_reserve_bytes 1e9
+tercet_clock_timestamp_seconds 1800000000
+tercet_tls_certificate_expiry_timestamp_seconds 1810000000
+tercet_build_info{version="v2"} 1
+tercet_port_unauthenticated{port="http",bind="network"} 0
+tercet_port_unauthenticated{port="valkey",bind="loopback"} 0
+`
+
+// facts describes a healthy cluster, with one replacement in the metrics of n2.
+func facts(t *testing.T, from, to string) *Facts {
+	t.Helper()
+	now := time.Unix(1800000000, 0)
+	f := &Facts{Time: now, Cluster: wire.Cluster{Leader: "n1", InSync: []string{"a", "b", "c"}, IntendedZones: 3, Level: 3}}
+	for _, id := range []string{"n1", "n2", "n3"} {
+		text, types := healthyMetrics, map[string]bool{}
+		if id == "n2" {
+			text = strings.Replace(text, from, to, 1)
+		}
+		for line := range strings.Lines(text) {
+			if name := line[:strings.IndexAny(line, "{ ")]; strings.HasPrefix(name, "tercet_") && !strings.Contains(name, "fsync") && !types[name] {
+				text, types[name] = "# TYPE "+name+" gauge\n"+text, true
+			}
+		}
+		m, err := ParseMetrics(strings.NewReader(text))
+		if err != nil {
+			t.Fatal(err)
+		}
+		f.Nodes = append(f.Nodes, Node{ClusterNode: wire.ClusterNode{ID: id, LevelMax: 3}, Metrics: m, Asked: now, Responded: now.Add(time.Millisecond)})
+	}
+	return f
+}
+
+func TestDiagnose(t *testing.T) {
+	group := func(g wire.Group) func(*Facts) { return func(f *Facts) { f.OldGroups = []wire.Group{g} } }
+	state := func(s wire.SubscriptionState) func(*Facts) {
+		return func(f *Facts) { f.Subscriptions = []wire.Subscription{{ID: "s1", State: &s}} }
+	}
+	for _, c := range []struct {
+		from, to string
+		change   func(*Facts)
+		// want is the start of the only problem, and says a part of its message or fix.
+		want, says string
+	}{
+		{},
+		{change: func(f *Facts) { f.Cluster.Health, f.Cluster.Leader, f.Cluster.Hint = "no_quorum", "", "start n2" }, want: "fail quorum", says: "start n2"},
+		{change: func(f *Facts) { f.Cluster.InSync = []string{"a", "c"} }, want: "fail quorum", says: "2 of 3"},
+		{change: func(f *Facts) { f.Nodes[1].Unreachable, f.Nodes[1].Metrics = true, nil }, want: "fail nodes", says: "cluster replace n2"},
+		{change: func(f *Facts) { f.Nodes[1].Err, f.Nodes[1].Metrics = errors.New("no route"), nil }, want: "warn nodes", says: "no route"},
+		{from: "index 90000", to: "index 10", want: "warn lag", says: "n2 is 89990"},
+		{from: "5e10", to: "1.5e9", want: "warn disk", says: "n2 has 1.4 GiB"},
+		{from: "5e10", to: "9e8", want: "fail disk", says: "refused"},
+		{from: "995", to: "900", want: "warn fsync", says: "400ms"},
+		{from: "stalled 0", to: "stalled 1", want: "fail fsync", says: "n2"},
+		{from: "seconds 1800000000", to: "seconds 1800000002", want: "warn clock", says: "n2 is 1.999s ahead"},
+		{from: "seconds 1800000000", to: "seconds 1799999900", want: "fail clock", says: "ahead of n2"},
+		{from: "seconds 1800000000", to: "seconds 1800000002", change: func(f *Facts) { f.Nodes[1].Responded = f.Time.Add(2 * time.Second) }},
+		{from: "1810000000", to: "1800100000", want: "warn certificates", says: "expires on 2027-01-16"},
+		{from: "1810000000", to: "1700000000", want: "fail certificates", says: "expired"},
+		{from: `"v2"`, to: `"v1"`, want: "warn versions", says: "v1 on n2; v2 on n1, n3"},
+		{change: func(f *Facts) { f.Cluster.Level = 2 }, want: "warn versions", says: "cluster finalize"},
+		{from: `"network"} 0`, to: `"network"} 1`, want: "fail authentication", says: "token create"},
+		{from: `"loopback"} 0`, to: `"loopback"} 1`, want: "warn authentication", says: "--valkey-acl"},
+		{from: `"network"} 0`, to: `"loopback"} 1`},
+		{change: group(wire.Group{Topic: "a; rm x", Name: "g", Ready: 5, Depth: 5}), want: "fail groups", says: "group show 'a; rm x' g"},
+		{change: group(wire.Group{Ready: 5, Rates: &wire.GroupRates{DrainPerSecond: 1}}), want: "warn groups", says: "behind"},
+		{change: group(wire.Group{Returned: 5}), want: "warn groups", says: "maxDeliveries"},
+		{change: func(f *Facts) { f.GroupsErr = errors.New("forbidden") }, want: "warn groups", says: "forbidden"},
+		{change: state(wire.SubscriptionState{State: "failing", LastError: "HTTP 503"}), want: "fail endpoints", says: "HTTP 503"},
+		{change: state(wire.SubscriptionState{State: "blocked", BlockedReason: "too many leases"}), want: "fail endpoints", says: "too many leases"},
+		{change: state(wire.SubscriptionState{State: "active", Failed: 2}), want: "warn endpoints", says: "no successful push"},
+		{change: state(wire.SubscriptionState{State: "paused", Failed: 2})},
+	} {
+		f := facts(t, c.from, c.to)
+		if c.change != nil {
+			c.change(f)
+		}
+		var problems []string
+		findings := Diagnose(f)
+		for _, p := range findings {
+			if (p.Status == OK) != (p.Fix == "") || p.Message == "" {
+				t.Errorf("incomplete finding %+v", p)
+			}
+			if p.Status != OK {
+				problems = append(problems, fmt.Sprintf("%s %s: %s: %s", p.Status, p.Check, p.Message, p.Fix))
+			}
+		}
+		got := strings.Join(problems, "\n")
+		if len(findings) != len(checks) || len(problems) != min(len(c.want), 1) || !strings.HasPrefix(got, c.want) || !strings.Contains(got, c.says) {
+			t.Errorf("want %q with %q, got %q", c.want, c.says, got)
+		}
+	}
+}

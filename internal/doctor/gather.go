@@ -1,0 +1,147 @@
+// Package doctor examines a running cluster and names a fix for each problem. Gather collects the facts over HTTP, and
+// Diagnose judges them without any I/O.
+package doctor
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"tercet.dev/tercet/internal/client"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/server/wire"
+)
+
+// scrapeTimeout bounds one request for a node's metrics.
+const scrapeTimeout = 3 * time.Second
+
+// Facts are what Gather found.
+type Facts struct {
+	Time    time.Time
+	Cluster wire.Cluster
+	Nodes   []Node
+	// OldGroups are the active groups whose oldest unacknowledged message has reached the age given to Gather, with their rates.
+	OldGroups []wire.Group
+	// Subscriptions are all push subscriptions.
+	Subscriptions []wire.Subscription
+	// GroupsErr and SubscriptionsErr say why those could not be read.
+	GroupsErr, SubscriptionsErr error
+}
+
+// Node is a member with its metrics.
+type Node struct {
+	wire.ClusterNode
+	// Metrics is nil if Err is set.
+	Metrics Metrics
+	Err     error
+	// Asked and Responded bracket the moment at which the node read its clock.
+	Asked, Responded time.Time
+}
+
+// Gather queries the cluster and each of its nodes. It fails only if no node reports the cluster's status.
+func Gather(ctx context.Context, c *client.Client, stuckAfter time.Duration) (*Facts, error) {
+	cluster, err := c.Cluster(ctx)
+	if err != nil {
+		return nil, err
+	}
+	f := &Facts{Time: time.Now(), Cluster: cluster, Nodes: make([]Node, len(cluster.Nodes))}
+	var wg sync.WaitGroup
+	for i, member := range cluster.Nodes {
+		wg.Go(func() { f.Nodes[i] = scrapeMember(ctx, c, member) })
+	}
+	wg.Wait()
+	if cluster.Leader == "" { // these reads would wait for a leader
+		f.GroupsErr = errors.New("the cluster has no leader")
+		f.SubscriptionsErr = f.GroupsErr
+		return f, nil
+	}
+	f.OldGroups, f.GroupsErr = oldGroups(ctx, c, f.Time.Add(-stuckAfter))
+	f.Subscriptions, f.SubscriptionsErr = c.Subscriptions(ctx)
+	return f, ctx.Err()
+}
+
+// scrapeMember reads a member's metrics at its advertised address, or else at whichever of the client's servers it is.
+func scrapeMember(ctx context.Context, c *client.Client, member wire.ClusterNode) Node {
+	scheme, _, _ := strings.Cut(c.Server(), "://")
+	var first error
+	for i, base := range append([]string{scheme + "://" + member.HTTP}, c.Servers()...) {
+		n := Node{ClusterNode: member, Asked: time.Now()}
+		scrape, cancel := context.WithTimeout(ctx, scrapeTimeout)
+		text, err := c.Metrics(scrape, base)
+		cancel()
+		n.Responded = time.Now()
+		if err == nil {
+			n.Metrics, err = ParseMetrics(bytes.NewReader(text))
+		}
+		if err == nil {
+			id := n.Metrics.label("tercet_node_info", "node")
+			if id == member.ID || id == "" && i == 0 { // older releases do not export their ID
+				return n
+			}
+			err = fmt.Errorf("node %s responds at %s", id, base)
+		}
+		if first = cmp.Or(first, err); member.Unreachable {
+			break
+		}
+	}
+	return Node{ClusterNode: member, Err: first}
+}
+
+// oldGroups returns the active groups that have an unacknowledged message from before the cutoff.
+func oldGroups(ctx context.Context, c *client.Client, cutoff time.Time) ([]wire.Group, error) {
+	old := func(stamp string) bool {
+		at, err := time.Parse(time.RFC3339, stamp)
+		return err == nil && at.Before(cutoff)
+	}
+	var mu sync.Mutex
+	var found []wire.Group
+	examine := func(ctx context.Context, topic string) error {
+		for after := ""; ; {
+			page, err := c.Groups(ctx, topic, after, 0)
+			if err != nil {
+				return err
+			}
+			for _, g := range page.Groups {
+				if g.Depth == 0 || g.Settings.Paused || !old(g.OldestAt) {
+					continue
+				}
+				if g, err = c.GroupRates(ctx, topic, g.Name); err != nil {
+					return err
+				}
+				mu.Lock()
+				found = append(found, g)
+				mu.Unlock()
+			}
+			if after = page.Next; after == "" {
+				return nil
+			}
+		}
+	}
+	workers, ctx := errgroup.WithContext(ctx)
+	workers.SetLimit(32)
+	for after := ""; ; {
+		page, err := c.Topics(ctx, after, 0)
+		for _, t := range page.Topics {
+			if t.Groups > 0 && !t.Settings.Paused && old(t.OldestAt) {
+				workers.Go(func() error {
+					err := examine(ctx, t.Name)
+					if e, ok := errors.AsType[*client.Error](err); ok && e.Status == errs.NotFound.Info().Status {
+						return nil // deleted meanwhile
+					}
+					return err
+				})
+			}
+		}
+		if after = page.Next; after == "" || err != nil {
+			err = cmp.Or(workers.Wait(), err)
+			return found, err
+		}
+	}
+}
