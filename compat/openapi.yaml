@@ -7,7 +7,7 @@ paths:
       description: >-
         Without a user named default, that one is open to everybody. 412 on a node whose users come from a file.
       responses:
-        "200": {description: All of them., content: {application/json: {schema: {$ref: "#/components/schemas/ACLUsers"}}}}
+        "200": {description: The list., content: {application/json: {schema: {$ref: "#/components/schemas/ACLUsers"}}}}
         default: {$ref: "#/components/responses/Error"}
   /v1/acl/users/{name}:
     parameters: [{$ref: "#/components/parameters/name"}]
@@ -21,7 +21,7 @@ paths:
     put:
       tags: [acl]
       operationId: setACLUser
-      summary: Makes a user out of rules in Valkey's form, whatever the user was before.
+      summary: Creates or replaces a user from Valkey ACL rules.
       description: >-
         The rules are applied to a user that is off and may do nothing. Every node judges by them at a client's next command.
       requestBody:
@@ -33,7 +33,7 @@ paths:
     delete:
       tags: [acl]
       operationId: deleteACLUser
-      summary: Deletes a user; connected clients are cut off at their next command. 412 for the user default.
+      summary: Deletes a user; its clients are disconnected at their next command. 412 for the user default.
       responses:
         "204": {description: Deleted.}
         default: {$ref: "#/components/responses/Error"}

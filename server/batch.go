@@ -109,7 +109,7 @@ func (x *exchange) sendBatch() {
 		publish := engine.Publish{Topic: x.topic, Messages: b.messages}
 		command := publish.AppendTo(make([]byte, 0, len(buf.b)+len(b.messages)*64+len(x.topic)+16))
 		if len(command) > limits.EntryBytesMax-engine.EntryOverhead-64 {
-			x.fail(errs.New(errs.MessageTooLarge, "the batch has %d bytes once encoded and may have %d", len(command), limits.EntryBytesMax))
+			x.fail(errs.New(errs.MessageTooLarge, "the batch has %d bytes once encoded; the limit is %d", len(command), limits.EntryBytesMax))
 			return
 		}
 		reply, e := x.publish(command, require)

@@ -51,7 +51,7 @@ func (b *batch) defaults(h http.Header) *errs.Error {
 		}
 	}
 	if _, present := h[wire.HeaderIdempotencyKey]; present {
-		return errs.New(errs.InvalidHeader, "%s belongs to the messages of a batch, not to the request", wire.HeaderIdempotencyKey)
+		return errs.New(errs.InvalidHeader, "set %s on each message of a batch, not on the request", wire.HeaderIdempotencyKey)
 	}
 	return nil
 }
@@ -67,7 +67,7 @@ func (b *batch) add(head []byte, src source, at extent) *errs.Error {
 	}
 	e := b.err
 	if most := max(b.bodyMax, limits.MessageBytesMax); e == nil && at.len() > most {
-		e = errs.New(errs.MessageTooLarge, "the message has %d bytes and may have %d", at.len(), most)
+		e = errs.New(errs.MessageTooLarge, "the message has %d bytes; the limit is %d", at.len(), most)
 	}
 	b.verdicts = append(b.verdicts, e)
 	if e == nil {
@@ -96,7 +96,7 @@ func (b *batch) parseHead(head []byte) *errs.Error {
 		line = bytes.TrimSuffix(line, []byte{'\r'})
 		colon := bytes.IndexByte(line, ':')
 		if colon <= 0 {
-			return errs.New(errs.InvalidHeader, "a line of the message's head is not a header")
+			return errs.New(errs.InvalidHeader, "the message has a malformed header line")
 		}
 		name, value := line[:colon], bytes.Trim(line[colon+1:], " \t")
 		canonical, bit := partHeader(name)
@@ -114,7 +114,7 @@ func (b *batch) parseHead(head []byte) *errs.Error {
 				return e
 			}
 		case !validToken(string(name)) || !validValue(string(value)):
-			return errs.New(errs.InvalidHeader, "a line of the message's head is not a header")
+			return errs.New(errs.InvalidHeader, "the message has a malformed header line")
 		default:
 			if canonical = textproto.CanonicalMIMEHeaderKey(string(name)); !stored(canonical) || b.dropped.has(canonical) {
 				continue
@@ -221,12 +221,12 @@ func (b *batch) parseMultipart(src source, boundary string) *errs.Error {
 				return e
 			}
 			if len(bytes.Trim(rest, " \t\r\n")) > 0 || size-at-2 > partHeadBytesMax {
-				return malformed("there is more behind the last delimiter")
+				return malformed("data after the last delimiter")
 			}
 			return b.whole()
 		}
 		if string(behind) != "\r\n" {
-			return malformed("no line end behind the delimiter")
+			return malformed("no CR LF after the delimiter")
 		}
 		part := extent{from: at} // from the line end on, so that a part without headers and body is found too
 		for from := at; part.to == 0; {
@@ -246,7 +246,7 @@ func (b *batch) parseMultipart(src source, boundary string) *errs.Error {
 				part.to, at = i, from
 			case len(rest) > 0 && strings.IndexByte(" \t\r\n-", rest[0]) >= 0:
 				// A delimiter to some readers and content to others.
-				return malformed("no line end behind the delimiter")
+				return malformed("no CR LF after the delimiter")
 			}
 		}
 		blank, e := src.index(part.from, part.to, []byte("\r\n\r\n"))
@@ -254,7 +254,7 @@ func (b *batch) parseMultipart(src source, boundary string) *errs.Error {
 			return e
 		}
 		if blank < 0 {
-			return malformed("no empty line behind the headers")
+			return malformed("no empty line after the headers")
 		}
 		// A head that is too long is an error of this message: so much of it is enough to see that.
 		head, e := src.bytes(part.from, min(blank, part.from+partHeadBytesMax+3))

@@ -34,7 +34,7 @@ func (x *exchange) readRaw(dst []byte, max int) ([]byte, *errs.Error) {
 	length := x.r.ContentLength
 	if length > int64(max) {
 		x.close = true
-		return dst, errs.New(errs.MessageTooLarge, "the body has %d bytes and may have %d", length, max)
+		return dst, errs.New(errs.MessageTooLarge, "the body has %d bytes; the limit is %d", length, max)
 	}
 	if length == 0 {
 		return dst, nil
@@ -128,7 +128,7 @@ func bodyError(err error) *errs.Error {
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return errs.New(errs.RequestTimeout, "the body did not arrive in time").With(err)
 	case errors.Is(err, io.ErrUnexpectedEOF):
-		return errs.New(errs.BadRequest, "the body ended before its announced length").With(err)
+		return errs.New(errs.BadRequest, "the body is shorter than its Content-Length").With(err)
 	}
 	return errs.New(errs.BadRequest, "the body could not be read").With(err)
 }

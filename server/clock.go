@@ -30,7 +30,7 @@ const (
 // advanceClock answers POST /v1/clock/advance {"seconds","waitSeconds"}.
 func (x *exchange) advanceClock() {
 	if !x.s.virtual {
-		x.fail(errs.New(errs.NotFound, "the clock is real: start with --virtual-clock to move it"))
+		x.fail(errs.New(errs.NotFound, "advancing the clock needs --virtual-clock"))
 		return
 	}
 	var a wire.Advance

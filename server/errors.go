@@ -47,7 +47,7 @@ func (x *exchange) fail(e *errs.Error) {
 	st := status(e, x.op.publishes())
 	x.outcome = outcomeOf(e, st)
 	if x.outcome == outcomeUnknown && x.r.Context().Err() == nil {
-		x.s.log.Warn("request without a known outcome", "op", x.op.String(), "code", e.Code.String(),
+		x.s.log.Warn("request ended with an unknown outcome", "op", x.op.String(), "code", e.Code.String(),
 			"request_id", x.requestID(), "error", e.Error())
 	}
 	h := x.w.Header()

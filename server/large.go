@@ -64,7 +64,7 @@ func (u *upload) run(begun []byte) *errs.Error {
 	x := u.x
 	if length := x.r.ContentLength; length > x.s.largeMax {
 		x.close = true
-		return errs.New(errs.MessageTooLarge, "the body has %d bytes and may have %d", length, x.s.largeMax)
+		return errs.New(errs.MessageTooLarge, "the body has %d bytes; the limit is %d", length, x.s.largeMax)
 	} else if length > 0 {
 		if e := x.meter(int(length)); e != nil {
 			x.close = true
@@ -134,7 +134,7 @@ func (u *upload) propose(c engine.Command, require raft.Require) (raft.Reply, *e
 // nothing turns an unknown outcome of a step before the commit into what it means for the message: it is not there.
 func (u *upload) nothing(e *errs.Error) *errs.Error {
 	if e.Outcome() == errs.Unknown {
-		return errs.New(errs.Overloaded, "the message could not be stored in parts").With(e)
+		return errs.New(errs.Overloaded, "the upload of the large message failed").With(e)
 	}
 	return e
 }
@@ -153,7 +153,7 @@ func (u *upload) body(begun []byte) *errs.Error {
 			if err == io.EOF {
 				ended = true
 			} else if err != nil && !u.client {
-				return errs.New(errs.Internal, "a batch that was put aside cannot be read").With(err)
+				return errs.New(errs.Internal, "cannot read the temporary file of a large batch").With(err)
 			} else if err != nil {
 				return bodyError(err)
 			}
@@ -235,7 +235,7 @@ func (u *upload) abort() {
 func (m *messageWriter) largeBody(w io.Writer, d *engine.Delivery) error {
 	parts, ok := m.x.s.backend.(partLoader)
 	if !ok {
-		return errs.New(errs.Unsupported, "messages in parts cannot be read here")
+		return errs.New(errs.Unsupported, "this backend cannot read large messages")
 	}
 	crc, bytes := uint32(0), int64(0)
 	for number := range d.Large.Parts {
@@ -254,7 +254,7 @@ func (m *messageWriter) largeBody(w io.Writer, d *engine.Delivery) error {
 		}
 	}
 	if crc != d.Large.CRC || bytes != d.Large.Bytes {
-		return errs.New(errs.Internal, "the parts of a large message are not what was sent")
+		return errs.New(errs.Internal, "the stored large message does not match its checksum")
 	}
 	return nil
 }
@@ -282,7 +282,7 @@ func (m *messageWriter) writeLarge(d *engine.Delivery) error {
 	}
 	if err != nil {
 		if m.x.r.Context().Err() == nil {
-			m.x.s.log.Warn("a large message could not be sent whole", "request_id", m.x.requestID(), "error", err)
+			m.x.s.log.Warn("the response with a large message was cut off", "request_id", m.x.requestID(), "error", err)
 		}
 		m.x.aborted = true
 		return err

@@ -92,7 +92,7 @@ func (p *messageHead) set(name, value string) (e *errs.Error) {
 
 func deploymentOf(value string) (string, *errs.Error) {
 	if !validName(value) {
-		return "", errs.New(errs.InvalidHeader, "%s must have 1 to %d characters out of A-Z a-z 0-9 _ -", wire.HeaderDeployment, limits.NameBytesMax)
+		return "", errs.New(errs.InvalidHeader, "%s must have 1 to %d characters from A-Z a-z 0-9 _ -", wire.HeaderDeployment, limits.NameBytesMax)
 	}
 	return value, nil
 }

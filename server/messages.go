@@ -36,7 +36,7 @@ func browseFilter(q url.Values) (f engine.MessageFilter, e *errs.Error) {
 		}
 		f.State = state
 		if state > engine.StateDelayed && q.Get("group") == "" {
-			return f, errs.New(errs.BadRequest, "a state other than delayed is one for a group: name it")
+			return f, errs.New(errs.BadRequest, "a state other than delayed needs a group")
 		}
 	}
 	if f.Since, e = timeOf("since", q.Get("since")); e != nil {
@@ -47,7 +47,7 @@ func browseFilter(q url.Values) (f engine.MessageFilter, e *errs.Error) {
 	}
 	f.Header, f.Value = strings.ToLower(q.Get("header")), q.Get("value")
 	if f.Header == "" && f.Value != "" || f.Header != "" && !validToken(f.Header) {
-		return f, errs.New(errs.BadRequest, "header must be a header's name, and value goes with it")
+		return f, errs.New(errs.BadRequest, "header must be a valid header name, and value needs header")
 	}
 	return f, nil
 }
@@ -173,7 +173,7 @@ func (x *exchange) showStory() {
 		if verify == "true" {
 			members, ok := x.s.backend.(memberReader)
 			if !ok {
-				return nil, errs.New(errs.Unsupported, "there are no zones here to compare")
+				return nil, errs.New(errs.Unsupported, "this backend has no replicas to verify")
 			}
 			out.Zones = x.verify(ctx, members, query, answer.Story)
 			same := true
@@ -282,8 +282,8 @@ func (x *exchange) changeDelayed(change engine.Delayed) {
 		switch {
 		case e == nil:
 		case e.Code == errs.Conflict:
-			e = errs.New(errs.Conflict, "the message is visible already, and only delayed ones can be moved or cancelled")
-			e.Hint = "acknowledge it for the groups that are not to have it"
+			e = errs.New(errs.Conflict, "the message is already visible; only delayed messages can be moved or cancelled")
+			e.Hint = "acknowledge it in each group that should skip it"
 		case e.Code == errs.BadRequest:
 			e = errs.New(errs.BadRequest, "the message would expire before it is visible")
 			e.Hint = "choose a shorter delay"

@@ -28,7 +28,7 @@ func newMetrics(reg prometheus.Registerer, s *Server) (*metrics, error) {
 	m := &metrics{
 		durations: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name:    "tercet_request_duration_seconds",
-			Help:    "Time from the head of a request to the end of its answer, by operation and outcome. Waits for messages are not observed.",
+			Help:    "Time from the request headers to the end of the response, by operation and outcome. Waits for messages are not observed.",
 			Buckets: durationBuckets,
 		}, []string{"op", "outcome"}),
 		publishes: prometheus.NewCounterVec(prometheus.CounterOpts{
@@ -50,8 +50,8 @@ func newMetrics(reg prometheus.Registerer, s *Server) (*metrics, error) {
 		m.durations, m.publishes,
 		refused("connections", s.conns.Refused), refused("requests", m.refused.requests.Load), refused("bytes", m.refused.bytes.Load),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "tercet_http_connections", Help: "Open HTTP connections."}, func() float64 { return float64(s.conns.Open()) }),
-		gauge("tercet_http_inflight_bytes", "Bytes of request bodies and answers in memory.", &s.load.bytes),
-		gauge("tercet_http_inflight_requests", "Requests whose command is being carried out.", &s.load.requests),
+		gauge("tercet_http_inflight_bytes", "Bytes of request and response bodies in memory.", &s.load.bytes),
+		gauge("tercet_http_inflight_requests", "Requests whose command is in progress.", &s.load.requests),
 		gauge("tercet_http_waiting_receives", "Receives that may wait for messages.", &s.load.waits),
 	} {
 		if err := reg.Register(c); err != nil {
@@ -126,10 +126,10 @@ const totalsEvery = 5 * time.Second
 
 var (
 	totalMessages = prometheus.NewDesc("tercet_messages", "Messages by state, added up over all groups (delayed: over all topics). A message that was returned is ready.", []string{"state"}, nil)
-	totalOldest   = prometheus.NewDesc("tercet_oldest_message_age_seconds", "Age of the oldest message that some group has not been given; 0 without any.", nil, nil)
+	totalOldest   = prometheus.NewDesc("tercet_oldest_message_age_seconds", "Age of the oldest message that some group has not received; 0 without any.", nil, nil)
 	totalTopics   = prometheus.NewDesc("tercet_topics", "Topics.", nil, nil)
 	totalGroups   = prometheus.NewDesc("tercet_groups", "Consumer groups.", nil, nil)
-	totalUploads  = prometheus.NewDesc("tercet_uploads", "Large messages under way.", nil, nil)
+	totalUploads  = prometheus.NewDesc("tercet_uploads", "Large messages being uploaded.", nil, nil)
 )
 
 // Describe implements prometheus.Collector.

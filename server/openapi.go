@@ -60,7 +60,7 @@ func merge(dst, src map[string]any, at string) error {
 		a, ok1 := have.(map[string]any)
 		b, ok2 := value.(map[string]any)
 		if !ok1 || !ok2 {
-			return fmt.Errorf("%s/%s stands there already", at, key)
+			return fmt.Errorf("%s/%s is defined twice", at, key)
 		}
 		if err := merge(a, b, at+"/"+key); err != nil {
 			return err

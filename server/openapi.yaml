@@ -3,7 +3,7 @@ info:
   title: Tercet
   summary: Administration and queue protocol of a Tercet node.
   description: >-
-    Any node answers any request; a follower passes it to the leader and never redirects. The queue protocol below
+    Any node serves any request; a follower forwards it to the leader and never redirects. The queue protocol below
     /api/v3 is that of Vercel Queues. docs/http.md has every header and every limit.
   version: "1"
   license: {name: Apache-2.0, identifier: Apache-2.0}
@@ -57,7 +57,7 @@ paths:
     post:
       tags: [cluster]
       operationId: addMember
-      summary: Admits a node that waits to join, now or within a day, and does not wait for it.
+      summary: Admits a joining node, now or within a day. Does not wait for it to catch up.
       requestBody: {$ref: "#/components/requestBodies/Member"}
       responses:
         "200": {$ref: "#/components/responses/Cluster"}
@@ -67,7 +67,7 @@ paths:
     delete:
       tags: [cluster]
       operationId: removeMember
-      summary: Takes a node out of the cluster. 412 if the cluster could not go on without it, since another one is away.
+      summary: Removes a node. 412 if that would lose the quorum because another node is down.
       responses:
         "200": {$ref: "#/components/responses/Cluster"}
         default: {$ref: "#/components/responses/Error"}
@@ -76,7 +76,7 @@ paths:
     post:
       tags: [cluster]
       operationId: replaceMember
-      summary: Removes the member's present incarnation and admits the next one of that id. 412 as for removing it.
+      summary: Removes the member and admits a new node with the same ID. 412 if that would lose the quorum.
       responses:
         "200": {$ref: "#/components/responses/Cluster"}
         default: {$ref: "#/components/responses/Error"}
@@ -84,7 +84,7 @@ paths:
     post:
       tags: [cluster]
       operationId: transferLeadership
-      summary: Hands leadership over, to the most advanced node unless one is named.
+      summary: Transfers leadership to the named node, or else to the most up-to-date one.
       requestBody: {$ref: "#/components/requestBodies/Member"}
       responses:
         "200": {$ref: "#/components/responses/Cluster"}
@@ -93,7 +93,7 @@ paths:
     post:
       tags: [cluster]
       operationId: finalizeCluster
-      summary: Raises the feature level to what every member knows, after an upgrade. 412 while a member is away.
+      summary: Raises the feature level to the highest that all members support, after an upgrade. 412 while a member is unreachable.
       responses:
         "200": {$ref: "#/components/responses/Cluster"}
         default: {$ref: "#/components/responses/Error"}
@@ -112,7 +112,7 @@ paths:
     post:
       tags: [cluster]
       operationId: advanceClock
-      summary: Moves the cluster's virtual clock, from one time at which something is due to the next; 404 where the clock is real.
+      summary: Advances the virtual clock, stepping through each due time. 404 without --virtual-clock.
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: "#/components/schemas/Advance"}}}
@@ -126,34 +126,33 @@ paths:
       operationId: listTokens
       summary: The cluster's tokens, and those of this node's configuration.
       responses:
-        "200": {description: All of them., content: {application/json: {schema: {$ref: "#/components/schemas/Tokens"}}}}
+        "200": {description: The list., content: {application/json: {schema: {$ref: "#/components/schemas/Tokens"}}}}
         default: {$ref: "#/components/responses/Error"}
     post:
       tags: [tokens]
       operationId: createToken
-      summary: Makes a token. From the first one on, every request needs one.
+      summary: Creates a token. The first token turns authentication on.
       description: >-
-        409 when there is one of that name. 412 for a first token without the scope admin, since nobody could administer the
-        cluster with it. Several tokens are good at once, so a new one can be in use before the old one is revoked.
+        409 if the name is taken. 412 if the first token is not a non-expiring admin token, or for the scope monitor below feature
+        level 3. To rotate a token, create another and then revoke the old one.
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: "#/components/schemas/NewToken"}}}
       responses:
-        "201": {description: Made., content: {application/json: {schema: {$ref: "#/components/schemas/CreatedToken"}}}}
+        "201": {description: Created., content: {application/json: {schema: {$ref: "#/components/schemas/CreatedToken"}}}}
         default: {$ref: "#/components/responses/Error"}
   /v1/tokens/{name}:
     parameters: [{$ref: "#/components/parameters/name"}]
     delete:
       tags: [tokens]
       operationId: revokeToken
-      summary: Ends a token. Each node refuses it once it has applied the change.
+      summary: Revokes a token. Each node rejects it once it has applied the change.
       description: >-
-        412 for the last token that may administer the cluster while others remain, and for the last of all unless open=true
-        says that requests without a token are to be accepted again.
+        412 for the last non-expiring admin token while other tokens exist, and for the last token unless open=true.
       parameters:
-        - {name: open, in: query, schema: {type: boolean}, description: Accept requests without a token again.}
+        - {name: open, in: query, schema: {type: boolean}, description: Allow revoking the last token and so turning authentication off.}
       responses:
-        "204": {description: It is no longer accepted.}
+        "204": {description: Revoked.}
         default: {$ref: "#/components/responses/Error"}
 
   /v1/topics:
@@ -161,7 +160,7 @@ paths:
       tags: [topics]
       operationId: listTopics
       summary: Topics by name.
-      description: A token sees the topics that its scopes name; a page may hold fewer than were asked for.
+      description: Lists only the topics in the token's scopes. A page may be shorter than limit.
       parameters:
         - {$ref: "#/components/parameters/after"}
         - {$ref: "#/components/parameters/limit"}
@@ -180,7 +179,7 @@ paths:
     put:
       tags: [topics]
       operationId: createTopic
-      summary: Makes the topic if need be and sets what the body names.
+      summary: Creates the topic if it does not exist, and applies the given settings.
       requestBody:
         required: false
         content: {application/json: {schema: {$ref: "#/components/schemas/TopicChange"}}}
@@ -190,7 +189,7 @@ paths:
     patch:
       tags: [topics]
       operationId: changeTopic
-      summary: Sets what the body names; the rest stays.
+      summary: Changes the given settings and keeps the others.
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: "#/components/schemas/TopicChange"}}}
@@ -200,7 +199,7 @@ paths:
     delete:
       tags: [topics]
       operationId: deleteTopic
-      summary: Deletes the topic with its groups, messages and settings; a topic of that name that appears later is another one.
+      summary: Deletes the topic with its groups, messages and settings. A later topic of the same name starts empty.
       responses:
         "204": {description: Done.}
         default: {$ref: "#/components/responses/Error"}
@@ -209,7 +208,7 @@ paths:
     post:
       tags: [topics]
       operationId: pauseTopic
-      summary: Stops all deliveries of the topic; publishes go on.
+      summary: Pauses delivery to all groups. Publishing continues.
       responses:
         "200": {$ref: "#/components/responses/Topic"}
         default: {$ref: "#/components/responses/Error"}
@@ -218,7 +217,7 @@ paths:
     post:
       tags: [topics]
       operationId: resumeTopic
-      summary: Lets deliveries go on.
+      summary: Resumes delivery.
       responses:
         "200": {$ref: "#/components/responses/Topic"}
         default: {$ref: "#/components/responses/Error"}
@@ -250,9 +249,9 @@ paths:
     get:
       tags: [groups]
       operationId: showGroup
-      summary: One consumer group, its figures and its rates.
+      summary: One consumer group with its counters and rates.
       description: >-
-        Rates compare two looks of this node; who asks for the first time waits half a second for the second one.
+        Rates compare two samples taken by this node. The first request waits half a second for the second sample.
       parameters:
         - {name: rates, in: query, schema: {type: boolean, default: true}, description: Whether rates are measured.}
       responses:
@@ -261,9 +260,9 @@ paths:
     put:
       tags: [groups]
       operationId: createGroup
-      summary: Makes topic and group if need be, at start, and sets what settings name.
+      summary: Creates the topic and group if they do not exist, and applies the given settings.
       description: >-
-        The start counts for a group that is made; seek moves one that exists.
+        start applies only to a new group; use seek to move an existing one.
       requestBody:
         required: false
         content: {application/json: {schema: {$ref: "#/components/schemas/NewGroup"}}}
@@ -273,7 +272,7 @@ paths:
     patch:
       tags: [groups]
       operationId: changeGroup
-      summary: Sets what the body names; the rest stays.
+      summary: Changes the given settings and keeps the others.
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: "#/components/schemas/GroupChange"}}}
@@ -294,7 +293,7 @@ paths:
     post:
       tags: [groups]
       operationId: pauseGroup
-      summary: Stops deliveries to the group; leases can still be settled and extended.
+      summary: Pauses delivery to the group. Leased messages can still be acknowledged and extended.
       responses:
         "200": {$ref: "#/components/responses/Group"}
         default: {$ref: "#/components/responses/Error"}
@@ -305,7 +304,7 @@ paths:
     post:
       tags: [groups]
       operationId: resumeGroup
-      summary: Lets deliveries go on.
+      summary: Resumes delivery.
       responses:
         "200": {$ref: "#/components/responses/Group"}
         default: {$ref: "#/components/responses/Error"}
@@ -316,7 +315,7 @@ paths:
     post:
       tags: [groups]
       operationId: seekGroup
-      summary: "Moves the group: all its leases end, and everything from there on is delivered anew."
+      summary: "Moves the group's cursor: its leases end, and everything from there on is delivered again."
       description: >-
         Parked messages stay parked.
       requestBody:
@@ -332,13 +331,13 @@ paths:
     get:
       tags: [groups]
       operationId: listParked
-      summary: Messages that the group gave up.
+      summary: The group's parked messages (dead letters).
       parameters:
         - {name: from, in: query, schema: {type: integer, format: int64, minimum: 0}, description: The first offset.}
         - {$ref: "#/components/parameters/limit"}
-        - {name: error, in: query, schema: {type: string}, description: A part of the last error.}
+        - {name: error, in: query, schema: {type: string}, description: A substring of the last error.}
         - {name: since, in: query, schema: {type: string, format: date-time}}
-        - {name: until, in: query, schema: {type: string, format: date-time}, description: Exclusively.}
+        - {name: until, in: query, schema: {type: string, format: date-time}, description: Exclusive upper bound.}
         - {name: body, in: query, schema: {type: boolean, default: true}, description: Whether bodies are shown.}
       responses:
         "200": {description: A page., content: {application/json: {schema: {$ref: "#/components/schemas/Parked"}}}}
@@ -352,7 +351,7 @@ paths:
       operationId: redriveParked
       summary: Makes parked messages deliverable again.
       description: >-
-        Their count of deliveries goes on; maxDeliveries counts anew. With ratePerSecond the answer comes when all is done.
+        The delivery count continues, but maxDeliveries counts from zero. With ratePerSecond the response comes after the last message.
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: "#/components/schemas/ParkedChange"}}}
@@ -366,7 +365,7 @@ paths:
     post:
       tags: [groups]
       operationId: dropParked
-      summary: Ends parked messages for the group, as an acknowledgement would.
+      summary: Drops parked messages for this group, like an acknowledgement.
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: "#/components/schemas/ParkedChange"}}}
@@ -378,19 +377,19 @@ paths:
     get:
       tags: [messages]
       operationId: browseMessages
-      summary: Stored messages from an offset on, whatever any group did with them.
+      summary: Browses stored messages from an offset, whether acknowledged or not.
       description: >-
-        Looking disturbs nothing. A page may hold fewer than were asked for, or none, and yet have a next one.
+        Browsing changes nothing. A page may be short or empty and still not be the last.
       parameters:
         - {name: from, in: query, schema: {type: integer, format: int64, minimum: 0}, description: The first offset.}
         - {$ref: "#/components/parameters/limit"}
-        - {name: state, in: query, schema: {type: string, enum: [any, delayed, ready, leased, waiting, parked, acknowledged]}, description: "The state; all but delayed are of a group."}
-        - {name: group, in: query, schema: {type: string}, description: The group whose state is meant.}
+        - {name: state, in: query, schema: {type: string, enum: [any, delayed, ready, leased, waiting, parked, acknowledged]}, description: "Filter by state. States other than delayed need group."}
+        - {name: group, in: query, schema: {type: string}, description: The group that state refers to.}
         - {name: since, in: query, schema: {type: string, format: date-time}}
-        - {name: until, in: query, schema: {type: string, format: date-time}, description: Exclusively.}
+        - {name: until, in: query, schema: {type: string, format: date-time}, description: Exclusive upper bound.}
         - {name: header, in: query, schema: {type: string}, description: A header that the message has.}
         - {name: value, in: query, schema: {type: string}, description: The value of that header.}
-        - {name: after, in: query, schema: {type: string}, description: "Where the next page of delayed messages begins, as the last one said."}
+        - {name: after, in: query, schema: {type: string}, description: "For delayed messages, the after value of the previous page."}
         - {name: body, in: query, schema: {type: boolean, default: true}, description: Whether bodies are shown.}
       responses:
         "200": {description: A page., content: {application/json: {schema: {$ref: "#/components/schemas/Messages"}}}}
@@ -402,7 +401,7 @@ paths:
     get:
       tags: [messages]
       operationId: showMessage
-      summary: What became of one message, group by group.
+      summary: One message and its delivery state in each group.
       parameters:
         - {name: verify, in: query, schema: {type: boolean, default: false}, description: "Every node reads the message from its own disk, and sizes and checksums are compared."}
       responses:
@@ -413,7 +412,7 @@ paths:
       operationId: moveDelayed
       summary: Moves a delayed message to another time.
       description: >-
-        409 for one that is visible already.
+        409 if it is already visible.
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: "#/components/schemas/Move"}}}
@@ -425,7 +424,7 @@ paths:
       operationId: cancelDelayed
       summary: Cancels a delayed message.
       description: >-
-        409 for one that is visible already.
+        409 if it is already visible.
       responses:
         "204": {description: Done.}
         default: {$ref: "#/components/responses/Error"}
@@ -434,9 +433,9 @@ components:
   securitySchemes:
     bearer: {type: http, scheme: bearer, description: A token of Tercet or a JWT of a configured issuer.}
   parameters:
-    after: {name: after, in: query, schema: {type: string}, description: Begin behind this name.}
-    limit: {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}, description: Items of a page.}
-    topic: {name: topic, in: path, required: true, schema: {type: string, minLength: 1}, description: "The topic, percent-encoded; any key of the Valkey front end is one."}
+    after: {name: after, in: query, schema: {type: string}, description: The next value of the previous page.}
+    limit: {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}, description: Maximum items per page.}
+    topic: {name: topic, in: path, required: true, schema: {type: string, minLength: 1}, description: "The topic, percent-encoded; any Valkey key is valid."}
     group: {name: group, in: path, required: true, schema: {type: string, minLength: 1}, description: "The consumer group, percent-encoded."}
     messageId: {name: messageId, in: path, required: true, schema: {type: string}, description: The message's id.}
     name: {name: name, in: path, required: true, schema: {type: string}, description: "The token's name, percent-encoded."}
@@ -451,8 +450,8 @@ components:
     Cluster: {description: The cluster., content: {application/json: {schema: {$ref: "#/components/schemas/Cluster"}}}}
     Topic: {description: The topic., content: {application/json: {schema: {$ref: "#/components/schemas/Topic"}}}}
     Group: {description: The group., content: {application/json: {schema: {$ref: "#/components/schemas/Group"}}}}
-    Story: {description: The story., content: {application/json: {schema: {$ref: "#/components/schemas/Story"}}}}
-    ParkedChanged: {description: How many., content: {application/json: {schema: {$ref: "#/components/schemas/ParkedChanged"}}}}
+    Story: {description: The message and its state per group., content: {application/json: {schema: {$ref: "#/components/schemas/Story"}}}}
+    ParkedChanged: {description: The number of messages changed., content: {application/json: {schema: {$ref: "#/components/schemas/ParkedChanged"}}}}
   schemas:
     Error:
       type: object
@@ -490,7 +489,7 @@ components:
         leader: {type: string}
         durability: {type: string, enum: [in-sync, all]}
         inSync: {type: array, items: {type: string}}
-        featureLevel: {type: integer, format: int32, description: What all members know and may be used.}
+        featureLevel: {type: integer, format: int32, description: The feature level in force.}
         nodes: {type: array, items: {$ref: "#/components/schemas/ClusterNode"}}
         health: {type: string, enum: [ok, degraded, electing, no_quorum], description: Whether the cluster can serve. Absent on a gateway.}
         hint: {type: string, description: Cause and remedy unless health is ok.}
@@ -514,8 +513,8 @@ components:
         role: {$ref: "#/components/schemas/Role"}
         inSync: {type: boolean}
         matchIndex: {type: integer, format: int64}
-        diskFree: {type: integer, format: int64, description: What the member last reported; 0 where unknown.}
-        featureLevelMax: {type: integer, format: int32, description: The highest level the member's release knows; 0 where unknown.}
+        diskFree: {type: integer, format: int64, description: Free bytes as last reported; 0 if unknown.}
+        featureLevelMax: {type: integer, format: int32, description: The highest level the member's release supports; 0 if unknown.}
         unreachable: {type: boolean, description: Set when the responding node cannot reach the member.}
     Member:
       type: object
@@ -529,13 +528,13 @@ components:
       required: [seconds]
       properties:
         seconds: {type: integer, format: int64, minimum: 0}
-        waitSeconds: {type: integer, minimum: 0, maximum: 60, default: 2, description: "How long the clock stands, at each time at which something is due, for consumers that were given a message and have not settled it."}
+        waitSeconds: {type: integer, minimum: 0, maximum: 60, default: 2, description: "How long each step waits for consumers to acknowledge or release what they received."}
     Topics:
       type: object
       required: [topics]
       properties:
         topics: {type: array, items: {$ref: "#/components/schemas/Topic"}}
-        next: {type: string, description: The after of the next page.}
+        next: {type: string, description: Pass as after to get the next page.}
     Topic:
       type: object
       required: [name, firstOffset, nextOffset, published, publishedBytes, groups, delayed, settings]
@@ -583,28 +582,28 @@ components:
         reachedPerSecond: {type: number, description: First deliveries.}
         secondsToDrain: {type: number, description: Absent when the group never catches up.}
         delayed: {type: integer, format: int64}
-        expiringUnreached: {type: integer, format: int64, description: "Messages never given to the group that will expire before it comes to them if first deliveries go on at reachedPerSecond. A paused group comes to none; what its receives leave alone (excludeDeployments) is not counted."}
+        expiringUnreached: {type: integer, format: int64, description: "Undelivered messages that will expire before their first delivery at the rate reachedPerSecond, which is 0 for a paused group; what its receives skip (excludeDeployments) is not counted."}
     TopicSettings:
       type: object
       required: [paused, retentionDefaultSeconds, retentionMaxSeconds, messageBytesMax, depthMax, dropAcknowledged]
       properties:
         paused: {type: boolean}
-        retentionDefaultSeconds: {type: integer, format: int64, description: "Of messages that name none; 0 for a day."}
-        retentionMaxSeconds: {type: integer, format: int64, description: Longer ones are cut.}
+        retentionDefaultSeconds: {type: integer, format: int64, description: "Retention of messages sent without one; 0 means a day."}
+        retentionMaxSeconds: {type: integer, format: int64, description: Longer retentions are capped to this.}
         messageBytesMax: {type: integer, format: int64}
         depthMax: {type: integer, format: int64, description: "Publishes beyond it are 429 topic_full."}
-        dropAcknowledged: {type: boolean, description: "A message goes once every group has acknowledged it, instead of staying until it expires. A group made later starts with what is left."}
+        dropAcknowledged: {type: boolean, description: "Delete a message once every group has acknowledged it, instead of at expiry. Groups created later do not see it."}
     GroupSettings:
       type: object
       required: [paused, maxDeliveries, park, parkedRetentionSeconds, initialDelaySeconds, maxConcurrency, pendingSeconds, deploymentId, excludeDeployments]
       properties:
         paused: {type: boolean}
-        maxDeliveries: {type: integer, description: "After how many deliveries a message is given up; 0 for never."}
-        park: {type: boolean, description: "Whether it is parked then, or counts as acknowledged."}
+        maxDeliveries: {type: integer, description: "Deliveries after which a message is parked or dropped; 0 for no limit."}
+        park: {type: boolean, description: "After maxDeliveries, keep the message as a dead letter instead of dropping it."}
         parkedRetentionSeconds: {type: integer, format: int64}
         initialDelaySeconds: {type: integer, format: int64}
         maxConcurrency: {type: integer}
-        pendingSeconds: {type: integer, format: int64, description: The lease of what Valkey clients are given.}
+        pendingSeconds: {type: integer, format: int64, description: Lease duration of messages delivered to Valkey clients.}
         deploymentId: {type: string}
         excludeDeployments: {type: array, items: {type: string}}
     TopicChange:
@@ -612,22 +611,22 @@ components:
       additionalProperties: false
       properties:
         paused: {type: boolean}
-        retentionDefaultSeconds: {type: integer, format: int64, description: "Of messages that name none; 0 for a day."}
-        retentionMaxSeconds: {type: integer, format: int64, description: Longer ones are cut.}
+        retentionDefaultSeconds: {type: integer, format: int64, description: "Retention of messages sent without one; 0 means a day."}
+        retentionMaxSeconds: {type: integer, format: int64, description: Longer retentions are capped to this.}
         messageBytesMax: {type: integer, format: int64}
         depthMax: {type: integer, format: int64, description: "Publishes beyond it are 429 topic_full."}
-        dropAcknowledged: {type: boolean, description: "A message goes once every group has acknowledged it, instead of staying until it expires. A group made later starts with what is left."}
+        dropAcknowledged: {type: boolean, description: "Delete a message once every group has acknowledged it, instead of at expiry. Groups created later do not see it."}
     GroupChange:
       type: object
       additionalProperties: false
       properties:
         paused: {type: boolean}
-        maxDeliveries: {type: integer, description: "After how many deliveries a message is given up; 0 for never."}
-        park: {type: boolean, description: "Whether it is parked then, or counts as acknowledged."}
+        maxDeliveries: {type: integer, description: "Deliveries after which a message is parked or dropped; 0 for no limit."}
+        park: {type: boolean, description: "After maxDeliveries, keep the message as a dead letter instead of dropping it."}
         parkedRetentionSeconds: {type: integer, format: int64}
         initialDelaySeconds: {type: integer, format: int64}
         maxConcurrency: {type: integer}
-        pendingSeconds: {type: integer, format: int64, description: The lease of what Valkey clients are given.}
+        pendingSeconds: {type: integer, format: int64, description: Lease duration of messages delivered to Valkey clients.}
         deploymentId: {type: string}
         excludeDeployments: {type: array, items: {type: string}}
     Start:
@@ -636,7 +635,7 @@ components:
       properties:
         at: {type: string, enum: [beginning, end, time, message, id]}
         time: {type: string, format: date-time}
-        id: {type: string, description: "With message: the id of the message to begin with. With id: the stream ID to begin behind."}
+        id: {type: string, description: "With message: the id of the message to begin with. With id: the stream ID to start after."}
     NewGroup:
       type: object
       additionalProperties: false
@@ -665,16 +664,16 @@ components:
         deliveries: {type: integer}
         parkedAt: {type: string, format: date-time}
         reason: {type: string, enum: [lease_expired, released, rejected, max_deliveries], description: How the last delivery ended.}
-        lastError: {type: string, description: "What the consumer said of the last delivery, or that it said nothing."}
+        lastError: {type: string, description: "The reason the consumer gave for the last failure, or a default text."}
     ParkedChange:
       type: object
       additionalProperties: false
       properties:
         messageIds: {type: array, maxItems: 1000, items: {type: string}}
-        error: {type: string, description: A part of the last error.}
+        error: {type: string, description: A substring of the last error.}
         since: {type: string, format: date-time}
         until: {type: string, format: date-time}
-        all: {type: boolean, description: A change without any condition is meant.}
+        all: {type: boolean, description: Confirms a change without a filter.}
         max: {type: integer}
         dryRun: {type: boolean}
         ratePerSecond: {type: integer}
@@ -717,10 +716,10 @@ components:
         group: {type: string}
         state: {type: string, enum: [delayed, ready, leased, waiting, parked, acknowledged]}
         deliveries: {type: integer, description: 0 for an acknowledged message whose last lease is not known any more.}
-        consumer: {type: string, description: "Who has the message, or had it last: a consumer of the Valkey port by its name, or tercet:http for any other, since those have no names."}
-        by: {type: string, description: "Who received it over HTTP, of the latest messages: a token's name, without tokens the client's address, or a push subscription's ID."}
+        consumer: {type: string, description: "The current or last holder: a Valkey consumer's name, or tercet:http."}
+        by: {type: string, description: "For recent HTTP deliveries: the token's name, the client's address without tokens, or the subscription's ID."}
         leasedAt: {type: string, format: date-time}
-        leasedUntil: {type: string, format: date-time, description: "The end of the last lease; of an acknowledged message, when that was."}
+        leasedUntil: {type: string, format: date-time, description: "The end of the last lease; for an acknowledged message, the time of the acknowledgement."}
         nextAt: {type: string, format: date-time}
         parkedAt: {type: string, format: date-time}
         reason: {type: string, enum: [lease_expired, released, rejected, max_deliveries], description: How the last delivery ended.}
@@ -740,8 +739,8 @@ components:
       required: [messages, next]
       properties:
         messages: {type: array, items: {$ref: "#/components/schemas/BrowsedMessage"}}
-        next: {type: integer, format: int64, description: The from to go on with; 0 at the end.}
-        after: {type: string, description: The after to go on with.}
+        next: {type: integer, format: int64, description: Pass as from to get the next page; 0 at the end.}
+        after: {type: string, description: Pass as after to get the next page.}
     BrowsedMessage:
       type: object
       required: [messageId, offset, timestamp, contentType, bytes]
@@ -779,12 +778,12 @@ components:
         examples: ["publish:orders-*", "receive,admin", "publish,receive:orders"]
     TokenLimits:
       type: object
-      description: What the cluster allows the token. 0, or absent, is no bound.
+      description: Cluster-wide limits of the token. 0 or absent means no limit.
       additionalProperties: false
       properties:
         requestsPerSecond: {type: number, minimum: 0}
         burst: {type: integer, minimum: 0, description: "How many requests may come at once; default one second's worth."}
-        bytesPerSecond: {type: integer, format: int64, minimum: 0, description: Of published bodies.}
+        bytesPerSecond: {type: integer, format: int64, minimum: 0, description: Bytes of published bodies.}
         bytesPerDay: {type: integer, format: int64, minimum: 0, description: From midnight to midnight UTC.}
     NewToken:
       type: object
@@ -794,7 +793,7 @@ components:
         name: {type: string, minLength: 1, maxLength: 128}
         scopes: {$ref: "#/components/schemas/Scopes"}
         limits: {$ref: "#/components/schemas/TokenLimits"}
-        sha256: {type: string, pattern: "^[0-9a-fA-F]{64}$", description: The hash of a text that the client chose.}
+        sha256: {type: string, pattern: "^[0-9a-fA-F]{64}$", description: SHA-256 of a token chosen by the client.}
         expiresAt: {type: string, format: date-time}
     CreatedToken:
       type: object
@@ -806,5 +805,5 @@ components:
         source: {type: string, enum: [cluster, configuration]}
         createdAt: {type: string, format: date-time}
         expiresAt: {type: string, format: date-time}
-        secret: {type: string, description: "The text to present. It is shown this once."}
+        secret: {type: string, description: "The token, shown only once."}
         warning: {type: string, description: "Access to the same data that tokens do not protect, such as a Valkey port without a password."}

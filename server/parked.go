@@ -85,7 +85,7 @@ func (x *exchange) parkedChange(op engine.ParkedOp) (in wire.ParkedChange, c eng
 		return in, c, e
 	}
 	if len(in.MessageIDs) > parkedIDsMax {
-		return in, c, errs.New(errs.InvalidBody, "messageIds has more than %d members", parkedIDsMax)
+		return in, c, errs.New(errs.InvalidBody, "messageIds has more than %d entries", parkedIDsMax)
 	}
 	sealer, e := x.sealer()
 	if e != nil {
@@ -94,7 +94,7 @@ func (x *exchange) parkedChange(op engine.ParkedOp) (in wire.ParkedChange, c eng
 	for _, text := range in.MessageIDs {
 		id, err := sealer.ParseMessageID(text)
 		if err != nil {
-			return in, c, errs.New(errs.InvalidBody, "messageIds holds something that is no message id")
+			return in, c, errs.New(errs.InvalidBody, "messageIds contains an invalid message ID")
 		}
 		if id = id.Original(); !slices.Contains(c.Filter.IDs, id) {
 			c.Filter.IDs = append(c.Filter.IDs, id)
@@ -103,7 +103,7 @@ func (x *exchange) parkedChange(op engine.ParkedOp) (in wire.ParkedChange, c eng
 	conditions := len(in.MessageIDs) > 0 || in.Error != "" || in.Since != "" || in.Until != ""
 	switch {
 	case conditions == in.All:
-		e = errs.New(errs.InvalidBody, `name messages by messageIds, error, since or until, or say "all": true`)
+		e = errs.New(errs.InvalidBody, `select messages with messageIds, error, since or until, or set "all": true`)
 	case in.Max < 0 || in.RatePerSecond < 0:
 		e = errs.New(errs.InvalidBody, "max and ratePerSecond must not be negative")
 	}
@@ -169,7 +169,7 @@ func endedEarly(e *errs.Error, op engine.ParkedOp, sofar *wire.ParkedChanged) *e
 		what = "drop"
 	}
 	early := errs.New(errs.OutcomeUnknown, "the %s ended early, after %d messages: %s", what, sofar.Count, e.Text()).With(e)
-	early.Hint = "ask again for the rest"
+	early.Hint = "repeat the request for the remaining messages"
 	early.Fields = map[string]any{"count": sofar.Count}
 	return early
 }

@@ -42,7 +42,7 @@ func (p *adminPaths) add(method, pattern string, access Access, h handler) error
 		case known.pattern == pattern:
 			at = known
 		case overlap(known.segments, segments):
-			return fmt.Errorf("route %s %s: %s stands for the same requests", method, pattern, known.pattern)
+			return fmt.Errorf("route %s %s: %s matches the same requests", method, pattern, known.pattern)
 		}
 	}
 	if at == nil {
@@ -55,7 +55,7 @@ func (p *adminPaths) add(method, pattern string, access Access, h handler) error
 	}
 	for _, m := range names {
 		if _, ok := at.methods[m]; ok {
-			return fmt.Errorf("route %s %s stands twice", m, pattern)
+			return fmt.Errorf("route %s %s is defined twice", m, pattern)
 		}
 		at.methods[m] = adminMethod{access, h}
 		if at.allow != "" {
@@ -115,7 +115,7 @@ func (x *exchange) routeAdmin(rest string, escaped bool) (handler, Access, *errs
 	m, ok := path.methods[x.r.Method]
 	if !ok {
 		x.allow = path.allow
-		return nil, 0, errs.New(errs.MethodNotAllowed, "the path takes %s", path.allow)
+		return nil, 0, errs.New(errs.MethodNotAllowed, "the path allows only %s", path.allow)
 	}
 	for i, s := range path.segments {
 		if !variable(s) {
@@ -126,12 +126,12 @@ func (x *exchange) routeAdmin(rest string, escaped bool) (handler, Access, *errs
 		case "{topic}":
 			x.topic = seg[i]
 			if len(x.topic) == 0 || len(x.topic) > limits.KeyBytesMax {
-				return nil, 0, errs.New(errs.InvalidName, "a topic's name has 1 to %d bytes", limits.KeyBytesMax)
+				return nil, 0, errs.New(errs.InvalidName, "a topic name must have 1 to %d bytes", limits.KeyBytesMax)
 			}
 		case "{group}":
 			x.group = seg[i]
 			if len(x.group) == 0 || len(x.group) > limits.KeyBytesMax {
-				return nil, 0, errs.New(errs.InvalidName, "a consumer group's name has 1 to %d bytes", limits.KeyBytesMax)
+				return nil, 0, errs.New(errs.InvalidName, "a consumer group name must have 1 to %d bytes", limits.KeyBytesMax)
 			}
 		}
 	}

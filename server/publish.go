@@ -125,7 +125,7 @@ func (x *exchange) store(command []byte, require raft.Require) (raft.Reply, *err
 	reply, e := x.propose(raft.Proposal{Command: command, Require: require})
 	if e != nil && e.Code == errs.BadRequest {
 		// All else was checked before: only the topic's retention is not known here.
-		e = errs.New(errs.InvalidHeader, "%s is longer than this topic keeps the message", wire.HeaderDelay)
+		e = errs.New(errs.InvalidHeader, "%s is longer than the message's retention in this topic", wire.HeaderDelay)
 	}
 	return reply, e
 }
@@ -151,7 +151,7 @@ func (x *exchange) sealer() (*engine.Sealer, *errs.Error) {
 		return k.sealer, nil
 	}
 	if len(secret) == 0 {
-		return nil, errs.New(errs.NoLeader, "this node has not met its cluster yet")
+		return nil, errs.New(errs.NoLeader, "this node has not joined its cluster yet")
 	}
 	k := &keyed{secret: bytes.Clone(secret), sealer: engine.NewSealer(secret)}
 	x.s.keyed.Store(k)

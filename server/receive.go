@@ -82,7 +82,7 @@ func deliveryOf(h http.Header, byID bool) (d delivery, e *errs.Error) {
 		return d, e
 	}
 	if d.wait > 0 && d.visibility == 0 {
-		return d, errs.New(errs.InvalidHeader, "%s: a peek (visibility 0) does not wait", wire.HeaderWait)
+		return d, errs.New(errs.InvalidHeader, "%s cannot be used with a peek (visibility timeout 0)", wire.HeaderWait)
 	}
 	switch value, present, e = one(h, wire.HeaderCursorFallback); {
 	case e != nil:
@@ -201,7 +201,7 @@ func (x *exchange) grant(p raft.Proposal) ([]engine.Delivery, *errs.Error) {
 	reply, err := x.s.backend.Propose(ctx, p)
 	switch {
 	case err == nil && reply.Code == errs.OK && len(reply.Deliveries) == 0 && p.Wait > 0 && x.s.Draining():
-		return nil, errs.New(errs.Draining, "the node is stopping and the wait for messages was cut short")
+		return nil, errs.New(errs.Draining, "the node is shutting down and has ended the long poll")
 	case err != nil:
 		return nil, errs.From(err)
 	case reply.Code != errs.OK:

@@ -63,7 +63,7 @@ func (x *exchange) methods(o op, access Access, allow string, h handler) (handle
 		return h, access, nil
 	}
 	x.allow = allow
-	return nil, 0, errs.New(errs.MethodNotAllowed, "the path takes %s", allow)
+	return nil, 0, errs.New(errs.MethodNotAllowed, "the path allows only %s", allow)
 }
 
 func methodIn(method, allow string) bool {
@@ -162,7 +162,7 @@ func (s *Server) checkHost(r *http.Request) *errs.Error {
 	}
 	host := normalHost(r.Host)
 	if _, err := netip.ParseAddr(host); err != nil && !s.hosts[host] {
-		return errs.New(errs.MisdirectedHost, "this node does not answer for the host named in the request")
+		return errs.New(errs.MisdirectedHost, "the Host header is not an address or name of this node")
 	}
 	h := strings.Clone(r.Host)
 	s.hostSeen.Store(&h)
@@ -195,5 +195,5 @@ func checkOrigin(r *http.Request) *errs.Error {
 	} else if _, host, ok := strings.Cut(origin[0], "://"); ok && strings.EqualFold(host, r.Host) {
 		return nil
 	}
-	return errs.New(errs.Forbidden, "requests from another site's page are refused")
+	return errs.New(errs.Forbidden, "cross-site requests are not allowed")
 }

@@ -68,7 +68,7 @@ func (x *exchange) acknowledgeMany() {
 	var in wire.Leases
 	e := x.readJSON(&in)
 	if e == nil && (in.VisibilityTimeoutSeconds != nil || in.Release || in.Reason != "") {
-		e = errs.New(errs.InvalidBody, "an acknowledgement takes receiptHandles and nothing else")
+		e = errs.New(errs.InvalidBody, "an acknowledgement takes only receiptHandles")
 	}
 	if e != nil {
 		x.fail(e)
@@ -104,7 +104,7 @@ func (x *exchange) extendMany() {
 		x.fail(errs.New(errs.InvalidBody, "visibilityTimeoutSeconds must be a whole number from 0 to %d", visibilityMax))
 		return
 	case len(in.Reason) > limits.ReasonBytesMax || in.Reason != "" && !in.Release:
-		x.fail(errs.New(errs.InvalidBody, "a reason has at most %d bytes and goes with \"release\": true", limits.ReasonBytesMax))
+		x.fail(errs.New(errs.InvalidBody, "reason must have at most %d bytes and needs \"release\": true", limits.ReasonBytesMax))
 		return
 	}
 	s := engine.Settle{Op: engine.Extend, Visibility: time.Duration(*seconds) * time.Second}
@@ -275,7 +275,7 @@ func parseExtend(body []byte) (in extension, e *errs.Error) {
 			}
 		case "reason":
 			if in.reason, ok = t.(string); !ok || len(in.reason) > limits.ReasonBytesMax {
-				return in, errs.New(errs.InvalidBody, "reason must be a text of at most %d bytes", limits.ReasonBytesMax)
+				return in, errs.New(errs.InvalidBody, "reason must be a string of at most %d bytes", limits.ReasonBytesMax)
 			}
 		default:
 			if _, nested := t.(json.Delim); nested {
@@ -290,7 +290,7 @@ func parseExtend(body []byte) (in extension, e *errs.Error) {
 		return in, malformed
 	}
 	if in.reason != "" && !in.release {
-		return in, errs.New(errs.InvalidBody, "a reason goes with \"release\": true")
+		return in, errs.New(errs.InvalidBody, "reason needs \"release\": true")
 	}
 	return in, nil
 }

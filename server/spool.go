@@ -72,7 +72,7 @@ func (s *spool) size() int64 { return s.length }
 
 func (s *spool) readAt(b []byte, from int64) *errs.Error {
 	if _, err := s.f.ReadAt(b, from); err != nil {
-		return errs.New(errs.Internal, "a batch that was put aside cannot be read").With(err)
+		return errs.New(errs.Internal, "cannot read the temporary file of a large batch").With(err)
 	}
 	return nil
 }
@@ -104,7 +104,7 @@ func (x *exchange) sendSpooled(b *batch, begun []byte, boundary string, require 
 	if !take(&load.spooled, 1, spoolsMax) {
 		x.s.metrics.refused.bytes.Add(1)
 		x.close = true
-		x.fail(errs.New(errs.Overloaded, "this node is receiving %d large batches", spoolsMax))
+		x.fail(errs.New(errs.Overloaded, "this node is already receiving %d large batches", spoolsMax))
 		return
 	}
 	defer load.spooled.Add(-1)
@@ -139,7 +139,7 @@ func (x *exchange) sendSpooled(b *batch, begun []byte, boundary string, require 
 // spool reads the body into a file.
 func (x *exchange) spool(begun []byte) (*spool, *errs.Error) {
 	if length := x.r.ContentLength; length > limits.LargeBatchBytesMax {
-		return nil, errs.New(errs.MessageTooLarge, "the body has %d bytes and may have %d", length, limits.LargeBatchBytesMax)
+		return nil, errs.New(errs.MessageTooLarge, "the body has %d bytes; the limit is %d", length, limits.LargeBatchBytesMax)
 	}
 	st := x.s.backend.Status()
 	for i := range st.Nodes {
@@ -152,7 +152,7 @@ func (x *exchange) spool(begun []byte) (*spool, *errs.Error) {
 		return nil, e
 	}
 	failed := func(err error) *errs.Error {
-		return errs.New(errs.Overloaded, "the batch could not be put aside").With(err)
+		return errs.New(errs.Overloaded, "cannot write the large batch to a temporary file").With(err)
 	}
 	f, err := os.CreateTemp(x.s.spool, "batch-*")
 	if err != nil {
@@ -271,7 +271,7 @@ func (x *exchange) storeSome(b *batch, src source, at, end int, require raft.Req
 		from := len(bodies)
 		bodies = bodies[:from+int(b.extents[i].len())]
 		if _, err := io.ReadFull(src.reader(b.extents[i]), bodies[from:]); err != nil {
-			return raft.Reply{}, errs.New(errs.Internal, "a batch that was put aside cannot be read").With(err)
+			return raft.Reply{}, errs.New(errs.Internal, "cannot read the temporary file of a large batch").With(err)
 		}
 		b.messages[i].Body = bodies[from:len(bodies):len(bodies)]
 	}

@@ -21,7 +21,7 @@ const (
 func (x *exchange) topicMetrics() {
 	pattern := x.r.URL.Query().Get("match")
 	if pattern == "" {
-		x.fail(errs.New(errs.BadRequest, "name the topics: ?match=orders or ?match=order-*"))
+		x.fail(errs.New(errs.BadRequest, "match is required: ?match=orders or ?match=order-*"))
 		return
 	}
 	prefix, wild := strings.CutSuffix(pattern, "*")
@@ -98,8 +98,8 @@ var (
 	groupDelivered = prometheus.NewDesc("tercet_group_delivered_total", "Deliveries to the group.", []string{"topic", "group"}, nil)
 	groupAgain     = prometheus.NewDesc("tercet_group_redelivered_total", "Deliveries to the group that were not the first of their message.", []string{"topic", "group"}, nil)
 	groupAcked     = prometheus.NewDesc("tercet_group_acknowledged_total", "Messages the group acknowledged.", []string{"topic", "group"}, nil)
-	groupOldest    = prometheus.NewDesc("tercet_group_oldest_message_timestamp_seconds", "When the oldest message the group has not settled was published; 0 without any.", []string{"topic", "group"}, nil)
-	groupCountMax  = prometheus.NewDesc("tercet_group_deliveries_max", "Greatest number of deliveries of a message that the group has not settled, or has within the last one to two minutes; 0 without any.", []string{"topic", "group"}, nil)
+	groupOldest    = prometheus.NewDesc("tercet_group_oldest_message_timestamp_seconds", "When the oldest message the group has not acknowledged was published; 0 without any.", []string{"topic", "group"}, nil)
+	groupCountMax  = prometheus.NewDesc("tercet_group_deliveries_max", "Highest delivery count of a message that is unacknowledged, or was within the last one to two minutes; 0 without any.", []string{"topic", "group"}, nil)
 	groupAgeMax    = prometheus.NewDesc("tercet_group_receive_age_max_seconds", "Greatest age, since it was published, of a message at its delivery to the group within the last one to two minutes; 0 without any.", []string{"topic", "group"}, nil)
 )
 

@@ -3,27 +3,27 @@ paths:
     get:
       tags: [cluster]
       operationId: listJoinTokens
-      summary: Tokens that let nodes into the cluster, used and expired ones of the last day included.
+      summary: Join tokens, including those used or expired in the last day.
       responses:
-        "200": {description: All of them., content: {application/json: {schema: {$ref: "#/components/schemas/JoinTokens"}}}}
+        "200": {description: The list., content: {application/json: {schema: {$ref: "#/components/schemas/JoinTokens"}}}}
         default: {$ref: "#/components/responses/Error"}
     post:
       tags: [cluster]
       operationId: createJoinToken
-      summary: Makes a token with which one node obtains its certificate, once.
-      description: 412 where the nodes' certificates do not come from the cluster's own authority.
+      summary: Creates a single-use join token with which a node obtains its certificate.
+      description: 412 if the node certificates do not come from the cluster CA.
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: "#/components/schemas/NewJoinToken"}}}
       responses:
-        "201": {description: Made., content: {application/json: {schema: {$ref: "#/components/schemas/CreatedJoinToken"}}}}
+        "201": {description: Created., content: {application/json: {schema: {$ref: "#/components/schemas/CreatedJoinToken"}}}}
         default: {$ref: "#/components/responses/Error"}
   /v1/cluster/tokens/{id}:
     parameters: [{$ref: "#/components/parameters/joinToken"}]
     delete:
       tags: [cluster]
       operationId: revokeJoinToken
-      summary: Revokes a join token. A certificate that was obtained with it stays good.
+      summary: Revokes a join token. A certificate obtained with it stays valid.
       responses:
         "204": {description: Revoked.}
         default: {$ref: "#/components/responses/Error"}
@@ -31,18 +31,18 @@ paths:
     get:
       tags: [cluster]
       operationId: showNodeAuthority
-      summary: The authority that signs the certificates of the nodes, and whether it is being replaced.
-      description: 412 where the nodes' certificates do not come from the cluster's own authority.
+      summary: The cluster CA and whether it is being rotated.
+      description: 412 if the node certificates do not come from the cluster CA.
       responses:
-        "200": {description: The authority., content: {application/json: {schema: {$ref: "#/components/schemas/NodeAuthority"}}}}
+        "200": {description: The CA., content: {application/json: {schema: {$ref: "#/components/schemas/NodeAuthority"}}}}
         default: {$ref: "#/components/responses/Error"}
   /v1/cluster/authority/rotate:
     post:
       tags: [cluster]
       operationId: rotateNodeAuthority
-      summary: Has the authority replaced by a new one, step by step. Does not wait for it, and does nothing while one is being replaced.
+      summary: Starts a CA rotation and returns at once. Does nothing while one is in progress.
       responses:
-        "200": {description: "The authority, with what is being waited for.", content: {application/json: {schema: {$ref: "#/components/schemas/NodeAuthority"}}}}
+        "200": {description: "The CA and the members that the rotation waits for.", content: {application/json: {schema: {$ref: "#/components/schemas/NodeAuthority"}}}}
         default: {$ref: "#/components/responses/Error"}
 components:
   parameters:
@@ -55,7 +55,7 @@ components:
         fingerprint: {type: string, description: The SHA-256 of its certificate.}
         expiresAt: {type: string, format: date-time}
         rotating: {type: boolean}
-        waitingFor: {type: array, items: {type: string}, description: The members that are not ready with the present step.}
+        waitingFor: {type: array, items: {type: string}, description: Members that have not finished the current step.}
     JoinToken:
       type: object
       required: [id, node, createdAt, expiresAt, used]
@@ -83,4 +83,4 @@ components:
         - type: object
           required: [token]
           properties:
-            token: {type: string, description: "What the node is started with, as --peer-token. Shown this once."}
+            token: {type: string, description: "The value for --peer-token, shown only once."}

@@ -198,7 +198,7 @@ func (m *Meters) Answer(question []byte) ([]byte, error) {
 		return nil, err
 	}
 	if u.Bytes < 0 || u.Limits.Check() != nil {
-		return nil, errors.New("a use that cannot be")
+		return nil, errors.New("invalid token usage report")
 	}
 	return json.Marshal(m.Count(time.Now(), &u))
 }

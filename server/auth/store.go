@@ -49,7 +49,7 @@ func Stored(query func(engine.Query) (engine.Answer, error)) (tokens []Token, un
 	for _, d := range docs {
 		var t Token
 		if e := json.Unmarshal(d.Value, &t); e != nil || t.Name != d.Key {
-			unreadable = fmt.Errorf("the document of the token %q cannot be read", d.Key)
+			unreadable = fmt.Errorf("the stored token %q cannot be parsed", d.Key)
 			// It counts: a token was required, and still is.
 			t = Token{Name: d.Key}
 		}

@@ -117,10 +117,10 @@ func (g *Guard) Check(addr netip.AddrPort, tls bool) error {
 		}
 	}
 	if reason := private(a); reason != "" {
-		return &BlockedError{addr, reason + " that --push-allow does not name"}
+		return &BlockedError{addr, reason + " not listed in --push-allow"}
 	}
 	if !tls {
-		return &BlockedError{addr, "without TLS only to what --push-allow names"}
+		return &BlockedError{addr, "http:// is allowed only for networks in --push-allow"}
 	}
 	return nil
 }
@@ -132,11 +132,11 @@ func (g *Guard) CheckURL(text string) (*url.URL, error) {
 	case err != nil:
 		return nil, errors.New("the URL is not well formed")
 	case u.Scheme != "https" && u.Scheme != "http":
-		return nil, errors.New("the URL must begin with https://, or http:// for what --push-allow names")
+		return nil, errors.New("the URL must begin with https://, or http:// for networks in --push-allow")
 	case u.Host == "" || u.Hostname() == "" || u.Opaque != "":
-		return nil, errors.New("the URL names no host")
+		return nil, errors.New("the URL has no host")
 	case u.User != nil:
-		return nil, errors.New("the URL must hold no user or password; use bearerToken")
+		return nil, errors.New("the URL must not contain a user or password; use bearerToken")
 	case u.Fragment != "" || u.RawFragment != "":
 		return nil, errors.New("the URL must have no fragment")
 	}
@@ -144,7 +144,7 @@ func (g *Guard) CheckURL(text string) (*url.URL, error) {
 	if u.Scheme == "http" {
 		port = 80
 		if len(g.Allow) == 0 {
-			return nil, errors.New("pushes without TLS are allowed only to what --push-allow names, and it names nothing")
+			return nil, errors.New("http:// is allowed only for networks in --push-allow, which is empty")
 		}
 	}
 	if p := u.Port(); p != "" {
@@ -182,7 +182,7 @@ func (g *Guard) dialer(tls bool) func(ctx context.Context, network, addr string)
 			}
 			addr, err := netip.ParseAddrPort(address)
 			if err != nil {
-				return &BlockedError{Reason: "the address " + address + " is not known"}
+				return &BlockedError{Reason: "the address " + address + " is not an IP address and port"}
 			}
 			giveUpAfter(c, silenceMax)
 			return g.Check(addr, tls)

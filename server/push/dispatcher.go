@@ -335,7 +335,7 @@ func (d *Dispatcher) setLanes(f *feed, p *plan) {
 			continue
 		}
 		if d.lanes >= lanesMax {
-			d.log.Error("more topics are subscribed to than a node can serve", "max", lanesMax, "subscription", f.sub.ID)
+			d.log.Error("the limit of subscribed topics is reached", "max", lanesMax, "subscription", f.sub.ID)
 			f.overLimit.Store(true)
 			return
 		}

@@ -124,7 +124,7 @@ func TestEndpointHangs(t *testing.T) {
 	}
 	r.acknowledged("orders", "quick", messages)
 	st := r.state(hung.ID, func(s *wire.SubscriptionState) bool { return s.Breaker != "closed" && s.Inflight == 0 })
-	if !strings.Contains(st.LastError, "no answer in time") || st.Limit != 1 {
+	if !strings.Contains(st.LastError, "no response before the timeout") || st.Limit != 1 {
 		t.Errorf("%+v", st)
 	}
 	// Probes and canaries each come after 1, 2, 4… seconds: the time that has passed holds so many.
@@ -332,7 +332,7 @@ func TestForbiddenTargets(t *testing.T) {
 	s := r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: "https://localhost:" + port})
 	r.publish("orders", "m")
 	st := r.state(s.ID, func(s *wire.SubscriptionState) bool { return s.Failed > 0 })
-	if !strings.Contains(st.LastError, "a loopback address that --push-allow does not name") {
+	if !strings.Contains(st.LastError, "a loopback address not listed in --push-allow") {
 		t.Errorf("%+v", st)
 	}
 	if reached.Load() != 0 {

@@ -89,7 +89,7 @@ func TestBreaker(t *testing.T) {
 			if err := e.acquire(t.Context(), true); err != nil {
 				t.Fatal(err)
 			}
-			e.release(overloaded, "no answer in time", 0)
+			e.release(overloaded, "no response before the timeout", 0)
 		}
 		probe, err := e.await(t.Context(), time.Time{})
 		if err != nil || !probe.probe {

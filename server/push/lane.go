@@ -74,7 +74,7 @@ func (l *lane) run() {
 			wait = max(wait, min(e.RetryAfter, laneRetryMax))
 		}
 		if l.pause >= laneRetryMax {
-			l.d.log.Warn("cannot receive what is to be pushed", "subscription", l.feed.sub.ID, "error", err)
+			l.d.log.Warn("cannot receive messages to push", "subscription", l.feed.sub.ID, "error", err)
 		}
 		if waitUntil(l.ctx, nil, time.Now().Add(wait)) != nil {
 			return

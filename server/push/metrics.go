@@ -23,16 +23,16 @@ func newMetrics(reg prometheus.Registerer, d *Dispatcher) (*metrics, error) {
 	m := &metrics{
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "tercet_push_requests_total",
-			Help: "Requests to the endpoints of subscriptions, by what was answered.",
+			Help: "Requests to the endpoints of subscriptions, by response class.",
 		}, []string{"answer"}),
 		duration: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name:    "tercet_push_request_duration_seconds",
-			Help:    "Time from the beginning of a push to its answer: what the handlers take, for the most part.",
+			Help:    "Time from the start of a push to its response.",
 			Buckets: []float64{.001, .005, .01, .05, .1, .5, 1, 5, 10, 60, 300, 1800},
 		}),
 		inflight: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "tercet_push_requests_inflight",
-			Help: "Requests to the endpoints of subscriptions that wait for their answer.",
+			Help: "Requests to the endpoints of subscriptions that await a response.",
 		}),
 	}
 	for _, k := range kinds {
@@ -53,8 +53,8 @@ func (m *metrics) observe(a answer) { m.requests.WithLabelValues(a.kind).Inc() }
 
 var (
 	subscriptionsDesc = prometheus.NewDesc("tercet_push_subscriptions", "Subscriptions that this node pushes, by the state of their endpoint.", []string{"state"}, nil)
-	stalledDesc       = prometheus.NewDesc("tercet_push_requests_stalled", "Requests that go on though the lease of their message was over without an answer. They hold up no others.", nil, nil)
-	oldestDesc        = prometheus.NewDesc("tercet_push_request_oldest_seconds", "For how long the oldest request has waited for its answer; 0 when none does.", nil, nil)
+	stalledDesc       = prometheus.NewDesc("tercet_push_requests_stalled", "Requests still without a response after their message's lease ended. They hold no concurrency slot.", nil, nil)
+	oldestDesc        = prometheus.NewDesc("tercet_push_request_oldest_seconds", "Age of the oldest request that awaits a response; 0 without any.", nil, nil)
 	lanesDesc         = prometheus.NewDesc("tercet_push_topics", "Topics that this node pushes, counted once for each subscription.", nil, nil)
 )
 

@@ -4,7 +4,7 @@ paths:
       tags: [subscriptions]
       operationId: listSubscriptions
       summary: Subscriptions by id.
-      description: A token sees the subscriptions of topics that its scopes name; a page may hold fewer than were asked for.
+      description: Lists only subscriptions to topics in the token's scopes. A page may be shorter than limit. The scope monitor sees only the origin of the URL and the status of the last error.
       parameters:
         - {$ref: "#/components/parameters/after"}
         - {$ref: "#/components/parameters/limit"}
@@ -16,10 +16,10 @@ paths:
       operationId: createSubscription
       summary: Creates the subscription of a topic, group and deployment, or replaces it.
       description: >-
-        In force when answered. Its groups start at the beginning of their topics. A new subscription gets a signing secret,
-        which only this answer shows. A token needs the scopes admin and receive for the topics.
+        In force once the response arrives. Its groups start at the beginning of their topics. A new subscription gets a signing secret,
+        which only this response shows. A token needs the scopes admin and receive for the topics.
       parameters:
-        - {name: dryRun, in: query, schema: {type: boolean}, description: Say what would be done (200) and do nothing.}
+        - {name: dryRun, in: query, schema: {type: boolean}, description: Report the change (200) without making it.}
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: "#/components/schemas/Subscription"}}}
@@ -48,7 +48,7 @@ paths:
     post:
       tags: [subscriptions]
       operationId: rotateSubscriptionSecret
-      summary: Gives a subscription a new signing secret; the old one signs as well for a while.
+      summary: Rotates the signing secret. The old one also signs during the overlap.
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: "#/components/schemas/RotateSecret"}}}
@@ -61,9 +61,9 @@ paths:
     get:
       tags: [subscriptions]
       operationId: drainDeployment
-      summary: What the subscriptions of a deployment have left to do.
+      summary: The messages that a deployment's subscriptions have not finished.
       responses:
-        "200": {description: What is left., content: {application/json: {schema: {$ref: "#/components/schemas/DeploymentDrain"}}}}
+        "200": {description: The remaining messages per group., content: {application/json: {schema: {$ref: "#/components/schemas/DeploymentDrain"}}}}
         default: {$ref: "#/components/responses/Error"}
 components:
   parameters:
@@ -85,14 +85,14 @@ components:
         initialDelaySeconds: {type: integer, minimum: 0, maximum: 604800, default: 0}
         maxConcurrency: {type: integer, minimum: 1}
         maxDeliveries: {type: integer, minimum: 1}
-        park: {type: boolean, default: false, description: "Parks what was delivered maxDeliveries times, instead of letting it count as acknowledged."}
+        park: {type: boolean, default: false, description: "After maxDeliveries, keep the message as a dead letter instead of dropping it."}
         parkedRetentionSeconds: {type: integer, minimum: 1, maximum: 2592000, description: How long parked messages are kept at least.}
         inlineBytesMax: {type: integer, minimum: 0, maximum: 262144, default: 262144}
         leaseSeconds: {type: integer, minimum: 30, maximum: 3600, default: 60}
         timeoutSeconds: {type: integer, minimum: 1, maximum: 3600, default: 1800}
         paused: {type: boolean, default: false}
-        source: {type: string, maxLength: 256, description: What manages the subscription.}
-        secret: {type: string, description: "whsec_ and base64 of 24 to 64 bytes. In answers only where it is new."}
+        source: {type: string, maxLength: 256, description: The owner that tercet apply --prune matches.}
+        secret: {type: string, description: "whsec_ and base64 of 24 to 64 bytes. Returned only when it is new."}
         bearerToken: {type: string, writeOnly: true}
         clientCertificate: {type: string, description: PEM}
         clientKey: {type: string, writeOnly: true, description: PEM}
@@ -106,7 +106,7 @@ components:
     SubscriptionState:
       type: object
       readOnly: true
-      description: What the leader knows since it leads; missing where it could not be asked.
+      description: State seen by the current leader; absent if it is unreachable.
       required: [state, breaker, inflight, limit, stalled, topics, requests, succeeded, failed]
       properties:
         state: {type: string, enum: [active, paused, throttled, failing, blocked]}
@@ -116,7 +116,7 @@ components:
         nextProbe: {type: string, format: date-time}
         inflight: {type: integer}
         limit: {type: integer}
-        stalled: {type: integer, description: "Requests beside those in flight that had no answer when the lease of their message was over."}
+        stalled: {type: integer, description: "Requests still without a response after their lease ended; not counted in inflight."}
         topics: {type: integer}
         requests: {type: integer}
         succeeded: {type: integer}
@@ -128,7 +128,7 @@ components:
           description: The latest five distinct errors, newest first. Shown to the scope admin only.
           items: {type: object, properties: {error: {type: string}, at: {type: string, format: date-time}, count: {type: integer}}}
         lastPushAt: {type: string, format: date-time}
-        oldestPushAt: {type: string, format: date-time, description: When the oldest request was made that still waits for its answer.}
+        oldestPushAt: {type: string, format: date-time, description: Start of the oldest request that awaits a response.}
     Subscriptions:
       type: object
       required: [subscriptions]

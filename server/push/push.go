@@ -76,7 +76,7 @@ func (p *push) run() {
 		}
 	case p.routing:
 		// Whoever has asked for the message has a lease of their own, and what becomes of it is theirs to say.
-		p.d.release(p.topic, sub, p.delivery.Receipt, delay, "answered without asking for the message")
+		p.d.release(p.topic, sub, p.delivery.Receipt, delay, "responded without receiving the message by ID")
 	}
 	if a.through && sub.MaxConcurrency > 0 {
 		p.putOff()
@@ -94,7 +94,7 @@ func (p *push) putOff() {
 	r.Epoch = a.Next
 	// Commands have whole seconds: rounded up, or the message would come too early.
 	left := time.Duration(l.LeasedUntil-a.Story.VisibleAt)*time.Millisecond + time.Second - time.Millisecond
-	p.d.release(p.topic, p.feed.sub, r, left, "its handler asked for a later delivery")
+	p.d.release(p.topic, p.feed.sub, r, left, "the handler asked for a later delivery")
 }
 
 // inHandSlack is by how much a lease may differ from what the push knows of it: an extension takes its time. Handlers extend
@@ -320,8 +320,8 @@ func (p *push) watch(ctx context.Context) {
 		}
 	}
 	p.leaveLane()
-	if p.ticket.stall("no answer, and no handler has extended the lease") {
-		p.d.log.Warn("an endpoint does not answer, and no handler has extended the lease of the message", "subscription", p.feed.sub.ID,
+	if p.ticket.stall("no response, and no handler has extended the lease") {
+		p.d.log.Warn("a push has stalled: no response, and no handler has extended the lease", "subscription", p.feed.sub.ID,
 			"message", p.d.sealer.Load().MessageID(p.delivery.ID), "waited", time.Since(p.begun).Round(time.Second))
 	}
 }

@@ -254,7 +254,7 @@ func judgeError(err error) answer {
 	case isBlocked:
 		a.kind, a.reason, a.silent = "blocked", blocked.Error(), false
 	case errors.Is(err, context.DeadlineExceeded):
-		a.kind, a.reason = "timeout", "no answer in time"
+		a.kind, a.reason = "timeout", "no response before the timeout"
 	case isTimeout(err):
 		a.kind, a.reason = "timeout", clean([]byte(err.Error()))
 	default:

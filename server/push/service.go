@@ -64,7 +64,7 @@ func (d *Dispatcher) Create(ctx context.Context, w *wire.Subscription, dryRun bo
 			return out, false, false, err
 		}
 	}
-	return out, false, false, errs.New(errs.Conflict, "the subscription is being changed by others")
+	return out, false, false, errs.New(errs.Conflict, "the subscription is being changed concurrently")
 }
 
 // wholly returns a context for a change of several steps, which goes on when its client has gone: groups would else keep bounds for
@@ -99,7 +99,7 @@ func (d *Dispatcher) store(ctx context.Context, next *Subscription, revision uin
 		e = d.withdraw(ctx, next)
 	}
 	if e != nil {
-		return errs.New(errs.OutcomeUnknown, "the subscription may not be stored, and what it asks for may be in force for its groups").With(err)
+		return errs.New(errs.OutcomeUnknown, "the subscription may not have been stored, but its settings may have been applied to its groups").With(err)
 	}
 	return err
 }
@@ -227,7 +227,7 @@ func (d *Dispatcher) Delete(ctx context.Context, id string) error {
 		return err
 	}
 	if err := d.withdraw(ctx, gone); err != nil {
-		return errs.New(errs.OutcomeUnknown, "the subscription is deleted, and what it set of its groups may still be in force").With(err)
+		return errs.New(errs.OutcomeUnknown, "the subscription was deleted, but its settings may remain on its groups").With(err)
 	}
 	return nil
 }
@@ -300,14 +300,14 @@ func (d *Dispatcher) Rotate(ctx context.Context, id string, r wire.RotateSecret)
 			return out, err
 		}
 	}
-	return out, errs.New(errs.Conflict, "the subscription is being changed by others")
+	return out, errs.New(errs.Conflict, "the subscription is being changed concurrently")
 }
 
 // Drained says what the groups of a deployment's subscriptions have not done of its messages.
 func (d *Dispatcher) Drained(ctx context.Context, deployment string) (wire.DeploymentDrain, error) {
 	out := wire.DeploymentDrain{DeploymentID: deployment, Drained: true, Groups: []wire.DrainGroup{}}
 	if !validName(deployment) {
-		return out, errs.New(errs.InvalidName, "a deployment's name has 1 to %d characters out of A-Z a-z 0-9 _ -", limits.NameBytesMax)
+		return out, errs.New(errs.InvalidName, "a deployment ID must have 1 to %d characters from A-Z a-z 0-9 _ -", limits.NameBytesMax)
 	}
 	subs, err := list(ctx, d.backend)
 	if err != nil {
@@ -348,7 +348,7 @@ func (d *Dispatcher) Drained(ctx context.Context, deployment string) (wire.Deplo
 		}
 	}
 	if !found {
-		return out, errs.New(errs.NotFound, "no subscription names the deployment %q", deployment)
+		return out, errs.New(errs.NotFound, "no subscription has the deployment %q", deployment)
 	}
 	sort.Slice(out.Groups, func(i, j int) bool {
 		a, b := &out.Groups[i], &out.Groups[j]

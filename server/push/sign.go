@@ -29,14 +29,14 @@ func newSecret() string {
 func secretKey(text string) ([]byte, error) {
 	encoded, ok := strings.CutPrefix(text, secretPrefix)
 	if !ok {
-		return nil, fmt.Errorf("a secret begins with %s", secretPrefix)
+		return nil, fmt.Errorf("a secret must begin with %s", secretPrefix)
 	}
 	key, err := base64.StdEncoding.DecodeString(encoded)
 	if err != nil {
-		return nil, fmt.Errorf("behind %s a secret is base64", secretPrefix)
+		return nil, fmt.Errorf("a secret must be base64 after %s", secretPrefix)
 	}
 	if len(key) < secretBytesMin || len(key) > secretBytesMax {
-		return nil, fmt.Errorf("a secret holds %d to %d bytes, not %d", secretBytesMin, secretBytesMax, len(key))
+		return nil, fmt.Errorf("a secret must decode to %d to %d bytes, not %d", secretBytesMin, secretBytesMax, len(key))
 	}
 	return key, nil
 }

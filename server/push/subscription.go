@@ -149,13 +149,13 @@ func fromWire(w *wire.Subscription, guard *Guard) (*Subscription, error) {
 		BearerToken: w.BearerToken, ClientCertificate: w.ClientCertificate, ClientKey: w.ClientKey, CACertificate: w.CACertificate,
 	}
 	if !validPattern(s.Topic) {
-		problem("topic must be a name of 1 to %d characters out of A-Z a-z 0-9 _ -, or a prefix of names followed by one *", limits.NameBytesMax)
+		problem("topic must be a name of 1 to %d characters from A-Z a-z 0-9 _ -, or a prefix of names followed by one *", limits.NameBytesMax)
 	}
 	if !validName(s.Group) {
-		problem("consumerGroup must be a name of 1 to %d characters out of A-Z a-z 0-9 _ -", limits.NameBytesMax)
+		problem("consumerGroup must be a name of 1 to %d characters from A-Z a-z 0-9 _ -", limits.NameBytesMax)
 	}
 	if s.Deployment != "" && !validName(s.Deployment) {
-		problem("deploymentId must be a name of 1 to %d characters out of A-Z a-z 0-9 _ -", limits.NameBytesMax)
+		problem("deploymentId must be a name of 1 to %d characters from A-Z a-z 0-9 _ -", limits.NameBytesMax)
 	}
 	switch {
 	case s.Type == "":
@@ -174,10 +174,10 @@ func fromWire(w *wire.Subscription, guard *Guard) (*Subscription, error) {
 	s.MaxDeliveries = number(&problems, "maxDeliveries", w.MaxDeliveries, 0, 1, deliveriesMax)
 	s.ParkedRetention = number(&problems, "parkedRetentionSeconds", w.ParkedRetentionSeconds, 0, 1, parkedMax)
 	if s.Park && w.MaxDeliveries == nil {
-		problem("park needs maxDeliveries: it says what becomes of a message after so many")
+		problem("park needs maxDeliveries")
 	}
 	if !s.Park && w.ParkedRetentionSeconds != nil {
-		problem("parkedRetentionSeconds belongs to park")
+		problem("parkedRetentionSeconds needs park")
 	}
 	s.InlineMax = number(&problems, "inlineBytesMax", w.InlineBytesMax, inlineBytesMax, 0, inlineBytesMax)
 	s.Lease = number(&problems, "leaseSeconds", w.LeaseSeconds, leaseDefault, leaseMin, leaseMax)
@@ -262,7 +262,7 @@ func (s *Subscription) keys(nowMs int64) [][]byte {
 func (s *Subscription) tlsConfig() (*tls.Config, error) {
 	c := &tls.Config{MinVersion: tls.VersionTLS12}
 	if (s.ClientCertificate == "") != (s.ClientKey == "") {
-		return nil, errors.New("clientCertificate and clientKey belong together")
+		return nil, errors.New("clientCertificate and clientKey must be given together")
 	}
 	if s.ClientCertificate != "" {
 		pair, err := tls.X509KeyPair([]byte(s.ClientCertificate), []byte(s.ClientKey))

@@ -529,7 +529,7 @@ func TestStalledRequest(t *testing.T) {
 				}
 				synctest.Wait()
 				st := d.State(sub.ID, 0)
-				if st.Stalled != stalled || st.Inflight != 1 || !strings.HasPrefix(st.LastError, "no answer") || (st.OldestPushAt != "") != (stalled > 0) {
+				if st.Stalled != stalled || st.Inflight != 1 || !strings.HasPrefix(st.LastError, "no response") || (st.OldestPushAt != "") != (stalled > 0) {
 					t.Errorf("%+v", st)
 				}
 				if n := gauge(t, registry, "tercet_push_requests_stalled"); n != float64(stalled) {
