@@ -20,6 +20,9 @@ const (
 	canaryGap = 4 * time.Second
 	// canaryBackoff is the first pause before an older message is tried. It doubles up to retryAfterSeconds.
 	canaryBackoff = 2 * time.Second
+	// canaryBurst is how many older messages are tried without that pause once the breaker has opened, since a good message may
+	// have a few poison messages behind it too.
+	canaryBurst = 16
 	// canaryPoll is how often a stuck subscription looks for a candidate. It is below probeMin, so that the first canary comes
 	// before the first probe when only one message may be in flight.
 	canaryPoll = probeMin / 2
@@ -57,6 +60,9 @@ type canaries struct {
 	// arrivalAt and backlogAt are the earliest times for a canary that is newly arrived, and for an older one.
 	arrivalAt, backlogAt time.Time
 	backoff              time.Duration
+	// opened is when the breaker last opened, and burst is what is left of canaryBurst since then.
+	opened time.Time
+	burst  int
 }
 
 // run sends canaries whenever the subscription is stuck, until its feed stops.
@@ -77,6 +83,11 @@ func (c *canaries) step(healthy bool) {
 	now := time.Now()
 	if healthy {
 		c.arrivalAt, c.backlogAt, c.backoff = now, now, canaryBackoff/2
+	}
+	if opened := c.feed.ep.snapshot().openSince; opened.IsZero() {
+		c.burst = 0
+	} else if !opened.Equal(c.opened) {
+		c.opened, c.burst, c.backlogAt = opened, canaryBurst, now
 	}
 	if now.Before(c.arrivalAt) && now.Before(c.backlogAt) {
 		return
@@ -110,6 +121,10 @@ func (c *canaries) step(healthy bool) {
 		return
 	}
 	c.backlogAt = now.Add(c.backoff)
+	if c.burst > 0 {
+		c.burst--
+		c.backlogAt, c.backoff = now.Add(canaryPoll), canaryBackoff/2
+	}
 }
 
 // candidates returns the newest undelivered message of each topic that has one.

@@ -214,13 +214,25 @@ func TestCanaryLatency(t *testing.T) {
 	}
 }
 
+func TestGoodMessageAmidPoison(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := simulate(t)
+		s.publish(40, "503")
+		s.publish(1, "good")
+		s.publish(15, "503")
+		if took := s.await(t, 1); took > 10*time.Second {
+			t.Errorf("took %v", took)
+		}
+	})
+}
+
 // An endpoint that fails every request gets few, whether its backlog stands still or grows.
 func TestCanariesSpareEndpoint(t *testing.T) {
 	for _, c := range []struct {
 		body     string
 		arrivals bool
 		most     int
-	}{{"503", false, 60}, {"hang", false, 60}, {"503", true, 200}, {"hang", true, 200}} {
+	}{{"503", false, 70}, {"hang", false, 70}, {"503", true, 210}, {"hang", true, 210}} {
 		synctest.Test(t, func(t *testing.T) {
 			s := simulate(t)
 			s.publish(1000, c.body)
@@ -232,6 +244,7 @@ func TestCanariesSpareEndpoint(t *testing.T) {
 			if n := len(s.requests); n > c.most {
 				t.Errorf("%+v: %d requests in 10 minutes", c, n)
 			}
+			t.Logf("%+v: %d requests", c, len(s.requests))
 		})
 	}
 }

@@ -127,9 +127,10 @@ func TestEndpointHangs(t *testing.T) {
 	if !strings.Contains(st.LastError, "no response before the timeout") || st.Limit != 1 {
 		t.Errorf("%+v", st)
 	}
-	// Probes and canaries each come after 1, 2, 4… seconds: the time that has passed holds so many.
+	// Probes and canaries each come after 1, 2, 4… seconds, the first canaries sooner: the time that has passed holds so many.
 	n := len(slow.requests)
-	if most := startLimit + 2*bits.Len(uint(time.Since(begun)/time.Second)); n > most {
+	took := time.Since(begun)
+	if most := startLimit + 2*bits.Len(uint(took/time.Second)) + min(canaryBurst, int(took/canaryPoll)); n > most {
 		t.Errorf("%d requests to an endpoint that hangs, want %d at most", n, most)
 	}
 }
