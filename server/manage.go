@@ -1,139 +1,14 @@
 package server
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
-	"errors"
-	"io"
-	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/wire"
 )
-
-func secondsOf(d time.Duration) int64 { return int64(d / time.Second) }
-
-func topicSettingsOf(s *engine.TopicSettings) wire.TopicSettings {
-	return wire.TopicSettings{
-		Paused: s.Paused, RetentionDefaultSeconds: secondsOf(s.RetentionDefault), RetentionMaxSeconds: secondsOf(s.RetentionMax),
-		MessageBytesMax: s.MessageBytesMax, DepthMax: s.DepthMax, DropAcknowledged: s.DropAcknowledged,
-	}
-}
-
-func groupSettingsOf(s *engine.GroupSettings) wire.GroupSettings {
-	return wire.GroupSettings{
-		Paused: s.Paused, MaxDeliveries: s.MaxDeliveries, Park: s.Park, ParkedRetentionSeconds: secondsOf(s.ParkedRetention),
-		InitialDelaySeconds: secondsOf(s.InitialDelay), MaxConcurrency: s.MaxConcurrency,
-		PendingSeconds: secondsOf(s.Visibility), DeploymentID: s.Deployment,
-		// Never null, and a copy: a body is read over them, and then compared with the settings.
-		ExcludeDeployments: append([]string{}, s.ExcludeDeployments...),
-	}
-}
-
-// bound checks a number of a body.
-func bound(name string, v, high int64) *errs.Error {
-	if v < 0 || v > high {
-		return errs.New(errs.InvalidBody, "%s must be from 0 to %d", name, high)
-	}
-	return nil
-}
-
-// decodeOver reads a JSON object over a document that has values already: members that are absent stay as they are, and
-// unknown ones are refused.
-func decodeOver(body []byte, document any) *errs.Error {
-	dec := json.NewDecoder(bytes.NewReader(body))
-	dec.DisallowUnknownFields()
-	if err := dec.Decode(document); err != nil {
-		return errs.New(errs.InvalidBody, "the body is not the expected JSON object%s", whatIsWrong(err))
-	}
-	if _, err := dec.Token(); err != io.EOF {
-		return errs.New(errs.InvalidBody, "there is more behind the JSON object")
-	}
-	return nil
-}
-
-// whatIsWrong names the member that a JSON object could not be read for, if it was one.
-func whatIsWrong(err error) string {
-	const shown = 100 // a member's name is the client's, and may be long
-	if name, ok := strings.CutPrefix(err.Error(), "json: unknown field "); ok && len(name) < shown {
-		return ": it has no member " + name
-	}
-	if wrong := (*json.UnmarshalTypeError)(nil); errors.As(err, &wrong) && wrong.Field != "" && len(wrong.Value) < shown {
-		return ": a " + wrong.Value + " is not what " + wrong.Field + " takes"
-	}
-	return ""
-}
-
-// changeTopicSettings reads a JSON object over settings.
-func changeTopicSettings(s engine.TopicSettings, body []byte) (engine.TopicSettings, *errs.Error) {
-	w := topicSettingsOf(&s)
-	if e := decodeOver(body, &w); e != nil {
-		return s, e
-	}
-	for _, f := range []struct {
-		name      string
-		value, lo int64
-	}{{"retentionDefaultSeconds", w.RetentionDefaultSeconds, retentionMin}, {"retentionMaxSeconds", w.RetentionMaxSeconds, retentionMin}} {
-		if f.value != 0 && (f.value < f.lo || f.value > retentionMax) {
-			return s, errs.New(errs.InvalidBody, "%s must be 0 or from %d to %d", f.name, f.lo, retentionMax)
-		}
-	}
-	if w.RetentionMaxSeconds > 0 && w.RetentionDefaultSeconds > w.RetentionMaxSeconds {
-		return s, errs.New(errs.InvalidBody, "retentionDefaultSeconds is above retentionMaxSeconds")
-	}
-	if e := bound("messageBytesMax", w.MessageBytesMax, limits.LargeMessageBytesMax); e != nil {
-		return s, e
-	}
-	return engine.TopicSettings{
-		Paused: w.Paused, RetentionDefault: time.Duration(w.RetentionDefaultSeconds) * time.Second, RetentionMax: time.Duration(w.RetentionMaxSeconds) * time.Second,
-		MessageBytesMax: w.MessageBytesMax, DepthMax: w.DepthMax, DropAcknowledged: w.DropAcknowledged,
-	}, nil
-}
-
-// changeGroupSettings reads a JSON object over settings.
-func changeGroupSettings(s engine.GroupSettings, body []byte) (engine.GroupSettings, *errs.Error) {
-	w := groupSettingsOf(&s)
-	if e := decodeOver(body, &w); e != nil {
-		return s, e
-	}
-	for _, f := range []struct {
-		name        string
-		value, high int64
-	}{
-		{"parkedRetentionSeconds", w.ParkedRetentionSeconds, secondsOf(limits.ParkedRetentionMax)},
-		{"initialDelaySeconds", w.InitialDelaySeconds, delayMax}, {"maxConcurrency", int64(w.MaxConcurrency), concurrencyMax}, {"pendingSeconds", w.PendingSeconds, visibilityMax},
-		{"maxDeliveries", int64(w.MaxDeliveries), 1<<31 - 1},
-	} {
-		if e := bound(f.name, f.value, f.high); e != nil {
-			return s, e
-		}
-	}
-	for _, d := range append([]string{w.DeploymentID}, w.ExcludeDeployments...) {
-		if d != "" && !validName(d) {
-			return s, errs.New(errs.InvalidBody, "a deployment has 1 to %d characters out of A-Z a-z 0-9 _ -", limits.NameBytesMax)
-		}
-	}
-	switch {
-	case w.DeploymentID != "" && len(w.ExcludeDeployments) > 0:
-		return s, errs.New(errs.InvalidBody, "deploymentId and excludeDeployments contradict each other")
-	case slices.Contains(w.ExcludeDeployments, ""):
-		return s, errs.New(errs.InvalidBody, "excludeDeployments holds an empty name")
-	case len(w.ExcludeDeployments) > limits.DeploymentsPerGroupMax:
-		return s, errs.New(errs.InvalidBody, "excludeDeployments holds more than %d names", limits.DeploymentsPerGroupMax)
-	}
-	out := s
-	out.Paused, out.MaxDeliveries, out.Park, out.MaxConcurrency = w.Paused, w.MaxDeliveries, w.Park, w.MaxConcurrency
-	out.ParkedRetention, out.InitialDelay = time.Duration(w.ParkedRetentionSeconds)*time.Second, time.Duration(w.InitialDelaySeconds)*time.Second
-	out.Visibility = time.Duration(w.PendingSeconds) * time.Second
-	out.Deployment, out.ExcludeDeployments = w.DeploymentID, w.ExcludeDeployments
-	return out, nil
-}
 
 // startPlaces is what an error says about a place that is none.
 const startPlaces = `at must be "beginning", "end", "time", "message" or "id"`
@@ -194,39 +69,6 @@ func (x *exchange) beforeMessage(ctx context.Context, text string) (at engine.St
 	}
 	at, _ = answer.Story.Message.Stream.Prev() // no message has the lowest ID, 0-0
 	return at, nil
-}
-
-// timeOf reads a time in RFC 3339, or none.
-func timeOf(name, text string) (ms int64, e *errs.Error) {
-	if text == "" {
-		return 0, nil
-	}
-	t, err := time.Parse(time.RFC3339Nano, text)
-	if err != nil || t.UnixMilli() <= 0 {
-		return 0, errs.New(errs.BadRequest, "%s must be a time such as 2026-11-22T06:00:00Z", name)
-	}
-	return t.UnixMilli(), nil
-}
-
-// body reads a body that is a JSON object; an absent one reads as an empty one.
-func (x *exchange) body() ([]byte, *errs.Error) {
-	body, e := x.readBody(nil, adminBodyMax)
-	if e != nil {
-		return nil, e
-	}
-	if len(bytes.TrimSpace(body)) == 0 {
-		return []byte("{}"), nil
-	}
-	return body, nil
-}
-
-// noBody refuses a body where none is read: it may have been meant for something.
-func (x *exchange) noBody() *errs.Error {
-	body, e := x.body()
-	if e != nil {
-		return e
-	}
-	return decodeOver(body, &struct{}{})
 }
 
 // manage runs an administrative change within the request's time and one of the slots for commands, and answers with

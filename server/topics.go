@@ -1,0 +1,123 @@
+package server
+
+import (
+	"context"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/server/wire"
+)
+
+// ask reads the engine's state.
+func (x *exchange) ask(q engine.Query) (engine.Answer, *errs.Error) {
+	if e := x.holdSlot(); e != nil {
+		return engine.Answer{}, e
+	}
+	ctx, cancel := x.commandContext()
+	defer cancel()
+	answer, err := x.readState(ctx, q)
+	if err != nil {
+		return answer, errs.From(err)
+	}
+	return answer, nil
+}
+
+// listTopics answers GET /v1/topics?after=&limit=.
+func (x *exchange) listTopics() {
+	q, limit, e := x.page()
+	if e != nil {
+		x.fail(e)
+		return
+	}
+	out := wire.Topics{Topics: []wire.Topic{}}
+	for after, most := q.Get("after"), limit; ; most = pageMax { // a token may see few of very many
+		answer, e := x.ask(engine.Query{Kind: engine.QueryTopics, After: after, Max: most})
+		if e != nil {
+			x.fail(e)
+			return
+		}
+		for i := range answer.Topics {
+			after = answer.Topics[i].Name
+			if !x.principal.Allows(Observe, after) {
+				continue
+			}
+			if out.Topics = append(out.Topics, topicOf(&answer.Topics[i])); len(out.Topics) == limit {
+				if answer.More || i+1 < len(answer.Topics) {
+					out.Next = nextAfter(after) // a name that may be seen
+				}
+				x.answerJSON(out)
+				return
+			}
+		}
+		if !answer.More {
+			x.answerJSON(out)
+			return
+		}
+	}
+}
+
+// showTopic answers GET /v1/topics/{topic}.
+func (x *exchange) showTopic() {
+	answer, e := x.ask(engine.Query{Kind: engine.QueryTopic, Topic: x.topic, Max: 1})
+	if e == nil && len(answer.Topics) == 0 {
+		e = errs.Of(errs.TopicNotFound)
+	}
+	if e != nil {
+		x.fail(e)
+		return
+	}
+	x.answerJSON(topicOf(&answer.Topics[0]))
+}
+
+// listGroups answers GET /v1/topics/{topic}/groups?after=&limit=.
+func (x *exchange) listGroups() {
+	q, limit, e := x.page()
+	if e != nil {
+		x.fail(e)
+		return
+	}
+	answer, e := x.ask(engine.Query{Kind: engine.QueryGroups, Topic: x.topic, After: q.Get("after"), Max: limit})
+	if e != nil {
+		x.fail(e)
+		return
+	}
+	out := wire.Groups{Groups: make([]wire.Group, 0, len(answer.Groups))}
+	for i := range answer.Groups {
+		out.Groups = append(out.Groups, groupOf(&answer.Groups[i]))
+	}
+	if n := len(out.Groups); answer.More && n > 0 {
+		out.Next = nextAfter(out.Groups[n-1].Name)
+	}
+	x.answerJSON(out)
+}
+
+// showGroup answers GET /v1/topics/{topic}/groups/{group}. The first look at a group takes a moment, for its rates.
+func (x *exchange) showGroup() {
+	x.manage(func(ctx context.Context) (any, *errs.Error) {
+		if x.r.URL.Query().Get("rates") == "false" {
+			return x.answerGroup(ctx)
+		}
+		g, rates, e := x.groupRates(ctx)
+		if e != nil {
+			return nil, e
+		}
+		out := groupOf(g)
+		out.Rates = rates
+		return out, nil
+	})
+}
+
+func topicOf(t *engine.TopicInfo) wire.Topic {
+	return wire.Topic{
+		Name: t.Name, FirstOffset: t.First, NextOffset: t.Next, Published: t.Published, PublishedBytes: t.Bytes,
+		Groups: t.Groups, Delayed: t.Delayed, OldestAt: timeText(t.OldestAt), Settings: topicSettingsOf(&t.Settings),
+	}
+}
+
+func groupOf(g *engine.GroupInfo) wire.Group {
+	return wire.Group{
+		Topic: g.Topic, Name: g.Name, NextOffset: g.Offset, Depth: g.Ready + uint64(g.Unsettled), Ready: g.Ready, Inflight: g.Inflight,
+		Returned: g.Unsettled - g.Inflight, Parked: g.Parked, Delivered: g.Delivered, Redelivered: g.Redelivered, Acknowledged: g.Acknowledged,
+		OldestAt: timeText(g.OldestAt), Settings: groupSettingsOf(&g.Settings),
+	}
+}
