@@ -353,6 +353,7 @@ func (t *ticket) stall(reason string) bool {
 	}
 	t.dropCanaryLocked()
 	t.stalled = true
+	e.canary.unreachable = false // it has connected
 	e.stalled++
 	e.lastError, e.lastErrorAt = reason, now
 	e.recent.note(reason, now)
