@@ -86,7 +86,7 @@ func (x *exchange) page() (q url.Values, limit int, e *errs.Error) {
 	if text, ok := strings.CutPrefix(q.Get("after"), bytesMark); ok {
 		name, err := base64.RawURLEncoding.DecodeString(text)
 		if err != nil {
-			return nil, 0, errs.New(errs.BadRequest, "after must be the next of a page")
+			return nil, 0, errs.New(errs.BadRequest, "after must be the next value of a previous page")
 		}
 		q.Set("after", string(name))
 	}
@@ -122,7 +122,7 @@ func decodeOver(body []byte, document any) *errs.Error {
 		return errs.New(errs.InvalidBody, "the body is not the expected JSON object%s", whatIsWrong(err))
 	}
 	if _, err := dec.Token(); err != io.EOF {
-		return errs.New(errs.InvalidBody, "there is more behind the JSON object")
+		return errs.New(errs.InvalidBody, "unexpected data after the JSON object")
 	}
 	return nil
 }

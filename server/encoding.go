@@ -64,7 +64,7 @@ func (b *gzipBody) Read(p []byte) (n int, err error) {
 	if err == nil {
 		n, err = b.z.Read(p)
 	}
-	if err == nil || err == io.EOF {
+	if err == nil || errors.Is(err, io.EOF) {
 		return n, err
 	}
 	if tooLarge, ok := errors.AsType[*http.MaxBytesError](b.raw.err); ok {

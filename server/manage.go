@@ -16,7 +16,7 @@ const startPlaces = `at must be "beginning", "end", "time", "message" or "id"`
 // startOf reads a place in the topic that the path names.
 func (x *exchange) startOf(ctx context.Context, w wire.Start) (s engine.Start, e *errs.Error) {
 	if w.Time != "" && w.At != "time" || w.ID != "" && w.At != "id" && w.At != "message" {
-		return s, errs.New(errs.InvalidBody, `time belongs to "at": "time", and id to "at": "message" or "id"`)
+		return s, errs.New(errs.InvalidBody, `time needs "at": "time", and id needs "at": "message" or "id"`)
 	}
 	switch w.At {
 	case "", "beginning":
@@ -65,7 +65,7 @@ func (x *exchange) beforeMessage(ctx context.Context, text string) (at engine.St
 	case answer.Story == nil:
 		return at, errs.Of(errs.MessageNotFound)
 	case answer.Story.State == engine.StateDelayed:
-		return at, errs.New(errs.Conflict, "the message is delayed and has no place in the topic yet")
+		return at, errs.New(errs.Conflict, "the message is still delayed, so it has no position in the topic")
 	}
 	at, _ = answer.Story.Message.Stream.Prev() // no message has the lowest ID, 0-0
 	return at, nil
@@ -186,7 +186,7 @@ func (x *exchange) setTopic(create bool, change []byte) {
 // changed is the answer to a change that was made: that its result cannot be read does not undo it.
 func changed(document any, e *errs.Error) (any, *errs.Error) {
 	if e != nil {
-		e = errs.New(errs.OutcomeUnknown, "the change was made, and its result could not be read").With(e)
+		e = errs.New(errs.OutcomeUnknown, "the change was applied, but reading its result failed").With(e)
 	}
 	return document, e
 }

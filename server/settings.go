@@ -83,12 +83,12 @@ func changeGroupSettings(s engine.GroupSettings, body []byte) (engine.GroupSetti
 	}
 	for _, d := range append([]string{w.DeploymentID}, w.ExcludeDeployments...) {
 		if d != "" && !validName(d) {
-			return s, errs.New(errs.InvalidBody, "a deployment has 1 to %d characters out of A-Z a-z 0-9 _ -", limits.NameBytesMax)
+			return s, errs.New(errs.InvalidBody, "a deployment ID must have 1 to %d characters from A-Z a-z 0-9 _ -", limits.NameBytesMax)
 		}
 	}
 	switch {
 	case w.DeploymentID != "" && len(w.ExcludeDeployments) > 0:
-		return s, errs.New(errs.InvalidBody, "deploymentId and excludeDeployments contradict each other")
+		return s, errs.New(errs.InvalidBody, "deploymentId and excludeDeployments cannot both be set")
 	case slices.Contains(w.ExcludeDeployments, ""):
 		return s, errs.New(errs.InvalidBody, "excludeDeployments holds an empty name")
 	case len(w.ExcludeDeployments) > limits.DeploymentsPerGroupMax:
