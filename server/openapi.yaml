@@ -4,7 +4,8 @@ info:
   summary: Administration and queue protocol of a Tercet node.
   description: >-
     Any node serves any request; a follower forwards it to the leader and never redirects. The queue protocol below
-    /api/v3 is that of Vercel Queues. docs/http.md has every header and every limit.
+    /api/v3 is that of Vercel Queues. docs/http.md has every header and every limit. A GET below /v1/topics with
+    ?stale=true reads this node's copy of the state: it needs no quorum and may lack recent changes.
   version: "1"
   license: {name: Apache-2.0, identifier: Apache-2.0}
 servers:
@@ -19,6 +20,7 @@ tags:
   - {name: cluster}
   - {name: tokens}
   - {name: node}
+  - {name: console, description: Serves the web console and may change between releases.}
 paths:
   /v1/openapi.yaml:
     get:
