@@ -15,8 +15,8 @@ export GOFLAGS := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpath
 export PATH := $(PATH):$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/tercet/conda/bin:/usr/sbin:/sbin
 
 # Packages whose tests run the binary, and all others.
-E2E       = ./test/e2e/... ./test/compat/... ./test/upgrade/... ./test/deploy/...
-UNIT      = $(shell $(GO) list ./... | grep -vE '/test/(e2e|compat|upgrade|deploy)')
+E2E       = ./test/e2e/... ./test/compat/... ./test/upgrade/... ./test/deploy/... ./test/monitoring/...
+UNIT      = $(shell $(GO) list ./... | grep -vE '/test/(e2e|compat|upgrade|deploy|monitoring)')
 # The engine's tests that run with its invariant checks, which scan the whole state after every entry.
 MODELS   := Model|Scenarios
 # A test that has not ended after this is stuck.
