@@ -1,0 +1,89 @@
+// Command apidiff reports incompatible changes in the non-internal packages of a module:
+//
+//	apidiff OLD-DIRECTORY NEW-DIRECTORY
+//
+// It differs from golang.org/x/exp/cmd/apidiff in one respect: a type may move to another package if it leaves an alias.
+// The stock command reports every use of such a type as a break, and stops comparing its fields and methods.
+package main
+
+import (
+	"fmt"
+	"go/types"
+	"log"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+
+	"golang.org/x/exp/apidiff"
+	"golang.org/x/tools/go/packages"
+)
+
+// An api holds a module's importable packages by path.
+type api map[string]*types.Package
+
+func main() {
+	log.SetFlags(0)
+	if len(os.Args) != 3 {
+		log.Fatal("usage: apidiff OLD-DIRECTORY NEW-DIRECTORY")
+	}
+	released, current := load(os.Args[1]), load(os.Args[2])
+	if breaks := compare(released, current); len(breaks) > 0 {
+		log.Fatal(strings.Join(breaks, "\n"))
+	}
+	fmt.Printf("apidiff: %d packages are compatible\n", len(released))
+}
+
+func load(dir string) api {
+	loaded, err := packages.Load(&packages.Config{Dir: dir, Mode: packages.NeedName | packages.NeedImports | packages.NeedTypes}, "./...")
+	if err != nil {
+		log.Fatal(err)
+	}
+	if packages.PrintErrors(loaded) > 0 || len(loaded) == 0 {
+		log.Fatalf("cannot load the packages in %s", dir)
+	}
+	public := api{}
+	for _, p := range loaded {
+		if p.Name != "main" && !strings.Contains(p.PkgPath+"/", "/internal/") {
+			public[p.PkgPath] = p.Types
+		}
+	}
+	return public
+}
+
+// compare returns the incompatible changes. It modifies current.
+func compare(released, current api) []string {
+	paths := slices.Sorted(maps.Keys(released))
+	for _, path := range paths {
+		if current[path] != nil {
+			undoMoves(released[path], current[path])
+		}
+	}
+	var breaks []string
+	for _, path := range paths {
+		if current[path] == nil {
+			breaks = append(breaks, path+": removed")
+			continue
+		}
+		for _, change := range apidiff.Changes(released[path], current[path]).Changes {
+			if !change.Compatible {
+				breaks = append(breaks, path+": "+change.Message)
+			}
+		}
+	}
+	return breaks
+}
+
+// undoMoves gives each type that released defines, and that current only aliases, its old package and name back.
+func undoMoves(released, current *types.Package) {
+	for _, name := range released.Scope().Names() {
+		definition, _ := released.Scope().Lookup(name).(*types.TypeName)
+		alias, _ := current.Scope().Lookup(name).(*types.TypeName)
+		if definition == nil || definition.IsAlias() || alias == nil || !alias.IsAlias() {
+			continue
+		}
+		if moved, ok := types.Unalias(alias.Type()).(*types.Named); ok && moved.Obj().Pkg() != current {
+			*moved.Obj() = *types.NewTypeName(alias.Pos(), current, name, moved)
+		}
+	}
+}

@@ -1,0 +1,39 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func module(t *testing.T, files map[string]string) api {
+	dir := t.TempDir()
+	files["go.mod"] = "module example.com/m\ngo 1.26\n"
+	for name, content := range files {
+		os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o700)
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return load(dir)
+}
+
+func TestMovedType(t *testing.T) {
+	const user = `package b; import "example.com/m/a"; func Use(a.T) {}`
+	for moved, want := range map[string]string{
+		"type U struct{ X, Y int }; func (U) M() {}": "",
+		"type U struct{ Y int }; func (U) M() {}":    "example.com/m/a: T.X: removed",
+		"type U struct{ X int }":                     "example.com/m/a: T.M: removed",
+	} {
+		released := module(t, map[string]string{"a/a.go": "package a; type T struct{ X int }; func (T) M() {}", "b/b.go": user})
+		current := module(t, map[string]string{
+			"a/a.go":            `package a; import "example.com/m/a/internal/c"; type T = c.U`,
+			"a/internal/c/c.go": "package c; " + moved,
+			"b/b.go":            user,
+		})
+		if got := strings.Join(compare(released, current), "\n"); got != want {
+			t.Errorf("%s: got %q, want %q", moved, got, want)
+		}
+	}
+}
