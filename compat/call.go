@@ -33,19 +33,26 @@ func callHandler(cmd *kv.Command) handler {
 	return h
 }
 
-// belowLevel returns the error for a command that the cluster's feature level does not have yet, or "". A node that does not know
-// the level yet leaves the decision to the leader.
-func (s *Server) belowLevel(cmd *kv.Command) string {
-	need := cmd.MinLevel()
+// belowLevel returns the error for a command that the cluster's feature level does not have yet, or "".
+func (c *conn) belowLevel(cmd *kv.Command) string {
+	s, need := c.s, cmd.MinLevel()
 	if s.level.Load() >= need {
 		return ""
 	}
-	have := s.backend.Status().Level
-	s.level.Store(have)
-	if have == 0 || have >= need {
-		return ""
+	if s.backend.Status().Level < need {
+		// This node may only be lagging, so ask the leader with the bare name. One that has the command objects to the arguments.
+		// One that lacks it says unsupported or, if its release has no QueryCall, that the empty topic does not exist.
+		_, err := c.ask(engine.Query{Kind: engine.QueryCall, Stream: &engine.StreamQuery{Keys: []string{cmd.Name}}})
+		switch errs.CodeOf(err) {
+		case errs.OK, errs.BadRequest:
+		case errs.Unsupported, errs.TopicNotFound:
+			return fmt.Sprintf("ERR '%s' needs feature level %d: upgrade all nodes, then run tercet cluster finalize", cmd.Name, need)
+		default:
+			return errorText(err)
+		}
 	}
-	return fmt.Sprintf("ERR '%s' needs feature level %d and the cluster is at level %d: upgrade all nodes, then run tercet cluster finalize", cmd.Name, need, have)
+	s.level.Store(need)
+	return ""
 }
 
 func wordCall(w *resp.Buffer, r *engine.Result, a *engine.Answer) {

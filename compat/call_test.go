@@ -6,9 +6,12 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/compat/internal/redistest"
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/servertest"
 )
 
@@ -96,9 +99,10 @@ func TestTableCommandLimitsAndRules(t *testing.T) {
 func TestTableCommandBeforeFinalize(t *testing.T) {
 	f := newFake()
 	f.status.Level = kv.FirstLevel - 1
+	f.query = func(engine.Query) (engine.Answer, error) { return engine.Answer{}, errs.Of(errs.Unsupported) }
 	_, addr := start(t, Options{Backend: f})
 	dial(t, addr).check([][2]string{
-		{"STRLEN k", "-ERR 'strlen' needs feature level 3 and the cluster is at level 2: upgrade all nodes, then run tercet cluster finalize"},
+		{"STRLEN k", "-ERR 'strlen' needs feature level 3: upgrade all nodes, then run tercet cluster finalize"},
 		{"MULTI", "+OK"},
 		{"SET k 1", "+QUEUED"},
 		{"INCR k", "-ERR 'incr' needs feature level 3…"},
@@ -109,6 +113,20 @@ func TestTableCommandBeforeFinalize(t *testing.T) {
 	if len(f.commands) > 0 {
 		t.Errorf("proposed: %+v", f.commands)
 	}
+}
+
+// lagging is a node that has not applied the entry that raised the feature level.
+type lagging struct{ Backend }
+
+func (l lagging) Status() raft.Status {
+	st := l.Backend.Status()
+	st.Level = kv.FirstLevel - 1
+	return st
+}
+
+func TestTableCommandRightAfterFinalize(t *testing.T) {
+	_, addr := start(t, Options{Backend: lagging{servertest.Nodes(t, 1)[0]}})
+	dial(t, addr).want("INCR k", ":1")
 }
 
 // TestTableCommandsPassThrough: with an upstream, each of them goes there unless its keys are Tercet's.

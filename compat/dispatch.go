@@ -95,7 +95,7 @@ func (c *conn) dispatch(args [][]byte) {
 		return
 	}
 	if call := handlers[spec.ID].call; call != nil {
-		if text := s.belowLevel(call); text != "" {
+		if text := c.belowLevel(call); text != "" {
 			c.reject(spec, text)
 			return
 		}

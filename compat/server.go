@@ -126,7 +126,7 @@ type Server struct {
 	metrics  *metrics
 	users    *acl.Store
 	usersRev atomic.Uint64
-	level    atomic.Uint32 // the feature level when it was last asked for
+	level    atomic.Uint32 // a feature level that the cluster is known to have reached
 	usersMu  sync.Mutex    // orders loads of the users
 	// usersFresh is when a failed login last had them read, in nanoseconds.
 	usersFresh atomic.Int64
