@@ -71,16 +71,16 @@ linters:
           allow: [$gostd, tercet.dev/tercet/compat/resp, tercet.dev/tercet/internal/glob]
         # raft's internal packages, from the bottom up. Only replica knows the Raft library.
         raft-leaves:
-          files: ["**/raft/internal/clock/**", "**/raft/internal/insync/**", "**/raft/internal/tasks/**"]
+          files: ["**/raft/internal/clock/**", "**/raft/internal/insync/**", "**/raft/internal/tasks/**", "!$test"]
           allow: [$gostd, tercet.dev/tercet/engine]
         raft-datadir:
-          files: ["**/raft/internal/datadir/**", "**/raft/internal/directory/**"]
+          files: ["**/raft/internal/datadir/**", "**/raft/internal/directory/**", "!$test"]
           allow: [$gostd, tercet.dev/tercet/engine, tercet.dev/tercet/raft/internal/datadir, tercet.dev/tercet/wal/disk]
         raft-proposal:
           files: ["**/raft/internal/proposal/**", "!$test"]
           allow: [$gostd, tercet.dev/tercet/engine, tercet.dev/tercet/internal, tercet.dev/tercet/raft/internal/clock, tercet.dev/tercet/raft/peer]
         raft-replica:
-          files: ["**/raft/internal/**"]
+          files: ["**/raft/internal/replica/**"]
           deny:
             - {pkg: tercet.dev/tercet/raft$, desc: a Raft group does not know the process around it}
         consensus:

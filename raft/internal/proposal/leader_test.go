@@ -23,8 +23,6 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-const testTimeout = rafttest.Timeout
-
 var (
 	poll           = rafttest.Poll
 	publishCommand = rafttest.Publish

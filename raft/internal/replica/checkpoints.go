@@ -32,7 +32,7 @@ func (r *Replica) checkpoints() {
 		case <-t.C:
 		}
 		applied, _ := r.Engine.Applied()
-		due := time.Now().Sub(last) >= checkpointEvery && applied > r.Engine.Durable().Index
+		due := time.Since(last) >= checkpointEvery && applied > r.Engine.Durable().Index
 		if !reclaim.due(r, applied) && !due && !r.Engine.NeedsCheckpoint() {
 			continue
 		}

@@ -65,7 +65,7 @@ func (r *Replica) spare(id engine.NodeID) error {
 	}
 	var away []string
 	for _, v := range voters {
-		if v != id && v != r.cfg.ID && (!r.cfg.Mesh.Connected(peer.ID(v)) || time.Now().Sub(r.LastHeard(v)) > r.cfg.ZoneTimeout) {
+		if v != id && v != r.cfg.ID && (!r.cfg.Mesh.Connected(peer.ID(v)) || time.Since(r.LastHeard(v)) > r.cfg.ZoneTimeout) {
 			away = append(away, datadir.NameOf(v))
 		}
 	}

@@ -80,7 +80,7 @@ func (r *Replica) watchOpening() {
 		return
 	}
 	r.serviceMu.Lock()
-	late := time.Now().Sub(r.leadAt) > openingMax
+	late := time.Since(r.leadAt) > openingMax
 	r.serviceMu.Unlock()
 	if late && !r.opensLater() {
 		r.reopen()
@@ -203,7 +203,7 @@ func (r *Replica) stepDue() {
 // moment would trickle along just when publishers wait for it and append nothing.
 func (r *Replica) nudge(head uint64, voters []insync.Voter) {
 	for _, v := range voters {
-		moving := time.Now().Sub(r.trans.Load().Watermark().Progress(hraft.ServerID(v.ID)).MatchAt) < time.Second
+		moving := time.Since(r.trans.Load().Watermark().Progress(hraft.ServerID(v.ID)).MatchAt) < time.Second
 		if moving && !v.Refused && v.Match+maxAppendEntries < head {
 			r.Service.Urge(&engine.Tick{}, nil)
 			return

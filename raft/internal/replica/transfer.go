@@ -127,7 +127,7 @@ func (r *Replica) successor(name string) (engine.NodeID, error) {
 func (r *Replica) unfit(id engine.NodeID) string {
 	set := r.inSync.Load()
 	switch {
-	case r.cfg.Directory.Refusing(id) || !r.cfg.Mesh.Connected(peer.ID(id)) || time.Now().Sub(r.LastHeard(id)) > heartbeatTimeout:
+	case r.cfg.Directory.Refusing(id) || !r.cfg.Mesh.Connected(peer.ID(id)) || time.Since(r.LastHeard(id)) > heartbeatTimeout:
 		return "is unreachable"
 	case !r.cfg.Directory.Stays(id):
 		return "is stopping"
