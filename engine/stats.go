@@ -21,11 +21,11 @@ type TopicStats struct {
 // Stats returns the counters of all topics, in no particular order, and the wall time in Unix ms that their timestamps compare
 // with. now is cluster time. Apply runs between batches of topics, so the result is not a snapshot of one log index.
 func (e *Engine) Stats(now int64) (topics []TopicStats, wall int64, err error) {
+	e.dbMu.RLock()
+	defer e.dbMu.RUnlock()
 	if err := e.Err(); err != nil {
 		return nil, 0, err
 	}
-	e.dbMu.RLock()
-	defer e.dbMu.RUnlock()
 	e.mu.RLock()
 	incs := make([]uint64, 0, len(e.byInc))
 	for inc := range e.byInc {
@@ -62,11 +62,11 @@ func (e *Engine) appendStats(topics []TopicStats, incs []uint64, now int64) ([]T
 
 // StatsOf is Stats for one topic.
 func (e *Engine) StatsOf(topic string, now int64) (s TopicStats, wall int64, err error) {
+	e.dbMu.RLock()
+	defer e.dbMu.RUnlock()
 	if err := e.Err(); err != nil {
 		return s, 0, err
 	}
-	e.dbMu.RLock()
-	defer e.dbMu.RUnlock()
 	e.mu.RLock()
 	defer e.mu.RUnlock()
 	t := e.topics[topic]
@@ -94,11 +94,11 @@ func (e *Engine) topicStats(t *topic, now int64) (TopicStats, error) {
 
 // OldestOffset returns the offset of a group's oldest unacknowledged message, dead letters aside, or the group's position if it has none.
 func (e *Engine) OldestOffset(topic, group string, now int64) (uint64, error) {
+	e.dbMu.RLock()
+	defer e.dbMu.RUnlock()
 	if err := e.Err(); err != nil {
 		return 0, err
 	}
-	e.dbMu.RLock()
-	defer e.dbMu.RUnlock()
 	e.mu.RLock()
 	defer e.mu.RUnlock()
 	t := e.topics[topic]

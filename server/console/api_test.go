@@ -170,7 +170,7 @@ func TestAPI(t *testing.T) {
 
 	t.Run("group", func(t *testing.T) {
 		g := call[topicResponse](s, "root", "GET", "/v1/console/topics/orders?group=g", "").Groups[0]
-		if g.Ready != 2 || g.Inflight != 1 || g.Expiring != 2 || len(g.Consumers) != 1 || g.Consumers[0].Name != "shop" || g.Consumers[0].Inflight != 1 {
+		if g.Ready != 2 || g.Inflight != 1 || *g.Expiring != 2 || len(g.Consumers) != 1 || g.Consumers[0].Name != "shop" || g.Consumers[0].Inflight != 1 {
 			t.Errorf("%+v", g)
 		}
 	})

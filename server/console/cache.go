@@ -21,6 +21,13 @@ type cacheEntry[V any] struct {
 	at    time.Time
 }
 
+// has reports whether get would not load.
+func (c *cache[K, V]) has(key K) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return time.Since(c.entries[key].at) < c.ttl
+}
+
 // get returns the cached value or calls load. Loads run one at a time, so many open consoles cost no more than one.
 func (c *cache[K, V]) get(key K, load func() (V, error)) (V, error) {
 	c.mu.Lock()

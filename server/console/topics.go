@@ -234,9 +234,10 @@ type topicResponse struct {
 
 type groupDetail struct {
 	row
-	// Expiring estimates how many ready messages will expire before the group reaches them at its current rate.
-	Expiring      uint64 `json:"expiring"`
-	ConsumerCount int    `json:"consumerCount"`
+	// Expiring estimates how many ready messages will expire before the group reaches them at its current rate. It is nil if the
+	// request ran out of time for estimates.
+	Expiring      *uint64 `json:"expiring"`
+	ConsumerCount int     `json:"consumerCount"`
 	// Consumers and OldestOffset, where a search for unacknowledged messages starts, are set only when one group is requested.
 	Consumers    []consumer `json:"consumers,omitempty"`
 	OldestOffset uint64     `json:"oldestOffset"`
@@ -282,10 +283,10 @@ func (c *Console) serveTopic(call *server.Call) (any, error) {
 	p := call.Principal()
 	out := topicResponse{Topic: entry{topic: &t}.row(), Total: len(entries), Groups: []groupDetail{}, Now: wall,
 		May: permissions{p.Allows(server.Publish, name), p.Allows(server.Receive, name), p.Allows(server.Admin, name)}}
-	consumers := c.node.Consumers(name)
+	consumers, deadline := c.node.Consumers(name), time.Now().Add(expiringBudget)
 	for _, e := range l.page(entries) {
 		g := groupDetail{row: e.row()}
-		if g.Expiring, err = c.expiringOf(name, e.group); err != nil {
+		if g.Expiring, err = c.expiringOf(name, e.group, deadline); err != nil {
 			return nil, err
 		}
 		list := activeConsumers(consumers[e.group.name], wall)
@@ -321,14 +322,20 @@ type groupKey struct {
 	consuming    bool
 }
 
-// expiringTTL is long because an estimate visits up to a million messages.
-const expiringTTL = 20 * time.Second
+// An estimate visits up to a million messages. It is reused for expiringTTL, and a request starts no new one after expiringBudget.
+const (
+	expiringTTL    = 20 * time.Second
+	expiringBudget = 200 * time.Millisecond
+)
 
-func (c *Console) expiringOf(topic string, g *groupFigures) (uint64, error) {
+func (c *Console) expiringOf(topic string, g *groupFigures, deadline time.Time) (*uint64, error) {
 	if g.Ready == 0 || g.State == stateKeepingUp {
-		return 0, nil
+		return new(uint64), nil
 	}
 	key := groupKey{topic, g.name, g.AckRate > 0 && g.State != statePaused}
+	if time.Now().After(deadline) && !c.expiring.has(key) {
+		return nil, nil
+	}
 	share, err := c.expiring.get(key, func() (float64, error) {
 		rate := uint64(engine.DrainNone)
 		if key.consuming {
@@ -340,5 +347,5 @@ func (c *Console) expiringOf(topic string, g *groupFigures) (uint64, error) {
 		}
 		return min(float64(a.Groups[0].Expiring)/float64(a.Groups[0].Ready), 1), nil
 	})
-	return uint64(math.Round(share * float64(g.Ready))), err
+	return new(uint64(math.Round(share * float64(g.Ready)))), err
 }

@@ -33,7 +33,7 @@ interface List {
 interface GroupDetail extends Row {
   group: string;
   groupPath: string;
-  expiring: number;
+  expiring: number | null;
   oldestOffset: number;
   consumerCount: number;
   consumers?: { name: string; protocol: string; inflight: number; idleSeconds: number }[];

@@ -228,6 +228,13 @@ test("another site's form changes nothing", async () => {
   await other.close();
 });
 
+test("a crafted link reaches no other route", async () => {
+  for (const [path, text] of [["topics/..\\..\\tokens", "no such page"], ["topics/%2e%2e", "cannot address"]]) {
+    await open(path);
+    await see(text);
+  }
+});
+
 test("charts are there on opening, and pages fit a phone", async () => {
   await page.setViewportSize({ width: 375, height: 700 });
   await open("");
@@ -252,6 +259,8 @@ test("without quorum it says what is wrong and still shows the data", async (t) 
   await follow("Messages");
   await follow(failed);
   await seeMarkupAsText(region("Body"));
+  await open("cluster");
+  await see("Unreachable", region(`Node ${others[0].id}`));
 });
 
 test("transfer leadership, kill the leader and watch the failover", async () => {
@@ -265,7 +274,6 @@ test("transfer leadership, kill the leader and watch the failover", async () => 
 
   await click("Kill", region(`Node ${victim}`));
   await confirm("Kill node");
-  await see("Unreachable", region(`Node ${victim}`));
   await see(new RegExp(`All 3 nodes are in sync and (?!${victim})`));
   assert.notEqual(await region("Elections").locator("tbody strong").first().textContent(), victim);
   assert.match(await readFile(home.log, "utf8"), /audit: who=\S*root.*kill/);

@@ -44,10 +44,13 @@ const routes = [
   { pattern: "valkey", section: "valkey", page: valkeyPage },
 ];
 
-/** @param {string} path */
+/**
+ * The variable segments go into API paths as they are. A backslash, which browsers read as a slash, would let a link reach other routes.
+ * @param {string} path
+ */
 function match(path) {
   for (const route of routes) {
-    const args = new RegExp(`^${route.pattern.replaceAll("*", "([^/?&#]+)")}$`).exec(path)?.slice(1);
+    const args = new RegExp(`^${route.pattern.replaceAll("*", String.raw`([^/\\?&#]+)`)}$`).exec(path)?.slice(1);
     if (args) return { ...route, args };
   }
   const page = async () => [heading("Not found"), empty("The console has no such page")];
@@ -148,7 +151,7 @@ async function load(polling) {
       draw(path, [heading(code === 404 ? "Not found" : code === 403 ? "Not allowed" : "Cannot load this page"), errorNotice(error)], false);
     }
   }
-  if (!document.hidden) timer = setTimeout(() => load(true), route.pollMs ?? pollMs);
+  timer = setTimeout(() => document.hidden || load(true), route.pollMs ?? pollMs);
 }
 
 addEventListener("hashchange", () => load(false));

@@ -7,7 +7,7 @@ import { h } from "./dom.js";
 import { columns, countTiles, deadLettersLink, figure, stateBadge } from "./figures.js";
 import { count, duration, plural, shellWord } from "./format.js";
 import { settingsCard } from "./settings.js";
-import { card, empty, footer, heading, linkButton, listing, notice, pager, search, table, tiles } from "./ui.js";
+import { card, empty, footer, heading, linkButton, listing, muted, notice, pager, search, table, tiles } from "./ui.js";
 
 export const noTopics = () => empty("No topics yet", "The first message creates its topic.", `tercet send orders '{"id": 1}' --server ${location.origin}`);
 
@@ -45,6 +45,12 @@ export const crumbsOf = (row) => [["Topics", "#/topics"], [row.topic, `#/topics/
  */
 export const receiveCommand = (row, group) => `tercet receive ${shellWord(row.topic)} --group ${shellWord(group)} --ack`;
 
+/** @param {GroupDetail} group */
+function expiring({ expiring: n }) {
+  if (n === null) return muted("…");
+  return n > 0 ? h("span", { class: "warn" }, count(n)) : figure(0);
+}
+
 /** @param {Route} route */
 export async function topicPage(route) {
   const [topicPath = ""] = route.args;
@@ -58,7 +64,7 @@ export async function topicPage(route) {
   const shown = [c.group, c.state, c.ready, c.inflight, c.retrying, c.dead, c.ackRate,
     { title: "Consumers", class: "num wide", cell: (g) => figure(g.consumerCount) },
     c.drain,
-    { title: "Will expire", class: "num", cell: (g) => (g.expiring > 0 ? h("span", { class: "warn" }, count(g.expiring)) : figure(0)) }];
+    { title: "Will expire", class: "num", cell: expiring }];
   const none = wanted.search ? empty("No group matches") : empty("No consumer groups", "The first receive creates its group.", receiveCommand(topic, "workers"));
   return [
     heading(topic.topic, {
@@ -86,7 +92,7 @@ function groupNotices(group, topic) {
   return [
     topic.paused && notice("warn", "The topic is paused.", "No group receives messages until it is resumed."),
     group.state === "stalled" && notice("bad", "This group is stalled.", "It has ready messages and has received none for a minute. Check that its consumers are running."),
-    group.expiring > 0 && notice("warn", `${plural(group.expiring, "message")} will expire unprocessed.`,
+    group.expiring !== null && group.expiring > 0 && notice("warn", `${plural(group.expiring, "message")} will expire unprocessed.`,
       group.ackRate > 0 ? "At its current rate the group does not reach them within their retention. Add consumers." : "They expire unless the group starts consuming again."),
   ];
 }
@@ -124,7 +130,7 @@ export async function groupPage(route) {
       ],
     }),
     h("div", { class: "stack" }, groupNotices(group, topic)),
-    tiles([...countTiles(group), { label: "Will expire", value: count(group.expiring), tone: group.expiring > 0 && "warn", help: "Ready messages that expire before the group reaches them" }]),
+    tiles([...countTiles(group), { label: "Will expire", value: expiring(group), help: "Ready messages that expire before the group reaches them" }]),
     charts(series, group),
     consumersCard(group),
     settingsCard(group, stored.settings, may.admin),

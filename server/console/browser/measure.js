@@ -1,0 +1,102 @@
+// Creates 10,000 topics, then measures page loads with a backlog of 10 million (argument "pages") or what an open console costs ("cost").
+// docs/console.md has the command and the results.
+// It needs Linux, a cluster without tokens and the variable TERCET, the path of the binary.
+
+import { spawn } from "node:child_process";
+import { readFileSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
+import { api, cluster, home, launch, send } from "./cluster.js";
+
+const topics = 10_000;
+const backlog = 10_000_000;
+const pairs = 7;
+
+async function repeat(times, action) {
+  let next = 0;
+  await Promise.all(Array.from({ length: 64 }, async () => {
+    while (next < times) await action(next++);
+  }));
+}
+
+/** Publishes in the background until the returned process is killed. */
+const publish = (topic, ...flags) => spawn(process.env.TERCET, ["bench", "publish", "--server", cluster.nodes.map((n) => n.http).join(), "--topic", topic,
+  "--retention", "1h", "--probe", "0", "--warmup", "0s", "--duration", "5m", ...flags], { stdio: ["ignore", "ignore", "inherit"] });
+
+const published = async (topic) => (await api("GET", `/v1/topics/${topic}`)).published;
+
+const median = (values) => values.toSorted((a, b) => a - b)[values.length >> 1];
+
+/** CPU time of the three nodes, in units of 10 ms. */
+const cpuTicks = () => cluster.nodes.reduce((sum, node) => {
+  const fields = readFileSync(`/proc/${node.pid}/stat`, "utf8").split(" ");
+  return sum + Number(fields[13]) + Number(fields[14]);
+}, 0);
+
+async function perSecond(counter, seconds) {
+  const [before, start] = [await counter(), performance.now()];
+  await sleep(seconds * 1000);
+  return ((await counter()) - before) / ((performance.now() - start) / 1000);
+}
+
+async function measurePages(browser) {
+  const fill = publish("big", "--publishers", "16", "--batch", "100", "--size", "32");
+  while (fill.exitCode === null && (await published("big")) < backlog) await sleep(200);
+  fill.kill();
+  console.log(`${topics} topics, backlog ${await published("big")}`);
+  await sleep(2000);
+
+  for (const path of ["", "topics", "topics?sort=ready&search=topic", "topics/big", "topics/big/groups/g", "topics/big/messages", "topics/big/messages?state=ready", "dead-letters", "subscriptions", "cluster", "valkey"]) {
+    const times = [];
+    for (let i = 0; i < 3; i++) {
+      const page = await browser.newPage(); // with an empty cache
+      await page.addInitScript(() => new MutationObserver(() => {
+        if (document.querySelector("main .card")) window.drawnAt ??= performance.now();
+      }).observe(document, { childList: true, subtree: true }));
+      await page.goto(`${home.http}/#/${path}`);
+      times.push(Math.round(await (await page.waitForFunction(() => window.drawnAt)).jsonValue()));
+      await page.close();
+    }
+    console.log(`#/${path}: ${times.join(", ")} ms`);
+  }
+}
+
+async function measureCost(browser) {
+  // A hidden tab does not poll, so it stands for a closed console.
+  const page = await browser.newPage();
+  await page.goto(home.http);
+  const setOpen = (open) => page.evaluate((hidden) => {
+    Object.defineProperty(document, "hidden", { value: hidden, configurable: true });
+    document.dispatchEvent(new Event("visibilitychange"));
+  }, !open);
+
+  for (const open of [false, true]) {
+    await setOpen(open);
+    await sleep(2500);
+    console.log(`no traffic, console ${open ? "open" : "closed"}: the nodes use ${(await perSecond(cpuTicks, 10)).toFixed(1)} % of a core`);
+  }
+
+  const load = publish("load", "--publishers", "64", "--size", "256");
+  await sleep(3000);
+  const ratios = [];
+  for (let i = 0; i < pairs; i++) {
+    const rates = new Map();
+    for (const open of i % 2 ? [true, false] : [false, true]) {
+      await setOpen(open);
+      rates.set(open, await perSecond(() => published("load"), 4));
+    }
+    ratios.push(rates.get(true) / rates.get(false));
+    console.log(`publishes a second: ${Math.round(rates.get(false))} closed, ${Math.round(rates.get(true))} open`);
+  }
+  console.log(`open / closed: median ${median(ratios).toFixed(3)}, from ${Math.min(...ratios).toFixed(3)} to ${Math.max(...ratios).toFixed(3)}`);
+  load.kill();
+}
+
+const existing = (await api("GET", "/v1/console/topics?limit=1")).total;
+await repeat(existing < topics ? topics : 0, async (i) => {
+  await api("PUT", `/v1/topics/topic-${i}/groups/g`, {});
+  await send(`topic-${i}`, "x");
+});
+for (const topic of ["big", "load"]) await api("PUT", `/v1/topics/${topic}/groups/g`, {});
+const browser = await launch();
+await (process.argv[2] === "cost" ? measureCost : measurePages)(browser);
+await browser.close();
