@@ -146,7 +146,7 @@ func TestTopicsAndBrowse(t *testing.T) {
 		get("/v1/topics?limit=2&after="+after, &page)
 		for _, topic := range page.Topics {
 			names = append(names, topic.Name)
-			if topic.Published != 5 || topic.NextOffset-topic.FirstOffset != 5 || !isoTime.MatchString(topic.OldestAt) {
+			if topic.Published != 5 || topic.Stored != 5 || topic.NextOffset-topic.FirstOffset != 5 || !isoTime.MatchString(topic.OldestAt) {
 				t.Errorf("topic %+v", topic)
 			}
 		}

@@ -539,11 +539,12 @@ components:
         next: {type: string, description: Pass as after to get the next page.}
     Topic:
       type: object
-      required: [name, firstOffset, nextOffset, published, publishedBytes, groups, delayed, settings]
+      required: [name, firstOffset, nextOffset, stored, published, publishedBytes, groups, delayed, settings]
       properties:
         name: {type: string}
         firstOffset: {type: integer, format: int64}
         nextOffset: {type: integer, format: int64}
+        stored: {type: integer, format: int64, description: Visible messages that have neither expired nor been removed.}
         published: {type: integer, format: int64}
         publishedBytes: {type: integer, format: int64}
         groups: {type: integer}

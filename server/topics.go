@@ -109,7 +109,7 @@ func (x *exchange) showGroup() {
 
 func topicOf(t *engine.TopicInfo) wire.Topic {
 	return wire.Topic{
-		Name: t.Name, FirstOffset: t.First, NextOffset: t.Next, Published: t.Published, PublishedBytes: t.Bytes,
+		Name: t.Name, FirstOffset: t.First, NextOffset: t.Next, Stored: t.Next - t.First - t.Dead, Published: t.Published, PublishedBytes: t.Bytes,
 		Groups: t.Groups, Delayed: t.Delayed, OldestAt: timeText(t.OldestAt), Settings: topicSettingsOf(&t.Settings),
 	}
 }

@@ -247,6 +247,8 @@ type Topic struct {
 	// FirstOffset is the lowest offset that may still be stored, NextOffset the one the next message gets.
 	FirstOffset uint64 `json:"firstOffset"`
 	NextOffset  uint64 `json:"nextOffset"`
+	// Stored counts the visible messages that have neither expired nor been removed.
+	Stored uint64 `json:"stored"`
 	// Published and PublishedBytes count everything ever published.
 	Published      uint64 `json:"published"`
 	PublishedBytes uint64 `json:"publishedBytes"`

@@ -116,7 +116,11 @@ func (s *settingFlags) group(f *pflag.FlagSet) {
 func printTopics(w io.Writer, list []wire.Topic) error {
 	rows := [][]string{{"TOPIC", "STORED", "DELAYED", "GROUPS", "OLDEST", "STATE"}}
 	for _, t := range list {
-		rows = append(rows, []string{printable(t.Name), strconv.FormatUint(t.NextOffset-t.FirstOffset, 10), strconv.FormatUint(t.Delayed, 10), strconv.Itoa(t.Groups), t.OldestAt, stateOf(t.Settings.Paused)})
+		stored := t.Stored
+		if stored == 0 { // the topic is empty, or the server predates the field
+			stored = t.NextOffset - t.FirstOffset
+		}
+		rows = append(rows, []string{printable(t.Name), strconv.FormatUint(stored, 10), strconv.FormatUint(t.Delayed, 10), strconv.Itoa(t.Groups), t.OldestAt, stateOf(t.Settings.Paused)})
 	}
 	return cli.Table(w, rows)
 }
