@@ -1,0 +1,119 @@
+package engine
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"tercet.dev/tercet/engine/internal/pack"
+)
+
+// Export is a copy of a durable checkpoint, made by hard links, to be sent to another node.
+type Export struct {
+	// Meta is the checkpoint's place in the log.
+	Meta Meta
+	// Files are the copy's files in the order of their names.
+	Files []ExportFile
+
+	fs  vfs.FS
+	dir string
+}
+
+// ExportFile is one file of an Export.
+type ExportFile struct {
+	Name string
+	Size int64
+}
+
+func (e *Engine) exportDir() string { return e.o.FS.PathJoin(e.o.Dir, exportPrefix+"000001") }
+func (e *Engine) backupDir() string { return e.o.FS.PathJoin(e.o.Dir, exportPrefix+"000002") }
+
+// Export copies the durable checkpoint, making one first if there is none. Close deletes the copy. One export
+// is open at a time, so that forgotten ones cannot fill the disk: an earlier one that was left open is deleted.
+func (e *Engine) Export() (*Export, error) { return e.export(e.exportDir(), false) }
+
+// ExportBackup is Export of a new checkpoint, and can be open beside an Export.
+func (e *Engine) ExportBackup() (*Export, error) { return e.export(e.backupDir(), true) }
+
+func (e *Engine) export(dir string, fresh bool) (*Export, error) {
+	e.cpMu.Lock()
+	defer e.cpMu.Unlock()
+	if err := e.Err(); err != nil {
+		return nil, err
+	}
+	if e.installed != nil && fresh {
+		return nil, errors.New("engine: a snapshot is being installed")
+	}
+	if fresh || e.durable.Load() == nil {
+		if _, err := e.checkpoint(); err != nil {
+			return nil, err
+		}
+	}
+	fs := e.o.FS
+	x := &Export{Meta: e.durable.Load().meta(), fs: fs, dir: dir}
+	if err := fs.RemoveAll(x.dir); err != nil {
+		return nil, fmt.Errorf("engine: removing an earlier export: %w", err)
+	}
+	if err := e.db.Checkpoint(x.dir); err != nil {
+		return nil, fmt.Errorf("engine: exporting: %w", err)
+	}
+	sizes, more := make(map[string]int64), uint64(0)
+	packs := e.packs.Durable()
+	for _, k := range packs {
+		more += k.DiskBytes
+	}
+	for _, k := range packs {
+		more -= k.DiskBytes
+		name := pack.Name(k.Number)
+		if err := (storeFS{fs}).link(e.packs.Path(k.Number), fs.PathJoin(x.dir, name), more); err != nil {
+			return nil, errors.Join(fmt.Errorf("engine: exporting: %w", err), x.Close())
+		}
+		sizes[name] = int64(k.Size)
+	}
+	names, err := fs.List(x.dir)
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("engine: listing the export: %w", err), x.Close())
+	}
+	slices.Sort(names)
+	for _, name := range names {
+		st, err := fs.Stat(fs.PathJoin(x.dir, name))
+		if err != nil {
+			return nil, errors.Join(fmt.Errorf("engine: sizing the export: %w", err), x.Close())
+		}
+		size, ok := sizes[name]
+		if !ok {
+			size = st.Size()
+		}
+		x.Files = append(x.Files, ExportFile{Name: name, Size: size})
+	}
+	return x, nil
+}
+
+// Open opens one of the files for reading. It ends at the listed size, although a pack may have grown since.
+func (x *Export) Open(name string) (io.ReadCloser, error) {
+	i := slices.IndexFunc(x.Files, func(f ExportFile) bool { return f.Name == name })
+	if i < 0 {
+		return nil, fmt.Errorf("engine: %q is not part of the export", name)
+	}
+	f, err := x.fs.Open(x.fs.PathJoin(x.dir, name), vfs.SequentialReadsOption)
+	if err != nil {
+		return nil, fmt.Errorf("engine: opening %s: %w", name, err)
+	}
+	return exportReader{io.LimitReader(f, x.Files[i].Size), f}, nil
+}
+
+type exportReader struct {
+	io.Reader
+	io.Closer
+}
+
+// Close deletes the copy.
+func (x *Export) Close() error {
+	if err := x.fs.RemoveAll(x.dir); err != nil {
+		return fmt.Errorf("engine: removing the export: %w", err)
+	}
+	return nil
+}

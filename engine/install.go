@@ -1,0 +1,212 @@
+package engine
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"tercet.dev/tercet/engine/internal/pack"
+)
+
+// Install receives a checkpoint from another node into a new generation beside the one in use.
+type Install struct {
+	e    *Engine
+	gen  uint64
+	dir  string
+	done bool
+}
+
+// BeginInstall makes an empty new generation. One install runs at a time: what is left of an earlier one is
+// removed.
+func (e *Engine) BeginInstall() (*Install, error) {
+	e.cpMu.Lock()
+	defer e.cpMu.Unlock()
+	if err := e.Err(); err != nil {
+		return nil, err
+	}
+	if e.installed != nil {
+		return nil, errors.New("engine: an installed state has not been opened yet")
+	}
+	if err := e.removeGenerations(e.gen); err != nil {
+		return nil, err
+	}
+	in := &Install{e: e, gen: e.gen + 1}
+	in.dir = e.o.FS.PathJoin(e.o.Dir, generationName(in.gen))
+	if err := mkdirSync(e.o.FS, in.dir); err != nil {
+		return nil, err
+	}
+	return in, nil
+}
+
+func (e *Engine) removeGenerations(keep uint64) error {
+	names, err := e.o.FS.List(e.o.Dir)
+	if err != nil {
+		return fmt.Errorf("engine: listing %s: %w", e.o.Dir, err)
+	}
+	for _, name := range names {
+		if n, ok := generationNumber(name); ok && n != keep {
+			if err := e.o.FS.RemoveAll(e.o.FS.PathJoin(e.o.Dir, name)); err != nil {
+				return fmt.Errorf("engine: removing %s: %w", name, err)
+			}
+		}
+	}
+	return nil
+}
+
+// Create creates a file of the new generation. Closing it syncs it.
+func (in *Install) Create(name string) (io.WriteCloser, error) {
+	fs := in.e.o.FS
+	if in.done {
+		return nil, errors.New("engine: the install has ended")
+	}
+	if name == "" || name == "." || name == ".." || fs.PathBase(name) != name || strings.ContainsAny(name, `/\`) || strings.ContainsRune(name, 0) {
+		return nil, fmt.Errorf("engine: %q is not a file name", name)
+	}
+	f, err := fs.Create(fs.PathJoin(in.dir, name), vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return nil, fmt.Errorf("engine: creating %s: %w", name, err)
+	}
+	return syncedFile{f}, nil
+}
+
+type syncedFile struct{ vfs.File }
+
+// Close implements io.Closer.
+func (f syncedFile) Close() error { return errors.Join(f.Sync(), f.File.Close()) }
+
+// Commit verifies that the new generation is whole (every block's checksum) and is the checkpoint m, makes
+// it durable, and points CURRENT to it: from then on, also after a crash, that is the engine's state. Reopen
+// opens it.
+func (in *Install) Commit(m Meta) error {
+	e := in.e
+	e.cpMu.Lock()
+	defer e.cpMu.Unlock()
+	if in.done {
+		return errors.New("engine: the install has ended")
+	}
+	s, err := in.verify(m)
+	if err != nil {
+		return err
+	}
+	fs := e.o.FS
+	if err := syncDir(fs, in.dir); err != nil {
+		return err
+	}
+	if err := writeCurrent(fs, e.o.Dir, in.gen); err != nil {
+		if gen, ok, unread := readCurrent(fs, e.o.Dir); unread != nil || !ok || gen != e.gen {
+			in.done = true // Abort must not remove what CURRENT may name
+			e.fail(err)    // which state a restart finds is open
+		}
+		return err
+	}
+	in.done = true
+	e.installed = s
+	e.durable.Store(s)
+	return nil
+}
+
+// verify opens the new generation for reading and reads every row of it.
+func (in *Install) verify(m Meta) (*state, error) {
+	v := &Engine{o: in.e.o, keys: in.e.keys, failure: make(chan struct{})}
+	v.o.OnFatal = nil
+	db, err := pebble.Open(in.dir, v.pebbleOptions(true))
+	if err != nil {
+		return nil, fmt.Errorf("engine: the received state cannot be opened: %w", err)
+	}
+	v.db = db
+	var s *state
+	v.gen = in.gen
+	v.packs = v.newPacks(in.dir)
+	check := func() (err error) {
+		defer v.damaged(&err)
+		if err := v.load(); err != nil {
+			return err
+		}
+		if s = v.durable.Load(); s == nil || s.index != m.Index || s.term != m.Term {
+			return fmt.Errorf("the received state is not the checkpoint of entry %d, term %d", m.Index, m.Term)
+		}
+		it, err := db.NewIter(nil)
+		if err != nil {
+			return err
+		}
+		for it.First(); it.Valid(); it.Next() {
+			if _, err := it.ValueAndErr(); err != nil {
+				return errors.Join(err, it.Close())
+			}
+		}
+		if err := errors.Join(it.Error(), it.Close()); err != nil {
+			return err
+		}
+		err = v.eachStored(func(b *block) error {
+			if b.index > s.index {
+				return nil // of an entry that the log brings again
+			}
+			_, err := v.packs.Read(b.topic, b.base, b.at)
+			return err
+		})
+		if err == nil {
+			err = v.eachPart(func(key []byte, index uint64, at pack.Place) error {
+				if index > s.index {
+					return nil // the same
+				}
+				topic, _ := keyPart(key, 0)
+				upload, _ := keyPart(key, 1)
+				_, err := v.packs.Read(topic, upload, at)
+				return err
+			})
+		}
+		return errors.Join(err, v.Err())
+	}
+	if err := errors.Join(check(), v.closeStore()); err != nil {
+		return nil, fmt.Errorf("engine: verifying the received state: %w", err)
+	}
+	return s, nil
+}
+
+// Abort drops the new generation. After Commit it does nothing.
+func (in *Install) Abort() error {
+	e := in.e
+	e.cpMu.Lock()
+	defer e.cpMu.Unlock()
+	if in.done {
+		return nil
+	}
+	in.done = true
+	if err := e.o.FS.RemoveAll(in.dir); err != nil {
+		return fmt.Errorf("engine: removing an aborted install: %w", err)
+	}
+	return nil
+}
+
+// Reopen closes the generation in use and opens the one that Install.Commit switched to. No Apply may run.
+func (e *Engine) Reopen() error {
+	e.cpMu.Lock()
+	defer e.cpMu.Unlock()
+	gen, ok, err := readCurrent(e.o.FS, e.o.Dir)
+	if err != nil {
+		return err
+	}
+	if !ok {
+		return &CorruptError{File: e.o.FS.PathJoin(e.o.Dir, currentFile), Detail: "missing", Remedy: remedyReplace}
+	}
+	e.dbMu.Lock()
+	defer e.dbMu.Unlock()
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.db != nil {
+		if err := e.closeStore(); err != nil {
+			e.o.Logger.Warn("closing the replaced state", "error", err)
+		}
+		e.db = nil
+	}
+	if err := e.openGeneration(gen); err != nil {
+		e.fail(err)
+		return err
+	}
+	e.installed = nil
+	return e.removeGenerations(gen)
+}
