@@ -31,6 +31,14 @@ type ExportFile struct {
 func (e *Engine) exportDir() string { return e.o.FS.PathJoin(e.o.Dir, exportPrefix+"000001") }
 func (e *Engine) backupDir() string { return e.o.FS.PathJoin(e.o.Dir, exportPrefix+"000002") }
 
+// exporting reports whether a snapshot or a backup holds hard links to the packs.
+func (e *Engine) exporting() bool {
+	return slices.ContainsFunc([]string{e.exportDir(), e.backupDir()}, func(dir string) bool {
+		_, err := e.o.FS.Stat(dir)
+		return err == nil
+	})
+}
+
 // Export copies the durable checkpoint, making one first if there is none. Close deletes the copy. One export
 // is open at a time, so that forgotten ones cannot fill the disk: an earlier one that was left open is deleted.
 func (e *Engine) Export() (*Export, error) { return e.export(e.exportDir(), false) }

@@ -38,7 +38,7 @@ func (e *Engine) NeedsReclaim(now int64) bool {
 	e.dbMu.RLock()
 	defer e.dbMu.RUnlock()
 	durable := e.durable.Load()
-	if durable == nil || e.Err() != nil {
+	if durable == nil || e.Err() != nil || e.exporting() {
 		return false
 	}
 	since, pressure := now-durable.stamp.Cluster, e.pressure.Load()

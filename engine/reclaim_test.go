@@ -129,3 +129,28 @@ func TestDelayedPayloadsAreReclaimed(t *testing.T) {
 		})
 	}
 }
+
+// TestBackupDefersRewriting: while a backup links the packs, copying them would only take more space.
+func TestBackupDefersRewriting(t *testing.T) {
+	l := openTest(t, Options{RecentBytes: -1, packBytes: 64 << 10})
+	defer l.close()
+	for i := range 100 {
+		l.apply(&Publish{Topic: "t", Messages: append(messages(time.Second, fmt.Sprintf("%02000d", i)), messages(time.Hour, "long")...)})
+	}
+	x, err := l.e.ExportBackup()
+	if err != nil {
+		t.Fatal(err)
+	}
+	before := packTotal(t, l)
+	l.pass(time.Minute)
+	l.apply(&Tick{})
+	want(t, "checkpoints to reclaim during a backup", l.idle(time.Minute), 0)
+	want(t, "bytes stored during a backup", packTotal(t, l), before)
+	if err := x.Close(); err != nil {
+		t.Fatal(err)
+	}
+	l.idle(time.Minute)
+	if after := packTotal(t, l); after > before/2 {
+		t.Errorf("%d of %d bytes are left after the backup", after, before)
+	}
+}

@@ -19,7 +19,7 @@ import (
 // need theirs no more.
 func (e *Engine) rewritePacks(batch *pebble.Batch) (rewritten map[uint64]bool, gone []Large, err error) {
 	p := e.packs
-	if _, err := e.o.FS.Stat(e.exportDir()); err == nil {
+	if e.exporting() {
 		return nil, nil, nil // it has links to the packs: what they take would not be free
 	}
 	e.mu.Lock()
