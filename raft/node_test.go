@@ -269,7 +269,7 @@ func (l *lineCounter) Write(p []byte) (int, error) {
 }
 
 // silence matches the warnings of a node that has waited too long for another one or for its disk.
-var silence = regexp.MustCompile(`(?i)time-?out|timed out|too long|failed to contact|we have a leader|waiting for|disk|is away|our last (term|index) is greater|previous log|sending older logs|clearing log suffix|new leader elected|duplicate requestVote`)
+var silence = regexp.MustCompile(`(?i)time-?out|timed out|too long|failed to contact|we have a leader|waiting for|disk|unreachable or lagging|our last (term|index) is greater|previous log|sending older logs|clearing log suffix|new leader elected|duplicate requestVote`)
 
 // Founding a cluster is nothing to warn of, in whatever order its nodes come to know each other.
 func TestFoundingLogsNoWarnings(t *testing.T) {
