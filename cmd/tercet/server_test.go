@@ -2,6 +2,7 @@ package main
 
 import (
 	"encoding/json"
+	"errors"
 	"io"
 	"net"
 	"net/http"
@@ -141,6 +142,9 @@ func TestPeerTokenFileGone(t *testing.T) {
 	}
 	if err := read(); err != nil {
 		t.Error(err)
+	}
+	if err := errors.Join(os.WriteFile(filepath.Join(dir, "deleted"), nil, 0o600), read()); err != nil {
+		t.Errorf("with an emptied file: %v", err)
 	}
 }
 

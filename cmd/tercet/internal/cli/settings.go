@@ -3,7 +3,6 @@ package cli
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"os"
 	"regexp"
@@ -40,8 +39,8 @@ func Overlay(flags *pflag.FlagSet, covered func(*pflag.Flag) bool, getenv func(s
 			return
 		}
 		if err := fromEnvironment(f, getenv); err != nil {
-			// The file of a token that has done its work should be deleted, and the variable may stay.
-			if f.Name != "peer-token" || !errors.Is(err, fs.ErrNotExist) || !nodecert.Has(flags.Lookup("data").Value.String()) {
+			// The file of a token that has done its work may be deleted or emptied, and the variable may stay.
+			if f.Name != "peer-token" || !nodecert.Has(flags.Lookup("data").Value.String()) {
 				problems = append(problems, err)
 			}
 			return
