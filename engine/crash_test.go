@@ -508,7 +508,7 @@ func TestMetamorphic(t *testing.T) {
 		rng := rand.New(rand.NewPCG(seed, 4))
 		for variant := range 3 {
 			o := Options{FS: vfs.NewMem(), Dir: "engine", RecentBytes: []int64{-1, 500, 20000, 0}[rng.IntN(4)],
-				CacheBytes: int64(1<<16) << rng.IntN(8), MemTableBytes: int64(64<<10) << rng.IntN(6)}
+				CacheBytes: int64(1<<16) << rng.IntN(8), MemTableBytes: int64(64<<10) << rng.IntN(6), residentSlots: []int{-1, 100, 0}[variant]}
 			log := w.stays(&o, rng)
 			checkpointEvery, restartEvery := 1+rng.IntN(60), 1+rng.IntN(100)
 			what := fmt.Sprintf("seed %d variant %d: %+v, checkpoint about every %d, restart about every %d", seed, variant, o, checkpointEvery, restartEvery)

@@ -164,7 +164,7 @@ func TestEveryOperationFails(t *testing.T) {
 	count := &failing{k: -1}
 	probe := func(inj *failing, fs *memfs.FS) (uint64, error) {
 		var durable atomic.Uint64
-		o := Options{FS: errorfs.Wrap(fs, inj), Dir: "engine", RecentBytes: -1, MemTableBytes: 256 << 10, packBytes: 4 << 10, CacheBytes: 1 << 16, residentSlots: -1}
+		o := Options{FS: errorfs.Wrap(fs, inj), Dir: "engine", RecentBytes: -1, MemTableBytes: 256 << 10, packBytes: 4 << 10, CacheBytes: 1 << 16}
 		inj.die = func() { o.fatal() }
 		err := guarded(&o, func() error {
 			e, err := Open(o)
@@ -320,7 +320,7 @@ func TestInstallCrash(t *testing.T) {
 		rng := rand.New(rand.NewPCG(seed, uint64(round)))
 		fs := memfs.New()
 		c := newCrasher(fs, rng, 1)
-		o := Options{FS: errorfs.Wrap(fs, c), Dir: "engine", RecentBytes: -1, CacheBytes: 1 << 20, MemTableBytes: 256 << 10, residentSlots: -1}
+		o := Options{FS: errorfs.Wrap(fs, c), Dir: "engine", RecentBytes: -1, CacheBytes: 1 << 20, MemTableBytes: 256 << 10}
 		log := w.log(&o, rng)
 		e, err := Open(o)
 		if err != nil {
@@ -497,7 +497,7 @@ func TestBitFlips(t *testing.T) {
 	}
 	w := makeWorkload(t, 9, 120)
 	fs := vfs.NewMem()
-	o := Options{FS: fs, Dir: "engine", RecentBytes: -1, MemTableBytes: 256 << 10, packBytes: 4 << 10, residentSlots: -1}
+	o := Options{FS: fs, Dir: "engine", RecentBytes: -1, MemTableBytes: 256 << 10, packBytes: 4 << 10}
 	e, err := Open(o)
 	if err != nil {
 		t.Fatal(err)

@@ -261,7 +261,11 @@ func (w copyWord) needed() uint64 {
 
 // missingCopies describes the messages that need a copy and have none.
 func (e *Engine) missingCopies(words []copyWord) ([]keptItem, error) {
-	var items []keptItem
+	n := 0
+	for _, w := range words {
+		n += bits.OnesCount64(w.mask &^ w.topic.copied[w.word])
+	}
+	items := make([]keptItem, 0, n)
 	for _, w := range words {
 		if w.mask &^= w.topic.copied[w.word]; e.byInc[w.topic.inc] != w.topic {
 			continue

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"reflect"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -60,7 +61,7 @@ func sameAnswers(a, b *Engine, topic, group string, now int64) error {
 			}
 		}
 		if errs.CodeOf(errX) != errs.CodeOf(errY) || !reflect.DeepEqual(AppendAnswer(nil, &x), AppendAnswer(nil, &y)) {
-			return fmt.Errorf("query %+v:\n%+v %+v, %v\n%+v %+v, %v", q, x, x.Stream, errX, y, y.Stream, errY)
+			return fmt.Errorf("query %+v:\n%+v %+v, %w\n%+v %+v, %w", q, x, x.Stream, errX, y, y.Stream, errY)
 		}
 	}
 	if t := a.topics[topic]; t != nil && t.groups[group] != nil {
@@ -289,6 +290,56 @@ func TestCopiesAreFoundByID(t *testing.T) {
 	want(t, "rows after the parked retention", rowCount(t, l.e, rowKept, rowKeptID, rowChunk), 0)
 }
 
+// TestSnapshotOfEvictedChunks: a snapshot holds the chunks as of its checkpoint, though the donor has changed and evicted them since.
+func TestSnapshotOfEvictedChunks(t *testing.T) {
+	o := Options{residentSlots: -1, pageShift: 2}
+	l := openBacklog(t, levelThree, o, GroupSettings{MaxDeliveries: 2, Park: true, ParkedRetention: time.Hour})
+	l.fail(40, 2*time.Minute, 0)
+	for range 3 {
+		l.checkpoint()
+		l.apply(&Receive{Topic: "t", Group: "g", Max: 11, Visibility: time.Second})
+		l.pass(time.Minute)
+	}
+	l.apply(&Parked{Topic: "t", Group: "g", Op: Redrive, Max: 5})
+	follower := openTest(t, o)
+	defer follower.close()
+	if err := install(follower.e, l.e, new(atomic.Uint64)); err != nil {
+		t.Fatal(err)
+	}
+	for _, en := range l.entries {
+		if _, err := en.applyTo(follower.e, nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+	want(t, "counts", l.counts(), "5 unsettled, 0 in flight, 17 parked")
+	want(t, "hash", follower.fullHash(), l.fullHash())
+	if err := sameAnswers(l.e, follower.e, "t", "g", l.now.Cluster); err != nil {
+		t.Error(err)
+	}
+}
+
+// TestEvictionDuringCheckpoint: a chunk that a checkpoint has encoded is clean, but the store has its row only after the commit.
+func TestEvictionDuringCheckpoint(t *testing.T) {
+	l := openBacklog(t, levelThree, Options{}, GroupSettings{})
+	l.fail(3, 0, 0)
+	l.checkpoint()
+	want(t, "first retry", l.receive(), "poison #2")
+	batch := l.e.db.NewBatch()
+	defer func() { _ = batch.Close() }()
+	l.e.encodeChunks(batch, l.e.groups[0])
+
+	l.e.o.residentSlots = -1
+	l.apply(&Tick{})
+	want(t, "before the commit", l.counts(), "3 unsettled, 1 in flight, 0 parked")
+	want(t, "second retry", l.receive(), "poison #2")
+	if err := batch.Commit(pebble.NoSync); err != nil {
+		t.Fatal(err)
+	}
+	l.e.pager.saved()
+	want(t, "after the commit", l.counts(), "3 unsettled, 2 in flight, 0 parked")
+	l.restart()
+}
+
 // TestScansAreBounded: a command passes over a bounded number of dead letters, and the next one goes on.
 func TestScansAreBounded(t *testing.T) {
 	l := openBacklog(t, levelThree, Options{residentSlots: -1, pageShift: 2, scanLimit: 10}, GroupSettings{MaxDeliveries: 1, Park: true})
@@ -304,5 +355,19 @@ func TestScansAreBounded(t *testing.T) {
 			t.Fatalf("a receive would wait: %v, %v", waits, err)
 		}
 		want(t, "after the seek", l.receive(), next)
+	}
+}
+
+// BenchmarkPageFault is the worst case of a retry: a full chunk is paged in and evicted twice, for the delivery and for the end of the lease.
+func BenchmarkPageFault(b *testing.B) {
+	l := openTest(b, Options{residentSlots: -1})
+	defer l.close()
+	l.apply(&Init{ClusterID: "c", Level: levelThree}, &Publish{Topic: "t", Messages: make([]NewMessage, 1<<pageShift)},
+		&Receive{Topic: "t", Group: "g", Max: 1 << pageShift, Visibility: time.Second})
+	for b.Loop() {
+		l.pass(time.Hour)
+		if r := l.apply(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Second}); len(r[0].Deliveries) != 1 {
+			b.Fatal(r[0].Code)
+		}
 	}
 }

@@ -12,10 +12,14 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/freeport"
+	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
 )
 
-var retries = flag.Int("retries", 300_000, "waiting retries and dead letters of BenchmarkRetries; the target is stated for 5000000")
+var (
+	retries       = flag.Int("retries", 300_000, "waiting retries and dead letters of BenchmarkRetries; the target is stated for 5000000")
+	retriesMemory = flag.Int64("retries.memory", 256, "--memory of BenchmarkRetries in MiB; 256 is the default on a machine with 1 GiB")
+)
 
 // peakMemory is the highest resident size that this process has had, in MiB.
 func peakMemory(b *testing.B) float64 {
@@ -31,7 +35,7 @@ func peakMemory(b *testing.B) float64 {
 	return kib / 1024
 }
 
-// retryNode is a single node with default memory settings, and one group of one topic.
+// retryNode is a single node with one group of one topic.
 type retryNode struct {
 	*raft.Node
 	b   *testing.B
@@ -108,7 +112,7 @@ func BenchmarkRetries(b *testing.B) {
 		if err != nil {
 			b.Fatal(err)
 		}
-		n := &retryNode{b: b, cfg: raft.Config{Name: "n1", Dir: b.TempDir(), PeerAddr: addr, DiskReserve: 1 << 20, VirtualClock: true}}
+		n := &retryNode{b: b, cfg: raft.Config{Name: "n1", Dir: b.TempDir(), PeerAddr: addr, DiskReserve: 1 << 20, VirtualClock: true, MemoryBudget: *retriesMemory << 20}}
 		n.cfg.Peers = []raft.Peer{{Name: "n1", Addr: n.cfg.PeerAddr}}
 		n.start()
 		b.Cleanup(func() { _ = n.Close() })
@@ -132,7 +136,10 @@ func BenchmarkRetries(b *testing.B) {
 			n.fill(third, time.Minute, func(ds []engine.Delivery) {
 				n.settle(engine.Release, 2*time.Hour-time.Duration(rng.IntN(600))*time.Second, ds)
 			})
-			n.fill(third, time.Second, func([]engine.Delivery) { n.do(&engine.Advance{By: time.Second}) })
+			for left := third; left > 0; left -= limits.UnsettledPerGroupMax {
+				n.fill(min(left, limits.UnsettledPerGroupMax), time.Second, func([]engine.Delivery) {})
+				n.do(&engine.Advance{By: time.Second})
+			}
 		})
 		n.timed("new-message", newFirst)
 		n.timed("group-info", func() { counts(2*third, third) })
