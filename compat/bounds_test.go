@@ -187,7 +187,7 @@ func TestLargeCommands(t *testing.T) {
 		ack = append(ack, fmt.Sprint(1_700_000_000_000+i, "-", 1<<40))
 	}
 	for _, words := range [][]string{del, ack} {
-		if got := c.do(words...); !strings.HasPrefix(got, "-ERR the command takes ") || !strings.HasSuffix(got, ": split it") {
+		if got := c.do(words...); !strings.HasPrefix(got, "-ERR the command is ") || !strings.HasSuffix(got, ": split it") {
 			t.Errorf("%s: %s", words[0], short(got))
 		}
 	}
