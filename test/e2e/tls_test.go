@@ -115,8 +115,9 @@ func refusesStrangers(t *testing.T, n *harness.Node) {
 	defer plain.Close()
 	_ = plain.SetDeadline(time.Now().Add(time.Minute))
 	_, _ = plain.Write(hello)
-	// A TLS alert says that this is TLS; nothing else comes.
-	if got, _ := io.ReadAll(plain); len(got) > 7 || len(got) > 0 && got[0] != 21 {
+	// The only clear text is one fixed refusal frame (header, checksum, code, reason), which names neither node nor cluster.
+	const refusal = ")\x00\x00\x00\x02\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00" + "\x93;\x8a\xf9" + "\t\x00this cluster requires TLS between nodes"
+	if got, _ := io.ReadAll(plain); string(got) != refusal {
 		t.Errorf("%s answers in clear text: %q", n.ID, got)
 	}
 	for _, protocols := range [][]string{nil, {"tercet-enrol/1"}, {"tercet-enrol/1", "h2"}, {"h2"}} {
