@@ -303,7 +303,7 @@ func TestRotateAuthority(t *testing.T) {
 		return tercet(t, 2*time.Minute, "cluster", "authority", "rotate", "--wait", wait, "--server", n1.URL())
 	}
 	harness.Until(t, time.Minute, "the rotation to wait for n3 alone", func() error {
-		if _, errs, code := rotate("0s"); code != exitUnavailable || !strings.Contains(errs, "ready: n3\n") {
+		if _, errs, code := rotate("0s"); code != exitUnavailable || !strings.Contains(errs, "waiting for: n3\n") {
 			return fmt.Errorf("exit %d: %s", code, errs)
 		}
 		return nil
