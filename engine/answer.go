@@ -19,11 +19,11 @@ const fewBytes = 7 << 20
 
 // Query answers a read from the applied state; messages come loaded. It may be called from any goroutine.
 func (e *Engine) Query(q Query) (Answer, error) {
-	if err := e.Err(); err != nil {
-		return Answer{}, err
-	}
 	e.dbMu.RLock()
 	defer e.dbMu.RUnlock()
+	if err := e.Err(); err != nil { // under dbMu, so that Close cannot come between this and the read
+		return Answer{}, err
+	}
 	switch {
 	case q.Kind >= queryStreamFirst:
 		return e.streamQuery(&q)
