@@ -109,8 +109,8 @@ func TestMixedReleases(t *testing.T) {
 						t.Fatalf("mixture %d, %s through %s: %v", mixtures, name, via, err)
 					}
 				}
-				if code == errs.Unsupported {
-					t.Errorf("mixture %d, led by %s: %s through %s is not supported", mixtures, lead, name, via)
+				if tooNew := engine.Kind(commands[name][0]).Level() > older; tooNew != (code == errs.Unsupported) {
+					t.Errorf("mixture %d, led by %s: %s through %s: %v, want it unsupported: %v", mixtures, lead, name, via, code, tooNew)
 				}
 				// What is proposed by an older and by a newer node, to an older and to a newer leader, comes to the same, as
 				// far as it does not hang on what was there before.

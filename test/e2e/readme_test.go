@@ -47,7 +47,7 @@ func TestReadme(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	script := shellBlocks(t, string(text), "Start", "Kill a node", "Real input")
+	script := shellBlocks(t, string(text), "Start", "Use HTTP", "Kill a node", "Real input")
 	dir := t.TempDir()
 	if err := os.Mkdir(filepath.Join(dir, "bin"), 0o700); err != nil {
 		t.Fatal(err)
@@ -82,7 +82,7 @@ func TestReadme(t *testing.T) {
 	}
 	t.Logf("%s", errs.String())
 	// What was sent comes out, to billing and to audit, and the comparison at the end finds nothing missing.
-	for text, times := range map[string]int{`{"id": 1}`: 1, `{"id": 2}`: 2, `{"id": 3}`: 1, "nothing lost\n": 1} {
+	for text, times := range map[string]int{`{"id": 1}`: 2, `{"id": 2}`: 1, `{"id": 3}`: 1, "nothing lost\n": 1} {
 		if got := strings.Count(out.String(), text); got != times {
 			t.Errorf("%q is printed %d times, want %d:\n%s", text, got, times, out.String())
 		}
