@@ -109,9 +109,9 @@ func TestFailover(t *testing.T) {
 			stop()
 			wg.Wait()
 			t.Logf("outcomes by status: %v", outcomes)
-			// The client picks one of a few connections at random. One that was cut while idle would make a receive's outcome unknown.
+			// Commands with keys take one of a few connections at random. One that was cut while idle would make a receive's outcome unknown.
 			for range 100 {
-				a.g.Ready()
+				a.call("POST", "/api/v3/topic/unused/consumer/g", "", "Accept", ndjson)
 			}
 
 			found := make(map[string]int)
