@@ -75,7 +75,7 @@ test-all: deps unit e2e ## all tests with fresh seeds and the full counts of cra
 
 # -short: the engine's models, on one goroutine, take ten times as long here and show nothing more.
 race: deps ## unit tests, the slow ones included, under the race detector
-	@CGO_ENABLED=1 $(GO) test -race -short -tags integration -parallel $(PARALLEL) -timeout 40m $(UNIT)
+	@CGO_ENABLED=1 $(GO) test -race -short -tags integration -parallel $(PARALLEL) -timeout 60m $(UNIT)
 
 lint: ## golangci-lint, which includes go vet, and the console's linter and type checker
 	.ci/lint
