@@ -523,7 +523,8 @@ func (m *Mesh) dial(ctx context.Context, target ID, address string, purpose Purp
 		return nil, err
 	}
 	// The mesh's end ends a handshake that hangs.
-	stop := context.AfterFunc(ctx, func() { _ = nc.SetDeadline(time.Unix(1, 0)) })
+	socket := nc // TLS replaces nc while the callback may run
+	stop := context.AfterFunc(ctx, func() { _ = socket.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
 	_ = nc.SetDeadline(time.Now().Add(m.o.HandshakeTimeout))
 	if m.o.TLS != nil {
@@ -702,7 +703,8 @@ func (m *Mesh) seldom(level hclog.Level, msg string, args ...any) {
 // serve is the life of an accepted connection. It calls greeted, which may be called again, when the handshake is over.
 func (m *Mesh) serve(nc net.Conn, greeted func()) {
 	defer greeted()
-	stop := context.AfterFunc(m.ctx, func() { _ = nc.Close() })
+	socket := nc // TLS replaces nc while the callback may run
+	stop := context.AfterFunc(m.ctx, func() { _ = socket.Close() })
 	defer stop()
 	_ = nc.SetDeadline(time.Now().Add(m.o.HandshakeTimeout))
 	if m.o.TLS != nil {
