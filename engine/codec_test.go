@@ -374,14 +374,15 @@ func TestClaimedLengths(t *testing.T) {
 	for name, v := range goldenVectors(t) {
 		for at := range len(v) {
 			bad := slices.Concat(v[:at], huge, v[at:])
-			for kind, decode := range decoders {
-				if n := allocated(func() {
+			// All decoders in one measurement, because each measurement stops the world.
+			if n := allocated(func() {
+				for _, decode := range decoders {
 					if decode(bad) != nil {
 						refused++
 					}
-				}); n > uint64(4*len(bad)+64<<10) {
-					t.Fatalf("decoding %s with a huge number at %d as %s allocates %d bytes", name, at, kind, n)
 				}
+			}); n > uint64(len(decoders)*(4*len(bad)+64<<10)) {
+				t.Fatalf("decoding %s with a huge number at %d allocates %d bytes", name, at, n)
 			}
 		}
 	}

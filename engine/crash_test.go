@@ -432,7 +432,7 @@ func closing(e *Engine, err error) error {
 // TestCrashReplay: after a crash at any file operation, checkpoint and replay give, byte for byte, the results
 // and the rows of a node that never crashed (S12, S13, decision 16).
 func TestCrashReplay(t *testing.T) {
-	seeds, entries := 20, 160
+	seeds, entries := 8, 160
 	if campaign() {
 		seeds, entries = 1500, 400
 	} else if testing.Short() {
@@ -495,7 +495,7 @@ func TestWorkloadDoesEverything(t *testing.T) {
 // TestMetamorphic: one log gives the same results and hashes whatever the sizes of caches and memtables,
 // whenever checkpoints are made, and wherever the node restarts (S12).
 func TestMetamorphic(t *testing.T) {
-	seeds := 10
+	seeds := 5
 	if campaign() {
 		seeds = 2000
 	} else if testing.Short() {

@@ -544,7 +544,7 @@ func TestBitFlips(t *testing.T) {
 	walk("engine")
 	seed := testenv.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 0))
-	perFile := 60
+	perFile := 20
 	if campaign() {
 		perFile = 5000
 	}

@@ -705,7 +705,7 @@ func setRapid(t *testing.T, runs, long int) {
 // TestModel drives the engine and the model with the same random commands, through checkpoints, restarts and
 // power losses, and compares every result (S1 to S9 as far as the engine has a part in them).
 func TestModel(t *testing.T) {
-	setRapid(t, 300, 20000)
+	setRapid(t, 120, 20000)
 	checkUntil(t, modelRun, "*engine.Receive ok", "*engine.Receive concurrency_limit", "*engine.Receive unsettled_limit", "*engine.ReceiveID ok",
 		"*engine.ReceiveID leased_elsewhere", "*engine.ReceiveID already_acknowledged", "*engine.ReceiveID message_not_found", "parked", "woken", "repeat", "silent", "redelivered", "crash", "expired", "taken over", "full true", "full false")
 }

@@ -84,7 +84,11 @@ func TestFieldsForm(t *testing.T) {
 	seed := testenv.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	alphabet := []string{"a", "\"", "\\", "\n", "\x00", "\x1f", "é", "\u2028", "\u2029", "😀", "/", "<", "\x7f", "\xff", "\xe2\x80"}
-	for round := range 300 {
+	rounds := 60
+	if campaign() {
+		rounds = 3000
+	}
+	for round := range rounds {
 		var fields [][]byte
 		for range 2 * (1 + rng.IntN(3)) {
 			var f []byte

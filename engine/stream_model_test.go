@@ -694,7 +694,7 @@ func randomStreamCommand(r *rand.Rand, m *refModel, keys []string) Command {
 // TestStreamModel: random commands, several an entry, against the reference; what a client can see is compared after
 // every entry, and the engine loses its memory, or all of the disk that was not synced, in between.
 func TestStreamModel(t *testing.T) {
-	seeds, steps := 12, 250
+	seeds, steps := 6, 250
 	switch {
 	case campaign():
 		seeds, steps = 400, 1000

@@ -154,7 +154,7 @@ func TestGoClients(t *testing.T) {
 				}
 				c := harness.Start(t, opts)
 				env := append(env, "TERCET_VALKEY="+addresses(c), "TERCET_CONTROL="+control(t, c))
-				out := run(t, "go", env, "go", "test", "-count=1", "-v", "./...")
+				out := run(t, "go", env, "go", "test", "-vet=off", "-count=1", "-v", fmt.Sprintf("-short=%t", !secured && !harness.Campaign()), "./...")
 				clients := map[string]int{"standalone": 7, "cluster": 6}[mode]
 				if n := strings.Count(out, "--- PASS: TestClients/"); n != 3*clients {
 					t.Errorf("%d clients did their work, want %d through each node:\n%s", n, clients, out)

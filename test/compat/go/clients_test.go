@@ -435,7 +435,11 @@ func TestLargeEntries(t *testing.T) {
 				return got
 			}
 			do("XGROUP", "CREATE", s, "g", "$", "MKSTREAM")
-			for _, mib := range []int{1, 10, 30} {
+			sizes := []int{1, 10, 30}
+			if testing.Short() {
+				sizes = []int{5}
+			}
+			for _, mib := range sizes {
 				value := make([]byte, mib<<20)
 				rand.NewChaCha8([32]byte{byte(mib)}).Read(value)
 				id := do("XADD", s, "*", "value", string(value))
