@@ -1,4 +1,4 @@
-# golangci-lint v2.15.0 (see .ci/lint). From none, listed alphabetically.
+# golangci-lint v2.12.2 (see .ci/lint). From none, listed alphabetically.
 version: "2"
 run:
   timeout: 15m

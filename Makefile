@@ -19,15 +19,18 @@ E2E       = ./test/e2e/... ./test/compat/... ./test/upgrade/... ./test/deploy/..
 UNIT      = $(shell $(GO) list ./... | grep -vE '/test/(e2e|compat|upgrade|deploy|monitoring)')
 # The engine's tests that run with its invariant checks, which scan the whole state after every entry.
 MODELS   := Model|Scenarios
+# The engine's tests that use more than one goroutine. The race detector has nothing to find in the others.
+CONCURRENT := Beside|Pack|Rewrit|Install|BackupDefers
 # A test that has not ended after this is stuck.
 TIMEOUT  ?= 30m
 # Parallel tests wait more than they compute: one more at a time than there are processors.
 PARALLEL ?= $(shell echo $$(( $$(getconf _NPROCESSORS_ONLN) + 1 )))
-GOTEST    = $(GO) test $(TESTFLAGS) -parallel $(PARALLEL) -timeout $(TIMEOUT)
+# `make lint` runs go vet.
+GOTEST    = $(GO) test -vet=off $(TESTFLAGS) -parallel $(PARALLEL) -timeout $(TIMEOUT)
 # With TERCET_TEST_RACE the harness builds its own binary.
 BINARY    = $(if $(TERCET_TEST_RACE)$(TERCET_TEST_BINARY),,TERCET_TEST_BINARY='$(CURDIR)/bin/tercet')
 
-.PHONY: help run build dist test test-integration test-all unit unit-engine unit-others e2e race lint apidiff fuzz \
+.PHONY: help run build dist test test-integration test-all unit unit-engine unit-others e2e race race-compat race-others lint apidiff fuzz \
 	bench bench-build bench-baseline bench-report bench-core bench-queue bench-valkey bench-gateway bench-smoke \
 	bench-compare deps clean
 
@@ -65,7 +68,7 @@ e2e: build ## the end-to-end tests of `make test`: real processes, real clients
 	$(BINARY) $(GOTEST) -count=1 $(E2E)
 
 test-integration: deps build ## tests that are slow or need Node.js, Chromium, Redis or root (PACKAGES=./dir/... for some)
-	$(BINARY) .ci/integration $(TESTFLAGS) -parallel $(PARALLEL) -count=1 -timeout $(TIMEOUT)
+	$(BINARY) .ci/integration -vet=off $(TESTFLAGS) -parallel $(PARALLEL) -count=1 -timeout $(TIMEOUT)
 
 # One package after the other and with -v, so that progress and seeds are seen while a campaign runs.
 test-all: export TERCET_TEST_ALL = 1
@@ -73,9 +76,17 @@ test-all: TIMEOUT = 12h
 test-all: TESTFLAGS = -v -p 1 -count=1 -tags integration
 test-all: deps unit e2e ## all tests with fresh seeds and the full counts of crashes and power losses (hours)
 
-# -short: the engine's models, on one goroutine, take ten times as long here and show nothing more.
-race: deps ## unit tests, the slow ones included, under the race detector
-	@CGO_ENABLED=1 $(GO) test -race -short -tags integration -parallel $(PARALLEL) -timeout 60m $(UNIT)
+race: deps ## unit tests under the race detector
+	@$(MAKE) --no-print-directory -j2 race-others race-compat
+
+race-others race-compat: export CGO_ENABLED = 1
+race-others:
+	@$(GOTEST) -race -short -p 1 $(filter-out %/engine tercet.dev/tercet/compat%,$(UNIT))
+
+# With the tests that need Redis, which are most of the gateway's and the pass-through's.
+race-compat:
+	$(GOTEST) -race -short -p 1 -tags integration ./compat/...
+	$(GOTEST) -race -short -run '$(CONCURRENT)' ./engine
 
 lint: ## golangci-lint, which includes go vet, and the console's linter and type checker
 	.ci/lint
