@@ -1,7 +1,9 @@
 package e2e
 
 import (
+	"cmp"
 	"crypto/rand"
+	"flag"
 	"os/exec"
 	"regexp"
 	"slices"
@@ -14,7 +16,9 @@ import (
 	"tercet.dev/tercet/test/harness"
 )
 
-// BenchmarkBackupUnderLoad backs up 5 GiB from a follower to a directory on the same disk. It compares the publish latency
+var backupTo = flag.String("backup-to", "", "destination of BenchmarkBackupUnderLoad (default: a directory on the nodes' disk)")
+
+// BenchmarkBackupUnderLoad backs up 5 GiB from a follower. It compares the publish latency
 // during the backup with that before and after, and reports peak memory. Run it with -benchtime 1x.
 func BenchmarkBackupUnderLoad(b *testing.B) {
 	const messageBytes, totalBytes, fillers = 512 << 10, 5 << 30, 8
@@ -79,7 +83,7 @@ func BenchmarkBackupUnderLoad(b *testing.B) {
 	for b.Loop() {
 		during(idle) // the nodes finish the fill's background work
 		before, idleMemory := during(idle)
-		backup := exec.CommandContext(b.Context(), harness.Binary(b), "backup", "create", b.TempDir(), "--server", followers[0].URL())
+		backup := exec.CommandContext(b.Context(), harness.Binary(b), "backup", "create", cmp.Or(*backupTo, b.TempDir()), "--server", followers[0].URL())
 		start := time.Now()
 		p99, memory := during(func() {
 			if out, err := backup.CombinedOutput(); err != nil {

@@ -2,6 +2,7 @@
 // docs/console.md has the command.
 // It needs Linux, a cluster without tokens and the variable TERCET, the path of the binary.
 
+import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -10,6 +11,8 @@ import { api, cluster, home, launch, send } from "./cluster.js";
 const topics = 10_000;
 const backlog = 10_000_000;
 const pairs = 7;
+// A multiple of the sampling interval, so that every window holds as many samples.
+const windowSeconds = 10;
 
 async function repeat(times, action) {
   let next = 0;
@@ -60,30 +63,40 @@ async function measurePages(browser) {
   }
 }
 
-async function measureCost(browser) {
-  // A hidden tab does not poll, so it stands for a closed console.
+/** Returns the requests that the overview makes in one period, with their offsets in ms. */
+async function recordPolls(browser, periodMs) {
   const page = await browser.newPage();
   await page.goto(home.http);
-  const setOpen = (open) => page.evaluate((hidden) => {
-    Object.defineProperty(document, "hidden", { value: hidden, configurable: true });
-    document.dispatchEvent(new Event("visibilitychange"));
-  }, !open);
+  await page.waitForSelector("main .card");
+  const [polls, start] = [[], performance.now()];
+  page.on("request", (request) => polls.push({ url: request.url(), at: performance.now() - start }));
+  await sleep(periodMs);
+  return polls;
+}
+
+// The browser's requests are replayed without it, because a console's browser does not run on the nodes' processors.
+async function measureCost(browser) {
+  const polls = await recordPolls(browser, windowSeconds * 1000);
+  await browser.close();
+  console.log(`an open console makes ${polls.length} requests in ${windowSeconds} s`);
+  const replay = (open) => Promise.all((open ? polls : []).map(async ({ url, at }) => {
+    await sleep(at);
+    const response = await fetch(url);
+    assert.ok(response.ok, `${url}: ${response.status}`);
+    await response.arrayBuffer();
+  }));
+  const measure = async (counter, open) => (await Promise.all([perSecond(counter, windowSeconds), replay(open)]))[0];
 
   for (const open of [false, true]) {
-    await setOpen(open);
-    await sleep(2500);
-    console.log(`no traffic, console ${open ? "open" : "closed"}: the nodes use ${(await perSecond(cpuTicks, 10)).toFixed(1)} % of a core`);
+    console.log(`no traffic, console ${open ? "open" : "closed"}: the nodes use ${(await measure(cpuTicks, open)).toFixed(1)} % of a core`);
   }
 
   const load = publish("load", "--publishers", "64", "--size", "256");
-  await sleep(3000);
+  await sleep(10_000);
   const ratios = [];
   for (let i = 0; i < pairs; i++) {
     const rates = new Map();
-    for (const open of i % 2 ? [true, false] : [false, true]) {
-      await setOpen(open);
-      rates.set(open, await perSecond(() => published("load"), 4));
-    }
+    for (const open of i % 2 ? [true, false] : [false, true]) rates.set(open, await measure(() => published("load"), open));
     ratios.push(rates.get(true) / rates.get(false));
     console.log(`publishes a second: ${Math.round(rates.get(false))} closed, ${Math.round(rates.get(true))} open`);
   }
