@@ -133,7 +133,7 @@ func (a *app) bridge(ctx context.Context, o *bridgeOptions, run func(context.Con
 // early is the error of a migration that ended before its copy was complete.
 func early(ctx context.Context, err error) error {
 	if errors.Is(context.Cause(ctx), errStopped) {
-		return errors.New("stopped before the copy was complete; the same command goes on where this one was")
+		return errors.New("stopped before the copy was complete; run the same command to resume")
 	}
 	return err
 }
@@ -210,10 +210,10 @@ func withPassword(addr, file string) (string, error) {
 		user, hosts = rest[:i], rest[i+1:]
 	}
 	if strings.Contains(user, ":") {
-		return "", errors.New("the address has a password, too")
+		return "", errors.New("the address already contains a password")
 	}
 	if user, err = url.PathUnescape(user); err != nil {
-		return "", errors.New("the address's user cannot be read")
+		return "", errors.New("the user name in the address is not valid URL encoding")
 	}
 	return scheme + "://" + url.UserPassword(user, password).String() + "@" + hosts, nil
 }
@@ -410,15 +410,15 @@ To roll back, swap --from and --to: entries written since the cutover are copied
 				if err != nil {
 					return early(ctx, err)
 				}
-				a.Note("The copy is complete and follows the source. To switch: stop the clients of %s, producers and consumers; then press Ctrl-C.", o.source)
-				a.Note("What is left is copied and compared then, in the time that a few entries take, and you start the clients at %s.", o.receiving)
+				a.Note("The copy is complete and follows the source. To cut over, stop the producers and consumers of %s, then press Ctrl-C.", o.source)
+				a.Note("The remaining entries are then copied and verified, and you start the clients at %s.", o.receiving)
 				if err := b.Run(ctx, true); stopped(ctx, err) != nil {
 					return err
 				}
 				rest, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Minute)
 				defer cancel()
 				shown.end()
-				a.Note("copying what is left")
+				a.Note("copying the remaining entries")
 				if err := b.Run(rest, false); err != nil {
 					return err
 				}
@@ -429,7 +429,7 @@ To roll back, swap --from and --to: entries written since the cutover are copied
 				if err := a.finish(rest, b, &o); err != nil {
 					return err
 				}
-				a.Note("Done: start the clients at %s. The way back: the same command with --from and --to exchanged.", o.receiving)
+				a.Note("Done: start the clients at %s. To roll back, run the same command with --from and --to swapped.", o.receiving)
 				return nil
 			})
 		},
@@ -446,7 +446,7 @@ func (a *app) finish(ctx context.Context, b *bridge.Bridge, o *bridgeOptions) er
 		return err
 	}
 	if newer != "" {
-		return cli.WithExit(cli.ExitPrecondition, fmt.Errorf("somebody still writes to %s at %s: entry %s came after the last one that was copied. "+
+		return cli.WithExit(cli.ExitPrecondition, fmt.Errorf("a client still writes to %s at %s: entry %s is newer than the last one copied. "+
 			"Stop the clients there, and run the same command again", o.stream, o.source, newer))
 	}
 	moved, err := b.MoveDelayed(ctx)
@@ -458,7 +458,7 @@ func (a *app) finish(ctx context.Context, b *bridge.Bridge, o *bridgeOptions) er
 	}
 	left, err := b.Left(ctx)
 	for _, what := range left {
-		a.Note("Not carried along as it was: %s.", what)
+		a.Note("Not migrated: %s.", what)
 	}
 	return err
 }
@@ -489,14 +489,14 @@ func (a *app) compare(ctx context.Context, b *bridge.Bridge, o *bridgeOptions, s
 func obstacle(c bridge.Comparison, partial bool) error {
 	switch {
 	case c.Missing > 0 || c.Different > 0:
-		return cli.WithExit(cli.ExitPrecondition, errors.New("the copy is not the source: copy into another stream (--copy NAME), or delete the copy first"))
+		return cli.WithExit(cli.ExitPrecondition, errors.New("the copy differs from the source: copy into another stream (--copy NAME), or delete the copy first"))
 	case partial:
 	case c.Foreign > 0:
-		return cli.WithExit(cli.ExitPrecondition, fmt.Errorf("the copy has %d entries that the source has not: the source lost them in a failover, or somebody else wrote them. "+
-			"Go on with them (--partial), copy into another stream (--copy NAME), or delete the copy first", c.Foreign))
+		return cli.WithExit(cli.ExitPrecondition, fmt.Errorf("the copy has %d entries that the source lacks: the source lost them in a failover, or another client wrote them. "+
+			"Keep them (--partial), copy into another stream (--copy NAME), or delete the copy first", c.Foreign))
 	case c.Trimmed > 0:
-		return cli.WithExit(cli.ExitPrecondition, fmt.Errorf("the source trimmed %d entries before they were copied, and nobody has them any more: go on without them (--partial). "+
-			"A higher MAXLEN at the source's producers keeps the next ones long enough", c.Trimmed))
+		return cli.WithExit(cli.ExitPrecondition, fmt.Errorf("the source trimmed %d entries before they were copied, so they are lost: pass --partial to continue without them. "+
+			"Raise MAXLEN at the source's producers to prevent this", c.Trimmed))
 	}
 	return nil
 }

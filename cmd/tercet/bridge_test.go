@@ -99,10 +99,10 @@ func TestBridgeObstacles(t *testing.T) {
 		always, partial string // what is said without --partial, and with it
 	}{
 		{bridge.Comparison{Source: 3, Copy: 3, Deleted: 1}, "", ""},
-		{bridge.Comparison{Foreign: 2}, "2 entries that the source has not", ""},
+		{bridge.Comparison{Foreign: 2}, "2 entries that the source lacks", ""},
 		{bridge.Comparison{Trimmed: 2}, "trimmed 2 entries", ""},
-		{bridge.Comparison{Foreign: 2, Missing: 1}, "is not the source", "is not the source"},
-		{bridge.Comparison{Trimmed: 2, Different: 1}, "is not the source", "is not the source"},
+		{bridge.Comparison{Foreign: 2, Missing: 1}, "differs from the source", "differs from the source"},
+		{bridge.Comparison{Trimmed: 2, Different: 1}, "differs from the source", "differs from the source"},
 	} {
 		for partial, want := range map[bool]string{false: c.always, true: c.partial} {
 			if err := obstacle(c.found, partial); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
@@ -141,10 +141,10 @@ func TestBridgeSides(t *testing.T) {
 		}
 	}
 	for want, args := range map[string][]string{
-		"--upstream-side":                 {"--upstream-side", "both"},
-		"the address has a password, too": {"--from", "redis://:x@a:1", "--from-password-file", secret},
-		"--to-password-file":              {"--to-password-file", secret + "s"},
-		"--cert, --key":                   {"--from", "rediss://a:1", "--cert", secret, "--key", secret},
+		"--upstream-side":                         {"--upstream-side", "both"},
+		"the address already contains a password": {"--from", "redis://:x@a:1", "--from-password-file", secret},
+		"--to-password-file":                      {"--to-password-file", secret + "s"},
+		"--cert, --key":                           {"--from", "rediss://a:1", "--cert", secret, "--key", secret},
 	} {
 		code, _, stderr := invoke("", append([]string{"bridge", "--from", "a:1", "--stream", "s"}, args...)...)
 		if code != cli.ExitUsage || !strings.Contains(stderr, want) {

@@ -58,7 +58,7 @@ func (o *upstreamOptions) target(ctx context.Context, flag, addr string) (gatewa
 	case t.TLS == nil:
 		return t, cli.Usage(errors.New("--iam-cache needs TLS: write rediss://"))
 	case t.Password != "":
-		return t, cli.Usage(errors.New("--iam-cache makes the password: leave it out of the address"))
+		return t, cli.Usage(errors.New("--iam-cache generates the password: remove it from the address"))
 	}
 	t.IAM, err = gateway.NewIAM(ctx, o.iamCache, o.iamUser, o.iamRegion, o.iamServerless)
 	return t, err
@@ -382,9 +382,9 @@ func (p probed) text(w io.Writer) error {
 	}
 	worth := p.Durability
 	if len(p.Problems) > 0 {
-		worth += ", once nothing is missing"
+		worth += ", once the problems below are fixed"
 	}
-	rights := "every command that is needed is allowed"
+	rights := "all required commands are allowed"
 	if len(p.Refused) > 0 {
 		rights = "not allowed: " + strings.Join(p.Refused, ", ")
 	}
@@ -398,14 +398,14 @@ func (p probed) text(w io.Writer) error {
 		{"TLS", yes(p.TLS)},
 		{"user", orUnknown(p.User) + ", " + rights},
 		{"round trip", (time.Duration(p.LatencyMicros) * time.Microsecond).String()},
-		{"a publish is worth", worth},
+		{"publish durability", worth},
 	}
 	for _, r := range p.Readers {
-		what := "does not answer"
+		what := "does not respond"
 		if r.Role != "" {
 			what = role(r.Role) + ", zone " + orUnknown(r.Zone)
 		}
-		rows = append(rows, []string{"peeks are answered by", r.Addr + ", " + what})
+		rows = append(rows, []string{"peeks are served by", r.Addr + ", " + what})
 	}
 	if err := cli.Table(w, rows); err != nil {
 		return err

@@ -206,9 +206,9 @@ func (g *Gateway) given(ctx context.Context, topic, group string, reply raft.Rep
 	patience, cancel := context.WithTimeout(g.ctx, 2*silence)
 	defer cancel()
 	if _, err := g.settle(patience, back); err != nil {
-		g.log.Warn("what a receive was given whose client is gone stays leased until its deadline", "topic", topic, "group", group, "error", err)
+		g.log.Warn("messages of an abandoned receive stay leased until the lease expires", "topic", topic, "group", group, "error", err)
 	}
-	return raft.Reply{}, errs.New(errs.NoLeader, "the upstream did not answer in time: %v", ctx.Err())
+	return raft.Reply{}, errs.New(errs.NoLeader, "the upstream did not respond in time: %v", ctx.Err())
 }
 
 // receiveID leases one message by its ID.

@@ -179,7 +179,7 @@ func probe(ctx context.Context, c valkey.Client, t Target, w Worth) (Report, err
 			return r, refusedOutright("INFO", err, w)
 		}
 		if len(away) > 0 { // no problem: a shard that fails over is back soon, and the others have messages to hand out
-			r.Remarks = append(r.Remarks, fmt.Sprintf("%s of the cluster does not answer: topics of a shard without a primary have to wait for one", strings.Join(away, ", ")))
+			r.Remarks = append(r.Remarks, fmt.Sprintf("cluster node %s does not respond: topics of a shard without a primary are unavailable until it has one", strings.Join(away, ", ")))
 		}
 	}
 	r.AppendOnly = fields["aof_enabled"] == "1"
@@ -221,7 +221,7 @@ func probe(ctx context.Context, c valkey.Client, t Target, w Worth) (Report, err
 		problem("version %s is older than 7.0: upgrade", r.Version)
 	}
 	if r.Mode == Single && r.Role != "master" {
-		problem("the node that answered is a replica: use the primary endpoint")
+		problem("the node that responded is a replica: use the primary endpoint")
 	}
 	if r.Mode == Cluster && t.Mode == Single {
 		if shards := shardCount(ctx, c); shards > 1 {
@@ -278,7 +278,7 @@ func clockAhead(ctx context.Context, c valkey.Client) (time.Duration, error) {
 		return 0, err
 	}
 	if len(clock) != 2 {
-		return 0, fmt.Errorf("the answer has %d parts", len(clock))
+		return 0, fmt.Errorf("the response has %d elements", len(clock))
 	}
 	return time.Unix(clock[0], clock[1]*1000).Sub(start.Add(time.Since(start) / 2)), nil
 }

@@ -23,7 +23,7 @@ func newMetrics(r prometheus.Registerer, g *Gateway) (*metrics, error) {
 		return m, nil
 	}
 	worth := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "tercet_gateway_info", Help: "Always 1; the label says what a publish is worth.",
+		Name: "tercet_gateway_info", Help: "Always 1; the label is the durability of a publish.",
 		ConstLabels: prometheus.Labels{"durability": g.o.Worth.Level().String()},
 	}, func() float64 { return 1 })
 	connected := prometheus.NewGaugeFunc(prometheus.GaugeOpts{

@@ -110,7 +110,7 @@ func (r *reader) get() *clientRef {
 	switch {
 	case err != nil:
 		r.failed = time.Now()
-		r.log.Warn("readers cannot be reached, the primary is asked", "readers", r.reading.Addrs, "error", err)
+		r.log.Warn("readers are unreachable: using the primary", "readers", r.reading.Addrs, "error", err)
 	case r.closed:
 		c.Close()
 	default:
@@ -133,7 +133,7 @@ func (r *reader) use(ctx context.Context, f func(valkey.Client) error) bool {
 		return true
 	}
 	if ctx.Err() == nil {
-		r.log.Debug("a reader does not answer, the primary is asked", "error", err)
+		r.log.Debug("a reader does not respond: using the primary", "error", err)
 	}
 	if broken(err) || refusedLogin(err) || moved(err) {
 		r.drop(ref)
@@ -197,14 +197,14 @@ func (r *Report) probeReaders(ctx context.Context, t Target, reading Reading) {
 		})
 		switch {
 		case err != nil:
-			remark("the reader %s does not answer, so the primary will be asked: %v", addr, err)
+			remark("the reader %s does not respond, so peeks will use the primary: %v", addr, err)
 		case found.Role == "slave" && !found.Linked:
-			remark("the reader %s is not connected to its primary: what it shows is old until it is", addr)
+			remark("the reader %s is not connected to its primary: its data is stale", addr)
 		}
 		near = near || found.Zone == reading.Zone
 		r.Readers = append(r.Readers, found)
 	}
 	if reading.Zone != "" && len(reading.Addrs) > 0 && !near {
-		remark("no reader says that it is in zone %s: any of them will be asked", reading.Zone)
+		remark("no reader reports zone %s: peeks will use any reader", reading.Zone)
 	}
 }

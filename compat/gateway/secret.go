@@ -37,7 +37,7 @@ func (g *Gateway) openSecret(ctx context.Context) error {
 	})
 	switch {
 	case err != nil:
-		return fmt.Errorf("cannot share the secret of receipts under key %s: %w", secretKey, err)
+		return fmt.Errorf("cannot store the receipt secret under key %s: %w", secretKey, err)
 	case len(secret) != secretBytes:
 		return fmt.Errorf("key %s of the upstream does not hold a gateway's secret of %d bytes", secretKey, secretBytes)
 	}
@@ -63,7 +63,7 @@ func (g *Gateway) keepSecret() {
 			told = ""
 		} else if g.ctx.Err() == nil && err.Error() != told {
 			told = err.Error()
-			g.log.Warn("cannot compare the secret of receipts", "key", secretKey, "error", err)
+			g.log.Warn("cannot check the receipt secret", "key", secretKey, "error", err)
 		}
 	}
 }
@@ -101,7 +101,7 @@ func (g *Gateway) agreeOnSecret(ctx context.Context) error {
 	if held != own {
 		secret := []byte(held)
 		g.secret.Store(&secret)
-		g.log.Warn("took over an older secret of receipts: those given out in the last moments are refused", "key", secretKey)
+		g.log.Warn("adopted an older receipt secret: recently issued receipt handles will be refused", "key", secretKey)
 	}
 	return nil
 }

@@ -112,7 +112,7 @@ func (t *tasks) enter(ctx context.Context, k task, after time.Duration) {
 		return c.Do(ctx, c.B().Arbitrary("ZADD").Keys(tasksKey).Args("LT", itoa(t.g.serverNow()+after.Milliseconds()), k.String()).Build()).Error()
 	})
 	if err != nil {
-		t.g.log.Debug("cannot enter a task at once", "topic", k.topic, "error", err)
+		t.g.log.Debug("cannot schedule a maintenance task", "topic", k.topic, "error", err)
 	}
 }
 

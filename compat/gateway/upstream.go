@@ -264,7 +264,7 @@ func (t Target) advice(err error) string {
 	case notDialled(err):
 		return "; see that address and port are right, and that the cache's security group admits this machine"
 	case t.TLS != nil && errors.Is(err, context.DeadlineExceeded):
-		return "; a server without encryption in transit never answers rediss://: write redis://"
+		return "; a server without encryption in transit does not respond to rediss://: write redis://"
 	case t.Mode == Cluster && strings.Contains(err.Error(), "cluster support disabled"):
 		return "; leave --upstream-mode out"
 	case strings.HasPrefix(err.Error(), "NOPERM") && strings.Contains(err.Error(), "cluster"):

@@ -115,7 +115,7 @@ func Open(ctx context.Context, o Options) (*Bridge, error) {
 		o.Logger = hclog.NewNullLogger()
 	}
 	if o.From.Addr == o.To.Addr && o.Stream == o.Copy {
-		return nil, errors.New("source and copy are one stream")
+		return nil, errors.New("source and copy are the same stream")
 	}
 	b := &Bridge{o: o, log: o.Logger, place: recordKey(o.Copy)}
 	var err error
@@ -184,7 +184,7 @@ func (b *Bridge) apart(ctx context.Context) error {
 	if err := look(); err != nil || !same {
 		return err
 	}
-	return fmt.Errorf("source and copy are one stream: %s and %s lead to the same server", b.o.From, b.o.To)
+	return fmt.Errorf("source and copy are the same stream: %s and %s lead to the same server", b.o.From, b.o.To)
 }
 
 // connect dials one side. A bridge may be started in the middle of a failover: nobody listening is waited out for a while.
@@ -416,7 +416,7 @@ func (b *Bridge) Run(ctx context.Context, follow bool) error {
 			return err
 		}
 		// A failover of the receiving side took the last transactions back, record and entries together.
-		b.log.Warn("the receiving side lost the end of the copy; going on from what it has", "position", b.Place)
+		b.log.Warn("the destination lost the end of the copy: resuming from its last entry", "position", b.Place)
 		if err := b.retry(ctx, "receiving side", func() error { return b.locate(ctx) }); err != nil {
 			return err
 		}
@@ -510,7 +510,7 @@ func (b *Bridge) checkSource(ctx context.Context) error {
 	if list, err = b.ask(ctx, b.to, "XREVRANGE", b.o.Copy, theirs[0].id, "-", "COUNT", "1").ToArray(); err != nil || len(list) == 0 {
 		return err // the copy was trimmed
 	}
-	return fatal{fmt.Errorf("the source lost entries and went on before them: entry %s cannot follow %s in the copy; copy into another "+
+	return fatal{fmt.Errorf("the source lost entries and reused lower IDs: entry %s cannot follow %s in the copy; copy into another "+
 		"stream (--copy NAME)", theirs[0].id, b.Place)}
 }
 
@@ -751,7 +751,7 @@ func fromXRead(answer any) ([]entry, error) {
 	}
 	rows, ok := list.([]any)
 	if !ok {
-		return nil, fmt.Errorf("the source answered XREAD with %T", answer)
+		return nil, fmt.Errorf("the source responded to XREAD with %T", answer)
 	}
 	es := make([]entry, 0, len(rows))
 	for _, row := range rows {
@@ -767,7 +767,7 @@ func fromXRead(answer any) ([]entry, error) {
 		pairs := make([]string, len(fields))
 		for i, f := range fields {
 			if pairs[i], ok = f.(string); !ok {
-				return nil, fmt.Errorf("the source answered XREAD with a field that is no string")
+				return nil, fmt.Errorf("the source's response to XREAD has a field that is not a string")
 			}
 		}
 		es = append(es, entry{id, pairs})

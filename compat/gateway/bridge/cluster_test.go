@@ -514,7 +514,7 @@ func migration(t *testing.T, from, to string, f func()) (sums []migratedLine) {
 		}
 	}()
 	redistest.Until(t, 5*time.Minute, "the migration to say when to switch", func() error {
-		if s := said.String(); !strings.Contains(s, "To switch: stop the clients") {
+		if s := said.String(); !strings.Contains(s, "To cut over, stop the producers and consumers") {
 			return errors.New(s)
 		}
 		return nil
@@ -593,6 +593,9 @@ func TestMigrateAndBack(t *testing.T) {
 // TestTooLarge copies an entry that the cluster does not take: the copy ends right before it, and says so each time.
 func TestTooLarge(t *testing.T) {
 	testenv.Integration(t)
+	if testing.Short() {
+		t.Skip("copies a very large entry")
+	}
 	cluster := harness.Start(t, harness.Options{})
 	server := redistest.Start(t)
 	c := server.Client()

@@ -32,7 +32,7 @@ func (b *Bridge) Left(ctx context.Context) (left []string, err error) {
 		}
 		again := ""
 		if !b.fromTercet {
-			again = ", which the group would be given once more" // gateways keep them among its pending entries
+			again = ", which would be redelivered to the group" // gateways keep them among its pending entries
 		}
 		for _, g := range groups {
 			n, err := b.parked(ctx, g.name)

@@ -149,7 +149,7 @@ func (b *Bridge) copyGroup(ctx context.Context, g groupInfo, theirs map[string]g
 	}
 	old, exists := theirs[g.name]
 	if given, ok := b.Groups[name]; ok && exists && less(given, old.position) {
-		b.log.Warn("consumers at the receiving side read from the group: its state is not carried along any more", "group", g.name)
+		b.log.Warn("the group has consumers at the destination: its state is no longer copied", "group", g.name)
 		next := b.record
 		next.Own = maps.Clone(b.Own)
 		if next.Own == nil {
@@ -271,7 +271,7 @@ func (p *pages) fetch(ctx context.Context, from string) error {
 	for _, row := range rows {
 		parts, err := row.ToArray()
 		if err != nil || len(parts) != 4 {
-			return fmt.Errorf("XPENDING answered a line of %d parts: %w", len(parts), err)
+			return fmt.Errorf("XPENDING returned a row of %d elements: %w", len(parts), err)
 		}
 		var e pending
 		if e.id, err = parts[0].ToString(); err == nil {

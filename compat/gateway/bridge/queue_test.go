@@ -260,7 +260,7 @@ func TestLeftBehind(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer back.Close()
-	if left, err = back.Left(t.Context()); err != nil || len(left) != 1 || left[0] != "1 dead letters of group billing, which the group would be given once more" {
+	if left, err = back.Left(t.Context()); err != nil || len(left) != 1 || left[0] != "1 dead letters of group billing, which would be redelivered to the group" {
 		t.Errorf("left behind by a gateway: %q, %v", left, err)
 	}
 }

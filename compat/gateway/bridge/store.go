@@ -280,11 +280,11 @@ func (b *Bridge) fits(es []entry) error {
 		d := gateway.DeploymentOf(es[i].pairs)
 		switch {
 		case b.toTercet && d != "":
-			return fmt.Errorf("entry %s is a message for deployment %s, and its copy would be given only to consumers that name no deployment: "+
-				"have it consumed first, or copy such messages all the same (--partial)", es[i].id, d)
+			return fmt.Errorf("entry %s is a message for deployment %s, and its copy would be delivered only to consumers that name no deployment: "+
+				"consume it first, or pass --partial to copy such messages anyway", es[i].id, d)
 		case b.fromTercet && es[i].pairs[0] == engine.FieldBodyBytes:
-			return fmt.Errorf("entry %s is a message of %s bytes, whose body is given out over HTTP only: "+
-				"have it consumed first, or copy such messages without it (--partial)", es[i].id, es[i].pairs[1])
+			return fmt.Errorf("entry %s is a message of %s bytes, whose body is available only over HTTP: "+
+				"consume it first, or pass --partial to copy such messages without their bodies", es[i].id, es[i].pairs[1])
 		}
 	}
 	return nil
@@ -328,9 +328,9 @@ func (b *Bridge) takeBack(ctx context.Context, before record, es []entry, refuse
 		}
 	})
 	if err != nil {
-		return fmt.Errorf("entry %s was refused (%w), and what follows it could not be taken back: %w", es[refused].id, refusal, err)
+		return fmt.Errorf("entry %s was refused (%w), and the entries after it could not be removed: %w", es[refused].id, refusal, err)
 	}
-	return fmt.Errorf("the receiving side refuses entry %s of %d bytes: %w; the copy ends before it. Run the bridge again when the reason is gone, or the entry deleted at the source", es[refused].id, es[refused].bytes(), refusal)
+	return fmt.Errorf("the receiving side refuses entry %s of %d bytes: %w; the copy ends before it. Fix the cause or delete the entry at the source, then run the bridge again", es[refused].id, es[refused].bytes(), refusal)
 }
 
 // groupName makes a group's name fit for the record, whatever its bytes.
