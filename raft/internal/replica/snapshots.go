@@ -337,7 +337,7 @@ func (k *sink) Cancel() error {
 	}
 	k.over = true
 	_ = k.w.CloseWithError(errors.New("the transfer was given up"))
-	<-k.done //nolint:errcheck // what is given up has failed
+	<-k.done // its error is expected: the install was abandoned
 	return k.in.Abort()
 }
 
