@@ -62,7 +62,8 @@ linters:
         # The engine and the Valkey port both read this table, so it knows neither.
         kv:
           files: ["**/internal/kv/**"]
-          allow: [$gostd, tercet.dev/tercet/internal/codec, tercet.dev/tercet/internal/errs, tercet.dev/tercet/internal/limits]
+          allow: [$gostd, github.com/RaduBerinde/btreemap, github.com/cespare/xxhash/v2, tercet.dev/tercet/internal/codec, tercet.dev/tercet/internal/errs, tercet.dev/tercet/internal/glob,
+            tercet.dev/tercet/internal/kv, tercet.dev/tercet/internal/limits, tercet.dev/tercet/internal/testenv]
         proxy:
           files: ["**/compat/internal/proxy/**"]
           allow: [$gostd, github.com/hashicorp/go-hclog, tercet.dev/tercet/compat/command, tercet.dev/tercet/compat/resp]

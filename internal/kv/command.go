@@ -16,11 +16,19 @@ type Command struct {
 	Arity int
 	// First, Last and Step locate the keys. A negative Last counts from the end.
 	First, Last, Step int
+	// NumKeys, if not 0, is the index of an argument that counts further keys, which follow it.
+	NumKeys int
 	// Flags, KeyFlags, Categories and Tips are space-separated, as Valkey's COMMAND INFO reports them. Three of them have an effect:
 	// the flag denyoom (see Stores), the key flags (access rules, and see Deletes) and the categories (access rules).
+	// Where keys differ, KeyFlags has the flags of the first key, a "|", and those of the others.
 	Flags, KeyFlags, Categories, Tips string
 	// Since, Group, Summary and Syntax are what COMMAND DOCS reports.
 	Since, Group, Summary, Syntax string
+
+	// Run implements the command. Callers use Keyspace.Run.
+	Run func(k *Keyspace, args [][]byte) Value
+	// Awaits is set for a blocking command: the kind of key that can serve it. Run never blocks; see Wait.
+	Awaits Kind
 
 	// Read or Write implements the command. args has the right arity and is valid until the reply is encoded. An error that the
 	// client caused is a Value; the error result is only for passing on an error of db.
@@ -43,6 +51,9 @@ func (c *Command) MinLevel() uint32 { return max(c.Level, FirstLevel) }
 
 // Accepts reports whether the command takes n arguments, including its name.
 func (c *Command) Accepts(n int) bool { return n == c.Arity || c.Arity < 0 && n >= -c.Arity }
+
+// Writes reports whether the command can change the keyspace.
+func (c *Command) Writes() bool { return strings.HasPrefix(c.Flags, "write") }
 
 // Stores reports whether the command can add data. Such a command waits for all in-sync zones and is refused while a disk is full.
 func (c *Command) Stores() bool { return strings.Contains(c.Flags, "denyoom") }

@@ -17,6 +17,18 @@ const (
 	TypeError
 	TypeBulk
 	TypeArray
+	// TypeNullArray is null, which RESP2 writes as *-1.
+	TypeNullArray
+	// TypeDouble has its text in Bytes. RESP2 writes it as a bulk string.
+	TypeDouble
+	// TypeMap has keys and values alternating in Items. RESP2 writes it as an array.
+	TypeMap
+	// TypeSet is an array in RESP2.
+	TypeSet
+	// TypePairs has an even number of Items. RESP3 writes an array of two-item arrays, RESP2 a flat array.
+	TypePairs
+	// TypeBool has 0 or 1 in Int. RESP2 writes it as an integer.
+	TypeBool
 )
 
 // Value is the reply to a command, independent of the RESP version. The zero Value is null.
@@ -28,11 +40,15 @@ type Value struct {
 	Items []Value
 }
 
-// Null and OK are replies.
+// Constant replies.
 var (
-	Null = Value{}
-	OK   = Value{Type: TypeStatus, Bytes: []byte("OK")}
+	Null      = Value{}
+	NullArray = Value{Type: TypeNullArray}
+	OK        = Value{Type: TypeStatus, Bytes: []byte("OK")}
 )
+
+// IsNull reports whether v is Null or NullArray.
+func (v *Value) IsNull() bool { return v.Type == TypeNull || v.Type == TypeNullArray }
 
 // Int returns an integer reply.
 func Int[T int | int64](n T) Value { return Value{Type: TypeInt, Int: int64(n)} }
@@ -45,6 +61,21 @@ func Bulk(b []byte) Value { return Value{Type: TypeBulk, Bytes: b} }
 
 // Array returns an array reply.
 func Array(items []Value) Value { return Value{Type: TypeArray, Items: items} }
+
+// Double returns a floating-point reply.
+func Double(f float64) Value { return Value{Type: TypeDouble, Bytes: AppendDouble(nil, f)} }
+
+// Map returns a map reply of alternating keys and values.
+func Map(items []Value) Value { return Value{Type: TypeMap, Items: items} }
+
+// Set returns a set reply.
+func Set(items []Value) Value { return Value{Type: TypeSet, Items: items} }
+
+// Pairs returns a reply of pairs, such as members and their scores, which alternate in items.
+func Pairs(items []Value) Value { return Value{Type: TypePairs, Items: items} }
+
+// Bool returns a boolean reply.
+func Bool(b bool) Value { return Value{Type: TypeBool, Int: int64(btoi(b))} }
 
 // MaxSize returns an upper bound on the size of the encoding.
 func (v *Value) MaxSize() int {
@@ -59,11 +90,11 @@ func (v *Value) MaxSize() int {
 func (v *Value) AppendTo(b []byte) []byte {
 	b = append(b, byte(v.Type))
 	switch v.Type {
-	case TypeInt:
+	case TypeInt, TypeBool:
 		b = codec.AppendVarint(b, v.Int)
-	case TypeStatus, TypeError, TypeBulk:
+	case TypeStatus, TypeError, TypeBulk, TypeDouble:
 		b = codec.AppendBytes(b, v.Bytes)
-	case TypeArray:
+	case TypeArray, TypeMap, TypeSet, TypePairs:
 		b = binary.AppendUvarint(b, uint64(len(v.Items)))
 		for i := range v.Items {
 			b = v.Items[i].AppendTo(b)
@@ -85,17 +116,20 @@ func Decode(b []byte) (Value, error) {
 func decode(r *codec.Reader, depth int) Value {
 	v := Value{Type: Type(r.Byte())}
 	switch v.Type {
-	case TypeNull:
-	case TypeInt:
+	case TypeNull, TypeNullArray:
+	case TypeInt, TypeBool:
 		v.Int = r.Varint()
-	case TypeStatus, TypeError, TypeBulk:
+	case TypeStatus, TypeError, TypeBulk, TypeDouble:
 		v.Bytes = r.Bytes()
-	case TypeArray:
+	case TypeArray, TypeMap, TypeSet, TypePairs:
 		if depth == maxDepth {
 			r.Fail()
 		}
 		for n := r.Count(1); n > 0 && !r.Failed; n-- {
 			v.Items = append(v.Items, decode(r, depth+1))
+		}
+		if (v.Type == TypeMap || v.Type == TypePairs) && len(v.Items)%2 != 0 {
+			r.Fail()
 		}
 	default:
 		r.Fail()

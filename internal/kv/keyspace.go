@@ -1,0 +1,160 @@
+package kv
+
+import (
+	"encoding/binary"
+	"strings"
+
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// Streams is the other half of the namespace. A key is either a stream or in the rows, never both.
+type Streams interface {
+	// Stream reports whether key holds a stream that has not expired.
+	Stream(db int, key []byte) (Expiry, bool)
+	// DropStream deletes a stream that another type replaces.
+	DropStream(db int, key []byte)
+}
+
+// Keyspace is what a command runs on. The caller sets the exported fields and may change them between commands. It keeps no
+// state between commands, and is not safe for concurrent use.
+type Keyspace struct {
+	// Rows is never changed by a command without the flag write.
+	Rows Rows
+	// Streams may be nil.
+	Streams Streams
+	// DB is the selected database.
+	DB int
+	// Now is the cluster time, which decides expiry, and Wall the Unix time. Both are in milliseconds.
+	Now, Wall int64
+	// Version is stored in the header of each key that changes.
+	Version uint64
+	// Seed determines the choices of SPOP and the other random commands, together with the key's contents.
+	Seed uint64
+	// Room bounds the size of a reply. A command whose reply does not fit fails with errs.ReplyTooLarge and changes nothing.
+	Room int
+	// OnRead, if set, is called for each key that a command looks up, whether or not it exists or changes.
+	OnRead func(db int, key []byte)
+	// OnChange, if set, is called for each key that is changed, created or deleted. kind is what the key holds afterwards.
+	OnChange func(db int, key []byte, kind Kind)
+
+	// The running command's use of Room and of workMax, and whether it has changed a row.
+	replied, work int
+	changed       bool
+}
+
+// Run executes a command. args has the command's arity and begins with its name in lower case. The reply may refer to args.
+//
+// A client's mistake is an error reply. With the errors errs.InvalidName and errs.ReplyTooLarge nothing has changed either.
+// errs.Internal means that a row is unreadable, and the command may have been applied in part.
+func (k *Keyspace) Run(cmd *Command, args [][]byte) (reply Value, err error) {
+	if cmd.Stores() || strings.Contains(cmd.KeyFlags, "insert") {
+		cmd.EachKey(args, func(i int, _ string) {
+			if len(args[i]) > limits.KeyBytesMax {
+				err = errs.Of(errs.InvalidName)
+			}
+		})
+		if err != nil {
+			return Null, err
+		}
+	}
+	return k.guard(func() Value { return cmd.Run(k, args) })
+}
+
+// abort ends a command from any depth, as a panic that guard recovers.
+type abort struct {
+	reply Value
+	err   error
+}
+
+// guard runs f as one command. Every exported method that reads rows goes through it.
+func (k *Keyspace) guard(f func() Value) (reply Value, err error) {
+	k.replied, k.work, k.changed = 0, 0, false
+	defer func() {
+		switch r := recover().(type) {
+		case nil:
+		case abort:
+			reply, err = r.reply, r.err
+		default:
+			panic(r)
+		}
+	}()
+	return f(), nil
+}
+
+// fail ends the command with an error reply. There is no rollback, so a command makes all its checks before its first change.
+func fail(text string) { panic(abort{reply: Error(text)}) }
+
+// check ends the command if a row could not be read or decoded.
+func check(err error) {
+	if err != nil {
+		panic(abort{err: errs.New(errs.Internal, "a row of the keyspace is unreadable").With(err)})
+	}
+}
+
+// A command's work is counted in bytes: what it reads or computes on, plus fixed amounts per row and per element. The count
+// depends only on the rows, so all replicas reach the same verdict.
+const (
+	workMax     = 256 << 20
+	rowWork     = 1024
+	elementWork = 16
+)
+
+// spend counts work. It ends a command that exceeds workMax before its first change. One that has begun to change rows always
+// finishes, so it spends in advance for changes that its arguments do not bound.
+func (k *Keyspace) spend(n int) {
+	if k.work += n; k.work > workMax && !k.changed {
+		fail("ERR the command would process too much data at once: use smaller ranges or fewer keys")
+	}
+}
+
+// replyOverhead is what an item takes of Room beside its bytes. It is at least what Value.MaxSize counts.
+const replyOverhead = 1 + binary.MaxVarintLen64
+
+// bulk returns a reply with stored bytes, which it counts against Room. A write calls it before its first change.
+func (k *Keyspace) bulk(b []byte) Value {
+	k.reserve(len(b))
+	return Bulk(b)
+}
+
+func (k *Keyspace) reserve(n int) {
+	if k.replied += n + replyOverhead; k.replied > k.Room && !k.changed {
+		panic(abort{err: errs.Of(errs.ReplyTooLarge)})
+	}
+}
+
+// get returns a row, or nil.
+func (k *Keyspace) get(key []byte) []byte {
+	value, _, err := k.Rows.Get(key)
+	check(err)
+	k.spend(rowWork + len(value))
+	return value
+}
+
+func (k *Keyspace) set(key, value []byte) {
+	k.changed = true
+	k.Rows.Set(key, value)
+}
+
+func (k *Keyspace) delete(key []byte) {
+	k.changed = true
+	k.Rows.Delete(key)
+}
+
+// counter returns the number in a row. A missing row is 0.
+func (k *Keyspace) counter(key []byte) uint64 {
+	n, _ := binary.Uvarint(k.get(key))
+	return n
+}
+
+// addTo adds to the number in a row and returns the sum.
+func (k *Keyspace) addTo(key []byte, delta int) uint64 {
+	k.changed = true
+	n := k.counter(key) + uint64(delta)
+	if n == 0 {
+		k.delete(key)
+	} else {
+		k.set(key, binary.AppendUvarint(nil, n))
+	}
+	return n
+}

@@ -1,0 +1,70 @@
+package kv
+
+import (
+	"bytes"
+	"math"
+	"strconv"
+	"strings"
+)
+
+// parseFloat accepts what C's strtod accepts, without spaces, NaN or a number that is out of range.
+func parseFloat(b []byte) (float64, bool) {
+	f, inRange, ok := strtod(b)
+	return f, ok && inRange
+}
+
+// strtod parses all of b. A number that is out of range becomes 0 or infinite.
+func strtod(b []byte) (f float64, inRange, ok bool) {
+	text, ok := floatSyntax(b)
+	if !ok {
+		return 0, false, false
+	}
+	f, err := strconv.ParseFloat(text, 64)
+	if math.IsNaN(f) || err != nil && !math.IsInf(f, 0) {
+		return 0, false, false
+	}
+	return f, err == nil && (f != 0 || isZero(text)), true
+}
+
+// floatSyntax converts C's syntax for a floating-point number to Go's.
+func floatSyntax(b []byte) (string, bool) {
+	text := string(b)
+	if strings.ContainsAny(text, "xX") && !strings.ContainsAny(text, "pP") {
+		text += "p0"
+	}
+	return text, !strings.Contains(text, "_")
+}
+
+// isZero reports whether all digits of a number's mantissa are 0.
+func isZero(text string) bool {
+	rest := strings.TrimLeft(text, "+-0.xX")
+	return rest == "" || rest[0]|0x20 == 'p' || rest[0]|0x20 == 'e' && !strings.ContainsAny(text, "xX")
+}
+
+// AppendDouble formats f as Valkey formats a score: with the fewest digits that identify it.
+func AppendDouble(b []byte, f float64) []byte {
+	switch {
+	case math.IsNaN(f):
+		return append(b, "nan"...)
+	case math.IsInf(f, 1):
+		return append(b, "inf"...)
+	case math.IsInf(f, -1):
+		return append(b, "-inf"...)
+	case f == 0 && math.Signbit(f):
+		return append(b, "-0"...)
+	case f == math.Trunc(f) && math.Abs(f) <= 1<<62:
+		return strconv.AppendInt(b, int64(f), 10)
+	}
+	mantissa, exponent, _ := bytes.Cut(strconv.AppendFloat(nil, math.Abs(f), 'e', -1, 64), []byte("e"))
+	exp, _ := strconv.Atoi(string(exponent))
+	digits := max(1, len(mantissa)-1)
+	// last is the power of ten of the last digit.
+	if last := exp - digits + 1; last >= 0 && last < 8 || last < 0 && (last > -7 || max(exp, -exp) < 4) {
+		return strconv.AppendFloat(b, f, 'f', -1, 64)
+	}
+	if f < 0 {
+		b = append(b, '-')
+	}
+	b = append(append(b, mantissa...), 'e', exponent[0])
+	return strconv.AppendInt(b, int64(max(exp, -exp)), 10)
+}

@@ -1,0 +1,239 @@
+package kv
+
+import (
+	"encoding/binary"
+
+	"github.com/cespare/xxhash/v2"
+
+	"tercet.dev/tercet/internal/codec"
+)
+
+// The first byte of a row's key. DESIGN.md has the formats.
+const (
+	rowCounter = 'c'
+	rowGarbage = 'g'
+	rowHeader  = 'h'
+	rowMember  = 'm'
+	rowNode    = 'n'
+	rowExpiry  = 'x'
+)
+
+// The second byte of a counter's key.
+const (
+	counterExpiring = 'e'
+	counterGarbage  = 'g'
+	counterIDs      = 'i'
+	counterKeys     = 'k'
+)
+
+// Kind is the type of a key. The numbers are stored: append only.
+type Kind uint8
+
+// The types of keys.
+const (
+	KindNone Kind = iota
+	KindString
+	KindList
+	KindSet
+	KindZSet
+	KindHash
+	// KindStream is never in a header.
+	KindStream
+)
+
+// String returns the name that TYPE reports.
+func (k Kind) String() string {
+	return [...]string{"none", "string", "list", "set", "zset", "hash", "stream"}[k]
+}
+
+// Expiry is when a key expires, in cluster time and as the Unix time that clients are told. The zero Expiry is never.
+type Expiry struct{ At, Wall int64 }
+
+// expiryAt returns the expiry for a Unix time in milliseconds.
+func (k *Keyspace) expiryAt(wall int64) Expiry {
+	const far = int64(1) << 60
+	return Expiry{At: max(1, k.Now+min(max(wall, -far), far)-k.Wall), Wall: wall}
+}
+
+// due reports whether the expiry has passed.
+func (k *Keyspace) due(e Expiry) bool { return e.At != 0 && e.At <= k.Now }
+
+// header is the row of a key.
+type header struct {
+	kind    Kind
+	version uint64
+	expiry  Expiry
+	// id names the object's other rows, so that they do not depend on its key. It is 0 while there are none.
+	id uint64
+	// body is a short string, or the roots of a collection's trees.
+	body []byte
+}
+
+func (h *header) encode() []byte {
+	b := append(make([]byte, 0, 32+len(h.body)), byte(h.kind))
+	b = binary.AppendUvarint(b, h.version)
+	if b = codec.AppendVarint(b, h.expiry.At); h.expiry.At != 0 {
+		b = codec.AppendVarint(b, h.expiry.Wall)
+	}
+	return append(binary.AppendUvarint(b, h.id), h.body...)
+}
+
+func parseHeader(row []byte) header {
+	r := codec.Reader{Rest: row}
+	h := header{kind: Kind(r.UpTo(uint64(KindHash))), version: r.Uvarint()}
+	if h.expiry.At = r.Varint(); h.expiry.At != 0 {
+		h.expiry.Wall = r.Varint()
+	}
+	h.id = r.Uvarint()
+	h.body = r.Take(uint64(len(r.Rest)))
+	check(r.Err())
+	return h
+}
+
+// Keys and unordered elements are sorted by a hash, which is the cursor of the SCAN commands. It has 48 bits because some
+// clients keep the cursor in a floating-point number.
+const (
+	cursorBytes = 6
+	cursorMax   = 1<<(8*cursorBytes) - 1
+)
+
+func appendCursor(b []byte, cursor uint64) []byte {
+	return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint16(b, uint16(cursor>>32)), uint32(cursor))
+}
+
+// cursorAt is the inverse of appendCursor.
+func cursorAt(b []byte) uint64 {
+	return uint64(binary.BigEndian.Uint16(b))<<32 | uint64(binary.BigEndian.Uint32(b[2:]))
+}
+
+// appendHashed appends the cursor of name, and name.
+func appendHashed(b, name []byte) []byte {
+	return append(appendCursor(b, xxhash.Sum64(name)&cursorMax), name...)
+}
+
+// object is a key that a command has opened. The command changes header and then calls save. It must not hold two objects for
+// one key if it changes either.
+type object struct {
+	header
+	db        int
+	name, row []byte
+	// stored is what the key holds now, even if that has expired.
+	stored header
+}
+
+// open looks a key up in the selected database. A missing or expired key has KindNone.
+func (k *Keyspace) open(name []byte) *object { return k.openIn(k.DB, name) }
+
+func (k *Keyspace) openIn(db int, name []byte) *object {
+	if k.OnRead != nil {
+		k.OnRead(db, name)
+	}
+	o := &object{db: db, name: name, row: appendHashed(append(make([]byte, 0, 2+cursorBytes+len(name)), rowHeader, byte(db)), name)}
+	if row := k.get(o.row); row != nil {
+		if o.stored = parseHeader(row); !k.due(o.stored.expiry) {
+			o.header = o.stored
+			return o
+		}
+	}
+	if k.Streams != nil {
+		if expiry, found := k.Streams.Stream(db, name); found {
+			o.kind, o.expiry = KindStream, expiry
+		}
+	}
+	return o
+}
+
+// openAs is open for a key that must be missing or of the given kind.
+func (k *Keyspace) openAs(name []byte, kind Kind) *object {
+	o := k.open(name)
+	if o.kind != kind && o.kind != KindNone {
+		fail("WRONGTYPE Operation against a key holding the wrong kind of value")
+	}
+	return o
+}
+
+// clear empties an object, which may be a stream, for new contents. save discards the old ones.
+func (k *Keyspace) clear(o *object) {
+	if o.kind == KindStream {
+		k.changed = true
+		k.Streams.DropStream(o.db, o.name)
+	}
+	o.header = header{}
+}
+
+// remove deletes a key of any kind, in constant time.
+func (k *Keyspace) remove(o *object) {
+	k.clear(o)
+	k.save(o)
+}
+
+// save stores an object that is not a stream, and maintains the counters and the expiry index. It deletes the key if the kind is
+// KindNone or the expiry has passed. If the ID has changed, the rows under the old one become garbage.
+func (k *Keyspace) save(o *object) {
+	old := o.stored
+	if old.id != 0 && old.id != o.id {
+		k.discard(&old)
+	}
+	if k.due(o.expiry) {
+		if o.id != 0 {
+			k.discard(&o.header)
+		}
+		o.kind = KindNone
+	}
+	if o.kind == KindNone {
+		if o.header = (header{}); old.kind == KindNone {
+			return
+		}
+		k.delete(o.row)
+	} else {
+		o.version = k.Version
+		k.set(o.row, o.encode())
+	}
+	if d := btoi(o.kind != KindNone) - btoi(old.kind != KindNone); d != 0 {
+		k.addTo([]byte{rowCounter, counterKeys, byte(o.db)}, d)
+	}
+	if d := btoi(o.expiry.At != 0) - btoi(old.expiry.At != 0); d != 0 {
+		k.addTo([]byte{rowCounter, counterExpiring, byte(o.db)}, d)
+	}
+	if o.expiry.At != old.expiry.At {
+		if old.expiry.At != 0 {
+			k.delete(o.expiryRow(old.expiry.At))
+		}
+		if o.expiry.At != 0 {
+			k.set(o.expiryRow(o.expiry.At), []byte{0})
+		}
+	}
+	o.stored = o.header
+	if k.OnChange != nil {
+		k.OnChange(o.db, o.name, o.kind)
+	}
+}
+
+func (o *object) expiryRow(at int64) []byte {
+	b := append(make([]byte, 0, 10+len(o.name)), rowExpiry)
+	return append(append(binary.BigEndian.AppendUint64(b, uint64(at)), byte(o.db)), o.name...)
+}
+
+// move gives the contents and expiry of from, which is not a stream, to another key, in constant time.
+func (k *Keyspace) move(from, to *object) {
+	k.clear(to)
+	to.header = from.header
+	from.stored.id = 0
+	k.remove(from)
+	k.save(to)
+}
+
+// ownID returns the object's ID, which it allocates at the first call.
+func (k *Keyspace) ownID(h *header) uint64 {
+	if h.id == 0 {
+		h.id = k.addTo([]byte{rowCounter, counterIDs}, 1)
+	}
+	return h.id
+}
+
+func btoi(b bool) int {
+	if b {
+		return 1
+	}
+	return 0
+}

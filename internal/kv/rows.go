@@ -1,0 +1,124 @@
+package kv
+
+import (
+	"strings"
+
+	"github.com/RaduBerinde/btreemap"
+)
+
+// RowReader reads an ordered map of byte rows. An error is an I/O error.
+type RowReader interface {
+	// Get returns a row's value, which stays valid and which nobody changes. It does not retain key.
+	Get(key []byte) (value []byte, found bool, err error)
+	// Scan visits the rows with from <= key < to in ascending order, until visit returns false. A nil to has no upper bound.
+	// key and value are valid during the call. visit may read rows but must not change any.
+	Scan(from, to []byte, visit func(key, value []byte) bool) error
+}
+
+// Rows is the storage of a Keyspace.
+type Rows interface {
+	RowReader
+	// Set retains value, which is not empty and which nobody changes afterwards. It does not retain key.
+	Set(key, value []byte)
+	// Delete removes a row, if it exists.
+	Delete(key []byte)
+}
+
+// Overlay is a Rows that keeps its changes in memory, above a base that it does not change. Reads may run concurrently with each
+// other, but not with a change.
+type Overlay struct {
+	base RowReader
+	// changes has a nil value for a deleted row.
+	changes map[string]*change
+	order   *btreemap.BTreeMap[string, *change]
+	bytes   int
+}
+
+type change struct{ value []byte }
+
+// changeOverhead is the approximate memory that a changed row takes beside its key and value.
+const changeOverhead = 96
+
+// NewOverlay returns an overlay without changes. A nil base has no rows.
+func NewOverlay(base RowReader) *Overlay {
+	return &Overlay{base: base, changes: map[string]*change{}, order: btreemap.New[string, *change](16, strings.Compare)}
+}
+
+// Get implements RowReader.
+func (o *Overlay) Get(key []byte) ([]byte, bool, error) {
+	if c := o.changes[string(key)]; c != nil {
+		return c.value, c.value != nil, nil
+	}
+	if o.base == nil {
+		return nil, false, nil
+	}
+	return o.base.Get(key)
+}
+
+// Set implements Rows.
+func (o *Overlay) Set(key, value []byte) {
+	c := o.changes[string(key)]
+	if c == nil {
+		c = &change{}
+		name := string(key)
+		o.changes[name] = c
+		o.order.ReplaceOrInsert(name, c)
+		o.bytes += len(key) + changeOverhead
+	}
+	o.bytes += len(value) - len(c.value)
+	c.value = value
+}
+
+// Delete implements Rows.
+func (o *Overlay) Delete(key []byte) {
+	if o.base != nil {
+		o.Set(key, nil)
+	} else if name, c, found := o.order.Delete(string(key)); found {
+		delete(o.changes, name)
+		o.bytes -= len(name) + len(c.value) + changeOverhead
+	}
+}
+
+// Scan implements RowReader.
+func (o *Overlay) Scan(from, to []byte, visit func(key, value []byte) bool) error {
+	next, more := btreemap.GE(string(from)), true
+	// upTo visits the changed rows from next to stop.
+	upTo := func(stop btreemap.UpperBound[string]) {
+		o.order.AscendFunc(next, stop, func(key string, c *change) bool {
+			more = c.value == nil || visit([]byte(key), c.value)
+			return more
+		})
+	}
+	if o.base != nil {
+		err := o.base.Scan(from, to, func(key, value []byte) bool {
+			name := string(key)
+			upTo(btreemap.LE(name))
+			next = btreemap.GT(name)
+			more = more && (o.changes[name] != nil || visit(key, value))
+			return more
+		})
+		if err != nil || !more {
+			return err
+		}
+	}
+	if to == nil {
+		upTo(btreemap.Max[string]())
+	} else {
+		upTo(btreemap.LT(string(to)))
+	}
+	return nil
+}
+
+// Changes visits the changed rows in ascending order. A nil value is a deletion.
+func (o *Overlay) Changes(visit func(key string, value []byte)) {
+	o.order.AscendFunc(btreemap.Min[string](), btreemap.Max[string](), func(key string, c *change) bool {
+		visit(key, c.value)
+		return true
+	})
+}
+
+// Len returns the number of changed rows.
+func (o *Overlay) Len() int { return len(o.changes) }
+
+// Bytes returns the approximate memory that the changes take.
+func (o *Overlay) Bytes() int { return o.bytes }
