@@ -43,7 +43,7 @@ func (e *Engine) Apply(index, term uint64, entry []byte, results []Result, fx *E
 func (fx *Effects) reset() {
 	fx.Deliverable, fx.Due = fx.Deliverable[:0], fx.Due[:0]
 	fx.Appended, fx.Keys, fx.Documents = fx.Appended[:0], fx.Keys[:0], fx.Documents[:0]
-	fx.Unused = fx.Unused[:0]
+	fx.Unused, fx.Flushed = fx.Unused[:0], 0
 	fx.Topics, fx.InSync, fx.Configuration = false, false, false
 }
 

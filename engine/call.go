@@ -17,6 +17,8 @@ const QueryCall QueryKind = 78
 // Call runs a write of the command table. Result.Stream.Value is its encoded reply. A command that the feature level does not have
 // is refused with errs.Unsupported.
 type Call struct {
+	// DB is the selected database.
+	DB uint8
 	// Args begins with the command's name in lower case.
 	Args [][]byte
 }
@@ -26,15 +28,15 @@ func (c *Call) Kind() Kind { return CmdCall }
 
 // AppendTo implements Command.
 func (c *Call) AppendTo(b []byte) []byte {
-	return appendFields(append(b, byte(CmdCall), commandVersion), c.Args)
+	return appendFields(append(b, byte(CmdCall), commandVersion, c.DB), c.Args)
 }
 
 func decodeCall(r *reader) Command {
-	c := &Call{Args: make([][]byte, r.Count(1))}
+	c := &Call{DB: r.Byte(), Args: make([][]byte, r.Count(1))}
 	for i := range c.Args {
 		c.Args[i] = r.Bytes()
 	}
-	if len(c.Args) == 0 {
+	if len(c.Args) == 0 || c.DB >= kv.Databases {
 		r.Fail()
 	}
 	return c
@@ -43,6 +45,7 @@ func decodeCall(r *reader) Command {
 // callStores reports whether the body of a Call names a command that adds data.
 func callStores(body []byte) bool {
 	r := newReader(body)
+	r.Byte()
 	r.Count(1)
 	cmd := kv.Lookup(r.Bytes())
 	return cmd != nil && cmd.Stores()

@@ -18,6 +18,8 @@ type kindInfo struct {
 	level uint32
 	// stores computes CommandInfo.Stores from the body; nil means false.
 	stores func(body []byte) bool
+	// writesKeys is CommandInfo.WritesKeys.
+	writesKeys bool
 	// inExec allows the kind inside a transaction.
 	inExec bool
 }
@@ -71,16 +73,16 @@ func init() {
 		CmdStreamClaim:     {decode: decodeStreamClaim, level: 1, inExec: true},
 		CmdStreamAutoClaim: {decode: decodeStreamAutoClaim, level: 1, inExec: true},
 		CmdStreamNack:      {decode: decodeStreamNack, level: 1, inExec: true},
-		CmdKeyDelete:       {decode: decodeKeyDelete, level: 1, inExec: true},
-		CmdKeyRename:       {decode: decodeKeyRename, level: 1, stores: always, inExec: true},
-		CmdKeyCopy:         {decode: decodeKeyCopy, level: 1, stores: always, inExec: true},
-		CmdKeyExpire:       {decode: decodeKeyExpire, level: 1, inExec: true},
-		CmdStringSet:       {decode: decodeStringSet, level: 1, stores: always, inExec: true},
-		CmdStringGetDel:    {decode: decodeStringGetDel, level: 1, inExec: true},
-		CmdFlush:           {decode: decodeFlush, level: 1, inExec: true},
+		CmdKeyDelete:       {decode: decodeKeyDelete, level: 1, writesKeys: true, inExec: true},
+		CmdKeyRename:       {decode: decodeKeyRename, level: 1, stores: always, writesKeys: true, inExec: true},
+		CmdKeyCopy:         {decode: decodeKeyCopy, level: 1, stores: always, writesKeys: true, inExec: true},
+		CmdKeyExpire:       {decode: decodeKeyExpire, level: 1, writesKeys: true, inExec: true},
+		CmdStringSet:       {decode: decodeStringSet, level: 1, stores: always, writesKeys: true, inExec: true},
+		CmdStringGetDel:    {decode: decodeStringGetDel, level: 1, writesKeys: true, inExec: true},
+		CmdFlush:           {decode: decodeFlush, level: 1, writesKeys: true, inExec: true},
 		CmdExec:            {decode: decodeExec, inspect: inspectExec, level: 1},
 
-		CmdCall: {decode: decodeCall, level: kv.FirstLevel, stores: callStores, inExec: true},
+		CmdCall: {decode: decodeCall, level: kv.FirstLevel, stores: callStores, writesKeys: true, inExec: true},
 	}
 }
 
@@ -149,7 +151,10 @@ type CommandInfo struct {
 	// Stores is set for a command that adds to what is stored, and for a transaction with one: its acknowledgement waits for all
 	// in-sync zones by default, and it is refused while a disk is full. What only moves along what is stored (receives,
 	// acknowledgements, claims) waits for a majority.
-	Stores       bool
+	Stores bool
+	// WritesKeys is set for a Valkey command that changes keys other than through a stream command, and for a transaction with one. Even
+	// if it only removes data, its acknowledgement waits for the in-sync zones by default.
+	WritesKeys   bool
 	Topic, Group []byte
 	// Messages is the number of messages of a Publish, 1 for a StreamAdd.
 	Messages int
@@ -187,5 +192,6 @@ func Inspect(cmd []byte) (CommandInfo, error) {
 		return CommandInfo{}, err
 	}
 	info.Kind, info.Stores = k, info.Stores || stores(cmd)
+	info.WritesKeys = info.WritesKeys || kinds[k].writesKeys
 	return info, nil
 }

@@ -89,6 +89,8 @@ type Query struct {
 	Wait time.Duration
 	// Stream is what the stream and key queries need beyond this.
 	Stream *StreamQuery
+	// DB is the database of QueryCall, QueryScan, QueryDBSize and QueryRandomKey. It must be 0 below feature level 3.
+	DB uint8
 }
 
 // Answer is what a Query gave; which fields are set depends on its kind.

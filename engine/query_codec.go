@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/kv"
 )
 
 const (
@@ -28,7 +29,10 @@ func AppendQuery(b []byte, q *Query) []byte {
 	b = q.Parked.append(b)
 	b = binary.AppendUvarint(b, q.DrainRate)
 	b = appendMillis(b, q.Wait)
-	return q.Stream.append(b)
+	if b = q.Stream.append(b); q.DB != 0 { // nodes below feature level 3 reject this byte
+		b = append(b, q.DB)
+	}
+	return b
 }
 
 // DecodeQuery decodes what AppendQuery wrote.
@@ -40,6 +44,11 @@ func DecodeQuery(b []byte) (Query, error) {
 	q := Query{Kind: QueryKind(r.Byte()), Topic: r.Text(), Group: r.Text(), Max: int(r.UpTo(1 << 31)), From: r.Uvarint(), After: r.Text(),
 		ID: r.messageID(), Deployment: r.Text(), Now: r.Varint(), Table: r.Text(), Key: r.Text(), Filter: r.messageFilter(), Parked: r.parkedFilter(),
 		DrainRate: r.Uvarint(), Wait: r.duration(), Stream: r.streamQuery()}
+	if len(r.Rest) > 0 {
+		if q.DB = r.Byte(); q.DB == 0 || q.DB >= kv.Databases {
+			r.Fail()
+		}
+	}
 	if err := r.Err(); err != nil {
 		return Query{}, err
 	}

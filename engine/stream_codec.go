@@ -1098,6 +1098,7 @@ func inspectExec(r reader) (info CommandInfo, err error) {
 			return info, err
 		}
 		info.Stores = info.Stores || !it.read && stores(it.bytes)
+		info.WritesKeys = info.WritesKeys || !it.read && kinds[it.bytes[0]].writesKeys
 	}
 	return info, r.Err()
 }

@@ -360,6 +360,8 @@ type Effects struct {
 	Keys      []string
 	Topics    bool
 	Documents []string
+	// Flushed has bit n set if database n was emptied. Keys need not list its keys.
+	Flushed uint16
 	// Unused are topics, each as of its last change, that were made for uploads which have ended without a message, and that nobody else has
 	// used. The state keeps them until the leader deletes them.
 	Unused []Watch

@@ -120,7 +120,7 @@ func (o *op) inspect() error {
 	if err != nil {
 		return err
 	}
-	o.kind, o.stores = info.Kind, info.Stores
+	o.kind, o.stores, o.writesKeys = info.Kind, info.Stores, info.WritesKeys
 	switch info.Kind {
 	case engine.CmdPublish, engine.CmdStreamAdd:
 		o.topic, o.count = info.Topic, info.Messages
@@ -344,7 +344,7 @@ func (l *Leader) received(body []byte) (*op, error) {
 	if err != nil {
 		return nil, err
 	}
-	o.require = o.require.resolve(o.stores, l.env.Publishes)
+	o.require = o.require.resolve(&o.request, l.env.Publishes)
 	return o, nil
 }
 

@@ -13,7 +13,7 @@ import (
 type Require uint8
 
 const (
-	// Default is the node's Durability for a publish, and Majority for every other command.
+	// Default is the node's Durability for a publish and for a write to Valkey keys, and Majority for every other command.
 	Default Require = iota
 	// Majority waits for the commit by a majority, and the apply on the leader.
 	Majority
@@ -26,12 +26,14 @@ const (
 
 // resolve replaces Default; publishes is what it means for a command that stores something. The node that received the
 // command does this, so that its leader need not be configured alike.
-func (r Require) resolve(stores bool, publishes Require) Require {
+func (r Require) resolve(q *request, publishes Require) Require {
 	switch {
 	case r != Default:
 		return r
-	case stores:
+	case q.stores:
 		return publishes
+	case q.writesKeys && publishes != Majority:
+		return InSyncZones // not AllZones: pops and deletions go on while a zone is down
 	}
 	return Majority
 }
@@ -81,7 +83,7 @@ func NewCall(p Proposal, publishes Require) (*Call, error) {
 	if err := o.inspect(); err != nil {
 		return nil, errs.Of(errs.BadRequest).With(err)
 	}
-	o.require = p.Require.resolve(o.stores, publishes)
+	o.require = p.Require.resolve(&o.request, publishes)
 	if p.Timeout > 0 {
 		c.deadline = time.Now().Add(p.Timeout)
 	}

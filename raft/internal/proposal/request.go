@@ -12,8 +12,8 @@ import (
 type request struct {
 	cmd  []byte
 	kind engine.Kind
-	// stores is engine.CommandInfo.Stores.
-	stores bool
+	// stores and writesKeys are those of engine.CommandInfo.
+	stores, writesKeys bool
 	// topic is a publish's, a part of cmd.
 	topic []byte
 	// refs are the groups of a receive that may park; it is served by whichever has something first.
