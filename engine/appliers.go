@@ -60,7 +60,8 @@ func init() {
 		CmdFlush:           decoded(infallible((*Engine).applyFlush)),
 		CmdExec:            func(e *Engine, r reader, end uint32, res *Result) error { return e.applyExec(&r, end, res) },
 
-		CmdCall: decoded((*Engine).applyCall),
+		CmdBlockingCall: decoded((*Engine).applyBlockingCall),
+		CmdCall:         decoded((*Engine).applyCall),
 	}
 }
 

@@ -82,7 +82,8 @@ func init() {
 		CmdFlush:           {decode: decodeFlush, level: 1, writesKeys: true, inExec: true},
 		CmdExec:            {decode: decodeExec, inspect: inspectExec, level: 1},
 
-		CmdCall: {decode: decodeCall, level: kv.FirstLevel, stores: callStores, writesKeys: true, inExec: true},
+		CmdBlockingCall: {decode: decodeBlockingCall, level: kv.FirstLevel, writesKeys: true},
+		CmdCall:         {decode: decodeCall, level: kv.FirstLevel, stores: callStores, writesKeys: true, inExec: true},
 	}
 }
 

@@ -48,6 +48,7 @@ func sampleStreamCommands() map[string]Command {
 		"set":        &StringSet{Key: "k", Value: []byte("v"), By: Deadline{Set: true, Ms: 1000}, KeepTTL: true, When: IfPresent, Get: true},
 		"getdel":     &StringGetDel{Key: "k"},
 		"call":       &Call{Args: fieldsOf("incrby", "k", "2")},
+		"blpop":      &BlockingCall{Call{DB: 1, Args: fieldsOf("blpop", "k", "0")}},
 		"flush":      &Flush{},
 		"exec": &Exec{Watches: []Watch{{"k", 9}}, Ops: []ExecOp{{Command: &StreamAdd{Key: "s", Fields: fieldsOf("a", "b")}},
 			{Query: &Query{Kind: QueryStreamLen, Topic: "s"}}, {Command: &StreamAck{Key: "s", Group: "g", IDs: []StreamID{id(1, 1)}}}}},

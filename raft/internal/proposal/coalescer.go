@@ -66,6 +66,7 @@ type coalescerEnv struct {
 type coalescer struct {
 	env      coalescerEnv
 	lot      *lot
+	pops     pops
 	bytesMax int64
 
 	wake  chan struct{}
@@ -203,6 +204,7 @@ func newCoalescer(env coalescerEnv, bytesMax int64) *coalescer {
 	c := &coalescer{env: env, bytesMax: bytesMax, wake: make(chan struct{}, 1),
 		inFlight: make(map[*byte]*Batch, entriesInFlight)}
 	c.lot = newLot(c.signal)
+	c.pops.signal = c.signal
 	return c
 }
 
@@ -264,11 +266,23 @@ func (c *coalescer) enqueue(o *op) {
 	}
 }
 
+// addPop makes a blocking pop wait. It counts towards the next entry like a queued op.
+func (c *coalescer) addPop(o *op) parking {
+	place := c.pops.add(o)
+	c.mu.Lock()
+	wake := c.enoughLocked()
+	c.mu.Unlock()
+	if wake {
+		c.signal()
+	}
+	return place
+}
+
 // enoughLocked reports whether what waits is worth an entry of its own. An entry costs every node about the same however much
 // it holds, and the log writes one after the other anyway: so beside others it goes with half of what an entry may hold, or with twice
 // as many ops as the last one had, unless those were few.
 func (c *coalescer) enoughLocked() bool {
-	n := len(c.queue) - c.head + len(c.parts)
+	n := len(c.queue) - c.head + len(c.parts) + int(c.pops.pending.Load())
 	switch {
 	case len(c.urgent) > 0 || c.mode != Open || c.bytes >= limits.EntryBytesTarget/2:
 		return true
@@ -286,7 +300,7 @@ func (c *coalescer) expectLocked(b *Batch) {
 		c.alone--
 	default:
 		now := time.Now()
-		c.company = len(c.queue) - c.head + len(b.ops)*3/4
+		c.company = len(c.queue) - c.head + int(c.pops.pending.Load()) + len(b.ops)*3/4
 		c.companyUntil = now.Add(min(2*now.Sub(b.since), companyWait))
 	}
 }
@@ -327,10 +341,11 @@ func (c *coalescer) setMode(m Mode) {
 		queued = append(append(queued, c.queue[c.head:]...), c.parts...)
 		c.queue, c.head, c.parts, c.bytes = nil, 0, nil, 0
 		c.lanes = nil // what was accepted may go back: the order begins anew
-		parked = c.lot.close()
+		parked = append(c.lot.close(), c.pops.close()...)
 	}
 	if m == Open {
 		c.lot.open()
+		c.pops.open()
 	}
 	if m == Closed {
 		queued = append(queued, c.urgent...)
@@ -417,7 +432,7 @@ func (c *coalescer) settleDown() {
 	seen := 0
 	for range gatherRounds {
 		c.mu.Lock()
-		n := len(c.queue) - c.head
+		n := len(c.queue) - c.head + int(c.pops.pending.Load())
 		full := c.mode != Open || len(c.inFlight) >= entriesInFlight
 		c.mu.Unlock()
 		if full || n == seen {
@@ -459,7 +474,18 @@ func (c *coalescer) next() (*Batch, time.Duration) {
 	if company := c.companyLocked(); company > 0 && (wait <= 0 || company < wait) {
 		wait = company
 	}
+	receives := len(ride)
+	if c.pops.pending.Load() > 0 && c.mode == Open && !c.pressed && len(c.inFlight) < entriesInFlight && (receives > 0 || c.enoughLocked()) {
+		c.mu.Unlock()
+		var err error
+		if ride, err = c.pops.take(ride); err != nil {
+			c.env.fatal(err)
+			return nil, 0
+		}
+		c.mu.Lock()
+	}
 	ops := c.gatherLocked(len(ride) > 0)
+	c.last += len(ride) - receives
 	resting := c.resting
 	c.mu.Unlock()
 	if len(ops) == 0 && len(ride) == 0 {
@@ -574,6 +600,9 @@ func (c *coalescer) build(ops, ride []*op) *Batch {
 			part = part || o.kind == engine.CmdUploadPart
 			return true
 		}
+		if o.popKeys != nil {
+			c.pops.remove(o)
+		}
 		o.endAgain(false)
 		return false
 	}
@@ -619,6 +648,8 @@ func (c *coalescer) build(ops, ride []*op) *Batch {
 			ride, budget = c.lot.behind(string(t.topic), t.messages, budget, ride)
 		}
 	}
+	ride = c.pops.behind(kept, ride)
+	c.pops.endEntry()
 	// From whichever lines of the lot they come: who has waited longest is served first.
 	slices.SortStableFunc(ride, func(a, b *op) int { return a.since.Compare(b.since) })
 	for _, o := range ride {

@@ -79,6 +79,9 @@ func appendCommand(b []byte, o *op, now time.Time) []byte {
 // waitMaxMs bounds the waiting times that another node may ask for.
 const waitMaxMs = uint64(time.Hour / time.Millisecond)
 
+// waitedMaxMs bounds how long a command may have waited. A blocking pop keeps its place in line for as long as it takes.
+const waitedMaxMs = 1 << 42
+
 func decodeForwarded(b []byte, now time.Time) (*op, error) {
 	r := codec.Reader{Rest: b}
 	if r.Byte() != forwardVersion {
@@ -95,7 +98,7 @@ func decodeForwarded(b []byte, now time.Time) (*op, error) {
 	if o.ordered = flags&commandOrdered != 0; o.ordered {
 		o.after, o.floor = r.Uvarint(), r.Uvarint()
 	}
-	if r.Failed || o.ordered && (o.after >= o.number || o.floor > o.number) || waited > waitMaxMs || wait > waitMaxMs || flags&commandRequireMask > byte(AllZones) {
+	if r.Failed || o.ordered && (o.after >= o.number || o.floor > o.number) || waited > waitedMaxMs || wait > waitMaxMs || flags&commandRequireMask > byte(AllZones) {
 		return nil, codec.ErrMalformed
 	}
 	o.require = Require(flags & commandRequireMask)
@@ -128,6 +131,10 @@ func (o *op) inspect() error {
 		if o.receive = engine.ParkProbe(o.cmd); o.receive != nil {
 			o.refs = o.receive.Refs()
 			o.count = info.Max
+		}
+	case engine.CmdBlockingCall:
+		if o.popKeys = engine.PopKeys(o.cmd); o.popKeys == nil || len(o.cmd) > popBytesMax {
+			return codec.ErrMalformed
 		}
 	case engine.CmdReceive:
 		c, err := engine.DecodeCommand(o.cmd)
@@ -359,7 +366,7 @@ func (l *Leader) Take(r *peer.Request) bool {
 	}
 	f := &forwarded{l: l, r: r}
 	o.from = f
-	if o.receive == nil || o.ordered {
+	if o.receive == nil && o.popKeys == nil || o.ordered {
 		// A connection that ends takes nothing back: the origin repeats what it got no answer to, and what was accepted
 		// keeps its place in the order.
 		l.accept(o)
@@ -369,9 +376,17 @@ func (l *Leader) Take(r *peer.Request) bool {
 		r.Rest() // thousands that wait are no reason to turn a publish away
 	}
 	l.inbox.mu.Lock()
+	earlier := l.inbox.ops[forwardKey{o.intake, o.number}]
 	l.inbox.ops[forwardKey{o.intake, o.number}] = o
 	l.inbox.mu.Unlock()
 	f.left = context.AfterFunc(r.Session.Context(), func() { l.dropOp(o) }) // nobody is left to answer
+	if o.popKeys != nil {
+		if earlier != nil {
+			l.dropOp(earlier) // its connection is broken, so what it took would reach nobody
+		}
+		l.accept(o)
+		return true
+	}
 	return l.env.Spawn(func() { l.accept(o) })
 }
 
@@ -379,6 +394,15 @@ func (l *Leader) Take(r *peer.Request) bool {
 func (l *Leader) dropOp(o *op) {
 	o.withdraw()
 	if !o.parkUntil.IsZero() {
+		l.endWait(o)
+	}
+}
+
+// endWait ends the wait of a receive or a blocking pop.
+func (l *Leader) endWait(o *op) {
+	if o.popKeys != nil {
+		l.coal.pops.cancel(o)
+	} else {
 		l.coal.lot.expire(o)
 	}
 }
@@ -399,7 +423,7 @@ func (l *Leader) ServeWithdraw(body []byte) ([]byte, error) {
 	o := l.inbox.ops[key]
 	l.inbox.mu.Unlock()
 	if o != nil {
-		l.coal.lot.expire(o)
+		l.endWait(o)
 	}
 	return nil, nil
 }

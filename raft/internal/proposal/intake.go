@@ -97,7 +97,7 @@ type Intake struct {
 	pumping  bool
 	// numberedAt is when a number was last given out.
 	numberedAt time.Time
-	// given counts the results so far, and the messages and entries in them.
+	// given counts the results so far, and the messages, entries and KiB of values in them.
 	given uint64
 	// timed counts the calls with a deadline of their own.
 	timed int
@@ -500,13 +500,25 @@ func (in *Intake) endLocked(c *Call, reply *Reply, err *errs.Error) {
 	in.bytes -= int64(len(c.first.cmd))
 	in.given++
 	if reply != nil {
-		in.given += uint64(reply.Given())
+		in.given += uint64(reply.Given() + valueBytes(&reply.Result)>>10)
 	}
 	in.unholdLocked(c)
 	if !c.abandoned.IsZero() {
 		return
 	}
 	in.tellLocked(c, reply, err)
+}
+
+// valueBytes is the size of the Valkey replies in a result. The engine keeps them until the lowest number has passed.
+func valueBytes(r *engine.Result) int {
+	if r.Stream == nil {
+		return 0
+	}
+	n := len(r.Stream.Value)
+	for i := range r.Stream.Exec {
+		n += valueBytes(&r.Stream.Exec[i].Result)
+	}
+	return n
 }
 
 // complete takes an outcome from the node that an attempt was sent to.

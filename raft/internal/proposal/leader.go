@@ -50,6 +50,8 @@ func NewLeader(env Env) *Leader {
 	l.coal = newCoalescer(coalescerEnv{stamp: env.Clock.Stamp, level: env.Engine.Level, propose: env.Propose,
 		pressed: env.Pressed, refuse: env.Refuse, eng: env.Engine, fatal: env.Fatal}, env.BytesMax)
 	l.coal.lot.expired = l.foundNothing
+	l.coal.pops.empty = l.foundNothing
+	l.coal.pops.length = func(key engine.PopKey) (int, error) { return env.Engine.Poppable(key, env.Clock.Now().Cluster) }
 	l.coal.lot.deleted = func(ops []*op) {
 		for _, o := range ops {
 			o.reply = Reply{}
@@ -102,8 +104,8 @@ func (l *Leader) GiveUpAll() { l.acks.giveUp() }
 // InFlight counts the entries that are proposed and not yet applied.
 func (l *Leader) InFlight() int { return l.coal.flying() }
 
-// Parked counts the receives that wait for messages.
-func (l *Leader) Parked() int { return l.coal.lot.len() }
+// Parked counts the receives that wait for messages, and the blocking pops.
+func (l *Leader) Parked() int { return l.coal.lot.len() + int(l.coal.pops.size.Load()) }
 
 // AwaitingZones counts the applied publishes that wait for the disks of other zones.
 func (l *Leader) AwaitingZones() int { return l.acks.waiting() }
@@ -111,6 +113,10 @@ func (l *Leader) AwaitingZones() int { return l.acks.waiting() }
 // accept takes an op on the node that leads, from its own intake or another node's.
 func (l *Leader) accept(o *op) {
 	// A repeat is always proposed: an earlier leader's entry may have leased something under its number.
+	if o.popKeys != nil && !o.repeat && !o.ordered && l.env.Refuse(o.kind, o.stores, o.require) == nil {
+		l.placed(o, l.coal.addPop(o))
+		return
+	}
 	// An ordered poll has to see what was submitted before it, which may not be applied yet.
 	if o.receive != nil && !o.repeat && !o.ordered && l.coal.isOpen() {
 		// A poll that finds nothing costs no entry: it is answered, or parked, from the applied state. It has
@@ -171,13 +177,20 @@ func (l *Leader) Settle(b *Batch, index, term uint64, results []engine.Result) e
 	ended := b.ops[:0]
 	for i, o := range b.ops {
 		o.reply.Result, o.reply.Index, o.reply.Term = results[i], index, term
+		if o.popKeys != nil && !o.reply.Parked {
+			l.coal.pops.remove(o)
+		}
 		switch {
 		case o.reply.Parked:
 			// Nothing is recorded under the number, and no entry of an earlier term can come any more: it has not
 			// been proposed, as far as anyone can tell.
 			o.repeat = false
 			o.phase.Store(phaseQueued)
-			l.placed(o, l.coal.lot.add(o))
+			if o.popKeys != nil {
+				l.placed(o, l.coal.addPop(o))
+			} else {
+				l.placed(o, l.coal.lot.add(o))
+			}
 			continue
 		case o.reply.Code == errs.OK && (o.require == AllZones || o.require == InSyncZones):
 			l.acks.add(o)
@@ -202,6 +215,7 @@ func (l *Leader) Settle(b *Batch, index, term uint64, results []engine.Result) e
 
 // Wake tells the lot what an apply made deliverable, now or by time.
 func (l *Leader) Wake(fx *engine.Effects) {
+	l.coal.pops.wake(fx.Keys)
 	for _, ref := range fx.Deliverable {
 		l.coal.lot.wake(ref)
 	}

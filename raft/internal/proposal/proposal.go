@@ -43,7 +43,7 @@ type Proposal struct {
 	// Command is an encoded engine command. The caller must not change it afterwards.
 	Command []byte
 	Require Require
-	// Wait makes an engine.Receive that finds nothing wait this long for something to be delivered.
+	// Wait makes an engine.Receive or engine.BlockingCall that finds nothing wait this long for something to be delivered.
 	Wait time.Duration
 	// Stop, when it is closed, ends the waiting of a receive: Propose returns what it was given, or nothing, as soon as
 	// that is certain. A context that ends gives up instead, with an outcome that may be unknown.
@@ -78,6 +78,9 @@ func NewCall(p Proposal, publishes Require) (*Call, error) {
 	if len(p.Command) > commandBytesMax {
 		return nil, errs.New(errs.MessageTooLarge, "the command is %d bytes long, and the limit is %d: split it", len(p.Command), commandBytesMax)
 	}
+	if len(p.Command) > popBytesMax && engine.Kind(p.Command[0]) == engine.CmdBlockingCall {
+		return nil, errs.New(errs.MessageTooLarge, "the keys of a blocking command may have %d KiB in total", popBytesMax>>10)
+	}
 	c := &Call{first: op{request: request{cmd: p.Command}}}
 	o := &c.first
 	if err := o.inspect(); err != nil {
@@ -87,10 +90,10 @@ func NewCall(p Proposal, publishes Require) (*Call, error) {
 	if p.Timeout > 0 {
 		c.deadline = time.Now().Add(p.Timeout)
 	}
-	if o.kind != engine.CmdReceive && o.kind != engine.CmdStreamReadGroup {
+	if o.kind != engine.CmdReceive && o.kind != engine.CmdStreamReadGroup && o.popKeys == nil {
 		return c, nil
 	}
-	wait := p.Wait > 0 && o.receive != nil
+	wait := p.Wait > 0 && o.receive != nil || o.popKeys != nil
 	if o.receive != nil && o.receive.Park != wait {
 		cmd, err := engine.WithPark(p.Command, wait)
 		if err != nil {

@@ -22,6 +22,8 @@ type request struct {
 	count int
 	// receive is the decoded command of a receive, for questions to the engine.
 	receive *engine.Receive
+	// popKeys are the keys that a blocking pop waits for; nil for other commands.
+	popKeys []engine.PopKey
 	require Require
 	// since orders parked receives: when this one began to wait.
 	since time.Time
@@ -61,6 +63,8 @@ type op struct {
 	park    parkState
 	expired bool
 	timer   *time.Timer
+
+	pop popState
 
 	// reply is set before the op ends with an outcome of kind replied or stillWaiting, and belongs to the origin then.
 	reply Reply

@@ -1,0 +1,112 @@
+package engine
+
+import (
+	"slices"
+
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/kv"
+)
+
+// CmdBlockingCall is the kind of a blocking pop outside a transaction.
+const CmdBlockingCall Kind = 90
+
+// BlockingCall is a Call of BLPOP or another blocking command. The engine never waits. If the command finds nothing, the result is
+// Parked and is not recorded, so the leader can propose it again under the same number.
+type BlockingCall struct{ Call }
+
+// Kind implements Command.
+func (c *BlockingCall) Kind() Kind { return CmdBlockingCall }
+
+// AppendTo implements Command.
+func (c *BlockingCall) AppendTo(b []byte) []byte {
+	at := len(b)
+	b = c.Call.AppendTo(b)
+	b[at] = byte(CmdBlockingCall)
+	return b
+}
+
+func decodeBlockingCall(r *reader) Command { return &BlockingCall{*decodeCall(r).(*Call)} }
+
+func (e *Engine) applyBlockingCall(c *BlockingCall, res *Result) error {
+	if err := e.applyCall(&c.Call, res); err != nil || res.Code != errs.OK {
+		return err
+	}
+	if reply := (kv.Value{Type: kv.Type(res.Stream.Value[0])}); reply.IsNull() {
+		res.Stream, res.Parked = nil, true
+	}
+	return nil
+}
+
+// PopKey is a list or a sorted set that blocking pops wait for.
+type PopKey struct {
+	// Name is the qualified name, as in Effects.Keys.
+	Name   string
+	Sorted bool
+}
+
+// PopKeys returns the distinct keys that an encoded BlockingCall waits for, or nil if it is not a blocking command of this release.
+func PopKeys(cmd []byte) []PopKey {
+	decoded, _ := DecodeCommand(cmd)
+	c, ok := decoded.(*BlockingCall)
+	if !ok {
+		return nil
+	}
+	row := kv.Lookup(c.Args[0])
+	if row == nil || row.Awaits == kv.KindNone || !row.Accepts(len(c.Args)) {
+		return nil
+	}
+	names, _ := row.Wait(c.Args)
+	slices.SortFunc(names, slices.Compare)
+	var keys []PopKey
+	for _, name := range slices.CompactFunc(names, slices.Equal) {
+		keys = append(keys, PopKey{kv.Qualify(int(c.DB), name), row.Awaits == kv.KindZSet})
+	}
+	return keys
+}
+
+// Pushes calls visit for each LPUSH, RPUSH and ZADD in an encoded command, with the most elements that it can add. It is a hint that
+// lets blocked pops share the command's entry. Effects.Keys reports every change.
+func Pushes(cmd []byte, visit func(key PopKey, elements int)) {
+	if k := Kind(cmd[0]); k == CmdCall || k == CmdExec {
+		c, _ := DecodeCommand(cmd)
+		visitPushes(c, visit)
+	}
+}
+
+func visitPushes(c Command, visit func(PopKey, int)) {
+	switch c := c.(type) {
+	case *Exec:
+		for _, op := range c.Ops {
+			visitPushes(op.Command, visit)
+		}
+	case *Call:
+		switch n := len(c.Args) - 2; {
+		case n < 1:
+		case string(c.Args[0]) == "lpush", string(c.Args[0]) == "rpush":
+			visit(PopKey{Name: kv.Qualify(int(c.DB), c.Args[1])}, n)
+		case string(c.Args[0]) == "zadd":
+			visit(PopKey{Name: kv.Qualify(int(c.DB), c.Args[1]), Sorted: true}, n/2)
+		}
+	}
+}
+
+// Poppable returns how many elements a key has at a cluster time, or -1 if it holds another type.
+func (e *Engine) Poppable(key PopKey, now int64) (int, error) {
+	length := "llen"
+	if key.Sorted {
+		length = "zcard"
+	}
+	db, name := kv.Split(key.Name)
+	a, err := e.Query(Query{Kind: QueryCall, DB: uint8(db), Now: now, Stream: &StreamQuery{Keys: []string{length, name}}})
+	if errs.CodeOf(err) == errs.WrongType {
+		return -1, nil
+	}
+	if err != nil {
+		return 0, err
+	}
+	reply, err := kv.Decode(a.Stream.Value)
+	if reply.Type == kv.TypeError {
+		return -1, err
+	}
+	return int(reply.Int), err
+}
