@@ -120,11 +120,14 @@ func removedKeys(name string, args [][]byte) [][]byte {
 }
 
 func (c *conn) logAudit(name, on string) {
+	if c.db != 0 {
+		on += " in database " + itoa(int64(c.db))
+	}
 	c.s.log.Info("audit", "who", strconv.Quote(c.user.Name), "did", strings.ToUpper(strings.ReplaceAll(name, "|", " ")), "on", on, "client", c.nc.RemoteAddr().String())
 }
 
 // namesStream reports whether one of the keys is a stream, as far as this node knows.
 func (c *conn) namesStream(keys [][]byte) bool {
-	a, err := c.s.backend.StaleQuery(*keysQuery(keys, nil).query)
+	a, err := c.s.backend.StaleQuery(engine.Query{Kind: engine.QueryKeys, Stream: &engine.StreamQuery{Keys: c.qualifyAll(keys)}})
 	return err != nil || slices.ContainsFunc(a.Stream.Keys, func(k engine.KeyInfo) bool { return k.Type == engine.KeyStream })
 }

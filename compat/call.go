@@ -3,6 +3,7 @@ package compat
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
@@ -12,20 +13,11 @@ import (
 
 // callHandler returns the handler of a command of the table in internal/kv: the engine gets the arguments and returns the reply.
 func callHandler(cmd *kv.Command) handler {
-	name := []byte(cmd.Name)
-	h := handler{call: cmd, build: func(_ *conn, a [][]byte) (operation, bool) {
-		op := operation{call: cmd, word: wordCall, block: noBlock}
-		for _, arg := range a {
-			op.size += len(arg) + 4
+	h := handler{call: cmd, build: func(c *conn, a [][]byte) (operation, bool) {
+		if (cmd.Name == "move" || cmd.Name == "swapdb") && c.s.databases() == 1 {
+			return c.fail("ERR " + strings.ToUpper(cmd.Name) + " is not allowed in cluster mode or with --upstream")
 		}
-		args := slices.Clone(a)
-		args[0] = name
-		if cmd.Write != nil {
-			op.command = &engine.Call{Args: args}
-		} else {
-			op.query = &engine.Query{Kind: engine.QueryCall, Stream: &engine.StreamQuery{Keys: strs(args)}}
-		}
-		return op, true
+		return c.callOperation(cmd, a), true
 	}}
 	if cmd.Overwrites {
 		h.audit = auditedOnStreams
@@ -33,26 +25,54 @@ func callHandler(cmd *kv.Command) handler {
 	return h
 }
 
-// belowLevel returns the error for a command that the cluster's feature level does not have yet, or "".
-func (c *conn) belowLevel(cmd *kv.Command) string {
-	s, need := c.s, cmd.MinLevel()
-	if s.level.Load() >= need {
-		return ""
+func (c *conn) callOperation(cmd *kv.Command, a [][]byte) operation {
+	op := operation{call: cmd, word: wordCall, block: noBlock}
+	for _, arg := range a {
+		op.size += len(arg) + 4
 	}
-	if s.backend.Status().Level < need {
-		// This node may only be lagging, so ask the leader with the bare name. One that has the command objects to the arguments.
-		// One that lacks it says unsupported or, if its release has no QueryCall, that the empty topic does not exist.
-		_, err := c.ask(engine.Query{Kind: engine.QueryCall, Stream: &engine.StreamQuery{Keys: []string{cmd.Name}}})
+	args := slices.Clone(a)
+	args[0] = []byte(cmd.Name)
+	if cmd.Writes() {
+		op.command = &engine.Call{DB: c.db, Args: args}
+	} else {
+		op.query = &engine.Query{Kind: engine.QueryCall, DB: c.db, Stream: &engine.StreamQuery{Keys: strs(args)}}
+	}
+	return op
+}
+
+// needLevel returns the error for a command that the cluster's feature level does not have yet, or "".
+func (c *conn) needLevel(name string, level uint32) string {
+	switch ok, err := c.hasLevel(level); {
+	case err != nil:
+		return errorText(err)
+	case !ok:
+		return fmt.Sprintf("ERR '%s' needs feature level %d: upgrade all nodes, then run tercet cluster finalize", name, level)
+	}
+	return ""
+}
+
+// hasLevel reports whether the cluster has reached a feature level that introduces commands of internal/kv.
+func (c *conn) hasLevel(level uint32) (bool, error) {
+	s := c.s
+	if s.level.Load() >= level {
+		return true, nil
+	}
+	if s.backend.Status().Level < level {
+		// This node may only be lagging, so ask the leader with the bare name of such a command. One that has the command objects to the
+		// arguments. One that lacks it says unsupported or, if its release has no QueryCall, that the empty topic does not exist.
+		commands := kv.Commands()
+		probe := commands[slices.IndexFunc(commands, func(cmd kv.Command) bool { return cmd.MinLevel() == level && !cmd.Accepts(1) })].Name
+		_, err := c.ask(engine.Query{Kind: engine.QueryCall, Stream: &engine.StreamQuery{Keys: []string{probe}}})
 		switch errs.CodeOf(err) {
 		case errs.OK, errs.BadRequest:
 		case errs.Unsupported, errs.TopicNotFound:
-			return fmt.Sprintf("ERR '%s' needs feature level %d: upgrade all nodes, then run tercet cluster finalize", cmd.Name, need)
+			return false, nil
 		default:
-			return errorText(err)
+			return false, err
 		}
 	}
-	s.level.Store(need)
-	return ""
+	s.level.Store(level)
+	return true, nil
 }
 
 func wordCall(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
@@ -74,22 +94,42 @@ func wordCall(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 	writeReply(w, &v)
 }
 
+// writeReply encodes a reply in the buffer's RESP version.
 func writeReply(w *resp.Buffer, v *kv.Value) {
 	switch v.Type {
 	case kv.TypeNull:
 		w.Null()
+	case kv.TypeNullArray:
+		w.NullArray()
 	case kv.TypeInt:
 		w.Int(v.Int)
+	case kv.TypeBool:
+		w.Bool(v.Int != 0)
 	case kv.TypeStatus:
 		w.Simple(view(v.Bytes))
 	case kv.TypeError:
 		w.Error(string(v.Bytes))
 	case kv.TypeBulk:
 		w.Bulk(v.Bytes)
+	case kv.TypeDouble:
+		w.DoubleText(v.Bytes)
 	case kv.TypeArray:
 		w.Array(len(v.Items))
-		for i := range v.Items {
-			writeReply(w, &v.Items[i])
+	case kv.TypeMap:
+		w.Map(len(v.Items) / 2)
+	case kv.TypeSet:
+		w.Set(len(v.Items))
+	case kv.TypePairs:
+		if w.V3 {
+			w.Array(len(v.Items) / 2)
+		} else {
+			w.Array(len(v.Items))
 		}
+	}
+	for i := range v.Items {
+		if v.Type == kv.TypePairs && w.V3 && i%2 == 0 {
+			w.Array(2)
+		}
+		writeReply(w, &v.Items[i])
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"crypto/rand"
 	"encoding/hex"
 
-	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -41,20 +40,6 @@ func cmdQuit(c *conn, _ [][]byte) {
 	c.finish("quit")
 }
 
-func cmdSelect(c *conn, a [][]byte) {
-	n, ok := resp.ParseInt(a[1])
-	switch {
-	case !ok:
-		c.w.Error("ERR value is not an integer or out of range")
-	case n != 0 && c.s.opts.Cluster:
-		c.w.Error("ERR SELECT is not allowed in cluster mode")
-	case n != 0:
-		c.w.Error("ERR DB index is out of range")
-	default:
-		c.w.OK()
-	}
-}
-
 func cmdReset(c *conn, _ [][]byte) {
 	c.dropQueued()
 	c.multi = nil
@@ -64,6 +49,7 @@ func cmdReset(c *conn, _ [][]byte) {
 	c.endTracking()
 	c.noReply, c.skipReply, c.readOnly, c.asking = false, false, false, false
 	c.w.V3 = false
+	c.selectDB(0)
 	c.desc.set(func(d *description) {
 		d.name, d.proto, d.multi, d.watch, d.sub, d.psub, d.ssub = "", 2, -1, 0, 0, 0, 0
 		d.noEvict, d.noTouch = false, false

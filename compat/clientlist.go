@@ -23,6 +23,7 @@ type description struct {
 	libVer      string
 	user        string
 	proto       int
+	db          uint8
 	sub, psub   int
 	ssub        int
 	multi       int // queued commands, -1 outside of a transaction
@@ -84,9 +85,9 @@ func (c *conn) line() string {
 	if spec := d.lastCommand.Load(); spec != nil {
 		last = spec.Name
 	}
-	return fmt.Sprintf("id=%d addr=%s laddr=%s fd=-1 name=%s age=%d idle=%d flags=%s db=0 sub=%d psub=%d ssub=%d multi=%d watch=%d qbuf=%d qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=%d oll=%d omem=%d tot-mem=%d events=r cmd=%s user=%s redir=%d resp=%d lib-name=%s lib-ver=%s",
+	return fmt.Sprintf("id=%d addr=%s laddr=%s fd=-1 name=%s age=%d idle=%d flags=%s db=%d sub=%d psub=%d ssub=%d multi=%d watch=%d qbuf=%d qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=%d oll=%d omem=%d tot-mem=%d events=r cmd=%s user=%s redir=%d resp=%d lib-name=%s lib-ver=%s",
 		c.id, c.nc.RemoteAddr(), c.nc.LocalAddr(), d.name, int(now.Sub(c.since).Seconds()),
-		int(now.Sub(time.Unix(0, d.lastAt.Load())).Seconds()), flags, d.sub, d.psub, d.ssub, d.multi, d.watch, d.qbuf,
+		int(now.Sub(time.Unix(0, d.lastAt.Load())).Seconds()), flags, d.db, d.sub, d.psub, d.ssub, d.multi, d.watch, d.qbuf,
 		obl, oll, obl, obl+d.qbuf, last, d.user, d.redirect, d.proto, d.libName, d.libVer)
 }
 

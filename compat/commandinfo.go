@@ -81,6 +81,14 @@ func writeKeySpecs(w *resp.Buffer, s *command.Spec) {
 		w.String("begin_search")
 		w.Map(2)
 		w.String("type")
+		if s.NumKeys != 0 && i == len(uses)-1 {
+			writeCountedKeys(w, s.NumKeys)
+			continue
+		}
+		if s.Name == "sort" && i > 0 {
+			writeUnknownKeys(w)
+			continue
+		}
 		if s.First == 0 { // XREAD and XREADGROUP: the first half of what follows STREAMS
 			last, limit = -1, 2
 			w.String("keyword")
@@ -95,14 +103,10 @@ func writeKeySpecs(w *resp.Buffer, s *command.Spec) {
 				w.Int(1)
 			}
 		} else {
-			if s.Last < 0 {
+			if s.Last < 0 && i == len(uses)-1 {
 				last = s.Last
 			}
-			w.String("index")
-			w.String("spec")
-			w.Map(1)
-			w.String("index")
-			w.Int(int64(s.First + i))
+			writeIndexSearch(w, s.First+i)
 		}
 		w.String("find_keys")
 		w.Map(2)
@@ -117,6 +121,44 @@ func writeKeySpecs(w *resp.Buffer, s *command.Spec) {
 		w.String("limit")
 		w.Int(int64(limit))
 	}
+}
+
+func writeIndexSearch(w *resp.Buffer, index int) {
+	w.String("index")
+	w.String("spec")
+	w.Map(1)
+	w.String("index")
+	w.Int(int64(index))
+}
+
+// writeCountedKeys completes a key specification for keys that follow their number.
+func writeCountedKeys(w *resp.Buffer, numKeys int) {
+	writeIndexSearch(w, numKeys)
+	w.String("find_keys")
+	w.Map(2)
+	w.String("type")
+	w.String("keynum")
+	w.String("spec")
+	w.Map(3)
+	w.String("keynumidx")
+	w.Int(0)
+	w.String("firstkey")
+	w.Int(1)
+	w.String("keystep")
+	w.Int(1)
+}
+
+// writeUnknownKeys completes a key specification for keys that only COMMAND GETKEYS can find.
+func writeUnknownKeys(w *resp.Buffer) {
+	w.String("unknown")
+	w.String("spec")
+	w.Map(0)
+	w.String("find_keys")
+	w.Map(2)
+	w.String("type")
+	w.String("unknown")
+	w.String("spec")
+	w.Map(0)
 }
 
 func cmdCommandDocs(c *conn, a [][]byte) {

@@ -35,6 +35,7 @@ type conn struct {
 	user          *acl.User
 	authenticated bool
 	usersRev      uint64
+	db            uint8
 	multi         *transaction
 	watches       []engine.Watch
 	readOnly      bool
@@ -56,6 +57,8 @@ type conn struct {
 	// getting is set once a GET was submitted, until a write that removes values has waited for it (beforeRemoval).
 	getting bool
 	keyUses []command.KeyUse
+	// writes counts the writes submitted, for reads that have to be repeated (askLater).
+	writes atomic.Uint64
 
 	desc description
 	// names is how many bytes the names of each kind take that the client has the server remember.

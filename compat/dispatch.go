@@ -95,7 +95,7 @@ func (c *conn) dispatch(args [][]byte) {
 		return
 	}
 	if call := handlers[spec.ID].call; call != nil {
-		if text := c.belowLevel(call); text != "" {
+		if text := c.needLevel(call.Name, call.MinLevel()); text != "" {
 			c.reject(spec, text)
 			return
 		}
@@ -123,7 +123,7 @@ func (c *conn) run(spec *command.Spec, args [][]byte) {
 		c.emit()
 		return
 	}
-	op, ok := h.build(c, args)
+	op, ok := c.build(spec, args)
 	if !ok {
 		c.emit()
 		return
@@ -139,6 +139,8 @@ func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation) {
 	switch {
 	case op.group != nil:
 		c.readGroup(op)
+	case op.call != nil && op.call.Awaits != kv.KindNone:
+		c.pop(op)
 	case op.command == &c.add && op.size > limits.FieldsBytesMax:
 		c.submitLarge(op)
 	case op.runs:
@@ -151,10 +153,11 @@ func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation) {
 		c.poll(op)
 	case op.command != nil:
 		c.beforeRemoval(op.command)
+		c.writes.Add(1)
 		c.submit(encode(op), op.word, nil, c.replyRoom(op))
 	case op.block >= 0:
 		c.readBlocking(op)
-	case !c.tracking.on && !c.readsStale() && c.owes():
+	case !c.tracking.on && !c.readsStale() && !unbounded(op) && c.owes():
 		c.submitRead(op)
 	default:
 		c.trackReads(queued{spec, args})
@@ -162,6 +165,12 @@ func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation) {
 		c.wordRead(&a, err, op)
 		c.emit()
 	}
+}
+
+// unbounded reports whether a read may return a whole collection. In a pipeline it waits for the commands before it, because a reply
+// from the log is limited to a few MiB.
+func unbounded(op *operation) bool {
+	return op.call != nil && op.call.LargeReply && strings.Contains(op.call.Categories, "slow")
 }
 
 // beforeRemoval is called before a write is submitted. One that removes values waits for a GET under way, which may have to be asked once more.

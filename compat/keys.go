@@ -7,6 +7,7 @@ import (
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/kv"
 )
 
 func strs(list [][]byte) []string {
@@ -53,14 +54,7 @@ func buildExists(_ *conn, a [][]byte) (operation, bool) {
 
 func buildType(_ *conn, a [][]byte) (operation, bool) {
 	return keysQuery(a[1:2], func(w *resp.Buffer, keys []engine.KeyInfo) {
-		switch keys[0].Type {
-		case engine.KeyStream:
-			w.Simple("stream")
-		case engine.KeyString:
-			w.Simple("string")
-		default:
-			w.Simple("none")
-		}
+		w.Simple(keys[0].Type.String())
 	}), true
 }
 
@@ -177,9 +171,10 @@ func buildCopy(c *conn, a [][]byte) (operation, bool) {
 			if !ok {
 				return operation{}, false
 			}
-			if n != 0 {
-				return c.fail("ERR DB index is out of range")
+			if text := c.checkDB("copy", n); text != "" {
+				return c.fail(text)
 			}
+			cmd.To = kv.Qualify(int(n), plainKey(string(a[2])))
 		default:
 			return c.fail(errSyntax)
 		}

@@ -25,11 +25,11 @@ const (
 )
 
 func errNoGroup(key, group string) string {
-	return "NOGROUP No such key '" + key + "' or consumer group '" + group + "'"
+	return "NOGROUP No such key '" + plainKey(key) + "' or consumer group '" + group + "'"
 }
 
 func errNoGroupOfKey(key, group string) string {
-	return "NOGROUP No such consumer group '" + group + "' for key name '" + key + "'"
+	return "NOGROUP No such consumer group '" + group + "' for key name '" + plainKey(key) + "'"
 }
 
 // view is an argument as a string that is good as long as the argument: for what is encoded at once.

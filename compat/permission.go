@@ -11,6 +11,9 @@ func (c *conn) permission(spec *command.Spec, args [][]byte) string {
 	a := acl.Access{Command: spec.ID, Args: args, Keys: c.keyUses}
 	nameChannels(&a, spec.Name)
 	verdict, object := c.user.Check(&a)
+	if call := handlers[spec.ID].call; verdict == acl.Allowed && call != nil && call.ReadsAnyKey(args) && !c.user.AllKeys() {
+		verdict, object = acl.DeniedKey, 1
+	}
 	if verdict == acl.Allowed {
 		return ""
 	}

@@ -100,7 +100,8 @@ func (c *conn) rangeRoom() int {
 func (c *conn) submitRead(op *operation) {
 	q, word := *op.query, op.word
 	c.reading = c.reading || q.Kind == engine.QueryStreamRange || q.Kind == engine.QueryStreamRead
-	c.getting = c.getting || q.Kind == engine.QueryString || q.Kind == engine.QueryCall
+	c.getting = c.getting || q.Kind == engine.QueryString || op.call != nil && op.call.LargeReply
+	writes := c.writes.Load()
 	s := c.newSlot()
 	s.silent = c.silence()
 	s.word = func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
@@ -125,13 +126,13 @@ func (c *conn) submitRead(op *operation) {
 			case x.Answer != nil && cutShort(&q, x.Answer):
 				go s.goOnLater(&q, r)
 				return
-			case x.Answer != nil, x.Result.Code != errs.OK && isRefusal(x.Result.Code):
+			case x.Answer != nil, x.Result.Stream != nil, x.Result.Code != errs.OK && isRefusal(x.Result.Code):
 				s.complete(r, nil)
 				return
 			}
 		}
 		// The log takes no more, or it was asked twice, over a change of leaders. A read can always be asked again.
-		go s.askLater(q)
+		go s.askLater(q, writes)
 	})
 }
 
@@ -142,11 +143,15 @@ func (s *slot) goOnLater(q *engine.Query, r raft.Reply) {
 	}
 }
 
-// askLater asks a query once all that stands before it has its outcome.
-func (s *slot) askLater(q engine.Query) {
+// askLater asks a query once all that stands before it has its outcome. writes is conn.writes at the query's place in the pipeline: a
+// data command fails rather than show the effect of a later write.
+func (s *slot) askLater(q engine.Query, writes uint64) {
 	if !s.awaitTurn(math.MaxInt) {
 		return
 	}
 	a, err := s.c.wholeAnswer(&q, s.c.ask)
+	if err == nil && q.Kind == engine.QueryCall && s.c.writes.Load() != writes {
+		err = errs.New(errs.Overloaded, "the read could not be served ahead of later writes in the pipeline")
+	}
 	s.complete(raft.Reply{Result: engine.Result{Stream: &engine.StreamResult{Exec: []engine.ExecResult{{Answer: &a}}}}}, err)
 }

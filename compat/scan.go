@@ -2,6 +2,7 @@ package compat
 
 import (
 	"math/rand/v2"
+	"slices"
 	"strconv"
 
 	"tercet.dev/tercet/compat/acl"
@@ -15,6 +16,9 @@ const (
 	scanCountMax = 10000
 	keysMax      = 1000000
 )
+
+// keyTypes are the replies of TYPE for a key that exists.
+var keyTypes = []string{"string", "list", "set", "zset", "hash", "stream"}
 
 func buildScan(c *conn, a [][]byte) (operation, bool) {
 	cursor, err := strconv.ParseUint(string(a[1]), 10, 64)
@@ -41,7 +45,7 @@ func buildScan(c *conn, a [][]byte) (operation, bool) {
 			sq.Match = string(v)
 		case is(a[i], "type"):
 			sq.Type = lower(v)
-			none = sq.Type != "stream" && sq.Type != "string"
+			none = !slices.Contains(keyTypes, sq.Type)
 		default:
 			return c.fail(errSyntax)
 		}
@@ -54,7 +58,7 @@ func buildScan(c *conn, a [][]byte) (operation, bool) {
 		sq.Type = ""
 	}
 	user := c.user
-	return operation{query: &engine.Query{Kind: engine.QueryScan, Stream: sq}, block: noBlock,
+	return operation{query: &engine.Query{Kind: engine.QueryScan, DB: c.db, Stream: sq}, block: noBlock,
 		word: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 			if r.Code != errs.OK {
 				w.Error(refusalText(r.Code))
@@ -78,7 +82,7 @@ func buildScan(c *conn, a [][]byte) (operation, bool) {
 // cmdKeys answers KEYS with as many steps of SCAN as that takes, each of which lets others in between.
 func cmdKeys(c *conn, a [][]byte) {
 	pattern := string(a[1])
-	q := engine.Query{Kind: engine.QueryScan, Stream: &engine.StreamQuery{Count: scanCountMax}}
+	q := engine.Query{Kind: engine.QueryScan, DB: c.db, Stream: &engine.StreamQuery{Count: scanCountMax}}
 	var keys []string
 	bytes := 0
 	for {
@@ -112,7 +116,7 @@ func cmdKeys(c *conn, a [][]byte) {
 // buildKeys is KEYS in a transaction: one step at its place among the other commands, for as many keys as a step looks at.
 func buildKeys(c *conn, a [][]byte) (operation, bool) {
 	pattern, user := string(a[1]), c.user
-	return operation{query: &engine.Query{Kind: engine.QueryScan, Stream: &engine.StreamQuery{Count: scanCountMax}}, block: noBlock,
+	return operation{query: &engine.Query{Kind: engine.QueryScan, DB: c.db, Stream: &engine.StreamQuery{Count: scanCountMax}}, block: noBlock,
 		word: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 			switch {
 			case r.Code != errs.OK:
@@ -135,8 +139,8 @@ func buildKeys(c *conn, a [][]byte) (operation, bool) {
 		}}, true
 }
 
-func buildDBSize(_ *conn, _ [][]byte) (operation, bool) {
-	return operation{query: &engine.Query{Kind: engine.QueryDBSize}, block: noBlock, word: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+func buildDBSize(c *conn, _ [][]byte) (operation, bool) {
+	return operation{query: &engine.Query{Kind: engine.QueryDBSize, DB: c.db}, block: noBlock, word: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 		if r.Code != errs.OK {
 			w.Error(refusalText(r.Code))
 			return
@@ -162,7 +166,7 @@ func cmdRandomKey(c *conn, a [][]byte) {
 // buildRandomKey is RANDOMKEY in a transaction, which looks at one key.
 func buildRandomKey(c *conn, _ [][]byte) (operation, bool) {
 	user := c.user
-	q := &engine.Query{Kind: engine.QueryRandomKey, Stream: &engine.StreamQuery{Cursor: rand.Uint64()}}
+	q := &engine.Query{Kind: engine.QueryRandomKey, DB: c.db, Stream: &engine.StreamQuery{Cursor: rand.Uint64()}}
 	return operation{query: q, block: noBlock, word: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 		switch {
 		case r.Code != errs.OK:

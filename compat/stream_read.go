@@ -218,7 +218,7 @@ func writeReads(w *resp.Buffer, reads []engine.StreamRead, empty bool, claims []
 		if !w.V3 {
 			w.Array(2)
 		}
-		w.String(read.Key)
+		w.String(plainKey(read.Key))
 		w.Array(len(read.Entries))
 		for len(claims) > 0 && claims[0].Key != read.Key {
 			claims = claims[1:]

@@ -223,8 +223,11 @@ func init() {
 		handlers[spec.ID] = h
 	}
 	for i := range kv.Commands() {
+		// A command that is bound above is older than the table and works at every feature level. Its row serves scripts.
 		cmd := &kv.Commands()[i]
-		handlers[command.Lookup(cmd.Name).ID] = callHandler(cmd)
+		if h := &handlers[command.Lookup(cmd.Name).ID]; h.local == nil && h.build == nil && len(command.Lookup(cmd.Name).Subcommands) == 0 {
+			*h = callHandler(cmd)
+		}
 	}
 	for _, s := range command.Specs() {
 		for _, k := range append([]*command.Spec{s}, s.Subcommands...) {

@@ -104,8 +104,8 @@ func (s *Server) keysChanged(keys []string) {
 			continue
 		}
 		some = some[:0]
-		for _, key := range keys {
-			if k.hears(key) {
+		for _, name := range keys {
+			if key := plainKey(name); k.hears(key) { // as in Valkey, tracking ignores the database
 				some = append(some, key)
 			}
 		}

@@ -140,7 +140,7 @@ func cmdExec(c *conn, _ [][]byte) {
 	parts := make([]execPart, len(t.commands))
 	exec := engine.Exec{Watches: watches}
 	var ops []operation
-	size, room := 0, 0
+	size, room, db := 0, 0, c.db
 	for i, q := range t.commands {
 		p := &parts[i]
 		if text := refused[i]; text != "" {
@@ -153,9 +153,14 @@ func cmdExec(c *conn, _ [][]byte) {
 		c.s.metrics.ran(q.spec)
 		if h.build == nil {
 			p.local = q
+			if q.spec.Name == "select" { // for the commands after it; it takes effect when its reply is made
+				if selected, text := c.parseSelect(q.args); text == "" {
+					c.db = selected
+				}
+			}
 			continue
 		}
-		op, ok := h.build(c, q.args)
+		op, ok := c.build(q.spec, q.args)
 		if !ok {
 			p.text = append([]byte(nil), c.w.B...)
 			c.w.B = c.w.B[:0]
@@ -176,6 +181,7 @@ func cmdExec(c *conn, _ [][]byte) {
 		size += op.size + 16
 		room = max(room, c.replyRoom(&op))
 	}
+	c.db = db
 	c.trackReads(t.commands...)
 	if len(exec.Ops) == 0 && len(watches) == 0 {
 		c.wordExec(&c.w, parts, nil)
@@ -218,6 +224,7 @@ func cmdExec(c *conn, _ [][]byte) {
 		for _, op := range exec.Ops {
 			c.beforeRemoval(op.Command)
 		}
+		c.writes.Add(1)
 		c.submit(cmd, word, staged, 2*room) // what its commands give, and what its reads do
 		return
 	}
@@ -281,10 +288,9 @@ func cmdWatch(c *conn, a [][]byte) {
 		c.w.Error("ERR a transaction may watch at most " + itoa(int64(c.s.limits.Watches)) + " keys")
 		return
 	}
-	keys := make([]string, len(a)-1)
+	keys := c.qualifyAll(a[1:])
 	bytes := 0
-	for i, k := range a[1:] {
-		keys[i] = string(k)
+	for _, k := range keys {
 		bytes += len(k)
 	}
 	for _, w := range c.watches {

@@ -13,13 +13,15 @@ import (
 func (c *conn) sideOf(spec *command.Spec, name string, args [][]byte, known UpstreamCommand, ok bool) side {
 	c.keyUses = c.keyUses[:0]
 	switch {
-	case spec != nil && (spec.First != 0 || name == "xread" || name == "xreadgroup"):
+	case name == "script":
+		return sideUpstream
+	case spec != nil && (spec.First != 0 || spec.NumKeys != 0 || name == "xread" || name == "xreadgroup"):
 		c.keyUses = spec.Keys(c.keyUses, args)
 	case ok:
 		c.keyUses = known.keys(c.keyUses, args)
-		if name == "sort" || name == "sort_ro" {
-			c.keyUses = sortKeys(c.keyUses, args)
-		}
+	}
+	if name == "sort" || name == "sort_ro" {
+		c.keyUses = sortKeys(c.keyUses[:min(1, len(c.keyUses))], args)
 	}
 	if spec != nil && spec.Parent != nil && !ok && len(c.keyUses) == 0 {
 		return sideLog
@@ -126,7 +128,7 @@ func (s *Server) kept(key []byte) bool {
 func (c *conn) upstreamPermission(spec *command.Spec, name string, args [][]byte) string {
 	id, ok := command.AnyID(name)
 	switch {
-	case spec != nil:
+	case spec != nil && len(spec.Subcommands) == 0:
 		id = spec.ID
 	case !ok:
 		// Newer than the catalogue: who may do what is dangerous may do this.

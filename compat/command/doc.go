@@ -22,6 +22,8 @@ type Spec struct {
 	Flags string
 	// First, Last and Step say which arguments are keys; First 0 for none, or for keys found another way (see Keys).
 	First, Last, Step int
+	// NumKeys, if not 0, is the index of an argument that counts further keys, which follow it.
+	NumKeys int
 	// KeyFlags says what is done to the keys, in Valkey's words; with a | each key has its own.
 	KeyFlags string
 	// Categories and Tips are separated by blanks.
@@ -43,6 +45,8 @@ type Spec struct {
 	flags  Flag
 	// uses are the keys' flags; the last one holds for all keys that follow.
 	uses []KeyUse
+	// movable finds the keys of a command with NumKeys, and those of SORT.
+	movable *kv.Command
 }
 
 // ID numbers a name of the catalogue. Subcommands have numbers of their own. Numbers are not stable over releases.
@@ -86,7 +90,10 @@ func init() {
 		return id
 	}
 	for _, c := range kv.Commands() {
-		specs = append(specs, Spec{Name: c.Name, Arity: c.Arity, Flags: c.Flags, First: c.First, Last: c.Last, Step: c.Step, KeyFlags: c.KeyFlags,
+		if slices.ContainsFunc(specs, func(s Spec) bool { return s.Name == c.Name }) {
+			continue
+		}
+		specs = append(specs, Spec{Name: c.Name, Arity: c.Arity, Flags: c.Flags, First: c.First, Last: c.Last, Step: c.Step, NumKeys: c.NumKeys, KeyFlags: c.KeyFlags,
 			Categories: c.Categories, Tips: c.Tips, Since: c.Since, Group: c.Group, Summary: c.Summary, syntax: c.Syntax})
 	}
 	slices.SortFunc(specs, func(a, b Spec) int { return strings.Compare(a.Name, b.Name) })
@@ -100,6 +107,9 @@ func init() {
 		}
 		for flags := range strings.SplitSeq(s.KeyFlags, "|") {
 			s.uses = append(s.uses, keyUse(flags))
+		}
+		if s.NumKeys != 0 || s.Name == "sort" {
+			s.movable = &kv.Command{Name: s.Name, First: s.First, Last: s.Last, Step: s.Step, NumKeys: s.NumKeys}
 		}
 		if parent, _, ok := strings.Cut(s.Name, "|"); ok {
 			p := byName[parent]
@@ -278,6 +288,9 @@ func (s *Spec) Keys(dst []KeyUse, args [][]byte) []KeyUse {
 			return append(dst, u)
 		}
 	}
+	if s.movable != nil {
+		return s.movableKeys(dst, args)
+	}
 	if s.First == 0 {
 		return dst
 	}
@@ -290,6 +303,20 @@ func (s *Spec) Keys(dst []KeyUse, args [][]byte) []KeyUse {
 		u.Index = i
 		dst = append(dst, u)
 	}
+	return dst
+}
+
+func (s *Spec) movableKeys(dst []KeyUse, args [][]byte) []KeyUse {
+	if !s.Arguments(len(args)) {
+		return dst
+	}
+	n := 0
+	s.movable.EachKey(args, func(i int, _ string) {
+		u := s.uses[min(n, len(s.uses)-1)]
+		u.Index = i
+		dst = append(dst, u)
+		n++
+	})
 	return dst
 }
 

@@ -60,6 +60,18 @@ func (b *Buffer) Bool01(v bool) {
 	}
 }
 
+// Bool writes a boolean: an integer in RESP2.
+func (b *Buffer) Bool(v bool) {
+	switch {
+	case !b.V3:
+		b.Bool01(v)
+	case v:
+		b.B = append(b.B, "#t\r\n"...)
+	default:
+		b.B = append(b.B, "#f\r\n"...)
+	}
+}
+
 // Bulk writes a bulk string.
 func (b *Buffer) Bulk(p []byte) {
 	b.head('$', int64(len(p)))
@@ -83,7 +95,11 @@ func (b *Buffer) Uint(n uint64) {
 // Double writes a floating-point number: a bulk string in RESP2.
 func (b *Buffer) Double(f float64) {
 	var d [32]byte
-	text := strconv.AppendFloat(d[:0], f, 'g', -1, 64)
+	b.DoubleText(strconv.AppendFloat(d[:0], f, 'g', -1, 64))
+}
+
+// DoubleText is Double for a number that is already formatted.
+func (b *Buffer) DoubleText(text []byte) {
 	if !b.V3 {
 		b.Bulk(text)
 		return

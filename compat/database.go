@@ -1,0 +1,94 @@
+package compat
+
+import (
+	"slices"
+
+	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/resp"
+	"tercet.dev/tercet/internal/kv"
+)
+
+// Commands of internal/kv carry the selected database. All others reach the engine with qualified key names (kv.Qualify).
+
+const errDBRange = "ERR DB index is out of range"
+
+func cmdSelect(c *conn, a [][]byte) {
+	db, text := c.parseSelect(a)
+	if text != "" {
+		c.w.Error(text)
+		return
+	}
+	c.selectDB(db)
+	c.w.OK()
+}
+
+// parseSelect returns the database that SELECT names, or the error.
+func (c *conn) parseSelect(a [][]byte) (db uint8, text string) {
+	n, ok := resp.ParseInt(a[1])
+	switch {
+	case !ok:
+		return 0, errNotInteger
+	case n == 0:
+		return 0, ""
+	case c.s.opts.Cluster:
+		return 0, "ERR SELECT is not allowed in cluster mode"
+	}
+	return uint8(n), c.checkDB("select", n)
+}
+
+// databases is how many databases clients can reach. With an upstream, SELECT is the upstream's.
+func (s *Server) databases() int64 {
+	return 1
+}
+
+// checkDB returns the error for a command that names a database which is not available, or "".
+func (c *conn) checkDB(name string, db int64) string {
+	switch {
+	case db < 0 || db >= c.s.databases():
+		return errDBRange
+	case db == 0:
+		return ""
+	}
+	return c.needLevel(name, kv.FirstLevel)
+}
+
+func (c *conn) selectDB(db uint8) {
+	c.db = db
+	c.desc.set(func(d *description) { d.db = db })
+}
+
+// build makes the operation of a command in the selected database. If the arguments are wrong, it writes the error and reports false.
+func (c *conn) build(spec *command.Spec, args [][]byte) (operation, bool) {
+	h := &handlers[spec.ID]
+	if h.call != nil {
+		return h.build(c, args)
+	}
+	cloned := false
+	c.keyUses = spec.Keys(c.keyUses[:0], args)
+	for _, u := range c.keyUses {
+		if key := args[u.Index]; c.db != 0 || kv.Qualified(key) {
+			if !cloned {
+				args, cloned = slices.Clone(args), true
+			}
+			args[u.Index] = []byte(c.qualify(key))
+		}
+	}
+	return h.build(c, args)
+}
+
+// qualify returns the engine's name for a key of the selected database.
+func (c *conn) qualify(key []byte) string { return kv.Qualify(int(c.db), key) }
+
+func (c *conn) qualifyAll(keys [][]byte) []string {
+	names := make([]string, len(keys))
+	for i, key := range keys {
+		names[i] = c.qualify(key)
+	}
+	return names
+}
+
+// plainKey returns the key that a client knows a qualified name by.
+func plainKey(name string) string {
+	_, key := kv.Split(name)
+	return key
+}

@@ -1,0 +1,200 @@
+package compat
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/raft"
+)
+
+// Blocking pops wait on the leader, in arrival order, whichever node the client is connected to. A pop is never abandoned: its wait is
+// stopped and its outcome awaited, so that elements it has taken are either sent to the client or pushed back.
+
+// forever stands for a timeout of 0.
+const forever = 100 * 365 * 24 * time.Hour
+
+// leaderGrace is how much longer than its timeout a pop waits for the leader's response.
+const leaderGrace = 100 * time.Millisecond
+
+// pushBackTimeout bounds the wait for the outcome of a pop whose client has left, and the push that returns its elements.
+const pushBackTimeout = 30 * time.Second
+
+// noRows is an empty keyspace, which a blocking command does not change.
+var noRows = kv.NewOverlay(nil)
+
+// blockedPop is a blocking pop in progress.
+type blockedPop struct {
+	call *engine.Call
+	// stop is closed to end the wait, and cancel gives up on the outcome.
+	stop   chan struct{}
+	cancel context.CancelFunc
+	// done is closed when reply and err are set.
+	done  chan struct{}
+	reply raft.Reply
+	err   error
+}
+
+// pop runs a blocking command outside a transaction.
+func (c *conn) pop(op *operation) {
+	defer c.emit()
+	call := op.command.(*engine.Call)
+	// On an empty keyspace the command only checks its arguments.
+	empty := kv.Keyspace{Rows: noRows}
+	if v, err := empty.Run(op.call, call.Args); err != nil {
+		c.w.Error(errorText(err))
+		return
+	} else if !v.IsNull() {
+		writeReply(&c.w, &v)
+		return
+	}
+	if !c.settle() {
+		return
+	}
+	_, timeout := op.call.Wait(call.Args)
+	if timeout == 0 {
+		timeout = forever
+	}
+	call.Args = cloneArgs(call.Args) // reading ahead moves the reader's buffer
+	p := c.s.startPop(call, timeout)
+	ended := c.awaitPop(p, timeout)
+	select {
+	case <-p.done:
+		if ended != clientGone {
+			break
+		}
+		c.s.pushBack(p)
+		return
+	default:
+		go c.s.pushBack(p)
+		if ended != clientGone {
+			c.w.Error(errUnknownOutcome)
+		}
+		return
+	}
+	if p.empty() {
+		c.finishWait(ended)
+		return
+	}
+	c.noteWrite(&p.reply, p.err)
+	wordOutcome(&c.w, wordCall, &p.reply.Result, p.err)
+}
+
+func (s *Server) startPop(call *engine.Call, timeout time.Duration) *blockedPop {
+	ctx, cancel := context.WithCancel(context.Background())
+	p := &blockedPop{call: call, stop: make(chan struct{}), cancel: cancel, done: make(chan struct{})}
+	cmd := (&engine.BlockingCall{Call: *call}).AppendTo(nil)
+	go func() {
+		defer close(p.done)
+		defer cancel()
+		// A node that is overloaded may end a wait early.
+		for until := time.Now().Add(timeout); timeout > 0 && !closed(p.stop); timeout = time.Until(until) {
+			if p.reply, p.err = s.backend.Propose(ctx, raft.Proposal{Command: cmd, Wait: timeout, Stop: p.stop}); !p.empty() {
+				return
+			}
+		}
+	}()
+	return p
+}
+
+// empty reports whether the pop is known to have found nothing.
+func (p *blockedPop) empty() bool {
+	return p.err == nil && p.reply.Code == errs.OK && p.reply.Stream == nil
+}
+
+// awaitPop blocks the client until the pop has an outcome. If the wait ends first, it stops the pop and allows the request timeout
+// for the outcome.
+func (c *conn) awaitPop(p *blockedPop, timeout time.Duration) ending {
+	soon := time.NewTimer(atOnce)
+	defer soon.Stop()
+	select {
+	case <-p.done:
+		return woken
+	case <-soon.C:
+	}
+	b := c.block(timeout + leaderGrace)
+	b.wake = p.done
+	ended := b.next()
+	if ended != woken {
+		close(p.stop)
+		c.outcomeOf(b, p.done, ended)
+	}
+	b.end()
+	if ended != clientGone && closed(b.gone) {
+		c.ended(b.goneErr)
+		return clientGone
+	}
+	if closed(c.done) {
+		return clientGone
+	}
+	return ended
+}
+
+func closed(ch <-chan struct{}) bool {
+	select {
+	case <-ch:
+		return true
+	default:
+		return false
+	}
+}
+
+// pushBack returns what a stopped pop has taken to its key.
+func (s *Server) pushBack(p *blockedPop) {
+	ctx, cancel := context.WithTimeout(context.Background(), pushBackTimeout)
+	defer cancel()
+	defer context.AfterFunc(ctx, p.cancel)()
+	<-p.done
+	err := p.err
+	if err == nil && p.reply.Stream != nil {
+		var reply raft.Reply
+		if args := undoPop(p.call.Args, p.reply.Stream.Value); args != nil {
+			reply, err = s.backend.Propose(ctx, raft.Proposal{Command: (&engine.Call{DB: p.call.DB, Args: args}).AppendTo(nil)})
+		}
+		if err == nil && reply.Code != errs.OK {
+			err = errs.Of(reply.Code)
+		}
+	} else if err != nil && errs.From(err).Outcome() != errs.Unknown {
+		return
+	}
+	if err != nil {
+		s.log.Warn("a blocked client has left, and elements popped for it may be lost", "command", string(p.call.Args[0]), "error", err)
+	}
+}
+
+// undoPop returns the command that reverses a pop with the given reply, or nil if the pop has removed nothing from the keyspace.
+// BLMOVE and BRPOPLPUSH leave their element in the destination.
+func undoPop(args [][]byte, reply []byte) [][]byte {
+	v, err := kv.Decode(reply)
+	if err != nil || v.Type != kv.TypeArray {
+		return nil
+	}
+	popped := appendLeaves(nil, &v)
+	key, elements := popped[0], popped[1:]
+	slices.Reverse(elements) // which also puts each score before its member
+	undo := [][]byte{[]byte("rpush"), key}
+	switch name := string(args[0]); {
+	case name[1] == 'z':
+		undo = [][]byte{[]byte("zadd"), key, []byte("nx")}
+	case name == "blpop":
+		undo[0] = []byte("lpush")
+	case name == "blmpop":
+		if keys, _ := kv.Lookup(args[0]).Wait(args); is(args[3+len(keys)], "left") {
+			undo[0] = []byte("lpush")
+		}
+	}
+	return append(undo, elements...)
+}
+
+func appendLeaves(dst [][]byte, v *kv.Value) [][]byte {
+	if len(v.Items) == 0 {
+		return append(dst, v.Bytes)
+	}
+	for i := range v.Items {
+		dst = appendLeaves(dst, &v.Items[i])
+	}
+	return dst
+}
