@@ -1,0 +1,160 @@
+package script
+
+import (
+	"unsafe"
+
+	lua "github.com/yuin/gopher-lua"
+
+	"tercet.dev/tercet/internal/kv"
+)
+
+// replyDepthMax bounds the nesting of a script's reply. It leaves room below kv.Decode's bound for an enclosing EXEC.
+const replyDepthMax = 30
+
+func (c call) copyString(b []byte) lua.LValue {
+	c.charge(len(b))
+	return lua.LString(b)
+}
+
+func (c call) stringList(items [][]byte) *lua.LTable {
+	t := c.newTable(len(items))
+	for i, item := range items {
+		t.RawSetInt(i+1, c.copyString(item))
+	}
+	return t
+}
+
+// fromReply converts the reply to a command, for the protocol version that the script has chosen.
+func (c call) fromReply(v *kv.Value) lua.LValue {
+	if c.resp == 3 {
+		if converted := c.fromRESP3(v); converted != nil {
+			return converted
+		}
+	}
+	switch v.Type {
+	case kv.TypeInt, kv.TypeBool:
+		return integer(int(v.Int))
+	case kv.TypeBulk, kv.TypeDouble:
+		return c.copyString(v.Bytes)
+	case kv.TypeStatus:
+		return c.field("ok", c.copyString(v.Bytes))
+	case kv.TypeError:
+		return c.field("err", c.copyString(v.Bytes))
+	case kv.TypeNull, kv.TypeNullArray:
+		return lua.LFalse
+	}
+	return c.fromItems(v.Items)
+}
+
+func (c call) fromItems(items []kv.Value) *lua.LTable {
+	t := c.newTable(len(items))
+	for i := range items {
+		t.RawSetInt(i+1, c.fromReply(&items[i]))
+	}
+	return t
+}
+
+// fromRESP3 returns nil for the types that both versions convert alike.
+func (c call) fromRESP3(v *kv.Value) lua.LValue {
+	switch v.Type {
+	case kv.TypeNull, kv.TypeNullArray:
+		return lua.LNil
+	case kv.TypeBool:
+		return lua.LBool(v.Int != 0)
+	case kv.TypeDouble:
+		f, _ := parseNumber(string(v.Bytes))
+		return c.field("double", lua.LNumber(f))
+	case kv.TypeMap:
+		t := c.newTable(0)
+		for i := 0; i < len(v.Items); i += 2 {
+			c.rawSet(t, c.fromReply(&v.Items[i]), c.fromReply(&v.Items[i+1]))
+		}
+		return c.field("map", t)
+	case kv.TypeSet:
+		t := c.newTable(0)
+		for i := range v.Items {
+			c.rawSet(t, c.fromReply(&v.Items[i]), lua.LTrue)
+		}
+		return c.field("set", t)
+	case kv.TypePairs:
+		t := c.newTable(len(v.Items) / 2)
+		for i := 0; i < len(v.Items); i += 2 {
+			t.RawSetInt(i/2+1, c.fromItems(v.Items[i:i+2]))
+		}
+		return t
+	}
+	return nil
+}
+
+// toReply converts what a script returns. It charges for every copy of a shared table or string, as the encoding has them all.
+func (c call) toReply(value lua.LValue, depth int) kv.Value {
+	c.work(1)
+	c.charge(2 * int(unsafe.Sizeof(kv.Value{})))
+	switch v := value.(type) {
+	case lua.LString:
+		c.charge(len(v))
+		return kv.Bulk(asBytes(string(v)))
+	case lua.LNumber:
+		return kv.Int(toInt64(float64(v)))
+	case lua.LBool:
+		if c.resp == 3 {
+			return kv.Bool(bool(v))
+		}
+		if v {
+			return kv.Int(1)
+		}
+	case *lua.LTable:
+		if depth == replyDepthMax {
+			return kv.Error("ERR reached lua stack limit")
+		}
+		if reply, ok := c.toTypedReply(v, depth); ok {
+			return reply
+		}
+		items := make([]kv.Value, 0, min(arraySize(v), 16))
+		for i := 1; getIndex(v, i) != lua.LNil; i++ {
+			items = append(items, c.toReply(getIndex(v, i), depth+1))
+		}
+		return kv.Array(items)
+	}
+	return kv.Null
+}
+
+// toTypedReply converts a table such as {ok = "OK"} or {map = {…}}.
+func (c call) toTypedReply(t *lua.LTable, depth int) (kv.Value, bool) {
+	line := func(typ kv.Type, s lua.LString) (kv.Value, bool) {
+		c.charge(len(s))
+		return kv.Value{Type: typ, Bytes: asBytes(oneLine(string(s)))}, true
+	}
+	if s, ok := t.RawGetString("err").(lua.LString); ok {
+		return line(kv.TypeError, s)
+	}
+	if s, ok := t.RawGetString("ok").(lua.LString); ok {
+		return line(kv.TypeStatus, s)
+	}
+	if f, ok := t.RawGetString("double").(lua.LNumber); ok {
+		return kv.Double(float64(f)), true
+	}
+	// Big numbers and verbatim strings are sent in their RESP2 form, as bulk strings.
+	if s, ok := t.RawGetString("big_number").(lua.LString); ok {
+		return line(kv.TypeBulk, s)
+	}
+	if v, ok := t.RawGetString("verbatim_string").(*lua.LTable); ok {
+		if s := v.RawGetString("string"); s.Type() == lua.LTString && v.RawGetString("format").Type() == lua.LTString {
+			return c.toReply(s, depth), true
+		}
+	}
+	var items []kv.Value
+	if entries, ok := t.RawGetString("map").(*lua.LTable); ok {
+		for key, value := range c.entries(entries) {
+			items = append(items, c.toReply(key, depth+1), c.toReply(value, depth+1))
+		}
+		return kv.Map(items), true
+	}
+	if members, ok := t.RawGetString("set").(*lua.LTable); ok {
+		for key := range c.entries(members) {
+			items = append(items, c.toReply(key, depth+1))
+		}
+		return kv.Set(items), true
+	}
+	return kv.Null, false
+}

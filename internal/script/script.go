@@ -1,0 +1,100 @@
+// Package script compiles and runs the Lua 5.1 scripts of EVAL, with Valkey's libraries, conversions and error texts.
+// A script reaches the data only through a callback, and runs within fixed limits. See DESIGN.md.
+package script
+
+import (
+	"bytes"
+	"crypto/sha1"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"strings"
+
+	lua "github.com/yuin/gopher-lua"
+
+	"tercet.dev/tercet/internal/limits"
+)
+
+// Flags are the flags of a shebang line, such as "#!lua flags=no-writes".
+type Flags uint8
+
+// The flags that Valkey defines.
+const (
+	NoWrites Flags = 1 << iota
+	AllowOOM
+	AllowStale
+	NoCluster
+	AllowCrossSlotKeys
+)
+
+var flagNames = map[string]Flags{
+	"no-writes": NoWrites, "allow-oom": AllowOOM, "allow-stale": AllowStale, "no-cluster": NoCluster,
+	"allow-cross-slot-keys": AllowCrossSlotKeys,
+}
+
+// Script is a compiled script. It is immutable, and any number of VMs may run it at once.
+type Script struct {
+	// SHA is the SHA-1 of the source in lower-case hexadecimal.
+	SHA string
+	// Shebang reports whether the source begins with "#!". A script without one has no Flags.
+	Shebang bool
+	Flags   Flags
+
+	main *lua.FunctionProto
+}
+
+// SHA returns the name of a script in EVALSHA.
+func SHA(source []byte) string {
+	sum := sha1.Sum(source)
+	return hex.EncodeToString(sum[:])
+}
+
+// Compile compiles a script and keeps no reference to source. The text of an error is the reply for the client, ERR included.
+func Compile(source []byte) (*Script, error) {
+	if len(source) > limits.ScriptBytesMax {
+		return nil, fmt.Errorf("ERR script of %d bytes exceeds the limit of %d bytes", len(source), limits.ScriptBytesMax)
+	}
+	s := &Script{SHA: SHA(source), Shebang: bytes.HasPrefix(source, []byte("#!"))}
+	var err error
+	if s.Shebang {
+		end := bytes.IndexByte(source, '\n')
+		if end < 0 {
+			return nil, errors.New("ERR Invalid script shebang")
+		}
+		if s.Flags, err = parseShebang(string(source[:end])); err != nil {
+			return nil, err
+		}
+		source = source[end:] // The newline stays, so that line numbers count the shebang.
+	}
+	if s.main, err = compile(bytes.NewReader(source), "user_script"); err != nil {
+		return nil, fmt.Errorf("ERR Error compiling script (new function): %s", oneLine(err.Error()))
+	}
+	return s, nil
+}
+
+func parseShebang(line string) (Flags, error) {
+	words := strings.Fields(line)
+	if engine := words[0][len("#!"):]; !strings.EqualFold(engine, "lua") {
+		return 0, fmt.Errorf("ERR Could not find scripting engine '%s'", engine)
+	}
+	var flags Flags
+	for _, word := range words[1:] {
+		list, ok := strings.CutPrefix(word, "flags=")
+		if !ok {
+			return 0, fmt.Errorf("ERR Unknown lua shebang option: %s", word)
+		}
+		if list == "" {
+			continue
+		}
+		for name := range strings.SplitSeq(list, ",") {
+			if flagNames[name] == 0 {
+				return 0, fmt.Errorf("ERR Unexpected flag in script shebang: %s", name)
+			}
+			flags |= flagNames[name]
+		}
+	}
+	return flags, nil
+}
+
+// oneLine makes text safe for a status or error reply, which ends at the first newline.
+var oneLine = strings.NewReplacer("\r", " ", "\n", " ").Replace

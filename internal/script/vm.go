@@ -1,0 +1,171 @@
+package script
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	lua "github.com/yuin/gopher-lua"
+
+	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// Request is the input of one run.
+type Request struct {
+	// Keys and Args become KEYS and ARGV. They are copied.
+	Keys, Args [][]byte
+	// Call runs a command for redis.call and redis.pcall; args has at least one element. The VM reuses the slice args, but
+	// the bytes of each argument are immutable: Call may keep them and must not write to them. The reply is copied before
+	// the next call. A command's failure is a reply of kv.TypeError. An error ends the run, and pcall cannot catch it.
+	Call func(args [][]byte) (kv.Value, error)
+	// Allowed implements redis.acl_check_cmd. An error is raised in the script. If Allowed is nil, every command is allowed.
+	Allowed func(args [][]byte) (bool, error)
+	// Log receives the messages of redis.log, with a level from 0 (debug) to 3 (warning). It may be nil.
+	Log func(level int, message string)
+}
+
+// The errors of a run that was ended from outside the script. Their texts are replies for the client.
+var (
+	// ErrKilled is the result of VM.Kill.
+	ErrKilled = errors.New("ERR Script killed by user with SCRIPT KILL...") //nolint:revive,staticcheck // Valkey's text
+	// ErrLimit is wrapped by the error of a run that exceeded its instructions, memory or time.
+	ErrLimit = errors.New("ERR script exceeded its limit")
+)
+
+// VM runs scripts one at a time. Nothing that a script does is visible to the next. Only Kill is safe for concurrent use.
+type VM struct{ m machine }
+
+// NewVM returns a VM. It holds no goroutine and needs no closing.
+func NewVM() *VM {
+	vm := &VM{}
+	m := &vm.m
+	m.limit = allowance{limits.ScriptInstructionsMax, limits.ScriptMemoryBytesMax, limits.ScriptTimeMax}
+	m.timer = time.AfterFunc(time.Hour, func() { m.interrupted.Store(true) })
+	m.timer.Stop()
+	m.globals = newGlobals()
+	return vm
+}
+
+// Run runs a script and returns its reply, which stays valid and must not be written to.
+//
+// If the script itself fails, the reply is of kv.TypeError and the error is nil: Valkey keeps the writes of such a script.
+// A non-nil error means that the run was aborted: it is the error of Request.Call, or ErrKilled, or it wraps ErrLimit, or
+// it reports a panic. Except in the first case its text is a reply for the client.
+func (vm *VM) Run(s *Script, req *Request) (kv.Value, error) {
+	m := &vm.m
+	m.run = run{script: s, req: req, resp: 2}
+	m.startMeter()
+	L := m.state(0)
+	L.Push(protected)
+	L.Push(runScript)
+	var reply kv.Value
+	if failure := protect(L, 1); failure == nil {
+		reply = m.reply
+	} else if m.aborted == nil {
+		reply = m.errorReply(failure)
+	}
+	err := m.aborted
+	m.timer.Stop()
+	m.globals.RawSetString("KEYS", lua.LFalse)
+	m.globals.RawSetString("ARGV", lua.LFalse)
+	// An abort leaves upvalues open, and the unused part of a stack may keep a large run's values alive.
+	if err != nil || m.allocated > retainedBytesMax {
+		m.states, m.argv = nil, nil
+	}
+	m.run = run{}
+	return reply, err
+}
+
+// Kill ends the current run with ErrKilled. It has no effect on later runs.
+func (vm *VM) Kill() {
+	vm.m.killed.Store(true)
+	vm.m.interrupted.Store(true)
+}
+
+// RESP returns the protocol version that the running script chose with redis.setresp. Request.Call needs it only for a
+// reply that one kv.Value cannot express in both versions, such as that of XREAD.
+func (vm *VM) RESP() int { return vm.m.resp }
+
+// retainedBytesMax is the allocation of a run after which its stacks are dropped instead of reused.
+const retainedBytesMax = 4 << 20
+
+// machine is the state of a VM. Library functions find it as the context of their lua.LState.
+type machine struct {
+	meter
+	run
+	globals *lua.LTable
+	// states[0] runs the script, and states[n] what is called under n nested pcalls.
+	states []*lua.LState
+	argv   [][]byte
+}
+
+// run is the state that is reset for each script.
+type run struct {
+	script *Script
+	req    *Request
+	resp   int
+	reply  kv.Value
+	// pcalls is the number of active pcalls.
+	pcalls int
+	// raising is set while a library function, as opposed to the interpreter, raises an error.
+	raising bool
+	// errorAt is the position of the last error.
+	errorAt string
+	// tail is the buffer of the last long concatenation.
+	tail []byte
+	// addresses numbers the tables and functions that tostring has seen.
+	addresses map[lua.LValue]int
+	random    rand48
+}
+
+func (m *machine) state(n int) *lua.LState {
+	if n == len(m.states) {
+		L := lua.NewState(lua.Options{
+			SkipOpenLibs: true, CallStackSize: limits.ScriptCallDepthMax,
+			RegistrySize: 1 << 10, RegistryGrowStep: 8 << 10, RegistryMaxSize: 128 << 10,
+		})
+		L.Env = m.globals
+		L.SetMetatable(lua.LString(""), stringMetatable)
+		L.SetContext(m)
+		m.states = append(m.states, L)
+	}
+	return m.states[n]
+}
+
+var runScript = function("script", func(c call) int {
+	c.globals.RawSetString("KEYS", c.stringList(c.req.Keys))
+	c.globals.RawSetString("ARGV", c.stringList(c.req.Args))
+	c.Push(c.NewFunctionFromProto(c.script.main))
+	c.Call(0, 1)
+	c.reply = c.toReply(c.Get(-1), 0)
+	return 0
+})
+
+// protect calls the function protected, which is on the stack below its arguments. It returns the error value, or nil.
+func protect(L *lua.LState, args int) lua.LValue {
+	var failure *lua.ApiError
+	if errors.As(L.PCall(args, lua.MultRet, nil), &failure) {
+		return failure.Object
+	}
+	return nil
+}
+
+// protected calls its first argument with the others. It is the bottom frame of every stack.
+var protected = function("pcall", func(c call) int {
+	returned := false
+	defer func() {
+		if returned {
+			return
+		}
+		cause := recover()
+		if _, ok := cause.(*lua.ApiError); ok {
+			panic(cause)
+		}
+		c.abort(fmt.Errorf("ERR internal error while running the script: %s", oneLine(fmt.Sprint(cause))))
+	}()
+	c.Panic = onError
+	c.Call(c.GetTop()-1, lua.MultRet)
+	returned = true
+	return c.GetTop()
+})
