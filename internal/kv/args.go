@@ -7,9 +7,11 @@ import (
 
 const (
 	errSyntax     = "ERR syntax error"
+	errWrongType  = "WRONGTYPE Operation against a key holding the wrong kind of value"
 	errNotInteger = "ERR value is not an integer or out of range"
 	errNotFloat   = "ERR value is not a valid float"
 	errPositive   = "ERR value is out of range, must be positive"
+	errNumKeys    = "ERR numkeys should be greater than 0"
 	errOverflow   = "ERR increment or decrement would overflow"
 )
 
@@ -42,4 +44,48 @@ func floatArg(arg []byte, otherwise string) float64 {
 		fail(otherwise)
 	}
 	return f
+}
+
+// signedCountArg returns an integer whose absolute value is an int64 too.
+func signedCountArg(arg []byte) int64 {
+	n := intArg(arg)
+	if n == math.MinInt64 {
+		fail("ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807")
+	}
+	return n
+}
+
+// atMost returns the smaller of a client's count and a size.
+func atMost(n int64, size int) int { return int(min(n, int64(size))) }
+
+// indexRange converts the inclusive indexes of LRANGE, which count from the end if negative, to 0 <= from <= to <= size.
+func indexRange(start, stop int64, size int) (from, to int) {
+	if start < 0 {
+		start = max(start+int64(size), 0)
+	}
+	if stop < 0 {
+		stop += int64(size)
+	}
+	if start > stop || start >= int64(size) {
+		return 0, 0
+	}
+	return int(start), atMost(stop, size-1) + 1
+}
+
+// either reports whether arg is the second of two options.
+func either(arg []byte, first, second string) bool {
+	option := lower(arg)
+	if option != first && option != second {
+		fail(errSyntax)
+	}
+	return option == second
+}
+
+// mapArgs returns an array with one reply for each argument.
+func mapArgs(args [][]byte, reply func(arg []byte) Value) Value {
+	values := make([]Value, len(args))
+	for i, arg := range args {
+		values[i] = reply(arg)
+	}
+	return Array(values)
 }

@@ -3,6 +3,7 @@ package kv
 import (
 	"bytes"
 	"math"
+	"math/big"
 	"strconv"
 	"strings"
 )
@@ -67,4 +68,64 @@ func AppendDouble(b []byte, f float64) []byte {
 	}
 	b = append(append(b, mantissa...), 'e', exponent[0])
 	return strconv.AppendInt(b, int64(max(exp, -exp)), 10)
+}
+
+func addInts(a, b int64) int64 {
+	sum := a + b
+	if (sum < a) != (b < 0) {
+		fail(errOverflow)
+	}
+	return sum
+}
+
+// INCRBYFLOAT and HINCRBYFLOAT compute in the long double of x86, which is why 0.1 + 0.2 is 0.3 there.
+const (
+	longDoubleBits     = 64
+	longDoubleExpMax   = 16384
+	longDoubleExpMin   = -16444
+	longDoubleTextMax  = 5 << 10
+	longDoubleDecimals = 17
+)
+
+// longDoubleArg parses a long double, or fails with the given error.
+func longDoubleArg(arg []byte, otherwise string) *big.Float {
+	if len(arg) >= longDoubleTextMax {
+		fail(otherwise)
+	}
+	short, inRange, ok := strtod(arg)
+	if !ok {
+		fail(otherwise)
+	}
+	f := new(big.Float).SetPrec(longDoubleBits)
+	if inRange && (short == 0 || math.IsInf(short, 0)) {
+		return f.SetFloat64(short)
+	}
+	// A rough parse checks the range, which bounds the cost of the exact one.
+	text, _ := floatSyntax(arg)
+	if _, _, err := f.Parse(text, 0); err != nil || f.IsInf() || f.Sign() == 0 || f.MantExp(nil) > longDoubleExpMax || f.MantExp(nil) < longDoubleExpMin {
+		fail(otherwise)
+	}
+	exact, ok := new(big.Rat).SetString(text)
+	if !ok {
+		fail(otherwise)
+	}
+	return f.SetRat(exact)
+}
+
+// addLongDoubles returns the text of a + b.
+func addLongDoubles(a, b *big.Float) []byte {
+	if a.IsInf() || b.IsInf() || a.Add(a, b).MantExp(nil) > longDoubleExpMax {
+		fail("ERR increment would produce NaN or Infinity")
+	}
+	text := bytes.TrimSuffix(bytes.TrimRight(a.Append(nil, 'f', longDoubleDecimals), "0"), []byte("."))
+	if string(text) == "-0" {
+		return text[1:]
+	}
+	return text
+}
+
+// looseFloat is parseFloat where Valkey checks only that strtod has read everything: leading spaces are skipped, and "" is 0.
+func looseFloat(b []byte) (float64, bool) {
+	f, _, ok := strtod(bytes.TrimLeft(b, " \t\n\v\f\r"))
+	return f, ok || len(b) == 0
 }

@@ -1,0 +1,124 @@
+package kv
+
+import (
+	"math"
+	"slices"
+)
+
+// operand is a set or a sorted set in a union, an intersection or a difference. A set's members have the score 1.
+type operand struct {
+	tree
+	weight float64
+}
+
+// each visits the members with their unweighted scores.
+func (o *operand) each(visit func(m scored) bool) {
+	o.walk(0, o.count, false, func(key, _ []byte) bool {
+		if o.o.kind == KindZSet {
+			return visit(parseScored(key))
+		}
+		return visit(scored{key[cursorBytes*btoi(o.paged):], 1})
+	})
+}
+
+// lookup returns a function that finds a member's score, and will be called about n times. It reads the whole operand if that is
+// cheaper than so many searches.
+func (o *operand) lookup(n int) func(member []byte) (float64, bool) {
+	if n*editWork > o.count*holdWork {
+		o.k.spend(o.count * holdWork)
+		scores := make(map[string]float64, o.count)
+		o.each(func(m scored) bool {
+			scores[string(m.member)] = m.score
+			return true
+		})
+		return func(member []byte) (float64, bool) {
+			o.k.spend(elementWork + len(member))
+			score, found := scores[string(member)]
+			return score, found
+		}
+	}
+	if o.o.kind == KindZSet {
+		return (&zset{o.tree}).score
+	}
+	set := &dict{o.tree, KindSet}
+	return func(member []byte) (float64, bool) { return 1, set.has(member) }
+}
+
+// aggregate combines the weighted scores of one member. Like Valkey's, none returns NaN for a first argument that is a number.
+type aggregate func(total, score float64) float64
+
+func sum(total, score float64) float64 { return orZero(total + score) }
+
+func least(total, score float64) float64 {
+	if score < total {
+		return score
+	}
+	return total
+}
+
+func greatest(total, score float64) float64 { return -least(-total, -score) }
+
+func orZero(f float64) float64 {
+	if math.IsNaN(f) {
+		return 0
+	}
+	return f
+}
+
+// weigh rounds the product, so that no platform fuses it with a following addition.
+func (o *operand) weigh(score float64) float64 { return float64(o.weight * score) }
+
+type operation uint8
+
+const (
+	union operation = iota
+	intersection
+	difference
+)
+
+// apply returns the members of the result, in an order that depends only on the operands. An intersection ends at limit members.
+func (op operation) apply(operands []operand, combine aggregate, limit int64) (result []scored) {
+	k := operands[0].k
+	if op != difference {
+		// Valkey's order, which decides how a sum is rounded.
+		slices.SortStableFunc(operands, func(a, b operand) int { return a.count - b.count })
+	}
+	if op == union {
+		places := map[string]int{}
+		for i := range operands {
+			operands[i].each(func(m scored) bool {
+				k.spend(holdWork)
+				m.score = orZero(operands[i].weigh(m.score))
+				if at, found := places[string(m.member)]; found {
+					result[at].score = combine(result[at].score, m.score)
+				} else {
+					places[string(m.member)] = len(result)
+					result = append(result, m)
+				}
+				return true
+			})
+		}
+		return result
+	}
+	first, others := &operands[0], operands[1:]
+	lookups := make([]func([]byte) (float64, bool), len(others))
+	for i := range others {
+		lookups[i] = others[i].lookup(atMost(limit, first.count))
+	}
+	first.each(func(m scored) bool {
+		m.score = orZero(first.weigh(m.score))
+		for i, lookup := range lookups {
+			score, found := lookup(m.member)
+			if found != (op == intersection) {
+				return true
+			}
+			if found {
+				m.score = combine(m.score, others[i].weigh(score))
+			}
+		}
+		k.spend(holdWork)
+		result = append(result, m)
+		return int64(len(result)) < limit
+	})
+	return result
+}

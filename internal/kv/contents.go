@@ -1,0 +1,80 @@
+package kv
+
+// This file is what the commands for keys of any type need to know about contents.
+
+// copy gives the contents of from, which is neither missing nor a stream, to the cleared object to. The caller saves it.
+func (k *Keyspace) copy(from, to *object) {
+	to.kind = from.kind
+	var all batch
+	switch {
+	case from.id == 0:
+		to.body = from.body
+	case from.kind == KindString:
+		k.setString(to, k.stringOf(from))
+	case from.kind == KindList:
+		source := k.listOf(from)
+		source.collect(&all, 0, source.len())
+		l := list{head: tree{k: k, o: to}, middle: tree{k: k, o: to}, tail: tree{k: k, o: to}}
+		l.middle.page(all)
+		to.body = l.tail.appendTo(l.middle.appendTo(l.head.appendTo(nil)))
+	default:
+		source, t := k.treeOf(from), tree{k: k, o: to}
+		if from.kind == KindZSet {
+			k.spend(source.count * writeWork)
+		}
+		source.collect(&all, 0, source.count)
+		if t.page(all); from.kind == KindZSet {
+			(&zset{t}).indexAll(all)
+		}
+		to.body = t.appendTo(nil)
+	}
+}
+
+// treeOf returns the tree of a hash, a set or a sorted set. It is paged if the object has an ID.
+func (k *Keyspace) treeOf(o *object) tree {
+	t := tree{k: k, o: o, paged: o.id != 0}
+	decodeTrees(o, &t)
+	return t
+}
+
+// memoryUsage estimates the stored bytes of a key that is not a stream, from a sample of its elements.
+func (k *Keyspace) memoryUsage(o *object) int {
+	size := len(o.row) + 16 + len(o.body)
+	var t tree
+	switch {
+	case o.id == 0:
+		return size
+	case o.kind == KindString:
+		return size + stringLen(o)
+	case o.kind == KindList:
+		t = k.listOf(o).middle
+	default:
+		t = k.treeOf(o)
+	}
+	const samples = 16
+	var sample batch
+	t.collect(&sample, 0, samples)
+	return size + len(sample.entries)*t.count/max(sample.count, 1)*(1+btoi(o.kind == KindZSet))
+}
+
+// encoding returns the name of Valkey's nearest encoding, for OBJECT ENCODING of a key that is not a stream.
+func (k *Keyspace) encoding(o *object) string {
+	const embeddedMax = 44
+	switch {
+	case o.id != 0:
+		return [...]string{KindString: "raw", KindList: "quicklist", KindSet: "hashtable", KindZSet: "skiplist", KindHash: "hashtable"}[o.kind]
+	case o.kind == KindString:
+		if _, ok := parseInt(o.body); ok {
+			return "int"
+		}
+		if len(o.body) <= embeddedMax {
+			return "embstr"
+		}
+		return "raw"
+	case o.kind == KindSet:
+		if t := k.treeOf(o); t.walk(0, t.count, false, func(member, _ []byte) bool { _, ok := parseInt(member); return ok }) {
+			return "intset"
+		}
+	}
+	return "listpack"
+}

@@ -1,0 +1,126 @@
+package kv
+
+import (
+	"strconv"
+
+	"tercet.dev/tercet/internal/glob"
+)
+
+// elementScan is one step of HSCAN, SSCAN or ZSCAN. A paged collection is visited in the order of its names' hashes, and the cursor
+// is the next hash, so it holds through any change, on any node. An inline one is returned whole.
+type elementScan struct {
+	k       *Keyspace
+	pattern string
+	// left is the number of elements that COUNT still allows.
+	left   int64
+	paired bool
+
+	// previous is the hash of the last visited element, if any, and next the cursor of the reply.
+	previous, next uint64
+	started        bool
+	items          []Value
+}
+
+// cmdScanElements returns HSCAN, SSCAN or ZSCAN.
+func cmdScanElements(kind Kind) func(*Keyspace, [][]byte) Value {
+	return func(k *Keyspace, args [][]byte) Value {
+		cursor, err := strconv.ParseUint(string(args[2]), 10, 64)
+		if err != nil {
+			fail("ERR invalid cursor")
+		}
+		s := elementScan{k: k, pattern: "*", left: 10, paired: kind != KindSet}
+		if t := k.treeOf(k.openAs(args[1], kind)); t.count > 0 {
+			if s.parse(args[3:], kind); kind == KindZSet {
+				(&zset{t}).scan(&s, cursor&cursorMax)
+			} else {
+				(&dict{t, kind}).scan(&s, cursor&cursorMax)
+			}
+		}
+		return Array([]Value{Bulk(strconv.AppendUint(nil, s.next, 10)), Array(s.items)})
+	}
+}
+
+func (s *elementScan) parse(args [][]byte, kind Kind) {
+	for i := 0; i < len(args); i++ {
+		switch option, more := lower(args[i]), i+1 < len(args); {
+		case option == "count" && more:
+			i++
+			if s.left = intArg(args[i]); s.left < 1 {
+				fail(errSyntax)
+			}
+		case option == "match" && more:
+			i++
+			s.pattern = string(args[i])
+		case option == "novalues" && kind != KindHash:
+			fail("ERR NOVALUES option can only be used in HSCAN")
+		case option == "noscores" && kind != KindZSet:
+			fail("ERR NOSCORES option can only be used in ZSCAN")
+		case option == "novalues", option == "noscores":
+			s.paired = false
+		default:
+			fail(errSyntax)
+		}
+	}
+}
+
+// admits reports whether the step goes on to an element of a paged collection. It ends early rather than exceed a limit, but never
+// between elements with the same hash.
+func (s *elementScan) admits(hash uint64, size int) bool {
+	if s.started && hash != s.previous && (s.left <= 0 || s.k.replied+size > s.k.Room/2 || s.k.work > workMax/16) {
+		s.next = hash
+		return false
+	}
+	s.previous, s.started = hash, true
+	s.left--
+	return true
+}
+
+func (s *elementScan) add(name, value []byte) {
+	if s.pattern != "*" {
+		steps := 0
+		matches := glob.MatchCounting(s.pattern, string(name), &steps)
+		if s.k.spend(steps); !matches {
+			return
+		}
+	}
+	if s.items = append(s.items, s.k.bulk(name)); s.paired {
+		s.items = append(s.items, s.k.bulk(value))
+	}
+}
+
+func (d *dict) scan(s *elementScan, cursor uint64) {
+	from := 0
+	if d.paged {
+		from, _, _ = d.seek(appendCursor(nil, cursor))
+	}
+	d.walk(from, d.count, false, func(key, value []byte) bool {
+		if d.paged && !s.admits(cursorAt(key), len(key)+len(value)) {
+			return false
+		}
+		s.add(d.name(key), value)
+		return true
+	})
+}
+
+func (z *zset) scan(s *elementScan, cursor uint64) {
+	var found []scored
+	if !z.paged {
+		found = z.members()
+	} else {
+		prefix := append(z.o.prefix(1+cursorBytes), subMember)
+		check(z.k.Rows.Scan(appendCursor(prefix, cursor), append(z.o.prefix(1), subMember+1), func(key, value []byte) bool {
+			// Nothing may fail in here, inside the store's iterator. The size counts until the members are added below.
+			m := parseMemberRow(key[len(prefix):], value)
+			if !s.admits(cursorAt(key[len(prefix):]), len(m.member)) {
+				return false
+			}
+			z.k.replied += len(m.member) + 4*replyOverhead
+			found = append(found, m)
+			return true
+		}))
+		z.k.replied = 0
+	}
+	for _, m := range found {
+		s.add(m.member, AppendDouble(nil, m.score))
+	}
+}

@@ -1,0 +1,280 @@
+package kv
+
+import (
+	"bytes"
+	"math"
+	"slices"
+)
+
+var listEnds = [2]string{"left", "right"}
+
+// cmdPush returns LPUSH or RPUSH, or with mustExist LPUSHX or RPUSHX.
+func cmdPush(right, mustExist bool) func(*Keyspace, [][]byte) Value {
+	return func(k *Keyspace, args [][]byte) Value {
+		l := k.openList(args[1])
+		if mustExist && l.len() == 0 {
+			return Int(0)
+		}
+		var b batch
+		for i := 2; i < len(args); i++ {
+			if right {
+				b.add(nil, args[i])
+			} else {
+				b.add(nil, args[len(args)+1-i])
+			}
+		}
+		l.push(right, b)
+		l.save()
+		return Int(l.len())
+	}
+}
+
+// popList removes up to count elements from one end of a list.
+func popList(k *Keyspace, o *object, right bool, count int64) []Value {
+	l := k.listOf(o)
+	from, to := endRange(l.len(), right, atMost(count, l.len()))
+	values := l.replies(from, to, right)
+	if len(values) > 0 {
+		l.cut(right, len(values))
+		l.save()
+	}
+	return values
+}
+
+// cmdPop returns LPOP or RPOP.
+func cmdPop(right bool) func(*Keyspace, [][]byte) Value {
+	return func(k *Keyspace, args [][]byte) Value {
+		if len(args) > 3 {
+			failArity(args)
+		}
+		if len(args) == 2 {
+			if o := k.firstOf(args[1:], KindList); o != nil {
+				return popList(k, o, right, 1)[0]
+			}
+			return Null
+		}
+		count := intFrom(args[2], 0, errPositive)
+		if o := k.firstOf(args[1:2], KindList); o != nil {
+			return Array(popList(k, o, right, count))
+		}
+		return NullArray
+	}
+}
+
+// cmdLMove is LMOVE and BLMOVE.
+func cmdLMove(k *Keyspace, args [][]byte) Value {
+	fromRight, toRight := either(args[3], "left", "right"), either(args[4], "left", "right")
+	if len(args) > 5 {
+		k.checkTimeout(args[5])
+	}
+	return k.moveElement(args[1], args[2], fromRight, toRight)
+}
+
+// cmdRPopLPush is RPOPLPUSH and BRPOPLPUSH.
+func cmdRPopLPush(k *Keyspace, args [][]byte) Value {
+	if len(args) > 3 {
+		k.checkTimeout(args[3])
+	}
+	return k.moveElement(args[1], args[2], true, false)
+}
+
+func (k *Keyspace) moveElement(from, to []byte, fromRight, toRight bool) Value {
+	source := k.openList(from)
+	if source.len() == 0 {
+		return Null
+	}
+	target := source
+	if !bytes.Equal(from, to) {
+		target = k.openList(to)
+	}
+	first, end := endRange(source.len(), fromRight, 1)
+	reply := source.replies(first, end, false)[0]
+	if source.cut(fromRight, 1); source != target {
+		source.save()
+	}
+	target.push(toRight, batchOf(nil, reply.Bytes))
+	target.save()
+	return reply
+}
+
+func cmdLLen(k *Keyspace, args [][]byte) Value { return Int(k.openList(args[1]).len()) }
+
+func cmdLRange(k *Keyspace, args [][]byte) Value {
+	start, stop := intArg(args[2]), intArg(args[3])
+	l := k.openList(args[1])
+	from, to := indexRange(start, stop, l.len())
+	return Array(l.replies(from, to, false))
+}
+
+// indexArg returns the index of an element, and whether there is one.
+func (l *list) indexArg(arg []byte) (int, bool) {
+	i := intArg(arg)
+	if i < 0 {
+		i += int64(l.len())
+	}
+	return int(i), i >= 0 && i < int64(l.len())
+}
+
+func cmdLIndex(k *Keyspace, args [][]byte) Value {
+	if l := k.openList(args[1]); l.len() > 0 {
+		if i, ok := l.indexArg(args[2]); ok {
+			return l.replies(i, i+1, false)[0]
+		}
+	}
+	return Null
+}
+
+func cmdLSet(k *Keyspace, args [][]byte) Value {
+	l := k.openList(args[1])
+	if l.len() == 0 {
+		fail("ERR no such key")
+	}
+	i, ok := l.indexArg(args[2])
+	if !ok {
+		fail("ERR index out of range")
+	}
+	l.splice(i, i+1, batchOf(nil, args[3]))
+	l.save()
+	return OK
+}
+
+// find returns the indexes of up to count elements that equal element, after skipping some, among the first or last n.
+func (l *list) find(element []byte, reverse bool, n int, skip, count int64) (indexes []int) {
+	from, to := endRange(l.len(), reverse, n)
+	i, step := from, 1
+	if reverse {
+		i, step = to-1, -1
+	}
+	l.walk(from, to, reverse, func(other []byte) bool {
+		if bytes.Equal(other, element) {
+			if skip--; skip < 0 {
+				indexes = append(indexes, i)
+			}
+		}
+		i += step
+		return int64(len(indexes)) < count
+	})
+	return indexes
+}
+
+// orAll returns n, except that 0 means no limit.
+func orAll(n int64) int64 {
+	if n == 0 {
+		return math.MaxInt64
+	}
+	return n
+}
+
+func cmdLInsert(k *Keyspace, args [][]byte) Value {
+	after := either(args[2], "before", "after")
+	l := k.openList(args[1])
+	if l.len() == 0 {
+		return Int(0)
+	}
+	pivot := l.find(args[3], false, l.len(), 0, 1)
+	if len(pivot) == 0 {
+		return Int(-1)
+	}
+	i := pivot[0] + btoi(after)
+	l.splice(i, i, batchOf(nil, args[4]))
+	l.save()
+	return Int(l.len())
+}
+
+func cmdLPos(k *Keyspace, args [][]byte) Value {
+	rank, count, maxLen := int64(1), int64(-1), int64(0)
+	for i := 3; i < len(args); i += 2 {
+		if i+1 == len(args) {
+			fail(errSyntax)
+		}
+		switch lower(args[i]) {
+		case "rank":
+			if rank = signedCountArg(args[i+1]); rank == 0 {
+				fail("ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start from the end of the list")
+			}
+		case "count":
+			count = intFrom(args[i+1], 0, "ERR COUNT can't be negative")
+		case "maxlen":
+			maxLen = intFrom(args[i+1], 0, "ERR MAXLEN can't be negative")
+		default:
+			fail(errSyntax)
+		}
+	}
+	l := k.openList(args[1])
+	indexes := l.find(args[2], rank < 0, atMost(orAll(maxLen), l.len()), max(rank, -rank)-1, max(orAll(count), 1))
+	if count < 0 {
+		if len(indexes) == 0 {
+			return Null
+		}
+		return Int(indexes[0])
+	}
+	k.reserve(len(indexes) * replyOverhead)
+	values := make([]Value, len(indexes))
+	for i, index := range indexes {
+		values[i] = Int(index)
+	}
+	return Array(values)
+}
+
+// rebuildFrom is the number of removed elements from which it can be cheaper to write the remaining ones anew.
+const rebuildFrom = 1024
+
+func cmdLRem(k *Keyspace, args [][]byte) Value {
+	count := signedCountArg(args[2])
+	l := k.openList(args[1])
+	indexes := l.find(args[3], count < 0, l.len(), 0, orAll(max(count, -count)))
+	if len(indexes) == 0 {
+		return Int(0)
+	}
+	if count < 0 {
+		slices.Reverse(indexes)
+	}
+	if len(indexes) >= rebuildFrom && len(indexes)*editWork > l.len()*elementWork {
+		var kept batch
+		i, rest := 0, indexes
+		l.walk(0, l.len(), false, func(element []byte) bool {
+			if len(rest) > 0 && rest[0] == i {
+				rest = rest[1:]
+			} else {
+				kept.add(nil, element)
+			}
+			i++
+			return true
+		})
+		l.replace(kept)
+	} else {
+		k.spend(len(indexes) * editWork)
+		for _, i := range slices.Backward(indexes) {
+			l.splice(i, i+1, batch{})
+		}
+	}
+	l.save()
+	return Int(len(indexes))
+}
+
+func cmdLTrim(k *Keyspace, args [][]byte) Value {
+	start, stop := intArg(args[2]), intArg(args[3])
+	l := k.openList(args[1])
+	from, to := indexRange(start, stop, l.len())
+	switch removed := l.len() - (to - from); {
+	case removed == 0:
+		return OK
+	case from == to, removed >= rebuildFrom && removed/16 > to-from:
+		var kept batch
+		l.collect(&kept, from, to)
+		l.replace(kept)
+	default:
+		if m := &l.middle; removed >= rebuildFrom {
+			m.spendOnLeaves(m.top(), m.height, 0, from-l.head.count)
+			m.spendOnLeaves(m.top(), m.height, to-l.head.count, m.count)
+		}
+		if to < l.len() {
+			l.cut(true, l.len()-to)
+		}
+		if from > 0 {
+			l.cut(false, from)
+		}
+	}
+	l.save()
+	return OK
+}

@@ -1,0 +1,316 @@
+package kv
+
+import (
+	"bytes"
+	"encoding/binary"
+	"math"
+	"slices"
+	"strconv"
+
+	"tercet.dev/tercet/internal/limits"
+)
+
+// A string is the body of its header up to inlineBytes. A longer one has a row of its own, and the body is its length.
+
+// StringBytesMax bounds a string, so that it fits in a reply.
+const StringBytesMax = limits.FieldsBytesMax
+
+func stringRow(o *object) []byte { return append(o.prefix(1), subString) }
+
+// stringOf returns the contents of a string. A missing key is empty.
+func (k *Keyspace) stringOf(o *object) []byte {
+	if o.id == 0 {
+		return o.body
+	}
+	return k.get(stringRow(o))
+}
+
+func stringLen(o *object) int {
+	if o.id == 0 {
+		return len(o.body)
+	}
+	n, _ := binary.Uvarint(o.body)
+	return int(n)
+}
+
+// setString changes the contents of a string or of a cleared object. The caller saves it.
+func (k *Keyspace) setString(o *object, value []byte) {
+	if o.kind = KindString; len(value) <= inlineBytes {
+		o.id, o.body = 0, value
+		return
+	}
+	k.ownID(&o.header)
+	k.set(stringRow(o), bytes.Clone(value))
+	o.body = binary.AppendUvarint(nil, uint64(len(value)))
+}
+
+// putString makes a key of any kind a string.
+func (k *Keyspace) putString(o *object, value []byte, expiry Expiry) {
+	if o.kind != KindString {
+		k.clear(o)
+	}
+	k.setString(o, value)
+	o.expiry = expiry
+	k.save(o)
+}
+
+// stringReply returns a string, or null for a missing key.
+func (k *Keyspace) stringReply(o *object) Value {
+	if o.kind != KindString {
+		k.reserve(0)
+		return Null
+	}
+	return k.bulk(k.stringOf(o))
+}
+
+func checkStringLen(offset int64, n int) {
+	if offset > int64(StringBytesMax-n) {
+		fail("ERR string exceeds maximum allowed size (" + strconv.Itoa(StringBytesMax>>20) + " MiB)")
+	}
+}
+
+// expiryArg parses the argument of the option ex, px, exat or pxat.
+func (k *Keyspace) expiryArg(command []byte, option string, arg []byte) Expiry {
+	n, unit, base := intArg(arg), int64(1), k.Wall
+	if option[0] == 'e' {
+		unit = 1000
+	}
+	if len(option) == len("exat") {
+		base = 0
+	}
+	if n <= 0 || n > (math.MaxInt64-base)/unit {
+		fail("ERR invalid expire time in '" + string(command) + "' command")
+	}
+	return k.expiryAt(base + n*unit)
+}
+
+// stringOptions are the options of SET and GETEX.
+type stringOptions struct {
+	// condition is nx, xx or ifeq, and expiry is ex, px, exat, pxat, keepttl or persist.
+	condition, expiry string
+	equal, expiryArg  []byte
+	get               bool
+}
+
+func parseStringOptions(args [][]byte, isSet bool) (o stringOptions) {
+	choose := func(choice *string, option string) {
+		if *choice != "" && *choice != option {
+			fail(errSyntax)
+		}
+		*choice = option
+	}
+	for i := 0; i < len(args); i++ {
+		switch option, more := lower(args[i]), i+1 < len(args); {
+		case isSet && (option == "nx" || option == "xx"):
+			choose(&o.condition, option)
+		case isSet && option == "ifeq" && more && o.condition == "":
+			i++
+			o.condition, o.equal = option, args[i]
+		case isSet && option == "get":
+			o.get = true
+		case isSet && option == "keepttl", !isSet && option == "persist":
+			choose(&o.expiry, option)
+		case (option == "ex" || option == "px" || option == "exat" || option == "pxat") && more:
+			choose(&o.expiry, option)
+			i++
+			o.expiryArg = args[i]
+		default:
+			fail(errSyntax)
+		}
+	}
+	return o
+}
+
+// timed reports whether the options set an expiry.
+func (o *stringOptions) timed() bool {
+	return o.expiry != "" && o.expiry != "keepttl" && o.expiry != "persist"
+}
+
+func cmdSet(k *Keyspace, args [][]byte) Value {
+	options := parseStringOptions(args[3:], true)
+	var expiry Expiry
+	if options.timed() {
+		expiry = k.expiryArg(args[0], options.expiry, options.expiryArg)
+	}
+	var o *object
+	if options.get || options.condition == "ifeq" {
+		o = k.openAs(args[1], KindString)
+	} else {
+		o = k.open(args[1])
+	}
+	done, skipped := OK, Null
+	if options.get {
+		done = k.stringReply(o)
+		skipped = done
+	}
+	switch exists := o.kind != KindNone; {
+	case options.condition == "nx" && exists, options.condition == "xx" && !exists,
+		options.condition == "ifeq" && (!exists || !bytes.Equal(k.stringOf(o), options.equal)):
+		return skipped
+	case options.expiry == "keepttl":
+		expiry = o.expiry
+	}
+	k.putString(o, args[2], expiry)
+	return done
+}
+
+func cmdSetNX(k *Keyspace, args [][]byte) Value {
+	o := k.open(args[1])
+	if o.kind != KindNone {
+		return Int(0)
+	}
+	k.putString(o, args[2], Expiry{})
+	return Int(1)
+}
+
+// cmdSetExpiring returns SETEX or PSETEX, which are SET with the given option.
+func cmdSetExpiring(option string) func(*Keyspace, [][]byte) Value {
+	return func(k *Keyspace, args [][]byte) Value {
+		expiry := k.expiryArg(args[0], option, args[2])
+		k.putString(k.open(args[1]), args[3], expiry)
+		return OK
+	}
+}
+
+func cmdMSet(k *Keyspace, args [][]byte) Value {
+	if len(args)%2 == 0 {
+		failArity(args)
+	}
+	for i := 1; i < len(args); i += 2 {
+		k.putString(k.open(args[i]), args[i+1], Expiry{})
+	}
+	return OK
+}
+
+func cmdMSetNX(k *Keyspace, args [][]byte) Value {
+	if len(args)%2 == 0 {
+		failArity(args)
+	}
+	for i := 1; i < len(args); i += 2 {
+		if k.open(args[i]).kind != KindNone {
+			return Int(0)
+		}
+	}
+	cmdMSet(k, args)
+	return Int(1)
+}
+
+func cmdGet(k *Keyspace, args [][]byte) Value { return k.stringReply(k.openAs(args[1], KindString)) }
+
+// cmdMGet replies null for a key of another type, as for a missing one.
+func cmdMGet(k *Keyspace, args [][]byte) Value {
+	return mapArgs(args[1:], func(key []byte) Value { return k.stringReply(k.open(key)) })
+}
+
+func cmdGetSet(k *Keyspace, args [][]byte) Value {
+	o := k.openAs(args[1], KindString)
+	old := k.stringReply(o)
+	k.putString(o, args[2], Expiry{})
+	return old
+}
+
+func cmdGetDel(k *Keyspace, args [][]byte) Value {
+	o := k.openAs(args[1], KindString)
+	old := k.stringReply(o)
+	if o.kind != KindNone {
+		k.remove(o)
+	}
+	return old
+}
+
+func cmdGetEx(k *Keyspace, args [][]byte) Value {
+	options := parseStringOptions(args[2:], false)
+	o := k.openAs(args[1], KindString)
+	if o.kind == KindNone {
+		return Null
+	}
+	reply := k.stringReply(o)
+	switch {
+	case options.timed():
+		o.expiry = k.expiryArg(args[0], options.expiry, options.expiryArg)
+		k.save(o)
+	case options.expiry == "persist" && o.expiry.At != 0:
+		o.expiry = Expiry{}
+		k.save(o)
+	}
+	return reply
+}
+
+func cmdStrLen(k *Keyspace, args [][]byte) Value {
+	return Int(stringLen(k.openAs(args[1], KindString)))
+}
+
+func cmdAppend(k *Keyspace, args [][]byte) Value {
+	o := k.openAs(args[1], KindString)
+	checkStringLen(int64(stringLen(o)), len(args[2]))
+	value := slices.Concat(k.stringOf(o), args[2])
+	k.putString(o, value, o.expiry)
+	return Int(len(value))
+}
+
+func cmdGetRange(k *Keyspace, args [][]byte) Value {
+	start, end := intArg(args[2]), intArg(args[3])
+	value := k.stringOf(k.openAs(args[1], KindString))
+	if start < 0 && end < 0 && start > end {
+		return Bulk(nil)
+	}
+	n := int64(len(value))
+	if end < 0 {
+		end = max(end+n, 0)
+	}
+	from, to := indexRange(start, end, len(value))
+	return k.bulk(value[from:to])
+}
+
+func cmdSetRange(k *Keyspace, args [][]byte) Value {
+	offset := intArg(args[2])
+	if offset < 0 {
+		fail("ERR offset is out of range")
+	}
+	o := k.openAs(args[1], KindString)
+	if len(args[3]) == 0 {
+		return Int(stringLen(o))
+	}
+	checkStringLen(offset, len(args[3]))
+	value := make([]byte, max(stringLen(o), int(offset)+len(args[3])))
+	copy(value, k.stringOf(o))
+	copy(value[offset:], args[3])
+	k.putString(o, value, o.expiry)
+	return Int(len(value))
+}
+
+func cmdIncr(k *Keyspace, args [][]byte) Value { return k.increment(args[1], 1) }
+
+func cmdDecr(k *Keyspace, args [][]byte) Value { return k.increment(args[1], -1) }
+
+func cmdIncrBy(k *Keyspace, args [][]byte) Value { return k.increment(args[1], intArg(args[2])) }
+
+func cmdDecrBy(k *Keyspace, args [][]byte) Value {
+	n := intArg(args[2])
+	if n == math.MinInt64 {
+		fail("ERR decrement would overflow")
+	}
+	return k.increment(args[1], -n)
+}
+
+func (k *Keyspace) increment(key []byte, delta int64) Value {
+	o := k.openAs(key, KindString)
+	var n int64
+	if o.kind != KindNone {
+		n = intArg(k.stringOf(o))
+	}
+	n = addInts(n, delta)
+	k.putString(o, strconv.AppendInt(nil, n, 10), o.expiry)
+	return Int(n)
+}
+
+func cmdIncrByFloat(k *Keyspace, args [][]byte) Value {
+	o := k.openAs(args[1], KindString)
+	old := []byte("0")
+	if o.kind != KindNone {
+		old = k.stringOf(o)
+	}
+	reply := k.bulk(addLongDoubles(longDoubleArg(old, errNotFloat), longDoubleArg(args[2], errNotFloat)))
+	k.putString(o, reply.Bytes, o.expiry)
+	return reply
+}
