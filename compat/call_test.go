@@ -9,7 +9,6 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
-	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/servertest"
@@ -79,9 +78,9 @@ func TestTableCommands(t *testing.T) {
 func TestTableCommandLimitsAndRules(t *testing.T) {
 	_, addr := nodeServer(t)
 	c, cache := dial(t, addr), dial(t, addr)
-	large := strings.Repeat("x", limits.StringBytesMax)
-	c.wantLarge("too large a value", c.do("SETNX", "k", large+"x")[:4], "-OOM")
-	c.wantLarge("the largest value", c.do("SETNX", "k", large), ":1")
+	large := strings.Repeat("x", 2<<20)
+	c.want("SETRANGE k 3145728 x", "-ERR string exceeds maximum allowed size (3 MiB)")
+	c.wantLarge("a large value", c.do("SETNX", "k", large), ":1")
 	c.want("MGET k k k", "-ERR the reply would be larger than 3 MiB: read less at a time")
 	cache.do("HELLO", "3")
 	cache.want("CLIENT TRACKING ON", "+OK")

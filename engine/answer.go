@@ -76,7 +76,7 @@ func (e *Engine) queryLocked(q *Query) (Answer, []uint64, error) {
 	limit := min(max(q.Max, 1), browseMax)
 	var a Answer
 	if q.Kind == QueryTopics {
-		names := sortedKeys(e.topics)
+		names := sortedWhere(e.topics, func(t *topic) bool { return !e.hidden(t.name) })
 		for _, name := range names[sort.Search(len(names), func(i int) bool { return names[i] > q.After }):] {
 			if len(a.Topics) == limit {
 				a.More = true

@@ -20,6 +20,11 @@ func (e *Engine) Apply(index, term uint64, entry []byte, results []Result, fx *E
 	if fx != nil {
 		fx.reset()
 	}
+	if e.buffered.Load() >= e.o.bufferBytes {
+		if _, err := e.Checkpoint(); err != nil {
+			return results, err
+		}
+	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if err := e.Err(); err != nil {
@@ -62,6 +67,7 @@ func (e *Engine) apply(index, term uint64, entry []byte, results []Result, fx *E
 		e.endUploads(func(u *upload) bool { return u.deadline <= e.stamp.Cluster })
 	}
 	e.expireKeys()
+	e.sweepKeys()
 	if err := e.mature(); err != nil {
 		return results, err
 	}
@@ -133,6 +139,7 @@ func (e *Engine) apply(index, term uint64, entry []byte, results []Result, fx *E
 	}
 	e.pager.trim()
 	e.logBytes.Add(int64(len(entry)))
+	e.buffered.Store(e.rows.Bytes())
 	return results, nil
 }
 
@@ -345,13 +352,13 @@ func (e *Engine) topicNamed(name []byte) (*topic, errs.Code) {
 	if t := e.topics[string(name)]; t != nil {
 		return t, errs.OK
 	}
-	if len(name) == 0 || len(name) > limits.KeyBytesMax {
+	if !e.validTopicName(string(name)) {
 		return nil, errs.InvalidName
 	}
 	if len(e.topics) >= limits.TopicsMax {
 		return nil, errs.TooManyTopics
 	}
-	if e.strings[string(name)] != nil {
+	if !e.mirroring && e.holdsValue(string(name), e.stamp.Cluster) {
 		return nil, errs.WrongType
 	}
 	e.incarnations++
@@ -360,6 +367,7 @@ func (e *Engine) topicNamed(name []byte) (*topic, errs.Code) {
 	t.changed = e.index
 	e.noteKey(t.name)
 	e.topics[t.name], e.byInc[t.inc] = t, t
+	e.addHeader(t)
 	e.absent = e.index
 	e.dirtRough.Add(int64(len(name)) + 64)
 	if e.fx != nil {

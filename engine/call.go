@@ -1,8 +1,6 @@
 package engine
 
 import (
-	"bytes"
-
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
 )
@@ -60,7 +58,7 @@ func (e *Engine) callable(args [][]byte, write bool) (*kv.Command, error) {
 	switch cmd := kv.Lookup(args[0]); {
 	case cmd == nil || cmd.MinLevel() > e.level:
 		return nil, errs.Of(errs.Unsupported)
-	case !cmd.Accepts(len(args)) || write != (cmd.Write != nil):
+	case !cmd.Accepts(len(args)) || write != cmd.Writes():
 		return nil, errs.Of(errs.BadRequest)
 	default:
 		return cmd, nil
@@ -68,24 +66,37 @@ func (e *Engine) callable(args [][]byte, write bool) (*kv.Command, error) {
 }
 
 func (e *Engine) applyCall(c *Call, res *Result) error {
-	var reply kv.Value
-	cmd, err := e.callable(c.Args, true)
-	if err == nil {
+	return e.writeKeys(res, func() error {
+		cmd, err := e.callable(c.Args, true)
+		if err == nil && cmd.Stores() {
+			err = e.admit()
+		}
+		if err != nil {
+			return err
+		}
+		k := e.keyspaceAt(int(c.DB), e.stamp.Cluster)
 		room, _ := e.answerRoom()
-		reply, err = cmd.Write(&keyWriter{keyReader{e, e.stamp.Cluster}, room}, c.Args)
-	}
-	switch {
-	case err == nil:
-		res.Stream = &StreamResult{Value: encodeReply(&reply)}
-	case errs.CodeOf(err) == errs.Internal:
+		if room.given {
+			k.Room = int(max(room.left, smallReply))
+		}
+		reply, err := k.Run(cmd, c.Args)
+		if err == nil {
+			res.Stream = &StreamResult{Value: encodeReply(&reply)}
+			if n := len(res.Stream.Value); n > smallReply {
+				room.take(uint64(n), true)
+			}
+		}
 		return err
-	default:
-		res.Code = errs.CodeOf(err)
-	}
-	return nil
+	})
 }
 
-func (e *Engine) answerCall(words []string, now int64, out *StreamAnswer) error {
+// replyBytes bounds a reply. It holds the longest string.
+const replyBytes = kv.StringBytesMax + 64<<10
+
+// smallReply is the size up to which a reply takes nothing from the room of its transaction.
+const smallReply = 32
+
+func (e *Engine) answerCall(db int, words []string, now int64, out *StreamAnswer) error {
 	args := make([][]byte, len(words))
 	for i, word := range words {
 		args[i] = []byte(word)
@@ -94,11 +105,11 @@ func (e *Engine) answerCall(words []string, now int64, out *StreamAnswer) error 
 	if err != nil {
 		return err
 	}
-	reply, err := cmd.Read(&keyReader{e, now}, args)
-	if err != nil {
+	reply, err := e.keyspaceAt(db, now).Run(cmd, args)
+	if err != nil && errs.CodeOf(err) != errs.ReplyTooLarge {
 		return err
 	}
-	if reply.MaxSize() > execBytes {
+	if err != nil || reply.MaxSize() > replyBytes {
 		return errs.New(errs.ReplyTooLarge, "the reply would be larger than %d MiB: read less at a time", execBytes>>20)
 	}
 	out.Value = encodeReply(&reply)
@@ -106,47 +117,3 @@ func (e *Engine) answerCall(words []string, now int64, out *StreamAnswer) error 
 }
 
 func encodeReply(v *kv.Value) []byte { return v.AppendTo(make([]byte, 0, v.MaxSize())) }
-
-// keyReader implements kv.Reader at a cluster time.
-type keyReader struct {
-	e   *Engine
-	now int64
-}
-
-func (k *keyReader) Now() int64 { return k.e.wallAt(k.now) }
-
-func (k *keyReader) Exists(key []byte) bool {
-	return k.e.stringAt(string(key), k.now) != nil || k.e.topicAt(string(key), k.now) != nil
-}
-
-func (k *keyReader) String(key []byte) ([]byte, bool, error) {
-	if s := k.e.stringAt(string(key), k.now); s != nil {
-		return s.value, true, nil
-	}
-	if k.Exists(key) {
-		return nil, false, errs.Of(errs.WrongType)
-	}
-	return nil, false, nil
-}
-
-// keyWriter implements kv.DB for the entry that is being applied.
-type keyWriter struct {
-	keyReader
-	room *answerRoom
-}
-
-func (k *keyWriter) Reserve(n int) error {
-	if !k.room.take(uint64(n), !k.room.given) {
-		return errs.Of(errs.ReplyTooLarge)
-	}
-	return nil
-}
-
-func (k *keyWriter) SetString(key, value []byte, ttl int64) error {
-	var res Result
-	k.e.applyStringSet(&StringSet{Key: string(key), Value: bytes.Clone(value), By: Deadline{Set: ttl > 0, Ms: ttl}, KeepTTL: ttl == kv.KeepTTL}, &res)
-	if res.Code != errs.OK {
-		return errs.Of(res.Code)
-	}
-	return nil
-}

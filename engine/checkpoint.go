@@ -72,6 +72,11 @@ func (e *Engine) checkpoint() (Meta, error) {
 		e.fail(err)
 		return Meta{}, err
 	}
+	if err := e.frozen.WriteTo(batch); err != nil {
+		err = fmt.Errorf("engine: writing the keyspace: %w", err)
+		e.fail(err)
+		return Meta{}, err
+	}
 	if err := e.writeCopies(&copies); err != nil {
 		e.fail(err)
 		return Meta{}, err
@@ -114,6 +119,8 @@ func (e *Engine) checkpoint() (Meta, error) {
 	e.mu.Lock()
 	e.leaving, e.asked, e.askedRuns = nil, stagedEntry{}, nil
 	e.pager.saved()
+	e.rows.Release()
+	e.frozen = nil
 	for inc, f := range floors {
 		if t := e.byInc[inc]; t != nil {
 			t.floor = f

@@ -306,7 +306,10 @@ func (e *Engine) setLevel(level uint32) {
 			e.fold(g) // what was given up by now was so at the level before
 		}
 	}
-	e.level = level
+	migrates := e.level < levelThree && level >= levelThree
+	if e.level = level; migrates {
+		e.migrateKeys()
+	}
 	e.noteWall(e.stamp.Cluster)
 	for _, g := range e.groups {
 		if g != nil && g.shift != e.chunkShift() {

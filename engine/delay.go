@@ -205,6 +205,9 @@ func (e *Engine) NextTick() (cluster int64, ok bool) {
 	if len(e.expiries) > 0 {
 		at = min(at, e.expiries[0].at)
 	}
+	if e.level >= levelThree {
+		at = min(at, e.sweeper.Next())
+	}
 	return at, at != never
 }
 

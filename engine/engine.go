@@ -46,8 +46,9 @@ type Options struct {
 	residentSlots, scanLimit int
 	pageShift                uint8
 
-	packBytes int64  // where a pack ends; for tests
-	fatal     func() // called instead of panicking where Pebble cannot go on; for tests, must not return
+	bufferBytes int64  // replaces the constant; for tests
+	packBytes   int64  // where a pack ends; for tests
+	fatal       func() // called instead of panicking where Pebble cannot go on; for tests, must not return
 }
 
 func (o *Options) defaults() {
@@ -65,6 +66,7 @@ func (o *Options) defaults() {
 	def(&o.CheckpointLogBytes, 128<<20)
 	def(&o.CheckpointDirtyBytes, 32<<20)
 	def(&o.packBytes, packBytes)
+	def(&o.bufferBytes, bufferBytes)
 	def(&o.InLogBytes, inLogBytes)
 	o.residentSlots, o.scanLimit = cmp.Or(o.residentSlots, residentSlots), cmp.Or(o.scanLimit, limits.ScannedPerCommandMax)
 	o.pageShift = cmp.Or(o.pageShift, pageShift)
@@ -113,6 +115,7 @@ type Engine struct {
 	delayState
 	uploadState
 	dedupState
+	keyspaceState
 	entryScratch
 
 	// catching are the topics whose flag of that name is set.
@@ -150,7 +153,7 @@ type Engine struct {
 	scanList    []keyName
 	scanVersion uint64
 
-	// strings are the keys that hold no topic; expiries holds keys by the time at which they expire.
+	// strings are the keys that hold no topic, below feature level 3; expiries holds them and topics by the time at which they expire.
 	strings        map[string]*stringKey
 	stringBytes    int64
 	removedStrings []uint64
@@ -272,7 +275,7 @@ func (e *Engine) Durable() Meta {
 // NeedsCheckpoint reports that enough log or changed state has gathered since the last checkpoint. Time is
 // the caller's to watch.
 func (e *Engine) NeedsCheckpoint() bool {
-	return e.logBytes.Load() >= e.o.CheckpointLogBytes || e.dirtRough.Load() >= e.o.CheckpointDirtyBytes
+	return e.logBytes.Load() >= e.o.CheckpointLogBytes || e.dirtRough.Load()+e.buffered.Load() >= e.o.CheckpointDirtyBytes
 }
 
 // Metrics returns the store's own figures as Pebble keeps them, nil once it is closed.
@@ -289,6 +292,7 @@ func (e *Engine) resetMemory() {
 	e.state = state{}
 	e.topics = make(map[string]*topic)
 	e.byInc = make(map[uint64]*topic)
+	e.owner = e
 	for _, p := range e.parts() {
 		p.reset()
 	}

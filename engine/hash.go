@@ -133,6 +133,9 @@ func (e *Engine) logicalRows(visit func(key, value []byte) error) (err error) {
 	if err := e.stagedRows(visit, now); err != nil {
 		return err
 	}
+	if err := e.rows.Each(visit); err != nil {
+		return err
+	}
 	return e.keyRows(visit, now)
 }
 

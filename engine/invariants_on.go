@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"slices"
 
+	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -31,6 +32,10 @@ func (e *Engine) checkInvariants() {
 	for _, t := range e.byInc {
 		assert(e.topics[t.name] == t && t.inc <= e.incarnations, "I3", t.name)
 		assert(t.open == nil, "I4", t.name)
+		if e.level >= levelThree {
+			s := e.stat(t.name, 0)
+			assert(s.Kind == kv.KindStream && s.Expiry == kv.Expiry{At: t.expireAt, Wall: t.expireWall}, "I22", t.name, s)
+		}
 		for i, b := range t.recent[t.head:] {
 			end := t.next
 			if rest := t.recent[t.head+i+1:]; len(rest) > 0 {

@@ -17,7 +17,7 @@ type statePart interface {
 
 // parts lists the parts. Their order is part of the state hash, which replicas of different releases compare.
 func (e *Engine) parts() []statePart {
-	return []statePart{&e.intakeState, &e.documentState, &e.delayState, &e.uploadState, &e.dedupState}
+	return []statePart{&e.intakeState, &e.documentState, &e.delayState, &e.uploadState, &e.dedupState, &e.keyspaceState}
 }
 
 // scanFunc visits all stored rows of a kind.
@@ -62,6 +62,8 @@ type entryScratch struct {
 	touched         []*group
 	advance         int64
 	rowBuf          []byte
+	// rowBytesWritten is what the entry has used of limits.RowBytesPerEntryMax.
+	rowBytesWritten int64
 }
 
 // reset drops the references to topics and groups, which a load replaces.
@@ -70,7 +72,7 @@ func (s *entryScratch) reset() { s.touched, s.open = nil, nil }
 // begin prepares for an entry whose first message gets position pos.
 func (s *entryScratch) begin(entry []byte, fx *Effects, pos uint32) {
 	s.applying, s.entry, s.fx = true, entry, fx
-	s.pos, s.advance, s.copied = pos, 0, 0
+	s.pos, s.advance, s.copied, s.rowBytesWritten = pos, 0, 0, 0
 	s.open, s.touched, s.done = s.open[:0], s.touched[:0], s.done[:0]
 	s.staging, s.newParts, s.newLarge = s.staging[:0], s.newParts[:0], s.newLarge[:0]
 }

@@ -39,6 +39,8 @@ const (
 	rowMarks        = 'Y' // topic, chunk -> removed entries; checkpoint
 	rowConsumer     = 'C' // topic, group, number -> consumer; checkpoint
 	rowString       = 'V' // number of the key -> string; checkpoint
+	rowKeyspace     = 'v' // a row of internal/kv; checkpoint, from level 3 on. It sorts last, so other rows never share its tables.
+	rowKeyspaceHash = 'u' // rolling hash of the writes to those rows; checkpoint, from level 3 on
 	rowPack         = 'k' // pack -> whether it is a segment of the log, size, last expiry; checkpoint, not part of the logical state
 	rowFloor        = 'F' // topic -> where its stored blocks begin; checkpoint, not part of the logical state
 )

@@ -172,6 +172,7 @@ func (e *Engine) dropTopic(t *topic) {
 	}
 	if e.topics[t.name] == t {
 		delete(e.topics, t.name)
+		e.deleteHeader(t)
 	}
 	delete(e.byInc, t.inc)
 	delete(e.byExpiry, t.inc)

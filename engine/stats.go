@@ -48,8 +48,8 @@ func (e *Engine) appendStats(topics []TopicStats, incs []uint64, now int64) ([]T
 	now = max(now, e.stamp.Cluster)
 	for _, inc := range incs {
 		t := e.byInc[inc]
-		if t == nil {
-			continue // deleted since the previous batch
+		if t == nil || e.hidden(t.name) {
+			continue // t is nil if it was deleted since the previous batch
 		}
 		s, err := e.topicStats(t, now)
 		if err != nil {

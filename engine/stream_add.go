@@ -64,7 +64,7 @@ func (e *Engine) add(v *addView, res *Result) error {
 	t := e.topics[string(v.key)]
 	if t == nil {
 		switch {
-		case e.strings[string(v.key)] != nil:
+		case e.holdsValue(string(v.key), e.stamp.Cluster):
 			res.Code = errs.WrongType
 		case v.noCreate:
 			res.Code = errs.TopicNotFound

@@ -640,7 +640,9 @@ func (s *StreamResult) bare() *StreamResult {
 	c.Entries = bareEntries(s.Entries)
 	c.Exec = slices.Clone(s.Exec)
 	for i := range c.Exec {
-		c.Exec[i].Answer = nil
+		if c.Exec[i].read {
+			c.Exec[i].Answer = nil
+		}
 		c.Exec[i].Result.Stream = c.Exec[i].Result.Stream.bare()
 	}
 	return &c

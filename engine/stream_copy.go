@@ -114,7 +114,7 @@ func (e *Engine) applyKeyCopy(c *KeyCopy, res *Result) error {
 	if !e.exists(c.From) || c.From == c.To || e.exists(c.To) && !c.Replace {
 		return nil
 	}
-	if len(c.To) == 0 || len(c.To) > limits.KeyBytesMax {
+	if !e.validTopicName(c.To) {
 		res.Code = errs.InvalidName
 		return nil
 	}

@@ -39,6 +39,7 @@ func (e *Engine) applyExec(in *reader, end uint32, res *Result) error {
 	}
 	out := &StreamResult{Exec: make([]ExecResult, len(items))}
 	answers := e.fx != nil && e.fx.Answer
+	recorded := e.level >= levelThree && !slices.ContainsFunc(items, execItem.readsTopics)
 	// What commands give has a room of its own, since it changes the state: reads are answered on one node alone.
 	e.giving = &answerRoom{left: execBytes, shared: true}
 	defer func() { e.giving = nil }()
@@ -53,7 +54,7 @@ func (e *Engine) applyExec(in *reader, end uint32, res *Result) error {
 	changed, short := false, false
 	for i := range items {
 		it, r := &items[i], &out.Exec[i]
-		r.read = it.read
+		r.read = it.read && !recorded
 		room := &reads
 		if it.read && i < last && !short && e.level >= levelTwo {
 			left := before.left
@@ -74,7 +75,7 @@ func (e *Engine) applyExec(in *reader, end uint32, res *Result) error {
 			continue
 		}
 		if it.read {
-			if answers {
+			if answers || recorded {
 				if err := e.execRead(it, r, room); err != nil {
 					return err
 				}
@@ -97,6 +98,16 @@ func (e *Engine) applyExec(in *reader, end uint32, res *Result) error {
 	}
 	res.Stream = out
 	return nil
+}
+
+// readsTopics reports whether the item is a read other than of the keyspace's rows. Its answer can depend on what this node has
+// checkpointed, so it cannot be recorded for a repeat.
+func (it execItem) readsTopics() bool {
+	if !it.read {
+		return false
+	}
+	kind := QueryKind(it.bytes[1])
+	return kind != QueryCall && kind != QueryKeys && kind != QueryString
 }
 
 // formOverhead is what a message of the queue protocol takes of an answer for the names that its parts have as fields.

@@ -11,11 +11,12 @@ import (
 
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 )
 
 // This file is the keyspace as Valkey knows it: topics and strings under their names, their expiry, and what
-// deletes, moves and copies them.
+// deletes, moves and copies them. From feature level 3 on it handles only topics; see keyspace.go.
 //
 // Expiry does not depend on when it is looked at: every entry first drops the keys whose time has come by its own
 // stamp, and a query compares with the reader's clock.
@@ -137,19 +138,29 @@ const keyspaceSample = 1000
 
 // Keyspace are figures of all keys together.
 type Keyspace struct {
-	// Keys counts streams and strings, Expiring those with a deadline. TTL is how far off that is on average, over a
+	// Keys counts the keys of all types and databases, Expiring those with a deadline. TTL is how far off that is on average, over a
 	// thousand of them.
 	Keys, Expiring int
 	TTL            time.Duration
 	// Expired counts the keys whose deadline has passed since this engine was opened.
 	Expired uint64
+	// DBs has the counts of each database.
+	DBs [kv.Databases]DatabaseSize
 }
+
+// DatabaseSize counts the keys of one database, and those of them that expire.
+type DatabaseSize struct{ Keys, Expiring int }
 
 // Keyspace returns figures of the keys as they were at the last entry.
 func (e *Engine) Keyspace() Keyspace {
 	e.mu.RLock()
 	defer e.mu.RUnlock()
+	defer e.recoverPageFault(nil)
+	if e.level >= levelThree {
+		return e.rowFigures()
+	}
 	k := Keyspace{Keys: len(e.topics) + len(e.strings), Expiring: len(e.byExpiry), Expired: e.expired}
+	k.DBs[0] = DatabaseSize{Keys: k.Keys, Expiring: k.Expiring}
 	looked, left := 0, 0.0
 	for _, name := range e.byExpiry { // any of them: a figure for people, of which no state comes
 		at := e.stamp.Cluster
@@ -163,9 +174,7 @@ func (e *Engine) Keyspace() Keyspace {
 			break
 		}
 	}
-	if looked > 0 {
-		k.TTL = time.Duration(min(left/float64(looked), float64(math.MaxInt64/time.Millisecond/2))) * time.Millisecond
-	}
+	k.TTL = averageTTL(left, looked)
 	return k
 }
 
@@ -244,6 +253,9 @@ func (e *Engine) version(name string, now int64) uint64 {
 	if t := e.topicAt(name, now); t != nil {
 		return t.changed
 	}
+	if e.level >= levelThree {
+		return e.versionOf(name, e.stat(name, now))
+	}
 	if s := e.stringAt(name, now); s != nil {
 		return s.changed
 	}
@@ -266,7 +278,7 @@ func (e *Engine) applyKeyRename(c *KeyRename, res *Result) {
 	case !e.exists(c.From):
 		res.Code = errs.TopicNotFound
 		return
-	case len(c.To) == 0 || len(c.To) > limits.KeyBytesMax:
+	case !e.validTopicName(c.To):
 		res.Code = errs.InvalidName
 		return
 	case c.KeepTarget && e.exists(c.To):
@@ -315,6 +327,23 @@ func (e *Engine) deadline(d Deadline) (cluster, wall int64) {
 	return e.stamp.Cluster + ms, e.stamp.Wall + ms
 }
 
+// allows reports whether an EXPIRE with this condition replaces the deadline old, which is 0 for none, by at.
+func (w When) allows(old, at int64) bool {
+	switch w {
+	case IfAbsent:
+		return old == 0
+	case IfPresent:
+		return old != 0
+	case IfGreater:
+		return old != 0 && at > old
+	case IfLess:
+		return old == 0 || at < old
+	case IfSooner:
+		return old != 0 && at < old
+	}
+	return true
+}
+
 func (e *Engine) applyKeyExpire(c *KeyExpire, res *Result) {
 	t, s := e.topics[c.Key], e.strings[c.Key]
 	var at, wall *int64
@@ -330,10 +359,7 @@ func (e *Engine) applyKeyExpire(c *KeyExpire, res *Result) {
 	var cluster, told int64
 	if c.By.Set {
 		cluster, told = e.deadline(c.By)
-		old := *at
-		switch {
-		case c.When == IfAbsent && old != 0, c.When == IfPresent && old == 0,
-			c.When == IfGreater && (old == 0 || cluster <= old), c.When == IfLess && old != 0 && cluster >= old, c.When == IfSooner && (old == 0 || cluster >= old):
+		if !c.When.allows(*at, cluster) {
 			return
 		}
 		if cluster <= e.stamp.Cluster {
@@ -467,7 +493,7 @@ func (e *Engine) stream(key string) (*topic, errs.Code) {
 	if t := e.topics[key]; t != nil {
 		return t, errs.OK
 	}
-	if e.strings[key] != nil {
+	if e.holdsValue(key, e.stamp.Cluster) {
 		return nil, errs.WrongType
 	}
 	return nil, errs.TopicNotFound

@@ -8,6 +8,7 @@ import (
 
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/glob"
+	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -73,7 +74,14 @@ func (e *Engine) answerStream(q *Query, room *answerRoom) (Answer, error) {
 	now := max(q.Now, e.stamp.Cluster)
 	out := &StreamAnswer{}
 	if q.Kind == QueryCall {
-		return Answer{Stream: out}, e.answerCall(s.Keys, now, out)
+		return Answer{Stream: out}, e.answerCall(int(q.DB), s.Keys, now, out)
+	}
+	if e.level >= levelThree {
+		if answered, err := e.answerRows(q, s, now, out); answered {
+			return Answer{Stream: out}, err
+		}
+	} else if q.DB != 0 {
+		return Answer{Stream: out}, errs.Of(errs.Unsupported)
 	}
 	err := e.answerKeys(q, s, now, room, out)
 	if errors.Is(err, errNotKeys) {
@@ -258,13 +266,7 @@ func (e *Engine) scanKeys(s *StreamQuery, now int64, out *StreamAnswer) error {
 
 // String returns the name that TYPE answers.
 func (k KeyType) String() string {
-	switch k {
-	case KeyStream:
-		return "stream"
-	case KeyString:
-		return "string"
-	}
-	return "none"
+	return kv.Kind(max(slices.Index(keyTypes[:], k), 0)).String()
 }
 
 // streamAt returns the topic of a key for a query.
@@ -272,7 +274,7 @@ func (e *Engine) streamAt(key string, now int64) (*topic, error) {
 	if t := e.topicAt(key, now); t != nil {
 		return t, nil
 	}
-	if e.stringAt(key, now) != nil {
+	if e.holdsValue(key, now) {
 		return nil, errs.Of(errs.WrongType)
 	}
 	return nil, nil

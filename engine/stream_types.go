@@ -354,7 +354,7 @@ type StringSet struct {
 // StringGetDel is GETDEL: Result.Stream.Value is nil if there was no key.
 type StringGetDel struct{ Key string }
 
-// Flush is FLUSHALL: every topic and string goes, whoever created it. Documents stay.
+// Flush is FLUSHALL: every key of every database goes, whoever created it. Documents stay.
 type Flush struct{}
 
 // Watch is one key of WATCH with its version as QueryKeyVersion answered it.
@@ -372,7 +372,7 @@ type ExecOp struct {
 // Exec applies several commands at one place of the log. Result.Stream.Exec has one result each; refusals
 // concern their own command alone. If a watched key has changed nothing is done: errs.KeyChanged. Reads are
 // answered on the node that proposed the entry; a repeat of unknown outcome that holds reads ends as
-// errs.OutcomeUnknown. Parking commands and Exec itself cannot be part of it.
+// errs.OutcomeUnknown, unless the feature level is 3 and all are QueryCall, QueryKeys or QueryString. Parking commands and Exec itself cannot be part of it.
 type Exec struct {
 	Ops     []ExecOp
 	Watches []Watch
@@ -399,7 +399,7 @@ type ExecResult struct {
 	Result Result
 	Answer *Answer
 
-	read bool // on every node, also where it is not answered
+	read bool // a read whose answer is not recorded; set on every node, also where it is not answered
 }
 
 // StreamRead is what a read gives of one stream.
@@ -489,7 +489,7 @@ type StreamQuery struct {
 	Full               bool
 	Streams            []StreamPosition
 	Keys               []string
-	// Cursor and Match belong to QueryScan: Match is a glob pattern, empty for all; Type is "stream" or "string" or empty.
+	// Cursor and Match belong to QueryScan: Match is a glob pattern, empty for all; Type is the name of a KeyType, or empty.
 	Cursor uint64
 	Match  string
 	Type   string
@@ -528,9 +528,13 @@ type KeyType uint8
 
 // The types of keys.
 const (
-	KeyNone   KeyType = 0
-	KeyStream KeyType = 1
-	KeyString KeyType = 2
+	KeyNone      KeyType = 0
+	KeyStream    KeyType = 1
+	KeyString    KeyType = 2
+	KeyList      KeyType = 3
+	KeySet       KeyType = 4
+	KeySortedSet KeyType = 5
+	KeyHash      KeyType = 6
 )
 
 // KeyInfo describes a key; one that does not exist has KeyNone.

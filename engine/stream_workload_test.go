@@ -63,6 +63,9 @@ func (s *streamCommands) drawAny() Command {
 	if s.rng.IntN(8) > 0 {
 		return s.draw()
 	}
+	if s.rng.IntN(2) == 0 {
+		return drawCalls(s.rng)
+	}
 	x := &Exec{}
 	for range 2 + s.rng.IntN(4) {
 		x.Ops = append(x.Ops, ExecOp{Command: s.draw()})
@@ -140,8 +143,7 @@ func (s *streamCommands) draw() Command {
 	case 35:
 		return &KeyRename{From: key, To: []string{"a", "b", "c"}[rng.IntN(3)], KeepTarget: rng.IntN(2) == 0}
 	case 36:
-		calls := [][]string{{"incr", "string"}, {"setnx", key, "1"}, {"psetex", "string", "9000", "7"}, {"getset", "copy", "x"}}
-		return &Call{Args: fieldsOf(calls[rng.IntN(len(calls))]...)}
+		return drawCall(rng)
 	case 37:
 		return &StringSet{Key: "string", Value: []byte{byte(rng.Uint32())}, By: Deadline{Set: rng.IntN(2) == 0, Ms: s.number(30_000)}, Get: rng.IntN(2) == 0}
 	case 38:
@@ -174,6 +176,9 @@ func showResults(all []Result) string {
 		fmt.Fprintf(&b, " deleted %v next %v statuses %v value %q", s.Deleted, s.Next, s.Statuses, s.Value)
 		for _, x := range s.Exec {
 			fmt.Fprintf(&b, " {%s}", showResults([]Result{x.Result}))
+			if x.Answer != nil && !x.read {
+				fmt.Fprintf(&b, " answer %x", AppendAnswer(nil, x.Answer))
+			}
 		}
 	}
 	return b.String()

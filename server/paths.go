@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -127,6 +128,9 @@ func (x *exchange) routeAdmin(rest string, escaped bool) (handler, Access, *errs
 			x.topic = seg[i]
 			if len(x.topic) == 0 || len(x.topic) > limits.KeyBytesMax {
 				return nil, 0, errs.New(errs.InvalidName, "a topic name must have 1 to %d bytes", limits.KeyBytesMax)
+			}
+			if kv.Qualified(x.topic) {
+				return nil, 0, errs.New(errs.InvalidName, "the topic name is reserved for Valkey databases other than 0")
 			}
 		case "{group}":
 			x.group = seg[i]

@@ -2,6 +2,7 @@ package kv
 
 import (
 	"math"
+	"strconv"
 	"strings"
 )
 
@@ -88,4 +89,14 @@ func mapArgs(args [][]byte, reply func(arg []byte) Value) Value {
 		values[i] = reply(arg)
 	}
 	return Array(values)
+}
+
+// parseInt accepts what Valkey accepts: the canonical decimal form of a 64-bit integer, without a plus sign or leading zeros.
+func parseInt(b []byte) (int64, bool) {
+	var canonical [20]byte
+	if len(b) > len(canonical) {
+		return 0, false
+	}
+	n, err := strconv.ParseInt(string(b), 10, 64)
+	return n, err == nil && string(strconv.AppendInt(canonical[:0], n, 10)) == string(b)
 }

@@ -1,12 +1,15 @@
 // Package kv is the table of the Valkey data commands that the engine executes from their arguments, and their implementations.
 //
-// A command is one row in table.go and one function. From the row, the front end derives the arity check, access rules, key routing
+// A command is one row in data_table.go or generic_table.go and one function. From the row, the front end derives the arity check, access rules, key routing
 // and COMMAND output, and the engine derives the feature level and the durability. A write is replicated as its argument vector
-// and runs on every replica, so its function must be deterministic: no clock but DB.Now, no randomness, no map order. Its effect
+// and runs on every replica, so its function must be deterministic: no clock but Keyspace.Now, no randomness, no map order. Its effect
 // and its reply are part of the log format: once released, they change only behind a new feature level.
 package kv
 
-import "strings"
+import (
+	"slices"
+	"strings"
+)
 
 // Command is one row of the table.
 type Command struct {
@@ -29,11 +32,6 @@ type Command struct {
 	Run func(k *Keyspace, args [][]byte) Value
 	// Awaits is set for a blocking command: the kind of key that can serve it. Run never blocks; see Wait.
 	Awaits Kind
-
-	// Read or Write implements the command. args has the right arity and is valid until the reply is encoded. An error that the
-	// client caused is a Value; the error result is only for passing on an error of db.
-	Read  func(db Reader, args [][]byte) (Value, error)
-	Write func(db DB, args [][]byte) (Value, error)
 
 	// LargeReply marks a command whose reply contains stored values. Few of them are in flight per connection.
 	LargeReply bool
@@ -61,6 +59,8 @@ func (c *Command) Stores() bool { return strings.Contains(c.Flags, "denyoom") }
 // Deletes reports whether the command removes data that an earlier read in the same pipeline may still need.
 func (c *Command) Deletes() bool { return strings.Contains(c.KeyFlags, "delete") }
 
+var table = slices.Concat(dataCommands, keyCommands)
+
 // Commands returns the table. The caller must not change it.
 func Commands() []Command { return table }
 
@@ -74,29 +74,3 @@ var byName = func() map[string]*Command {
 	}
 	return m
 }()
-
-// Reader is the keyspace as a read sees it. Expired keys do not exist.
-type Reader interface {
-	// Now returns the replicated time in Unix milliseconds.
-	Now() int64
-	// Exists reports whether key holds a value of any type.
-	Exists(key []byte) bool
-	// String returns the value of key, which the caller must not change. The error is errs.WrongType if key holds another type.
-	String(key []byte) (value []byte, found bool, err error)
-}
-
-// DB is the keyspace as a write sees it. There is no rollback: a command makes all its checks before its first change.
-type DB interface {
-	Reader
-	// Reserve claims room for n bytes of stored values in the reply. The error is errs.ReplyTooLarge.
-	Reserve(n int) error
-	// SetString replaces whatever key holds by a copy of value. ttl is in milliseconds, or NoTTL or KeepTTL. After an error
-	// (errs.InvalidName, errs.MemoryLimit) nothing has changed.
-	SetString(key, value []byte, ttl int64) error
-}
-
-// Special values of the ttl of DB.SetString.
-const (
-	NoTTL   = 0
-	KeepTTL = -1
-)

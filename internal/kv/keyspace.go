@@ -8,12 +8,23 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// Streams is the other half of the namespace. A key is either a stream or in the rows, never both.
+// Key is a key of a database.
+type Key struct {
+	DB   int
+	Name []byte
+}
+
+// Streams holds the contents of streams, of which the rows have only the header. It is told what a command does to such a key.
 type Streams interface {
-	// Stream reports whether key holds a stream that has not expired.
-	Stream(db int, key []byte) (Expiry, bool)
-	// DropStream deletes a stream that another type replaces.
+	// DropStream deletes a stream, if it exists.
 	DropStream(db int, key []byte)
+	// ExpireStream sets a stream's expiry.
+	ExpireStream(db int, key []byte, expiry Expiry)
+	// MoveStream and CopyStream replace any stream at to. After an error other than errs.Internal nothing has changed.
+	MoveStream(from, to Key) error
+	CopyStream(from, to Key) error
+	// FlushStreams deletes all streams of a database.
+	FlushStreams(db int)
 }
 
 // Keyspace is what a command runs on. The caller sets the exported fields and may change them between commands. It keeps no
@@ -21,8 +32,10 @@ type Streams interface {
 type Keyspace struct {
 	// Rows is never changed by a command without the flag write.
 	Rows Rows
-	// Streams may be nil.
+	// Streams may be nil if no key is a stream.
 	Streams Streams
+	// Sweeper, if set, is told of each new expiry.
+	Sweeper *Sweeper
 	// DB is the selected database.
 	DB int
 	// Now is the cluster time, which decides expiry, and Wall the Unix time. Both are in milliseconds.
@@ -41,6 +54,8 @@ type Keyspace struct {
 	// The running command's use of Room and of workMax, and whether it has changed a row.
 	replied, work int
 	changed       bool
+	// space caches the result of spaceOf for the running command.
+	space []byte
 }
 
 // Run executes a command. args has the command's arity and begins with its name in lower case. The reply may refer to args.
@@ -69,7 +84,7 @@ type abort struct {
 
 // guard runs f as one command. Every exported method that reads rows goes through it.
 func (k *Keyspace) guard(f func() Value) (reply Value, err error) {
-	k.replied, k.work, k.changed = 0, 0, false
+	k.replied, k.work, k.changed, k.space = 0, 0, false, nil
 	defer func() {
 		switch r := recover().(type) {
 		case nil:

@@ -12,10 +12,10 @@ func TestTable(t *testing.T) {
 		if Lookup([]byte(c.Name)) != c || c.Name != strings.ToLower(c.Name) {
 			t.Errorf("%s: the name must be unique and in lower case", c.Name)
 		}
-		if (c.Read != nil) != strings.Contains(c.Flags, "readonly") || (c.Write != nil) != strings.Contains(c.Flags, "write") || (c.Read == nil) == (c.Write == nil) {
-			t.Errorf("%s: want the flag readonly with Read, or the flag write with Write", c.Name)
+		if c.Run == nil || c.Writes() == strings.Contains(c.Flags, "readonly") {
+			t.Errorf("%s: want Run, and either write as the first flag or the flag readonly", c.Name)
 		}
-		if c.First == 0 || c.Step == 0 || c.KeyFlags == "" {
+		if keyless := c.First == 0 && c.NumKeys == 0; keyless != (c.KeyFlags == "") || keyless && !strings.Contains(c.Categories, "keyspace") || c.First != 0 && c.Step == 0 {
 			t.Errorf("%s: without First, Step and KeyFlags, access rules and --upstream cannot see its keys", c.Name)
 		}
 	}

@@ -8,22 +8,19 @@ import (
 	"tercet.dev/tercet/internal/codec"
 )
 
-// The first byte of a row's key. DESIGN.md has the formats.
+// A row's key begins with the space of its database (see spaceOf) and one of these bytes. DESIGN.md has the formats.
 const (
-	rowCounter = 'c'
-	rowGarbage = 'g'
-	rowHeader  = 'h'
-	rowMember  = 'm'
-	rowNode    = 'n'
-	rowExpiry  = 'x'
+	rowExpiring = 'e'
+	rowHeader   = 'h'
+	rowKeys     = 'k'
+	rowObject   = 'o'
+	rowExpiry   = 'x'
 )
 
-// The second byte of a counter's key.
+// The rows that belong to no space begin with one of these bytes, which are above the numbers of all databases.
 const (
-	counterExpiring = 'e'
-	counterGarbage  = 'g'
-	counterIDs      = 'i'
-	counterKeys     = 'k'
+	rowGeneration = 'g'
+	rowLastID     = 'i'
 )
 
 // Kind is the type of a key. The numbers are stored: append only.
@@ -37,7 +34,7 @@ const (
 	KindSet
 	KindZSet
 	KindHash
-	// KindStream is never in a header.
+	// KindStream has only a header; see Streams.
 	KindStream
 )
 
@@ -80,7 +77,7 @@ func (h *header) encode() []byte {
 
 func parseHeader(row []byte) header {
 	r := codec.Reader{Rest: row}
-	h := header{kind: Kind(r.UpTo(uint64(KindHash))), version: r.Uvarint()}
+	h := header{kind: Kind(r.UpTo(uint64(KindStream))), version: r.Uvarint()}
 	if h.expiry.At = r.Varint(); h.expiry.At != 0 {
 		h.expiry.Wall = r.Varint()
 	}
@@ -117,6 +114,8 @@ type object struct {
 	header
 	db        int
 	name, row []byte
+	// space is the beginning of row.
+	space []byte
 	// stored is what the key holds now, even if that has expired.
 	stored header
 }
@@ -128,16 +127,11 @@ func (k *Keyspace) openIn(db int, name []byte) *object {
 	if k.OnRead != nil {
 		k.OnRead(db, name)
 	}
-	o := &object{db: db, name: name, row: appendHashed(append(make([]byte, 0, 2+cursorBytes+len(name)), rowHeader, byte(db)), name)}
+	space := k.spaceOf(db)
+	o := &object{db: db, name: name, space: space, row: appendHashed(rowIn(space, rowHeader, cursorBytes+len(name)), name)}
 	if row := k.get(o.row); row != nil {
 		if o.stored = parseHeader(row); !k.due(o.stored.expiry) {
 			o.header = o.stored
-			return o
-		}
-	}
-	if k.Streams != nil {
-		if expiry, found := k.Streams.Stream(db, name); found {
-			o.kind, o.expiry = KindStream, expiry
 		}
 	}
 	return o
@@ -153,13 +147,7 @@ func (k *Keyspace) openAs(name []byte, kind Kind) *object {
 }
 
 // clear empties an object, which may be a stream, for new contents. save discards the old ones.
-func (k *Keyspace) clear(o *object) {
-	if o.kind == KindStream {
-		k.changed = true
-		k.Streams.DropStream(o.db, o.name)
-	}
-	o.header = header{}
-}
+func (k *Keyspace) clear(o *object) { o.header = header{} }
 
 // remove deletes a key of any kind, in constant time.
 func (k *Keyspace) remove(o *object) {
@@ -167,16 +155,16 @@ func (k *Keyspace) remove(o *object) {
 	k.save(o)
 }
 
-// save stores an object that is not a stream, and maintains the counters and the expiry index. It deletes the key if the kind is
-// KindNone or the expiry has passed. If the ID has changed, the rows under the old one become garbage.
+// save stores an object, and maintains the counters and the expiry index. It deletes the key if the kind is
+// KindNone or the expiry has passed. If the ID has changed, the rows under the old one are dropped.
 func (k *Keyspace) save(o *object) {
 	old := o.stored
 	if old.id != 0 && old.id != o.id {
-		k.discard(&old)
+		k.discard(o.space, old.id)
 	}
 	if k.due(o.expiry) {
 		if o.id != 0 {
-			k.discard(&o.header)
+			k.discard(o.space, o.id)
 		}
 		o.kind = KindNone
 	}
@@ -189,18 +177,25 @@ func (k *Keyspace) save(o *object) {
 		o.version = k.Version
 		k.set(o.row, o.encode())
 	}
+	switch {
+	case old.kind != KindStream:
+	case o.kind != KindStream:
+		k.Streams.DropStream(o.db, o.name)
+	case o.expiry != old.expiry:
+		k.Streams.ExpireStream(o.db, o.name, o.expiry)
+	}
 	if d := btoi(o.kind != KindNone) - btoi(old.kind != KindNone); d != 0 {
-		k.addTo([]byte{rowCounter, counterKeys, byte(o.db)}, d)
+		k.addTo(rowIn(o.space, rowKeys, 0), d)
 	}
 	if d := btoi(o.expiry.At != 0) - btoi(old.expiry.At != 0); d != 0 {
-		k.addTo([]byte{rowCounter, counterExpiring, byte(o.db)}, d)
+		k.addTo(rowIn(o.space, rowExpiring, 0), d)
 	}
 	if o.expiry.At != old.expiry.At {
 		if old.expiry.At != 0 {
 			k.delete(o.expiryRow(old.expiry.At))
 		}
 		if o.expiry.At != 0 {
-			k.set(o.expiryRow(o.expiry.At), []byte{0})
+			k.index(o)
 		}
 	}
 	o.stored = o.header
@@ -209,12 +204,7 @@ func (k *Keyspace) save(o *object) {
 	}
 }
 
-func (o *object) expiryRow(at int64) []byte {
-	b := append(make([]byte, 0, 10+len(o.name)), rowExpiry)
-	return append(append(binary.BigEndian.AppendUint64(b, uint64(at)), byte(o.db)), o.name...)
-}
-
-// move gives the contents and expiry of from, which is not a stream, to another key, in constant time.
+// move gives the contents and expiry of from to another key of its database, in constant time.
 func (k *Keyspace) move(from, to *object) {
 	k.clear(to)
 	to.header = from.header
@@ -226,7 +216,7 @@ func (k *Keyspace) move(from, to *object) {
 // ownID returns the object's ID, which it allocates at the first call.
 func (k *Keyspace) ownID(h *header) uint64 {
 	if h.id == 0 {
-		h.id = k.addTo([]byte{rowCounter, counterIDs}, 1)
+		h.id = k.addTo([]byte{rowLastID}, 1)
 	}
 	return h.id
 }

@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"bytes"
 	"strings"
 
 	"github.com/RaduBerinde/btreemap"
@@ -22,6 +23,9 @@ type Rows interface {
 	Set(key, value []byte)
 	// Delete removes a row, if it exists.
 	Delete(key []byte)
+	// Drop gives up all rows that begin with prefix, in constant time. They may linger, so the caller never reads or writes
+	// under the prefix again.
+	Drop(prefix []byte)
 }
 
 // Overlay is a Rows that keeps its changes in memory, above a base that it does not change. Reads may run concurrently with each
@@ -31,6 +35,7 @@ type Overlay struct {
 	// changes has a nil value for a deleted row.
 	changes map[string]*change
 	order   *btreemap.BTreeMap[string, *change]
+	dropped []string
 	bytes   int
 }
 
@@ -77,6 +82,39 @@ func (o *Overlay) Delete(key []byte) {
 		delete(o.changes, name)
 		o.bytes -= len(name) + len(c.value) + changeOverhead
 	}
+}
+
+// Drop implements Rows. Only an overlay without a base deletes the rows.
+func (o *Overlay) Drop(prefix []byte) {
+	if o.base != nil {
+		o.dropped = append(o.dropped, string(prefix))
+		o.bytes += len(prefix) + changeOverhead
+		return
+	}
+	var keys []string
+	o.order.AscendFunc(btreemap.GE(string(prefix)), btreemap.LT(string(PrefixEnd(prefix))), func(key string, _ *change) bool {
+		keys = append(keys, key)
+		return true
+	})
+	for _, key := range keys {
+		o.Delete([]byte(key))
+	}
+}
+
+// Dropped returns the prefixes that were dropped. The caller must not change the slice.
+func (o *Overlay) Dropped() []string { return o.dropped }
+
+// SetBase replaces the base by one that has the same rows.
+func (o *Overlay) SetBase(base RowReader) { o.base = base }
+
+// PrefixEnd returns the lowest key above all that begin with prefix, which has a byte other than 0xff.
+func PrefixEnd(prefix []byte) []byte {
+	end := bytes.Clone(prefix)
+	for end[len(end)-1] == 0xff {
+		end = end[:len(end)-1]
+	}
+	end[len(end)-1]++
+	return end
 }
 
 // Scan implements RowReader.

@@ -102,8 +102,13 @@ const (
 	ConsumersPerGroupMax = 100_000
 	// StringBytesMax bounds the value of a Valkey string.
 	StringBytesMax = 1 << 20
-	// StringsBytesMax bounds all Valkey strings together. They are kept in memory, and each counts 128 bytes plus its key and value.
+	// StringsBytesMax applies below feature level 3 only: it bounds all Valkey strings together. They are then kept in memory, and each counts 128 bytes plus its key and value.
 	StringsBytesMax = 64 << 20
+	// ExpirePerEntryMax, plus one for every 32 bytes of the entry, bounds the expired keys other than streams that one log entry deletes.
+	ExpirePerEntryMax = 500
+	// RowBytesPerEntryMax bounds what the Valkey commands of one log entry write beyond 16 KiB each. Further commands that add data
+	// are refused and can be retried.
+	RowBytesPerEntryMax = 128 << 20
 	// CopyBytesMax bounds a stream that COPY copies, and all copies made by one log entry together.
 	CopyBytesMax = 16 << 20
 	// CopyEntriesMax bounds the entries of a stream that COPY copies. Entries, pending entries, consumers and groups together may be twice that.

@@ -1,0 +1,95 @@
+package rowbuf
+
+import (
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// TestBufferAgainstMap compares a buffer with a map while writes go on during each phase of a checkpoint. After a checkpoint,
+// Pebble holds exactly the rows as of its Freeze, and no dropped ones.
+func TestBufferAgainstMap(t *testing.T) {
+	db, err := pebble.Open("", &pebble.Options{FS: vfs.NewMem(), DisableWAL: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer db.Close()
+	db.Set([]byte("u"), []byte("before"), pebble.NoSync)
+	db.Set([]byte("w"), []byte("after"), pebble.NoSync)
+	rng := rand.New(rand.NewPCG(1, 2))
+	b, model := New(db, []byte("v"), 2000), map[string]string{}
+	objects, last := []int{0, 1, 2}, 2
+	write := func() {
+		for range 150 {
+			i := rng.IntN(len(objects))
+			prefix := fmt.Sprintf("%04d/", objects[i])
+			key := fmt.Sprint(prefix, rng.IntN(200))
+			switch n := rng.IntN(400); {
+			case n == 0:
+				b.Drop([]byte(prefix))
+				maps.DeleteFunc(model, func(key, _ string) bool { return strings.HasPrefix(key, prefix) })
+				last++
+				objects[i] = last
+				continue
+			case n < 80:
+				b.Delete([]byte(key))
+				delete(model, key)
+			case n < 300:
+				model[key] = fmt.Sprint(rng.Uint64())
+				b.Set([]byte(key), []byte(model[key]))
+			}
+			if value, found, err := b.Get([]byte(key)); string(value) != model[key] || found != (model[key] != "") || err != nil {
+				t.Fatalf("%s is %q, %t, %v; want %q", key, value, found, err, model[key])
+			}
+		}
+	}
+	compare := func(what string, b *Buffer, want map[string]string) {
+		t.Helper()
+		var keys []string
+		got := map[string]string{}
+		err := b.Each(func(key, value []byte) error {
+			keys, got[string(key)] = append(keys, string(key)), string(value)
+			return nil
+		})
+		if err != nil || !maps.Equal(got, want) || len(keys) != len(want) || !slices.IsSorted(keys) {
+			t.Fatalf("%s has %d rows, want %d in order: %v", what, len(keys), len(want), err)
+		}
+	}
+	for range 40 {
+		write()
+		frozen, then, batch := b.Freeze(), maps.Clone(model), db.NewBatch()
+		write()
+		if err := frozen.WriteTo(batch); err != nil {
+			t.Fatal(err)
+		}
+		batch.Commit(pebble.NoSync)
+		write()
+		b.Release()
+		compare("the buffer", b, model)
+		compare("Pebble", New(db, []byte("v"), 0), then)
+	}
+}
+
+func TestHashCoversEveryWrite(t *testing.T) {
+	seen := map[uint64]bool{0: true}
+	for i, write := range []func(*Buffer){
+		func(b *Buffer) { b.Set([]byte("k"), []byte("1")) },
+		func(b *Buffer) { b.Set([]byte("k"), []byte("2")) },
+		func(b *Buffer) { b.Set([]byte("l"), []byte("1")) },
+		func(b *Buffer) { b.Delete([]byte("k")) },
+		func(b *Buffer) { b.Drop([]byte("k")) },
+		func(b *Buffer) { b.Delete([]byte("l")); b.Drop([]byte("k")) },
+	} {
+		b := New(nil, nil, 0)
+		if write(b); seen[b.Hash] {
+			t.Errorf("history %d has the hash of another", i)
+		}
+		seen[b.Hash] = true
+	}
+}

@@ -1,0 +1,103 @@
+package rowbuf
+
+import (
+	"bytes"
+	"errors"
+	"sync"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"tercet.dev/tercet/internal/kv"
+)
+
+// store reads the rows that checkpoints have written.
+type store struct {
+	db *pebble.DB
+	// prefix has no spare capacity, so appending to it copies.
+	prefix []byte
+	cache  cache
+}
+
+// Get implements kv.RowReader.
+func (s *store) Get(key []byte) ([]byte, bool, error) {
+	value, cached := s.cache.get(key)
+	if cached {
+		return value, value != nil, nil
+	}
+	switch stored, closer, err := s.db.Get(append(s.prefix, key...)); {
+	case errors.Is(err, pebble.ErrNotFound):
+	case err != nil:
+		return nil, false, err
+	default:
+		value = bytes.Clone(stored)
+		if err := closer.Close(); err != nil {
+			return nil, false, err
+		}
+	}
+	s.cache.put(key, value)
+	return value, value != nil, nil
+}
+
+// Scan implements kv.RowReader.
+func (s *store) Scan(from, to []byte, visit func(key, value []byte) bool) (err error) {
+	bounds := pebble.IterOptions{LowerBound: append(s.prefix, from...), UpperBound: append(s.prefix, to...)}
+	if to == nil {
+		bounds.UpperBound = kv.PrefixEnd(s.prefix)
+	}
+	if bytes.Compare(bounds.LowerBound, bounds.UpperBound) >= 0 {
+		return nil
+	}
+	it, err := s.db.NewIter(&bounds)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, it.Close()) }() // deferred, because visit may panic
+	for it.First(); it.Valid(); it.Next() {
+		value, err := it.ValueAndErr()
+		if err != nil || !visit(it.Key()[len(s.prefix):], value) {
+			return err
+		}
+	}
+	return nil
+}
+
+// cache holds recently read rows, and nil for missing ones. When young is full it replaces old.
+type cache struct {
+	mu         sync.Mutex
+	young, old map[string][]byte
+	// bytes is the size of young, limit its bound.
+	bytes, limit int
+}
+
+// cacheOverhead is the approximate memory that a cached row takes beside its key and value.
+const cacheOverhead = 80
+
+func (c *cache) get(key []byte) (value []byte, found bool) {
+	c.mu.Lock()
+	if value, found = c.young[string(key)]; found {
+		c.mu.Unlock()
+		return value, true
+	}
+	value, found = c.old[string(key)]
+	c.mu.Unlock()
+	if found {
+		c.put(key, value)
+	}
+	return value, found
+}
+
+func (c *cache) put(key, value []byte) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.young == nil || c.bytes >= c.limit {
+		c.young, c.old, c.bytes = make(map[string][]byte), c.young, 0
+	}
+	c.young[string(key)] = value
+	c.bytes += len(key) + len(value) + cacheOverhead
+}
+
+func (c *cache) clear() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.young, c.old = nil, nil
+}

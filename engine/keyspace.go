@@ -1,0 +1,171 @@
+package engine
+
+import (
+	"encoding/binary"
+	"sync/atomic"
+
+	"github.com/cespare/xxhash/v2"
+
+	"tercet.dev/tercet/engine/internal/rowbuf"
+	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// keyspaceState is the statePart of the Valkey keyspace from feature level 3 on: the rows of internal/kv. They have a header for every
+// key, including topics. Below that level it is empty, and stream_keys.go has the keyspace.
+type keyspaceState struct {
+	owner *Engine
+	rows  *rowbuf.Buffer
+	// frozen is what the running checkpoint writes, from save on.
+	frozen  *rowbuf.Frozen
+	sweeper kv.Sweeper
+	// onChange is Engine.keyChanged, bound once.
+	onChange func(db int, key []byte, kind kv.Kind)
+	// mirroring is set while a topic follows a change that internal/kv makes to its header.
+	mirroring bool
+	// buffered is the size of the write buffer after the last entry, for callers without Engine.mu.
+	buffered atomic.Int64
+	// queries varies the choices of random reads, which are not replicated.
+	queries atomic.Uint64
+}
+
+// bufferBytes is the size of the write buffer at which Apply waits for a checkpoint. NeedsCheckpoint asks for one much earlier.
+const bufferBytes = 96 << 20
+
+func (s *keyspaceState) reset() {
+	e := s.owner
+	s.rows = rowbuf.New(e.db, e.keys.key(rowKeyspace), int(e.o.CacheBytes/8))
+	s.frozen, s.sweeper, s.onChange = nil, kv.Sweeper{}, e.keyChanged
+	s.buffered.Store(0)
+}
+
+func (s *keyspaceState) load(scan scanFunc) error {
+	return scan(rowKeyspaceHash, func(_, row []byte) error {
+		r := newReader(row)
+		if v := r.Byte(); v != rowVersion {
+			return rowError(rowKeyspaceHash, v)
+		}
+		s.rows.Hash = r.Uint64()
+		return r.Err()
+	})
+}
+
+// save only freezes the write buffer. The checkpoint encodes it after it has released Engine.mu.
+func (s *keyspaceState) save(w *checkpointWriter) {
+	if w.state.level >= levelThree {
+		w.put(s.appendHash([]byte{rowVersion}), rowKeyspaceHash)
+	}
+	s.frozen = s.rows.Freeze()
+	s.buffered.Store(0)
+}
+
+func (s *keyspaceState) appendHash(b []byte) []byte {
+	if s.owner.level < levelThree {
+		return b
+	}
+	return binary.LittleEndian.AppendUint64(b, s.rows.Hash)
+}
+
+// keyspaceAt returns a database at a cluster time. mu is held, exclusively if anything is to change.
+func (e *Engine) keyspaceAt(db int, now int64) *kv.Keyspace {
+	var seed [24]byte
+	binary.LittleEndian.PutUint64(seed[0:], e.chain)
+	binary.LittleEndian.PutUint64(seed[8:], e.rows.Hash)
+	if !e.applying {
+		binary.LittleEndian.PutUint64(seed[16:], e.queries.Add(1))
+	}
+	return &kv.Keyspace{Rows: e.rows, Streams: (*topicMirror)(e), Sweeper: &e.sweeper, OnChange: e.onChange,
+		DB: db, Now: now, Wall: e.stamp.Wall + now - e.stamp.Cluster, Version: e.index, Seed: xxhash.Sum64(seed[:]), Room: replyBytes}
+}
+
+// writer returns the keyspace as of the entry being applied.
+func (e *Engine) writer() *kv.Keyspace { return e.keyspaceAt(0, e.stamp.Cluster) }
+
+// keyOf returns the key that a qualified name stands for.
+func keyOf(name string) kv.Key {
+	db, key := kv.Split(name)
+	return kv.Key{DB: db, Name: []byte(key)}
+}
+
+// mustRead stops the engine, like an unreadable chunk, if the keyspace could not be read.
+func mustRead(err error) {
+	if err != nil {
+		panic(pageFault{err})
+	}
+}
+
+// stat looks a qualified name up in the rows.
+func (e *Engine) stat(name string, now int64) kv.Stat {
+	s, err := e.keyspaceAt(0, now).Stat(keyOf(name))
+	mustRead(err)
+	return s
+}
+
+// holdsValue reports whether a key that is not a topic exists.
+func (e *Engine) holdsValue(name string, now int64) bool {
+	if e.level < levelThree {
+		return e.stringAt(name, now) != nil
+	}
+	kind := e.stat(name, now).Kind
+	return kind != kv.KindNone && kind != kv.KindStream
+}
+
+// keyChanged reports a changed header to WATCH and in the Effects.
+func (e *Engine) keyChanged(db int, key []byte, kind kv.Kind) {
+	name := kv.Qualify(db, key)
+	e.noteKey(name)
+	if kind == kv.KindNone {
+		e.gone[goneSlot(name)] = e.index
+	}
+}
+
+// lapsedVersion marks the version of a key that has expired and is still stored, so that it equals neither the version before nor
+// that after its deletion.
+const lapsedVersion = 1 << 63
+
+// versionOf is Engine.version for a key that is not a live topic.
+func (e *Engine) versionOf(name string, s kv.Stat) uint64 {
+	switch {
+	case s.Lapsed:
+		return s.Version | lapsedVersion
+	case s.Kind == kv.KindNone:
+		return e.gone[goneSlot(name)]
+	}
+	return s.Version
+}
+
+// sweepKeys deletes expired keys. The bound grows with the entry, so that deletion keeps up with entries that create many keys.
+func (e *Engine) sweepKeys() {
+	if e.level < levelThree || e.sweeper.Next() > e.stamp.Cluster {
+		return
+	}
+	n, err := e.writer().Sweep(limits.ExpirePerEntryMax + len(e.entry)/32)
+	mustRead(err)
+	e.expired += uint64(n)
+}
+
+// migrateKeys moves the keyspace of feature level 2 into the rows. Keys keep their versions, so a WATCH survives.
+func (e *Engine) migrateKeys() {
+	k := e.writer()
+	k.OnChange = nil
+	for _, name := range sortedKeys(e.strings) {
+		s := e.strings[name]
+		k.Version = s.changed
+		mustRead(k.PutString(kv.Key{Name: []byte(name)}, s.value, kv.Expiry{At: s.expireAt, Wall: s.expireWall}))
+		delete(e.byExpiry, s.inc)
+		e.removedStrings = append(e.removedStrings, s.inc)
+	}
+	e.strings, e.stringBytes, e.scanList = make(map[string]*stringKey), 0, nil
+	k.Version = e.index
+	e.topics = make(map[string]*topic, len(e.byInc))
+	for _, inc := range sortedKeys(e.byInc) {
+		t := e.byInc[inc]
+		mustRead(k.PutStream(kv.Key{Name: []byte(t.name)}, kv.Expiry{At: t.expireAt, Wall: t.expireWall}))
+		if kv.Qualified(t.name) { // it would read as a key of another database
+			e.wakeParked(t)
+			t.name, t.dirty = kv.Qualify(0, t.name), true
+			e.expires(t.inc, t.name, t.expireAt)
+		}
+		e.topics[t.name] = t
+	}
+}

@@ -1,0 +1,115 @@
+package engine
+
+import (
+	"fmt"
+	"os"
+	"regexp"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"tercet.dev/tercet/internal/errs"
+)
+
+// keyBench applies entries to an engine on disk, with checkpoints beside it as a node makes them.
+type keyBench struct {
+	b       *testing.B
+	e       *Engine
+	index   uint64
+	fx      Effects
+	results []Result
+}
+
+func newKeyBench(b *testing.B) *keyBench {
+	e, err := Open(Options{Dir: b.TempDir(), FS: vfs.Default})
+	if err != nil {
+		b.Fatal(err)
+	}
+	stop := make(chan struct{})
+	var checkpoints sync.WaitGroup
+	checkpoints.Go(func() {
+		for tick := time.Tick(250 * time.Millisecond); ; {
+			select {
+			case <-stop:
+				return
+			case <-tick:
+				if e.NeedsCheckpoint() {
+					e.Checkpoint() // a failure stops Apply too
+				}
+			}
+		}
+	})
+	b.Cleanup(func() {
+		close(stop)
+		checkpoints.Wait()
+		e.Close()
+	})
+	k := &keyBench{b: b, e: e}
+	k.apply(entryOf(testStart, []Command{&Init{ClusterID: "c", Secret: []byte("s"), Level: levelThree}}))
+	return k
+}
+
+func (k *keyBench) apply(entry []byte) {
+	var err error
+	k.index++
+	if k.results, err = k.e.Apply(k.index, 1, entry, k.results[:0], &k.fx); err != nil || k.results[0].Code != errs.OK {
+		k.b.Fatal(err, k.results)
+	}
+}
+
+// BenchmarkListPushPop is one LPUSH and one RPOP of 100 bytes, on a short list, a long one, and one that was long.
+func BenchmarkListPushPop(b *testing.B) {
+	const batch = 50
+	element := " " + strings.Repeat("x", 100)
+	for _, c := range []struct{ pushed, popped int }{{10_000, 0}, {10_000_000, 0}, {10_010_000, 10_000_000}} {
+		b.Run(fmt.Sprintf("pushed=%d/popped=%d", c.pushed, c.popped), func(b *testing.B) {
+			k := newKeyBench(b)
+			fill := entryOf(testStart, []Command{callOf("lpush q" + strings.Repeat(element, 1000))})
+			for range c.pushed / 1000 {
+				k.apply(fill)
+			}
+			drain := entryOf(testStart, []Command{callOf("rpop q 1000")})
+			for range c.popped / 1000 {
+				k.apply(drain)
+			}
+			var pairs []Command
+			for range batch {
+				pairs = append(pairs, callOf("lpush q"+element), callOf("rpop q"))
+			}
+			entry := entryOf(testStart, pairs)
+			for b.Loop() {
+				k.apply(entry)
+			}
+			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N*batch), "ns/pair")
+		})
+	}
+}
+
+// BenchmarkJobBacklog enqueues b.N jobs with the writes of BullMQ's addStandardJob, and reports the process's peak memory. Run it
+// alone, with -benchtime 5000000x.
+func BenchmarkJobBacklog(b *testing.B) {
+	k := newKeyBench(b)
+	data := strings.Repeat("x", 200)
+	var cmds []Command
+	for job := 0; b.Loop(); job++ {
+		id := strconv.Itoa(job)
+		cmds = append(cmds, callOf("incr bull:q:id"),
+			&Call{Args: fieldsOf("hset", "bull:q:"+id, "name", "job", "data", data, "opts", `{"attempts":0}`, "timestamp", "1700000000000", "delay", "0", "priority", "0")},
+			&Call{Args: fieldsOf("lpush", "bull:q:wait", id)},
+			&StreamAdd{Key: "bull:q:events", Trim: Trim{By: TrimMaxLen, MaxLen: 10_000, Approx: true}, Fields: fieldsOf("event", "waiting", "jobId", id)})
+		if len(cmds) == 400 {
+			k.apply(entryOf(testStart, cmds))
+			cmds = cmds[:0]
+		}
+	}
+	status, _ := os.ReadFile("/proc/self/status")
+	if m := regexp.MustCompile(`VmHWM:\s*(\d+) kB`).FindSubmatch(status); m != nil {
+		kib, _ := strconv.ParseFloat(string(m[1]), 64)
+		b.ReportMetric(kib/1024, "peak-RSS-MiB")
+	}
+	b.ReportMetric(float64(k.e.Metrics().DiskSpaceUsage()>>20), "disk-MiB")
+}

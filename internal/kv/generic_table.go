@@ -1,0 +1,32 @@
+package kv
+
+// keyCommands work on keys of any type. Outside scripts, the Valkey port has handlers of its own for those that feature level 2 has.
+var keyCommands = []Command{
+	{Name: "copy", Run: cmdCopy, Arity: -3, Flags: "write denyoom", First: 1, Last: 2, Step: 1, KeyFlags: "RO access|OW update", Categories: "keyspace write slow"},
+	{Name: "dbsize", Run: cmdDBSize, Arity: 1, Flags: "readonly fast", Categories: "keyspace read fast"},
+	{Name: "del", Run: cmdDel, Arity: -2, Flags: "write", First: 1, Last: -1, Step: 1, KeyFlags: "RM delete", Categories: "keyspace write slow"},
+	{Name: "exists", Run: cmdExists, Arity: -2, Flags: "readonly fast", First: 1, Last: -1, Step: 1, KeyFlags: "RO", Categories: "keyspace read fast"},
+	{Name: "expire", Run: expireCommand(1000, false), Arity: -3, Flags: "write fast", First: 1, Last: 1, Step: 1, KeyFlags: "RW update", Categories: "keyspace write fast"},
+	{Name: "expireat", Run: expireCommand(1000, true), Arity: -3, Flags: "write fast", First: 1, Last: 1, Step: 1, KeyFlags: "RW update", Categories: "keyspace write fast"},
+	{Name: "expiretime", Run: ttlCommand(1000, true), Arity: 2, Flags: "readonly fast", First: 1, Last: 1, Step: 1, KeyFlags: "RO access", Categories: "keyspace read fast"},
+	{Name: "flushall", Run: cmdFlush, Arity: -1, Flags: "write", Categories: "keyspace write slow dangerous"},
+	{Name: "flushdb", Run: cmdFlush, Arity: -1, Flags: "write", Categories: "keyspace write slow dangerous"},
+	{Name: "keys", Run: cmdKeys, LargeReply: true, Arity: 2, Flags: "readonly", Categories: "keyspace read slow dangerous"},
+	{Name: "memory", Run: cmdMemory, Arity: -3, Flags: "readonly", First: 2, Last: 2, Step: 1, KeyFlags: "RO", Categories: "read slow"},
+	{Name: "move", Run: cmdMove, Arity: 3, Flags: "write fast", First: 1, Last: 1, Step: 1, KeyFlags: "RW access update", Categories: "keyspace write fast",
+		Since: "1.0.0", Group: "generic", Summary: "Moves a key to another database.", Syntax: "key db"},
+	{Name: "object", Run: cmdObject, Arity: 3, Flags: "readonly", First: 2, Last: 2, Step: 1, KeyFlags: "RO", Categories: "keyspace read slow"},
+	{Name: "persist", Run: cmdPersist, Arity: 2, Flags: "write fast", First: 1, Last: 1, Step: 1, KeyFlags: "RW update", Categories: "keyspace write fast"},
+	{Name: "pexpire", Run: expireCommand(1, false), Arity: -3, Flags: "write fast", First: 1, Last: 1, Step: 1, KeyFlags: "RW update", Categories: "keyspace write fast"},
+	{Name: "pexpireat", Run: expireCommand(1, true), Arity: -3, Flags: "write fast", First: 1, Last: 1, Step: 1, KeyFlags: "RW update", Categories: "keyspace write fast"},
+	{Name: "pexpiretime", Run: ttlCommand(1, true), Arity: 2, Flags: "readonly fast", First: 1, Last: 1, Step: 1, KeyFlags: "RO access", Categories: "keyspace read fast"},
+	{Name: "pttl", Run: ttlCommand(1, false), Arity: 2, Flags: "readonly fast", First: 1, Last: 1, Step: 1, KeyFlags: "RO access", Categories: "keyspace read fast"},
+	{Name: "randomkey", Run: cmdRandomKey, Arity: 1, Flags: "readonly", Categories: "keyspace read slow"},
+	{Name: "rename", Run: renameCommand(false), Overwrites: true, Arity: 3, Flags: "write", First: 1, Last: 2, Step: 1, KeyFlags: "RW access delete|OW update", Categories: "keyspace write slow"},
+	{Name: "renamenx", Run: renameCommand(true), Arity: 3, Flags: "write fast", First: 1, Last: 2, Step: 1, KeyFlags: "RW access delete|OW insert", Categories: "keyspace write fast"},
+	{Name: "scan", Run: cmdScan, LargeReply: true, Arity: -2, Flags: "readonly", Categories: "keyspace read slow"},
+	{Name: "touch", Run: cmdExists, Arity: -2, Flags: "readonly fast", First: 1, Last: -1, Step: 1, KeyFlags: "RO", Categories: "keyspace read fast"},
+	{Name: "ttl", Run: ttlCommand(1000, false), Arity: 2, Flags: "readonly fast", First: 1, Last: 1, Step: 1, KeyFlags: "RO access", Categories: "keyspace read fast"},
+	{Name: "type", Run: cmdType, Arity: 2, Flags: "readonly fast", First: 1, Last: 1, Step: 1, KeyFlags: "RO", Categories: "keyspace read fast"},
+	{Name: "unlink", Run: cmdDel, Arity: -2, Flags: "write fast", First: 1, Last: -1, Step: 1, KeyFlags: "RM delete", Categories: "keyspace write fast"},
+}

@@ -1,0 +1,61 @@
+package kv
+
+import "encoding/binary"
+
+// spaceOf returns the prefix of all rows of a database: its number and its generation. A flush starts the next generation.
+func (k *Keyspace) spaceOf(db int) []byte {
+	if len(k.space) == 0 || int(k.space[0]) != db {
+		k.space = binary.AppendUvarint(append(make([]byte, 0, 8), byte(db)), k.counter([]byte{rowGeneration, byte(db)}))
+	}
+	return k.space
+}
+
+// rowIn returns the beginning of a row's key, with room for n more bytes.
+func rowIn(space []byte, kind byte, n int) []byte {
+	return append(append(make([]byte, 0, len(space)+1+n), space...), kind)
+}
+
+func objectPrefix(space []byte, id uint64, n int) []byte {
+	return binary.BigEndian.AppendUint64(rowIn(space, rowObject, 8+n), id)
+}
+
+// prefix returns the beginning of the keys of an object's rows, with room for n more bytes. The object has an ID.
+func (o *object) prefix(n int) []byte { return objectPrefix(o.space, o.id, n) }
+
+// discard drops the rows under an ID, which is never used again.
+func (k *Keyspace) discard(space []byte, id uint64) {
+	k.changed = true
+	k.Rows.Drop(objectPrefix(space, id, 0))
+}
+
+// size returns the number of keys in a database, including expired ones that have not been swept.
+func (k *Keyspace) size(db int) uint64 { return k.counter(rowIn(k.spaceOf(db), rowKeys, 0)) }
+
+// expiring returns how many of those have an expiry.
+func (k *Keyspace) expiring(db int) uint64 { return k.counter(rowIn(k.spaceOf(db), rowExpiring, 0)) }
+
+// flush empties a database, in constant time apart from its streams.
+func (k *Keyspace) flush(db int) {
+	if k.size(db) == 0 {
+		return
+	}
+	k.Rows.Drop(k.spaceOf(db))
+	k.addTo([]byte{rowGeneration, byte(db)}, 1)
+	k.space = nil
+	if k.Streams != nil {
+		k.Streams.FlushStreams(db)
+	}
+}
+
+// scanHeaders visits the keys of a database from a cursor on, expired ones included, until visit returns false.
+func (k *Keyspace) scanHeaders(db int, cursor uint64, visit func(cursor uint64, name []byte, h *header) bool) {
+	if cursor > cursorMax || k.size(db) == 0 {
+		return
+	}
+	prefix := rowIn(k.spaceOf(db), rowHeader, cursorBytes)
+	check(k.Rows.Scan(appendCursor(prefix, cursor), PrefixEnd(prefix), func(key, row []byte) bool {
+		k.spend(rowWork)
+		h := parseHeader(row)
+		return visit(cursorAt(key[len(prefix):]), key[len(prefix)+cursorBytes:], &h)
+	}))
+}
