@@ -64,6 +64,9 @@ linters:
           files: ["**/internal/kv/**"]
           allow: [$gostd, github.com/RaduBerinde/btreemap, github.com/cespare/xxhash/v2, tercet.dev/tercet/internal/codec, tercet.dev/tercet/internal/errs, tercet.dev/tercet/internal/glob,
             tercet.dev/tercet/internal/kv, tercet.dev/tercet/internal/limits, tercet.dev/tercet/internal/testenv]
+        script:
+          files: ["**/internal/script/**", "!$test"]
+          allow: [$gostd, github.com/vmihailenco/msgpack/v5, github.com/yuin/gopher-lua, tercet.dev/tercet/internal/kv, tercet.dev/tercet/internal/limits]
         proxy:
           files: ["**/compat/internal/proxy/**"]
           allow: [$gostd, github.com/hashicorp/go-hclog, tercet.dev/tercet/compat/command, tercet.dev/tercet/compat/resp]

@@ -62,8 +62,14 @@ func compile(source io.Reader, name string) (main *lua.FunctionProto, err error)
 	return main, nil
 }
 
+// jumpMax is the longest jump that an instruction can encode. The compiler does not check all of them.
+const jumpMax = 1<<17 - 1
+
 // link puts the operators into a function's constants, and frees the compiler's spare capacity of 16 KiB per function.
 func link(f *lua.FunctionProto) {
+	if len(f.Code) > jumpMax {
+		panic(syntaxError{max(f.LineDefined, 1), "function is too long"})
+	}
 	for i, constant := range f.Constants {
 		if s, ok := constant.(lua.LString); ok && linked[s] != nil {
 			f.Constants[i] = linked[s]

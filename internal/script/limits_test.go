@@ -121,19 +121,20 @@ func TestChargesCoverTheHeap(t *testing.T) {
 func TestDepthLimits(t *testing.T) {
 	vm := NewVM()
 	for source, want := range map[string]string{
-		`local t=setmetatable({},{__index=function(t,k) return t[k] end}) return t[1]`: "stack overflow",
-		`local t=setmetatable({},{__tostring=tostring}) return tostring(t)`:            "stack overflow",
-		`local function f(s) return (s:gsub('.',f)) end return f('a')`:                 "stack overflow",
-		`local function f(...) return 1+f(1,...) end return f()`:                       "stack overflow",
-		`local t={} setmetatable(t,{__index=t}) return t[1]`:                           "loop in gettable",
-		`return string.find(string.rep('a',1e4),string.rep('a?',1e4))`:                 "pattern too complex",
-		`return cmsgpack.unpack(string.rep('\145',1e5))`:                               "too many nested",
-		"return " + strings.Repeat("{", 1e4) + strings.Repeat("}", 1e4):                "syntax levels",
-		"return 1" + strings.Repeat("+1", 1e4):                                         "syntax levels",
-		strings.Repeat("do ", 1e4) + strings.Repeat("end ", 1e4):                       "syntax levels",
-		strings.Repeat("type(function() end) ", functionsMax):                          "functions",
-		"return {" + strings.Repeat("true,", constantsMax+1) + "}":                     "too many constants",
-		strings.Repeat(" ", limits.ScriptBytesMax+1):                                   "exceeds the limit",
+		`local t=setmetatable({},{__index=function(t,k) return t[k] end}) return t[1]`:     "stack overflow",
+		`local t=setmetatable({},{__tostring=tostring}) return tostring(t)`:                "stack overflow",
+		`local function f(s) return (s:gsub('.',f)) end return f('a')`:                     "stack overflow",
+		`local function f(...) return 1+f(1,...) end return f()`:                           "stack overflow",
+		`local t={} setmetatable(t,{__index=t}) return t[1]`:                               "loop in gettable",
+		`return string.find(string.rep('a',1e4),string.rep('a?',1e4))`:                     "pattern too complex",
+		`return cmsgpack.unpack(string.rep('\145',1e5))`:                                   "too many nested",
+		"return " + strings.Repeat("{", 1e4) + strings.Repeat("}", 1e4):                    "syntax levels",
+		"return 1" + strings.Repeat("+1", 1e4):                                             "syntax levels",
+		strings.Repeat("do ", 1e4) + strings.Repeat("end ", 1e4):                           "syntax levels",
+		strings.Repeat("type(function() end) ", functionsMax):                              "functions",
+		"return {" + strings.Repeat("true,", constantsMax+1) + "}":                         "too many constants",
+		"local a for i=1,2 do " + strings.Repeat("a=a.b.b.b.b.b.b.b.b.b ", 14_000) + "end": "too long",
+		strings.Repeat(" ", limits.ScriptBytesMax+1):                                       "exceeds the limit",
 	} {
 		if got := eval(t, vm, source); !strings.HasPrefix(got, "-ERR") || !strings.Contains(got, want) {
 			t.Errorf("%.80s: %.200s; want %s", source, got, want)
