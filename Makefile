@@ -15,8 +15,8 @@ export GOFLAGS := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpath
 export PATH := $(PATH):$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/tercet/conda/bin:/usr/sbin:/sbin
 
 # Packages whose tests run the binary, and all others.
-E2E       = ./test/e2e/... ./test/compat/... ./test/upgrade/... ./test/deploy/... ./test/monitoring/...
-UNIT      = $(shell $(GO) list ./... | grep -vE '/test/(e2e|compat|upgrade|deploy|monitoring)')
+E2E       = ./test/e2e/... ./test/compat/... ./test/frameworks/... ./test/upgrade/... ./test/deploy/... ./test/monitoring/...
+UNIT      = $(shell $(GO) list ./... | grep -vE '/test/(e2e|compat|frameworks|upgrade|deploy|monitoring)')
 # The engine's tests that run with its invariant checks, which scan the whole state after every entry.
 MODELS   := Model|Scenarios
 # The engine's tests that use more than one goroutine. The race detector has nothing to find in the others.
@@ -132,4 +132,4 @@ bench-compare: ## the Go benchmarks of wal, codec, engine and RESP, here and at 
 	.ci/bench-compare $(BASE)
 
 clean: ## remove what the other targets made, the data of `make run` included
-	rm -rf bin dist tercet-data {test/e2e/sdk,test/e2e/push,test/compat/node,test/deploy/lint,server/console,examples/contact-form}/node_modules
+	rm -rf bin dist tercet-data {test/e2e/sdk,test/e2e/push,test/compat/node,test/frameworks/bullmq,test/deploy/lint,server/console,examples/contact-form}/node_modules

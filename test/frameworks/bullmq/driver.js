@@ -1,0 +1,45 @@
+// The BullMQ driver. See ../doc.go for its protocol.
+import { createInterface } from "node:readline";
+import { setTimeout as sleep } from "node:timers/promises";
+import { Queue, Worker } from "bullmq";
+
+const connection = { url: process.env.VALKEY_URL };
+const report = (error) => console.error(error.message);
+
+const options = {
+  delayed: { delay: 1000 },
+  retried: { attempts: 2, backoff: { type: "fixed", delay: 100 } },
+  low: { priority: 2 },
+  high: { priority: 1 },
+};
+
+async function produce() {
+  const queue = new Queue("jobs", { connection });
+  queue.on("error", report);
+  const add = (name) => name === "periodic"
+    ? queue.upsertJobScheduler("periodic", { every: 1000 }, { name })
+    : queue.add(name, {}, options[name]);
+  for await (const name of createInterface({ input: process.stdin })) {
+    while (!(await add(name).catch(report))) await sleep(100);
+    console.log(`accepted ${name}`);
+  }
+}
+
+async function handle(job) {
+  if (job.name === "retried" && job.attemptsMade === 0) {
+    console.log("failed retried");
+    throw new Error("first attempt");
+  }
+  console.log(`ran ${job.name}`);
+}
+
+async function work() {
+  const concurrency = Number(process.env.CONCURRENCY);
+  // A job whose reply was lost returns when its lock expires. The defaults are 30 s each.
+  const worker = new Worker("jobs", handle, { connection, concurrency, lockDuration: 3000, stalledInterval: 1000, maxStalledCount: 10, runRetryDelay: 500 });
+  worker.on("error", report);
+  await worker.waitUntilReady();
+  console.log("ready worker");
+}
+
+await { produce, work }[process.argv[2]]();

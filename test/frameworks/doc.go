@@ -1,0 +1,9 @@
+// Package frameworks runs BullMQ, Asynq, Celery, RQ and Sidekiq, unmodified, against three real nodes.
+//
+// Each framework has a driver in its own language, which connects to $VALKEY_URL and has two roles:
+//
+//   - The producer reads job names from its input, one a line. It adds each job, retrying until it succeeds, and prints
+//     "accepted NAME". The names delayed, retried, low, high and periodic get the options that they suggest.
+//   - The worker prints "ready worker", runs up to $CONCURRENCY jobs at a time, and prints "ran NAME" for each. The first
+//     attempt of the job retried prints "failed retried" and fails.
+package frameworks

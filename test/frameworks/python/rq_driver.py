@@ -1,0 +1,37 @@
+"""The RQ driver."""
+
+import os
+import sys
+from datetime import timedelta
+
+from redis import Redis
+from rq import Queue, Retry, SimpleWorker, get_current_job
+
+import protocol
+
+JOB = "rq_driver.job"
+connection = Redis.from_url(os.environ["VALKEY_URL"])
+queues = {name: Queue(name, connection=connection) for name in ("high", "default", "low")}
+
+
+def job(name):
+    protocol.handle(name, get_current_job().retries_left == 1)
+    if name == "periodic":  # RQ 1.13 has no periodic jobs, so the job schedules its next run.
+        add(name)
+    return name
+
+
+def add(name):
+    queue = queues.get(name, queues["default"])
+    if name in ("delayed", "periodic"):
+        queue.enqueue_in(timedelta(seconds=2), JOB, name)  # RQ rounds down to a second.
+    else:
+        queue.enqueue(JOB, name, retry=Retry(max=1) if name == "retried" else None)
+
+
+if __name__ == "__main__" and sys.argv[1] == "produce":
+    protocol.produce(add)
+elif __name__ == "__main__":
+    worker = SimpleWorker(list(queues.values()), connection=connection)
+    protocol.say("ready", "worker")
+    worker.work(with_scheduler=True, logging_level="WARNING")

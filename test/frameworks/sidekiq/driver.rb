@@ -1,0 +1,49 @@
+# frozen_string_literal: true
+
+# The Sidekiq driver. See ../doc.go for its protocol. The worker is `sidekiq --require` with this file.
+
+require 'sidekiq'
+require 'sidekiq/api'
+require 'sidekiq-cron'
+
+$stdout.sync = true
+Sidekiq.logger.level = Logger::WARN
+Sidekiq.configure_client { |config| config.redis = { url: ENV.fetch('VALKEY_URL') } }
+Sidekiq.configure_server { |config| config.redis = { url: ENV.fetch('VALKEY_URL') } }
+
+# Reports its name. The job "retried" fails on its first attempt.
+class Job
+  include Sidekiq::Worker
+  sidekiq_retry_in { 1 }
+
+  def perform(name)
+    if name == 'retried' && Sidekiq.redis { |valkey| valkey.incr('attempts') } == 1
+      $stdout.write("failed retried\n")
+      raise 'first attempt'
+    end
+    $stdout.write("ran #{name}\n")
+  end
+end
+
+def add(name)
+  case name
+  when 'delayed' then Job.perform_in(1, name)
+  when 'low', 'high' then Job.set(queue: name).perform_async(name)
+  when 'periodic' then Sidekiq::Cron::Job.create(name:, cron: '* * * * * *', class: 'Job', args: [name])
+  else Job.perform_async(name)
+  end
+rescue Redis::BaseError => e
+  warn e.message
+  sleep 0.1
+  retry
+end
+
+if Sidekiq.server?
+  Sidekiq.options.merge!(poll_interval_average: 0.5, cron_poll_interval: 0.5)
+  Sidekiq.on(:startup) { puts 'ready worker' }
+else
+  $stdin.each_line(chomp: true) do |name|
+    add(name)
+    puts "accepted #{name}"
+  end
+end
