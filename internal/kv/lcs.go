@@ -1,5 +1,8 @@
 package kv
 
+// cellWork is the work for one pair of positions.
+const cellWork = 8
+
 // cmdLCS computes a longest common subsequence by dynamic programming. Among several it chooses the one that Valkey does.
 func cmdLCS(k *Keyspace, args [][]byte) Value {
 	var texts [2][]byte
@@ -34,7 +37,7 @@ func cmdLCS(k *Keyspace, args [][]byte) Value {
 	// lengths[i*width+j] is the result for a[:i] and b[:j]. The bound on work keeps it within 16 bits.
 	a, b := texts[0], texts[1]
 	width := len(b) + 1
-	k.spend((len(a) + 1) * width * elementWork)
+	k.spend((len(a) + 1) * width * cellWork)
 	lengths := make([]uint16, (len(a)+1)*width)
 	for i := range a {
 		above, row := lengths[i*width:], lengths[(i+1)*width:]

@@ -8,13 +8,13 @@ import (
 	"strings"
 )
 
-// parseFloat accepts what C's strtod accepts, without spaces, NaN or a number that is out of range.
+// parseFloat accepts a decimal number that is in range, or an infinity.
 func parseFloat(b []byte) (float64, bool) {
 	f, inRange, ok := strtod(b)
-	return f, ok && inRange
+	return f, ok && inRange && !bytes.ContainsAny(b, "xX")
 }
 
-// strtod parses all of b. A number that is out of range becomes 0 or infinite.
+// strtod parses all of b as C does, but accepts neither spaces nor NaN. A number that is out of range becomes 0 or infinite.
 func strtod(b []byte) (f float64, inRange, ok bool) {
 	text, ok := floatSyntax(b)
 	if !ok {
@@ -122,10 +122,4 @@ func addLongDoubles(a, b *big.Float) []byte {
 		return text[1:]
 	}
 	return text
-}
-
-// looseFloat is parseFloat where Valkey checks only that strtod has read everything: leading spaces are skipped, and "" is 0.
-func looseFloat(b []byte) (float64, bool) {
-	f, _, ok := strtod(bytes.TrimLeft(b, " \t\n\v\f\r"))
-	return f, ok || len(b) == 0
 }

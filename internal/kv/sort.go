@@ -123,8 +123,8 @@ func (k *Keyspace) sort(items []sortItem, o *sortOptions) {
 		}
 		if o.alpha {
 			item.text, item.null = text, !found
-		} else if item.score, found = looseFloat(text); !found {
-			fail("ERR One or more scores can't be converted into double")
+		} else if found {
+			item.score = floatArg(text, "ERR One or more scores can't be converted into double")
 		}
 	}
 	slices.SortFunc(items, func(a, b sortItem) int {

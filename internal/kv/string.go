@@ -88,18 +88,21 @@ func (k *Keyspace) expiryArg(command []byte, option string, arg []byte) Expiry {
 type stringOptions struct {
 	// condition is nx, xx or ifeq, and expiry is ex, px, exat, pxat, keepttl or persist.
 	condition, expiry string
-	equal, expiryArg  []byte
-	get               bool
+	equal             []byte
+	// expires is the time that expiry sets, if any.
+	expires Expiry
+	get     bool
 }
 
-func parseStringOptions(args [][]byte, isSet bool) (o stringOptions) {
+func (k *Keyspace) parseStringOptions(args [][]byte, isSet bool) (o stringOptions) {
+	timeAt := 0
 	choose := func(choice *string, option string) {
 		if *choice != "" && *choice != option {
 			fail(errSyntax)
 		}
 		*choice = option
 	}
-	for i := 0; i < len(args); i++ {
+	for i := 2 + btoi(isSet); i < len(args); i++ {
 		switch option, more := lower(args[i]), i+1 < len(args); {
 		case isSet && (option == "nx" || option == "xx"):
 			choose(&o.condition, option)
@@ -113,25 +116,19 @@ func parseStringOptions(args [][]byte, isSet bool) (o stringOptions) {
 		case (option == "ex" || option == "px" || option == "exat" || option == "pxat") && more:
 			choose(&o.expiry, option)
 			i++
-			o.expiryArg = args[i]
+			timeAt = i
 		default:
 			fail(errSyntax)
 		}
 	}
+	if timeAt != 0 {
+		o.expires = k.expiryArg(args[0], o.expiry, args[timeAt])
+	}
 	return o
 }
 
-// timed reports whether the options set an expiry.
-func (o *stringOptions) timed() bool {
-	return o.expiry != "" && o.expiry != "keepttl" && o.expiry != "persist"
-}
-
 func cmdSet(k *Keyspace, args [][]byte) Value {
-	options := parseStringOptions(args[3:], true)
-	var expiry Expiry
-	if options.timed() {
-		expiry = k.expiryArg(args[0], options.expiry, options.expiryArg)
-	}
+	options := k.parseStringOptions(args, true)
 	var o *object
 	if options.get || options.condition == "ifeq" {
 		o = k.openAs(args[1], KindString)
@@ -148,9 +145,9 @@ func cmdSet(k *Keyspace, args [][]byte) Value {
 		options.condition == "ifeq" && (!exists || !bytes.Equal(k.stringOf(o), options.equal)):
 		return skipped
 	case options.expiry == "keepttl":
-		expiry = o.expiry
+		options.expires = o.expiry
 	}
-	k.putString(o, args[2], expiry)
+	k.putString(o, args[2], options.expires)
 	return done
 }
 
@@ -219,18 +216,11 @@ func cmdGetDel(k *Keyspace, args [][]byte) Value {
 }
 
 func cmdGetEx(k *Keyspace, args [][]byte) Value {
-	options := parseStringOptions(args[2:], false)
+	options := k.parseStringOptions(args, false)
 	o := k.openAs(args[1], KindString)
-	if o.kind == KindNone {
-		return Null
-	}
 	reply := k.stringReply(o)
-	switch {
-	case options.timed():
-		o.expiry = k.expiryArg(args[0], options.expiry, options.expiryArg)
-		k.save(o)
-	case options.expiry == "persist" && o.expiry.At != 0:
-		o.expiry = Expiry{}
+	if o.kind != KindNone && options.expiry != "" && o.expiry != options.expires {
+		o.expiry = options.expires
 		k.save(o)
 	}
 	return reply

@@ -40,8 +40,9 @@ func (by rangeBy) parse(low, high []byte) func(z *zset) (from, to int) {
 // scoreLimit parses a limit such as 1.5 or (1.5. The result returns the rank at which the range begins, or ends if upper.
 func scoreLimit(arg []byte, upper bool) func(*zset) int {
 	arg, exclusive := bytes.CutPrefix(arg, []byte("("))
-	score, ok := looseFloat(arg)
-	if !ok {
+	// Unlike a score, a limit may be out of range, or empty for 0.
+	score, _, ok := strtod(arg)
+	if !ok && len(arg) > 0 || bytes.ContainsAny(arg, "xX") {
 		fail("ERR min or max is not a float")
 	}
 	key := binary.BigEndian.AppendUint64(nil, scoreOrder(score)+uint64(btoi(upper != exclusive)))

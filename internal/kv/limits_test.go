@@ -1,0 +1,258 @@
+package kv
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
+)
+
+func member(i int) []string { return []string{"job:" + strconv.Itoa(i)} }
+
+func scoredMember(i int) []string { return []string{strconv.Itoa(i), "job:" + strconv.Itoa(i)} }
+
+// accesses returns how many rows f reads and writes. It fails if f scans, because a scan would pass the tombstones of popped elements.
+func (m *memory) accesses(f func()) int {
+	m.tb.Helper()
+	before := *m.rows
+	if f(); m.rows.scans != before.scans {
+		m.tb.Error("rows were scanned")
+	}
+	return m.rows.reads - before.reads + m.rows.writes - before.writes
+}
+
+func TestPushAndPopDoNotDependOnLength(t *testing.T) {
+	if testing.Short() {
+		t.Skip("builds large keys")
+	}
+	const ops = 1000
+	cost := func(n int) (list, sorted int) {
+		m := newMemory(t)
+		m.fill("RPUSH", "l", n, member)
+		m.fill("ZADD", "z", n/5, scoredMember)
+		list = m.accesses(func() {
+			for i := range ops {
+				m.do("RPUSH", "l", member(n + i)[0])
+				m.want("LPOP l", member(i)[0])
+			}
+		})
+		return list, m.accesses(func() {
+			for i := range ops {
+				m.want("ZPOPMIN z", fmt.Sprintf("[job:%d %d]", i, i))
+			}
+		})
+	}
+	shortList, shortSorted := cost(10_000)
+	longList, longSorted := cost(200_000)
+	if longList > shortList*11/10 {
+		t.Errorf("a list 20 times as long takes %d row accesses instead of %d", longList, shortList)
+	}
+	if longSorted > shortSorted+2*ops+ops/10 {
+		t.Errorf("a sorted set 20 times as large takes %d row accesses instead of %d: more than one further level", longSorted, shortSorted)
+	}
+}
+
+func TestRemovingNearlyEverythingIsCheap(t *testing.T) {
+	m := newMemory(t)
+	m.fill("RPUSH", "l", 30_000, member)
+	m.fill("ZADD", "z", 3000, scoredMember)
+	m.fill("SADD", "s", 3000, member)
+	for _, c := range [][2]string{{"LTRIM l 15000 15001", "OK"}, {"ZREMRANGEBYRANK z 1 -2", "2998"}, {"SET s v", "OK"}} {
+		if n := m.accesses(func() { m.want(c[0], c[1]) }); n > 12 {
+			t.Errorf("%s accesses %d rows", c[0], n)
+		}
+	}
+	m.want("LRANGE l 0 -1", "[job:15000 job:15001]")
+	m.want("ZRANGE z 0 -1", "[job:0 job:2999]")
+	if n := m.rows.Len(); n > 6 {
+		t.Errorf("%d rows remain", n)
+	}
+}
+
+func TestRemovingManyOccurrences(t *testing.T) {
+	m := newMemory(t)
+	m.fill("RPUSH", "l", 3000, func(i int) []string { return []string{"x", strconv.Itoa(i)} })
+	m.want("LREM l -2999 x", "2999")
+	m.want("LRANGE l 0 3", "[x 0 1 2]")
+	m.want("LLEN l", "3001")
+	m.checkRows("l")
+}
+
+func TestJobIsOneRow(t *testing.T) {
+	m := newMemory(t)
+	m.do("HSET", "other", "f", "v")
+	before := m.rows.Len()
+	m.do("HSET", "job", "name", "mail", "data", strings.Repeat("d", 2000), "opts", `{"attempts":3}`, "timestamp", "1800000000000")
+	m.want("HKEYS job", "[name data opts timestamp]")
+	if n := m.rows.Len() - before; n != 1 {
+		t.Errorf("the hash has %d rows", n)
+	}
+	// A large field is not rewritten with the others.
+	m.do("HSET", "job", "data", strings.Repeat("d", 1<<20))
+	before = m.rows.written
+	if m.want("HINCRBY job attempts 1", "1"); m.rows.written-before > 2*nodeBytes {
+		t.Errorf("HINCRBY wrote %d bytes", m.rows.written-before)
+	}
+}
+
+// memory.try checks that none of these failures changes a row.
+func TestLimits(t *testing.T) {
+	m := newMemory(t)
+	large := strings.Repeat("x", StringBytesMax)
+	m.do("SET", "s", large)
+	m.do("RPUSH", "l", large, large)
+	m.do("SADD", "set", large+"1", large+"2")
+	m.do("ZADD", "z", "1", large+"1", "2", large+"2")
+	m.do("SADD", "small", "a")
+	for _, command := range []string{"MGET s s", "LPOP l 2", "LMPOP 1 l LEFT COUNT 2", "SPOP set 2", "ZPOPMIN z 2", "ZMPOP 1 z MAX COUNT 2", "SRANDMEMBER small -9223372036854775807"} {
+		if _, err := m.try(strings.Fields(command)...); errs.CodeOf(err) != errs.ReplyTooLarge {
+			t.Errorf("%s: got %v, want a reply that is too large", command, err)
+		}
+	}
+	const tooLong, tooMuch = "ERR string exceeds maximum allowed size (3 MiB)", "ERR the command would process too much data at once: use smaller ranges or fewer keys"
+	m.want("APPEND s x", tooLong)
+	m.want("SETRANGE s 9223372036854775807 x", tooLong)
+	m.want("LCS s s", tooMuch)
+	m.want("SUNIONSTORE small"+strings.Repeat(" set", 100), tooMuch)
+	if _, err := m.try("MSET", "a", "1", strings.Repeat("k", limits.KeyBytesMax+1), "2"); errs.CodeOf(err) != errs.InvalidName {
+		t.Errorf("a long key: got %v", err)
+	}
+	for _, command := range []string{"LPOP l", "SPOP set", "GETDEL s"} {
+		if n := len(m.do(strings.Fields(command)...).Bytes); n < len(large) {
+			t.Errorf("%s returned %d bytes", command, n)
+		}
+	}
+}
+
+func TestScanReturnsWhatStays(t *testing.T) {
+	const n = 1000
+	long := func(i int) string { return member(i)[0] + strings.Repeat("x", i%40) }
+	for _, c := range []struct {
+		add, remove, scan string
+		item              func(i int) []string
+	}{
+		{"SADD", "SREM", "SSCAN", func(i int) []string { return []string{long(i)} }},
+		{"HSET", "HDEL", "HSCAN", func(i int) []string { return []string{long(i), "v"} }},
+		{"ZADD", "ZREM", "ZSCAN", func(i int) []string { return []string{strconv.Itoa(i), long(i)} }},
+	} {
+		m, seen, steps := newMemory(t), map[string]int{}, 0
+		m.fill(c.add, "k", 2*n, c.item)
+		for cursor := "0"; steps == 0 || cursor != "0"; steps++ {
+			reply := m.do(c.scan, "k", cursor, "COUNT", "20")
+			for item := range slices.Chunk(texts(reply.Items[1]), len(c.item(0))) {
+				seen[item[0]]++
+			}
+			cursor = show(reply.Items[0])
+			m.do(c.remove, "k", long(n+steps))
+			m.do(append([]string{c.add, "k"}, c.item(2*n+steps)...)...)
+		}
+		for i := range n {
+			if seen[long(i)] != 1 || steps < n/20 {
+				t.Fatalf("%s returned %s %d times in %d steps", c.scan, long(i), seen[long(i)], steps)
+			}
+		}
+	}
+}
+
+func TestRandomChoices(t *testing.T) {
+	m, counts := newMemory(t), make([]int, 10)
+	m.fill("SADD", "s", 1000, func(i int) []string { return []string{strconv.Itoa(i)} })
+	for _, count := range []int{2, 500, -500} {
+		for range 1000 / max(count, -count) {
+			members := texts(m.do("SRANDMEMBER", "s", strconv.Itoa(count)))
+			for _, member := range members {
+				i, _ := strconv.Atoi(member)
+				counts[i/100]++
+			}
+			if distinct := len(slices.Compact(slices.Sorted(slices.Values(members)))); len(members) != max(count, -count) || count > 0 && distinct != count {
+				t.Fatalf("count %d gave %d members, %d of them distinct", count, len(members), distinct)
+			}
+		}
+	}
+	if slices.Min(counts) < 230 || slices.Max(counts) > 370 {
+		t.Errorf("the tenths of the set were chosen %v times", counts)
+	}
+	// Replaying a log must pop the same members.
+	m.Seed = 1
+	m.want("SPOP s 3", "PIN")
+	m.want("SCARD s", "997")
+}
+
+func TestStringExpiry(t *testing.T) {
+	m := newMemory(t)
+	m.do("SET", "kept", "1", "PX", "10")
+	m.do("SET", "cleared", strings.Repeat("x", 2*inlineBytes), "PX", "10")
+	m.do("SET", "persisted", "1", "PXAT", fmt.Sprint(m.Wall+10))
+	m.do("SET", "later", "1")
+	m.do("INCR", "kept")
+	m.do("SET", "kept", "3", "KEEPTTL")
+	m.do("GETSET", "cleared", "2")
+	m.do("GETEX", "persisted", "PERSIST")
+	m.do("GETEX", "later", "EX", "1")
+	m.Now += 9
+	m.want("MGET kept cleared persisted later", "[3 2 1 1]")
+	m.Now++
+	m.want("MGET kept cleared persisted later", "[null 2 1 1]")
+	m.want("LPUSH kept a", "1")
+	m.Now += 1000
+	m.want("GET later", "null")
+	m.want("LLEN kept", "1")
+}
+
+func TestWait(t *testing.T) {
+	for command, want := range map[string]string{
+		"blpop a b 1.49": "[a b] 1.49s", "blmove a b left right 0": "[a] 0s", "brpoplpush a b 0.0001": "[a] 1ms", "bzmpop 2 2 a b min count 3": "[a b] 2s",
+	} {
+		var args [][]byte
+		for word := range strings.FieldsSeq(command) {
+			args = append(args, []byte(word))
+		}
+		keys, timeout := dataCommand(string(args[0])).Wait(args)
+		if got := fmt.Sprintf("%s %v", keys, timeout.Round(time.Microsecond)); got != want {
+			t.Errorf("%s: got %s, want %s", command, got, want)
+		}
+	}
+}
+
+type unreadableRows struct{ Rows }
+
+func (unreadableRows) Get([]byte) ([]byte, bool, error) { return nil, false, errors.New("bad disk") }
+
+func TestUnreadableRow(t *testing.T) {
+	m := newMemory(t)
+	m.Rows = unreadableRows{m.rows}
+	if _, err := m.try("LPUSH", "l", "a"); errs.CodeOf(err) != errs.Internal {
+		t.Errorf("got %v, want an internal error", err)
+	}
+}
+
+// BenchmarkQueue adds an element and pops the oldest, on rows in memory.
+func BenchmarkQueue(b *testing.B) {
+	for _, q := range []struct {
+		add, pop string
+		item     func(i int) []string
+	}{{"rpush", "lpop", member}, {"zadd", "zpopmin", scoredMember}} {
+		for _, n := range []int{10_000, 1_000_000} {
+			b.Run(fmt.Sprint(q.add, "/", n), func(b *testing.B) {
+				m, add, pop := newMemory(b), dataCommand(q.add), dataCommand(q.pop)
+				m.fill(q.add, "k", n, q.item)
+				before := *m.rows
+				for i := n; b.Loop(); i++ {
+					args := [][]byte{[]byte(q.add), []byte("k")}
+					for _, word := range q.item(i) {
+						args = append(args, []byte(word))
+					}
+					m.Run(add, args)
+					m.Run(pop, args[:2])
+				}
+				b.ReportMetric(float64(m.rows.writes-before.writes)/float64(b.N), "rows/op")
+			})
+		}
+	}
+}
