@@ -19,6 +19,14 @@ func appendEntry(b, key, value []byte) []byte {
 
 // cutEntry returns the first entry of a node.
 func cutEntry(node []byte) (key, value, rest []byte) {
+	// Both lengths usually take one byte.
+	if len(node) > 0 && node[0] < 0x80 {
+		if mid := 1 + int(node[0]); mid < len(node) && node[mid] < 0x80 {
+			if end := mid + 1 + int(node[mid]); end <= len(node) {
+				return node[1:mid:mid], node[mid+1 : end : end], node[end:]
+			}
+		}
+	}
 	r := codec.Reader{Rest: node}
 	key, value = r.Bytes(), r.Bytes()
 	if r.Failed {

@@ -125,9 +125,12 @@ func (t *tree) seek(key []byte) (rank int, value []byte, found bool) {
 	node := t.top()
 	for range t.height {
 		c, rest := cutChild(node)
-		for len(rest) > 0 && !startsAbove(rest, key) {
-			rank += c.count
-			c, rest = cutChild(rest)
+		for len(rest) > 0 {
+			next, after := cutChild(rest)
+			if bytes.Compare(next.separator, key) > 0 {
+				break
+			}
+			rank, c, rest = rank+c.count, next, after
 		}
 		node = t.load(c.node)
 	}

@@ -160,21 +160,24 @@ func (z *zset) slice(from, to int) []scored {
 	return members
 }
 
-// removeRange removes the members with from <= rank < to, and saves. If few remain, it writes those anew instead.
-func (z *zset) removeRange(from, to int) {
+// removeRange removes the members with from <= rank < to, and saves. If few remain, it writes those anew instead. A caller that
+// has read the members passes them.
+func (z *zset) removeRange(from, to int, members []scored) {
 	removed, kept := to-from, z.count-(to-from)
 	switch {
 	case removed == 0:
 		return
 	case kept == 0 && removed > 1, removed >= rebuildFrom && kept < removed:
 		z.k.spend(kept * writeWork)
-		members := append(z.slice(0, from), z.slice(to, z.count)...)
+		others := append(z.slice(0, from), z.slice(to, z.count)...)
 		z.reset()
-		z.fill(members)
+		z.fill(others)
 	default:
 		if z.paged {
-			z.k.spend(removed * (writeWork - holdWork))
-			for _, m := range z.slice(from, to) {
+			if z.k.spend(removed * (writeWork - holdWork)); members == nil {
+				members = z.slice(from, to)
+			}
+			for _, m := range members {
 				z.unindex(m.member)
 			}
 		}

@@ -156,8 +156,9 @@ func cmdZRank(reverse bool) func(*Keyspace, [][]byte) Value {
 func popZSet(k *Keyspace, o *object, highest bool, count int64) (values []Value) {
 	z := &zset{k.treeOf(o)}
 	from, to := endRange(z.count, highest, atMost(count, z.count))
-	z.each(from, to, highest, func(m scored) { values = k.appendScored(values, m, true) })
-	z.removeRange(from, to)
+	var members []scored
+	z.each(from, to, highest, func(m scored) { values, members = k.appendScored(values, m, true), append(members, m) })
+	z.removeRange(from, to, members)
 	return values
 }
 

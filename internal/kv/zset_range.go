@@ -84,7 +84,7 @@ func cmdZRemRange(by rangeBy) func(*Keyspace, [][]byte) Value {
 		ranks := by.parse(args[2], args[3])
 		z := k.openZSet(args[1])
 		from, to := ranks(z)
-		z.removeRange(from, to)
+		z.removeRange(from, to, nil)
 		return Int(to - from)
 	}
 }

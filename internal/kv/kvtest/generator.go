@@ -46,7 +46,7 @@ var templates = []string{
 	"ZINTERCARD numkeys:zset [LIMIT num]", "ZRANDMEMBER zset all", "ZRANDMEMBER lex all WITHSCORES", "ZRANDMEMBER nokey [num]",
 	"ZSCAN lex 0 COUNT 1000000 [MATCH glob]", "!ZSCAN zset 0 COUNT 1000000 NOSCORES",
 
-	"SORT|SORT_RO list|set|zset ALPHA [DESC] [LIMIT num index] [GET #] [GET str*] [GET hash*->1]", "SORT list|set|zset [BY str*|hash*->2] [ASC|DESC] [STORE list]",
+	"SORT|SORT_RO list|set|zset ALPHA [DESC] [LIMIT num index] [GET #] [GET str*] [GET hash*->1]", "!SORT list|set|zset [BY str*|hash*->2] [ASC|DESC] [STORE list]",
 	"SORT list|zset BY nosort [DESC] [LIMIT num num] STORE list", "SORT set BY nosort [GET str*] STORE list",
 }
 
