@@ -24,7 +24,7 @@ func (o *operand) each(visit func(m scored) bool) {
 // lookup returns a function that finds a member's score, and will be called about n times. It reads the whole operand if that is
 // cheaper than so many searches.
 func (o *operand) lookup(n int) func(member []byte) (float64, bool) {
-	if n*editWork > o.count*holdWork {
+	if n*searchWork > o.count*holdWork {
 		o.k.spend(o.count * holdWork)
 		scores := make(map[string]float64, o.count)
 		o.each(func(m scored) bool {

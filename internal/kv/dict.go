@@ -144,6 +144,7 @@ func cmdDictHas(kind Kind) func(*Keyspace, [][]byte) Value {
 // cmdDictRemove returns HDEL or SREM.
 func cmdDictRemove(kind Kind) func(*Keyspace, [][]byte) Value {
 	return func(k *Keyspace, args [][]byte) Value {
+		k.allowSearches(args)
 		d, removed := k.openDict(args[1], kind), 0
 		for _, name := range args[2:] {
 			removed += btoi(d.remove(name))

@@ -41,6 +41,7 @@ func (d *dict) reply(field []byte) Value {
 func cmdHGet(k *Keyspace, args [][]byte) Value { return k.openDict(args[1], KindHash).reply(args[2]) }
 
 func cmdHMGet(k *Keyspace, args [][]byte) Value {
+	k.allowSearches(args)
 	return mapArgs(args[2:], k.openDict(args[1], KindHash).reply)
 }
 

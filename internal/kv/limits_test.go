@@ -144,6 +144,12 @@ func TestLimits(t *testing.T) {
 	}
 }
 
+func TestManyArgumentsAreNotTooMuchWork(t *testing.T) {
+	m, large := newMemory(t), strings.Repeat("x", 10_000)
+	m.do("SADD", "s", large)
+	m.want("SREM s"+strings.Repeat(" absent", workMax/len(large)), "0")
+}
+
 func TestScanReturnsWhatStays(t *testing.T) {
 	const n = 1000
 	long := func(i int) string { return member(i)[0] + strings.Repeat("x", i%40) }

@@ -30,7 +30,7 @@ func (t *tree) sample(count int64) []entry {
 	k.spend(n * holdWork)
 
 	at := t.at
-	if n > 1 && n*editWork > t.count*elementWork {
+	if n > 1 && n*searchWork > t.count*4*elementWork {
 		k.spend(t.count * elementWork * 2)
 		all := make([]entry, 0, t.count)
 		t.walk(0, t.count, false, func(key, value []byte) bool {

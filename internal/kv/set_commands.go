@@ -6,6 +6,7 @@ import (
 )
 
 func cmdSAdd(k *Keyspace, args [][]byte) Value {
+	k.allowSearches(args)
 	s, added := k.openDict(args[1], KindSet), 0
 	for _, member := range args[2:] {
 		added += btoi(s.put(member, nil))
@@ -22,6 +23,7 @@ func cmdSMembers(k *Keyspace, args [][]byte) Value {
 
 func cmdSMIsMember(k *Keyspace, args [][]byte) Value {
 	s := k.openDict(args[1], KindSet)
+	k.allowSearches(args)
 	k.reserve(len(args) * replyOverhead)
 	return mapArgs(args[2:], func(member []byte) Value { return Int(btoi(s.has(member))) })
 }

@@ -17,6 +17,8 @@ const (
 
 // Work that a command spends in advance, or for what it keeps in memory.
 const (
+	// searchWork is about what finding one element in a large tree takes.
+	searchWork = 8192
 	// editWork is for one change of a tree.
 	editWork = 2048
 	// writeWork is for one row that is set or deleted.
@@ -24,6 +26,9 @@ const (
 	// holdWork is for one element that is sorted or put in a map.
 	holdWork = 128
 )
+
+// allowSearches raises the bound on work for a command that looks up each of its arguments, whose number is limited already.
+func (k *Keyspace) allowSearches(args [][]byte) { k.work -= len(args) * 2 * searchWork }
 
 // tree is a sequence of elements that is addressed by rank and, if its keys ascend, by key. It is either one leaf in the key's
 // header, or paged: a B+tree in which each node is a row and each inner node counts the elements below its children. It only

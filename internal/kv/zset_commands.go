@@ -55,6 +55,7 @@ func (k *Keyspace) zadd(key []byte, o zaddOptions, pairs [][]byte) Value {
 	for i := range members {
 		members[i] = scored{pairs[2*i+1], floatArg(pairs[2*i], errNotFloat)}
 	}
+	k.allowSearches(pairs)
 	z, added, updated, incremented := k.openZSet(key), 0, 0, Null
 	for _, m := range members {
 		old, found := z.score(m.member)
@@ -92,6 +93,7 @@ func (k *Keyspace) zadd(key []byte, o zaddOptions, pairs [][]byte) Value {
 }
 
 func cmdZRem(k *Keyspace, args [][]byte) Value {
+	k.allowSearches(args)
 	z, removed := k.openZSet(args[1]), 0
 	for _, member := range args[2:] {
 		if score, found := z.score(member); found {
@@ -120,6 +122,7 @@ func (z *zset) scoreReply(member []byte) Value {
 func cmdZScore(k *Keyspace, args [][]byte) Value { return k.openZSet(args[1]).scoreReply(args[2]) }
 
 func cmdZMScore(k *Keyspace, args [][]byte) Value {
+	k.allowSearches(args)
 	return mapArgs(args[2:], k.openZSet(args[1]).scoreReply)
 }
 
