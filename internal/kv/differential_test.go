@@ -75,7 +75,7 @@ func (s *reference) read() wire {
 
 // do runs a command. One that could block is run in a transaction, where it behaves as Command.Run does.
 func (s *reference) do(args ...string) wire {
-	if cmd := dataCommand(strings.ToLower(args[0])); cmd == nil || cmd.Awaits == KindNone || !cmd.Accepts(len(args)) {
+	if cmd := lookupWord(args[0]); cmd == nil || cmd.Awaits == KindNone || !cmd.Accepts(len(args)) {
 		s.send(args...)
 		return s.read()
 	}

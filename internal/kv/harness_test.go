@@ -2,7 +2,6 @@ package kv
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 )
@@ -45,12 +44,7 @@ func newMemory(tb testing.TB) *memory {
 	return &memory{Keyspace{Rows: rows, Now: 1000, Wall: 1_800_000_000_000, Room: 4 << 20}, tb, rows}
 }
 
-func dataCommand(name string) *Command {
-	if i := slices.IndexFunc(dataCommands, func(c Command) bool { return c.Name == name }); i >= 0 {
-		return &dataCommands[i]
-	}
-	return nil
-}
+func lookupWord(name string) *Command { return Lookup([]byte(strings.ToLower(name))) }
 
 // try runs a command, and checks that it writes only if it may and has succeeded, and that it looks only at the keys it declares.
 func (m *memory) try(words ...string) (Value, error) {
@@ -60,7 +54,7 @@ func (m *memory) try(words ...string) (Value, error) {
 		args[i] = []byte(word)
 	}
 	args[0] = []byte(strings.ToLower(words[0]))
-	cmd := dataCommand(string(args[0]))
+	cmd := Lookup(args[0])
 	if !cmd.Accepts(len(args)) {
 		return Error("ERR wrong number of arguments for '" + cmd.Name + "' command"), nil
 	}

@@ -233,7 +233,7 @@ func TestWait(t *testing.T) {
 		for word := range strings.FieldsSeq(command) {
 			args = append(args, []byte(word))
 		}
-		keys, timeout := dataCommand(string(args[0])).Wait(args)
+		keys, timeout := Lookup(args[0]).Wait(args)
 		if got := fmt.Sprintf("%s %v", keys, timeout.Round(time.Microsecond)); got != want {
 			t.Errorf("%s: got %s, want %s", command, got, want)
 		}
@@ -260,7 +260,7 @@ func BenchmarkQueue(b *testing.B) {
 	}{{"rpush", "lpop", member}, {"zadd", "zpopmin", scoredMember}} {
 		for _, n := range []int{10_000, 1_000_000} {
 			b.Run(fmt.Sprint(q.add, "/", n), func(b *testing.B) {
-				m, add, pop := newMemory(b), dataCommand(q.add), dataCommand(q.pop)
+				m, add, pop := newMemory(b), lookupWord(q.add), lookupWord(q.pop)
 				if q.add == "zadd" {
 					m.fillSorted("k", n)
 				} else {

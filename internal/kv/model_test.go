@@ -261,7 +261,7 @@ func FuzzCommands(f *testing.F) {
 	f.Fuzz(func(t *testing.T, input string) {
 		m := newMemory(t)
 		for line := range strings.SplitSeq(input, "\n") {
-			if words := strings.Split(line, " "); dataCommand(strings.ToLower(words[0])) != nil {
+			if words := strings.Split(line, " "); lookupWord(words[0]) != nil {
 				m.try(words...)
 			}
 		}
