@@ -1,9 +1,14 @@
 package compat
 
 import (
+	"bytes"
+
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/internal/limits"
 )
+
+var outboxPrefix = []byte(limits.OutboxPrefix)
 
 // permission checks what the client's user may do and returns the refusal, empty for none.
 func (c *conn) permission(spec *command.Spec, args [][]byte) string {
@@ -13,6 +18,12 @@ func (c *conn) permission(spec *command.Spec, args [][]byte) string {
 	verdict, object := c.user.Check(&a)
 	if call := handlers[spec.ID].call; verdict == acl.Allowed && call != nil && call.ReadsAnyKey(args) && !c.user.AllKeys() {
 		verdict, object = acl.DeniedKey, 1
+	}
+	for _, key := range a.Keys {
+		// No user may read or change the messages that are deferred for another region.
+		if verdict == acl.Allowed && bytes.HasPrefix(args[key.Index], outboxPrefix) {
+			verdict, object = acl.DeniedKey, key.Index
+		}
 	}
 	if verdict == acl.Allowed {
 		return ""

@@ -24,7 +24,7 @@ peer: 10.0.0.1:7400
 
 # HTTP authentication, in addition to the tokens of `tercet token create`. Tokens are reloaded on SIGHUP.
 # sha256 is the hash of the token: printf %s "$TOKEN" | sha256sum
-# A scope is publish, receive, monitor or admin. Add :TOPIC or :PREFIX* to limit it to those topics.
+# A scope is publish, receive, monitor, admin or region. Add :TOPIC or :PREFIX* to limit it to those topics.
 auth:
   tokens:
     - name: root
@@ -44,6 +44,15 @@ auth:
 public-host: [queue.example.com]
 # Request headers that are not stored with messages, besides the credentials of common proxies.
 # drop-header: [X-Internal-Token]
+
+# Region failover (docs/regions.md). List each node of each neighbouring cluster.
+# neighbour: [cle1=https://n1.cle1.example.com:7300, cle1=https://n2.cle1.example.com:7300, cle1=https://n3.cle1.example.com:7300]
+# neighbour-token-file: [cle1=/etc/tercet/cle1.token]
+# neighbour-ca: [cle1=/etc/tercet/cle1-ca.crt]
+# neighbour-cert: /etc/tercet/region.crt      # for neighbours that require client certificates
+# neighbour-key: /etc/tercet/region.key
+# deferred-quota: 1GiB                        # per neighbour
+# residency: failover                         # or strict: this region's messages are never stored elsewhere
 
 # Address for Valkey and Redis clients. Without this key there is no Valkey port.
 valkey: ":6379"

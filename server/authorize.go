@@ -66,23 +66,29 @@ func (x *exchange) authorize(access Access) *errs.Error {
 	if !allowed {
 		return forbidden(access, x.topic)
 	}
-	if use, limited := p.Request(); limited {
+	return x.countRequest()
+}
+
+// countRequest counts the request against the token's bounds.
+func (x *exchange) countRequest() *errs.Error {
+	if use, limited := x.principal.Request(); limited {
 		return x.count(use)
 	}
 	return nil
 }
 
-// meter counts n bytes about to be published against the token's bounds.
+// meter counts n bytes about to be published against the token's bounds, and against the quota if they are deferred.
 func (x *exchange) meter(n int) *errs.Error {
-	use, limited := x.principal.Publish(int64(n))
-	if !limited {
-		return nil
-	}
-	e := x.count(use)
-	if e == nil {
+	if use, limited := x.principal.Publish(int64(n)); limited {
+		if e := x.count(use); e != nil {
+			return e
+		}
 		x.metered = use
 	}
-	return e
+	if x.regional.deferring() {
+		return x.regional.reserve(n)
+	}
+	return nil
 }
 
 // unmeter gives back what a publish was counted for that was refused.

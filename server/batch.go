@@ -31,8 +31,10 @@ type batch struct {
 	// verdicts has one entry per message of the request: nil for one that is in messages.
 	verdicts []*errs.Error
 
-	dropped headerSet
-	base    messageHead // what the request's own headers say of every message
+	regional *regional
+	unknown  *unknownHeaders
+	dropped  headerSet
+	base     messageHead // what the request's own headers say of every message
 	// head is the last message's head and parsed what it said: producers send the same head again and again.
 	head   []byte
 	parsed messageHead
@@ -70,7 +72,7 @@ func (x *exchange) sendBatch() {
 		x.fail(e)
 		return
 	}
-	b.bodyMax, b.dropped = x.s.batchBodyMax, x.s.dropped
+	b.bodyMax, b.dropped, b.regional, b.unknown = x.s.batchBodyMax, x.s.dropped, x.regional, &x.s.unknown
 	if x.s.spool != "" && x.r.ContentLength > limits.BatchBytesMax {
 		x.sendSpooled(b, nil, boundary, require)
 		return
@@ -137,6 +139,9 @@ func refused(e *errs.Error) bool {
 
 // answerBatch says what became of each message.
 func (x *exchange) answerBatch(b *batch, buf *buffer) {
+	if b.regional.deferring() {
+		b.finishDeferred()
+	}
 	x.warnOfDelays(b.messages[:len(b.ids)]...)
 	head := x.w.Header()
 	head[wire.HeaderRequestID] = []string{x.requestID()}
@@ -165,6 +170,10 @@ func (b *batch) appendJSON(dst []byte, sealer *engine.Sealer) []byte {
 		if i > 0 {
 			dst = append(dst, ',')
 		}
+		if e == nil && b.regional.deferring() {
+			dst = append(dst, `{"status":"deferred","messageId":null}`...)
+			continue
+		}
 		if e == nil {
 			dst = append(dst, `{"status":"sent","messageId":"`...)
 			dst = append(dst, sealer.MessageID(b.ids[sent])...)
@@ -186,11 +195,15 @@ func (b *batch) appendJSON(dst []byte, sealer *engine.Sealer) []byte {
 }
 
 // appendFrames appends the compact answer: a frame per message, whose body is its id and whose head is empty, or
-// whose body is the error's text and whose head names its status and code.
+// whose body is the error's text and whose head names its status and code. A deferred message has neither.
 func (b *batch) appendFrames(dst []byte, sealer *engine.Sealer) []byte {
 	sent := 0
 	var head []byte
 	for _, e := range b.verdicts {
+		if e == nil && b.regional.deferring() {
+			dst = wire.AppendFrame(dst, nil, nil)
+			continue
+		}
 		if e == nil {
 			dst = wire.AppendFrame(dst, nil, []byte(sealer.MessageID(b.ids[sent])))
 			sent++

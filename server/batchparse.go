@@ -8,6 +8,7 @@ import (
 	"net/textproto"
 	"strings"
 
+	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/wire"
@@ -58,8 +59,8 @@ func (b *batch) defaults(h http.Header) *errs.Error {
 
 // add judges one message, whose body is at an extent of src.
 func (b *batch) add(head []byte, src source, at extent) *errs.Error {
-	if len(b.verdicts) == limits.BatchMessagesMax {
-		return errs.New(errs.InvalidBody, "the batch has more than %d messages", limits.BatchMessagesMax)
+	if most := b.regional.batchMax(); len(b.verdicts) == most {
+		return errs.New(errs.InvalidBody, "the batch has more than %d messages", most)
 	}
 	if b.head == nil || !bytes.Equal(head, b.head) {
 		b.err = b.parseHead(head)
@@ -69,9 +70,15 @@ func (b *batch) add(head []byte, src source, at extent) *errs.Error {
 	if most := max(b.bodyMax, limits.MessageBytesMax); e == nil && at.len() > most {
 		e = errs.New(errs.MessageTooLarge, "the message has %d bytes; the limit is %d", at.len(), most)
 	}
+	msg := &b.parsed.msg
+	if e == nil && b.regional != nil {
+		var prepared engine.NewMessage
+		prepared, e = b.regional.prepare(*msg, len(b.verdicts), at.len(), head)
+		msg = &prepared
+	}
 	b.verdicts = append(b.verdicts, e)
 	if e == nil {
-		b.messages = append(b.messages, b.parsed.msg)
+		b.messages = append(b.messages, *msg)
 		b.extents = append(b.extents, at)
 		b.longest = max(b.longest, at.len())
 		if m, ok := src.(memory); ok {
@@ -117,6 +124,9 @@ func (b *batch) parseHead(head []byte) *errs.Error {
 			return errs.New(errs.InvalidHeader, "the message has a malformed header line")
 		default:
 			if canonical = textproto.CanonicalMIMEHeaderKey(string(name)); !stored(canonical) || b.dropped.has(canonical) {
+				if unknownHeader(canonical) {
+					b.unknown.note(canonical)
+				}
 				continue
 			}
 			if e := p.keep(strings.ToLower(string(name)), string(value)); e != nil {

@@ -41,6 +41,7 @@ func status(e *errs.Error, publish bool) int {
 
 // fail answers with an error. It may be called once, before anything else was written.
 func (x *exchange) fail(e *errs.Error) {
+	e = x.regional.outcome(e)
 	if e.Outcome() == errs.None {
 		x.unmeter()
 	}

@@ -48,6 +48,8 @@ type exchange struct {
 	principal *auth.Principal
 	// metered is what a publish was counted for.
 	metered auth.Use
+	// regional is set for a publish that involves another region.
+	regional *regional
 
 	// bytes is what this request holds of the budget of bytes in memory.
 	bytes int64
@@ -108,6 +110,9 @@ func (x *exchange) serve() {
 	if e != nil {
 		x.fail(e)
 		return
+	}
+	if access != 0 {
+		s.unknown.check(r.Header)
 	}
 	handle(x)
 	if x.path != nil && r.Method != http.MethodGet && r.Method != http.MethodHead {

@@ -50,6 +50,10 @@ func newMetrics(reg prometheus.Registerer, s *Server) (*metrics, error) {
 		m.durations, m.publishes,
 		refused("connections", s.conns.Refused), refused("requests", m.refused.requests.Load), refused("bytes", m.refused.bytes.Load),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "tercet_http_connections", Help: "Open HTTP connections."}, func() float64 { return float64(s.conns.Open()) }),
+		prometheus.NewCounterFunc(prometheus.CounterOpts{
+			Name: "tercet_http_unknown_headers_total",
+			Help: "Vqs-* request headers that this release does not know and has ignored. The log has their names.",
+		}, func() float64 { return float64(s.unknown.count.Load()) }),
 		gauge("tercet_http_inflight_bytes", "Bytes of request and response bodies in memory.", &s.load.bytes),
 		gauge("tercet_http_inflight_requests", "Requests whose command is in progress.", &s.load.requests),
 		gauge("tercet_http_waiting_receives", "Receives that may wait for messages.", &s.load.waits),

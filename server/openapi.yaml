@@ -135,7 +135,7 @@ paths:
       operationId: createToken
       summary: Creates a token. The first token turns authentication on.
       description: >-
-        409 if the name is taken. 412 if the first token is not a non-expiring admin token, or for the scope monitor below feature
+        409 if the name is taken. 412 if the first token is not a non-expiring admin token, or for the scopes monitor and region below feature
         level 3. To rotate a token, create another and then revoke the old one.
       requestBody:
         required: true
@@ -777,7 +777,7 @@ components:
       minItems: 1
       items:
         type: string
-        pattern: "^(publish|receive|admin|monitor)(,(publish|receive|admin|monitor))*(:[^*]*\\*?)?$"
+        pattern: "^(publish|receive|admin|monitor|region)(,(publish|receive|admin|monitor|region))*(:[^*]*\\*?)?$"
         examples: ["publish:orders-*", "receive,admin", "publish,receive:orders"]
     TokenLimits:
       type: object

@@ -6,6 +6,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
+
+	"tercet.dev/tercet/internal/region"
 )
 
 // Options are what a Server is made with. Backend is required; the zero value of everything else means its
@@ -25,6 +27,8 @@ type Options struct {
 	Authorizer Authorizer
 	// Contact keeps the messages of the contact-form template's routes, /api/messages/…; without it there are none.
 	Contact ContactStore
+	// Regions serves /regions/{region}/… and region failover; without it there is neither. `tercet server` sets it.
+	Regions *region.Router
 	// Extensions add paths below /v1.
 	Extensions []Extension
 	// Spool is a directory for the bodies of batches that are not held in memory; without one there are none, and no message

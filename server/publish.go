@@ -21,6 +21,12 @@ func (x *exchange) send() {
 		return
 	}
 	msg, require := head.msg, head.require
+	if x.regional != nil {
+		if msg, e = x.regional.prepare(msg, 0, 0, nil); e != nil {
+			x.fail(e)
+			return
+		}
+	}
 	if msg.Delay > 0 {
 		x.warnOfDelays(msg)
 	}
@@ -86,6 +92,10 @@ func (x *exchange) sendHead() (*sendHead, *errs.Error) {
 
 // answerSent answers a send. The buffer may be the request's body, which nobody reads any more.
 func (x *exchange) answerSent(reply raft.Reply, buf []byte) []byte {
+	if x.regional.deferring() {
+		x.answerDeferred(reply)
+		return buf
+	}
 	sealer, e := x.sealer()
 	if e != nil {
 		x.fail(e)

@@ -27,7 +27,10 @@ func (x *exchange) route() (handler, Access, *errs.Error) {
 		path, escaped = raw, true
 	}
 	if rest, ok := strings.CutPrefix(path, topicPrefix); ok {
-		return x.routeTopic(rest, escaped)
+		return x.routeLocal(rest, escaped)
+	}
+	if rest, ok := strings.CutPrefix(path, regionsPrefix); ok && x.s.regions != nil {
+		return x.routeRegion(rest, escaped)
 	}
 	if rest, ok := strings.CutPrefix(path, contactPrefix); ok && x.s.contact != nil {
 		return x.routeContact(rest)

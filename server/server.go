@@ -16,6 +16,7 @@ import (
 
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/region"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/internal/httpconn"
 )
@@ -43,6 +44,8 @@ type Server struct {
 	paths        adminPaths
 	pages        http.Handler
 	contact      ContactStore
+	regions      *region.Router
+	unknown      unknownHeaders
 	openAPI      func() (openAPI, error)
 	rates        rates
 	largeMax     int64 // bytes of a message in parts
@@ -96,6 +99,8 @@ func New(o Options) (*Server, error) {
 		largeMax:     limits.LargeMessageBytesMax,
 		spool:        o.Spool,
 		contact:      o.Contact,
+		regions:      o.Regions,
+		unknown:      unknownHeaders{log: o.Logger},
 		virtual:      o.VirtualClock,
 		limits:       o.Limits,
 	}

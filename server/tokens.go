@@ -121,7 +121,7 @@ func (x *exchange) createToken() {
 	x.answerStatus(http.StatusCreated, out)
 }
 
-// monitorLevel is the feature level from which every node knows the monitor scope.
+// monitorLevel is the feature level from which every node knows the scopes monitor and region.
 const monitorLevel = 3
 
 // checkScopeLevel refuses to store a token that older nodes cannot parse: they would reject it whole, so that it works on
@@ -129,10 +129,12 @@ const monitorLevel = 3
 func (x *exchange) checkScopeLevel(t *auth.Token) *errs.Error {
 	scopes, _ := auth.ParseScopes(t.Scopes) // checked by the caller
 	level := x.s.backend.Status().Level
-	if level >= monitorLevel || !slices.ContainsFunc(scopes, func(s auth.Scope) bool { return s.Access&Monitor != 0 }) {
+	const newer = Monitor | auth.Region
+	i := slices.IndexFunc(scopes, func(s auth.Scope) bool { return s.Access&newer != 0 })
+	if level >= monitorLevel || i < 0 {
 		return nil
 	}
-	e := errs.New(errs.Precondition, "the monitor scope needs feature level %d, and the cluster is at level %d", monitorLevel, level)
+	e := errs.New(errs.Precondition, "the %s scope needs feature level %d, and the cluster is at level %d", scopes[i].Access&newer, monitorLevel, level)
 	e.Hint = "upgrade every node, then run tercet cluster finalize"
 	return e
 }

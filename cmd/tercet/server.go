@@ -40,7 +40,8 @@ func (o *serverOptions) register(f *pflag.FlagSet) {
 	f.StringSliceVar(&o.Peers, "peers", nil, "initial members as `n1=H:P,n2=H:P,…`, the same on every node; used for bootstrap and to find members whose address has changed")
 	f.StringSliceVar(&o.Join, "join", nil, "peer `addresses` of an existing cluster to join with an empty data directory, instead of --peers")
 	f.StringSliceVar(&o.PublicHosts, "public-host", nil, "host `names` to accept in the Host header, besides IP addresses and localhost")
-	f.StringVar(&o.Region, "region", o.Region, "region `code` sent with pushed messages")
+	f.StringVar(&o.Region, "region", o.Region, "`code` of this cluster's region, in /regions/CODE/… and in pushed messages")
+	o.registerFailover(f)
 	f.StringSliceVar(&o.PushAllow, "push-allow", nil, "private `networks` (10.1.0.0/16, …) that pushes may go to, with or without TLS")
 	f.StringVar(&o.Durability, "durability", o.Durability, "what a publish waits for: the disks of the in-sync zones, or of `all` zones")
 	f.DurationVar(&o.ZoneTimeout, "zone-timeout", o.ZoneTimeout, "how long an unresponsive zone stays in the in-sync set")
@@ -58,6 +59,17 @@ func (o *serverOptions) register(f *pflag.FlagSet) {
 	registerSecurity(f, &o.Security)
 	registerContact(f, &o.Contact)
 	f.StringVar(&o.Security.File, "config", "", "YAML `file` whose keys are the flag names; flags and environment override it")
+}
+
+func (o *serverOptions) registerFailover(f *pflag.FlagSet) {
+	c := &o.Failover
+	f.StringSliceVar(&c.URLs, "neighbour", nil, "nodes of neighbouring regions as `cle1=URL,cle1=URL,…`; their publishes are stored here while they are down")
+	f.StringSliceVar(&c.TokenFiles, "neighbour-token-file", nil, "`REGION=FILE` with a token of that neighbour that has the scope region")
+	f.StringSliceVar(&c.CAFiles, "neighbour-ca", nil, "`REGION=FILE` with the CAs of that neighbour's certificates, in PEM (default: the system's)")
+	f.StringVar(&c.CertFile, "neighbour-cert", "", "PEM `file` with a client certificate for neighbours that require one")
+	f.StringVar(&c.KeyFile, "neighbour-key", "", "PEM `file` with that certificate's private key")
+	f.Var((*cli.ByteSize)(&c.Quota), "deferred-quota", "limit of the messages stored for one neighbour (default 1 GiB)")
+	f.StringVar(&c.Residency, "residency", "failover", "`policy` for this region's messages while it is down: failover to a neighbour, or strict to refuse them")
 }
 
 func (o *serverOptions) registerValkey(f *pflag.FlagSet) {

@@ -16,6 +16,7 @@ import (
 	"tercet.dev/tercet/internal/certs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/nodecert"
+	"tercet.dev/tercet/internal/region"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/push"
@@ -46,6 +47,7 @@ type Config struct {
 	Valkey             ValkeyConfig
 	Security           SecurityConfig
 	Contact            server.ContactOptions
+	Failover           region.Config
 
 	// SyncDelay and Majority are for benchmarks: a slower disk, and acknowledgements that do not wait for the third zone.
 	SyncDelay time.Duration
@@ -66,9 +68,6 @@ func Defaults() Config {
 		Valkey: ValkeyConfig{Mode: "standalone"}, Logger: hclog.NewNullLogger(),
 	}
 }
-
-// regionCode is what the public client takes for a region; it answers 500 to pushes that name another.
-var regionCode = regexp.MustCompile(`^[a-z]{2,5}[0-9]{1,2}$`)
 
 var nodeName = regexp.MustCompile(`^[A-Za-z0-9_-]{1,64}$`)
 
@@ -91,8 +90,11 @@ func (o *Config) Raft() (raft.Config, error) {
 	} else if !nodeName.MatchString(cfg.Zone) {
 		problem("--zone %q: want 1 to 64 characters out of A-Z a-z 0-9 _ -", o.Zone)
 	}
-	if !regionCode.MatchString(o.Region) {
-		problem("--region %q: want two to five letters and one or two digits, as in iad1", o.Region)
+	if err := region.CheckCode(o.Region); err != nil {
+		problem("--region %w", err)
+	}
+	if err := o.Failover.Check(o.Region, o.Insecure); err != nil {
+		problem("%w", err)
 	}
 	if o.Data == "" {
 		problem("--data is required")
@@ -196,7 +198,8 @@ func (o *Config) CheckFiles() error {
 		_, err := compat.LoadUsersFile(o.Valkey.ACL)
 		check("--valkey-acl", err)
 	}
-	return errors.Join(problems...)
+	_, err := o.regionOptions()
+	return errors.Join(append(problems, err)...)
 }
 
 // securePeers reports whether the nodes show each other certificates.

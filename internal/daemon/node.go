@@ -22,6 +22,8 @@ import (
 	"tercet.dev/tercet/internal/backup"
 	"tercet.dev/tercet/internal/buildinfo"
 	"tercet.dev/tercet/internal/nodecert"
+	"tercet.dev/tercet/internal/region"
+	regionapi "tercet.dev/tercet/internal/region/api"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/console"
@@ -48,6 +50,7 @@ type Node struct {
 	http     *server.Server
 	pusher   *push.Dispatcher
 	console  *console.Console
+	regions  *region.Router
 	valkey   *valkeyPort
 	// valkeyServer is valkey.srv for HTTP requests, which may arrive while the port is being opened.
 	valkeyServer atomic.Pointer[compat.Server]
@@ -77,6 +80,10 @@ func (n *Node) start(ctx context.Context) error {
 		return err
 	}
 	n.onClose(n.security.Close)
+	regions, err := c.regionOptions()
+	if err != nil {
+		return err
+	}
 	n.logExposure()
 
 	httpListeners, err := n.listen(ctx, "--http", c.HTTP, &cfg.HTTPAddr)
@@ -113,6 +120,9 @@ func (n *Node) start(ctx context.Context) error {
 		n.background(func(ctx context.Context) { keeper.Follow(ctx, n.Raft) })
 	}
 
+	if err := n.openRegions(regions); err != nil {
+		return err
+	}
 	n.openConsole()
 	if err := n.serveHTTP(httpListeners); err != nil {
 		return err
@@ -219,11 +229,13 @@ func (n *Node) serveHTTP(listeners []net.Listener) error {
 		Backend: n.Raft, Spool: c.Data, Version: c.Version, Logger: n.log.Named("http"), Registerer: n.registry, Gatherer: n.registry,
 		PublicHosts: c.PublicHosts, VirtualClock: c.VirtualClock, Contact: server.NewNodeContact(n.Raft, c.Contact),
 		Authorizer: n.security.Tokens, TLS: n.security.TLS, DropHeaders: c.Security.DropHeaders, TokenWarning: n.openPortWarning,
+		Regions: n.regions,
 		Extensions: []server.Extension{
 			n.pusher.Extension(),
 			n.console.Extension(),
 			nodecert.Extension(n.Raft),
 			backup.Extension(n.Raft),
+			regionapi.Extension(n.regions),
 			compat.UsersExtension(n.Raft, c.Valkey.ACL),
 		},
 	})

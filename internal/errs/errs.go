@@ -86,6 +86,9 @@ const (
 	TooManyConsumers
 	ReplyTooLarge
 	IssuerUnavailable
+	UnknownRegion
+	RegionUnavailable
+	DeferredQuota
 	codeCount
 )
 
@@ -166,6 +169,9 @@ var catalogue = [codeCount]Info{
 	TooManyConsumers:    {"too_many_consumers", 429, None, "the consumer group has reached its limit of consumers", "delete unused consumers with XGROUP DELCONSUMER, and reuse consumer names"},
 	ReplyTooLarge:       {"reply_too_large", 413, None, "this command's reply does not fit into the transaction's reply", "run the command outside the transaction, or request less"},
 	IssuerUnavailable:   {"issuer_unavailable", 503, None, "the token cannot be verified because the OIDC issuer's keys could not be fetched", "retry after Retry-After seconds; the node's log has the cause"},
+	UnknownRegion:       {"unknown_region", 400, None, "the region is neither this cluster's nor one of its neighbours", "correct the region in the path, or add it to --neighbour"},
+	RegionUnavailable:   {"region_unavailable", 503, None, "the home region is unavailable, and the message cannot be deferred", "retry after Retry-After seconds"},
+	DeferredQuota:       {"deferred_quota_exceeded", 429, None, "the home region is unavailable, and the quota for its deferred messages is used up", "retry when the home region is back, or raise --deferred-quota"},
 }
 
 // Info returns the catalogue's entry; an unknown code reads as Internal.

@@ -22,6 +22,8 @@ const (
 	Admin
 	// Monitor reads metrics and status, and never a payload.
 	Monitor
+	// Region is the access of a neighbouring cluster: it reads the hashes of publishing tokens, and publishes on their behalf.
+	Region
 
 	// Look shows figures and no contents: whoever may receive or administer may.
 	Look = Receive | Admin
@@ -32,7 +34,7 @@ const (
 var accessNames = []struct {
 	access Access
 	name   string
-}{{Publish, "publish"}, {Receive, "receive"}, {Admin, "admin"}, {Monitor, "monitor"}}
+}{{Publish, "publish"}, {Receive, "receive"}, {Admin, "admin"}, {Monitor, "monitor"}, {Region, "region"}}
 
 // String returns the names as scopes spell them.
 func (a Access) String() string {
@@ -66,7 +68,7 @@ next:
 				continue next
 			}
 		}
-		return Scope{}, fmt.Errorf("scope %q: want publish, receive, admin or monitor, joined by commas, and optionally :TOPIC or :PREFIX*", s)
+		return Scope{}, fmt.Errorf("scope %q: want publish, receive, admin, monitor or region, joined by commas, and optionally :TOPIC or :PREFIX*", s)
 	}
 	if !limited {
 		return scope, nil

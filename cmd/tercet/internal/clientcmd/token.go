@@ -42,7 +42,8 @@ func (a *app) tokenCreateCommand() *cobra.Command {
 		Use:   "create NAME --scope SCOPE...",
 		Short: "Create a token",
 		Long: `Creates a token and prints it once; the cluster stores only its hash. A scope is publish, receive,
-admin or monitor (metrics and status, no payloads). Join several with commas, and add :TOPIC or
+admin, monitor (metrics and status, no payloads) or region (for a neighbouring cluster).
+Join several with commas, and add :TOPIC or
 :PREFIX* to restrict them.
 
 The first token turns authentication on, so it must have the scope admin. Tokens do not protect the

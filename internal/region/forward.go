@@ -1,0 +1,167 @@
+package region
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"net/http"
+	"net/http/httptrace"
+	"sync"
+	"sync/atomic"
+
+	"tercet.dev/tercet/internal/errs"
+)
+
+// Headers of the publishes that regions send each other.
+const (
+	// HeaderCaller identifies the publisher to the home region. In a relocation each message has its own.
+	HeaderCaller = "Tercet-Caller"
+	// HeaderPublishID is a random ID from which messages without an idempotency key get one.
+	HeaderPublishID = "Tercet-Publish-Id"
+	// HeaderRelocation marks a publish of deferred messages.
+	HeaderRelocation = "Tercet-Relocation"
+	// HeaderAge is the time in milliseconds since a relocated message was published.
+	HeaderAge = "Tercet-Age-Ms"
+)
+
+// Publish is a send or batch request on its way to another region. Every message in it must have an idempotency key, or
+// Header a HeaderPublishID, because it may be sent more than once.
+type Publish struct {
+	// Home is the region that the messages belong to.
+	Home, Topic string
+	Batch       bool
+	Header      http.Header
+	// The body is Buffered followed by Rest, which may be nil. Length is its size, or -1 if that is unknown.
+	Buffered []byte
+	Rest     io.Reader
+	Length   int64
+
+	// Uncertain is set once an attempt may have stored the messages.
+	Uncertain bool
+	// Consumed is set once Rest has been read from, so that the request cannot be repeated. ReadErr is the error of that read.
+	Consumed bool
+	ReadErr  error
+}
+
+// Forward sends a publish to the neighbour's nodes in turn. It returns the first response that is about the publish, be it an
+// error, or nil if no node is able to serve it.
+func (n *Neighbour) Forward(ctx context.Context, p *Publish) *Response {
+	for _, t := range n.targets() {
+		if p.Consumed || ctx.Err() != nil {
+			break
+		}
+		res, err := n.attempt(ctx, t, p)
+		if err == nil {
+			failure := res.failure()
+			if failure == nil || !unavailable(failure, p) {
+				return res
+			}
+			err, p.Uncertain = failure, p.Uncertain || failure.status >= http.StatusInternalServerError
+		}
+		if ctx.Err() == nil && p.ReadErr == nil && t.while.Err() == nil {
+			n.setState(t.endpoint, false, err)
+		}
+	}
+	return nil
+}
+
+// unavailable reports whether an error is about the node that responded rather than about the publish.
+func unavailable(e *responseError, p *Publish) bool {
+	switch e.code {
+	case errs.NoLeader.String(), errs.NotLeader.String(), errs.Draining.String(), errs.MisdirectedHost.String():
+		return true
+	case errs.Unauthorized.String():
+		return p.Header["Authorization"] == nil // it is this cluster's token, not the publisher's
+	case errs.Unsupported.String():
+		return false
+	}
+	return e.status >= http.StatusInternalServerError
+}
+
+// attempt sends a publish to one node.
+func (n *Neighbour) attempt(ctx context.Context, t target, p *Publish) (*Response, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(t.while, cancel)()
+	var connected atomic.Bool
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
+	path := t.url + "/regions/" + p.Home + "/api/v3/topic/" + p.Topic
+	if p.Batch {
+		path += "/batch"
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, path, bytes.NewReader(p.Buffered))
+	if err != nil {
+		return nil, err
+	}
+	req.Header = p.Header.Clone()
+	var rest *restReader
+	if p.Rest != nil {
+		rest = &restReader{p: p, left: p.Length - int64(len(p.Buffered))}
+		req.Body, req.GetBody, req.ContentLength = io.NopCloser(io.MultiReader(bytes.NewReader(p.Buffered), rest)), nil, p.Length
+		// A node that is unavailable then says so before Rest is consumed.
+		req.Header.Set("Expect", "100-continue")
+	}
+	res, err := n.roundTrip(req)
+	complete := rest == nil || rest.detach()
+	if err != nil && connected.Load() && complete {
+		p.Uncertain = true
+	}
+	return res, err
+}
+
+// restReader lends Publish.Rest to an HTTP transport, which may go on reading after its request has returned.
+type restReader struct {
+	mu sync.Mutex
+	p  *Publish // nil once detached
+	// left is the number of unread bytes, negative if unknown.
+	left int64
+}
+
+func (r *restReader) Read(b []byte) (int, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch {
+	case r.p == nil:
+		return 0, io.ErrClosedPipe
+	case r.left == 0:
+		return 0, io.EOF
+	}
+	r.p.Consumed = true
+	n, err := r.p.Rest.Read(b)
+	r.left -= int64(n)
+	if err == io.EOF {
+		r.left = 0
+	} else if err != nil {
+		r.p.ReadErr = err
+	}
+	return n, err
+}
+
+// detach ends the loan and reports whether the whole body was read.
+func (r *restReader) detach() (complete bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.p = nil
+	return r.left == 0
+}
+
+// HandOver sends a publish of the local region to the neighbours in turn. It returns nil if none can serve it.
+func (r *Router) HandOver(ctx context.Context, p *Publish) (last *Response) {
+	for _, n := range r.neighbours {
+		res := n.Forward(ctx, p)
+		if res == nil {
+			continue
+		}
+		failure := res.failure()
+		switch {
+		case failure == nil:
+			return res
+		case failure.code == errs.UnknownRegion.String(): // it does not list this region
+		case failure.code == errs.DeferredQuota.String(), failure.code == errs.RegionUnavailable.String(), failure.code == errs.DiskFull.String():
+			last = res
+		default:
+			return res
+		}
+	}
+	return last
+}

@@ -1,0 +1,146 @@
+package region
+
+import (
+	"cmp"
+	"strconv"
+	"strings"
+	"time"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/server/wire"
+)
+
+// Group is the consumer group that relocates an outbox and holds its dead letters.
+const Group = "relocation"
+
+// Outbox returns the topic that holds the messages deferred for the neighbour.
+func (n *Neighbour) Outbox() string { return limits.OutboxPrefix + n.Region }
+
+// An outbox message has the body, content type and application headers of the original. Everything else is in headers with
+// envelopePrefix, where it has no effect on the outbox. Publishers cannot set such headers.
+const (
+	envelopePrefix = "tercet-home-"
+	topicHeader    = envelopePrefix + "topic"
+)
+
+// Envelope is what a deferred message needs besides its own fields.
+type Envelope struct {
+	Topic, Caller string
+	// AllZones records a request for durability all.
+	AllZones bool
+}
+
+// Wrap returns the outbox form of a message that has an idempotency key.
+func (e *Envelope) Wrap(m engine.NewMessage) engine.NewMessage {
+	headers := make([]engine.Header, 0, len(m.Headers)+7)
+	add := func(name, value string) {
+		if value != "" {
+			headers = append(headers, engine.Header{Name: name, Value: value})
+		}
+	}
+	seconds := func(name string, d time.Duration) {
+		if d > 0 {
+			add(name, strconv.FormatInt(int64(d/time.Second), 10))
+		}
+	}
+	add(topicHeader, e.Topic)
+	add(envelopePrefix+"tercet-caller", e.Caller)
+	add(envelopePrefix+"vqs-idempotency-key", m.Key)
+	add(envelopePrefix+"vqs-deployment-id", m.Deployment)
+	seconds(envelopePrefix+"vqs-retention-seconds", m.Retention)
+	seconds(envelopePrefix+"vqs-delay-seconds", m.Delay)
+	if e.AllZones {
+		add(durabilityHeader, "all")
+	}
+	for _, h := range m.Headers {
+		if strings.HasPrefix(h.Name, "vqs-") || strings.HasPrefix(h.Name, "tercet-") { // such as a concurrency key
+			h.Name = envelopePrefix + h.Name
+		}
+		headers = append(headers, h)
+	}
+	// Only the home knows the topic's default retention.
+	return engine.NewMessage{ContentType: m.ContentType, Headers: headers, Body: m.Body, Retention: cmp.Or(m.Retention, limits.RetentionMax)}
+}
+
+const durabilityHeader = envelopePrefix + "tercet-durability"
+
+func headerOf(d *engine.Delivery, name string) string {
+	for _, h := range d.Headers {
+		if h.Name == name {
+			return h.Value
+		}
+	}
+	return ""
+}
+
+// unwrap calls set with the headers that publish an outbox message of the given age at home.
+func unwrap(d *engine.Delivery, age time.Duration, set func(name, value string)) {
+	set(HeaderAge, strconv.FormatInt(age.Milliseconds(), 10))
+	for _, h := range d.Headers {
+		if h.Name != topicHeader && h.Name != durabilityHeader {
+			set(strings.TrimPrefix(h.Name, envelopePrefix), h.Value)
+		}
+	}
+	set("Content-Type", d.ContentType)
+}
+
+// Backdate shortens the delay and the retention of a relocated message by its age, so that it is due and expires when it would
+// have. Both are rounded up to whole seconds. The error is message_not_found if it has expired.
+func Backdate(m engine.NewMessage, age time.Duration, topic *engine.TopicSettings) (engine.NewMessage, *errs.Error) {
+	retention := cmp.Or(m.Retention, topic.RetentionDefault, limits.RetentionDefault)
+	retention = min(retention, cmp.Or(topic.RetentionMax, retention))
+	age = age.Truncate(time.Second)
+	switch {
+	case m.Delay > retention:
+		return m, errs.New(errs.InvalidHeader, "%s is longer than the message's retention in this topic", wire.HeaderDelay)
+	case age >= retention:
+		return m, errs.New(errs.MessageNotFound, "the message expired while it was deferred")
+	}
+	m.Retention, m.RetentionDefault, m.Delay = retention-age, false, max(m.Delay-age, 0)
+	return m, nil
+}
+
+// Size is what an outbox message counts against the quota.
+func Size(headers []engine.Header, body int64) int64 {
+	for _, h := range headers {
+		body += int64(len(h.Name) + len(h.Value))
+	}
+	return body
+}
+
+func sizeOf(d *engine.Delivery) int64 {
+	if d.Large != nil {
+		return Size(d.Headers, d.Large.Bytes)
+	}
+	return Size(d.Headers, int64(len(d.Body)))
+}
+
+// backlog is the state of an outbox.
+type backlog struct {
+	exists bool
+	// waiting messages are to be relocated, and leased of them are in a relocation pass. parked were refused.
+	waiting, leased, parked int64
+	// oldestAt is when the oldest waiting message was published, in Unix ms.
+	oldestAt int64
+}
+
+// backlog reads this node's own state.
+func (n *Neighbour) backlog() (backlog, error) {
+	query := n.router.node.StaleQuery
+	answer, err := query(engine.Query{Kind: engine.QueryGroup, Topic: n.Outbox(), Group: Group})
+	if err == nil {
+		g := &answer.Groups[0]
+		return backlog{true, int64(g.Ready) + int64(g.Unsettled), int64(g.Inflight), int64(g.Parked), g.OldestAt}, nil
+	}
+	// The leader creates the group shortly after the first message has created the topic.
+	answer, err = query(engine.Query{Kind: engine.QueryTopic, Topic: n.Outbox()})
+	if errs.CodeOf(err) == errs.TopicNotFound {
+		return backlog{}, nil
+	} else if err != nil {
+		return backlog{}, err
+	}
+	t := &answer.Topics[0]
+	return backlog{exists: true, waiting: int64(t.Next - t.First - t.Dead), oldestAt: t.OldestAt}, nil
+}

@@ -1,0 +1,172 @@
+package region
+
+import (
+	"context"
+	"encoding/json"
+	"sync"
+	"time"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+)
+
+const (
+	// quotaSubject is the subject of the questions that nodes ask the leader, which counts for the cluster.
+	quotaSubject = "deferred quota"
+	// askTimeout bounds such a question.
+	askTimeout = time.Second
+)
+
+// Amount is a number of outbox messages and the sum of their Size.
+type Amount struct{ Messages, Bytes int64 }
+
+// usage is the leader's count of what an outbox holds.
+type usage struct {
+	// counted is closed after the first scan.
+	counted chan struct{}
+
+	mu   sync.Mutex
+	held Amount
+	// full is set when a reservation is refused.
+	full bool
+}
+
+func (u *usage) add(messages, bytes int64) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.held = Amount{max(u.held.Messages+messages, 0), max(u.held.Bytes+bytes, 0)}
+}
+
+// reserve adds to the count unless that exceeds the quota.
+func (u *usage) reserve(a Amount, quota int64) (held int64, ok bool) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if a.Messages > 0 && u.held.Bytes+a.Bytes > quota {
+		u.full = true
+		return u.held.Bytes, false
+	}
+	u.held = Amount{u.held.Messages + a.Messages, u.held.Bytes + a.Bytes}
+	return u.held.Bytes, true
+}
+
+// read returns the count, and whether a reservation was refused since the last call.
+func (u *usage) read() (held Amount, full bool) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	full, u.full = u.full, false
+	return u.held, full
+}
+
+type quotaQuestion struct {
+	Region  string
+	Reserve Amount
+}
+
+type quotaAnswer struct {
+	Refused         bool
+	Bytes           int64
+	RelocationError string
+}
+
+func (r *Router) answerQuota(question []byte) ([]byte, error) {
+	var q quotaQuestion
+	if err := json.Unmarshal(question, &q); err != nil {
+		return nil, err
+	}
+	n, e := r.Neighbour(q.Region)
+	if e != nil {
+		return nil, e
+	}
+	u := n.usage.Load()
+	if u == nil {
+		return nil, errs.Of(errs.NotLeader)
+	}
+	await(context.Background(), u.counted, askTimeout/2)
+	held, ok := u.reserve(q.Reserve, r.o.Quota)
+	answer := quotaAnswer{Refused: !ok, Bytes: held}
+	if text := n.relocationError.Load(); text != nil {
+		answer.RelocationError = *text
+	}
+	return json.Marshal(answer)
+}
+
+func (n *Neighbour) askLeader(ctx context.Context, reserve Amount) (answer quotaAnswer, err error) {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	data, err := json.Marshal(quotaQuestion{n.Region, reserve})
+	if err == nil {
+		data, err = n.router.node.AskLeader(ctx, quotaSubject, data)
+	}
+	if err == nil {
+		err = json.Unmarshal(data, &answer)
+	}
+	return answer, err
+}
+
+// Reserve counts messages that are about to be deferred against the quota. During an election it admits them: the next leader
+// counts the outbox anew.
+func (n *Neighbour) Reserve(ctx context.Context, a Amount) *errs.Error {
+	if answer, err := n.askLeader(ctx, a); err == nil && answer.Refused {
+		return errs.New(errs.DeferredQuota, "region %s is unavailable, and %d more bytes would exceed the quota of region %s, which holds %d bytes for it",
+			n.Region, a.Bytes, n.router.o.Region, answer.Bytes)
+	}
+	return nil
+}
+
+// CountDeferred records messages that were stored in the outbox.
+func (n *Neighbour) CountDeferred(messages int) { n.deferred.Add(float64(messages)) }
+
+// account keeps the leader's count. Reservations add to it and relocations subtract from it. Everything else (expiry, dropped
+// dead letters, failed publishes) shows as a difference from the engine's number of messages, and is corrected by a scan once the
+// outbox is idle or full.
+func (n *Neighbour) account(ctx context.Context) {
+	u := &usage{counted: make(chan struct{})}
+	n.usage.Store(u)
+	defer n.usage.Store(nil)
+	for n.recount(ctx, u) != nil {
+		if !sleep(ctx, pollEvery) {
+			return
+		}
+	}
+	close(u.counted)
+	type counts struct{ engine, own int64 }
+	var previous, scanned counts
+	for pause := pollEvery; sleep(ctx, pause); {
+		pause = pollEvery
+		b, err := n.backlog()
+		held, full := u.read()
+		now := counts{b.waiting + b.parked, held.Messages}
+		differs := now.engine != now.own || now.own == 0 && held.Bytes > 0
+		if err == nil && differs && now != scanned && (full || now == previous) {
+			begun := time.Now()
+			if n.recount(ctx, u) == nil {
+				held, _ = u.read()
+				scanned = counts{now.engine, held.Messages}
+			}
+			pause = max(pause, 10*time.Since(begun))
+		}
+		previous = now
+	}
+}
+
+// recount replaces the count by what a scan of the outbox finds, and keeps the changes made meanwhile.
+func (n *Neighbour) recount(ctx context.Context, u *usage) error {
+	before, _ := u.read()
+	var found Amount
+	query := n.router.linearizable(ctx)
+	topic, err := query(engine.Query{Kind: engine.QueryTopic, Topic: n.Outbox()})
+	for from, more := uint64(0), err == nil; more; {
+		end := topic.Topics[0].Next
+		var page engine.Answer
+		page, err = query(engine.Query{Kind: engine.QueryBrowse, Topic: n.Outbox(), From: from, Max: int(min(1000, end-from))})
+		for i := range page.Messages {
+			found = Amount{found.Messages + 1, found.Bytes + sizeOf(&page.Messages[i])}
+		}
+		from, more = page.Next, err == nil && page.More && page.Next < end
+	}
+	if err != nil && errs.CodeOf(err) != errs.TopicNotFound {
+		return err
+	}
+	u.add(found.Messages-before.Messages, found.Bytes-before.Bytes)
+	return nil
+}

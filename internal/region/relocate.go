@@ -1,0 +1,343 @@
+package region
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"maps"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/wire"
+)
+
+const (
+	// BatchMax bounds the messages of one relocation request, and batchBytes their size, which stays within one log entry at home.
+	BatchMax   = 4096
+	batchBytes = 2 << 20
+	// topicsAtOnce bounds the topics that are relocated concurrently.
+	topicsAtOnce = 16
+	// lease outlasts every message, so that only a release makes a dead letter. A pass begins by ending all leases.
+	lease = 30 * 24 * time.Hour
+	// idleWait is the long poll on an empty outbox.
+	idleWait = 30 * time.Second
+	// retryMax is the longest pause between two passes.
+	retryMax = 10 * time.Second
+)
+
+// relocate moves deferred messages to their home until ctx ends.
+func (n *Neighbour) relocate(ctx context.Context) {
+	defer n.relocationError.Store(nil)
+	for pause := time.Duration(0); sleep(ctx, pause); {
+		if b, err := n.backlog(); err != nil || !b.exists {
+			pause = pollEvery
+			continue
+		}
+		p := &pass{Neighbour: n, blocked: map[string]error{}}
+		err := p.run(ctx)
+		if ctx.Err() != nil {
+			return
+		}
+		if p.progressed || !n.Up() {
+			pause = 0
+		}
+		pause = min(max(2*pause, pollEvery/5), retryMax)
+		text := err.Error()
+		if old := n.relocationError.Swap(&text); (old == nil || *old != text) && n.Up() {
+			n.log.Warn("relocation is delayed", "error", err)
+		}
+	}
+}
+
+// pass is one run through the outbox, from its oldest message. It relocates each topic's messages in order.
+type pass struct {
+	*Neighbour
+	// receivedAt is when the messages in hand were received.
+	receivedAt time.Time
+	progressed bool
+
+	// results guards the fields below while topics are being sent.
+	results sync.Mutex
+	// blocked are the topics that the home cannot take now. Their messages stay leased until the next pass.
+	blocked map[string]error
+	// done are the messages to delete, and rejected those to park, by reason.
+	done     []*engine.Delivery
+	rejected map[string][]engine.Receipt
+}
+
+// run returns an error when another pass is needed.
+func (p *pass) run(ctx context.Context) error {
+	if err := p.rewind(ctx); err != nil {
+		return fmt.Errorf("prepare the outbox: %w", err)
+	}
+	for !p.Up() {
+		p.relocationError.Store(nil) // the neighbour's state is the reason
+		if !sleep(ctx, healthEvery) {
+			return ctx.Err()
+		}
+	}
+	for wait := time.Duration(0); ; {
+		messages, err := p.receive(ctx, wait)
+		if err == nil && len(messages) > 0 {
+			wait, err = 0, p.move(ctx, messages)
+			if err == nil && p.Up() {
+				continue
+			}
+			return cmp.Or(err, errDown)
+		}
+		if len(p.blocked) > 0 {
+			topic := slices.Min(slices.Collect(maps.Keys(p.blocked)))
+			return fmt.Errorf("topic %s: %w", topic, p.blocked[topic])
+		}
+		if err != nil {
+			return fmt.Errorf("read the outbox: %w", err)
+		}
+		if b, err := p.backlog(); err != nil || b.leased > 0 { // such as by a former leader
+			return cmp.Or(err, errors.New("some messages are still leased"))
+		}
+		p.relocationError.Store(nil)
+		wait = idleWait
+	}
+}
+
+// rewind configures the outbox and makes all its messages, except the dead letters, deliverable in their original order.
+func (p *pass) rewind(ctx context.Context) error {
+	_, err := p.router.propose(ctx, &engine.TopicSet{
+		Topic: p.Outbox(), Settings: &engine.TopicSettings{DropAcknowledged: true}, Only: engine.OnlyDropAcknowledged,
+	})
+	if err != nil {
+		return err
+	}
+	_, err = p.router.propose(ctx, &engine.GroupSet{
+		Topic: p.Outbox(), Group: Group, Create: true, Seek: true,
+		Settings: &engine.GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: limits.RetentionMax},
+		Only:     engine.OnlyMaxDeliveries | engine.OnlyPark | engine.OnlyParkedRetention,
+	})
+	return err
+}
+
+func (p *pass) receive(ctx context.Context, wait time.Duration) ([]engine.Delivery, error) {
+	command := engine.Receive{Topic: p.Outbox(), Group: Group, Max: BatchMax, Visibility: lease, Existing: true}
+	reply, err := p.router.node.Propose(ctx, raft.Proposal{Command: command.AppendTo(nil), Wait: wait, Timeout: wait + commandTimeout})
+	if err == nil && reply.Code != errs.OK {
+		err = errs.Of(reply.Code)
+	}
+	p.receivedAt = time.Now()
+	return reply.Deliveries, err
+}
+
+// age is the time since a message was published, by this cluster's clock alone.
+func (p *pass) age(d *engine.Delivery) time.Duration {
+	return max(time.Duration(d.LeaseUntil-d.PublishedAt)*time.Millisecond-lease, 0) + time.Since(p.receivedAt)
+}
+
+// move sends messages home, then deletes or parks them.
+func (p *pass) move(ctx context.Context, messages []engine.Delivery) error {
+	p.done, p.rejected = nil, map[string][]engine.Receipt{}
+	byTopic := map[string][]*engine.Delivery{}
+	for i := range messages {
+		d := &messages[i]
+		if topic := headerOf(d, topicHeader); topic == "" {
+			p.record(d, &responseError{http.StatusBadRequest, errs.BadRequest.String(), "not a deferred message"})
+		} else if p.blocked[topic] == nil {
+			byTopic[topic] = append(byTopic[topic], d)
+		}
+	}
+	var senders errgroup.Group
+	senders.SetLimit(topicsAtOnce)
+	for topic, list := range byTopic {
+		senders.Go(func() error {
+			if err := p.sendTopic(ctx, topic, list); err != nil {
+				p.results.Lock()
+				defer p.results.Unlock()
+				p.blocked[topic] = err
+			}
+			return nil
+		})
+	}
+	_ = senders.Wait() // errors are in blocked
+	return p.settle(ctx)
+}
+
+// settle acknowledges the messages that are done and parks those that were rejected.
+func (p *pass) settle(ctx context.Context) error {
+	for reason, receipts := range p.rejected {
+		p.log.Warn("the home region refused deferred messages; they are dead letters", "topic", p.Outbox(), "messages", len(receipts), "error", reason)
+		reason = reason[:min(len(reason), limits.ReasonBytesMax)]
+		if _, err := p.router.propose(ctx, &engine.Settle{Topic: p.Outbox(), Group: Group, Op: engine.Release, Reason: reason, Receipts: receipts}); err != nil {
+			return fmt.Errorf("park refused messages: %w", err)
+		}
+	}
+	if len(p.done) == 0 {
+		return nil
+	}
+	ack := &engine.Settle{Topic: p.Outbox(), Group: Group, Op: engine.Acknowledge, Receipts: make([]engine.Receipt, len(p.done))}
+	for i, d := range p.done {
+		ack.Receipts[i] = d.Receipt
+	}
+	reply, err := p.router.propose(ctx, ack)
+	if err != nil {
+		return fmt.Errorf("delete relocated messages: %w", err)
+	}
+	var freed Amount
+	for i, code := range reply.Codes {
+		if code == errs.OK { // else it has expired, or a seek has made it deliverable again
+			freed = Amount{freed.Messages + 1, freed.Bytes + sizeOf(p.done[i])}
+		}
+	}
+	if u := p.usage.Load(); u != nil {
+		u.add(-freed.Messages, -freed.Bytes)
+	}
+	if p.progressed = true; len(p.blocked) == 0 {
+		p.relocationError.Store(nil)
+	}
+	return nil
+}
+
+// record notes the home's result for a message: nil if it was stored. It returns the failure if it is temporary.
+func (p *pass) record(d *engine.Delivery, failure *responseError) error {
+	p.results.Lock()
+	defer p.results.Unlock()
+	if failure == nil {
+		p.done = append(p.done, d)
+		p.relocated.Inc()
+		return nil
+	}
+	switch code, _ := errs.ByName(failure.code); code {
+	case errs.MessageNotFound:
+		p.done = append(p.done, d)
+		p.expired.Inc()
+	case errs.Forbidden, errs.MessageTooLarge, errs.InvalidHeader, errs.InvalidName, errs.BadRequest, errs.WrongType, errs.StreamExhausted, errs.Unsupported:
+		reason := failure.code + ": " + failure.text
+		p.rejected[reason] = append(p.rejected[reason], d.Receipt)
+		p.refused.Inc()
+	default:
+		return failure
+	}
+	return nil
+}
+
+// sendTopic sends the messages of one topic in order, and stops at the first that has to wait.
+func (p *pass) sendTopic(ctx context.Context, topic string, messages []*engine.Delivery) error {
+	for most := len(messages); len(messages) > 0; {
+		request, n := p.request(ctx, topic, messages[:min(most, len(messages))])
+		res := p.Forward(ctx, request)
+		if res == nil {
+			return cmp.Or(request.ReadErr, errDown)
+		}
+		failure := res.failure()
+		if failure != nil && failure.code == errs.TopicFull.String() && n > 1 {
+			most = n / 2 // a batch is stored whole or not at all, and fewer may fit
+			continue
+		}
+		results := res.Body
+		for _, d := range messages[:n] {
+			result := failure
+			if failure == nil && request.Batch {
+				var err error
+				if result, results, err = nextResult(results); err != nil {
+					return fmt.Errorf("the response to a batch: %w", err)
+				}
+			}
+			if err := p.record(d, result); err != nil {
+				return err
+			}
+		}
+		messages = messages[n:]
+	}
+	return nil
+}
+
+// request builds the request for the first n of the messages: a batch, or one large message.
+func (p *pass) request(ctx context.Context, topic string, messages []*engine.Delivery) (r *Publish, n int) {
+	r = &Publish{Home: p.Region, Topic: topic, Header: http.Header{HeaderRelocation: {"true"}}}
+	if d := messages[0]; d.Large != nil {
+		unwrap(d, p.age(d), r.Header.Add)
+		r.Rest, r.Length, n = &partReader{ctx: ctx, node: p.router.node, message: d}, d.Large.Bytes, 1
+	} else {
+		r.Batch = true
+		r.Header.Set("Content-Type", wire.MediaBatch)
+		r.Header.Set("Accept", wire.MediaBatch)
+		size := int64(0)
+		for ; n < len(messages) && messages[n].Large == nil && (n == 0 || size+sizeOf(messages[n]) <= batchBytes); n++ {
+			size += sizeOf(messages[n]) + int64(len(messages[n].ContentType)) + 64
+		}
+		r.Buffered = make([]byte, 0, size)
+		var head []byte
+		for _, d := range messages[:n] {
+			head = head[:0]
+			unwrap(d, p.age(d), func(name, value string) {
+				head = append(append(append(append(head, name...), ':'), value...), '\n')
+			})
+			r.Buffered = wire.AppendFrame(r.Buffered, head, d.Body)
+		}
+	}
+	if slices.ContainsFunc(messages[:n], func(d *engine.Delivery) bool { return headerOf(d, durabilityHeader) != "" }) {
+		r.Header.Set(wire.HeaderDurability, "all")
+	}
+	return r, n
+}
+
+// nextResult cuts the result of one message off the response to a batch. The failure is nil if the message was stored.
+func nextResult(data []byte) (failure *responseError, rest []byte, err error) {
+	head, body, rest, err := wire.NextFrame(data)
+	if err != nil || len(head) == 0 {
+		return nil, rest, err
+	}
+	failure = &responseError{text: string(body)}
+	for line := range bytes.Lines(head) {
+		switch name, value, _ := strings.Cut(strings.TrimSpace(string(line)), ": "); name {
+		case "status":
+			failure.status, _ = strconv.Atoi(value)
+		case "code":
+			failure.code = value
+		}
+	}
+	return failure, rest, nil
+}
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// partReader reads the body of a large message, one part at a time. It withholds the last part if the checksum is wrong.
+type partReader struct {
+	ctx     context.Context
+	node    *raft.Node
+	message *engine.Delivery
+	next    uint32
+	part    []byte
+	crc     uint32
+}
+
+func (r *partReader) Read(b []byte) (int, error) {
+	if large := r.message.Large; len(r.part) == 0 {
+		if r.next == large.Parts {
+			return 0, io.EOF
+		}
+		part, err := r.node.LoadPart(r.ctx, r.message, r.next)
+		if err != nil {
+			return 0, fmt.Errorf("read a large message: %w", err)
+		}
+		r.next, r.crc = r.next+1, crc32.Update(r.crc, castagnoli, part)
+		if r.next == large.Parts && r.crc != large.CRC {
+			return 0, errors.New("a large message does not match its checksum")
+		}
+		r.part = part
+	}
+	n := copy(b, r.part)
+	r.part = r.part[n:]
+	return n, nil
+}

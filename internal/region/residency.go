@@ -1,0 +1,67 @@
+package region
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"sync"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/server/wire"
+)
+
+// residencyTable has a document for each local topic with strict residency.
+const residencyTable = "residency"
+
+// StrictError refuses a message that cannot reach its home. source says what made its residency strict.
+func StrictError(home, source string) *errs.Error {
+	return errs.New(errs.RegionUnavailable, "region %s is unavailable, and %s has strict residency, so the message is not stored elsewhere", home, source)
+}
+
+// strictTopic reports whether a local topic has strict residency of its own.
+func strictTopic(topic string, query func(engine.Query) (engine.Answer, error)) (bool, error) {
+	answer, err := query(engine.Query{Kind: engine.QueryDocuments, Table: residencyTable, Key: topic})
+	return len(answer.Documents) > 0, err
+}
+
+// CheckHandOver returns an error if messages of a local topic must not be sent to a neighbour. It needs no quorum.
+func (r *Router) CheckHandOver(topic string) *errs.Error {
+	strict, err := strictTopic(topic, r.node.StaleQuery)
+	if err != nil {
+		return errs.Of(errs.NoLeader).With(err)
+	}
+	if strict {
+		return StrictError(r.o.Region, "the topic")
+	}
+	return nil
+}
+
+// Residency returns the residency in force for a local topic, which need not exist.
+func (r *Router) Residency(ctx context.Context, topic string) (wire.Residency, error) {
+	strict, err := strictTopic(topic, r.linearizable(ctx))
+	return wire.Residency{Residency: residency(strict || r.o.Strict)}, err
+}
+
+// SetResidency changes the residency of a local topic and has the neighbours fetch the new policy.
+func (r *Router) SetResidency(ctx context.Context, topic string, strict bool) (wire.Residency, error) {
+	change := &engine.Document{Table: residencyTable, Key: topic, Delete: !strict}
+	if strict {
+		change.Value = []byte("{}")
+	}
+	if _, err := r.propose(ctx, change); err != nil && errs.CodeOf(err) != errs.NotFound {
+		return wire.Residency{}, err
+	}
+	unconfirmed := make([]string, len(r.neighbours))
+	var calls sync.WaitGroup
+	for i, n := range r.neighbours {
+		calls.Go(func() {
+			if n.callAny(ctx, http.MethodPost, "/v1/regions/"+r.o.Region+"/refresh", nil) != nil {
+				unconfirmed[i] = n.Region
+			}
+		})
+	}
+	calls.Wait()
+	unconfirmed = slices.DeleteFunc(unconfirmed, func(region string) bool { return region == "" })
+	return wire.Residency{Residency: residency(strict || r.o.Strict), Unconfirmed: unconfirmed}, nil
+}

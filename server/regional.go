@@ -1,0 +1,135 @@
+package server
+
+import (
+	"bytes"
+	"net/http"
+	"strconv"
+	"time"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/region"
+	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/wire"
+)
+
+// regional is the state of a publish that involves another region. The handlers of send and batch call it for each message, and
+// are otherwise unchanged. An ordinary publish has a nil one.
+type regional struct {
+	x *exchange
+	// id gives messages without an idempotency key one that is the same in both regions.
+	id string
+	// uncertain is set if another region may have stored the messages.
+	uncertain bool
+
+	// home is set if the messages are deferred. unreserved is what they will take of its quota.
+	home       *region.Neighbour
+	envelope   region.Envelope
+	unreserved region.Amount
+
+	// topic is set if the messages are being relocated to this region. allowed is the last caller that passed the check.
+	topic   *engine.TopicSettings
+	allowed string
+}
+
+func (r *regional) deferring() bool { return r != nil && r.home != nil }
+
+// batchMax bounds the messages of a batch.
+func (r *regional) batchMax() int {
+	if r != nil && r.topic != nil {
+		return region.BatchMax
+	}
+	return limits.BatchMessagesMax
+}
+
+func (r *regional) beginRelocation() *errs.Error {
+	ctx, cancel := r.x.commandContext()
+	defer cancel()
+	switch t, e := r.x.lookTopic(ctx); {
+	case e == nil:
+		r.topic = &t.Settings
+	case e.Code == errs.TopicNotFound:
+		r.topic = new(engine.TopicSettings)
+	default:
+		return e
+	}
+	return nil
+}
+
+// prepare returns the form in which a message is stored. For a message of a batch, index is its position, size that of its body
+// and head its headers; for a send they are zero.
+func (r *regional) prepare(m engine.NewMessage, index int, size int64, head []byte) (engine.NewMessage, *errs.Error) {
+	if m.Key == "" {
+		m.Key = r.id + "-" + strconv.Itoa(index)
+	}
+	switch {
+	case r.home != nil:
+		if e := checkResidency([]string{r.header(head, wire.HeaderResidency)}, r.home.Region); e != nil {
+			return m, e
+		}
+		m = r.envelope.Wrap(m)
+		r.unreserved.Messages++
+		r.unreserved.Bytes += region.Size(m.Headers, size)
+	case r.topic != nil:
+		if caller := r.header(head, region.HeaderCaller); caller != r.allowed || caller == "" {
+			if _, e := r.x.s.regions.Caller(caller, r.x.topic); e != nil {
+				return m, e
+			}
+			r.allowed = caller
+		}
+		age, e := number(region.HeaderAge, r.header(head, region.HeaderAge), 0, 1<<42)
+		if e != nil {
+			return m, e
+		}
+		return region.Backdate(m, time.Duration(age)*time.Millisecond, r.topic)
+	}
+	return m, nil
+}
+
+// header returns a header of the message: from its head in a batch, else from the request.
+func (r *regional) header(head []byte, name string) string {
+	if r.x.op != opBatch {
+		return r.x.r.Header.Get(name)
+	}
+	for line := range bytes.Lines(head) {
+		if len(line) > len(name) && line[len(name)] == ':' && bytes.EqualFold(line[:len(name)], []byte(name)) {
+			return string(bytes.TrimSpace(line[len(name)+1:]))
+		}
+	}
+	return ""
+}
+
+// reserve counts the prepared messages against the quota. body is the size of the request's body.
+func (r *regional) reserve(body int) *errs.Error {
+	if r.x.op == opSend {
+		r.unreserved.Bytes += int64(body)
+	}
+	return r.home.Reserve(r.x.r.Context(), r.unreserved)
+}
+
+// outcome corrects an error that invites a retry although another region may have stored the message.
+func (r *regional) outcome(e *errs.Error) *errs.Error {
+	if r == nil || !r.uncertain || e == nil || e.Outcome() == errs.Unknown || !retryable(e) {
+		return e
+	}
+	return errs.New(errs.OutcomeUnknown, "another region may have stored the message before it stopped responding; then: %s", e.Text()).With(e)
+}
+
+// answerDeferred responds to a send that was stored in an outbox.
+func (x *exchange) answerDeferred(reply raft.Reply) {
+	x.regional.home.CountDeferred(1)
+	out := x.published(reply, 1)
+	out.set(wire.HeaderRequestID, x.requestID())
+	x.w.Header()["Content-Type"] = jsonType
+	x.w.WriteHeader(http.StatusAccepted)
+	x.w.Write([]byte(`{"deferred":true}`))
+}
+
+// finishDeferred completes the results of a batch that was stored in an outbox.
+func (b *batch) finishDeferred() {
+	b.regional.home.CountDeferred(len(b.ids))
+	for i, e := range b.verdicts {
+		b.verdicts[i] = b.regional.outcome(e)
+	}
+}

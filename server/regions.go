@@ -1,0 +1,339 @@
+package server
+
+import (
+	"bytes"
+	"crypto/rand"
+	"io"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/region"
+	"tercet.dev/tercet/server/auth"
+	"tercet.dev/tercet/server/internal/httpconn"
+	"tercet.dev/tercet/server/wire"
+)
+
+// This file routes publishes between regions. The handlers authorize for themselves, because the rules that apply may be another
+// region's. regional.go adapts the messages of those that are stored here.
+
+const regionsPrefix = "/regions/"
+
+// routeLocal routes below /api/v3/topic/ of the local region.
+func (x *exchange) routeLocal(rest string, escaped bool) (handler, Access, *errs.Error) {
+	h, access, e := x.routeTopic(rest, escaped)
+	if e == nil && x.s.regions.Leaderless() && x.op.publishes() {
+		return (*exchange).publishLeaderless, 0, nil
+	}
+	return h, access, e
+}
+
+// routeRegion routes below /regions/.
+func (x *exchange) routeRegion(rest string, escaped bool) (handler, Access, *errs.Error) {
+	name, _, _ := strings.Cut(rest, "/")
+	rest, ok := strings.CutPrefix(rest[len(name):], topicPrefix)
+	if !ok {
+		return nil, 0, errs.Of(errs.NotFound)
+	}
+	local := name == x.s.regions.Local()
+	if local && x.r.Header[region.HeaderCaller] == nil && x.r.Header[region.HeaderRelocation] == nil {
+		return x.routeLocal(rest, escaped)
+	}
+	h, access, e := x.routeTopic(rest, escaped)
+	switch {
+	case e != nil, local && !x.op.publishes():
+		return h, access, e
+	case local:
+		return (*exchange).publishFromNeighbour, 0, nil
+	}
+	home, e := x.s.regions.Neighbour(name)
+	if e != nil {
+		return nil, 0, e
+	}
+	if !x.op.publishes() {
+		e = errs.New(errs.BadRequest, "this cluster is region %s, and forwards only publishes to region %s", x.s.regions.Local(), name)
+		e.Hint = "send receives and acknowledgements to the nodes of the message's own region"
+		return nil, 0, e
+	}
+	return func(x *exchange) { x.publishForNeighbour(home) }, 0, nil
+}
+
+// publishHere stores a send or a batch in this cluster.
+func (x *exchange) publishHere() {
+	x.s.unknown.check(x.r.Header)
+	if x.op == opBatch {
+		x.sendBatch()
+	} else {
+		x.send()
+	}
+}
+
+// authorizeHere applies the local rules, if there are any.
+func (x *exchange) authorizeHere(access Access) *errs.Error {
+	if x.s.authorizer == nil {
+		return nil
+	}
+	return x.authorize(access)
+}
+
+// publishFromNeighbour stores what a neighbour forwards or relocates to this region.
+func (x *exchange) publishFromNeighbour() {
+	if e := x.admitNeighbour(); e != nil {
+		x.fail(e)
+		return
+	}
+	x.publishHere()
+}
+
+func (x *exchange) admitNeighbour() *errs.Error {
+	if x.s.regions.Isolated() {
+		return errs.New(errs.NoLeader, "this node has no quorum")
+	}
+	topic := x.topic
+	x.topic = "" // speaking for others needs a scope without a topic restriction
+	e := x.authorizeHere(auth.Region | Admin)
+	x.topic = topic
+	if e != nil && e.Code == errs.Forbidden { // 403 would be taken for a refusal of the publisher
+		return errs.New(errs.Unauthorized, "a neighbouring region needs a token with the scope region")
+	}
+	if e != nil {
+		return e
+	}
+	if x.regional, e = newRegional(x); e != nil {
+		return e
+	}
+	if x.r.Header[region.HeaderRelocation] != nil {
+		x.principal = nil // the neighbour has counted the messages against their publishers' limits
+		return x.regional.beginRelocation()
+	}
+	if x.principal, e = x.s.regions.Caller(x.r.Header.Get(region.HeaderCaller), topic); e != nil {
+		return e
+	}
+	return x.countRequest()
+}
+
+// publishForNeighbour forwards a publish to its home region, or defers it if that is unavailable.
+func (x *exchange) publishForNeighbour(home *region.Neighbour) {
+	policy, e := home.Policy()
+	var caller string
+	if e == nil {
+		caller, e = x.authorizeAs(policy)
+	}
+	if e == nil {
+		x.regional, e = newRegional(x)
+	}
+	if e != nil {
+		x.fail(e)
+		return
+	}
+	r := *x.r
+	if home.Up() {
+		p, e := x.outgoing(home.Region)
+		if e != nil {
+			x.fail(e)
+			return
+		}
+		p.Header.Set(region.HeaderCaller, caller)
+		if x.relay(p, home.Forward(r.Context(), p)) {
+			return
+		}
+		r.Body, x.start = io.NopCloser(bytes.NewReader(p.Buffered)), time.Now()
+		if p.Rest != nil {
+			r.Body = io.NopCloser(io.MultiReader(r.Body, x.r.Body))
+		}
+	}
+	if e = home.CheckDeferral(policy, x.topic); e == nil {
+		e = checkResidency(r.Header[wire.HeaderResidency], home.Region)
+	}
+	if e != nil {
+		x.fail(e)
+		return
+	}
+	// A deferred message cannot be leased to its publisher.
+	r.Header = r.Header.Clone()
+	for name := range r.Header {
+		if strings.HasPrefix(name, "Vqs-Hold-") {
+			delete(r.Header, name)
+		}
+	}
+	x.regional.home = home
+	x.regional.envelope = region.Envelope{Topic: x.topic, Caller: caller, AllZones: r.Header.Get(wire.HeaderDurability) == "all"}
+	x.r, x.topic = &r, home.Outbox()
+	x.publishHere()
+}
+
+// authorizeAs applies the home region's rules to a publish and returns the caller to name there.
+func (x *exchange) authorizeAs(policy *region.Policy) (caller string, e *errs.Error) {
+	p, err := policy.Authenticate(x.r, httpconn.TLSState(x.r))
+	switch {
+	case err != nil:
+		return "", errs.From(err)
+	case p == nil: // that the home is open does not open this cluster
+		return region.CallerOf(nil), x.authorizeHere(Publish | auth.Region | Admin)
+	case !p.Allows(Publish, x.topic):
+		return "", forbidden(Publish, x.topic)
+	}
+	x.principal = p
+	return region.CallerOf(p), x.countRequest()
+}
+
+// publishLeaderless waits for an election, and hands the publish to a neighbour if there is no quorum to hold one.
+func (x *exchange) publishLeaderless() {
+	regions := x.s.regions
+	ctx, cancel := x.commandContext()
+	regions.AwaitElection(ctx)
+	cancel()
+	x.start = time.Now() // the wait does not count against the client's transfer rate
+	e := x.authorizeHere(Publish)
+	if e == nil && !regions.Isolated() {
+		x.publishHere()
+		return
+	}
+	// A node that restarted without a quorum cannot load the tokens. The neighbour checks the request in any case.
+	if e == nil || e.Code == errs.NoLeader && regions.Isolated() {
+		e = x.handOver()
+	}
+	if e != nil {
+		x.fail(e)
+	}
+}
+
+// handOver relays a local publish to a neighbour. It responds unless it returns an error.
+func (x *exchange) handOver() *errs.Error {
+	regions := x.s.regions
+	e := regions.CheckHandOver(x.topic)
+	if e == nil {
+		e = checkResidency(x.r.Header[wire.HeaderResidency], regions.Local())
+	}
+	if e == nil {
+		x.regional, e = newRegional(x)
+	}
+	if e != nil {
+		return e
+	}
+	p, e := x.outgoing(regions.Local())
+	if e != nil {
+		return e
+	}
+	if x.s.authorizer != nil && x.s.authorizer.Required() {
+		// Never nil, which would make it the cluster's own request.
+		p.Header["Authorization"] = append([]string{}, x.r.Header["Authorization"]...)
+	}
+	if x.relay(p, regions.HandOver(x.r.Context(), p)) {
+		return nil
+	}
+	return errs.New(errs.NoLeader, "this node has no quorum, and no neighbouring region is available")
+}
+
+// checkResidency returns an error unless the values of the residency header let a message be stored outside its home.
+func checkResidency(values []string, home string) *errs.Error {
+	for _, value := range values {
+		if strict, ok := region.ParseResidency(value); !ok {
+			return errs.New(errs.InvalidHeader, "%s must be strict or failover", wire.HeaderResidency)
+		} else if strict {
+			return region.StrictError(home, "the request")
+		}
+	}
+	return nil
+}
+
+// outgoing prepares the request for another region. A body that fits one log entry is buffered, so that it can be sent again or
+// deferred. A larger one is streamed.
+func (x *exchange) outgoing(home string) (*region.Publish, *errs.Error) {
+	p := &region.Publish{Home: home, Topic: x.topic, Batch: x.op == opBatch, Length: x.r.ContentLength, Header: http.Header{}}
+	for name, values := range x.r.Header {
+		switch {
+		case name == region.HeaderRelocation, name == region.HeaderCaller:
+		case name == "Content-Type", name == "Accept", protocolHeader(name), stored(name) && !x.s.dropped.has(name) && !hopByHop(x.r.Header, name):
+			p.Header[name] = values
+		}
+	}
+	p.Header.Set(wire.HeaderRequestID, x.requestID())
+	p.Header.Set(region.HeaderPublishID, x.regional.id)
+	most := limits.MessageBytesMax
+	if p.Batch {
+		most = limits.BatchBytesMax
+	}
+	closing := x.close
+	var e *errs.Error
+	// Not a pooled buffer: the transport may still read it after the response.
+	if p.Buffered, e = x.readRaw(nil, most); e != nil && e.Code == errs.MessageTooLarge {
+		x.close, p.Rest, e = closing, &pacedBody{x: x, got: int64(len(p.Buffered))}, nil
+	}
+	if e == nil {
+		e = x.holdSlot()
+	}
+	return p, e
+}
+
+func protocolHeader(name string) bool {
+	return strings.HasPrefix(name, "Vqs-") || strings.HasPrefix(name, "Tercet-")
+}
+
+// pacedBody is the rest of a request's body, which has to arrive at the minimum rate.
+type pacedBody struct {
+	x   *exchange
+	got int64
+}
+
+func (b *pacedBody) Read(p []byte) (int, error) {
+	l := &b.x.s.limits
+	b.x.readDeadline(b.x.start.Add(l.TransferGrace + time.Duration(b.got)*time.Second/time.Duration(l.TransferRate)))
+	n, err := b.x.r.Body.Read(p)
+	b.got += int64(n)
+	return n, err
+}
+
+// relay passes another region's response on. Without one it reports false, provided that the body is still available.
+func (x *exchange) relay(p *region.Publish, res *region.Response) (responded bool) {
+	x.regional.uncertain = p.Uncertain
+	if p.Rest != nil {
+		x.writeDeadline(0)
+	}
+	switch {
+	case p.ReadErr != nil:
+		x.close = true
+		x.fail(bodyError(p.ReadErr))
+	case res == nil && p.Consumed:
+		x.close = true
+		x.fail(errs.New(errs.RegionUnavailable, "the other region became unavailable during the upload"))
+	case res == nil:
+		return false
+	case res.Status == http.StatusTooManyRequests && p.Uncertain:
+		x.fail(errs.Of(errs.RegionUnavailable))
+	default:
+		h := x.w.Header()
+		for name, values := range res.Header {
+			if protocolHeader(name) || relayedHeaders[name] {
+				h[name] = values
+			}
+		}
+		h["Content-Length"] = []string{strconv.Itoa(len(res.Body))}
+		if res.Status == http.StatusTooManyRequests {
+			x.outcome = outcomeThrottled
+		} else if res.Status >= http.StatusBadRequest {
+			x.outcome = outcomeRefused
+		}
+		x.w.WriteHeader(res.Status)
+		x.w.Write(res.Body)
+	}
+	return true
+}
+
+var relayedHeaders = map[string]bool{
+	"Content-Type": true, "Cache-Control": true, "Retry-After": true, "Www-Authenticate": true, "X-Content-Type-Options": true, wire.HeaderRequestID: true,
+}
+
+// newRegional begins a publish that involves another region. It keeps the publish ID of an earlier hop.
+func newRegional(x *exchange) (*regional, *errs.Error) {
+	id, present, e := one(x.r.Header, region.HeaderPublishID)
+	if !present {
+		id = rand.Text()
+	} else if !saneID(id) {
+		e = errs.New(errs.InvalidHeader, "%s must have 1 to 128 visible characters", region.HeaderPublishID)
+	}
+	return &regional{x: x, id: id}, e
+}

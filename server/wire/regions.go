@@ -1,0 +1,55 @@
+package wire
+
+// HeaderResidency sets the residency of a publish, or of one message of a batch.
+const HeaderResidency = "Tercet-Residency"
+
+// The residencies.
+const (
+	// ResidencyFailover lets a neighbouring region store a message while its home region is unavailable. It is the default.
+	ResidencyFailover = "failover"
+	// ResidencyStrict has the message refused instead.
+	ResidencyStrict = "strict"
+)
+
+// Residency is the document of /v1/topics/{topic}/residency.
+type Residency struct {
+	Residency string `json:"residency"`
+	// Unconfirmed lists the neighbours that could not be told of a change.
+	Unconfirmed []string `json:"unconfirmed,omitempty"`
+}
+
+// Regions is the response to GET /v1/regions.
+type Regions struct {
+	Region     string      `json:"region"`
+	Residency  string      `json:"residency"`
+	Neighbours []Neighbour `json:"neighbours"`
+}
+
+// The states of a neighbour.
+const (
+	NeighbourUp   = "up"
+	NeighbourDown = "down"
+	// NeighbourRejecting responds, but does not accept this cluster's token or is another region than configured.
+	NeighbourRejecting = "rejecting"
+)
+
+// Neighbour is another region, with the messages deferred for it.
+type Neighbour struct {
+	Region string   `json:"region"`
+	URLs   []string `json:"urls"`
+	State  string   `json:"state"`
+	// Error says why it is not up.
+	Error string `json:"error,omitempty"`
+	// Residency is that of its cluster. It is empty until its policy has been fetched.
+	Residency string `json:"residency,omitempty"`
+	// Outbox is the topic that holds its messages. Deferred of them wait for relocation, the oldest since OldestAt; it has refused Parked.
+	Outbox   string `json:"outbox"`
+	Deferred int64  `json:"deferred"`
+	Parked   int64  `json:"parked"`
+	OldestAt string `json:"oldestAt,omitempty"`
+	// DeferredBytes is what they take of QuotaBytes.
+	DeferredBytes int64 `json:"deferredBytes"`
+	QuotaBytes    int64 `json:"quotaBytes"`
+	// RelocationError says why relocation is delayed.
+	RelocationError string `json:"relocationError,omitempty"`
+}
