@@ -60,6 +60,7 @@ func init() {
 		CmdFlush:           byLevel(infallible((*Engine).applyFlush), (*Engine).flushKeys),
 		CmdExec:            func(e *Engine, r reader, end uint32, res *Result) error { return e.applyExec(&r, end, res) },
 
+		CmdUploaded:     decoded((*Engine).applyUploaded),
 		CmdBlockingCall: decoded((*Engine).applyBlockingCall),
 		CmdCall:         decoded((*Engine).applyCall),
 	}

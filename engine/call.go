@@ -93,6 +93,9 @@ func (e *Engine) applyCall(c *Call, res *Result) error {
 // replyBytes bounds a reply. It holds the longest string.
 const replyBytes = kv.StringBytesMax + 64<<10
 
+// readReplyBytes bounds the reply of a read outside a transaction.
+const readReplyBytes = 32 << 20
+
 // smallReply is the size up to which a reply takes nothing from the room of its transaction.
 const smallReply = 32
 
@@ -105,12 +108,16 @@ func (e *Engine) answerCall(db int, words []string, now int64, out *StreamAnswer
 	if err != nil {
 		return err
 	}
-	reply, err := e.keyspaceAt(db, now).Run(cmd, args)
+	k := e.keyspaceAt(db, now)
+	if !e.applying { // outside a transaction the reply is neither replicated nor limited to a frame
+		k.Room = readReplyBytes
+	}
+	reply, err := k.Run(cmd, args)
 	if err != nil && errs.CodeOf(err) != errs.ReplyTooLarge {
 		return err
 	}
-	if err != nil || reply.MaxSize() > replyBytes {
-		return errs.New(errs.ReplyTooLarge, "the reply would be larger than %d MiB: read less at a time", execBytes>>20)
+	if err != nil || reply.MaxSize() > k.Room {
+		return errs.New(errs.ReplyTooLarge, "the reply would be larger than %d MiB: read less at a time", k.Room>>20)
 	}
 	out.Value = encodeReply(&reply)
 	return nil

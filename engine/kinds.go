@@ -82,6 +82,7 @@ func init() {
 		CmdFlush:           {decode: decodeFlush, level: 1, writesKeys: true, inExec: true},
 		CmdExec:            {decode: decodeExec, inspect: inspectExec, level: 1},
 
+		CmdUploaded:     {decode: decodeUploaded, level: kv.FirstLevel, stores: always, writesKeys: true},
 		CmdBlockingCall: {decode: decodeBlockingCall, level: kv.FirstLevel, writesKeys: true},
 		CmdCall:         {decode: decodeCall, level: kv.FirstLevel, stores: callStores, writesKeys: true, inExec: true},
 	}

@@ -48,6 +48,7 @@ func sampleStreamCommands() map[string]Command {
 		"set":        &StringSet{Key: "k", Value: []byte("v"), By: Deadline{Set: true, Ms: 1000}, KeepTTL: true, When: IfPresent, Get: true},
 		"getdel":     &StringGetDel{Key: "k"},
 		"call":       &Call{Args: fieldsOf("incrby", "k", "2")},
+		"uploaded":   &Uploaded{Upload: 7, Bytes: 5 << 20},
 		"blpop":      &BlockingCall{Call{DB: 1, Args: fieldsOf("blpop", "k", "0")}},
 		"flush":      &Flush{},
 		"exec": &Exec{Watches: []Watch{{"k", 9}}, Ops: []ExecOp{{Command: &StreamAdd{Key: "s", Fields: fieldsOf("a", "b")}},

@@ -2,6 +2,7 @@ package kv
 
 import (
 	"encoding/binary"
+	"slices"
 	"strings"
 
 	"tercet.dev/tercet/internal/errs"
@@ -72,6 +73,9 @@ func (k *Keyspace) Run(cmd *Command, args [][]byte) (reply Value, err error) {
 		if err != nil {
 			return Null, err
 		}
+	}
+	if cmd.Stores() && slices.ContainsFunc(args, func(arg []byte) bool { return len(arg) > StringBytesMax }) {
+		return Error(errTooLong), nil // an element that no reply can hold could never be popped
 	}
 	return k.guard(func() Value { return cmd.Run(k, args) })
 }

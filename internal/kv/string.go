@@ -12,8 +12,10 @@ import (
 
 // A string is the body of its header up to inlineBytes. A longer one has a row of its own, and the body is its length.
 
-// StringBytesMax bounds a string, so that it fits in a reply.
+// StringBytesMax bounds a string or an element, so that it fits in a reply.
 const StringBytesMax = limits.FieldsBytesMax
+
+var errTooLong = "ERR string exceeds maximum allowed size (" + strconv.Itoa(StringBytesMax>>20) + " MiB)"
 
 func stringRow(o *object) []byte { return append(o.prefix(1), subString) }
 
@@ -65,7 +67,7 @@ func (k *Keyspace) stringReply(o *object) Value {
 
 func checkStringLen(offset int64, n int) {
 	if offset > int64(StringBytesMax-n) {
-		fail("ERR string exceeds maximum allowed size (" + strconv.Itoa(StringBytesMax>>20) + " MiB)")
+		fail(errTooLong)
 	}
 }
 
