@@ -40,6 +40,26 @@ func (c *conn) callOperation(cmd *kv.Command, a [][]byte) operation {
 	return op
 }
 
+// rowOperation lets the builder of a command that predates internal/kv use the command's row. a[key] is its only key.
+func (c *conn) rowOperation(name string, a [][]byte, key int) operation {
+	a = slices.Clone(a)
+	_, a[key] = kv.Split(a[key])
+	return c.callOperation(kv.Lookup([]byte(name)), a)
+}
+
+// rowOr returns a builder for a subcommand with a key. It uses the named row from feature level 3 on, and build below that.
+func rowOr(name string, build func(*conn, [][]byte) (operation, bool)) func(*conn, [][]byte) (operation, bool) {
+	return func(c *conn, a [][]byte) (operation, bool) {
+		switch ok, err := c.hasLevel(kv.FirstLevel); {
+		case err != nil:
+			return c.fail(errorText(err))
+		case ok:
+			return c.rowOperation(name, a, 2), true
+		}
+		return build(c, a)
+	}
+}
+
 // needLevel returns the error for a command that the cluster's feature level does not have yet, or "".
 func (c *conn) needLevel(name string, level uint32) string {
 	switch ok, err := c.hasLevel(level); {
@@ -78,6 +98,9 @@ func (c *conn) hasLevel(level uint32) (bool, error) {
 func wordCall(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 	var encoded []byte
 	switch {
+	case r.Code == errs.ReplyTooLarge:
+		w.Error("ERR the reply would be too large, so the command had no effect: ask for less at a time")
+		return
 	case r.Code != errs.OK:
 		w.Error(refusalText(r.Code))
 		return

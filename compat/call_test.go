@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/redistest"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
@@ -81,7 +82,7 @@ func TestTableCommandLimitsAndRules(t *testing.T) {
 	large := strings.Repeat("x", 2<<20)
 	c.want("SETRANGE k 3145728 x", "-ERR string exceeds maximum allowed size (3 MiB)")
 	c.wantLarge("a large value", c.do("SETNX", "k", large), ":1")
-	c.want("MGET k k k", "-ERR the reply would be larger than 3 MiB: read less at a time")
+	c.want("MGET"+strings.Repeat(" k", 40), "-ERR the reply would be larger than 32 MiB: read less at a time")
 	cache.do("HELLO", "3")
 	cache.want("CLIENT TRACKING ON", "+OK")
 	cache.want("MGET n", "*1|_")
@@ -136,17 +137,28 @@ func TestTableCommandsPassThrough(t *testing.T) {
 	shared, own := dial(t, addr), dial(t, addr)
 	own.want("SELECT 0", "+OK")
 	for _, cmd := range kv.Commands() {
+		if len(command.Lookup(cmd.Name).Subcommands) > 0 {
+			continue
+		}
+		args := []string{cmd.Name}
+		for len(args) < max(cmd.Arity, -cmd.Arity) {
+			args = append(args, "0.001") // a key, a short timeout, or an argument that the upstream objects to
+		}
+		if cmd.NumKeys != 0 {
+			args[cmd.NumKeys] = "1"
+		}
 		for _, c := range []*client{shared, own} {
-			args := []string{cmd.Name, "k", "100000", "1"}[:max(cmd.Arity, -cmd.Arity)]
 			r.Do("CONFIG", "RESETSTAT")
-			if got := c.do(args...); got[0] == '-' || !strings.Contains(r.Do("INFO", "commandstats"), "cmdstat_"+cmd.Name+":calls=1,") {
+			if got := c.do(args...); !strings.Contains(r.Do("INFO", "commandstats"), "cmdstat_"+cmd.Name+":calls=1,") {
 				t.Errorf("%q was not passed through: %s", args, got)
 			}
-			r.Do("DEL", "k")
+			r.Do("DEL", "0.001")
 		}
 	}
 	shared.want("INCR orders:count", ":1")
 	shared.want("MGET orders:count", "*1|$1|1")
+	shared.want("ZADD orders:due 1 m", ":1")
+	shared.want("BZMPOP 0 1 orders:due MIN", "*2|$10|orders:due|*1|*2|$1|m|$1|1")
 	if got := shared.do("MGET", "orders:count", "k"); !strings.HasPrefix(got, "-ERR") || r.Do("DBSIZE") != "0" {
 		t.Errorf("MGET of both sides: %s; the upstream has %s keys", got, r.Do("DBSIZE"))
 	}

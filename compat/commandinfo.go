@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"slices"
 	"strings"
 
 	"tercet.dev/tercet/compat/acl"
@@ -72,6 +73,10 @@ func writeKeySpecs(w *resp.Buffer, s *command.Spec) {
 		return
 	}
 	uses := strings.Split(s.KeyFlags, "|")
+	sorts := s.Name == "sort" || s.Name == "sort_ro"
+	if sorts {
+		uses = slices.Insert(uses, 1, "RO access") // the patterns of BY and GET
+	}
 	w.Set(len(uses))
 	for i, flags := range uses {
 		w.Map(3)
@@ -85,7 +90,7 @@ func writeKeySpecs(w *resp.Buffer, s *command.Spec) {
 			writeCountedKeys(w, s.NumKeys)
 			continue
 		}
-		if s.Name == "sort" && i > 0 {
+		if sorts && i > 0 {
 			writeUnknownKeys(w)
 			continue
 		}
@@ -103,8 +108,10 @@ func writeKeySpecs(w *resp.Buffer, s *command.Spec) {
 				w.Int(1)
 			}
 		} else {
-			if s.Last < 0 && i == len(uses)-1 {
-				last = s.Last
+			if i == len(uses)-1 { // it has all remaining keys
+				if last = s.Last; last > 0 {
+					last -= s.First + i
+				}
 			}
 			writeIndexSearch(w, s.First+i)
 		}

@@ -32,7 +32,7 @@ func (s *Server) configuration(c *conn) [][2]string {
 		{"appendonly", "yes"},
 		{"bind", s.bound()},
 		{"cluster-enabled", map[bool]string{true: "yes", false: "no"}[s.opts.Cluster]},
-		{"databases", "1"},
+		{"databases", itoa(s.databases())},
 		{"maxclients", strconv.Itoa(s.limits.Connections)},
 		{"maxmemory", "0"},
 		{"maxmemory-policy", "noeviction"},

@@ -15,7 +15,7 @@ func TestConnectionCommands(t *testing.T) {
 		{"ECHO hi", "$2|hi"},
 		{"echo", "-ERR wrong number of arguments for 'echo' command"},
 		{"SELECT 0", "+OK"},
-		{"SELECT 1", "-ERR DB index is out of range"},
+		{"SELECT 16", "-ERR DB index is out of range"},
 		{"SELECT x", "-ERR value is not an integer or out of range"},
 		{"FOO a b", "-ERR unknown command 'FOO', with args beginning with: 'a' 'b' "},
 		{"FOO", "-ERR unknown command 'FOO', with args beginning with: "},
@@ -76,7 +76,7 @@ func TestConnectionCommands(t *testing.T) {
 		{"CLIENT GETNAME", "$-1"},
 		{"HELLO 3 SETNAME again", "%8|$6|server|$6|valkey|$7|version|$5|8.1.0|$5|proto|:3|$2|id|:1|$4|mode|$10|standalone|$4|role|$6|master|$7|modules|*0|$17|availability_zone|$1|a"},
 		{"CLIENT GETNAME", "$5|again"},
-		{"CONFIG GET databases", "%1|$9|databases|$1|1"},
+		{"CONFIG GET databases", "%1|$9|databases|$2|16"},
 		{"CLIENT TRACKINGINFO", "%3|$5|flags|~1|$3|off|$8|redirect|:-1|$8|prefixes|*0"},
 	} {
 		c.want(x.line, x.want)

@@ -38,7 +38,10 @@ func (c *conn) parseSelect(a [][]byte) (db uint8, text string) {
 
 // databases is how many databases clients can reach. With an upstream, SELECT is the upstream's.
 func (s *Server) databases() int64 {
-	return 1
+	if s.opts.Cluster || s.opts.Upstream != nil {
+		return 1
+	}
+	return kv.Databases
 }
 
 // checkDB returns the error for a command that names a database which is not available, or "".

@@ -154,6 +154,10 @@ func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation) {
 	case op.command != nil:
 		c.beforeRemoval(op.command)
 		c.writes.Add(1)
+		if op.call != nil && op.size > inlineBytesMax {
+			c.submitBulk(op)
+			return
+		}
 		c.submit(encode(op), op.word, nil, c.replyRoom(op))
 	case op.block >= 0:
 		c.readBlocking(op)

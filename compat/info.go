@@ -261,8 +261,15 @@ func infoCluster(c *conn, b *strings.Builder) {
 }
 
 func infoKeyspace(c *conn, b *strings.Builder) {
-	if k := c.s.backend.Keyspace(); k.Keys > 0 {
-		fmt.Fprintf(b, "db0:keys=%d,expires=%d,avg_ttl=%d\r\n", k.Keys, k.Expiring, k.TTL.Milliseconds())
+	k := c.s.backend.Keyspace()
+	for db, size := range k.DBs {
+		ttl := k.TTL.Milliseconds() // one sample for all databases
+		if size.Expiring == 0 {
+			ttl = 0
+		}
+		if size.Keys > 0 {
+			fmt.Fprintf(b, "db%d:keys=%d,expires=%d,avg_ttl=%d\r\n", db, size.Keys, size.Expiring, ttl)
+		}
 	}
 }
 

@@ -24,7 +24,8 @@ func TestCommandTable(t *testing.T) {
 		}
 	}
 	steps := []step{append(step{"COMMAND", "INFO"}, names...)}
-	for _, line := range []string{"XADD k * f v", "XREADGROUP GROUP streams c STREAMS a b > >", "XDEL k 1", "DEL a b", "RENAME a b", "COPY a b", "SET a b", "SET a b EX 1 GET", "GETDEL a", "TYPE a"} {
+	for _, line := range []string{"XADD k * f v", "XREADGROUP GROUP streams c STREAMS a b > >", "XDEL k 1", "DEL a b", "RENAME a b", "COPY a b", "SET a b", "SET a b EX 1 GET", "GETDEL a", "TYPE a",
+		"BLPOP a b 0", "BLMOVE a b LEFT LEFT 0", "BLMPOP 0 2 a b LEFT", "ZUNIONSTORE d 2 a b", "SORT a STORE d", "MSET a 1 b 2"} {
 		steps = append(steps, append(step{"COMMAND", "GETKEYSANDFLAGS"}, strings.Fields(line)...))
 	}
 	ours, theirs := dialPeer(t, addr, true).all(t, steps), dialPeer(t, redisServer(t), true).all(t, steps)
@@ -32,6 +33,9 @@ func TestCommandTable(t *testing.T) {
 		us, them := ours[0].list[i], theirs[0].list[i]
 		if them.t == '_' {
 			continue // newer than 7.0, or not theirs
+		}
+		if slices.Contains(changedSinceRedis7, name) {
+			continue
 		}
 		if got, want := describe(us), describe(them); got != want {
 			t.Errorf("%s\ntercet: %s\nredis:  %s", name, got, want)
@@ -43,6 +47,9 @@ func TestCommandTable(t *testing.T) {
 		}
 	}
 }
+
+// changedSinceRedis7 are the commands whose flags, tips or arity differ between Redis 7.0 and Valkey.
+var changedSinceRedis7 = strings.Fields("blmove blpop brpop brpoplpush bzpopmax bzpopmin msetnx sinterstore zrank zrevrank")
 
 // TestCommandDocs: every command has a summary, and arguments in a form that clients can show.
 func TestCommandDocs(t *testing.T) {

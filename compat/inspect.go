@@ -41,7 +41,7 @@ func (c *conn) activity(now time.Time) wire.ValkeyClient {
 	defer d.mu.Unlock()
 	out := wire.ValkeyClient{
 		ID: c.id, Address: c.nc.RemoteAddr().String(), Name: d.name, User: d.user, Library: d.libName, LibraryVersion: d.libVer,
-		Protocol: d.proto, Blocked: blocked, AgeSeconds: int64(age.Seconds()), IdleSeconds: int64(idle.Seconds()),
+		Protocol: d.proto, DB: int(d.db), Blocked: blocked, AgeSeconds: int64(age.Seconds()), IdleSeconds: int64(idle.Seconds()),
 	}
 	if spec := d.lastCommand.Load(); spec != nil {
 		out.LastCommand = spec.Name

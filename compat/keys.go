@@ -227,5 +227,13 @@ func buildFlush(c *conn, a [][]byte) (operation, bool) {
 	if !c.s.opts.FlushAllowed {
 		return c.fail("ERR " + lower(a[0]) + " is not allowed on this node: it was not started with --flush-allowed")
 	}
+	if is(a[0], "flushdb") {
+		switch databases, err := c.hasLevel(kv.FirstLevel); {
+		case err != nil:
+			return c.fail(errorText(err))
+		case databases:
+			return c.callOperation(kv.Lookup([]byte("flushdb")), a[:1]), true
+		}
+	}
 	return operation{command: &engine.Flush{}, word: wordOK}, true
 }

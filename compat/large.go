@@ -10,6 +10,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
 )
@@ -40,16 +41,25 @@ func (c *conn) stage(adds ...*engine.StreamAdd) (*staging, error) {
 	if len(adds) > stagedMax {
 		return nil, errs.New(errs.MessageTooLarge, "it has more than %d large entries", stagedMax)
 	}
+	return c.stageWith(len(adds), func(p *partWriter, i int) error {
+		form, err := engine.WriteFields(p, adds[i].Fields)
+		adds[i].Large, adds[i].ContentType, adds[i].Fields = &p.large, form, nil
+		return err
+	})
+}
+
+// stageWith makes n uploads, whose contents write produces.
+func (c *conn) stageWith(n int, write func(p *partWriter, i int) error) (*staging, error) {
 	c.passOn() // what stands before must not wait
-	st := &staging{s: c.s, places: int64(len(adds))}
+	st := &staging{s: c.s, places: int64(n)}
 	ctx, cancel := c.requestContext()
 	err := c.s.staged.Acquire(ctx, st.places)
 	cancel()
 	if err != nil {
 		return nil, errs.New(errs.Overloaded, "too many large entries are being written")
 	}
-	for _, add := range adds {
-		if err := c.stageOne(st, add); err != nil {
+	for i := range n {
+		if err := c.stageOne(st, func(p *partWriter) error { return write(p, i) }); err != nil {
 			st.end(true)
 			if e := errs.From(err); e.Outcome() == errs.Unknown {
 				err = errs.New(errs.Overloaded, "the large entry could not be uploaded").With(err)
@@ -60,22 +70,17 @@ func (c *conn) stage(adds ...*engine.StreamAdd) (*staging, error) {
 	return st, nil
 }
 
-func (c *conn) stageOne(st *staging, add *engine.StreamAdd) error {
+func (c *conn) stageOne(st *staging, write func(*partWriter) error) error {
 	r, err := c.step(&engine.UploadOpen{})
 	if err != nil {
 		return err
 	}
 	st.uploads = append(st.uploads, r.Upload)
 	p := partWriter{c: c, large: engine.Large{Upload: r.Upload}, buf: make([]byte, 0, limits.PartBytes)}
-	form, err := engine.WriteFields(&p, add.Fields)
-	if err == nil && len(p.buf) > 0 {
-		err = p.send()
-	}
-	if err != nil {
+	if err := write(&p); err != nil || len(p.buf) == 0 {
 		return err
 	}
-	add.Large, add.ContentType, add.Fields = &p.large, form, nil
-	return nil
+	return p.send()
 }
 
 // step has one command of an upload carried out.
@@ -284,7 +289,7 @@ func (s *slot) completeLater(r raft.Reply, entries []*engine.StreamEntry) {
 const execRoom = limits.EntryBytesMax - limits.EntryBytesMax/8
 
 // stageExec sends entries of a transaction in parts: those that are too large by themselves, and then the largest until the
-// rest fits one entry of the log. It returns nil if all fits.
+// rest fits one entry of the log. It returns nil if all fits, or if the transaction can be uploaded as a whole (stageBulk).
 func (c *conn) stageExec(ops []operation) (*staging, error) {
 	size := 0
 	var adds []int
@@ -302,6 +307,11 @@ func (c *conn) stageExec(ops []operation) (*staging, error) {
 		}
 		size -= ops[i].size
 		large = append(large, ops[i].command.(*engine.StreamAdd))
+	}
+	if size > execRoom && len(adds) == 0 {
+		if bulk, err := c.hasLevel(kv.FirstLevel); bulk || err != nil {
+			return nil, err
+		}
 	}
 	if size > execRoom {
 		return nil, errs.New(errs.MessageTooLarge, "it has more than %d bytes, not counting its large entries", execRoom)

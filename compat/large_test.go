@@ -192,6 +192,7 @@ func TestLargeTransaction(t *testing.T) {
 	for range limits.EntryBytesMax>>20 + 1 {
 		c.wantLarge("queue", c.do("SET", "str", medium), "+QUEUED")
 	}
+	c.want("XADD k * f v", "+QUEUED")
 	c.want("EXEC", fmt.Sprintf("-EXECABORT Transaction discarded because of: it has more than %d bytes, not counting its large entries", execRoom))
 	queue()
 	c.want("DISCARD", "+OK")

@@ -126,7 +126,7 @@ func (c *conn) submitRead(op *operation) {
 			case x.Answer != nil && cutShort(&q, x.Answer):
 				go s.goOnLater(&q, r)
 				return
-			case x.Answer != nil, x.Result.Stream != nil, x.Result.Code != errs.OK && isRefusal(x.Result.Code):
+			case x.Answer != nil, x.Result.Code != errs.OK && isRefusal(x.Result.Code):
 				s.complete(r, nil)
 				return
 			}

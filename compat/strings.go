@@ -4,6 +4,7 @@ import (
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/kv"
 )
 
 func buildSet(c *conn, a [][]byte) (operation, bool) {
@@ -18,6 +19,11 @@ func buildSet(c *conn, a [][]byte) (operation, bool) {
 			cmd.When = engine.IfAbsent
 		case opt == "xx" && cmd.When != engine.IfAbsent:
 			cmd.When = engine.IfPresent
+		case opt == "ifeq":
+			if text := c.needLevel("set ifeq", kv.FirstLevel); text != "" {
+				return c.fail(text)
+			}
+			return c.rowOperation("set", a, 1), true
 		case opt == "get":
 			cmd.Get = true
 		case opt == "keepttl" && expire == nil:

@@ -203,6 +203,14 @@ func cmdExec(c *conn, _ [][]byte) {
 		c.wordExec(w, parts, r.Stream.Exec)
 	}
 	staged, err := c.stageExec(ops)
+	var cmd []byte
+	if err == nil && staged == nil {
+		if cmd = exec.AppendTo(make([]byte, 0, size)); len(cmd) > inlineBytesMax {
+			cmd, staged, err = c.stageBulk(cmd)
+		}
+	} else if err == nil {
+		cmd = exec.AppendTo(nil)
+	}
 	if errs.CodeOf(err) == errs.MessageTooLarge {
 		c.w.Error("EXECABORT Transaction discarded because of: " + errs.From(err).Text())
 		return
@@ -211,11 +219,6 @@ func cmdExec(c *conn, _ [][]byte) {
 		c.w.Error(errorText(err))
 		return
 	}
-	var cmd []byte
-	if staged == nil {
-		cmd = make([]byte, 0, size)
-	}
-	cmd = exec.AppendTo(cmd)
 	local := false
 	for i := range parts {
 		local = local || parts[i].local.spec != nil

@@ -81,19 +81,19 @@ func TestPassThrough(t *testing.T) {
 	spans := "-ERR the keys of this command are on two servers: those that match order* are in Tercet, others on the upstream; use one command for each server"
 	c.want("DEL k orders", spans)
 	only := " runs on the upstream only, and keys that match order* are in Tercet: use keys that match none of these"
-	c.want("LPUSH orders 1", "-ERR 'lpush'"+only)
-	c.want("MSET a 1 orders 2", "-ERR 'mset'"+only)
+	c.want("SETBIT orders 1 1", "-ERR 'setbit'"+only)
+	c.want("MSET a 1 orders 2", spans)
 	c.want("EVAL return(1) 1 orders", "-ERR 'eval'"+only)
 	c.want("EVAL return(1) 2 k orders", "-ERR 'eval'"+only)
 	c.want("TERCET GETSTREAM orders", "-ERR no such key")
 	c.want("TERCET GETSTREAM elsewhere", "-ERR 'tercet' runs in Tercet only, and keys that match none of order* are on the upstream: use keys that match one of these")
 	// Keys that only the arguments tell.
 	c.want("ZADD z 1 a", ":1")
-	c.want("ZUNIONSTORE out 2 z orders", "-ERR 'zunionstore'"+only)
+	c.want("ZUNIONSTORE out 2 z orders", spans)
 	c.want("ZUNIONSTORE out 2 z nothing", ":1")
-	c.want("ZINTER 2 z orders", "-ERR 'zinter'"+only)
-	c.want("SORT l LIMIT 0 2 STORE orders", "-ERR 'sort'"+only)
-	c.want("SORT l GET orders:*", "-ERR 'sort'"+only)
+	c.want("ZINTER 2 z orders", spans)
+	c.want("SORT l LIMIT 0 2 STORE orders", spans)
+	c.want("SORT l GET orders:*", spans)
 	c.want("SORT l LIMIT 0 2 STORE sorted", ":2")
 	c.want("GEORADIUS g 0 0 1 km STORE orders", "-ERR 'georadius'"+only)
 	// What a key takes is known where it is.

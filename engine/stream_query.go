@@ -34,7 +34,9 @@ func (e *Engine) lockedStreamAnswer(q *Query) (a Answer, err error) {
 
 // DropGone leaves out entries that are Deleted: a checkpoint removed them before they could be loaded.
 func (a *StreamAnswer) DropGone() {
-	a.Parked = slices.DeleteFunc(a.Parked, func(p ParkedEntry) bool { return p.Entry.Deleted })
+	if len(a.Parked) > 0 { // an answer without entries may be shared with its intake's record
+		a.Parked = slices.DeleteFunc(a.Parked, func(p ParkedEntry) bool { return p.Entry.Deleted })
+	}
 	for i := range a.Reads {
 		a.Reads[i].Entries = slices.DeleteFunc(a.Reads[i].Entries, StreamEntry.gone)
 	}

@@ -20,7 +20,9 @@ type ValkeyClient struct {
 	// Protocol is the RESP version.
 	Protocol    int    `json:"protocol"`
 	LastCommand string `json:"lastCommand"`
-	// Blocked is set while the client waits in a blocking read.
+	// DB is the selected database.
+	DB int `json:"db"`
+	// Blocked is set while the client waits in a blocking command.
 	Blocked     bool  `json:"blocked"`
 	AgeSeconds  int64 `json:"ageSeconds"`
 	IdleSeconds int64 `json:"idleSeconds"`

@@ -516,7 +516,10 @@ func valueBytes(r *engine.Result) int {
 	}
 	n := len(r.Stream.Value)
 	for i := range r.Stream.Exec {
-		n += valueBytes(&r.Stream.Exec[i].Result)
+		x := &r.Stream.Exec[i]
+		if n += valueBytes(&x.Result); x.Answer != nil && x.Answer.Stream != nil {
+			n += len(x.Answer.Stream.Value)
+		}
 	}
 	return n
 }

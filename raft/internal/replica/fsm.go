@@ -166,7 +166,9 @@ func (r *Replica) noteEffects(fx *engine.Effects) {
 		r.appended.Add(1)
 		r.Watches.keysChanged(fx.Appended)
 	}
-	if len(fx.Keys) > 0 {
+	if fx.Flushed != 0 {
+		r.Watches.keysChanged(nil)
+	} else if len(fx.Keys) > 0 {
 		r.Watches.keysChanged(fx.Keys)
 	}
 	if fx.Topics {
