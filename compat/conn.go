@@ -52,6 +52,7 @@ type conn struct {
 	hasDeadline bool
 	add         engine.StreamAdd
 	runs        commandRun
+	scripts     scriptPipeline
 	// reading is set once a read of entries was submitted, until everything under way has its outcome.
 	reading bool
 	// getting is set once a GET was submitted, until a write that removes values has waited for it (beforeRemoval).

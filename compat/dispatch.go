@@ -100,6 +100,12 @@ func (c *conn) dispatch(args [][]byte) {
 			return
 		}
 	}
+	if isScripting(spec) {
+		if text := c.needLevel(spec.Name, kv.FirstLevel); text != "" {
+			c.reject(spec, text)
+			return
+		}
+	}
 	if c.multi != nil {
 		switch spec.Name {
 		case "exec", "discard", "quit", "reset", "multi", "watch":

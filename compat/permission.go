@@ -12,6 +12,17 @@ var outboxPrefix = []byte(limits.OutboxPrefix)
 
 // permission checks what the client's user may do and returns the refusal, empty for none.
 func (c *conn) permission(spec *command.Spec, args [][]byte) string {
+	verdict, object := c.verdict(spec, args)
+	if verdict == acl.Allowed {
+		return ""
+	}
+	c.s.metrics.refused.WithLabelValues("permission").Inc()
+	c.s.aclLog.add(verdict.String(), c.context(), object, c.user.Name, c)
+	return denial(verdict, c.user.Name, spec.Name)
+}
+
+// verdict says whether the client's user may run a command and, if not, names the command, key or channel that is denied.
+func (c *conn) verdict(spec *command.Spec, args [][]byte) (acl.Verdict, string) {
 	c.keyUses = spec.Keys(c.keyUses[:0], args)
 	a := acl.Access{Command: spec.ID, Args: args, Keys: c.keyUses}
 	nameChannels(&a, spec.Name)
@@ -25,16 +36,10 @@ func (c *conn) permission(spec *command.Spec, args [][]byte) string {
 			verdict, object = acl.DeniedKey, key.Index
 		}
 	}
-	if verdict == acl.Allowed {
-		return ""
+	if verdict == acl.Allowed || verdict == acl.DeniedCommand {
+		return verdict, spec.Name
 	}
-	c.s.metrics.refused.WithLabelValues("permission").Inc()
-	what := spec.Name
-	if verdict != acl.DeniedCommand {
-		what = string(args[object])
-	}
-	c.s.aclLog.add(verdict.String(), c.context(), what, c.user.Name, c)
-	return denial(verdict, c.user.Name, spec.Name)
+	return verdict, string(args[object])
 }
 
 // nameChannels says which arguments of a command are channels.

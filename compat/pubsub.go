@@ -129,6 +129,9 @@ func (s *Server) publish(shard bool, channel, message []byte) int {
 
 // received takes a message that was published on another node.
 func (s *Server) received(payload []byte) []byte {
+	if len(payload) > 0 && payload[0] >= scriptStore {
+		return s.scripts.received(payload)
+	}
 	if len(payload) < 2 {
 		return nil
 	}
@@ -246,11 +249,13 @@ func (c *conn) describeSubscriptions() {
 	c.desc.set(func(d *description) { d.sub, d.psub, d.ssub = n[pubsub.Channel], n[pubsub.Pattern], n[pubsub.Shard] })
 }
 
+var errMessageTooLong = "ERR a message and its channel name may have at most " + itoa(limits.BroadcastBytesMax) + " bytes"
+
 // publishCommand answers PUBLISH. A message never overtakes the writes that stand before it in the pipeline.
 func publishCommand(shard bool) func(c *conn, a [][]byte) {
 	return func(c *conn, a [][]byte) {
 		if len(a[1])+len(a[2]) > limits.BroadcastBytesMax {
-			c.w.Error("ERR a message and its channel name may have at most " + itoa(limits.BroadcastBytesMax) + " bytes")
+			c.w.Error(errMessageTooLong)
 			return
 		}
 		c.settle()

@@ -89,8 +89,11 @@ func (c *conn) extendRun(size int) bool {
 	return true
 }
 
-// sendRun submits the open run.
+// sendRun submits the open run, or runs the waiting scripts. There are never both.
 func (c *conn) sendRun() {
+	if len(c.scripts.units) > 0 {
+		c.runScripts()
+	}
 	r := &c.runs
 	if r.slot == nil {
 		return

@@ -140,6 +140,7 @@ type Server struct {
 	wholesMax      int64
 	clients        clients
 	bus            *pubsub.Bus
+	scripts        *scriptRunner
 	trackers       trackers
 	blocked        atomic.Int64
 	started        time.Time
@@ -202,6 +203,7 @@ func New(o Options) (*Server, error) {
 	s.staged, s.wholes = semaphore.NewWeighted(stagedMax), semaphore.NewWeighted(s.wholesMax)
 	s.clients.init()
 	s.bus = pubsub.NewBus()
+	s.scripts = newScriptRunner(s)
 	if o.UsersFrom != "" {
 		s.users.Replace(o.Users, true)
 	}

@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"slices"
 	"strings"
 
 	"tercet.dev/tercet/compat/acl"
@@ -135,6 +136,10 @@ func cmdExec(c *conn, _ [][]byte) {
 	defer func() { c.s.memory.take(-t.taken) }()
 	if t.dirty {
 		c.w.Error("EXECABORT Transaction discarded because of previous errors.")
+		return
+	}
+	if slices.ContainsFunc(t.commands, func(q queued) bool { return isEval(q.spec) }) {
+		c.execScripts(t, watches, refused)
 		return
 	}
 	parts := make([]execPart, len(t.commands))

@@ -37,7 +37,7 @@ func (c *conn) sideOf(spec *command.Spec, name string, args [][]byte, known Upst
 		return sideUpstream
 	case logs == 0:
 		return sideUpstream
-	case spec == nil:
+	case spec == nil, isScripting(spec): // a script can use keys that it does not declare
 		return sideNone
 	case logs < len(c.keyUses):
 		return sideBoth

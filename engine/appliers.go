@@ -63,6 +63,9 @@ func init() {
 		CmdUploaded:     decoded((*Engine).applyUploaded),
 		CmdBlockingCall: decoded((*Engine).applyBlockingCall),
 		CmdCall:         decoded((*Engine).applyCall),
+
+		CmdScript:        refuseScript,
+		CmdScriptEffects: (*Engine).applyScriptEffects,
 	}
 }
 

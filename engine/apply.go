@@ -34,6 +34,7 @@ func (e *Engine) Apply(index, term uint64, entry []byte, results []Result, fx *E
 		return results, nil
 	}
 	results, err := e.apply(index, term, entry, results, fx)
+	e.speculation.Load().invalidate(fx)
 	if err != nil {
 		err = fmt.Errorf("engine: applying entry %d: %w", index, err)
 		e.fail(err)
@@ -153,6 +154,7 @@ func chainHash(chain, index uint64, entry []byte) uint64 {
 
 func (e *Engine) begin(index, term uint64, entry []byte, fx *Effects) {
 	e.index, e.term = index, term
+	e.effectsApplied, e.rowsBefore = 0, e.rows.Hash
 	e.entryScratch.begin(entry, fx, uint32(e.incarnations/refoundSkip)<<24)
 }
 

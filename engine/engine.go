@@ -118,6 +118,9 @@ type Engine struct {
 	keyspaceState
 	entryScratch
 
+	// speculation is the one that is open, if any.
+	speculation atomic.Pointer[Speculation]
+
 	// catching are the topics whose flag of that name is set.
 	catching map[uint64]bool
 	// keptUploads are the large messages whose parts have to outlive them.
@@ -290,6 +293,7 @@ func (e *Engine) Metrics() *pebble.Metrics {
 
 func (e *Engine) resetMemory() {
 	e.state = state{}
+	e.speculation.Load().invalidate(nil)
 	e.topics = make(map[string]*topic)
 	e.byInc = make(map[uint64]*topic)
 	e.owner = e

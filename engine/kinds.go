@@ -85,6 +85,9 @@ func init() {
 		CmdUploaded:     {decode: decodeUploaded, level: kv.FirstLevel, stores: always, writesKeys: true},
 		CmdBlockingCall: {decode: decodeBlockingCall, level: kv.FirstLevel, writesKeys: true},
 		CmdCall:         {decode: decodeCall, level: kv.FirstLevel, stores: callStores, writesKeys: true, inExec: true},
+
+		CmdScript:        {decode: decodeScript, level: levelThree, stores: always, writesKeys: true},
+		CmdScriptEffects: {decode: decodeScriptEffects, level: levelThree, stores: always, writesKeys: true},
 	}
 }
 

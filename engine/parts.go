@@ -64,6 +64,8 @@ type entryScratch struct {
 	rowBuf          []byte
 	// rowBytesWritten is what the entry has used of limits.RowBytesPerEntryMax.
 	rowBytesWritten int64
+	// effectsApplied counts the entry's script effects, and rowsBefore is the hash of the keyspace's rows when it began.
+	effectsApplied, rowsBefore uint64
 }
 
 // reset drops the references to topics and groups, which a load replaces.

@@ -1,8 +1,6 @@
 package engine
 
 import (
-	"math"
-
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -77,30 +75,12 @@ func (e *Engine) add(v *addView, res *Result) error {
 	if t != nil {
 		last = t.last
 	}
-	if last == StreamIDMax {
-		res.Code = errs.StreamExhausted
-		return nil
-	}
-	id := v.id
-	switch v.by {
-	case AddAuto:
-		id = StreamID{}
-	case AddAutoSeq:
-		id.Seq = 0
-		if id.Ms == last.Ms {
-			if last.Seq == math.MaxUint64 {
-				res.Code = errs.StreamIDTooLow
-				return nil
-			}
-			id.Seq = last.Seq + 1
-		}
-	}
-	if v.by != AddAuto && !last.less(id) {
-		res.Code = errs.StreamIDTooLow
+	id, code := addID(v.by, v.id, last)
+	if code != errs.OK {
+		res.Code = code
 		return nil
 	}
 	if t == nil {
-		var code errs.Code
 		if t, code = e.topicNamed(v.key); code != errs.OK {
 			res.Code = code
 			return nil
@@ -125,6 +105,24 @@ func (e *Engine) add(v *addView, res *Result) error {
 	}
 	_, err := e.trim(t, &v.trim)
 	return err
+}
+
+// addID returns the ID of an entry that follows last, or 0-0 if the topic chooses it.
+func addID(by AddID, id, last StreamID) (StreamID, errs.Code) {
+	switch {
+	case last == StreamIDMax:
+		return id, errs.StreamExhausted
+	case by == AddAuto:
+		return StreamID{}, errs.OK
+	case by == AddAutoSeq && id.Ms == last.Ms:
+		id.Seq = last.Seq + 1 // 0 after the highest, which is too low
+	case by == AddAutoSeq:
+		id.Seq = 0
+	}
+	if !last.less(id) {
+		return id, errs.StreamIDTooLow
+	}
+	return id, errs.OK
 }
 
 func (e *Engine) applyStreamSetID(c *StreamSetID, res *Result) error {

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -50,7 +51,10 @@ func sampleStreamCommands() map[string]Command {
 		"call":       &Call{Args: fieldsOf("incrby", "k", "2")},
 		"uploaded":   &Uploaded{Upload: 7, Bytes: 5 << 20},
 		"blpop":      &BlockingCall{Call{DB: 1, Args: fieldsOf("blpop", "k", "0")}},
-		"flush":      &Flush{},
+		"script":     &Script{Request: []byte("request")},
+		"effects": &scriptEffects{position: 1, at: Stamp{Cluster: 2, Wall: 3}, listed: true, rows: 4, streams: 5, reads: []Watch{{"k", 6}},
+			writes: codec.AppendBytes(nil, callOf("incr k").AppendTo(nil)), reply: []byte("reply")},
+		"flush": &Flush{},
 		"exec": &Exec{Watches: []Watch{{"k", 9}}, Ops: []ExecOp{{Command: &StreamAdd{Key: "s", Fields: fieldsOf("a", "b")}},
 			{Query: &Query{Kind: QueryStreamLen, Topic: "s"}}, {Command: &StreamAck{Key: "s", Group: "g", IDs: []StreamID{id(1, 1)}}}}},
 	}

@@ -36,15 +36,7 @@ func (e *Engine) trim(t *topic, c *Trim) (uint64, error) {
 		}
 		all = to == t.next
 	}
-	if c.Approx {
-		if c.Limit > 0 && n > c.Limit {
-			n, all = c.Limit, false
-		}
-		if !all || e.level < levelTwo { // the last run goes with the others, however short it is
-			n -= n % approxRun
-		}
-	}
-	if n == 0 {
+	if n = c.bound(n, all && e.level >= levelTwo); n == 0 {
 		return 0, nil
 	}
 	to, err := e.offsetBehind(t, n, now)
@@ -72,6 +64,20 @@ func (e *Engine) trim(t *topic, c *Trim) (uint64, error) {
 	e.noteKey(t.name)
 	e.dirtRough.Add(64)
 	return n, nil
+}
+
+// bound returns how many of n excess entries are removed. With all, they are the whole stream, and the last run goes however short it is.
+func (t *Trim) bound(n uint64, all bool) uint64 {
+	if !t.Approx {
+		return n
+	}
+	if t.Limit > 0 && n > t.Limit {
+		n, all = t.Limit, false
+	}
+	if !all {
+		n -= n % approxRun
+	}
+	return n
 }
 
 // ackedLooks bounds the entries that one trimming with ACKED looks at: what the groups hold is looked at each time.

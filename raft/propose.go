@@ -35,7 +35,7 @@ func (n *Node) Propose(ctx context.Context, p Proposal) (Reply, error) {
 // Commands submitted through one node are applied in the order in which Submit was called, whoever leads and however
 // often that changes; those that come close together share entries of the log. What is refused with an outcome of None
 // leaves the others where they are. A receive that waits (Proposal.Wait) is not part of the order: it is served when
-// there is something for it. Commands passed to Propose are ordered only by its returning.
+// there is something for it. Neither is an engine.Script. Commands passed to Propose are ordered only by its returning.
 func (n *Node) Submit(p Proposal, done func(Reply, error)) {
 	c, err := n.newCall(p)
 	if err != nil {
@@ -70,7 +70,7 @@ func (n *Node) newCall(p Proposal) (*proposal.Call, error) {
 		return nil, err
 	}
 	switch c.Kind() {
-	case engine.CmdInit, engine.CmdOpenIntake, engine.CmdShrink, engine.CmdExpand, engine.CmdLevel:
+	case engine.CmdInit, engine.CmdOpenIntake, engine.CmdShrink, engine.CmdExpand, engine.CmdLevel, engine.CmdScriptEffects:
 		return nil, errs.New(errs.BadRequest, "command kind %d is not for clients", c.Kind())
 	case engine.CmdAdvance:
 		if !n.cfg.VirtualClock {

@@ -67,6 +67,7 @@ type coalescer struct {
 	env      coalescerEnv
 	lot      *lot
 	pops     pops
+	fence    fence
 	bytesMax int64
 
 	wake  chan struct{}
@@ -205,6 +206,7 @@ func newCoalescer(env coalescerEnv, bytesMax int64) *coalescer {
 		inFlight: make(map[*byte]*Batch, entriesInFlight)}
 	c.lot = newLot(c.signal)
 	c.pops.signal = c.signal
+	c.fence.progress = make(chan struct{}, 1)
 	return c
 }
 
@@ -284,7 +286,7 @@ func (c *coalescer) addPop(o *op) parking {
 func (c *coalescer) enoughLocked() bool {
 	n := len(c.queue) - c.head + len(c.parts) + int(c.pops.pending.Load())
 	switch {
-	case len(c.urgent) > 0 || c.mode != Open || c.bytes >= limits.EntryBytesTarget/2:
+	case len(c.urgent) > 0 || c.fence.due() || c.mode != Open || c.bytes >= limits.EntryBytesTarget/2:
 		return true
 	case len(c.inFlight) == 0:
 		return n >= c.company
@@ -338,7 +340,7 @@ func (c *coalescer) setMode(m Mode) {
 	var queued, parked []*op
 	var flying []*Batch
 	if m == Closed || m == Paused {
-		queued = append(append(queued, c.queue[c.head:]...), c.parts...)
+		queued = append(append(c.fence.close(m == Closed), c.queue[c.head:]...), c.parts...)
 		c.queue, c.head, c.parts, c.bytes = nil, 0, nil, 0
 		c.lanes = nil // what was accepted may go back: the order begins anew
 		parked = append(c.lot.close(), c.pops.close()...)
@@ -475,7 +477,7 @@ func (c *coalescer) next() (*Batch, time.Duration) {
 		wait = company
 	}
 	receives := len(ride)
-	if c.pops.pending.Load() > 0 && c.mode == Open && !c.pressed && len(c.inFlight) < entriesInFlight && (receives > 0 || c.enoughLocked()) {
+	if c.pops.pending.Load() > 0 && c.mode == Open && !c.pressed && len(c.inFlight) < entriesInFlight && (receives > 0 || c.enoughLocked()) && c.fence.beginPops() {
 		c.mu.Unlock()
 		var err error
 		if ride, err = c.pops.take(ride); err != nil {
@@ -483,6 +485,7 @@ func (c *coalescer) next() (*Batch, time.Duration) {
 			return nil, 0
 		}
 		c.mu.Lock()
+		c.fence.endPops()
 	}
 	ops := c.gatherLocked(len(ride) > 0)
 	c.last += len(ride) - receives
@@ -497,7 +500,11 @@ func (c *coalescer) next() (*Batch, time.Duration) {
 		}
 		return nil, wait
 	}
-	return c.build(ops, ride), 0
+	b := c.build(ops, ride)
+	if b == nil {
+		c.entryDone()
+	}
+	return b, 0
 }
 
 func (c *coalescer) setPressed(p bool) {
@@ -521,18 +528,23 @@ func (c *coalescer) gatherLocked(riders bool) []*op {
 	ops := c.urgent
 	c.urgent = nil
 	if c.mode == Open && !c.pressed {
-		size, small := 0, false
+		var size int
+		ops, size = c.fence.takeEffects(ops)
+		small := size > 0
 		for c.head < len(c.queue) {
 			o := c.queue[c.head]
 			n := len(o.cmd) + engine.EntryOverhead
 			if size > 0 && size+n > limits.EntryBytesTarget {
 				break
 			}
+			c.queue[c.head] = nil
+			c.head++
+			if c.fence.hold(o) {
+				continue
+			}
 			size += n
 			ops = append(ops, o)
 			small = small || !ofLargeMessage(o.kind)
-			c.queue[c.head] = nil
-			c.head++
 			c.bytes -= int64(len(o.cmd))
 		}
 		switch {
@@ -553,6 +565,7 @@ func (c *coalescer) gatherLocked(riders bool) []*op {
 	if len(ops) > 0 || riders {
 		c.idle = false
 		c.last = len(ops)
+		c.fence.gathered++
 	}
 	return ops
 }

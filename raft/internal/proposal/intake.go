@@ -528,9 +528,9 @@ func valueBytes(r *engine.Result) int {
 func (in *Intake) complete(number uint64, attempt uint32, reply *Reply, out outcome) {
 	in.mu.Lock()
 	c := in.findLocked(number)
-	if c == nil || c.attempt != attempt && out.kind != replied {
-		// A late outcome of a former attempt. A result is good whoever brings it; anything else says
-		// nothing of the present attempt.
+	if c == nil || c.attempt != attempt && (out.kind != replied || c.first.kind == engine.CmdScript && reply.Index == 0) {
+		// A late outcome of a former attempt. A result from the log is good whoever brings it; anything else says
+		// nothing of the present attempt, in which a script that wrote nothing before may write.
 		if c != nil && out.proposed {
 			c.proposed = true
 		}

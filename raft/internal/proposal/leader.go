@@ -41,6 +41,8 @@ type Leader struct {
 	coal  *coalescer
 	acks  *acks
 	inbox inbox
+
+	scripts scripts
 }
 
 // NewLeader returns a closed Leader.
@@ -49,6 +51,7 @@ func NewLeader(env Env) *Leader {
 	l.acks = &acks{watermark: env.Watermark, zones: env.Holding, intended: env.Intended, closed: true}
 	l.coal = newCoalescer(coalescerEnv{stamp: env.Clock.Stamp, level: env.Engine.Level, propose: env.Propose,
 		pressed: env.Pressed, refuse: env.Refuse, eng: env.Engine, fatal: env.Fatal}, env.BytesMax)
+	l.scripts.l, l.scripts.wake = l, make(chan struct{}, 1)
 	l.coal.lot.expired = l.foundNothing
 	l.coal.pops.empty = l.foundNothing
 	l.coal.pops.length = func(key engine.PopKey) (int, error) { return env.Engine.Poppable(key, env.Clock.Now().Cluster) }
@@ -112,6 +115,10 @@ func (l *Leader) AwaitingZones() int { return l.acks.waiting() }
 
 // accept takes an op on the node that leads, from its own intake or another node's.
 func (l *Leader) accept(o *op) {
+	if o.kind == engine.CmdScript {
+		l.scripts.enqueue(o)
+		return
+	}
 	// A repeat is always proposed: an earlier leader's entry may have leased something under its number.
 	if o.popKeys != nil && !o.repeat && !o.ordered && l.env.Refuse(o.kind, o.stores, o.require) == nil {
 		l.placed(o, l.coal.addPop(o))
@@ -181,7 +188,7 @@ func (l *Leader) Settle(b *Batch, index, term uint64, results []engine.Result) e
 			l.coal.pops.remove(o)
 		}
 		switch {
-		case o.reply.Parked:
+		case o.reply.Parked && o.kind != engine.CmdScriptEffects:
 			// Nothing is recorded under the number, and no entry of an earlier term can come any more: it has not
 			// been proposed, as far as anyone can tell.
 			o.repeat = false
@@ -210,6 +217,7 @@ func (l *Leader) Settle(b *Batch, index, term uint64, results []engine.Result) e
 	}
 	repliedTo(ended)
 	l.acks.advance()
+	l.coal.entryDone()
 	return nil
 }
 

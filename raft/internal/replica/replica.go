@@ -138,6 +138,7 @@ func (r *Replica) Start() (err error) {
 	r.tasks.Go(r.leadership)
 	r.tasks.Go(r.checkpoints)
 	r.tasks.Go(func() { r.Service.Run(r.tasks.Done()) })
+	r.tasks.Go(func() { r.Service.RunScripts(r.tasks.Done()) })
 	r.tasks.Go(func() { r.reads.run(r.tasks.Done()) })
 	return nil
 }

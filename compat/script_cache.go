@@ -1,0 +1,167 @@
+package compat
+
+import (
+	"container/list"
+	"context"
+	"sync"
+
+	"tercet.dev/tercet/compat/internal/pubsub"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/script"
+)
+
+// cachedScript is a script that compiles.
+type cachedScript struct {
+	*script.Script
+	source []byte
+
+	// list and element are its place in the cache, guarded by the cache's lock.
+	list    *scriptList
+	element *list.Element
+}
+
+// scriptCache holds a node's scripts. It is not replicated: a node that lacks a script asks the others.
+//
+// Scripts that have only come with EVAL are evicted separately from those that were loaded or called by name, so that a client
+// that generates scripts cannot evict the scripts of others.
+type scriptCache struct {
+	mu            sync.Mutex
+	bySHA         map[string]*cachedScript
+	inline, named scriptList
+}
+
+// scriptList has its most recently used script at the front.
+type scriptList struct {
+	list.List
+	bytes int
+}
+
+// scriptOverhead is what a script counts beside its source.
+const scriptOverhead = 1 << 10
+
+// get returns a script, or nil. named says that a client has asked for it by its SHA-1.
+func (c *scriptCache) get(sha string, named bool) *cachedScript {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	s := c.bySHA[sha]
+	if s != nil {
+		c.useLocked(s, named)
+	}
+	return s
+}
+
+// load returns the script with the given source, and whether it is new. The text of the error is the reply.
+func (c *scriptCache) load(source []byte, named bool) (s *cachedScript, added bool, err error) {
+	if s = c.get(script.SHA(source), named); s != nil {
+		return s, false, nil
+	}
+	compiled, err := script.Compile(source)
+	if err != nil {
+		return nil, false, err
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if s = c.bySHA[compiled.SHA]; s == nil {
+		if c.bySHA == nil {
+			c.bySHA = map[string]*cachedScript{}
+		}
+		s = &cachedScript{Script: compiled, source: append([]byte{}, source...)}
+		c.bySHA[s.SHA] = s
+	}
+	c.useLocked(s, named)
+	return s, true, nil
+}
+
+func (c *scriptCache) useLocked(s *cachedScript, named bool) {
+	to := &c.inline
+	if named || s.list == &c.named {
+		to = &c.named
+	}
+	if s.list == to {
+		to.MoveToFront(s.element)
+		return
+	}
+	if s.list != nil {
+		s.unlink()
+	}
+	s.list, s.element = to, to.PushFront(s)
+	to.bytes += len(s.source) + scriptOverhead
+	for to.bytes > limits.ScriptCacheBytesMax && to.Len() > 1 {
+		oldest := to.Back().Value.(*cachedScript)
+		oldest.unlink()
+		delete(c.bySHA, oldest.SHA)
+	}
+}
+
+func (s *cachedScript) unlink() {
+	s.list.Remove(s.element)
+	s.list.bytes -= len(s.source) + scriptOverhead
+}
+
+func (c *scriptCache) flush() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.bySHA, c.inline, c.named = nil, scriptList{}, scriptList{}
+}
+
+// The first byte of a broadcast about scripts. The values below these are those of published messages.
+const (
+	// scriptStore is followed by a source.
+	scriptStore = pubsub.Kinds + iota
+	// scriptFetch is followed by a SHA-1. The response is empty, or a 1 and the source.
+	scriptFetch
+	scriptFlush
+	// scriptKill gets a response that is not empty from the node that ended a script.
+	scriptKill
+)
+
+// tellNodes broadcasts a message about scripts and returns the other nodes' responses.
+func (s *Server) tellNodes(kind byte, body []byte) [][]byte {
+	others, ok := s.backend.(Broadcaster)
+	if !ok {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), broadcastTimeout)
+	defer cancel()
+	return others.Broadcast(ctx, append([]byte{kind}, body...))
+}
+
+// received handles what another node's tellNodes sent.
+func (r *scriptRunner) received(payload []byte) []byte {
+	if len(payload) == 0 {
+		return nil
+	}
+	switch body := payload[1:]; payload[0] {
+	case scriptStore:
+		_, _, _ = r.cache.load(body, true) // it compiled at the sender
+	case scriptFetch:
+		if s := r.cache.get(string(body), true); s != nil {
+			return append([]byte{1}, s.source...)
+		}
+	case scriptFlush:
+		r.cache.flush()
+	case scriptKill:
+		if r.kill() {
+			return []byte{1}
+		}
+	}
+	return nil
+}
+
+// findScript returns the script that a client names, from this node or another, or nil.
+func (s *Server) findScript(name []byte) *cachedScript {
+	if len(name) != shaLength {
+		return nil
+	}
+	sha := lower(name)
+	if found := s.scripts.cache.get(sha, true); found != nil {
+		return found
+	}
+	for _, response := range s.tellNodes(scriptFetch, []byte(sha)) {
+		if len(response) > 0 {
+			found, _, _ := s.scripts.cache.load(response[1:], true)
+			return found
+		}
+	}
+	return nil
+}

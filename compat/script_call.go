@@ -1,0 +1,250 @@
+package compat
+
+import (
+	"bytes"
+	"errors"
+	"slices"
+	"strings"
+
+	"tercet.dev/tercet/compat/acl"
+	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/pubsub"
+	"tercet.dev/tercet/compat/resp"
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// This file runs the commands that a script calls, and the other commands of a transaction that has a script.
+
+// scriptCommand runs a command against the speculation. An error aborts the script; the command's own failure is a reply.
+type scriptCommand func(r *scriptRunner, spec *command.Spec, args [][]byte) (kv.Value, error)
+
+// scriptCommands is indexed by command.ID, and nil for a command that scripts cannot call.
+var scriptCommands = make([]scriptCommand, command.Count())
+
+func init() {
+	for i := range kv.Commands() {
+		cmd := &kv.Commands()[i]
+		if strings.HasPrefix(cmd.Name, "flush") {
+			continue
+		}
+		spec := command.Lookup(cmd.Name)
+		for _, s := range append([]*command.Spec{spec}, spec.Subcommands...) {
+			if !strings.HasSuffix(s.Name, "|help") {
+				scriptCommands[s.ID] = dataCommand(cmd)
+			}
+		}
+	}
+	for names, run := range map[string]scriptCommand{
+		"xadd xtrim xdel xlen xrange xrevrange xread": (*scriptRunner).streamCommand,
+		"ping echo":        (*scriptRunner).localCommand,
+		"publish spublish": (*scriptRunner).publish,
+		"select":           (*scriptRunner).selectDB,
+		"time":             (*scriptRunner).time,
+	} {
+		for name := range strings.FieldsSeq(names) {
+			scriptCommands[command.Lookup(name).ID] = run
+		}
+	}
+}
+
+// findInScript returns the command that a script names, or the error.
+func findInScript(args [][]byte) (*command.Spec, string) {
+	switch spec, badSub := command.Find(args); {
+	case spec == nil || badSub:
+		return nil, "ERR Unknown command called from script"
+	case !spec.Arguments(len(args)):
+		return nil, "ERR Wrong number of args calling command from script"
+	default:
+		return spec, ""
+	}
+}
+
+func (r *scriptRunner) callFromScript(args [][]byte) (kv.Value, error) {
+	return r.call(args, r.vm.RESP() == 3)
+}
+
+// allowed implements redis.acl_check_cmd.
+func (r *scriptRunner) allowed(args [][]byte) (bool, error) {
+	spec, text := findInScript(args)
+	if spec == nil {
+		return false, errors.New(text)
+	}
+	verdict, _ := r.c.verdict(spec, args)
+	return verdict == acl.Allowed, nil
+}
+
+func (r *scriptRunner) call(args [][]byte, v3 bool) (kv.Value, error) {
+	spec, text := findInScript(args)
+	if spec == nil {
+		return kv.Error(text), nil
+	}
+	run := scriptCommands[spec.ID]
+	switch {
+	case run == nil && strings.Contains(spec.Flags, "noscript"):
+		return kv.Error("ERR This Valkey command is not allowed from script"), nil
+	case run == nil:
+		return kv.Error("ERR '" + spec.Name + "' is not allowed from scripts in Tercet: send it as a command of its own"), nil
+	}
+	if verdict, object := r.c.verdict(spec, args); verdict != acl.Allowed {
+		text := strings.TrimPrefix(denial(verdict, r.c.user.Name, spec.Name), "NOPERM ")
+		return kv.Error("ERR ACL failure in script: " + text), r.note(noteDenied, []byte(verdict.String()), []byte(object))
+	}
+	if r.readOnly && (spec.Is(command.Write) || spec.Is(command.PubSub)) {
+		return kv.Error("ERR Write commands are not allowed from read-only scripts."), nil
+	}
+	r.c.w.V3 = v3
+	removals := r.spec.StreamRemovals()
+	reply, err := run(r, spec, args)
+	if err == nil && r.spec.StreamRemovals() != removals {
+		words := [][]byte{[]byte(spec.Name)}
+		for _, u := range spec.Keys(nil, args) {
+			words = append(words, args[u.Index])
+		}
+		err = r.note(noteAudit, words[:min(len(words), 1+auditArguments)]...)
+	}
+	return reply, err
+}
+
+func (r *scriptRunner) note(kind noteKind, args ...[]byte) error {
+	for _, arg := range args {
+		r.noted += len(arg) + 4
+	}
+	if r.noted > limits.ScriptEffectsBytesMax {
+		return errScriptTooLarge
+	}
+	r.notes = append(r.notes, scriptNote{kind, args})
+	return nil
+}
+
+// refusal turns an error of the speculation into an error reply, unless it has to abort the script.
+func (r *scriptRunner) refusal(err error) (kv.Value, error) {
+	if r.spec.Ended() {
+		return kv.Null, abortError(err)
+	}
+	e := errs.From(err)
+	return kv.Error(refusalOf(e.Code, e.Text())), nil
+}
+
+func dataCommand(cmd *kv.Command) scriptCommand {
+	name := []byte(cmd.Name)
+	listsKeys := cmd.Name == "keys" || cmd.Name == "scan" || cmd.Name == "randomkey"
+	namesDB := cmd.Name == "move" || cmd.Name == "copy"
+	return func(r *scriptRunner, _ *command.Spec, args [][]byte) (kv.Value, error) {
+		if namesDB && r.databases == 1 && (cmd.Name == "move" || slices.ContainsFunc(args[3:], func(a []byte) bool { return is(a, "db") })) {
+			return kv.Error(errDBRange), nil
+		}
+		args[0] = name
+		reply, err := r.spec.Call(int(r.c.db), cmd, args)
+		if err != nil {
+			return r.refusal(err)
+		}
+		if listsKeys && !r.c.user.AllKeys() {
+			hideKeys(&reply, r.c.user)
+		}
+		return reply, nil
+	}
+}
+
+// hideKeys removes the keys that a user may not read from a reply of KEYS, SCAN or RANDOMKEY.
+func hideKeys(reply *kv.Value, u *acl.User) {
+	hidden := func(v kv.Value) bool { return v.Type == kv.TypeBulk && !u.MayRead(view(v.Bytes)) }
+	switch {
+	case hidden(*reply):
+		*reply = kv.Null
+	case len(reply.Items) == 2 && reply.Items[1].Type == kv.TypeArray:
+		hideKeys(&reply.Items[1], u)
+	default:
+		reply.Items = slices.DeleteFunc(reply.Items, hidden)
+	}
+}
+
+// streamCommand uses the command's own handler for its arguments and its reply.
+func (r *scriptRunner) streamCommand(spec *command.Spec, args [][]byte) (kv.Value, error) {
+	c := &r.c
+	c.w.B = c.w.B[:0]
+	if op, ok := c.build(spec, args); ok {
+		var (
+			result engine.Result
+			answer engine.Answer
+			err    error
+		)
+		if op.command != nil {
+			result, err = r.spec.Apply(op.command)
+		} else {
+			answer, err = r.spec.Query(op.query)
+		}
+		if err != nil {
+			return r.refusal(err)
+		}
+		wordOutcome(&c.w, func(w *resp.Buffer, res *engine.Result, _ *engine.Answer) { op.word(w, res, &answer) }, &result, nil)
+	}
+	reply, _ := parseReply(c.w.B)
+	return reply, nil
+}
+
+func (r *scriptRunner) localCommand(spec *command.Spec, args [][]byte) (kv.Value, error) {
+	r.c.w.B = r.c.w.B[:0]
+	handlers[spec.ID].local(&r.c, args)
+	reply, _ := parseReply(r.c.w.B)
+	return reply, nil
+}
+
+// parseReply converts what a handler has written. The result refers to b.
+func parseReply(b []byte) (v kv.Value, rest []byte) {
+	line, rest, _ := bytes.Cut(b[1:], []byte("\r\n"))
+	n, _ := resp.ParseInt(line)
+	switch {
+	case b[0] == '+':
+		return kv.Value{Type: kv.TypeStatus, Bytes: line}, rest
+	case b[0] == '-':
+		return kv.Value{Type: kv.TypeError, Bytes: line}, rest
+	case b[0] == ':':
+		return kv.Int(n), rest
+	case b[0] == '$' && n >= 0:
+		return kv.Bulk(rest[:n]), rest[n+2:]
+	case b[0] == '*' && n >= 0:
+		v = kv.Array(make([]kv.Value, n))
+	case b[0] == '%':
+		v = kv.Map(make([]kv.Value, 2*n))
+	case b[0] == '*':
+		return kv.NullArray, rest
+	}
+	for i := range v.Items {
+		v.Items[i], rest = parseReply(rest)
+	}
+	return v, rest
+}
+
+// publish leaves the message to the caller's node. The reply can only count the subscribers that the leader has.
+func (r *scriptRunner) publish(spec *command.Spec, args [][]byte) (kv.Value, error) {
+	if len(args[1])+len(args[2]) > limits.BroadcastBytesMax {
+		return kv.Error(errMessageTooLong), nil
+	}
+	note, kind, subscribers := notePublish, pubsub.Channel, 0
+	if spec.Name == "spublish" {
+		note, kind = noteShardPublish, pubsub.Shard
+	}
+	if bus := r.c.s.bus; bus != nil {
+		subscribers = bus.Subscribers(kind, string(args[1]))
+	}
+	return kv.Int(subscribers), r.note(note, args[1], args[2])
+}
+
+func (r *scriptRunner) selectDB(_ *command.Spec, args [][]byte) (kv.Value, error) {
+	switch n, ok := resp.ParseInt(args[1]); {
+	case !ok:
+		return kv.Error(errNotInteger), nil
+	case n < 0 || n >= r.databases:
+		return kv.Error(errDBRange), nil
+	default:
+		r.c.db = uint8(n)
+		return kv.OK, nil
+	}
+}
+
+func (r *scriptRunner) time(*command.Spec, [][]byte) (kv.Value, error) {
+	return kv.Array([]kv.Value{kv.Bulk([]byte(itoa(r.micros / 1e6))), kv.Bulk([]byte(itoa(r.micros % 1e6)))}), nil
+}

@@ -1,0 +1,196 @@
+package compat
+
+import (
+	"slices"
+	"strings"
+
+	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/resp"
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+)
+
+// isScripting reports whether a command is SCRIPT or of the EVAL family.
+func isScripting(spec *command.Spec) bool { return spec.Group == "scripting" }
+
+// isEval reports whether a command runs a script.
+func isEval(spec *command.Spec) bool { return isScripting(spec) && spec.NumKeys != 0 }
+
+// evalCommand returns the handler of a command of the EVAL family, outside a transaction.
+func evalCommand(name string) func(*conn, [][]byte) {
+	spec := command.Lookup(name)
+	return func(c *conn, a [][]byte) {
+		p := &pendingUnit{word: wordScript}
+		step, text := c.parseEval(spec, a, p)
+		if text != "" {
+			c.w.Error(text)
+			return
+		}
+		c.trackReads(trackedAs(queued{spec, a}))
+		c.addUnit(p, &scriptUnit{steps: []scriptStep{step}}, c.answering)
+	}
+}
+
+// trackedAs makes a script count as a read of its declared keys.
+func trackedAs(q queued) queued {
+	if isEval(q.spec) {
+		q.spec = command.Lookup("eval_ro")
+	}
+	return q
+}
+
+// parseEval returns the step of a command of the EVAL family and adds its script to p, or returns the error.
+func (c *conn) parseEval(spec *command.Spec, a [][]byte, p *pendingUnit) (scriptStep, string) {
+	keys, ok := resp.ParseInt(a[2])
+	switch {
+	case !ok:
+		return scriptStep{}, errNotInteger
+	case keys > int64(len(a)-3):
+		return scriptStep{}, "ERR Number of keys can't be greater than number of args"
+	case keys < 0:
+		return scriptStep{}, "ERR Number of keys can't be negative"
+	}
+	var s *cachedScript
+	if strings.HasPrefix(spec.Name, "evalsha") {
+		if s = c.s.findScript(a[1]); s == nil {
+			return scriptStep{}, "NOSCRIPT No matching script. Please use EVAL."
+		}
+	} else {
+		loaded, added, err := c.s.scripts.cache.load(a[1], false)
+		if err != nil {
+			return scriptStep{}, err.Error()
+		}
+		s, p.newScript = loaded, p.newScript || added
+	}
+	if !slices.Contains(p.scripts, s) {
+		p.scripts = append(p.scripts, s)
+	}
+	return scriptStep{db: c.db, readOnly: spec.Is(command.ReadOnly), sha: s.SHA, keys: int(keys), args: a[3:]}, ""
+}
+
+func wordScript(w *resp.Buffer, o *unitOutcome) {
+	if o.state == unitAborted {
+		w.Error(string(o.replies[0]))
+		return
+	}
+	results := o.results(1)
+	wordCall(w, &results[0].Result, nil)
+}
+
+// results returns the replies of n steps as the engine's results of calls.
+func (o *unitOutcome) results(n int) []engine.ExecResult {
+	results := make([]engine.ExecResult, n)
+	for i := range results {
+		if i < len(o.replies) {
+			results[i].Result.Stream = &engine.StreamResult{Value: o.replies[i]}
+		} else {
+			results[i].Result.Code = errs.OutcomeUnknown
+		}
+	}
+	return results
+}
+
+// execScripts executes a transaction that has a script. The script may read what the commands before it write, so the leader runs
+// them all as it runs a script's commands. refused are the errors of commands that the user may no longer run.
+func (c *conn) execScripts(t *transaction, watches []engine.Watch, refused map[int]string) {
+	u := scriptUnit{transaction: true, v3: c.w.V3, watches: watches}
+	p, parts := &pendingUnit{}, make([]execPart, len(t.commands))
+	local, db := false, c.db
+	for i, q := range t.commands {
+		step, text := scriptStep{db: c.db, args: q.args}, refused[i]
+		switch {
+		case text != "":
+		case isEval(q.spec):
+			step, text = c.parseEval(q.spec, q.args, p)
+		case handlers[q.spec.ID].build == nil:
+			parts[i].local, local = q, true
+			c.anticipate(q)
+			continue
+		case scriptCommands[q.spec.ID] == nil:
+			c.db = db
+			c.w.Error("EXECABORT Transaction discarded because of: '" + q.spec.Name + "' cannot be in a transaction with a script")
+			return
+		}
+		if text != "" {
+			w := resp.Buffer{OnError: c.w.OnError}
+			w.Error(text)
+			parts[i].text = w.B
+			continue
+		}
+		parts[i].word, u.steps = wordCall, append(u.steps, step)
+	}
+	c.db = db
+	reads := make([]queued, len(t.commands))
+	for i, q := range t.commands {
+		c.s.metrics.ran(q.spec)
+		reads[i] = trackedAs(q)
+	}
+	c.trackReads(reads...)
+	steps := len(u.steps)
+	p.word = func(w *resp.Buffer, o *unitOutcome) {
+		switch o.state {
+		case unitWatchFailed:
+			w.NullArray()
+		case unitAborted:
+			w.Error("EXECABORT Transaction discarded because of: " + strings.TrimPrefix(string(o.replies[0]), "ERR "))
+		default:
+			c.wordExec(w, parts, o.results(steps))
+		}
+	}
+	c.addUnit(p, &u, local || c.answering)
+}
+
+// anticipate does for a transaction's later commands what a local one will do when its reply is made.
+func (c *conn) anticipate(q queued) {
+	switch q.spec.Name {
+	case "select":
+		if db, text := c.parseSelect(q.args); text == "" {
+			c.db = db
+		}
+	case "script|load":
+		_, _, _ = c.s.scripts.cache.load(q.args[2], true) // its reply has the error
+	}
+}
+
+func cmdScriptLoad(c *conn, a [][]byte) {
+	s, _, err := c.s.scripts.cache.load(a[2], true)
+	if err != nil {
+		c.w.Error(err.Error())
+		return
+	}
+	c.s.tellNodes(scriptStore, s.source)
+	c.w.String(s.SHA)
+}
+
+func cmdScriptExists(c *conn, a [][]byte) {
+	c.w.Array(len(a) - 2)
+	for _, sha := range a[2:] {
+		c.w.Bool01(c.s.findScript(sha) != nil)
+	}
+}
+
+func cmdScriptFlush(c *conn, a [][]byte) {
+	if len(a) > 3 || len(a) == 3 && !is(a[2], "sync") && !is(a[2], "async") {
+		c.w.Error("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
+		return
+	}
+	c.settle() // a script before it in the pipeline would bring its source to the leader again
+	c.s.tellNodes(scriptFlush, nil)
+	c.s.scripts.cache.flush()
+	c.w.OK()
+}
+
+func cmdScriptKill(c *conn, _ [][]byte) {
+	if c.s.scripts.kill() || slices.ContainsFunc(c.s.tellNodes(scriptKill, nil), func(r []byte) bool { return len(r) > 0 }) {
+		c.w.OK()
+		return
+	}
+	c.w.Error("NOTBUSY No scripts in execution right now.")
+}
+
+var scriptHelp = []string{
+	"EXISTS <sha1> [<sha1> ...]", "    Report for each SHA-1 whether a node has the script.",
+	"FLUSH [ASYNC|SYNC]", "    Remove all scripts from the nodes' caches.",
+	"KILL", "    End the running script and discard its writes.",
+	"LOAD <script>", "    Compile a script, cache it on all nodes and return its SHA-1.",
+}

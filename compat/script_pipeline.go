@@ -1,0 +1,158 @@
+package compat
+
+import (
+	"slices"
+
+	"tercet.dev/tercet/compat/acl"
+	"tercet.dev/tercet/compat/resp"
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/raft"
+)
+
+// scriptPipeline holds the consecutive scripts that a connection has read and not yet run. They go to the leader as one request,
+// before the reader submits anything else or reads again. The reader waits for the response: the leader may run a request more than
+// once, so nothing that follows it may be in flight.
+type scriptPipeline struct {
+	units []*pendingUnit
+	// encoded has the units back to back.
+	encoded []byte
+	// user is who has sent the units, and rules are that user's without the passwords.
+	user  *acl.User
+	rules []byte
+}
+
+// pendingUnit is a script or a transaction that awaits its outcome.
+type pendingUnit struct {
+	scripts []*cachedScript
+	// newScript says that the leader is unlikely to have one of the scripts.
+	newScript bool
+	size      int
+	word      func(w *resp.Buffer, o *unitOutcome)
+	// slot takes the reply. Without one it goes to conn.w.
+	slot *slot
+}
+
+// addUnit queues a unit. With alone, it runs the unit at once and leaves the reply in c.w.
+func (c *conn) addUnit(p *pendingUnit, u *scriptUnit, alone bool) {
+	q := &c.scripts
+	if (alone || len(q.units) == 0 || q.user != c.user) && !c.settle() {
+		return
+	}
+	if q.user != c.user {
+		anonymous, _ := c.user.Set("resetpass")
+		q.user, q.rules = c.user, []byte(anonymous.Rules())
+	}
+	before := len(q.encoded)
+	q.encoded = u.appendTo(q.encoded)
+	p.size, q.units = len(q.encoded)-before, append(q.units, p)
+	if !alone {
+		p.slot = c.newSlot()
+		p.slot.silent = c.silence()
+		c.mu.Lock()
+		c.queue = append(c.queue, p.slot)
+		c.mu.Unlock()
+	}
+	if alone || len(q.encoded) >= limits.EntryBytesTarget {
+		c.runScripts()
+	}
+}
+
+// runScripts runs the queued units and completes their replies.
+func (c *conn) runScripts() {
+	q := &c.scripts
+	units, encoded := q.units, q.encoded
+	q.units, q.encoded = nil, nil
+	for withSources := false; len(units) > 0; {
+		request, n := c.scriptRequest(units, encoded, withSources)
+		ctx, cancel := c.requestContext()
+		reply, err := c.s.backend.Propose(ctx, raft.Proposal{Command: request})
+		cancel()
+		c.noteWrite(&reply, err)
+		if err == nil && reply.Code != errs.OK {
+			err = errs.Of(reply.Code)
+		}
+		var response codec.Reader
+		if reply.Stream != nil {
+			response.Rest = reply.Stream.Value
+		}
+		withSources = response.Bool()
+		for _, p := range units[:n] {
+			if err == nil && !response.Failed && len(response.Rest) == 0 {
+				break // the rest has not run
+			}
+			o := readUnitOutcome(&response)
+			if err == nil && response.Failed {
+				err = errs.Of(errs.OutcomeUnknown)
+			}
+			c.completeUnit(p, &o, err)
+			units, encoded = units[1:], encoded[p.size:]
+		}
+		c.flush()
+	}
+}
+
+// scriptRequest encodes a request for the first n units.
+func (c *conn) scriptRequest(units []*pendingUnit, encoded []byte, withSources bool) (cmd []byte, n int) {
+	q := scriptRequest{databases: c.s.databases(), user: []byte(c.scripts.user.Name), rules: c.scripts.rules}
+	var sent []*cachedScript
+	size, sources := 0, 0
+	for _, p := range units {
+		var more []*cachedScript
+		added := 0
+		for _, s := range p.scripts {
+			if (withSources || p.newScript) && !slices.Contains(sent, s) {
+				more, added = append(more, s), added+len(s.source)
+			}
+		}
+		if n > 0 && size+sources+p.size+added > 2*limits.EntryBytesTarget {
+			break
+		}
+		sent, size, sources, n = append(sent, more...), size+p.size, sources+added, n+1
+	}
+	for _, s := range sent {
+		q.sources = append(q.sources, s.source)
+	}
+	q.units = encoded[:size]
+	cmd = (&engine.Script{}).AppendTo(make([]byte, 0, size+sources+len(q.rules)+64))
+	return q.appendTo(cmd), n
+}
+
+// completeUnit carries out a unit's side effects and makes its reply.
+func (c *conn) completeUnit(p *pendingUnit, o *unitOutcome, err error) {
+	w, s := &c.w, p.slot
+	if s != nil {
+		w = &resp.Buffer{V3: s.v3, OnError: c.w.OnError}
+	}
+	if err != nil {
+		w.Error(errorText(err))
+	} else {
+		for _, note := range o.notes {
+			c.carryOut(note)
+		}
+		p.word(w, o)
+	}
+	if s != nil {
+		c.mu.Lock()
+		s.raw, s.ready = w.B, true
+		s.keepLocked(len(s.raw))
+		c.mu.Unlock()
+	}
+}
+
+func (c *conn) carryOut(note scriptNote) {
+	user, a := c.scripts.user.Name, note.args
+	switch note.kind {
+	case notePublish, noteShardPublish:
+		c.s.publish(note.kind == noteShardPublish, a[0], a[1])
+	case noteDenied:
+		c.s.metrics.refused.WithLabelValues("permission").Inc()
+		c.s.aclLog.add(string(a[0]), "lua", string(a[1]), user, c)
+	case noteAudit:
+		if name := string(a[0]); c.s.audits.due(user, name, a[1]) {
+			c.logAudit(name, quoteArguments(a[1:]))
+		}
+	}
+}

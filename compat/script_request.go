@@ -1,0 +1,180 @@
+package compat
+
+import (
+	"encoding/binary"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/kv"
+)
+
+// This file is what a connection sends to the leader's script runner, and what it gets back. Both travel between nodes, and a
+// response is also stored in the log: append only.
+//
+//	request   version=1 | databases | user | rules | n | source × n | unit*
+//	unit      flags (1 transaction, 2 RESP3) | n | (key, version) × n | n | step × n
+//	step      database u8 | read-only u8 | SHA-1, empty for a command | number of keys | n | argument × n
+//	response  sources needed u8 | outcome*
+//	outcome   state u8 | n | encoded kv.Value × n | n | (kind u8, n, argument × n) × n
+const scriptRequestVersion = 1
+
+// shaLength is the length of a SHA-1 in hexadecimal.
+const shaLength = 40
+
+// scriptRequest is consecutive scripts and transactions of one connection.
+type scriptRequest struct {
+	databases int64
+	// user and rules are the caller's ACL user, which the leader may not know.
+	user, rules []byte
+	sources     [][]byte
+	// units are encoded back to back.
+	units []byte
+}
+
+// scriptUnit is atomic: one script, or a transaction that has one.
+type scriptUnit struct {
+	transaction, v3 bool
+	watches         []engine.Watch
+	steps           []scriptStep
+}
+
+// scriptStep is a script, or another command of a transaction.
+type scriptStep struct {
+	db       uint8
+	readOnly bool
+	sha      string
+	// args are a script's keys and arguments, or a command with its name.
+	keys int
+	args [][]byte
+}
+
+// unitOutcome is the result of a unit.
+type unitOutcome struct {
+	state unitState
+	// replies has one for each step, or the error of an aborted unit.
+	replies [][]byte
+	notes   []scriptNote
+}
+
+type unitState uint8
+
+const (
+	unitRan unitState = iota
+	unitWatchFailed
+	// unitAborted has written nothing.
+	unitAborted
+)
+
+// scriptNote is a side effect of a script, which the caller's node carries out once the script has committed.
+type scriptNote struct {
+	kind noteKind
+	args [][]byte
+}
+
+type noteKind uint8
+
+const (
+	// notePublish and noteShardPublish have a channel and a message.
+	notePublish noteKind = iota
+	noteShardPublish
+	// noteDenied has the reason and the object for ACL LOG.
+	noteDenied
+	// noteAudit has the name and the keys of a command that removed stream entries.
+	noteAudit
+)
+
+func appendList(b []byte, list [][]byte) []byte {
+	b = binary.AppendUvarint(b, uint64(len(list)))
+	for _, item := range list {
+		b = codec.AppendBytes(b, item)
+	}
+	return b
+}
+
+func readList(r *codec.Reader) [][]byte {
+	list := make([][]byte, r.Count(1))
+	for i := range list {
+		list[i] = r.Bytes()
+	}
+	return list
+}
+
+func (q *scriptRequest) appendTo(b []byte) []byte {
+	b = append(b, scriptRequestVersion, byte(q.databases))
+	b = codec.AppendBytes(codec.AppendBytes(b, q.user), q.rules)
+	return append(appendList(b, q.sources), q.units...)
+}
+
+func readScriptRequest(b []byte) (q scriptRequest, ok bool) {
+	r := codec.Reader{Rest: b}
+	ok = r.Byte() == scriptRequestVersion
+	q = scriptRequest{databases: int64(r.UpTo(kv.Databases)), user: r.Bytes(), rules: r.Bytes(), sources: readList(&r)}
+	q.units = r.Rest
+	return q, ok && !r.Failed
+}
+
+func (u *scriptUnit) appendTo(b []byte) []byte {
+	var flags byte
+	if u.transaction {
+		flags |= 1
+	}
+	if u.v3 {
+		flags |= 2
+	}
+	b = binary.AppendUvarint(append(b, flags), uint64(len(u.watches)))
+	for _, w := range u.watches {
+		b = binary.AppendUvarint(codec.AppendBytes(b, w.Key), w.Version)
+	}
+	b = binary.AppendUvarint(b, uint64(len(u.steps)))
+	for i := range u.steps {
+		s := &u.steps[i]
+		b = codec.AppendBytes(codec.AppendBool(append(b, s.db), s.readOnly), s.sha)
+		b = appendList(binary.AppendUvarint(b, uint64(s.keys)), s.args)
+	}
+	return b
+}
+
+func readScriptUnit(r *codec.Reader) scriptUnit {
+	flags := r.Flags(2)
+	u := scriptUnit{transaction: flags&1 != 0, v3: flags&2 != 0}
+	for range r.Count(2) {
+		u.watches = append(u.watches, engine.Watch{Key: r.Text(), Version: r.Uvarint()})
+	}
+	u.steps = make([]scriptStep, r.Count(5))
+	for i := range u.steps {
+		s := scriptStep{db: uint8(r.UpTo(kv.Databases - 1)), readOnly: r.Bool(), sha: view(r.Bytes()), keys: int(r.UpTo(1 << 30)), args: readList(r)}
+		if s.keys > len(s.args) || s.sha == "" && len(s.args) == 0 {
+			r.Fail()
+		}
+		u.steps[i] = s
+	}
+	return u
+}
+
+func (o *unitOutcome) appendTo(b []byte) []byte {
+	b = binary.AppendUvarint(appendList(append(b, byte(o.state)), o.replies), uint64(len(o.notes)))
+	for _, n := range o.notes {
+		b = appendList(append(b, byte(n.kind)), n.args)
+	}
+	return b
+}
+
+func readUnitOutcome(r *codec.Reader) unitOutcome {
+	o := unitOutcome{state: unitState(r.UpTo(uint64(unitAborted))), replies: readList(r)}
+	for range r.Count(2) {
+		n := scriptNote{kind: noteKind(r.Byte()), args: readList(r)}
+		if len(n.args) < 2 {
+			r.Fail()
+		}
+		o.notes = append(o.notes, n)
+	}
+	if o.state == unitAborted && len(o.replies) != 1 {
+		r.Fail()
+	}
+	return o
+}
+
+// abortedUnit returns the outcome of a unit that ends with an error reply and has written nothing.
+func abortedUnit(text string) unitOutcome {
+	return unitOutcome{state: unitAborted, replies: [][]byte{[]byte(text)}}
+}

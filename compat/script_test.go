@@ -1,0 +1,358 @@
+package compat
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/redistest"
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/script"
+	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/servertest"
+)
+
+// wantScript runs a script without keys. A want that ends in … is a prefix.
+func (c *client) wantScript(source, want string, args ...string) {
+	c.t.Helper()
+	got := c.do(append([]string{"EVAL", source, "0"}, args...)...)
+	if prefix, partial := strings.CutSuffix(want, "…"); got != want && !(partial && strings.HasPrefix(got, prefix)) {
+		c.t.Errorf("%s %q\n got %s\nwant %s", source, args, short(got), want)
+	}
+}
+
+// callArgs is a script that runs its arguments as a command.
+const callArgs = "return redis.pcall(unpack(ARGV))"
+
+func (c *client) checkInScripts(lines [][2]string) {
+	c.t.Helper()
+	for _, x := range lines {
+		c.wantScript(callArgs, x[1], strings.Fields(x[0])...)
+	}
+}
+
+func TestScriptCommands(t *testing.T) {
+	s, addr := nodeServer(t)
+	c, other := dial(t, addr), dial(t, addr)
+	sha := script.SHA([]byte("return(KEYS[1]..ARGV[1])"))
+	c.check([][2]string{
+		{"EVALSHA " + sha + " 1 a b", "-NOSCRIPT No matching script. Please use EVAL."},
+		{"SCRIPT LOAD return(KEYS[1]..ARGV[1])", "$40|" + sha},
+		{"EVALSHA " + strings.ToUpper(sha) + " 1 a b", "$2|ab"},
+		{"EVALSHA_RO " + sha + " 1 a b", "$2|ab"},
+		{"SCRIPT EXISTS " + sha + " none", "*2|:1|:0"},
+		{"SCRIPT FLUSH ASYNC", "+OK"},
+		{"SCRIPT EXISTS " + sha, "*1|:0"},
+		{"SCRIPT LOAD return(", "-ERR Error compiling script…"},
+		{"SCRIPT KILL", "-NOTBUSY…"},
+		{"EVAL return 2 a", "-ERR Number of keys can't be greater than number of args"},
+		{"EVAL return -1", "-ERR Number of keys can't be negative"},
+		{"EVAL_RO return(redis.call('del','k')) 0", "-ERR Write commands are not allowed from read-only scripts…"},
+	})
+	c.checkInScripts([][2]string{
+		{"SET k 1 EX 100", "+OK"},
+		{"RENAME k n", "+OK"},
+		{"TTL n", ":100"},
+		{"KEYS *", "*1|$1|n"},
+		{"MEMORY USAGE n", ":…"},
+		{"TIME", "*2|$10|…"},
+		{"PING", "+PONG"},
+		{"BLPOP none 0", "$-1"},
+		{"XADD s MAXLEN ~ 10 1-1 f v", "$3|1-1"},
+		{"XREAD STREAMS s 0", "*1|*2|$1|s|*1|*2|$3|1-1|*2|$1|f|$1|v"},
+		{"XADD n * f v", "-WRONGTYPE…"},
+		{"XDEL s nonsense", "-ERR Invalid stream ID…"},
+		{"NOSUCH", "-ERR Unknown command called from script"},
+		{"GET", "-ERR Wrong number of args calling command from script"},
+		{"MULTI", "-ERR This Valkey command is not allowed from script"},
+		{"XACK s g 1-1", "-ERR 'xack' is not allowed from scripts in Tercet…"},
+		{"FLUSHALL", "-ERR 'flushall' is not allowed from scripts in Tercet…"},
+		{"XADD s DELAY 5 * f v", "-ERR XADD with IDMP, DELAY, RETENTION or ACKED is not allowed from scripts in Tercet"},
+		{"COPY s copy", "-ERR COPY of a stream is not allowed from scripts in Tercet"},
+	})
+
+	t.Log("an error keeps the earlier writes, and a limit discards them")
+	c.wantScript("redis.call('incr','n') redis.call('lpush','n','v')", "-WRONGTYPE…")
+	c.wantScript("redis.call('incr','n') local v=string.rep('v',2^20) for i=1,5 do redis.call('set','big'..i,v) end", "-ERR script exceeded its limit of…")
+	c.wantScript("redis.call('incr','n') return string.rep('v',5*2^20)", "-ERR script exceeded its limit of…")
+	c.want("MGET n big1", "*2|$1|2|$-1")
+
+	t.Log("a script that writes nothing is not in the log")
+	before := s.backend.Status().AppliedIndex
+	for range 50 {
+		c.wantScript("return redis.call('rpoplpush','none','other') or redis.call('get','n')", "$1|2")
+	}
+	if n := s.backend.Status().AppliedIndex - before; n > 10 {
+		t.Errorf("50 polls took %d entries", n)
+	}
+
+	t.Log("databases")
+	c.want("SELECT 3", "+OK")
+	c.wantScript("redis.call('xadd','s','9-9','f','v') redis.call('select',4) return redis.call('incr','n')", ":1")
+	c.check([][2]string{{"XLEN s", ":1"}, {"EXISTS n", ":0"}, {"SELECT 4", "+OK"}, {"GET n", "$1|1"}, {"SELECT 0", "+OK"}})
+
+	t.Log("a script wakes blocked clients and reaches subscribers")
+	for _, x := range [][3]string{
+		{"BZPOPMIN z 0", "ZADD z 1 m", "*3|$1|z|$1|m|$1|1"},
+		{"XREAD BLOCK 0 STREAMS s 1-1", "XADD s 2-2 f v", "*1|*2|$1|s|*1|*2|$3|2-2|*2|$1|f|$1|v"},
+	} {
+		other.send(strings.Fields(x[0])...)
+		waitFor(t, "the client to block", func() bool { return s.blocked.Load() == 1 || t.Failed() })
+		c.wantScript(callArgs, "…", strings.Fields(x[1])...)
+		if got := other.reply(); got != x[2] {
+			t.Errorf("%s: %s", x[0], got)
+		}
+	}
+	other.do("SUBSCRIBE", "news")
+	c.wantScript(callArgs, ":1", "PUBLISH", "news", "hello")
+	if got := other.reply(); got != "*3|$7|message|$4|news|$5|hello" {
+		t.Errorf("the subscriber got %s", got)
+	}
+}
+
+func TestScriptsObeyACL(t *testing.T) {
+	_, addr := nodeServer(t)
+	admin, c := dial(t, addr), dial(t, addr)
+	admin.want("MSET app:1 1 secret 2", "+OK")
+	admin.want("ACL SETUSER app on >pw ~app:* &app:* +@all -del (~logs:* +xadd)", "+OK")
+	c.want("AUTH app pw", "+OK")
+	c.check([][2]string{{"EVAL return(1) 1 secret", "-NOPERM…"}})
+	c.checkInScripts([][2]string{
+		{"GET app:1", "$1|1"},
+		{"GET secret", "-ERR ACL failure in script: No permissions to access a key"},
+		{"DEL app:1", "-ERR ACL failure in script: …"},
+		{"PUBLISH news x", "-ERR ACL failure in script: No permissions to access a channel"},
+		{"KEYS *", "*1|$5|app:1"},
+		{"SCAN 0", "*2|$1|0|*1|$5|app:1"},
+		{"XADD logs:1 1-1 f v", "$3|1-1"},
+		{"XLEN logs:1", "-ERR ACL failure in script: …"},
+	})
+	c.wantScript("return {redis.acl_check_cmd('get','app:1'), redis.acl_check_cmd('get','secret') or 0}", "*2|:1|:0")
+	if log := admin.do("ACL", "LOG", "1"); !strings.Contains(log, "|lua|") || !strings.Contains(log, "|logs:1|") {
+		t.Errorf("ACL LOG: %s", log)
+	}
+}
+
+func TestScriptsInPipelinesAndTransactions(t *testing.T) {
+	s, addr := nodeServer(t)
+	c, other := dial(t, addr), dial(t, addr)
+	incr := script.SHA([]byte("return redis.call('incr','n')"))
+	c.do("SCRIPT", "LOAD", "return redis.call('incr','n')")
+
+	before := s.backend.Status().AppliedIndex
+	var pipeline strings.Builder
+	var want []string
+	for i := range 600 {
+		line, reply := "EVALSHA "+incr+" 0", fmt.Sprint(":", i+1)
+		switch {
+		case i%100 == 0:
+			line = "INCR n"
+		case i%3 == 0:
+			line, reply = "MULTI\r\n"+line+"\r\nEXEC", "*1|"+reply
+			want = append(want, "+OK", "+QUEUED")
+		}
+		pipeline.WriteString(line + "\r\n")
+		want = append(want, reply)
+	}
+	c.raw(pipeline.String() + "EVAL return( 0\r\nGET n\r\n")
+	for i, want := range append(want, "-ERR Error compiling", "$3|600") {
+		if got := c.reply(); got != want && !(want[0] == '-' && strings.HasPrefix(got, want)) {
+			t.Fatalf("reply %d: %s, want %s", i, got, want)
+		}
+	}
+	if n := s.backend.Status().AppliedIndex - before; n > 200 {
+		t.Errorf("600 pipelined commands took %d entries", n)
+	}
+
+	exec := func(want string, lines ...string) {
+		t.Helper()
+		c.want("MULTI", "+OK")
+		for _, line := range lines {
+			c.want(line, "+QUEUED")
+		}
+		c.check([][2]string{{"EXEC", want}})
+	}
+	run := "EVALSHA " + incr + " 0"
+	exec("*6|+OK|:6|$3|1-1|-NOSCRIPT No matching script. Please use EVAL.|+PONG|$1|6",
+		"SET n 5", run, "XADD s 1-1 f v", "EVALSHA "+strings.Repeat("0", 40)+" 0", "PING", "GET n")
+	exec("*3|+OK|:1|+OK", "SELECT 1", run, "SELECT 0")
+	exec("-EXECABORT Transaction discarded because of: 'xack' cannot be in a transaction with a script", run, "XACK s g 1-1")
+	exec("-EXECABORT Transaction discarded because of: script exceeded its limit…", run, "EVAL return(string.rep('v',5*2^20)) 0")
+	c.want("WATCH n", "+OK")
+	exec("*1|:7", run)
+	c.want("WATCH n", "+OK")
+	other.want(run, ":8")
+	exec("*-1", run)
+	c.want("GET n", "$1|8")
+}
+
+func TestSlowScriptBlocksOnlyScripts(t *testing.T) {
+	s, addr := nodeServer(t)
+	c, other := dial(t, addr), dial(t, addr)
+	for killed := false; !killed; { // on a busy machine, the script may reach its limit first
+		c.send("EVAL", "redis.call('set','partial',1) while true do redis.call('exists','k') end", "0")
+		reply := make(chan string, 1)
+		go func() { got, _ := readReply(c.r); reply <- got }()
+		waitFor(t, "the script to start", func() bool { return s.scripts.started.Load() != nil || len(reply) > 0 })
+		other.check([][2]string{{"XADD s * f v", "$…"}, {"INCR n", ":…"}})
+		waitFor(t, "the script to end", func() bool { return len(reply) > 0 || other.do("SCRIPT", "KILL") == "+OK" })
+		got := <-reply
+		if killed = strings.Contains(got, "SCRIPT KILL"); !killed && !strings.Contains(got, "exceeded its limit") {
+			t.Fatalf("the script's reply: %s", got)
+		}
+	}
+	c.want("EXISTS partial", ":0")
+}
+
+// Scripts that read and then write race with plain commands on the same keys, through every node and through a change of leader. Each
+// reply is a different number, so none was lost, applied twice, or based on an old value.
+func TestScriptsOnHotKeysThroughFailover(t *testing.T) {
+	nodes := servertest.Nodes(t, 3)
+	leads := func(n *raft.Node) bool { _, leads := n.Leading(); return leads }
+	leader := -1
+	waitFor(t, "a leader", func() bool { leader = slices.IndexFunc(nodes, leads); return leader >= 0 })
+	var addrs []string
+	for i := range nodes {
+		_, addr := start(t, Options{Backend: nodes[(leader+i)%3]})
+		addrs = append(addrs, addr)
+	}
+	const source = `for i = 1, ARGV[1] do redis.call('exists', 'n') end
+		local n = redis.call('get', 'n') + 1
+		redis.call('set', 'n', n)
+		redis.call('xadd', 'events', '*', 'n', n)
+		redis.call('zadd', 'marker', 0, 'm')
+		return n`
+	first := dial(t, addrs[0])
+	first.want("SET n 0", "+OK")
+	first.do("SCRIPT", "LOAD", source)
+	sha := script.SHA([]byte(source))
+
+	var (
+		mu               sync.Mutex
+		seen             = map[int]bool{}
+		stop             atomic.Bool
+		wg               sync.WaitGroup
+		commands         = []string{"EVALSHA " + sha + " 0 0", "EVALSHA " + sha + " 0 0", "EVALSHA " + sha + " 0 3000", "INCR n", "XADD events * n 0", "BZPOPMIN marker 0.01"}
+		done             = make([]atomic.Int64, len(commands))
+		everyoneAdvances = func(what string) {
+			for i := range done {
+				from := done[i].Load()
+				waitFor(t, commands[i]+" "+what, func() bool { return done[i].Load() >= from+5 || t.Failed() })
+			}
+		}
+	)
+	defer wg.Wait()
+	defer stop.Store(true)
+	for i := range 2 * len(commands) {
+		c, kind := dial(t, addrs[1+i/len(commands)]), i%len(commands)
+		wg.Go(func() {
+			for !stop.Load() {
+				got := c.do(strings.Fields(commands[kind])...)
+				n, err := strconv.Atoi(strings.TrimPrefix(got, ":"))
+				mu.Lock()
+				if got[0] == '-' && !strings.HasPrefix(got, "-TRYAGAIN") || err == nil && seen[n] {
+					t.Errorf("%s: %s", commands[kind], got)
+				}
+				if err == nil {
+					seen[n] = true
+				}
+				mu.Unlock()
+				if got[0] != '-' {
+					done[kind].Add(1)
+				}
+			}
+		})
+	}
+	everyoneAdvances("before the failover")
+	if err := nodes[leader].Close(); err != nil {
+		t.Fatal(err)
+	}
+	everyoneAdvances("after the failover")
+	stop.Store(true)
+	wg.Wait()
+	c := dial(t, addrs[1])
+	c.want("INCRBY n 0", fmt.Sprint(":", len(seen)))
+	c.want("XLEN events", fmt.Sprint(":", done[0].Load()+done[1].Load()+done[2].Load()+done[4].Load()))
+
+	t.Log("a script that came with EVAL at one node is found at another")
+	c.wantScript("return 42", ":42")
+	dial(t, addrs[2]).want("EVALSHA "+script.SHA([]byte("return 42"))+" 0", ":42")
+}
+
+func TestGeneratedScriptsDoNotEvictLoadedOnes(t *testing.T) {
+	var cache scriptCache
+	loaded, _, _ := cache.load([]byte("return 0"), true)
+	padding := "--" + strings.Repeat("x", limits.ScriptCacheBytesMax/16)
+	for i := range 20 {
+		if _, _, err := cache.load(fmt.Append(nil, padding, i), false); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if cache.get(loaded.SHA, true) != loaded || len(cache.bySHA) != 16 || cache.inline.bytes > limits.ScriptCacheBytesMax {
+		t.Errorf("%d scripts with %d bytes are cached", len(cache.bySHA), cache.inline.bytes)
+	}
+}
+
+func TestScriptsBeforeFinalize(t *testing.T) {
+	f := newFake()
+	f.status.Level = kv.FirstLevel - 1
+	f.query = func(engine.Query) (engine.Answer, error) { return engine.Answer{}, errs.Of(errs.Unsupported) }
+	_, addr := start(t, Options{Backend: f})
+	dial(t, addr).check([][2]string{{"EVAL return 0", "-ERR 'eval' needs feature level 3…"}, {"SCRIPT LOAD return", "-ERR 'script|load' needs feature level 3…"}})
+}
+
+func TestScriptsPassThrough(t *testing.T) {
+	testenv.Integration(t)
+	r := redistest.Start(t)
+	_, addr := start(t, Options{Backend: servertest.Nodes(t, 1)[0], Upstream: Target(r.Addr()), UpstreamKeep: []string{"order*"}})
+	sha := script.SHA([]byte("return(redis.call('incr','n'))"))
+	dial(t, addr).check([][2]string{
+		{"SCRIPT LOAD return(redis.call('incr','n'))", "$40|" + sha},
+		{"EVALSHA " + sha + " 1 n", ":1"},
+		{"EVALSHA " + sha + " 0", ":2"},
+		{"EVALSHA " + sha + " 1 orders", "-ERR 'evalsha' runs on the upstream only…"},
+		{"SCRIPT DEBUG NO", "+OK"},
+	})
+	if got := r.Do("GET", "n"); got != "2" {
+		t.Errorf("the upstream has %q", got)
+	}
+}
+
+func TestEveryDataCommandRunsInScripts(t *testing.T) {
+	for _, spec := range command.Specs() {
+		switch spec.Group {
+		case "string", "list", "set", "sorted-set", "hash":
+			if scriptCommands[spec.ID] == nil {
+				t.Errorf("%s cannot be called from a script", spec.Name)
+			}
+		}
+	}
+}
+
+func FuzzScriptRequest(f *testing.F) {
+	unit := scriptUnit{transaction: true, watches: []engine.Watch{{Key: "k", Version: 1}}, steps: []scriptStep{{sha: "x", keys: 1, args: [][]byte{{'k'}}}}}
+	f.Add((&scriptRequest{databases: 16, units: unit.appendTo(nil)}).appendTo(nil))
+	f.Add((&unitOutcome{replies: [][]byte{{0}}, notes: []scriptNote{{args: [][]byte{{'c'}, {'m'}}}}}).appendTo(nil))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if q, ok := readScriptRequest(b); ok {
+			r := codec.Reader{Rest: q.units}
+			if u := readScriptUnit(&r); !r.Failed && len(u.appendTo(nil))+len(r.Rest) != len(q.units) {
+				t.Errorf("a unit does not encode as it was read: %+v", u)
+			}
+		}
+		r := codec.Reader{Rest: b}
+		if o := readUnitOutcome(&r); !r.Failed && len(o.appendTo(nil))+len(r.Rest) != len(b) {
+			t.Errorf("an outcome does not encode as it was read: %+v", o)
+		}
+	})
+}

@@ -1,0 +1,165 @@
+package engine
+
+import (
+	"encoding/binary"
+	"math"
+
+	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// The kinds of scripts. The engine does not run scripts: the leader runs them on a Speculation and proposes their effects.
+const (
+	CmdScript        Kind = 100
+	CmdScriptEffects Kind = 101
+)
+
+// Script asks the leader to run scripts. It never enters the log, where it is refused: the leader answers it without an entry, or
+// proposes its effects under its number. Result.Stream.Value is the reply.
+type Script struct {
+	// Request is opaque to the engine. It extends to the end of the encoded command.
+	Request []byte
+}
+
+// Kind implements Command.
+func (c *Script) Kind() Kind { return CmdScript }
+
+// AppendTo implements Command.
+func (c *Script) AppendTo(b []byte) []byte {
+	return append(append(b, byte(CmdScript), commandVersion), c.Request...)
+}
+
+func decodeScript(r *reader) Command { return &Script{Request: r.Take(uint64(len(r.Rest)))} }
+
+// ScriptRequest returns the Request of an encoded Script.
+func ScriptRequest(cmd []byte) []byte { return cmd[2:] }
+
+func refuseScript(_ *Engine, _ reader, _ uint32, res *Result) error {
+	res.Code = errs.BadRequest
+	return nil
+}
+
+// scriptEffects is what the scripts of one request did. If what they read is unchanged, the writes are applied and the result is
+// reply. Otherwise nothing happens, and the result is Parked, so that the leader can use the number again.
+//
+//	position | cluster ms | wall ms | rows | streams | listed u8 | n | (name, version) × n | writes | reply
+type scriptEffects struct {
+	// position counts the effects of the same speculation before these, which must all have been applied in this entry.
+	position uint64
+	// at is the time at which the scripts ran, and at which their data commands are applied.
+	at Stamp
+	// listed is set if a script has listed or counted keys. The hash of the keyspace's rows must then have been rows when this entry
+	// began.
+	listed bool
+	rows   uint64
+	// streams is how many streams the writes create.
+	streams uint64
+	// reads are the keys that no earlier effects of the speculation have read, with their keyVersion.
+	reads []Watch
+	// writes are length-prefixed commands.
+	writes []byte
+	reply  []byte
+}
+
+func (c *scriptEffects) Kind() Kind { return CmdScriptEffects }
+
+func (c *scriptEffects) AppendTo(b []byte) []byte {
+	b = append(b, byte(CmdScriptEffects), commandVersion)
+	for _, n := range [...]uint64{c.position, uint64(c.at.Cluster), uint64(c.at.Wall), c.rows, c.streams} {
+		b = binary.AppendUvarint(b, n)
+	}
+	b = binary.AppendUvarint(codec.AppendBool(b, c.listed), uint64(len(c.reads)))
+	for _, w := range c.reads {
+		b = binary.AppendUvarint(codec.AppendBytes(b, w.Key), w.Version)
+	}
+	return codec.AppendBytes(codec.AppendBytes(b, c.writes), c.reply)
+}
+
+func decodeScriptEffects(r *reader) Command {
+	c := &scriptEffects{position: r.Uvarint(), at: Stamp{Cluster: int64(r.UpTo(1 << 60)), Wall: int64(r.UpTo(1 << 60))}, rows: r.Uvarint(),
+		streams: r.UpTo(limits.TopicsMax), listed: r.Bool(), reads: r.execWatches(), writes: r.Bytes(), reply: r.Bytes()}
+	for writes := newReader(c.writes); len(writes.Rest) > 0; {
+		if cmd := writes.Bytes(); len(cmd) < 2 || !scriptWrite(Kind(cmd[0])) {
+			r.Fail()
+			break
+		}
+	}
+	return c
+}
+
+func scriptWrite(k Kind) bool {
+	return k == CmdCall || k == CmdStreamAdd || k == CmdStreamTrim || k == CmdStreamDelete
+}
+
+// keyVersion returns a number that changes whenever a key does, and 0 for a missing key. Unlike WATCH, a script does not care
+// whether a missing key has existed in between.
+func (e *Engine) keyVersion(name string, now int64) (version uint64, expiresAt int64) {
+	if t := e.topicAt(name, now); t != nil {
+		return t.changed + 1, t.expireAt
+	}
+	if stat := e.stat(name, now); stat.Kind != kv.KindNone {
+		return stat.Version + 1, stat.Expiry.At
+	}
+	return 0, 0
+}
+
+// upToDate reports whether the effects are those that the scripts would have at this place in the log.
+func (e *Engine) upToDate(c *scriptEffects) bool {
+	if c.position != e.effectsApplied || c.listed && c.rows != e.rowsBefore || c.streams > 0 && len(e.topics)+int(c.streams) > limits.TopicsMax {
+		return false
+	}
+	for _, read := range c.reads {
+		version, expiresAt := e.keyVersion(read.Key, c.at.Cluster)
+		if version != read.Version || expiresAt != 0 && expiresAt <= e.stamp.Cluster {
+			return false
+		}
+	}
+	return true
+}
+
+func (e *Engine) applyScriptEffects(r reader, end uint32, res *Result) error {
+	c := decodeScriptEffects(&r).(*scriptEffects)
+	if r.Err() != nil || e.level < levelThree {
+		res.Code = errs.BadRequest
+		return nil
+	}
+	if !e.upToDate(c) {
+		res.Code, res.Parked = errs.KeyChanged, true
+		return nil
+	}
+	e.effectsApplied++
+	end -= uint32(codec.UvarintLen(uint64(len(c.reply))) + len(c.reply))
+	for writes := newReader(c.writes); len(writes.Rest) > 0; {
+		cmd := writes.Bytes()
+		var err error
+		if Kind(cmd[0]) == CmdCall {
+			err = e.applyCallAt(cmd, c.at)
+		} else {
+			err = e.command(cmd, end-uint32(len(writes.Rest)+len(cmd)), new(Result))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	res.Stream = &StreamResult{Value: append([]byte{}, c.reply...)}
+	return nil
+}
+
+// applyCallAt applies an encoded Call as of an earlier time, and discards its reply.
+func (e *Engine) applyCallAt(encoded []byte, at Stamp) error {
+	decoded, err := DecodeCommand(encoded)
+	if err == nil {
+		c := decoded.(*Call)
+		var cmd *kv.Command
+		if cmd, err = e.callable(c.Args, true); err == nil {
+			k := e.keyspaceAt(int(c.DB), at.Cluster)
+			k.Wall, k.Room = at.Wall, math.MaxInt
+			if _, err = k.Run(cmd, c.Args); errs.CodeOf(err) == errs.Internal {
+				return err
+			}
+		}
+	}
+	return nil
+}

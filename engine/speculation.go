@@ -1,0 +1,267 @@
+package engine
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"math"
+	"math/rand/v2"
+
+	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// Speculation runs commands on a private overlay of the applied state, at a fixed time, and records what they read and write. It
+// holds the engine's lock for one command at a time. If an entry changes a key that it has read, its next command fails, so
+// commands never see an inconsistent state.
+//
+// The commands of a request are followed by Commit or Skip. A Speculation is not safe for concurrent use, and an engine has at most one.
+type Speculation struct {
+	e   *Engine
+	now Stamp
+	// overlay runs commands on rows.
+	overlay kv.Keyspace
+	rows    *kv.Overlay
+
+	// Guarded by the engine's lock, of which the speculation's goroutine takes the read side.
+	//
+	// keys are the names that were read, and whether they were written. stale is set once an entry has changed one.
+	keys  map[string]bool
+	stale bool
+
+	// hash is that of the applied rows at the start. listed is set once a command has depended on all keys.
+	hash   uint64
+	listed bool
+	// streams has the streams that were opened, and nil for those that were deleted. streamNames only grows.
+	streams     map[string]*streamOverlay
+	streamNames map[string]bool
+	created     int
+	removals    int
+	changes     int
+
+	// effects are those of the current request, readBytes bounds the size of their reads, and stores says that they add data.
+	effects   scriptEffects
+	readBytes int
+	stores    bool
+	begun     savepoint
+	encoded   []byte
+
+	// err ends the speculation.
+	err error
+}
+
+type savepoint struct {
+	effects   scriptEffects
+	readBytes int
+	stores    bool
+}
+
+var (
+	errConflict   = errors.New("a key changed during the speculation")
+	errRolledBack = errors.New("the speculation was rolled back")
+)
+
+// Speculate starts a speculation, which the caller must close.
+func (e *Engine) Speculate(now Stamp) *Speculation {
+	s := &Speculation{e: e, keys: map[string]bool{}, streams: map[string]*streamOverlay{}, streamNames: map[string]bool{}}
+	s.rows = kv.NewScratch(appliedRows{e})
+	e.mu.RLock()
+	defer e.mu.RUnlock()
+	s.now = Stamp{Cluster: max(now.Cluster, e.stamp.Cluster), Wall: max(now.Wall, e.stamp.Wall)}
+	s.overlay = kv.Keyspace{Rows: s.rows, Streams: (*overlayStreams)(s), Now: s.now.Cluster, Wall: s.now.Wall, Version: math.MaxInt64,
+		Room: limits.ScriptMemoryBytesMax / 4, OnRead: s.read, OnChange: s.changed}
+	s.hash = e.rows.Hash
+	e.speculation.Store(s)
+	return s
+}
+
+// appliedRows reads the engine's rows as they are at each call.
+type appliedRows struct{ e *Engine }
+
+func (r appliedRows) Get(key []byte) ([]byte, bool, error) { return r.e.rows.Get(key) }
+
+func (r appliedRows) Scan(from, to []byte, visit func(key, value []byte) bool) error {
+	return r.e.rows.Scan(from, to, visit)
+}
+
+// Close ends the speculation.
+func (s *Speculation) Close() { s.e.speculation.CompareAndSwap(s, nil) }
+
+// invalidate tells the speculation what an entry has changed; nil stands for everything. The engine's lock is held.
+func (s *Speculation) invalidate(fx *Effects) {
+	if s == nil {
+		return
+	}
+	if s.stale = s.stale || fx == nil || fx.Flushed != 0; s.stale {
+		return
+	}
+	for _, names := range [...][]string{fx.Keys, fx.Appended} {
+		for _, name := range names {
+			if _, read := s.keys[name]; read {
+				s.stale = true
+				return
+			}
+		}
+	}
+}
+
+// Now returns the time at which the commands run.
+func (s *Speculation) Now() Stamp { return s.now }
+
+// Ended reports whether the speculation takes no more commands. Unless there was a Conflict, the request can still be committed.
+func (s *Speculation) Ended() bool { return s.err != nil }
+
+// Conflict reports whether the speculation ended because an entry changed what it had read.
+func (s *Speculation) Conflict() bool { return errors.Is(s.err, errConflict) }
+
+// Wrote reports whether the current request has changed anything.
+func (s *Speculation) Wrote() bool { return len(s.effects.writes) > 0 }
+
+// Size bounds the encoded effects of the current request, without the reply.
+func (s *Speculation) Size() int { return s.readBytes + len(s.effects.writes) }
+
+// Streams returns the names that stream commands have used. The map grows until Close.
+func (s *Speculation) Streams() map[string]bool { return s.streamNames }
+
+// StreamRemovals returns a number that rises when a command removes entries of a stream, or deletes, renames or expires one.
+func (s *Speculation) StreamRemovals() int { return s.removals }
+
+// Begin sets the point that Rollback returns to.
+func (s *Speculation) Begin() { s.begun = savepoint{s.effects, s.readBytes, s.stores} }
+
+// Rollback removes the commands since Begin from the request's effects. The overlay cannot undo them, so the speculation ends.
+func (s *Speculation) Rollback() {
+	s.effects, s.readBytes, s.stores = s.begun.effects, s.begun.readBytes, s.begun.stores
+	if s.err == nil {
+		s.err = errRolledBack
+	}
+}
+
+// Commit returns the command that applies the current request's effects and has reply as its result, and whether it adds data. The
+// commands of a speculation must be proposed in their order, in one entry.
+func (s *Speculation) Commit(reply []byte) (cmd []byte, stores bool) {
+	s.effects.at, s.effects.reply = s.now, reply
+	cmd, stores = s.effects.AppendTo(make([]byte, 0, s.Size()+len(reply)+64)), s.stores
+	s.effects = scriptEffects{position: s.effects.position + 1, reads: s.effects.reads[:0], writes: s.effects.writes[:0]}
+	s.readBytes, s.stores = 0, false
+	return cmd, stores
+}
+
+// Skip forgets the current request, when neither it nor an earlier one has written.
+func (s *Speculation) Skip() {
+	s.e.mu.RLock()
+	defer s.e.mu.RUnlock()
+	clear(s.keys)
+	clear(s.streams)
+	s.effects, s.readBytes = scriptEffects{reads: s.effects.reads[:0], writes: s.effects.writes}, 0
+	s.hash, s.listed, s.stale = s.e.rows.Hash, false, false
+}
+
+// locked runs one command. An error that is not the command's refusal ends the speculation.
+func (s *Speculation) locked(command func() error) (err error) {
+	e := s.e
+	e.mu.RLock()
+	defer e.mu.RUnlock()
+	defer func() { err = cmp.Or(s.err, err) }()
+	defer e.recoverPageFault(&s.err)
+	switch {
+	case s.err != nil:
+	case e.Err() != nil:
+		s.err = e.Err()
+	case s.stale || s.listed && e.rows.Hash != s.hash:
+		s.err = errConflict
+	default:
+		if err = command(); errs.CodeOf(err) == errs.Internal {
+			s.err = err
+		} else if s.Size() > limits.ScriptEffectsBytesMax || s.rows.Bytes() > limits.ScriptRowBytesMax {
+			s.err = errs.Of(errs.MessageTooLarge)
+		}
+	}
+	return err
+}
+
+// read records the version of a key when a command first looks at it.
+func (s *Speculation) read(db int, key []byte) {
+	if _, known := s.keys[string(key)]; known && db == 0 && !kv.Qualified(key) {
+		return // without an allocation
+	}
+	name := kv.Qualify(db, key)
+	if _, known := s.keys[name]; known {
+		return
+	}
+	version, _ := s.e.keyVersion(name, s.now.Cluster)
+	s.keys[name] = false
+	s.effects.reads = append(s.effects.reads, Watch{Key: name, Version: version})
+	s.readBytes += len(name) + 3 + binary.MaxVarintLen64
+}
+
+func (s *Speculation) changed(db int, key []byte, _ kv.Kind) {
+	s.changes++
+	if db != 0 || kv.Qualified(key) || !s.keys[string(key)] {
+		s.keys[kv.Qualify(db, key)] = true
+	}
+}
+
+func (s *Speculation) record(c Command, stores bool) {
+	s.encoded = c.AppendTo(s.encoded[:0])
+	s.effects.writes = codec.AppendBytes(s.effects.writes, s.encoded)
+	s.stores = s.stores || stores
+}
+
+// Unchanged reports whether the watched keys of a transaction still have their versions.
+func (s *Speculation) Unchanged(watches []Watch) (unchanged bool, err error) {
+	if len(watches) == 0 {
+		return true, nil
+	}
+	err = s.locked(func() error {
+		for _, w := range watches {
+			s.read(kv.Split([]byte(w.Key)))
+			if s.keys[w.Key] || s.e.version(w.Key, s.now.Cluster) != w.Version {
+				return nil
+			}
+		}
+		unchanged = true
+		return nil
+	})
+	return unchanged, err
+}
+
+// Call runs a command of internal/kv. An error is the command's refusal, unless the speculation has Ended.
+func (s *Speculation) Call(db int, cmd *kv.Command, args [][]byte) (reply kv.Value, err error) {
+	err = s.locked(func() (err error) {
+		if cmd.MinLevel() > s.e.level {
+			return errs.Of(errs.Unsupported)
+		}
+		switch cmd.Name {
+		case "dbsize", "keys", "randomkey", "scan":
+			if s.listed, s.effects.listed, s.effects.rows = true, true, s.hash; s.e.rows.Hash != s.hash {
+				s.err = errConflict
+				return nil
+			}
+		}
+		before := s.changes
+		s.overlay.DB, s.overlay.Seed = db, rand.Uint64() // no random command is replicated
+		if reply, err = s.overlay.Run(cmd, args); s.changes != before {
+			s.record(&Call{DB: uint8(db), Args: replicated(args, &reply)}, cmd.Stores())
+		}
+		return err
+	})
+	return reply, err
+}
+
+// replicated returns the command that has the same effect on every replica as args had with that reply.
+func replicated(args [][]byte, reply *kv.Value) [][]byte {
+	if string(args[0]) != "spop" {
+		return args
+	}
+	args = [][]byte{[]byte("srem"), args[1]}
+	if reply.Type == kv.TypeBulk {
+		return append(args, reply.Bytes)
+	}
+	for i := range reply.Items {
+		args = append(args, reply.Items[i].Bytes)
+	}
+	return args
+}

@@ -1,0 +1,100 @@
+package proposal
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"tercet.dev/tercet/engine"
+)
+
+func TestFenceHoldsOnlyWhatCanConflict(t *testing.T) {
+	c := newFedCoalescer(t)
+	stopped := make(chan struct{})
+	close(stopped)
+	bring := func(number uint64, change func(o *op)) *op {
+		o := publishOp(number, 10, &c.out)
+		change(o)
+		c.enqueue(o)
+		return o
+	}
+	entry := func(want ...uint64) {
+		t.Helper()
+		var got []uint64
+		if b, _ := c.next(); b != nil {
+			for _, o := range b.ops {
+				got = append(got, o.number)
+			}
+			c.take(b.entry)
+			c.company = 0
+		}
+		if !slices.Equal(got, want) {
+			t.Fatalf("the entry has ops %v, want %v", got, want)
+		}
+	}
+	write := func(o *op) { o.kind, o.writesKeys = engine.CmdCall, true }
+
+	bring(1, write)
+	entry(1)
+	if c.raiseFence(stopped, map[string]bool{"hot": true}) {
+		t.Fatal("scripts may run before an earlier entry is applied")
+	}
+	c.entryDone()
+	if !c.awaitEffects(stopped) {
+		t.Fatal("scripts may not run after the earlier entry was applied")
+	}
+	bring(2, func(o *op) { write(o); o.ordered, o.floor = true, 2 })
+	bring(3, func(o *op) { o.ordered, o.after, o.floor = true, 2, 2 })
+	bring(4, func(*op) {})
+	bring(5, func(o *op) { o.topic = []byte("hot") })
+	bring(6, func(o *op) { o.intake, o.ordered, o.floor = o.intake+1, true, 6 })
+	entry(4, 6)
+	c.entryDone()
+
+	c.lowerFence([]*op{publishOp(7, 10, &c.out)})
+	if c.raiseFence(stopped, nil) || c.fence.up {
+		t.Fatal("the next fence has overtaken the ops that the last one held")
+	}
+	entry(7, 2, 3, 5)
+	if c.awaitEffects(stopped) {
+		t.Fatal("the next scripts may run before the effects are applied")
+	}
+	c.entryDone()
+	if !c.raiseFence(stopped, nil) {
+		t.Fatal("the fence cannot be raised again")
+	}
+	bring(8, write)
+	entry()
+	c.setMode(Closed)
+	if out, ended := c.out.of(8); !ended || out.kind != again || out.proposed {
+		t.Errorf("a held op after the end of the term: %+v, %t", out, ended)
+	}
+}
+
+// keptOps is a sender that delivers nothing.
+type keptOps struct{ ops []*op }
+
+func (k *keptOps) send(_ engine.NodeID, ops []*op) bool { k.ops = append(k.ops, ops...); return true }
+
+func (k *keptOps) withdraw(engine.NodeID, *op) {}
+
+// The new leader may run the script with another result, and write.
+func TestLateReplyOfAScriptThatWroteNothingIsIgnored(t *testing.T) {
+	sent := &keptOps{}
+	in := newIntake("self", sent, time.Now, 1<<20)
+	in.opened(1)
+	in.SetRoute(Route{Node: "old", Term: 1})
+	var reply *Reply
+	in.submit(&Call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdScript}}, notify: func(c *Call) { reply = c.reply }})
+	in.SetRoute(Route{Node: "new", Term: 2})
+	in.flush()
+	if len(sent.ops) != 2 || !sent.ops[1].repeat {
+		t.Fatalf("attempts: %+v", sent.ops)
+	}
+	sent.ops[0].end(outcome{kind: replied})
+	sent.ops[1].reply.Index = 9
+	sent.ops[1].end(outcome{kind: replied})
+	if reply == nil || reply.Index != 9 {
+		t.Errorf("the caller got %+v, want the reply from the log", reply)
+	}
+}

@@ -1,0 +1,236 @@
+package proposal
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// ScriptFunc runs the request of an engine.Script against a speculation and returns its reply. Calls do not overlap.
+type ScriptFunc func(s *engine.Speculation, request []byte) (reply []byte)
+
+const (
+	// contentionMemory is for how long after a conflict batches run behind the fence.
+	contentionMemory = time.Second
+	// fenceMax is how long the fence stays up for a slow batch.
+	fenceMax = 25 * time.Millisecond
+	// A request that has had exclusiveAfter conflicts keeps the fence up for as long as it runs.
+	exclusiveAfter = 2
+	// conflictsMax is for how long a request is run again after its first conflict.
+	conflictsMax = 3 * time.Second
+)
+
+// scripts is the leader's script queue. One goroutine takes all waiting requests as a batch, runs them back to back on one
+// speculation, proposes their effects in one entry, and waits until that entry is applied. See docs/scripts-design.md.
+type scripts struct {
+	l    *Leader
+	fn   atomic.Pointer[ScriptFunc]
+	wake chan struct{}
+
+	mu sync.Mutex
+	// retries go before queue.
+	retries, queue []*scriptCall
+	bytes          int64
+	// contended is until when batches run behind the fence, and streams are the streams of the last batch with a conflict.
+	contended time.Time
+	streams   map[string]bool
+}
+
+// scriptCall is a request on its way through the queue. It is the origin of the op that carries its effects.
+type scriptCall struct {
+	s         *scripts
+	o         *op
+	conflicts int
+	// since is the time of the first conflict.
+	since time.Time
+	// streams are those that its last batch used.
+	streams map[string]bool
+}
+
+// OnScript sets what runs scripts. Until then they are sent back to their origins.
+func (l *Leader) OnScript(fn ScriptFunc) { l.scripts.fn.Store(&fn) }
+
+// RunScripts runs scripts until stop is closed.
+func (l *Leader) RunScripts(stop <-chan struct{}) {
+	s := &l.scripts
+	for {
+		calls, fenced, streams := s.take()
+		if len(calls) == 0 {
+			select {
+			case <-s.wake:
+				continue
+			case <-stop:
+				return
+			}
+		}
+		if fenced && !l.coal.raiseFence(stop, streams) {
+			return
+		}
+		s.runBatch(calls, fenced)
+		if !l.coal.awaitEffects(stop) {
+			return
+		}
+	}
+}
+
+func (s *scripts) enqueue(o *op) {
+	if !s.l.coal.isOpen() {
+		o.endAgain(false)
+		return
+	}
+	err := s.l.env.Refuse(o.kind, false, o.require)
+	s.mu.Lock()
+	if err == nil && !o.repeat && s.bytes > 0 && s.bytes+int64(len(o.cmd)) > s.l.env.BytesMax {
+		err = &errs.Error{Code: errs.Overloaded, Message: "the leader's script queue is full", RetryAfter: time.Second}
+	}
+	if err == nil {
+		s.queue = append(s.queue, &scriptCall{s: s, o: o})
+		s.bytes += int64(len(o.cmd))
+	}
+	s.mu.Unlock()
+	if err != nil {
+		o.end(outcome{kind: refused, err: err})
+	}
+	s.signal()
+}
+
+func (s *scripts) signal() {
+	select {
+	case s.wake <- struct{}{}:
+	default:
+	}
+}
+
+// take empties the queue and says whether its requests need the fence.
+func (s *scripts) take() (calls []*scriptCall, fenced bool, streams map[string]bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	calls, fenced = append(s.retries, s.queue...), len(s.retries) > 0 || time.Now().Before(s.contended)
+	s.retries, s.queue, s.bytes = nil, nil, 0
+	return calls, fenced, s.streams
+}
+
+// putBack returns requests for which a batch had no room to the head of the queue.
+func (s *scripts) putBack(calls []*scriptCall) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, c := range calls {
+		s.bytes += int64(len(c.o.cmd))
+	}
+	s.queue = append(calls, s.queue...)
+}
+
+func (s *scripts) runBatch(calls []*scriptCall, fenced bool) {
+	coal, env := s.l.coal, &s.l.env
+	fn, epoch := s.fn.Load(), coal.openEpoch()
+	if fn == nil || epoch == 0 {
+		coal.lowerFence(nil)
+		for _, c := range calls {
+			c.o.endAgain(false)
+		}
+		return
+	}
+	exclusive := calls[0].conflicts >= exclusiveAfter
+	if fenced && !exclusive {
+		defer time.AfterFunc(fenceMax, func() { coal.lowerFence(nil) }).Stop()
+	}
+	spec := env.Engine.Speculate(env.Clock.Now())
+	var effects, reads []*op
+	var conflicted *scriptCall
+	size, began, n := 0, time.Now(), 0
+	for ; n < len(calls); n++ {
+		c := calls[n]
+		o := c.o
+		if n > 0 && (spec.Ended() || size >= limits.EntryBytesTarget || time.Since(began) >= limits.ScriptBatchTime || exclusive && c.conflicts < exclusiveAfter) {
+			break
+		}
+		if o.dropped.Load() || o.phase.Load() != phaseProposed && !o.phase.CompareAndSwap(phaseQueued, phaseProposed) {
+			o.endAgain(false)
+			continue
+		}
+		c.streams = spec.Streams()
+		reply := (*fn)(spec, engine.ScriptRequest(o.cmd))
+		if spec.Conflict() {
+			conflicted = c
+			continue
+		}
+		// A repeat is always proposed: only the log knows whether an earlier attempt was applied.
+		if !spec.Wrote() && len(effects) == 0 && !o.repeat {
+			o.reply.Stream = &engine.StreamResult{Value: reply}
+			reads = append(reads, o)
+			spec.Skip()
+			continue
+		}
+		cmd, stores := spec.Commit(reply)
+		if size += len(cmd) + engine.EntryOverhead; size > commandBytesMax && len(effects) > 0 {
+			break
+		}
+		effects = append(effects, c.effects(cmd, stores))
+	}
+	spec.Close()
+	s.putBack(calls[n:])
+	coal.lowerFence(effects)
+	if conflicted != nil {
+		conflicted.retry()
+	}
+	if len(reads) > 0 {
+		env.Confirm(func(err error) { s.answerReads(reads, err == nil && coal.openEpoch() == epoch) })
+	}
+}
+
+// answerReads ends requests that wrote nothing, once it is known whether this node led when they ran (R7).
+func (s *scripts) answerReads(ops []*op, led bool) {
+	for _, o := range ops {
+		if led {
+			o.end(outcome{kind: replied})
+		} else {
+			o.endAgain(false)
+		}
+	}
+}
+
+// effects returns the op that takes the request's place in the log, under the same number.
+func (c *scriptCall) effects(cmd []byte, stores bool) *op {
+	o := c.o
+	require := o.require
+	if require == AllZones && !stores {
+		require = InSyncZones // as for any command that only removes data
+	}
+	return &op{request: request{cmd: cmd, kind: engine.CmdScriptEffects, stores: stores, require: require},
+		intake: o.intake, number: o.number, lowest: o.lowest, repeat: o.repeat, from: c}
+}
+
+// finish implements origin.
+func (c *scriptCall) finish(effects *op, out outcome) {
+	if out.kind == replied && effects.reply.Parked {
+		c.retry()
+		return
+	}
+	c.o.reply = effects.reply
+	c.o.end(out)
+}
+
+// retry queues a request again whose reads were out of date.
+func (c *scriptCall) retry() {
+	s, now := c.s, time.Now()
+	if c.conflicts++; c.conflicts == 1 {
+		c.since = now
+	}
+	if c.conflicts > exclusiveAfter && now.Sub(c.since) > conflictsMax {
+		code := errs.Overloaded
+		if c.o.repeat {
+			code = errs.OutcomeUnknown
+		}
+		c.o.end(outcome{kind: refused, err: errs.New(code, "the script's keys kept changing while it ran")})
+		return
+	}
+	s.mu.Lock()
+	s.retries = append(s.retries, c)
+	s.contended, s.streams = now.Add(contentionMemory), c.streams
+	s.mu.Unlock()
+	s.signal()
+}
