@@ -42,6 +42,7 @@ func (c *client) checkInScripts(lines [][2]string) {
 }
 
 func TestScriptCommands(t *testing.T) {
+	t.Parallel()
 	s, addr := nodeServer(t)
 	c, other := dial(t, addr), dial(t, addr)
 	sha := script.SHA([]byte("return(KEYS[1]..ARGV[1])"))
@@ -121,6 +122,7 @@ func TestScriptCommands(t *testing.T) {
 }
 
 func TestScriptsObeyACL(t *testing.T) {
+	t.Parallel()
 	_, addr := nodeServer(t)
 	admin, c := dial(t, addr), dial(t, addr)
 	admin.want("MSET app:1 1 secret 2", "+OK")
@@ -144,6 +146,7 @@ func TestScriptsObeyACL(t *testing.T) {
 }
 
 func TestScriptsInPipelinesAndTransactions(t *testing.T) {
+	t.Parallel()
 	s, addr := nodeServer(t)
 	c, other := dial(t, addr), dial(t, addr)
 	incr := script.SHA([]byte("return redis.call('incr','n')"))
@@ -197,6 +200,7 @@ func TestScriptsInPipelinesAndTransactions(t *testing.T) {
 }
 
 func TestSlowScriptBlocksOnlyScripts(t *testing.T) {
+	t.Parallel()
 	s, addr := nodeServer(t)
 	c, other := dial(t, addr), dial(t, addr)
 	for killed := false; !killed; { // on a busy machine, the script may reach its limit first
@@ -217,6 +221,7 @@ func TestSlowScriptBlocksOnlyScripts(t *testing.T) {
 // Scripts that read and then write race with plain commands on the same keys, through every node and through a change of leader. Each
 // reply is a different number, so none was lost, applied twice, or based on an old value.
 func TestScriptsOnHotKeysThroughFailover(t *testing.T) {
+	t.Parallel()
 	nodes := servertest.Nodes(t, 3)
 	leads := func(n *raft.Node) bool { _, leads := n.Leading(); return leads }
 	leader := -1
