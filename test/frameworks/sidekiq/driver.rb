@@ -7,6 +7,7 @@ require 'sidekiq/api'
 require 'sidekiq-cron'
 
 $stdout.sync = true
+Redis.silence_deprecations = true
 Sidekiq.logger.level = Logger::WARN
 Sidekiq.configure_client { |config| config.redis = { url: ENV.fetch('VALKEY_URL') } }
 Sidekiq.configure_server { |config| config.redis = { url: ENV.fetch('VALKEY_URL') } }

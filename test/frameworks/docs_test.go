@@ -1,0 +1,36 @@
+package frameworks
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// TestDocumentedLines checks that each line of code in the manual is in a driver, where the other tests run it.
+func TestDocumentedLines(t *testing.T) {
+	page, err := os.ReadFile("../../docs/job-frameworks.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for language, pattern := range map[string]string{"js": "bullmq/driver.js", "go": "asynq/*.go", "python": "python/*.py", "ruby": "sidekiq/*.rb"} {
+		var source []byte
+		files, _ := filepath.Glob(pattern)
+		for _, file := range files {
+			text, _ := os.ReadFile(file)
+			source = append(source, text...)
+		}
+		blocks := strings.Split(string(page), "```"+language+"\n")[1:]
+		if len(blocks) == 0 {
+			t.Errorf("no code in %s", language)
+		}
+		for _, block := range blocks {
+			code, _, _ := strings.Cut(block, "```")
+			for line := range strings.Lines(code) {
+				if !strings.Contains(string(source), strings.TrimSpace(line)) {
+					t.Errorf("%s lacks %q", pattern, line)
+				}
+			}
+		}
+	}
+}
