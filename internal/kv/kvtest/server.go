@@ -11,17 +11,13 @@ import (
 	"tercet.dev/tercet/internal/testenv"
 )
 
-// ServerPath returns the path of redis-server or valkey-server, which .ci/deps installs.
+// ServerPath returns the path of redis-server or valkey-server.
 func ServerPath(tb testing.TB, program string) string {
 	tb.Helper()
 	testenv.Requires(tb, program)
 	path, err := exec.LookPath(program)
 	if err != nil {
-		cache, _ := os.UserCacheDir()
-		path, err = exec.LookPath(filepath.Join(cache, "tercet", "conda", "bin", program))
-	}
-	if err != nil {
-		tb.Fatalf("this test needs %s: run .ci/deps", program)
+		tb.Fatalf("this test needs %s on PATH: see `make deps`", program)
 	}
 	return path
 }

@@ -1,0 +1,167 @@
+package compat
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+
+	"tercet.dev/tercet/internal/kv/kvtest"
+	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/server/servertest"
+)
+
+// dataStep is a command as it is sent, and the data commands whose replies it returns: itself, that of a script, or those of EXEC.
+type dataStep struct {
+	step
+	inner []step
+}
+
+// dataGenerator mixes the commands of kvtest with those for keys of any type, transactions and scripts.
+type dataGenerator struct {
+	generator
+	data kvtest.Generator
+}
+
+func (g *dataGenerator) key() string {
+	return g.pick("str", "hash", "list", "set", "zset") + g.pick("1", "2")
+}
+
+func (g *dataGenerator) keyCommand() step {
+	key := g.key()
+	sibling := key[:len(key)-1] + g.pick("1", "2")
+	return [...]step{
+		{"TYPE", key}, {"EXISTS", key, g.key()}, {g.pick("DEL", "UNLINK"), key}, {g.pick("RENAME", "RENAMENX"), key, sibling}, {"COPY", key, sibling},
+		{"COPY", key, sibling, "REPLACE"}, {"PEXPIREAT", key, g.pick("99999999999999", "99999999999999", "1")}, {"PERSIST", key}, {"TTL", key}, {"DBSIZE"},
+	}[g.r.IntN(10)]
+}
+
+func (g *dataGenerator) command() dataStep {
+	s := step(g.data.Command())
+	if g.chance(12) {
+		s = g.keyCommand()
+	}
+	// Redis 7.0 words the errors of scripts differently.
+	if !withScripts || g.data.Old || !g.chance(15) {
+		return dataStep{s, []step{s}}
+	}
+	script := g.pick("", "redis.setresp(3) ") + "return redis.pcall(unpack(ARGV))"
+	return dataStep{append(step{"EVAL", script, "0"}, s...), []step{s}}
+}
+
+const withScripts = false
+
+func (g *dataGenerator) sequence(n int) (out []dataStep) {
+	for len(out) < n {
+		switch {
+		case g.chance(1) && g.chance(50):
+			out = append(out, dataStep{step: step{"SELECT", g.pick("0", "1")}})
+		case g.chance(3):
+			exec := dataStep{step: step{"EXEC"}}
+			if g.chance(40) {
+				out = append(out, dataStep{step: step{"WATCH", g.key()}}, dataStep{step: g.keyCommand()})
+			}
+			out = append(out, dataStep{step: step{"MULTI"}})
+			for range 1 + g.r.IntN(5) {
+				s := g.command()
+				out, exec.inner = append(out, dataStep{step: s.step}), append(exec.inner, s.inner...)
+			}
+			out = append(out, exec)
+		default:
+			out = append(out, g.command())
+		}
+	}
+	return out
+}
+
+// alignData removes from two replies what may differ: unspecified order, the last digits of a score, and the clock.
+func alignData(s step, us, them *value) {
+	var scores func(us, them *value)
+	scores = func(us, them *value) {
+		if kvtest.SameScore(s[0], us.text, them.text) {
+			them.text = us.text
+		}
+		for i := range min(len(us.list), len(them.list)) {
+			scores(&us.list[i], &them.list[i])
+		}
+	}
+	scores(us, them)
+	for _, v := range []*value{us, them} {
+		group := kvtest.Unordered(s)
+		if group == 0 || len(v.list) == 0 {
+			continue
+		}
+		if strings.HasSuffix(strings.ToUpper(s[0]), "SCAN") {
+			v = &v.list[1]
+		} else if v.list[0].t == '*' {
+			group = 1
+		}
+		groups := slices.Collect(slices.Chunk(v.list, group))
+		slices.SortFunc(groups, func(a, b []value) int {
+			return strings.Compare(a[0].text+fmt.Sprint(a[0].list), b[0].text+fmt.Sprint(b[0].list))
+		})
+		v.list = slices.Concat(groups...)
+	}
+}
+
+// compareData runs a sequence on both sides from an empty state, in pipelines of the given size, and describes the first difference.
+func compareData(t *testing.T, ours, theirs *peer, steps []dataStep, pipeline int) string {
+	steps = append([]dataStep{{step: step{"FLUSHALL"}}}, steps...)
+	for part := range slices.Chunk(steps, pipeline) {
+		var sent []step
+		for _, s := range part {
+			sent = append(sent, s.step)
+		}
+		us, them := ours.all(t, sent), theirs.all(t, sent)
+		for i, s := range part {
+			a, b := us[i:i+1], them[i:i+1]
+			if s.step[0] == "EXEC" {
+				a, b = us[i].list, them[i].list
+			}
+			if s.step[0] == "TTL" {
+				s.inner = []step{s.step}
+			}
+			for k := range min(len(s.inner), len(a), len(b)) {
+				if alignData(s.inner[k], &a[k], &b[k]); s.inner[k][0] == "TTL" {
+					a[k].mask()
+					b[k].mask()
+				}
+			}
+			if got, want := us[i].String(), them[i].String(); got != want {
+				return fmt.Sprintf("%.400s with %.400s\ntercet: %.400s\nserver: %.400s", fmt.Sprintf("%.40q", s.step), fmt.Sprintf("%.40q", s.inner), got, want)
+			}
+		}
+	}
+	return ""
+}
+
+// TestDifferentialData compares strings, hashes, lists, sets and sorted sets through each of three nodes with real servers.
+func TestDifferentialData(t *testing.T) {
+	testenv.Integration(t)
+	var addrs []string
+	for _, node := range servertest.Nodes(t, 3) {
+		_, addr := start(t, Options{Backend: node, FlushAllowed: true})
+		addrs = append(addrs, addr)
+	}
+	t.Setenv("LC_ALL", "C") // for SORT ALPHA
+	seed := testenv.Seed(t)
+	for program, sequences := range map[string]uint64{"valkey-server": 6, "redis-server": 2} {
+		server := runRedis(t, kvtest.ServerPath(t, program))
+		if testenv.Campaign() {
+			sequences *= 30
+		}
+		for one := seed; one < seed+sequences; one++ {
+			r := rand.New(rand.NewPCG(one, 0))
+			g := dataGenerator{generator{r: r}, kvtest.Generator{Rand: r, Large: one%5 == 0, Old: program == "redis-server"}}
+			steps, v3, difference := g.sequence(500), one%2 == 1, ""
+			// A machine that stands still for seconds makes a node time out, which is no reply to compare.
+			for try := 0; try == 0 || try < 20 && (strings.Contains(difference, errUnknownOutcome) || strings.Contains(difference, "CLUSTERDOWN")); try++ {
+				difference = compareData(t, dialPeer(t, addrs[one%3], v3), dialPeer(t, server, v3), steps, []int{1, 7, 50}[one/2%3])
+			}
+			if difference != "" {
+				t.Errorf("TERCET_SEED=%d, %s, RESP3 %v: %s", one, program, v3, difference)
+			}
+		}
+	}
+}
