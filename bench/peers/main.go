@@ -28,6 +28,7 @@ const usage = `want a command:
   report   measure everything and write the report
   core     run tercet bench for the goals of the core alone, in ten minutes
   valkey   the goals of the Valkey port, against Redis, in eight minutes
+  lists    LPUSH and BRPOP at 50 clients beside valkey-server, in two minutes
   gateway  what the gateway, the bridge and the pass-through cost, in six minutes
   queue    the figures of pushes, large messages, keys, delays, groups and topics, in six minutes
   smoke    a short run of every driver and of faults, which checks that they work and never how fast
@@ -91,6 +92,8 @@ func run(ctx context.Context, args []string) error {
 		return coreTable(ctx, o)
 	case "valkey":
 		return valkeyTable(ctx, o)
+	case "lists":
+		return listsTable(ctx, o)
 	case "gateway":
 		return gatewayTable(ctx, o)
 	case "queue":

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,7 +17,10 @@ import (
 
 // redis is Debian's package: streams on one master and two replicas, each of which syncs its append-only file before
 // it answers anything.
-type redis struct{}
+type redis struct {
+	// program replaces redis-server.
+	program string
+}
 
 const redisReplicas = 2
 
@@ -40,7 +44,7 @@ type redisCluster struct {
 }
 
 func (r redis) start(ctx context.Context, h *host, dir string) (cluster, error) {
-	binary, err := which("redis-server")
+	binary, err := which(cmp.Or(r.program, "redis-server"))
 	if err != nil {
 		return nil, err
 	}
@@ -96,11 +100,7 @@ func redisCommand(ctx context.Context, addr string, args ...string) (string, err
 	if err := conn.SetDeadline(time.Now().Add(time.Minute)); err != nil {
 		return "", err
 	}
-	command := fmt.Sprintf("*%d\r\n", len(args))
-	for _, a := range args {
-		command += fmt.Sprintf("$%d\r\n%s\r\n", len(a), a)
-	}
-	if _, err := conn.Write([]byte(command)); err != nil {
+	if _, err := conn.Write([]byte(respCommand(args...))); err != nil {
 		return "", err
 	}
 	line, err := bufio.NewReader(conn).ReadString('\n')
@@ -109,6 +109,15 @@ func redisCommand(ctx context.Context, addr string, args ...string) (string, err
 		err = errors.New(line)
 	}
 	return line, err
+}
+
+// respCommand encodes a command.
+func respCommand(args ...string) string {
+	command := fmt.Sprintf("*%d\r\n", len(args))
+	for _, a := range args {
+		command += fmt.Sprintf("$%d\r\n%s\r\n", len(a), a)
+	}
+	return command
 }
 
 // commandVersion is the first line that a command prints.
