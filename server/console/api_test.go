@@ -161,7 +161,7 @@ func TestAPI(t *testing.T) {
 		if keys := call[keysResponse](s, "root", "GET", "/v1/console/valkey/keys?match=ord*", ""); len(keys.Keys) != 2 || keys.Next != "" || keys.Keys[0].Type != "stream" {
 			t.Errorf("keys: %+v", keys)
 		}
-		for _, path := range []string{"topics?sort=size", "topics?limit=0", "groups?offset=-1", "history?width=1e9", "valkey/keys?cursor=x"} {
+		for _, path := range []string{"topics?sort=size", "topics?limit=0", "groups?offset=-1", "history?width=1e9", "valkey/keys?cursor=x", "valkey/keys?db=16"} {
 			if w := s.do("root", "GET", "/v1/console/"+path, ""); w.Code != http.StatusBadRequest {
 				t.Errorf("%s: %d %s", path, w.Code, w.Body)
 			}

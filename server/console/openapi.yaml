@@ -84,7 +84,7 @@ paths:
     get:
       tags: [console]
       operationId: consoleValkey
-      summary: The clients and unsupported commands of every node's Valkey port.
+      summary: The number of keys in each database, and the clients and unsupported commands of every node's Valkey port.
       responses: *responses
   /v1/console/valkey/keys:
     get:
@@ -92,6 +92,7 @@ paths:
       operationId: consoleKeys
       summary: Names, types and TTLs of keys. Needs the scope admin.
       parameters:
+        - {name: db, in: query, schema: {type: integer, minimum: 0, maximum: 15, default: 0}, description: The database.}
         - {name: match, in: query, schema: {type: string}, description: "A glob pattern, as for SCAN."}
         - {name: cursor, in: query, schema: {type: string}, description: The next of the previous page.}
       responses: *responses

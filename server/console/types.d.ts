@@ -207,6 +207,7 @@ interface ValkeyClient {
   libraryVersion: string;
   protocol: number;
   lastCommand: string;
+  db: number;
   blocked: boolean;
   ageSeconds: number;
   idleSeconds: number;
@@ -214,6 +215,7 @@ interface ValkeyClient {
 
 interface Valkey {
   keys: number;
+  databases: { db: number; keys: number }[];
   nodes: {
     id: string;
     address: string;

@@ -1,11 +1,13 @@
 package console
 
 import (
+	"cmp"
 	"encoding/json"
 	"strconv"
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/wire"
 )
@@ -38,13 +40,26 @@ type valkeyNode struct {
 	Error    string               `json:"error,omitempty"`
 }
 
+type database struct {
+	DB   int `json:"db"`
+	Keys int `json:"keys"`
+}
+
 type valkeyResponse struct {
-	Keys  int          `json:"keys"`
-	Nodes []valkeyNode `json:"nodes"`
+	Keys int `json:"keys"`
+	// Databases are those with keys.
+	Databases []database   `json:"databases"`
+	Nodes     []valkeyNode `json:"nodes"`
 }
 
 func (c *Console) serveValkey(*server.Call) (any, error) {
-	out := valkeyResponse{Keys: c.node.Keyspace().Keys, Nodes: []valkeyNode{}}
+	keyspace := c.node.Keyspace()
+	out := valkeyResponse{Keys: keyspace.Keys, Databases: []database{}, Nodes: []valkeyNode{}}
+	for db, d := range keyspace.DBs {
+		if d.Keys > 0 {
+			out.Databases = append(out.Databases, database{db, d.Keys})
+		}
+	}
 	for _, r := range askMembers[*wire.ValkeyActivity](c, subjectValkey, nil) {
 		n := valkeyNode{ID: r.node.ID, Address: r.node.Valkey, Activity: r.value}
 		if r.err != nil {
@@ -78,12 +93,16 @@ func (c *Console) serveKeys(call *server.Call) (any, error) {
 			return nil, errs.New(errs.BadRequest, "cursor must be the next of a page")
 		}
 	}
+	db, err := strconv.ParseUint(cmp.Or(q.Get("db"), "0"), 10, 8)
+	if err != nil || db >= kv.Databases {
+		return nil, errs.New(errs.BadRequest, "db must be a number from 0 to %d", kv.Databases-1)
+	}
 	out := keysResponse{Keys: []key{}}
 	for examined := uint64(0); len(out.Keys) < keysPerPage && examined < keysExaminedMax; examined += scan.Count {
 		if scan.Count = uint64(keysPerPage - len(out.Keys)); examined >= keysPerStep {
 			scan.Count = keysPerStep // matches are rare; the page may come out longer
 		}
-		a, err := c.node.StaleQuery(engine.Query{Kind: engine.QueryScan, Stream: &scan})
+		a, err := c.node.StaleQuery(engine.Query{Kind: engine.QueryScan, DB: uint8(db), Stream: &scan})
 		if err != nil {
 			return nil, err
 		}

@@ -194,11 +194,15 @@ test("a failing subscription says why", async (t) => {
 });
 
 test("Valkey keys, clients and unsupported commands", async (t) => {
-  const socket = await valkey(["CLIENT", "SETNAME", markup], ["XADD", markup, "*", "f", markup], ["XGROUP", "CREATE", markup, markup, "0"], ["<b>no</b>"], ["<b>no</b>"]);
+  const socket = await valkey(["CLIENT", "SETNAME", markup], ["XADD", markup, "*", "f", markup], ["XGROUP", "CREATE", markup, markup, "0"], ["<b>no</b>"], ["<b>no</b>"],
+    ["SELECT", "3"], ["RPUSH", "jobs", "a"]);
   t.after(() => socket.destroy());
   await open("valkey");
   await seeMarkupAsText(region("Clients"));
   await region("Unsupported commands").getByRole("row", { name: "<B>NO</B> 2" }).waitFor();
+  await region("Keys").getByRole("link", { name: "db3 · 1" }).click();
+  await region("Keys").getByRole("row", { name: "jobs list" }).waitFor();
+  await region("Keys").getByRole("link", { name: /^db0/ }).click();
   await follow(markup, region("Keys"));
   await follow(markup, region("Consumer groups"));
   await region("Consumers").waitFor();

@@ -5,22 +5,26 @@ import { h } from "./dom.js";
 import { nameLink } from "./figures.js";
 import { count, duration, plural, sentence } from "./format.js";
 import { withQuery } from "./location.js";
-import { badge, card, empty, footer, heading, linkButton, muted, notice, search, table, tiles } from "./ui.js";
+import { badge, card, empty, footer, heading, linkButton, muted, notice, search, table, tabs, tiles } from "./ui.js";
 
 /**
  * @param {Route} route
  * @param {string} cli
+ * @param {Valkey["databases"]} databases
  */
-async function keysCard({ query, status }, cli) {
+async function keysCard({ query, status }, cli, databases) {
   if (!status.admin) return card("Keys", null, empty("Keys are hidden", "Listing keys needs a token with the scope admin."));
   const text = query.get("match") ?? "";
   const cursor = query.get("cursor");
+  const db = Number(query.get("db") ?? databases[0]?.db ?? 0);
   /** @type {Keys} */
-  const { keys, next } = await get("v1/console/valkey/keys", { match: text === "" || /[*?[]/.test(text) ? text : `*${text}*`, cursor });
+  const { keys, next } = await get("v1/console/valkey/keys", { db, match: text === "" || /[*?[]/.test(text) ? text : `*${text}*`, cursor });
   const none = text || cursor ? empty(next ? "No match so far" : "No key matches") : empty("No keys", undefined, `${cli} XADD events '*' type signup`);
   return card("Keys", search("Search keys, or a glob", "match"),
+    databases.some((d) => d.db !== db || db !== 0) && h("header", {},
+      tabs("Database", databases.map((d) => ({ label: `db${d.db} · ${count(d.keys)}`, href: withQuery({ db: d.db, cursor: null }), current: d.db === db })))),
     keys.length === 0 ? none : table([
-      { title: "Key", class: "grow", cell: (k) => (k.type === "stream" ? nameLink(k.name, `#/topics/${k.path}`) : h("span", { class: "name", title: k.name }, k.name)) },
+      { title: "Key", class: "grow", cell: (k) => (k.type === "stream" && db === 0 ? nameLink(k.name, `#/topics/${k.path}`) : h("span", { class: "name", title: k.name }, k.name)) },
       { title: "Type", cell: (k) => k.type },
       { title: "TTL", class: "num", cell: (k) => (k.ttlSeconds === null ? muted("none") : duration(k.ttlSeconds)) },
     ], keys),
@@ -31,7 +35,7 @@ async function keysCard({ query, status }, cli) {
 /** @param {Route} route */
 export async function valkeyPage(route) {
   /** @type {Valkey} */
-  const { keys, nodes } = await get("v1/console/valkey/activity");
+  const { keys, databases, nodes } = await get("v1/console/valkey/activity");
   const addresses = nodes.map((n) => n.address).filter(Boolean);
   const [, host, port] = /^\[?(.*?)\]?:(\d+)$/.exec(addresses[0] ?? "") ?? [];
   if (!port) {
@@ -53,7 +57,7 @@ export async function valkeyPage(route) {
       { label: "Unsupported commands", value: count(unsupported.size), tone: unsupported.size > 0 && "warn" },
     ]),
     h("div", { class: "pair" },
-      await keysCard(route, cli),
+      await keysCard(route, cli, databases),
       card("Unsupported commands", null, unsupported.size === 0
         ? empty("None", "Clients have sent only supported commands since the nodes started.")
         : table([
@@ -65,6 +69,7 @@ export async function valkeyPage(route) {
         { title: "Address", cell: (c) => h("code", {}, c.address) },
         { title: "Name", cell: (c) => (c.name ? h("span", { class: "name", title: c.name }, c.name) : muted("–")) },
         { title: "Node", cell: (c) => c.node },
+        { title: "Database", class: "num wide", cell: (c) => String(c.db) },
         { title: "User", class: "wide", cell: (c) => h("span", { class: "name" }, c.user) },
         { title: "Library", class: "wide", cell: (c) => h("span", { class: "name" }, `${c.library} ${c.libraryVersion} RESP${c.protocol}`) },
         { title: "Last command", cell: (c) => [h("code", {}, c.lastCommand.toUpperCase() || "–"), " ", c.blocked && badge("info", "blocked")] },
