@@ -97,7 +97,7 @@ func (e *Engine) rowBytes(kind byte) uint64 {
 
 // DiskUsage is what the engine keeps on disk, in bytes.
 type DiskUsage struct {
-	// Live is an estimate for the messages that are neither expired nor removed. It follows removals with a delay of up to two minutes.
+	// Live is an estimate for the Valkey keys, and the messages that are neither expired nor removed. It follows removals with a delay of up to two minutes.
 	Live uint64
 	// Stored is what packs and Pebble take. It includes segments of the log that hold payloads, and no others.
 	Stored uint64
@@ -115,5 +115,5 @@ func (e *Engine) DiskUsage(now int64) DiskUsage {
 	e.mu.RUnlock()
 	m := e.db.Metrics()
 	live += max(e.rowBytes(rowStaged)+e.rowBytes(rowKept), m.BlobFiles.ReferencedValueSize) // delayed messages and dead letters
-	return DiskUsage{Live: live, Stored: stored + m.DiskSpaceUsage()}
+	return DiskUsage{Live: live + e.rowBytes(rowKeyspace), Stored: stored + m.DiskSpaceUsage()}
 }
