@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -30,6 +31,7 @@ type devOptions struct {
 	durability         string
 	app, vercelJSON    string
 	deployment         string
+	regions            []string
 }
 
 // The ports of the local cluster's first node.
@@ -51,10 +53,14 @@ A node that dies is restarted after 2 seconds, and Ctrl-C stops them all. The da
 run. If the cluster has tokens, set TERCET_TOKEN.
 
 With --app, messages are pushed to a local application: each function with a queue trigger in vercel.json
-gets the messages of its topic, at the route where Next.js or Vercel serves it.`,
+gets the messages of its topic, at the route where Next.js or Vercel serves it.
+
+With --regions, each region gets a cluster, and the clusters fail over to each other. Each further region
+uses the previous one's ports + 10 and a subdirectory of --data. --app applies to the first.`,
 		Example: cli.Examples(`
 			tercet dev
 			tercet dev --app http://localhost:3000 --vercel-json ./vercel.json
+			tercet dev --regions iad1,cle1
 			tercet dev --data /tmp/second --http-port 7311 --peer-port 7411
 			tercet dev -o json | jq -r '.nodes[].http'`),
 		Args:        cobra.NoArgs,
@@ -75,16 +81,20 @@ gets the messages of its topic, at the route where Next.js or Vercel serves it.`
 	f.StringVar(&o.app, "app", "", "base `URL` of the application to push to, using the triggers in --vercel-json")
 	f.StringVar(&o.vercelJSON, "vercel-json", "vercel.json", "`file` with the application's queue triggers; read again when it changes")
 	f.StringVar(&o.deployment, "deployment-id", "", "push only messages of this deployment `ID`")
+	f.StringSliceVar(&o.regions, "regions", nil, "region `codes`, such as iad1,cle1: runs a cluster for each")
 	f.BoolVar(&o.virtualClock, "virtual-clock", false, "let POST /v1/clock/advance move the cluster's time, for tests")
 	return cmd
 }
 
 // devDocument is what `tercet dev -o json` prints once all zones are in sync.
 type devDocument struct {
+	Region string    `json:"region,omitempty"`
 	Data   string    `json:"data"`
 	Leader string    `json:"leader"`
 	InSync []string  `json:"inSync"`
 	Nodes  []devNode `json:"nodes"`
+	// Neighbours are the further regions of --regions.
+	Neighbours []devDocument `json:"neighbours,omitempty"`
 }
 
 type devNode struct {
@@ -117,7 +127,7 @@ func (a *app) dev(ctx context.Context, o devOptions) error {
 	if err != nil {
 		return err
 	}
-	if err := o.checkApp(); err != nil {
+	if err := errors.Join(o.checkApp(), o.checkRegions()); err != nil {
 		return cli.Usage(err)
 	}
 	args := []string{"--durability", o.durability, "--valkey-mode", o.valkeyMode, "--flush-allowed", "--console-kill", "--push-allow", "127.0.0.0/8,::1/128"}
@@ -134,7 +144,7 @@ func (a *app) dev(ctx context.Context, o devOptions) error {
 	if err != nil {
 		return err
 	}
-	cluster, err := local.Start(local.Options{
+	clusters, err := o.startClusters(local.Options{
 		Binary: binary, Data: o.data, HTTPPort: o.httpPort, PeerPort: o.peerPort, ValkeyPort: o.valkeyPort, Restart: true,
 		Args:   func(int) []string { return args },
 		Env:    env,
@@ -144,7 +154,8 @@ func (a *app) dev(ctx context.Context, o devOptions) error {
 	if err != nil {
 		return cli.FromLocal(err)
 	}
-	defer cluster.Stop()
+	defer clusters.each((*local.Cluster).Stop)
+	cluster := clusters[0]
 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -153,15 +164,16 @@ func (a *app) dev(ctx context.Context, o devOptions) error {
 	defer cancel()
 	ready := make(chan error, 1)
 	go func() {
-		s, err := cluster.WaitInSync(ctx)
+		statuses, err := clusters.wait(ctx, token)
 		if errors.Is(err, local.ErrToken) {
 			a.Note("the nodes are ready at %s and the next two ports; %v: set TERCET_TOKEN for more", cluster.Nodes[0].HTTP, err)
 			err = nil
 		} else if err == nil {
-			err = a.printDev(cluster, o, s)
+			err = a.printDev(clusters, o, statuses)
 		}
 		ready <- err
 	}()
+	failed := clusters.failed(ctx)
 	slow := time.NewTicker(10 * time.Second)
 	defer slow.Stop()
 	for {
@@ -175,7 +187,7 @@ func (a *app) dev(ctx context.Context, o devOptions) error {
 			if o.app != "" {
 				following.Go(func() { a.followVercel(ctx, cluster, o, token) })
 			}
-		case err := <-cluster.Failed():
+		case err := <-failed:
 			return cli.FromLocal(err)
 		case <-slow.C:
 			a.Note("still waiting for all zones to come in sync; the logs are in %s", o.data)
@@ -183,40 +195,50 @@ func (a *app) dev(ctx context.Context, o devOptions) error {
 			a.Note("stopping; press Ctrl-C again to kill the nodes")
 			cancel()
 			following.Wait()
-			return a.stopDev(cluster)
+			return a.stopDev(clusters)
 		}
 	}
 }
 
 // stopDev drains the nodes, or kills them at a second signal.
-func (a *app) stopDev(cluster *local.Cluster) error {
+func (a *app) stopDev(clusters devClusters) error {
 	stopped := make(chan struct{})
-	go func() { cluster.Stop(); close(stopped) }()
+	go func() { clusters.each((*local.Cluster).Stop); close(stopped) }()
 	select {
 	case <-stopped:
 		a.Note("stopped")
 		return nil
 	case <-a.Signals:
-		cluster.Kill()
+		clusters.each((*local.Cluster).Kill)
 		<-stopped
 		return errors.New("killed the nodes; no acknowledged message is lost")
 	}
 }
 
-func (a *app) printDev(cluster *local.Cluster, o devOptions, s local.Status) error {
-	doc := devDocument{Data: o.data, Leader: s.Leader, InSync: s.InSync}
+// describeCluster returns the document of the i-th cluster.
+func (o *devOptions) describeCluster(i int, cluster *local.Cluster, s local.Status) devDocument {
+	doc := devDocument{Data: o.dataOf(i), Leader: s.Leader, InSync: s.InSync}
+	if len(o.regions) > 0 {
+		doc.Region = o.regions[i]
+	}
 	pids := cluster.Pids()
-	leaderPid := 0
 	for i, n := range cluster.Nodes {
 		doc.Nodes = append(doc.Nodes, devNode{n.ID, n.Zone, pids[i], n.HTTP, n.Peer, n.Valkey, n.LogFile})
-		if n.ID == s.Leader {
-			leaderPid = pids[i]
-		}
+	}
+	return doc
+}
+
+func (a *app) printDev(clusters devClusters, o devOptions, statuses []local.Status) error {
+	doc := o.describeCluster(0, clusters[0], statuses[0])
+	for i := 1; i < len(clusters); i++ {
+		doc.Neighbours = append(doc.Neighbours, o.describeCluster(i, clusters[i], statuses[i]))
 	}
 	return a.Print(doc, func(w io.Writer) error {
 		rows := [][]string{{"NODE", "ZONE", "PID", "HTTP", "PEER", "VALKEY", "LOG"}}
-		for _, n := range doc.Nodes {
-			rows = append(rows, []string{n.ID, n.Zone, strconv.Itoa(n.Pid), n.HTTP, n.Peer, n.Valkey, n.Log})
+		for _, d := range append([]devDocument{doc}, doc.Neighbours...) {
+			for _, n := range d.Nodes {
+				rows = append(rows, []string{path.Join(d.Region, n.ID), n.Zone, strconv.Itoa(n.Pid), n.HTTP, n.Peer, n.Valkey, n.Log})
+			}
 		}
 		if err := cli.Table(w, rows); err != nil {
 			return err
@@ -227,17 +249,32 @@ func (a *app) printDev(cluster *local.Cluster, o devOptions, s local.Status) err
 		}
 		// With a context selected, the commands below would go to that cluster.
 		if contexts, err := a.LoadContexts(); err != nil || a.DefaultContext(contexts) != "" || o.httpPort != devHTTPPort {
-			servers = fmt.Sprintf("  export TERCET_SERVER=%s,%s,%s\n", cluster.Nodes[0].HTTP, cluster.Nodes[1].HTTP, cluster.Nodes[2].HTTP)
+			servers = "  export TERCET_SERVER=" + clusters[:1].urls() + "\n"
+			if len(clusters) > 1 {
+				servers += "  export TERCET_REGION=" + doc.Region + " TERCET_FAILOVER=" + clusters[1:].urls() + "\n"
+			}
+		}
+		var fault string
+		for _, n := range doc.Nodes {
+			if n.ID == doc.Leader {
+				fault = fmt.Sprintf("kill -9 %d      # the leader; send again meanwhile, it comes back after 2 s", n.Pid)
+			}
+		}
+		all := "three"
+		if len(clusters) > 1 {
+			pids := fmt.Sprint(doc.Nodes[0].Pid, doc.Nodes[1].Pid, doc.Nodes[2].Pid)
+			fault = fmt.Sprintf("kill -STOP %s      # an outage of %s; send again meanwhile\n  kill -CONT %[1]s", pids, doc.Region)
+			all = "nodes"
 		}
 		_, err := fmt.Fprintf(w, `
 Zones %s are in sync, node %s leads. Try, in another terminal:
 
 %s  %s send orders '{"id": 1}'
-  kill -9 %d      # the leader; send again meanwhile, it comes back after %s
+  %s
   %s receive orders --group billing --ack
 
-The console is at %s. Ctrl-C stops all three; the data stays in %s.
-`, strings.Join(s.InSync, ", "), s.Leader, servers, self, leaderPid, "2 s", self, cluster.Nodes[0].HTTP, o.data)
+The console is at %s. Ctrl-C stops all %s; the data stays in %s.
+`, strings.Join(doc.InSync, ", "), doc.Leader, servers, self, fault, self, doc.Nodes[0].HTTP, all, o.data)
 		return err
 	})
 }

@@ -37,6 +37,11 @@ import (
 type Options struct {
 	// Servers are addresses ("127.0.0.1:7301") or base URLs of members of one cluster. At least one.
 	Servers []string
+	// Region is the home region of publishes; empty for that of the servers.
+	Region string
+	// Failover are servers of neighbouring regions, which get the publishes that have idempotency keys while Servers are unavailable.
+	// Without Region, a neighbour is asked which region Servers are.
+	Failover []string
 	// Token is sent as a bearer token when it is not empty.
 	Token string
 	// UserAgent is what requests say they come from; the default is "tercet".
@@ -63,12 +68,18 @@ type Client struct {
 	http    http.Client
 	// lookEvery is how often the server of a waiting request is asked whether it lives, lookMax how long it has to answer.
 	lookEvery, lookMax time.Duration
+
+	region      string
+	foundRegion atomic.Pointer[string]
+	// neighbours are Options.Failover, and neighbour is the index of the one that worked last.
+	neighbours   []*url.URL
+	neighbour    atomic.Uint32
+	failedOverAt atomic.Pointer[time.Time]
 }
 
-// New makes a Client. It opens no connection.
-func New(o Options) (*Client, error) {
-	c := &Client{token: o.Token, agent: o.UserAgent, patience: o.Patience, quiet: time.Second, lookEvery: 2 * time.Second, lookMax: 5 * time.Second}
-	for _, s := range o.Servers {
+// parseServers returns the base URLs of servers.
+func parseServers(servers []string) (bases []*url.URL, err error) {
+	for _, s := range servers {
 		if !strings.Contains(s, "://") {
 			s = "http://" + s
 		}
@@ -77,7 +88,20 @@ func New(o Options) (*Client, error) {
 			return nil, fmt.Errorf("server %q: want HOST:PORT or an http or https URL", s)
 		}
 		u.Path = strings.TrimRight(u.Path, "/")
-		c.bases = append(c.bases, u)
+		bases = append(bases, u)
+	}
+	return bases, nil
+}
+
+// New makes a Client. It opens no connection.
+func New(o Options) (*Client, error) {
+	c := &Client{token: o.Token, agent: o.UserAgent, patience: o.Patience, quiet: time.Second, lookEvery: 2 * time.Second, lookMax: 5 * time.Second, region: o.Region}
+	var err error
+	if c.bases, err = parseServers(o.Servers); err != nil {
+		return nil, err
+	}
+	if c.neighbours, err = parseServers(o.Failover); err != nil {
+		return nil, fmt.Errorf("failover %w", err)
 	}
 	if len(c.bases) == 0 {
 		return nil, errors.New("at least one server address is required")
@@ -171,7 +195,7 @@ func (e *Error) transient() bool {
 	}
 	switch e.Code {
 	case errs.NotLeader.String(), errs.NoLeader.String(), errs.Draining.String(), errs.Overloaded.String(), errs.RateLimited.String(),
-		errs.TooManyUploads.String():
+		errs.TooManyUploads.String(), errs.RegionUnavailable.String():
 		return true
 	case "":
 		return e.Status == 0 || e.Status == http.StatusTooManyRequests || e.Status == http.StatusServiceUnavailable
@@ -190,6 +214,8 @@ type request struct {
 	short bool
 	// only: ask the server in use and no other, once.
 	only bool
+	// failover is the path, without a region, of a publish that may go to the neighbours.
+	failover string
 }
 
 // pauseMax bounds a pause between attempts, whatever a server advises.
@@ -199,6 +225,15 @@ const pauseMax = 5 * time.Second
 // earlier attempt may have been carried out.
 func (c *Client) do(ctx context.Context, q request) (res *http.Response, unknown bool, err error) {
 	var failing time.Time // since when: a long wait or a large body before it is no failure
+	var begun time.Time
+	if q.failover != "" {
+		if c.failedOver() {
+			if res, _ := c.viaNeighbours(ctx, q, &unknown); res != nil {
+				return res, unknown, nil
+			}
+		}
+		begun = time.Now()
+	}
 	for attempt := 0; ; attempt++ {
 		at := c.current.Load()
 		base := c.bases[at%uint32(len(c.bases))]
@@ -218,7 +253,18 @@ func (c *Client) do(ctx context.Context, q request) (res *http.Response, unknown
 		}
 		// Whoever fails first moves everybody on to the next server.
 		c.current.CompareAndSwap(at, at+1)
-		if (attempt+1)%len(c.bases) != 0 {
+		triedAll := (attempt+1)%len(c.bases) == 0
+		if q.failover != "" && e.unavailable() && !e.handshake && (triedAll || time.Since(begun) > failoverAfter) {
+			res, refusal := c.viaNeighbours(ctx, q, &unknown)
+			switch {
+			case res != nil:
+				c.failedOverAt.Store(new(time.Now()))
+				return res, unknown, nil
+			case refusal != nil && triedAll:
+				e = refusal // the home may still come back in time
+			}
+		}
+		if !triedAll {
 			continue
 		}
 		if e.handshake {

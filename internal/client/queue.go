@@ -88,13 +88,13 @@ func (m *Message) header() http.Header {
 
 func seconds(d time.Duration) string { return strconv.FormatInt(int64(d/time.Second), 10) }
 
-// Send publishes one message and returns its id.
+// Send publishes one message and returns its id, which is empty if another region has deferred it.
 func (c *Client) Send(ctx context.Context, topic string, m Message, d Durability) (id string, at Stored, err error) {
 	h := m.header()
 	if d != Default {
 		h[wire.HeaderDurability] = []string{string(d)}
 	}
-	res, _, err := c.do(ctx, request{method: http.MethodPost, path: topicPath(topic), header: h, body: m.Body, repeatable: m.Key != "", short: true})
+	res, _, err := c.publish(ctx, request{method: http.MethodPost, path: topicPath(topic), header: h, body: m.Body, repeatable: m.Key != "", short: true})
 	if err != nil {
 		return "", at, err
 	}
@@ -116,6 +116,7 @@ func storedOf(h http.Header) (s Stored) {
 
 // SentMessage is the result for one message of a batch.
 type SentMessage struct {
+	// ID is empty without Err if another region has deferred the message.
 	ID string
 	// Err is set when this message was refused; the others are not affected.
 	Err *Error
@@ -134,7 +135,7 @@ func (c *Client) SendBatch(ctx context.Context, topic string, messages []Message
 	if d != Default {
 		h[wire.HeaderDurability] = []string{string(d)}
 	}
-	res, unknown, err := c.do(ctx, request{method: http.MethodPost, path: topicPath(topic) + "/batch", header: h, body: body, repeatable: keyed, short: true})
+	res, unknown, err := c.publish(ctx, request{method: http.MethodPost, path: topicPath(topic) + "/batch", header: h, body: body, repeatable: keyed, short: true})
 	if err != nil {
 		return nil, Stored{}, err
 	}

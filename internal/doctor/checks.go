@@ -59,6 +59,7 @@ var checks = []struct {
 	{"authentication", checkAuthentication},
 	{"groups", checkGroups},
 	{"endpoints", checkEndpoints},
+	{"regions", checkRegions},
 }
 
 // Diagnose runs every check. Each yields its problems, or one OK finding.
@@ -266,6 +267,9 @@ func checkGroups(f *Facts, report report) string {
 	}
 	slices.SortFunc(f.OldGroups, func(a, b wire.Group) int { return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Name, b.Name)) })
 	for _, g := range f.OldGroups {
+		if f.isOutbox(g.Topic) {
+			continue
+		}
 		backlog := fmt.Sprintf("%d unacknowledged messages, the oldest from %s", g.Depth, g.OldestAt)
 		show := fmt.Sprintf("; see `tercet group show %s %s`", shellWord(g.Topic), shellWord(g.Name))
 		switch {

@@ -55,6 +55,12 @@ func TestDiagnose(t *testing.T) {
 	state := func(s wire.SubscriptionState) func(*Facts) {
 		return func(f *Facts) { f.Subscriptions = []wire.Subscription{{ID: "s1", State: &s}} }
 	}
+	neighbour := func(n wire.Neighbour) func(*Facts) {
+		n.Region, n.Outbox, n.Residency, n.QuotaBytes = "cle1", "outbox", "failover", 100
+		return func(f *Facts) {
+			f.Regions.Neighbours, f.OldGroups = []wire.Neighbour{n}, []wire.Group{{Topic: "outbox", Ready: 5}}
+		}
+	}
 	for _, c := range []struct {
 		from, to string
 		change   func(*Facts)
@@ -89,6 +95,12 @@ func TestDiagnose(t *testing.T) {
 		{change: state(wire.SubscriptionState{State: "blocked", BlockedReason: "too many leases"}), want: "fail endpoints", says: "too many leases"},
 		{change: state(wire.SubscriptionState{State: "active", Failed: 2}), want: "warn endpoints", says: "no successful push"},
 		{change: state(wire.SubscriptionState{State: "paused", Failed: 2})},
+		{change: neighbour(wire.Neighbour{State: "up"})},
+		{change: neighbour(wire.Neighbour{State: "down", Deferred: 7, OldestAt: "2027-01-15T07:55:00.000Z"}), want: "warn regions", says: "7 messages are deferred for it, the oldest for 5m0s"},
+		{change: neighbour(wire.Neighbour{State: "rejecting"}), want: "fail regions", says: "--neighbour-token-file"},
+		{change: neighbour(wire.Neighbour{State: "up", Deferred: 1, RelocationError: "topic_full"}), want: "warn regions", says: "topic_full"},
+		{change: neighbour(wire.Neighbour{State: "up", DeferredBytes: 90}), want: "fail regions", says: "90%"},
+		{change: neighbour(wire.Neighbour{State: "up", Parked: 2}), want: "warn regions", says: "parked list outbox relocation"},
 	} {
 		f := facts(t, c.from, c.to)
 		if c.change != nil {

@@ -31,8 +31,10 @@ type Facts struct {
 	OldGroups []wire.Group
 	// Subscriptions are all push subscriptions.
 	Subscriptions []wire.Subscription
-	// GroupsErr and SubscriptionsErr say why those could not be read.
-	GroupsErr, SubscriptionsErr error
+	// Regions are the neighbours.
+	Regions wire.Regions
+	// GroupsErr, SubscriptionsErr and RegionsErr say why those could not be read.
+	GroupsErr, SubscriptionsErr, RegionsErr error
 }
 
 // Node is a member with its metrics.
@@ -57,6 +59,9 @@ func Gather(ctx context.Context, c *client.Client, stuckAfter time.Duration) (*F
 		wg.Go(func() { f.Nodes[i] = scrapeMember(ctx, c, member) })
 	}
 	wg.Wait()
+	if f.Regions, err = c.Regions(ctx); !errors.Is(err, errs.Of(errs.NotFound)) { // an older release has no neighbours
+		f.RegionsErr = err
+	}
 	if cluster.Leader == "" { // these reads would wait for a leader
 		f.GroupsErr = errors.New("the cluster has no leader")
 		f.SubscriptionsErr = f.GroupsErr

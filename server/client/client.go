@@ -12,6 +12,7 @@ import (
 	"context"
 	"crypto/rand"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"net/http"
 	"regexp"
@@ -27,6 +28,12 @@ import (
 type Config struct {
 	// Servers are the nodes of one cluster, as URLs or HOST:PORT. List them all for failover.
 	Servers []string
+	// Region is the home region of the messages published. The default is the region of Servers.
+	Region string
+	// Failover are nodes of neighbouring regions, which accept publishes while Servers are unavailable. It needs Region. A message that
+	// they store for later relocation is durable, but has no ID yet. To forbid that for a message, set its header
+	// Tercet-Residency to strict.
+	Failover []string
 	// Token is the bearer token, if the cluster requires one.
 	Token string
 	// TLS configures connections to https servers. The default trusts the system's CAs.
@@ -47,7 +54,12 @@ type Client struct {
 
 // New returns a Client. It connects on first use.
 func New(cfg Config) (*Client, error) {
-	c, err := api.New(api.Options{Servers: cfg.Servers, Token: cfg.Token, TLS: cfg.TLS, Patience: cfg.RetryTimeout, UserAgent: "tercet-go"})
+	if len(cfg.Failover) > 0 && cfg.Region == "" {
+		return nil, errors.New("tercet: Config.Failover needs Config.Region")
+	}
+	c, err := api.New(api.Options{
+		Servers: cfg.Servers, Region: cfg.Region, Failover: cfg.Failover, Token: cfg.Token, TLS: cfg.TLS, Patience: cfg.RetryTimeout, UserAgent: "tercet-go",
+	})
 	if err != nil {
 		return nil, fmt.Errorf("tercet: %w", err)
 	}
@@ -77,6 +89,7 @@ type Message struct {
 }
 
 // Publish stores a message in a topic, creating the topic if needed, and returns the message's ID once it is durable.
+// The ID is empty if a neighbouring region has stored the message during an outage of its home region.
 func (c *Client) Publish(ctx context.Context, topic string, m Message) (id string, err error) {
 	prepared, err := m.prepare()
 	if err != nil {
@@ -89,7 +102,7 @@ func (c *Client) Publish(ctx context.Context, topic string, m Message) (id strin
 // MaxBatch is the largest number of messages in one call of [Client.PublishBatch].
 const MaxBatch = limits.BatchMessagesMax
 
-// Result is the result of one message of a batch: its ID, or why it failed.
+// Result is the result of one message of a batch: its ID as [Client.Publish] returns it, or why it failed.
 type Result struct {
 	ID  string
 	Err error

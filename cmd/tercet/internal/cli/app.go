@@ -145,7 +145,7 @@ const AnnotationNode = "node"
 const AnnotationCommandLine = "command line"
 
 // clientFlags are those of client commands that may come from the environment.
-var clientFlags = map[string]bool{"server": true, "timeout": true, "token-file": true, "ca": true, "cert": true, "key": true}
+var clientFlags = map[string]bool{"server": true, "timeout": true, "token-file": true, "ca": true, "cert": true, "key": true, "region": true, "failover": true}
 
 // otherNames are what other queues call a command.
 var otherNames = map[string][]string{

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -19,6 +20,9 @@ import (
 // localServers are the nodes of `tercet dev`: what the client commands talk to unless told otherwise.
 var localServers = []string{"http://127.0.0.1:7301", "http://127.0.0.1:7302", "http://127.0.0.1:7303"}
 
+// localNeighbours are the nodes of the second region of `tercet dev --regions`.
+var localNeighbours = []string{"http://127.0.0.1:7311", "http://127.0.0.1:7312", "http://127.0.0.1:7313"}
+
 // Connection is the flags of every command that talks to servers.
 type Connection struct {
 	servers       []string
@@ -26,6 +30,8 @@ type Connection struct {
 	tokenFile     string
 	ca, cert, key string
 	context       string
+	region        string
+	failover      []string
 	// contextToken says that the context has a token file, which takes precedence over TERCET_TOKEN.
 	contextToken bool
 	flags        *pflag.FlagSet
@@ -41,6 +47,12 @@ func (c *Connection) Register(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&c.ca, "ca", "", "PEM `file` with the CAs of https servers (TERCET_CA; default: the system's)")
 	cmd.Flags().StringVar(&c.cert, "cert", "", "PEM `file` with a client certificate (TERCET_CERT)")
 	cmd.Flags().StringVar(&c.key, "key", "", "PEM `file` with its private key (TERCET_KEY)")
+}
+
+// RegisterFailover adds the flags of a command that publishes.
+func (c *Connection) RegisterFailover(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&c.region, "region", "", "home region `code` of the messages (TERCET_REGION; default: that of --server)")
+	cmd.Flags().StringSliceVar(&c.failover, "failover", nil, "base `URLs` of neighbouring regions' nodes, used while --server is unavailable; needs --region (TERCET_FAILOVER)")
 }
 
 // Token is what the client presents. It never stands on the command line, which others on the machine can read.
@@ -101,8 +113,14 @@ func (c *Connection) open(a *App) (*client.Client, error) {
 	if err != nil {
 		return nil, err
 	}
+	if len(c.failover) > 0 && c.region == "" && c.flags.Lookup("failover") != nil {
+		return nil, usageError{errors.New("--failover needs --region, the home region of the messages")}
+	}
+	if len(c.failover) == 0 && c.region == "" && slices.Equal(c.servers, localServers) {
+		c.failover = localNeighbours // used only if they list localServers as a neighbour
+	}
 	cl, err := client.New(client.Options{
-		Servers: c.servers, UserAgent: "tercet/" + a.Version, Patience: patience, Token: token, TLS: secured,
+		Servers: c.servers, Region: c.region, Failover: c.failover, UserAgent: "tercet/" + a.Version, Patience: patience, Token: token, TLS: secured,
 		Waiting: func(why error) { a.Note("%v; trying again for %s", why, c.Timeout) },
 	})
 	if err != nil {

@@ -22,6 +22,8 @@ type Context struct {
 	CA        string   `yaml:"ca,omitempty" json:"ca,omitempty"`
 	Cert      string   `yaml:"cert,omitempty" json:"cert,omitempty"`
 	Key       string   `yaml:"key,omitempty" json:"key,omitempty"`
+	Region    string   `yaml:"region,omitempty" json:"region,omitempty"`
+	Failover  []string `yaml:"failover,omitempty" json:"failover,omitempty"`
 }
 
 // Contexts is the user's file of contexts.
@@ -130,6 +132,13 @@ func (c *Connection) applyContext(a *App) error {
 	if !c.onCommandLine("server") {
 		c.servers = selected.Servers
 	}
+	// These describe the context's cluster, so those of the environment do not apply even if it has none.
+	if !c.onCommandLine("region") {
+		c.region = selected.Region
+	}
+	if !c.onCommandLine("failover") {
+		c.failover = selected.Failover
+	}
 	for _, f := range []struct {
 		flag, value string
 		to          *string
@@ -144,5 +153,5 @@ func (c *Connection) applyContext(a *App) error {
 
 func (c *Connection) onCommandLine(flag string) bool {
 	f := c.flags.Lookup(flag)
-	return f.Changed && f.Annotations[annotationFromEnvironment] == nil
+	return f != nil && f.Changed && f.Annotations[annotationFromEnvironment] == nil
 }

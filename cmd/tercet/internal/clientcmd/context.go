@@ -2,6 +2,7 @@ package clientcmd
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -51,7 +52,7 @@ func (a *app) contextCommand() *cobra.Command {
 			}),
 	)
 	cmd.GroupID = cli.GroupSetup
-	cmd.Long = `A context stores --server, --token-file, --ca, --cert and --key under a name, in
+	cmd.Long = `A context stores --server, --token-file, --ca, --cert, --key, --region and --failover under a name, in
 ~/.config/tercet/contexts.yaml (or below XDG_CONFIG_HOME).
 
 A command uses the context that --context names. Without that flag it uses TERCET_CONTEXT or the current
@@ -110,6 +111,18 @@ func (a *app) contextSetCommand() *cobra.Command {
 			if _, err := client.New(client.Options{Servers: c.Servers}); err != nil {
 				return cli.Usage(fmt.Errorf("--server: %w", err))
 			}
+			if cmd.Flags().Changed("region") {
+				c.Region = given.Region
+			}
+			if cmd.Flags().Changed("failover") {
+				c.Failover = given.Failover
+			}
+			if len(c.Failover) > 0 && c.Region == "" {
+				return cli.Usage(errors.New("--failover needs --region, the region of --server"))
+			}
+			if _, err := client.New(client.Options{Servers: c.Servers, Failover: c.Failover}); err != nil {
+				return cli.Usage(err)
+			}
 			for _, f := range []struct {
 				flag, file string
 				to         *string
@@ -133,6 +146,8 @@ stored by absolute path and read on each use; the token itself is not copied.`
 	f.StringVar(&given.CA, "ca", "", "PEM `file` with the CAs of https servers")
 	f.StringVar(&given.Cert, "cert", "", "PEM `file` with a client certificate")
 	f.StringVar(&given.Key, "key", "", "PEM `file` with its private key")
+	f.StringVar(&given.Region, "region", "", "home region `code` of published messages")
+	f.StringSliceVar(&given.Failover, "failover", nil, "base `URLs` of neighbouring regions' nodes, for publishes while the cluster is unavailable")
 	return cmd
 }
 

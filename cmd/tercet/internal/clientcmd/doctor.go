@@ -23,7 +23,8 @@ func (a *app) doctorCommand() *cobra.Command {
 		Short:   "Check a running cluster and name the fix for each problem",
 		GroupID: cli.GroupDiagnose,
 		Long: `Checks quorum, replication lag, disk space, fsync latency, clock skew, certificate expiry, mixed versions, ports without
-authentication, stuck consumer groups and failing push endpoints. It changes nothing and needs the monitor scope.
+authentication, stuck consumer groups, failing push endpoints and messages deferred for other regions. It changes nothing
+and needs the monitor scope.
 
 Exits with 0 if there are only warnings, 1 if a check fails, and 5 if no node responds.`,
 		Example: cli.Examples(`

@@ -22,6 +22,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/userfile"
+	"tercet.dev/tercet/server/wire"
 )
 
 // sendOptions are the flags of `tercet send`.
@@ -32,6 +33,7 @@ type sendOptions struct {
 	delay       time.Duration
 	headers     []string
 	durability  string
+	residency   string
 	key         string
 
 	run      string
@@ -48,6 +50,8 @@ const runBytesMax = limits.IdempotencyKeyBytesMax - 32
 type sent struct {
 	MessageID string `json:"messageId"`
 	Zones     int    `json:"zones"`
+	// Deferred is set, and MessageID empty, if a neighbouring region has stored the message.
+	Deferred bool `json:"deferred,omitempty"`
 }
 
 func (a *app) sendCommand() *cobra.Command {
@@ -87,12 +91,14 @@ are added. A line whose number has changed is stored again.`,
 		}),
 	}
 	o.Register(cmd)
+	o.RegisterFailover(cmd)
 	f := cmd.Flags()
 	f.StringVar(&o.contentType, "content-type", "", "media `type` of the messages (default: detect JSON and UTF-8 text)")
 	f.DurationVar(&o.retention, "retention", 0, "how long the messages are kept, from 1m to 168h (default 24h)")
 	f.DurationVar(&o.delay, "delay", 0, "delay before the messages can be delivered")
 	f.StringArrayVar(&o.headers, "header", nil, "application `header` as 'Name: value', may be repeated")
 	f.StringVar(&o.durability, "durability", "", "`level`: in-sync, or all, which fails while a zone is down (default: the node's setting)")
+	f.StringVar(&o.residency, "residency", "", "`policy`: strict fails while the home region is down, instead of storing messages in another one")
 	f.StringVar(&o.key, "idempotency-key", "", "deduplication `key`: only the first message with it is delivered (default: random)")
 	f.StringVar(&o.run, "run", "", "with --jsonl: `name` of this import, to resume it without duplicates (default: random)")
 	f.StringVar(&o.keyField, "key-field", "", "with --jsonl: the `field` of each line that is its idempotency key")
@@ -127,6 +133,16 @@ func (o *sendOptions) message() (client.Message, client.Durability, error) {
 			m.Header = http.Header{}
 		}
 		m.Header.Add(name, strings.TrimSpace(value))
+	}
+	switch o.residency {
+	case "", wire.ResidencyFailover:
+	case wire.ResidencyStrict:
+		if m.Header == nil {
+			m.Header = http.Header{}
+		}
+		m.Header.Set(wire.HeaderResidency, o.residency)
+	default:
+		problems = append(problems, fmt.Errorf("--residency %q: want strict or failover", o.residency))
 	}
 	switch d := client.Durability(o.durability); d {
 	case client.Default, client.InSync, client.All:
@@ -202,7 +218,11 @@ func (a *app) sendOne(ctx context.Context, cl *client.Client, args []string, o *
 	if stored.Warning != "" {
 		a.Note("warning: %s", stored.Warning)
 	}
-	return a.Print(sent{id, stored.Zones}, func(w io.Writer) error {
+	return a.Print(sent{id, stored.Zones, id == ""}, func(w io.Writer) error {
+		if id == "" {
+			a.Note("deferred: a neighbouring region has stored the message; it gets an ID when its home region is back")
+			return nil
+		}
 		_, err := fmt.Fprintln(w, id)
 		return err
 	})

@@ -52,6 +52,8 @@ type sentLines struct {
 	// Repeated counts messages that were sent again because it was not known whether they had been stored. Their
 	// idempotency keys see to it that they are stored once.
 	Repeated int `json:"repeated"`
+	// Deferred counts the sent messages that a neighbouring region has stored.
+	Deferred int `json:"deferred,omitempty"`
 	// Run is what the keys of the lines begin with, empty if a field of theirs is the key.
 	Run string `json:"run,omitempty"`
 	// Zones is the least number of zones that held a message when it was acknowledged.
@@ -63,6 +65,9 @@ func (s *sentLines) text(w io.Writer) error {
 	_, err := fmt.Fprintf(w, "%d of %d messages sent in %.1f s", s.Sent, s.Lines, s.Seconds)
 	if err == nil && s.Sent > 0 {
 		_, err = fmt.Fprintf(w, ", each on %d zones or more", s.Zones)
+	}
+	if err == nil && s.Deferred > 0 {
+		_, err = fmt.Fprintf(w, "; %d deferred in a neighbouring region", s.Deferred)
 	}
 	if err == nil && s.Repeated > 0 {
 		_, err = fmt.Fprintf(w, "; %d of them more than once, and stored once", s.Repeated)
@@ -380,9 +385,11 @@ func (s *lineSender) tally(batch []line, results []client.SentMessage, stored cl
 		s.warned.Do(func() { s.app.Note("warning for the batch at line %d: %s", batch[0].number, stored.Warning) })
 	}
 	refused := map[int]string{}
-	unknown := 0
+	unknown, deferred := 0, 0
 	for i, r := range results {
 		switch {
+		case r.Err == nil && r.ID == "":
+			deferred++
 		case r.Err == nil:
 		case r.Again():
 			again, why = append(again, batch[i]), r.Err
@@ -402,6 +409,7 @@ func (s *lineSender) tally(batch []line, results []client.SentMessage, stored cl
 		s.sum.Repeated += len(batch) - len(again)
 	}
 	s.sum.Repeated += unknown
+	s.sum.Deferred += deferred
 	s.mu.Unlock()
 	for number, why := range refused {
 		s.refuse(number, why)

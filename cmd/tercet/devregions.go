@@ -1,0 +1,177 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
+	"tercet.dev/tercet/cmd/tercet/internal/local"
+	"tercet.dev/tercet/internal/client"
+	"tercet.dev/tercet/internal/region"
+	"tercet.dev/tercet/server/wire"
+)
+
+// devRegionPorts is the distance between the ports of two regions.
+const devRegionPorts = 10
+
+// checkRegions checks --regions.
+func (o *devOptions) checkRegions() error {
+	for i, name := range o.regions {
+		if err := region.CheckCode(name); err != nil {
+			return fmt.Errorf("--regions %w", err)
+		}
+		if slices.Contains(o.regions[:i], name) {
+			return fmt.Errorf("--regions: %s is listed twice", name)
+		}
+	}
+	if last := max(o.httpPort, o.peerPort, o.valkeyPort) + devRegionPorts*(len(o.regions)-1); last > 65533 {
+		return fmt.Errorf("--regions: the last region would begin at port %d; choose lower ports", last)
+	}
+	return nil
+}
+
+// devClusters are the clusters of `tercet dev`: one, or one for each of --regions.
+type devClusters []*local.Cluster
+
+// startClusters starts the first region as base describes it, and the others beside it.
+func (o *devOptions) startClusters(base local.Options) (devClusters, error) {
+	var tokenFile string
+	if base.Token != "" && len(o.regions) > 1 {
+		tokenFile = filepath.Join(o.data, "neighbour.token")
+		if err := errors.Join(os.MkdirAll(o.data, 0o700), os.WriteFile(tokenFile, []byte(base.Token), 0o600)); err != nil {
+			return nil, err
+		}
+	}
+	var clusters devClusters
+	for i := range max(len(o.regions), 1) {
+		options := base
+		if len(o.regions) > 0 {
+			args := slices.Concat(base.Args(0), o.regionArgs(i, tokenFile))
+			options.Args = func(int) []string { return args }
+			options.Notice = func(line string) { base.Notice(o.regions[i] + ": " + line) }
+		}
+		options.Data = o.dataOf(i)
+		options.HTTPPort += i * devRegionPorts
+		options.PeerPort += i * devRegionPorts
+		if options.ValkeyPort != 0 {
+			options.ValkeyPort += i * devRegionPorts
+		}
+		cluster, err := local.Start(options)
+		if err != nil {
+			clusters.each((*local.Cluster).Stop)
+			return nil, err
+		}
+		clusters = append(clusters, cluster)
+	}
+	return clusters, nil
+}
+
+// dataOf returns the directory of the i-th cluster. The first keeps the data of runs without --regions.
+func (o *devOptions) dataOf(i int) string {
+	if i == 0 {
+		return o.data
+	}
+	return filepath.Join(o.data, o.regions[i])
+}
+
+// regionArgs makes all other regions neighbours of the i-th.
+func (o *devOptions) regionArgs(i int, tokenFile string) []string {
+	args := []string{"--region", o.regions[i]}
+	for j, name := range o.regions {
+		if j == i {
+			continue
+		}
+		for node := range 3 {
+			args = append(args, "--neighbour", fmt.Sprintf("%s=http://127.0.0.1:%d", name, o.httpPort+j*devRegionPorts+node))
+		}
+		if tokenFile != "" {
+			args = append(args, "--neighbour-token-file", name+"="+tokenFile)
+		}
+	}
+	return args
+}
+
+// each calls f for all clusters concurrently, and waits.
+func (d devClusters) each(f func(*local.Cluster)) {
+	var calls sync.WaitGroup
+	for _, c := range d {
+		calls.Go(func() { f(c) })
+	}
+	calls.Wait()
+}
+
+// failed delivers the first reason why a cluster cannot go on, until ctx ends.
+func (d devClusters) failed(ctx context.Context) <-chan error {
+	failed := make(chan error, len(d))
+	go d.each(func(c *local.Cluster) {
+		select {
+		case err := <-c.Failed():
+			failed <- err
+		case <-ctx.Done():
+		}
+	})
+	return failed
+}
+
+// wait returns when all zones are in sync and every node can fail over to the other regions.
+func (d devClusters) wait(ctx context.Context, token string) (statuses []local.Status, err error) {
+	for _, c := range d {
+		s, e := c.WaitInSync(ctx)
+		if e != nil && !errors.Is(e, local.ErrToken) {
+			return nil, e
+		}
+		statuses, err = append(statuses, s), errors.Join(err, e)
+	}
+	if err != nil {
+		return nil, local.ErrToken
+	}
+	if len(d) == 1 {
+		return statuses, nil
+	}
+	for _, c := range d {
+		for _, n := range c.Nodes {
+			if err := awaitNeighbours(ctx, n.HTTP, token); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return statuses, nil
+}
+
+// awaitNeighbours waits until a node has reached its neighbours. One that rejects it is not waited for: the node logs a warning.
+func awaitNeighbours(ctx context.Context, url, token string) error {
+	cl, err := client.New(client.Options{Servers: []string{url}, Token: token})
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	pending := func(n wire.Neighbour) bool {
+		return n.State != wire.NeighbourRejecting && (n.State != wire.NeighbourUp || n.Residency == "")
+	}
+	for {
+		if regions, err := cl.Regions(ctx); err == nil && !slices.ContainsFunc(regions.Neighbours, pending) {
+			return nil
+		}
+		if !cli.Pause(ctx, 50*time.Millisecond) {
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// urls returns the HTTP addresses of the clusters' nodes, separated by commas.
+func (d devClusters) urls() string {
+	var urls []string
+	for _, c := range d {
+		for _, n := range c.Nodes {
+			urls = append(urls, n.HTTP)
+		}
+	}
+	return strings.Join(urls, ",")
+}
