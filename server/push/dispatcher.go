@@ -250,7 +250,7 @@ func (d *Dispatcher) successor(f *feed, topic string) *lane {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	next := d.feeds[f.sub.ID]
-	if next == nil || next.sub.Paused {
+	if next == nil || next.sub.Paused || next.sub.BatchSize > 0 {
 		return nil
 	}
 	return next.lanes[topic]

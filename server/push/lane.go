@@ -114,9 +114,14 @@ func (l *lane) step() error {
 		}
 		return nil
 	}
-	want := min(l.want, room)
+	size := l.feed.sub.perRequest()
+	if t.probe {
+		size = 1
+	}
+	// want and asked count requests.
+	want := min(l.want, (room+size-1)/size)
 	asked := min(want, t.places)
-	reply, err := l.receive(t, asked)
+	reply, err := l.receive(t, min(asked*size, room))
 	granted, ds := time.Now(), reply.Deliveries
 	if l.found = len(ds) > 0; l.found {
 		if l.group != ds[0].Receipt.Group {
@@ -141,13 +146,17 @@ func (l *lane) step() error {
 	// Many messages at a time only where there are many: what is asked for while nothing is there should not take more
 	// than a place or two from other topics of the subscription. Where there are, a receive that took too few would hold
 	// up the rest, since the next one begins when it has ended.
-	switch {
-	case len(ds) < asked:
-		l.want = max(2*len(ds), 1)
+	switch requests := (len(ds) + size - 1) / size; {
+	case requests < asked:
+		l.want = max(2*requests, 1)
 	case asked < want:
 		l.feed.ep.pressed()
 	default:
 		l.want = min(4*l.want, laneMax)
+	}
+	if l.feed.sub.BatchSize > 0 {
+		l.startBatches(ds, reply.Bare, granted)
+		return nil
 	}
 	for i := range ds {
 		l.start(ds[i], reply.Bare, l.feed.ep.enter(false), granted)
@@ -166,7 +175,7 @@ func (l *lane) rest() {
 func (l *lane) room() int {
 	most := l.feed.sub.MaxConcurrency
 	if most == 0 || most == l.settings.Load().maxConcurrency {
-		return laneMax
+		return laneMax - laneMax%l.feed.sub.perRequest()
 	}
 	return int(most - l.underway.Load())
 }
@@ -245,6 +254,10 @@ func (l *lane) receive(t turn, most int) (raft.Reply, error) {
 // start begins the push of one message. From here on it is attempted, whatever becomes of the lane. The caller takes the
 // ticket, because what the lane asks for next depends on it.
 func (l *lane) start(delivery engine.Delivery, bare bool, t *ticket, granted time.Time) {
+	if l.feed.sub.BatchSize > 0 {
+		l.startBatch([]engine.Delivery{delivery}, bare, t, granted)
+		return
+	}
 	l.d.pushes.Add(1)
 	l.d.underway.Add(1)
 	l.count(1)

@@ -88,6 +88,7 @@ components:
         park: {type: boolean, default: false, description: "After maxDeliveries, keep the message as a dead letter instead of dropping it."}
         parkedRetentionSeconds: {type: integer, minimum: 1, maximum: 2592000, description: How long parked messages are kept at least.}
         inlineBytesMax: {type: integer, minimum: 0, maximum: 262144, default: 262144}
+        batchSize: {type: integer, minimum: 1, maximum: 100, description: "Makes each request a CloudEvents batch of at most this many messages, which its response settles."}
         leaseSeconds: {type: integer, minimum: 30, maximum: 3600, default: 60}
         timeoutSeconds: {type: integer, minimum: 1, maximum: 3600, default: 1800}
         paused: {type: boolean, default: false}

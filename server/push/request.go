@@ -103,6 +103,12 @@ func (e *event) request(ctx context.Context) (*http.Request, error) {
 		}
 		e.messageHeaders(h)
 	}
+	return e.signed(ctx, h, body)
+}
+
+// signed makes a request with the subscription's credentials and signature.
+func (e *event) signed(ctx context.Context, h http.Header, body []byte) (*http.Request, error) {
+	set := func(name, value string) { h[name] = []string{value} }
 	set("User-Agent", e.agent)
 	if e.sub.BearerToken != "" {
 		set("Authorization", "Bearer "+e.sub.BearerToken)

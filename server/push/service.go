@@ -23,6 +23,9 @@ const writeAttempts = 8
 // from now on is pushed. With dryRun it only says what it would do.
 func (d *Dispatcher) Create(ctx context.Context, w *wire.Subscription, dryRun bool) (out wire.Subscription, created, changed bool, err error) {
 	s, err := fromWire(w, d.guard)
+	if err == nil {
+		err = d.checkBatchLevel(s)
+	}
 	if err != nil {
 		return out, false, false, err
 	}

@@ -60,6 +60,7 @@ type Subscription struct {
 	Park              bool     `json:"park,omitempty"`
 	ParkedRetention   int64    `json:"parkedRetention,omitempty"`
 	InlineMax         int64    `json:"inlineMax"`
+	BatchSize         int64    `json:"batchSize,omitempty"`
 	Lease             int64    `json:"lease"`
 	Timeout           int64    `json:"timeout"`
 	Paused            bool     `json:"paused,omitempty"`
@@ -180,6 +181,10 @@ func fromWire(w *wire.Subscription, guard *Guard) (*Subscription, error) {
 		problem("parkedRetentionSeconds needs park")
 	}
 	s.InlineMax = number(&problems, "inlineBytesMax", w.InlineBytesMax, inlineBytesMax, 0, inlineBytesMax)
+	s.BatchSize = number(&problems, "batchSize", w.BatchSize, 0, 1, batchSizeMax)
+	if w.BatchSize != nil && s.Type == wire.PushV1Beta {
+		problem("batchSize needs the type %s", wire.PushV2Beta)
+	}
 	s.Lease = number(&problems, "leaseSeconds", w.LeaseSeconds, leaseDefault, leaseMin, leaseMax)
 	s.Timeout = number(&problems, "timeoutSeconds", w.TimeoutSeconds, timeoutDefault, 1, timeoutMax)
 	if len(s.Source) > sourceBytesMax {
@@ -221,6 +226,9 @@ func (s *Subscription) toWire() wire.Subscription {
 	}
 	if s.MaxDeliveries > 0 {
 		w.MaxDeliveries = some(s.MaxDeliveries)
+	}
+	if s.BatchSize > 0 {
+		w.BatchSize = some(s.BatchSize)
 	}
 	if s.ParkedRetention > 0 {
 		w.ParkedRetentionSeconds = some(s.ParkedRetention)

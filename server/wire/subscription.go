@@ -37,6 +37,8 @@ type Subscription struct {
 	ParkedRetentionSeconds *int64 `json:"parkedRetentionSeconds,omitempty"`
 	// InlineBytesMax is the size up to which a message travels with its push (default 262144; 0: never).
 	InlineBytesMax *int64 `json:"inlineBytesMax,omitempty"`
+	// BatchSize, 1 to 100, makes each request a CloudEvents batch of at most this many messages, which its response settles (default: no batches).
+	BatchSize *int64 `json:"batchSize,omitempty"`
 	// LeaseSeconds is the lease that a push begins with (default 60).
 	LeaseSeconds *int64 `json:"leaseSeconds,omitempty"`
 	// TimeoutSeconds is how long an answer is waited for (default 1800).

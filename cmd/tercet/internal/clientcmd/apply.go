@@ -40,6 +40,7 @@ type manifestSubscription struct {
 	MaxConcurrency      *int64 `yaml:"maxConcurrency"`
 	MaxDeliveries       *int64 `yaml:"maxDeliveries"`
 	InlineBytesMax      *int64 `yaml:"inlineBytesMax"`
+	BatchSize           *int64 `yaml:"batchSize"`
 	LeaseSeconds        *int64 `yaml:"leaseSeconds"`
 	TimeoutSeconds      *int64 `yaml:"timeoutSeconds"`
 	Paused              bool   `yaml:"paused"`
@@ -154,7 +155,7 @@ func readManifest(file string, prune bool, in io.Reader, getenv func(string) (st
 		w := wire.Subscription{
 			Topic: s.Topic, ConsumerGroup: s.ConsumerGroup, URL: s.URL, DeploymentID: s.DeploymentID, Type: s.Type, RetryAfterSeconds: s.RetryAfterSeconds,
 			InitialDelaySeconds: s.InitialDelaySeconds, MaxConcurrency: s.MaxConcurrency, MaxDeliveries: s.MaxDeliveries, InlineBytesMax: s.InlineBytesMax,
-			LeaseSeconds: s.LeaseSeconds, TimeoutSeconds: s.TimeoutSeconds, Paused: s.Paused, Source: source,
+			BatchSize: s.BatchSize, LeaseSeconds: s.LeaseSeconds, TimeoutSeconds: s.TimeoutSeconds, Paused: s.Paused, Source: source,
 			Park: s.Park, ParkedRetentionSeconds: s.ParkedRetentionSeconds,
 		}
 		for _, v := range []struct {
@@ -324,6 +325,7 @@ func differences(a, b *wire.Subscription) []string {
 	add("park", fmt.Sprint(a.Park), fmt.Sprint(b.Park))
 	add("parkedRetentionSeconds", bound(a.ParkedRetentionSeconds), bound(b.ParkedRetentionSeconds))
 	add("inlineBytesMax", bound(a.InlineBytesMax), bound(b.InlineBytesMax))
+	add("batchSize", bound(a.BatchSize), bound(b.BatchSize))
 	add("leaseSeconds", bound(a.LeaseSeconds), bound(b.LeaseSeconds))
 	add("timeoutSeconds", bound(a.TimeoutSeconds), bound(b.TimeoutSeconds))
 	add("paused", fmt.Sprint(a.Paused), fmt.Sprint(b.Paused))

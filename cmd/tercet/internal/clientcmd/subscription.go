@@ -68,7 +68,7 @@ func (s *wholeTime) Type() string { return "time" }
 func (a *app) subscriptionCreate() *cobra.Command {
 	var c cli.Connection
 	var s wire.Subscription
-	var n struct{ concurrency, deliveries, inline int64 }
+	var n struct{ concurrency, deliveries, inline, batch int64 }
 	retry, delay, lease, timeout, keep := wholeTime(60), wholeTime(0), wholeTime(60), wholeTime(1800), wholeTime(0)
 	var files struct{ secret, token, cert, key, ca string }
 	var flags *pflag.FlagSet
@@ -94,7 +94,7 @@ only once. Your own secrets are read from files, to keep them out of the shell's
 				"retry-after": {(*int64)(&retry), &s.RetryAfterSeconds}, "initial-delay": {(*int64)(&delay), &s.InitialDelaySeconds},
 				"max-concurrency": {&n.concurrency, &s.MaxConcurrency}, "max-deliveries": {&n.deliveries, &s.MaxDeliveries},
 				"inline-bytes": {&n.inline, &s.InlineBytesMax}, "lease": {(*int64)(&lease), &s.LeaseSeconds}, "answer-timeout": {(*int64)(&timeout), &s.TimeoutSeconds},
-				"parked-retention": {(*int64)(&keep), &s.ParkedRetentionSeconds},
+				"parked-retention": {(*int64)(&keep), &s.ParkedRetentionSeconds}, "batch-size": {&n.batch, &s.BatchSize},
 			} {
 				if flags.Changed(name) {
 					*f.to = f.from
@@ -147,6 +147,7 @@ only once. Your own secrets are read from files, to keep them out of the shell's
 	flags.BoolVar(&s.Park, "park", false, "keep messages that reach --max-deliveries as dead letters instead of dropping them")
 	flags.Var(&keep, "parked-retention", "minimum `time` to keep dead letters (default: the message's retention)")
 	flags.Int64Var(&n.inline, "inline-bytes", 256<<10, "largest payload in `bytes` to include in the request; 0 for none")
+	flags.Int64Var(&n.batch, "batch-size", 0, "send CloudEvents batches of up to this `number` of messages, 1 to 100; the response settles each (default: one message per request)")
 	flags.Var(&lease, "lease", "initial lease `time` of a pushed message")
 	flags.Var(&timeout, "answer-timeout", "`time` to wait for the endpoint's response")
 	flags.BoolVar(&s.Paused, "paused", false, "create the subscription paused")
@@ -237,6 +238,9 @@ func showSubscription(w io.Writer, s *wire.Subscription) error {
 		{"retry after", seconds(s.RetryAfterSeconds)}, {"initial delay", seconds(s.InitialDelaySeconds)},
 		{"max concurrency", bound(s.MaxConcurrency)}, {"max deliveries", bound(s.MaxDeliveries)}, {"then", afterDeliveries(s)}, {"inline up to", bound(s.InlineBytesMax) + " bytes"},
 		{"lease", seconds(s.LeaseSeconds)}, {"answer within", seconds(s.TimeoutSeconds)}, {"source", orDash(s.Source)}, {"created", s.CreatedAt}, {"changed", s.ChangedAt},
+	}
+	if s.BatchSize != nil {
+		rows = append(rows, []string{"batch size", bound(s.BatchSize)})
 	}
 	add := func(name, value string) {
 		if value != "" {

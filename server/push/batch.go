@@ -1,0 +1,271 @@
+package push
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/raft"
+)
+
+const (
+	// batchSizeMax bounds a subscription's batchSize, and batchLevel is the feature level from which every leader honours it.
+	batchSizeMax = 100
+	batchLevel   = 3
+	// aloneFrom is the delivery from which a message gets a request of its own, so that one which fails whole requests does not
+	// take others with it.
+	aloneFrom = 3
+	// budgetPoll is how often a batch checks whether its bodies fit the memory budget.
+	budgetPoll = 20 * time.Millisecond
+)
+
+// perRequest is how many messages a request may carry.
+func (s *Subscription) perRequest() int { return int(max(s.BatchSize, 1)) }
+
+// checkBatchLevel refuses a batched subscription while an older leader could push its messages one by one.
+func (d *Dispatcher) checkBatchLevel(s *Subscription) error {
+	level := d.backend.Status().Level
+	if s.BatchSize == 0 || level >= batchLevel {
+		return nil
+	}
+	e := errs.New(errs.Precondition, "batchSize needs feature level %d, and the cluster is at level %d", batchLevel, level)
+	e.Hint = "upgrade every node, then run tercet cluster finalize"
+	return e
+}
+
+// startBatches divides the messages of a receive into requests and starts them.
+func (l *lane) startBatches(ds []engine.Delivery, bare bool, granted time.Time) {
+	sub := l.feed.sub
+	var together []engine.Delivery
+	for _, d := range ds {
+		if d.Count >= aloneFrom || d.Count > 1 && int64(d.Count) == sub.MaxDeliveries {
+			l.startBatch([]engine.Delivery{d}, bare, l.feed.ep.enter(false), granted)
+		} else {
+			together = append(together, d)
+		}
+	}
+	for part := range slices.Chunk(together, sub.perRequest()) {
+		l.startBatch(part, bare, l.feed.ep.enter(false), granted)
+	}
+}
+
+// startBatch is start for the messages of one batched request.
+func (l *lane) startBatch(ds []engine.Delivery, bare bool, t *ticket, granted time.Time) {
+	l.d.pushes.Add(1)
+	l.d.underway.Add(1)
+	l.count(int64(len(ds)))
+	t.offer(l, &ds[len(ds)-1])
+	b := &batch{d: l.d, feed: l.feed, lane: l, ticket: t, messages: ds, bare: bare}
+	go func() {
+		defer l.d.pushes.Done()
+		b.run(granted)
+		l.count(-int64(len(ds)))
+		if l.d.underway.Add(-1) == 0 {
+			l.d.rests.Add(1)
+		}
+	}()
+}
+
+// A batch is one request with several messages. Unlike a push, it is settled by its response, and the dispatcher keeps its leases
+// until then.
+type batch struct {
+	d        *Dispatcher
+	feed     *feed
+	lane     *lane
+	ticket   *ticket
+	messages []engine.Delivery
+	bare     bool
+}
+
+// single returns the push of one of the messages, for its queries.
+func (b *batch) single(d *engine.Delivery) *push {
+	return &push{d: b.d, feed: b.feed, topic: b.lane.topic, delivery: *d}
+}
+
+func receiptsOf(ds []engine.Delivery) []engine.Receipt {
+	receipts := make([]engine.Receipt, len(ds))
+	for i := range ds {
+		receipts[i] = ds[i].Receipt
+	}
+	return receipts
+}
+
+// run makes the request and settles its messages.
+func (b *batch) run(granted time.Time) {
+	sub, ep := b.feed.sub, b.feed.ep
+	stop, valid := b.keepLeases(granted)
+	defer stop()
+	if b.ticket.wait(b.lane.ctx) != nil || b.lane.ctx.Err() != nil {
+		b.ticket.leave()
+		b.settle(engine.Settle{Op: engine.TakeBack}, receiptsOf(b.messages))
+		return
+	}
+	b.messages = slices.DeleteFunc(b.messages, func(d engine.Delivery) bool {
+		p := b.single(&d)
+		exceeds := p.exceeds()
+		if exceeds {
+			p.settle(engine.Settle{Op: engine.Acknowledge})
+		}
+		return exceeds
+	})
+	budget := &push{d: b.d, feed: b.feed}
+	defer budget.letGo()
+	if !b.load(budget) || len(b.messages) == 0 || !valid() {
+		b.ticket.cancel()
+		b.settle(engine.Settle{Op: engine.TakeBack}, receiptsOf(b.messages))
+		return
+	}
+	b.route()
+	a, results := b.send()
+	b.d.metrics.observe(a)
+	if b.ticket.end() && a.verdict == overloaded && a.pause == 0 {
+		a.verdict = told
+	}
+	ep.release(a.verdict, a.reason, a.pause)
+	b.ticket.observe(&a)
+	stop()
+	if a.silent && b.d.life.Err() != nil {
+		return // this node cut the request off, and the handler may be running: the leases decide
+	}
+	b.finish(results, result{delay: max(time.Duration(sub.RetryAfter)*time.Second, a.pause), reason: a.reason})
+}
+
+// keepLeases extends the leases until stop is called. valid reports whether they are known to be running still.
+func (b *batch) keepLeases(granted time.Time) (stop func(), valid func() bool) {
+	lease, receipts := time.Duration(b.feed.sub.Lease)*time.Second, receiptsOf(b.messages)
+	ctx, cancel := context.WithCancel(b.d.life)
+	var mu sync.Mutex
+	until := granted.Add(lease)
+	var keeper sync.WaitGroup
+	keeper.Go(func() {
+		for waitUntil(ctx, nil, time.Now().Add(lease/3)) == nil {
+			if next := time.Now().Add(lease); b.settle(engine.Settle{Op: engine.Extend, Visibility: lease}, receipts) {
+				mu.Lock()
+				if time.Now().Before(until) { // an extension does not revive them
+					until = next
+				}
+				mu.Unlock()
+			}
+		}
+	})
+	return func() { cancel(); keeper.Wait() }, func() bool {
+		mu.Lock()
+		defer mu.Unlock()
+		return time.Now().Before(until)
+	}
+}
+
+// inline reports whether a loaded message travels with the request.
+func (b *batch) inline(d *engine.Delivery) bool {
+	return d.Large == nil && int64(len(d.Body)) <= b.feed.sub.InlineMax
+}
+
+// load reads the messages and takes their size from the memory budget. It waits for room with the bodies dropped, because an
+// endpoint for batches need not be able to fetch a message itself.
+func (b *batch) load(budget *push) bool {
+	if !b.bare {
+		return true // this node has lost the leadership since, and they are in memory already
+	}
+	read := func() ([]engine.Delivery, bool) {
+		if b.d.loads.Acquire(b.d.life, 1) != nil {
+			return nil, false
+		}
+		defer b.d.loads.Release(1)
+		ds := slices.Clone(b.messages)
+		err := b.d.backend.Load(ds)
+		return slices.DeleteFunc(ds, func(d engine.Delivery) bool { return d.Gone }), err == nil || errs.CodeOf(err) == errs.MessageNotFound
+	}
+	ds, ok := read()
+	var size int64
+	for i := range ds {
+		size += int64(len(ds[i].Body))
+	}
+	if size = min(size, b.d.share); ok && !budget.hold(size) {
+		for !budget.hold(size) {
+			if waitUntil(b.lane.ctx, nil, time.Now().Add(budgetPoll)) != nil {
+				return false
+			}
+		}
+		ds, ok = read()
+	}
+	if ok {
+		b.messages = ds
+	}
+	return ok
+}
+
+// route lets the endpoint receive by ID the messages that do not travel with the request.
+func (b *batch) route() {
+	routed := slices.DeleteFunc(slices.Clone(b.messages), func(d engine.Delivery) bool { return b.inline(&d) })
+	b.feed.claiming.RLock()
+	defer b.feed.claiming.RUnlock()
+	b.settle(engine.Settle{Op: engine.Route}, receiptsOf(routed))
+}
+
+// send makes the request. results is nil unless the response has them.
+func (b *batch) send() (a answer, results map[string]result) {
+	d, http := b.d, b.feed.http
+	if http.err != nil {
+		return answer{verdict: overloaded, kind: "blocked", unreachable: true, reason: http.err.Error()}, nil
+	}
+	ctx, cancel := context.WithTimeout(d.life, time.Duration(b.feed.sub.Timeout)*time.Second)
+	defer cancel()
+	now := time.Now()
+	req, err := b.request(ctx, now)
+	if err != nil {
+		return judgeError(err), nil
+	}
+	http.begun.Store(b, now)
+	defer http.begun.Delete(b)
+	d.metrics.inflight.Inc()
+	defer d.metrics.inflight.Dec()
+	res, err := http.do(req, func() bool { return false })
+	a, results = b.judge(res, err, now)
+	d.metrics.duration.Observe(time.Since(now).Seconds())
+	return a, results
+}
+
+// finish settles each message by its result, or as failed if it has none.
+func (b *batch) finish(results map[string]result, failed result) {
+	sealer := b.d.sealer.Load()
+	byResult := map[result][]engine.Receipt{}
+	for i := range b.messages {
+		d := &b.messages[i]
+		r, ok := results[sealer.MessageID(d.ID)]
+		if !ok {
+			r = failed
+		}
+		receipt := d.Receipt
+		if !b.inline(d) { // a receive by ID has given the same delivery another lease
+			if a, err := b.single(d).grant(0); err == nil && a.Next != 0 && a.Story.Groups[0].Count == d.Count {
+				receipt.Epoch = a.Next
+			}
+		}
+		byResult[r] = append(byResult[r], receipt)
+	}
+	for r, receipts := range byResult {
+		s := engine.Settle{Op: engine.Release, Visibility: r.delay, Reason: r.reason[:min(len(r.reason), limits.ReasonBytesMax)]}
+		if r.acknowledged {
+			s = engine.Settle{Op: engine.Acknowledge}
+		}
+		b.settle(s, receipts)
+	}
+}
+
+// settle changes leases and reports whether the command was applied. Where it was not, they run out.
+func (b *batch) settle(s engine.Settle, receipts []engine.Receipt) bool {
+	if len(receipts) == 0 {
+		return true
+	}
+	sub := b.feed.sub
+	s.Topic, s.Group, s.Deployment, s.Receipts = b.lane.topic, sub.Group, sub.Deployment, receipts
+	_, err := b.d.backend.Propose(context.Background(), raft.Proposal{Command: s.AppendTo(nil), Timeout: laneTimeout})
+	if err != nil {
+		b.d.log.Debug("the leases of a batch could not be changed and run out instead", "subscription", sub.ID, "error", err)
+	}
+	return err == nil
+}

@@ -1,0 +1,132 @@
+package push
+
+import (
+	"encoding/json"
+	"fmt"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"tercet.dev/tercet/internal/client"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/server/wire"
+)
+
+type receivedEvent map[string]json.RawMessage
+
+func (e receivedEvent) text(name string) (s string) {
+	json.Unmarshal(e[name], &s)
+	return s
+}
+
+func (p *pushed) events(t *testing.T) (events []receivedEvent) {
+	t.Helper()
+	if err := json.Unmarshal(p.body, &events); err != nil || p.Header.Get("Content-Type") != "application/cloudevents-batch+json" {
+		t.Fatalf("%s %s: %v", p.Header.Get("Content-Type"), p.body, err)
+	}
+	return events
+}
+
+func TestBatchFormatAndResults(t *testing.T) {
+	r, app := newRig(t), newEndpointServer(t)
+	ids := []string{
+		r.publish("t", `{"n":12345678901234567890,"s":"<"}`, "Content-Type", "application/json", "X-App", "one", "traceparent", "00-a-b-01"),
+		r.publish("t", "héllo", "Content-Type", "text/plain; charset=utf-8"),
+		r.publish("t", `1],[2`, "Content-Type", "application/json"),
+		r.publish("t", ""),
+		r.publish("t", strings.Repeat("x", 101)),
+	}
+	sub := r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, BatchSize: n64(10), InlineBytesMax: n64(100), MaxDeliveries: n64(2), Park: true})
+	p := app.next()
+	events := p.events(t)
+	if len(events) != len(ids) {
+		t.Fatalf("%s", p.body)
+	}
+	for i, want := range []string{`{"n":12345678901234567890,"s":"<"}|`, `"héllo"|`, `|"MV0sWzI="`, `|""`, `|`} {
+		e := events[i]
+		if got := string(e["data"]) + "|" + string(e["data_base64"]); got != want || e.text("id") != ids[i] || e.text("source") != "/topic/t/consumer/g" {
+			t.Errorf("event %d has the data %s, want %s: %s", i, got, want, e)
+		}
+	}
+	if e := events[0]; e.text("traceparent") != "00-a-b-01" || !strings.Contains(e.text("tercetheaders"), `"x-app":"one"`) || e.text("specversion") != "1.0" {
+		t.Errorf("%s", e)
+	}
+	key, _ := secretKey(sub.Secret)
+	at, _ := strconv.ParseInt(p.Header.Get("webhook-timestamp"), 10, 64)
+	if p.Header.Get("webhook-signature") != sign([][]byte{key}, p.Header.Get("webhook-id"), at, p.body) {
+		t.Errorf("the signature is wrong: %v", p.Header)
+	}
+	if d, code := r.receiveID("t", "g", ids[4]); code != errs.OK || len(d.Body) != 101 {
+		t.Errorf("receive by ID: %v, %d bytes", code, len(d.Body))
+	}
+	p.reply(200, "", fmt.Sprintf(`{"results":[{"id":%q,"status":"ack"},{"id":%q,"status":"retry","retryAfterSeconds":1000},
+		{"id":%q,"status":"done"},{"id":%q,"status":"ack"},{"id":"other","status":"ack"}]}`, ids[0], ids[1], ids[2], ids[4]))
+	r.acknowledged("t", "g", 2)
+
+	// An unknown status and a missing result are failures, retried after the subscription's delay. Last deliveries come alone.
+	r.advance(61 * time.Second)
+	for range 2 {
+		p := app.next()
+		if events := p.events(t); len(events) != 1 || events[0].text("id") == ids[1] || string(events[0]["vqsdeliverycount"]) != "2" {
+			t.Errorf("%s", p.body)
+		}
+		p.reply(204)
+	}
+	r.acknowledged("t", "g", 4)
+	app.none()
+	r.advance(1000 * time.Second)
+	app.next().reply(200, "", fmt.Sprintf(`{"results":[{"id":%q,"status":"retry","error":"no such user"}]}`, ids[1]))
+	until(t, "the dead letter", func() error {
+		if m, err := r.Story(t.Context(), "t", ids[1], false); err != nil || m.Groups[0].State != "parked" || m.Groups[0].LastError != "no such user" {
+			return fmt.Errorf("%+v, %w", m, err)
+		}
+		return nil
+	})
+}
+
+func TestBatchesOfABacklog(t *testing.T) {
+	r, app := newRig(t), newEndpointServer(t)
+	for range 3 {
+		if _, _, err := r.SendBatch(t.Context(), "t", make([]client.Message, 100), client.Default); err != nil {
+			t.Fatal(err)
+		}
+	}
+	r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, BatchSize: n64(30), MaxConcurrency: n64(60)})
+	first, second := app.next(), app.next()
+	if g := r.group("t", "g"); len(first.events(t)) != 30 || len(second.events(t)) != 30 || g.Inflight != 60 {
+		t.Fatalf("%d and %d events, %d in flight", len(first.events(t)), len(second.events(t)), g.Inflight)
+	}
+	// Neither an error nor a response without results acknowledges anything.
+	first.reply(500)
+	second.reply(200, "", "OK")
+	seen := map[string]bool{}
+	take := func(n int) {
+		for len(seen) < n {
+			p := app.next()
+			for _, e := range p.events(t) {
+				if seen[e.text("id")] {
+					t.Errorf("%s is delivered after its acknowledgement", e.text("id"))
+				}
+				seen[e.text("id")] = true
+			}
+			p.reply(204)
+		}
+		r.acknowledged("t", "g", uint64(n))
+	}
+	take(240)
+	r.advance(61 * time.Second)
+	take(300)
+}
+
+func TestBatchSizeIsChecked(t *testing.T) {
+	for want, s := range map[string]wire.Subscription{
+		"batchSize must be from 1 to 100": {BatchSize: n64(101)},
+		"batchSize needs the type":        {BatchSize: n64(2), Type: wire.PushV1Beta},
+	} {
+		s.Topic, s.ConsumerGroup, s.URL = "t", "g", "https://app.example.com"
+		if _, err := fromWire(&s, new(Guard)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v, want %s", err, want)
+		}
+	}
+}
