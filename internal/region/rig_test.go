@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"golang.org/x/sync/errgroup"
 
 	"tercet.dev/tercet/internal/daemon"
 	"tercet.dev/tercet/server/auth"
@@ -47,8 +48,7 @@ func pair(t testing.TB, configure func(home, away *site)) (home, away *site) {
 	if configure != nil {
 		configure(home, away)
 	}
-	home.start()
-	away.start()
+	startAll(home, away)
 	away.await("the policy", func(n wire.Neighbour) bool { return n.Residency != "" && n.State == wire.NeighbourUp })
 	return home, away
 }
@@ -60,13 +60,23 @@ func (s *site) url() string {
 	return "http://" + s.cfg.HTTP
 }
 
-func (s *site) start() {
-	s.t.Helper()
-	var err error
-	if s.node, err = daemon.Start(s.t.Context(), s.cfg); err != nil {
-		s.t.Fatal(err)
+func (s *site) start() { startAll(s) }
+
+// startAll starts sites concurrently, since each waits for an election.
+func startAll(sites ...*site) {
+	var starts errgroup.Group
+	for _, s := range sites {
+		starts.Go(func() (err error) {
+			s.node, err = daemon.Start(s.t.Context(), s.cfg)
+			return err
+		})
 	}
-	harness.Until(s.t, time.Minute, "the node to be ready", s.node.Ready)
+	if err := starts.Wait(); err != nil {
+		sites[0].t.Fatal(err)
+	}
+	for _, s := range sites {
+		harness.Until(s.t, time.Minute, "the node to be ready", s.node.Ready)
+	}
 }
 
 func (s *site) stop() {
