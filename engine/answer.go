@@ -64,8 +64,13 @@ func (e *Engine) Query(q Query) (Answer, error) {
 
 // query fills the answer except for contents; sizes are estimates of the messages' bytes.
 func (e *Engine) query(q *Query) (a Answer, sizes []uint64, err error) {
-	e.mu.RLock()
-	defer e.mu.RUnlock()
+	if e.mu.RLock(); e.usesKeyIndex(q) {
+		e.mu.RUnlock()
+		e.mu.Lock()
+		defer e.mu.Unlock()
+	} else {
+		defer e.mu.RUnlock()
+	}
 	defer e.recoverPageFault(&err)
 	return e.queryLocked(q)
 }
@@ -122,6 +127,12 @@ func (e *Engine) queryLocked(q *Query) (Answer, []uint64, error) {
 			return a, nil, errs.New(errs.GroupNotFound, "consumer group %q not found", q.Group)
 		}
 		return e.parkedAnswer(g, q, limit, now)
+	case QueryGroupKeys:
+		g := t.groups[q.Group]
+		if g == nil {
+			return a, nil, errs.New(errs.GroupNotFound, "consumer group %q not found", q.Group)
+		}
+		return e.keysAnswer(g, min(limit, limits.ReceiveBatchMax)), nil, nil
 	case QueryStory:
 		a, err := e.storyAnswer(t, q, now)
 		return a, nil, err
@@ -226,6 +237,10 @@ func (e *Engine) peek(t *topic, g *group, deployed string, limit int, now int64)
 		deployed = g.named(deployed)
 	}
 	dep := deployment(deployed)
+	if g != nil && g.settings.keyed() {
+		a, sizes = e.peekKeyed(g, dep, limit, now)
+		return a, sizes, nil
+	}
 	open := g == nil || !g.paused() && e.roomAt(g, now)
 	room := func() bool { return open && len(a.Messages) < limit }
 	fresh := func(off uint64) (*block, uint32, error) {

@@ -40,6 +40,7 @@ func init() {
 		CmdUploadPart:   func(e *Engine, r reader, end uint32, res *Result) error { e.applyUploadPart(&r, end, res); return nil },
 		CmdUploadCommit: func(e *Engine, r reader, end uint32, res *Result) error { return e.applyUploadCommit(&r, end, res) },
 		CmdUploadAbort:  parsing(infallible((*Engine).applyUploadAbort)),
+		CmdHold:         (*Engine).applyHold,
 
 		CmdStreamAdd:       func(e *Engine, r reader, end uint32, res *Result) error { return e.applyStreamAdd(&r, end, res) },
 		CmdStreamDelete:    decoded((*Engine).applyStreamDelete),

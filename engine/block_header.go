@@ -35,6 +35,8 @@ type block struct {
 	refs []refRun
 	// deps are the deployments of the messages; nil if they have none. References carry their own.
 	deps []depRun
+	// keys are the keys of the messages; nil if they have none. References carry their own.
+	keys []messageKey
 
 	// at is where the payload stood when the header was written or read; blocks of references have none.
 	at pack.Place
@@ -190,6 +192,7 @@ const (
 	blockReferences     = 1 << 3
 	blockDeployments    = 1 << 4
 	blockSizeTable      = 1 << 5
+	blockKeys           = 1 << 6
 )
 
 // appendRow appends the header as it is stored: the logical one and, unless it is one of references, the place of the
@@ -223,6 +226,9 @@ func (b *block) appendHeader(dst []byte) []byte {
 	if b.sizes != nil {
 		flags |= blockSizeTable
 	}
+	if b.keys != nil || anyKey(b.refs) {
+		flags |= blockKeys
+	}
 	dst = append(dst, rowVersion, flags)
 	dst = binary.AppendUvarint(dst, b.index)
 	dst = binary.AppendUvarint(dst, uint64(b.cluster))
@@ -231,7 +237,7 @@ func (b *block) appendHeader(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, b.bytes)
 	dst = binary.AppendUvarint(dst, uint64(b.count))
 	if b.refs != nil {
-		return b.appendRefs(dst)
+		return appendRunKeys(b.appendRefs(dst), b.refs)
 	}
 	if b.deps != nil {
 		dst = b.appendDeps(dst)
@@ -261,7 +267,7 @@ func (b *block) appendHeader(dst []byte) []byte {
 	for _, n := range b.sizes {
 		dst = binary.AppendUvarint(dst, uint64(n))
 	}
-	return dst
+	return b.appendKeys(dst)
 }
 
 func parseBlock(topic, base uint64, row []byte) (*block, error) {
@@ -270,7 +276,7 @@ func parseBlock(topic, base uint64, row []byte) (*block, error) {
 		return nil, rowError(rowBlock, v)
 	}
 	flags := r.Byte()
-	if flags&^(blockRetentionTable|blockRunTable|blockIDTable|blockReferences|blockDeployments|blockSizeTable) != 0 || flags&blockReferences != 0 && flags&^blockReferences != 0 {
+	if flags&^(blockRetentionTable|blockRunTable|blockIDTable|blockReferences|blockDeployments|blockSizeTable|blockKeys) != 0 || flags&blockReferences != 0 && flags&^(blockReferences|blockKeys) != 0 {
 		return nil, &UnknownError{What: "block header flags", Value: uint64(flags)}
 	}
 	b := &block{topic: topic, base: base, index: r.Uvarint(), cluster: int64(r.UpTo(1 << 60)), wall: int64(r.UpTo(1 << 60)), stream: r.streamID(), bytes: r.Uvarint()}
@@ -280,7 +286,7 @@ func parseBlock(topic, base uint64, row []byte) (*block, error) {
 	}
 	b.count = uint32(n)
 	if flags&blockReferences != 0 {
-		return b, b.parseRefs(&r)
+		return b, b.parseRefs(&r, flags&blockKeys != 0)
 	}
 	if flags&blockDeployments != 0 {
 		b.parseDeps(&r)
@@ -330,6 +336,9 @@ func parseBlock(topic, base uint64, row []byte) (*block, error) {
 			b.sizes[i] = uint32(r.UpTo(1<<32 - 1))
 		}
 	}
+	if flags&blockKeys != 0 {
+		b.parseKeys(&r)
+	}
 	b.at = pack.ReadPlace(&r.Reader)
 	if err := r.Err(); err != nil {
 		return nil, err
@@ -349,7 +358,7 @@ func (b *block) appendRefs(dst []byte) []byte {
 	return dst
 }
 
-func (b *block) parseRefs(r *reader) error {
+func (b *block) parseRefs(r *reader, keyed bool) error {
 	from, bytes := uint64(0), uint64(0)
 	for range r.Count(9) {
 		run := refRun{index: r.Uvarint(), pos: uint32(r.UpTo(1<<32 - 1)), count: uint32(r.UpTo(1<<32 - 1)), cluster: int64(r.UpTo(1 << 60)), wall: int64(r.UpTo(1 << 60)),
@@ -364,6 +373,9 @@ func (b *block) parseRefs(r *reader) error {
 		}
 		b.refs = append(b.refs, run)
 		b.lastExpiry = max(b.lastExpiry, run.expiry())
+	}
+	if keyed {
+		r.runKeys(b.refs)
 	}
 	if r.Failed || from != uint64(b.count) || bytes != b.bytes {
 		return errMalformed

@@ -176,7 +176,7 @@ func (e *Engine) encodeDirty(batch *pebble.Batch) error {
 			continue // it went with its topic
 		}
 		_ = batch.Delete(e.keys.key(rowGroup, ids[0], ids[1]), nil)
-		for _, kind := range []byte{rowChunk, rowConsumer} {
+		for _, kind := range []byte{rowChunk, rowConsumer, rowTurn} {
 			_ = batch.DeleteRange(e.keys.key(kind, ids[0], ids[1]), e.keys.key(kind, ids[0], ids[1]+1), nil)
 		}
 	}
@@ -220,6 +220,7 @@ func (e *Engine) encodeDirty(batch *pebble.Batch) error {
 		e.put(batch, g.appendRow(e.rowBuf[:0]), rowGroup, tinc, g.inc)
 		e.encodeConsumers(batch, g)
 		e.encodeChunks(batch, g)
+		e.encodeTurns(batch, g)
 	}
 	e.put(batch, e.state.appendRow(e.rowBuf[:0]), rowState)
 	return nil

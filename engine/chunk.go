@@ -167,7 +167,11 @@ func (c *chunk) appendRow(b []byte, g *group, now int64) []byte {
 		if l.state == parked {
 			state |= byte(l.why) << whyShift
 		}
-		b = append(b, state)
+		if l.handoffs == 0 && l.claims == 0 {
+			b = append(b, state)
+		} else {
+			b = binary.AppendUvarint(binary.AppendUvarint(append(b, state|countsBit), uint64(l.handoffs)), uint64(l.claims))
+		}
 		b = binary.AppendUvarint(b, uint64(l.count))
 		b = binary.AppendUvarint(b, uint64(l.consumer))
 		b = codec.AppendVarint(b, int64(l.epoch-epoch))
@@ -209,11 +213,13 @@ func (r *reader) time(from int64) int64 {
 	return from + (int64(u>>1) ^ -int64(u&1))
 }
 
-// A stored state has three bits for itself, three for why an entry was parked, and one for a routed lease.
+// A stored state has three bits for itself, three for why an entry was parked, one for counts of handoffs and claims that follow
+// it, and one for a routed lease.
 const (
 	stateMask = 0x07
 	whyShift  = 3
 	whyMask   = 0x38
+	countsBit = 0x40
 	routedBit = 0x80
 )
 
@@ -237,8 +243,13 @@ func parseChunk(g *group, key uint64, row []byte) (*chunk, error) {
 			return nil, errMalformed
 		}
 		state := r.Byte()
+		var handoffs, claims uint16
+		if state&countsBit != 0 {
+			handoffs, claims = uint16(r.UpTo(1<<16-1)), uint16(r.UpTo(1<<16-1))
+		}
 		l := lease{low: prev.low + uint16(d), state: leaseState(state & stateMask), why: ParkReason(state & whyMask >> whyShift), routed: state&routedBit != 0, count: uint32(r.UpTo(1<<32 - 1)), consumer: uint32(r.UpTo(1<<32 - 1))}
 		l.routed = l.routed && l.state == leased // some were stored with the bit after XNACK
+		l.handoffs, l.claims = handoffs, claims
 		l.epoch = prev.epoch + uint64(r.Varint())
 		l.granted = prev.granted + r.Varint()
 		l.deadline = r.time(l.granted)
@@ -250,7 +261,7 @@ func parseChunk(g *group, key uint64, row []byte) (*chunk, error) {
 			l.dep = r.Uvarint()
 			c.setNote(l.low, r.Text())
 		}
-		if r.Failed || state&^(stateMask|whyMask|routedBit) != 0 || l.state == slotFree || l.state > parked ||
+		if r.Failed || state&countsBit != 0 && handoffs|claims == 0 || l.state == slotFree || l.state > parked ||
 			l.why > parkReasonLast || l.why != ParkUnknown && l.state != parked {
 			return nil, errMalformed
 		}

@@ -399,6 +399,9 @@ func (c *Settle) AppendTo(b []byte) []byte {
 	if c.Op == Release {
 		b = codec.AppendBytes(b, c.Reason)
 	}
+	if c.Op == AcknowledgeCoalesced {
+		b = binary.AppendUvarint(b, uint64(c.Coalesced))
+	}
 	b = binary.AppendUvarint(b, uint64(len(c.Receipts)))
 	for i := range c.Receipts {
 		b = c.Receipts[i].append(b)
@@ -523,6 +526,7 @@ type settleView struct {
 	op                               SettleOp
 	visibility                       int64
 	count                            int
+	coalesced                        uint32
 }
 
 func (v *settleView) parse(r *reader) {
@@ -532,6 +536,9 @@ func (v *settleView) parse(r *reader) {
 	v.deployment = r.Bytes()
 	if v.op == Release {
 		v.reason = r.Bytes()
+	}
+	if v.op == AcknowledgeCoalesced {
+		v.coalesced = uint32(r.UpTo(1<<32 - 1))
 	}
 	v.count = r.Count(5)
 }
@@ -618,7 +625,7 @@ func decodeReceiveID(r *reader) Command {
 func decodeSettle(r *reader) Command {
 	var v settleView
 	v.parse(r)
-	s := &Settle{Topic: string(v.topic), Group: string(v.group), Op: v.op, Visibility: time.Duration(v.visibility) * time.Millisecond, Deployment: string(v.deployment), Reason: string(v.reason)}
+	s := &Settle{Topic: string(v.topic), Group: string(v.group), Op: v.op, Visibility: time.Duration(v.visibility) * time.Millisecond, Deployment: string(v.deployment), Reason: string(v.reason), Coalesced: v.coalesced}
 	for range v.count {
 		s.Receipts = append(s.Receipts, r.receipt())
 	}

@@ -50,6 +50,7 @@ type refRun struct {
 	retention     uint32
 	bytes         uint32 // of all messages together, with the parts of large ones; math.MaxUint32 is at least that
 	dep           uint64
+	key           messageKey
 	from          uint32
 }
 
@@ -64,7 +65,7 @@ func (r *refRun) addBytes(n uint32) { r.bytes += min(n, math.MaxUint32-r.bytes) 
 
 // follows reports whether a message directly continues the run.
 func (r *refRun) follows(o *refRun) bool {
-	return r.index == o.index && r.pos+r.count == o.pos && r.retention == o.retention && r.due == o.due && r.dep == o.dep
+	return r.index == o.index && r.pos+r.count == o.pos && r.retention == o.retention && r.due == o.due && r.dep == o.dep && r.key == o.key
 }
 
 // stagedMessage is a delayed message of the entry being applied.
@@ -75,11 +76,12 @@ type stagedMessage struct {
 	due         int64
 	retention   uint32
 	dep         uint64
+	key         messageKey
 }
 
 // appendRuns appends the rows' common form of staged messages.
 func appendRuns(b []byte, cluster, wall int64, runs []refRun) []byte {
-	b = append(b, rowVersion, 0)
+	b = append(b, rowVersion, flags(anyKey(runs)))
 	b = binary.AppendUvarint(b, uint64(cluster))
 	b = binary.AppendUvarint(b, uint64(wall))
 	b = binary.AppendUvarint(b, uint64(len(runs)))
@@ -92,7 +94,7 @@ func appendRuns(b []byte, cluster, wall int64, runs []refRun) []byte {
 		b = binary.AppendUvarint(b, uint64(r.bytes))
 		b = binary.AppendUvarint(b, r.dep)
 	}
-	return b
+	return appendRunKeys(b, runs)
 }
 
 func parseRuns(kind byte, index uint64, row []byte) ([]refRun, error) {
@@ -100,7 +102,7 @@ func parseRuns(kind byte, index uint64, row []byte) ([]refRun, error) {
 	if v := r.Byte(); v != rowVersion {
 		return nil, rowError(kind, v)
 	}
-	r.UpTo(0)
+	keyed := r.Flags(1) != 0
 	cluster, wall := int64(r.UpTo(1<<60)), int64(r.UpTo(1<<60))
 	var runs []refRun
 	for range r.Count(6) {
@@ -110,6 +112,9 @@ func parseRuns(kind byte, index uint64, row []byte) ([]refRun, error) {
 			return nil, errMalformed
 		}
 		runs = append(runs, run)
+	}
+	if keyed {
+		r.runKeys(runs)
 	}
 	return runs, r.Err()
 }
@@ -130,7 +135,7 @@ func (e *Engine) stagedRuns(t *topic) []refRun {
 	var runs []refRun
 	for i := range t.staged {
 		m := &t.staged[i]
-		one := refRun{index: e.index, pos: m.pos, count: 1, cluster: e.stamp.Cluster, wall: e.stamp.Wall, due: m.due, retention: m.retention, bytes: m.whole, dep: m.dep}
+		one := refRun{index: e.index, pos: m.pos, count: 1, cluster: e.stamp.Cluster, wall: e.stamp.Wall, due: m.due, retention: m.retention, bytes: m.whole, dep: m.dep, key: m.key}
 		if k := len(runs) - 1; k >= 0 && runs[k].follows(&one) {
 			runs[k].count++
 			runs[k].addBytes(one.bytes)
@@ -286,6 +291,12 @@ func (e *Engine) dueOf(g *group, since, now int64) (at int64, info GroupInfo, er
 		case g.held(b, i) > now:
 			at = min(at, g.held(b, i))
 		case e.room(g):
+			info.Ready = 1
+		}
+	}
+	if g.settings.keyed() {
+		info.Ready, at = 0, min(at, e.nextKeyed(g, now))
+		if slices.ContainsFunc(g.waiting(), func(d string) bool { return e.deliverableKeyed(g, deployment(d), now) }) {
 			info.Ready = 1
 		}
 	}
@@ -525,6 +536,7 @@ func (e *Engine) placeMatured(order []*topic) error {
 		t.recent = append(t.recent, b)
 		kept.blocks = append(kept.blocks, b)
 		kept.bytes += headerBytes(b)
+		e.published(t)
 		for _, g := range t.parked {
 			e.look(g)
 		}

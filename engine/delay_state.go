@@ -226,12 +226,12 @@ func (d *delayState) firstMoved() (movedItem, *delayChange) {
 }
 
 func (c *delayChange) appendRow(b []byte) []byte {
-	b = append(b, rowVersion, flags(c.cancelled))
+	b = append(b, rowVersion, flags(c.cancelled, c.run.key != 0))
 	b = binary.AppendUvarint(b, uint64(c.due))
 	for _, v := range []int64{c.run.cluster, c.run.wall, c.run.due, int64(c.run.retention), int64(c.run.bytes)} {
 		b = binary.AppendUvarint(b, uint64(v))
 	}
-	return binary.AppendUvarint(b, c.run.dep)
+	return appendRunKeys(binary.AppendUvarint(b, c.run.dep), []refRun{c.run})
 }
 
 func parseChange(k delayKey, row []byte) (*delayChange, error) {
@@ -239,9 +239,13 @@ func parseChange(k delayKey, row []byte) (*delayChange, error) {
 	if v := r.Byte(); v != rowVersion {
 		return nil, rowError(rowChange, v)
 	}
-	c := &delayChange{stored: true, cancelled: r.Flags(1) != 0, due: int64(r.UpTo(never))}
+	f := r.Flags(2)
+	c := &delayChange{stored: true, cancelled: f&1 != 0, due: int64(r.UpTo(never))}
 	c.run = refRun{index: k.index, pos: k.pos, count: 1, cluster: int64(r.UpTo(1 << 61)), wall: int64(r.UpTo(1 << 61)), due: int64(r.UpTo(1 << 61)),
 		retention: uint32(r.UpTo(math.MaxUint32)), bytes: uint32(r.UpTo(math.MaxUint32)), dep: r.Uvarint()}
+	if f&2 != 0 {
+		c.run.key = messageKey(r.Uint64())
+	}
 	return c, r.Err()
 }
 

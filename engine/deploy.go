@@ -492,6 +492,7 @@ func (e *Engine) exclude(g *group, s *GroupSettings) (errs.Code, error) {
 // reopen forgets all cursors of deployments, since the group's has been put elsewhere. What is excluded stays so.
 func (g *group) reopen() {
 	g.parts, g.behind = nil, 0
+	g.resetKeyed()
 	for dep := range g.excludes {
 		if g.parts == nil {
 			g.parts = make(map[uint64]*partition)

@@ -45,6 +45,7 @@ type Options struct {
 	// For tests: the budget of resident slots (negative evicts all), pageShift and limits.ScannedPerCommandMax.
 	residentSlots, scanLimit int
 	pageShift                uint8
+	lookAhead                int // limits.KeyLookAheadMax, for tests
 
 	bufferBytes int64  // replaces the constant; for tests
 	packBytes   int64  // where a pack ends; for tests
@@ -69,7 +70,7 @@ func (o *Options) defaults() {
 	def(&o.bufferBytes, bufferBytes)
 	def(&o.InLogBytes, inLogBytes)
 	o.residentSlots, o.scanLimit = cmp.Or(o.residentSlots, residentSlots), cmp.Or(o.scanLimit, limits.ScannedPerCommandMax)
-	o.pageShift = cmp.Or(o.pageShift, pageShift)
+	o.pageShift, o.lookAhead = cmp.Or(o.pageShift, pageShift), cmp.Or(o.lookAhead, limits.KeyLookAheadMax)
 	if o.Spawn == nil {
 		o.Spawn = func(f func()) { f() }
 	}
@@ -178,6 +179,7 @@ type recordHeadNote struct {
 	start, size uint32
 	body        uint32
 	retention   uint32
+	key         messageKey
 }
 
 // fail notes the first fatal error; later calls of Apply, Checkpoint and Load return it.
@@ -433,6 +435,9 @@ func (e *Engine) load() (err error) {
 		return nil
 	})
 	if err != nil {
+		return err
+	}
+	if err := e.loadKeyed(); err != nil {
 		return err
 	}
 	e.recount()

@@ -21,11 +21,14 @@ type lease struct {
 	count    uint32
 	consumer uint32 // 0 is the reserved one of the queue protocol
 	dep      uint64 // the message's deployment
-	kept     bool   // the entry outlives the message: it was parked for longer
-	base     uint32 // count as of the last redrive: deliveries before it do not count against MaxDeliveries
+	base     uint32 // deliveries that do not count against MaxDeliveries: handoffs, and those before the last redrive
 	low      uint16 // offset within the chunk
-	state    leaseState
-	flags    uint8 // what folding noted; never stored, never hashed
+	handoffs uint16 // deliveries that ended in a handoff
+	// claims is 0 unless the last grant took a concurrency key. It then counts that message and those coalesced into it.
+	claims uint16
+	kept   bool // the entry outlives the message: it was parked for longer
+	state  leaseState
+	flags  uint8 // what folding noted; never stored, never hashed
 	// routed: a ReceiveID may take the lease over (Route).
 	routed bool
 	why    ParkReason // of a parked entry
@@ -74,10 +77,13 @@ func backoff(count uint32) int64 {
 	return int64(backoffMax / time.Millisecond)
 }
 
+// attempts counts the deliveries that did not end in a handoff.
+func (l *lease) attempts() uint32 { return l.count - min(l.count, uint32(l.handoffs)) }
+
 // due is when the message becomes deliverable again.
 func (l *lease) due() int64 {
 	if l.state == leased {
-		return max(l.deadline, l.granted+backoff(l.count))
+		return max(l.deadline, l.granted+backoff(l.attempts()))
 	}
 	return l.deadline
 }
@@ -109,6 +115,7 @@ type group struct {
 	// noteBytes is what the notes of all chunks take.
 	noteBytes int
 	streamGroup
+	keyedGroup
 	// parts are the cursors of the deployments that the group was read with, excludes those that receives without a
 	// deployment do not see.
 	parts    map[uint64]*partition
@@ -191,6 +198,7 @@ func (g *group) touch(off uint64) {
 	c := g.chunk(off)
 	c.dirty, c.used, c.oldest = true, true, 0
 	g.dirty = true
+	g.entryChanged(off)
 }
 
 // insert adds an entry for a message of a deployment that has none.
@@ -233,6 +241,8 @@ func (g *group) remove(off uint64, l *lease) {
 	}
 	if l.state == settledAhead {
 		g.settled--
+	} else {
+		g.entryChanged(off)
 	}
 	if l.consumer != 0 {
 		g.own(off, l, nil)
@@ -299,7 +309,7 @@ func (g *group) grant(off uint64, l *lease, now, visibility int64) {
 	l.epoch = g.epoch
 	l.count = min(l.count, math.MaxUint32-1) + 1 // XNACK FATAL and RETRYCOUNT may have set it to the highest
 	l.granted, l.deadline = now, now+visibility
-	l.state, l.flags, l.routed = leased, 0, false
+	l.state, l.flags, l.routed, l.claims = leased, 0, false, 0
 	g.countInflight(1)
 	g.delivered++
 	if l.count > 1 {
@@ -331,11 +341,21 @@ func (g *group) grantOf(off, dep uint64, stream StreamID, expiry, now, visibilit
 // release ends a lease and makes the message deliverable again at a time, or later if it has been delivered too
 // often.
 func (g *group) release(off uint64, l *lease, at int64) {
-	at = max(at, l.granted+backoff(l.count))
+	g.releaseAt(off, l, max(at, l.granted+backoff(l.attempts())))
+}
+
+func (g *group) releaseAt(off uint64, l *lease, at int64) {
 	g.countInflight(-1)
 	l.state, l.flags, l.deadline, l.routed = released, 0, at, false
 	g.touch(off)
 	g.schedule(&g.pending, timer{at, off})
+}
+
+// handOff ends a lease without counting it as a failed delivery. The message is deliverable at once.
+func (g *group) handOff(off uint64, l *lease, now int64) {
+	l.handoffs++
+	l.base = min(l.base+1, l.count)
+	g.releaseAt(off, l, now)
 }
 
 // extend moves the end of a running lease.

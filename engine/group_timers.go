@@ -221,6 +221,7 @@ func (g *group) foldEntry(off uint64, l *lease, now int64) {
 		return
 	case l.running() && l.deadline <= now:
 		l.flags |= flagLapsed
+		g.entryChanged(off)
 		g.countInflight(-1)
 		if due := l.due(); due > now {
 			g.pending.push(timer{due, off})

@@ -54,6 +54,7 @@ type grantRecord struct {
 	receipt                      Receipt
 	stream                       StreamID
 	count                        uint32
+	handoffs                     uint16
 	published, expires, leasedTo int64
 }
 
@@ -80,7 +81,7 @@ func (o *outcome) set(r *Result) {
 		m.grants = make([]grantRecord, len(r.Deliveries))
 		for i := range r.Deliveries {
 			d := &r.Deliveries[i]
-			m.grants[i] = grantRecord{id: d.ID, receipt: d.Receipt, stream: d.Stream, count: d.Count, published: d.PublishedAt, expires: d.ExpiresAt, leasedTo: d.LeaseUntil}
+			m.grants[i] = grantRecord{id: d.ID, receipt: d.Receipt, stream: d.Stream, count: d.Count, handoffs: d.Handoffs, published: d.PublishedAt, expires: d.ExpiresAt, leasedTo: d.LeaseUntil}
 		}
 	}
 	o.more = m
@@ -103,7 +104,7 @@ func (o *outcome) result() Result {
 		r.Deliveries = make([]Delivery, len(o.more.grants))
 		for i := range o.more.grants {
 			g := &o.more.grants[i]
-			r.Deliveries[i] = Delivery{ID: g.id, Receipt: g.receipt, Stream: g.stream, Count: g.count, PublishedAt: g.published, ExpiresAt: g.expires, LeaseUntil: g.leasedTo}
+			r.Deliveries[i] = Delivery{ID: g.id, Receipt: g.receipt, Stream: g.stream, Count: g.count, Handoffs: g.handoffs, PublishedAt: g.published, ExpiresAt: g.expires, LeaseUntil: g.leasedTo}
 		}
 	}
 	return r

@@ -68,7 +68,7 @@ func parseKept(row []byte, d *Delivery, contents bool) (dep uint64, err error) {
 	if err := r.Err(); err != nil {
 		return 0, err
 	}
-	d.ID, d.Stream, d.PublishedAt = id, stream, published
+	d.ID, d.Stream, d.PublishedAt, d.key = id, stream, published, rec.messageKey()
 	if contents {
 		d.fill(&rec)
 		d.Body = append(make([]byte, 0, len(d.Body)), d.Body...)
@@ -124,7 +124,7 @@ func (e *Engine) again(g *group, off uint64, l *lease) (Delivery, error) {
 func (e *Engine) againIn(b *block, i uint32, g *group, l *lease) Delivery {
 	d := e.stored1(g.topic, g, b, i)
 	d.Receipt.Epoch = l.epoch
-	d.Count = l.count
+	d.Count, d.Handoffs = l.count, l.handoffs
 	if l.kept && l.expiry != never {
 		d.ExpiresAt = e.wallAt(l.expiry)
 	}
@@ -144,9 +144,10 @@ func (e *Engine) keptBlock(t *topic, off uint64) (*block, error) {
 	}
 	b := &block{topic: t.inc, base: off, index: d.ID.Index, wall: d.PublishedAt, stream: d.Stream, count: 1, bytes: uint64(size)}
 	if d.ID.Kind == KindDelayed {
-		b.refs = []refRun{{index: d.ID.Index, pos: d.ID.Pos, count: 1, wall: d.PublishedAt, bytes: size, dep: dep}}
+		b.refs = []refRun{{index: d.ID.Index, pos: d.ID.Pos, count: 1, wall: d.PublishedAt, bytes: size, dep: dep, key: d.key}}
 	} else {
 		b.uniform, b.runs = true, []posRun{{d.ID.Pos, 1}}
+		b.addKey(d.key)
 		if dep != 0 {
 			b.deps = []depRun{{dep: dep}}
 		}

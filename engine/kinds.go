@@ -62,6 +62,7 @@ func init() {
 		CmdUploadPart:   {decode: decodeUploadPart, level: 1, stores: always},
 		CmdUploadCommit: {decode: decodeUploadCommit, level: 1, stores: always},
 		CmdUploadAbort:  {decode: decodeUploadAbort, level: 1},
+		CmdHold:         {decode: decodeHold, route: byGroup, level: KeyLevel, stores: always},
 
 		CmdStreamAdd:       {decode: decodeStreamAdd, inspect: inspectStreamAdd, level: 1, stores: always, inExec: true},
 		CmdStreamDelete:    {decode: decodeStreamDelete, level: 1, inExec: true},

@@ -51,7 +51,13 @@ func (e *Engine) applyReceive(r *reader, res *Result) error {
 		bytes.left = fewBytes
 	}
 	ds := e.scratch[:0]
-	if len(v.deployment) > 0 {
+	switch {
+	case g.settings.keyed():
+		if ds, err = e.receiveKeyed(g, &v, ds, room, &bytes); err != nil {
+			return err
+		}
+		room = len(ds)
+	case len(v.deployment) > 0:
 		if ds, err = e.receiveOf(g, &v, ds, room, &bytes, now, res); err != nil || res.Code != errs.OK {
 			return err
 		}
@@ -71,7 +77,7 @@ func (e *Engine) applyReceive(r *reader, res *Result) error {
 			off, dep := b.base+uint64(i), b.dep(i)
 			g.pass(dep, g.parts[dep], off+1)
 			g.entriesRead = -1
-			ds = append(ds, e.delivery(b, i, g, g.grantOf(off, dep, b.streamOf(i), b.expiry(i), now, v.visibility)))
+			ds = e.deliverNew(ds, g, b, i, v.visibility)
 		}
 	}
 	for looks, skips := looksMax, e.scanLimit(); !held && len(ds) < room && e.room(g) && skips > 0; {
@@ -106,10 +112,9 @@ func (e *Engine) applyReceive(r *reader, res *Result) error {
 			continue // given out through its ID before
 		}
 		g.entriesRead = -1 // estimated from here on, since keeping it costs every receive
-		l := g.grantOf(off, b.dep(i), g.pos, b.expiry(i), now, v.visibility)
-		ds = append(ds, e.delivery(b, i, g, l))
+		ds = e.deliverNew(ds, g, b, i, v.visibility)
 	}
-	if ds, err = e.retried(g, &v, ds, room, &bytes, now, g.retry); err != nil {
+	if ds, err = e.retried(g, &v, ds, room, &bytes, g.retry); err != nil {
 		return err
 	}
 	e.scratch = ds[:0]
@@ -175,15 +180,14 @@ func (e *Engine) receiveOf(g *group, v *receiveView, ds []Delivery, room int, by
 			continue
 		}
 		g.entriesRead = -1
-		l := g.grantOf(off, dep, b.streamOf(i), b.expiry(i), now, v.visibility)
-		ds = append(ds, e.delivery(b, i, g, l))
+		ds = e.deliverNew(ds, g, b, i, v.visibility)
 	}
 	if e.level >= levelTwo {
 		if err := e.follow(g, now); err != nil {
 			return ds, err
 		}
 	}
-	return e.retried(g, v, ds, room, bytes, now, func() (uint64, *lease) { return g.retryOf(dep) })
+	return e.retried(g, v, ds, room, bytes, func() (uint64, *lease) { return g.retryOf(dep) })
 }
 
 // atCursor returns the first message from the group's cursor on that is there. If there is none, the cursor passes all of the log.
@@ -226,11 +230,41 @@ func (e *Engine) follow(g *group, now int64) error {
 	return nil
 }
 
-// retried grants messages again, in the order in which next names them. Consumers that handle an answer one by one leave the rest of it
-// when one fails, always at the same one: so a message on its last delivery comes first in an answer of few, and no other one on its last
-// comes with it. What is pushed, which is of what exists, has a request of its own for each message.
-func (e *Engine) retried(g *group, v *receiveView, ds []Delivery, room int, bytes *answerRoom, now int64, next func() (uint64, *lease)) ([]Delivery, error) {
-	for oneLast := false; len(ds) < room && e.roomForRetry(g); {
+// deliverNew leases a message for the first time and appends it to ds, unless its concurrency key is held.
+func (e *Engine) deliverNew(ds []Delivery, g *group, b *block, i uint32, visibility int64) []Delivery {
+	off := b.base + uint64(i)
+	l := g.grantOf(off, b.dep(i), b.streamOf(i), b.expiry(i), e.stamp.Cluster, visibility)
+	if key := b.key(i); key.coalesces() && e.claimKey(g, off, l, key.id()) != errs.OK {
+		return ds
+	}
+	return append(ds, e.delivery(b, i, g, l))
+}
+
+// deliverAgain is deliverNew for a retry. It reports false, and does nothing, if the response cannot take the message.
+//
+// Consumers that handle a response one by one abandon the rest when one message fails, always at the same one. So a message on its last
+// delivery comes first in a small response, which holds only one such message (oneLast). Push sends each message on its own.
+func (e *Engine) deliverAgain(ds []Delivery, g *group, v *receiveView, b *block, off uint64, l *lease, bytes *answerRoom, oneLast *bool) ([]Delivery, bool) {
+	i := uint32(off - b.base)
+	last := e.level >= levelTwo && !v.existing && v.max <= limits.ReceiveMessagesMax && g.lastDelivery(l)
+	if last && *oneLast || !bytes.take(l.sizeIn(b, i), !bytes.given) {
+		return ds, false
+	}
+	g.grant(off, l, e.stamp.Cluster, v.visibility)
+	if key := b.key(i); key.coalesces() && e.claimKey(g, off, l, key.id()) != errs.OK {
+		return ds, true
+	}
+	d := e.againIn(b, i, g, l)
+	if last {
+		*oneLast = true
+		return slices.Insert(ds, 0, d), true
+	}
+	return append(ds, d), true
+}
+
+// retried grants messages again, in the order in which next names them.
+func (e *Engine) retried(g *group, v *receiveView, ds []Delivery, room int, bytes *answerRoom, next func() (uint64, *lease)) ([]Delivery, error) {
+	for oneLast, fits := false, true; fits && len(ds) < room && e.roomForRetry(g); {
 		off, l := next()
 		if l == nil {
 			break
@@ -239,23 +273,11 @@ func (e *Engine) retried(g *group, v *receiveView, ds []Delivery, room int, byte
 			g.remove(off, l) // by XDEL or trimming
 			continue
 		}
-		last := e.level >= levelTwo && !v.existing && v.max <= limits.ReceiveMessagesMax && g.lastDelivery(l)
-		if last && oneLast {
-			break
-		}
-		b, i, err := e.blockAt(g.topic, g.cur, off)
+		b, _, err := e.blockAt(g.topic, g.cur, off)
 		if err != nil {
 			return ds, err
 		}
-		if !bytes.take(l.sizeIn(b, i), !bytes.given) {
-			break
-		}
-		g.grant(off, l, now, v.visibility)
-		if d := e.againIn(b, i, g, l); last {
-			ds, oneLast = slices.Insert(ds, 0, d), true
-		} else {
-			ds = append(ds, d)
-		}
+		ds, fits = e.deliverAgain(ds, g, v, b, off, l, bytes, &oneLast)
 	}
 	return ds, nil
 }
@@ -362,6 +384,10 @@ func (e *Engine) applyReceiveID(r *reader, res *Result) error {
 		res.Code = errs.BadRequest
 		return nil
 	}
+	return e.receiveID(&v, res)
+}
+
+func (e *Engine) receiveID(v *receiveIDView, res *Result) error {
 	now := e.stamp.Cluster
 	res.Code = errs.MessageNotFound
 	t := e.topics[string(v.topic)]
@@ -398,13 +424,20 @@ func (e *Engine) applyReceiveID(r *reader, res *Result) error {
 		return nil
 	}
 	g.fold(now, math.MaxInt)
+	keyed := g.settings.keyed()
+	if keyed {
+		if err := e.passKeyed(g); err != nil {
+			return err
+		}
+	}
+	admitted := !keyed || e.admits(g, b, i)
 	off := b.base + uint64(i)
 	l := g.find(off)
 	wait := func(code errs.Code, until int64) {
 		res.Code = code
 		res.RetryAfter = time.Duration(until-now) * time.Millisecond
 	}
-	if l == nil && e.level >= levelTwo && !g.passed(off, b.dep(i)) && g.unsettled() >= e.unsettledLimit(g) {
+	if l == nil && !keyed && e.level >= levelTwo && !g.passed(off, b.dep(i)) && g.unsettled() >= e.unsettledLimit(g) {
 		if err := e.passGiven(g, b.dep(i), now); err != nil {
 			return err
 		}
@@ -441,6 +474,9 @@ func (e *Engine) applyReceiveID(r *reader, res *Result) error {
 	case most > 0 && g.inflight >= most:
 		res.Code, res.Inflight, res.Count = errs.ConcurrencyLimit, g.inflight, int64(most)
 		return nil
+	case !admitted:
+		res.Code = errs.KeyBusy
+		return nil
 	case l == nil && !e.roomByID(g), !e.roomForRetry(g):
 		res.Code, res.Inflight = errs.UnsettledLimit, g.inflight
 		return nil
@@ -449,14 +485,19 @@ func (e *Engine) applyReceiveID(r *reader, res *Result) error {
 	default:
 		g.grant(off, l, now, v.visibility)
 	}
-	res.Code = errs.OK
-	res.Deliveries = []Delivery{e.againIn(b, i, g, l)}
-	e.past.given(res.Deliveries, v.by)
 	if g.parked {
 		e.look(g)
 	}
-	g.ages.note(now, e.stamp.Wall-b.publishedWall(i))
 	e.dirtRough.Add(48)
+	if key := b.key(i); key.coalesces() {
+		if res.Code = e.claimKey(g, off, l, key.id()); res.Code != errs.OK {
+			return nil
+		}
+	}
+	res.Code = errs.OK
+	res.Deliveries = []Delivery{e.againIn(b, i, g, l)}
+	e.past.given(res.Deliveries, v.by)
+	g.ages.note(now, e.stamp.Wall-b.publishedWall(i))
 	return nil
 }
 
@@ -464,7 +505,8 @@ func (e *Engine) applySettle(r *reader, res *Result) error {
 	var v settleView
 	v.parse(r)
 	switch {
-	case r.Failed || v.count == 0 || len(v.reason) > limits.ReasonBytesMax || v.op < Acknowledge || v.op > TakeBack || v.op == TakeBack && e.level < levelTwo:
+	case r.Failed || v.count == 0 || len(v.reason) > limits.ReasonBytesMax || v.op < Acknowledge || v.op > HandOff || v.op == TakeBack && e.level < levelTwo ||
+		v.op > TakeBack && e.level < KeyLevel:
 		res.Code = errs.BadRequest
 		return nil
 	}
@@ -518,7 +560,14 @@ func (e *Engine) settle(g *group, rc Receipt, v *settleView, res *Result) (errs.
 		return errs.NotInFlight, nil
 	case l.deadline <= now:
 		return errs.LeaseExpired, nil
-	case v.op == Acknowledge:
+	case v.op == HandOff && l.handoffs < limits.HandoffsMax:
+		g.handOff(rc.Offset, l, now)
+		res.Count++
+	case v.op == Acknowledge || v.op == AcknowledgeCoalesced:
+		if coalesced := int64(l.claims) - 1; coalesced > int64(v.coalesced) {
+			res.Count = coalesced
+			return errs.CoalescedPending, nil
+		}
 		g.acknowledge(rc.Offset, l)
 		e.noteDone(g, rc.Offset)
 	case v.op == Route:
@@ -528,7 +577,7 @@ func (e *Engine) settle(g *group, rc Receipt, v *settleView, res *Result) (errs.
 		l.count--
 		l.base = min(l.base, l.count)
 		g.release(rc.Offset, l, now)
-	case v.op == Release || v.visibility == 0:
+	case v.op == Release || v.op == HandOff || v.visibility == 0:
 		g.note(rc.Offset, v.reason)
 		if most := g.settings.MaxDeliveries; most > 0 && l.count-l.base >= most {
 			g.park(rc.Offset, l, now, ParkReleased)

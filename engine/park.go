@@ -79,8 +79,8 @@ func (e *Engine) empty(r *Receive, topic string, now Stamp) (bool, error) {
 	g := t.groups[r.Group]
 	if r.consumer != "" {
 		c := g.consumers[r.consumer]
-		if c == nil {
-			return false, nil // reading creates it
+		if c == nil || g.settings.keyed() && r.claim == nil {
+			return false, nil // reading creates it, or is refused
 		}
 		if now.Wall-c.seen >= seenEvery {
 			return false, nil // whoever only ever finds nothing is still there
@@ -180,6 +180,9 @@ func (e *Engine) nextEvent(g *group, now int64, apply bool) (int64, error) {
 	at := g.nextEvent()
 	if e.crowd.full && g.counted() >= e.crowd.always {
 		at = min(at, now+fullAgain)
+	}
+	if g.settings.keyed() {
+		return min(at, e.nextKeyed(g, now)), nil
 	}
 	if g.settings.NotBefore <= now && g.settings.InitialDelay == 0 {
 		return at, nil
@@ -461,6 +464,9 @@ func (e *Engine) deliverable(g *group, deployed string, now int64, apply bool) (
 	if g.paused() {
 		return false, nil
 	}
+	if g.settings.keyed() {
+		return e.deliverableKeyed(g, deployment(deployed), now), nil
+	}
 	if e.room(g) {
 		var b *block
 		var i uint32
@@ -505,7 +511,7 @@ func (e *Engine) readable(g *group, now int64, apply bool) (bool, error) {
 // retakes reports whether XREADGROUP would be given something although nothing is deliverable: what is pending behind the group's
 // cursor, as after XGROUP SETID to an earlier ID, is given to the next consumer that reads.
 func (e *Engine) retakes(g *group, now int64, apply bool) (bool, error) {
-	if g.ahead == 0 || g.behind > 0 || g.paused() { // what was left behind comes first, and may be held back
+	if g.ahead == 0 || g.behind > 0 || g.paused() || g.settings.keyed() { // what was left behind comes first, and may be held back
 		return false, nil
 	}
 	b, i, err := e.unpassed(g, g.next, now, true, apply)

@@ -86,6 +86,9 @@ func (e *Engine) noteRecord(rec *record, start, size uint32) (code errs.Code) {
 		e.specials = append(e.specials, special{delay: uint32(rec.delay), byDefault: rec.flags&recordDefault != 0, key: rec.key, deployment: rec.deployment})
 	}
 	e.heads = append(e.heads, recordHeadNote{start: start, size: size, body: uint32(body), retention: uint32(min(rec.retention, math.MaxUint32))})
+	if rec.headers > 0 && e.level >= KeyLevel {
+		e.heads[len(e.heads)-1].key = rec.messageKey()
+	}
 	return code
 }
 
@@ -130,7 +133,7 @@ func (e *Engine) publishAt(t *topic, at StreamID, res *Result) error {
 			if p.Kinds[i] == KindDelayed {
 				due := e.stamp.Cluster + int64(e.specials[i].delay)*1000
 				e.stage(t, stagedMessage{pos: e.pos, start: h.start, size: h.size, whole: h.whole(), due: due, retention: h.retention,
-					dep: e.deploymentOf(e.specials[i].deployment)})
+					dep: e.deploymentOf(e.specials[i].deployment), key: h.key})
 			}
 			e.pos++
 			if p.Kinds[i] == KindDelayed {
@@ -141,6 +144,7 @@ func (e *Engine) publishAt(t *topic, at StreamID, res *Result) error {
 		}
 		b.add(e.pos, h.retention, int(h.size), int(h.whole()))
 		b.addID(id)
+		b.addKey(h.key)
 		id.Seq++
 		if len(e.specials) > 0 {
 			b.addDep(e.deploymentOf(e.specials[i].deployment))
@@ -169,6 +173,7 @@ func (e *Engine) publishAt(t *topic, at StreamID, res *Result) error {
 	t.next += uint64(plain)
 	t.last = b.streamOf(b.count - 1)
 	t.published += uint64(plain)
+	e.published(t)
 	for _, g := range t.parked {
 		e.look(g)
 	}

@@ -115,6 +115,8 @@ type Answer struct {
 	Refusal *Result
 	// Stream is the answer to stream and key queries.
 	Stream *StreamAnswer
+	// Keys is the answer to QueryGroupKeys.
+	Keys []GroupKey
 }
 
 // TopicInfo describes a topic.

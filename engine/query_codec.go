@@ -105,13 +105,16 @@ func AppendAnswer(b []byte, a *Answer) []byte {
 	if a.Refusal != nil {
 		b = codec.AppendBytes(b, AppendResult(nil, a.Refusal))
 	}
-	return appendDead(a.Stream.append(b), a.Topics)
+	return appendGroupKeys(appendDead(a.Stream.append(b), a.Topics), a.Keys)
 }
 
 // DecodeAnswer decodes what AppendAnswer wrote. Bodies point into b.
 func DecodeAnswer(b []byte) (Answer, error) {
 	r := newReader(b)
 	a := r.answer()
+	if len(a.Topics) == 0 {
+		a.Keys = r.groupKeys()
+	}
 	r.dead(a.Topics)
 	if err := r.Err(); err != nil {
 		return Answer{}, err

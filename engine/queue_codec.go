@@ -107,7 +107,7 @@ func (r *reader) topicSet() *TopicSet {
 	c.Create = f&1 != 0
 	if f&2 != 0 {
 		s := r.topicSettings()
-		c.Settings, c.Only = &s, r.settingMask()
+		c.Settings, c.Only = &s, SettingMask(r.UpTo(uint64(OnlyOrdered-1)))
 	}
 	return c
 }
@@ -143,7 +143,9 @@ func (c *GroupSet) AppendTo(b []byte) []byte {
 func (r *reader) settingMask() SettingMask { return SettingMask(r.UpTo(1<<settingMasks - 1)) }
 
 func (s *GroupSettings) append(b []byte) []byte {
-	b = append(b, flags(s.Paused, s.Park))
+	if b = append(b, flags(s.Paused, s.Park, s.Ordered, s.Fair, s.KeyConcurrency > 0)); s.KeyConcurrency > 0 {
+		b = binary.AppendUvarint(b, uint64(s.KeyConcurrency-1))
+	}
 	b = binary.AppendUvarint(b, uint64(s.MaxDeliveries))
 	for _, d := range []time.Duration{s.ParkedRetention, 0, s.InitialDelay, s.StartDelay, s.Visibility} { // the second place is not used
 		b = appendMillis(b, d)
@@ -155,8 +157,12 @@ func (s *GroupSettings) append(b []byte) []byte {
 }
 
 func (r *reader) groupSettings() GroupSettings {
-	f := r.Flags(2)
-	s := GroupSettings{Paused: f&1 != 0, Park: f&2 != 0, MaxDeliveries: uint32(r.UpTo(1<<32 - 1)), ParkedRetention: r.duration()}
+	f := r.Flags(5)
+	s := GroupSettings{Paused: f&1 != 0, Park: f&2 != 0, Ordered: f&4 != 0, Fair: f&8 != 0}
+	if f&16 != 0 {
+		s.KeyConcurrency = int(r.UpTo(1<<31-2)) + 1
+	}
+	s.MaxDeliveries, s.ParkedRetention = uint32(r.UpTo(1<<32-1)), r.duration()
 	r.duration()
 	s.InitialDelay, s.StartDelay, s.Visibility = r.duration(), r.duration(), r.duration()
 	s.NotBefore, s.MaxConcurrency = int64(r.UpTo(1<<61)), int(r.UpTo(1<<31))

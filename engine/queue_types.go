@@ -67,9 +67,11 @@ const (
 	OnlyMaxConcurrency
 	OnlyVisibility
 	OnlyDropAcknowledged
-	_ // no setting any more
+	OnlyKeyConcurrency
 	// OnlyDeployment names both Deployment and ExcludeDeployments, which contradict one another.
 	OnlyDeployment
+	OnlyOrdered
+	OnlyFair
 
 	settingMasks = iota
 )
@@ -163,6 +165,10 @@ type GroupSettings struct {
 	Deployment string
 	// ExcludeDeployments are partitions that receives without one do not see.
 	ExcludeDeployments []string
+	// Ordered delivers the messages of each key one at a time, in log order. Fair lets the keys take turns. KeyConcurrency bounds the live
+	// leases of each key; 0 is no bound. They need KeyLevel.
+	Ordered, Fair  bool
+	KeyConcurrency int
 }
 
 // GroupDelete deletes a group with its leases and parked messages.

@@ -235,7 +235,9 @@ func appendDeliveries(b []byte, ds []Delivery) []byte {
 		b = codec.AppendVarint(b, d.PublishedAt)
 		b = codec.AppendVarint(b, d.ExpiresAt)
 		b = codec.AppendVarint(b, d.LeaseUntil)
-		b = codec.AppendBool(b, d.Gone)
+		if b = append(b, flags(d.Gone, d.Handoffs > 0)); d.Handoffs > 0 {
+			b = binary.AppendUvarint(b, uint64(d.Handoffs))
+		}
 		b = codec.AppendBytes(b, d.ContentType)
 		b = binary.AppendUvarint(b, uint64(len(d.Headers)))
 		for _, h := range d.Headers {
@@ -260,7 +262,14 @@ func (r *reader) deliveries() []Delivery {
 	var out []Delivery
 	for range n {
 		d := Delivery{ID: r.messageID(), Receipt: r.receipt(), Stream: r.streamID(), Count: uint32(r.UpTo(1<<32 - 1)),
-			PublishedAt: r.Varint(), ExpiresAt: r.Varint(), LeaseUntil: r.Varint(), Gone: r.Bool(), ContentType: r.Text()}
+			PublishedAt: r.Varint(), ExpiresAt: r.Varint(), LeaseUntil: r.Varint()}
+		f := r.Flags(2)
+		if f&2 != 0 {
+			if d.Handoffs = uint16(r.UpTo(math.MaxUint16)); d.Handoffs == 0 {
+				r.Fail()
+			}
+		}
+		d.Gone, d.ContentType = f&1 != 0, r.Text()
 		if hs := r.Count(2); hs > 0 {
 			for range hs {
 				d.Headers = append(d.Headers, Header{Name: r.Text(), Value: r.Text()})

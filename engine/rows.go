@@ -19,6 +19,7 @@ const (
 	rowTopic        = 'T' // topic -> topic; checkpoint
 	rowGroup        = 'G' // topic, group -> group; checkpoint
 	rowChunk        = 'U' // topic, group, chunk -> unsettled messages; checkpoint
+	rowTurn         = 't' // topic, group, key -> the key's last delivery in a fair group; checkpoint
 	rowIntake       = 'N' // intake -> intake; checkpoint
 	rowState        = 'S' // applied index and all else; checkpoint
 	rowKey          = 'K' // class, bucket, first bits of the hash -> idempotency keys; added to by checkpoints
@@ -47,7 +48,7 @@ const (
 
 // topicRows are the kinds whose key begins with a topic.
 var topicRows = []byte{rowBlock, rowByIndex, rowByStream, rowTopic, rowGroup, rowChunk, rowFloor, rowStaged, rowStagedIndex, rowPlace, rowPart, rowPosting, rowKept,
-	rowKeptID, rowMarks, rowConsumer}
+	rowKeptID, rowTurn, rowMarks, rowConsumer}
 
 const rowVersion = 1
 
@@ -93,6 +94,9 @@ func (g *group) appendRow(b []byte) []byte {
 	if more {
 		b = g.settings.append(b)
 	}
+	if g.settings.keyed() {
+		b = binary.LittleEndian.AppendUint64(binary.AppendUvarint(b, g.horizon), g.turns.sum)
+	}
 	if len(g.parts) > 0 {
 		b = g.appendParts(b)
 	}
@@ -111,6 +115,10 @@ func parseGroup(t *topic, inc uint64, row []byte) (*group, error) {
 	if f&1 != 0 {
 		g.settings = r.groupSettings()
 		g.compile()
+	}
+	if g.settings.keyed() {
+		g.horizon = r.Uvarint()
+		r.Uint64() // loadKeyed computes the sum from the turns
 	}
 	if f&2 != 0 {
 		g.parseParts(&r)

@@ -121,6 +121,9 @@ func (s *GroupSettings) Changes(old *GroupSettings) (only SettingMask) {
 	mark(&only, OnlyParkedRetention, s.ParkedRetention != old.ParkedRetention)
 	mark(&only, OnlyInitialDelay, s.InitialDelay != old.InitialDelay)
 	mark(&only, OnlyMaxConcurrency, s.MaxConcurrency != old.MaxConcurrency)
+	mark(&only, OnlyOrdered, s.Ordered != old.Ordered)
+	mark(&only, OnlyFair, s.Fair != old.Fair)
+	mark(&only, OnlyKeyConcurrency, s.KeyConcurrency != old.KeyConcurrency)
 	mark(&only, OnlyVisibility, s.Visibility != old.Visibility)
 	mark(&only, OnlyDeployment, s.Deployment != old.Deployment || !slices.Equal(s.ExcludeDeployments, old.ExcludeDeployments))
 	return only
@@ -145,6 +148,9 @@ func (s *GroupSettings) over(old GroupSettings, only SettingMask) *GroupSettings
 	replace(only, OnlyParkedRetention, &old.ParkedRetention, s.ParkedRetention)
 	replace(only, OnlyInitialDelay, &old.InitialDelay, s.InitialDelay)
 	replace(only, OnlyMaxConcurrency, &old.MaxConcurrency, s.MaxConcurrency)
+	replace(only, OnlyOrdered, &old.Ordered, s.Ordered)
+	replace(only, OnlyFair, &old.Fair, s.Fair)
+	replace(only, OnlyKeyConcurrency, &old.KeyConcurrency, s.KeyConcurrency)
 	replace(only, OnlyVisibility, &old.Visibility, s.Visibility)
 	replace(only, OnlyDeployment, &old.Deployment, s.Deployment)
 	replace(only, OnlyDeployment, &old.ExcludeDeployments, s.ExcludeDeployments)
@@ -198,6 +204,7 @@ func (e *Engine) dropGroup(g *group) {
 	delete(g.topic.groups, g.name)
 	delete(g.topic.byInc, g.inc)
 	g.unkeepAll()
+	g.unkey()
 	e.pager.forget(g)
 	g.topic.changed, g.topic.dirty = e.index, true
 	e.noteKey(g.topic.name)
@@ -293,7 +300,7 @@ func (s *GroupSettings) valid() bool {
 
 func (e *Engine) applyGroupSet(r *reader, res *Result) error {
 	c := r.groupSet()
-	if r.Err() != nil || c.Settings != nil && !c.Settings.valid() {
+	if r.Err() != nil || c.Settings != nil && (!c.Settings.valid() || e.level < KeyLevel && (c.Settings.keyed() || c.Only >= OnlyOrdered)) {
 		res.Code = errs.BadRequest
 		return nil
 	}
@@ -339,6 +346,9 @@ func (e *Engine) applyGroupSet(r *reader, res *Result) error {
 		e.announce(g) // which deployment a receive waits for may be another from here on: it is told under the old one
 		g.set(s, now)
 	}
+	if g.settings.keyed() {
+		e.lookAhead(g, false)
+	}
 	g.dirty = true
 	e.look(g)
 	return nil
@@ -353,8 +363,10 @@ func (g *group) set(s *GroupSettings, now int64) {
 	own.ExcludeDeployments = slices.Clone(own.ExcludeDeployments)
 	slices.Sort(own.ExcludeDeployments)
 	own.ExcludeDeployments = slices.Compact(own.ExcludeDeployments)
+	old := g.settings
 	g.settings = own
 	g.compile()
+	g.rekey(&old)
 	// What the old settings made of the set is written as it is: the rows would be read under the new ones. What
 	// is spent under the new ones is given up now.
 	for c := range g.chunksIn(0, endless) {
@@ -440,5 +452,5 @@ func (t *topic) parseMore(r *reader) {
 
 func (s *GroupSettings) isZero() bool {
 	return !s.Paused && s.MaxDeliveries == 0 && !s.Park && s.ParkedRetention == 0 && s.InitialDelay == 0 && s.NotBefore == 0 &&
-		s.MaxConcurrency == 0 && s.Visibility == 0 && s.Deployment == "" && len(s.ExcludeDeployments) == 0
+		s.MaxConcurrency == 0 && s.Visibility == 0 && s.Deployment == "" && len(s.ExcludeDeployments) == 0 && !s.keyed()
 }

@@ -258,7 +258,7 @@ func (e *Engine) messageAnswer(t *topic, q *Query, now int64) (a Answer, sizes [
 		return refuse(errs.NotYetVisible, g.held(b, i))
 	}
 	d := e.stored1(t, g, b, i)
-	d.Count, d.LeaseUntil = count, e.stamp.Wall
+	d.Count, d.Handoffs, d.LeaseUntil = count, l.handoffs, e.stamp.Wall
 	if l.kept && l.expiry != never {
 		d.ExpiresAt = e.wallAt(l.expiry)
 	}
@@ -323,6 +323,8 @@ func (g *group) holder(consumer uint32) string {
 // finish brings an answer whose messages are loaded into the form its kind has.
 func (a *Answer) finish(q *Query) {
 	switch {
+	case a.Keys != nil:
+		a.finishKeys()
 	case a.Parked != nil:
 		n := 0
 		for i := range a.Messages { // a.Parked may be longer: the answer was cut short

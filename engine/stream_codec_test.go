@@ -124,7 +124,7 @@ func TestStreamCodec(t *testing.T) {
 		&Exec{Ops: []ExecOp{{Command: &Exec{}}}},
 		&Exec{Ops: []ExecOp{{Command: &Tick{}}}},
 		&Exec{Ops: []ExecOp{{Command: &StreamAdd{Fields: fieldsOf("odd")}}}},
-		&GroupSet{Settings: &GroupSettings{}, Only: 1 << settingMasks},
+		&GroupSet{Settings: &GroupSettings{}, Only: OnlyOrdered},
 		&Exec{Ops: []ExecOp{{Command: &StreamReadGroup{Streams: []StreamPosition{{New: true}}, Park: true}}}},
 		&StreamReadGroup{Streams: []StreamPosition{{New: true}, {}}, Park: true},
 		&StreamReadGroup{Streams: []StreamPosition{{New: true}}, Claim: true, Park: true},

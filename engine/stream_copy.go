@@ -286,6 +286,11 @@ func (e *Engine) copyEntries(t, src *topic, items []copyItem, records []recordCo
 		e.pos++
 		b.addID(it.id)
 		b.addDep(it.dep)
+		if it.block != nil {
+			b.addKey(it.block.key(it.at))
+		} else {
+			b.addKey(0)
+		}
 		b.starts = append(b.starts, uint32(start))
 		t.noted(b.expiry(b.count - 1))
 		if it.block != nil {

@@ -265,7 +265,7 @@ func (g *group) take(off uint64, l *lease, c *consumer, granted, deadline int64,
 	l.epoch = g.epoch
 	l.granted, l.deadline, l.count = granted, deadline, count
 	l.base = min(l.base, count) // XCLAIM RETRYCOUNT may set the count back
-	l.state, l.flags, l.routed = leased, 0, false
+	l.state, l.flags, l.routed, l.claims = leased, 0, false, 0
 	g.countInflight(1)
 	g.touch(off)
 	g.schedule(&g.leaseEnds, timer{deadline, off})
@@ -447,7 +447,7 @@ func (e *Engine) setPosition(g *group, id StreamID) error {
 	if err != nil {
 		return err
 	}
-	g.pos = id
+	g.pos, g.keys = id, nil
 	if next < g.next {
 		g.rewind(next)
 	} else {

@@ -21,6 +21,10 @@ func (e *Engine) applyStreamReadGroup(c *StreamReadGroup, res *Result) error {
 			res.Code, res.Count = errs.GroupNotFound, int64(i)
 			return nil
 		}
+		if p := &c.Streams[i]; groups[i].settings.keyed() && (p.New || p.ID == StreamIDMax) {
+			res.Code = errs.KeyedGroup
+			return nil
+		}
 	}
 	room, usedUp := e.answerRoom()
 	if usedUp {

@@ -59,6 +59,7 @@ func (e *Engine) trim(t *topic, c *Trim) (uint64, error) {
 		}
 		t.removeBelow(to)
 	}
+	e.deletedFrom(t)
 	e.makeRoom(t)
 	t.changed, t.dirty = e.index, true
 	e.noteKey(t.name)
@@ -242,6 +243,7 @@ func (e *Engine) deleteEntry(t *topic, id StreamID, refs RefPolicy) (int8, error
 			}
 		}
 	}
+	e.deletedFrom(t)
 	return StatusDeleted, e.removeEntry(t, b, i)
 }
 

@@ -172,6 +172,11 @@ func (g *group) discard(c *chunk) bool {
 			g.byNum[k.consumer].pending -= n
 		}
 	}
+	if g.keys != nil && c.summary.has(func(k entryClass) bool { return k.kind != kindSettled }) {
+		for off := c.base; off < g.endOf(c); off++ {
+			g.entryChanged(off)
+		}
+	}
 	g.ahead -= ahead
 	g.live -= c.live
 	g.crowd.held -= c.live

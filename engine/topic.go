@@ -51,6 +51,7 @@ type topic struct {
 	// stagedFrom is the raft index below which checkpoints have removed what was delayed.
 	stagedFrom uint64
 	parked     []*group
+	keyed      []*group // the groups that deliver by key
 	// made is the index of the entry in which an upload made the topic, 0 if somebody has asked for it.
 	made uint64
 }
@@ -65,6 +66,7 @@ func (e *Engine) addGroup(t *topic, g *group) {
 	g.pool, g.crowd, g.past, g.level = &e.slots, &e.crowd, &e.past, &e.level
 	g.pager, g.shift = &e.pager, e.chunkShift()
 	e.crowd.held += g.unsettled()
+	g.rekey(&GroupSettings{})
 	if n := len(e.freeGroups); n > 0 {
 		g.number = e.freeGroups[n-1]
 		e.freeGroups = e.freeGroups[:n-1]

@@ -182,8 +182,10 @@ type Settle struct {
 	Visibility time.Duration
 	Deployment string
 	// Reason, of a Release, is kept as the message's last error for the group (limits.ReasonBytesMax).
-	Reason   string
-	Receipts []Receipt
+	Reason string
+	// Coalesced, of an AcknowledgeCoalesced, is how many coalesced messages the consumer has covered.
+	Coalesced uint32
+	Receipts  []Receipt
 }
 
 // SettleOp is what a Settle does.
@@ -200,6 +202,12 @@ const (
 	// TakeBack makes the message deliverable as if it had not been given: whoever holds the lease has shown it to nobody. The
 	// delivery does not count. Below TakeBackLevel it is refused.
 	TakeBack SettleOp = 5
+	// AcknowledgeCoalesced is Acknowledge for a lease into which up to Settle.Coalesced messages were coalesced. With more, either gives
+	// errs.CoalescedPending and their number in Result.Count. Below KeyLevel it is refused.
+	AcknowledgeCoalesced SettleOp = 6
+	// HandOff ends the lease now, and the delivery counts towards neither MaxDeliveries nor the backoff. Result.Count is the number of
+	// handoffs accepted; beyond limits.HandoffsMax it is a Release. Below KeyLevel it is refused.
+	HandOff SettleOp = 7
 )
 
 // Receipt is a decoded receipt handle: it names one grant of one message to one group.
@@ -319,6 +327,8 @@ type Delivery struct {
 	Stream  StreamID
 	// Count is the number of deliveries to this group, this one included.
 	Count uint32
+	// Handoffs is how many of them ended in a handoff.
+	Handoffs uint16
 	// PublishedAt, ExpiresAt and LeaseUntil are Unix ms.
 	PublishedAt, ExpiresAt, LeaseUntil int64
 	// What follows is filled by Engine.Load.
@@ -343,6 +353,8 @@ type Delivery struct {
 	copy *recordCopy
 	// disk asks for what is on the disk, whatever is in memory.
 	disk bool
+	// key is set when the message is read from a dead letter's copy.
+	key messageKey
 }
 
 // Effects is what one Apply changed that the leader acts upon; followers ignore it. It is reused: Apply

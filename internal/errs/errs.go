@@ -89,6 +89,10 @@ const (
 	UnknownRegion
 	RegionUnavailable
 	DeferredQuota
+	KeyBusy
+	Coalesced
+	CoalescedPending
+	KeyedGroup
 	codeCount
 )
 
@@ -172,6 +176,10 @@ var catalogue = [codeCount]Info{
 	UnknownRegion:       {"unknown_region", 400, None, "the region is neither this cluster's nor one of its neighbours", "correct the region in the path, or add it to --neighbour"},
 	RegionUnavailable:   {"region_unavailable", 503, None, "the home region is unavailable, and the message cannot be deferred", "retry after Retry-After seconds"},
 	DeferredQuota:       {"deferred_quota_exceeded", 429, None, "the home region is unavailable, and the quota for its deferred messages is used up", "retry when the home region is back, or raise --deferred-quota"},
+	KeyBusy:             {"key_busy", 409, None, "an earlier message with the same key comes first, or the key has reached its limit of leases", "acknowledge the key's other messages, then try again"},
+	Coalesced:           {"coalesced", 410, None, "the message was coalesced into the delivery that holds its concurrency key", "nothing to do"},
+	CoalescedPending:    {"concurrency_coalesced_pending", 409, None, "messages were coalesced into this delivery, and the acknowledgement does not cover them", "handle the message again, then acknowledge with Vqs-Experimental-If-Coalesced set to coalescedCount"},
+	KeyedGroup:          {"keyed_group", 409, None, "XREADGROUP cannot read new entries of a group that is ordered, fair or has a key concurrency", "receive over HTTP, or use another group"},
 }
 
 // Info returns the catalogue's entry; an unknown code reads as Internal.

@@ -37,6 +37,8 @@ const (
 	ReceiveBatchMax = 100
 	// IdempotencyKeyBytesMax bounds an idempotency key.
 	IdempotencyKeyBytesMax = 256
+	// MessageKeyBytesMax bounds a message key or a concurrency key.
+	MessageKeyBytesMax = 256
 )
 
 // Times.
@@ -125,6 +127,10 @@ const (
 	ParkedPerCommandMax = 1000
 	// DeploymentsPerGroupMax bounds the deployments for which one group keeps a position.
 	DeploymentsPerGroupMax = 4096
+	// KeyLookAheadMax bounds the unacknowledged messages among which an ordered, fair or key-limited group chooses. Later messages wait.
+	KeyLookAheadMax = 4_000_000
+	// HandoffsMax bounds the handoffs of one message in one group. Further ones count as failed deliveries.
+	HandoffsMax = 10_000
 )
 
 // Delays.

@@ -1,0 +1,242 @@
+package engine
+
+import (
+	"math"
+	"slices"
+)
+
+// A keyed group (Ordered, Fair or KeyConcurrency) delivers out of log order. It uses the state that a receive by ID does: a message
+// delivered ahead of the cursor has an entry in the unsettled set, which stays as settled ahead until the cursor passes. So a message
+// that waits for its key is simply undelivered, and counts, retention and paging need no special case. keyIndex picks the next message.
+
+// keyedGroup is a group's state for message keys.
+type keyedGroup struct {
+	// horizon is the first offset that the group does not consider yet. It bounds the index's memory and the work of one command.
+	horizon uint64
+	turns   turns
+
+	// keys and holders are local caches, nil until they are needed.
+	keys    *keyIndex
+	holders map[uint64]uint64
+}
+
+// keyed reports whether the settings make a group deliver by key.
+func (s *GroupSettings) keyed() bool { return s.Ordered || s.Fair || s.KeyConcurrency > 0 }
+
+// orders reports whether the messages of a key are delivered in publish order.
+func (g *group) orders(key uint64) bool { return key != 0 && g.settings.Ordered }
+
+// keyLimit bounds the live leases of a key.
+func (g *group) keyLimit(key uint64) int {
+	switch {
+	case g.orders(key):
+		return 1
+	case key != 0 && g.settings.KeyConcurrency > 0:
+		return g.settings.KeyConcurrency
+	}
+	return math.MaxInt
+}
+
+// rekey follows a change of settings. The index survives changes that do not affect ranks, such as a pause.
+func (g *group) rekey(old *GroupSettings) {
+	s := &g.settings
+	if s.Changes(old)&(OnlyOrdered|OnlyFair|OnlyKeyConcurrency|OnlyInitialDelay|OnlyDeployment) != 0 || s.NotBefore != old.NotBefore {
+		g.keys = nil
+	}
+	if !s.Fair {
+		g.turns.clear()
+	}
+	switch {
+	case s.keyed() && !old.keyed():
+		g.topic.keyed = append(g.topic.keyed, g)
+	case !s.keyed() && old.keyed():
+		g.unkey()
+	}
+}
+
+// unkey ends a group's delivery by key.
+func (g *group) unkey() {
+	g.topic.keyed = slices.DeleteFunc(g.topic.keyed, func(o *group) bool { return o == g })
+	g.resetKeyed()
+}
+
+// resetKeyed starts delivery by key anew from the cursor.
+func (g *group) resetKeyed() {
+	g.horizon, g.keys = 0, nil
+	g.turns.clear()
+}
+
+// nearestCursor returns the offset below which the group's cursors have passed everything.
+func (g *group) nearestCursor() uint64 {
+	low := g.next
+	for _, p := range g.parts {
+		if len(p.open) > 0 {
+			low = min(low, p.open[0].from)
+		}
+	}
+	return low
+}
+
+// lookAheadRoom is how many more messages the group may consider. The quick count includes expired and removed messages behind a
+// blocked cursor; the exact one takes a pass over the unsettled set, and is made only if the quick one leaves no room.
+func (e *Engine) lookAheadRoom(g *group, exact bool) int {
+	from := min(g.furthestCursor(), g.horizon)
+	most := e.o.lookAhead - (g.unsettled() - g.settled)
+	room := most - max(int(g.horizon-from)-g.ahead, 0)
+	if room > 0 || !exact {
+		return room
+	}
+	undelivered := func(from uint64) (n uint64) {
+		b, i, err := e.firstLive(g.topic, nil, from, e.stamp.Cluster, false)
+		if b != nil {
+			n, err = e.undeliveredFrom(g, b.base+uint64(i), e.stamp.Cluster)
+		}
+		g.keys.check(err)
+		return n
+	}
+	all, beyond := undelivered(from), undelivered(g.horizon)
+	return most - int(all-min(beyond, all))
+}
+
+// lookAhead moves a keyed group's horizon towards the end of the log, and returns its index. Only Apply may call it.
+func (e *Engine) lookAhead(g *group, exact bool) *keyIndex {
+	x := e.keyIndex(g)
+	if end := g.topic.next; g.horizon < end {
+		if room := e.lookAheadRoom(g, exact); room > 0 {
+			g.horizon, g.dirty = x.enqueue(max(g.horizon, g.nearestCursor()), end, room, lookAheadWork*e.scanLimit()), true
+			x.update()
+		}
+	}
+	return x
+}
+
+// lookAheadWork, times scanLimit, bounds the work of one lookAhead: about a million messages of few keys.
+const lookAheadWork = 16
+
+// published lets the keyed groups of a topic index its new messages while their block is in memory.
+func (e *Engine) published(t *topic) {
+	for _, g := range t.keyed {
+		e.lookAhead(g, false)
+	}
+}
+
+// deletedFrom tells the keyed groups of a topic that XDEL or XTRIM removes messages, which may unblock keys.
+func (e *Engine) deletedFrom(t *topic) {
+	for _, g := range t.keyed {
+		if g.keys != nil {
+			g.keys.deleted = true
+		}
+		e.look(g)
+	}
+}
+
+// receiveKeyed grants the next messages of a keyed group, new ones and retries alike.
+func (e *Engine) receiveKeyed(g *group, v *receiveView, ds []Delivery, room int, bytes *answerRoom) ([]Delivery, error) {
+	now, dep := e.stamp.Cluster, e.deploymentOf(v.deployment)
+	x := e.lookAhead(g, false)
+	if g.horizon < g.topic.next && x.nextAt(dep) > now && e.lookAheadRoom(g, false) <= 0 {
+		e.lookAhead(g, true)
+	}
+	for oneLast := false; len(ds) < room && e.room(g); {
+		q := x.first(dep)
+		if q == nil || q.next.at > now {
+			break
+		}
+		off := q.next.off
+		if !q.retry {
+			b, i := x.firstQueued(q)
+			if !bytes.take(b.sizeOf(i), !bytes.given) {
+				break
+			}
+			q.backlog = q.backlog[1:]
+			x.pending[off] = pendingEntry{queue: q, kind: kindSettled} // spares reconcile the lookup
+			g.entriesRead = -1
+			ds = e.deliverNew(ds, g, b, i, v.visibility)
+		} else if l := g.find(off); g.topic.removed(off) {
+			g.remove(off, l)
+			continue
+		} else {
+			var granted bool
+			if ds, granted = e.deliverAgain(ds, g, v, x.pendingBlock(off), off, l, bytes, &oneLast); !granted {
+				break
+			}
+		}
+		if g.settings.Fair {
+			x.takeTurn(q.key)
+		}
+	}
+	return ds, e.passKeyed(g)
+}
+
+// passKeyed moves the cursors of a keyed group over what it has delivered.
+func (e *Engine) passKeyed(g *group) error {
+	now := e.stamp.Cluster
+	for left := e.scanLimit(); left > 0; e.pager.trim() {
+		b, from, err := e.atCursor(g, now)
+		if err != nil {
+			return err
+		}
+		if b == nil {
+			break
+		}
+		i := from
+		for ; i < b.count; i++ {
+			off := b.base + uint64(i)
+			if l := g.find(off); l != nil && l.consumer != 0 || l == nil && g.pos.less(b.streamOf(i)) || g.topic.removed(off) {
+				break
+			}
+		}
+		if i == from {
+			break
+		}
+		g.advanceIn(b, i)
+		left -= int(i - from)
+	}
+	if len(g.parts) == 0 {
+		return nil
+	}
+	return e.passGiven(g, 0, now)
+}
+
+// admits reports whether a keyed group may lease a message that is asked for by ID. It invalidates every *lease.
+func (e *Engine) admits(g *group, b *block, i uint32) bool {
+	x, key := e.lookAhead(g, false), b.key(i).id()
+	if x.spare(key) <= 0 {
+		return false
+	}
+	if !g.orders(key) {
+		return true
+	}
+	if x.queues[key] != nil {
+		x.refresh(key)
+	}
+	for q := x.queues[key]; q != nil; q = q.sibling {
+		if q.next.off == b.base+uint64(i) {
+			return true
+		}
+	}
+	return false
+}
+
+// deliverableKeyed is deliverable for a keyed group that is not paused.
+func (e *Engine) deliverableKeyed(g *group, dep uint64, now int64) bool {
+	x := e.keyIndex(g)
+	if g.nextRoom() <= now {
+		return true
+	}
+	return e.room(g) && (x.nextAt(dep) <= now || x.expiries.due(now) || g.horizon < g.topic.next && e.lookAheadRoom(g, true) > 0)
+}
+
+// nextKeyed is the first time after now at which a message of a keyed group comes due for the receives that wait, never if none does.
+func (e *Engine) nextKeyed(g *group, now int64) int64 {
+	x, at := e.keyIndex(g), int64(never)
+	for _, d := range g.waiting() {
+		if next := x.nextAt(deployment(d)); next > now {
+			at = min(at, next)
+		}
+	}
+	if len(x.expiries) > 0 {
+		at = min(at, x.expiries[0].at)
+	}
+	return at
+}

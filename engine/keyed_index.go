@@ -1,0 +1,551 @@
+package engine
+
+import (
+	"container/heap"
+	"math"
+	"slices"
+)
+
+// keyIndex finds the next message of a keyed group. It is a local cache of the log below the group's horizon, the unsettled set and the
+// turns, and can be dropped and rebuilt at any time without changing a result.
+//
+// A queue may still list messages that have expired, were removed or were received by ID. Such a message ranks no later than its
+// successor, so it surfaces in time, and first skips it. Everything here judges by the last stamp, never by a query's later time.
+//
+// A failed read panics with a pageFault, as the pager's do.
+type keyIndex struct {
+	e *Engine
+	g *group
+	// queues holds the first queue of each key. Messages without a key share key 0.
+	queues map[uint64]*keyQueue
+	// pending are the leased and waiting entries of the unsettled set, by offset.
+	pending map[uint64]pendingEntry
+	// all ranks the queues for receives without a deployment, byDeployment for the others.
+	all          queueHeap
+	byDeployment map[uint64]*queueHeap
+	// changed are offsets whose entries may differ from pending. dirty are queues whose keys have to be ranked again.
+	changed []uint64
+	dirty   []*keyQueue
+	// spanning holds the ordered keys that have messages of several deployments, with the expiry of the first one. Only a receive of
+	// that message's deployment would notice that it is gone, so expiries orders them, with the key in place of an offset.
+	spanning map[uint64]int64
+	expiries timers
+	// deleted is set when XDEL or XTRIM has removed messages, stale when the index has to be rebuilt.
+	deleted, stale bool
+	hint           *block
+}
+
+// keyQueue holds the messages of one key and deployment.
+type keyQueue struct {
+	key, dep uint64
+	sibling  *keyQueue // the key's next queue
+	backlog  []queuedMessage
+	// retries orders the waiting entries by due time, or by offset alone for an ordered key. It is cleaned lazily.
+	retries *timers
+	next    rank
+	leases  int32
+	// slots are its places in keyIndex.all and in its deployment's heap, counted from 1.
+	slots [2]int32
+	retry bool // next is a retry
+	dirty bool
+}
+
+// queuedMessage is an undelivered message: its offset, and in the low 16 bits its place in its block, by whose base headers are cached.
+type queuedMessage uint64
+
+func queued(b *block, i uint32) queuedMessage {
+	return queuedMessage((b.base+uint64(i))<<16 | uint64(min(i, math.MaxUint16)))
+}
+
+func (m queuedMessage) offset() uint64 { return uint64(m >> 16) }
+func (m queuedMessage) base() uint64   { return m.offset() - uint64(uint16(m)) }
+
+// rank orders the next messages of all queues: by the time from which each is deliverable, then by the turn of its key.
+type rank struct {
+	at        int64
+	turn, off uint64
+}
+
+// noMessage is the rank of a queue that has nothing to deliver.
+var noMessage = rank{at: never, off: endless}
+
+func (a rank) before(b rank) bool {
+	switch {
+	case a.at != b.at:
+		return a.at < b.at
+	case a.turn != b.turn:
+		return a.turn < b.turn
+	}
+	return a.off < b.off
+}
+
+// pendingEntry is what the index knows of an entry of the unsettled set.
+type pendingEntry struct {
+	queue *keyQueue
+	kind  entryKind
+	due   int64 // of a waiting one
+}
+
+// queueHeap is a heap of queues by rank. slot says which of their slots it uses.
+type queueHeap struct {
+	queues []*keyQueue
+	slot   int
+}
+
+func (h *queueHeap) Len() int           { return len(h.queues) }
+func (h *queueHeap) Less(i, j int) bool { return h.queues[i].next.before(h.queues[j].next) }
+
+func (h *queueHeap) Swap(i, j int) {
+	s := h.queues
+	s[i], s[j] = s[j], s[i]
+	s[i].slots[h.slot], s[j].slots[h.slot] = int32(i+1), int32(j+1)
+}
+
+func (h *queueHeap) Push(v any) {
+	q := v.(*keyQueue)
+	h.queues = append(h.queues, q)
+	q.slots[h.slot] = int32(len(h.queues))
+}
+
+func (h *queueHeap) Pop() any {
+	n := len(h.queues) - 1
+	q := h.queues[n]
+	h.queues[n], h.queues, q.slots[h.slot] = nil, h.queues[:n], 0
+	return q
+}
+
+// place puts a queue where its rank belongs, or takes it out if it has no message.
+func (h *queueHeap) place(q *keyQueue) {
+	switch at := int(q.slots[h.slot]) - 1; {
+	case at >= 0 && q.next == noMessage:
+		heap.Remove(h, at)
+	case at >= 0:
+		heap.Fix(h, at)
+	case q.next != noMessage:
+		heap.Push(h, q)
+	}
+}
+
+// keyIndex folds a keyed group and returns its index, up to date. The write lock is held. It invalidates every *lease.
+func (e *Engine) keyIndex(g *group) *keyIndex {
+	g.fold(e.stamp.Cluster, foldAll)
+	if g.keys == nil {
+		g.keys = &keyIndex{e: e, g: g, stale: true}
+	}
+	g.keys.update()
+	return g.keys
+}
+
+// entryChanged tells the index of a keyed group that the entry at an offset has changed or is gone.
+func (g *group) entryChanged(off uint64) {
+	if g.keys != nil {
+		g.keys.note(off)
+	}
+}
+
+func (x *keyIndex) note(off uint64) {
+	if n := len(x.changed); n == cap(x.changed) && n >= 1<<16 { // leases may be extended for ever without a receive
+		slices.Sort(x.changed)
+		x.changed = slices.Grow(slices.Compact(x.changed), n/2)
+	}
+	x.changed = append(x.changed, off)
+}
+
+func (x *keyIndex) check(err error) {
+	if err != nil {
+		panic(pageFault{err})
+	}
+}
+
+// update applies what has changed since the last call. The group is folded.
+func (x *keyIndex) update() {
+	if x.deleted {
+		x.deleted = false
+		x.forgetDeleted()
+	}
+	if x.reconcileAll(); x.stale {
+		x.rebuild()
+	}
+	for now := x.e.stamp.Cluster; x.expiries.due(now); x.expiries.pop() {
+		if t := x.expiries[0]; x.spanning[t.off] == t.at {
+			x.touch(x.queues[t.off])
+		}
+	}
+	for _, q := range x.dirty {
+		if q.dirty {
+			x.refresh(q.key)
+		}
+	}
+	clear(x.dirty)
+	x.dirty = reuse(x.dirty)
+}
+
+// reuse empties a work list, and frees one that a bulk change has made large.
+func reuse[T any](list []T) []T {
+	if cap(list) > 1<<12 {
+		return nil
+	}
+	return list[:0]
+}
+
+func (x *keyIndex) rebuild() {
+	g := x.g
+	*x = keyIndex{e: x.e, g: g, queues: make(map[uint64]*keyQueue), pending: make(map[uint64]pendingEntry),
+		byDeployment: make(map[uint64]*queueHeap), spanning: make(map[uint64]int64)}
+	x.enqueue(g.nearestCursor(), g.horizon, math.MaxInt, math.MaxInt)
+	for c := range g.chunksIn(0, endless) {
+		if c.mayPend(x.e.stamp.Cluster) {
+			g.eachIn(c, 0, endless, func(off uint64, l *lease) {
+				if l.kind().pending() {
+					x.reconcile(off, l)
+				}
+			})
+		}
+	}
+}
+
+// What enqueue counts for a block and for a change of key, where a message counts 1. That is about the ratio of their costs.
+const (
+	blockWork = 32
+	keyWork   = 8
+)
+
+// enqueue adds the undelivered messages with offsets in [from, to), at most room of them, and returns where to continue. work bounds its
+// effort. It counts live messages only, so every replica stops at the same one.
+func (x *keyIndex) enqueue(from, to uint64, room, work int) uint64 {
+	e, t := x.e, x.g.topic
+	for now := e.stamp.Cluster; from < to; {
+		b, i, err := e.firstLive(t, x.hint, from, now, false)
+		if x.check(err); b == nil {
+			break
+		}
+		x.hint, work = b, work-blockWork
+		var q *keyQueue
+		for from = b.base + uint64(i); from < min(b.end(), to); from++ {
+			i := uint32(from - b.base)
+			if b.expiry(i) <= now || t.removed(from) {
+				continue
+			}
+			if room <= 0 || work <= 0 {
+				return from
+			}
+			if work--; !x.undelivered(b, i) {
+				continue
+			}
+			if key, dep := b.key(i).id(), b.dep(i); q == nil || q.key != key || q.dep != dep {
+				q, work = x.queue(key, dep), work-keyWork
+			}
+			if len(q.backlog) == 0 {
+				x.touch(q)
+			}
+			q.backlog = append(q.backlog, queued(b, i))
+			room--
+		}
+		e.pager.trimInApply()
+	}
+	return to
+}
+
+func (x *keyIndex) undelivered(b *block, i uint32) bool {
+	return x.g.undelivered(b, i, x.e.stamp.Cluster) && x.g.reaches(b, i)
+}
+
+// queue returns the queue of a key and deployment, and creates it if need be.
+func (x *keyIndex) queue(key, dep uint64) *keyQueue {
+	first := x.queues[key]
+	for q := first; q != nil; q = q.sibling {
+		if q.dep == dep {
+			return q
+		}
+	}
+	q := &keyQueue{key: key, dep: dep, sibling: first, next: noMessage}
+	x.queues[key] = q
+	return q
+}
+
+func (x *keyIndex) touch(q *keyQueue) {
+	if !q.dirty {
+		q.dirty = true
+		x.dirty = append(x.dirty, q)
+	}
+}
+
+func (x *keyIndex) reconcileAll() {
+	for len(x.changed) > 0 && !x.stale {
+		n := len(x.changed) - 1
+		off := x.changed[n]
+		x.changed = x.changed[:n]
+		x.reconcile(off, x.g.find(off))
+		x.e.pager.trimInApply()
+	}
+	x.changed = reuse(x.changed)
+}
+
+// reconcile makes the index agree with the entry at an offset. l is nil if there is none.
+func (x *keyIndex) reconcile(off uint64, l *lease) {
+	old, known := x.pending[off]
+	if !known {
+		if old = (pendingEntry{queue: x.queueAt(off, l), kind: kindSettled}); old.queue == nil {
+			return
+		}
+	}
+	q := old.queue
+	if x.touch(q); old.kind == kindLeased {
+		q.leases--
+	}
+	switch {
+	case l == nil || !l.kind().pending():
+		delete(x.pending, off)
+		// XACK and DELCONSUMER make a message ahead of the cursor undelivered again.
+		x.stale = x.stale || l == nil && !x.g.passed(off, q.dep) && x.liveBlock(off) != nil
+	case l.running():
+		q.leases++
+		x.pending[off] = pendingEntry{queue: q, kind: kindLeased}
+	case old.kind != kindWaiting || old.due != l.due():
+		p := pendingEntry{queue: q, kind: kindWaiting, due: l.due()}
+		x.pending[off] = p
+		if q.retries == nil {
+			q.retries = new(timers)
+		}
+		q.retries.push(x.retryItem(off, p))
+	}
+}
+
+// queueAt looks up the queue of a message, nil if the message is gone and not pending. A pending entry whose message was removed has
+// no key, because some replicas have deleted its block.
+func (x *keyIndex) queueAt(off uint64, l *lease) *keyQueue {
+	var b *block
+	switch {
+	case l == nil || !l.kind().pending():
+		if b = x.liveBlock(off); b == nil {
+			return nil
+		}
+	case x.g.topic.removed(off):
+		return x.queue(0, l.dep)
+	default:
+		b = x.pendingBlock(off)
+	}
+	i := uint32(off - b.base)
+	return x.queue(b.key(i).id(), b.dep(i))
+}
+
+// pendingBlock returns the block of an entry's message, which was not removed.
+func (x *keyIndex) pendingBlock(off uint64) *block {
+	b, _, err := x.e.blockAt(x.g.topic, x.hint, off)
+	x.check(err)
+	if b.lastExpiry != never { // else it may be a dead letter's copy, which lacks the message's times
+		x.hint = b
+	}
+	return b
+}
+
+// liveBlock returns the block of a message, nil if that has expired or was removed.
+func (x *keyIndex) liveBlock(off uint64) *block { return x.liveBlockFrom(off, off) }
+
+// liveBlockFrom is liveBlock where an earlier offset of the block is known.
+func (x *keyIndex) liveBlockFrom(base, off uint64) *block {
+	t, b := x.g.topic, x.hint
+	if off < t.gone || t.removed(off) {
+		return nil
+	}
+	if b == nil || off < b.base || off >= b.end() {
+		var err error
+		b, err = x.e.blockFor(t, base)
+		if x.check(err); b == nil || off < b.base {
+			return nil
+		}
+		x.hint = b
+	}
+	if b.expiry(uint32(off-b.base)) <= x.e.stamp.Cluster {
+		return nil
+	}
+	return b
+}
+
+// forgetDeleted frees the keys that removed messages have blocked.
+func (x *keyIndex) forgetDeleted() {
+	for off, p := range x.pending { // ranks are a total order, so this order does not show
+		if p.queue.key != 0 && x.g.topic.removed(off) {
+			x.reconcile(off, nil)
+			x.note(off)
+		}
+	}
+	for key := range x.spanning {
+		x.touch(x.queues[key])
+	}
+}
+
+func (x *keyIndex) retryItem(off uint64, p pendingEntry) timer {
+	if x.g.orders(p.queue.key) {
+		return timer{off: off}
+	}
+	return timer{p.due, off}
+}
+
+// firstRetry returns the rank of a queue's first waiting entry.
+func (x *keyIndex) firstRetry(q *keyQueue) rank {
+	for ; q.retries != nil && len(*q.retries) > 0; q.retries.pop() {
+		t := (*q.retries)[0]
+		if p := x.pending[t.off]; p.queue == q && p.kind == kindWaiting && x.retryItem(t.off, p) == t {
+			return rank{at: p.due, off: t.off}
+		}
+	}
+	q.retries = nil
+	return noMessage
+}
+
+// firstQueued returns a queue's first undelivered message. The block is nil without one.
+func (x *keyIndex) firstQueued(q *keyQueue) (*block, uint32) {
+	for ; len(q.backlog) > 0; q.backlog = q.backlog[1:] {
+		if b, i := x.queuedBlock(q.backlog[0]); b != nil {
+			return b, i
+		}
+	}
+	q.backlog = nil
+	return nil, 0
+}
+
+// queuedBlock returns the block of a listed message, nil if the message is not undelivered any more.
+func (x *keyIndex) queuedBlock(m queuedMessage) (*block, uint32) {
+	if b := x.liveBlockFrom(m.base(), m.offset()); b != nil {
+		if i := uint32(m.offset() - b.base); x.undelivered(b, i) {
+			return b, i
+		}
+	}
+	return nil, 0
+}
+
+// deliverableFrom is when a keyed group may first deliver the messages of a block. Unlike group.held it never falls along the log.
+func (g *group) deliverableFrom(b *block) int64 {
+	return max(g.settings.NotBefore, b.cluster+g.settings.InitialDelay.Milliseconds())
+}
+
+// spare is how many more leases a key may have.
+func (x *keyIndex) spare(key uint64) int {
+	n := x.g.keyLimit(key)
+	for q := x.queues[key]; q != nil; q = q.sibling {
+		n -= int(q.leases)
+	}
+	return n
+}
+
+// refresh ranks the queues of a key, and deletes the empty ones.
+func (x *keyIndex) refresh(key uint64) {
+	first, open := x.queues[key], x.spare(key) > 0
+	var only *keyQueue
+	if delete(x.spanning, key); open && first.sibling != nil && x.g.orders(key) {
+		only = x.oldest(first)
+	}
+	head := first
+	for link := &head; *link != nil; {
+		q := *link
+		next := x.firstRetry(q)
+		q.dirty, q.retry = false, next != noMessage
+		switch {
+		case !open || only != nil && q != only:
+			next = noMessage
+		case !q.retry || !x.g.orders(key):
+			if b, i := x.firstQueued(q); b != nil {
+				if fresh := (rank{at: x.g.deliverableFrom(b), off: b.base + uint64(i)}); fresh.before(next) {
+					next, q.retry = fresh, false
+				}
+			}
+		}
+		x.setRank(q, x.g.turns.delay(key, next))
+		if q.leases == 0 && q.retries == nil && len(q.backlog) == 0 {
+			*link = q.sibling
+		} else {
+			link = &q.sibling
+		}
+	}
+	switch {
+	case head == nil:
+		delete(x.queues, key)
+	case head != first:
+		x.queues[key] = head
+	}
+}
+
+// oldest returns the queue with the next message of an ordered key: its first retry, or else its first undelivered message.
+func (x *keyIndex) oldest(first *keyQueue) (only *keyQueue) {
+	lowest, expiry := uint64(endless), int64(never)
+	for q := first; q != nil; q = q.sibling {
+		if r := x.firstRetry(q); r.off < lowest {
+			only, lowest = q, r.off
+		}
+	}
+	if only != nil {
+		return only
+	}
+	for q := first; q != nil; q = q.sibling {
+		if b, i := x.firstQueued(q); b != nil && b.base+uint64(i) < lowest {
+			only, lowest, expiry = q, b.base+uint64(i), b.expiry(i)
+		}
+	}
+	if only == nil {
+		return nil
+	}
+	x.spanning[first.key] = expiry
+	if x.expiries.pushUnlessNever(timer{expiry, first.key}); len(x.expiries) > 2*len(x.spanning)+64 {
+		x.expiries = nil
+		for key, at := range x.spanning {
+			x.expiries.pushUnlessNever(timer{at, key})
+		}
+	}
+	return only
+}
+
+func (x *keyIndex) setRank(q *keyQueue, next rank) {
+	if q.next == next {
+		return
+	}
+	if q.next = next; !x.g.excluded(q.dep) {
+		x.all.place(q)
+	}
+	if q.dep == 0 {
+		return
+	}
+	h := x.byDeployment[q.dep]
+	if h == nil {
+		h = &queueHeap{slot: 1}
+		x.byDeployment[q.dep] = h
+	}
+	if h.place(q); h.Len() == 0 {
+		delete(x.byDeployment, q.dep)
+	}
+}
+
+// ranked returns the heap that a receive of a deployment (0: none) takes from.
+func (x *keyIndex) ranked(dep uint64) []*keyQueue {
+	if dep == 0 {
+		return x.all.queues
+	}
+	if h := x.byDeployment[dep]; h != nil {
+		return h.queues
+	}
+	return nil
+}
+
+// first returns the queue whose message a receive of a deployment gets next, nil without one. The message may not be due yet. It
+// invalidates every *lease.
+func (x *keyIndex) first(dep uint64) *keyQueue {
+	for x.update(); ; x.e.pager.trimInApply() {
+		ranked := x.ranked(dep)
+		if len(ranked) == 0 {
+			return nil
+		}
+		q := ranked[0]
+		next := q.next
+		if x.refresh(q.key); q.next == next && x.ranked(dep)[0] == q {
+			return q
+		}
+	}
+}
+
+// nextAt is when a receive of a deployment can next be served if no lease ends before, never if it cannot.
+func (x *keyIndex) nextAt(dep uint64) int64 {
+	if q := x.first(dep); q != nil {
+		return q.next.at
+	}
+	return never
+}

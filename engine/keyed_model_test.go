@@ -1,0 +1,365 @@
+package engine
+
+import (
+	"bytes"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"tercet.dev/tercet/internal/errs"
+)
+
+var keyedSeeds = flag.Int("keyedseeds", 0, "seeds of the tests of keyed groups; 0 runs a few")
+
+func eachKeyedSeed(t *testing.T, run func(t *testing.T, r *rand.Rand)) {
+	seeds := 12
+	if testing.Short() {
+		seeds = 2
+	}
+	for seed, failed := 0, 0; seed < max(seeds, *keyedSeeds) && failed < 5; seed++ {
+		if !t.Run(fmt.Sprint("seed", seed), func(t *testing.T) { run(t, rand.New(rand.NewPCG(uint64(seed), 21))) }) {
+			failed++
+		}
+	}
+}
+
+// describeKeyed shows the groups of an engine with their indexes.
+func describeKeyed(e *Engine) (text string) {
+	for _, g := range e.groups {
+		if g == nil {
+			continue
+		}
+		text += fmt.Sprintf("%s %+v\n next %d horizon %d end %d turns %v holders %v\n", g.topic.name, g.settings, g.next, g.horizon, g.topic.next, g.turns.of, g.holders)
+		g.each(func(off uint64, l *lease) { text += fmt.Sprintf(" %d:%d/%d/%d", off, l.kind(), l.count, l.claims) })
+		if g.keys != nil {
+			for _, key := range sortedKeys(g.keys.queues) {
+				for q := g.keys.queues[key]; q != nil; q = q.sibling {
+					text += fmt.Sprintf("\n key %d of %d: %x %v %d %v", key%1000, q.dep%1000, q.backlog, q.retries, q.leases, q.next)
+				}
+			}
+		}
+		text += "\n"
+	}
+	return text
+}
+
+func oneOf[T any](r *rand.Rand, values ...T) T { return values[r.IntN(len(values))] }
+
+func keyedMessage(header, key string) NewMessage {
+	m := NewMessage{Body: []byte(key), Retention: time.Hour}
+	if key != "" {
+		m.Headers = []Header{{header, key}}
+	}
+	return m
+}
+
+// keyedModel is a keyed group as the documentation describes it: a list of messages that every receive searches in full.
+type keyedModel struct {
+	settings GroupSettings
+	messages []*keyedModelMessage
+	turns    map[string]turn
+	epoch    uint64
+}
+
+type keyedModelMessage struct {
+	key, dep          string
+	published, expiry int64
+	state             MessageState // StateAny before the first delivery
+	until             int64        // the end of the lease, or when the retry is due
+	attempts          uint32
+	d                 Delivery
+}
+
+func (m *keyedModel) advance(now int64) {
+	for _, x := range m.messages {
+		if x.state == StateLeased && x.until <= now {
+			m.fail(x, x.until)
+		}
+		if x.expiry <= now {
+			x.state = StateAcknowledged
+		}
+	}
+}
+
+func (m *keyedModel) fail(x *keyedModelMessage, due int64) {
+	if x.state, x.until = StateWaiting, due; x.attempts >= m.settings.MaxDeliveries {
+		x.state = StateParked
+	}
+}
+
+// blocked reports whether a message has to wait for another one of its key.
+func (m *keyedModel) blocked(at int) bool {
+	x, leases := m.messages[at], 0
+	for i, o := range m.messages {
+		if o.key != x.key || x.key == "" || i == at {
+			continue
+		}
+		if o.state == StateLeased {
+			leases++
+		}
+		first := o.state == x.state && i < at || o.state == StateWaiting && x.state == StateAny
+		if m.settings.Ordered && (first || leases > 0) {
+			return true
+		}
+	}
+	return m.settings.KeyConcurrency > 0 && leases >= m.settings.KeyConcurrency
+}
+
+// next returns the offset that a receive gets next, or -1.
+func (m *keyedModel) next(dep string, now int64) int {
+	// Each key and deployment offers its longest-waiting message.
+	offers := make(map[[2]string]rank)
+	for i, x := range m.messages {
+		if x.state != StateAny && x.state != StateWaiting || dep != "" && x.dep != dep || m.blocked(i) {
+			continue
+		}
+		r := rank{at: x.published, off: uint64(i)}
+		if x.state == StateWaiting {
+			r.at = x.until
+		}
+		if old, ok := offers[[2]string{x.key, x.dep}]; !ok || r.before(old) {
+			offers[[2]string{x.key, x.dep}] = r
+		}
+	}
+	best := noMessage
+	for of, r := range offers {
+		if t, ok := m.turns[of[0]]; ok && t.at >= r.at {
+			r.at, r.turn = t.at, t.epoch
+		}
+		if r.before(best) {
+			best = r
+		}
+	}
+	if best.at > now {
+		return -1
+	}
+	return int(best.off)
+}
+
+func (m *keyedModel) lease(x *keyedModelMessage, d Delivery, until int64) {
+	m.epoch++
+	x.state, x.until, x.d = StateLeased, until, d
+	x.attempts++
+}
+
+func (m *keyedModel) takeTurn(key string, now int64) {
+	delete(m.turns, key)
+	if m.settings.Fair && slices.ContainsFunc(m.messages, func(x *keyedModelMessage) bool {
+		return x.key == key && (x.state == StateAny || x.state == StateWaiting)
+	}) {
+		m.turns[key] = turn{now, m.epoch}
+	}
+}
+
+// TestKeyedModel compares every delivery of a keyed group with the model's, through retries, expiry, dead letters, deployments, changes
+// of settings and restarts.
+func TestKeyedModel(t *testing.T) {
+	eachKeyedSeed(t, func(t *testing.T, r *rand.Rand) {
+		l := openTest(t, Options{residentSlots: oneOf(r, -1, 0), pageShift: 2, RecentBytes: oneOf[int64](r, -1, 0)})
+		defer func() { l.close() }()
+		l.do(&Init{ClusterID: "c", Level: KeyLevel})
+		m := &keyedModel{turns: make(map[string]turn)}
+		configure := func() {
+			m.settings = oneOf(r, GroupSettings{Ordered: true}, GroupSettings{Ordered: true, Fair: true}, GroupSettings{Fair: true},
+				GroupSettings{KeyConcurrency: 2}, GroupSettings{Fair: true, KeyConcurrency: 1})
+			m.settings.MaxDeliveries, m.settings.Park = 3, true
+			if l.do(&GroupSet{Topic: "t", Group: "g", Create: true, Settings: &m.settings}); !m.settings.Fair {
+				clear(m.turns)
+			}
+		}
+		configure()
+		deps, delivered := oneOf(r, []string{""}, []string{"", "x", "y"}), 0
+		for step := range 300 {
+			now := l.now.Cluster
+			m.advance(now)
+			at := len(m.messages) - 1 - r.IntN(min(len(m.messages), 25)+1)
+			switch op := r.IntN(100); {
+			case op < 18 || at < 0:
+				p := &Publish{Topic: "t"}
+				for range 1 + r.IntN(3) {
+					n := keyedMessage(HeaderKey, oneOf(r, "a", "a", "b", "c", "d", ""))
+					n.Deployment, n.Retention = oneOf(r, deps...), oneOf(r, 7*time.Second, time.Minute, time.Hour)
+					p.Messages = append(p.Messages, n)
+				}
+				published := l.do(p).Published
+				for i, n := range p.Messages {
+					m.messages = append(m.messages, &keyedModelMessage{key: string(n.Body), dep: n.Deployment, published: now,
+						expiry: now + n.Retention.Milliseconds(), d: Delivery{ID: published.ID(i), Stream: StreamID{published.Stream.Ms, published.Stream.Seq + uint64(i)}}})
+				}
+			case op < 45:
+				// Existing, as push sends it, leaves last deliveries in their place.
+				c := &Receive{Topic: "t", Group: "g", Max: 1 + r.IntN(4), Visibility: 5 * time.Second, Deployment: oneOf(r, deps...), Existing: true}
+				parked, err := l.e.Park(c, l.now, nil)
+				ds := l.do(c).Deliveries
+				if err != nil || parked && len(ds) > 0 {
+					t.Fatalf("step %d: a long poll would wait for %d deliverable messages: %v", step, len(ds), err)
+				}
+				for _, d := range ds {
+					if off := m.next(c.Deployment, now); off != int(d.Receipt.Offset) {
+						t.Fatalf("step %d, %+v: delivered offset %d, want %d", step, m.settings, d.Receipt.Offset, off)
+					}
+					x := m.messages[d.Receipt.Offset]
+					m.lease(x, d, now+5000)
+					m.takeTurn(x.key, now)
+					delivered++
+				}
+				if off := m.next(c.Deployment, now); len(ds) < c.Max {
+					if parked, _ := l.e.Park(c, l.now, nil); off >= 0 || !parked {
+						t.Fatalf("step %d, %+v: offset %d is deliverable; a long poll waits: %t", step, m.settings, off, parked)
+					}
+				}
+			case op < 72:
+				for _, x := range m.messages {
+					if x.state != StateLeased || r.IntN(2) == 0 {
+						continue
+					}
+					s := &Settle{Topic: "t", Group: "g", Op: oneOf(r, Acknowledge, Acknowledge, Release, HandOff), Receipts: []Receipt{x.d.Receipt}}
+					switch s.Op {
+					case Acknowledge:
+						x.state = StateAcknowledged
+					case HandOff:
+						x.attempts--
+						m.fail(x, now)
+					default:
+						s.Visibility = oneOf(r, 0, 2*time.Second)
+						m.fail(x, now+s.Visibility.Milliseconds())
+					}
+					if code := l.do(s).Codes[0]; code != errs.OK {
+						t.Fatalf("step %d: settling gave %v", step, code)
+					}
+				}
+			case op < 78:
+				x := m.messages[at]
+				got := l.do(&ReceiveID{Topic: "t", Group: "g", ID: x.d.ID, Visibility: 5 * time.Second})
+				if want := (x.state == StateAny || x.state == StateWaiting && x.until <= now) && !m.blocked(at); want != (got.Code == errs.OK) {
+					t.Fatalf("step %d, %+v: receiving offset %d by ID gave %v", step, m.settings, at, got.Code)
+				} else if want {
+					m.lease(x, got.Deliveries[0], now+5000)
+				}
+			case op < 80:
+				l.do(&Parked{Topic: "t", Group: "g", Op: Redrive, Max: 1000})
+				for _, x := range m.messages {
+					if x.state == StateParked {
+						x.state, x.until, x.attempts = StateWaiting, now, 0
+					}
+				}
+			case op < 83:
+				if x := m.messages[at]; x.state == StateAny {
+					l.do(&StreamDelete{Key: "t", IDs: []StreamID{x.d.Stream}})
+					x.state = StateAcknowledged
+				}
+			case op < 84:
+				configure()
+			case op < 86:
+				l.checkpoint()
+			case op < 87:
+				l.close()
+				l.open()
+			default:
+				l.pass(oneOf(r, time.Millisecond, time.Second, 3*time.Second))
+			}
+		}
+		if delivered == 0 {
+			t.Error("nothing was delivered")
+		}
+	})
+}
+
+// TestKeyedReplicasAgree applies every command that touches a keyed group to two replicas. One keeps its index. The other evicts chunks,
+// restarts, and loses its caches at random. No result and no hash may differ.
+func TestKeyedReplicasAgree(t *testing.T) {
+	eachKeyedSeed(t, func(t *testing.T, r *rand.Rand) {
+		o := Options{pageShift: 2, scanLimit: oneOf(r, 3, 1000), lookAhead: oneOf(r, 6, 1000)}
+		a := openTest(t, o)
+		o.residentSlots, o.RecentBytes = -1, -1
+		b := openTest(t, o)
+		defer func() { a.close(); b.close() }()
+		var seen []Delivery
+		do := func(c Command) Result {
+			t.Helper()
+			b.now = a.now
+			x, y := a.do(c), b.do(c)
+			_, hashA := a.e.StateHash()
+			if _, hashB := b.e.StateHash(); !bytes.Equal(AppendResult(nil, &x), AppendResult(nil, &y)) || hashA != hashB {
+				t.Fatalf("entry %d, %T %+v:\n%v %s\n%s\n%v %s\n%s", len(a.entries), c, c, x.Code, keysAndOffsets(x.Deliveries), describeKeyed(a.e),
+					y.Code, keysAndOffsets(y.Deliveries), describeKeyed(b.e))
+			}
+			seen = append(seen, x.Deliveries...)
+			return x
+		}
+		message := func() NewMessage {
+			m := keyedMessage(oneOf(r, HeaderKey, HeaderKey, HeaderConcurrencyKey), oneOf(r, "a", "a", "b", "c", ""))
+			m.Deployment, m.Retention = oneOf(r, "", "", "x", "y"), oneOf(r, 6*time.Second, time.Minute, 0)
+			return m
+		}
+		settings := func() *GroupSettings {
+			return &GroupSettings{Ordered: r.IntN(2) == 0, Fair: r.IntN(2) == 0, KeyConcurrency: oneOf(r, 0, 0, 2), MaxDeliveries: oneOf[uint32](r, 0, 2),
+				Park: r.IntN(4) > 0, ParkedRetention: oneOf(r, 0, time.Hour), InitialDelay: oneOf(r, 0, 0, 0, time.Second), ExcludeDeployments: oneOf(r, nil, nil, []string{"x"})}
+		}
+		do(&Init{ClusterID: "c", Level: KeyLevel})
+		do(&GroupSet{Topic: "t", Group: "g", Create: true, Settings: settings()})
+		do(&TopicSet{Topic: "t", Settings: &TopicSettings{DropAcknowledged: r.IntN(4) == 0}})
+		for range 300 {
+			topic, d := oneOf(r, "t", "t", "t", "t", "t", "t", "copy"), Delivery{}
+			if len(seen) > 0 {
+				d = seen[len(seen)-1-r.IntN(min(len(seen), 8))]
+			}
+			ids := []StreamID{d.Stream}
+			switch op := r.IntN(100); {
+			case op < 16:
+				p := &Publish{Topic: "t", Messages: []NewMessage{message(), message()}}
+				p.Messages[1].Delay = oneOf(r, 0, 0, 2*time.Second)
+				got := do(p).Published
+				if seen = append(seen, Delivery{ID: got.ID(0), Stream: got.Stream}); p.Messages[1].Delay > 0 && r.IntN(2) == 0 {
+					do(&Delayed{Topic: "t", ID: got.ID(1), Delay: 3 * time.Second})
+				}
+			case op < 40:
+				do(&Receive{Topic: topic, Group: "g", Max: 1 + r.IntN(3), Visibility: 3 * time.Second, Deployment: oneOf(r, "", "", "x", "y"), Park: r.IntN(2) == 0})
+			case op < 58:
+				do(&Settle{Topic: "t", Group: "g", Op: oneOf(r, Acknowledge, AcknowledgeCoalesced, Release, Extend, HandOff, TakeBack), Coalesced: 9,
+					Visibility: oneOf(r, 0, time.Second), Receipts: []Receipt{d.Receipt}})
+			case op < 61:
+				do(&ReceiveID{Topic: "t", Group: "g", ID: d.ID, Visibility: time.Second})
+			case op < 64:
+				do(&Hold{Topic: "t", Group: "g", Visibility: time.Second, Publish: &Publish{Topic: "t", Messages: []NewMessage{message()}}})
+			case op < 76:
+				do(oneOf[Command](r, &StreamDelete{Key: "t", IDs: ids}, &StreamAck{Key: "t", Group: "g", IDs: ids},
+					&StreamTrim{Key: "t", Trim: Trim{By: TrimMaxLen, MaxLen: 12}},
+					&StreamClaim{Key: "t", Group: "g", Consumer: "c", IDs: ids, Idle: -1, Time: -1, RetryCount: -1, Force: true},
+					&StreamReadGroup{Group: "g", Consumer: "c", Streams: []StreamPosition{{Key: "t", New: true}}, Count: 1},
+					&Parked{Topic: topic, Group: "g", Op: oneOf(r, Redrive, Redrive, Drop), Max: 10}))
+			case op < 79:
+				do(oneOf[Command](r, &GroupSet{Topic: "t", Group: "g", Settings: settings()}, &GroupSet{Topic: "t", Group: "g", Settings: settings()},
+					&GroupSet{Topic: "t", Group: "g", Seek: true}, &KeyCopy{From: "t", To: "copy", Replace: true},
+					&StreamGroup{Op: GroupSetID, Key: "t", Group: "g", ID: d.Stream, EntriesRead: -1}))
+			case op < 83:
+				q := Query{Kind: oneOf(r, QueryPeek, QueryGroupKeys, QueryNewestUndelivered, QueryDue), Topic: "t", Group: "g", Max: 5, Now: a.now.Cluster + 4000}
+				if q.Kind == QueryDue {
+					q.Group = ""
+				}
+				if _, err := oneOf(r, a, b).e.Query(q); err != nil {
+					t.Fatalf("%+v: %v", q, err)
+				}
+			case op < 86:
+				for _, g := range b.e.groups {
+					if g != nil {
+						g.keys, g.holders = nil, nil
+					}
+				}
+			case op < 89:
+				if b.checkpoint(); r.IntN(2) == 0 {
+					b.close()
+					b.open()
+				}
+			default:
+				a.pass(oneOf(r, time.Millisecond, time.Second, 4*time.Second))
+			}
+		}
+		if a.fullHash() != b.fullHash() {
+			t.Error("the stored rows differ")
+		}
+	})
+}

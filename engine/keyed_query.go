@@ -1,0 +1,294 @@
+package engine
+
+import (
+	"encoding/binary"
+	"slices"
+
+	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/errs"
+)
+
+// QueryGroupKeys asks for the Max keys of a keyed Group that have the most messages, and the Max most blocked ones (Answer.Keys). Next is
+// the number of keys that have messages.
+const QueryGroupKeys QueryKind = 40
+
+// KeyState says whether a key's next message can be delivered.
+type KeyState uint8
+
+// The states of a key, from the least to the most blocked.
+const (
+	// KeyActive: nothing holds the key up.
+	KeyActive KeyState = iota
+	// KeyLimited: messages wait because the key has as many leases as the group allows.
+	KeyLimited
+	// KeyFailing: a message of an ordered key has failed, and the key waits for its retry.
+	KeyFailing
+)
+
+// String returns the state's stable name.
+func (s KeyState) String() string {
+	return [...]string{"active", "limited", "failing"}[min(s, KeyFailing)]
+}
+
+// GroupKey describes one key of a group.
+type GroupKey struct {
+	Key   string
+	State KeyState
+	// Ready counts undelivered messages, Inflight live leases, Waiting retries. Ready may include messages that have just expired.
+	Ready, Inflight, Waiting uint64
+	// The key's oldest unacknowledged message: its ID, when it was published and when it is retried (Unix ms, 0 if it is not waiting),
+	// its deliveries and the reason of its last release.
+	ID                  MessageID
+	PublishedAt, NextAt int64
+	Count               uint32
+	Error               string
+}
+
+// usesKeyIndex reports whether a query may update the index of a keyed group, and so needs the write lock.
+func (e *Engine) usesKeyIndex(q *Query) bool {
+	switch q.Kind {
+	case QueryDue:
+		return true
+	case QueryPeek, QueryNewestUndelivered, QueryGroupKeys:
+		g, code := e.groupOf(q.Topic, q.Group)
+		return code == errs.OK && g.settings.keyed()
+	default:
+		return false
+	}
+}
+
+// upcoming returns the first queues, at most limit, from which a receive of a deployment would be served at now.
+func (x *keyIndex) upcoming(dep uint64, limit int, now int64) (found []*keyQueue) {
+	if x.first(dep) == nil {
+		return nil
+	}
+	ranked := x.ranked(dep)
+	for frontier := []int{0}; len(frontier) > 0 && len(found) < limit; {
+		best := 0
+		for k, at := range frontier {
+			if ranked[at].next.before(ranked[frontier[best]].next) {
+				best = k
+			}
+		}
+		at := frontier[best]
+		if frontier = slices.Delete(frontier, best, best+1); ranked[at].next.at > now {
+			break
+		}
+		found = append(found, ranked[at])
+		for child := 2*at + 1; child < min(2*at+3, len(ranked)); child++ {
+			frontier = append(frontier, child)
+		}
+	}
+	return found
+}
+
+// peekKeyed is peek for a keyed group: leases that have ended since the last entry, the next message of each key, and then further
+// ones of the keys that may have more leases. A receive may take the same messages in another order.
+func (e *Engine) peekKeyed(g *group, dep uint64, limit int, now int64) (a Answer, sizes []uint64) {
+	x := e.keyIndex(g)
+	if g.paused() || !e.roomAt(g, now) {
+		return a, nil
+	}
+	shown := make(map[uint64]int)
+	add := func(b *block, i uint32, d Delivery) {
+		d.Receipt.Epoch, d.Count, d.LeaseUntil = 0, d.Count+1, e.stamp.Wall
+		a.Messages, sizes = append(a.Messages, d), append(sizes, b.sizeOf(i))
+		shown[b.key(i).id()]++
+	}
+	retry := func(off uint64) {
+		if l := g.find(off); len(a.Messages) < limit && l.expiry > now && !g.topic.removed(off) {
+			b := x.pendingBlock(off)
+			add(b, uint32(off-b.base), e.againIn(b, uint32(off-b.base), g, l))
+		}
+	}
+	for _, t := range g.dueRetries(dep, limit, now) {
+		if g.find(t.off).running() {
+			retry(t.off)
+		}
+	}
+	clear(shown) // those count as leases already
+	queues := x.upcoming(dep, limit, now)
+	for _, q := range queues {
+		if q.retry && shown[q.key] < x.spare(q.key) {
+			retry(q.next.off)
+		}
+	}
+	for round := 0; len(queues) > 0 && round < browseLooks; round++ {
+		queues = slices.DeleteFunc(queues, func(q *keyQueue) bool {
+			if len(a.Messages) == limit || round >= len(q.backlog) || shown[q.key] >= x.spare(q.key) {
+				return true
+			}
+			if b, i := x.queuedBlock(q.backlog[round]); b != nil && b.expiry(i) > now && g.deliverableFrom(b) <= now {
+				add(b, i, e.stored1(g.topic, g, b, i))
+			}
+			return false
+		})
+	}
+	return a, sizes
+}
+
+// newestKeyed is newestUndelivered for a keyed group. It looks at the end of the heap, where the latest ranks are.
+func (e *Engine) newestKeyed(g *group, dep uint64, now int64) (newest *Story) {
+	x := e.keyIndex(g)
+	ranked := x.ranked(dep)
+	for _, q := range ranked[max(len(ranked)-looksMax, 0):] {
+		m := len(q.backlog) - 1
+		if m < 0 || q.retry && g.orders(q.key) {
+			continue
+		}
+		if g.orders(q.key) {
+			m = 0
+		}
+		if newest != nil && q.backlog[m].offset() < newest.Message.Receipt.Offset {
+			continue
+		}
+		for least := max(m-looksMax, 0); m >= least; m-- { // earlier canaries have taken the last ones
+			if b, i := x.queuedBlock(q.backlog[m]); b != nil && g.deliverableFrom(b) <= now {
+				if newest == nil || b.base+uint64(i) > newest.Message.Receipt.Offset {
+					newest = &Story{Message: e.stored1(g.topic, g, b, i), State: StateReady}
+				}
+				break
+			}
+		}
+	}
+	return newest
+}
+
+// keyTally is a key's figures, and the offset of its first pending entry.
+type keyTally struct {
+	GroupKey
+	key, pending uint64
+}
+
+func (k *keyTally) messages() uint64 { return k.Ready + k.Inflight + k.Waiting }
+
+// keysAnswer answers QueryGroupKeys. Messages has one message of each key, from which finishKeys takes its name.
+func (e *Engine) keysAnswer(g *group, limit int) (a Answer) {
+	if !g.settings.keyed() {
+		return a
+	}
+	x := e.keyIndex(g)
+	pending := x.tallyPending()
+	busier := func(a, b *keyTally) bool {
+		return a.messages() > b.messages() || a.messages() == b.messages() && a.key < b.key
+	}
+	stucker := func(a, b *keyTally) bool { return a.State > b.State || a.State == b.State && busier(a, b) }
+	var busiest, blocked []keyTally
+	var k keyTally
+	for key, first := range x.queues {
+		if key == 0 {
+			continue
+		}
+		k = keyTally{key: key, pending: endless}
+		if p := pending[key]; p != nil {
+			k = *p
+		}
+		for q := first; q != nil; q = q.sibling {
+			k.Ready += uint64(len(q.backlog))
+		}
+		if k.State != KeyFailing && k.Ready+k.Waiting > 0 && k.Inflight >= uint64(g.keyLimit(key)) {
+			k.State = KeyLimited
+		}
+		a.Next++
+		if busiest = keepFirst(busiest, &k, limit, busier); k.State != KeyActive {
+			blocked = keepFirst(blocked, &k, limit, stucker)
+		}
+	}
+	for _, k := range blocked {
+		if !slices.Contains(busiest, k) {
+			busiest = append(busiest, k)
+		}
+	}
+	for i := range busiest {
+		if d, ok := x.describe(&busiest[i]); ok {
+			a.Keys, a.Messages = append(a.Keys, busiest[i].GroupKey), append(a.Messages, d)
+		}
+	}
+	return a
+}
+
+// keepFirst inserts k into a sorted list of at most limit items.
+func keepFirst(list []keyTally, k *keyTally, limit int, before func(a, b *keyTally) bool) []keyTally {
+	at := len(list)
+	for at > 0 && before(k, &list[at-1]) {
+		at--
+	}
+	if at == limit {
+		return list
+	}
+	return slices.Insert(list[:min(len(list), limit-1)], at, *k)
+}
+
+// tallyPending counts the leases and retries of each key that has any.
+func (x *keyIndex) tallyPending() map[uint64]*keyTally {
+	found := make(map[uint64]*keyTally)
+	for off, p := range x.pending {
+		k := found[p.queue.key]
+		if k == nil {
+			k = &keyTally{key: p.queue.key, pending: off}
+			found[k.key] = k
+		}
+		failed := p.kind == kindWaiting
+		if k.pending = min(k.pending, off); failed {
+			k.Waiting++
+		} else {
+			k.Inflight++
+			l, _ := x.g.locate(off)
+			failed = l != nil && l.attempts() > 1
+		}
+		if failed && x.g.orders(k.key) {
+			k.State = KeyFailing
+		}
+	}
+	return found
+}
+
+// describe fills in the oldest message of a key, and returns it. It reports false if the key has no message left.
+func (x *keyIndex) describe(k *keyTally) (d Delivery, ok bool) {
+	e, g := x.e, x.g
+	if k.pending != endless {
+		b, l := x.pendingBlock(k.pending), g.find(k.pending)
+		d, ok = e.againIn(b, uint32(k.pending-b.base), g, l), true
+		if k.Count, k.Error = l.count, g.noteOf(k.pending, l); !l.running() && l.due() != never {
+			k.NextAt = e.wallAt(l.due())
+		}
+	}
+	for q := x.queues[k.key]; q != nil && k.pending == endless; q = q.sibling {
+		x.touch(q) // firstQueued may drop the message that it is ranked by
+		if b, i := x.firstQueued(q); b != nil && (!ok || b.base+uint64(i) < d.Receipt.Offset) {
+			d, ok = e.stored1(g.topic, g, b, i), true
+		}
+	}
+	k.ID, k.PublishedAt = d.ID, d.PublishedAt
+	return d, ok
+}
+
+// finishKeys names the keys after their loaded messages, and drops those.
+func (a *Answer) finishKeys() {
+	for i := range a.Keys {
+		a.Keys[i].Key = MessageKey(a.Messages[i].Headers)
+	}
+	a.Keys, a.Messages = slices.DeleteFunc(a.Keys, func(k GroupKey) bool { return k.Key == "" }), nil
+}
+
+// appendGroupKeys appends Answer.Keys to an encoded Answer, unless there are none. Such an answer has no Topics.
+func appendGroupKeys(b []byte, keys []GroupKey) []byte {
+	for i := range keys {
+		k := &keys[i]
+		b = append(codec.AppendBytes(b, k.Key), byte(k.State))
+		for _, n := range [...]uint64{k.Ready, k.Inflight, k.Waiting} {
+			b = binary.AppendUvarint(b, n)
+		}
+		b = codec.AppendVarint(codec.AppendVarint(k.ID.append(b), k.PublishedAt), k.NextAt)
+		b = codec.AppendBytes(binary.AppendUvarint(b, uint64(k.Count)), k.Error)
+	}
+	return b
+}
+
+func (r *reader) groupKeys() (keys []GroupKey) {
+	for len(r.Rest) > 0 && !r.Failed {
+		keys = append(keys, GroupKey{Key: r.Text(), State: KeyState(r.Byte()), Ready: r.Uvarint(), Inflight: r.Uvarint(), Waiting: r.Uvarint(),
+			ID: r.messageID(), PublishedAt: r.Varint(), NextAt: r.Varint(), Count: uint32(r.UpTo(1<<32 - 1)), Error: r.Text()})
+	}
+	return keys
+}

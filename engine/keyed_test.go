@@ -1,0 +1,235 @@
+package engine
+
+import (
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+	"unsafe"
+
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// send publishes one message for each key.
+func (l backlogLog) send(header string, keys ...string) Published {
+	p := &Publish{Topic: "t"}
+	for _, key := range keys {
+		p.Messages = append(p.Messages, keyedMessage(header, key))
+	}
+	return l.do(p).Published
+}
+
+// take returns the deliveries, and their bodies and offsets as text.
+func (l backlogLog) take(n int) ([]Delivery, string) {
+	l.t.Helper()
+	ds := l.do(&Receive{Topic: "t", Group: "g", Max: n, Visibility: time.Minute}).Deliveries
+	if err := l.e.Load(ds); err != nil {
+		l.t.Fatal(err)
+	}
+	return ds, keysAndOffsets(ds)
+}
+
+func keysAndOffsets(ds []Delivery) string {
+	var names []string
+	for _, d := range ds {
+		names = append(names, fmt.Sprint(string(d.Body), d.Receipt.Offset))
+	}
+	return strings.Join(names, " ")
+}
+
+func (l backlogLog) settle(s Settle, ds ...Delivery) Result {
+	s.Topic, s.Group = "t", "g"
+	for _, d := range ds {
+		s.Receipts = append(s.Receipts, d.Receipt)
+	}
+	return l.do(&s)
+}
+
+func TestOrderedKeyWaitsForItsFailingMessage(t *testing.T) {
+	l := openBacklog(t, KeyLevel, Options{}, GroupSettings{Ordered: true, MaxDeliveries: 2, Park: true})
+	l.send(HeaderKey, "a", "a", "b", "", "", "b")
+	peek, _ := l.e.Query(Query{Kind: QueryPeek, Topic: "t", Group: "g", Max: 10})
+	want(t, "peek", keysAndOffsets(peek.Messages), "a0 b2 3 4")
+	ds, got := l.take(10)
+	want(t, "first messages", got, "a0 b2 3 4")
+	l.settle(Settle{Op: Release, Visibility: 5 * time.Second, Reason: "no"}, ds[0])
+	l.settle(Settle{Op: Acknowledge}, ds[1:]...)
+	_, got = l.take(10)
+	want(t, "while a0 waits", got, "b5")
+
+	a, err := l.e.Query(Query{Kind: QueryGroupKeys, Topic: "t", Group: "g", Max: 1})
+	if err != nil || len(a.Keys) != 1 || a.Next != 2 {
+		t.Fatalf("keys: %+v, %v", a, err)
+	}
+	k := a.Keys[0]
+	want(t, "the blocked key", fmt.Sprintln(k.Key, k.State, k.Ready, k.Inflight, k.Waiting, k.Count, k.Error, k.ID == ds[0].ID), "a failing 1 0 1 1 no true\n")
+	if decoded, err := DecodeAnswer(AppendAnswer(nil, &a)); err != nil || !reflect.DeepEqual(decoded.Keys, a.Keys) {
+		t.Errorf("decoded keys: %+v, %v", decoded.Keys, err)
+	}
+
+	l.restart()
+	l.pass(5 * time.Second)
+	ds, got = l.take(10)
+	want(t, "the retry", got, "a0")
+	want(t, "a long poll waits", l.do(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute, Park: true}).Parked, true)
+	l.settle(Settle{Op: Release}, ds...)
+	want(t, "groups woken by the dead letter", len(l.fx.Deliverable), 1)
+	_, got = l.take(10)
+	want(t, "after the dead letter", got, "a1")
+	want(t, "XREADGROUP", l.do(&StreamReadGroup{Group: "g", Consumer: "c", Streams: []StreamPosition{{Key: "t", New: true}}}).Code, errs.KeyedGroup)
+}
+
+func TestFairKeysTakeTurns(t *testing.T) {
+	l := openBacklog(t, KeyLevel, Options{}, GroupSettings{Fair: true})
+	l.send(HeaderKey, slices.Repeat([]string{"a"}, 100)...)
+	l.send(HeaderKey, "b", "b", "c")
+	_, got := l.take(2)
+	want(t, "first receive", got, "a0 b100")
+	l.restart()
+	_, got = l.take(5)
+	want(t, "after a restart", got, "c102 a1 b101 a2 a3")
+	l.do(&GroupDelete{Topic: "t", Group: "g"})
+	l.checkpoint()
+	want(t, "turns of a deleted group", rowCount(t, l.e, rowTurn), 0)
+}
+
+// Expired messages behind a blocked cursor must not use up the look-ahead.
+func TestLookAheadCountsOnlyUnacknowledgedMessages(t *testing.T) {
+	l := openBacklog(t, KeyLevel, Options{lookAhead: 4}, GroupSettings{Ordered: true})
+	l.send(HeaderKey, "a", "a")
+	ds, _ := l.take(1)
+	l.settle(Settle{Op: Release, Visibility: time.Hour}, ds...)
+	for i := range 10 {
+		m := keyedMessage(HeaderKey, "b")
+		m.Retention = time.Second
+		l.do(&Publish{Topic: "t", Messages: []NewMessage{m}})
+		ds, got := l.take(1)
+		want(t, "delivered", got, fmt.Sprint("b", 2+i))
+		l.settle(Settle{Op: Acknowledge}, ds...)
+		l.pass(time.Second)
+	}
+	l.send(HeaderKey, "a", "a", "c")
+	_, got := l.take(1)
+	want(t, "beyond the look-ahead", got, "")
+}
+
+func TestDelayedAndRedrivenMessagesKeepTheirKeys(t *testing.T) {
+	l := openBacklog(t, KeyLevel, Options{RecentBytes: -1}, GroupSettings{Ordered: true, MaxDeliveries: 1, Park: true, ParkedRetention: 24 * time.Hour})
+	l.send(HeaderKey, "a")
+	ds, _ := l.take(1)
+	l.settle(Settle{Op: Release}, ds...)
+	l.pass(2 * time.Hour)
+	delayed := keyedMessage(HeaderKey, "a")
+	delayed.Delay = time.Second
+	l.do(&Publish{Topic: "t", Messages: []NewMessage{delayed, delayed}})
+	l.restart() // the dead letter's block is gone
+	l.pass(time.Second)
+	ds, got := l.take(10)
+	want(t, "delayed", got, "a1")
+	l.do(&Parked{Topic: "t", Group: "g", Op: Redrive, Max: 1})
+	_, got = l.take(10)
+	want(t, "while a1 is leased", got, "")
+	l.settle(Settle{Op: Acknowledge}, ds...)
+	_, got = l.take(10)
+	want(t, "redriven", got, "a0")
+}
+
+func TestConcurrencyKeyCoalesces(t *testing.T) {
+	for _, s := range []GroupSettings{{MaxDeliveries: 3}, {MaxDeliveries: 3, Fair: true}} {
+		l := openBacklog(t, KeyLevel, Options{}, s)
+		l.send(HeaderConcurrencyKey, "a", "b", "a")
+		ds, got := l.take(10)
+		want(t, "holders", got, "a0 b1")
+		l.restart()
+		third := l.send(HeaderConcurrencyKey, "a")
+		want(t, "by ID", l.do(&ReceiveID{Topic: "t", Group: "g", ID: third.ID(0), Visibility: time.Minute}).Code, errs.Coalesced)
+		for _, s := range []Settle{{Op: Acknowledge}, {Op: AcknowledgeCoalesced, Coalesced: 1}} {
+			r := l.settle(s, ds[0])
+			want(t, "an acknowledgement that covers too few", fmt.Sprint(r.Codes, r.Count), "[concurrency_coalesced_pending] 2")
+		}
+		want(t, "one that covers all", fmt.Sprint(l.settle(Settle{Op: AcknowledgeCoalesced, Coalesced: 2}, ds...).Codes), "[ok ok]")
+
+		// A redelivery covers what was coalesced before. Nothing is coalesced into the last one.
+		l.send(HeaderConcurrencyKey, "a", "a")
+		for range 2 {
+			ds, got = l.take(10)
+			want(t, "holder", got, "a4")
+			l.settle(Settle{Op: Release}, ds...)
+		}
+		ds, _ = l.take(10)
+		l.send(HeaderConcurrencyKey, "a")
+		_, got = l.take(10)
+		want(t, "beside a last delivery", got, "")
+		want(t, "its acknowledgement", fmt.Sprint(l.settle(Settle{Op: Acknowledge}, ds...).Codes), "[ok]")
+		l.pass(time.Second)
+		ds, got = l.take(10)
+		want(t, "the message that waited", fmt.Sprintln(got, ds[0].Count), "a6 1\n")
+	}
+}
+
+func TestHandoffIsNotAFailure(t *testing.T) {
+	l := openBacklog(t, KeyLevel, Options{}, GroupSettings{MaxDeliveries: 2})
+	l.send(HeaderKey, "")
+	for i := range 2 * backoffFrom {
+		ds, _ := l.take(1)
+		if len(ds) != 1 || int(ds[0].Count) != i+1 || int(ds[0].Handoffs) != i {
+			t.Fatalf("after %d handoffs: %+v", i, ds)
+		}
+		want(t, "accepted", l.settle(Settle{Op: HandOff}, ds...).Count, int64(1))
+	}
+	l.restart()
+	ds, _ := l.take(1)
+	if r, err := DecodeResult(AppendResult(nil, &Result{Deliveries: ds})); err != nil || r.Deliveries[0].Handoffs != 2*backoffFrom {
+		t.Errorf("decoded: %+v, %v", r, err)
+	}
+	l.settle(Settle{Op: Release}, ds...)
+	ds, got := l.take(1)
+	want(t, "the second attempt, without backoff", got, "0")
+	l.e.topics["t"].groups["g"].find(0).handoffs = limits.HandoffsMax
+	want(t, "accepted beyond the limit", l.settle(Settle{Op: HandOff}, ds...).Count, int64(0))
+	_, got = l.take(1)
+	want(t, "after the last attempt", got, "")
+}
+
+func TestHold(t *testing.T) {
+	l := openBacklog(t, KeyLevel, Options{}, GroupSettings{MaxConcurrency: 2})
+	hold := func(key, idempotencyKey string) string {
+		m := keyedMessage(HeaderConcurrencyKey, key)
+		m.Key = idempotencyKey
+		r := l.do(&Hold{Topic: "t", Group: "g", Visibility: time.Second, Publish: &Publish{Topic: "t", Messages: []NewMessage{m}}})
+		return fmt.Sprint(r.Codes, len(r.Deliveries), r.Published.Count)
+	}
+	want(t, "held", hold("a", "1"), "[ok] 1 1")
+	want(t, "duplicate", hold("a", "1"), "[duplicate] 0 1")
+	want(t, "coalesced", hold("a", "2"), "[coalesced] 0 1")
+	want(t, "another key", hold("b", "3"), "[ok] 1 1")
+	want(t, "at the limit", hold("c", "4"), "[concurrency_limit] 0 1")
+	l.pass(time.Second)
+	_, got := l.take(2)
+	want(t, "after the holds have ended", got, "c3 a0")
+}
+
+func TestKeysNeedTheirLevel(t *testing.T) {
+	l := openBacklog(t, levelTwo, Options{}, GroupSettings{})
+	l.send(HeaderConcurrencyKey, "a", "a")
+	ds, got := l.take(2)
+	want(t, "deliveries", got, "a0 a1")
+	for _, c := range []Command{
+		&GroupSet{Topic: "t", Group: "g", Settings: &GroupSettings{KeyConcurrency: 1}},
+		&GroupSet{Topic: "t", Group: "g", Settings: &GroupSettings{}, Only: OnlyFair},
+		&Settle{Topic: "t", Group: "g", Op: HandOff, Receipts: []Receipt{ds[0].Receipt}},
+		&Settle{Topic: "t", Group: "g", Op: AcknowledgeCoalesced, Receipts: []Receipt{ds[0].Receipt}},
+	} {
+		want(t, fmt.Sprintf("%+v", c), l.do(c).Code, errs.BadRequest)
+	}
+}
+
+// Every lease of every group pays for a larger entry.
+func TestLeaseSize(t *testing.T) {
+	if size := unsafe.Sizeof(lease{}); size > 80 {
+		t.Errorf("a lease takes %d bytes", size)
+	}
+}
