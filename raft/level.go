@@ -90,3 +90,6 @@ func (n *Node) Finalize(ctx context.Context) error {
 
 // tooOld reports whether a node that knows that level cannot be a member.
 func (n *Node) tooOld(level uint32) bool { return level < n.replica.Engine.Level() }
+
+// FeatureLevel returns the replicated feature level as this node has applied it, 0 before it has joined. It takes no lock.
+func (n *Node) FeatureLevel() uint32 { return n.replica.Engine.Level() }

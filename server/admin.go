@@ -41,6 +41,7 @@ func ownPaths() (paths adminPaths, err error) {
 		{"POST", "/v1/topics/{topic}/groups/{group}/pause", Admin, (*exchange).pauseGroup},
 		{"POST", "/v1/topics/{topic}/groups/{group}/resume", Admin, (*exchange).resumeGroup},
 		{"POST", "/v1/topics/{topic}/groups/{group}/seek", Admin, (*exchange).seekGroup},
+		{"GET", "/v1/topics/{topic}/groups/{group}/keys", Receive, (*exchange).listKeys},
 		{"GET", "/v1/topics/{topic}/groups/{group}/parked", Receive, (*exchange).listParked},
 		{"POST", "/v1/topics/{topic}/groups/{group}/parked/redrive", Admin, (*exchange).redriveParked},
 		{"POST", "/v1/topics/{topic}/groups/{group}/parked/drop", Admin, (*exchange).dropParked},

@@ -35,6 +35,7 @@ type batch struct {
 	unknown  *unknownHeaders
 	dropped  headerSet
 	base     messageHead // what the request's own headers say of every message
+	server   *Server
 	// head is the last message's head and parsed what it said: producers send the same head again and again.
 	head   []byte
 	parsed messageHead
@@ -68,6 +69,7 @@ func (x *exchange) sendBatch() {
 	}
 	b := batches.Get().(*batch)
 	defer func() { b.reset(); batches.Put(b) }()
+	b.server = x.s
 	if e := b.defaults(h); e != nil {
 		x.fail(e)
 		return

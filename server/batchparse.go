@@ -40,7 +40,7 @@ func batchForm(h http.Header) (boundary string, e *errs.Error) {
 // defaults reads what the request's headers say of all messages.
 func (b *batch) defaults(h http.Header) *errs.Error {
 	b.base.init()
-	for _, name := range [...]string{wire.HeaderRetention, wire.HeaderDelay, wire.HeaderDeployment} {
+	for _, name := range [...]string{wire.HeaderRetention, wire.HeaderDelay, wire.HeaderDeployment, wire.HeaderKey, wire.HeaderConcurrencyKey} {
 		value, present, e := one(h, name)
 		if e != nil {
 			return e
@@ -50,6 +50,9 @@ func (b *batch) defaults(h http.Header) *errs.Error {
 				return e
 			}
 		}
+	}
+	if _, present := h[wire.HeaderHoldGroup]; present {
+		return errs.New(errs.InvalidHeader, "a batch cannot be held: send the message on its own")
 	}
 	if _, present := h[wire.HeaderIdempotencyKey]; present {
 		return errs.New(errs.InvalidHeader, "set %s on each message of a batch, not on the request", wire.HeaderIdempotencyKey)
@@ -134,7 +137,10 @@ func (b *batch) parseHead(head []byte) *errs.Error {
 			}
 		}
 	}
-	return p.check()
+	if e := p.check(); e != nil {
+		return e
+	}
+	return b.server.checkKey(&p.msg)
 }
 
 // partHeader recognises the headers with a meaning and gives each a bit. The content type's is 1.
@@ -153,6 +159,12 @@ func partHeader(name []byte) (canonical string, bit uint) {
 	case len(wire.HeaderDelay):
 		candidates = [2]string{wire.HeaderDelay, wire.HeaderDeployment}
 		bit = 8
+	case len(wire.HeaderKey):
+		candidates[0] = wire.HeaderKey
+		bit = 32
+	case len(wire.HeaderConcurrencyKey):
+		candidates[0] = wire.HeaderConcurrencyKey
+		bit = 64
 	}
 	for i, c := range candidates {
 		if c != "" && len(c) == len(name) && strings.EqualFold(c, string(name)) {

@@ -232,6 +232,9 @@ func (m *messageWriter) appendHead(b []byte, d *engine.Delivery, eol string) []b
 	b = append(b, wire.HeaderDeliveryCount+": "...)
 	b = strconv.AppendUint(b, uint64(d.Count), 10)
 	b = append(b, eol...)
+	if d.Handoffs > 0 {
+		line(wire.HeaderHandoffCount, strconv.Itoa(int(d.Handoffs)))
+	}
 	b = append(b, wire.HeaderTimestamp+": "...)
 	b = wire.AppendTime(b, d.PublishedAt)
 	b = append(b, eol...)
@@ -267,6 +270,9 @@ func (m *messageWriter) appendLine(b []byte, d *engine.Delivery) []byte {
 	b = append(b, m.x.receiptEnd...)
 	b = append(b, `","deliveryCount":`...)
 	b = strconv.AppendUint(b, uint64(d.Count), 10)
+	if d.Handoffs > 0 {
+		b = strconv.AppendUint(append(b, `,"handoffCount":`...), uint64(d.Handoffs), 10)
+	}
 	b = append(b, `,"timestamp":"`...)
 	b = wire.AppendTime(b, d.PublishedAt)
 	if d.ExpiresAt > 0 {

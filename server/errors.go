@@ -62,6 +62,9 @@ func (x *exchange) fail(e *errs.Error) {
 	if e.Code == errs.MethodNotAllowed {
 		h["Allow"] = []string{x.allow}
 	}
+	if n, ok := e.Fields["coalescedCount"].(int64); ok {
+		h[wire.HeaderErrorCode], h[wire.HeaderCoalesced] = []string{e.Code.String()}, []string{strconv.FormatInt(n, 10)}
+	}
 	if e.Code == errs.Unauthorized {
 		h["Www-Authenticate"] = []string{"Bearer"}
 	}

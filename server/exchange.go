@@ -50,6 +50,8 @@ type exchange struct {
 	metered auth.Use
 	// regional is set for a publish that involves another region.
 	regional *regional
+	// hold is set for a send whose message is leased to its sender.
+	hold *hold
 
 	// bytes is what this request holds of the budget of bytes in memory.
 	bytes int64

@@ -119,7 +119,7 @@ func (u *upload) steps(begun []byte) *errs.Error {
 		}
 	}
 	u.committing = true
-	u.reply, e = u.propose(&engine.UploadCommit{Upload: u.id, Message: u.msg, Parts: u.parts, Bytes: u.bytes, CRC: u.crc}, u.require)
+	u.reply, e = u.propose(x.withHold(&engine.UploadCommit{Upload: u.id, Message: u.msg, Parts: u.parts, Bytes: u.bytes, CRC: u.crc}), u.require)
 	if e != nil && e.Outcome() == errs.None {
 		u.committing = false
 	}

@@ -240,7 +240,7 @@ func (x *exchange) createGroup() {
 		}
 		command := &engine.GroupSet{Topic: x.topic, Group: x.group, Create: e == nil, Start: start}
 		if len(in.Settings) > 0 {
-			settings, e := changeGroupSettings(old, in.Settings)
+			settings, e := x.changeGroupSettings(old, in.Settings)
 			if e != nil {
 				return nil, e
 			}
@@ -278,7 +278,7 @@ func (x *exchange) setGroup(change []byte) {
 		if e != nil {
 			return nil, e
 		}
-		settings, e := changeGroupSettings(g.Settings, change)
+		settings, e := x.changeGroupSettings(g.Settings, change)
 		if e != nil {
 			return nil, e
 		}

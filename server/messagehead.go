@@ -26,7 +26,7 @@ func messageOf(h http.Header, dropped headerSet) (engine.NewMessage, *errs.Error
 	p.init()
 	for name, values := range h {
 		switch name {
-		case "Content-Type", wire.HeaderRetention, wire.HeaderDelay, wire.HeaderIdempotencyKey, wire.HeaderDeployment:
+		case "Content-Type", wire.HeaderRetention, wire.HeaderDelay, wire.HeaderIdempotencyKey, wire.HeaderDeployment, wire.HeaderKey, wire.HeaderConcurrencyKey:
 			value, _, e := one(h, name)
 			if e != nil {
 				return p.msg, e
@@ -50,7 +50,8 @@ func messageOf(h http.Header, dropped headerSet) (engine.NewMessage, *errs.Error
 		// The order on the wire is lost in the map; a fixed one keeps equal requests equal.
 		slices.SortStableFunc(p.msg.Headers, func(a, b engine.Header) int { return strings.Compare(a.Name, b.Name) })
 	}
-	return p.msg, p.check()
+	e := p.check()
+	return p.msg, e
 }
 
 // messageHead collects a message's headers, from a request or from a part of a batch.
@@ -62,6 +63,8 @@ type messageHead struct {
 	typed     bool
 	// retained is set when the retention was named; else it is the topic's.
 	retained bool
+	// key and concurrencyKey join the headers at the end.
+	key, concurrencyKey string
 }
 
 func (p *messageHead) init() { *p = messageHead{retention: retentionDefault} }
@@ -84,6 +87,8 @@ func (p *messageHead) set(name, value string) (e *errs.Error) {
 			return errs.New(errs.InvalidHeader, "%s must have 1 to %d bytes and no control characters", name, limits.IdempotencyKeyBytesMax)
 		}
 		p.msg.Key = value
+	case wire.HeaderKey, wire.HeaderConcurrencyKey:
+		e = p.setKey(name, value)
 	case wire.HeaderDeployment:
 		p.msg.Deployment, e = deploymentOf(value)
 	}
@@ -126,5 +131,5 @@ func (p *messageHead) check() *errs.Error {
 		p.msg.Retention = time.Duration(p.retention) * time.Second
 	}
 	p.msg.Delay = time.Duration(p.delay) * time.Second
-	return nil
+	return p.keepKey()
 }

@@ -326,6 +326,17 @@ paths:
       responses:
         "200": {$ref: "#/components/responses/Group"}
         default: {$ref: "#/components/responses/Error"}
+  /v1/topics/{topic}/groups/{group}/keys:
+    parameters:
+      - {$ref: "#/components/parameters/topic"}
+      - {$ref: "#/components/parameters/group"}
+    get:
+      tags: [groups]
+      operationId: listKeys
+      summary: The blocked and the busiest keys of an ordered, fair or key-limited group.
+      responses:
+        "200": {description: The keys., content: {application/json: {schema: {$ref: "#/components/schemas/GroupKeys"}}}}
+        default: {$ref: "#/components/responses/Error"}
   /v1/topics/{topic}/groups/{group}/parked:
     parameters:
       - {$ref: "#/components/parameters/topic"}
@@ -598,7 +609,7 @@ components:
         dropAcknowledged: {type: boolean, description: "Delete a message once every group has acknowledged it, instead of at expiry. Groups created later do not see it."}
     GroupSettings:
       type: object
-      required: [paused, maxDeliveries, park, parkedRetentionSeconds, initialDelaySeconds, maxConcurrency, pendingSeconds, deploymentId, excludeDeployments]
+      required: [paused, maxDeliveries, park, parkedRetentionSeconds, initialDelaySeconds, maxConcurrency, pendingSeconds, deploymentId, excludeDeployments, ordered, fair, keyConcurrency]
       properties:
         paused: {type: boolean}
         maxDeliveries: {type: integer, description: "Deliveries after which a message is parked or dropped; 0 for no limit."}
@@ -609,6 +620,30 @@ components:
         pendingSeconds: {type: integer, format: int64, description: Lease duration of messages delivered to Valkey clients.}
         deploymentId: {type: string}
         excludeDeployments: {type: array, items: {type: string}}
+        ordered: {type: boolean, description: "Deliver the messages of each key one at a time, in publish order."}
+        fair: {type: boolean, description: Keys take turns.}
+        keyConcurrency: {type: integer, description: "Messages in flight per key; 0 for no limit."}
+    GroupKeys:
+      type: object
+      required: [total, blocked, busiest]
+      properties:
+        total: {type: integer, format: int64, description: Keys that have unacknowledged messages.}
+        blocked: {type: array, items: {$ref: "#/components/schemas/GroupKey"}, description: "Up to 20 keys whose messages wait for another one, failing keys first."}
+        busiest: {type: array, items: {$ref: "#/components/schemas/GroupKey"}, description: Up to 20 keys with the most messages.}
+    GroupKey:
+      type: object
+      required: [key, state, ready, inflight, returned, messageId, oldestAt, deliveryCount]
+      properties:
+        key: {type: string}
+        state: {type: string, enum: [active, limited, failing]}
+        ready: {type: integer, format: int64}
+        inflight: {type: integer, format: int64}
+        returned: {type: integer, format: int64}
+        messageId: {type: string, description: "The key's oldest unacknowledged message, which the remaining fields describe."}
+        oldestAt: {type: string, format: date-time}
+        deliveryCount: {type: integer}
+        nextAt: {type: string, format: date-time}
+        lastError: {type: string}
     TopicChange:
       type: object
       additionalProperties: false
@@ -632,6 +667,9 @@ components:
         pendingSeconds: {type: integer, format: int64, description: Lease duration of messages delivered to Valkey clients.}
         deploymentId: {type: string}
         excludeDeployments: {type: array, items: {type: string}}
+        ordered: {type: boolean, description: "Deliver the messages of each key one at a time, in publish order."}
+        fair: {type: boolean, description: Keys take turns.}
+        keyConcurrency: {type: integer, description: "Messages in flight per key; 0 for no limit."}
     Start:
       type: object
       additionalProperties: false

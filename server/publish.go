@@ -16,6 +16,9 @@ import (
 // send answers POST /api/v3/topic/{topic}: one message.
 func (x *exchange) send() {
 	head, e := x.sendHead()
+	if e == nil && head.hold != nil {
+		e = x.beginHold(head.hold)
+	}
 	if e != nil {
 		x.fail(e)
 		return
@@ -57,7 +60,13 @@ func (x *exchange) send() {
 	for _, h := range msg.Headers {
 		size += len(h.Name) + len(h.Value) + 6
 	}
-	reply, e := x.publish(publish.AppendTo(make([]byte, 0, size)), require)
+	command := make([]byte, 0, size)
+	if x.hold == nil {
+		command = publish.AppendTo(command)
+	} else { // a literal of its own, because this one escapes to the heap
+		command = x.withHold(&engine.Publish{Topic: x.topic, Messages: []engine.NewMessage{msg}}).AppendTo(command)
+	}
+	reply, e := x.publish(command, require)
 	if e != nil {
 		x.fail(e)
 		return
@@ -69,6 +78,7 @@ func (x *exchange) send() {
 type sendHead struct {
 	msg     engine.NewMessage // without a body
 	require raft.Require
+	hold    *hold
 }
 
 // sendHead reads the request's headers, unless they are those of the connection's last send.
@@ -84,7 +94,13 @@ func (x *exchange) sendHead() (*sendHead, *errs.Error) {
 	if h.require, e = requireOf(x.r.Header); e != nil {
 		return nil, e
 	}
-	if h.msg, e = messageOf(x.r.Header, x.s.dropped); e == nil && direct {
+	if h.msg, e = messageOf(x.r.Header, x.s.dropped); e == nil {
+		e = x.s.checkKey(&h.msg)
+	}
+	if e == nil {
+		h.hold, e = holdOf(x.r.Header, &h.msg)
+	}
+	if e == nil && direct {
 		w.SetMemo(h)
 	}
 	return h, e
@@ -99,6 +115,10 @@ func (x *exchange) answerSent(reply raft.Reply, buf []byte) []byte {
 	sealer, e := x.sealer()
 	if e != nil {
 		x.fail(e)
+		return buf
+	}
+	if x.hold != nil {
+		x.answerHeld(reply, sealer)
 		return buf
 	}
 	id := sealer.MessageID(reply.Published.ID(0))
@@ -197,6 +217,8 @@ func (x *exchange) resultError(r *engine.Result) *errs.Error {
 		if sealer, e2 := x.sealer(); e2 == nil {
 			e.Fields = map[string]any{"originalMessageId": sealer.MessageID(r.Original)}
 		}
+	case errs.CoalescedPending:
+		e.Fields = map[string]any{"coalescedCount": r.Count}
 	case errs.ExtendPastExpiry:
 		e.Fields = map[string]any{"messageExpiresAt": string(wire.AppendTime(nil, r.ExpiresAt))}
 	}

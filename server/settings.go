@@ -24,6 +24,7 @@ func groupSettingsOf(s *engine.GroupSettings) wire.GroupSettings {
 		Paused: s.Paused, MaxDeliveries: s.MaxDeliveries, Park: s.Park, ParkedRetentionSeconds: secondsOf(s.ParkedRetention),
 		InitialDelaySeconds: secondsOf(s.InitialDelay), MaxConcurrency: s.MaxConcurrency,
 		PendingSeconds: secondsOf(s.Visibility), DeploymentID: s.Deployment,
+		Ordered: s.Ordered, Fair: s.Fair, KeyConcurrency: s.KeyConcurrency,
 		// Never null, and a copy: a body is read over them, and then compared with the settings.
 		ExcludeDeployments: append([]string{}, s.ExcludeDeployments...),
 	}
@@ -64,7 +65,7 @@ func changeTopicSettings(s engine.TopicSettings, body []byte) (engine.TopicSetti
 }
 
 // changeGroupSettings reads a JSON object over settings.
-func changeGroupSettings(s engine.GroupSettings, body []byte) (engine.GroupSettings, *errs.Error) {
+func (x *exchange) changeGroupSettings(s engine.GroupSettings, body []byte) (engine.GroupSettings, *errs.Error) {
 	w := groupSettingsOf(&s)
 	if e := decodeOver(body, &w); e != nil {
 		return s, e
@@ -75,7 +76,7 @@ func changeGroupSettings(s engine.GroupSettings, body []byte) (engine.GroupSetti
 	}{
 		{"parkedRetentionSeconds", w.ParkedRetentionSeconds, secondsOf(limits.ParkedRetentionMax)},
 		{"initialDelaySeconds", w.InitialDelaySeconds, delayMax}, {"maxConcurrency", int64(w.MaxConcurrency), concurrencyMax}, {"pendingSeconds", w.PendingSeconds, visibilityMax},
-		{"maxDeliveries", int64(w.MaxDeliveries), 1<<31 - 1},
+		{"maxDeliveries", int64(w.MaxDeliveries), 1<<31 - 1}, {"keyConcurrency", int64(w.KeyConcurrency), concurrencyMax},
 	} {
 		if e := bound(f.name, f.value, f.high); e != nil {
 			return s, e
@@ -99,5 +100,6 @@ func changeGroupSettings(s engine.GroupSettings, body []byte) (engine.GroupSetti
 	out.ParkedRetention, out.InitialDelay = time.Duration(w.ParkedRetentionSeconds)*time.Second, time.Duration(w.InitialDelaySeconds)*time.Second
 	out.Visibility = time.Duration(w.PendingSeconds) * time.Second
 	out.Deployment, out.ExcludeDeployments = w.DeploymentID, w.ExcludeDeployments
-	return out, nil
+	out.Ordered, out.Fair, out.KeyConcurrency = w.Ordered, w.Fair, w.KeyConcurrency
+	return out, x.s.checkKeySettings(&s, &out)
 }

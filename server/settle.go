@@ -20,7 +20,12 @@ import (
 
 // acknowledge answers DELETE /api/v3/topic/{topic}/consumer/{group}/lease/{receiptHandle}.
 func (x *exchange) acknowledge() {
-	if e := x.settle(engine.Settle{Op: engine.Acknowledge}); e != nil {
+	settle := engine.Settle{Op: engine.Acknowledge}
+	e := x.readCoverage(&settle)
+	if e == nil {
+		_, e = x.settle(settle)
+	}
+	if e != nil {
 		x.fail(e)
 		return
 	}
@@ -50,7 +55,12 @@ func (x *exchange) extend() {
 	if in.release {
 		settle.Op, settle.Reason = engine.Release, in.reason
 	}
-	if e := x.settle(settle); e != nil {
+	handoff, e := x.readHandoff(&settle)
+	var accepted int64
+	if e == nil {
+		accepted, e = x.settle(settle)
+	}
+	if e != nil {
 		if e.Code == errs.ExtendPastExpiry && e.Fields != nil {
 			e.Fields["requestedExpiresAt"] = string(wire.AppendTime(nil, time.Now().Add(visibility).UnixMilli()))
 		}
@@ -60,6 +70,9 @@ func (x *exchange) extend() {
 	h := x.w.Header()
 	h[wire.HeaderRequestID] = []string{x.requestID()}
 	h["Content-Type"] = jsonType
+	if handoff {
+		h[wire.HeaderHandoff] = []string{handoffOutcome(&settle, accepted)}
+	}
 	io.WriteString(x.w, `{"success":true}`)
 }
 
@@ -181,14 +194,14 @@ func (x *exchange) settleFor(s *engine.Settle) *errs.Error {
 	return e
 }
 
-// settle has the lease named in the path changed.
-func (x *exchange) settle(s engine.Settle) *errs.Error {
+// settle has the lease named in the path changed, and returns the count of the result.
+func (x *exchange) settle(s engine.Settle) (int64, *errs.Error) {
 	if e := x.settleFor(&s); e != nil {
-		return e
+		return 0, e
 	}
 	sealer, e := x.sealer()
 	if e != nil {
-		return e
+		return 0, e
 	}
 	handle, over := strings.CutSuffix(x.tail, wire.HandedOver)
 	if over {
@@ -196,26 +209,26 @@ func (x *exchange) settle(s engine.Settle) *errs.Error {
 	}
 	receipt, err := sealer.ParseReceipt(handle)
 	if err != nil {
-		return errs.From(err)
+		return 0, errs.From(err)
 	}
 	if receipt.Epoch == 0 {
 		// A peek's handle: it never held anything (decision D10).
-		return errs.Of(errs.LeaseExpired)
+		return 0, errs.Of(errs.LeaseExpired)
 	}
 	receipts := [1]engine.Receipt{receipt}
 	s.Receipts = receipts[:]
 	if e := x.holdSlot(); e != nil {
-		return e
+		return 0, e
 	}
 	reply, e := x.propose(raft.Proposal{Command: s.AppendTo(make([]byte, 0, len(x.topic)+len(x.group)+len(s.Deployment)+64))})
 	if e != nil {
-		return e
+		return 0, e
 	}
 	if len(reply.Codes) == 1 && reply.Codes[0] != errs.OK {
 		reply.Code = reply.Codes[0]
-		return x.resultError(&reply.Result)
+		return 0, x.resultError(&reply.Result)
 	}
-	return nil
+	return reply.Count, nil
 }
 
 // extension is what a visibility change asks for: another end of the lease, or with release its end now and the message

@@ -82,6 +82,8 @@ type Message struct {
 	// IdempotencyKey deduplicates publishes: of all messages of a topic with the same key, one is delivered. Set it if you repeat
 	// a publish yourself, as after [ErrOutcomeUnknown]. The default is a random key, which covers the Client's own retries.
 	IdempotencyKey string
+	// Key, of up to 256 bytes, is what an ordered, fair or key-limited group delivers the message by, such as an account or a tenant.
+	Key string
 	// Delay is how long the message stays invisible to consumers.
 	Delay time.Duration
 	// Retention is how long the message is kept, counted from the publish. The default is the topic's.
@@ -154,7 +156,12 @@ func (m *Message) prepare() (api.Message, error) {
 	if out.Key == "" {
 		out.Key = rand.Text()
 	}
+	if m.Key != "" {
+		out.Header = api.WithKey(m.Header, m.Key)
+	}
 	switch {
+	case hasControl(m.Key) || m.Key != strings.TrimSpace(m.Key):
+		return out, invalid("Key %q has a control character, or white space at an end", m.Key)
 	case m.Delay < 0 || m.Retention < 0:
 		return out, invalid("Delay and Retention must not be negative")
 	case hasControl(out.Key) || out.Key != strings.TrimSpace(out.Key):

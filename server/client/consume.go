@@ -16,6 +16,7 @@ import (
 	api "tercet.dev/tercet/internal/client"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/server/wire"
 )
 
 // Delivery is a message delivered to a consumer.
@@ -24,6 +25,8 @@ type Delivery struct {
 	Body        []byte
 	ContentType string
 	Header      http.Header
+	// Key is the message's [Message.Key].
+	Key string
 	// Attempt counts the deliveries of this message to the group. It is 1 the first time.
 	Attempt     int
 	PublishedAt time.Time
@@ -161,7 +164,7 @@ func (k *consumer) reserve(ctx context.Context) int {
 
 // process runs the handler while renewing the lease, then acknowledges or releases the message.
 func (k *consumer) process(handlers context.Context, m *api.Delivery) {
-	d := &Delivery{ID: m.ID, Body: m.Body, ContentType: m.ContentType, Header: m.Header, Attempt: int(m.Count), PublishedAt: m.Timestamp}
+	d := &Delivery{ID: m.ID, Body: m.Body, ContentType: m.ContentType, Header: m.Header, Key: m.Header.Get(wire.HeaderKey), Attempt: int(m.Count), PublishedAt: m.Timestamp}
 	detached := context.WithoutCancel(handlers)
 	ctx, cancel := context.WithCancelCause(handlers)
 	defer cancel(nil)
@@ -182,6 +185,9 @@ func (k *consumer) process(handlers context.Context, m *api.Delivery) {
 	switch {
 	case failure == nil:
 		err = k.api.Acknowledge(detached, k.topic, k.group, m.Receipt)
+		if hasCode(convert(detached, err), errs.CoalescedPending) { // the next delivery covers them
+			err = k.api.Release(detached, k.topic, k.group, m.Receipt, 0, "messages with its concurrency key were coalesced into the delivery")
+		}
 	case leaseErr != nil:
 		err = leaseErr
 	default:

@@ -84,6 +84,9 @@ components:
         retryAfterSeconds: {type: integer, minimum: 1, maximum: 604800, default: 60}
         initialDelaySeconds: {type: integer, minimum: 0, maximum: 604800, default: 0}
         maxConcurrency: {type: integer, minimum: 1}
+        ordered: {type: boolean, default: false, description: "Push the messages of each key one at a time, in publish order."}
+        fair: {type: boolean, default: false, description: Keys take turns.}
+        keyConcurrency: {type: integer, minimum: 1, description: Messages in flight per key.}
         maxDeliveries: {type: integer, minimum: 1}
         park: {type: boolean, default: false, description: "After maxDeliveries, keep the message as a dead letter instead of dropping it."}
         parkedRetentionSeconds: {type: integer, minimum: 1, maximum: 2592000, description: How long parked messages are kept at least.}

@@ -17,6 +17,9 @@ type groupSettings struct {
 	initialDelay                  int64
 	park                          bool
 	parkedRetention               int64
+	// A key is shared by all deployments, so the strictest of these holds.
+	ordered, fair  bool
+	keyConcurrency int64
 	// anyDeliveries and anyConcurrency: one of them asks for no bound.
 	anyDeliveries, anyConcurrency bool
 	// claimed are the deployments that subscriptions name, in order. rest: there is a subscription that names none beside
@@ -39,6 +42,7 @@ func (g *groupSettings) shared() bool { return len(g.claimed) > 1 || g.rest && l
 func (g *groupSettings) equal(h *groupSettings) bool {
 	return g.maxDeliveries == h.maxDeliveries && g.maxConcurrency == h.maxConcurrency && g.initialDelay == h.initialDelay &&
 		g.park == h.park && g.parkedRetention == h.parkedRetention &&
+		g.ordered == h.ordered && g.fair == h.fair && g.keyConcurrency == h.keyConcurrency &&
 		slices.Equal(g.excluded(), h.excluded())
 }
 
@@ -82,6 +86,10 @@ func makePlan(subs []*Subscription, known map[string][]string) *plan {
 		}
 		g.initialDelay = min(g.initialDelay, s.InitialDelay) // a trial of one deployment does not delay the others
 		g.park, g.parkedRetention = g.park || s.Park, max(g.parkedRetention, s.ParkedRetention)
+		g.ordered, g.fair = g.ordered || s.Ordered, g.fair || s.Fair
+		if s.KeyConcurrency > 0 && (g.keyConcurrency == 0 || s.KeyConcurrency < g.keyConcurrency) {
+			g.keyConcurrency = s.KeyConcurrency
+		}
 		if at.deployment == "" {
 			g.rest = true
 		} else {

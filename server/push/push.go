@@ -123,7 +123,7 @@ func (p *push) inHand() bool {
 // deployment's subscription. Deliveries before the message was last redriven do not count; only the engine knows of them.
 func (p *push) exceeds() bool {
 	sub := p.feed.sub
-	if sub.MaxDeliveries == 0 || sub.Park || int64(p.delivery.Count) <= sub.MaxDeliveries {
+	if sub.MaxDeliveries == 0 || sub.Park || int64(p.delivery.Count)-int64(p.delivery.Handoffs) <= sub.MaxDeliveries {
 		return false
 	}
 	a, err := p.grant(int(sub.MaxDeliveries))

@@ -34,11 +34,12 @@ const headersBytesMax = 8 << 10
 // headerPrefix stands before the name of an application header, which could otherwise pass for one of the event's.
 const headerPrefix = "tercet-header-"
 
-// traceHeaders are the producer's, and travel under names of their own.
+// traceHeaders are the producer's, and travel under names of their own. So does the message's key.
 var traceHeaders = map[string]string{
-	"traceparent": "x-vercel-queue-traceparent",
-	"tracestate":  "x-vercel-queue-tracestate",
-	"baggage":     "x-vercel-queue-baggage",
+	engine.HeaderKey: engine.HeaderKey,
+	"traceparent":    "x-vercel-queue-traceparent",
+	"tracestate":     "x-vercel-queue-tracestate",
+	"baggage":        "x-vercel-queue-baggage",
 }
 
 // event is one push before it is a request.
@@ -90,6 +91,9 @@ func (e *event) request(ctx context.Context) (*http.Request, error) {
 			}
 			set("ce-vqsreceipthandle", receipt)
 			set("ce-vqsdeliverycount", strconv.FormatUint(uint64(e.delivery.Count), 10))
+			if n := e.delivery.Handoffs; n > 0 {
+				set("ce-vqsexperimentalhandoffcount", strconv.Itoa(int(n)))
+			}
 			set("ce-vqscreatedat", published)
 			if e.delivery.ExpiresAt > 0 { // what XADD has added need not expire
 				set("ce-vqsexpiresat", string(wire.AppendTime(nil, e.delivery.ExpiresAt)))

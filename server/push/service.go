@@ -53,6 +53,9 @@ func (d *Dispatcher) Create(ctx context.Context, w *wire.Subscription, dryRun bo
 			secret = newSecret()
 			next.Secrets = []Secret{{Text: secret}}
 		}
+		if (s.Ordered || s.Fair || s.KeyConcurrency > 0) && d.backend.Status().Level < engine.KeyLevel {
+			return out, false, false, errs.New(errs.Unsupported, "ordered, fair and keyConcurrency need feature level %d: upgrade all nodes, then run tercet cluster finalize", engine.KeyLevel)
+		}
 		if dryRun {
 			return next.toWire(), old == nil, true, nil
 		}

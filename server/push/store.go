@@ -199,6 +199,15 @@ func (g *groupSettings) replace(s *engine.GroupSettings, before *groupSettings) 
 	if g.maxConcurrency > 0 || before != nil && int64(s.MaxConcurrency) == before.maxConcurrency {
 		s.MaxConcurrency = int(g.maxConcurrency)
 	}
+	if g.ordered || before != nil && s.Ordered == before.ordered {
+		s.Ordered = g.ordered
+	}
+	if g.fair || before != nil && s.Fair == before.fair {
+		s.Fair = g.fair
+	}
+	if g.keyConcurrency > 0 || before != nil && int64(s.KeyConcurrency) == before.keyConcurrency {
+		s.KeyConcurrency = int(g.keyConcurrency)
+	}
 	if g.park || before != nil && s.Park == before.park {
 		s.Park = g.park
 	}

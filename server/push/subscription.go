@@ -56,6 +56,9 @@ type Subscription struct {
 	RetryAfter        int64    `json:"retryAfter"`
 	InitialDelay      int64    `json:"initialDelay,omitempty"`
 	MaxConcurrency    int64    `json:"maxConcurrency,omitempty"`
+	Ordered           bool     `json:"ordered,omitempty"`
+	Fair              bool     `json:"fair,omitempty"`
+	KeyConcurrency    int64    `json:"keyConcurrency,omitempty"`
 	MaxDeliveries     int64    `json:"maxDeliveries,omitempty"`
 	Park              bool     `json:"park,omitempty"`
 	ParkedRetention   int64    `json:"parkedRetention,omitempty"`
@@ -172,6 +175,10 @@ func fromWire(w *wire.Subscription, guard *Guard) (*Subscription, error) {
 	s.RetryAfter = number(&problems, "retryAfterSeconds", w.RetryAfterSeconds, retryAfterDefault, 1, retryAfterMax)
 	s.InitialDelay = number(&problems, "initialDelaySeconds", w.InitialDelaySeconds, 0, 0, initialDelayMax)
 	s.MaxConcurrency = number(&problems, "maxConcurrency", w.MaxConcurrency, 0, 1, concurrencyMax)
+	s.Ordered, s.Fair = w.Ordered, w.Fair
+	if s.KeyConcurrency = number(&problems, "keyConcurrency", w.KeyConcurrency, 0, 1, concurrencyMax); s.Ordered && s.KeyConcurrency > 1 {
+		problem("an ordered subscription has one message per key in flight, so keyConcurrency can only be 1")
+	}
 	s.MaxDeliveries = number(&problems, "maxDeliveries", w.MaxDeliveries, 0, 1, deliveriesMax)
 	s.ParkedRetention = number(&problems, "parkedRetentionSeconds", w.ParkedRetentionSeconds, 0, 1, parkedMax)
 	if s.Park && w.MaxDeliveries == nil {
@@ -223,6 +230,9 @@ func (s *Subscription) toWire() wire.Subscription {
 	}
 	if s.MaxConcurrency > 0 {
 		w.MaxConcurrency = some(s.MaxConcurrency)
+	}
+	if w.Ordered, w.Fair = s.Ordered, s.Fair; s.KeyConcurrency > 0 {
+		w.KeyConcurrency = some(s.KeyConcurrency)
 	}
 	if s.MaxDeliveries > 0 {
 		w.MaxDeliveries = some(s.MaxDeliveries)

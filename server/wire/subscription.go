@@ -29,6 +29,10 @@ type Subscription struct {
 	InitialDelaySeconds *int64 `json:"initialDelaySeconds,omitempty"`
 	// MaxConcurrency bounds the messages in flight in each topic (default: no bound).
 	MaxConcurrency *int64 `json:"maxConcurrency,omitempty"`
+	// Ordered, Fair and KeyConcurrency are the group's settings of those names (default: none).
+	Ordered        bool   `json:"ordered,omitempty"`
+	Fair           bool   `json:"fair,omitempty"`
+	KeyConcurrency *int64 `json:"keyConcurrency,omitempty"`
 	// MaxDeliveries bounds the deliveries of a message (default: no bound).
 	MaxDeliveries *int64 `json:"maxDeliveries,omitempty"`
 	// Park keeps what was delivered that often for people to look at, instead of letting it count as acknowledged.

@@ -336,6 +336,11 @@ type GroupSettings struct {
 	// DeploymentID is the partition of receives that name none; ExcludeDeployments are those that they do not see.
 	DeploymentID       string   `json:"deploymentId"`
 	ExcludeDeployments []string `json:"excludeDeployments"`
+	// Ordered delivers the messages of each key one at a time, in publish order. Fair lets keys take turns. KeyConcurrency bounds the
+	// messages of each key under lease, 0 for no bound.
+	Ordered        bool `json:"ordered"`
+	Fair           bool `json:"fair"`
+	KeyConcurrency int  `json:"keyConcurrency"`
 }
 
 // Start is a place in a topic.

@@ -35,6 +35,8 @@ type Report struct {
 	StaleRefused int
 	// Forgotten counts messages that came again after an acknowledgement from before the disaster.
 	Forgotten int
+	// InOrder counts the pairs of successive messages of a key whose order was checked.
+	InOrder int
 	// Violations name the rule first.
 	Violations []string
 }
@@ -121,6 +123,7 @@ func Check(h *History) *Report {
 		checkMessage(h, r, mk, ls, lostReplies[mk.group], inVain[mk.group])
 	}
 	checkDelivered(h, r, leases, settled)
+	checkOrder(h, r, leases)
 	return r
 }
 

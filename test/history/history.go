@@ -12,6 +12,7 @@
 //	S5   a receipt works exactly as long as no newer lease exists; within its lease it is never refused
 //	S6   delivery counts rise with each lease
 //	S10  what comes out is what went in, once, under one message id
+//	S11  an ordered group gets the messages of a key one at a time, in publish order
 //
 // [Check] applies the rules one by one, so that a violation names its rule. [Linearizable] asks porcupine the
 // same question in another form: is there an order of all operations on a message that a lease could have gone
@@ -41,8 +42,10 @@ func (i Interval) String() string { return fmt.Sprintf("[%v, %v]", i.Start, i.En
 // Publish is one attempt to send a message. Each attempt has a key of its own, which is part of the body.
 type Publish struct {
 	Interval
-	Key     string
-	Outcome harness.Outcome
+	Key string
+	// MessageKey is its Tercet-Key, if it has one.
+	MessageKey string
+	Outcome    harness.Outcome
 	// ID and Zones are set when the outcome is OK.
 	ID    string
 	Zones int
@@ -233,7 +236,9 @@ func (r *Recorder) History() *History {
 
 // A History is a finished record.
 type History struct {
-	Groups    []string
+	Groups []string
+	// Ordered are those of the groups that deliver each key in order.
+	Ordered   []string
 	Publishes []Publish
 	Receives  []Receive
 	Grants    []Grant

@@ -9,6 +9,7 @@ import (
 	"context"
 	"fmt"
 	"hash/fnv"
+	"maps"
 	"math/rand/v2"
 	"net/http"
 	"slices"
@@ -42,6 +43,10 @@ type Options struct {
 	Faithful bool
 	// Header goes on every publish.
 	Header map[string]string
+	// Keys is the number of message keys that publishes choose from (default none). Ordered names the groups that the test has made
+	// ordered, whose order is then checked.
+	Keys    int
+	Ordered []string
 }
 
 // leases are the visibility timeouts that consumers choose from; the last is the longest.
@@ -165,6 +170,7 @@ func (l *Load) Finish() (*history.History, *history.Report) {
 		l.tb.Errorf("%d consumers could not drain their group in five minutes", n)
 	}
 	h := l.Recorder.History()
+	h.Ordered = l.opts.Ordered
 	r := history.Check(h)
 	l.tb.Logf("%s: %v", l.Topic, r)
 	report(l.tb, r.Violations)
@@ -264,6 +270,11 @@ func (p *publisher) run(ctx context.Context) {
 		if rng.IntN(50) == 0 {
 			size = 30 << 10
 		}
+		header := l.opts.Header
+		if l.opts.Keys > 0 {
+			header = map[string]string{"Tercet-Key": fmt.Sprint("key-", rng.IntN(l.opts.Keys))}
+			maps.Copy(header, l.opts.Header)
+		}
 		// The same message again after a refusal, under a key of its own, until it is in or may be.
 		for attempt := 0; ctx.Err() == nil; attempt++ {
 			key := fmt.Sprintf("%s-%d", p.name, seq)
@@ -271,9 +282,9 @@ func (p *publisher) run(ctx context.Context) {
 				key = fmt.Sprintf("%s.%d", key, attempt)
 			}
 			c, via := p.clients.get()
-			rec := history.Publish{Key: key, Via: via}
+			rec := history.Publish{Key: key, MessageKey: header["Tercet-Key"], Via: via}
 			rec.Start = l.Recorder.Now()
-			a := c.Publish(ctx, l.Topic, Body(key, size), l.opts.Header)
+			a := c.Publish(ctx, l.Topic, Body(key, size), header)
 			rec.Outcome, rec.ID, rec.Zones = a.Outcome, a.ID, a.Zones
 			if a.Outcome != harness.OK {
 				rec.What = a.String()

@@ -6,6 +6,7 @@ import { charts, loadSeries } from "./charts.js";
 import { h } from "./dom.js";
 import { columns, countTiles, deadLettersLink, figure, stateBadge } from "./figures.js";
 import { count, duration, plural, shellWord } from "./format.js";
+import { keyCards } from "./keys.js";
 import { settingsCard } from "./settings.js";
 import { card, empty, footer, heading, linkButton, listing, muted, notice, pager, search, table, tiles } from "./ui.js";
 
@@ -132,6 +133,7 @@ export async function groupPage(route) {
     h("div", { class: "stack" }, groupNotices(group, topic)),
     tiles([...countTiles(group), { label: "Will expire", value: expiring(group), help: "Ready messages that expire before the group reaches them" }]),
     charts(series, group),
+    may.receive && await keyCards(route, group, stored.settings),
     consumersCard(group),
     settingsCard(group, stored.settings, may.admin),
   ];

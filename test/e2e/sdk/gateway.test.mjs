@@ -144,6 +144,13 @@ test("two gateways, many clients: each message once", async () => {
 
 // The oldest client has no batches, and cannot send streams from Node.js.
 const newest = Boolean(queue.experimental_sendBatch);
+if (newest) test("a concurrency key and a hold are refused, and nothing is stored", async () => {
+  const t = topic();
+  for (const options of [{ experimental_concurrencyKey: "k" }, { experimental_hold: { consumerGroup: "g" } }]) {
+    await assert.rejects(queue.send(t, "x", options), /the gateway does not support Vqs-/);
+  }
+  assert.deepEqual(await collect(queue, t, "g"), []);
+});
 if (newest) test("a stream of bytes", async () => {
   const t = topic();
   const parts = ["one ", "two ", "three"];

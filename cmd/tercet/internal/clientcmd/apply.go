@@ -38,6 +38,9 @@ type manifestSubscription struct {
 	RetryAfterSeconds   *int64 `yaml:"retryAfterSeconds"`
 	InitialDelaySeconds *int64 `yaml:"initialDelaySeconds"`
 	MaxConcurrency      *int64 `yaml:"maxConcurrency"`
+	Ordered             bool   `yaml:"ordered"`
+	Fair                bool   `yaml:"fair"`
+	KeyConcurrency      *int64 `yaml:"keyConcurrency"`
 	MaxDeliveries       *int64 `yaml:"maxDeliveries"`
 	InlineBytesMax      *int64 `yaml:"inlineBytesMax"`
 	BatchSize           *int64 `yaml:"batchSize"`
@@ -156,6 +159,7 @@ func readManifest(file string, prune bool, in io.Reader, getenv func(string) (st
 			Topic: s.Topic, ConsumerGroup: s.ConsumerGroup, URL: s.URL, DeploymentID: s.DeploymentID, Type: s.Type, RetryAfterSeconds: s.RetryAfterSeconds,
 			InitialDelaySeconds: s.InitialDelaySeconds, MaxConcurrency: s.MaxConcurrency, MaxDeliveries: s.MaxDeliveries, InlineBytesMax: s.InlineBytesMax,
 			BatchSize: s.BatchSize, LeaseSeconds: s.LeaseSeconds, TimeoutSeconds: s.TimeoutSeconds, Paused: s.Paused, Source: source,
+			Ordered: s.Ordered, Fair: s.Fair, KeyConcurrency: s.KeyConcurrency,
 			Park: s.Park, ParkedRetentionSeconds: s.ParkedRetentionSeconds,
 		}
 		for _, v := range []struct {
@@ -321,6 +325,9 @@ func differences(a, b *wire.Subscription) []string {
 	add("retryAfterSeconds", bound(a.RetryAfterSeconds), bound(b.RetryAfterSeconds))
 	add("initialDelaySeconds", bound(a.InitialDelaySeconds), bound(b.InitialDelaySeconds))
 	add("maxConcurrency", bound(a.MaxConcurrency), bound(b.MaxConcurrency))
+	add("ordered", fmt.Sprint(a.Ordered), fmt.Sprint(b.Ordered))
+	add("fair", fmt.Sprint(a.Fair), fmt.Sprint(b.Fair))
+	add("keyConcurrency", bound(a.KeyConcurrency), bound(b.KeyConcurrency))
 	add("maxDeliveries", bound(a.MaxDeliveries), bound(b.MaxDeliveries))
 	add("park", fmt.Sprint(a.Park), fmt.Sprint(b.Park))
 	add("parkedRetentionSeconds", bound(a.ParkedRetentionSeconds), bound(b.ParkedRetentionSeconds))

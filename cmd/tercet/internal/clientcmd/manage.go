@@ -110,6 +110,9 @@ func (s *settingFlags) group(f *pflag.FlagSet) {
 	s.seconds("parked-retention", "parkedRetentionSeconds", "minimum retention of dead letters")
 	s.seconds("initial-delay", "initialDelaySeconds", "minimum age of a message before its first delivery")
 	s.number("max-concurrency", "maxConcurrency", "maximum number of `messages` in flight (0: no limit)")
+	s.bool("ordered", "ordered", orderedUsage)
+	s.bool("fair", "fair", fairUsage)
+	s.number("key-concurrency", "keyConcurrency", keyConcurrencyUsage+" (0: no limit)")
 	s.text("deployment", "deploymentId", "default `deployment` ID of receives")
 }
 
@@ -447,6 +450,7 @@ func (a *app) groupCommand() *cobra.Command {
 choose another start position or settings. An existing group keeps its position.`, `
 			tercet group create orders billing
 			tercet group create orders billing --at end
+			tercet group create orders billing --ordered
 			tercet group create orders billing --time 2h --max-deliveries 5 --park`, cobra.ExactArgs(2), func(f *pflag.FlagSet) { create.group(f); begin.register(f) },
 			func(ctx context.Context, cl *client.Client, args []string) error {
 				settings, err := create.given()
@@ -485,6 +489,7 @@ choose another start position or settings. An existing group keeps its position.
 				}
 				return a.printGroup(g)
 			}),
+		a.groupKeysCommand(),
 		pause("pause", "Pause delivery to a group; messages in flight can still be acknowledged", true),
 		pause("resume", "Resume delivery to a group", false),
 		a.verb("seek TOPIC GROUP", "Move a group to another position in its topic", "Ends the group's leases and delivers all messages from the new position again. Dead letters stay parked.", `

@@ -35,6 +35,8 @@ type sendOptions struct {
 	durability  string
 	residency   string
 	key         string
+	// messageKey is the key of every message, messageKeyField the field of each line that holds its key.
+	messageKey, messageKeyField string
 
 	run      string
 	keyField string
@@ -56,7 +58,8 @@ type sent struct {
 
 func (a *app) sendCommand() *cobra.Command {
 	var o sendOptions
-	cmd := &cobra.Command{
+	var cmd *cobra.Command
+	cmd = &cobra.Command{
 		Use:     "send TOPIC [MESSAGE]",
 		Short:   "Publish a message, or a message per line",
 		GroupID: cli.GroupEveryday,
@@ -65,8 +68,8 @@ a node fails, the request is retried on the next one with an idempotency key, so
 once. Choose the key with --idempotency-key to deduplicate later sends too.
 
 With --jsonl, each line of stdin is one message. Lines go in concurrent batches, so their order is
-approximate; --inflight 1 keeps it exact. Lines that are invalid or rejected are reported and skipped,
-and the command then exits with 1.
+approximate; --inflight 1 keeps it exact, and is the default for messages with keys. Lines that are
+invalid or rejected are reported and skipped, and the command then exits with 1.
 
 Each line has an idempotency key: the field that --key-field names, or else the run name, line number and
 text. To resume an interrupted import, send the same input with the same --run: only the missing lines
@@ -75,6 +78,7 @@ are added. A line whose number has changed is stored again.`,
 			tercet send orders '{"id": 1}'
 			echo hello | tercet send greetings --retention 1h --delay 30s
 			tercet send invoices '{"month": "2026-11"}' --idempotency-key invoice-2026-11
+			tercet send payments '{"amount": 5}' --message-key account-7
 			tercet send orders --jsonl < orders.jsonl
 			tercet send orders --jsonl --run import-7 < orders.jsonl
 			tercet send orders --jsonl --key-field orderId < orders.jsonl
@@ -84,6 +88,9 @@ are added. A line whose number has changed is stored again.`,
 			if o.jsonl {
 				if len(args) > 1 {
 					return cli.Usage(errors.New("--jsonl reads the messages from stdin: leave MESSAGE out"))
+				}
+				if (o.messageKey != "" || o.messageKeyField != "") && !cmd.Flags().Changed("inflight") {
+					o.inflight = 1
 				}
 				return a.sendLines(ctx, cl, args[0], &o)
 			}
@@ -102,6 +109,8 @@ are added. A line whose number has changed is stored again.`,
 	f.StringVar(&o.key, "idempotency-key", "", "deduplication `key`: only the first message with it is delivered (default: random)")
 	f.StringVar(&o.run, "run", "", "with --jsonl: `name` of this import, to resume it without duplicates (default: random)")
 	f.StringVar(&o.keyField, "key-field", "", "with --jsonl: the `field` of each line that is its idempotency key")
+	f.StringVar(&o.messageKey, "message-key", "", "`key` by which ordered and fair groups deliver the messages")
+	f.StringVar(&o.messageKeyField, "message-key-field", "", "with --jsonl: the `field` of each line that is its message key")
 	f.BoolVar(&o.jsonl, "jsonl", false, "send each line of stdin as a message")
 	f.IntVar(&o.batch, "batch", limits.BatchMessagesMax, "with --jsonl: messages per `request`, up to 100")
 	f.IntVar(&o.inflight, "inflight", 4, "with --jsonl: number of concurrent `requests`")
@@ -168,6 +177,15 @@ func (o *sendOptions) message() (client.Message, client.Durability, error) {
 		} else if err := validKey(o.run); err != nil {
 			problems = append(problems, fmt.Errorf("--run: %w", err))
 		}
+	}
+	if o.messageKey != "" {
+		if err := validHeaderKey("a message key", o.messageKey); err != nil {
+			problems = append(problems, fmt.Errorf("--message-key: %w", err))
+		}
+		m = withKey(m, o.messageKey)
+	}
+	if o.messageKeyField != "" && (!o.jsonl || o.messageKey != "") {
+		problems = append(problems, errors.New("--message-key-field needs --jsonl, and excludes --message-key"))
 	}
 	if o.batch < 1 || o.batch > limits.BatchMessagesMax {
 		problems = append(problems, fmt.Errorf("--batch %d: want 1 to %d", o.batch, limits.BatchMessagesMax))

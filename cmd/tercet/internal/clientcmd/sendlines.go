@@ -38,6 +38,8 @@ type line struct {
 	number int
 	key    string
 	body   []byte
+	// messageKey is set with --message-key-field.
+	messageKey string
 }
 
 // sentLines is what `tercet send --jsonl` says at the end.
@@ -87,6 +89,8 @@ type lineSender struct {
 	durability client.Durability
 	// run begins the keys of the lines, unless keyField names the field that holds them.
 	run, keyField string
+	// messageKeyField names the field that holds each line's message key.
+	messageKeyField string
 	// patience is how long what was refused for the moment is tried again.
 	patience time.Duration
 	// stop ends the reading after a batch was given up on: what follows would only wait as long.
@@ -109,7 +113,7 @@ func (a *app) sendLines(ctx context.Context, cl *client.Client, topic string, o 
 	start := time.Now()
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	s := &lineSender{app: a, client: cl, topic: topic, form: form, durability: durability, run: o.run, keyField: o.keyField, patience: o.Timeout, stop: stop}
+	s := &lineSender{app: a, client: cl, topic: topic, form: form, durability: durability, run: o.run, keyField: o.keyField, messageKeyField: o.messageKeyField, patience: o.Timeout, stop: stop}
 	if s.run == "" && s.keyField == "" {
 		s.run = rand.Text()
 	}
@@ -184,10 +188,16 @@ func (s *lineSender) read(ctx context.Context, in io.Reader, lines chan<- line) 
 			s.sum.Lines++
 			s.mu.Unlock()
 			key, problem := s.check(number, body, tooLong)
+			var messageKey string
+			if problem == nil && s.messageKeyField != "" {
+				if messageKey, problem = fieldText(body, s.messageKeyField, "--message-key-field"); problem == nil {
+					problem = validHeaderKey("a message key", messageKey)
+				}
+			}
 			switch {
 			case problem == nil:
 				select {
-				case lines <- line{number, key, body}:
+				case lines <- line{number, key, body, messageKey}:
 				case <-ctx.Done():
 					return nil
 				}
@@ -237,10 +247,19 @@ func opensDocument(body []byte, first bool) bool {
 }
 
 // fieldKey returns a field of a JSON object as an idempotency key.
-func fieldKey(body []byte, field string) (key string, err error) {
+func fieldKey(body []byte, field string) (string, error) {
+	key, err := fieldText(body, field, "--key-field")
+	if err != nil {
+		return "", err
+	}
+	return key, validKey(key)
+}
+
+// fieldText returns the string or number in the field of a JSON object that a flag names.
+func fieldText(body []byte, field, flag string) (key string, err error) {
 	var fields map[string]json.RawMessage
 	if json.Unmarshal(body, &fields) != nil {
-		return "", errors.New("not a JSON object, which --key-field needs")
+		return "", fmt.Errorf("not a JSON object, which %s needs", flag)
 	}
 	switch raw, ok := fields[field]; {
 	case !ok:
@@ -259,19 +278,22 @@ func fieldKey(body []byte, field string) (key string, err error) {
 	case strings.ContainsRune(key, utf8.RuneError):
 		return "", fmt.Errorf("the key field %q contains U+FFFD or an unpaired surrogate, so different keys could become equal", field)
 	}
-	return key, validKey(key)
+	return key, nil
 }
 
 // validKey checks an idempotency key, which travels in a header.
-func validKey(key string) error {
+func validKey(key string) error { return validHeaderKey("an idempotency key", key) }
+
+// validHeaderKey checks an idempotency key or a message key, which have the same limit. what names it.
+func validHeaderKey(what, key string) error {
 	if key == "" || len(key) > limits.IdempotencyKeyBytesMax {
-		return fmt.Errorf("an idempotency key has 1 to %d bytes", limits.IdempotencyKeyBytesMax)
+		return fmt.Errorf("%s has 1 to %d bytes", what, limits.IdempotencyKeyBytesMax)
 	}
 	if control(key) {
-		return errors.New("an idempotency key must not contain control characters")
+		return fmt.Errorf("%s must not contain control characters", what)
 	}
 	if key != strings.Trim(key, " ") {
-		return errors.New("an idempotency key must not begin or end with a space: HTTP headers drop it")
+		return fmt.Errorf("%s must not begin or end with a space: HTTP headers drop it", what)
 	}
 	return nil
 }
@@ -359,7 +381,7 @@ func (s *lineSender) send(ctx context.Context, batch []line) {
 	for begun := time.Now(); len(batch) > 0; {
 		messages := make([]client.Message, len(batch))
 		for i, l := range batch {
-			messages[i] = s.form
+			messages[i] = withKey(s.form, l.messageKey)
 			messages[i].Key, messages[i].Body = l.key, l.body
 		}
 		results, stored, err := s.client.SendBatch(ctx, s.topic, messages, s.durability)

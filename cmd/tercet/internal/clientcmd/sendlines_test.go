@@ -262,7 +262,7 @@ func TestSendUnreachable(t *testing.T) {
 func TestGroup(t *testing.T) {
 	lines, batches := make(chan line, 250), make(chan []line)
 	for i := range 250 {
-		lines <- line{i, "", []byte("x")}
+		lines <- line{i, "", []byte("x"), ""}
 	}
 	go group(context.Background(), lines, batches, 100)
 	for i, want := range []int{100, 100, 50} {
@@ -275,8 +275,8 @@ func TestGroup(t *testing.T) {
 		t.Fatalf("batch of %d", len(b))
 	}
 	// A large line closes its batch.
-	lines <- line{251, "", make([]byte, batchBytesTarget)}
-	lines <- line{252, "", []byte("x")}
+	lines <- line{251, "", make([]byte, batchBytesTarget), ""}
+	lines <- line{252, "", []byte("x"), ""}
 	if b := <-batches; len(b) != 1 {
 		t.Fatalf("batch of %d after a large line", len(b))
 	}

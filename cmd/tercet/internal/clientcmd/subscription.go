@@ -68,7 +68,7 @@ func (s *wholeTime) Type() string { return "time" }
 func (a *app) subscriptionCreate() *cobra.Command {
 	var c cli.Connection
 	var s wire.Subscription
-	var n struct{ concurrency, deliveries, inline, batch int64 }
+	var n struct{ concurrency, keyConcurrency, deliveries, inline, batch int64 }
 	retry, delay, lease, timeout, keep := wholeTime(60), wholeTime(0), wholeTime(60), wholeTime(1800), wholeTime(0)
 	var files struct{ secret, token, cert, key, ca string }
 	var flags *pflag.FlagSet
@@ -95,6 +95,7 @@ only once. Your own secrets are read from files, to keep them out of the shell's
 				"max-concurrency": {&n.concurrency, &s.MaxConcurrency}, "max-deliveries": {&n.deliveries, &s.MaxDeliveries},
 				"inline-bytes": {&n.inline, &s.InlineBytesMax}, "lease": {(*int64)(&lease), &s.LeaseSeconds}, "answer-timeout": {(*int64)(&timeout), &s.TimeoutSeconds},
 				"parked-retention": {(*int64)(&keep), &s.ParkedRetentionSeconds}, "batch-size": {&n.batch, &s.BatchSize},
+				"key-concurrency": {&n.keyConcurrency, &s.KeyConcurrency},
 			} {
 				if flags.Changed(name) {
 					*f.to = f.from
@@ -143,6 +144,9 @@ only once. Your own secrets are read from files, to keep them out of the shell's
 	flags.Var(&retry, "retry-after", "`time` to wait before retrying a failed delivery")
 	flags.Var(&delay, "initial-delay", "`time` before the first delivery of each message, and before the subscription starts")
 	flags.Int64Var(&n.concurrency, "max-concurrency", 0, "maximum `number` of messages in flight per topic (default: no limit)")
+	flags.BoolVar(&s.Ordered, "ordered", false, orderedUsage)
+	flags.BoolVar(&s.Fair, "fair", false, fairUsage)
+	flags.Int64Var(&n.keyConcurrency, "key-concurrency", 0, keyConcurrencyUsage+" (default: no limit)")
 	flags.Int64Var(&n.deliveries, "max-deliveries", 0, "maximum `number` of deliveries; then a message is dropped or parked (default: no limit)")
 	flags.BoolVar(&s.Park, "park", false, "keep messages that reach --max-deliveries as dead letters instead of dropping them")
 	flags.Var(&keep, "parked-retention", "minimum `time` to keep dead letters (default: the message's retention)")
@@ -237,6 +241,7 @@ func showSubscription(w io.Writer, s *wire.Subscription) error {
 		{"id", s.ID}, {"topic", s.Topic}, {"consumer group", s.ConsumerGroup}, {"deployment", orDash(s.DeploymentID)}, {"url", s.URL}, {"type", s.Type},
 		{"retry after", seconds(s.RetryAfterSeconds)}, {"initial delay", seconds(s.InitialDelaySeconds)},
 		{"max concurrency", bound(s.MaxConcurrency)}, {"max deliveries", bound(s.MaxDeliveries)}, {"then", afterDeliveries(s)}, {"inline up to", bound(s.InlineBytesMax) + " bytes"},
+		{"ordered", strconv.FormatBool(s.Ordered)}, {"fair", strconv.FormatBool(s.Fair)}, {"key concurrency", bound(s.KeyConcurrency)},
 		{"lease", seconds(s.LeaseSeconds)}, {"answer within", seconds(s.TimeoutSeconds)}, {"source", orDash(s.Source)}, {"created", s.CreatedAt}, {"changed", s.ChangedAt},
 	}
 	if s.BatchSize != nil {

@@ -1,0 +1,61 @@
+// The blocked and the busiest keys of a group that delivers by key.
+
+import { pathOf, read } from "./api.js";
+import { h } from "./dom.js";
+import { figure } from "./figures.js";
+import { plural, relative } from "./format.js";
+import { messageLink } from "./messages.js";
+import { badge, card, empty, muted, table } from "./ui.js";
+
+/**
+ * @typedef {object} GroupKey
+ * @property {string} key
+ * @property {"active" | "limited" | "failing"} state
+ * @property {number} ready
+ * @property {number} inflight
+ * @property {number} returned
+ * @property {string} messageId
+ * @property {string} oldestAt
+ * @property {number} deliveryCount
+ * @property {string} [nextAt]
+ * @property {string} [lastError]
+ */
+
+/** @type {Record<GroupKey["state"], [Tone, string]>} */
+const states = { active: ["good", "Active"], limited: ["warn", "At its limit"], failing: ["bad", "Failing"] };
+
+/** @param {GroupKey} k */
+function cause(k) {
+  if (k.state !== "failing") return muted("Waits for its messages in flight");
+  return `${k.lastError ?? "No error recorded"} (${plural(k.deliveryCount, "attempt")}${k.nextAt ? `, next ${relative(k.nextAt)}` : ""})`;
+}
+
+/**
+ * @param {Route} route
+ * @param {GroupDetail} group
+ * @param {Settings} settings
+ */
+export async function keyCards(route, group, settings) {
+  if (!settings.ordered && !settings.fair && !settings.keyConcurrency) return [];
+  /** @type {{total: number, blocked: GroupKey[], busiest: GroupKey[]}} */
+  const { total, blocked, busiest } = await read(route, `v1/${pathOf(group)}/keys`);
+  /** @type {Column<GroupKey>[]} */
+  const shared = [
+    { title: "Key", cell: (k) => h("span", { class: "name" }, k.key) },
+    { title: "State", cell: (k) => badge(...states[k.state]) },
+    { title: "Ready", class: "num", cell: (k) => figure(k.ready) },
+  ];
+  return [
+    blocked.length > 0 && card("Blocked keys", null, table([
+      ...shared,
+      { title: "First message", class: "wide", cell: (k) => h("a", { class: "mono", href: messageLink(group.topicPath, k.messageId) }, k.messageId) },
+      { title: "Cause", class: "grow", cell: cause },
+    ], blocked)),
+    card("Busiest keys", muted(plural(total, "key")), total === 0 ? empty("No keys", "No unacknowledged message has a key.") : table([
+      ...shared,
+      { title: "In flight", class: "num", cell: (k) => figure(k.inflight) },
+      { title: "Retrying", class: "num wide", cell: (k) => figure(k.returned) },
+      { title: "Oldest", class: "num wide", cell: (k) => relative(k.oldestAt) },
+    ], busiest)),
+  ];
+}

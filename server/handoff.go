@@ -1,0 +1,41 @@
+package server
+
+import (
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/server/wire"
+)
+
+// readCoverage makes an acknowledgement cover the coalesced messages that its request names.
+func (x *exchange) readCoverage(s *engine.Settle) *errs.Error {
+	n, e := numberOf(x.r.Header, wire.HeaderIfCoalesced, 0, concurrencyMax, 0)
+	if e != nil || n == 0 {
+		return e
+	}
+	s.Op, s.Coalesced = engine.AcknowledgeCoalesced, uint32(n)
+	return x.s.needKeys(wire.HeaderIfCoalesced)
+}
+
+// readHandoff makes a visibility change a handoff if its request asks for that and it ends the lease now. asked reports that the
+// response has to say what became of the handoff.
+func (x *exchange) readHandoff(s *engine.Settle) (asked bool, e *errs.Error) {
+	n, e := numberOf(x.r.Header, wire.HeaderHandoff, 0, 1, 0)
+	if e != nil || n == 0 {
+		return false, e
+	}
+	if asked, e = x.s.wantKeys(wire.HeaderHandoff); asked && s.Visibility == 0 {
+		s.Op, s.Reason = engine.HandOff, ""
+	}
+	return asked, e
+}
+
+// handoffOutcome is the value of wire.HeaderHandoff in a response. accepted is the engine's count of handoffs.
+func handoffOutcome(s *engine.Settle, accepted int64) string {
+	switch {
+	case s.Op != engine.HandOff:
+		return "not_immediate"
+	case accepted == 0:
+		return "limit_reached"
+	}
+	return "accepted"
+}

@@ -1,0 +1,99 @@
+package server
+
+import (
+	"encoding/json"
+	"net/http"
+	"time"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/wire"
+)
+
+// holdDefault is the lease of a hold that names none, in seconds.
+const holdDefault = 30
+
+// hold is a sender's request to have its message leased to it.
+type hold struct {
+	group      string
+	visibility time.Duration
+}
+
+// holdOf reads the hold that a send of m asks for, nil for none.
+func holdOf(h http.Header, m *engine.NewMessage) (*hold, *errs.Error) {
+	group, present, e := one(h, wire.HeaderHoldGroup)
+	if e != nil || !present && h[wire.HeaderHoldVisibility] == nil {
+		return nil, e
+	}
+	if !validName(group) {
+		return nil, errs.New(errs.InvalidHeader, "%s must be the name of a consumer group", wire.HeaderHoldGroup)
+	}
+	seconds, e := numberOf(h, wire.HeaderHoldVisibility, 1, visibilityMax, holdDefault)
+	visibility := time.Duration(seconds) * time.Second
+	switch {
+	case e != nil:
+		return nil, e
+	case m.Delay > 0:
+		return nil, errs.New(errs.InvalidHeader, "a hold cannot be combined with %s", wire.HeaderDelay)
+	case m.Retention > 0 && visibility > m.Retention:
+		return nil, errs.New(errs.InvalidHeader, "%s is longer than the message's retention", wire.HeaderHoldVisibility)
+	}
+	return &hold{group, visibility}, nil
+}
+
+// beginHold makes the send one with a hold. The sender becomes a consumer, and needs the right to receive.
+func (x *exchange) beginHold(h *hold) *errs.Error {
+	available, e := x.s.wantKeys(wire.HeaderHoldGroup)
+	if available && !x.principal.Allows(Receive, x.topic) {
+		return errs.New(errs.Forbidden, "a hold needs a token that may also receive from the topic")
+	}
+	if available {
+		x.hold = h
+	}
+	return e
+}
+
+// withHold returns the command that publishes a message and takes the request's hold, if it has one.
+func (x *exchange) withHold(publish engine.Command) engine.Command {
+	if x.hold == nil {
+		return publish
+	}
+	return &engine.Hold{Topic: x.topic, Group: x.hold.group, Visibility: x.hold.visibility, By: x.who(), Publish: publish}
+}
+
+// answerHeld answers a send with a hold.
+func (x *exchange) answerHeld(reply raft.Reply, sealer *engine.Sealer) {
+	id := reply.Published.ID(0)
+	sent := wire.SentHeld{MessageID: sealer.MessageID(id), Hold: wire.Hold{ConsumerGroup: x.hold.group}}
+	switch h := &sent.Hold; {
+	case id.Kind == engine.KindDuplicate:
+		h.Status, h.OriginalMessageID = "duplicate", sealer.MessageID(id.Original())
+	case len(reply.Deliveries) > 0:
+		d := &reply.Deliveries[0]
+		h.Status, h.ReceiptHandle, h.DeliveryCount = "held", sealer.Receipt(d.Receipt), d.Count
+		h.LeaseExpiresAt, h.CreatedAt, h.ExpiresAt = timeText(d.LeaseUntil), timeText(d.PublishedAt), timeText(d.ExpiresAt)
+	default:
+		h.Status = notHeld(reply.Codes[0])
+	}
+	out := x.published(reply, 2)
+	out.set(wire.HeaderMessageID, sent.MessageID)
+	out.set(wire.HeaderRequestID, x.requestID())
+	x.w.Header()["Content-Type"], x.w.Header()["Cache-Control"] = jsonType, noStore
+	x.w.WriteHeader(http.StatusCreated)
+	body, _ := json.Marshal(sent) // strings and a number
+	x.w.Write(body)
+}
+
+// notHeld is the SDK's name for the reason that a message was not leased to its sender.
+func notHeld(code errs.Code) string {
+	switch code {
+	case errs.Coalesced:
+		return "coalesced"
+	case errs.ConcurrencyLimit, errs.UnsettledLimit:
+		return "concurrency_limited"
+	case errs.KeyBusy, errs.Paused, errs.NotYetVisible:
+		return "lost"
+	}
+	return "error"
+}

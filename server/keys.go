@@ -1,0 +1,128 @@
+package server
+
+import (
+	"cmp"
+	"slices"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/wire"
+)
+
+// leveled is a Backend that has a feature level: a cluster, and not the gateway.
+type leveled interface{ FeatureLevel() uint32 }
+
+var _ leveled = (*raft.Node)(nil)
+
+// needKeys returns an error unless the backend has the features of engine.KeyLevel. what names the one that is asked for.
+func (s *Server) needKeys(what string) *errs.Error {
+	b, ok := s.backend.(leveled)
+	if !ok {
+		e := errs.New(errs.Unsupported, "the gateway does not support %s", what)
+		e.Hint = "omit it, or use a Tercet cluster"
+		return e
+	}
+	switch level := b.FeatureLevel(); {
+	case level == 0:
+		return errs.New(errs.NoLeader, "this node has not joined its cluster yet")
+	case level < engine.KeyLevel:
+		return errs.New(errs.Unsupported, "%s needs feature level %d, and the cluster is at %d: upgrade all nodes, then run tercet cluster finalize", what, engine.KeyLevel, level)
+	}
+	return nil
+}
+
+// wantKeys is needKeys for a header that the SDK expects an older server to ignore. A cluster does so until it is finalized.
+func (s *Server) wantKeys(header string) (available bool, e *errs.Error) {
+	e = s.needKeys(header)
+	if _, cluster := s.backend.(leveled); cluster && e != nil && e.Code == errs.Unsupported {
+		return false, nil
+	}
+	return e == nil, e
+}
+
+// checkKey refuses a message whose key the backend would ignore.
+func (s *Server) checkKey(m *engine.NewMessage) *errs.Error {
+	// messageHead puts the key last.
+	switch n := len(m.Headers); {
+	case n > 0 && m.Headers[n-1].Name == engine.HeaderKey:
+		return s.needKeys(wire.HeaderKey)
+	case n > 0 && m.Headers[n-1].Name == engine.HeaderConcurrencyKey:
+		return s.needKeys(wire.HeaderConcurrencyKey)
+	}
+	return nil
+}
+
+// setKey takes the value of wire.HeaderKey or wire.HeaderConcurrencyKey.
+func (p *messageHead) setKey(name, value string) *errs.Error {
+	if len(value) == 0 || len(value) > limits.MessageKeyBytesMax || !validValue(value) {
+		return errs.New(errs.InvalidHeader, "%s must have 1 to %d bytes and no control characters", name, limits.MessageKeyBytesMax)
+	}
+	if name == wire.HeaderKey {
+		p.key = value
+	} else {
+		p.concurrencyKey = value
+	}
+	return nil
+}
+
+// keepKey stores the key among the message's headers, where the engine and consumers find it.
+func (p *messageHead) keepKey() (e *errs.Error) {
+	if p.key != "" && p.concurrencyKey != "" && p.key != p.concurrencyKey {
+		return errs.New(errs.InvalidHeader, "a message has one key, but %s and %s differ", wire.HeaderKey, wire.HeaderConcurrencyKey)
+	}
+	if p.key != "" {
+		e = p.keep(engine.HeaderKey, p.key)
+	}
+	if e == nil && p.concurrencyKey != "" {
+		e = p.keep(engine.HeaderConcurrencyKey, p.concurrencyKey)
+	}
+	return e
+}
+
+// checkKeySettings checks a change to the settings by which a group delivers by key.
+func (s *Server) checkKeySettings(old, next *engine.GroupSettings) *errs.Error {
+	switch {
+	case next.Changes(old)&(engine.OnlyOrdered|engine.OnlyFair|engine.OnlyKeyConcurrency) == 0:
+		return nil
+	case next.Ordered && next.KeyConcurrency > 1:
+		return errs.New(errs.InvalidBody, "an ordered group has one message per key in flight, so keyConcurrency must be 0 or 1")
+	}
+	return s.needKeys("an ordered, fair or key-limited group")
+}
+
+// keysListed is the length of each list of listKeys.
+const keysListed = 20
+
+// listKeys answers GET /v1/topics/{topic}/groups/{group}/keys.
+func (x *exchange) listKeys() {
+	if e := x.s.needKeys("the list of a group's keys"); e != nil {
+		x.fail(e)
+		return
+	}
+	answer, e := x.ask(engine.Query{Kind: engine.QueryGroupKeys, Topic: x.topic, Group: x.group, Max: keysListed})
+	sealer, noSealer := x.sealer()
+	if e = cmp.Or(e, noSealer); e != nil {
+		x.fail(e)
+		return
+	}
+	list := func(least engine.KeyState) []wire.GroupKey {
+		out := []wire.GroupKey{}
+		for _, k := range answer.Keys {
+			if k.State >= least && len(out) < keysListed {
+				out = append(out, wire.GroupKey{Key: k.Key, State: k.State.String(), Ready: k.Ready, Inflight: k.Inflight, Returned: k.Waiting,
+					MessageID: sealer.MessageID(k.ID), OldestAt: timeText(k.PublishedAt), DeliveryCount: k.Count, NextAt: timeText(k.NextAt), LastError: k.Error})
+			}
+		}
+		return out
+	}
+	out := wire.GroupKeys{Total: answer.Next}
+	slices.SortStableFunc(answer.Keys, func(a, b engine.GroupKey) int {
+		return cmp.Compare(b.Ready+b.Inflight+b.Waiting, a.Ready+a.Inflight+a.Waiting)
+	})
+	out.Busiest = list(engine.KeyActive)
+	slices.SortStableFunc(answer.Keys, func(a, b engine.GroupKey) int { return cmp.Compare(b.State, a.State) })
+	out.Blocked = list(engine.KeyLimited)
+	x.answerJSON(out)
+}

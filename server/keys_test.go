@@ -1,0 +1,114 @@
+package server
+
+import (
+	"encoding/json"
+	"net/http"
+	"strings"
+	"testing"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/server/wire"
+)
+
+func TestOrderedGroup(t *testing.T) {
+	_, base := start(t, Options{Backend: newNode(t)})
+	m := manager{t, base}
+	m.do(400, "PUT", "/v1/topics/t/groups/g", `{"settings":{"ordered":true,"keyConcurrency":2}}`, nil)
+	m.do(400, "PUT", "/v1/topics/t/groups/g", `{"settings":{"keyConcurrency":-1}}`, nil)
+	m.do(200, "PUT", "/v1/topics/t/groups/g", `{"settings":{"ordered":true}}`, nil)
+	sendMessage(t, base, "t", []byte("a1"), wire.HeaderKey, "a")
+	// The request's key is the default of a batch.
+	batch := wire.AppendFrame(wire.AppendFrame(nil, nil, []byte("a2")), []byte("tercet-key: b\n"), []byte("b1"))
+	expect(t, call(t, "POST", base+"/api/v3/topic/t/batch", batch, "Content-Type", wire.MediaBatch, wire.HeaderKey, "a"), 200, "")
+
+	got := receiveMessages(t, base, "t", "g", wire.MediaMultipart, wire.HeaderMaxMessages, "10")
+	if len(got) != 2 || string(got[0].body) != "a1" || got[0].head["tercet-key"] != "a" || string(got[1].body) != "b1" {
+		t.Fatalf("received %q", got)
+	}
+	first := lease(base, "t", "g", got[0].head["vqs-receipt-handle"])
+	expect(t, call(t, "PATCH", first, []byte(`{"visibilityTimeoutSeconds":60,"release":true,"reason":"locked"}`)), 200, "")
+	var keys wire.GroupKeys
+	m.do(200, "GET", "/v1/topics/t/groups/g/keys", "", &keys)
+	if keys.Total != 2 || len(keys.Busiest) != 2 || keys.Busiest[0].Key != "a" || len(keys.Blocked) != 1 || keys.Blocked[0].State != "failing" ||
+		keys.Blocked[0].LastError != "locked" || keys.Blocked[0].MessageID != got[0].head["vqs-message-id"] {
+		t.Errorf("keys %+v", keys)
+	}
+	if got := bodiesOf(t, base, "t", "plain"); got != "a1 a2 b1" {
+		t.Errorf("a plain group received %q", got)
+	}
+	m.do(200, "PATCH", "/v1/topics/t/groups/g", `{"ordered":false}`, nil)
+	if got := bodiesOf(t, base, "t", "g"); got != "a2" {
+		t.Errorf("without order the group received %q", got)
+	}
+}
+
+func TestHoldCoalescingAndHandoff(t *testing.T) {
+	_, base := start(t, Options{Backend: newNode(t)})
+	hold := func() wire.Hold {
+		var sent wire.SentHeld
+		r := call(t, "POST", base+"/api/v3/topic/t", []byte("x"), wire.HeaderHoldGroup, "g", wire.HeaderConcurrencyKey, "k")
+		if err := json.Unmarshal(r.body, &sent); err != nil || r.status != http.StatusCreated {
+			t.Fatalf("%v: %v", r, err)
+		}
+		return sent.Hold
+	}
+	held := lease(base, "t", "g", hold().ReceiptHandle)
+	if h := hold(); h.Status != "coalesced" {
+		t.Errorf("the second hold: %+v", h)
+	}
+	r := call(t, "DELETE", held, nil)
+	if expect(t, r, 409, "concurrency_coalesced_pending"); r.header.Get(wire.HeaderCoalesced) != "1" || r.header.Get(wire.HeaderErrorCode) != r.code() {
+		t.Errorf("headers %v", r.header)
+	}
+	expect(t, call(t, "DELETE", held, nil, wire.HeaderIfCoalesced, "1"), 204, "")
+
+	held = lease(base, "t", "g", hold().ReceiptHandle)
+	for _, c := range [][2]string{{"5", "not_immediate"}, {"0", "accepted"}} {
+		r := call(t, "PATCH", held, []byte(`{"visibilityTimeoutSeconds":`+c[0]+`}`), wire.HeaderHandoff, "1")
+		if got := r.header.Get(wire.HeaderHandoff); got != c[1] {
+			t.Errorf("a handoff after %s s: %q, %v", c[0], got, r)
+		}
+	}
+	if got := receiveMessages(t, base, "t", "g", wire.MediaMultipart); len(got) != 1 || got[0].head["vqs-experimental-handoff-count"] != "1" {
+		t.Errorf("received %q", got)
+	}
+
+	for _, headers := range [][]string{
+		{wire.HeaderKey, ""}, {wire.HeaderKey, strings.Repeat("k", 257)}, {wire.HeaderKey, "a", wire.HeaderConcurrencyKey, "b"},
+		{wire.HeaderHoldVisibility, "30"}, {wire.HeaderHoldGroup, "g", wire.HeaderDelay, "5"},
+		{wire.HeaderHoldGroup, "g", wire.HeaderHoldVisibility, "61", wire.HeaderRetention, "60"},
+	} {
+		expect(t, call(t, "POST", base+"/api/v3/topic/t", []byte("x"), headers...), 400, "invalid_header")
+	}
+}
+
+// unfinalized is a cluster below engine.KeyLevel.
+type unfinalized struct{ Backend }
+
+func (unfinalized) FeatureLevel() uint32 { return engine.KeyLevel - 1 }
+
+func TestKeysAreRefusedWhereTheyWouldBeIgnored(t *testing.T) {
+	node := newNode(t)
+	for _, c := range []struct {
+		backend         Backend
+		holds, handoffs int
+	}{{struct{ Backend }{node}, 501, 501}, {unfinalized{node}, 201, 200}} { // the first has no level, like the gateway
+		_, base := start(t, Options{Backend: c.backend})
+		for _, header := range []string{wire.HeaderKey, wire.HeaderConcurrencyKey} {
+			expect(t, call(t, "POST", base+"/api/v3/topic/t", []byte("x"), header, "k"), 501, "unsupported")
+			r := call(t, "POST", base+"/api/v3/topic/t/batch", wire.AppendFrame(nil, []byte(header+": k\n"), nil), "Content-Type", wire.MediaBatch)
+			if !strings.Contains(string(r.body), `"code":"unsupported"`) {
+				t.Errorf("a batch with %s: %v", header, r)
+			}
+		}
+		expect(t, call(t, "PUT", base+"/v1/topics/t/groups/g", []byte(`{"settings":{"fair":true}}`)), 501, "unsupported")
+		if r := call(t, "POST", base+"/api/v3/topic/t", []byte("x"), wire.HeaderHoldGroup, "g"); r.status != c.holds || strings.Contains(string(r.body), `"hold"`) {
+			t.Errorf("a hold: %v", r)
+		}
+		sendMessage(t, base, "t", []byte("x"))
+		held := lease(base, "t", "g", receiveMessages(t, base, "t", "g", wire.MediaMultipart)[0].head["vqs-receipt-handle"])
+		if r := call(t, "PATCH", held, []byte(`{"visibilityTimeoutSeconds":0}`), wire.HeaderHandoff, "1"); r.status != c.handoffs || r.header.Get(wire.HeaderHandoff) != "" {
+			t.Errorf("a handoff: %v", r)
+		}
+	}
+}

@@ -1,0 +1,67 @@
+package wire
+
+// Headers of message keys, and of the experimental features of @vercel/queue.
+const (
+	// HeaderKey gives a message the key by which ordered, fair and key-limited groups deliver it.
+	HeaderKey = "Tercet-Key"
+	// HeaderConcurrencyKey gives it a key that also coalesces.
+	HeaderConcurrencyKey = "Vqs-Experimental-Concurrency-Key"
+	// HeaderIfCoalesced is the number of coalesced messages that an acknowledgement covers. If there are more, the response has their
+	// number in HeaderCoalesced, and its code in HeaderErrorCode.
+	HeaderIfCoalesced = "Vqs-Experimental-If-Coalesced"
+	HeaderCoalesced   = "Vqs-Experimental-Coalesced"
+	HeaderErrorCode   = "Vqs-Error-Code"
+
+	// HeaderHandoff makes a visibility change a handoff, and reports in the response whether it was one.
+	HeaderHandoff      = "Vqs-Experimental-Handoff"
+	HeaderHandoffCount = "Vqs-Experimental-Handoff-Count"
+
+	// HeaderHoldGroup and HeaderHoldVisibility lease a message to its sender.
+	HeaderHoldGroup      = "Vqs-Hold-Consumer-Group"
+	HeaderHoldVisibility = "Vqs-Hold-Visibility-Timeout-Seconds"
+)
+
+// SentHeld is the response to a send that asks for a hold.
+type SentHeld struct {
+	MessageID string `json:"messageId"`
+	Hold      Hold   `json:"hold"`
+}
+
+// Hold is the outcome of a hold.
+type Hold struct {
+	// Status is held, duplicate, coalesced, concurrency_limited, lost or error. Only held gives the sender the message.
+	Status            string `json:"status"`
+	ConsumerGroup     string `json:"consumerGroup"`
+	ReceiptHandle     string `json:"receiptHandle,omitempty"`
+	DeliveryCount     uint32 `json:"deliveryCount,omitempty"`
+	LeaseExpiresAt    string `json:"leaseExpiresAt,omitempty"`
+	CreatedAt         string `json:"createdAt,omitempty"`
+	ExpiresAt         string `json:"expiresAt,omitempty"`
+	OriginalMessageID string `json:"originalMessageId,omitempty"`
+}
+
+// GroupKeys is the response to GET /v1/topics/{topic}/groups/{group}/keys.
+type GroupKeys struct {
+	// Total counts the keys that have unacknowledged messages.
+	Total uint64 `json:"total"`
+	// Blocked lists keys whose messages wait for another one, failing keys first. Busiest lists those with the most messages.
+	Blocked []GroupKey `json:"blocked"`
+	Busiest []GroupKey `json:"busiest"`
+}
+
+// GroupKey describes one key of a group.
+type GroupKey struct {
+	Key string `json:"key"`
+	// State is active, limited (it has as many leases as the group allows) or failing (an ordered key waits for a retry).
+	State string `json:"state"`
+	// Ready, Inflight and Returned count the key's messages as in Group.
+	Ready    uint64 `json:"ready"`
+	Inflight uint64 `json:"inflight"`
+	Returned uint64 `json:"returned"`
+	// The rest describes the key's oldest unacknowledged message.
+	MessageID     string `json:"messageId"`
+	OldestAt      string `json:"oldestAt"`
+	DeliveryCount uint32 `json:"deliveryCount"`
+	NextAt        string `json:"nextAt,omitempty"`
+	LastError     string `json:"lastError,omitempty"`
+}
