@@ -21,6 +21,15 @@ import (
 	"tercet.dev/tercet/server"
 )
 
+// dropDeadConnections makes the gateway notice the upstream connections that broke while idle. A command with keys takes one of a few
+// connections at random, and a dead one makes a receive's outcome unknown.
+func (a *api) dropDeadConnections() {
+	a.t.Helper()
+	for range 100 {
+		a.call("POST", "/api/v3/topic/unused/consumer/g", "", "Accept", ndjson)
+	}
+}
+
 // TestFailover publishes and consumes while a replica is promoted: with WAIT for the replica nothing that was
 // acknowledged is lost, and the gateway finds the new primary behind the same name.
 func TestFailover(t *testing.T) {
@@ -109,10 +118,7 @@ func TestFailover(t *testing.T) {
 			stop()
 			wg.Wait()
 			t.Logf("outcomes by status: %v", outcomes)
-			// Commands with keys take one of a few connections at random. One that was cut while idle would make a receive's outcome unknown.
-			for range 100 {
-				a.call("POST", "/api/v3/topic/unused/consumer/g", "", "Accept", ndjson)
-			}
+			a.dropDeadConnections()
 
 			found := make(map[string]int)
 			empty := 0
@@ -439,9 +445,16 @@ func TestRestart(t *testing.T) {
 	m := a.one("t", "g", "leased")
 	waited := make(chan answer, 1)
 	go func() {
-		r, err := a.try(t.Context(), "POST", "/api/v3/topic/other/consumer/g", "", "Accept", ndjson, "Tercet-Wait-Seconds", "60")
-		if err != nil {
-			t.Error(err)
+		var r answer
+		// It may poll the topic during the kill, or afterwards on any of four dead connections. A consumer repeats such a receive.
+		for range 6 {
+			var err error
+			if r, err = a.try(t.Context(), "POST", "/api/v3/topic/other/consumer/g", "", "Accept", ndjson, "Tercet-Wait-Seconds", "60"); err != nil {
+				t.Error(err)
+			}
+			if !strings.Contains(r.body, "outcome_unknown") {
+				break
+			}
 		}
 		waited <- r
 	}()
@@ -464,6 +477,7 @@ func TestRestart(t *testing.T) {
 	if got := <-sent; got.status != 201 {
 		t.Errorf("a publish while the server was away: %d %s", got.status, got.body)
 	}
+	a.dropDeadConnections()
 	a.ack(204, "t", "g", m.Receipt)
 	for range 3 {
 		ms := a.receive("t", "g", "Tercet-Wait-Seconds", "60")
