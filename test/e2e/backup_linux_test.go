@@ -2,9 +2,12 @@ package e2e
 
 import (
 	"cmp"
+	"context"
 	"crypto/rand"
 	"flag"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
@@ -19,7 +22,7 @@ import (
 var backupTo = flag.String("backup-to", "", "destination of BenchmarkBackupUnderLoad (default: a directory on the nodes' disk)")
 
 // BenchmarkBackupUnderLoad backs up 5 GiB from a follower. It compares the publish latency
-// during the backup with that before and after, and reports peak memory. Run it with -benchtime 1x.
+// during the backup with that of the minute before, and reports peak memory. Run it with -benchtime 1x.
 func BenchmarkBackupUnderLoad(b *testing.B) {
 	const messageBytes, totalBytes, fillers = 512 << 10, 5 << 30, 8
 	c := harness.Start(b, harness.Options{})
@@ -42,63 +45,77 @@ func BenchmarkBackupUnderLoad(b *testing.B) {
 	fill.Wait()
 	c.WaitInSync(c.Zones()...)
 
-	// measure publishes 500 messages a second until done, and returns their p99 in ms and the source node's peak memory in MiB.
-	measure := func(done <-chan time.Time) (p99, peak float64) {
-		var mu sync.Mutex
-		var latencies []time.Duration
-		var publishes sync.WaitGroup
+	// measure publishes 500 messages a second during work. It reports their p99, the source node's peak memory, and the p99 of
+	// 50 fsyncs a second of an unrelated file, which shows how much of the latency is the disk's.
+	probe, err := os.Create(filepath.Join(b.TempDir(), "probe"))
+	if err != nil {
+		b.Fatal(err)
+	}
+	defer probe.Close()
+	measure := func(phase string, work func()) {
+		ctx, stop := context.WithCancel(b.Context())
+		var load sync.WaitGroup
+		var publish, fsync, peak float64
 		body := make([]byte, 1024)
-		for due := time.Now(); len(done) == 0; due = due.Add(2 * time.Millisecond) {
-			time.Sleep(time.Until(due))
-			publishes.Go(func() {
+		load.Go(func() {
+			publish = p99AtRate(ctx, 500, func() {
 				if p := client.Publish(b.Context(), "load", body, nil); p.Outcome != harness.OK {
 					b.Error(p.Answer)
 				}
-				mu.Lock()
-				latencies = append(latencies, time.Since(due))
-				sample := len(latencies)%1000 == 0
-				mu.Unlock()
-				if sample {
-					resident := residentMiB(b, followers[0])
-					mu.Lock()
-					peak = max(peak, resident)
-					mu.Unlock()
+			})
+		})
+		load.Go(func() {
+			fsync = p99AtRate(ctx, 50, func() {
+				if _, err := probe.WriteAt(body, 0); err != nil || probe.Sync() != nil {
+					b.Error("cannot write the probe file", err)
 				}
 			})
-		}
-		publishes.Wait()
-		slices.Sort(latencies)
-		return latencies[len(latencies)*99/100].Seconds() * 1000, peak
+		})
+		load.Go(func() {
+			for ; ctx.Err() == nil; time.Sleep(2 * time.Second) {
+				peak = max(peak, residentMiB(b, followers[0]))
+			}
+		})
+		work()
+		stop()
+		load.Wait()
+		b.ReportMetric(publish, phase+"-publish-p99-ms")
+		b.ReportMetric(fsync, phase+"-fsync-p99-ms")
+		b.ReportMetric(peak, phase+"-node-MiB")
 	}
-	during := func(work func()) (p99, peak float64) {
-		done := make(chan time.Time, 1)
-		go func() {
-			work()
-			done <- time.Now()
-		}()
-		return measure(done)
-	}
-	idle := func() { time.Sleep(15 * time.Second) }
 
 	for b.Loop() {
-		during(idle) // the nodes finish the fill's background work
-		before, idleMemory := during(idle)
+		measure("settling", func() { time.Sleep(30 * time.Second) })
+		measure("before", func() { time.Sleep(time.Minute) })
 		backup := exec.CommandContext(b.Context(), harness.Binary(b), "backup", "create", cmp.Or(*backupTo, b.TempDir()), "--server", followers[0].URL())
 		start := time.Now()
-		p99, memory := during(func() {
+		measure("during", func() {
 			if out, err := backup.CombinedOutput(); err != nil {
 				b.Errorf("%v: %s", err, out)
 			}
 		})
 		b.ReportMetric(time.Since(start).Seconds(), "backup-s")
-		after, _ := during(idle)
-		b.ReportMetric(before, "p99-before-ms")
-		b.ReportMetric(p99, "p99-during-ms")
-		b.ReportMetric(after, "p99-after-ms")
-		b.ReportMetric(idleMemory, "node-before-MiB")
-		b.ReportMetric(memory, "node-during-MiB")
 		b.ReportMetric(float64(backup.ProcessState.SysUsage().(*syscall.Rusage).Maxrss)/1024, "command-MiB")
 	}
+}
+
+// p99AtRate starts call perSecond times a second until ctx ends, and returns the p99 in ms, counted from when each call was due.
+func p99AtRate(ctx context.Context, perSecond int, call func()) float64 {
+	var mu sync.Mutex
+	var latencies []time.Duration
+	var calls sync.WaitGroup
+	for due := time.Now(); ctx.Err() == nil; due = due.Add(time.Second / time.Duration(perSecond)) {
+		time.Sleep(time.Until(due))
+		calls.Go(func() {
+			call()
+			mu.Lock()
+			defer mu.Unlock()
+			latencies = append(latencies, time.Since(due))
+		})
+	}
+	calls.Wait()
+	slices.Sort(latencies)
+	return latencies[len(latencies)*99/100].Seconds() * 1000
 }
 
 var residentBytes = regexp.MustCompile(`\nprocess_resident_memory_bytes (\S+)`)
