@@ -329,7 +329,7 @@ func (s *scenario) query(d *datadriven.TestData, words func(int) []string, arg f
 			fmt.Fprintf(out, " expiring %d", g.Expiring)
 		}
 		if !g.Settings.isZero() {
-			fmt.Fprintf(out, " settings %+v", g.Settings)
+			fmt.Fprint(out, strings.Replace(fmt.Sprintf(" settings %+v", g.Settings), " Ordered:false Fair:false KeyConcurrency:0", "", 1))
 		}
 		fmt.Fprintln(out)
 	}

@@ -42,7 +42,7 @@ func startRedis(t *testing.T, args ...string) string {
 	return addr
 }
 
-// TestGatewaySDK runs the unmodified @vercel/queue client, in its newest and its oldest version, against two gateway
+// TestGatewaySDK runs the unmodified @vercel/queue client, in three releases, against two gateway
 // processes in front of one real redis-server, and stops them in good order.
 func TestGatewaySDK(t *testing.T) {
 	testenv.Integration(t)
@@ -51,14 +51,14 @@ func TestGatewaySDK(t *testing.T) {
 	upstream := startRedis(t)
 	first, second := startGateway(t, upstream), startGateway(t, upstream)
 	urls := "TERCET_NODES=gateway=http://" + first.addr + ",gateway=http://" + second.addr
-	// Both at once, although other tests run: they wait for the same lease.
-	var both sync.WaitGroup
-	for version, least := range map[string]int{"@vercel/queue": 15, "queue-oldest": 13} {
-		both.Go(func() {
+	// All at once, although other tests run: they wait for the same lease.
+	var all sync.WaitGroup
+	for version, least := range map[string]int{sdkNewest: 16, sdkMiddle: 15, sdkOldest: 13} {
+		all.Go(func() {
 			t.Run(version, func(t *testing.T) { runNode(t, "gateway.test.mjs", least, urls, "TERCET_SDK="+version) })
 		})
 	}
-	both.Wait()
+	all.Wait()
 	for _, g := range []*gatewayProcess{first, second} {
 		g.stop()
 	}

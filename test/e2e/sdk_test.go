@@ -15,14 +15,20 @@ import (
 	"tercet.dev/tercet/test/harness"
 )
 
-// sdkReleases are the releases of the client that the tests run, the newest and the oldest, by the names they are installed by.
-var sdkReleases = []string{"@vercel/queue", "queue-oldest"}
+// The releases of the client that the tests run, by the names they are installed by.
+const (
+	sdkNewest = "queue-newest"  // 0.11.0
+	sdkMiddle = "@vercel/queue" // 0.6.0
+	sdkOldest = "queue-oldest"  // 0.1.1
+)
+
+var sdkReleases = []string{sdkNewest, sdkMiddle, sdkOldest}
 
 // TestSDK runs the unmodified npm package @vercel/queue against three nodes: whole, without one zone, and without a majority.
 func TestSDK(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
-	c, nodes := wholeSDK(t, sdkReleases[0], 68)
+	c, nodes := wholeSDK(t, sdkNewest, 68)
 	runNode(t, "large.test.mjs", 2, nodes)
 	c.EqualHashes()
 
@@ -42,7 +48,7 @@ func TestSDK(t *testing.T) {
 func TestOldestSDK(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
-	c, _ := wholeSDK(t, sdkReleases[1], 53)
+	c, _ := wholeSDK(t, sdkOldest, 53)
 	c.EqualHashes()
 }
 

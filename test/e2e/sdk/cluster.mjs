@@ -1,5 +1,5 @@
 // What the tests share: where the cluster is, clients of it, and its clock.
-import * as newest from "@vercel/queue";
+import * as newest from "queue-newest";
 
 const { BufferTransport, StreamTransport } = newest;
 

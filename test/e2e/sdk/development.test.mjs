@@ -4,7 +4,7 @@ import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { test } from "node:test";
-import { experimental_sendBatch, handleCallback, send } from "@vercel/queue";
+import { experimental_sendBatch, handleCallback, send } from "queue-newest";
 import { gate, nodes } from "./cluster.mjs";
 
 const [{ url }] = nodes;

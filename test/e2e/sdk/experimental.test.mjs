@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { test } from "node:test";
-import { BufferTransport, ConcurrencyCoalescedPendingError, QueueClient } from "@vercel/queue";
+import { BufferTransport, ConcurrencyCoalescedPendingError, QueueClient } from "queue-newest";
 import { advance, client, collect, gate, HandlerError, nodes } from "./cluster.mjs";
 
 const node = nodes.at(-1);

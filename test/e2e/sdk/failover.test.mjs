@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
-import * as newest from "@vercel/queue";
+import * as newest from "queue-newest";
 import * as oldest from "queue-oldest";
 import { advance, clientOf, HandlerError, nodes } from "./cluster.mjs";
 

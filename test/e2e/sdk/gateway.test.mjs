@@ -4,7 +4,7 @@ import { test } from "node:test";
 import { clientOf, collect, gate, HandlerError, nodes } from "./cluster.mjs";
 
 // TERCET_SDK names the version of the client.
-const sdk = await import(process.env.TERCET_SDK ?? "@vercel/queue");
+const sdk = await import(process.env.TERCET_SDK ?? "queue-newest");
 const { MessageNotFoundError } = sdk;
 const client = (node, options) => clientOf(sdk, node, options);
 const binary = (node) => client(node, { transport: new sdk.BufferTransport() });
@@ -144,7 +144,7 @@ test("two gateways, many clients: each message once", async () => {
 
 // The oldest client has no batches, and cannot send streams from Node.js.
 const newest = Boolean(queue.experimental_sendBatch);
-if (newest) test("a concurrency key and a hold are refused, and nothing is stored", async () => {
+if (sdk.ConcurrencyCoalescedPendingError) test("a concurrency key and a hold are refused, and nothing is stored", async () => {
   const t = topic();
   for (const options of [{ experimental_concurrencyKey: "k" }, { experimental_hold: { consumerGroup: "g" } }]) {
     await assert.rejects(queue.send(t, "x", options), /the gateway does not support Vqs-/);

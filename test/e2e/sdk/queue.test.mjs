@@ -3,14 +3,14 @@ import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
 import { advance, clientOf, collect, gate, HandlerError, nodes } from "./cluster.mjs";
 
-const release = process.env.TERCET_SDK ?? "@vercel/queue";
+const release = process.env.TERCET_SDK ?? "queue-newest";
 const sdk = await import(release);
 const { BadRequestError, InvalidLimitError, MessageNotAvailableError, MessageNotFoundError, TooManyRequestsError } = sdk;
 const client = (node, options) => clientOf(sdk, node, options);
 const binary = (node) => client(node, { transport: new sdk.BufferTransport() });
 const streaming = (node) => client(node, { transport: new sdk.StreamTransport() });
 // The oldest release cannot send streams from Node.js, and knows neither batches, nor where a group starts, nor 429.
-const newest = release === "@vercel/queue";
+const newest = release !== "queue-oldest";
 const prefix = newest ? "sdk" : "oldest";
 
 // The client warns of what it swallows; a test that expects it looks at the warnings, all others want none.

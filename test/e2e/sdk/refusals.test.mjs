@@ -5,13 +5,29 @@
 // never get to see them.
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
-import { InternalServerError, TooManyRequestsError } from "@vercel/queue";
-import { client, nodes } from "./cluster.mjs";
+import { clientOf, nodes } from "./cluster.mjs";
+
+const sdk = await import(process.env.TERCET_SDK ?? "queue-newest");
+const { InternalServerError, TooManyRequestsError } = sdk;
+const client = (node, options) => clientOf(sdk, node, options);
+
+// An error's message is the response body in release 0.6, and the body's `error` in 0.11. bodies finds the body by either.
+const bodies = new Map();
+const { fetch } = globalThis;
+globalThis.fetch = async (...request) => {
+  const response = await fetch(...request);
+  if (response.status >= 400) {
+    const text = await response.clone().text();
+    const body = JSON.parse(text);
+    bodies.set(text, body).set(body.error, body);
+  }
+  return response;
+};
 
 // understood checks that the client understood a refusal, or an unknown outcome, as what it is, and returns the body.
 function understood(e, ...types) {
   assert.ok(types.some((type) => e.constructor === type), `${e.constructor.name}: ${e.message}`);
-  const body = JSON.parse(e.message);
+  const body = bodies.get(e.message);
   assert.equal(body.outcome, e instanceof TooManyRequestsError ? "none" : "unknown");
   return body;
 }
@@ -30,7 +46,7 @@ const states = {
       test(`${code}: a receive`, () =>
         assert.rejects(queue.receive(`refused-${code}`, "g", assert.fail), (e) => {
           assert.ok(e instanceof TooManyRequestsError || e instanceof InternalServerError, `${e.constructor.name}: ${e.message}`);
-          return JSON.parse(e.message).outcome === "none";
+          return bodies.get(e.message).outcome === "none";
         }),
       );
     }
