@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -70,6 +71,7 @@ type keyedModelMessage struct {
 	state             MessageState // StateAny before the first delivery
 	until             int64        // the end of the lease, or when the retry is due
 	attempts          uint32
+	removed           bool // by XDEL or a purge
 	d                 Delivery
 }
 
@@ -155,7 +157,7 @@ func (m *keyedModel) takeTurn(key string, now int64) {
 }
 
 // TestKeyedModel compares every delivery of a keyed group with the model's, through retries, expiry, dead letters, deployments, changes
-// of settings and restarts.
+// of settings, seeks, purges and restarts.
 func TestKeyedModel(t *testing.T) {
 	eachKeyedSeed(t, func(t *testing.T, r *rand.Rand) {
 		l := openTest(t, Options{residentSlots: oneOf(r, -1, 0), pageShift: 2, RecentBytes: oneOf[int64](r, -1, 0)})
@@ -249,10 +251,24 @@ func TestKeyedModel(t *testing.T) {
 			case op < 83:
 				if x := m.messages[at]; x.state == StateAny {
 					l.do(&StreamDelete{Key: "t", IDs: []StreamID{x.d.Stream}})
-					x.state = StateAcknowledged
+					x.state, x.removed = StateAcknowledged, true
 				}
 			case op < 84:
 				configure()
+			case op == 88:
+				l.do(&GroupSet{Topic: "t", Group: "g", Seek: true})
+				clear(m.turns)
+				for _, x := range m.messages {
+					if x.state != StateParked && !x.removed {
+						x.state, x.attempts = StateAny, 0
+					}
+				}
+			case op == 89 && r.IntN(3) == 0:
+				l.do(&Purge{Topic: "t"})
+				clear(m.turns)
+				for _, x := range m.messages {
+					x.state, x.removed = StateAcknowledged, true
+				}
 			case op < 86:
 				l.checkpoint()
 			case op < 87:
@@ -269,7 +285,7 @@ func TestKeyedModel(t *testing.T) {
 }
 
 // TestKeyedReplicasAgree applies every command that touches a keyed group to two replicas. One keeps its index. The other evicts chunks,
-// restarts, and loses its caches at random. No result and no hash may differ.
+// restarts, installs snapshots and loses its caches at random. No result and no hash may differ.
 func TestKeyedReplicasAgree(t *testing.T) {
 	eachKeyedSeed(t, func(t *testing.T, r *rand.Rand) {
 		o := Options{pageShift: 2, scanLimit: oneOf(r, 3, 1000), lookAhead: oneOf(r, 6, 1000)}
@@ -333,7 +349,7 @@ func TestKeyedReplicasAgree(t *testing.T) {
 					&Parked{Topic: topic, Group: "g", Op: oneOf(r, Redrive, Redrive, Drop), Max: 10}))
 			case op < 79:
 				do(oneOf[Command](r, &GroupSet{Topic: "t", Group: "g", Settings: settings()}, &GroupSet{Topic: "t", Group: "g", Settings: settings()},
-					&GroupSet{Topic: "t", Group: "g", Seek: true}, &KeyCopy{From: "t", To: "copy", Replace: true},
+					&GroupSet{Topic: "t", Group: "g", Seek: true}, &KeyCopy{From: "t", To: "copy", Replace: true}, &Purge{Topic: topic},
 					&StreamGroup{Op: GroupSetID, Key: "t", Group: "g", ID: d.Stream, EntriesRead: -1}))
 			case op < 83:
 				q := Query{Kind: oneOf(r, QueryPeek, QueryGroupKeys, QueryNewestUndelivered, QueryDue), Topic: "t", Group: "g", Max: 5, Now: a.now.Cluster + 4000}
@@ -353,6 +369,13 @@ func TestKeyedReplicasAgree(t *testing.T) {
 				if b.checkpoint(); r.IntN(2) == 0 {
 					b.close()
 					b.open()
+				}
+			case op < 90:
+				a.checkpoint()
+				if index, _ := a.e.StateHash(); b.e.Durable().Index < index {
+					if err := install(b.e, a.e, new(atomic.Uint64)); err != nil {
+						t.Fatal(err)
+					}
 				}
 			default:
 				a.pass(oneOf(r, time.Millisecond, time.Second, 4*time.Second))

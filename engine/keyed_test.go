@@ -82,6 +82,45 @@ func TestOrderedKeyWaitsForItsFailingMessage(t *testing.T) {
 	want(t, "XREADGROUP", l.do(&StreamReadGroup{Group: "g", Consumer: "c", Streams: []StreamPosition{{Key: "t", New: true}}}).Code, errs.KeyedGroup)
 }
 
+// A plain group that becomes ordered waits for the leases that a key has, and retries them in publish order.
+func TestLiveGroupBecomesOrdered(t *testing.T) {
+	l := openBacklog(t, KeyLevel, Options{}, GroupSettings{})
+	set := func(ordered bool) {
+		l.do(&GroupSet{Topic: "t", Group: "g", Settings: &GroupSettings{Ordered: ordered}, Only: OnlyOrdered})
+	}
+	l.send(HeaderKey, "a", "a", "a", "a", "b")
+	ds, _ := l.take(2)
+	set(true)
+	l.settle(Settle{Op: Release}, ds[1])
+	others, got := l.take(10)
+	want(t, "while a0 is leased", got, "b4")
+	l.settle(Settle{Op: Acknowledge}, others...)
+	l.pass(time.Second)
+	l.settle(Settle{Op: Release}, ds[0])
+	for _, next := range []string{"a0", "a1"} {
+		ds, got = l.take(10)
+		want(t, "retry", got, next)
+		l.settle(Settle{Op: Acknowledge}, ds...)
+	}
+	set(false)
+	_, got = l.take(10)
+	want(t, "plain again", got, "a2 a3")
+}
+
+// Messages that are acknowledged behind a blocked key do not count against the topic's depth limit.
+func TestBlockedKeyDoesNotFillTheTopic(t *testing.T) {
+	l := openBacklog(t, KeyLevel, Options{}, GroupSettings{Ordered: true})
+	l.do(&TopicSet{Topic: "t", Settings: &TopicSettings{DropAcknowledged: true, DepthMax: 3}})
+	l.send(HeaderKey, "a", "a")
+	l.take(1)
+	for i := range 10 {
+		l.send(HeaderKey, "b")
+		ds, got := l.take(10)
+		want(t, "delivered", got, fmt.Sprint("b", 2+i))
+		l.settle(Settle{Op: Acknowledge}, ds...)
+	}
+}
+
 func TestFairKeysTakeTurns(t *testing.T) {
 	l := openBacklog(t, KeyLevel, Options{}, GroupSettings{Fair: true})
 	l.send(HeaderKey, slices.Repeat([]string{"a"}, 100)...)

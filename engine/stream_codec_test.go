@@ -125,7 +125,6 @@ func TestStreamCodec(t *testing.T) {
 		&Exec{Ops: []ExecOp{{Command: &Tick{}}}},
 		&Exec{Ops: []ExecOp{{Command: &StreamAdd{Fields: fieldsOf("odd")}}}},
 		&TopicSet{Settings: &TopicSettings{}, Only: OnlyOrdered},
-		&GroupSet{Settings: &GroupSettings{}, Only: 1 << settingMasks},
 		&Exec{Ops: []ExecOp{{Command: &StreamReadGroup{Streams: []StreamPosition{{New: true}}, Park: true}}}},
 		&StreamReadGroup{Streams: []StreamPosition{{New: true}, {}}, Park: true},
 		&StreamReadGroup{Streams: []StreamPosition{{New: true}}, Claim: true, Park: true},

@@ -50,6 +50,6 @@ func TestSDKExperimental(t *testing.T) {
 	harness.InstallPackages(t, "sdk")
 	c := harness.Start(t, harness.Options{Args: []string{"--virtual-clock", "--push-allow", "127.0.0.0/8"}})
 	followers, leader := c.Followers()
-	runNode(t, "experimental.test.mjs", 8, sdkNodes(leader, followers...))
+	runNode(t, "experimental.test.mjs", 9, sdkNodes(leader, followers...))
 	c.EqualHashes()
 }

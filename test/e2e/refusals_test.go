@@ -87,6 +87,9 @@ func TestSDKRefusals(t *testing.T) {
 	}
 	unknown = append(unknown, ownDeadline)
 	open := serve(server.Options{})
-	runNode(t, "refusals.test.mjs", 3*len(refused)+2*len(unknown)+3, "TERCET_STATE=each refusal", "TERCET_NODES=open="+open,
-		"TERCET_LIMITED="+serve(server.Options{Authorizer: tokens}), "TERCET_REFUSED="+strings.Join(refused, ","), "TERCET_UNKNOWN="+strings.Join(unknown, ","))
+	limited := serve(server.Options{Authorizer: tokens})
+	for _, release := range []string{sdkNewest, sdkMiddle} {
+		runNode(t, "refusals.test.mjs", 3*len(refused)+2*len(unknown)+3, "TERCET_SDK="+release, "TERCET_STATE=each refusal", "TERCET_NODES=open="+open,
+			"TERCET_LIMITED="+limited, "TERCET_REFUSED="+strings.Join(refused, ","), "TERCET_UNKNOWN="+strings.Join(unknown, ","))
+	}
 }

@@ -63,6 +63,16 @@ test("without re-runs the acknowledgement is refused, and the redelivery covers 
   assert.deepEqual(refusals.map((error) => error.coalescedCount), [2]);
 });
 
+test("an ordered group retries a key's message before it delivers the next", async () => {
+  await createGroup("ordered", { ordered: true });
+  const headers = (key) => ({ "Tercet-Key": key });
+  await queue.send("ordered", "a1", { headers: headers("a") });
+  await queue.sendBatch("ordered", ["a2", "b1"].map((payload) => ({ payload, headers: headers(payload[0]) })));
+  await queue.receive("ordered", "g", () => Promise.reject(new HandlerError()), { retry: () => ({ afterSeconds: 0 }) });
+  const got = (await collect(queue, "ordered", "g")).map((m) => m.payload);
+  assert.deepEqual([got.slice(0, 2).sort(), got.slice(2)], [["a1", "b1"], ["a2"]]);
+});
+
 test("handoffs do not count against maxDeliveries", async () => {
   await createGroup("polled-handoff", { maxDeliveries: 3 });
   await queue.send("polled-handoff", "job");

@@ -64,16 +64,17 @@ const states = {
         assert.rejects(until(() => limited.send("limited", "four")), (e) => understood(e, TooManyRequestsError).code === code));
     }
     test("a full topic", async () => {
-      const response = await fetch(new URL("/v1/topics/full", node.url), {
+      const full = `full-${process.pid}`;
+      const response = await fetch(new URL(`/v1/topics/${full}`, node.url), {
         method: "PUT",
         headers: { "Content-Type": "application/json" },
         body: JSON.stringify({ depthMax: 1 }),
       });
       assert.equal(response.status, 200, await response.text());
-      await queue.send("full", 1);
+      await queue.send(full, 1);
       const refused = (e) => understood(e, TooManyRequestsError).code === "topic_full";
-      await assert.rejects(queue.send("full", 2), refused);
-      await assert.rejects(queue.experimental_sendBatch("full", [{ payload: 3 }]), refused);
+      await assert.rejects(queue.send(full, 2), refused);
+      await assert.rejects(queue.experimental_sendBatch(full, [{ payload: 3 }]), refused);
     });
   },
   "zone away"(node, name) {
