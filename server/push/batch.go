@@ -42,7 +42,7 @@ func (l *lane) startBatches(ds []engine.Delivery, bare bool, granted time.Time) 
 	sub := l.feed.sub
 	var together []engine.Delivery
 	for _, d := range ds {
-		if d.Count >= aloneFrom || d.Count > 1 && int64(d.Count) == sub.MaxDeliveries {
+		if attempt := int64(d.Count) - int64(d.Handoffs); attempt >= aloneFrom || attempt > 1 && attempt == sub.MaxDeliveries {
 			l.startBatch([]engine.Delivery{d}, bare, l.feed.ep.enter(false), granted)
 		} else {
 			together = append(together, d)
@@ -143,7 +143,7 @@ func (b *batch) keepLeases(granted time.Time) (stop func(), valid func() bool) {
 	var keeper sync.WaitGroup
 	keeper.Go(func() {
 		for waitUntil(ctx, nil, time.Now().Add(lease/3)) == nil {
-			if next := time.Now().Add(lease); b.settle(engine.Settle{Op: engine.Extend, Visibility: lease}, receipts) {
+			if next := time.Now().Add(lease); b.settle(engine.Settle{Op: engine.Extend, Visibility: lease}, receipts) != nil {
 				mu.Lock()
 				if time.Now().Before(until) { // an extension does not revive them
 					until = next
@@ -248,24 +248,35 @@ func (b *batch) finish(results map[string]result, failed result) {
 		byResult[r] = append(byResult[r], receipt)
 	}
 	for r, receipts := range byResult {
-		s := engine.Settle{Op: engine.Release, Visibility: r.delay, Reason: r.reason[:min(len(r.reason), limits.ReasonBytesMax)]}
 		if r.acknowledged {
-			s = engine.Settle{Op: engine.Acknowledge}
+			b.acknowledge(receipts)
+		} else {
+			b.settle(engine.Settle{Op: engine.Release, Visibility: r.delay, Reason: r.reason[:min(len(r.reason), limits.ReasonBytesMax)]}, receipts)
 		}
-		b.settle(s, receipts)
 	}
 }
 
-// settle changes leases and reports whether the command was applied. Where it was not, they run out.
-func (b *batch) settle(s engine.Settle, receipts []engine.Receipt) bool {
+// acknowledge acknowledges messages. One into which others were coalesced is handed off instead: its next delivery covers them.
+func (b *batch) acknowledge(receipts []engine.Receipt) {
+	var rerun []engine.Receipt
+	for i, code := range b.settle(engine.Settle{Op: engine.Acknowledge}, receipts) {
+		if code == errs.CoalescedPending {
+			rerun = append(rerun, receipts[i])
+		}
+	}
+	b.settle(engine.Settle{Op: engine.HandOff}, rerun)
+}
+
+// settle changes leases and returns the result for each, or nil if the command failed. The leases then run out.
+func (b *batch) settle(s engine.Settle, receipts []engine.Receipt) []errs.Code {
 	if len(receipts) == 0 {
-		return true
+		return nil
 	}
 	sub := b.feed.sub
 	s.Topic, s.Group, s.Deployment, s.Receipts = b.lane.topic, sub.Group, sub.Deployment, receipts
-	_, err := b.d.backend.Propose(context.Background(), raft.Proposal{Command: s.AppendTo(nil), Timeout: laneTimeout})
+	reply, err := b.d.backend.Propose(context.Background(), raft.Proposal{Command: s.AppendTo(nil), Timeout: laneTimeout})
 	if err != nil {
 		b.d.log.Debug("the leases of a batch could not be changed and run out instead", "subscription", sub.ID, "error", err)
 	}
-	return err == nil
+	return reply.Codes
 }

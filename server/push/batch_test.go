@@ -3,6 +3,7 @@ package push
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -37,7 +38,10 @@ func TestBatchFormatAndResults(t *testing.T) {
 		r.publish("t", ""),
 		r.publish("t", strings.Repeat("x", 101)),
 	}
-	sub := r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, BatchSize: n64(10), InlineBytesMax: n64(100), MaxDeliveries: n64(2), Park: true})
+	// The clock does not wait for responses, so the lease has to outlast every advance.
+	sub := r.create(wire.Subscription{
+		Topic: "t", ConsumerGroup: "g", URL: app.URL, BatchSize: n64(10), InlineBytesMax: n64(100), MaxDeliveries: n64(2), Park: true, LeaseSeconds: n64(3600),
+	})
 	p := app.next()
 	events := p.events(t)
 	if len(events) != len(ids) {
@@ -75,7 +79,7 @@ func TestBatchFormatAndResults(t *testing.T) {
 	}
 	r.acknowledged("t", "g", 4)
 	app.none()
-	r.advance(1000 * time.Second)
+	r.advance(940 * time.Second)
 	app.next().reply(200, "", fmt.Sprintf(`{"results":[{"id":%q,"status":"retry","error":"no such user"}]}`, ids[1]))
 	until(t, "the dead letter", func() error {
 		if m, err := r.Story(t.Context(), "t", ids[1], false); err != nil || m.Groups[0].State != "parked" || m.Groups[0].LastError != "no such user" {
@@ -117,6 +121,68 @@ func TestBatchesOfABacklog(t *testing.T) {
 	take(240)
 	r.advance(61 * time.Second)
 	take(300)
+}
+
+// keysOf returns the key and the payload of each event of a request.
+func keysOf(t *testing.T, p *pushed) string {
+	t.Helper()
+	var list []string
+	for _, e := range p.events(t) {
+		list = append(list, e.text("tercetkey")+":"+e.text("data"))
+	}
+	slices.Sort(list)
+	return strings.Join(list, " ")
+}
+
+func TestBatchesOfAnOrderedGroup(t *testing.T) {
+	r, app := newRig(t), newEndpointServer(t)
+	ids := map[string]string{}
+	for _, body := range []string{"a1", "a2", "b1", "b2"} {
+		ids[body] = r.publish("t", body, "Content-Type", "text/plain", wire.HeaderKey, body[:1])
+	}
+	r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, BatchSize: n64(10), Ordered: true, LeaseSeconds: n64(3600)})
+	next := func(want string) *pushed {
+		t.Helper()
+		p := app.next()
+		if got := keysOf(t, p); got != want {
+			t.Fatalf("pushed %s, want %s", got, want)
+		}
+		return p
+	}
+	next("a:a1 b:b1").reply(200, "", fmt.Sprintf(`{"results":[{"id":%q,"status":"retry","retryAfterSeconds":1000},{"id":%q,"status":"ack"}]}`, ids["a1"], ids["b1"]))
+	next("b:b2").reply(204)
+	r.acknowledged("t", "g", 2)
+	r.advance(1001 * time.Second)
+	next("a:a1").reply(204)
+	next("a:a2").reply(204)
+	r.acknowledged("t", "g", 4)
+}
+
+// A message into which another was coalesced is delivered again at once, and that does not count against maxDeliveries.
+func TestBatchRerunsACoalescedMessage(t *testing.T) {
+	r, app := newRig(t), newEndpointServer(t)
+	publish := func(body string) { r.publish("t", body, "Content-Type", "text/plain", wire.HeaderConcurrencyKey, "k") }
+	publish("first")
+	r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, BatchSize: n64(10), MaxDeliveries: n64(2), LeaseSeconds: n64(3600)})
+	for rerun := range uint64(4) {
+		p := app.next()
+		var handoffs uint64
+		json.Unmarshal(p.events(t)[0]["vqsexperimentalhandoffcount"], &handoffs)
+		if keysOf(t, p) != "k:first" || handoffs != rerun {
+			t.Fatalf("delivery %d: %s", rerun+1, p.body)
+		}
+		if rerun < 3 {
+			publish("coalesced")
+			until(t, "the coalescing", func() error {
+				if g := r.group("t", "g"); g.Acknowledged != rerun+1 {
+					return fmt.Errorf("%d acknowledged", g.Acknowledged)
+				}
+				return nil
+			})
+		}
+		p.reply(204)
+	}
+	r.acknowledged("t", "g", 4)
 }
 
 func TestBatchSizeIsChecked(t *testing.T) {

@@ -34,7 +34,9 @@ type batchEvent struct {
 	MessageID     string `json:"vqsmessageid"`
 	Region        string `json:"vqsregion"`
 	DeliveryCount uint32 `json:"vqsdeliverycount"`
+	Handoffs      uint16 `json:"vqsexperimentalhandoffcount,omitempty"`
 	ExpiresAt     string `json:"vqsexpiresat,omitempty"`
+	Key           string `json:"tercetkey,omitempty"`
 	TraceParent   string `json:"traceparent,omitempty"`
 	TraceState    string `json:"tracestate,omitempty"`
 	// Headers is a JSON object in a string, because an attribute cannot be an object.
@@ -50,7 +52,7 @@ func (b *batch) event(d *engine.Delivery) batchEvent {
 	e := batchEvent{
 		SpecVersion: "1.0", Type: eventV2Beta, Source: "/topic/" + topic + "/consumer/" + group, ID: id, Time: timeText(d.PublishedAt),
 		Topic: topic, Group: group, MessageID: id, Region: b.d.region, DeliveryCount: d.Count, ExpiresAt: timeText(d.ExpiresAt),
-		ContentType: cmp.Or(d.ContentType, wire.MediaOctets),
+		Handoffs: d.Handoffs, Key: engine.MessageKey(d.Headers), ContentType: cmp.Or(d.ContentType, wire.MediaOctets),
 	}
 	if len(d.Headers) > 0 {
 		headers := make(map[string]string, len(d.Headers))
