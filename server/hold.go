@@ -46,12 +46,16 @@ func holdOf(h http.Header, m *engine.NewMessage) (*hold, *errs.Error) {
 func (x *exchange) beginHold(h *hold) *errs.Error {
 	available, e := x.s.wantKeys(wire.HeaderHoldGroup)
 	if available && !x.principal.Allows(Receive, x.topic) {
-		return errs.New(errs.Forbidden, "a hold needs a token that may also receive from the topic")
+		return holdForbidden()
 	}
 	if available {
 		x.hold = h
 	}
 	return e
+}
+
+func holdForbidden() *errs.Error {
+	return errs.New(errs.Forbidden, "a hold needs a token that may also receive from the topic")
 }
 
 // withHold returns the command that publishes a message and takes the request's hold, if it has one.

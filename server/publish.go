@@ -16,7 +16,7 @@ import (
 // send answers POST /api/v3/topic/{topic}: one message.
 func (x *exchange) send() {
 	head, e := x.sendHead()
-	if e == nil && head.hold != nil {
+	if e == nil && head.hold != nil && !x.regional.deferring() { // a deferred message cannot be leased to its publisher
 		e = x.beginHold(head.hold)
 	}
 	if e != nil {

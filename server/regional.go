@@ -65,7 +65,7 @@ func (r *regional) prepare(m engine.NewMessage, index int, size int64, head []by
 	}
 	switch {
 	case r.home != nil:
-		if e := checkResidency([]string{r.header(head, wire.HeaderResidency)}, r.home.Region); e != nil {
+		if e := checkResidency(r.values(head, wire.HeaderResidency), r.home.Region); e != nil {
 			return m, e
 		}
 		m = r.envelope.Wrap(m)
@@ -87,15 +87,23 @@ func (r *regional) prepare(m engine.NewMessage, index int, size int64, head []by
 	return m, nil
 }
 
-// header returns a header of the message: from its head in a batch, else from the request.
-func (r *regional) header(head []byte, name string) string {
+// values returns the values of a header of the message: from its head in a batch, else from the request.
+func (r *regional) values(head []byte, name string) (values []string) {
 	if r.x.op != opBatch {
-		return r.x.r.Header.Get(name)
+		return r.x.r.Header[name]
 	}
 	for line := range bytes.Lines(head) {
 		if len(line) > len(name) && line[len(name)] == ':' && bytes.EqualFold(line[:len(name)], []byte(name)) {
-			return string(bytes.TrimSpace(line[len(name)+1:]))
+			values = append(values, string(bytes.TrimSpace(line[len(name)+1:])))
 		}
+	}
+	return values
+}
+
+// header returns the first value of a header of the message.
+func (r *regional) header(head []byte, name string) string {
+	if values := r.values(head, name); len(values) > 0 {
+		return values[0]
 	}
 	return ""
 }

@@ -152,13 +152,6 @@ func (x *exchange) publishForNeighbour(home *region.Neighbour) {
 		x.fail(e)
 		return
 	}
-	// A deferred message cannot be leased to its publisher.
-	r.Header = r.Header.Clone()
-	for name := range r.Header {
-		if strings.HasPrefix(name, "Vqs-Hold-") {
-			delete(r.Header, name)
-		}
-	}
 	x.regional.home = home
 	x.regional.envelope = region.Envelope{Topic: x.topic, Caller: caller, AllZones: r.Header.Get(wire.HeaderDurability) == "all"}
 	x.r, x.topic = &r, home.Outbox()
@@ -175,6 +168,8 @@ func (x *exchange) authorizeAs(policy *region.Policy) (caller string, e *errs.Er
 		return region.CallerOf(nil), x.authorizeHere(Publish | auth.Region | Admin)
 	case !p.Allows(Publish, x.topic):
 		return "", forbidden(Publish, x.topic)
+	case x.r.Header[wire.HeaderHoldGroup] != nil && !p.Allows(Receive, x.topic):
+		return "", holdForbidden()
 	}
 	x.principal = p
 	return region.CallerOf(p), x.countRequest()

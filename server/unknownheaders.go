@@ -32,8 +32,7 @@ func unknownHeader(name string) bool {
 	switch name {
 	case wire.HeaderRetention, wire.HeaderDelay, wire.HeaderIdempotencyKey, wire.HeaderDeployment,
 		wire.HeaderMaxMessages, wire.HeaderVisibility, wire.HeaderMaxConcurrency, wire.HeaderCursorFallback,
-		"Vqs-Experimental-Concurrency-Key", "Vqs-Experimental-If-Coalesced", "Vqs-Experimental-Handoff",
-		"Vqs-Hold-Consumer-Group", "Vqs-Hold-Visibility-Timeout-Seconds",
+		wire.HeaderConcurrencyKey, wire.HeaderIfCoalesced, wire.HeaderHandoff, wire.HeaderHoldGroup, wire.HeaderHoldVisibility,
 		"Vqs-Client-Ts": // the time of sending, for Vercel's telemetry
 		return false
 	}

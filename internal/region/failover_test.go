@@ -13,9 +13,11 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/certs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/region"
+	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"
 )
@@ -146,6 +148,25 @@ func TestLostResponsesDoNotDuplicate(t *testing.T) {
 	home.wantBodies("t", "c")
 }
 
+// A former leader's last receive can be applied after the new leader has begun its pass.
+func TestLeasesOfAFormerLeaderDoNotReorder(t *testing.T) {
+	t.Parallel()
+	home, away := pair(t, nil)
+	home.stop()
+	away.await("the outage", func(n wire.Neighbour) bool { return n.State == wire.NeighbourDown })
+	away.batch("t", "", "a", "", "b").want(200, "deferred")
+	receive := engine.Receive{Topic: limits.OutboxPrefix + "iad1", Group: region.Group, Max: 1, Visibility: time.Hour, Existing: true}
+	harness.Until(t, time.Minute, "the pass to begin", func() error {
+		if reply, err := away.node.Raft.Propose(t.Context(), raft.Proposal{Command: receive.AppendTo(nil)}); len(reply.Deliveries) == 0 {
+			return fmt.Errorf("%v, %w", reply.Code, err)
+		}
+		return nil
+	})
+	home.start()
+	away.awaitRelocation(0)
+	home.wantBodies("t", "a b")
+}
+
 func TestRightsAreThoseOfTheHome(t *testing.T) {
 	t.Parallel()
 	home, away := pair(t, func(home, away *site) {
@@ -157,6 +178,7 @@ func TestRightsAreThoseOfTheHome(t *testing.T) {
 		t.Helper()
 		away.send("shop", "orders", "ok").want(accepted, "")
 		away.send("shop", "bills", "no").want(403, "forbidden")
+		away.send("shop", "orders", "no", wire.HeaderHoldGroup, "g").want(403, "a hold needs")
 		for _, token := range []string{"", "stranger", "reader", "cle1"} {
 			away.send(token, "orders", "no").want(401, "unauthorized")
 		}
@@ -231,6 +253,7 @@ func TestStrictResidency(t *testing.T) {
 	away.send("", "public", "no", wire.HeaderResidency, "strict").want(429, "the request has strict residency")
 	away.send("", "public", "no", wire.HeaderResidency, "Strict").want(400, "invalid_header")
 	away.batch("public", "tercet-residency: strict\n", "no", "", "ok").want(200, `"region_unavailable"`).want(200, `"deferred"`)
+	away.batch("public", "tercet-residency: failover\ntercet-residency: strict\n", "no").want(200, `"region_unavailable"`)
 
 	home.cfg.Failover.Residency = wire.ResidencyStrict
 	home.start()
@@ -282,7 +305,12 @@ func TestQuotaAndDeadLetters(t *testing.T) {
 	away.manage("GET", parked+"?body=false", "").want(200, "message_too_large").want(200, "small")
 	home.manage("PATCH", "/v1/topics/shallow", `{"depthMax":0}`)
 	home.manage("PATCH", "/v1/topics/small", `{"messageBytesMax":0}`)
+
+	// A redriven message waits like any other, through an outage and a new leader.
+	home.stop()
 	away.manage("POST", parked+"/redrive", `{"all":true}`)
+	away.stop()
+	startAll(home, away)
 	away.awaitRelocation(0)
 	home.wantBodies("shallow", "s1 s2 s3")
 	home.wantBodies("small", body)

@@ -90,6 +90,9 @@ func (r *Router) Probe(ctx context.Context) (Probe, error) {
 
 // Policy returns the policy of the local region.
 func (r *Router) Policy(ctx context.Context) (Entries, error) {
+	if err := r.o.Tokens.Ready(); err != nil { // the policy would lack the stored tokens
+		return nil, err
+	}
 	strict, err := readTable(residencyTable, r.linearizable(ctx))
 	if err != nil {
 		return nil, err
@@ -262,6 +265,9 @@ func (p *Policy) certified(state *tls.ConnectionState) bool {
 	return err == nil
 }
 
+// deferralLevel is the feature level from which every node counts the quota, relocates, and hides the outbox from consumers.
+const deferralLevel = 3
+
 // CheckDeferral returns an error if messages of the neighbour's topic must not be stored here.
 func (n *Neighbour) CheckDeferral(p *Policy, topic string) *errs.Error {
 	switch state, cause := n.state(); {
@@ -269,6 +275,10 @@ func (n *Neighbour) CheckDeferral(p *Policy, topic string) *errs.Error {
 		return StrictError(n.Region, "the cluster")
 	case p.strictTopics[topic]:
 		return StrictError(n.Region, "the topic")
+	case n.router.node.FeatureLevel() < deferralLevel:
+		e := errs.New(errs.RegionUnavailable, "region %s is unavailable, and deferring its messages needs feature level %d in region %s", n.Region, deferralLevel, n.router.o.Region)
+		e.Hint = "upgrade every node of the neighbouring region, then run tercet cluster finalize there"
+		return e
 	case state == wire.NeighbourRejecting: // it is running, and its policy may have changed
 		e := errs.New(errs.RegionUnavailable, "region %s rejects the requests of region %s", n.Region, n.router.o.Region).With(cause)
 		e.Hint = "correct --neighbour or --neighbour-token-file; tercet region status shows the error"

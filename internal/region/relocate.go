@@ -69,6 +69,8 @@ type pass struct {
 	// receivedAt is when the messages in hand were received.
 	receivedAt time.Time
 	progressed bool
+	// leases is the number of messages that were received and not settled.
+	leases int64
 
 	// results guards the fields below while topics are being sent.
 	results sync.Mutex
@@ -106,9 +108,6 @@ func (p *pass) run(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("read the outbox: %w", err)
 		}
-		if b, err := p.backlog(); err != nil || b.leased > 0 { // such as by a former leader
-			return cmp.Or(err, errors.New("some messages are still leased"))
-		}
 		p.relocationError.Store(nil)
 		wait = idleWait
 	}
@@ -130,14 +129,23 @@ func (p *pass) rewind(ctx context.Context) error {
 	return err
 }
 
+// receive leases the next messages. It fails if others are leased outside this pass, such as by a former leader's last receive:
+// they may precede these.
 func (p *pass) receive(ctx context.Context, wait time.Duration) ([]engine.Delivery, error) {
 	command := engine.Receive{Topic: p.Outbox(), Group: Group, Max: BatchMax, Visibility: lease, Existing: true}
 	reply, err := p.router.node.Propose(ctx, raft.Proposal{Command: command.AppendTo(nil), Wait: wait, Timeout: wait + commandTimeout})
 	if err == nil && reply.Code != errs.OK {
 		err = errs.Of(reply.Code)
 	}
+	if err != nil {
+		return nil, err
+	}
 	p.receivedAt = time.Now()
-	return reply.Deliveries, err
+	p.leases += int64(len(reply.Deliveries))
+	if b, err := p.backlog(); err != nil || b.leased > p.leases {
+		return nil, cmp.Or(err, errors.New("a former leader has leased some messages"))
+	}
+	return reply.Deliveries, nil
 }
 
 // age is the time since a message was published, by this cluster's clock alone.
@@ -181,6 +189,7 @@ func (p *pass) settle(ctx context.Context) error {
 		if _, err := p.router.propose(ctx, &engine.Settle{Topic: p.Outbox(), Group: Group, Op: engine.Release, Reason: reason, Receipts: receipts}); err != nil {
 			return fmt.Errorf("park refused messages: %w", err)
 		}
+		p.leases -= int64(len(receipts))
 	}
 	if len(p.done) == 0 {
 		return nil
@@ -193,6 +202,7 @@ func (p *pass) settle(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("delete relocated messages: %w", err)
 	}
+	p.leases -= int64(len(p.done))
 	var freed Amount
 	for i, code := range reply.Codes {
 		if code == errs.OK { // else it has expired, or a seek has made it deliverable again

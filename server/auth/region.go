@@ -36,8 +36,8 @@ func (a *Authenticator) Resume(id string) (*Principal, error) {
 	name, _, _ := strings.Cut(id, " ")
 	if i := a.issuers[name]; i != nil {
 		p := &Principal{Name: id, scopes: i.scopes, limits: i.config.Limits, key: id}
-		if i.config.ScopesClaim != "" { // the other region has checked the claim
-			p.scopes = []Scope{{Access: Publish}}
+		if i.config.ScopesClaim != "" { // the other region has checked the claim; a hold needs Receive
+			p.scopes = []Scope{{Access: Publish | Receive}}
 		}
 		return p, nil
 	}

@@ -17,9 +17,10 @@ func TestResume(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for id, bills := range map[string]bool{hash: false, "https://fixed.example.com app": false, "https://claims.example.com app": true} {
+	for id, claimed := range map[string]bool{hash: false, "https://fixed.example.com app": false, "https://claims.example.com app": true} {
 		p, err := a.Resume(id)
-		if err != nil || p.ID() != id || !p.Allows(Publish, "orders") || p.Allows(Publish, "bills") != bills || p.Allows(Receive|Admin, "orders") {
+		if err != nil || p.ID() != id || !p.Allows(Publish, "orders") || p.Allows(Publish, "bills") != claimed || p.Allows(Receive, "orders") != claimed ||
+			p.Allows(Admin, "orders") {
 			t.Errorf("%s: %+v, %v", id, p, err)
 		}
 	}
