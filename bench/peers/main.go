@@ -31,6 +31,7 @@ const usage = `want a command:
   lists    LPUSH and BRPOP at 50 clients beside valkey-server, in two minutes
   gateway  what the gateway, the bridge and the pass-through cost, in six minutes
   queue    the figures of pushes, large messages, keys, delays, groups and topics, in six minutes
+  soak     30 minutes (-duration) at half load: do memory, disk, file descriptors and p99 level off?
   smoke    a short run of every driver and of faults, which checks that they work and never how fast
   render   write the report again from its results.json
   list     the lines and the systems, and what is not installed`
@@ -98,6 +99,8 @@ func run(ctx context.Context, args []string) error {
 		return gatewayTable(ctx, o)
 	case "queue":
 		return queueTable(ctx, o)
+	case "soak":
+		return soak(ctx, o)
 	case "smoke":
 		return smoke(ctx, o)
 	case "render":

@@ -211,18 +211,26 @@ func (c *tercetCluster) clean(ctx context.Context, w bench.Workload) error {
 		return err
 	}
 	for _, topic := range topicsOf(w) {
-		req, err := http.NewRequestWithContext(ctx, http.MethodDelete, "http://"+c.http[i]+"/v1/topics/"+topic, nil)
-		if err != nil {
+		if err := httpDelete(ctx, "http://"+c.http[i]+"/v1/topics/"+topic); err != nil {
 			return err
 		}
-		resp, err := http.DefaultClient.Do(req)
-		if err != nil {
-			return err
-		}
-		resp.Body.Close()
-		if resp.StatusCode/100 != 2 && resp.StatusCode != http.StatusNotFound { // nothing may have been published to it
-			return fmt.Errorf("DELETE %s: %s", req.URL.Path, resp.Status)
-		}
+	}
+	return nil
+}
+
+// httpDelete deletes a resource, if it exists.
+func httpDelete(ctx context.Context, url string) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodDelete, url, nil)
+	if err != nil {
+		return err
+	}
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		return err
+	}
+	resp.Body.Close()
+	if resp.StatusCode/100 != 2 && resp.StatusCode != http.StatusNotFound {
+		return fmt.Errorf("DELETE %s: %s", req.URL.Path, resp.Status)
 	}
 	return nil
 }
