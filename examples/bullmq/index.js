@@ -13,9 +13,9 @@ async function send(job) {
 }
 
 const queue = new Queue("emails", { connection });
-const events = new QueueEvents("emails", { connection });
+// Reading from the first event, it cannot miss a job that finishes while it connects.
+const events = new QueueEvents("emails", { connection, lastEventId: "0" });
 const worker = new Worker("emails", send, { connection });
-await events.waitUntilReady();
 
 // When add returns, the job is on disk in every in-sync zone.
 const data = { to: "customer@example.com" };

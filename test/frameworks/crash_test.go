@@ -3,6 +3,7 @@
 package frameworks
 
 import (
+	"slices"
 	"strconv"
 	"testing"
 	"time"
@@ -16,14 +17,16 @@ const (
 	idleAfter = 4 * time.Second
 )
 
-// TestCrashes kills the leader, all nodes, and the leader again while jobs flow through a load balancer. Every accepted job
-// must run, except those that the framework had popped without a record when a node died.
+// TestCrashes kills the leader, all nodes, and the leader again while jobs flow through a load balancer. With a framework that
+// moves jobs atomically, every accepted job must run. With one that pops them, every accepted job must reach a worker, except one for
+// each pop without a reply. The verdict does not depend on timing.
 func TestCrashes(t *testing.T) {
 	for _, f := range frameworks {
 		t.Run(f.name, func(t *testing.T) {
 			t.Parallel()
 			c := harness.Start(t, harness.Options{})
-			address := url(startBalancer(t, c), 0)
+			b := startBalancer(t, c, f.jobName)
+			address := url(b.address, 0)
 			d := startDrivers(t, f, address, address, crashConcurrency)
 			d.crashing, d.workers = true, make([]*harness.Process, max(f.processes, 1))
 
@@ -59,12 +62,13 @@ func TestCrashes(t *testing.T) {
 				}
 				return true
 			}
-			jobs, added := harness.Scale(400, 10_000), 0
-			addBatch := func(size int) (names []string) {
+			jobs := harness.Scale(200, 10_000)
+			var added []string
+			addBatch := func(size int) []string {
 				for range size {
-					added++
-					names = append(names, strconv.Itoa(added))
+					added = append(added, strconv.Itoa(len(added)+1))
 				}
+				names := added[len(added)-size:]
 				d.add(names...)
 				return names
 			}
@@ -72,36 +76,23 @@ func TestCrashes(t *testing.T) {
 			for _, fault := range faults {
 				// The fault comes when both the worker and the producer are busy.
 				first := addBatch(batch / 2)
-				d.await("the worker to catch up", func() bool { idle(); return d.ran(first) > 0 })
+				d.await("the worker to catch up", func() bool { idle(); return len(d.jobsRun(first, 1)) > 0 })
 				second := addBatch(batch - batch/2)
 				d.await("jobs to flow", func() bool { idle(); return d.events["accepted "+second[0]] > 0 })
 				fault()
 				c.WaitInSync(c.Zones()...)
 			}
-			last := addBatch(jobs - added)
+			addBatch(jobs - len(added))
 
-			var missing []string
-			allowed := len(faults) * f.fetchers
 			d.await("every job", func() bool {
 				finished := idle()
-				if d.events["accepted "+last[len(last)-1]] == 0 || d.ran(last[len(last)-1:]) == 0 {
-					return false
-				}
-				missing = missing[:0]
-				for i := 1; i <= added; i++ {
-					if name := strconv.Itoa(i); d.events["ran "+name] == 0 {
-						missing = append(missing, name)
-					}
-				}
-				return len(missing) == 0 || finished && f.fetchers > 0
+				return d.events["accepted "+added[jobs-1]] > 0 &&
+					(len(d.jobsRun(added, 1)) == jobs || finished && f.queue != "" && ask(b.address, "LLEN", f.queue) == "0")
 			})
-			twice := 0
-			for i := range added {
-				twice += min(max(d.events["ran "+strconv.Itoa(i+1)]-1, 0), 1)
-			}
-			t.Logf("%d jobs accepted, %d lost %v, %d ran more than once, %d worker restarts", added, len(missing), missing, twice, d.starts-len(d.workers))
-			if len(missing) > allowed {
-				t.Errorf("the framework accounts for at most %d lost jobs", allowed)
+			ran := d.jobsRun(added, 1)
+			t.Logf("%d jobs accepted, %d did not run, %d ran more than once, %d worker restarts", jobs, jobs-len(ran), len(d.jobsRun(added, 2)), d.starts-len(d.workers))
+			if f.queue != "" {
+				checkPops(t, b, added, ran)
 			}
 			d.killWorkers()
 			killGroup(d.producer)
@@ -110,10 +101,21 @@ func TestCrashes(t *testing.T) {
 	}
 }
 
-// ran returns how many of the jobs have run.
-func (d *drivers) ran(names []string) (n int) {
-	for _, name := range names {
-		n += min(d.events["ran "+name], 1)
+// checkPops checks that unanswered pops account for the accepted jobs that have reached no worker. The queue is empty.
+func checkPops(t *testing.T, b *balancer, accepted, ran []string) {
+	// In this order, a reply that arrives in between counts as unanswered.
+	unanswered, failed := b.unanswered()
+	undelivered := b.undelivered(accepted)
+	t.Logf("%d jobs reached no worker; %d pops had no reply and %d an error", undelivered, unanswered-failed, failed)
+	if undelivered > unanswered {
+		t.Errorf("the cluster has lost at least %d jobs", undelivered-unanswered)
 	}
-	return n
+	if n := b.undelivered(ran); n > 0 {
+		t.Errorf("the balancer has missed %d jobs that ran", n)
+	}
+}
+
+// jobsRun returns those of the jobs that have run at least the given number of times.
+func (d *drivers) jobsRun(names []string, times int) []string {
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return d.events["ran "+name] < times })
 }

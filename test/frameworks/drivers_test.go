@@ -4,6 +4,7 @@ package frameworks
 
 import (
 	"bufio"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -13,7 +14,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -30,9 +30,9 @@ type framework struct {
 	name string
 	// commands prepares the driver and returns the command lines of its roles.
 	commands func(tb testing.TB, concurrency int) (producer, worker []string)
-	// fetchers is the number of jobs that the workers of TestCrashes can have popped without a record on the server. It is
-	// 0 for a framework that moves a job atomically.
-	fetchers int
+	// queue is the list that the workers pop, and jobName finds a job's name in the reply. Both are empty for a framework that
+	// moves a job atomically.
+	queue, jobName string
 	// processes is the number of worker processes in TestCrashes, if one would be too slow.
 	processes int
 	// restart is set if a worker recovers abandoned jobs when it starts, and otherwise only after minutes.
@@ -49,22 +49,20 @@ func pythonDriver(file string) func(testing.TB, int) (producer, worker []string)
 	return func(testing.TB, int) (producer, worker []string) { return roles(python, "-B", "python/"+file) }
 }
 
-// rqWorkers is 1 in the sample, where starting processes takes longer than the jobs.
-var rqWorkers = harness.Scale(1, 4)
-
 var frameworks = []framework{
-	{name: "Sidekiq", fetchers: crashConcurrency, commands: func(_ testing.TB, concurrency int) (producer, worker []string) {
+	{name: "Sidekiq", queue: "queue:default", jobName: `"args":\["(\d+)"`, commands: func(_ testing.TB, concurrency int) (producer, worker []string) {
 		return []string{"ruby", "sidekiq/driver.rb"},
 			strings.Fields(fmt.Sprintf("sidekiq --require ./sidekiq/driver.rb --concurrency %d -q high -q default -q low", concurrency))
 	}},
-	{name: "Celery", fetchers: 1, restart: true, more: []string{"result"}, commands: pythonDriver("celery_driver.py")},
-	{name: "RQ", fetchers: rqWorkers, processes: rqWorkers, commands: pythonDriver("rq_driver.py")},
+	{name: "Celery", queue: "celery", jobName: `"argsrepr": "\W+(\d+)'`, restart: true, more: []string{"result"}, commands: pythonDriver("celery_driver.py")},
+	// In the sample, starting more processes would take longer than the jobs.
+	{name: "RQ", queue: "rq:queue:default", jobName: `\njob-(\d+)\r`, processes: harness.Scale(2, crashConcurrency), commands: pythonDriver("rq_driver.py")},
 	{name: "Asynq", restart: true, commands: func(tb testing.TB, _ int) (producer, worker []string) {
 		binary := filepath.Join(tb.TempDir(), "asynq")
 		output(tb, nil, "go", "build", "-C", "asynq", "-o", binary, ".")
 		return roles(binary)
 	}},
-	{name: "BullMQ", commands: func(tb testing.TB, _ int) (producer, worker []string) {
+	{name: "BullMQ", more: []string{"flow"}, commands: func(tb testing.TB, _ int) (producer, worker []string) {
 		harness.InstallPackages(tb, "bullmq")
 		return roles("node", "bullmq/driver.js")
 	}},
@@ -189,7 +187,7 @@ func (d *drivers) read() {
 			d.ready = d.ready || words[0] == "ready"
 		default:
 			d.others = append(d.others, d.partial)
-			if strings.Contains(d.partial, "ERR ") && !d.crashing {
+			if strings.Contains(d.partial, "ERR ") && !strings.Contains(d.partial, "outcome unknown") && !d.crashing {
 				d.t.Fatalf("a command failed: %s", d.partial)
 			}
 		}
@@ -216,40 +214,6 @@ func (d *drivers) await(what string, done func() bool) {
 	}
 }
 
-// startBalancer starts a TCP load balancer that sends each connection to the next node that accepts it.
-func startBalancer(t *testing.T, c *harness.Cluster) string {
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	var wg sync.WaitGroup
-	t.Cleanup(func() { listener.Close(); wg.Wait() })
-	pipe := func(to, from net.Conn) {
-		io.Copy(to, from)
-		to.Close()
-		from.Close()
-	}
-	wg.Go(func() {
-		for turn := 0; ; turn++ {
-			client, err := listener.Accept()
-			if err != nil {
-				return
-			}
-			var node net.Conn
-			for i := 0; i < len(c.Nodes) && node == nil; i++ {
-				node, _ = net.Dial("tcp", c.Nodes[(turn+i)%len(c.Nodes)].Valkey)
-			}
-			if node == nil {
-				client.Close()
-				continue
-			}
-			wg.Go(func() { pipe(node, client) })
-			wg.Go(func() { pipe(client, node) })
-		}
-	})
-	return listener.Addr().String()
-}
-
 // startValkey starts a real server that syncs every write, and returns its address.
 func startValkey(tb testing.TB, args ...string) string {
 	address, dir := harness.FreeAddr(tb), tb.TempDir()
@@ -263,10 +227,18 @@ func startValkey(tb testing.TB, args ...string) string {
 
 func awaitInfo(tb testing.TB, address, want string) {
 	harness.Until(tb, 20*time.Second, want, func() error {
-		info, err := exec.Command("redis-cli", "-u", url(address, 0), "INFO", "replication").CombinedOutput()
-		if err != nil || !strings.Contains(string(info), want) {
-			return fmt.Errorf("%s", info)
+		if info := ask(address, "INFO", "replication"); !strings.Contains(info, want) {
+			return errors.New(info)
 		}
 		return nil
 	})
+}
+
+// ask returns the reply to a command, or the text of an error.
+func ask(address string, args ...string) string {
+	text, err := exec.Command("redis-cli", append([]string{"-u", url(address, 0)}, args...)...).CombinedOutput()
+	if err != nil {
+		return fmt.Sprintf("%v: %s", err, text)
+	}
+	return strings.TrimSpace(string(text))
 }

@@ -54,7 +54,7 @@ func TestFeatures(t *testing.T) {
 			}
 			for _, d := range runs {
 				d.await("the other jobs", func() bool {
-					return d.events["ran periodic"] >= 2 && d.events["ran retried"] > 0 && d.events["ran low"] > 0
+					return d.events["ran periodic"] >= 2 && d.events["ran retried"] > 0 && d.events["ran low"] > 0 && len(d.jobsRun(f.more, 1)) == len(f.more)
 				})
 				for _, pair := range [][2]string{{"ran high", "ran low"}, {"failed retried", "ran retried"}} {
 					if first := slices.Index(d.sequence, pair[0]); first < 0 || first > slices.Index(d.sequence, pair[1]) {

@@ -1,7 +1,7 @@
 // The BullMQ driver. See ../doc.go for its protocol.
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Queue, Worker } from "bullmq";
+import { FlowProducer, Queue, Worker } from "bullmq";
 
 const connection = { url: process.env.VALKEY_URL };
 const report = (error) => console.error(error.message);
@@ -16,9 +16,16 @@ const options = {
 async function produce() {
   const queue = new Queue("jobs", { connection });
   queue.on("error", report);
-  const add = (name) => name === "periodic"
-    ? queue.upsertJobScheduler("periodic", { every: 1000 }, { name })
-    : queue.add(name, {}, options[name]);
+  const add = (name) => {
+    switch (name) {
+      case "periodic":
+        return queue.upsertJobScheduler("periodic", { every: 1000 }, { name });
+      case "flow": // A transaction of scripts.
+        return new FlowProducer({ connection }).add({ name, queueName: "jobs", children: [{ name: "child", queueName: "jobs" }] });
+      default:
+        return queue.add(name, {}, options[name]);
+    }
+  };
   for await (const name of createInterface({ input: process.stdin })) {
     while (!(await add(name).catch(report))) await sleep(100);
     console.log(`accepted ${name}`);

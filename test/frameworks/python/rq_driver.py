@@ -26,7 +26,8 @@ def add(name):
     if name in ("delayed", "periodic"):
         queue.enqueue_in(timedelta(seconds=2), JOB, name)  # RQ rounds down to a second.
     else:
-        queue.enqueue(JOB, name, retry=Retry(max=1) if name == "retried" else None)
+        retry = Retry(max=1) if name == "retried" else None
+        queue.enqueue(JOB, name, job_id=f"job-{name}", retry=retry)
 
 
 if __name__ == "__main__" and sys.argv[1] == "produce":

@@ -33,7 +33,7 @@ def add(name)
   when 'periodic' then Sidekiq::Cron::Job.create(name:, cron: '* * * * * *', class: 'Job', args: [name])
   else Job.perform_async(name)
   end
-rescue Redis::BaseError => e
+rescue StandardError => e
   warn e.message
   sleep 0.1
   retry
