@@ -37,20 +37,30 @@ func (g *dataGenerator) keyCommand() step {
 	}[g.r.IntN(10)]
 }
 
+// streamCommand returns one of the stream commands that scripts can call.
+func (g *dataGenerator) streamCommand() step {
+	key, id := g.pick("stream1", "stream1", "stream2"), fmt.Sprint(1+g.r.IntN(4), "-", g.r.IntN(3))
+	add := step{"XADD", key, g.pick(id, "4-*"), "f", id}
+	return [...]step{
+		add, add, add, {"XADD", key, "NOMKSTREAM", "MAXLEN", "3", "4-*", "f", "v"}, {"XLEN", key}, {"XDEL", key, id}, {"XTRIM", key, "MINID", id},
+		{"XRANGE", key, id, "+"}, {"XREVRANGE", key, "+", "-", "COUNT", "2"}, {"XREAD", "STREAMS", key, id}, {"DEL", key},
+	}[g.r.IntN(11)]
+}
+
 func (g *dataGenerator) command() dataStep {
 	s := step(g.data.Command())
 	if g.chance(12) {
 		s = g.keyCommand()
+	} else if g.chance(10) {
+		s = g.streamCommand()
 	}
 	// Redis 7.0 words the errors of scripts differently.
-	if !withScripts || g.data.Old || !g.chance(15) {
+	if g.data.Old || !g.chance(30) {
 		return dataStep{s, []step{s}}
 	}
 	script := g.pick("", "redis.setresp(3) ") + "return redis.pcall(unpack(ARGV))"
 	return dataStep{append(step{"EVAL", script, "0"}, s...), []step{s}}
 }
-
-const withScripts = false
 
 func (g *dataGenerator) sequence(n int) (out []dataStep) {
 	for len(out) < n {
@@ -136,7 +146,7 @@ func compareData(t *testing.T, ours, theirs *peer, steps []dataStep, pipeline in
 	return ""
 }
 
-// TestDifferentialData compares strings, hashes, lists, sets and sorted sets through each of three nodes with real servers.
+// TestDifferentialData compares strings, hashes, lists, sets, sorted sets and scripts through each of three nodes with real servers.
 func TestDifferentialData(t *testing.T) {
 	testenv.Integration(t)
 	var addrs []string

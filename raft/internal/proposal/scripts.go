@@ -25,7 +25,7 @@ const (
 )
 
 // scripts is the leader's script queue. One goroutine takes all waiting requests as a batch, runs them back to back on one
-// speculation, proposes their effects in one entry, and waits until that entry is applied. See docs/scripts-design.md.
+// speculation, proposes their effects in one entry, and waits until that entry is applied. See compat/SCRIPTS.md.
 type scripts struct {
 	l    *Leader
 	fn   atomic.Pointer[ScriptFunc]
