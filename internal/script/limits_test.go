@@ -14,6 +14,13 @@ import (
 
 const smallMemory = 4 << 20
 
+// untimedVM has no time limit, which a busy machine could exceed.
+func untimedVM() *VM {
+	vm := NewVM()
+	vm.m.limit.time = time.Hour
+	return vm
+}
+
 func smallVM() *VM {
 	vm := NewVM()
 	vm.m.limit = allowance{instructions: 400_000, bytes: smallMemory, time: time.Hour}
@@ -103,7 +110,7 @@ func TestChargesCoverTheHeap(t *testing.T) {
 		`t[i]=i+0.5`, `t[i*2]=i`, `t['k'..i]=i`, `t={t}`, `t={next=t}`, `t={t,next=t,[2.5]=1}`, `local u={} u.next=t u[true]=1 t=u`,
 		`local g=t t=function() return g end`, `t[i]=loadstring('return function() end')`, `t[i]=string.gmatch('a','b')`,
 	} {
-		vm, req := NewVM(), request()
+		vm, req := untimedVM(), request()
 		var heaps, charges []int
 		req.Call = func([][]byte) (kv.Value, error) {
 			heaps, charges = append(heaps, heap()), append(charges, vm.m.allocated)
@@ -119,7 +126,7 @@ func TestChargesCoverTheHeap(t *testing.T) {
 }
 
 func TestDepthLimits(t *testing.T) {
-	vm := NewVM()
+	vm := untimedVM()
 	for source, want := range map[string]string{
 		`local t=setmetatable({},{__index=function(t,k) return t[k] end}) return t[1]`:     "stack overflow",
 		`local t=setmetatable({},{__tostring=tostring}) return tostring(t)`:                "stack overflow",

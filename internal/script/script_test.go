@@ -117,7 +117,7 @@ func TestCases(t *testing.T) {
 	var wg sync.WaitGroup
 	for n := range 2 {
 		wg.Go(func() {
-			vm := NewVM()
+			vm := untimedVM()
 			for _, c := range cases {
 				if got := eval(t, vm, c.source); got != c.reply && n == 0 {
 					t.Errorf("%s\n got %s\nwant %s", c.source, got, c.reply)
@@ -131,7 +131,7 @@ func TestCases(t *testing.T) {
 // These results are Tercet's own: Valkey's depend on addresses, or are worded differently.
 func TestOwnResults(t *testing.T) {
 	const syntax = "-ERR Error compiling script (new function): user_script:"
-	vm := NewVM()
+	vm := untimedVM()
 	for source, want := range map[string]string{
 		`local r='' for k in pairs(bit) do r=r..k..' ' end return r`:             `"arshift band bnot bor bswap bxor lshift rol ror rshift tobit tohex "`,
 		`local t={z=1,a=2} t.m=3 t[9]=4 return cjson.encode(t)`:                  `"{\"z\":1,\"a\":2,\"m\":3,\"9\":4}"`,
@@ -163,7 +163,7 @@ func TestShebang(t *testing.T) {
 }
 
 func TestRunsAreIndependent(t *testing.T) {
-	vm := NewVM()
+	vm := untimedVM()
 	eval(t, vm, `redis.setresp(3) math.randomseed(1) KEYS.x=1 ARGV[1]='changed' setmetatable(KEYS,{})`)
 	if got := eval(t, vm, `return {true,KEYS.x==nil,ARGV[1],getmetatable(KEYS)==nil}`); got != `*[1 1 "arg" 1]` {
 		t.Error(got)
@@ -175,7 +175,7 @@ func TestRunsAreIndependent(t *testing.T) {
 }
 
 func TestHost(t *testing.T) {
-	vm, req := NewVM(), request()
+	vm, req := untimedVM(), request()
 	var calls, logged []string
 	conflict := errors.New("conflict")
 	req.Call = func(args [][]byte) (kv.Value, error) {
@@ -216,7 +216,7 @@ func BenchmarkRun(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	vm, req := NewVM(), request()
+	vm, req := untimedVM(), request()
 	req.Args[0] = []byte("\x83\xa5token\xa3abc\xa8attempts\x03\xaclockDuration\xcd\x75\x30")
 	b.ReportAllocs()
 	for b.Loop() {
