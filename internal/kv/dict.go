@@ -42,22 +42,22 @@ func (d *dict) has(name []byte) bool {
 	return found
 }
 
-// put sets an entry and reports whether it is new. It leaves an existing member of a set alone.
-func (d *dict) put(name, value []byte) bool {
+// put sets an entry. It leaves an existing member of a set alone. Like remove, it may take effect only with save.
+func (d *dict) put(name, value []byte) {
+	if d.paged {
+		d.stage(appendHashed(nil, name), value, false)
+		return
+	}
 	rank, _, found := d.find(name)
-	switch {
-	case found && d.kind == KindSet:
-		return false
-	case d.paged:
-		name = appendHashed(nil, name)
-	case d.kind == KindSet:
+	if d.kind == KindSet {
+		if found {
+			return
+		}
 		rank = d.integerRank(name)
 	}
-	d.splice(rank, rank+btoi(found), batchOf(name, value))
-	if !d.paged && (len(d.inline) > inlineBytes || d.count > inlineElements) {
+	if d.splice(rank, rank+btoi(found), batchOf(name, value)); len(d.inline) > inlineBytes || d.count > inlineElements {
 		d.pageEntries(d.entries())
 	}
-	return !found
 }
 
 // integerRank returns the place of a new member in an inline set: integers ascend, as in an intset, and anything else goes last.
@@ -87,13 +87,31 @@ func (d *dict) pageEntries(entries []entry) {
 	d.page(b)
 }
 
-// remove deletes an entry and reports whether it existed.
-func (d *dict) remove(name []byte) bool {
-	rank, _, found := d.find(name)
-	if found {
+// remove deletes an entry, if it exists.
+func (d *dict) remove(name []byte) {
+	if d.paged {
+		d.stage(appendHashed(nil, name), nil, true)
+	} else if rank, _, found := d.find(name); found {
 		d.splice(rank, rank+1, batch{})
 	}
-	return found
+}
+
+// resize calls edit for each name, and returns the change of the count. It saves the dict unless that is 0.
+func (d *dict) resize(names [][]byte, edit func(name []byte)) int {
+	d.allowEdits(len(names))
+	before := d.count
+	for _, name := range names {
+		edit(name)
+	}
+	if d.update(); d.count != before {
+		d.save()
+	}
+	return d.count - before
+}
+
+// add adds members to a set and returns how many are new.
+func (d *dict) add(members ...[]byte) int {
+	return d.resize(members, func(member []byte) { d.put(member, nil) })
 }
 
 // name returns the name in an entry's key.
@@ -144,14 +162,7 @@ func cmdDictHas(kind Kind) func(*Keyspace, [][]byte) Value {
 // cmdDictRemove returns HDEL or SREM.
 func cmdDictRemove(kind Kind) func(*Keyspace, [][]byte) Value {
 	return func(k *Keyspace, args [][]byte) Value {
-		k.allowSearches(args)
-		d, removed := k.openDict(args[1], kind), 0
-		for _, name := range args[2:] {
-			removed += btoi(d.remove(name))
-		}
-		if removed > 0 {
-			d.save()
-		}
-		return Int(removed)
+		d := k.openDict(args[1], kind)
+		return Int(-d.resize(args[2:], d.remove))
 	}
 }

@@ -6,12 +6,14 @@ func cmdHSet(k *Keyspace, args [][]byte) Value {
 	if len(args)%2 != 0 {
 		failArity(args)
 	}
-	h, added := k.openDict(args[1], KindHash), 0
+	h := k.openDict(args[1], KindHash)
+	h.allowEdits(len(args)/2 - 1)
+	before := h.count
 	for i := 2; i < len(args); i += 2 {
-		added += btoi(h.put(args[i], args[i+1]))
+		h.put(args[i], args[i+1])
 	}
 	h.save()
-	return Int(added)
+	return Int(h.count - before)
 }
 
 func cmdHMSet(k *Keyspace, args [][]byte) Value {

@@ -89,6 +89,47 @@ func TestRemovingNearlyEverythingIsCheap(t *testing.T) {
 	}
 }
 
+// TestBulkEditsWriteEachNodeOnce: rewriting a path for every element would write about 4 KiB for each.
+func TestBulkEditsWriteEachNodeOnce(t *testing.T) {
+	const n = 2000
+	for _, c := range []struct {
+		add, remove string
+		item        func(i int) []string
+	}{{"SADD", "SREM", member}, {"ZADD", "ZREM", scoredMember}, {"HSET", "HDEL", func(i int) []string { return append(member(i), "v") }}} {
+		m := newMemory(t)
+		m.fill(c.add, "k", n, func(i int) []string { return c.item(2 * i) })
+		add, remove := []string{c.add, "k"}, []string{c.remove, "k"}
+		for i := range 2 * n {
+			add, remove = append(add, c.item(i)...), append(remove, member(i)...)
+		}
+		for _, words := range [][]string{add, remove[:2+n], add, remove[:2+n], remove} {
+			before := m.rows.written
+			if got := m.do(words...).Int; got != n || m.rows.written-before > 200*n {
+				t.Errorf("%s returned %d and wrote %d bytes", words[0], got, m.rows.written-before)
+			}
+			m.checkRows("k")
+		}
+		if left := m.rows.Len(); left != 1 {
+			t.Errorf("%s left %d rows beside the last object ID", c.remove, left-1)
+		}
+	}
+}
+
+// TestBulkEditsOfAHugeKeyAreBounded: each element could pull another leaf into the write buffer.
+func TestBulkEditsOfAHugeKeyAreBounded(t *testing.T) {
+	m := newMemory(t)
+	reply, _ := m.guard(func() Value {
+		huge := tree{k: &m.Keyspace, count: 100_000_000, nodes: 2_000_000}
+		huge.allowEdits(100_000)
+		m.work = 0
+		huge.allowEdits(200_000)
+		return OK
+	})
+	if reply.Type != TypeError || m.work != 200_000*nodeBytes {
+		t.Errorf("got %s after %d of work", show(reply), m.work)
+	}
+}
+
 func TestRemovingManyOccurrences(t *testing.T) {
 	m := newMemory(t)
 	m.fill("RPUSH", "l", 3000, func(i int) []string { return []string{"x", strconv.Itoa(i)} })

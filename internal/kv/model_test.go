@@ -163,20 +163,28 @@ func TestSortedSetModel(t *testing.T) {
 		i := r.IntN(len(model) + 1)
 		switch op := r.IntN(8); {
 		case i == len(model) || op < 5 && grow:
-			for range 10 {
-				s := scored{[]byte(element(r.IntN(10000))), float64(r.IntN(9) - 4)}
-				m.do("ZADD", "k", fmt.Sprint(s.score), string(s.member))
+			words, before, spread := []string{"ZADD", "k"}, len(model), []int{10000, 10000, 10000, 5}[r.IntN(4)]
+			for range 1 + r.IntN(30) {
+				s := scored{[]byte(element(r.IntN(spread))), float64(r.IntN(9) - 4)}
+				words = append(words, fmt.Sprint(s.score), string(s.member))
 				remove(string(s.member))
 				at, _ := slices.BinarySearchFunc(model, s, compareScored)
 				model = slices.Insert(model, at, s)
 			}
+			m.want(strings.Join(words, " "), fmt.Sprint(len(model)-before))
 		case op < 3:
 			to := min(len(model), i+1+r.IntN(20))
 			m.want(fmt.Sprint("ZREMRANGEBYRANK k ", i, " ", to-1), fmt.Sprint(to-i))
 			model = slices.Delete(model, i, to)
 		case op < 6:
-			m.want("ZREM k "+string(model[i].member), "1")
-			remove(string(model[i].member))
+			words, before := []string{"ZREM", "k"}, len(model)
+			for range 1 + r.IntN(1+op%2*20) { // neighbours, some of them twice
+				words = append(words, string(model[min(i+r.IntN(20), before-1)].member))
+			}
+			for _, member := range words[2:] {
+				remove(member)
+			}
+			m.want(strings.Join(words, " "), fmt.Sprint(before-len(model)))
 		case op == 6:
 			m.want("ZPOPMIN k", fmt.Sprintf("[%s %v]", model[0].member, model[0].score))
 			model = model[1:]
@@ -194,19 +202,23 @@ func TestSortedSetModel(t *testing.T) {
 func TestHashModel(t *testing.T) {
 	model := map[string]string{}
 	runModel(t, func(m *memory, r *rand.Rand, grow bool) {
-		for range 20 {
-			field := strconv.Itoa(r.IntN(2000))
-			old, had := model[field]
-			if had {
-				m.want("HGET k "+field, old)
-			}
+		for _, fields := range []int{1, 1, 1, r.IntN(40) + 1} {
+			command, before := "HDEL k", len(model)
 			if grow {
-				model[field] = element(r.IntN(10000))
-				m.want("HSET k "+field+" "+model[field], fmt.Sprint(btoi(!had)))
-			} else {
-				delete(model, field)
-				m.want("HDEL k "+field, fmt.Sprint(btoi(had)))
+				command = "HSET k"
 			}
+			for i := range fields {
+				field := strconv.Itoa(r.IntN(2000))
+				if old, had := model[field]; had && i == 0 {
+					m.want("HGET k "+field, old)
+				}
+				delete(model, field)
+				if command += " " + field; grow {
+					model[field] = element(r.IntN(10000))
+					command += " " + model[field]
+				}
+			}
+			m.want(command, fmt.Sprint(max(len(model)-before, before-len(model))))
 		}
 	}, []string{"HVALS", "k"}, func() []string { return slices.Sorted(maps.Values(model)) })
 }

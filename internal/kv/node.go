@@ -82,12 +82,6 @@ func (c child) appendTo(b []byte) []byte {
 	return appendEntry(b, c.separator, binary.AppendUvarint(binary.AppendUvarint(value[:0], c.node), uint64(c.count)))
 }
 
-// startsAbove reports whether the separator of the child at the beginning of node is above key.
-func startsAbove(node, key []byte) bool {
-	separator, _, _ := cutEntry(node)
-	return bytes.Compare(separator, key) > 0
-}
-
 // piece is a part of a split node.
 type piece struct {
 	child

@@ -6,15 +6,7 @@ import (
 )
 
 func cmdSAdd(k *Keyspace, args [][]byte) Value {
-	k.allowSearches(args)
-	s, added := k.openDict(args[1], KindSet), 0
-	for _, member := range args[2:] {
-		added += btoi(s.put(member, nil))
-	}
-	if added > 0 {
-		s.save()
-	}
-	return Int(added)
+	return Int(k.openDict(args[1], KindSet).add(args[2:]...))
 }
 
 func cmdSMembers(k *Keyspace, args [][]byte) Value {
@@ -34,13 +26,10 @@ func cmdSMove(k *Keyspace, args [][]byte) Value {
 		return Int(btoi(source.has(args[3])))
 	}
 	target := k.openDict(args[2], KindSet)
-	if !source.remove(args[3]) {
+	if source.resize(args[3:], source.remove) == 0 {
 		return Int(0)
 	}
-	source.save()
-	if target.put(args[3], nil) {
-		target.save()
-	}
+	target.add(args[3])
 	return Int(1)
 }
 

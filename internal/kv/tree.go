@@ -44,6 +44,8 @@ type tree struct {
 	// root numbers the root's row, or is 0 in an empty tree. A leaf has height 0. nodes is the last number given to a row.
 	root, nodes uint64
 	height      int
+	// staged are the edits that update has not applied yet.
+	staged []keyEdit
 }
 
 func (t *tree) decode(r *codec.Reader) {
@@ -73,10 +75,11 @@ func decodeTrees(o *object, trees ...*tree) {
 	check(r.Err())
 }
 
-// saveTrees stores a collection's header. A collection without elements is deleted.
+// saveTrees applies the staged edits and stores a collection's header. A collection without elements is deleted.
 func (k *Keyspace) saveTrees(o *object, kind Kind, trees ...*tree) {
 	count, size := 0, 0
 	for _, t := range trees {
+		t.update()
 		count, size = count+t.count, size+len(t.inline)+16
 	}
 	if count == 0 {
@@ -214,8 +217,8 @@ func (t *tree) collect(b *batch, from, to int) {
 	})
 }
 
-// splice replaces the elements with from <= rank < to by b. In a tree with keys, the caller keeps them ascending, and b is one
-// element unless the tree is empty.
+// splice replaces the elements with from <= rank < to by b. In a tree with keys, the caller keeps them ascending, and inserts
+// only while the tree is inline or empty.
 func (t *tree) splice(from, to int, b batch) {
 	if from == to && b.count == 0 {
 		return
@@ -226,6 +229,11 @@ func (t *tree) splice(from, to int, b batch) {
 		t.inline = node
 		return
 	}
+	t.setRoot(node)
+}
+
+// setRoot stores the changed root of a paged tree, which may be empty or too large, and adjusts the height.
+func (t *tree) setRoot(node []byte) {
 	t.k.ownID(&t.o.header)
 	if t.count == 0 {
 		t.k.delete(t.row(t.root))
@@ -257,14 +265,9 @@ func (t *tree) edit(node []byte, height, from, to int, b batch) []byte {
 		rest := skipEntries(node, from)
 		return slices.Concat(node[:len(node)-len(rest)], b.entries, skipEntries(rest, to-from))
 	}
-	var key []byte
-	if from == to {
-		key, _, _ = cutEntry(b.entries)
-	}
-	// Find the first child to change. Between two children, the separator decides where an insertion goes.
-	at := node
+	at := node // the first child to change
 	c, rest := cutChild(at)
-	for len(rest) > 0 && (from > c.count || from == c.count && (from < to || !startsAbove(rest, key))) {
+	for len(rest) > 0 && from >= c.count {
 		from, to, at = from-c.count, to-c.count, rest
 		c, rest = cutChild(at)
 	}
@@ -276,8 +279,7 @@ func (t *tree) edit(node []byte, height, from, to int, b batch) []byte {
 			t.drop(c.node, height-1)
 		} else {
 			edited := t.edit(t.load(c.node), height-1, from, end, b)
-			// A first child is not merged: a queue is about to empty it.
-			if len(edited) < nodeBytes/4 && b.count == 0 && to == 0 && len(out) > 0 && len(rest) > 0 {
+			if b.count == 0 && to == 0 && len(out) > 0 {
 				edited, rest = t.merge(&c, edited, rest, height-1)
 			}
 			out = t.store(out, c, edited, height-1)
@@ -290,8 +292,12 @@ func (t *tree) edit(node []byte, height, from, to int, b batch) []byte {
 	}
 }
 
-// merge appends the next sibling to the node of c, if both fit in one. It returns the node and the remaining siblings.
+// merge appends the next sibling to the node of c, if that is small and both fit in one. It returns the node and the remaining
+// siblings. It is not called for a first child, which a queue is about to empty.
 func (t *tree) merge(c *child, node, siblings []byte, height int) (merged, rest []byte) {
+	if len(node) >= nodeBytes/4 || len(siblings) == 0 {
+		return node, siblings
+	}
 	next, rest := cutChild(siblings)
 	other := t.load(next.node)
 	if len(node)+len(other) > nodeBytes {

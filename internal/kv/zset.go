@@ -112,15 +112,17 @@ func (z *zset) rank(m scored) int {
 	return rank
 }
 
-// insert adds a member that is not in the tree.
+// insert adds a member that is not in the tree. As after unlink, ranks may be out of date until save.
 func (z *zset) insert(m scored) {
 	key := m.key()
-	rank, _, _ := z.seek(key)
-	if z.splice(rank, rank, batchOf(key, nil)); z.paged {
+	if z.paged {
+		z.stage(key, nil, false)
 		z.index(key)
-	} else {
-		z.pageIfLarge()
+		return
 	}
+	rank, _, _ := z.seek(key)
+	z.splice(rank, rank, batchOf(key, nil))
+	z.pageIfLarge()
 }
 
 func (z *zset) pageIfLarge() {
@@ -133,6 +135,10 @@ func (z *zset) pageIfLarge() {
 
 // unlink removes a member from the tree, but leaves its row.
 func (z *zset) unlink(m scored) {
+	if z.paged {
+		z.stage(m.key(), nil, true)
+		return
+	}
 	rank := z.rank(m)
 	z.splice(rank, rank+1, batch{})
 }

@@ -55,8 +55,8 @@ func (k *Keyspace) zadd(key []byte, o zaddOptions, pairs [][]byte) Value {
 	for i := range members {
 		members[i] = scored{pairs[2*i+1], floatArg(pairs[2*i], errNotFloat)}
 	}
-	k.allowSearches(pairs)
 	z, added, updated, incremented := k.openZSet(key), 0, 0, Null
+	z.allowEdits(len(members))
 	for _, m := range members {
 		old, found := z.score(m.member)
 		if found && o.nx || !found && o.xx {
@@ -93,8 +93,8 @@ func (k *Keyspace) zadd(key []byte, o zaddOptions, pairs [][]byte) Value {
 }
 
 func cmdZRem(k *Keyspace, args [][]byte) Value {
-	k.allowSearches(args)
 	z, removed := k.openZSet(args[1]), 0
+	z.allowEdits(len(args) - 2)
 	for _, member := range args[2:] {
 		if score, found := z.score(member); found {
 			z.unlink(scored{member, score})
