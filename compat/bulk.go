@@ -25,8 +25,8 @@ func (c *conn) submitBulk(op *operation) {
 
 // stageBulk uploads an encoded command and returns the one that applies it. After an error nothing has happened.
 func (c *conn) stageBulk(cmd []byte) ([]byte, *staging, error) {
-	if len(cmd) > engine.UploadedBytesMax {
-		return nil, nil, errs.New(errs.MessageTooLarge, "the write is larger than %d MiB: split it", engine.UploadedBytesMax>>20)
+	if len(cmd) > limits.BulkWriteBytesMax {
+		return nil, nil, errs.New(errs.MessageTooLarge, "the write is larger than %d MiB: split it", limits.BulkWriteBytesMax>>20)
 	}
 	var uploaded engine.Uploaded
 	st, err := c.stageWith(1, func(p *partWriter, _ int) error {

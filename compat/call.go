@@ -3,7 +3,6 @@ package compat
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
@@ -14,8 +13,8 @@ import (
 // callHandler returns the handler of a command of the table in internal/kv: the engine gets the arguments and returns the reply.
 func callHandler(cmd *kv.Command) handler {
 	h := handler{call: cmd, build: func(c *conn, a [][]byte) (operation, bool) {
-		if (cmd.Name == "move" || cmd.Name == "swapdb") && c.s.databases() == 1 {
-			return c.fail("ERR " + strings.ToUpper(cmd.Name) + " is not allowed in cluster mode or with --upstream")
+		if cmd.Name == "move" && c.s.databases() == 1 {
+			return c.fail("ERR MOVE is not allowed in cluster mode or with --upstream")
 		}
 		return c.callOperation(cmd, a), true
 	}}

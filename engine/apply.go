@@ -155,6 +155,7 @@ func chainHash(chain, index uint64, entry []byte) uint64 {
 func (e *Engine) begin(index, term uint64, entry []byte, fx *Effects) {
 	e.index, e.term = index, term
 	e.effectsApplied, e.rowsBefore = 0, e.rows.Hash
+	e.rows.BeginEntry()
 	e.entryScratch.begin(entry, fx, uint32(e.incarnations/refoundSkip)<<24)
 }
 

@@ -3,6 +3,7 @@ package engine
 import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/limits"
 )
 
 // CmdCall is the one kind for all writes of the command table in internal/kv.
@@ -66,35 +67,31 @@ func (e *Engine) callable(args [][]byte, write bool) (*kv.Command, error) {
 }
 
 func (e *Engine) applyCall(c *Call, res *Result) error {
-	return e.writeKeys(res, func() error {
-		cmd, err := e.callable(c.Args, true)
-		if err == nil && cmd.Stores() {
-			err = e.admit()
-		}
-		if err != nil {
-			return err
-		}
-		k := e.keyspaceAt(int(c.DB), e.stamp.Cluster)
-		room, _ := e.answerRoom()
-		if room.given {
-			k.Room = int(max(room.left, smallReply))
-		}
-		reply, err := k.Run(cmd, c.Args)
-		if err == nil {
-			res.Stream = &StreamResult{Value: encodeReply(&reply)}
-			if n := len(res.Stream.Value); n > smallReply {
-				room.take(uint64(n), true)
-			}
-		}
-		return err
-	})
+	cmd, err := e.callable(c.Args, true)
+	if err == nil && (cmd.Stores() || cmd.Name == "move") { // MOVE copies a large key
+		err = e.admit()
+	}
+	if err != nil {
+		return refuseWith(res, err)
+	}
+	k := e.keyspaceAt(int(c.DB), e.stamp.Cluster)
+	room, _ := e.answerRoom()
+	if room.given {
+		k.Room = int(max(room.left, smallReply))
+	}
+	reply, err := k.Run(cmd, c.Args)
+	if err != nil {
+		return refuseWith(res, err)
+	}
+	res.Stream = &StreamResult{Value: encodeReply(&reply)}
+	if n := len(res.Stream.Value); n > smallReply {
+		room.take(uint64(n), true)
+	}
+	return nil
 }
 
 // replyBytes bounds a reply. It holds the longest string.
 const replyBytes = kv.StringBytesMax + 64<<10
-
-// readReplyBytes bounds the reply of a read outside a transaction.
-const readReplyBytes = 32 << 20
 
 // smallReply is the size up to which a reply takes nothing from the room of its transaction.
 const smallReply = 32
@@ -110,7 +107,7 @@ func (e *Engine) answerCall(db int, words []string, now int64, out *StreamAnswer
 	}
 	k := e.keyspaceAt(db, now)
 	if !e.applying { // outside a transaction the reply is neither replicated nor limited to a frame
-		k.Room = readReplyBytes
+		k.Room = limits.ReadReplyBytesMax
 	}
 	reply, err := k.Run(cmd, args)
 	if err != nil && errs.CodeOf(err) != errs.ReplyTooLarge {

@@ -46,6 +46,7 @@ type Options struct {
 	residentSlots, scanLimit int
 	pageShift                uint8
 	lookAhead                int // limits.KeyLookAheadMax, for tests
+	entryRowBytes            int // limits.RowBytesPerEntryMax, for tests
 
 	bufferBytes int64  // replaces the constant; for tests
 	packBytes   int64  // where a pack ends; for tests
@@ -71,6 +72,7 @@ func (o *Options) defaults() {
 	def(&o.InLogBytes, inLogBytes)
 	o.residentSlots, o.scanLimit = cmp.Or(o.residentSlots, residentSlots), cmp.Or(o.scanLimit, limits.ScannedPerCommandMax)
 	o.pageShift, o.lookAhead = cmp.Or(o.pageShift, pageShift), cmp.Or(o.lookAhead, limits.KeyLookAheadMax)
+	o.entryRowBytes = cmp.Or(o.entryRowBytes, limits.RowBytesPerEntryMax)
 	if o.Spawn == nil {
 		o.Spawn = func(f func()) { f() }
 	}

@@ -89,6 +89,22 @@ func BenchmarkListPushPop(b *testing.B) {
 	}
 }
 
+// BenchmarkBulkWrite is one command with the most arguments that the Valkey port takes, on a new key. Apply is busy for that long.
+func BenchmarkBulkWrite(b *testing.B) {
+	for _, name := range []string{"rpush", "sadd", "hset", "zadd"} {
+		b.Run(name, func(b *testing.B) {
+			k, args := newKeyBench(b), fieldsOf(name, "")
+			for i := len(args); i < 1<<20; i++ {
+				args = append(args, strconv.AppendInt(nil, int64(i)*2654435761%1e12, 10))
+			}
+			for i := 0; b.Loop(); i++ {
+				args[1] = strconv.AppendInt(nil, int64(i), 10)
+				k.apply(entryOf(testStart, []Command{&Call{Args: args}}))
+			}
+		})
+	}
+}
+
 // BenchmarkJobBacklog enqueues b.N jobs with the writes of BullMQ's addStandardJob, and reports the process's peak memory. Run it
 // alone, with -benchtime 5000000x.
 func BenchmarkJobBacklog(b *testing.B) {

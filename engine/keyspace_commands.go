@@ -19,18 +19,12 @@ func byLevel[C Command](old func(*Engine, C, *Result) error, apply func(*Engine,
 		if e.level < levelThree {
 			return old(e, c, res)
 		}
-		return e.writeKeys(res, func() error { return apply(e, c, res) })
+		return refuseWith(res, apply(e, c, res))
 	})
 }
 
-// A command's first ordinaryWrite bytes of rows do not count against limits.RowBytesPerEntryMax.
-const ordinaryWrite = 16 << 10
-
-// writeKeys runs a command on the rows and puts its refusal, if any, into res.
-func (e *Engine) writeKeys(res *Result, write func() error) error {
-	before := e.rows.Written
-	err := write()
-	e.rowBytesWritten += max(e.rows.Written-before-ordinaryWrite, 0)
+// refuseWith puts the error of a command on the rows into res, or returns it if it is fatal.
+func refuseWith(res *Result, err error) error {
 	if code := errs.CodeOf(err); code == errs.Internal {
 		return err
 	} else if err != nil {
@@ -39,10 +33,10 @@ func (e *Engine) writeKeys(res *Result, write func() error) error {
 	return nil
 }
 
-// admit refuses a command that may write much more than its own size, once the entry has written its share. That keeps the write
-// buffer bounded, which only a checkpoint between two entries can empty.
+// admit refuses a command that may write much more than its own size, once the entry or the transaction has written its share. That
+// keeps the write buffer bounded, which only a checkpoint between two entries can empty.
 func (e *Engine) admit() error {
-	if e.rowBytesWritten > limits.RowBytesPerEntryMax {
+	if e.rows.EntryBytes()-e.rowBytesExempt > e.o.entryRowBytes {
 		return errs.Of(errs.Overloaded)
 	}
 	return nil

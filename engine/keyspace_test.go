@@ -319,16 +319,35 @@ func TestWriteBufferIsBounded(t *testing.T) {
 	}
 	want(t, "NeedsCheckpoint", asked, true)
 	l.calls(0, "llen list -> 3000")
+}
 
-	// One entry cannot outgrow the bound by much either.
-	var amplify []Command
-	for range limits.RowBytesPerEntryMax>>21 + 5 {
-		amplify = append(amplify, callOf(fmt.Sprint("setrange k ", 2<<20, " x")))
+// TestEntryWritesAreBounded: small commands that write much cannot fill the memory between two checkpoints. Every replica refuses the
+// same ones, whatever it has buffered.
+func TestEntryWritesAreBounded(t *testing.T) {
+	for _, checkpoint := range []bool{false, true} {
+		l := openTest(t, Options{entryRowBytes: 25_000})
+		l.initLevel(levelThree)
+		l.pushMany(0, "list", 30)
+		grow := func(key string) Command { return callOf("setrange " + key + " 10000 x") }
+		if l.apply(grow("a"), grow("b")); checkpoint {
+			l.checkpoint()
+		}
+		codes := func(cmds ...Command) (out string) {
+			for _, r := range l.apply(cmds...) {
+				if out += " " + r.Code.String(); r.Stream != nil {
+					for _, x := range r.Stream.Exec {
+						out += "/" + x.Result.Code.String()
+					}
+				}
+			}
+			return strings.NewReplacer(errs.OK.String(), "ok", errs.Overloaded.String(), "no").Replace(out[1:])
+		}
+		both := &Exec{Ops: []ExecOp{{Command: grow("c")}, {Command: grow("d")}}}
+		want(t, "one row many times", codes(grow("a"), grow("a"), grow("a"), grow("a"), grow("a")), "ok ok ok ok ok")
+		want(t, "many rows", codes(grow("a"), grow("b"), grow("c"), grow("d"), callOf("move list 1"), both, callOf("lpop list")), "ok ok ok no no no ok")
+		want(t, "a transaction that begins below the bound", codes(grow("a"), grow("b"), both, grow("e")), "ok ok ok/ok/ok no")
+		l.close()
 	}
-	results := l.apply(append(amplify, callOf("lpop list"))...)
-	want(t, "the last SETRANGE", results[len(amplify)-1].Code, errs.Overloaded)
-	want(t, "a pop after it", results[len(amplify)].Code, errs.OK)
-	want(t, "the next entry", l.apply(amplify[0])[0].Code, errs.OK)
 }
 
 // TestExecRepeatsItsReads: a transaction that is proposed again, even after a restart, repeats the answers of its reads.

@@ -62,8 +62,8 @@ type entryScratch struct {
 	touched         []*group
 	advance         int64
 	rowBuf          []byte
-	// rowBytesWritten is what the entry has used of limits.RowBytesPerEntryMax.
-	rowBytesWritten int64
+	// rowBytesExempt is what the entry had written of the keyspace when the running transaction began.
+	rowBytesExempt int
 	// effectsApplied counts the entry's script effects, and rowsBefore is the hash of the keyspace's rows when it began.
 	effectsApplied, rowsBefore uint64
 }
@@ -74,7 +74,7 @@ func (s *entryScratch) reset() { s.touched, s.open = nil, nil }
 // begin prepares for an entry whose first message gets position pos.
 func (s *entryScratch) begin(entry []byte, fx *Effects, pos uint32) {
 	s.applying, s.entry, s.fx = true, entry, fx
-	s.pos, s.advance, s.copied, s.rowBytesWritten = pos, 0, 0, 0
+	s.pos, s.advance, s.copied, s.rowBytesExempt = pos, 0, 0, 0
 	s.open, s.touched, s.done = s.open[:0], s.touched[:0], s.done[:0]
 	s.staging, s.newParts, s.newLarge = s.staging[:0], s.newParts[:0], s.newLarge[:0]
 }

@@ -37,12 +37,17 @@ func (e *Engine) applyExec(in *reader, end uint32, res *Result) error {
 			return nil
 		}
 	}
+	if e.admit() != nil {
+		res.Code = errs.Overloaded
+		return nil
+	}
+	e.rowBytesExempt = e.rows.EntryBytes() // so that other clients' commands cannot make it fail halfway
 	out := &StreamResult{Exec: make([]ExecResult, len(items))}
 	answers := e.fx != nil && e.fx.Answer
 	recorded := e.level >= levelThree && !slices.ContainsFunc(items, execItem.readsTopics)
 	// What commands give has a room of its own, since it changes the state: reads are answered on one node alone.
 	e.giving = &answerRoom{left: execBytes, shared: true}
-	defer func() { e.giving = nil }()
+	defer func() { e.giving, e.rowBytesExempt = nil, 0 }()
 	reads := answerRoom{left: answerBytes}
 	last := len(items) - 1 // the last that changes something
 	for last >= 0 && items[last].read {

@@ -6,13 +6,11 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
 )
 
 // CmdUploaded is the kind of a command that is too large for a log entry.
 const CmdUploaded Kind = 91
-
-// UploadedBytesMax bounds an uploaded command.
-const UploadedBytesMax = 32 << 20
 
 // Uploaded applies the command that is the contents of an upload without a topic, ends the upload, and has that command's result.
 // The parts must be in earlier entries. The command is a Call, or an Exec that adds no stream entries, since those refer to their
@@ -33,7 +31,7 @@ func (c *Uploaded) AppendTo(b []byte) []byte {
 }
 
 func decodeUploaded(r *reader) Command {
-	return &Uploaded{Upload: r.Uvarint(), Bytes: int64(r.UpTo(UploadedBytesMax))}
+	return &Uploaded{Upload: r.Uvarint(), Bytes: int64(r.UpTo(limits.BulkWriteBytesMax))}
 }
 
 func (e *Engine) applyUploaded(c *Uploaded, res *Result) error {

@@ -37,9 +37,16 @@ type Overlay struct {
 	order   *btreemap.BTreeMap[string, *change]
 	dropped []string
 	bytes   int
+	// marks counts the calls of Mark, and sinceMark is what SinceMark returns.
+	marks     uint64
+	sinceMark int
 }
 
-type change struct{ value []byte }
+type change struct {
+	value []byte
+	// marks is Overlay.marks as of the last write.
+	marks uint64
+}
 
 // changeOverhead is the approximate memory that a changed row takes beside its key and value.
 const changeOverhead = 96
@@ -70,8 +77,12 @@ func (o *Overlay) Set(key, value []byte) {
 		o.order.ReplaceOrInsert(name, c)
 		o.bytes += len(key) + changeOverhead
 	}
-	o.bytes += len(value) - len(c.value)
-	c.value = value
+	if c.marks != o.marks {
+		o.sinceMark += len(key) + len(c.value) + changeOverhead
+	}
+	grown := len(value) - len(c.value)
+	o.bytes, o.sinceMark = o.bytes+grown, o.sinceMark+grown
+	c.value, c.marks = value, o.marks
 }
 
 // Delete implements Rows.
@@ -154,6 +165,12 @@ func (o *Overlay) Changes(visit func(key string, value []byte)) {
 		return true
 	})
 }
+
+// Mark begins the period that SinceMark measures.
+func (o *Overlay) Mark() { o.marks, o.sinceMark = o.marks+1, 0 }
+
+// SinceMark returns the approximate memory of the rows that were written since Mark. It does not depend on earlier changes.
+func (o *Overlay) SinceMark() int { return o.sinceMark }
 
 // Len returns the number of changed rows.
 func (o *Overlay) Len() int { return len(o.changes) }

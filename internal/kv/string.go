@@ -13,7 +13,7 @@ import (
 // A string is the body of its header up to inlineBytes. A longer one has a row of its own, and the body is its length.
 
 // StringBytesMax bounds a string or an element, so that it fits in a reply.
-const StringBytesMax = limits.FieldsBytesMax
+const StringBytesMax = limits.ValueBytesMax
 
 var errTooLong = "ERR string exceeds maximum allowed size (" + strconv.Itoa(StringBytesMax>>20) + " MiB)"
 

@@ -102,14 +102,20 @@ const (
 	TopicsMax = 1_000_000
 	// ConsumersPerGroupMax bounds the Valkey consumers of one group.
 	ConsumersPerGroupMax = 100_000
-	// StringBytesMax bounds the value of a Valkey string.
+	// ValueBytesMax bounds a Valkey string, list element, member, hash field or hash value.
+	ValueBytesMax = 3 << 20
+	// BulkWriteBytesMax bounds a write to a Valkey string, hash, list, set or sorted set, and a transaction without XADD.
+	BulkWriteBytesMax = 32 << 20
+	// ReadReplyBytesMax bounds the reply to a read of a Valkey string, hash, list, set or sorted set outside a transaction.
+	ReadReplyBytesMax = 32 << 20
+	// StringBytesMax bounds a Valkey string below feature level 3.
 	StringBytesMax = 1 << 20
-	// StringsBytesMax applies below feature level 3 only: it bounds all Valkey strings together. They are then kept in memory, and each counts 128 bytes plus its key and value.
+	// StringsBytesMax bounds all Valkey strings together below feature level 3. They are then kept in memory, and each counts 128 bytes plus its key and value.
 	StringsBytesMax = 64 << 20
-	// ExpirePerEntryMax, plus one for every 32 bytes of the entry, bounds the expired keys other than streams that one log entry deletes.
+	// ExpirePerEntryMax bounds the expired keys other than streams that one log entry deletes. It grows by one for every 32 bytes of the entry.
 	ExpirePerEntryMax = 500
-	// RowBytesPerEntryMax bounds what the Valkey commands of one log entry write beyond 16 KiB each. Further commands that add data
-	// are refused and can be retried.
+	// RowBytesPerEntryMax bounds the stored data that the Valkey commands of one log entry, or of one transaction, change. Further
+	// commands that add data are refused and can be retried.
 	RowBytesPerEntryMax = 128 << 20
 	// CopyBytesMax bounds a stream that COPY copies, and all copies made by one log entry together.
 	CopyBytesMax = 16 << 20

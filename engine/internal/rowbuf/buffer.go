@@ -23,8 +23,6 @@ type Buffer struct {
 	active *kv.Overlay
 	// Hash is a rolling hash of all writes in their order. The owner stores it with each checkpoint.
 	Hash uint64
-	// Written counts the bytes of all writes.
-	Written int64
 }
 
 // New returns an empty buffer above the rows of db that begin with prefix. It caches about cacheBytes of them.
@@ -44,7 +42,6 @@ func (b *Buffer) Scan(from, to []byte, visit func(key, value []byte) bool) error
 // Set implements kv.Rows.
 func (b *Buffer) Set(key, value []byte) {
 	b.note(key, xxhash.Sum64(value))
-	b.Written += int64(len(key) + len(value))
 	b.active.Set(key, value)
 }
 
@@ -70,6 +67,12 @@ func (b *Buffer) note(key []byte, change uint64) {
 
 // Bytes returns the approximate memory of the changes since the last Freeze.
 func (b *Buffer) Bytes() int64 { return int64(b.active.Bytes()) }
+
+// BeginEntry starts the count of EntryBytes. Freeze is called only between entries.
+func (b *Buffer) BeginEntry() { b.active.Mark() }
+
+// EntryBytes returns the approximate memory of the rows that the entry has written. Unlike Bytes, it is the same on every replica.
+func (b *Buffer) EntryBytes() int { return b.active.SinceMark() }
 
 // Each visits all rows in order, except dropped ones. No checkpoint may be in progress.
 func (b *Buffer) Each(visit func(key, value []byte) error) (err error) {
