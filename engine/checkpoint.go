@@ -43,7 +43,7 @@ func (e *Engine) checkpoint() (Meta, error) {
 		e.fail(err)
 		return Meta{}, err
 	}
-	batch := e.db.NewBatch()
+	batch := e.db.NewBatchWithSize(int(e.buffered.Load()))
 	defer func() { _ = batch.Close() }()
 	rewritten, gone, err := e.rewritePacks(batch)
 	if err != nil {
@@ -138,6 +138,7 @@ func (e *Engine) checkpoint() (Meta, error) {
 		e.fail(err)
 		return Meta{}, err
 	}
+	e.compactKeyspace(s.stamp.Cluster)
 	return s.meta(), nil
 }
 

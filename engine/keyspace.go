@@ -55,6 +55,9 @@ func (s *keyspaceState) save(w *checkpointWriter) {
 	if w.state.level >= levelThree {
 		w.put(s.appendHash([]byte{rowVersion}), rowKeyspaceHash)
 	}
+	if s.rows.Bytes() > 0 {
+		s.owner.compactor.settled.Store(false)
+	}
 	s.frozen = s.rows.Freeze()
 	s.buffered.Store(0)
 }

@@ -27,6 +27,7 @@ type reclaimState struct {
 	// is set after a range deletion. Engine.cpMu guards them.
 	stagedRowCount, stagedDeleted uint64
 	stagedPurged                  bool
+	compactor                     keyspaceCompactor
 }
 
 // SetDiskPressure tells the engine whether its disk is nearly full. Checkpoints then rewrite packs that they would otherwise leave.
@@ -48,7 +49,7 @@ func (e *Engine) NeedsReclaim(now int64) bool {
 	e.mu.RLock()
 	due := e.packs.Unfinished() && since >= reclaimEvery/10 || since >= reclaimEvery && (e.packs.Expired(now-expiryUnit) || e.packs.ScanDue(now, pressure))
 	e.mu.RUnlock()
-	return due || since >= reclaimRowsEvery && (e.anyExpired(rowLargeExpiry, now) || e.anyExpired(rowStagedExpiry, now))
+	return due || since >= reclaimEvery && e.keyspaceGarbage(now) || since >= reclaimRowsEvery && (e.anyExpired(rowLargeExpiry, now) || e.anyExpired(rowStagedExpiry, now))
 }
 
 // anyExpired reports whether an expiry index has a row that is due at now. A read error counts as one: the checkpoint reports it.

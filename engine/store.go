@@ -200,6 +200,7 @@ func (e *Engine) openGeneration(gen uint64) error {
 
 // closeStore closes the files of the generation in use.
 func (e *Engine) closeStore() error {
+	e.compactor.stop()
 	e.packs.Close()
 	return e.db.Close()
 }

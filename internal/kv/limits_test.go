@@ -162,8 +162,8 @@ func TestLimits(t *testing.T) {
 	large := strings.Repeat("x", StringBytesMax)
 	m.do("SET", "s", large)
 	m.do("RPUSH", "l", large, large)
-	m.do("SADD", "set", large+"1", large+"2")
-	m.do("ZADD", "z", "1", large+"1", "2", large+"2")
+	m.do("SADD", "set", large[1:]+"1", large[1:]+"2")
+	m.do("ZADD", "z", "1", large[1:]+"1", "2", large[1:]+"2")
 	m.do("SADD", "small", "a")
 	for _, command := range []string{"MGET s s", "LPOP l 2", "LMPOP 1 l LEFT COUNT 2", "SPOP set 2", "ZPOPMIN z 2", "ZMPOP 1 z MAX COUNT 2", "SRANDMEMBER small -9223372036854775807"} {
 		if _, err := m.try(strings.Fields(command)...); errs.CodeOf(err) != errs.ReplyTooLarge {

@@ -33,9 +33,9 @@ func (m *memory) checkRows(key string) (height int) {
 		var visit func(number uint64, height int, low, high []byte) int
 		visit = func(number uint64, height int, low, high []byte) (count int) {
 			rows++
-			node, entries := t.load(number), 0
+			node, entries, last := t.load(number), 0, 0
 			for rest := node; len(rest) > 0; entries++ {
-				if height == 0 {
+				if last = len(rest); height == 0 {
 					var key []byte
 					key, _, rest = cutEntry(rest)
 					if o.kind != KindList && (bytes.Compare(key, low) < 0 || high != nil && bytes.Compare(key, high) >= 0) {
@@ -54,7 +54,8 @@ func (m *memory) checkRows(key string) (height int) {
 				}
 				low, count = end, count+c.count
 			}
-			if len(node) > 2*nodeBytes && entries > 1+2*btoi(height > 0) {
+			// An inner node has at least two children, so its last one may not have fitted.
+			if len(node)-last*btoi(height > 0) > nodeBytes && entries > 1+2*btoi(height > 0) {
 				m.tb.Fatalf("a node of height %d has %d bytes in %d entries", height, len(node), entries)
 			}
 			return count

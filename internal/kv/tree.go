@@ -105,7 +105,7 @@ func (t *tree) reset() {
 // page replaces an inline tree by a paged one with the given elements.
 func (t *tree) page(b batch) {
 	t.k.ownID(&t.o.header)
-	*t = tree{k: t.k, o: t.o, paged: true}
+	*t = tree{k: t.k, o: t.o, paged: true, staged: t.staged}
 	t.splice(0, 0, b)
 }
 

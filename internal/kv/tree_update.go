@@ -3,6 +3,7 @@ package kv
 import (
 	"bytes"
 	"cmp"
+	"encoding/binary"
 	"slices"
 	"sort"
 )
@@ -13,6 +14,8 @@ import (
 // keyEdit sets or removes the element with a key.
 type keyEdit struct {
 	entry
+	// prefix is the first bytes of the key, which decide most comparisons without a cache miss.
+	prefix uint64
 	remove bool
 	// order is the edit's place among the staged ones.
 	order int32
@@ -22,11 +25,16 @@ type keyEdit struct {
 func (t *tree) allowEdits(n int) {
 	t.k.spend(min(n, t.count, int(t.nodes)) * nodeBytes)
 	t.k.work -= n * 2 * searchWork
+	if t.paged || n > inlineElements {
+		t.staged = make([]keyEdit, 0, n)
+	}
 }
 
 // stage adds an edit. The tree and its count do not show it until update.
 func (t *tree) stage(key, value []byte, remove bool) {
-	t.staged = append(t.staged, keyEdit{entry{key, value}, remove, int32(len(t.staged))})
+	var prefix [8]byte
+	copy(prefix[:], key)
+	t.staged = append(t.staged, keyEdit{entry{key, value}, binary.BigEndian.Uint64(prefix[:]), remove, int32(len(t.staged))})
 }
 
 // update applies the staged edits. Of those with the same key, the last counts. It writes nothing if they change nothing.
@@ -35,8 +43,13 @@ func (t *tree) update() {
 	if t.staged = nil; len(edits) == 0 {
 		return
 	}
-	slices.SortFunc(edits, func(a, b keyEdit) int { return cmp.Or(bytes.Compare(a.key, b.key), int(b.order-a.order)) })
-	edits = slices.CompactFunc(edits, func(a, b keyEdit) bool { return bytes.Equal(a.key, b.key) })
+	slices.SortFunc(edits, func(a, b keyEdit) int {
+		if a.prefix != b.prefix {
+			return cmp.Compare(a.prefix, b.prefix)
+		}
+		return cmp.Or(bytes.Compare(a.key, b.key), int(b.order-a.order))
+	})
+	edits = slices.CompactFunc(edits, func(a, b keyEdit) bool { return a.prefix == b.prefix && bytes.Equal(a.key, b.key) })
 	if node, added, changed := t.updateNode(t.top(), t.height, edits); changed {
 		t.count += added
 		t.setRoot(node)

@@ -1,0 +1,74 @@
+package engine
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+)
+
+// keyspaceCompactor frees the disk space of deleted keyspace rows. Pebble compacts only as writes arrive, so a queue that was drained
+// because the disk is full would keep its space. It is local to a node.
+type keyspaceCompactor struct {
+	// settled is set while no checkpoint has written rows since the last compaction began, at cluster time began.
+	settled, running atomic.Bool
+	began            atomic.Int64
+	// cancel ends the running compaction. Engine.cpMu guards it.
+	cancel context.CancelFunc
+	done   sync.WaitGroup
+}
+
+// compactRate, in bytes per millisecond, paces compactions by the size of the keyspace, because Pebble may overestimate the garbage.
+const compactRate = 5 << 10
+
+// keyspaceGarbage reports whether compacting the keyspace is worthwhile at cluster time now. dbMu is held.
+func (e *Engine) keyspaceGarbage(now int64) bool {
+	c := &e.compactor
+	since := now - c.began.Load()
+	if c.settled.Load() || c.running.Load() || since < reclaimEvery {
+		return false
+	}
+	stored, urgency := e.rowBytes(rowKeyspace), uint64(1)
+	if e.pressure.Load() {
+		urgency = 4
+	}
+	if stored < uint64(e.o.packBytes)/4 || uint64(since) < stored/compactRate/urgency {
+		return false
+	}
+	estimate := e.db.Metrics().Table.Garbage
+	// Pebble averages value sizes over the tombstones too, which halves its estimate for a table whose rows are all deleted.
+	garbage := min(2*estimate.PointDeletionsBytesEstimate+estimate.RangeDeletionsBytesEstimate, stored)
+	return 2*urgency*garbage >= stored && stored-garbage <= roomOn(e.o.FS, e.o.Dir)/2
+}
+
+// compactKeyspace starts a compaction if one is worthwhile. It follows a checkpoint, with cpMu and dbMu held, but later checkpoints
+// do not wait for it.
+func (e *Engine) compactKeyspace(now int64) {
+	if !e.keyspaceGarbage(now) {
+		return
+	}
+	c, db := &e.compactor, e.db
+	ctx, cancel := context.WithCancel(context.Background())
+	c.cancel = cancel
+	c.settled.Store(true)
+	c.running.Store(true)
+	c.began.Store(now)
+	c.done.Add(1)
+	e.o.Spawn(func() {
+		defer c.done.Done()
+		defer c.running.Store(false)
+		defer cancel()
+		if err := db.Compact(ctx, e.keys.key(rowKeyspace), keyspaceEnd(e.keys, rowKeyspace), false); err != nil && ctx.Err() == nil {
+			e.fail(fmt.Errorf("engine: compacting the keyspace: %w", err))
+		}
+	})
+}
+
+// stop ends the running compaction before the store is closed.
+func (c *keyspaceCompactor) stop() {
+	if c.cancel != nil {
+		c.cancel()
+	}
+	c.done.Wait()
+	c.settled.Store(false)
+}
