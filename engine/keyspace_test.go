@@ -305,35 +305,36 @@ func TestDroppedRowsAreDeleted(t *testing.T) {
 	}
 }
 
-// TestPoppedRowsFreeTheDisk: the space of a drained list returns although nothing more is written.
-func TestPoppedRowsFreeTheDisk(t *testing.T) {
-	l := openTest(t, Options{packBytes: 1 << 20})
-	defer l.close()
-	l.initLevel(levelThree)
-	l.pushMany(0, "list", 4000)
-	l.checkpoint()
-	if err := l.e.db.Compact(t.Context(), []byte{rowKeyspace}, []byte{rowKeyspace + 1}, false); err != nil {
-		t.Fatal(err)
-	}
-	full := l.e.DiskUsage(0).Live
-	l.pass(time.Minute)
-	want(t, "NeedsReclaim without garbage", l.e.NeedsReclaim(l.now.Cluster), false)
-	for range 39 {
-		l.call(0, "lpop list 100")
-	}
-	l.checkpoint()
-	for deadline := time.Now().Add(time.Minute); l.e.DiskUsage(0).Live > full/4; time.Sleep(time.Millisecond) { // Pebble estimates in the background
-		if l.pass(time.Minute); l.e.NeedsReclaim(l.now.Cluster) {
-			l.do(&Tick{})
-			l.checkpoint()
+// TestRemovedRowsFreeTheDisk: the space of a drained or deleted list returns although nothing more is written.
+func TestRemovedRowsFreeTheDisk(t *testing.T) {
+	for _, remove := range []string{"lpop list 3900", "del list"} {
+		l := openTest(t, Options{packBytes: 1 << 20})
+		l.initLevel(levelThree)
+		l.pushMany(0, "list", 4000)
+		l.pushMany(0, "stays", 100)
+		l.checkpoint()
+		if err := l.e.db.Compact(t.Context(), []byte{rowKeyspace}, []byte{rowKeyspace + 1}, false); err != nil {
+			t.Fatal(err)
 		}
-		if time.Now().After(deadline) {
-			t.Fatalf("%d of %d bytes are left", l.e.DiskUsage(0).Live, full)
+		full := l.e.DiskUsage(0).Live
+		l.pass(time.Minute)
+		want(t, "NeedsReclaim without garbage", l.e.NeedsReclaim(l.now.Cluster), false)
+		l.call(0, remove)
+		l.checkpoint()
+		for deadline := time.Now().Add(time.Minute); l.e.DiskUsage(0).Live > full/4; time.Sleep(time.Millisecond) { // Pebble estimates in the background
+			if l.pass(time.Minute); l.e.NeedsReclaim(l.now.Cluster) {
+				l.do(&Tick{})
+				l.checkpoint()
+			}
+			if time.Now().After(deadline) {
+				t.Fatalf("%s: %d of %d bytes are left", remove, l.e.DiskUsage(0).Live, full)
+			}
 		}
+		l.pass(time.Minute)
+		want(t, "NeedsReclaim afterwards", l.e.NeedsReclaim(l.now.Cluster), false)
+		l.calls(0, "llen stays -> 100")
+		l.close()
 	}
-	l.pass(time.Minute)
-	want(t, "NeedsReclaim afterwards", l.e.NeedsReclaim(l.now.Cluster), false)
-	l.calls(0, "llen list -> 100")
 }
 
 func TestWriteBufferIsBounded(t *testing.T) {
