@@ -38,7 +38,7 @@ func TestRepliesEchoLetterCase(t *testing.T) {
 		words := strings.Fields(line)
 		c.want(line, "-ERR unknown subcommand or wrong number of arguments for '"+words[1]+"'. Try "+strings.ToUpper(words[0])+" HELP.")
 	}
-	c.want("CONFIG GET DataBases", "*2|$9|DataBases|$1|1")
+	c.want("CONFIG GET DataBases", "*2|$9|DataBases|$2|16")
 	c.want("CONFIG GET DataBase*", "*2|$9|databases|$2|16")
 	c.want("CONFIG SET DataBases 3", "-ERR CONFIG SET failed (possibly related to argument 'DataBases') - can't set immutable config")
 }
