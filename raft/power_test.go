@@ -334,6 +334,7 @@ func TestDiskReserve(t *testing.T) {
 	lead, full := c.roles()
 	via := c.node(lead)
 	must(t, via, Proposal{Command: publishCommand("a", "x")})
+	must(t, via, Proposal{Command: callOf("rpush list a b c").AppendTo(nil)})
 	m.logs[full].SetCapacity(4 << 20)
 	var refusal *errs.Error
 	c.eventually("publishes to be refused", func() bool {
@@ -343,6 +344,12 @@ func TestDiskReserve(t *testing.T) {
 	})
 	if refusal.Outcome() != errs.None || refusal.RetryAfter <= 0 {
 		t.Fatalf("refused with %+v", refusal)
+	}
+	if _, err := via.Propose(testContext(t), Proposal{Command: callOf("rpush list d").AppendTo(nil)}); errs.CodeOf(err) != errs.DiskFull {
+		t.Fatalf("RPUSH: %v", err)
+	}
+	for _, removal := range [][]byte{callOf("lpop list").AppendTo(nil), popCommand("blpop list 0"), callOf("del list").AppendTo(nil)} {
+		must(t, via, Proposal{Command: removal})
 	}
 	got := must(t, via, Proposal{Command: receiveCommand("a", "g", 1)})
 	must(t, via, Proposal{Command: ackCommand("a", "g", got.Deliveries...)})

@@ -1,10 +1,13 @@
 package console
 
 import (
+	"bytes"
 	"encoding/json"
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"slices"
 	"strings"
 	"testing"
@@ -12,6 +15,9 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/auth"
@@ -172,6 +178,40 @@ func TestAPI(t *testing.T) {
 		g := call[topicResponse](s, "root", "GET", "/v1/console/topics/orders?group=g", "").Groups[0]
 		if g.Ready != 2 || g.Inflight != 1 || *g.Expiring != 2 || len(g.Consumers) != 1 || g.Consumers[0].Name != "shop" || g.Consumers[0].Inflight != 1 {
 			t.Errorf("%+v", g)
+		}
+	})
+
+	t.Run("databases", func(t *testing.T) {
+		for _, cmd := range []engine.Command{
+			&engine.Call{DB: 3, Args: bytes.Fields([]byte("rpush jobs a"))},
+			&engine.KeyExpire{Key: kv.Qualify(3, "jobs"), By: engine.Deadline{Set: true, Ms: 3_600_000}},
+			&engine.KeyCopy{From: "secrets", To: kv.Qualify(3, "orders")},
+		} {
+			if r, err := nodes[0].Propose(t.Context(), raft.Proposal{Command: cmd.AppendTo(nil)}); err != nil || r.Code != errs.OK {
+				t.Fatal(r.Code, err)
+			}
+		}
+		if got := call[valkeyResponse](s, "root", "GET", "/v1/console/valkey/activity", ""); got.Keys != 6 || !slices.Equal(got.Databases, []database{{0, 4}, {3, 2}}) {
+			t.Errorf("%+v", got)
+		}
+		for query, want := range map[string]string{"db=3": "jobs list true;orders stream false;", "db=3&match=j*": "jobs list true;", "db=4": "", "match=j*": ""} {
+			var got []string
+			for _, k := range call[keysResponse](s, "root", "GET", "/v1/console/valkey/keys?"+query, "").Keys {
+				got = append(got, fmt.Sprintf("%s %s %t;", k.Name, k.Type, k.TTLSeconds != nil))
+			}
+			if slices.Sort(got); strings.Join(got, "") != want {
+				t.Errorf("%s: %q, want %q", query, got, want)
+			}
+		}
+		// A stream of another database is no topic.
+		if got := call[wire.Topics](s, "root", "GET", "/v1/topics", ""); len(got.Topics) != 4 {
+			t.Errorf("topics: %+v", got)
+		}
+		if w := s.do("root", "GET", "/v1/topics/"+url.PathEscape(kv.Qualify(3, "orders"))+"/messages", ""); w.Code != http.StatusBadRequest {
+			t.Errorf("by its qualified name: %d %s", w.Code, w.Body)
+		}
+		if w := s.do("root", "GET", "/v1/console/topics/"+url.PathEscape(kv.Qualify(3, "orders")), ""); w.Code != http.StatusBadRequest {
+			t.Errorf("in the console, by its qualified name: %d %s", w.Code, w.Body)
 		}
 	})
 
