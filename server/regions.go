@@ -130,6 +130,7 @@ func (x *exchange) publishForNeighbour(home *region.Neighbour) {
 		return
 	}
 	r := *x.r
+	envelope := region.Envelope{Topic: x.topic, Caller: caller, AllZones: r.Header.Get(wire.HeaderDurability) == "all"}
 	if home.Up() {
 		p, e := x.outgoing(home.Region)
 		if e != nil {
@@ -137,9 +138,11 @@ func (x *exchange) publishForNeighbour(home *region.Neighbour) {
 			return
 		}
 		p.Header.Set(region.HeaderCaller, caller)
+		begun := time.Now()
 		if x.relay(p, home.Forward(r.Context(), p)) {
 			return
 		}
+		envelope.Forwarding = time.Since(begun)
 		r.Body, x.start = io.NopCloser(bytes.NewReader(p.Buffered)), time.Now()
 		if p.Rest != nil {
 			r.Body = io.NopCloser(io.MultiReader(r.Body, x.r.Body))
@@ -152,8 +155,7 @@ func (x *exchange) publishForNeighbour(home *region.Neighbour) {
 		x.fail(e)
 		return
 	}
-	x.regional.home = home
-	x.regional.envelope = region.Envelope{Topic: x.topic, Caller: caller, AllZones: r.Header.Get(wire.HeaderDurability) == "all"}
+	x.regional.home, x.regional.envelope = home, envelope
 	x.r, x.topic = &r, home.Outbox()
 	x.publishHere()
 }

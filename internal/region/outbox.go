@@ -23,6 +23,9 @@ func (n *Neighbour) Outbox() string { return limits.OutboxPrefix + n.Region }
 const (
 	envelopePrefix = "tercet-home-"
 	topicHeader    = envelopePrefix + "topic"
+	// The time in milliseconds that forwarding took before the message was deferred, and a request for durability all.
+	forwardingHeader = envelopePrefix + "forwarding-ms"
+	durabilityHeader = envelopePrefix + "tercet-durability"
 )
 
 // Envelope is what a deferred message needs besides its own fields.
@@ -30,27 +33,31 @@ type Envelope struct {
 	Topic, Caller string
 	// AllZones records a request for durability all.
 	AllZones bool
+	// Forwarding is how long ago the attempts to forward the message began. It counts towards the age, so that the message does not
+	// outlive the idempotency key of a copy that one of them has stored.
+	Forwarding time.Duration
 }
 
 // Wrap returns the outbox form of a message that has an idempotency key.
 func (e *Envelope) Wrap(m engine.NewMessage) engine.NewMessage {
-	headers := make([]engine.Header, 0, len(m.Headers)+7)
+	headers := make([]engine.Header, 0, len(m.Headers)+8)
 	add := func(name, value string) {
 		if value != "" {
 			headers = append(headers, engine.Header{Name: name, Value: value})
 		}
 	}
-	seconds := func(name string, d time.Duration) {
-		if d > 0 {
-			add(name, strconv.FormatInt(int64(d/time.Second), 10))
+	duration := func(name string, d, unit time.Duration) {
+		if d >= unit {
+			add(name, strconv.FormatInt(int64(d/unit), 10))
 		}
 	}
 	add(topicHeader, e.Topic)
 	add(envelopePrefix+"tercet-caller", e.Caller)
 	add(envelopePrefix+"vqs-idempotency-key", m.Key)
 	add(envelopePrefix+"vqs-deployment-id", m.Deployment)
-	seconds(envelopePrefix+"vqs-retention-seconds", m.Retention)
-	seconds(envelopePrefix+"vqs-delay-seconds", m.Delay)
+	duration(envelopePrefix+"vqs-retention-seconds", m.Retention, time.Second)
+	duration(envelopePrefix+"vqs-delay-seconds", m.Delay, time.Second)
+	duration(forwardingHeader, e.Forwarding, time.Millisecond)
 	if e.AllZones {
 		add(durabilityHeader, "all")
 	}
@@ -64,8 +71,6 @@ func (e *Envelope) Wrap(m engine.NewMessage) engine.NewMessage {
 	return engine.NewMessage{ContentType: m.ContentType, Headers: headers, Body: m.Body, Retention: cmp.Or(m.Retention, limits.RetentionMax)}
 }
 
-const durabilityHeader = envelopePrefix + "tercet-durability"
-
 func headerOf(d *engine.Delivery, name string) string {
 	for _, h := range d.Headers {
 		if h.Name == name {
@@ -75,14 +80,19 @@ func headerOf(d *engine.Delivery, name string) string {
 	return ""
 }
 
-// unwrap calls set with the headers that publish an outbox message of the given age at home.
+// unwrap calls set with the headers that publish an outbox message at home. age is the time since it was deferred.
 func unwrap(d *engine.Delivery, age time.Duration, set func(name, value string)) {
-	set(HeaderAge, strconv.FormatInt(age.Milliseconds(), 10))
+	var forwarding int64
 	for _, h := range d.Headers {
-		if h.Name != topicHeader && h.Name != durabilityHeader {
+		switch h.Name {
+		case topicHeader, durabilityHeader:
+		case forwardingHeader:
+			forwarding, _ = strconv.ParseInt(h.Value, 10, 64) // written by Wrap
+		default:
 			set(strings.TrimPrefix(h.Name, envelopePrefix), h.Value)
 		}
 	}
+	set(HeaderAge, strconv.FormatInt(forwarding+age.Milliseconds(), 10))
 	set("Content-Type", d.ContentType)
 }
 
