@@ -44,5 +44,8 @@ func checkRegions(f *Facts, report report) string {
 			report(Warning, fmt.Sprintf("region %s has refused %d deferred messages", n.Region, n.Parked), fmt.Sprintf("see why with `tercet parked list %s relocation`, then redrive or drop them", n.Outbox))
 		}
 	}
-	return fmt.Sprintf("%d neighbours, nothing deferred", len(f.Regions.Neighbours))
+	if len(f.Regions.Neighbours) == 0 {
+		return "no neighbouring regions"
+	}
+	return "all neighbours are up, and nothing is deferred"
 }

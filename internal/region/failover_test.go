@@ -59,6 +59,7 @@ func TestForwardDeferRelocate(t *testing.T) {
 
 	away.stop()
 	away.start()
+	away.awaitState(wire.NeighbourDown)
 	away.send("", "orders", "d4").want(202, deferred)
 	away.manage("POST", "/v1/clock/advance", `{"seconds":1000,"waitSeconds":0}`)
 	home.start()
@@ -88,6 +89,9 @@ func TestForwardDeferRelocate(t *testing.T) {
 }
 
 func TestLargeMessages(t *testing.T) {
+	if testing.Short() {
+		t.Skip("moves 14 MB")
+	}
 	t.Parallel()
 	home, away := pair(t, nil)
 	home.manage("PUT", "/v1/topics/small", `{"messageBytesMax":1000}`)
@@ -142,7 +146,7 @@ func TestLostResponsesDoNotDuplicate(t *testing.T) {
 	home.wantBodies("t", "a b")
 
 	// A strict message cannot be deferred, and its publisher must not be told that nothing happened.
-	away.await("the home", func(n wire.Neighbour) bool { return n.State == wire.NeighbourUp })
+	away.awaitState(wire.NeighbourUp)
 	lose.Store(1)
 	away.send("", "t", "c", wire.HeaderResidency, "strict").want(500, "outcome_unknown")
 	home.wantBodies("t", "c")
@@ -153,7 +157,7 @@ func TestLeasesOfAFormerLeaderDoNotReorder(t *testing.T) {
 	t.Parallel()
 	home, away := pair(t, nil)
 	home.stop()
-	away.await("the outage", func(n wire.Neighbour) bool { return n.State == wire.NeighbourDown })
+	away.awaitState(wire.NeighbourDown)
 	away.batch("t", "", "a", "", "b").want(200, "deferred")
 	receive := engine.Receive{Topic: limits.OutboxPrefix + "iad1", Group: region.Group, Max: 1, Visibility: time.Hour, Existing: true}
 	harness.Until(t, time.Minute, "the pass to begin", func() error {
@@ -207,7 +211,7 @@ func TestRightsAreThoseOfTheHome(t *testing.T) {
 	home.stop()
 	home.setTokens("shop=publish:orders*")
 	home.start()
-	away.await("the rejection", func(n wire.Neighbour) bool { return n.State == wire.NeighbourRejecting })
+	away.awaitState(wire.NeighbourRejecting)
 	away.send("shop", "orders", "no").want(429, "region_unavailable")
 }
 
@@ -240,7 +244,7 @@ func TestClientCertificatesOfTheHome(t *testing.T) {
 func TestStrictResidency(t *testing.T) {
 	t.Parallel()
 	home, away := pair(t, nil)
-	home.await("the neighbour", func(n wire.Neighbour) bool { return n.State == wire.NeighbourUp })
+	home.awaitState(wire.NeighbourUp)
 	if r := decode[wire.Residency](home.manage("PUT", "/v1/topics/private/residency", `{"residency":"strict"}`)); r.Residency != "strict" || r.Unconfirmed != nil {
 		t.Errorf("%+v", r)
 	}
@@ -248,7 +252,7 @@ func TestStrictResidency(t *testing.T) {
 	home.do("", "PUT", "/v1/topics/t/residency", strings.NewReader(`{"residency":"eu"}`)).want(400, "invalid_body")
 	away.send("", "private", "forwarded").want(201, "")
 	home.stop()
-	away.await("the outage", func(n wire.Neighbour) bool { return n.State == wire.NeighbourDown })
+	away.awaitState(wire.NeighbourDown)
 	away.send("", "private", "no").want(429, "the topic has strict residency")
 	away.send("", "public", "no", wire.HeaderResidency, "strict").want(429, "the request has strict residency")
 	away.send("", "public", "no", wire.HeaderResidency, "Strict").want(400, "invalid_header")
@@ -260,7 +264,7 @@ func TestStrictResidency(t *testing.T) {
 	away.await("the new policy", func(n wire.Neighbour) bool { return n.Residency == wire.ResidencyStrict && n.Deferred == 0 })
 	home.wantBodies("public", "ok")
 	home.stop()
-	away.await("the outage", func(n wire.Neighbour) bool { return n.State == wire.NeighbourDown })
+	away.awaitState(wire.NeighbourDown)
 	away.send("", "public", "no").want(429, "the cluster has strict residency")
 }
 
@@ -278,21 +282,22 @@ func TestQuotaAndDeadLetters(t *testing.T) {
 	home.manage("PUT", "/v1/topics/small", `{"messageBytesMax":100}`)
 	home.manage("PUT", "/v1/topics/shallow", `{"depthMax":2}`)
 	home.stop()
-	away.await("the outage", func(n wire.Neighbour) bool { return n.State == wire.NeighbourDown })
+	away.awaitState(wire.NeighbourDown)
 	body := strings.Repeat("x", 20_000)
 	away.send("", "small", body).want(202, deferred)
 	away.send("", "small", "fits").want(202, deferred)
 	away.batch("shallow", "", "s1", "", "s2", "", "s3").want(200, "deferred")
-	away.send("", "other", body, wire.HeaderRetention, "60").want(202, deferred)
+	away.send("", "other", body, wire.HeaderRetention, "3600").want(202, deferred)
 	away.send("", "other", body).want(429, "deferred_quota_exceeded")
 	away.batch("other", "", body).want(429, "deferred_quota_exceeded")
 
 	// A new leader counts what is stored, and expiry frees it.
 	away.stop()
 	away.start()
-	away.await("the count", func(n wire.Neighbour) bool { return n.DeferredBytes > 40_000 && n.State == wire.NeighbourDown })
+	away.awaitState(wire.NeighbourDown)
+	away.await("the count", func(n wire.Neighbour) bool { return n.DeferredBytes > 40_000 })
 	away.send("", "other", body).want(429, "deferred_quota_exceeded")
-	away.manage("POST", "/v1/clock/advance", `{"seconds":61,"waitSeconds":0}`)
+	away.manage("POST", "/v1/clock/advance", `{"seconds":3601,"waitSeconds":0}`)
 	away.await("the expiry", func(n wire.Neighbour) bool { return n.DeferredBytes < 30_000 })
 	away.send("", "other", "behind the full topic").want(202, deferred)
 

@@ -20,12 +20,11 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-const (
-	// probeTimeout is how long a node of a neighbour may take to respond before it counts as down. It covers an election.
-	probeTimeout = 3 * time.Second
-	// responseBytesMax bounds a neighbour's response: a policy, or the results of a batch.
-	responseBytesMax = 16 << 20
-)
+// probeTimeout is how long a node of a neighbour may take to respond before it counts as down. It covers an election. Tests raise it.
+var probeTimeout = 3 * time.Second
+
+// responseBytesMax bounds a neighbour's response: a policy, or the results of a batch.
+const responseBytesMax = 16 << 20
 
 // Neighbour is another region, as this node sees it.
 type Neighbour struct {

@@ -10,12 +10,11 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-const (
-	// quotaSubject is the subject of the questions that nodes ask the leader, which counts for the cluster.
-	quotaSubject = "deferred quota"
-	// askTimeout bounds such a question.
-	askTimeout = time.Second
-)
+// quotaSubject is the subject of the questions that nodes ask the leader, which counts for the cluster.
+const quotaSubject = "deferred quota"
+
+// askTimeout bounds such a question. Tests raise it.
+var askTimeout = time.Second
 
 // Amount is a number of outbox messages and the sum of their Size.
 type Amount struct{ Messages, Bytes int64 }

@@ -49,7 +49,7 @@ func pair(t testing.TB, configure func(home, away *site)) (home, away *site) {
 		configure(home, away)
 	}
 	startAll(home, away)
-	away.await("the policy", func(n wire.Neighbour) bool { return n.Residency != "" && n.State == wire.NeighbourUp })
+	away.awaitState(wire.NeighbourUp)
 	return home, away
 }
 
@@ -192,6 +192,12 @@ func (s *site) await(what string, ok func(wire.Neighbour) bool) {
 		}
 		return nil
 	})
+}
+
+// awaitState waits until the site has its neighbour's policy and sees it in the state.
+func (s *site) awaitState(state string) {
+	s.t.Helper()
+	s.await("the state "+state, func(n wire.Neighbour) bool { return n.State == state && n.Residency != "" })
 }
 
 func (s *site) awaitRelocation(parked int64) {

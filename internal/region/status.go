@@ -12,6 +12,8 @@ import (
 // Status returns this node's view of the neighbours. It needs no quorum, but lacks the leader's figures without one.
 func (r *Router) Status(ctx context.Context) (wire.Regions, error) {
 	out := wire.Regions{Region: r.o.Region, Residency: residency(r.o.Strict), Neighbours: []wire.Neighbour{}}
+	ctx, cancel := context.WithTimeout(ctx, askTimeout) // for all neighbours together
+	defer cancel()
 	for _, n := range r.neighbours {
 		b, err := n.backlog()
 		if err != nil {

@@ -2,6 +2,7 @@ package console
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -18,11 +19,7 @@ import (
 // TestBrowser runs browser/flows.test.js in headless Chromium against the three processes of tercet dev.
 func TestBrowser(t *testing.T) {
 	testenv.Integration(t)
-	chromium, err := exec.LookPath("chromium")
-	if err != nil {
-		t.Fatalf("this test needs Chromium: %v; see `make deps`", err)
-	}
-	harness.InstallPackages(t, ".")
+	run := browser(t)
 	dir := t.TempDir()
 	ports := func() string { return strconv.Itoa(harness.FreePorts(t, 3)) }
 	dev := harness.StartProcess(t, filepath.Join(dir, "dev.log"), "", nil, harness.Binary(t), "dev", "-o", "json",
@@ -40,11 +37,51 @@ func TestBrowser(t *testing.T) {
 		}
 		return errors.New(dev.Log())
 	})
-	node := exec.CommandContext(t.Context(), "node", "--test-reporter=spec", "browser/flows.test.js")
-	node.Env = append(os.Environ(), "CHROMIUM="+chromium, "CLUSTER="+cluster)
-	out, err := node.CombinedOutput()
-	t.Logf("%s", out)
+	run("flows.test.js", cluster)
+}
+
+// TestBrowserRegions runs browser/regions.test.js against a neighbour that has one dead letter for its home region, which is down.
+func TestBrowserRegions(t *testing.T) {
+	testenv.Integration(t)
+	run := browser(t)
+	home := harness.Start(t, harness.Options{Nodes: 1, Args: []string{"--region", "iad1"}}).Nodes[0]
+	away := harness.Start(t, harness.Options{Nodes: 1, Args: []string{"--region", "cle1", "--neighbour", "iad1=" + home.URL()}}).Nodes[0]
+	expect := func(n *harness.Node, request, body, want string) {
+		t.Helper()
+		method, path, _ := strings.Cut(request, " ")
+		client := n.NewClient()
+		defer client.Close()
+		harness.Until(t, time.Minute, request, func() error {
+			if a := client.Do(t.Context(), method, path, nil, strings.NewReader(body)); !strings.Contains(string(a.Body), want) {
+				return fmt.Errorf("%v", a)
+			}
+			return nil
+		})
+	}
+	expect(home, "PUT /v1/topics/small", `{"messageBytesMax":1}`, `"messageBytesMax":1`)
+	expect(away, "GET /v1/regions", "", `"residency":"failover","outbox"`)
+	home.Kill()
+	expect(away, "POST /regions/iad1/api/v3/topic/small", "too large", `"deferred":true`)
+	home.Start()
+	expect(away, "GET /v1/regions", "", `"parked":1`)
+	home.Kill()
+	run("regions.test.js", fmt.Sprintf(`{"nodes":[{"id":"n1","http":%q}]}`, away.URL()))
+}
+
+// browser returns a function that runs a file of browser/ against a cluster, described as by `tercet dev -o json`.
+func browser(t *testing.T) (run func(file, cluster string)) {
+	chromium, err := exec.LookPath("chromium")
 	if err != nil {
-		t.Fatal(err)
+		t.Fatalf("this test needs Chromium: %v; see `make deps`", err)
+	}
+	harness.InstallPackages(t, ".")
+	return func(file, cluster string) {
+		node := exec.CommandContext(t.Context(), "node", "--test-reporter=spec", "browser/"+file)
+		node.Env = append(os.Environ(), "CHROMIUM="+chromium, "CLUSTER="+cluster)
+		out, err := node.CombinedOutput()
+		t.Logf("%s", out)
+		if err != nil {
+			t.Fatal(err)
+		}
 	}
 }

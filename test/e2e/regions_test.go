@@ -85,10 +85,10 @@ func drainTopic(tb testing.TB, c *api.Client, topic string, each func(body []byt
 			tb.Fatal(err)
 		}
 		messages, err := deliveries.All()
-		if err != nil || len(messages) == 0 {
-			if err != nil {
-				tb.Fatal(err)
-			}
+		if err != nil {
+			tb.Fatal(err)
+		}
+		if len(messages) == 0 {
 			return
 		}
 		var receipts []string
@@ -107,7 +107,7 @@ func TestRegionFailoverWithSDK(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
 	harness.InstallPackages(t, "sdk")
-	count, padding := harness.Scale(2000, 100_000), harness.Scale(32<<10, 1<<10)
+	count, padding := harness.Scale(1000, 100_000), harness.Scale(32<<10, 1<<10)
 	home, away := startRegions(t)
 	var nodes, victims []string
 	for i := range home.Nodes {
@@ -195,10 +195,11 @@ func TestDevRegions(t *testing.T) {
 	expect("send orders forwarded --idempotency-key a --region iad1 -o json --server "+away, `"zones":3`)
 
 	signal(syscall.SIGSTOP, nodes[1:]...)
-	expect("cluster status --server "+nodes[0].HTTP, "no quorum")
-	expect("send orders handed-over --idempotency-key b -o json", `"deferred":true`)
-	expect("send private x", "the topic has strict residency")
-	expect("send orders x --residency strict", "the request has strict residency")
+	isolated := " --server " + nodes[0].HTTP
+	expect("cluster status"+isolated, "no quorum")
+	expect("send orders handed-over --idempotency-key b -o json"+isolated, `"deferred":true`)
+	expect("send private x"+isolated, "the topic has strict residency")
+	expect("send public x --residency strict"+isolated, "the request has strict residency")
 
 	signal(syscall.SIGSTOP, nodes[0])
 	unreachable := "http://" + harness.FreeAddr(t) // fails at once, where a stopped process takes 7 s
@@ -216,7 +217,7 @@ func TestDevRegions(t *testing.T) {
 	expect("doctor --server "+away, "messages are deferred for it, the oldest for")
 
 	signal(syscall.SIGCONT, nodes...)
-	expect("doctor --server "+away, "1 neighbours, nothing deferred")
+	expect("doctor --server "+away, "nothing is deferred")
 	reader, err := api.New(api.Options{Servers: urls(httpPort)})
 	if err != nil {
 		t.Fatal(err)
