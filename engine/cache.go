@@ -143,11 +143,36 @@ func (c *headerCache) reset() {
 // payloadCache holds payloads read last, the oldest dropped first: whoever reads a backlog asks for each block many
 // times over.
 type payloadCache struct {
+	// reading is held, by a hash of the block, while a payload is read. It is taken before mu.
+	reading [1 << readingBits]sync.Mutex
+
 	mu    sync.Mutex
 	m     map[headerKey][]byte
 	order []headerKey
 	bytes int64
 	limit int64
+}
+
+const readingBits = 6
+
+// load returns a payload, from read if it is not cached. The consumers of a backlog reach each block together, so one reads it and
+// the others wait. read must not take Engine.mu, which a waiter may hold.
+func (c *payloadCache) load(topic, base uint64, read func() ([]byte, error)) ([]byte, error) {
+	if b := c.get(topic, base); b != nil {
+		return b, nil
+	}
+	const fibonacci = 0x9e3779b97f4a7c15
+	reading := &c.reading[(topic<<32^base)*fibonacci>>(64-readingBits)]
+	reading.Lock()
+	defer reading.Unlock()
+	if b := c.get(topic, base); b != nil {
+		return b, nil
+	}
+	b, err := read()
+	if b != nil {
+		c.put(topic, base, b)
+	}
+	return b, err
 }
 
 func (c *payloadCache) get(topic, base uint64) []byte {

@@ -55,7 +55,7 @@ func (d *Delivery) fill(rec *record) {
 }
 
 // Load fills the contents of deliveries that Apply granted or a Query found. It may be called from any
-// goroutine. Bodies of recent messages point into the entry they came in and must not be changed. A message
+// goroutine. Bodies may point into the engine's caches and must not be changed. A message
 // that expired and was removed in the meantime is marked Gone, and Load then returns errs.MessageNotFound
 // after it has loaded the others.
 func (e *Engine) Load(ds []Delivery) error {
@@ -123,7 +123,9 @@ func (e *Engine) loadStored(ds []Delivery) (err error) {
 		index              uint64 // of the block's entry
 		valid              bool
 		key                []byte
+		borrowed           borrowers
 	)
+	defer borrowed.end()
 	for i := range ds {
 		d := &ds[i]
 		if d.Body != nil {
@@ -174,6 +176,7 @@ func (e *Engine) loadStored(ds []Delivery) (err error) {
 					return err
 				}
 			}
+			borrowed.begin(v)
 			rest, at, index = newReader(v), 0, b.index
 			if v == nil { // no block has it any more
 				ok, err := e.loadKept(d.Receipt.Topic, off, d, true)
@@ -218,14 +221,47 @@ func (e *Engine) loadStored(ds []Delivery) (err error) {
 		}
 		d.fill(&rec)
 		d.index = index
-		// A delivery must not hold on to its whole block.
-		d.Body = append(make([]byte, 0, len(d.Body)), d.Body...)
-		d.fields = cloneFields(d.fields)
+		if d.Body == nil {
+			d.Body = []byte{}
+		}
+		borrowed.add(d, len(rest.Rest)-len(r.Rest))
 	}
 	if gone {
 		return errs.New(errs.MessageNotFound, "a message expired while it was being delivered")
 	}
 	return nil
+}
+
+// pinnedPerByteMax bounds the payload that the deliveries of one load keep in memory, per byte of their records.
+const pinnedPerByteMax = 8
+
+// borrowers are the deliveries that point into one block's payload.
+type borrowers struct {
+	list []*Delivery
+	// pinned is the size of the payload, used that of their records.
+	pinned, used int
+}
+
+// begin moves on to the next payload.
+func (b *borrowers) begin(payload []byte) {
+	b.end()
+	b.list, b.pinned, b.used = b.list[:0], cap(payload), 0
+}
+
+func (b *borrowers) add(d *Delivery, recordBytes int) {
+	b.list = append(b.list, d)
+	b.used += recordBytes
+}
+
+// end gives the deliveries copies if they are a small part of the payload. Otherwise copying costs more than it frees.
+func (b *borrowers) end() {
+	if b.used*pinnedPerByteMax >= b.pinned {
+		return
+	}
+	for _, d := range b.list {
+		d.Body = append(make([]byte, 0, len(d.Body)), d.Body...)
+		d.fields = cloneFields(d.fields)
+	}
 }
 
 // payloadHead is what stands before the records of a payload row.

@@ -47,13 +47,18 @@ func (e *Engine) takePacks(batch *pebble.Batch, rewritten map[uint64]bool) (*pac
 
 // payload returns a block's payload, nil if it is not stored any more. at is its place as it was read. With disk it is what the disk has.
 func (e *Engine) payload(topic, base uint64, at pack.Place, disk bool) ([]byte, error) {
-	if b := e.payloads.get(topic, base); b != nil && !disk {
-		return b, nil
+	if disk {
+		return e.readPayload(topic, base, at, true)
 	}
+	return e.payloads.load(topic, base, func() ([]byte, error) { return e.readPayload(topic, base, at, false) })
+}
+
+// readPayload is payload without the cache.
+func (e *Engine) readPayload(topic, base uint64, at pack.Place, disk bool) ([]byte, error) {
 	if at.Length == 0 {
 		return nil, nil
 	}
-	b, err := e.readPack(topic, base, at, disk, func() (pack.Place, error) {
+	return e.readPack(topic, base, at, disk, func() (pack.Place, error) {
 		v, closer, err := e.db.Get(e.keys.key(rowBlock, topic, base))
 		if errors.Is(err, pebble.ErrNotFound) {
 			return pack.Place{}, nil
@@ -67,13 +72,6 @@ func (e *Engine) payload(topic, base uint64, at pack.Place, disk bool) ([]byte, 
 		}
 		return h.at, nil
 	})
-	if b == nil || err != nil {
-		return nil, err
-	}
-	if !disk {
-		e.payloads.put(topic, base, b)
-	}
-	return b, nil
 }
 
 // readPack reads what stands at a place, or where lookup says that it stands now: it may have been rewritten or removed
