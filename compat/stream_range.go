@@ -2,6 +2,7 @@ package compat
 
 import (
 	"math"
+	"slices"
 
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
@@ -88,11 +89,16 @@ func wordRange(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 	case r.Code != errs.OK:
 		w.Error(refusalText(r.Code))
 	default:
-		read := &a.Stream.Reads[0]
-		w.Array(len(read.Entries))
-		for i := range read.Entries {
-			writeEntry(w, &read.Entries[i], false)
-		}
+		writeEntries(w, a.Stream.Reads[0].Entries, false)
+	}
+}
+
+// writeEntries writes an array of entries. The buffer grows once: growing it by appends would copy a large reply five times.
+func writeEntries(w *resp.Buffer, entries []engine.StreamEntry, claim bool) {
+	w.B = slices.Grow(w.B, entryBytes(entries))
+	w.Array(len(entries))
+	for i := range entries {
+		writeEntry(w, &entries[i], claim)
 	}
 }
 

@@ -219,15 +219,12 @@ func writeReads(w *resp.Buffer, reads []engine.StreamRead, empty bool, claims []
 			w.Array(2)
 		}
 		w.String(plainKey(read.Key))
-		w.Array(len(read.Entries))
 		for len(claims) > 0 && claims[0].Key != read.Key {
 			claims = claims[1:]
 		}
 		claim := len(claims) > 0 && claims[0].New
 		claims = claims[min(1, len(claims)):]
-		for k := range read.Entries {
-			writeEntry(w, &read.Entries[k], claim)
-		}
+		writeEntries(w, read.Entries, claim)
 	}
 }
 

@@ -3,6 +3,7 @@ package engine
 import (
 	"encoding/binary"
 	"math"
+	"slices"
 	"time"
 
 	"tercet.dev/tercet/internal/codec"
@@ -225,7 +226,11 @@ func (id StreamID) next() StreamID {
 func (r *reader) streamID() StreamID { return StreamID{Ms: r.Uvarint(), Seq: r.Uvarint()} }
 
 func appendDeliveries(b []byte, ds []Delivery) []byte {
-	b = binary.AppendUvarint(b, uint64(len(ds)))
+	size := 0
+	for i := range ds {
+		size += len(ds[i].Body) + deliveryBytesUsual
+	}
+	b = binary.AppendUvarint(slices.Grow(b, size), uint64(len(ds)))
 	for i := range ds {
 		d := &ds[i]
 		b = d.ID.append(b)
@@ -257,9 +262,12 @@ func appendDeliveries(b []byte, ds []Delivery) []byte {
 // deliveryBytesMin is the size of the smallest encoded delivery.
 const deliveryBytesMin = 4 + 5 + 2 + 1 + 3 + 1 + 5
 
+// deliveryBytesUsual is about what an encoded delivery without headers takes beside its body.
+const deliveryBytesUsual = 96
+
 func (r *reader) deliveries() []Delivery {
 	n := r.Count(deliveryBytesMin)
-	var out []Delivery
+	out := slices.Grow([]Delivery(nil), n)
 	for range n {
 		d := Delivery{ID: r.messageID(), Receipt: r.receipt(), Stream: r.streamID(), Count: uint32(r.UpTo(1<<32 - 1)),
 			PublishedAt: r.Varint(), ExpiresAt: r.Varint(), LeaseUntil: r.Varint()}

@@ -690,7 +690,14 @@ const (
 )
 
 func appendStreamEntries(b []byte, list []StreamEntry) []byte {
-	b = binary.AppendUvarint(b, uint64(len(list)))
+	const entryBytes, lengthBytes = 24, 3 // about what an entry takes beside its fields, and a field beside its bytes
+	size := len(list) * entryBytes
+	for i := range list {
+		for _, f := range list[i].Fields {
+			size += lengthBytes + len(f)
+		}
+	}
+	b = binary.AppendUvarint(slices.Grow(b, size), uint64(len(list)))
 	for i := range list {
 		s := &list[i]
 		b = s.ID.append(b)

@@ -417,8 +417,7 @@ func (e *Engine) loadEntriesLocked(list []*StreamEntry) error {
 }
 
 func entryDeliveries(list []*StreamEntry) ([]Delivery, []*StreamEntry) {
-	var ds []Delivery
-	var todo []*StreamEntry
+	ds, todo := make([]Delivery, 0, len(list)), make([]*StreamEntry, 0, len(list))
 	for _, s := range list {
 		if s.topic != 0 && !s.loaded && !s.Deleted {
 			d := Delivery{Receipt: Receipt{Topic: s.topic, Offset: s.offset}, asFields: true}

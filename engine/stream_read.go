@@ -2,6 +2,7 @@ package engine
 
 import (
 	"math"
+	"slices"
 
 	"tercet.dev/tercet/internal/errs"
 )
@@ -152,6 +153,9 @@ func (e *Engine) readBehind(g *group, k *consumer, c *StreamReadGroup, count uin
 	return false, false, nil
 }
 
+// entriesAheadMax bounds the entries that a read allocates before it has found them.
+const entriesAheadMax = 256
+
 // readNew gives a consumer entries that the group was not given, then those that have become due again. It reports
 // whether the group's set was too full for more.
 func (e *Engine) readNew(g *group, k *consumer, c *StreamReadGroup, count uint64, read *StreamRead, room *answerRoom) (limited bool, err error) {
@@ -173,6 +177,9 @@ func (e *Engine) readNew(g *group, k *consumer, c *StreamReadGroup, count uint64
 	}
 	if done, full, err := e.readBehind(g, k, c, count, read, room); err != nil || done || full {
 		return full, err
+	}
+	if g.next < t.next {
+		read.Entries = slices.Grow(read.Entries, int(min(count, t.next-g.next, entriesAheadMax)))
 	}
 	for looks, skips := looksMax, e.scanLimit(); uint64(len(read.Entries)) < count && skips > 0; {
 		b, i, err := e.atCursor(g, now)
