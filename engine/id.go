@@ -57,40 +57,46 @@ type mac struct {
 	h   hash.Hash
 	buf []byte
 	sum [sha256.Size]byte
+	// block is idCheck's. A local array would escape through cipher.Block.
+	block [aes.BlockSize]byte
 }
 
 // idCheck is the head of one AES block over all of the ID: a pseudo-random function of exactly 16 bytes.
 func (s *Sealer) idCheck(id MessageID) [16]byte {
-	var in, out [16]byte
-	binary.LittleEndian.PutUint16(in[0:], id.Shard)
-	binary.LittleEndian.PutUint64(in[2:], id.Index)
-	binary.LittleEndian.PutUint32(in[10:], id.Pos)
-	in[14] = byte(id.Kind)
-	s.id.Encrypt(out[:], in[:])
+	m := s.macs.Get().(*mac)
+	defer s.macs.Put(m)
+	m.block = [16]byte{}
+	block := m.block[:]
+	binary.LittleEndian.PutUint16(block[0:], id.Shard)
+	binary.LittleEndian.PutUint64(block[2:], id.Index)
+	binary.LittleEndian.PutUint32(block[10:], id.Pos)
+	block[14] = byte(id.Kind)
+	s.id.Encrypt(block, block)
 	if id.Kind == KindDuplicate {
 		// A second block; the kind in the first one says that there is one.
-		in = [16]byte{}
-		binary.LittleEndian.PutUint64(in[0:], id.OriginalIndex)
-		binary.LittleEndian.PutUint32(in[8:], id.OriginalPos)
-		in[12] = byte(id.OriginalKind)
-		for i := range in {
-			in[i] ^= out[i]
+		var second [16]byte
+		binary.LittleEndian.PutUint64(second[0:], id.OriginalIndex)
+		binary.LittleEndian.PutUint32(second[8:], id.OriginalPos)
+		second[12] = byte(id.OriginalKind)
+		for i := range block {
+			block[i] ^= second[i]
 		}
-		s.id.Encrypt(out[:], in[:])
+		s.id.Encrypt(block, block)
 	}
-	return out
+	return m.block
 }
 
 // MessageID returns the text of an ID.
 func (s *Sealer) MessageID(id MessageID) string {
-	var raw [idBytesMax]byte
-	b := id.append(raw[:0])
-	sum := s.idCheck(id)
-	b = append(b, sum[:idCheckBytes]...)
 	var text [idTextMax]byte
-	n := idText.EncodedLen(len(b))
-	idText.Encode(text[:n], b)
-	return string(text[:n])
+	return string(s.AppendMessageID(text[:0], id))
+}
+
+// AppendMessageID appends the text of an ID.
+func (s *Sealer) AppendMessageID(dst []byte, id MessageID) []byte {
+	var raw [idBytesMax]byte
+	sum := s.idCheck(id)
+	return idText.AppendEncode(dst, append(id.append(raw[:0]), sum[:idCheckBytes]...))
 }
 
 // ParseMessageID reads what MessageID wrote. Anything else is errs.MessageNotFound: no message was ever
@@ -116,16 +122,21 @@ func (s *Sealer) ParseMessageID(text string) (MessageID, error) {
 
 // Receipt returns the text of a receipt.
 func (s *Sealer) Receipt(rc Receipt) string {
+	var text [receiptTextMax]byte
+	return string(s.AppendReceipt(text[:0], rc))
+}
+
+// AppendReceipt appends the text of a receipt.
+func (s *Sealer) AppendReceipt(dst []byte, rc Receipt) []byte {
 	m := s.macs.Get().(*mac)
 	m.buf = append(m.buf[:0], receiptVersion)
 	m.buf = rc.append(m.buf)
 	m.h.Reset()
 	m.h.Write(m.buf)
 	m.buf = append(m.buf, m.h.Sum(m.sum[:0])[:receiptMACBytes]...)
-	var text [128]byte
-	out := string(receiptText.AppendEncode(text[:0], m.buf))
+	dst = receiptText.AppendEncode(dst, m.buf)
 	s.macs.Put(m)
-	return out
+	return dst
 }
 
 // receiptTextMax bounds a receipt's text: version, five numbers, code.

@@ -21,10 +21,17 @@ import (
 // on its way before the next one is touched.
 const flushAfter = 16 << 10
 
+// flushFramesAfter replaces flushAfter in a response of frames with many small messages, where each flush costs up to three
+// system calls.
+const flushFramesAfter = 256 << 10
+
+// partHeadBytes is about what the head of a delivered message takes.
+const partHeadBytes = 320
+
 // deliver writes messages in one of the three forms, each part as soon as there is enough to send.
 func (x *exchange) deliver(f form, messages []engine.Delivery) {
 	n := 0
-	size := int64(0)
+	size, buffered := int64(0), 0
 	for i := range messages {
 		// A message that expired between the grant and now must not be shown.
 		if !messages[i].Gone {
@@ -33,6 +40,9 @@ func (x *exchange) deliver(f form, messages []engine.Delivery) {
 				size += largeMemory
 			}
 			size += int64(len(messages[i].Body))
+			if len(messages[i].Body) < flushAfter {
+				buffered += partHeadBytes + len(messages[i].Body)
+			}
 		}
 	}
 	h := x.w.Header()
@@ -49,7 +59,13 @@ func (x *exchange) deliver(f form, messages []engine.Delivery) {
 	x.chargeBytes(size)
 	h["Cache-Control"] = noStore
 	h["X-Content-Type-Options"] = noSniff
-	m := messageWriter{x: x, f: f, sealer: sealer, buf: getBuffer(smallBuffer)}
+	m := messageWriter{x: x, f: f, sealer: sealer, flushAt: flushAfter}
+	room := smallBuffer
+	if f == formFrames && buffered > flushAfter {
+		m.flushAt, room = flushFramesAfter, min(buffered, flushFramesAfter+2*flushAfter)
+		x.chargeBytes(int64(room))
+	}
+	m.buf = getBuffer(room)
 	defer putBuffer(m.buf)
 	switch f {
 	case formMultipart:
@@ -118,6 +134,7 @@ type messageWriter struct {
 	sealer   *engine.Sealer
 	boundary string
 	buf      *buffer
+	flushAt  int
 	written  int
 	head     []byte
 	// sent is set once part of the answer was handed over.
@@ -189,7 +206,7 @@ func (m *messageWriter) send(b []byte) error {
 
 // flush hands over what is buffered once it is worth it, or in any case.
 func (m *messageWriter) flush(always bool) error {
-	if len(m.buf.b) < flushAfter && !always || len(m.buf.b) == 0 {
+	if len(m.buf.b) < m.flushAt && !always || len(m.buf.b) == 0 {
 		return nil
 	}
 	m.sent = true
@@ -227,8 +244,10 @@ func (m *messageWriter) appendHead(b []byte, d *engine.Delivery, eol string) []b
 		b = append(b, eol...)
 	}
 	line("Content-Type", contentType(d))
-	line(wire.HeaderMessageID, m.sealer.MessageID(d.ID))
-	line(wire.HeaderReceipt, m.sealer.Receipt(d.Receipt)+m.x.receiptEnd)
+	b = m.sealer.AppendMessageID(append(b, wire.HeaderMessageID+": "...), d.ID)
+	b = append(b, eol...)
+	b = m.sealer.AppendReceipt(append(b, wire.HeaderReceipt+": "...), d.Receipt)
+	b = append(append(b, m.x.receiptEnd...), eol...)
 	b = append(b, wire.HeaderDeliveryCount+": "...)
 	b = strconv.AppendUint(b, uint64(d.Count), 10)
 	b = append(b, eol...)
@@ -264,9 +283,9 @@ func contentType(d *engine.Delivery) string {
 // appendLine appends a message as a line of JSON.
 func (m *messageWriter) appendLine(b []byte, d *engine.Delivery) []byte {
 	b = append(b, `{"messageId":"`...)
-	b = append(b, m.sealer.MessageID(d.ID)...)
+	b = m.sealer.AppendMessageID(b, d.ID)
 	b = append(b, `","receiptHandle":"`...)
-	b = append(b, m.sealer.Receipt(d.Receipt)...)
+	b = m.sealer.AppendReceipt(b, d.Receipt)
 	b = append(b, m.x.receiptEnd...)
 	b = append(b, `","deliveryCount":`...)
 	b = strconv.AppendUint(b, uint64(d.Count), 10)
