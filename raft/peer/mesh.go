@@ -484,7 +484,9 @@ func (m *Mesh) silence(p Purpose) time.Duration {
 
 // newWire wraps a network connection for a purpose.
 func (m *Mesh) newWire(nc net.Conn, p Purpose) *wire {
-	return newWire(nc, m.clock, m.silence(p), max(m.silence(p), 10*time.Second))
+	w := newWire(nc, m.clock, m.silence(p), max(m.silence(p), 10*time.Second))
+	w.gathers = p == Forward
+	return w
 }
 
 // judge applies the rules of admission to what the other end said.

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"errors"
 	"net"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -34,6 +35,8 @@ type wire struct {
 	br *bufio.Reader
 	// vectored tells whether nc takes a list of buffers in one system call.
 	vectored bool
+	// gathers is set where many goroutines send small frames: see gatherLocked.
+	gathers bool
 
 	// done is closed when the connection has ended; err is set before, and onEnd, if not nil, called after.
 	done  chan struct{}
@@ -128,6 +131,9 @@ func (w *wire) writeLoop() {
 		for len(w.mu.queue) == 0 && !w.mu.ended && !w.mu.drain {
 			w.mu.cond.Wait()
 		}
+		if w.gathers {
+			w.gatherLocked()
+		}
 		if w.mu.ended || len(w.mu.queue) == 0 {
 			w.mu.Unlock()
 			w.end(errLinger)
@@ -154,6 +160,21 @@ func (w *wire) writeLoop() {
 		w.mu.bytes -= bytes
 		w.mu.cond.Broadcast()
 		w.mu.Unlock()
+	}
+}
+
+// gatherRounds bounds how often the writer yields before one write.
+const gatherRounds = 8
+
+// gatherLocked yields to other goroutines for as long as they add frames. The scheduler runs the writer right after the
+// goroutine that woke it, ahead of all others that are about to send, so each frame would otherwise get a system call of its
+// own on both nodes. With nothing else to run, it returns at once.
+func (w *wire) gatherLocked() {
+	for round, seen := 0, 0; round < gatherRounds && w.mu.bytes > seen && w.mu.bytes < readBuffer; round++ {
+		seen = w.mu.bytes
+		w.mu.Unlock()
+		runtime.Gosched()
+		w.mu.Lock()
 	}
 }
 
