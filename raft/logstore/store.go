@@ -31,6 +31,9 @@ type Options struct {
 	// BaseIndex the index of the entry that established it; zero when there is none.
 	Base      hraft.Configuration
 	BaseIndex uint64
+	// Applied, if not zero, is the last entry in that state. No configuration lies between BaseIndex and it, so Open skips
+	// those entries. The caller must Reconcile the log with the state.
+	Applied uint64
 	// OnConfiguration, if not nil, is called with the latest configuration whenever it changes: when an entry
 	// with one is stored, when such an entry is truncated, and once by Open if there is one. Raft acts on a
 	// configuration right after the store has it, so that this comes in time for the transport's table. It is
@@ -88,8 +91,8 @@ type configuration struct {
 	config hraft.Configuration
 }
 
-// Open makes a Store of a shard whose log has been recovered. It reads every entry above the base once, for the
-// configurations among them.
+// Open makes a Store of a shard whose log has been recovered. It reads every entry above the base and Applied once, for
+// the configurations among them.
 func Open(o Options) (*Store, error) {
 	if o.Logger == nil {
 		o.Logger = hclog.NewNullLogger()
@@ -99,7 +102,7 @@ func Open(o Options) (*Store, error) {
 	s.mu.base = configuration{o.BaseIndex, o.Base}
 	first, last := o.Shard.Range()
 	s.mu.durable = last // Open of the WAL returns only what is on disk
-	for i := max(first, o.BaseIndex+1); i <= last && first > 0; i++ {
+	for i := max(first, o.BaseIndex+1, o.Applied+1); i <= last && first > 0; i++ {
 		var e wal.Entry
 		if err := o.Shard.Get(i, &e); err != nil {
 			return nil, fmt.Errorf("read entry %d: %w", i, err)

@@ -263,6 +263,24 @@ func TestConfigurationIsFoundAtStart(t *testing.T) {
 	}
 }
 
+// TestAppliedEntriesAreNotReadAtStart: the scan for configurations begins behind the state.
+func TestAppliedEntriesAreNotReadAtStart(t *testing.T) {
+	applied := func(index uint64) func(*Options) { return func(o *Options) { o.Applied = index } }
+	r := newRig(t, base(3))
+	r.store(entries(1, 1, 3)...)
+	r.sync()
+	r = r.crash(base(3), applied(3))
+	if reads := r.wal.Stats().DiskReads; reads != 0 {
+		t.Errorf("%d reads", reads)
+	}
+	r.store(configEntry(1, 4, config(3, 1)))
+	r.sync()
+	r = r.crash(base(3), applied(3))
+	if index, c := r.Configuration(); index != 4 || len(c.Servers) != 4 {
+		t.Errorf("configuration %d: %+v", index, c)
+	}
+}
+
 // TestPositionAndDurable: which place of the stream an index waits for, before and after it has been synced.
 func TestPositionAndDurable(t *testing.T) {
 	durable := make(chan struct{}, 64)

@@ -60,7 +60,11 @@ func (r *Replica) openLog() error {
 		base = hraft.DecodeConfiguration(durable.Configuration)
 	}
 	s := r.cfg.WAL.Shard(r.cfg.Store.Shard)
-	store, err := logstore.Open(logstore.Options{WAL: r.cfg.WAL, Shard: s, Base: base, BaseIndex: durable.ConfigurationIndex,
+	// The entries after the checkpoint are read by the store, by the replay, and twice by raft.
+	if err := s.Preload(durable.Index + 1); err != nil {
+		return err
+	}
+	store, err := logstore.Open(logstore.Options{WAL: r.cfg.WAL, Shard: s, Base: base, BaseIndex: durable.ConfigurationIndex, Applied: durable.Index,
 		OnConfiguration: r.configured,
 		OnTerm: func(term uint64) {
 			if t := r.trans.Load(); t != nil {

@@ -176,6 +176,7 @@ const ringKeep = 8 << 20
 // by itself, by the same bytes; the parts of large messages it does not, and so they do not stay.
 func (r *Replica) stepRing() {
 	through, _ := r.Engine.Applied()
+	through = min(through, r.Raft.AppliedIndex()) // after a start, raft reads again what the engine has replayed
 	if r.Raft.State() == hraft.Leader {
 		for _, s := range r.Configuration().Servers {
 			if id := engine.NodeID(s.ID); id != r.cfg.ID {

@@ -1,0 +1,43 @@
+package wal
+
+// Preload reads the recovered entries from an index on into the ring, or the newest of them that fit. It is for a caller
+// that reads them several times during its start: direct I/O has no page cache. It must be called before anything is
+// appended to the shard or truncated, and only once.
+func (s *Shard) Preload(from uint64) error {
+	w := s.w
+	// Entries point into chunks of their segment, so the padding between them takes memory too.
+	var rest int64
+	for _, size := range s.Sizes() {
+		rest += size
+	}
+	for index, size := range s.Sizes() {
+		if rest > w.opts.RingBytes {
+			from = max(from, index+1)
+		}
+		rest -= size
+	}
+	first, last := s.Range()
+	if from = max(from, first); first == 0 || from > last {
+		return nil
+	}
+	entries := make([]Entry, last-from+1)
+	for i := range entries {
+		if err := s.Get(from+uint64(i), &entries[i]); err != nil {
+			return err
+		}
+	}
+
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	s.mu.Lock()
+	s.recentFirst = from
+	for _, e := range entries {
+		r := recent{Entry: e} // at position 0, which is always durable
+		s.recent.push(r)
+		w.ring.bytes += r.bytes()
+		w.ring.refs.push(ringRef{shard: s})
+	}
+	s.mu.Unlock()
+	w.ring.evict(w.Durable())
+	return nil
+}
