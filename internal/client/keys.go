@@ -2,8 +2,10 @@ package client
 
 import (
 	"context"
+	"errors"
 	"net/http"
 
+	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -14,6 +16,20 @@ func WithKey(h http.Header, key string) http.Header {
 	}
 	h.Set(wire.HeaderKey, key)
 	return h
+}
+
+// Complete acknowledges a message that has been handled. If messages with its concurrency key were coalesced into the delivery, it
+// releases the message instead: the next delivery covers them.
+func (c *Client) Complete(ctx context.Context, topic, group, receipt string) error {
+	err := c.Acknowledge(ctx, topic, group, receipt)
+	if e, ok := errors.AsType[*Error](err); ok && e.Code == errs.CoalescedPending.String() {
+		return c.releaseCoalesced(ctx, topic, group, receipt)
+	}
+	return err
+}
+
+func (c *Client) releaseCoalesced(ctx context.Context, topic, group, receipt string) error {
+	return c.Release(ctx, topic, group, receipt, 0, "messages with its concurrency key were coalesced into the delivery")
 }
 
 // GroupKeys lists the blocked and the busiest keys of a group.

@@ -377,25 +377,25 @@ func (c *Client) Acknowledge(ctx context.Context, topic, group, receipt string) 
 }
 
 // AcknowledgeAll settles up to limits.ReceiveBatchMax messages by one request, as Acknowledge does one. The error names the
-// first that was refused; the others are settled.
+// first that was refused; the others are settled. As with Complete, a message into which others were coalesced is released.
 func (c *Client) AcknowledgeAll(ctx context.Context, topic, group string, receipts []string) error {
-	return c.settleAll(ctx, groupPath(topic, group)+"/acknowledge", "acknowledged", wire.Leases{ReceiptHandles: receipts})
+	return c.settleAll(ctx, topic, group, "/acknowledge", "acknowledged", wire.Leases{ReceiptHandles: receipts})
 }
 
 // ExtendAll makes up to limits.ReceiveBatchMax leases end d from now by one request, as Extend does one. The error names the
 // first that was refused; the others are extended.
 func (c *Client) ExtendAll(ctx context.Context, topic, group string, receipts []string, d time.Duration) error {
 	whole := int64(d / time.Second)
-	return c.settleAll(ctx, groupPath(topic, group)+"/extend", "extended", wire.Leases{ReceiptHandles: receipts, VisibilityTimeoutSeconds: &whole})
+	return c.settleAll(ctx, topic, group, "/extend", "extended", wire.Leases{ReceiptHandles: receipts, VisibilityTimeoutSeconds: &whole})
 }
 
-func (c *Client) settleAll(ctx context.Context, path, done string, leases wire.Leases) error {
+func (c *Client) settleAll(ctx context.Context, topic, group, action, done string, leases wire.Leases) error {
 	body, err := json.Marshal(leases)
 	if err != nil {
 		return err
 	}
 	res, unknown, err := c.do(ctx, request{
-		method: http.MethodPost, path: path, header: http.Header{"Content-Type": {wire.MediaJSON}}, body: body, repeatable: true,
+		method: http.MethodPost, path: groupPath(topic, group) + action, header: http.Header{"Content-Type": {wire.MediaJSON}}, body: body, repeatable: true,
 	})
 	if err != nil {
 		return err
@@ -406,6 +406,9 @@ func (c *Client) settleAll(ctx context.Context, path, done string, leases wire.L
 		return err
 	}
 	failed := slices.DeleteFunc(out.Failed, func(f wire.SettleFailure) bool {
+		if f.Code == errs.CoalescedPending.String() {
+			return c.releaseCoalesced(ctx, topic, group, f.ReceiptHandle) == nil
+		}
 		return unknown && f.Code == errs.MessageNotFound.String() // an earlier attempt did it
 	})
 	if len(failed) == 0 {

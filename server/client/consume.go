@@ -184,10 +184,7 @@ func (k *consumer) process(handlers context.Context, m *api.Delivery) {
 	var err error
 	switch {
 	case failure == nil:
-		err = k.api.Acknowledge(detached, k.topic, k.group, m.Receipt)
-		if hasCode(convert(detached, err), errs.CoalescedPending) { // the next delivery covers them
-			err = k.api.Release(detached, k.topic, k.group, m.Receipt, 0, "messages with its concurrency key were coalesced into the delivery")
-		}
+		err = k.api.Complete(detached, k.topic, k.group, m.Receipt)
 	case leaseErr != nil:
 		err = leaseErr
 	default:

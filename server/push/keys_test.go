@@ -1,6 +1,7 @@
 package push
 
 import (
+	"net/http"
 	"testing"
 	"time"
 
@@ -37,4 +38,22 @@ func TestOrderedSubscription(t *testing.T) {
 	if err := r.d.Delete(t.Context(), sub.ID); err != nil || r.group("orders", "billing").Settings.Ordered {
 		t.Errorf("the group of a deleted subscription is still ordered: %v", err)
 	}
+}
+
+// A message whose handler has asked for a later delivery, by extending the lease, does not count against its key's limit meanwhile.
+func TestPostponedMessageFreesItsKey(t *testing.T) {
+	r, app := newRig(t), newEndpointServer(t)
+	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, KeyConcurrency: n64(1)})
+	r.publish("orders", "later", wire.HeaderKey, "a")
+	r.publish("orders", "now", wire.HeaderKey, "a")
+	p := app.next()
+	if status := r.lease(p, http.MethodPatch, `{"visibilityTimeoutSeconds":3600}`); status != http.StatusOK {
+		t.Fatal(status)
+	}
+	p.reply(200)
+	if p = app.next(); string(p.body) != "now" {
+		t.Errorf("pushed %q", p.body)
+	}
+	r.ack(p)
+	p.reply(200)
 }

@@ -78,7 +78,7 @@ func (p *push) run() {
 		// Whoever has asked for the message has a lease of their own, and what becomes of it is theirs to say.
 		p.d.release(p.topic, sub, p.delivery.Receipt, delay, "responded without receiving the message by ID")
 	}
-	if a.through && sub.MaxConcurrency > 0 {
+	if a.through && (sub.MaxConcurrency > 0 || sub.KeyConcurrency > 0) {
 		p.putOff()
 	}
 }

@@ -181,6 +181,23 @@ test("search, sort, pause, edit, seek and purge", async () => {
   assert.match(await readFile(home.log, "utf8"), /audit: who=\S*root.*purge/);
 });
 
+test("an ordered group shows its blocked and busiest keys", async () => {
+  await api("PUT", "/v1/topics/payments/groups/ledger", { settings: { ordered: true } });
+  const first = await send("payments", "1", { "Tercet-Key": markup });
+  for (const key of [markup, "account 7", "account 7", "account 7"]) await send("payments", "2", { "Tercet-Key": key });
+  const [{ receiptHandle }] = await receive("payments", "ledger", 1);
+  await api("PATCH", `/api/v3/topic/payments/consumer/ledger/lease/${receiptHandle}`, { visibilityTimeoutSeconds: 600, release: true, reason: "account locked" });
+
+  await open("topics/payments/groups/ledger");
+  await seeMarkupAsText(region("Blocked keys"));
+  await see("account locked (1 attempt, next in", region("Blocked keys"));
+  await region("Busiest keys").locator("tbody tr:first-child", { hasText: "account 7" }).waitFor();
+  await follow(first, region("Blocked keys"));
+  await region("Timeline").waitFor();
+  await open("topics");
+  await api("DELETE", "/v1/topics/payments");
+});
+
 test("a failing subscription says why", async (t) => {
   const endpoint = createServer((_, response) => response.writeHead(500).end(markup)).listen(0, "127.0.0.1");
   t.after(() => endpoint.close().closeAllConnections());

@@ -78,8 +78,9 @@ group gets it until --lease has passed.
 output.
 
 --exec runs a shell command for each message and renews the lease while it runs. The body is on stdin,
-and TERCET_MESSAGE_ID, TERCET_TOPIC, TERCET_GROUP, TERCET_DELIVERY_COUNT and TERCET_CONTENT_TYPE are set.
-Exit status 0 acknowledges the message; any other releases it for redelivery after --lease.
+and TERCET_MESSAGE_ID, TERCET_MESSAGE_KEY, TERCET_TOPIC, TERCET_GROUP, TERCET_DELIVERY_COUNT and
+TERCET_CONTENT_TYPE are set. Exit status 0 acknowledges the message; any other releases it for
+redelivery after --lease.
 
 Without either flag, the receipt handle for ack, release and extend is printed on stderr.`,
 		Example: cli.Examples(`
@@ -159,6 +160,9 @@ type receiver struct {
 	// lost is when the last lease ends that was given out with an answer that never arrived.
 	lost time.Time
 	told sync.Once
+
+	// limitsKeys reports whether the group bounds the leases of a key. It asks once.
+	limitsKeys func() bool
 }
 
 func (a *app) receive(ctx context.Context, cl *client.Client, topic string, o *receiveOptions) error {
@@ -174,6 +178,10 @@ func (a *app) receive(ctx context.Context, cl *client.Client, topic string, o *r
 		workers = min(workers, o.max)
 	}
 	r.interrupted = ctx
+	r.limitsKeys = sync.OnceValue(func() bool {
+		g, err := cl.Group(r.interrupted, topic, o.group)
+		return err == nil && (g.Settings.Ordered || g.Settings.KeyConcurrency > 0)
+	})
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	var wg sync.WaitGroup
@@ -261,6 +269,7 @@ func (r *receiver) work(ctx context.Context) error {
 		if n == 0 || ctx.Err() != nil {
 			return nil
 		}
+		heldBefore := r.held.Load() > 0 && wait == 0 // a long poll sees the acknowledgements that arrive meanwhile
 		ds, err := r.client.Receive(ctx, r.topic, r.o.group, client.ReceiveOptions{
 			Max: n, Visibility: r.o.lease, Wait: wait, Latest: r.o.latest,
 		})
@@ -298,12 +307,24 @@ func (r *receiver) work(ctx context.Context) error {
 		}
 		r.left.Add(int64(n - got))
 		if got == 0 && err == nil {
+			if (heldBefore || r.held.Load() > 0) && r.limitsKeys() { // further messages may wait behind this run's own leases
+				cli.Pause(ctx, r.keyPause())
+				continue
+			}
 			if !r.outstanding(ctx, waited) {
 				return nil
 			}
 			wait, waited = max(wait, time.Second), true
 		}
 	}
+}
+
+// keyPause is the time between receives while the run's own leases block all keys.
+func (r *receiver) keyPause() time.Duration {
+	if r.o.exec != "" {
+		return fullPause
+	}
+	return time.Millisecond // an acknowledgement is in flight
 }
 
 // full reports whether a receive was refused because the group has as many messages at work as it may.
@@ -490,7 +511,7 @@ func (r *receiver) run(ctx context.Context, d *client.Delivery) error {
 	cmd.Stdin = bytes.NewReader(d.Body)
 	cmd.Stdout, cmd.Stderr = r.app.Out, r.app.Err
 	cmd.Env = append(os.Environ(),
-		"TERCET_MESSAGE_ID="+d.ID, "TERCET_TOPIC="+r.topic, "TERCET_GROUP="+r.o.group,
+		"TERCET_MESSAGE_ID="+d.ID, "TERCET_MESSAGE_KEY="+d.Header.Get(wire.HeaderKey), "TERCET_TOPIC="+r.topic, "TERCET_GROUP="+r.o.group,
 		"TERCET_DELIVERY_COUNT="+strconv.FormatUint(uint64(d.Count), 10), "TERCET_CONTENT_TYPE="+d.ContentType)
 	cmd.Cancel = func() error { return nil } // a signal would end the shell, and leave what it runs at work
 	cmd.WaitDelay = execPatience
@@ -500,7 +521,7 @@ func (r *receiver) run(ctx context.Context, d *client.Delivery) error {
 	}
 	ended()
 	if failure == nil {
-		if err := r.client.Acknowledge(context.Background(), r.topic, r.o.group, d.Receipt); err != nil {
+		if err := r.client.Complete(context.Background(), r.topic, r.o.group, d.Receipt); err != nil {
 			return fmt.Errorf("acknowledge %s: %w", d.ID, err)
 		}
 		r.mu.Lock()

@@ -1,0 +1,44 @@
+package clientcmd
+
+import (
+	"net/http"
+	"strings"
+	"testing"
+
+	"tercet.dev/tercet/server/wire"
+)
+
+// A delivery into which a message was coalesced is no error: it is repeated at once, and then acknowledged.
+func TestReceiveRepeatsCoalescedDelivery(t *testing.T) {
+	c := shell{t, startNode(t)}
+	for _, body := range []string{"one", "two"} {
+		req, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, c.url+"/api/v3/topic/jobs", strings.NewReader(body))
+		req.Header.Set(wire.HeaderConcurrencyKey, "k")
+		res, err := http.DefaultClient.Do(req)
+		if err != nil || res.StatusCode != http.StatusCreated {
+			t.Fatal(res, err)
+		}
+		res.Body.Close()
+	}
+	if out := c.must("receive", "jobs", "--ack", "--max", "2", "--wait", "60s"); out != "one\none\n" {
+		t.Errorf("printed %q", out)
+	}
+}
+
+// A key's next message is deliverable only after the acknowledgement of the previous one. The run waits for that.
+func TestReceiveDrainsOrderedGroup(t *testing.T) {
+	c := shell{t, startNode(t)}
+	lines := "1\n2\n3\n4\n5\n6\n7\n8\n"
+	if code, _, stderr := c.pipe(lines, "send", "jobs", "--jsonl", "--message-key", "k"); code != 0 {
+		t.Fatal(stderr)
+	}
+	for group, args := range map[string][]string{
+		"ack":  {"--ack"},
+		"exec": {"--parallel", "3", "--exec", `test "$TERCET_MESSAGE_KEY" = k && echo "$(cat)"`},
+	} {
+		c.must("group", "create", "jobs", group, "--ordered")
+		if out := c.must(append([]string{"receive", "jobs", "--group", group, "--max", "0"}, args...)...); out != lines {
+			t.Errorf("%v printed %q", args, out)
+		}
+	}
+}
