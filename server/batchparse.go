@@ -140,7 +140,8 @@ func (b *batch) parseHead(head []byte) *errs.Error {
 	if e := p.check(); e != nil {
 		return e
 	}
-	return b.server.checkKey(&p.msg)
+	_, e := b.server.checkKey(&p.msg)
+	return e
 }
 
 // partHeader recognises the headers with a meaning and gives each a bit. The content type's is 1.

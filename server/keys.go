@@ -33,25 +33,31 @@ func (s *Server) needKeys(what string) *errs.Error {
 	return nil
 }
 
-// wantKeys is needKeys for a header that the SDK expects an older server to ignore. A cluster does so until it is finalized.
+// wantKeys is needKeys for a header that the last release ignored. So does a cluster until it is finalized, or an upgrade would
+// break the clients that send it. It is counted and logged like an unknown one.
 func (s *Server) wantKeys(header string) (available bool, e *errs.Error) {
 	e = s.needKeys(header)
 	if _, cluster := s.backend.(leveled); cluster && e != nil && e.Code == errs.Unsupported {
+		s.unknown.note(header)
 		return false, nil
 	}
 	return e == nil, e
 }
 
-// checkKey refuses a message whose key the backend would ignore.
-func (s *Server) checkKey(m *engine.NewMessage) *errs.Error {
-	// messageHead puts the key last.
-	switch n := len(m.Headers); {
-	case n > 0 && m.Headers[n-1].Name == engine.HeaderKey:
-		return s.needKeys(wire.HeaderKey)
-	case n > 0 && m.Headers[n-1].Name == engine.HeaderConcurrencyKey:
-		return s.needKeys(wire.HeaderConcurrencyKey)
+// checkKey refuses a message whose key the backend cannot honour. Before the cluster is finalized, it drops a concurrency key.
+func (s *Server) checkKey(m *engine.NewMessage) (dropped bool, e *errs.Error) {
+	// messageHead puts the keys last.
+	endsWith := func(name string) bool { return len(m.Headers) > 0 && m.Headers[len(m.Headers)-1].Name == name }
+	if endsWith(engine.HeaderConcurrencyKey) {
+		if available, e := s.wantKeys(wire.HeaderConcurrencyKey); available || e != nil {
+			return false, e
+		}
+		m.Headers, dropped = m.Headers[:len(m.Headers)-1], true
 	}
-	return nil
+	if endsWith(engine.HeaderKey) {
+		e = s.needKeys(wire.HeaderKey)
+	}
+	return dropped, e
 }
 
 // setKey takes the value of wire.HeaderKey or wire.HeaderConcurrencyKey.

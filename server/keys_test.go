@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"tercet.dev/tercet/engine"
@@ -82,19 +83,50 @@ func TestHoldCoalescingAndHandoff(t *testing.T) {
 	}
 }
 
-// unfinalized is a cluster below engine.KeyLevel.
-type unfinalized struct{ Backend }
+// unfinalized is a cluster below engine.KeyLevel until done is set.
+type unfinalized struct {
+	Backend
+	done *atomic.Bool
+}
 
-func (unfinalized) FeatureLevel() uint32 { return engine.KeyLevel - 1 }
+func (u unfinalized) FeatureLevel() uint32 {
+	if u.done.Load() {
+		return engine.KeyLevel
+	}
+	return engine.KeyLevel - 1
+}
+
+// The last release ignored the concurrency key, so a sender of it must keep working during an upgrade.
+func TestConcurrencyKeyTakesEffectWhenFinalized(t *testing.T) {
+	cluster := unfinalized{newNode(t), new(atomic.Bool)}
+	s, base := start(t, Options{Backend: cluster})
+	sendTwo := func() string {
+		for range 2 {
+			sendMessage(t, base, "t", []byte("x"), wire.HeaderConcurrencyKey, "k")
+		}
+		return bodiesOf(t, base, "t", "g")
+	}
+	if got, counted := sendTwo(), s.unknown.count.Load(); got != "x x" || counted != 2 {
+		t.Errorf("before finalizing: received %q, %d headers counted", got, counted)
+	}
+	cluster.done.Store(true)
+	if got := sendTwo(); got != "x" {
+		t.Errorf("after finalizing: received %q", got)
+	}
+}
 
 func TestKeysAreRefusedWhereTheyWouldBeIgnored(t *testing.T) {
 	node := newNode(t)
 	for _, c := range []struct {
 		backend         Backend
 		holds, handoffs int
-	}{{struct{ Backend }{node}, 501, 501}, {unfinalized{node}, 201, 200}} { // the first has no level, like the gateway
+		refused         []string
+	}{
+		{struct{ Backend }{node}, 501, 501, []string{wire.HeaderKey, wire.HeaderConcurrencyKey}}, // without a level, like the gateway
+		{unfinalized{node, new(atomic.Bool)}, 201, 200, []string{wire.HeaderKey}},
+	} {
 		_, base := start(t, Options{Backend: c.backend})
-		for _, header := range []string{wire.HeaderKey, wire.HeaderConcurrencyKey} {
+		for _, header := range c.refused {
 			expect(t, call(t, "POST", base+"/api/v3/topic/t", []byte("x"), header, "k"), 501, "unsupported")
 			r := call(t, "POST", base+"/api/v3/topic/t/batch", wire.AppendFrame(nil, []byte(header+": k\n"), nil), "Content-Type", wire.MediaBatch)
 			if !strings.Contains(string(r.body), `"code":"unsupported"`) {

@@ -91,16 +91,17 @@ func (x *exchange) sendHead() (*sendHead, *errs.Error) {
 	}
 	h := new(sendHead)
 	var e *errs.Error
+	var keyDropped bool
 	if h.require, e = requireOf(x.r.Header); e != nil {
 		return nil, e
 	}
 	if h.msg, e = messageOf(x.r.Header, x.s.dropped); e == nil {
-		e = x.s.checkKey(&h.msg)
+		keyDropped, e = x.s.checkKey(&h.msg)
 	}
 	if e == nil {
 		h.hold, e = holdOf(x.r.Header, &h.msg)
 	}
-	if e == nil && direct {
+	if e == nil && direct && !keyDropped { // the cluster may be finalized before the next send
 		w.SetMemo(h)
 	}
 	return h, e

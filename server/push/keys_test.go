@@ -50,7 +50,7 @@ func TestPostponedMessageFreesItsKey(t *testing.T) {
 	if status := r.lease(p, http.MethodPatch, `{"visibilityTimeoutSeconds":3600}`); status != http.StatusOK {
 		t.Fatal(status)
 	}
-	p.reply(200)
+	p.reply(200, "", `{"status":"success"}`)
 	if p = app.next(); string(p.body) != "now" {
 		t.Errorf("pushed %q", p.body)
 	}

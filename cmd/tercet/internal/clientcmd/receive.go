@@ -511,7 +511,8 @@ func (r *receiver) run(ctx context.Context, d *client.Delivery) error {
 	cmd.Stdin = bytes.NewReader(d.Body)
 	cmd.Stdout, cmd.Stderr = r.app.Out, r.app.Err
 	cmd.Env = append(os.Environ(),
-		"TERCET_MESSAGE_ID="+d.ID, "TERCET_MESSAGE_KEY="+d.Header.Get(wire.HeaderKey), "TERCET_TOPIC="+r.topic, "TERCET_GROUP="+r.o.group,
+		"TERCET_MESSAGE_ID="+d.ID, "TERCET_TOPIC="+r.topic, "TERCET_GROUP="+r.o.group,
+		"TERCET_MESSAGE_KEY="+cmp.Or(d.Header.Get(wire.HeaderKey), d.Header.Get(wire.HeaderConcurrencyKey)),
 		"TERCET_DELIVERY_COUNT="+strconv.FormatUint(uint64(d.Count), 10), "TERCET_CONTENT_TYPE="+d.ContentType)
 	cmd.Cancel = func() error { return nil } // a signal would end the shell, and leave what it runs at work
 	cmd.WaitDelay = execPatience
