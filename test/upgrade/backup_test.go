@@ -19,6 +19,8 @@ func TestBackupHoldsAllState(t *testing.T) {
 	if a := s.http.Do(t.Context(), "POST", "/v1/backup", map[string]string{"Authorization": "Bearer " + datasets[0].token()}, nil); a.Status != http.StatusForbidden {
 		t.Errorf("a backup without the admin scope: %v", a)
 	}
+	s.cli("cluster finalize")
+	compareKeys := []func(*session){writeKeys(s, 0), writeKeys(s, 9)}
 	id := decode[struct{ ID string }](t, s.cli("backup create -o json "+dest)).ID
 	s.close()
 	original.Kill()
@@ -49,6 +51,9 @@ func TestBackupHoldsAllState(t *testing.T) {
 	s = connect(t, n2)
 	for _, d := range datasets {
 		d.compare(s)
+	}
+	for _, compare := range compareKeys {
+		compare(s)
 	}
 	use(s, datasets...)
 }

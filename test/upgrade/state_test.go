@@ -203,7 +203,7 @@ func differences(path string, want, got any) (all []string) {
 			return nil
 		}
 	}
-	return []string{fmt.Sprintf("%s is %v, the release returned %v", path, got, want)}
+	return []string{fmt.Sprintf("%s is %v, and was %v", path, got, want)}
 }
 
 // drain receives and acknowledges messages until none is left, and fails the test unless they have the given bodies.
