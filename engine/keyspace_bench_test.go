@@ -2,8 +2,6 @@ package engine
 
 import (
 	"fmt"
-	"os"
-	"regexp"
 	"strconv"
 	"strings"
 	"sync"
@@ -103,29 +101,4 @@ func BenchmarkBulkWrite(b *testing.B) {
 			}
 		})
 	}
-}
-
-// BenchmarkJobBacklog enqueues b.N jobs with the writes of BullMQ's addStandardJob, and reports the process's peak memory. Run it
-// alone, with -benchtime 5000000x.
-func BenchmarkJobBacklog(b *testing.B) {
-	k := newKeyBench(b)
-	data := strings.Repeat("x", 200)
-	var cmds []Command
-	for job := 0; b.Loop(); job++ {
-		id := strconv.Itoa(job)
-		cmds = append(cmds, callOf("incr bull:q:id"),
-			&Call{Args: fieldsOf("hset", "bull:q:"+id, "name", "job", "data", data, "opts", `{"attempts":0}`, "timestamp", "1700000000000", "delay", "0", "priority", "0")},
-			&Call{Args: fieldsOf("lpush", "bull:q:wait", id)},
-			&StreamAdd{Key: "bull:q:events", Trim: Trim{By: TrimMaxLen, MaxLen: 10_000, Approx: true}, Fields: fieldsOf("event", "waiting", "jobId", id)})
-		if len(cmds) == 400 {
-			k.apply(entryOf(testStart, cmds))
-			cmds = cmds[:0]
-		}
-	}
-	status, _ := os.ReadFile("/proc/self/status")
-	if m := regexp.MustCompile(`VmHWM:\s*(\d+) kB`).FindSubmatch(status); m != nil {
-		kib, _ := strconv.ParseFloat(string(m[1]), 64)
-		b.ReportMetric(kib/1024, "peak-RSS-MiB")
-	}
-	b.ReportMetric(float64(k.e.Metrics().DiskSpaceUsage()>>20), "disk-MiB")
 }

@@ -337,6 +337,31 @@ func TestRemovedRowsFreeTheDisk(t *testing.T) {
 	}
 }
 
+// TestNewKeysReadNoBlocks: a growing backlog looks up one missing key per job, and the Bloom filters answer at every level.
+func TestNewKeysReadNoBlocks(t *testing.T) {
+	l := openTest(t, Options{})
+	defer l.close()
+	l.initLevel(levelThree)
+	create := func(prefix string) {
+		var cmds []Command
+		for i := range 200 {
+			cmds = append(cmds, callOf(fmt.Sprint("incr ", prefix, i)))
+		}
+		l.apply(cmds...)
+	}
+	create("old")
+	l.checkpoint()
+	if err := l.e.db.Compact(t.Context(), []byte{rowKeyspace}, []byte{rowKeyspace + 1}, false); err != nil {
+		t.Fatal(err)
+	}
+	before := l.e.Metrics().Filter.Hits
+	create("new")
+	if skipped := l.e.Metrics().Filter.Hits - before; skipped < 180 {
+		t.Errorf("the filters answered %d of 200 look-ups", skipped)
+	}
+	l.calls(0, "get old1 -> 1", "get old -> nil", "get old199 -> 1")
+}
+
 func TestWriteBufferIsBounded(t *testing.T) {
 	const bound = 200 << 10
 	l := openTest(t, Options{bufferBytes: bound, CheckpointDirtyBytes: bound / 2})

@@ -24,18 +24,26 @@ func (s *store) Get(key []byte) ([]byte, bool, error) {
 	if cached {
 		return value, value != nil, nil
 	}
-	switch stored, closer, err := s.db.Get(append(s.prefix, key...)); {
-	case errors.Is(err, pebble.ErrNotFound):
-	case err != nil:
+	value, err := s.read(key)
+	if err != nil {
 		return nil, false, err
-	default:
-		value = bytes.Clone(stored)
-		if err := closer.Close(); err != nil {
-			return nil, false, err
-		}
 	}
 	s.cache.put(key, value)
 	return value, value != nil, nil
+}
+
+// read returns a copy of a stored row, or nil. It uses an iterator because DB.Get ignores the Bloom filters of the lowest level, so
+// that looking up each new key would read a block and fill the block cache.
+func (s *store) read(key []byte) (value []byte, err error) {
+	it, err := s.db.NewIter(&pebble.IterOptions{UseL6Filters: true})
+	if err != nil {
+		return nil, err
+	}
+	if it.SeekPrefixGE(append(s.prefix, key...)) { // the prefix is the whole key
+		value, err = it.ValueAndErr()
+		value = bytes.Clone(value)
+	}
+	return value, errors.Join(err, it.Close())
 }
 
 // Scan implements kv.RowReader.
