@@ -132,8 +132,13 @@ func BenchmarkKeysMemory(b *testing.B) {
 		k.fill("t", 1_000_000, 1_000_000)
 		k.drain("t", "g", 1_000_000)
 	}
+	reportPeakMemory(b, k.cluster)
+}
+
+// reportPeakMemory reports the highest peak resident size of the nodes.
+func reportPeakMemory(b *testing.B, c *harness.Cluster) {
 	peak := 0
-	for _, n := range k.cluster.Nodes {
+	for _, n := range c.Nodes {
 		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.Process().PID))
 		_, line, _ := strings.Cut(string(status), "VmHWM:")
 		var kib int
