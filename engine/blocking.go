@@ -64,28 +64,26 @@ func PopKeys(cmd []byte) []PopKey {
 	return keys
 }
 
-// Pushes calls visit for each LPUSH, RPUSH and ZADD in an encoded command, with the most elements that it can add. It is a hint that
-// lets blocked pops share the command's entry. Effects.Keys reports every change.
+// Pushes calls visit for each LPUSH, RPUSH and ZADD in a command that has passed Inspect, with the most elements that it can add. It
+// is a hint that lets blocked pops share the command's entry. Effects.Keys reports every change.
 func Pushes(cmd []byte, visit func(key PopKey, elements int)) {
-	if k := Kind(cmd[0]); k == CmdCall || k == CmdExec {
-		c, _ := DecodeCommand(cmd)
-		visitPushes(c, visit)
-	}
-}
-
-func visitPushes(c Command, visit func(PopKey, int)) {
-	switch c := c.(type) {
-	case *Exec:
-		for _, op := range c.Ops {
-			visitPushes(op.Command, visit)
+	r := newReader(cmd[2:])
+	switch Kind(cmd[0]) {
+	case CmdExec:
+		r.execWatches()
+		for range r.Count(2) {
+			if it := r.execItem(); !it.read {
+				Pushes(it.bytes, visit)
+			}
 		}
-	case *Call:
-		switch n := len(c.Args) - 2; {
+	case CmdCall:
+		db, n := int(r.Byte()), r.Count(1)-2
+		switch name, key := r.Bytes(), r.Bytes(); {
 		case n < 1:
-		case string(c.Args[0]) == "lpush", string(c.Args[0]) == "rpush":
-			visit(PopKey{Name: kv.Qualify(int(c.DB), c.Args[1])}, n)
-		case string(c.Args[0]) == "zadd":
-			visit(PopKey{Name: kv.Qualify(int(c.DB), c.Args[1]), Sorted: true}, n/2)
+		case string(name) == "lpush", string(name) == "rpush":
+			visit(PopKey{Name: kv.Qualify(db, key)}, n)
+		case string(name) == "zadd":
+			visit(PopKey{Name: kv.Qualify(db, key), Sorted: true}, n/2)
 		}
 	}
 }

@@ -41,6 +41,18 @@ func decodeCall(r *reader) Command {
 	return c
 }
 
+// inspectCall checks what decodeCall does, without allocating.
+func inspectCall(r reader) (CommandInfo, error) {
+	db, n := r.Byte(), r.Count(1)
+	for range n {
+		r.Bytes()
+	}
+	if n == 0 || db >= kv.Databases {
+		r.Fail()
+	}
+	return CommandInfo{}, r.Err()
+}
+
 // callStores reports whether the body of a Call names a command that adds data.
 func callStores(body []byte) bool {
 	r := newReader(body)

@@ -92,3 +92,20 @@ func TestCallStores(t *testing.T) {
 		}
 	}
 }
+
+// TestCallPushes also checks that the leader's two looks at each command do not decode it.
+func TestCallPushes(t *testing.T) {
+	inThree := callOf("zadd z 1 a 2 b")
+	inThree.DB = 3
+	x := &Exec{Ops: []ExecOp{{Command: callOf("rpush l a b c")}, {Query: readOf("llen l")}, {Command: callOf("lpop l")}, {Command: callOf("flushdb")}, {Command: inThree}}}
+	got := map[PopKey]int{}
+	Pushes(x.AppendTo(nil), func(key PopKey, elements int) { got[key] += elements })
+	if len(got) != 2 || got[PopKey{Name: "l"}] != 3 || got[PopKey{Name: kv.Qualify(3, "z"), Sorted: true}] != 2 {
+		t.Errorf("got %v", got)
+	}
+	cmd := callOf("hset h f v").AppendTo(nil)
+	want(t, "allocations", testing.AllocsPerRun(100, func() {
+		Inspect(cmd)
+		Pushes(cmd, nil)
+	}), 0)
+}

@@ -84,8 +84,8 @@ func init() {
 		CmdExec:            {decode: decodeExec, inspect: inspectExec, level: 1},
 
 		CmdUploaded:     {decode: decodeUploaded, level: kv.FirstLevel, stores: always, writesKeys: true},
-		CmdBlockingCall: {decode: decodeBlockingCall, level: kv.FirstLevel, writesKeys: true},
-		CmdCall:         {decode: decodeCall, level: kv.FirstLevel, stores: callStores, writesKeys: true, inExec: true},
+		CmdBlockingCall: {decode: decodeBlockingCall, inspect: inspectCall, level: kv.FirstLevel, writesKeys: true},
+		CmdCall:         {decode: decodeCall, inspect: inspectCall, level: kv.FirstLevel, stores: callStores, writesKeys: true, inExec: true},
 
 		CmdScript:        {decode: decodeScript, level: levelThree, stores: always, writesKeys: true},
 		CmdScriptEffects: {decode: decodeScriptEffects, level: levelThree, stores: always, writesKeys: true},
@@ -176,7 +176,7 @@ type CommandInfo struct {
 }
 
 // Inspect checks an encoded command completely, as Apply would read it, and says what it is about. A node calls it on every
-// command before it is proposed. It does not allocate for Publish, StreamAdd, Receive, ReceiveID and Settle.
+// command before it is proposed. It does not allocate for Publish, StreamAdd, Call, Receive, ReceiveID and Settle.
 func Inspect(cmd []byte) (CommandInfo, error) {
 	k, r, err := openCommand(cmd)
 	if err != nil {
