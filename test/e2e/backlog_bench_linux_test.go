@@ -13,8 +13,14 @@ import (
 // BenchmarkJobBacklog gives one node b.N thousand jobs as BullMQ stores them: a hash, an ID in a list, and an event in a capped
 // stream. It reports the node's peak memory.
 func BenchmarkJobBacklog(b *testing.B) {
+	for _, memory := range []string{"512MiB", "1GiB"} {
+		b.Run(memory, func(b *testing.B) { benchmarkJobBacklog(b, memory) })
+	}
+}
+
+func benchmarkJobBacklog(b *testing.B, memory string) {
 	const jobsPerTransaction, transactions = 100, 10
-	c := harness.Start(b, harness.Options{Nodes: 1, Args: []string{"--memory", "1GiB"}})
+	c := harness.Start(b, harness.Options{Nodes: 1, Args: []string{"--memory", memory}})
 	client, err := valkey.NewClient(valkey.ClientOption{InitAddress: []string{c.Leader().Valkey}, ForceSingleClient: true, DisableCache: true, DisableRetry: true})
 	if err != nil {
 		b.Fatal(err)
