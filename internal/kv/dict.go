@@ -55,7 +55,13 @@ func (d *dict) put(name, value []byte) {
 		}
 		rank = d.integerRank(name)
 	}
-	if d.splice(rank, rank+btoi(found), batchOf(name, value)); len(d.inline) > inlineBytes || d.count > inlineElements {
+	if rank == d.count {
+		// A leaf in a stored row has no spare capacity, so the first append copies it.
+		d.inline, d.count, d.k.changed = appendEntry(d.inline, name, value), d.count+1, true
+	} else {
+		d.splice(rank, rank+btoi(found), batchOf(name, value))
+	}
+	if len(d.inline) > inlineBytes || d.count > inlineElements {
 		d.pageEntries(d.entries())
 	}
 }

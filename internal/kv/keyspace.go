@@ -28,8 +28,8 @@ type Streams interface {
 	FlushStreams(db int)
 }
 
-// Keyspace is what a command runs on. The caller sets the exported fields and may change them between commands. It keeps no
-// state between commands, and is not safe for concurrent use.
+// Keyspace is what a command runs on. The caller sets the exported fields and may change them between commands. It keeps only
+// buffers between commands, and is not safe for concurrent use.
 type Keyspace struct {
 	// Rows is never changed by a command without the flag write.
 	Rows Rows
@@ -57,6 +57,11 @@ type Keyspace struct {
 	changed       bool
 	// space caches the result of spaceOf for the running command.
 	space []byte
+
+	// Memory that later commands reuse: the first objects that a command opens, and the body of the header that it is saving.
+	objects [6]*object
+	opened  int
+	body    []byte
 }
 
 // Run executes a command. args has the command's arity and begins with its name in lower case. The reply may refer to args.
@@ -88,7 +93,7 @@ type abort struct {
 
 // guard runs f as one command. Every exported method that reads rows goes through it.
 func (k *Keyspace) guard(f func() Value) (reply Value, err error) {
-	k.replied, k.work, k.changed, k.space = 0, 0, false, nil
+	k.replied, k.work, k.changed, k.space, k.opened = 0, 0, false, k.space[:0], 0
 	defer func() {
 		switch r := recover().(type) {
 		case nil:

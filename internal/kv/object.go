@@ -2,6 +2,7 @@ package kv
 
 import (
 	"encoding/binary"
+	"slices"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -128,13 +129,27 @@ func (k *Keyspace) openIn(db int, name []byte) *object {
 		k.OnRead(db, name)
 	}
 	space := k.spaceOf(db)
-	o := &object{db: db, name: name, space: space, row: appendHashed(rowIn(space, rowHeader, cursorBytes+len(name)), name)}
+	o := k.newObject()
+	row := append(slices.Grow(o.row[:0], len(space)+1+cursorBytes+len(name)), space...)
+	*o = object{db: db, name: name, space: row[:len(row):len(row)], row: appendHashed(append(row, rowHeader), name)}
 	if row := k.get(o.row); row != nil {
 		if o.stored = parseHeader(row); !k.due(o.stored.expiry) {
 			o.header = o.stored
 		}
 	}
 	return o
+}
+
+// newObject returns an object that is valid until the command ends. It may have the contents of an earlier command's.
+func (k *Keyspace) newObject() *object {
+	if k.opened == len(k.objects) {
+		return new(object)
+	}
+	if k.objects[k.opened] == nil {
+		k.objects[k.opened] = new(object)
+	}
+	k.opened++
+	return k.objects[k.opened-1]
 }
 
 // openAs is open for a key that must be missing or of the given kind.
@@ -175,7 +190,9 @@ func (k *Keyspace) save(o *object) {
 		k.delete(o.row)
 	} else {
 		o.version = k.Version
-		k.set(o.row, o.encode())
+		row := o.encode()
+		k.set(o.row, row)
+		o.body = slices.Clip(row[len(row)-len(o.body):]) // instead of Keyspace.body
 	}
 	switch {
 	case old.kind != KindStream:

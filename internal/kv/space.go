@@ -2,10 +2,19 @@ package kv
 
 import "encoding/binary"
 
+// generationRows has the key of each database's generation.
+var generationRows = func() (rows [Databases][]byte) {
+	for db := range rows {
+		rows[db] = []byte{rowGeneration, byte(db)}
+	}
+	return rows
+}()
+
 // spaceOf returns the prefix of all rows of a database: its number and its generation. A flush starts the next generation.
+// The result is valid until another database is used.
 func (k *Keyspace) spaceOf(db int) []byte {
 	if len(k.space) == 0 || int(k.space[0]) != db {
-		k.space = binary.AppendUvarint(append(make([]byte, 0, 8), byte(db)), k.counter([]byte{rowGeneration, byte(db)}))
+		k.space = binary.AppendUvarint(append(k.space[:0], byte(db)), k.counter(generationRows[db]))
 	}
 	return k.space
 }
@@ -40,7 +49,7 @@ func (k *Keyspace) flush(db int) {
 		return
 	}
 	k.Rows.Drop(k.spaceOf(db))
-	k.addTo([]byte{rowGeneration, byte(db)}, 1)
+	k.addTo(generationRows[db], 1)
 	k.space = nil
 	if k.Streams != nil {
 		k.Streams.FlushStreams(db)

@@ -89,10 +89,11 @@ func (k *Keyspace) saveTrees(o *object, kind Kind, trees ...*tree) {
 		k.remove(o)
 		return
 	}
-	o.kind, o.body = kind, make([]byte, 0, size)
+	k.body = slices.Grow(k.body[:0], size)
 	for _, t := range trees {
-		o.body = t.appendTo(o.body)
+		k.body = t.appendTo(k.body)
 	}
+	o.kind, o.body = kind, k.body
 	k.save(o)
 }
 
@@ -175,7 +176,7 @@ func (t *tree) walkNode(node []byte, height, from, to int, reverse bool, visit v
 		return visit(key, value)
 	}
 	type position struct{ offset, rank int }
-	var later []position
+	later := make([]position, 0, 64)
 	for rank, rest := 0, node; rank < to && len(rest) > 0; {
 		c, at := child{count: 1}, rest
 		if height > 0 {

@@ -2,6 +2,7 @@ package kv
 
 import (
 	"encoding/binary"
+	"slices"
 
 	"tercet.dev/tercet/internal/codec"
 )
@@ -125,7 +126,8 @@ func decode(r *codec.Reader, depth int) Value {
 		if depth == maxDepth {
 			r.Fail()
 		}
-		for n := r.Count(1); n > 0 && !r.Failed; n-- {
+		n := r.Count(1)
+		for v.Items = slices.Grow(v.Items, min(n, 1024)); n > 0 && !r.Failed; n-- {
 			v.Items = append(v.Items, decode(r, depth+1))
 		}
 		if (v.Type == TypeMap || v.Type == TypePairs) && len(v.Items)%2 != 0 {
