@@ -166,20 +166,17 @@ func (r *scriptRunner) streamCommand(spec *command.Spec, args [][]byte) (kv.Valu
 	c := &r.c
 	c.w.B = c.w.B[:0]
 	if op, ok := c.build(spec, args); ok {
-		var (
-			result engine.Result
-			answer engine.Answer
-			err    error
-		)
+		defer func() { r.result, r.answer = engine.Result{}, engine.Answer{} }()
+		var err error
 		if op.command != nil {
-			result, err = r.spec.Apply(op.command)
+			r.result, err = r.spec.Apply(op.command)
 		} else {
-			answer, err = r.spec.Query(op.query)
+			r.answer, err = r.spec.Query(op.query)
 		}
 		if err != nil {
 			return r.refusal(err)
 		}
-		wordOutcome(&c.w, func(w *resp.Buffer, res *engine.Result, _ *engine.Answer) { op.word(w, res, &answer) }, &result, nil)
+		wordOutcome(&c.w, func(w *resp.Buffer, res *engine.Result, _ *engine.Answer) { op.word(w, res, &r.answer) }, &r.result, nil)
 	}
 	reply, _ := parseReply(c.w.B)
 	return reply, nil

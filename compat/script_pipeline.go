@@ -35,6 +35,9 @@ type pendingUnit struct {
 	slot *slot
 }
 
+// unitBytesTypical holds the keys and arguments of a job framework's script.
+const unitBytesTypical = 1 << 10
+
 // addUnit queues a unit. With alone, it runs the unit at once and leaves the reply in c.w.
 func (c *conn) addUnit(p *pendingUnit, u *scriptUnit, alone bool) {
 	q := &c.scripts
@@ -46,6 +49,9 @@ func (c *conn) addUnit(p *pendingUnit, u *scriptUnit, alone bool) {
 		q.user, q.rules = c.user, []byte(anonymous.Rules())
 	}
 	before := len(q.encoded)
+	if cap(q.encoded)-before < unitBytesTypical {
+		q.encoded = slices.Grow(q.encoded, 3*before+unitBytesTypical) // append would grow it in many small steps
+	}
 	q.encoded = u.appendTo(q.encoded)
 	p.size, q.units = len(q.encoded)-before, append(q.units, p)
 	if !alone {

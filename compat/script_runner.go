@@ -41,8 +41,10 @@ type scriptRunner struct {
 	users map[string]*acl.User
 	// c stands in for the caller's connection where a command's handler needs one. It has no socket.
 	c conn
-	// request is reused for each script.
+	// request is reused for each script, and result and answer for each stream command.
 	request script.Request
+	result  engine.Result
+	answer  engine.Answer
 	// micros is what TIME returns to the running script. It rises with each script.
 	micros int64
 

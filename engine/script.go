@@ -95,23 +95,25 @@ func scriptWrite(k Kind) bool {
 
 // keyVersion returns a number that changes whenever a key does, and 0 for a missing key. Unlike WATCH, a script does not care
 // whether a missing key has existed in between.
-func (e *Engine) keyVersion(name string, now int64) (version uint64, expiresAt int64) {
-	if t := e.topicAt(name, now); t != nil {
-		return t.changed + 1, t.expireAt
+func (e *Engine) keyVersion(k *kv.Keyspace, key kv.Key) (version uint64, expiresAt int64) {
+	stat, err := k.Stat(key)
+	mustRead(err)
+	switch stat.Kind {
+	case kv.KindNone:
+		return 0, 0
+	case kv.KindStream:
+		stat.Version = e.topics[kv.Qualify(key.DB, key.Name)].changed
 	}
-	if stat := e.stat(name, now); stat.Kind != kv.KindNone {
-		return stat.Version + 1, stat.Expiry.At
-	}
-	return 0, 0
+	return stat.Version + 1, stat.Expiry.At
 }
 
 // upToDate reports whether the effects are those that the scripts would have at this place in the log.
-func (e *Engine) upToDate(c *scriptEffects) bool {
+func (e *Engine) upToDate(k *kv.Keyspace, c *scriptEffects) bool {
 	if c.position != e.effectsApplied || c.listed && c.rows != e.rowsBefore || c.streams > 0 && len(e.topics)+int(c.streams) > limits.TopicsMax {
 		return false
 	}
 	for _, read := range c.reads {
-		version, expiresAt := e.keyVersion(read.Key, c.at.Cluster)
+		version, expiresAt := e.keyVersion(k, keyOf(read.Key))
 		if version != read.Version || expiresAt != 0 && expiresAt <= e.stamp.Cluster {
 			return false
 		}
@@ -125,7 +127,9 @@ func (e *Engine) applyScriptEffects(r reader, end uint32, res *Result) error {
 		res.Code = errs.BadRequest
 		return nil
 	}
-	if !e.upToDate(c) {
+	k := e.keyspaceAt(0, c.at.Cluster)
+	k.Wall, k.Room = c.at.Wall, math.MaxInt
+	if !e.upToDate(k, c) {
 		res.Code, res.Parked = errs.KeyChanged, true
 		return nil
 	}
@@ -135,7 +139,7 @@ func (e *Engine) applyScriptEffects(r reader, end uint32, res *Result) error {
 		cmd := writes.Bytes()
 		var err error
 		if Kind(cmd[0]) == CmdCall {
-			err = e.applyCallAt(cmd, c.at)
+			err = e.applyCallOn(k, cmd)
 		} else {
 			err = e.command(cmd, end-uint32(len(writes.Rest)+len(cmd)), new(Result))
 		}
@@ -147,15 +151,14 @@ func (e *Engine) applyScriptEffects(r reader, end uint32, res *Result) error {
 	return nil
 }
 
-// applyCallAt applies an encoded Call as of an earlier time, and discards its reply.
-func (e *Engine) applyCallAt(encoded []byte, at Stamp) error {
+// applyCallOn applies an encoded Call to a keyspace, and discards its reply.
+func (e *Engine) applyCallOn(k *kv.Keyspace, encoded []byte) error {
 	decoded, err := DecodeCommand(encoded)
 	if err == nil {
 		c := decoded.(*Call)
 		var cmd *kv.Command
 		if cmd, err = e.callable(c.Args, true); err == nil {
-			k := e.keyspaceAt(int(c.DB), at.Cluster)
-			k.Wall, k.Room = at.Wall, math.MaxInt
+			k.DB = int(c.DB)
 			if _, err = k.Run(cmd, c.Args); errs.CodeOf(err) == errs.Internal {
 				return err
 			}

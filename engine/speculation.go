@@ -6,6 +6,7 @@ import (
 	"errors"
 	"math"
 	"math/rand/v2"
+	"sync"
 
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
@@ -21,9 +22,9 @@ import (
 type Speculation struct {
 	e   *Engine
 	now Stamp
-	// overlay runs commands on rows.
-	overlay kv.Keyspace
-	rows    *kv.Overlay
+	// overlay runs commands on rows, and applied looks up the versions of the keys that they read.
+	overlay, applied kv.Keyspace
+	rows             *kv.Overlay
 
 	// Guarded by the engine's lock, of which the speculation's goroutine takes the read side.
 	//
@@ -63,10 +64,14 @@ var (
 	errRolledBack = errors.New("the speculation was rolled back")
 )
 
+// writeBuffers has the buffers of closed speculations for scriptEffects.writes.
+var writeBuffers = sync.Pool{New: func() any { return new([]byte) }}
+
 // Speculate starts a speculation, which the caller must close.
 func (e *Engine) Speculate(now Stamp) *Speculation {
 	s := &Speculation{e: e, keys: map[string]bool{}, streams: map[string]*streamOverlay{}, streamNames: map[string]bool{}}
 	s.rows = kv.NewScratch(appliedRows{e})
+	s.effects.writes = (*writeBuffers.Get().(*[]byte))[:0]
 	e.mu.RLock()
 	defer e.mu.RUnlock()
 	s.now = Stamp{Cluster: max(now.Cluster, e.stamp.Cluster), Wall: max(now.Wall, e.stamp.Wall)}
@@ -87,7 +92,12 @@ func (r appliedRows) Scan(from, to []byte, visit func(key, value []byte) bool) e
 }
 
 // Close ends the speculation.
-func (s *Speculation) Close() { s.e.speculation.CompareAndSwap(s, nil) }
+func (s *Speculation) Close() {
+	s.e.speculation.CompareAndSwap(s, nil)
+	writes := s.effects.writes
+	s.effects.writes = nil
+	writeBuffers.Put(&writes)
+}
 
 // invalidate tells the speculation what an entry has changed; nil stands for everything. The engine's lock is held.
 func (s *Speculation) invalidate(fx *Effects) {
@@ -191,7 +201,8 @@ func (s *Speculation) read(db int, key []byte) {
 	if _, known := s.keys[name]; known {
 		return
 	}
-	version, _ := s.e.keyVersion(name, s.now.Cluster)
+	s.applied.Rows, s.applied.Now = s.e.rows, s.now.Cluster
+	version, _ := s.e.keyVersion(&s.applied, kv.Key{DB: db, Name: key})
 	s.keys[name] = false
 	s.effects.reads = append(s.effects.reads, Watch{Key: name, Version: version})
 	s.readBytes += len(name) + 3 + binary.MaxVarintLen64

@@ -1,6 +1,7 @@
 package script
 
 import (
+	"bytes"
 	"unsafe"
 
 	lua "github.com/yuin/gopher-lua"
@@ -16,10 +17,13 @@ func (c call) copyString(b []byte) lua.LValue {
 	return lua.LString(b)
 }
 
+// stringList copies items into one allocation.
 func (c call) stringList(items [][]byte) *lua.LTable {
-	t := c.newTable(len(items))
+	t, all := c.newTable(len(items)), asString(bytes.Join(items, nil))
+	c.charge(len(all))
 	for i, item := range items {
-		t.RawSetInt(i+1, c.copyString(item))
+		t.RawSetInt(i+1, lua.LString(all[:len(item)]))
+		all = all[len(item):]
 	}
 	return t
 }
