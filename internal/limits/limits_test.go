@@ -30,17 +30,22 @@ func TestPage(t *testing.T) {
 	}
 	build.Default.GOROOT = strings.TrimSpace(string(goroot)) // -trimpath leaves it empty
 	fset := token.NewFileSet()
-	file, err := parser.ParseFile(fset, "limits.go", nil, parser.ParseComments)
-	if err != nil {
-		t.Fatal(err)
+	var files []*ast.File
+	var decls []ast.Decl
+	for _, name := range []string{"limits.go", "scripts.go"} {
+		file, err := parser.ParseFile(fset, name, nil, parser.ParseComments)
+		if err != nil {
+			t.Fatal(err)
+		}
+		files, decls = append(files, file), append(decls, file.Decls...)
 	}
-	pkg, err := (&types.Config{Importer: importer.ForCompiler(fset, "source", nil)}).Check("limits", fset, []*ast.File{file}, nil)
+	pkg, err := (&types.Config{Importer: importer.ForCompiler(fset, "source", nil)}).Check("limits", fset, files, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	var table bytes.Buffer
 	table.WriteString("| constant | value | applies to |\n| --- | --- | --- |\n")
-	for _, decl := range file.Decls {
+	for _, decl := range decls {
 		g, ok := decl.(*ast.GenDecl)
 		if !ok || g.Tok != token.CONST {
 			continue
