@@ -32,7 +32,7 @@ func (c *conn) verdict(spec *command.Spec, args [][]byte) (acl.Verdict, string) 
 	}
 	for _, key := range a.Keys {
 		// No user may read or change the messages that are deferred for another region.
-		if verdict == acl.Allowed && bytes.HasPrefix(args[key.Index], outboxPrefix) {
+		if verdict == acl.Allowed && c.s.opts.ReserveOutboxes && bytes.HasPrefix(args[key.Index], outboxPrefix) {
 			verdict, object = acl.DeniedKey, key.Index
 		}
 	}

@@ -27,8 +27,9 @@ type scriptHost interface {
 var _ scriptHost = (*raft.Node)(nil)
 
 // RunScripts lets a node without a Server run the scripts of the other nodes' clients while it leads. New does the same.
-func RunScripts(node *raft.Node, log hclog.Logger) {
-	node.OnBroadcast(newScriptRunner(&Server{backend: node, log: log}).received)
+// reserveOutboxes is Options.ReserveOutboxes.
+func RunScripts(node *raft.Node, log hclog.Logger, reserveOutboxes bool) {
+	node.OnBroadcast(newScriptRunner(&Server{backend: node, log: log, opts: Options{ReserveOutboxes: reserveOutboxes}}).received)
 }
 
 // scriptRunner runs scripts on the leader. Only cache, received and kill are safe for concurrent use.

@@ -147,7 +147,7 @@ func TestScriptsObeyACL(t *testing.T) {
 
 func TestScriptsCannotReachOutboxes(t *testing.T) {
 	t.Parallel()
-	_, addr := nodeServer(t)
+	_, addr := start(t, Options{Backend: servertest.Nodes(t, 1)[0], ReserveOutboxes: true})
 	c := dial(t, addr)
 	const outbox = limits.OutboxPrefix + "iad1"
 	c.want("RPUSH k 1", ":1")

@@ -34,6 +34,8 @@ type Options struct {
 	Cluster bool
 	// FlushAllowed offers FLUSHALL and FLUSHDB.
 	FlushAllowed bool
+	// ReserveOutboxes denies all users the keys that hold the messages deferred for neighbouring regions.
+	ReserveOutboxes bool
 	// Users are the users of an access file, with UsersFrom as its name. Without a file users are documents, the same on
 	// all nodes, and ACL SETUSER changes them.
 	Users     []*acl.User

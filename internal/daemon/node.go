@@ -127,6 +127,7 @@ func (n *Node) start(ctx context.Context) error {
 	if err := n.serveHTTP(httpListeners); err != nil {
 		return err
 	}
+	c.Valkey.reserveOutboxes = n.regions.HasNeighbours()
 	n.valkey, err = c.Valkey.open(n.Raft, valkeyListeners, n.security, c.Security.certified(), c.Insecure, c.Version, n.log, n.registry)
 	n.onClose(n.valkey.close)
 	if n.valkey != nil {

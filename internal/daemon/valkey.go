@@ -23,6 +23,9 @@ type ValkeyConfig struct {
 	// Upstream is a real server beside the log, UpstreamKeep the patterns of the keys that are the log's.
 	Upstream     compat.Upstream
 	UpstreamKeep []string
+
+	// reserveOutboxes is set on a node that has neighbouring regions.
+	reserveOutboxes bool
 }
 
 // check checks the flags; clientCA says that clients' certificates are looked at.
@@ -73,14 +76,14 @@ type valkeyPort struct {
 // open makes the front end.
 func (o *ValkeyConfig) open(node *raft.Node, listeners []net.Listener, secured *Security, clientCerts, insecure bool, version string, log hclog.Logger, registry prometheus.Registerer) (*valkeyPort, error) {
 	if o.Addr == "" {
-		compat.RunScripts(node, log.Named("valkey"))
+		compat.RunScripts(node, log.Named("valkey"), o.reserveOutboxes)
 		return nil, nil
 	}
 	options := compat.Options{
 		Backend: node, Version: version, Logger: log.Named("valkey"), Registerer: registry, Cluster: o.Mode == "cluster",
 		Limits: compat.Limits{MemoryBytes: valkeyMemory(node.MemoryBudget())}, FlushAllowed: o.FlushAllowed, Insecure: insecure, TLS: secured.TLS, ClientCertificates: clientCerts, CertificateUsers: o.CertUsers,
 	}
-	options.Upstream, options.UpstreamKeep = o.Upstream, o.UpstreamKeep
+	options.Upstream, options.UpstreamKeep, options.ReserveOutboxes = o.Upstream, o.UpstreamKeep, o.reserveOutboxes
 	if o.ACL != "" {
 		users, err := compat.LoadUsersFile(o.ACL)
 		if err != nil {

@@ -1,5 +1,5 @@
 package limits
 
 // OutboxPrefix begins the names of the topics that hold other regions' deferred messages. It is not a valid name in the queue
-// protocol, and Valkey clients may not use keys that begin with it.
+// protocol, and Valkey clients of a node with neighbours may not use keys that begin with it.
 const OutboxPrefix = "tercet:deferred:"

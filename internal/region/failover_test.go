@@ -1,9 +1,11 @@
 package region_test
 
 import (
+	"bufio"
 	"bytes"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
@@ -220,6 +222,30 @@ func TestOpenHomeDoesNotOpenTheNeighbour(t *testing.T) {
 	_, away := pair(t, func(_, away *site) { away.setTokens("app=publish") })
 	away.send("", "t", "no").want(401, "")
 	away.send("app", "t", "ok").want(201, "")
+}
+
+func TestOutboxNamesAreReservedOnlyWithNeighbours(t *testing.T) {
+	t.Parallel()
+	alone, neighbour := newSite(t, "cle1"), newSite(t, "cle1")
+	neighbour.cfg.Failover.URLs = []string{"iad1=http://" + harness.FreeAddr(t)}
+	for _, s := range []*site{alone, neighbour} {
+		s.cfg.Valkey.Addr = harness.FreeAddr(t)
+		s.setTokens("reader=receive")
+	}
+	startAll(alone, neighbour)
+	alone.do("reader", "GET", outbox+"/messages", nil).want(404, "topic_not_found")
+	neighbour.do("reader", "GET", outbox+"/messages", nil).want(403, "admin")
+	for s, want := range map[*site]string{alone: ":0", neighbour: "-NOPERM"} {
+		conn, err := net.Dial("tcp", s.cfg.Valkey.Addr)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		fmt.Fprintf(conn, "XLEN %s\r\n", limits.OutboxPrefix+"iad1")
+		if reply, err := bufio.NewReader(conn).ReadString('\n'); !strings.HasPrefix(reply, want) {
+			t.Errorf("XLEN: %q, %v; want %s", reply, err, want)
+		}
+	}
 }
 
 func TestClientCertificatesOfTheHome(t *testing.T) {

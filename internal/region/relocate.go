@@ -160,7 +160,7 @@ func (p *pass) move(ctx context.Context, messages []engine.Delivery) error {
 	for i := range messages {
 		d := &messages[i]
 		if topic := headerOf(d, topicHeader); topic == "" {
-			p.record(d, &responseError{http.StatusBadRequest, errs.BadRequest.String(), "not a deferred message"})
+			_ = p.record(d, &responseError{http.StatusBadRequest, errs.BadRequest.String(), "not a deferred message"}) // not temporary
 		} else if p.blocked[topic] == nil {
 			byTopic[topic] = append(byTopic[topic], d)
 		}

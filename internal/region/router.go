@@ -92,6 +92,9 @@ func (r *Router) Run(ctx context.Context) {
 // Local returns the name of the local region.
 func (r *Router) Local() string { return r.o.Region }
 
+// HasNeighbours reports whether this node may store outboxes, whose names are then reserved. r may be nil.
+func (r *Router) HasNeighbours() bool { return r != nil && len(r.neighbours) > 0 }
+
 // Neighbour returns a neighbour by its region, or an unknown_region error.
 func (r *Router) Neighbour(region string) (*Neighbour, *errs.Error) {
 	for _, n := range r.neighbours {
