@@ -229,7 +229,7 @@ func (n *Neighbour) roundTrip(req *http.Request) (*Response, error) {
 
 // call sends a request without a body to one node and decodes the JSON response into out. A 204 leaves out unchanged.
 func (n *Neighbour) call(ctx context.Context, base, method, path string, out any) error {
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, probeTimeout, fmt.Errorf("no response within %v", probeTimeout))
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, method, base+path, nil)
 	if err != nil {

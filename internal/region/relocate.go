@@ -52,6 +52,10 @@ func (n *Neighbour) relocate(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
+		if errors.Is(err, errs.Of(errs.Draining)) { // no delay to report: the next leader goes on
+			pause = pollEvery
+			continue
+		}
 		if p.progressed || !n.Up() {
 			pause = 0
 		}
