@@ -157,7 +157,9 @@ func (r *Report) Text(w io.Writer) error {
 	if r.OfRaw > 0 {
 		row("of raw", "%.0f %% of what each of three raw streams writes at that size", 100*r.OfRaw)
 	}
-	if len(r.Probes) > 0 && r.Latency.Count > 0 {
+	if r.AboveSyncMicros < 0 {
+		row("above sync", "invalid: the probe was disturbed, since one sync took longer than a whole publish")
+	} else if len(r.Probes) > 0 && r.Latency.Count > 0 {
 		row("above sync", "the median publish took %+.2f ms more than one sync of %s", float64(r.AboveSyncMicros)/1000,
 			FormatBytes(r.Probes[0].Size))
 	}

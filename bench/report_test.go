@@ -100,6 +100,16 @@ func sample() *Report {
 	}
 }
 
+func TestReportWithDisturbedProbe(t *testing.T) {
+	r := sample()
+	r.Probes[0].Sync.P50 = 5000
+	r.finish()
+	var b strings.Builder
+	if err := r.Text(&b); err != nil || !strings.Contains(b.String(), "above sync  invalid") {
+		t.Errorf("%v:\n%s", err, &b)
+	}
+}
+
 func TestReport(t *testing.T) {
 	r := sample()
 	r.finish()
