@@ -246,7 +246,7 @@ test("another site's form changes nothing", async () => {
   await other.setContent(`<form method="post" action="${home.http}/v1/topics/orders/pause"><button>Go</button></form>`);
   const [response] = await Promise.all([other.waitForResponse(/pause$/), click("Go", other)]);
   assert.equal(response.status(), 403);
-  await other.close();
+  // The page stays open: closing it while it navigates can hang.
 });
 
 test("a crafted link reaches no other route", async () => {
