@@ -109,7 +109,14 @@ func TestMixedReleases(t *testing.T) {
 						t.Fatalf("mixture %d, %s through %s: %v", mixtures, name, via, err)
 					}
 				}
-				if tooNew := engine.Kind(commands[name][0]).Level() > older; tooNew != (code == errs.Unsupported) {
+				kind := engine.Kind(commands[name][0])
+				if kind == engine.CmdScriptEffects { // only a leader proposes these
+					if code != errs.BadRequest {
+						t.Errorf("mixture %d: a client's script effects through %s: %v", mixtures, via, code)
+					}
+					continue
+				}
+				if tooNew := kind.Level() > older; tooNew != (code == errs.Unsupported) {
 					t.Errorf("mixture %d, led by %s: %s through %s: %v, want it unsupported: %v", mixtures, lead, name, via, code, tooNew)
 				}
 				// What is proposed by an older and by a newer node, to an older and to a newer leader, comes to the same, as
