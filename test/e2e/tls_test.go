@@ -211,10 +211,11 @@ func TestJoinToken(t *testing.T) {
 	if code != exitPrecondition || !strings.Contains(errs, "is for node n4") {
 		t.Errorf("another node with n4's token: exit %d: %s", code, errs)
 	}
-	n4.StartWith("--join", n1.Peer+","+c.Nodes[1].Peer, "--peer-token", token)
+	// Before n4 starts: the earlier invitation may still be valid, and adding a member is an error.
 	if _, errs, code := tercet(t, time.Minute, "cluster", "add", "n4", "--server", n1.URL()); code != 0 {
 		t.Fatalf("add n4: exit %d: %s", code, errs)
 	}
+	n4.StartWith("--join", n1.Peer+","+c.Nodes[1].Peer, "--peer-token", token)
 	c.WaitInSync("a", "b", "c", "d")
 	worksThrough(t, n4, n1, "after")
 	refusesStrangers(t, n4)
