@@ -12,24 +12,29 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
+	"strings"
 	"sync"
+	"time"
 
 	"tercet.dev/tercet/bench"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/wal/disk"
 )
 
-// floor is no queue but the least that a durable publish takes on this machine: a leader that puts the messages of all its clients together,
-// writes them down while it sends them to two followers which do the same, and answers when all three have synced. It has no consensus, no
-// store and nobody to receive, and it overwrites one file. What a system costs above it is the price of being one; what lies well
-// below it cannot be had here from anybody who keeps three copies. It takes what waits as a batch: one that waited for company would do a
-// little better with hundreds of clients.
-type floor struct{}
+// floor is a stub that does the least a queue with three durable copies can do. Its leader batches the writes of all clients, writes
+// the batch while two followers do the same, and responds when all three have synced. It has no consensus and no store, and overwrites
+// one file. A read costs no I/O and returns copies of the last message. It has one batch in flight and never waits for a larger one, so a
+// system that does either can beat it.
+type floor struct {
+	as  string
+	rtt time.Duration
+}
 
-func (floor) name() string { return sysFloor }
+func (f floor) name() string { return f.as }
 
 func (floor) promise() string {
-	return "no queue, but the least that can be done: a stub of XADD that writes each message to three disks, answers, and forgets it"
+	return "fsynced on all three and forgotten. Acks and pops are fsynced too; reads come from memory"
 }
 
 func (floor) missing() string { return "" }
@@ -48,12 +53,18 @@ func (f floor) start(ctx context.Context, h *host, dir string) (cluster, error) 
 	if err != nil {
 		return nil, err
 	}
+	var followers [2]string
+	for i := range followers {
+		if followers[i], err = h.link(loopback(ports[i]), f.rtt, nil); err != nil {
+			return nil, err
+		}
+	}
 	c := &floorCluster{leader: loopback(ports[2])}
 	for i, port := range ports {
 		name, addr := fmt.Sprintf("floor%d", i+1), loopback(port)
 		args := []string{"floor", addr}
 		if addr == c.leader {
-			args = append(args, loopback(ports[0]), loopback(ports[1]))
+			args = append(args, followers[:]...)
 		}
 		p, err := h.start(filepath.Join(dir, name), name, nil, binary, args...)
 		if err == nil {
@@ -68,15 +79,16 @@ func (f floor) start(ctx context.Context, h *host, dir string) (cluster, error) 
 	return c, nil
 }
 
-func (c *floorCluster) version() string { return "of this report" }
+func (c *floorCluster) version() string { return "floor, a stub" }
 
 func (c *floorCluster) pids() map[string]int { return pidsOf(c.processes) }
 
 func (c *floorCluster) run(ctx context.Context, w bench.Workload, _ string, hooks bench.Hooks) (*bench.Result, error) {
-	if w.Consumers > 0 {
-		return nil, errors.New("there is nothing to receive")
-	}
 	return drive(ctx, w, &bench.RESPDriver{Addrs: []string{c.leader}, Workload: w}, hooks)
+}
+
+func (c *floorCluster) respAddr(context.Context, string) (string, int, error) {
+	return c.leader, 0, nil
 }
 
 func (c *floorCluster) clean(context.Context, bench.Workload) error { return nil }
@@ -94,8 +106,8 @@ const (
 	floorBatchMax = 2 << 20
 )
 
-// floorAnswer is the reply to an XADD.
-const floorAnswer = "$15\r\n1700000000000-0\r\n"
+// floorID is the ID of every entry.
+const floorID = "$15\r\n1700000000000-0\r\n"
 
 // floorServer is one of the three processes: args are its address and, for the leader, its followers'.
 func floorServer(args []string) error {
@@ -108,7 +120,7 @@ func floorServer(args []string) error {
 	}
 	serve := func(c net.Conn) error { return log.follow(c) }
 	if len(args) > 1 {
-		l := &floorLeader{log: log, batch: make([]byte, 4)}
+		l := &floorLeader{log: log, batch: make([]byte, 4), topics: map[string]*floorTopic{}}
 		l.more, l.room = sync.NewCond(&l.mu), sync.NewCond(&l.mu)
 		for _, addr := range args[1:] {
 			conn, err := net.Dial("tcp", addr)
@@ -212,15 +224,52 @@ type floorLeader struct {
 	more, room *sync.Cond
 	batch      []byte // behind a head for its length
 	waiting    []floorClient
+	topics     map[string]*floorTopic
 }
 
-// floorClient waits for the answers to n commands.
+// floorTopic counts a stream's entries, and how many each group has read.
+type floorTopic struct {
+	added int
+	read  map[string]int
+	last  []byte
+	grown *sync.Cond
+}
+
+// topic returns a topic, new or not. The caller holds mu.
+func (l *floorLeader) topic(name []byte) *floorTopic {
+	if l.topics[string(name)] == nil {
+		l.topics[string(name)] = &floorTopic{read: map[string]int{}, grown: sync.NewCond(&l.mu)}
+	}
+	return l.topics[string(name)]
+}
+
+// read serves XREADGROUP GROUP group consumer COUNT n BLOCK ms STREAMS topic >.
+func (l *floorLeader) read(args [][]byte) []byte {
+	count, _ := strconv.Atoi(string(args[5])) // the only client is this program
+	group := string(args[2])
+	l.mu.Lock()
+	t := l.topic(args[9])
+	for t.read[group] == t.added {
+		t.grown.Wait()
+	}
+	count = min(count, t.added-t.read[group])
+	t.read[group] += count
+	entry := fmt.Appendf(nil, "*2\r\n%s*2\r\n$4\r\nbody\r\n$%d\r\n%s\r\n", floorID, len(t.last), t.last)
+	l.mu.Unlock()
+	return append(fmt.Appendf(nil, "*1\r\n*2\r\n$1\r\nt\r\n*%d\r\n", count), bytes.Repeat(entry, count)...)
+}
+
+// floorClient waits for the same reply to each of n commands.
 type floorClient struct {
-	conn net.Conn
-	n    int
+	conn  net.Conn
+	n     int
+	reply string
+	// topic is that of XADDs, and last the body of the last one.
+	topic *floorTopic
+	last  []byte
 }
 
-// take takes the commands of one client: all that have come, in one go.
+// take serves one client. Commands that arrive together are of one kind.
 func (l *floorLeader) take(conn net.Conn) error {
 	in := resp.NewReader(conn, nil)
 	for {
@@ -228,22 +277,44 @@ func (l *floorLeader) take(conn net.Conn) error {
 		if err != nil {
 			return err
 		}
-		l.mu.Lock()
-		for len(l.batch) >= floorBatchMax {
-			l.room.Wait()
+		switch string(args[0]) {
+		case "XADD":
+			err = l.add(floorClient{conn: conn, reply: floorID}, args, in)
+		case "XACK":
+			err = l.add(floorClient{conn: conn, reply: fmt.Sprintf(":%d\r\n", len(args)-3)}, args, in)
+		case "LPUSH":
+			err = l.add(floorClient{conn: conn, reply: ":1\r\n"}, args, in)
+		case "BRPOP":
+			err = l.add(floorClient{conn: conn, reply: "*2\r\n$1\r\nk\r\n$1\r\nx\r\n"}, args, in)
+		case "XREADGROUP":
+			_, err = conn.Write(l.read(args))
+		default:
+			_, err = io.WriteString(conn, "+OK\r\n")
 		}
-		n := 0
-		for ; len(args) > 0 && err == nil; args, err = in.Buffer() {
-			l.batch = append(l.batch, args[len(args)-1]...)
-			n++
-		}
-		l.waiting = append(l.waiting, floorClient{conn, n})
-		l.mu.Unlock()
-		l.more.Signal()
 		if err != nil {
 			return err
 		}
 	}
+}
+
+// add puts a command, and those that arrived with it, into the next batch.
+func (l *floorLeader) add(c floorClient, args [][]byte, in *resp.Reader) (err error) {
+	defer l.more.Signal()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for len(l.batch) >= floorBatchMax {
+		l.room.Wait()
+	}
+	if c.reply == floorID {
+		c.topic = l.topic(args[1])
+	}
+	for ; len(args) > 0 && err == nil; args, err = in.Buffer() {
+		from := len(l.batch)
+		l.batch = append(l.batch, args[len(args)-1]...)
+		c.n, c.last = c.n+1, l.batch[from:]
+	}
+	l.waiting = append(l.waiting, c)
+	return err
 }
 
 // run has one batch after the other written down by all three, and answers.
@@ -274,8 +345,16 @@ func (l *floorLeader) run() error {
 				return err
 			}
 		}
+		l.mu.Lock()
 		for _, c := range waiting {
-			_, _ = c.conn.Write(bytes.Repeat([]byte(floorAnswer), c.n)) // whoever is gone needs none
+			if t := c.topic; t != nil {
+				t.added, t.last = t.added+c.n, append(t.last[:0], c.last...)
+				t.grown.Broadcast()
+			}
+		}
+		l.mu.Unlock()
+		for _, c := range waiting {
+			_, _ = io.WriteString(c.conn, strings.Repeat(c.reply, c.n)) // whoever is gone needs none
 		}
 	}
 }

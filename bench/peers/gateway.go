@@ -3,7 +3,6 @@ package main
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -36,7 +35,7 @@ type gatewayBench struct {
 	dir    string
 	tercet string
 	began  time.Time
-	rows   []verdict
+	rows   [][]string
 	table  strings.Builder
 }
 
@@ -64,17 +63,7 @@ func gatewayTable(ctx context.Context, o options) error {
 	g := &gatewayBench{o: o, s: s, host: newHost(), dir: dir, tercet: binary, began: time.Now()}
 	defer g.host.close()
 	err = errors.Join(g.operations(ctx), g.passThrough(ctx), g.bridge(ctx))
-	if len(g.rows) == 0 {
-		return err
-	}
-	text := g.markdown(ctx)
-	fmt.Print(text)
-	if failed := os.MkdirAll(o.out, 0o755); failed != nil {
-		return errors.Join(err, failed)
-	}
-	doc, failed := json.MarshalIndent(g.rows, "", " ")
-	return errors.Join(err, failed, os.WriteFile(filepath.Join(o.out, "gateway.md"), []byte(text), 0o644),
-		os.WriteFile(filepath.Join(o.out, "gateway.json"), append(doc, '\n'), 0o644))
+	return errors.Join(err, o.print("gateway", g.markdown(ctx)))
 }
 
 func (g *gatewayBench) note(format string, args ...any) {
@@ -239,9 +228,6 @@ func (g *gatewayBench) operations(ctx context.Context) error {
 			fmt.Fprintf(&g.table, "| %s | %s | %.3f ms | %.3f ms | %s | %.1f µs | %.1f µs |\n", x.name, row.name, row.t.p50, row.t.p99,
 				bench.FormatCount(row.t.rate), row.t.server, row.t.inBetween)
 		}
-		met := true // there is no goal but to know it
-		g.rows = append(g.rows, verdict{"gateway: " + x.name + ", beside the same commands directly", "reported", fmt.Sprintf(
-			"p50 %+.3f ms (%.3f), p99 %+.3f ms (%.3f), CPU of the gateway %.1f µs a message", t.p50-d.p50, t.p50, t.p99-d.p99, t.p99, t.inBetween), &met})
 	}
 	return nil
 }
@@ -326,13 +312,11 @@ func (g *gatewayBench) passed(ctx context.Context, where, others, own string) er
 		if direct.n == 0 || passed.n == 0 {
 			return fmt.Errorf("redis-benchmark says nothing of %s: %v", name, rates)
 		}
-		lost := 100 * (1 - passed.median/direct.median)
-		text := fmt.Sprintf("%.0f %%; %s/s directly, %s/s passed on", lost, direct.text(bench.FormatCount), passed.text(bench.FormatCount))
+		text := fmt.Sprintf("%s/s directly, %s/s passed on", direct.text(rateText), passed.text(rateText))
 		if plain.n > 0 {
-			text += fmt.Sprintf("; HAProxy, which copies bytes and looks at none, loses %.0f %%", 100*(1-plain.median/direct.median))
+			text += fmt.Sprintf(", %s/s through HAProxy", plain.text(rateText))
 		}
-		met := lost <= 25
-		g.rows = append(g.rows, verdict{"pass-through: " + name + ", 50 clients, pipeline 16, " + where, "≤ 25 % of throughput lost", text, &met})
+		g.rows = append(g.rows, []string{"pass-through: " + name + ", 50 clients, pipeline 16, " + where, text})
 	}
 	return nil
 }
@@ -402,8 +386,8 @@ func (g *gatewayBench) bridge(ctx context.Context) error {
 		return err
 	}
 	for _, x := range []struct {
-		name, to, goal string
-	}{{"three nodes, on the disks of all", strings.Join(cluster.valkey, ","), "≥ 50 000 entries/s"}, {"another server's memory", second, "for comparison"}} {
+		name, to string
+	}{{"three nodes, on the disks of all", strings.Join(cluster.valkey, ",")}, {"another server's memory", second}} {
 		var rates []float64
 		for round := range min(2, g.s.rounds) {
 			began := time.Now()
@@ -417,28 +401,17 @@ func (g *gatewayBench) bridge(ctx context.Context) error {
 			cpu := cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
 			g.note("bridge to %s: %.0f entries/s, %.1f µs of CPU an entry in the bridge", x.name, rates[round], float64(cpu.Microseconds())/float64(g.s.entries))
 		}
-		s := spreadOf(rates)
-		met := s.median >= 50_000 || x.goal == "for comparison"
-		g.rows = append(g.rows, verdict{"bridge: back-fill of " + bench.FormatCount(float64(g.s.entries)) + " entries of 1 KiB to " + x.name, x.goal,
-			s.text(bench.FormatCount) + " entries/s, the start of the process included", &met})
+		g.rows = append(g.rows, []string{"bridge: back-fill of " + countText(g.s.entries) + " entries of 1 KiB to " + x.name,
+			spreadOf(rates).text(rateText) + " entries/s, the start of the process included"})
 	}
 	return nil
 }
 
 func (g *gatewayBench) markdown(ctx context.Context) string {
-	var b strings.Builder
-	m := bench.ThisMachine(os.TempDir())
-	fmt.Fprintf(&b, "# Gateway, bridge and pass-through\n\n%s, %s, in %s. %d × %s, Linux %s, %s; redis-server in memory, and everything on this machine. Medians of %d rounds in turn.\n\n",
-		revision(ctx), g.began.UTC().Format("2006-01-02 15:04 UTC"), time.Since(g.began).Round(time.Second), m.CPUs, m.CPU, m.Kernel, m.Go, g.s.rounds)
-	b.WriteString("| figure | goal | measured | |\n|---|---|---|---|\n")
-	for _, v := range g.rows {
-		mark := "✗"
-		if *v.Met {
-			mark = "✓"
-		}
-		fmt.Fprintf(&b, "| %s | %s | %s | %s |\n", v.Figure, v.Goal, v.Measured, mark)
-	}
-	b.WriteString(g.table.String())
-	b.WriteString("\n```sh\n" + strings.Join(append([]string{filepath.Base(os.Args[0])}, os.Args[1:]...), " ") + "\n```\n")
-	return b.String()
+	var p page
+	p.paragraph("# Gateway, bridge and pass-through\n\n`%s` at %s. %s; redis-server in memory, and everything on this machine. Medians of %d alternating rounds.",
+		commandLine(), revision(ctx), machineText(bench.ThisMachine(g.dir)), g.s.rounds)
+	p.table("---", []string{"workload", "result"}, g.rows)
+	p.paragraph("%s", g.table.String())
+	return p.String()
 }

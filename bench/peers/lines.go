@@ -9,163 +9,230 @@ import (
 	"tercet.dev/tercet/bench"
 )
 
-// A line is one workload that contenders carry out in turn.
+// A line is one workload that contenders run in turn.
 type line struct {
 	Name  string         `json:"name"`
 	Title string         `json:"title"`
+	Set   string         `json:"set"`
 	W     bench.Workload `json:"workload"`
 	// Contenders take turns, Rounds times.
 	Contenders []contender `json:"contenders"`
 	Rounds     int         `json:"rounds"`
-	// Drain first publishes Messages, then has consumers receive and acknowledge them all; both are measured.
+	// Drain publishes W.Messages first, and measures how fast consumers then receive and acknowledge them.
 	Drain bool `json:"drain,omitempty"`
-	// OwnBatch has the disk probed by three streams, too, whose writes are as large as a sync of Tercet's log was.
-	OwnBatch bool `json:"ownBatch,omitempty"`
-	// HalfOf sets the rate to half of what the contender reached in the line of this name.
-	HalfOf string `json:"halfOf,omitempty"`
-	// Full lines are left out of the listed subset.
-	Full bool `json:"full,omitempty"`
+	// List names the list commands that the clients send instead of publishes.
+	List string `json:"list,omitempty"`
+	// Latency compares latency instead of throughput: end to end if W.Timed, else of a publish.
+	Latency bool `json:"latency,omitempty"`
 }
 
-// The names of the systems. Those with a plus are the same program with other settings, started for their lines alone.
+// The sets of lines.
+const (
+	setReport = "report"
+	setLists  = "lists" // also in the report
+	setValkey = "valkey"
+	setExtra  = "extra" // run only by name
+)
+
+// The names of the systems. What follows a plus is a variant of the same program.
 const (
 	sysTercet   = "tercet"
 	sysRaftWAL  = "raft-wal"
 	sysAlways   = "jetstream-always"
 	sysDefault  = "jetstream-default"
-	sysRedis    = "redis"
+	sysValkey   = "valkey"
 	sysRabbit   = "rabbitmq"
 	sysFloor    = "floor"
 	sysAll      = "tercet+all"
 	sysMajority = "tercet+majority"
 	sysSlow1    = "tercet+1ms"
 	sysSlow5    = "tercet+5ms"
+	sysFar      = "tercet+rtt5"
+	// zoned is the variant of a system with zoneRTT between its nodes.
+	zoned = "+rtt1"
 )
 
-// peersOf are the systems that Tercet is compared with.
-var peersOf = []string{sysAlways, sysDefault, sysRedis, sysRabbit}
+const (
+	zoneRTT = time.Millisecond
+	// linePath counts the fsyncs and round trips of a publish by making each longer by pathStep, which dwarfs the noise.
+	linePath = "path"
+	pathStep = 5 * time.Millisecond
+)
 
-// fsynced are the peers whose acknowledgement means a disk, as Tercet's does.
-var fsynced = []string{sysAlways, sysRedis, sysRabbit}
+// program is the name of a system without its variant.
+func program(system string) string {
+	name, _, _ := strings.Cut(system, "+")
+	return name
+}
 
-// contenders makes a list out of ways into Tercet and the peers.
-func contenders(ways ...string) []contender {
+// both returns a system's contenders at the leader and at a follower.
+func both(system string, ways ...string) []contender {
 	var all []contender
 	for _, way := range ways {
-		all = append(all, contender{sysTercet, way})
-	}
-	for _, p := range peersOf {
-		all = append(all, contender{p, wayNative})
+		all = append(all, contender{system, way}, contender{system, way + atFollower})
 	}
 	return all
 }
 
-// shape says how long the lines of a run take, and how large they are.
+// contenders returns Tercet in the given ways, the peers that fsync, and the floor.
+func contenders(variant string, ways ...string) []contender {
+	all := both(sysTercet+variant, ways...)
+	for _, name := range []string{sysValkey, sysAlways, sysRabbit, sysFloor} {
+		all = append(all, contender{name + variant, wayNative})
+	}
+	return all
+}
+
+// shape says how long the lines of a run take.
 type shape struct {
 	warmup, duration time.Duration
 	rounds           int
-	drain            int64 // messages of the backlog that everybody drains
-	drainTercet      int64 // messages of Tercet's own
-	// counted lines end after a number of messages instead of a time: however slow the machine is, something is done.
+	backlog          int64
+	// counted lines end after a number of messages instead of a time, so that a slow machine completes them too.
 	counted bool
 }
 
-// The shapes of the runs.
 var (
-	reportShape = shape{warmup: time.Second, duration: 4 * time.Second, rounds: 2, drain: 1_000_000, drainTercet: 10_000_000}
-	smokeShape  = shape{rounds: 1, drain: 2_000, drainTercet: 5_000, counted: true}
+	reportShape = shape{warmup: 400 * time.Millisecond, duration: 1400 * time.Millisecond, rounds: 3, backlog: 50_000}
+	fullShape   = shape{warmup: 2 * time.Second, duration: 6 * time.Second, rounds: 5, backlog: 1_000_000}
+	trialShape  = shape{warmup: 100 * time.Millisecond, rounds: 3, backlog: 2_000}
+	smokeShape  = shape{rounds: 1, backlog: 2_000, counted: true}
 )
 
-// lines are everything that is measured.
-func (s shape) lines() []line {
-	base := bench.Workload{
-		Size: 1024, Batch: 1, Publishers: 16, Warmup: s.warmup, Duration: s.duration, Retention: time.Minute, Seed: 1,
-	}
-	var all []line
-	add := func(name, title string, who []contender, change func(l *line, w *bench.Workload)) {
-		l := line{Name: name, Title: title, W: base, Contenders: who, Rounds: s.rounds}
-		change(&l, &l.W)
-		if l.W.Consumers == 0 && slices.Contains(who, contender{sysRedis, wayNative}) {
-			l.Contenders = append(l.Contenders, contender{sysFloor, wayNative})
-		}
-		if w := &l.W; s.counted && !l.Drain {
-			w.Messages = int64(max(100, 2*w.Publishers*w.Batch*max(1, w.Window/8)))
-		}
-		all = append(all, l)
-	}
-	for _, n := range []int{1, 16, 64, 256, 1024} {
-		who := contenders(wayLeader, wayRESP, wayHTTP)
-		if n == 256 {
-			who = append(who, contender{sysRaftWAL, wayLeader})
-		}
-		add(fmt.Sprintf("clients-%d", n), fmt.Sprintf("%d clients, one message a request", n), who,
-			func(l *line, w *bench.Workload) { w.Publishers, l.OwnBatch = n, n == 256 })
-	}
-	add("batch", "16 clients, 100 messages a request", contenders(wayLeader, wayRESP, wayHTTP),
-		func(_ *line, w *bench.Workload) { w.Batch = 100 })
-	add("window", "16 clients, 64 requests of one message under way each", contenders(wayLeader, wayRESP),
-		func(_ *line, w *bench.Workload) { w.Window = 64 })
-	// The largest is as large as a stream's entry may be together with the name of its field.
-	for _, size := range []int{100, 16 << 10, 1023 << 10} {
-		add("size-"+strings.ReplaceAll(bench.FormatBytes(int64(size)), " ", ""), "64 clients, "+bench.FormatBytes(int64(size)),
-			contenders(wayLeader, wayRESP, wayHTTP), func(_ *line, w *bench.Workload) { w.Publishers, w.Size = 64, size })
-	}
-	consume := func(w *bench.Workload, consumers, groups int) {
-		w.Consumers, w.Groups, w.Group, w.ReceiveMax = consumers, groups, "g", settleAt
-	}
-	add("roundtrip", "16 publishers, 4 consumers: publish, receive, acknowledge", contenders(wayLeader, wayRESP, wayHTTP),
-		func(_ *line, w *bench.Workload) { consume(w, 4, 1); w.Timed = true })
-	add("rate-500", "500 messages a second, end to end: 4 publishers, 4 consumers", contenders(wayLeader, wayRESP, wayHTTP),
-		func(_ *line, w *bench.Workload) { consume(w, 4, 1); w.Timed, w.Rate, w.Publishers = true, 500, 4 })
-	add("push", "16 publishers over HTTP; messages pushed to a handler and acknowledged by it", []contender{{sysTercet, wayPush}, {sysTercet, wayHTTP}},
-		func(_ *line, w *bench.Workload) { consume(w, 16, 1); w.Timed = true })
-	add("fanout-3", "16 publishers, 3 groups of 2 consumers", contenders(wayLeader, wayRESP, wayHTTP),
-		func(_ *line, w *bench.Workload) { consume(w, 6, 3) })
-	add("mixed", "64 clients, 100 B, 1 KiB and 16 KiB in turn", contenders(wayRESP, wayHTTP),
-		func(_ *line, w *bench.Workload) { w.Publishers, w.Sizes = 64, []int{100, 1 << 10, 16 << 10} })
-	add("topics-64", "64 topics, 256 clients", []contender{
-		{sysTercet, wayLeader}, {sysTercet, wayRESP}, {sysTercet, wayHTTP}, {sysAlways, wayNative}, {sysDefault, wayNative}, {sysRedis, wayNative},
-	}, func(_ *line, w *bench.Workload) { w.Publishers, w.Topics = 256, 64 })
-	for _, way := range []string{wayLeader, wayRESP, wayHTTP} {
-		add("half-"+way, "256 clients at half of the maximum rate", []contender{{sysTercet, way}},
-			func(l *line, w *bench.Workload) { w.Publishers = 256; l.HalfOf = "clients-256" })
-	}
-	add("durability-1", "1 client by durability", []contender{
-		{sysTercet, wayLeader}, {sysAll, wayLeader}, {sysMajority, wayLeader},
-	}, func(_ *line, w *bench.Workload) { w.Publishers = 1 })
-	add("durability-256", "256 clients by durability", []contender{
-		{sysTercet, wayLeader}, {sysAll, wayLeader}, {sysMajority, wayLeader},
-	}, func(_ *line, w *bench.Workload) { w.Publishers = 256 })
-	add("slow-disk", "1 client, every sync 1 ms and 5 ms longer", []contender{
-		{sysTercet, wayLeader}, {sysSlow1, wayLeader}, {sysSlow5, wayLeader},
-	}, func(_ *line, w *bench.Workload) { w.Publishers = 1 })
-	add("drain", bench.FormatCount(float64(s.drain))+" messages published, then drained by 16 consumers",
-		contenders(wayLeader, wayRESP, wayHTTP), func(l *line, w *bench.Workload) {
-			l.Rounds = min(l.Rounds, 2) // they take minutes
-			l.Drain, w.Size, w.Batch, w.Messages, w.Retention = true, 100, 100, s.drain, time.Hour
-			consume(w, 16, 1)
-		})
-	add("drain-10", bench.FormatCount(float64(s.drainTercet))+" messages published, then drained by 64 consumers",
-		[]contender{{sysTercet, wayLeader}}, func(l *line, w *bench.Workload) {
-			l.Rounds = 1
-			l.Drain, w.Size, w.Batch, w.Messages, w.Retention = true, 100, 100, s.drainTercet, time.Hour
-			consume(w, 64, 1)
-		})
-	return all
+// lineTable builds lines.
+type lineTable struct {
+	shape
+	set   string
+	lines []line
 }
 
-// selectLines returns the lines of the names, or all that are not Full if there are none.
-func selectLines(all []line, names []string, full bool) ([]line, error) {
-	var chosen []line
-	for _, l := range all {
-		if len(names) == 0 && (full || !l.Full) || slices.Contains(names, l.Name) {
-			chosen = append(chosen, l)
+func (t *lineTable) add(name, title string, who []contender, change func(l *line, w *bench.Workload)) {
+	l := line{Name: name, Title: title, Set: t.set, Contenders: who, Rounds: t.rounds, W: bench.Workload{
+		Size: 1024, Batch: 1, Publishers: 16, Warmup: t.warmup, Duration: t.duration, Retention: time.Minute, Seed: 1,
+	}}
+	change(&l, &l.W)
+	if w := &l.W; t.counted && !l.Drain {
+		w.Messages = int64(max(100, 2*w.Publishers*w.Batch*max(1, w.Window/8)))
+	}
+	t.lines = append(t.lines, l)
+}
+
+func clients(n int) func(*line, *bench.Workload) {
+	return func(l *line, w *bench.Workload) { w.Publishers, l.Latency = n, n == 1 }
+}
+
+func consume(w *bench.Workload, consumers, groups int) {
+	w.Consumers, w.Groups, w.Group, w.ReceiveMax = consumers, groups, "g", settleAt
+}
+
+func drain(backlog int64, consumers, count int) func(*line, *bench.Workload) {
+	return func(l *line, w *bench.Workload) {
+		consume(w, consumers, 1)
+		l.Drain, w.Batch, w.Messages, w.Retention, w.ReceiveMax = true, 100, backlog, time.Hour, count
+	}
+}
+
+func paced(l *line, w *bench.Workload) {
+	consume(w, 4, 1)
+	l.Latency, w.Timed, w.Rate, w.Publishers = true, true, 500, 4
+}
+
+// lines returns every line.
+func (s shape) lines() []line {
+	t := &lineTable{shape: s}
+	t.report()
+	t.valkey()
+	t.extra()
+	return t.lines
+}
+
+func (t *lineTable) report() {
+	t.set = setReport
+	resp, withHTTP := contenders("", wayRESP), contenders("", wayRESP, wayHTTP)
+	t.add("clients-256", "publish, 256 clients", withHTTP, clients(256))
+	t.add("batch", "publish, 16 clients, batches of 100", withHTTP, func(_ *line, w *bench.Workload) { w.Batch = 100 })
+	t.add("roundtrip", "publish, receive and ack, 16 + 4 clients", resp, func(_ *line, w *bench.Workload) { consume(w, 4, 1) })
+	t.add("fanout-3", "fan-out to 3 groups, deliveries", resp, func(_ *line, w *bench.Workload) { consume(w, 6, 3) })
+	t.add("drain", "drain a backlog, 4 consumers, 100 a read", withHTTP, drain(t.backlog, 4, settleAt))
+	t.add("clients-1", "publish, 1 client", resp, clients(1))
+	t.add("rate-500", "publish to consumer at 500/s", resp, paced)
+
+	t.set = setLists
+	for _, list := range [][2]string{{listPush, "LPUSH"}, {listAlternate, "LPUSH then BRPOP"}, {listWorkers, "half LPUSH, half BRPOP"}} {
+		t.add("list-"+list[0], list[1]+", 50 clients", append(both(sysTercet, wayRESP), contender{System: sysValkey}, contender{System: sysFloor}),
+			func(l *line, w *bench.Workload) { l.List, w.Publishers, w.Size = list[0], 50, 100 })
+	}
+
+	t.set = setReport
+	t.add(linePath, "publish, 1 client, slower fsyncs and round trips", slices.Concat(both(sysTercet, wayRESP), both(sysSlow5, wayRESP), both(sysFar, wayRESP)),
+		func(l *line, w *bench.Workload) {
+			l.Latency, w.Publishers, w.Warmup, w.Duration = true, 1, w.Warmup/2, w.Duration/2
+		})
+	t.add("rtt-1", "1 ms between nodes: publish, 1 client", contenders(zoned, wayRESP), clients(1))
+	t.add("rtt-256", "1 ms between nodes: publish, 256 clients", contenders(zoned, wayRESP), clients(256))
+}
+
+func (t *lineTable) valkey() {
+	t.set = setValkey
+	who := []contender{{sysTercet, wayRESP}, {sysValkey, wayNative}, {sysFloor, wayNative}}
+	for _, size := range []int{1024, 100} {
+		for _, n := range []int{1, 50, 256} {
+			for _, depth := range []int{1, 16} {
+				t.add(fmt.Sprintf("xadd-%d-%d-p%d", size, n, depth), fmt.Sprintf("XADD %d B, clients: %d, pipeline %d", size, n, depth), who,
+					func(_ *line, w *bench.Workload) { w.Size, w.Publishers, w.Batch = size, n, depth })
+			}
 		}
 	}
-	for _, n := range names {
-		if !slices.ContainsFunc(all, func(l line) bool { return l.Name == n }) {
-			return nil, fmt.Errorf("no line is named %q", n)
+	t.add("read-1", "XREADGROUP COUNT 1 and XACK, 50 consumers", who, drain(t.backlog/5, 50, 1))
+	t.add("read-100", "XREADGROUP COUNT 100 and XACK, 16 consumers", who, drain(t.backlog, 16, 100))
+	t.add("add-to-read", "XADD to XREADGROUP at 500/s", who, paced)
+}
+
+func (t *lineTable) extra() {
+	t.set = setExtra
+	inside := func(systems ...string) (who []contender) {
+		for _, s := range systems {
+			who = append(who, contender{s, wayLeader})
+		}
+		return who
+	}
+	all := slices.Concat(inside(sysTercet), contenders("", wayRESP, wayHTTP), []contender{{System: sysDefault}})
+	for _, n := range []int{16, 64, 1024} {
+		t.add(fmt.Sprint("clients-", n), fmt.Sprintf("publish, %d clients", n), all, clients(n))
+	}
+	// The largest, with its field name, is the limit of a stream entry.
+	for _, size := range []int64{100, 16 << 10, 1023 << 10} {
+		t.add("size-"+strings.ReplaceAll(bench.FormatBytes(size), " ", ""), "publish, 64 clients, "+bench.FormatBytes(size), all,
+			func(_ *line, w *bench.Workload) { w.Publishers, w.Size = 64, int(size) })
+	}
+	t.add("mixed", "publish, 64 clients, 100 B to 16 KiB", all, func(_ *line, w *bench.Workload) { w.Publishers, w.Sizes = 64, []int{100, 1 << 10, 16 << 10} })
+	t.add("topics-64", "publish, 256 clients, 64 topics", slices.DeleteFunc(slices.Clone(all), func(c contender) bool { return c.System == sysRabbit }),
+		func(_ *line, w *bench.Workload) { w.Publishers, w.Topics = 256, 64 })
+	t.add("window", "publish, 16 clients, 64 requests in flight each", append(inside(sysTercet), contenders("", wayRESP)...),
+		func(_ *line, w *bench.Workload) { w.Window = 64 })
+	t.add("push", "16 publishers, 16 consumers: push and pull", append(inside(sysTercet), contender{sysTercet, wayPush}, contender{sysTercet, wayHTTP}),
+		func(_ *line, w *bench.Workload) { consume(w, 16, 1); w.Timed = true })
+	t.add("baseline", "256 publishers in the leader, and on hashicorp/raft-wal", inside(sysTercet, sysRaftWAL), clients(256))
+	t.add("durability-1", "1 publisher in the leader, by durability", inside(sysTercet, sysAll, sysMajority), clients(1))
+	t.add("durability-256", "256 publishers in the leader, by durability", inside(sysTercet, sysAll, sysMajority), clients(256))
+	t.add("slow-disk", "1 publisher in the leader, slower fsyncs", inside(sysTercet, sysSlow1, sysSlow5), clients(1))
+	t.add("drain-10", "drain a tenfold backlog in the leader, 64 consumers", inside(sysTercet), drain(10*t.backlog, 64, settleAt))
+}
+
+// selectLines returns the named lines or, without names, those of the sets.
+func selectLines(all []line, names []string, sets ...string) ([]line, error) {
+	named := func(l line, name string) bool {
+		return name == l.Name || name == l.List && slices.Equal(sets, []string{setLists})
+	}
+	for _, name := range names {
+		if !slices.ContainsFunc(all, func(l line) bool { return named(l, name) }) {
+			return nil, fmt.Errorf("no line is named %q: see tercet-peers list", name)
 		}
 	}
-	return chosen, nil
+	return slices.DeleteFunc(all, func(l line) bool {
+		if len(names) == 0 {
+			return !slices.Contains(sets, l.Set)
+		}
+		return !slices.ContainsFunc(names, func(name string) bool { return named(l, name) })
+	}), nil
 }

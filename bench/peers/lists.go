@@ -2,131 +2,97 @@ package main
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"net"
-	"os"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"tercet.dev/tercet/bench"
 )
 
+// What the clients of a list send, in a loop.
 const (
-	listClients     = 50
-	listElementSize = 100
+	listPush      = "push"      // LPUSH
+	listAlternate = "alternate" // LPUSH, then BRPOP
+	listWorkers   = "workers"   // half of them LPUSH, the others BRPOP
 )
 
-// listWorkload says what each client sends, in a loop.
-type listWorkload struct {
-	name, title string
-	commands    func(client int, push, pop string) []string
+// respServer is a cluster that speaks RESP.
+type respServer interface {
+	// respAddr returns where a way leads, and for how many replicas a client must WAIT after a write.
+	respAddr(ctx context.Context, way string) (addr string, replicas int, err error)
 }
 
-var listWorkloads = []listWorkload{
-	{"push", "LPUSH", func(_ int, push, _ string) []string { return []string{push} }},
-	{"alternate", "LPUSH, then BRPOP", func(_ int, push, pop string) []string { return []string{push, pop} }},
-	{"workers", "half LPUSH, half BRPOP", func(client int, push, pop string) []string { return []string{[]string{push, pop}[client%2]} }},
-}
-
-// listsTable is `peers lists`: operations per second on one list, in Tercet and in Valkey with WAIT 2 after each, in alternating runs.
-func listsTable(ctx context.Context, o options) error {
-	dir, err := os.MkdirTemp(o.dir, "tercet-peers-")
+// runList runs a list workload on the key w.Topic, and deletes the key. Each push and each successful pop counts as a message.
+func runList(ctx context.Context, c cluster, mode string, w bench.Workload, way string, hooks bench.Hooks) (*bench.Result, error) {
+	addr, replicas, err := c.(respServer).respAddr(ctx, way)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	defer os.RemoveAll(dir)
-	h := newHost()
-	defer h.close()
-	own, err := allSystems(o.bin)[0].start(ctx, h, dir+"/tercet")
-	if err != nil {
-		return err
-	}
-	defer own.stop()
-	peer, err := redis{program: "valkey-server"}.start(ctx, h, dir+"/valkey")
-	if err != nil {
-		return err
-	}
-	defer peer.stop()
-	cluster := own.(*tercetCluster)
-	fmt.Printf("%s\n%s\n%d clients on one list, elements of %d bytes; medians, and the range of the rounds\n\n", own.version(), peer.version(), listClients, listElementSize)
-	fmt.Println("| workload | Tercet, operations/s | Valkey, operations/s | ratio |\n|---|---|---|---|")
-	for _, w := range listWorkloads {
-		if o.lines != "" && !strings.Contains(","+o.lines+",", ","+w.name+",") {
-			continue
-		}
-		var ours, theirs, ratios []float64
-		for round := range cmp.Or(o.rounds, 3) {
-			leader, err := cluster.leader(ctx)
-			if err != nil {
-				return err
-			}
-			run := listRun{w, fmt.Sprint(w.name, round), cmp.Or(o.warmup, time.Second), cmp.Or(o.measure, 4*time.Second)}
-			a, errOwn := run.rate(ctx, cluster.valkey[leader], 0)
-			b, errPeer := run.rate(ctx, peer.(*redisCluster).addrs[0], redisReplicas)
-			if err := errors.Join(errOwn, errPeer); err != nil {
-				return err
-			}
-			ours, theirs, ratios = append(ours, a), append(theirs, b), append(ratios, a/b)
-		}
-		fmt.Printf("| %s | %s | %s | %s |\n", w.title, spreadOf(ours).text(bench.FormatCount), spreadOf(theirs).text(bench.FormatCount), spreadOf(ratios).text(ratioText))
-	}
-	return nil
+	res, err := bench.Run(ctx, w, &listDriver{ctx: ctx, addr: addr, replicas: replicas, mode: mode, w: w}, hooks)
+	_, deleted := redisCommand(ctx, addr, "UNLINK", w.Topic)
+	return res, errors.Join(err, deleted)
 }
 
-type listRun struct {
-	listWorkload
-	key              string
-	warmup, duration time.Duration
+type listDriver struct {
+	ctx        context.Context
+	addr, mode string
+	replicas   int
+	w          bench.Workload
 }
 
-// rate returns the pushes and successful pops per second. With replicas, each is sent together with a WAIT for that many.
-func (r listRun) rate(ctx context.Context, addr string, replicas int) (float64, error) {
-	push, pop := respCommand("LPUSH", r.key, strings.Repeat("x", listElementSize)), respCommand("BRPOP", r.key, "0.2")
-	if replicas > 0 {
-		wait := respCommand("WAIT", strconv.Itoa(replicas), "0")
-		push, pop = push+wait, pop+wait
+// Publisher implements bench.Driver.
+func (d *listDriver) Publisher(i int) (bench.Publisher, error) {
+	conn, err := new(net.Dialer).DialContext(d.ctx, "tcp", d.addr)
+	if err != nil {
+		return nil, err
 	}
-	from := time.Now().Add(r.warmup)
-	until := from.Add(r.duration)
-	var done atomic.Int64
-	clients, ctx := errgroup.WithContext(ctx)
-	for i := range listClients {
-		clients.Go(func() error {
-			conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
-			if err != nil {
-				return err
-			}
-			defer conn.Close()
-			conn.SetDeadline(until.Add(time.Minute))
-			replies, commands := bufio.NewReader(conn), r.commands(i, push, pop)
-			for n := 0; ctx.Err() == nil; n++ {
-				if _, err := conn.Write([]byte(commands[n%len(commands)])); err != nil {
-					return err
-				}
-				served, err := readListReply(replies)
-				if err == nil && replicas > 0 {
-					_, err = readListReply(replies)
-				}
-				now := time.Now()
-				if err != nil || now.After(until) {
-					return err
-				}
-				if served && now.After(from) {
-					done.Add(1)
-				}
-			}
-			return ctx.Err()
-		})
+	var wait string
+	if d.replicas > 0 {
+		wait = respCommand("WAIT", strconv.Itoa(d.replicas), "0")
 	}
-	err := clients.Wait()
-	return float64(done.Load()) / r.duration.Seconds(), err
+	c := &listClient{Conn: conn, replies: bufio.NewReader(conn), waits: d.replicas > 0, commands: [][]byte{
+		[]byte(respCommand("LPUSH", d.w.Topic, strings.Repeat("x", d.w.Size)) + wait), []byte(respCommand("BRPOP", d.w.Topic, "0.2") + wait),
+	}}
+	switch d.mode {
+	case listPush:
+		c.commands = c.commands[:1]
+	case listWorkers:
+		c.commands = c.commands[i%2 : i%2+1]
+	}
+	return c, nil
+}
+
+// Consumer implements bench.Driver.
+func (d *listDriver) Consumer(int, func([]byte)) (bench.Consumer, error) {
+	return nil, errors.New("a list workload has no consumer groups")
+}
+
+type listClient struct {
+	net.Conn
+	replies  *bufio.Reader
+	commands [][]byte
+	sent     int
+	waits    bool
+}
+
+// Publish implements bench.Publisher. BRPOP's timeout bounds how long it outlasts the run.
+func (c *listClient) Publish(context.Context, time.Time) (ack bench.Ack, err error) {
+	if _, err := c.Write(c.commands[c.sent%len(c.commands)]); err != nil {
+		return ack, err
+	}
+	c.sent++
+	served, err := readListReply(c.replies)
+	if c.waits {
+		_, waited := readListReply(c.replies)
+		err = errors.Join(err, waited)
+	}
+	if served {
+		ack.Messages = 1
+	}
+	return ack, err
 }
 
 // readListReply reads an integer, a null array, or BRPOP's key and element, which hold no line ends. It reports false for null.

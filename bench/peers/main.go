@@ -1,13 +1,12 @@
-// Command peers runs Tercet and other queues on this machine in turn, with the same workloads and the same promise as
-// far as each can give it, and writes a report.
+// Command peers runs Tercet and other queues on this machine in turn, with the same workloads and, as far as each offers it, the
+// same durability, and writes a report.
 //
-// It is a module of its own, so that neither the clients of other systems nor the library that draws the pictures are
-// linked into tercet.
+// It is a module of its own, so that tercet links neither other systems' clients nor the chart library.
 package main
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -19,22 +18,20 @@ import (
 	"strings"
 	"syscall"
 	"time"
-
-	"tercet.dev/tercet/bench"
 )
 
 const usage = `want a command:
 
-  report   measure everything and write the report
-  core     run tercet bench for the goals of the core alone, in ten minutes
-  valkey   the goals of the Valkey port, against Redis, in eight minutes
-  lists    LPUSH and BRPOP at 50 clients beside valkey-server, in two minutes
-  gateway  what the gateway, the bridge and the pass-through cost, in six minutes
-  queue    the figures of pushes, large messages, keys, delays, groups and topics, in six minutes
+  report   compare Tercet with its peers and write the report, in 15 minutes
+  render   write the report again from its results.json
+  list     the lines and the systems, and what is not installed
   soak     30 minutes (-duration) at half load: do memory, disk, file descriptors and p99 level off?
   smoke    a short run of every driver and of faults, which checks that they work and never how fast
-  render   write the report again from its results.json
-  list     the lines and the systems, and what is not installed`
+  lists    the report's list workloads alone
+  valkey   XADD and XREADGROUP by size, clients and pipeline depth, beside Valkey
+  gateway  the cost of the gateway, the bridge and the pass-through
+  core     tercet bench for latency, throughput, failover, memory and restart time
+  queue    tercet bench for pushes, large messages, idempotency keys, delays, groups and topics`
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -69,249 +66,233 @@ func run(ctx context.Context, args []string) error {
 	f := flag.NewFlagSet(args[0], flag.ContinueOnError)
 	f.StringVar(&o.bin, "bin", "bin", "directory of the programs: tercet, tercet-baseline, nats-server")
 	f.StringVar(&o.dir, "dir", "", "directory for the servers' data, on the disk to measure (default: the temporary directory)")
-	f.StringVar(&o.out, "out", "bench/report", "directory of the report")
-	f.StringVar(&o.lines, "lines", "", "names of the lines, with commas (default: all)")
+	f.StringVar(&o.out, "out", "", "directory of the report (default: bench/report); the other commands print, and with -out also write COMMAND.md")
+	f.StringVar(&o.lines, "lines", "", "names of the lines, with commas (default: those of the command)")
 	f.StringVar(&o.systems, "systems", "", "names of the systems, with commas (default: all)")
-	f.BoolVar(&o.full, "full", false, "the whole of it: four rounds, ten million messages for everybody")
-	f.DurationVar(&o.warmup, "warmup", 0, "warm-up of each measurement (default: as listed)")
-	f.DurationVar(&o.measure, "duration", 0, "duration of each measurement (default: as listed)")
-	f.IntVar(&o.rounds, "rounds", 0, "rounds (default: as listed)")
-	f.DurationVar(&o.budget, "budget", 28*time.Minute, "time after which crowded measurements are not repeated, and without -full no second round begins")
-	f.BoolVar(&o.png, "png", false, "also write the pictures as PNG")
+	f.BoolVar(&o.full, "full", false, "five rounds of longer turns, and larger backlogs")
+	f.DurationVar(&o.warmup, "warmup", 0, "warm-up of each turn (default 0.4s, with -full 2s)")
+	f.DurationVar(&o.measure, "duration", 0, "duration of each turn (default 1.4s, with -full 6s); below 1s, backlogs and fault runs shrink too")
+	f.IntVar(&o.rounds, "rounds", 0, "rounds (default 3, with -full 5)")
+	f.DurationVar(&o.budget, "budget", 0, "time after which a line gets one round; the run ends a tenth later (default 14m, or 4h with -full, -duration or -rounds)")
+	f.BoolVar(&o.png, "png", false, "also write the charts as PNG")
 	f.BoolVar(&o.profile, "profile", false, "with report: take CPU, allocation, block and mutex profiles and a trace of each node")
-	f.BoolVar(&o.again, "again", false, "with report and -lines: put these lines into the report that is there, with whatever else it lacks")
+	f.BoolVar(&o.again, "again", false, "with report and -lines: replace these lines in the existing report, which must be of the same commit")
 	if err := f.Parse(args[1:]); err != nil {
 		return err
 	}
 	if f.NArg() > 0 {
-		return fmt.Errorf("what is %q?", f.Arg(0))
+		return fmt.Errorf("unexpected argument %q", f.Arg(0))
 	}
-	switch args[0] {
-	case "report":
-		return report(ctx, o)
-	case "core":
-		return coreTable(ctx, o)
-	case "valkey":
-		return valkeyTable(ctx, o)
-	case "lists":
-		return listsTable(ctx, o)
-	case "gateway":
-		return gatewayTable(ctx, o)
-	case "queue":
-		return queueTable(ctx, o)
-	case "soak":
-		return soak(ctx, o)
-	case "smoke":
-		return smoke(ctx, o)
-	case "render":
+	if o.warmup < 0 || o.measure < 0 || o.rounds < 0 || o.budget < 0 {
+		return errors.New("-warmup, -duration, -rounds and -budget must not be negative")
+	}
+	switch command := args[0]; command {
+	case "report", "render":
+		o.out = cmp.Or(o.out, "bench/report")
+		if command == "report" {
+			return report(ctx, o)
+		}
 		res, err := read(o.out)
 		if err != nil {
 			return err
 		}
 		return render(res, o.out, o.png)
+	case setLists, setValkey:
+		return compare(ctx, o, command)
+	case "core":
+		return runAll(ctx, o, command, coreCommands(o))
+	case "queue":
+		return runAll(ctx, o, command, queueCommands(o))
+	case "gateway":
+		return gatewayTable(ctx, o)
+	case "soak":
+		return soak(ctx, o)
+	case "smoke":
+		return smoke(ctx, o)
 	case "list":
 		return list(o)
 	}
 	return fmt.Errorf("unknown command %q; %s", args[0], usage)
 }
 
-// allSystems are the systems with the programs of a directory.
+// allSystems are the systems with the programs of a directory. The first is Tercet as it ships.
 func allSystems(bin string) []system {
-	program := func(name string) string {
-		path, err := filepath.Abs(filepath.Join(bin, name))
-		if err != nil {
-			return name
+	own, raftWAL, nats := filepath.Join(bin, "tercet"), filepath.Join(bin, "tercet-baseline"), filepath.Join(bin, "nats-server")
+	const all = "fsynced on all three nodes"
+	variant := func(name, says string, args ...string) tercet {
+		return tercet{as: name, binary: own, valkey: true, says: says, extra: args}
+	}
+	at := func(suffix string, rtt time.Duration) []system {
+		return []system{
+			tercet{as: sysTercet + suffix, binary: own, valkey: true, rtt: rtt, says: all},
+			redis{as: sysValkey + suffix, rtt: rtt},
+			jetStream{as: sysAlways + suffix, binary: nats, sync: "always", rtt: rtt, says: "fsynced on two of three: JetStream R3, `sync_interval: always`"},
+			rabbitMQ{as: sysRabbit + suffix, rtt: rtt},
+			floor{as: sysFloor + suffix, rtt: rtt},
 		}
-		return path
 	}
-	own, raftWAL, nats := program("tercet"), program("tercet-baseline"), program("nats-server")
-	const all = "on the disks of all three zones"
-	return []system{
-		tercet{as: sysTercet, binary: own, valkey: true, says: "durability in-sync: " + all + ", as long as none is away"},
-		tercet{as: sysRaftWAL, binary: raftWAL, says: "Tercet's engine on hashicorp/raft-wal and the stock transport: " + all},
-		jetStream{as: sysAlways, binary: nats, sync: "always", says: "file streams R3, sync_interval: always: on the disks of two of three"},
-		jetStream{as: sysDefault, binary: nats, says: "file streams R3, sync_interval of 2 minutes: in the memory of two of three, which promises less"},
-		redis{}, rabbitMQ{}, floor{},
-		tercet{as: sysAll, binary: own, extra: []string{"--durability", "all"}, says: "durability all: " + all + ", or refused"},
-		tercet{as: sysMajority, binary: own, extra: []string{"--bench-majority"}, says: "for comparison, nothing that can be had: on the disks of two of three"},
-		tercet{as: sysSlow1, binary: own, extra: []string{"--emulate-sync", "1ms"}, says: all + ", each sync 1 ms longer"},
-		tercet{as: sysSlow5, binary: own, extra: []string{"--emulate-sync", "5ms"}, says: all + ", each sync 5 ms longer"},
-	}
+	return append(slices.Concat(at("", 0), at(zoned, zoneRTT)),
+		tercet{as: sysFar, binary: own, valkey: true, rtt: pathStep, says: all + ", each round trip 5 ms longer"},
+		variant(sysSlow1, all+", each fsync 1 ms longer", "--emulate-sync", "1ms"),
+		variant(sysSlow5, all+", each fsync 5 ms longer", "--emulate-sync", pathStep.String()),
+		variant(sysAll, all+", or refused", "--durability", "all"),
+		variant(sysMajority, "fsynced on two of three; a benchmark-only mode", "--bench-majority"),
+		tercet{as: sysRaftWAL, binary: raftWAL, says: all + ": Tercet's engine on hashicorp/raft-wal and the stock transport"},
+		jetStream{as: sysDefault, binary: nats, says: "in memory on two of three: JetStream R3 with the default `sync_interval`"},
+	)
 }
 
-// chosen applies the flags to systems and lines.
-func (o options) chosen(s shape) ([]system, []line, error) {
-	systems := allSystems(o.bin)
-	if o.systems != "" {
-		var some []system
-		for _, name := range strings.Split(o.systems, ",") {
-			i := -1
-			for j, s := range systems {
-				if s.name() == name {
-					i = j
-				}
-			}
-			if i < 0 {
-				return nil, nil, fmt.Errorf("no system is named %q", name)
-			}
-			some = append(some, systems[i])
-		}
-		systems = some
-	}
+// trial reports whether the run only has to show that everything works.
+func (o options) trial() bool { return o.measure > 0 && o.measure < time.Second }
+
+func (o options) shape() shape {
+	s := reportShape
 	if o.full {
-		s.rounds, s.drain = 4, s.drainTercet
+		s = fullShape
+	} else if o.trial() {
+		s = trialShape
 	}
-	if o.warmup > 0 {
-		s.warmup = o.warmup
+	s.warmup, s.duration, s.rounds = cmp.Or(o.warmup, s.warmup), cmp.Or(o.measure, s.duration), cmp.Or(o.rounds, s.rounds)
+	return s
+}
+
+// chosen applies -lines and -systems to the lines of some sets.
+func (o options) chosen(s shape, sets ...string) ([]line, error) {
+	split := func(list string) []string { return strings.FieldsFunc(list, func(r rune) bool { return r == ',' }) }
+	lines, err := selectLines(s.lines(), split(o.lines), sets...)
+	if err != nil || o.systems == "" {
+		return lines, err
 	}
-	if o.measure > 0 {
-		s.duration = o.measure
-	}
-	if o.rounds > 0 {
-		s.rounds = o.rounds
-	}
-	var names []string
-	if o.lines != "" {
-		names = strings.Split(o.lines, ",")
-	}
-	lines, err := selectLines(s.lines(), names, o.full)
-	if err != nil {
-		return nil, nil, err
-	}
-	for i := range lines {
-		var some []contender
-		for _, c := range lines[i].Contenders {
-			for _, s := range systems {
-				if s.name() == c.System {
-					some = append(some, c)
-				}
-			}
+	names := split(strings.ReplaceAll(o.systems, "redis", sysValkey))
+	for _, name := range names {
+		if !slices.ContainsFunc(allSystems(o.bin), func(s system) bool { return s.name() == name }) {
+			return nil, fmt.Errorf("no system is named %q: see tercet-peers list", name)
 		}
-		lines[i].Contenders = some
 	}
-	return systems, lines, nil
+	return without(lines, func(c contender) bool {
+		return !slices.Contains(names, c.System) && !slices.Contains(names, program(c.System))
+	}), nil
+}
+
+// without removes contenders from lines.
+func without(lines []line, drop func(contender) bool) []line {
+	for i := range lines {
+		lines[i].Contenders = slices.DeleteFunc(slices.Clone(lines[i].Contenders), drop)
+	}
+	return lines
 }
 
 func list(o options) error {
-	systems, lines, err := o.chosen(reportShape)
+	lines, err := o.chosen(o.shape(), setReport, setLists, setValkey, setExtra)
 	if err != nil {
 		return err
 	}
-	for _, s := range systems {
+	for _, s := range allSystems(o.bin) {
 		state := "ready"
 		if how := s.missing(); how != "" {
-			state = "not installed: " + how
+			state = notInstalled + how
 		}
-		fmt.Printf("%-18s %s (%s)\n", s.name(), s.promise(), state)
+		fmt.Printf("%-22s %s (%s)\n", s.name(), s.promise(), state)
 	}
+	fmt.Println()
 	for _, l := range lines {
-		var who []string
-		for _, c := range l.Contenders {
-			who = append(who, c.String())
-		}
-		fmt.Printf("%-18s %s: %s\n", l.Name, l.Title, strings.Join(who, ", "))
+		fmt.Printf("%-22s %-7s %s\n", l.Name, l.Set, l.Title)
 	}
 	return nil
 }
 
-// measureAll runs lines.
-func measureAll(ctx context.Context, o options, s shape, strict bool) (*results, error) {
-	systems, lines, err := o.chosen(s)
-	if err != nil {
-		return nil, err
+// newRunner returns a runner whose budget begins now, and a context that ends a tenth after the budget.
+func newRunner(ctx context.Context, o options) (*runner, context.Context, context.CancelFunc) {
+	budget := 14 * time.Minute
+	if o.full || o.measure > 0 || o.rounds > 0 {
+		budget = 4 * time.Hour
 	}
-	dir, err := os.MkdirTemp(o.dir, "tercet-peers-")
-	if err != nil {
-		return nil, err
-	}
-	h := newHost()
+	budget = cmp.Or(o.budget, budget)
 	r := &runner{
-		host: h, dir: dir, systems: systems, view: newView(os.Stderr), deadline: time.Now().Add(o.budget), subset: !o.full,
-		strict: strict, probe: 300 * time.Millisecond, clusters: map[string]cluster{}, skipped: map[string]string{},
+		dir: o.dir, systems: allSystems(o.bin), view: newView(os.Stderr), deadline: time.Now().Add(budget), spare: budget / 6,
+		save: func() error { return nil },
 		results: &results{
-			Command: strings.Join(append([]string{filepath.Base(os.Args[0])}, os.Args[1:]...), " "), Version: revision(ctx),
-			At: time.Now(), Machine: bench.ThisMachine(dir),
+			Format: resultsFormat, Command: commandLine(), Version: revision(ctx), At: time.Now(),
 		},
 	}
-	defer r.removeData()
-	defer h.close()
-	err = r.run(ctx, lines)
-	r.stopAll()
-	r.results.Took = time.Since(r.results.At)
-	return r.results, err
+	if o.trial() {
+		r.spare = 0
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, budget+budget/10, errors.New("out of time"))
+	return r, ctx, cancel
+}
+
+func commandLine() string {
+	return strings.Join(append([]string{filepath.Base(os.Args[0])}, os.Args[1:]...), " ")
 }
 
 // revision names the sources.
 func revision(ctx context.Context) string {
 	out, err := exec.CommandContext(ctx, "git", "describe", "--tags", "--always", "--dirty").Output()
 	if err != nil {
-		return ""
+		return "an unknown commit"
 	}
 	return strings.TrimSpace(string(out))
 }
 
 // report is `peers report`.
 func report(ctx context.Context, o options) error {
-	var before *results
+	lines, err := o.chosen(o.shape(), setReport, setLists)
+	if err != nil {
+		return err
+	}
+	r, ctx, cancel := newRunner(ctx, o)
+	defer cancel()
 	if o.again {
-		var err error
-		if before, err = read(o.out); err != nil {
+		before, err := read(o.out)
+		if err != nil {
 			return err
 		}
+		if err := before.resume(r.results.Version); err != nil {
+			return err
+		}
+		before.Notes = append(before.Notes, fmt.Sprintf("Measured again at the same commit with `%s`.", r.results.Command))
+		r.results = before
 	}
-	res, err := measureAll(ctx, o, reportShape, false)
-	if res == nil || len(res.Lines) == 0 {
+	res, began, earlier := r.results, time.Now(), r.results.Took
+	r.save = func() error {
+		res.Took = earlier + time.Since(began)
+		return write(res, o.out)
+	}
+	if o.lines == "" || o.again {
+		injectFaults(ctx, o, res)
+	}
+	err = r.run(ctx, lines)
+	if len(res.Lines) == 0 {
 		return err
 	}
-	if before != nil {
-		before.replace(res)
-		res = before
+	if err == nil && o.profile {
+		res.Profiles, err = profile(ctx, o)
 	}
-	if ctx.Err() == nil {
-		began := time.Now()
-		err = errors.Join(err, aside(ctx, o, res))
-		res.Took += time.Since(began)
-	}
-	return errors.Join(err, write(res, o.out), render(res, o.out, o.png))
-}
-
-// replace puts the lines of a later run in the place of this one's.
-func (r *results) replace(later *results) {
-	for _, l := range later.Lines {
-		l.Again = fmt.Sprintf("%s, %s", later.Version, later.At.UTC().Format("2006-01-02 15:04 UTC"))
-		same := func(old lineResult) bool { return old.Name == l.Name }
-		if i := slices.IndexFunc(r.Lines, same); i >= 0 {
-			r.Lines[i] = l
-		} else {
-			r.Lines = append(r.Lines, l)
-		}
-	}
-	for _, s := range later.Systems {
-		if !slices.ContainsFunc(r.Systems, func(old systemResult) bool { return old.Name == s.Name }) {
-			r.Systems = append(r.Systems, s)
-		}
-	}
-	r.Took += later.Took
-}
-
-// read reads results.json.
-func read(dir string) (*results, error) {
-	text, err := os.ReadFile(filepath.Join(dir, "results.json"))
 	if err != nil {
-		return nil, err
+		res.Notes = append(res.Notes, fmt.Sprintf("The run is incomplete: %v.", err))
 	}
-	var res results
-	return &res, json.Unmarshal(text, &res)
+	return errors.Join(err, r.save(), render(res, o.out, o.png))
 }
 
-// write writes results.json.
-func write(res *results, dir string) error {
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return err
-	}
-	text, err := json.MarshalIndent(res, "", " ")
+// compare measures a set of lines and prints their table.
+func compare(ctx context.Context, o options, set string) error {
+	lines, err := o.chosen(o.shape(), set)
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(filepath.Join(dir, "results.json"), append(text, '\n'), 0o644)
+	r, ctx, cancel := newRunner(ctx, o)
+	defer cancel()
+	err = r.run(ctx, lines)
+	r.results.Took = time.Since(r.results.At)
+	return errors.Join(err, o.print(set, markdown(r.results, nil)))
+}
+
+// print prints a command's result and, with -out, also writes it there.
+func (o options) print(command, text string) error {
+	fmt.Print(text)
+	if o.out == "" {
+		return nil
+	}
+	return writeFile(o.out, command+".md", text)
 }

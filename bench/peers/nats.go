@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	natsgo "github.com/nats-io/nats.go"
@@ -20,6 +21,7 @@ type jetStream struct {
 	// sync is sync_interval; empty for the server's default.
 	sync string
 	says string
+	rtt  time.Duration
 }
 
 func (s jetStream) name() string    { return s.as }
@@ -48,10 +50,13 @@ func (s jetStream) start(ctx context.Context, h *host, dir string) (cluster, err
 	if err != nil {
 		return nil, err
 	}
-	c := &jetStreamCluster{s: s, urls: map[string]string{}, text: commandVersion(ctx, binary, "--version")}
-	routes := ""
-	for i := range 3 {
-		routes += fmt.Sprintf("%q, ", "nats-route://"+loopback(ports[2*i+1]))
+	c := &jetStreamCluster{s: s, urls: map[string]string{}, text: strings.Replace(commandVersion(ctx, binary, "--version"), "nats-server: v", "NATS ", 1)}
+	var links, routes [3]string
+	for i := range links {
+		if links[i], err = h.link(loopback(ports[2*i+1]), s.rtt, nil); err != nil {
+			return nil, err
+		}
+		routes[i] = "nats-route://" + links[i]
 	}
 	interval := ""
 	if s.sync != "" {
@@ -65,8 +70,8 @@ listen: "%s"
 max_payload: 8MB
 max_connections: 4096
 jetstream { store_dir: %q, max_file_store: 100GB, max_memory_store: 1GB, %s }
-cluster { name: bench, listen: "%s", routes: [%s] }
-`, name, loopback(ports[2*i]), filepath.Join(dir, name), interval, loopback(ports[2*i+1]), routes)
+cluster { name: bench, listen: "%s", advertise: %q, routes: [%q, %q] }
+`, name, loopback(ports[2*i]), filepath.Join(dir, name), interval, loopback(ports[2*i+1]), links[i], routes[(i+1)%3], routes[(i+2)%3])
 		file := filepath.Join(dir, name+".conf")
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return nil, err

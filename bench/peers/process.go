@@ -74,6 +74,7 @@ type process struct {
 	cmd       *exec.Cmd
 	done      chan struct{}
 	err       error // valid once done is closed
+	killed    sync.Once
 }
 
 // start starts a server whose output goes to name.log in dir. It is the leader of a process group of its own, so that
@@ -123,7 +124,7 @@ func (p *process) stop(patience time.Duration) {
 		case <-time.After(patience):
 		}
 	}
-	_ = syscall.Kill(-p.pid(), syscall.SIGKILL) // as above
+	p.killed.Do(func() { _ = syscall.Kill(-p.pid(), syscall.SIGKILL) }) // once, because the pid is free afterwards
 	<-p.done
 }
 
@@ -187,6 +188,12 @@ func dialable(addr string) error {
 		return err
 	}
 	return c.Close()
+}
+
+// cached returns the path of a program that .ci/deps installs from conda-forge.
+func cached(path string) string {
+	dir, _ := os.UserCacheDir() // without one, the path is not found
+	return filepath.Join(dir, "tercet", path)
 }
 
 // which finds a program by its name or path.

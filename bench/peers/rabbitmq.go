@@ -1,13 +1,17 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -15,26 +19,63 @@ import (
 	"tercet.dev/tercet/bench"
 )
 
-// rabbitMQ is Debian's package: quorum queues on three nodes, with publisher confirms.
-type rabbitMQ struct{}
-
-// The package's wrapper in the path insists on a user of its own.
-var rabbitScripts = []string{"/usr/lib/rabbitmq/bin/rabbitmq-server"}
-
-func (rabbitMQ) name() string { return "rabbitmq" }
-
-func (rabbitMQ) promise() string {
-	return "quorum queues, publisher confirms: on the disks of two of three; acknowledgements of consumers are not confirmed; the emulator does not busy-wait"
+// rabbitMQ is quorum queues on three nodes, with publisher confirms. Its emulator does not busy-wait.
+type rabbitMQ struct {
+	as  string
+	rtt time.Duration
 }
 
-func (rabbitMQ) missing() string {
-	if _, err := which(rabbitScripts...); err != nil {
-		return "apt-get install rabbitmq-server"
+func (r rabbitMQ) name() string { return r.as }
+
+func (rabbitMQ) promise() string {
+	return "fsynced on two of three: quorum queues with publisher confirms. Consumers' acks are not confirmed"
+}
+
+// programs finds conda-forge's RabbitMQ, or else Debian's, whose wrapper on the PATH insists on a user of its own.
+func (rabbitMQ) programs() (server, epmd string, err error) {
+	if server, err = which(cached("rabbitmq/lib/rabbitmq/sbin/rabbitmq-server")); err == nil {
+		epmd, err = which(cached("rabbitmq/bin/epmd"))
+	} else if server, err = which("/usr/lib/rabbitmq/bin/rabbitmq-server"); err == nil {
+		epmd, err = which("epmd")
 	}
-	if _, err := which("epmd"); err != nil {
-		return "apt-get install erlang-base"
+	return server, epmd, err
+}
+
+func (r rabbitMQ) missing() string {
+	if _, _, err := r.programs(); err != nil {
+		return ".ci/deps report"
 	}
 	return ""
+}
+
+// directory returns the port at which nodes find epmd. With a delay that is a proxy, which directs them to links instead of
+// each other's ports.
+func (r rabbitMQ) directory(h *host, epmd int, nodes ...int) (string, error) {
+	links := map[uint16]uint16{}
+	for _, port := range nodes {
+		addr, err := h.link(loopback(port), r.rtt, nil)
+		if err != nil {
+			return "", err
+		}
+		links[uint16(port)] = netip.MustParseAddrPort(addr).Port()
+	}
+	var own atomic.Uint32
+	addr, err := h.link(loopback(epmd), r.rtt, func(reply []byte) {
+		const port2Resp = 119
+		switch {
+		case len(reply) < 4:
+		case reply[0] == port2Resp && reply[1] == 0: // success, and a node's port
+			port := binary.BigEndian.Uint16(reply[2:])
+			binary.BigEndian.PutUint16(reply[2:], cmp.Or(links[port], port))
+		case binary.BigEndian.Uint32(reply) == uint32(epmd): // the list of names begins with epmd's port, which nodes check
+			binary.BigEndian.PutUint32(reply, own.Load())
+		}
+	})
+	if err != nil {
+		return "", err
+	}
+	own.Store(uint32(netip.MustParseAddrPort(addr).Port()))
+	return fmt.Sprint(own.Load()), nil
 }
 
 type rabbitCluster struct {
@@ -45,12 +86,8 @@ type rabbitCluster struct {
 	text  string
 }
 
-func (rabbitMQ) start(ctx context.Context, h *host, dir string) (cluster, error) {
-	binary, err := which(rabbitScripts...)
-	if err != nil {
-		return nil, err
-	}
-	epmd, err := which("epmd")
+func (r rabbitMQ) start(ctx context.Context, h *host, dir string) (cluster, error) {
+	server, epmd, err := r.programs()
 	if err != nil {
 		return nil, err
 	}
@@ -73,16 +110,17 @@ func (rabbitMQ) start(ctx context.Context, h *host, dir string) (cluster, error)
 			return fail(err)
 		}
 	}
-	var formation strings.Builder
-	formation.WriteString("cluster_formation.peer_discovery_backend = classic_config\n")
-	for i := range 3 {
-		fmt.Fprintf(&formation, "cluster_formation.classic_config.nodes.%d = rabbit%d@localhost\n", i+1, i+1)
+	directory, err := r.directory(h, ports[0], ports[2], ports[4], ports[6])
+	if err != nil {
+		return fail(err)
 	}
+	formation := "distribution.listener.interface = 127.0.0.1\ncluster_formation.peer_discovery_backend = classic_config\n"
 	environment := func(i int) []string {
 		name := fmt.Sprintf("rabbit%d", i+1)
 		own := func(file string) string { return filepath.Join(dir, name, file) }
 		return []string{
-			"HOME=" + dir, "ERL_EPMD_PORT=" + strconv.Itoa(ports[0]), "ERL_EPMD_ADDRESS=127.0.0.1",
+			"HOME=" + dir, "ERL_EPMD_PORT=" + directory, "ERL_EPMD_ADDRESS=127.0.0.1",
+			"PATH=" + filepath.Dir(epmd) + ":" + os.Getenv("PATH"), // for the erl beside it
 			"RABBITMQ_NODENAME=" + name + "@localhost", "RABBITMQ_DIST_PORT=" + strconv.Itoa(ports[2*i+2]),
 			"RABBITMQ_CONF_ENV_FILE=" + filepath.Join(dir, "env.conf"), "RABBITMQ_CONFIG_FILE=" + filepath.Join(dir, name+".conf"),
 			"RABBITMQ_ENABLED_PLUGINS_FILE=" + filepath.Join(dir, "enabled_plugins"),
@@ -93,12 +131,14 @@ func (rabbitMQ) start(ctx context.Context, h *host, dir string) (cluster, error)
 	}
 	for i := range 3 {
 		name := fmt.Sprintf("rabbit%d", i+1)
+		// A node lists no later ones, or it would wait for them.
+		formation += fmt.Sprintf("cluster_formation.classic_config.nodes.%d = %s@localhost\n", i+1, name)
 		config := fmt.Sprintf("listeners.tcp.1 = %s\nlog.file.level = error\nvm_memory_high_watermark.absolute = 2GB\ndisk_free_limit.absolute = 1GB\n%s",
-			loopback(ports[2*i+1]), formation.String())
+			loopback(ports[2*i+1]), formation)
 		if err := os.WriteFile(filepath.Join(dir, name+".conf"), []byte(config), 0o600); err != nil {
 			return fail(err)
 		}
-		p, err := h.start(dir, name, environment(i), binary)
+		p, err := h.start(dir, name, environment(i), server)
 		if err != nil {
 			return fail(err)
 		}
@@ -122,7 +162,7 @@ func (rabbitMQ) start(ctx context.Context, h *host, dir string) (cluster, error)
 			return fail(err)
 		}
 	}
-	control, err := which(filepath.Join(filepath.Dir(binary), "rabbitmqctl"))
+	control, err := which(filepath.Join(filepath.Dir(server), "rabbitmqctl"))
 	if err != nil {
 		return fail(err)
 	}

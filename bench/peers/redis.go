@@ -2,7 +2,6 @@ package main
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,24 +14,28 @@ import (
 	"tercet.dev/tercet/bench"
 )
 
-// redis is Debian's package: streams on one master and two replicas, each of which syncs its append-only file before
-// it answers anything.
+// redis is Valkey, or Redis where that is missing: one primary and two replicas. Each fsyncs its append-only file before it
+// sends any reply, so a replica's acknowledgement to WAIT follows its fsync.
 type redis struct {
-	// program replaces redis-server.
-	program string
+	as  string
+	rtt time.Duration
 }
 
 const redisReplicas = 2
 
-func (redis) name() string { return "redis" }
+func (r redis) name() string { return r.as }
 
 func (redis) promise() string {
-	return "streams; appendfsync always on the master and two replicas, each write followed by WAIT 2: on the disks of all three; the file is not rewritten during a run"
+	return "fsynced on all three: `appendfsync always` and `WAIT 2`, without AOF rewrites"
 }
 
-func (redis) missing() string {
-	if _, err := which("redis-server"); err != nil {
-		return "apt-get install redis-server"
+func (redis) binary() (string, error) {
+	return which("valkey-server", cached("conda/bin/valkey-server"), "redis-server")
+}
+
+func (r redis) missing() string {
+	if _, err := r.binary(); err != nil {
+		return ".ci/deps report"
 	}
 	return ""
 }
@@ -44,7 +47,7 @@ type redisCluster struct {
 }
 
 func (r redis) start(ctx context.Context, h *host, dir string) (cluster, error) {
-	binary, err := which(cmp.Or(r.program, "redis-server"))
+	binary, err := r.binary()
 	if err != nil {
 		return nil, err
 	}
@@ -52,7 +55,12 @@ func (r redis) start(ctx context.Context, h *host, dir string) (cluster, error) 
 	if err != nil {
 		return nil, err
 	}
-	c := &redisCluster{text: commandVersion(ctx, binary, "--version")}
+	primary, err := h.link(loopback(ports[0]), r.rtt, nil)
+	if err != nil {
+		return nil, err
+	}
+	version, _, _ := strings.Cut(commandVersion(ctx, binary, "--version"), " sha=") // Valkey server v=9.1.0 sha=…
+	c := &redisCluster{text: strings.Replace(version, "server v=", "", 1)}
 	for i, port := range ports {
 		args := []string{
 			"--bind", "127.0.0.1", "--port", strconv.Itoa(port), "--protected-mode", "no", "--save", "",
@@ -60,7 +68,7 @@ func (r redis) start(ctx context.Context, h *host, dir string) (cluster, error) 
 			"--repl-diskless-sync-delay", "0", "--maxclients", "4096", "--tcp-backlog", "2048",
 		}
 		if i > 0 {
-			args = append(args, "--replicaof", "127.0.0.1 "+strconv.Itoa(ports[0]))
+			args = append(args, "--replicaof", strings.Replace(primary, ":", " ", 1))
 		}
 		name := fmt.Sprintf("redis%d", i+1)
 		p, err := h.start(dir+"/"+name, name, nil, binary, args...)
@@ -152,6 +160,10 @@ func (c *redisCluster) run(ctx context.Context, w bench.Workload, _ string, hook
 		}
 	}
 	return drive(ctx, w, &bench.RESPDriver{Addrs: c.addrs[:1], Workload: w, WaitReplicas: redisReplicas}, hooks)
+}
+
+func (c *redisCluster) respAddr(context.Context, string) (string, int, error) {
+	return c.addrs[0], redisReplicas, nil
 }
 
 func (c *redisCluster) clean(ctx context.Context, w bench.Workload) error {

@@ -1,232 +1,238 @@
 package main
 
 import (
-	"encoding/json"
 	"fmt"
-	"maps"
-	"os"
-	"path/filepath"
-	"slices"
+	"math"
 	"strings"
 	"time"
 
 	"tercet.dev/tercet/bench"
 )
 
-// render writes the report of a run: report.md, goals.json, and pictures.
+// render writes report.md and its charts. A chart that fails is no reason to lose the page.
 func render(r *results, dir string, png bool) error {
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return err
+	charts, err := drawAll(r, dir, png)
+	if failed := writeFile(dir, "report.md", markdown(r, charts)); failed != nil {
+		return failed
 	}
-	pictures, err := drawAll(r, dir, png)
-	if err != nil {
-		return err
-	}
-	goals := r.goals()
-	text, err := json.MarshalIndent(goals, "", " ")
-	if err != nil {
-		return err
-	}
-	if err := os.WriteFile(filepath.Join(dir, "goals.json"), append(text, '\n'), 0o644); err != nil {
-		return err
-	}
-	return os.WriteFile(filepath.Join(dir, "report.md"), []byte(markdown(r, goals, pictures)), 0o644)
+	return err
 }
 
-// picture is a file with its title.
-type picture struct{ file, title string }
+// page is Markdown under construction.
+type page struct {
+	strings.Builder
+	*results
+	// charts are Markdown images by name.
+	charts map[string]string
+}
 
-func markdown(r *results, goals []verdict, pictures []picture) string {
-	var b strings.Builder
-	say := func(format string, args ...any) { fmt.Fprintf(&b, format+"\n", args...) }
-	m := r.Machine
-	say("# Tercet beside its peers\n")
-	say("Made by `%s` from %s, %s, in %s.\n", r.Command, r.Version, r.At.UTC().Format("2006-01-02 15:04 UTC"), r.Took.Round(time.Second))
-	say("%d × %s, Linux %s, %s, %s. Three servers of each system on this one machine and disk, clients included; all", m.CPUs, m.CPU, m.Kernel, m.Filesystem, m.Go)
-	say("systems run all the time, idle but for the one whose turn it is, and take turns line by line. Of each turn the repetition counts at")
-	say("which least CPU time was lost to other programs and to the hypervisor; lines at which more than %.1f CPUs were lost are marked ⚠. Ratios are", crowded)
-	say("between turns next to each other. Figures with a range are median (least … most) of the rounds.\n")
+// paragraph appends a block, unless it is empty.
+func (p *page) paragraph(format string, args ...any) {
+	if text := strings.TrimSpace(fmt.Sprintf(format, args...)); text != "" {
+		p.WriteString(text + "\n\n")
+	}
+}
 
-	say("## Systems\n\n| system | version | an acknowledgement means |\n|---|---|---|")
-	for _, s := range r.Systems {
-		version := s.Version
-		if s.Skipped != "" {
-			version = "**left out**: " + s.Skipped
+// table appends a table. Its first column is text, and the others are aligned by align.
+func (p *page) table(align string, head []string, rows [][]string) {
+	text := "| " + strings.Join(head, " | ") + " |\n|---|" + strings.Repeat(align+"|", len(head)-1) + "\n"
+	for _, cells := range rows {
+		text += "| " + strings.Join(cells, " | ") + " |\n"
+	}
+	p.paragraph("%s", text)
+}
+
+func markdown(r *results, charts map[string]string) string {
+	p := &page{results: r, charts: charts}
+	p.paragraph("# Tercet beside its peers")
+	p.paragraph("`%s` at %s, %s, in %s. %s; a 4 KiB fsync takes %s.\nThree nodes of each system and the clients share this machine and its disk. "+
+		"The method is in docs/benchmarks.md, and `results.json` has every turn.",
+		r.Command, r.Version, r.At.UTC().Format("2006-01-02 15:04 UTC"), r.Took.Round(time.Second), machineText(r.Machine), millisText(millis(r.Sync.Microseconds())))
+	if rows := r.rows(); len(rows) > 0 {
+		p.comparison(rows)
+		p.slower(rows)
+	}
+	p.path()
+	p.extras()
+	p.durability()
+	p.systems()
+	p.notes()
+	if r.Profiles != "" {
+		p.paragraph("## Profiles\n\n```\n%s```", r.Profiles)
+	}
+	return strings.TrimSuffix(p.String(), "\n")
+}
+
+func (p *page) comparison(rows []row) {
+	p.paragraph("## Throughput and latency")
+	p.paragraph("Messages per second, or latency: median ± half the range of alternating rounds (%d). Messages have 1 KiB and list elements 100 B.\n"+
+		"Tercet's clients speak RESP unless the row says HTTP. The peers' clients connect to the leader. A ratio above 1 means that Tercet's leader beats the best peer.", p.Lines[0].Rounds)
+	var cells [][]string
+	for _, w := range rows {
+		if w.invalid != "" {
+			cells = append(cells, []string{w.title, "invalid", "–", "–", "–", "–", "–"})
+			continue
 		}
-		say("| %s | %s | %s |", s.Name, cell(version), cell(s.Promise))
-	}
-
-	for _, c := range r.Closed {
-		say("\n**Left out**: %s.", cell(c))
-	}
-	say("\n## Goals\n\n| figure | goal | measured | |\n|---|---|---|---|")
-	for _, g := range goals {
-		mark := "·"
-		if g.Met != nil {
-			if mark = "✗"; *g.Met {
-				mark = "✓"
+		best, ratio, others := "–", "–", []string{"–"}
+		if len(w.peers) > 0 {
+			best = w.peers[0].product + " " + w.peers[0].text(w.format)
+			if w.leader.n > 0 {
+				ratio = fmt.Sprintf("%.2f", w.advantage(w.leader, w.peers[0].spread))
+			}
+			for i, peer := range w.peers[1:] {
+				others = append(others[:i], peer.product+" "+w.format(peer.median))
 			}
 		}
-		say("| %s | %s | %s | %s |", cell(g.Figure), g.Goal, cell(g.Measured), mark)
+		cells = append(cells, []string{w.title, w.leader.text(w.format), w.follower.text(w.format), best, ratio, w.floor.text(w.format), strings.Join(others, "; ")})
 	}
+	p.table("--:", []string{"workload", "Tercet, leader", "Tercet, follower", "best peer", "ratio", "floor", "other peers"}, cells)
+	if p.RoundTrip > 0 {
+		p.paragraph("For “1 ms between nodes”, a proxy delays all traffic between nodes. Its measured round trip is %s.", millisText(millis(p.RoundTrip.Microseconds())))
+	}
+	p.paragraph("%s\n\n%s", p.charts[chartThroughput], p.charts[chartLatency])
+}
 
-	say("\n## Pictures\n")
-	for _, p := range pictures {
-		say("![%s](%s)\n", p.title, p.file)
-	}
-	if k := r.Kill; k != nil {
-		say("The leader %s was killed (SIGKILL) under load: %d ms without an acknowledgement by the other servers; of %s acknowledged messages %d", k.Victim,
-			k.Gap.Milliseconds(), bench.FormatCount(float64(k.Balance.Acknowledged)), k.Balance.Lost)
-		say("were lost, %d came twice; replicas equal: %t. `%s`\n", k.Balance.Duplicates, k.Equal, k.Command)
-	}
-	if r.Durability != nil {
-		durabilityTable(&b, r.Durability)
-	}
-	say("## Lines\n")
-	for i := range r.Lines {
-		lineTable(&b, &r.Lines[i])
-		say("`%s`\n", r.repeat(&r.Lines[i]))
-	}
-	if len(r.Disk) > 0 {
-		say("## Disk\n\n| write | streams | mode | blocks | p50 ms | p99 ms | p99.9 ms | max ms | a stream |\n|---|---|---|---|---|---|---|---|---|")
-		for _, p := range r.Disk {
-			say("| %s | %d | %s | %s | %.2f | %.2f | %.2f | %.2f | %s/s |", bench.FormatBytes(p.Size), p.Streams, p.Mode, map[bool]string{true: "prefilled", false: "growing"}[p.Prefilled],
-				millis(p.Sync.P50), millis(p.Sync.P99), millis(p.Sync.P999), millis(p.Sync.Max), bench.FormatBytes(int64(p.BytesPerSecond)))
+func (p *page) slower(rows []row) {
+	p.paragraph("## Where Tercet is slower")
+	var items []string
+	for _, w := range rows {
+		if len(w.peers) == 0 {
+			continue
 		}
-		_ = bench.DiskText(&b, m.Disks, bench.QuickestSync(r.Disk)) // a strings.Builder takes everything
-	}
-	profileTables(&b, r.Profiles)
-	return b.String()
-}
-
-// repeat is the command that measures a line again, with the flags of the run, and leaves this report alone.
-func (r *results) repeat(l *lineResult) string {
-	name := l.Name
-	if l.HalfOf != "" {
-		name = l.HalfOf + "," + name
-	}
-	return fmt.Sprintf("bin/%s -lines %s -out /tmp/report", r.Command, name)
-}
-
-// durabilityTable writes what was left after the faults.
-func durabilityTable(b *strings.Builder, d *bench.DurabilityReport) {
-	fmt.Fprintf(b, "## Durability\n\n%s of load on all three servers while they were broken, one, two or all at once. Faults: %s.\nUnavailable: %s.\n`%s`\n\n",
-		d.Workload.Duration, d.FaultsText(), d.GapsText(), d.Command)
-	fmt.Fprintf(b, "| accounted for by | acknowledged | found of them | lost | came twice | found without an acknowledgement |\n|---|---|---|---|---|---|\n")
-	row := func(who string, a bench.Balance) {
-		count := func(n int64) string { return bench.FormatCount(float64(n)) }
-		fmt.Fprintf(b, "| %s | %s | %s | %s | %s | %s |\n", who, count(a.Acknowledged), count(a.Acknowledged-a.Lost), count(a.Lost),
-			count(a.Duplicates), count(a.Unacknowledged))
-	}
-	row("the healed cluster", d.Balance)
-	for _, z := range d.Zones {
-		row("the zone of "+z.Node+" alone", z.Balance)
-	}
-	fmt.Fprintf(b, "\nReplicas equal: %t.\n\n", d.Equal)
-}
-
-// profileTables writes what the nodes were busy with.
-func profileTables(b *strings.Builder, all []profiled) {
-	if len(all) > 0 {
-		fmt.Fprintf(b, "\n## Profiles\n\n256 publishers in the leader's process, 1 KiB. `go tool pprof FILE`, `go tool trace FILE`.\n")
-	}
-	for _, p := range all {
-		var links []string
-		for _, f := range p.Files {
-			links = append(links, fmt.Sprintf("[%s](%s)", strings.TrimPrefix(filepath.Base(f), p.Node+"-"), f))
+		var behind []string
+		for i, own := range []spread{w.leader, w.follower} {
+			if own.n > 0 && w.advantage(own, w.peers[0].spread) < 1 {
+				behind = append(behind, w.format(own.median)+[]string{" at the leader", " at a follower"}[i])
+			}
 		}
-		fmt.Fprintf(b, "\n### %s\n\n%s\n\n| function | CPU time by itself | with what it calls |\n|---|---|---|\n", p.Node, strings.Join(links, ", "))
-		for _, f := range p.Top {
-			fmt.Fprintf(b, "| `%s` | %s | %s |\n", cell(f.Name), f.Flat, f.Cum)
+		if len(behind) > 0 {
+			items = append(items, fmt.Sprintf("- %s: %s, against %s's %s.", w.title, strings.Join(behind, " and "), w.peers[0].product, w.format(w.peers[0].median)))
+		}
+	}
+	if len(items) == 0 {
+		items = []string{"No peer beats Tercet in a valid row."}
+	}
+	p.paragraph("%s\n\nSystems that acknowledge before an fsync are not compared.", strings.Join(items, "\n"))
+}
+
+// steps returns how many times a publish waited for something that was made pathStep longer.
+func steps(base, slower spread) int {
+	return max(0, int(math.Round((slower.median-base.median)/millis(pathStep.Microseconds()))))
+}
+
+func (p *page) path() {
+	l := p.line(linePath)
+	if l == nil {
+		return
+	}
+	var cells [][]string
+	for i, way := range []string{wayRESP, wayRESP + atFollower} {
+		base, disk, network := l.spread(contender{sysTercet, way}, p50), l.spread(contender{sysSlow5, way}, p50), l.spread(contender{sysFar, way}, p50)
+		if min(base.n, disk.n, network.n) > 0 {
+			cells = append(cells, []string{
+				[]string{"the leader", "a follower"}[i], base.text(millisText), disk.text(millisText), network.text(millisText),
+				fmt.Sprint(steps(base, disk)), fmt.Sprint(steps(base, network)),
+			})
+		}
+	}
+	if len(cells) > 0 {
+		p.paragraph("## What a publish waits for\n\nOne client's p50. Making every fsync, or every round trip between nodes, 5 ms longer shows how many are in the path.")
+		p.table("--:", []string{"client at", "unchanged", "fsync + 5 ms", "round trip + 5 ms", "fsyncs", "round trips"}, cells)
+	}
+}
+
+// extras lists every contender of the lines that run only by name.
+func (p *page) extras() {
+	for i := range p.Lines {
+		if l := &p.Lines[i]; l.Set == setExtra {
+			var cells [][]string
+			for _, c := range l.Contenders {
+				cells = append(cells, []string{c.String(), l.spread(c, rate).text(rateText), l.spread(c, p50).text(millisText), l.spread(c, p99).text(millisText)})
+			}
+			p.paragraph("## %s: %s", l.Name, l.Title)
+			p.table("--:", []string{"system", "messages/s", "p50", "p99"}, cells)
 		}
 	}
 }
 
-func cell(s string) string { return strings.ReplaceAll(strings.ReplaceAll(s, "|", "\\|"), "\n", " ") }
+func (p *page) durability() {
+	if p.Durability == nil && p.Kill == nil {
+		return
+	}
+	p.paragraph("## Durability")
+	replicas := map[bool]string{true: "The replicas ended identical.", false: "**The replicas ended different.**"}
+	if d := p.Durability; d != nil {
+		kinds := map[bench.FaultKind]int{}
+		for _, f := range d.Faults {
+			kinds[f.Kind]++
+		}
+		p.paragraph("Clients published to all nodes for %s while faults hit one, two or all of them (kills: %d, pauses: %d, power losses: %d).\n"+
+			"The longest outage was %.1f s. Afterwards every message was read from the cluster, and from each node's disk alone. %s",
+			d.Workload.Duration, kinds[bench.FaultKill], kinds[bench.FaultPause], kinds[bench.FaultPower], d.Longest.Seconds(), replicas[d.Equal])
+		balance := func(who string, b bench.Balance) []string {
+			return []string{who, countText(b.Acknowledged), countText(b.Lost), countText(b.Duplicates)}
+		}
+		cells := [][]string{balance("the cluster", d.Balance)}
+		for _, z := range d.Zones {
+			cells = append(cells, balance(z.Node+" alone", z.Balance))
+		}
+		p.table("--:", []string{"read from", "acknowledged", "lost", "duplicates"}, cells)
+	}
+	if k := p.Kill; k != nil {
+		p.paragraph("After `kill -9` of the leader, the other nodes acknowledged nothing for %.2f s. Of %s acknowledged messages, %d were lost. %s\n\n%s",
+			k.Gap.Seconds(), countText(k.Balance.Acknowledged), k.Balance.Lost, replicas[k.Equal], p.charts[chartKill])
+	}
+}
 
-// lineTable writes a line's measurements.
-func lineTable(b *strings.Builder, l *lineResult) {
-	say := func(format string, args ...any) { fmt.Fprintf(b, format+"\n", args...) }
-	say("### %s\n", l.Name)
-	w := l.W
-	shape := fmt.Sprintf("%d publishers", w.Publishers)
-	if w.Window > 1 {
-		shape += fmt.Sprintf(" with %d requests under way each", w.Window)
+func (p *page) systems() {
+	var cells [][]string
+	for _, s := range p.Systems {
+		// A variant differs from its program only as its line says.
+		if s.Version != "" && (s.Name == program(s.Name) || p.system(program(s.Name)) == nil) {
+			cells = append(cells, []string{s.Version, s.Promise})
+		}
 	}
-	if w.Consumers > 0 {
-		shape += fmt.Sprintf(", %d consumers", w.Consumers)
+	p.paragraph("## Systems")
+	p.table("---", []string{"system", "an acknowledged publish is"}, cells)
+}
+
+// notes lists everything that is missing or failed.
+func (p *page) notes() {
+	var items []string
+	add := func(format string, args ...any) {
+		items = append(items, fmt.Sprintf("- %.300s", strings.Join(strings.Fields(fmt.Sprintf(format, args...)), " ")))
 	}
-	sizes := bench.FormatBytes(int64(w.Size))
-	if len(w.Sizes) > 0 {
-		sizes = "mixed sizes"
+	for _, s := range p.Systems {
+		if s.Skipped != "" {
+			add("`%s` is missing: %s", s.Name, s.Skipped)
+		}
 	}
-	say("%s. %s, %s × %d a request.", l.Title, shape, sizes, w.Batch)
-	if l.Again != "" {
-		say("Measured again from %s.", l.Again)
-	}
-	for _, p := range l.Probes {
-		say("Disk: %s: p50 %.2f ms, p99 %.2f ms, %s/s a stream.", p, millis(p.Sync.P50), millis(p.Sync.P99), bench.FormatBytes(int64(p.BytesPerSecond)))
-	}
-	if p := l.Batch; p != nil {
-		say("Disk, as much as a sync of Tercet's log wrote: %s: p50 %.2f ms, %s/s a stream.", p, millis(p.Sync.P50), bench.FormatBytes(int64(p.BytesPerSecond)))
-	}
-	say("")
-	say("| contender | messages/s | p50 ms | p99 ms | p99.9 ms | end to end p50 / p99 ms | server CPU µs/msg (a node) | client | written per byte | lost |\n|---|---|---|---|---|---|---|---|---|---|")
-	phases := []string{""}
-	if l.Drain {
-		phases = []string{"fill", "drain"}
-	}
-	var failures []string
-	for _, c := range l.Contenders {
-		for _, phase := range phases {
-			var picked *measurement
-			lost := 0.0
-			for round := 1; round <= max(1, l.Rounds); round++ {
-				if m := l.counted(c, round, phase); m != nil {
-					lost = max(lost, m.LostCores)
-					if picked == nil || m.LostCores < picked.LostCores {
-						picked = m
-					}
-					for _, code := range slices.Sorted(maps.Keys(m.Failed)) {
-						failures = append(failures, fmt.Sprintf("%s: %d × %s", c, m.Failed[code], code))
-					}
+	for _, l := range p.Lines {
+		if why := l.invalid(); why != "" {
+			add("`%s` is invalid: %s.", l.Name, why)
+			continue
+		}
+		if len(l.Done) < l.Rounds {
+			add("`%s` had time for %d of %d rounds.", l.Name, len(l.Done), l.Rounds)
+		}
+		for n, r := range l.Done {
+			for _, m := range r.Turns {
+				if m.Error != "" {
+					add("`%s`, `%s` has no result from round %d on: %s", l.Name, m.Contender, n+1, m.Error)
+				} else if len(m.Failed) > 0 {
+					add("`%s`, `%s` had failed requests in round %d: %v", l.Name, m.Contender, n+1, m.Failed)
 				}
 			}
-			if picked == nil {
-				continue
-			}
-			name := c.String()
-			if phase != "" {
-				name += ", " + phase
-			}
-			of := picked.Publish
-			if picked.Workload.Publishers == 0 && picked.Receive != nil {
-				of = *picked.Receive
-			}
-			endToEnd := ""
-			if e := picked.EndToEnd; e != nil {
-				endToEnd = fmt.Sprintf("%.2f / %.2f", millis(e.P50), millis(e.P99))
-			}
-			mark := ""
-			if lost > crowded {
-				mark = " ⚠"
-			}
-			written := ""
-			if picked.WrittenPerByte > 0 {
-				written = fmt.Sprintf("%.2f", picked.WrittenPerByte)
-			}
-			say("| %s | %s | %.2f | %.2f | %.2f | %s | %.1f (%.1f) | %.1f | %s | %.2f%s |", name,
-				spreadOf(l.values(c, phase, rateOf)).text(bench.FormatCount), millis(of.P50), millis(of.P99), millis(of.P999), endToEnd,
-				picked.ServerMicros, picked.NodeMicros, picked.ClientMicros, written, lost, mark)
 		}
 	}
-	say("")
-	if len(failures) > 0 {
-		say("Failed requests: %s.\n", strings.Join(failures, "; "))
+	for _, note := range p.Notes {
+		add("%s", note)
 	}
-	for _, m := range l.Measurements {
-		if m.Error != "" {
-			say("%s: no result: %s.\n", m.Contender, cell(m.Error))
-		}
+	if len(items) > 0 {
+		p.paragraph("## Notes\n\n%s", strings.Join(items, "\n"))
 	}
+}
+
+func machineText(m bench.Machine) string {
+	return fmt.Sprintf("%d × %s, Linux %s, %s", m.CPUs, m.CPU, m.Kernel, m.Filesystem)
 }

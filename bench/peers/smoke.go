@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,9 @@ import (
 	"tercet.dev/tercet/bench"
 )
 
+// smokeExtras are the lines outside the report that use another driver or another path in one.
+var smokeExtras = []string{"clients-16", "window", "push", "baseline", "durability-1"}
+
 // smoke is `peers smoke`.
 func smoke(ctx context.Context, o options) error {
 	out, err := os.MkdirTemp("", "tercet-smoke-")
@@ -19,10 +23,22 @@ func smoke(ctx context.Context, o options) error {
 		return err
 	}
 	defer os.RemoveAll(out)
-	res, err := measureAll(ctx, o, smokeShape, true)
+	lines, err := o.chosen(smokeShape, setReport, setLists, setExtra)
 	if err != nil {
 		return err
 	}
+	if o.lines == "" {
+		lines = slices.DeleteFunc(lines, func(l line) bool { return l.Set == setExtra && !slices.Contains(smokeExtras, l.Name) })
+		lines = without(lines, func(c contender) bool { return c.System == sysRabbit+zoned }) // it takes too long to start
+	}
+	o.budget = cmp.Or(o.budget, time.Hour)
+	r, ctx, cancel := newRunner(ctx, o)
+	defer cancel()
+	r.smoke = true
+	if err := r.run(ctx, lines); err != nil {
+		return err
+	}
+	res := r.results
 	if err := errors.Join(check(res), write(res, out), render(res, out, false)); err != nil {
 		return err
 	}
@@ -50,28 +66,23 @@ func (r *results) outcome(took time.Duration) string {
 
 // smokeFaults has servers killed and paused under load, and every message accounted for.
 func smokeFaults(ctx context.Context, o options) error {
-	c, err := newCore(o, time.Now())
+	const load = " --publishers 6 --rate 300"
+	kill, err := benchJSON[bench.DisruptReport](ctx, o, "publish --kill leader --duration 6s"+load)
 	if err != nil {
 		return err
 	}
-	load := []string{"--publishers", "6", "--rate", "300"}
-	var kill bench.DisruptReport
-	if err := c.run(ctx, &kill, append([]string{"publish", "--kill", "leader", "--duration", "6s"}, load...)...); err != nil {
-		return err
-	}
-	var pushes bench.QueueReport
 	// The next leader has four seconds to push something; where the machine has no time for that, it gets a minute.
-	if err := c.run(ctx, &pushes, "push", "--kill", "leader", "--duration", "6s"); err != nil {
-		if err = c.run(ctx, &pushes, "push", "--kill", "leader", "--duration", "90s"); err != nil {
+	if _, err := tercetBench(ctx, o, "push --kill leader --duration 6s"); err != nil {
+		if _, err = tercetBench(ctx, o, "push --kill leader --duration 90s"); err != nil {
 			return err
 		}
 	}
-	var proof bench.DurabilityReport
 	// The seed begins with a kill of two servers and a pause.
-	if err := c.run(ctx, &proof, append([]string{"durability", "--faults", "kill,pause", "--duration", "10s", "--every", "2s", "--seed", "228"}, load...)...); err != nil {
+	proof, err := benchJSON[bench.DurabilityReport](ctx, o, "durability --faults kill,pause --duration 10s --every 2s --seed 228"+load)
+	if err != nil {
 		return err
 	}
-	return errors.Join(checkKill(&kill), checkDurability(&proof))
+	return errors.Join(checkKill(kill), checkDurability(proof))
 }
 
 // checkKill looks for a kill that proves nothing.
@@ -92,52 +103,23 @@ func checkDurability(r *bench.DurabilityReport) error {
 }
 
 // packaged systems come from the distribution, which not every machine can reach. The others are built beside this program.
-var packaged = []string{sysRedis, sysRabbit}
+var packaged = []string{sysValkey, sysRabbit}
 
 // check looks for drivers that did not do their work.
 func check(res *results) error {
 	var problems []error
-	left := map[string]bool{}
 	for _, s := range res.Systems {
-		left[s.Name] = s.Skipped != ""
-		if left[s.Name] && !slices.Contains(packaged, s.Name) {
+		optional := slices.Contains(packaged, program(s.Name)) && strings.HasPrefix(s.Skipped, notInstalled)
+		if s.Skipped != "" && !optional {
 			problems = append(problems, fmt.Errorf("%s: %s", s.Name, s.Skipped))
 		}
 	}
-	for _, c := range res.Closed {
-		problems = append(problems, errors.New(c))
-	}
 	for _, l := range res.Lines {
-		done := map[contender]bool{}
-		for _, m := range l.Measurements {
-			who := fmt.Sprintf("%s, %s", l.Name, m.Contender)
-			switch {
-			case m.Error != "":
-				problems = append(problems, fmt.Errorf("%s: %s", who, m.Error))
-			case m.rate() <= 0:
-				problems = append(problems, fmt.Errorf("%s: nothing was done", who))
-			case fruitless(m):
-				problems = append(problems, fmt.Errorf("%s: more failures than successes: %v", who, m.Failed))
-			default:
-				done[m.Contender] = true
-			}
-		}
 		for _, c := range l.Contenders {
-			if !done[c] && !left[c.System] {
+			if res.system(c.System).Skipped == "" && l.spread(c, rate).n == 0 {
 				problems = append(problems, fmt.Errorf("%s, %s: no result", l.Name, c))
 			}
 		}
 	}
 	return errors.Join(problems...)
 }
-
-// failures counts failed requests.
-func failures(m *measurement) (n int64) {
-	for _, of := range m.Failed {
-		n += of
-	}
-	return n
-}
-
-// fruitless tells that more failed than succeeded. Some do on a machine that has no time: a server answers late, and the client has given up.
-func fruitless(m measurement) bool { return failures(&m) > m.Messages+m.Acknowledged }

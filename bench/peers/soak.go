@@ -98,10 +98,6 @@ func soak(ctx context.Context, o options) error {
 	return nil
 }
 
-func machineText(m bench.Machine) string {
-	return fmt.Sprintf("%d × %s, Linux %s, %s", m.CPUs, m.CPU, m.Kernel, m.Filesystem)
-}
-
 func soakGauges(c *tercetCluster, dir string, load *soakLoad) []*gauge {
 	const mib = 1 << 20
 	var all []*gauge

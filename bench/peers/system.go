@@ -20,7 +20,7 @@ type system interface {
 
 // A cluster is a system that runs.
 type cluster interface {
-	// version is the servers'.
+	// version is the product's name and version.
 	version() string
 	// pids are the servers' processes by name.
 	pids() map[string]int
@@ -33,18 +33,6 @@ type cluster interface {
 	stop()
 }
 
-// counting is a cluster whose servers count the syncs of their logs.
-type counting interface {
-	// counters are the leader's.
-	counters(ctx context.Context) (bench.Counters, error)
-}
-
-// refusing is a cluster that not every way leads into.
-type refusing interface {
-	// refuses says why a way is closed, or nothing.
-	refuses(way string) string
-}
-
 // The ways of a client into a system that has several.
 const (
 	// wayNative is the only one of most systems.
@@ -55,6 +43,8 @@ const (
 	wayRESP   = "resp"
 	// wayPush publishes over HTTP and has messages pushed to the consumers.
 	wayPush = "push"
+	// atFollower ends a way whose clients connect to a follower instead of the leader.
+	atFollower = "-follower"
 )
 
 // contender is a system and a way into it.

@@ -21,6 +21,8 @@ type tercet struct {
 	valkey bool
 	// extra are further arguments of each server.
 	extra []string
+	// rtt is added to each round trip between nodes.
+	rtt time.Duration
 }
 
 func (t tercet) name() string    { return t.as }
@@ -39,7 +41,6 @@ type tercetCluster struct {
 	http      []string // addresses
 	endpoints []string
 	valkey    []string
-	noRESP    string // why there is no way in by RESP
 	text      string
 }
 
@@ -58,7 +59,11 @@ func (t tercet) start(ctx context.Context, h *host, dir string) (cluster, error)
 	c := &tercetCluster{t: t}
 	var peers []string
 	for i := range 3 {
-		peers = append(peers, fmt.Sprintf("n%d=%s", i+1, loopback(ports[4*i])))
+		addr, err := h.link(loopback(ports[4*i]), t.rtt, nil)
+		if err != nil {
+			return nil, err
+		}
+		peers = append(peers, fmt.Sprintf("n%d=%s", i+1, addr))
 	}
 	for i := range 3 {
 		id, own := fmt.Sprintf("n%d", i+1), ports[4*i:4*i+4]
@@ -99,23 +104,8 @@ func (t tercet) start(ctx context.Context, h *host, dir string) (cluster, error)
 		c.stop()
 		return nil, err
 	}
-	c.text = t.as + " " + node.Version
-	c.noRESP = "the servers have no such port"
-	if t.valkey {
-		c.noRESP = ""
-		if _, err := redisCommand(ctx, c.valkey[0], "XADD", "bench-probe", "*", "a", "b"); err != nil {
-			c.noRESP = "XADD: " + err.Error()
-		}
-	}
+	c.text = strings.Replace(t.as, sysTercet, "Tercet", 1) + " " + node.Version
 	return c, nil
-}
-
-// refuses implements refusing.
-func (c *tercetCluster) refuses(way string) string {
-	if way == wayRESP {
-		return c.noRESP
-	}
-	return ""
 }
 
 type clusterDocument struct {
@@ -172,21 +162,26 @@ func (c *tercetCluster) leader(ctx context.Context) (int, error) {
 	}
 }
 
-// counters implements counting.
-func (c *tercetCluster) counters(ctx context.Context) (bench.Counters, error) {
+// node returns the number of the node that a way leads to.
+func (c *tercetCluster) node(ctx context.Context, way string) (int, error) {
 	i, err := c.leader(ctx)
-	if err != nil {
-		return bench.Counters{}, err
+	if strings.HasSuffix(way, atFollower) {
+		i = (i + 1) % len(c.processes)
 	}
-	return bench.ReadCounters(ctx, c.http[i])
+	return i, err
+}
+
+func (c *tercetCluster) respAddr(ctx context.Context, way string) (string, int, error) {
+	i, err := c.node(ctx, way)
+	return c.valkey[i], 0, err
 }
 
 func (c *tercetCluster) run(ctx context.Context, w bench.Workload, way string, hooks bench.Hooks) (*bench.Result, error) {
-	i, err := c.leader(ctx)
+	i, err := c.node(ctx, way)
 	if err != nil {
 		return nil, err
 	}
-	switch way {
+	switch strings.TrimSuffix(way, atFollower) {
 	case wayLeader:
 		return bench.RunRemote(ctx, c.endpoints[i], w, hooks)
 	case wayHTTP:

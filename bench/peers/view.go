@@ -65,17 +65,9 @@ func (v *view) note(format string, args ...any) {
 	v.show("")
 }
 
-// status says what is done now.
-func (v *view) status(format string, args ...any) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	v.at = fmt.Sprintf(format, args...)
-	v.show("")
-}
-
 // line begins line i of n.
 func (v *view) line(i, n int, l line) {
-	v.note("\n%s: %s", l.Name, l.Title)
+	v.note("\n%s %s: %s", time.Since(v.started).Round(time.Second), l.Name, l.Title)
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.lines, v.all, v.at, v.last, v.shown = i, n, l.Name, 0, time.Now()
@@ -93,35 +85,20 @@ func (v *view) progress(published, acknowledged int64) {
 	}
 }
 
-// measured prints a measurement.
-func (v *view) measured(l line, m *measurement) {
+// measured prints a turn.
+func (v *view) measured(m *measurement, took time.Duration) {
 	v.mu.Lock()
 	v.last = 0
 	v.mu.Unlock()
-	name := m.Contender.String()
-	if m.Phase != "" {
-		name += " " + m.Phase
-	}
-	if m.Error != "" {
-		v.note("  %-24s %s", name, m.Error)
-		return
-	}
-	latency, of := m.Publish, "publish"
-	switch {
-	case m.EndToEnd != nil:
-		latency, of = *m.EndToEnd, "end to end"
-	case m.Phase == "drain":
-		latency, of = *m.Receive, "receive"
-	}
-	note := ""
-	if m.Crowded {
-		note = "  CROWDED"
+	text := m.Error
+	if text == "" {
+		text = fmt.Sprintf("%9s/s  p50 %7.2f p99 %7.2f ms  CPU µs/msg: servers %6.1f client %5.1f  lost %.2f",
+			rateText(m.Rate), millis(m.P50), millis(m.P99), m.ServerMicros, m.ClientMicros, m.LostCores)
 	}
 	if len(m.Failed) > 0 {
-		note += fmt.Sprintf("  failed %v", m.Failed)
+		text += fmt.Sprintf("  failed %v", m.Failed)
 	}
-	v.note("  %-24s %9s msg/s  %s p50 %8.2f p99 %8.2f ms  CPU µs/msg: servers %6.1f client %5.1f  lost %.2f%s", name,
-		bench.FormatCount(m.rate()), of, millis(latency.P50), millis(latency.P99), m.ServerMicros, m.ClientMicros, m.LostCores, note)
+	v.note("  %-26s %4.1f s %s", m.Contender, took.Seconds(), text)
 }
 
 func millis(us int64) float64 { return float64(us) / 1000 }

@@ -1,0 +1,137 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"tercet.dev/tercet/bench"
+)
+
+const resultsFormat = 2
+
+// results is the raw data of a run, as stored in results.json.
+type results struct {
+	Format  int            `json:"format"`
+	Command string         `json:"command"`
+	Version string         `json:"version"`
+	At      time.Time      `json:"at"`
+	Took    time.Duration  `json:"took"`
+	Machine bench.Machine  `json:"machine"`
+	Systems []systemResult `json:"systems"`
+	Lines   []lineResult   `json:"lines"`
+	// Sync is the median of all disk probes, and RoundTrip the measured round trip of a link with zoneRTT.
+	Sync      time.Duration `json:"sync"`
+	RoundTrip time.Duration `json:"roundTrip,omitempty"`
+
+	Kill       *bench.DisruptReport    `json:"kill,omitempty"`
+	Durability *bench.DurabilityReport `json:"durability,omitempty"`
+	// Profiles has each node's busiest functions.
+	Profiles string `json:"profiles,omitempty"`
+	// Notes say what failed outside the lines.
+	Notes []string `json:"notes,omitempty"`
+}
+
+type systemResult struct {
+	Name string `json:"name"`
+	// Version begins with the product's name.
+	Version string `json:"version,omitempty"`
+	Promise string `json:"promise"`
+	// Skipped says why it was not measured.
+	Skipped string `json:"skipped,omitempty"`
+}
+
+type lineResult struct {
+	line
+	Done []round `json:"done"`
+}
+
+// round is one turn of every contender between two disk probes.
+type round struct {
+	Probes [2]time.Duration `json:"probes"`
+	Turns  []measurement    `json:"turns"`
+	// Disturbed says why the round does not count.
+	Disturbed string `json:"disturbed,omitempty"`
+}
+
+// measurement is one contender's turn.
+type measurement struct {
+	Contender contender `json:"contender"`
+	// Rate counts messages per second: acknowledged by consumers if there are any, else published.
+	Rate float64 `json:"rate"`
+	// P50 and P99 are microseconds: end to end in a timed workload, else of a publish, or of a receive without publishers.
+	P50    int64            `json:"p50us"`
+	P99    int64            `json:"p99us"`
+	Failed map[string]int64 `json:"failed,omitempty"`
+	// ServerMicros and ClientMicros are CPU time per message.
+	ServerMicros float64 `json:"serverUs"`
+	ClientMicros float64 `json:"clientUs"`
+	// LostCores went to other programs and the hypervisor.
+	LostCores float64 `json:"lostCores"`
+	// Error says why there is no result.
+	Error string `json:"error,omitempty"`
+}
+
+// system returns the record of a system, or nil.
+func (r *results) system(name string) *systemResult {
+	if i := slices.IndexFunc(r.Systems, func(s systemResult) bool { return s.Name == name }); i >= 0 {
+		return &r.Systems[i]
+	}
+	return nil
+}
+
+// line returns the record of a line, or nil.
+func (r *results) line(name string) *lineResult {
+	if i := slices.IndexFunc(r.Lines, func(l lineResult) bool { return l.Name == name }); i >= 0 {
+		return &r.Lines[i]
+	}
+	return nil
+}
+
+// resume checks that lines measured at a revision may be added to the results.
+func (r *results) resume(version string) error {
+	// Writing the report makes the tree dirty.
+	if strings.TrimSuffix(version, "-dirty") != strings.TrimSuffix(r.Version, "-dirty") {
+		return fmt.Errorf("the report is of %s and this is %s: a report has one commit, so run it without -again", r.Version, version)
+	}
+	return nil
+}
+
+func read(dir string) (*results, error) {
+	file := filepath.Join(dir, "results.json")
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return nil, err
+	}
+	var res results
+	if err := json.Unmarshal(text, &res); err != nil {
+		return nil, fmt.Errorf("%s: %w", file, err)
+	}
+	if res.Format != resultsFormat {
+		return nil, fmt.Errorf("%s is from another version of this program: run make bench-report", file)
+	}
+	return &res, nil
+}
+
+// write replaces results.json atomically.
+func write(res *results, dir string) error {
+	text, err := json.MarshalIndent(res, "", " ")
+	if err != nil {
+		return err
+	}
+	if err := writeFile(dir, "results.json.new", string(text)+"\n"); err != nil {
+		return err
+	}
+	return os.Rename(filepath.Join(dir, "results.json.new"), filepath.Join(dir, "results.json"))
+}
+
+func writeFile(dir, name, text string) error {
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return err
+	}
+	return os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644)
+}
