@@ -31,7 +31,7 @@ GOTEST    = $(GO) test -vet=off $(TESTFLAGS) -parallel $(PARALLEL) -timeout $(TI
 BINARY    = $(if $(TERCET_TEST_RACE)$(TERCET_TEST_BINARY),,TERCET_TEST_BINARY='$(CURDIR)/bin/tercet')
 
 .PHONY: help run build dist test test-integration test-all unit unit-engine unit-others e2e race race-compat race-others lint apidiff fuzz \
-	bench bench-build bench-baseline bench-report bench-core bench-queue bench-valkey bench-gateway bench-smoke \
+	bench bench-build bench-baseline bench-report bench-core bench-queue bench-valkey bench-gateway bench-lists bench-soak bench-smoke \
 	bench-compare deps clean
 
 help: ## list the targets
@@ -108,20 +108,27 @@ bench-build: build ## build what the other bench targets run: the baseline, NATS
 bench-baseline: bench-build ## the same beside the same engine on hashicorp/raft-wal and the stock transport, in turn
 	bin/tercet bench publish --via leader --publishers 256 --size 1024 --baseline --baseline-binary bin/tercet-baseline
 
-bench-report: bench-build ## Tercet beside its peers, into bench/report (40 minutes; FULL=1 for all of it, BENCHFLAGS for more)
+bench-report: bench-build ## Tercet beside its peers, into bench/report (15 minutes; FULL=1 for a longer run, BENCHFLAGS for more)
+	.ci/deps report
 	bin/tercet-peers report $(if $(FULL),-full) $(BENCHFLAGS)
 
-bench-core: bench-build ## the goals of the core as a table, into bench/report (10 minutes)
+bench-core: bench-build ## latency, throughput, failover, memory and restart time (10 minutes)
 	bin/tercet-peers core $(if $(FULL),-full) $(BENCHFLAGS)
 
-bench-valkey: bench-build ## the goals of the Valkey port against Redis, into bench/report (10 minutes)
+bench-valkey: bench-build ## XADD and XREADGROUP beside Valkey (10 minutes)
 	bin/tercet-peers valkey $(if $(FULL),-full) $(BENCHFLAGS)
 
-bench-gateway: bench-build ## what gateway, bridge and pass-through cost beside a real server, into bench/report (6 minutes)
+bench-gateway: bench-build ## what gateway, bridge and pass-through cost beside a real server (6 minutes)
 	bin/tercet-peers gateway $(BENCHFLAGS)
 
-bench-queue: bench-build ## the figures of pushes, large messages, keys, delays, groups and topics, into bench/report (6 minutes)
+bench-queue: bench-build ## the figures of pushes, large messages, keys, delays, groups and topics (6 minutes)
 	bin/tercet-peers queue $(if $(FULL),-full) $(BENCHFLAGS)
+
+bench-lists: bench-build ## LPUSH and BRPOP beside Valkey (2 minutes)
+	bin/tercet-peers lists $(if $(FULL),-full) $(BENCHFLAGS)
+
+bench-soak: bench-build ## 30 minutes at half load: do memory, disk, file descriptors and p99 level off?
+	bin/tercet-peers soak $(BENCHFLAGS)
 
 bench-smoke: bench-build ## a minute of every driver, every peer, kills and pauses: do they work?
 	.ci/deps smoke
