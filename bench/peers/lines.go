@@ -208,7 +208,9 @@ func (t *lineTable) extra() {
 	t.add("mixed", "publish, 64 clients, 100 B to 16 KiB", all, func(_ *line, w *bench.Workload) { w.Publishers, w.Sizes = 64, []int{100, 1 << 10, 16 << 10} })
 	t.add("topics-64", "publish, 256 clients, 64 topics", slices.DeleteFunc(slices.Clone(all), func(c contender) bool { return c.System == sysRabbit }),
 		func(_ *line, w *bench.Workload) { w.Publishers, w.Topics = 256, 64 })
-	t.add("window", "publish, 16 clients, 64 requests in flight each", append(inside(sysTercet), contenders("", wayRESP)...),
+	// Without Valkey: against 9.1, a run with many pipelined WAITs on a connection does not finish.
+	pipelining := slices.DeleteFunc(contenders("", wayRESP), func(c contender) bool { return c.System == sysValkey })
+	t.add("window", "publish, 16 clients, 64 requests in flight each", append(inside(sysTercet), pipelining...),
 		func(_ *line, w *bench.Workload) { w.Window = 64 })
 	t.add("push", "16 publishers, 16 consumers: push and pull", append(inside(sysTercet), contender{sysTercet, wayPush}, contender{sysTercet, wayHTTP}),
 		func(_ *line, w *bench.Workload) { consume(w, 16, 1); w.Timed = true })

@@ -287,7 +287,7 @@ func (r *runner) measure(ctx context.Context, l line, who contender) (m measurem
 	defer func() {
 		if !watchdog() {
 			r.stop(who.System)
-			err = errors.Join(fmt.Errorf("not done in %s", r.patience(w)), err)
+			err = errors.Join(fmt.Errorf("the turn, limited to %s, was stopped: %w", r.patience(w), ctx.Err()), err)
 		}
 		syncDisk() // the next contender must not pay for this one's page cache
 	}()
