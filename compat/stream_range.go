@@ -2,7 +2,6 @@ package compat
 
 import (
 	"math"
-	"slices"
 
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
@@ -95,7 +94,7 @@ func wordRange(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 
 // writeEntries writes an array of entries. The buffer grows once: growing it by appends would copy a large reply five times.
 func writeEntries(w *resp.Buffer, entries []engine.StreamEntry, claim bool) {
-	w.B = slices.Grow(w.B, entryBytes(entries))
+	w.B = growReply(w.B, entryBytes(entries))
 	w.Array(len(entries))
 	for i := range entries {
 		writeEntry(w, &entries[i], claim)

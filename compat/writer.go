@@ -50,6 +50,7 @@ func (c *conn) write() {
 				c.spare = buf[:0]
 			} else {
 				c.spare = nil
+				recycleReply(buf)
 			}
 			c.accountLocked()
 			c.mu.Unlock()

@@ -1,0 +1,29 @@
+package compat
+
+import (
+	"slices"
+	"sync"
+)
+
+// pooledBytesMax bounds the reply buffers that are reused.
+const pooledBytesMax = 1 << 20
+
+// largeBuffers holds reply buffers that are too large for an idle connection to keep.
+var largeBuffers sync.Pool
+
+// growReply is slices.Grow that reuses a buffer for a large reply.
+func growReply(b []byte, n int) []byte {
+	if need := len(b) + n; need > outFree && need > cap(b) {
+		if pooled, _ := largeBuffers.Get().(*[]byte); pooled != nil && need <= cap(*pooled) && need > cap(*pooled)/2 {
+			return append((*pooled)[:0], b...)
+		}
+	}
+	return slices.Grow(b, n)
+}
+
+// recycleReply offers a written buffer to growReply.
+func recycleReply(b []byte) {
+	if cap(b) <= pooledBytesMax {
+		largeBuffers.Put(&b)
+	}
+}
