@@ -39,7 +39,7 @@ func (e *Engine) rewritePacks(batch *pebble.Batch) (rewritten map[uint64]bool, g
 	if err != nil || len(victims) == 0 {
 		return nil, gone, err
 	}
-	blocks, parts := p.NewCopier(&e.mu), p.NewCopier(&e.mu)
+	blocks, parts, ahead := p.NewCopier(&e.mu), p.NewCopier(&e.mu), p.NewReadAhead()
 	err = e.eachStored(func(b *block) error {
 		if !victims[b.at.Pack] || b.index > applied {
 			return nil
@@ -51,7 +51,7 @@ func (e *Engine) rewritePacks(batch *pebble.Batch) (rewritten map[uint64]bool, g
 			_ = batch.Set(e.keys.key(rowBlock, b.topic, b.base), b.appendRow(nil), nil) // a batch in memory takes everything
 			return nil
 		}
-		payload, err := p.Read(b.topic, b.base, b.at)
+		payload, err := ahead.Read(b.topic, b.base, b.at)
 		if err != nil {
 			return err
 		}

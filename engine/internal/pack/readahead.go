@@ -1,0 +1,28 @@
+package pack
+
+import "github.com/cockroachdb/pebble/v2/vfs"
+
+// aheadBytes is the size of the windows that a ReadAhead prefetches.
+const aheadBytes = 256 << 10
+
+// ReadAhead reads many blocks of the same packs. Packs are open for random access, so each small block would otherwise
+// cost one disk operation, which competes with the log's syncs. It is for one goroutine.
+type ReadAhead struct {
+	set   *Set
+	reads map[window]int
+}
+
+type window struct{ pack, number uint64 }
+
+// NewReadAhead returns a ReadAhead for one pass over packs.
+func (p *Set) NewReadAhead() *ReadAhead { return &ReadAhead{set: p, reads: make(map[window]int)} }
+
+// Read is Set.Read. The second read in a window prefetches that window, so isolated blocks cost no extra I/O.
+func (r *ReadAhead) Read(topic, base uint64, at Place) ([]byte, error) {
+	w := window{at.Pack, at.offset / aheadBytes}
+	if r.reads[w]++; r.reads[w] == 2 {
+		// Only a hint: the read reports what is wrong with the file.
+		_ = r.set.use(w.pack, func(f vfs.File) error { return f.Prefetch(int64(w.number*aheadBytes), aheadBytes) })
+	}
+	return r.set.Read(topic, base, at)
+}
