@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -77,15 +78,19 @@ func (o *operator) publish(messages int) {
 	}
 }
 
-// join empties the data directory of a node that has been added or replaced, and starts it with a join token.
 func (o *operator) join(n *harness.Node) {
+	o.startJoining(n)
+	o.waitInSync()
+}
+
+// startJoining empties the data directory of a node that has been added or replaced, and starts it with a join token.
+func (o *operator) startJoining(n *harness.Node) {
 	token := o.cluster("token", "create", n.ID)
 	via := o.pick(o.c.Up())
 	n.Wipe()
 	n.Binary = via.Binary
 	n.StartWith("--join", via.Peer, "--peer-token", token)
 	o.members = append(o.members, n)
-	o.waitInSync()
 }
 
 func (o *operator) leave(n *harness.Node) {
@@ -129,6 +134,12 @@ func (o *operator) replace() {
 }
 
 func (o *operator) recover() {
+	o.recoverAlone()
+	o.growTo(2)
+}
+
+// recoverAlone kills all members and recovers the cluster from one of them.
+func (o *operator) recoverAlone() {
 	survivor := o.pick(o.members)
 	for _, n := range o.members {
 		n.Kill()
@@ -139,7 +150,6 @@ func (o *operator) recover() {
 	}
 	survivor.StartWith()
 	o.waitInSync()
-	o.growTo(2)
 }
 
 func (o *operator) rotateCA() { o.cluster("authority", "rotate") }
@@ -223,13 +233,46 @@ func TestChainedProcedures(t *testing.T) {
 	}
 }
 
+// joinedAfterRecovery returns a recovered cluster of the released binary that a second node has joined. That node
+// adopts the old cluster ID while it replays the log, and from then on refuses the leader's new connections. If one of
+// them came too late, the join cannot complete, so the setup starts again.
+func joinedAfterRecovery(t *testing.T) *operator {
+	const attempts = 20
+	for range attempts {
+		o := newOperator(t, 1)
+		o.recoverAlone()
+		survivor, joining := o.members[0], o.c.Nodes[1]
+		o.cluster("add", joining.ID)
+		o.startJoining(joining)
+		refused := false
+		harness.Until(t, 30*time.Second, "the join to complete or fail", func() error {
+			if refused = strings.Contains(joining.Process().Log(), "refused (cluster)"); refused {
+				return nil
+			}
+			for _, n := range o.members {
+				if s, err := n.Cluster(); err != nil || len(s.InSync) != len(o.members) {
+					return errors.Join(fmt.Errorf("%s does not report both zones in sync", n.ID), err)
+				}
+			}
+			return errors.Join(survivor.Ready(), joining.Ready())
+		})
+		if !refused {
+			return o
+		}
+		t.Log("the released binary refused its leader during the join")
+		survivor.Kill()
+		joining.Kill()
+	}
+	t.Fatalf("the released binary completed none of %d joins", attempts)
+	return nil
+}
+
 // TestUpgradeRepairsARecoveredCluster: a node that joined a recovered cluster under the released binary has the old
 // cluster ID in its node.json, and that binary refuses to start it again.
 func TestUpgradeRepairsARecoveredCluster(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
-	o := newOperator(t, 1)
-	o.recover()
+	o := joinedAfterRecovery(t)
 	joined := o.members[1]
 	joined.Stop()
 	joined.StartWith()
