@@ -234,6 +234,7 @@ func TestLostLease(t *testing.T) {
 			t.Errorf("%s with the receipt of a lease that is lost: %d %s", method, r.status, r.body)
 		}
 	}
+	gates[1].dropDeadConnections()
 	gates[1].ack(204, "t", "g", held[0].Receipt)
 }
 
