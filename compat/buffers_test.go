@@ -1,38 +1,39 @@
 package compat
 
 import (
+	"errors"
 	"fmt"
+	"net"
 	"strings"
 	"testing"
 )
 
-// Connections share reply buffers, so a buffer must not be reused before its reply is written.
+// Connections share reply buffers, so a buffer must not be reused while its reply is still being written.
 func TestLargeRepliesStayIntact(t *testing.T) {
-	const clients, entries, rounds, pipeline = 4, 40, 20, 3
-	_, addr := nodeServer(t)
-	var conns []*client
-	var want []string
-	for i := range clients {
-		c, value := dial(t, addr), strings.Repeat(fmt.Sprint(i), 1000)
-		reply := fmt.Sprint("*", entries)
-		for n := range entries {
-			id := fmt.Sprint(10+n, "-0")
-			c.want(fmt.Sprintf("XADD s%d %s f %s", i, id, value), "$4|"+id)
-			reply += "|*2|$4|" + id + "|*2|$1|f|$1000|" + value
-		}
-		conns, want = append(conns, c), append(want, reply)
+	const size, socketBytes, others = 900_000, 64 << 10, 20
+	s, addr := nodeServer(t)
+	slow, fast := dial(t, addr), dial(t, addr)
+	add := func(key string) (reply string) {
+		value := strings.Repeat(key, size)
+		fast.do("XADD", key, "1-0", "f", value)
+		return fmt.Sprintf("*1|*2|$3|1-0|*2|$1|f|$%d|%s", size, value)
 	}
-	for range rounds {
-		for i, c := range conns {
-			c.raw(strings.Repeat(fmt.Sprintf("XRANGE s%d - +\r\n", i), pipeline))
+	a, b := add("a"), add("b")
+	slow.want("PING", "+PONG")
+	if err := errors.Join(slow.nc.(*net.TCPConn).SetReadBuffer(socketBytes), slow.connOf(s).nc.(*net.TCPConn).SetWriteBuffer(socketBytes)); err != nil {
+		t.Fatal(err)
+	}
+	slow.send("XRANGE", "a", "-", "+")
+	if _, err := slow.r.Peek(1); err != nil { // the write has begun, and the sockets cannot hold the rest
+		t.Fatal(err)
+	}
+	for range others {
+		if fast.do("XRANGE", "b", "-", "+") != b {
+			t.Fatal("the fast client's reply is damaged")
 		}
-		for i, c := range conns {
-			for range pipeline {
-				if got := c.reply(); got != want[i] {
-					t.Fatalf("client %d got %.200s", i, got)
-				}
-			}
-		}
+	}
+	if slow.reply() != a {
+		t.Error("the slow client's reply is damaged")
 	}
 }
 
