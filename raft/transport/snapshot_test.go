@@ -100,13 +100,18 @@ func TestInstallSnapshotGateCanBeSwitchedOff(t *testing.T) {
 // TestInstallSnapshotEnds: every way in which a transfer can end early reaches both sides.
 func TestInstallSnapshotEnds(t *testing.T) {
 	const size = 64 * snapshotPart
+	// The source fails only after the follower has read a part: a failed transfer drops what is unread.
+	failing, source := io.Pipe()
 	for name, tt := range map[string]struct {
 		data io.Reader
 		act  func(leader, follower *member, rpc hraft.RPC)
 		read bool // the follower's raft sees an error
 		sent bool // the leader gets an answer
 	}{
-		"source fails":    {data: io.MultiReader(bytes.NewReader(randomBytes(3*snapshotPart)), iotest.ErrReader(errors.New("disk"))), read: true},
+		"source fails": {
+			data: io.MultiReader(bytes.NewReader(randomBytes(3*snapshotPart)), failing),
+			act:  func(_, _ *member, _ hraft.RPC) { source.CloseWithError(errors.New("disk")) }, read: true,
+		},
 		"leader deposed":  {act: func(leader, _ *member, _ hraft.RPC) { leader.ObserveTerm(6) }, read: true},
 		"connection lost": {act: func(leader, _ *member, _ hraft.RPC) { leader.net.set(true) }, read: true},
 		"newer leader":    {act: func(_, follower *member, _ hraft.RPC) { follower.supersede(6) }, read: true},
