@@ -88,23 +88,32 @@ func (c *Checkpoint) Sync() error {
 // Finish deletes the dropped packs once the checkpoint is durable. One that cannot be deleted goes at the next start. It does not need the
 // engine's lock.
 func (c *Checkpoint) Finish() {
-	p := c.p
-	p.durable = c.listed
-	p.mu.Lock()
-	defer p.mu.Unlock()
+	c.p.durable = c.listed
 	for _, k := range c.dead {
-		if f := p.open[k.number]; f != nil {
-			_ = f.Close() // read only
-			delete(p.open, k.number)
-		}
-		remove := p.fs.Remove
-		if k.inLog && p.o.Log != nil {
-			remove = p.o.Log.Recycle
-		}
-		if err := remove(p.Path(k.number)); err != nil {
-			p.o.Logger.Warn("a file that is not needed any more cannot be removed", "file", p.Path(k.number), "error", err)
+		if err := c.p.remove(k); err != nil {
+			c.p.o.Logger.Warn("a file that is not needed any more cannot be removed", "file", c.p.Path(k.number), "error", err)
 		}
 	}
+}
+
+// remove deletes the file of a pack. Unlinking it, or closing its last handle, frees its blocks. That is slow, so it happens outside
+// the lock that readers of other packs need.
+func (p *Set) remove(k *pack) (err error) {
+	recycle := k.inLog && p.o.Log != nil
+	if !recycle {
+		err = p.fs.Remove(p.Path(k.number))
+	}
+	p.mu.Lock()
+	f := p.open[k.number]
+	delete(p.open, k.number)
+	if recycle {
+		err = p.o.Log.Recycle(p.Path(k.number)) // under the lock: the log may overwrite the file at once
+	}
+	p.mu.Unlock()
+	if f != nil {
+		_ = f.Close() // read only
+	}
+	return err
 }
 
 // File describes a pack of a checkpoint. Size is how much of it is listed, DiskBytes what its file takes.
