@@ -271,22 +271,31 @@ func (b *block) appendHeader(dst []byte) []byte {
 }
 
 func parseBlock(topic, base uint64, row []byte) (*block, error) {
+	b := new(block)
+	if err := b.parse(topic, base, row); err != nil {
+		return nil, err
+	}
+	return b, nil
+}
+
+// parse overwrites b with the header in a row.
+func (b *block) parse(topic, base uint64, row []byte) error {
 	r := newReader(row)
 	if v := r.Byte(); v != rowVersion {
-		return nil, rowError(rowBlock, v)
+		return rowError(rowBlock, v)
 	}
 	flags := r.Byte()
 	if flags&^(blockRetentionTable|blockRunTable|blockIDTable|blockReferences|blockDeployments|blockSizeTable|blockKeys) != 0 || flags&blockReferences != 0 && flags&^(blockReferences|blockKeys) != 0 {
-		return nil, &UnknownError{What: "block header flags", Value: uint64(flags)}
+		return &UnknownError{What: "block header flags", Value: uint64(flags)}
 	}
-	b := &block{topic: topic, base: base, index: r.Uvarint(), cluster: int64(r.UpTo(1 << 60)), wall: int64(r.UpTo(1 << 60)), stream: r.streamID(), bytes: r.Uvarint()}
+	*b = block{topic: topic, base: base, index: r.Uvarint(), cluster: int64(r.UpTo(1 << 60)), wall: int64(r.UpTo(1 << 60)), stream: r.streamID(), bytes: r.Uvarint()}
 	n := r.Uvarint()
 	if r.Failed || n == 0 || n > b.bytes {
-		return nil, errMalformed
+		return errMalformed
 	}
 	b.count = uint32(n)
 	if flags&blockReferences != 0 {
-		return b, b.parseRefs(&r, flags&blockKeys != 0)
+		return b.parseRefs(&r, flags&blockKeys != 0)
 	}
 	if flags&blockDeployments != 0 {
 		b.parseDeps(&r)
@@ -296,7 +305,7 @@ func parseBlock(topic, base uint64, row []byte) (*block, error) {
 		b.lastExpiry = b.expiry(0)
 	} else {
 		if n > uint64(len(r.Rest)) {
-			return nil, errMalformed
+			return errMalformed
 		}
 		b.retention = make([]uint32, n)
 		for i := range b.retention {
@@ -314,12 +323,12 @@ func parseBlock(topic, base uint64, row []byte) (*block, error) {
 			total += uint64(run.count)
 		}
 		if total != n {
-			return nil, errMalformed
+			return errMalformed
 		}
 	}
 	if flags&blockIDTable != 0 {
 		if n > uint64(len(r.Rest))/2+1 {
-			return nil, errMalformed
+			return errMalformed
 		}
 		b.ids = make([]StreamID, n)
 		b.ids[0] = b.stream
@@ -329,7 +338,7 @@ func parseBlock(topic, base uint64, row []byte) (*block, error) {
 	}
 	if flags&blockSizeTable != 0 {
 		if n > uint64(len(r.Rest)) {
-			return nil, errMalformed
+			return errMalformed
 		}
 		b.sizes = make([]uint32, n)
 		for i := range b.sizes {
@@ -340,10 +349,7 @@ func parseBlock(topic, base uint64, row []byte) (*block, error) {
 		b.parseKeys(&r)
 	}
 	b.at = pack.ReadPlace(&r.Reader)
-	if err := r.Err(); err != nil {
-		return nil, err
-	}
-	return b, nil
+	return r.Err()
 }
 
 // appendRefs appends the runs of a block of references.

@@ -146,13 +146,13 @@ func (e *Engine) eachPart(visit func(key []byte, index uint64, at pack.Place) er
 	})
 }
 
-// eachStored visits the stored blocks that have a payload of their own.
+// eachStored visits the stored blocks that have a payload of their own. The block is reused after each visit.
 func (e *Engine) eachStored(visit func(b *block) error) error {
+	b := new(block)
 	return e.scan(rowBlock, func(key, row []byte) error {
 		topic, _ := keyPart(key, 0)
 		base, _ := keyPart(key, 1)
-		b, err := parseBlock(topic, base, row)
-		if err != nil || b.at.Length == 0 {
+		if err := b.parse(topic, base, row); err != nil || b.at.Length == 0 {
 			return err
 		}
 		return visit(b)
