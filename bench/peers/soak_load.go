@@ -23,6 +23,9 @@ import (
 const (
 	// failEvery is how often a job or a pushed batch fails and is retried.
 	failEvery = 10
+	// pacedPublishers is how many publishers share the rate of one calibrating publisher. Each waits for its response, so too few would
+	// fall behind their schedule whenever latency doubles, and the soak would measure their backlog.
+	pacedPublishers = 8
 	// streamLength is what the stream, which has no retention, is trimmed to.
 	streamLength = "50000"
 )
@@ -73,6 +76,7 @@ func (l *soakLoad) calibrate(ctx context.Context, d time.Duration) error {
 		}
 		if w.Rate == 0 {
 			w.Rate = float64(done) / r.Elapsed.Seconds() / 2
+			w.Publishers *= pacedPublishers
 		}
 	}
 	return nil
