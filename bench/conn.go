@@ -23,6 +23,7 @@ type conn struct {
 	addrs   []string
 	at      int // the address in use
 	timeout time.Duration
+	used    time.Time // when the last request began
 
 	c    net.Conn
 	open atomic.Pointer[net.Conn] // the same, for interrupt
@@ -38,6 +39,9 @@ type conn struct {
 
 // dialTimeout bounds one attempt to connect.
 const dialTimeout = time.Second
+
+// idleMax is how long a connection is reused after a request. A node closes it after two idle minutes.
+const idleMax = time.Minute
 
 // newConn returns a client that connects to addrs[first] when it is needed, and to the next address after a failure.
 func newConn(addrs []string, first int, timeout time.Duration) *conn {
@@ -112,10 +116,15 @@ func (c *conn) connect(ctx context.Context) error {
 // the connection is closed, and the next request goes to the next address.
 func (c *conn) do(ctx context.Context, head, body []byte) (answer, error) {
 	c.bind(ctx)
+	now := time.Now()
+	if now.Sub(c.used) > idleMax {
+		_ = c.hangUp() // no request is pending
+	}
+	c.used = now
 	if err := c.connect(ctx); err != nil {
 		return answer{}, err
 	}
-	if err := c.c.SetDeadline(time.Now().Add(c.timeout)); err != nil {
+	if err := c.c.SetDeadline(now.Add(c.timeout)); err != nil {
 		c.turn()
 		return answer{}, errs.Of(errs.NotLeader).With(err) // nothing was sent
 	}
