@@ -74,6 +74,8 @@ type Bridge struct {
 	writer writer
 	// interrupted is the record of the last transaction whose outcome was not awaited.
 	interrupted record
+	// established is set once a killed predecessor's last transaction can no longer commit: the record has changed since Open.
+	established bool
 
 	started  time.Time
 	ours     int64 // copied in this run
@@ -407,16 +409,20 @@ func (b *Bridge) Run(ctx context.Context, follow bool) error {
 	b.head = b.source.last
 	for {
 		err := b.run(ctx, follow)
-		if errors.Is(err, errOurs) {
+		switch {
+		case errors.Is(err, errOurs):
 			// An earlier Run ended in the middle of it.
 			b.record = b.interrupted
 			continue
-		}
-		if !errors.Is(err, errBehind) {
+		case errors.Is(err, errElsewhere) && !b.established:
+			b.established = true
+			b.log.Info("a transaction of the previous bridge committed late: resuming after it")
+		case errors.Is(err, errBehind):
+			// A failover of the receiving side took the last transactions back, record and entries together.
+			b.log.Warn("the destination lost the end of the copy: resuming from its last entry", "position", b.Place)
+		default:
 			return err
 		}
-		// A failover of the receiving side took the last transactions back, record and entries together.
-		b.log.Warn("the destination lost the end of the copy: resuming from its last entry", "position", b.Place)
 		if err := b.retry(ctx, "receiving side", func() error { return b.locate(ctx) }); err != nil {
 			return err
 		}

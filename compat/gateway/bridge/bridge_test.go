@@ -672,3 +672,37 @@ func TestInterrupted(t *testing.T) {
 		t.Fatalf("%v; %d runs were interrupted", err, interrupted)
 	}
 }
+
+// TestLateTransactionOfPredecessor commits a transaction of a killed bridge after its successor has read the record.
+func TestLateTransactionOfPredecessor(t *testing.T) {
+	testenv.Integration(t)
+	for name, entries := range map[string]int{"groups": 0, "entries": 5} {
+		t.Run(name, func(t *testing.T) {
+			from, to := redistest.Start(t), redistest.Start(t)
+			killed := copyOrders(t, from, to, 10)
+			b, err := Open(t.Context(), Options{From: target(from), To: target(to), Stream: "orders"})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer b.Close()
+			if fill(t, from.Client(), "orders", 10, entries); entries > 0 {
+				err = killed.Run(t.Context(), false)
+			} else {
+				_, err = killed.transact(t.Context(), killed.record, func(valkey.Client) []valkey.Completed { return nil })
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			fill(t, from.Client(), "orders", 10+entries, 20-entries)
+			if err := b.Run(t.Context(), false); err != nil {
+				t.Fatal(err)
+			}
+			equal(t, b, 30)
+
+			// A bridge that is still running is refused.
+			if err := killed.Run(t.Context(), false); !errors.Is(err, errElsewhere) {
+				t.Errorf("the older bridge: %v", err)
+			}
+		})
+	}
+}

@@ -149,7 +149,7 @@ func (b *Bridge) transact(ctx context.Context, next record, build func(valkey.Cl
 		}
 		return nil, err
 	}
-	b.record = next
+	b.record, b.established = next, true
 	return answers, nil
 }
 
