@@ -145,9 +145,10 @@ func New(o Options) (*Server, error) {
 		Handler: s.ServeHTTP, DirectPrefix: topicPrefix, Log: s.log, TLS: o.TLS, H2C: o.H2C,
 		Connections: s.limits.Connections, ConnectionsPerAddr: s.limits.ConnectionsPerAddr, HeaderBytesMax: headerBytesMax,
 		FirstByteTimeout: s.limits.FirstByteTimeout, HeaderTimeout: s.limits.HeaderTimeout, BodyTimeout: s.limits.BodyTimeout, IdleTimeout: s.limits.IdleTimeout,
-		WriteTimeout: waitMax + s.limits.RequestTimeout + s.limits.BodyTimeout + s.limits.TransferGrace,
-		TooMany:      rawError(errs.Overloaded, "too many connections to this node", "close idle connections, or use other nodes"),
-		PlainHTTP:    rawError(errs.BadRequest, "this port requires TLS", "use https:// in the address"),
+		WriteTimeout:   waitMax + s.limits.RequestTimeout + s.limits.BodyTimeout + s.limits.TransferGrace,
+		HandshakeGrace: handshakeGrace,
+		TooMany:        rawError(errs.Overloaded, "too many connections to this node", "close idle connections, or use other nodes"),
+		PlainHTTP:      rawError(errs.BadRequest, "this port requires TLS", "use https:// in the address"),
 	})
 	if s.metrics, err = newMetrics(o.Registerer, s); err != nil {
 		return nil, fmt.Errorf("server: %w", err)

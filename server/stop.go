@@ -2,7 +2,11 @@ package server
 
 import (
 	"context"
+	"time"
 )
+
+// handshakeGrace is well above the round trip within a region. Every shutdown takes this much longer.
+const handshakeGrace = 50 * time.Millisecond
 
 // Drain makes /readyz fail and ends waiting receives with an answer that tells clients to try another node.
 // Other requests are served as before; each answer closes its connection.

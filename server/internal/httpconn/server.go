@@ -32,6 +32,8 @@ type Config struct {
 	// FirstByteTimeout bounds the time from accept to the first byte of a request, a TLS handshake included. HeaderTimeout
 	// counts from that byte.
 	FirstByteTimeout, HeaderTimeout, BodyTimeout, WriteTimeout, IdleTimeout time.Duration
+	// HandshakeGrace is how long Shutdown waits for TCP handshakes in progress: the longest round trip to a client that it covers.
+	HandshakeGrace time.Duration
 
 	// TooMany is the raw response to a connection above the limits, PlainHTTP the one to a clear-text request on a TLS port.
 	TooMany, PlainHTTP []byte

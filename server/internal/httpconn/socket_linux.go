@@ -2,6 +2,7 @@ package httpconn
 
 import (
 	"errors"
+	"math"
 	"net"
 	"os"
 	"syscall"
@@ -9,27 +10,37 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// refuseHandshakes makes the kernel refuse new connections to the listener but complete the handshakes in progress. It binds
+// the socket to an interface that does not exist, so no SYN matches it. It reports false where that is not allowed: before
+// Linux 5.7 it needs CAP_NET_RAW.
+func refuseHandshakes(l net.Listener) bool {
+	var err error
+	return control(l, func(fd int) { err = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_BINDTOIFINDEX, math.MaxInt32) }) && err == nil
+}
+
+// control calls f with the descriptor of a socket, and reports false if there is none or it is closed.
+func control(socket any, f func(fd int)) bool {
+	raw, ok := socket.(syscall.Conn)
+	if !ok {
+		return false
+	}
+	conn, err := raw.SyscallConn()
+	return err == nil && conn.Control(func(fd uintptr) { f(int(fd)) }) == nil
+}
+
 // acceptRest accepts what waits in the listener's queue and ends the listening in the same breath: closing the socket
 // alone resets every connection in the queue, and its clients may have sent a request already.
 func acceptRest(l net.Listener) (rest []net.Conn, ended bool) {
-	raw, ok := l.(syscall.Conn)
-	if !ok {
-		return nil, false
-	}
-	conn, err := raw.SyscallConn()
-	if err != nil {
-		return nil, false
-	}
 	var fds []int
-	err = conn.Control(func(fd uintptr) {
+	control(l, func(fd int) {
 		for {
-			n, _, err := unix.Accept4(int(fd), unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC)
+			n, _, err := unix.Accept4(fd, unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC)
 			switch {
 			case err == nil:
 				fds = append(fds, n)
 			case errors.Is(err, unix.EINTR), errors.Is(err, unix.ECONNABORTED):
 			default:
-				ended = unix.Shutdown(int(fd), unix.SHUT_RDWR) == nil
+				ended = unix.Shutdown(fd, unix.SHUT_RDWR) == nil
 				return
 			}
 		}
@@ -41,7 +52,7 @@ func acceptRest(l net.Listener) (rest []net.Conn, ended bool) {
 		}
 		file.Close() // FileConn has made its own
 	}
-	return rest, ended && err == nil
+	return rest, ended
 }
 
 // hungUp reports whether the other end of a connection has closed it. It takes nothing off the connection.

@@ -6,6 +6,9 @@ import (
 	"net"
 )
 
+// refuseHandshakes reports false: only Linux can refuse new connections to an open listener.
+func refuseHandshakes(net.Listener) bool { return false }
+
 // acceptRest does nothing here: what waits in the listener's queue when it is closed is lost.
 func acceptRest(net.Listener) (rest []net.Conn, ended bool) { return nil, false }
 

@@ -25,6 +25,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	s.stopping = true
 	listeners := s.listeners
 	s.mu.Unlock()
+	s.finishHandshakes(ctx, listeners)
 	for _, l := range listeners {
 		if l.refuse() {
 			select {
@@ -40,6 +41,21 @@ func (s *Server) Shutdown(ctx context.Context) error {
 		err = ctx.Err()
 	}
 	return errors.Join(err, s.Close())
+}
+
+// finishHandshakes refuses new connections and waits for the TCP handshakes in progress. Closing a listener resets those,
+// and their clients may have sent a request by then.
+func (s *Server) finishHandshakes(ctx context.Context, listeners []*listener) {
+	refusing := false
+	for _, l := range listeners {
+		refusing = refuseHandshakes(l.Listener) || refusing
+	}
+	if refusing {
+		select {
+		case <-time.After(s.config.HandshakeGrace):
+		case <-ctx.Done():
+		}
+	}
 }
 
 // Close closes all listeners and connections at once.
