@@ -23,18 +23,25 @@ type forming struct {
 	conns     chan net.Conn
 	done      chan struct{}
 	wg        sync.WaitGroup
+	// open counts the accepted connections that are not closed yet.
+	open sync.WaitGroup
 }
 
 // formingPatience bounds the last answers of forming.
 const formingPatience = time.Second
 
 // serveForming begins to answer on the listeners, by TLS if secure is not nil. stop ends it and leaves the listeners
-// open, with nobody turned away.
-func serveForming(listeners []net.Listener, secure *tls.Config, log hclog.Logger) (stop func()) {
+// open, with nobody turned away. It waits up to patience for the connections that were accepted.
+func serveForming(listeners []net.Listener, secure *tls.Config, patience time.Duration, log hclog.Logger) (stop func()) {
 	f := &forming{listeners: listeners, conns: make(chan net.Conn), done: make(chan struct{})}
 	f.http = &http.Server{Handler: f, ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 10 * time.Second}
 	f.http.ErrorLog = log.StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug})
 	f.http.SetKeepAlivesEnabled(false)
+	f.http.ConnState = func(_ net.Conn, state http.ConnState) {
+		if state == http.StateClosed {
+			f.open.Done()
+		}
+	}
 	for _, l := range listeners {
 		f.wg.Go(func() {
 			for {
@@ -42,6 +49,7 @@ func serveForming(listeners []net.Listener, secure *tls.Config, log hclog.Logger
 				if err != nil {
 					return // the deadline that stop sets
 				}
+				f.open.Add(1)
 				f.conns <- conn
 			}
 		})
@@ -59,11 +67,14 @@ func serveForming(listeners []net.Listener, secure *tls.Config, log hclog.Logger
 		f.deadline(time.Unix(1, 0))
 		f.wg.Wait()
 		f.deadline(time.Time{})
-		ctx, cancel := context.WithTimeout(context.Background(), formingPatience)
-		defer cancel()
-		if err := f.http.Shutdown(ctx); err != nil {
-			_ = f.http.Close()
-		}
+		// Not http.Server.Shutdown: it drops the requests that arrive on accepted connections after it began.
+		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		go func() {
+			f.open.Wait()
+			cancel()
+		}()
+		<-ctx.Done()
+		_ = f.http.Close()
 		<-served
 	})
 }

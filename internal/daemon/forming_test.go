@@ -1,11 +1,14 @@
 package daemon
 
 import (
+	"bufio"
 	"encoding/json"
 	"io"
+	"net"
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 
@@ -20,7 +23,7 @@ func TestForming(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer CloseAll(listeners)
-	stop := serveForming(listeners, nil, hclog.NewNullLogger())
+	stop := serveForming(listeners, nil, formingPatience, hclog.NewNullLogger())
 	defer stop()
 	client := &http.Client{Transport: &http.Transport{}}
 	defer client.CloseIdleConnections()
@@ -64,4 +67,54 @@ func TestForming(t *testing.T) {
 		}
 	}
 	_ = next.Close()
+}
+
+// handoverListener closes handedOver when its deadline is cleared, which is when forming has stopped accepting.
+type handoverListener struct {
+	*net.TCPListener
+	handedOver chan struct{}
+}
+
+func (l handoverListener) SetDeadline(t time.Time) error {
+	if t.IsZero() {
+		defer close(l.handedOver)
+	}
+	return l.TCPListener.SetDeadline(t)
+}
+
+// A connection that was accepted just before the node finished starting gets a response.
+func TestFormingServesAcceptedConnections(t *testing.T) {
+	listeners, err := server.Listen(t.Context(), "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer CloseAll(listeners)
+	l := handoverListener{listeners[0].(*net.TCPListener), make(chan struct{})}
+	stop := serveForming([]net.Listener{l}, nil, time.Hour, hclog.NewNullLogger())
+	defer stop()
+	var conns [2]net.Conn
+	for i := range conns {
+		if conns[i], err = new(net.Dialer).DialContext(t.Context(), "tcp", l.Addr().String()); err != nil {
+			t.Fatal(err)
+		}
+		defer conns[i].Close()
+	}
+	publish := func(conn net.Conn) {
+		t.Helper()
+		if _, err := io.WriteString(conn, "POST /api/v3/topic/orders HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\n\r\nx"); err != nil {
+			t.Fatal(err)
+		}
+		resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer resp.Body.Close()
+		if resp.StatusCode != http.StatusTooManyRequests {
+			t.Errorf("status %d", resp.StatusCode)
+		}
+	}
+	publish(conns[1]) // connections are accepted in order, so the first has been too
+	go stop()
+	<-l.handedOver
+	publish(conns[0])
 }

@@ -108,7 +108,7 @@ func (n *Node) start(ctx context.Context) error {
 		"http", c.HTTP, "peer", c.Peer, "valkey", c.Valkey.Addr, "durability", cfg.Durability, "pid", os.Getpid())
 
 	cfg.Logger, cfg.Registerer = n.log, n.registry
-	formed := serveForming(httpListeners, n.security.TLS, n.log.Named("server"))
+	formed := serveForming(httpListeners, n.security.TLS, formingPatience, n.log.Named("server"))
 	n.Raft, err = raft.Start(ctx, cfg)
 	formed()
 	if err != nil {
