@@ -416,7 +416,7 @@ func (b *Bridge) Run(ctx context.Context, follow bool) error {
 			continue
 		case errors.Is(err, errElsewhere) && !b.established:
 			b.established = true
-			b.log.Info("a transaction of the previous bridge committed late: resuming after it")
+			b.log.Info("another bridge changed the copy after this one started: resuming once from its position")
 		case errors.Is(err, errBehind):
 			// A failover of the receiving side took the last transactions back, record and entries together.
 			b.log.Warn("the destination lost the end of the copy: resuming from its last entry", "position", b.Place)

@@ -706,3 +706,24 @@ func TestLateTransactionOfPredecessor(t *testing.T) {
 		})
 	}
 }
+
+// TestSecondChangeIsAnotherBridge changes the record twice before a new bridge has committed anything itself.
+func TestSecondChangeIsAnotherBridge(t *testing.T) {
+	testenv.Integration(t)
+	from, to := redistest.Start(t), redistest.Start(t)
+	running := copyOrders(t, from, to, 10)
+	b, err := Open(t.Context(), Options{From: target(from), To: target(to), Stream: "orders"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer b.Close()
+	for i, want := range []error{nil, errElsewhere} {
+		fill(t, from.Client(), "orders", 10+5*i, 5)
+		if err := running.Run(t.Context(), false); err != nil {
+			t.Fatal(err)
+		}
+		if err := b.Run(t.Context(), false); !errors.Is(err, want) {
+			t.Fatalf("after change %d: %v, want %v", i+1, err, want)
+		}
+	}
+}
