@@ -97,7 +97,7 @@ func (c *Checkpoint) Finish() {
 }
 
 // remove deletes the file of a pack. Unlinking it, or closing its last handle, frees its blocks. That is slow, so it happens outside
-// the lock that readers of other packs need.
+// the lock that readers of other packs need. The exception is a log segment, which the log may unlink while it recycles it.
 func (p *Set) remove(k *pack) (err error) {
 	recycle := k.inLog && p.o.Log != nil
 	if !recycle {

@@ -57,3 +57,28 @@ func TestRemovalDoesNotBlockReaders(t *testing.T) {
 		t.Errorf("live pack: %q, %v", body, err)
 	}
 }
+
+// recycleHook is a log that only recycles.
+type recycleHook struct {
+	Log
+	recycle func(name string) error
+}
+
+func (l recycleHook) Recycle(name string) error { return l.recycle(name) }
+
+// The log may overwrite a recycled segment at once, so no read of it may be in progress.
+func TestRecyclingExcludesReaders(t *testing.T) {
+	var p *Set
+	var recycled string
+	p = New(Options{FS: vfs.NewMem(), Log: recycleHook{recycle: func(name string) error {
+		if recycled = name; p.mu.TryRLock() {
+			p.mu.RUnlock()
+			t.Error("a segment can be read while it is recycled")
+		}
+		return nil
+	}}})
+	defer p.Close()
+	if err := p.remove(&pack{number: 1, inLog: true}); err != nil || recycled != p.Path(1) {
+		t.Errorf("recycled %q, want %q: %v", recycled, p.Path(1), err)
+	}
+}
