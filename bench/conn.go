@@ -116,15 +116,14 @@ func (c *conn) connect(ctx context.Context) error {
 // the connection is closed, and the next request goes to the next address.
 func (c *conn) do(ctx context.Context, head, body []byte) (answer, error) {
 	c.bind(ctx)
-	now := time.Now()
-	if now.Sub(c.used) > idleMax {
+	if time.Since(c.used) > idleMax {
 		_ = c.hangUp() // no request is pending
 	}
-	c.used = now
 	if err := c.connect(ctx); err != nil {
 		return answer{}, err
 	}
-	if err := c.c.SetDeadline(now.Add(c.timeout)); err != nil {
+	c.used = time.Now()
+	if err := c.c.SetDeadline(c.used.Add(c.timeout)); err != nil {
 		c.turn()
 		return answer{}, errs.Of(errs.NotLeader).With(err) // nothing was sent
 	}
