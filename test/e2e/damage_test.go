@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"context"
 	"os"
 	"path/filepath"
 	"slices"
@@ -104,18 +103,10 @@ func replace(t *testing.T, c *harness.Cluster, victim *harness.Node) time.Durati
 	t.Helper()
 	others := slices.DeleteFunc(slices.Clone(c.Nodes), func(n *harness.Node) bool { return n == victim })
 	start := time.Now()
-	binary := harness.Binary(t)
-	ctx, cancel := context.WithTimeout(t.Context(), harness.Patience(time.Minute))
-	defer cancel()
-	results := make(chan result, 1)
-	go func() {
-		results <- command(ctx, binary, "cluster", "replace", victim.ID, "--server", others[0].URL())
-	}()
+	if out, errs, code := tercet(t, time.Minute, "cluster", "replace", victim.ID, "--server", others[0].URL()); code != 0 {
+		t.Fatalf("tercet cluster replace exits with %d:\n%s%s", code, out, errs)
+	}
 	victim.StartWith("--join", others[0].Peer+","+others[1].Peer)
 	c.WaitInSync(c.Zones()...)
-	took := time.Since(start)
-	if r := <-results; r.code != 0 {
-		t.Errorf("tercet cluster replace exits with %d: %v\n%s%s", r.code, r.err, r.out, r.errs)
-	}
-	return took
+	return time.Since(start)
 }
