@@ -197,3 +197,27 @@ func TestDeploymentsPinnedClient(t *testing.T) {
 	p.reply(200)
 	r.settled()
 }
+
+// A lane whose plan is older than the last subscription keeps that subscription's exclusion. It removes one that it made for a
+// subscription that has been deleted since.
+func TestLaneWithOutdatedPlan(t *testing.T) {
+	r, e := newRig(t), newEndpointServer(t)
+	r.d.Close() // the test's lane is the only one
+	for _, deployment := range []string{"", "blue", "red"} {
+		r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: e.URL, DeploymentID: deployment})
+	}
+	l := &lane{d: r.d, feed: &feed{sub: &Subscription{Group: "g"}}, topic: "orders", ctx: t.Context()}
+	for _, step := range []struct{ claimed, want []string }{
+		{[]string{"blue"}, []string{"blue", "red"}},
+		{[]string{"blue", "deleted"}, []string{"blue", "deleted", "red"}},
+		{[]string{"blue", "red"}, []string{"blue", "red"}},
+	} {
+		l.settings.Store(&groupSettings{rest: true, claimed: step.claimed})
+		if err := l.ensure(); err != nil {
+			t.Fatal(err)
+		}
+		if got := r.group("orders", "g").Settings.ExcludeDeployments; !slices.Equal(got, step.want) {
+			t.Errorf("with a plan for %v: %v are excluded, want %v", step.claimed, got, step.want)
+		}
+	}
+}

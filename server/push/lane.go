@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -210,7 +211,9 @@ func (l *lane) ensure() error {
 	}
 	ctx, cancel := context.WithTimeout(l.ctx, laneTimeout)
 	defer cancel()
-	err := s.ensure(ctx, l.d.backend, l.topic, l.feed.sub.Group, false, nil)
+	// An exclusion that the lane has never planned may belong to a subscription that is newer than its plan.
+	planned := func(deployment string) bool { return l.ensured != nil && slices.Contains(l.ensured.claimed, deployment) }
+	err := s.ensure(ctx, l.d.backend, l.topic, l.feed.sub.Group, false, nil, planned)
 	if err == nil {
 		l.ensured = s
 	}

@@ -132,7 +132,7 @@ func (d *Dispatcher) prepare(ctx context.Context, next *Subscription) error {
 	was, will := planFor(before, names), planFor(after, names)
 	return eachTopic(ctx, will.topics[next.ID], func(ctx context.Context, topic string) error {
 		key := groupKey{topic, next.Group}
-		return will.settings[key].ensure(ctx, d.backend, topic, next.Group, next.InitialDelay > 0, was.settings[key])
+		return will.settings[key].ensure(ctx, d.backend, topic, next.Group, next.InitialDelay > 0, was.settings[key], func(string) bool { return true })
 	})
 }
 

@@ -120,8 +120,9 @@ func topics(ctx context.Context, b querier, prefix string) ([]string, error) {
 
 // ensure makes a group fit what its subscriptions ask for. Settings that are none of theirs stay as they are.
 // changed says that a subscription was created or changed: its initial delay begins anew, unless that would hold back others.
-// before is what they asked for until then, so that what they no longer ask for goes.
-func (g *groupSettings) ensure(ctx context.Context, b proposer, topic, group string, changed bool, before *groupSettings) error {
+// before is what they asked for until then, so that what they no longer ask for goes. obsolete reports whether the exclusion
+// of a deployment that g does not claim is removed.
+func (g *groupSettings) ensure(ctx context.Context, b proposer, topic, group string, changed bool, before *groupSettings, obsolete func(deployment string) bool) error {
 	have, exists, err := settingsOf(ctx, b, topic, group)
 	if err != nil {
 		return err
@@ -136,7 +137,9 @@ func (g *groupSettings) ensure(ctx context.Context, b proposer, topic, group str
 		want.StartDelay = want.InitialDelay
 	}
 	if g.rest {
-		want.ExcludeDeployments = g.claimed
+		excluded := append(slices.DeleteFunc(slices.Clone(have.ExcludeDeployments), obsolete), g.claimed...)
+		slices.Sort(excluded)
+		want.ExcludeDeployments = slices.Compact(excluded)
 	}
 	only := want.Changes(&have)
 	switch {
