@@ -286,7 +286,7 @@ func TestForget(t *testing.T) {
 // TestStalledDisk: appending goes on, waiting can be given up, and the age of what waits shows.
 func TestStalledDisk(t *testing.T) {
 	d := sim.New(1, sim.Options{})
-	w := mustOpen(t, Options{Dir: "/log", FS: d, SegmentSize: 64 << 10})
+	w := mustOpen(t, Options{Dir: "/log", FS: d, SegmentSize: 64 << 10, MarkerDelay: -1}) // a marker would count as unsynced
 	s := w.Shard(0)
 	must(t, w.WaitDurable(appendTo(t, s, 1, 1, 10), nil))
 	d.Freeze()
