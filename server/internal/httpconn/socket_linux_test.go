@@ -88,7 +88,9 @@ func TestShutdownFinishesHandshakes(t *testing.T) {
 	s := New(config)
 	served, stopped := make(chan error, 1), make(chan error, 1)
 	go func() { served <- s.Serve(inner) }()
-	dial := func() (net.Conn, error) { return new(net.Dialer).DialContext(t.Context(), "tcp", inner.Addr().String()) }
+	dial := func() (net.Conn, error) {
+		return new(net.Dialer).DialContext(t.Context(), "tcp", inner.Addr().String())
+	}
 	publish := func(conn net.Conn) {
 		t.Helper()
 		defer conn.Close()
