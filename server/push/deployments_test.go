@@ -7,6 +7,7 @@ import (
 	"slices"
 	"testing"
 
+	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -220,4 +221,32 @@ func TestLaneWithOutdatedPlan(t *testing.T) {
 			t.Errorf("with a plan for %v: %v are excluded, want %v", step.claimed, got, step.want)
 		}
 	}
+}
+
+// An exclusion that an interrupted delete has left behind is removed by the next leader, and by the next new subscription.
+func TestLeftoverExclusion(t *testing.T) {
+	r, rest := newRig(t), newEndpointServer(t)
+	r.d.Close()
+	subscribe := func(deployment string) string {
+		return r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: rest.URL, DeploymentID: deployment}).ID
+	}
+	halfDelete := func(id string) {
+		t.Helper()
+		if _, err := apply(t.Context(), r.node, &engine.Document{Table: Table, Key: id, Delete: true}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	subscribe("")
+	halfDelete(subscribe("blue"))
+	halfDelete(subscribe("red"))
+	if got := r.group("orders", "g").Settings.ExcludeDeployments; !slices.Equal(got, []string{"red"}) {
+		t.Errorf("%v are excluded, want red alone", got)
+	}
+	r.publish("orders", "for red", "Vqs-Deployment-Id", "red")
+	newRigOf(t, r.node, loopback)
+	p := rest.next()
+	if string(p.body) != "for red" {
+		t.Errorf("pushed %q", p.body)
+	}
+	p.reply(200)
 }

@@ -279,7 +279,8 @@ func (d *Dispatcher) reconcile(ctx context.Context, term uint64) error {
 	if now, ok := d.backend.Leading(); !ok || now != term || d.draining {
 		return nil
 	}
-	if d.term != term {
+	newTerm := d.term != term
+	if newTerm {
 		for id, f := range d.feeds {
 			f.stop()
 			delete(d.feeds, id)
@@ -304,7 +305,7 @@ func (d *Dispatcher) reconcile(ctx context.Context, term uint64) error {
 			f = d.newFeed(s)
 			d.feeds[s.ID] = f
 		}
-		d.setLanes(f, plan)
+		d.setLanes(f, plan, newTerm)
 	}
 	return nil
 }
@@ -319,7 +320,7 @@ func (d *Dispatcher) newFeed(s *Subscription) *feed {
 
 // setLanes starts a lane for each topic that is new, ends those of topics that are not the feed's any more, and tells
 // the others what has become of their groups.
-func (d *Dispatcher) setLanes(f *feed, p *plan) {
+func (d *Dispatcher) setLanes(f *feed, p *plan, newTerm bool) {
 	want := p.topics[f.sub.ID]
 	for topic, l := range f.lanes {
 		if _, wanted := slices.BinarySearch(want, topic); !wanted {
@@ -339,7 +340,7 @@ func (d *Dispatcher) setLanes(f *feed, p *plan) {
 			f.overLimit.Store(true)
 			return
 		}
-		l := &lane{d: d, feed: f, topic: topic, ended: make(chan struct{}, 1)}
+		l := &lane{d: d, feed: f, topic: topic, ended: make(chan struct{}, 1), newTerm: newTerm}
 		l.settings.Store(settings)
 		l.ctx, l.cancel = context.WithCancel(f.ctx)
 		f.lanes[topic] = l

@@ -3,8 +3,8 @@ package push
 import (
 	"context"
 	"errors"
-	"strings"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -55,6 +55,10 @@ type lane struct {
 	want    int
 	resting time.Time
 	pause   time.Duration
+	// claimed lists the deployments of the last plan that was applied. newTerm is set until a lane that started with the leader's
+	// term has applied its first: the election may have interrupted a change of subscriptions and left exclusions behind.
+	claimed []string
+	newTerm bool
 }
 
 // run asks for messages until the lane is cancelled.
@@ -212,10 +216,10 @@ func (l *lane) ensure() error {
 	ctx, cancel := context.WithTimeout(l.ctx, laneTimeout)
 	defer cancel()
 	// An exclusion that the lane has never planned may belong to a subscription that is newer than its plan.
-	planned := func(deployment string) bool { return l.ensured != nil && slices.Contains(l.ensured.claimed, deployment) }
-	err := s.ensure(ctx, l.d.backend, l.topic, l.feed.sub.Group, false, nil, planned)
+	obsolete := func(deployment string) bool { return l.newTerm || slices.Contains(l.claimed, deployment) }
+	err := s.ensure(ctx, l.d.backend, l.topic, l.feed.sub.Group, false, nil, obsolete)
 	if err == nil {
-		l.ensured = s
+		l.ensured, l.claimed, l.newTerm = s, s.claimed, false
 	}
 	return err
 }
