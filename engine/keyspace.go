@@ -77,7 +77,7 @@ func (e *Engine) keyspaceAt(db int, now int64) *kv.Keyspace {
 	if !e.applying {
 		binary.LittleEndian.PutUint64(seed[16:], e.queries.Add(1))
 	}
-	return &kv.Keyspace{Rows: e.rows, Streams: (*topicMirror)(e), Sweeper: &e.sweeper, OnChange: e.onChange,
+	return &kv.Keyspace{Rows: e.rows, Streams: (*topicMirror)(e), Sweeper: &e.sweeper, OnChange: e.onChange, Level: e.level,
 		DB: db, Now: now, Wall: e.stamp.Wall + now - e.stamp.Cluster, Version: e.index, Seed: xxhash.Sum64(seed[:]), Room: replyBytes}
 }
 

@@ -37,6 +37,8 @@ type Keyspace struct {
 	Streams Streams
 	// Sweeper, if set, is told of each new expiry.
 	Sweeper *Sweeper
+	// Level is the cluster's feature level. It decides the limits and the row formats that commands use. Zero means FirstLevel.
+	Level uint32
 	// DB is the selected database.
 	DB int
 	// Now is the cluster time, which decides expiry, and Wall the Unix time. Both are in milliseconds.
