@@ -77,7 +77,7 @@ func startOnReleasedData(t *testing.T, binary string) *harness.Cluster {
 // startReleased starts a cluster of the released binary with its own CA and an admin token.
 func startReleased(t *testing.T, nodes int) *harness.Cluster {
 	t.Helper()
-	opts := options(nodes, harness.ReleasedBinary(t))
+	opts := options(nodes, harness.BinaryOfRelease(t, "ca8bacb"))
 	token := run(t, opts.Binary, nil, "cluster", "token", "create", "--founding")
 	opts.Args = append(opts.Args, "--peer-token", strings.TrimSpace(string(token)))
 	c := harness.Start(t, opts)

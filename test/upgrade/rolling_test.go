@@ -13,7 +13,7 @@ import (
 // hashes of old and new nodes while they run side by side.
 func TestRollingUpgrade(t *testing.T) {
 	testenv.Integration(t)
-	released, current := harness.ReleasedBinary(t), harness.Binary(t)
+	released, current := harness.BinaryOfRelease(t, "ca8bacb"), harness.Binary(t)
 	c := startReleased(t, 3)
 	datasets := []*dataset{populate(connect(t, c.Leader()), "released")}
 	load := workload.Start(t, c, workload.Options{Seed: harness.Seed(t), Timeout: time.Minute})

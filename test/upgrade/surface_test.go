@@ -47,7 +47,7 @@ func TestSurfaceIsKept(t *testing.T) {
 
 func writeSurface(t *testing.T) {
 	source := strings.TrimSpace(string(run(t, "../../.ci/released", nil, "source")))
-	s := survey(t, harness.ReleasedBinary(t), source)
+	s := survey(t, harness.BinaryOfRelease(t, "ca8bacb"), source)
 	var b bytes.Buffer
 	for _, item := range slices.Sorted(maps.Keys(s)) {
 		slices.Sort(s[item])
