@@ -56,6 +56,9 @@ linters:
         httpconn:
           files: ["**/server/internal/httpconn/**"]
           allow: [$gostd, github.com/hashicorp/go-hclog, golang.org/x/sys/unix, tercet.dev/tercet/server/wire]
+        feature:
+          files: ["**/internal/feature/**"]
+          allow: [$gostd]
         glob:
           files: ["**/internal/glob/**"]
           allow: [$gostd]
@@ -63,7 +66,7 @@ linters:
         kv:
           files: ["**/internal/kv/**"]
           allow: [$gostd, github.com/RaduBerinde/btreemap, github.com/cespare/xxhash/v2, tercet.dev/tercet/internal/codec, tercet.dev/tercet/internal/errs, tercet.dev/tercet/internal/glob,
-            tercet.dev/tercet/internal/kv, tercet.dev/tercet/internal/limits, tercet.dev/tercet/internal/testenv]
+            tercet.dev/tercet/internal/feature, tercet.dev/tercet/internal/kv, tercet.dev/tercet/internal/limits, tercet.dev/tercet/internal/testenv]
         script:
           files: ["**/internal/script/**", "!$test"]
           allow: [$gostd, github.com/vmihailenco/msgpack/v5, github.com/yuin/gopher-lua, tercet.dev/tercet/internal/kv, tercet.dev/tercet/internal/limits]

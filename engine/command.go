@@ -7,6 +7,7 @@ import (
 
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -15,7 +16,7 @@ const commandVersion = 1
 
 // levelMax is the highest feature level this release understands. What an entry comes to hangs on the entries before it alone: new
 // behaviour of old commands begins where the level rises in the log, so that nodes of two releases agree and a replay repeats what was.
-const levelMax = 3
+const levelMax = feature.Max
 
 // levelTwo is the feature level from which on
 //   - XNACK leaves an entry with the highest count to those who claim it (giveBack), and XCLAIM and XAUTOCLAIM take what was given
@@ -42,7 +43,7 @@ const levelMax = 3
 //   - reads of a transaction are refused once those before them have looked at too much (execRead);
 //   - an answer of few messages holds one at most that is given again for the last time, and that first (retried);
 //   - a transaction does nothing behind a read that finds more than the reply has room for (givesAll).
-const levelTwo = 2
+const levelTwo = feature.Level2
 
 // ByLevel is the feature level from which on a Receive and a ReceiveID may say by whom they are, and a Receive that it is of what exists.
 const ByLevel = levelTwo

@@ -1,5 +1,6 @@
 package engine
 
-// levelThree is the first feature level above the released one (2). Replicated behaviour that a level-2 node would apply
-// differently is enabled only from this level on. engine/DESIGN.md lists what each level enables.
-const levelThree = 3
+import "tercet.dev/tercet/internal/feature"
+
+// levelThree is short for feature.Level3. DESIGN.md lists what each level enables.
+const levelThree = feature.Level3

@@ -10,6 +10,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/wire"
@@ -122,7 +123,7 @@ func (x *exchange) createToken() {
 }
 
 // monitorLevel is the feature level from which every node knows the scopes monitor and region.
-const monitorLevel = 3
+const monitorLevel = feature.Level3
 
 // checkScopeLevel refuses to store a token that older nodes cannot parse: they would reject it whole, so that it works on
 // some nodes only, or on none after a rollback.

@@ -9,6 +9,8 @@ package kv
 import (
 	"slices"
 	"strings"
+
+	"tercet.dev/tercet/internal/feature"
 )
 
 // Command is one row of the table.
@@ -42,7 +44,7 @@ type Command struct {
 }
 
 // FirstLevel is the feature level that introduces the table.
-const FirstLevel = 3
+const FirstLevel = feature.Level3
 
 // MinLevel returns the lowest feature level at which the command may run.
 func (c *Command) MinLevel() uint32 { return max(c.Level, FirstLevel) }

@@ -19,6 +19,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/wire"
@@ -266,7 +267,7 @@ func (p *Policy) certified(state *tls.ConnectionState) bool {
 }
 
 // deferralLevel is the feature level from which every node counts the quota, relocates, and hides the outbox from consumers.
-const deferralLevel = 3
+const deferralLevel = feature.Level3
 
 // CheckDeferral returns an error if messages of the neighbour's topic must not be stored here.
 func (n *Neighbour) CheckDeferral(p *Policy, topic string) *errs.Error {

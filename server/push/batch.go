@@ -8,6 +8,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
 )
@@ -15,7 +16,7 @@ import (
 const (
 	// batchSizeMax bounds a subscription's batchSize, and batchLevel is the feature level from which every leader honours it.
 	batchSizeMax = 100
-	batchLevel   = 3
+	batchLevel   = feature.Level3
 	// aloneFrom is the delivery from which a message gets a request of its own, so that one which fails whole requests does not
 	// take others with it.
 	aloneFrom = 3

@@ -1,0 +1,18 @@
+// Package feature names the feature levels.
+//
+// A cluster's level is replicated state, raised by a log entry (tercet cluster finalize) once every member supports it.
+// Behaviour that an older node would apply, hash or store differently starts at a new level, so that nodes of two
+// releases agree and a replay repeats the past. engine/DESIGN.md lists what each level enables.
+package feature
+
+const (
+	// Level2 is the highest level of release ca8bacb.
+	Level2 = 2
+	// Level3 is the highest level of release 5333c21.
+	Level3 = 3
+	// Level4 is not released. New replicated behaviour goes here.
+	Level4 = 4
+
+	// Max is the highest level that this build supports.
+	Max = Level4
+)
