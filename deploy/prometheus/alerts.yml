@@ -27,6 +27,25 @@ groups:
           summary: "{{ $labels.instance }} cannot be scraped."
           runbook_url: docs/monitoring.md#tercetnodedown
 
+      # Service discovery removes the series `up` with its target, which silences every other alert.
+      - alert: TercetTargetsMissing
+        expr: >-
+          (group by (cluster) (max_over_time(up{job="tercet"}[1d])) unless group by (cluster) (up{job="tercet"}))
+          or group(absent_over_time(up{job="tercet"}[1d]))
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Prometheus has no targets for the cluster, so no other alert can fire."
+          runbook_url: docs/monitoring.md#tercettargetsmissing
+
+      - alert: TercetTopicMetricsMissing
+        expr: group by (cluster) (up{job="tercet"} == 1) unless group by (cluster) (up{job=~"tercet-topics.*"} == 1)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "No node's /metrics/topics is scraped, so the alerts on groups cannot fire."
+          runbook_url: docs/monitoring.md#tercettopicmetricsmissing
+
       - alert: TercetZoneOutOfSync
         expr: max by (cluster) (tercet_insync_zones and tercet_raft_is_leader == 1) < max by (cluster) (tercet_intended_zones)
         for: 5m

@@ -44,6 +44,48 @@ tests:
               summary: "n1 cannot be scraped."
               runbook_url: docs/monitoring.md#tercetnodedown
 
+  # One of two clusters vanishes.
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="tercet",cluster="c",instance="n1"}', values: 1x10 stale}
+      - {series: 'up{job="tercet",cluster="other",instance="m1"}', values: 1x70}
+    alert_rule_test:
+      - {alertname: TercetTargetsMissing, eval_time: 10m}
+      - alertname: TercetTargetsMissing
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: c}
+            exp_annotations:
+              summary: "Prometheus has no targets for the cluster, so no other alert can fire."
+              runbook_url: docs/monitoring.md#tercettargetsmissing
+
+  # The job has never had a target.
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="node",instance="n1"}', values: 1x70}
+    alert_rule_test:
+      - alertname: TercetTargetsMissing
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: "Prometheus has no targets for the cluster, so no other alert can fire."
+              runbook_url: docs/monitoring.md#tercettargetsmissing
+
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="tercet",cluster="c",instance="n1"}', values: 1x70}
+      - {series: 'up{job="tercet-topics",cluster="c",instance="n1"}', values: 1x10 0x60}
+    alert_rule_test:
+      - {alertname: TercetTopicMetricsMissing, eval_time: 10m}
+      - alertname: TercetTopicMetricsMissing
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: c}
+            exp_annotations:
+              summary: "No node's /metrics/topics is scraped, so the alerts on groups cannot fire."
+              runbook_url: docs/monitoring.md#tercettopicmetricsmissing
+
   - interval: 1m
     input_series:
       - {series: 'tercet_insync_zones{cluster="c",instance="n1"}', values: 3x10 2x60}
