@@ -326,6 +326,9 @@ func cmdACLLoad(c *conn, _ [][]byte) {
 		defer c.s.usersMu.Unlock()
 		c.s.setUsers(users)
 	})
+	ctx, cancel := c.requestContext()
+	defer cancel()
+	c.s.awaitRevoked(ctx)
 	c.logAudit("acl|load", strconv.Quote(c.s.opts.UsersFrom))
 	c.w.OK()
 }

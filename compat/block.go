@@ -31,6 +31,7 @@ const (
 	timedOut
 	unblockedNull
 	unblockedError
+	revoked
 	clientGone
 )
 
@@ -108,7 +109,13 @@ func (b *wait) end() {
 
 // next waits for the next thing that happens.
 func (b *wait) next() ending {
+	var revocation chan struct{}
+	if g := b.c.grant; g != nil {
+		revocation = g.revoked
+	}
 	select {
+	case <-revocation:
+		return revoked
 	case <-b.wake:
 		return woken
 	case <-b.time:
@@ -135,6 +142,8 @@ func (c *conn) finishWait(e ending) {
 	switch e {
 	case unblockedError:
 		c.w.Error(errUnblocked)
+	case revoked:
+		c.w.Error(c.deny(c.grant.spec, c.grant.verdict, c.grant.object))
 	case clientGone:
 		return
 	default:
@@ -275,9 +284,6 @@ func (c *conn) readBlocking(op *operation) {
 // readGroup answers XREADGROUP BLOCK with new entries.
 func (c *conn) readGroup(op *operation) {
 	defer c.emit()
-	if !c.settle() {
-		return
-	}
 	slice := waitSlice
 	cmd := encode(op)
 	var claim []byte

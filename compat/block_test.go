@@ -72,3 +72,33 @@ func TestEndedWaitIsTold(t *testing.T) {
 		}
 	}
 }
+
+func TestReplyIsSentBeforeNextCommandWaits(t *testing.T) {
+	_, addr := nodeServer(t)
+	writer := dial(t, addr)
+	writer.want("XGROUP CREATE s g $ MKSTREAM", "+OK")
+	for _, waits := range []string{"BLPOP b 0", "BRPOPLPUSH b c 0", "XREAD BLOCK 0 STREAMS s $", "XREADGROUP GROUP g c BLOCK 0 STREAMS s >", "WAIT 5 0"} {
+		for first, want := range map[string]string{"BLPOP a 0": "*2|$1|a|$1|x", "PING": "+PONG", "EXISTS a": ":1", "EVAL return(1) 0": ":1", "XADD t 0-0 f v": "-ERR "} {
+			writer.do("LPUSH", "a", "x")
+			c := dial(t, addr)
+			c.raw(first + "\r\n" + waits + "\r\n")
+			if got := c.reply(); !strings.HasPrefix(got, want) {
+				t.Errorf("%s before %s: %s", first, waits, got)
+			}
+			c.nc.Close()
+		}
+	}
+}
+
+func TestReplyIsSentBeforeSlowRead(t *testing.T) {
+	f, release := newFake(), make(chan struct{})
+	f.query = func(engine.Query) (engine.Answer, error) {
+		<-release
+		return engine.Answer{}, errs.Of(errs.NoLeader)
+	}
+	_, addr := start(t, Options{Backend: f})
+	defer close(release)
+	c := dial(t, addr)
+	c.raw("PING\r\nXLEN s\r\n")
+	c.wantReply("PING", "+PONG")
+}

@@ -101,7 +101,9 @@ type conn struct {
 	// given out although it is above the limit.
 	upDue, upWhole int
 	// blocked is set while the client waits in a blocking read: sending on it ends the wait.
-	blocked   chan unblock
+	blocked chan unblock
+	// grant is set while a blocking command runs. Only the reader changes it.
+	grant     *grant
 	finishing bool
 	dead      bool
 	reason    string
@@ -112,6 +114,8 @@ type conn struct {
 	lateAll   bool
 
 	wake chan struct{}
+	// delayed wakes the writer for replies that the reader has made while it goes on with a pipeline.
+	delayed delayedFlush
 	// writeUntil is the deadline of writes; the writer's own.
 	writeUntil time.Time
 	done       chan struct{} // closed by kill
@@ -138,6 +142,7 @@ func (c *conn) serve() {
 	defer func() {
 		c.leave()
 		close(c.readEnd)
+		c.delayed.cancel()
 		c.flush()
 	}()
 	if !c.begin() {
@@ -146,6 +151,7 @@ func (c *conn) serve() {
 	for {
 		args, err := c.r.Buffer()
 		if err == nil && args == nil {
+			c.delayed.cancel()
 			c.flush()
 			c.passOn()
 			if !c.beforeRead() {
@@ -160,6 +166,7 @@ func (c *conn) serve() {
 			c.ended(err)
 			return
 		}
+		c.delayed.start(c)
 		c.dispatch(args)
 		if c.isEnding() {
 			return

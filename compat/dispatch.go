@@ -144,9 +144,9 @@ func (c *conn) run(spec *command.Spec, args [][]byte) {
 func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation) {
 	switch {
 	case op.group != nil:
-		c.readGroup(op)
+		c.runBlocking(spec, args, op, c.readGroup)
 	case op.call != nil && op.call.Awaits != kv.KindNone:
-		c.pop(op)
+		c.runBlocking(spec, args, op, c.pop)
 	case op.command == &c.add && op.size > limits.FieldsBytesMax:
 		c.submitLarge(op)
 	case op.runs:
@@ -166,7 +166,7 @@ func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation) {
 		}
 		c.submit(encode(op), op.word, nil, c.replyRoom(op))
 	case op.block >= 0:
-		c.readBlocking(op)
+		c.runBlocking(spec, args, op, c.readBlocking)
 	case !c.tracking.on && !c.readsStale() && !unbounded(op) && c.owes():
 		c.submitRead(op)
 	default:

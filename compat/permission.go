@@ -16,6 +16,11 @@ func (c *conn) permission(spec *command.Spec, args [][]byte) string {
 	if verdict == acl.Allowed {
 		return ""
 	}
+	return c.deny(spec, verdict, object)
+}
+
+// deny records a denial and returns its error.
+func (c *conn) deny(spec *command.Spec, verdict acl.Verdict, object string) string {
 	c.s.metrics.refused.WithLabelValues("permission").Inc()
 	c.s.aclLog.add(verdict.String(), c.context(), object, c.user.Name, c)
 	return denial(verdict, c.user.Name, spec.Name)
@@ -24,15 +29,19 @@ func (c *conn) permission(spec *command.Spec, args [][]byte) string {
 // verdict says whether the client's user may run a command and, if not, names the command, key or channel that is denied.
 func (c *conn) verdict(spec *command.Spec, args [][]byte) (acl.Verdict, string) {
 	c.keyUses = spec.Keys(c.keyUses[:0], args)
-	a := acl.Access{Command: spec.ID, Args: args, Keys: c.keyUses}
+	return c.s.verdict(c.user, spec, args, c.keyUses)
+}
+
+func (s *Server) verdict(u *acl.User, spec *command.Spec, args [][]byte, keys []command.KeyUse) (acl.Verdict, string) {
+	a := acl.Access{Command: spec.ID, Args: args, Keys: keys}
 	nameChannels(&a, spec.Name)
-	verdict, object := c.user.Check(&a)
-	if call := handlers[spec.ID].call; verdict == acl.Allowed && call != nil && call.ReadsAnyKey(args) && !c.user.AllKeys() {
+	verdict, object := u.Check(&a)
+	if call := handlers[spec.ID].call; verdict == acl.Allowed && call != nil && call.ReadsAnyKey(args) && !u.AllKeys() {
 		verdict, object = acl.DeniedKey, 1
 	}
 	for _, key := range a.Keys {
 		// No user may read or change the messages that are deferred for another region.
-		if verdict == acl.Allowed && c.s.opts.ReserveOutboxes && bytes.HasPrefix(args[key.Index], outboxPrefix) {
+		if verdict == acl.Allowed && s.opts.ReserveOutboxes && bytes.HasPrefix(args[key.Index], outboxPrefix) {
 			verdict, object = acl.DeniedKey, key.Index
 		}
 	}

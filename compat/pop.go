@@ -51,9 +51,6 @@ func (c *conn) pop(op *operation) {
 		writeReply(&c.w, &v)
 		return
 	}
-	if !c.settle() {
-		return
-	}
 	_, timeout := op.call.Wait(call.Args)
 	if timeout == 0 {
 		timeout = forever

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/acl"
+	"tercet.dev/tercet/compat/internal/peers"
 	"tercet.dev/tercet/compat/internal/pubsub"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -127,8 +128,11 @@ func (s *Server) publish(shard bool, channel, message []byte) int {
 	return n
 }
 
-// received takes a message that was published on another node.
+// received handles another node's broadcast.
 func (s *Server) received(payload []byte) []byte {
+	if peers.IsRequest(payload) {
+		return s.peers.Serve(payload)
+	}
 	if len(payload) > 0 && payload[0] >= scriptStore {
 		return s.scripts.received(payload)
 	}

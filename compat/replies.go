@@ -56,6 +56,7 @@ func (c *conn) emit() {
 		c.w.B = c.w.B[:0]
 		return
 	}
+	c.delayed.due = true
 	c.mu.Lock()
 	if len(c.queue) == c.head {
 		if len(c.out.B) == 0 && len(c.w.B) > outFree {

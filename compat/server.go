@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"tercet.dev/tercet/compat/acl"
+	"tercet.dev/tercet/compat/internal/peers"
 	"tercet.dev/tercet/compat/internal/proxy"
 	"tercet.dev/tercet/compat/internal/pubsub"
 )
@@ -142,6 +143,7 @@ type Server struct {
 	wholesMax      int64
 	clients        clients
 	bus            *pubsub.Bus
+	peers          peers.Group
 	scripts        *scriptRunner
 	trackers       trackers
 	blocked        atomic.Int64
@@ -205,6 +207,10 @@ func New(o Options) (*Server, error) {
 	s.staged, s.wholes = semaphore.NewWeighted(stagedMax), semaphore.NewWeighted(s.wholesMax)
 	s.clients.init()
 	s.bus = pubsub.NewBus()
+	s.peers.Transport, _ = o.Backend.(peers.Transport)
+	s.peers.Handlers = map[peers.Op]peers.Handler{
+		peers.ReloadUsers: s.serveReloadUsers,
+	}
 	s.scripts = newScriptRunner(s)
 	if o.UsersFrom != "" {
 		s.users.Replace(o.Users, true)

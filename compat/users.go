@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/acl"
+	"tercet.dev/tercet/compat/internal/peers"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -94,13 +95,18 @@ func (s *Server) setUsers(users []*acl.User) {
 	}
 }
 
-// cutOff closes the connections of users that are gone, who are nil here, and of those that hear channels which were taken from
-// them. Who sends a command would notice; who listens or waits does not.
+// cutOff applies changed rules to clients that send no commands. It revokes blocking commands, and disconnects deleted users, who are
+// nil here, and subscribers to channels that were revoked.
 func (s *Server) cutOff(changed map[string]*acl.User) {
 	for _, c := range s.clients.list() {
-		if u, ok := changed[c.desc.userName()]; ok && u == nil && !c.changesUsers.Load() {
+		u, ok := changed[c.desc.userName()]
+		if !ok {
+			continue
+		}
+		if u == nil && !c.changesUsers.Load() {
 			c.kill("user deleted")
 		}
+		c.revoke(u)
 	}
 	for _, c := range s.outdated(changed) {
 		if !c.changesUsers.Load() {
@@ -193,10 +199,36 @@ func (s *Server) changeUser(ctx context.Context, name string, change userChange)
 	if _, err := changeUser(ctx, s.backend, name, change); err != nil {
 		return errorText(err)
 	}
-	if err := s.loadUsers(ctx); err != nil {
+	if err := s.enforceUsers(ctx); err != nil {
 		return errorText(err)
 	}
 	return ""
+}
+
+// enforceUsers puts the stored users in force on this node, and returns once the blocking commands that they forbid have ended.
+func (s *Server) enforceUsers(ctx context.Context) error {
+	if s.opts.UsersFrom == "" {
+		if err := s.loadUsers(ctx); err != nil {
+			return err
+		}
+	}
+	s.awaitRevoked(ctx)
+	return nil
+}
+
+// serveReloadUsers is the handler of peers.ReloadUsers.
+func (s *Server) serveReloadUsers([][]byte) []peers.Item {
+	ctx, cancel := s.untilClosing(peers.Timeout)
+	defer cancel()
+	_ = s.enforceUsers(ctx) // watchUsers tries again
+	return nil
+}
+
+// announceUsers has the other nodes enforce a change of users. One that is unreachable does so when it applies the change.
+func announceUsers(b UserDocuments) {
+	if others, ok := b.(peers.Transport); ok {
+		_, _ = (&peers.Group{Transport: others}).Others(peers.ReloadUsers) // it has no arguments that could be too large
+	}
 }
 
 // UserDocuments is what keeping users needs of a node. *raft.Node is one.
@@ -247,6 +279,7 @@ func changeUser(ctx context.Context, b UserDocuments, name string, change userCh
 		case reply.Code != errs.OK:
 			return nil, errs.Of(reply.Code)
 		}
+		announceUsers(b)
 		return next, nil
 	}
 }
@@ -260,7 +293,7 @@ func (s *Server) deleteUser(ctx context.Context, name string) (bool, string) {
 	if !gone {
 		return false, ""
 	}
-	if err := s.loadUsers(ctx); err != nil {
+	if err := s.enforceUsers(ctx); err != nil {
 		return false, errorText(err)
 	}
 	return true, ""
@@ -278,6 +311,7 @@ func deleteUser(ctx context.Context, b UserDocuments, name string) (bool, error)
 	case reply.Code != errs.OK:
 		return false, errs.Of(reply.Code)
 	}
+	announceUsers(b)
 	return true, nil
 }
 

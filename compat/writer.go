@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"os"
+	"sync/atomic"
 	"time"
 )
 
@@ -112,5 +113,42 @@ func (c *conn) flush() {
 	select {
 	case c.wake <- struct{}{}:
 	default:
+	}
+}
+
+// flushDelay is how long a finished reply may be held back to share a write with later replies of its pipeline.
+const flushDelay = time.Millisecond
+
+// delayedFlush sends finished replies after flushDelay, whatever the next command of the pipeline waits for. It belongs to the reader.
+type delayedFlush struct {
+	// due is set when there is a reply that the writer has not been woken for.
+	due   bool
+	timer *time.Timer
+	armed atomic.Bool
+}
+
+// start is called before each command.
+func (d *delayedFlush) start(c *conn) {
+	if !d.due {
+		return
+	}
+	d.due = false
+	switch {
+	case d.armed.Swap(true):
+	case d.timer != nil:
+		d.timer.Reset(flushDelay)
+	default:
+		d.timer = time.AfterFunc(flushDelay, func() {
+			d.armed.Store(false)
+			c.flush()
+		})
+	}
+}
+
+// cancel is called before the reader flushes by itself.
+func (d *delayedFlush) cancel() {
+	d.due = false
+	if d.armed.Load() && d.timer.Stop() {
+		d.armed.Store(false)
 	}
 }

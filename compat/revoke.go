@@ -1,0 +1,82 @@
+package compat
+
+import (
+	"context"
+
+	"tercet.dev/tercet/compat/acl"
+	"tercet.dev/tercet/compat/command"
+)
+
+// grant is the permission under which a blocking command runs. A change of the user's rules revokes it, which ends the wait.
+type grant struct {
+	spec *command.Spec
+	// args is a copy, because reading ahead moves the reader's buffer.
+	args [][]byte
+	// revoked is closed once verdict and object say what is denied.
+	revoked chan struct{}
+	verdict acl.Verdict
+	object  string
+	// released is closed when the command has its outcome.
+	released chan struct{}
+}
+
+// runBlocking runs a command that may wait, for as long as the user may run it.
+func (c *conn) runBlocking(spec *command.Spec, args [][]byte, op *operation, run func(*operation)) {
+	g := &grant{spec: spec, args: cloneArgs(args), revoked: make(chan struct{}), released: make(chan struct{})}
+	c.mu.Lock()
+	c.grant = g
+	c.mu.Unlock()
+	defer func() {
+		c.mu.Lock()
+		c.grant = nil
+		c.mu.Unlock()
+		close(g.released)
+	}()
+	if !c.settle() {
+		return
+	}
+	// A change since the check in dispatch may not have seen the grant.
+	if rev := c.s.usersRev.Load(); rev != c.usersRev {
+		if !c.refreshUser(rev) {
+			return
+		}
+		if text := c.permission(spec, args); text != "" {
+			c.reject(spec, text)
+			return
+		}
+	}
+	run(op)
+}
+
+// revoke ends the client's blocking command unless u, which is nil for a deleted user, may run it.
+func (c *conn) revoke(u *acl.User) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	g := c.grant
+	if g == nil || closed(g.revoked) {
+		return
+	}
+	g.verdict, g.object = acl.DeniedCommand, g.spec.Name
+	if u != nil {
+		g.verdict, g.object = c.s.verdict(u, g.spec, g.args, g.spec.Keys(nil, g.args))
+	}
+	if g.verdict != acl.Allowed {
+		close(g.revoked)
+	}
+}
+
+// awaitRevoked waits until no revoked command of this node can take anything any more.
+func (s *Server) awaitRevoked(ctx context.Context) {
+	for _, c := range s.clients.list() {
+		c.mu.Lock()
+		g := c.grant
+		c.mu.Unlock()
+		if g != nil && closed(g.revoked) {
+			select {
+			case <-g.released:
+			case <-ctx.Done():
+				return
+			}
+		}
+	}
+}
