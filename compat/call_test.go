@@ -80,7 +80,7 @@ func TestTableCommandLimitsAndRules(t *testing.T) {
 	_, addr := nodeServer(t)
 	c, cache := dial(t, addr), dial(t, addr)
 	large := strings.Repeat("x", 2<<20)
-	c.want("SETRANGE k 3145728 x", "-ERR string exceeds maximum allowed size (3 MiB)")
+	c.want("SETRANGE k 67108864 x", "-ERR string exceeds maximum allowed size (64 MiB)")
 	c.wantLarge("a large value", c.do("SETNX", "k", large), ":1")
 	c.want("MGET"+strings.Repeat(" k", 40), "-ERR the reply would be larger than 32 MiB: read less at a time")
 	cache.do("HELLO", "3")

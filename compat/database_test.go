@@ -201,7 +201,6 @@ func TestBulkWrites(t *testing.T) {
 	}
 	c.wantLarge("the last job", c.do("HGET", "job:499", "data"), bulk(job))
 	largest := strings.Repeat("x", kv.StringBytesMax)
-	c.wantLarge("too large an element", c.do("RPUSH", "k", "a", largest+"x"), "-ERR string exceeds maximum allowed size (3 MiB)")
 	c.wantLarge("the largest element", c.do("RPUSH", "k", largest), ":1")
 	c.wantLarge("its pop", c.do("BRPOP", "k", "0"), "*2|$1|k|"+bulk(largest))
 	c.wantLarge("too large a write", c.do(append([]string{"RPUSH", "k"}, slices.Repeat([]string{largest}, 11)...)...), "-ERR the write is larger than 32 MiB: split it")

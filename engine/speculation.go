@@ -76,7 +76,7 @@ func (e *Engine) Speculate(now Stamp) *Speculation {
 	defer e.mu.RUnlock()
 	s.now = Stamp{Cluster: max(now.Cluster, e.stamp.Cluster), Wall: max(now.Wall, e.stamp.Wall)}
 	s.overlay = kv.Keyspace{Rows: s.rows, Streams: (*overlayStreams)(s), Now: s.now.Cluster, Wall: s.now.Wall, Version: math.MaxInt64,
-		Room: limits.ScriptMemoryBytesMax / 4, OnRead: s.read, OnChange: s.changed, Level: e.level}
+		Room: limits.ScriptMemoryBytesMax / 4, OnRead: s.read, OnChange: s.changed, Level: e.level, InScript: true}
 	s.hash = e.rows.Hash
 	e.speculation.Store(s)
 	return s

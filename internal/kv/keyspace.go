@@ -47,6 +47,8 @@ type Keyspace struct {
 	Version uint64
 	// Seed determines the choices of SPOP and the other random commands, together with the key's contents.
 	Seed uint64
+	// InScript is set while a script calls the command. SORT then orders a set even if BY names a constant.
+	InScript bool
 	// Room bounds the size of a reply. A command whose reply does not fit fails with errs.ReplyTooLarge and changes nothing.
 	Room int
 	// OnRead, if set, is called for each key that a command looks up, whether or not it exists or changes.
@@ -81,8 +83,8 @@ func (k *Keyspace) Run(cmd *Command, args [][]byte) (reply Value, err error) {
 			return Null, err
 		}
 	}
-	if cmd.Stores() && slices.ContainsFunc(args, func(arg []byte) bool { return len(arg) > StringBytesMax }) {
-		return Error(errTooLong), nil // an element that no reply can hold could never be popped
+	if cmd.Stores() && slices.ContainsFunc(args, func(arg []byte) bool { return len(arg) > ValueBytesMax(k.Level) }) {
+		return Error(k.errTooLong()), nil // an element that no reply can hold could never be popped
 	}
 	return k.guard(func() Value { return cmd.Run(k, args) })
 }

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"cmp"
 	"slices"
+
+	"tercet.dev/tercet/internal/feature"
 )
 
 // sortOptions are the options of SORT.
@@ -55,7 +57,7 @@ func cmdSort(mayStore bool) func(*Keyspace, [][]byte) Value {
 		o := parseSortOptions(args[2:], mayStore)
 		source := k.open(args[1])
 		items := k.sortItems(source)
-		if o.unsorted && source.kind == KindSet && o.stores {
+		if o.unsorted && source.kind == KindSet && (o.stores || k.InScript && k.Level >= feature.Level4) {
 			o.unsorted, o.alpha, o.by = false, true, nil
 		}
 		if !o.unsorted {

@@ -7,15 +7,26 @@ import (
 	"slices"
 	"strconv"
 
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 )
 
 // A string is the body of its header up to inlineBytes. A longer one has a row of its own, and the body is its length.
 
-// StringBytesMax bounds a string or an element, so that it fits in a reply.
+// StringBytesMax bounds a string or an element at feature level 3, so that it fits in a reply.
 const StringBytesMax = limits.ValueBytesMax
 
-var errTooLong = "ERR string exceeds maximum allowed size (" + strconv.Itoa(StringBytesMax>>20) + " MiB)"
+// ValueBytesMax returns the bound on a string or an element at a feature level.
+func ValueBytesMax(level uint32) int {
+	if level < feature.Level4 {
+		return StringBytesMax
+	}
+	return limits.LargeValueBytesMax
+}
+
+func (k *Keyspace) errTooLong() string {
+	return "ERR string exceeds maximum allowed size (" + strconv.Itoa(ValueBytesMax(k.Level)>>20) + " MiB)"
+}
 
 func stringRow(o *object) []byte { return append(o.prefix(1), subString) }
 
@@ -65,9 +76,9 @@ func (k *Keyspace) stringReply(o *object) Value {
 	return k.bulk(k.stringOf(o))
 }
 
-func checkStringLen(offset int64, n int) {
-	if offset > int64(StringBytesMax-n) {
-		fail(errTooLong)
+func (k *Keyspace) checkStringLen(offset int64, n int) {
+	if offset > int64(ValueBytesMax(k.Level)-n) {
+		fail(k.errTooLong())
 	}
 }
 
@@ -234,7 +245,7 @@ func cmdStrLen(k *Keyspace, args [][]byte) Value {
 
 func cmdAppend(k *Keyspace, args [][]byte) Value {
 	o := k.openAs(args[1], KindString)
-	checkStringLen(int64(stringLen(o)), len(args[2]))
+	k.checkStringLen(int64(stringLen(o)), len(args[2]))
 	value := slices.Concat(k.stringOf(o), args[2])
 	k.putString(o, value, o.expiry)
 	return Int(len(value))
@@ -263,7 +274,7 @@ func cmdSetRange(k *Keyspace, args [][]byte) Value {
 	if len(args[3]) == 0 {
 		return Int(stringLen(o))
 	}
-	checkStringLen(offset, len(args[3]))
+	k.checkStringLen(offset, len(args[3]))
 	value := make([]byte, max(stringLen(o), int(offset)+len(args[3])))
 	copy(value, k.stringOf(o))
 	copy(value[offset:], args[3])

@@ -102,7 +102,9 @@ const (
 	TopicsMax = 1_000_000
 	// ConsumersPerGroupMax bounds the Valkey consumers of one group.
 	ConsumersPerGroupMax = 100_000
-	// ValueBytesMax bounds a Valkey string, list element, member, hash field or hash value.
+	// LargeValueBytesMax bounds a Valkey string, list element, member, hash field or hash value from feature level 4.
+	LargeValueBytesMax = 64 << 20
+	// ValueBytesMax is that bound at feature level 3.
 	ValueBytesMax = 3 << 20
 	// BulkWriteBytesMax bounds a write to a Valkey string, hash, list, set or sorted set, and a transaction without XADD.
 	BulkWriteBytesMax = 32 << 20
