@@ -1,4 +1,4 @@
-// Package frameworks runs BullMQ, Asynq, Celery, RQ and Sidekiq, unmodified, against three real nodes.
+// Package frameworks runs BullMQ, Bull, Asynq, Celery, RQ and Sidekiq, unmodified, against three real nodes.
 //
 // Each framework has a driver in its own language, which connects to $VALKEY_URL and has two roles:
 //

@@ -13,7 +13,7 @@ func TestDocumentedLines(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for language, pattern := range map[string]string{"js": "bullmq/driver.js", "go": "asynq/*.go", "python": "python/*.py", "ruby": "sidekiq/*.rb"} {
+	for language, pattern := range map[string]string{"js": "bullmq/*.js", "go": "asynq/*.go", "python": "python/*.py", "ruby": "sidekiq/*.rb"} {
 		var source []byte
 		files, _ := filepath.Glob(pattern)
 		for _, file := range files {

@@ -66,6 +66,10 @@ var frameworks = []framework{
 		harness.InstallPackages(tb, "bullmq")
 		return roles("node", "bullmq/driver.js")
 	}},
+	{name: "Bull", commands: func(tb testing.TB, _ int) (producer, worker []string) {
+		harness.InstallPackages(tb, "bullmq")
+		return roles("node", "bullmq/bull.js")
+	}},
 }
 
 // output runs a command to its end.

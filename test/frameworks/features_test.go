@@ -66,6 +66,22 @@ func TestFeatures(t *testing.T) {
 	}
 }
 
+// TestBullConcurrency: Bull pipelines one blocking pop per idle handler on a single connection. A job must start while the pops behind
+// its own still wait, which here they do for ever.
+func TestBullConcurrency(t *testing.T) {
+	t.Parallel()
+	leader, follower := addresses(t)
+	bull := frameworks[slices.IndexFunc(frameworks, func(f framework) bool { return f.name == "Bull" })]
+	d := startDrivers(t, bull, url(leader, 0), url(follower, 0), 10)
+	d.env = append(d.env, "DRAIN_DELAY=0")
+	d.superviseWorkers()
+	for _, name := range []string{"1", "2", "3"} {
+		d.await("a blocked worker", func() bool { return strings.Contains(ask(follower, "INFO", "clients"), "blocked_clients:1") })
+		d.add(name)
+		d.await("job "+name, func() bool { return d.events["ran "+name] > 0 })
+	}
+}
+
 func TestRedisPyLock(t *testing.T) {
 	t.Parallel()
 	leader, follower := addresses(t)
