@@ -268,25 +268,13 @@ func TestBlocking(t *testing.T) {
 func TestOneWaiterEach(t *testing.T) {
 	node := servertest.Nodes(t, 1)[0]
 	_, addr := start(t, Options{Backend: node})
-	parked := func() (n int) {
-		families, err := node.Gatherer().Gather()
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, f := range families {
-			if f.GetName() == "tercet_receives_parked" {
-				n = int(f.Metric[0].GetGauge().GetValue())
-			}
-		}
-		return n
-	}
 	c := dial(t, addr)
 	c.want("XGROUP CREATE k g $ MKSTREAM", "+OK")
 	var waiting []*client
 	for i := range 5 {
 		w := dial(t, addr)
 		w.send("XREADGROUP", "GROUP", "g", fmt.Sprint("c", i), "COUNT", "1", "BLOCK", "0", "STREAMS", "k", ">")
-		waitFor(t, "the client to stand in the line", func() bool { return parked() == i+1 })
+		waitFor(t, "the client to stand in the line", func() bool { return parkedOn(t, node) == i+1 })
 		waiting = append(waiting, w)
 	}
 	for i, w := range waiting {

@@ -121,3 +121,39 @@ func TestPopOfDisconnectedClientIsUndone(t *testing.T) {
 		waitFor(t, x.pop+" to be undone", func() bool { return s.blocked.Load() == 0 && c.do(strings.Fields(x.read)...) == x.undone })
 	}
 }
+
+// TestBlockedPopSurvivesAnotherType: a pop that shares the entry of a push goes on waiting if the key holds another type by then.
+func TestBlockedPopSurvivesAnotherType(t *testing.T) {
+	node := servertest.Nodes(t, 1)[0]
+	s, addr := start(t, Options{Backend: node})
+	b, c := dial(t, addr), dial(t, addr)
+	for _, x := range popCases {
+		c.do("DEL", "k", "to")
+		b.blockOn(s, 1, x.pop)
+		waitFor(t, "the pop to reach the leader", func() bool { return parkedOn(t, node) == 1 })
+		c.check([][2]string{
+			{"DEL k", ":0"}, {"DEL k", ":0"}, // the leader checks the types of a new pop's keys between entries
+			{"MULTI", "+OK"}, {x.push, "+QUEUED"}, {"DEL k", "+QUEUED"}, {"SET k string", "+QUEUED"}, {"EXEC", "*3|…"},
+			{x.push, "-" + errWrongType}, {x.pop, "-" + errWrongType}, {"DEL k", ":1"}, {x.push, ":…"},
+		})
+		b.wantReply(x.pop, x.reply)
+	}
+	c.check([][2]string{{"DEL k", ":…"}, {"SET to string", "+OK"}})
+	b.blockOn(s, 1, "BLMOVE k to LEFT LEFT 0")
+	c.want("RPUSH k a", ":1")
+	b.wantReply("BLMOVE to a string", "-"+errWrongType)
+}
+
+// parkedOn returns how many commands wait on the leader.
+func parkedOn(t *testing.T, node *raft.Node) (n int) {
+	families, err := node.Gatherer().Gather()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, f := range families {
+		if f.GetName() == "tercet_receives_parked" {
+			n = int(f.Metric[0].GetGauge().GetValue())
+		}
+	}
+	return n
+}

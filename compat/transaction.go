@@ -308,10 +308,7 @@ func cmdWatch(c *conn, a [][]byte) {
 		c.w.Error(errRemembered)
 		return
 	}
-	readOnly := c.readOnly
-	c.readOnly = false // a version must not be a stale one
-	answer, err := c.read(&engine.Query{Kind: engine.QueryKeys, Stream: &engine.StreamQuery{Keys: keys}})
-	c.readOnly = readOnly
+	answer, err := c.readVersions(keys)
 	if err != nil {
 		c.w.Error(errorText(err))
 		return

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 )
 
@@ -11,7 +12,8 @@ import (
 const CmdBlockingCall Kind = 90
 
 // BlockingCall is a Call of BLPOP or another blocking command. The engine never waits. If the command finds nothing, the result is
-// Parked and is not recorded, so the leader can propose it again under the same number.
+// Parked and is not recorded, so the leader can propose it again under the same number. From feature level 4, so is a WRONGTYPE error
+// while none of the keys has elements. That result keeps its reply, and the leader decides whether the client gets it or goes on waiting.
 type BlockingCall struct{ Call }
 
 // Kind implements Command.
@@ -31,10 +33,30 @@ func (e *Engine) applyBlockingCall(c *BlockingCall, res *Result) error {
 	if err := e.applyCall(&c.Call, res); err != nil || res.Code != errs.OK {
 		return err
 	}
-	if reply := (kv.Value{Type: kv.Type(res.Stream.Value[0])}); reply.IsNull() {
+	switch reply := (kv.Value{Type: kv.Type(res.Stream.Value[0])}); {
+	case reply.IsNull():
 		res.Stream, res.Parked = nil, true
+	case reply.Type == kv.TypeError && e.level >= feature.Level4:
+		res.Parked = e.onlyWrongTypes(c)
 	}
 	return nil
+}
+
+// onlyWrongTypes reports whether some key of a pop holds another type, and none has elements for it.
+func (e *Engine) onlyWrongTypes(c *BlockingCall) (wrong bool) {
+	row := kv.Lookup(c.Args[0])
+	if row.Awaits == kv.KindNone {
+		return false
+	}
+	names, _ := row.Wait(c.Args)
+	for _, name := range names {
+		kind := e.stat(kv.Qualify(int(c.DB), name), e.stamp.Cluster).Kind
+		if kind == row.Awaits {
+			return false
+		}
+		wrong = wrong || kind != kv.KindNone
+	}
+	return wrong
 }
 
 // PopKey is a list or a sorted set that blocking pops wait for.

@@ -547,6 +547,9 @@ type KeyInfo struct {
 	Version uint64
 }
 
+// Expired reports whether the key has expired and is still stored. Its deletion will change its Version.
+func (k *KeyInfo) Expired() bool { return k.Version&lapsedVersion != 0 }
+
 // StreamInfo is XINFO STREAM.
 type StreamInfo struct {
 	Length                uint64

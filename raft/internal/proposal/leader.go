@@ -184,8 +184,8 @@ func (l *Leader) Settle(b *Batch, index, term uint64, results []engine.Result) e
 	ended := b.ops[:0]
 	for i, o := range b.ops {
 		o.reply.Result, o.reply.Index, o.reply.Term = results[i], index, term
-		if o.popKeys != nil && !o.reply.Parked {
-			l.coal.pops.remove(o)
+		if o.popKeys != nil {
+			l.coal.pops.settle(o)
 		}
 		switch {
 		case o.reply.Parked && o.kind != engine.CmdScriptEffects:

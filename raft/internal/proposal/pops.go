@@ -54,6 +54,8 @@ type popLine struct {
 type popState struct {
 	park     parkState
 	canceled bool
+	// blocked is set once the pop is past the check of its keys' types.
+	blocked bool
 	// entry is the entry that it was last taken into.
 	entry uint64
 	timer *time.Timer
@@ -126,6 +128,21 @@ func (p *pops) removeLocked(o *op) {
 	p.size.Add(-1)
 }
 
+// settle is called with the result of a pop's entry. A WRONGTYPE error that the engine has marked as Parked ends a new pop, and one
+// that was already waiting continues to.
+func (p *pops) settle(o *op) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if o.reply.Parked && o.reply.Stream != nil && !o.pop.blocked && time.Since(o.since) <= newPopAge {
+		o.reply.Parked = false
+	}
+	if o.reply.Parked {
+		o.pop.blocked = true
+	} else {
+		p.removeLocked(o)
+	}
+}
+
 // remove is called for a pop that was taken and has its outcome.
 func (p *pops) remove(o *op) {
 	p.mu.Lock()
@@ -193,7 +210,11 @@ func (p *pops) take(ride []*op) ([]*op, error) {
 	}
 	for _, o := range arrived {
 		wrongType := func(key engine.PopKey) bool { return p.lines[key].wrongType }
-		if o.pop.park != waiting || !slices.ContainsFunc(o.popKeys, wrongType) || time.Since(o.since) > newPopAge {
+		if o.pop.park != waiting {
+			continue
+		}
+		if !slices.ContainsFunc(o.popKeys, wrongType) || time.Since(o.since) > newPopAge {
+			o.pop.blocked = true
 			continue
 		}
 		if p.rideLocked(o) {

@@ -1,0 +1,40 @@
+package compat
+
+import (
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/raft"
+)
+
+// watchRounds bounds how often WATCH deletes expired keys. After that it uses their versions as they are, and EXEC may abort needlessly.
+const watchRounds = 4
+
+// readVersions returns the current versions of keys for WATCH. It first deletes those that have expired and are still stored, because
+// their deletion would later count as a change.
+func (c *conn) readVersions(keys []string) (engine.Answer, error) {
+	readOnly := c.readOnly
+	c.readOnly = false // a version must not be a stale one
+	defer func() { c.readOnly = readOnly }()
+	for round := 0; ; round++ {
+		answer, err := c.read(&engine.Query{Kind: engine.QueryKeys, Stream: &engine.StreamQuery{Keys: keys}})
+		if err != nil || round == watchRounds {
+			return answer, err
+		}
+		del := &engine.KeyDelete{}
+		exec := engine.Exec{Ops: []engine.ExecOp{{Command: del}}}
+		for i, k := range answer.Stream.Keys {
+			if k.Expired() {
+				del.Keys = append(del.Keys, keys[i])
+				exec.Watches = append(exec.Watches, engine.Watch{Key: keys[i], Version: k.Version})
+			}
+		}
+		if len(del.Keys) == 0 {
+			return answer, nil
+		}
+		ctx, cancel := c.requestContext()
+		_, err = c.s.backend.Propose(ctx, raft.Proposal{Command: exec.AppendTo(nil), Require: raft.Majority})
+		cancel()
+		if err != nil {
+			return answer, nil //nolint:nilerr // the versions are valid without the deletion
+		}
+	}
+}
