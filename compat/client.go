@@ -47,6 +47,7 @@ func cmdReset(c *conn, _ [][]byte) {
 	c.unsubscribeAll()
 	c.subs = nil
 	c.endTracking()
+	c.endMonitor()
 	c.noReply, c.skipReply, c.readOnly, c.asking = false, false, false, false
 	c.w.V3 = false
 	c.selectDB(0)

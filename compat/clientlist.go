@@ -1,7 +1,9 @@
 package compat
 
 import (
+	"encoding/binary"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
@@ -9,7 +11,9 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/peers"
 	"tercet.dev/tercet/compat/resp"
+	"tercet.dev/tercet/internal/codec"
 )
 
 // description is what others may look at: CLIENT LIST, ACL LOG.
@@ -31,6 +35,7 @@ type description struct {
 	qbuf        int
 	flags       string
 	redirect    int64 // of tracking, -1 without
+	monitor     bool
 	noEvict     bool
 	noTouch     bool
 	initialized bool
@@ -62,6 +67,9 @@ func (c *conn) line() string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	flags := ""
+	if d.monitor {
+		flags += "O"
+	}
 	if d.sub+d.psub+d.ssub > 0 {
 		flags += "P"
 	}
@@ -103,19 +111,19 @@ func sortByID(list []*conn) []*conn {
 
 // clientFilter chooses clients, for LIST and KILL.
 type clientFilter struct {
-	ids             []uint64
-	addr, laddr     string
-	user            string
-	kind            string
-	skipMe          bool
-	hasUser, hasIDs bool
-	maxAge          int64
+	ids                      []uint64
+	addr, laddr              string
+	user                     string
+	kind                     string
+	skipMe                   bool
+	hasUser, hasIDs, hasAddr bool
+	maxAge                   int64
 }
 
-// parseFilter reads the filters from args[from:]. It writes the error and reports false when they are wrong.
-func (c *conn) parseFilter(a [][]byte, from int, kill bool) (clientFilter, bool) {
+// parseFilter reads filters, or returns the error.
+func (s *Server) parseFilter(a [][]byte, kill bool) (clientFilter, string) {
 	f := clientFilter{skipMe: kill}
-	for i := from; i < len(a); {
+	for i := 0; i < len(a); {
 		more := i+1 < len(a)
 		switch word := lower(a[i]); {
 		case word == "id" && more:
@@ -126,8 +134,7 @@ func (c *conn) parseFilter(a [][]byte, from int, kill bool) (clientFilter, bool)
 					break // the next filter
 				}
 				if n < 1 {
-					c.w.Error("ERR client-id should be greater than 0")
-					return f, false
+					return f, "ERR client-id should be greater than 0"
 				}
 				f.ids = append(f.ids, uint64(n))
 			}
@@ -137,28 +144,24 @@ func (c *conn) parseFilter(a [][]byte, from int, kill bool) (clientFilter, bool)
 			switch f.kind {
 			case "normal", "pubsub", "master", "primary", "replica", "slave":
 			default:
-				c.w.Error("ERR Unknown client type '" + string(a[i+1]) + "'")
-				return f, false
+				return f, "ERR Unknown client type '" + string(a[i+1]) + "'"
 			}
 		case word == "addr" && more:
-			f.addr = string(a[i+1])
+			f.hasAddr, f.addr = true, string(a[i+1])
 		case word == "laddr" && more:
 			f.laddr = string(a[i+1])
 		case word == "user" && more:
 			f.hasUser, f.user = true, string(a[i+1])
-			if c.s.users.Get(f.user) == nil {
-				c.w.Error("ERR No such user '" + f.user + "'")
-				return f, false
+			if s.users.Get(f.user) == nil {
+				return f, "ERR No such user '" + f.user + "'"
 			}
 		case word == "maxage" && more:
 			n, ok := resp.ParseInt(a[i+1])
 			if !ok {
-				c.w.Error("ERR maxage is not an integer or out of range")
-				return f, false
+				return f, "ERR maxage is not an integer or out of range"
 			}
 			if n < 1 {
-				c.w.Error("ERR maxage should be greater than 0")
-				return f, false
+				return f, "ERR maxage should be greater than 0"
 			}
 			f.maxAge = n
 		case word == "skipme" && more:
@@ -168,20 +171,18 @@ func (c *conn) parseFilter(a [][]byte, from int, kill bool) (clientFilter, bool)
 			case "no":
 				f.skipMe = false
 			default:
-				c.w.Error("ERR syntax error")
-				return f, false
+				return f, "ERR syntax error"
 			}
 		default:
-			c.w.Error("ERR syntax error")
-			return f, false
+			return f, "ERR syntax error"
 		}
 		i += 2
 	}
-	return f, true
+	return f, ""
 }
 
-// matches reports whether k is one of those that me asks for.
-func (f *clientFilter) matches(me, k *conn) bool {
+// matches reports whether k is one of those that the client with the ID me asks for.
+func (f *clientFilter) matches(me uint64, k *conn) bool {
 	k.desc.mu.Lock()
 	user, subs := k.desc.user, k.desc.sub+k.desc.psub+k.desc.ssub
 	k.desc.mu.Unlock()
@@ -190,9 +191,9 @@ func (f *clientFilter) matches(me, k *conn) bool {
 		kind = "pubsub"
 	}
 	switch {
-	case f.skipMe && k == me,
+	case f.skipMe && k.id == me,
 		f.hasIDs && !slices.Contains(f.ids, k.id),
-		f.addr != "" && f.addr != k.nc.RemoteAddr().String(),
+		f.hasAddr && f.addr != k.nc.RemoteAddr().String(),
 		f.laddr != "" && f.laddr != k.nc.LocalAddr().String(),
 		f.hasUser && f.user != user,
 		f.kind != "" && f.kind != kind,
@@ -202,56 +203,85 @@ func (f *clientFilter) matches(me, k *conn) bool {
 	return true
 }
 
+// idKey encodes a client's ID so that it sorts.
+func idKey(id uint64) []byte { return binary.BigEndian.AppendUint64(nil, id) }
+
+// onClients runs peers.ListClients or peers.KillClients with filters. If they are wrong, it writes the error and reports false.
+func (c *conn) onClients(op peers.Op, filters [][]byte) ([]peers.Item, bool) {
+	if _, text := c.s.parseFilter(filters, false); text != "" {
+		c.w.Error(text)
+		return nil, false
+	}
+	return c.gather(op, append([][]byte{idKey(c.id)}, filters...)...)
+}
+
+// matchingClients returns this node's clients for a request of onClients, and the ID of the client that sent it.
+func (s *Server) matchingClients(args [][]byte, kill bool) (list []*conn, sender uint64) {
+	if len(args) == 0 || len(args[0]) != 8 {
+		return nil, 0
+	}
+	sender = binary.BigEndian.Uint64(args[0])
+	f, text := s.parseFilter(args[1:], kill)
+	if text != "" {
+		return nil, sender
+	}
+	return slices.DeleteFunc(s.clients.list(), func(k *conn) bool { return !f.matches(sender, k) }), sender
+}
+
+func (s *Server) serveListClients(args [][]byte) (lines []peers.Item) {
+	list, _ := s.matchingClients(args, false)
+	for _, k := range list {
+		lines = append(lines, peers.Item{Key: string(idKey(k.id)), Value: k.line()})
+	}
+	return lines
+}
+
+// serveKillClients leaves it to the sender to close its own connection, after the reply.
+func (s *Server) serveKillClients(args [][]byte) (killed []peers.Item) {
+	list, sender := s.matchingClients(args, true)
+	for _, k := range list {
+		if k.id != sender {
+			k.kill("killed")
+		}
+		killed = append(killed, peers.Item{Key: string(idKey(k.id))})
+	}
+	return killed
+}
+
 func cmdClientList(c *conn, a [][]byte) {
-	f, ok := c.parseFilter(a, 2, false)
+	lines, ok := c.onClients(peers.ListClients, a[2:])
 	if !ok {
 		return
 	}
 	var b strings.Builder
-	for _, k := range c.s.clients.list() {
-		if f.matches(c, k) {
-			b.WriteString(k.line())
-			b.WriteByte('\n')
-		}
+	for _, line := range lines {
+		b.WriteString(line.Value)
+		b.WriteByte('\n')
 	}
 	c.w.Verbatim(b.String())
 }
 
 func cmdClientKill(c *conn, a [][]byte) {
-	if len(a) == 3 {
-		addr := string(a[2])
-		for _, k := range c.s.clients.list() {
-			if k.nc.RemoteAddr().String() == addr {
-				c.w.OK()
-				c.killClient(k)
-				return
-			}
-		}
+	filters, byAddress := a[2:], len(a) == 3
+	if byAddress {
+		filters = [][]byte{[]byte("addr"), a[2], []byte("skipme"), []byte("no")}
+	}
+	killed, ok := c.onClients(peers.KillClients, filters)
+	switch {
+	case !ok:
+	case !byAddress:
+		c.w.Int(int64(len(killed)))
+	case len(killed) == 0:
 		c.w.Error("ERR No such client")
-		return
+	default:
+		c.w.OK()
 	}
-	f, ok := c.parseFilter(a, 2, true)
-	if !ok {
-		return
-	}
-	n := 0
-	for _, k := range c.s.clients.list() {
-		if f.matches(c, k) {
-			n++
-			defer c.killClient(k)
+	if slices.Contains(killed, peers.Item{Key: string(idKey(c.id))}) {
+		if !c.inExec {
+			c.emit()
 		}
-	}
-	c.w.Int(int64(n))
-}
-
-// killClient closes a client; this one after its reply.
-func (c *conn) killClient(k *conn) {
-	if k == c {
-		c.emit()
 		c.finish("killed")
-		return
 	}
-	k.kill("killed")
 }
 
 func cmdClientUnblock(c *conn, a [][]byte) {
@@ -275,8 +305,23 @@ func cmdClientUnblock(c *conn, a [][]byte) {
 		c.w.Error("ERR value is not an integer or out of range")
 		return
 	}
-	k := c.s.clients.get(uint64(n))
-	c.w.Bool01(k != nil && k.unblock(unblock{withError}))
+	args := [][]byte{idKey(uint64(n)), codec.AppendBool(nil, withError)}
+	if c.s.clients.get(uint64(n)) != nil {
+		c.w.Int(int64(len(c.s.serveUnblockClient(args))))
+	} else if unblocked, ok := c.gather(peers.UnblockClient, args...); ok {
+		c.w.Bool01(len(unblocked) > 0)
+	}
+}
+
+// serveUnblockClient is the handler of peers.UnblockClient. Its arguments are an ID and whether the client gets an error.
+func (s *Server) serveUnblockClient(args [][]byte) []peers.Item {
+	if len(args) != 2 || len(args[0]) != 8 || len(args[1]) != 1 {
+		return nil
+	}
+	if k := s.clients.get(binary.BigEndian.Uint64(args[0])); k == nil || !k.unblock(unblock{args[1][0] != 0}) {
+		return nil
+	}
+	return []peers.Item{{Key: string(args[0])}}
 }
 
 // unblock ends a blocked read. It reports false when the client does not wait.
@@ -301,7 +346,16 @@ type clients struct {
 	byID map[uint64]*conn
 }
 
-func (k *clients) init() { k.byID = make(map[uint64]*conn) }
+// A node numbers its clients within one random block, so that an ID names one client of the cluster. IDs stay below 2^53, which
+// JavaScript can represent.
+const idBlocks, idsPerBlock = 900_000, 10_000_000_000
+
+func (k *clients) init(hasPeers bool) {
+	k.byID = make(map[uint64]*conn)
+	if hasPeers {
+		k.last = (1 + rand.Uint64N(idBlocks-1)) * idsPerBlock
+	}
+}
 
 func (k *clients) add(c *conn, limit int) bool {
 	k.mu.Lock()

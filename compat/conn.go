@@ -12,6 +12,7 @@ import (
 
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/monitor"
 	"tercet.dev/tercet/compat/internal/proxy"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
@@ -42,6 +43,7 @@ type conn struct {
 	asking        bool
 	tracking      tracking
 	subs          *subscriber
+	monitor       *monitor.Session
 	// skipReply and noReply are CLIENT REPLY's.
 	skipReply, noReply bool
 	capaStale          bool
@@ -233,7 +235,7 @@ func (c *conn) beforeRead() bool {
 		deadline = time.Now().Add(l.CommandTimeout)
 	case !c.authenticated, isTLS && !c.nc.(*tls.Conn).ConnectionState().HandshakeComplete:
 		deadline = c.since.Add(l.LoginTimeout)
-	case l.IdleTimeout > 0 && c.subs == nil:
+	case l.IdleTimeout > 0 && c.subs == nil && c.monitor == nil:
 		deadline = time.Now().Add(l.IdleTimeout)
 	}
 	c.mu.Lock()
@@ -282,6 +284,7 @@ func (c *conn) ended(err error) {
 func (c *conn) leave() {
 	c.sendRun()
 	c.unsubscribeAll()
+	c.endMonitor()
 	c.dropQueued()
 	c.endTracking()
 	c.unwatch()

@@ -106,6 +106,7 @@ func (c *conn) dispatch(args [][]byte) {
 			return
 		}
 	}
+	c.showMonitors(spec, args)
 	if c.multi != nil {
 		switch spec.Name {
 		case "exec", "discard", "quit", "reset", "multi", "watch":

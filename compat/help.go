@@ -39,7 +39,7 @@ var (
 		"INFO", "    Return information about the current client connection.",
 		"KILL <ip:port>", "    Kill connection made from <ip:port>.",
 		"KILL <option> <value> [<option> <value> [...]]", "    Kill connections by ADDR, LADDR, ID, TYPE, USER, MAXAGE, SKIPME.",
-		"LIST [options ...]", "    Return information about client connections of this node.",
+		"LIST [options ...]", "    Return information about the client connections of all nodes.",
 		"NO-EVICT (ON|OFF)", "    Accepted; clients are not evicted.",
 		"NO-TOUCH (ON|OFF)", "    Accepted; access times are not kept.",
 		"REPLY (ON|OFF|SKIP)", "    Control the replies sent to the current connection.",

@@ -140,6 +140,7 @@ func infoMemory(c *conn, b *strings.Builder) {
 	line(b, "used_memory_rss_human", fmt.Sprintf("%.2fM", float64(m.Sys)/(1<<20)))
 	line(b, "used_memory_peak", m.Sys)
 	line(b, "used_memory_peak_human", fmt.Sprintf("%.2fM", float64(m.Sys)/(1<<20)))
+	line(b, "used_memory_peak_perc", fmt.Sprintf("%.2f%%", 100*float64(m.HeapInuse)/float64(m.Sys)))
 	line(b, "used_memory_lua", 0)
 	line(b, "maxmemory", 0)
 	line(b, "maxmemory_human", "0B")

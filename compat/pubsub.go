@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"maps"
 	"slices"
+	"strconv"
 	"time"
 
 	"tercet.dev/tercet/compat/acl"
@@ -190,13 +191,17 @@ func subscribe(kind int) func(c *conn, a [][]byte) {
 	}
 }
 
-// emitConfirmation takes the confirmation of a subscription, unless it is part of a transaction's reply.
+// emitConfirmation takes the confirmation of a subscription or its end, unless it is part of a transaction's reply. CLIENT REPLY does not
+// silence it.
 func (c *conn) emitConfirmation() {
 	if c.inExec {
 		return
 	}
 	c.settle()
+	noReply := c.noReply
+	c.noReply, c.skipReply = false, false
 	c.emit()
+	c.noReply = noReply
 }
 
 func unsubscribe(kind int) func(c *conn, a [][]byte) {
@@ -221,6 +226,7 @@ func unsubscribe(kind int) func(c *conn, a [][]byte) {
 				n = c.subs.number(kind)
 			}
 			c.w.Int(n)
+			c.emitConfirmation()
 		}
 		if len(names) == 0 {
 			confirm("", true)
@@ -273,30 +279,77 @@ func pubsubChannels(kind int) func(c *conn, a [][]byte) {
 			c.w.Error(subcommandSyntax(a))
 			return
 		}
-		pattern := "*"
+		pattern := []byte("*")
 		if len(a) == 3 {
-			pattern = string(a[2])
+			pattern = a[2]
 		}
-		names := c.s.bus.Matching(kind, func(name string) bool { return acl.Match(pattern, name) })
-		slices.Sort(names)
-		c.w.Array(len(names))
-		for _, n := range names {
-			c.w.String(n)
-		}
-	}
-}
-
-func pubsubNumSub(kind int) func(c *conn, a [][]byte) {
-	return func(c *conn, a [][]byte) {
-		c.w.Array(2 * (len(a) - 2))
-		for _, name := range a[2:] {
-			c.w.Bulk(name)
-			c.w.Int(int64(c.s.bus.Subscribers(kind, string(name))))
+		if names, ok := c.subscribedNames(kind, pattern); ok {
+			c.w.Array(len(names))
+			for _, name := range names {
+				c.w.String(name.Key)
+			}
 		}
 	}
 }
 
 func cmdPubsubNumPat(c *conn, _ [][]byte) {
-	_, patterns, _ := c.s.bus.Sizes()
-	c.w.Int(int64(patterns))
+	if patterns, ok := c.subscribedNames(pubsub.Pattern, []byte("*")); ok {
+		c.w.Int(int64(len(patterns)))
+	}
+}
+
+// subscribedNames returns the distinct names of one kind that match a pattern and have a subscriber on any node.
+func (c *conn) subscribedNames(kind int, pattern []byte) ([]peers.Item, bool) {
+	names, ok := c.gather(peers.ListSubscriptions, []byte{byte(kind)}, pattern)
+	return slices.Compact(names), ok
+}
+
+func pubsubNumSub(kind int) func(c *conn, a [][]byte) {
+	return func(c *conn, a [][]byte) {
+		counts, ok := c.gather(peers.CountSubscribers, append([][]byte{{byte(kind)}}, a[2:]...)...)
+		if !ok {
+			return
+		}
+		total := map[string]int64{}
+		for _, count := range counts {
+			n, _ := strconv.ParseInt(count.Value, 10, 64)
+			total[count.Key] += n
+		}
+		c.w.Array(2 * (len(a) - 2))
+		for _, name := range a[2:] {
+			c.w.Bulk(name)
+			c.w.Int(total[string(name)])
+		}
+	}
+}
+
+// subscriptionKind reads the first argument of a peer's request about subscriptions.
+func subscriptionKind(args [][]byte) (kind int, ok bool) {
+	if len(args) < 2 || len(args[0]) != 1 {
+		return 0, false
+	}
+	return int(args[0][0]), args[0][0] < pubsub.Kinds
+}
+
+// serveListSubscriptions is the handler of peers.ListSubscriptions. Its arguments are a kind and a pattern.
+func (s *Server) serveListSubscriptions(args [][]byte) (names []peers.Item) {
+	if kind, ok := subscriptionKind(args); ok {
+		pattern := string(args[1])
+		for _, name := range s.bus.Matching(kind, func(name string) bool { return acl.Match(pattern, name) }) {
+			names = append(names, peers.Item{Key: name})
+		}
+	}
+	return names
+}
+
+// serveCountSubscribers is the handler of peers.CountSubscribers. Its arguments are a kind and channels.
+func (s *Server) serveCountSubscribers(args [][]byte) (counts []peers.Item) {
+	if kind, ok := subscriptionKind(args); ok {
+		for _, name := range slices.Compact(slices.Sorted(slices.Values(strs(args[1:])))) {
+			if n := s.bus.Subscribers(kind, name); n > 0 {
+				counts = append(counts, peers.Item{Key: name, Value: strconv.Itoa(n)})
+			}
+		}
+	}
+	return counts
 }

@@ -169,6 +169,14 @@ func cmdScriptExists(c *conn, a [][]byte) {
 	}
 }
 
+func cmdScriptShow(c *conn, a [][]byte) {
+	if s := c.s.findScript(a[2]); s != nil {
+		c.w.Bulk(s.source)
+	} else {
+		c.w.Error("NOSCRIPT No matching script.")
+	}
+}
+
 func cmdScriptFlush(c *conn, a [][]byte) {
 	if len(a) > 3 || len(a) == 3 && !is(a[2], "sync") && !is(a[2], "async") {
 		c.w.Error("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
@@ -193,4 +201,5 @@ var scriptHelp = []string{
 	"FLUSH [ASYNC|SYNC]", "    Remove all scripts from the nodes' caches.",
 	"KILL", "    End the running script and discard its writes.",
 	"LOAD <script>", "    Compile a script, cache it on all nodes and return its SHA-1.",
+	"SHOW <sha1>", "    Return the source of a cached script.",
 }

@@ -16,9 +16,12 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"tercet.dev/tercet/compat/acl"
+	"tercet.dev/tercet/compat/internal/monitor"
 	"tercet.dev/tercet/compat/internal/peers"
 	"tercet.dev/tercet/compat/internal/proxy"
 	"tercet.dev/tercet/compat/internal/pubsub"
+	"tercet.dev/tercet/compat/internal/sentinel"
+	"tercet.dev/tercet/raft"
 )
 
 // Options are what a Server is made with. Backend is required; the zero value of everything else means its default.
@@ -33,6 +36,8 @@ type Options struct {
 	// Cluster presents the nodes as a Valkey cluster of one shard: CLUSTER answers, and a node that does not lead sends
 	// clients to the one that does. Otherwise every node looks like a primary of its own and passes requests on.
 	Cluster bool
+	// MasterNames are the names that SENTINEL MASTERS lists (default mymaster). The other SENTINEL commands accept any name.
+	MasterNames []string
 	// FlushAllowed offers FLUSHALL and FLUSHDB.
 	FlushAllowed bool
 	// ReserveOutboxes denies all users the keys that hold the messages deferred for neighbouring regions.
@@ -144,6 +149,8 @@ type Server struct {
 	clients        clients
 	bus            *pubsub.Bus
 	peers          peers.Group
+	sentinel       *sentinel.Sentinel
+	feed           monitor.Feed
 	scripts        *scriptRunner
 	trackers       trackers
 	blocked        atomic.Int64
@@ -205,12 +212,11 @@ func New(o Options) (*Server, error) {
 	s.counts.rates.last.at = s.started
 	s.wholesMax = max(o.Limits.MemoryBytes/2, 1)
 	s.staged, s.wholes = semaphore.NewWeighted(stagedMax), semaphore.NewWeighted(s.wholesMax)
-	s.clients.init()
 	s.bus = pubsub.NewBus()
 	s.peers.Transport, _ = o.Backend.(peers.Transport)
-	s.peers.Handlers = map[peers.Op]peers.Handler{
-		peers.ReloadUsers: s.serveReloadUsers,
-	}
+	s.clients.init(s.peers.Transport != nil)
+	s.sentinel = newSentinel(s)
+	s.peers.Handlers = s.peerHandlers()
 	s.scripts = newScriptRunner(s)
 	if o.UsersFrom != "" {
 		s.users.Replace(o.Users, true)
@@ -275,7 +281,16 @@ func (s *Server) begin() {
 	s.firstUsers()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.closed || s.opts.UsersFrom != "" {
+	if s.closed {
+		return
+	}
+	leaderChanged, endWatch := s.backend.Watch(raft.WatchLeader, "")
+	s.sentinel.Start(&s.wg, leaderChanged, s.closing)
+	s.wg.Go(func() {
+		<-s.closing
+		endWatch()
+	})
+	if s.opts.UsersFrom != "" {
 		return
 	}
 	s.wg.Add(1)

@@ -20,7 +20,7 @@ func (c *conn) passThrough(spec *command.Spec, args [][]byte) bool {
 	}
 	switch name {
 	case "hello", "auth", "client", "quit", "echo", "acl", "command", "config", "info", "cluster", "readonly", "readwrite", "role", "tercet", "time",
-		"lolwut", "asking", "latency", "slowlog":
+		"lolwut", "asking", "latency", "slowlog", "sentinel":
 		if spec != nil {
 			if (name == "hello" || name == "auth") && (c.upMulti == multiOpen || c.upMulti == multiUpstream) {
 				c.refuseInMulti("ERR Command not allowed inside a transaction")

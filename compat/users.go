@@ -4,13 +4,17 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"tercet.dev/tercet/compat/acl"
+	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/peers"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/userfile"
 	"tercet.dev/tercet/raft"
@@ -267,6 +271,9 @@ func changeUser(ctx context.Context, b UserDocuments, name string, change userCh
 		if err != nil {
 			return nil, errs.New(errs.InvalidBody, "%s", err.Error())
 		}
+		if err := checkRuleLevel(b, next); err != nil {
+			return nil, err
+		}
 		doc.Value = []byte(next.Rules())
 		reply, err := b.Propose(ctx, raft.Proposal{Command: doc.AppendTo(nil)})
 		switch {
@@ -282,6 +289,28 @@ func changeUser(ctx context.Context, b UserDocuments, name string, change userCh
 		announceUsers(b)
 		return next, nil
 	}
+}
+
+// checkRuleLevel refuses, below feature level 4, the command rules that older releases cannot parse: their nodes would disable the user.
+func checkRuleLevel(b UserDocuments, u *acl.User) error {
+	for word := range strings.FieldsSeq(u.Rules()) {
+		rule := strings.TrimRight(word, ")")
+		if node, ok := b.(Backend); ok && isLevel4Rule(rule) && node.Status().Level < feature.Level4 {
+			return errs.New(errs.InvalidBody, "the rule '%s' needs feature level %d: upgrade all nodes, then run tercet cluster finalize", rule, feature.Level4)
+		}
+	}
+	return nil
+}
+
+// isLevel4Rule reports whether a valid rule allows a first argument, or names a command that the catalog of level 3 lacks.
+func isLevel4Rule(rule string) bool {
+	if len(rule) < 2 || rule[0] != '+' && rule[0] != '-' || rule[1] == '@' {
+		return false
+	}
+	name := rule[1:]
+	_, known := command.AnyID(name)
+	return !known || name == "script|show" || strings.HasPrefix(name, "sentinel") ||
+		slices.ContainsFunc(kv.Commands(), func(c kv.Command) bool { return c.Name == name && strings.HasPrefix(c.Since, "9.") })
 }
 
 // deleteUser removes a user's document and reports whether there was one.

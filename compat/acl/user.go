@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"crypto/subtle"
 	"encoding/hex"
+	"maps"
 	"slices"
 	"strings"
 
@@ -28,6 +29,8 @@ type User struct {
 // selector is one set of permissions.
 type selector struct {
 	commands []uint64
+	// firstArgs has the first arguments with which an otherwise denied command is allowed. Its slices are never changed in place.
+	firstArgs map[command.ID][]string
 	// future is set when commands that do not exist yet are allowed: the base of the rules is +@all.
 	future bool
 	// rules are the command rules on top of the base, in order.
@@ -74,6 +77,7 @@ func newSelector() selector {
 func (s *selector) clone() selector {
 	c := *s
 	c.commands = slices.Clone(s.commands)
+	c.firstArgs = maps.Clone(s.firstArgs)
 	c.rules = slices.Clone(s.rules)
 	c.keys = slices.Clone(s.keys)
 	c.channels = slices.Clone(s.channels)
@@ -114,6 +118,7 @@ func (t ruleText) Error() string { return string(t) }
 const (
 	errSyntax   ruleText = "Syntax error"
 	errUnknown  ruleText = "Unknown command or category name in ACL"
+	errFirstArg ruleText = "Allowing first-arg of a subcommand is not supported"
 	errPassword ruleText = "The password you are trying to remove from the user does not exist"
 	errHash     ruleText = "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters"
 	errAllKeys  ruleText = "Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid and does not have any effect. Try 'resetkeys' to start with an empty list of patterns"
@@ -266,13 +271,13 @@ func (s *selector) set(rule string) error {
 		s.allChannels, s.channels = false, nil
 		return nil
 	case "allcommands", "+@all":
-		s.future, s.rules = true, nil
+		s.future, s.rules, s.firstArgs = true, nil, nil
 		for i := range s.commands {
 			s.commands[i] = ^uint64(0)
 		}
 		return nil
 	case "nocommands", "-@all":
-		s.future, s.rules = false, nil
+		s.future, s.rules, s.firstArgs = false, nil, nil
 		clear(s.commands)
 		return nil
 	}
@@ -323,7 +328,7 @@ func (s *selector) addKeys(rule string) error {
 	return nil
 }
 
-// setCommands takes what follows + or -: a command, command|subcommand, or @category.
+// setCommands takes what follows + or -: a command, command|subcommand, command|first-argument, or @category.
 func (s *selector) setCommands(allow bool, what string) error {
 	var list []command.ID
 	if name, ok := strings.CutPrefix(what, "@"); ok {
@@ -331,10 +336,15 @@ func (s *selector) setCommands(allow bool, what string) error {
 			return errUnknown
 		}
 	} else if list = command.WithSubcommands(what); list == nil {
-		// Valkey's old form, a first argument behind a command without subcommands, cannot be promised.
-		return errUnknown
+		if !allow {
+			return errUnknown
+		}
+		if err := s.allowFirstArg(what); err != nil {
+			return err
+		}
 	}
 	for _, id := range list {
+		delete(s.firstArgs, id)
 		if allow {
 			s.commands[id/64] |= 1 << (id % 64)
 		} else {
@@ -350,6 +360,29 @@ func (s *selector) setCommands(allow bool, what string) error {
 		sign = "+"
 	}
 	s.rules = append(s.rules, sign+what)
+	return nil
+}
+
+// allowFirstArg takes command|first-argument, for a command without subcommands.
+func (s *selector) allowFirstArg(what string) error {
+	i := strings.LastIndexByte(what, '|')
+	if i < 0 {
+		return errUnknown
+	}
+	name, arg := what[:i], what[i+1:]
+	list := command.WithSubcommands(name)
+	switch {
+	case len(list) != 1:
+		return errUnknown
+	case strings.Contains(name, "|"):
+		return errFirstArg
+	case arg == "":
+		return errSyntax
+	}
+	if s.firstArgs == nil {
+		s.firstArgs = map[command.ID][]string{}
+	}
+	s.firstArgs[list[0]] = append(slices.Clip(s.firstArgs[list[0]]), arg)
 	return nil
 }
 
@@ -410,7 +443,7 @@ func (u *User) Check(a *Access) (v Verdict, object int) {
 }
 
 func (s *selector) check(a *Access) (Verdict, int) {
-	if s.commands[a.Command/64]&(1<<(a.Command%64)) == 0 {
+	if s.commands[a.Command/64]&(1<<(a.Command%64)) == 0 && !s.firstArg(a) {
 		return DeniedCommand, 0
 	}
 	if !s.allKeys {
@@ -428,6 +461,13 @@ func (s *selector) check(a *Access) (Verdict, int) {
 		}
 	}
 	return Allowed, 0
+}
+
+// firstArg reports whether a rule allows the command with its first argument. The whole argument is compared, zero bytes included.
+func (s *selector) firstArg(a *Access) bool {
+	return len(a.Args) > 1 && slices.ContainsFunc(s.firstArgs[a.Command], func(arg string) bool {
+		return len(arg) == len(a.Args[1]) && command.Is(a.Args[1], arg)
+	})
 }
 
 func (s *selector) key(key string, read, write bool) bool {

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
+	"unicode"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
@@ -17,9 +19,11 @@ import (
 type ValkeyConfig struct {
 	Addr, Announce string
 	Mode           string
-	ACL            string
-	CertUsers      bool
-	FlushAllowed   bool
+	// MasterNames are the names that SENTINEL MASTERS lists.
+	MasterNames  []string
+	ACL          string
+	CertUsers    bool
+	FlushAllowed bool
 	// Upstream is a real server beside the log, UpstreamKeep the patterns of the keys that are the log's.
 	Upstream     compat.Upstream
 	UpstreamKeep []string
@@ -43,6 +47,11 @@ func (o *ValkeyConfig) check(clientCA bool) error {
 	if o.Announce != "" {
 		if _, _, err := net.SplitHostPort(o.Announce); err != nil {
 			problems = append(problems, fmt.Errorf("--valkey-announce %q: want HOST:PORT", o.Announce))
+		}
+	}
+	for _, name := range o.MasterNames {
+		if name == "" || len(name) > 256 || strings.ContainsFunc(name, unicode.IsSpace) {
+			problems = append(problems, fmt.Errorf("--valkey-master-name %q: want 1 to 256 bytes without spaces", name))
 		}
 	}
 	if o.CertUsers && !clientCA {
@@ -83,6 +92,7 @@ func (o *ValkeyConfig) open(node *raft.Node, listeners []net.Listener, secured *
 		Backend: node, Version: version, Logger: log.Named("valkey"), Registerer: registry, Cluster: o.Mode == "cluster",
 		Limits: compat.Limits{MemoryBytes: valkeyMemory(node.MemoryBudget())}, FlushAllowed: o.FlushAllowed, Insecure: insecure, TLS: secured.TLS, ClientCertificates: clientCerts, CertificateUsers: o.CertUsers,
 	}
+	options.MasterNames = o.MasterNames
 	options.Upstream, options.UpstreamKeep, options.ReserveOutboxes = o.Upstream, o.UpstreamKeep, o.reserveOutboxes
 	if o.ACL != "" {
 		users, err := compat.LoadUsersFile(o.ACL)

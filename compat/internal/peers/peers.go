@@ -27,6 +27,7 @@ const (
 	ListSubscriptions
 	CountSubscribers
 	PollMonitor
+	ExchangeMasterNames
 )
 
 // Item is one element of a result. Keys are unique within one node's result.

@@ -162,12 +162,7 @@ func (b *Bus) Deliver(shard bool, channel, message string) int {
 				v3 = 1
 			}
 			if forms[v3] == nil {
-				w := resp.Buffer{V3: v3 == 1}
-				w.Push(len(words))
-				for _, word := range words {
-					w.String(word)
-				}
-				forms[v3] = w.B
+				forms[v3] = encode(v3 == 1, words)
 			}
 			c.Push(forms[v3])
 			n++
@@ -180,4 +175,40 @@ func (b *Bus) Deliver(shard bool, channel, message string) int {
 		send(b.subs[Pattern][pattern], "pmessage", pattern, channel, message)
 	}
 	return n
+}
+
+func encode(v3 bool, words []string) []byte {
+	w := resp.Buffer{V3: v3}
+	w.Push(len(words))
+	for _, word := range words {
+		w.String(word)
+	}
+	return w.B
+}
+
+// Subscription is one client's subscription to a channel, directly or by a pattern.
+type Subscription struct {
+	Client Client
+	head   []string
+}
+
+// Send delivers a message to this subscription alone.
+func (s Subscription) Send(message string) {
+	s.Client.Push(encode(s.Client.V3(), append(slices.Clip(s.head), message)))
+}
+
+// Subscriptions returns the subscriptions that a message on a channel would reach.
+func (b *Bus) Subscriptions(channel string) (out []Subscription) {
+	patterns := b.Matching(Pattern, func(pattern string) bool { return glob.Match(pattern, channel) })
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	for c := range b.subs[Channel][channel] {
+		out = append(out, Subscription{c, []string{Words[Channel][2], channel}})
+	}
+	for _, pattern := range patterns {
+		for c := range b.subs[Pattern][pattern] {
+			out = append(out, Subscription{c, []string{Words[Pattern][2], pattern, channel}})
+		}
+	}
+	return out
 }

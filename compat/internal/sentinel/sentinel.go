@@ -1,0 +1,169 @@
+package sentinel
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"tercet.dev/tercet/compat/internal/peers"
+	"tercet.dev/tercet/raft"
+)
+
+// SwitchChannel is the channel on which a change of master is published.
+const SwitchChannel = "+switch-master"
+
+const (
+	// NameBytesMax bounds a master name.
+	NameBytesMax = 256
+	// namesMax bounds the remembered names. The least recently used one is forgotten.
+	namesMax = 256
+	// pollEvery is how often the status is read while there is no leader.
+	pollEvery = 100 * time.Millisecond
+	// isolatedAfter is how long a node may be without a quorum before it disconnects its clients.
+	isolatedAfter = 3 * time.Second
+)
+
+// Sentinel follows the leader for one node and tells its clients of changes.
+//
+// Clients ignore a change that does not carry their master name, and may subscribe on a node other than the one they asked. The nodes
+// therefore exchange the names in use.
+type Sentinel struct {
+	// Configured are the names that MASTERS lists.
+	Configured []string
+	Status     func() raft.Status
+	Peers      *peers.Group
+	// Switch publishes a change of master under the given names.
+	Switch func(names []string, from, to *raft.NodeStatus, self string)
+	// Disconnect closes all client connections.
+	Disconnect func()
+
+	mu sync.Mutex
+	// used are the names that clients have asked any node about, most recent last.
+	used []string
+	// share asks for an exchange of names. It is nil until Run.
+	share chan struct{}
+}
+
+// Use records that a client has asked about a name.
+func (s *Sentinel) Use(name string) {
+	if s.remember(name) {
+		s.requestExchange()
+	}
+}
+
+// remember reports whether the name is new.
+func (s *Sentinel) remember(name string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	i := slices.Index(s.used, name)
+	switch {
+	case i >= 0:
+		s.used = slices.Delete(s.used, i, i+1)
+	case len(s.used) == namesMax:
+		s.used = slices.Delete(s.used, 0, 1)
+	}
+	s.used = append(s.used, name)
+	return i < 0
+}
+
+func (s *Sentinel) usedNames() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clone(s.used)
+}
+
+func (s *Sentinel) requestExchange() {
+	select {
+	case s.share <- struct{}{}:
+	default:
+	}
+}
+
+// ServeNames is the handler of peers.ExchangeMasterNames.
+func (s *Sentinel) ServeNames(theirs [][]byte) (ours []peers.Item) {
+	for _, name := range s.usedNames() {
+		ours = append(ours, peers.Item{Key: name})
+	}
+	for _, name := range theirs {
+		s.remember(string(name))
+	}
+	return ours
+}
+
+func (s *Sentinel) exchangeNames() {
+	var ours [][]byte
+	for _, name := range s.usedNames() {
+		ours = append(ours, []byte(name))
+	}
+	theirs, _ := s.Peers.Others(peers.ExchangeMasterNames, ours...) // the names are far below the limit
+	for _, it := range theirs {
+		s.remember(it.Key)
+	}
+}
+
+// Start follows the leader until stop is closed. changed is signalled when the leader may have changed. It must be called before Use.
+func (s *Sentinel) Start(wg *sync.WaitGroup, changed, stop <-chan struct{}) {
+	s.share = make(chan struct{}, 1)
+	wg.Go(func() { // a slow peer must not delay an announcement
+		for {
+			select {
+			case <-s.share:
+				s.exchangeNames()
+			case <-stop:
+				return
+			}
+		}
+	})
+	var f follower
+	poll := s.step(&f, time.Now())
+	wg.Go(func() {
+		for {
+			select {
+			case <-changed:
+			case <-poll:
+			case <-stop:
+				return
+			}
+			poll = s.step(&f, time.Now())
+		}
+	})
+}
+
+// follower is what the last steps have seen.
+type follower struct {
+	// master is the last known leader.
+	master raft.NodeStatus
+	// isolatedSince is when the quorum was lost, and disconnected is set once the clients were disconnected for that.
+	isolatedSince time.Time
+	disconnected  bool
+}
+
+// step acts on the current status. While there is no leader it returns a channel that says when to look again.
+func (s *Sentinel) step(f *follower, now time.Time) <-chan time.Time {
+	st := s.Status()
+	switch {
+	case st.Health != raft.NoQuorum:
+		f.isolatedSince, f.disconnected = time.Time{}, false
+	case f.isolatedSince.IsZero():
+		f.isolatedSince = now
+	case !f.disconnected && now.Sub(f.isolatedSince) >= isolatedAfter && len(s.usedNames()) > 0:
+		// Clients that do not subscribe look for the master again only when their connection breaks.
+		f.disconnected = true
+		s.Disconnect()
+	}
+	id := leader(&st)
+	if id == "" {
+		return time.After(pollEvery)
+	}
+	if id != f.master.ID {
+		to := st.Nodes[slices.IndexFunc(st.Nodes, func(n raft.NodeStatus) bool { return n.ID == id })]
+		if f.master.ID != "" {
+			names := slices.Concat(s.Configured, s.usedNames())
+			slices.Sort(names)
+			s.Switch(slices.Compact(names), &f.master, &to, st.ID)
+		}
+		f.master = to
+		s.requestExchange() // this node may have just started or rejoined
+	}
+	return nil
+}

@@ -1,0 +1,94 @@
+package sentinel
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"tercet.dev/tercet/raft"
+)
+
+func status(leader string, health raft.Health, unreachable ...string) raft.Status {
+	st := raft.Status{ID: "n2", Leader: leader, Health: health}
+	for _, id := range []string{"n1", "n2", "n3"} {
+		st.Nodes = append(st.Nodes, raft.NodeStatus{ID: id, Valkey: id + ":6379", Unreachable: slices.Contains(unreachable, id)})
+	}
+	return st
+}
+
+func TestMaster(t *testing.T) {
+	for _, x := range []struct {
+		st       raft.Status
+		forwards bool
+		want     string
+	}{
+		{status("n1", raft.Healthy), true, "n1"},
+		{status("n1", raft.Healthy), false, "n1"},
+		{status("n1", raft.Electing, "n1"), true, "n2"},
+		{status("", raft.Electing), true, "n2"},
+		{status("", raft.Electing), false, ""},
+		{status("", raft.NoQuorum, "n1", "n3"), true, ""},
+	} {
+		topology := Topology{Status: x.st, Forwards: x.forwards}
+		for _, n := range x.st.Nodes {
+			topology.Nodes = append(topology.Nodes, Node{NodeStatus: n})
+		}
+		got := ""
+		if m := topology.master(); m != nil {
+			got = m.ID
+		}
+		if got != x.want {
+			t.Errorf("%+v: the master is %q", x, got)
+		}
+	}
+}
+
+func TestEvents(t *testing.T) {
+	var st raft.Status
+	var events string
+	s := &Sentinel{
+		Configured: []string{"mymaster"},
+		Status:     func() raft.Status { return st },
+		Switch: func(names []string, from, to *raft.NodeStatus, _ string) {
+			events += fmt.Sprint(names, from.ID, ">", to.ID)
+		},
+		Disconnect: func() { events += "disconnect" },
+	}
+	var f follower
+	now, isolated := time.Now(), status("", raft.NoQuorum, "n1", "n3")
+	for i, x := range []struct {
+		st        raft.Status
+		use, want string
+	}{
+		{st: status("n1", raft.Healthy)},
+		{st: isolated},
+		{st: isolated}, // nobody uses Sentinel
+		{st: status("n1", raft.Healthy), use: "jobs"},
+		{st: status("n1", raft.Electing, "n1"), use: "mymaster"},
+		{st: status("n3", raft.Degraded, "n1"), want: "[jobs mymaster]n1>n3"},
+		{st: status("n3", raft.Healthy)},
+		{st: isolated},
+		{st: isolated, want: "disconnect"},
+		{st: isolated},
+		{st: status("n2", raft.Healthy), want: "[jobs mymaster]n3>n2"},
+	} {
+		if st, events, now = x.st, "", now.Add(isolatedAfter); x.use != "" {
+			s.Use(x.use)
+		}
+		if polls := s.step(&f, now) != nil; events != x.want || polls != (leader(&st) == "") {
+			t.Errorf("step %d: events %q, want %q; polls: %v", i, events, x.want, polls)
+		}
+	}
+}
+
+func TestNamesAreBounded(t *testing.T) {
+	var s Sentinel
+	for i := range 2 * namesMax {
+		s.Use("jobs")
+		s.Use(fmt.Sprint(i))
+	}
+	if names := s.usedNames(); len(names) != namesMax || !slices.Contains(names, "jobs") {
+		t.Errorf("%d names: %v", len(names), names)
+	}
+}

@@ -1,0 +1,58 @@
+package compat
+
+import (
+	"time"
+
+	"tercet.dev/tercet/compat/acl"
+	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/monitor"
+	"tercet.dev/tercet/compat/internal/peers"
+	"tercet.dev/tercet/compat/resp"
+)
+
+func cmdMonitor(c *conn, _ [][]byte) {
+	if c.inExec {
+		c.w.Error("ERR MONITOR isn't allowed for DENY BLOCKING client")
+		return
+	}
+	if c.monitor != nil || !c.settle() {
+		return
+	}
+	c.monitor = monitor.Open(&c.s.peers)
+	c.desc.set(func(d *description) { d.monitor = true })
+	c.w.OK()
+	c.emit()
+	access := acl.Access{Command: command.Lookup("monitor").ID}
+	c.monitor.Deliver(func(lines []peers.Item) {
+		verdict := acl.DeniedCommand
+		if u := c.s.users.Get(c.desc.userName()); u != nil {
+			verdict, _ = u.Check(&access)
+		}
+		if verdict != acl.Allowed {
+			c.kill("permission")
+			return
+		}
+		var w resp.Buffer
+		for _, line := range lines {
+			w.Simple(line.Value)
+		}
+		if len(w.B) > 0 {
+			c.push(w.B)
+		}
+	})
+}
+
+func (c *conn) endMonitor() {
+	if c.monitor != nil {
+		c.monitor.Close()
+		c.monitor = nil
+		c.desc.set(func(d *description) { d.monitor = false })
+	}
+}
+
+// showMonitors records a command that has passed its checks. As in Valkey, administrative commands are left out: they may hold passwords.
+func (c *conn) showMonitors(spec *command.Spec, args [][]byte) {
+	if c.s.feed.Active() && !spec.Is(command.Admin) {
+		c.s.feed.Record(time.Now(), int(c.db), c.nc.RemoteAddr().String(), args)
+	}
+}

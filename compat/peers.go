@@ -1,0 +1,26 @@
+package compat
+
+import "tercet.dev/tercet/compat/internal/peers"
+
+// peerHandlers binds this node's part of each request that covers all nodes.
+func (s *Server) peerHandlers() map[peers.Op]peers.Handler {
+	return map[peers.Op]peers.Handler{
+		peers.ReloadUsers:         s.serveReloadUsers,
+		peers.ListClients:         s.serveListClients,
+		peers.KillClients:         s.serveKillClients,
+		peers.UnblockClient:       s.serveUnblockClient,
+		peers.ListSubscriptions:   s.serveListSubscriptions,
+		peers.CountSubscribers:    s.serveCountSubscribers,
+		peers.PollMonitor:         s.feed.Serve,
+		peers.ExchangeMasterNames: s.sentinel.ServeNames,
+	}
+}
+
+// gather runs a request on all nodes. If it cannot, it writes the error and reports false.
+func (c *conn) gather(op peers.Op, args ...[]byte) ([]peers.Item, bool) {
+	items, err := c.s.peers.All(op, args...)
+	if err != nil {
+		c.w.Error("ERR " + err.Error())
+	}
+	return items, err == nil
+}

@@ -1,0 +1,81 @@
+package compat
+
+import (
+	"strings"
+
+	"tercet.dev/tercet/compat/internal/sentinel"
+	"tercet.dev/tercet/compat/resp"
+	"tercet.dev/tercet/raft"
+)
+
+// defaultMasterName is the name in Valkey's and most clients' examples.
+const defaultMasterName = "mymaster"
+
+func newSentinel(s *Server) *sentinel.Sentinel {
+	names := s.opts.MasterNames
+	if len(names) == 0 {
+		names = []string{defaultMasterName}
+	}
+	return &sentinel.Sentinel{
+		Configured: names, Status: s.backend.Status, Peers: &s.peers,
+		Switch: func(names []string, from, to *raft.NodeStatus, self string) {
+			for _, sub := range s.bus.Subscriptions(sentinel.SwitchChannel) {
+				c := sub.Client.(listener).c
+				fromHost, fromPort := c.addressOf(from, self)
+				toHost, toPort := c.addressOf(to, self)
+				for _, name := range names {
+					sub.Send(strings.Join([]string{name, fromHost, fromPort, toHost, toPort}, " "))
+				}
+			}
+		},
+		Disconnect: func() {
+			s.log.Warn("no quorum: disconnecting Valkey clients so that they ask Sentinel for another node")
+			for _, c := range s.clients.list() {
+				c.kill("no quorum")
+			}
+		},
+	}
+}
+
+func (c *conn) topology() *sentinel.Topology {
+	t := &sentinel.Topology{Status: c.s.backend.Status(), Forwards: !c.s.opts.Cluster}
+	for _, n := range t.Status.Nodes {
+		if n.Valkey != "" {
+			host, port := c.addressOf(&n, t.Status.ID)
+			t.Nodes = append(t.Nodes, sentinel.Node{NodeStatus: n, Host: host, Port: port, RunID: hexID(n.ID + "." + n.Incarnation)})
+		}
+	}
+	return t
+}
+
+// aboutMaster returns the handler of a SENTINEL subcommand whose argument is a master name.
+func aboutMaster(write func(t *sentinel.Topology, w *resp.Buffer, name string)) func(*conn, [][]byte) {
+	return func(c *conn, a [][]byte) {
+		if len(a[2]) > sentinel.NameBytesMax {
+			c.w.Error("ERR a master name may have at most " + itoa(sentinel.NameBytesMax) + " bytes")
+			return
+		}
+		name := string(a[2])
+		c.s.sentinel.Use(name)
+		write(c.topology(), &c.w, name)
+	}
+}
+
+func cmdSentinelMasters(c *conn, _ [][]byte) {
+	t := c.topology()
+	c.w.Array(len(c.s.sentinel.Configured))
+	for _, name := range c.s.sentinel.Configured {
+		c.s.sentinel.Use(name)
+		t.WriteMaster(&c.w, name)
+	}
+}
+
+var sentinelHelp = []string{
+	"CKQUORUM <master-name>", "    Report whether this node reaches a majority.",
+	"GET-MASTER-ADDR-BY-NAME <master-name>", "    Return the host and port of the leader. Any name is accepted.",
+	"MASTER <master-name>", "    Describe the leader.",
+	"MASTERS", "    Describe the leader under each configured master name.",
+	"MYID", "    Return the ID of this node.",
+	"REPLICAS <master-name>", "    List the followers.",
+	"SENTINELS <master-name>", "    List the other nodes.",
+}
