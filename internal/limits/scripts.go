@@ -6,11 +6,15 @@ import "time"
 const (
 	// ScriptBytesMax bounds the source of a Lua script.
 	ScriptBytesMax = 1 << 20
-	// ScriptInstructionsMax bounds the instructions of one run of a script. Each step of a pattern match or a sort counts as one.
-	ScriptInstructionsMax = 100_000_000
-	// ScriptMemoryBytesMax bounds the memory that one run of a script allocates in total, garbage included.
-	ScriptMemoryBytesMax = 256 << 20
-	// ScriptTimeMax bounds one run of a script, including its commands.
+	// ScriptWorkMax bounds the counted work of a script. The unit is one simple Lua instruction.
+	ScriptWorkMax = 300_000_000
+	// ScriptMemoryBytesMax bounds the Lua values that a script holds at one time.
+	ScriptMemoryBytesMax = 640 << 20
+	// ScriptReplyBytesMax bounds the strings in a script's reply.
+	ScriptReplyBytesMax = 320 << 20
+	// ScriptValuesMax bounds the results of one unpack and the arguments of one pcall.
+	ScriptValuesMax = 1 << 20
+	// ScriptTimeMax bounds the scripts of a transaction together.
 	ScriptTimeMax = 2 * time.Second
 	// ScriptCallDepthMax bounds the nested function calls of a script. Tail calls do not count.
 	ScriptCallDepthMax = 2000

@@ -17,7 +17,12 @@ type call struct {
 
 // function wraps a library function, which returns the number of results it pushed. The wrapper has no state, so all VMs share it.
 func function(name string, f func(call) int) *lua.LFunction {
-	return &lua.LFunction{IsG: true, GFunction: func(L *lua.LState) int { return f(call{L, L.Context().(*machine), name}) }}
+	return &lua.LFunction{IsG: true, GFunction: func(L *lua.LState) int {
+		m := L.Context().(*machine)
+		m.heap.beginCall()
+		m.work(libraryCallWork + L.GetTop())
+		return f(call{L, m, name})
+	}}
 }
 
 // result pushes a function's results.
@@ -37,7 +42,7 @@ func (c call) invoke(f lua.LValue, args ...lua.LValue) lua.LValue {
 	return v
 }
 
-func (c call) buffer() buffer { return buffer{meter: &c.meter} }
+func (c call) buffer() buffer { return buffer{machine: c.machine} }
 
 func (c call) badArgument(n int, why string) {
 	c.fail("bad argument #%d to '%s' (%s)", n, c.name, why)
@@ -67,7 +72,7 @@ func (c call) tableArg(n int) *lua.LTable {
 }
 
 func (c call) stringArg(n int) string {
-	s, ok := toString(c.Get(n))
+	s, ok := c.toString(c.Get(n))
 	if !ok {
 		c.badType(n, "string")
 	}
@@ -75,7 +80,7 @@ func (c call) stringArg(n int) string {
 }
 
 func (c call) numberArg(n int) float64 {
-	f, ok := toNumber(c.Get(n))
+	f, ok := c.toNumber(c.Get(n))
 	if !ok {
 		c.badType(n, "number")
 	}

@@ -4,8 +4,8 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
+	"strings"
 
 	lua "github.com/yuin/gopher-lua"
 	"github.com/yuin/gopher-lua/parse"
@@ -30,7 +30,7 @@ type syntaxError struct {
 }
 
 // compile parses, rewrites, compiles and links a chunk. An error has the form "name:line: text".
-func compile(source io.Reader, name string) (main *lua.FunctionProto, err error) {
+func compile(source string, name string) (main *lua.FunctionProto, err error) {
 	defer func() {
 		switch cause := recover().(type) {
 		case nil:
@@ -40,15 +40,14 @@ func compile(source io.Reader, name string) (main *lua.FunctionProto, err error)
 			main, err = nil, fmt.Errorf("%s: internal error: %v", name, cause)
 		}
 	}()
-	lines := &lineCounter{Reader: source, line: 1}
-	chunk, err := parse.Parse(lines, name)
+	chunk, err := parse.Parse(strings.NewReader(normalize(source)), name)
 	if err == nil {
 		main, err = lua.Compile(rewrite(chunk), name)
 	}
 	if e, ok := errors.AsType[*parse.Error](err); ok {
-		line, token := e.Pos.Line, e.Token[:min(len(e.Token), 80)]
+		line, token := e.Pos.Line, restoreName(e.Token[:min(len(e.Token), 80)])
 		if line == parse.EOF {
-			line, token = lines.line, "<eof>"
+			line, token = 1+strings.Count(source, "\n"), "<eof>"
 		}
 		return nil, fmt.Errorf("%s:%d: %s near '%s'", name, line, e.Message, token)
 	}
@@ -81,21 +80,4 @@ func link(f *lua.FunctionProto) {
 	for _, inner := range f.FunctionPrototypes {
 		link(inner)
 	}
-}
-
-// lineCounter finds the line of an error at the end of the source, which the parser does not report.
-type lineCounter struct {
-	io.Reader
-	line int
-}
-
-// Read implements io.Reader.
-func (r *lineCounter) Read(p []byte) (int, error) {
-	n, err := r.Reader.Read(p)
-	for _, c := range p[:n] {
-		if c == '\n' {
-			r.line++
-		}
-	}
-	return n, err
 }

@@ -22,9 +22,8 @@ func (c call) fail(format string, args ...any) {
 }
 
 func (c call) raiseAt(level int, message string) {
-	c.charge(len(message))
 	if at := position(c.LState, level); at != "" {
-		message = at + ": " + message
+		message = c.join([]string{at, ": ", message})
 	}
 	c.raise(lua.LString(message))
 }

@@ -63,7 +63,7 @@ func init() {
 	stringMetatable = library(nil, meta)
 
 	globalsMetatable.RawSetString("__index", function("__index", func(c call) int {
-		c.fail("Script attempted to access nonexistent global variable '%s'", c.stringArg(2))
+		c.fail("Script attempted to access nonexistent global variable '%.1024s'", c.stringArg(2))
 		return 0
 	}))
 }

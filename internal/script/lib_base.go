@@ -14,15 +14,15 @@ var baseFunctions = functions{
 	"assert":         baseAssert,
 	"collectgarbage": baseCollectGarbage,
 	"error":          baseError,
-	"gcinfo":         func(c call) int { return c.result(integer(c.allocated >> 10)) },
+	"gcinfo":         func(c call) int { return c.result(integer(c.heap.used >> 10)) },
 	"getmetatable":   baseGetMetatable,
 	"ipairs":         func(c call) int { return c.result(ipairsIterator, c.tableArg(1), integer(0)) },
 	"loadstring":     baseLoadString,
 	"next":           baseNext,
 	"pairs":          func(c call) int { return c.result(pairsIterator, c.tableArg(1), lua.LNil) },
 	"pcall":          basePCall,
-	"rawequal":       func(c call) int { return c.result(lua.LBool(c.anyArg(1) == c.anyArg(2))) },
-	"rawget":         func(c call) int { return c.result(rawGet(c.tableArg(1), c.anyArg(2))) },
+	"rawequal":       func(c call) int { return c.boolean(c.rawEqual(c.anyArg(1), c.anyArg(2))) },
+	"rawget":         func(c call) int { return c.result(c.rawGet(c.tableArg(1), c.anyArg(2))) },
 	"rawset":         func(c call) int { c.rawSet(c.tableArg(1), c.anyArg(2), c.anyArg(3)); return c.result(c.Get(1)) },
 	"select":         baseSelect,
 	"setmetatable":   baseSetMetatable,
@@ -51,7 +51,7 @@ var ipairsIterator = function("ipairs", func(c call) int {
 })
 
 func baseNext(c call) int {
-	key, value := next(c.tableArg(1), c.Get(2))
+	key, value := c.next(c.tableArg(1), c.Get(2))
 	if key == lua.LNil {
 		return c.result(lua.LNil)
 	}
@@ -65,10 +65,10 @@ func baseAssert(c call) int {
 	return c.GetTop()
 }
 
-// baseCollectGarbage collects nothing. Its count is what the script has allocated.
+// baseCollectGarbage collects nothing. Its count is the memory that the script is charged for.
 func baseCollectGarbage(c call) int {
 	if c.optionalString(1, "collect") == "count" {
-		return c.result(lua.LNumber(c.allocated) / 1024)
+		return c.result(lua.LNumber(c.heap.used) / 1024)
 	}
 	return c.result(integer(0))
 }
@@ -103,18 +103,26 @@ func baseSetMetatable(c call) int {
 }
 
 // What loadstring is charged for a chunk and for each byte of it.
-const chunkCost, sourceByteCost = 8 << 10, 256
+const (
+	chunkCost, sourceByteCost = 8 << 10, 256
+	chunkWork, sourceByteWork = 2000, 64
+)
 
 func baseLoadString(c call) int {
 	source := c.stringArg(1)
+	if len(source) > limits.ScriptBytesMax {
+		return c.result(lua.LNil, lua.LString(fmt.Sprintf("chunk exceeds the limit of %d bytes", limits.ScriptBytesMax)))
+	}
 	c.charge(chunkCost + len(source)*sourceByteCost)
+	// The compiler's search for constants is quadratic, up to searchesMax.
+	c.work(chunkWork + len(source)*sourceByteWork + min(len(source)*len(source)/64, searchesMax/2))
 	name := c.optionalString(2, source)
 	if strings.HasPrefix(name, "=") || strings.HasPrefix(name, "@") {
 		name = fmt.Sprintf("%.60s", name[1:])
 	} else {
 		name = fmt.Sprintf(`[string "%.43s"]`, name)
 	}
-	main, err := compile(strings.NewReader(source), name)
+	main, err := compile(source, name)
 	if err != nil {
 		return c.result(lua.LNil, lua.LString(err.Error()))
 	}
@@ -131,6 +139,9 @@ func (c call) try(n int) lua.LValue {
 	}
 	inner := c.state(c.pcalls + 1)
 	// Pushing must not fail outside the protected call.
+	if n >= inner.Options.RegistryMaxSize {
+		return lua.LString("stack overflow")
+	}
 	c.checkResults(n, "arguments")
 	inner.SetTop(0)
 	inner.Push(protected)
@@ -146,7 +157,10 @@ func (c call) try(n int) lua.LValue {
 	if failure == nil {
 		c.SetTop(0)
 		c.Push(lua.LTrue)
+		c.work(inner.GetTop())
 		inner.XMoveTo(c.LState, inner.GetTop())
+	} else {
+		c.work(errorWork)
 	}
 	return failure
 }
@@ -197,11 +211,12 @@ func baseSelect(c call) int {
 func baseToNumber(c call) int {
 	base := c.optionalInt(2, 10)
 	if base == 10 {
-		if f, ok := toNumber(c.anyArg(1)); ok {
+		if f, ok := c.toNumber(c.anyArg(1)); ok {
 			return c.result(lua.LNumber(f))
 		}
 		return c.result(lua.LNil)
 	}
+	c.work(numberTextWork + len(c.stringArg(1))/2)
 	digits := strings.Trim(c.stringArg(1), spaces)
 	if base < 2 || base > 36 {
 		c.badArgument(2, "base out of range")
@@ -209,8 +224,8 @@ func baseToNumber(c call) int {
 	if base == 16 && len(digits) > 2 && strings.EqualFold(digits[:2], "0x") {
 		digits = digits[2:]
 	}
-	n, err := strconv.ParseUint(digits, base, 64)
-	if err != nil {
+	n, err := strconv.ParseUint(digits[:min(len(digits), sliceBytes)], base, 64)
+	if err != nil || len(digits) > sliceBytes {
 		return c.result(lua.LNil)
 	}
 	return c.result(lua.LNumber(n))
@@ -239,15 +254,19 @@ func baseToString(c call) int {
 		c.charge(entryCost)
 		c.addresses[v] = len(c.addresses) + 1
 	}
+	c.work(4 * numberTextWork)
 	return c.result(lua.LString(fmt.Sprintf("%s: 0x%08x", v.Type(), c.addresses[v])))
 }
 
-// resultsMax is Lua's bound on the values that a library function returns.
-const resultsMax = 8000
+// plainResultsMax is the number of values on the stack from which their memory is charged.
+const plainResultsMax = 8000
 
 func (c call) checkResults(n int, what string) {
-	if n > resultsMax {
+	if n > limits.ScriptValuesMax {
 		c.fail("too many %s", what)
+	}
+	if n > plainResultsMax {
+		c.charge(n * slotCost)
 	}
 	c.work(max(n, 0))
 }

@@ -42,6 +42,7 @@ func (c call) encodeJSON(b *buffer, value lua.LValue, depth int) {
 		if !isFinite(float64(v)) {
 			c.fail("Cannot serialise number: must not be NaN or Inf")
 		}
+		c.work(numberTextWork)
 		b.add(formatNumber(float64(v)))
 	case lua.LString:
 		quoteJSON(b, string(v))
@@ -73,7 +74,7 @@ func (c call) encodeObject(b *buffer, t *lua.LTable, depth int) {
 	b.addByte('{')
 	separator := ""
 	for key, value := range c.entries(t) {
-		name, ok := toString(key)
+		name, ok := c.toString(key)
 		if !ok {
 			c.fail("Cannot serialise %s: table key must be a number or string", key.Type())
 		}
@@ -101,17 +102,8 @@ var jsonEscapes = func() (escapes [256]string) {
 }()
 
 func quoteJSON(b *buffer, s string) {
-	b.reserve(len(s) + 2)
 	b.addByte('"')
-	copied := 0
-	for i := range len(s) {
-		if escape := jsonEscapes[s[i]]; escape != "" {
-			b.add(s[copied:i])
-			b.add(escape)
-			copied = i + 1
-		}
-	}
-	b.add(s[copied:])
+	b.addEscaped(s, &jsonEscapes)
 	b.addByte('"')
 }
 
@@ -185,9 +177,10 @@ func (d *jsonDecoder) value(depth int) lua.LValue {
 var jsonPunctuation = [256]string{'{': "T_OBJ_BEGIN", '}': "T_OBJ_END", '[': "T_ARR_BEGIN", ']': "T_ARR_END", ':': "T_COLON", ',': "T_COMMA"}
 
 func (d *jsonDecoder) advance() {
-	d.work(1)
+	d.work(3)
 	rest := strings.TrimLeft(d.text[d.end:], " \t\r\n")
 	d.start, d.scalar = len(d.text)-len(rest), nil
+	d.work((d.start - d.end) / scanRate)
 	d.end = d.start
 	switch {
 	case rest == "":
@@ -208,6 +201,7 @@ func (d *jsonDecoder) scanWord(rest string) {
 		n++
 	}
 	d.end += n
+	d.work(numberTextWork + n/2)
 	switch word := rest[:n]; word {
 	case "true", "false":
 		d.token, d.scalar = "T_BOOLEAN", lua.LBool(word == "true")
@@ -228,9 +222,12 @@ func (d *jsonDecoder) scanWord(rest string) {
 func (d *jsonDecoder) scanString() {
 	b := d.buffer()
 	for i := d.start + 1; ; {
-		d.work(1)
-		n := strings.IndexAny(d.text[i:], `"\`)
-		if n < 0 {
+		n := 0
+		for rest := d.text[i:]; n < len(rest) && rest[n] != '"' && rest[n] != '\\'; {
+			n++
+		}
+		d.work(2 + n/scanRate)
+		if i+n == len(d.text) {
 			d.token, d.start = "unexpected end of string", len(d.text)
 			return
 		}
@@ -238,7 +235,7 @@ func (d *jsonDecoder) scanString() {
 		if i += n; d.text[i] == '"' {
 			if b.bytes != nil {
 				b.add(s)
-				s = asString(b.bytes)
+				s = b.finish()
 			}
 			d.token, d.scalar, d.end = "T_STRING", lua.LString(s), i+1
 			return

@@ -33,7 +33,7 @@ func cmsgpackPack(c call) int {
 }
 
 func (c call) pack(e *msgpack.Encoder, value lua.LValue, depth int) {
-	c.work(1)
+	c.work(3)
 	switch v := value.(type) {
 	case lua.LBool:
 		c.checkMsgpack(e.EncodeBool(bool(v)))
@@ -99,7 +99,7 @@ func (c call) unpack(input string, most int) (n, left int) {
 	defer msgpack.PutDecoder(u.decoder)
 	u.decoder.Reset(u.reader)
 	for ; n < most && u.reader.Len() > 0; n++ {
-		if n == resultsMax {
+		if n == plainResultsMax {
 			c.fail("too many return values at once; use unpack_one or unpack_limit instead.")
 		}
 		c.Push(u.value(1))
@@ -147,7 +147,7 @@ func (u *unpacker) size(decode func() (int, error)) int {
 }
 
 func (u *unpacker) value(depth int) lua.LValue {
-	u.work(1)
+	u.work(3)
 	if depth > dataDepthMax {
 		u.fail("Found too many nested data structures (%d)", depth)
 	}

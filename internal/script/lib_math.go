@@ -18,7 +18,7 @@ var mathFunctions = functions{
 	"sin": unary(math.Sin), "cos": unary(math.Cos), "tan": unary(math.Tan),
 	"sinh": unary(math.Sinh), "cosh": unary(math.Cosh), "tanh": unary(math.Tanh),
 	"asin": unary(math.Asin), "acos": unary(math.Acos), "atan": unary(math.Atan), "atan2": binary(math.Atan2),
-	"fmod": binary(math.Mod), "mod": binary(math.Mod),
+	"fmod": mathFMod, "mod": mathFMod,
 	"deg": unary(func(x float64) float64 { return x / (math.Pi / 180) }),
 	"rad": unary(func(x float64) float64 { return x * (math.Pi / 180) }),
 	"max": extreme(func(x, best float64) bool { return x > best }),
@@ -45,6 +45,15 @@ func unary(f func(float64) float64) func(call) int {
 
 func binary(f func(x, y float64) float64) func(call) int {
 	return func(c call) int { return c.result(lua.LNumber(f(c.numberArg(1), c.numberArg(2)))) }
+}
+
+// mathFMod charges for math.Mod's loop over the bits of the quotient.
+func mathFMod(c call) int {
+	x, y := c.numberArg(1), c.numberArg(2)
+	_, high := math.Frexp(x)
+	_, low := math.Frexp(y)
+	c.work(max(high-low, 0))
+	return c.result(lua.LNumber(math.Mod(x, y)))
 }
 
 func extreme(better func(x, best float64) bool) func(call) int {

@@ -1,7 +1,10 @@
 package script
 
 import (
+	"crypto/sha1"
+	"encoding/hex"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -36,7 +39,7 @@ var serverConstants = fields{
 	"VALKEY_VERSION": lua.LString("8.1.0"), "VALKEY_VERSION_NUM": integer(0x080100), "SERVER_NAME": lua.LString("valkey"),
 }
 
-func (c call) errorTable(text string) *lua.LTable { return c.field("err", lua.LString(text)) }
+func (c call) errorTable(text string) *lua.LTable { return c.field(errKey, lua.LString(text)) }
 
 func (c call) raiseReply(text string) { c.raise(c.errorTable(text)) }
 
@@ -47,7 +50,6 @@ func (c call) commandArgs() (args [][]byte, problem string) {
 		return nil, "ERR Please specify at least one argument for this call"
 	}
 	args = c.argv[:0]
-	size := 0
 	for i := 1; i <= n; i++ {
 		switch v := c.Get(i).(type) {
 		case lua.LString:
@@ -62,11 +64,10 @@ func (c call) commandArgs() (args [][]byte, problem string) {
 		default:
 			return nil, "ERR Command arguments must be strings or integers"
 		}
-		size += len(args[i-1])
+		c.work(len(args[i-1]) / allocateRate) // The host may copy it.
 	}
 	c.argv = args
-	c.work(n)
-	c.charge(size) // The host may copy them.
+	c.work(commandWork)
 	return args, ""
 }
 
@@ -79,6 +80,10 @@ func (c call) command() (result lua.LValue, failed bool) {
 	reply, err := c.req.Call(args)
 	if err != nil {
 		c.abort(err)
+	}
+	c.work(0) // Call may have spent some.
+	if reply.Type != kv.TypeError && discardsResults(c.LState) {
+		return lua.LNil, false
 	}
 	return c.fromReply(&reply), reply.Type == kv.TypeError
 }
@@ -113,10 +118,11 @@ func serverErrorReply(c call) int {
 	if !ok || c.GetTop() != 1 {
 		return c.result(c.errorTable(wrongArguments))
 	}
-	code, message, ok := strings.Cut(strings.TrimPrefix(string(arg), "-"), " ")
+	code, message, ok := c.cut(strings.TrimPrefix(string(arg), "-"), " ")
 	if !ok {
 		code, message = "ERR", code
 	}
+	c.work(len(message) / scanRate)
 	return c.result(c.errorTable(c.join([]string{code, " ", strings.Trim(message, "\r\n")})))
 }
 
@@ -124,7 +130,7 @@ func serverStatusReply(c call) int {
 	if c.Get(1).Type() != lua.LTString || c.GetTop() != 1 {
 		return c.result(c.errorTable(wrongArguments))
 	}
-	return c.result(c.field("ok", c.Get(1)))
+	return c.result(c.field(okKey, c.Get(1)))
 }
 
 func serverSHA1Hex(c call) int {
@@ -132,14 +138,22 @@ func serverSHA1Hex(c call) int {
 		c.raiseReply("ERR wrong number of arguments")
 	}
 	s, _ := toString(c.Get(1))
-	return c.result(lua.LString(SHA(asBytes(s))))
+	c.work(32)
+	hash := sha1.New()
+	for part := range slices.Chunk(asBytes(s), sliceBytes) {
+		c.spent += len(part) / scanRate
+		c.check()
+		hash.Write(part)
+	}
+	c.charge(2 * sha1.Size)
+	return c.result(lua.LString(hex.EncodeToString(hash.Sum(nil))))
 }
 
-// logCost is the least that a message is charged, which bounds what one script can write to the log.
-const logCost = 1 << 10
+// logWork is the least that a message is charged, which bounds what one script can write to the log.
+const logWork = 1 << 10
 
 func serverLog(c call) int {
-	level, ok := toNumber(c.Get(1))
+	level, ok := c.toNumber(c.Get(1))
 	switch {
 	case c.GetTop() < 2:
 		c.raiseReply("ERR server.log() requires two arguments or more.")
@@ -148,7 +162,7 @@ func serverLog(c call) int {
 	case !(level >= 0 && level <= logWarning):
 		c.raiseReply("ERR Invalid log level.")
 	}
-	c.charge(logCost)
+	c.work(logWork)
 	b := c.buffer()
 	for i := 2; i <= c.GetTop(); i++ {
 		if s, ok := toString(c.Get(i)); ok {
@@ -168,7 +182,7 @@ func serverSetRESP(c call) int {
 	if c.GetTop() != 1 {
 		c.raiseReply("ERR server.setresp() requires one argument.")
 	}
-	version, _ := toNumber(c.Get(1))
+	version, _ := c.toNumber(c.Get(1))
 	if version != 2 && version != 3 {
 		c.raiseReply("ERR RESP version must be 2 or 3.")
 	}
@@ -181,7 +195,7 @@ func serverSetRepl(c call) int {
 	if c.GetTop() != 1 {
 		c.raiseReply("ERR server.set_repl() requires one argument.")
 	}
-	if mode, _ := toNumber(c.Get(1)); !(mode >= 0 && mode <= replicateAll) {
+	if mode, _ := c.toNumber(c.Get(1)); !(mode >= 0 && mode <= replicateAll) {
 		c.raiseReply("ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.")
 	}
 	return 0

@@ -52,6 +52,7 @@ func edit(change func([]byte)) func(call) int {
 	return func(c call) int {
 		b := c.buffer()
 		b.add(c.stringArg(1))
+		c.work(len(b.bytes) / scanRate)
 		change(b.bytes)
 		return c.result(b.value())
 	}
@@ -89,8 +90,12 @@ func stringChar(c call) int {
 
 func stringRep(c call) int {
 	s, n := c.stringArg(1), max(c.intArg(2), 0)
-	c.charge(len(s) * min(n, math.MaxInt32))
-	return c.result(lua.LString(strings.Repeat(s, n)))
+	size, b := len(s)*min(n, math.MaxInt32), c.buffer()
+	b.reserve(size)
+	for next := s; len(b.bytes) < size; next = asString(b.bytes) {
+		b.add(next[:min(len(next), size-len(b.bytes))])
+	}
+	return c.result(b.value())
 }
 
 // directive matches what follows a % in a format: flags, width, precision and conversion.
@@ -107,6 +112,7 @@ func (c call) parseConversion(format string) (v conversion, rest string) {
 	if format != "" && isLetter(format[0]) {
 		return conversion{precision: -1, verb: format[0]}, format[1:]
 	}
+	c.work(64)
 	parts := directive.FindStringSubmatch(format[:min(len(format), 16)])
 	switch {
 	case len(parts[1]) > 5:
@@ -128,7 +134,7 @@ func stringFormat(c call) int {
 	format, b := c.stringArg(1), c.buffer()
 	for arg := 2; ; {
 		c.work(1)
-		literal, rest, found := strings.Cut(format, "%")
+		literal, rest, found := c.cut(format, "%")
 		b.add(literal)
 		if !found {
 			return c.result(b.value())
@@ -149,6 +155,7 @@ func stringFormat(c call) int {
 }
 
 func (c call) convert(b *buffer, v conversion, arg int) {
+	c.work(2 * numberTextWork)
 	switch v.verb {
 	case 'd', 'i':
 		v.verb = 'd'
@@ -168,6 +175,8 @@ func (c call) convert(b *buffer, v conversion, arg int) {
 			v.precision = 6
 		}
 		if f := c.numberArg(arg); isFinite(f) {
+			_, exponent := math.Frexp(f) // Exact digits take arithmetic on a number of this many bits.
+			c.work(32 + 2*max(exponent, -exponent))
 			v.print(b, f)
 		} else {
 			v.pad(b, formatNumber(f))
@@ -182,14 +191,14 @@ func (c call) convert(b *buffer, v conversion, arg int) {
 		v.pad(b, s)
 	case 'q':
 		b.addByte('"')
-		_, _ = luaEscapes.WriteString(b, c.stringArg(arg)) // A buffer returns no error.
+		b.addEscaped(c.stringArg(arg), &luaEscapes)
 		b.addByte('"')
 	default:
 		c.fail("invalid option '%%%c' to 'format'", v.verb)
 	}
 }
 
-var luaEscapes = strings.NewReplacer(`"`, `\"`, `\`, `\\`, "\n", "\\\n", "\r", `\r`, "\x00", `\000`)
+var luaEscapes = [256]string{'"': `\"`, '\\': `\\`, '\n': "\\\n", '\r': `\r`, 0: `\000`}
 
 // print formats a number, for which Go's directives agree with C's.
 func (v conversion) print(b *buffer, number any) {

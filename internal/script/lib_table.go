@@ -20,9 +20,19 @@ var tableFunctions = functions{
 func tableConcat(c call) int {
 	t, separator := c.tableArg(1), c.optionalString(2, "")
 	b := c.buffer()
-	for i, last := c.optionalInt(3, 1), c.optionalInt(4, length(t)); i <= last; i++ {
+	first, last, size := c.optionalInt(3, 1), c.optionalInt(4, length(t)), 0
+	for i := first; i <= last; i++ {
+		s, ok := getIndex(t, i).(lua.LString)
+		if !ok {
+			break
+		}
 		c.work(1)
-		s, ok := toString(getIndex(t, i))
+		size += len(s) + len(separator)
+	}
+	b.reserve(size)
+	for i := first; i <= last; i++ {
+		c.work(1)
+		s, ok := c.toString(getIndex(t, i))
 		if !ok {
 			c.fail("invalid value (%s) at index %d in table for 'concat'", getIndex(t, i).Type(), i)
 		}
@@ -111,12 +121,14 @@ func tableSort(c call) int {
 	c.charge(n * 16)
 	values := make([]lua.LValue, n)
 	for i := range values {
+		c.work(2)
 		values[i] = getIndex(t, i+1)
 	}
+	c.Push(&pin{bytes: n * 16, values: values})
 	sort.Slice(values, func(i, j int) bool {
-		c.work(1)
+		c.work(4)
 		if less == lua.LNil {
-			return c.LessThan(values[i], values[j])
+			return c.less(values[i], values[j])
 		}
 		return lua.LVAsBool(c.invoke(less, values[i], values[j]))
 	})

@@ -33,14 +33,23 @@ func toInt64(f float64) int64 {
 }
 
 // toNumber converts a number or a numeric string.
-func toNumber(v lua.LValue) (float64, bool) {
+func (m *meter) toNumber(v lua.LValue) (float64, bool) {
 	switch v := v.(type) {
 	case lua.LNumber:
 		return float64(v), true
 	case lua.LString:
+		m.work(numberTextWork + len(v)/2)
 		return parseNumber(string(v))
 	}
 	return 0, false
+}
+
+// toString is the function toString, with a charge for formatting.
+func (m *meter) toString(v lua.LValue) (string, bool) {
+	if _, ok := v.(lua.LNumber); ok {
+		m.work(numberTextWork)
+	}
+	return toString(v)
 }
 
 // toString converts a string or a number.
@@ -56,10 +65,10 @@ func toString(v lua.LValue) (string, bool) {
 
 const spaces = " \t\n\v\f\r"
 
-// parseNumber accepts what C's strtod does, with white space around it.
+// parseNumber accepts what C's strtod does, with white space around it, up to a length of sliceBytes.
 func parseNumber(s string) (float64, bool) {
 	s = strings.Trim(s, spaces)
-	if s == "" || strings.IndexByte(s, '_') >= 0 {
+	if s == "" || len(s) > sliceBytes || strings.IndexByte(s, '_') >= 0 {
 		return 0, false
 	}
 	if digits := strings.TrimLeft(s, "+-"); len(digits) > 2 && digits[0] == '0' && digits[1]|0x20 == 'x' && !strings.ContainsAny(s, "pP") {

@@ -18,6 +18,14 @@ var operators = map[string]func(call) int{
 	"key":    opKey,
 	"for":    opFor,
 	"same":   func(call) int { return 1 },
+	"all":    func(c call) int { return c.GetTop() },
+	"%":      opModulo,
+	"==":     func(c call) int { return c.boolean(c.equal(c.Get(1), c.Get(2))) },
+	"~=":     func(c call) int { return c.boolean(!c.equal(c.Get(1), c.Get(2))) },
+	"<":      func(c call) int { return c.boolean(c.less(c.Get(1), c.Get(2))) },
+	">":      func(c call) int { return c.boolean(c.less(c.Get(2), c.Get(1))) },
+	"<=":     func(c call) int { return c.boolean(c.lessOrEqual(c.Get(1), c.Get(2))) },
+	">=":     func(c call) int { return c.boolean(c.lessOrEqual(c.Get(2), c.Get(1))) },
 	"charge": func(c call) int { c.charge(c.intArg(1)); return 0 },
 	"global": func(c call) int { c.checkWritable(c.globals); return 0 },
 }
@@ -28,9 +36,10 @@ const metaChainMax = 100
 // index is object[key].
 func (c call) index(object, key lua.LValue) lua.LValue {
 	for range metaChainMax {
+		c.work(1)
 		t, isTable := object.(*lua.LTable)
 		if isTable {
-			if v := rawGet(t, key); v != lua.LNil || t.Metatable == lua.LNil {
+			if v := c.rawGet(t, key); v != lua.LNil || t.Metatable == lua.LNil {
 				return v
 			}
 		}
@@ -53,9 +62,10 @@ func (c call) index(object, key lua.LValue) lua.LValue {
 func opSet(c call) int {
 	object, key, value := c.Get(1), c.Get(2), c.Get(3)
 	for range metaChainMax {
+		c.work(1)
 		t, isTable := object.(*lua.LTable)
 		handler := lua.LNil
-		if !isTable || t.Metatable != lua.LNil && rawGet(t, key) == lua.LNil {
+		if !isTable || t.Metatable != lua.LNil && c.rawGet(t, key) == lua.LNil {
 			handler = c.GetMetaField(object, "__newindex")
 		}
 		switch {
@@ -138,9 +148,13 @@ func (c call) join(parts []string) string {
 	for _, part := range parts {
 		size += len(part)
 	}
+	moved := size > cap(b.bytes)-len(b.bytes)
 	b.reserve(size)
 	for _, part := range parts {
-		b.bytes = append(b.bytes, part...)
+		b.add(part)
+	}
+	if moved {
+		b.finish()
 	}
 	if len(b.bytes) >= tailBytesMin {
 		c.tail = b.bytes
@@ -165,7 +179,8 @@ func opTable(c call) int {
 		t.RawSetInt(arraySize(t)+1, c.Get(3+i))
 	}
 	size := arraySize(t)
-	c.charge(tableCost + keyed*entryCost + size*slotCost)
+	c.charge(tableCost + hashBytes(keyed) + size*slotCost)
+	c.work(keyed * entryWork)
 	for i := 1; i <= size && keyed > 0; i++ {
 		c.setHashed(t, sparseKey(i), lua.LNil) // In {[1] = a, b}, b wins.
 	}
@@ -177,6 +192,7 @@ func opKey(c call) int {
 	if i, ok := positiveIndex(c.Get(1)); ok {
 		return c.result(sparseKey(i))
 	}
+	c.hashing(c.Get(1))
 	return 1
 }
 
@@ -186,7 +202,7 @@ func opFor(c call) int {
 	if v.Type() == lua.LTNumber {
 		return c.result(v)
 	}
-	f, ok := toNumber(v)
+	f, ok := c.toNumber(v)
 	if !ok {
 		c.fail("'for' %s must be a number", c.stringArg(2))
 	}
@@ -199,26 +215,42 @@ var stringArithmetic = map[string]func(a, b float64) float64{
 	"__sub": func(a, b float64) float64 { return a - b },
 	"__mul": func(a, b float64) float64 { return a * b },
 	"__div": func(a, b float64) float64 { return a / b },
-	"__mod": func(a, b float64) float64 { return a - float64(math.Floor(a/b)*b) },
+	"__mod": modulo,
 	"__pow": math.Pow,
 	"__unm": func(a, _ float64) float64 { return -a },
 }
 
+// modulo is Lua's definition. The conversion prevents a fused multiply-add.
+func modulo(a, b float64) float64 { return a - float64(math.Floor(a/b)*b) }
+
+func opModulo(c call) int {
+	left := c.Get(1)
+	if t, ok := left.(*lua.LTable); ok {
+		if handler := c.GetMetaField(t, "__mod"); handler != lua.LNil {
+			return c.result(c.invoke(handler, left, c.Get(2)))
+		}
+	}
+	return c.calculate("__mod", modulo)
+}
+
 func arithmetic(event string, op func(a, b float64) float64) *lua.LFunction {
-	return function(event, func(c call) int {
-		left, right := c.Get(1), c.Get(c.GetTop())
-		a, leftOK := toNumber(left)
-		b, rightOK := toNumber(right)
-		if leftOK && rightOK {
-			return c.result(lua.LNumber(op(a, b)))
-		}
-		if handler := c.GetMetaField(right, event); handler != lua.LNil && right.Type() == lua.LTTable {
-			return c.result(c.invoke(handler, left, right))
-		}
-		if leftOK {
-			left = right
-		}
-		c.fail("attempt to perform arithmetic on a %s value", left.Type())
-		return 0
-	})
+	return function(event, func(c call) int { return c.calculate(event, op) })
+}
+
+// calculate applies op to the arguments as numbers, or else calls the metamethod of the right one.
+func (c call) calculate(event string, op func(a, b float64) float64) int {
+	left, right := c.Get(1), c.Get(c.GetTop())
+	a, leftOK := c.toNumber(left)
+	b, rightOK := c.toNumber(right)
+	if leftOK && rightOK {
+		return c.result(lua.LNumber(op(a, b)))
+	}
+	if handler := c.GetMetaField(right, event); handler != lua.LNil && right.Type() == lua.LTTable {
+		return c.result(c.invoke(handler, left, right))
+	}
+	if leftOK {
+		left = right
+	}
+	c.fail("attempt to perform arithmetic on a %s value", left.Type())
+	return 0
 }

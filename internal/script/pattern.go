@@ -187,7 +187,7 @@ func (m *matcher) backReference(i, n int) int {
 		m.fail("invalid capture index")
 	}
 	start, end := m.captures[n].start, m.captures[n].end
-	if end == capturePosition || !strings.HasPrefix(m.subject[i:], m.subject[start:end]) {
+	if end == capturePosition || !m.hasPrefix(m.subject[i:], m.subject[start:end]) {
 		return noMatch
 	}
 	return i + end - start
@@ -211,17 +211,17 @@ func (m *matcher) cutClass(pattern string) (class, rest string) {
 				size++
 			}
 		}
+		m.work(size / scanRate)
 		if size++; size > len(pattern) {
 			m.fail("malformed pattern (missing ']')")
 		}
-		m.work(size / 8)
 	}
 	return pattern[:size], pattern[size:]
 }
 
 // accepts reports whether the subject has a byte of class at position i.
 func (m *matcher) accepts(class string, i int) bool {
-	m.work(1 + len(class)/8)
+	m.work(1 + len(class)/scanRate)
 	if i >= len(m.subject) {
 		return false
 	}
@@ -325,7 +325,7 @@ func (m *matcher) resume() int { return max(m.end, m.start+1) }
 func stringFind(c call) int {
 	m := c.matcher()
 	from := m.offset()
-	if text := c.stringArg(2); lua.LVAsBool(c.Get(4)) || !strings.ContainsAny(text, "^$*+?.([%-") {
+	if text := c.stringArg(2); lua.LVAsBool(c.Get(4)) || c.isPlain(text) {
 		if i := c.indexOf(m.subject[from:], text); i >= 0 {
 			return c.result(integer(from+i+1), integer(from+i+len(text)))
 		}
@@ -335,19 +335,10 @@ func stringFind(c call) int {
 	return c.result(lua.LNil)
 }
 
-// indexOf is strings.Index in counted steps: for a long text, its worst case is quadratic.
-func (c call) indexOf(s, text string) int {
-	head := text[:min(len(text), 32)]
-	for from := 0; ; from++ {
-		i := strings.Index(s[from:], head)
-		if i < 0 {
-			return i
-		}
-		c.work(1 + len(text)/256)
-		if from += i; strings.HasPrefix(s[from:], text) {
-			return from
-		}
-	}
+// isPlain reports whether a pattern has no special character.
+func (c call) isPlain(pattern string) bool {
+	c.work(len(pattern) / 2)
+	return !strings.ContainsFunc(pattern, func(r rune) bool { return strings.ContainsRune("^$*+?.([%-", r) })
 }
 
 func stringMatch(c call) int {
@@ -360,14 +351,18 @@ func stringMatch(c call) int {
 func stringGMatch(c call) int {
 	subject, pattern, from := c.stringArg(1), c.stringArg(2), 0
 	c.charge(2 * closureCost)
-	return c.result(function("gmatch", func(c call) int {
+	iterator := function("gmatch", func(c call) int {
 		m := matcher{call: c, subject: subject, pattern: pattern}
 		if !m.search(from) {
 			return 0
 		}
 		from = m.resume()
 		return m.pushCaptures(1)
-	}))
+	})
+	held := new(lua.Upvalue) // It shows the strings to the mark phase.
+	held.SetValue(&pin{values: []lua.LValue{c.Get(1), c.Get(2)}})
+	iterator.Upvalues = []*lua.Upvalue{held}
+	return c.result(iterator)
 }
 
 func stringGSub(c call) int {
@@ -381,9 +376,11 @@ func stringGSub(c call) int {
 	if m.anchored {
 		most = min(most, 1)
 	}
-	n, copied := 0, 0
+	n, copied, held := 0, 0, &pin{}
+	c.Push(held)
 	for from := 0; n < most && m.search(from); from = m.resume() {
 		b.add(m.subject[copied:m.start])
+		held.bytes = cap(b.bytes)
 		m.replace(&b, c.Get(3))
 		n, copied = n+1, m.end
 	}
@@ -422,7 +419,7 @@ func (m *matcher) replace(b *buffer, with lua.LValue) {
 func (m *matcher) expand(b *buffer, template string) {
 	for {
 		m.work(1)
-		literal, rest, found := strings.Cut(template, "%")
+		literal, rest, found := m.cut(template, "%")
 		b.add(literal)
 		switch {
 		case !found:

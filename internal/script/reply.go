@@ -1,7 +1,7 @@
 package script
 
 import (
-	"bytes"
+	"fmt"
 	"unsafe"
 
 	lua "github.com/yuin/gopher-lua"
@@ -12,18 +12,37 @@ import (
 // replyDepthMax bounds the nesting of a script's reply. It leaves room below kv.Decode's bound for an enclosing EXEC.
 const replyDepthMax = 30
 
+// The keys of the tables that stand for typed replies.
+var okKey, errKey, doubleKey, mapKey, setKey lua.LValue = lua.LString("ok"), lua.LString("err"), lua.LString("double"), lua.LString("map"), lua.LString("set")
+
+// shares reports whether the script can use the host's bytes. Short ones are copied, because they may be part of a large buffer.
+func (c call) shares(b []byte) bool { return c.req.Immutable && len(b) >= 4<<10 }
+
 func (c call) copyString(b []byte) lua.LValue {
 	c.charge(len(b))
-	return lua.LString(b)
+	if !c.shares(b) {
+		b = c.appendSliced(make([]byte, 0, len(b)), asString(b))
+	}
+	c.heap.track(asString(b))
+	return lua.LString(asString(b))
 }
 
-// stringList copies items into one allocation.
+// stringList copies items into one allocation. Their bytes are not charged: the size of a request bounds them.
 func (c call) stringList(items [][]byte) *lua.LTable {
-	t, all := c.newTable(len(items)), asString(bytes.Join(items, nil))
-	c.charge(len(all))
+	size := 0
+	for _, item := range items {
+		if !c.shares(item) {
+			size += len(item)
+		}
+	}
+	t, all := c.newTable(len(items)), make([]byte, 0, size)
 	for i, item := range items {
-		t.RawSetInt(i+1, lua.LString(all[:len(item)]))
-		all = all[len(item):]
+		c.heap.allocated += len(item)
+		if !c.shares(item) {
+			all = c.appendSliced(all, asString(item))
+			item = all[len(all)-len(item):]
+		}
+		t.RawSetInt(i+1, lua.LString(asString(item)))
 	}
 	return t
 }
@@ -41,9 +60,9 @@ func (c call) fromReply(v *kv.Value) lua.LValue {
 	case kv.TypeBulk, kv.TypeDouble:
 		return c.copyString(v.Bytes)
 	case kv.TypeStatus:
-		return c.field("ok", c.copyString(v.Bytes))
+		return c.field(okKey, c.copyString(v.Bytes))
 	case kv.TypeError:
-		return c.field("err", c.copyString(v.Bytes))
+		return c.field(errKey, c.copyString(v.Bytes))
 	case kv.TypeNull, kv.TypeNullArray:
 		return lua.LFalse
 	}
@@ -53,6 +72,7 @@ func (c call) fromReply(v *kv.Value) lua.LValue {
 func (c call) fromItems(items []kv.Value) *lua.LTable {
 	t := c.newTable(len(items))
 	for i := range items {
+		c.work(4)
 		t.RawSetInt(i+1, c.fromReply(&items[i]))
 	}
 	return t
@@ -67,19 +87,19 @@ func (c call) fromRESP3(v *kv.Value) lua.LValue {
 		return lua.LBool(v.Int != 0)
 	case kv.TypeDouble:
 		f, _ := parseNumber(string(v.Bytes))
-		return c.field("double", lua.LNumber(f))
+		return c.field(doubleKey, lua.LNumber(f))
 	case kv.TypeMap:
 		t := c.newTable(0)
 		for i := 0; i < len(v.Items); i += 2 {
 			c.rawSet(t, c.fromReply(&v.Items[i]), c.fromReply(&v.Items[i+1]))
 		}
-		return c.field("map", t)
+		return c.field(mapKey, t)
 	case kv.TypeSet:
 		t := c.newTable(0)
 		for i := range v.Items {
 			c.rawSet(t, c.fromReply(&v.Items[i]), lua.LTrue)
 		}
-		return c.field("set", t)
+		return c.field(setKey, t)
 	case kv.TypePairs:
 		t := c.newTable(len(v.Items) / 2)
 		for i := 0; i < len(v.Items); i += 2 {
@@ -90,13 +110,28 @@ func (c call) fromRESP3(v *kv.Value) lua.LValue {
 	return nil
 }
 
-// toReply converts what a script returns. It charges for every copy of a shared table or string, as the encoding has them all.
+// replyItems allocates the items of a reply.
+func (c call) replyItems(n int) []kv.Value {
+	c.charge(n * int(unsafe.Sizeof(kv.Value{})))
+	return make([]kv.Value, 0, n)
+}
+
+// countReply counts a string of the reply.
+func (c call) countReply(s lua.LString) {
+	if c.replyBytes += len(s); c.replyBytes > c.limit.reply {
+		c.abort(fmt.Errorf("%w of %d MiB in its reply", ErrLimit, c.limit.reply>>20))
+	}
+}
+
+// lineEscapes keep a status or an error on one line.
+var lineEscapes = [256]string{'\r': " ", '\n': " "}
+
+// toReply converts what a script returns. It counts every copy of a shared table or string, as the encoding has them all.
 func (c call) toReply(value lua.LValue, depth int) kv.Value {
-	c.work(1)
-	c.charge(2 * int(unsafe.Sizeof(kv.Value{})))
+	c.work(2)
 	switch v := value.(type) {
 	case lua.LString:
-		c.charge(len(v))
+		c.countReply(v)
 		return kv.Bulk(asBytes(string(v)))
 	case lua.LNumber:
 		return kv.Int(toInt64(float64(v)))
@@ -114,9 +149,13 @@ func (c call) toReply(value lua.LValue, depth int) kv.Value {
 		if reply, ok := c.toTypedReply(v, depth); ok {
 			return reply
 		}
-		items := make([]kv.Value, 0, min(arraySize(v), 16))
-		for i := 1; getIndex(v, i) != lua.LNil; i++ {
-			items = append(items, c.toReply(getIndex(v, i), depth+1))
+		n := 0
+		for getIndex(v, n+1) != lua.LNil {
+			n++
+		}
+		items := c.replyItems(n)
+		for i := range n {
+			items = append(items, c.toReply(getIndex(v, i+1), depth+1))
 		}
 		return kv.Array(items)
 	}
@@ -126,8 +165,10 @@ func (c call) toReply(value lua.LValue, depth int) kv.Value {
 // toTypedReply converts a table such as {ok = "OK"} or {map = {…}}.
 func (c call) toTypedReply(t *lua.LTable, depth int) (kv.Value, bool) {
 	line := func(typ kv.Type, s lua.LString) (kv.Value, bool) {
-		c.charge(len(s))
-		return kv.Value{Type: typ, Bytes: asBytes(oneLine(string(s)))}, true
+		c.countReply(s)
+		b := c.buffer()
+		b.addEscaped(string(s), &lineEscapes)
+		return kv.Value{Type: typ, Bytes: b.bytes}, true
 	}
 	if s, ok := t.RawGetString("err").(lua.LString); ok {
 		return line(kv.TypeError, s)
@@ -147,14 +188,17 @@ func (c call) toTypedReply(t *lua.LTable, depth int) (kv.Value, bool) {
 			return c.toReply(s, depth), true
 		}
 	}
-	var items []kv.Value
 	if entries, ok := t.RawGetString("map").(*lua.LTable); ok {
+		n, _, _ := c.shape(entries)
+		items := c.replyItems(2 * n)
 		for key, value := range c.entries(entries) {
 			items = append(items, c.toReply(key, depth+1), c.toReply(value, depth+1))
 		}
 		return kv.Map(items), true
 	}
 	if members, ok := t.RawGetString("set").(*lua.LTable); ok {
+		n, _, _ := c.shape(members)
+		items := c.replyItems(n)
 		for key := range c.entries(members) {
 			items = append(items, c.toReply(key, depth+1))
 		}

@@ -16,6 +16,8 @@ const (
 	// searchesMax bounds the comparisons of the compiler's linear search for each constant.
 	searchesMax = 100_000_000
 	upvaluesMax = 60 // Lua's own limit
+	// shortStringMax bounds the constants that an instruction hashes or compares at no extra charge.
+	shortStringMax = 256
 )
 
 // rewriter changes a syntax tree so that gopher-lua runs it as Lua 5.1 would, and charges for its allocations.
@@ -210,10 +212,13 @@ func (r *rewriter) stmt(stmt ast.Stmt) ast.Stmt {
 		return r.assignment(at(s, &ast.AssignStmt{Lhs: []ast.Expr{target}, Rhs: []ast.Expr{s.Func}}))
 	case *ast.ReturnStmt:
 		r.exprs(s.Exprs)
+		if last := len(s.Exprs) - 1; last > 0 && hasManyValues(s.Exprs[last]) {
+			s.Exprs[last] = r.counted(s.Exprs[last])
+		}
 	case *ast.BreakStmt:
 		r.fn.breaks++
 	default:
-		reject(stmt, "Lua 5.1 has no goto or labels")
+		reject(stmt, "Lua 5.1 has no labels")
 	}
 	return stmt
 }

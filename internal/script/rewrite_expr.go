@@ -22,7 +22,12 @@ func (r *rewriter) expr(expr ast.Expr) ast.Expr {
 	defer r.leave()
 	switch e := expr.(type) {
 	case *ast.StringExpr:
+		e.Value = restoreName(e.Value)
 		r.constant(e, `"`+e.Value)
+	case *ast.Comma3Expr:
+		if hasManyValues(e) {
+			return r.counted(e)
+		}
 	case *ast.NumberExpr:
 		f, ok := parseNumber(e.Value)
 		if !ok {
@@ -32,11 +37,11 @@ func (r *rewriter) expr(expr ast.Expr) ast.Expr {
 		r.constant(e, e.Value)
 	case *ast.IdentExpr:
 		if !r.fn.resolve(e, e.Value) {
-			r.constant(e, `"`+e.Value)
+			e.Value = r.name(e, e.Value)
 		}
 	case *ast.AttrGetExpr:
 		e.Object, e.Key = r.expr(e.Object), r.expr(e.Key)
-		if _, ok := e.Key.(*ast.StringExpr); !ok {
+		if !isShortString(e.Key) {
 			return r.operator(e, "get", e.Object, oneValue(e.Key))
 		}
 	case *ast.TableExpr:
@@ -46,7 +51,7 @@ func (r *rewriter) expr(expr ast.Expr) ast.Expr {
 			e.Func = r.expr(e.Func)
 		} else {
 			e.Receiver = r.expr(e.Receiver)
-			r.constant(e, `"`+e.Method)
+			e.Method = r.name(e, e.Method)
 		}
 		r.exprs(e.Args)
 	case *ast.LogicalOpExpr:
@@ -54,9 +59,14 @@ func (r *rewriter) expr(expr ast.Expr) ast.Expr {
 	case *ast.UnaryNotOpExpr:
 		e.Expr = r.opaque(e.Expr)
 	case *ast.RelationalOpExpr:
-		e.Lhs, e.Rhs = r.expr(e.Lhs), r.expr(e.Rhs)
+		cheap := isCheapToCompare(e.Lhs) || isCheapToCompare(e.Rhs)
+		if e.Lhs, e.Rhs = r.expr(e.Lhs), r.expr(e.Rhs); !cheap {
+			return r.operator(e, e.Operator, e.Lhs, oneValue(e.Rhs))
+		}
 	case *ast.ArithmeticOpExpr:
-		e.Lhs, e.Rhs = r.expr(e.Lhs), r.expr(e.Rhs)
+		if e.Lhs, e.Rhs = r.expr(e.Lhs), r.expr(e.Rhs); e.Operator == "%" {
+			return r.operator(e, e.Operator, e.Lhs, oneValue(e.Rhs))
+		}
 		r.folded(e)
 	case *ast.UnaryMinusOpExpr:
 		e.Expr = r.expr(e.Expr)
@@ -69,6 +79,37 @@ func (r *rewriter) expr(expr ast.Expr) ast.Expr {
 		r.function(e)
 	}
 	return expr
+}
+
+// name accounts for the name of a global variable or a method.
+func (r *rewriter) name(node ast.Expr, name string) string {
+	if len(name) > shortStringMax {
+		reject(node, "name is longer than %d bytes", shortStringMax)
+	}
+	name = restoreName(name)
+	r.constant(node, `"`+name)
+	return name
+}
+
+// counted passes any number of values through an operator, which charges for each.
+func (r *rewriter) counted(e ast.Expr) ast.Expr {
+	call := r.operator(e, "all", e)
+	call.AdjustRet = false
+	return call
+}
+
+func isShortString(e ast.Expr) bool {
+	s, ok := e.(*ast.StringExpr)
+	return ok && len(s.Value) <= shortStringMax
+}
+
+// isCheapToCompare reports whether e cannot be a long string.
+func isCheapToCompare(e ast.Expr) bool {
+	switch e.(type) {
+	case *ast.NumberExpr, *ast.NilExpr, *ast.TrueExpr, *ast.FalseExpr, *ast.UnaryLenOpExpr:
+		return true
+	}
+	return isShortString(e)
 }
 
 // folded accounts for constant folding, which may make a new constant and visits an operand once for each level above it.
@@ -135,11 +176,11 @@ func (r *rewriter) constructor(e *ast.TableExpr) ast.Expr {
 	}
 	items := 0
 	for _, f := range e.Fields {
-		switch f.Key.(type) {
-		case nil:
+		switch {
+		case f.Key == nil:
 			items++
 			f.Key = r.number(f.Value, items)
-		case *ast.StringExpr:
+		case isShortString(f.Key):
 			f.Key = r.expr(f.Key)
 		default:
 			f.Key = r.operator(f.Key, "key", oneValue(r.expr(f.Key)))

@@ -66,7 +66,7 @@ func Compile(source []byte) (*Script, error) {
 		}
 		source = source[end:] // The newline stays, so that line numbers count the shebang.
 	}
-	if s.main, err = compile(bytes.NewReader(source), "user_script"); err != nil {
+	if s.main, err = compile(string(source), "user_script"); err != nil {
 		return nil, fmt.Errorf("ERR Error compiling script (new function): %s", oneLine(err.Error()))
 	}
 	return s, nil

@@ -1,6 +1,7 @@
 package script
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"os"
@@ -8,6 +9,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/vmihailenco/msgpack/v5"
 
 	"tercet.dev/tercet/internal/kv"
 )
@@ -117,7 +120,7 @@ func TestCases(t *testing.T) {
 	var wg sync.WaitGroup
 	for n := range 2 {
 		wg.Go(func() {
-			vm := untimedVM()
+			vm := NewVM()
 			for _, c := range cases {
 				if got := eval(t, vm, c.source); got != c.reply && n == 0 {
 					t.Errorf("%s\n got %s\nwant %s", c.source, got, c.reply)
@@ -131,7 +134,7 @@ func TestCases(t *testing.T) {
 // These results are Tercet's own: Valkey's depend on addresses, or are worded differently.
 func TestOwnResults(t *testing.T) {
 	const syntax = "-ERR Error compiling script (new function): user_script:"
-	vm := untimedVM()
+	vm := NewVM()
 	for source, want := range map[string]string{
 		`local r='' for k in pairs(bit) do r=r..k..' ' end return r`:             `"arshift band bnot bor bswap bxor lshift rol ror rshift tobit tohex "`,
 		`local t={z=1,a=2} t.m=3 t[9]=4 return cjson.encode(t)`:                  `"{\"z\":1,\"a\":2,\"m\":3,\"9\":4}"`,
@@ -140,14 +143,16 @@ func TestOwnResults(t *testing.T) {
 		`return {{big_number='12'},{verbatim_string={format='txt',string='a'}}}`: `*["12" "a"]`,
 		`local t={} t[1]=t return t`:                                             strings.Repeat("*[", 30) + "-ERR reached lua stack limit" + strings.Repeat("]", 30),
 		`local function f() return pcall(f) end return (select(-1,f()))`:         `"C stack overflow"`,
-		`local f f()`:              "-ERR user_script:1: attempt to call a non-function value script: SHA, on @user_script:1.",
-		"return 1\n+":              syntax + "2: syntax error near '<eof>'",
-		"\nreturn 'a\n":            syntax + "3: unterminated string near 'a'",
-		"break":                    syntax + "1: no loop to break",
-		"goto x ::x::":             syntax + "1: Lua 5.1 has no goto or labels",
-		"return 1e+":               syntax + "1: malformed number near '1e+\xff'",
-		"\x1bLua":                  syntax + "1: Invalid token near '\x1b'",
-		`return {loadstring('+')}`: `*[]`,
+		`local f f()`:                          "-ERR user_script:1: attempt to call a non-function value script: SHA, on @user_script:1.",
+		"return 1\n+":                          syntax + "2: syntax error near '<eof>'",
+		"\nreturn 'a\n":                        syntax + "3: unterminated string near 'a'",
+		"break":                                syntax + "1: no loop to break",
+		"::x::":                                syntax + "1: Lua 5.1 has no labels",
+		"goto goto":                            syntax + "1: parse error near 'goto'",
+		"return select('#',unpack({},1,2^20))": "1048576",
+		"return 1e+":                           syntax + "1: malformed number near '1e+\xff'",
+		"\x1bLua":                              syntax + "1: Invalid token near '\x1b'",
+		`return {loadstring('+')}`:             `*[]`,
 	} {
 		if got := eval(t, vm, source); got != want {
 			t.Errorf("%s\n got %q\nwant %q", source, got, want)
@@ -163,7 +168,7 @@ func TestShebang(t *testing.T) {
 }
 
 func TestRunsAreIndependent(t *testing.T) {
-	vm := untimedVM()
+	vm := NewVM()
 	eval(t, vm, `redis.setresp(3) math.randomseed(1) KEYS.x=1 ARGV[1]='changed' setmetatable(KEYS,{})`)
 	if got := eval(t, vm, `return {true,KEYS.x==nil,ARGV[1],getmetatable(KEYS)==nil}`); got != `*[1 1 "arg" 1]` {
 		t.Error(got)
@@ -175,7 +180,7 @@ func TestRunsAreIndependent(t *testing.T) {
 }
 
 func TestHost(t *testing.T) {
-	vm, req := untimedVM(), request()
+	vm, req := NewVM(), request()
 	var calls, logged []string
 	conflict := errors.New("conflict")
 	req.Call = func(args [][]byte) (kv.Value, error) {
@@ -196,7 +201,7 @@ func TestHost(t *testing.T) {
 	}
 
 	req.Call = func([][]byte) (kv.Value, error) { go vm.Kill(); return kv.Null, nil }
-	vm.m.limit.instructions = 1 << 62
+	vm.m.limit.work = 1 << 62
 	if _, err := runOn(vm, `redis.call('a') while true do pcall(function() while true do end end) end`, req); !errors.Is(err, ErrKilled) {
 		t.Errorf("Kill gave %v", err)
 	}
@@ -205,19 +210,38 @@ func TestHost(t *testing.T) {
 	}
 }
 
-// BenchmarkRun has the shape of a BullMQ script: local functions, unpacked options, computed keys and fifteen commands.
+// BenchmarkRun runs a script that has the shape of BullMQ's moveToFinished, with twenty commands that cost nothing.
 func BenchmarkRun(b *testing.B) {
-	source := "local rcall=redis.call\n"
-	for i := range 20 {
-		source += fmt.Sprintf("local function f%d(prefix,id) return rcall('echo',prefix..id..':lock',KEYS[1],id) end\n", i)
-	}
-	s, err := Compile([]byte(source + `local opts=cmsgpack.unpack(ARGV[1]) local r={}
-		for i=1,15 do r[#r+1]=f1(KEYS[1],i) end return {cjson.encode(opts),r[1]}`))
+	source, err := os.ReadFile("testdata/finish.lua")
 	if err != nil {
 		b.Fatal(err)
 	}
-	vm, req := untimedVM(), request()
-	req.Args[0] = []byte("\x83\xa5token\xa3abc\xa8attempts\x03\xaclockDuration\xcd\x75\x30")
+	s, err := Compile(source)
+	if err != nil {
+		b.Fatal(err)
+	}
+	options, err := msgpack.Marshal(map[string]any{
+		"token": "0b6f3c1e:17", "name": "worker", "lockDuration": 30000, "attempts": 3, "keep": map[string]int{"count": 1000}, "fpof": false, "idof": false,
+	})
+	if err != nil {
+		b.Fatal(err)
+	}
+	replies := map[string]kv.Value{
+		"GET": bulks("0b6f3c1e:17")[0], "HGET": bulks(`{"id":"41","queueKey":"bull:parents"}`)[0], "RPOPLPUSH": bulks("1235")[0], "XADD": bulks("1700000000000-0")[0],
+		"SET": kv.OK, "HMSET": kv.OK, "ZREVRANGE": kv.Array(bulks("234")), "ZRANGEBYSCORE": kv.Array(nil), "HMGET": kv.Array(make([]kv.Value, 2)),
+		"HGETALL": kv.Map(bulks("name", "email", "data", `{"to":"a@example.com"}`, "opts", "{}", "timestamp", "1700000000000", "delay", "0", "priority", "0")),
+	}
+	req := &Request{
+		Keys: bytes.Fields([]byte(strings.Repeat("bull:queue:key ", 14))),
+		Args: [][]byte{options, []byte("bull:queue:"), []byte("1234"), []byte("1700000000000")},
+		Call: func(args [][]byte) (kv.Value, error) {
+			if reply, ok := replies[string(args[0])]; ok {
+				return reply, nil
+			}
+			return kv.Int(1), nil
+		},
+	}
+	vm := NewVM()
 	b.ReportAllocs()
 	for b.Loop() {
 		if reply, err := vm.Run(s, req); err != nil || reply.Type != kv.TypeArray {

@@ -2,7 +2,7 @@ package script
 
 import (
 	"math"
-	"reflect"
+	"slices"
 	"sort"
 
 	lua "github.com/yuin/gopher-lua"
@@ -15,16 +15,8 @@ type sparseKey int
 func (k sparseKey) String() string     { return formatNumber(float64(k)) }
 func (sparseKey) Type() lua.LValueType { return lua.LTNumber }
 
-var arrayField = func() int {
-	field, ok := reflect.TypeFor[lua.LTable]().FieldByName("array")
-	if !ok {
-		panic("script: lua.LTable has no field named array")
-	}
-	return field.Index[0]
-}()
-
-// arraySize returns the size of t's array, trailing nils included. gopher-lua has no method for it.
-func arraySize(t *lua.LTable) int { return reflect.ValueOf(t).Elem().Field(arrayField).Len() }
+// arraySize returns the size of t's array, trailing nils included.
+func arraySize(t *lua.LTable) int { return len(fieldsOf(t).array) }
 
 // positiveIndex returns key as an int if it is a positive integer.
 func positiveIndex(key lua.LValue) (int, bool) {
@@ -37,16 +29,25 @@ func positiveIndex(key lua.LValue) (int, bool) {
 
 func (c call) newTable(slots int) *lua.LTable {
 	c.charge(tableCost + slots*slotCost)
-	// Without these hints, gopher-lua reserves 32 elements for the first one.
-	return c.CreateTable(max(slots, 2), 1)
+	c.work(tableWork)
+	t := &lua.LTable{Metatable: lua.LNil}
+	fieldsOf(t).array = make([]lua.LValue, 0, slots)
+	return t
 }
 
 // field returns a table with one field.
-func (c call) field(name string, value lua.LValue) *lua.LTable {
-	c.charge(tableCost + entryCost)
-	t := c.CreateTable(0, 1)
-	t.RawSetString(name, value)
+func (c call) field(name, value lua.LValue) *lua.LTable {
+	t := c.newTable(0)
+	c.setHashed(t, name, value)
 	return t
+}
+
+// hashing charges for the use of a key in a map.
+func (m *meter) hashing(key lua.LValue) {
+	if s, ok := key.(lua.LString); ok && len(s) >= compareRate {
+		m.spent += len(s) / compareRate
+		m.check()
+	}
 }
 
 func getIndex(t *lua.LTable, i int) lua.LValue {
@@ -59,11 +60,12 @@ func getIndex(t *lua.LTable, i int) lua.LValue {
 	return t.RawGetH(sparseKey(i))
 }
 
-func rawGet(t *lua.LTable, key lua.LValue) lua.LValue {
+func (m *meter) rawGet(t *lua.LTable, key lua.LValue) lua.LValue {
 	if i, ok := positiveIndex(key); ok {
 		return getIndex(t, i)
 	}
-	return t.RawGet(key)
+	m.hashing(key)
+	return t.RawGetH(key)
 }
 
 func (c call) checkWritable(t *lua.LTable) {
@@ -89,24 +91,79 @@ func (c call) setIndex(t *lua.LTable, i int, value lua.LValue) {
 		c.setHashed(t, sparseKey(i), value)
 	default:
 		for value != lua.LNil {
-			c.charge(slotCost)
-			t.RawSetInt(i, value)
+			c.push(fieldsOf(t), value)
 			i++
 			if value = t.RawGetH(sparseKey(i)); value != lua.LNil {
-				t.RawSetH(sparseKey(i), lua.LNil)
+				c.setHashed(t, sparseKey(i), lua.LNil)
 			}
 		}
 	}
 }
 
-func (c call) setHashed(t *lua.LTable, key, value lua.LValue) {
-	if t.RawGetH(key) == lua.LNil {
-		if value == lua.LNil {
-			return
+// push appends to the array. It copies a long one in slices.
+func (c call) push(t *tableFields, value lua.LValue) {
+	c.charge(slotCost)
+	const slots = sliceBytes / 16
+	if n := len(t.array); n == cap(t.array) && n > slots {
+		grown := make([]lua.LValue, 0, n+n/2)
+		for part := range slices.Chunk(t.array, slots) {
+			grown = append(grown, part...)
+			c.check()
 		}
-		c.charge(entryCost)
+		t.array = grown
 	}
-	t.RawSetH(key, value)
+	t.array = append(t.array, value)
+}
+
+// unindexedKeysMax is the number of keys up to which a linear search replaces tableFields.k2i.
+const unindexedKeysMax = 8
+
+// position returns the index of key in t.keys, or -1.
+func (t *tableFields) position(key lua.LValue) int {
+	if t.k2i == nil {
+		return slices.Index(t.keys, key)
+	}
+	if i, ok := t.k2i[key]; ok {
+		return i
+	}
+	return -1
+}
+
+func (c call) setHashed(table *lua.LTable, key, value lua.LValue) {
+	t := fieldsOf(table)
+	c.hashing(key)
+	c.work(2)
+	if value != lua.LNil && t.position(key) < 0 {
+		c.addKey(t, key)
+	}
+	if s, ok := key.(lua.LString); ok {
+		store(&t.strdict, string(s), value)
+	} else {
+		store(&t.dict, key, value)
+	}
+}
+
+func store[K comparable](entries *map[K]lua.LValue, key K, value lua.LValue) {
+	switch {
+	case value == lua.LNil:
+		delete(*entries, key)
+	case *entries == nil:
+		*entries = map[K]lua.LValue{key: value}
+	default:
+		(*entries)[key] = value
+	}
+}
+
+func (c call) addKey(t *tableFields, key lua.LValue) {
+	c.charge(hashBytes(len(t.keys)+1) - hashBytes(len(t.keys)))
+	c.work(entryWork)
+	t.keys = append(t.keys, key)
+	if t.k2i == nil && len(t.keys) > unindexedKeysMax {
+		t.k2i = make(map[lua.LValue]int, 2*unindexedKeysMax)
+	}
+	for i := len(t.k2i); t.k2i != nil && i < len(t.keys); i++ {
+		t.k2i[t.keys[i]] = i
+	}
 }
 
 func (c call) rawSet(t *lua.LTable, key, value lua.LValue) {
@@ -137,23 +194,43 @@ func length(t *lua.LTable) int {
 }
 
 // next returns the entry after key: the array in order, then the other keys in the order of their first insertion.
-func next(t *lua.LTable, key lua.LValue) (lua.LValue, lua.LValue) {
-	if i, ok := positiveIndex(key); ok && i > arraySize(t) {
-		key = sparseKey(i)
+func (m *meter) next(table *lua.LTable, key lua.LValue) (lua.LValue, lua.LValue) {
+	t := fieldsOf(table)
+	slot, entry := 0, 0
+	if i, ok := positiveIndex(key); ok && i <= len(t.array) {
+		slot = i
+	} else if key != lua.LNil {
+		if ok {
+			key = sparseKey(i)
+		}
+		m.hashing(key)
+		slot, entry = len(t.array), t.position(key)+1
 	}
-	key, value := t.Next(key)
-	if i, ok := key.(sparseKey); ok {
-		key = integer(int(i))
+	for ; slot < len(t.array); slot++ {
+		m.work(1)
+		if value := t.array[slot]; value != lua.LNil {
+			return integer(slot + 1), value
+		}
 	}
-	return key, value
+	for _, key := range t.keys[entry:] {
+		m.work(4)
+		m.hashing(key)
+		if value := table.RawGetH(key); value != lua.LNil {
+			if i, ok := key.(sparseKey); ok {
+				key = integer(int(i))
+			}
+			return key, value
+		}
+	}
+	return lua.LNil, lua.LNil
 }
 
 // entries iterates over t in the order of next.
 func (c call) entries(t *lua.LTable) func(yield func(key, value lua.LValue) bool) {
 	return func(yield func(key, value lua.LValue) bool) {
-		c.work(1)
-		for key, value := next(t, lua.LNil); key != lua.LNil && yield(key, value); key, value = next(t, key) {
-			c.work(1)
+		key, value := c.next(t, lua.LNil)
+		for key != lua.LNil && yield(key, value) {
+			key, value = c.next(t, key)
 		}
 	}
 }

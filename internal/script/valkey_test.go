@@ -157,7 +157,7 @@ func TestRandomProgramsOnValkey(t *testing.T) {
 		local function log(...) for i = 1, select('#', ...) do out[#out + 1] = s((select(i, ...))):gsub('^%-0', '0') end end
 		local function main(a, p) local b, c = 2, false `
 	const epilogue = ` log(a, b, c, p, u, f(), t[1], t[2], t[3], t[70], t.x) end main(1) return out`
-	valkey, vm := startValkey(t), untimedVM()
+	valkey, vm := startValkey(t), NewVM()
 	r := rand.New(rand.NewPCG(testenv.Seed(t), 0))
 	programs := 1000
 	if testenv.Campaign() {

@@ -13,10 +13,15 @@ import (
 
 // Request is the input of one run.
 type Request struct {
-	// Keys and Args become KEYS and ARGV. They are copied.
+	// Keys and Args become KEYS and ARGV.
 	Keys, Args [][]byte
+	// Immutable promises that the bytes of Keys, Args and Call's replies never change. The VM then shares the long ones
+	// instead of copying them, also with the arguments of Call and with the script's reply.
+	Immutable bool
+	// Spent is work that already counts against the limit, such as VM.Spent of the previous script in a transaction.
+	Spent int
 	// Call runs a command for redis.call and redis.pcall; args has at least one element. The VM reuses the slice args, but
-	// the bytes of each argument are immutable: Call may keep them and must not write to them. The reply is copied before
+	// the bytes of each argument are immutable: Call may keep them and must not write to them. The VM has finished with a reply before
 	// the next call. A command's failure is a reply of kv.TypeError. An error ends the run, and pcall cannot catch it.
 	Call func(args [][]byte) (kv.Value, error)
 	// Allowed implements redis.acl_check_cmd. An error is raised in the script. If Allowed is nil, every command is allowed.
@@ -29,7 +34,7 @@ type Request struct {
 var (
 	// ErrKilled is the result of VM.Kill.
 	ErrKilled = errors.New("ERR Script killed by user with SCRIPT KILL...") //nolint:revive,staticcheck // Valkey's text
-	// ErrLimit is wrapped by the error of a run that exceeded its instructions, memory or time.
+	// ErrLimit is wrapped by the error of a run that exceeded its work, memory or reply size.
 	ErrLimit = errors.New("ERR script exceeded its limit")
 )
 
@@ -40,9 +45,7 @@ type VM struct{ m machine }
 func NewVM() *VM {
 	vm := &VM{}
 	m := &vm.m
-	m.limit = allowance{limits.ScriptInstructionsMax, limits.ScriptMemoryBytesMax, limits.ScriptTimeMax}
-	m.timer = time.AfterFunc(time.Hour, func() { m.interrupted.Store(true) })
-	m.timer.Stop()
+	m.limit = allowance{work: limits.ScriptWorkMax, memory: limits.ScriptMemoryBytesMax, reply: limits.ScriptReplyBytesMax}
 	m.globals = newGlobals()
 	return vm
 }
@@ -54,8 +57,9 @@ func NewVM() *VM {
 // it reports a panic. Except in the first case its text is a reply for the client.
 func (vm *VM) Run(s *Script, req *Request) (kv.Value, error) {
 	m := &vm.m
-	m.run = run{script: s, req: req, resp: 2}
-	m.startMeter()
+	m.run = run{script: s, req: req, resp: 2, heap: heap{markAt: m.markInterval()}}
+	m.spent, m.aborted, m.started = req.Spent, nil, time.Now()
+	m.killed.Store(false)
 	L := m.state(0)
 	L.Push(protected)
 	L.Push(runScript)
@@ -66,11 +70,10 @@ func (vm *VM) Run(s *Script, req *Request) (kv.Value, error) {
 		reply = m.errorReply(failure)
 	}
 	err := m.aborted
-	m.timer.Stop()
 	m.globals.RawSetString("KEYS", lua.LFalse)
 	m.globals.RawSetString("ARGV", lua.LFalse)
 	// An abort leaves upvalues open, and the unused part of a stack may keep a large run's values alive.
-	if err != nil || m.allocated > retainedBytesMax {
+	if err != nil || m.heap.allocated > retainedBytesMax {
 		m.states, m.argv = nil, nil
 	}
 	m.run = run{}
@@ -78,10 +81,14 @@ func (vm *VM) Run(s *Script, req *Request) (kv.Value, error) {
 }
 
 // Kill ends the current run with ErrKilled. It has no effect on later runs.
-func (vm *VM) Kill() {
-	vm.m.killed.Store(true)
-	vm.m.interrupted.Store(true)
-}
+func (vm *VM) Kill() { vm.m.killed.Store(true) }
+
+// Spend adds to the work of the running script. Request.Call uses it for a command that does more than look up a few rows.
+// A unit is about 10 ns of CPU time. If the limit is exceeded, the run is aborted when Call returns.
+func (vm *VM) Spend(units int) { vm.m.spent += units }
+
+// Spent returns the work of the current or last run, Request.Spent included.
+func (vm *VM) Spent() int { return vm.m.spent }
 
 // RESP returns the protocol version that the running script chose with redis.setresp. Request.Call needs it only for a
 // reply that one kv.Value cannot express in both versions, such as that of XREAD.
@@ -105,7 +112,10 @@ type run struct {
 	script *Script
 	req    *Request
 	resp   int
+	heap   heap
 	reply  kv.Value
+	// replyBytes is the size of the strings in reply.
+	replyBytes int
 	// pcalls is the number of active pcalls.
 	pcalls int
 	// raising is set while a library function, as opposed to the interpreter, raises an error.
@@ -121,9 +131,11 @@ type run struct {
 
 func (m *machine) state(n int) *lua.LState {
 	if n == len(m.states) {
+		// The outer stacks have room for the longest unpack. A stack grows by a fixed step, and is copied each time.
+		size := max(3*limits.ScriptValuesMax>>n, 128<<10)
 		L := lua.NewState(lua.Options{
 			SkipOpenLibs: true, CallStackSize: limits.ScriptCallDepthMax,
-			RegistrySize: 1 << 10, RegistryGrowStep: 8 << 10, RegistryMaxSize: 128 << 10,
+			RegistrySize: 4 << 10, RegistryGrowStep: size / 16, RegistryMaxSize: size,
 		})
 		L.Env = m.globals
 		L.SetMetatable(lua.LString(""), stringMetatable)
@@ -138,6 +150,7 @@ var runScript = function("script", func(c call) int {
 	c.globals.RawSetString("ARGV", c.stringList(c.req.Args))
 	c.Push(c.NewFunctionFromProto(c.script.main))
 	c.Call(0, 1)
+	c.heap.beginCall()
 	c.reply = c.toReply(c.Get(-1), 0)
 	return 0
 })
