@@ -102,6 +102,9 @@ func (e *Engine) queryLocked(q *Query) (Answer, []uint64, error) {
 	if q.Kind == QueryDocuments {
 		return e.queryDocuments(q, limit), nil, nil
 	}
+	if q.Kind == QueryOverriddenGroups {
+		return overriddenGroups(e.groups, q.From, limit), nil, nil
+	}
 	t := e.topics[q.Topic]
 	if t == nil {
 		switch q.Kind {
@@ -375,6 +378,10 @@ func (e *Engine) groupInfo(g *group, deployed string, now int64) (GroupInfo, err
 	info := GroupInfo{Topic: t.name, Name: g.name, Incarnation: g.inc, Position: g.pos, Offset: g.next,
 		Delivered: g.delivered, Redelivered: g.redelivered, Acknowledged: g.acked, AgeMax: g.ages.greatest(now), CountMax: g.counts.greatest(now), Settings: g.settings}
 	info.Settings.ExcludeDeployments = slices.Clone(info.Settings.ExcludeDeployments) // callers may change what they are given
+	lost, last := auditor{e, g, max(now-lossLag, e.stamp.Cluster)}.lost()
+	if info.Layers, info.Lost = g.override.layers.clone(), lost; last > 0 {
+		info.LostAt = e.wallWhen(last)
+	}
 	oldest := g.tally(&info, deployment(deployed), now)
 	var err error
 	if name := g.named(deployed); name != "" {

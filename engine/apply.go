@@ -397,6 +397,7 @@ func (e *Engine) groupNamed(t *topic, name []byte, latest bool) (*group, errs.Co
 	}
 	g.dirty = true
 	e.addGroup(t, g)
+	e.audit(g).open()
 	if e.level >= levelTwo {
 		e.changedKey(t, nil)
 	}

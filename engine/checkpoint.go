@@ -210,6 +210,7 @@ func (e *Engine) encodeDirty(batch *pebble.Batch) error {
 			continue
 		}
 		tinc := g.topic.inc
+		g.foldDirty(e.stamp.Cluster)
 		for _, key := range g.gone {
 			_ = batch.Delete(e.keys.key(rowChunk, tinc, g.inc, key), nil)
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/feature"
 )
 
 // A chunk of the unsettled set covers 1<<chunkShift consecutive offsets, as one of removal marks does. From level 3 on it covers 1<<pageShift:
@@ -166,6 +167,8 @@ func (c *chunk) appendRow(b []byte, g *group, now int64) []byte {
 		}
 		if l.state == parked {
 			state |= byte(l.why) << whyShift
+		} else if l.coalesced {
+			state |= coalescedBit
 		}
 		if l.handoffs == 0 && l.claims == 0 {
 			b = append(b, state)
@@ -214,13 +217,14 @@ func (r *reader) time(from int64) int64 {
 }
 
 // A stored state has three bits for itself, three for why an entry was parked, one for counts of handoffs and claims that follow
-// it, and one for a routed lease.
+// it, and one for a routed lease. In a released entry, the lowest bit of the reason marks a coalesced message.
 const (
-	stateMask = 0x07
-	whyShift  = 3
-	whyMask   = 0x38
-	countsBit = 0x40
-	routedBit = 0x80
+	coalescedBit = 1 << whyShift
+	stateMask    = 0x07
+	whyShift     = 3
+	whyMask      = 0x38
+	countsBit    = 0x40
+	routedBit    = 0x80
 )
 
 // parseChunk reads the chunk of g with that key.
@@ -250,6 +254,9 @@ func parseChunk(g *group, key uint64, row []byte) (*chunk, error) {
 		l := lease{low: prev.low + uint16(d), state: leaseState(state & stateMask), why: ParkReason(state & whyMask >> whyShift), routed: state&routedBit != 0, count: uint32(r.UpTo(1<<32 - 1)), consumer: uint32(r.UpTo(1<<32 - 1))}
 		l.routed = l.routed && l.state == leased // some were stored with the bit after XNACK
 		l.handoffs, l.claims = handoffs, claims
+		if l.state == released && state&whyMask == coalescedBit {
+			l.coalesced, l.why = true, ParkUnknown
+		}
 		l.epoch = prev.epoch + uint64(r.Varint())
 		l.granted = prev.granted + r.Varint()
 		l.deadline = r.time(l.granted)
@@ -318,6 +325,7 @@ func (e *Engine) setLevel(level uint32) {
 		}
 	}
 	migrates := e.level < levelThree && level >= levelThree
+	accounts := e.level < feature.Level4 && level >= feature.Level4
 	if e.level = level; migrates {
 		e.migrateKeys()
 	}
@@ -326,6 +334,10 @@ func (e *Engine) setLevel(level uint32) {
 		if g != nil && g.shift != e.chunkShift() {
 			e.dirtRough.Add(int64(24 * g.live))
 			g.rechunk(e.chunkShift())
+		}
+		if g != nil && accounts {
+			g.override.merged = true
+			e.audit(g).open()
 		}
 	}
 }
@@ -417,6 +429,19 @@ func (e *Engine) loadChunk(key, v []byte) error {
 	g.foldChunk(c, e.stamp.Cluster) // expired leases would count as live, and raise the pager's budget
 	e.pager.evictIfOver(c)
 	return nil
+}
+
+// foldDirty folds the chunks that a checkpoint is about to write. Their rows show them folded, and the loss counters in the group's row have
+// to agree with that.
+func (g *group) foldDirty(now int64) {
+	if !g.dirty || !g.accounts() || !g.expiring.due(now) && !g.leaseEnds.due(now) {
+		return
+	}
+	for c := range g.chunksIn(0, endless) {
+		if c.dirty && !c.evicted() {
+			g.foldChunk(c, now)
+		}
+	}
 }
 
 // encodeChunks puts the changed chunks of a group into a checkpoint.

@@ -78,6 +78,7 @@ func sampleQueueCommands() map[string]Command {
 		"upload part":           &UploadPart{Upload: 7, Number: 3, Data: []byte("abc")},
 		"upload commit":         &UploadCommit{Upload: 7, Message: NewMessage{ContentType: "video/mp4", Retention: time.Hour, Key: "k"}, Parts: 4, Bytes: 1 << 20, CRC: 0xdeadbeef},
 		"upload abort":          &UploadAbort{Upload: 7},
+		"group override":        &GroupOverride{Topic: "t", Group: "g", Revision: 9, Settings: &GroupSettings{MaxDeliveries: 3, ExcludeDeployments: []string{"x"}}, Merged: &GroupSettings{Park: true}},
 		"hold":                  &Hold{Topic: "t", Group: "g", Visibility: 30 * time.Second, By: "me", Publish: &Publish{Topic: "t", Messages: []NewMessage{{Body: []byte("x")}}}},
 		"keyed group":           &GroupSet{Topic: "t", Group: "g", Settings: &GroupSettings{Ordered: true, Fair: true, KeyConcurrency: 3}, Only: OnlyOrdered | OnlyFair | OnlyKeyConcurrency},
 		"acknowledge coalesced": &Settle{Topic: "t", Group: "g", Op: AcknowledgeCoalesced, Coalesced: 2, Receipts: []Receipt{{Topic: 1, Group: 2, Offset: 3, Epoch: 4}}},
@@ -131,6 +132,11 @@ func goldenVectors(t testing.TB) map[string][]byte {
 			Groups: []GroupStory{{Group: "g", State: StateParked, Count: 3, LeasedAt: 1, LeasedUntil: 2, NextAt: 3, ParkedAt: 4, Reason: ParkLeaseExpired, Error: "x", Consumer: "y", By: "z"}}},
 		Last: "after", Refusal: &Result{Code: errs.NotYetVisible, RetryAfter: time.Second}}
 	out["answer"] = AppendAnswer(nil, &a)
+	losses := GroupInfo{Name: "g", Lost: Lost{[lossReasons]uint64{1, 2, 3, 4, 5, 6, 7}}, LostAt: 8, Layers: &SettingsLayers{GroupSettings{Park: true}, GroupSettings{MaxDeliveries: 3}}}
+	out["answer losses"] = AppendAnswer(nil, &Answer{Groups: []GroupInfo{losses}})
+	accounted := newGroup(nil, "g", 1)
+	accounted.lost, accounted.ledger, accounted.override = losses.Lost, ledger{2, []credit{{4, 9, 3}}}, overrideState{losses.Layers, 10, true}
+	out["row group level 4"] = accounted.appendRow(nil)
 	out["answer stream"] = AppendAnswer(nil, &Answer{Stream: sampleStreamAnswer()})
 	for name, r := range sampleStreamResults() {
 		out["result "+name] = AppendResult(nil, &r)

@@ -476,6 +476,9 @@ func (e *Engine) matureRun(order []*topic, t *topic, run refRun, now int64) []*t
 	t.delayed -= min(t.delayed, uint64(run.count))
 	t.dirty = true
 	if run.expiry() <= now {
+		for _, g := range t.byInc {
+			g.lose(LostExpired, uint64(run.count))
+		}
 		return order
 	}
 	if t.maturing == nil {

@@ -32,6 +32,8 @@ type lease struct {
 	// routed: a ReceiveID may take the lease over (Route).
 	routed bool
 	why    ParkReason // of a parked entry
+	// coalesced marks a released entry that the next acknowledged holder of its concurrency key covers.
+	coalesced bool
 }
 
 type leaseState uint8
@@ -110,7 +112,10 @@ type group struct {
 	shift                               uint8    // a chunk covers 1<<shift offsets
 	gone                                []uint64 // stored rows of chunks that no longer exist
 	dirty                               bool
-	settings                            GroupSettings
+	settings                            GroupSettings // the effective ones
+	override                            overrideState
+	lost                                Lost
+	ledger                              ledger
 	parkedCount                         int // entries of the set that are parked
 	// noteBytes is what the notes of all chunks take.
 	noteBytes int
@@ -143,6 +148,7 @@ type group struct {
 	// ages are how old messages were, in milliseconds, when the group was given them, counts how often it was given those that it has done with.
 	ages, counts peak
 	past         *pastLeases
+	lastLoss     int64 // when a loss was last counted that no command asked for
 }
 
 func newGroup(t *topic, name string, inc uint64) *group {
@@ -331,6 +337,7 @@ func (g *group) takeOver(off uint64, l *lease, now, visibility int64) {
 
 // grantOf leases a message of a deployment for the first time.
 func (g *group) grantOf(off, dep uint64, stream StreamID, expiry, now, visibility int64) *lease {
+	g.received(off)
 	l := g.insert(off, dep, stream)
 	l.expiry = expiry
 	g.grant(off, l, now, visibility)
@@ -342,6 +349,13 @@ func (g *group) grantOf(off, dep uint64, stream StreamID, expiry, now, visibilit
 // often.
 func (g *group) release(off uint64, l *lease, at int64) {
 	g.releaseAt(off, l, max(at, l.granted+backoff(l.attempts())))
+}
+
+// takeBack is release for a grant that does not count as a delivery.
+func (g *group) takeBack(off uint64, l *lease, at int64) {
+	l.count--
+	l.base = min(l.base, l.count)
+	g.release(off, l, at)
 }
 
 func (g *group) releaseAt(off uint64, l *lease, at int64) {
@@ -385,7 +399,7 @@ func (g *group) settleAhead(off uint64, l *lease) {
 	if l.consumer != 0 {
 		g.own(off, l, nil)
 	}
-	l.state, l.flags, l.deadline, l.routed = settledAhead, 0, never, false
+	l.state, l.flags, l.deadline, l.routed, l.coalesced = settledAhead, 0, never, false, false
 	g.settled++
 	g.touch(off)
 }

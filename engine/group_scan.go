@@ -75,6 +75,8 @@ type removal struct {
 	owner uint32
 	// stored leaves entries whose message was removed from the topic.
 	stored bool
+	// lost is the reason under which the unacknowledged entries are counted. Unless it is notLost, the group has to be folded.
+	lost LossReason
 }
 
 // removeAll removes the selected entries and returns their number. Evicted chunks are read only if a part of them is selected.
@@ -95,14 +97,14 @@ func (g *group) removeAll(r removal) int {
 			live, end := c.live, g.endOf(c)
 			whole := r.from <= c.base && end <= r.to && !(r.stored && g.topic.marksIn(c.base, end) > 0) &&
 				!s.has(func(k entryClass) bool { return !wanted(k.kind, k.consumer) })
-			if whole && g.discard(c) {
+			if whole && g.discard(c, func(entryKind) LossReason { return r.lost }) {
 				n += live
 				continue
 			}
 		}
 		g.eachIn(c, r.from, r.to, func(off uint64, l *lease) {
 			if wanted(l.kind(), l.consumer) && !(r.stored && g.topic.removed(off)) {
-				g.remove(off, l)
+				g.forfeit(off, l, r.lost)
 				n++
 			}
 		})

@@ -197,7 +197,7 @@ func (g *group) fold(now int64, limit int) int {
 			n++
 		default:
 			n += c.live
-			if !c.summary.expired(now) || !g.discard(c) {
+			if !c.summary.expired(now) || !g.discard(c, entryKind.lossOnExpiry) {
 				g.foldEvicted(c, now)
 			}
 		}
@@ -217,7 +217,7 @@ func (g *group) foldEntry(off uint64, l *lease, now int64) {
 		g.giveUp(off, l, now, ParkLeaseExpired)
 		return
 	case l.expiry <= now:
-		g.remove(off, l)
+		g.forfeit(off, l, l.kind().lossOnExpiry())
 		return
 	case l.running() && l.deadline <= now:
 		l.flags |= flagLapsed

@@ -263,7 +263,7 @@ func (e *Engine) appendCanonical(b []byte) []byte {
 		for _, ginc := range sortedKeys(t.byInc) {
 			g := t.byInc[ginc]
 			b = binary.AppendUvarint(b, ginc)
-			row = g.appendRow(row[:0])
+			row = g.appendRowWith(row[:0], g.lostAt(now))
 			b = codec.AppendBytes(b, row)
 			b = g.appendConsumers(b)
 			b = g.appendChunks(b, now)

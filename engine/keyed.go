@@ -15,9 +15,9 @@ type keyedGroup struct {
 	horizon uint64
 	turns   turns
 
-	// keys and holders are local caches, nil until they are needed.
-	keys    *keyIndex
-	holders map[uint64]uint64
+	// keys and claims are local caches, nil until they are needed.
+	keys   *keyIndex
+	claims *keyClaims
 }
 
 // keyed reports whether the settings make a group deliver by key.
@@ -153,7 +153,7 @@ func (e *Engine) receiveKeyed(g *group, v *receiveView, ds []Delivery, room int,
 			g.entriesRead = -1
 			ds = e.deliverNew(ds, g, b, i, v.visibility)
 		} else if l := g.find(off); g.topic.removed(off) {
-			g.remove(off, l)
+			g.forfeit(off, l, LostRemoved)
 			continue
 		} else {
 			var granted bool
@@ -185,6 +185,7 @@ func (e *Engine) passKeyed(g *group) error {
 			if l := g.find(off); l != nil && l.consumer != 0 || l == nil && g.pos.less(b.streamOf(i)) || g.topic.removed(off) {
 				break
 			}
+			g.skip(b, i, now)
 		}
 		if i == from {
 			break

@@ -33,7 +33,7 @@ func describeKeyed(e *Engine) (text string) {
 		if g == nil {
 			continue
 		}
-		text += fmt.Sprintf("%s %+v\n next %d horizon %d end %d turns %v holders %v\n", g.topic.name, g.settings, g.next, g.horizon, g.topic.next, g.turns.of, g.holders)
+		text += fmt.Sprintf("%s %+v\n next %d horizon %d end %d turns %v holders %v\n", g.topic.name, g.settings, g.next, g.horizon, g.topic.next, g.turns.of, g.claims)
 		g.each(func(off uint64, l *lease) { text += fmt.Sprintf(" %d:%d/%d/%d", off, l.kind(), l.count, l.claims) })
 		if g.keys != nil {
 			for _, key := range sortedKeys(g.keys.queues) {
@@ -315,7 +315,7 @@ func TestKeyedReplicasAgree(t *testing.T) {
 			return &GroupSettings{Ordered: r.IntN(2) == 0, Fair: r.IntN(2) == 0, KeyConcurrency: oneOf(r, 0, 0, 2), MaxDeliveries: oneOf[uint32](r, 0, 2),
 				Park: r.IntN(4) > 0, ParkedRetention: oneOf(r, 0, time.Hour), InitialDelay: oneOf(r, 0, 0, 0, time.Second), ExcludeDeployments: oneOf(r, nil, nil, []string{"x"})}
 		}
-		do(&Init{ClusterID: "c", Level: KeyLevel})
+		do(&Init{ClusterID: "c", Level: oneOf[uint32](r, KeyLevel, levelMax, levelMax)})
 		do(&GroupSet{Topic: "t", Group: "g", Create: true, Settings: settings()})
 		do(&TopicSet{Topic: "t", Settings: &TopicSettings{DropAcknowledged: r.IntN(4) == 0}})
 		for range 300 {
@@ -362,7 +362,7 @@ func TestKeyedReplicasAgree(t *testing.T) {
 			case op < 86:
 				for _, g := range b.e.groups {
 					if g != nil {
-						g.keys, g.holders = nil, nil
+						g.keys, g.claims = nil, nil
 					}
 				}
 			case op < 89:

@@ -3,6 +3,7 @@ package engine
 import (
 	"fmt"
 
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 )
 
@@ -50,19 +51,20 @@ func init() {
 		CmdAdvance:    {decode: decodeAdvance, level: 1},
 		CmdLevel:      {decode: decodeLevel},
 
-		CmdDocument:     {decode: decodeDocument, level: 1},
-		CmdTopicSet:     {decode: decodeTopicSet, route: byTopic, level: 1, inExec: true},
-		CmdTopicDelete:  {decode: decodeTopicDelete, route: byTopic, level: 1},
-		CmdPurge:        {decode: decodePurge, route: byTopic, level: 1},
-		CmdGroupSet:     {decode: decodeGroupSet, route: byGroup, level: 1, inExec: true},
-		CmdGroupDelete:  {decode: decodeGroupDelete, route: byGroup, level: 1},
-		CmdParked:       {decode: decodeParked, route: byGroup, level: 1, inExec: true},
-		CmdDelayed:      {decode: decodeDelayed, route: byTopic, level: 1, inExec: true},
-		CmdUploadOpen:   {decode: decodeUploadOpen, route: byTopic, level: 1, stores: always},
-		CmdUploadPart:   {decode: decodeUploadPart, level: 1, stores: always},
-		CmdUploadCommit: {decode: decodeUploadCommit, level: 1, stores: always},
-		CmdUploadAbort:  {decode: decodeUploadAbort, level: 1},
-		CmdHold:         {decode: decodeHold, route: byGroup, level: KeyLevel, stores: always},
+		CmdDocument:      {decode: decodeDocument, level: 1},
+		CmdTopicSet:      {decode: decodeTopicSet, route: byTopic, level: 1, inExec: true},
+		CmdTopicDelete:   {decode: decodeTopicDelete, route: byTopic, level: 1},
+		CmdPurge:         {decode: decodePurge, route: byTopic, level: 1},
+		CmdGroupSet:      {decode: decodeGroupSet, route: byGroup, level: 1, inExec: true},
+		CmdGroupDelete:   {decode: decodeGroupDelete, route: byGroup, level: 1},
+		CmdParked:        {decode: decodeParked, route: byGroup, level: 1, inExec: true},
+		CmdDelayed:       {decode: decodeDelayed, route: byTopic, level: 1, inExec: true},
+		CmdUploadOpen:    {decode: decodeUploadOpen, route: byTopic, level: 1, stores: always},
+		CmdUploadPart:    {decode: decodeUploadPart, level: 1, stores: always},
+		CmdUploadCommit:  {decode: decodeUploadCommit, level: 1, stores: always},
+		CmdUploadAbort:   {decode: decodeUploadAbort, level: 1},
+		CmdGroupOverride: {decode: decodeGroupOverride, route: byGroup, level: feature.Level4},
+		CmdHold:          {decode: decodeHold, route: byGroup, level: KeyLevel, stores: always},
 
 		CmdStreamAdd:       {decode: decodeStreamAdd, inspect: inspectStreamAdd, level: 1, stores: always, inExec: true},
 		CmdStreamDelete:    {decode: decodeStreamDelete, level: 1, inExec: true},

@@ -34,6 +34,7 @@ func (e *Engine) applyReceive(r *reader, res *Result) error {
 	}
 	now := e.stamp.Cluster
 	g.fold(now, math.MaxInt)
+	e.audit(g).catchUp()
 	var err error
 	room := v.max
 	most := g.concurrency(v.maxConcurrency)
@@ -99,6 +100,7 @@ func (e *Engine) applyReceive(r *reader, res *Result) error {
 		}
 		known := g.ahead > 0 && g.find(off) != nil
 		if !g.pos.less(b.streamOf(i)) { // XGROUP SETID put the position ahead of the log
+			g.skip(b, i, now)
 			g.advance(off + 1)
 			continue
 		}
@@ -174,6 +176,9 @@ func (e *Engine) receiveOf(g *group, v *receiveView, ds []Delivery, room int, by
 		known, skipped := g.find(off) != nil, !after.less(b.streamOf(i))
 		if !known && !skipped && (g.held(b, i) > now || !bytes.take(b.sizeOf(i), !bytes.given)) {
 			break
+		}
+		if skipped {
+			g.skip(b, i, now)
 		}
 		if g.pass(dep, p, off+1); known || skipped {
 			skips--
@@ -270,7 +275,7 @@ func (e *Engine) retried(g *group, v *receiveView, ds []Delivery, room int, byte
 			break
 		}
 		if g.topic.removed(off) {
-			g.remove(off, l) // by XDEL or trimming
+			g.forfeit(off, l, LostRemoved)
 			continue
 		}
 		b, _, err := e.blockAt(g.topic, g.cur, off)
@@ -424,6 +429,7 @@ func (e *Engine) receiveID(v *receiveIDView, res *Result) error {
 		return nil
 	}
 	g.fold(now, math.MaxInt)
+	e.audit(g).catchUp()
 	keyed := g.settings.keyed()
 	if keyed {
 		if err := e.passKeyed(g); err != nil {
@@ -464,6 +470,9 @@ func (e *Engine) receiveID(v *receiveIDView, res *Result) error {
 		return nil
 	case l != nil && l.state == leased && l.deadline > now:
 		wait(errs.LeasedElsewhere, l.deadline)
+		return nil
+	case l != nil && l.coalesced && l.due() > now:
+		res.Code = errs.Coalesced
 		return nil
 	case l != nil && l.due() > now:
 		wait(errs.NotYetVisible, l.due())
@@ -568,15 +577,16 @@ func (e *Engine) settle(g *group, rc Receipt, v *settleView, res *Result) (errs.
 			res.Count = coalesced
 			return errs.CoalescedPending, nil
 		}
+		holder := g.holdsKey(rc.Offset, l)
 		g.acknowledge(rc.Offset, l)
-		e.noteDone(g, rc.Offset)
+		if e.noteDone(g, rc.Offset); holder {
+			e.cover(g, rc.Offset)
+		}
 	case v.op == Route:
 		l.routed = true
 		g.touch(rc.Offset)
 	case v.op == TakeBack:
-		l.count--
-		l.base = min(l.base, l.count)
-		g.release(rc.Offset, l, now)
+		g.takeBack(rc.Offset, l, now)
 	case v.op == Release || v.op == HandOff || v.visibility == 0:
 		g.note(rc.Offset, v.reason)
 		if most := g.settings.MaxDeliveries; most > 0 && l.count-l.base >= most {

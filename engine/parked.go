@@ -26,7 +26,7 @@ func (g *group) parks(off uint64) bool {
 // parkedForm is what a spent entry becomes, if the group parks it.
 func (g *group) parkedForm(l *lease, why ParkReason) lease {
 	p := *l
-	p.state, p.flags, p.routed, p.consumer, p.why = parked, 0, false, 0, why
+	p.state, p.flags, p.routed, p.consumer, p.why, p.coalesced = parked, 0, false, 0, why, false
 	if keep := g.settings.ParkedRetention.Milliseconds(); keep > 0 && p.expiry != never {
 		if until := p.deadline + keep; until > p.expiry {
 			p.expiry, p.kept = until, true
@@ -35,9 +35,10 @@ func (g *group) parkedForm(l *lease, why ParkReason) lease {
 	return p
 }
 
-// giveUp brings a spent entry into its final form: parked, or gone as if it had been acknowledged.
+// giveUp brings a spent entry into its final form: parked, or lost.
 func (g *group) giveUp(off uint64, l *lease, now int64, why ParkReason) {
 	if !g.parks(off) {
+		g.lose(g.lossOnGiveUp(), 1)
 		if g.passed(off, l.dep) || l.expiry <= now {
 			g.remove(off, l)
 		} else {
@@ -47,7 +48,7 @@ func (g *group) giveUp(off uint64, l *lease, now int64, why ParkReason) {
 	}
 	p := g.parkedForm(l, why)
 	if p.expiry <= now {
-		g.remove(off, l)
+		g.forfeit(off, l, g.lossOnGiveUp())
 		return
 	}
 	if !p.noted() {
@@ -245,6 +246,7 @@ func (e *Engine) applyParked(r *reader, res *Result) error {
 			g.schedule(&g.pending, timer{now, off})
 		case Drop:
 			g.acked++
+			g.lose(LostDropped, 1)
 			e.noteDone(g, off)
 			if g.passed(off, l.dep) {
 				g.remove(off, l)

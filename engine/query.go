@@ -165,5 +165,12 @@ type GroupInfo struct {
 	// Expiring counts messages that the group was never given and that will expire before it reaches them at
 	// Query.DrainRate; 0 unless that was given. What its receives leave alone is not among them.
 	Expiring uint64
+	// Settings are the effective ones. Layers is nil unless the group has an override.
 	Settings GroupSettings
+	Layers   *SettingsLayers
+	// Lost is for the whole group, whatever Query.Deployment is.
+	Lost Lost
+	// LostAt is about when the group last lost a message other than on request, Unix ms. It is 0 if this node has seen no such loss
+	// since it started.
+	LostAt int64
 }

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"encoding/binary"
+	"slices"
 
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/kv"
@@ -105,7 +106,35 @@ func AppendAnswer(b []byte, a *Answer) []byte {
 	if a.Refusal != nil {
 		b = codec.AppendBytes(b, AppendResult(nil, a.Refusal))
 	}
-	return appendGroupKeys(appendDead(a.Stream.append(b), a.Topics), a.Keys)
+	return appendGroupKeys(appendDead(appendGroupExtras(a.Stream.append(b), a.Groups), a.Topics), a.Keys)
+}
+
+// appendGroupExtras appends the fields of GroupInfo that feature level 4 adds, unless all are zero: older nodes reject these bytes. An
+// answer with such groups has neither Topics nor Keys.
+func appendGroupExtras(b []byte, groups []GroupInfo) []byte {
+	if !anyGroupExtras(groups) {
+		return b
+	}
+	for i := range groups {
+		b = groups[i].Layers.append(codec.AppendVarint(groups[i].Lost.append(b), groups[i].LostAt))
+	}
+	return b
+}
+
+func (r *reader) groupExtras(groups []GroupInfo) {
+	if len(r.Rest) == 0 || len(groups) == 0 {
+		return
+	}
+	for i := range groups {
+		groups[i].Lost, groups[i].LostAt, groups[i].Layers = r.lost(), r.Varint(), r.settingsLayers()
+	}
+	if !anyGroupExtras(groups) {
+		r.Fail()
+	}
+}
+
+func anyGroupExtras(groups []GroupInfo) bool {
+	return slices.ContainsFunc(groups, func(g GroupInfo) bool { return g.Lost != Lost{} || g.Layers != nil })
 }
 
 // DecodeAnswer decodes what AppendAnswer wrote. Bodies point into b.
@@ -113,6 +142,7 @@ func DecodeAnswer(b []byte) (Answer, error) {
 	r := newReader(b)
 	a := r.answer()
 	if len(a.Topics) == 0 {
+		r.groupExtras(a.Groups)
 		a.Keys = r.groupKeys()
 	}
 	r.dead(a.Topics)

@@ -135,7 +135,7 @@ type GroupSet struct {
 	// from Start on is delivered anew. Parked messages stay parked.
 	Seek  bool
 	Start Start
-	// Settings replace the group's, if not nil; Only, if not 0, names those that are replaced.
+	// Settings replace the group's own, if not nil; Only, if not 0, names those that are replaced.
 	Settings *GroupSettings
 	Only     SettingMask
 }
@@ -144,8 +144,8 @@ type GroupSet struct {
 type GroupSettings struct {
 	// Paused stops deliveries; leases can still be settled and extended.
 	Paused bool
-	// MaxDeliveries is after how many deliveries a message is given up: once the last lease is over it counts
-	// as acknowledged, or with Park is parked. 0 is never.
+	// MaxDeliveries is after how many deliveries a message is given up: once the last lease is over it is
+	// lost, or with Park is parked. 0 is never.
 	MaxDeliveries uint32
 	Park          bool
 	// ParkedRetention is how long a parked message is kept at least, counted from its parking: it may outlive

@@ -81,9 +81,12 @@ func rowError(kind byte, version byte) error {
 	return &UnknownError{What: fmt.Sprintf("version of row kind %c", kind), Value: uint64(version)}
 }
 
-func (g *group) appendRow(b []byte) []byte {
+func (g *group) appendRow(b []byte) []byte { return g.appendRowWith(b, g.lost) }
+
+func (g *group) appendRowWith(b []byte, lost Lost) []byte {
 	more := !g.settings.isZero()
-	b = append(b, rowVersion, flags(more, len(g.parts) > 0))
+	levelFour := lost != Lost{} || g.ledger.low > 0 || len(g.ledger.credits) > 0 || g.override != overrideState{}
+	b = append(b, rowVersion, flags(more, len(g.parts) > 0, levelFour))
 	b = codec.AppendBytes(b, g.name)
 	b = g.pos.append(b)
 	b = binary.AppendUvarint(b, g.next)
@@ -100,6 +103,9 @@ func (g *group) appendRow(b []byte) []byte {
 	if len(g.parts) > 0 {
 		b = g.appendParts(b)
 	}
+	if levelFour {
+		b = g.override.append(g.ledger.append(lost.append(b)))
+	}
 	return g.streamGroup.append(b)
 }
 
@@ -108,7 +114,7 @@ func parseGroup(t *topic, inc uint64, row []byte) (*group, error) {
 	if v := r.Byte(); v != rowVersion {
 		return nil, rowError(rowGroup, v)
 	}
-	f := r.Flags(2)
+	f := r.Flags(3)
 	g := newGroup(t, r.Text(), inc)
 	g.pos, g.next, g.epoch = r.streamID(), r.Uvarint(), r.Uvarint()
 	g.delivered, g.redelivered, g.acked = r.Uvarint(), r.Uvarint(), r.Uvarint()
@@ -122,6 +128,9 @@ func parseGroup(t *topic, inc uint64, row []byte) (*group, error) {
 	}
 	if f&2 != 0 {
 		g.parseParts(&r)
+	}
+	if f&4 != 0 {
+		g.lost, g.ledger, g.override = r.lost(), r.ledger(), r.overrideState()
 	}
 	g.streamGroup = r.streamGroup()
 	return g, r.Err()

@@ -234,6 +234,12 @@ func (e *Engine) applyPurge(r *reader, res *Result) {
 
 // purge drops all a topic holds.
 func (e *Engine) purge(t *topic) {
+	for _, inc := range sortedKeys(t.byInc) {
+		g := t.byInc[inc]
+		e.fold(g)
+		e.audit(g).abandon(t.next, LostPurged)
+		g.lose(LostPurged, t.delayed)
+	}
 	t.removeBelow(t.next)
 	t.firstIndex, t.firstPos = e.index, e.pos
 	t.changed = e.index
@@ -256,19 +262,14 @@ func (e *Engine) purge(t *topic) {
 	t.dirty = true
 	for _, inc := range sortedKeys(t.byInc) {
 		g := t.byInc[inc]
-		g.clear(true)
+		g.removeAll(removal{to: endless, lost: LostPurged})
+		g.rebuild()
 		g.next, g.pos = t.next, t.last
 		g.reopen()
 		g.dirty = true
 		e.look(g)
 	}
 	e.dirtRough.Add(256)
-}
-
-// clear empties the unsettled set, parked messages only if told to.
-func (g *group) clear(all bool) {
-	g.removeAll(removal{to: endless, wanted: func(kind entryKind, _ uint32) bool { return all || kind != kindParked }})
-	g.rebuild()
 }
 
 func (e *Engine) applyGroupDelete(r *reader, res *Result) {
@@ -304,67 +305,98 @@ func (e *Engine) applyGroupSet(r *reader, res *Result) error {
 		res.Code = errs.BadRequest
 		return nil
 	}
-	g, code := e.groupOf(c.Topic, c.Group)
-	created := code != errs.OK
-	if created {
-		if !c.Create {
-			res.Code = code
-			return nil
-		}
-		t, code := e.topicNamed([]byte(c.Topic))
-		if code == errs.OK {
-			g, code = e.groupNamed(t, []byte(c.Group), false)
-		}
-		if code != errs.OK {
-			res.Code = code
-			return nil
-		}
+	g, created, code := e.groupToSet(c.Topic, c.Group, c.Create)
+	if res.Code = code; code != errs.OK {
+		return nil
 	}
-	now := e.stamp.Cluster
-	g.fold(now, foldAll)
+	e.fold(g)
 	if created || c.Seek {
 		next, pos, err := e.place(g.topic, &c.Start)
 		if err != nil {
 			return err
 		}
-		g.clear(false)
+		if !created {
+			e.audit(g).seeking(next)
+		}
+		g.removeAll(removal{to: endless, lost: notLost, wanted: func(kind entryKind, _ uint32) bool { return kind != kindParked }})
 		g.next, g.pos, g.cur = next, pos, nil
 		g.reopen()
 		g.countAhead()
 		g.rebuild()
+		e.audit(g).open()
 		e.catchUp(g.topic)
 	}
-	if c.Settings != nil {
-		s := c.Settings
+	if s := c.Settings; s != nil {
 		if c.Only != 0 {
-			s = s.over(g.settings, c.Only)
+			s = s.over(g.ownSettings(), c.Only)
 		}
-		if code, err := e.exclude(g, s); code != errs.OK || err != nil {
-			res.Code = code
+		var override *GroupSettings
+		if l := g.override.layers; l != nil {
+			override = &l.Override
+		}
+		var err error
+		if res.Code, err = e.configure(g, s.resolved(e.stamp.Cluster), override); res.Code != errs.OK || err != nil {
 			return err
 		}
-		e.announce(g) // which deployment a receive waits for may be another from here on: it is told under the old one
-		g.set(s, now)
 	}
+	e.reconsider(g)
+	return nil
+}
+
+// groupToSet returns a group, which it makes if it is missing and create is set.
+func (e *Engine) groupToSet(topic, name string, create bool) (g *group, created bool, code errs.Code) {
+	if g, code = e.groupOf(topic, name); code == errs.OK || !create {
+		return g, false, code
+	}
+	t, code := e.topicNamed([]byte(topic))
+	if code == errs.OK {
+		g, code = e.groupNamed(t, []byte(name), false)
+	}
+	return g, true, code
+}
+
+// reconsider follows a change of a group's position or settings, which may make messages deliverable.
+func (e *Engine) reconsider(g *group) {
 	if g.settings.keyed() {
 		e.lookAhead(g, false)
 	}
 	g.dirty = true
 	e.look(g)
-	return nil
 }
 
-// set puts settings in force. The group is folded.
-func (g *group) set(s *GroupSettings, now int64) {
-	own := *s
-	if own.StartDelay > 0 {
-		own.NotBefore, own.StartDelay = now+own.StartDelay.Milliseconds(), 0
+// configure gives a folded group its own settings and its override, nil for none. Both are resolved.
+func (e *Engine) configure(g *group, own, override *GroupSettings) (errs.Code, error) {
+	var layers *SettingsLayers
+	s := own
+	if override != nil {
+		layers = &SettingsLayers{*own, *override}
+		if s = layers.effective(); !s.valid() {
+			return errs.BadRequest, nil
+		}
 	}
-	own.ExcludeDeployments = slices.Clone(own.ExcludeDeployments)
-	slices.Sort(own.ExcludeDeployments)
-	own.ExcludeDeployments = slices.Compact(own.ExcludeDeployments)
+	if code, err := e.exclude(g, s); code != errs.OK || err != nil {
+		return code, err
+	}
+	e.announce(g) // which deployment a receive waits for may be another from here on: it is told under the old one
+	g.override.layers = layers
+	g.set(s, e.stamp.Cluster)
+	return errs.OK, nil
+}
+
+// resolved returns a copy in the stored form: StartDelay has become NotBefore, and the exclusions are a sorted set.
+func (s *GroupSettings) resolved(now int64) *GroupSettings {
+	out := *s
+	if out.StartDelay > 0 {
+		out.NotBefore, out.StartDelay = now+out.StartDelay.Milliseconds(), 0
+	}
+	out.ExcludeDeployments = slices.Compact(slices.Sorted(slices.Values(out.ExcludeDeployments)))
+	return &out
+}
+
+// set puts resolved settings in force. The group is folded.
+func (g *group) set(s *GroupSettings, now int64) {
 	old := g.settings
-	g.settings = own
+	g.settings = *s
 	g.compile()
 	g.rekey(&old)
 	// What the old settings made of the set is written as it is: the rows would be read under the new ones. What
@@ -373,7 +405,7 @@ func (g *group) set(s *GroupSettings, now int64) {
 		if !c.evicted() {
 			c.dirty = true
 			g.foldChunk(c, now)
-		} else if most := own.MaxDeliveries; most > 0 && c.summary.deliveries >= most {
+		} else if most := s.MaxDeliveries; most > 0 && c.summary.deliveries >= most {
 			g.foldEvicted(c, now)
 		}
 	}

@@ -42,9 +42,10 @@ func (e *Engine) Stats(now int64) (topics []TopicStats, wall int64, err error) {
 	return topics, wall, nil
 }
 
-func (e *Engine) appendStats(topics []TopicStats, incs []uint64, now int64) ([]TopicStats, error) {
+func (e *Engine) appendStats(topics []TopicStats, incs []uint64, now int64) (_ []TopicStats, err error) {
 	e.mu.RLock()
 	defer e.mu.RUnlock()
+	defer e.recoverPageFault(&err)
 	now = max(now, e.stamp.Cluster)
 	for _, inc := range incs {
 		t := e.byInc[inc]
@@ -69,6 +70,7 @@ func (e *Engine) StatsOf(topic string, now int64) (s TopicStats, wall int64, err
 	}
 	e.mu.RLock()
 	defer e.mu.RUnlock()
+	defer e.recoverPageFault(&err)
 	t := e.topics[topic]
 	if t == nil {
 		return s, 0, errs.New(errs.TopicNotFound, "topic %q not found", topic)

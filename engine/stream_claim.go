@@ -71,7 +71,7 @@ func (e *Engine) applyStreamClaim(c *StreamClaim, res *Result) error {
 		granted = now // ahead of now, or before time began
 	}
 	if g.pos.less(c.LastID) {
-		if err := e.setPosition(g, c.LastID); err != nil {
+		if err := e.setPosition(g, c.LastID, false); err != nil {
 			return err
 		}
 	}
@@ -79,7 +79,7 @@ func (e *Engine) applyStreamClaim(c *StreamClaim, res *Result) error {
 	for _, id := range c.IDs {
 		off, l := g.findID(id, now)
 		for l != nil && t.removed(off) { // the stream may have another entry of that ID
-			g.drop(off, l)
+			g.dropRemoved(off, l)
 			off, l = g.findID(id, now)
 		}
 		b, i, err := e.entryAt(t, id, now)
@@ -189,7 +189,7 @@ func (e *Engine) applyStreamAutoClaim(c *StreamAutoClaim, res *Result) error {
 	for _, it := range gone {
 		room.entry(0, true)
 		out.Deleted = append(out.Deleted, it.id)
-		g.drop(it.off, g.find(it.off))
+		g.dropRemoved(it.off, g.find(it.off))
 	}
 	for _, it := range claims {
 		l, size := g.find(it.off), uint64(0)

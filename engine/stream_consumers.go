@@ -61,7 +61,7 @@ func (e *Engine) applyStreamGroup(c *StreamGroup, res *Result) error {
 			e.look(g)
 		}
 		e.catchUp(t)
-		return e.setPosition(g, id)
+		return e.setPosition(g, id, c.Op == GroupCreate)
 	case GroupDestroy:
 		if g != nil {
 			e.dropGroup(g)
@@ -83,7 +83,7 @@ func (e *Engine) applyStreamGroup(c *StreamGroup, res *Result) error {
 			return nil
 		}
 		e.fold(g)
-		n := g.removeAll(removal{to: endless, owner: k.num, wanted: func(kind entryKind, consumer uint32) bool { return kind.pending() && consumer == k.num }})
+		n := g.removeAll(removal{to: endless, owner: k.num, lost: LostSkipped, wanted: func(kind entryKind, consumer uint32) bool { return kind.pending() && consumer == k.num }})
 		e.catchUp(g.topic)
 		res.Count = int64(n)
 		g.forget(k)
@@ -153,5 +153,6 @@ func (e *Engine) groupFolded(key, name string) (*group, errs.Code) {
 		return nil, errs.GroupNotFound
 	}
 	e.fold(g)
+	e.audit(g).catchUp()
 	return g, errs.OK
 }

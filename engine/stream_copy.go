@@ -357,6 +357,10 @@ func (e *Engine) copyGroup(t *topic, from *group, p *copyPlan) error {
 	g.settings = from.settings
 	g.settings.ExcludeDeployments = slices.Clone(from.settings.ExcludeDeployments)
 	g.compile()
+	g.lost, _ = e.audit(from).lost()
+	if g.override.merged = from.override.merged; from.override.layers != nil {
+		g.override.layers = from.override.layers.clone() // the leader removes it unless a subscription matches the copy
+	}
 	g.valkey, g.entriesRead, g.consumerCount = from.valkey, from.entriesRead, from.consumerCount
 	for _, num := range from.consumerNumbers() {
 		k := from.byNum[num]
@@ -379,6 +383,7 @@ func (e *Engine) copyGroup(t *topic, from *group, p *copyPlan) error {
 		return err
 	}
 	g.rebuild()
+	e.audit(g).open()
 	g.dirty = true
 	e.dirtRough.Add(int64(64 + len(g.name) + 48*g.live + 48*len(g.byNum)))
 	return nil

@@ -265,7 +265,7 @@ func (g *group) take(off uint64, l *lease, c *consumer, granted, deadline int64,
 	l.epoch = g.epoch
 	l.granted, l.deadline, l.count = granted, deadline, count
 	l.base = min(l.base, count) // XCLAIM RETRYCOUNT may set the count back
-	l.state, l.flags, l.routed, l.claims = leased, 0, false, 0
+	l.state, l.flags, l.routed, l.claims, l.coalesced = leased, 0, false, 0, false
 	g.countInflight(1)
 	g.touch(off)
 	g.schedule(&g.leaseEnds, timer{deadline, off})
@@ -273,6 +273,9 @@ func (g *group) take(off uint64, l *lease, c *consumer, granted, deadline int64,
 
 // put puts an entry into the set that is not in it.
 func (g *group) put(off, dep uint64, stream StreamID, expiry int64) *lease {
+	if !g.passed(off, dep) {
+		g.received(off) // forced; a read records its messages itself
+	}
 	l := g.insert(off, dep, stream)
 	l.expiry = expiry
 	if expiry != never {
@@ -321,6 +324,12 @@ func (g *group) drop(off uint64, l *lease) {
 		return
 	}
 	g.remove(off, l)
+}
+
+// dropRemoved is drop for a pending entry whose message was removed from the topic.
+func (g *group) dropRemoved(off uint64, l *lease) {
+	g.lose(LostRemoved, 1)
+	g.drop(off, l)
 }
 
 // unsettledLimit bounds what a group counts (group.counted) as things are.
@@ -440,12 +449,16 @@ func (e *Engine) behindID(t *topic, id StreamID) (uint64, error) {
 
 // setPosition puts a group's cursor behind id.
 //
-// The group is folded first: what was spent by now is behind the cursor that it had, whenever that is noticed.
-func (e *Engine) setPosition(g *group, id StreamID) error {
+// The group is folded first: what was spent by now is behind the cursor that it had, whenever that is noticed. A group that
+// was just created loses nothing.
+func (e *Engine) setPosition(g *group, id StreamID, created bool) error {
 	e.fold(g)
 	next, err := e.behindID(g.topic, id)
 	if err != nil {
 		return err
+	}
+	if !created {
+		e.audit(g).abandon(next, LostSkipped)
 	}
 	g.pos, g.keys = id, nil
 	if next < g.next {
@@ -461,6 +474,7 @@ func (e *Engine) setPosition(g *group, id StreamID) error {
 			}
 		}
 	}
+	e.audit(g).open()
 	g.dirty = true
 	return nil
 }

@@ -62,6 +62,7 @@ func (e *Engine) applyStreamReadGroup(c *StreamReadGroup, res *Result) error {
 	for i := range c.Streams {
 		p, g, k := &c.Streams[i], groups[i], consumers[i]
 		e.fold(g)
+		e.audit(g).catchUp()
 		read := StreamRead{Key: p.Key, From: p.ID}
 		count := total
 		if c.Count > 0 {
@@ -139,6 +140,7 @@ func (e *Engine) readBehind(g *group, k *consumer, c *StreamReadGroup, count uin
 			return true, false, nil
 		}
 		g.pass(dep, g.parts[dep], off+1)
+		g.received(off)
 		g.entriesRead = -1
 		read.Entries = append(read.Entries, e.streamEntry(b, i))
 		if c.NoAck {
@@ -200,6 +202,7 @@ func (e *Engine) readNew(g *group, k *consumer, c *StreamReadGroup, count uint64
 			continue
 		}
 		if !g.pos.less(id) {
+			g.skip(b, i, now)
 			g.advance(off + 1) // below a position that lies ahead of the stream
 			continue
 		}
@@ -232,6 +235,8 @@ func (e *Engine) readNew(g *group, k *consumer, c *StreamReadGroup, count uint64
 		}
 		if l != nil {
 			l = g.find(off) // the chunk may have been packed
+		} else {
+			g.received(off)
 		}
 		read.Entries = append(read.Entries, e.streamEntry(b, i))
 		if c.NoAck {
@@ -255,7 +260,7 @@ func (e *Engine) readNew(g *group, k *consumer, c *StreamReadGroup, count uint64
 			return true, nil
 		}
 		if t.removed(off) {
-			g.remove(off, l)
+			g.forfeit(off, l, LostRemoved)
 			continue
 		}
 		b, i, err := e.blockAt(t, g.cur, off)

@@ -50,14 +50,14 @@ func (e *Engine) trim(t *topic, c *Trim) (uint64, error) {
 		}
 	case DelRef:
 		e.dropRefs(t, to)
-		t.removeBelow(to)
+		e.trimBelow(t, to)
 	default:
 		for _, g := range t.byInc {
 			if g.settings.Park {
 				e.fold(g) // what was given up before now is parked, what is given up later is not
 			}
 		}
-		t.removeBelow(to)
+		e.trimBelow(t, to)
 	}
 	e.deletedFrom(t)
 	e.makeRoom(t)
@@ -65,6 +65,16 @@ func (e *Engine) trim(t *topic, c *Trim) (uint64, error) {
 	e.noteKey(t.name)
 	e.dirtRough.Add(64)
 	return n, nil
+}
+
+// trimBelow removes the entries below an offset. The groups lose those that they have not received.
+func (e *Engine) trimBelow(t *topic, to uint64) {
+	for _, g := range t.byInc { // independent of each other
+		if g.ledger.low < to {
+			e.audit(g).writeOff(to, LostRemoved)
+		}
+	}
+	t.removeBelow(to)
 }
 
 // bound returns how many of n excess entries are removed. With all, they are the whole stream, and the last run goes however short it is.
@@ -143,7 +153,8 @@ func (t *topic) needed(b *block, i uint32, now int64) bool {
 func (e *Engine) dropRefs(t *topic, to uint64) {
 	for _, inc := range sortedKeys(t.byInc) {
 		g := t.byInc[inc]
-		e.dirtRough.Add(int64(24 * g.removeAll(removal{to: to, stored: true})))
+		e.fold(g)
+		e.dirtRough.Add(int64(24 * g.removeAll(removal{to: to, stored: true, lost: LostRemoved})))
 		if g.parked {
 			e.look(g)
 		}
@@ -165,7 +176,7 @@ func (e *Engine) makeRoom(t *topic) {
 		if !pending && !parkedFull {
 			continue
 		}
-		n := g.removeAll(removal{to: t.first, wanted: func(kind entryKind, consumer uint32) bool {
+		n := g.removeAll(removal{to: t.first, lost: LostRemoved, wanted: func(kind entryKind, consumer uint32) bool {
 			return pending && (kind == kindWaiting || kind == kindLeased && consumer != 0) || parkedFull && kind == kindParked
 		}})
 		e.dirtRough.Add(int64(24 * n))
@@ -232,12 +243,13 @@ func (e *Engine) deleteEntry(t *topic, id StreamID, refs RefPolicy) (int8, error
 	if refs == Acked && t.needed(b, i, now) {
 		return StatusKept, nil
 	}
-	for _, inc := range sortedWhere(t.byInc, func(g *group) bool { return g.find(off) != nil }) {
+	for _, inc := range sortedKeys(t.byInc) {
 		g := t.byInc[inc]
-		l := g.find(off)
+		e.fold(g)
+		e.audit(g).removing(b, i)
 		// A parked entry without its message is nothing that anybody could see or redrive.
-		if v, ok := g.view(off, l, now); refs == DelRef || e.level >= levelTwo && ok && v.state == parked {
-			g.remove(off, l)
+		if l := g.find(off); l != nil && (refs == DelRef || e.level >= levelTwo && l.state == parked) {
+			g.forfeit(off, l, LostRemoved)
 			if g.parked {
 				e.look(g)
 			}
@@ -253,7 +265,7 @@ func (e *Engine) dropRefsTo(t *topic, id StreamID) {
 	for _, inc := range sortedKeys(t.byInc) {
 		g := t.byInc[inc]
 		if off, l := g.findID(id, now); l != nil && !l.heldByHTTP(now) {
-			g.drop(off, l)
+			g.dropRemoved(off, l)
 			e.dirtRough.Add(24)
 			if g.parked {
 				e.look(g)

@@ -17,6 +17,7 @@ type summary struct {
 	noteBytes                         int32
 	// deliveries is the highest number of deliveries since a redrive among the expired leases: a lower MaxDeliveries gives them up.
 	deliveries uint32
+	coalesced  bool // some entry is
 }
 
 // entryKind is the state of a folded entry.
@@ -69,6 +70,7 @@ func (c *chunk) summarize(now int64, hash uint64) *summary {
 		c.cover(l.stream, len(s.classes) == 0)
 		c.noteConsumer(l.consumer)
 		s.firstExpiry, s.lastExpiry = min(s.firstExpiry, l.expiry), max(s.lastExpiry, l.expiry)
+		s.coalesced = s.coalesced || l.coalesced
 		k := s.classOf(l)
 		k.n++
 		if l.count != math.MaxUint32 {
@@ -152,13 +154,17 @@ func (g *group) aheadIn(c *chunk) (n int, ok bool) {
 }
 
 // discard removes all entries of an evicted chunk without reading them. It reports false, and does nothing, if a cursor stands within it.
-func (g *group) discard(c *chunk) bool {
+// lost gives the reason under which unacknowledged entries of a kind are counted.
+func (g *group) discard(c *chunk, lost func(entryKind) LossReason) bool {
 	ahead, ok := g.aheadIn(c)
 	if !ok {
 		return false
 	}
 	for _, k := range c.summary.classes {
 		n := int(k.n)
+		if k.kind != kindSettled {
+			g.lose(lost(k.kind), uint64(n))
+		}
 		switch k.kind {
 		case kindLeased:
 			g.countInflight(-n)

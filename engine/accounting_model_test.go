@@ -1,0 +1,393 @@
+package engine
+
+import (
+	"bytes"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"tercet.dev/tercet/internal/errs"
+)
+
+// accountModel follows every message through every group from the results of commands alone. It does not predict which message a receive
+// gets: the other models do.
+type accountModel struct {
+	t        *testing.T
+	r        *rand.Rand
+	a, b     *testLog // b evicts chunks, restarts and loses its caches
+	messages []*accountMessage
+	groups   []*accountGroup
+	// deletes allows XDEL and XTRIM. The reason under which a deleted message is counted depends on what the group does next.
+	deletes bool
+}
+
+type accountMessage struct {
+	id              MessageID
+	concurrencyKey  string
+	dep             string
+	due, expiry     int64
+	visibleAt       uint64 // the index of the entry that appended it to the log; 0 while it is delayed
+	off             uint64
+	stream          StreamID
+	deleted, purged bool
+}
+
+type accountGroup struct {
+	name     string
+	settings GroupSettings
+	owed     map[*accountMessage]*accountEntry // pending and parked messages
+	lost     Lost
+	reported Lost
+}
+
+type accountEntry struct {
+	state         MessageState // StateReady, StateLeased or StateParked
+	until, expiry int64
+	attempts      uint32
+	grantedAt     uint64 // log index
+	receipt       Receipt
+}
+
+func (g *accountGroup) lose(x *accountMessage, why LossReason) {
+	g.lost.n[why]++
+	delete(g.owed, x)
+}
+
+func (g *accountGroup) fail(x *accountMessage, at int64) {
+	switch o, s := g.owed[x], &g.settings; {
+	case x.deleted:
+		g.lose(x, LostRemoved)
+	case s.MaxDeliveries == 0 || o.attempts < s.MaxDeliveries:
+		o.state = StateReady
+	case !s.Park:
+		g.lose(x, LostMaxDeliveries)
+	default:
+		o.state, o.expiry = StateParked, max(o.expiry, at+s.ParkedRetention.Milliseconds())
+	}
+}
+
+func (g *accountGroup) advance(now int64) {
+	for x, o := range g.owed {
+		if o.state == StateLeased && o.until <= now && o.until < o.expiry {
+			g.fail(x, o.until)
+		}
+		switch {
+		case g.owed[x] == nil || o.expiry > now:
+		case o.state == StateParked:
+			g.lose(x, LostDeadLetterExpired)
+		default:
+			g.lose(x, LostExpired)
+		}
+	}
+}
+
+func (m *accountModel) do(c Command) Result {
+	m.t.Helper()
+	m.b.now = m.a.now
+	x, y := m.a.do(c), m.b.do(c)
+	_, hashA := m.a.e.StateHash()
+	if _, hashB := m.b.e.StateHash(); !bytes.Equal(AppendResult(nil, &x), AppendResult(nil, &y)) || hashA != hashB {
+		m.t.Fatalf("entry %d, %T %+v: the replicas differ:\n%s\n%s", len(m.a.entries), c, c, describeKeyed(m.a.e), describeKeyed(m.b.e))
+	}
+	for _, x := range m.messages {
+		if x.visibleAt == 0 && !x.purged && x.due <= m.a.now.Cluster {
+			m.locate(x)
+		}
+	}
+	return x
+}
+
+func (m *accountModel) locate(x *accountMessage) {
+	x.visibleAt = uint64(len(m.a.entries))
+	x.off = endless // it has expired before its delay ended
+	if b, i, _ := m.a.e.byID(m.a.e.topics["t"], x.id); b != nil {
+		x.off, x.stream = b.base+uint64(i), b.streamOf(i)
+	}
+}
+
+func (m *accountModel) pass(d time.Duration) {
+	m.a.pass(d)
+	for _, g := range m.groups {
+		g.advance(m.a.now.Cluster)
+	}
+	m.do(&Tick{})
+}
+
+func (m *accountModel) newMessage() NewMessage {
+	n := keyedMessage(oneOf(m.r, HeaderKey, HeaderConcurrencyKey, HeaderConcurrencyKey), oneOf(m.r, "a", "a", "b", "c", ""))
+	n.Deployment, n.Retention = oneOf(m.r, "", "", "x", "y"), oneOf(m.r, 4*time.Second, 20*time.Second, time.Minute, time.Hour)
+	return n
+}
+
+func (m *accountModel) accepted(n *NewMessage, id MessageID) {
+	now := m.a.now.Cluster
+	x := &accountMessage{id: id, dep: n.Deployment, due: now + n.Delay.Milliseconds(), expiry: now + n.Retention.Milliseconds()}
+	if len(n.Headers) > 0 && n.Headers[0].Name == HeaderConcurrencyKey {
+		x.concurrencyKey = n.Headers[0].Value
+	}
+	if m.messages = append(m.messages, x); n.Delay == 0 {
+		m.locate(x)
+	}
+	for _, g := range m.groups {
+		g.owed[x] = &accountEntry{state: StateReady, expiry: x.expiry}
+	}
+}
+
+func (m *accountModel) find(is func(x *accountMessage) bool) *accountMessage {
+	return m.messages[slices.IndexFunc(m.messages, is)]
+}
+
+func (m *accountModel) lease(g *accountGroup, x *accountMessage, receipt Receipt, until int64) {
+	o := g.owed[x]
+	if o == nil || o.state != StateReady {
+		m.t.Fatalf("entry %d: group %s received offset %d, which is %+v", len(m.a.entries), g.name, x.off, o)
+	}
+	o.state, o.until, o.receipt, o.grantedAt = StateLeased, until, receipt, uint64(len(m.a.entries))
+	o.attempts++
+}
+
+func (m *accountModel) delivered(g *accountGroup, ds []Delivery, visibility time.Duration) {
+	for _, d := range ds {
+		m.lease(g, m.find(func(x *accountMessage) bool { return x.id == d.ID }), d.Receipt, m.a.now.Cluster+visibility.Milliseconds())
+	}
+}
+
+func (m *accountModel) stateOf(g *accountGroup, x *accountMessage) MessageState {
+	state, _ := m.a.e.topics["t"].groups[g.name].stateOf(x.off, deployment(x.dep), m.a.now.Cluster)
+	return state
+}
+
+func (m *accountModel) settle(g *accountGroup, x *accountMessage) {
+	o, now := g.owed[x], m.a.now.Cluster
+	s := &Settle{Topic: "t", Group: g.name, Receipts: []Receipt{o.receipt}, Op: oneOf(m.r, Acknowledge, Acknowledge, Release, Release, HandOff, TakeBack, Extend)}
+	if s.Op == Release || s.Op == Extend {
+		s.Visibility = oneOf(m.r, 0, time.Second, 5*time.Second)
+	}
+	res := m.do(s)
+	if res.Codes[0] == errs.CoalescedPending && m.r.IntN(3) > 0 {
+		s.Op, s.Coalesced = AcknowledgeCoalesced, uint32(res.Count)
+		res = m.do(s)
+	}
+	switch code := res.Codes[0]; {
+	case code == errs.CoalescedPending || code == errs.ExtendPastExpiry:
+	case code != errs.OK:
+		m.t.Fatalf("entry %d: %+v gave %v", len(m.a.entries), s, code)
+	case s.Op == Acknowledge || s.Op == AcknowledgeCoalesced:
+		delete(g.owed, x)
+		m.covered(g, x, o.grantedAt, int(s.Coalesced))
+	case s.Op == Extend && s.Visibility > 0:
+		o.until = now + s.Visibility.Milliseconds()
+	case s.Op == HandOff || s.Op == TakeBack:
+		o.attempts--
+		fallthrough
+	default:
+		g.fail(x, now)
+	}
+}
+
+// covered settles the messages that an acknowledgement may cover and did: those of its concurrency key that are older than the delivery,
+// and as many newer ones as the consumer has confirmed.
+func (m *accountModel) covered(g *accountGroup, holder *accountMessage, grantedAt uint64, confirmed int) {
+	for _, x := range m.messages {
+		o := g.owed[x]
+		if o == nil || o.state != StateReady || x.visibleAt == 0 || x.concurrencyKey == "" || x.concurrencyKey != holder.concurrencyKey || m.stateOf(g, x) != StateAcknowledged {
+			continue
+		}
+		if x.visibleAt > grantedAt {
+			if confirmed--; confirmed < 0 {
+				m.t.Fatalf("entry %d: group %s covered offset %d with a delivery that began before it", len(m.a.entries), g.name, x.off)
+			}
+		}
+		delete(g.owed, x)
+	}
+}
+
+// check asserts the invariant: what the model has pending or parked is so in the engine, and the rest of what no consumer has
+// acknowledged or covered is counted as lost. Only the count of expired messages may lag, until all have expired.
+func (m *accountModel) check(final bool) {
+	for _, g := range m.groups {
+		where := fmt.Sprintf("entry %d, group %s %+v", len(m.a.entries), g.name, g.settings)
+		for x, o := range g.owed {
+			if x.visibleAt == 0 {
+				continue
+			}
+			if got := m.stateOf(g, x); got != o.state && (got != StateWaiting || o.state != StateReady) {
+				m.t.Fatalf("%s: offset %d is %v, want %v", where, x.off, got, o.state)
+			}
+		}
+		q := Query{Kind: QueryGroup, Topic: "t", Group: g.name}
+		a, errA := m.a.e.Query(q)
+		b, errB := m.b.e.Query(q)
+		if errA != nil || errB != nil {
+			m.t.Fatal(errA, errB)
+		}
+		got := a.Groups[0].Lost
+		ok := got == b.Groups[0].Lost && got.Total() <= g.lost.Total() && (!final || got.Total() == g.lost.Total())
+		for why, n := range got.All() {
+			ok = ok && n >= g.reported.n[why] && (m.deletes || n == g.lost.n[why] || why == LostExpired && n < g.lost.n[why])
+		}
+		if !ok {
+			m.t.Fatalf("%s: lost %v and %v, before %v, want %v", where, got, b.Groups[0].Lost, g.reported, g.lost)
+		}
+		g.reported = got
+	}
+}
+
+// start makes a group owe all live messages, or only the delayed ones. Dead letters stay.
+func (m *accountModel) start(g *accountGroup, at StartKind) {
+	for _, x := range m.messages {
+		o := g.owed[x]
+		live := !x.purged && x.expiry > m.a.now.Cluster && (x.visibleAt == 0 || at == StartBeginning && !m.a.e.topics["t"].removed(x.off))
+		switch {
+		case o != nil && o.state == StateParked:
+		case live:
+			g.owed[x] = &accountEntry{state: StateReady, expiry: x.expiry}
+		case o != nil:
+			g.lose(x, LostSkipped)
+		}
+	}
+}
+
+func (m *accountModel) addGroup(name string) {
+	g, at := &accountGroup{name: name, owed: make(map[*accountMessage]*accountEntry)}, oneOf(m.r, StartBeginning, StartBeginning, StartEnd)
+	if name == "valkey" {
+		m.do(&StreamGroup{Op: GroupCreate, Key: "t", Group: name, Last: at == StartEnd, EntriesRead: -1})
+	} else {
+		g.settings = GroupSettings{MaxDeliveries: oneOf[uint32](m.r, 0, 1, 2, 3), Park: m.r.IntN(2) == 0, ParkedRetention: oneOf(m.r, 0, 2*time.Minute)}
+		m.do(&GroupSet{Topic: "t", Group: name, Create: true, Start: Start{Kind: at}, Settings: &g.settings})
+	}
+	m.groups = append(m.groups, g)
+	m.start(g, at)
+}
+
+func (m *accountModel) readStream(g *accountGroup) {
+	c := &StreamReadGroup{Group: g.name, Consumer: "c", Streams: []StreamPosition{{Key: "t", New: true}}, Count: 3, NoAck: m.r.IntN(4) == 0}
+	res := m.do(c)
+	if res.Stream == nil {
+		return
+	}
+	for _, entry := range res.Stream.Reads[0].Entries {
+		x := m.find(func(x *accountMessage) bool { return x.stream == entry.ID })
+		if m.lease(g, x, Receipt{}, never); c.NoAck || m.r.IntN(2) == 0 && m.do(&StreamAck{Key: "t", Group: g.name, IDs: []StreamID{x.stream}}).Count == 1 {
+			delete(g.owed, x)
+		}
+	}
+}
+
+// remove deletes messages from the topic. A leased one can still be acknowledged.
+func (m *accountModel) remove(c Command) {
+	m.do(c)
+	for _, x := range m.messages {
+		if x.visibleAt == 0 || x.off == endless || !m.a.e.topics["t"].removed(x.off) {
+			continue
+		}
+		x.deleted = true
+		for _, g := range m.groups {
+			if o := g.owed[x]; o != nil && o.state != StateLeased {
+				g.lose(x, LostRemoved)
+			}
+		}
+	}
+}
+
+func (m *accountModel) manage(g *accountGroup, x *accountMessage) {
+	switch op := m.r.IntN(20); {
+	case op < 6:
+		s := &GroupSettings{Ordered: m.r.IntN(4) == 0, Fair: m.r.IntN(3) == 0, KeyConcurrency: oneOf(m.r, 0, 0, 2), InitialDelay: oneOf(m.r, 0, 0, time.Second),
+			ExcludeDeployments: oneOf(m.r, nil, nil, []string{"x"})}
+		m.do(oneOf[Command](m.r, &GroupOverride{Topic: "t", Group: g.name, Settings: oneOf(m.r, s, nil)},
+			&GroupSet{Topic: "t", Group: g.name, Settings: s, Only: OnlyOrdered | OnlyFair | OnlyKeyConcurrency | OnlyInitialDelay | OnlyDeployment}))
+	case op < 11:
+		c := &Parked{Topic: "t", Group: g.name, Op: oneOf(m.r, Redrive, Redrive, Drop), Max: 1000}
+		m.do(c)
+		for x, o := range g.owed {
+			if o.state == StateParked && c.Op == Drop {
+				g.lose(x, LostDropped)
+			} else if o.state == StateParked {
+				o.state, o.attempts = StateReady, 0
+			}
+		}
+	case op < 13:
+		at := oneOf(m.r, StartBeginning, StartEnd)
+		m.do(&GroupSet{Topic: "t", Group: g.name, Seek: true, Start: Start{Kind: at}})
+		m.start(g, at)
+	case op < 14:
+		m.do(&Purge{Topic: "t"})
+		for _, x := range m.messages {
+			x.purged = true
+		}
+		for _, g := range m.groups {
+			for x := range g.owed {
+				g.lose(x, LostPurged)
+			}
+		}
+	case op < 16 && len(m.groups) < 3:
+		m.addGroup([]string{"", "late", "valkey"}[len(m.groups)])
+	case m.deletes:
+		m.remove(oneOf[Command](m.r, &StreamDelete{Key: "t", IDs: []StreamID{x.stream}}, &StreamTrim{Key: "t", Trim: Trim{By: TrimMaxLen, MaxLen: 8}}))
+	}
+}
+
+func (m *accountModel) step() {
+	r, g, visibility := m.r, oneOf(m.r, m.groups...), oneOf(m.r, time.Second, 3*time.Second, 10*time.Second)
+	op := r.IntN(100)
+	if op < 16 || len(m.messages) == 0 {
+		p := &Publish{Topic: "t", Messages: []NewMessage{m.newMessage(), m.newMessage(), m.newMessage()}[:1+r.IntN(3)]}
+		p.Messages[0].Delay = oneOf(r, 0, 0, 3*time.Second)
+		published := m.do(p).Published
+		for i := range p.Messages {
+			m.accepted(&p.Messages[i], published.ID(i))
+		}
+		return
+	}
+	switch x := m.messages[len(m.messages)-1-r.IntN(min(len(m.messages), 12))]; {
+	case op < 28:
+		m.pass(oneOf(r, time.Millisecond, time.Second, time.Second, 4*time.Second, 15*time.Second))
+	case op < 32:
+		if m.b.checkpoint(); r.IntN(2) == 0 {
+			m.b.close()
+			m.b.open()
+		}
+	case op < 34:
+		m.b.e.topics["t"].groups[g.name].keys, m.b.e.topics["t"].groups[g.name].claims = nil, nil
+	case g.name == "valkey":
+		m.readStream(g)
+	case op < 58:
+		m.delivered(g, m.do(&Receive{Topic: "t", Group: g.name, Max: 1 + r.IntN(4), Visibility: visibility, Deployment: oneOf(r, "", "", "x", "y")}).Deliveries, visibility)
+	case op < 62:
+		m.delivered(g, m.do(&ReceiveID{Topic: "t", Group: g.name, ID: x.id, Visibility: visibility}).Deliveries, visibility)
+	case op < 67:
+		n := m.newMessage()
+		res := m.do(&Hold{Topic: "t", Group: g.name, Visibility: visibility, Publish: &Publish{Topic: "t", Messages: []NewMessage{n}}})
+		m.accepted(&n, res.Published.ID(0))
+		m.delivered(g, res.Deliveries, visibility)
+	case op < 88:
+		for _, x := range m.messages {
+			if o := g.owed[x]; o != nil && o.state == StateLeased && r.IntN(2) == 0 {
+				m.settle(g, x)
+			}
+		}
+	default:
+		m.manage(g, x)
+	}
+}
+
+// TestEveryMessageIsAccountedFor checks invariant I23 with all features mixed at random.
+func TestEveryMessageIsAccountedFor(t *testing.T) {
+	eachKeyedSeed(t, func(t *testing.T, r *rand.Rand) {
+		m := &accountModel{t: t, r: r, deletes: r.IntN(3) == 0, a: openTest(t, Options{pageShift: 2}),
+			b: openTest(t, Options{pageShift: 2, residentSlots: oneOf(r, -1, -1, 0), RecentBytes: -1})}
+		defer func() { m.a.close(); m.b.close() }()
+		m.do(&Init{ClusterID: "c", Level: levelMax})
+		m.addGroup("g")
+		m.do(&TopicSet{Topic: "t", Settings: &TopicSettings{DropAcknowledged: r.IntN(4) == 0}})
+		for range 400 {
+			m.step()
+			m.check(false)
+		}
+		m.pass(2 * time.Hour)
+		m.check(true)
+	})
+}

@@ -1,0 +1,333 @@
+package engine
+
+import (
+	"encoding/binary"
+	"iter"
+
+	"tercet.dev/tercet/internal/feature"
+)
+
+// LossReason says why a message left a group without an acknowledgement.
+type LossReason uint8
+
+// The reasons. Numbers are append-only.
+const (
+	// LostExpired: the message's retention ended.
+	LostExpired LossReason = iota
+	// LostMaxDeliveries: its last delivery failed in a group that keeps no dead letters.
+	LostMaxDeliveries
+	// LostDeadLetterExpired: it was a dead letter that nobody redrove.
+	LostDeadLetterExpired
+	// LostRemoved: XTRIM, XADD with a limit or XDEL removed it.
+	LostRemoved
+	// LostPurged: the topic was purged.
+	LostPurged
+	// LostSkipped: a seek or XGROUP SETID passed it, or XGROUP DELCONSUMER deleted its pending entry.
+	LostSkipped
+	// LostDropped: it was a dead letter that was dropped.
+	LostDropped
+
+	lossReasons = iota
+	// notLost is the reason of a removal from the unsettled set after which the group receives the message again.
+	notLost LossReason = lossReasons
+)
+
+var lossNames = [lossReasons]string{"expired", "max_deliveries", "dead_letter_expired", "removed", "purged", "skipped", "dropped"}
+
+// String returns the reason's stable name.
+func (r LossReason) String() string {
+	if r >= lossReasons {
+		return "unknown"
+	}
+	return lossNames[r]
+}
+
+// Requested reports whether the loss is what a management command asked for.
+func (r LossReason) Requested() bool { return r == LostPurged || r == LostSkipped || r == LostDropped }
+
+// Lost counts the messages that left a group without an acknowledgement, from feature level 4 on.
+type Lost struct{ n [lossReasons]uint64 }
+
+// All yields every reason with its count.
+func (l Lost) All() iter.Seq2[LossReason, uint64] {
+	return func(yield func(LossReason, uint64) bool) {
+		for why, n := range l.n {
+			if !yield(LossReason(why), n) {
+				return
+			}
+		}
+	}
+}
+
+// Total is the sum over all reasons.
+func (l Lost) Total() (total uint64) {
+	for _, n := range l.n {
+		total += n
+	}
+	return total
+}
+
+func (l *Lost) append(b []byte) []byte {
+	b = append(b, lossReasons)
+	for _, n := range l.n {
+		b = binary.AppendUvarint(b, n)
+	}
+	return b
+}
+
+func (r *reader) lost() (l Lost) {
+	for why := range r.UpTo(lossReasons) {
+		l.n[why] = r.Uvarint()
+	}
+	return l
+}
+
+// accounts reports whether the group counts its losses.
+func (g *group) accounts() bool { return *g.level >= feature.Level4 }
+
+func (g *group) lose(why LossReason, n uint64) {
+	if n > 0 && why != notLost && g.accounts() {
+		g.lost.n[why] += n
+		if g.dirty = true; !why.Requested() {
+			g.lastLoss = g.past.stamp.Cluster
+		}
+	}
+}
+
+// received records in the ledger that the group has received a message for the first time.
+func (g *group) received(off uint64) {
+	if g.accounts() {
+		g.ledger.take(off)
+		g.dirty = true
+	}
+}
+
+// forgo counts an undelivered message as lost.
+func (g *group) forgo(off uint64, why LossReason) {
+	g.received(off)
+	g.lose(why, 1)
+}
+
+// skip precedes a cursor's move over a message at or below the group's position, which XGROUP SETID has put ahead of the log.
+func (g *group) skip(b *block, i uint32, now int64) {
+	if g.accounts() && g.undelivered(b, i, now) {
+		g.forgo(b.base+uint64(i), LostSkipped)
+	}
+}
+
+// forfeit removes an entry of a folded group without an acknowledgement.
+func (g *group) forfeit(off uint64, l *lease, why LossReason) {
+	if l.state != settledAhead {
+		g.lose(why, 1)
+	}
+	g.remove(off, l)
+}
+
+// lossOnExpiry is the reason under which an entry of this kind is counted when it expires.
+func (k entryKind) lossOnExpiry() LossReason {
+	switch k {
+	case kindParked:
+		return LostDeadLetterExpired
+	case kindSettled:
+		return notLost
+	default:
+		return LostExpired
+	}
+}
+
+// lossOnGiveUp is the reason under which a spent entry is counted if it does not stay as a dead letter. It must not depend on when the
+// entry is folded.
+func (g *group) lossOnGiveUp() LossReason {
+	if g.settings.Park {
+		return LostDeadLetterExpired
+	}
+	return LostMaxDeliveries
+}
+
+// lostAt returns the counters as folding the group up to now would leave them. It changes nothing.
+func (g *group) lostAt(now int64) Lost {
+	lost := g.lost
+	if !g.accounts() || !g.expiring.due(now) && !g.leaseEnds.due(now) {
+		return lost
+	}
+	add := func(why LossReason, n uint64) {
+		if why != notLost {
+			lost.n[why] += n
+		}
+	}
+	for c := range g.chunksIn(0, endless) {
+		switch s := c.summary; {
+		case s != nil && s.expired(now):
+			for _, k := range s.classes {
+				add(k.kind.lossOnExpiry(), uint64(k.n))
+			}
+		case s == nil || !s.current(now):
+			g.eachIn(c, 0, endless, func(off uint64, l *lease) {
+				switch v, there := g.view(off, l, now); {
+				case there && v.state != settledAhead:
+				case g.spent(l, now):
+					add(g.lossOnGiveUp(), 1)
+				case !there:
+					add(l.kind().lossOnExpiry(), 1)
+				}
+			})
+		}
+	}
+	return lost
+}
+
+// auditor reconciles a group's ledger with its topic's log at one time. A failed read is a pageFault.
+type auditor struct {
+	e   *Engine
+	g   *group
+	now int64
+}
+
+func (e *Engine) audit(g *group) auditor { return auditor{e, g, e.stamp.Cluster} }
+
+// firstLive returns the first live message at or behind off, and its offset: the end of the log without one.
+func (a auditor) firstLive(hint *block, off uint64) (*block, uint64) {
+	b, i, err := a.e.firstLive(a.g.topic, hint, off, a.now, false)
+	if err != nil {
+		panic(pageFault{err})
+	}
+	if b == nil {
+		return nil, a.g.topic.next
+	}
+	return b, b.base + uint64(i)
+}
+
+// frontier is the offset below which the group will receive no new message.
+func (a auditor) frontier() uint64 {
+	_, off := a.firstLive(a.g.cur, max(a.g.nearestCursor(), a.g.ledger.low))
+	return off
+}
+
+// lossLag is how far, in ms, a query's count of losses stays behind its clock. An entry that is stamped but not yet applied may still
+// acknowledge a message, and a counter must not fall.
+const lossLag = 250
+
+// lost returns the group's counters with the undelivered messages that have expired, and about when the last loss was that no command
+// asked for: cluster time, 0 for none. It changes nothing.
+func (a auditor) lost() (lost Lost, last int64) {
+	g := a.g
+	if !g.accounts() {
+		return lost, 0
+	}
+	if lost, last = g.lostAt(a.now), g.lastLoss; lost != g.lost {
+		last = a.now
+	}
+	if n := g.ledger.owed(a.frontier()); n > 0 {
+		lost.n[LostExpired] += n
+		last = max(last, min(a.now, g.topic.topExpiry))
+	}
+	return lost, last
+}
+
+// catchUp precedes commands that deliver. It drops the credits below the frontier, so that a new delivery is not credited to a message
+// that lost has reported as expired.
+func (a auditor) catchUp() {
+	if len(a.g.ledger.credits) > 0 {
+		a.writeOff(0, notLost)
+	}
+}
+
+// writeOff counts the undelivered messages below the frontier as expired, and the others below to under why.
+func (a auditor) writeOff(to uint64, why LossReason) {
+	if g := a.g; g.accounts() {
+		g.lose(LostExpired, g.ledger.close(a.frontier()))
+		g.lose(why, g.ledger.close(to))
+		g.dirty = true
+	}
+}
+
+// abandon is writeOff for a command that moves the group's cursors to an offset and then calls open. It first counts the messages that
+// have expired behind a live one, which open would not tell from messages that expired before the group existed.
+func (a auditor) abandon(to uint64, why LossReason) {
+	g := a.g
+	if !g.accounts() {
+		return
+	}
+	if live, exact := a.survey(); exact {
+		owed := g.ledger.owed(g.topic.next)
+		g.lose(LostExpired, owed-min(owed, live.owed(g.topic.next)))
+		g.ledger = live
+	}
+	a.writeOff(to, why)
+}
+
+// open starts the ledger anew: the group is owed the live messages that it has not received.
+func (a auditor) open() {
+	if g := a.g; g.accounts() {
+		g.ledger, _ = a.survey()
+		g.dirty = true
+	}
+}
+
+// survey makes the ledger for open. It examines a bounded number of live messages. Beyond them, exact is false and it assumes that none
+// has expired, and that all below a deployment's cursor were received.
+func (a auditor) survey() (l ledger, exact bool) {
+	g, t := a.g, a.g.topic
+	b, off := a.firstLive(nil, g.nearestCursor())
+	l.low = off
+	if !t.mixed && t.marked == 0 && g.ahead == 0 && len(g.parts) == 0 {
+		return l, true
+	}
+	for blocks, left := looksMax, a.e.scanLimit(); b != nil && blocks > 0 && left > 0; left-- {
+		if !g.undelivered(b, uint32(off-b.base), a.now) {
+			l.add(off, off+1, 1)
+		}
+		dead := off + 1
+		if dead == b.end() {
+			blocks--
+		}
+		b, off = a.firstLive(b, dead)
+		l.add(dead, off, off-dead)
+	}
+	if b == nil {
+		return l, true
+	}
+	from := max(off, g.furthestCursor())
+	l.add(off, from, from-off)
+	given := t.marksIn(from, t.next)
+	for c := range g.chunksIn(from, t.next) {
+		g.eachIn(c, from, t.next, func(off uint64, entry *lease) {
+			if _, there := g.view(off, entry, a.now); there && !t.removed(off) {
+				given++
+			}
+		})
+	}
+	l.add(from, t.next, given)
+	return l, false
+}
+
+// removing precedes the removal of one live message from the topic.
+func (a auditor) removing(b *block, i uint32) {
+	if a.g.accounts() && a.g.undelivered(b, i, a.now) {
+		a.catchUp()
+		a.g.forgo(b.base+uint64(i), LostRemoved)
+	}
+}
+
+// seeking precedes a seek to an offset, which empties the unsettled set of a folded group except for dead letters. It counts what the
+// group will not receive again.
+func (a auditor) seeking(to uint64) {
+	g := a.g
+	if !g.accounts() {
+		return
+	}
+	a.abandon(to, LostSkipped)
+	pending := func(kind entryKind, _ uint32) bool { return kind.pending() }
+	if len(g.kept) > 0 {
+		g.each(func(off uint64, l *lease) {
+			if !l.kept || l.idle() {
+				return
+			}
+			if _, live := a.firstLive(nil, off); live != off { // a redriven dead letter that has outlived its message
+				g.forfeit(off, l, LostSkipped)
+			}
+		})
+	}
+	g.removeAll(removal{from: to, to: endless, wanted: pending, stored: true, lost: notLost})
+	g.removeAll(removal{to: endless, wanted: pending, lost: LostSkipped})
+}

@@ -1,0 +1,133 @@
+package engine
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
+)
+
+func (l backlogLog) info() GroupInfo {
+	l.t.Helper()
+	a, err := l.e.Query(Query{Kind: QueryGroup, Topic: "t", Group: "g", Now: l.now.Cluster + lossLag})
+	if err != nil {
+		l.t.Fatal(err)
+	}
+	decoded, err := DecodeAnswer(AppendAnswer(nil, &a))
+	if err != nil || !reflect.DeepEqual(decoded.Groups, a.Groups) {
+		l.t.Fatalf("%+v decodes to %+v, %v", a.Groups, decoded.Groups, err)
+	}
+	return a.Groups[0]
+}
+
+func (l backlogLog) lost() string {
+	var counts []string
+	for why, n := range l.info().Lost.All() {
+		if n > 0 {
+			counts = append(counts, fmt.Sprint(why, "=", n))
+		}
+	}
+	return strings.Join(counts, " ")
+}
+
+func TestCoalescedMessageOutlivesItsHolder(t *testing.T) {
+	for name, c := range map[string]struct {
+		end  func(l backlogLog, holder Delivery)
+		lost string
+	}{
+		"expired": {func(backlogLog, Delivery) {}, "expired=1"},
+		"deleted": {func(l backlogLog, d Delivery) { l.do(&StreamDelete{Key: "t", IDs: []StreamID{d.Stream}, Refs: DelRef}) }, "removed=1"},
+		"out of deliveries": {func(l backlogLog, d Delivery) {
+			l.settle(Settle{Op: Release}, d)
+			ds, _ := l.take(10)
+			l.settle(Settle{Op: Release}, ds...)
+		}, "max_deliveries=1"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := openBacklog(t, feature.Level4, Options{residentSlots: -1}, GroupSettings{MaxDeliveries: 2})
+			a := keyedMessage(HeaderConcurrencyKey, "k")
+			a.Retention = time.Minute
+			l.do(&Publish{Topic: "t", Messages: []NewMessage{a}})
+			holder, _ := l.take(1)
+			b := l.send(HeaderConcurrencyKey, "k")
+			_, got := l.take(10)
+			want(t, "while the key is held", got, "")
+			want(t, "by ID", l.do(&ReceiveID{Topic: "t", Group: "g", ID: b.ID(0), Visibility: time.Minute}).Code, errs.Coalesced)
+			c.end(l, holder[0])
+			l.restart()
+			l.pass(time.Minute)
+			ds, got := l.take(10)
+			want(t, "after the holder's end", got, "k1")
+			want(t, "its delivery count", ds[0].Count, uint32(1))
+			want(t, "lost", l.lost(), c.lost)
+		})
+	}
+}
+
+func TestRedeliveryCoversCoalescedMessages(t *testing.T) {
+	l := openBacklog(t, feature.Level4, Options{residentSlots: -1}, GroupSettings{})
+	l.send(HeaderConcurrencyKey, "k", "k", "k")
+	l.take(10)
+	l.pass(2 * time.Minute)
+	ds, got := l.take(10)
+	want(t, "the redelivery", got, "k0")
+	l.restart()
+	want(t, "its acknowledgement", fmt.Sprint(l.settle(Settle{Op: Acknowledge}, ds...).Codes), "[ok]")
+	want(t, "left", l.counts(), "0 unsettled, 0 in flight, 0 parked")
+	want(t, "acknowledged", l.info().Acknowledged, uint64(3))
+	want(t, "lost", l.lost(), "")
+}
+
+// Nothing is applied between the expiry and the query, and the group starts at level 3 with a backlog.
+func TestBacklogWithoutConsumerIsCountedWhenItExpires(t *testing.T) {
+	l := openBacklog(t, feature.Level3, Options{scanLimit: 3}, GroupSettings{})
+	l.do(&Publish{Topic: "t", Messages: messages(time.Second, "before the upgrade")})
+	backlog := l.do(&Publish{Topic: "t", Messages: messages(time.Minute, strings.Split("abcdefgh", "")...)}).Published
+	l.settle(Settle{Op: Acknowledge}, l.do(&ReceiveID{Topic: "t", Group: "g", ID: backlog.ID(6), Visibility: time.Second}).Deliveries...)
+	l.pass(time.Second)
+	want(t, "below level 4", l.lost(), "")
+	l.do(&Level{Level: feature.Level4})
+	l.do(&Publish{Topic: "t", Messages: messages(time.Hour, "live")})
+	l.pass(time.Minute)
+	want(t, "lost", l.lost(), "expired=7")
+	want(t, "when", l.info().LostAt, l.now.Wall)
+	l.do(&Tick{})
+	l.restart()
+	want(t, "after their blocks are deleted", l.lost(), "expired=7")
+	l.do(&StreamTrim{Key: "t", Trim: Trim{By: TrimMaxLen}})
+	want(t, "after a trim", l.lost(), "expired=7 removed=1")
+}
+
+// Merged credits may delay a count, but never raise it or change the total.
+func TestLedgerNeverOvercounts(t *testing.T) {
+	const size = 20_000
+	r := rand.New(rand.NewPCG(1, 2))
+	var l ledger
+	taken, counted, missed := make([]bool, size), uint64(0), uint64(0)
+	for low := 0; low < size; low += 10 {
+		for range 6 {
+			if off := low + r.IntN(2000); off < size && !taken[off] {
+				taken[off] = true
+				l.take(uint64(off))
+			}
+		}
+		for _, ok := range taken[low : low+10] {
+			if !ok {
+				missed++
+			}
+		}
+		if counted += l.close(uint64(low + 10)); counted > missed || missed-counted > 200 || len(l.credits) > creditsMax {
+			t.Fatalf("at %d: counted %d of %d with %d credits", low, counted, missed, len(l.credits))
+		}
+		in := newReader(l.append(nil))
+		if decoded := in.ledger(); !in.Done() || fmt.Sprint(decoded) != fmt.Sprint(l) {
+			t.Fatalf("%v decodes to %v", l, decoded)
+		}
+	}
+	want(t, "total", counted, missed)
+}

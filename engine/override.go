@@ -1,0 +1,181 @@
+package engine
+
+import (
+	"cmp"
+	"encoding/binary"
+	"slices"
+
+	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
+)
+
+// CmdGroupOverride sets what a group's push subscriptions ask for.
+const CmdGroupOverride Kind = 41
+
+// QueryOverriddenGroups lists the groups of all topics that have an override, from Query.From on. Only their Topic and Name are set.
+const QueryOverriddenGroups QueryKind = 32
+
+// GroupOverride replaces a group's override: the settings that its push subscriptions ask for. They are kept apart from the group's own,
+// which GroupSet changes. A nonzero setting of the override takes precedence, and exclusions add up. It needs feature level 4.
+type GroupOverride struct {
+	Topic, Group string
+	// Revision orders the commands of several writers. One that is below the group's last changes nothing.
+	Revision uint64
+	// Settings is the override; nil removes it. With Settings a missing group is created at the beginning of its topic. The start of
+	// deliveries is delayed by InitialDelay for such a group and by StartDelay otherwise. Paused, Visibility and Deployment are ignored.
+	Settings *GroupSettings
+	// Merged is what the subscriptions asked for until now. Below level 4 that was written into the group's own settings, so the first
+	// GroupOverride of such a group resets those that equal it.
+	Merged *GroupSettings
+}
+
+// Kind implements Command.
+func (c *GroupOverride) Kind() Kind { return CmdGroupOverride }
+
+// AppendTo implements Command.
+func (c *GroupOverride) AppendTo(b []byte) []byte {
+	b = append(b, byte(CmdGroupOverride), commandVersion)
+	b = binary.AppendUvarint(codec.AppendBytes(codec.AppendBytes(b, c.Topic), c.Group), c.Revision)
+	return c.Merged.appendOptional(c.Settings.appendOptional(b))
+}
+
+func decodeGroupOverride(r *reader) Command {
+	return &GroupOverride{Topic: r.Text(), Group: r.Text(), Revision: r.Uvarint(), Settings: r.optionalSettings(), Merged: r.optionalSettings()}
+}
+
+func (s *GroupSettings) appendOptional(b []byte) []byte {
+	if b = codec.AppendBool(b, s != nil); s == nil {
+		return b
+	}
+	return s.append(b)
+}
+
+func (r *reader) optionalSettings() *GroupSettings {
+	if !r.Bool() {
+		return nil
+	}
+	s := r.groupSettings()
+	return &s
+}
+
+// SettingsLayers are the two sources of the effective settings of a group that has an override.
+type SettingsLayers struct{ Own, Override GroupSettings }
+
+// OwnSettings returns the settings that GroupSet changes.
+func (g *GroupInfo) OwnSettings() GroupSettings {
+	if g.Layers != nil {
+		return g.Layers.Own
+	}
+	return g.Settings
+}
+
+func (l *SettingsLayers) effective() *GroupSettings {
+	s, o := l.Own, &l.Override
+	s.MaxDeliveries, s.MaxConcurrency = cmp.Or(o.MaxDeliveries, s.MaxDeliveries), cmp.Or(o.MaxConcurrency, s.MaxConcurrency)
+	s.Park, s.ParkedRetention = o.Park || s.Park, cmp.Or(o.ParkedRetention, s.ParkedRetention)
+	s.InitialDelay, s.NotBefore = cmp.Or(o.InitialDelay, s.InitialDelay), max(o.NotBefore, s.NotBefore)
+	s.Ordered, s.Fair, s.KeyConcurrency = o.Ordered || s.Ordered, o.Fair || s.Fair, cmp.Or(o.KeyConcurrency, s.KeyConcurrency)
+	s.ExcludeDeployments = slices.Concat(s.ExcludeDeployments, o.ExcludeDeployments)
+	return s.resolved(0)
+}
+
+func (l *SettingsLayers) clone() *SettingsLayers {
+	if l == nil {
+		return nil
+	}
+	return &SettingsLayers{*l.Own.resolved(0), *l.Override.resolved(0)}
+}
+
+func (l *SettingsLayers) append(b []byte) []byte {
+	if b = codec.AppendBool(b, l != nil); l == nil {
+		return b
+	}
+	return l.Override.append(l.Own.append(b))
+}
+
+func (r *reader) settingsLayers() *SettingsLayers {
+	if !r.Bool() {
+		return nil
+	}
+	return &SettingsLayers{r.groupSettings(), r.groupSettings()}
+}
+
+// unmerge splits settings into which a release below level 4 has written an override.
+func unmerge(s GroupSettings, merged *GroupSettings) SettingsLayers {
+	l := SettingsLayers{Own: *new(GroupSettings).over(s, ^s.Changes(merged)&^OnlyDeployment)}
+	l.Own.ExcludeDeployments = slices.DeleteFunc(slices.Clone(s.ExcludeDeployments), func(d string) bool { return slices.Contains(merged.ExcludeDeployments, d) })
+	if l.Own.InitialDelay != s.InitialDelay {
+		l.Override.InitialDelay, l.Override.NotBefore, l.Own.NotBefore = s.InitialDelay, s.NotBefore, 0
+	}
+	return l
+}
+
+// overrideState is a group's replicated state for GroupOverride.
+type overrideState struct {
+	// layers is nil while the group has no override: its effective settings are then its own.
+	layers   *SettingsLayers
+	revision uint64
+	// merged marks a group from below level 4 until its first GroupOverride.
+	merged bool
+}
+
+func (o *overrideState) append(b []byte) []byte {
+	return o.layers.append(binary.AppendUvarint(codec.AppendBool(b, o.merged), o.revision))
+}
+
+func (r *reader) overrideState() overrideState {
+	return overrideState{merged: r.Bool(), revision: r.Uvarint(), layers: r.settingsLayers()}
+}
+
+func (g *group) ownSettings() GroupSettings {
+	if l := g.override.layers; l != nil {
+		return l.Own
+	}
+	return g.settings
+}
+
+func (e *Engine) applyGroupOverride(c *GroupOverride, res *Result) error {
+	if e.level < feature.Level4 || c.Settings != nil && !c.Settings.valid() {
+		res.Code = errs.BadRequest
+		return nil
+	}
+	g, created, code := e.groupToSet(c.Topic, c.Group, c.Settings != nil)
+	if res.Code = code; code != errs.OK || c.Revision < g.override.revision {
+		return nil
+	}
+	e.fold(g)
+	old := SettingsLayers{Own: g.settings}
+	if g.override.layers != nil {
+		old = *g.override.layers
+	} else if g.override.merged && c.Merged != nil {
+		old = unmerge(g.settings, c.Merged)
+	}
+	var override *GroupSettings
+	if s := c.Settings; s != nil {
+		if s.NotBefore = 0; created {
+			s.StartDelay = s.InitialDelay
+		} else if s.InitialDelay == old.Override.InitialDelay {
+			s.NotBefore = old.Override.NotBefore
+		}
+		override = s.resolved(e.stamp.Cluster)
+	}
+	var err error
+	if res.Code, err = e.configure(g, &old.Own, override); res.Code == errs.OK && err == nil {
+		g.override.revision, g.override.merged = c.Revision, false
+	}
+	e.reconsider(g)
+	return err
+}
+
+func overriddenGroups(groups []*group, from uint64, limit int) (a Answer) {
+	groups = slices.DeleteFunc(slices.Clone(groups), func(g *group) bool { return g == nil || g.override.layers == nil || g.inc < from })
+	slices.SortFunc(groups, func(a, b *group) int { return cmp.Compare(a.inc, b.inc) })
+	if a.More = len(groups) > limit; a.More {
+		groups, a.Next = groups[:limit], groups[limit].inc
+	}
+	for _, g := range groups {
+		a.Groups = append(a.Groups, GroupInfo{Topic: g.topic.name, Name: g.name})
+	}
+	return a
+}
