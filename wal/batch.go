@@ -170,16 +170,16 @@ func (w *WAL) putCommits(b *batch) {
 // rotate begins a segment: its first batch begins with a state record, so that nothing before it is needed to know
 // the shards' state. Called with mu; nothing is being filled.
 func (w *WAL) rotate() {
-	old, end := w.tail.seg, w.tail.off
-	w.tail.seg = newSegment(w.opts.Dir, old.id+1, w.segmentSize(old.id+1))
-	w.tail.off, w.tail.prev = 0, 0
-	w.segs = append(w.segs, w.tail.seg)
 	w.rotations.Add(1)
-	w.beginSegment(old.id, uint64(end))
+	w.beginSegment(w.tail.seg.id, uint64(w.tail.off))
 }
 
-// beginSegment begins the first batch of the tail segment. Called with mu.
+// beginSegment makes the next segment the tail and begins its first batch. Called with mu.
 func (w *WAL) beginSegment(prevSeg, prevEnd uint64) {
+	w.tail.seg = newSegment(w.opts.Dir, w.nextSegment, w.segmentSize(w.nextSegment))
+	w.tail.off, w.tail.prev = 0, 0
+	w.segs = append(w.segs, w.tail.seg)
+	w.nextSegment++
 	w.cur = w.newBatch(recordHeaderSize + int64(w.stateBytes))
 	w.cur.flags = flagFirst
 	w.cur.prevSeg, w.cur.prevEnd = prevSeg, prevEnd

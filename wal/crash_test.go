@@ -255,8 +255,13 @@ func (l *life) round(ahead int) error {
 	if err := l.checkKept(true); err != nil {
 		return err
 	}
-	if id := w.tail.seg.id; id <= highest {
-		return fmt.Errorf("this life writes to segment %d, though %d was there before", id, highest)
+	// Either a recovered segment is continued, or the tail is new. No new segment has a number that was there before.
+	id := w.tail.seg.id
+	if continued := w.tail.prev > 0; continued {
+		id = w.nextSegment
+	}
+	if id <= highest {
+		return fmt.Errorf("this life begins segment %d, though %d was there before", id, highest)
 	}
 	if err := l.check(); err != nil {
 		if l.disk.Crashed() { // while the check was reading: nothing is known anew

@@ -262,7 +262,9 @@ func TestStaleRecordsNeverParse(t *testing.T) {
 		o := steppedOptions(d)
 		w := mustOpen(t, o)
 		for range segments - 1 {
+			last := w.tail.seg.path
 			must(t, w.Close())
+			must(t, d.Link(last, last+".link")) // so that it is not continued
 			w = mustOpen(t, o)
 		}
 		s := w.Shard(0)

@@ -189,7 +189,7 @@ func inspect(fsys disk.FS, dir string, fn func(*Record) error) (*Report, error) 
 		file = nil
 		return f.Close()
 	}
-	end, torn, err := r.run(&c, func(l link) (*scanner, error) {
+	tail, err := r.run(&c, func(l link) (*scanner, error) {
 		if err := closeFile(); err != nil {
 			return nil, err
 		}
@@ -201,6 +201,7 @@ func inspect(fsys disk.FS, dir string, fn func(*Record) error) (*Report, error) 
 		rep.Segments = append(rep.Segments, SegmentReport{Segment: l.id, File: p.path(l.id)})
 		return sc, nil
 	})
+	end, torn := tail.end, tail.torn()
 	if cerr := closeFile(); err == nil {
 		err = cerr
 	}

@@ -203,7 +203,8 @@ func (k *keeper) take(seg *segment) (disk.File, error) {
 		_, err := k.advance()
 		k.work.Unlock()
 		k.mu.Lock()
-		if err != nil {
+		// With the segment ready, a full disk only means that the pool cannot be refilled now.
+		if err != nil && (k.nextID != seg.id || !errors.Is(err, syscall.ENOSPC)) {
 			return nil, err
 		}
 	}
@@ -324,7 +325,8 @@ func (k *keeper) advance() (more bool, err error) {
 	k.mu.Lock()
 	ready, size := k.nextID == k.wanted, k.w.segmentSize(k.wanted)
 	lacking := len(k.pool) < k.w.opts.Prefill && k.wanted > k.w.fullFrom
-	hurry := k.waiting && (k.started || k.w.opts.stepped) // not for the first segment of all
+	waiting := k.waiting
+	hurry := waiting && (k.started || k.w.opts.stepped) // not for the first segment of all
 	k.mu.Unlock()
 	if k.started {
 		k.measure()
@@ -332,11 +334,19 @@ func (k *keeper) advance() (more bool, err error) {
 	if ready && !lacking && k.filling == nil {
 		return false, nil
 	}
+	// Only a segment that the committer waits for may take the last free space.
+	room := size
+	switch {
+	case ready:
+		room += k.w.opts.Reserve
+	case !waiting:
+		room += k.w.headroom()
+	}
 	if !ready && (hurry || k.busy) && !k.mustFill {
 		if size < k.w.opts.SegmentSize {
 			k.dropFilling() // no later segment has its size
 		}
-		err := k.allocate(size)
+		err := k.allocate(size, room)
 		if err == nil {
 			return true, k.prepare()
 		}
@@ -348,10 +358,6 @@ func (k *keeper) advance() (more bool, err error) {
 		return false, nil
 	}
 	if k.filling == nil {
-		room := size
-		if ready {
-			room += k.w.opts.Reserve
-		}
 		if k.filling, err = k.create(size, room, k.w.mode); err != nil {
 			return false, err
 		}
@@ -541,8 +547,8 @@ func (k *keeper) create(size, room int64, mode disk.Mode) (*filling, error) {
 }
 
 // allocate makes a segment file whose blocks have room on the disk and were never written. Called with work.
-func (k *keeper) allocate(size int64) error {
-	f, err := k.create(size, size, disk.Buffered)
+func (k *keeper) allocate(size, room int64) error {
+	f, err := k.create(size, room, disk.Buffered)
 	if err != nil {
 		return err
 	}

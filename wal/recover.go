@@ -3,7 +3,6 @@ package wal
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"path/filepath"
 	"sort"
 
@@ -450,24 +449,24 @@ func (p *replay) complete(c *chain) error {
 	return nil
 }
 
-// run replays the chain. It returns where the last segment ends, and whether that is a torn tail.
-func (p *replay) run(c *chain, open func(link) (*scanner, error)) (end int64, torn bool, err error) {
+// run replays the chain. It returns where and how the last segment ends.
+func (p *replay) run(c *chain, open func(link) (*scanner, error)) (tail stop, err error) {
 	for i, l := range c.links {
 		sc, err := open(l)
 		if err != nil {
-			return 0, false, err
+			return stop{}, err
 		}
 		st, err := sc.scan(l.end, p)
 		if err != nil {
 			var corrupt *CorruptionError
 			if errors.As(err, &corrupt) {
-				return 0, false, err
+				return stop{}, err
 			}
-			return 0, false, fmt.Errorf("%s: %w", p.p.path(l.id), err)
+			return stop{}, fmt.Errorf("%s: %w", p.p.path(l.id), err)
 		}
 		if i < len(c.links)-1 {
 			if !st.clean {
-				return 0, false, p.damaged(sc, l, st, fmt.Sprintf("segment %d shows that this had been synced", c.links[i+1].id))
+				return stop{}, p.damaged(sc, l, st, fmt.Sprintf("segment %d shows that this had been synced", c.links[i+1].id))
 			}
 			continue
 		}
@@ -475,14 +474,14 @@ func (p *replay) run(c *chain, open func(link) (*scanner, error)) (end int64, to
 		// stopped, unless a later batch shows that it had been synced.
 		at, found, err := sc.findBatch(st.next)
 		if err != nil {
-			return 0, false, fmt.Errorf("%s: %w", p.p.path(l.id), err)
+			return stop{}, fmt.Errorf("%s: %w", p.p.path(l.id), err)
 		}
 		if found {
-			return 0, false, p.damaged(sc, l, st, fmt.Sprintf("the batch at %d shows that this had been synced", at))
+			return stop{}, p.damaged(sc, l, st, fmt.Sprintf("the batch at %d shows that this had been synced", at))
 		}
-		end, torn = st.end, !st.clean || st.started
+		tail = st
 	}
-	return end, torn, p.complete(c)
+	return tail, p.complete(c)
 }
 
 // damaged describes damage in a segment, and which entries it hides as far as what follows tells.
@@ -553,10 +552,11 @@ func (s *scanner) from(off int64, v visitor) {
 
 // found is what recovery hands to begin.
 type found struct {
-	chain   chain
-	list    listing
-	prevSeg uint64
-	prevEnd int64
+	chain chain
+	list  listing
+	// lastID is the last segment, 0 for a new log, and tail is how it ends.
+	lastID uint64
+	tail   stop
 }
 
 // recover reads the log and changes nothing.
@@ -584,7 +584,7 @@ func (w *WAL) recover() (*found, error) {
 	r.place = func(rec *scanned) location {
 		return location{seg: segs[rec.segment], off: uint32(rec.off), size: uint32(rec.size())}
 	}
-	end, torn, err := r.run(c, func(l link) (*scanner, error) {
+	f.tail, err = r.run(c, func(l link) (*scanner, error) {
 		file, sc, err := p.open(l.id, c.stream)
 		if err != nil {
 			return nil, err
@@ -605,9 +605,9 @@ func (w *WAL) recover() (*found, error) {
 		if err := lastSeg.file.Sync(); err != nil {
 			return nil, fmt.Errorf("wal: sync %s: %w", lastSeg.path, err)
 		}
-		f.prevSeg, f.prevEnd = c.links[n-1].id, end
-		if torn {
-			w.recovery.TornFile, w.recovery.TornOffset = lastSeg.path, end
+		f.lastID = lastSeg.id
+		if f.tail.torn() {
+			w.recovery.TornFile, w.recovery.TornOffset = lastSeg.path, f.tail.end
 		}
 	}
 	w.recovery.Segments, w.recovery.Records, w.recovery.Bytes = len(c.links), r.records, r.bytes
@@ -633,39 +633,4 @@ func wrapOpen(err error) error {
 		return err
 	}
 	return fmt.Errorf("wal: read the log: %w", err)
-}
-
-// begin makes the segment that this life of the log writes to. Old segments are never written again: where the log
-// ends in the last one is stated at the head of the new one, so that whatever a torn write left behind there is never
-// looked at. Only when that head is durable anything else is changed.
-func (w *WAL) begin(f *found) error {
-	id := f.chain.maxID + 1
-	if n := len(f.list.pool); n > 0 {
-		w.keeper.poolSeq = f.list.pool[n-1] + 1
-	}
-	for _, n := range f.list.pool {
-		w.keeper.addPool(w.path(poolName(n)))
-	}
-	for _, name := range f.list.temps {
-		if err := w.fs.Remove(w.path(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-	}
-	for _, unused := range f.chain.unused {
-		w.keeper.addPool(w.path(segmentName(unused)))
-	}
-	w.planGrowth(id)
-	w.keeper.wanted = id
-	w.mu.Lock()
-	w.tail.seg = newSegment(w.opts.Dir, id, w.segmentSize(id))
-	w.segs = append(w.segs, w.tail.seg)
-	w.beginSegment(f.prevSeg, uint64(f.prevEnd))
-	w.mu.Unlock()
-	if _, err := w.commitOnce(false); err != nil {
-		return err
-	}
-	for _, stale := range f.chain.stale {
-		w.keeper.freePath(w.path(segmentName(stale)))
-	}
-	return nil
 }

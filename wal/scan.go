@@ -77,20 +77,23 @@ type stop struct {
 	// started: a batch had begun at end, or the block there is not blank, so that something was being written.
 	started bool
 	reason  string
-	// batches that were read completely.
+	// batches counts those that were read completely, and last is the offset of the last of them.
 	batches int
+	last    int64
 	// first is the header of the batch at the head of the segment, if that is valid.
 	first *batchHeader
 	// headBad: the state record at the head of the segment is unreadable.
 	headBad bool
 }
 
+// torn reports whether the scan ended at a write that was in progress.
+func (st stop) torn() bool { return !st.clean || st.started }
+
 // scan reads batches from the head of the segment up to end, or, if end is negative, as far as they go.
 // The error is one of reading, or of the visitor; damage is described by the result.
 func (s *scanner) scan(end int64, v visitor) (stop, error) {
 	st := stop{}
 	off := int64(0)
-	var prev int64
 	for {
 		if off == end {
 			st.end, st.clean, st.reason = off, true, "end"
@@ -125,7 +128,7 @@ func (s *scanner) scan(end int64, v visitor) (stop, error) {
 			bad = fmt.Sprintf("the file has %d bytes, written as %d", s.size, h.size)
 		case next > s.size:
 			bad = "a batch reaches beyond the end of the file"
-		case off > 0 && (int64(h.prevEnd) != prev || h.prevSeg != 0):
+		case off > 0 && (int64(h.prevEnd) != st.last || h.prevSeg != 0):
 			bad = "a batch does not follow the one before it"
 		}
 		if bad != "" {
@@ -154,7 +157,7 @@ func (s *scanner) scan(end int64, v visitor) (stop, error) {
 			return st, nil
 		}
 		st.batches++
-		prev, off = off, next
+		st.last, off = off, next
 	}
 }
 

@@ -157,6 +157,8 @@ type WAL struct {
 	}
 	// segs are the segments the log needs, oldest first; the last one is tail.seg.
 	segs []*segment
+	// nextSegment is the number of the segment after the tail. It is above every number found at Open.
+	nextSegment uint64
 	// oldest is the lowest segment the log needs according to the newest state record that was appended.
 	oldest uint64
 	// stateBytes is the size of a state record's payload.
@@ -257,7 +259,7 @@ func (w *WAL) open() error {
 		return err
 	}
 	if err := w.begin(found); err != nil {
-		return fmt.Errorf("wal: begin a segment: %w", err)
+		return fmt.Errorf("wal: start writing: %w", err)
 	}
 	w.recovery.Duration = time.Since(start)
 	r := &w.recovery

@@ -1,0 +1,126 @@
+package wal
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/wal/disk"
+)
+
+// begin makes a recovered log writable. It continues the last segment if it can, so that a restart takes no disk space, and otherwise
+// starts a new one. Either way the first batch is a state record, and stale segments are freed only when that is durable.
+func (w *WAL) begin(f *found) error {
+	if err := w.collectSpares(f); err != nil {
+		return err
+	}
+	resume := w.canResume(f)
+	keep := 0
+	if !resume && w.opts.SegmentSize < w.opts.growFrom {
+		keep = 1 // the new segment needs a full-size file
+	}
+	if err := w.keeper.releaseSpares(keep); err != nil {
+		return err
+	}
+	w.nextSegment = f.chain.maxID + 1
+	w.planGrowth(w.nextSegment)
+	w.keeper.wanted = w.nextSegment
+	if resume {
+		if err := w.resume(f.tail); err != nil {
+			return err
+		}
+	} else {
+		w.mu.Lock()
+		w.beginSegment(f.lastID, uint64(f.tail.end))
+		w.mu.Unlock()
+	}
+	if _, err := w.commitOnce(false); err != nil {
+		return err
+	}
+	for _, stale := range f.chain.stale {
+		w.keeper.freePath(w.path(segmentName(stale)))
+	}
+	return nil
+}
+
+// collectSpares puts the pool files and unused segments into the pool, and removes temporary files.
+func (w *WAL) collectSpares(f *found) error {
+	for _, n := range f.list.pool {
+		w.keeper.poolSeq = n + 1
+		w.keeper.addPool(w.path(poolName(n)))
+	}
+	for _, name := range f.list.temps {
+		if err := w.fs.Remove(w.path(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	for _, unused := range f.chain.unused {
+		w.keeper.addPool(w.path(segmentName(unused)))
+	}
+	return nil
+}
+
+// canResume reports whether the last segment can be continued: it ends with a whole batch, has room for a state record and a marker, and
+// has no other hard link, which could be a copy of the closed log.
+func (w *WAL) canResume(f *found) bool {
+	if len(w.segs) == 0 || !f.tail.clean {
+		return false
+	}
+	seg := w.segs[len(w.segs)-1]
+	if f.tail.end+disk.AlignUp(batchHeaderSize+recordHeaderSize+int64(w.stateBytes))+blockSize > seg.size {
+		return false
+	}
+	links, err := w.fs.Links(seg.path)
+	return err == nil && links == 1
+}
+
+// resume continues the last segment after its last batch.
+//
+// A crash may have persisted later blocks of a batch without its header. Their records are valid for their location, so they could pass for
+// the rest of a new batch that is torn in turn. The extent of the largest possible batch is therefore zeroed and synced first.
+func (w *WAL) resume(tail stop) error {
+	seg := w.segs[len(w.segs)-1]
+	end := min(tail.end+disk.AlignUp(batchHeaderSize+limits.WALRecordBytesMax), seg.size)
+	zeros := disk.Aligned(int(end - tail.end))
+	if _, err := seg.file.WriteAt(zeros, tail.end); err != nil {
+		return fmt.Errorf("clear the tail of %s: %w", seg.path, err)
+	}
+	if err := seg.file.Sync(); err != nil {
+		return fmt.Errorf("sync %s: %w", seg.path, err)
+	}
+	seg.synced.Store(tail.end)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.tail.seg, w.tail.off, w.tail.prev = seg, tail.end, tail.last
+	w.cur = w.newBatch(recordHeaderSize + int64(w.stateBytes))
+	w.putState(w.needed())
+	return nil
+}
+
+// headroom is the free space that spare segments leave to the other users of the disk, so that those can start.
+func (w *WAL) headroom() int64 { return min(w.opts.Reserve, w.opts.SegmentSize) }
+
+// releaseSpares deletes pool files, down to keep, until the disk has the headroom. Called before the keeper runs.
+func (k *keeper) releaseSpares(keep int) error {
+	w := k.w
+	for len(k.pool) > keep && w.headroom() > 0 {
+		free, err := w.fs.Free(w.opts.Dir)
+		if err != nil {
+			return fmt.Errorf("free space: %w", err)
+		}
+		if free >= w.headroom() {
+			break
+		}
+		w.log.Warn("disk full: deleting a spare segment", "dir", w.opts.Dir, "free", free)
+		if err := w.fs.Remove(k.pool[0]); err != nil {
+			return fmt.Errorf("remove %s: %w", k.pool[0], err)
+		}
+		k.pool = k.pool[1:]
+		// A journaling file system reuses the blocks only after the removal is committed.
+		if err := w.fs.SyncDir(w.opts.Dir); err != nil {
+			return fmt.Errorf("sync %s: %w", w.opts.Dir, err)
+		}
+	}
+	return nil
+}
