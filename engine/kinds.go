@@ -157,7 +157,7 @@ func (k *kindInfo) decodeAll(r reader) (Command, error) {
 type CommandInfo struct {
 	Kind Kind
 	// Stores is set for a command that adds to what is stored, and for a transaction with one: its acknowledgement waits for all
-	// in-sync zones by default, and it is refused while a disk is full. What only moves along what is stored (receives,
+	// in-sync zones by default, and it is refused while a disk is full, unless it Consumes. What only moves along what is stored (receives,
 	// acknowledgements, claims) waits for a majority.
 	Stores bool
 	// WritesKeys is set for a Valkey command that changes keys other than through a stream command, and for a transaction with one. Even

@@ -6,6 +6,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -52,6 +53,14 @@ func (e *Engine) applyPublish(r *reader, end uint32, res *Result) error {
 
 // whole is the size of a message, with its parts if it has any.
 func (h *recordHeadNote) whole() uint32 { return max(h.size, h.body) }
+
+// publishedSize is what a message adds to its topic's published bytes. Below level 4 the parts of a large message do not count.
+func (e *Engine) publishedSize(record, whole uint32) uint64 {
+	if e.level < feature.Level4 {
+		return uint64(record)
+	}
+	return uint64(max(record, whole))
+}
 
 func (e *Engine) beginPublish() {
 	e.heads, e.specials = e.heads[:0], e.specials[:0]
@@ -138,7 +147,7 @@ func (e *Engine) publishAt(t *topic, at StreamID, res *Result) error {
 			e.pos++
 			if p.Kinds[i] == KindDelayed {
 				t.published++
-				t.bytes += uint64(h.size)
+				t.bytes += e.publishedSize(h.size, h.whole())
 			}
 			continue
 		}
@@ -161,7 +170,7 @@ func (e *Engine) publishAt(t *topic, at StreamID, res *Result) error {
 				t.ranges = append(t.ranges, pack.Range{From: h.start, To: h.start + h.size})
 			}
 		}
-		t.bytes += uint64(h.size)
+		t.bytes += e.publishedSize(h.size, h.whole())
 		t.noted(b.expiry(b.count - 1))
 		e.pos++
 	}

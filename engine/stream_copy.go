@@ -295,7 +295,7 @@ func (e *Engine) copyEntries(t, src *topic, items []copyItem, records []recordCo
 		t.noted(b.expiry(b.count - 1))
 		if it.block != nil {
 			t.published++
-			t.bytes += uint64(len(data) - start)
+			t.bytes += e.publishedSize(uint32(len(data)-start), uint32(c.size()))
 		}
 	}
 	b.data = data

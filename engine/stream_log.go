@@ -403,9 +403,9 @@ func (e *Engine) lastLive(t *topic, hint *block, off uint64, now int64) (*block,
 	return nil, 0, nil
 }
 
-// rangeCount is how many entries of a range of offsets exist, from one time until another.
+// rangeCount is how many entries of a range of offsets exist, and their size, from one time until another.
 type rangeCount struct {
-	n           uint64
+	n, bytes    uint64
 	from, until int64
 	// first, to and marks are what the range was then: where it began and ended, and how many of it were removed.
 	first, to, marks uint64
@@ -434,6 +434,7 @@ func (e *Engine) countRange(t *topic, from, to uint64, now int64) (c rangeCount,
 				c.from = max(c.from, at)
 			default:
 				c.n++
+				c.bytes += b.sizeOf(uint32(off - b.base))
 				c.until = min(c.until, at)
 			}
 		}
@@ -479,17 +480,14 @@ func (e *Engine) liveBelow(t *topic, to uint64, now int64) (uint64, error) {
 // was counted is kept until one of the chunk expires or is removed. countMu is held.
 func (e *Engine) countChunk(t *topic, key uint64, now int64) (uint64, error) {
 	from, to := max(key<<chunkShift, t.first, t.gone), min((key+1)<<chunkShift, t.next)
-	marks := t.marksIn(from, to)
-	c := t.counts[key]
-	if c.first != from || c.marks != marks || now < c.from || now >= c.until {
-		c = rangeCount{until: never, to: from}
-	}
+	c := t.cachedCount(key, now)
 	if c.to < to {
 		more, err := e.countRange(t, c.to, to, now)
 		if err != nil {
 			return 0, err
 		}
-		c = rangeCount{n: c.n + more.n, from: max(c.from, more.from), until: min(c.until, more.until), first: from, to: to, marks: marks}
+		c = rangeCount{n: c.n + more.n, bytes: c.bytes + more.bytes, from: max(c.from, more.from), until: min(c.until, more.until),
+			first: from, to: to, marks: t.marksIn(from, to)}
 		if t.counts == nil {
 			t.counts = make(map[uint64]rangeCount)
 		}
@@ -499,6 +497,16 @@ func (e *Engine) countChunk(t *topic, key uint64, now int64) (uint64, error) {
 		t.counts[key] = c
 	}
 	return c.n, nil
+}
+
+// cachedCount returns the cached count of a chunk if it holds at now, and otherwise that of an empty range at the chunk's start.
+func (t *topic) cachedCount(key uint64, now int64) rangeCount {
+	from, to := max(key<<chunkShift, t.first, t.gone), min((key+1)<<chunkShift, t.next)
+	c := t.counts[key]
+	if c.first != from || c.marks != t.marksIn(from, to) || now < c.from || now >= c.until {
+		return rangeCount{until: never, to: from}
+	}
+	return c
 }
 
 // offsetBehind returns the offset behind the first n entries that exist at now; there are that many. It looks at those of the last chunk

@@ -116,17 +116,16 @@ func (n *Node) noteDisk() {
 		return
 	}
 	now := n.now()
-	var full *string
+	var full *directory.FullDisk
 	for _, id := range set.Nodes {
 		c, at := n.directory.Get(id)
-		if at.IsZero() || now.Sub(at) > diskNewsMax || c.Reserve == 0 {
+		if now.Sub(at) > diskNewsMax || !c.DiskFull() {
 			continue
 		}
-		if c.Free < c.Reserve {
-			name := datadir.NameOf(id)
-			full = &name
-			n.logEvery("disk", "a disk has reached its reserve: publishes are refused", "node", id, "free", c.Free, "reserve", c.Reserve)
+		if full == nil || c.DiskExhausted() {
+			full = &directory.FullDisk{Node: datadir.NameOf(id), Exhausted: c.DiskExhausted()}
 		}
+		n.logEvery("disk", "a disk has reached its reserve: publishes are refused", "node", id, "free", c.Free, "reserve", c.Reserve)
 	}
 	n.directory.FullDisk.Store(full)
 }

@@ -44,7 +44,7 @@ const joinEvery = 500 * time.Millisecond
 
 // introduction is the question a node asks, and the answer.
 type introduction struct {
-	// Want is "found" or "join" in a question.
+	// Want is "found", "join" or "membership" in a question.
 	Want string        `json:"want,omitempty"`
 	ID   engine.NodeID `json:"id"`
 	Zone string        `json:"zone"`
@@ -62,6 +62,8 @@ type introduction struct {
 	Leader  string                   `json:"leader,omitempty"`
 	// Admitted says that the asking node is a member.
 	Admitted bool `json:"admitted,omitempty"`
+	// Applied says whether the answering node's applied configuration lists the asking node.
+	Applied membership `json:"applied,omitzero"`
 	// Known names the member that has the asking node's name and another incarnation.
 	Known engine.NodeID `json:"known,omitempty"`
 	// Taken names the member of another name that is listed at the asking node's address.
@@ -118,7 +120,7 @@ func (n *Node) introduce(_ context.Context, from peer.Remote, body []byte) ([]by
 		}
 		return json.Marshal(a)
 	}
-	a.Founded = true
+	a.Founded, a.Applied = true, n.appliedMembership(q.ID)
 	if id := n.clusterID.Load(); id != nil {
 		a.Cluster = *id
 	}
@@ -423,6 +425,9 @@ func (n *Node) join(ctx context.Context, members []string) error {
 // admitted takes the table of members from the node that knows.
 func (n *Node) admitted(a introduction) {
 	n.mesh.SetCluster(a.Cluster)
+	if a.Applied.Listed {
+		n.listedAt = a.Applied.Index
+	}
 	peers := make(map[peer.ID]string, len(a.Members))
 	for id, addr := range a.Members {
 		peers[peerID(id)] = addr

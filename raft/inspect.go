@@ -21,6 +21,11 @@ func (n *Node) StatsOf(topic string) (s engine.TopicStats, wall int64, err error
 	return n.replica.Engine.StatsOf(topic, n.replica.Clock.Now().Cluster)
 }
 
+// StoredBytes returns the approximate size of each topic's messages (engine.Engine.StoredBytes). It needs no quorum.
+func (n *Node) StoredBytes(topics []engine.TopicInfo) ([]uint64, error) {
+	return n.replica.Engine.StoredBytes(topics, n.replica.Clock.Now().Cluster)
+}
+
 // Consumers lists the consumers of a topic's groups as this node knows them (engine.Engine.Consumers).
 func (n *Node) Consumers(topic string) map[string][]engine.ConsumerStats {
 	return n.replica.Engine.Consumers(topic, n.replica.Clock.Now().Cluster)

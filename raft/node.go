@@ -97,6 +97,9 @@ type Node struct {
 	evidence     chan struct{}
 	exchangeKick chan struct{}
 
+	// listedAt is the index of the latest committed configuration known to list this node. After the start, only watchRemoval uses it.
+	listedAt uint64
+
 	// Of tick alone.
 	membersNext time.Time
 	shownLeader engine.NodeID
@@ -214,6 +217,10 @@ func (n *Node) start(ctx context.Context) error {
 		closeAll(cfg.PeerListeners)
 		return err
 	}
+	if err := n.checkNotRemoved(); err != nil {
+		closeAll(cfg.PeerListeners)
+		return err
+	}
 	n.id, n.incarnation = n.dir.Identity.ID(), n.dir.Identity.Incarnation
 	n.log = n.log.With("incarnation", n.incarnation)
 	n.directory = directory.Open(n.dir)
@@ -240,6 +247,7 @@ func (n *Node) start(ctx context.Context) error {
 	n.tasks.Go(n.tick)
 	n.tasks.Go(n.exchange)
 	n.tasks.Go(n.saveDirectory)
+	n.tasks.Go(n.watchRemoval)
 	n.tasks.Go(func() { n.intake.Run(n.tasks.Done()) })
 	if n.cfg.test.parkSlice == 0 {
 		n.tasks.Go(func() { n.intake.Renewals(n.tasks.Done()) })

@@ -348,9 +348,25 @@ func TestDiskReserve(t *testing.T) {
 	if _, err := via.Propose(testContext(t), Proposal{Command: callOf("rpush list d").AppendTo(nil)}); errs.CodeOf(err) != errs.DiskFull {
 		t.Fatalf("RPUSH: %v", err)
 	}
-	for _, removal := range [][]byte{callOf("lpop list").AppendTo(nil), popCommand("blpop list 0"), callOf("del list").AppendTo(nil)} {
+	for _, removal := range [][]byte{callOf("lpop list").AppendTo(nil), popCommand("blpop list 0"), callOf("lmove list active left left").AppendTo(nil), callOf("del list").AppendTo(nil)} {
 		must(t, via, Proposal{Command: removal})
 	}
+	if s := via.Status(); s.Health != Degraded || !slices.ContainsFunc(s.Nodes, func(n NodeStatus) bool { return n.ID == full && n.DiskFull }) {
+		t.Errorf("status with a full disk: %+v", s)
+	}
+	// The disk is exhausted, so a worker may move a job and not record anything about it.
+	fetch := &engine.Exec{Ops: []engine.ExecOp{{Command: callOf("lmove active list left left")}, {Command: callOf("hset job state active")}}}
+	m.logs[full].SetCapacity(1 << 20)
+	c.eventually("a growing fetch to be refused", func() bool {
+		_, err := via.Propose(testContext(t), Proposal{Command: fetch.AppendTo(nil)})
+		return errs.CodeOf(err) == errs.DiskFull
+	})
+	must(t, via, Proposal{Command: callOf("rpoplpush active list").AppendTo(nil)})
+	m.logs[full].SetCapacity(7 << 20)
+	c.eventually("a growing fetch to be accepted below the reserve", func() bool {
+		_, err := via.Propose(testContext(t), Proposal{Command: fetch.AppendTo(nil)})
+		return err == nil
+	})
 	got := must(t, via, Proposal{Command: receiveCommand("a", "g", 1)})
 	must(t, via, Proposal{Command: ackCommand("a", "g", got.Deliveries...)})
 	if _, err := via.Query(testContext(t), engine.Query{Kind: engine.QueryTopic, Topic: "a"}); err != nil {

@@ -84,11 +84,7 @@ func recoverDir(files disk.FS, store vfs.FS, dir string, force bool) (report Rec
 	}
 	_, config := log.Configuration()
 	addr := hraft.ServerAddress("")
-	voters := 0
 	for _, m := range config.Servers {
-		if m.Suffrage == hraft.Voter {
-			voters++
-		}
 		if engine.NodeID(m.ID) == self {
 			addr = m.Address
 			continue
@@ -115,6 +111,9 @@ func recoverDir(files disk.FS, store vfs.FS, dir string, force bool) (report Rec
 	case !force:
 		return report, nil
 	}
+	if err := files.Remove(d.Join(datadir.RemovedName)); err != nil && !errors.Is(err, disk.ErrNotExist) {
+		return report, err
+	}
 	next := d.Identity
 	if next.Previous == "" || len(report.Lost) > 0 { // else this is a repetition, and the ID drawn before is still unused
 		next.Previous, next.Cluster = next.Cluster, newClusterID()
@@ -124,7 +123,16 @@ func recoverDir(files disk.FS, store vfs.FS, dir string, force bool) (report Rec
 		return report, err
 	}
 	report.ClusterID = next.Cluster
-	return report, appendTakeover(log, eng, last, hraft.Server{ID: hraft.ServerID(self), Address: addr}, next.Cluster, voters)
+	return report, appendTakeover(log, eng, last, hraft.Server{ID: hraft.ServerID(self), Address: addr}, next.Cluster, countVoters(config))
+}
+
+func countVoters(c hraft.Configuration) (voters int) {
+	for _, s := range c.Servers {
+		if s.Suffrage == hraft.Voter {
+			voters++
+		}
+	}
+	return voters
 }
 
 func newClusterID() string {
@@ -134,7 +142,7 @@ func newClusterID() string {
 }
 
 // appendTakeover appends, in a new term after last, the entries that make self the only member of a cluster with a new ID. voters
-// is the old cluster's number of voters, or 0 to leave the intended zones as recorded.
+// is the old cluster's number of voters, which durability all keeps requiring.
 func appendTakeover(log *logstore.Store, eng *engine.Engine, last hraft.Log, self hraft.Server, clusterID string, voters int) error {
 	current, err := log.GetUint64(replica.CurrentTerm)
 	if err != nil {

@@ -72,7 +72,7 @@ func startLog(d *datadir.Dir, eng *engine.Engine) (err error) {
 	}
 	// The only member of a cluster corrects its own address when it starts.
 	self := hraft.Server{ID: hraft.ServerID(d.Identity.ID()), Address: "restored:0"}
-	return appendTakeover(log, eng, hraft.Log{Index: last.Index, Term: last.Term}, self, d.Identity.Cluster, 0)
+	return appendTakeover(log, eng, hraft.Log{Index: last.Index, Term: last.Term}, self, d.Identity.Cluster, countVoters(config))
 }
 
 // installBackup installs the backup's checkpoint, replays its log tail, and checkpoints the result.

@@ -2,6 +2,7 @@ package raft
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	hraft "github.com/hashicorp/raft"
@@ -37,7 +38,7 @@ func (n *Node) Status() Status {
 			HTTP: c.HTTP, Valkey: c.Valkey, Role: Follower, Unreachable: slices.Contains(q.unreachable, id)}
 		node.InSync = slices.Contains(set.Nodes, id) && (!node.Unreachable || !q.lost())
 		if n.now().Sub(at) < diskNewsMax {
-			node.DiskFree = c.Free
+			node.DiskFree, node.DiskFull = c.Free, c.DiskFull()
 		}
 		switch {
 		case id == n.id:
@@ -66,7 +67,6 @@ func (n *Node) Status() Status {
 		s.Nodes = append(s.Nodes, node)
 	}
 	s.IntendedZones = max(q.voters, n.replica.RecordedZones())
-	s.Health, s.Hint = q.health(len(s.InSync), s.IntendedZones)
 	slices.Sort(s.InSync)
 	slices.SortFunc(s.Nodes, func(a, b NodeStatus) int {
 		if a.ID < b.ID {
@@ -74,7 +74,32 @@ func (n *Node) Status() Status {
 		}
 		return 1
 	})
+	s.Health, s.Hint = q.health(len(s.InSync), s.IntendedZones)
+	if hint := fullDiskHint(s.Nodes); hint != "" {
+		switch s.Health {
+		case Healthy:
+			s.Health, s.Hint = Degraded, hint
+		case Degraded:
+			s.Hint = hint + "; " + s.Hint
+		case Electing, NoQuorum:
+		}
+	}
 	return s
+}
+
+// fullDiskHint names the members whose full disks stop publishes, and the remedy. It is empty if there are none.
+func fullDiskHint(nodes []NodeStatus) string {
+	var full []string
+	for _, node := range nodes {
+		if node.DiskFull && node.InSync {
+			full = append(full, node.ID)
+		}
+	}
+	if len(full) == 0 {
+		return ""
+	}
+	return "disk full on " + strings.Join(full, ", ") + ", so publishes are refused: grow the volume, or find the largest topics with " +
+		"tercet topic list and purge them"
 }
 
 // MemoryBudget returns the configured budget, or what took its place.

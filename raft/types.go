@@ -94,8 +94,8 @@ type Config struct {
 	Durability Durability
 	// ZoneTimeout is how long a silent zone stays in the in-sync set (default 2 s).
 	ZoneTimeout time.Duration
-	// DiskReserve is the free space below which publishes are refused (default: 5 % of the file system, at
-	// most 1 GiB, and never less than what the log and the store need to go on).
+	// DiskReserve is the free space that publishes must leave, beyond what the log needs for its next segments
+	// (default: 5 % of the file system, at most 1 GiB, and at least two memtables).
 	DiskReserve int64
 	// WALSegmentSize is the size of a log segment (default 64 MiB).
 	WALSegmentSize int64
@@ -209,6 +209,8 @@ type NodeStatus struct {
 	LevelMax uint32
 	// DiskFree is what the member last reported, 0 where unknown.
 	DiskFree int64
+	// DiskFull is set when that is below the member's reserve.
+	DiskFull bool
 }
 
 // Errors that keep a node from starting, found with errors.Is in a *StartError.

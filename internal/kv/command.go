@@ -55,7 +55,8 @@ func (c *Command) Accepts(n int) bool { return n == c.Arity || c.Arity < 0 && n 
 // Writes reports whether the command can change the keyspace.
 func (c *Command) Writes() bool { return strings.HasPrefix(c.Flags, "write") }
 
-// Stores reports whether the command can add data. Such a command waits for all in-sync zones and is refused while a disk is full.
+// Stores reports whether the command can add data. Such a command waits for all in-sync zones and is refused while a disk is full, except as
+// Workload allows.
 func (c *Command) Stores() bool { return strings.Contains(c.Flags, "denyoom") }
 
 // Deletes reports whether the command removes data that an earlier read in the same pipeline may still need.

@@ -23,12 +23,14 @@ import (
 //	lock          held by the process that uses the directory
 //	node.json     who this is: written when the directory is born, again when the cluster is known
 //	members.json  what was last known of the other members; losing it loses nothing
+//	removed       empty; exists once the node has learned of its removal from the cluster
 //	wal/          the write-ahead log
 //	engine/       the store
 const (
 	lockName     = "lock"
 	IdentityName = "node.json"
 	MembersName  = "members.json"
+	RemovedName  = "removed"
 	WALDirName   = "wal"
 	StoreDirName = "engine"
 )

@@ -62,8 +62,8 @@ type Directory struct {
 	dirty    bool
 
 	refusing sync.Map // engine.NodeID → struct{}
-	// FullDisk names a node of the in-sync set that has reached its disk reserve; nil if none has.
-	FullDisk atomic.Pointer[string]
+	// FullDisk is set while a node of the in-sync set is below its disk reserve.
+	FullDisk atomic.Pointer[FullDisk]
 }
 
 type cardAt struct {

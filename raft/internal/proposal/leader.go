@@ -17,7 +17,7 @@ type Env struct {
 	// Pressed reports that the log has more unsynced data than it should.
 	Pressed func() bool
 	// Refuse returns why a command must not be proposed now, or nil.
-	Refuse func(kind engine.Kind, stores bool, require Require) *errs.Error
+	Refuse func(kind engine.Kind, cmd []byte, stores bool, require Require) *errs.Error
 	// Watermark returns the last index that every node of the in-sync set, and every voter, has on disk.
 	Watermark func() (inSync, all uint64)
 	// Holding counts the zones that have an index on disk; Intended is how many AllZones requires at least.
@@ -120,7 +120,7 @@ func (l *Leader) accept(o *op) {
 		return
 	}
 	// A repeat is always proposed: an earlier leader's entry may have leased something under its number.
-	if o.popKeys != nil && !o.repeat && !o.ordered && l.env.Refuse(o.kind, o.stores, o.require) == nil {
+	if o.popKeys != nil && !o.repeat && !o.ordered && l.env.Refuse(o.kind, o.cmd, o.stores, o.require) == nil {
 		l.placed(o, l.coal.addPop(o))
 		return
 	}

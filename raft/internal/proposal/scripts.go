@@ -82,7 +82,7 @@ func (s *scripts) enqueue(o *op) {
 		o.endAgain(false)
 		return
 	}
-	err := s.l.env.Refuse(o.kind, false, o.require)
+	err := s.l.env.Refuse(o.kind, o.cmd, false, o.require)
 	s.mu.Lock()
 	if err == nil && !o.repeat && s.bytes > 0 && s.bytes+int64(len(o.cmd)) > s.l.env.BytesMax {
 		err = &errs.Error{Code: errs.Overloaded, Message: "the leader's script queue is full", RetryAfter: time.Second}

@@ -53,7 +53,7 @@ func (r *Replica) incomplete() string {
 }
 
 // refuse says why a command must not be proposed now (decisions 10, 26).
-func (r *Replica) refuse(kind engine.Kind, stores bool, require proposal.Require) *errs.Error {
+func (r *Replica) refuse(kind engine.Kind, cmd []byte, stores bool, require proposal.Require) *errs.Error {
 	if err := r.belowLevel(kind); err != nil {
 		return err
 	}
@@ -67,12 +67,7 @@ func (r *Replica) refuse(kind engine.Kind, stores bool, require proposal.Require
 			return e
 		}
 	}
-	if name := r.cfg.Directory.FullDisk.Load(); name != nil {
-		e := errs.New(errs.DiskFull, "the disk of node %s has reached its reserve", *name)
-		e.RetryAfter = 5 * time.Second
-		return e
-	}
-	return nil
+	return r.refuseOnFullDisk(cmd)
 }
 
 // leadership follows hraft's notifications.

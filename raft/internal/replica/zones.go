@@ -10,7 +10,7 @@ import (
 )
 
 // Durability all requires the intended number of zones: the larger of the number of voters and a replicated document.
-// The document is written before the voters become fewer, by a removal or by Recover, and only SetIntendedZones lowers
+// The document is written before the voters become fewer, by a removal, Recover or Restore, and only SetIntendedZones lowers
 // it. Documents exist at every feature level, so nodes of an earlier release replicate it without knowing it.
 const (
 	clusterTable = "cluster"

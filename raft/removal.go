@@ -1,0 +1,108 @@
+package raft
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	hraft "github.com/hashicorp/raft"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/raft/internal/datadir"
+	"tercet.dev/tercet/wal/disk"
+)
+
+// Raft does not tell a node that its removal has committed, and tells it nothing if it was down. So a node without a leader asks the
+// others for their applied configuration. It was removed if one that is later than a configuration with this node omits it. Both are
+// committed, so neither a lagging member nor the old configurations that a joining node replays can stop it by mistake.
+
+// removalCheckEvery is how often a node looks. It asks at the second look without a leader, which skips ordinary elections.
+const removalCheckEvery = time.Second
+
+// membership says whether an applied configuration lists a node.
+type membership struct {
+	// Index is the configuration's log index.
+	Index  uint64 `json:"index"`
+	Listed bool   `json:"listed"`
+}
+
+// appliedMembership looks id up in this node's applied configuration.
+func (n *Node) appliedMembership(id engine.NodeID) membership {
+	encoded, index := n.replica.Engine.Configuration()
+	if len(encoded) == 0 {
+		return membership{}
+	}
+	return membership{index, slices.ContainsFunc(hraft.DecodeConfiguration(encoded).Servers, func(s hraft.Server) bool { return engine.NodeID(s.ID) == id })}
+}
+
+// provesRemoval takes note of a configuration, and reports whether it shows that this node was removed.
+func (n *Node) provesRemoval(m membership) bool {
+	if m.Listed {
+		n.listedAt = max(n.listedAt, m.Index)
+	}
+	return !m.Listed && n.listedAt != 0 && m.Index > n.listedAt
+}
+
+// watchRemoval stops the node when it has been removed from the cluster.
+func (n *Node) watchRemoval() {
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	n.tasks.Go(func() { <-n.tasks.Done(); cancel() })
+	for leaderless := 0; ; {
+		applied := n.provesRemoval(n.appliedMembership(n.id))
+		if leaderless++; n.replica.RaftLeader() != "" {
+			leaderless = 0
+		}
+		if leaderless > 1 && (applied || n.othersReportRemoval(ctx)) {
+			if err := datadir.WriteFile(n.dir.FS, n.dir.Join(datadir.RemovedName), nil); err != nil {
+				n.log.Warn("cannot record the removal", "error", err)
+			}
+			n.fatal(n.removedError())
+			return
+		}
+		if n.tasks.Sleep(ctx, removalCheckEvery) != nil {
+			return
+		}
+	}
+}
+
+// othersReportRemoval asks at every address that this node knows.
+func (n *Node) othersReportRemoval(ctx context.Context) bool {
+	addrs := slices.Clone(n.cfg.Join)
+	for _, p := range n.cfg.Peers {
+		addrs = append(addrs, p.Addr)
+	}
+	for _, addr := range n.mesh.Peers() {
+		addrs = append(addrs, addr)
+	}
+	slices.Sort(addrs)
+	for _, addr := range slices.Compact(addrs) {
+		if addr == n.cfg.PeerAddr {
+			continue
+		}
+		a, err := n.ask(ctx, addr, introduction{Want: "membership"})
+		if err == nil && a.Cluster != "" && a.Cluster == n.mesh.Cluster() && n.provesRemoval(a.Applied) {
+			return true
+		}
+	}
+	return false
+}
+
+// checkNotRemoved refuses to start a node that has learned of its removal.
+func (n *Node) checkNotRemoved() error {
+	_, err := datadir.ReadFile(n.dir.FS, n.dir.Join(datadir.RemovedName))
+	switch {
+	case err == nil:
+		return n.removedError()
+	case errors.Is(err, disk.ErrNotExist):
+		return nil
+	}
+	return err
+}
+
+func (n *Node) removedError() error {
+	return &StartError{Kind: ErrRefused, Message: fmt.Sprintf("%s was removed from the cluster", n.cfg.Name),
+		Remedy: fmt.Sprintf("to bring it back, empty %s, run: tercet cluster add %s --server URL, and start it with --join", n.cfg.Dir, n.cfg.Name)}
+}
