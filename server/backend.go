@@ -47,6 +47,11 @@ type zoneSetter interface {
 	SetIntendedZones(ctx context.Context, zones int) error
 }
 
+// topicSizer is a Backend that knows how large its topics are.
+type topicSizer interface {
+	StoredBytes(topics []engine.TopicInfo) ([]uint64, error)
+}
+
 // asker is a Backend of several nodes, the servers of which ask the one of the node that leads.
 type asker interface {
 	OnAsk(subject string, answer func(question []byte) ([]byte, error))
@@ -58,5 +63,6 @@ var (
 	_ asker        = (*raft.Node)(nil)
 	_ finalizer    = (*raft.Node)(nil)
 	_ zoneSetter   = (*raft.Node)(nil)
+	_ topicSizer   = (*raft.Node)(nil)
 	_ memberReader = (*raft.Node)(nil)
 )

@@ -127,7 +127,7 @@ func (x *exchange) answerTopic(ctx context.Context) (any, *errs.Error) {
 	if e != nil {
 		return nil, e
 	}
-	return topicOf(t), nil
+	return describeTopics(x.s.backend, *t)[0], nil
 }
 
 func (x *exchange) answerGroup(ctx context.Context) (any, *errs.Error) {

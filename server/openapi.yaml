@@ -527,6 +527,7 @@ components:
         inSync: {type: boolean}
         matchIndex: {type: integer, format: int64}
         diskFree: {type: integer, format: int64, description: Free bytes as last reported; 0 if unknown.}
+        diskFull: {type: boolean, description: Set when the free space is below the member's reserve.}
         featureLevelMax: {type: integer, format: int32, description: The highest level the member's release supports; 0 if unknown.}
         unreachable: {type: boolean, description: Set when the responding node cannot reach the member.}
     Member:
@@ -556,8 +557,9 @@ components:
         firstOffset: {type: integer, format: int64}
         nextOffset: {type: integer, format: int64}
         stored: {type: integer, format: int64, description: Visible messages that have neither expired nor been removed.}
+        storedBytes: {type: integer, format: int64, description: Approximate size of the visible and delayed messages. Absent if 0 and on a gateway.}
         published: {type: integer, format: int64}
-        publishedBytes: {type: integer, format: int64}
+        publishedBytes: {type: integer, format: int64, description: Size of all messages ever published. Large messages count from feature level 4.}
         groups: {type: integer}
         delayed: {type: integer, format: int64}
         oldestAt: {type: string, format: date-time}

@@ -29,7 +29,7 @@ func (x *exchange) listTopics() {
 		x.fail(e)
 		return
 	}
-	out := wire.Topics{Topics: []wire.Topic{}}
+	var topics []engine.TopicInfo
 	for after, most := q.Get("after"), limit; ; most = pageMax { // a token may see few of very many
 		answer, e := x.ask(engine.Query{Kind: engine.QueryTopics, After: after, Max: most})
 		if e != nil {
@@ -41,7 +41,8 @@ func (x *exchange) listTopics() {
 			if !x.principal.Allows(Observe, after) {
 				continue
 			}
-			if out.Topics = append(out.Topics, topicOf(&answer.Topics[i])); len(out.Topics) == limit {
+			if topics = append(topics, answer.Topics[i]); len(topics) == limit {
+				out := wire.Topics{Topics: describeTopics(x.s.backend, topics...)}
 				if answer.More || i+1 < len(answer.Topics) {
 					out.Next = nextAfter(after) // a name that may be seen
 				}
@@ -50,7 +51,7 @@ func (x *exchange) listTopics() {
 			}
 		}
 		if !answer.More {
-			x.answerJSON(out)
+			x.answerJSON(wire.Topics{Topics: describeTopics(x.s.backend, topics...)})
 			return
 		}
 	}
@@ -66,7 +67,7 @@ func (x *exchange) showTopic() {
 		x.fail(e)
 		return
 	}
-	x.answerJSON(topicOf(&answer.Topics[0]))
+	x.answerJSON(describeTopics(x.s.backend, answer.Topics[0])[0])
 }
 
 // listGroups answers GET /v1/topics/{topic}/groups?after=&limit=.
@@ -105,6 +106,21 @@ func (x *exchange) showGroup() {
 		out.Rates = rates
 		return out, nil
 	})
+}
+
+// describeTopics returns the documents of topics. Their sizes are left out if the backend cannot tell.
+func describeTopics(b Backend, topics ...engine.TopicInfo) []wire.Topic {
+	out := make([]wire.Topic, len(topics))
+	for i := range topics {
+		out[i] = topicOf(&topics[i])
+	}
+	if sizer, ok := b.(topicSizer); ok {
+		sizes, _ := sizer.StoredBytes(topics) // a store that cannot be read stops the node
+		for i, size := range sizes {
+			out[i].StoredBytes = size
+		}
+	}
+	return out
 }
 
 func topicOf(t *engine.TopicInfo) wire.Topic {

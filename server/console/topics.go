@@ -78,6 +78,7 @@ var sortKeys = map[string]func(*figures) float64{
 	"inflight":    func(f *figures) float64 { return float64(f.Inflight) },
 	"retrying":    func(f *figures) float64 { return float64(f.Retrying) },
 	"dead":        func(f *figures) float64 { return float64(f.Dead) },
+	"storedBytes": func(f *figures) float64 { return float64(f.StoredBytes) },
 	"publishRate": func(f *figures) float64 { return f.PublishRate },
 	"ackRate":     func(f *figures) float64 { return f.AckRate },
 	"oldest":      func(f *figures) float64 { return f.OldestSeconds },
@@ -157,7 +158,31 @@ func (c *Console) serveTopics(call *server.Call) (any, error) {
 			entries = append(entries, entry{topic: t})
 		}
 	}
+	sized := entries
+	if l.sort != "storedBytes" {
+		sized = l.page(entries)
+	}
+	if err := c.addSizes(sized); err != nil {
+		return nil, err
+	}
 	return l.list(entries), nil
+}
+
+// addSizes points each entry to a copy of its topic with StoredBytes. The sampler leaves sizes out because they take reads of the store.
+func (c *Console) addSizes(entries []entry) error {
+	topics := make([]engine.TopicInfo, len(entries))
+	for i, e := range entries {
+		// A topic that was deleted since the snapshot has no size.
+		if a, err := c.node.StaleQuery(engine.Query{Kind: engine.QueryTopic, Topic: e.topic.name, Max: 1}); err == nil && len(a.Topics) > 0 {
+			topics[i] = a.Topics[0]
+		}
+	}
+	sizes, err := c.node.StoredBytes(topics)
+	for i, size := range sizes {
+		entries[i].topic = new(*entries[i].topic)
+		entries[i].topic.StoredBytes = size
+	}
+	return err
 }
 
 func (c *Console) serveGroups(call *server.Call) (any, error) {

@@ -48,6 +48,8 @@ type figures struct {
 	// SecondsToDrain is nil unless the backlog is empty or shrinking.
 	SecondsToDrain *float64 `json:"secondsToDrain"`
 	State          string   `json:"state"`
+	// StoredBytes is a topic's approximate size. Only the list of topics has it.
+	StoredBytes uint64 `json:"storedBytes,omitempty"`
 
 	oldestAt int64
 }

@@ -22,6 +22,7 @@ interface Row extends Figures {
   groupPath?: string;
   paused: boolean;
   published: number;
+  storedBytes?: number;
   groups: number;
 }
 
@@ -117,6 +118,7 @@ type Settings = Record<string, unknown>;
 interface StoredTopic {
   firstOffset: number;
   nextOffset: number;
+  storedBytes?: number;
   settings: Settings;
 }
 

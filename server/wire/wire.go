@@ -216,6 +216,8 @@ type ClusterNode struct {
 	MatchIndex  uint64 `json:"matchIndex"`
 	// DiskFree is what the member last reported, 0 where unknown.
 	DiskFree int64 `json:"diskFree"`
+	// DiskFull is set when that is below the member's reserve.
+	DiskFull bool `json:"diskFull,omitempty"`
 	// LevelMax is the highest feature level the member's release knows, 0 where unknown.
 	LevelMax uint32 `json:"featureLevelMax"`
 	// Unreachable is set when the responding node cannot reach the member. Role is then the last one known.
@@ -249,6 +251,8 @@ type Topic struct {
 	NextOffset  uint64 `json:"nextOffset"`
 	// Stored counts the visible messages that have neither expired nor been removed.
 	Stored uint64 `json:"stored"`
+	// StoredBytes is the approximate size of those and the delayed messages. A gateway does not report it.
+	StoredBytes uint64 `json:"storedBytes,omitempty"`
 	// Published and PublishedBytes count everything ever published.
 	Published      uint64 `json:"published"`
 	PublishedBytes uint64 `json:"publishedBytes"`

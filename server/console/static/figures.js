@@ -2,7 +2,7 @@
 
 import { pathOf } from "./api.js";
 import { h } from "./dom.js";
-import { count, duration, rate } from "./format.js";
+import { bytes, count, duration, rate } from "./format.js";
 import { badge, muted } from "./ui.js";
 
 /** @type {Record<GroupState, [Tone, string]>} */
@@ -53,6 +53,7 @@ export const columns = {
   inflight: { title: "In flight", sort: "inflight", class: "num wide", cell: (r) => figure(r.inflight) },
   retrying: { title: "Retrying", sort: "retrying", class: "num wide", cell: (r) => figure(r.retrying) },
   dead: { title: "Dead", sort: "dead", class: "num", cell: (r) => (r.dead === 0 ? figure(0) : h("a", { class: "bad", href: deadLettersLink(r) }, count(r.dead))) },
+  size: { title: "Size", sort: "storedBytes", class: "num wide", cell: (r) => figure(r.storedBytes ?? 0, bytes) },
   publishRate: { title: "Publish", sort: "publishRate", class: "num", cell: (r) => figure(r.publishRate, rate) },
   ackRate: { title: "Ack", sort: "ackRate", class: "num wide", cell: (r) => figure(r.ackRate, rate) },
   oldest: { title: "Oldest", sort: "oldest", class: "num wide", cell: (r) => (r.oldestSeconds ? duration(r.oldestSeconds) : muted("–")) },

@@ -5,7 +5,7 @@ import { get, getGroup, pathOf, read } from "./api.js";
 import { charts, loadSeries } from "./charts.js";
 import { h } from "./dom.js";
 import { columns, countTiles, deadLettersLink, figure, stateBadge } from "./figures.js";
-import { count, duration, plural, shellWord } from "./format.js";
+import { bytes, count, duration, plural, shellWord } from "./format.js";
 import { keyCards } from "./keys.js";
 import { settingsCard } from "./settings.js";
 import { card, empty, footer, heading, linkButton, listing, muted, notice, pager, search, table, tiles } from "./ui.js";
@@ -30,7 +30,7 @@ export async function topicsPage(route) {
   const c = columns;
   return [
     heading("Topics", { actions: route.status.publish && sendButton() }),
-    await topicTable(route, [c.topic, c.state, c.ready, c.delayed, c.inflight, c.retrying, c.dead, { ...c.publishRate, class: "num wide" }, c.ackRate, c.oldest, c.drain]),
+    await topicTable(route, [c.topic, c.state, c.ready, c.delayed, c.inflight, c.retrying, c.dead, c.size, { ...c.publishRate, class: "num wide" }, c.ackRate, c.oldest, c.drain]),
   ];
 }
 
@@ -71,7 +71,7 @@ export async function topicPage(route) {
     heading(topic.topic, {
       crumbs: [["Topics", "#/topics"]],
       badge: stateBadge(topic),
-      note: `${plural(topic.published, "message")} published`,
+      note: `${plural(topic.published, "message")} published, ${bytes(stored.storedBytes ?? 0)} stored`,
       actions: [
         may.receive && linkButton("Messages", `#/${pathOf(topic)}/messages`),
         may.admin && [pauseButton(topic), purgeButton(topic), deleteButton(topic)],

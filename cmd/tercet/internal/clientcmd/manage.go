@@ -117,13 +117,14 @@ func (s *settingFlags) group(f *pflag.FlagSet) {
 }
 
 func printTopics(w io.Writer, list []wire.Topic) error {
-	rows := [][]string{{"TOPIC", "STORED", "DELAYED", "GROUPS", "OLDEST", "STATE"}}
+	rows := [][]string{{"TOPIC", "STORED", "DELAYED", "GROUPS", "OLDEST", "STATE", "SIZE"}}
 	for _, t := range list {
 		stored := t.Stored
 		if stored == 0 { // the topic is empty, or the server predates the field
 			stored = t.NextOffset - t.FirstOffset
 		}
-		rows = append(rows, []string{printable(t.Name), strconv.FormatUint(stored, 10), strconv.FormatUint(t.Delayed, 10), strconv.Itoa(t.Groups), t.OldestAt, stateOf(t.Settings.Paused)})
+		rows = append(rows, []string{printable(t.Name), strconv.FormatUint(stored, 10), strconv.FormatUint(t.Delayed, 10), strconv.Itoa(t.Groups), t.OldestAt, stateOf(t.Settings.Paused),
+			cli.OrUnknown(t.StoredBytes > 0 || stored+t.Delayed == 0, cli.SizeText(int64(t.StoredBytes)))})
 	}
 	return cli.Table(w, rows)
 }
