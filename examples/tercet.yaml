@@ -79,7 +79,7 @@ zone-timeout: 2s
 # How long to keep serving at shutdown after /readyz turns 503, so that load balancers can notice.
 drain-grace: 1s
 
-# Free space below which publishes are refused. The default is 5 % of the disk, at most 1 GiB.
+# Free space that publishes must leave, beyond what the log needs. The default is 5 % of the disk, at most 1 GiB.
 # disk-reserve: 1GiB
 # Size of a write-ahead log segment.
 wal-segment-size: 64MiB

@@ -36,8 +36,9 @@ func (a *app) clusterRecoverCommand() *cobra.Command {
 into a one-node cluster with a new cluster ID. Every publish that was acknowledged while the survivor was in
 sync is kept.
 
-Nodes of the old cluster cannot rejoin with their data; add new ones with 'tercet cluster add'. Durability
-all is refused until the cluster has as many zones as before, or 'tercet cluster zones' lowers the number.
+Keep the lost nodes down until their data directories are emptied: two of them would run the old cluster
+beside the new one. Add nodes with 'tercet cluster add'. Durability all is refused
+until the cluster has as many zones as before, or 'tercet cluster zones' lowers the number.
 
 Without --force it only reports what it would do.`,
 		Example: cli.Examples(`
@@ -91,6 +92,7 @@ func (a *app) printRecovery(r raft.RecoverReport, done bool) error {
 	}
 	a.Note("the node is now the only member of cluster %s; start it as before, then add nodes with 'tercet cluster add'", doc.ClusterID)
 	if len(doc.Lost) > 0 {
+		a.Note("keep %s down until their data directories are emptied, or the old cluster may accept publishes too", strings.Join(doc.Lost, ", "))
 		a.Note("durability all is refused until the lost zones are replaced; to stay with one zone, run: tercet cluster zones 1")
 	}
 	return nil

@@ -46,7 +46,7 @@ func (o *serverOptions) register(f *pflag.FlagSet) {
 	f.StringVar(&o.Durability, "durability", o.Durability, "what a publish waits for: the disks of the in-sync zones, or of `all` zones")
 	f.DurationVar(&o.ZoneTimeout, "zone-timeout", o.ZoneTimeout, "how long an unresponsive zone stays in the in-sync set")
 	f.DurationVar(&o.DrainGrace, "drain-grace", o.DrainGrace, "how long to keep serving open connections at shutdown, with /readyz at 503")
-	f.Var((*cli.ByteSize)(&o.DiskReserve), "disk-reserve", "free space below which publishes are refused (default: 5 % of the disk, at most 1 GiB)")
+	f.Var((*cli.ByteSize)(&o.DiskReserve), "disk-reserve", "free space that publishes must leave, beyond what the log needs (default: 5 % of the disk, at most 1 GiB)")
 	f.Var((*cli.ByteSize)(&o.WALSegmentSize), "wal-segment-size", "size of a log segment (default 64 MiB)")
 	f.Var((*cli.ByteSize)(&o.Memory), "memory", "budget for caches, buffers and queues (default: a quarter of the memory, at most 1 GiB)")
 	f.BoolVar(&o.Insecure, "insecure", false, "allow non-loopback addresses without authentication")
@@ -173,7 +173,7 @@ func (a *app) server(ctx context.Context, o *serverOptions) error {
 	defer closeBench()
 	notifySystemd("READY=1")
 	if err := node.Wait(ctx); err != nil {
-		return err
+		return fromDaemon(err)
 	}
 	notifySystemd("STOPPING=1")
 	return node.Shutdown()

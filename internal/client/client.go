@@ -234,6 +234,9 @@ func (c *Client) do(ctx context.Context, q request) (res *http.Response, unknown
 		}
 		begun = time.Now()
 	}
+	// refused is the latest refusal by a server, and refusedAt its attempt.
+	var refused *Error
+	refusedAt := 0
 	for attempt := 0; ; attempt++ {
 		at := c.current.Load()
 		base := c.bases[at%uint32(len(c.bases))]
@@ -248,6 +251,13 @@ func (c *Client) do(ctx context.Context, q request) (res *http.Response, unknown
 			unknown = true
 		}
 		again := e.transient() || e.Outcome == errs.Unknown && q.repeatable
+		// A server that responds can say why the others do not, as the survivor of a lost quorum does.
+		switch {
+		case e.Status != 0:
+			refused, refusedAt = e, attempt
+		case refused != nil && attempt-refusedAt < len(c.bases) && !e.handshake && e.Outcome == errs.None && !errors.Is(e, context.Canceled):
+			e = refused
+		}
 		if !again || q.only || ctx.Err() != nil || c.patience < 0 {
 			return nil, unknown, final(e, unknown)
 		}

@@ -416,3 +416,20 @@ func TestWaiting(t *testing.T) {
 		t.Errorf("%v, told %v", err, why)
 	}
 }
+
+// Whatever the order of the servers, the error is the survivor's and not that of a connection.
+func TestRefusalOutranksRefusedConnections(t *testing.T) {
+	for position := range 3 {
+		servers := []*scripted{script(t), script(t), script(t)}
+		servers[position] = script(t, "429 no_leader none")
+		for i, s := range servers {
+			if i != position {
+				s.Close()
+			}
+		}
+		_, _, err := newClient(t, time.Millisecond, servers...).Send(t.Context(), "t", Message{}, Default)
+		if !errors.Is(err, errs.Of(errs.NoLeader)) {
+			t.Errorf("survivor at %d: %v", position, err)
+		}
+	}
+}

@@ -48,6 +48,7 @@ var checks = []struct {
 	name string
 	run  func(*Facts, report) (ok string)
 }{
+	{"cluster", checkCluster},
 	{"quorum", checkQuorum},
 	{"nodes", checkNodes},
 	{"lag", checkLag},
@@ -130,7 +131,7 @@ func checkLag(f *Facts, report report) string {
 }
 
 func checkDisk(f *Facts, report report) string {
-	const fix = "grow the volume, or free space with `tercet topic purge` or a shorter retention"
+	const fix = "grow the volume, or find the largest topics with `tercet topic list`, and purge them or shorten their retention"
 	gib := func(bytes float64) string { return fmt.Sprintf("%.1f GiB", bytes/(1<<30)) }
 	var frees []float64
 	for n, free := range f.gauges("tercet_disk_free_bytes") {

@@ -27,6 +27,8 @@ type Facts struct {
 	Time    time.Time
 	Cluster wire.Cluster
 	Nodes   []Node
+	// OtherClusters respond where a node of Cluster was expected.
+	OtherClusters []OtherCluster
 	// OldGroups are the active groups whose oldest unacknowledged message has reached the age given to Gather, with their rates.
 	OldGroups []wire.Group
 	// Subscriptions are all push subscriptions.
@@ -58,6 +60,7 @@ func Gather(ctx context.Context, c *client.Client, stuckAfter time.Duration) (*F
 	for i, member := range cluster.Nodes {
 		wg.Go(func() { f.Nodes[i] = scrapeMember(ctx, c, member) })
 	}
+	f.OtherClusters = otherClusters(ctx, c, &cluster)
 	wg.Wait()
 	if f.Regions, err = c.Regions(ctx); !errors.Is(err, errs.Of(errs.NotFound)) { // an older release has no neighbours
 		f.RegionsErr = err

@@ -42,8 +42,8 @@ that one is removed.`, `
 			tercet cluster add n4 -o json | jq -r '.nodes[].id'`,
 			true, (*client.Client).AddMember),
 		a.memberCommand("remove NODE", "Remove a node from the cluster permanently",
-			`Removes NODE from the cluster. It cannot rejoin by itself; stop it before or after. The removal is refused
-if the remaining reachable voters would not be a quorum.
+			`Removes NODE from the cluster. It exits with 4 within seconds, and does not start again with its data. The
+removal is refused if the remaining reachable voters would not be a quorum.
 
 Durability all still requires as many zones as before. Add another node, or lower the number with
 'tercet cluster zones'.`, `
@@ -81,8 +81,8 @@ func (a *app) clusterStatusCommand() *cobra.Command {
 		Long: `Shows the cluster as the responding node sees it. A member is unreachable when its port is closed or it has
 been silent for 2 seconds. Only the leader knows the log index of the other nodes.
 
-The exit code is 5 if the node cannot reach a quorum. It is 0 during an election and while a zone is
-missing; scripts read "health" in the JSON output: ok, degraded, electing or no_quorum.`,
+The exit code is 5 if the node cannot reach a quorum. It is 0 during an election, while a zone is
+missing and while a disk is full; scripts read "health" in the JSON output: ok, degraded, electing or no_quorum.`,
 		Example: cli.Examples(`
 			tercet cluster status
 			tercet cluster status --server http://127.0.0.1:7302
@@ -127,9 +127,13 @@ func (a *app) printCluster(s wire.Cluster) error {
 			if n.Unreachable {
 				role = "unreachable"
 			}
+			free := cli.OrUnknown(n.DiskFree != 0 || n.DiskFull, cli.SizeText(n.DiskFree))
+			if n.DiskFull {
+				free += " (full)"
+			}
 			rows = append(rows, []string{
 				n.ID, n.Zone, role, inSync, cli.OrUnknown(n.MatchIndex != 0, strconv.FormatUint(n.MatchIndex, 10)),
-				cli.OrUnknown(n.HTTP != "", n.HTTP), n.Peer, cli.OrUnknown(n.DiskFree != 0, cli.SizeText(n.DiskFree)),
+				cli.OrUnknown(n.HTTP != "", n.HTTP), n.Peer, free,
 			})
 		}
 		if err := cli.Table(w, rows); err != nil || s.Hint == "" {

@@ -22,9 +22,9 @@ func (a *app) doctorCommand() *cobra.Command {
 		Use:     "doctor",
 		Short:   "Check a running cluster and name the fix for each problem",
 		GroupID: cli.GroupDiagnose,
-		Long: `Checks quorum, replication lag, disk space, fsync latency, clock skew, certificate expiry, mixed versions, ports without
-authentication, stuck consumer groups, failing push endpoints and messages deferred for other regions. It changes nothing
-and needs the monitor scope.
+		Long: `Checks that all URLs belong to one cluster, then quorum, replication lag, disk space, fsync latency, clock skew, certificate
+expiry, mixed versions, ports without authentication, stuck consumer groups, failing push endpoints and messages deferred for
+other regions. It changes nothing and needs the monitor scope.
 
 Exits with 0 if there are only warnings, 1 if a check fails, and 5 if no node responds.`,
 		Example: cli.Examples(`

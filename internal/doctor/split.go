@@ -1,0 +1,83 @@
+package doctor
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"tercet.dev/tercet/internal/client"
+	"tercet.dev/tercet/server/wire"
+)
+
+// OtherCluster is a cluster other than the examined one that responds at one of the given URLs or at a member's address.
+type OtherCluster struct {
+	URL     string
+	Cluster wire.Cluster
+}
+
+// otherClusters asks every given URL and every member for its cluster, and returns each cluster other than home once.
+func otherClusters(ctx context.Context, c *client.Client, home *wire.Cluster) (others []OtherCluster) {
+	scheme, _, _ := strings.Cut(c.Server(), "://")
+	urls := c.Servers()
+	for _, member := range home.Nodes {
+		if url := scheme + "://" + member.HTTP; member.HTTP != "" && !slices.Contains(urls, url) {
+			urls = append(urls, url)
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, scrapeTimeout)
+	defer cancel()
+	views := make([]wire.Cluster, len(urls))
+	var wg sync.WaitGroup
+	for i, url := range urls {
+		wg.Go(func() { views[i], _ = c.ClusterAt(ctx, url) }) // checkNodes reports members that do not respond
+	}
+	wg.Wait()
+	seen := map[string]bool{"": true, home.ClusterID: true}
+	for i, view := range views {
+		if home.ClusterID != "" && !seen[view.ClusterID] {
+			seen[view.ClusterID] = true
+			others = append(others, OtherCluster{urls[i], view})
+		}
+	}
+	return others
+}
+
+// survivor returns the member of old that `cluster recover` has moved to recovered: both list its data directory, and only recovered
+// reaches it. It is empty if there is none.
+func survivor(old, recovered *wire.Cluster) string {
+	for _, m := range old.Nodes {
+		if m.Unreachable && slices.ContainsFunc(recovered.Nodes, func(n wire.ClusterNode) bool {
+			return n.ID == m.ID && n.Incarnation == m.Incarnation && !n.Unreachable
+		}) {
+			return m.ID
+		}
+	}
+	return ""
+}
+
+func checkCluster(f *Facts, report report) string {
+	for _, other := range f.OtherClusters {
+		old, recovered := &other.Cluster, &f.Cluster
+		if survivor(old, recovered) == "" {
+			old, recovered = recovered, old
+		}
+		moved := survivor(old, recovered)
+		if moved == "" {
+			report(Failure, fmt.Sprintf("two clusters respond: %s, and %s at %s", f.Cluster.ClusterID, other.Cluster.ClusterID, other.URL),
+				"list the nodes of one cluster in --server; if one was recovered or restored from the other, stop the old cluster's nodes and keep them down")
+			continue
+		}
+		var running []string
+		for _, m := range old.Nodes {
+			if !m.Unreachable {
+				running = append(running, m.ID)
+			}
+		}
+		names := strings.Join(running, ", ")
+		report(Failure, fmt.Sprintf("split brain: %s was recovered as cluster %s, and the old cluster %s still runs on %s", moved, recovered.ClusterID, old.ClusterID, names),
+			fmt.Sprintf("take %s away from clients, consume what was published there, and stop them; then empty their data directories and add them to %s's cluster with `tercet cluster add`", names, moved))
+	}
+	return "only " + f.Cluster.ClusterID + " responds"
+}
