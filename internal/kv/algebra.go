@@ -13,11 +13,11 @@ type operand struct {
 
 // each visits the members with their unweighted scores.
 func (o *operand) each(visit func(m scored) bool) {
-	o.walk(0, o.count, false, func(key, _ []byte) bool {
+	o.walk(0, o.count, false, func(e entry) bool {
 		if o.o.kind == KindZSet {
-			return visit(parseScored(key))
+			return visit(parseScored(e.key))
 		}
-		return visit(scored{key[cursorBytes*btoi(o.paged):], 1})
+		return visit(scored{e.key[cursorBytes*btoi(o.paged):], 1})
 	})
 }
 

@@ -9,14 +9,17 @@ func (k *Keyspace) copy(from, to *object) {
 	switch {
 	case from.id == 0:
 		to.body = from.body
+	case from.kind == KindString && from.extended:
+		chunks := k.readChunks(stringBlob(from))
+		k.ownID(&to.header)
+		to.extended, to.body = true, from.body
+		k.writeChunks(stringBlob(to), chunks)
 	case from.kind == KindString:
 		k.setString(to, k.stringOf(from))
 	case from.kind == KindList:
-		source := k.listOf(from)
-		source.collect(&all, 0, source.len())
-		l := list{head: tree{k: k, o: to}, middle: tree{k: k, o: to}, tail: tree{k: k, o: to}}
-		l.middle.page(all)
-		to.body = l.tail.appendTo(l.middle.appendTo(l.head.appendTo(nil)))
+		k.listOf(from).copyTo(to)
+	case from.extended:
+		k.hashOf(from).copyTo(to)
 	default:
 		source, t := k.treeOf(from), tree{k: k, o: to}
 		if from.kind == KindZSet {
@@ -30,7 +33,7 @@ func (k *Keyspace) copy(from, to *object) {
 	}
 }
 
-// treeOf returns the tree of a hash, a set or a sorted set. It is paged if the object has an ID.
+// treeOf returns the tree of a set, a sorted set or a hash that is not extended. It is paged if the object has an ID.
 func (k *Keyspace) treeOf(o *object) tree {
 	t := tree{k: k, o: o, paged: o.id != 0}
 	decodeTrees(o, &t)
@@ -46,6 +49,8 @@ func (k *Keyspace) memoryUsage(o *object) int {
 		return size
 	case o.kind == KindString:
 		return size + stringLen(o)
+	case o.extended:
+		return size + k.extendedUsage(o)
 	case o.kind == KindList:
 		t = k.listOf(o).middle
 	default:
@@ -55,6 +60,31 @@ func (k *Keyspace) memoryUsage(o *object) int {
 	var sample batch
 	t.collect(&sample, 0, samples)
 	return size + len(sample.entries)*t.count/max(sample.count, 1)*(1+btoi(o.kind == KindZSet))
+}
+
+// extendedUsage is memoryUsage for the elements of a hash or a list with blobs. Their sizes vary more, so the sample is larger.
+func (k *Keyspace) extendedUsage(o *object) int {
+	count, size := 0, 0
+	visit := func(e entry) bool {
+		switch size += len(e.key) + len(e.value); {
+		case e.tagged && o.kind == KindList:
+			size += parseBlobRef(e.value).size
+		case e.tagged:
+			f := parseField(e)
+			size += f.size - len(f.value)
+		}
+		return true
+	}
+	if o.kind == KindList {
+		l := k.listOf(o)
+		count = l.len()
+		l.walk(0, inlineElements, false, visit)
+	} else {
+		h := k.hashOf(o)
+		count = h.fields.count
+		h.fields.walk(0, inlineElements, false, visit)
+	}
+	return size / min(count, inlineElements) * count
 }
 
 // encoding returns the name of Valkey's nearest encoding, for OBJECT ENCODING of a key that is not a stream.
@@ -72,7 +102,7 @@ func (k *Keyspace) encoding(o *object) string {
 		}
 		return "raw"
 	case o.kind == KindSet:
-		if t := k.treeOf(o); t.walk(0, t.count, false, func(member, _ []byte) bool { _, ok := parseInt(member); return ok }) {
+		if t := k.treeOf(o); t.walk(0, t.count, false, func(e entry) bool { _, ok := parseInt(e.key); return ok }) {
 			return "intset"
 		}
 	}

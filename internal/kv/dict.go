@@ -18,23 +18,22 @@ type dict struct {
 	kind Kind
 }
 
-func (k *Keyspace) openDict(key []byte, kind Kind) *dict {
-	return &dict{k.treeOf(k.openAs(key, kind)), kind}
-}
+func (k *Keyspace) openSet(key []byte) *dict { return &dict{k.treeOf(k.openAs(key, KindSet)), KindSet} }
 
-// find returns the rank of name, or the rank at which it would be inserted.
-func (d *dict) find(name []byte) (rank int, value []byte, found bool) {
+// find returns the rank of name and its entry, or the rank at which it would be inserted.
+func (d *dict) find(name []byte) (rank int, e entry, found bool) {
 	if d.paged {
 		return d.seek(appendHashed(nil, name))
 	}
 	d.k.spend(len(d.inline) / 8)
-	for rest := d.inline; len(rest) > 0; rank++ {
-		var other []byte
-		if other, value, rest = cutEntry(rest); bytes.Equal(other, name) {
-			return rank, value, true
+	for node := d.inline; len(node) > 0; rank++ {
+		other, value, rest := cutEntry(node)
+		if bytes.Equal(other, name) {
+			return rank, entry{other, value, isTagged(node)}, true
 		}
+		node = rest
 	}
-	return rank, nil, false
+	return rank, entry{}, false
 }
 
 func (d *dict) has(name []byte) bool {
@@ -42,24 +41,25 @@ func (d *dict) has(name []byte) bool {
 	return found
 }
 
-// put sets an entry. It leaves an existing member of a set alone. Like remove, it may take effect only with save.
-func (d *dict) put(name, value []byte) {
+// put sets an entry, whose key is its name. It leaves an existing member of a set alone. Like remove, it may take effect only with save.
+func (d *dict) put(e entry) {
 	if d.paged {
-		d.stage(appendHashed(nil, name), value, false)
+		e.key = appendHashed(nil, e.key)
+		d.stage(e, false)
 		return
 	}
-	rank, _, found := d.find(name)
+	rank, _, found := d.find(e.key)
 	if d.kind == KindSet {
 		if found {
 			return
 		}
-		rank = d.integerRank(name)
+		rank = d.integerRank(e.key)
 	}
 	if rank == d.count {
 		// A leaf in a stored row has no spare capacity, so the first append copies it.
-		d.inline, d.count, d.k.changed = appendEntry(d.inline, name, value), d.count+1, true
+		d.inline, d.count, d.k.changed = e.appendTo(d.inline), d.count+1, true
 	} else {
-		d.splice(rank, rank+btoi(found), batchOf(name, value))
+		d.splice(rank, rank+btoi(found), batchOf(e))
 	}
 	if len(d.inline) > inlineBytes || d.count > inlineElements {
 		d.pageEntries(d.entries())
@@ -81,28 +81,31 @@ func (d *dict) integerRank(member []byte) int {
 }
 
 // pageEntries makes the dict a paged one with the given entries, whose names differ. It changes entries.
-func (d *dict) pageEntries(entries []entry) {
+func (d *dict) pageEntries(entries []entry) { d.page(hashedBatch(entries)) }
+
+// hashedBatch returns entries in the form and the order of a paged dict. It changes entries.
+func hashedBatch(entries []entry) batch {
 	for i := range entries {
 		entries[i].key = appendHashed(nil, entries[i].key)
 	}
 	slices.SortFunc(entries, func(a, b entry) int { return bytes.Compare(a.key, b.key) })
 	var b batch
 	for _, e := range entries {
-		b.add(e.key, e.value)
+		b.add(e)
 	}
-	d.page(b)
+	return b
 }
 
 // remove deletes an entry, if it exists.
 func (d *dict) remove(name []byte) {
 	if d.paged {
-		d.stage(appendHashed(nil, name), nil, true)
+		d.stage(entry{key: appendHashed(nil, name)}, true)
 	} else if rank, _, found := d.find(name); found {
 		d.splice(rank, rank+1, batch{})
 	}
 }
 
-// resize calls edit for each name, and returns the change of the count. It saves the dict unless that is 0.
+// resize calls edit for each name, and returns the change of the count. It saves the set unless that is 0.
 func (d *dict) resize(names [][]byte, edit func(name []byte)) int {
 	d.allowEdits(len(names))
 	before := d.count
@@ -117,58 +120,29 @@ func (d *dict) resize(names [][]byte, edit func(name []byte)) int {
 
 // add adds members to a set and returns how many are new.
 func (d *dict) add(members ...[]byte) int {
-	return d.resize(members, func(member []byte) { d.put(member, nil) })
+	return d.resize(members, func(member []byte) { d.put(entry{key: member}) })
 }
 
 // name returns the name in an entry's key.
 func (d *dict) name(key []byte) []byte { return key[cursorBytes*btoi(d.paged):] }
 
-// each visits all entries until visit returns false.
+// each visits all entries, with their names as keys, until visit returns false.
 func (d *dict) each(visit visitor) {
-	d.walk(0, d.count, false, func(key, value []byte) bool { return visit(d.name(key), value) })
+	d.walk(0, d.count, false, func(e entry) bool {
+		e.key = d.name(e.key)
+		return visit(e)
+	})
 }
 
 func (d *dict) entries() []entry {
 	d.k.spend(d.count * holdWork)
 	entries := make([]entry, 0, d.count)
-	d.each(func(name, value []byte) bool {
-		entries = append(entries, entry{name, value})
+	d.each(func(e entry) bool {
+		entries = append(entries, e)
 		return true
 	})
 	return entries
 }
 
-// replies returns the names, the values or both of all entries.
-func (d *dict) replies(names, values bool) []Value {
-	replies := make([]Value, 0, min(d.count, inlineElements)*(btoi(names)+btoi(values)))
-	d.each(func(name, value []byte) bool {
-		if names {
-			replies = append(replies, d.k.bulk(name))
-		}
-		if values {
-			replies = append(replies, d.k.bulk(value))
-		}
-		return true
-	})
-	return replies
-}
-
+// save stores a set.
 func (d *dict) save() { d.k.saveTrees(d.o, d.kind, &d.tree) }
-
-// cmdDictLen returns HLEN or SCARD.
-func cmdDictLen(kind Kind) func(*Keyspace, [][]byte) Value {
-	return func(k *Keyspace, args [][]byte) Value { return Int(k.openDict(args[1], kind).count) }
-}
-
-// cmdDictHas returns HEXISTS or SISMEMBER.
-func cmdDictHas(kind Kind) func(*Keyspace, [][]byte) Value {
-	return func(k *Keyspace, args [][]byte) Value { return Int(btoi(k.openDict(args[1], kind).has(args[2]))) }
-}
-
-// cmdDictRemove returns HDEL or SREM.
-func cmdDictRemove(kind Kind) func(*Keyspace, [][]byte) Value {
-	return func(k *Keyspace, args [][]byte) Value {
-		d := k.openDict(args[1], kind)
-		return Int(-d.resize(args[2:], d.remove))
-	}
-}

@@ -29,12 +29,17 @@ func cmdScanElements(kind Kind) func(*Keyspace, [][]byte) Value {
 			fail("ERR invalid cursor")
 		}
 		s := elementScan{k: k, pattern: "*", left: 10, paired: kind != KindSet}
-		if t := k.treeOf(k.openAs(args[1], kind)); t.count > 0 {
-			if s.parse(args[3:], kind); kind == KindZSet {
-				(&zset{t}).scan(&s, cursor&cursorMax)
-			} else {
-				(&dict{t, kind}).scan(&s, cursor&cursorMax)
-			}
+		o := k.openAs(args[1], kind)
+		if o.kind != KindNone {
+			s.parse(args[3:], kind)
+		}
+		switch cursor &= cursorMax; o.kind {
+		case KindZSet:
+			(&zset{k.treeOf(o)}).scan(&s, cursor)
+		case KindSet:
+			(&dict{k.treeOf(o), kind}).scan(&s, cursor, nil)
+		case KindHash:
+			k.hashOf(o).scan(&s, cursor)
 		}
 		return Array([]Value{Bulk(strconv.AppendUint(nil, s.next, 10)), Array(s.items)})
 	}
@@ -75,31 +80,44 @@ func (s *elementScan) admits(hash uint64, size int) bool {
 	return true
 }
 
-func (s *elementScan) add(name, value []byte) {
+// add adds a name to the reply if it matches the pattern. It reports whether the value must follow.
+func (s *elementScan) add(name []byte) bool {
 	if s.pattern != "*" {
 		steps := 0
 		matches := glob.MatchCounting(s.pattern, string(name), &steps)
 		if s.k.spend(steps); !matches {
-			return
+			return false
 		}
 	}
-	if s.items = append(s.items, s.k.bulk(name)); s.paired {
-		s.items = append(s.items, s.k.bulk(value))
-	}
+	s.items = append(s.items, s.k.bulk(name))
+	return s.paired
 }
 
-func (d *dict) scan(s *elementScan, cursor uint64) {
+// scan takes a step through a set, or through the fields of h.
+func (d *dict) scan(s *elementScan, cursor uint64, h *hash) {
 	from := 0
 	if d.paged {
 		from, _, _ = d.seek(appendCursor(nil, cursor))
 	}
-	d.walk(from, d.count, false, func(key, value []byte) bool {
-		if d.paged && !s.admits(cursorAt(key), len(key)+len(value)) {
+	d.walk(from, d.count, false, func(e entry) bool {
+		f := parseField(e)
+		if d.paged && !s.admits(cursorAt(e.key), len(e.key)+f.size) {
 			return false
 		}
-		s.add(d.name(key), value)
+		if !d.k.due(f.expiry) && s.add(d.name(e.key)) {
+			s.items = append(s.items, h.valueReply(f))
+		}
 		return true
 	})
+}
+
+func (h *hash) scan(s *elementScan, cursor uint64) {
+	d := h.fields
+	if !d.paged && d.o.blobs > 0 {
+		// Its values may not fit in one reply, so it is scanned like a paged tree of one leaf.
+		d.inline, d.paged = hashedBatch(d.entries()).entries, true
+	}
+	d.scan(s, cursor, h)
 }
 
 func (z *zset) scan(s *elementScan, cursor uint64) {
@@ -121,6 +139,8 @@ func (z *zset) scan(s *elementScan, cursor uint64) {
 		z.k.replied = 0
 	}
 	for _, m := range found {
-		s.add(m.member, AppendDouble(nil, m.score))
+		if s.add(m.member) {
+			s.items = append(s.items, z.k.bulk(AppendDouble(nil, m.score)))
+		}
 	}
 }

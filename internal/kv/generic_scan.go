@@ -23,7 +23,7 @@ func (k *Keyspace) scanKeys(s ScanStep, visit func(name []byte, s Stat) bool) (n
 			return false
 		}
 		last, left, steps = cursor, max(left, 1)-1, steps+1
-		if !k.due(h.expiry) && (s.Kind == "" || s.Kind == h.kind.String()) && (s.Match == "" || glob.MatchCounting(s.Match, string(name), &steps)) {
+		if !k.lapsed(h) && (s.Kind == "" || s.Kind == h.kind.String()) && (s.Match == "" || glob.MatchCounting(s.Match, string(name), &steps)) {
 			more = visit(name, Stat{Kind: h.kind, Expiry: h.expiry, Version: h.version}) && more
 		}
 		more = more && left > 0 && steps < scanStepsMax
@@ -92,7 +92,7 @@ func (k *Keyspace) pickKey() (picked []byte) {
 	left := scanKeysMax
 	for _, from := range []uint64{k.Seed & cursorMax, 0} {
 		k.scanHeaders(k.DB, from, func(_ uint64, name []byte, h *header) bool {
-			if left--; !k.due(h.expiry) {
+			if left--; !k.lapsed(h) {
 				picked = append([]byte{}, name...)
 			}
 			return picked == nil && left > 0

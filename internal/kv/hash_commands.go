@@ -6,14 +6,12 @@ func cmdHSet(k *Keyspace, args [][]byte) Value {
 	if len(args)%2 != 0 {
 		failArity(args)
 	}
-	h := k.openDict(args[1], KindHash)
-	h.allowEdits(len(args)/2 - 1)
-	before := h.count
-	for i := 2; i < len(args); i += 2 {
-		h.put(args[i], args[i+1])
-	}
-	h.save()
-	return Int(h.count - before)
+	h := k.openHash(args[1])
+	return Int(h.edit(len(args)/2-1, func() {
+		for i := 2; i < len(args); i += 2 {
+			h.set(args[i], args[i+1], Expiry{})
+		}
+	}))
 }
 
 func cmdHMSet(k *Keyspace, args [][]byte) Value {
@@ -22,65 +20,85 @@ func cmdHMSet(k *Keyspace, args [][]byte) Value {
 }
 
 func cmdHSetNX(k *Keyspace, args [][]byte) Value {
-	h := k.openDict(args[1], KindHash)
-	if h.has(args[2]) {
+	h := k.openHash(args[1])
+	if _, found := h.get(args[2]); found {
 		return Int(0)
 	}
-	h.put(args[2], args[3])
+	h.set(args[2], args[3], Expiry{})
 	h.save()
 	return Int(1)
 }
 
-// reply returns the value of a field, or null.
-func (d *dict) reply(field []byte) Value {
-	_, value, found := d.find(field)
-	if reply := d.k.bulk(value); found {
-		return reply
-	}
-	return Null
+func cmdHDel(k *Keyspace, args [][]byte) Value {
+	h := k.openHash(args[1])
+	return Int(-h.edit(len(args)-2, func() {
+		for _, name := range args[2:] {
+			h.remove(name)
+		}
+	}))
 }
 
-func cmdHGet(k *Keyspace, args [][]byte) Value { return k.openDict(args[1], KindHash).reply(args[2]) }
+func cmdHGet(k *Keyspace, args [][]byte) Value { return k.openHash(args[1]).reply(args[2]) }
 
 func cmdHMGet(k *Keyspace, args [][]byte) Value {
 	k.allowSearches(args)
-	return mapArgs(args[2:], k.openDict(args[1], KindHash).reply)
+	return mapArgs(args[2:], k.openHash(args[1]).reply)
 }
 
-func cmdHGetAll(k *Keyspace, args [][]byte) Value {
-	return Map(k.openDict(args[1], KindHash).replies(true, true))
+func cmdHLen(k *Keyspace, args [][]byte) Value {
+	h := k.openHash(args[1])
+	return Int(h.fields.count - h.expired())
 }
 
-func cmdHKeys(k *Keyspace, args [][]byte) Value {
-	return Array(k.openDict(args[1], KindHash).replies(true, false))
+func cmdHExists(k *Keyspace, args [][]byte) Value {
+	_, found := k.openHash(args[1]).get(args[2])
+	return Int(btoi(found))
 }
 
-func cmdHVals(k *Keyspace, args [][]byte) Value {
-	return Array(k.openDict(args[1], KindHash).replies(false, true))
+// hashReplies returns the names, the values or both of all fields.
+func (k *Keyspace) hashReplies(key []byte, names, values bool) []Value {
+	h := k.openHash(key)
+	replies := make([]Value, 0, min(h.fields.count, inlineElements)*(btoi(names)+btoi(values)))
+	h.each(func(name []byte, f field) {
+		if names {
+			replies = append(replies, k.bulk(name))
+		}
+		if values {
+			replies = append(replies, h.valueReply(f))
+		}
+	})
+	return replies
 }
+
+func cmdHGetAll(k *Keyspace, args [][]byte) Value { return Map(k.hashReplies(args[1], true, true)) }
+
+func cmdHKeys(k *Keyspace, args [][]byte) Value { return Array(k.hashReplies(args[1], true, false)) }
+
+func cmdHVals(k *Keyspace, args [][]byte) Value { return Array(k.hashReplies(args[1], false, true)) }
 
 func cmdHStrLen(k *Keyspace, args [][]byte) Value {
-	_, value, _ := k.openDict(args[1], KindHash).find(args[2])
-	return Int(len(value))
+	f, _ := k.openHash(args[1]).get(args[2])
+	return Int(f.size)
 }
 
-// number returns the value of a field that is incremented. A missing one is 0.
-func (d *dict) number(field []byte) []byte {
-	if _, value, found := d.find(field); found {
-		return value
+// number returns the value and the expiry of a field that is incremented. A missing one is 0.
+func (h *hash) number(name []byte) ([]byte, Expiry) {
+	if f, found := h.get(name); found {
+		return h.valueOf(f), f.expiry
 	}
-	return []byte("0")
+	return []byte("0"), Expiry{}
 }
 
 func cmdHIncrBy(k *Keyspace, args [][]byte) Value {
 	delta := intArg(args[3])
-	h := k.openDict(args[1], KindHash)
-	n, ok := parseInt(h.number(args[2]))
+	h := k.openHash(args[1])
+	old, expiry := h.number(args[2])
+	n, ok := parseInt(old)
 	if !ok {
 		fail("ERR hash value is not an integer")
 	}
 	n = addInts(n, delta)
-	h.put(args[2], strconv.AppendInt(nil, n, 10))
+	h.set(args[2], strconv.AppendInt(nil, n, 10), expiry)
 	h.save()
 	return Int(n)
 }
@@ -90,15 +108,36 @@ func cmdHIncrByFloat(k *Keyspace, args [][]byte) Value {
 	if delta.IsInf() {
 		fail("ERR value is NaN or Infinity")
 	}
-	h := k.openDict(args[1], KindHash)
-	reply := k.bulk(addLongDoubles(longDoubleArg(h.number(args[2]), "ERR hash value is not a float"), delta))
-	h.put(args[2], reply.Bytes)
+	h := k.openHash(args[1])
+	old, expiry := h.number(args[2])
+	reply := k.bulk(addLongDoubles(longDoubleArg(old, "ERR hash value is not a float"), delta))
+	h.set(args[2], reply.Bytes, expiry)
 	h.save()
 	return reply
 }
 
 func cmdHRandField(k *Keyspace, args [][]byte) Value {
 	r := parseRandomArgs(args, "withvalues")
-	h := k.openDict(args[1], KindHash)
-	return r.reply(&h.tree, func(e entry) Value { return k.bulk(h.name(e.key)) }, func(e entry) Value { return k.bulk(e.value) })
+	h := k.openHash(args[1])
+	return r.reply(h.sample(r.count),
+		func(e entry) Value { return k.bulk(h.fields.name(e.key)) },
+		func(e entry) Value { return h.valueReply(parseField(e)) })
+}
+
+// sample is tree.sample for the fields that have not expired.
+func (h *hash) sample(count int64) []entry {
+	k, expired := h.fields.k, h.expired()
+	if expired == 0 {
+		return h.fields.sample(count)
+	}
+	n := k.sampleSize(count, h.fields.count-expired)
+	k.spend(h.fields.count * elementWork * 2)
+	var live []entry
+	h.fields.walk(0, h.fields.count, false, func(e entry) bool {
+		if !k.due(parseField(e).expiry) {
+			live = append(live, e)
+		}
+		return true
+	})
+	return k.choose(n, len(live), count < 0, func(rank int) entry { return live[rank] })
 }

@@ -4,7 +4,8 @@ package kv
 const endBytes = 1024
 
 // list is three trees in a row. The two ends are in the header, so most pushes and pops change only that row, whatever the length.
-// Elements move between an end and the paged middle in batches. An element is the value of an entry without a key.
+// Elements move between an end and the paged middle in batches. An element is the value of an entry without a key, or a tagged
+// reference to a blob (list_blobs.go).
 type list struct{ head, middle, tail tree }
 
 func (k *Keyspace) listOf(o *object) *list {
@@ -18,14 +19,14 @@ func (k *Keyspace) openList(key []byte) *list { return k.listOf(k.openAs(key, Ki
 func (l *list) len() int { return l.head.count + l.middle.count + l.tail.count }
 
 // walk visits the elements with from <= index < to.
-func (l *list) walk(from, to int, reverse bool, visit func(element []byte) bool) {
+func (l *list) walk(from, to int, reverse bool, visit visitor) {
 	parts := [3]*tree{&l.head, &l.middle, &l.tail}
 	starts := [3]int{0, l.head.count, l.head.count + l.middle.count}
 	for i := range parts {
 		if reverse {
 			i = len(parts) - 1 - i
 		}
-		if !parts[i].walk(from-starts[i], to-starts[i], reverse, func(_, element []byte) bool { return visit(element) }) {
+		if !parts[i].walk(from-starts[i], to-starts[i], reverse, visit) {
 			return
 		}
 	}
@@ -33,13 +34,13 @@ func (l *list) walk(from, to int, reverse bool, visit func(element []byte) bool)
 
 // collect appends the elements of a range to b.
 func (l *list) collect(b *batch, from, to int) {
-	l.walk(from, to, false, func(element []byte) bool {
-		b.add(nil, element)
+	l.walk(from, to, false, func(e entry) bool {
+		b.add(e)
 		return true
 	})
 }
 
-// splice replaces the elements with from <= index < to by b.
+// splice replaces the elements with from <= index < to by b. The caller frees their blobs.
 func (l *list) splice(from, to int, b batch) {
 	for _, t := range [3]*tree{&l.head, &l.middle, &l.tail} {
 		count := t.count
@@ -81,8 +82,8 @@ func (l *list) cut(right bool, n int) {
 	}
 	size, moved := 0, 0
 	from, to = endRange(l.middle.count, right, endBytes/2)
-	l.middle.walk(from, to, right, func(_, element []byte) bool {
-		if size += len(element) + 3; size > endBytes/2 {
+	l.middle.walk(from, to, right, func(e entry) bool {
+		if size += len(e.value) + 3; size > endBytes/2 {
 			return false
 		}
 		moved++
@@ -95,7 +96,7 @@ func (l *list) cut(right bool, n int) {
 	end.splice(0, 0, b)
 }
 
-// replace makes b the whole list, in constant time for the old elements.
+// replace makes b, which refers to no blob, the whole list, in constant time for the old elements.
 func (l *list) replace(b batch) {
 	l.head.reset()
 	l.middle.reset()
@@ -120,8 +121,8 @@ func (l *list) save() {
 // replies returns the elements of a range as replies.
 func (l *list) replies(from, to int, reverse bool) []Value {
 	values := make([]Value, 0, min(to-from, 1024))
-	l.walk(from, to, reverse, func(element []byte) bool {
-		values = append(values, l.head.k.bulk(element))
+	l.walk(from, to, reverse, func(e entry) bool {
+		values = append(values, l.reply(e))
 		return true
 	})
 	return values

@@ -18,9 +18,9 @@ func cmdPush(right, mustExist bool) func(*Keyspace, [][]byte) Value {
 		var b batch
 		for i := 2; i < len(args); i++ {
 			if right {
-				b.add(nil, args[i])
+				b.add(l.element(args[i]))
 			} else {
-				b.add(nil, args[len(args)+1-i])
+				b.add(l.element(args[len(args)+1-i]))
 			}
 		}
 		l.push(right, b)
@@ -35,6 +35,7 @@ func popList(k *Keyspace, o *object, right bool, count int64) []Value {
 	from, to := endRange(l.len(), right, atMost(count, l.len()))
 	values := l.replies(from, to, right)
 	if len(values) > 0 {
+		l.free(l.blobsIn(nil, from, to))
 		l.cut(right, len(values))
 		l.save()
 	}
@@ -88,11 +89,23 @@ func (k *Keyspace) moveElement(from, to []byte, fromRight, toRight bool) Value {
 		target = k.openList(to)
 	}
 	first, end := endRange(source.len(), fromRight, 1)
-	reply := source.replies(first, end, false)[0]
+	var moved entry
+	source.walk(first, end, false, func(e entry) bool {
+		moved = e
+		return false
+	})
+	reply := source.reply(moved)
 	if source.cut(fromRight, 1); source != target {
+		if moved.tagged {
+			source.disown(parseBlobRef(moved.value))
+			target.own(parseBlobRef(moved.value))
+		}
 		source.save()
 	}
-	target.push(toRight, batchOf(nil, reply.Bytes))
+	if !moved.tagged {
+		moved = target.element(moved.value)
+	}
+	target.push(toRight, batchOf(moved))
 	target.save()
 	return reply
 }
@@ -133,7 +146,8 @@ func cmdLSet(k *Keyspace, args [][]byte) Value {
 	if !ok {
 		fail("ERR index out of range")
 	}
-	l.splice(i, i+1, batchOf(nil, args[3]))
+	l.free(l.blobsIn(nil, i, i+1))
+	l.splice(i, i+1, batchOf(l.element(args[3])))
 	l.save()
 	return OK
 }
@@ -145,8 +159,8 @@ func (l *list) find(element []byte, reverse bool, n int, skip, count int64) (ind
 	if reverse {
 		i, step = to-1, -1
 	}
-	l.walk(from, to, reverse, func(other []byte) bool {
-		if bytes.Equal(other, element) {
+	l.walk(from, to, reverse, func(e entry) bool {
+		if l.equals(e, element) {
 			if skip--; skip < 0 {
 				indexes = append(indexes, i)
 			}
@@ -176,7 +190,7 @@ func cmdLInsert(k *Keyspace, args [][]byte) Value {
 		return Int(-1)
 	}
 	i := pivot[0] + btoi(after)
-	l.splice(i, i, batchOf(nil, args[4]))
+	l.splice(i, i, batchOf(l.element(args[4])))
 	l.save()
 	return Int(l.len())
 }
@@ -229,14 +243,14 @@ func cmdLRem(k *Keyspace, args [][]byte) Value {
 	if count < 0 {
 		slices.Reverse(indexes)
 	}
-	if len(indexes) >= rebuildFrom && len(indexes)*editWork > l.len()*elementWork {
+	if !l.head.o.extended && len(indexes) >= rebuildFrom && len(indexes)*editWork > l.len()*elementWork {
 		var kept batch
 		i, rest := 0, indexes
-		l.walk(0, l.len(), false, func(element []byte) bool {
+		l.walk(0, l.len(), false, func(e entry) bool {
 			if len(rest) > 0 && rest[0] == i {
 				rest = rest[1:]
 			} else {
-				kept.add(nil, element)
+				kept.add(e)
 			}
 			i++
 			return true
@@ -244,6 +258,13 @@ func cmdLRem(k *Keyspace, args [][]byte) Value {
 		l.replace(kept)
 	} else {
 		k.spend(len(indexes) * editWork)
+		if k.needsBlob(len(args[3])) {
+			var refs []blobRef
+			for _, i := range indexes {
+				refs = l.blobsIn(refs, i, i+1)
+			}
+			l.free(refs)
+		}
 		for _, i := range slices.Backward(indexes) {
 			l.splice(i, i+1, batch{})
 		}
@@ -259,7 +280,7 @@ func cmdLTrim(k *Keyspace, args [][]byte) Value {
 	switch removed := l.len() - (to - from); {
 	case removed == 0:
 		return OK
-	case from == to, removed >= rebuildFrom && removed/16 > to-from:
+	case from == to, !l.head.o.extended && removed >= rebuildFrom && removed/16 > to-from:
 		var kept batch
 		l.collect(&kept, from, to)
 		l.replace(kept)
@@ -268,6 +289,7 @@ func cmdLTrim(k *Keyspace, args [][]byte) Value {
 			m.spendOnLeaves(m.top(), m.height, 0, from-l.head.count)
 			m.spendOnLeaves(m.top(), m.height, to-l.head.count, m.count)
 		}
+		l.free(l.blobsIn(l.blobsIn(nil, 0, from), to, l.len()))
 		if to < l.len() {
 			l.cut(true, l.len()-to)
 		}

@@ -27,7 +27,7 @@ func cutEntry(node []byte) (key, value, rest []byte) {
 			}
 		}
 	}
-	r := codec.Reader{Rest: node}
+	r := codec.Reader{Rest: node[len(tagMark)*btoi(isTagged(node)):]}
 	key, value = r.Bytes(), r.Bytes()
 	if r.Failed {
 		check(codec.ErrMalformed)
@@ -43,8 +43,34 @@ func skipEntries(node []byte, n int) []byte {
 	return node
 }
 
-// entry is a decoded entry.
-type entry struct{ key, value []byte }
+// tagMark precedes a tagged element. It is not a valid varint, so no entry of feature level 3 begins with it.
+const tagMark = "\x80\x00"
+
+func isTagged(node []byte) bool { return len(node) > 1 && node[0] == tagMark[0] && node[1] == tagMark[1] }
+
+// entry is a decoded element.
+type entry struct {
+	key, value []byte
+	// tagged means that value is not the client's bytes, but an encoded field of a hash or a list's reference to a blob.
+	tagged bool
+}
+
+// cutElement is cutEntry for a leaf.
+func cutElement(node []byte) (e entry, rest []byte) {
+	e.tagged = isTagged(node)
+	e.key, e.value, rest = cutEntry(node)
+	return e, rest
+}
+
+func (e entry) appendTo(b []byte) []byte {
+	if e.tagged {
+		b = append(b, tagMark...)
+	}
+	return appendEntry(b, e.key, e.value)
+}
+
+// maxSize returns an upper bound on the size of the encoding.
+func (e entry) maxSize() int { return len(e.key) + len(e.value) + 8 + len(tagMark)*btoi(e.tagged) }
 
 // batch is a run of encoded elements.
 type batch struct {
@@ -52,14 +78,12 @@ type batch struct {
 	count   int
 }
 
-func (b *batch) add(key, value []byte) {
-	b.entries = appendEntry(b.entries, key, value)
+func (b *batch) add(e entry) {
+	b.entries = e.appendTo(b.entries)
 	b.count++
 }
 
-func batchOf(key, value []byte) batch {
-	return batch{appendEntry(make([]byte, 0, len(key)+len(value)+8), key, value), 1}
-}
+func batchOf(e entry) batch { return batch{e.appendTo(make([]byte, 0, e.maxSize())), 1} }
 
 // child is an entry of an inner node.
 type child struct {

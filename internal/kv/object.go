@@ -14,6 +14,7 @@ const (
 	rowExpiring = 'e'
 	rowHeader   = 'h'
 	rowKeys     = 'k'
+	rowPending  = 'p'
 	rowObject   = 'o'
 	rowExpiry   = 'x'
 )
@@ -63,26 +64,57 @@ type header struct {
 	expiry  Expiry
 	// id names the object's other rows, so that they do not depend on its key. It is 0 while there are none.
 	id uint64
+	extension
 	// body is a short string, or the roots of a collection's trees.
 	body []byte
 }
 
+// extension is what feature level 4 adds to a header. An object that has it also has an ID.
+type extension struct {
+	// extended is set for a string in chunks, a list that owns blobs, and a hash that has ever had a tagged field.
+	extended bool
+	// inlineFields is set while the fields of a hash are in the header.
+	inlineFields bool
+	// blobs counts the blobs of a list. In a hash it is the last number given to one.
+	blobs uint64
+	// firstDeadline is the cluster time at which a hash's first field expires, and lastDeadline that at which all have. 0 is never.
+	firstDeadline, lastDeadline int64
+}
+
+// extendedFlag is added to the kind of a header that has an extension.
+const extendedFlag = 0x40
+
+// lapsed reports whether a key has expired, or is a hash whose fields all have.
+func (k *Keyspace) lapsed(h *header) bool {
+	return k.due(h.expiry) || k.due(Expiry{At: h.lastDeadline})
+}
+
 func (h *header) encode() []byte {
-	b := append(make([]byte, 0, 32+len(h.body)), byte(h.kind))
+	b := append(make([]byte, 0, 32+len(h.body)), byte(h.kind)+byte(extendedFlag*btoi(h.extended)))
 	b = binary.AppendUvarint(b, h.version)
 	if b = codec.AppendVarint(b, h.expiry.At); h.expiry.At != 0 {
 		b = codec.AppendVarint(b, h.expiry.Wall)
 	}
-	return append(binary.AppendUvarint(b, h.id), h.body...)
+	if b = binary.AppendUvarint(b, h.id); h.extended {
+		b = binary.AppendUvarint(append(b, byte(btoi(h.inlineFields))), h.blobs)
+		b = codec.AppendVarint(codec.AppendVarint(b, h.firstDeadline), h.lastDeadline)
+	}
+	return append(b, h.body...)
 }
 
 func parseHeader(row []byte) header {
 	r := codec.Reader{Rest: row}
-	h := header{kind: Kind(r.UpTo(uint64(KindStream))), version: r.Uvarint()}
+	first := r.Byte()
+	h := header{kind: Kind(first &^ extendedFlag), version: r.Uvarint()}
+	if h.kind > KindStream {
+		r.Fail()
+	}
 	if h.expiry.At = r.Varint(); h.expiry.At != 0 {
 		h.expiry.Wall = r.Varint()
 	}
-	h.id = r.Uvarint()
+	if h.id = r.Uvarint(); first&extendedFlag != 0 {
+		h.extension = extension{extended: true, inlineFields: r.UpTo(1) == 1, blobs: r.Uvarint(), firstDeadline: r.Varint(), lastDeadline: r.Varint()}
+	}
 	h.body = r.Take(uint64(len(r.Rest)))
 	check(r.Err())
 	return h
@@ -133,7 +165,7 @@ func (k *Keyspace) openIn(db int, name []byte) *object {
 	row := append(slices.Grow(o.row[:0], len(space)+1+cursorBytes+len(name)), space...)
 	*o = object{db: db, name: name, space: row[:len(row):len(row)], row: appendHashed(append(row, rowHeader), name)}
 	if row := k.get(o.row); row != nil {
-		if o.stored = parseHeader(row); !k.due(o.stored.expiry) {
+		if o.stored = parseHeader(row); !k.lapsed(&o.stored) {
 			o.header = o.stored
 		}
 	}
@@ -175,11 +207,11 @@ func (k *Keyspace) remove(o *object) {
 func (k *Keyspace) save(o *object) {
 	old := o.stored
 	if old.id != 0 && old.id != o.id {
-		k.discard(o.space, old.id)
+		k.discard(o, &old)
 	}
-	if k.due(o.expiry) {
+	if k.lapsed(&o.header) {
 		if o.id != 0 {
-			k.discard(o.space, o.id)
+			k.discard(o, &o.header)
 		}
 		o.kind = KindNone
 	}
@@ -207,14 +239,7 @@ func (k *Keyspace) save(o *object) {
 	if d := btoi(o.expiry.At != 0) - btoi(old.expiry.At != 0); d != 0 {
 		k.addTo(rowIn(o.space, rowExpiring, 0), d)
 	}
-	if o.expiry.At != old.expiry.At {
-		if old.expiry.At != 0 {
-			k.delete(o.expiryRow(old.expiry.At))
-		}
-		if o.expiry.At != 0 {
-			k.index(o)
-		}
-	}
+	k.reindex(o, &old)
 	o.stored = o.header
 	if k.OnChange != nil {
 		k.OnChange(o.db, o.name, o.kind)
@@ -233,10 +258,12 @@ func (k *Keyspace) move(from, to *object) {
 // ownID returns the object's ID, which it allocates at the first call.
 func (k *Keyspace) ownID(h *header) uint64 {
 	if h.id == 0 {
-		h.id = k.addTo([]byte{rowLastID}, 1)
+		h.id = k.newID()
 	}
 	return h.id
 }
+
+func (k *Keyspace) newID() uint64 { return k.addTo([]byte{rowLastID}, 1) }
 
 func btoi(b bool) int {
 	if b {

@@ -15,26 +15,18 @@ func (k *Keyspace) randomBelow(n int) int {
 	return int(high)
 }
 
-// sample returns uniformly chosen elements: up to count different ones, or exactly -count that may repeat. It fails early if so
-// many do not fit in a reply.
+// sample returns uniformly chosen elements: up to count different ones, or exactly -count that may repeat.
 func (t *tree) sample(count int64) []entry {
 	if t.count == 0 {
 		return nil
 	}
-	k, n := t.k, atMost(count, t.count)
-	if count < 0 {
-		n = atMost(-count, math.MaxInt32)
-	}
-	k.reserve(n * replyOverhead)
-	k.replied -= n * replyOverhead
-	k.spend(n * holdWork)
-
-	at := t.at
+	k, at := t.k, t.at
+	n := k.sampleSize(count, t.count)
 	if n > 1 && n*searchWork > t.count*4*elementWork {
 		k.spend(t.count * elementWork * 2)
 		all := make([]entry, 0, t.count)
-		t.walk(0, t.count, false, func(key, value []byte) bool {
-			all = append(all, entry{key, value})
+		t.walk(0, t.count, false, func(e entry) bool {
+			all = append(all, e)
 			return true
 		})
 		if count >= int64(t.count) {
@@ -42,14 +34,31 @@ func (t *tree) sample(count int64) []entry {
 		}
 		at = func(rank int) entry { return all[rank] }
 	}
+	return k.choose(n, t.count, count < 0, at)
+}
+
+// sampleSize returns the length of a sample from size elements. It fails early if so many do not fit in a reply.
+func (k *Keyspace) sampleSize(count int64, size int) int {
+	n := atMost(count, size)
+	if count < 0 {
+		n = atMost(-count, math.MaxInt32)
+	}
+	k.reserve(n * replyOverhead)
+	k.replied -= n * replyOverhead
+	k.spend(n * holdWork)
+	return n
+}
+
+// choose returns n of size elements, which at finds by rank.
+func (k *Keyspace) choose(n, size int, repeat bool, at func(rank int) entry) []entry {
 	// This is a Fisher-Yates shuffle of the ranks that stops after n. swapped has the places that differ from their index.
 	chosen, swapped := make([]entry, n), map[int]int{}
 	for i := range chosen {
-		if count < 0 {
-			chosen[i] = at(k.randomBelow(t.count))
+		if repeat {
+			chosen[i] = at(k.randomBelow(size))
 			continue
 		}
-		j := i + k.randomBelow(t.count-i)
+		j := i + k.randomBelow(size-i)
 		chosen[i] = at(j + swapped[j])
 		swapped[j] = i + swapped[i] - j
 	}
@@ -77,10 +86,10 @@ func parseRandomArgs(args [][]byte, option string) randomArgs {
 	return r
 }
 
-// reply chooses elements of t. first and second return the halves of a pair.
-func (r randomArgs) reply(t *tree, first, second func(entry) Value) Value {
+// reply returns a sample. first and second return the halves of a pair.
+func (r randomArgs) reply(sample []entry, first, second func(entry) Value) Value {
 	var values []Value
-	for _, e := range t.sample(r.count) {
+	for _, e := range sample {
 		if values = append(values, first(e)); r.paired {
 			values = append(values, second(e))
 		}

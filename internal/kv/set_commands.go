@@ -6,26 +6,41 @@ import (
 )
 
 func cmdSAdd(k *Keyspace, args [][]byte) Value {
-	return Int(k.openDict(args[1], KindSet).add(args[2:]...))
+	return Int(k.openSet(args[1]).add(args[2:]...))
 }
 
+func cmdSRem(k *Keyspace, args [][]byte) Value {
+	s := k.openSet(args[1])
+	return Int(-s.resize(args[2:], s.remove))
+}
+
+func cmdSCard(k *Keyspace, args [][]byte) Value { return Int(k.openSet(args[1]).count) }
+
+func cmdSIsMember(k *Keyspace, args [][]byte) Value { return Int(btoi(k.openSet(args[1]).has(args[2]))) }
+
 func cmdSMembers(k *Keyspace, args [][]byte) Value {
-	return Set(k.openDict(args[1], KindSet).replies(true, false))
+	s := k.openSet(args[1])
+	members := make([]Value, 0, min(s.count, inlineElements))
+	s.each(func(e entry) bool {
+		members = append(members, k.bulk(e.key))
+		return true
+	})
+	return Set(members)
 }
 
 func cmdSMIsMember(k *Keyspace, args [][]byte) Value {
-	s := k.openDict(args[1], KindSet)
+	s := k.openSet(args[1])
 	k.allowSearches(args)
 	k.reserve(len(args) * replyOverhead)
 	return mapArgs(args[2:], func(member []byte) Value { return Int(btoi(s.has(member))) })
 }
 
 func cmdSMove(k *Keyspace, args [][]byte) Value {
-	source := k.openDict(args[1], KindSet)
+	source := k.openSet(args[1])
 	if source.count == 0 || bytes.Equal(args[1], args[2]) {
 		return Int(btoi(source.has(args[3])))
 	}
-	target := k.openDict(args[2], KindSet)
+	target := k.openSet(args[2])
 	if source.resize(args[3:], source.remove) == 0 {
 		return Int(0)
 	}
@@ -41,7 +56,7 @@ func cmdSPop(k *Keyspace, args [][]byte) Value {
 	if len(args) == 3 {
 		count = intFrom(args[2], 0, errPositive)
 	}
-	s := k.openDict(args[1], KindSet)
+	s := k.openSet(args[1])
 	var members []Value
 	for _, e := range s.sample(count) {
 		members = append(members, k.bulk(s.name(e.key)))
@@ -71,8 +86,8 @@ func cmdSRandMember(k *Keyspace, args [][]byte) Value {
 		fail(errSyntax)
 	}
 	r := parseRandomArgs(args, "")
-	s := k.openDict(args[1], KindSet)
-	return r.reply(&s.tree, func(e entry) Value { return k.bulk(s.name(e.key)) }, nil)
+	s := k.openSet(args[1])
+	return r.reply(s.sample(r.count), func(e entry) Value { return k.bulk(s.name(e.key)) }, nil)
 }
 
 func (k *Keyspace) setOperands(keys [][]byte) []operand {
@@ -102,7 +117,7 @@ func cmdSetStore(op operation) func(*Keyspace, [][]byte) Value {
 		s := &dict{k.treeOf(k.overwrite(args[1])), KindSet}
 		if len(members) <= inlineElements {
 			for _, m := range members {
-				s.put(m.member, nil)
+				s.put(entry{key: m.member})
 			}
 		} else {
 			entries := make([]entry, len(members))

@@ -72,13 +72,13 @@ func cmdSort(mayStore bool) func(*Keyspace, [][]byte) Value {
 			o.gets = [][]byte{[]byte("#")}
 		}
 		var values []Value
-		var result batch
+		var result [][]byte
 		for _, item := range items {
 			for _, pattern := range o.gets {
 				switch value, found := k.lookupPattern(pattern, item.element); {
 				case o.stores:
 					k.spend(elementWork + len(value))
-					result.add(nil, value)
+					result = append(result, value)
 				case found:
 					values = append(values, k.bulk(value))
 				default:
@@ -91,9 +91,13 @@ func cmdSort(mayStore bool) func(*Keyspace, [][]byte) Value {
 			return Array(values)
 		}
 		l := k.listOf(k.overwrite(o.destination))
-		l.push(true, result)
+		var b batch
+		for _, value := range result {
+			b.add(l.element(value))
+		}
+		l.push(true, b)
 		l.save()
-		return Int(result.count)
+		return Int(b.count)
 	}
 }
 
@@ -107,7 +111,7 @@ func (k *Keyspace) sortItems(o *object) (items []sortItem) {
 	case KindNone:
 	case KindList:
 		l := k.listOf(o)
-		l.walk(0, l.len(), false, add)
+		l.walk(0, l.len(), false, func(e entry) bool { return add(l.valueOf(e)) })
 	case KindSet, KindZSet:
 		(&operand{tree: k.treeOf(o)}).each(func(m scored) bool { return add(m.member) })
 	default:
@@ -156,8 +160,9 @@ func (k *Keyspace) lookupPattern(pattern, element []byte) ([]byte, bool) {
 	case o.kind == KindString && len(field) == 0:
 		return k.stringOf(o), true
 	case o.kind == KindHash && len(field) > 0:
-		_, value, found := (&dict{k.treeOf(o), KindHash}).find(field)
-		return value, found
+		h := k.hashOf(o)
+		f, found := h.get(field)
+		return h.valueOf(f), found
 	}
 	return nil, false
 }

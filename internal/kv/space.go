@@ -31,10 +31,18 @@ func objectPrefix(space []byte, id uint64, n int) []byte {
 // prefix returns the beginning of the keys of an object's rows, with room for n more bytes. The object has an ID.
 func (o *object) prefix(n int) []byte { return objectPrefix(o.space, o.id, n) }
 
-// discard drops the rows under an ID, which is never used again.
-func (k *Keyspace) discard(space []byte, id uint64) {
+// discard gives up the rows under the ID of h, which is or was the header of o. The ID is never used again.
+func (k *Keyspace) discard(o *object, h *header) {
+	if h.kind == KindList && h.extended {
+		k.freeLater(o, h.id)
+		return
+	}
+	k.drop(objectPrefix(o.space, h.id, 0))
+}
+
+func (k *Keyspace) drop(prefix []byte) {
 	k.changed = true
-	k.Rows.Drop(objectPrefix(space, id, 0))
+	k.Rows.Drop(prefix)
 }
 
 // size returns the number of keys in a database, including expired ones that have not been swept.

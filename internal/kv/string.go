@@ -4,14 +4,14 @@ import (
 	"bytes"
 	"encoding/binary"
 	"math"
-	"slices"
 	"strconv"
 
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 )
 
-// A string is the body of its header up to inlineBytes. A longer one has a row of its own, and the body is its length.
+// A string is the body of its header up to inlineBytes. A longer one is a blob or, if written at feature level 3, one row,
+// and the body is its length.
 
 // StringBytesMax bounds a string or an element at feature level 3, so that it fits in a reply.
 const StringBytesMax = limits.ValueBytesMax
@@ -30,12 +30,22 @@ func (k *Keyspace) errTooLong() string {
 
 func stringRow(o *object) []byte { return append(o.prefix(1), subString) }
 
+func stringBlob(o *object) blob { return blobAt(o.space, o.id, 0, stringLen(o)) }
+
 // stringOf returns the contents of a string. A missing key is empty.
 func (k *Keyspace) stringOf(o *object) []byte {
-	if o.id == 0 {
+	switch {
+	case o.id == 0:
 		return o.body
+	case o.extended:
+		return k.readBlob(stringBlob(o))
 	}
 	return k.get(stringRow(o))
+}
+
+// stringEquals reports whether a string exists and has the given contents.
+func (k *Keyspace) stringEquals(o *object, value []byte) bool {
+	return o.kind == KindString && stringLen(o) == len(value) && bytes.Equal(k.stringOf(o), value)
 }
 
 func stringLen(o *object) int {
@@ -49,12 +59,26 @@ func stringLen(o *object) int {
 // setString changes the contents of a string or of a cleared object. The caller saves it.
 func (k *Keyspace) setString(o *object, value []byte) {
 	if o.kind = KindString; len(value) <= inlineBytes {
-		o.id, o.body = 0, value
+		o.id, o.extended, o.body = 0, false, value
 		return
 	}
+	if !k.needsBlob(len(value)) {
+		k.ownID(&o.header)
+		k.set(stringRow(o), bytes.Clone(value))
+		o.body = binary.AppendUvarint(nil, uint64(len(value)))
+		return
+	}
+	// Overwriting the old chunks keeps one version of a hot key in the write buffer.
+	first, end := chunksOf(len(value)), chunksOf(stringLen(o))
+	if !o.extended || end-first > deleteChunksMax {
+		o.id, end = 0, 0
+	}
 	k.ownID(&o.header)
-	k.set(stringRow(o), bytes.Clone(value))
-	o.body = binary.AppendUvarint(nil, uint64(len(value)))
+	o.extended, o.body = true, binary.AppendUvarint(nil, uint64(len(value)))
+	b := stringBlob(o)
+	for k.writeBlob(b, value); first < end; first++ {
+		k.delete(b.row(first))
+	}
 }
 
 // putString makes a key of any kind a string.
@@ -72,6 +96,9 @@ func (k *Keyspace) stringReply(o *object) Value {
 	if o.kind != KindString {
 		k.reserve(0)
 		return Null
+	}
+	if o.extended {
+		return k.blobReply(stringBlob(o))
 	}
 	return k.bulk(k.stringOf(o))
 }
@@ -155,7 +182,7 @@ func cmdSet(k *Keyspace, args [][]byte) Value {
 	}
 	switch exists := o.kind != KindNone; {
 	case options.condition == "nx" && exists, options.condition == "xx" && !exists,
-		options.condition == "ifeq" && (!exists || !bytes.Equal(k.stringOf(o), options.equal)):
+		options.condition == "ifeq" && !k.stringEquals(o, options.equal):
 		return skipped
 	case options.expiry == "keepttl":
 		options.expires = o.expiry
@@ -246,23 +273,24 @@ func cmdStrLen(k *Keyspace, args [][]byte) Value {
 func cmdAppend(k *Keyspace, args [][]byte) Value {
 	o := k.openAs(args[1], KindString)
 	k.checkStringLen(int64(stringLen(o)), len(args[2]))
-	value := slices.Concat(k.stringOf(o), args[2])
-	k.putString(o, value, o.expiry)
-	return Int(len(value))
+	s := k.bufferOf(o)
+	s.write(s.size, args[2])
+	s.save()
+	return Int(s.size)
 }
 
 func cmdGetRange(k *Keyspace, args [][]byte) Value {
 	start, end := intArg(args[2]), intArg(args[3])
-	value := k.stringOf(k.openAs(args[1], KindString))
+	s := k.openBuffer(args[1])
 	if start < 0 && end < 0 && start > end {
 		return Bulk(nil)
 	}
-	n := int64(len(value))
 	if end < 0 {
-		end = max(end+n, 0)
+		end = max(end+int64(s.size), 0)
 	}
-	from, to := indexRange(start, end, len(value))
-	return k.bulk(value[from:to])
+	from, to := indexRange(start, end, s.size)
+	k.reserve(to - from)
+	return Bulk(s.read(from, to))
 }
 
 func cmdSetRange(k *Keyspace, args [][]byte) Value {
@@ -275,11 +303,10 @@ func cmdSetRange(k *Keyspace, args [][]byte) Value {
 		return Int(stringLen(o))
 	}
 	k.checkStringLen(offset, len(args[3]))
-	value := make([]byte, max(stringLen(o), int(offset)+len(args[3])))
-	copy(value, k.stringOf(o))
-	copy(value[offset:], args[3])
-	k.putString(o, value, o.expiry)
-	return Int(len(value))
+	s := k.bufferOf(o)
+	s.write(int(offset), args[3])
+	s.save()
+	return Int(s.size)
 }
 
 func cmdIncr(k *Keyspace, args [][]byte) Value { return k.increment(args[1], 1) }

@@ -10,9 +10,12 @@ import (
 
 // The byte between an object's prefix and the rest of a row's key.
 const (
-	subMember = 'm'
-	subNode   = 'n'
-	subString = 's'
+	subOwned    = 'b'
+	subChunk    = 'c'
+	subDeadline = 'd'
+	subMember   = 'm'
+	subNode     = 'n'
+	subString   = 's'
 )
 
 // Work that a command spends in advance, or for what it keeps in memory.
@@ -39,6 +42,8 @@ type tree struct {
 
 	count int
 	paged bool
+	// deadlines marks the second tree of a hash, whose nodes have rows of their own.
+	deadlines bool
 	// inline is the leaf of a tree that is not paged.
 	inline []byte
 	// root numbers the root's row, or is 0 in an empty tree. A leaf has height 0. nodes is the last number given to a row.
@@ -99,19 +104,23 @@ func (k *Keyspace) saveTrees(o *object, kind Kind, trees ...*tree) {
 
 // reset empties a tree and gives up its object's rows, which save discards. The command has not written any of them.
 func (t *tree) reset() {
-	t.o.id = 0
+	t.o.id, t.o.extension = 0, extension{}
 	*t = tree{k: t.k, o: t.o}
 }
 
 // page replaces an inline tree by a paged one with the given elements.
 func (t *tree) page(b batch) {
 	t.k.ownID(&t.o.header)
-	*t = tree{k: t.k, o: t.o, paged: true, staged: t.staged}
+	*t = tree{k: t.k, o: t.o, paged: true, deadlines: t.deadlines, staged: t.staged}
 	t.splice(0, 0, b)
 }
 
 func (t *tree) row(node uint64) []byte {
-	return binary.BigEndian.AppendUint64(append(t.o.prefix(9), subNode), node)
+	sub := byte(subNode)
+	if t.deadlines {
+		sub = subDeadline
+	}
+	return binary.BigEndian.AppendUint64(append(t.o.prefix(9), sub), node)
 }
 
 func (t *tree) load(node uint64) []byte {
@@ -129,8 +138,8 @@ func (t *tree) top() []byte {
 	return t.load(t.root)
 }
 
-// seek returns the number of elements below key, and the value of the element with that key.
-func (t *tree) seek(key []byte) (rank int, value []byte, found bool) {
+// seek returns the number of elements below key, and the element with that key.
+func (t *tree) seek(key []byte) (rank int, e entry, found bool) {
 	node := t.top()
 	for range t.height {
 		c, rest := cutChild(node)
@@ -144,19 +153,19 @@ func (t *tree) seek(key []byte) (rank int, value []byte, found bool) {
 		node = t.load(c.node)
 	}
 	for ; len(node) > 0; rank++ {
-		var other []byte
-		other, value, node = cutEntry(node)
+		other, value, rest := cutEntry(node)
 		if order := bytes.Compare(other, key); order == 0 {
-			return rank, value, true
+			return rank, entry{other, value, isTagged(node)}, true
 		} else if order > 0 {
 			break
 		}
+		node = rest
 	}
-	return rank, nil, false
+	return rank, entry{}, false
 }
 
 // visitor gets an element and returns false to end a walk.
-type visitor func(key, value []byte) bool
+type visitor func(e entry) bool
 
 // walk visits the elements with from <= rank < to, and reports whether it reached the end. The range may exceed the tree.
 func (t *tree) walk(from, to int, reverse bool, visit visitor) bool {
@@ -172,8 +181,8 @@ func (t *tree) walkNode(node []byte, height, from, to int, reverse bool, visit v
 			return t.walkNode(t.load(c.node), height-1, from-rank, to-rank, reverse, visit)
 		}
 		t.k.spend(elementWork)
-		key, value, _ := cutEntry(rest)
-		return visit(key, value)
+		e, _ := cutElement(rest)
+		return visit(e)
 	}
 	type position struct{ offset, rank int }
 	later := make([]position, 0, 64)
@@ -203,8 +212,8 @@ func (t *tree) walkNode(node []byte, height, from, to int, reverse bool, visit v
 
 // at returns the element of a rank that exists.
 func (t *tree) at(rank int) (e entry) {
-	t.walk(rank, rank+1, false, func(key, value []byte) bool {
-		e = entry{key, value}
+	t.walk(rank, rank+1, false, func(found entry) bool {
+		e = found
 		return false
 	})
 	return e
@@ -212,8 +221,8 @@ func (t *tree) at(rank int) (e entry) {
 
 // collect appends the elements of a range to b.
 func (t *tree) collect(b *batch, from, to int) {
-	t.walk(from, to, false, func(key, value []byte) bool {
-		b.add(key, value)
+	t.walk(from, to, false, func(e entry) bool {
+		b.add(e)
 		return true
 	})
 }

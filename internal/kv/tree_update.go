@@ -31,10 +31,10 @@ func (t *tree) allowEdits(n int) {
 }
 
 // stage adds an edit. The tree and its count do not show it until update.
-func (t *tree) stage(key, value []byte, remove bool) {
+func (t *tree) stage(e entry, remove bool) {
 	var prefix [8]byte
-	copy(prefix[:], key)
-	t.staged = append(t.staged, keyEdit{entry{key, value}, binary.BigEndian.Uint64(prefix[:]), remove, int32(len(t.staged))})
+	copy(prefix[:], e.key)
+	t.staged = append(t.staged, keyEdit{e, binary.BigEndian.Uint64(prefix[:]), remove, int32(len(t.staged))})
 }
 
 // update applies the staged edits. Of those with the same key, the last counts. It writes nothing if they change nothing.
@@ -100,7 +100,7 @@ func (t *tree) updateNode(node []byte, height int, edits []keyEdit) (out []byte,
 func updateLeaf(node []byte, edits []keyEdit) (out []byte, added int, changed bool) {
 	size := len(node)
 	for _, e := range edits {
-		size += (len(e.key) + len(e.value) + 8) * btoi(!e.remove)
+		size += e.maxSize() * btoi(!e.remove)
 	}
 	out = make([]byte, 0, size)
 	for _, e := range edits {
@@ -120,10 +120,10 @@ func updateLeaf(node []byte, edits []keyEdit) (out []byte, added int, changed bo
 			node = after
 		}
 		if !e.remove {
-			out = appendEntry(out, e.key, e.value)
+			out = e.appendTo(out)
 		}
 		added += btoi(!e.remove) - btoi(found)
-		changed = changed || found == e.remove || found && !bytes.Equal(old, e.value)
+		changed = changed || found == e.remove || found && (e.tagged != isTagged(at) || !bytes.Equal(old, e.value))
 	}
 	if out = append(out, node...); cap(out) > 2*len(out)+nodeBytes {
 		out = bytes.Clone(out) // the write buffer counts only the length

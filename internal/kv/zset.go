@@ -116,12 +116,12 @@ func (z *zset) rank(m scored) int {
 func (z *zset) insert(m scored) {
 	key := m.key()
 	if z.paged {
-		z.stage(key, nil, false)
+		z.stage(entry{key: key}, false)
 		z.index(key)
 		return
 	}
 	rank, _, _ := z.seek(key)
-	z.splice(rank, rank, batchOf(key, nil))
+	z.splice(rank, rank, batchOf(entry{key: key}))
 	z.pageIfLarge()
 }
 
@@ -136,7 +136,7 @@ func (z *zset) pageIfLarge() {
 // unlink removes a member from the tree, but leaves its row.
 func (z *zset) unlink(m scored) {
 	if z.paged {
-		z.stage(m.key(), nil, true)
+		z.stage(entry{key: m.key()}, true)
 		return
 	}
 	rank := z.rank(m)
@@ -151,8 +151,8 @@ func (z *zset) unindex(member []byte) {
 
 // each visits the members with from <= rank < to.
 func (z *zset) each(from, to int, reverse bool, visit func(scored)) {
-	z.walk(from, to, reverse, func(key, _ []byte) bool {
-		visit(parseScored(key))
+	z.walk(from, to, reverse, func(e entry) bool {
+		visit(parseScored(e.key))
 		return true
 	})
 }
@@ -196,7 +196,7 @@ func (z *zset) removeRange(from, to int, members []scored) {
 func (z *zset) fill(members []scored) {
 	var b batch
 	for _, m := range members {
-		b.add(m.key(), nil)
+		b.add(entry{key: m.key()})
 	}
 	z.inline, z.count = b.entries, b.count
 	z.pageIfLarge()

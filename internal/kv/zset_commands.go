@@ -190,7 +190,7 @@ func cmdZPop(highest bool) func(*Keyspace, [][]byte) Value {
 
 func cmdZRandMember(k *Keyspace, args [][]byte) Value {
 	r := parseRandomArgs(args, "withscores")
-	return r.reply(&k.openZSet(args[1]).tree,
+	return r.reply(k.openZSet(args[1]).sample(r.count),
 		func(e entry) Value { return k.bulk(parseScored(e.key).member) },
 		func(e entry) Value { return k.double(parseScored(e.key).score) })
 }
