@@ -1,6 +1,6 @@
 // Package kv is the table of the Valkey data commands that the engine executes from their arguments, and their implementations.
 //
-// A command is one row in data_table.go or generic_table.go and one function. From the row, the front end derives the arity check, access rules, key routing
+// A command is one row in a file *_table.go and one function. From the row, the front end derives the arity check, access rules, key routing
 // and COMMAND output, and the engine derives the feature level and the durability. A write is replicated as its argument vector
 // and runs on every replica, so its function must be deterministic: no clock but Keyspace.Now, no randomness, no map order. Its effect
 // and its reply are part of the log format: once released, they change only behind a new feature level.
@@ -21,8 +21,9 @@ type Command struct {
 	Arity int
 	// First, Last and Step locate the keys. A negative Last counts from the end.
 	First, Last, Step int
-	// NumKeys, if not 0, is the index of an argument that counts further keys, which follow it.
-	NumKeys int
+	// NumKeys, if not 0, is the index of an argument that counts further keys, which follow it. Each of those is followed by
+	// NumKeysSkip other arguments.
+	NumKeys, NumKeysSkip int
 	// Flags, KeyFlags, Categories and Tips are space-separated, as Valkey's COMMAND INFO reports them. Three of them have an effect:
 	// the flag denyoom (see Stores), the key flags (access rules, and see Deletes) and the categories (access rules).
 	// Where keys differ, KeyFlags has the flags of the first key, a "|", and those of the others.
@@ -62,7 +63,7 @@ func (c *Command) Stores() bool { return strings.Contains(c.Flags, "denyoom") }
 // Deletes reports whether the command removes data that an earlier read in the same pipeline may still need.
 func (c *Command) Deletes() bool { return strings.Contains(c.KeyFlags, "delete") }
 
-var table = slices.Concat(dataCommands, keyCommands)
+var table = slices.Concat(dataCommands, levelFourCommands, keyCommands)
 
 // Commands returns the table. The caller must not change it.
 func Commands() []Command { return table }

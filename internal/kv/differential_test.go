@@ -210,7 +210,71 @@ func TestNumbersAndErrorsMatchValkey(t *testing.T) {
 			"SET s v IFEQ v IFEQ v;SET s v PXAT 1 GET;GET s;SET s v;GETEX s EXAT 1;GET s;GETEX nokey EX 0;GETEX l EX 0;SETRANGE l 0 x;ZRANGE z 0 -1 REV REV;"+
 			"ZRANGEBYSCORE z 0 1 REV;ZUNION 0 z;ZUNIONSTORE d 1 z WITHSCORES;ZDIFF 1 z WEIGHTS 1;ZINTER 1 l x;ZADD inf inf m;ZINCRBY inf -inf m;"+
 			"ZUNION 2 inf inf WEIGHTS 1 -1 WITHSCORES;ZINTER 2 inf inf WEIGHTS 1 0 WITHSCORES;ZINTER 2 inf inf WEIGHTS 0 1 AGGREGATE MIN WITHSCORES;"+
+			"HSET e a 1 b 2;HEXPIRE e most FIELDS 1 a;HPEXPIREAT e most FIELDS 1 a;HEXPIRETIME e FIELDS 1 a;HEXPIRE e 100 FIELDS 2 b b;HTTL e x 1 b;"+
+			"HEXPIRE e 0 x FIELDS 1 a;HEXPIRE e 1 NX XX 1 a;HGETEX e EX 0 FIELDS 2 b b;HGETEX e EX FIELDS 1 a;HSETEX e EX 0 FIELDS 2 a 1 x 2;EXISTS e;"+
+			"MSETEX most a b;MSETEX 1 a b PXAT 1;MSETEX 2 a 1 a 2 EX 100;MSETEX 1 a 3 KEEPTTL;TTL a;BITFIELD b GET u8 #536870912;BITFIELD b GET I8 0;"+
+			"BITFIELD b OVERFLOW FAIL INCRBY u2 100 9;STRLEN b;BITCOUNT b least most BIT;BITPOS b 0 least most;BITOP NOT b nokey;EXISTS b;"+
 			"LMPOP most l LEFT;LMPOP 1 l LEFT COUNT 1 COUNT 1;SORT h;SORT_RO l STORE d"), ";") {
 		s.same(m, strings.Fields(command)...)
+	}
+}
+
+// TestHyperLogLogMatchesValkey compares the bytes of sparse and dense values, and has each side continue those of the other.
+func TestHyperLogLogMatchesValkey(t *testing.T) {
+	testenv.Integration(t)
+	s, m := dialReference(t, "valkey-server"), newMemory(t)
+	for n, added := 0, 0; n < 200_000 && !t.Failed(); n = n*3 + 1 {
+		words := []string{"PFADD", "h"}
+		for ; added < n; added++ {
+			words = append(words, strings.Repeat("x", added%20)+strconv.Itoa(added))
+		}
+		s.same(m, words...)
+		s.same(m, "PFMERGE", "merged", "h")
+		for _, key := range []string{"h", "merged"} {
+			// Bytes 8 to 15 are the cached count, which Valkey's PFCOUNT updates.
+			s.same(m, "GETRANGE", key, "0", "7")
+			s.same(m, "GETRANGE", key, "15", "-1")
+			s.same(m, "PFCOUNT", key)
+		}
+		m.do("SET", "copy", s.do("GET", "h").text)
+		s.do("SET", "copy", show(m.do("GET", "h")))
+		s.same(m, "PFCOUNT", "copy")
+		s.same(m, "PFADD", "copy", "another")
+		s.same(m, "PFCOUNT", "copy")
+		s.do("PFADD", "h", "new"+strconv.Itoa(n)) // invalidates the cached count, unless no register changes
+		m.do("SET", "h", s.do("GET", "h").text)
+	}
+	const header = "HYLL\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x80"
+	for _, value := range []string{"", "HYLL", header, header + "\x7f\xfe", header + "\x7f\xff\x00", header + "\x7f\xfe\x83", "HYLL\x00" + header[5:], "HYLL\x02" + header[5:]} {
+		s.same(m, "SET", "bad", value)
+		s.same(m, "PFCOUNT", "bad")
+		s.same(m, "PFMERGE", "h", "bad")
+	}
+}
+
+// TestLexRangesWithMixedScoresMatchValkey covers small sorted sets, and large ones whose members ascend with their scores.
+func TestLexRangesWithMixedScoresMatchValkey(t *testing.T) {
+	testenv.Integration(t)
+	s, m := dialReference(t, "valkey-server"), newMemory(t)
+	r := rand.New(rand.NewPCG(testenv.Seed(t), 0))
+	for round := 0; round < 200 && !t.Failed(); round++ {
+		span, words := []int{9, 9, 9, 300}[round%4], []string{"ZADD", "z"}
+		for i := range span {
+			words = append(words, strconv.Itoa([]int{r.IntN(3), i / 2}[btoi(span > listpackMax)]), fmt.Sprintf("m%03d", i))
+		}
+		s.same(m, "DEL", "z")
+		s.same(m, words...)
+		edge := func() string {
+			return []string{"-", "+", fmt.Sprintf("[m%03d", r.IntN(span)), fmt.Sprintf("(m%03d", r.IntN(span))}[min(r.IntN(8), 2+r.IntN(2))]
+		}
+		for range 5 {
+			a, b, offset := edge(), edge(), strconv.Itoa(r.IntN(4))
+			s.same(m, "ZRANGE", "z", a, b, "BYLEX")
+			s.same(m, "ZRANGE", "z", a, b, "BYLEX", "LIMIT", offset, "3")
+			s.same(m, "ZREVRANGEBYLEX", "z", a, b, "LIMIT", offset, "-1")
+			s.same(m, "ZLEXCOUNT", "z", a, b)
+		}
+		s.same(m, "ZREMRANGEBYLEX", "z", edge(), edge())
+		s.same(m, "ZRANGE", "z", "0", "-1")
 	}
 }

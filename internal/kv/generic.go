@@ -147,37 +147,51 @@ func cmdCopy(k *Keyspace, args [][]byte) Value {
 	return Int(1)
 }
 
+// expireCondition is the options of the EXPIRE and HEXPIRE families.
+type expireCondition struct{ nx, xx, gt, lt bool }
+
+func parseExpireCondition(options [][]byte) (c expireCondition) {
+	for _, option := range options {
+		switch lower(option) {
+		case "nx":
+			c.nx = true
+		case "xx":
+			c.xx = true
+		case "gt":
+			c.gt = true
+		case "lt":
+			c.lt = true
+		default:
+			fail("ERR Unsupported option " + string(option[:min(len(option), 128)]))
+		}
+	}
+	switch {
+	case c.nx && (c.xx || c.gt || c.lt):
+		fail("ERR NX and XX, GT or LT options at the same time are not compatible")
+	case c.gt && c.lt:
+		fail("ERR GT and LT options at the same time are not compatible")
+	}
+	return c
+}
+
+// allows reports whether the time old, which is 0 for never, may be replaced.
+func (c expireCondition) allows(old, next int64) bool {
+	if old == 0 {
+		return !c.xx && !c.gt
+	}
+	return !c.nx && (!c.gt || next > old) && (!c.lt || next < old)
+}
+
 // expireCommand returns a command of the EXPIRE family, whose time is in units of that many milliseconds.
 func expireCommand(unit int64, absolute bool) func(*Keyspace, [][]byte) Value {
 	return func(k *Keyspace, args [][]byte) Value {
-		var nx, xx, gt, lt bool
-		for _, option := range args[3:] {
-			switch lower(option) {
-			case "nx":
-				nx = true
-			case "xx":
-				xx = true
-			case "gt":
-				gt = true
-			case "lt":
-				lt = true
-			default:
-				fail("ERR Unsupported option " + string(option[:min(len(option), 128)]))
-			}
-		}
-		switch {
-		case nx && (xx || gt || lt):
-			fail("ERR NX and XX, GT or LT options at the same time are not compatible")
-		case gt && lt:
-			fail("ERR GT and LT options at the same time are not compatible")
-		}
+		condition := parseExpireCondition(args[3:])
 		n, base := intArg(args[2]), k.Wall*int64(btoi(!absolute))
 		if n > (math.MaxInt64-base)/unit || n < math.MinInt64/unit {
 			fail("ERR invalid expire time in '" + string(args[0]) + "' command")
 		}
 		o, expiry := k.open(args[1]), k.expiryAt(base+n*unit)
-		old := o.expiry.At
-		if o.kind == KindNone || nx && old != 0 || xx && old == 0 || gt && (old == 0 || expiry.At <= old) || lt && old != 0 && expiry.At >= old {
+		if o.kind == KindNone || !condition.allows(o.expiry.At, expiry.At) {
 			return Int(0)
 		}
 		o.expiry = expiry
@@ -200,18 +214,22 @@ func cmdPersist(k *Keyspace, args [][]byte) Value {
 func ttlCommand(unit int64, absolute bool) func(*Keyspace, [][]byte) Value {
 	return func(k *Keyspace, args [][]byte) Value {
 		o := k.open(args[1])
-		switch {
-		case o.kind == KindNone:
+		if o.kind == KindNone {
 			return Int(-2)
-		case o.expiry.At == 0:
-			return Int(-1)
 		}
-		ms := o.expiry.At - k.Now
-		if absolute {
-			ms = o.expiry.Wall
-		}
-		return Int(ms/unit + int64(btoi(2*(ms%unit) >= unit)))
+		return k.ttlReply(o.expiry, unit, absolute)
 	}
+}
+
+func (k *Keyspace) ttlReply(expiry Expiry, unit int64, absolute bool) Value {
+	if expiry.At == 0 {
+		return Int(-1)
+	}
+	ms := expiry.At - k.Now
+	if absolute {
+		ms = expiry.Wall
+	}
+	return Int(ms/unit + int64(btoi(2*(ms%unit) >= unit)))
 }
 
 func cmdDBSize(k *Keyspace, _ [][]byte) Value { return Int(int64(k.size(k.DB))) }

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"tercet.dev/tercet/internal/feature"
 )
 
 // countingRows counts the accesses to its rows, and the bytes that are written.
@@ -41,7 +43,7 @@ type memory struct {
 
 func newMemory(tb testing.TB) *memory {
 	rows := &countingRows{Overlay: NewOverlay(nil)}
-	return &memory{Keyspace{Rows: rows, Now: 1000, Wall: 1_800_000_000_000, Room: 4 << 20}, tb, rows}
+	return &memory{Keyspace{Rows: rows, Level: feature.Max, Sweeper: new(Sweeper), Now: 1000, Wall: 1_800_000_000_000, Room: 4 << 20}, tb, rows}
 }
 
 func lookupWord(name string) *Command { return Lookup([]byte(strings.ToLower(name))) }

@@ -21,8 +21,9 @@ func (c *Command) EachKey(args [][]byte, visit func(i int, flags string)) {
 		each(c.First, c.Last+len(args)*btoi(c.Last < 0), c.Step)
 	}
 	if c.NumKeys != 0 {
-		if n, ok := parseInt(args[c.NumKeys]); ok && n < int64(len(args)-c.NumKeys) {
-			each(c.NumKeys+1, c.NumKeys+int(n), 1)
+		step := 1 + c.NumKeysSkip
+		if n, ok := parseInt(args[c.NumKeys]); ok && n > 0 && n <= int64((len(args)-1-c.NumKeys)/step) {
+			each(c.NumKeys+1, c.NumKeys+int(n)*step, step)
 		}
 	}
 	if c.Name == "sort" {

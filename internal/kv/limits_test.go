@@ -159,6 +159,7 @@ func TestJobIsOneRow(t *testing.T) {
 // memory.try checks that none of these failures changes a row.
 func TestLimits(t *testing.T) {
 	m := newMemory(t)
+	m.Level = FirstLevel
 	large := strings.Repeat("x", StringBytesMax)
 	m.do("SET", "s", large)
 	m.do("RPUSH", "l", large, large)
@@ -264,6 +265,15 @@ func TestStringExpiry(t *testing.T) {
 	m.Now += 1000
 	m.want("GET later", "null")
 	m.want("LLEN kept", "1")
+}
+
+func TestSortByConstantInScript(t *testing.T) {
+	m := newMemory(t)
+	m.do("SADD", "s", "c", "a", "b")
+	m.want("SORT s BY nosort", "[c a b]")
+	m.InScript = true
+	m.want("SORT s BY nosort", "[a b c]")
+	m.want("SORT_RO s BY nosort DESC LIMIT 0 2", "[c b]")
 }
 
 func TestWait(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"tercet.dev/tercet/internal/testenv"
 )
 
-// checkRows checks the trees of a key, and that its object has no other rows.
+// checkRows checks the trees and blobs of a collection, and that its object has no other rows.
 func (m *memory) checkRows(key string) (height int) {
 	m.tb.Helper()
 	_, err := m.guard(func() Value {
@@ -23,46 +23,21 @@ func (m *memory) checkRows(key string) (height int) {
 			return Null
 		}
 		var t tree
-		if o.kind == KindList {
-			t = m.listOf(o).middle
-		} else {
+		rows := 0
+		switch o.kind {
+		case KindList:
+			l := m.listOf(o)
+			if t, rows = l.middle, len(l.blobsIn(nil, 0, l.len())); uint64(rows) != o.blobs {
+				m.tb.Fatalf("%d blobs are counted as %d", rows, o.blobs)
+			}
+		case KindHash:
+			h := m.hashOf(o)
+			t, rows = h.fields.tree, m.checkTree(&h.deadlines)+m.checkFields(h)
+		default:
 			t = m.treeOf(o)
+			rows = t.count * btoi(o.kind == KindZSet)
 		}
-		rows := t.count * btoi(o.kind == KindZSet)
-		// visit returns the number of elements, whose keys must be at least low and below high.
-		var visit func(number uint64, height int, low, high []byte) int
-		visit = func(number uint64, height int, low, high []byte) (count int) {
-			rows++
-			node, entries, last := t.load(number), 0, 0
-			for rest := node; len(rest) > 0; entries++ {
-				if last = len(rest); height == 0 {
-					var key []byte
-					key, _, rest = cutEntry(rest)
-					if o.kind != KindList && (bytes.Compare(key, low) < 0 || high != nil && bytes.Compare(key, high) >= 0) {
-						m.tb.Fatalf("key %.20q is not between %.20q and %.20q", key, low, high)
-					}
-					low, count = append(bytes.Clone(key), 0), count+1
-					continue
-				}
-				var c child
-				end := high
-				if c, rest = cutChild(rest); len(rest) > 0 {
-					end, _, _ = cutEntry(rest)
-				}
-				if n := visit(c.node, height-1, low, end); n != c.count || n == 0 {
-					m.tb.Fatalf("a child with %d elements is counted as %d", n, c.count)
-				}
-				low, count = end, count+c.count
-			}
-			// An inner node has at least two children, so its last one may not have fitted.
-			if len(node)-last*btoi(height > 0) > nodeBytes && entries > 1+2*btoi(height > 0) {
-				m.tb.Fatalf("a node of height %d has %d bytes in %d entries", height, len(node), entries)
-			}
-			return count
-		}
-		if t.root != 0 && visit(t.root, t.height, nil, nil) != t.count {
-			m.tb.Fatal("the header's count is wrong")
-		}
+		rows += m.checkTree(&t)
 		prefix := o.prefix(0)
 		check(m.rows.Overlay.Scan(prefix, nil, func(key, _ []byte) bool {
 			rows -= btoi(bytes.HasPrefix(key, prefix))
@@ -78,6 +53,68 @@ func (m *memory) checkRows(key string) (height int) {
 		m.tb.Fatal(err)
 	}
 	return height
+}
+
+// checkFields checks that a hash has exactly the deadlines of its fields, and returns the number of its chunks.
+func (m *memory) checkFields(h *hash) (chunks int) {
+	var deadlines []int64
+	h.fields.each(func(e entry) bool {
+		f := parseField(e)
+		if chunks += chunksOf(f.size) * btoi(f.blob != 0); f.expiry.At != 0 {
+			if _, _, found := h.deadlines.seek(deadlineKey(f.expiry.At, e.key)); !found {
+				m.tb.Fatalf("%.20q has no deadline", e.key)
+			}
+			deadlines = append(deadlines, f.expiry.At)
+		}
+		return true
+	})
+	var first, last int64
+	if len(deadlines) > 0 {
+		first, last = slices.Min(deadlines), slices.Max(deadlines)*int64(btoi(len(deadlines) == h.fields.count))
+	}
+	if o := h.fields.o; len(deadlines) != h.deadlines.count || o.firstDeadline != first || o.lastDeadline != last {
+		m.tb.Fatalf("%d deadlines from %d to %d are stored as %d and %+v", len(deadlines), first, last, h.deadlines.count, o.extension)
+	}
+	return chunks
+}
+
+// checkTree checks the order, the counts and the sizes of a tree's nodes, and returns their number.
+func (m *memory) checkTree(t *tree) (rows int) {
+	// visit returns the number of elements, whose keys must be at least low and below high.
+	var visit func(number uint64, height int, low, high []byte) int
+	visit = func(number uint64, height int, low, high []byte) (count int) {
+		rows++
+		node, entries, last := t.load(number), 0, 0
+		for rest := node; len(rest) > 0; entries++ {
+			if last = len(rest); height == 0 {
+				var key []byte
+				key, _, rest = cutEntry(rest)
+				if t.o.kind != KindList && (bytes.Compare(key, low) < 0 || high != nil && bytes.Compare(key, high) >= 0) {
+					m.tb.Fatalf("key %.20q is not between %.20q and %.20q", key, low, high)
+				}
+				low, count = append(bytes.Clone(key), 0), count+1
+				continue
+			}
+			var c child
+			end := high
+			if c, rest = cutChild(rest); len(rest) > 0 {
+				end, _, _ = cutEntry(rest)
+			}
+			if n := visit(c.node, height-1, low, end); n != c.count || n == 0 {
+				m.tb.Fatalf("a child with %d elements is counted as %d", n, c.count)
+			}
+			low, count = end, count+c.count
+		}
+		// An inner node has at least two children, so its last one may not have fitted.
+		if len(node)-last*btoi(height > 0) > nodeBytes && entries > 1+2*btoi(height > 0) {
+			m.tb.Fatalf("a node of height %d has %d bytes in %d entries", height, len(node), entries)
+		}
+		return count
+	}
+	if t.root != 0 && visit(t.root, t.height, nil, nil) != t.count {
+		m.tb.Fatal("the header's count is wrong")
+	}
+	return rows
 }
 
 // runModel calls step with growing and shrinking in turn, and compares the key with the model now and then.
@@ -109,7 +146,7 @@ func runModel(t *testing.T, step func(m *memory, r *rand.Rand, grow bool), read 
 
 // element returns a text whose length depends on n. Long ones share a prefix, which makes separators long.
 func element(n int) string {
-	return strings.Repeat("x", []int{0, 0, 0, 30, 200, 700}[n%6]+3000*btoi(n%97 == 0)) + strconv.Itoa(n)
+	return strings.Repeat("x", []int{0, 0, 0, 30, 200, 700}[n%6]+3000*btoi(n%97 == 0)+20000*btoi(n%211 == 0)) + strconv.Itoa(n)
 }
 
 func TestListModel(t *testing.T) {
@@ -228,7 +265,7 @@ func TestHashModel(t *testing.T) {
 func TestRandomCommands(t *testing.T) {
 	g := kvtest.Generator{Rand: rand.New(rand.NewPCG(testenv.Seed(t), 0))}
 	a, b, seen := newMemory(t), newMemory(t), map[string]bool{}
-	for i := range 6000 {
+	for i := range 8000 {
 		g.Large = i < 500 && !testing.Short()
 		args := g.Command()
 		if seen[strings.ToLower(args[0])] = true; i%20 == 0 {
@@ -248,7 +285,7 @@ func TestRandomCommands(t *testing.T) {
 	if !maps.Equal(a.dump(), b.dump()) {
 		t.Error("the rows differ")
 	}
-	for _, cmd := range dataCommands {
+	for _, cmd := range slices.Concat(dataCommands, levelFourCommands) {
 		if !seen[cmd.Name] {
 			t.Errorf("kvtest does not generate %s", cmd.Name)
 		}

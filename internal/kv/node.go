@@ -46,7 +46,9 @@ func skipEntries(node []byte, n int) []byte {
 // tagMark precedes a tagged element. It is not a valid varint, so no entry of feature level 3 begins with it.
 const tagMark = "\x80\x00"
 
-func isTagged(node []byte) bool { return len(node) > 1 && node[0] == tagMark[0] && node[1] == tagMark[1] }
+func isTagged(node []byte) bool {
+	return len(node) > 1 && node[0] == tagMark[0] && node[1] == tagMark[1]
+}
 
 // entry is a decoded element.
 type entry struct {

@@ -16,7 +16,9 @@ func cmdSRem(k *Keyspace, args [][]byte) Value {
 
 func cmdSCard(k *Keyspace, args [][]byte) Value { return Int(k.openSet(args[1]).count) }
 
-func cmdSIsMember(k *Keyspace, args [][]byte) Value { return Int(btoi(k.openSet(args[1]).has(args[2]))) }
+func cmdSIsMember(k *Keyspace, args [][]byte) Value {
+	return Int(btoi(k.openSet(args[1]).has(args[2])))
+}
 
 func cmdSMembers(k *Keyspace, args [][]byte) Value {
 	s := k.openSet(args[1])

@@ -109,66 +109,9 @@ func (k *Keyspace) checkStringLen(offset int64, n int) {
 	}
 }
 
-// expiryArg parses the argument of the option ex, px, exat or pxat.
-func (k *Keyspace) expiryArg(command []byte, option string, arg []byte) Expiry {
-	n, unit, base := intArg(arg), int64(1), k.Wall
-	if option[0] == 'e' {
-		unit = 1000
-	}
-	if len(option) == len("exat") {
-		base = 0
-	}
-	if n <= 0 || n > (math.MaxInt64-base)/unit {
-		fail("ERR invalid expire time in '" + string(command) + "' command")
-	}
-	return k.expiryAt(base + n*unit)
-}
-
-// stringOptions are the options of SET and GETEX.
-type stringOptions struct {
-	// condition is nx, xx or ifeq, and expiry is ex, px, exat, pxat, keepttl or persist.
-	condition, expiry string
-	equal             []byte
-	// expires is the time that expiry sets, if any.
-	expires Expiry
-	get     bool
-}
-
-func (k *Keyspace) parseStringOptions(args [][]byte, isSet bool) (o stringOptions) {
-	timeAt := 0
-	choose := func(choice *string, option string) {
-		if *choice != "" && *choice != option {
-			fail(errSyntax)
-		}
-		*choice = option
-	}
-	for i := 2 + btoi(isSet); i < len(args); i++ {
-		switch option, more := lower(args[i]), i+1 < len(args); {
-		case isSet && (option == "nx" || option == "xx"):
-			choose(&o.condition, option)
-		case isSet && option == "ifeq" && more && o.condition == "":
-			i++
-			o.condition, o.equal = option, args[i]
-		case isSet && option == "get":
-			o.get = true
-		case isSet && option == "keepttl", !isSet && option == "persist":
-			choose(&o.expiry, option)
-		case (option == "ex" || option == "px" || option == "exat" || option == "pxat") && more:
-			choose(&o.expiry, option)
-			i++
-			timeAt = i
-		default:
-			fail(errSyntax)
-		}
-	}
-	if timeAt != 0 {
-		o.expires = k.expiryArg(args[0], o.expiry, args[timeAt])
-	}
-	return o
-}
-
 func cmdSet(k *Keyspace, args [][]byte) Value {
-	options := k.parseStringOptions(args, true)
+	options := parseSetOptions(args[3:], "nx", "xx", "ifeq", "get", "keepttl")
+	expiry := k.optionalExpiry(args[0], &options)
 	var o *object
 	if options.get || options.condition == "ifeq" {
 		o = k.openAs(args[1], KindString)
@@ -180,14 +123,13 @@ func cmdSet(k *Keyspace, args [][]byte) Value {
 		done = k.stringReply(o)
 		skipped = done
 	}
-	switch exists := o.kind != KindNone; {
-	case options.condition == "nx" && exists, options.condition == "xx" && !exists,
-		options.condition == "ifeq" && !k.stringEquals(o, options.equal):
+	switch {
+	case !options.allows(o.kind != KindNone), options.condition == "ifeq" && !k.stringEquals(o, options.equal):
 		return skipped
 	case options.expiry == "keepttl":
-		options.expires = o.expiry
+		expiry = o.expiry
 	}
-	k.putString(o, args[2], options.expires)
+	k.putString(o, args[2], expiry)
 	return done
 }
 
@@ -232,6 +174,41 @@ func cmdMSetNX(k *Keyspace, args [][]byte) Value {
 	return Int(1)
 }
 
+func cmdMSetEx(k *Keyspace, args [][]byte) Value {
+	const errCount = "ERR invalid numkeys value or out of range"
+	n := intFrom(args[1], 1, errCount)
+	if n > math.MaxInt32 {
+		fail(errCount)
+	}
+	if 2*n > int64(len(args)-2) {
+		fail(errSyntax)
+	}
+	pairs, options := args[2:2+2*n], parseSetOptions(args[2+2*n:], "nx", "xx", "keepttl")
+	expiry := k.optionalExpiry(args[0], &options)
+	for i := 0; i < len(pairs) && options.condition != ""; i += 2 {
+		if !options.allows(k.open(pairs[i]).kind != KindNone) {
+			return Int(0)
+		}
+	}
+	for i := 0; i < len(pairs); i += 2 {
+		o := k.open(pairs[i])
+		if options.expiry == "keepttl" {
+			expiry = o.expiry
+		}
+		k.putString(o, pairs[i+1], expiry)
+	}
+	return Int(1)
+}
+
+func cmdDelIfEq(k *Keyspace, args [][]byte) Value {
+	o := k.openAs(args[1], KindString)
+	if !k.stringEquals(o, args[2]) {
+		return Int(0)
+	}
+	k.remove(o)
+	return Int(1)
+}
+
 func cmdGet(k *Keyspace, args [][]byte) Value { return k.stringReply(k.openAs(args[1], KindString)) }
 
 // cmdMGet replies null for a key of another type, as for a missing one.
@@ -256,11 +233,12 @@ func cmdGetDel(k *Keyspace, args [][]byte) Value {
 }
 
 func cmdGetEx(k *Keyspace, args [][]byte) Value {
-	options := k.parseStringOptions(args, false)
+	options := parseSetOptions(args[2:], "persist")
+	expiry := k.optionalExpiry(args[0], &options)
 	o := k.openAs(args[1], KindString)
 	reply := k.stringReply(o)
-	if o.kind != KindNone && options.expiry != "" && o.expiry != options.expires {
-		o.expiry = options.expires
+	if o.kind != KindNone && options.expiry != "" && o.expiry != expiry {
+		o.expiry = expiry
 		k.save(o)
 	}
 	return reply

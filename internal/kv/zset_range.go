@@ -4,6 +4,9 @@ import (
 	"bytes"
 	"encoding/binary"
 	"slices"
+	"sort"
+
+	"tercet.dev/tercet/internal/feature"
 )
 
 // rangeBy is what the two limits of a range of a sorted set are.
@@ -17,24 +20,89 @@ const (
 	byLex
 )
 
-// parse validates two limits. The result returns their ranks in a sorted set, with from <= to.
-func (by rangeBy) parse(low, high []byte) func(z *zset) (from, to int) {
+// rankRange returns the ranks of a range in a sorted set, with from <= to. The direction and the offset of LIMIT in r matter only
+// to a range of members whose scores differ.
+type rankRange func(z *zset, r zrange) (from, to int)
+
+// parse validates two limits.
+func (by rangeBy) parse(low, high []byte) rankRange {
 	if by == byRank {
 		start, stop := intArg(low), intArg(high)
-		return func(z *zset) (int, int) { return indexRange(start, stop, z.count) }
+		return func(z *zset, _ zrange) (int, int) { return indexRange(start, stop, z.count) }
 	}
 	limit := scoreLimit
 	if by == byLex {
 		limit = lexLimit
 	}
 	first, end := limit(low, false), limit(high, true)
-	return func(z *zset) (int, int) {
+	return func(z *zset, r zrange) (int, int) {
 		if z.count == 0 {
 			return 0, 0
+		}
+		if by == byLex && z.k.Level >= feature.Level4 && parseScored(z.at(0).key).score != parseScored(z.at(z.count-1).key).score {
+			return z.mixedLexRange(low, high, r)
 		}
 		from := first(z)
 		return from, max(from, end(z))
 	}
+}
+
+// listpackMax is the number of members up to which Valkey searches a sorted set from one end.
+const listpackMax = 128
+
+// mixedLexRange returns a range of members in a sorted set whose scores differ. Valkey leaves it unspecified, and in effect takes
+// the members for sorted: the range begins at the first member within one limit and ends before the next that is past the other.
+func (z *zset) mixedLexRange(low, high []byte, r zrange) (from, to int) {
+	// member returns the member at a position in the direction of the range.
+	member := func(i int) []byte {
+		if r.reverse {
+			i = z.count - 1 - i
+		}
+		return parseScored(z.at(i).key).member
+	}
+	if z.count <= listpackMax {
+		members := z.members()
+		if r.reverse {
+			slices.Reverse(members)
+		}
+		member = func(i int) []byte { return members[i].member }
+	}
+	near, far, sign := low, high, 1
+	if r.reverse {
+		near, far, sign = high, low, -1
+	}
+	reached := func(i int) bool { return withinLexLimit(member(i), near, sign) }
+	passed := func(i int) bool { return !withinLexLimit(member(i), far, -sign) }
+	search := func(start int, found func(int) bool) int {
+		if z.count > listpackMax {
+			return start + sort.Search(z.count-start, func(i int) bool { return found(start + i) })
+		}
+		for start < z.count && !found(start) {
+			start++
+		}
+		return start
+	}
+	if !reached(z.count-1) || passed(0) {
+		return 0, 0
+	}
+	if from = search(0, reached); passed(from) {
+		return 0, 0
+	}
+	if to = search(from+atMost(max(r.offset, 0), z.count-from), passed); r.reverse {
+		return z.count - to, z.count - from
+	}
+	return from, to
+}
+
+// withinLexLimit reports whether a member is within a valid limit, which is the lower one if sign is 1 and the upper if it is -1.
+func withinLexLimit(member, limit []byte, sign int) bool {
+	switch limit[0] {
+	case '-':
+		return sign > 0
+	case '+':
+		return sign < 0
+	}
+	return sign*bytes.Compare(member, limit[1:]) >= btoi(limit[0] == '(')
 }
 
 // scoreLimit parses a limit such as 1.5 or (1.5. The result returns the rank at which the range begins, or ends if upper.
@@ -52,7 +120,7 @@ func scoreLimit(arg []byte, upper bool) func(*zset) int {
 	}
 }
 
-// lexLimit is scoreLimit for -, +, [member and (member. As in Valkey, all members must have the same score.
+// lexLimit is scoreLimit for -, +, [member and (member, among members with the same score.
 func lexLimit(arg []byte, upper bool) func(*zset) int {
 	switch {
 	case string(arg) == "-":
@@ -73,7 +141,7 @@ func lexLimit(arg []byte, upper bool) func(*zset) int {
 func cmdZCount(by rangeBy) func(*Keyspace, [][]byte) Value {
 	return func(k *Keyspace, args [][]byte) Value {
 		ranks := by.parse(args[2], args[3])
-		from, to := ranks(k.openZSet(args[1]))
+		from, to := ranks(k.openZSet(args[1]), zrange{})
 		return Int(to - from)
 	}
 }
@@ -83,7 +151,7 @@ func cmdZRemRange(by rangeBy) func(*Keyspace, [][]byte) Value {
 	return func(k *Keyspace, args [][]byte) Value {
 		ranks := by.parse(args[2], args[3])
 		z := k.openZSet(args[1])
-		from, to := ranks(z)
+		from, to := ranks(z, zrange{})
 		z.removeRange(from, to, nil)
 		return Int(to - from)
 	}
@@ -157,7 +225,7 @@ func cmdZRange(fixed zrange) func(*Keyspace, [][]byte) Value {
 		}
 		ranks := r.by.parse(low, high)
 		z := k.openZSet(rest[0])
-		from, to := ranks(z)
+		from, to := ranks(z, r)
 		if from, to = r.narrow(from, to, z.count); r.store {
 			return k.storeZSet(args[1], z.slice(from, to))
 		}

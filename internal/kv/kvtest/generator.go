@@ -50,6 +50,25 @@ var templates = []string{
 	"SORT list|zset BY nosort [DESC] [LIMIT num num] STORE list", "SORT set BY nosort [GET str*] STORE list",
 }
 
+// levelFourTemplates are the commands of feature level 4. In counted:{a b}, the number of repetitions comes first.
+var levelFourTemplates = []string{
+	"!DELIFEQ str text", "!MSETEX counted:{str text} [NX|XX] [EX|PX|EXAT|PXAT ttl] [KEEPTTL]",
+	"SET|APPEND str blob", "SETRANGE str byteoffset blob|text", "GETRANGE str byteoffset byteoffset", "HSET hash {member blob}", "LPUSH|RPUSH list {blob}",
+	"LSET list index blob", "LREM list index blob", "LINSERT list BEFORE|AFTER blob blob|member", "LPOS list blob",
+
+	"SETBIT str bitoffset bit", "SETBIT str bitoffset bit", "GETBIT str bitoffset", "BITCOUNT str", "!BITCOUNT str index|bitoffset [index|bitoffset] [BYTE|BIT]",
+	"!BITPOS str bit [index|bitoffset] [index|bitoffset] [BYTE|BIT]", "BITOP AND|OR|XOR str str [str] [str]", "BITOP NOT str str [str]",
+	"BITFIELD str {OVERFLOW WRAP|SAT|FAIL SET|INCRBY encoding fieldoffset integer}", "BITFIELD str [INCRBY encoding fieldoffset integer] [GET encoding fieldoffset]",
+	"BITFIELD_RO str {GET encoding fieldoffset}", "BITFIELD_RO str SET encoding fieldoffset integer",
+
+	"PFADD hll {member}", "PFADD hll|str [member]", "PFCOUNT hll [hll] [hll|list]", "PFMERGE hll [hll] [hll|list]", "STRLEN hll",
+
+	"!HEXPIREAT|HPEXPIREAT hash deadline [NX|XX] [GT|LT] FIELDS counted:{member}", "!HEXPIREAT|HPEXPIREAT hash deadline FIELDS counted:{member}",
+	"!HEXPIRE|HPEXPIRE hash 0|-1|x [NX|XX] FIELDS counted:{member}", "!HEXPIRETIME|HPEXPIRETIME|HPERSIST|HGETDEL hash FIELDS counted:{member}",
+	"!HPEXPIRETIME hash FIELDS counted:{member}", "!HTTL|HPTTL nokey|list FIELDS counted:{member}", "!HGETEX hash [EXAT|PXAT deadline] [PERSIST] FIELDS counted:{member}",
+	"!HSETEX hash [NX|XX] [FNX|FXX] [EXAT|PXAT deadline] [KEEPTTL] FIELDS counted:{member text}", "!HSETEX hash EXAT|PXAT deadline FIELDS counted:{member blob|num}",
+}
+
 // Generator draws commands that meet often: there are two keys of each type, and few members.
 type Generator struct {
 	Rand *rand.Rand
@@ -57,11 +76,17 @@ type Generator struct {
 	Large bool
 	// Old keeps to what Redis 7.0 does as Valkey does.
 	Old bool
+	// LevelThree keeps to the commands of feature level 3.
+	LevelThree bool
 }
 
 // Command returns a command whose reply is determined, apart from what Unordered reports. It blocks for a millisecond at most.
 func (g *Generator) Command() []string {
-	template, newer := strings.CutPrefix(g.pick(templates...), "!")
+	choices := templates
+	if !g.LevelThree && g.chance(25) {
+		choices = levelFourTemplates
+	}
+	template, newer := strings.CutPrefix(g.pick(choices...), "!")
 	if newer && g.Old {
 		return g.Command()
 	}
@@ -122,6 +147,8 @@ func (g *Generator) chance(percent int) bool { return g.Rand.IntN(100) < percent
 func (g *Generator) expand(template string) (args []string) {
 	for template != "" {
 		var part string
+		var counted bool
+		template, counted = strings.CutPrefix(template, "counted:")
 		switch template[0] {
 		case '[':
 			if part, template, _ = strings.Cut(template[1:], "]"); g.chance(40) {
@@ -132,6 +159,12 @@ func (g *Generator) expand(template string) (args []string) {
 			n := 1 + g.Rand.IntN(4)
 			if g.Large && g.chance(30) {
 				n = 1 + g.Rand.IntN(400)
+			}
+			if strings.Contains(part, "blob") || part == "str" { // the reply to MGET must fit a transaction
+				n = min(n, 4)
+			}
+			if counted {
+				args = append(args, g.pickIf(g.chance(4), g.pick("0", "-1", "x", "1000"), strconv.Itoa(n)))
 			}
 			// Many items would nearly always contain an invalid one.
 			for range n {
@@ -187,6 +220,25 @@ func (g *Generator) word(name string) string {
 		return [...]string{"", "m", "", "m\x01\xff"}[n%4] + strconv.Itoa(n) + strings.Repeat("x", []int{0, 0, 0, 0, 0, 0, 0, 0, 29, 40, 300}[n%11]+n/990*3000)
 	case "text":
 		return g.pickIf(odd && g.Large, strings.Repeat("long", 1100), g.pick("", "a", "a", "b\r\n", "hello", "12"))
+	case "hll":
+		return g.pickIf(odd, "nokey2", name+g.pick("1", "2"))
+	case "blob":
+		return strings.Repeat(g.pick("blob", "\xff\xff\xff\xff"), []int{1, 1024, 1025, 4096, 4097, 10000}[g.Rand.IntN(6)])
+	case "byteoffset":
+		return g.pick("0", "3", "4095", "4096", "16383", "16384", "32760", "70000", "-1", "-16385")
+	case "bitoffset":
+		return g.pickIf(odd, g.pick("-1", "x", "#1", "4294967296"), strconv.Itoa([]int{0, 0, 0, 32700, 131000, 400000}[g.Rand.IntN(6)]+g.Rand.IntN(150)))
+	case "bit":
+		return g.pickIf(odd, g.pick("2", "-1", "x"), g.pick("0", "1"))
+	case "encoding":
+		return g.pickIf(g.chance(1), g.pick("u64", "i0", "i65", "8", ""), g.pick("i1", "u1", "u2", "i5", "u8", "i8", "u16", "i33", "u63", "i63", "i64"))
+	case "fieldoffset":
+		return g.pickIf(g.chance(1), g.pick("-1", "#", "#-1", "4294967296"), g.pick("0", "0", "3", "#1", "#2", "131060"))
+	case "integer":
+		// Below -2^62, Valkey's test for an overflow of SET overflows itself.
+		return g.pick("0", "1", "-1", "7", "-100", "255", "65535", "4611686018427387904", "-4611686018427387904", "9223372036854775807")
+	case "deadline":
+		return g.pickIf(odd, g.pick("0", "1", "-1", "x"), g.pick("99999999999000", "99999999999499", "99999999999500"))
 	case "dna":
 		text := make([]byte, g.Rand.IntN(30))
 		for i := range text {

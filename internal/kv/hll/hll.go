@@ -1,0 +1,220 @@
+// Package hll is Valkey's HyperLogLog, in its string format, so that values can be copied between Tercet and Valkey.
+//
+// A value has a header of 16 bytes: "HYLL", the encoding, three unused bytes, and a cached count in little-endian order whose highest
+// bit means that it is out of date. 16,384 registers follow. The dense encoding has 6 bits for each, lowest bits first. The sparse one
+// is a sequence of runs:
+//
+//	00nnnnnn           n+1 registers are 0
+//	01nnnnnn nnnnnnnn  n+1 registers are 0
+//	1vvvvvnn           n+1 registers are v+1
+package hll
+
+import (
+	"encoding/binary"
+	"errors"
+	"math"
+	"math/bits"
+)
+
+const (
+	magic       = "HYLL"
+	headerBytes = 16
+	indexBits   = 14
+	registers   = 1 << indexBits
+	packedBytes = registers * 6 / 8
+	// rankMax is the highest value that an element gives a register.
+	rankMax = 64 - indexBits + 1
+
+	encodingDense, encodingSparse = 0, 1
+	// A value is sparse up to these bounds. The first is Valkey's default for hll-sparse-max-bytes.
+	sparseBytesMax, sparseRankMax = 3000, 32
+	shortZerosMax, valueRunMax    = 64, 4
+
+	stale = 1 << 63
+)
+
+// BytesMax bounds a valid value: a sparse one with two bytes per register.
+const BytesMax = headerBytes + 2*registers
+
+// The errors of Parse.
+var (
+	ErrFormat  = errors.New("not a HyperLogLog value")
+	ErrCorrupt = errors.New("the runs of a sparse HyperLogLog value do not cover its registers")
+)
+
+// Sketch is a decoded value. The zero Sketch is empty.
+type Sketch struct {
+	// packed is the dense encoding, and one more byte so that each register is within two.
+	packed [packedBytes + 1]byte
+	dense  bool
+	cached uint64
+}
+
+// Parse decodes a value.
+func Parse(b []byte) (*Sketch, error) {
+	if len(b) < headerBytes || string(b[:4]) != magic || b[4] > encodingSparse || b[4] == encodingDense && len(b) != headerBytes+packedBytes {
+		return nil, ErrFormat
+	}
+	s := &Sketch{dense: b[4] == encodingDense, cached: binary.LittleEndian.Uint64(b[8:])}
+	if b = b[headerBytes:]; s.dense {
+		copy(s.packed[:], b)
+		return s, nil
+	}
+	at := 0
+	for ; len(b) > 0 && at < registers; b = b[1:] {
+		switch op := b[0]; {
+		case op < 0x40:
+			at += int(op) + 1
+		case op < 0x80 && len(b) > 1:
+			b = b[1:]
+			at += int(op&0x3f)<<8 + int(b[0]) + 1
+		case op < 0x80:
+			return nil, ErrCorrupt
+		default:
+			for end := at + int(op&3) + 1; at < end; at++ {
+				s.raise(at%registers, op>>2&0x1f+1)
+			}
+		}
+	}
+	if at != registers || len(b) > 0 {
+		return nil, ErrCorrupt
+	}
+	return s, nil
+}
+
+func (s *Sketch) register(i int) byte {
+	return byte(binary.LittleEndian.Uint16(s.packed[i*6/8:]) >> (i * 6 % 8) & 0x3f)
+}
+
+// raise sets a register to rank if it is lower, and reports whether it was.
+func (s *Sketch) raise(i int, rank byte) bool {
+	if s.register(i) >= rank {
+		return false
+	}
+	pair, shift := s.packed[i*6/8:], i*6%8
+	binary.LittleEndian.PutUint16(pair, binary.LittleEndian.Uint16(pair)&^(0x3f<<shift)|uint16(rank)<<shift)
+	s.dense = s.dense || rank > sparseRankMax
+	return true
+}
+
+// Add adds an element and reports whether that has changed a register.
+func (s *Sketch) Add(element []byte) bool {
+	h := murmur64A(element)
+	changed := s.raise(int(h%registers), byte(bits.TrailingZeros64(h>>indexBits|1<<(64-indexBits))+1))
+	if changed {
+		s.Invalidate()
+	}
+	return changed
+}
+
+// Merge adds the elements of another sketch.
+func (s *Sketch) Merge(other *Sketch) {
+	for i := range registers {
+		s.raise(i, other.register(i))
+	}
+	s.dense = s.dense || other.dense
+	s.Invalidate()
+}
+
+// Invalidate marks the cached count as out of date.
+func (s *Sketch) Invalidate() { s.cached |= stale }
+
+// Bytes returns the encoding. A sketch that has been dense stays so.
+func (s *Sketch) Bytes() []byte {
+	b := binary.LittleEndian.AppendUint64([]byte(magic+"\x01\x00\x00\x00"), s.cached)
+	for at := 0; !s.dense && len(b) <= sparseBytesMax; {
+		if at == registers {
+			return b
+		}
+		rank, n := s.register(at), s.runAt(at)
+		switch at += n; {
+		case rank != 0:
+			b = append(b, 0x80|(rank-1)<<2|byte(n-1))
+		case n <= shortZerosMax:
+			b = append(b, byte(n-1))
+		default:
+			b = append(b, 0x40|byte((n-1)>>8), byte(n-1))
+		}
+	}
+	b[4] = encodingDense
+	return append(b[:headerBytes], s.packed[:packedBytes]...)
+}
+
+// runAt returns the length of the sparse run that begins at a register.
+func (s *Sketch) runAt(start int) int {
+	rank, end := s.register(start), start+1
+	for end < registers && s.register(end) == rank && (rank == 0 || end-start < valueRunMax) {
+		end++
+		// Eight registers take six bytes.
+		for rank == 0 && end%8 == 0 && end+8 < registers && binary.LittleEndian.Uint64(s.packed[end*6/8:])<<16 == 0 {
+			end += 8
+		}
+	}
+	return end - start
+}
+
+// Count estimates the number of different elements, with the estimator of Otmar Ertl, "New cardinality estimation algorithms for
+// HyperLogLog sketches" (2017). Each product is rounded by a conversion, so that no platform fuses it with an addition.
+func (s *Sketch) Count() int64 {
+	if s.cached&stale == 0 {
+		return int64(s.cached)
+	}
+	var histogram [64]int
+	for i := range registers {
+		histogram[s.register(i)]++
+	}
+	const m = float64(registers)
+	z := float64(m * tau(1-float64(float64(histogram[rankMax])/m)))
+	for rank := rankMax - 1; rank >= 1; rank-- {
+		z = float64((z + float64(histogram[rank])) / 2)
+	}
+	z += float64(m * sigma(float64(histogram[0])/m))
+	estimate := math.Round(0.5 / math.Ln2 * m * m / z)
+	if estimate >= math.MaxInt64 {
+		return math.MaxInt64
+	}
+	return int64(estimate)
+}
+
+// sigma corrects for the share x of the registers that are 0.
+func sigma(x float64) float64 {
+	if x == 1 {
+		return math.Inf(1)
+	}
+	sum := x
+	for weight, previous := 1.0, -1.0; sum != previous; weight *= 2 {
+		x = float64(x * x)
+		previous, sum = sum, sum+float64(x*weight)
+	}
+	return sum
+}
+
+// tau corrects for the share 1-x of the registers that are at rankMax.
+func tau(x float64) float64 {
+	if x == 0 || x == 1 {
+		return 0
+	}
+	sum := 1 - x
+	for weight, previous := 0.5, -1.0; sum != previous; weight /= 2 {
+		x = math.Sqrt(x)
+		previous, sum = sum, sum-float64((1-x)*(1-x)*weight)
+	}
+	return sum / 3
+}
+
+// murmur64A is Austin Appleby's MurmurHash64A with Valkey's seed.
+func murmur64A(b []byte) uint64 {
+	const seed, factor, shift = 0xadc83b19, 0xc6a4a7935bd1e995, 47
+	h := seed ^ uint64(len(b))*factor
+	for ; len(b) >= 8; b = b[8:] {
+		word := binary.LittleEndian.Uint64(b) * factor
+		h = (h ^ (word^word>>shift)*factor) * factor
+	}
+	if len(b) > 0 {
+		var last [8]byte
+		copy(last[:], b)
+		h = (h ^ binary.LittleEndian.Uint64(last[:])) * factor
+	}
+	h = (h ^ h>>shift) * factor
+	return h ^ h>>shift
+}

@@ -1,0 +1,42 @@
+package hll
+
+import (
+	"math"
+	"strconv"
+	"testing"
+)
+
+func TestCountIsClose(t *testing.T) {
+	var s Sketch
+	for i, next := 1, 1; i <= 1_000_000; i++ {
+		if s.Add([]byte(strconv.Itoa(i))); i == next {
+			decoded, err := Parse(s.Bytes())
+			if err != nil || decoded.packed != s.packed {
+				t.Fatalf("%d elements do not survive the encoding: %v", i, err)
+			}
+			if n := decoded.Count(); math.Abs(float64(n)/float64(i)-1) > 0.025 {
+				t.Errorf("%d elements are counted as %d", i, n)
+			}
+			next *= 10
+		}
+	}
+}
+
+func FuzzParse(f *testing.F) {
+	var s Sketch
+	for i := range 2000 {
+		if s.Add([]byte(strconv.Itoa(i))); i%999 == 0 {
+			f.Add(s.Bytes())
+		}
+	}
+	f.Fuzz(func(t *testing.T, b []byte) {
+		s, err := Parse(b)
+		if err != nil {
+			return
+		}
+		again, err := Parse(s.Bytes())
+		if err != nil || again.packed != s.packed || again.Count() != s.Count() || s.Count() < 0 || len(b) > BytesMax {
+			t.Errorf("%q does not survive the encoding: %v", b, err)
+		}
+	})
+}
