@@ -137,7 +137,7 @@ func TestTableCommandsPassThrough(t *testing.T) {
 	shared, own := dial(t, addr), dial(t, addr)
 	own.want("SELECT 0", "+OK")
 	for _, cmd := range kv.Commands() {
-		if len(command.Lookup(cmd.Name).Subcommands) > 0 {
+		if len(command.Lookup(cmd.Name).Subcommands) > 0 || cmd.Since >= "9" { // the upstream is Redis 7.0
 			continue
 		}
 		args := []string{cmd.Name}

@@ -87,7 +87,7 @@ func writeKeySpecs(w *resp.Buffer, s *command.Spec) {
 		w.Map(2)
 		w.String("type")
 		if s.NumKeys != 0 && i == len(uses)-1 {
-			writeCountedKeys(w, s.NumKeys)
+			writeCountedKeys(w, s.NumKeys, 1+s.NumKeysSkip)
 			continue
 		}
 		if sorts && i > 0 {
@@ -139,7 +139,7 @@ func writeIndexSearch(w *resp.Buffer, index int) {
 }
 
 // writeCountedKeys completes a key specification for keys that follow their number.
-func writeCountedKeys(w *resp.Buffer, numKeys int) {
+func writeCountedKeys(w *resp.Buffer, numKeys, step int) {
 	writeIndexSearch(w, numKeys)
 	w.String("find_keys")
 	w.Map(2)
@@ -152,7 +152,7 @@ func writeCountedKeys(w *resp.Buffer, numKeys int) {
 	w.String("firstkey")
 	w.Int(1)
 	w.String("keystep")
-	w.Int(1)
+	w.Int(int64(step))
 }
 
 // writeUnknownKeys completes a key specification for keys that only COMMAND GETKEYS can find.

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/kv/kvtest"
 	"tercet.dev/tercet/internal/testenv"
 )
 
@@ -25,7 +27,7 @@ func TestCommandTable(t *testing.T) {
 	}
 	steps := []step{append(step{"COMMAND", "INFO"}, names...)}
 	for _, line := range []string{"XADD k * f v", "XREADGROUP GROUP streams c STREAMS a b > >", "XDEL k 1", "DEL a b", "RENAME a b", "COPY a b", "SET a b", "SET a b EX 1 GET", "GETDEL a", "TYPE a",
-		"BLPOP a b 0", "BLMOVE a b LEFT LEFT 0", "BLMPOP 0 2 a b LEFT", "ZUNIONSTORE d 2 a b", "SORT a STORE d", "MSET a 1 b 2"} {
+		"BLPOP a b 0", "BLMOVE a b LEFT LEFT 0", "BLMPOP 0 2 a b LEFT", "ZUNIONSTORE d 2 a b", "SORT a STORE d", "MSET a 1 b 2", "BITOP AND d a b", "PFMERGE d a"} {
 		steps = append(steps, append(step{"COMMAND", "GETKEYSANDFLAGS"}, strings.Fields(line)...))
 	}
 	ours, theirs := dialPeer(t, addr, true).all(t, steps), dialPeer(t, redisServer(t), true).all(t, steps)
@@ -50,6 +52,28 @@ func TestCommandTable(t *testing.T) {
 
 // changedSinceRedis7 are the commands whose flags, tips or arity differ between Redis 7.0 and Valkey.
 var changedSinceRedis7 = strings.Fields("blmove blpop brpop brpoplpush bzpopmax bzpopmin msetnx sinterstore zrank zrevrank")
+
+// TestCommandTableOfValkey9 is TestCommandTable for the data commands that Redis 7.0 lacks.
+func TestCommandTableOfValkey9(t *testing.T) {
+	testenv.Integration(t)
+	_, addr := start(t, Options{})
+	info := step{"COMMAND", "INFO"}
+	for _, cmd := range kv.Commands() {
+		if cmd.Since >= "9" && cmd.Name != "hgetex" { // its key flags differ on purpose
+			info = append(info, cmd.Name)
+		}
+	}
+	steps := []step{info, strings.Fields("COMMAND GETKEYSANDFLAGS MSETEX 2 a 1 b 2 NX")}
+	ours, theirs := dialPeer(t, addr, true).all(t, steps), dialPeer(t, runRedis(t, kvtest.ServerPath(t, "valkey-server")), true).all(t, steps)
+	for i, name := range info[2:] {
+		if got, want := describe(ours[0].list[i]), describe(theirs[0].list[i]); got != want {
+			t.Errorf("%s\ntercet: %s\nvalkey: %s", name, got, want)
+		}
+	}
+	if got, want := ours[1].String(), theirs[1].String(); got != want {
+		t.Errorf("the keys of MSETEX\ntercet: %s\nvalkey: %s", got, want)
+	}
+}
 
 // TestCommandDocs: every command has a summary, and arguments in a form that clients can show.
 func TestCommandDocs(t *testing.T) {

@@ -81,7 +81,7 @@ func TestPassThrough(t *testing.T) {
 	spans := "-ERR the keys of this command are on two servers: those that match order* are in Tercet, others on the upstream; use one command for each server"
 	c.want("DEL k orders", spans)
 	only := " runs on the upstream only, and keys that match order* are in Tercet: use keys that match none of these"
-	c.want("SETBIT orders 1 1", "-ERR 'setbit'"+only)
+	c.want("GEOADD orders 1 1 m", "-ERR 'geoadd'"+only)
 	c.want("MSET a 1 orders 2", spans)
 	c.want("EVAL return(1) 1 orders", "-ERR 'eval'"+only)
 	c.want("EVAL return(1) 2 k orders", "-ERR 'eval'"+only)

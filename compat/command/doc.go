@@ -22,8 +22,9 @@ type Spec struct {
 	Flags string
 	// First, Last and Step say which arguments are keys; First 0 for none, or for keys found another way (see Keys).
 	First, Last, Step int
-	// NumKeys, if not 0, is the index of an argument that counts further keys, which follow it.
-	NumKeys int
+	// NumKeys, if not 0, is the index of an argument that counts further keys, which follow it. Each of those is followed by
+	// NumKeysSkip other arguments.
+	NumKeys, NumKeysSkip int
 	// KeyFlags says what is done to the keys, in Valkey's words; with a | each key has its own.
 	KeyFlags string
 	// Categories and Tips are separated by blanks.
@@ -94,7 +95,7 @@ func init() {
 			continue
 		}
 		specs = append(specs, Spec{Name: c.Name, Arity: c.Arity, Flags: c.Flags, First: c.First, Last: c.Last, Step: c.Step, NumKeys: c.NumKeys, KeyFlags: c.KeyFlags,
-			Categories: c.Categories, Tips: c.Tips, Since: c.Since, Group: c.Group, Summary: c.Summary, syntax: c.Syntax})
+			NumKeysSkip: c.NumKeysSkip, Categories: c.Categories, Tips: c.Tips, Since: c.Since, Group: c.Group, Summary: c.Summary, syntax: c.Syntax})
 	}
 	slices.SortFunc(specs, func(a, b Spec) int { return strings.Compare(a.Name, b.Name) })
 	for i := range specs {
@@ -109,7 +110,7 @@ func init() {
 			s.uses = append(s.uses, keyUse(flags))
 		}
 		if s.NumKeys != 0 || s.Name == "sort" {
-			s.movable = &kv.Command{Name: s.Name, First: s.First, Last: s.Last, Step: s.Step, NumKeys: s.NumKeys}
+			s.movable = &kv.Command{Name: s.Name, First: s.First, Last: s.Last, Step: s.Step, NumKeys: s.NumKeys, NumKeysSkip: s.NumKeysSkip}
 		}
 		if parent, _, ok := strings.Cut(s.Name, "|"); ok {
 			p := byName[parent]
