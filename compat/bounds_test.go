@@ -175,7 +175,7 @@ func TestHTTPIsLogged(t *testing.T) {
 	}
 }
 
-// TestLargeCommands: a command that does not fit one entry of the log says so, and the connection goes on.
+// TestLargeCommands: a stream command that does not fit one entry of the log says so, a key command is uploaded, and the connection goes on.
 func TestLargeCommands(t *testing.T) {
 	_, addr := start(t, Options{Backend: servertest.Nodes(t, 1)[0]})
 	c := dial(t, addr)
@@ -186,11 +186,11 @@ func TestLargeCommands(t *testing.T) {
 	for i := range 500_000 {
 		ack = append(ack, fmt.Sprint(1_700_000_000_000+i, "-", 1<<40))
 	}
-	for _, words := range [][]string{del, ack} {
-		if got := c.do(words...); !strings.HasPrefix(got, "-ERR the command is ") || !strings.HasSuffix(got, ": split it") {
-			t.Errorf("%s: %s", words[0], short(got))
-		}
+	if got := c.do(ack...); !strings.HasPrefix(got, "-ERR the command is ") || !strings.HasSuffix(got, ": split it") {
+		t.Errorf("XACK: %s", short(got))
 	}
+	c.wantLarge("SET", c.do("SET", del[300], "v"), "+OK")
+	c.wantLarge("DEL", c.do(del...), ":1")
 	c.want("PING", "+PONG")
 	c.want("DEL a b", ":0")
 }

@@ -1,18 +1,22 @@
 package compat
 
 import (
+	"context"
+
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/raft"
 )
 
-// A data command or a transaction that is too large for a log entry, such as a bulk enqueue, is uploaded in parts like a large stream
+// A key command, a script or a transaction that is too large for a log entry, such as a bulk enqueue, is uploaded in parts like a large stream
 // entry. A small command then applies it atomically, at its place in the pipeline.
 
 // inlineBytesMax is the size up to which a command is proposed as it is.
 const inlineBytesMax = limits.EntryBytesMax - 4<<10
 
-// submitBulk is submit for a data command that does not fit a log entry.
+// submitBulk is submit for a key command that does not fit a log entry.
 func (c *conn) submitBulk(op *operation) {
 	cmd, st, err := c.stageBulk(encode(op))
 	if err != nil {
@@ -25,8 +29,8 @@ func (c *conn) submitBulk(op *operation) {
 
 // stageBulk uploads an encoded command and returns the one that applies it. After an error nothing has happened.
 func (c *conn) stageBulk(cmd []byte) ([]byte, *staging, error) {
-	if len(cmd) > limits.BulkWriteBytesMax {
-		return nil, nil, errs.New(errs.MessageTooLarge, "the write is larger than %d MiB: split it", limits.BulkWriteBytesMax>>20)
+	if err := c.checkBulk(cmd); err != nil {
+		return nil, nil, err
 	}
 	var uploaded engine.Uploaded
 	st, err := c.stageWith(1, func(p *partWriter, _ int) error {
@@ -35,4 +39,36 @@ func (c *conn) stageBulk(cmd []byte) ([]byte, *staging, error) {
 		return err
 	})
 	return uploaded.AppendTo(nil), st, err
+}
+
+// checkBulk checks the size of a command that does not fit a log entry.
+func (c *conn) checkBulk(cmd []byte) error {
+	limit := limits.TransactionBytesMax
+	switch ok, err := c.hasLevel(feature.Level4); {
+	case err != nil:
+		return err
+	case ok:
+	case engine.Kind(cmd[0]) == engine.CmdCall || engine.Kind(cmd[0]) == engine.CmdExec:
+		limit = limits.BulkWriteBytesMax
+	default:
+		limit = limits.EntryBytesMax
+	}
+	if len(cmd) > limit || limit == limits.EntryBytesMax {
+		return errs.New(errs.MessageTooLarge, "the write is larger than %d MiB: split it", limit>>20)
+	}
+	return nil
+}
+
+// propose waits for the outcome of a write that names the staged uploads. Unlike a context's deadline, its timeout does not count the
+// time that it waits for scripts.
+func (c *conn) propose(cmd []byte, staged *staging) (raft.Reply, error) {
+	reply, err := c.s.backend.Propose(context.Background(), raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout})
+	staged.end(err != nil || reply.Code != errs.OK)
+	c.noteWrite(&reply, err)
+	return reply, err
+}
+
+// uploadable reports whether a command that can exceed a log entry is sent whole as an upload.
+func uploadable(cmd engine.Command) bool {
+	return cmd.Kind() == engine.CmdCall || cmd.Kind() == engine.CmdKeyDelete
 }

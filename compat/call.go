@@ -6,6 +6,7 @@ import (
 
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
 )
@@ -108,16 +109,26 @@ func wordCall(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 	case r.Stream != nil:
 		encoded = r.Stream.Value
 	}
-	v, err := kv.Decode(encoded)
-	if err != nil {
-		w.Error(errUnknownOutcome)
-		return
-	}
-	writeReply(w, &v)
+	writeReply(w, encoded)
 }
 
-// writeReply encodes a reply in the buffer's RESP version.
-func writeReply(w *resp.Buffer, v *kv.Value) {
+// writeReply converts an encoded kv.Value to the buffer's RESP version.
+func writeReply(w *resp.Buffer, encoded []byte) {
+	if len(encoded) > largeBytes {
+		w.B = slices.Grow(w.B, len(encoded)+len(encoded)/16)
+	}
+	r, before := codec.Reader{Rest: encoded}, len(w.B)
+	if writeValueFrom(w, &r, 0); r.Err() != nil {
+		w.B = w.B[:before]
+		w.Error(errUnknownOutcome)
+	}
+}
+
+func writeValueFrom(w *resp.Buffer, r *codec.Reader, depth int) {
+	v, items := kv.ReadHead(r)
+	if items > 0 && depth == kv.MaxDepth {
+		r.Fail()
+	}
 	switch v.Type {
 	case kv.TypeNull:
 		w.Null()
@@ -136,22 +147,22 @@ func writeReply(w *resp.Buffer, v *kv.Value) {
 	case kv.TypeDouble:
 		w.DoubleText(v.Bytes)
 	case kv.TypeArray:
-		w.Array(len(v.Items))
+		w.Array(items)
 	case kv.TypeMap:
-		w.Map(len(v.Items) / 2)
+		w.Map(items / 2)
 	case kv.TypeSet:
-		w.Set(len(v.Items))
+		w.Set(items)
 	case kv.TypePairs:
 		if w.V3 {
-			w.Array(len(v.Items) / 2)
+			w.Array(items / 2)
 		} else {
-			w.Array(len(v.Items))
+			w.Array(items)
 		}
 	}
-	for i := range v.Items {
+	for i := 0; i < items && !r.Failed; i++ {
 		if v.Type == kv.TypePairs && w.V3 && i%2 == 0 {
 			w.Array(2)
 		}
-		writeReply(w, &v.Items[i])
+		writeValueFrom(w, r, depth+1)
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"tercet.dev/tercet/compat/internal/proxy"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/limits"
 )
 
 // conn is one client. Two goroutines serve it: the reader takes commands and carries them out or submits them, the writer
@@ -94,9 +95,11 @@ type conn struct {
 	writing int
 	// behind is how much replies hold that are there before their turn; taken is what all of this took from the budget.
 	behind int
-	taken  int
-	queue  []*slot
-	head   int
+	taken  share
+	// large is how much of all this belongs to replies above largeBytes.
+	large int
+	queue []*slot
+	head  int
 	// pending counts the submitted commands without outcome, with their bytes.
 	pending, pendingBytes int
 	// upDue are the commands to which the upstream owes a reply over a connection that clients share, upWhole is how large a reply of its is that is
@@ -133,7 +136,8 @@ const outFree = 16 << 10
 func newConn(s *Server, nc net.Conn) *conn {
 	c := &conn{s: s, nc: nc, since: time.Now(), wake: make(chan struct{}, 1), done: make(chan struct{}), readEnd: make(chan struct{})}
 	c.changed.L = &c.mu
-	c.r = resp.NewReader(counted{nc, &s.counts}, s.memory.take)
+	var input share
+	c.r = resp.NewReader(counted{nc, &s.counts}, func(n int) bool { return input.resize(s, input.bytes+n, true) })
 	c.w.OnError, c.out.OnError = s.counts.errors.add, s.counts.errors.add
 	c.desc.lastAt.Store(c.since.UnixNano())
 	return c
@@ -219,7 +223,7 @@ func (c *conn) setUser(u *acl.User, authenticated bool) {
 
 func (c *conn) limits() {
 	if c.authenticated {
-		c.r.SetLimits(resp.Limits{})
+		c.r.SetLimits(resp.Limits{Args: limits.CommandArgumentsMax, Bulk: limits.TransactionBytesMax, Command: limits.TransactionBytesMax})
 	} else {
 		c.r.SetLimits(resp.BeforeAuthentication)
 	}

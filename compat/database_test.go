@@ -168,8 +168,8 @@ func TestPipelineOrderOfDataCommands(t *testing.T) {
 		c.wantReply("RPUSH", ":1")
 		c.wantReply("a bulk RPUSH", ":5")
 		c.wantLarge("LRANGE", c.reply(), "*5"+strings.Repeat("|$2097152|"+element, 5))
-		c.wantReply("LPOP", "-ERR the reply would be too large, so the command had no effect: ask for less at a time")
-		c.wantReply("DEL", ":1")
+		c.wantLarge("LPOP", c.reply(), "*5"+strings.Repeat("|$2097152|"+element, 5))
+		c.wantReply("DEL", ":0")
 	}
 }
 
@@ -201,8 +201,8 @@ func TestBulkWrites(t *testing.T) {
 	}
 	c.wantLarge("the last job", c.do("HGET", "job:499", "data"), bulk(job))
 	largest := strings.Repeat("x", kv.StringBytesMax)
-	c.wantLarge("the largest element", c.do("RPUSH", "k", largest), ":1")
+	c.wantLarge("a large element", c.do("RPUSH", "k", largest), ":1")
 	c.wantLarge("its pop", c.do("BRPOP", "k", "0"), "*2|$1|k|"+bulk(largest))
-	c.wantLarge("too large a write", c.do(append([]string{"RPUSH", "k"}, slices.Repeat([]string{largest}, 11)...)...), "-ERR the write is larger than 32 MiB: split it")
+	c.wantLarge("several of them", c.do(append([]string{"RPUSH", "k"}, slices.Repeat([]string{largest}, 3)...)...), ":3")
 	waitFor(t, "uploads to end", func() bool { return openUploads(nodes) == 0 })
 }

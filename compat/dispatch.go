@@ -161,7 +161,7 @@ func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation) {
 	case op.command != nil:
 		c.beforeRemoval(op.command)
 		c.writes.Add(1)
-		if op.call != nil && op.size > inlineBytesMax {
+		if op.size > inlineBytesMax && uploadable(op.command) {
 			c.submitBulk(op)
 			return
 		}

@@ -146,7 +146,7 @@ func infoMemory(c *conn, b *strings.Builder) {
 	line(b, "maxmemory_human", "0B")
 	line(b, "maxmemory_policy", "noeviction")
 	line(b, "mem_fragmentation_ratio", "1.00")
-	line(b, "mem_clients_normal", c.s.memory.used.Load())
+	line(b, "mem_clients_normal", c.s.bufferBytes())
 	line(b, "mem_allocator", "go")
 }
 

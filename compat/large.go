@@ -10,6 +10,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
@@ -291,12 +292,21 @@ const execRoom = limits.EntryBytesMax - limits.EntryBytesMax/8
 // stageExec sends entries of a transaction in parts: those that are too large by themselves, and then the largest until the
 // rest fits one entry of the log. It returns nil if all fits, or if the transaction can be uploaded as a whole (stageBulk).
 func (c *conn) stageExec(ops []operation) (*staging, error) {
-	size := 0
+	size, added := 0, 0
 	var adds []int
 	for i := range ops {
 		size += ops[i].size + 64
 		if _, ok := ops[i].command.(*engine.StreamAdd); ok {
-			adds = append(adds, i)
+			adds, added = append(adds, i), added+ops[i].size
+		}
+	}
+	if size > execRoom && (len(adds) == 0 || size-added > execRoom/2) {
+		level := uint32(kv.FirstLevel)
+		if len(adds) > 0 {
+			level = feature.Level4
+		}
+		if bulk, err := c.hasLevel(level); bulk || err != nil {
+			return nil, err
 		}
 	}
 	slices.SortStableFunc(adds, func(a, b int) int { return ops[b].size - ops[a].size })
@@ -307,11 +317,6 @@ func (c *conn) stageExec(ops []operation) (*staging, error) {
 		}
 		size -= ops[i].size
 		large = append(large, ops[i].command.(*engine.StreamAdd))
-	}
-	if size > execRoom && len(adds) == 0 {
-		if bulk, err := c.hasLevel(kv.FirstLevel); bulk || err != nil {
-			return nil, err
-		}
 	}
 	if size > execRoom {
 		return nil, errs.New(errs.MessageTooLarge, "it has more than %d bytes, not counting its large entries", execRoom)

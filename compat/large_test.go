@@ -192,8 +192,8 @@ func TestLargeTransaction(t *testing.T) {
 	for range limits.EntryBytesMax>>20 + 1 {
 		c.wantLarge("queue", c.do("SET", "str", medium), "+QUEUED")
 	}
-	c.want("XADD k * f v", "+QUEUED")
-	c.want("EXEC", fmt.Sprintf("-EXECABORT Transaction discarded because of: it has more than %d bytes, not counting its large entries", execRoom))
+	c.want("XADD other 1-1 f v", "+QUEUED")
+	c.want("EXEC", "*6"+strings.Repeat("|+OK", 5)+"|$3|1-1")
 	queue()
 	c.want("DISCARD", "+OK")
 	queue()

@@ -48,7 +48,7 @@ func (c *conn) pop(op *operation) {
 		c.w.Error(errorText(err))
 		return
 	} else if !v.IsNull() {
-		writeReply(&c.w, &v)
+		writeReply(&c.w, v.AppendTo(nil))
 		return
 	}
 	_, timeout := op.call.Wait(call.Args)

@@ -26,7 +26,7 @@ func (c *conn) read(q *engine.Query) (engine.Answer, error) {
 	if (!stale || c.answering) && !c.settle() {
 		return engine.Answer{}, net.ErrClosed
 	}
-	if stale {
+	if c.awaitLarge(); stale {
 		return c.wholeAnswer(q, c.s.backend.StaleQuery)
 	}
 	return c.wholeAnswer(q, c.ask)

@@ -59,6 +59,7 @@ func (c *conn) emit() {
 	c.delayed.due = true
 	c.mu.Lock()
 	if len(c.queue) == c.head {
+		c.noteLargeLocked(len(c.w.B))
 		if len(c.out.B) == 0 && len(c.w.B) > outFree {
 			c.out.B, c.w.B = c.w.B, c.out.B // large replies are not copied once more
 		} else {
@@ -115,7 +116,9 @@ func (c *conn) drainLocked() {
 		moved = true
 		switch {
 		case s.silent:
-		case s.word == nil:
+		case len(s.raw) > largeBytes && len(c.out.B) == 0:
+			c.out.B = s.raw
+		case s.word == nil || s.raw != nil:
 			c.out.B = append(c.out.B, s.raw...)
 		default:
 			c.out.V3 = s.v3
@@ -157,7 +160,7 @@ func (c *conn) accountLocked() {
 		return
 	}
 	held := len(c.out.B) + c.writing + c.behind
-	if held > c.s.limits.OutputBytes+c.upWhole {
+	if c.large = min(c.large, held); held > c.s.limits.OutputBytes+c.upWhole+c.large {
 		c.out.B = nil
 		c.killLocked("output")
 		return
@@ -166,13 +169,27 @@ func (c *conn) accountLocked() {
 	if held > outFree {
 		want = (held + outFree - 1) / outFree * outFree
 	}
-	if want != c.taken {
-		if !c.s.memory.take(want - c.taken) {
-			c.out.B = nil
-			c.killLocked("memory")
-			return
-		}
-		c.taken = want
+	if want != c.taken.bytes && !c.taken.resize(c.s, want, c.large > 0) {
+		c.out.B = nil
+		c.killLocked("memory")
+	}
+}
+
+// noteLargeLocked is told the size of each reply before it is counted.
+func (c *conn) noteLargeLocked(reply int) {
+	if reply > largeBytes {
+		c.large += reply
+	}
+}
+
+// awaitLarge waits until the client has taken its large replies, so that it makes the node hold one at a time. The write timeout bounds
+// the wait.
+func (c *conn) awaitLarge() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for !c.dead && c.large > largeBytes && len(c.out.B)+c.writing > largeBytes {
+		c.flush()
+		c.waitLocked()
 	}
 }
 
@@ -183,6 +200,7 @@ const slotBytes = 128
 func (s *slot) keepLocked(n int) {
 	s.behind = n + slotBytes
 	s.c.behind += s.behind
+	s.c.noteLargeLocked(len(s.raw))
 	s.c.accountLocked()
 }
 
@@ -202,11 +220,18 @@ func (s *slot) finish(r raft.Reply, err error) {
 func (s *slot) done(r raft.Reply, err error) {
 	c := s.c
 	c.noteWrite(&r, err)
-	c.mu.Lock()
 	held := 0
 	if s.held == 0 { // else its entries have a budget of their own
 		held = contentBytes(r.Stream)
 	}
+	var raw []byte
+	if held > 2*largeBytes { // it was wrapped, so this is not the apply goroutine, which may wait for the connection's lock
+		w := resp.Buffer{V3: s.v3, OnError: c.s.counts.errors.add}
+		wordOutcome(&w, s.word, &r.Result, err)
+		raw, held, r = w.B, len(w.B), raft.Reply{}
+	}
+	c.mu.Lock()
+	s.raw = raw
 	s.reply, s.err, s.ready = r, err, true
 	s.keepLocked(held)
 	if c.dead {

@@ -63,8 +63,14 @@ func findInScript(args [][]byte) (*command.Spec, string) {
 }
 
 func (r *scriptRunner) callFromScript(args [][]byte) (kv.Value, error) {
-	return r.call(args, r.vm.RESP() == 3)
+	before := r.spec.Work()
+	reply, err := r.call(args, r.vm.RESP() == 3)
+	r.vm.Spend((r.spec.Work() - before) / workPerInstruction)
+	return reply, err
 }
+
+// workPerInstruction converts the work of large commands to that of Lua, so that an endless loop of them ends too.
+const workPerInstruction = 4
 
 // allowed implements redis.acl_check_cmd.
 func (r *scriptRunner) allowed(args [][]byte) (bool, error) {
@@ -112,8 +118,8 @@ func (r *scriptRunner) note(kind noteKind, args ...[]byte) error {
 	for _, arg := range args {
 		r.noted += len(arg) + 4
 	}
-	if r.noted > limits.ScriptEffectsBytesMax {
-		return errScriptTooLarge
+	if err := r.checkReply(r.noted); err != nil {
+		return err
 	}
 	r.notes = append(r.notes, scriptNote{kind, args})
 	return nil

@@ -73,10 +73,7 @@ func (c *conn) runScripts() {
 	q.units, q.encoded = nil, nil
 	for withSources := false; len(units) > 0; {
 		request, n := c.scriptRequest(units, encoded, withSources)
-		ctx, cancel := c.requestContext()
-		reply, err := c.s.backend.Propose(ctx, raft.Proposal{Command: request})
-		cancel()
-		c.noteWrite(&reply, err)
+		reply, err := c.proposeScripts(request)
 		if err == nil && reply.Code != errs.OK {
 			err = errs.Of(reply.Code)
 		}
@@ -98,6 +95,18 @@ func (c *conn) runScripts() {
 		}
 		c.flush()
 	}
+}
+
+// proposeScripts sends a request to the leader, as an upload if it is large.
+func (c *conn) proposeScripts(request []byte) (raft.Reply, error) {
+	if c.awaitLarge(); len(request) <= inlineBytesMax {
+		return c.propose(request, nil)
+	}
+	uploaded, staged, err := c.stageBulk(request)
+	if err != nil {
+		return raft.Reply{}, err
+	}
+	return c.propose(uploaded, staged)
 }
 
 // scriptRequest encodes a request for the first n units.

@@ -83,7 +83,22 @@ func (r *scriptRunner) kill() bool {
 	return true
 }
 
-var errScriptTooLarge = fmt.Errorf("ERR script exceeded its limit of %d KiB of writes, key names and reply", limits.ScriptEffectsBytesMax>>10)
+// errScriptTooLarge is the limit of feature level 3, where a script's effects are one command.
+var errScriptTooLarge = fmt.Errorf("ERR script exceeded its limit of %d KiB of writes, key names and reply: upgrade all nodes, then run tercet cluster finalize",
+	limits.ScriptEffectsBytesMax>>10)
+
+var errReplyTooLarge = fmt.Errorf("ERR script exceeded its limit of %d MiB of reply and published messages", limits.TransactionBytesMax>>20)
+
+// checkReply returns the error for a response of that size, or nil.
+func (r *scriptRunner) checkReply(size int) error {
+	switch room := r.spec.ReplyRoom(); {
+	case size <= room:
+		return nil
+	case room < limits.TransactionBytesMax:
+		return errScriptTooLarge
+	}
+	return errReplyTooLarge
+}
 
 // run runs the units of a request in order. It may stop after any of them; the connection then sends the rest again.
 func (r *scriptRunner) run(spec *engine.Speculation, request []byte) []byte {
@@ -116,12 +131,12 @@ func (r *scriptRunner) run(spec *engine.Speculation, request []byte) []byte {
 		spec.Begin()
 		before := len(response)
 		o, err := r.runUnit(&u, scripts)
-		if response = o.appendTo(response); err == nil && spec.Size()+len(response) > limits.ScriptEffectsBytesMax {
-			err = errScriptTooLarge
+		if response = o.appendTo(response); err == nil {
+			err = r.checkReply(len(response))
 		}
 		if err != nil {
 			spec.Rollback()
-			if response = response[:before]; first || !errors.Is(err, errScriptTooLarge) { // else it may fit into a request of its own
+			if response = response[:before]; first || !errors.Is(err, errScriptTooLarge) && !errors.Is(err, errReplyTooLarge) { // else it may fit into a request of its own
 				o = abortedUnit(err.Error())
 				response = o.appendTo(response)
 			}
@@ -170,7 +185,7 @@ func (r *scriptRunner) runUnit(u *scriptUnit, scripts []*cachedScript) (o unitOu
 	if unchanged, err := r.spec.Unchanged(u.watches); err != nil || !unchanged {
 		return unitOutcome{state: unitWatchFailed}, abortError(err)
 	}
-	began := time.Now()
+	r.request.Spent = 0
 	for i := range u.steps {
 		step := &u.steps[i]
 		r.c.db, r.readOnly = step.db, step.readOnly
@@ -185,11 +200,9 @@ func (r *scriptRunner) runUnit(u *scriptUnit, scripts []*cachedScript) (o unitOu
 		}
 		size := reply.MaxSize()
 		o.replies = append(o.replies, reply.AppendTo(make([]byte, 0, size)))
-		if r.noted += len(o.replies[i]); r.noted > limits.ScriptEffectsBytesMax {
-			return unitOutcome{}, errScriptTooLarge
-		}
-		if i+1 < len(u.steps) && time.Since(began) > limits.ScriptTimeMax {
-			return unitOutcome{}, fmt.Errorf("ERR the transaction's scripts exceeded their limit of %s", limits.ScriptTimeMax)
+		r.noted += len(o.replies[i])
+		if err := r.checkReply(r.noted); err != nil {
+			return unitOutcome{}, err
 		}
 	}
 	o.notes = r.notes
@@ -208,7 +221,7 @@ func (r *scriptRunner) runScript(step *scriptStep, s *script.Script) (kv.Value, 
 	r.started.Store(&now)
 	reply, err := r.vm.Run(s, &r.request)
 	r.started.Store(nil)
-	r.request.Keys, r.request.Args = nil, nil
+	r.request.Keys, r.request.Args, r.request.Spent = nil, nil, r.vm.Spent() // the scripts of a transaction share the limit
 	return reply, err
 }
 
@@ -217,8 +230,10 @@ func abortError(err error) error {
 	switch {
 	case err == nil:
 		return nil
-	case errs.CodeOf(err) == errs.MessageTooLarge:
+	case errs.CodeOf(err) == errs.MessageTooLarge && errs.From(err).Message == "":
 		return errScriptTooLarge
+	case errs.CodeOf(err) == errs.MessageTooLarge:
+		return errors.New("ERR " + errs.From(err).Message)
 	}
 	return fmt.Errorf("ERR the script was aborted: %w", err)
 }

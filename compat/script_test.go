@@ -41,6 +41,9 @@ func (c *client) checkInScripts(lines [][2]string) {
 	}
 }
 
+// tooManyEntries is a script without blanks that exceeds limits.TransactionStreamBytesMax.
+const tooManyEntries = "table.foreachi({string.byte(string.rep('.',40),1,-1)},function()redis.call('xadd','many','*','f',string.rep('v',2^17))end)"
+
 func TestScriptCommands(t *testing.T) {
 	t.Parallel()
 	s, addr := nodeServer(t)
@@ -84,8 +87,7 @@ func TestScriptCommands(t *testing.T) {
 
 	t.Log("an error keeps the earlier writes, and a limit discards them")
 	c.wantScript("redis.call('incr','n') redis.call('lpush','n','v')", "-WRONGTYPE…")
-	c.wantScript("redis.call('incr','n') local v=string.rep('v',2^20) for i=1,5 do redis.call('set','big'..i,v) end", "-ERR script exceeded its limit of…")
-	c.wantScript("redis.call('incr','n') return string.rep('v',5*2^20)", "-ERR script exceeded its limit of…")
+	c.wantScript("redis.call('incr','n') redis.call('set','big1',1) "+tooManyEntries, "-ERR the script or transaction exceeded its limit of 3 MiB of stream commands…")
 	c.want("MGET n big1", "*2|$1|2|$-1")
 
 	t.Log("a script that writes nothing is not in the log")
@@ -227,7 +229,7 @@ func TestScriptsInPipelinesAndTransactions(t *testing.T) {
 		"SET n 5", run, "XADD s 1-1 f v", "EVALSHA "+strings.Repeat("0", 40)+" 0", "PING", "GET n")
 	exec("*3|+OK|:1|+OK", "SELECT 1", run, "SELECT 0")
 	exec("-EXECABORT Transaction discarded because of: 'xack' cannot be in a transaction with a script", run, "XACK s g 1-1")
-	exec("-EXECABORT Transaction discarded because of: script exceeded its limit…", run, "EVAL return(string.rep('v',5*2^20)) 0")
+	exec("-EXECABORT Transaction discarded because of: the script or transaction exceeded its limit…", run, "EVAL "+tooManyEntries+" 0")
 	c.want("WATCH n", "+OK")
 	exec("*1|:7", run)
 	c.want("WATCH n", "+OK")

@@ -70,6 +70,9 @@ type Limits struct {
 	// MemoryBytes bounds input and output of all clients together (default 256 MiB). Entries that are put together from parts
 	// take half as much besides.
 	MemoryBytes int64
+	// LargeBytes bounds the commands, transactions and replies above 4 MiB of all clients together (default 1 GiB). They count
+	// against neither MemoryBytes nor OutputBytes.
+	LargeBytes int64
 	// WriteTimeout is how long a client may take nothing of what was sent (default 60 s).
 	WriteTimeout time.Duration
 	// CommandTimeout is the longest pause within a command (default 60 s), LoginTimeout how long a client that has to
@@ -79,12 +82,13 @@ type Limits struct {
 	// keep connections for hours. Clients that are gone are found by keep-alive probes within two minutes.
 	IdleTimeout time.Duration
 	// RequestTimeout is how long a command may be held, through an election for instance, before it fails (default
-	// 4.5 s: clients give up after 5 s, and some repeat then what may have happened).
+	// 4.5 s: clients give up after 5 s, and some repeat then what may have happened). Time spent
+	// waiting for the leader's scripts and large transactions does not count.
 	RequestTimeout time.Duration
 	// UpstreamSilence is how long the upstream may send nothing over a connection that clients share, and owe a reply all the while (default
 	// 5 s). Its machine is taken for lost then, and the name dialled anew.
 	UpstreamSilence time.Duration
-	// TransactionBytes bounds what MULTI queues (default 64 MiB), Watches the keys of WATCH (default 4096).
+	// TransactionBytes bounds what MULTI queues (default 512 MiB), Watches the keys of WATCH (default 4096).
 	TransactionBytes, Watches int
 	// PipelineCommands and PipelineBytes bound the writes of one connection whose outcome is awaited (defaults 4096 and 8 MiB).
 	PipelineCommands, PipelineBytes int
@@ -109,12 +113,15 @@ func (l *Limits) setDefaults() {
 	if l.MemoryBytes <= 0 {
 		l.MemoryBytes = 256 << 20
 	}
+	if l.LargeBytes <= 0 {
+		l.LargeBytes = 1 << 30
+	}
 	defTime(&l.WriteTimeout, time.Minute)
 	defTime(&l.CommandTimeout, time.Minute)
 	defTime(&l.LoginTimeout, 30*time.Second)
 	defTime(&l.RequestTimeout, 4500*time.Millisecond)
 	defTime(&l.UpstreamSilence, 5*time.Second)
-	def(&l.TransactionBytes, 64<<20)
+	def(&l.TransactionBytes, 512<<20)
 	def(&l.Watches, 4096)
 	def(&l.PipelineCommands, 4096)
 	def(&l.PipelineBytes, 8<<20)
@@ -142,7 +149,8 @@ type Server struct {
 	warnOnce   sync.Once // the first client that protected mode turns away
 	aclLog     aclLog
 	audits     audits
-	memory     memory
+	// large is the budget for Limits.LargeBytes.
+	memory, large memory
 	// staged holds a place for each large entry on its way in, wholes a byte for each of those that are put together.
 	staged, wholes *semaphore.Weighted
 	wholesMax      int64
@@ -173,21 +181,6 @@ type Server struct {
 	closed    bool
 }
 
-// memory is the budget of all connections' buffers.
-type memory struct {
-	max  int64
-	used atomic.Int64
-}
-
-// take takes n bytes, or gives them back if n is negative.
-func (m *memory) take(n int) bool {
-	if m.used.Add(int64(n)) > m.max && n > 0 {
-		m.used.Add(int64(-n))
-		return false
-	}
-	return true
-}
-
 // New makes a Server. It starts no goroutine before Serve.
 func New(o Options) (*Server, error) {
 	if o.Backend == nil {
@@ -205,7 +198,7 @@ func New(o Options) (*Server, error) {
 	}
 	s := &Server{
 		backend: o.Backend, opts: o, log: o.Logger, limits: o.Limits, users: acl.NewStore(),
-		memory: memory{max: o.Limits.MemoryBytes}, started: time.Now(),
+		memory: memory{max: o.Limits.MemoryBytes}, large: memory{max: o.Limits.LargeBytes}, started: time.Now(),
 		draining: make(chan struct{}), closing: make(chan struct{}), listeners: map[net.Listener]struct{}{},
 		runID: randomHex(20), zone: o.Backend.Status().Zone,
 	}

@@ -5,9 +5,16 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/limits"
 )
 
 func buildSet(c *conn, a [][]byte) (operation, bool) {
+	if len(a[2]) > limits.ValueBytesMax { // the row knows the limit of the feature level
+		if text := c.needLevel("set", kv.FirstLevel); text != "" {
+			return c.fail(text)
+		}
+		return c.rowOperation("set", a, 1), true
+	}
 	cmd := &engine.StringSet{Key: string(a[1]), Value: a[2]}
 	var expire []byte
 	var absolute, seconds bool

@@ -9,7 +9,6 @@ import (
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/raft"
 )
 
 // transaction is what MULTI collects.
@@ -19,7 +18,7 @@ type transaction struct {
 	commands []queued
 	bytes    int
 	// taken is what of the bytes was taken from the budget.
-	taken int
+	taken share
 	// dirty is set when a command was refused while it was queued: EXEC fails.
 	dirty bool
 }
@@ -48,12 +47,9 @@ func (c *conn) queueCommand(spec *command.Spec, args [][]byte) {
 		c.reject(spec, "ERR the transaction is larger than "+itoa(int64(c.s.limits.TransactionBytes))+" bytes")
 		return
 	}
-	if t.bytes += size; t.bytes > t.taken+outFree {
-		if !c.s.memory.take(t.bytes - t.taken) {
-			c.reject(spec, refusalText(errs.MemoryLimit))
-			return
-		}
-		t.taken = t.bytes
+	if t.bytes += size; t.bytes > t.taken.bytes+outFree && !t.taken.resize(c.s, t.bytes, true) {
+		c.reject(spec, refusalText(errs.MemoryLimit))
+		return
 	}
 	t.commands = append(t.commands, queued{spec, cloneArgs(args)})
 	c.desc.set(func(d *description) { d.multi = len(t.commands) })
@@ -85,8 +81,8 @@ func cmdMulti(c *conn, _ [][]byte) {
 // dropQueued forgets the commands of the open transaction.
 func (c *conn) dropQueued() {
 	if t := c.multi; t != nil {
-		c.s.memory.take(-t.taken)
-		t.commands, t.taken = nil, 0
+		t.taken.release()
+		t.commands = nil
 	}
 }
 
@@ -133,7 +129,7 @@ func cmdExec(c *conn, _ [][]byte) {
 	}
 	watches, refused := c.watches, c.refusals()
 	c.endTransaction()
-	defer func() { c.s.memory.take(-t.taken) }()
+	defer t.taken.release()
 	if t.dirty {
 		c.w.Error("EXECABORT Transaction discarded because of previous errors.")
 		return
@@ -242,11 +238,7 @@ func cmdExec(c *conn, _ [][]byte) {
 		staged.end(true)
 		return
 	}
-	ctx, cancel := c.requestContext()
-	defer cancel()
-	reply, err := c.s.backend.Propose(ctx, raft.Proposal{Command: cmd})
-	staged.end(err != nil || reply.Code != errs.OK)
-	c.noteWrite(&reply, err)
+	reply, err := c.propose(cmd, staged)
 	c.wordGiven(word, &reply.Result, err)
 }
 

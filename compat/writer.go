@@ -14,8 +14,7 @@ func (c *conn) write() {
 		c.kill("")
 		c.s.clients.remove(c)
 		c.mu.Lock()
-		c.s.memory.take(-c.taken)
-		c.taken = 0
+		c.taken.release()
 		for _, s := range c.queue[c.head:] {
 			c.s.wholes.Release(s.held)
 			s.held = 0

@@ -19,6 +19,9 @@ const fewBytes = 7 << 20
 
 // Query answers a read from the applied state; messages come loaded. It may be called from any goroutine.
 func (e *Engine) Query(q Query) (Answer, error) {
+	if keyQuery(q.Kind) && e.Level() >= levelThree {
+		return e.queryKeys(&q)
+	}
 	e.dbMu.RLock()
 	defer e.dbMu.RUnlock()
 	if err := e.Err(); err != nil { // under dbMu, so that Close cannot come between this and the read

@@ -53,13 +53,13 @@ func init() {
 		CmdStreamClaim:     decoded((*Engine).applyStreamClaim),
 		CmdStreamAutoClaim: decoded((*Engine).applyStreamAutoClaim),
 		CmdStreamNack:      decoded((*Engine).applyStreamNack),
-		CmdKeyDelete:       byLevel(infallible((*Engine).applyKeyDelete), (*Engine).deleteKeys),
-		CmdKeyRename:       byLevel(infallible((*Engine).applyKeyRename), (*Engine).renameKey),
-		CmdKeyCopy:         byLevel((*Engine).applyKeyCopy, (*Engine).copyKey),
-		CmdKeyExpire:       byLevel(infallible((*Engine).applyKeyExpire), (*Engine).expireKey),
-		CmdStringSet:       byLevel(infallible((*Engine).applyStringSet), (*Engine).setString),
-		CmdStringGetDel:    byLevel(infallible((*Engine).applyStringGetDel), (*Engine).getDelString),
-		CmdFlush:           byLevel(infallible((*Engine).applyFlush), (*Engine).flushKeys),
+		CmdKeyDelete:       byLevel(infallible((*Engine).applyKeyDelete)),
+		CmdKeyRename:       byLevel(infallible((*Engine).applyKeyRename)),
+		CmdKeyCopy:         byLevel((*Engine).applyKeyCopy),
+		CmdKeyExpire:       byLevel(infallible((*Engine).applyKeyExpire)),
+		CmdStringSet:       byLevel(infallible((*Engine).applyStringSet)),
+		CmdStringGetDel:    byLevel(infallible((*Engine).applyStringGetDel)),
+		CmdFlush:           byLevel(infallible((*Engine).applyFlush)),
 		CmdExec:            func(e *Engine, r reader, end uint32, res *Result) error { return e.applyExec(&r, end, res) },
 
 		CmdUploaded:     decoded((*Engine).applyUploaded),
@@ -68,6 +68,7 @@ func init() {
 
 		CmdScript:        refuseScript,
 		CmdScriptEffects: (*Engine).applyScriptEffects,
+		CmdTransaction:   applyTransaction,
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -20,7 +21,7 @@ func (e *Engine) Apply(index, term uint64, entry []byte, results []Result, fx *E
 	if fx != nil {
 		fx.reset()
 	}
-	if e.buffered.Load() >= e.o.bufferBytes {
+	if e.overfull.Load() {
 		if _, err := e.Checkpoint(); err != nil {
 			return results, err
 		}
@@ -68,7 +69,9 @@ func (e *Engine) apply(index, term uint64, entry []byte, results []Result, fx *E
 		e.endUploads(func(u *upload) bool { return u.deadline <= e.stamp.Cluster })
 	}
 	e.expireKeys()
-	e.sweepKeys()
+	if e.level < feature.Level4 {
+		e.sweepKeys()
+	}
 	if err := e.mature(); err != nil {
 		return results, err
 	}
@@ -111,13 +114,16 @@ func (e *Engine) apply(index, term uint64, entry []byte, results []Result, fx *E
 		}
 		at := uint32(len(entry) - len(r.Rest) - len(it.command))
 		e.intake = it.intake
-		if err := e.command(it.command, at, res); err != nil {
+		if err := e.clientCommand(it.command, at, res); err != nil {
 			return results, err
 		}
 		if it.intake != 0 && !res.Parked {
 			in.record(it.number, res)
 		}
 		e.pager.trim()
+	}
+	if e.level >= feature.Level4 && !e.fenced { // last, so that a commit finds the rows that the leader has checked
+		e.sweepKeys()
 	}
 	if err := e.dropDone(); err != nil {
 		return results, err
@@ -140,7 +146,7 @@ func (e *Engine) apply(index, term uint64, entry []byte, results []Result, fx *E
 	}
 	e.pager.trim()
 	e.logBytes.Add(int64(len(entry)))
-	e.buffered.Store(e.rows.Bytes())
+	e.keyspaceState.measure()
 	return results, nil
 }
 
@@ -361,7 +367,7 @@ func (e *Engine) topicNamed(name []byte) (*topic, errs.Code) {
 	if len(e.topics) >= limits.TopicsMax {
 		return nil, errs.TooManyTopics
 	}
-	if !e.mirroring && e.holdsValue(string(name), e.stamp.Cluster) {
+	if e.holdsValue(string(name), e.stamp.Cluster) {
 		return nil, errs.WrongType
 	}
 	e.incarnations++

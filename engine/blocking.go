@@ -117,14 +117,15 @@ func (e *Engine) Poppable(key PopKey, now int64) (int, error) {
 		length = "zcard"
 	}
 	db, name := kv.Split(key.Name)
-	a, err := e.Query(Query{Kind: QueryCall, DB: uint8(db), Now: now, Stream: &StreamQuery{Keys: []string{length, name}}})
+	var out StreamAnswer // not through Query, which may wait for a transaction
+	_, err := e.readSmall(&Query{Kind: QueryCall, DB: uint8(db), Now: now, Stream: &StreamQuery{Keys: []string{length, name}}}, &out)
 	if errs.CodeOf(err) == errs.WrongType {
 		return -1, nil
 	}
 	if err != nil {
 		return 0, err
 	}
-	reply, err := kv.Decode(a.Stream.Value)
+	reply, err := kv.Decode(out.Value)
 	if reply.Type == kv.TypeError {
 		return -1, err
 	}

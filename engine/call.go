@@ -3,7 +3,6 @@ package engine
 import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
-	"tercet.dev/tercet/internal/limits"
 )
 
 // CmdCall is the one kind for all writes of the command table in internal/kv.
@@ -64,12 +63,12 @@ func callStores(body []byte) bool {
 
 // callable returns the row that args name. An unknown name is refused like one of a higher level, so that releases with different
 // tables agree on the result.
-func (e *Engine) callable(args [][]byte, write bool) (*kv.Command, error) {
+func callable(level uint32, args [][]byte, write bool) (*kv.Command, error) {
 	if len(args) == 0 {
 		return nil, errs.Of(errs.BadRequest)
 	}
 	switch cmd := kv.Lookup(args[0]); {
-	case cmd == nil || cmd.MinLevel() > e.level:
+	case cmd == nil || cmd.MinLevel() > level:
 		return nil, errs.Of(errs.Unsupported)
 	case !cmd.Accepts(len(args)) || write != cmd.Writes():
 		return nil, errs.Of(errs.BadRequest)
@@ -79,21 +78,25 @@ func (e *Engine) callable(args [][]byte, write bool) (*kv.Command, error) {
 }
 
 func (e *Engine) applyCall(c *Call, res *Result) error {
-	cmd, err := e.callable(c.Args, true)
+	return refuseWith(res, e.keyWriter().call(c, res))
+}
+
+func (k keyAccess) call(c *Call, res *Result) error {
+	cmd, err := callable(k.Level, c.Args, true)
 	if err == nil && (cmd.Stores() || cmd.Name == "move") { // MOVE copies a large key
-		err = e.admit()
+		err = k.admit()
 	}
 	if err != nil {
-		return refuseWith(res, err)
+		return err
 	}
-	k := e.keyspaceAt(int(c.DB), e.stamp.Cluster)
-	room, _ := e.answerRoom()
+	k.DB = int(c.DB)
+	room := k.room()
 	if room.given {
 		k.Room = int(max(room.left, smallReply))
 	}
 	reply, err := k.Run(cmd, c.Args)
 	if err != nil {
-		return refuseWith(res, err)
+		return err
 	}
 	res.Stream = &StreamResult{Value: encodeReply(&reply)}
 	if n := len(res.Stream.Value); n > smallReply {
@@ -102,30 +105,29 @@ func (e *Engine) applyCall(c *Call, res *Result) error {
 	return nil
 }
 
-// replyBytes bounds a reply. It holds the longest string.
+// replyBytes bounds a reply that is made under the engine's lock. It holds the longest string of feature level 3.
 const replyBytes = kv.StringBytesMax + 64<<10
 
 // smallReply is the size up to which a reply takes nothing from the room of its transaction.
 const smallReply = 32
 
-func (e *Engine) answerCall(db int, words []string, now int64, out *StreamAnswer) error {
+func (k keyAccess) answerCall(words []string, out *StreamAnswer) error {
 	args := make([][]byte, len(words))
 	for i, word := range words {
 		args[i] = []byte(word)
 	}
-	cmd, err := e.callable(args, false)
+	cmd, err := callable(k.Level, args, false)
 	if err != nil {
 		return err
-	}
-	k := e.keyspaceAt(db, now)
-	if !e.applying { // outside a transaction the reply is neither replicated nor limited to a frame
-		k.Room = limits.ReadReplyBytesMax
 	}
 	reply, err := k.Run(cmd, args)
 	if err != nil && errs.CodeOf(err) != errs.ReplyTooLarge {
 		return err
 	}
 	if err != nil || reply.MaxSize() > k.Room {
+		if k.Budget != nil {
+			k.Budget.Exceeded = true
+		}
 		return errs.New(errs.ReplyTooLarge, "the reply would be larger than %d MiB: read less at a time", k.Room>>20)
 	}
 	out.Value = encodeReply(&reply)

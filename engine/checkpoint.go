@@ -144,6 +144,15 @@ func (e *Engine) checkpoint() (Meta, error) {
 
 // flush waits until everything committed so far is on disk, or the store says that it cannot be.
 func (e *Engine) flush() error {
+	// A batch that exceeds the memtables starts a flush of its own. Until that ends, AsyncFlush would wait with Pebble's commit lock held,
+	// and Apply behind it.
+	for e.db.Metrics().MemTable.Size >= uint64(memTablesMax*e.o.MemTableBytes) {
+		select {
+		case <-e.flushed:
+		case <-e.failure:
+			return e.Err()
+		}
+	}
 	done, err := e.db.AsyncFlush()
 	if err != nil {
 		return fmt.Errorf("engine: flushing: %w", err)

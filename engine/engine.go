@@ -168,6 +168,7 @@ type Engine struct {
 	expired        uint64            // keys whose time came while this engine applied
 	failed         atomic.Pointer[failure]
 	failure        chan struct{} // closed with failed
+	flushed        chan struct{} // signalled when Pebble has flushed
 
 	// The negative controls of the crash tests break rule 16(a) with the one, (b) and (c) with the other.
 	seeLaterRows bool

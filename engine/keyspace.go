@@ -2,11 +2,13 @@ package engine
 
 import (
 	"encoding/binary"
+	"sync"
 	"sync/atomic"
 
 	"github.com/cespare/xxhash/v2"
 
 	"tercet.dev/tercet/engine/internal/rowbuf"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -25,6 +27,15 @@ type keyspaceState struct {
 	mirroring bool
 	// buffered is the size of the write buffer after the last entry, for callers without Engine.mu.
 	buffered atomic.Int64
+	// overfull is set when Apply has to wait for a checkpoint.
+	overfull atomic.Bool
+	// largeRead is held by the read that has a snapshot of the rows. It is taken before Engine.dbMu.
+	largeRead sync.Mutex
+	// halt and staged are replicated, from feature level 4 on.
+	halt   halt
+	staged stagedRows
+	// busyMarks is what Engine.BusyMarks returns.
+	busyMarks atomic.Uint64
 	// queries varies the choices of random reads, which are not replicated.
 	queries atomic.Uint64
 }
@@ -36,7 +47,15 @@ func (s *keyspaceState) reset() {
 	e := s.owner
 	s.rows = rowbuf.New(e.db, e.keys.key(rowKeyspace), int(e.o.CacheBytes/8))
 	s.frozen, s.sweeper, s.onChange = nil, kv.Sweeper{}, e.keyChanged
-	s.buffered.Store(0)
+	s.halt, s.staged = halt{}, stagedRows{}
+	s.measure()
+}
+
+// measure publishes the size of the write buffer. A spliced delta may exceed bufferBytes, so only a second one makes Apply wait.
+func (s *keyspaceState) measure() {
+	deltas, since := s.rows.Spliced()
+	s.buffered.Store(s.rows.Bytes())
+	s.overfull.Store(deltas > 1 || since >= s.owner.o.bufferBytes)
 }
 
 func (s *keyspaceState) load(scan scanFunc) error {
@@ -45,8 +64,14 @@ func (s *keyspaceState) load(scan scanFunc) error {
 		if v := r.Byte(); v != rowVersion {
 			return rowError(rowKeyspaceHash, v)
 		}
-		s.rows.Hash = r.Uint64()
-		return r.Err()
+		if s.rows.Hash = r.Uint64(); s.owner.level < feature.Level4 {
+			return r.Err()
+		}
+		upload := r.Uvarint()
+		if s.halt = parseHalt(&r); r.Err() != nil {
+			return r.Err()
+		}
+		return s.staged.load(s.owner, upload)
 	})
 }
 
@@ -59,14 +84,17 @@ func (s *keyspaceState) save(w *checkpointWriter) {
 		s.owner.compactor.settled.Store(false)
 	}
 	s.frozen = s.rows.Freeze()
-	s.buffered.Store(0)
+	s.measure()
 }
 
 func (s *keyspaceState) appendHash(b []byte) []byte {
 	if s.owner.level < levelThree {
 		return b
 	}
-	return binary.LittleEndian.AppendUint64(b, s.rows.Hash)
+	if b = binary.LittleEndian.AppendUint64(b, s.rows.Hash); s.owner.level < feature.Level4 {
+		return b
+	}
+	return s.halt.append(binary.AppendUvarint(b, s.staged.upload))
 }
 
 // keyspaceAt returns a database at a cluster time. mu is held, exclusively if anything is to change.
@@ -108,6 +136,9 @@ func (e *Engine) stat(name string, now int64) kv.Stat {
 func (e *Engine) holdsValue(name string, now int64) bool {
 	if e.level < levelThree {
 		return e.stringAt(name, now) != nil
+	}
+	if e.mirroring { // the command that changes the header has checked the type
+		return false
 	}
 	kind := e.stat(name, now).Kind
 	return kind != kv.KindNone && kind != kv.KindStream

@@ -11,16 +11,64 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// This file applies and answers the key commands that have a Kind or QueryKind of their own, from feature level 3 on.
+// keyAccess applies the key commands and answers the key queries, from feature level 3 on. Its keyspace is the engine's, a snapshot
+// or an overlay.
+type keyAccess struct {
+	*kv.Keyspace
+	// e is set for the engine's own keyspace. Its lock is then held.
+	e *Engine
+}
 
-// byLevel returns an applier that is old below feature level 3 and apply from then on. apply returns a refusal as an error.
-func byLevel[C Command](old func(*Engine, C, *Result) error, apply func(*Engine, C, *Result) error) applier {
+// keyWriter returns the keyspace for a client's command in the entry being applied.
+func (e *Engine) keyWriter() keyAccess {
+	k := e.writer()
+	k.Budget = e.meter
+	return keyAccess{k, e}
+}
+
+// byLevel returns the applier of a key command, which is old below feature level 3.
+func byLevel[C Command](old func(*Engine, C, *Result) error) applier {
 	return decoded(func(e *Engine, c C, res *Result) error {
 		if e.level < levelThree {
 			return old(e, c, res)
 		}
-		return refuseWith(res, apply(e, c, res))
+		return refuseWith(res, e.keyWriter().apply(c, res))
 	})
+}
+
+// keyCommand reports whether keyAccess applies commands of that kind.
+func keyCommand(kind Kind) bool {
+	switch kind {
+	case CmdCall, CmdBlockingCall, CmdKeyDelete, CmdKeyRename, CmdKeyCopy, CmdKeyExpire, CmdStringSet, CmdStringGetDel, CmdFlush:
+		return true
+	default:
+		return false
+	}
+}
+
+// apply returns a refusal as an error.
+func (k keyAccess) apply(c Command, res *Result) error {
+	switch c := c.(type) {
+	case *Call:
+		return k.call(c, res)
+	case *BlockingCall:
+		return k.call(&c.Call, res)
+	case *KeyDelete:
+		return k.deleteKeys(c, res)
+	case *KeyRename:
+		return k.renameKey(c, res)
+	case *KeyCopy:
+		return k.copyKey(c, res)
+	case *KeyExpire:
+		return k.expireKey(c, res)
+	case *StringSet:
+		return k.setString(c, res)
+	case *StringGetDel:
+		return k.getDelString(c, res)
+	case *Flush:
+		return k.Flush()
+	}
+	return errs.Of(errs.BadRequest)
 }
 
 // refuseWith puts the error of a command on the rows into res, or returns it if it is fatal.
@@ -42,8 +90,23 @@ func (e *Engine) admit() error {
 	return nil
 }
 
-func (e *Engine) deleteKeys(c *KeyDelete, res *Result) error {
-	k := e.writer()
+func (k keyAccess) admit() error {
+	if k.e == nil {
+		return nil
+	}
+	return k.e.admit()
+}
+
+// room returns the room for a command's reply.
+func (k keyAccess) room() *answerRoom {
+	if k.e == nil {
+		return &answerRoom{}
+	}
+	room, _ := k.e.answerRoom()
+	return room
+}
+
+func (k keyAccess) deleteKeys(c *KeyDelete, res *Result) error {
 	for _, name := range c.Keys {
 		existed, err := k.Delete(keyOf(name))
 		if err != nil {
@@ -56,82 +119,91 @@ func (e *Engine) deleteKeys(c *KeyDelete, res *Result) error {
 	return nil
 }
 
-func (e *Engine) hasKeyNow(name string) bool {
-	return e.stat(name, e.stamp.Cluster).Kind != kv.KindNone
+// existing reports which of two keys exist.
+func (k keyAccess) existing(a, b kv.Key) (first, second bool, err error) {
+	sa, err := k.Stat(a)
+	if err != nil {
+		return false, false, err
+	}
+	sb, err := k.Stat(b)
+	return sa.Kind != kv.KindNone, sb.Kind != kv.KindNone, err
 }
 
-func (e *Engine) renameKey(c *KeyRename, res *Result) error {
+func (k keyAccess) renameKey(c *KeyRename, res *Result) error {
 	from, to := keyOf(c.From), keyOf(c.To)
-	switch {
-	case !e.hasKeyNow(c.From):
+	switch source, target, err := k.existing(from, to); {
+	case err != nil:
+		return err
+	case !source:
 		return errs.Of(errs.TopicNotFound)
 	case len(to.Name) > limits.KeyBytesMax:
 		return errs.Of(errs.InvalidName)
-	case c.KeepTarget && e.hasKeyNow(c.To):
+	case c.KeepTarget && target:
 		return nil
 	}
 	if res.Count = 1; c.From == c.To {
 		return nil
 	}
-	return e.writer().Rename(from, to)
+	return k.Rename(from, to)
 }
 
-func (e *Engine) copyKey(c *KeyCopy, res *Result) error {
-	to := keyOf(c.To)
-	switch {
-	case !e.hasKeyNow(c.From) || c.From == c.To || !c.Replace && e.hasKeyNow(c.To):
-		return nil
+func (k keyAccess) copyKey(c *KeyCopy, res *Result) error {
+	from, to := keyOf(c.From), keyOf(c.To)
+	switch source, target, err := k.existing(from, to); {
+	case err != nil || !source || c.From == c.To || !c.Replace && target:
+		return err
 	case len(to.Name) > limits.KeyBytesMax:
 		return errs.Of(errs.InvalidName)
-	case e.admit() != nil:
-		return e.admit()
+	case k.admit() != nil:
+		return k.admit()
 	}
 	res.Count = 1
-	return e.writer().Copy(keyOf(c.From), to)
+	return k.Copy(from, to)
 }
 
 // expiry converts a client's deadline. One that has passed is not the zero Expiry.
-func (e *Engine) expiry(d Deadline) kv.Expiry {
+func (k keyAccess) expiry(d Deadline) kv.Expiry {
 	if !d.Set {
 		return kv.Expiry{}
 	}
-	at, wall := e.deadline(d)
+	at, wall := d.resolve(Stamp{Cluster: k.Now, Wall: k.Wall})
 	return kv.Expiry{At: cmp.Or(at, -1), Wall: wall}
 }
 
-func (e *Engine) expireKey(c *KeyExpire, res *Result) error {
-	old, expiry := e.stat(c.Key, e.stamp.Cluster), e.expiry(c.By)
-	if old.Kind == kv.KindNone || c.By.Set && !c.When.allows(old.Expiry.At, expiry.At) || !c.By.Set && old.Expiry.At == 0 {
-		return nil
+func (k keyAccess) expireKey(c *KeyExpire, res *Result) error {
+	old, err := k.Stat(keyOf(c.Key))
+	expiry := k.expiry(c.By)
+	if err != nil || old.Kind == kv.KindNone || c.By.Set && !c.When.allows(old.Expiry.At, expiry.At) || !c.By.Set && old.Expiry.At == 0 {
+		return err
 	}
 	res.Count = 1
-	return e.writer().SetExpiry(keyOf(c.Key), expiry)
+	return k.SetExpiry(keyOf(c.Key), expiry)
 }
 
 // giveString puts the value of a string, if it exists, into res.
-func (e *Engine) giveString(key kv.Key, res *Result) error {
-	value, err := e.writer().String(key)
+func (k keyAccess) giveString(key kv.Key, res *Result) error {
+	value, err := k.String(key)
 	if value == nil {
 		return err
 	}
-	if room, _ := e.answerRoom(); !room.take(uint64(len(value)), !room.given) {
+	if room := k.room(); !room.take(uint64(len(value)), !room.given) {
 		return errs.Of(errs.ReplyTooLarge)
 	}
 	res.Stream = &StreamResult{Value: bytes.Clone(value)}
 	return nil
 }
 
-func (e *Engine) setString(c *StringSet, res *Result) error {
-	key, expiry := keyOf(c.Key), e.expiry(c.By)
+func (k keyAccess) setString(c *StringSet, res *Result) error {
+	key, expiry := keyOf(c.Key), k.expiry(c.By)
 	if c.Get {
-		if err := e.giveString(key, res); err != nil {
+		if err := k.giveString(key, res); err != nil {
 			return err
 		}
 	}
 	if c.When != Always || c.KeepTTL {
-		old := e.stat(c.Key, e.stamp.Cluster)
-		if c.When == IfAbsent && old.Kind != kv.KindNone || c.When == IfPresent && old.Kind == kv.KindNone {
-			return nil
+		old, err := k.Stat(key)
+		if err != nil || c.When == IfAbsent && old.Kind != kv.KindNone || c.When == IfPresent && old.Kind == kv.KindNone {
+			return err
 		}
 		if c.KeepTTL && !c.By.Set {
 			expiry = old.Expiry
@@ -140,75 +212,20 @@ func (e *Engine) setString(c *StringSet, res *Result) error {
 	switch {
 	case len(key.Name) > limits.KeyBytesMax:
 		return errs.Of(errs.InvalidName)
-	case len(c.Value) > kv.StringBytesMax:
+	case len(c.Value) > kv.ValueBytesMax(k.Level):
 		return errs.Of(errs.MemoryLimit)
 	}
 	res.Count = 1
-	return e.writer().PutString(key, c.Value, expiry)
+	return k.PutString(key, c.Value, expiry)
 }
 
-func (e *Engine) getDelString(c *StringGetDel, res *Result) error {
+func (k keyAccess) getDelString(c *StringGetDel, res *Result) error {
 	key := keyOf(c.Key)
-	if err := e.giveString(key, res); err != nil || res.Stream == nil {
+	if err := k.giveString(key, res); err != nil || res.Stream == nil {
 		return err
 	}
-	_, err := e.writer().Delete(key)
+	_, err := k.Delete(key)
 	return err
-}
-
-func (e *Engine) flushKeys(*Flush, *Result) error { return e.writer().Flush() }
-
-// keyTypes maps the kinds of internal/kv to the public ones.
-var keyTypes = [...]KeyType{kv.KindString: KeyString, kv.KindList: KeyList, kv.KindSet: KeySet, kv.KindZSet: KeySortedSet, kv.KindHash: KeyHash, kv.KindStream: KeyStream}
-
-// describe returns what a key is at now. name is qualified.
-func (e *Engine) describe(name string, s kv.Stat, now int64) KeyInfo {
-	info := KeyInfo{Name: name, Type: keyTypes[s.Kind], TTL: -1, Version: e.versionOf(name, s)}
-	if s.Kind == kv.KindStream {
-		info.Version = e.topics[name].changed
-	}
-	if s.Expiry.At != 0 {
-		info.TTL, info.ExpiresAt = s.Expiry.At-now, s.Expiry.Wall
-	}
-	return info
-}
-
-// answerRows answers the queries about keys. It reports false for any other.
-func (e *Engine) answerRows(q *Query, s *StreamQuery, now int64, out *StreamAnswer) (answered bool, err error) {
-	db := int(q.DB)
-	list := func(key []byte, stat kv.Stat) {
-		info := e.describe(kv.Qualify(db, key), stat, now)
-		info.Name = string(key)
-		out.Keys = append(out.Keys, info)
-	}
-	switch q.Kind {
-	case QueryKeys:
-		for _, name := range s.Keys {
-			out.Keys = append(out.Keys, e.describe(name, e.stat(name, now), now))
-		}
-	case QueryString:
-		out.Value, err = e.keyspaceAt(db, now).String(keyOf(q.Topic))
-		out.Value = bytes.Clone(out.Value)
-	case QueryDBSize:
-		out.Count, _, err = e.keyspaceAt(db, now).Count(db)
-	case QueryScan:
-		room := answerRoom{left: answerBytes - 2*limits.KeyBytesMax}
-		step := kv.ScanStep{Cursor: s.Cursor, Count: cmp.Or(s.Count, math.MaxUint64), Match: s.Match, Kind: s.Type}
-		out.Next, out.work, err = e.keyspaceAt(db, now).Scan(step, func(key []byte, stat kv.Stat) bool {
-			list(key, stat)
-			return room.take(uint64(len(key))+32, false)
-		})
-	case QueryRandomKey:
-		k := e.keyspaceAt(db, now)
-		k.Seed = s.Cursor
-		var key []byte
-		if key, err = k.RandomKey(); key != nil {
-			list(key, e.stat(kv.Qualify(db, key), now))
-		}
-	default:
-		return false, nil
-	}
-	return true, err
 }
 
 // rowFigures is Engine.Keyspace from feature level 3 on.

@@ -84,11 +84,16 @@ func (m *topicMirror) FlushStreams(db int) {
 			e.dropTopic(e.topics[name])
 		}
 	})
-	for slot := range m.gone {
-		m.gone[slot] = m.index
+	(*Engine)(m).allKeysChanged(1 << db)
+}
+
+// allKeysChanged tells WATCH and the Effects that any key of some databases may have changed.
+func (e *Engine) allKeysChanged(databases uint16) {
+	for slot := range e.gone {
+		e.gone[slot] = e.index
 	}
-	if m.fx != nil {
-		m.fx.Flushed |= 1 << db
+	if e.fx != nil {
+		e.fx.Flushed |= databases
 	}
 }
 

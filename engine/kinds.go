@@ -91,6 +91,7 @@ func init() {
 
 		CmdScript:        {decode: decodeScript, level: levelThree, stores: always, writesKeys: true},
 		CmdScriptEffects: {decode: decodeScriptEffects, level: levelThree, stores: always, writesKeys: true},
+		CmdTransaction:   {decode: decodeTransaction, level: feature.Level4},
 	}
 }
 

@@ -1,6 +1,11 @@
 package engine
 
-import "github.com/cockroachdb/pebble/v2"
+import (
+	"github.com/cockroachdb/pebble/v2"
+
+	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/limits"
+)
 
 // A statePart is a piece of the replicated state that owns its memory and its checkpoint rows. Engine embeds each part, and Engine.mu
 // guards it. To add one, embed it and append it to Engine.parts.
@@ -66,6 +71,11 @@ type entryScratch struct {
 	rowBytesExempt int
 	// effectsApplied counts the entry's script effects, and rowsBefore is the hash of the keyspace's rows when it began.
 	effectsApplied, rowsBefore uint64
+	// budget sums the entry's work on keys. meter is the budget of the running command, nil for the limits of feature level 3.
+	budget kv.Budget
+	meter  *kv.Budget
+	// fenced is set by a Fence, and committed by a transaction's commit.
+	fenced, committed bool
 }
 
 // reset drops the references to topics and groups, which a load replaces.
@@ -74,6 +84,7 @@ func (s *entryScratch) reset() { s.touched, s.open = nil, nil }
 // begin prepares for an entry whose first message gets position pos.
 func (s *entryScratch) begin(entry []byte, fx *Effects, pos uint32) {
 	s.applying, s.entry, s.fx = true, entry, fx
+	s.budget, s.fenced, s.committed = kv.Budget{Command: limits.StepWorkMax}, false, false
 	s.pos, s.advance, s.copied, s.rowBytesExempt = pos, 0, 0, 0
 	s.open, s.touched, s.done = s.open[:0], s.touched[:0], s.done[:0]
 	s.staging, s.newParts, s.newLarge = s.staging[:0], s.newParts[:0], s.newLarge[:0]

@@ -64,7 +64,8 @@ const DrainNone = math.MaxUint64
 type Query struct {
 	Kind         QueryKind
 	Topic, Group string
-	// Max bounds the items of the answer; 0 means one.
+	// Max bounds the items of the answer; 0 means one. For a query about Valkey keys, any other value refuses a large read with
+	// errs.ReplyTooLarge.
 	Max int
 	// From is the first offset of QueryBrowse, and the Next of an earlier QueryDelayedOf.
 	From uint64

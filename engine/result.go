@@ -30,6 +30,7 @@ const (
 	resultUpload
 	resultKinds // of Published
 	resultStream
+	resultWrapped
 	resultFlagsEnd
 )
 
@@ -57,6 +58,7 @@ func AppendResult(b []byte, r *Result) []byte {
 	set(resultNext, r.Next != 0)
 	set(resultUpload, r.Upload != 0)
 	set(resultStream, r.Stream != nil)
+	set(resultWrapped, r.wrapped)
 	b = append(b, resultVersion)
 	b = binary.AppendUvarint(b, uint64(r.Code))
 	b = binary.AppendUvarint(b, flags)
@@ -138,6 +140,7 @@ func (r *reader) result(depth int) Result {
 	flags := r.UpTo(resultFlagsEnd - 1)
 	out.Repeat = flags&resultRepeat != 0
 	out.Parked = flags&resultParked != 0
+	out.wrapped = flags&resultWrapped != 0
 	if flags&resultIntake != 0 {
 		out.Intake = IntakeID(r.Uvarint())
 	}

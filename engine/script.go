@@ -157,7 +157,7 @@ func (e *Engine) applyCallOn(k *kv.Keyspace, encoded []byte) error {
 	if err == nil {
 		c := decoded.(*Call)
 		var cmd *kv.Command
-		if cmd, err = e.callable(c.Args, true); err == nil {
+		if cmd, err = callable(e.level, c.Args, true); err == nil {
 			k.DB = int(c.DB)
 			if _, err = k.Run(cmd, c.Args); errs.CodeOf(err) == errs.Internal {
 				return err

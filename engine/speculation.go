@@ -7,7 +7,9 @@ import (
 	"math"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 
+	"tercet.dev/tercet/engine/internal/rowbuf"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
@@ -15,8 +17,8 @@ import (
 )
 
 // Speculation runs commands on a private overlay of the applied state, at a fixed time, and records what they read and write. It
-// holds the engine's lock for one command at a time. If an entry changes a key that it has read, its next command fails, so
-// commands never see an inconsistent state.
+// holds the engine's lock for one row or one stream command at a time. If an entry changes a key that it has read, its next read
+// fails, so commands never see an inconsistent state.
 //
 // The commands of a request are followed by Commit or Skip. A Speculation is not safe for concurrent use, and an engine has at most one.
 type Speculation struct {
@@ -25,6 +27,13 @@ type Speculation struct {
 	// overlay runs commands on rows, and applied looks up the versions of the keys that they read.
 	overlay, applied kv.Keyspace
 	rows             *kv.Overlay
+	// txn is set if the changes are replicated as rows.
+	txn *Transaction
+	// holding is set while the speculation holds the engine's lock for a whole command.
+	holding bool
+	closed  chan struct{}
+	// canceled makes the next command fail as in a conflict.
+	canceled atomic.Bool
 
 	// Guarded by the engine's lock, of which the speculation's goroutine takes the read side.
 	//
@@ -67,33 +76,69 @@ var (
 // writeBuffers has the buffers of closed speculations for scriptEffects.writes.
 var writeBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
-// Speculate starts a speculation, which the caller must close.
-func (e *Engine) Speculate(now Stamp) *Speculation {
-	s := &Speculation{e: e, keys: map[string]bool{}, streams: map[string]*streamOverlay{}, streamNames: map[string]bool{}}
-	s.rows = kv.NewScratch(appliedRows{e})
+// Speculate starts a speculation whose writes are replicated as commands, as feature level 3 requires. The caller must close it.
+func (e *Engine) Speculate(now Stamp) *Speculation { return e.speculate(now, nil) }
+
+func (e *Engine) speculate(now Stamp, txn *Transaction) *Speculation {
+	s := &Speculation{e: e, txn: txn, closed: make(chan struct{}), keys: map[string]bool{}, streams: map[string]*streamOverlay{}, streamNames: map[string]bool{}}
 	s.effects.writes = (*writeBuffers.Get().(*[]byte))[:0]
 	e.mu.RLock()
 	defer e.mu.RUnlock()
 	s.now = Stamp{Cluster: max(now.Cluster, e.stamp.Cluster), Wall: max(now.Wall, e.stamp.Wall)}
-	s.overlay = kv.Keyspace{Rows: s.rows, Streams: (*overlayStreams)(s), Now: s.now.Cluster, Wall: s.now.Wall, Version: math.MaxInt64,
-		Room: limits.ScriptMemoryBytesMax / 4, OnRead: s.read, OnChange: s.changed, Level: e.level, InScript: true}
+	s.overlay = kv.Keyspace{Streams: (*overlayStreams)(s), Now: s.now.Cluster, Wall: s.now.Wall, Version: math.MaxInt64,
+		Room: speculationReplyBytes, OnRead: s.read, OnChange: s.changed, Level: e.level, InScript: true}
+	s.overlay.Streams = &streamRecorder{s, s.overlay.Streams}
+	applied := &rowbuf.Guarded{Lock: s.lock, Unlock: s.unlock}
+	if txn == nil {
+		s.rows = kv.NewScratch(applied)
+		s.overlay.Rows = s.rows
+	} else {
+		s.holding = true
+		txn.start(s, applied)
+		s.holding = false
+	}
 	s.hash = e.rows.Hash
 	e.speculation.Store(s)
 	return s
 }
 
-// appliedRows reads the engine's rows as they are at each call.
-type appliedRows struct{ e *Engine }
+// speculationReplyBytes bounds the reply to one command of a speculation that is not a Transaction.
+const speculationReplyBytes = 64 << 20
 
-func (r appliedRows) Get(key []byte) ([]byte, bool, error) { return r.e.rows.Get(key) }
+// lock takes the engine's lock and returns the applied rows, or ends the speculation if they are no longer those that it has read.
+func (s *Speculation) lock() (kv.RowReader, error) {
+	s.lockAlways()
+	switch e := s.e; {
+	case s.err != nil:
+	case e.Err() != nil:
+		s.err = e.Err()
+	case s.outdated():
+		s.err = errConflict
+	default:
+		return e.rows, nil
+	}
+	s.unlock()
+	return nil, s.err
+}
 
-func (r appliedRows) Scan(from, to []byte, visit func(key, value []byte) bool) error {
-	return r.e.rows.Scan(from, to, visit)
+func (s *Speculation) outdated() bool { return s.stale || s.listed && s.e.rows.Hash != s.hash }
+
+func (s *Speculation) lockAlways() {
+	if !s.holding {
+		s.e.mu.RLock()
+	}
+}
+
+func (s *Speculation) unlock() {
+	if !s.holding {
+		s.e.mu.RUnlock()
+	}
 }
 
 // Close ends the speculation.
 func (s *Speculation) Close() {
 	s.e.speculation.CompareAndSwap(s, nil)
+	close(s.closed)
 	writes := s.effects.writes
 	s.effects.writes = nil
 	writeBuffers.Put(&writes)
@@ -127,10 +172,26 @@ func (s *Speculation) Ended() bool { return s.err != nil }
 func (s *Speculation) Conflict() bool { return errors.Is(s.err, errConflict) }
 
 // Wrote reports whether the current request has changed anything.
-func (s *Speculation) Wrote() bool { return len(s.effects.writes) > 0 }
+func (s *Speculation) Wrote() bool { return len(s.effects.writes) > 0 || s.txn != nil && s.txn.wrote }
 
 // Size bounds the encoded effects of the current request, without the reply.
 func (s *Speculation) Size() int { return s.readBytes + len(s.effects.writes) }
+
+// ReplyRoom returns how many bytes the reply to the current request may have.
+func (s *Speculation) ReplyRoom() int {
+	if s.txn != nil {
+		return limits.TransactionBytesMax
+	}
+	return limits.ScriptEffectsBytesMax - s.Size()
+}
+
+// Work returns the counted work of a Transaction's large commands since Begin.
+func (s *Speculation) Work() int {
+	if s.txn == nil {
+		return 0
+	}
+	return s.txn.budget.Spent
+}
 
 // Streams returns the names that stream commands have used. The map grows until Close.
 func (s *Speculation) Streams() map[string]bool { return s.streamNames }
@@ -139,10 +200,18 @@ func (s *Speculation) Streams() map[string]bool { return s.streamNames }
 func (s *Speculation) StreamRemovals() int { return s.removals }
 
 // Begin sets the point that Rollback returns to.
-func (s *Speculation) Begin() { s.begun = savepoint{s.effects, s.readBytes, s.stores} }
+func (s *Speculation) Begin() {
+	s.begun = savepoint{s.effects, s.readBytes, s.stores}
+	if s.txn != nil {
+		s.txn.save()
+	}
+}
 
-// Rollback removes the commands since Begin from the request's effects. The overlay cannot undo them, so the speculation ends.
+// Rollback removes the commands since Begin from the request's effects. The streams cannot undo them, so the speculation ends.
 func (s *Speculation) Rollback() {
+	if s.txn != nil {
+		s.txn.rollback()
+	}
 	s.effects, s.readBytes, s.stores = s.begun.effects, s.begun.readBytes, s.begun.stores
 	if s.err == nil {
 		s.err = errRolledBack
@@ -169,30 +238,43 @@ func (s *Speculation) Skip() {
 	s.hash, s.listed, s.stale = s.e.rows.Hash, false, false
 }
 
-// locked runs one command. An error that is not the command's refusal ends the speculation.
-func (s *Speculation) locked(command func() error) (err error) {
-	e := s.e
-	e.mu.RLock()
-	defer e.mu.RUnlock()
-	defer func() { err = cmp.Or(s.err, err) }()
-	defer e.recoverPageFault(&s.err)
-	switch {
-	case s.err != nil:
-	case e.Err() != nil:
-		s.err = e.Err()
-	case s.stale || s.listed && e.rows.Hash != s.hash:
+// locked runs one command under the engine's lock.
+func (s *Speculation) locked(command func() error) error {
+	if _, err := s.lock(); err != nil {
+		return err
+	}
+	held := s.holding
+	s.holding = true
+	defer func() {
+		s.holding = held
+		s.unlock()
+	}()
+	return s.run(command)
+}
+
+// run runs one command. An error that is not the command's refusal ends the speculation.
+func (s *Speculation) run(command func() error) (err error) {
+	if s.err == nil && s.canceled.Load() {
 		s.err = errConflict
-	default:
-		if err = command(); errs.CodeOf(err) == errs.Internal {
-			s.err = err
-		} else if s.Size() > limits.ScriptEffectsBytesMax || s.rows.Bytes() > limits.ScriptRowBytesMax {
-			s.err = errs.Of(errs.MessageTooLarge)
-		}
+	}
+	if s.err != nil {
+		return s.err
+	}
+	defer func() { err = cmp.Or(s.err, err) }()
+	defer s.e.recoverPageFault(&s.err)
+	switch err = command(); {
+	case s.err != nil:
+	case errs.CodeOf(err) == errs.Internal:
+		s.err = err
+	case s.txn != nil:
+		s.err = s.txn.checkLimits()
+	case s.Size() > limits.ScriptEffectsBytesMax || s.rows.Bytes() > limits.ScriptRowBytesMax:
+		s.err = errs.Of(errs.MessageTooLarge)
 	}
 	return err
 }
 
-// read records the version of a key when a command first looks at it.
+// read records a key, and outside a Transaction its version, when a command first looks at it.
 func (s *Speculation) read(db int, key []byte) {
 	if _, known := s.keys[string(key)]; known && db == 0 && !kv.Qualified(key) {
 		return // without an allocation
@@ -201,24 +283,35 @@ func (s *Speculation) read(db int, key []byte) {
 	if _, known := s.keys[name]; known {
 		return
 	}
+	s.lockAlways()
+	defer s.unlock()
+	if s.keys[name] = false; s.txn != nil || s.e.Err() != nil {
+		return
+	}
 	s.applied.Rows, s.applied.Now = s.e.rows, s.now.Cluster
 	version, _ := s.e.keyVersion(&s.applied, kv.Key{DB: db, Name: key})
-	s.keys[name] = false
 	s.effects.reads = append(s.effects.reads, Watch{Key: name, Version: version})
 	s.readBytes += len(name) + 3 + binary.MaxVarintLen64
 }
 
 func (s *Speculation) changed(db int, key []byte, _ kv.Kind) {
-	s.changes++
+	if s.changes++; s.txn != nil {
+		s.txn.wrote = true
+	}
 	if db != 0 || kv.Qualified(key) || !s.keys[string(key)] {
+		s.lockAlways()
+		defer s.unlock()
 		s.keys[kv.Qualify(db, key)] = true
 	}
 }
 
 func (s *Speculation) record(c Command, stores bool) {
+	if s.stores = s.stores || stores; s.txn != nil {
+		s.txn.record(c)
+		return
+	}
 	s.encoded = c.AppendTo(s.encoded[:0])
 	s.effects.writes = codec.AppendBytes(s.effects.writes, s.encoded)
-	s.stores = s.stores || stores
 }
 
 // Unchanged reports whether the watched keys of a transaction still have their versions.
@@ -241,25 +334,42 @@ func (s *Speculation) Unchanged(watches []Watch) (unchanged bool, err error) {
 
 // Call runs a command of internal/kv. An error is the command's refusal, unless the speculation has Ended.
 func (s *Speculation) Call(db int, cmd *kv.Command, args [][]byte) (reply kv.Value, err error) {
-	err = s.locked(func() (err error) {
-		if cmd.MinLevel() > s.e.level {
+	err = s.run(func() (err error) {
+		if cmd.MinLevel() > s.overlay.Level {
 			return errs.Of(errs.Unsupported)
 		}
-		switch cmd.Name {
-		case "dbsize", "keys", "randomkey", "scan":
-			if s.listed, s.effects.listed, s.effects.rows = true, true, s.hash; s.e.rows.Hash != s.hash {
-				s.err = errConflict
-				return nil
+		if dependsOnAllKeys(cmd.Name) {
+			if err := s.list(); err != nil {
+				return err
 			}
 		}
 		before := s.changes
 		s.overlay.DB, s.overlay.Seed = db, rand.Uint64() // no random command is replicated
-		if reply, err = s.overlay.Run(cmd, args); s.changes != before {
+		switch reply, err = s.overlay.Run(cmd, args); {
+		case s.changes == before:
+		case s.txn != nil:
+			s.stores = s.stores || cmd.Stores()
+			s.txn.workload.Call(args)
+		default:
 			s.record(&Call{DB: uint8(db), Args: replicated(args, &reply)}, cmd.Stores())
 		}
 		return err
 	})
 	return reply, err
+}
+
+func dependsOnAllKeys(command string) bool {
+	switch command {
+	case "dbsize", "keys", "randomkey", "scan", "flushdb", "flushall":
+		return true
+	}
+	return false
+}
+
+// list makes the speculation depend on all keys.
+func (s *Speculation) list() error {
+	s.listed, s.effects.listed, s.effects.rows = true, true, s.hash
+	return s.locked(func() error { return nil })
 }
 
 // replicated returns the command that has the same effect on every replica as args had with that reply.

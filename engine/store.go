@@ -66,7 +66,7 @@ const remedyReplace = "replace this node from the others: tercet cluster replace
 // Open opens the store that CURRENT points to, creating the first one, and loads its checkpoint.
 func Open(o Options) (*Engine, error) {
 	o.defaults()
-	e := &Engine{o: o, keys: keyspace{o.Shard}, failure: make(chan struct{})}
+	e := &Engine{o: o, keys: keyspace{o.Shard}, failure: make(chan struct{}), flushed: make(chan struct{}, 1)}
 	fs := o.FS
 	// An earlier process may have ended between naming a generation and making that durable.
 	if err := errors.Join(mkdirSync(fs, o.Dir), syncDir(fs, o.Dir)); err != nil {
@@ -209,6 +209,9 @@ func (e *Engine) closeStore() error {
 // a newer format, and snapshots carry its files to other nodes, so raising this needs a feature level.
 const storeFormat = pebble.FormatValueSeparation
 
+// memTablesMax is the number of memtables at which Pebble stalls writes.
+const memTablesMax = 4
+
 func (e *Engine) pebbleOptions(readOnly bool) *pebble.Options {
 	o := &pebble.Options{
 		FS:                          storeFS{e.o.FS},
@@ -217,7 +220,7 @@ func (e *Engine) pebbleOptions(readOnly bool) *pebble.Options {
 		FormatMajorVersion:          storeFormat,
 		CacheSize:                   e.o.CacheBytes,
 		MemTableSize:                uint64(e.o.MemTableBytes),
-		MemTableStopWritesThreshold: 4,
+		MemTableStopWritesThreshold: memTablesMax,
 		L0CompactionThreshold:       4,
 		L0StopWritesThreshold:       40,
 		LBaseMaxBytes:               64 << 20,
@@ -239,6 +242,12 @@ func (e *Engine) pebbleOptions(readOnly bool) *pebble.Options {
 	}
 	o.EventListener = &pebble.EventListener{
 		BackgroundError: func(err error) { e.fail(fmt.Errorf("engine: the store failed in the background: %w", err)) },
+		FlushEnd: func(pebble.FlushInfo) {
+			select {
+			case e.flushed <- struct{}{}:
+			default:
+			}
+		},
 		DataCorruption: func(info pebble.DataCorruptionInfo) {
 			e.fail(&CorruptError{File: info.Path, Detail: fmt.Sprint(info.Details), Remedy: remedyReplace})
 		},

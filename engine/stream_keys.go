@@ -318,13 +318,15 @@ func (e *Engine) appended(t *topic) {
 }
 
 // deadline converts a client's deadline into cluster time and Unix time.
-func (e *Engine) deadline(d Deadline) (cluster, wall int64) {
+func (e *Engine) deadline(d Deadline) (cluster, wall int64) { return d.resolve(e.stamp) }
+
+func (d Deadline) resolve(now Stamp) (cluster, wall int64) {
 	const far = int64(1) << 60
 	ms := min(max(d.Ms, -far), far)
 	if d.Absolute {
-		return e.stamp.Cluster + ms - e.stamp.Wall, ms
+		return now.Cluster + ms - now.Wall, ms
 	}
-	return e.stamp.Cluster + ms, e.stamp.Wall + ms
+	return now.Cluster + ms, now.Wall + ms
 }
 
 // allows reports whether an EXPIRE with this condition replaces the deadline old, which is 0 for none, by at.

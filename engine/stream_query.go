@@ -75,14 +75,12 @@ func (e *Engine) answerStream(q *Query, room *answerRoom) (Answer, error) {
 	}
 	now := max(q.Now, e.stamp.Cluster)
 	out := &StreamAnswer{}
-	if q.Kind == QueryCall {
-		return Answer{Stream: out}, e.answerCall(int(q.DB), s.Keys, now, out)
+	if q.Kind == QueryCall || e.level >= levelThree && keyQuery(q.Kind) {
+		k := e.keyspaceAt(0, now)
+		k.Budget = e.meter
+		return Answer{Stream: out}, keyAccess{k, e}.answer(q, out)
 	}
-	if e.level >= levelThree {
-		if answered, err := e.answerRows(q, s, now, out); answered {
-			return Answer{Stream: out}, err
-		}
-	} else if q.DB != 0 {
+	if e.level < levelThree && q.DB != 0 {
 		return Answer{Stream: out}, errs.Of(errs.Unsupported)
 	}
 	err := e.answerKeys(q, s, now, room, out)

@@ -247,6 +247,8 @@ type Result struct {
 	// Parked is set for a Receive with Park that found nothing: no result is recorded, and the same number may
 	// be proposed again. Code may then say why (ConcurrencyLimit, UnsettledLimit) for whoever gives up waiting.
 	Parked bool
+	// wrapped is what Wrapped returns.
+	wrapped bool
 	// Intake is the result of OpenIntake.
 	Intake IntakeID
 	// Published is the result of Publish.
@@ -372,7 +374,7 @@ type Effects struct {
 	Keys      []string
 	Topics    bool
 	Documents []string
-	// Flushed has bit n set if database n was emptied. Keys need not list its keys.
+	// Flushed has bit n set if database n was emptied, or changed by a large transaction. Keys need not list its keys.
 	Flushed uint16
 	// Unused are topics, each as of its last change, that were made for uploads which have ended without a message, and that nobody else has
 	// used. The state keeps them until the leader deletes them.

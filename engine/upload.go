@@ -13,6 +13,7 @@ import (
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -136,6 +137,9 @@ func (e *Engine) applyUploadPart(r *reader, end uint32, res *Result) {
 		return
 	}
 	most := int64(limits.LargeMessageBytesMax)
+	if u.topic == 0 && e.level >= feature.Level4 {
+		most = limits.TransactionRowBytesMax
+	}
 	if t := e.byInc[u.topic]; t != nil && t.settings.MessageBytesMax > 0 {
 		most = min(most, t.settings.MessageBytesMax)
 	}
@@ -144,6 +148,7 @@ func (e *Engine) applyUploadPart(r *reader, end uint32, res *Result) {
 		return
 	}
 	e.newParts = append(e.newParts, part{u.topic, u.id, number, data, end - uint32(len(data))})
+	e.staged.add(u.id, data)
 	u.parts++
 	u.bytes += int64(len(data))
 	u.crc = crc32.Update(u.crc, castagnoli, data)
@@ -212,6 +217,7 @@ func (e *Engine) applyUploadAbort(r *reader, res *Result) {
 // endUpload forgets an upload, and its parts unless they have become a message.
 func (e *Engine) endUpload(u *upload, dead bool) {
 	delete(e.uploads, u.id)
+	e.staged.end(u.id)
 	e.removedUploads = append(e.removedUploads, u.id)
 	if dead {
 		e.deadParts = append(e.deadParts, deadParts{u.topic, u.id, u.id + 1})

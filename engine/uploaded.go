@@ -14,7 +14,7 @@ const CmdUploaded Kind = 91
 
 // Uploaded applies the command that is the contents of an upload without a topic, ends the upload, and has that command's result.
 // The parts must be in earlier entries. The command is a Call, or an Exec that adds no stream entries, since those refer to their
-// log entry.
+// log entry. From feature level 4 the leader runs it in a Transaction, and it may also be a Script, another key command or any Exec.
 type Uploaded struct {
 	Upload uint64
 	// Bytes is the length of the command.
@@ -31,12 +31,15 @@ func (c *Uploaded) AppendTo(b []byte) []byte {
 }
 
 func decodeUploaded(r *reader) Command {
-	return &Uploaded{Upload: r.Uvarint(), Bytes: int64(r.UpTo(limits.BulkWriteBytesMax))}
+	return &Uploaded{Upload: r.Uvarint(), Bytes: int64(r.UpTo(limits.TransactionBytesMax))}
 }
 
 func (e *Engine) applyUploaded(c *Uploaded, res *Result) error {
 	u := e.uploads[c.Upload]
 	switch {
+	case c.Bytes > limits.BulkWriteBytesMax:
+		res.Code = errs.BadRequest
+		return nil
 	case e.level < levelThree:
 		res.Code = errs.Unsupported
 		return nil
@@ -47,13 +50,9 @@ func (e *Engine) applyUploaded(c *Uploaded, res *Result) error {
 		res.Code = errs.Conflict
 		return nil
 	}
-	cmd := make([]byte, 0, u.bytes)
-	for number := range u.parts {
-		data, err := e.readPart(0, u.id, number, false)
-		if err != nil {
-			return err
-		}
-		cmd = append(cmd, data...)
+	cmd, err := e.readUpload(u.id, u.bytes)
+	if err != nil {
+		return err
 	}
 	if int64(len(cmd)) != u.bytes {
 		return fmt.Errorf("upload %d has %d bytes instead of %d: %w", u.id, len(cmd), u.bytes, errMalformed)
@@ -64,6 +63,33 @@ func (e *Engine) applyUploaded(c *Uploaded, res *Result) error {
 		return nil
 	}
 	return e.command(cmd, 0, res)
+}
+
+// readUpload returns the first size bytes of an upload without a topic, or fewer if a checkpoint has deleted it.
+func (e *Engine) readUpload(id uint64, size int64) ([]byte, error) {
+	contents := make([]byte, 0, size)
+	for number := uint32(0); int64(len(contents)) < size; number++ {
+		data, err := e.readPart(0, id, number, false)
+		if data == nil || err != nil {
+			return contents, err
+		}
+		contents = append(contents, data...)
+	}
+	return contents, nil
+}
+
+// loadUpload is readUpload for a caller without locks.
+func (e *Engine) loadUpload(id uint64, size int64) (contents []byte, err error) {
+	e.dbMu.RLock()
+	defer e.dbMu.RUnlock()
+	if err := e.Err(); err != nil {
+		return nil, err
+	}
+	defer e.damaged(&err)
+	if contents, err = e.readUpload(id, size); err == nil && int64(len(contents)) != size {
+		err = errs.Of(errs.UploadNotFound)
+	}
+	return contents, err
 }
 
 func uploadable(cmd []byte) bool {

@@ -81,7 +81,7 @@ type Node struct {
 
 	// replica is this node's member of the one Raft group, intake its client session with that group.
 	replica *replica.Replica
-	intake  *proposal.Intake
+	intake  *proposal.Intakes
 
 	// reign ends when this node learns of another leader, or that there is none.
 	reign    atomic.Pointer[context.Context]
@@ -234,7 +234,7 @@ func (n *Node) start(ctx context.Context) error {
 	if err := n.openStorage(); err != nil {
 		return err
 	}
-	n.intake = proposal.NewIntake(proposal.IntakeOptions{Self: n.id, Leader: n.replica.Service, Mesh: n.mesh, Release: n.release,
+	n.intake = proposal.NewIntakes(proposal.IntakeOptions{Self: n.id, Leader: n.replica.Service, Mesh: n.mesh, Release: n.release,
 		BytesMax: n.queueBytes(), ParkSlice: cfg.test.parkSlice})
 	n.mesh.Start()
 	if err := n.takePart(ctx); err != nil {

@@ -21,6 +21,12 @@ func (n *Node) Propose(ctx context.Context, p Proposal) (Reply, error) {
 	if refused != nil {
 		return Reply{}, n.explain(refused)
 	}
+	if reply.Wrapped() {
+		if err := n.unwrap(&reply); err != nil {
+			return Reply{}, err
+		}
+		return reply, nil
+	}
 	if reply.Bare = p.Bare && c.Local(); c.Local() && reply.HasContents() && !p.Bare {
 		if err := proposal.Load(n.replica.Engine, c.Kind(), &reply.Result); err != nil {
 			return Reply{}, err
@@ -46,10 +52,16 @@ func (n *Node) Submit(p Proposal, done func(Reply, error)) {
 		switch reply, refused := c.Outcome(); {
 		case refused != nil:
 			done(Reply{}, n.explain(refused))
-		case !c.Local() || !reply.HasContents():
+		case !reply.Wrapped() && (!c.Local() || !reply.HasContents()):
 			done(*reply, nil)
 		case !n.tasks.Go(func() {
-			if err := proposal.Load(n.replica.Engine, c.Kind(), &reply.Result); err != nil {
+			var err error
+			if reply.Wrapped() {
+				err = n.unwrap(reply)
+			} else {
+				err = proposal.Load(n.replica.Engine, c.Kind(), &reply.Result)
+			}
+			if err != nil {
 				done(Reply{}, err)
 				return
 			}
@@ -70,7 +82,7 @@ func (n *Node) newCall(p Proposal) (*proposal.Call, error) {
 		return nil, err
 	}
 	switch c.Kind() {
-	case engine.CmdInit, engine.CmdOpenIntake, engine.CmdShrink, engine.CmdExpand, engine.CmdLevel, engine.CmdScriptEffects:
+	case engine.CmdInit, engine.CmdOpenIntake, engine.CmdShrink, engine.CmdExpand, engine.CmdLevel, engine.CmdScriptEffects, engine.CmdTransaction:
 		return nil, errs.New(errs.BadRequest, "command kind %d is not for clients", c.Kind())
 	case engine.CmdAdvance:
 		if !n.cfg.VirtualClock {

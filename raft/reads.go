@@ -169,6 +169,11 @@ func (n *Node) serveQuery(ctx context.Context, body []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	switch q.Kind {
+	case engine.QueryCall, engine.QueryKeys, engine.QueryString, engine.QueryScan:
+		q.Max = 1 // a large read is for the node that has the client
+	default:
+	}
 	return answerOf(n.replica.ReadLocal(ctx, &q)), nil
 }
 

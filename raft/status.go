@@ -128,7 +128,7 @@ func (n *Node) notReady() *errs.Error {
 		return errs.New(errs.Overloaded, "the disk is stalled")
 	case n.clusterID.Load() == nil:
 		return errs.New(errs.NoLeader, "the cluster is not bootstrapped yet")
-	case n.intake.ID() == 0:
+	case !n.intake.IsOpen():
 		return errs.New(errs.NoLeader, "this node has no session with a leader yet")
 	}
 	leader := n.replica.RaftLeader()

@@ -51,12 +51,16 @@ type Keyspace struct {
 	InScript bool
 	// Room bounds the size of a reply. A command whose reply does not fit fails with errs.ReplyTooLarge and changes nothing.
 	Room int
+	// Budget, if set, replaces the limit on a command's work that feature level 3 has.
+	Budget *Budget
+	// Lapsed is raised to the latest expiry that a command has found to have passed.
+	Lapsed int64
 	// OnRead, if set, is called for each key that a command looks up, whether or not it exists or changes.
 	OnRead func(db int, key []byte)
 	// OnChange, if set, is called for each key that is changed, created or deleted. kind is what the key holds afterwards.
 	OnChange func(db int, key []byte, kind Kind)
 
-	// The running command's use of Room and of workMax, and whether it has changed a row.
+	// The running command's use of Room, its work, and whether it has changed a row.
 	replied, work int
 	changed       bool
 	// space caches the result of spaceOf for the running command.
@@ -99,6 +103,7 @@ type abort struct {
 func (k *Keyspace) guard(f func() Value) (reply Value, err error) {
 	k.replied, k.work, k.changed, k.space, k.opened = 0, 0, false, k.space[:0], 0
 	defer func() {
+		k.Budget.charge(k.work)
 		switch r := recover().(type) {
 		case nil:
 		case abort:
@@ -120,22 +125,6 @@ func check(err error) {
 	}
 }
 
-// A command's work is counted in bytes: what it reads or computes on, plus fixed amounts per row and per element. The count
-// depends only on the rows, so all replicas reach the same verdict.
-const (
-	workMax     = 256 << 20
-	rowWork     = 1024
-	elementWork = 16
-)
-
-// spend counts work. It ends a command that exceeds workMax before its first change. One that has begun to change rows always
-// finishes, so it spends in advance for changes that its arguments do not bound.
-func (k *Keyspace) spend(n int) {
-	if k.work += n; k.work > workMax && !k.changed {
-		fail("ERR the command would process too much data at once: use smaller ranges or fewer keys")
-	}
-}
-
 // replyOverhead is what an item takes of Room beside its bytes. It is at least what Value.MaxSize counts.
 const replyOverhead = 1 + binary.MaxVarintLen64
 
@@ -147,6 +136,9 @@ func (k *Keyspace) bulk(b []byte) Value {
 
 func (k *Keyspace) reserve(n int) {
 	if k.replied += n + replyOverhead; k.replied > k.Room && !k.changed {
+		if k.Budget != nil {
+			k.Budget.Exceeded = true
+		}
 		panic(abort{err: errs.Of(errs.ReplyTooLarge)})
 	}
 }
@@ -178,8 +170,11 @@ func (k *Keyspace) counter(key []byte) uint64 {
 // addTo adds to the number in a row and returns the sum.
 func (k *Keyspace) addTo(key []byte, delta int) uint64 {
 	k.changed = true
-	n := k.counter(key) + uint64(delta)
-	if n == 0 {
+	n := k.counter(key)
+	if t, ok := k.Rows.(*Transaction); ok {
+		t.counting(key, n)
+	}
+	if n += uint64(delta); n == 0 {
 		k.delete(key)
 	} else {
 		k.set(key, binary.AppendUvarint(nil, n))

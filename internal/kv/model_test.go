@@ -294,7 +294,7 @@ func TestRandomCommands(t *testing.T) {
 
 func (m *memory) dump() map[string]string {
 	rows := map[string]string{}
-	m.rows.Changes(func(key string, value []byte) { rows[key] = string(value) })
+	m.rows.Changes(func(key string, value []byte) bool { rows[key] = string(value); return true })
 	return rows
 }
 

@@ -55,7 +55,13 @@ func (k *Keyspace) expiryAt(wall int64) Expiry {
 }
 
 // due reports whether the expiry has passed.
-func (k *Keyspace) due(e Expiry) bool { return e.At != 0 && e.At <= k.Now }
+func (k *Keyspace) due(e Expiry) bool {
+	if e.At == 0 || e.At > k.Now {
+		return false
+	}
+	k.Lapsed = max(k.Lapsed, e.At)
+	return true
+}
 
 // header is the row of a key.
 type header struct {

@@ -40,12 +40,33 @@ type Overlay struct {
 	// marks counts the calls of Mark, and sinceMark is what SinceMark returns.
 	marks     uint64
 	sinceMark int
+	// savepoint numbers the last savepoint, which is open while saving is set. savedDrops is len(dropped) as of it.
+	savepoint  uint64
+	saving     bool
+	savedDrops int
+	// past is set in a view, which reads the rows as of the savepoint.
+	past bool
 }
 
 type change struct {
 	value []byte
 	// marks is Overlay.marks as of the last write.
 	marks uint64
+	// saved is the value as of the savepoint with the number savepoint. added says that the overlay had no change of the row then.
+	saved     []byte
+	savepoint uint64
+	added     bool
+}
+
+// lookup returns the value of a change, and false if the row is that of the base.
+func (o *Overlay) lookup(c *change) (value []byte, changed bool) {
+	switch {
+	case c == nil:
+		return nil, false
+	case o.past && c.savepoint == o.savepoint:
+		return c.saved, !c.added
+	}
+	return c.value, true
 }
 
 // changeOverhead is the approximate memory that a changed row takes beside its key and value.
@@ -58,8 +79,8 @@ func NewOverlay(base RowReader) *Overlay {
 
 // Get implements RowReader.
 func (o *Overlay) Get(key []byte) ([]byte, bool, error) {
-	if c := o.changes[string(key)]; c != nil {
-		return c.value, c.value != nil, nil
+	if value, changed := o.lookup(o.changes[string(key)]); changed {
+		return value, value != nil, nil
 	}
 	if o.base == nil {
 		return nil, false, nil
@@ -70,12 +91,17 @@ func (o *Overlay) Get(key []byte) ([]byte, bool, error) {
 // Set implements Rows.
 func (o *Overlay) Set(key, value []byte) {
 	c := o.changes[string(key)]
-	if c == nil {
-		c = &change{}
+	switch {
+	case c == nil:
+		c = &change{savepoint: o.savepoint, added: true}
 		name := string(key)
 		o.changes[name] = c
 		o.order.ReplaceOrInsert(name, c)
 		o.bytes += len(key) + changeOverhead
+	case !o.saving:
+		c.saved = nil
+	case c.savepoint != o.savepoint:
+		c.saved, c.savepoint, c.added = c.value, o.savepoint, false
 	}
 	if c.marks != o.marks {
 		o.sinceMark += len(key) + len(c.value) + changeOverhead
@@ -134,7 +160,8 @@ func (o *Overlay) Scan(from, to []byte, visit func(key, value []byte) bool) erro
 	// upTo visits the changed rows from next to stop.
 	upTo := func(stop btreemap.UpperBound[string]) {
 		o.order.AscendFunc(next, stop, func(key string, c *change) bool {
-			more = c.value == nil || visit([]byte(key), c.value)
+			value, _ := o.lookup(c)
+			more = value == nil || visit([]byte(key), value)
 			return more
 		})
 	}
@@ -143,7 +170,8 @@ func (o *Overlay) Scan(from, to []byte, visit func(key, value []byte) bool) erro
 			name := string(key)
 			upTo(btreemap.LE(name))
 			next = btreemap.GT(name)
-			more = more && (o.changes[name] != nil || visit(key, value))
+			_, changed := o.lookup(o.changes[name])
+			more = more && (changed || visit(key, value))
 			return more
 		})
 		if err != nil || !more {
@@ -159,11 +187,39 @@ func (o *Overlay) Scan(from, to []byte, visit func(key, value []byte) bool) erro
 }
 
 // Changes visits the changed rows in ascending order. A nil value is a deletion.
-func (o *Overlay) Changes(visit func(key string, value []byte)) {
+func (o *Overlay) Changes(visit func(key string, value []byte) bool) {
 	o.order.AscendFunc(btreemap.Min[string](), btreemap.Max[string](), func(key string, c *change) bool {
-		visit(key, c.value)
-		return true
+		return visit(key, c.value)
 	})
+}
+
+// Save opens a savepoint in constant time, in place of the last one. The overlay must have a base.
+func (o *Overlay) Save() { o.savepoint, o.saving, o.savedDrops = o.savepoint+1, true, len(o.dropped) }
+
+// Forget closes the savepoint.
+func (o *Overlay) Forget() { o.saving = false }
+
+// Rollback undoes the changes since the open savepoint. It takes time in proportion to all changes.
+func (o *Overlay) Rollback() {
+	for key, c := range o.changes {
+		switch {
+		case c.savepoint != o.savepoint:
+		case c.added:
+			delete(o.changes, key)
+			o.order.Delete(key)
+			o.bytes -= len(key) + len(c.value) + changeOverhead
+		default:
+			o.bytes += len(c.saved) - len(c.value)
+			c.value = c.saved
+		}
+	}
+	o.dropped = o.dropped[:o.savedDrops]
+}
+
+// View returns the overlay's rows above another base. If a savepoint is open, they are the rows as of it, until it is closed.
+// Reads of the view must not run concurrently with a change of the overlay.
+func (o *Overlay) View(base RowReader) RowReader {
+	return &Overlay{base: base, changes: o.changes, order: o.order, savepoint: o.savepoint, past: o.saving}
 }
 
 // Mark begins the period that SinceMark measures.

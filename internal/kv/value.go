@@ -104,8 +104,8 @@ func (v *Value) AppendTo(b []byte) []byte {
 	return b
 }
 
-// maxDepth bounds the nesting of arrays that Decode accepts.
-const maxDepth = 32
+// MaxDepth bounds the nesting of arrays in an encoded Value.
+const MaxDepth = 32
 
 // Decode is the inverse of Value.AppendTo. The result refers to b.
 func Decode(b []byte) (Value, error) {
@@ -115,26 +115,31 @@ func Decode(b []byte) (Value, error) {
 }
 
 func decode(r *codec.Reader, depth int) Value {
-	v := Value{Type: Type(r.Byte())}
-	switch v.Type {
+	v, n := ReadHead(r)
+	if n > 0 && depth == MaxDepth {
+		r.Fail()
+	}
+	for v.Items = slices.Grow(v.Items, min(n, 1024)); n > 0 && !r.Failed; n-- {
+		v.Items = append(v.Items, decode(r, depth+1))
+	}
+	return v
+}
+
+// ReadHead reads an encoded Value without its items, and returns their number. They follow in r. A reply of a million items can thus
+// be passed on without a Value for each.
+func ReadHead(r *codec.Reader) (v Value, items int) {
+	switch v.Type = Type(r.Byte()); v.Type {
 	case TypeNull, TypeNullArray:
 	case TypeInt, TypeBool:
 		v.Int = r.Varint()
 	case TypeStatus, TypeError, TypeBulk, TypeDouble:
 		v.Bytes = r.Bytes()
 	case TypeArray, TypeMap, TypeSet, TypePairs:
-		if depth == maxDepth {
-			r.Fail()
-		}
-		n := r.Count(1)
-		for v.Items = slices.Grow(v.Items, min(n, 1024)); n > 0 && !r.Failed; n-- {
-			v.Items = append(v.Items, decode(r, depth+1))
-		}
-		if (v.Type == TypeMap || v.Type == TypePairs) && len(v.Items)%2 != 0 {
+		if items = r.Count(1); (v.Type == TypeMap || v.Type == TypePairs) && items%2 != 0 {
 			r.Fail()
 		}
 	default:
 		r.Fail()
 	}
-	return v
+	return v, items
 }

@@ -106,17 +106,15 @@ const (
 	LargeValueBytesMax = 64 << 20
 	// ValueBytesMax is that bound at feature level 3.
 	ValueBytesMax = 3 << 20
-	// BulkWriteBytesMax bounds a write to a Valkey string, hash, list, set or sorted set, and a transaction without XADD.
+	// BulkWriteBytesMax bounds a write to a Valkey string, hash, list, set or sorted set, and a transaction without XADD, at feature level 3.
 	BulkWriteBytesMax = 32 << 20
-	// ReadReplyBytesMax bounds the reply to a read of a Valkey string, hash, list, set or sorted set outside a transaction.
-	ReadReplyBytesMax = 32 << 20
 	// StringBytesMax bounds a Valkey string below feature level 3.
 	StringBytesMax = 1 << 20
 	// StringsBytesMax bounds all Valkey strings together below feature level 3. They are then kept in memory, and each counts 128 bytes plus its key and value.
 	StringsBytesMax = 64 << 20
 	// ExpirePerEntryMax bounds the expired keys other than streams that one log entry deletes. It grows by one for every 32 bytes of the entry.
 	ExpirePerEntryMax = 500
-	// RowBytesPerEntryMax bounds the stored data that the Valkey commands of one log entry, or of one transaction, change. Further
+	// RowBytesPerEntryMax bounds the stored data that the Valkey commands of one log entry, or of one transaction, change at feature level 3. Further
 	// commands that add data are refused and can be retried.
 	RowBytesPerEntryMax = 128 << 20
 	// CopyBytesMax bounds a stream that COPY copies, and all copies made by one log entry together.

@@ -14,16 +14,14 @@ const (
 	ScriptReplyBytesMax = 320 << 20
 	// ScriptValuesMax bounds the results of one unpack and the arguments of one pcall.
 	ScriptValuesMax = 1 << 20
-	// ScriptTimeMax bounds the scripts of a transaction together.
-	ScriptTimeMax = 2 * time.Second
 	// ScriptCallDepthMax bounds the nested function calls of a script. Tail calls do not count.
 	ScriptCallDepthMax = 2000
 	// ScriptPCallDepthMax bounds the nested calls of pcall and xpcall in a script.
 	ScriptPCallDepthMax = 32
-	// ScriptEffectsBytesMax bounds what a script, or a transaction with one, adds to the log: its write commands, the names of the
+	// ScriptEffectsBytesMax bounds what a script, or a transaction with one, adds to the log at feature level 3: its write commands, the names of the
 	// keys it has read, the messages it publishes, and its reply.
 	ScriptEffectsBytesMax = EntryBytesMax - 64<<10
-	// ScriptRowBytesMax bounds the stored rows that a script changes.
+	// ScriptRowBytesMax bounds the stored rows that a script changes at feature level 3.
 	ScriptRowBytesMax = 64 << 20
 	// ScriptCacheBytesMax bounds the sources in each of the two parts of a node's script cache. Each script counts 1 KiB more.
 	ScriptCacheBytesMax = 4 << 20

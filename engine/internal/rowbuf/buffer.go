@@ -19,15 +19,17 @@ import (
 // Buffer implements kv.Rows. Reads may run concurrently with each other and with Frozen.WriteTo; all else needs exclusive access.
 type Buffer struct {
 	store *store
-	// active takes the writes. Its base is the frozen overlay during a checkpoint, otherwise store.
+	// active takes the writes. Below it are layers, the oldest first, and then store. A checkpoint is writing the first frozen layers.
 	active *kv.Overlay
+	layers []*kv.Overlay
+	frozen int
 	// Hash is a rolling hash of all writes in their order. The owner stores it with each checkpoint.
 	Hash uint64
 }
 
 // New returns an empty buffer above the rows of db that begin with prefix. It caches about cacheBytes of them.
 func New(db *pebble.DB, prefix []byte, cacheBytes int) *Buffer {
-	s := &store{db: db, prefix: slices.Clip(prefix), cache: cache{limit: cacheBytes / 2}}
+	s := &store{db: db, reader: reader{db, slices.Clip(prefix)}, cache: cache{limit: cacheBytes / 2}}
 	return &Buffer{store: s, active: kv.NewOverlay(s)}
 }
 
@@ -66,7 +68,51 @@ func (b *Buffer) note(key []byte, change uint64) {
 }
 
 // Bytes returns the approximate memory of the changes since the last Freeze.
-func (b *Buffer) Bytes() int64 { return int64(b.active.Bytes()) }
+func (b *Buffer) Bytes() int64 {
+	n := b.active.Bytes()
+	for _, layer := range b.layers[b.frozen:] {
+		n += layer.Bytes()
+	}
+	return int64(n)
+}
+
+// Splice applies a staged delta in constant time, as a layer of its own until the next checkpoint. hash stands for its contents.
+func (b *Buffer) Splice(s *Staged, hash uint64) {
+	b.note(nil, hash)
+	s.rows.SetBase(b.active)
+	b.layers = append(b.layers, b.active, s.rows)
+	b.active = kv.NewOverlay(s.rows)
+}
+
+// Spliced returns how many deltas were spliced since the last Freeze, and the approximate memory of the changes after the last one.
+func (b *Buffer) Spliced() (deltas int, bytesSince int64) {
+	return (len(b.layers) - b.frozen) / 2, int64(b.active.Bytes())
+}
+
+// Snapshot is the rows as of one moment. Its reads need the same exclusion from changes as those of the Buffer.
+type Snapshot struct {
+	kv.RowReader
+	stored *pebble.Snapshot
+	active *kv.Overlay
+}
+
+// Snapshot takes a snapshot in constant time. One is open at a time.
+func (b *Buffer) Snapshot() *Snapshot {
+	s := &Snapshot{stored: b.store.db.NewSnapshot(), active: b.active}
+	s.RowReader = reader{s.stored, b.store.prefix}
+	b.active.Save()
+	for _, layer := range b.layers {
+		s.RowReader = layer.View(s.RowReader)
+	}
+	s.RowReader = b.active.View(s.RowReader)
+	return s
+}
+
+// Close releases the snapshot. It needs exclusive access to the Buffer.
+func (s *Snapshot) Close() error {
+	s.active.Forget()
+	return s.stored.Close()
+}
 
 // BeginEntry starts the count of EntryBytes. Freeze is called only between entries.
 func (b *Buffer) BeginEntry() { b.active.Mark() }
@@ -76,7 +122,7 @@ func (b *Buffer) EntryBytes() int { return b.active.SinceMark() }
 
 // Each visits all rows in order, except dropped ones. No checkpoint may be in progress.
 func (b *Buffer) Each(visit func(key, value []byte) error) (err error) {
-	dropped := outermost(b.active.Dropped())
+	dropped := droppedIn(append(slices.Clip(b.layers), b.active))
 	scanErr := b.Scan(nil, nil, func(key, value []byte) bool {
 		if !dropped.cover(string(key)) {
 			err = visit(key, value)
@@ -91,21 +137,26 @@ func (b *Buffer) Each(visit func(key, value []byte) error) (err error) {
 
 // Freeze hands the changes so far to a checkpoint, in constant time. They stay readable.
 func (b *Buffer) Freeze() *Frozen {
-	f := &Frozen{store: b.store, changes: b.active}
-	b.active = kv.NewOverlay(f.changes)
-	return f
+	b.layers = append(b.layers, b.active)
+	b.active, b.frozen = kv.NewOverlay(b.active), len(b.layers)
+	return &Frozen{store: b.store, layers: slices.Clone(b.layers)}
 }
 
 // Release frees the frozen changes, which Pebble now has.
 func (b *Buffer) Release() {
-	b.active.SetBase(b.store)
+	b.layers, b.frozen = slices.Delete(b.layers, 0, b.frozen), 0
+	lowest := b.active
+	if len(b.layers) > 0 {
+		lowest = b.layers[0]
+	}
+	lowest.SetBase(b.store)
 	b.store.cache.clear()
 }
 
 // Frozen is the changes that a checkpoint writes.
 type Frozen struct {
-	store   *store
-	changes *kv.Overlay
+	store  *store
+	layers []*kv.Overlay
 }
 
 // pointDeletesMax is the size up to which a dropped prefix is deleted row by row. Many range deletions slow all reads down.
@@ -113,17 +164,20 @@ const pointDeletesMax = 64
 
 // WriteTo adds the changes to a batch, which is not indexed.
 func (f *Frozen) WriteTo(batch *pebble.Batch) error {
-	dropped := outermost(f.changes.Dropped())
+	dropped := droppedIn(f.layers)
 	row := slices.Clone(f.store.prefix)
-	f.changes.Changes(func(key string, value []byte) {
-		switch row = append(row[:len(f.store.prefix)], key...); {
-		case dropped.cover(key):
-		case value == nil:
-			_ = batch.Delete(row, nil)
-		default:
-			_ = batch.Set(row, value, nil)
-		}
-	})
+	for _, layer := range f.layers {
+		layer.Changes(func(key string, value []byte) bool {
+			switch row = append(row[:len(f.store.prefix)], key...); {
+			case dropped.cover(key):
+			case value == nil:
+				_ = batch.Delete(row, nil)
+			default:
+				_ = batch.Set(row, value, nil)
+			}
+			return true
+		})
+	}
 	if len(dropped) == 0 {
 		return nil
 	}
@@ -152,6 +206,14 @@ func (f *Frozen) WriteTo(batch *pebble.Batch) error {
 
 // prefixes is sorted, and no element begins with another.
 type prefixes []string
+
+func droppedIn(layers []*kv.Overlay) prefixes {
+	var all []string
+	for _, layer := range layers {
+		all = append(all, layer.Dropped()...)
+	}
+	return outermost(all)
+}
 
 func outermost(all []string) prefixes {
 	var out prefixes

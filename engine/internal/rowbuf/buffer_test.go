@@ -1,6 +1,7 @@
 package rowbuf
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -10,10 +11,12 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"tercet.dev/tercet/internal/kv"
 )
 
 // TestBufferAgainstMap compares a buffer with a map while writes go on during each phase of a checkpoint. After a checkpoint,
-// Pebble holds exactly the rows as of its Freeze, and no dropped ones.
+// Pebble holds exactly the rows as of its Freeze, and no dropped ones. A snapshot from before it is unchanged.
 func TestBufferAgainstMap(t *testing.T) {
 	db, err := pebble.Open("", &pebble.Options{FS: vfs.NewMem(), DisableWAL: true})
 	if err != nil {
@@ -61,10 +64,54 @@ func TestBufferAgainstMap(t *testing.T) {
 			t.Fatalf("%s has %d rows, want %d in order: %v", what, len(keys), len(want), err)
 		}
 	}
+	// splice applies a delta that arrives in pieces of random sizes.
+	splice := func() {
+		var delta []byte
+		for range rng.IntN(50) {
+			key := fmt.Sprintf("%04d/%d", objects[0], rng.IntN(200))
+			if model[key] = strings.Repeat("v", rng.IntN(4)*70); model[key] == "" {
+				delete(model, key)
+			}
+			delta = AppendRow(delta, key, []byte(model[key]))
+		}
+		staged := NewStaged()
+		for piece := range slices.Chunk(delta, 1+rng.IntN(300)) {
+			staged.Add(piece)
+		}
+		if !staged.Complete() {
+			t.Fatal("the delta ends within a row")
+		}
+		b.Splice(staged, 1)
+	}
+	compareSnapshot := func(s *Snapshot, want map[string]string) {
+		t.Helper()
+		rows := Guarded{Lock: func() (kv.RowReader, error) { return s, nil }, Unlock: func() {}}
+		live := map[string]bool{}
+		for key, value := range want {
+			live[key[:5]] = true
+			if got, _, err := rows.Get([]byte(key)); string(got) != value || err != nil {
+				t.Fatalf("the snapshot has %q for %s, want %q: %v", got, key, value, err)
+			}
+		}
+		got := map[string]string{}
+		err := rows.Scan(nil, nil, func(key, value []byte) bool {
+			if live[string(key[:5])] { // dropped rows may linger
+				got[string(key)] = string(value)
+			}
+			return true
+		})
+		if err = errors.Join(err, s.Close()); err != nil || !maps.Equal(got, want) {
+			t.Fatalf("a scan of the snapshot has %d rows, want %d: %v", len(got), len(want), err)
+		}
+	}
 	for range 40 {
+		write()
+		splice()
+		snapshot, saved := b.Snapshot(), maps.Clone(model)
 		write()
 		frozen, then, batch := b.Freeze(), maps.Clone(model), db.NewBatch()
 		write()
+		splice()
 		if err := frozen.WriteTo(batch); err != nil {
 			t.Fatal(err)
 		}
@@ -72,6 +119,7 @@ func TestBufferAgainstMap(t *testing.T) {
 		write()
 		b.Release()
 		compare("the buffer", b, model)
+		compareSnapshot(snapshot, saved)
 		compare("Pebble", New(db, []byte("v"), 0), then)
 	}
 }

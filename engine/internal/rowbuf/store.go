@@ -10,12 +10,18 @@ import (
 	"tercet.dev/tercet/internal/kv"
 )
 
-// store reads the rows that checkpoints have written.
+// store reads the rows that checkpoints have written, through a cache.
 type store struct {
-	db *pebble.DB
+	reader
+	db    *pebble.DB
+	cache cache
+}
+
+// reader reads the rows of a database or of a snapshot of it.
+type reader struct {
+	source pebble.Reader
 	// prefix has no spare capacity, so appending to it copies.
 	prefix []byte
-	cache  cache
 }
 
 // Get implements kv.RowReader.
@@ -24,30 +30,29 @@ func (s *store) Get(key []byte) ([]byte, bool, error) {
 	if cached {
 		return value, value != nil, nil
 	}
-	value, err := s.read(key)
-	if err != nil {
-		return nil, false, err
+	value, found, err := s.reader.Get(key)
+	if err == nil {
+		s.cache.put(key, value)
 	}
-	s.cache.put(key, value)
-	return value, value != nil, nil
+	return value, found, err
 }
 
-// read returns a copy of a stored row, or nil. It uses an iterator because DB.Get ignores the Bloom filters of the lowest level, so
+// Get implements kv.RowReader. It uses an iterator because DB.Get ignores the Bloom filters of the lowest level, so
 // that looking up each new key would read a block and fill the block cache.
-func (s *store) read(key []byte) (value []byte, err error) {
-	it, err := s.db.NewIter(&pebble.IterOptions{UseL6Filters: true})
+func (s reader) Get(key []byte) (value []byte, found bool, err error) {
+	it, err := s.source.NewIter(&pebble.IterOptions{UseL6Filters: true})
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
 	if it.SeekPrefixGE(append(s.prefix, key...)) { // the prefix is the whole key
 		value, err = it.ValueAndErr()
 		value = bytes.Clone(value)
 	}
-	return value, errors.Join(err, it.Close())
+	return value, value != nil, errors.Join(err, it.Close())
 }
 
 // Scan implements kv.RowReader.
-func (s *store) Scan(from, to []byte, visit func(key, value []byte) bool) (err error) {
+func (s reader) Scan(from, to []byte, visit func(key, value []byte) bool) (err error) {
 	bounds := pebble.IterOptions{LowerBound: append(s.prefix, from...), UpperBound: append(s.prefix, to...)}
 	if to == nil {
 		bounds.UpperBound = kv.PrefixEnd(s.prefix)
@@ -55,7 +60,7 @@ func (s *store) Scan(from, to []byte, visit func(key, value []byte) bool) (err e
 	if bytes.Compare(bounds.LowerBound, bounds.UpperBound) >= 0 {
 		return nil
 	}
-	it, err := s.db.NewIter(&bounds)
+	it, err := s.source.NewIter(&bounds)
 	if err != nil {
 		return err
 	}

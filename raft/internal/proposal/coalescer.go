@@ -53,7 +53,7 @@ type coalescerEnv struct {
 	// pressed reports that the log has more unsynced data than it should.
 	pressed func() bool
 	// refuse returns why an op must not be proposed now.
-	refuse func(kind engine.Kind, cmd []byte, stores bool, require Require) *errs.Error
+	refuse func(kind engine.Kind, w Workload, stores bool, require Require) *errs.Error
 	// eng answers for the parking lot.
 	eng parker
 	// fatal stops the node.
@@ -566,6 +566,7 @@ func (c *coalescer) gatherLocked(riders bool) []*op {
 		c.idle = false
 		c.last = len(ops)
 		c.fence.gathered++
+		ops = c.fence.mark(ops, c.env.level())
 	}
 	return ops
 }
@@ -627,7 +628,7 @@ func (c *coalescer) build(ops, ride []*op) *Batch {
 	for _, o := range ops {
 		// A repeat may have been proposed by an earlier leader, but not if it is above the cluster's level: that would stop the
 		// nodes of an older release.
-		if err := c.env.refuse(o.kind, o.cmd, o.stores, o.require); err != nil && (!o.repeat || err.Code == errs.Unsupported) {
+		if err := c.env.refuse(o.kind, o, o.stores, o.require); err != nil && (!o.repeat || err.Code == errs.Unsupported) {
 			if o.phase.CompareAndSwap(phaseQueued, phaseWithdrawn) {
 				c.leaveOut(o)
 				o.end(outcome{kind: refused, err: err})

@@ -29,7 +29,7 @@ func (f *fakeLeader) env(t *testing.T) coalescerEnv {
 			f.entries = append(f.entries, entry)
 		},
 		pressed: func() bool { f.mu.Lock(); defer f.mu.Unlock(); f.asked++; return f.press },
-		refuse: func(engine.Kind, []byte, bool, Require) *errs.Error {
+		refuse: func(engine.Kind, Workload, bool, Require) *errs.Error {
 			f.mu.Lock()
 			defer f.mu.Unlock()
 			return f.refusal

@@ -4,13 +4,15 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/feature"
 )
 
 // fence is the coalescer's side of scripts, guarded by its lock. While the fence is up, commands that may change keys stay in the
 // leader, so that the state that the scripts read is still the same when their effects are applied. The fence only provides
 // progress: the engine rejects effects whose reads are out of date.
 type fence struct {
-	up bool
+	// all makes the fence hold every command.
+	up, all bool
 	// streams are the topics whose publishes are held as well.
 	streams map[string]bool
 	// held are the ops that the fence has taken out of the queue. blocked are the intakes of the ordered ones, whose later
@@ -21,6 +23,10 @@ type fence struct {
 	released int
 	// pops is set while blocking pops are being taken into an entry, or have been passed over. The next fence waits for that too.
 	pops bool
+	// halted are the ops that the engine has returned, in their order. Their intakes are blocked until the script runner has taken them.
+	halted []*op
+	// haltIndex is the last entry that returned one. resume is the engine.Fence.Resume that the next entry must carry.
+	haltIndex, resume uint64
 	// effects open the next entry.
 	effects []*op
 
@@ -36,17 +42,32 @@ type fence struct {
 func (f *fence) hold(o *op) bool {
 	if !f.up {
 		f.released = max(f.released-1, 0)
+	}
+	behind := (o.ordered || len(f.halted) > 0) && slices.Contains(f.blocked, o.intake)
+	if !behind && !(f.up && f.covers(o)) {
 		return false
 	}
-	behind := o.ordered && slices.Contains(f.blocked, o.intake)
-	if !behind && !f.covers(o) {
-		return false
-	}
-	if o.ordered && !behind {
-		f.blocked = append(f.blocked, o.intake)
+	if o.ordered {
+		f.block(o.intake)
 	}
 	f.held = append(f.held, o)
 	return true
+}
+
+func (f *fence) block(intake engine.IntakeID) {
+	if !slices.Contains(f.blocked, intake) {
+		f.blocked = append(f.blocked, intake)
+	}
+}
+
+// mark puts an engine.Fence before the ops of an entry that needs one.
+func (f *fence) mark(ops []*op, level uint32) []*op {
+	if level < feature.Level4 || !f.up && f.resume == 0 {
+		return ops
+	}
+	mark := ownOp((&engine.Fence{Resume: f.resume}).AppendTo(nil))
+	f.resume = 0
+	return slices.Insert(ops, 0, mark)
 }
 
 // due reports whether the script runner needs the next entry.
@@ -66,11 +87,11 @@ func (f *fence) endPops() {
 func (f *fence) covers(o *op) bool {
 	switch o.kind {
 	case engine.CmdPublish, engine.CmdStreamAdd:
-		return f.streams[string(o.topic)]
-	case engine.CmdStreamTrim, engine.CmdStreamDelete:
+		return f.all || f.streams[string(o.topic)]
+	case engine.CmdStreamTrim, engine.CmdStreamDelete, engine.CmdExec: // an Exec may find that a key has expired
 		return true
 	default:
-		return o.writesKeys
+		return f.all || o.writesKeys
 	}
 }
 
@@ -88,7 +109,8 @@ func (f *fence) takeEffects(ops []*op) (_ []*op, size int) {
 
 // close returns the ops that wait here.
 func (f *fence) close(inFlightToo bool) []*op {
-	ops := append(f.held, f.effects...)
+	ops := slices.Concat(f.halted, f.held, f.effects)
+	f.all, f.halted = false, nil
 	f.up, f.held, f.blocked, f.released, f.pops, f.effects = false, nil, nil, 0, false, nil
 	f.epoch++
 	if inFlightToo {
@@ -131,31 +153,44 @@ func (c *coalescer) await(stop <-chan struct{}, done func(f *fence) bool) bool {
 	}
 }
 
-// awaitEffects waits until the effects that were last passed to lowerFence are applied or lost.
+// awaitEffects waits until the effects that were last passed to proposeEffects are applied or lost.
 func (c *coalescer) awaitEffects(stop <-chan struct{}) bool {
 	return c.await(stop, func(f *fence) bool { return len(f.effects) == 0 && f.settled >= f.awaited })
 }
 
-// raiseFence returns once the commands that have passed the fence are applied.
+// raiseFence returns once the commands that have passed the fence are applied. The fence may be up already.
 func (c *coalescer) raiseFence(stop <-chan struct{}, streams map[string]bool) bool {
 	return c.await(stop, func(f *fence) bool {
-		if f.released == 0 && !f.pops {
+		if f.up || f.released == 0 && !f.pops {
 			f.up, f.streams, f.awaited = true, streams, f.gathered
 		}
 		return f.up
 	}) && c.awaitEffects(stop)
 }
 
-// lowerFence proposes effects, and behind them whatever the fence has held.
-func (c *coalescer) lowerFence(effects []*op) {
+// holdAll makes the fence hold every command, or the usual ones again.
+func (c *coalescer) holdAll(all bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.fence.all = all
+}
+
+// lowerFence releases what the fence has held.
+func (c *coalescer) lowerFence() { c.proposeEffects(nil, 0, false) }
+
+// proposeEffects has effects open the next entry, if the coalescer has been open since epoch. Unless keepFence is set, whatever the
+// fence has held follows them.
+func (c *coalescer) proposeEffects(effects []*op, epoch uint64, keepFence bool) {
 	c.mu.Lock()
 	f := &c.fence
-	if len(f.held) > 0 {
-		f.released = len(f.held)
-		c.queue, c.head = append(f.held, c.queue[c.head:]...), 0
+	if f.up = f.up && keepFence; !f.up && len(f.halted) == 0 {
+		if len(f.held) > 0 {
+			f.released = len(f.held)
+			c.queue, c.head = append(f.held, c.queue[c.head:]...), 0
+		}
+		f.held, f.blocked = nil, f.blocked[:0]
 	}
-	f.up, f.held, f.blocked = false, nil, f.blocked[:0]
-	if c.mode == Open {
+	if c.mode == Open && epoch == f.epoch+1 {
 		f.effects, effects = append(f.effects, effects...), nil
 	}
 	c.mu.Unlock()
@@ -163,6 +198,47 @@ func (c *coalescer) lowerFence(effects []*op) {
 		o.endAgain(false)
 	}
 	c.signal()
+}
+
+// halt takes an op that the engine has returned.
+func (c *coalescer) halt(o *op) {
+	c.mu.Lock()
+	f, open := &c.fence, c.mode == Open
+	if open {
+		f.halted, f.haltIndex = append(f.halted, o), o.reply.Index
+		f.block(o.intake)
+	}
+	c.mu.Unlock()
+	if !open {
+		o.endAgain(false)
+	}
+}
+
+func (c *coalescer) hasHalted() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.fence.halted) > 0
+}
+
+// takeHalted returns the first halted ops, for a transaction, and the openEpoch. The fence holds the others, and must be up with no
+// entry in flight that was built before.
+func (c *coalescer) takeHalted() (taken []*op, epoch uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	f := &c.fence
+	n := slices.IndexFunc(f.halted, func(o *op) bool {
+		// A transaction can run every key command, and does so faster than entries that are halted again and again.
+		_, oversized := o.reply.Halted()
+		return !oversized && (!o.writesKeys || o.kind == engine.CmdExec || o.popKeys != nil)
+	})
+	if n < 0 {
+		n = len(f.halted)
+	}
+	for _, o := range f.halted[n:] {
+		c.bytes += int64(len(o.cmd))
+	}
+	taken, f.held, f.halted, f.resume = f.halted[:n], slices.Concat(f.halted[n:], f.held), nil, f.haltIndex
+	return taken, f.epoch + 1
 }
 
 // openEpoch returns a number that stays the same for as long as the coalescer stays open, and 0 if it is not open.

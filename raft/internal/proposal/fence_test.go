@@ -51,7 +51,7 @@ func TestFenceHoldsOnlyWhatCanConflict(t *testing.T) {
 	entry(4, 6)
 	c.entryDone()
 
-	c.lowerFence([]*op{publishOp(7, 10, &c.out)})
+	c.proposeEffects([]*op{publishOp(7, 10, &c.out)}, c.openEpoch(), false)
 	if c.raiseFence(stopped, nil) || c.fence.up {
 		t.Fatal("the next fence has overtaken the ops that the last one held")
 	}

@@ -62,12 +62,16 @@ type sender interface {
 
 // Intake numbers this process's commands and sees each to its outcome.
 type Intake struct {
-	self   engine.NodeID
-	sender sender
-	now    func() time.Time
+	// name is what the replicated state knows the intake by.
+	self, name engine.NodeID
+	sender     sender
+	now        func() time.Time
 	// release gives back what an abandoned receive was given.
 	release  func(receive []byte, deliveries []engine.Delivery)
 	bytesMax int64
+	// busyMarks, if set, is engine.Engine.BusyMarks. marks is its last result; it belongs to Run.
+	busyMarks func() uint64
+	marks     uint64
 	// slice is parkSliceMax, unless a test wants to see wake-ups that are lost.
 	slice time.Duration
 	// opening belongs to the caller of Open.
@@ -138,6 +142,8 @@ type Call struct {
 	before, next *Call
 	// deadline ends a call with a time of its own (Proposal.Timeout); zero for none.
 	deadline time.Time
+	// timeout is Proposal.Timeout, and extended what has been added to the deadline since.
+	timeout, extended time.Duration
 
 	// first is the op of the first attempt; it says what is asked.
 	first op
@@ -149,7 +155,7 @@ type Call struct {
 }
 
 func newIntake(self engine.NodeID, s sender, now func() time.Time, bytesMax int64) *Intake {
-	return &Intake{self: self, sender: s, now: now, bytesMax: bytesMax, slice: parkSliceMax, calls: make([]*Call, 256), lowest: 1, next: 1,
+	return &Intake{self: self, name: self, sender: s, now: now, bytesMax: bytesMax, slice: parkSliceMax, calls: make([]*Call, 256), lowest: 1, next: 1,
 		kick: make(chan struct{}, 1), release: func([]byte, []engine.Delivery) {}}
 }
 
@@ -871,19 +877,33 @@ func (in *Intake) flush() time.Duration {
 	return next
 }
 
-// expire gives up the calls whose deadline is over.
+// busyWaitMax bounds how long a call waits beyond its timeout for a leader that is busy with transactions.
+const busyWaitMax = 5 * time.Minute
+
+// expire gives up the calls whose deadline is over. The timeout starts again whenever the log shows that the leader is busy.
 func (in *Intake) expire() {
 	type withdrawal struct {
 		to engine.NodeID
 		o  *op
 	}
 	var out []withdrawal
+	busy := false
+	if in.busyMarks != nil {
+		marks := in.busyMarks()
+		busy, in.marks = marks != in.marks, marks
+	}
 	in.mu.Lock()
 	if in.timed > 0 {
 		now := in.now()
 		for n := in.lowest; n < in.next; n++ {
 			c := in.calls[n%uint64(len(in.calls))]
-			if c == nil || c.deadline.IsZero() || !c.abandoned.IsZero() || now.Before(c.deadline) {
+			if c == nil || c.deadline.IsZero() || !c.abandoned.IsZero() {
+				continue
+			}
+			if until := now.Add(c.timeout); busy && c.sentTo != "" && c.extended < busyWaitMax {
+				c.deadline, c.extended = until, c.extended+until.Sub(c.deadline)
+			}
+			if now.Before(c.deadline) {
 				continue
 			}
 			if to, o := in.giveUpLocked(c); to != "" {

@@ -17,7 +17,7 @@ type Env struct {
 	// Pressed reports that the log has more unsynced data than it should.
 	Pressed func() bool
 	// Refuse returns why a command must not be proposed now, or nil.
-	Refuse func(kind engine.Kind, cmd []byte, stores bool, require Require) *errs.Error
+	Refuse func(kind engine.Kind, w Workload, stores bool, require Require) *errs.Error
 	// Watermark returns the last index that every node of the in-sync set, and every voter, has on disk.
 	Watermark func() (inSync, all uint64)
 	// Holding counts the zones that have an index on disk; Intended is how many AllZones requires at least.
@@ -33,6 +33,11 @@ type Env struct {
 	Publishes Require
 	// BytesMax bounds the commands that wait for an entry.
 	BytesMax int64
+}
+
+// Workload is a command or a transaction, as engine.Consumes classifies it. A nil Workload is a producer's.
+type Workload interface {
+	Consumes() (consumes, grows bool)
 }
 
 // Leader is the leader's side of proposals. It is Closed while its node does not lead.
@@ -120,7 +125,7 @@ func (l *Leader) accept(o *op) {
 		return
 	}
 	// A repeat is always proposed: an earlier leader's entry may have leased something under its number.
-	if o.popKeys != nil && !o.repeat && !o.ordered && l.env.Refuse(o.kind, o.cmd, o.stores, o.require) == nil {
+	if o.popKeys != nil && !o.repeat && !o.ordered && l.env.Refuse(o.kind, o, o.stores, o.require) == nil {
 		l.placed(o, l.coal.addPop(o))
 		return
 	}
@@ -146,6 +151,18 @@ func (l *Leader) accept(o *op) {
 		}
 	}
 	l.coal.enqueue(o)
+}
+
+// wait parks a receive or a pop that has found nothing. Nothing is recorded under its number, and no entry of an earlier term can come
+// any more, so it counts as not proposed.
+func (l *Leader) wait(o *op) {
+	o.repeat = false
+	o.phase.Store(phaseQueued)
+	if o.popKeys != nil {
+		l.placed(o, l.coal.addPop(o))
+	} else {
+		l.placed(o, l.coal.lot.add(o))
+	}
 }
 
 // placed ends a receive that could not be parked.
@@ -184,20 +201,17 @@ func (l *Leader) Settle(b *Batch, index, term uint64, results []engine.Result) e
 	ended := b.ops[:0]
 	for i, o := range b.ops {
 		o.reply.Result, o.reply.Index, o.reply.Term = results[i], index, term
+		if halted, _ := o.reply.Halted(); halted {
+			l.coal.halt(o)
+			l.scripts.signal()
+			continue
+		}
 		if o.popKeys != nil {
 			l.coal.pops.settle(o)
 		}
 		switch {
-		case o.reply.Parked && o.kind != engine.CmdScriptEffects:
-			// Nothing is recorded under the number, and no entry of an earlier term can come any more: it has not
-			// been proposed, as far as anyone can tell.
-			o.repeat = false
-			o.phase.Store(phaseQueued)
-			if o.popKeys != nil {
-				l.placed(o, l.coal.addPop(o))
-			} else {
-				l.placed(o, l.coal.lot.add(o))
-			}
+		case o.reply.Parked && o.kind != engine.CmdScriptEffects && o.kind != engine.CmdTransaction:
+			l.wait(o)
 			continue
 		case o.reply.Code == errs.OK && (o.require == AllZones || o.require == InSyncZones):
 			l.acks.add(o)
@@ -224,6 +238,9 @@ func (l *Leader) Settle(b *Batch, index, term uint64, results []engine.Result) e
 // Wake tells the lot what an apply made deliverable, now or by time.
 func (l *Leader) Wake(fx *engine.Effects) {
 	l.coal.pops.wake(fx.Keys)
+	if fx.Flushed != 0 {
+		l.coal.pops.wakeAll()
+	}
 	for _, ref := range fx.Deliverable {
 		l.coal.lot.wake(ref)
 	}

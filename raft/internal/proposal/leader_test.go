@@ -68,7 +68,7 @@ func newGroup(t *testing.T) *group {
 			g.leader.Wake(&fx)
 		},
 		Pressed:   func() bool { return false },
-		Refuse:    func(engine.Kind, []byte, bool, Require) *errs.Error { return nil },
+		Refuse:    func(engine.Kind, Workload, bool, Require) *errs.Error { return nil },
 		Watermark: func() (uint64, uint64) { return g.mark.Load(), g.mark.Load() },
 		Holding:   func(uint64) int { return 3 },
 		Intended:  func() int { return 3 },

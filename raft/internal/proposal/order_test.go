@@ -278,7 +278,7 @@ type refusing struct{ *fedCoalescer }
 
 func newRefusing(t *testing.T) refusing {
 	c := refusing{newFedCoalescer(t)}
-	c.env.refuse = func(kind engine.Kind, _ []byte, _ bool, _ Require) *errs.Error {
+	c.env.refuse = func(kind engine.Kind, _ Workload, _ bool, _ Require) *errs.Error {
 		if kind == engine.CmdPublish {
 			return errs.Of(errs.DiskFull)
 		}

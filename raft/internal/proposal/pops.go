@@ -190,6 +190,16 @@ func (p *pops) wake(names []string) {
 	}
 }
 
+// wakeAll marks every line.
+func (p *pops) wakeAll() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, line := range p.lines {
+		p.readyLocked(line)
+		p.signal()
+	}
+}
+
 // take appends the pops that the applied state can serve to ride, and ends those that have timed out.
 func (p *pops) take(ride []*op) ([]*op, error) {
 	p.mu.Lock()

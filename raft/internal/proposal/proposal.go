@@ -49,7 +49,8 @@ type Proposal struct {
 	// that is certain. A context that ends gives up instead, with an outcome that may be unknown.
 	Stop <-chan struct{}
 	// Timeout is how long the outcome is awaited, 0 for as long as the node runs, and for Propose its context. It is looked at ten
-	// times a second, and so costs less than a context with a deadline.
+	// times a second, and so costs less than a context with a deadline. For a submitted command or a write of Valkey keys, it does not count the
+	// time in which the leader is busy with scripts and large transactions.
 	Timeout time.Duration
 	// Bare leaves the contents of deliveries out where this node can load them later (Reply.Bare).
 	Bare bool
@@ -88,7 +89,7 @@ func NewCall(p Proposal, publishes Require) (*Call, error) {
 	}
 	o.require = p.Require.resolve(&o.request, publishes)
 	if p.Timeout > 0 {
-		c.deadline = time.Now().Add(p.Timeout)
+		c.deadline, c.timeout = time.Now().Add(p.Timeout), p.Timeout
 	}
 	if o.kind != engine.CmdReceive && o.kind != engine.CmdStreamReadGroup && o.popKeys == nil {
 		return c, nil

@@ -89,6 +89,14 @@ func (o *op) withdraw() bool {
 	return o.phase.CompareAndSwap(phaseQueued, phaseWithdrawn)
 }
 
+// claim reports whether the op may still be proposed, and if so keeps it from being withdrawn.
+func (o *op) claim() bool {
+	return !o.dropped.Load() && (o.phase.Load() == phaseProposed || o.phase.CompareAndSwap(phaseQueued, phaseProposed))
+}
+
+// Consumes implements Workload.
+func (o *op) Consumes() (consumes, grows bool) { return engine.Consumes(o.cmd) }
+
 // origin is where outcomes go. finish is called once per op, from any goroutine, and must not block.
 type origin interface {
 	finish(o *op, out outcome)

@@ -7,6 +7,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -16,11 +17,8 @@ type ScriptFunc func(s *engine.Speculation, request []byte) (reply []byte)
 const (
 	// contentionMemory is for how long after a conflict batches run behind the fence.
 	contentionMemory = time.Second
-	// fenceMax is how long the fence stays up for a slow batch.
-	fenceMax = 25 * time.Millisecond
-	// A request that has had exclusiveAfter conflicts keeps the fence up for as long as it runs.
-	exclusiveAfter = 2
-	// conflictsMax is for how long a request is run again after its first conflict.
+	// A request is refused once it has had more than conflictsMin conflicts, and the first is conflictsMax ago.
+	conflictsMin = 2
 	conflictsMax = 3 * time.Second
 )
 
@@ -30,6 +28,8 @@ type scripts struct {
 	l    *Leader
 	fn   atomic.Pointer[ScriptFunc]
 	wake chan struct{}
+	// running is the open transaction, if any.
+	running atomic.Pointer[transaction]
 
 	mu sync.Mutex
 	// retries go before queue.
@@ -40,7 +40,7 @@ type scripts struct {
 	streams   map[string]bool
 }
 
-// scriptCall is a request on its way through the queue. It is the origin of the op that carries its effects.
+// scriptCall is a script's request, or a halted command, on its way through the queue. It is the origin of the op that carries its effects.
 type scriptCall struct {
 	s         *scripts
 	o         *op
@@ -49,6 +49,8 @@ type scriptCall struct {
 	since time.Time
 	// streams are those that its last batch used.
 	streams map[string]bool
+	// stores says that its last run in a transaction added data.
+	stores bool
 }
 
 // OnScript sets what runs scripts. Until then they are sent back to their origins.
@@ -57,7 +59,13 @@ func (l *Leader) OnScript(fn ScriptFunc) { l.scripts.fn.Store(&fn) }
 // RunScripts runs scripts until stop is closed.
 func (l *Leader) RunScripts(stop <-chan struct{}) {
 	s := &l.scripts
+	var watcher sync.WaitGroup
+	watcher.Go(func() { s.watch(stop) })
+	defer watcher.Wait()
 	for {
+		if l.coal.hasHalted() && !s.runHalted(stop) {
+			return
+		}
 		calls, fenced, streams := s.take()
 		if len(calls) == 0 {
 			select {
@@ -70,7 +78,11 @@ func (l *Leader) RunScripts(stop <-chan struct{}) {
 		if fenced && !l.coal.raiseFence(stop, streams) {
 			return
 		}
-		s.runBatch(calls, fenced)
+		if l.env.Engine.Level() >= feature.Level4 {
+			s.runTransaction(stop, calls)
+		} else {
+			s.runBatch(calls)
+		}
 		if !l.coal.awaitEffects(stop) {
 			return
 		}
@@ -82,7 +94,7 @@ func (s *scripts) enqueue(o *op) {
 		o.endAgain(false)
 		return
 	}
-	err := s.l.env.Refuse(o.kind, o.cmd, false, o.require)
+	err := s.l.env.Refuse(o.kind, o, false, o.require)
 	s.mu.Lock()
 	if err == nil && !o.repeat && s.bytes > 0 && s.bytes+int64(len(o.cmd)) > s.l.env.BytesMax {
 		err = &errs.Error{Code: errs.Overloaded, Message: "the leader's script queue is full", RetryAfter: time.Second}
@@ -124,19 +136,14 @@ func (s *scripts) putBack(calls []*scriptCall) {
 	s.queue = append(calls, s.queue...)
 }
 
-func (s *scripts) runBatch(calls []*scriptCall, fenced bool) {
+// runBatch runs a batch at feature level 3, where each request is replicated as its write commands.
+func (s *scripts) runBatch(calls []*scriptCall) {
 	coal, env := s.l.coal, &s.l.env
 	fn, epoch := s.fn.Load(), coal.openEpoch()
 	if fn == nil || epoch == 0 {
-		coal.lowerFence(nil)
-		for _, c := range calls {
-			c.o.endAgain(false)
-		}
+		coal.lowerFence()
+		sendBack(calls)
 		return
-	}
-	exclusive := calls[0].conflicts >= exclusiveAfter
-	if fenced && !exclusive {
-		defer time.AfterFunc(fenceMax, func() { coal.lowerFence(nil) }).Stop()
 	}
 	spec := env.Engine.Speculate(env.Clock.Now())
 	var effects, reads []*op
@@ -145,10 +152,10 @@ func (s *scripts) runBatch(calls []*scriptCall, fenced bool) {
 	for ; n < len(calls); n++ {
 		c := calls[n]
 		o := c.o
-		if n > 0 && (spec.Ended() || size >= limits.EntryBytesTarget || time.Since(began) >= limits.ScriptBatchTime || exclusive && c.conflicts < exclusiveAfter) {
+		if n > 0 && (spec.Ended() || size >= limits.EntryBytesTarget || time.Since(began) >= limits.ScriptBatchTime) {
 			break
 		}
-		if o.dropped.Load() || o.phase.Load() != phaseProposed && !o.phase.CompareAndSwap(phaseQueued, phaseProposed) {
+		if !o.claim() {
 			o.endAgain(false)
 			continue
 		}
@@ -169,68 +176,96 @@ func (s *scripts) runBatch(calls []*scriptCall, fenced bool) {
 		if size += len(cmd) + engine.EntryOverhead; size > commandBytesMax && len(effects) > 0 {
 			break
 		}
-		effects = append(effects, c.effects(cmd, stores))
+		effects = append(effects, c.standIn(cmd, stores))
 	}
 	spec.Close()
 	s.putBack(calls[n:])
-	coal.lowerFence(effects)
+	coal.proposeEffects(effects, epoch, false)
 	if conflicted != nil {
 		conflicted.retry()
 	}
-	if len(reads) > 0 {
-		env.Confirm(func(err error) { s.answerReads(reads, err == nil && coal.openEpoch() == epoch) })
-	}
+	s.confirmReads(reads, epoch)
 }
 
-// answerReads ends requests that wrote nothing, once it is known whether this node led when they ran (R7).
-func (s *scripts) answerReads(ops []*op, led bool) {
-	for _, o := range ops {
-		if led {
-			o.end(outcome{kind: replied})
-		} else {
-			o.endAgain(false)
+// confirmReads ends requests that wrote nothing, once it is known whether this node led when they ran (R7).
+func (s *scripts) confirmReads(ops []*op, epoch uint64) {
+	if len(ops) == 0 {
+		return
+	}
+	s.l.env.Confirm(func(err error) {
+		led := err == nil && s.l.coal.openEpoch() == epoch
+		for _, o := range ops {
+			if led {
+				o.end(outcome{kind: replied})
+			} else {
+				o.endAgain(false)
+			}
 		}
+	})
+}
+
+func sendBack(calls []*scriptCall) {
+	for _, c := range calls {
+		c.end(outcome{kind: again, proposed: c.o.repeat})
 	}
 }
 
-// effects returns the op that takes the request's place in the log, under the same number.
-func (c *scriptCall) effects(cmd []byte, stores bool) *op {
-	o := c.o
+// standIn returns the op that takes the request's place in the log, under the same number.
+func (c *scriptCall) standIn(cmd []byte, stores bool) *op {
+	o, kind := c.o, engine.Kind(cmd[0])
 	require := o.require
 	if require == AllZones && !stores {
 		require = InSyncZones // as for any command that only removes data
 	}
-	return &op{request: request{cmd: cmd, kind: engine.CmdScriptEffects, stores: stores, require: require},
+	// The outcome of a transaction must not be refused, because the commit before it is not.
+	return &op{request: request{cmd: cmd, kind: kind, stores: stores && kind != engine.CmdTransaction, require: require},
 		intake: o.intake, number: o.number, lowest: o.lowest, repeat: o.repeat, from: c}
 }
 
 // finish implements origin.
-func (c *scriptCall) finish(effects *op, out outcome) {
-	if out.kind == replied && effects.reply.Parked {
+func (c *scriptCall) finish(standIn *op, out outcome) {
+	switch {
+	case out.kind != replied || !standIn.reply.Parked:
+		c.o.reply = standIn.reply
+		c.end(out)
+	case standIn.kind == engine.CmdScriptEffects: // a transaction looks at its outcomes itself
 		c.retry()
-		return
 	}
-	c.o.reply = effects.reply
+}
+
+// end gives the request its outcome.
+func (c *scriptCall) end(out outcome) {
+	if c.o.popKeys != nil {
+		c.s.l.coal.pops.remove(c.o)
+	}
 	c.o.end(out)
+}
+
+// conflict counts a conflict, and reports whether the request may be run again. Otherwise it is refused.
+func (c *scriptCall) conflict() bool {
+	if c.conflicts++; c.conflicts == 1 {
+		c.since = time.Now()
+	}
+	if c.conflicts <= conflictsMin || time.Since(c.since) <= conflictsMax {
+		return true
+	}
+	code := errs.Overloaded
+	if c.o.repeat {
+		code = errs.OutcomeUnknown
+	}
+	c.end(outcome{kind: refused, err: errs.New(code, "the keys of the script or transaction kept changing while it ran")})
+	return false
 }
 
 // retry queues a request again whose reads were out of date.
 func (c *scriptCall) retry() {
-	s, now := c.s, time.Now()
-	if c.conflicts++; c.conflicts == 1 {
-		c.since = now
-	}
-	if c.conflicts > exclusiveAfter && now.Sub(c.since) > conflictsMax {
-		code := errs.Overloaded
-		if c.o.repeat {
-			code = errs.OutcomeUnknown
-		}
-		c.o.end(outcome{kind: refused, err: errs.New(code, "the script's keys kept changing while it ran")})
+	if !c.conflict() {
 		return
 	}
+	s := c.s
 	s.mu.Lock()
 	s.retries = append(s.retries, c)
-	s.contended, s.streams = now.Add(contentionMemory), c.streams
+	s.contended, s.streams = time.Now().Add(contentionMemory), c.streams
 	s.mu.Unlock()
 	s.signal()
 }

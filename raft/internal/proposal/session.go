@@ -80,7 +80,7 @@ func (in *Intake) Open(r Route) {
 		in.opening.number |= 1
 	}
 	in.opening.route, in.opening.next = r, now.Add(250*time.Millisecond)
-	cmd := &engine.OpenIntake{Node: in.self, Nonce: in.opening.number}
+	cmd := &engine.OpenIntake{Node: in.name, Nonce: in.opening.number}
 	o := &op{request: ownRequest(cmd), repeat: true}
 	o.from = originFunc(func(o *op, out outcome) {
 		if out.kind == replied && o.reply.Code == errs.OK && o.reply.Intake != 0 {

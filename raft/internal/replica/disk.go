@@ -3,19 +3,21 @@ package replica
 import (
 	"time"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft/internal/proposal"
 )
 
 // refuseOnFullDisk says why a command that adds data must not be proposed. Below the reserve only consumers may write, since they are
 // what frees the disk. When the reserve itself is nearly used up, they may only move elements.
-func (r *Replica) refuseOnFullDisk(cmd []byte) *errs.Error {
+func (r *Replica) refuseOnFullDisk(w proposal.Workload) *errs.Error {
 	full := r.cfg.Directory.FullDisk.Load()
 	if full == nil {
 		return nil
 	}
-	if consumes, grows := engine.Consumes(cmd); consumes && !(grows && full.Exhausted) {
-		return nil
+	if w != nil {
+		if consumes, grows := w.Consumes(); consumes && !(grows && full.Exhausted) {
+			return nil
+		}
 	}
 	e := errs.New(errs.DiskFull, "the disk of node %s has reached its reserve", full.Node)
 	e.RetryAfter = 5 * time.Second

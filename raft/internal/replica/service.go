@@ -53,7 +53,7 @@ func (r *Replica) incomplete() string {
 }
 
 // refuse says why a command must not be proposed now (decisions 10, 26).
-func (r *Replica) refuse(kind engine.Kind, cmd []byte, stores bool, require proposal.Require) *errs.Error {
+func (r *Replica) refuse(kind engine.Kind, w proposal.Workload, stores bool, require proposal.Require) *errs.Error {
 	if err := r.belowLevel(kind); err != nil {
 		return err
 	}
@@ -67,7 +67,7 @@ func (r *Replica) refuse(kind engine.Kind, cmd []byte, stores bool, require prop
 			return e
 		}
 	}
-	return r.refuseOnFullDisk(cmd)
+	return r.refuseOnFullDisk(w)
 }
 
 // leadership follows hraft's notifications.

@@ -1,0 +1,62 @@
+package compat
+
+import "sync/atomic"
+
+// largeBytes is the size above which a command, a transaction or a reply counts against Limits.LargeBytes.
+const largeBytes = 4 << 20
+
+// memory is a budget of all connections' buffers.
+type memory struct {
+	max  int64
+	used atomic.Int64
+}
+
+// take takes n bytes, or gives them back if n is negative.
+func (m *memory) take(n int) bool {
+	if m.used.Add(int64(n)) > m.max && n > 0 {
+		m.used.Add(int64(-n))
+		return false
+	}
+	return true
+}
+
+// share is what one buffer has taken from one of a server's two budgets.
+type share struct {
+	from  *memory
+	bytes int
+}
+
+// resize changes a share. A large buffer moves to the budget for those, so that it cannot crowd out other clients. After false the
+// share is unchanged.
+func (h *share) resize(s *Server, bytes int, large bool) bool {
+	to := &s.memory
+	if large && bytes > largeBytes || h.from == &s.large && bytes > outFree {
+		to = &s.large
+	}
+	switch {
+	case to == h.from:
+		if !to.take(bytes - h.bytes) {
+			return false
+		}
+	case bytes < h.bytes: // shrinking cannot fail
+		to.used.Add(int64(bytes))
+		h.from.take(-h.bytes)
+	case !to.take(bytes):
+		return false
+	case h.from != nil:
+		h.from.take(-h.bytes)
+	}
+	h.from, h.bytes = to, bytes
+	return true
+}
+
+// release gives a share back.
+func (h *share) release() {
+	if h.from != nil {
+		h.from.take(-h.bytes)
+	}
+	*h = share{}
+}
+
+// bufferBytes returns the memory of all connections' buffers.
+func (s *Server) bufferBytes() int64 { return s.memory.used.Load() + s.large.used.Load() }

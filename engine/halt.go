@@ -1,0 +1,194 @@
+package engine
+
+import (
+	"encoding/binary"
+	"math"
+	"slices"
+
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// From feature level 4 the work of an entry's key commands is bounded. A command that would exceed the bound has no effect and halts
+// its intake, whose later commands then have none either, which keeps pipelines in order. The leader runs them in a Transaction, and
+// ends the halt with a Fence.
+
+// stepArgumentsMax bounds the arguments of a command that runs under the engine's lock. Their work is not checked once the command
+// has made its first change.
+const stepArgumentsMax = 4096
+
+// stepReplyBytes bounds the replies to the key commands of an Exec that runs under the engine's lock.
+const stepReplyBytes = 1 << 20
+
+// halt is the intakes whose commands are returned to the leader. It ends with its term, because intakes send all their outstanding
+// commands to a new leader in order.
+type halt struct {
+	// term and index are those of the last entry that halted an intake.
+	term, index uint64
+	intakes     []IntakeID
+}
+
+func (h *halt) covers(term uint64, id IntakeID) bool {
+	return h.term == term && slices.Contains(h.intakes, id)
+}
+
+func (h *halt) add(term, index uint64, id IntakeID) {
+	if h.term != term {
+		*h = halt{term: term}
+	}
+	h.index, h.intakes = index, append(h.intakes, id)
+}
+
+func (h *halt) append(b []byte) []byte {
+	for _, n := range [...]uint64{h.term, h.index, uint64(len(h.intakes))} {
+		b = binary.AppendUvarint(b, n)
+	}
+	for _, id := range h.intakes {
+		b = binary.AppendUvarint(b, uint64(id))
+	}
+	return b
+}
+
+func parseHalt(r *reader) halt {
+	h := halt{term: r.Uvarint(), index: r.Uvarint()}
+	for range r.Count(1) {
+		h.intakes = append(h.intakes, IntakeID(r.Uvarint()))
+	}
+	return h
+}
+
+// Halted reports whether the command had no effect and is left to the leader. If it is oversized, it needs a Transaction. Otherwise it
+// may be proposed again.
+func (r *Result) Halted() (halted, oversized bool) {
+	halted = r.Parked && r.Code == errs.Overloaded
+	return halted, halted && r.Count != 0
+}
+
+// clientCommand applies a command of the entry, unless its intake is halted or the command halts it.
+func (e *Engine) clientCommand(cmd []byte, at uint32, res *Result) error {
+	if e.level < feature.Level4 || e.intake == 0 || len(cmd) < 2 || Kind(cmd[0]) == CmdTransaction {
+		return e.command(cmd, at, res)
+	}
+	kind, oversized := Kind(cmd[0]), false
+	if !e.halt.covers(e.term, e.intake) {
+		if kind != CmdUploaded && kind != CmdExec && !keyCommand(kind) {
+			return e.command(cmd, at, res)
+		}
+		if e.budget.Spent < limits.StepWorkMax {
+			fits, err := e.meteredCommand(cmd, at, res)
+			if fits || err != nil {
+				return err
+			}
+			oversized = true
+		}
+		e.halt.add(e.term, e.index, e.intake)
+	}
+	if *res = (Result{Code: errs.Overloaded, Parked: true}); oversized {
+		res.Count = 1
+	}
+	return nil
+}
+
+// meteredCommand applies a command if it is small enough. Otherwise it changes nothing.
+func (e *Engine) meteredCommand(cmd []byte, at uint32, res *Result) (fits bool, err error) {
+	meter := &e.budget
+	switch kind := Kind(cmd[0]); {
+	case kind == CmdUploaded || argumentCount(cmd) > stepArgumentsMax:
+		return false, nil
+	case kind == CmdExec:
+		if fits, err := e.execFits(newReader(cmd[2:])); !fits || err != nil {
+			return false, err
+		}
+		meter = &kv.Budget{Command: math.MaxInt} // its reads run on one node alone, so only the trial counts
+	}
+	e.meter, e.budget.Exceeded = meter, false
+	err = e.command(cmd, at, res)
+	e.meter = nil
+	return !e.budget.Exceeded, err
+}
+
+// argumentCount returns the length of a key command's list of arguments, if it has one.
+func argumentCount(cmd []byte) uint64 {
+	r := newReader(cmd[2:])
+	switch Kind(cmd[0]) {
+	case CmdCall, CmdBlockingCall:
+		r.Byte()
+		return r.Uvarint()
+	case CmdKeyDelete:
+		return r.Uvarint()
+	default:
+		return 0
+	}
+}
+
+// execFits tries the key commands of an Exec on an overlay, because an Exec cannot stop halfway.
+func (e *Engine) execFits(r reader) (bool, error) {
+	r.execWatches()
+	var k keyAccess
+	replies := 0
+	for range r.Count(2) {
+		it := r.execItem()
+		if len(it.bytes) < 2 || it.read && !keyQuery(QueryKind(it.bytes[1])) || !it.read && !keyCommand(Kind(it.bytes[0])) {
+			continue
+		}
+		op, err := it.decode()
+		if err != nil {
+			return true, nil // applyExec refuses it
+		}
+		if !it.read && argumentCount(it.bytes) > stepArgumentsMax || it.read && op.Query.Stream != nil && len(op.Query.Stream.Keys) > stepArgumentsMax {
+			return false, nil
+		}
+		if k.Keyspace == nil {
+			k.Keyspace = e.writer()
+			k.Rows, k.Streams, k.Sweeper, k.OnChange = kv.NewOverlay(e.rows), noStreams{}, nil, nil
+			k.Budget, k.Room = &kv.Budget{Command: limits.StepWorkMax}, stepReplyBytes
+			defer func() { e.budget.Spent += max(2*k.Budget.Total-kv.SmallWork, 0) }()
+		}
+		result, err := k.run(op)
+		if err != nil {
+			return false, err
+		}
+		if replies += result.valueBytes(); k.Budget.Exceeded || k.Budget.Total > limits.StepWorkMax || replies > stepReplyBytes {
+			return false, nil
+		}
+	}
+	return true, nil
+}
+
+// run applies a key command or answers a key query of an Exec. An error is fatal.
+func (k keyAccess) run(op ExecOp) (r ExecResult, err error) {
+	if op.Query == nil {
+		err = k.apply(op.Command, &r.Result)
+	} else {
+		out := &StreamAnswer{}
+		if err = k.answer(op.Query, out); err == nil {
+			r.Answer = &Answer{Stream: out}
+		}
+	}
+	return r, refuseWith(&r.Result, err)
+}
+
+// valueBytes returns about the size of the values and key names in a result.
+func (r *ExecResult) valueBytes() (n int) {
+	if r.Result.Stream != nil {
+		n += len(r.Result.Stream.Value)
+	}
+	if r.Answer != nil && r.Answer.Stream != nil {
+		n += len(r.Answer.Stream.Value)
+		for i := range r.Answer.Stream.Keys {
+			n += len(r.Answer.Stream.Keys[i].Name) + 32
+		}
+	}
+	return n
+}
+
+// noStreams is the kv.Streams of a trial.
+type noStreams struct{}
+
+func (noStreams) DropStream(int, []byte)              {}
+func (noStreams) ExpireStream(int, []byte, kv.Expiry) {}
+func (noStreams) MoveStream(_, _ kv.Key) error        { return nil }
+func (noStreams) CopyStream(_, _ kv.Key) error        { return nil }
+func (noStreams) FlushStreams(int)                    {}

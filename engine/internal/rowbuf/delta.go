@@ -1,0 +1,113 @@
+package rowbuf
+
+import (
+	"bytes"
+	"encoding/binary"
+	"io"
+
+	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/kv"
+)
+
+// A delta is the replicated form of changed rows: a sequence of (key, value), each with its length. An empty value deletes the row.
+// An empty key drops the prefix in the value.
+
+// AppendRow appends a changed row to a delta. A nil value is a deletion.
+func AppendRow(delta []byte, key string, value []byte) []byte {
+	return codec.AppendBytes(codec.AppendBytes(delta, key), value)
+}
+
+// Encode writes the delta of a transaction's keys to w.
+func Encode(t *kv.Transaction, w io.Writer) (err error) {
+	var head []byte
+	add := func(key string, value []byte) bool {
+		head = binary.AppendUvarint(codec.AppendBytes(head[:0], key), uint64(len(value)))
+		if _, err = w.Write(head); err == nil {
+			_, err = w.Write(value)
+		}
+		return err == nil
+	}
+	dropped := outermost(t.Dropped())
+	for _, prefix := range dropped {
+		if !add("", []byte(prefix)) {
+			return err
+		}
+	}
+	t.KeyChanges(func(key string, value []byte) bool { return dropped.cover(key) || add(key, value) })
+	return err
+}
+
+// EncodeCounters appends the counters that a transaction has changed to a delta, with their values above current.
+func EncodeCounters(delta []byte, t *kv.Transaction, current kv.RowReader) ([]byte, error) {
+	dropped := outermost(t.Dropped())
+	err := t.CounterChanges(current, func(key string, value []byte) {
+		if !dropped.cover(key) {
+			delta = AppendRow(delta, key, value)
+		}
+	})
+	return delta, err
+}
+
+// Writer takes the changes of a delta.
+type Writer interface {
+	Set(key, value []byte)
+	Delete(key []byte)
+	Drop(prefix []byte)
+}
+
+// Decode passes the whole rows at the start of a delta to w, unless that is nil, and returns the rest. It copies the values.
+func Decode(delta []byte, w Writer) (rest []byte) {
+	for r := (codec.Reader{Rest: delta}); len(delta) > 0; delta = r.Rest {
+		switch key, value := r.Bytes(), r.Bytes(); {
+		case r.Failed || len(key)+len(value) == 0:
+			return delta
+		case w == nil:
+		case len(key) == 0:
+			w.Drop(value)
+		case len(value) == 0:
+			w.Delete(key)
+		default:
+			w.Set(key, bytes.Clone(value))
+		}
+	}
+	return nil
+}
+
+// Staged is a delta that arrives in pieces. Nothing reads its rows until Buffer.Splice or CopyTo.
+type Staged struct {
+	rows *kv.Overlay
+	// partial is the start of a row that the next piece continues.
+	partial []byte
+}
+
+// NewStaged returns an empty delta.
+func NewStaged() *Staged { return &Staged{rows: kv.NewOverlay(kv.NewOverlay(nil))} }
+
+// Add decodes the next piece.
+func (s *Staged) Add(piece []byte) {
+	s.partial = append(s.partial, piece...)
+	if rest := Decode(s.partial, s.rows); len(rest) < len(s.partial) {
+		s.partial = s.partial[:copy(s.partial, rest)]
+	}
+}
+
+// Complete reports whether the last piece ended with a whole row.
+func (s *Staged) Complete() bool { return len(s.partial) == 0 }
+
+// Len returns the number of changes.
+func (s *Staged) Len() int { return s.rows.Len() + len(s.rows.Dropped()) }
+
+// CopyTo passes the changes to w.
+func (s *Staged) CopyTo(w Writer) {
+	for _, prefix := range s.rows.Dropped() {
+		w.Drop([]byte(prefix))
+	}
+	s.rows.Changes(func(key string, value []byte) bool {
+		if value == nil {
+			w.Delete([]byte(key))
+		} else {
+			w.Set([]byte(key), value)
+		}
+		return true
+	})
+}

@@ -1,0 +1,152 @@
+package engine
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"math"
+
+	"tercet.dev/tercet/engine/internal/rowbuf"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// keyQuery reports whether keyAccess answers queries of that kind.
+func keyQuery(kind QueryKind) bool {
+	switch kind {
+	case QueryCall, QueryKeys, QueryString, QueryDBSize, QueryScan, QueryRandomKey:
+		return true
+	default:
+		return false
+	}
+}
+
+// keyTypes maps the kinds of internal/kv to the public ones.
+var keyTypes = [...]KeyType{kv.KindString: KeyString, kv.KindList: KeyList, kv.KindSet: KeySet, kv.KindZSet: KeySortedSet, kv.KindHash: KeyHash, kv.KindStream: KeyStream}
+
+// describe returns what a key is. name is qualified. Only the engine's own keyspace has versions.
+func (k keyAccess) describe(name string, s kv.Stat) KeyInfo {
+	info := KeyInfo{Name: name, Type: keyTypes[s.Kind], TTL: -1}
+	switch {
+	case k.e == nil:
+	case s.Kind == kv.KindStream:
+		info.Version = k.e.topics[name].changed
+	default:
+		info.Version = k.e.versionOf(name, s)
+	}
+	if s.Expiry.At != 0 {
+		info.TTL, info.ExpiresAt = s.Expiry.At-k.Now, s.Expiry.Wall
+	}
+	return info
+}
+
+// answer answers a query for which keyQuery holds.
+func (k keyAccess) answer(q *Query, out *StreamAnswer) (err error) {
+	s := cmp.Or(q.Stream, &StreamQuery{})
+	k.DB = int(q.DB)
+	list := func(key []byte, stat kv.Stat) {
+		info := k.describe(kv.Qualify(k.DB, key), stat)
+		info.Name = string(key)
+		out.Keys = append(out.Keys, info)
+	}
+	var stat kv.Stat
+	switch q.Kind {
+	case QueryCall:
+		return k.answerCall(s.Keys, out)
+	case QueryKeys:
+		for i := 0; i < len(s.Keys) && err == nil; i++ {
+			stat, err = k.Stat(keyOf(s.Keys[i]))
+			out.Keys = append(out.Keys, k.describe(s.Keys[i], stat))
+		}
+	case QueryString:
+		out.Value, err = k.String(keyOf(q.Topic))
+		out.Value = bytes.Clone(out.Value)
+	case QueryDBSize:
+		out.Count, _, err = k.Count(k.DB)
+	case QueryScan:
+		room := answerRoom{left: answerBytes - 2*limits.KeyBytesMax}
+		step := kv.ScanStep{Cursor: s.Cursor, Count: cmp.Or(s.Count, math.MaxUint64), Match: s.Match, Kind: s.Type}
+		out.Next, out.work, err = k.Scan(step, func(key []byte, stat kv.Stat) bool {
+			list(key, stat)
+			return room.take(uint64(len(key))+32, false)
+		})
+	default:
+		k.Seed = s.Cursor
+		var key []byte
+		if key, err = k.RandomKey(); key != nil {
+			stat, err = k.Stat(kv.Key{DB: k.DB, Name: key})
+			list(key, stat)
+		}
+	}
+	return err
+}
+
+// errLargeRead says that a read exceeds limits.StepWorkMax.
+var errLargeRead = errs.New(errs.ReplyTooLarge, "the read is too large to be forwarded: send it to the leader")
+
+// queryKeys answers a key query outside a transaction: under the lock if it is small, otherwise on a snapshot.
+func (e *Engine) queryKeys(q *Query) (Answer, error) {
+	for {
+		out := &StreamAnswer{}
+		lapsed, err := e.readSmall(q, out)
+		if errors.Is(err, errLargeRead) && q.Max == 0 {
+			*out = StreamAnswer{}
+			lapsed, err = e.readLarge(q, out)
+		}
+		// A transaction takes effect as of its start, and may yet extend the life of a key that has expired since.
+		if s := e.speculation.Load(); s != nil && s.txn != nil && lapsed > s.now.Cluster {
+			<-s.closed
+			continue
+		}
+		if err != nil {
+			return Answer{}, err
+		}
+		return Answer{Stream: out}, nil
+	}
+}
+
+// readSmall answers a key query under the lock, or fails with errLargeRead. lapsed is kv.Keyspace.Lapsed.
+func (e *Engine) readSmall(q *Query, out *StreamAnswer) (lapsed int64, err error) {
+	if q.Stream != nil && len(q.Stream.Keys) > stepArgumentsMax {
+		return 0, errLargeRead
+	}
+	e.mu.RLock()
+	defer e.mu.RUnlock()
+	if err := e.Err(); err != nil {
+		return 0, err
+	}
+	defer e.recoverPageFault(&err)
+	k := e.keyspaceAt(0, max(q.Now, e.stamp.Cluster))
+	k.Budget = &kv.Budget{Command: limits.StepWorkMax}
+	if err = (keyAccess{k, e}).answer(q, out); k.Budget.Exceeded {
+		err = errLargeRead
+	}
+	return k.Lapsed, err
+}
+
+// readLarge answers a key query on a snapshot. One such read runs at a time, which bounds their memory.
+func (e *Engine) readLarge(q *Query, out *StreamAnswer) (lapsed int64, err error) {
+	e.largeRead.Lock()
+	defer e.largeRead.Unlock()
+	e.dbMu.RLock()
+	defer e.dbMu.RUnlock()
+	if err := e.Err(); err != nil {
+		return 0, err
+	}
+	e.mu.Lock()
+	k, snapshot := e.keyspaceAt(0, max(q.Now, e.stamp.Cluster)), e.rows.Snapshot()
+	e.mu.Unlock()
+	defer func() {
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		err = cmp.Or(err, snapshot.Close())
+	}()
+	k.Rows = kv.NewOverlay(&rowbuf.Guarded{Unlock: e.mu.RUnlock, Lock: func() (kv.RowReader, error) {
+		e.mu.RLock()
+		return snapshot, nil
+	}})
+	k.Budget, k.Room = &kv.Budget{Command: limits.CommandWorkMax}, limits.TransactionBytesMax
+	err = keyAccess{Keyspace: k}.answer(q, out)
+	return k.Lapsed, err
+}

@@ -1,0 +1,413 @@
+package engine
+
+import (
+	"bytes"
+	"errors"
+	"math/rand/v2"
+	"slices"
+
+	"tercet.dev/tercet/engine/internal/rowbuf"
+	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// Transaction is a Speculation whose changes of keys are replicated as rows, from feature level 4 on. The leader runs scripts and
+// halted commands in it, outside the engine's lock, and no replica runs them again. It is for package raft.
+//
+// Each request is Run, and followed by Add or Skip. Then come Stage, if the transaction is Large, and Commands.
+type Transaction struct {
+	*Speculation
+	delta   *kv.Transaction
+	budget  kv.Budget
+	sweeper kv.Sweeper
+
+	transactionPoint
+	saved transactionPoint
+	// upload held the current request, if it was Uploaded.
+	upload uint64
+	// workload classifies the writes of the current request.
+	workload kv.Workload
+
+	requests    []transactionRequest
+	resultBytes int
+	// staged is the upload of the delta, and uploads are all that Stage has opened.
+	staged  uint64
+	uploads []uint64
+}
+
+// transactionPoint is what a rollback restores beside the rows.
+type transactionPoint struct {
+	// wrote says that the current request has changed something.
+	wrote bool
+	// streamLog has the changes of streams, without the entries that need an upload.
+	streamLog []byte
+	large     []largeEntry
+}
+
+// largeEntry is an XADD that belongs at an offset of the streamLog.
+type largeEntry struct {
+	at  int
+	add StreamAdd
+}
+
+type transactionRequest struct {
+	requestID
+	transactionOutcome
+}
+
+// Up to these sizes, a transaction's rows and a request's result travel in the entry of the commit.
+const (
+	inlineRowBytes    = 512 << 10
+	inlineResultBytes = 192 << 10
+)
+
+// BeginTransaction starts a transaction, which the caller must close once its commit has been applied or given up.
+func (e *Engine) BeginTransaction(now Stamp) *Transaction {
+	t := &Transaction{budget: kv.Budget{Command: limits.CommandWorkMax}, sweeper: kv.IdleSweeper()}
+	e.speculate(now, t)
+	return t
+}
+
+func (t *Transaction) start(s *Speculation, applied kv.RowReader) {
+	t.Speculation = s
+	t.delta, s.err = kv.NewTransaction(applied)
+	s.rows = t.delta.Overlay
+	k := &s.overlay
+	k.Rows, k.Version, k.Budget, k.Sweeper, k.Room = t.delta, t.delta.Version, &t.budget, &t.sweeper, limits.TransactionBytesMax
+}
+
+func (t *Transaction) save() {
+	t.saved, t.budget.Spent = t.transactionPoint, 0
+	t.delta.Save()
+}
+
+func (t *Transaction) rollback() {
+	t.transactionPoint = t.saved
+	t.delta.Rollback()
+}
+
+func (t *Transaction) checkLimits() error {
+	switch {
+	case t.rows.Bytes() > limits.TransactionRowBytesMax:
+		return errs.New(errs.MessageTooLarge, "the script or transaction exceeded its limit of %d MiB of changed data", limits.TransactionRowBytesMax>>20)
+	case t.budget.Spent > limits.TransactionWorkMax:
+		return errs.New(errs.MessageTooLarge, "the script or transaction exceeded its limit of %d GiB of work", limits.TransactionWorkMax>>30)
+	case len(t.streamLog) > limits.TransactionStreamBytesMax || len(t.large) > limits.TransactionLargeEntriesMax:
+		return errs.New(errs.MessageTooLarge, "the script or transaction exceeded its limit of %d MiB of stream commands and %d larger entries",
+			limits.TransactionStreamBytesMax>>20, limits.TransactionLargeEntriesMax)
+	}
+	return nil
+}
+
+func (t *Transaction) addChange(encoded []byte) {
+	t.wrote, t.streamLog = true, codec.AppendBytes(t.streamLog, encoded)
+}
+
+// record adds a stream command to the changes.
+func (t *Transaction) record(c Command) {
+	p := &t.transactionPoint
+	p.wrote = true
+	// A large entry leaves room for the small commands behind it.
+	if add, ok := c.(*StreamAdd); ok && add.Large == nil && len(add.More) == 0 {
+		if size := fieldsLen(add.Fields); size > limits.PartBytes && len(p.streamLog)+size > limits.TransactionStreamBytesMax/2 {
+			kept := *add
+			kept.Fields = make([][]byte, len(add.Fields))
+			for i, field := range add.Fields {
+				kept.Fields[i] = bytes.Clone(field)
+			}
+			t.workload.Push()
+			p.large = append(p.large, largeEntry{len(p.streamLog), kept})
+			return
+		}
+	}
+	t.encoded = c.AppendTo(t.encoded[:0])
+	p.streamLog = appendCommandChange(p.streamLog, t.encoded)
+	classify(&t.workload, t.encoded)
+}
+
+// Cancel ends the transaction as a conflict would, at its next command. It may be called from any goroutine.
+func (t *Transaction) Cancel() { t.canceled.Store(true) }
+
+// Probe returns nil if a request can be run. Otherwise it may have a recorded result, and Probe returns a command to propose alone under
+// its number. That has the recorded result, or is Parked.
+func (t *Transaction) Probe(intake IntakeID, number uint64) []byte {
+	t.lockAlways()
+	defer t.unlock()
+	if t.e.awaited(requestID{intake, number}) {
+		return nil
+	}
+	return (&transactionOutcome{}).AppendTo(nil)
+}
+
+// Run runs a Script, a key command, an Exec or an Uploaded one. script runs the request of a Script. An error is the request's refusal, unless there is a Conflict.
+// A BlockingCall that finds nothing is Parked.
+func (t *Transaction) Run(cmd []byte, script func(*Speculation, []byte) []byte) (res Result, err error) {
+	t.upload, t.workload = 0, kv.Workload{Atomic: true}
+	if Kind(cmd[0]) == CmdUploaded {
+		c, err := DecodeCommand(cmd)
+		if err != nil {
+			return res, errs.Of(errs.BadRequest)
+		}
+		u := c.(*Uploaded)
+		if cmd, err = t.e.loadUpload(u.Upload, u.Bytes); err != nil {
+			return res, err
+		}
+		t.upload = u.Upload
+	}
+	if len(cmd) >= 2 && Kind(cmd[0]) == CmdScript {
+		if t.overlay.InScript = true; script == nil {
+			return res, errs.New(errs.Overloaded, "the leader is not ready for scripts")
+		}
+		return Result{Stream: &StreamResult{Value: script(t.Speculation, ScriptRequest(cmd))}}, nil
+	}
+	c, err := DecodeCommand(cmd)
+	if err != nil {
+		return res, errs.Of(errs.BadRequest)
+	}
+	t.overlay.InScript = false
+	t.Begin()
+	if exec, ok := c.(*Exec); ok {
+		res, err = t.exec(exec)
+	} else {
+		var r ExecResult
+		t.workload.Atomic = false
+		r, err = t.runOp(ExecOp{Command: c})
+		res = r.Result
+	}
+	if err != nil {
+		t.Rollback()
+		return Result{}, err
+	}
+	if c.Kind() == CmdBlockingCall && res.Stream != nil && (&kv.Value{Type: kv.Type(res.Stream.Value[0])}).IsNull() {
+		return Result{Parked: true}, nil
+	}
+	return res, nil
+}
+
+func (t *Transaction) exec(c *Exec) (Result, error) {
+	if unchanged, err := t.Unchanged(c.Watches); !unchanged {
+		return Result{Code: errs.KeyChanged}, err
+	}
+	out, size := &StreamResult{Exec: make([]ExecResult, len(c.Ops))}, 0
+	for i, op := range c.Ops {
+		var err error
+		if out.Exec[i], err = t.runOp(op); err != nil {
+			return Result{}, err
+		}
+		if size += out.Exec[i].valueBytes(); size > limits.TransactionBytesMax {
+			return Result{}, errs.New(errs.MessageTooLarge, "the transaction exceeded its limit of %d MiB of reply", limits.TransactionBytesMax>>20)
+		}
+	}
+	return Result{Stream: out}, nil
+}
+
+// runOp runs one command or query. An error means that the whole request must be rolled back.
+func (t *Transaction) runOp(op ExecOp) (r ExecResult, err error) {
+	switch q := op.Query; {
+	case q != nil && keyQuery(q.Kind) || q == nil && keyCommand(op.Command.Kind()):
+		return r, t.run(func() (err error) {
+			if listsKeys(op) {
+				if err := t.list(); err != nil {
+					return err
+				}
+			}
+			before := t.changes
+			t.overlay.Seed = rand.Uint64()
+			r, err = keyAccess{Keyspace: &t.overlay}.run(op)
+			if t.changes != before {
+				t.classify(op.Command)
+			}
+			return err
+		})
+	case q != nil:
+		var a Answer
+		if a, err = t.Query(q); err == nil {
+			r.Answer = &a
+		}
+	default:
+		r.Result, err = t.Apply(op.Command)
+	}
+	if code := errs.CodeOf(err); err != nil && !t.Ended() && code != errs.BadRequest && code != errs.Unsupported {
+		return ExecResult{Result: Result{Code: code}}, nil
+	} else if err != nil && !t.Ended() {
+		err = errs.New(errs.MessageTooLarge, "a transaction of this size cannot have one of its stream commands: %s", errs.From(err).Text())
+	}
+	return r, err
+}
+
+func listsKeys(op ExecOp) bool {
+	switch q := op.Query; {
+	case q == nil:
+		call, ok := op.Command.(*Call)
+		return op.Command.Kind() == CmdFlush || ok && dependsOnAllKeys(string(call.Args[0]))
+	case q.Kind == QueryCall:
+		return q.Stream != nil && len(q.Stream.Keys) > 0 && dependsOnAllKeys(q.Stream.Keys[0])
+	default:
+		return q.Kind != QueryKeys && q.Kind != QueryString
+	}
+}
+
+// classify adds a key command that has changed something to the current request's workload.
+func (t *Transaction) classify(c Command) {
+	switch call, ok := c.(*Call); {
+	case ok:
+		t.stores = t.stores || kv.Lookup(call.Args[0]).Stores()
+		t.workload.Call(call.Args)
+	case kinds[c.Kind()].stores != nil:
+		t.stores = true
+		t.workload.Store()
+	}
+}
+
+// Consumes is the function Consumes for the current request.
+func (t *Transaction) Consumes() (consumes, grows bool) {
+	return t.workload.Consumes(), t.workload.Grows()
+}
+
+// Stores reports whether the current request adds data.
+func (t *Transaction) Stores() bool { return t.stores }
+
+// Add ends the current request, whose result the commit will record.
+func (t *Transaction) Add(intake IntakeID, number uint64, res *Result) {
+	size := 64
+	if res.Stream != nil {
+		size += len(res.Stream.Value)
+	}
+	result := AppendResult(make([]byte, 0, size), res)
+	if res.HasContents() && len(result) <= inlineResultBytes { // an intake records no contents
+		result = AppendResult(nil, &Result{wrapped: true, Stream: &StreamResult{Value: result}})
+	}
+	t.requests = append(t.requests, transactionRequest{requestID{intake, number}, transactionOutcome{t.upload, result}})
+	t.resultBytes += len(result)
+	t.wrote, t.stores = false, false
+}
+
+// Full reports whether the transaction should take no further request, so that it still fits one entry.
+func (t *Transaction) Full() bool {
+	return t.rows.Bytes()+len(t.streamLog) >= inlineRowBytes/2 || t.resultBytes >= inlineResultBytes || len(t.large) > 0
+}
+
+func (r *transactionRequest) large() bool { return len(r.result) > inlineResultBytes+64 }
+
+// Large reports whether the transaction needs Stage.
+func (t *Transaction) Large() bool {
+	return t.rows.Bytes() > inlineRowBytes || len(t.large) > 0 || slices.ContainsFunc(t.requests, func(r transactionRequest) bool { return r.large() })
+}
+
+// Stage uploads what does not fit the entry of the commit. propose has commands of the leader applied in one entry.
+func (t *Transaction) Stage(propose func(cmds [][]byte) ([]Result, error)) error {
+	upload := func(open Command, write func(*uploader) error) (Large, error) {
+		u, err := openUpload(propose, open)
+		if err != nil {
+			return Large{}, err
+		}
+		t.uploads = append(t.uploads, u.large.Upload)
+		if err = write(u); err == nil {
+			err = u.close()
+		}
+		return u.large, err
+	}
+	if t.rows.Bytes() > inlineRowBytes {
+		if t.e.buffered.Load() >= t.e.o.CheckpointDirtyBytes { // here, so that Apply need not wait for it
+			if _, err := t.e.Checkpoint(); err != nil {
+				return err
+			}
+		}
+		l, err := upload(&stageOpen{}, func(u *uploader) error { return rowbuf.Encode(t.delta, u) })
+		if t.staged = l.Upload; err != nil {
+			return err
+		}
+	}
+	for i := range t.large {
+		add := &t.large[i].add
+		l, err := upload(&UploadOpen{}, func(u *uploader) (err error) {
+			add.ContentType, err = WriteFields(u, add.Fields)
+			return err
+		})
+		if add.Large, add.Fields = &l, nil; err != nil {
+			return err
+		}
+	}
+	for i := range t.requests {
+		if r := &t.requests[i]; r.large() {
+			l, err := upload(&UploadOpen{}, func(u *uploader) error { _, err := u.Write(r.result); return err })
+			if err != nil {
+				return err
+			}
+			r.result = AppendResult(nil, &Result{wrapped: true, Upload: l.Upload, Count: l.Bytes})
+		}
+	}
+	return nil
+}
+
+// Aborts returns the commands that delete the uploads of a transaction that will not commit.
+func (t *Transaction) Aborts() (cmds []Command) {
+	for _, id := range t.uploads {
+		cmds = append(cmds, &UploadAbort{Upload: id})
+	}
+	return cmds
+}
+
+// Commands checks the transaction against the applied state, and returns the commit for that state and the outcome of each added
+// request. They must be proposed in this order in one entry. If the commit fails, Commands may be called again. After an error the
+// requests have to be run again.
+func (t *Transaction) Commands() (commit []byte, outcomes [][]byte, err error) {
+	c := transactionCommit{staged: t.staged, firstExpiry: t.sweeper.Next(), changes: t.streamChanges()}
+	if t.staged == 0 {
+		delta := bytes.NewBuffer(make([]byte, 0, t.rows.Bytes()))
+		if err := rowbuf.Encode(t.delta, delta); err != nil {
+			return nil, nil, err
+		}
+		c.delta = delta.Bytes()
+	}
+	for i := range t.requests {
+		r := &t.requests[i]
+		c.requests, outcomes = append(c.requests, r.requestID), append(outcomes, r.AppendTo(make([]byte, 0, len(r.result)+16)))
+	}
+	if err := t.guard(&c); err != nil {
+		return nil, nil, err
+	}
+	return c.AppendTo(make([]byte, 0, len(c.delta)+len(c.changes)+16*len(c.requests)+256)), outcomes, nil
+}
+
+// guard adds to a commit what depends on the applied state.
+func (t *Transaction) guard(c *transactionCommit) (err error) {
+	e := t.e
+	t.lockAlways()
+	defer t.unlock()
+	if err := e.Err(); err != nil {
+		return err
+	}
+	if t.Conflict() || t.outdated() || t.created > 0 && len(e.topics)+t.created > limits.TopicsMax ||
+		slices.ContainsFunc(c.requests, func(id requestID) bool { return !e.awaited(id) }) ||
+		slices.ContainsFunc(t.uploads, func(id uint64) bool { return e.uploads[id] == nil }) {
+		return errConflict
+	}
+	c.rows = e.rows.Hash
+	for _, name := range sortedKeys(t.streamNames) {
+		if topic := e.topics[name]; topic != nil {
+			c.streams = append(c.streams, Watch{Key: name, Version: topic.changed})
+		}
+	}
+	if c.delta, err = rowbuf.EncodeCounters(c.delta, t.delta, e.rows); errors.Is(err, kv.ErrOvertaken) {
+		return errConflict
+	}
+	return err
+}
+
+// streamChanges returns the changes of streams with the large entries in their places.
+func (t *Transaction) streamChanges() []byte {
+	changes := t.streamLog
+	if len(t.large) == 0 {
+		return changes
+	}
+	var all []byte
+	at := 0
+	for i := range t.large {
+		l := &t.large[i]
+		all, at = appendCommandChange(append(all, changes[at:l.at]...), l.add.AppendTo(nil)), l.at
+	}
+	return append(all, changes[at:]...)
+}

@@ -1,0 +1,73 @@
+package engine
+
+import (
+	"hash/crc32"
+
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// uploader is the leader's side of an upload without a topic. It proposes one entry at a time, so other commands wait for one at most.
+type uploader struct {
+	propose func(cmds [][]byte) ([]Result, error)
+	large   Large
+	part    []byte
+	pending [][]byte
+}
+
+const partsPerEntry = limits.EntryBytesTarget / limits.PartBytes
+
+func openUpload(propose func([][]byte) ([]Result, error), open Command) (*uploader, error) {
+	u := &uploader{propose: propose, pending: [][]byte{open.AppendTo(nil)}, part: make([]byte, 0, limits.PartBytes)}
+	results, err := u.send()
+	if err == nil {
+		u.large.Upload = results[0].Upload
+	}
+	return u, err
+}
+
+// Write implements io.Writer.
+func (u *uploader) Write(b []byte) (int, error) {
+	for rest := b; len(rest) > 0; {
+		n := min(len(rest), limits.PartBytes-len(u.part))
+		if u.part, rest = append(u.part, rest[:n]...), rest[n:]; len(u.part) == limits.PartBytes {
+			u.endPart()
+		}
+		if len(u.pending) == partsPerEntry {
+			if _, err := u.send(); err != nil {
+				return 0, err
+			}
+		}
+	}
+	return len(b), nil
+}
+
+func (u *uploader) endPart() {
+	part := UploadPart{Upload: u.large.Upload, Number: u.large.Parts, Data: u.part}
+	u.pending = append(u.pending, part.AppendTo(make([]byte, 0, len(u.part)+32)))
+	u.large.Parts++
+	u.large.Bytes += int64(len(u.part))
+	u.large.CRC = crc32.Update(u.large.CRC, castagnoli, u.part)
+	u.part = u.part[:0]
+}
+
+func (u *uploader) close() (err error) {
+	if len(u.part) > 0 {
+		u.endPart()
+	}
+	if len(u.pending) > 0 {
+		_, err = u.send()
+	}
+	return err
+}
+
+func (u *uploader) send() ([]Result, error) {
+	results, err := u.propose(u.pending)
+	u.pending = nil
+	for i := range results {
+		if err == nil && results[i].Code != errs.OK {
+			err = errs.Of(results[i].Code)
+		}
+	}
+	return results, err
+}

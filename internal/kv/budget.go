@@ -1,0 +1,45 @@
+package kv
+
+import "fmt"
+
+// A command's work is counted in bytes: what it reads or computes on, plus fixed amounts per row and per element. The count
+// depends only on the rows, so all replicas reach the same verdict.
+const (
+	workMax     = 256 << 20
+	rowWork     = 1024
+	elementWork = 16
+)
+
+// SmallWork is the work of an ordinary command, which Budget.Spent does not count.
+const SmallWork = 16 << 10
+
+// Budget bounds the work of commands, and sums it up.
+type Budget struct {
+	// Command bounds the work of each command.
+	Command int
+	// Spent sums the work of each command beyond SmallWork, and Total all of it.
+	Spent, Total int
+	// Exceeded is set when a command has failed on Command or on Keyspace.Room, and so has changed nothing.
+	Exceeded bool
+}
+
+// spend counts work. It ends a command that exceeds its budget before its first change. One that has begun to change rows always
+// finishes, so it spends in advance for changes that its arguments do not bound.
+func (k *Keyspace) spend(n int) {
+	k.work += n
+	switch b := k.Budget; {
+	case k.changed:
+	case b == nil && k.work > workMax:
+		fail("ERR the command would process too much data at once: use smaller ranges or fewer keys")
+	case b != nil && k.work > b.Command:
+		b.Exceeded = true
+		fail(fmt.Sprintf("ERR the command would process too much data at once (the limit is %d MiB): use smaller ranges or fewer keys", b.Command>>20))
+	}
+}
+
+// charge adds the work of a command that has ended.
+func (b *Budget) charge(work int) {
+	if b != nil {
+		b.Spent, b.Total = b.Spent+max(work-SmallWork, 0), b.Total+work
+	}
+}

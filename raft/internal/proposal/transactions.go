@@ -1,0 +1,263 @@
+package proposal
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// From feature level 4 the script runner runs each batch in an engine.Transaction. It also runs the commands that the engine has
+// halted because they exceed one apply step. See compat/SCRIPTS.md.
+
+// commitsMax is how often the commit of a transaction behind the fence is proposed before its requests are run again.
+const commitsMax = 3
+
+// busyEvery is how often a runner that stays busy tells all nodes, so that the commands which wait for it do not time out.
+const busyEvery = 250 * time.Millisecond
+
+// errNotLeading ends a transaction when the coalescer has closed or paused since it began.
+var errNotLeading = errors.New("the leader has closed or paused")
+
+// transaction is one batch on its way from the queue to the log.
+type transaction struct {
+	*engine.Transaction
+	s     *scripts
+	stop  <-chan struct{}
+	epoch uint64
+	// keepFence keeps the fence up until the commit is applied. Otherwise the held commands follow the commit in its entry.
+	keepFence bool
+	// calls are those whose results the commit records.
+	calls []*scriptCall
+}
+
+// watch cancels a transaction that can no longer commit, and reports a busy runner, until stop is closed.
+func (s *scripts) watch(stop <-chan struct{}) {
+	ticker := time.NewTicker(busyEvery)
+	defer ticker.Stop()
+	for wasBusy := false; ; {
+		select {
+		case <-ticker.C:
+		case <-stop:
+			if t := s.running.Load(); t != nil {
+				t.Cancel()
+			}
+			return
+		}
+		t := s.running.Load()
+		switch {
+		case t == nil:
+		case t.epoch != s.l.coal.openEpoch():
+			t.Cancel()
+		case wasBusy:
+			s.l.Urge(&engine.Fence{Busy: true}, nil)
+		}
+		wasBusy = t != nil
+	}
+}
+
+// runHalted runs the first of the commands that the engine has halted, behind the fence, and has the others proposed again.
+func (s *scripts) runHalted(stop <-chan struct{}) bool {
+	coal := s.l.coal
+	if !coal.raiseFence(stop, nil) {
+		return false
+	}
+	ops, epoch := coal.takeHalted()
+	calls := make([]*scriptCall, len(ops))
+	for i, o := range ops {
+		calls[i] = &scriptCall{s: s, o: o}
+	}
+	for len(calls) > 0 {
+		if calls[0].conflicts > 0 && !coal.raiseFence(stop, calls[0].streams) {
+			return false
+		}
+		retries, rest := s.transact(stop, calls, epoch, true)
+		calls = append(slices.DeleteFunc(retries, func(c *scriptCall) bool { return !c.conflict() }), rest...)
+	}
+	coal.lowerFence()
+	return true
+}
+
+// runTransaction runs a batch of scripts.
+func (s *scripts) runTransaction(stop <-chan struct{}, calls []*scriptCall) {
+	retries, rest := s.transact(stop, calls, s.l.coal.openEpoch(), false)
+	s.l.coal.lowerFence()
+	s.putBack(rest)
+	for _, c := range retries {
+		c.retry()
+	}
+}
+
+// transact runs the first calls in one transaction and waits for its commit. It returns the calls that had a conflict, and those for
+// which it had no room.
+func (s *scripts) transact(stop <-chan struct{}, calls []*scriptCall, epoch uint64, keepFence bool) (retries, rest []*scriptCall) {
+	env := &s.l.env
+	if epoch == 0 || epoch != s.l.coal.openEpoch() {
+		sendBack(calls)
+		return nil, nil
+	}
+	t := &transaction{Transaction: env.Engine.BeginTransaction(env.Clock.Now()), s: s, stop: stop, epoch: epoch, keepFence: keepFence}
+	s.running.Store(t)
+	defer s.running.Store(nil)
+	defer t.Close()
+	rest, err := t.runCalls(calls)
+	if err == nil && len(t.calls) > 0 && !t.Conflict() {
+		err = t.commit()
+	}
+	if len(t.calls) > 0 {
+		for _, abort := range t.Aborts() {
+			s.l.Urge(abort, nil)
+		}
+	}
+	if errors.Is(err, errNotLeading) {
+		sendBack(append(t.calls, rest...))
+		return nil, nil
+	}
+	for _, c := range t.calls {
+		c.streams = t.Streams()
+	}
+	return t.calls, rest
+}
+
+// runCalls runs calls until the transaction is full, and returns the rest.
+func (t *transaction) runCalls(calls []*scriptCall) (rest []*scriptCall, err error) {
+	s, env := t.s, &t.s.l.env
+	var reads []*op
+	defer func() { s.confirmReads(reads, t.epoch) }()
+	began := time.Now()
+	for i, c := range calls {
+		o := c.o
+		// A request that may be refused for what it stores runs alone, because only a whole transaction can be discarded.
+		doubtful := env.Refuse(o.kind, nil, true, o.require) != nil
+		probe := t.Probe(o.intake, o.number)
+		if i > 0 && (t.Ended() || t.Full() || time.Since(began) >= limits.ScriptBatchTime) || len(t.calls) > 0 && (doubtful || probe != nil) {
+			return calls[i:], nil
+		}
+		var script ScriptFunc
+		if fn := s.fn.Load(); fn != nil {
+			script = *fn
+		}
+		if script == nil && o.kind == engine.CmdScript || !o.claim() {
+			sendBack(calls[i : i+1])
+			continue
+		}
+		if probe != nil {
+			outcome := c.standIn(probe, false)
+			if err = t.propose([]*op{outcome}, true); err != nil || !outcome.reply.Parked {
+				i++
+			}
+			return calls[i:], err
+		}
+		res, err := t.Run(o.cmd, script)
+		var refusal *errs.Error
+		if err != nil {
+			refusal = errs.From(err)
+		} else if doubtful && t.Stores() {
+			refusal = env.Refuse(o.kind, t.Transaction, true, o.require)
+		}
+		switch {
+		case t.Conflict():
+			t.calls = append(t.calls, c)
+		case refusal != nil:
+			c.end(outcome{kind: refused, err: refusal})
+			return calls[i+1:], nil
+		case res.Parked:
+			s.l.wait(o)
+		case o.kind == engine.CmdScript && !t.Wrote() && len(t.calls) == 0 && !o.repeat && fitsReply(o, &res):
+			o.reply.Result, reads = res, append(reads, o)
+			t.Skip()
+		default:
+			c.stores, t.calls = t.Stores(), append(t.calls, c)
+			t.Add(o.intake, o.number, &res)
+		}
+	}
+	return nil, nil
+}
+
+// fitsReply reports whether a script's result can reach its origin without an upload.
+func fitsReply(o *op, res *engine.Result) bool {
+	_, local := o.from.(*Intake)
+	return local || len(res.Stream.Value) <= limits.EntryBytesMax
+}
+
+// commit has the transaction applied. It leaves the calls without an outcome in t.calls.
+func (t *transaction) commit() error {
+	coal := t.s.l.coal
+	if t.Large() {
+		if t.keepFence = true; !coal.raiseFence(t.stop, t.Streams()) {
+			return errNotLeading
+		}
+		if err := t.Stage(t.proposeOwn); err != nil {
+			return err
+		}
+	}
+	defer coal.holdAll(false)
+	for try := 1; ; try++ {
+		commit, outcomes, err := t.Commands()
+		if err != nil {
+			return err
+		}
+		ops := make([]*op, 1, 2+len(outcomes))
+		ops[0] = ownOp(commit)
+		for i, c := range t.calls {
+			ops = append(ops, c.standIn(outcomes[i], c.stores))
+		}
+		calls := t.calls
+		t.calls = nil // their outcomes come through ops
+		if err := t.propose(ops, t.keepFence); err != nil {
+			return err
+		}
+		for i, c := range calls {
+			if ops[1+i].reply.Parked {
+				t.calls = append(t.calls, c)
+			}
+		}
+		if len(t.calls) < len(calls) || !t.keepFence || try == commitsMax {
+			return nil
+		}
+		// A command that passes the fence, such as a publish that creates a topic, came between the check and the commit.
+		if coal.holdAll(true); !coal.raiseFence(t.stop, t.Streams()) {
+			return errNotLeading
+		}
+	}
+}
+
+// proposeOwn has commands of the leader applied in one entry, behind the fence.
+func (t *transaction) proposeOwn(cmds [][]byte) ([]engine.Result, error) {
+	ops := make([]*op, len(cmds))
+	for i, cmd := range cmds {
+		ops[i] = ownOp(cmd)
+	}
+	if err := t.propose(ops, true); err != nil {
+		return nil, err
+	}
+	results := make([]engine.Result, len(ops))
+	for i, o := range ops {
+		results[i] = o.reply.Result
+	}
+	return results, nil
+}
+
+// propose has ops applied at the start of one entry, and waits for that. After an error they have been sent back to their origins.
+func (t *transaction) propose(ops []*op, keepFence bool) error {
+	// Ops end in their order, but those that wait for zones end later, so the last one is the leader's own.
+	applied := make(chan bool, 1)
+	last := &op{request: ownRequest(&engine.Tick{}), from: originFunc(func(_ *op, out outcome) { applied <- out.kind == replied })}
+	t.s.l.coal.proposeEffects(append(ops, last), t.epoch, keepFence)
+	select {
+	case ok := <-applied:
+		if ok {
+			return nil
+		}
+	case <-t.stop:
+	}
+	return errNotLeading
+}
+
+// ownOp returns an op of the leader itself, for whose outcome nobody waits.
+func ownOp(cmd []byte) *op {
+	return &op{request: request{cmd: cmd, kind: engine.Kind(cmd[0]), require: Majority}, from: originFunc(func(*op, outcome) {})}
+}
