@@ -13,14 +13,17 @@ import (
 func TestBackupHoldsAllState(t *testing.T) {
 	t.Parallel()
 	binary, dest := harness.Binary(t), t.TempDir()
-	datasets := readDatasets(t)
-	original := startOnReleasedData(t, binary).Nodes[0]
+	datasets := latest.datasets(t)
+	original := latest.startOnData(t, binary).Nodes[0]
 	s := connect(t, original)
 	if a := s.http.Do(t.Context(), "POST", "/v1/backup", map[string]string{"Authorization": "Bearer " + datasets[0].token()}, nil); a.Status != http.StatusForbidden {
 		t.Errorf("a backup without the admin scope: %v", a)
 	}
 	s.cli("cluster finalize")
-	compareKeys := []func(*session){writeKeys(s, 0), writeKeys(s, 9)}
+	datasets = append(datasets, populate(s, "finalized"))
+	for _, d := range datasets {
+		d.record(s)
+	}
 	id := decode[struct{ ID string }](t, s.cli("backup create -o json "+dest)).ID
 	s.close()
 	original.Kill()
@@ -52,8 +55,33 @@ func TestBackupHoldsAllState(t *testing.T) {
 	for _, d := range datasets {
 		d.compare(s)
 	}
-	for _, compare := range compareKeys {
-		compare(s)
-	}
 	use(s, datasets...)
+}
+
+// TestReleasedBackupRestores verifies and restores a backup that the latest release made, and adds a backup to it.
+func TestReleasedBackupRestores(t *testing.T) {
+	t.Parallel()
+	binary, dest := harness.Binary(t), t.TempDir()
+	if err := extract(latest.file(backupFile), dest); err != nil {
+		t.Fatal(err)
+	}
+	c := harness.New(t, options(1, binary))
+	n := c.Nodes[0]
+	run(t, binary, nil, "backup", "restore", dest, "--data", n.Data)
+	n.StartWith()
+	c.WaitInSync(c.Zones()...)
+	s, datasets := connect(t, n), latest.datasets(t)
+	if level := featureLevel(s); level != latest.level {
+		t.Errorf("feature level %d after the restore, want %d", level, latest.level)
+	}
+	for _, d := range datasets {
+		d.compare(s)
+	}
+	s.cli("cluster finalize")
+	use(s, datasets...)
+
+	s.cli("backup create " + dest)
+	if out := string(run(t, binary, nil, "backup", "verify", dest)); !strings.Contains(out, "verified 2 backups") {
+		t.Errorf("backup verify: %q", out)
+	}
 }

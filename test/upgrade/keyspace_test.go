@@ -2,22 +2,27 @@ package upgrade
 
 import (
 	"fmt"
+	"reflect"
 	"strings"
 
 	"github.com/valkey-io/valkey-go"
 )
 
+// databases are the Valkey databases that a dataset uses.
+var databases = []int{0, 9}
+
 // keyReads show all that writeKeys has written.
 var keyReads = []string{
-	"KEYS *:*", "GET small:string", "GET large:string", "PEXPIRETIME small:string", "PEXPIRETIME large:list", "EXISTS deleted",
-	"LRANGE small:list 0 -1", "LRANGE large:list 0 -1", "HGETALL small:hash", "HGETALL large:hash", "SMEMBERS small:set", "SMEMBERS large:set",
-	"ZRANGE small:zset 0 -1 WITHSCORES", "ZRANGE large:zset 0 -1 WITHSCORES", "ZSCORE large:zset 777", "XRANGE events - +",
+	"GET $small:string", "GET $large:string", "GET $uploaded", "GET $counter", "EXISTS $gone",
+	"LRANGE $small:list 0 -1", "LRANGE $large:list 0 -1", "HGETALL $small:hash", "HGETALL $large:hash", "SMEMBERS $small:set", "SMEMBERS $large:set",
+	"ZRANGE $small:zset 0 -1 WITHSCORES", "ZRANGE $large:zset 0 -1 WITHSCORES", "ZSCORE $large:zset 777", "XRANGE $events - +",
 }
 
 // inDatabase returns a session whose Valkey commands go to a database. The caller closes its resp.
 func (s *session) inDatabase(db int) *session {
 	s.t.Helper()
-	resp, err := valkey.NewClient(valkey.ClientOption{InitAddress: []string{s.node.Valkey}, SelectDB: db, ForceSingleClient: true, DisableCache: true, DisableRetry: true})
+	resp, err := valkey.NewClient(valkey.ClientOption{InitAddress: []string{s.node.Valkey}, SelectDB: db,
+		ForceSingleClient: true, DisableCache: true, DisableRetry: true, PipelineMultiplex: -1})
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -26,9 +31,8 @@ func (s *session) inDatabase(db int) *session {
 	return &other
 }
 
-// writeKeys writes a key of each type that fits its header row, and one that does not. The contents depend on db. It needs feature
-// level 3, and returns a function that checks the keys on any node.
-func writeKeys(s *session, db int) (compare func(*session)) {
+// writeKeys writes a key of each type that fits its header row, and one that does not. The contents depend on db.
+func (d *dataset) writeKeys(s *session, db int) {
 	s = s.inDatabase(db)
 	defer s.resp.Close()
 	for size, n := range map[string]int{"small": 4, "large": 2000} {
@@ -36,21 +40,43 @@ func writeKeys(s *session, db int) (compare func(*session)) {
 		for i := range n {
 			fmt.Fprint(&numbers, " ", i+2*db)
 		}
-		s.command("SET " + size + ":string " + strings.ReplaceAll(numbers.String(), " ", ","))
-		for _, command := range []string{"RPUSH $:list", "HSET $:hash", "SADD $:set", "ZADD $:zset", "RPUSH deleted"} {
-			s.command(strings.ReplaceAll(command, "$", size) + numbers.String())
+		s.command(d.expand("SET $" + size + ":string " + strings.ReplaceAll(numbers.String(), " ", ",")))
+		for _, command := range []string{"RPUSH $#:list", "HSET $#:hash", "SADD $#:set", "ZADD $#:zset", "RPUSH $gone"} {
+			s.command(d.expand(strings.ReplaceAll(command, "#", size)) + numbers.String())
 		}
 	}
-	for _, line := range []string{"LPOP large:list 500", "ZPOPMIN large:zset 100", "DEL deleted", "EXPIRE small:string 500000", "EXPIRE large:list 600000", "XADD events 1-1 f v"} {
-		s.command(line)
+	for _, line := range []string{
+		"LPOP $large:list 500", "ZPOPMIN $large:zset 100", "DEL $gone", "EXPIRE $small:string 3600", "EXPIRE $large:list 3600", "XADD $events 1-1 f v",
+	} {
+		s.command(d.expand(line))
 	}
-	d := &dataset{Responses: map[string]any{}}
-	for _, line := range keyReads {
-		d.Responses[line] = s.observe(line)
+	d.useValkey(s, 0)
+}
+
+// useValkey runs the commands that have their own kinds of log entry: scripts, transactions, large strings and blocking pops.
+// It expects that it has run the given number of times in this database.
+func (d *dataset) useValkey(s *session, runs int) {
+	s.t.Helper()
+	expect := func(line string, want any) {
+		s.t.Helper()
+		if got := s.command(d.expand(line)); !reflect.DeepEqual(got, want) {
+			s.t.Errorf("%s: %.60s: %.60v, want %.60v", s.node.ID, d.expand(line), got, want)
+		}
 	}
-	return func(s *session) {
-		s = s.inDatabase(db)
-		defer s.resp.Close()
-		d.compare(s)
+	const script = "return(redis.call('INCR',KEYS[1]))"
+	count, large := int64(4*runs), strings.Repeat(fmt.Sprintf("%08d", runs), 320<<10)
+	expect("EVAL "+script+" 1 $counter", count+1)
+	expect(fmt.Sprint("EVALSHA ", s.command("SCRIPT LOAD "+script), " 1 $counter"), count+2)
+	expect("SET $uploaded "+large, "OK")
+	expect("APPEND $uploaded !", int64(len(large)+1))
+	expect("GET $uploaded", large+"!")
+
+	// The session has one connection and no other user, so these form a transaction.
+	expect("MULTI", "OK")
+	for _, line := range []string{"INCR $counter", "EVAL " + script + " 1 $counter", "SET $uploaded " + large, "RPUSH $jobs job"} {
+		expect(line, "QUEUED")
 	}
+	expect("EXEC", []any{count + 3, count + 4, "OK", int64(1)})
+	expect("EVAL_RO return(redis.call('STRLEN',KEYS[1])) 1 $uploaded", int64(len(large)))
+	expect("BLPOP $jobs 60", []any{d.expand("$jobs"), "job"})
 }

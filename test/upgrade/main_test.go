@@ -1,8 +1,8 @@
-// Package upgrade checks the two compatibility promises against the last release: its stored data opens in full, and
-// none of its commands, flags, routes, fields or metrics disappears.
+// Package upgrade checks the two compatibility promises against the releases: their stored data opens in full, and
+// none of their commands, flags, routes, fields or metrics disappears.
 //
-// The files in testdata were written by the released binary. To write them again, after a release or to add a kind of
-// state:
+// The files in testdata were written by the released binaries. To write those of the latest release again, to add a
+// kind of state:
 //
 //	go test -tags integration ./test/upgrade -run TestWriteTestdata -write
 package upgrade
@@ -25,10 +25,10 @@ func TestMain(m *testing.M) { harness.Main(m) }
 const adminToken = "upgrade-test-admin-token-0123456789"
 
 // options returns the options of a cluster of the given size and binary.
-func options(nodes int, binary string) harness.Options {
-	return harness.Options{Nodes: nodes, Binary: binary, Token: adminToken, Args: []string{
+func options(nodes int, binary string, args ...string) harness.Options {
+	return harness.Options{Nodes: nodes, Binary: binary, Token: adminToken, Args: append([]string{
 		"--virtual-clock", "--wal-segment-size", "8MiB", "--push-allow", "127.0.0.0/8",
-	}}
+	}, args...)}
 }
 
 // A session is a connection to one node over both protocols. Its methods fail the test on any error.
@@ -53,7 +53,7 @@ func connect(t *testing.T, n *harness.Node) *session {
 func dialValkey(n *harness.Node, user, password string) (valkey.Client, error) {
 	return valkey.NewClient(valkey.ClientOption{
 		InitAddress: []string{n.Valkey}, Username: user, Password: password,
-		ForceSingleClient: true, DisableCache: true, DisableRetry: true,
+		ForceSingleClient: true, DisableCache: true, DisableRetry: true, PipelineMultiplex: -1,
 	})
 }
 

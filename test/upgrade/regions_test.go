@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -12,32 +13,69 @@ import (
 	"tercet.dev/tercet/test/harness"
 )
 
-// A node of the release neither counts the quota nor hides the outbox, so a cluster that may still have one only forwards.
+// A home is the single node of region cle1, for which the cluster under test defers messages.
+type home struct {
+	*harness.Node
+	deferred []string
+}
+
+func startHome(t *testing.T, r release) *home {
+	t.Helper()
+	return &home{Node: harness.Start(t, harness.Options{Nodes: 1, Binary: harness.BinaryOfRelease(t, r.commit), Args: []string{"--region", "cle1"}}).Nodes[0]}
+}
+
+// flag makes a node the home's neighbour.
+func (h *home) flag() string { return "--neighbour=cle1=" + h.URL() }
+
+// publishHome publishes to the home through its neighbour until the response has the given status and text.
+func (s *session) publishHome(topic, body string, status int, text string) {
+	s.t.Helper()
+	header := map[string]string{"Vqs-Idempotency-Key": body, "Tercet-Key": "key"}
+	harness.Until(s.t, time.Minute, text, func() error {
+		if a := s.http.Do(s.t.Context(), "POST", "/regions/cle1/api/v3/topic/"+topic, header, strings.NewReader(body)); a.Status != status || !bytes.Contains(a.Body, []byte(text)) {
+			return fmt.Errorf("%v", a)
+		}
+		return nil
+	})
+}
+
+// stop kills the home once the neighbour has reached it.
+func (h *home) stop(neighbour *session) {
+	neighbour.publishHome("forwarded", "x", http.StatusCreated, "messageId")
+	h.Kill()
+}
+
+func (h *home) deferMessage(neighbour *session, body string) {
+	neighbour.publishHome("relocated", body, http.StatusAccepted, "deferred")
+	h.deferred = append(h.deferred, body)
+}
+
+// expectRelocation starts the home and waits until it has the deferred messages, in order.
+func (h *home) expectRelocation(t *testing.T) {
+	h.Start()
+	client := h.NewClient()
+	defer client.Close()
+	var got []string
+	harness.Until(t, time.Minute, "relocation", func() error {
+		ds, _ := client.Receive(t.Context(), harness.Receive{Topic: "relocated", Group: "g", Max: 10, Visibility: time.Hour})
+		for _, d := range ds {
+			got = append(got, string(d.Body))
+		}
+		if !slices.Equal(got, h.deferred) {
+			return fmt.Errorf("the home has %q, want %q", got, h.deferred)
+		}
+		return nil
+	})
+}
+
+// A node of the first release neither counts the quota nor hides the outbox, so a cluster that may still have one only forwards.
 func TestDeferralNeedsFinalize(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
-	home := harness.Start(t, harness.Options{Nodes: 1, Args: []string{"--region", "cle1"}})
-	opts := options(1, harness.Binary(t))
-	opts.Args = append(opts.Args, "--neighbour", "cle1="+home.Nodes[0].URL())
-	away := harness.New(t, opts)
-	if err := extract(archiveFile, away.Nodes[0].Data); err != nil {
-		t.Fatal(err)
-	}
-	away.Nodes[0].Start()
-	away.WaitInSync(away.Zones()...)
-	s := connect(t, away.Nodes[0])
-	expect := func(status int, text string) {
-		t.Helper()
-		harness.Until(t, time.Minute, text, func() error {
-			if a := s.http.Do(t.Context(), "POST", "/regions/cle1/api/v3/topic/t", nil, strings.NewReader("x")); a.Status != status || !bytes.Contains(a.Body, []byte(text)) {
-				return fmt.Errorf("%v", a)
-			}
-			return nil
-		})
-	}
-	expect(http.StatusCreated, "messageId")
-	home.Nodes[0].Kill()
-	expect(http.StatusTooManyRequests, "needs feature level 3")
+	home := startHome(t, latest)
+	s := connect(t, first.startOnData(t, harness.Binary(t), home.flag()).Nodes[0])
+	home.stop(s)
+	s.publishHome("relocated", "refused", http.StatusTooManyRequests, "needs feature level 3")
 	s.cli("cluster finalize")
-	expect(http.StatusAccepted, "deferred")
+	home.deferMessage(s, "accepted")
 }

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 	"tercet.dev/tercet/test/workload"
@@ -13,8 +14,32 @@ import (
 // hashes of old and new nodes while they run side by side.
 func TestRollingUpgrade(t *testing.T) {
 	testenv.Integration(t)
-	released, current := harness.BinaryOfRelease(t, "ca8bacb"), harness.Binary(t)
-	c := startReleased(t, 3)
+	forEachRelease(t, testRollingUpgrade)
+}
+
+func testRollingUpgrade(t *testing.T, r release) {
+	released, current := harness.BinaryOfRelease(t, r.commit), harness.Binary(t)
+	var c *harness.Cluster
+	var home *home
+	// useLevel3 uses what needs feature level 3 on every node, whichever binary it and the leader run.
+	useLevel3 := func(stage string) {}
+	if r.level < feature.Level3 {
+		c = r.start(t, 3)
+	} else {
+		home = startHome(t, r)
+		c = r.start(t, 3, home.flag())
+		home.stop(connect(t, c.Leader()))
+		runs := 0
+		useLevel3 = func(stage string) {
+			for _, n := range c.Nodes {
+				s := connect(t, n)
+				(&dataset{Name: "rolling"}).useValkey(s, runs)
+				runs++
+				home.deferMessage(s, stage+" "+n.ID)
+				s.close()
+			}
+		}
+	}
 	datasets := []*dataset{populate(connect(t, c.Leader()), "released")}
 	load := workload.Start(t, c, workload.Options{Seed: harness.Seed(t), Timeout: time.Minute})
 	settle := func() {
@@ -41,8 +66,11 @@ func TestRollingUpgrade(t *testing.T) {
 	// A new node follows, leads, and goes back to the release with what it has stored.
 	followers, leader := c.Followers()
 	restart(followers[0], current)
+	useLevel3("old leader")
 	lead(followers[0])
+	useLevel3("new leader")
 	load.Finish() // populate moves the clock, which would end the workload's leases early
+	loseMessages(connect(t, followers[0]))
 	datasets = append(datasets, populate(connect(t, followers[1]), "mixed"))
 	c.EqualHashes()
 	for _, d := range datasets {
@@ -56,16 +84,17 @@ func TestRollingUpgrade(t *testing.T) {
 		restart(n, current)
 	}
 	early := connect(t, followers[0])
-	if a := early.http.Do(t.Context(), "POST", "/v1/cluster/finalize", nil, nil); featureLevel(early) != releasedLevel {
+	if a := early.http.Do(t.Context(), "POST", "/v1/cluster/finalize", nil, nil); featureLevel(early) != r.level {
 		t.Fatalf("the feature level rose while %s runs the release: %v", leader.ID, a)
 	}
 	restart(leader, current)
 	s := connect(t, leader)
 	s.cli("cluster finalize")
 	settle()
-	if level := featureLevel(s); level <= releasedLevel {
-		t.Errorf("feature level %d after finalize, want more than %d", level, releasedLevel)
+	if level := featureLevel(s); level != feature.Max {
+		t.Errorf("feature level %d after finalize, want %d", level, feature.Max)
 	}
+	useLevel3("finalized")
 
 	load.Recorder.Mark("kill all")
 	for _, n := range c.Nodes {
@@ -84,11 +113,19 @@ func TestRollingUpgrade(t *testing.T) {
 	}
 	use(connect(t, followers[0]), datasets...)
 	c.EqualHashes()
+	if home != nil {
+		home.expectRelocation(t)
+	}
 }
 
-// releasedLevel is the highest feature level of the release.
-const releasedLevel = 2
-
-func featureLevel(s *session) int {
-	return decode[struct{ FeatureLevel int }](s.t, s.call("GET /v1/cluster", "")).FeatureLevel
+// loseMessages makes messages leave their groups unacknowledged, once the clock has moved by two minutes. Feature level 4
+// accounts for them, so a node that did so earlier would have another state hash than the release.
+func loseMessages(s *session) {
+	s.call("PUT /v1/topics/lost/groups/dropping", `{"settings":{"maxDeliveries":1}}`)
+	s.call("PUT /v1/topics/lost/groups/idle", `{}`)
+	s.publish("lost", "expires", "Vqs-Retention-Seconds", "60", concurrencyKey, "k")
+	s.receive("lost", "coalescing", 1, nil)
+	s.call("PATCH /api/v3/topic/lost/consumer/dropping/lease/"+s.receive("lost", "dropping", 1, nil)[0].Receipt, `{"release":true,"visibilityTimeoutSeconds":0}`)
+	s.publish("lost", "outlives", concurrencyKey, "k")
+	s.receive("lost", "coalescing", 1, nil)
 }

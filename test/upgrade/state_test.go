@@ -9,10 +9,12 @@ import (
 	"maps"
 	"net/http"
 	"net/http/httptest"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
 
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -21,6 +23,10 @@ type dataset struct {
 	Name string
 	// Receipt is the receipt handle of a lease that is still valid.
 	Receipt string
+	// Level is the feature level at which it was written. It has the kinds of state of that level.
+	Level int
+	// Holder is the receipt handle of a delivery that a message was coalesced into.
+	Holder string
 	// Responses maps read-only requests to what the released binary returned.
 	Responses map[string]any
 }
@@ -56,7 +62,7 @@ func (s *session) receive(topic, group string, n int, header map[string]string) 
 
 // populate creates a dataset. "$" stands for its name.
 func populate(s *session, name string) *dataset {
-	d := &dataset{Name: name}
+	d := &dataset{Name: name, Level: featureLevel(s)}
 	x := d.expand
 	call := func(request, body string) { s.t.Helper(); s.call(x(request), x(body)) }
 
@@ -112,6 +118,14 @@ func populate(s *session, name string) *dataset {
 	} {
 		s.command(x(line))
 	}
+	if d.Level >= feature.Level3 {
+		d.populateKeyed(s)
+		for _, db := range databases {
+			d.writeKeys(s, db)
+		}
+		call("POST /v1/subscriptions", `{"topic":"$batched","consumerGroup":"hook","url":"https://app.invalid/batch","paused":true,"batchSize":50,"ordered":true}`)
+		call("POST /v1/tokens", fmt.Sprintf(`{"name":"$monitor","scopes":["monitor"],"sha256":"%x"}`, sha256.Sum256([]byte(x("$monitor")))))
+	}
 	s.call("POST /v1/clock/advance", `{"seconds":120,"waitSeconds":0}`)
 	return d
 }
@@ -126,7 +140,16 @@ func (d *dataset) record(s *session) {
 		"XINFO STREAM $stream", "XINFO GROUPS $stream", "XINFO CONSUMERS $stream workers", "XPENDING $stream workers", "TERCET GETGROUP $stream workers",
 		"XRANGE $stream - +", "XRANGE $idempotent - +", "XRANGE $copy - +", "XRANGE $renamed - +", "EXISTS $source $deleted", "GET $string", "GET $volatile",
 	}
-	for _, topic := range []string{"orders", "failing", "delayed", "deployed", "expired", "purged", "dropping", "pushed"} {
+	topics := []string{"orders", "failing", "delayed", "deployed", "expired", "purged", "dropping", "pushed"}
+	if d.Level >= feature.Level3 {
+		topics = append(topics, "ordered", "fair", "coalesced", "handed", "held")
+		for _, db := range databases {
+			for _, read := range keyReads {
+				requests = append(requests, fmt.Sprintf("db%d %s", db, read))
+			}
+		}
+	}
+	for _, topic := range topics {
 		for _, part := range []string{"", "/groups", "/messages"} {
 			requests = append(requests, "GET /v1/topics/$"+topic+part)
 		}
@@ -137,17 +160,27 @@ func (d *dataset) record(s *session) {
 	}
 }
 
-// observe returns the response to an HTTP request or Valkey command in the form in which it is recorded.
+// observe returns the response to an HTTP request or Valkey command in the form in which it is recorded. A command may start
+// with its database, as in "db9 GET k".
 func (s *session) observe(request string) any {
 	s.t.Helper()
+	var db int
+	if _, err := fmt.Sscanf(request, "db%d", &db); err == nil {
+		s = s.inDatabase(db)
+		defer s.resp.Close()
+		_, request, _ = strings.Cut(request, " ")
+	}
 	if strings.HasPrefix(request, "GET /") {
 		return normalize(decode[any](s.t, s.call(request, "")))
 	}
 	return normalize(decode[any](s.t, encode(s.t, s.command(request))))
 }
 
-// normalize replaces long strings by their hashes and removes the fields that depend on the time of the request.
+// normalize replaces long strings and collections by their hashes and removes the fields that depend on the time of the request.
 func normalize(v any) any {
+	if r := reflect.ValueOf(v); (r.Kind() == reflect.Slice || r.Kind() == reflect.Map) && r.Len() > 200 {
+		return fmt.Sprintf("%d elements, SHA-256 %x", r.Len(), sha256.Sum256(fmt.Append(nil, v)))
+	}
 	switch v := v.(type) {
 	case string:
 		if len(v) > 200 {
@@ -227,14 +260,21 @@ func use(s *session, datasets ...*dataset) {
 		d.useMessages(s)
 		d.useCredentials(s)
 		d.useSubscription(s)
+		if d.Level >= feature.Level3 {
+			d.useKeyed(s)
+			d.useValkey(s, 1)
+		}
 	}
 	s.call("POST /v1/clock/advance", `{"seconds":7200,"waitSeconds":0}`)
 	for _, d := range datasets {
 		x := d.expand
 		s.drain(x("$orders"), "billing", nil, "released")
 		s.drain(x("$delayed"), "g", nil, "delayed", "moved")
-		if n := s.command(x("EXISTS $volatile")); n != int64(0) {
-			s.t.Errorf("%s has not expired", x("$volatile"))
+		if n := s.command(x("EXISTS $volatile $small:string $large:list")); n != int64(0) {
+			s.t.Errorf("%d keys of %s have not expired", n, d.Name)
+		}
+		if d.Level >= feature.Level3 {
+			d.useKeyedAfterLeases(s)
 		}
 	}
 }

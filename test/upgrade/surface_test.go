@@ -22,7 +22,7 @@ type surface map[string][]string
 
 func (s surface) add(item string, parts ...string) { s[item] = append(s[item], parts...) }
 
-// TestSurfaceIsKept fails when something that the release offered is gone.
+// TestSurfaceIsKept fails when something that the latest release offered is gone.
 func TestSurfaceIsKept(t *testing.T) {
 	t.Parallel()
 	released, err := os.ReadFile(surfaceFile)
@@ -46,8 +46,8 @@ func TestSurfaceIsKept(t *testing.T) {
 }
 
 func writeSurface(t *testing.T) {
-	source := strings.TrimSpace(string(run(t, "../../.ci/released", nil, "source")))
-	s := survey(t, harness.BinaryOfRelease(t, "ca8bacb"), source)
+	source := strings.TrimSpace(string(run(t, "../../.ci/released", nil, "source", latest.commit)))
+	s := survey(t, harness.BinaryOfRelease(t, latest.commit), source)
 	var b bytes.Buffer
 	for _, item := range slices.Sorted(maps.Keys(s)) {
 		slices.Sort(s[item])
@@ -63,7 +63,7 @@ func writeSurface(t *testing.T) {
 func survey(t *testing.T, binary, source string) surface {
 	s := surface{}
 	s.addCommand(t, binary)
-	node := connect(t, startOnReleasedData(t, binary).Nodes[0])
+	node := connect(t, latest.startOnData(t, binary).Nodes[0])
 	s.addRoutes(decode[map[string]any](t, node.call("GET /v1/openapi.json", "")))
 	s.addOutputs(node)
 	s.addValkey(node)

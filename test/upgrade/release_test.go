@@ -1,0 +1,85 @@
+package upgrade
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/test/harness"
+)
+
+// A release is a commit that .ci/released lists. Its files are in testdata/COMMIT.
+type release struct {
+	commit string
+	// level is its highest feature level.
+	level int
+}
+
+var (
+	first    = release{"ca8bacb", feature.Level2}
+	latest   = release{"5333c21", feature.Level3}
+	releases = []release{first, latest}
+)
+
+// The files of a release.
+const (
+	dataFile     = "data.tar.gz"
+	backupFile   = "backup.tar.gz"
+	datasetsFile = "datasets.json"
+)
+
+func (r release) file(name string) string { return filepath.Join("testdata", r.commit, name) }
+
+// forEachRelease runs a test for all releases in parallel.
+func forEachRelease(t *testing.T, test func(*testing.T, release)) {
+	for _, r := range releases {
+		t.Run(r.commit, func(t *testing.T) {
+			t.Parallel()
+			test(t, r)
+		})
+	}
+}
+
+// datasets returns the content of the release's data directory and backup.
+func (r release) datasets(t *testing.T) []*dataset {
+	t.Helper()
+	data, err := os.ReadFile(r.file(datasetsFile))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return decode[[]*dataset](t, data)
+}
+
+// startOnData starts one node on a copy of the release's data directory.
+func (r release) startOnData(t *testing.T, binary string, args ...string) *harness.Cluster {
+	t.Helper()
+	c := harness.New(t, options(1, binary, args...))
+	if err := extract(r.file(dataFile), c.Nodes[0].Data); err != nil {
+		t.Fatal(err)
+	}
+	c.Nodes[0].Start()
+	c.WaitInSync(c.Zones()...)
+	return c
+}
+
+// start starts a cluster of the release's binary with its own CA and an admin token.
+func (r release) start(t *testing.T, nodes int, args ...string) *harness.Cluster {
+	t.Helper()
+	opts := options(nodes, harness.BinaryOfRelease(t, r.commit), args...)
+	token := run(t, opts.Binary, nil, "cluster", "token", "create", "--founding")
+	opts.Args = append(opts.Args, "--peer-token", strings.TrimSpace(string(token)))
+	c := harness.Start(t, opts)
+	s := connect(t, c.Leader())
+	defer s.close()
+	createAdmin(s)
+	if level := featureLevel(s); level != r.level {
+		t.Fatalf("%s bootstraps at feature level %d, want %d", opts.Binary, level, r.level)
+	}
+	return c
+}
+
+func featureLevel(s *session) int {
+	return decode[struct{ FeatureLevel int }](s.t, s.call("GET /v1/cluster", "")).FeatureLevel
+}
