@@ -350,6 +350,11 @@ func LoadUsersFile(name string) ([]*acl.User, error) {
 	if err != nil {
 		return nil, err
 	}
+	for i, line := range strings.Split(string(text), "\n") {
+		if variable := userfile.Variable(line); variable != "" && !strings.HasPrefix(strings.TrimSpace(line), "#") {
+			return nil, fmt.Errorf("%s: line %d: variables are not expanded; write the value of %s, or for a password # and its SHA-256", name, i+1, variable)
+		}
+	}
 	users, err := acl.Parse(bytes.NewReader(text))
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)

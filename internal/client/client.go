@@ -88,6 +88,10 @@ func parseServers(servers []string) (bases []*url.URL, err error) {
 			return nil, fmt.Errorf("server %q: want HOST:PORT or an http or https URL", s)
 		}
 		u.Path = strings.TrimRight(u.Path, "/")
+		if base, ok := strings.CutSuffix(u.Path, "/api/v3"); ok {
+			u.Path = base
+			return nil, fmt.Errorf("server %q: give the node's base URL, %s", s, u.Redacted())
+		}
 		bases = append(bases, u)
 	}
 	return bases, nil

@@ -132,6 +132,9 @@ func cutItem(item string) (region, value string, ok bool) {
 	return region, value, region != "" && value != ""
 }
 
+// apiPath matches the start of a route of the node. Any other path may be the prefix of a proxy.
+var apiPath = regexp.MustCompile(`/(regions/[^/]+|api/v3|v1)(/|$)`)
+
 // parseURL returns a base URL without a final slash.
 func parseURL(address string, insecure bool) (string, error) {
 	u, err := url.Parse(address)
@@ -140,6 +143,10 @@ func parseURL(address string, insecure bool) (string, error) {
 		return "", fmt.Errorf("%q: put the token into --neighbour-token-file, not into the URL", u.Redacted())
 	case err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || u.RawQuery != "" || u.Fragment != "":
 		return "", fmt.Errorf("%q: want an http or https URL", address)
+	}
+	if api := apiPath.FindStringIndex(u.Path); api != nil {
+		u.Path = u.Path[:api[0]]
+		return "", fmt.Errorf("%q: give the node's base URL, %s", address, u)
 	}
 	ip, _ := netip.ParseAddr(u.Hostname())
 	if u.Scheme == "http" && !insecure && !ip.IsLoopback() && u.Hostname() != "localhost" {

@@ -19,29 +19,28 @@ func Secret(name string) (string, error) {
 	return ParseSecret(name, text)
 }
 
-// ParseSecret is Secret for text that was read already. Its errors never quote the text.
+// ParseSecret is Secret for text that ReadAll returned. Its errors never quote the text.
 func ParseSecret(name string, text []byte) (string, error) {
-	if err := CheckUTF8(name, text); err != nil {
-		return "", err
-	}
 	value := Trim(string(text))
 	switch {
 	case value == "":
 		return "", fmt.Errorf("%s is empty", name)
 	case strings.ContainsAny(value, "\r\n"):
 		return "", fmt.Errorf("%s has several lines; it must hold one value and nothing else", name)
+	case strings.HasPrefix(value, "${") && Variable(value) != "":
+		return "", fmt.Errorf("%s: variables are not expanded; it must hold the value itself", name)
 	}
 	return value, nil
 }
 
-// Trim removes white space and byte order marks around a value, which also reach variables through $(cat FILE).
+// Trim removes white space, byte order marks and other invisible characters around a value, which also reach variables through $(cat FILE).
 func Trim(value string) string {
-	return strings.TrimFunc(value, func(r rune) bool { return unicode.IsSpace(r) || r == '\ufeff' })
+	return strings.TrimFunc(value, func(r rune) bool { return unicode.IsSpace(r) || invisible(r) })
 }
 
 // PEM returns the text of a file of certificates or keys, with all of its blocks intact.
 func PEM(name string) ([]byte, error) {
-	text, err := Read(name)
+	text, err := readFile(name, readUnchecked) // text between the blocks may be in any encoding
 	if err != nil {
 		return nil, err
 	}

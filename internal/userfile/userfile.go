@@ -3,10 +3,10 @@
 //
 //  1. A UTF-8 byte order mark is not content, nor is white space around a token or secret.
 //  2. UTF-16 with a byte order mark is converted to UTF-8.
-//  3. JSON, YAML and secrets that are not valid UTF-8 are refused, never repaired.
-//  4. Nothing is ignored silently: not an unknown key, a second YAML document or a damaged PEM block. An empty file is not a
-//     secret.
-//  5. Errors name the file, the line and the key, not Go types.
+//  3. Text that is not valid UTF-8 is refused, never repaired.
+//  4. Nothing is ignored or changed silently: not an unknown key, a second YAML document, a damaged PEM block or an unexpanded
+//     variable. An empty value is not an absent one.
+//  5. Errors name the file, the line and the key, not Go types, and show the right form.
 package userfile
 
 import (
@@ -29,18 +29,35 @@ const BOM = "\ufeff"
 // BytesMax bounds a file that is read whole.
 const BytesMax = 16 << 20
 
-// Read returns the text of a file. See NewReader.
-func Read(name string) ([]byte, error) {
+// Read returns the text of a file as valid UTF-8. See NewReader.
+func Read(name string) ([]byte, error) { return readFile(name, ReadAll) }
+
+func readFile(name string, read func(string, io.Reader) ([]byte, error)) ([]byte, error) {
 	f, err := os.Open(name)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
-	return ReadAll(name, f)
+	return read(name, f)
 }
 
-// ReadAll returns the text of r, which errors call name. See NewReader.
+// ReadAll is Read for r, which errors call name.
 func ReadAll(name string, r io.Reader) ([]byte, error) {
+	text, err := readUnchecked(name, r)
+	if err != nil {
+		return nil, err
+	}
+	number := 0
+	for line := range bytes.Lines(text) {
+		if number++; !utf8.Valid(line) {
+			return nil, fmt.Errorf("%s:%d: %w", name, number, ErrNotUTF8)
+		}
+	}
+	return text, nil
+}
+
+// readUnchecked is ReadAll without the check for valid UTF-8.
+func readUnchecked(name string, r io.Reader) ([]byte, error) {
 	text, err := io.ReadAll(io.LimitReader(NewReader(r), BytesMax+1))
 	switch {
 	case errors.As(err, new(*fs.PathError)):
@@ -54,17 +71,6 @@ func ReadAll(name string, r io.Reader) ([]byte, error) {
 		return bytes.ReplaceAll(text, []byte("\r"), []byte("\n")), nil
 	}
 	return text, nil
-}
-
-// CheckUTF8 returns an error that names the first line of text that is not valid UTF-8.
-func CheckUTF8(name string, text []byte) error {
-	number := 0
-	for line := range bytes.Lines(text) {
-		if number++; !utf8.Valid(line) {
-			return fmt.Errorf("%s:%d: %w", name, number, ErrNotUTF8)
-		}
-	}
-	return nil
 }
 
 // ErrNotUTF8 is the error for text in another encoding, such as Windows-1252.

@@ -122,7 +122,11 @@ type document struct {
 }
 
 func decode(text string) (d document, err error) {
-	root, err := ParseYAML("f", []byte(text))
+	data, err := ReadAll("f", strings.NewReader(text))
+	if err != nil {
+		return d, err
+	}
+	root, err := ParseYAML("f", data)
 	if err == nil && root != nil {
 		err = DecodeYAML("f", root, &d)
 	}
@@ -147,7 +151,7 @@ func TestYAML(t *testing.T) {
 		"parts: [a]\n":                    "each item of parts must be a mapping",
 		"name: {a}\n":                     "name must be text",
 		"- name: a\n":                     "the file must be a mapping",
-		"name: a\nname: b\n":              `"name" already defined`,
+		"name: a\nname: b\n":              `f:2: duplicate key "name"`,
 		"parts: &a [{parts: *a}]\n":       "contains itself",
 		"parts:\n\t- name: a\n":           "not tabs",
 		"\n# M\xfcller\n":                 "f:2: not valid UTF-8",
@@ -161,4 +165,83 @@ func TestCarriageReturnsEndLines(t *testing.T) {
 	if text, err := Read(write(t, "# users\ruser default off\r")); string(text) != "# users\nuser default off\n" || err != nil {
 		t.Errorf("%q, %v", text, err)
 	}
+}
+
+func TestYAMLKeepsWhatWasMeant(t *testing.T) {
+	for text, want := range map[string]int64{"010": 10, "'010'": 10, "-007": -7, "09": 9, "00": 0, "0": 0, "0x10": 16, "1_000": 1000, "10.0": 10} {
+		if d, err := decode("rate-limit: " + text); err != nil || *d.Limit != want {
+			t.Errorf("%s: %+v, %v, want %d", text, d, err, want)
+		}
+	}
+	d, err := decode("# a\u00a0“comment”\nname: \"a\u00a0b costs $5\"\nrate-limit: null\nparts: [{name: 010}, {name: it’s}]\n")
+	if err != nil || d.Name != "a\u00a0b costs $5" || d.Limit != nil || d.Parts[0].Name != "010" {
+		t.Errorf("%+v, %v", d, err)
+	}
+}
+
+func TestYAMLNamesLineAndCause(t *testing.T) {
+	// Each is line 3 of its file.
+	for line, want := range map[string]string{
+		"name:":                "name is empty",
+		"name: ' '":            "name is empty",
+		"rate-limit: # later":  "rate-limit is empty",
+		"parts:":               "parts is empty; list its items, or write []",
+		"parts: [null]":        "each item of parts is empty",
+		"name: ${NAME}":        "name: variables are not expanded",
+		"name: 'x-${NAME:-y}'": "name: variables are not expanded",
+		"name: $NAME":          "name: variables are not expanded",
+		"rate-limit: ${N}":     "rate-limit: variables are not expanded",
+		"name: {{ name }}":     "a key must be plain text; templates",
+		"name: !secret a":      "YAML tags are not supported",
+		"rate-limit: 1.000":    "rate-limit must be a whole number without separators",
+		"rate-limt: 1":         `unknown key "rate-limt"; did you mean rate-limit?`,
+		"nmae: a":              `unknown key "nmae"; did you mean name?`,
+		"name:\u00a0a":         "a no-break space",
+		"name: a\u00a0":        "a no-break space",
+		"\u00a0\u00a0name: a":  "a no-break space",
+		"name: a\u200b":        "an invisible character (U+200B)",
+		BOM + "name: a":        "a byte order mark",
+		"name: “a”":            "a typographic quote",
+		"name:a":               "invalid YAML",
+		"name: a: b":           "invalid YAML",
+		"  name: a":            "invalid YAML",
+		"- name: a":            "invalid YAML",
+		"parts: [{name: a}":    "invalid YAML",
+		`name: "a`:             "invalid YAML",
+		`name: "C:\Users"`:     "invalid YAML",
+		"name: *":              "invalid YAML",
+		"\tname: a":            "YAML is indented with spaces",
+	} {
+		for _, rest := range []string{"", "\nenabled: true\nuntil: 2030-01-31\n"} {
+			_, err := decode("# comment\nshare: 1\n" + line + rest)
+			wantError(t, line+rest, err, "f:3: "+want)
+		}
+	}
+}
+
+func TestExpandHome(t *testing.T) {
+	t.Chdir(t.TempDir())
+	if err := os.MkdirAll("~/data", 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for path, want := range map[string]string{"~/a": "/home/u/a", "~other/a": "~other/a", "a/~/b": "a/~/b", "~/data": "~/data"} {
+		if got := ExpandHome(path, func(string) (string, bool) { return "/home/u", true }); got != want {
+			t.Errorf("%s: %s, want %s", path, got, want)
+		}
+	}
+}
+
+// FuzzParse checks that no input causes a panic, and that every error names the file.
+func FuzzParse(f *testing.F) {
+	for _, seed := range []string{"", "name: a\nparts: [{share: 1}]\n", "a:\u00a0b\nc: d", `{"a": [1,]}`, "parts: &a [*a]"} {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		if _, err := decode(text); err != nil && !strings.HasPrefix(err.Error(), "f:") {
+			t.Errorf("error without the file: %v", err)
+		}
+		if line, err := JSONSyntax([]byte(text)); err != nil && (line < 1 || line > 1+strings.Count(text, "\n")) {
+			t.Errorf("line %d: %v", line, err)
+		}
+	})
 }

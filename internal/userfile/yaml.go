@@ -2,35 +2,28 @@ package userfile
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
-	"maps"
-	"reflect"
+	"regexp"
 	"slices"
-	"strconv"
+	"sort"
 	"strings"
-	"time"
+	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
 )
 
 // ParseYAML returns the root of the one YAML document in text, or nil if there is none. Empty documents do not count.
 func ParseYAML(name string, text []byte) (*yaml.Node, error) {
-	if err := CheckUTF8(name, text); err != nil {
-		return nil, err
+	documents, err := parseDocuments(text)
+	if err != nil {
+		line, cause := locateSyntaxError(text, err)
+		return nil, fmt.Errorf("%s:%d: %s", name, line, cause)
 	}
 	var root *yaml.Node
-	for decoder := yaml.NewDecoder(bytes.NewReader(text)); ; {
-		var document yaml.Node
-		switch err := decoder.Decode(&document); {
-		case errors.Is(err, io.EOF):
-			return root, nil
-		case err != nil && bytes.Contains(text, []byte("\n\t")):
-			return nil, fmt.Errorf("%s: %w (YAML is indented with spaces, not tabs)", name, err)
-		case err != nil:
-			return nil, fmt.Errorf("%s: %w", name, err)
+	for _, document := range documents {
+		switch {
 		case len(document.Content) == 0 || isNull(document.Content[0]):
 		case root != nil:
 			return nil, fmt.Errorf("%s:%d: more than one YAML document; remove the --- line and merge them", name, document.Line)
@@ -38,172 +31,110 @@ func ParseYAML(name string, text []byte) (*yaml.Node, error) {
 			root = document.Content[0]
 		}
 	}
-}
-
-// DecodeYAML stores a node of the file name in out, a pointer to a struct whose fields have yaml tags. It reports every unknown key
-// and every value of the wrong kind. Numbers and booleans may be quoted.
-func DecodeYAML(name string, node *yaml.Node, out any) error {
-	c := checker{name: name, seen: map[checked]bool{}}
-	c.check(node, reflect.TypeOf(out), "the file")
-	if len(c.problems) > 0 {
-		return errors.Join(c.problems...)
-	}
-	if err := node.Decode(out); err != nil {
-		return fmt.Errorf("%s: %w", name, err)
-	}
-	return nil
-}
-
-// ParseBool reads true and false in the spellings that YAML files and environment variables have.
-func ParseBool(text string) (value, ok bool) {
-	switch strings.ToLower(text) {
-	case "true", "yes", "on", "y", "t", "1":
-		return true, true
-	case "false", "no", "off", "n", "f", "0":
-		return false, true
-	}
-	return false, false
-}
-
-// Similar returns the one of known that differs from key only in letter case, hyphens and underscores, or "".
-func Similar(key string, known []string) string {
-	plain := strings.NewReplacer("-", "", "_", "").Replace
-	for _, k := range known {
-		if strings.EqualFold(plain(k), plain(key)) {
-			return k
+	if root != nil {
+		if line, cause := findMisreading(root, text); cause != "" {
+			return nil, fmt.Errorf("%s:%d: %s", name, line, cause)
 		}
 	}
-	return ""
+	return root, nil
+}
+
+func parseDocuments(text []byte) (documents []*yaml.Node, err error) {
+	for decoder := yaml.NewDecoder(bytes.NewReader(text)); ; {
+		var document yaml.Node
+		if err := decoder.Decode(&document); errors.Is(err, io.EOF) {
+			return documents, nil
+		} else if err != nil {
+			return nil, err
+		}
+		documents = append(documents, &document)
+	}
+}
+
+var (
+	libraryPrefix = regexp.MustCompile(`^yaml: (line \d+: )?`)
+	// quotedOrComment matches the parts of a line in which any character is allowed.
+	quotedOrComment = regexp.MustCompile(`"[^"]*"|'[^']*'|(^|[ \t])#.*`)
+)
+
+// locateSyntaxError returns the line and the cause of a parse error. The library names the start of the enclosing block, often
+// one line too early, so this finds the fewest lines that fail in the same way.
+func locateSyntaxError(text []byte, err error) (line int, cause string) {
+	lines := slices.Collect(bytes.Lines(text))
+	line = 1 + sort.Search(len(lines)-1, func(i int) bool {
+		_, partial := parseDocuments(bytes.Join(lines[:i+1], nil))
+		return partial != nil && partial.Error() == err.Error()
+	})
+	// Such a character makes its line part of a value, and the error shows in a later one.
+	for i, text := range lines[:line] {
+		for _, r := range string(quotedOrComment.ReplaceAll(text, nil)) {
+			if invisible(r) || typographicQuote(r) && i+1 == line {
+				return i + 1, describeCharacter(r)
+			}
+		}
+	}
+	last := lines[line-1]
+	if bytes.ContainsRune(last[:len(last)-len(bytes.TrimLeft(last, " \t"))], '\t') {
+		return line, "YAML is indented with spaces, not tabs"
+	}
+	cause = libraryPrefix.ReplaceAllString(err.Error(), "")
+	for _, h := range [][2]string{
+		{"mapping values are not allowed", `check the indentation and the "key: value" form of this line and the one before, and quote a value that contains ": "`},
+		{"expected ':'", `write "key: value", with a space after the colon`},
+		{"expected key", "check the indentation"},
+		{"expected '-'", "check the indentation"},
+		{"expected ','", "check the commas and brackets, and quote a value that contains one of []{},"},
+		{"unexpected end of stream", "close the quote"},
+		{"escape", "put a value with backslashes in single quotes"},
+		{"hexdecimal", "put a value with backslashes in single quotes"},
+		{"alphabetic or numeric", "quote a value that starts with * or &"},
+		{"unknown anchor", "quote a value that starts with *"},
+		{"cannot start any token", "quote a value that starts with @, % or `"},
+	} {
+		if strings.Contains(cause, h[0]) {
+			return line, "invalid YAML: " + cause + "; " + h[1]
+		}
+	}
+	return line, "invalid YAML: " + cause
+}
+
+// findMisreading returns the first place where valid YAML does not mean what it appears to.
+func findMisreading(node *yaml.Node, text []byte) (line int, cause string) {
+	if !strings.HasPrefix(node.ShortTag(), "!!") && node.Kind != yaml.AliasNode {
+		return node.Line, "YAML tags are not supported; quote a value that starts with !"
+	}
+	if node.Kind == yaml.ScalarNode && node.Style == 0 {
+		if first, _ := utf8.DecodeRuneInString(node.Value); typographicQuote(first) {
+			return node.Line, describeCharacter(first)
+		}
+		if i := strings.IndexFunc(node.Value, invisible); i >= 0 {
+			r, _ := utf8.DecodeRuneInString(node.Value[i:])
+			return lineWith(text, r, node.Line), describeCharacter(r)
+		}
+	}
+	for i, child := range node.Content {
+		if node.Kind == yaml.MappingNode && i%2 == 0 && child.Kind != yaml.ScalarNode {
+			return child.Line, "a key must be plain text; templates such as {{ name }} are not expanded"
+		}
+		if line, cause = findMisreading(child, text); cause != "" {
+			return line, cause
+		}
+	}
+	return 0, ""
+}
+
+// lineWith returns the first line at or after from that contains r. An unquoted value can span lines.
+func lineWith(text []byte, r rune, from int) int {
+	number := 0
+	for line := range bytes.Lines(text) {
+		if number++; number >= from && bytes.ContainsRune(line, r) {
+			return number
+		}
+	}
+	return from
 }
 
 func isNull(node *yaml.Node) bool { return node.Kind == yaml.ScalarNode && node.ShortTag() == "!!null" }
 
-// checker compares a document with the type that it will be decoded into. The YAML library can do that too, but it names Go types,
-// truncates fractions, and ignores unknown keys below a custom unmarshaler.
-type checker struct {
-	name     string
-	seen     map[checked]bool // an alias may refer to a node many times, or to its own parent
-	problems []error
-}
-
-type checked struct {
-	node *yaml.Node
-	as   reflect.Type
-}
-
-func (c *checker) problem(node *yaml.Node, format string, args ...any) {
-	c.problems = append(c.problems, fmt.Errorf("%s:%d: %s", c.name, node.Line, fmt.Sprintf(format, args...)))
-}
-
-// check checks node, the value of key, against t.
-func (c *checker) check(node *yaml.Node, t reflect.Type, key string) {
-	if node.Kind == yaml.AliasNode {
-		node = node.Alias
-	}
-	for t.Kind() == reflect.Pointer {
-		t = t.Elem()
-	}
-	if isNull(node) || t == reflect.TypeFor[yaml.Node]() || c.seen[checked{node, t}] {
-		return
-	}
-	c.seen[checked{node, t}] = true
-	want := ""
-	switch kind := t.Kind(); {
-	case node.Kind == yaml.ScalarNode && reflect.PointerTo(t).Implements(reflect.TypeFor[yaml.Unmarshaler]()):
-	case kind == reflect.Slice:
-		if node.Kind != yaml.SequenceNode {
-			want = "a list, such as [a, b]"
-			break
-		}
-		for _, item := range node.Content {
-			c.check(item, t.Elem(), "each item of "+key)
-		}
-	case kind == reflect.Map || kind == reflect.Struct && t != reflect.TypeFor[time.Time]():
-		if node.Kind != yaml.MappingNode {
-			want = "a mapping (key: value)"
-			break
-		}
-		c.checkMapping(node, t)
-	default:
-		want = normalizeScalar(node, t)
-	}
-	if want != "" {
-		c.problem(node, "%s must be %s", key, want)
-	}
-}
-
-func (c *checker) checkMapping(node *yaml.Node, t reflect.Type) {
-	fields, other := fieldsOf(t)
-	for pair := range slices.Chunk(node.Content, 2) {
-		key, value := pair[0], pair[1]
-		switch field := cmp.Or(fields[key.Value], other); {
-		case key.ShortTag() == "!!merge" && value.Kind == yaml.SequenceNode:
-			c.check(value, reflect.SliceOf(t), key.Value)
-		case key.ShortTag() == "!!merge":
-			c.check(value, t, key.Value)
-		case field != nil:
-			c.check(value, field, key.Value)
-		default:
-			known := slices.Sorted(maps.Keys(fields))
-			if similar := Similar(key.Value, known); similar != "" {
-				c.problem(key, "unknown key %q; did you mean %s?", key.Value, similar)
-			} else {
-				c.problem(key, "unknown key %q; the keys here are %s", key.Value, strings.Join(known, ", "))
-			}
-		}
-	}
-}
-
-// fieldsOf returns the type of each key of a struct or map, and the type of all other keys if it takes any.
-func fieldsOf(t reflect.Type) (fields map[string]reflect.Type, other reflect.Type) {
-	if t.Kind() == reflect.Map {
-		return nil, t.Elem()
-	}
-	fields = map[string]reflect.Type{}
-	for field := range t.Fields() {
-		switch key, options, _ := strings.Cut(field.Tag.Get("yaml"), ","); {
-		case options == "inline":
-			inner, rest := fieldsOf(field.Type)
-			maps.Copy(fields, inner)
-			other = cmp.Or(other, rest)
-		case key != "" && key != "-":
-			fields[key] = field.Type
-		}
-	}
-	return fields, other
-}
-
-// normalizeScalar rewrites node so that it decodes into t, or returns what it should have been.
-func normalizeScalar(node *yaml.Node, t reflect.Type) (want string) {
-	target := reflect.New(t)
-	quoted := node.Kind == yaml.ScalarNode && node.ShortTag() == "!!str"
-	switch elem := target.Elem(); {
-	case t == reflect.TypeFor[time.Time]():
-		want = "a time, such as 2030-01-31T00:00:00Z"
-	case t.Kind() == reflect.Bool:
-		value, ok := ParseBool(node.Value)
-		if want = "true or false"; !ok {
-			return want
-		}
-		node.Tag, node.Style, node.Value = "!!bool", 0, strconv.FormatBool(value)
-	case elem.CanInt() || elem.CanUint() || elem.CanFloat():
-		if _, err := strconv.ParseFloat(node.Value, 64); err == nil && quoted {
-			node.Tag, node.Style = "", 0
-		}
-		var number float64
-		if want = "a number"; node.Decode(&number) != nil {
-			return want
-		}
-		if !elem.CanFloat() {
-			if want = "a whole number"; number != float64(int64(number)) {
-				return want
-			}
-		}
-	default:
-		want = "text; put it in quotes if it starts with [ or {"
-	}
-	if node.Kind != yaml.ScalarNode || node.Decode(target.Interface()) != nil {
-		return want
-	}
-	return ""
-}
+// IsEmpty reports whether a value is missing or blank, as a template leaves it of an unset variable. An explicit null is not.
+func IsEmpty(node *yaml.Node) bool { return node.Kind == yaml.ScalarNode && Trim(node.Value) == "" }

@@ -4,16 +4,18 @@ package vercel
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"math"
 	"path"
+	"reflect"
 	"slices"
 	"strings"
 	"unicode/utf16"
+
+	"tercet.dev/tercet/internal/userfile"
 )
 
 // Trigger types.
@@ -38,174 +40,152 @@ type Consumer struct {
 
 // config is the part of a vercel.json that matters here. The rest is Vercel's and is passed over.
 type config struct {
-	Functions orderedFunctions `json:"functions"`
+	Functions map[string]function `json:"functions"`
 }
 
 type function struct {
 	Triggers []trigger `json:"experimentalTriggers"`
 }
 
+// A trigger's numbers may be quoted.
 type trigger struct {
-	Type                string   `json:"type"`
-	Topic               string   `json:"topic"`
-	Consumer            string   `json:"consumer"`
-	RetryAfterSeconds   *float64 `json:"retryAfterSeconds"`
-	InitialDelaySeconds *float64 `json:"initialDelaySeconds"`
-	MaxConcurrency      *float64 `json:"maxConcurrency"`
-	MaxDeliveries       *float64 `json:"maxDeliveries"`
+	Type                string `json:"type"`
+	Topic               string `json:"topic"`
+	Consumer            string `json:"consumer"`
+	RetryAfterSeconds   any    `json:"retryAfterSeconds"`
+	InitialDelaySeconds any    `json:"initialDelaySeconds"`
+	MaxConcurrency      any    `json:"maxConcurrency"`
+	MaxDeliveries       any    `json:"maxDeliveries"`
 }
 
-type namedFunction struct {
-	pattern string
-	function
-}
+func (t trigger) queue() bool { return strings.HasPrefix(t.Type, "queue/") }
 
-// orderedFunctions keeps the order of the file: the first pattern that a function fits is its own, with triggers or
-// without.
-type orderedFunctions []namedFunction
-
-// UnmarshalJSON implements json.Unmarshaler.
-func (o *orderedFunctions) UnmarshalJSON(data []byte) error {
-	if string(data) == "null" {
-		return nil
+// decode reads the file. Its errors name the line.
+func decode(data []byte) (c config, l *layout, err error) {
+	if len(bytes.TrimSpace(data)) == 0 {
+		return c, nil, errors.New("not a vercel.json: the file is empty")
 	}
-	dec := json.NewDecoder(bytes.NewReader(data))
-	if t, err := dec.Token(); err != nil || t != json.Delim('{') {
-		return errors.New("functions is not an object")
+	if line, err := userfile.JSONSyntax(data); err != nil {
+		return c, nil, fmt.Errorf("line %d: %w", line, err)
 	}
-	for dec.More() {
-		t, err := dec.Token()
-		if err != nil {
-			return err
+	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](json.Unmarshal(data, &c)); ok {
+		what, want := wrong.Field[strings.LastIndex(wrong.Field, ".")+1:], "object, { … }"
+		switch wrong.Type {
+		case reflect.TypeFor[config]():
+			return c, nil, fmt.Errorf("not a vercel.json: want a JSON object, found a JSON %s", wrong.Value)
+		case reflect.TypeFor[function]():
+			what = "a function"
+		case reflect.TypeFor[trigger]():
+			what = "a trigger"
+		case reflect.TypeFor[[]trigger]():
+			want = "array, [{ … }]"
+		case reflect.TypeFor[string]():
+			want = "string"
 		}
-		f := namedFunction{pattern: t.(string)}
-		if err := dec.Decode(&f.function); err != nil {
-			if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-				err = fmt.Errorf("%s cannot be a %s", cmp.Or(wrong.Field, "a function"), wrong.Value)
-			}
-			return fmt.Errorf("functions: %q: %w", f.pattern, err)
-		}
-		*o = append(*o, f)
+		return c, nil, fmt.Errorf("line %d: %s must be a JSON %s, not a JSON %s", userfile.LineAt(data, int(wrong.Offset)), what, want, wrong.Value)
 	}
-	return nil
-}
-
-// located says where in a document an error of encoding/json is.
-func located(data []byte, err error) error {
-	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
-		return fmt.Errorf("line %d: %w", 1+bytes.Count(data[:syntax.Offset], []byte("\n")), err)
-	}
-	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		return fmt.Errorf("want a JSON object, found a JSON %s", wrong.Value)
-	}
-	return err
+	l, err = readLayout(data)
+	return c, l, err
 }
 
 // Parse reads a vercel.json. Patterns among its functions are matched against the files of the project, which may be
 // nil for a project that is not at hand: then only paths without wildcards are understood. All problems are reported
 // at once.
 func Parse(data []byte, project fs.FS) ([]Consumer, error) {
-	var c config
-	if len(bytes.TrimSpace(data)) == 0 {
-		return nil, errors.New("not a vercel.json: the file is empty")
-	}
-	if err := json.Unmarshal(data, &c); err != nil {
-		return nil, fmt.Errorf("not a vercel.json: %w", located(data, err))
+	c, l, err := decode(data)
+	if err != nil {
+		return nil, err
 	}
 	var out []Consumer
 	var problems []error
-	for i, f := range c.Functions {
-		if len(queueTriggers(f.Triggers)) == 0 {
+	for i, pattern := range l.patterns {
+		triggers := c.Functions[pattern].Triggers
+		if !slices.ContainsFunc(triggers, trigger.queue) {
 			continue
 		}
-		files, err := expand(f.pattern, project)
+		problem := func(err error, at ...any) {
+			line := l.line(append([]any{"functions", pattern}, at...)...)
+			problems = append(problems, fmt.Errorf("line %d: functions: %q: %w", line, pattern, err))
+		}
+		files, err := expand(pattern, project)
 		if err != nil {
-			problems = append(problems, fmt.Errorf("functions: %q: %w", f.pattern, err))
-			continue
+			problem(err)
 		}
 		for _, file := range files {
-			if slices.ContainsFunc(c.Functions[:i], func(before namedFunction) bool { return fits(before.pattern, file) }) {
+			if slices.ContainsFunc(l.patterns[:i], func(before string) bool { return fits(before, file) }) {
 				continue
 			}
-			cs, err := consumers(file, queueTriggers(f.Triggers))
+			route, err := Route(file)
 			if err != nil {
-				problems = append(problems, fmt.Errorf("functions: %q: %w", f.pattern, err))
+				problem(err)
+				continue
 			}
-			out = append(out, cs...)
+			for j, t := range triggers {
+				if !t.queue() { // cron jobs and whatever comes
+					continue
+				}
+				consumer, key, err := t.consumer(file, route)
+				if err == nil && t.Type == V2Beta && slices.ContainsFunc(triggers[:j], func(before trigger) bool { return before.Type == V2Beta }) {
+					err = fmt.Errorf("a function has one trigger of type %s; its group's name comes from its path", V2Beta)
+				}
+				if err != nil {
+					problem(err, "experimentalTriggers", j, key)
+					continue
+				}
+				out = append(out, consumer)
+			}
 		}
 	}
 	return out, errors.Join(problems...)
 }
 
-// queueTriggers drops what is none of queues' (cron jobs and whatever comes).
-func queueTriggers(all []trigger) []trigger {
-	var out []trigger
-	for _, t := range all {
-		if strings.HasPrefix(t.Type, "queue/") {
-			out = append(out, t)
-		}
+// consumer checks a queue trigger of a file. With an error, it returns the key that is wrong.
+func (t trigger) consumer(file, route string) (c Consumer, key string, err error) {
+	c = Consumer{File: file, Route: route, Type: t.Type, Topic: t.Topic, Group: t.Consumer}
+	switch star := strings.IndexByte(t.Topic, '*'); {
+	case t.Type != V2Beta && t.Type != V1Beta:
+		return c, "type", fmt.Errorf("trigger type %q is not known; want %s or %s", t.Type, V2Beta, V1Beta)
+	case t.Type == V2Beta && t.Consumer != "":
+		return c, "consumer", fmt.Errorf("consumer belongs to %s; with %s the group's name comes from the function's path", V1Beta, V2Beta)
+	case t.Type == V1Beta && t.Consumer == "":
+		return c, "consumer", fmt.Errorf("a trigger of type %s needs a consumer", V1Beta)
+	case t.Topic == "":
+		return c, "topic", errors.New("a trigger needs a topic")
+	case star >= 0 && star != len(t.Topic)-1:
+		return c, "topic", fmt.Errorf("topic %q: one * at the end is understood, and none elsewhere", t.Topic)
+	case t.Type == V2Beta:
+		c.Group = Group(file)
 	}
-	return out
-}
-
-func consumers(file string, triggers []trigger) ([]Consumer, error) {
-	var out []Consumer
-	route, err := Route(file)
-	if err != nil {
-		return nil, err
+	for _, n := range []struct {
+		name  string
+		from  any
+		to    **int64
+		least float64
+		whole bool
+		want  string
+	}{
+		{"retryAfterSeconds", t.RetryAfterSeconds, &c.RetryAfterSeconds, math.SmallestNonzeroFloat64, false, "more than 0"},
+		{"initialDelaySeconds", t.InitialDelaySeconds, &c.InitialDelaySeconds, 0, false, "0 or more"},
+		{"maxConcurrency", t.MaxConcurrency, &c.MaxConcurrency, 1, true, "a whole number from 1"},
+		{"maxDeliveries", t.MaxDeliveries, &c.MaxDeliveries, 1, true, "a whole number from 1"},
+	} {
+		if n.from == nil {
+			continue
+		}
+		v, ok := n.from.(float64)
+		if text, quoted := n.from.(string); quoted {
+			v, ok = userfile.ParseNumber(text)
+		}
+		if !ok {
+			return c, n.name, fmt.Errorf("%s must be a number, such as 30, without a unit or separators", n.name)
+		}
+		if v < n.least || v > math.MaxInt32 || n.whole && v != math.Trunc(v) {
+			return c, n.name, fmt.Errorf("%s %v is out of range; want %s, up to %d", n.name, v, n.want, math.MaxInt32)
+		}
+		// Seconds are whole here: never sooner than asked for.
+		*n.to = new(int64(math.Ceil(v)))
 	}
-	v2 := 0
-	for _, t := range triggers {
-		c := Consumer{File: file, Route: route, Type: t.Type, Topic: t.Topic}
-		switch t.Type {
-		case V2Beta:
-			if v2++; v2 > 1 {
-				return nil, fmt.Errorf("a function has one trigger of type %s; its group's name comes from its path", V2Beta)
-			}
-			if t.Consumer != "" {
-				return nil, fmt.Errorf("consumer belongs to %s; with %s the group's name comes from the function's path", V1Beta, V2Beta)
-			}
-			c.Group = Group(file)
-		case V1Beta:
-			if t.Consumer == "" {
-				return nil, fmt.Errorf("a trigger of type %s needs a consumer", V1Beta)
-			}
-			c.Group = t.Consumer
-		default:
-			return nil, fmt.Errorf("trigger type %q is not known; want %s or %s", t.Type, V2Beta, V1Beta)
-		}
-		if t.Topic == "" {
-			return nil, errors.New("a trigger needs a topic")
-		}
-		if i := strings.IndexByte(t.Topic, '*'); i >= 0 && i != len(t.Topic)-1 {
-			return nil, fmt.Errorf("topic %q: one * at the end is understood, and none elsewhere", t.Topic)
-		}
-		for _, n := range []struct {
-			name  string
-			from  *float64
-			to    **int64
-			least float64
-			whole bool
-		}{
-			{"retryAfterSeconds", t.RetryAfterSeconds, &c.RetryAfterSeconds, math.SmallestNonzeroFloat64, false},
-			{"initialDelaySeconds", t.InitialDelaySeconds, &c.InitialDelaySeconds, 0, false},
-			{"maxConcurrency", t.MaxConcurrency, &c.MaxConcurrency, 1, true},
-			{"maxDeliveries", t.MaxDeliveries, &c.MaxDeliveries, 1, true},
-		} {
-			if n.from == nil {
-				continue
-			}
-			v := *n.from
-			if v < n.least || v > 1<<31-1 || n.whole && v != math.Trunc(v) {
-				return nil, fmt.Errorf("%s %v is out of range", n.name, v)
-			}
-			// Seconds are whole here: never sooner than asked for.
-			up := int64(math.Ceil(v))
-			*n.to = &up
-		}
-		out = append(out, c)
-	}
-	return out, nil
+	return c, "", nil
 }
 
 // Group derives the name of a consumer group from a function's path, as Vercel does: letters, digits and - stay, _

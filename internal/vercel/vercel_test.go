@@ -107,10 +107,10 @@ queue/v1beta jobs two /api/old - - - -`
 func TestParseProblems(t *testing.T) {
 	for text, want := range map[string]string{
 		`[]`:                               "not a vercel.json",
-		`{"functions": {"api/a.ts": "x"}}`: "a function cannot be a string",
-		`{"functions": []}`:                "functions is not an object",
-		"{\n\"functions\": {},\n}":         "line 3: ",
-		`{"functions": {"api/a.ts": {"experimentalTriggers": [{"type": "queue/v2beta", "topic": "t", "retryAfterSeconds": "30"}]}}}`:              "experimentalTriggers.retryAfterSeconds cannot be a string",
+		`{"functions": {"api/a.ts": "x"}}`: "line 1: a function must be a JSON object",
+		`{"functions": []}`:                "functions must be a JSON object",
+		"{\n\"functions\": {},\n}":         "line 2: a comma before",
+		`{"functions": {"api/a.ts": {"experimentalTriggers": [{"type": "queue/v2beta", "topic": "t", "retryAfterSeconds": "3s"}]}}}`:              "retryAfterSeconds must be a number",
 		`{"functions": {"a.ts": {"experimentalTriggers": [{"type": "queue/v2beta", "topic": "t"}]}}}`:                                             "cannot tell which route",
 		`{"functions": {"api/a.ts": {"experimentalTriggers": [{"type": "queue/v3", "topic": "t"}]}}}`:                                             "is not known",
 		`{"functions": {"api/a.ts": {"experimentalTriggers": [{"type": "queue/v2beta"}]}}}`:                                                       "needs a topic",
@@ -166,6 +166,39 @@ func TestIgnored(t *testing.T) {
 		}
 		if got := strings.Join(places, " "); got != want {
 			t.Errorf("%s: %q, want %q", file, got, want)
+		}
+	}
+}
+
+func TestParseAsPeopleWriteIt(t *testing.T) {
+	file := func(last string) []byte {
+		return []byte(`{
+"crons": [{"path": "/a"}], "env": {"a": 1, "a": 2},
+"functions": {"api/a.ts": {"experimentalTriggers": [
+	{"type": "cron"},
+	{"type": "queue/v2beta",
+	"topic": "t",
+	` + last + "\n}]}}}")
+	}
+	got, err := Parse(file(`"retryAfterSeconds": "30", "maxDeliveries": "010"`), nil)
+	if err != nil || len(got) != 1 || *got[0].RetryAfterSeconds != 30 || *got[0].MaxDeliveries != 10 {
+		t.Errorf("%+v, %v", got, err)
+	}
+	for last, want := range map[string]string{
+		`"maxDeliveries": ""`:      "must be a number",
+		`"maxDeliveries": "NaN"`:   "must be a number",
+		`"maxDeliveries": "1.000"`: "must be a number",
+		`"maxDeliveries": true`:    "must be a number",
+		`"MaxDeliveries": 0`:       "out of range",
+		`"consumer": 7`:            "consumer must be a JSON string",
+		`"topic": "u"`:             "the one in line 6",
+		`"maxDeliveries": 1,`:      "comma",
+		`// "maxDeliveries": 1`:    "comments",
+		`“maxDeliveries”: 1`:       "typographic quote",
+		"\"consumer\":\u00a0\"c\"": "no-break space",
+	} {
+		if _, err := Parse(file(last), nil); err == nil || !strings.HasPrefix(err.Error(), "line 7: ") || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v, want line 7 and %q", last, err, want)
 		}
 	}
 }

@@ -44,7 +44,11 @@ func (a *App) Run(root *cobra.Command, args []string) int {
 	if err == nil {
 		return ExitOK
 	}
-	fmt.Fprintf(a.Err, "tercet: %s\n", Describe(err))
+	text := Describe(err)
+	if cmd != nil {
+		text = locateSettings(cmd.Flags(), text)
+	}
+	fmt.Fprintf(a.Err, "tercet: %s\n", text)
 	if ExitCode(err) == ExitUsage && cmd != nil {
 		fmt.Fprintf(a.Err, "Try: %s --help\n", cmd.CommandPath())
 	}

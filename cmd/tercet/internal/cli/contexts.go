@@ -144,7 +144,7 @@ func (c *Connection) applyContext(a *App) error {
 		to          *string
 	}{{"token-file", selected.TokenFile, &c.tokenFile}, {"ca", selected.CA, &c.ca}, {"cert", selected.Cert, &c.cert}, {"key", selected.Key, &c.key}} {
 		if f.value != "" && !c.onCommandLine(f.flag) {
-			*f.to = f.value
+			*f.to = userfile.ExpandHome(f.value, a.Getenv)
 		}
 	}
 	c.contextToken = selected.TokenFile != ""

@@ -46,9 +46,16 @@ func Overlay(flags *pflag.FlagSet, covered func(*pflag.Flag) bool, getenv func(s
 			return
 		}
 		if v, ok := values[f.Name]; ok && !f.Changed {
-			if err := set(f, v.value); err != nil {
-				problems = append(problems, fmt.Errorf("%s:%d: %s: %w", file, v.line, f.Name, err))
+			place := fmt.Sprintf("%s:%d", file, v.line)
+			value, err := settingValue(f, v.node)
+			if err == nil {
+				err = set(f, value, getenv)
 			}
+			if err != nil {
+				problems = append(problems, fmt.Errorf("%s: %s: %w", place, f.Name, err))
+				return
+			}
+			annotate(f, annotationFromFile, place)
 		}
 	})
 	for _, v := range slices.SortedFunc(maps.Values(values), func(a, b setting) int { return a.line - b.line }) {
@@ -75,7 +82,7 @@ func fromEnvironment(f *pflag.Flag, getenv func(string) (string, bool)) error {
 		if ok {
 			return fmt.Errorf("%s and %s_FILE are both set", name, name)
 		}
-		content, err := userfile.Secret(path)
+		content, err := userfile.Secret(userfile.ExpandHome(path, getenv))
 		if err != nil {
 			return fmt.Errorf("%s_FILE: %w", name, err)
 		}
@@ -84,29 +91,56 @@ func fromEnvironment(f *pflag.Flag, getenv func(string) (string, bool)) error {
 	if !ok {
 		return nil
 	}
-	if err := set(f, value); err != nil {
+	if err := set(f, value, getenv); err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
-	if f.Annotations == nil {
-		f.Annotations = map[string][]string{}
-	}
-	f.Annotations[annotationFromEnvironment] = []string{name}
+	annotate(f, annotationFromEnvironment, name)
 	return nil
 }
 
-// annotationFromEnvironment marks a flag whose value came from a variable.
-const annotationFromEnvironment = "from environment"
+// These annotations of a flag hold the variable, or the file and line, that its value came from.
+const (
+	annotationFromEnvironment = "from environment"
+	annotationFromFile        = "from file"
+)
+
+func annotate(f *pflag.Flag, key, value string) {
+	if f.Annotations == nil {
+		f.Annotations = map[string][]string{}
+	}
+	f.Annotations[key] = []string{value}
+}
+
+var leadingFlag = regexp.MustCompile(`(?m)^--[a-z-]+`)
+
+// locateSettings puts the file and line before each line of an error that starts with a flag which the configuration file set.
+func locateSettings(flags *pflag.FlagSet, text string) string {
+	return leadingFlag.ReplaceAllStringFunc(text, func(flag string) string {
+		if f := flags.Lookup(flag[2:]); f != nil && f.Annotations[annotationFromFile] != nil {
+			return f.Annotations[annotationFromFile][0] + ": " + flag
+		}
+		return flag
+	})
+}
 
 // set sets a flag from the environment or a file.
-func set(f *pflag.Flag, value string) error {
-	switch f.Value.Type() {
-	case "bool":
+func set(f *pflag.Flag, value string, getenv func(string) (string, bool)) error {
+	placeholder, _ := pflag.UnquoteUsage(f)
+	switch kind := f.Value.Type(); {
+	case kind == "bool":
 		if b, ok := userfile.ParseBool(value); ok {
 			value = strconv.FormatBool(b)
 		}
-	case "stringSlice":
+	case strings.HasPrefix(kind, "int"), strings.HasPrefix(kind, "uint"):
+		value = userfile.Decimal(value)
+	case placeholder == "file", placeholder == "directory":
+		value = userfile.ExpandHome(value, getenv)
+	case kind == "stringSlice":
 		// The flag would keep the blank after a comma, and drop every line but the first.
 		value = listSeparator.ReplaceAllString(strings.TrimSpace(value), ",")
+		if strings.HasSuffix(placeholder, "=FILE") {
+			value = assignedPath.ReplaceAllStringFunc(value, func(s string) string { return "=" + userfile.ExpandHome(s[1:], getenv) })
+		}
 	}
 	if err := f.Value.Set(value); err != nil {
 		return badValue(f, value, err)
@@ -115,7 +149,10 @@ func set(f *pflag.Flag, value string) error {
 	return nil
 }
 
-var listSeparator = regexp.MustCompile(`\s*[,\n]\s*`)
+var (
+	listSeparator = regexp.MustCompile(`\s*[,\n]\s*`)
+	assignedPath  = regexp.MustCompile(`=~[^,]*`)
+)
 
 // badValue replaces the error of one of Go's parsers by what the flag takes.
 func badValue(f *pflag.Flag, value string, err error) error {
@@ -141,11 +178,12 @@ func environmentName(flag string) string {
 
 // setting is one key of the configuration file.
 type setting struct {
-	key, value string
-	line       int
+	key  string
+	line int
+	node *yaml.Node
 }
 
-// readSettings reads a configuration file: one mapping of flag names to scalars or lists of scalars.
+// readSettings reads a configuration file: one mapping of flag names to values.
 func readSettings(file string) (map[string]setting, error) {
 	if file == "" {
 		return nil, nil
@@ -159,13 +197,13 @@ func readSettings(file string) (map[string]setting, error) {
 		return nil, err
 	}
 	if root.Kind != yaml.MappingNode {
-		return nil, fmt.Errorf("%s:%d: want a mapping of settings", file, root.Line)
+		return nil, fmt.Errorf("%s:%d: want a mapping of settings, one \"key: value\" per line", file, root.Line)
 	}
 	values := map[string]setting{}
 	for i := 0; i+1 < len(root.Content); i += 2 {
 		key, node := root.Content[i], root.Content[i+1]
-		if _, ok := values[key.Value]; ok {
-			return nil, fmt.Errorf("%s:%d: duplicate key %q", file, key.Line, key.Value)
+		if first, ok := values[key.Value]; ok {
+			return nil, fmt.Errorf("%s:%d: duplicate key %q; merge it with the one in line %d", file, key.Line, key.Value, first.line)
 		}
 		if key.Value == authKey {
 			// Package daemon reads it, at the start and on SIGHUP. A pipe would be empty by then, and authentication off.
@@ -174,33 +212,67 @@ func readSettings(file string) (map[string]setting, error) {
 			}
 			continue
 		}
-		value, err := settingValue(node)
-		if err != nil && userfile.Similar(key.Value, []string{authKey}) == "" { // Overlay reports a misspelt auth
-			return nil, fmt.Errorf("%s:%d: %s: %w", file, node.Line, key.Value, err)
-		}
-		values[key.Value] = setting{key.Value, value, key.Line}
+		values[key.Value] = setting{key.Value, key.Line, node}
 	}
 	return values, nil
 }
 
-// settingValue is a node's text as the flag of its name reads it.
-func settingValue(node *yaml.Node) (string, error) {
+// settingValue returns a node's text as the flag f reads it.
+func settingValue(f *pflag.Flag, node *yaml.Node) (string, error) {
+	if node.Kind == yaml.AliasNode {
+		node = node.Alias
+	}
+	if node.Kind == yaml.ScalarNode || f.Value.Type() != "stringSlice" {
+		return scalarValue(f, node)
+	}
+	// A list of NAME=VALUE items may be written as a mapping, or as a list of mappings, from names to values or lists of values.
+	placeholder, _ := pflag.UnquoteUsage(f)
+	var items []string
+	for _, item := range listOf(node) {
+		pairs := []*yaml.Node{nil, item}
+		if item.Kind == yaml.MappingNode {
+			if pairs = item.Content; !strings.Contains(placeholder, "=") {
+				return "", fmt.Errorf("want a list of %s, such as [a, b]", placeholder)
+			}
+		}
+		for pair := range slices.Chunk(pairs, 2) {
+			for _, element := range listOf(pair[1]) {
+				value, err := scalarValue(f, element)
+				if err != nil {
+					return "", fmt.Errorf("the item in line %d: %w", element.Line, err)
+				}
+				if pair[0] != nil {
+					value = pair[0].Value + "=" + value
+				}
+				items = append(items, value)
+			}
+		}
+	}
+	return strings.Join(items, ","), nil
+}
+
+// listOf returns the items of a list, or else the node itself.
+func listOf(node *yaml.Node) []*yaml.Node {
+	if node.Kind == yaml.SequenceNode {
+		return node.Content
+	}
+	return []*yaml.Node{node}
+}
+
+func scalarValue(f *pflag.Flag, node *yaml.Node) (string, error) {
 	switch {
 	case node.Kind == yaml.AliasNode:
-		return settingValue(node.Alias)
-	case node.Kind == yaml.ScalarNode && node.Tag != "!!null":
-		return node.Value, nil
-	case node.Kind == yaml.SequenceNode:
-		items := make([]string, len(node.Content))
-		for i, item := range node.Content {
-			if item.Kind != yaml.ScalarNode {
-				return "", errors.New("want a list of plain values")
-			}
-			items[i] = item.Value
-		}
-		return strings.Join(items, ","), nil
+		return scalarValue(f, node.Alias)
+	case node.Kind == yaml.SequenceNode && len(node.Content) == 1 && node.Content[0].Kind == yaml.ScalarNode:
+		return scalarValue(f, node.Content[0])
+	case node.Kind != yaml.ScalarNode:
+		return "", errors.New("want a plain value, not a list or mapping; put it in quotes if it starts with [ or {")
+	case userfile.IsEmpty(node) || node.ShortTag() == "!!null":
+		return "", errors.New("the value is empty; give it one, or remove it")
+	case userfile.Variable(node.Value) != "":
+		return "", fmt.Errorf("variables are not expanded; write the value of %s, or set the variable %s", userfile.Variable(node.Value), environmentName(f.Name))
 	}
-	return "", errors.New("want a plain value or a list")
+	return strings.TrimRight(node.Value, "\n"), nil // of a block scalar
 }
 
 // ByteSize is a flag of a number of bytes: 1048576, 64MiB, 1GiB, 500MB.

@@ -21,6 +21,9 @@ func settingsOf(t *testing.T, args []string, env map[string]string, file string)
 	flags.Bool("insecure", false, "")
 	reserve := ByteSize(1 << 30)
 	flags.Var(&reserve, "disk-reserve", "")
+	flags.Int("port", 0, "")
+	flags.String("data", "", "data `directory`")
+	flags.StringSlice("cas", nil, "`REGION=FILE`")
 	flags.String("once", "", "")
 	flags.String("config", "", "")
 	if err := flags.Parse(args); err != nil {
@@ -83,11 +86,15 @@ func TestSettingsErrorsNameTheirPlace(t *testing.T) {
 		{"not covered", "once: a\n", `tercet.yaml:1: unknown key "once"`},
 		{"bad value", "zone: a\n\nzone-timeout: soon\n", "tercet.yaml:3: zone-timeout:"},
 		{"bad size", "disk-reserve: 64QiB\n", "tercet.yaml:1: disk-reserve:"},
-		{"nested", "zone:\n  name: a\n", "tercet.yaml:2: zone: want a plain value"},
-		{"null", "zone:\n", "tercet.yaml:1: zone: want a plain value"},
+		{"nested", "zone:\n  name: a\n", "tercet.yaml:1: zone: want a plain value"},
+		{"null", "zone:\n", "tercet.yaml:1: zone: the value is empty"},
+		{"empty", "zone: ''\n", "tercet.yaml:1: zone: the value is empty"},
+		{"empty item", "peers:\n- a\n-\n", "tercet.yaml:1: peers: the item in line 3: the value is empty"},
+		{"list", "zone: [a, b]\n", "tercet.yaml:1: zone: want a plain value"},
+		{"variable", "zone: ${ZONE}\n", "set the variable TERCET_ZONE"},
 		{"twice", "zone: a\nzone: b\n", `tercet.yaml:2: duplicate key "zone"`},
 		{"no mapping", "- a\n", "tercet.yaml:1: want a mapping"},
-		{"no yaml", "zone: [a\n", "tercet.yaml: yaml:"},
+		{"no yaml", "zone: [a\n", "tercet.yaml:1: invalid YAML"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			_, err := settingsOf(t, nil, nil, c.file)
@@ -132,7 +139,10 @@ func FuzzSettings(f *testing.F) {
 		if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := readSettings(path); err != nil && !strings.Contains(err.Error(), "f.yaml") {
+		flags := pflag.NewFlagSet("fuzz", pflag.ContinueOnError)
+		flags.String("zone", "", "")
+		flags.StringSlice("peers", nil, "`NAME=ADDRESS`")
+		if err := Overlay(flags, func(*pflag.Flag) bool { return true }, func(string) (string, bool) { return "", false }, path); err != nil && !strings.Contains(err.Error(), "f.yaml") {
 			t.Errorf("error without a place: %v", err)
 		}
 	})
@@ -143,6 +153,20 @@ func TestSettingsAsPeopleWriteThem(t *testing.T) {
 		flags, err := settingsOf(t, nil, nil, file)
 		if got := flags.Lookup("insecure").Value.String() + flags.Lookup("peers").Value.String(); err != nil || got != "true[a,b]" {
 			t.Errorf("%q: %s, %v", file, got, err)
+		}
+	}
+	for file, want := range map[string]string{
+		"port: 010":                 "10",
+		"data: ~/tercet":            "/home/u/tercet",
+		"cas: [a=~/a.crt, b=b.crt]": "[a=/home/u/a.crt,b=b.crt]",
+		"cas: {a: [x, ~/y], b: z}":  "[a=x,a=/home/u/y,b=z]",
+		"cas:\n- a: x\n- b=y\n":     "[a=x,b=y]",
+		"zone: |\n  a\n":            "a",
+	} {
+		flags, err := settingsOf(t, nil, map[string]string{"HOME": "/home/u"}, file)
+		name, _, _ := strings.Cut(file, ":")
+		if got := flags.Lookup(name).Value.String(); err != nil || got != want {
+			t.Errorf("%q: %s, %v, want %s", file, got, err, want)
 		}
 	}
 	_, err := settingsOf(t, nil, map[string]string{"TERCET_ZONE_FILE": os.DevNull}, "")

@@ -66,17 +66,17 @@ type secret struct {
 	Value string `yaml:"value"`
 	File  string `yaml:"file"`
 	Env   string `yaml:"env"`
-	// mapping tells {file: ""}, which a template leaves of an unset variable, from no secret at all.
-	mapping bool
+	// line is where the manifest has it, or 0.
+	line int
 }
 
 // UnmarshalYAML implements yaml.Unmarshaler.
 func (s *secret) UnmarshalYAML(node *yaml.Node) error {
+	s.line = node.Line
 	if node.Kind == yaml.ScalarNode {
 		return node.Decode(&s.Value)
 	}
 	type plain secret
-	s.mapping = true
 	return node.Decode((*plain)(s))
 }
 
@@ -84,7 +84,7 @@ func (s *secret) UnmarshalYAML(node *yaml.Node) error {
 func (s *secret) read(dir string, getenv func(string) (string, bool), readFile func(string) (string, error)) (string, error) {
 	switch {
 	case s.File != "" && s.Env == "" && s.Value == "":
-		return readFile(relativeTo(dir, s.File))
+		return readFile(relativeTo(dir, userfile.ExpandHome(s.File, getenv)))
 	case s.Env != "" && s.File == "" && s.Value == "":
 		v, ok := getenv(s.Env)
 		if !ok {
@@ -94,7 +94,7 @@ func (s *secret) read(dir string, getenv func(string) (string, bool), readFile f
 			return "", fmt.Errorf("the variable %s is empty", s.Env)
 		}
 		return v, nil
-	case s.File != "" || s.Env != "" || s.mapping && s.Value == "":
+	case s.File != "" || s.Env != "" || s.line > 0 && s.Value == "":
 		return "", errors.New("want a value, {file: PATH} or {env: NAME}")
 	}
 	return userfile.Trim(s.Value), nil
@@ -173,7 +173,7 @@ func readManifest(file string, prune bool, in io.Reader, getenv func(string) (st
 			{"caCertificate", &s.CACertificate, &w.CACertificate, readPEM},
 		} {
 			if *v.to, err = v.from.read(dir, getenv, v.readFile); err != nil {
-				problems = append(problems, fmt.Errorf("%s: subscription %d: %s: %w", file, i+1, v.name, err))
+				problems = append(problems, fmt.Errorf("%s:%d: %s: %w", file, v.from.line, v.name, err))
 			}
 		}
 		subs = append(subs, w)
@@ -183,23 +183,26 @@ func readManifest(file string, prune bool, in io.Reader, getenv func(string) (st
 		if v.File == "" {
 			v.File = "vercel.json"
 		}
-		more, err := ReadVercel(relativeTo(dir, v.File), v.App, v.DeploymentID, source, warn)
+		more, err := ReadVercel(relativeTo(dir, userfile.ExpandHome(v.File, getenv)), v.App, v.DeploymentID, source, warn)
 		if err != nil {
 			problems = append(problems, err)
 		}
 		token, err := v.BearerToken.read(dir, getenv, userfile.Secret)
 		if err != nil {
-			problems = append(problems, fmt.Errorf("%s: vercel %d: bearerToken: %w", file, i+1, err))
+			problems = append(problems, fmt.Errorf("%s:%d: bearerToken: %w", file, v.BearerToken.line, err))
 		}
 		signing, err := v.Secret.read(dir, getenv, userfile.Secret)
 		if err != nil {
-			problems = append(problems, fmt.Errorf("%s: vercel %d: secret: %w", file, i+1, err))
+			problems = append(problems, fmt.Errorf("%s:%d: secret: %w", file, v.Secret.line, err))
 		}
 		for j := range more {
 			more[j].BearerToken, more[j].Secret = token, signing
 			if more[j].MaxDeliveries != nil {
 				more[j].Park, more[j].ParkedRetentionSeconds = v.Park, v.ParkedRetentionSeconds
 			}
+		}
+		if v.parking != (parking{}) && len(more) > 0 && !slices.ContainsFunc(more, func(s wire.Subscription) bool { return s.MaxDeliveries != nil }) {
+			warn("WARNING: %s: park has no effect, because no trigger of %s has maxDeliveries", file, v.File)
 		}
 		subs = append(subs, more...)
 	}
@@ -222,9 +225,6 @@ func ReadVercel(file, app, deployment, source string, warn func(string, ...any))
 	}
 	data, err := userfile.Read(file)
 	if err != nil {
-		return nil, err
-	}
-	if err := userfile.CheckUTF8(file, data); err != nil {
 		return nil, err
 	}
 	for _, ignored := range vercel.Ignored(data) {

@@ -70,9 +70,16 @@ func TestContexts(t *testing.T) {
 	expect("", "context delete prod", 0, "current context: none")
 	expect("", "context use staging", 0, "")
 	expect("", "context unset", 0, "current context: none")
-	if err := os.WriteFile(filepath.Join(home, ".config/tercet/contexts.yaml"), []byte("contexts: {a: {servers: [x]}}"), 0o600); err != nil {
-		t.Fatal(err)
+	write := func(name, text string) {
+		if err := os.WriteFile(filepath.Join(home, name), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
 	}
+	write("prod.token", "home")
+	write(".config/tercet/contexts.yaml", "contexts: {a: {server: ['"+prod+"'], token-file: ~/prod.token}, b: {server: ['"+prod+"/api/v3']}}")
+	expect("", "topic list --context a", 0, "prod/home.")
+	expect("", "topic list --context b", cli.ExitUsage, "base URL")
+	write(".config/tercet/contexts.yaml", "contexts: {a: {servers: [x]}}")
 	expect("", "context list", cli.ExitUsage, `contexts.yaml:1: unknown key "servers"`)
 }
 

@@ -87,14 +87,19 @@ func TestManifestFiles(t *testing.T) {
 	subscription := func(more string) string {
 		return "subscriptions:\r\n- {topic: t, consumerGroup: g, url: 'https://app.example.com', " + more + "}\r\n"
 	}
-	subs, _, err := read(clitest.UTF16(subscription(`maxDeliveries: "3", bearerToken: {file: ` + clitest.File(t, userfile.BOM+"abc \r\n") + "}")))
-	if err != nil || *subs[0].MaxDeliveries != 3 || subs[0].BearerToken != "abc" {
+	subs, _, err := read(clitest.UTF16(subscription(`maxDeliveries: 010, bearerToken: {file: ` + clitest.File(t, userfile.BOM+"abc \r\n") + "}")))
+	if err != nil || *subs[0].MaxDeliveries != 10 || subs[0].BearerToken != "abc" {
 		t.Errorf("%+v, %v", subs, err)
 	}
 	for more, want := range map[string]string{
 		"secret: {File: x}":                                   `stdin:2: unknown key "File"; did you mean file?`,
 		"secret: {env: BLANK}":                                "BLANK is empty",
-		"secret: {env: ''}":                                   "secret: want a value, {file: PATH} or {env: NAME}",
+		"secret: {env: ''}":                                   "stdin:2: env is empty",
+		"secret: {}":                                          "stdin:2: secret: want a value, {file: PATH} or {env: NAME}",
+		"bearerToken: '${APP_TOKEN}'":                         "write bearerToken: {env: APP_TOKEN}",
+		"bearerToken: {env: $APP_TOKEN}":                      "as in {env: APP_TOKEN}",
+		"bearerToken: ":                                       "stdin:2: bearerToken is empty",
+		"deploymentId: ''":                                    "stdin:2: deploymentId is empty",
 		"maxDeliveries: often":                                "maxDeliveries must be a number",
 		"bearerToken: {file: " + clitest.File(t, "") + "}":    "is empty",
 		"caCertificate: {file: " + clitest.File(t, "x") + "}": "PEM",

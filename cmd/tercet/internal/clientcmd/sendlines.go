@@ -227,7 +227,8 @@ func (s *lineSender) check(number int, body []byte, tooLong bool) (key string, e
 		if bytes.Contains(body, []byte("\r")) {
 			return "", errors.New("not JSON: it contains a carriage return; lines must end with LF or CRLF")
 		}
-		return "", fmt.Errorf("not JSON: %w", json.Unmarshal(body, new(json.RawMessage)))
+		_, err := userfile.JSONSyntax(body)
+		return "", fmt.Errorf("not JSON: %w", err)
 	case s.keyField != "":
 		return fieldKey(body, s.keyField)
 	}
