@@ -15,6 +15,8 @@ contents:
   - {src: deploy/package/tercet.yaml, dst: /etc/tercet.yaml, type: config|noreplace, file_info: {mode: 0640, group: tercet}}
   - {dst: /etc/tercet, type: dir, file_info: {mode: 0750, group: tercet}}
   - {src: examples/tercet.yaml, dst: /usr/share/doc/tercet/examples/tercet.yaml, file_info: {mode: 0644}}
+  - {src: deploy/prometheus/*.yml, dst: /usr/share/tercet/prometheus/, file_info: {mode: 0644}}
+  - {src: deploy/grafana/*.json, dst: /usr/share/tercet/grafana/, file_info: {mode: 0644}}
   - {src: docs/*.md, dst: /usr/share/doc/tercet/, file_info: {mode: 0644}}
   - {src: LICENSE, dst: /usr/share/doc/tercet/copyright, file_info: {mode: 0644}}
 scripts:
