@@ -273,6 +273,20 @@ func TestHealth(t *testing.T) {
 	expect(t, call(t, "GET", base+"/livez", nil), 503, "")
 }
 
+func TestReadyInSync(t *testing.T) {
+	for self, want := range map[raft.NodeStatus]int{
+		{ID: "n1", Role: raft.Follower, InSync: true}: 200,
+		{ID: "n1", Role: raft.Follower}:               503,
+		{ID: "n1", Role: raft.NonVoter, InSync: true}: 503,
+		{ID: "n3", Role: raft.Follower, InSync: true}: 503,
+	} {
+		status := raft.Status{ID: "n1", Nodes: []raft.NodeStatus{self, {ID: "n2", Role: raft.Leader, InSync: true}}}
+		_, base := start(t, Options{Backend: &fakeBackend{status: status}})
+		expect(t, call(t, "GET", base+"/readyz", nil), 200, "")
+		expect(t, call(t, "GET", base+"/readyz?insync", nil), want, "")
+	}
+}
+
 func TestMetrics(t *testing.T) {
 	backend := &fakeBackend{}
 	_, base := start(t, Options{Backend: backend})

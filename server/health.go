@@ -3,11 +3,13 @@ package server
 import (
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -35,8 +37,22 @@ func (s *Server) checks() []check {
 // livez answers whether the process should be left running. It does not depend on other nodes.
 func (x *exchange) livez() { x.report(check{"live", x.s.backend.Live()}) }
 
-// readyz answers whether requests should be sent here.
-func (x *exchange) readyz() { x.report(x.s.checks()...) }
+// readyz answers whether requests should be sent here. With ?insync, it also answers whether another node may be restarted.
+func (x *exchange) readyz() {
+	checks := x.s.checks()
+	if x.r.URL.Query().Has("insync") {
+		checks = append(checks, check{"insync", checkInSync(x.s.backend.Status())})
+	}
+	x.report(checks...)
+}
+
+// checkInSync fails unless this node is a voter in the in-sync set.
+func checkInSync(s raft.Status) error {
+	if slices.ContainsFunc(s.Nodes, func(n raft.NodeStatus) bool { return n.ID == s.ID && n.InSync && n.Role != raft.NonVoter }) {
+		return nil
+	}
+	return errs.New(errs.Overloaded, "this node is not in sync")
+}
 
 // healthz is readyz, and with ?verbose a line per check.
 func (x *exchange) healthz() {

@@ -30,6 +30,6 @@ func (a *app) root() *cobra.Command { return a.Root(a.commands()...) }
 func (a *app) commands() []*cobra.Command {
 	return append(clientcmd.Commands(a.App, a.clusterRecoverCommand()),
 		a.devCommand(), a.serverCommand(), a.gatewayCommand(), a.bridgeCommand(),
-		backupcmd.Command(a.App), benchcmd.Command(a.App), a.walCommand(), a.versionCommand(), a.CompletionCommand(),
+		backupcmd.Command(a.App), benchcmd.Command(a.App), a.walCommand(), a.rolloutCommand(), a.versionCommand(), a.CompletionCommand(),
 	)
 }

@@ -17,20 +17,24 @@ import (
 	"tercet.dev/tercet/test/harness"
 )
 
-// A manifest holds the fields of a Service or StatefulSet that decide how pods start and find each other.
+// A manifest holds the fields of a Service, StatefulSet or Job that decide how pods start, restart and find each other.
 type manifest struct {
 	Kind     string
 	Metadata struct{ Name string }
 	Spec     struct {
-		PublishNotReadyAddresses bool   `yaml:"publishNotReadyAddresses"`
-		PodManagementPolicy      string `yaml:"podManagementPolicy"`
-		ServiceName              string `yaml:"serviceName"`
+		PublishNotReadyAddresses bool                  `yaml:"publishNotReadyAddresses"`
+		PodManagementPolicy      string                `yaml:"podManagementPolicy"`
+		ServiceName              string                `yaml:"serviceName"`
+		UpdateStrategy           struct{ Type string } `yaml:"updateStrategy"`
 		Replicas                 int
 		Template                 struct {
 			Spec struct {
 				Containers []struct {
-					Args []string
-					Env  []struct{ Name, Value string }
+					Args           []string
+					Env            []struct{ Name, Value string }
+					ReadinessProbe struct {
+						HTTPGet struct{ Path string } `yaml:"httpGet"`
+					} `yaml:"readinessProbe"`
 				}
 			}
 		}
@@ -58,6 +62,14 @@ func render(t *testing.T, values string) manifest {
 	if set.Spec.PodManagementPolicy != "Parallel" || !all["Service/"+set.Spec.ServiceName].Spec.PublishNotReadyAddresses {
 		t.Fatalf("pods would wait for each other to become ready: %+v", all)
 	}
+	if set.Spec.UpdateStrategy.Type != "OnDelete" || set.Spec.Template.Spec.Containers[0].ReadinessProbe.HTTPGet.Path != "/readyz?insync" {
+		t.Errorf("an upgrade could restart a pod while another is not in sync: %+v", set)
+	}
+	hook := all["Job/prod-tercet-rollout"].Spec.Template.Spec.Containers
+	if len(hook) != 1 || !slices.Equal(hook[0].Args, []string{"rollout", set.Metadata.Name}) {
+		t.Errorf("nothing restarts the pods after an upgrade: %+v", hook)
+	}
+	run(t, nil, harness.Binary(t), "rollout", "--help")
 	return set
 }
 

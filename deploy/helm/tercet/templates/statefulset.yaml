@@ -18,8 +18,9 @@ spec:
   serviceName: {{ $name }}-peers
   # Bootstrap needs all three pods, and a restart needs two, before any of them is ready.
   podManagementPolicy: Parallel
-  # Time for a restarted node to rejoin the in-sync set before the next one stops.
-  minReadySeconds: 15
+  # With Parallel, a rolling update deletes a pod while another is down, so the Job in rollout.yaml restarts the pods.
+  # The null removes the default that Kubernetes added to an existing StatefulSet.
+  updateStrategy: {type: OnDelete, rollingUpdate: null}
   selector:
     matchLabels: {{- include "tercet.selector" . | nindent 6 }}
   template:
@@ -96,8 +97,9 @@ spec:
             httpGet: {path: /livez, port: http, scheme: {{ $scheme }}}
             timeoutSeconds: 5
             failureThreshold: 6
+          # The rollout and the disruption budget count ready pods, so ready must mean in sync.
           readinessProbe:
-            httpGet: {path: /readyz, port: http, scheme: {{ $scheme }}}
+            httpGet: {path: "/readyz?insync", port: http, scheme: {{ $scheme }}}
             periodSeconds: 2
             timeoutSeconds: 2
           resources: {{- toYaml .Values.resources | nindent 12 }}
