@@ -30,11 +30,15 @@ func (x *exchange) respondStream(ctx context.Context, status int, stream Stream)
 	}
 }
 
+// streamWriteMin is the least size that a write's deadline is computed for. A short write waits behind what the socket has
+// buffered, and the reader of a backup pauses while it retries an upload.
+const streamWriteMin = 1 << 20
+
 // streamWriter sends each write at once, under the deadline for its size.
 type streamWriter struct{ x *exchange }
 
 func (w streamWriter) Write(p []byte) (int, error) {
-	w.x.writeDeadline(int64(len(p)))
+	w.x.writeDeadline(int64(max(len(p), streamWriteMin)))
 	n, err := w.x.w.Write(p)
 	if err != nil {
 		return n, err

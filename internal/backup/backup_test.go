@@ -137,14 +137,14 @@ func testStore(t *testing.T, s backup.Store) {
 		testDamage(t, s, name)
 	}
 
-	unlock, err := s.Lock(ctx, false)
+	lock, err := s.Lock(ctx, false)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if _, err := backup.Prune(ctx, s, backup.PruneOptions{}); !errors.Is(err, backup.ErrLocked) {
 		t.Errorf("a prune during a backup: %v", err)
 	}
-	unlock()
+	lock.Release()
 	planned, err := backup.Prune(ctx, s, backup.PruneOptions{Keep: 1, DryRun: true})
 	if left, _ := s.List(ctx, "chunks"); err != nil || !maps.Equal(left, chunks) {
 		t.Fatalf("a dry run left %d of %d chunks: %v", len(left), len(chunks), err)

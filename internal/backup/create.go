@@ -21,11 +21,11 @@ type Source func(ctx context.Context, request []byte) (io.ReadCloser, error)
 
 // Create stores a new backup. It returns the manifest and the number of bytes that the destination did not have yet.
 func Create(ctx context.Context, s Store, source Source, progress Progress) (m *Manifest, copied int64, err error) {
-	unlock, err := s.Lock(ctx, false)
+	lock, err := s.Lock(ctx, false)
 	if err != nil {
 		return nil, 0, err
 	}
-	defer unlock()
+	defer lock.Release()
 	known, err := storedChunks(ctx, s)
 	if err != nil {
 		return nil, 0, err
@@ -50,7 +50,7 @@ func Create(ctx context.Context, s Store, source Source, progress Progress) (m *
 	if err != nil {
 		return nil, 0, err
 	}
-	return m, copied, commit(ctx, s, m)
+	return m, copied, commit(ctx, s, lock, m)
 }
 
 // receive reads a stream, passes the chunks whose content it includes to store, and returns the complete manifest.
@@ -83,34 +83,44 @@ func receive(stream io.Reader, progress Progress, store func(chunk, []byte)) (*M
 	return m, nil
 }
 
-// commit writes the manifest if all its chunks are there: the lock does not stop a person or a lifecycle rule from deleting one.
-func commit(ctx context.Context, s Store, m *Manifest) error {
+// commit writes the manifest if all its chunks are there: the lock does not stop a person or a lifecycle rule from removing one.
+func commit(ctx context.Context, s Store, lock Lock, m *Manifest) error {
 	stored, err := storedChunks(ctx, s)
 	if err != nil {
 		return err
 	}
 	for _, c := range m.chunks() {
 		if !stored[c] {
-			return fmt.Errorf("%s was removed during the backup, so no backup was made: run it again", s.Path(c.path()))
+			return fmt.Errorf("%s was deleted or archived during the backup, so no backup was made: run it again", s.Path(c.path()))
 		}
 	}
 	data, err := m.encode()
 	if err != nil {
 		return err
 	}
-	return s.Put(ctx, manifestPath(m.ID()), data)
+	if err := lock.Check(ctx); err != nil {
+		return fmt.Errorf("no backup was made; the next one reuses what was copied: %w", err)
+	}
+	if err := s.Put(ctx, manifestPath(m.ID()), data); err != nil {
+		return err
+	}
+	if err := lock.Check(ctx); err != nil {
+		return fmt.Errorf("backup %s may be incomplete; check it with tercet backup verify: %w", m.ID(), err)
+	}
+	return nil
 }
 
+// storedChunks returns the chunks that a restore could read. Archived ones are left out, so a backup uploads them again.
 func storedChunks(ctx context.Context, s Store) (map[chunk]bool, error) {
-	sizes, err := s.List(ctx, chunkDir)
+	objects, err := s.List(ctx, chunkDir)
 	if err != nil {
 		return nil, err
 	}
-	stored := make(map[chunk]bool, len(sizes))
-	for name, size := range sizes {
+	stored := make(map[chunk]bool, len(objects))
+	for name, o := range objects {
 		var sum digest
-		if sum.UnmarshalText([]byte(name)) == nil && size <= chunkBytes {
-			stored[chunk{sum, uint32(size)}] = true
+		if sum.UnmarshalText([]byte(name)) == nil && o.Size <= chunkBytes && !o.Archived {
+			stored[chunk{sum, uint32(o.Size)}] = true
 		}
 	}
 	return stored, nil

@@ -48,20 +48,20 @@ const tempSuffix = ".tmp"
 func (d Dir) Get(_ context.Context, name string) ([]byte, error) { return os.ReadFile(d.Path(name)) }
 
 // List implements Store.
-func (d Dir) List(_ context.Context, folder string) (map[string]int64, error) {
+func (d Dir) List(_ context.Context, folder string) (map[string]Object, error) {
 	entries, err := os.ReadDir(d.Path(folder))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	sizes := make(map[string]int64, len(entries))
+	objects := make(map[string]Object, len(entries))
 	for _, e := range entries {
 		if info, err := e.Info(); err == nil {
-			sizes[e.Name()] = info.Size()
+			objects[e.Name()] = Object{Size: info.Size()}
 		} else if !errors.Is(err, fs.ErrNotExist) { // a concurrent backup renames its temporary files
 			return nil, err
 		}
 	}
-	return sizes, nil
+	return objects, nil
 }
 
 // Delete implements Store.
@@ -73,7 +73,7 @@ func (d Dir) Delete(_ context.Context, name string) error {
 }
 
 // Lock implements Store. It creates the directory.
-func (d Dir) Lock(_ context.Context, exclusive bool) (unlock func(), err error) {
+func (d Dir) Lock(_ context.Context, exclusive bool) (Lock, error) {
 	if err := os.MkdirAll(string(d), 0o700); err != nil {
 		return nil, err
 	}
@@ -92,8 +92,14 @@ func (d Dir) Lock(_ context.Context, exclusive bool) (unlock func(), err error) 
 		}
 		return nil, &fs.PathError{Op: "lock", Path: f.Name(), Err: err}
 	}
-	return func() { f.Close() }, nil
+	return fileLock{f}, nil
 }
+
+// fileLock is held for as long as its file is open.
+type fileLock struct{ file *os.File }
+
+func (fileLock) Check(context.Context) error { return nil }
+func (l fileLock) Release()                  { l.file.Close() }
 
 func syncDir(path string) error {
 	d, err := os.Open(path)

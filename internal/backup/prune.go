@@ -28,37 +28,52 @@ type Pruned struct {
 
 // Prune deletes backups, then the chunks that no remaining backup needs. It deletes nothing unless it can read every manifest that stays.
 func Prune(ctx context.Context, s Store, o PruneOptions) (Pruned, error) {
-	unlock, err := s.Lock(ctx, true)
+	lock, err := s.Lock(ctx, true)
 	if err != nil {
 		return Pruned{}, err
 	}
-	defer unlock()
+	defer lock.Release()
 	p, needed, err := planPrune(ctx, s, o)
 	if err != nil {
 		return p, err
 	}
+	var obsolete []string
 	for _, folder := range []string{manifestDir, chunkDir} { // manifests first, so that an interruption leaves no incomplete backup
-		sizes, err := s.List(ctx, folder)
+		objects, err := s.List(ctx, folder)
 		if err != nil {
 			return p, err
 		}
-		for _, name := range slices.Sorted(maps.Keys(sizes)) {
+		for _, name := range slices.Sorted(maps.Keys(objects)) {
 			var sum digest
 			stem, _, _ := strings.Cut(name, ".")
-			obsolete := folder == manifestDir && (slices.Contains(p.Deleted, strings.TrimSuffix(name, ".json")) || strings.HasSuffix(name, tempSuffix)) ||
-				folder == chunkDir && sum.UnmarshalText([]byte(stem)) == nil && (!needed[sum] || strings.HasSuffix(name, tempSuffix))
-			if !obsolete {
-				continue
+			if folder == manifestDir && (slices.Contains(p.Deleted, strings.TrimSuffix(name, ".json")) || strings.HasSuffix(name, tempSuffix)) ||
+				folder == chunkDir && sum.UnmarshalText([]byte(stem)) == nil && (!needed[sum] || strings.HasSuffix(name, tempSuffix)) {
+				obsolete = append(obsolete, folder+"/"+name)
+				p.FreedBytes += objects[name].Size
 			}
-			if !o.DryRun {
-				if err := s.Delete(ctx, folder+"/"+name); err != nil {
-					return p, err
-				}
-			}
-			p.FreedBytes += sizes[name]
 		}
 	}
-	return p, nil
+	if o.DryRun {
+		return p, nil
+	}
+	return p, deleteLocked(ctx, s, lock, obsolete)
+}
+
+// deleteLocked deletes objects in order, and checks the lock before and after each. A store cannot make a deletion conditional on
+// the lock, so a pause between the check and the request still lets that one through.
+func deleteLocked(ctx context.Context, s Store, lock Lock, names []string) error {
+	if err := lock.Check(ctx); err != nil {
+		return fmt.Errorf("nothing was deleted: %w", err)
+	}
+	for _, name := range names {
+		if err := s.Delete(ctx, name); err != nil {
+			return err
+		}
+		if err := lock.Check(ctx); err != nil {
+			return fmt.Errorf("stopped after deleting %s; run tercet backup verify, in case a newer backup needs it: %w", s.Path(name), err)
+		}
+	}
+	return nil
 }
 
 // planPrune chooses the backups to delete and collects the chunks of the others.

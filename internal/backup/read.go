@@ -67,7 +67,7 @@ func Find(ctx context.Context, s Store, id string) (*Manifest, error) {
 	return readStored(ctx, s, id)
 }
 
-// Verify reads every chunk of the backups once. Its error names each missing or damaged one and the backups that need it.
+// Verify reads every chunk of the backups once. Its error names each missing, damaged or archived one and the backups that need it.
 func Verify(ctx context.Context, s Store, backups []*Manifest, progress Progress) error {
 	var chunks []chunk
 	var done, total int64
@@ -84,7 +84,7 @@ func Verify(ctx context.Context, s Store, backups []*Manifest, progress Progress
 	}
 	var damage []error
 	for f := range fetch(ctx, s, chunks) {
-		if errors.Is(f.err, ErrDamaged) {
+		if errors.Is(f.err, ErrDamaged) || errors.Is(f.err, ErrArchived) {
 			damage = append(damage, fmt.Errorf("%w (needed by %s)", f.err, strings.Join(users[f.chunk], ", ")))
 		} else if f.err != nil {
 			return errors.Join(append(damage, f.err)...)

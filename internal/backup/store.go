@@ -10,22 +10,40 @@ import (
 type Store interface {
 	// Put stores an object durably. The object appears complete or not at all.
 	Put(ctx context.Context, name string, data []byte) error
-	// Get reads an object. The error for a missing one matches fs.ErrNotExist.
+	// Get reads an object. The error for a missing one matches fs.ErrNotExist, and for an archived one ErrArchived.
 	Get(ctx context.Context, name string) ([]byte, error)
-	// List returns the sizes of a folder's objects by file name. A missing folder is empty.
-	List(ctx context.Context, folder string) (map[string]int64, error)
+	// List returns a folder's objects by file name. A missing folder is empty.
+	List(ctx context.Context, folder string) (map[string]Object, error)
 	// Delete removes an object durably.
 	Delete(ctx context.Context, name string) error
 	// Lock takes a shared or exclusive lock on the destination, or fails with ErrLocked. A crash releases it, possibly late.
-	Lock(ctx context.Context, exclusive bool) (unlock func(), err error)
+	Lock(ctx context.Context, exclusive bool) (Lock, error)
 	// Path returns an object's location as the user would write it, and the destination's own for "".
 	Path(name string) string
+}
+
+// Object is an entry of a folder.
+type Object struct {
+	Size int64
+	// Archived is set if the object's storage class does not allow reading it.
+	Archived bool
+}
+
+// Lock is a lock on a Store. It may be a lease, which a paused or disconnected process loses.
+type Lock interface {
+	// Check fails with ErrLockLost unless the lock has been held without interruption, and will outlast one Delete.
+	Check(ctx context.Context) error
+	Release()
 }
 
 // Errors that callers tell apart.
 var (
 	// ErrLocked means that a prune and a backup met.
 	ErrLocked = errors.New("another backup or prune is using the destination")
+	// ErrLockLost means that another backup or prune may have run while the lock should have excluded it.
+	ErrLockLost = errors.New("the lock on the destination was lost")
+	// ErrArchived means that an object must be retrieved from an archive storage class before it can be read.
+	ErrArchived = errors.New("the object is in an archive storage class: retrieve it first")
 	// ErrNotFound means that the destination does not hold the requested backup.
 	ErrNotFound = errors.New("no complete backup")
 	// ErrDamaged means that a file of a backup is missing or fails its checksum.

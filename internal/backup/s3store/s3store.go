@@ -16,16 +16,22 @@ import (
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
+	awsmiddleware "github.com/aws/aws-sdk-go-v2/aws/middleware"
 	"github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+
+	"tercet.dev/tercet/internal/backup"
 )
 
 // Scheme begins the address of a destination in S3.
 const Scheme = "s3://"
 
-// requestTimeout bounds one request with its retries, so that a server that stops responding fails the backup.
-const requestTimeout = 5 * time.Minute
+// These bound one request with its retries, so that a server that stops responding fails the command.
+const (
+	requestTimeout = 5 * time.Minute
+	deleteTimeout  = 2 * time.Minute
+)
 
 // Store implements backup.Store on a bucket and a key prefix.
 type Store struct {
@@ -53,6 +59,7 @@ func Open(ctx context.Context, address, endpoint string) (*Store, error) {
 		o.UsePathStyle = o.BaseEndpoint != nil
 		o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
 		o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
+		configureTransport(o)
 	})
 	return &Store{client, bucket, strings.Trim(prefix, "/")}, nil
 }
@@ -68,6 +75,8 @@ func (s *Store) wrap(name string, err error) error {
 	}
 	if _, missing := errors.AsType[*types.NoSuchKey](err); missing {
 		err = fs.ErrNotExist
+	} else if _, archived := errors.AsType[*types.InvalidObjectState](err); archived {
+		err = backup.ErrArchived
 	}
 	return fmt.Errorf("%s: %w", s.Path(name), err)
 }
@@ -98,39 +107,41 @@ func (s *Store) Get(ctx context.Context, name string) ([]byte, error) {
 
 // Delete implements backup.Store.
 func (s *Store) Delete(ctx context.Context, name string) error {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, deleteTimeout)
 	defer cancel()
 	_, err := s.client.DeleteObject(ctx, &s3.DeleteObjectInput{Bucket: &s.bucket, Key: s.key(name)})
 	return s.wrap(name, err)
 }
 
 // List implements backup.Store.
-func (s *Store) List(ctx context.Context, folder string) (map[string]int64, error) {
-	objects, err := s.objects(ctx, folder)
-	sizes := make(map[string]int64, len(objects))
-	for name, o := range objects {
-		sizes[name] = aws.ToInt64(o.Size)
+func (s *Store) List(ctx context.Context, folder string) (map[string]backup.Object, error) {
+	listed, _, err := s.objects(ctx, folder)
+	objects := make(map[string]backup.Object, len(listed))
+	for name, o := range listed {
+		archived := o.StorageClass == types.ObjectStorageClassGlacier || o.StorageClass == types.ObjectStorageClassDeepArchive
+		objects[name] = backup.Object{Size: aws.ToInt64(o.Size), Archived: archived}
 	}
-	return sizes, err
+	return objects, err
 }
 
-// objects returns the objects directly in a folder by file name.
-func (s *Store) objects(ctx context.Context, folder string) (map[string]types.Object, error) {
+// objects returns the objects directly in a folder by file name, and the server's time, which is zero if it sent none.
+func (s *Store) objects(ctx context.Context, folder string) (objects map[string]types.Object, now time.Time, err error) {
 	prefix := *s.key(folder) + "/"
-	objects := make(map[string]types.Object)
+	objects = make(map[string]types.Object)
 	pages := s3.NewListObjectsV2Paginator(s.client, &s3.ListObjectsV2Input{Bucket: &s.bucket, Prefix: &prefix, Delimiter: aws.String("/")})
 	for pages.HasMorePages() {
 		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 		page, err := pages.NextPage(ctx)
 		cancel()
 		if err != nil {
-			return nil, s.wrap(folder, err)
+			return nil, now, s.wrap(folder, err)
 		}
+		now, _ = awsmiddleware.GetServerTime(page.ResultMetadata)
 		for _, o := range page.Contents {
 			if name := strings.TrimPrefix(aws.ToString(o.Key), prefix); name != "" {
 				objects[name] = o
 			}
 		}
 	}
-	return objects, nil
+	return objects, now, nil
 }

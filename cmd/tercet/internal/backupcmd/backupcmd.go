@@ -77,11 +77,11 @@ func (a *app) withStore(f func(context.Context, backup.Store) error) func(*cobra
 func withExitCode(err error) error {
 	_, refused := errors.AsType[*raft.StartError](err)
 	switch {
-	case refused, errors.Is(err, backup.ErrDamaged):
+	case refused, errors.Is(err, backup.ErrDamaged), errors.Is(err, backup.ErrArchived):
 		return cli.WithExit(cli.ExitPrecondition, err)
 	case errors.Is(err, backup.ErrNotFound):
 		return cli.WithExit(cli.ExitNotFound, err)
-	case errors.Is(err, backup.ErrLocked):
+	case errors.Is(err, backup.ErrLocked), errors.Is(err, backup.ErrLockLost):
 		return cli.WithExit(cli.ExitUnavailable, err)
 	}
 	return err
@@ -184,7 +184,7 @@ func (a *app) verify() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "verify DEST",
 		Short: "Read the backups and check every checksum",
-		Long: `Names each missing or damaged file and exits with 4 if there is one. Delete a damaged file, so that the next backup
+		Long: `Names each missing, damaged or archived file and exits with 4 if there is one. Delete a damaged file, so that the next backup
 copies it again instead of sharing it.`,
 		Example: cli.Examples(`
 			tercet backup verify /mnt/backups/tercet
