@@ -12,6 +12,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/latin1"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
@@ -309,7 +310,7 @@ func (m *messageWriter) appendLine(b []byte, d *engine.Delivery) []byte {
 			}
 			b = appendJSON(b, name)
 			b = append(b, ':')
-			b = appendJSON(b, headers[name])
+			b = appendJSON(b, latin1.ToUTF8(headers[name]))
 		}
 		b = append(b, '}')
 	}

@@ -6,6 +6,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/latin1"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
@@ -65,12 +66,21 @@ func (p *messageHead) setKey(name, value string) *errs.Error {
 	if len(value) == 0 || len(value) > limits.MessageKeyBytesMax || !validValue(value) {
 		return errs.New(errs.InvalidHeader, "%s must have 1 to %d bytes and no control characters", name, limits.MessageKeyBytesMax)
 	}
-	if name == wire.HeaderKey {
+	if value = canonicalKey(value, limits.MessageKeyBytesMax); name == wire.HeaderKey {
 		p.key = value
 	} else {
 		p.concurrencyKey = value
 	}
 	return nil
+}
+
+// canonicalKey returns a key as UTF-8, because @vercel/queue encodes the same key as Latin-1 in a send and as UTF-8 in a batch. A
+// key that would outgrow its limit stays as it is: its UTF-8 form is never accepted.
+func canonicalKey(key string, bytesMax int) string {
+	if text := latin1.ToUTF8(key); len(text) <= bytesMax {
+		return text
+	}
+	return key
 }
 
 // keepKey stores the key among the message's headers, where the engine and consumers find it.

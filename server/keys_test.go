@@ -144,3 +144,20 @@ func TestKeysAreRefusedWhereTheyWouldBeIgnored(t *testing.T) {
 		}
 	}
 }
+
+func TestLatin1AndUTF8AreOneKey(t *testing.T) {
+	_, base := start(t, Options{Backend: newNode(t)})
+	manager{t, base}.do(200, "PUT", "/v1/topics/t/groups/g", `{"settings":{"ordered":true}}`, nil)
+	sendMessage(t, base, "t", []byte("first"), wire.HeaderKey, "caf\xe9", wire.HeaderIdempotencyKey, "n\xb01")
+	batch := wire.AppendFrame(wire.AppendFrame(nil, []byte("vqs-idempotency-key: n°1\n"), []byte("duplicate")), []byte("tercet-key: café\n"), []byte("second"))
+	expect(t, call(t, "POST", base+"/api/v3/topic/t/batch", batch, "Content-Type", wire.MediaBatch), 200, "")
+	sendMessage(t, base, "other", nil, wire.HeaderKey, strings.Repeat("\xe9", 256))
+
+	got := receiveMessages(t, base, "t", "g", wire.MediaMultipart, wire.HeaderMaxMessages, "10")
+	if len(got) != 1 || got[0].head["tercet-key"] != "café" {
+		t.Errorf("an ordered group received %q", got)
+	}
+	if got := bodiesOf(t, base, "t", "plain"); got != "first second" {
+		t.Errorf("a plain group received %q", got)
+	}
+}

@@ -86,7 +86,7 @@ func (p *messageHead) set(name, value string) (e *errs.Error) {
 		if len(value) == 0 || len(value) > limits.IdempotencyKeyBytesMax || !validValue(value) {
 			return errs.New(errs.InvalidHeader, "%s must have 1 to %d bytes and no control characters", name, limits.IdempotencyKeyBytesMax)
 		}
-		p.msg.Key = value
+		p.msg.Key = canonicalKey(value, limits.IdempotencyKeyBytesMax)
 	case wire.HeaderKey, wire.HeaderConcurrencyKey:
 		e = p.setKey(name, value)
 	case wire.HeaderDeployment:

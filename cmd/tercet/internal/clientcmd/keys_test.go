@@ -42,3 +42,15 @@ func TestReceiveDrainsOrderedGroup(t *testing.T) {
 		}
 	}
 }
+
+func TestSendRefusesEmptyKeys(t *testing.T) {
+	c := shell{t, startNode(t)}
+	for _, args := range [][]string{
+		{"--message-key", ""}, {"--idempotency-key", ""}, {"--jsonl", "--message-key-field", ""}, {"--jsonl", "--key-field", ""}, {"--jsonl", "--run", ""},
+	} {
+		code, _, stderr := c.pipe("{}\n", append([]string{"send", "jobs"}, args...)...)
+		if code != 2 || !strings.Contains(stderr, args[len(args)-2]) {
+			t.Errorf("%q exited with %d: %s", args, code, stderr)
+		}
+	}
+}

@@ -85,6 +85,12 @@ are added. A line whose number has changed is stored again.`,
 			tercet send orders '{"id": 2}' --durability all -o json`),
 		Args: cobra.RangeArgs(1, 2),
 		RunE: a.WithClient(&o.Connection, func(ctx context.Context, cl *client.Client, args []string) error {
+			// An unset shell variable must not silently turn ordering or deduplication off.
+			for _, name := range []string{"message-key", "message-key-field", "idempotency-key", "key-field", "run"} {
+				if f := cmd.Flags().Lookup(name); f.Changed && f.Value.String() == "" {
+					return cli.Usage(fmt.Errorf("--%s is empty: give it a value, or leave it out", name))
+				}
+			}
 			if o.jsonl {
 				if len(args) > 1 {
 					return cli.Usage(errors.New("--jsonl reads the messages from stdin: leave MESSAGE out"))
