@@ -18,6 +18,8 @@ type Extension struct {
 	OpenAPI []byte
 	// Busy, if set, reports whether it is in the middle of something that the virtual clock is to wait for.
 	Busy func(context.Context) bool
+	// CheckHold, if set, may refuse a send with a hold before anything is stored. deployment is empty for a message without one.
+	CheckHold func(ctx context.Context, topic, group, deployment string) error
 	// Pages, if set, serves GET / in place of the status page, and the paths below /console/. They need no token.
 	Pages http.Handler
 }

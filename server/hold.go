@@ -43,15 +43,23 @@ func holdOf(h http.Header, m *engine.NewMessage) (*hold, *errs.Error) {
 }
 
 // beginHold makes the send one with a hold. The sender becomes a consumer, and needs the right to receive.
-func (x *exchange) beginHold(h *hold) *errs.Error {
+func (x *exchange) beginHold(h *hold, deployment string) *errs.Error {
 	available, e := x.s.wantKeys(wire.HeaderHoldGroup)
-	if available && !x.principal.Allows(Receive, x.topic) {
+	if !available {
+		return e
+	}
+	if !x.principal.Allows(Receive, x.topic) {
 		return holdForbidden()
 	}
-	if available {
-		x.hold = h
+	ctx, cancel := x.commandContext()
+	defer cancel()
+	for _, check := range x.s.holdChecks {
+		if err := check(ctx, x.topic, h.group, deployment); err != nil {
+			return errs.From(err)
+		}
 	}
-	return e
+	x.hold = h
+	return nil
 }
 
 func holdForbidden() *errs.Error {

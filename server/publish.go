@@ -17,7 +17,7 @@ import (
 func (x *exchange) send() {
 	head, e := x.sendHead()
 	if e == nil && head.hold != nil && !x.regional.deferring() { // a deferred message cannot be leased to its publisher
-		e = x.beginHold(head.hold)
+		e = x.beginHold(head.hold, head.msg.Deployment)
 	}
 	if e != nil {
 		x.fail(e)

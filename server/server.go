@@ -54,6 +54,7 @@ type Server struct {
 	batchBodyMax int64
 	virtual      bool
 	busy         []func(context.Context) bool
+	holdChecks   []func(ctx context.Context, topic, group, deployment string) error
 	limits       Limits
 	meters       auth.Meters
 	load         load
@@ -120,6 +121,9 @@ func New(o Options) (*Server, error) {
 		}
 		if extension.Busy != nil {
 			s.busy = append(s.busy, extension.Busy)
+		}
+		if extension.CheckHold != nil {
+			s.holdChecks = append(s.holdChecks, extension.CheckHold)
 		}
 		for i := range extension.Routes {
 			r := &extension.Routes[i]

@@ -313,6 +313,8 @@ func checkEndpoints(f *Facts, report report) string {
 			report(Failure, fmt.Sprintf("%s is blocked: %s", name, state.BlockedReason), "acknowledge or drop messages until the group is below the limit"+show)
 		case state.State == "throttled":
 			report(Warning, name+" is throttled by its endpoint", "scale the endpoint, or lower maxConcurrency"+show)
+		case state.RecentFailed > 1 && 4*state.RecentFailed >= state.RecentRequests:
+			report(Warning, fmt.Sprintf("%s failed %d of its last %d pushes: %q", name, state.RecentFailed, state.RecentRequests, state.LastError), "repair the endpoint or its handler"+show)
 		case state.Failed > 0 && state.Succeeded == 0:
 			report(Warning, fmt.Sprintf("%s has had no successful push: %q", name, state.LastError), "repair the endpoint or correct its URL"+show)
 		}

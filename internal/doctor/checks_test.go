@@ -94,6 +94,8 @@ func TestDiagnose(t *testing.T) {
 		{change: state(wire.SubscriptionState{State: "failing", LastError: "HTTP 503"}), want: "fail endpoints", says: "HTTP 503"},
 		{change: state(wire.SubscriptionState{State: "blocked", BlockedReason: "too many leases"}), want: "fail endpoints", says: "too many leases"},
 		{change: state(wire.SubscriptionState{State: "active", Failed: 2}), want: "warn endpoints", says: "no successful push"},
+		{change: state(wire.SubscriptionState{State: "active", Succeeded: 900, Failed: 20, RecentRequests: 50, RecentFailed: 20}), want: "warn endpoints", says: "20 of its last 50"},
+		{change: state(wire.SubscriptionState{State: "active", Succeeded: 60, Failed: 900, RecentRequests: 50, RecentFailed: 2})},
 		{change: state(wire.SubscriptionState{State: "paused", Failed: 2})},
 		{change: neighbour(wire.Neighbour{State: "up"})},
 		{change: neighbour(wire.Neighbour{State: "down", Deferred: 7, OldestAt: "2027-01-15T07:55:00.000Z"}), want: "warn regions", says: "7 messages are deferred for it, the oldest for 5m0s"},

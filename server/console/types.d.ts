@@ -193,6 +193,8 @@ interface Subscription {
     stalled: number;
     topics: number;
     succeeded: number;
+    recentRequests?: number;
+    recentFailed?: number;
     failed: number;
     lastError?: string;
     lastErrorAt?: string;

@@ -196,3 +196,53 @@ func TestBatchSizeIsChecked(t *testing.T) {
 		}
 	}
 }
+
+func TestBatchKeepsPayloadsAndKeys(t *testing.T) {
+	r, app := newRig(t), newEndpointServer(t)
+	const payload = "{ \"a\": [1,  2],\n\t\"b\": 1.0 }"
+	r.publish("t", payload, "Content-Type", "application/json", wire.HeaderKey, "caf\xe9", "X-Name", "Ren\xe9")
+	r.publish("t", "", "Content-Type", "text/plain")
+	r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, BatchSize: n64(10)})
+	p := app.next()
+	events := p.events(t)
+	if e := events[0]; string(e["data"]) != payload || e.text("tercetkey") != "café" || !strings.Contains(e.text("tercetheaders"), "René") || string(events[1]["data"]) != `""` {
+		t.Errorf("%s", p.body)
+	}
+	p.reply(204)
+}
+
+func TestEachResultStandsAlone(t *testing.T) {
+	got, err := parseResults([]byte(`{"results":[
+		{"id":"ack","status":"ack","error":{"a":1},"retryAfterSeconds":[]}, null, 7, {"id":8},
+		{"id":"fraction","status":"retry","retryAfterSeconds":2.5,"error":"e"},
+		{"id":"string","status":"retry","retryAfterSeconds":"30","error":"e"},
+		{"id":"huge","status":"retry","retryAfterSeconds":1e30,"error":"e"},
+		{"id":"negative","status":"retry","retryAfterSeconds":-1,"error":"e"},
+		{"id":"null","status":"retry","retryAfterSeconds":null,"error":"e"},
+		{"id":"nan","status":"retry","retryAfterSeconds":"NaN","error":"e"},
+		{"id":"object","status":"retry","retryAfterSeconds":"soon","error":{"code":5}}]}`), 60)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for id, want := range map[string]result{
+		"ack": {acknowledged: true}, "fraction": {delay: 3 * time.Second, reason: "e"}, "string": {delay: 30 * time.Second, reason: "e"},
+		"huge": {delay: time.Duration(retryAfterMax) * time.Second, reason: "e"}, "negative": {reason: "e"}, "null": {delay: time.Minute, reason: "e"},
+		"nan": {delay: time.Minute, reason: "e"}, "object": {delay: time.Minute, reason: `{"code":5}`},
+	} {
+		if got[id] != want {
+			t.Errorf("%s: got %+v, want %+v", id, got[id], want)
+		}
+	}
+}
+
+func FuzzParseResults(f *testing.F) {
+	f.Add([]byte(`{"results":[{"id":"a","status":"retry","retryAfterSeconds":2.5,"error":null},{"id":"b","status":"ack"}]}`))
+	f.Fuzz(func(t *testing.T, text []byte) {
+		results, _ := parseResults(text, 60)
+		for id, r := range results {
+			if r.delay < 0 || r.delay > time.Duration(retryAfterMax)*time.Second || r.delay%time.Second != 0 || r.acknowledged == (r.reason != "") {
+				t.Errorf("%q: %+v", id, r)
+			}
+		}
+	})
+}

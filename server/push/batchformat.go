@@ -6,14 +6,18 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
+	"fmt"
 	"io"
+	"math"
 	"mime"
 	"net/http"
+	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/latin1"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -40,11 +44,12 @@ type batchEvent struct {
 	TraceParent   string `json:"traceparent,omitempty"`
 	TraceState    string `json:"tracestate,omitempty"`
 	// Headers is a JSON object in a string, because an attribute cannot be an object.
-	Headers     string `json:"tercetheaders,omitempty"`
-	ContentType string `json:"datacontenttype"`
-	// Data is a json.RawMessage or a string.
-	Data       any     `json:"data,omitempty"`
-	DataBase64 *[]byte `json:"data_base64,omitempty"`
+	Headers     string  `json:"tercetheaders,omitempty"`
+	ContentType string  `json:"datacontenttype"`
+	Text        *string `json:"data,omitempty"`
+	DataBase64  *[]byte `json:"data_base64,omitempty"`
+	// payload is JSON data. It bypasses the encoder, which would remove its white space.
+	payload []byte
 }
 
 func (b *batch) event(d *engine.Delivery) batchEvent {
@@ -52,11 +57,12 @@ func (b *batch) event(d *engine.Delivery) batchEvent {
 	e := batchEvent{
 		SpecVersion: "1.0", Type: eventV2Beta, Source: "/topic/" + topic + "/consumer/" + group, ID: id, Time: timeText(d.PublishedAt),
 		Topic: topic, Group: group, MessageID: id, Region: b.d.region, DeliveryCount: d.Count, ExpiresAt: timeText(d.ExpiresAt),
-		Handoffs: d.Handoffs, Key: engine.MessageKey(d.Headers), ContentType: cmp.Or(d.ContentType, wire.MediaOctets),
+		Handoffs: d.Handoffs, Key: latin1.ToUTF8(engine.MessageKey(d.Headers)), ContentType: latin1.ToUTF8(cmp.Or(d.ContentType, wire.MediaOctets)),
 	}
 	if len(d.Headers) > 0 {
 		headers := make(map[string]string, len(d.Headers))
 		for _, h := range d.Headers {
+			h.Name, h.Value = latin1.ToUTF8(h.Name), latin1.ToUTF8(h.Value)
 			if earlier, repeated := headers[h.Name]; repeated {
 				h.Value = earlier + ", " + h.Value
 			}
@@ -70,9 +76,9 @@ func (b *batch) event(d *engine.Delivery) batchEvent {
 	switch {
 	case !b.inline(d):
 	case text && (media == wire.MediaJSON || strings.HasSuffix(media, "+json")) && embeddable(d.Body):
-		e.Data = json.RawMessage(d.Body)
+		e.payload = d.Body
 	case text && strings.HasPrefix(media, "text/"):
-		e.Data = string(d.Body)
+		e.Text = new(string(d.Body))
 	default:
 		e.DataBase64 = new(append([]byte{}, d.Body...)) // not nil, which would encode as null
 	}
@@ -85,16 +91,26 @@ func embeddable(body []byte) bool {
 }
 
 func (b *batch) request(ctx context.Context, now time.Time) (*http.Request, error) {
-	events := make([]batchEvent, len(b.messages))
-	for i := range b.messages {
-		events[i] = b.event(&b.messages[i])
-	}
 	var body bytes.Buffer
 	encoder := json.NewEncoder(&body)
 	encoder.SetEscapeHTML(false)
-	if err := encoder.Encode(events); err != nil {
-		return nil, err
+	body.WriteByte('[')
+	for i := range b.messages {
+		if i > 0 {
+			body.WriteByte(',')
+		}
+		e := b.event(&b.messages[i])
+		if err := encoder.Encode(e); err != nil {
+			return nil, err
+		}
+		body.Truncate(body.Len() - len("}\n"))
+		if e.payload != nil {
+			body.WriteString(`,"data":`)
+			body.Write(e.payload)
+		}
+		body.WriteByte('}')
 	}
+	body.WriteString("]\n")
 	// The webhook ID is new for each request, because the same messages may be grouped differently the next time.
 	e := event{sub: b.feed.sub, url: b.feed.http.url, agent: b.d.agent, id: "batch_" + rand.Text(), now: now}
 	return e.signed(ctx, http.Header{"Content-Type": {mediaCloudEventsBatch}}, body.Bytes())
@@ -113,38 +129,16 @@ func (b *batch) judge(res *http.Response, err error, now time.Time) (answer, map
 		return judge(res, err, now), nil
 	}
 	defer res.Body.Close()
-	text, err := io.ReadAll(io.LimitReader(res.Body, resultsBytesMax))
+	text, err := io.ReadAll(io.LimitReader(res.Body, resultsBytesMax+1))
 	if err != nil {
 		return judgeError(err), nil
 	}
-	var document struct {
-		Results []struct {
-			ID, Status, Error string
-			RetryAfterSeconds *int64
+	a, results := answer{kind: "2xx"}, map[string]result{}
+	if res.StatusCode != http.StatusNoContent {
+		if results, err = parseResults(text, b.feed.sub.RetryAfter); err != nil {
+			a.reason = err.Error()
+			return a, nil
 		}
-	}
-	a := answer{kind: "2xx"}
-	if res.StatusCode != http.StatusNoContent && json.Unmarshal(text, &document) != nil {
-		a.reason = `the response to a batch must be 204 or {"results":[…]}, not: ` + clean(text)
-		return a, nil
-	}
-	results := make(map[string]result, len(b.messages))
-	for _, r := range document.Results {
-		if r.Status == "ack" {
-			if _, repeated := results[r.ID]; !repeated { // of contradictory results, a retry wins
-				results[r.ID] = result{acknowledged: true}
-			}
-			continue
-		}
-		seconds := b.feed.sub.RetryAfter
-		if r.RetryAfterSeconds != nil {
-			seconds = min(max(*r.RetryAfterSeconds, 0), retryAfterMax)
-		}
-		reason := cmp.Or(clean([]byte(r.Error)), "the endpoint asked for a retry")
-		if r.Status != "retry" {
-			reason = `the status of a result must be "ack" or "retry", not: ` + clean([]byte(r.Status))
-		}
-		results[r.ID] = result{delay: time.Duration(seconds) * time.Second, reason: reason}
 	}
 	sealer, succeeded, failure := b.d.sealer.Load(), false, ""
 	for i := range b.messages {
@@ -162,4 +156,51 @@ func (b *batch) judge(res *http.Response, err error, now time.Time) (answer, map
 		a.reason = cmp.Or(a.reason, failure)
 	}
 	return a, results
+}
+
+// parseResults reads the results of a batch by message ID. Each is read by itself, so that a mistake in one does not void the
+// others. retryAfter is the default delay in seconds.
+func parseResults(text []byte, retryAfter int64) (map[string]result, error) {
+	if len(text) > resultsBytesMax {
+		return nil, fmt.Errorf("the response to a batch has more than %d bytes", resultsBytesMax)
+	}
+	var document struct{ Results []json.RawMessage }
+	if json.Unmarshal(text, &document) != nil {
+		return nil, fmt.Errorf(`the response to a batch must be 204 or {"results":[…]}, not: %s`, clean(text))
+	}
+	results := make(map[string]result, len(document.Results))
+	for _, item := range document.Results {
+		var r struct{ ID, Status, Error, RetryAfterSeconds scalar }
+		if json.Unmarshal(item, &r) != nil {
+			continue
+		}
+		id := string(r.ID)
+		if r.Status == "ack" {
+			if _, repeated := results[id]; !repeated { // of contradictory results, a retry wins
+				results[id] = result{acknowledged: true}
+			}
+			continue
+		}
+		seconds := retryAfter
+		if asked, err := strconv.ParseFloat(string(r.RetryAfterSeconds), 64); err == nil && !math.IsNaN(asked) {
+			seconds = int64(math.Ceil(min(max(asked, 0), float64(retryAfterMax))))
+		}
+		reason := cmp.Or(clean([]byte(r.Error)), "the endpoint asked for a retry")
+		if r.Status != "retry" {
+			reason = `the status of a result must be "ack" or "retry", not: ` + clean([]byte(r.Status))
+		}
+		results[id] = result{delay: time.Duration(seconds) * time.Second, reason: reason}
+	}
+	return results, nil
+}
+
+// scalar is a JSON string, or the source text of a value of any other type. It is empty for null.
+type scalar string
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (s *scalar) UnmarshalJSON(text []byte) error {
+	if json.Unmarshal(text, (*string)(s)) != nil {
+		*s = scalar(text)
+	}
+	return nil
 }

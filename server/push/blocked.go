@@ -6,10 +6,10 @@ import (
 	"tercet.dev/tercet/engine"
 )
 
-// snapshotOf describes a feed. A subscription that would be active is "blocked" while a limit stops one of its topics, and
+// snapshotOf describes a feed. A subscription that would be pushing is "blocked" while a limit stops one of its topics, and
 // the reason says which.
 func (d *Dispatcher) snapshotOf(f *feed) (s snapshot, reason string) {
-	if s = f.ep.snapshot(); s.state == "active" {
+	if s = f.ep.snapshot(); s.state == "active" || s.state == "failing" && s.breaker == breakerClosed.String() {
 		if reason = d.blockedBy(f); reason != "" {
 			s.state = "blocked"
 		}

@@ -142,6 +142,7 @@ type endpoint struct {
 	lastError                   string
 	lastErrorAt, lastPushAt     time.Time
 	recent                      recentErrors
+	health                      health
 }
 
 func newEndpoint(s *Subscription, p *pool) *endpoint {
@@ -442,7 +443,7 @@ func (e *endpoint) retire() {
 	e.pumpLocked()
 }
 
-// release gives a place back with what the request said. reason is empty for a 2xx; pause is what the endpoint asked
+// release gives a place back with what the request said. reason is empty for a success; pause is what the endpoint asked
 // for, 0 for nothing.
 func (e *endpoint) release(v verdict, reason string, pause time.Duration) {
 	now := time.Now()
@@ -470,6 +471,7 @@ func (e *endpoint) release(v verdict, reason string, pause time.Duration) {
 		e.overloadedLocked(now, pause)
 	case told:
 	}
+	e.health.note(reason != "", now)
 	e.pumpLocked()
 	e.changeLocked()
 	e.mu.Unlock()
@@ -514,7 +516,7 @@ func (e *endpoint) awake() {
 func (e *endpoint) servedLocked(full bool) {
 	e.failures = 0
 	if e.breaker != breakerClosed {
-		e.breaker, e.probeGap = breakerClosed, 0
+		e.breaker, e.probeGap, e.health = breakerClosed, 0, health{}
 		e.limit = float64(min(startLimit, e.most)) // as a subscription begins: from 1 on it would take slow handlers hours
 		e.opened, e.open = context.WithCancel(context.Background())
 		return
@@ -575,6 +577,7 @@ type snapshot struct {
 	lastError                   string
 	lastErrorAt, lastPushAt     time.Time
 	recent                      recentErrors
+	health                      health
 }
 
 func (e *endpoint) snapshot() snapshot {
@@ -583,7 +586,7 @@ func (e *endpoint) snapshot() snapshot {
 	s := snapshot{
 		state: "active", breaker: e.breaker.String(), inflight: e.inflight - e.stalled, limit: max(int(e.limit), 1), stalled: e.stalled,
 		requests: e.requests, succeeded: e.succeeded, failed: e.failed, lastError: e.lastError, lastErrorAt: e.lastErrorAt, lastPushAt: e.lastPushAt,
-		recent: slices.Clone(e.recent),
+		recent: slices.Clone(e.recent), health: e.health.asOf(time.Now()),
 	}
 	switch {
 	case e.paused:
@@ -592,8 +595,10 @@ func (e *endpoint) snapshot() snapshot {
 		s.state, s.openSince, s.nextProbe = "failing", e.openSince, e.probeAt
 	case time.Now().Before(e.notBefore):
 		s.state = "throttled"
+	case s.health.failing():
+		s.state = "failing"
 	}
-	if e.notBefore.After(s.nextProbe) && s.state == "failing" {
+	if e.notBefore.After(s.nextProbe) && s.state == "failing" && e.breaker != breakerClosed {
 		s.nextProbe = e.notBefore
 	}
 	return s

@@ -125,6 +125,8 @@ components:
         requests: {type: integer}
         succeeded: {type: integer}
         failed: {type: integer}
+        recentRequests: {type: integer, description: "The latest results, up to 50, by which the endpoint is judged. Absent after an hour without one."}
+        recentFailed: {type: integer, description: The failures among them.}
         lastError: {type: string}
         lastErrorAt: {type: string, format: date-time}
         recentErrors:

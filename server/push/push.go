@@ -59,29 +59,32 @@ func (p *push) run() {
 	}
 	a := p.send()
 	p.d.metrics.observe(a)
+	delay, failure := max(time.Duration(sub.RetryAfter)*time.Second, a.pause), a.reason
+	// A receive by ID has replaced the lease, and the release then changes nothing.
+	if failure == "" && p.routing && p.d.release(p.topic, sub, p.delivery.Receipt, delay, notReceived) {
+		failure = notReceived
+	}
 	if p.ticket.end() && a.verdict == overloaded && a.pause == 0 { // what it asks for with Retry-After is news
 		a.verdict = told
 	}
-	ep.release(a.verdict, a.reason, a.pause)
+	ep.release(a.verdict, failure, a.pause)
 	p.ticket.observe(&a)
 	if a.silent && p.inHand() {
 		return
 	}
-	delay := max(time.Duration(sub.RetryAfter)*time.Second, a.pause)
 	// An answer settles nothing: what it means, the SDK has said to the queue itself.
-	switch {
-	case a.reason != "":
+	if a.reason != "" {
 		if held := p.d.release(p.topic, sub, p.delivery.Receipt, delay, a.reason); !held && p.routing {
 			p.releaseTaken(delay, a.reason)
 		}
-	case p.routing:
-		// Whoever has asked for the message has a lease of their own, and what becomes of it is theirs to say.
-		p.d.release(p.topic, sub, p.delivery.Receipt, delay, "responded without receiving the message by ID")
 	}
 	if a.through && (sub.MaxConcurrency > 0 || sub.KeyConcurrency > 0) {
 		p.putOff()
 	}
 }
+
+// notReceived is the failure of a routing-only push that got a 2xx although nobody fetched its message.
+const notReceived = "responded without receiving the message by ID"
 
 // putOff gives a message back for as long as its lease still runs, if its handler has asked for a later delivery. The public client
 // extends the lease for that: the message would take one of the few places in flight while nobody works on it.

@@ -56,7 +56,7 @@ func (d *Dispatcher) Extension() server.Extension {
 		}
 		return server.Route{Method: method, Pattern: pattern, Access: access, Scoped: true, Handle: handle}
 	}
-	return server.Extension{OpenAPI: openAPI, Busy: d.busy, Routes: []server.Route{
+	return server.Extension{OpenAPI: openAPI, Busy: d.busy, CheckHold: newHoldCheck(d.life, d.backend).check, Routes: []server.Route{
 		route("POST", "/v1/subscriptions", d.serveCreate),
 		route("GET", "/v1/subscriptions", d.serveList),
 		route("GET", "/v1/subscriptions/{id}", d.serveGet),

@@ -398,6 +398,7 @@ func (d *Dispatcher) State(id string, revision uint64) *wire.SubscriptionState {
 	return &wire.SubscriptionState{
 		State: s.state, BlockedReason: reason, Breaker: s.breaker, OpenSince: text(s.openSince), NextProbe: text(s.nextProbe), Inflight: s.inflight, Limit: s.limit, Stalled: s.stalled,
 		Topics: topics, Requests: s.requests, Succeeded: s.succeeded, Failed: s.failed, LastError: s.lastError, LastErrorAt: text(s.lastErrorAt),
+		RecentRequests: s.health.count, RecentFailed: s.health.failed(),
 		RecentErrors: s.recent.document(), LastPushAt: text(s.lastPushAt), OldestPushAt: text(f.http.oldest()),
 	}
 }

@@ -76,8 +76,8 @@ type Subscription struct {
 
 // SubscriptionState is what the leader knows of a subscription since it leads.
 type SubscriptionState struct {
-	// State is active, paused, throttled (the endpoint asked for a pause), failing (the breaker is open) or blocked (a limit
-	// stops it, which BlockedReason names).
+	// State is active, paused, throttled (the endpoint asked for a pause), failing (the breaker is open, or recent requests have
+	// failed) or blocked (a limit stops it, which BlockedReason names).
 	State         string `json:"state"`
 	BlockedReason string `json:"blockedReason,omitempty"`
 	// Breaker is closed, open or probing; OpenSince and NextProbe belong to one that is not closed.
@@ -91,10 +91,13 @@ type SubscriptionState struct {
 	Stalled  int `json:"stalled"`
 	// Topics are the topics the subscription is sent messages of.
 	Topics int `json:"topics"`
-	// Requests counts answers and failures: Succeeded 2xx, Failed the others.
+	// Requests counts the finished requests, each of which has Succeeded or Failed.
 	Requests  uint64 `json:"requests"`
 	Succeeded uint64 `json:"succeeded"`
 	Failed    uint64 `json:"failed"`
+	// RecentRequests counts the latest results, up to 50, and RecentFailed the failures among them.
+	RecentRequests int `json:"recentRequests,omitempty"`
+	RecentFailed   int `json:"recentFailed,omitempty"`
 	// LastError is the newest failure.
 	LastError   string `json:"lastError,omitempty"`
 	LastErrorAt string `json:"lastErrorAt,omitempty"`

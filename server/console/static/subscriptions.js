@@ -23,6 +23,7 @@ function diagnose(s, groups) {
   if (s.paused) return ["warn", "Paused", "The subscription is paused. Create it again without --paused to resume."];
   if (!state) return ["bad", "Unknown", "The leader pushes messages, and this node cannot reach it."];
   if (state.state === "failing") {
+    if (state.breaker === "closed") return ["bad", "Failing", `The endpoint keeps failing: ${count(state.recentFailed ?? 0)} of its last ${plural(state.recentRequests ?? 0, "request")} failed.`];
     const since = state.openSince ? ` ${relative(state.openSince)}` : "";
     return ["bad", "Failing", `The endpoint keeps failing, so the circuit breaker opened${since}. Next probe: ${state.nextProbe ? relative(state.nextProbe) : "now"}.`];
   }

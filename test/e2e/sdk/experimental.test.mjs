@@ -112,6 +112,20 @@ test("a held message is not pushed, unless its sender releases it or goes away",
   assert.deepEqual(pushed, [["released", 2], ["abandoned", 2]]);
 });
 
+test("a hold for an unknown group of a topic with a subscription is refused", async (t) => {
+  await subscribe(t, "mistyped", {}, async () => {});
+  await assert.rejects(queue.send("mistyped", "x", { experimental_hold: { consumerGroup: "gg" } }), { name: "BadRequestError" });
+});
+
+test("a key that is not ASCII is the same in send and sendBatch", async () => {
+  await createGroup("accented", { ordered: true });
+  const headers = { "Tercet-Key": "café" };
+  await queue.send("accented", 1, { headers });
+  await queue.sendBatch("accented", [{ payload: 2, headers }]);
+  const { busiest } = await api("GET", "/v1/topics/accented/groups/g/keys");
+  assert.deepEqual(busiest.map((k) => [k.key, k.ready]), [["café", 2]]);
+});
+
 test("a send says why it is not held", async () => {
   await createGroup("not-held", { maxConcurrency: 2 });
   const send = (options) => queue.send("not-held", "x", { experimental_hold: { consumerGroup: "g" }, ...options });

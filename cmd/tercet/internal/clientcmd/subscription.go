@@ -264,7 +264,10 @@ func showSubscription(w io.Writer, s *wire.Subscription) error {
 		}
 		add("oldest since", t.OldestPushAt)
 		add("topics", strconv.Itoa(t.Topics))
-		add("requests", fmt.Sprintf("%d: %d answered 2xx, %d failed", t.Requests, t.Succeeded, t.Failed))
+		add("requests", fmt.Sprintf("%d: %d succeeded, %d failed", t.Requests, t.Succeeded, t.Failed))
+		if t.RecentFailed > 0 {
+			add("recently failed", fmt.Sprintf("%d of the last %d", t.RecentFailed, t.RecentRequests))
+		}
 		add("last push", t.LastPushAt)
 		if t.LastError != "" {
 			add("last error", t.LastErrorAt+" "+t.LastError)

@@ -1,0 +1,49 @@
+package push
+
+import (
+	"math/bits"
+	"time"
+)
+
+const (
+	// healthWindow is how many results an endpoint is judged by, and healthSample from how many their share of failures counts.
+	healthWindow = 50
+	healthSample = 20
+	// failingStreak failures in a row make an endpoint failing, and recoveryStreak successes healthy again.
+	failingStreak  = 10
+	recoveryStreak = 5
+	// healthExpiry is how long the results are kept after the last one. It exceeds the longest backoff between retries.
+	healthExpiry = time.Hour
+)
+
+// health holds an endpoint's latest results. Unlike the breaker it counts every failure, and has no effect on delivery.
+type health struct {
+	// failures has a bit for each of the count results, the newest lowest.
+	failures uint64
+	count    int
+	at       time.Time
+}
+
+func (h *health) note(failed bool, now time.Time) {
+	*h = h.asOf(now)
+	h.failures, h.count, h.at = h.failures<<1&(1<<healthWindow-1), min(h.count+1, healthWindow), now
+	if failed {
+		h.failures |= 1
+	}
+	if bits.TrailingZeros64(h.failures) >= recoveryStreak && 2*h.failed() > h.count {
+		h.failures, h.count = 0, recoveryStreak
+	}
+}
+
+func (h *health) asOf(now time.Time) health {
+	if now.Sub(h.at) > healthExpiry {
+		return health{}
+	}
+	return *h
+}
+
+func (h *health) failed() int { return bits.OnesCount64(h.failures) }
+
+func (h *health) failing() bool {
+	return bits.TrailingZeros64(^h.failures) >= failingStreak || h.count >= healthSample && 2*h.failed() > h.count
+}

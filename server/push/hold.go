@@ -1,0 +1,87 @@
+package push
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/wire"
+)
+
+// holdCheck refuses a hold that names the wrong group, since the sender and a subscription would both run the message. It runs on
+// every node, and caches the subscriptions.
+type holdCheck struct {
+	backend Backend
+	changed <-chan struct{}
+
+	mu     sync.Mutex
+	subs   []*Subscription
+	loaded bool
+}
+
+func newHoldCheck(life context.Context, b Backend) *holdCheck {
+	changed, cancel := b.Watch(raft.WatchDocuments, Table)
+	context.AfterFunc(life, cancel)
+	return &holdCheck{backend: b, changed: changed}
+}
+
+// subscriptions returns the cached list, which may lag behind the leader's, or with fresh the leader's.
+func (h *holdCheck) subscriptions(ctx context.Context, fresh bool) ([]*Subscription, error) {
+	if fresh {
+		return list(ctx, h.backend)
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	select {
+	case <-h.changed:
+		h.loaded = false
+	default:
+	}
+	var err error
+	if !h.loaded {
+		h.subs, err = list(ctx, h.backend)
+		h.loaded = err == nil
+	}
+	return h.subs, err
+}
+
+func (h *holdCheck) check(ctx context.Context, topic, group, deployment string) error {
+	var groups []string
+	for _, fresh := range []bool{false, true} { // a refusal is never based on the cache
+		subs, err := h.subscriptions(ctx, fresh)
+		if err != nil {
+			return err
+		}
+		var subscribed bool
+		if groups, subscribed = pushedGroups(subs, topic, group, deployment); len(groups) == 0 || slices.Contains(groups, group) {
+			return nil
+		}
+		if !subscribed { // an existing group without a subscription has consumers that poll
+			_, err := h.backend.Query(ctx, engine.Query{Kind: engine.QueryGroup, Topic: topic, Group: group})
+			if code := errs.CodeOf(err); code != errs.TopicNotFound && code != errs.GroupNotFound {
+				return err
+			}
+		}
+	}
+	slices.Sort(groups)
+	return errs.New(errs.InvalidHeader, "%s names the group %s, but the message would be pushed to: %.500s",
+		wire.HeaderHoldGroup, group, strings.Join(slices.Compact(groups), ", "))
+}
+
+// pushedGroups returns the groups that are subscribed to a topic for a deployment, or for any if it is empty. subscribed reports
+// whether the named group has a subscription to the topic, for whichever deployment.
+func pushedGroups(subs []*Subscription, topic, group, deployment string) (groups []string, subscribed bool) {
+	for _, s := range subs {
+		if prefix, wild := strings.CutSuffix(s.Topic, "*"); s.Topic == topic || wild && strings.HasPrefix(topic, prefix) {
+			subscribed = subscribed || s.Group == group
+			if deployment == "" || s.Deployment == "" || s.Deployment == deployment {
+				groups = append(groups, s.Group)
+			}
+		}
+	}
+	return groups, subscribed
+}
