@@ -53,9 +53,12 @@ func (x *exchange) routeRegion(rest string, escaped bool) (handler, Access, *err
 	if e != nil {
 		return nil, 0, e
 	}
+	if x.op == opAcknowledge || x.op == opExtend {
+		return func(x *exchange) { x.settleForNeighbour(home) }, 0, nil
+	}
 	if !x.op.publishes() {
-		e = errs.New(errs.BadRequest, "this cluster is region %s, and forwards only publishes to region %s", x.s.regions.Local(), name)
-		e.Hint = "send receives and acknowledgements to the nodes of the message's own region"
+		e = errs.New(errs.BadRequest, "this cluster is region %s, and forwards only publishes and changes of leases to region %s", x.s.regions.Local(), name)
+		e.Hint = "send receives to the nodes of the message's own region"
 		return nil, 0, e
 	}
 	return func(x *exchange) { x.publishForNeighbour(home) }, 0, nil
@@ -160,6 +163,41 @@ func (x *exchange) publishForNeighbour(home *region.Neighbour) {
 	x.publishHere()
 }
 
+// settleForNeighbour forwards an acknowledgement or a visibility change to its home region: the sender of a forwarded hold makes
+// them at the address that it published to. The home checks the client's own credentials.
+func (x *exchange) settleForNeighbour(home *region.Neighbour) {
+	policy, e := home.Policy()
+	if e != nil {
+		x.fail(e)
+		return
+	}
+	credentials := []string{} // not nil, which would make it the cluster's own request
+	switch principal, err := policy.Authenticate(x.r, httpconn.TLSState(x.r)); {
+	case err != nil:
+		e = errs.From(err)
+	case principal == nil:
+		e = x.authorizeHere(Receive | auth.Region | Admin)
+	default:
+		credentials = x.r.Header["Authorization"]
+	}
+	var p *region.Request
+	if x.regional = (&regional{x: x}); e == nil {
+		p, e = x.outgoing(home.Region)
+	}
+	if e != nil {
+		x.fail(e)
+		return
+	}
+	p.Header["Authorization"] = credentials
+	res := home.Forward(x.r.Context(), p)
+	switch {
+	case p.Uncertain && (res == nil || res.Status/100 != 2): // a repeated acknowledgement finds no lease
+		x.fail(errs.New(errs.OutcomeUnknown, "a node of region %s stopped responding, and may have changed the lease", home.Region))
+	case !x.relay(p, res):
+		x.fail(errs.New(errs.RegionUnavailable, "region %s is unavailable; it redelivers the message when the lease ends", home.Region))
+	}
+}
+
 // authorizeAs applies the home region's rules to a publish and returns the caller to name there.
 func (x *exchange) authorizeAs(policy *region.Policy) (caller string, e *errs.Error) {
 	p, err := policy.Authenticate(x.r, httpconn.TLSState(x.r))
@@ -219,6 +257,9 @@ func (x *exchange) handOver() *errs.Error {
 		// Never nil, which would make it the cluster's own request.
 		p.Header["Authorization"] = append([]string{}, x.r.Header["Authorization"]...)
 	}
+	// The sender could not acknowledge a hold at this node.
+	delete(p.Header, wire.HeaderHoldGroup)
+	delete(p.Header, wire.HeaderHoldVisibility)
 	if x.relay(p, regions.HandOver(x.r.Context(), p)) {
 		return nil
 	}
@@ -239,8 +280,9 @@ func checkResidency(values []string, home string) *errs.Error {
 
 // outgoing prepares the request for another region. A body that fits one log entry is buffered, so that it can be sent again or
 // deferred. A larger one is streamed.
-func (x *exchange) outgoing(home string) (*region.Publish, *errs.Error) {
-	p := &region.Publish{Home: home, Topic: x.topic, Batch: x.op == opBatch, Length: x.r.ContentLength, Header: http.Header{}}
+func (x *exchange) outgoing(home string) (*region.Request, *errs.Error) {
+	_, path, _ := strings.Cut(x.r.URL.EscapedPath(), topicPrefix)
+	p := &region.Request{Home: home, Method: x.r.Method, Path: path, Length: x.r.ContentLength, Header: http.Header{}}
 	for name, values := range x.r.Header {
 		switch {
 		case name == region.HeaderRelocation, name == region.HeaderCaller:
@@ -249,9 +291,11 @@ func (x *exchange) outgoing(home string) (*region.Publish, *errs.Error) {
 		}
 	}
 	p.Header.Set(wire.HeaderRequestID, x.requestID())
-	p.Header.Set(region.HeaderPublishID, x.regional.id)
+	if x.op.publishes() {
+		p.Header.Set(region.HeaderPublishID, x.regional.id)
+	}
 	most := limits.MessageBytesMax
-	if p.Batch {
+	if x.op == opBatch {
 		most = limits.BatchBytesMax
 	}
 	closing := x.close
@@ -285,7 +329,7 @@ func (b *pacedBody) Read(p []byte) (int, error) {
 }
 
 // relay passes another region's response on. Without one it reports false, provided that the body is still available.
-func (x *exchange) relay(p *region.Publish, res *region.Response) (responded bool) {
+func (x *exchange) relay(p *region.Request, res *region.Response) (responded bool) {
 	x.regional.uncertain = p.Uncertain
 	if p.Rest != nil {
 		x.writeDeadline(0)
@@ -308,7 +352,9 @@ func (x *exchange) relay(p *region.Publish, res *region.Response) (responded boo
 				h[name] = values
 			}
 		}
-		h["Content-Length"] = []string{strconv.Itoa(len(res.Body))}
+		if res.Status != http.StatusNoContent {
+			h["Content-Length"] = []string{strconv.Itoa(len(res.Body))}
+		}
 		if res.Status == http.StatusTooManyRequests {
 			x.outcome = outcomeThrottled
 		} else if res.Status >= http.StatusBadRequest {

@@ -41,7 +41,7 @@ func TestForwardDeferRelocate(t *testing.T) {
 	away.batch("orders", "", "b1", "vqs-delay-seconds: x\n", "bad").want(200, `"sent"`).want(200, "invalid_header")
 	away.do("", "POST", "/api/v3/topic/orders", strings.NewReader("local")).want(201, "")
 	away.do("", "POST", "/regions/fra1/api/v3/topic/orders", nil).want(400, "unknown_region")
-	away.do("", "POST", "/regions/iad1/api/v3/topic/orders/consumer/g", nil).want(400, "only publishes")
+	away.do("", "POST", "/regions/iad1/api/v3/topic/orders/consumer/g", nil).want(400, "bad_request")
 	away.do("", "POST", "/regions/cle1/api/v3/topic/none/consumer/g", nil, "Accept", wire.MediaNDJSON).want(204, "")
 
 	home.stop()

@@ -24,28 +24,29 @@ const (
 	HeaderAge = "Tercet-Age-Ms"
 )
 
-// Publish is a send or batch request on its way to another region. Every message in it must have an idempotency key, or
-// Header a HeaderPublishID, because it may be sent more than once.
-type Publish struct {
+// Request is a publish, or a change of a lease, on its way to another region. It may be sent more than once, so every message in it
+// must have an idempotency key, or Header a HeaderPublishID.
+type Request struct {
 	// Home is the region that the messages belong to.
-	Home, Topic string
-	Batch       bool
-	Header      http.Header
+	Home string
+	// Path is the escaped path below /api/v3/topic/.
+	Method, Path string
+	Header       http.Header
 	// The body is Buffered followed by Rest, which may be nil. Length is its size, or -1 if that is unknown.
 	Buffered []byte
 	Rest     io.Reader
 	Length   int64
 
-	// Uncertain is set once an attempt may have stored the messages.
+	// Uncertain is set once an attempt may have taken effect.
 	Uncertain bool
 	// Consumed is set once Rest has been read from, so that the request cannot be repeated. ReadErr is the error of that read.
 	Consumed bool
 	ReadErr  error
 }
 
-// Forward sends a publish to the neighbour's nodes in turn. It returns the first response that is about the publish, be it an
+// Forward sends a request to the neighbour's nodes in turn. It returns the first response that is about the request, be it an
 // error, or nil if no node is able to serve it.
-func (n *Neighbour) Forward(ctx context.Context, p *Publish) *Response {
+func (n *Neighbour) Forward(ctx context.Context, p *Request) *Response {
 	for _, t := range n.targets() {
 		if p.Consumed || ctx.Err() != nil {
 			break
@@ -65,8 +66,8 @@ func (n *Neighbour) Forward(ctx context.Context, p *Publish) *Response {
 	return nil
 }
 
-// unavailable reports whether an error is about the node that responded rather than about the publish.
-func unavailable(e *responseError, p *Publish) bool {
+// unavailable reports whether an error is about the node that responded rather than about the request.
+func unavailable(e *responseError, p *Request) bool {
 	switch e.code {
 	case errs.NoLeader.String(), errs.NotLeader.String(), errs.Draining.String(), errs.MisdirectedHost.String():
 		return true
@@ -78,18 +79,14 @@ func unavailable(e *responseError, p *Publish) bool {
 	return e.status >= http.StatusInternalServerError
 }
 
-// attempt sends a publish to one node.
-func (n *Neighbour) attempt(ctx context.Context, t target, p *Publish) (*Response, error) {
+// attempt sends a request to one node.
+func (n *Neighbour) attempt(ctx context.Context, t target, p *Request) (*Response, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(t.while, cancel)()
 	var connected atomic.Bool
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
-	path := t.url + "/regions/" + p.Home + "/api/v3/topic/" + p.Topic
-	if p.Batch {
-		path += "/batch"
-	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, path, bytes.NewReader(p.Buffered))
+	req, err := http.NewRequestWithContext(ctx, p.Method, t.url+"/regions/"+p.Home+"/api/v3/topic/"+p.Path, bytes.NewReader(p.Buffered))
 	if err != nil {
 		return nil, err
 	}
@@ -109,10 +106,10 @@ func (n *Neighbour) attempt(ctx context.Context, t target, p *Publish) (*Respons
 	return res, err
 }
 
-// restReader lends Publish.Rest to an HTTP transport, which may go on reading after its request has returned.
+// restReader lends Request.Rest to an HTTP transport, which may go on reading after its request has returned.
 type restReader struct {
 	mu sync.Mutex
-	p  *Publish // nil once detached
+	p  *Request // nil once detached
 	// left is the number of unread bytes, negative if unknown.
 	left int64
 }
@@ -146,7 +143,7 @@ func (r *restReader) detach() (complete bool) {
 }
 
 // HandOver sends a publish of the local region to the neighbours in turn. It returns nil if none can serve it.
-func (r *Router) HandOver(ctx context.Context, p *Publish) (last *Response) {
+func (r *Router) HandOver(ctx context.Context, p *Request) (last *Response) {
 	for _, n := range r.neighbours {
 		res := n.Forward(ctx, p)
 		if res == nil {

@@ -61,3 +61,27 @@ func TestKeysAndHolds(t *testing.T) {
 	}
 	home.wantBodies("held", "held held")
 }
+
+func TestHoldIsSettledThroughTheNeighbour(t *testing.T) {
+	t.Parallel()
+	home, away := pair(t, func(home, away *site) {
+		home.setTokens("worker=publish,receive", "producer=publish", "cle1=region")
+		away.cfg.Failover.TokenFiles = []string{"iad1=" + file(t, secretOf("cle1"))}
+	})
+	hold := func() string {
+		t.Helper()
+		sent := decode[wire.SentHeld](away.send("worker", "t", "x", wire.HeaderHoldGroup, "g").want(201, `"held"`))
+		return "/regions/iad1/api/v3/topic/t/consumer/g/lease/" + sent.Hold.ReceiptHandle
+	}
+	lease := hold()
+	away.do("worker", "PATCH", lease+"/visibility", strings.NewReader(`{"visibilityTimeoutSeconds":600}`), "Content-Type", wire.MediaJSON).want(200, "success")
+	away.do("", "DELETE", lease, nil).want(401, "")
+	away.do("producer", "DELETE", lease, nil).want(403, "")
+	away.do("worker", "DELETE", lease, nil).want(204, "")
+	home.manage("GET", "/v1/topics/t/groups/g", "").want(200, `"acknowledged":1`)
+
+	lease = hold()
+	home.stop()
+	away.awaitState(wire.NeighbourDown)
+	away.do("worker", "DELETE", lease, nil).want(503, "region_unavailable")
+}

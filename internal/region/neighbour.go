@@ -65,6 +65,7 @@ func newNeighbour(r *Router, remote *Remote, messages *prometheus.CounterVec) *N
 		deferred: counter("deferred"), relocated: counter("relocated"), refused: counter("refused"), expired: counter("expired"),
 		client: &http.Client{
 			Transport: &http.Transport{
+				Proxy:       http.ProxyFromEnvironment,
 				DialContext: (&net.Dialer{Timeout: probeTimeout}).DialContext, TLSClientConfig: remote.TLS, TLSHandshakeTimeout: probeTimeout,
 				MaxIdleConnsPerHost: 1024, IdleConnTimeout: time.Minute, ExpectContinueTimeout: probeTimeout, DisableCompression: true,
 			},

@@ -26,6 +26,7 @@ const (
 	// The time in milliseconds that forwarding took before the message was deferred, and a request for durability all.
 	forwardingHeader = envelopePrefix + "forwarding-ms"
 	durabilityHeader = envelopePrefix + "tercet-durability"
+	delayHeader      = envelopePrefix + "vqs-delay-seconds"
 )
 
 // Envelope is what a deferred message needs besides its own fields.
@@ -56,7 +57,7 @@ func (e *Envelope) Wrap(m engine.NewMessage) engine.NewMessage {
 	add(envelopePrefix+"vqs-idempotency-key", m.Key)
 	add(envelopePrefix+"vqs-deployment-id", m.Deployment)
 	duration(envelopePrefix+"vqs-retention-seconds", m.Retention, time.Second)
-	duration(envelopePrefix+"vqs-delay-seconds", m.Delay, time.Second)
+	duration(delayHeader, m.Delay, time.Second)
 	duration(forwardingHeader, e.Forwarding, time.Millisecond)
 	if e.AllZones {
 		add(durabilityHeader, "all")
@@ -80,19 +81,31 @@ func headerOf(d *engine.Delivery, name string) string {
 	return ""
 }
 
-// unwrap calls set with the headers that publish an outbox message at home. age is the time since it was deferred.
+// durationOf reads a header that Wrap wrote. It is 0 if absent.
+func durationOf(d *engine.Delivery, name string, unit time.Duration) time.Duration {
+	text := headerOf(d, name)
+	if text == "" {
+		return 0
+	}
+	n, _ := strconv.ParseInt(text, 10, 64)
+	return time.Duration(n) * unit
+}
+
+// ageOf returns the time since a message was published, by this cluster's clock alone. now is in Unix ms.
+func ageOf(d *engine.Delivery, now int64) time.Duration {
+	return time.Duration(max(now-d.PublishedAt, 0))*time.Millisecond + durationOf(d, forwardingHeader, time.Millisecond)
+}
+
+// unwrap calls set with the headers that publish an outbox message at home.
 func unwrap(d *engine.Delivery, age time.Duration, set func(name, value string)) {
-	var forwarding int64
 	for _, h := range d.Headers {
 		switch h.Name {
-		case topicHeader, durabilityHeader:
-		case forwardingHeader:
-			forwarding, _ = strconv.ParseInt(h.Value, 10, 64) // written by Wrap
+		case topicHeader, durabilityHeader, forwardingHeader:
 		default:
 			set(strings.TrimPrefix(h.Name, envelopePrefix), h.Value)
 		}
 	}
-	set(HeaderAge, strconv.FormatInt(forwarding+age.Milliseconds(), 10))
+	set(HeaderAge, strconv.FormatInt(age.Milliseconds(), 10))
 	set("Content-Type", d.ContentType)
 }
 

@@ -14,6 +14,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -42,12 +43,14 @@ const (
 // relocate moves deferred messages to their home until ctx ends.
 func (n *Neighbour) relocate(ctx context.Context) {
 	defer n.relocationError.Store(nil)
+	order := newDueOrder()
 	for pause := time.Duration(0); sleep(ctx, pause); {
 		if b, err := n.backlog(); err != nil || !b.exists {
 			pause = pollEvery
 			continue
 		}
-		p := &pass{Neighbour: n, blocked: map[string]error{}}
+		p := &pass{Neighbour: n, order: order, blocked: map[string]error{}}
+		p.batchBytes.Store(batchBytes)
 		err := p.run(ctx)
 		if ctx.Err() != nil {
 			return
@@ -70,9 +73,13 @@ func (n *Neighbour) relocate(ctx context.Context) {
 // pass is one run through the outbox, from its oldest message. It relocates each topic's messages in order.
 type pass struct {
 	*Neighbour
-	// receivedAt is when the messages in hand were received.
-	receivedAt time.Time
-	progressed bool
+	order *dueOrder
+	// batchBytes is lowered when a proxy refuses the size of a request.
+	batchBytes atomic.Int64
+	// receivedAt is when the messages in hand were received, and receivedStamp the cluster time of that in Unix ms.
+	receivedAt    time.Time
+	receivedStamp int64
+	progressed    bool
 	// leases is the number of messages that were received and not settled.
 	leases int64
 
@@ -113,6 +120,9 @@ func (p *pass) run(ctx context.Context) error {
 			return fmt.Errorf("read the outbox: %w", err)
 		}
 		p.relocationError.Store(nil)
+		if wait == idleWait {
+			p.order.forget()
+		}
 		wait = idleWait
 	}
 }
@@ -144,7 +154,9 @@ func (p *pass) receive(ctx context.Context, wait time.Duration) ([]engine.Delive
 	if err != nil {
 		return nil, err
 	}
-	p.receivedAt = time.Now()
+	if len(reply.Deliveries) > 0 {
+		p.receivedAt, p.receivedStamp = time.Now(), reply.Deliveries[0].LeaseUntil-lease.Milliseconds()
+	}
 	p.leases += int64(len(reply.Deliveries))
 	if b, err := p.backlog(); err != nil || b.leased > p.leases {
 		return nil, cmp.Or(err, errors.New("a former leader has leased some messages"))
@@ -152,10 +164,8 @@ func (p *pass) receive(ctx context.Context, wait time.Duration) ([]engine.Delive
 	return reply.Deliveries, nil
 }
 
-// age is the time since a message was published, by this cluster's clock alone.
-func (p *pass) age(d *engine.Delivery) time.Duration {
-	return max(time.Duration(d.LeaseUntil-d.PublishedAt)*time.Millisecond-lease, 0) + time.Since(p.receivedAt)
-}
+// now returns this cluster's time in Unix ms.
+func (p *pass) now() int64 { return p.receivedStamp + time.Since(p.receivedAt).Milliseconds() }
 
 // move sends messages home, then deletes or parks them.
 func (p *pass) move(ctx context.Context, messages []engine.Delivery) error {
@@ -231,6 +241,9 @@ func (p *pass) record(d *engine.Delivery, failure *responseError) error {
 		p.relocated.Inc()
 		return nil
 	}
+	if failure.code == "" && failure.status == http.StatusRequestEntityTooLarge {
+		failure = &responseError{failure.status, errs.MessageTooLarge.String(), "a proxy refused the message with 413: raise its limit on request bodies"}
+	}
 	switch code, _ := errs.ByName(failure.code); code {
 	case errs.MessageNotFound:
 		p.done = append(p.done, d)
@@ -248,7 +261,8 @@ func (p *pass) record(d *engine.Delivery, failure *responseError) error {
 // sendTopic sends the messages of one topic in order, and stops at the first that has to wait.
 func (p *pass) sendTopic(ctx context.Context, topic string, messages []*engine.Delivery) error {
 	for most := len(messages); len(messages) > 0; {
-		request, n := p.request(ctx, topic, messages[:min(most, len(messages))])
+		request, ages := p.request(ctx, topic, messages[:min(most, len(messages))])
+		n := len(ages)
 		res := p.Forward(ctx, request)
 		if res == nil {
 			return cmp.Or(request.ReadErr, errDown)
@@ -258,10 +272,14 @@ func (p *pass) sendTopic(ctx context.Context, topic string, messages []*engine.D
 			most = n / 2 // a batch is stored whole or not at all, and fewer may fit
 			continue
 		}
-		results := res.Body
-		for _, d := range messages[:n] {
+		if res.Status == http.StatusRequestEntityTooLarge && n > 1 {
+			p.batchBytes.Store(min(p.batchBytes.Load(), int64(len(request.Buffered)/2)))
+			continue
+		}
+		results, responded := res.Body, p.now()
+		for i, d := range messages[:n] {
 			result := failure
-			if failure == nil && request.Batch {
+			if failure == nil && d.Large == nil {
 				var err error
 				if result, results, err = nextResult(results); err != nil {
 					return fmt.Errorf("the response to a batch: %w", err)
@@ -270,31 +288,40 @@ func (p *pass) sendTopic(ctx context.Context, topic string, messages []*engine.D
 			if err := p.record(d, result); err != nil {
 				return err
 			}
+			if result == nil {
+				p.order.stored(d, ages[i], responded)
+			}
 		}
 		messages = messages[n:]
 	}
 	return nil
 }
 
-// request builds the request for the first n of the messages: a batch, or one large message.
-func (p *pass) request(ctx context.Context, topic string, messages []*engine.Delivery) (r *Publish, n int) {
-	r = &Publish{Home: p.Region, Topic: topic, Header: http.Header{HeaderRelocation: {"true"}}}
+// request builds the request for the first of the messages: a batch, or one large message. It returns the age that it states for each.
+func (p *pass) request(ctx context.Context, topic string, messages []*engine.Delivery) (*Request, []time.Duration) {
+	n, size := 0, int64(0)
+	for limit := p.batchBytes.Load(); n < len(messages) && messages[n].Large == nil; n++ {
+		next := size + sizeOf(messages[n]) + int64(len(messages[n].ContentType)) + 64 // at least its frame
+		if n > 0 && next > limit {
+			break
+		}
+		size = next
+	}
+	n = max(n, 1)
+	ages := p.order.ages(messages[:n], p.now())
+	r := &Request{Home: p.Region, Method: http.MethodPost, Path: topic, Header: http.Header{HeaderRelocation: {"true"}}}
 	if d := messages[0]; d.Large != nil {
-		unwrap(d, p.age(d), r.Header.Add)
-		r.Rest, r.Length, n = &partReader{ctx: ctx, node: p.router.node, message: d}, d.Large.Bytes, 1
+		unwrap(d, ages[0], r.Header.Add)
+		r.Rest, r.Length = &partReader{ctx: ctx, node: p.router.node, message: d}, d.Large.Bytes
 	} else {
-		r.Batch = true
+		r.Path += "/batch"
 		r.Header.Set("Content-Type", wire.MediaBatch)
 		r.Header.Set("Accept", wire.MediaBatch)
-		size := int64(0)
-		for ; n < len(messages) && messages[n].Large == nil && (n == 0 || size+sizeOf(messages[n]) <= batchBytes); n++ {
-			size += sizeOf(messages[n]) + int64(len(messages[n].ContentType)) + 64
-		}
 		r.Buffered = make([]byte, 0, size)
 		var head []byte
-		for _, d := range messages[:n] {
+		for i, d := range messages[:n] {
 			head = head[:0]
-			unwrap(d, p.age(d), func(name, value string) {
+			unwrap(d, ages[i], func(name, value string) {
 				head = append(append(append(append(head, name...), ':'), value...), '\n')
 			})
 			r.Buffered = wire.AppendFrame(r.Buffered, head, d.Body)
@@ -303,7 +330,7 @@ func (p *pass) request(ctx context.Context, topic string, messages []*engine.Del
 	if slices.ContainsFunc(messages[:n], func(d *engine.Delivery) bool { return headerOf(d, durabilityHeader) != "" }) {
 		r.Header.Set(wire.HeaderDurability, "all")
 	}
-	return r, n
+	return r, ages
 }
 
 // nextResult cuts the result of one message off the response to a batch. The failure is nil if the message was stored.
