@@ -120,6 +120,9 @@ func (g *Gateway) receive(ctx context.Context, c *engine.Receive, wait time.Dura
 	for {
 		// The end of the wait does not break an attempt off: what it leases would be nobody's.
 		reply, due, err := g.tryReceive(ctx, c)
+		if errs.CodeOf(err) == errs.OutcomeUnknown && w.wait(patience, stop, redialEvery) {
+			continue // as the consumer would: whatever the attempt leased is redelivered when its lease ends
+		}
 		if err != nil || len(reply.Deliveries) > 0 {
 			return reply, err
 		}

@@ -21,15 +21,6 @@ import (
 	"tercet.dev/tercet/server"
 )
 
-// dropDeadConnections makes the gateway notice the upstream connections that broke while idle. A command with keys takes one of a few
-// connections at random, and a dead one makes a receive's outcome unknown.
-func (a *api) dropDeadConnections() {
-	a.t.Helper()
-	for range 100 {
-		a.call("POST", "/api/v3/topic/unused/consumer/g", "", "Accept", ndjson)
-	}
-}
-
 // TestFailover publishes and consumes while a replica is promoted: with WAIT for the replica nothing that was
 // acknowledged is lost, and the gateway finds the new primary behind the same name.
 func TestFailover(t *testing.T) {
@@ -118,7 +109,6 @@ func TestFailover(t *testing.T) {
 			stop()
 			wg.Wait()
 			t.Logf("outcomes by status: %v", outcomes)
-			a.dropDeadConnections()
 
 			found := make(map[string]int)
 			empty := 0
@@ -234,7 +224,6 @@ func TestLostLease(t *testing.T) {
 			t.Errorf("%s with the receipt of a lease that is lost: %d %s", method, r.status, r.body)
 		}
 	}
-	gates[1].dropDeadConnections()
 	gates[1].ack(204, "t", "g", held[0].Receipt)
 }
 
@@ -433,6 +422,29 @@ func TestCluster(t *testing.T) {
 	}
 }
 
+// TestIdleConnectionsClosed has the server close all connections between requests, as its idle timeout or a failover does.
+func TestIdleConnectionsClosed(t *testing.T) {
+	testenv.Integration(t)
+	t.Parallel()
+	for name, worth := range map[string]Worth{"shared connections": {}, "a lane": {Replicas: 1, Timeout: 30 * time.Second}} {
+		t.Run(name, func(t *testing.T) {
+			r := redistest.Start(t)
+			if worth.Replicas > 0 {
+				redistest.Replica(t, r)
+			}
+			a := open(t, Options{Target: Target{Addr: r.Addr(), Mode: Single}, Worth: worth})
+			for range 2 {
+				a.send("t", "x")
+				r.Do("CLIENT", "KILL", "TYPE", "normal")
+				m := a.one("t", "g", "x")
+				r.Do("CLIENT", "KILL", "TYPE", "normal")
+				a.ack(204, "t", "g", m.Receipt)
+				r.Do("CLIENT", "KILL", "TYPE", "normal")
+			}
+		})
+	}
+}
+
 // TestRestart kills a server with an append-only file under a running gateway, and starts it again where it was. Requests that came meanwhile are
 // carried out, and leases and messages are as they were.
 func TestRestart(t *testing.T) {
@@ -446,16 +458,9 @@ func TestRestart(t *testing.T) {
 	m := a.one("t", "g", "leased")
 	waited := make(chan answer, 1)
 	go func() {
-		var r answer
-		// It may poll the topic during the kill, or afterwards on any of four dead connections. A consumer repeats such a receive.
-		for range 6 {
-			var err error
-			if r, err = a.try(t.Context(), "POST", "/api/v3/topic/other/consumer/g", "", "Accept", ndjson, "Tercet-Wait-Seconds", "60"); err != nil {
-				t.Error(err)
-			}
-			if !strings.Contains(r.body, "outcome_unknown") {
-				break
-			}
+		r, err := a.try(t.Context(), "POST", "/api/v3/topic/other/consumer/g", "", "Accept", ndjson, "Tercet-Wait-Seconds", "60")
+		if err != nil {
+			t.Error(err)
 		}
 		waited <- r
 	}()
@@ -478,7 +483,6 @@ func TestRestart(t *testing.T) {
 	if got := <-sent; got.status != 201 {
 		t.Errorf("a publish while the server was away: %d %s", got.status, got.body)
 	}
-	a.dropDeadConnections()
 	a.ack(204, "t", "g", m.Receipt)
 	for range 3 {
 		ms := a.receive("t", "g", "Tercet-Wait-Seconds", "60")

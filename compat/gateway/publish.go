@@ -78,12 +78,13 @@ func (g *Gateway) publish(ctx context.Context, c *engine.Publish, require raft.R
 func (g *Gateway) store(ctx context.Context, job *publishJob, repeatable bool) (raft.Reply, error) {
 	var broke error // of an attempt that may have stored it: what later ones say is no answer to that
 	err := g.up.call(ctx, repeatable, func(client valkey.Client) (err error) {
+		begun := monotonic()
 		if job.worth.Replicas == 0 && !job.worth.Fsync && !job.all {
 			err = job.run(ctx, client)
 		} else {
 			err = g.lanes.run(ctx, client, job)
 		}
-		if err != nil && !isServerError(err) && !neverSent(err) && !judged(err) {
+		if err != nil && !isServerError(err) && !neverSent(err) && !idleSince(err, begun) && !judged(err) {
 			broke = err
 		}
 		return err

@@ -485,7 +485,7 @@ func broken(err error) bool {
 func (u *Upstream) call(ctx context.Context, repeatable bool, f func(valkey.Client) error) error {
 	delay := 20 * time.Millisecond
 	for {
-		ref := u.current.Load()
+		ref, begun := u.current.Load(), monotonic()
 		err := ref.use(f)
 		if refusedLogin(err) && u.target.renewing() {
 			// When a new login on a live connection is refused, the client says so of all that was on its way there: it may have been done.
@@ -494,7 +494,7 @@ func (u *Upstream) call(ctx context.Context, repeatable bool, f func(valkey.Clie
 		switch {
 		case err == nil:
 			return nil
-		case moved(err), refusedLogin(err), neverSent(err):
+		case moved(err), refusedLogin(err), neverSent(err), idleSince(err, begun):
 		case judged(err):
 			if errors.Is(err, errs.Of(errs.ZonesUnavailable)) && time.Since(ref.since) > lackedRedial {
 				_, _ = u.redial(ref, err) // a primary that its replicas have left may not be the one any more that the name leads to
@@ -551,58 +551,6 @@ func neverSent(err error) bool {
 func notDialled(err error) bool {
 	var op *net.OpError
 	return errors.As(err, &op) && op.Op == "dial"
-}
-
-// unheardError is why a connection broke over which the server had not said anything yet. The client logs in first, and waits for the answer: so it
-// had asked for nothing.
-type unheardError struct{ error }
-
-func (e unheardError) Unwrap() error { return e.error }
-
-// newConn marks the errors of a connection until something was heard over it.
-type newConn struct {
-	net.Conn
-	heard atomic.Bool
-}
-
-func dialConn(ctx context.Context, addr string, d *net.Dialer, secure *tls.Config) (net.Conn, error) {
-	dial := d.DialContext
-	if secure != nil {
-		dial = (&tls.Dialer{NetDialer: d, Config: secure}).DialContext
-	}
-	c, err := dial(ctx, "tcp", addr)
-	if err != nil {
-		return nil, unheardError{err}
-	}
-	return &newConn{Conn: c}, nil
-}
-
-func (c *newConn) Read(b []byte) (int, error) {
-	n, err := c.Conn.Read(b)
-	if n > 0 && !c.heard.Load() {
-		c.heard.Store(true)
-	}
-	return n, c.mark(err)
-}
-
-func (c *newConn) Write(b []byte) (int, error) {
-	n, err := c.Conn.Write(b)
-	return n, c.mark(err)
-}
-
-// connAddr is the server's address, by which the client names the connection that it asks credentials for.
-type connAddr struct {
-	net.Addr
-	of *newConn
-}
-
-func (c *newConn) RemoteAddr() net.Addr { return connAddr{c.Conn.RemoteAddr(), c} }
-
-func (c *newConn) mark(err error) error {
-	if err == nil || c.heard.Load() {
-		return err
-	}
-	return unheardError{err}
 }
 
 // judged reports whether f has said itself what came of it.

@@ -1,0 +1,108 @@
+package gateway
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"sync/atomic"
+	"syscall"
+	"time"
+)
+
+// unheardError is the failure of a connection on which the server had not responded yet. The client waits for the reply to its
+// login, so it had sent no command.
+type unheardError struct{ error }
+
+func (e unheardError) Unwrap() error { return e.error }
+
+// connError is the failure of an established connection. The client returns it for all commands on that connection, sent or not.
+type connError struct {
+	error
+	of *upstreamConn
+}
+
+func (e connError) Unwrap() error { return e.error }
+
+// idleSince reports whether an error is that of a connection to which nothing was written from the given monotonic time on. A
+// command issued since then was not sent.
+func idleSince(err error, since int64) bool {
+	e, ok := errors.AsType[connError](err)
+	return ok && e.of.written.Load() < since
+}
+
+var processStart = time.Now()
+
+func monotonic() int64 { return int64(time.Since(processStart)) }
+
+// upstreamConn is a connection whose errors tell whether a command may have been sent.
+type upstreamConn struct {
+	net.Conn
+	socket syscall.RawConn
+	heard  atomic.Bool
+	// written is the monotonic time at which the last write began.
+	written atomic.Int64
+}
+
+func dialConn(ctx context.Context, addr string, d *net.Dialer, secure *tls.Config) (net.Conn, error) {
+	dial := d.DialContext
+	if secure != nil {
+		dial = (&tls.Dialer{NetDialer: d, Config: secure}).DialContext
+	}
+	c, err := dial(ctx, "tcp", addr)
+	if err != nil {
+		return nil, unheardError{err}
+	}
+	tcp := c
+	if t, ok := c.(*tls.Conn); ok {
+		tcp = t.NetConn()
+	}
+	socket, err := tcp.(*net.TCPConn).SyscallConn()
+	if err != nil {
+		c.Close()
+		return nil, unheardError{err}
+	}
+	return &upstreamConn{Conn: c, socket: socket}, nil
+}
+
+func (c *upstreamConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if n > 0 && !c.heard.Load() {
+		c.heard.Store(true)
+	}
+	return n, c.mark(err)
+}
+
+// Write fails without writing if the server has closed the connection. The kernel would accept the bytes, and only the read would fail.
+// The first write is not checked, so that the client reads why a server turns it away.
+func (c *upstreamConn) Write(b []byte) (int, error) {
+	if c.heard.Load() {
+		var closed bool
+		if err := c.socket.Control(func(fd uintptr) { closed = closedByPeer(int(fd)) }); err != nil || closed {
+			return 0, c.mark(cmp.Or(err, io.EOF))
+		}
+	}
+	c.written.Store(monotonic())
+	n, err := c.Conn.Write(b)
+	return n, c.mark(err)
+}
+
+func (c *upstreamConn) mark(err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case c.heard.Load():
+		return connError{err, c}
+	}
+	return unheardError{err}
+}
+
+// connAddr is the server's address, by which the client names the connection that it asks credentials for.
+type connAddr struct {
+	net.Addr
+	of *upstreamConn
+}
+
+func (c *upstreamConn) RemoteAddr() net.Addr { return connAddr{c.Conn.RemoteAddr(), c} }
