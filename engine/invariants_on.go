@@ -133,7 +133,7 @@ func (e *Engine) checkGroup(g *group, assert func(bool, string, ...any)) {
 			assert(l.state != settledAhead || !g.passed(off, l.dep), "I6", g.name, off)
 			assert(l.epoch > 0 && l.epoch <= g.epoch && !epochs[l.epoch], "I7", g.name, off, l.epoch)
 			epochs[l.epoch] = true
-			assert((l.count > 0 || l.state == released || g.consumerCount > 0) && l.granted <= now, "I7", g.name, off)
+			assert((l.count > 0 || l.state == released || l.state == settledAhead || g.consumerCount > 0) && l.granted <= now, "I7", g.name, off)
 			if s != nil {
 				continue
 			}

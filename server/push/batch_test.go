@@ -174,8 +174,8 @@ func TestBatchRerunsACoalescedMessage(t *testing.T) {
 		if rerun < 3 {
 			publish("coalesced")
 			until(t, "the coalescing", func() error {
-				if g := r.group("t", "g"); g.Acknowledged != rerun+1 {
-					return fmt.Errorf("%d acknowledged", g.Acknowledged)
+				if g := r.group("t", "g"); uint64(g.Unsettled-g.Inflight) != rerun+1 || g.Acknowledged != 0 {
+					return fmt.Errorf("%d wait to be covered, %d are acknowledged", g.Unsettled-g.Inflight, g.Acknowledged)
 				}
 				return nil
 			})

@@ -20,9 +20,11 @@ async function api(method, path, body) {
 
 const createGroup = (topic, settings) => api("PUT", `/v1/topics/${topic}/groups/g`, { settings });
 
-async function acknowledged(topic, count) {
-  while ((await api("GET", `/v1/topics/${topic}/groups/g?rates=false`)).acknowledged < count);
+async function reaches(topic, counter, count) {
+  while ((await api("GET", `/v1/topics/${topic}/groups/g?rates=false`))[counter] < count);
 }
+
+const acknowledged = (topic, count) => reaches(topic, "acknowledged", count);
 
 // subscribe pushes a topic to the SDK's callback handler.
 async function subscribe(t, topic, settings, handler, options) {
@@ -48,7 +50,7 @@ test("pushed messages with one concurrency key are coalesced into the running ha
   await queue.send("pushed-key", 0, keyed);
   await started.opened;
   await queue.sendBatch("pushed-key", [1, 2, 3, 4].map((payload) => ({ payload, ...keyed })));
-  await acknowledged("pushed-key", 4);
+  await reaches("pushed-key", "returned", 4); // coalesced messages wait for the acknowledgement that covers them
   sent.open();
   await acknowledged("pushed-key", 5);
   assert.deepEqual(runs, [[0, undefined], [0, { rerun: 1, coalescedCount: 4 }]]);
