@@ -230,7 +230,7 @@ func (x *exchange) createGroup() {
 		g, e := x.lookGroup(ctx)
 		switch {
 		case e == nil:
-			old = g.Settings
+			old = g.OwnSettings()
 		case e.Code != errs.TopicNotFound && e.Code != errs.GroupNotFound:
 			return nil, e
 		}
@@ -278,12 +278,13 @@ func (x *exchange) setGroup(change []byte) {
 		if e != nil {
 			return nil, e
 		}
-		settings, e := x.changeGroupSettings(g.Settings, change)
+		old := g.OwnSettings()
+		settings, e := x.changeGroupSettings(old, change)
 		if e != nil {
 			return nil, e
 		}
 		command := &engine.GroupSet{Topic: x.topic, Group: x.group}
-		if only := settings.Changes(&g.Settings); only != 0 { // 0 would be all
+		if only := settings.Changes(&old); only != 0 { // 0 would be all
 			command.Settings, command.Only = &settings, only
 		}
 		if e := x.command(ctx, command); e != nil {

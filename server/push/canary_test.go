@@ -16,6 +16,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
 )
@@ -263,3 +264,5 @@ func TestBlockedByLimit(t *testing.T) {
 		}
 	})
 }
+
+func (q *memoryQueue) Status() raft.Status { return raft.Status{Level: feature.Max} }

@@ -199,33 +199,34 @@ func TestDeploymentsPinnedClient(t *testing.T) {
 	r.settled()
 }
 
-// A lane whose plan is older than the last subscription keeps that subscription's exclusion. It removes one that it made for a
-// subscription that has been deleted since.
-func TestLaneWithOutdatedPlan(t *testing.T) {
-	r, e := newRig(t), newEndpointServer(t)
+// A lane whose plan is older than the last change of subscriptions does not undo it.
+func TestLaneWithOutdatedPlan(t *testing.T) { atBothLevels(t, testLaneWithOutdatedPlan) }
+
+func testLaneWithOutdatedPlan(t *testing.T, r *rig) {
+	e := newEndpointServer(t)
 	r.d.Close() // the test's lane is the only one
+	var revision uint64
 	for _, deployment := range []string{"", "blue", "red"} {
+		revision = r.node.Status().AppliedIndex
 		r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: e.URL, DeploymentID: deployment})
 	}
 	l := &lane{d: r.d, feed: &feed{sub: &Subscription{Group: "g"}}, topic: "orders", ctx: t.Context()}
-	for _, step := range []struct{ claimed, want []string }{
-		{[]string{"blue"}, []string{"blue", "red"}},
-		{[]string{"blue", "deleted"}, []string{"blue", "deleted", "red"}},
-		{[]string{"blue", "red"}, []string{"blue", "red"}},
-	} {
-		l.settings.Store(&groupSettings{rest: true, claimed: step.claimed})
+	for _, claimed := range [][]string{{"blue"}, {"blue", "deleted"}, {"blue", "red"}} {
+		l.settings.Store(&groupSettings{rest: true, claimed: claimed, revision: revision})
 		if err := l.ensure(); err != nil {
 			t.Fatal(err)
 		}
-		if got := r.group("orders", "g").Settings.ExcludeDeployments; !slices.Equal(got, step.want) {
-			t.Errorf("with a plan for %v: %v are excluded, want %v", step.claimed, got, step.want)
+		if got := r.group("orders", "g").Settings.ExcludeDeployments; !slices.Equal(got, []string{"blue", "red"}) {
+			t.Errorf("with a plan for %v: %v are excluded, want blue and red", claimed, got)
 		}
 	}
 }
 
 // An exclusion that an interrupted delete has left behind is removed by the next leader, and by the next new subscription.
-func TestLeftoverExclusion(t *testing.T) {
-	r, rest := newRig(t), newEndpointServer(t)
+func TestLeftoverExclusion(t *testing.T) { atBothLevels(t, testLeftoverExclusion) }
+
+func testLeftoverExclusion(t *testing.T, r *rig) {
+	rest := newEndpointServer(t)
 	r.d.Close()
 	subscribe := func(deployment string) string {
 		return r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: rest.URL, DeploymentID: deployment}).ID
@@ -243,7 +244,7 @@ func TestLeftoverExclusion(t *testing.T) {
 		t.Errorf("%v are excluded, want red alone", got)
 	}
 	r.publish("orders", "for red", "Vqs-Deployment-Id", "red")
-	newRigOf(t, r.node, loopback)
+	newRigWith(t, r.node, r.d.backend, loopback)
 	p := rest.next()
 	if string(p.body) != "for red" {
 		t.Errorf("pushed %q", p.body)

@@ -204,7 +204,7 @@ func (d *Dispatcher) run(ctx context.Context) {
 		if term, ok := d.backend.Leading(); ok {
 			begun := time.Now()
 			if err := d.reconcile(ctx, term); err != nil && ctx.Err() == nil {
-				d.log.Warn("cannot read the subscriptions", "error", err)
+				d.log.Warn("cannot reconcile the subscriptions", "error", err)
 				again = time.After(250 * time.Millisecond)
 			}
 			pause = max(pause, 4*time.Since(begun))
@@ -260,6 +260,7 @@ func (d *Dispatcher) successor(f *feed, topic string) *lane {
 func (d *Dispatcher) reconcile(ctx context.Context, term uint64) error {
 	d.planning.Lock() // what was read last is what holds
 	defer d.planning.Unlock()
+	revision := d.backend.Status().AppliedIndex
 	subs, err := list(ctx, d.backend)
 	if err != nil {
 		return err
@@ -272,15 +273,20 @@ func (d *Dispatcher) reconcile(ctx context.Context, term uint64) error {
 			}
 		}
 	}
-	plan := makePlan(subs, known)
+	p := makePlan(subs, known).at(revision)
+	d.setFeeds(subs, p, term)
+	return removeOrphans(ctx, d.backend, p)
+}
+
+// setFeeds starts and stops feeds and lanes as a plan says, unless the term is over.
+func (d *Dispatcher) setFeeds(subs []*Subscription, plan *plan, term uint64) {
 	secret := d.backend.Secret()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if now, ok := d.backend.Leading(); !ok || now != term || d.draining {
-		return nil
+		return
 	}
-	newTerm := d.term != term
-	if newTerm {
+	if d.term != term {
 		for id, f := range d.feeds {
 			f.stop()
 			delete(d.feeds, id)
@@ -305,9 +311,8 @@ func (d *Dispatcher) reconcile(ctx context.Context, term uint64) error {
 			f = d.newFeed(s)
 			d.feeds[s.ID] = f
 		}
-		d.setLanes(f, plan, newTerm)
+		d.setLanes(f, plan)
 	}
-	return nil
 }
 
 func (d *Dispatcher) newFeed(s *Subscription) *feed {
@@ -320,7 +325,7 @@ func (d *Dispatcher) newFeed(s *Subscription) *feed {
 
 // setLanes starts a lane for each topic that is new, ends those of topics that are not the feed's any more, and tells
 // the others what has become of their groups.
-func (d *Dispatcher) setLanes(f *feed, p *plan, newTerm bool) {
+func (d *Dispatcher) setLanes(f *feed, p *plan) {
 	want := p.topics[f.sub.ID]
 	for topic, l := range f.lanes {
 		if _, wanted := slices.BinarySearch(want, topic); !wanted {
@@ -340,7 +345,7 @@ func (d *Dispatcher) setLanes(f *feed, p *plan, newTerm bool) {
 			f.overLimit.Store(true)
 			return
 		}
-		l := &lane{d: d, feed: f, topic: topic, ended: make(chan struct{}, 1), newTerm: newTerm}
+		l := &lane{d: d, feed: f, topic: topic, ended: make(chan struct{}, 1)}
 		l.settings.Store(settings)
 		l.ctx, l.cancel = context.WithCancel(f.ctx)
 		f.lanes[topic] = l

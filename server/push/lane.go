@@ -3,7 +3,6 @@ package push
 import (
 	"context"
 	"errors"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -55,10 +54,8 @@ type lane struct {
 	want    int
 	resting time.Time
 	pause   time.Duration
-	// claimed lists the deployments of the last plan that was applied. newTerm is set until a lane that started with the leader's
-	// term has applied its first: the election may have interrupted a change of subscriptions and left exclusions behind.
-	claimed []string
-	newTerm bool
+	// overrides is set once the lane has seen feature level 4.
+	overrides bool
 }
 
 // run asks for messages until the lane is cancelled.
@@ -209,17 +206,24 @@ func (l *lane) exists() bool {
 
 // ensure sees to it that the group is set as its subscriptions ask for.
 func (l *lane) ensure() error {
+	if !l.overrides && hasOverrides(l.d.backend) {
+		l.overrides, l.ensured = true, nil
+	}
 	s := l.settings.Load()
 	if l.ensured != nil && l.ensured.equal(s) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(l.ctx, laneTimeout)
 	defer cancel()
-	// An exclusion that the lane has never planned may belong to a subscription that is newer than its plan.
-	obsolete := func(deployment string) bool { return l.newTerm || slices.Contains(l.claimed, deployment) }
-	err := s.ensure(ctx, l.d.backend, l.topic, l.feed.sub.Group, false, nil, obsolete)
+	c := groupChange{groupKey: groupKey{l.topic, l.feed.sub.Group}, before: s, after: s, revision: s.revision}
+	var err error
+	if l.overrides {
+		err = c.ensure(ctx, l.d.backend)
+	} else {
+		err = c.ensureMerged(ctx, l.d.backend)
+	}
 	if err == nil {
-		l.ensured, l.claimed, l.newTerm = s, s.claimed, false
+		l.ensured = s
 	}
 	return err
 }

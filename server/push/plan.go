@@ -9,6 +9,8 @@ import (
 type plan struct {
 	topics   map[string][]string
 	settings map[groupKey]*groupSettings
+	// revision is groupChange.revision for a plan that lanes work by.
+	revision uint64
 }
 
 // groupSettings are what all subscriptions of one group in one topic ask for together.
@@ -26,6 +28,8 @@ type groupSettings struct {
 	// them, or alone. It gets what no other claims.
 	claimed []string
 	rest    bool
+	// revision is the plan's.
+	revision uint64
 }
 
 // excluded are the deployments that receives without one are to leave alone.
@@ -107,6 +111,15 @@ func makePlan(subs []*Subscription, known map[string][]string) *plan {
 	}
 	for _, t := range p.topics {
 		slices.Sort(t)
+	}
+	return p
+}
+
+// at sets the revision of a new plan.
+func (p *plan) at(revision uint64) *plan {
+	p.revision = revision
+	for _, g := range p.settings {
+		g.revision = revision
 	}
 	return p
 }

@@ -19,6 +19,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/client"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/servertest"
@@ -48,8 +49,33 @@ func newRig(t *testing.T) *rig {
 
 func newRigOf(t *testing.T, node *raft.Node, allow []netip.Prefix) *rig {
 	t.Helper()
+	return newRigWith(t, node, node, allow)
+}
+
+// belowLevelFour makes a dispatcher work as it does in a cluster whose upgrade is not finalized.
+type belowLevelFour struct{ *raft.Node }
+
+func (b belowLevelFour) Status() raft.Status {
+	s := b.Node.Status()
+	s.Level = feature.Level3
+	return s
+}
+
+// atBothLevels runs a test with overrides and with merged settings.
+func atBothLevels(t *testing.T, run func(t *testing.T, r *rig)) {
+	t.Parallel()
+	t.Run("level 4", func(t *testing.T) { run(t, newRig(t)) })
+	t.Run("level 3", func(t *testing.T) {
+		t.Parallel()
+		node := servertest.Nodes(t, 1)[0]
+		run(t, newRigWith(t, node, belowLevelFour{node}, loopback))
+	})
+}
+
+func newRigWith(t *testing.T, node *raft.Node, backend Backend, allow []netip.Prefix) *rig {
+	t.Helper()
 	log := hclog.New(&hclog.LoggerOptions{Output: logWriter{t}, Level: hclog.Warn})
-	d, err := New(Options{Backend: node, Allow: allow, Version: "test", Logger: log})
+	d, err := New(Options{Backend: backend, Allow: allow, Version: "test", Logger: log})
 	if err != nil {
 		t.Fatal(err)
 	}

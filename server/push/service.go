@@ -7,8 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -83,14 +81,21 @@ func wholly(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithDeadline(context.WithoutCancel(ctx), until)
 }
 
-// store sets a subscription's groups and stores it, as put does. If it could not be stored, its groups do not keep what it asks for.
+// store configures a subscription's groups and stores it, as put does. If it could not be stored, its groups do not keep what it asks for.
 func (d *Dispatcher) store(ctx context.Context, next *Subscription, revision uint64) error {
-	err := d.prepare(ctx, next)
+	// Before the subscription is stored, so that nothing is pushed under the old settings.
+	err := d.configure(ctx, next, adding)
 	if err == nil {
 		err = put(ctx, d.backend, next, revision)
 	}
 	switch errs.CodeOf(err) {
-	case errs.OK, errs.Conflict, errs.Precondition, errs.NotFound:
+	case errs.OK:
+		// The leader may have undone that meanwhile, going by the stored subscriptions. If this fails, its lanes catch up.
+		if err := d.configure(ctx, next, added); err != nil {
+			d.log.Warn("cannot confirm the settings of a subscription's groups", "subscription", next.ID, "error", err)
+		}
+		return nil
+	case errs.Conflict, errs.Precondition, errs.NotFound:
 		return err
 	}
 	// The cluster may be away, and then the request's time is over.
@@ -102,7 +107,7 @@ func (d *Dispatcher) store(ctx context.Context, next *Subscription, revision uin
 		return nil // only the answer was lost, and nobody would be told the secret
 	}
 	if e == nil {
-		e = d.withdraw(ctx, next)
+		e = d.configure(ctx, next, removed)
 	}
 	if e != nil {
 		return errs.New(errs.OutcomeUnknown, "the subscription may not have been stored, but its settings may have been applied to its groups").With(err)
@@ -110,41 +115,41 @@ func (d *Dispatcher) store(ctx context.Context, next *Subscription, revision uin
 	return err
 }
 
-// prepare makes the groups that a subscription is about to have, with the settings it asks for. It comes before the
-// subscription itself is stored, so that nothing is pushed under the settings of before.
-func (d *Dispatcher) prepare(ctx context.Context, next *Subscription) error {
-	subs, err := list(ctx, d.backend)
-	if err != nil {
-		return err
-	}
-	var before []*Subscription
-	after := []*Subscription{next}
-	for _, s := range subs {
-		before = append(before, s)
-		if s.ID != next.ID {
-			after = append(after, s)
-		}
-	}
-	names, err := d.names(ctx, next.Topic)
-	if err != nil {
-		return err
-	}
-	was, will := planFor(before, names), planFor(after, names)
-	return eachTopic(ctx, will.topics[next.ID], func(ctx context.Context, topic string) error {
-		key := groupKey{topic, next.Group}
-		return will.settings[key].ensure(ctx, d.backend, topic, next.Group, next.InitialDelay > 0, was.settings[key], func(string) bool { return true })
-	})
-}
+// A stage says how a subscription relates to the stored ones.
+type stage int
 
-// eachTopic does something for each topic, many at a time: one after the other a pattern with thousands would take longer than a
-// request may.
-func eachTopic(ctx context.Context, topics []string, do func(ctx context.Context, topic string) error) error {
-	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(128)
-	for _, topic := range topics {
-		g.Go(func() error { return do(ctx, topic) })
+const (
+	adding  stage = iota // it is about to be stored
+	added                // it has been stored
+	removed              // it has been deleted, or could not be stored
+)
+
+// configure updates the groups of a subscription that is being added or removed.
+func (d *Dispatcher) configure(ctx context.Context, sub *Subscription, at stage) error {
+	now, err := apply(ctx, d.backend, &engine.Tick{}) // this node's applied index may lag
+	if err != nil {
+		return err
 	}
-	return g.Wait()
+	stored, err := list(ctx, d.backend)
+	if err != nil {
+		return err
+	}
+	names, err := d.names(ctx, sub.Topic)
+	if err != nil {
+		return err
+	}
+	with := planFor(append(slices.DeleteFunc(slices.Clone(stored), func(s *Subscription) bool { return s.ID == sub.ID }), sub), names)
+	before, after := with, planFor(stored, names)
+	if at == adding {
+		before, after = after, before
+	}
+	var changes []groupChange
+	for _, topic := range with.topics[sub.ID] {
+		key := groupKey{topic, sub.Group}
+		changes = append(changes, groupChange{groupKey: key, before: before.settings[key], after: after.settings[key], revision: now.Index,
+			restartDelay: at != removed && sub.InitialDelay > 0})
+	}
+	return applyAll(ctx, d.backend, changes)
 }
 
 // names lists the topics that a pattern stands for now; one that is a name stands for itself.
@@ -232,32 +237,10 @@ func (d *Dispatcher) Delete(ctx context.Context, id string) error {
 	if _, err := apply(ctx, d.backend, &engine.Document{Table: Table, Key: id, Delete: true}); err != nil {
 		return err
 	}
-	if err := d.withdraw(ctx, gone); err != nil {
+	if err := d.configure(ctx, gone, removed); err != nil {
 		return errs.New(errs.OutcomeUnknown, "the subscription was deleted, but its settings may remain on its groups").With(err)
 	}
 	return nil
-}
-
-// withdraw takes back what a subscription that is deleted, or was never stored, has set of its groups.
-func (d *Dispatcher) withdraw(ctx context.Context, gone *Subscription) error {
-	subs, err := list(ctx, d.backend)
-	if err != nil {
-		return err
-	}
-	names, err := d.names(ctx, gone.Topic)
-	if err != nil {
-		return err
-	}
-	others := slices.DeleteFunc(slices.Clone(subs), func(s *Subscription) bool { return s.ID == gone.ID })
-	was, will := planFor(append(others, gone), names), planFor(subs, names)
-	return eachTopic(ctx, was.topics[gone.ID], func(ctx context.Context, topic string) error {
-		key := groupKey{topic, gone.Group}
-		left := will.settings[key]
-		if left == nil {
-			left = new(groupSettings)
-		}
-		return left.withdraw(ctx, d.backend, topic, gone.Group, was.settings[key])
-	})
 }
 
 // Rotate gives a subscription a new signing secret. Pushes are signed with the old ones as well until overlap has

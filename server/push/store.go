@@ -3,8 +3,6 @@ package push
 import (
 	"context"
 	"encoding/json"
-	"slices"
-	"time"
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
@@ -115,106 +113,5 @@ func topics(ctx context.Context, b querier, prefix string) ([]string, error) {
 		if !a.More || len(a.Topics) == 0 {
 			return out, nil
 		}
-	}
-}
-
-// ensure makes a group fit what its subscriptions ask for. Settings that are none of theirs stay as they are.
-// changed says that a subscription was created or changed: its initial delay begins anew, unless that would hold back others.
-// before is what they asked for until then, so that what they no longer ask for goes. obsolete reports whether the exclusion
-// of a deployment that g does not claim is removed.
-func (g *groupSettings) ensure(ctx context.Context, b proposer, topic, group string, changed bool, before *groupSettings, obsolete func(deployment string) bool) error {
-	have, exists, err := settingsOf(ctx, b, topic, group)
-	if err != nil {
-		return err
-	}
-	want := have
-	g.replace(&want, before)
-	want.InitialDelay = time.Duration(g.initialDelay) * time.Second
-	if before != nil && before.initialDelay != g.initialDelay {
-		want.NotBefore = 0 // it came of the delay of before
-	}
-	if changed && !g.shared() || !exists {
-		want.StartDelay = want.InitialDelay
-	}
-	if g.rest {
-		excluded := append(slices.DeleteFunc(slices.Clone(have.ExcludeDeployments), obsolete), g.claimed...)
-		slices.Sort(excluded)
-		want.ExcludeDeployments = slices.Compact(excluded)
-	}
-	only := want.Changes(&have)
-	switch {
-	case !exists || want.StartDelay > 0 || want.NotBefore != have.NotBefore:
-		only = 0 // all of them: until when a group is held back is set with nothing less
-	case only == 0:
-		return nil
-	}
-	_, err = apply(ctx, b, &engine.GroupSet{Topic: topic, Group: group, Create: true, Start: engine.Start{Kind: engine.StartBeginning}, Settings: &want, Only: only})
-	return err
-}
-
-// withdraw takes back from a group what before asked for and g, what is left of its subscriptions, does not. What was
-// set by other means since then stays.
-func (g *groupSettings) withdraw(ctx context.Context, b proposer, topic, group string, before *groupSettings) error {
-	have, exists, err := settingsOf(ctx, b, topic, group)
-	if err != nil || !exists {
-		return err
-	}
-	want := have
-	g.replace(&want, before)
-	ends := before.initialDelay != g.initialDelay && have.InitialDelay == time.Duration(before.initialDelay)*time.Second
-	if ends {
-		// What is held back since the subscription began is so because of its delay.
-		want.InitialDelay, want.NotBefore = time.Duration(g.initialDelay)*time.Second, 0
-	}
-	if before.rest {
-		want.ExcludeDeployments = slices.DeleteFunc(slices.Clone(have.ExcludeDeployments), func(d string) bool {
-			return slices.Contains(before.claimed, d) && !slices.Contains(g.excluded(), d)
-		})
-	}
-	only := want.Changes(&have)
-	switch {
-	case only == 0:
-		return nil
-	case ends:
-		only = 0
-	}
-	_, err = apply(ctx, b, &engine.GroupSet{Topic: topic, Group: group, Settings: &want, Only: only})
-	return err
-}
-
-// settingsOf returns the settings of a group, if there is one.
-func settingsOf(ctx context.Context, b querier, topic, group string) (s engine.GroupSettings, exists bool, err error) {
-	a, err := b.Query(ctx, engine.Query{Kind: engine.QueryGroup, Topic: topic, Group: group, Max: 1})
-	switch code := errs.CodeOf(err); {
-	case code == errs.TopicNotFound || code == errs.GroupNotFound || code == errs.OK && len(a.Groups) == 0:
-		return s, false, nil
-	case err != nil:
-		return s, false, err
-	}
-	return a.Groups[0].Settings, true, nil
-}
-
-// replace sets the bounds that g asks for, and takes back those that before asked for and that are still in force.
-func (g *groupSettings) replace(s *engine.GroupSettings, before *groupSettings) {
-	if g.maxDeliveries > 0 || before != nil && int64(s.MaxDeliveries) == before.maxDeliveries {
-		s.MaxDeliveries = uint32(g.maxDeliveries)
-	}
-	if g.maxConcurrency > 0 || before != nil && int64(s.MaxConcurrency) == before.maxConcurrency {
-		s.MaxConcurrency = int(g.maxConcurrency)
-	}
-	if g.ordered || before != nil && s.Ordered == before.ordered {
-		s.Ordered = g.ordered
-	}
-	if g.fair || before != nil && s.Fair == before.fair {
-		s.Fair = g.fair
-	}
-	if g.keyConcurrency > 0 || before != nil && int64(s.KeyConcurrency) == before.keyConcurrency {
-		s.KeyConcurrency = int(g.keyConcurrency)
-	}
-	if g.park || before != nil && s.Park == before.park {
-		s.Park = g.park
-	}
-	if g.parkedRetention > 0 || before != nil && s.ParkedRetention == time.Duration(before.parkedRetention)*time.Second {
-		s.ParkedRetention = time.Duration(g.parkedRetention) * time.Second
 	}
 }

@@ -27,6 +27,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
 )
@@ -735,7 +736,7 @@ func TestBoundOfOneDeployment(t *testing.T) {
 // The groups of a pattern's topics are changed beside each other, since a request has to do for thousands.
 func TestTopicsBesideEachOther(t *testing.T) {
 	meet := make(chan struct{})
-	err := eachTopic(t.Context(), []string{"a", "b"}, func(context.Context, string) error {
+	err := concurrently(t.Context(), []string{"a", "b"}, func(context.Context, string) error {
 		select {
 		case meet <- struct{}{}:
 		case <-meet:
@@ -748,3 +749,5 @@ func TestTopicsBesideEachOther(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func (backlog) Status() raft.Status { return raft.Status{Level: feature.Max} }

@@ -1,0 +1,120 @@
+package push
+
+import (
+	"context"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
+)
+
+// A groupChange takes one group from what its subscriptions asked for to what they ask for now. The engine keeps that as an override,
+// apart from the group's own settings. merged.go has the fallback for clusters below feature level 4.
+type groupChange struct {
+	groupKey
+	// before and after are nil for a group without subscriptions.
+	before, after *groupSettings
+	// revision is a log index that was applied before the subscriptions were read. The engine ignores a change that is older than the
+	// group's last, so writers need no coordination.
+	revision uint64
+	// restartDelay begins the initial delay anew, unless that would hold back other subscriptions.
+	restartDelay bool
+}
+
+func hasOverrides(b Backend) bool { return b.Status().Level >= feature.Level4 }
+
+func (c groupChange) apply(ctx context.Context, b Backend) error {
+	if !hasOverrides(b) {
+		return c.merge(ctx, b)
+	}
+	override := &engine.GroupOverride{Topic: c.topic, Group: c.group, Revision: c.revision, Settings: c.after.override(), Merged: c.before.override()}
+	if c.after != nil && c.restartDelay && !c.after.shared() {
+		override.Settings.StartDelay = override.Settings.InitialDelay
+	}
+	if _, err := apply(ctx, b, override); !missing(err) {
+		return err
+	}
+	return nil
+}
+
+func missing(err error) bool {
+	code := errs.CodeOf(err)
+	return code == errs.TopicNotFound || code == errs.GroupNotFound
+}
+
+// override returns the settings in the engine's form, nil for nil.
+func (g *groupSettings) override() *engine.GroupSettings {
+	if g == nil {
+		return nil
+	}
+	return &engine.GroupSettings{
+		MaxDeliveries: uint32(g.maxDeliveries), Park: g.park, ParkedRetention: time.Duration(g.parkedRetention) * time.Second,
+		InitialDelay: time.Duration(g.initialDelay) * time.Second, MaxConcurrency: int(min(g.maxConcurrency, concurrencyMax)),
+		Ordered: g.ordered, Fair: g.fair, KeyConcurrency: int(g.keyConcurrency), ExcludeDeployments: g.excluded(),
+	}
+}
+
+// ensure is apply for a lane: it writes no log entry if the group has the override already.
+func (c groupChange) ensure(ctx context.Context, b Backend) error {
+	g, err := groupOf(ctx, b, c.groupKey)
+	if err != nil || g != nil && g.Layers != nil && c.after.override().Changes(&g.Layers.Override) == 0 {
+		return err
+	}
+	return c.apply(ctx, b)
+}
+
+// groupOf returns a group, nil if there is none.
+func groupOf(ctx context.Context, b querier, key groupKey) (*engine.GroupInfo, error) {
+	a, err := b.Query(ctx, engine.Query{Kind: engine.QueryGroup, Topic: key.topic, Group: key.group, Max: 1})
+	if len(a.Groups) > 0 {
+		return &a.Groups[0], nil
+	}
+	if missing(err) {
+		err = nil
+	}
+	return nil, err
+}
+
+// settingsOf returns the effective settings of a group, if there is one.
+func settingsOf(ctx context.Context, b querier, topic, group string) (s engine.GroupSettings, exists bool, err error) {
+	g, err := groupOf(ctx, b, groupKey{topic, group})
+	if g == nil {
+		return s, false, err
+	}
+	return g.Settings, true, nil
+}
+
+// removeOrphans removes the overrides of groups that have no subscription in a plan of all of them. An interrupted change leaves those.
+func removeOrphans(ctx context.Context, b Backend, p *plan) error {
+	var orphans []groupChange
+	for q, more := (engine.Query{Kind: engine.QueryOverriddenGroups, Max: pageMax}), hasOverrides(b); more; {
+		a, err := b.Query(ctx, q)
+		if err != nil {
+			return err
+		}
+		for i := range a.Groups {
+			if key := (groupKey{a.Groups[i].Topic, a.Groups[i].Name}); p.settings[key] == nil {
+				orphans = append(orphans, groupChange{groupKey: key, revision: p.revision})
+			}
+		}
+		q.From, more = a.Next, a.More
+	}
+	return applyAll(ctx, b, orphans)
+}
+
+func applyAll(ctx context.Context, b Backend, changes []groupChange) error {
+	return concurrently(ctx, changes, func(ctx context.Context, c groupChange) error { return c.apply(ctx, b) })
+}
+
+// concurrently handles many items at a time, since a pattern may match thousands of topics.
+func concurrently[T any](ctx context.Context, items []T, do func(context.Context, T) error) error {
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(128)
+	for _, item := range items {
+		g.Go(func() error { return do(ctx, item) })
+	}
+	return g.Wait()
+}

@@ -1,0 +1,93 @@
+package push
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"tercet.dev/tercet/engine"
+)
+
+// Below feature level 4 a group has one set of settings, and what its subscriptions ask for is merged into it. A setting counts as theirs
+// while it has the value that they asked for, so removing a subscription cannot restore the group's own value.
+
+func (c groupChange) merge(ctx context.Context, b proposer) error {
+	g, err := groupOf(ctx, b, c.groupKey)
+	if err != nil {
+		return err
+	}
+	return c.mergeInto(ctx, b, g)
+}
+
+// mergeInto merges the change into a group as it was read, nil if there was none.
+func (c groupChange) mergeInto(ctx context.Context, b proposer, g *engine.GroupInfo) error {
+	var have engine.GroupSettings
+	if g != nil {
+		have = g.Settings
+	} else if c.after == nil {
+		return nil
+	}
+	want, none := have, new(engine.GroupSettings)
+	before, after := cmp.Or(c.before.override(), none), cmp.Or(c.after.override(), none)
+	mergeSetting(&want.MaxDeliveries, before.MaxDeliveries, after.MaxDeliveries)
+	mergeSetting(&want.Park, before.Park, after.Park)
+	mergeSetting(&want.ParkedRetention, before.ParkedRetention, after.ParkedRetention)
+	mergeSetting(&want.InitialDelay, before.InitialDelay, after.InitialDelay)
+	mergeSetting(&want.MaxConcurrency, before.MaxConcurrency, after.MaxConcurrency)
+	mergeSetting(&want.Ordered, before.Ordered, after.Ordered)
+	mergeSetting(&want.Fair, before.Fair, after.Fair)
+	mergeSetting(&want.KeyConcurrency, before.KeyConcurrency, after.KeyConcurrency)
+	if want.InitialDelay != have.InitialDelay {
+		want.NotBefore = 0
+	}
+	if g == nil || c.restartDelay && c.after != nil && !c.after.shared() {
+		want.StartDelay = want.InitialDelay
+	}
+	if c.after != nil && c.after.rest {
+		want.ExcludeDeployments = after.ExcludeDeployments
+	} else {
+		want.ExcludeDeployments = slices.DeleteFunc(slices.Clone(have.ExcludeDeployments), func(d string) bool { return slices.Contains(before.ExcludeDeployments, d) })
+	}
+	only := want.Changes(&have)
+	switch {
+	case g == nil || want.StartDelay > 0 || want.NotBefore != have.NotBefore:
+		only = 0 // all: no mask selects NotBefore
+	case only == 0:
+		return nil
+	}
+	_, err := apply(ctx, b, &engine.GroupSet{Topic: c.topic, Group: c.group, Create: c.after != nil, Settings: &want, Only: only})
+	return err
+}
+
+func mergeSetting[T comparable](setting *T, before, after T) {
+	var unset T
+	if after != unset || *setting == before {
+		*setting = after
+	}
+}
+
+// ensureMerged is merge for a lane, whose plan may be older than the group's exclusions. If they differ, it goes by the stored
+// subscriptions instead, and repeats that until those have not changed during its write.
+func (c groupChange) ensureMerged(ctx context.Context, b proposer) error {
+	g, err := groupOf(ctx, b, c.groupKey)
+	if err != nil {
+		return err
+	}
+	if g == nil || !c.after.rest || slices.Equal(g.Settings.ExcludeDeployments, c.after.excluded()) {
+		return c.mergeInto(ctx, b, g)
+	}
+	for written := false; ; written = true {
+		subs, err := list(ctx, b)
+		if err != nil {
+			return err
+		}
+		stored := planFor(subs, []string{c.topic}).settings[c.groupKey]
+		if written && (stored == nil) == (c.after == nil) && (stored == nil || stored.equal(c.after)) {
+			return nil
+		}
+		c.before, c.after = c.after, stored
+		if err := c.merge(ctx, b); err != nil {
+			return err
+		}
+	}
+}
