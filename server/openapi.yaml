@@ -572,7 +572,8 @@ components:
         next: {type: string}
     Group:
       type: object
-      required: [topic, name, nextOffset, depth, ready, inflight, returned, parked, delivered, redelivered, acknowledged, settings]
+      description: "settings are the effective ones. A group with push subscriptions also has ownSettings, which PATCH changes, and subscriptionSettings, whose nonzero values take precedence."
+      required: [topic, name, nextOffset, depth, ready, inflight, returned, parked, delivered, redelivered, acknowledged, lost, settings]
       properties:
         topic: {type: string}
         name: {type: string}
@@ -585,8 +586,16 @@ components:
         delivered: {type: integer, format: int64}
         redelivered: {type: integer, format: int64}
         acknowledged: {type: integer, format: int64}
+        lost: {type: integer, format: int64, description: "Messages that left the group unacknowledged, counted from feature level 4 on."}
+        lostByReason:
+          type: object
+          description: "The nonzero counts of expired, max_deliveries, dead_letter_expired, removed, purged, skipped and dropped."
+          additionalProperties: {type: integer, format: int64}
+        lastLostAt: {type: string, format: date-time, description: "About when the last message was lost, purges, seeks and drops aside. Absent if the leader has seen no loss since it started."}
         oldestAt: {type: string, format: date-time}
         settings: {$ref: "#/components/schemas/GroupSettings"}
+        ownSettings: {$ref: "#/components/schemas/GroupSettings"}
+        subscriptionSettings: {$ref: "#/components/schemas/GroupSettings"}
         rates: {$ref: "#/components/schemas/GroupRates"}
     GroupRates:
       type: object

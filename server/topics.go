@@ -131,9 +131,23 @@ func topicOf(t *engine.TopicInfo) wire.Topic {
 }
 
 func groupOf(g *engine.GroupInfo) wire.Group {
-	return wire.Group{
+	out := wire.Group{
 		Topic: g.Topic, Name: g.Name, NextOffset: g.Offset, Depth: g.Ready + uint64(g.Unsettled), Ready: g.Ready, Inflight: g.Inflight,
 		Returned: g.Unsettled - g.Inflight, Parked: g.Parked, Delivered: g.Delivered, Redelivered: g.Redelivered, Acknowledged: g.Acknowledged,
 		OldestAt: timeText(g.OldestAt), Settings: groupSettingsOf(&g.Settings),
+		Lost: g.Lost.Total(), LastLostAt: timeText(g.LostAt),
 	}
+	for why, n := range g.Lost.All() {
+		if n == 0 {
+			continue
+		}
+		if out.LostByReason == nil {
+			out.LostByReason = make(map[string]uint64)
+		}
+		out.LostByReason[why.String()] = n
+	}
+	if l := g.Layers; l != nil {
+		out.OwnSettings, out.SubscriptionSettings = new(groupSettingsOf(&l.Own)), new(groupSettingsOf(&l.Override))
+	}
+	return out
 }

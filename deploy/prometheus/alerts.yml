@@ -110,6 +110,13 @@ groups:
           summary: "Group {{ $labels.group }} of topic {{ $labels.topic }} has new dead letters."
           runbook_url: docs/monitoring.md#tercetdeadletters
 
+      - alert: TercetMessagesLost
+        expr: max by (cluster, topic, group, reason) (increase(tercet_group_lost_total{reason!~"purged|skipped|dropped"}[15m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Group {{ $labels.group }} of topic {{ $labels.topic }} has lost messages: {{ $labels.reason }}."
+          runbook_url: docs/monitoring.md#tercetmessageslost
+
       - alert: TercetPushFailing
         expr: sum by (cluster) (tercet_push_subscriptions{state=~"failing|blocked"}) > 0
         for: 5m

@@ -201,6 +201,21 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'tercet_group_lost_total{topic="t",group="g",reason="max_deliveries"}', values: 4x50 204x40}
+      - {series: 'tercet_group_lost_total{topic="t",group="g",reason="purged"}', values: 0x50 900x40}
+    alert_rule_test:
+      - {alertname: TercetMessagesLost, eval_time: 10m}
+      - alertname: TercetMessagesLost
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, topic: t, group: g, reason: max_deliveries}
+            exp_annotations:
+              summary: "Group g of topic t has lost messages: max_deliveries."
+              runbook_url: docs/monitoring.md#tercetmessageslost
+      - {alertname: TercetMessagesLost, eval_time: 80m}
+
+  - interval: 1m
+    input_series:
       - {series: 'tercet_push_subscriptions{cluster="c",state="failing"}', values: 0x10 1x60}
       - {series: 'tercet_push_subscriptions{cluster="c",state="active"}', values: 2x70}
     alert_rule_test:

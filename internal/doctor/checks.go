@@ -59,6 +59,7 @@ var checks = []struct {
 	{"versions", checkVersions},
 	{"authentication", checkAuthentication},
 	{"groups", checkGroups},
+	{"losses", checkLosses},
 	{"endpoints", checkEndpoints},
 	{"regions", checkRegions},
 }

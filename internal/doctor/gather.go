@@ -31,6 +31,8 @@ type Facts struct {
 	OtherClusters []OtherCluster
 	// OldGroups are the active groups whose oldest unacknowledged message has reached the age given to Gather, with their rates.
 	OldGroups []wire.Group
+	// LossyGroups are the groups that have ever lost a message.
+	LossyGroups []wire.Group
 	// Subscriptions are all push subscriptions.
 	Subscriptions []wire.Subscription
 	// Regions are the neighbours.
@@ -70,7 +72,7 @@ func Gather(ctx context.Context, c *client.Client, stuckAfter time.Duration) (*F
 		f.SubscriptionsErr = f.GroupsErr
 		return f, nil
 	}
-	f.OldGroups, f.GroupsErr = oldGroups(ctx, c, f.Time.Add(-stuckAfter))
+	f.GroupsErr = f.gatherGroups(ctx, c, f.Time.Add(-stuckAfter))
 	f.Subscriptions, f.SubscriptionsErr = c.Subscriptions(ctx)
 	return f, ctx.Err()
 }
@@ -102,30 +104,35 @@ func scrapeMember(ctx context.Context, c *client.Client, member wire.ClusterNode
 	return Node{ClusterNode: member, Err: first}
 }
 
-// oldGroups returns the active groups that have an unacknowledged message from before the cutoff.
-func oldGroups(ctx context.Context, c *client.Client, cutoff time.Time) ([]wire.Group, error) {
+// gatherGroups finds the groups that have lost messages, and the active ones with an unacknowledged message from before the cutoff.
+func (f *Facts) gatherGroups(ctx context.Context, c *client.Client, cutoff time.Time) error {
 	old := func(stamp string) bool {
 		at, err := time.Parse(time.RFC3339, stamp)
 		return err == nil && at.Before(cutoff)
 	}
 	var mu sync.Mutex
-	var found []wire.Group
-	examine := func(ctx context.Context, topic string) error {
+	note := func(list *[]wire.Group, g wire.Group) {
+		mu.Lock()
+		defer mu.Unlock()
+		*list = append(*list, g)
+	}
+	examine := func(ctx context.Context, topic string, paused bool) error {
 		for after := ""; ; {
 			page, err := c.Groups(ctx, topic, after, 0)
 			if err != nil {
 				return err
 			}
 			for _, g := range page.Groups {
-				if g.Depth == 0 || g.Settings.Paused || !old(g.OldestAt) {
+				if g.Lost > 0 {
+					note(&f.LossyGroups, g)
+				}
+				if g.Depth == 0 || paused || g.Settings.Paused || !old(g.OldestAt) {
 					continue
 				}
 				if g, err = c.GroupRates(ctx, topic, g.Name); err != nil {
 					return err
 				}
-				mu.Lock()
-				found = append(found, g)
-				mu.Unlock()
+				note(&f.OldGroups, g)
 			}
 			if after = page.Next; after == "" {
 				return nil
@@ -137,9 +144,9 @@ func oldGroups(ctx context.Context, c *client.Client, cutoff time.Time) ([]wire.
 	for after := ""; ; {
 		page, err := c.Topics(ctx, after, 0)
 		for _, t := range page.Topics {
-			if t.Groups > 0 && !t.Settings.Paused && old(t.OldestAt) {
+			if t.Groups > 0 {
 				workers.Go(func() error {
-					err := examine(ctx, t.Name)
+					err := examine(ctx, t.Name, t.Settings.Paused)
 					if e, ok := errors.AsType[*client.Error](err); ok && e.Status == errs.NotFound.Info().Status {
 						return nil // deleted meanwhile
 					}
@@ -148,8 +155,7 @@ func oldGroups(ctx context.Context, c *client.Client, cutoff time.Time) ([]wire.
 			}
 		}
 		if after = page.Next; after == "" || err != nil {
-			err = cmp.Or(workers.Wait(), err)
-			return found, err
+			return cmp.Or(workers.Wait(), err)
 		}
 	}
 }

@@ -38,7 +38,7 @@ paths:
         - &sort
           name: sort
           in: query
-          schema: {type: string, default: name, enum: [name, ackRate, backlog, dead, delayed, drain, inflight, oldest, publishRate, ready, retrying, state, storedBytes]}
+          schema: {type: string, default: name, enum: [name, ackRate, backlog, dead, delayed, drain, inflight, lost, oldest, publishRate, ready, retrying, state, storedBytes]}
         - &order {name: order, in: query, schema: {type: string, default: asc, enum: [asc, desc]}}
         - &offset {name: offset, in: query, schema: {type: integer, minimum: 0, default: 0}}
         - &limit {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 50}}

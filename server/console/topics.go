@@ -77,6 +77,7 @@ var sortKeys = map[string]func(*figures) float64{
 	"delayed":     func(f *figures) float64 { return float64(f.Delayed) },
 	"inflight":    func(f *figures) float64 { return float64(f.Inflight) },
 	"retrying":    func(f *figures) float64 { return float64(f.Retrying) },
+	"lost":        func(f *figures) float64 { return float64(f.Lost) },
 	"dead":        func(f *figures) float64 { return float64(f.Dead) },
 	"storedBytes": func(f *figures) float64 { return float64(f.StoredBytes) },
 	"publishRate": func(f *figures) float64 { return f.PublishRate },
@@ -233,7 +234,7 @@ func (c *Console) serveOverview(call *server.Call) (any, error) {
 			idle = append(idle, entry{topic: t})
 		}
 		for i := range t.groups {
-			if g := &t.groups[i]; g.Dead > 0 || severity[g.State] >= severity[statePaused] && g.backlog() > 0 {
+			if g := &t.groups[i]; g.Dead > 0 || g.losing || severity[g.State] >= severity[statePaused] && g.backlog() > 0 {
 				attention = append(attention, entry{t, g})
 			}
 		}

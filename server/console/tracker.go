@@ -15,6 +15,8 @@ const (
 	stalledAfter = time.Minute
 	// keepingUp is the backlog, in time at the current ack rate, up to which a group counts as keeping up.
 	keepingUp = 3 * time.Second
+	// losingFor is how long a group needs attention after it has lost a message.
+	losingFor = 24 * time.Hour
 	// scanShare limits the scans that requests trigger to one part in scanShare of the time.
 	scanShare = 200
 )
@@ -39,8 +41,10 @@ type figures struct {
 	Delayed  uint64 `json:"delayed"`
 	Inflight uint64 `json:"inflight"`
 	// Retrying counts messages that were delivered, are not acknowledged and are not in flight.
-	Retrying    uint64  `json:"retrying"`
-	Dead        uint64  `json:"dead"`
+	Retrying uint64 `json:"retrying"`
+	Dead     uint64 `json:"dead"`
+	// Lost counts the messages that left a group unacknowledged.
+	Lost        uint64  `json:"lost"`
 	PublishRate float64 `json:"publishRate"`
 	AckRate     float64 `json:"ackRate"`
 	// OldestSeconds is the age of the oldest unacknowledged message.
@@ -62,6 +66,7 @@ func (f *figures) addGroups(o *figures) {
 	f.Inflight += o.Inflight
 	f.Retrying += o.Retrying
 	f.Dead += o.Dead
+	f.Lost += o.Lost
 	f.AckRate += o.AckRate
 	if o.oldestAt != 0 && (f.oldestAt == 0 || o.oldestAt < f.oldestAt) {
 		f.oldestAt, f.OldestSeconds = o.oldestAt, o.OldestSeconds
@@ -100,6 +105,8 @@ type groupFigures struct {
 	incarnation uint64
 	paused      bool
 	acked       uint64
+	// losing is set for a while after a loss that no command asked for.
+	losing bool
 }
 
 // snapshot holds the figures of all topics, in no particular order. It is immutable.
@@ -244,9 +251,10 @@ func (t *tracker) figuresOf(s *engine.TopicStats, at time.Time, wall int64) topi
 	for i := range s.Groups {
 		info, g := &s.Groups[i], &topic.groups[i]
 		*g = groupFigures{name: info.Name, incarnation: info.Incarnation, paused: info.Settings.Paused, acked: info.Acknowledged, figures: figures{
-			Ready: info.Ready, Inflight: uint64(info.Inflight), Retrying: uint64(info.Unsettled - info.Inflight), Dead: uint64(info.Parked),
+			Ready: info.Ready, Inflight: uint64(info.Inflight), Retrying: uint64(info.Unsettled - info.Inflight), Dead: uint64(info.Parked), Lost: info.Lost.Total(),
 			Delayed: s.Delayed, PublishRate: topic.PublishRate, oldestAt: info.OldestAt, OldestSeconds: ageSeconds(info.OldestAt, wall),
 		}}
+		g.losing = info.LostAt > 0 && wall-info.LostAt < losingFor.Milliseconds()
 		trend := t.trends[trendKey{s.Incarnation, info.Incarnation}]
 		var growth float64
 		g.AckRate, growth = trend.rates(groupMark(info, at))

@@ -8,6 +8,7 @@ interface Figures {
   inflight: number;
   retrying: number;
   dead: number;
+  lost: number;
   publishRate: number;
   ackRate: number;
   oldestSeconds: number;
@@ -38,6 +39,14 @@ interface GroupDetail extends Row {
   oldestOffset: number;
   consumerCount: number;
   consumers?: { name: string; protocol: string; inflight: number; idleSeconds: number }[];
+}
+
+/** The parts of GET /v1/topics/{topic}/groups/{group} that the group's page shows. */
+interface StoredGroup {
+  settings: Settings;
+  ownSettings?: Settings;
+  subscriptionSettings?: Settings;
+  lostByReason?: Record<string, number>;
 }
 
 interface TopicDetail {

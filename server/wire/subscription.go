@@ -35,7 +35,7 @@ type Subscription struct {
 	KeyConcurrency *int64 `json:"keyConcurrency,omitempty"`
 	// MaxDeliveries bounds the deliveries of a message (default: no bound).
 	MaxDeliveries *int64 `json:"maxDeliveries,omitempty"`
-	// Park keeps what was delivered that often for people to look at, instead of letting it count as acknowledged.
+	// Park keeps what was delivered that often for people to look at, instead of losing it.
 	Park bool `json:"park,omitempty"`
 	// ParkedRetentionSeconds is how long it is kept at least (default: as long as any message).
 	ParkedRetentionSeconds *int64 `json:"parkedRetentionSeconds,omitempty"`

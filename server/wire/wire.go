@@ -298,9 +298,17 @@ type Group struct {
 	Delivered    uint64 `json:"delivered"`
 	Redelivered  uint64 `json:"redelivered"`
 	Acknowledged uint64 `json:"acknowledged"`
+	// Lost counts the messages that left the group without an acknowledgement, from feature level 4 on. LastLostAt is about when the
+	// last one did, purges, seeks and drops aside; it is empty if the leader has seen none since it started.
+	Lost         uint64            `json:"lost"`
+	LostByReason map[string]uint64 `json:"lostByReason,omitempty"`
+	LastLostAt   string            `json:"lastLostAt,omitempty"`
 	// OldestAt is when the oldest message the group has not settled was published.
-	OldestAt string        `json:"oldestAt,omitempty"`
-	Settings GroupSettings `json:"settings"`
+	OldestAt string `json:"oldestAt,omitempty"`
+	// Settings are the effective ones. A group with push subscriptions also has the two sets that they are derived from.
+	Settings             GroupSettings  `json:"settings"`
+	OwnSettings          *GroupSettings `json:"ownSettings,omitempty"`
+	SubscriptionSettings *GroupSettings `json:"subscriptionSettings,omitempty"`
 	// Rates are there when one group is asked for.
 	Rates *GroupRates `json:"rates,omitempty"`
 }
@@ -326,8 +334,8 @@ type GroupRates struct {
 // GroupSettings are what an operator says about a group.
 type GroupSettings struct {
 	Paused bool `json:"paused"`
-	// MaxDeliveries is after how many deliveries a message is given up, 0 for never: then it is parked, or counts as
-	// acknowledged without Park.
+	// MaxDeliveries is after how many deliveries a message is given up, 0 for never: then it is parked, or lost
+	// without Park.
 	MaxDeliveries uint32 `json:"maxDeliveries"`
 	Park          bool   `json:"park"`
 	// ParkedRetentionSeconds is how long a parked message is kept at least; 0 is its own retention.

@@ -198,6 +198,24 @@ test("an ordered group shows its blocked and busiest keys", async () => {
   await api("DELETE", "/v1/topics/payments");
 });
 
+test("a group shows its lost messages and what its subscription overrides", async (t) => {
+  const endpoint = createServer((_, response) => response.end()).listen(0, "127.0.0.1");
+  t.after(() => endpoint.close().closeAllConnections());
+  await api("PUT", "/v1/topics/mail/groups/smtp", { settings: { maxDeliveries: 1 } });
+  await send("mail", "x");
+  const [{ receiptHandle }] = await receive("mail", "smtp", 1);
+  await api("PATCH", `/api/v3/topic/mail/consumer/smtp/lease/${receiptHandle}`, { visibilityTimeoutSeconds: 0, release: true });
+  const { id } = await api("POST", "/v1/subscriptions", { topic: "mail", consumerGroup: "smtp", url: `http://127.0.0.1:${endpoint.address().port}/`, maxDeliveries: 37 });
+
+  await open("topics/mail/groups/smtp");
+  await see("Failed the last delivery", region("Lost messages"));
+  await see("37", region("Overridden by subscriptions"));
+  assert.equal(await region("Settings").getByText("37").count(), 0);
+  await open("topics");
+  await api("DELETE", `/v1/subscriptions/${id}`);
+  await api("DELETE", "/v1/topics/mail");
+});
+
 test("a failing subscription says why", async (t) => {
   const endpoint = createServer((_, response) => response.writeHead(500).end(markup)).listen(0, "127.0.0.1");
   t.after(() => endpoint.close().closeAllConnections());

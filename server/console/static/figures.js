@@ -54,6 +54,7 @@ export const columns = {
   retrying: { title: "Retrying", sort: "retrying", class: "num wide", cell: (r) => figure(r.retrying) },
   dead: { title: "Dead", sort: "dead", class: "num", cell: (r) => (r.dead === 0 ? figure(0) : h("a", { class: "bad", href: deadLettersLink(r) }, count(r.dead))) },
   size: { title: "Size", sort: "storedBytes", class: "num wide", cell: (r) => figure(r.storedBytes ?? 0, bytes) },
+  lost: { title: "Lost", sort: "lost", class: "num wide", cell: (r) => (r.lost === 0 ? figure(0) : h("span", { class: "bad" }, count(r.lost))) },
   publishRate: { title: "Publish", sort: "publishRate", class: "num", cell: (r) => figure(r.publishRate, rate) },
   ackRate: { title: "Ack", sort: "ackRate", class: "num wide", cell: (r) => figure(r.ackRate, rate) },
   oldest: { title: "Oldest", sort: "oldest", class: "num wide", cell: (r) => (r.oldestSeconds ? duration(r.oldestSeconds) : muted("–")) },

@@ -32,7 +32,7 @@ export async function overviewPage(route) {
       card("Needs attention", attention.total > attention.rows.length && h("a", { href: "#/topics?sort=state" }, `All ${count(attention.total)}`),
         attention.total === 0
           ? empty("Nothing needs attention", "No group is stalled, falling behind or holding dead letters.")
-          : table([columns.topicAndGroup, columns.state, columns.backlog, columns.dead], attention.rows)),
+          : table([columns.topicAndGroup, columns.state, columns.backlog, columns.dead, columns.lost], attention.rows)),
       card("Busiest topics", h("a", { href: "#/topics?sort=publishRate" }, "All topics"),
         busiest.total === 0
           ? empty("No traffic", "Nothing was published in the last few seconds.")

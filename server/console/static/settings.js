@@ -95,3 +95,12 @@ export function settingsCard(row, settings, editable) {
   });
   return card("Settings", editable && button("Edit", edit, "small"), facts(entries.map(([name, value]) => [labelOf(name), display(name, value)])));
 }
+
+/**
+ * Shows what a group's push subscriptions ask for, which takes precedence over its own settings.
+ * @param {Settings} settings
+ */
+export function overridesCard(settings) {
+  const entries = Object.entries(settings).filter(([, value]) => Boolean(value) && textOf(value) !== "");
+  return entries.length > 0 && card("Overridden by subscriptions", null, facts(entries.map(([name, value]) => [labelOf(name), display(name, value)])));
+}

@@ -7,8 +7,8 @@ import { h } from "./dom.js";
 import { columns, countTiles, deadLettersLink, figure, stateBadge } from "./figures.js";
 import { bytes, count, duration, plural, shellWord } from "./format.js";
 import { keyCards } from "./keys.js";
-import { settingsCard } from "./settings.js";
-import { card, empty, footer, heading, linkButton, listing, muted, notice, pager, search, table, tiles } from "./ui.js";
+import { overridesCard, settingsCard } from "./settings.js";
+import { card, empty, facts, footer, heading, linkButton, listing, muted, notice, pager, search, table, tiles } from "./ui.js";
 
 export const noTopics = () => empty("No topics yet", "The first message creates its topic.", `tercet send orders '{"id": 1}' --server ${location.origin}`);
 
@@ -62,7 +62,7 @@ export async function topicPage(route) {
   ]);
   const c = columns;
   /** @type {Column<GroupDetail>[]} */
-  const shown = [c.group, c.state, c.ready, c.inflight, c.retrying, c.dead, c.ackRate,
+  const shown = [c.group, c.state, c.ready, c.inflight, c.retrying, c.dead, c.lost, c.ackRate,
     { title: "Consumers", class: "num wide", cell: (g) => figure(g.consumerCount) },
     c.drain,
     { title: "Will expire", class: "num", cell: expiring }];
@@ -98,6 +98,20 @@ function groupNotices(group, topic) {
   ];
 }
 
+/** @type {Record<string, string>} */
+const lossLabels = {
+  expired: "Expired",
+  max_deliveries: "Failed the last delivery",
+  dead_letter_expired: "Expired as dead letters",
+  removed: "Trimmed or deleted",
+  purged: "Purged",
+  skipped: "Skipped by a seek",
+  dropped: "Dropped as dead letters",
+};
+
+/** @param {Record<string, number>} byReason */
+const lostCard = (byReason) => card("Lost messages", null, facts(Object.entries(byReason).map(([reason, n]) => [lossLabels[reason] ?? reason, count(n)])));
+
 /** @param {GroupDetail} group */
 function consumersCard(group) {
   const consumers = group.consumers ?? [];
@@ -115,7 +129,7 @@ function consumersCard(group) {
 /** @param {Route} route */
 export async function groupPage(route) {
   const [topicPath = "", groupPath = ""] = route.args;
-  /** @type {[Awaited<ReturnType<typeof getGroup>>, {settings: Settings}, Series]} */
+  /** @type {[Awaited<ReturnType<typeof getGroup>>, StoredGroup, Series]} */
   const [{ detail: { topic, may }, group }, stored, series] = await Promise.all([
     getGroup(topicPath, groupPath), read(route, `v1/${pathOf({ topicPath, groupPath })}`, { rates: false }), loadSeries(route, topicPath, groupPath),
   ]);
@@ -134,7 +148,9 @@ export async function groupPage(route) {
     tiles([...countTiles(group), { label: "Will expire", value: expiring(group), help: "Ready messages that expire before the group reaches them" }]),
     charts(series, group),
     may.receive && await keyCards(route, group, stored.settings),
+    stored.lostByReason && lostCard(stored.lostByReason),
     consumersCard(group),
-    settingsCard(group, stored.settings, may.admin),
+    stored.subscriptionSettings && overridesCard(stored.subscriptionSettings),
+    settingsCard(group, stored.ownSettings ?? stored.settings, may.admin),
   ];
 }

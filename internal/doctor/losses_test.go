@@ -1,0 +1,58 @@
+package doctor
+
+import (
+	"fmt"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/client"
+	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server"
+	"tercet.dev/tercet/server/servertest"
+)
+
+// The topic has no old message, and the group has no backlog.
+func TestLosses(t *testing.T) {
+	node := servertest.Nodes(t, 1)[0]
+	handler, err := server.New(server.Options{Backend: node})
+	if err != nil {
+		t.Fatal(err)
+	}
+	web := httptest.NewServer(handler)
+	defer web.Close()
+	c, err := client.New(client.Options{Servers: []string{web.URL}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	for _, command := range []engine.Command{
+		&engine.GroupSet{Topic: "orders", Group: "g", Create: true, Settings: &engine.GroupSettings{MaxDeliveries: 1}},
+		&engine.Publish{Topic: "orders", Messages: []engine.NewMessage{{Retention: time.Hour}}},
+		&engine.Receive{Topic: "orders", Group: "g", Max: 1, Visibility: time.Second},
+		&engine.Advance{By: 2 * time.Second},
+	} {
+		if _, err := node.Propose(t.Context(), raft.Proposal{Command: command.AppendTo(nil)}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	f := &Facts{Time: time.Now()}
+	f.Cluster.Level = feature.Level4
+	if err := f.gatherGroups(t.Context(), c, f.Time.Add(-time.Hour)); err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []string{`warn: group "g" of topic "orders" has lost messages (1 max_deliveries)`, "none seen in the last day"} {
+		got := ""
+		ok := checkLosses(f, func(status Status, message, _ string) { got += fmt.Sprintf("%s: %s", status, message) })
+		if got == "" {
+			got = ok
+		}
+		if !strings.HasPrefix(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+		f.Time = f.Time.Add(lossWarning + time.Minute)
+	}
+}
