@@ -85,12 +85,25 @@ func Open(o Options) (*Engine, error) {
 		return nil, err
 	}
 	if err := e.openGeneration(gen); err != nil {
-		return nil, err
+		return nil, e.asCorruption(gen, err)
 	}
 	if err := e.checkDurable(); err != nil {
 		return nil, errors.Join(err, e.closeStore())
 	}
 	return e, nil
+}
+
+// asCorruption turns an error from opening a generation into a *CorruptError if its files are damaged or missing.
+func (e *Engine) asCorruption(gen uint64, err error) error {
+	if _, ok := errors.AsType[*CorruptError](err); ok {
+		return err
+	}
+	// Pebble does not mark the errors of its comparison of the manifest with the directory.
+	inconsistent := strings.Contains(err.Error(), "object size mismatch") || strings.Contains(err.Error(), "unknown to the objstorage provider")
+	if !inconsistent && !pebble.IsCorruptionError(err) && !isNotExist(err) {
+		return err
+	}
+	return &CorruptError{File: e.o.FS.PathJoin(e.o.Dir, generationName(gen)), Detail: err.Error(), Remedy: remedyReplace}
 }
 
 // writeDurable notes beside the store which checkpoint it has reached. Pebble takes damage in its manifest

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"os/signal"
 	"syscall"
@@ -14,9 +15,11 @@ import (
 	"github.com/spf13/pflag"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
+	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/daemon"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
+	"tercet.dev/tercet/wal"
 )
 
 // This file holds what the long-running commands (server, gateway, bridge) share.
@@ -36,10 +39,17 @@ func newLogger(format, levelName string) (hclog.Logger, error) {
 	}), nil
 }
 
-// fromDaemon gives a refusal to start its exit code.
+// fromDaemon gives its exit code to an error that keeps a process from starting, or stops it. A supervisor does not restart
+// after ExitPrecondition, so that is only for what an operator has to repair.
 func fromDaemon(err error) error {
-	if errors.As(err, new(daemon.SetupError)) || errors.As(err, new(*raft.StartError)) {
+	switch {
+	case errors.Is(err, syscall.EADDRNOTAVAIL), errors.As(err, new(*net.DNSError)): // at boot, the network may not be up yet
+		return cli.WithExit(cli.ExitUnavailable, err)
+	case errors.As(err, new(daemon.SetupError)), errors.As(err, new(*raft.StartError)),
+		errors.As(err, new(*engine.CorruptError)), errors.Is(err, wal.ErrCorrupt):
 		return cli.WithExit(cli.ExitPrecondition, err)
+	case cli.ExitCode(err) == cli.ExitOutcomeUnknown: // which is about a client's request
+		return cli.WithExit(cli.ExitFailure, err)
 	}
 	return err
 }

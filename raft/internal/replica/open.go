@@ -25,8 +25,8 @@ import (
 // *datadir.StartError.
 func Open(cfg Config) (*Replica, error) {
 	eng, err := engine.Open(cfg.Store)
-	if _, corrupt := errors.AsType[*engine.CorruptError](err); corrupt {
-		return nil, &datadir.StartError{Kind: datadir.ErrDamaged, Message: "the store is damaged", Remedy: datadir.ReplaceRemedy(datadir.NameOf(cfg.ID)), Cause: err}
+	if refusal := damagedStore(cfg.ID, err); refusal != nil {
+		return nil, refusal
 	}
 	if err != nil {
 		return nil, err
@@ -122,7 +122,7 @@ func (r *Replica) replay() error {
 		return damaged(datadir.NameOf(r.cfg.ID), err)
 	}
 	if err != nil {
-		return fmt.Errorf("replaying the log: %w", err)
+		return cmp.Or(damagedStore(r.cfg.ID, r.Engine.Err()), fmt.Errorf("replaying the log: %w", err))
 	}
 	if through > first {
 		r.log.Info("replayed the log", "from", first+1, "through", through)
@@ -150,6 +150,14 @@ func (r *Replica) recoveredClock() *clock.Clock {
 		}
 	}
 	return c
+}
+
+// damagedStore returns a refusal to start if err is a corruption of the store, and otherwise nil.
+func damagedStore(id engine.NodeID, err error) error {
+	if _, corrupt := errors.AsType[*engine.CorruptError](err); !corrupt {
+		return nil
+	}
+	return &datadir.StartError{Kind: datadir.ErrDamaged, Message: "the store is damaged", Remedy: datadir.ReplaceRemedy(datadir.NameOf(id)), Cause: err}
 }
 
 // damaged makes an error about log and store a refusal to start.

@@ -7,6 +7,12 @@
   {{- $addresses = append $addresses $address }}
   {{- $peers = append $peers (printf "%s-%d=%s" $name . $address) }}
 {{- end }}
+{{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- range dig "metadata" "managedFields" list $live }}
+  {{- if and (eq .operation "Apply") (hasKey $live.spec.updateStrategy "rollingUpdate") }}
+    {{- fail (printf `server-side apply cannot change the update strategy of chart 0.1.0. Run this once; it restarts no pod: kubectl patch statefulset %s --namespace %s -p '{"spec": {"updateStrategy": {"type": "OnDelete", "rollingUpdate": null}}}'` $name $.Release.Namespace) }}
+  {{- end }}
+{{- end }}
 {{- $scheme := ternary "HTTPS" "HTTP" .Values.tls }}
 apiVersion: apps/v1
 kind: StatefulSet

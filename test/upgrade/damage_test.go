@@ -1,0 +1,74 @@
+package upgrade
+
+import (
+	"cmp"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"tercet.dev/tercet/test/harness"
+)
+
+// TestDamagedStoreExitsWith4 damages the released data in ways that show while the store opens, during the replay, and at a read.
+// systemd restarts the node after any other exit code.
+func TestDamagedStoreExitsWith4(t *testing.T) {
+	t.Parallel()
+	truncate := func(file string) error { return os.Truncate(file, 100) }
+	// flip changes a byte in each KiB from one tenth of the file's size to another.
+	flip := func(from, to int) func(string) error {
+		return func(file string) error {
+			data, err := os.ReadFile(file)
+			for i := len(data)*from/10 + 9; i < len(data)*to/10; i += 1 << 10 {
+				data[i] ^= 0x55
+			}
+			return errors.Join(err, os.WriteFile(file, data, 0o600))
+		}
+	}
+	for name, k := range map[string]struct {
+		pattern string // the largest file that matches is damaged
+		damage  func(file string) error
+	}{
+		"missing table":    {"*.sst", os.Remove},
+		"truncated table":  {"*.sst", truncate},
+		"table index":      {"*.sst", flip(0, 10)},
+		"table rows":       {"*.sst", flip(0, 1)},
+		"missing manifest": {"MANIFEST-*", os.Remove},
+		"manifest":         {"MANIFEST-*", flip(0, 1)},
+		"payload":          {"pack-000001", flip(1, 9)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := harness.New(t, options(1, harness.Binary(t))).Nodes[0]
+			if err := extract(latest.file(dataFile), n.Data); err != nil {
+				t.Fatal(err)
+			}
+			size := func(file string) int64 {
+				info, err := os.Stat(file)
+				if err != nil {
+					t.Fatal(err)
+				}
+				return info.Size()
+			}
+			files, _ := filepath.Glob(filepath.Join(n.Data, "engine", "gen-*", k.pattern))
+			if err := k.damage(slices.MaxFunc(files, func(a, b string) int { return cmp.Compare(size(a), size(b)) })); err != nil {
+				t.Fatal(err)
+			}
+			n.Start()
+			client := n.NewClient()
+			defer client.Close()
+			harness.Until(t, 30*time.Second, "the node to exit", func() error {
+				if !n.Alive() {
+					return nil
+				}
+				_, a := client.Receive(t.Context(), harness.Receive{Topic: "checkpoint-orders", Group: "new", Max: 10})
+				return errors.New(a.String())
+			})
+			if code, _ := n.Process().WaitExit(time.Second); code != 4 || !strings.Contains(n.Process().Log(), "tercet cluster replace") {
+				t.Errorf("exit code %d, want 4 and the remedy:\n%s", code, n.Process().Log())
+			}
+		})
+	}
+}
