@@ -177,6 +177,9 @@ func normalizeScalar(node *yaml.Node, t reflect.Type) (want string) {
 	switch elem := target.Elem(); {
 	case t == reflect.TypeFor[time.Time]():
 		want = "a time, such as 2030-01-31T00:00:00Z"
+		if m := timeWithZone.FindStringSubmatch(node.Value); m != nil {
+			node.Tag, node.Style, node.Value = "", 0, m[1]+"T"+m[2]+cmp.Or(m[3], m[4]+":"+cmp.Or(m[5], "00"))
+		}
 	case t.Kind() == reflect.Bool:
 		value, ok := ParseBool(node.Value)
 		if want = "true or false"; !ok {
@@ -212,7 +215,9 @@ func normalizeScalar(node *yaml.Node, t reflect.Type) (want string) {
 }
 
 var (
-	thousands    = regexp.MustCompile(`^[1-9]\d{0,2}\.\d{3}$`)
+	thousands = regexp.MustCompile(`^[1-9]\d{0,2}\.\d{3}$`)
+	// timeWithZone also matches the forms of date(1) and SQL, with spaces or an offset such as +0100 or +01.
+	timeWithZone = regexp.MustCompile(`^(\d{4}-\d\d-\d\d)[T ](\d\d:\d\d:\d\d(?:\.\d+)?) ?(?:(Z)|([-+]\d\d):?(\d\d)?)$`)
 	leadingZeros = regexp.MustCompile(`^([-+]?)0[0_]*(\d)`)
 )
 

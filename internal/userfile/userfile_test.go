@@ -173,6 +173,11 @@ func TestYAMLKeepsWhatWasMeant(t *testing.T) {
 			t.Errorf("%s: %+v, %v, want %d", text, d, err, want)
 		}
 	}
+	for _, text := range []string{"2030-01-31 11:00:00Z", "2030-01-31T12:00:00+0100", "'2030-01-31 16:30:00 +05:30'", "2030-01-31 06:00:00.000-05"} {
+		if d, err := decode("until: " + text); err != nil || !d.Until.Equal(time.Date(2030, 1, 31, 11, 0, 0, 0, time.UTC)) {
+			t.Errorf("%s: %v, %v", text, d.Until, err)
+		}
+	}
 	d, err := decode("# a\u00a0“comment”\nname: \"a\u00a0b costs $5\"\nrate-limit: null\nparts: [{name: 010}, {name: it’s}]\n")
 	if err != nil || d.Name != "a\u00a0b costs $5" || d.Limit != nil || d.Parts[0].Name != "010" {
 		t.Errorf("%+v, %v", d, err)

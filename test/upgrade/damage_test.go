@@ -10,12 +10,14 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 )
 
 // TestDamagedStoreExitsWith4 damages the released data in ways that show while the store opens, during the replay, and at a read.
 // systemd restarts the node after any other exit code.
 func TestDamagedStoreExitsWith4(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	truncate := func(file string) error { return os.Truncate(file, 100) }
 	// flip changes a byte in each KiB from one tenth of the file's size to another.

@@ -17,6 +17,9 @@ func TestRollingUpgrade(t *testing.T) {
 	forEachRelease(t, testRollingUpgrade)
 }
 
+// pace halves the default load, because the releases run in parallel.
+const pace = 40 * time.Millisecond
+
 func testRollingUpgrade(t *testing.T, r release) {
 	released, current := harness.BinaryOfRelease(t, r.commit), harness.Binary(t)
 	var c *harness.Cluster
@@ -41,7 +44,7 @@ func testRollingUpgrade(t *testing.T, r release) {
 		}
 	}
 	datasets := []*dataset{populate(connect(t, c.Leader()), "released")}
-	load := workload.Start(t, c, workload.Options{Seed: harness.Seed(t), Timeout: time.Minute})
+	load := workload.Start(t, c, workload.Options{Seed: harness.Seed(t), Timeout: time.Minute, Pace: pace})
 	settle := func() {
 		t.Helper()
 		c.WaitInSync(c.Zones()...)
@@ -76,7 +79,7 @@ func testRollingUpgrade(t *testing.T, r release) {
 	for _, d := range datasets {
 		d.record(connect(t, followers[1]))
 	}
-	load = workload.Start(t, c, workload.Options{Topic: "second", Seed: harness.Seed(t), Timeout: time.Minute})
+	load = workload.Start(t, c, workload.Options{Topic: "second", Seed: harness.Seed(t), Timeout: time.Minute, Pace: pace})
 	lead(leader)
 	restart(followers[0], released)
 
