@@ -60,7 +60,9 @@ type conn struct {
 	reading bool
 	// getting is set once a GET was submitted, until a write that removes values has waited for it (beforeRemoval).
 	getting bool
-	keyUses []command.KeyUse
+	// speculation answers the reads of a handler that a script calls.
+	speculation *engine.Speculation
+	keyUses     []command.KeyUse
 	// writes counts the writes submitted, for reads that have to be repeated (askLater).
 	writes atomic.Uint64
 

@@ -689,6 +689,8 @@ type peer struct {
 	isV3  bool
 	newer bool // it is a server as new as Redis 8.8
 	old   bool // it is Redis 7.0
+	// script, unless it is empty, runs each stream command, which it gets as its arguments.
+	script string
 }
 
 func dialPeer(t testing.TB, addr string, v3 bool) *peer {
@@ -711,6 +713,9 @@ func (p *peer) all(t testing.TB, steps []step) []value {
 	p.nc.SetDeadline(time.Now().Add(2 * time.Minute))
 	var b []byte
 	for _, s := range steps {
+		if p.script != "" && s[0][0] == 'X' {
+			s = append(step{"EVAL", p.script, "0"}, s...)
+		}
 		b = append(b, encodeCommand(s...)...)
 	}
 	if _, err := p.nc.Write(b); err != nil {
@@ -721,6 +726,9 @@ func (p *peer) all(t testing.TB, steps []step) []value {
 		v, err := readValue(p.r)
 		if err != nil {
 			t.Fatalf("reply to %q: %v", steps[i], err)
+		}
+		if p.script != "" {
+			v.sortMaps()
 		}
 		out[i] = v
 	}

@@ -22,6 +22,9 @@ func (c *conn) readsStale() bool {
 
 // read asks the engine.
 func (c *conn) read(q *engine.Query) (engine.Answer, error) {
+	if c.speculation != nil {
+		return c.speculation.Query(q)
+	}
 	stale := c.readsStale()
 	if (!stale || c.answering) && !c.settle() {
 		return engine.Answer{}, net.ErrClosed

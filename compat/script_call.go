@@ -10,7 +10,6 @@ import (
 	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/pubsub"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
@@ -38,7 +37,6 @@ func init() {
 		}
 	}
 	for names, run := range map[string]scriptCommand{
-		"xadd xtrim xdel xlen xrange xrevrange xread": (*scriptRunner).streamCommand,
 		"ping echo":        (*scriptRunner).localCommand,
 		"publish spublish": (*scriptRunner).publish,
 		"select":           (*scriptRunner).selectDB,
@@ -165,27 +163,6 @@ func hideKeys(reply *kv.Value, u *acl.User) {
 	default:
 		reply.Items = slices.DeleteFunc(reply.Items, hidden)
 	}
-}
-
-// streamCommand uses the command's own handler for its arguments and its reply.
-func (r *scriptRunner) streamCommand(spec *command.Spec, args [][]byte) (kv.Value, error) {
-	c := &r.c
-	c.w.B = c.w.B[:0]
-	if op, ok := c.build(spec, args); ok {
-		defer func() { r.result, r.answer = engine.Result{}, engine.Answer{} }()
-		var err error
-		if op.command != nil {
-			r.result, err = r.spec.Apply(op.command)
-		} else {
-			r.answer, err = r.spec.Query(op.query)
-		}
-		if err != nil {
-			return r.refusal(err)
-		}
-		wordOutcome(&c.w, func(w *resp.Buffer, res *engine.Result, _ *engine.Answer) { op.word(w, res, &r.answer) }, &r.result, nil)
-	}
-	reply, _ := parseReply(c.w.B)
-	return reply, nil
 }
 
 func (r *scriptRunner) localCommand(spec *command.Spec, args [][]byte) (kv.Value, error) {

@@ -79,10 +79,8 @@ func TestScriptCommands(t *testing.T) {
 		{"NOSUCH", "-ERR Unknown command called from script"},
 		{"GET", "-ERR Wrong number of args calling command from script"},
 		{"MULTI", "-ERR This Valkey command is not allowed from script"},
-		{"XACK s g 1-1", "-ERR 'xack' is not allowed from scripts in Tercet…"},
 		{"FLUSHALL", "-ERR 'flushall' is not allowed from scripts in Tercet…"},
-		{"XADD s DELAY 5 * f v", "-ERR XADD with IDMP, DELAY, RETENTION or ACKED is not allowed from scripts in Tercet"},
-		{"COPY s copy", "-ERR COPY of a stream is not allowed from scripts in Tercet"},
+		{"COPY s copy", ":1"},
 	})
 
 	t.Log("an error keeps the earlier writes, and a limit discards them")
@@ -228,7 +226,7 @@ func TestScriptsInPipelinesAndTransactions(t *testing.T) {
 	exec("*6|+OK|:6|$3|1-1|-NOSCRIPT No matching script. Please use EVAL.|+PONG|$1|6",
 		"SET n 5", run, "XADD s 1-1 f v", "EVALSHA "+strings.Repeat("0", 40)+" 0", "PING", "GET n")
 	exec("*3|+OK|:1|+OK", "SELECT 1", run, "SELECT 0")
-	exec("-EXECABORT Transaction discarded because of: 'xack' cannot be in a transaction with a script", run, "XACK s g 1-1")
+	exec("-EXECABORT Transaction discarded because of: 'flushall' cannot be in a transaction with a script", run, "FLUSHALL")
 	exec("-EXECABORT Transaction discarded because of: the script or transaction exceeded its limit…", run, "EVAL "+tooManyEntries+" 0")
 	c.want("WATCH n", "+OK")
 	exec("*1|:7", run)

@@ -46,6 +46,7 @@ func queueServer(t *testing.T, node *raft.Node) func(method, path, body string) 
 			t.Fatal(err)
 		}
 		req.Header.Set("Content-Type", "application/json")
+		req.Header.Set("Accept", "application/x-ndjson")
 		resp, err := httpClient.Do(req)
 		if err != nil {
 			t.Fatal(err)

@@ -36,6 +36,8 @@ type chunk struct {
 	residency
 	dirty  bool // differs from its stored row
 	stored bool // has a stored row
+	// borrowed is set while the chunk of a fork shares its slots and notes with the source.
+	borrowed bool
 }
 
 func (c *chunk) offset(l *lease) uint64 { return c.base + uint64(l.low) }

@@ -123,6 +123,8 @@ type Engine struct {
 
 	// speculation is the one that is open, if any.
 	speculation atomic.Pointer[Speculation]
+	// fork is set in the scratch engine of a fork.
+	fork *fork
 
 	// catching are the topics whose flag of that name is set.
 	catching map[uint64]bool
@@ -141,7 +143,7 @@ type Engine struct {
 	recent      []recentEntry
 	recentHead  int
 	recentBytes int64
-	headers     headerCache
+	headers     *headerCache
 	payloads    payloadCache
 	packs       *pack.Set
 
@@ -316,8 +318,7 @@ func (e *Engine) resetMemory() {
 	e.recent, e.recentHead, e.recentBytes = nil, 0, 0
 	e.due, e.tidyAt = nil, 0
 	e.entryScratch.reset()
-	e.headers.reset()
-	e.headers.limit = max(e.o.CacheBytes/8, 1<<20)
+	e.headers = &headerCache{limit: max(e.o.CacheBytes/8, 1<<20)}
 	e.payloads.reset(max(e.o.CacheBytes/2, 1<<20))
 	e.logBytes.Store(0)
 	e.dirtRough.Store(0)

@@ -148,7 +148,12 @@ type group struct {
 	// ages are how old messages were, in milliseconds, when the group was given them, counts how often it was given those that it has done with.
 	ages, counts peak
 	past         *pastLeases
-	lastLoss     int64 // when a loss was last counted that no command asked for
+	// fork is set in the groups of a fork, and borrower is a fork's copy of this group. Until copyEarly, a fork copies it before it removes
+	// entries. Only the speculation's goroutine writes the last two, under the read lock.
+	fork      *fork
+	borrower  *group
+	copyEarly int64
+	lastLoss  int64 // when a loss was last counted that no command asked for
 }
 
 func newGroup(t *topic, name string, inc uint64) *group {
@@ -461,7 +466,7 @@ func (p *pastLeases) place(group, off uint64) *pastLease {
 
 // over notes the last lease of an entry that the group has done with; what was parked has lost its consumer.
 func (g *group) over(off uint64, l *lease) {
-	if g.past == nil || l.idle() {
+	if g.past == nil || g.fork != nil || l.idle() {
 		return
 	}
 	now := g.past.stamp.Cluster

@@ -151,7 +151,7 @@ func (g *group) locate(off uint64) (*lease, *chunk) {
 	case c.evicted():
 		return nil, c
 	default:
-		return c.find(uint16(off - c.base)), nil
+		return c.own().find(uint16(off - c.base)), nil
 	}
 }
 
@@ -212,6 +212,7 @@ func (h timers) due(now int64) bool { return len(h) > 0 && h[0].at <= now }
 
 // foldEntry folds one resident entry.
 func (g *group) foldEntry(off uint64, l *lease, now int64) {
+	g.beforeFold(off)
 	switch {
 	case g.spent(l, now):
 		g.giveUp(off, l, now, ParkLeaseExpired)

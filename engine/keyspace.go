@@ -2,6 +2,7 @@ package engine
 
 import (
 	"encoding/binary"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -136,6 +137,9 @@ func (e *Engine) stat(name string, now int64) kv.Stat {
 func (e *Engine) holdsValue(name string, now int64) bool {
 	if e.level < levelThree {
 		return e.stringAt(name, now) != nil
+	}
+	if e.fork != nil {
+		return slices.Contains(e.fork.values, name)
 	}
 	if e.mirroring { // the command that changes the header has checked the type
 		return false

@@ -32,6 +32,7 @@ func (e *Engine) applyReceive(r *reader, res *Result) error {
 		res.Code = code
 		return nil
 	}
+	g.raiseVersion()
 	now := e.stamp.Cluster
 	g.fold(now, math.MaxInt)
 	e.audit(g).catchUp()
@@ -428,6 +429,7 @@ func (e *Engine) receiveID(v *receiveIDView, res *Result) error {
 		res.Code = code
 		return nil
 	}
+	g.raiseVersion()
 	g.fold(now, math.MaxInt)
 	e.audit(g).catchUp()
 	keyed := g.settings.keyed()
@@ -533,6 +535,7 @@ func (e *Engine) applySettle(r *reader, res *Result) error {
 	}
 	res.Codes = make([]errs.Code, v.count)
 	if g != nil {
+		g.raiseVersion()
 		g.fold(e.stamp.Cluster, math.MaxInt)
 	}
 	for i := range res.Codes {

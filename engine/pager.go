@@ -176,7 +176,7 @@ func (p *pager) pageIn(c *chunk) {
 // open returns a chunk with its entries. Apply pages it in; everybody else gets a copy, which must not be changed.
 func (p *pager) open(c *chunk) *chunk {
 	if !c.evicted() {
-		return c
+		return c.own()
 	}
 	if p.e.applying {
 		p.pageIn(c)

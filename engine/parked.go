@@ -226,7 +226,8 @@ func (e *Engine) applyParked(r *reader, res *Result) error {
 		res.Code = code
 		return nil
 	}
-	now := e.stamp.Cluster
+	g.raiseVersion()
+	now, at := e.stamp.Cluster, e.commandTime().Cluster
 	g.fold(now, foldAll)
 	offs, next, err := e.selected(g, &c.Filter, c.From, min(c.Max, limits.ParkedPerCommandMax), now)
 	if err != nil {
@@ -241,9 +242,9 @@ func (e *Engine) applyParked(r *reader, res *Result) error {
 		switch c.Op {
 		case Redrive:
 			g.countParked(-1)
-			l.state, l.deadline, l.base = released, now, l.count
+			l.state, l.deadline, l.base = released, at, l.count
 			g.touch(off)
-			g.schedule(&g.pending, timer{now, off})
+			g.schedule(&g.pending, timer{at, off})
 		case Drop:
 			g.acked++
 			g.lose(LostDropped, 1)

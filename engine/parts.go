@@ -49,6 +49,8 @@ type entryScratch struct {
 	applying bool
 	entry    []byte
 	fx       *Effects
+	// scriptTime is set while the stream commands of a script are applied: see commandTime.
+	scriptTime Stamp
 	// giving is what the commands of the transaction in hand may still give, nil outside of one.
 	giving   *answerRoom
 	pos      uint32

@@ -113,7 +113,7 @@ func (e *Engine) publishAt(t *topic, at StreamID, res *Result) error {
 			return err
 		}
 	}
-	id, ok := t.nextStreamID(uint64(e.stamp.Wall), e.idsFor(t, n))
+	id, ok := t.nextStreamID(uint64(e.commandTime().Wall), e.idsFor(t, n))
 	if at != (StreamID{}) {
 		id, ok = at, at.leaves(e.idsFor(t, 0))
 	}
@@ -193,7 +193,7 @@ func (e *Engine) publishAt(t *topic, at StreamID, res *Result) error {
 func (e *Engine) publishEach(t *topic, _ StreamID, res *Result) error {
 	heads := e.heads
 	defer func() { e.heads = heads }()
-	id, ok := t.nextStreamID(uint64(e.stamp.Wall), e.idsFor(t, len(heads)))
+	id, ok := t.nextStreamID(uint64(e.commandTime().Wall), e.idsFor(t, len(heads)))
 	if !ok {
 		res.Code = errs.StreamExhausted
 		return nil

@@ -357,6 +357,7 @@ func (e *Engine) groupToSet(topic, name string, create bool) (g *group, created 
 
 // reconsider follows a change of a group's position or settings, which may make messages deliverable.
 func (e *Engine) reconsider(g *group) {
+	g.raiseVersion()
 	if g.settings.keyed() {
 		e.lookAhead(g, false)
 	}

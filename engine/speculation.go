@@ -42,14 +42,10 @@ type Speculation struct {
 	stale bool
 
 	// hash is that of the applied rows at the start. listed is set once a command has depended on all keys.
-	hash   uint64
-	listed bool
-	// streams has the streams that were opened, and nil for those that were deleted. streamNames only grows.
-	streams     map[string]*streamOverlay
-	streamNames map[string]bool
-	created     int
-	removals    int
-	changes     int
+	hash    uint64
+	listed  bool
+	streams speculatedStreams
+	changes int
 
 	// effects are those of the current request, readBytes bounds the size of their reads, and stores says that they add data.
 	effects   scriptEffects
@@ -80,12 +76,12 @@ var writeBuffers = sync.Pool{New: func() any { return new([]byte) }}
 func (e *Engine) Speculate(now Stamp) *Speculation { return e.speculate(now, nil) }
 
 func (e *Engine) speculate(now Stamp, txn *Transaction) *Speculation {
-	s := &Speculation{e: e, txn: txn, closed: make(chan struct{}), keys: map[string]bool{}, streams: map[string]*streamOverlay{}, streamNames: map[string]bool{}}
+	s := &Speculation{e: e, txn: txn, closed: make(chan struct{}), keys: map[string]bool{}, streams: speculatedStreams{names: map[string]bool{}}}
 	s.effects.writes = (*writeBuffers.Get().(*[]byte))[:0]
 	e.mu.RLock()
 	defer e.mu.RUnlock()
 	s.now = Stamp{Cluster: max(now.Cluster, e.stamp.Cluster), Wall: max(now.Wall, e.stamp.Wall)}
-	s.overlay = kv.Keyspace{Streams: (*overlayStreams)(s), Now: s.now.Cluster, Wall: s.now.Wall, Version: math.MaxInt64,
+	s.overlay = kv.Keyspace{Streams: (*forkStreams)(s), Now: s.now.Cluster, Wall: s.now.Wall, Version: math.MaxInt64,
 		Room: speculationReplyBytes, OnRead: s.read, OnChange: s.changed, Level: e.level, InScript: true}
 	s.overlay.Streams = &streamRecorder{s, s.overlay.Streams}
 	applied := &rowbuf.Guarded{Lock: s.lock, Unlock: s.unlock}
@@ -138,6 +134,11 @@ func (s *Speculation) unlock() {
 // Close ends the speculation.
 func (s *Speculation) Close() {
 	s.e.speculation.CompareAndSwap(s, nil)
+	if f := s.streams.fork; f != nil && len(f.groups) > 0 {
+		s.e.mu.RLock()
+		f.release()
+		s.e.mu.RUnlock()
+	}
 	close(s.closed)
 	writes := s.effects.writes
 	s.effects.writes = nil
@@ -149,7 +150,7 @@ func (s *Speculation) invalidate(fx *Effects) {
 	if s == nil {
 		return
 	}
-	if s.stale = s.stale || fx == nil || fx.Flushed != 0; s.stale {
+	if s.stale = s.stale || fx == nil || fx.Flushed != 0 || s.streams.outdated(); s.stale {
 		return
 	}
 	for _, names := range [...][]string{fx.Keys, fx.Appended} {
@@ -185,7 +186,7 @@ func (s *Speculation) ReplyRoom() int {
 	return limits.ScriptEffectsBytesMax - s.Size()
 }
 
-// Work returns the counted work of a Transaction's large commands since Begin.
+// Work returns the counted work of a Transaction's stream commands and large commands since Begin.
 func (s *Speculation) Work() int {
 	if s.txn == nil {
 		return 0
@@ -193,11 +194,11 @@ func (s *Speculation) Work() int {
 	return s.txn.budget.Spent
 }
 
-// Streams returns the names that stream commands have used. The map grows until Close.
-func (s *Speculation) Streams() map[string]bool { return s.streamNames }
+// Streams returns the names that stream commands have used, each with whether they have used its groups. The map grows until Close.
+func (s *Speculation) Streams() map[string]bool { return s.streams.names }
 
 // StreamRemovals returns a number that rises when a command removes entries of a stream, or deletes, renames or expires one.
-func (s *Speculation) StreamRemovals() int { return s.removals }
+func (s *Speculation) StreamRemovals() int { return s.streams.removals }
 
 // Begin sets the point that Rollback returns to.
 func (s *Speculation) Begin() {
@@ -233,7 +234,7 @@ func (s *Speculation) Skip() {
 	s.e.mu.RLock()
 	defer s.e.mu.RUnlock()
 	clear(s.keys)
-	clear(s.streams)
+	s.streams.reset()
 	s.effects, s.readBytes = scriptEffects{reads: s.effects.reads[:0], writes: s.effects.writes}, 0
 	s.hash, s.listed, s.stale = s.e.rows.Hash, false, false
 }

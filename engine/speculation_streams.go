@@ -1,302 +1,510 @@
 package engine
 
 import (
-	"math"
-	"slices"
-	"sort"
+	"bytes"
+	"cmp"
+	"errors"
 	"strings"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 )
 
-// streamOverlay is a stream as a speculation sees it: what is left of the applied entries, followed by the added ones.
-type streamOverlay struct {
-	// base is an empty topic for a stream that the speculation has created.
-	base *topic
-	last StreamID
-	// left counts the entries of base that remain. They are the live ones from offset floor on, without those in deleted and without the
-	// first trimmed of the rest. Only a read turns trimmed into an offset.
-	left, floor, trimmed uint64
-	deleted              map[uint64]bool
-	added                []StreamEntry
+// This file connects a speculation to its fork: it copies what a stream command will use, and records the command if it changed
+// something.
+
+// speculatedStreams is the stream state of a Speculation.
+type speculatedStreams struct {
+	// fork is made by the first command that needs it.
+	fork *fork
+	// names only grows. It has the keys that stream commands have used, and whether they used their groups.
+	names map[string]bool
+	// guard is what the recorded commands depend on, apart from the fork's groups.
+	guard    streamGuard
+	created  int
+	removals int
 }
 
-func (v *streamOverlay) length() uint64 { return v.left + uint64(len(v.added)) }
+// reset drops the fork. The engine's lock is held.
+func (s *speculatedStreams) reset() {
+	if s.fork != nil {
+		s.fork.release()
+	}
+	s.fork, s.guard = nil, streamGuard{}
+}
+
+func (s *speculatedStreams) use(name string) {
+	if _, known := s.names[name]; !known {
+		s.names[strings.Clone(name)] = false
+	}
+}
+
+// outdated reports whether an entry has changed a topic or group that was used.
+func (s *speculatedStreams) outdated() bool { return s.fork != nil && s.fork.outdated() }
+
+// guardAt returns the guard of a transaction that has run at now.
+func (s *speculatedStreams) guardAt(now Stamp) streamGuard {
+	guard := s.guard
+	if s.fork != nil {
+		guard.at, guard.crowded = now, s.fork.scratch.crowd.full
+		for _, g := range s.fork.groups {
+			guard.groups = append(guard.groups, groupVersion{g.source.topic.inc, g.source.inc, g.version})
+		}
+	}
+	return guard
+}
 
 func notFromScripts(what string) error {
 	return errs.New(errs.Unsupported, "%s is not allowed from scripts in Tercet", what)
 }
 
-// overlayStreams implements kv.Streams.
-type overlayStreams Speculation
+var errStreamsLevel = errs.New(errs.Unsupported, "in a script, this stream command needs feature level %d: upgrade all nodes, then run tercet cluster finalize", feature.Level4)
 
-func (o *overlayStreams) DropStream(db int, key []byte) {
-	o.streams[kv.Qualify(db, key)] = nil
-	o.removals++
+// forkStreams implements kv.Streams.
+type forkStreams Speculation
+
+func (o *forkStreams) DropStream(db int, key []byte) {
+	if f := o.streams.fork; f != nil {
+		f.scratch.dropKey(kv.Qualify(db, key))
+	}
+	o.streams.removals++
 }
 
-func (o *overlayStreams) ExpireStream(int, []byte, kv.Expiry) { o.removals++ }
+func (o *forkStreams) ExpireStream(int, []byte, kv.Expiry) { o.streams.removals++ }
 
-func (o *overlayStreams) MoveStream(from, to kv.Key) error {
-	if !o.e.validTopicName(kv.Qualify(to.DB, to.Name)) {
-		return errs.Of(errs.InvalidName)
+func (o *forkStreams) MoveStream(from, to kv.Key) error {
+	f, name := (*Speculation)(o).fork(), kv.Qualify(from.DB, from.Name)
+	o.streams.use(name)
+	if _, err := f.topic(name); err != nil {
+		return err
 	}
-	v, err := (*Speculation)(o).stream(kv.Qualify(from.DB, from.Name))
-	if err == nil {
-		o.streams[kv.Qualify(to.DB, to.Name)] = v
-	}
-	return err
+	var res Result
+	f.scratch.applyKeyRename(&KeyRename{From: name, To: kv.Qualify(to.DB, to.Name)}, &res)
+	o.streams.removals++
+	return errorOf(res.Code)
 }
 
-// CopyStream is refused because whether the engine can copy a stream depends on its groups and on the rest of the entry.
-func (o *overlayStreams) CopyStream(_, _ kv.Key) error { return notFromScripts("COPY of a stream") }
-
-func (o *overlayStreams) FlushStreams(int) { o.err = notFromScripts("flushing a database") }
-
-// stream returns the overlay of a stream whose header exists.
-func (s *Speculation) stream(name string) (*streamOverlay, error) {
-	if v := s.streams[name]; v != nil {
-		return v, nil
-	}
-	t := s.e.topics[name]
-	if t == nil {
-		return nil, errs.New(errs.Internal, "the stream %q has a header and no topic", name)
-	}
-	n, err := s.e.length(t, s.now.Cluster)
-	s.streams[name] = &streamOverlay{base: t, last: t.last, left: n}
-	return s.streams[name], err
+func (o *forkStreams) CopyStream(from, to kv.Key) error {
+	s := (*Speculation)(o)
+	return s.onFork(func(f *fork) error {
+		topics, err := s.prepare(f, &streamUse{keys: []string{kv.Qualify(from.DB, from.Name)}, all: true}, nil)
+		switch {
+		case err != nil:
+			return err
+		case s.streamsFull():
+			return errs.Of(errs.TooManyTopics)
+		}
+		s.streams.created++
+		return f.copyStream(topics[0], kv.Qualify(to.DB, to.Name))
+	})
 }
 
-// openStream returns the stream under a name, or nil for a missing key.
-func (s *Speculation) openStream(name string) (*streamOverlay, error) {
-	if v := s.streams[name]; v != nil {
-		return v, nil
+func (o *forkStreams) FlushStreams(db int) {
+	if f := o.streams.fork; f != nil {
+		for name, t := range f.scratch.topics {
+			if in, _ := kv.Split(name); in == db {
+				f.scratch.dropTopic(t)
+			}
+		}
 	}
-	s.streamNames[strings.Clone(name)] = true
+}
+
+func (s *Speculation) streamsFull() bool {
+	return len(s.e.topics)+s.streams.created >= limits.TopicsMax
+}
+
+// fork returns the fork, ready for a command.
+func (s *Speculation) fork() *fork {
+	if s.streams.fork == nil {
+		s.streams.fork = newFork(s.e)
+	}
+	s.streams.fork.begin(s.now)
+	return s.streams.fork
+}
+
+// streamUse says what a command or query needs of the fork.
+type streamUse struct {
+	keys []string
+	// group is used in each stream if named is set.
+	group string
+	named bool
+	// all is set if all groups are used, and removes if entries may be removed.
+	all, removes bool
+	// level3 is set for what scripts may do at feature level 3, whose effects have no streamGuard and apply at the entry's time.
+	level3 bool
+}
+
+func ofGroup(key, group string) streamUse {
+	return streamUse{keys: []string{key}, group: group, named: true}
+}
+
+func ofRemoval(key string, refs RefPolicy) streamUse {
+	return streamUse{keys: []string{key}, removes: true, all: refs == Acked, level3: refs != Acked}
+}
+
+func keysOf(positions []StreamPosition) []string {
+	keys := make([]string, len(positions))
+	for i := range positions {
+		keys[i] = positions[i].Key
+	}
+	return keys
+}
+
+func commandUse(c Command) (u streamUse, err error) {
+	switch c := c.(type) {
+	case *StreamAdd:
+		u = ofRemoval(c.Key, c.Trim.Refs)
+		u.removes, u.all = c.Trim.By != TrimNone, u.all && c.Trim.By != TrimNone
+		u.level3 = u.level3 && c.Token == "" && c.Retention == 0 && c.Large == nil
+		if c.Delay != 0 { // the reply is a message ID, which has the index of the log entry
+			err = notFromScripts("XADD with DELAY")
+		} else if len(c.More) > 0 {
+			err = errs.Of(errs.BadRequest)
+		}
+	case *StreamTrim:
+		u = ofRemoval(c.Key, c.Trim.Refs)
+	case *StreamDelete:
+		u = ofRemoval(c.Key, c.Refs)
+	case *StreamSetID:
+		u.keys = []string{c.Key}
+	case *TopicSet:
+		u.keys = []string{c.Topic}
+	case *StreamGroup:
+		u = ofGroup(c.Key, c.Group)
+	case *StreamReadGroup:
+		u = streamUse{keys: keysOf(c.Streams), group: c.Group, named: true}
+	case *StreamAck:
+		u = ofGroup(c.Key, c.Group)
+		u.removes, u.all = c.Delete, c.Delete && c.Refs == Acked
+	case *StreamClaim:
+		u = ofGroup(c.Key, c.Group)
+	case *StreamAutoClaim:
+		u = ofGroup(c.Key, c.Group)
+	case *StreamNack:
+		u = ofGroup(c.Key, c.Group)
+	case *GroupSet:
+		u = ofGroup(c.Topic, c.Group)
+	case *Parked:
+		u = ofGroup(c.Topic, c.Group)
+	case *Delayed:
+		err = notFromScripts("changing a delayed entry")
+	default:
+		err = errs.Of(errs.BadRequest)
+	}
+	return u, err
+}
+
+func queryUse(q *Query) (u streamUse, err error) {
+	u.keys = []string{q.Topic}
+	switch q.Kind {
+	case QueryStreamRange, QueryStreamLen:
+		u.level3 = true
+	case QueryStreamRead:
+		u = streamUse{keys: keysOf(q.Stream.Streams), level3: true}
+	case QueryStreamInfo:
+		u.all = q.Stream != nil && q.Stream.Full
+	case QueryStreamGroups, QueryTopic:
+		u.all = true
+	case QueryStreamConsumers, QueryPending, QueryPendingRange, QueryStreamParked, QueryGroup:
+		u = ofGroup(q.Topic, q.Group)
+	default:
+		err = errs.Of(errs.BadRequest)
+	}
+	return u, err
+}
+
+// prepare copies into the fork what a command uses. It returns the topic of each key in topics, nil for a key that holds none.
+func (s *Speculation) prepare(f *fork, u *streamUse, topics []*topic) ([]*topic, error) {
+	if !u.level3 && s.txn == nil {
+		return nil, errStreamsLevel
+	}
+	for _, name := range u.keys {
+		t, err := s.openStream(f, name)
+		if err != nil {
+			return nil, err
+		}
+		if topics = append(topics, t); t != nil {
+			if err := s.openGroups(f, t, u); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return topics, nil
+}
+
+func (s *Speculation) openStream(f *fork, name string) (*topic, error) {
+	s.streams.use(name)
+	if f.scratch.topics[name] != nil {
+		return f.topic(name)
+	}
 	switch stat, err := s.overlay.Stat(keyOf(name)); {
 	case err != nil || stat.Kind == kv.KindNone:
 		return nil, err
 	case stat.Kind != kv.KindStream:
-		return nil, errs.Of(errs.WrongType)
+		f.values = append(f.values, name)
+		return nil, nil
 	}
-	return s.stream(strings.Clone(name))
+	return f.topic(name)
 }
 
-// Apply runs a StreamAdd of one entry, a StreamTrim or a StreamDelete. An error is the command's refusal, unless the speculation has Ended.
+func (s *Speculation) openGroups(f *fork, t *topic, u *streamUse) (err error) {
+	inTime, copies := true, len(f.groups)
+	if u.named {
+		inTime, err = f.copyGroup(t, u.group)
+	}
+	// A new group counts against the topic's limit.
+	all := u.all || u.named && len(t.groups)+f.uncopied(t) >= limits.GroupsPerTopicMax && t.groups[u.group] == nil
+	if inTime && err == nil && (all || u.removes) {
+		inTime, err = f.copyGroups(t, all)
+	}
+	if len(f.groups) > copies || !inTime {
+		s.streams.names[f.origins[t].source.name] = true
+	}
+	if g := t.groups[u.group]; u.named && g != nil && err == nil {
+		err = f.fold(g)
+	}
+	if !inTime {
+		return errConflict
+	}
+	return err
+}
+
+// The work of stream commands, in the units of kv.Budget. An entry that is read counts its bytes too.
+const (
+	streamCommandWork = 512
+	pendingEntryWork  = 8
+	streamEntryWork   = 256
+)
+
+func (s *Speculation) spend(work int) {
+	if s.txn != nil {
+		s.txn.budget.Spent += work
+	}
+}
+
+// onFork runs a command or query under the engine's lock.
+func (s *Speculation) onFork(run func(f *fork) error) error {
+	return s.locked(func() error {
+		f := s.fork()
+		err := run(f)
+		s.spend(streamCommandWork + pendingEntryWork*f.observed)
+		// A checkpoint may replace the row of an evicted chunk after the source has folded it.
+		if errors.Is(err, errConflict) || f.scratch.Err() != nil && s.e.index != f.began {
+			s.err = errConflict
+			return nil
+		}
+		return err
+	})
+}
+
+// Apply runs a stream command of a transaction. An error is the command's refusal, unless the speculation has Ended.
 func (s *Speculation) Apply(c Command) (res Result, err error) {
-	err = s.locked(func() error {
-		switch c := c.(type) {
-		case *StreamAdd:
-			return s.add(c, &res)
-		case *StreamTrim:
-			v, err := s.openStream(c.Key)
-			if v != nil && err == nil {
-				res.Count, err = s.trim(v, &c.Trim)
-			}
-			s.recordRemoval(c, c.Key, res.Count)
-			return err
-		case *StreamDelete:
-			v, err := s.openStream(c.Key)
-			for i := 0; v != nil && err == nil && i < len(c.IDs); i++ {
-				var found bool
-				if found, err = s.deleteEntry(v, c.IDs[i]); found {
-					res.Count++
-				}
-			}
-			s.recordRemoval(c, c.Key, res.Count)
+	u, err := commandUse(c)
+	if err != nil {
+		return res, err
+	}
+	body, contentType, err := s.uploadBody(c)
+	if err != nil {
+		return res, err
+	}
+	var entries []*StreamEntry
+	err = s.onFork(func(f *fork) error {
+		run := c
+		if body != nil { // the size of the entry, which bounds replies, is that of the upload
+			add := *c.(*StreamAdd)
+			add.Large, add.ContentType, add.Fields = f.upload(body), contentType, nil
+			run = &add
+		}
+		if err := s.apply(f, &u, c, run, &res); err != nil || res.Stream == nil {
 			return err
 		}
-		return errs.Of(errs.BadRequest)
+		entries = res.Stream.pending()
+		return f.loadAdded(entries)
 	})
+	if err == nil && len(entries) > 0 {
+		err = s.load(entries)
+		res.Stream.dropGone()
+	}
 	return res, err
 }
 
-func (s *Speculation) recordRemoval(c Command, name string, removed int64) {
-	if removed > 0 {
-		s.removals++
-		s.keys[strings.Clone(name)] = true
-		s.record(c, false)
-	}
-}
-
-// add makes every check of Engine.add, because the recorded command must not be refused.
-func (s *Speculation) add(c *StreamAdd, res *Result) error {
-	if c.Token != "" || c.Delay != 0 || c.Retention != 0 || c.Trim.Refs == Acked {
-		return notFromScripts("XADD with IDMP, DELAY, RETENTION or ACKED")
-	}
-	v, err := s.openStream(c.Key)
+// apply runs a command, which is c unless that needs an upload, and records c if it has changed something.
+func (s *Speculation) apply(f *fork, u *streamUse, c, run Command, res *Result) error {
+	before, err := s.prepare(f, u, make([]*topic, 0, 1))
 	if err != nil {
 		return err
 	}
-	key, created := keyOf(c.Key), v == nil
-	if created {
-		v = &streamOverlay{base: &topic{}}
+	var gone uint64 // only commands with one key remove entries
+	for _, t := range before {
+		if t != nil {
+			t.dirty, t.changed, gone = false, 0, t.first+t.marked
+		}
 	}
-	id, code := addID(c.By, c.ID, v.last)
-	ok := id.leaves(s.e.idsFor(v.base, 0))
-	if c.By == AddAuto {
-		id, ok = (&topic{last: v.last}).nextStreamID(uint64(s.now.Wall), s.e.idsFor(v.base, 1))
+	add, adds := run.(*StreamAdd)
+	if adds && add.Token != "" {
+		f.shareKey(before[0], add.Token)
 	}
-	size, settings := fieldsLen(c.Fields), &v.base.settings
-	switch {
-	case size > limits.FieldsBytesMax || settings.MessageBytesMax > 0 && int64(size) > settings.MessageBytesMax:
-		code = errs.MessageTooLarge
-	case created && c.NoCreate:
-		code = errs.TopicNotFound
-	case code != errs.OK:
-	case created && !s.e.validTopicName(c.Key):
-		code = errs.InvalidName
-	case created && len(s.e.topics)+s.created >= limits.TopicsMax:
-		code = errs.TooManyTopics
-	case settings.DepthMax > 0 && v.length()+v.base.delayed >= settings.DepthMax:
-		code = errs.TopicFull
-	case !ok:
-		code = errs.StreamExhausted
+	if adds && add.Large != nil {
+		f.shareUpload(add.Large.Upload)
 	}
-	if res.Code = code; code != errs.OK {
+	addsData, err := f.apply(run, res)
+	if err != nil || len(before) == 0 {
+		return err
+	}
+	t := f.scratch.topics[u.keys[0]]
+	if t == nil {
 		return nil
 	}
-	name := kv.Qualify(key.DB, key.Name) // c.Key belongs to the caller
-	if created {
-		if err := s.overlay.PutStream(key, kv.Expiry{}); err != nil {
+	if before[0] == nil {
+		if created, err := s.created(f, t, res); !created {
 			return err
 		}
-		s.streams[name] = v
-		s.created++
-		s.effects.streams++
+		before[0] = t
 	}
-	s.keys[name] = true
-	v.last, res.Published.Stream = id, id
-	v.added = append(v.added, StreamEntry{ID: id, Fields: slices.Clone(c.Fields)})
-	s.record(&StreamAdd{Key: name, By: AddExplicit, ID: id, Trim: c.Trim, Fields: c.Fields}, true)
-	removed, err := s.trim(v, &c.Trim)
-	s.removals += int(min(removed, 1))
-	return err
-}
-
-// trim is Engine.trim on the overlay.
-func (s *Speculation) trim(v *streamOverlay, c *Trim) (int64, error) {
-	var n uint64
-	switch {
-	case c.Refs == Acked:
-		return 0, notFromScripts("trimming with ACKED")
-	case c.By == TrimMaxLen:
-		n = v.length() - min(v.length(), c.MaxLen)
-	case c.By == TrimMinID:
-		var err error
-		if n, err = s.storedBelow(v, c.MinID); err != nil {
-			return 0, err
-		}
-		n += uint64(v.search(c.MinID))
-	}
-	n = c.bound(n, n == v.length())
-	stored := min(n, v.left)
-	v.left, v.trimmed, v.added = v.left-stored, v.trimmed+stored, v.added[n-stored:]
-	return int64(n), nil
-}
-
-// search returns the place of the first added entry whose ID is not below id.
-func (v *streamOverlay) search(id StreamID) int {
-	return sort.Search(len(v.added), func(i int) bool { return !v.added[i].ID.less(id) })
-}
-
-// remainingBelow counts the live entries of the base from floor to an offset that are not deleted.
-func (s *Speculation) remainingBelow(v *streamOverlay, to uint64) (uint64, error) {
-	if to <= v.floor {
-		return 0, nil
-	}
-	below, err := s.e.liveBelow(v.base, v.floor, s.now.Cluster)
-	if err != nil {
-		return 0, err
-	}
-	n, err := s.e.liveBelow(v.base, to, s.now.Cluster)
-	for off := range v.deleted {
-		if off >= v.floor && off < to {
-			below++
-		}
-	}
-	return n - min(n, below), err
-}
-
-// raiseFloor moves the floor past the trimmed entries.
-func (s *Speculation) raiseFloor(v *streamOverlay) (err error) {
-	if v.trimmed == 0 {
+	if adds && (res.Code != errs.OK || res.Published.ID(0).Kind == KindDuplicate) {
 		return nil
 	}
-	v.floor += uint64(sort.Search(int(v.base.next-v.floor), func(i int) bool {
-		n, failed := s.remainingBelow(v, v.floor+uint64(i))
-		if failed != nil {
-			err = failed
-		}
-		return err != nil || n >= v.trimmed
-	}))
-	v.trimmed = 0
+	removed := u.removes && t.first+t.marked != gone
+	if !s.noteChanges(u, before) && !dropsReferences(c) {
+		return nil
+	}
+	if o := f.origins[t]; o != nil && (removed || dropsReferences(c)) {
+		o.removed = true
+	}
+	if removed {
+		s.streams.removals++
+	}
+	if c, err = replicatedStream(f, t, c, res, removed); err == nil {
+		s.guardCommand(f, u, c, before)
+		s.record(c, addsData)
+	}
 	return err
 }
 
-// storedBelow counts the remaining entries of the base whose IDs are below id.
-func (s *Speculation) storedBelow(v *streamOverlay, id StreamID) (uint64, error) {
-	if v.left == 0 {
-		return 0, nil
-	}
-	b, i, err := s.e.from(v.base, id, s.now.Cluster)
-	if err != nil || b == nil {
-		return v.left, err
-	}
-	n, err := s.remainingBelow(v, b.base+uint64(i))
-	return min(n-min(n, v.trimmed), v.left), err
-}
-
-func (s *Speculation) deleteEntry(v *streamOverlay, id StreamID) (found bool, err error) {
-	if i := v.search(id); i < len(v.added) && v.added[i].ID == id {
-		v.added = slices.Delete(v.added, i, i+1)
-		return true, nil
-	}
-	if err := s.raiseFloor(v); err != nil || v.left == 0 {
-		return false, err
-	}
-	b, i, err := s.e.entryAt(v.base, id, s.now.Cluster)
-	if err != nil || b == nil {
-		return false, err
-	}
-	off := b.base + uint64(i)
-	if off < v.floor || v.deleted[off] {
+// created writes the header of a stream that a command has created, or refuses the command if there are too many.
+func (s *Speculation) created(f *fork, t *topic, res *Result) (bool, error) {
+	if s.streamsFull() {
+		f.scratch.dropTopic(t)
+		*res = Result{Code: errs.TooManyTopics}
 		return false, nil
 	}
-	if v.deleted == nil {
-		v.deleted = map[uint64]bool{}
-	}
-	v.deleted[off] = true
-	v.left--
-	return true, nil
+	s.streams.created++
+	s.effects.streams++
+	err := s.overlay.PutStream(keyOf(t.name), kv.Expiry{})
+	return err == nil, err
 }
 
-// Query answers QueryStreamLen, QueryStreamRange and QueryStreamRead, and QueryKeys with the types alone. An error is the query's
-// refusal, unless the speculation has Ended.
-func (s *Speculation) Query(q *Query) (Answer, error) {
-	out := &StreamAnswer{}
-	s.e.dbMu.RLock()
-	defer s.e.dbMu.RUnlock()
-	err := s.locked(func() error { return s.answer(q, out) })
-	if err == nil {
-		s.err = s.e.loadEntries(out.entries())
-		err = s.err
+// noteChanges reports whether a command has changed one of its topics or groups, and tells WATCH.
+func (s *Speculation) noteChanges(u *streamUse, topics []*topic) (changed bool) {
+	for _, t := range topics {
+		if t == nil {
+			continue
+		}
+		if t.changed != 0 {
+			s.keys[t.name] = true
+		}
+		g := t.groups[u.group]
+		changed = changed || t.dirty || u.named && g != nil && g.dirty
 	}
-	out.DropGone()
-	a := Answer{Stream: out}
-	if err == nil && (len(a.InParts()) > 0 || slices.ContainsFunc(out.Reads, func(r StreamRead) bool { return r.Cut })) {
-		err = errs.New(errs.ReplyTooLarge, "a script can read at most %d MiB of stream entries with one command: use COUNT", answerBytes>>20)
+	return changed
+}
+
+// dropsReferences reports whether a command can change pending lists without removing an entry.
+func dropsReferences(c Command) bool {
+	del, ok := c.(*StreamDelete)
+	return ok && del.Refs == DelRef
+}
+
+// guardCommand adds to the request's guard what a recorded command depends on.
+func (s *Speculation) guardCommand(f *fork, u *streamUse, c Command, topics []*topic) {
+	guard := &s.streams.guard
+	if add, ok := c.(*StreamAdd); ok && add.Large != nil {
+		guard.uploads = append(guard.uploads, add.Large.Upload)
+	}
+	for _, t := range topics {
+		if t == nil || !u.named {
+			continue
+		}
+		// Time makes room in a full group, and adds dead letters.
+		if g := t.groups[u.group]; g != nil && (!f.scratch.room(g) || c.Kind() == CmdParked) {
+			f.dependOn(g.nextRoom())
+		}
+	}
+	if f.until != never && !u.level3 {
+		guard.until = min(f.until, cmp.Or(guard.until, never))
+	}
+}
+
+// replicatedStream returns the command that has the effect at the entry's time that c has just had in the fork.
+func replicatedStream(f *fork, t *topic, c Command, res *Result, removed bool) (_ Command, err error) {
+	switch c := c.(type) {
+	case *StreamAdd:
+		add := *c
+		if add.Token == "" { // with a token, the ID follows from the script's time
+			add.By, add.ID = AddExplicit, res.Published.Stream
+		}
+		add.Trim, err = replicatedTrim(f, t, c.Trim, removed)
+		return &add, err
+	case *StreamTrim:
+		trim := *c
+		trim.Trim, err = replicatedTrim(f, t, c.Trim, removed)
+		return &trim, err
+	}
+	return c, nil
+}
+
+// replicatedTrim returns a trim that removes the same entries, however many have expired meanwhile.
+func replicatedTrim(f *fork, t *topic, trim Trim, removed bool) (Trim, error) {
+	switch {
+	case !removed:
+		return Trim{}, nil
+	case !t.expires || trim.Refs == Acked:
+		return trim, nil
+	}
+	first, err := f.scratch.firstID(t, f.scratch.stamp.Cluster)
+	if first == (StreamID{}) {
+		return Trim{By: TrimMaxLen, Refs: trim.Refs}, err
+	}
+	return Trim{By: TrimMinID, MinID: first, Refs: trim.Refs}, err
+}
+
+// uploadBody returns the content of the upload that an entry will travel as, or nil if it needs none.
+func (s *Speculation) uploadBody(c Command) (body []byte, contentType string, err error) {
+	add, ok := c.(*StreamAdd)
+	if !ok || s.txn == nil || !s.txn.needsUpload(add) {
+		return nil, "", nil
+	}
+	size := fieldsLen(add.Fields)
+	if size > limits.StreamEntryBytesMax {
+		return nil, "", errs.Of(errs.MessageTooLarge)
+	}
+	b := bytes.NewBuffer(make([]byte, 0, size+size/8))
+	contentType, err = WriteFields(b, add.Fields)
+	return b.Bytes(), contentType, err
+}
+
+// Query answers a stream query of a transaction, and QueryKeys with the types alone. An error is the query's refusal, unless the
+// speculation has Ended.
+func (s *Speculation) Query(q *Query) (Answer, error) {
+	if q.Kind == QueryKeys {
+		return s.keyTypes(q.Stream.Keys)
+	}
+	a, err := s.query(q)
+	if err != nil || a.Stream == nil || q.Stream == nil || q.Stream.Total != 0 || q.Stream.Size != 0 {
+		return a, err
+	}
+	for i := 0; i < len(a.Stream.Reads) && err == nil; i++ {
+		err = s.readRest(q, &a.Stream.Reads[i])
 	}
 	return a, err
 }
 
-func (s *Speculation) answer(q *Query, out *StreamAnswer) error {
-	room := &answerRoom{left: answerBytes}
-	switch q.Kind {
-	case QueryKeys:
-		for _, name := range q.Stream.Keys {
+func (s *Speculation) keyTypes(names []string) (Answer, error) {
+	out := &StreamAnswer{}
+	return Answer{Stream: out}, s.locked(func() error {
+		for _, name := range names {
 			stat, err := s.overlay.Stat(keyOf(name))
 			if err != nil {
 				return err
@@ -304,91 +512,100 @@ func (s *Speculation) answer(q *Query, out *StreamAnswer) error {
 			out.Keys = append(out.Keys, KeyInfo{Name: name, Type: keyTypes[stat.Kind]})
 		}
 		return nil
-	case QueryStreamLen:
-		v, err := s.openStream(q.Topic)
-		if v != nil {
-			out.Count = v.length()
-		}
-		return err
-	case QueryStreamRange:
-		out.Reads = []StreamRead{{Key: q.Topic}}
-		return s.readRange(q.Stream, room, &out.Reads[0])
-	case QueryStreamRead:
-		return s.readStreams(q.Stream, room, out)
-	default:
-		return errs.Of(errs.BadRequest)
-	}
+	})
 }
 
-func (s *Speculation) readStreams(q *StreamQuery, room *answerRoom, out *StreamAnswer) error {
-	if q.Total != 0 || q.Size != 0 {
-		return notFromScripts("XREAD with MAXCOUNT or MAXSIZE")
+// query answers a query as far as one answer has room.
+func (s *Speculation) query(q *Query) (a Answer, err error) {
+	u, err := queryUse(q)
+	if err != nil {
+		return a, err
 	}
-	for _, p := range q.Streams {
-		start, ok := p.ID.Next()
-		span := StreamQuery{Start: start, End: StreamIDMax, Count: q.Count}
-		switch {
-		case p.Tail:
-			span = StreamQuery{End: StreamIDMax, Count: 1, Reverse: true}
-		case p.New || !ok:
-			span = StreamQuery{Start: StreamIDMax} // empty, but the key's type is checked
-		}
-		read := StreamRead{Key: p.Key}
-		if err := s.readRange(&span, room, &read); err != nil {
+	var entries []*StreamEntry
+	err = s.onFork(func(f *fork) error {
+		topics, err := s.prepare(f, &u, make([]*topic, 0, 1))
+		if err != nil {
 			return err
 		}
-		out.Reads = append(out.Reads, read)
+		if a, err = f.answer(q); err != nil || a.Stream == nil {
+			return err
+		}
+		if a.Stream.Info != nil {
+			a.Stream.Info.GroupCount += f.uncopied(topics[0])
+		}
+		entries = a.Stream.entries()
+		return f.loadAdded(entries)
+	})
+	if err == nil && len(entries) > 0 {
+		err = s.load(entries)
+		a.Stream.DropGone()
+	}
+	return a, err
+}
+
+// readRest continues a read that was cut, one answer at a time, so that the engine is not locked for long.
+func (s *Speculation) readRest(q *Query, read *StreamRead) error {
+	rest := StreamQuery{Start: q.Stream.Start, End: q.Stream.End, Reverse: q.Stream.Reverse}
+	if q.Kind == QueryStreamRead {
+		rest.Start, rest.End = read.From.next(), StreamIDMax
+	}
+	for size, counted := 0, 0; read.Cut; {
+		for ; counted < len(read.Entries); counted++ {
+			size += fieldsLen(read.Entries[counted].Fields) + streamEntryWork
+		}
+		if size > limits.TransactionBytesMax {
+			return errs.New(errs.ReplyTooLarge, "a script can read at most %d MiB of a stream with one command: use COUNT", limits.TransactionBytesMax>>20)
+		}
+		if n := len(read.Entries); n > 0 && rest.Reverse {
+			rest.End = read.Entries[n-1].ID.prev()
+		} else if n > 0 {
+			rest.Start = read.Entries[n-1].ID.next()
+		}
+		if q.Stream.Count > 0 {
+			rest.Count = q.Stream.Count - uint64(len(read.Entries))
+		}
+		a, err := s.query(&Query{Kind: QueryStreamRange, Topic: read.Key, Stream: &rest})
+		if err != nil {
+			return err
+		}
+		read.Entries, read.Cut = append(read.Entries, a.Stream.Reads[0].Entries...), a.Stream.Reads[0].Cut
 	}
 	return nil
 }
 
-// readRange reads the entries of read.Key from q.Start to q.End.
-func (s *Speculation) readRange(q *StreamQuery, room *answerRoom, read *StreamRead) error {
-	v, err := s.openStream(read.Key)
-	if v == nil || err != nil || q.End.less(q.Start) {
-		return err
-	}
-	count := uint64(math.MaxInt64)
-	if q.Count > 0 {
-		count = q.Count
-	}
-	added := v.added[v.search(q.Start):]
-	added = added[:sort.Search(len(added), func(i int) bool { return q.End.less(added[i].ID) })]
-	if q.Reverse {
-		for i := len(added) - 1; i >= 0 && count > 0; i-- {
-			read.Entries = append(read.Entries, added[i])
-			count--
+// load fills the fields of stored entries, outside the engine's lock. A failure ends the speculation.
+func (s *Speculation) load(entries []*StreamEntry) error {
+	s.e.dbMu.RLock()
+	err := s.e.loadEntries(entries)
+	s.e.dbMu.RUnlock()
+	for _, entry := range entries {
+		if err == nil && entry.large != nil {
+			err = s.loadParts(entry)
 		}
-		return s.readStored(v, q, count, room, read)
+		if s.spend(streamEntryWork + fieldsLen(entry.Fields)); err == nil && s.txn != nil {
+			err = s.txn.checkLimits()
+		}
 	}
-	err = s.readStored(v, q, count, room, read)
-	read.Entries = append(read.Entries, added[:min(uint64(len(added)), count-uint64(len(read.Entries)))]...)
-	return err
+	if errs.CodeOf(err) == errs.MessageNotFound { // it has expired or was removed meanwhile
+		err = errConflict
+	}
+	s.err = cmp.Or(s.err, err)
+	return s.err
 }
 
-// readStored appends at most count of the base's remaining entries to read.
-func (s *Speculation) readStored(v *streamOverlay, q *StreamQuery, count uint64, room *answerRoom, read *StreamRead) error {
-	if count == 0 || v.left == 0 {
+// loadParts completes a large entry. As on the Valkey port, a body above limits.StreamEntryBytesMax shows only its size.
+func (s *Speculation) loadParts(entry *StreamEntry) error {
+	l := *entry.large
+	if !l.Fields && l.Bytes > limits.StreamEntryBytesMax {
 		return nil
 	}
-	if err := s.raiseFloor(v); err != nil {
-		return err
+	body := make([]byte, 0, l.Bytes)
+	for number := range l.Parts {
+		part, err := s.streams.fork.loadPart(l, number)
+		if err != nil {
+			return err
+		}
+		body = append(body, part...)
 	}
-	b, i, err := s.e.firstLive(v.base, nil, v.floor, s.now.Cluster, false)
-	if err != nil || b == nil {
-		return err
-	}
-	start, walk := q.Start, s.e.forward
-	if first := b.streamOf(i); start.less(first) {
-		start = first
-	}
-	if q.Reverse {
-		walk = s.e.backward
-	}
-	var stored StreamRead
-	err = walk(v.base, start, q.End, count+uint64(len(v.deleted)), s.now.Cluster, room, &stored)
-	entries := slices.DeleteFunc(stored.Entries, func(e StreamEntry) bool { return v.deleted[e.offset] })
-	read.Entries = append(read.Entries, entries[:min(uint64(len(entries)), count)]...)
-	read.Cut = stored.Cut && uint64(len(entries)) < count
-	return err
+	return entry.SetBody(body)
 }

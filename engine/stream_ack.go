@@ -54,7 +54,7 @@ func (e *Engine) applyStreamNack(c *StreamNack, res *Result) error {
 		res.Code = code
 		return nil
 	}
-	t, now := g.topic, e.stamp.Cluster
+	t, now, at := g.topic, e.stamp.Cluster, e.commandTime().Cluster
 	for _, id := range c.IDs {
 		off, l := g.findID(id, now)
 		if l == nil {
@@ -73,8 +73,8 @@ func (e *Engine) applyStreamNack(c *StreamNack, res *Result) error {
 				continue
 			}
 			l = g.put(off, b.dep(i), id, b.expiry(i))
-			g.take(off, l, nil, now, never, 0)
-		} else if l.heldByHTTP(now) {
+			g.take(off, l, nil, at, never, 0)
+		} else if l.heldByHTTP(at) {
 			continue
 		}
 		count := l.count
@@ -107,7 +107,7 @@ func (e *Engine) applyStreamNack(c *StreamNack, res *Result) error {
 // giveBack makes a pending entry due at once, without an owner. One with the highest count is known to do harm: nobody is given it
 // unasked. Whoever claims gets it, and at once: it counts as delivered when time began, as on Valkey.
 func (e *Engine) giveBack(g *group, off uint64, l *lease, count uint32) {
-	now := e.stamp.Cluster
+	at := e.commandTime()
 	if l.running() {
 		g.countInflight(-1)
 	}
@@ -115,9 +115,9 @@ func (e *Engine) giveBack(g *group, off uint64, l *lease, count uint32) {
 	g.epoch++
 	l.epoch = g.epoch
 	l.count = count
-	l.state, l.flags, l.deadline, l.routed = released, 0, now, false
+	l.state, l.flags, l.deadline, l.routed = released, 0, at.Cluster, false
 	if count == math.MaxUint32 && e.level >= levelTwo {
-		l.granted, l.deadline = now-e.stamp.Wall, never
+		l.granted, l.deadline = at.Cluster-at.Wall, never
 	}
 	g.touch(off)
 	g.schedule(&g.pending, timer{l.deadline, off})

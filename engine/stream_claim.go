@@ -9,8 +9,8 @@ import (
 // claim gives one pending entry, or with force any that exists, to a consumer. What was delivered as often as the group
 // allows is parked instead, unless the claim is no delivery or says what the count is.
 func (e *Engine) claim(g *group, k *consumer, off uint64, l *lease, minIdle, granted int64, retry int64, justID bool, room *answerRoom, out *[]StreamEntry) error {
-	now := e.stamp.Cluster
-	if !e.claimable(l, minIdle, now) {
+	now, at := e.stamp.Cluster, e.commandTime().Cluster
+	if !e.claimable(l, minIdle, at) {
 		return nil
 	}
 	if !justID && retry < 0 && g.exhausted(l) {
@@ -36,7 +36,7 @@ func (e *Engine) claim(g *group, k *consumer, off uint64, l *lease, minIdle, gra
 	case !justID:
 		count = min(count, math.MaxUint32-1) + 1
 	}
-	g.take(off, l, k, granted, g.pendingDeadline(now), count)
+	g.take(off, l, k, granted, g.pendingDeadline(at), count)
 	k.gotSome(g, e.stamp.Wall)
 	*out = append(*out, s)
 	e.dirtRough.Add(48)
@@ -59,16 +59,16 @@ func (e *Engine) applyStreamClaim(c *StreamClaim, res *Result) error {
 		res.Code = code
 		return nil
 	}
-	t, now := g.topic, e.stamp.Cluster
-	granted := now
+	t, now, at := g.topic, e.stamp.Cluster, e.commandTime()
+	granted := at.Cluster
 	if c.Idle >= 0 {
-		granted = now - c.Idle
+		granted = at.Cluster - c.Idle
 	}
 	if c.Time >= 0 {
-		granted = now - (e.stamp.Wall - c.Time)
+		granted = at.Cluster - (at.Wall - c.Time)
 	}
-	if granted > now || granted < now-e.stamp.Wall {
-		granted = now // ahead of now, or before time began
+	if granted > at.Cluster || granted < at.Cluster-at.Wall {
+		granted = at.Cluster // ahead of now, or before time began
 	}
 	if g.pos.less(c.LastID) {
 		if err := e.setPosition(g, c.LastID, false); err != nil {
@@ -106,7 +106,7 @@ func (e *Engine) applyStreamClaim(c *StreamClaim, res *Result) error {
 				continue // settled ahead
 			}
 			l = g.put(off, b.dep(i), id, b.expiry(i))
-			g.take(off, l, k, now, never, 1)
+			g.take(off, l, k, at.Cluster, never, 1)
 			minIdle = 0 // nobody had it
 			if e.level >= levelTwo && retry < 0 && !c.JustID {
 				retry = 2 // as Valkey counts; were it left to the claim, that might find it delivered too often
@@ -141,7 +141,7 @@ func (e *Engine) claimable(l *lease, minIdle, now int64) bool {
 	if e.level >= levelTwo && l.givenBack(now) {
 		return true
 	}
-	return !l.heldByHTTP(now) && now-l.granted >= minIdle
+	return !l.heldByHTTP(now) && l.idleAt(now) >= minIdle
 }
 
 func (e *Engine) applyStreamAutoClaim(c *StreamAutoClaim, res *Result) error {
@@ -160,7 +160,7 @@ func (e *Engine) applyStreamAutoClaim(c *StreamAutoClaim, res *Result) error {
 		res.Code = code
 		return nil
 	}
-	t, now := g.topic, e.stamp.Cluster
+	t, now, at := g.topic, e.stamp.Cluster, e.commandTime().Cluster
 	count, scan := c.bounds()
 	out := &StreamResult{}
 	res.Stream = out
@@ -180,7 +180,7 @@ func (e *Engine) applyStreamAutoClaim(c *StreamAutoClaim, res *Result) error {
 		case t.removed(off):
 			gone = append(gone, item{off, l.stream})
 			count--
-		case e.claimable(l, c.MinIdle, now):
+		case e.claimable(l, c.MinIdle, at):
 			claims = append(claims, item{off, l.stream})
 			count--
 		}
@@ -204,7 +204,7 @@ func (e *Engine) applyStreamAutoClaim(c *StreamAutoClaim, res *Result) error {
 			out.Next = it.id
 			break
 		}
-		if err := e.claim(g, k, it.off, l, c.MinIdle, now, -1, c.JustID, room, &out.Entries); err != nil {
+		if err := e.claim(g, k, it.off, l, c.MinIdle, at, -1, c.JustID, room, &out.Entries); err != nil {
 			return err
 		}
 	}

@@ -25,6 +25,9 @@ func (e *Engine) applyStreamGroup(c *StreamGroup, res *Result) error {
 		res.Code = errs.ReservedConsumer
 		return nil
 	}
+	if g != nil && c.Op != GroupCreate {
+		g.raiseVersion()
+	}
 	switch c.Op {
 	case GroupCreate:
 		if g != nil {
@@ -152,6 +155,7 @@ func (e *Engine) groupFolded(key, name string) (*group, errs.Code) {
 	if g == nil {
 		return nil, errs.GroupNotFound
 	}
+	g.raiseVersion()
 	e.fold(g)
 	e.audit(g).catchUp()
 	return g, errs.OK

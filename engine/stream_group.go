@@ -18,6 +18,8 @@ type streamGroup struct {
 	valkey bool
 	// entriesRead counts the entries read, -1 while that is not known.
 	entriesRead int64
+	// version counts the commands that may have changed the group, from feature level 4 on. It guards the effects of scripts.
+	version uint64
 
 	consumers     map[string]*consumer
 	byNum         map[uint32]*consumer
@@ -42,18 +44,26 @@ type consumer struct {
 // Flags of a group's row.
 const (
 	groupValkey = 1 << iota
-	groupFlags  = iota
+	groupVersioned
+	groupFlags = iota
 )
 
 func (s *streamGroup) append(b []byte) []byte {
-	b = append(b, bit(s.valkey, groupValkey))
+	b = append(b, bit(s.valkey, groupValkey)|bit(s.version > 0, groupVersioned))
+	if s.version > 0 {
+		b = binary.AppendUvarint(b, s.version)
+	}
 	b = codec.AppendVarint(b, s.entriesRead)
 	return binary.AppendUvarint(b, uint64(s.consumerCount))
 }
 
 func (r *reader) streamGroup() streamGroup {
 	f := r.Flags(groupFlags)
-	return streamGroup{valkey: f&groupValkey != 0, entriesRead: r.Varint(), consumerCount: uint32(r.UpTo(1<<32 - 1))}
+	var version uint64
+	if f&groupVersioned != 0 {
+		version = r.Uvarint()
+	}
+	return streamGroup{valkey: f&groupValkey != 0, version: version, entriesRead: r.Varint(), consumerCount: uint32(r.UpTo(1<<32 - 1))}
 }
 
 func (c *consumer) appendRow(b []byte) []byte {
@@ -164,13 +174,20 @@ func (g *group) pendingCount() int { return g.live - g.settled - g.parkedCount }
 
 // pends reports whether an entry of the set is pending at now.
 func (g *group) pends(l *lease, now int64) bool {
-	return (l.state == leased || l.state == released) && l.expiry > now && !g.spent(l, now)
+	pending := (l.state == leased || l.state == released) && l.expiry > now && !g.spent(l, now)
+	if pending {
+		g.observe(l)
+	}
+	return pending
 }
 
 // heldByHTTP reports whether a lease of the queue protocol runs.
 func (l *lease) heldByHTTP(now int64) bool {
 	return l.consumer == 0 && l.state == leased && l.deadline > now
 }
+
+// idleAt is for how long an entry has not been delivered. It is 0 at the time of a script that began before the delivery.
+func (l *lease) idleAt(now int64) int64 { return max(now-l.granted, 0) }
 
 // givenBack reports whether an entry is nobody's, and nobody has to wait for it any more.
 func (l *lease) givenBack(now int64) bool { return l.state == released && l.deadline <= now }
@@ -245,7 +262,7 @@ func (g *group) eachFrom(from StreamID, c *consumer, now int64, visit func(off u
 			continue
 		}
 		if !g.scanChunk(ch, start, func(off uint64, l *lease) bool {
-			return !g.pends(l, now) || l.stream.less(from) || c != nil && l.consumer != c.num || visit(off, l)
+			return l.stream.less(from) || c != nil && l.consumer != c.num || !g.pends(l, now) || visit(off, l)
 		}) {
 			return
 		}

@@ -132,6 +132,7 @@ func (t *topic) mark(off uint64) {
 		return
 	}
 	key, low := off>>chunkShift, off&chunkMask
+	t.ownMarks(key)
 	c := t.marks[key]
 	if c == nil {
 		c = &markChunk{}
@@ -160,6 +161,7 @@ func (t *topic) removeBelow(off uint64) {
 	}
 	last := off >> chunkShift
 	if t.marked > 0 {
+		t.ownMarks(last)
 		if last-t.first>>chunkShift > uint64(len(t.marks)) {
 			for key, c := range t.marks {
 				if key < last {

@@ -35,7 +35,7 @@ func (e *Engine) applyStreamReadGroup(c *StreamReadGroup, res *Result) error {
 	// Nothing is given before it is known that the consumer can be had of every group.
 	consumers := make([]*consumer, len(groups))
 	for _, g := range groups {
-		if !e.hasRoomFor(g, c.Consumer) {
+		if g.raiseVersion(); !e.hasRoomFor(g, c.Consumer) {
 			res.Code = errs.TooManyConsumers
 			return nil
 		}
@@ -121,7 +121,7 @@ func (g *group) pendingDeadline(now int64) int64 {
 // going on, full that the group holds as much as it may.
 func (e *Engine) readBehind(g *group, k *consumer, c *StreamReadGroup, count uint64, read *StreamRead, room *answerRoom) (done, full bool, err error) {
 	var left leftBehind
-	for now := e.stamp.Cluster; g.behind > 0 && uint64(len(read.Entries)) < count; {
+	for now, at := e.stamp.Cluster, e.commandTime().Cluster; g.behind > 0 && uint64(len(read.Entries)) < count; {
 		b, i, err := left.next(e, g, now)
 		if err != nil {
 			return false, false, err
@@ -131,7 +131,7 @@ func (e *Engine) readBehind(g *group, k *consumer, c *StreamReadGroup, count uin
 		}
 		off, dep := b.base+uint64(i), b.dep(i)
 		switch {
-		case g.held(b, i) > now:
+		case g.held(b, i) > at:
 			return true, false, nil
 		case !c.NoAck && !e.room(g):
 			return false, true, nil
@@ -146,7 +146,7 @@ func (e *Engine) readBehind(g *group, k *consumer, c *StreamReadGroup, count uin
 		if c.NoAck {
 			continue
 		}
-		g.take(off, g.put(off, dep, b.streamOf(i), b.expiry(i)), k, now, g.pendingDeadline(now), 1)
+		g.take(off, g.put(off, dep, b.streamOf(i), b.expiry(i)), k, at, g.pendingDeadline(at), 1)
 		g.ages.note(now, e.stamp.Wall-b.publishedWall(i))
 		g.delivered++
 		k.gotSome(g, e.stamp.Wall)
@@ -161,7 +161,7 @@ const entriesAheadMax = 256
 // readNew gives a consumer entries that the group was not given, then those that have become due again. It reports
 // whether the group's set was too full for more.
 func (e *Engine) readNew(g *group, k *consumer, c *StreamReadGroup, count uint64, read *StreamRead, room *answerRoom) (limited bool, err error) {
-	t, now := g.topic, e.stamp.Cluster
+	t, now, at := g.topic, e.stamp.Cluster, e.commandTime().Cluster
 	if c.NoAck {
 		e.catchUp(t)
 	}
@@ -210,10 +210,10 @@ func (e *Engine) readNew(g *group, k *consumer, c *StreamReadGroup, count uint64
 		if g.ahead > 0 {
 			l = g.find(off)
 		}
-		if l == nil && g.held(b, i) > now {
+		if l == nil && g.held(b, i) > at {
 			break
 		}
-		passed := l != nil && l.passedOver(now)
+		passed := l != nil && l.passedOver(at)
 		if !passed {
 			if l == nil && !c.NoAck && !e.room(g) {
 				limited = true
@@ -245,7 +245,7 @@ func (e *Engine) readNew(g *group, k *consumer, c *StreamReadGroup, count uint64
 		if l == nil {
 			l = g.put(off, b.dep(i), id, b.expiry(i))
 		}
-		g.take(off, l, k, now, g.pendingDeadline(now), 1)
+		g.take(off, l, k, at, g.pendingDeadline(at), 1)
 		g.ages.note(now, e.stamp.Wall-b.publishedWall(i))
 		g.delivered++
 		k.gotSome(g, e.stamp.Wall)
@@ -253,9 +253,10 @@ func (e *Engine) readNew(g *group, k *consumer, c *StreamReadGroup, count uint64
 	}
 	for uint64(len(read.Entries)) < count {
 		off, l := g.retry()
-		if l == nil {
+		if l == nil || l.due() > at {
 			break
 		}
+		g.observe(l)
 		if !c.NoAck && !e.roomForRetry(g) {
 			return true, nil
 		}
@@ -274,14 +275,14 @@ func (e *Engine) readNew(g *group, k *consumer, c *StreamReadGroup, count uint64
 		g.ready.pop()
 		again := e.streamEntry(b, i)
 		if c.Claim || c.ClaimIdle > 0 && e.level >= levelTwo {
-			again.Claimed, again.Idle, again.Count = true, now-l.granted, uint64(l.count)
+			again.Claimed, again.Idle, again.Count = true, l.idleAt(at), uint64(l.count)
 		}
 		read.Entries = append(read.Entries, again)
 		if c.NoAck {
 			g.remove(off, l)
 			continue
 		}
-		g.take(off, l, k, now, g.pendingDeadline(now), min(l.count, math.MaxUint32-1)+1)
+		g.take(off, l, k, at, g.pendingDeadline(at), min(l.count, math.MaxUint32-1)+1)
 		g.ages.note(now, e.stamp.Wall-b.publishedWall(i))
 		g.delivered++
 		g.redelivered++
@@ -294,7 +295,7 @@ func (e *Engine) readNew(g *group, k *consumer, c *StreamReadGroup, count uint64
 // readIdle gives a consumer pending entries that have been idle for long enough, in the order of the stream. The list may be long and
 // hold none: chunks in which everything was given later are passed over.
 func (e *Engine) readIdle(g *group, k *consumer, idle int64, count uint64, read *StreamRead, room *answerRoom) error {
-	t, now := g.topic, e.stamp.Cluster
+	t, now, at := g.topic, e.stamp.Cluster, e.commandTime().Cluster
 	var offs []uint64
 	for c := range g.chunksIn(t.first, endless) {
 		if !c.mayPend(now) || c.oldest > 0 && now-c.oldest < idle {
@@ -305,7 +306,7 @@ func (e *Engine) readIdle(g *group, k *consumer, idle int64, count uint64, read 
 		g.scanChunk(c, 0, func(off uint64, l *lease) bool {
 			if g.pends(l, now) && !t.removed(off) {
 				oldest = min(oldest, l.granted)
-				if now-l.granted >= idle && !l.heldByHTTP(now) {
+				if l.idleAt(at) >= idle && !l.heldByHTTP(at) {
 					offs = append(offs, off)
 				}
 			}
@@ -329,7 +330,7 @@ func (e *Engine) readIdle(g *group, k *consumer, idle int64, count uint64, read 
 
 // claimIdle gives a consumer a pending entry that another one has left. It reports whether there was no room for it.
 func (e *Engine) claimIdle(g *group, k *consumer, off uint64, read *StreamRead, room *answerRoom) (cut bool, err error) {
-	now, l := e.stamp.Cluster, g.find(off)
+	now, at, l := e.stamp.Cluster, e.commandTime().Cluster, g.find(off)
 	if g.exhausted(l) {
 		g.exhaust(off, l, now, ParkMaxDeliveries)
 		return false, nil
@@ -343,9 +344,9 @@ func (e *Engine) claimIdle(g *group, k *consumer, off uint64, read *StreamRead, 
 		return true, nil
 	}
 	s := e.streamEntry(b, i)
-	s.Claimed, s.Idle, s.Count = true, now-l.granted, uint64(l.count)
+	s.Claimed, s.Idle, s.Count = true, l.idleAt(at), uint64(l.count)
 	read.Entries = append(read.Entries, s)
-	g.take(off, l, k, now, g.pendingDeadline(now), min(l.count, math.MaxUint32-1)+1)
+	g.take(off, l, k, at, g.pendingDeadline(at), min(l.count, math.MaxUint32-1)+1)
 	k.gotSome(g, e.stamp.Wall)
 	e.dirtRough.Add(48)
 	return false, nil
@@ -353,7 +354,7 @@ func (e *Engine) claimIdle(g *group, k *consumer, off uint64, read *StreamRead, 
 
 // readHistory gives a consumer its own pending entries above an ID once more.
 func (e *Engine) readHistory(g *group, k *consumer, count uint64, read *StreamRead, room *answerRoom) error {
-	t, now := g.topic, e.stamp.Cluster
+	t, now, at := g.topic, e.stamp.Cluster, e.commandTime().Cluster
 	from, ok := StreamID.Next(read.From)
 	if !ok || k.pending == 0 || count == 0 {
 		return nil
@@ -378,7 +379,7 @@ func (e *Engine) readHistory(g *group, k *consumer, count uint64, read *StreamRe
 			return false
 		}
 		read.Entries = append(read.Entries, e.streamEntry(b, i))
-		g.take(off, l, k, now, g.pendingDeadline(now), min(l.count, math.MaxUint32-1)+1)
+		g.take(off, l, k, at, g.pendingDeadline(at), min(l.count, math.MaxUint32-1)+1)
 		e.dirtRough.Add(48)
 		return left > 0 && uint64(len(read.Entries)) < count
 	})

@@ -54,6 +54,9 @@ func (e *Engine) answerRoom() (room *answerRoom, usedUp bool) {
 }
 
 func (e *Engine) streamEntry(b *block, i uint32) StreamEntry {
+	if e.fork != nil {
+		e.fork.dependOn(b.expiry(i))
+	}
 	s := StreamEntry{ID: b.streamOf(i), topic: b.topic, offset: b.base + uint64(i)}
 	if b.refs != nil {
 		r := b.ref(i)

@@ -143,6 +143,7 @@ func (t *topic) needed(b *block, i uint32, now int64) bool {
 			continue
 		}
 		if v, ok := g.view(off, l, now); ok && v.state != settledAhead {
+			g.observe(l)
 			return true
 		}
 	}
@@ -264,7 +265,8 @@ func (e *Engine) dropRefsTo(t *topic, id StreamID) {
 	now := e.stamp.Cluster
 	for _, inc := range sortedKeys(t.byInc) {
 		g := t.byInc[inc]
-		if off, l := g.findID(id, now); l != nil && !l.heldByHTTP(now) {
+		if off, l := g.findID(id, now); l != nil && !l.heldByHTTP(e.commandTime().Cluster) {
+			g.raiseVersion()
 			g.dropRemoved(off, l)
 			e.dirtRough.Add(24)
 			if g.parked {

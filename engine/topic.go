@@ -53,7 +53,8 @@ type topic struct {
 	parked     []*group
 	keyed      []*group // the groups that deliver by key
 	// made is the index of the entry in which an upload made the topic, 0 if somebody has asked for it.
-	made uint64
+	made     uint64
+	borrowed borrowedMarks
 }
 
 func newTopic(name string, inc uint64) *topic {
@@ -64,7 +65,7 @@ func (e *Engine) addGroup(t *topic, g *group) {
 	t.groups[g.name] = g
 	t.byInc[g.inc] = g
 	g.pool, g.crowd, g.past, g.level = &e.slots, &e.crowd, &e.past, &e.level
-	g.pager, g.shift = &e.pager, e.chunkShift()
+	g.pager, g.shift, g.fork = &e.pager, e.chunkShift(), e.fork
 	e.crowd.held += g.unsettled()
 	g.rekey(&GroupSettings{})
 	if n := len(e.freeGroups); n > 0 {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math/rand/v2"
 	"slices"
+	"strings"
 
 	"tercet.dev/tercet/engine/internal/rowbuf"
 	"tercet.dev/tercet/internal/codec"
@@ -109,22 +110,22 @@ func (t *Transaction) addChange(encoded []byte) {
 func (t *Transaction) record(c Command) {
 	p := &t.transactionPoint
 	p.wrote = true
-	// A large entry leaves room for the small commands behind it.
-	if add, ok := c.(*StreamAdd); ok && add.Large == nil && len(add.More) == 0 {
-		if size := fieldsLen(add.Fields); size > limits.PartBytes && len(p.streamLog)+size > limits.TransactionStreamBytesMax/2 {
-			kept := *add
-			kept.Fields = make([][]byte, len(add.Fields))
-			for i, field := range add.Fields {
-				kept.Fields[i] = bytes.Clone(field)
-			}
-			t.workload.Push()
-			p.large = append(p.large, largeEntry{len(p.streamLog), kept})
-			return
-		}
+	if add, ok := c.(*StreamAdd); ok && t.needsUpload(add) {
+		kept := *add
+		kept.Key, kept.Fields = strings.Clone(add.Key), cloneFields(slices.Clone(add.Fields))
+		t.workload.Push()
+		p.large = append(p.large, largeEntry{len(p.streamLog), kept})
+		return
 	}
 	t.encoded = c.AppendTo(t.encoded[:0])
 	p.streamLog = appendCommandChange(p.streamLog, t.encoded)
 	classify(&t.workload, t.encoded)
+}
+
+// needsUpload reports whether the next entry travels as an upload. A large one leaves room for the small commands behind it.
+func (t *Transaction) needsUpload(add *StreamAdd) bool {
+	size := fieldsLen(add.Fields)
+	return size > limits.PartBytes && len(t.streamLog)+size > limits.TransactionStreamBytesMax/2
 }
 
 // Cancel ends the transaction as a conflict would, at its next command. It may be called from any goroutine.
@@ -380,13 +381,15 @@ func (t *Transaction) guard(c *transactionCommit) (err error) {
 	if err := e.Err(); err != nil {
 		return err
 	}
-	if t.Conflict() || t.outdated() || t.created > 0 && len(e.topics)+t.created > limits.TopicsMax ||
+	c.streamGuard = t.streams.guardAt(t.now)
+	if t.Conflict() || t.outdated() || t.streams.created > 0 && len(e.topics)+t.streams.created > limits.TopicsMax ||
+		!c.streamGuard.holds(e) ||
 		slices.ContainsFunc(c.requests, func(id requestID) bool { return !e.awaited(id) }) ||
 		slices.ContainsFunc(t.uploads, func(id uint64) bool { return e.uploads[id] == nil }) {
 		return errConflict
 	}
 	c.rows = e.rows.Hash
-	for _, name := range sortedKeys(t.streamNames) {
+	for _, name := range sortedKeys(t.streams.names) {
 		if topic := e.topics[name]; topic != nil {
 			c.streams = append(c.streams, Watch{Key: name, Version: topic.changed})
 		}

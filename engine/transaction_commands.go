@@ -76,7 +76,7 @@ type transactionCommit struct {
 	requests []requestID
 	// streams are the versions of the streams that were used.
 	streams     []Watch
-	streamGuard []byte
+	streamGuard streamGuard
 	delta       []byte
 	// changes are the changes of streams: see streamRecorder. They come last, because new entries are stored from the log entry.
 	changes []byte
@@ -96,7 +96,7 @@ func (c *transactionCommit) AppendTo(b []byte) []byte {
 	for _, w := range c.streams {
 		b = binary.AppendUvarint(codec.AppendBytes(b, w.Key), w.Version)
 	}
-	return append(codec.AppendBytes(codec.AppendBytes(b, c.streamGuard), c.delta), c.changes...)
+	return append(codec.AppendBytes(codec.AppendBytes(b, c.streamGuard.appendTo(nil)), c.delta), c.changes...)
 }
 
 // transactionOutcome takes the place of a request, under its number, behind the commit in the same entry. If that failed, its result is
@@ -124,7 +124,7 @@ func decodeTransaction(r *reader) Command {
 		for range r.Count(2) {
 			c.requests = append(c.requests, requestID{IntakeID(r.Uvarint()), r.Uvarint()})
 		}
-		c.streams, c.streamGuard, c.delta, c.changes = r.execWatches(), r.Bytes(), r.Bytes(), r.Take(uint64(len(r.Rest)))
+		c.streams, c.streamGuard, c.delta, c.changes = r.execWatches(), r.streamGuard(), r.Bytes(), r.Take(uint64(len(r.Rest)))
 		if len(rowbuf.Decode(c.delta, nil)) > 0 {
 			r.Fail()
 		}
@@ -197,7 +197,7 @@ func (c *transactionCommit) holds(e *Engine) bool {
 			return false
 		}
 	}
-	return true
+	return c.streamGuard.holds(e)
 }
 
 // awaited reports whether a result can be recorded for a request, and none is.
@@ -213,7 +213,9 @@ const (
 )
 
 func (c *transactionCommit) apply(e *Engine, end uint32) error {
-	if err := applyStreamChanges(e, c.changes, end); err != nil {
+	e.scriptTime = c.streamGuard.at
+	err := applyStreamChanges(e, c.changes, end)
+	if e.scriptTime = (Stamp{}); err != nil {
 		return err
 	}
 	if u := e.uploads[c.staged]; u != nil {

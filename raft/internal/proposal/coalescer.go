@@ -205,6 +205,7 @@ func newCoalescer(env coalescerEnv, bytesMax int64) *coalescer {
 	c := &coalescer{env: env, bytesMax: bytesMax, wake: make(chan struct{}, 1),
 		inFlight: make(map[*byte]*Batch, entriesInFlight)}
 	c.lot = newLot(c.signal)
+	c.lot.held = c.holdsConsumers
 	c.pops.signal = c.signal
 	c.fence.progress = make(chan struct{}, 1)
 	return c

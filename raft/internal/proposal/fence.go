@@ -1,6 +1,7 @@
 package proposal
 
 import (
+	"maps"
 	"slices"
 
 	"tercet.dev/tercet/engine"
@@ -13,8 +14,9 @@ import (
 type fence struct {
 	// all makes the fence hold every command.
 	up, all bool
-	// streams are the topics whose publishes are held as well.
+	// streams are the topics whose publishes are held as well, each with whether its consumers are too. groups is set if any are.
 	streams map[string]bool
+	groups  bool
 	// held are the ops that the fence has taken out of the queue. blocked are the intakes of the ordered ones, whose later
 	// ordered ops must not overtake them (R12).
 	held    []*op
@@ -87,12 +89,24 @@ func (f *fence) endPops() {
 func (f *fence) covers(o *op) bool {
 	switch o.kind {
 	case engine.CmdPublish, engine.CmdStreamAdd:
+		_, used := f.streams[string(o.topic)]
+		return f.all || used
+	case engine.CmdReceive, engine.CmdReceiveID, engine.CmdSettle, engine.CmdHold, engine.CmdParked:
 		return f.all || f.streams[string(o.topic)]
+	case engine.CmdStreamGroup, engine.CmdStreamReadGroup, engine.CmdStreamAck, engine.CmdStreamClaim, engine.CmdStreamAutoClaim, engine.CmdStreamNack:
+		return f.all || f.groups // their ops do not name their topics
 	case engine.CmdStreamTrim, engine.CmdStreamDelete, engine.CmdExec: // an Exec may find that a key has expired
 		return true
 	default:
 		return f.all || o.writesKeys
 	}
+}
+
+// holdsConsumers reports whether the parked receives of a topic have to stay in the lot.
+func (c *coalescer) holdsConsumers(topic string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.fence.up && c.fence.streams[topic]
 }
 
 // takeEffects appends the waiting effects to the ops of the next entry, and returns their size.
@@ -160,9 +174,10 @@ func (c *coalescer) awaitEffects(stop <-chan struct{}) bool {
 
 // raiseFence returns once the commands that have passed the fence are applied. The fence may be up already.
 func (c *coalescer) raiseFence(stop <-chan struct{}, streams map[string]bool) bool {
+	groups := slices.Contains(slices.Collect(maps.Values(streams)), true)
 	return c.await(stop, func(f *fence) bool {
 		if f.up || f.released == 0 && !f.pops {
-			f.up, f.streams, f.awaited = true, streams, f.gathered
+			f.up, f.streams, f.groups, f.awaited = true, streams, groups, f.gathered
 		}
 		return f.up
 	}) && c.awaitEffects(stop)

@@ -71,6 +71,42 @@ func TestFenceHoldsOnlyWhatCanConflict(t *testing.T) {
 	}
 }
 
+// deliverable is an engine with messages for every parked receive.
+type deliverable struct{ fakeDues }
+
+func (deliverable) Park(*engine.Receive, engine.Stamp, func()) (bool, error) { return false, nil }
+
+func TestFenceHoldsTheConsumersOfUsedGroups(t *testing.T) {
+	c := newFedCoalescer(t)
+	c.env.eng = deliverable{}
+	bring := func(cmd engine.Command) *op {
+		c.number++
+		o := publishOp(c.number, 10, &c.out)
+		o.cmd = cmd.AppendTo(nil)
+		if err := o.inspect(); err != nil {
+			t.Fatal(err)
+		}
+		return o
+	}
+	receive := func(topic string) *op {
+		return bring(&engine.Receive{Topic: topic, Group: "g", Max: 1, Visibility: time.Second})
+	}
+	c.raiseFence(nil, map[string]bool{"in": true, "out": false})
+	for _, topic := range []string{"in", "out"} {
+		waiting := receive(topic)
+		waiting.parkUntil = time.Now().Add(time.Hour)
+		c.lot.add(waiting)
+		defer c.lot.done(waiting)
+		c.lot.wake(waiting.refs[0])
+		c.enqueue(receive(topic))
+		c.enqueue(bring(&engine.Settle{Topic: topic, Group: "g", Op: engine.Acknowledge, Receipts: make([]engine.Receipt, 1)}))
+	}
+	c.enqueue(bring(&engine.StreamAck{Key: "in", Group: "g"}))
+	c.take(c.expect("the consumers of the other topic", 3))
+	c.lowerFence()
+	c.expect("the held consumers", 4)
+}
+
 // keptOps is a sender that delivers nothing.
 type keptOps struct{ ops []*op }
 

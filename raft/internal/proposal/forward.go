@@ -124,9 +124,9 @@ func (o *op) inspect() error {
 		return err
 	}
 	o.kind, o.stores, o.writesKeys = info.Kind, info.Stores, info.WritesKeys
-	switch info.Kind {
+	switch o.topic = info.Topic; info.Kind {
 	case engine.CmdPublish, engine.CmdStreamAdd:
-		o.topic, o.count = info.Topic, info.Messages
+		o.count = info.Messages
 	case engine.CmdStreamReadGroup, engine.CmdStreamAutoClaim:
 		if o.receive = engine.ParkProbe(o.cmd); o.receive != nil {
 			o.refs = o.receive.Refs()

@@ -35,6 +35,8 @@ type lot struct {
 	expired func(o *op)
 	// deleted is called with the receives that waited for a topic when it was deleted.
 	deleted func(ops []*op)
+	// held reports whether the fence keeps the receives of a topic back. They stay ready.
+	held func(topic string) bool
 
 	mu     sync.Mutex
 	closed bool
@@ -123,7 +125,8 @@ const RidersAlone = 16
 const dueRetryMs = 20
 
 func newLot(signal func()) *lot {
-	return &lot{signal: signal, expired: func(*op) {}, deleted: func([]*op) {}, closed: true, groups: make(map[engine.GroupRef][]*waiters), topics: make(map[string][]*waiters)}
+	return &lot{signal: signal, expired: func(*op) {}, deleted: func([]*op) {}, held: func(string) bool { return false }, closed: true,
+		groups: make(map[engine.GroupRef][]*waiters), topics: make(map[string][]*waiters)}
 }
 
 // parking is what came of an attempt to park.
@@ -327,9 +330,13 @@ type parker interface {
 
 // alone takes the receives of ready groups that something can be served to now.
 func (l *lot) alone(eng parker, now engine.Stamp, ride []*op) ([]*op, error) {
+	var held []*waiters
 	for {
 		l.mu.Lock()
 		if len(l.ready) == 0 {
+			for _, w := range held {
+				l.readyLocked(w)
+			}
 			l.mu.Unlock()
 			return ride, nil
 		}
@@ -342,6 +349,10 @@ func (l *lot) alone(eng parker, now engine.Stamp, ride []*op) ([]*op, error) {
 		}
 		l.mu.Unlock()
 		if head == nil {
+			continue
+		}
+		if l.held(w.ref.Topic) {
+			held = append(held, w)
 			continue
 		}
 		empty, err := eng.Park(head.receive, now, func() {})

@@ -14,7 +14,7 @@ type request struct {
 	kind engine.Kind
 	// stores and writesKeys are those of engine.CommandInfo.
 	stores, writesKeys bool
-	// topic is a publish's, a part of cmd.
+	// topic is that of engine.CommandInfo, a part of cmd.
 	topic []byte
 	// refs are the groups of a receive that may park; it is served by whichever has something first.
 	refs []engine.GroupRef

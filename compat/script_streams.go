@@ -1,0 +1,59 @@
+package compat
+
+import (
+	"strings"
+
+	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/resp"
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/kv"
+)
+
+// init lets scripts call the stream commands and Tercet's extensions of them.
+func init() {
+	for _, spec := range command.Specs() {
+		for _, s := range append([]*command.Spec{spec}, spec.Subcommands...) {
+			switch {
+			case s.Group != "stream" && s.Group != "tercet" || len(s.Subcommands) > 0:
+			case strings.HasSuffix(s.Name, "|help"):
+				scriptCommands[s.ID] = (*scriptRunner).localCommand
+			default:
+				scriptCommands[s.ID] = (*scriptRunner).streamCommand
+			}
+		}
+	}
+}
+
+// streamCommand uses the command's own handler for its arguments and its reply. It never blocks.
+func (r *scriptRunner) streamCommand(spec *command.Spec, args [][]byte) (kv.Value, error) {
+	c := &r.c
+	c.w.B, c.speculation = c.w.B[:0], r.spec
+	defer func() { r.result, r.answer, c.speculation = engine.Result{}, engine.Answer{}, nil }()
+	if op, ok := c.build(spec, args); ok {
+		var err error
+		if op.command != nil {
+			r.result, err = r.spec.Apply(op.command)
+		} else {
+			r.answer, err = r.spec.Query(op.query)
+		}
+		if err != nil && (r.spec.Ended() || !wordsRefusal(err)) {
+			return r.refusal(err)
+		} else if err != nil {
+			r.result.Code = errs.CodeOf(err)
+		}
+		wordOutcome(&c.w, func(w *resp.Buffer, res *engine.Result, _ *engine.Answer) { op.word(w, res, &r.answer) }, &r.result, nil)
+	}
+	reply, _ := parseReply(c.w.B)
+	if handlers[spec.ID].audit != audited || reply.Type == kv.TypeError {
+		return reply, nil
+	}
+	words := append([][]byte{[]byte(spec.Name)}, args[2:]...) // all are subcommands
+	return reply, r.note(noteAudit, words[:min(len(words), 1+auditArguments)]...)
+}
+
+// wordsRefusal reports whether the handlers of queries have their own words for a refusal.
+func wordsRefusal(err error) bool {
+	code := errs.CodeOf(err)
+	return code == errs.TopicNotFound || code == errs.GroupNotFound
+}

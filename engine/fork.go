@@ -1,0 +1,390 @@
+package engine
+
+import (
+	"maps"
+	"slices"
+
+	"tercet.dev/tercet/engine/internal/dedup"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// fork runs stream commands on private copies of an engine's topics and groups, with the engine's own appliers and queries. It behaves
+// like one log entry that never ends: added entries stay in the open blocks, and nothing is stored. Stored blocks are read from the
+// source's store.
+//
+// Its methods need the source's lock, at least for reading. Once the fork is outdated, only release may be called: the copies share
+// memory with the source.
+type fork struct {
+	scratch Engine
+	source  *Engine
+	// began is the source's applied index when the fork was made.
+	began uint64
+	// origins has the origin of each copied topic, and groups lists the copied groups.
+	origins map[*topic]*topicOrigin
+	groups  []groupOrigin
+	// values are those keys of the running command that hold another type.
+	values []string
+	// until is the cluster time from which the running command might have another result, because a message that it has used expires or
+	// is given up.
+	until int64
+	// observed counts the pending entries that the running command has looked at.
+	observed int
+}
+
+// topicOrigin is the source of a copied topic, and its state at the copy.
+type topicOrigin struct {
+	source         *topic
+	changed, first uint64
+	// copies counts the groups that were copied.
+	copies int
+	// removed is set once the fork has removed entries, which the groups that are not copied yet have missed.
+	removed bool
+}
+
+// groupOrigin is the source of a copied group, and its version at the copy.
+type groupOrigin struct {
+	source  *group
+	version uint64
+}
+
+// forkNumbers is the log index of a fork, and the start of its incarnations and uploads. It is above all real ones. A leader has applied
+// every entry whose rows are in its store, so a fork has no later rows to ignore (rule 16(a)).
+const forkNumbers = 1 << 60
+
+func newFork(source *Engine) *fork {
+	f := &fork{source: source, began: source.index, origins: map[*topic]*topicOrigin{}}
+	e := &f.scratch
+	e.o, e.keys, e.gen, e.db, e.headers, e.packs = source.o, source.keys, source.gen, source.db, source.headers, source.packs
+	e.o.OnFatal, e.failure = nil, make(chan struct{})
+	e.fork, e.pager.e, e.past.stamp, e.applying, e.mirroring = f, e, &e.stamp, true, true
+	e.index, e.incarnations, e.level, e.secret, e.walls = forkNumbers, forkNumbers, source.level, source.secret, source.walls
+	e.topics, e.byInc, e.catching = map[string]*topic{}, map[uint64]*topic{}, map[uint64]bool{}
+	e.crowd, e.unsettledMax, e.valkeyMax, e.consumersMax = source.crowd, source.unsettledMax, source.valkeyMax, source.consumersMax
+	return f
+}
+
+// release ends the sharing of chunks.
+func (f *fork) release() {
+	for _, g := range f.groups {
+		if f.copied(g.source) {
+			g.source.borrower = nil
+		}
+	}
+}
+
+// outdated reports whether a command has changed the source of a copy.
+func (f *fork) outdated() bool {
+	for _, o := range f.origins {
+		if o.source.changed != o.changed || o.source.first != o.first {
+			return true
+		}
+	}
+	return len(f.groups) > 0 && f.source.crowd.full != f.scratch.crowd.full ||
+		slices.ContainsFunc(f.groups, func(g groupOrigin) bool { return g.source.version != g.version })
+}
+
+// begin prepares for a command of a script that runs at now. The stamp follows the source's, which may have folded its groups and deleted
+// expired blocks up to there.
+func (f *fork) begin(now Stamp) {
+	e, applied := &f.scratch, f.source.stamp
+	e.scriptTime, e.stamp = now, Stamp{Cluster: max(now.Cluster, applied.Cluster), Wall: max(now.Wall, applied.Wall)}
+	f.values, f.until, f.observed = f.values[:0], never, 0
+}
+
+// topic returns the copy of the topic under a name, which exists in the fork or else in the source.
+func (f *fork) topic(name string) (*topic, error) {
+	t := f.scratch.topics[name]
+	if t == nil {
+		var err error
+		if t, err = f.copyTopic(f.source.topics[name]); err != nil {
+			return nil, err
+		}
+	}
+	if o := f.origins[t]; o != nil { // these change with every entry and checkpoint
+		t.recent, t.head, t.floor, t.gone = o.source.recent, o.source.head, o.source.floor, max(t.gone, o.source.gone)
+	}
+	return t, nil
+}
+
+// copyTopic copies a topic without its groups. It shares the removal marks until it changes them.
+func (f *fork) copyTopic(source *topic) (*topic, error) {
+	e := &f.scratch
+	e.rowBuf = source.appendRow(e.rowBuf[:0])
+	t, err := parseTopic(source.inc, e.rowBuf)
+	if err != nil {
+		return nil, err
+	}
+	t.expireAt, t.front = 0, source.front // the key's header decides about its expiry
+	if source.marked > 0 {
+		t.marks, t.marked, t.borrowed.marks = source.marks, source.marked, source.marks
+	}
+	if source.mixed { // count in the source, where the cache outlives the fork
+		if _, err := f.source.length(source, e.stamp.Cluster); err != nil {
+			return nil, err
+		}
+		f.source.countMu.Lock()
+		t.counts = maps.Clone(source.counts)
+		f.source.countMu.Unlock()
+	}
+	e.topics[t.name], e.byInc[t.inc] = t, t
+	f.origins[t] = &topicOrigin{source: source, changed: source.changed, first: source.first}
+	return t, nil
+}
+
+// borrowedMarks are the removal marks that a topic of a fork shares with its source.
+type borrowedMarks struct {
+	marks map[uint64]*markChunk
+	// cloned is set once the topic has a map of its own.
+	cloned bool
+}
+
+// ownMarks precedes a change of the marks of one chunk, or of the set of chunks.
+func (t *topic) ownMarks(key uint64) {
+	b := &t.borrowed
+	if b.marks == nil {
+		return
+	}
+	if !b.cloned {
+		t.marks, b.cloned = maps.Clone(t.marks), true
+	}
+	if c := t.marks[key]; c != nil && c == b.marks[key] {
+		own := *c
+		t.marks[key] = &own
+	}
+}
+
+// uncopied counts the groups of a topic that only its source has.
+func (f *fork) uncopied(t *topic) int {
+	if o := f.origins[t]; o != nil {
+		return len(o.source.groups) - o.copies
+	}
+	return 0
+}
+
+func (f *fork) copied(source *group) bool { return source.borrower != nil && source.borrower.fork == f }
+
+// copyEarlyFor is for how long, in milliseconds, a group is copied before removals after a script has needed that.
+const copyEarlyFor = 60_000
+
+// copyGroup copies the group of that name, if the source has one. It reports false if it is too late for that.
+//
+// Removing entries can change every group of a topic, but most scripts that trim a stream never look at its groups, and must neither
+// pay for copies nor conflict with consumers. A group is therefore copied before a removal only if a recent script has used it after
+// one. The first such script is run again.
+func (f *fork) copyGroup(t *topic, name string) (ok bool, err error) {
+	o := f.origins[t]
+	if o == nil || o.source.groups[name] == nil {
+		return true, nil
+	}
+	source := o.source.groups[name]
+	if o.removed {
+		source.copyEarly = f.scratch.stamp.Cluster + copyEarlyFor
+	}
+	if f.copied(source) || o.removed {
+		return f.copied(source), nil
+	}
+	g, err := f.cloneGroup(t, source)
+	if err == nil {
+		source.borrower, f.groups = g, append(f.groups, groupOrigin{source, source.version})
+		o.copies++
+	}
+	return true, err
+}
+
+// copyGroups is copyGroup for all groups of a topic, or only for those that are to be copied before a removal.
+func (f *fork) copyGroups(t *topic, all bool) (ok bool, err error) {
+	o := f.origins[t]
+	if o == nil || o.removed && !all {
+		return true, nil
+	}
+	ok = true
+	for name, source := range o.source.groups {
+		if all || source.copyEarly > f.scratch.stamp.Cluster {
+			inTime, err := f.copyGroup(t, name)
+			if err != nil {
+				return false, err
+			}
+			ok = ok && inTime
+		}
+	}
+	return ok, nil
+}
+
+// cloneGroup makes a copy that shares the entries of each chunk with its source until one of the two changes them.
+func (f *fork) cloneGroup(t *topic, source *group) (*group, error) {
+	e := &f.scratch
+	e.rowBuf = source.appendRow(e.rowBuf[:0])
+	g, err := parseGroup(t, source.inc, e.rowBuf)
+	if err != nil {
+		return nil, err
+	}
+	e.addGroup(t, g)
+	t.keyed = nil // no stream command reads the index of a keyed group, so XADD must not build it
+	g.live, g.ahead, g.inflight, g.parkedCount, g.settled = source.live, source.ahead, source.inflight, source.parkedCount, source.settled
+	g.indexed, g.noteBytes, g.kept, g.cur = source.indexed, source.noteBytes, maps.Clone(source.kept), source.cur
+	g.leaseEnds, g.pending = slices.Clone(source.leaseEnds), slices.Clone(source.pending)
+	g.ready, g.expiring = slices.Clone(source.ready), slices.Clone(source.expiring)
+	consumers := make([]consumer, 0, len(source.byNum))
+	for _, c := range source.byNum {
+		consumers = append(consumers, *c)
+		g.addConsumer(&consumers[len(consumers)-1])
+	}
+	chunks := make([]chunk, len(source.order))
+	g.order, g.chunks = slices.Clone(source.order), make(map[uint64]*chunk, len(chunks))
+	for i, key := range g.order {
+		c := &chunks[i]
+		*c = *source.chunks[key]
+		c.group, c.older, c.newer, c.cost, g.chunks[key] = g, nil, nil, 0, c
+		if c.borrowed = !c.evicted(); c.borrowed {
+			c.dirty = true // if the fork evicts it, the store may have another row by the time it is read back
+			e.pager.link(c)
+		}
+	}
+	return g, nil
+}
+
+// own precedes access to the entries of a resident chunk. It copies them if they are shared with the source of a fork.
+func (c *chunk) own() *chunk {
+	if c.borrowed {
+		c.slots, c.notes, c.borrowed = slices.Clone(c.slots), maps.Clone(c.notes), false
+	}
+	return c
+}
+
+// beforeFold precedes the folding of an entry, which is the only change of a group that leaves its copy valid.
+func (g *group) beforeFold(off uint64) {
+	if g.borrower == nil {
+		return
+	}
+	if c := g.borrower.chunk(off); c != nil {
+		c.own()
+	}
+}
+
+// observe notes that the running command of a fork depends on an entry's staying in the pending list.
+func (g *group) observe(l *lease) {
+	if g.fork == nil {
+		return
+	}
+	g.fork.observed++
+	if g.fork.dependOn(l.expiry); l.state == leased && g.exhausted(l) {
+		g.fork.dependOn(l.deadline)
+	}
+}
+
+// dependOn notes a cluster time at which the result of the running command changes.
+func (f *fork) dependOn(at int64) {
+	if at > f.scratch.stamp.Cluster {
+		f.until = min(f.until, at)
+	}
+}
+
+// shareKey lets the next command find an idempotency key that the source holds.
+func (f *fork) shareKey(t *topic, key string) {
+	e := &f.scratch
+	if e.newKeys == nil {
+		e.newKeys = dedup.NewTable(0)
+	}
+	e.leavingKeys, e.keyFilters = f.source.leavingKeys, f.source.keyFilters
+	if t == nil {
+		return
+	}
+	h := e.hashKey(t, nil, []byte(key))
+	if ref := f.source.newKeys.Find(h); ref != nil && e.newKeys.Find(h) == nil {
+		e.newKeys.Add(h, *ref)
+	}
+}
+
+// shareUpload lets the next command end an upload of the source, unless the fork has ended it.
+func (f *fork) shareUpload(id uint64) {
+	if u := f.source.uploads[id]; u != nil && !slices.Contains(f.scratch.removedUploads, id) {
+		own := *u
+		f.scratch.uploads = map[uint64]*upload{id: &own}
+	}
+}
+
+// upload makes an upload of the fork for the next command.
+func (f *fork) upload(body []byte) *Large {
+	e := &f.scratch
+	e.incarnations++
+	u := &upload{id: e.incarnations, bytes: int64(len(body))}
+	for data := range slices.Chunk(body, limits.PartBytes) {
+		e.newParts = append(e.newParts, part{upload: u.id, number: u.parts, data: data})
+		u.parts++
+	}
+	e.uploads = map[uint64]*upload{u.id: u}
+	return &Large{Upload: u.id, Parts: u.parts, Bytes: u.bytes}
+}
+
+// loadPart is Engine.LoadPart for the uploads of the fork and of the source. It needs no lock.
+func (f *fork) loadPart(l Large, number uint32) ([]byte, error) {
+	if l.Upload > forkNumbers {
+		return f.scratch.partOf(l.Topic, l.Upload, number)
+	}
+	return f.source.LoadPart(l, number)
+}
+
+// copyStream is COPY. The groups of the topic have been copied into the fork.
+func (f *fork) copyStream(t *topic, to string) (err error) {
+	defer f.scratch.recoverPageFault(&err)
+	f.showRecords(t)
+	var res Result
+	if err := f.scratch.applyKeyCopy(&KeyCopy{From: t.name, To: to, Replace: true}, &res); err != nil {
+		return err
+	}
+	return errorOf(res.Code)
+}
+
+// apply runs a command, and returns its CommandInfo.Stores. The records of a StreamAdd stay in the fork's entry.
+func (f *fork) apply(c Command, res *Result) (addsData bool, err error) {
+	e := &f.scratch
+	defer e.recoverPageFault(&err)
+	at := len(e.entry)
+	e.entry = c.AppendTo(e.entry)
+	cmd := e.entry[at:]
+	if err = e.command(cmd, uint32(at), res); c.Kind() != CmdStreamAdd || res.Code != errs.OK {
+		e.entry = e.entry[:at]
+	}
+	e.pager.trim()
+	return stores(cmd), err
+}
+
+// answer answers a query, except for the contents of entries.
+func (f *fork) answer(q *Query) (a Answer, err error) {
+	e := &f.scratch
+	defer e.recoverPageFault(&err)
+	if q.Kind < queryStreamFirst {
+		a, _, err = e.queryLocked(q)
+		return a, err
+	}
+	return e.answerStream(q, &answerRoom{left: answerBytes})
+}
+
+// fold folds a group, so that afterwards only a command makes it dirty.
+func (f *fork) fold(g *group) (err error) {
+	defer f.scratch.recoverPageFault(&err)
+	f.scratch.fold(g)
+	g.dirty = false
+	return nil
+}
+
+// showRecords precedes a read of a topic's open block. The fork's entry moves as it grows.
+func (f *fork) showRecords(t *topic) {
+	if t.open != nil && !t.open.own {
+		t.open.data = f.scratch.entry
+	}
+}
+
+// loadAdded fills the fields of the entries that were added in the fork. The source loads the others.
+func (f *fork) loadAdded(list []*StreamEntry) error {
+	e := &f.scratch
+	var added []*StreamEntry
+	for _, s := range list {
+		if t := e.byInc[s.topic]; t != nil && t.open != nil && s.offset >= t.open.base {
+			f.showRecords(t)
+			added = append(added, s)
+		}
+	}
+	return e.loadEntriesLocked(added)
+}

@@ -1,0 +1,92 @@
+package engine
+
+import (
+	"encoding/binary"
+	"slices"
+
+	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/feature"
+)
+
+// streamGuard is the condition under which a script's recorded stream commands have the results that the script saw, beyond the versions
+// of their keys. The zero value always holds, and its encoding is empty.
+//
+//	cluster ms | wall ms | until | crowded u8 | n | (topic, group, version) × n | n | upload × n
+type streamGuard struct {
+	// at is the script's time, at which the commands are applied: see commandTime.
+	at Stamp
+	// until is the cluster time at which a message that the commands have used expires or is given up, 0 for never.
+	until int64
+	// crowded is crowd.full, which lowers the limits of groups. It counts if there are groups.
+	crowded bool
+	groups  []groupVersion
+	uploads []uint64
+}
+
+// groupVersion names a group by its incarnation and that of its topic.
+type groupVersion struct{ topic, group, version uint64 }
+
+func (g *streamGuard) appendTo(b []byte) []byte {
+	if g.at == (Stamp{}) {
+		return b
+	}
+	b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(g.at.Cluster)), uint64(g.at.Wall))
+	b = codec.AppendBool(binary.AppendUvarint(b, uint64(g.until)), g.crowded)
+	b = binary.AppendUvarint(b, uint64(len(g.groups)))
+	for _, v := range g.groups {
+		b = binary.AppendUvarint(binary.AppendUvarint(binary.AppendUvarint(b, v.topic), v.group), v.version)
+	}
+	b = binary.AppendUvarint(b, uint64(len(g.uploads)))
+	for _, id := range g.uploads {
+		b = binary.AppendUvarint(b, id)
+	}
+	return b
+}
+
+// streamGuard reads a guard with its length.
+func (r *reader) streamGuard() (g streamGuard) {
+	in := newReader(r.Bytes())
+	if len(in.Rest) == 0 {
+		return g
+	}
+	g.at = Stamp{Cluster: int64(in.UpTo(1 << 60)), Wall: int64(in.UpTo(1 << 60))}
+	g.until, g.crowded = int64(in.UpTo(never)), in.Bool()
+	for range in.Count(3) {
+		g.groups = append(g.groups, groupVersion{in.Uvarint(), in.Uvarint(), in.Uvarint()})
+	}
+	for range in.Count(1) {
+		g.uploads = append(g.uploads, in.Uvarint())
+	}
+	if in.Err() != nil || g.at == (Stamp{}) {
+		r.Fail()
+	}
+	return g
+}
+
+// holds evaluates the guard as of the engine's stamp.
+func (g *streamGuard) holds(e *Engine) bool {
+	changed := func(v groupVersion) bool {
+		t := e.byInc[v.topic]
+		return t == nil || t.byInc[v.group] == nil || t.byInc[v.group].version != v.version || e.crowd.full != g.crowded
+	}
+	ended := func(id uint64) bool { return e.uploads[id] == nil }
+	return (g.until == 0 || e.stamp.Cluster < g.until) && !slices.ContainsFunc(g.groups, changed) && !slices.ContainsFunc(g.uploads, ended)
+}
+
+// raiseVersion precedes every command that may change a group.
+func (g *group) raiseVersion() {
+	if *g.level >= feature.Level4 && g.fork == nil {
+		g.version++
+		g.dirty = true
+	}
+}
+
+// commandTime is the time at which the running stream command decides: that of its script, if it is part of one, or else the entry's.
+// Idle times, delays, the ends of leases and new stream IDs go by it. Expiry and folding always go by the entry's time, because
+// replicas fold and delete at different moments.
+func (e *Engine) commandTime() Stamp {
+	if at := e.scriptTime; at != (Stamp{}) && at.Cluster <= e.stamp.Cluster {
+		return at
+	}
+	return e.stamp
+}
