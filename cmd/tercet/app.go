@@ -29,7 +29,7 @@ func (a *app) root() *cobra.Command { return a.Root(a.commands()...) }
 
 func (a *app) commands() []*cobra.Command {
 	return append(clientcmd.Commands(a.App, a.clusterRecoverCommand()),
-		a.devCommand(), a.serverCommand(), a.gatewayCommand(), a.bridgeCommand(),
+		a.devCommand(), a.serverCommand(), a.gatewayCommand(), a.bridgeCommand(), a.valkeyCommand(),
 		backupcmd.Command(a.App), benchcmd.Command(a.App), a.walCommand(), a.rolloutCommand(), a.versionCommand(), a.CompletionCommand(),
 	)
 }

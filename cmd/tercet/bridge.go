@@ -2,12 +2,10 @@ package main
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
-	"net/url"
 	"os"
 	"strconv"
 	"strings"
@@ -23,34 +21,21 @@ import (
 	"tercet.dev/tercet/compat/gateway"
 	"tercet.dev/tercet/compat/gateway/bridge"
 	"tercet.dev/tercet/internal/daemon"
-	"tercet.dev/tercet/internal/userfile"
 )
 
 // bridgeOptions are the flags of `tercet bridge` and `tercet bridge migrate`.
 type bridgeOptions struct {
-	upstreamOptions
-	from, to, stream, copy string
-	source, receiving      gateway.Target // what from and to mean
-	fromPassword           string         // the file of --from's
-	toPassword             string
-	upstreamSide           string
-	cert, key              string
-	consumer               string
-	once, noGroups         bool
-	partial                bool
-	metrics                string
-	logFormat, logLevel    string
+	endpointOptions
+	stream, copy        string
+	consumer            string
+	once, noGroups      bool
+	partial             bool
+	metrics             string
+	logFormat, logLevel string
 }
 
 func (o *bridgeOptions) register(f *pflag.FlagSet) {
-	o.upstreamOptions.register(f)
-	f.StringVar(&o.from, "from", "", "`address` of the source (required)")
-	f.StringVar(&o.to, "to", "localhost:6379", "`address` of the destination: the Valkey ports of a Tercet cluster (a:6379,b:6379,c:6379), or any other server")
-	f.StringVar(&o.fromPassword, "from-password-file", "", "`file` with the password for --from, whose address then has only the user name")
-	f.StringVar(&o.toPassword, "to-password-file", "", "`file` with the password for --to")
-	f.StringVar(&o.cert, "cert", "", "PEM `file` with a client certificate, for rediss:// servers that ask for one")
-	f.StringVar(&o.key, "key", "", "PEM `file` with its private key")
-	f.StringVar(&o.upstreamSide, "upstream-side", "", "`side` that --upstream-mode and --iam-… apply to: from or to (default: from, unless only --to is rediss://)")
+	o.endpointOptions.register(f, "localhost:6379", "`address` of the destination: the Valkey ports of a Tercet cluster (a:6379,b:6379,c:6379), or any other server")
 	f.StringVar(&o.stream, "stream", "", "`name` of the source's stream (required)")
 	f.StringVar(&o.copy, "copy", "", "`name` of the destination stream (default: the same)")
 	f.BoolVar(&o.noGroups, "no-groups", false, "do not copy consumer groups")
@@ -144,78 +129,6 @@ func stopped(ctx context.Context, err error) error {
 		return nil
 	}
 	return err
-}
-
-// sides reads both addresses.
-func (o *bridgeOptions) sides(ctx context.Context) (err error) {
-	switch o.upstreamSide {
-	case "from", "to":
-	case "":
-		o.upstreamSide = "from"
-		if !encrypted(o.from) && encrypted(o.to) {
-			o.upstreamSide = "to"
-		}
-	default:
-		return cli.Usage(fmt.Errorf("--upstream-side %q: want from or to", o.upstreamSide))
-	}
-	if o.source, err = o.side(ctx, "from", o.from, o.fromPassword); err != nil {
-		return err
-	}
-	o.receiving, err = o.side(ctx, "to", o.to, o.toPassword)
-	return err
-}
-
-func encrypted(addr string) bool {
-	return strings.HasPrefix(addr, "rediss://") || strings.HasPrefix(addr, "valkeys://")
-}
-
-// side is one end's target. What is said about the upstream holds for one of them: a token of AWS is not shown to the other.
-func (o *bridgeOptions) side(ctx context.Context, name, addr, passwordFile string) (t gateway.Target, err error) {
-	u := o.upstreamOptions
-	if name != o.upstreamSide {
-		u.iamCache, u.mode = "", string(gateway.Auto)
-	}
-	if !encrypted(addr) {
-		u.ca = ""
-	}
-	if passwordFile != "" {
-		if addr, err = withPassword(addr, passwordFile); err != nil {
-			return t, cli.Usage(fmt.Errorf("--%s-password-file: %w", name, err))
-		}
-	}
-	t, err = u.target(ctx, "--"+name, addr)
-	if err != nil || t.TLS == nil || o.cert == "" && o.key == "" {
-		return t, err
-	}
-	pair, err := userfile.KeyPair(o.cert, o.key)
-	if err != nil {
-		return t, cli.Usage(fmt.Errorf("--cert, --key: %w", err))
-	}
-	t.TLS.Certificates = []tls.Certificate{pair}
-	return t, nil
-}
-
-// withPassword puts the password of a file into an address.
-func withPassword(addr, file string) (string, error) {
-	password, err := userfile.Secret(file)
-	if err != nil {
-		return "", err
-	}
-	scheme, rest, found := strings.Cut(addr, "://")
-	if !found {
-		scheme, rest = "redis", addr
-	}
-	user, hosts := "", rest
-	if i := strings.LastIndexByte(rest, '@'); i >= 0 {
-		user, hosts = rest[:i], rest[i+1:]
-	}
-	if strings.Contains(user, ":") {
-		return "", errors.New("the address already contains a password")
-	}
-	if user, err = url.PathUnescape(user); err != nil {
-		return "", errors.New("the user name in the address is not valid URL encoding")
-	}
-	return scheme + "://" + url.UserPassword(user, password).String() + "@" + hosts, nil
 }
 
 // bridgeView shows progress on a terminal, as lines elsewhere, and as metrics.

@@ -123,13 +123,13 @@ func TestBridgeSides(t *testing.T) {
 		return fmt.Sprint(at, " ", at.Password, " ", at.Mode, " ", at.IAM != nil)
 	}
 	for _, c := range []struct {
-		o        bridgeOptions
+		o        endpointOptions
 		from, to string
 	}{
-		{bridgeOptions{upstreamOptions: iam, from: "rediss://cache:6379", to: "node:6379"}, "rediss://cache:6379  single true", "redis://node:6379  auto false"},
-		{bridgeOptions{upstreamOptions: iam, from: "node:6379", to: "rediss://cache:6379"}, "redis://node:6379  auto false", "rediss://cache:6379  single true"},
-		{bridgeOptions{upstreamOptions: iam, from: "rediss://node:6379", to: "rediss://cache:6379", upstreamSide: "to"}, "rediss://node:6379  auto false", "rediss://cache:6379  single true"},
-		{bridgeOptions{upstreamOptions: upstreamOptions{mode: "auto"}, from: "rediss://app@cache:6379", to: "a:1,b:2", fromPassword: secret, toPassword: secret},
+		{endpointOptions{upstreamOptions: iam, from: "rediss://cache:6379", to: "node:6379"}, "rediss://cache:6379  single true", "redis://node:6379  auto false"},
+		{endpointOptions{upstreamOptions: iam, from: "node:6379", to: "rediss://cache:6379"}, "redis://node:6379  auto false", "rediss://cache:6379  single true"},
+		{endpointOptions{upstreamOptions: iam, from: "rediss://node:6379", to: "rediss://cache:6379", upstreamSide: "to"}, "rediss://node:6379  auto false", "rediss://cache:6379  single true"},
+		{endpointOptions{upstreamOptions: upstreamOptions{mode: "auto"}, from: "rediss://app@cache:6379", to: "a:1,b:2", fromPassword: secret, toPassword: secret},
 			"rediss://app@cache:6379 p@ss/word auto false", "redis://a:1,b:2 p@ss/word auto false"},
 	} {
 		if err := c.o.sides(t.Context()); err != nil {

@@ -1,0 +1,273 @@
+// Package valkeycopy copies keys between two servers of the Valkey protocol, and compares them. It uses SCAN and ordinary reads
+// and writes, because managed services block SYNC and MIGRATE, and Tercet has no DUMP.
+//
+// A value is read in pages, as the commands that would create it. These go to a temporary key, which is then renamed, so a key
+// is either complete or absent at the destination and a run keeps no state. A comparison reads both sides in the same way and
+// compares digests. The source is never written to.
+package valkeycopy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"sync"
+
+	"tercet.dev/tercet/compat/gateway"
+)
+
+// Options describe a run.
+type Options struct {
+	From, To gateway.Target
+	// OneDatabase copies From.Database to To.Database. Otherwise each database is copied to the one with the same number.
+	OneDatabase bool
+	// Match is a pattern of SCAN. Empty means all keys.
+	Match string
+	// Replace overwrites keys that differ at the destination. Delete removes the matching keys that only the destination has.
+	Replace, Delete bool
+	// VerifyOnly compares and writes nothing.
+	VerifyOnly bool
+	// Progress and Warn may be nil. They are called one at a time.
+	Progress func(Progress)
+	Warn     func(string)
+}
+
+// Progress is the state of a pass over the source's keys.
+type Progress struct {
+	Comparing bool
+	// Keys counts the keys that were handled. Fraction estimates their share, from 0 to 1.
+	Keys     int64
+	Fraction float64
+	// Bytes is what has been read of values.
+	Bytes int64
+}
+
+// Report is the result of a run. Keys and the fields after it are those of the final comparison.
+type Report struct {
+	Copied  int64 `json:"copied"`
+	Deleted int64 `json:"deleted"`
+	// Keys counts the source's keys, of which Missing are not at the destination and Different are not equal there.
+	Keys      int64 `json:"keys"`
+	Missing   int64 `json:"missing"`
+	Different int64 `json:"different"`
+	// Extra counts the matching keys that only the destination has.
+	Extra int64 `json:"extra"`
+	// Equal reports that no key is missing or different.
+	Equal bool `json:"equal"`
+	// Differences names the first keys of each of these three kinds.
+	Differences []Difference `json:"differences"`
+}
+
+// Difference is a key that is not the same on both sides.
+type Difference struct {
+	Database int `json:"database"`
+	// Key is quoted as in Go, because it may be any bytes.
+	Key  string `json:"key"`
+	Kind string `json:"kind"`
+}
+
+const (
+	// examplesMax bounds the differences of each kind in a report, and warningsMax the warnings of a run.
+	examplesMax = 10
+	warningsMax = 20
+	// largeKeysMax bounds the keys of more than one batch that are copied at once.
+	largeKeysMax = 4
+)
+
+type copier struct {
+	Options
+	databases []*database
+	large     chan struct{}
+
+	mu       sync.Mutex
+	report   Report
+	progress Progress
+	// total is the number of keys in the source's databases, and scanned an estimate of how many the pass has examined.
+	total, scanned int64
+	warnings       int
+}
+
+// database is a pair of databases.
+type database struct{ from, to *side }
+
+// Run copies and then compares. A key that cannot be copied is a warning and shows in the report. After an error, the report is incomplete.
+func Run(ctx context.Context, o Options) (Report, error) {
+	c := &copier{Options: o, large: make(chan struct{}, largeKeysMax), report: Report{Differences: []Difference{}}}
+	defer func() {
+		for _, db := range c.databases {
+			db.from.close()
+			db.to.close()
+		}
+	}()
+	err := c.open(ctx)
+	if err == nil && !o.VerifyOnly {
+		err = c.pass(ctx, false, c.copyKey)
+	}
+	if err == nil {
+		err = c.pass(ctx, true, c.compareKey)
+	}
+	for _, db := range c.databases {
+		if err == nil {
+			err = c.findExtras(ctx, db)
+		}
+	}
+	c.report.Equal = err == nil && c.report.Missing+c.report.Different == 0
+	return c.report, err
+}
+
+// open connects to each database of the source and to its counterpart, before anything is copied.
+func (c *copier) open(ctx context.Context) error {
+	for n := 0; n == 0 || !c.OneDatabase; n++ {
+		source, destination := c.From, c.To
+		if !c.OneDatabase {
+			source.Database, destination.Database = n, n
+		}
+		from, err := connect(ctx, "source", source)
+		if n > 0 && noSuchDatabase(err) {
+			break
+		} else if err != nil {
+			return err
+		}
+		size, err := from.size(ctx)
+		var to *side
+		if err == nil {
+			to, err = connect(ctx, "destination", destination)
+		}
+		if err != nil {
+			from.close()
+			if n > 0 && size == 0 && noSuchDatabase(err) {
+				continue
+			}
+			return fmt.Errorf("database %d: %w", source.Database, err)
+		}
+		c.databases, c.total = append(c.databases, &database{from, to}), c.total+size
+	}
+	if c.VerifyOnly {
+		return nil
+	}
+	return c.checkApart(ctx, c.databases[0])
+}
+
+// pass calls visit for every key of the source.
+func (c *copier) pass(ctx context.Context, comparing bool, visit func(context.Context, *database, string) error) error {
+	c.progress, c.scanned = Progress{Comparing: comparing}, 0
+	for _, db := range c.databases {
+		before, scanned := c.report, c.scanned
+		err := retry(ctx, func() error {
+			// A cursor does not survive a failover, so the scan starts again.
+			before.Copied = c.report.Copied
+			c.report, c.scanned = before, scanned
+			return db.from.forEachKey(ctx, c.Match, func(n int) { c.update(func() { c.scanned += int64(n) }) }, func(ctx context.Context, key string) error {
+				if isTemporary(key) {
+					return nil
+				}
+				err := visit(ctx, db, key)
+				c.update(func() { c.progress.Keys++ })
+				return err
+			})
+		})
+		if err != nil {
+			return err
+		}
+	}
+	c.update(func() { c.scanned = max(c.total, 1) })
+	return nil
+}
+
+// update changes the state under the lock, and reports the progress.
+func (c *copier) update(change func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	change()
+	c.progress.Fraction = min(float64(c.scanned)/float64(max(c.total, 1)), 1)
+	if c.Progress != nil {
+		c.Progress(c.progress)
+	}
+}
+
+func (c *copier) warn(s *side, key, text string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch c.warnings++; {
+	case c.Warn == nil:
+	case c.warnings <= warningsMax:
+		c.Warn(fmt.Sprintf("database %d, key %.200q: %s", s.database, key, text))
+	case c.warnings == warningsMax+1:
+		c.Warn("further warnings are not shown")
+	}
+}
+
+// differ counts a difference.
+func (c *copier) differ(count *int64, s *side, key, kind string) {
+	c.update(func() {
+		if *count++; *count <= examplesMax {
+			c.report.Differences = append(c.report.Differences, Difference{s.database, strconv.Quote(key), kind})
+		}
+	})
+}
+
+var errConflict = errors.New("the destination has a different value, type or expiry; --replace overwrites it")
+
+// reconcile copies a key unless the destination has it already.
+func (c *copier) reconcile(ctx context.Context, db *database, key string) error {
+	exists, err := db.to.exists(ctx, key)
+	if err != nil {
+		return err
+	}
+	if exists {
+		switch state, err := c.compare(ctx, db, key, nil); {
+		case err != nil || state == equal || state == gone:
+			return err
+		case state == different && !c.Replace:
+			return errConflict
+		}
+	}
+	return c.transfer(ctx, db, key)
+}
+
+func (c *copier) copyKey(ctx context.Context, db *database, key string) error {
+	err := retry(ctx, func() error {
+		err := c.reconcile(ctx, db, key)
+		if errors.Is(err, errAppeared) {
+			err = c.reconcile(ctx, db, key)
+		}
+		return err
+	})
+	if err != nil && !endsRun(err) {
+		c.warn(db.from, key, "not copied: "+err.Error())
+		return nil
+	}
+	return err
+}
+
+// findExtras counts or deletes the keys that only the destination has.
+func (c *copier) findExtras(ctx context.Context, db *database) error {
+	if !c.VerifyOnly {
+		if err := c.removeTemporaries(ctx, db.to); err != nil {
+			return err
+		}
+	}
+	before := c.report
+	return retry(ctx, func() error {
+		c.report.Extra, c.report.Differences = before.Extra, before.Differences
+		return db.to.forEachKey(ctx, c.Match, func(int) {}, func(ctx context.Context, key string) error {
+			return retry(ctx, func() error { return c.checkExtra(ctx, db, key) })
+		})
+	})
+}
+
+func (c *copier) checkExtra(ctx context.Context, db *database, key string) error {
+	if exists, err := db.from.exists(ctx, key); exists || err != nil {
+		return err
+	}
+	if c.Delete && !c.VerifyOnly {
+		n, err := db.to.do(ctx, key, "UNLINK").AsInt64()
+		c.update(func() { c.report.Deleted += n })
+		return err
+	}
+	exists, err := db.to.exists(ctx, key) // It may have expired on both sides.
+	if exists {
+		c.differ(&c.report.Extra, db.to, key, "extra")
+	}
+	return err
+}

@@ -1,0 +1,168 @@
+package valkeycopy
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/valkey-io/valkey-go"
+)
+
+// temporaryMark is part of the name of every temporary key.
+const temporaryMark = ":tercet-copy-tmp:"
+
+func isTemporary(key string) bool {
+	return strings.HasSuffix(strings.TrimRight(key, "0123456789"), temporaryMark)
+}
+
+// temporaryName returns a key under which to build key. Each attempt has its own, because the commands of a failed one may still
+// arrive. It begins with key, to stay within ACL patterns. In cluster mode it must be in the same slot, which a hash tag ensures
+// if there can be one.
+func (s *side) temporaryName(key string) (name string) {
+	n := rand.Uint64()
+	suffix := func() string { n++; return temporaryMark + strconv.FormatUint(n, 10) }
+	name = key + suffix()
+	if !s.cluster {
+		return name
+	}
+	_ = s.use(func(c valkey.Client) error { // If this fails, so does the next command.
+		slot := func(key string) uint16 {
+			get := c.B().Get().Key(key).Build()
+			return get.Slot()
+		}
+		want := slot(key)
+		if slot(name) != want {
+			name = key + "{" + key + "}" + suffix()
+		}
+		for slot(name) != want {
+			name = key + suffix()
+		}
+		return nil
+	})
+	return name
+}
+
+// removeTemporaries deletes what failed attempts and interrupted runs have left of the keys that match.
+func (c *copier) removeTemporaries(ctx context.Context, s *side) error {
+	return retry(ctx, func() error {
+		return s.forEachKey(ctx, c.Match+"*"+temporaryMark+"*", func(int) {}, func(ctx context.Context, key string) error {
+			if !isTemporary(key) {
+				return nil
+			}
+			return s.do(ctx, key, "UNLINK").Error()
+		})
+	})
+}
+
+// variadic are the commands that take any number of elements.
+var variadic = map[string]bool{"RPUSH": true, "SADD": true, "ZADD": true, "HSET": true}
+
+// writer sends elements to a key in batches.
+type writer struct {
+	*side
+	key             string
+	batch           []command
+	elements, bytes int
+}
+
+func (w *writer) add(e element) {
+	if last := len(w.batch) - 1; last >= 0 && variadic[e.name] && w.batch[last].name == e.name {
+		w.batch[last].args = append(w.batch[last].args, e.args...)
+	} else {
+		w.batch = append(w.batch, command{e.name, slices.Concat(e.args, e.hints)})
+	}
+	w.elements, w.bytes = w.elements+1, w.bytes+e.size()
+}
+
+func (w *writer) full() bool { return w.elements >= batchElements || w.bytes >= batchBytes }
+
+func (w *writer) flush(ctx context.Context) error {
+	if len(w.batch) == 0 {
+		return nil
+	}
+	_, err := w.pipeline(ctx, w.key, w.batch...)
+	w.batch, w.elements, w.bytes = nil, 0, 0
+	return err
+}
+
+// transfer builds a copy of key under a temporary name, and renames it.
+func (c *copier) transfer(ctx context.Context, db *database, key string) error {
+	w := writer{side: db.to, key: db.to.temporaryName(key)}
+	large := false
+	defer func() {
+		if large {
+			<-c.large
+		}
+	}()
+	r := c.reader(db, db.from, key, func(e element) error {
+		if w.add(e); !w.full() {
+			return nil
+		}
+		if !large {
+			c.large <- struct{}{}
+			large = true
+		}
+		return w.flush(ctx)
+	})
+	h, err := r.read(ctx)
+	if err == nil && h.kind != "none" {
+		if h.expiresAt > 0 {
+			w.batch = append(w.batch, command{"PEXPIREAT", []string{strconv.FormatInt(h.expiresAt, 10)}})
+		}
+		if err = w.flush(ctx); err == nil {
+			err = c.rename(ctx, db.to, w.key, key)
+		}
+		if err == nil {
+			return nil
+		}
+	}
+	if !endsRun(err) {
+		err = errors.Join(err, db.to.do(ctx, w.key, "UNLINK").Error())
+	}
+	return err
+}
+
+// errAppeared says that the key was created meanwhile, perhaps by an earlier attempt whose outcome was unknown.
+var errAppeared = errors.New("the key has appeared at the destination")
+
+func (c *copier) rename(ctx context.Context, s *side, temporary, key string) (err error) {
+	if c.Replace {
+		err = s.do(ctx, temporary, "RENAME", key).Error()
+	} else if renamed, failure := s.do(ctx, temporary, "RENAMENX", key).AsBool(); failure != nil {
+		err = failure
+	} else if !renamed {
+		err = errAppeared
+	}
+	if refusedWith(err, "no such key") { // It has expired.
+		return nil
+	}
+	if err == nil {
+		c.update(func() { c.report.Copied++ })
+	}
+	return err
+}
+
+var errSameServer = errors.New("source and destination are the same database, or one passes commands on to the other")
+
+// checkApart writes a key to the destination and looks for it at the source. A server would otherwise compare equal to itself.
+func (c *copier) checkApart(ctx context.Context, db *database) error {
+	probe := db.to.temporaryName(c.Match[:strings.IndexAny(c.Match+"*", `*?[\`)])
+	same := false
+	err := retry(ctx, func() (err error) {
+		if err = db.to.do(ctx, probe, "SET", "", "PX", "60000").Error(); err == nil {
+			same, err = db.from.exists(ctx, probe)
+			err = errors.Join(err, db.to.do(ctx, probe, "UNLINK").Error())
+		}
+		return err
+	})
+	if same {
+		return errSameServer
+	}
+	if refusedWith(err, "NOPERM") { // The user's key patterns may be narrower than Match.
+		return nil
+	}
+	return err
+}
