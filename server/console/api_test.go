@@ -35,7 +35,7 @@ type site struct {
 	handler http.Handler
 }
 
-var testScopes = map[string]string{"root": "admin,publish,receive", "monitor": "monitor", "shop": "receive:orders*", "sender": "publish"}
+var testScopes = map[string]string{"root": "admin,publish,receive", "monitor": "monitor", "shop": "receive:orders*", "sender": "publish", "support": "admin receive:orders*"}
 
 func secretOf(token string) string { return token + "-0123456789abcdefghij" }
 
@@ -43,7 +43,7 @@ func newSite(t *testing.T, node *raft.Node) *site {
 	var tokens []auth.Token
 	for name, scope := range testScopes {
 		hash, _ := auth.HashSecret(secretOf(name))
-		tokens = append(tokens, auth.Token{Name: name, SHA256: hash, Scopes: []string{scope}})
+		tokens = append(tokens, auth.Token{Name: name, SHA256: hash, Scopes: strings.Fields(scope)})
 	}
 	authenticator, err := auth.New(auth.Options{Tokens: tokens})
 	if err != nil {
@@ -127,9 +127,9 @@ func TestAPI(t *testing.T) {
 
 	t.Run("scopes", func(t *testing.T) {
 		for path, allowed := range map[string]string{
-			"status": "root monitor shop sender", "overview": "root monitor shop", "topics": "root monitor shop", "groups": "root monitor shop",
-			"history": "root monitor shop", "history?topic=secrets": "root monitor", "topics/orders": "root monitor shop", "topics/secrets": "root monitor",
-			strings.TrimPrefix(bodyPath, "/v1/console/"): "root shop", "cluster": "root monitor", "valkey/activity": "root monitor", "valkey/keys": "root",
+			"status": "root monitor shop sender support", "overview": "root monitor shop support", "topics": "root monitor shop support", "groups": "root monitor shop support",
+			"history": "root monitor shop support", "history?topic=secrets": "root monitor support", "topics/orders": "root monitor shop support", "topics/secrets": "root monitor support",
+			strings.TrimPrefix(bodyPath, "/v1/console/"): "root shop support", "cluster": "root monitor support", "valkey/activity": "root monitor support", "valkey/keys": "root support",
 		} {
 			if w := s.do("", "GET", "/v1/console/"+path, ""); w.Code != http.StatusUnauthorized {
 				t.Errorf("%s without a token: %d", path, w.Code)

@@ -103,6 +103,7 @@ func (c *Console) Extension() server.Extension {
 		get("cluster", operator, false, c.serveCluster),
 		get("valkey/activity", operator, false, c.serveValkey),
 		get("valkey/keys", server.Admin, false, c.serveKeys),
+		get("valkey/value", server.Admin, false, c.serveValue),
 		{Method: http.MethodPost, Pattern: "/v1/console/nodes/{id}/kill", Access: server.Admin, Handle: c.serveKill},
 	}}
 }

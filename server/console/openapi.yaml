@@ -90,10 +90,20 @@ paths:
     get:
       tags: [console]
       operationId: consoleKeys
-      summary: Names, types and TTLs of keys. Needs the scope admin.
+      summary: Names, types, lengths and TTLs of keys. Needs the scope admin.
       parameters:
         - {name: db, in: query, schema: {type: integer, minimum: 0, maximum: 15, default: 0}, description: The database.}
         - {name: match, in: query, schema: {type: string}, description: "A glob pattern, as for SCAN."}
+        - {name: cursor, in: query, schema: {type: string}, description: The next of the previous page.}
+      responses: *responses
+  /v1/console/valkey/value:
+    get:
+      tags: [console]
+      operationId: consoleValue
+      summary: A page of a key's value. Needs the scope admin, and the scope receive for the key's name.
+      parameters:
+        - {name: db, in: query, schema: {type: integer, minimum: 0, maximum: 15, default: 0}, description: The database.}
+        - {name: key, in: query, schema: {type: string}, description: "The key's path, as the list of keys gives it."}
         - {name: cursor, in: query, schema: {type: string}, description: The next of the previous page.}
       responses: *responses
   /v1/console/nodes/{id}/kill:

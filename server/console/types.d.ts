@@ -237,8 +237,29 @@ interface Valkey {
   }[];
 }
 
+interface Key {
+  name: string;
+  path: string;
+  type: string;
+  ttlSeconds: number | null;
+  length: number | null;
+  readable: boolean;
+}
+
 interface Keys {
-  keys: { name: string; path: string; type: string; ttlSeconds: number | null }[];
+  keys: Key[];
+  next: string;
+}
+
+/** The start of a string in base64, and the size of all of it. */
+interface Cell {
+  body: string;
+  bytes: number;
+}
+
+interface KeyValue extends Key {
+  text: Cell | null;
+  rows: { cells: Cell[]; omitted?: number }[];
   next: string;
 }
 

@@ -76,6 +76,10 @@ type key struct {
 	Type string `json:"type"`
 	// TTLSeconds is nil for a key that does not expire.
 	TTLSeconds *float64 `json:"ttlSeconds"`
+	// Length counts a string's bytes or another type's elements. It is nil if it is unknown.
+	Length *int64 `json:"length"`
+	// Readable reports whether the caller may see the value.
+	Readable bool `json:"readable"`
 }
 
 // keysResponse is a page of keys in the order of SCAN. Next is the cursor of the next page, empty at the end.
@@ -90,7 +94,7 @@ func (c *Console) serveKeys(call *server.Call) (any, error) {
 	if text := q.Get("cursor"); text != "" {
 		var err error
 		if scan.Cursor, err = strconv.ParseUint(text, 10, 64); err != nil {
-			return nil, errs.New(errs.BadRequest, "cursor must be the next of a page")
+			return nil, badCursor()
 		}
 	}
 	db, err := strconv.ParseUint(cmp.Or(q.Get("db"), "0"), 10, 8)
@@ -107,11 +111,7 @@ func (c *Console) serveKeys(call *server.Call) (any, error) {
 			return nil, err
 		}
 		for _, info := range a.Stream.Keys {
-			k := key{Name: info.Name, Path: escape(info.Name), Type: info.Type.String()}
-			if info.TTL >= 0 {
-				k.TTLSeconds = new(float64(info.TTL) / 1000)
-			}
-			out.Keys = append(out.Keys, k)
+			out.Keys = append(out.Keys, keyReader{c.node, uint8(db), info.Name}.describe(info, call))
 		}
 		if scan.Cursor = a.Stream.Next; scan.Cursor == 0 {
 			return out, nil

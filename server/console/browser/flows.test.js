@@ -230,15 +230,25 @@ test("a failing subscription says why", async (t) => {
 
 test("Valkey keys, clients and unsupported commands", async (t) => {
   const socket = await valkey(["CLIENT", "SETNAME", markup], ["XADD", markup, "*", "f", markup], ["XGROUP", "CREATE", markup, markup, "0"], ["<b>no</b>"], ["<b>no</b>"],
-    ["SELECT", "3"], ["RPUSH", "jobs", "a"]);
+    ["SELECT", "3"], ["RPUSH", "jobs", markup, ...Array.from({ length: 59 }, (_, i) => `job ${i + 1}`)], ["SET", "..", '{"a":1}']);
   t.after(() => socket.destroy());
   await open("valkey");
   await seeMarkupAsText(region("Clients"));
   await region("Unsupported commands").getByRole("row", { name: "<B>NO</B> 2" }).waitFor();
-  await region("Keys").getByRole("link", { name: "db3 · 1" }).click();
-  await region("Keys").getByRole("row", { name: "jobs list" }).waitFor();
+  await region("Keys").getByRole("link", { name: "db3 · 2" }).click();
+  await region("Keys").getByRole("row", { name: "jobs list 60" }).waitFor();
+  await follow("jobs");
+  await seeMarkupAsText(region("Value"));
+  await follow("Next");
+  await region("Value").getByRole("row", { name: "59 job 59" }).waitFor();
+  await follow("Valkey");
+  await follow("..");
+  await see('"a": 1', region("Value"));
+  await follow("Valkey");
   await region("Keys").getByRole("link", { name: /^db0/ }).click();
   await follow(markup, region("Keys"));
+  await seeMarkupAsText(region("Value"));
+  await follow("Topic");
   await follow(markup, region("Consumer groups"));
   await region("Consumers").waitFor();
   await seeMarkupAsText(page.getByRole("heading", { level: 1 }));

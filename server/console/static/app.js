@@ -14,6 +14,7 @@ import { subscriptionsPage } from "./subscriptions.js";
 import { groupPage, topicPage, topicsPage } from "./topics.js";
 import { button, empty, errorNotice, heading, notice } from "./ui.js";
 import { valkeyPage } from "./valkey.js";
+import { valuePage } from "./value.js";
 
 /** @type {{label: string, path: string, needs?: "observe" | "cluster" | "subscriptions", outline: string}[]} */
 const sections = [
@@ -42,6 +43,7 @@ const routes = [
   { pattern: "subscriptions", section: "subscriptions", page: subscriptionsPage },
   { pattern: "cluster", section: "cluster", page: clusterPage, pollMs: 500 },
   { pattern: "valkey", section: "valkey", page: valkeyPage },
+  { pattern: "valkey/value", section: "valkey", page: valuePage, once: true },
 ];
 
 /**

@@ -32,14 +32,15 @@ async function loadBody(path) {
  * @param {Uint8Array} data
  * @param {number} size of the whole body
  * @param {string | null} wanted
+ * @param {string} [title]
  */
-function bodyCard(data, size, wanted) {
+export function bodyCard(data, size, wanted, title = "Body") {
   const text = asText(data);
   const views = text === undefined ? ["Hex", "Text"] : isJSON(text) ? ["JSON", "Text", "Hex"] : ["Text", "Hex"];
   const view = views.find((name) => name.toLowerCase() === wanted) ?? views[0];
   const content = view === "Hex" ? hexView(data) : view === "JSON" ? jsonView(text ?? "") : new TextDecoder().decode(data);
-  return card("Body", tabs("Body format", views.map((label) => ({ label, href: withQuery({ view: label.toLowerCase() }), current: label === view }))),
-    size === 0 ? empty("The body is empty") : h("pre", { class: view === "Hex" ? "body hex" : "body", tabindex: 0 }, content),
+  return card(title, tabs(`${title} format`, views.map((label) => ({ label, href: withQuery({ view: label.toLowerCase() }), current: label === view }))),
+    size === 0 ? empty(`The ${title.toLowerCase()} is empty`) : h("pre", { class: view === "Hex" ? "body hex" : "body", tabindex: 0 }, content),
     size > data.length && footer(`The first ${bytes(data.length)} of ${bytes(size)}`));
 }
 

@@ -6,6 +6,16 @@ import { nameLink } from "./figures.js";
 import { count, duration, plural, sentence } from "./format.js";
 import { withQuery } from "./location.js";
 import { badge, card, empty, footer, heading, linkButton, muted, notice, search, table, tabs, tiles } from "./ui.js";
+import { keyLength } from "./value.js";
+
+/**
+ * @param {Key} key
+ * @param {number} db
+ */
+function keyLink({ name, path, type, readable }, db) {
+  if (readable) return nameLink(name || '""', `#/valkey/value?db=${db}&key=${encodeURIComponent(path)}`);
+  return type === "stream" && db === 0 ? nameLink(name, `#/topics/${path}`) : h("span", { class: "name", title: name }, name);
+}
 
 /**
  * @param {Route} route
@@ -24,8 +34,9 @@ async function keysCard({ query, status }, cli, databases) {
     databases.some((d) => d.db !== db || db !== 0) && h("header", {},
       tabs("Database", databases.map((d) => ({ label: `db${d.db} · ${count(d.keys)}`, href: withQuery({ db: d.db, cursor: null }), current: d.db === db })))),
     keys.length === 0 ? none : table([
-      { title: "Key", class: "grow", cell: (k) => (k.type === "stream" && db === 0 ? nameLink(k.name, `#/topics/${k.path}`) : h("span", { class: "name", title: k.name }, k.name)) },
+      { title: "Key", class: "grow", cell: (k) => keyLink(k, db) },
       { title: "Type", cell: (k) => k.type },
+      { title: "Length", class: "num", cell: keyLength },
       { title: "TTL", class: "num", cell: (k) => (k.ttlSeconds === null ? muted("none") : duration(k.ttlSeconds)) },
     ], keys),
     Boolean(cursor || next) && footer("In the order of SCAN",
