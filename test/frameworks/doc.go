@@ -1,6 +1,7 @@
 // Package frameworks runs BullMQ, Bull, Asynq, Celery, RQ and Sidekiq, unmodified, against three real nodes.
 //
-// Each framework has a driver in its own language, which connects to $VALKEY_URL and has two roles:
+// Each framework has a driver in its own language, which connects to $VALKEY_URL, or through Sentinel to the comma-separated
+// addresses in $VALKEY_NODES if that is set. It has two roles:
 //
 //   - The producer reads job names from its input, one a line. It adds each job, retrying until it succeeds, and prints
 //     "accepted NAME". The names delayed, retried, low, high and periodic get the options that they suggest.

@@ -109,9 +109,9 @@ type drivers struct {
 }
 
 // startDrivers starts the producer. superviseWorkers starts the workers.
-func startDrivers(t *testing.T, f framework, producerURL, workerURL string, concurrency int) *drivers {
+func startDrivers(t *testing.T, f framework, producerURL, workerURL string, concurrency int, env ...string) *drivers {
 	d := &drivers{t: t, dir: t.TempDir(), events: map[string]int{}, workers: make([]*harness.Process, 1)}
-	d.env = []string{"TMPDIR=" + d.dir, "CONCURRENCY=" + strconv.Itoa(concurrency)}
+	d.env = append(env, "TMPDIR="+d.dir, "CONCURRENCY="+strconv.Itoa(concurrency))
 	var producer []string
 	producer, d.workerArgv = f.commands(t, concurrency)
 	d.workerArgv = slices.Concat([]string{"env", "VALKEY_URL=" + workerURL}, d.workerArgv)

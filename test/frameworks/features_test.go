@@ -72,8 +72,7 @@ func TestBullConcurrency(t *testing.T) {
 	t.Parallel()
 	leader, follower := addresses(t)
 	bull := frameworks[slices.IndexFunc(frameworks, func(f framework) bool { return f.name == "Bull" })]
-	d := startDrivers(t, bull, url(leader, 0), url(follower, 0), 10)
-	d.env = append(d.env, "DRAIN_DELAY=0")
+	d := startDrivers(t, bull, url(leader, 0), url(follower, 0), 10, "DRAIN_DELAY=0")
 	d.superviseWorkers()
 	for _, name := range []string{"1", "2", "3"} {
 		d.await("a blocked worker", func() bool { return strings.Contains(ask(follower, "INFO", "clients"), "blocked_clients:1") })

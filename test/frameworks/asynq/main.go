@@ -9,6 +9,7 @@ import (
 	"log"
 	"os"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/hibiken/asynq"
@@ -19,6 +20,10 @@ func main() {
 	valkey, err := asynq.ParseRedisURI(os.Getenv("VALKEY_URL"))
 	if err != nil {
 		log.Fatal(err)
+	}
+	if list := os.Getenv("VALKEY_NODES"); list != "" {
+		nodes := strings.Split(list, ",")
+		valkey = asynq.RedisFailoverClientOpt{MasterName: "mymaster", SentinelAddrs: nodes}
 	}
 	run := produce
 	if os.Args[1] == "work" {

@@ -9,10 +9,14 @@ from celery import Celery, beat, signals
 import protocol
 
 url = os.environ["VALKEY_URL"]
+if nodes := protocol.NODES:
+    url = ";".join(f"sentinel://{node}" for node in nodes)
 app = Celery("jobs", broker=url, backend=url)
 app.conf.task_acks_late = True
+app.conf.broker_transport_options = {"master_name": "mymaster"}
+app.conf.result_backend_transport_options = {"master_name": "mymaster"}
 # A job whose acknowledgement was lost returns after this. The default is an hour.
-app.conf.broker_transport_options = {"visibility_timeout": 3}
+app.conf.broker_transport_options["visibility_timeout"] = 3
 app.conf.worker_redirect_stdouts = False
 
 OPTIONS = {"delayed": {"countdown": 1}, "low": {"priority": 9}, "high": {"priority": 0}}

@@ -5,6 +5,8 @@ import sys
 import time
 import traceback
 
+NODES = os.environ.get("VALKEY_NODES", "").replace(",", " ").split()
+
 
 def say(event, name):
     os.write(1, f"{event} {name}\n".encode())

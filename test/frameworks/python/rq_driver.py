@@ -4,13 +4,16 @@ import os
 import sys
 from datetime import timedelta
 
-from redis import Redis
+from redis import Redis, Sentinel
 from rq import Queue, Retry, SimpleWorker, get_current_job
 
 import protocol
 
 JOB = "rq_driver.job"
-connection = Redis.from_url(os.environ["VALKEY_URL"])
+if nodes := protocol.NODES:
+    connection = Sentinel([node.split(":") for node in nodes]).master_for("mymaster")
+else:
+    connection = Redis.from_url(os.environ["VALKEY_URL"])
 queues = {name: Queue(name, connection=connection) for name in ("high", "default", "low")}
 
 

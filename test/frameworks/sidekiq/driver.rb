@@ -9,8 +9,15 @@ require 'sidekiq-cron'
 $stdout.sync = true
 Redis.silence_deprecations = true
 Sidekiq.logger.level = Logger::WARN
-Sidekiq.configure_client { |config| config.redis = { url: ENV.fetch('VALKEY_URL') } }
-Sidekiq.configure_server { |config| config.redis = { url: ENV.fetch('VALKEY_URL') } }
+nodes = ENV.fetch('VALKEY_NODES', '').split(',')
+if nodes.empty?
+  valkey = { url: ENV.fetch('VALKEY_URL') }
+else
+  sentinels = nodes.map { |node| %i[host port].zip(node.split(':')).to_h }
+  valkey = { url: 'redis://mymaster', sentinels:, role: :master }
+end
+Sidekiq.configure_client { |config| config.redis = valkey }
+Sidekiq.configure_server { |config| config.redis = valkey }
 
 # Reports its name. The job "retried" fails on its first attempt.
 class Job
@@ -18,7 +25,7 @@ class Job
   sidekiq_retry_in { 1 }
 
   def perform(name)
-    if name == 'retried' && Sidekiq.redis { |valkey| valkey.incr('attempts') } == 1
+    if name == 'retried' && Sidekiq.redis { |client| client.incr('attempts') } == 1
       $stdout.write("failed retried\n")
       raise 'first attempt'
     end
