@@ -74,8 +74,9 @@ func (o *serverOptions) registerFailover(f *pflag.FlagSet) {
 
 func (o *serverOptions) registerValkey(f *pflag.FlagSet) {
 	f.StringVar(&o.Valkey.Addr, "valkey", "", "`address` for Valkey and Redis clients; without a host 127.0.0.1 and ::1 (default: no Valkey port)")
-	f.StringVar(&o.Valkey.Announce, "valkey-announce", "", "Valkey `address` to advertise to cluster clients and other nodes (default: --valkey)")
+	f.StringVar(&o.Valkey.Announce, "valkey-announce", "", "Valkey `address` to advertise to Sentinel and cluster clients (default: --valkey)")
 	f.StringVar(&o.Valkey.Mode, "valkey-mode", o.Valkey.Mode, "topology reported to Valkey clients: standalone (any node serves any command) or cluster (one shard; clients are redirected to the leader)")
+	f.StringSliceVar(&o.Valkey.MasterNames, "valkey-master-name", nil, "`names` that SENTINEL MASTERS lists, which redis-py needs; other clients may use any name (default: mymaster)")
 	f.StringVar(&o.Valkey.ACL, "valkey-acl", "", "ACL `file` in Valkey's format (default: users are stored in the cluster with ACL SETUSER)")
 	f.BoolVar(&o.Valkey.CertUsers, "valkey-cert-users", false, "authenticate Valkey clients as the common name of their certificate; needs --tls-client-ca")
 	f.StringVar(&o.upstream, "upstream", "", "`address` of a Valkey or Redis server, rediss://user:password@host:port, that gets unknown commands and all keys except --upstream-except")

@@ -62,7 +62,7 @@ var frameworks = []framework{
 		output(tb, nil, "go", "build", "-C", "asynq", "-o", binary, ".")
 		return roles(binary)
 	}},
-	{name: "BullMQ", more: []string{"flow"}, commands: func(tb testing.TB, _ int) (producer, worker []string) {
+	{name: "BullMQ", more: []string{"flow", "workers"}, commands: func(tb testing.TB, _ int) (producer, worker []string) {
 		harness.InstallPackages(tb, "bullmq")
 		return roles("node", "bullmq/driver.js")
 	}},

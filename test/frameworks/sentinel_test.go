@@ -13,8 +13,11 @@ import (
 // TestSentinel connects every framework through Sentinel alone, and kills the leader, which is also the first sentinel in the list.
 // Jobs must flow while it stays down. No process is restarted, except RQ's worker, which exits on connection errors.
 func TestSentinel(t *testing.T) {
-	c := harness.Start(t, harness.Options{})
+	c := harness.Start(t, harness.Options{Args: []string{"--valkey-master-name", "other,mymaster"}})
 	followers, leader := c.Followers()
+	if masters := ask(leader.Valkey, "SENTINEL", "MASTERS"); !strings.Contains(masters, "name\nother\n") {
+		t.Errorf("SENTINEL MASTERS: %s", masters)
+	}
 	nodes := "VALKEY_NODES=" + strings.Join([]string{leader.Valkey, followers[0].Valkey, followers[1].Valkey}, ",")
 	unused := url(harness.FreeAddr(t), 0)
 	var all []*drivers

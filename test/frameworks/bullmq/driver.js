@@ -28,6 +28,8 @@ async function produce() {
         return queue.upsertJobScheduler("periodic", { every: 1000 }, { name });
       case "flow": // A transaction of scripts.
         return new FlowProducer({ connection }).add({ name, queueName: "jobs", children: [{ name: "child", queueName: "jobs" }] });
+      case "workers": // The test has one on each of two nodes.
+        return queue.getWorkers().then((workers) => workers.length === 2 && queue.add(name, {}));
       default:
         return queue.add(name, {}, options[name]);
     }
