@@ -248,12 +248,12 @@ func cmdACLDelUser(c *conn, a [][]byte) {
 		c.w.Error(c.s.errUsersFile())
 		return
 	}
-	ctx, cancel := c.requestContext()
-	defer cancel()
 	c.changingUsers(func() {
 		n := 0
 		for _, name := range a[2:] {
+			ctx, cancel := c.requestContext()
 			gone, text := c.s.deleteUser(ctx, string(name))
+			cancel()
 			if text != "" {
 				c.w.Error(text)
 				return

@@ -9,9 +9,10 @@ const report = (error) => console.error(error.message);
 const sentinels = process.env.VALKEY_NODES?.split(",").map((node) => ({ host: node.split(":")[0], port: Number(node.split(":")[1]) }));
 // A job whose reply was lost returns when its lock expires. The defaults are 30 s each.
 const settings = { lockDuration: 3000, stalledInterval: 1000, maxStalledCount: 10, retryProcessDelay: 500, guardInterval: 1000, drainDelay: Number(process.env.DRAIN_DELAY ?? 5) };
+// BullMQ has the same key prefix, so the two drivers need different queue names.
 const queue = sentinels
-  ? new Bull("jobs", { redis: { sentinels, name: "mymaster" }, settings })
-  : new Bull("jobs", process.env.VALKEY_URL ?? "", { settings });
+  ? new Bull("tasks", { redis: { sentinels, name: "mymaster" }, settings })
+  : new Bull("tasks", process.env.VALKEY_URL ?? "", { settings });
 queue.on("error", report);
 
 /** @type {Record<string, Bull.JobOptions>} */
