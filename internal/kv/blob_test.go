@@ -229,3 +229,17 @@ func TestUpgradeKeepsReplies(t *testing.T) {
 	upgraded.sweep(7)
 	upgraded.wantNoRows()
 }
+
+// A write beside a very long member rewrites its leaf, so it must exceed a small budget before it changes a row.
+func TestWritesBesideALongMemberSpendInAdvance(t *testing.T) {
+	m := newMemory(t)
+	m.do("ZADD", "z", "1", strings.Repeat("x", 2*wideBytes), "2", "b")
+	m.want("COPY z copy", "1")
+	for _, key := range []string{"z", "copy"} {
+		m.Budget = &Budget{Command: wideBytes}
+		m.want("ZSCORE "+key+" b", "2")
+		if reply := m.do("ZADD", key, "0", "a"); reply.Type != TypeError || !m.Budget.Exceeded {
+			t.Errorf("ZADD %s: %s", key, show(reply))
+		}
+	}
+}

@@ -36,7 +36,7 @@ func (k *Keyspace) copy(from, to *object) {
 // treeOf returns the tree of a set, a sorted set or a hash that is not extended. It is paged if the object has an ID.
 func (k *Keyspace) treeOf(o *object) tree {
 	t := tree{k: k, o: o, paged: o.id != 0}
-	decodeTrees(o, &t)
+	k.decodeTrees(o, &t)
 	return t
 }
 

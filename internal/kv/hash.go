@@ -55,9 +55,9 @@ func (k *Keyspace) hashOf(o *object) *hash {
 		deadlines: tree{k: k, o: o, paged: true, deadlines: true},
 	}
 	if o.extended {
-		decodeTrees(o, &h.fields.tree, &h.deadlines)
+		k.decodeTrees(o, &h.fields.tree, &h.deadlines)
 	} else {
-		decodeTrees(o, &h.fields.tree)
+		k.decodeTrees(o, &h.fields.tree)
 	}
 	return h
 }
@@ -75,7 +75,13 @@ func (h *hash) expired() int {
 		return 0
 	}
 	n, _, _ := h.deadlines.seek(deadlineKey(k.Now+1, nil))
+	k.due(Expiry{At: h.deadline(n - 1)}) // the result depends on it, which Keyspace.Lapsed must show
 	return n
+}
+
+// deadline returns the time of a rank in deadlines.
+func (h *hash) deadline(rank int) int64 {
+	return int64(binary.BigEndian.Uint64(h.deadlines.at(rank).key))
 }
 
 // stored returns a field even if it has expired.
@@ -226,14 +232,13 @@ func (h *hash) save() {
 	h.fields.update()
 	moved := len(h.deadlines.staged) > 0
 	h.deadlines.update()
-	at := func(rank int) int64 { return int64(binary.BigEndian.Uint64(h.deadlines.at(rank).key)) }
 	if o.inlineFields, o.lastDeadline = !h.fields.paged, 0; h.deadlines.count == 0 {
 		o.firstDeadline = 0
 	} else if moved {
-		o.firstDeadline = at(0)
+		o.firstDeadline = h.deadline(0)
 	}
 	if n := h.deadlines.count; n > 0 && n == h.fields.count {
-		o.lastDeadline = at(n - 1)
+		o.lastDeadline = h.deadline(n - 1)
 	}
 	k.saveTrees(o, KindHash, &h.fields.tree, &h.deadlines)
 }

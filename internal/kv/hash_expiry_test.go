@@ -151,3 +151,14 @@ func TestFieldExpiryModel(t *testing.T) {
 		m.wantNoRows()
 	}
 }
+
+func TestLengthReportsTheLastExpiryItCounts(t *testing.T) {
+	m := newMemory(t)
+	m.do("HSET", "h", "kept", "v")
+	m.do("HSETEX", "h", "PX", "1", "FIELDS", "1", "a", "v")
+	m.do("HSETEX", "h", "PX", "2", "FIELDS", "1", "b", "v")
+	m.Now += 3
+	if m.want("HLEN h", "1"); m.Lapsed != m.Now-1 {
+		t.Errorf("Lapsed is %d at %d", m.Lapsed, m.Now)
+	}
+}

@@ -90,7 +90,10 @@ func (k *Keyspace) Run(cmd *Command, args [][]byte) (reply Value, err error) {
 	if cmd.Stores() && slices.ContainsFunc(args, func(arg []byte) bool { return len(arg) > ValueBytesMax(k.Level) }) {
 		return Error(k.errTooLong()), nil // an element that no reply can hold could never be popped
 	}
-	return k.guard(func() Value { return cmd.Run(k, args) })
+	return k.guard(func() Value {
+		k.writing = cmd.Writes()
+		return cmd.Run(k, args)
+	})
 }
 
 // abort ends a command from any depth, as a panic that guard recovers.

@@ -10,7 +10,7 @@ type list struct{ head, middle, tail tree }
 
 func (k *Keyspace) listOf(o *object) *list {
 	l := &list{head: tree{k: k, o: o}, middle: tree{k: k, o: o, paged: true}, tail: tree{k: k, o: o}}
-	decodeTrees(o, &l.head, &l.middle, &l.tail)
+	k.decodeTrees(o, &l.head, &l.middle, &l.tail)
 	return l
 }
 

@@ -70,6 +70,8 @@ type header struct {
 	expiry  Expiry
 	// id names the object's other rows, so that they do not depend on its key. It is 0 while there are none.
 	id uint64
+	// widest is the size of the largest node above wideBytes that the object has had since feature level 4, or 0.
+	widest int
 	extension
 	// body is a short string, or the roots of a collection's trees.
 	body []byte
@@ -87,8 +89,11 @@ type extension struct {
 	firstDeadline, lastDeadline int64
 }
 
-// extendedFlag is added to the kind of a header that has an extension.
-const extendedFlag = 0x40
+// These flags are added to the kind of a header that has widest, or an extension.
+const (
+	wideFlag     = 0x20
+	extendedFlag = 0x40
+)
 
 // lapsed reports whether a key has expired, or is a hash whose fields all have.
 func (k *Keyspace) lapsed(h *header) bool {
@@ -96,12 +101,15 @@ func (k *Keyspace) lapsed(h *header) bool {
 }
 
 func (h *header) encode() []byte {
-	b := append(make([]byte, 0, 32+len(h.body)), byte(h.kind)+byte(extendedFlag*btoi(h.extended)))
+	b := append(make([]byte, 0, 32+len(h.body)), byte(h.kind)+byte(wideFlag*btoi(h.widest != 0)+extendedFlag*btoi(h.extended)))
 	b = binary.AppendUvarint(b, h.version)
 	if b = codec.AppendVarint(b, h.expiry.At); h.expiry.At != 0 {
 		b = codec.AppendVarint(b, h.expiry.Wall)
 	}
-	if b = binary.AppendUvarint(b, h.id); h.extended {
+	if b = binary.AppendUvarint(b, h.id); h.widest != 0 {
+		b = binary.AppendUvarint(b, uint64(h.widest))
+	}
+	if h.extended {
 		b = binary.AppendUvarint(append(b, byte(btoi(h.inlineFields))), h.blobs)
 		b = codec.AppendVarint(codec.AppendVarint(b, h.firstDeadline), h.lastDeadline)
 	}
@@ -111,14 +119,17 @@ func (h *header) encode() []byte {
 func parseHeader(row []byte) header {
 	r := codec.Reader{Rest: row}
 	first := r.Byte()
-	h := header{kind: Kind(first &^ extendedFlag), version: r.Uvarint()}
+	h := header{kind: Kind(first &^ (wideFlag | extendedFlag)), version: r.Uvarint()}
 	if h.kind > KindStream {
 		r.Fail()
 	}
 	if h.expiry.At = r.Varint(); h.expiry.At != 0 {
 		h.expiry.Wall = r.Varint()
 	}
-	if h.id = r.Uvarint(); first&extendedFlag != 0 {
+	if h.id = r.Uvarint(); first&wideFlag != 0 {
+		h.widest = int(r.Uvarint())
+	}
+	if first&extendedFlag != 0 {
 		h.extension = extension{extended: true, inlineFields: r.UpTo(1) == 1, blobs: r.Uvarint(), firstDeadline: r.Varint(), lastDeadline: r.Varint()}
 	}
 	h.body = r.Take(uint64(len(r.Rest)))

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/feature"
 )
 
 // The byte between an object's prefix and the rest of a row's key.
@@ -29,6 +30,9 @@ const (
 	// holdWork is for one element that is sorted or put in a map.
 	holdWork = 128
 )
+
+// wideBytes is the size above which a node, which has a very long member or field name, is noted in the header.
+const wideBytes = 1 << 20
 
 // allowSearches raises the bound on work for a command that looks up each of its arguments, whose number is limited already.
 func (k *Keyspace) allowSearches(args [][]byte) { k.work -= len(args) * 2 * searchWork }
@@ -69,9 +73,12 @@ func (t *tree) appendTo(b []byte) []byte {
 }
 
 // decodeTrees reads the trees of an object from its header. Those of a missing key stay empty.
-func decodeTrees(o *object, trees ...*tree) {
+func (k *Keyspace) decodeTrees(o *object, trees ...*tree) {
 	if o.kind == KindNone {
 		return
+	}
+	if k.writing {
+		k.spend(2 * o.widest) // it may come upon that node after its first change, and rewrite it
 	}
 	r := codec.Reader{Rest: o.body}
 	for _, t := range trees {
@@ -104,7 +111,7 @@ func (k *Keyspace) saveTrees(o *object, kind Kind, trees ...*tree) {
 
 // reset empties a tree and gives up its object's rows, which save discards. The command has not written any of them.
 func (t *tree) reset() {
-	t.o.id, t.o.extension = 0, extension{}
+	t.o.id, t.o.widest, t.o.extension = 0, 0, extension{}
 	*t = tree{k: t.k, o: t.o}
 }
 
@@ -335,6 +342,9 @@ func (t *tree) store(parent []byte, c child, node []byte, height int) []byte {
 		if p.node == 0 {
 			t.nodes++
 			p.node = t.nodes
+		}
+		if len(p.entries) > max(wideBytes, t.o.widest) && t.k.Level >= feature.Level4 {
+			t.o.widest = len(p.entries)
 		}
 		t.k.set(t.row(p.node), p.entries)
 		parent = p.appendTo(parent)
