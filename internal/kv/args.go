@@ -3,7 +3,6 @@ package kv
 import (
 	"math"
 	"strconv"
-	"strings"
 )
 
 const (
@@ -21,7 +20,11 @@ func lower(arg []byte) string {
 	if len(arg) > 16 {
 		return ""
 	}
-	return strings.Map(func(r rune) rune { return r + rune('a'-'A')*rune(btoi('A' <= r && r <= 'Z')) }, string(arg))
+	var b [16]byte
+	for i, c := range arg {
+		b[i] = c + ('a'-'A')*byte(btoi('A' <= c && c <= 'Z'))
+	}
+	return string(b[:len(arg)])
 }
 
 func failArity(args [][]byte) {

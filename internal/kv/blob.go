@@ -22,8 +22,8 @@ type blob struct {
 }
 
 // blobAt returns the blob with a number under an object ID.
-func blobAt(space []byte, id, number uint64, size int) blob {
-	return blob{slices.Clip(binary.AppendUvarint(append(objectPrefix(space, id, 4), subChunk), number)), size}
+func (k *Keyspace) blobAt(space []byte, id, number uint64, size int) blob {
+	return blob{slices.Clip(binary.AppendUvarint(append(k.objectPrefix(space, id, 4), subChunk), number)), size}
 }
 
 // needsBlob reports whether a value of that size is stored in a blob.

@@ -10,10 +10,10 @@ func (k *Keyspace) copy(from, to *object) {
 	case from.id == 0:
 		to.body = from.body
 	case from.kind == KindString && from.extended:
-		chunks := k.readChunks(stringBlob(from))
+		chunks := k.readChunks(k.stringBlob(from))
 		k.ownID(&to.header)
 		to.extended, to.body = true, from.body
-		k.writeChunks(stringBlob(to), chunks)
+		k.writeChunks(k.stringBlob(to), chunks)
 	case from.kind == KindString:
 		k.setString(to, k.stringOf(from))
 	case from.kind == KindList:

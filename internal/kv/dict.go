@@ -23,7 +23,7 @@ func (k *Keyspace) openSet(key []byte) *dict { return &dict{k.treeOf(k.openAs(ke
 // find returns the rank of name and its entry, or the rank at which it would be inserted.
 func (d *dict) find(name []byte) (rank int, e entry, found bool) {
 	if d.paged {
-		return d.seek(appendHashed(nil, name))
+		return d.seek(d.k.hashed(name))
 	}
 	d.k.spend(len(d.inline) / 8)
 	for node := d.inline; len(node) > 0; rank++ {
@@ -44,7 +44,7 @@ func (d *dict) has(name []byte) bool {
 // put sets an entry, whose key is its name. It leaves an existing member of a set alone. Like remove, it may take effect only with save.
 func (d *dict) put(e entry) {
 	if d.paged {
-		e.key = appendHashed(nil, e.key)
+		e.key = d.k.hashed(e.key)
 		d.stage(e, false)
 		return
 	}
@@ -56,10 +56,13 @@ func (d *dict) put(e entry) {
 		rank = d.integerRank(e.key)
 	}
 	if rank == d.count {
-		// A leaf in a stored row has no spare capacity, so the first append copies it.
+		// A leaf in a stored row has no spare capacity, so it is copied first.
+		if size := len(d.inline) + e.maxSize(); size > cap(d.inline) {
+			d.inline = append(d.k.temp(size+size/2+256), d.inline...)
+		}
 		d.inline, d.count, d.k.changed = e.appendTo(d.inline), d.count+1, true
 	} else {
-		d.splice(rank, rank+btoi(found), batchOf(e))
+		d.splice(rank, rank+btoi(found), d.k.batchOf(e))
 	}
 	if len(d.inline) > inlineBytes || d.count > inlineElements {
 		d.pageEntries(d.entries())
@@ -99,7 +102,7 @@ func hashedBatch(entries []entry) batch {
 // remove deletes an entry, if it exists.
 func (d *dict) remove(name []byte) {
 	if d.paged {
-		d.stage(entry{key: appendHashed(nil, name)}, true)
+		d.stage(entry{key: d.k.hashed(name)}, true)
 	} else if rank, _, found := d.find(name); found {
 		d.splice(rank, rank+1, batch{})
 	}

@@ -125,8 +125,8 @@ func (z *zset) scan(s *elementScan, cursor uint64) {
 	if !z.paged {
 		found = z.members()
 	} else {
-		prefix := append(z.o.prefix(1+cursorBytes), subMember)
-		check(z.k.Rows.Scan(appendCursor(prefix, cursor), append(z.o.prefix(1), subMember+1), func(key, value []byte) bool {
+		prefix := append(z.k.prefix(z.o, 1+cursorBytes), subMember)
+		check(z.k.Rows.Scan(appendCursor(prefix, cursor), append(z.k.prefix(z.o, 1), subMember+1), func(key, value []byte) bool {
 			// Nothing may fail in here, inside the store's iterator. The size counts until the members are added below.
 			m := parseMemberRow(key[len(prefix):], value)
 			if !s.admits(cursorAt(key[len(prefix):]), len(m.member)) {

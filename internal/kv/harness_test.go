@@ -70,6 +70,9 @@ func (m *memory) try(words ...string) (Value, error) {
 	writes := m.rows.writes
 	reply, err := m.Run(cmd, args)
 	m.OnRead = nil
+	w := workspaces.Get().(*workspace)
+	clear(w.arena[:]) // spoils any row or reply that refers to it
+	workspaces.Put(w)
 	if m.rows.writes != writes && (err != nil || reply.Type == TypeError || !cmd.Writes() || cmd.Awaits != KindNone && reply.IsNull()) {
 		m.tb.Fatalf("%.40q changed rows, with the result %s, %v", words, show(reply), err)
 	}

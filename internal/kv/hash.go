@@ -49,8 +49,15 @@ type hash struct {
 	changed   bool
 }
 
-func (k *Keyspace) hashOf(o *object) *hash {
-	h := &hash{
+// hashOf and openHash can be inlined, so the hash stays on the caller's stack.
+func (k *Keyspace) hashOf(o *object) *hash { return new(hash).decode(k, o) }
+
+func (k *Keyspace) openHash(key []byte) *hash { return new(hash).open(k, key) }
+
+func (h *hash) open(k *Keyspace, key []byte) *hash { return h.decode(k, k.openAs(key, KindHash)) }
+
+func (h *hash) decode(k *Keyspace, o *object) *hash {
+	*h = hash{
 		fields:    dict{tree{k: k, o: o, paged: o.id != 0 && !o.inlineFields}, KindHash},
 		deadlines: tree{k: k, o: o, paged: true, deadlines: true},
 	}
@@ -61,8 +68,6 @@ func (k *Keyspace) hashOf(o *object) *hash {
 	}
 	return h
 }
-
-func (k *Keyspace) openHash(key []byte) *hash { return k.hashOf(k.openAs(key, KindHash)) }
 
 func deadlineKey(at int64, name []byte) []byte {
 	return append(binary.BigEndian.AppendUint64(make([]byte, 0, 8+len(name)), uint64(at)), name...)
@@ -113,7 +118,9 @@ func (h *hash) each(visit func(name []byte, f field)) {
 	})
 }
 
-func (h *hash) blobOf(f field) blob { return blobAt(h.fields.o.space, h.fields.o.id, f.blob, f.size) }
+func (h *hash) blobOf(f field) blob {
+	return h.fields.k.blobAt(h.fields.o.space, h.fields.o.id, f.blob, f.size)
+}
 
 func (h *hash) valueOf(f field) []byte {
 	if f.blob == 0 {

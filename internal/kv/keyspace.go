@@ -28,8 +28,8 @@ type Streams interface {
 	FlushStreams(db int)
 }
 
-// Keyspace is what a command runs on. The caller sets the exported fields and may change them between commands. It keeps only
-// buffers between commands, and is not safe for concurrent use.
+// Keyspace is what a command runs on. The caller sets the exported fields and may change them between commands. It keeps nothing
+// else between commands, and is not safe for concurrent use.
 type Keyspace struct {
 	// Rows is never changed by a command without the flag write.
 	Rows Rows
@@ -60,16 +60,11 @@ type Keyspace struct {
 	// OnChange, if set, is called for each key that is changed, created or deleted. kind is what the key holds afterwards.
 	OnChange func(db int, key []byte, kind Kind)
 
-	// The running command's use of Room, its work, and whether it has changed a row.
-	replied, work int
-	changed       bool
-	// space caches the result of spaceOf for the running command.
-	space []byte
-
-	// Memory that later commands reuse: the first objects that a command opens, and the body of the header that it is saving.
-	objects [6]*object
-	opened  int
-	body    []byte
+	// The running command's use of Room, its work, whether it may change a row, and whether it has.
+	replied, work    int
+	writing, changed bool
+	// workspace is set while a command runs.
+	*workspace
 }
 
 // Run executes a command. args has the command's arity and begins with its name in lower case. The reply may refer to args.
@@ -104,8 +99,12 @@ type abort struct {
 
 // guard runs f as one command. Every exported method that reads rows goes through it.
 func (k *Keyspace) guard(f func() Value) (reply Value, err error) {
-	k.replied, k.work, k.changed, k.space, k.opened = 0, 0, false, k.space[:0], 0
+	k.replied, k.work, k.writing, k.changed = 0, 0, false, false
+	outer := k.workspace
+	k.workspace = workspaces.Get().(*workspace)
 	defer func() {
+		k.release()
+		k.workspace = outer
 		k.Budget.charge(k.work)
 		switch r := recover().(type) {
 		case nil:

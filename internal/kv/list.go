@@ -8,13 +8,18 @@ const endBytes = 1024
 // reference to a blob (list_blobs.go).
 type list struct{ head, middle, tail tree }
 
-func (k *Keyspace) listOf(o *object) *list {
-	l := &list{head: tree{k: k, o: o}, middle: tree{k: k, o: o, paged: true}, tail: tree{k: k, o: o}}
+// listOf and openList can be inlined, so the list stays on the caller's stack.
+func (k *Keyspace) listOf(o *object) *list { return new(list).decode(k, o) }
+
+func (k *Keyspace) openList(key []byte) *list { return new(list).open(k, key) }
+
+func (l *list) open(k *Keyspace, key []byte) *list { return l.decode(k, k.openAs(key, KindList)) }
+
+func (l *list) decode(k *Keyspace, o *object) *list {
+	*l = list{head: tree{k: k, o: o}, middle: tree{k: k, o: o, paged: true}, tail: tree{k: k, o: o}}
 	k.decodeTrees(o, &l.head, &l.middle, &l.tail)
 	return l
 }
-
-func (k *Keyspace) openList(key []byte) *list { return k.listOf(k.openAs(key, KindList)) }
 
 func (l *list) len() int { return l.head.count + l.middle.count + l.tail.count }
 
@@ -89,7 +94,7 @@ func (l *list) cut(right bool, n int) {
 		moved++
 		return true
 	})
-	var b batch
+	b := batch{entries: end.k.temp(size)}
 	from, to = endRange(l.middle.count, right, moved)
 	l.middle.collect(&b, from, to)
 	l.middle.splice(from, to, batch{})

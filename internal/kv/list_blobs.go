@@ -27,10 +27,12 @@ func (ref blobRef) encode() []byte {
 	return binary.AppendUvarint(binary.AppendUvarint(nil, ref.id), uint64(ref.size))
 }
 
-func (ref blobRef) in(space []byte) blob { return blobAt(space, ref.id, 0, ref.size) }
+func (k *Keyspace) blobOf(space []byte, ref blobRef) blob {
+	return k.blobAt(space, ref.id, 0, ref.size)
+}
 
-func ownedRow(space []byte, list uint64, ref blobRef) []byte {
-	return binary.BigEndian.AppendUint64(append(objectPrefix(space, list, 9), subOwned), ref.id)
+func (k *Keyspace) ownedRow(space []byte, list uint64, ref blobRef) []byte {
+	return binary.BigEndian.AppendUint64(append(k.objectPrefix(space, list, 9), subOwned), ref.id)
 }
 
 // valueOf returns the contents of an element.
@@ -38,7 +40,7 @@ func (l *list) valueOf(e entry) []byte {
 	if !e.tagged {
 		return e.value
 	}
-	return l.head.k.readBlob(parseBlobRef(e.value).in(l.head.o.space))
+	return l.head.k.readBlob(l.head.k.blobOf(l.head.o.space, parseBlobRef(e.value)))
 }
 
 // reply returns an element as a reply.
@@ -46,7 +48,7 @@ func (l *list) reply(e entry) Value {
 	if !e.tagged {
 		return l.head.k.bulk(e.value)
 	}
-	return l.head.k.blobReply(parseBlobRef(e.value).in(l.head.o.space))
+	return l.head.k.blobReply(l.head.k.blobOf(l.head.o.space, parseBlobRef(e.value)))
 }
 
 func (l *list) equals(e entry, value []byte) bool {
@@ -60,14 +62,14 @@ func (l *list) element(value []byte) entry {
 		return entry{value: value}
 	}
 	ref := blobRef{k.newID(), len(value)}
-	k.writeBlob(ref.in(l.head.o.space), value)
+	k.writeBlob(k.blobOf(l.head.o.space, ref), value)
 	return l.own(ref)
 }
 
 // own makes a blob the list's, and returns its entry.
 func (l *list) own(ref blobRef) entry {
 	k, o, value := l.head.k, l.head.o, ref.encode()
-	k.set(ownedRow(o.space, k.ownID(&o.header), ref), value)
+	k.set(k.ownedRow(o.space, k.ownID(&o.header), ref), value)
 	o.extended = true
 	o.blobs++
 	return entry{value: value, tagged: true}
@@ -75,7 +77,7 @@ func (l *list) own(ref blobRef) entry {
 
 func (l *list) disown(ref blobRef) {
 	o := l.head.o
-	l.head.k.delete(ownedRow(o.space, o.id, ref))
+	l.head.k.delete(l.head.k.ownedRow(o.space, o.id, ref))
 	o.blobs--
 	o.extended = o.blobs > 0
 }
@@ -100,24 +102,24 @@ func (l *list) blobsIn(refs []blobRef, from, to int) []blobRef {
 func (l *list) free(refs []blobRef) {
 	for _, ref := range refs {
 		l.disown(ref)
-		l.head.k.freeBlob(ref.in(l.head.o.space))
+		l.head.k.freeBlob(l.head.k.blobOf(l.head.o.space, ref))
 	}
 }
 
 // freeList deletes up to limit blobs of a deleted list and returns their number. Below the limit, it has dropped the list's rows too.
 func (k *Keyspace) freeList(space []byte, id uint64, limit int) int {
 	var refs []blobRef
-	prefix := append(objectPrefix(space, id, 1), subOwned)
+	prefix := append(k.objectPrefix(space, id, 1), subOwned)
 	check(k.Rows.Scan(prefix, PrefixEnd(prefix), func(_, value []byte) bool {
 		refs = append(refs, parseBlobRef(value))
 		return len(refs) < limit
 	}))
 	for _, ref := range refs {
-		k.delete(ownedRow(space, id, ref))
-		k.freeBlob(ref.in(space))
+		k.delete(k.ownedRow(space, id, ref))
+		k.freeBlob(k.blobOf(space, ref))
 	}
 	if len(refs) < limit {
-		k.drop(objectPrefix(space, id, 0))
+		k.drop(k.objectPrefix(space, id, 0))
 	}
 	return len(refs)
 }
@@ -129,7 +131,7 @@ func (l *list) copyTo(to *object) {
 	var chunks [][][]byte
 	l.walk(0, l.len(), false, func(e entry) bool {
 		if all.add(e); e.tagged {
-			chunks = append(chunks, k.readChunks(parseBlobRef(e.value).in(l.head.o.space)))
+			chunks = append(chunks, k.readChunks(k.blobOf(l.head.o.space, parseBlobRef(e.value))))
 		}
 		return true
 	})
@@ -140,7 +142,7 @@ func (l *list) copyTo(to *object) {
 			var e entry
 			if e, rest = cutElement(rest); e.tagged {
 				ref := blobRef{k.newID(), parseBlobRef(e.value).size}
-				k.writeChunks(ref.in(to.space), chunks[0])
+				k.writeChunks(k.blobOf(to.space, ref), chunks[0])
 				e, chunks = c.own(ref), chunks[1:]
 			}
 			all.add(e)

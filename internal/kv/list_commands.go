@@ -15,7 +15,7 @@ func cmdPush(right, mustExist bool) func(*Keyspace, [][]byte) Value {
 		if mustExist && l.len() == 0 {
 			return Int(0)
 		}
-		var b batch
+		b := batch{entries: k.temp(endBytes)}
 		for i := 2; i < len(args); i++ {
 			if right {
 				b.add(l.element(args[i]))
@@ -105,7 +105,7 @@ func (k *Keyspace) moveElement(from, to []byte, fromRight, toRight bool) Value {
 	if !moved.tagged {
 		moved = target.element(moved.value)
 	}
-	target.push(toRight, batchOf(moved))
+	target.push(toRight, k.batchOf(moved))
 	target.save()
 	return reply
 }
@@ -147,7 +147,7 @@ func cmdLSet(k *Keyspace, args [][]byte) Value {
 		fail("ERR index out of range")
 	}
 	l.free(l.blobsIn(nil, i, i+1))
-	l.splice(i, i+1, batchOf(l.element(args[3])))
+	l.splice(i, i+1, k.batchOf(l.element(args[3])))
 	l.save()
 	return OK
 }
@@ -190,7 +190,7 @@ func cmdLInsert(k *Keyspace, args [][]byte) Value {
 		return Int(-1)
 	}
 	i := pivot[0] + btoi(after)
-	l.splice(i, i, batchOf(l.element(args[4])))
+	l.splice(i, i, k.batchOf(l.element(args[4])))
 	l.save()
 	return Int(l.len())
 }

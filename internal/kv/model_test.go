@@ -38,7 +38,7 @@ func (m *memory) checkRows(key string) (height int) {
 			rows = t.count * btoi(o.kind == KindZSet)
 		}
 		rows += m.checkTree(&t)
-		prefix := o.prefix(0)
+		prefix := m.prefix(o, 0)
 		check(m.rows.Overlay.Scan(prefix, nil, func(key, _ []byte) bool {
 			rows -= btoi(bytes.HasPrefix(key, prefix))
 			return bytes.HasPrefix(key, prefix)

@@ -85,7 +85,8 @@ func (b *batch) add(e entry) {
 	b.count++
 }
 
-func batchOf(e entry) batch { return batch{e.appendTo(make([]byte, 0, e.maxSize())), 1} }
+// batchOf returns a batch that is valid until the command ends.
+func (k *Keyspace) batchOf(e entry) batch { return batch{e.appendTo(k.temp(e.maxSize())), 1} }
 
 // child is an entry of an inner node.
 type child struct {

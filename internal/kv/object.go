@@ -153,6 +153,11 @@ func cursorAt(b []byte) uint64 {
 	return uint64(binary.BigEndian.Uint16(b))<<32 | uint64(binary.BigEndian.Uint32(b[2:]))
 }
 
+// hashed returns the cursor of name followed by name, which is valid until the command ends.
+func (k *Keyspace) hashed(name []byte) []byte {
+	return appendHashed(k.temp(cursorBytes+len(name)), name)
+}
+
 // appendHashed appends the cursor of name, and name.
 func appendHashed(b, name []byte) []byte {
 	return append(appendCursor(b, xxhash.Sum64(name)&cursorMax), name...)
@@ -187,18 +192,6 @@ func (k *Keyspace) openIn(db int, name []byte) *object {
 		}
 	}
 	return o
-}
-
-// newObject returns an object that is valid until the command ends. It may have the contents of an earlier command's.
-func (k *Keyspace) newObject() *object {
-	if k.opened == len(k.objects) {
-		return new(object)
-	}
-	if k.objects[k.opened] == nil {
-		k.objects[k.opened] = new(object)
-	}
-	k.opened++
-	return k.objects[k.opened-1]
 }
 
 // openAs is open for a key that must be missing or of the given kind.
@@ -241,7 +234,7 @@ func (k *Keyspace) save(o *object) {
 		o.version = k.Version
 		row := o.encode()
 		k.set(o.row, row)
-		o.body = slices.Clip(row[len(row)-len(o.body):]) // instead of Keyspace.body
+		o.body = slices.Clip(row[len(row)-len(o.body):]) // instead of the workspace
 	}
 	switch {
 	case old.kind != KindStream:
@@ -251,10 +244,10 @@ func (k *Keyspace) save(o *object) {
 		k.Streams.ExpireStream(o.db, o.name, o.expiry)
 	}
 	if d := btoi(o.kind != KindNone) - btoi(old.kind != KindNone); d != 0 {
-		k.addTo(rowIn(o.space, rowKeys, 0), d)
+		k.addTo(k.rowIn(o.space, rowKeys, 0), d)
 	}
 	if d := btoi(o.expiry.At != 0) - btoi(old.expiry.At != 0); d != 0 {
-		k.addTo(rowIn(o.space, rowExpiring, 0), d)
+		k.addTo(k.rowIn(o.space, rowExpiring, 0), d)
 	}
 	k.reindex(o, &old)
 	o.stored = o.header
@@ -280,7 +273,7 @@ func (k *Keyspace) ownID(h *header) uint64 {
 	return h.id
 }
 
-func (k *Keyspace) newID() uint64 { return k.addTo([]byte{rowLastID}, 1) }
+func (k *Keyspace) newID() uint64 { return k.addTo(append(k.temp(1), rowLastID), 1) }
 
 func btoi(b bool) int {
 	if b {

@@ -19,17 +19,17 @@ func (k *Keyspace) spaceOf(db int) []byte {
 	return k.space
 }
 
-// rowIn returns the beginning of a row's key, with room for n more bytes.
-func rowIn(space []byte, kind byte, n int) []byte {
-	return append(append(make([]byte, 0, len(space)+1+n), space...), kind)
+// rowIn returns the beginning of a row's key, with room for n more bytes. Like all keys of rows, it is valid until the command ends.
+func (k *Keyspace) rowIn(space []byte, kind byte, n int) []byte {
+	return append(append(k.temp(len(space)+1+n), space...), kind)
 }
 
-func objectPrefix(space []byte, id uint64, n int) []byte {
-	return binary.BigEndian.AppendUint64(rowIn(space, rowObject, 8+n), id)
+func (k *Keyspace) objectPrefix(space []byte, id uint64, n int) []byte {
+	return binary.BigEndian.AppendUint64(k.rowIn(space, rowObject, 8+n), id)
 }
 
 // prefix returns the beginning of the keys of an object's rows, with room for n more bytes. The object has an ID.
-func (o *object) prefix(n int) []byte { return objectPrefix(o.space, o.id, n) }
+func (k *Keyspace) prefix(o *object, n int) []byte { return k.objectPrefix(o.space, o.id, n) }
 
 // discard gives up the rows under the ID of h, which is or was the header of o. The ID is never used again.
 func (k *Keyspace) discard(o *object, h *header) {
@@ -37,7 +37,7 @@ func (k *Keyspace) discard(o *object, h *header) {
 		k.freeLater(o, h.id)
 		return
 	}
-	k.drop(objectPrefix(o.space, h.id, 0))
+	k.drop(k.objectPrefix(o.space, h.id, 0))
 }
 
 func (k *Keyspace) drop(prefix []byte) {
@@ -46,10 +46,10 @@ func (k *Keyspace) drop(prefix []byte) {
 }
 
 // size returns the number of keys in a database, including expired ones that have not been swept.
-func (k *Keyspace) size(db int) uint64 { return k.counter(rowIn(k.spaceOf(db), rowKeys, 0)) }
+func (k *Keyspace) size(db int) uint64 { return k.counter(k.rowIn(k.spaceOf(db), rowKeys, 0)) }
 
 // expiring returns how many of those have an expiry.
-func (k *Keyspace) expiring(db int) uint64 { return k.counter(rowIn(k.spaceOf(db), rowExpiring, 0)) }
+func (k *Keyspace) expiring(db int) uint64 { return k.counter(k.rowIn(k.spaceOf(db), rowExpiring, 0)) }
 
 // flush empties a database, in constant time apart from its streams.
 func (k *Keyspace) flush(db int) {
@@ -69,7 +69,7 @@ func (k *Keyspace) scanHeaders(db int, cursor uint64, visit func(cursor uint64, 
 	if cursor > cursorMax || k.size(db) == 0 {
 		return
 	}
-	prefix := rowIn(k.spaceOf(db), rowHeader, cursorBytes)
+	prefix := k.rowIn(k.spaceOf(db), rowHeader, cursorBytes)
 	check(k.Rows.Scan(appendCursor(prefix, cursor), PrefixEnd(prefix), func(key, row []byte) bool {
 		k.spend(rowWork)
 		h := parseHeader(row)

@@ -28,9 +28,9 @@ func (k *Keyspace) errTooLong() string {
 	return "ERR string exceeds maximum allowed size (" + strconv.Itoa(ValueBytesMax(k.Level)>>20) + " MiB)"
 }
 
-func stringRow(o *object) []byte { return append(o.prefix(1), subString) }
+func (k *Keyspace) stringRow(o *object) []byte { return append(k.prefix(o, 1), subString) }
 
-func stringBlob(o *object) blob { return blobAt(o.space, o.id, 0, stringLen(o)) }
+func (k *Keyspace) stringBlob(o *object) blob { return k.blobAt(o.space, o.id, 0, stringLen(o)) }
 
 // stringOf returns the contents of a string. A missing key is empty.
 func (k *Keyspace) stringOf(o *object) []byte {
@@ -38,9 +38,9 @@ func (k *Keyspace) stringOf(o *object) []byte {
 	case o.id == 0:
 		return o.body
 	case o.extended:
-		return k.readBlob(stringBlob(o))
+		return k.readBlob(k.stringBlob(o))
 	}
-	return k.get(stringRow(o))
+	return k.get(k.stringRow(o))
 }
 
 // stringEquals reports whether a string exists and has the given contents.
@@ -64,7 +64,7 @@ func (k *Keyspace) setString(o *object, value []byte) {
 	}
 	if !k.needsBlob(len(value)) {
 		k.ownID(&o.header)
-		k.set(stringRow(o), bytes.Clone(value))
+		k.set(k.stringRow(o), bytes.Clone(value))
 		o.body = binary.AppendUvarint(nil, uint64(len(value)))
 		return
 	}
@@ -75,7 +75,7 @@ func (k *Keyspace) setString(o *object, value []byte) {
 	}
 	k.ownID(&o.header)
 	o.extended, o.body = true, binary.AppendUvarint(nil, uint64(len(value)))
-	b := stringBlob(o)
+	b := k.stringBlob(o)
 	for k.writeBlob(b, value); first < end; first++ {
 		k.delete(b.row(first))
 	}
@@ -98,7 +98,7 @@ func (k *Keyspace) stringReply(o *object) Value {
 		return Null
 	}
 	if o.extended {
-		return k.blobReply(stringBlob(o))
+		return k.blobReply(k.stringBlob(o))
 	}
 	return k.bulk(k.stringOf(o))
 }

@@ -25,7 +25,7 @@ type stringBuffer struct {
 func (k *Keyspace) bufferOf(o *object) *stringBuffer {
 	s := &stringBuffer{k: k, o: o, size: stringLen(o)}
 	if o.extended {
-		s.stored = stringBlob(o)
+		s.stored = k.stringBlob(o)
 	} else {
 		s.whole = k.stringOf(o)
 	}
@@ -97,7 +97,7 @@ func (s *stringBuffer) save() {
 		k.ownID(&o.header)
 	}
 	o.kind, o.extended, o.body = KindString, true, binary.AppendUvarint(nil, uint64(s.size))
-	b := stringBlob(o)
+	b := k.stringBlob(o)
 	for i := range chunksOf(len(s.whole)) {
 		if s.edited[i] == nil {
 			k.set(b.row(i), slices.Clone(chunkOf(s.whole, i)))

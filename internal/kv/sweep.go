@@ -42,8 +42,8 @@ func (s *Sweeper) Next() int64 {
 	return at
 }
 
-func expiryRow(space []byte, at int64, name []byte) []byte {
-	return append(binary.BigEndian.AppendUint64(rowIn(space, rowExpiry, 8+len(name)), uint64(at)), name...)
+func (k *Keyspace) expiryRow(space []byte, at int64, name []byte) []byte {
+	return append(binary.BigEndian.AppendUint64(k.rowIn(space, rowExpiry, 8+len(name)), uint64(at)), name...)
 }
 
 // sweepAt returns the time of a key's row in the expiry index, or 0 if it has none.
@@ -58,13 +58,13 @@ func (h *header) sweepAt() int64 {
 func (k *Keyspace) reindex(o *object, old *header) {
 	before, after := old.sweepAt(), o.sweepAt()
 	if d := btoi(after != 0 && o.expiry.At == 0) - btoi(before != 0 && old.expiry.At == 0); d != 0 {
-		k.addTo(rowIn(o.space, rowPending, 0), d)
+		k.addTo(k.rowIn(o.space, rowPending, 0), d)
 	}
 	if before != after && before != 0 {
-		k.delete(expiryRow(o.space, before, o.name))
+		k.delete(k.expiryRow(o.space, before, o.name))
 	}
 	if before != after && after != 0 {
-		k.set(expiryRow(o.space, after, o.name), []byte{0})
+		k.set(k.expiryRow(o.space, after, o.name), []byte{0})
 		k.Sweeper.lower(o.db, after)
 	}
 }
@@ -78,8 +78,8 @@ func (s *Sweeper) lower(db int, at int64) {
 
 // freeLater leaves the rows and the blobs of a deleted list to Sweep.
 func (k *Keyspace) freeLater(o *object, id uint64) {
-	k.set(expiryRow(o.space, freeNow, binary.BigEndian.AppendUint64(nil, id)), []byte{0})
-	k.addTo(rowIn(o.space, rowPending, 0), 1)
+	k.set(k.expiryRow(o.space, freeNow, binary.BigEndian.AppendUint64(nil, id)), []byte{0})
+	k.addTo(k.rowIn(o.space, rowPending, 0), 1)
 	k.Sweeper.lower(o.db, freeNow)
 }
 
@@ -119,8 +119,8 @@ func (k *Keyspace) sweepRow(db int, row indexed, limit int) (steps int, expired 
 	if row.at == freeNow {
 		space := k.spaceOf(db)
 		if steps = k.freeList(space, binary.BigEndian.Uint64(row.name), limit); steps < limit {
-			k.delete(expiryRow(space, freeNow, row.name))
-			k.addTo(rowIn(space, rowPending, 0), -1)
+			k.delete(k.expiryRow(space, freeNow, row.name))
+			k.addTo(k.rowIn(space, rowPending, 0), -1)
 		}
 		return steps, false
 	}
@@ -135,13 +135,13 @@ func (k *Keyspace) sweepRow(db int, row indexed, limit int) (steps int, expired 
 // takeDue returns up to limit rows of a database's index that are due, and moves its floor past them.
 func (k *Keyspace) takeDue(db, limit int) (rows []indexed) {
 	floor, space := &k.Sweeper.dbs[db], k.spaceOf(db)
-	total := k.expiring(db) + k.counter(rowIn(space, rowPending, 0))
+	total := k.expiring(db) + k.counter(k.rowIn(space, rowPending, 0))
 	if total == 0 {
 		*floor = sweepFloor{at: math.MaxInt64}
 		return nil
 	}
 	next := sweepFloor{at: k.Now + lookAhead<<floor.misses}
-	check(k.Rows.Scan(expiryRow(space, floor.at, floor.name), expiryRow(space, next.at, nil), func(key, _ []byte) bool {
+	check(k.Rows.Scan(k.expiryRow(space, floor.at, floor.name), k.expiryRow(space, next.at, nil), func(key, _ []byte) bool {
 		at, name := int64(binary.BigEndian.Uint64(key[len(space)+1:])), bytes.Clone(key[len(space)+9:])
 		if at > k.Now || len(rows) == limit {
 			next = sweepFloor{at: at, name: name}

@@ -101,11 +101,10 @@ func (k *Keyspace) saveTrees(o *object, kind Kind, trees ...*tree) {
 		k.remove(o)
 		return
 	}
-	k.body = slices.Grow(k.body[:0], size)
+	o.kind, o.body = kind, k.temp(size)
 	for _, t := range trees {
-		k.body = t.appendTo(k.body)
+		o.body = t.appendTo(o.body)
 	}
-	o.kind, o.body = kind, k.body
 	k.save(o)
 }
 
@@ -127,7 +126,7 @@ func (t *tree) row(node uint64) []byte {
 	if t.deadlines {
 		sub = subDeadline
 	}
-	return binary.BigEndian.AppendUint64(append(t.o.prefix(9), sub), node)
+	return binary.BigEndian.AppendUint64(append(t.k.prefix(t.o, 9), sub), node)
 }
 
 func (t *tree) load(node uint64) []byte {
@@ -266,13 +265,13 @@ func (t *tree) setRoot(node []byte) {
 		t.root, t.height, node = only.node, t.height-1, t.load(only.node)
 	}
 	for {
-		node = t.store(nil, child{node: t.root, count: t.count}, node, t.height)
-		root, rest := cutChild(node)
+		parent := t.store(t.k.temp(16), child{node: t.root, count: t.count}, node, t.height)
+		root, rest := cutChild(parent)
 		if len(rest) == 0 {
 			t.root = root.node
 			return
 		}
-		t.root, t.height = 0, t.height+1
+		t.root, t.height, node = 0, t.height+1, bytes.Clone(parent)
 	}
 }
 
@@ -280,7 +279,11 @@ func (t *tree) setRoot(node []byte) {
 func (t *tree) edit(node []byte, height, from, to int, b batch) []byte {
 	if height == 0 {
 		rest := skipEntries(node, from)
-		return slices.Concat(node[:len(node)-len(rest)], b.entries, skipEntries(rest, to-from))
+		before, after := node[:len(node)-len(rest)], skipEntries(rest, to-from)
+		if t.paged {
+			return slices.Concat(before, b.entries, after)
+		}
+		return append(append(append(t.k.temp(len(before)+len(b.entries)+len(after)), before...), b.entries...), after...)
 	}
 	at := node // the first child to change
 	c, rest := cutChild(at)

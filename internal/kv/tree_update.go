@@ -26,7 +26,7 @@ func (t *tree) allowEdits(n int) {
 	t.k.spend(min(n, t.count, int(t.nodes)) * nodeBytes)
 	t.k.work -= n * 2 * searchWork
 	if t.paged || n > inlineElements {
-		t.staged = make([]keyEdit, 0, n)
+		t.staged = t.k.newEdits(n)
 	}
 }
 

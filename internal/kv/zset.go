@@ -38,12 +38,12 @@ func scoreOrder(score float64) uint64 {
 	return math.Float64bits(score) | 1<<63
 }
 
-// key returns the member's key in the tree.
-func (m scored) key() []byte {
-	return append(binary.BigEndian.AppendUint64(make([]byte, 0, scoreBytes+len(m.member)), scoreOrder(m.score)), m.member...)
+// key returns a member's key in the tree, which is valid until the command ends.
+func (z *zset) key(m scored) []byte {
+	return append(binary.BigEndian.AppendUint64(z.k.temp(scoreBytes+len(m.member)), scoreOrder(m.score)), m.member...)
 }
 
-// parseScored is the inverse of scored.key.
+// parseScored is the inverse of zset.key.
 func parseScored(key []byte) scored {
 	order := binary.BigEndian.Uint64(key)
 	if order>>63 == 0 {
@@ -58,7 +58,7 @@ func (z *zset) memberRow(member []byte) []byte {
 		digest := sha256.Sum256(member)
 		member = digest[:]
 	}
-	return appendHashed(append(z.o.prefix(1+cursorBytes+len(member)), subMember), member)
+	return appendHashed(append(z.k.prefix(z.o, 1+cursorBytes+len(member)), subMember), member)
 }
 
 // parseMemberRow takes a row's key from the cursor on. It copies the member.
@@ -108,20 +108,20 @@ func (z *zset) score(member []byte) (float64, bool) {
 
 // rank returns the number of members below m.
 func (z *zset) rank(m scored) int {
-	rank, _, _ := z.seek(m.key())
+	rank, _, _ := z.seek(z.key(m))
 	return rank
 }
 
 // insert adds a member that is not in the tree. As after unlink, ranks may be out of date until save.
 func (z *zset) insert(m scored) {
-	key := m.key()
+	key := z.key(m)
 	if z.paged {
 		z.stage(entry{key: key}, false)
 		z.index(key)
 		return
 	}
 	rank, _, _ := z.seek(key)
-	z.splice(rank, rank, batchOf(entry{key: key}))
+	z.splice(rank, rank, z.k.batchOf(entry{key: key}))
 	z.pageIfLarge()
 }
 
@@ -136,7 +136,7 @@ func (z *zset) pageIfLarge() {
 // unlink removes a member from the tree, but leaves its row.
 func (z *zset) unlink(m scored) {
 	if z.paged {
-		z.stage(entry{key: m.key()}, true)
+		z.stage(entry{key: z.key(m)}, true)
 		return
 	}
 	rank := z.rank(m)
@@ -196,7 +196,7 @@ func (z *zset) removeRange(from, to int, members []scored) {
 func (z *zset) fill(members []scored) {
 	var b batch
 	for _, m := range members {
-		b.add(entry{key: m.key()})
+		b.add(entry{key: z.key(m)})
 	}
 	z.inline, z.count = b.entries, b.count
 	z.pageIfLarge()

@@ -159,7 +159,8 @@ func cmdZRank(reverse bool) func(*Keyspace, [][]byte) Value {
 func popZSet(k *Keyspace, o *object, highest bool, count int64) (values []Value) {
 	z := &zset{k.treeOf(o)}
 	from, to := endRange(z.count, highest, atMost(count, z.count))
-	var members []scored
+	members := make([]scored, 0, 4)
+	values = make([]Value, 0, 2*min(to-from, 1024))
 	z.each(from, to, highest, func(m scored) { values, members = k.appendScored(values, m, true), append(members, m) })
 	z.removeRange(from, to, members)
 	return values
