@@ -31,10 +31,11 @@ func (m *memory) sweep(limit int) (calls int) {
 // wantNoRows checks that only the last object ID is stored.
 func (m *memory) wantNoRows() {
 	m.tb.Helper()
-	m.rows.Changes(func(key string, _ []byte) {
+	m.rows.Changes(func(key string, _ []byte) bool {
 		if key != string(rune(rowLastID)) {
 			m.tb.Fatalf("the row %q remains", key)
 		}
+		return true
 	})
 }
 
@@ -118,10 +119,11 @@ func TestLongElementsAreNotRewritten(t *testing.T) {
 	m.want("DEL l", "1")
 	m.sweep(10)
 	m.want("LPOP moved", long)
-	m.rows.Changes(func(key string, value []byte) {
+	m.rows.Changes(func(key string, value []byte) bool {
 		if len(value) > chunkBytes {
 			t.Errorf("the row %q has %d bytes", key, len(value))
 		}
+		return true
 	})
 }
 

@@ -27,7 +27,7 @@ func TestValueEncoding(t *testing.T) {
 	if got, want := string(v.AppendTo(nil)), "\x05\x06\x00\x01\x03\x02\x02OK\x03\x05ERR x\x04\x00\x05\x00"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
-	if _, err := Decode(append(bytes.Repeat([]byte{byte(TypeArray), 1}, maxDepth+1), 0)); err == nil {
+	if _, err := Decode(append(bytes.Repeat([]byte{byte(TypeArray), 1}, MaxDepth+1), 0)); err == nil {
 		t.Error("arrays nested too deeply were accepted")
 	}
 }

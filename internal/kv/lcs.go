@@ -3,6 +3,9 @@ package kv
 // cellWork is the work for one pair of positions.
 const cellWork = 8
 
+// cellsMax bounds the table to 64 MiB, whatever the budget.
+const cellsMax = 32 << 20
+
 // cmdLCS computes a longest common subsequence by dynamic programming. Among several it chooses the one that Valkey does.
 func cmdLCS(k *Keyspace, args [][]byte) Value {
 	var texts [2][]byte
@@ -34,10 +37,13 @@ func cmdLCS(k *Keyspace, args [][]byte) Value {
 		fail("ERR If you want both the length and indexes, please just use IDX.")
 	}
 
-	// lengths[i*width+j] is the result for a[:i] and b[:j]. The bound on work keeps it within 16 bits.
+	// lengths[i*width+j] is the result for a[:i] and b[:j]. cellsMax keeps it within 16 bits.
 	a, b := texts[0], texts[1]
 	width := len(b) + 1
 	k.spend((len(a) + 1) * width * cellWork)
+	if (len(a)+1)*width > cellsMax {
+		fail("ERR the strings are too long for LCS: the limit for the product of their lengths is 33 million")
+	}
 	lengths := make([]uint16, (len(a)+1)*width)
 	for i := range a {
 		above, row := lengths[i*width:], lengths[(i+1)*width:]

@@ -267,6 +267,15 @@ func TestStringExpiry(t *testing.T) {
 	m.want("LLEN kept", "1")
 }
 
+func TestLCSMemoryDoesNotGrowWithTheBudget(t *testing.T) {
+	m := newMemory(t)
+	m.Budget = &Budget{Command: limits.CommandWorkMax}
+	m.do("SET", "s", strings.Repeat("x", 6000))
+	if reply := m.do("LCS", "s", "s", "LEN"); reply.Type != TypeError {
+		t.Errorf("got %s", show(reply))
+	}
+}
+
 func TestSortByConstantInScript(t *testing.T) {
 	m := newMemory(t)
 	m.do("SADD", "s", "c", "a", "b")
