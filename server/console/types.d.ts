@@ -195,6 +195,7 @@ interface Subscription {
   state?: {
     state: string;
     blockedReason?: string;
+    breaker: string;
     openSince?: string;
     nextProbe?: string;
     inflight: number;
