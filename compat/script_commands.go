@@ -8,6 +8,7 @@ import (
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 )
 
 // isScripting reports whether a command is SCRIPT or of the EVAL family.
@@ -110,6 +111,12 @@ func (c *conn) execScripts(t *transaction, watches []engine.Watch, refused map[i
 			c.db = db
 			c.w.Error("EXECABORT Transaction discarded because of: '" + q.spec.Name + "' cannot be in a transaction with a script")
 			return
+		case needsGroupGuard(q.spec):
+			if text := c.needLevel(q.spec.Name, feature.Level4); text != "" { // the other commands must not run without it
+				c.db = db
+				c.w.Error("EXECABORT Transaction discarded because of: " + strings.TrimPrefix(text, "ERR "))
+				return
+			}
 		}
 		if text != "" {
 			w := resp.Buffer{OnError: c.w.OnError}

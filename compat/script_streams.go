@@ -15,7 +15,7 @@ func init() {
 	for _, spec := range command.Specs() {
 		for _, s := range append([]*command.Spec{spec}, spec.Subcommands...) {
 			switch {
-			case s.Group != "stream" && s.Group != "tercet" || len(s.Subcommands) > 0:
+			case !ofStreams(s) || len(s.Subcommands) > 0 || s.Name == "tercet|cancel":
 			case strings.HasSuffix(s.Name, "|help"):
 				scriptCommands[s.ID] = (*scriptRunner).localCommand
 			default:
@@ -23,6 +23,17 @@ func init() {
 			}
 		}
 	}
+}
+
+func ofStreams(spec *command.Spec) bool { return spec.Group == "stream" || spec.Group == "tercet" }
+
+// needsGroupGuard reports whether scripts can call a command only from feature level 4 on.
+func needsGroupGuard(spec *command.Spec) bool {
+	switch spec.Name {
+	case "xadd", "xtrim", "xdel", "xdelex", "xlen", "xrange", "xrevrange", "xread":
+		return false
+	}
+	return ofStreams(spec)
 }
 
 // streamCommand uses the command's own handler for its arguments and its reply. It never blocks.

@@ -12,6 +12,9 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv/kvtest"
 	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/raft"
@@ -72,6 +75,14 @@ func TestGroupCommandsInScripts(t *testing.T) {
 	if got := other.reply(); got != "*1|*2|$1|s|*1|*2|$3|5-0|*2|$1|n|$1|5" {
 		t.Errorf("the blocked consumer got %s", got)
 	}
+}
+
+func TestGroupCommandsBeforeFinalize(t *testing.T) {
+	f := newFake()
+	f.status.Level = feature.Level3
+	f.query = func(engine.Query) (engine.Answer, error) { return engine.Answer{}, errs.Of(errs.Unsupported) }
+	_, addr := start(t, Options{Backend: f})
+	dial(t, addr).check([][2]string{{"MULTI", "+OK"}, {"EVAL return 0", "+QUEUED"}, {"XACK s g 1-1", "+QUEUED"}, {"EXEC", "-EXECABORT…"}})
 }
 
 // Scripts acknowledge and publish beside Valkey and HTTP consumers of the same group, through a change of leader. Each message is

@@ -417,7 +417,7 @@ func dropsReferences(c Command) bool {
 	return ok && del.Refs == DelRef
 }
 
-// guardCommand adds to the request's guard what a recorded command depends on.
+// guardCommand adds to the guard what a recorded command depends on.
 func (s *Speculation) guardCommand(f *fork, u *streamUse, c Command, topics []*topic) {
 	guard := &s.streams.guard
 	if add, ok := c.(*StreamAdd); ok && add.Large != nil {
