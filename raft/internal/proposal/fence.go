@@ -235,9 +235,13 @@ func (c *coalescer) hasHalted() bool {
 	return len(c.fence.halted) > 0
 }
 
-// takeHalted returns the first halted ops, for a transaction, and the openEpoch. The fence holds the others, and must be up with no
-// entry in flight that was built before.
-func (c *coalescer) takeHalted() (taken []*op, epoch uint64) {
+// takeHalted returns the first halted ops, for a transaction, and the openEpoch. The fence holds the others. It must be up, and the entries
+// from before that applied. epoch is 0 if stop was closed.
+func (c *coalescer) takeHalted(stop <-chan struct{}) (taken []*op, epoch uint64) {
+	// Those entries may have halted an intake whose next ops have passed the fence since. They come back too.
+	if !c.raiseFence(stop, nil) {
+		return nil, 0
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	f := &c.fence

@@ -107,6 +107,57 @@ func TestFenceHoldsTheConsumersOfUsedGroups(t *testing.T) {
 	c.expect("the held consumers", 4)
 }
 
+// An op that passed the fence before its predecessor's halt was known stays behind that and before its successor.
+func TestHaltedOpsKeepTheirOrder(t *testing.T) {
+	c := newFedCoalescer(t)
+	stopped := make(chan struct{})
+	close(stopped)
+	var ops []*op
+	bring := func(kind engine.Kind) {
+		o := publishOp(uint64(len(ops)+1), 10, &c.out)
+		o.kind, o.writesKeys, o.ordered, o.after, o.floor = kind, kind == engine.CmdCall, true, o.number-1, 1
+		ops = append(ops, o)
+		c.enqueue(o)
+	}
+	entry := func() []*op {
+		b, _ := c.next()
+		if b == nil {
+			return nil
+		}
+		c.take(b.entry)
+		c.company = 0
+		return b.ops
+	}
+	settle := func(halted []*op) {
+		for _, o := range halted {
+			c.halt(o)
+		}
+		c.entryDone()
+	}
+	bring(engine.CmdCall)
+	bring(engine.CmdStreamAdd)
+	first := entry()
+	c.raiseFence(stopped, nil)
+	bring(engine.CmdStreamAdd)
+	second := entry()
+	settle(first)
+	bring(engine.CmdStreamAdd)
+	if passed := entry(); passed != nil {
+		t.Fatalf("op %d of a halted intake was proposed", passed[0].number)
+	}
+	if _, epoch := c.takeHalted(stopped); epoch != 0 {
+		t.Fatal("the halted ops were taken while an entry had another")
+	}
+	settle(second)
+	if taken, _ := c.takeHalted(stopped); !slices.Equal(taken, ops[:1]) {
+		t.Fatalf("%d ops were taken for a transaction, want the key command", len(taken))
+	}
+	c.lowerFence()
+	if again := entry(); !slices.Equal(again, ops[1:]) {
+		t.Fatalf("the next entry has %d ops, want the other three in order", len(again))
+	}
+}
+
 // keptOps is a sender that delivers nothing.
 type keptOps struct{ ops []*op }
 

@@ -65,7 +65,7 @@ func (s *scripts) runHalted(stop <-chan struct{}) bool {
 	if !coal.raiseFence(stop, nil) {
 		return false
 	}
-	ops, epoch := coal.takeHalted()
+	ops, epoch := coal.takeHalted(stop)
 	calls := make([]*scriptCall, len(ops))
 	for i, o := range ops {
 		calls[i] = &scriptCall{s: s, o: o}
