@@ -2,6 +2,7 @@ package compat
 
 import (
 	"encoding/binary"
+	"slices"
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/codec"
@@ -84,7 +85,11 @@ const (
 )
 
 func appendList(b []byte, list [][]byte) []byte {
-	b = binary.AppendUvarint(b, uint64(len(list)))
+	size := binary.MaxVarintLen32
+	for _, item := range list {
+		size += binary.MaxVarintLen32 + len(item)
+	}
+	b = binary.AppendUvarint(slices.Grow(b, size), uint64(len(list)))
 	for _, item := range list {
 		b = codec.AppendBytes(b, item)
 	}

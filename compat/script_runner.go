@@ -60,13 +60,22 @@ type scriptRunner struct {
 
 func newScriptRunner(s *Server) *scriptRunner {
 	r := &scriptRunner{vm: script.NewVM(), users: map[string]*acl.User{}, c: conn{s: s}}
-	r.request = script.Request{Call: r.callFromScript, Allowed: r.allowed, Log: func(level int, message string) {
+	r.request = script.Request{Immutable: true, Call: r.callImmutably, Allowed: r.allowed, Log: func(level int, message string) {
 		s.log.Log([...]hclog.Level{hclog.Trace, hclog.Debug, hclog.Info, hclog.Warn}[level], "script", "message", clip([]byte(message), 1024))
 	}}
 	if host, ok := s.backend.(scriptHost); ok {
 		host.OnScript(r.run)
 	}
 	return r
+}
+
+// callImmutably is callFromScript with a reply whose long strings stay unchanged, so that the VM need not copy them.
+func (r *scriptRunner) callImmutably(args [][]byte) (kv.Value, error) {
+	reply, err := r.callFromScript(args)
+	if cap(r.c.w.B) >= script.SharedBytesMin { // the reply may refer to it
+		r.c.w.B = nil
+	}
+	return reply, err
 }
 
 // killAfter is how long a script must have run for SCRIPT KILL to end it. Without it, the command would hit arbitrary scripts
@@ -199,11 +208,11 @@ func (r *scriptRunner) runUnit(u *scriptUnit, scripts []*cachedScript) (o unitOu
 			return unitOutcome{}, err
 		}
 		size := reply.MaxSize()
-		o.replies = append(o.replies, reply.AppendTo(make([]byte, 0, size)))
-		r.noted += len(o.replies[i])
+		r.noted += size
 		if err := r.checkReply(r.noted); err != nil {
 			return unitOutcome{}, err
 		}
+		o.replies = append(o.replies, reply.AppendTo(make([]byte, 0, size)))
 	}
 	o.notes = r.notes
 	return o, nil

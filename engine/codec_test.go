@@ -35,10 +35,15 @@ func sampleCommands() map[string]Command {
 
 func sampleQueueCommands() map[string]Command {
 	return map[string]Command{
-		"init":        &Init{ClusterID: "c-1", Secret: []byte{1, 2, 3}, Level: 1},
-		"init again":  &Init{ClusterID: "c-2", Secret: nil, Level: 1, Refound: true},
-		"open intake": &OpenIntake{Node: "n1.5f3a", Nonce: 1 << 40},
-		"tick":        &Tick{},
+		"init":              &Init{ClusterID: "c-1", Secret: []byte{1, 2, 3}, Level: 1},
+		"init again":        &Init{ClusterID: "c-2", Secret: nil, Level: 1, Refound: true},
+		"open intake":       &OpenIntake{Node: "n1.5f3a", Nonce: 1 << 40},
+		"tick":              &Tick{},
+		"fence":             &Fence{Resume: 300, Busy: true},
+		"transaction stage": &stageOpen{},
+		"transaction commit": &transactionCommit{rows: 1 << 60, staged: 5, firstExpiry: 9000, requests: []requestID{{3, 200}}, streams: []Watch{{"s", 7}},
+			delta: []byte("\x01k\x01v"), changes: []byte("\x03\x02\x01s")},
+		"transaction outcome": &transactionOutcome{upload: 4, result: AppendResult(nil, &Result{Count: 1})},
 		"publish": &Publish{Topic: "orders", Messages: []NewMessage{
 			{ContentType: "text/plain", Retention: 86400 * time.Second, Body: []byte("hello")},
 			{ContentType: "application/json", Headers: []Header{{"a", "b"}, {"traceparent", "00-1"}}, Retention: 60 * time.Second, Delay: 5 * time.Second, Key: "k", Deployment: "dpl_1", Body: []byte("{}")},

@@ -56,6 +56,8 @@ type largeEntry struct {
 type transactionRequest struct {
 	requestID
 	transactionOutcome
+	// valueOnly says that result is the Value of a StreamResult that has nothing else. Such a result is large.
+	valueOnly bool
 }
 
 // Up to these sizes, a transaction's rows and a request's result travel in the entry of the commit.
@@ -272,16 +274,18 @@ func (t *Transaction) Stores() bool { return t.stores }
 
 // Add ends the current request, whose result the commit will record.
 func (t *Transaction) Add(intake IntakeID, number uint64, res *Result) {
-	size := 64
-	if res.Stream != nil {
-		size += len(res.Stream.Value)
+	r := transactionRequest{requestID: requestID{intake, number}, transactionOutcome: transactionOutcome{upload: t.upload}}
+	switch {
+	case res.HasContents(): // an intake records no contents
+		if r.result = AppendResult(nil, res); len(r.result) <= inlineResultBytes {
+			r.result = AppendResult(nil, &Result{wrapped: true, Stream: &StreamResult{Value: r.result}})
+		}
+	case res.Count == 0 && res.Stream != nil && len(res.Stream.Value) > 2*inlineResultBytes: // without a copy
+		r.result, r.valueOnly = res.Stream.Value, true
+	default:
+		r.result = AppendResult(make([]byte, 0, 128), res)
 	}
-	result := AppendResult(make([]byte, 0, size), res)
-	if res.HasContents() && len(result) <= inlineResultBytes { // an intake records no contents
-		result = AppendResult(nil, &Result{wrapped: true, Stream: &StreamResult{Value: result}})
-	}
-	t.requests = append(t.requests, transactionRequest{requestID{intake, number}, transactionOutcome{t.upload, result}})
-	t.resultBytes += len(result)
+	t.requests, t.resultBytes = append(t.requests, r), t.resultBytes+len(r.result)
 	t.wrote, t.stores = false, false
 }
 
@@ -316,7 +320,7 @@ func (t *Transaction) Stage(propose func(cmds [][]byte) ([]Result, error)) error
 				return err
 			}
 		}
-		l, err := upload(&stageOpen{}, func(u *uploader) error { return rowbuf.Encode(t.delta, u) })
+		l, err := upload(&stageOpen{}, func(u *uploader) error { return rowbuf.Drain(t.delta, u) })
 		if t.staged = l.Upload; err != nil {
 			return err
 		}
@@ -337,7 +341,11 @@ func (t *Transaction) Stage(propose func(cmds [][]byte) ([]Result, error)) error
 			if err != nil {
 				return err
 			}
-			r.result = AppendResult(nil, &Result{wrapped: true, Upload: l.Upload, Count: l.Bytes})
+			wrapper := Result{wrapped: true, Upload: l.Upload, Count: l.Bytes}
+			if r.valueOnly {
+				wrapper.Stream = &StreamResult{}
+			}
+			r.result = AppendResult(nil, &wrapper)
 		}
 	}
 	return nil

@@ -298,12 +298,15 @@ func (r *Result) Wrapped() bool { return r.wrapped }
 // Unwrap returns the result that a wrapped one stands for. If r.Upload is not 0, this engine must have applied the entry of r, and the
 // caller aborts the upload afterwards.
 func (e *Engine) Unwrap(r *Result) (Result, error) {
-	if r.Stream != nil {
+	if r.Upload == 0 {
 		return DecodeResult(r.Stream.Value)
 	}
-	encoded, err := e.loadUpload(r.Upload, r.Count)
-	if err != nil {
+	switch contents, err := e.loadUpload(r.Upload, r.Count); {
+	case err != nil:
 		return Result{}, err
+	case r.Stream != nil: // the upload is its value
+		return Result{Stream: &StreamResult{Value: contents}}, nil
+	default:
+		return DecodeResult(contents)
 	}
-	return DecodeResult(encoded)
 }

@@ -53,6 +53,9 @@ func (t *Transaction) KeyChanges(visit func(key string, value []byte) bool) {
 	})
 }
 
+// Release frees the value of a row that KeyChanges has visited, for a transaction that runs no more commands.
+func (t *Transaction) Release(key string) { *t.changes[key] = change{} }
+
 // ErrOvertaken says that another transaction has committed since this one began.
 var ErrOvertaken = errors.New("kv: another transaction has committed")
 

@@ -16,7 +16,10 @@ const replyDepthMax = 30
 var okKey, errKey, doubleKey, mapKey, setKey lua.LValue = lua.LString("ok"), lua.LString("err"), lua.LString("double"), lua.LString("map"), lua.LString("set")
 
 // shares reports whether the script can use the host's bytes. Short ones are copied, because they may be part of a large buffer.
-func (c call) shares(b []byte) bool { return c.req.Immutable && len(b) >= 4<<10 }
+func (c call) shares(b []byte) bool { return c.req.Immutable && len(b) >= SharedBytesMin }
+
+// SharedBytesMin is the length from which the VM shares strings with an Immutable request.
+const SharedBytesMin = 4 << 10
 
 func (c call) copyString(b []byte) lua.LValue {
 	c.charge(len(b))

@@ -18,7 +18,12 @@ func AppendRow(delta []byte, key string, value []byte) []byte {
 }
 
 // Encode writes the delta of a transaction's keys to w.
-func Encode(t *kv.Transaction, w io.Writer) (err error) {
+func Encode(t *kv.Transaction, w io.Writer) error { return encode(t, w, func(string) {}) }
+
+// Drain is Encode that frees each row once it is written, so that the leader does not hold a large delta twice.
+func Drain(t *kv.Transaction, w io.Writer) error { return encode(t, w, t.Release) }
+
+func encode(t *kv.Transaction, w io.Writer, written func(key string)) (err error) {
 	var head []byte
 	add := func(key string, value []byte) bool {
 		head = binary.AppendUvarint(codec.AppendBytes(head[:0], key), uint64(len(value)))
@@ -33,7 +38,10 @@ func Encode(t *kv.Transaction, w io.Writer) (err error) {
 			return err
 		}
 	}
-	t.KeyChanges(func(key string, value []byte) bool { return dropped.cover(key) || add(key, value) })
+	t.KeyChanges(func(key string, value []byte) bool {
+		defer written(key)
+		return dropped.cover(key) || add(key, value)
+	})
 	return err
 }
 
