@@ -39,8 +39,11 @@ func (e *Engine) NeedsReclaim(now int64) bool {
 	e.dbMu.RLock()
 	defer e.dbMu.RUnlock()
 	durable := e.durable.Load()
-	if durable == nil || e.Err() != nil || e.exporting() {
+	if e.Err() != nil || e.exporting() {
 		return false
+	}
+	if durable == nil {
+		return e.pressure.Load()
 	}
 	since, pressure := now-durable.stamp.Cluster, e.pressure.Load()
 	if pressure && since >= reclaimPressureEvery {

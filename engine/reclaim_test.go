@@ -154,3 +154,12 @@ func TestBackupDefersRewriting(t *testing.T) {
 		t.Errorf("%d of %d bytes are left after the backup", after, before)
 	}
 }
+
+func TestDiskPressureAsksForTheFirstCheckpoint(t *testing.T) {
+	l := openTest(t, Options{})
+	defer l.close()
+	l.apply(&Publish{Topic: "t", Messages: messages(time.Hour, "x")})
+	want(t, "NeedsReclaim without pressure", l.e.NeedsReclaim(l.now.Cluster), false)
+	l.e.SetDiskPressure(true)
+	want(t, "NeedsReclaim under pressure", l.e.NeedsReclaim(l.now.Cluster), true)
+}
