@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -53,4 +54,35 @@ func TestLostQuorumRunbook(t *testing.T) {
 	if p := publishWith(t, cl, "t", []byte("x"), all); p.Zones != 1 {
 		t.Errorf("durability all after lowering it: %d zones", p.Zones)
 	}
+
+	// The nodes were not lost after all.
+	c.Nodes[1].Start()
+	c.Nodes[2].Start()
+	harness.Until(t, 30*time.Second, "doctor to report two clusters", func() error {
+		out, errs, code := tercet(t, time.Minute, "doctor", "--server", survivor.URL()+","+c.Nodes[1].URL()+","+c.Nodes[2].URL())
+		if code != 1 || !strings.Contains(out, "split brain") || !strings.Contains(out, "n2, n3") {
+			return fmt.Errorf("exit code %d:\n%s%s", code, out, errs)
+		}
+		t.Log(out)
+		return nil
+	})
+}
+
+func TestRemovedNodeExits(t *testing.T) {
+	testenv.Integration(t)
+	t.Parallel()
+	c := harness.Start(t, harness.Options{})
+	removed := c.Leader()
+	if out, errs, code := tercet(t, time.Minute, "cluster", "remove", removed.ID, "--server", removed.URL()); code != 0 {
+		t.Fatalf("remove exits with %d: %s%s", code, out, errs)
+	}
+	exits := func() {
+		t.Helper()
+		if code, err := removed.Process().WaitExit(30 * time.Second); code != 4 || err != nil {
+			t.Fatalf("the removed node exits with %d: %v", code, err)
+		}
+	}
+	exits()
+	removed.Start()
+	exits()
 }
