@@ -1,8 +1,9 @@
 package main
 
 import (
+	"cmp"
+	"math"
 	"os"
-	"runtime/debug"
 
 	"github.com/hashicorp/go-hclog"
 
@@ -12,24 +13,30 @@ import (
 // hugeHeap is how much of the heap is to use huge pages, which round up what a process takes: not where memory is scarce.
 const hugeHeap = 1 << 30
 
-// prepareMemory sets the process's memory up before the node starts.
-func prepareMemory(log hclog.Logger) {
+// prepareMemory sets the process's memory up before the node starts. budget is --memory, or 0.
+func prepareMemory(log hclog.Logger, budget int64) {
 	limit := memory.CgroupLimit()
 	if limit == 0 || limit >= 4*hugeHeap {
 		if err := memory.AdviseHuge(hugeHeap); err != nil {
 			log.Debug("no huge pages", "error", err)
 		}
 	}
-	limitMemory(log, limit)
+	limitMemory(log, cmp.Or(budget, budgetMax), limit)
 }
 
-// limitMemory makes the garbage collector work harder as the process nears the limit of its cgroup, instead of
-// being killed at it. GOMEMLIMIT, when set, is left alone.
-func limitMemory(log hclog.Logger, limit int64) {
-	if os.Getenv("GOMEMLIMIT") != "" || limit == 0 {
+// budgetMax is the highest default of --memory. Below budgetMin, the garbage collector is given the room of that budget.
+const budgetMax, budgetMin = 1 << 30, 256 << 20
+
+// limitMemory makes the garbage collector work harder as the process nears 1.4 times its budget or the limit of its cgroup.
+// GOMEMLIMIT, when set, is left alone.
+func limitMemory(log hclog.Logger, budget, cgroup int64) {
+	if os.Getenv("GOMEMLIMIT") != "" {
 		return
 	}
-	soft := limit / 10 * 9
-	debug.SetMemoryLimit(soft)
-	log.Info("memory limit", "cgroup", limit, "soft", soft)
+	soft := int64(math.MaxInt64)
+	if cgroup != 0 {
+		soft = cgroup / 10 * 9
+		log.Info("memory limit", "cgroup", cgroup, "soft", soft)
+	}
+	memory.Limit(max(budget, budgetMin)/10*14, soft)
 }
