@@ -241,10 +241,10 @@ test("Valkey keys, clients and unsupported commands", async (t) => {
   await seeMarkupAsText(region("Value"));
   await follow("Next");
   await region("Value").getByRole("row", { name: "59 job 59" }).waitFor();
-  await follow("Valkey");
+  await page.getByRole("main").getByRole("link", { name: /^Valkey/ }).click();
   await follow("..");
   await see('"a": 1', region("Value"));
-  await follow("Valkey");
+  await page.getByRole("main").getByRole("link", { name: /^Valkey/ }).click();
   await region("Keys").getByRole("link", { name: /^db0/ }).click();
   await follow(markup, region("Keys"));
   await seeMarkupAsText(region("Value"));
