@@ -200,7 +200,7 @@ func TestYAMLNamesLineAndCause(t *testing.T) {
 		"name: !secret a":      "YAML tags are not supported",
 		"rate-limit: 1.000":    "rate-limit must be a whole number without separators",
 		"rate-limt: 1":         `unknown key "rate-limt"; did you mean rate-limit?`,
-		"nmae: a":              `unknown key "nmae"; did you mean name?`,
+		"nmae: a":              `unknown key "nmae"; did you mean name?`, //nolint:misspell // a typo is the input
 		"name:\u00a0a":         "a no-break space",
 		"name: a\u00a0":        "a no-break space",
 		"\u00a0\u00a0name: a":  "a no-break space",
