@@ -23,7 +23,7 @@ type GroupOverride struct {
 	// Revision orders the commands of several writers. One that is below the group's last changes nothing.
 	Revision uint64
 	// Settings is the override; nil removes it. With Settings a missing group is created at the beginning of its topic. The start of
-	// deliveries is delayed by InitialDelay for such a group and by StartDelay otherwise. Paused, Visibility and Deployment are ignored.
+	// deliveries is delayed by InitialDelay for a group without an override, and by StartDelay otherwise. Paused, Visibility and Deployment are ignored.
 	Settings *GroupSettings
 	// Merged is what the subscriptions asked for until now. Below level 4 that was written into the group's own settings, so the first
 	// GroupOverride of such a group resets those that equal it.
@@ -153,7 +153,7 @@ func (e *Engine) applyGroupOverride(c *GroupOverride, res *Result) error {
 	}
 	var override *GroupSettings
 	if s := c.Settings; s != nil {
-		if s.NotBefore = 0; created {
+		if s.NotBefore = 0; created || g.override.layers == nil && !g.override.merged {
 			s.StartDelay = s.InitialDelay
 		} else if s.InitialDelay == old.Override.InitialDelay {
 			s.NotBefore = old.Override.NotBefore

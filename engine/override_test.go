@@ -46,3 +46,16 @@ func TestOverrideIsSeparatedAfterAnUpgrade(t *testing.T) {
 	l.do(&GroupOverride{Topic: "t", Group: "g"})
 	want(t, "own", fmt.Sprint(l.info().Settings), fmt.Sprint(GroupSettings{MaxConcurrency: 2, ExcludeDeployments: []string{"own"}}))
 }
+
+// The leader may remove a new subscription's override as an orphan just before the subscription is stored. The lane that puts it back
+// must not deliver before the initial delay.
+func TestFirstOverrideStartsItsDelay(t *testing.T) {
+	l := openBacklog(t, feature.Level4, Options{}, GroupSettings{})
+	override := &GroupOverride{Topic: "t", Group: "g", Settings: &GroupSettings{InitialDelay: time.Minute}}
+	l.do(override)
+	start := l.now.Cluster + time.Minute.Milliseconds()
+	want(t, "the start of deliveries", l.info().Settings.NotBefore, start)
+	l.pass(time.Second)
+	l.do(override)
+	want(t, "after the same override again", l.info().Settings.NotBefore, start)
+}
