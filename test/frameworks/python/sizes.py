@@ -16,7 +16,8 @@ SimpleWorker([queue], connection=connection).work(burst=True, logging_level="WAR
 assert job.result == payload
 
 # The jobs are stored directly, which is faster than enqueuing them.
-connection.eval("for i = 1, 50000 do redis.call('hset', 'rq:job:' .. i, 'data', i) redis.call('rpush', KEYS[1], i) end", 1, queue.key)
+fill = "for i = 1, 50000 do redis.call('hset', 'rq:job:' .. i, 'data', i) redis.call('rpush', KEYS[1], i) end"
+connection.eval(fill, 1, queue.key)
 assert queue.empty() == 50_000
 assert not connection.exists(queue.key, "rq:job:1", "rq:job:50000")
 
