@@ -110,9 +110,9 @@ func TestMixedReleases(t *testing.T) {
 					}
 				}
 				kind := engine.Kind(commands[name][0])
-				if kind == engine.CmdScriptEffects { // only a leader proposes these
+				if kind == engine.CmdScriptEffects || kind == engine.CmdTransaction { // only a leader proposes these
 					if code != errs.BadRequest {
-						t.Errorf("mixture %d: a client's script effects through %s: %v", mixtures, via, code)
+						t.Errorf("mixture %d: a client's %s through %s: %v", mixtures, name, via, code)
 					}
 					continue
 				}

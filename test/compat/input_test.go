@@ -18,7 +18,7 @@ var badInput = []struct {
 	open           bool
 }{
 	{"empty commands", "*0\r\n*-1\r\n*-2\r\n\r\nPING\r\n", "+PONG\r\n", true},
-	{"too many arguments", "*1048577\r\n", "-ERR Protocol error: invalid multibulk length\r\n", false},
+	{"too many arguments", "*4194305\r\n", "-ERR Protocol error: invalid multibulk length\r\n", false},
 	{"2^31 arguments", "*2147483648\r\n", "-ERR Protocol error: invalid multibulk length\r\n", false},
 	{"2^63-1 arguments", "*9223372036854775807\r\n", "-ERR Protocol error: invalid multibulk length\r\n", false},
 	{"a plus", "*+1\r\n", "-ERR Protocol error: invalid multibulk length\r\n", false},
