@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/kv/kvtest"
 	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/server/servertest"
@@ -115,6 +116,18 @@ func alignData(s step, us, them *value) {
 	}
 }
 
+// pausingAtPops is all that waits for the reply to each blocking pop. Valkey 9.1 sometimes never replies to a command with large
+// arguments that arrives while its client is blocked.
+func (p *peer) pausingAtPops(t testing.TB, steps []step) (replies []value) {
+	from := 0
+	for i, s := range steps {
+		if cmd := kv.Lookup([]byte(strings.ToLower(s[0]))); i == len(steps)-1 || cmd != nil && cmd.Awaits != kv.KindNone {
+			replies, from = append(replies, p.all(t, steps[from:i+1])...), i+1
+		}
+	}
+	return replies
+}
+
 // compareData runs a sequence on both sides from an empty state, in pipelines of the given size, and describes the first difference.
 func compareData(t *testing.T, ours, theirs *peer, steps []dataStep, pipeline int) string {
 	steps = append([]dataStep{{step: step{"FLUSHALL"}}}, steps...)
@@ -123,7 +136,7 @@ func compareData(t *testing.T, ours, theirs *peer, steps []dataStep, pipeline in
 		for _, s := range part {
 			sent = append(sent, s.step)
 		}
-		us, them := ours.all(t, sent), theirs.all(t, sent)
+		us, them := ours.all(t, sent), theirs.pausingAtPops(t, sent)
 		for i, s := range part {
 			a, b := us[i:i+1], them[i:i+1]
 			if s.step[0] == "EXEC" {
