@@ -213,6 +213,13 @@ func (s *slot) finish(r raft.Reply, err error) {
 			return
 		}
 	}
+	// A large reply is encoded here, without the connection's lock, for which the apply goroutine may wait. Its result was wrapped, so
+	// this is another goroutine.
+	if contentBytes(r.Stream) > 2*largeBytes {
+		w := resp.Buffer{V3: s.v3, OnError: s.c.s.counts.errors.add}
+		wordOutcome(&w, s.word, &r.Result, err)
+		s.raw, r.Result = w.B, engine.Result{}
+	}
 	s.done(r, err)
 }
 
@@ -220,18 +227,11 @@ func (s *slot) finish(r raft.Reply, err error) {
 func (s *slot) done(r raft.Reply, err error) {
 	c := s.c
 	c.noteWrite(&r, err)
-	held := 0
-	if s.held == 0 { // else its entries have a budget of their own
-		held = contentBytes(r.Stream)
-	}
-	var raw []byte
-	if held > 2*largeBytes { // it was wrapped, so this is not the apply goroutine, which may wait for the connection's lock
-		w := resp.Buffer{V3: s.v3, OnError: c.s.counts.errors.add}
-		wordOutcome(&w, s.word, &r.Result, err)
-		raw, held, r = w.B, len(w.B), raft.Reply{}
-	}
 	c.mu.Lock()
-	s.raw = raw
+	held := len(s.raw)
+	if s.held == 0 { // else its entries have a budget of their own
+		held += contentBytes(r.Stream)
+	}
 	s.reply, s.err, s.ready = r, err, true
 	s.keepLocked(held)
 	if c.dead {
