@@ -96,10 +96,13 @@ type Snapshot struct {
 	active *kv.Overlay
 }
 
+// snapshotCacheBytes holds the rows that a read returns to, such as a database's generation and the upper nodes of a tree.
+const snapshotCacheBytes = 1 << 20
+
 // Snapshot takes a snapshot in constant time. One is open at a time.
 func (b *Buffer) Snapshot() *Snapshot {
 	s := &Snapshot{stored: b.store.db.NewSnapshot(), active: b.active}
-	s.RowReader = reader{s.stored, b.store.prefix}
+	s.RowReader = &store{reader: reader{s.stored, b.store.prefix}, cache: cache{limit: snapshotCacheBytes}}
 	b.active.Save()
 	for _, layer := range b.layers {
 		s.RowReader = layer.View(s.RowReader)
