@@ -75,7 +75,11 @@ func TestLargeEntries(t *testing.T) {
 		all += "|" + entries[i]
 		clients[i%3].wantLarge("XADD", clients[i%3].do("XADD", "k", id, "f", v), bulk(id))
 	}
-	for i, c := range clients {
+	readers := clients[:]
+	if testing.Short() { // the race detector makes copies of this size slow
+		readers = readers[:1]
+	}
+	for i, c := range readers {
 		c.want("XLEN k", fmt.Sprintf(":%d", len(values)))
 		for k, e := range entries {
 			id := fmt.Sprintf("%d-1", k+1)
@@ -112,7 +116,9 @@ func TestLargeEntries(t *testing.T) {
 	c.wantLarge("an ID that is too low", c.do("XADD", "k", "1-1", "f", values[0]), "-ERR The ID specified in XADD is equal or smaller than the target stream top item")
 	c.wantLarge("no stream", c.do("XADD", "none", "NOMKSTREAM", "*", "f", values[0]), "$-1")
 	c.want("EXISTS none", ":0")
-	c.wantLarge("too large", c.do("XADD", "k", "*", "f", noise(1, limits.StreamEntryBytesMax/2, true), "g", noise(1, limits.StreamEntryBytesMax/2, true)), "-ERR Elements are too large to be stored")
+	if !testing.Short() {
+		c.wantLarge("too large", c.do("XADD", "k", "*", "f", noise(1, limits.StreamEntryBytesMax/2, true), "g", noise(1, limits.StreamEntryBytesMax/2, true)), "-ERR Elements are too large to be stored")
+	}
 	once := c.do("XADD", "once", "IDMP", "p", "1", "*", "f", values[0])
 	c.wantLarge("once more", c.do("XADD", "once", "IDMP", "p", "1", "*", "f", values[0]), once)
 	waitFor(t, "all uploads to have ended", func() bool { return openUploads(nodes) == 0 })
