@@ -1,7 +1,6 @@
 # golangci-lint v2.12.2 (see .ci/lint). From none, listed alphabetically.
 version: "2"
 run:
-  timeout: 15m
   allow-parallel-runners: true
   build-tags: [integration, invariants] # code that is compiled for tests alone
 linters:
