@@ -571,8 +571,9 @@ func TestCrashAnywhere(t *testing.T) {
 	var total life
 	for done := 0; done < n; seed++ {
 		l := newLife(seed)
-		for range 8 {
-			if err := l.round(90); err != nil {
+		// Early crashes test opening. Only a log that runs for long moves entries and reuses segments.
+		for _, ahead := range []int{90, 90, 90, 600, 90, 90, 90, 600} {
+			if err := l.round(ahead); err != nil {
 				t.Fatalf("seed %d, crash %d: %v", seed, l.seen.crashes, err)
 			}
 		}
