@@ -98,36 +98,36 @@ linters:
           allow: [$gostd, go.yaml.in/yaml/v3]
         # A node is assembled without the command line, so that programs can embed it.
         daemon:
-          files: ["**/internal/daemon/**", "**/server/node/**"]
+          files: ["**/internal/app/daemon/**", "**/server/node/**"]
           deny:
             - {pkg: github.com/spf13, desc: flags belong to cmd/tercet}
             - {pkg: tercet.dev/tercet/bench, desc: an embedded node links no load generator}
             - {pkg: tercet.dev/tercet/compat/gateway, desc: the caller supplies the upstream}
         # A program that only publishes and consumes links nothing of the server.
         go-client:
-          files: ["**/server/client/**", "**/internal/client/**", "!$test"]
-          allow: [$gostd, tercet.dev/tercet/internal/client, tercet.dev/tercet/internal/errs, tercet.dev/tercet/internal/limits, tercet.dev/tercet/server/wire]
+          files: ["**/server/client/**", "**/internal/app/client/**", "!$test"]
+          allow: [$gostd, tercet.dev/tercet/internal/app/client, tercet.dev/tercet/internal/errs, tercet.dev/tercet/internal/limits, tercet.dev/tercet/server/wire]
         cli:
           files: ["**/cmd/tercet/internal/cli/**"]
           deny:
             - {pkg: tercet.dev/tercet/cmd/tercet/internal/clientcmd, desc: commands import cli}
             - {pkg: tercet.dev/tercet/cmd/tercet/internal/benchcmd, desc: commands import cli}
-            - {pkg: tercet.dev/tercet/internal/daemon, desc: only package main runs nodes}
+            - {pkg: tercet.dev/tercet/internal/app/daemon, desc: only package main runs nodes}
         clientcmd:
           files: ["**/cmd/tercet/internal/clientcmd/**", "!$test"]
           deny:
             - {pkg: tercet.dev/tercet/engine, desc: these commands reach a cluster over HTTP}
             - {pkg: tercet.dev/tercet/raft, desc: these commands reach a cluster over HTTP}
             - {pkg: tercet.dev/tercet/wal, desc: these commands reach a cluster over HTTP}
-            - {pkg: tercet.dev/tercet/internal/daemon, desc: these commands reach a cluster over HTTP}
+            - {pkg: tercet.dev/tercet/internal/app/daemon, desc: these commands reach a cluster over HTTP}
             - {pkg: tercet.dev/tercet/cmd/tercet/internal/benchcmd, desc: groups of commands do not know each other}
         benchcmd:
           files: ["**/cmd/tercet/internal/benchcmd/**"]
           deny:
             - {pkg: tercet.dev/tercet/cmd/tercet/internal/clientcmd, desc: groups of commands do not know each other}
-            - {pkg: tercet.dev/tercet/internal/daemon, desc: benchmarks start nodes as processes}
+            - {pkg: tercet.dev/tercet/internal/app/daemon, desc: benchmarks start nodes as processes}
         s3:
-          files: ["!**/internal/backup/s3store/**", "!$test"]
+          files: ["!**/internal/app/backup/s3store/**", "!$test"]
           deny:
             - {pkg: github.com/aws/aws-sdk-go-v2/service/s3, desc: an embedded node must not link the S3 client}
         commands:

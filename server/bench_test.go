@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/client"
+	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
 )

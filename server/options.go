@@ -7,7 +7,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"tercet.dev/tercet/internal/region"
+	"tercet.dev/tercet/internal/app/region"
 )
 
 // Options are what a Server is made with. Backend is required; the zero value of everything else means its

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/app/region"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/region"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
 )

@@ -9,9 +9,9 @@ import (
 	"strings"
 	"time"
 
+	"tercet.dev/tercet/internal/app/region"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/region"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/internal/httpconn"
 	"tercet.dev/tercet/server/wire"

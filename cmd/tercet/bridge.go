@@ -20,7 +20,7 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/compat/gateway"
 	"tercet.dev/tercet/compat/gateway/bridge"
-	"tercet.dev/tercet/internal/daemon"
+	"tercet.dev/tercet/internal/app/daemon"
 )
 
 // bridgeOptions are the flags of `tercet bridge` and `tercet bridge migrate`.

@@ -13,8 +13,8 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/local"
-	"tercet.dev/tercet/internal/client"
-	"tercet.dev/tercet/internal/region"
+	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/internal/app/region"
 	"tercet.dev/tercet/server/wire"
 )
 

@@ -18,7 +18,7 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/compat/gateway"
-	"tercet.dev/tercet/internal/daemon"
+	"tercet.dev/tercet/internal/app/daemon"
 	"tercet.dev/tercet/server"
 )
 

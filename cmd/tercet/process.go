@@ -16,7 +16,7 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/daemon"
+	"tercet.dev/tercet/internal/app/daemon"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/wal"

@@ -11,7 +11,7 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/benchcmd"
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/internal/daemon"
+	"tercet.dev/tercet/internal/app/daemon"
 )
 
 // serverOptions are the flags of `tercet server`.

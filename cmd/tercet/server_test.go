@@ -18,8 +18,8 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/clitest"
+	"tercet.dev/tercet/internal/app/nodecert"
 	"tercet.dev/tercet/internal/freeport"
-	"tercet.dev/tercet/internal/nodecert"
 	"tercet.dev/tercet/raft"
 )
 

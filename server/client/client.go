@@ -20,7 +20,7 @@ import (
 	"strings"
 	"time"
 
-	api "tercet.dev/tercet/internal/client"
+	api "tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/limits"
 )
 

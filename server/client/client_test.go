@@ -18,7 +18,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	api "tercet.dev/tercet/internal/client"
+	api "tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/freeport"
 	"tercet.dev/tercet/server/client"
 	"tercet.dev/tercet/server/node"

@@ -13,7 +13,7 @@ import (
 	"sync"
 	"time"
 
-	api "tercet.dev/tercet/internal/client"
+	api "tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/wire"

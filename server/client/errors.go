@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	api "tercet.dev/tercet/internal/client"
+	api "tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/errs"
 )
 

@@ -21,8 +21,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"tercet.dev/tercet/internal/app/daemon"
 	"tercet.dev/tercet/internal/buildinfo"
-	"tercet.dev/tercet/internal/daemon"
 	"tercet.dev/tercet/server"
 )
 

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	api "tercet.dev/tercet/internal/client"
+	api "tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/testenv"
 	goclient "tercet.dev/tercet/server/client"
 	"tercet.dev/tercet/server/wire"

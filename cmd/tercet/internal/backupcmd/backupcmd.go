@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/internal/backup"
-	"tercet.dev/tercet/internal/backup/s3store"
-	"tercet.dev/tercet/internal/client"
+	"tercet.dev/tercet/internal/app/backup"
+	"tercet.dev/tercet/internal/app/backup/s3store"
+	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/raft"
 )
 

@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/certs"
-	"tercet.dev/tercet/internal/client"
 	"tercet.dev/tercet/internal/userfile"
 )
 

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/cmd/tercet/internal/local"
-	"tercet.dev/tercet/internal/client"
+	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/errs"
 )
 

@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
 
-	"tercet.dev/tercet/internal/nodecert"
+	"tercet.dev/tercet/internal/app/nodecert"
 	"tercet.dev/tercet/internal/userfile"
 )
 

@@ -14,9 +14,9 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/internal/client"
+	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/internal/app/vercel"
 	"tercet.dev/tercet/internal/userfile"
-	"tercet.dev/tercet/internal/vercel"
 	"tercet.dev/tercet/server/wire"
 )
 

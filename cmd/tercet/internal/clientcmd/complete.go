@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"tercet.dev/tercet/internal/client"
+	"tercet.dev/tercet/internal/app/client"
 )
 
 // completionsMax bounds the names offered at once.

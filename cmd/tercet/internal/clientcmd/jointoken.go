@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/internal/client"
-	"tercet.dev/tercet/internal/nodecert"
+	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/internal/app/nodecert"
 	"tercet.dev/tercet/server/wire"
 )
 

@@ -21,7 +21,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
-	"tercet.dev/tercet/internal/backup"
+	"tercet.dev/tercet/internal/app/backup"
 )
 
 // Scheme begins the address of a destination in S3.

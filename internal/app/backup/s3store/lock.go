@@ -10,7 +10,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 
-	"tercet.dev/tercet/internal/backup"
+	"tercet.dev/tercet/internal/app/backup"
 )
 
 const (

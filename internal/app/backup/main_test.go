@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/backup"
-	"tercet.dev/tercet/internal/client"
+	"tercet.dev/tercet/internal/app/backup"
+	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
 )

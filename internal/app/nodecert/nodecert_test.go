@@ -21,7 +21,7 @@ import (
 	"go.uber.org/goleak"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/client"
+	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"

@@ -6,8 +6,8 @@ import (
 	"net/http"
 	"regexp"
 
+	"tercet.dev/tercet/internal/app/region"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/region"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/wire"

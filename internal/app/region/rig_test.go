@@ -15,7 +15,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"golang.org/x/sync/errgroup"
 
-	"tercet.dev/tercet/internal/daemon"
+	"tercet.dev/tercet/internal/app/daemon"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"

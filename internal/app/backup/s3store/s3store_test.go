@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/backup"
+	"tercet.dev/tercet/internal/app/backup"
 )
 
 func noProgress(int64, int64) {}

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/region"
+	"tercet.dev/tercet/internal/app/region"
 	"tercet.dev/tercet/server/wire"
 )
 

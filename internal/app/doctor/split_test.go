@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/internal/client"
+	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/server/wire"
 )
 

@@ -8,7 +8,7 @@ import (
 	"iter"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/nodecert"
+	"tercet.dev/tercet/internal/app/nodecert"
 	"tercet.dev/tercet/raft"
 )
 

@@ -16,9 +16,9 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/app/region"
 	"tercet.dev/tercet/internal/certs"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/region"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"

@@ -3,7 +3,7 @@ package daemon
 import (
 	"fmt"
 
-	"tercet.dev/tercet/internal/region"
+	"tercet.dev/tercet/internal/app/region"
 	"tercet.dev/tercet/internal/userfile"
 )
 

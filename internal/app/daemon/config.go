@@ -13,10 +13,10 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"tercet.dev/tercet/compat"
+	"tercet.dev/tercet/internal/app/nodecert"
+	"tercet.dev/tercet/internal/app/region"
 	"tercet.dev/tercet/internal/certs"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/nodecert"
-	"tercet.dev/tercet/internal/region"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/push"

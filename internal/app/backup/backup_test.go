@@ -13,7 +13,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"tercet.dev/tercet/internal/backup"
+	"tercet.dev/tercet/internal/app/backup"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/servertest"
 )
