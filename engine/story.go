@@ -14,13 +14,15 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// castagnoli is the table of the checksums of contents.
+// castagnoli is the CRC table for message bodies.
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// browseLooks bounds the messages that one filtered browse looks at; what matched none goes on at Answer.Next.
+// browseLooks limits how many messages one filtered browse examines. The caller continues at
+// Answer.Next, even if none matched.
 const browseLooks = 10_000
 
-// stateOf says what a message is to a group at now, and the entry it has in the unsettled set, if any.
+// stateOf returns a message's state in the group at now, and its entry in the unacknowledged set,
+// if it has one.
 func (g *group) stateOf(off, dep uint64, now int64) (MessageState, lease) {
 	if l := g.find(off); l != nil {
 		v, ok := g.view(off, l, now)
@@ -42,7 +44,8 @@ func (g *group) stateOf(off, dep uint64, now int64) (MessageState, lease) {
 	return StateReady, lease{}
 }
 
-// lastError is the last reason a release gave; a parked message always has a text.
+// lastError returns the error text of the latest release. For a parked message without one, it
+// returns the text of the reason for parking.
 func (g *group) lastError(off uint64, l *lease) string {
 	if text := g.noteOf(off, l); text != "" || l.state != parked || l.why > parkReasonLast {
 		return text
@@ -50,7 +53,8 @@ func (g *group) lastError(off uint64, l *lease) string {
 	return parkReasons[l.why].text
 }
 
-// grantAnswer tells which grant of a message is in force, and whether there were more than most. Of one that has run out it leaves the Story.
+// grantAnswer reports a message's current lease epoch in Next, and in More whether the message was
+// delivered more than most times. For an expired lease it fills in only Story.
 func (e *Engine) grantAnswer(g *group, off uint64, most int, now int64) (a Answer) {
 	if l := g.find(off); l != nil && l.state == leased {
 		if l.deadline > now {
@@ -61,7 +65,7 @@ func (e *Engine) grantAnswer(g *group, off uint64, most int, now int64) (a Answe
 	return a
 }
 
-// matchesPlace applies the conditions that show without the contents.
+// matchesPlace applies the conditions that need no payload: publish time and state.
 func (f *MessageFilter) matchesPlace(g *group, b *block, i uint32, now int64) bool {
 	if at := b.publishedWall(i); f.Since != 0 && at < f.Since || f.Until != 0 && at >= f.Until {
 		return false
@@ -76,14 +80,14 @@ func (f *MessageFilter) matchesPlace(g *group, b *block, i uint32, now int64) bo
 	return state == f.State
 }
 
-// matchesContent applies the conditions on the contents.
+// matchesContent applies the header condition, which needs the loaded message.
 func (f *MessageFilter) matchesContent(d *Delivery) bool {
 	return f.Header == "" || slices.ContainsFunc(d.Headers, func(h Header) bool {
 		return h.Name == f.Header && (f.Value == "" || h.Value == f.Value)
 	})
 }
 
-// parkedAnswer lists what a group has parked; the contents are loaded afterwards.
+// parkedAnswer lists a group's parked messages. The caller loads their payloads.
 func (e *Engine) parkedAnswer(g *group, q *Query, limit int, now int64) (Answer, []uint64, error) {
 	var a Answer
 	var sizes []uint64
@@ -106,7 +110,7 @@ func (e *Engine) parkedAnswer(g *group, q *Query, limit int, now int64) (Answer,
 	return a, sizes, nil
 }
 
-// kept describes a message of the unsettled set, with an estimate of its size.
+// kept returns the Delivery of a message in the unacknowledged set, and an estimate of its size.
 func (e *Engine) kept(g *group, off uint64, l *lease) (Delivery, uint64, error) {
 	b, i, err := e.blockAt(g.topic, nil, off)
 	if err != nil {
@@ -120,8 +124,8 @@ func (e *Engine) kept(g *group, off uint64, l *lease) (Delivery, uint64, error) 
 	return d, b.sizeOf(i), nil
 }
 
-// storyAnswer tells what became of a message; the contents are loaded afterwards. One whose rows are gone, since it has expired, may
-// still be known to groups that have parked it for longer.
+// storyAnswer returns a message's timeline. The caller loads the payload. An expired message is
+// still found if a group has parked it with a longer retention.
 func (e *Engine) storyAnswer(t *topic, q *Query, now int64) (Answer, error) {
 	var a Answer
 	id := q.ID.Original()
@@ -134,7 +138,7 @@ func (e *Engine) storyAnswer(t *topic, q *Query, now int64) (Answer, error) {
 	if copied = copied && err == nil && t.keeps(off); copied {
 		b, i, err = e.blockAt(t, nil, off)
 	}
-	over := b != nil && (copied || b.expiry(i) <= now) // to all but groups that have parked it for longer
+	over := b != nil && (copied || b.expiry(i) <= now) // expired, except in groups that parked it with a longer retention
 	if err != nil {
 		return a, err
 	}
@@ -154,14 +158,14 @@ func (e *Engine) storyAnswer(t *topic, q *Query, now int64) (Answer, error) {
 	off = b.base + uint64(i)
 	a.Story = &Story{State: StateReady, VisibleAt: b.wall}
 	if copied && b.refs != nil {
-		a.Story.VisibleAt = 0 // the copy that is left does not tell
+		a.Story.VisibleAt = 0 // the retained copy does not record this time
 	}
 	until := now
 	for _, name := range sortedKeys(t.groups) {
 		g := t.groups[name]
 		state, l := g.stateOf(off, b.dep(i), now)
 		if over && (!l.kept || l.expiry <= now) {
-			continue // to this group it has expired
+			continue // expired in this group
 		}
 		until = max(until, l.expiry)
 		s := GroupStory{Group: name, State: state, Count: l.count, Error: g.lastError(off, &l)}
@@ -201,7 +205,7 @@ func (e *Engine) storyAnswer(t *topic, q *Query, now int64) (Answer, error) {
 	return a, nil
 }
 
-// messageAnswer answers a look at one message as applyReceiveID answers who takes it.
+// messageAnswer returns what a receive by ID (applyReceiveID) would, without leasing the message.
 func (e *Engine) messageAnswer(t *topic, q *Query, now int64) (a Answer, sizes []uint64, err error) {
 	refuse := func(code errs.Code, until int64) (Answer, []uint64, error) {
 		a := Answer{Refusal: &Result{Code: code}}
@@ -247,7 +251,7 @@ func (e *Engine) messageAnswer(t *topic, q *Query, now int64) (a Answer, sizes [
 	case state == StateParked:
 		return refuse(errs.Parked, 0)
 	case state == StateLeased && l.routed:
-		count = l.count // whoever takes it over goes on with the same delivery
+		count = l.count // taking over a routed lease continues the same delivery
 	case t.settings.Paused || g != nil && g.paused():
 		return refuse(errs.Paused, 0)
 	case state == StateLeased:
@@ -266,7 +270,8 @@ func (e *Engine) messageAnswer(t *topic, q *Query, now int64) (a Answer, sizes [
 	return a, nil, nil
 }
 
-// verifyAnswer reads a message from this node's disk. Of a large one that is all its parts, one at a time.
+// verifyAnswer reads a message from this node's disk and returns its size and checksum. A large
+// message is read one part at a time.
 func (e *Engine) verifyAnswer(q *Query) (Answer, error) {
 	story := *q
 	story.Kind = QueryStory
@@ -309,7 +314,7 @@ func (e *Engine) sumParts(l *Large) (bytes int64, crc uint32, err error) {
 	return bytes, crc, nil
 }
 
-// holder names who has an entry, or had it last; a consumer that was deleted since has no name.
+// holder returns the name of the consumer with that number, or "" if it has been deleted.
 func (g *group) holder(consumer uint32) string {
 	if consumer == 0 {
 		return HTTPConsumer
@@ -320,14 +325,15 @@ func (g *group) holder(consumer uint32) string {
 	return ""
 }
 
-// finish brings an answer whose messages are loaded into the form its kind has.
+// finish shapes an answer for its query kind once the payloads are loaded, and drops messages that
+// were deleted meanwhile.
 func (a *Answer) finish(q *Query) {
 	switch {
 	case a.Keys != nil:
 		a.finishKeys()
 	case a.Parked != nil:
 		n := 0
-		for i := range a.Messages { // a.Parked may be longer: the answer was cut short
+		for i := range a.Messages { // a.Parked is longer if the answer was truncated
 			if !a.Messages[i].Gone {
 				a.Parked[n] = a.Parked[i]
 				a.Parked[n].Delivery = a.Messages[i]
@@ -349,10 +355,10 @@ func (a *Answer) finish(q *Query) {
 	}
 }
 
-// expiring counts the messages which the group was never given, of those that its receives are given, that expire
-// before it comes to them: the n-th is reached when n were taken at rate in 1000 seconds, and not while the group's
-// settings keep it back; a paused group, or one that takes nothing, reaches none. It looks at so many blocks and messages; beyond, what it saw is
-// extrapolated.
+// expiring estimates how many of a group's undelivered messages will expire before it reaches them.
+// rate is in messages per 1000 seconds. A message is reached once those before it have been
+// consumed at that rate and the group's settings no longer delay it. A paused or idle group reaches
+// none. The scan is bounded, and the result is extrapolated to the rest of the topic.
 func (e *Engine) expiring(g *group, deployed string, rate uint64, now int64) (uint64, error) {
 	t, dep := g.topic, deployment(g.named(deployed))
 	next := func(off uint64) (b *block, i uint32, err error) {
@@ -393,7 +399,8 @@ func (e *Engine) expiring(g *group, deployed string, rate uint64, now int64) (ui
 	return count * (t.next - first) / max(off-first, 1), nil
 }
 
-// gives reports whether a message that lives is new to the group's receives of a deployment, or to those that name none.
+// gives reports whether the group would deliver an unexpired message for the first time to a
+// receive for deployment dep (0 for a receive that names none).
 func (g *group) gives(dep uint64, b *block, i uint32) bool {
 	off, of := b.base+uint64(i), b.dep(i)
 	if dep != 0 && of != dep || dep == 0 && g.excluded(of) || g.topic.removed(off) || g.passed(off, of) || g.find(off) != nil {
@@ -402,7 +409,7 @@ func (g *group) gives(dep uint64, b *block, i uint32) bool {
 	return g.reaches(b, i)
 }
 
-// waitingMessage describes a delayed message that has not matured.
+// waitingMessage returns a delayed message that is not yet due.
 func (e *Engine) waitingMessage(t *topic, id MessageID, now int64) (d Delivery, due int64, ok bool, err error) {
 	run, due, ok, err := e.waiting(t, id)
 	if err != nil || !ok || run.expiry() <= now {
@@ -420,14 +427,15 @@ func (e *Engine) waitingDelivery(t *topic, run *refRun) Delivery {
 	return d
 }
 
-// delayedAnswer lists the delayed messages of a topic by the time at which they become visible. Their order is that of all topics
-// together, of which it looks at so many places and messages: a list that is cut short says where to go on, even if it is empty.
+// delayedAnswer lists a topic's delayed messages in order of due time. The due index is shared by
+// all topics and the scan of it is bounded, so a truncated page may be empty. It still has a
+// cursor.
 func (e *Engine) delayedAnswer(t *topic, q *Query, limit int, now int64) (a Answer, err error) {
 	defer e.damaged(&err)
 	var after movedItem
 	if q.After != "" {
 		if _, err := fmt.Sscanf(q.After, "%d.%d.%d", &after.due, &after.key.index, &after.key.pos); err != nil {
-			return a, errs.New(errs.BadRequest, "%q is no place in the list of delayed messages", q.After)
+			return a, errs.New(errs.BadRequest, "%q is not a valid cursor for the list of delayed messages", q.After)
 		}
 	}
 	after.key.topic = t.inc
@@ -448,7 +456,7 @@ func (e *Engine) delayedAnswer(t *topic, q *Query, limit int, now int64) (a Answ
 		a.More, a.Last = true, fmt.Sprintf("%d.%d.%d", last.due, last.key.index, last.key.pos)
 		return a, nil
 	}
-	// add lists a message, or passes over it, and reports whether there was room.
+	// add lists m unless it is expired or filtered out. It returns false if the page is full.
 	add := func(m movedItem, run refRun) bool {
 		if at := run.wall; run.expiry() > now && (q.Filter.Since == 0 || at >= q.Filter.Since) && (q.Filter.Until == 0 || at < q.Filter.Until) {
 			size := recordSize(uint64(run.bytes / run.count))
@@ -458,13 +466,13 @@ func (e *Engine) delayedAnswer(t *topic, q *Query, limit int, now int64) (a Answ
 			bytes += size
 			run.pos, run.count = m.key.pos, 1
 			d := e.waitingDelivery(t, &run)
-			d.LeaseUntil = e.wallAt(m.due) // when it becomes visible
+			d.LeaseUntil = e.wallAt(m.due) // the due time
 			a.Messages = append(a.Messages, d)
 		}
 		last = m
 		return true
 	}
-	// addMoved does that for what was moved to a place before m.
+	// addMoved calls add for the rescheduled messages that sort before m.
 	addMoved := func(m movedItem) bool {
 		for len(moved) > 0 && moved[0].before(m) {
 			if !add(moved[0], e.changes.find(moved[0].key).run) {
@@ -515,7 +523,7 @@ func (e *Engine) delayedAnswer(t *topic, q *Query, limit int, now int64) (a Answ
 			return cut()
 		}
 		if len(runs) == 0 {
-			looks-- // all of it was cancelled, as many others may be
+			looks-- // a fully cancelled row counts too: there may be many
 		}
 		for _, run := range runs {
 			for k := range run.count {
@@ -539,8 +547,8 @@ func (e *Engine) delayedAnswer(t *topic, q *Query, limit int, now int64) (a Answ
 	return a, nil
 }
 
-// delayedOf counts the delayed messages of a deployment in a topic, beginning with those of a raft index. It looks at so many
-// messages; next is the index to go on with, 0 at the end.
+// delayedOf counts a topic's delayed messages for one deployment, starting at Raft index from. The
+// scan is bounded: next is the index to continue at, or 0 at the end.
 func (e *Engine) delayedOf(t *topic, dep, from uint64, now int64) (count, next uint64, err error) {
 	defer e.damaged(&err)
 	if t.delayed == 0 {

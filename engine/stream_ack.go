@@ -104,8 +104,9 @@ func (e *Engine) applyStreamNack(c *StreamNack, res *Result) error {
 	return nil
 }
 
-// giveBack makes a pending entry due at once, without an owner. One with the highest count is known to do harm: nobody is given it
-// unasked. Whoever claims gets it, and at once: it counts as delivered when time began, as on Valkey.
+// giveBack releases a pending entry: it loses its owner and is due at once. The maximum count marks
+// a poison message, which is never redelivered automatically. It can be claimed at once, because
+// its delivery time is set to the Unix epoch, as on Valkey.
 func (e *Engine) giveBack(g *group, off uint64, l *lease, count uint32) {
 	at := e.commandTime()
 	if l.running() {

@@ -4,7 +4,8 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// applyStreamAdd is XADD, or several. The records travel at the end of the command and are stored as they came.
+// applyStreamAdd applies one or more XADDs to one key. The records are at the end of the command
+// and are stored unchanged.
 func (e *Engine) applyStreamAdd(in *reader, end uint32, res *Result) error {
 	var v addView
 	v.parse(in)
@@ -36,7 +37,7 @@ func (e *Engine) applyStreamAdd(in *reader, end uint32, res *Result) error {
 	return e.add(&v, res)
 }
 
-// applyLargeAdd adds an entry whose fields came in parts. Their upload ends with it.
+// applyLargeAdd adds an entry whose fields were uploaded in parts, and ends the upload.
 func (e *Engine) applyLargeAdd(v *addView, rec *record, res *Result) error {
 	l := rec.large(0)
 	u := e.uploads[l.Upload]
@@ -57,7 +58,7 @@ func (e *Engine) applyLargeAdd(v *addView, rec *record, res *Result) error {
 	return nil
 }
 
-// add adds the entries whose records were noted.
+// add appends the entries that noteRecord has collected.
 func (e *Engine) add(v *addView, res *Result) error {
 	t := e.topics[string(v.key)]
 	if t == nil {
@@ -115,7 +116,7 @@ func addID(by AddID, id, last StreamID) (StreamID, errs.Code) {
 	case by == AddAuto:
 		return StreamID{}, errs.OK
 	case by == AddAutoSeq && id.Ms == last.Ms:
-		id.Seq = last.Seq + 1 // 0 after the highest, which is too low
+		id.Seq = last.Seq + 1 // overflow gives 0, which is rejected below
 	case by == AddAutoSeq:
 		id.Seq = 0
 	}
@@ -159,7 +160,7 @@ func (e *Engine) applyStreamSetID(c *StreamSetID, res *Result) error {
 		return nil
 	}
 	if c.ID.less(t.last) {
-		// What lies above was trimmed away or has expired.
+		// The entries above the new last ID were trimmed or have expired.
 		t.rewound = true
 	}
 	t.last = c.ID

@@ -6,8 +6,8 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// claim gives one pending entry, or with force any that exists, to a consumer. What was delivered as often as the group
-// allows is parked instead, unless the claim is no delivery or says what the count is.
+// claim assigns a pending entry to consumer k. An entry that has reached the group's delivery limit
+// is parked instead, except with JUSTID (not a delivery) or RETRYCOUNT (which sets the count).
 func (e *Engine) claim(g *group, k *consumer, off uint64, l *lease, minIdle, granted int64, retry int64, justID bool, room *answerRoom, out *[]StreamEntry) error {
 	now, at := e.stamp.Cluster, e.commandTime().Cluster
 	if !e.claimable(l, minIdle, at) {
@@ -68,7 +68,7 @@ func (e *Engine) applyStreamClaim(c *StreamClaim, res *Result) error {
 		granted = at.Cluster - (at.Wall - c.Time)
 	}
 	if granted > at.Cluster || granted < at.Cluster-at.Wall {
-		granted = at.Cluster // ahead of now, or before time began
+		granted = at.Cluster // the time was in the future or before the Unix epoch
 	}
 	if g.pos.less(c.LastID) {
 		if err := e.setPosition(g, c.LastID, false); err != nil {
@@ -78,7 +78,7 @@ func (e *Engine) applyStreamClaim(c *StreamClaim, res *Result) error {
 	res.Stream = &StreamResult{}
 	for _, id := range c.IDs {
 		off, l := g.findID(id, now)
-		for l != nil && t.removed(off) { // the stream may have another entry of that ID
+		for l != nil && t.removed(off) { // after XSETID, a newer entry may have the same ID
 			g.dropRemoved(off, l)
 			off, l = g.findID(id, now)
 		}
@@ -103,13 +103,13 @@ func (e *Engine) applyStreamClaim(c *StreamClaim, res *Result) error {
 		case l == nil:
 			off = b.base + uint64(i)
 			if l = g.find(off); l != nil {
-				continue // settled ahead
+				continue // already acknowledged ahead of the cursor
 			}
 			l = g.put(off, b.dep(i), id, b.expiry(i))
 			g.take(off, l, k, at.Cluster, never, 1)
-			minIdle = 0 // nobody had it
+			minIdle = 0 // the entry was not pending, so it has no idle time
 			if e.level >= levelTwo && retry < 0 && !c.JustID {
-				retry = 2 // as Valkey counts; were it left to the claim, that might find it delivered too often
+				retry = 2 // Valkey's count; passing it also skips claim's delivery limit
 			}
 		}
 		if err := e.claim(g, k, off, l, minIdle, granted, retry, c.JustID, room, &res.Stream.Entries); err != nil {
@@ -122,21 +122,21 @@ func (e *Engine) applyStreamClaim(c *StreamClaim, res *Result) error {
 	return nil
 }
 
-// autoClaimScan is how many pending entries XAUTOCLAIM looks at for each it may claim, autoClaimMost how many it claims or
-// clears away whatever it is asked for: its cursor says where to go on.
+// XAUTOCLAIM examines autoClaimScan pending entries for each one it may claim. It claims or drops
+// at most autoClaimMost, whatever COUNT says; the client continues at the returned cursor.
 const (
 	autoClaimScan = 10
 	autoClaimMost = 100_000
 )
 
-// bounds returns how many entries are claimed or cleared away at most, and how many are looked at for that.
+// bounds returns the maximum number of entries to claim or drop, and the maximum to examine.
 func (c *StreamAutoClaim) bounds() (count, scan uint64) {
 	count = min(max(c.Count, 1), autoClaimMost)
 	return count, count * autoClaimScan
 }
 
-// claimable reports whether XCLAIM or XAUTOCLAIM takes a pending entry that has to have been idle for that long. What was given back is
-// nobody's, and idle for long enough.
+// claimable reports whether XCLAIM or XAUTOCLAIM may take a pending entry, given minIdle. A
+// released entry has no owner and always counts as idle long enough.
 func (e *Engine) claimable(l *lease, minIdle, now int64) bool {
 	if e.level >= levelTwo && l.givenBack(now) {
 		return true
@@ -168,7 +168,7 @@ func (e *Engine) applyStreamAutoClaim(c *StreamAutoClaim, res *Result) error {
 		off uint64
 		id  StreamID
 	}
-	// First looked at, then claimed: claiming changes the set that is walked.
+	// Collect first and claim afterwards, because claiming changes the set being iterated.
 	var claims, gone []item
 	g.eachFrom(c.Start, nil, now, func(off uint64, l *lease) bool {
 		if scan == 0 || count == 0 {

@@ -72,7 +72,8 @@ func fieldsLen(fields [][]byte) int {
 	return n
 }
 
-// appendFields appends the body of a record of fields: their number and each with its length.
+// appendFields appends the body of a stream entry's record: a count, then each length-prefixed
+// field.
 func appendFields(b []byte, fields [][]byte) []byte {
 	b = binary.AppendUvarint(b, uint64(len(fields)))
 	for _, f := range fields {
@@ -81,7 +82,7 @@ func appendFields(b []byte, fields [][]byte) []byte {
 	return b
 }
 
-// checkFields reports whether body is a list of names and values in turn.
+// checkFields reports whether body is a well-formed list of alternating names and values.
 func checkFields(body []byte) bool {
 	r := newReader(body)
 	n := r.Count(1)
@@ -91,7 +92,7 @@ func checkFields(body []byte) bool {
 	return r.Done() && n%2 == 0
 }
 
-// decodeFields takes a checked body apart; the fields point into it.
+// decodeFields decodes a body that passed checkFields. The fields alias body.
 func decodeFields(body []byte) [][]byte {
 	r := newReader(body)
 	out := make([][]byte, r.Count(1))
@@ -188,7 +189,8 @@ func AppendEntry(b []byte, retention time.Duration, fields [][]byte) []byte {
 	return m.appendRecord(b)
 }
 
-// addView is a StreamAdd as apply reads it; the records, one an entry, are what is left of the command.
+// addView is the header of an encoded StreamAdd, parsed without copying. One record per entry
+// follows it.
 type addView struct {
 	key      []byte
 	by       AddID
@@ -211,8 +213,8 @@ func (v *addView) parse(r *reader) {
 	}
 }
 
-// record parses the record of the n-th entry. Further ones are like the first but for their fields, and only where each gets the
-// next ID.
+// record parses the record of the n-th entry. Entries after the first require generated IDs, and
+// may differ from the first only in their fields.
 func (v *addView) record(r *reader, n int, rec *record) {
 	parseRecord(r, rec)
 	if n == 0 {
@@ -437,14 +439,15 @@ func (c *Exec) AppendTo(b []byte) []byte {
 	return b
 }
 
-// execItem is one command of an encoded transaction; at is where it begins, counted back from the end of the Exec.
+// execItem is one command of an encoded transaction. at is its distance in bytes from the end of
+// the Exec.
 type execItem struct {
 	read  bool
 	bytes []byte
 	at    int
 }
 
-// execWatches leaves the reader at the first of the ops.
+// execWatches reads an Exec's watched keys, which precede its operations.
 func (r *reader) execWatches() []Watch {
 	n := r.Count(2)
 	var out []Watch
@@ -477,8 +480,8 @@ func (it *execItem) decode() (ExecOp, error) {
 	return ExecOp{Command: c}, err
 }
 
-// check reports whether the item is sound, as decode does, and the upload an XADD of a large entry names. It builds no XADD, of
-// which there may be thousands.
+// check validates the item as decode would. For an XADD of a large entry it also returns the upload
+// ID. It does not allocate a StreamAdd, because a transaction may hold thousands.
 func (it *execItem) check() (upload uint64, large bool, err error) {
 	if it.read || len(it.bytes) == 0 || Kind(it.bytes[0]) != CmdStreamAdd {
 		_, err := it.decode()
@@ -497,8 +500,8 @@ func (it *execItem) check() (upload uint64, large bool, err error) {
 	return rec.large(0).Upload, true, nil
 }
 
-// parks reports whether a read can wait in the parking lot: for new entries alone, of no more streams than a node keeps
-// an eye on for one read.
+// parks reports whether the read can block as a long-poll waiter: it asks only for new entries,
+// from at most ParkStreamsMax streams, without CLAIM.
 func (c *StreamReadGroup) parks() bool {
 	if len(c.Streams) == 0 || len(c.Streams) > ParkStreamsMax || c.Claim {
 		return false
@@ -511,7 +514,7 @@ func (c *StreamReadGroup) parks() bool {
 	return true
 }
 
-// others are the streams of a read beside the first, without those that are named twice.
+// others returns the keys of the read's streams after the first, without duplicates.
 func (c *StreamReadGroup) others() []string {
 	var out []string
 	for i := range c.Streams[1:] {
@@ -627,7 +630,8 @@ func (r *reader) streamResult(depth int) *StreamResult {
 	return s
 }
 
-// bare returns a copy without contents, for the intake; nil stays nil.
+// bare returns a copy without payloads, to be stored in the client session for retries. It returns
+// nil for nil.
 func (s *StreamResult) bare() *StreamResult {
 	if s == nil {
 		return nil
@@ -690,7 +694,7 @@ const (
 )
 
 func appendStreamEntries(b []byte, list []StreamEntry) []byte {
-	const entryBytes, lengthBytes = 24, 3 // about what an entry takes beside its fields, and a field beside its bytes
+	const entryBytes, lengthBytes = 24, 3 // estimated encoding overhead per entry and per field
 	size := len(list) * entryBytes
 	for i := range list {
 		for _, f := range list[i].Fields {
@@ -761,7 +765,7 @@ func (r *reader) streamEntries() []StreamEntry {
 	return out
 }
 
-// append appends a query's part for streams, or that there is none.
+// append encodes the stream part of a query. q may be nil.
 func (q *StreamQuery) append(b []byte) []byte {
 	if q == nil {
 		return append(b, 0)
@@ -798,7 +802,7 @@ const (
 	answerFlags = iota
 )
 
-// append appends an answer's part for streams, or that there is none.
+// append encodes the stream part of an answer. a may be nil.
 func (a *StreamAnswer) append(b []byte) []byte {
 	if a == nil {
 		return append(b, 0)

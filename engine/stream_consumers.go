@@ -100,7 +100,7 @@ func (e *Engine) applyStreamGroup(c *StreamGroup, res *Result) error {
 
 func (e *Engine) fold(g *group) { g.fold(e.stamp.Cluster, math.MaxInt) }
 
-// consumerFor returns the consumer of a read or claim, nil with a code if it cannot be had.
+// consumerFor returns the consumer for a read or claim, creating it if needed, or an error code.
 func (e *Engine) consumerFor(g *group, name string) (*consumer, errs.Code) {
 	if name == HTTPConsumer {
 		return nil, errs.ReservedConsumer
@@ -115,8 +115,9 @@ func (e *Engine) consumerFor(g *group, name string) (*consumer, errs.Code) {
 	return c, errs.OK
 }
 
-// hasRoomFor reports whether the group has a consumer of that name, or may have another one. A full group forgets those that have
-// nothing pending, who are consumers again once they read: some applications have a name for each request.
+// hasRoomFor reports whether the named consumer exists or can be created. A full group first
+// deletes its consumers with no pending entries, because some applications use a new name for each
+// request. A deleted consumer is recreated by its next read.
 func (e *Engine) hasRoomFor(g *group, name string) bool {
 	if g.consumers[name] != nil || len(g.consumers) < e.consumersMax {
 		return true
@@ -138,14 +139,15 @@ func (g *group) forget(k *consumer) {
 	g.dirty = true
 }
 
-// active notes that a consumer was given something.
+// gotSome records that the consumer received an entry at time wall.
 func (c *consumer) gotSome(g *group, wall int64) {
 	if c.active != wall {
 		c.active, c.dirty, g.dirty = wall, true, true
 	}
 }
 
-// groupFolded returns a group for a claim or an acknowledgement, nil with a code.
+// groupFolded looks up a group for a claim or acknowledgement and cleans up its expired leases. On
+// failure it returns nil and an error code.
 func (e *Engine) groupFolded(key, name string) (*group, errs.Code) {
 	t, code := e.stream(key)
 	if t == nil {

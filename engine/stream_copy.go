@@ -14,31 +14,33 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// COPY of a stream. The copy is a topic of its own: what exists of the old one becomes one block, whose records are
-// made here and stand in no entry, and its groups get their pending lists anew. All of it is read and written while
-// applying, which is why it is bounded.
+// COPY of a stream. The copy is a new topic. The source's live entries become one block, whose
+// records are built here and appear in no Raft entry, and each group's pending list is rebuilt. All
+// of this happens in one apply step, so the size of a copy is limited.
 //
-// Pending entries that the stream has no more keep their IDs: each has a place in the block, between its neighbours, and is
-// removed there at once.
+// An entry that is pending but deleted from the stream keeps its ID: it gets a placeholder in the
+// block, in ID order, which is marked as removed at once.
 
 // copyItem is an entry of the copy.
 type copyItem struct {
 	id     StreamID
-	off    uint64 // in the topic that is copied
+	off    uint64 // offset in the source topic
 	dep    uint64
 	expiry int64
-	block  *block // nil for what is pending and no more in the stream
+	block  *block // nil for an entry that is pending but deleted from the stream
 	at     uint32
 }
 
-// copyPlan is what a copy consists of, in the order of IDs.
+// copyPlan lists the entries to copy, in ID order. An item's index is its offset in the copy.
 type copyPlan struct {
 	items []copyItem
-	// live are the places of those that the stream has, byOff the places of all in the order of their offsets there.
+	// Indexes into items: live has the entries still in the stream, byOff has all of them, sorted
+	// by source offset.
 	live, byOff []int
 }
 
-// copied is where in the copy the entries begin that had at least an offset.
+// copied maps a source cursor to the copy: it returns the new offset of the first live entry at or
+// after off.
 func (p *copyPlan) copied(off uint64) uint64 {
 	if off == endless {
 		return off
@@ -49,7 +51,7 @@ func (p *copyPlan) copied(off uint64) uint64 {
 	return uint64(len(p.items))
 }
 
-// place is the place of the entry that had an offset, false if the copy has no such entry.
+// place returns the new offset of the entry at source offset off, or false if it is not copied.
 func (p *copyPlan) place(off uint64) (int, bool) {
 	k := sort.Search(len(p.byOff), func(n int) bool { return p.items[p.byOff[n]].off >= off })
 	if k == len(p.byOff) || p.items[p.byOff[k]].off != off {
@@ -58,16 +60,17 @@ func (p *copyPlan) place(off uint64) (int, bool) {
 	return p.byOff[k], true
 }
 
-// recordCopy asks Load for a record as a copy of its message has it: without delay, key and retention.
+// recordCopy receives a loaded record and rewrites it for the copy: without delay and key, and with
+// a new retention.
 type recordCopy struct {
-	topic     uint64 // of the message
-	retention uint32 // that of the copy
-	inner     []byte // the record's bytes behind its size, up to the body
+	topic     uint64 // the source topic
+	retention uint32 // the copy's retention, in seconds
+	inner     []byte // the encoded record between its length prefix and its body
 	body      []byte
 	large     *Large
 }
 
-// take notes a record that was loaded. Nothing of it points into the record afterwards.
+// take copies what it needs from rec and keeps no reference to it.
 func (c *recordCopy) take(rec *record) {
 	flags := rec.flags & (recordDeployment | recordHeaders | recordFields | recordLarge)
 	headers := rec.headerBytes[:max(0, len(rec.headerBytes)-len(rec.body))]
@@ -154,14 +157,14 @@ func (e *Engine) applyKeyCopy(c *KeyCopy, res *Result) error {
 		res.Code = errs.CopyTooLarge
 		return nil
 	case e.copied > 0 && e.copied+bytes > limits.CopyBytesMax:
-		res.Code = errs.Overloaded // with what else the entry copies
+		res.Code = errs.Overloaded // other COPYs in this Raft entry have used up the budget
 		return nil
 	}
 	e.copied += bytes
 	e.dropKey(c.To)
 	t, code := e.topicNamed([]byte(c.To))
 	if t == nil {
-		return fmt.Errorf("copying a stream: %s", code) // it was looked at before
+		return fmt.Errorf("copying a stream: %s", code) // unreachable: name and limit were checked above
 	}
 	t.settings, t.rewound = src.settings, src.rewound
 	if err := e.copyEntries(t, src, plan.items, records); err != nil {
@@ -181,7 +184,8 @@ func (e *Engine) applyKeyCopy(c *KeyCopy, res *Result) error {
 	return nil
 }
 
-// copyPlan lists what the copy of a topic consists of; nil if that is too much. Its groups are folded.
+// copyPlan lists the entries to copy from src, or returns nil if they exceed the limits. The
+// groups' expired leases must have been cleaned up.
 func (e *Engine) copyPlan(src *topic) (*copyPlan, error) {
 	now := e.stamp.Cluster
 	var items []copyItem
@@ -308,7 +312,8 @@ func (e *Engine) copyEntries(t, src *topic, items []copyItem, records []recordCo
 	return nil
 }
 
-// copyParts gives the copy of a large message, which is the entry's next, parts of its own.
+// copyParts duplicates the parts of a large message under a new upload ID. The copy will be the
+// next message that the current Raft entry adds.
 func (e *Engine) copyParts(t *topic, c *recordCopy) error {
 	from := *c.large
 	e.incarnations++
@@ -347,7 +352,7 @@ func (e *Engine) partOf(topic, upload uint64, number uint32) (data []byte, err e
 	return data, err
 }
 
-// copyGroup gives a copy a group of the topic that it was made from, which is folded.
+// copyGroup copies the group from into topic t. Its expired leases must have been cleaned up.
 func (e *Engine) copyGroup(t *topic, from *group, p *copyPlan) error {
 	now := e.stamp.Cluster
 	e.incarnations++
@@ -389,7 +394,8 @@ func (e *Engine) copyGroup(t *topic, from *group, p *copyPlan) error {
 	return nil
 }
 
-// copyLeases gives a copied group its unsettled set. What is parked or settled and no more in the stream stays behind.
+// copyLeases copies a group's unacknowledged set. Parked or acknowledged entries that were deleted
+// from the stream are left out.
 func (e *Engine) copyLeases(g, from *group, p *copyPlan, now int64) error {
 	type placed struct {
 		off  uint64
@@ -405,12 +411,12 @@ func (e *Engine) copyLeases(g, from *group, p *copyPlan, now int64) error {
 		}
 		it := &p.items[place]
 		if it.block == nil && l.idle() {
-			return // another group has it pending
+			return // the placeholder exists only for another group's pending list
 		}
 		to := uint64(place)
 		l.flags, l.low = 0, uint16(to%(1<<g.shift))
 		if it.block != nil && !l.kept && it.expiry != never {
-			l.expiry = now + (it.expiry-now+999)/1000*1000 // as the copy's record says
+			l.expiry = now + (it.expiry-now+999)/1000*1000 // rounded up to seconds, like the copied record's retention
 		}
 		all = append(all, placed{to, l, from.noteOf(off, &l)})
 	})
@@ -431,7 +437,8 @@ func (e *Engine) copyLeases(g, from *group, p *copyPlan, now int64) error {
 	return nil
 }
 
-// ownRecord moves a record of the entry into the bytes of a block that a copy began.
+// ownRecord appends a record from the Raft entry to the data of a block that COPY created, and
+// returns its position there.
 func (b *block) ownRecord(entry []byte, start, size uint32) uint32 {
 	at := uint32(len(b.data))
 	b.data = append(b.data, entry[start:start+size]...)

@@ -21,7 +21,8 @@ func (e *Engine) applyExec(in *reader, end uint32, res *Result) error {
 	}
 	for i := range items {
 		upload, large, err := items[i].check()
-		// To a release that does not know a kind, the whole transaction is malformed.
+		// An older release rejects the whole transaction if it has an unknown command, so do the
+		// same.
 		if err != nil || !items[i].read && Kind(items[i].bytes[0]).Level() > max(e.level, 1) {
 			res.Code = errs.BadRequest
 			return nil
@@ -45,15 +46,17 @@ func (e *Engine) applyExec(in *reader, end uint32, res *Result) error {
 	out := &StreamResult{Exec: make([]ExecResult, len(items))}
 	answers := e.fx != nil && e.fx.Answer
 	recorded := e.level >= levelThree && !slices.ContainsFunc(items, execItem.readsTopics)
-	// What commands give has a room of its own, since it changes the state: reads are answered on one node alone.
+	// Writes and reads have separate reply budgets. The writes' budget affects replicated state,
+	// while reads may run only on the node that replies.
 	e.giving = &answerRoom{left: execBytes, shared: true}
 	defer func() { e.giving, e.rowBytesExempt = nil, 0 }()
 	reads := answerRoom{left: answerBytes}
-	last := len(items) - 1 // the last that changes something
+	last := len(items) - 1 // index of the last write
 	for last >= 0 && items[last].read {
 		last--
 	}
-	// The reads in front of it that must give all share a room that is counted alike on every node. Others there have one of their own.
+	// Reads before the last write that must not be truncated (see givesAll) share a budget that
+	// every node computes identically. The other reads before it have a separate budget.
 	others := answerRoom{left: answerBytes / 8}
 	before := answerRoom{left: answerBytes - others.left, shared: true}
 	changed, short := false, false
@@ -92,7 +95,7 @@ func (e *Engine) applyExec(in *reader, end uint32, res *Result) error {
 			return err
 		}
 		if r.Result.Stream != nil && answers {
-			// What it gave may be removed further on in the same transaction.
+			// Load the entries now: a later command in this transaction may delete them.
 			if err := e.loadEntriesLocked(r.Result.Stream.pending()); err != nil {
 				return err
 			}
@@ -115,16 +118,17 @@ func (it execItem) readsTopics() bool {
 	return kind != QueryCall && kind != QueryKeys && kind != QueryString
 }
 
-// formOverhead is what a message of the queue protocol takes of an answer for the names that its parts have as fields.
+// formOverhead is the reply size of the field names added to a message published over HTTP.
 const formOverhead = 16
 
-// givesAll reports whether a transaction's reply has room for all that a read finds. Who reads and then deletes takes what was not given for
-// read, so nothing behind such a read may be done.
+// givesAll reports whether a read's complete result fits in room. If not, the rest of the
+// transaction must not run: a client that reads and then deletes would lose the entries it never
+// saw.
 func (e *Engine) givesAll(it *execItem, room *answerRoom) (bool, error) {
 	q, err := DecodeQuery(it.bytes)
 	switch {
 	case err != nil:
-		return true, nil // the reply says so, as below
+		return true, nil // execRead reports the error in the reply
 	case q.Kind == QueryStreamRange, q.Kind == QueryString, q.Kind == QueryCall:
 	case q.Kind == QueryStreamRead && q.Stream != nil && q.Stream.Size == 0:
 	default:
@@ -147,8 +151,8 @@ func (e *Engine) givesAll(it *execItem, room *answerRoom) (bool, error) {
 	return len(a.Stream.Value) == 0 || room.take(uint64(len(a.Stream.Value)), !room.given), nil
 }
 
-// execRead answers a read inside a transaction, from the state as it is at its place. The first that finds no room leaves none
-// to those behind it: looking for what is not given costs as much.
+// execRead answers a read inside a transaction, from the state at that point. Once one read exceeds
+// room, all later ones fail without running, because a discarded result costs as much to compute.
 func (e *Engine) execRead(it *execItem, r *ExecResult, room *answerRoom) error {
 	q, err := DecodeQuery(it.bytes)
 	settings := q.Kind == QueryTopic || q.Kind == QueryGroup && q.DrainRate == 0
@@ -183,12 +187,13 @@ func (e *Engine) execRead(it *execItem, r *ExecResult, room *answerRoom) error {
 	}
 	r.Answer = &a
 	if a.Stream != nil && e.level >= levelTwo {
-		room.left -= int64(a.Stream.work) // looking costs as much as giving
+		room.left -= int64(a.Stream.work) // keys examined count against the budget too
 	}
 	return nil
 }
 
-// deepReads reports whether a result holds reads, which a repeat cannot give again.
+// deepReads reports whether a transaction's result has reads that were not recorded, and so cannot
+// be returned to a retry.
 func (s *StreamResult) deepReads() bool {
 	return s != nil && slices.ContainsFunc(s.Exec, func(x ExecResult) bool { return x.read })
 }

@@ -14,22 +14,24 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// The names under which a message of the queue protocol shows its parts to Valkey clients; its headers follow under
-// their own names.
+// Field names that Valkey clients see for a message published over HTTP. The message's headers
+// follow as further fields.
 const (
 	fieldBody        = "body"
 	fieldContentType = "content-type"
-	// FieldBodyBytes is the first of a large message whose parts were not put together: its body is empty.
+	// FieldBodyBytes is the first field of a large message whose parts have not been loaded. It
+	// holds the size, and the body field is empty.
 	FieldBodyBytes = "body-bytes"
 )
 
-// Content types under which fields show over HTTP.
+// Content types of a stream entry that is delivered over HTTP.
 const (
 	fieldsContentType = "application/json"
 	pairsContentType  = "application/vnd.tercet.fields+json"
 )
 
-// fields is a record as Valkey clients see it: names and values in turn. They point into the record.
+// fields returns the record as Valkey clients see it: alternating names and values, which alias the
+// record.
 func (rec *record) fields() [][]byte {
 	switch {
 	case rec.flags&(recordFields|recordLarge) == recordFields:
@@ -40,7 +42,7 @@ func (rec *record) fields() [][]byte {
 	out := make([][]byte, 0, 4+2*rec.headers)
 	body := rec.body
 	if rec.flags&recordLarge != 0 {
-		// Whoever puts its parts together (StreamEntry.SetBody) drops the size.
+		// StreamEntry.SetBody removes the size field once the parts are loaded.
 		l, _ := parseLarge(rec.body)
 		out = append(out, []byte(FieldBodyBytes), strconv.AppendUint(nil, uint64(l.Bytes), 10))
 		body = nil
@@ -53,15 +55,17 @@ func (rec *record) fields() [][]byte {
 	return out
 }
 
-// The fields that the gateway to a real server adds behind a message's headers. They are about the message, and none of them.
+// Metadata fields that the gateway stores after a message's headers. They are not delivered as
+// headers.
 const (
 	fieldReserved  = "tercet-"
 	fieldExpires   = "tercet-expires"
 	fieldPublished = "tercet-published"
 )
 
-// show makes of fields what HTTP gives: the message where they have the form in which one shows to Valkey clients (see
-// record.fields), which is also how the gateway stores its own, else what fieldsBody makes of them.
+// show converts a stream entry into an HTTP delivery. Fields in the layout of record.fields, which
+// the gateway also uses, become a body, content type and headers. Any other entry becomes a JSON
+// body; see fieldsBody.
 func (d *Delivery) show(fields [][]byte) {
 	if len(fields) < 4 || string(fields[0]) != fieldBody || string(fields[2]) != fieldContentType {
 		d.ContentType, d.Body = fieldsBody(fields)
@@ -73,7 +77,7 @@ func (d *Delivery) show(fields [][]byte) {
 		switch {
 		case !strings.HasPrefix(name, fieldReserved):
 			d.Headers = append(d.Headers, Header{Name: name, Value: value})
-		case name == fieldExpires: // the gateway's, copied later than it was written
+		case name == fieldExpires: // copied from a gateway: the stream ID has the original publish time
 			d.publishedBefore(d.Stream.Ms)
 		case name == fieldPublished:
 			if ms, err := strconv.ParseUint(value, 10, 63); err == nil {
@@ -83,26 +87,26 @@ func (d *Delivery) show(fields [][]byte) {
 	}
 }
 
-// publishedBefore corrects the time of publication of a message that is a copy.
+// publishedBefore moves the publish time of a copied message back to ms, if that is earlier.
 func (d *Delivery) publishedBefore(ms uint64) {
 	if ms > 0 && ms < uint64(max(d.PublishedAt, 0)) {
 		d.PublishedAt = int64(ms)
 	}
 }
 
-// fieldsBody is how fields show over HTTP that are no message.
+// fieldsBody returns the JSON body that HTTP consumers receive for an ordinary stream entry.
 func fieldsBody(fields [][]byte) (contentType string, body []byte) {
 	var b bytes.Buffer
-	contentType, _ = WriteFields(&b, fields) // into memory
+	contentType, _ = WriteFields(&b, fields) // writing to a buffer cannot fail
 	return contentType, b.Bytes()
 }
 
-// fieldsPiece is about how much WriteFields writes at once.
+// fieldsPiece is the approximate size of each write by WriteFields.
 const fieldsPiece = 32 << 10
 
-// WriteFields writes names and values in turn as they show over HTTP, in pieces: as a JSON object if every name is there
-// once and all of it is UTF-8, else as an array of pairs, each a name and a value in base64. An object that would be
-// larger than any message may be is an array, too.
+// WriteFields streams alternating names and values to w as JSON, the form HTTP consumers receive.
+// It writes an object if the names are unique, everything is UTF-8 and the object is within the
+// maximum message size. Otherwise it writes an array of base64 [name, value] pairs.
 func WriteFields(w io.Writer, fields [][]byte) (contentType string, err error) {
 	out := fieldsWriter{w: w, b: make([]byte, 0, 1<<10)}
 	if plainFields(fields) {
@@ -146,7 +150,7 @@ func plainFields(fields [][]byte) bool {
 		}
 		size += 4 + len(f)
 	}
-	if size <= limits.LargeMessageBytesMax/6 { // no byte takes more than six
+	if size <= limits.LargeMessageBytesMax/6 { // escaping expands a byte to at most six
 		return true
 	}
 	for _, f := range fields {
@@ -187,7 +191,7 @@ func (o *fieldsWriter) base64(s []byte) {
 	}
 }
 
-// flush hands over what there is once that is as much as least.
+// flush writes the buffer if it holds at least least bytes.
 func (o *fieldsWriter) flush(least int) {
 	if len(o.b) < least {
 		return
@@ -203,7 +207,7 @@ func (o *fieldsWriter) end() error {
 	return o.err
 }
 
-// textPiece is the beginning of a text, cut between two characters.
+// textPiece returns a prefix of s of at most fieldsPiece bytes that ends at a character boundary.
 func textPiece(s []byte) []byte {
 	if len(s) <= fieldsPiece {
 		return s
@@ -215,7 +219,7 @@ func textPiece(s []byte) []byte {
 	return s[:n]
 }
 
-// appendEscaped appends a text as it stands in a JSON string, as encoding/json writes it.
+// appendEscaped appends s with JSON string escapes, as encoding/json would.
 func appendEscaped(b, s []byte) []byte {
 	const hex = "0123456789abcdef"
 	from := 0
@@ -251,7 +255,8 @@ func appendEscaped(b, s []byte) []byte {
 	return append(b, s[from:]...)
 }
 
-// ReadFields takes apart what WriteFields wrote. The fields take the place of the body, which is of no use any more.
+// ReadFields parses the output of WriteFields. It decodes in place: body is overwritten and the
+// fields alias it.
 func ReadFields(body []byte) (fields [][]byte, err error) {
 	in := fieldsReader{b: body}
 	switch {
@@ -302,7 +307,7 @@ func (r *fieldsReader) comma(before int) {
 	}
 }
 
-// quoted reads a string and puts the text where it began.
+// quoted reads a JSON string and unescapes it in place.
 func (r *fieldsReader) quoted() []byte {
 	r.must('"')
 	from := r.at
@@ -393,7 +398,8 @@ func cloneFields(fields [][]byte) [][]byte {
 	return fields
 }
 
-// loadEntries fills the fields of entries, with dbMu held. What was removed meanwhile is marked Deleted.
+// loadEntries loads the entries' fields, and marks entries that were removed meanwhile as Deleted.
+// dbMu must be held.
 func (e *Engine) loadEntries(list []*StreamEntry) error {
 	ds, todo := entryDeliveries(list)
 	if len(ds) == 0 {
@@ -449,7 +455,7 @@ func loadedEntries(ds []Delivery, todo []*StreamEntry, err error) error {
 	return nil
 }
 
-// InParts lists the entries whose content is in parts and has to be put together.
+// InParts lists the large entries, whose parts the caller must load; see StreamEntry.Parts.
 func (s *StreamResult) InParts() []*StreamEntry {
 	var out []*StreamEntry
 	for i := range s.Reads {
@@ -467,7 +473,7 @@ func (s *StreamResult) InParts() []*StreamEntry {
 	return out
 }
 
-// InParts lists the entries whose content is in parts and has to be put together.
+// InParts lists the large entries, whose parts the caller must load; see StreamEntry.Parts.
 func (a *Answer) InParts() []*StreamEntry {
 	if a.Stream == nil {
 		return nil
@@ -484,8 +490,8 @@ func appendInParts(out []*StreamEntry, list []StreamEntry) []*StreamEntry {
 	return out
 }
 
-// Parts returns the delivery of an entry whose content is in parts (Engine.LoadPart), nil for others. Until SetBody is
-// called, Fields lack what is in the parts.
+// Parts returns the Delivery to pass to Engine.LoadPart for a large entry, and nil for other
+// entries. Fields is incomplete until SetBody is called.
 func (s *StreamEntry) Parts() *Delivery {
 	if s.large == nil {
 		return nil
@@ -493,12 +499,12 @@ func (s *StreamEntry) Parts() *Delivery {
 	return &Delivery{ID: MessageID{Index: s.index}, Large: s.large}
 }
 
-// SetBody completes the fields of an entry with the content of its parts, which belongs to the entry afterwards.
+// SetBody completes a large entry's fields from its concatenated parts. It takes ownership of body.
 func (s *StreamEntry) SetBody(body []byte) (err error) {
 	if s.large.Fields {
 		s.Fields, err = ReadFields(body)
 	} else {
-		s.Fields = s.Fields[2:] // without the size
+		s.Fields = s.Fields[2:] // drop the FieldBodyBytes field
 		s.Fields[1] = body
 	}
 	s.large = nil

@@ -11,10 +11,11 @@ import (
 	"tercet.dev/tercet/internal/codec"
 )
 
-// streamGroup is a group's state as Valkey knows it. Its pending list is the unsettled set: what the queue protocol
-// leased belongs to consumer 0.
+// streamGroup is the Valkey-specific state of a group. The pending entries list is the group's
+// unacknowledged set, in which HTTP leases belong to consumer 0.
 type streamGroup struct {
-	// valkey is set for groups that XGROUP CREATE made: their set may be larger.
+	// valkey is set for groups created by XGROUP CREATE, which may have more unacknowledged
+	// entries.
 	valkey bool
 	// entriesRead counts the entries read, -1 while that is not known.
 	entriesRead int64
@@ -27,10 +28,10 @@ type streamGroup struct {
 	goneConsumers []uint32
 
 	order   []uint64 // keys of the chunks, sorted
-	settled int      // entries of the set that are settled ahead: they are not pending
+	settled int      // entries acknowledged ahead of the cursor: in the set, but not pending
 }
 
-// consumer is a named consumer. Times are wall time, active is -1 before it was given anything.
+// consumer is a named consumer. Times are wall-clock ms; active is -1 until its first delivery.
 type consumer struct {
 	name          string
 	num           uint32
@@ -108,7 +109,7 @@ func (e *Engine) loadConsumer(key, v []byte) error {
 // encodeConsumers puts the changed consumers of a group into a checkpoint.
 func (e *Engine) encodeConsumers(batch *pebble.Batch, g *group) {
 	for _, num := range g.goneConsumers {
-		_ = batch.Delete(e.keys.key(rowConsumer, g.topic.inc, g.inc, uint64(num)), nil) // a batch in memory takes everything
+		_ = batch.Delete(e.keys.key(rowConsumer, g.topic.inc, g.inc, uint64(num)), nil) // writes to an in-memory batch cannot fail
 	}
 	g.goneConsumers = nil
 	for _, num := range g.consumerNumbers() {
@@ -141,7 +142,7 @@ func (g *group) appendConsumers(b []byte) []byte {
 	return b
 }
 
-// consumerNamed returns the consumer, creating it if need be, and notes that it was seen.
+// consumerNamed returns the consumer, creating it if needed, and updates its last-seen time.
 func (g *group) consumerNamed(name string, wall int64) (c *consumer, isNew bool) {
 	c = g.consumers[name]
 	if c == nil {
@@ -156,7 +157,7 @@ func (g *group) consumerNamed(name string, wall int64) (c *consumer, isNew bool)
 	return c, isNew
 }
 
-// own gives an entry of the set to a consumer; nil is the queue protocol's.
+// own makes c the owner of an unacknowledged entry. nil means the HTTP consumer.
 func (g *group) own(off uint64, l *lease, c *consumer) {
 	if l.consumer != 0 {
 		g.byNum[l.consumer].pending--
@@ -169,10 +170,10 @@ func (g *group) own(off uint64, l *lease, c *consumer) {
 	}
 }
 
-// pendingCount is the length of the pending list. The group is folded.
+// pendingCount returns the length of the pending list. Expired leases must have been cleaned up.
 func (g *group) pendingCount() int { return g.live - g.settled - g.parkedCount }
 
-// pends reports whether an entry of the set is pending at now.
+// pends reports whether an entry of the unacknowledged set is pending at now.
 func (g *group) pends(l *lease, now int64) bool {
 	pending := (l.state == leased || l.state == released) && l.expiry > now && !g.spent(l, now)
 	if pending {
@@ -181,21 +182,22 @@ func (g *group) pends(l *lease, now int64) bool {
 	return pending
 }
 
-// heldByHTTP reports whether a lease of the queue protocol runs.
+// heldByHTTP reports whether the entry has an unexpired HTTP lease.
 func (l *lease) heldByHTTP(now int64) bool {
 	return l.consumer == 0 && l.state == leased && l.deadline > now
 }
 
-// idleAt is for how long an entry has not been delivered. It is 0 at the time of a script that began before the delivery.
+// idleAt returns the time since the last delivery. It is 0 if now is earlier, as in a script that
+// started before the delivery.
 func (l *lease) idleAt(now int64) int64 { return max(now-l.granted, 0) }
 
-// givenBack reports whether an entry is nobody's, and nobody has to wait for it any more.
+// givenBack reports whether the entry was released and its redelivery delay has passed.
 func (l *lease) givenBack(now int64) bool { return l.state == released && l.deadline <= now }
 
-// nobodys reports whether nobody has a pending entry: it was given back, or the queue protocol's lease of it is over.
+// nobodys reports whether a pending entry has no owner: it was released, or its HTTP lease expired.
 func (l *lease) nobodys(now int64) bool { return l.consumer == 0 && !l.heldByHTTP(now) }
 
-// passedOver reports whether XREADGROUP leaves out an entry of the set that its group's cursor has not passed.
+// passedOver reports whether XREADGROUP skips this entry when it finds it ahead of the cursor.
 func (l *lease) passedOver(now int64) bool {
 	return l.state == settledAhead || l.state == parked || l.heldByHTTP(now)
 }
@@ -205,15 +207,17 @@ func (g *group) findID(id StreamID, now int64) (uint64, *lease) {
 	return g.findWith(id, func(_ uint64, l *lease) bool { return g.pends(l, now) })
 }
 
-// chunkFor returns the place in order of the last chunk that begins at or before an ID, -1 without one. IDs rise with the offsets.
+// chunkFor returns the index in g.order of the last chunk that starts at or before id, or -1. It
+// assumes that IDs increase with offsets.
 func (g *group) chunkFor(id StreamID) int {
 	return sort.Search(len(g.order), func(i int) bool { return id.less(g.chunks[g.order[i]].firstID()) }) - 1
 }
 
-// findWith returns the entry of the set with that ID that is as wanted, nil if there is none. It invalidates every other *lease.
+// findWith returns the entry of the unacknowledged set that has this ID and satisfies wanted, or
+// nil. It invalidates every other *lease.
 func (g *group) findWith(id StreamID, wanted func(off uint64, l *lease) bool) (uint64, *lease) {
 	g.pager.trimInApply()
-	// Where IDs do not rise, the outcome of a bisection depends on what is evicted.
+	// If IDs are out of order, the result of a binary search depends on which chunks are evicted.
 	if k := g.chunkFor(id); k >= 0 && (!g.topic.rewound || *g.level < levelThree) {
 		if c := g.chunks[g.order[k]]; !c.evicted() || c.covers(id) {
 			s := g.pager.open(c).slots
@@ -231,7 +235,7 @@ func (g *group) findWith(id StreamID, wanted func(off uint64, l *lease) bool) (u
 	return g.searchAll(id, wanted)
 }
 
-// searchAll is findWith for a topic whose IDs may not rise with the offsets.
+// searchAll is findWith by linear scan, for a topic whose IDs may be out of order.
 func (g *group) searchAll(id StreamID, wanted func(off uint64, l *lease) bool) (at uint64, found *lease) {
 	for c := range g.chunksIn(0, endless) {
 		if c.covers(id) && !g.scanChunk(c, 0, func(off uint64, l *lease) bool {
@@ -269,7 +273,7 @@ func (g *group) eachFrom(from StreamID, c *consumer, now int64, visit func(off u
 	}
 }
 
-// take gives an entry of the set to a consumer, as of a time, with a count.
+// take leases an unacknowledged entry to c with the given delivery time, deadline and count.
 func (g *group) take(off uint64, l *lease, c *consumer, granted, deadline int64, count uint32) {
 	if l.running() {
 		g.countInflight(-1)
@@ -288,23 +292,24 @@ func (g *group) take(off uint64, l *lease, c *consumer, granted, deadline int64,
 	g.schedule(&g.leaseEnds, timer{deadline, off})
 }
 
-// put puts an entry into the set that is not in it.
+// put inserts an entry into the unacknowledged set. It must not be there already.
 func (g *group) put(off, dep uint64, stream StreamID, expiry int64) *lease {
 	if !g.passed(off, dep) {
-		g.received(off) // forced; a read records its messages itself
+		g.received(off) // XCLAIM or XNACK with FORCE; a read records its messages itself
 	}
 	l := g.insert(off, dep, stream)
 	l.expiry = expiry
 	if expiry != never {
 		if g.overgrown(len(g.expiring)) {
-			g.rebuild() // before the entry's own item is there: it has no state yet
+			g.rebuild() // the new entry has no state yet, so rebuild adds no timer for it
 		}
 		g.expiring.push(timer{expiry, off})
 	}
 	return l
 }
 
-// countAhead counts the entries that no cursor has passed. The group is folded.
+// countAhead recounts the unacknowledged set's entries that no cursor has passed. Expired leases
+// must have been cleaned up.
 func (g *group) countAhead() {
 	g.ahead = 0
 	for c := range g.chunksIn(0, endless) {
@@ -332,9 +337,10 @@ func (g *group) rewind(next uint64) {
 	g.dirty = true
 }
 
-// drop takes an entry out of the set by XACK or because it is gone. One that the queue protocol received by its ID
-// before the cursor came to it stays noted as settled; what Valkey made pending there (XCLAIM FORCE, XGROUP SETID
-// back) is given again by ">", as there.
+// drop removes an acknowledged or deleted entry from the unacknowledged set. An entry received by
+// ID over HTTP ahead of the cursor stays there, marked as acknowledged. One that a Valkey command
+// left pending ahead of the cursor (XCLAIM FORCE, a backward XGROUP SETID) is delivered again by
+// ">", as on Valkey.
 func (g *group) drop(off uint64, l *lease) {
 	if !g.passed(off, l.dep) && l.consumer == 0 {
 		g.settleAhead(off, l)
@@ -349,7 +355,8 @@ func (g *group) dropRemoved(off uint64, l *lease) {
 	g.drop(off, l)
 }
 
-// unsettledLimit bounds what a group counts (group.counted) as things are.
+// unsettledLimit returns the current limit on group.counted, which is lower while crowd.full is
+// set.
 func (e *Engine) unsettledLimit(g *group) int {
 	if e.crowd.full {
 		return min(e.crowd.always, e.groupLimit(g))
@@ -357,7 +364,7 @@ func (e *Engine) unsettledLimit(g *group) int {
 	return e.groupLimit(g)
 }
 
-// groupLimit bounds it in any case.
+// groupLimit returns the limit on group.counted that applies regardless of other groups.
 func (e *Engine) groupLimit(g *group) int {
 	if g.valkey {
 		return e.valkeyMax
@@ -365,13 +372,13 @@ func (e *Engine) groupLimit(g *group) int {
 	return e.unsettledMax
 }
 
-// holes reports whether entries between from and the end of the stream were deleted one by one.
+// holes reports whether XDEL may have deleted entries between from and the end of the stream.
 func (t *topic) holes(first, from StreamID, length uint64) bool {
 	return length > 0 && t.maxDeleted != (StreamID{}) && !t.maxDeleted.less(first) && !t.maxDeleted.less(from)
 }
 
-// counter estimates how many entries were ever added up to id, negative if that cannot be told. first is the ID of
-// the first entry that exists.
+// counter returns how many entries were ever added up to id, or -1 if that is unknown. first is the
+// ID of the first live entry.
 func (t *topic) counter(id, first StreamID, length uint64) int64 {
 	switch cmp := id.Compare(t.last); {
 	case t.added == 0:
@@ -393,7 +400,7 @@ func (t *topic) counter(id, first StreamID, length uint64) int64 {
 	return -1
 }
 
-// streamShape is what the counters of groups depend on.
+// streamShape is a stream's first ID and length, from which a group's lag is computed.
 type streamShape struct {
 	first  StreamID
 	length uint64
@@ -415,8 +422,9 @@ func (e *Engine) firstID(t *topic, now int64) (StreamID, error) {
 	return b.streamOf(i), nil
 }
 
-// countRead keeps a group's entries-read when the entry id is delivered, which is above its position. The length of the stream, which takes
-// a look at every entry where they do not expire in order, counts for the first entry alone.
+// countRead updates a group's entries-read when it delivers id, which is above its position. It
+// computes the stream's length only when id is the first entry, because that takes a full scan if
+// entries expire out of order.
 func (e *Engine) countRead(g *group, id, first StreamID) error {
 	t, length := g.topic, uint64(1)
 	switch {
@@ -435,7 +443,7 @@ func (e *Engine) countRead(g *group, id, first StreamID) error {
 	return nil
 }
 
-// lag is how many entries the group has not been given, negative if that cannot be told.
+// lag returns the number of entries not yet delivered to the group, or -1 if that is unknown.
 func (e *Engine) lag(g *group, s streamShape) int64 {
 	t := g.topic
 	switch {
@@ -452,7 +460,7 @@ func (e *Engine) lag(g *group, s streamShape) int64 {
 	return -1
 }
 
-// behindID returns the offset of the first entry that exists with an ID above id, or the end of the log.
+// behindID returns the offset of the first live entry with an ID above id, or the end of the log.
 func (e *Engine) behindID(t *topic, id StreamID) (uint64, error) {
 	if !id.less(t.last) {
 		return t.next, nil
@@ -464,10 +472,11 @@ func (e *Engine) behindID(t *topic, id StreamID) (uint64, error) {
 	return b.base + uint64(i), nil
 }
 
-// setPosition puts a group's cursor behind id.
+// setPosition moves a group's cursor to just after id.
 //
-// The group is folded first: what was spent by now is behind the cursor that it had, whenever that is noticed. A group that
-// was just created loses nothing.
+// Expired leases are cleaned up first, against the old cursor, so that the result does not depend
+// on when a replica does its lazy cleanup. Skipped entries are counted as lost unless the group was
+// just created.
 func (e *Engine) setPosition(g *group, id StreamID, created bool) error {
 	e.fold(g)
 	next, err := e.behindID(g.topic, id)

@@ -15,9 +15,11 @@ import (
 type streamGuard struct {
 	// at is the script's time, at which the commands are applied: see commandTime.
 	at Stamp
-	// until is the cluster time at which a message that the commands have used expires or is given up, 0 for never.
+	// until is the earliest cluster time at which a message that the commands used expires or
+	// exhausts its deliveries; 0 for never.
 	until int64
-	// crowded is crowd.full, which lowers the limits of groups. It counts if there are groups.
+	// crowded is the value of crowd.full that the script saw, which lowers the groups' limits. It
+	// is checked only if groups is not empty.
 	crowded bool
 	groups  []groupVersion
 	uploads []uint64
@@ -43,7 +45,7 @@ func (g *streamGuard) appendTo(b []byte) []byte {
 	return b
 }
 
-// streamGuard reads a guard with its length.
+// streamGuard reads a length-prefixed guard.
 func (r *reader) streamGuard() (g streamGuard) {
 	in := newReader(r.Bytes())
 	if len(in.Rest) == 0 {
@@ -73,7 +75,7 @@ func (g *streamGuard) holds(e *Engine) bool {
 	return (g.until == 0 || e.stamp.Cluster < g.until) && !slices.ContainsFunc(g.groups, changed) && !slices.ContainsFunc(g.uploads, ended)
 }
 
-// raiseVersion precedes every command that may change a group.
+// raiseVersion must be called before every command that may change a group.
 func (g *group) raiseVersion() {
 	if *g.level >= feature.Level4 && g.fork == nil {
 		g.version++
@@ -81,9 +83,10 @@ func (g *group) raiseVersion() {
 	}
 }
 
-// commandTime is the time at which the running stream command decides: that of its script, if it is part of one, or else the entry's.
-// Idle times, delays, the ends of leases and new stream IDs go by it. Expiry and folding always go by the entry's time, because
-// replicas fold and delete at different moments.
+// commandTime returns the current time for a stream command: its script's time if it is part of
+// one, otherwise the Raft entry's. Idle times, delays, lease deadlines and new stream IDs use it.
+// Expiry and lease cleanup always use the entry's time, because replicas clean up at different
+// moments.
 func (e *Engine) commandTime() Stamp {
 	if at := e.scriptTime; at != (Stamp{}) && at.Cluster <= e.stamp.Cluster {
 		return at

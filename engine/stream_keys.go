@@ -15,11 +15,11 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// This file is the keyspace as Valkey knows it: topics and strings under their names, their expiry, and what
-// deletes, moves and copies them. From feature level 3 on it handles only topics; see keyspace.go.
+// This file implements Valkey's key commands (expiry, delete, rename) for topics and strings. From
+// feature level 3 on it handles only topics; see keyspace.go.
 //
-// Expiry does not depend on when it is looked at: every entry first drops the keys whose time has come by its own
-// stamp, and a query compares with the reader's clock.
+// Expiry is deterministic: each Raft entry first drops the keys that have expired by its timestamp.
+// A query compares deadlines with the reader's clock.
 
 // stringKey is a key that holds a string.
 type stringKey struct {
@@ -89,7 +89,7 @@ func (e *Engine) appendStrings(b []byte) []byte {
 	return b
 }
 
-// expires notes that the key of that incarnation and name expires at a time, 0 for never.
+// expires schedules a key's expiry at cluster time at; 0 means never.
 func (e *Engine) expires(inc uint64, name string, at int64) {
 	if at == 0 {
 		delete(e.byExpiry, inc)
@@ -102,7 +102,7 @@ func (e *Engine) expires(inc uint64, name string, at int64) {
 	e.expiries.push(timer{at, inc})
 }
 
-// rebuildExpiries makes the heap of deadlines anew from those that keys have.
+// rebuildExpiries rebuilds the expiry heap without its stale timers.
 func (e *Engine) rebuildExpiries() {
 	e.expiries = e.expiries[:0]
 	for inc, name := range e.byExpiry {
@@ -114,7 +114,7 @@ func (e *Engine) rebuildExpiries() {
 	}
 }
 
-// expireKeys drops the keys whose time has come by the entry's stamp.
+// expireKeys drops the keys that have expired by the current entry's timestamp.
 func (e *Engine) expireKeys() {
 	for len(e.expiries) > 0 && e.expiries[0].at <= e.stamp.Cluster {
 		it := e.expiries[0]
@@ -133,13 +133,14 @@ func (e *Engine) expireKeys() {
 	}
 }
 
-// keyspaceSample is how many keys an average is made from: Apply waits meanwhile.
+// keyspaceSample is the number of keys sampled for the average TTL. It is small because sampling
+// blocks Apply.
 const keyspaceSample = 1000
 
-// Keyspace are figures of all keys together.
+// Keyspace holds statistics about all keys.
 type Keyspace struct {
-	// Keys counts the keys of all types and databases, Expiring those with a deadline. TTL is how far off that is on average, over a
-	// thousand of them.
+	// Keys counts the keys of all types and databases, and Expiring those with a TTL. TTL is the
+	// average over a sample of up to 1,000 of them.
 	Keys, Expiring int
 	TTL            time.Duration
 	// Expired counts the keys whose deadline has passed since this engine was opened.
@@ -151,7 +152,7 @@ type Keyspace struct {
 // DatabaseSize counts the keys of one database, and those of them that expire.
 type DatabaseSize struct{ Keys, Expiring int }
 
-// Keyspace returns figures of the keys as they were at the last entry.
+// Keyspace returns key statistics as of the last applied entry.
 func (e *Engine) Keyspace() Keyspace {
 	e.mu.RLock()
 	defer e.mu.RUnlock()
@@ -162,7 +163,7 @@ func (e *Engine) Keyspace() Keyspace {
 	k := Keyspace{Keys: len(e.topics) + len(e.strings), Expiring: len(e.byExpiry), Expired: e.expired}
 	k.DBs[0] = DatabaseSize{Keys: k.Keys, Expiring: k.Expiring}
 	looked, left := 0, 0.0
-	for _, name := range e.byExpiry { // any of them: a figure for people, of which no state comes
+	for _, name := range e.byExpiry { // map order is fine: this statistic does not affect replicated state
 		at := e.stamp.Cluster
 		if t := e.topics[name]; t != nil {
 			at = t.expireAt
@@ -194,7 +195,8 @@ func (e *Engine) stringAt(name string, now int64) *stringKey {
 	return nil
 }
 
-// wakeParked has the receives that wait for groups of a topic look again, under the names they know.
+// wakeParked wakes the long-poll waiters of all of a topic's groups, under the topic's current
+// name.
 func (e *Engine) wakeParked(t *topic) {
 	for _, g := range t.parked {
 		e.announce(g)
@@ -212,7 +214,7 @@ func (e *Engine) dropString(s *stringKey) {
 	e.keyGone(s.name)
 }
 
-// keyGone notes that a key came or went.
+// keyGone records that a key was created or deleted.
 func (e *Engine) keyGone(name string) {
 	e.absent = e.index
 	e.gone[goneSlot(name)] = e.index
@@ -222,14 +224,14 @@ func (e *Engine) keyGone(name string) {
 	}
 }
 
-// noteKey tells whoever follows keys that one has changed.
+// noteKey adds a changed key to the entry's Effects.
 func (e *Engine) noteKey(name string) {
 	if e.fx != nil {
 		e.fx.Keys = append(e.fx.Keys, name)
 	}
 }
 
-// dropKey removes whatever stands under a name and reports whether something did.
+// dropKey deletes the topic or string with this name and reports whether one existed.
 func (e *Engine) dropKey(name string) bool {
 	if t := e.topics[name]; t != nil {
 		e.dropTopic(t)
@@ -244,11 +246,11 @@ func (e *Engine) dropKey(name string) bool {
 
 func (e *Engine) exists(name string) bool { return e.topics[name] != nil || e.strings[name] != nil }
 
-// goneSlot is the place of a name in state.gone.
+// goneSlot returns the name's hash bucket in state.gone.
 func goneSlot(name string) uint64 { return xxhash.Sum64String(name) % goneSlots }
 
-// version is what WATCH compares: the index of the last change of a key; for one that is not there, that of the last entry in
-// which it, or another key of its place, came or went.
+// version returns what WATCH compares: the Raft index of the key's last change. For a missing key
+// it is the last index at which any key in the same hash bucket was created or deleted.
 func (e *Engine) version(name string, now int64) uint64 {
 	if t := e.topicAt(name, now); t != nil {
 		return t.changed
@@ -260,7 +262,7 @@ func (e *Engine) version(name string, now int64) uint64 {
 		return s.changed
 	}
 	if e.exists(name) {
-		return math.MaxUint64 // it has expired, and the next entry says so
+		return math.MaxUint64 // expired, but not dropped until the next entry
 	}
 	return e.gone[goneSlot(name)]
 }
@@ -291,7 +293,7 @@ func (e *Engine) applyKeyRename(c *KeyRename, res *Result) {
 	e.dropKey(c.To)
 	e.noteKey(c.From)
 	e.noteKey(c.To)
-	e.scanList = nil // it has the old name under a number that stays
+	e.scanList = nil // the cached list has the old name under the same incarnation
 	if t := e.topics[c.From]; t != nil {
 		e.wakeParked(t)
 		delete(e.topics, c.From)
@@ -310,7 +312,7 @@ func (e *Engine) applyKeyRename(c *KeyRename, res *Result) {
 	e.keyGone(c.From)
 }
 
-// appended tells those who read the topic that there may be something new under its name.
+// appended notifies blocked readers that the topic may have new entries.
 func (e *Engine) appended(t *topic) {
 	if e.fx != nil && t.open == nil {
 		e.fx.Appended = append(e.fx.Appended, t.name)
@@ -329,7 +331,8 @@ func (d Deadline) resolve(now Stamp) (cluster, wall int64) {
 	return now.Cluster + ms, now.Wall + ms
 }
 
-// allows reports whether an EXPIRE with this condition replaces the deadline old, which is 0 for none, by at.
+// allows reports whether EXPIRE with this condition may replace the deadline old (0 for none) with
+// at.
 func (w When) allows(old, at int64) bool {
 	switch w {
 	case IfAbsent:
@@ -378,7 +381,7 @@ func (e *Engine) applyKeyExpire(c *KeyExpire, res *Result) {
 	e.changedKey(t, s)
 }
 
-// changedKey notes a change of one of the two.
+// changedKey marks t or s, whichever is not nil, as changed by the current entry.
 func (e *Engine) changedKey(t *topic, s *stringKey) {
 	if t != nil {
 		t.changed, t.dirty = e.index, true
@@ -460,7 +463,7 @@ func (e *Engine) applyStringSet(c *StringSet, res *Result) {
 	e.dirtRough.Add(n.bytes())
 }
 
-// givesValue reports whether a command has room to give a string's value.
+// givesValue charges a string's value to the reply budget and reports whether it fits.
 func (e *Engine) givesValue(s *stringKey) bool {
 	room, _ := e.answerRoom()
 	return room.take(uint64(len(s.value)), !room.given)
@@ -490,7 +493,7 @@ func (e *Engine) applyFlush(*Flush, *Result) {
 	}
 }
 
-// stream returns the topic of a key, nil with a code if there is none or the key holds a string.
+// stream returns a key's topic, or nil and an error code if the key is missing or has another type.
 func (e *Engine) stream(key string) (*topic, errs.Code) {
 	if t := e.topics[key]; t != nil {
 		return t, errs.OK

@@ -13,17 +13,19 @@ import (
 	"tercet.dev/tercet/internal/codec"
 )
 
-// This file is a topic's log as streams need it: entries found by their stream IDs, walked in both directions, and
-// removed one by one. Blocks never change; what is removed is noted in marks, which are checkpointed state.
+// This file gives stream commands access to a topic's log: look-up by stream ID, iteration in both
+// directions and deletion of single entries. Blocks are immutable. Deletions are recorded in
+// bitmaps (marks), which are checkpointed.
 //
-// Invariant I15: the IDs of the entries that exist rise with their offsets, and none is above the topic's last ID.
-// IDs of removed entries may break the order after XSETID; a search that begins behind the first block whose first ID
-// is not above the ID sought therefore still meets every entry that exists (the block of such an entry was written
-// before any block with a lower first ID could be, since that one came when the entry existed).
+// Invariant I15: the IDs of live entries increase with their offsets, and none exceeds the topic's
+// last ID. After XSETID, the IDs of removed entries may be out of order. A search that starts at a
+// block whose first ID is not above the target still finds every live match, because no block with
+// a lower first ID can be written while such an entry is live.
 
 // streamPart is a topic's state as a stream.
 type streamPart struct {
-	// marks are the removed entries from topic.first on, marked their number: all below that are removed.
+	// marks has the deletion bitmaps for offsets from topic.first on, and marked counts their set
+	// bits. Every offset below topic.first is removed.
 	marks  map[uint64]*markChunk
 	marked uint64
 	// added is entries-added, maxDeleted the greatest ID that XDEL removed.
@@ -31,25 +33,28 @@ type streamPart struct {
 	maxDeleted StreamID
 	// changed is the raft index of the last change, for WATCH.
 	changed uint64
-	// expireAt is when the key expires in cluster time (0: never), expireWall the Unix time it was told.
+	// expireAt is the key's expiry in cluster time (0: never), expireWall the same in Unix time, as
+	// reported to clients.
 	expireAt, expireWall int64
-	// rewound is set once XSETID has moved the last ID back: then stream IDs of blocks may not rise.
+	// rewound is set once XSETID has lowered the last ID. Blocks may then be out of ID order.
 	rewound bool
-	// expires is set once a message with a retention was stored, mixed once one expires before an earlier one
-	// does; topExpiry is the latest expiry so far.
+	// expires is set once any message has a retention, and mixed once a message expires before an
+	// earlier one. topExpiry is the latest expiry so far.
 	expires, mixed bool
 	topExpiry      int64
-	// counts are the entries that were counted, by chunks of offsets, while they are mixed; countMu guards them.
+	// counts caches the number of live entries per chunk of offsets while mixed is set. countMu
+	// guards it.
 	counts map[uint64]rangeCount
-	// catching is set while the head of a log that drops what is acknowledged was not looked at to its end.
+	// catching is set while the removal of acknowledged messages from the head of the log is
+	// unfinished.
 	catching bool
 
-	goneMarks []uint64 // stored rows of mark chunks that are empty now
-	dead      []uint64 // bases of blocks that were removed entry by entry since the last checkpoint
+	goneMarks []uint64 // stored bitmap rows that are now empty; the next checkpoint deletes them
+	dead      []uint64 // base offsets of blocks whose entries were all deleted since the last checkpoint
 	firstThen uint64   // topic.first as of the last checkpoint
 }
 
-// markChunk has a bit for each removed one of 4096 consecutive offsets.
+// markChunk is the deletion bitmap of 4096 consecutive offsets.
 type markChunk struct {
 	bits          [(chunkMask + 1) / 64]uint64
 	n             uint64
@@ -82,7 +87,7 @@ func (t *topic) removed(off uint64) bool {
 	return c != nil && c.has(off&chunkMask)
 }
 
-// marksIn counts the marks from one offset up to another.
+// marksIn counts the marked offsets in [from, to).
 func (t *topic) marksIn(from, to uint64) uint64 {
 	if t.marked == 0 || from >= to {
 		return 0
@@ -119,11 +124,11 @@ func (t *topic) marksIn(from, to uint64) uint64 {
 	return n
 }
 
-// mark notes that an entry that was there is removed.
+// mark records the removal of a live entry.
 func (t *topic) mark(off uint64) {
 	t.dirty = true
 	t.recheckCopy(off)
-	if off == t.first { // the log begins behind it, and behind what is marked there
+	if off == t.first { // advance the start of the log past it and any marked entries that follow
 		next := off + 1
 		for t.removed(next) {
 			next++
@@ -219,7 +224,7 @@ func parseMarks(row []byte) (*markChunk, error) {
 	return c, r.Err()
 }
 
-// append appends what a topic's row holds of it. The marks have rows of their own.
+// append encodes the fields that are stored in the topic's row. The marks have their own rows.
 func (s *streamPart) append(b []byte) []byte {
 	b = append(b, flags(s.rewound, s.expires, s.mixed, s.catching))
 	b = binary.AppendUvarint(b, s.added)
@@ -236,7 +241,8 @@ func (r *reader) streamPart() streamPart {
 		changed: r.Uvarint(), expireAt: r.Varint(), expireWall: r.Varint(), topExpiry: r.Varint()}
 }
 
-// blockOf returns the topic's block of the entry being applied, into which n more records will come.
+// blockOf returns the block that the current Raft entry adds to t, creating it with capacity for n
+// records if needed.
 func (e *Engine) blockOf(t *topic, n int) *block {
 	if t.open == nil {
 		t.open = &block{topic: t.inc, base: t.next, index: e.index, cluster: e.stamp.Cluster, wall: e.stamp.Wall, data: e.entry, starts: make([]uint32, 0, n)}
@@ -262,7 +268,7 @@ func (b *block) addID(id StreamID) {
 	}
 }
 
-// noted keeps a topic's counters up with a message that was just added with that expiry.
+// noted updates the topic's counters for a newly added message with the given expiry.
 func (t *topic) noted(expiry int64) {
 	t.added++
 	if expiry != never {
@@ -274,12 +280,12 @@ func (t *topic) noted(expiry int64) {
 	t.topExpiry = max(t.topExpiry, expiry)
 }
 
-// place is the lowest index whose ID is not below id; entries before it that exist have lower ones.
+// place returns the index of the block's first entry whose ID is at least id.
 func (b *block) place(id StreamID) uint32 {
 	return uint32(sort.Search(int(b.count), func(i int) bool { return !b.streamOf(uint32(i)).less(id) }))
 }
 
-// seekID returns an offset from which a walk meets every entry that exists with an ID not below id, and few others.
+// seekID returns an offset at or shortly before the first live entry whose ID is at least id.
 func (e *Engine) seekID(t *topic, id StreamID) (uint64, error) {
 	if t.open != nil && t.open.count > 0 && !id.less(t.open.stream) {
 		return t.open.base + uint64(t.open.place(id)), nil
@@ -312,7 +318,7 @@ func (e *Engine) seekStored(t *topic, id StreamID) (off uint64, err error) {
 			return 0, fmt.Errorf("engine: ID row %x: %w", it.Key(), err)
 		}
 		if !e.seeLaterRows && (index > e.index || e.applying && index == e.index) {
-			continue // of an entry that is yet to be applied again
+			continue // written by a Raft entry that has not been replayed yet
 		}
 		if base < start {
 			return start, nil
@@ -322,7 +328,7 @@ func (e *Engine) seekStored(t *topic, id StreamID) (off uint64, err error) {
 			return 0, err
 		}
 		if b == nil || b.base != base {
-			return max(base, start), nil // removed with its header
+			return max(base, start), nil // the block's header has been deleted
 		}
 		return max(base+uint64(b.place(id)), start), nil
 	}
@@ -332,7 +338,7 @@ func (e *Engine) seekStored(t *topic, id StreamID) (off uint64, err error) {
 	return start, nil
 }
 
-// from returns the first entry that exists at now with an ID not below id, a nil block without one.
+// from returns the first entry that is live at now and whose ID is at least id, or a nil block.
 func (e *Engine) from(t *topic, id StreamID, now int64) (*block, uint32, error) {
 	off, err := e.seekID(t, id)
 	if err != nil {
@@ -351,7 +357,7 @@ func (e *Engine) from(t *topic, id StreamID, now int64) (*block, uint32, error) 
 	}
 }
 
-// entry returns the entry with that ID, a nil block if none exists at now.
+// entryAt returns the entry with that ID, or a nil block if it is not live at now.
 func (e *Engine) entryAt(t *topic, id StreamID, now int64) (*block, uint32, error) {
 	b, i, err := e.from(t, id, now)
 	if err != nil || b == nil || b.streamOf(i) != id {
@@ -381,7 +387,7 @@ func (e *Engine) blockBefore(t *topic, off uint64) (b *block, err error) {
 	return e.headerAt(t, it)
 }
 
-// lastLive returns the last entry below off that exists at now, a nil block without one.
+// lastLive returns the last entry below off that is live at now, or a nil block.
 func (e *Engine) lastLive(t *topic, hint *block, off uint64, now int64) (*block, uint32, error) {
 	for off > t.first {
 		b := hint
@@ -405,15 +411,16 @@ func (e *Engine) lastLive(t *topic, hint *block, off uint64, now int64) (*block,
 	return nil, 0, nil
 }
 
-// rangeCount is how many entries of a range of offsets exist, and their size, from one time until another.
+// rangeCount is the number and size of the live entries in a range of offsets. It is valid for
+// times in [from, until).
 type rangeCount struct {
 	n, bytes    uint64
 	from, until int64
-	// first, to and marks are what the range was then: where it began and ended, and how many of it were removed.
+	// The range [first, to) and its number of marks when it was counted, to detect a stale count.
 	first, to, marks uint64
 }
 
-// countRange looks at each entry from one offset up to another, which are the topic's.
+// countRange counts the live entries in [from, to) by examining each one.
 func (e *Engine) countRange(t *topic, from, to uint64, now int64) (c rangeCount, err error) {
 	c.until = never
 	for off := from; off < to; {
@@ -455,7 +462,7 @@ func (e *Engine) liveBelow(t *topic, to uint64, now int64) (uint64, error) {
 		if err != nil || b == nil {
 			return 0, err
 		}
-		off = b.base + uint64(i) // what expires does so in order: behind one that lives all do
+		off = b.base + uint64(i) // entries expire in order, so none after this one has expired
 	}
 	if !t.mixed {
 		return max(to, off) - off - t.marksIn(off, to), nil
@@ -478,8 +485,9 @@ func (e *Engine) liveBelow(t *topic, to uint64, now int64) (uint64, error) {
 	return n, nil
 }
 
-// countChunk counts the entries of a chunk of offsets that exist at now. Where they do not expire in order each has to be looked at, so what
-// was counted is kept until one of the chunk expires or is removed. countMu is held.
+// countChunk counts the entries in a chunk of offsets that are live at now. Out-of-order expiry
+// makes that a full scan, so the count is cached until one of them expires or is removed. countMu
+// must be held.
 func (e *Engine) countChunk(t *topic, key uint64, now int64) (uint64, error) {
 	from, to := max(key<<chunkShift, t.first, t.gone), min((key+1)<<chunkShift, t.next)
 	c := t.cachedCount(key, now)
@@ -511,8 +519,8 @@ func (t *topic) cachedCount(key uint64, now int64) rangeCount {
 	return c
 }
 
-// offsetBehind returns the offset behind the first n entries that exist at now; there are that many. It looks at those of the last chunk
-// alone.
+// offsetBehind returns the offset after the first n entries that are live at now. At least n must
+// exist. It skips whole chunks by their counts and scans only the last one.
 func (e *Engine) offsetBehind(t *topic, n uint64, now int64) (off uint64, err error) {
 	var b *block
 	var i uint32
@@ -554,14 +562,14 @@ func (e *Engine) offsetBehind(t *topic, n uint64, now int64) (off uint64, err er
 		}
 		off = b.base + uint64(i) + 1
 	}
-	// XADD with MAXLEN comes here each time: what is behind need not be counted anew.
+	// XADD with MAXLEN gets here on every call, so update the cached count to avoid a rescan.
 	c := t.counts[key]
 	c.n, c.first, c.marks = c.n-n, off, t.marksIn(off, c.to)
 	t.counts[key] = c
 	return off, nil
 }
 
-// removeEntry removes an entry that exists.
+// removeEntry deletes a live entry as XDEL does, updating maxDeleted.
 func (e *Engine) removeEntry(t *topic, b *block, i uint32) error {
 	id := b.streamOf(i)
 	if t.maxDeleted.less(id) {
@@ -571,8 +579,9 @@ func (e *Engine) removeEntry(t *topic, b *block, i uint32) error {
 	return e.remove(t, b, b.base+uint64(i))
 }
 
-// remove marks an entry as removed. Whenever the marks have grown by a chunk, the log's beginning passes what has expired, and the
-// marks before that end: they would else be kept for ever behind one entry that nobody removed.
+// remove marks an entry as removed. Whenever that adds a bitmap chunk, it also advances the start
+// of the log past expired entries and frees their marks. Otherwise one expired entry that is never
+// deleted would keep all later marks forever.
 func (e *Engine) remove(t *topic, b *block, off uint64) error {
 	chunks := len(t.marks)
 	t.mark(off)
@@ -594,8 +603,9 @@ func (e *Engine) remove(t *topic, b *block, off uint64) error {
 	return nil
 }
 
-// noteDead has the next checkpoint remove a block if nothing of it is left. One that is still growing is looked at
-// when its entry is done; one that ends at the first entry or below goes with the floor.
+// noteDead schedules a block for deletion at the next checkpoint if all its entries are removed.
+// The open block is checked when its Raft entry ends. A block that starts below topic.first is
+// deleted when the floor passes it.
 func (t *topic) noteDead(b *block) {
 	if b != t.open && b.base >= t.first && t.allRemoved(b) {
 		t.dead = append(t.dead, b.base)
@@ -608,14 +618,14 @@ func (t *topic) allRemoved(b *block) bool {
 	return b.end() <= from || t.marksIn(from, b.end()) == b.end()-from
 }
 
-// removedBlocks is what a checkpoint has to know of a topic whose entries were removed.
+// removedBlocks tells a checkpoint which of a topic's blocks have been removed.
 type removedBlocks struct {
 	first   uint64
 	dead    []uint64
 	rewound bool
 }
 
-// takeRemoved gathers, for a checkpoint, the topics whose blocks may have to go.
+// takeRemoved collects, for a checkpoint, the topics that may have blocks to delete.
 func (e *Engine) takeRemoved() map[uint64]removedBlocks {
 	out := make(map[uint64]removedBlocks)
 	for inc, t := range e.byInc {
@@ -631,7 +641,7 @@ func (e *Engine) takeRemoved() map[uint64]removedBlocks {
 	return out
 }
 
-// removeIDs removes the ID rows of the stored blocks from one offset up to another.
+// removeIDs deletes the ID index rows of the stored blocks that start in [from, to).
 func (e *Engine) removeIDs(batch *pebble.Batch, inc, from, to uint64) error {
 	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: e.keys.key(rowBlock, inc, from), UpperBound: e.keys.key(rowBlock, inc, to)})
 	if err != nil {
@@ -656,13 +666,13 @@ func (e *Engine) removeIDs(batch *pebble.Batch, inc, from, to uint64) error {
 // encodeMarks puts the changed marks of a topic into a checkpoint.
 func (e *Engine) encodeMarks(batch *pebble.Batch, t *topic) {
 	for _, key := range t.goneMarks {
-		_ = batch.Delete(e.keys.key(rowMarks, t.inc, key), nil) // a batch in memory takes everything
+		_ = batch.Delete(e.keys.key(rowMarks, t.inc, key), nil) // writes to an in-memory batch cannot fail
 	}
 	t.goneMarks = nil
 	for _, key := range sortedKeys(t.marks) {
 		if c := t.marks[key]; c.dirty {
 			c.dirty, c.stored = false, true
-			e.packs.Loosen() // blocks may be mostly dead without being wholly so
+			e.packs.Loosen() // partly deleted blocks may make a pack worth compacting
 			e.put(batch, c.appendRow(e.rowBuf[:0]), rowMarks, t.inc, key)
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// streamQuery answers the stream and key queries, with dbMu held. Entries come loaded.
+// streamQuery answers a stream or key query and loads the entries' fields. dbMu must be held.
 func (e *Engine) streamQuery(q *Query) (Answer, error) {
 	a, err := e.lockedStreamAnswer(q)
 	if err != nil {
@@ -34,7 +34,7 @@ func (e *Engine) lockedStreamAnswer(q *Query) (a Answer, err error) {
 
 // DropGone leaves out entries that are Deleted: a checkpoint removed them before they could be loaded.
 func (a *StreamAnswer) DropGone() {
-	if len(a.Parked) > 0 { // an answer without entries may be shared with its intake's record
+	if len(a.Parked) > 0 { // avoid writing to an empty answer, which a client session may share
 		a.Parked = slices.DeleteFunc(a.Parked, func(p ParkedEntry) bool { return p.Entry.Deleted })
 	}
 	for i := range a.Reads {
@@ -67,7 +67,8 @@ func (a *StreamAnswer) entries() []*StreamEntry {
 	return out
 }
 
-// answerStream answers a query, with mu held, except for the contents of entries, which take their place in room. It changes nothing.
+// answerStream answers a query without changing state. It charges the entries' sizes to room but
+// does not load their fields. mu must be held.
 func (e *Engine) answerStream(q *Query, room *answerRoom) (Answer, error) {
 	s := q.Stream
 	if s == nil {
@@ -92,7 +93,7 @@ func (e *Engine) answerStream(q *Query, room *answerRoom) (Answer, error) {
 
 var errNotKeys = errs.New(errs.BadRequest, "the query is about one stream")
 
-// answerKeys answers queries about names.
+// answerKeys answers queries about keys, and XREAD. It returns errNotKeys for other queries.
 func (e *Engine) answerKeys(q *Query, s *StreamQuery, now int64, room *answerRoom, out *StreamAnswer) error {
 	switch q.Kind {
 	case QueryKeys:
@@ -134,7 +135,7 @@ func (e *Engine) answerKeys(q *Query, s *StreamQuery, now int64, room *answerRoo
 		}
 		for i := range s.Streams {
 			p := &s.Streams[i]
-			if left == 0 { // enough was given, but the key has to be one of a stream
+			if left == 0 { // the total is reached, but the key's type must still be checked
 				if _, err := e.streamAt(p.Key, now); err != nil {
 					return err
 				}
@@ -172,13 +173,14 @@ func (e *Engine) keyInfo(name string, now int64) KeyInfo {
 	return k
 }
 
-// keyName is a key with its number: SCAN goes by numbers, which do not change while a key exists.
+// keyName is a key and its incarnation. SCAN orders keys by incarnation, which is stable while a
+// key exists.
 type keyName struct {
 	inc  uint64
 	name string
 }
 
-// hasKey reports whether a key still is the one of that number.
+// hasKey reports whether the key still exists with the same incarnation.
 func (e *Engine) hasKey(k keyName) bool {
 	if t := e.topics[k.name]; t != nil {
 		return t.inc == k.inc
@@ -187,13 +189,14 @@ func (e *Engine) hasKey(k keyName) bool {
 	return s != nil && s.inc == k.inc
 }
 
-// sortedKeyspace lists all keys by number. The list is kept: unless it has to be whole it may lack keys that have come since, all with higher
-// numbers, and hold some that are gone. The keys listed are added to work.
+// sortedKeyspace returns the keys sorted by incarnation. Unless whole is set, it may return a stale
+// cached list, which can include deleted keys and lack newer ones (all with higher incarnations).
+// Rebuilding the list adds its length to work.
 func (e *Engine) sortedKeyspace(whole bool, work *int) (keys []keyName, isWhole bool) {
 	e.scanMu.Lock()
 	defer e.scanMu.Unlock()
-	changing := e.applying && e.absent == e.index // within an entry keys may come and go under one version
-	whole = whole || e.applying                   // replicas have kept different lists, and must answer alike
+	changing := e.applying && e.absent == e.index // keys can change again within this entry without a new version
+	whole = whole || e.applying                   // caches differ between replicas, whose results must not
 	isWhole = e.scanVersion == e.absent && len(e.scanList) == len(e.topics)+len(e.strings) && !changing
 	if isWhole || !whole && len(e.scanList) <= 2*(len(e.topics)+len(e.strings)) && e.scanList != nil {
 		return e.scanList, isWhole
@@ -218,7 +221,7 @@ func (e *Engine) sortedKeyspace(whole bool, work *int) (keys []keyName, isWhole 
 	return list, true
 }
 
-// scanWork is how many steps of the pattern end a step of SCAN, since nothing is applied meanwhile.
+// scanWork limits the pattern-matching steps of one SCAN call, because SCAN blocks Apply.
 const scanWork = 1 << 22
 
 func (e *Engine) scanKeys(s *StreamQuery, now int64, out *StreamAnswer) error {
@@ -241,7 +244,7 @@ func (e *Engine) scanKeys(s *StreamQuery, now int64, out *StreamAnswer) error {
 		}
 		k := keys[i]
 		if !e.hasKey(k) {
-			continue // a page is not filled with keys that are gone
+			continue // deleted keys do not count towards the page size
 		}
 		if count == 0 || steps >= scanWork {
 			out.Next = last
@@ -264,7 +267,7 @@ func (e *Engine) scanKeys(s *StreamQuery, now int64, out *StreamAnswer) error {
 	}
 }
 
-// String returns the name that TYPE answers.
+// String returns the type name as TYPE reports it.
 func (k KeyType) String() string {
 	return kv.Kind(max(slices.Index(keyTypes[:], k), 0)).String()
 }
@@ -340,7 +343,7 @@ func (e *Engine) forward(t *topic, start, end StreamID, count uint64, now int64,
 	}
 }
 
-// backward is forward from the end.
+// backward is like forward, in descending order.
 func (e *Engine) backward(t *topic, start, end StreamID, count uint64, now int64, room *answerRoom, read *StreamRead) error {
 	off := t.next
 	if end.less(t.last) {
@@ -526,10 +529,10 @@ func (e *Engine) groupFacts(g *group, s streamShape, now int64) StreamGroupInfo 
 	return info
 }
 
-// nobody stands for a consumer where a pending entry was given back, or its lease is over.
+// nobody is the consumer number for pending entries that were released or whose HTTP lease expired.
 const nobody = math.MaxUint32
 
-// pendingBy counts the pending entries of each consumer at now; 0 is the queue protocol's.
+// pendingBy counts the pending entries of each consumer at now. Consumer 0 is the HTTP consumer.
 func (g *group) pendingBy(now int64) map[uint32]uint64 {
 	out := make(map[uint32]uint64)
 	if len(g.expiring) == 0 && g.settings.MaxDeliveries == 0 {
@@ -543,13 +546,14 @@ func (g *group) pendingBy(now int64) map[uint32]uint64 {
 		if rest == 0 {
 			return out
 		}
-		clear(out) // whether somebody has the others is a matter of time
+		clear(out) // the owners of the rest depend on lease deadlines, so scan
 	}
 	g.countPending(out, now)
 	return out
 }
 
-// consumerFacts describes a group's consumers by name. The queue protocol's is among them while it holds something.
+// consumerFacts describes a group's consumers, sorted by name. The HTTP consumer is included while
+// it holds a lease.
 func (e *Engine) consumerFacts(g *group, now int64) []ConsumerInfo {
 	counts := g.pendingBy(now)
 	wall := e.stamp.Wall + now - e.stamp.Cluster
@@ -585,8 +589,8 @@ func (e *Engine) pendingEntry(g *group, l *lease, now int64) PendingEntry {
 	return PendingEntry{ID: l.stream, Consumer: g.consumerName(l.consumer), Idle: max(now-l.granted, 0), DeliveredAt: e.wallAt(l.granted), Count: uint64(l.count)}
 }
 
-// pendingList lists pending entries from one ID to another, both included, of one consumer if c is not nil, idle for
-// at least so long.
+// pendingList lists up to limit pending entries with IDs in [start, end] that have been idle for at
+// least idle ms. If c is not nil, it lists only that consumer's.
 func (e *Engine) pendingList(g *group, c *consumer, start, end StreamID, limit uint64, idle, now int64, room *answerRoom) []PendingEntry {
 	var out []PendingEntry
 	if limit == 0 {
@@ -598,7 +602,7 @@ func (e *Engine) pendingList(g *group, c *consumer, start, end StreamID, limit u
 		}
 		if e.level >= levelTwo && l.nobodys(now) {
 			if c != nil {
-				return true // it is not the queue protocol's either
+				return true // an unowned entry is not listed under the HTTP consumer either
 			}
 		} else if now-l.granted < idle {
 			return true
