@@ -8,23 +8,23 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// browseMax bounds the items of one Answer.
+// browseMax is the maximum number of items in one Answer.
 const browseMax = 1000
 
-// answerBytes is where a list of messages is cut short, so that an Answer fits into a frame.
+// answerBytes is the size at which a list of messages is truncated, so that an Answer fits in one frame.
 const answerBytes = 4 << 20
 
-// fewBytes bounds the receives of few messages, which may be large: as much as a frame holds.
+// fewBytes is the byte limit of a receive with a small batch size. Its messages may be large, so it may fill a frame.
 const fewBytes = 7 << 20
 
-// Query answers a read from the applied state; messages come loaded. It may be called from any goroutine.
+// Query answers a read from the applied state. Returned messages include their payloads. It may be called from any goroutine.
 func (e *Engine) Query(q Query) (Answer, error) {
 	if keyQuery(q.Kind) && e.Level() >= levelThree {
 		return e.queryKeys(&q)
 	}
 	e.dbMu.RLock()
 	defer e.dbMu.RUnlock()
-	if err := e.Err(); err != nil { // under dbMu, so that Close cannot come between this and the read
+	if err := e.Err(); err != nil { // checked under dbMu, so that Close cannot run between the check and the read
 		return Answer{}, err
 	}
 	switch {
@@ -65,7 +65,7 @@ func (e *Engine) Query(q Query) (Answer, error) {
 	return a, err
 }
 
-// query fills the answer except for contents; sizes are estimates of the messages' bytes.
+// query builds the answer without loading payloads. sizes holds the estimated size of each message.
 func (e *Engine) query(q *Query) (a Answer, sizes []uint64, err error) {
 	if e.mu.RLock(); e.usesKeyIndex(q) {
 		e.mu.RUnlock()
@@ -192,7 +192,7 @@ func (e *Engine) queryLocked(q *Query) (Answer, []uint64, error) {
 	return a, nil, errs.New(errs.BadRequest, "query kind %d is not known", q.Kind)
 }
 
-// stored1 is a message as it stands in the log, and for a group as its next delivery would be.
+// stored1 returns the metadata of the i-th message of b as a Delivery. If g is not nil, the receipt names that group.
 func (e *Engine) stored1(t *topic, g *group, b *block, i uint32) Delivery {
 	d := Delivery{
 		ID:     b.id(e.o.Shard, i),
@@ -205,10 +205,10 @@ func (e *Engine) stored1(t *topic, g *group, b *block, i uint32) Delivery {
 	return d
 }
 
-// recordBytesMax is more than any record has: a message above it is in parts.
+// recordBytesMax exceeds the size of any single record, so a larger message must be stored in parts.
 const recordBytesMax = limits.FieldsBytesMax + limits.HeaderBytesMax + 64<<10
 
-// recordSize estimates what a message of that size takes of an answer that gives the parts of large ones no place.
+// recordSize estimates the space that a message of this size takes in an answer. Answers omit the parts of large messages.
 func recordSize(size uint64) uint64 {
 	if size > recordBytesMax {
 		return 1 << 10
@@ -216,8 +216,8 @@ func recordSize(size uint64) uint64 {
 	return size
 }
 
-// sizeOf is an estimate of a message's size. It is the same on every node, whatever a node keeps in memory: what a
-// command is given may depend on it.
+// sizeOf estimates a message's size. The estimate is the same on every node, regardless of caches, because it decides how many
+// messages a command returns.
 func (b *block) sizeOf(i uint32) uint64 {
 	switch {
 	case b.refs != nil:
@@ -375,12 +375,12 @@ func (e *Engine) topicInfo(t *topic, now int64) (TopicInfo, error) {
 	return info, err
 }
 
-// groupInfo describes a group: all of it, or what is a deployment's.
+// groupInfo returns a group's statistics, restricted to one deployment if deployed is set.
 func (e *Engine) groupInfo(g *group, deployed string, now int64) (GroupInfo, error) {
 	t := g.topic
 	info := GroupInfo{Topic: t.name, Name: g.name, Incarnation: g.inc, Position: g.pos, Offset: g.next,
 		Delivered: g.delivered, Redelivered: g.redelivered, Acknowledged: g.acked, AgeMax: g.ages.greatest(now), CountMax: g.counts.greatest(now), Settings: g.settings}
-	info.Settings.ExcludeDeployments = slices.Clone(info.Settings.ExcludeDeployments) // callers may change what they are given
+	info.Settings.ExcludeDeployments = slices.Clone(info.Settings.ExcludeDeployments) // the caller may modify the result
 	lost, last := auditor{e, g, max(now-lossLag, e.stamp.Cluster)}.lost()
 	if info.Layers, info.Lost = g.override.layers.clone(), lost; last > 0 {
 		info.LostAt = e.wallWhen(last)

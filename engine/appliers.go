@@ -6,12 +6,12 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// applier applies the body of a command, which ends at offset end of the entry. An error halts the node; whatever a client can
-// cause is a code in res.
+// applier applies the body of a command, which ends at offset end of the entry. A returned error halts the node, so errors that a
+// client can cause are reported as a code in res instead.
 type applier func(e *Engine, r reader, end uint32, res *Result) error
 
-// appliers is indexed by Kind. init fills it, because a transaction's applier refers back to it. The frequent kinds are spelled
-// out: a direct call keeps their reader on the stack.
+// appliers is indexed by Kind. It is filled in init to avoid an initialization cycle with the transaction applier. Frequent kinds use
+// a direct call instead of an adapter, which keeps their reader on the stack.
 var appliers [256]applier
 
 func init() {

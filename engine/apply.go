@@ -14,9 +14,9 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// Apply applies a committed entry and appends one Result per command, in the entry's order, to results. It is
-// called from one goroutine, with rising indexes; an entry at or below the applied index is skipped. The
-// entry is kept by reference. An error is fatal: the node must halt, since it cannot follow the log.
+// Apply applies a committed entry and appends one Result per command to results, in entry order. It must be called from one goroutine
+// with increasing indexes; an entry at or below the applied index is skipped. The engine retains entry without copying it. An error is
+// fatal: the node cannot follow the log and must halt.
 func (e *Engine) Apply(index, term uint64, entry []byte, results []Result, fx *Effects) ([]Result, error) {
 	if fx != nil {
 		fx.reset()
@@ -94,7 +94,7 @@ func (e *Engine) apply(index, term uint64, entry []byte, results []Result, fx *E
 		results = append(results, Result{})
 		res := &results[len(results)-1]
 		if it.intake != 0 {
-			// A command that was opened in this very entry may follow its OpenIntake.
+			// Look the session up again: it may have been opened earlier in this same entry.
 			if in == nil || in.id != it.intake {
 				in = e.intakes[it.intake]
 			}
@@ -122,7 +122,7 @@ func (e *Engine) apply(index, term uint64, entry []byte, results []Result, fx *E
 		}
 		e.pager.trim()
 	}
-	if e.level >= feature.Level4 && !e.fenced { // last, so that a commit finds the rows that the leader has checked
+	if e.level >= feature.Level4 && !e.fenced { // runs last, so that a transaction commits against the rows that the leader validated
 		e.sweepKeys()
 	}
 	if err := e.dropDone(); err != nil {
@@ -136,7 +136,7 @@ func (e *Engine) apply(index, term uint64, entry []byte, results []Result, fx *E
 	e.stamp.Wall += e.advance
 	if e.advance > 0 {
 		for _, in := range e.intakes {
-			in.heard += e.advance // nobody was silent in a time that did not pass
+			in.heard += e.advance // an artificial clock advance must not make sessions time out
 		}
 	}
 	e.tidy()
@@ -170,7 +170,7 @@ func (e *Engine) end() {
 	e.show()
 }
 
-// ApplyEmpty advances over an entry that says nothing to the state machine.
+// ApplyEmpty advances the applied index over an entry that has no commands, such as a Raft no-op.
 func (e *Engine) ApplyEmpty(index, term uint64) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -183,8 +183,8 @@ func (e *Engine) ApplyEmpty(index, term uint64) error {
 	return nil
 }
 
-// ApplyConfiguration applies a change of membership in log order: nodes that are no voters any more leave the
-// in-sync set. The first configuration puts all its voters into the set.
+// ApplyConfiguration applies a membership change in log order. Nodes that are no longer voters leave the in-sync set. The first
+// configuration puts all its voters into the set.
 func (e *Engine) ApplyConfiguration(index, term uint64, encoded []byte, members []Member, fx *Effects) error {
 	if fx != nil {
 		fx.reset()
@@ -209,7 +209,7 @@ func (e *Engine) ApplyConfiguration(index, term uint64, encoded []byte, members 
 	}
 	set := slices.DeleteFunc(slices.Clone(e.inSync.Nodes), func(n NodeID) bool { return !slices.Contains(voters, n) })
 	if len(set) == 0 {
-		// The first configuration, or what forced recovery left of a cluster: whoever may vote has to hold all.
+		// This is the first configuration, or forced recovery removed every in-sync node. All voters become in-sync.
 		set = voters
 	}
 	changed := !slices.Equal(set, e.inSync.Nodes)
@@ -234,9 +234,9 @@ func compare[T ~string](a, b T) int {
 	return 0
 }
 
-// closeSilent closes the intakes that have not been heard of for too long.
+// closeSilent closes the client sessions that have been idle for longer than IntakeSilenceMax.
 func (e *Engine) closeSilent() {
-	for id, in := range e.intakes { // I10: closing one has no effect on another, so the order does not show
+	for id, in := range e.intakes { // I10. Sessions close independently, so map order does not affect the state.
 		if e.stamp.Cluster-in.heard > int64(limits.IntakeSilenceMax/time.Millisecond) {
 			e.closeIntake(id)
 		}
@@ -272,17 +272,17 @@ func (e *Engine) applyInit(r *reader, res *Result) error {
 	return nil
 }
 
-// refoundSkip is more than a cluster gives out between the last entry that a surviving node has and its own end.
+// refoundSkip is how far forced recovery advances the counters. It exceeds the numbers that a lost log tail can have allocated.
 const refoundSkip = 1 << 32
 
-// skipNumbers makes sure that no number is given out again that was given out by entries which this log has lost: a
-// receipt of those would fit another message's lease. The log gives their indexes to other entries: from here on, positions in an
-// entry begin at another multiple of 2^24, so that no message gets the ID of a lost one.
+// skipNumbers advances the counters after a forced recovery, so that numbers allocated by lost entries are not reused; an old receipt
+// could otherwise match another message's lease. The lost log indexes are reused, so message positions within an entry now start at
+// the next multiple of 2^24, which keeps new message IDs distinct from lost ones.
 func (e *Engine) skipNumbers() {
 	e.incarnations += refoundSkip
 	e.intakeCount += refoundSkip
 	for _, g := range e.groups {
-		if g != nil { // a place of one that was deleted
+		if g != nil { // deleted groups leave a nil slot
 			g.epoch += refoundSkip
 			g.dirty = true
 		}
@@ -356,7 +356,7 @@ func (e *Engine) setInSync(nodes []NodeID) {
 	}
 }
 
-// topicNamed returns the topic, creating it if need be, or says why not.
+// topicNamed returns the topic, creating it if needed, or the error code that prevents its creation.
 func (e *Engine) topicNamed(name []byte) (*topic, errs.Code) {
 	if t := e.topics[string(name)]; t != nil {
 		return t, errs.OK
@@ -385,7 +385,7 @@ func (e *Engine) topicNamed(name []byte) (*topic, errs.Code) {
 	return t, errs.OK
 }
 
-// groupNamed returns the group, creating it if need be, or says why not.
+// groupNamed returns the group, creating it if needed, or the error code that prevents its creation.
 func (e *Engine) groupNamed(t *topic, name []byte, latest bool) (*group, errs.Code) {
 	if g := t.groups[string(name)]; g != nil {
 		return g, errs.OK
@@ -411,7 +411,7 @@ func (e *Engine) groupNamed(t *topic, name []byte, latest bool) (*group, errs.Co
 	return g, errs.OK
 }
 
-// tidy folds one group an entry, in turn, so that groups nobody asks for do not hold on to what has expired.
+// tidy cleans up expired state in one group per log entry, round-robin, so that idle groups also release memory.
 func (e *Engine) tidy() {
 	if len(e.groups) == 0 {
 		return
@@ -431,7 +431,7 @@ func (e *Engine) applyAdvance(r *reader, res *Result) {
 		res.Code = errs.BadRequest
 		return
 	}
-	// In force from the next entry on, so that all messages of an entry carry one stamp.
+	// The advance takes effect with the next entry, so that all messages of an entry have the same timestamp.
 	e.advance += int64(ms)
 }
 

@@ -20,29 +20,29 @@ type block struct {
 	uniform       bool // all messages have retention0
 	retention0    uint32
 	index         uint64
-	cluster, wall int64 // the entry's stamps, milliseconds
+	cluster, wall int64 // the entry's timestamps, in milliseconds
 	stream        StreamID
-	ids           []StreamID // all of them where they are not consecutive from stream on
-	bytes         uint64     // of the records
+	ids           []StreamID // every message's ID; set only if the IDs are not consecutive from stream
+	bytes         uint64     // total size of the records
 	lastExpiry    int64      // cluster time at which the last message expires
 	retention     []uint32
 	runs          []posRun
 	run0          [1]posRun
-	// sizes are about those of the messages, with the parts of large ones, kept when one is larger than sizesFrom.
+	// sizes holds each message's approximate size, including the parts of large messages. It is set only if a message exceeds sizesFrom.
 	sizes []uint32
 
-	// refs, in a block of references, are the delayed messages it stands for; retention and runs are empty.
+	// refs is set in a reference block, and points to the delayed messages that became due. retention and runs are then empty.
 	refs []refRun
-	// deps are the deployments of the messages; nil if they have none. References carry their own.
+	// deps holds the messages' deployments, or nil if they have none. A reference block keeps them in refs.
 	deps []depRun
-	// keys are the keys of the messages; nil if they have none. References carry their own.
+	// keys holds the messages' keys, or nil if they have none. A reference block keeps them in refs.
 	keys []messageKey
 
-	// at is where the payload stood when the header was written or read; blocks of references have none.
+	// at is the payload's location at the time the header was written or read. Reference blocks have no payload.
 	at pack.Place
 
-	// data and starts are set while the entry is kept in memory: where each record begins in it. A block that COPY made
-	// has bytes of its own instead of the entry's.
+	// data is the log entry while it is cached in memory, and starts holds each record's offset in it. own is set for a block created by
+	// COPY, whose data is a separate buffer.
 	data   []byte
 	starts []uint32
 	own    bool
@@ -50,7 +50,7 @@ type block struct {
 
 func (b *block) end() uint64 { return b.base + uint64(b.count) }
 
-// retentionOf is in seconds, 0 for none.
+// retentionOf returns the i-th message's retention in seconds, or 0 if it never expires.
 func (b *block) retentionOf(i uint32) uint32 {
 	if b.refs != nil {
 		return b.ref(i).retention
@@ -61,7 +61,7 @@ func (b *block) retentionOf(i uint32) uint32 {
 	return b.retention[i]
 }
 
-// ref is the run that holds the i-th message of a block of references.
+// ref returns the run that contains the i-th message of a reference block.
 func (b *block) ref(i uint32) *refRun {
 	return &b.refs[sort.Search(len(b.refs), func(k int) bool { return b.refs[k].from > i })-1]
 }
@@ -86,7 +86,7 @@ func (b *block) expiry(i uint32) int64 {
 	return never
 }
 
-// wallExpiry is what people are told, 0 for never.
+// wallExpiry returns the i-th message's expiry in wall time, as reported to clients, or 0 if it never expires.
 func (b *block) wallExpiry(i uint32) int64 {
 	if r := b.retentionOf(i); r != 0 {
 		return b.publishedWall(i) + int64(r)*1000
@@ -102,7 +102,7 @@ func (b *block) publishedAt(i uint32) int64 {
 	return b.cluster
 }
 
-// publishedWall is the same in wall time.
+// publishedWall is the wall time at which the i-th message was published.
 func (b *block) publishedWall(i uint32) int64 {
 	if b.refs != nil {
 		return b.ref(i).wall
@@ -128,7 +128,7 @@ func (b *block) posOf(i uint32) uint32 {
 	return 0
 }
 
-// byPos is the reverse of posOf.
+// byPos is the inverse of posOf: it maps a position in the entry to an index in the block.
 func (b *block) byPos(pos uint32) (uint32, bool) {
 	i := uint32(0)
 	for _, r := range b.runs {
@@ -140,8 +140,8 @@ func (b *block) byPos(pos uint32) (uint32, bool) {
 	return 0, false
 }
 
-// add appends a message to the header of a block under construction: size is that of its record, whole that with the parts
-// of a large one.
+// add appends a message to the header of a block under construction. size is the size of its record; whole also includes the parts of
+// a large message.
 func (b *block) add(pos uint32, retention uint32, size, whole int) {
 	i := b.count
 	b.count++
@@ -172,11 +172,11 @@ func (b *block) add(pos uint32, retention uint32, size, whole int) {
 	b.lastExpiry = max(b.lastExpiry, b.expiry(i))
 }
 
-// sizesFrom is the size of a message from which on a block tells its messages apart by size: an answer that is bounded by the
-// average could otherwise hold the large ones alone.
+// sizesFrom is the message size above which a block records individual sizes. With only the block's average, a response that held just
+// the large messages could exceed its byte limit.
 const sizesFrom = 16 << 10
 
-// addSize notes the size of the message that was added last. Those before the first large one count as their average.
+// addSize records the size of the last added message. Messages before the first large one are given their average size.
 func (b *block) addSize(size uint32) {
 	for n := b.count - 1; uint32(len(b.sizes)) < n; {
 		b.sizes = append(b.sizes, uint32(b.bytes/uint64(n)))
@@ -195,8 +195,7 @@ const (
 	blockKeys           = 1 << 6
 )
 
-// appendRow appends the header as it is stored: the logical one and, unless it is one of references, the place of the
-// payload.
+// appendRow appends the stored form of the header: the replicated part, then the payload's location unless b is a reference block.
 func (b *block) appendRow(dst []byte) []byte {
 	dst = b.appendHeader(dst)
 	if b.refs == nil {

@@ -7,7 +7,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// store writes the blocks of the entry and keeps them in memory.
+// store writes the blocks, delayed messages and upload parts of the entry, and adds the blocks to the cache of recent entries.
 func (e *Engine) store(entry []byte) error {
 	if e.beforeStore != nil {
 		if err := e.beforeStore(e); err != nil {
@@ -54,7 +54,7 @@ func (e *Engine) store(entry []byte) error {
 		return err
 	}
 	e.staging, e.newLarge = e.staging[:0], e.newLarge[:0]
-	clear(e.newParts) // they hold on to the entry
+	clear(e.newParts) // they reference the entry's buffer
 	e.newParts = e.newParts[:0]
 	if err := batch.Commit(pebble.NoSync); err != nil {
 		return fmt.Errorf("writing blocks: %w", err)
@@ -64,7 +64,7 @@ func (e *Engine) store(entry []byte) error {
 		b := t.open
 		t.open = nil
 		if e.byInc[t.inc] != t {
-			continue // dropped by the same entry
+			continue // the same entry deleted the topic
 		}
 		stay = append(stay, b)
 		if t.marked > 0 {
@@ -80,8 +80,8 @@ func (e *Engine) store(entry []byte) error {
 	return nil
 }
 
-// putBlock puts a topic's block into the pack, or leaves it in the log, and writes its rows: all are written once, and each tells the entry it
-// is of, or the place of the payload.
+// putBlock copies the payload of a topic's open block to a pack, or leaves it in its WAL segment, and writes the block's rows. Each
+// row is written once and holds the entry's index or the payload's location.
 func (e *Engine) putBlock(batch *pebble.Batch, t *topic, entry []byte) error {
 	b := t.open
 	var ok bool
@@ -96,7 +96,7 @@ func (e *Engine) putBlock(batch *pebble.Batch, t *topic, entry []byte) error {
 	return nil
 }
 
-// copyBlock puts a topic's block into the pack.
+// copyBlock copies the payload of a topic's open block to a pack.
 func (e *Engine) copyBlock(t *topic, entry []byte) (err error) {
 	b := t.open
 	b.at, err = e.packs.Append(b.topic, b.base, int(b.bytes), b.lastExpiry, func(dst []byte) []byte {
@@ -117,7 +117,7 @@ func (e *Engine) copyBlock(t *topic, entry []byte) (err error) {
 	return err
 }
 
-// putHeader writes a block's header and the rows that lead to it by stream ID and deployment.
+// putHeader writes a block's header and its index rows by stream ID and by deployment.
 func (e *Engine) putHeader(batch *pebble.Batch, b *block) {
 	e.rowBuf = b.appendRow(e.rowBuf[:0])
 	e.put(batch, e.rowBuf, rowBlock, b.topic, b.base)
@@ -125,8 +125,8 @@ func (e *Engine) putHeader(batch *pebble.Batch, b *block) {
 	e.putPostings(batch, b, b.deployments())
 }
 
-// putExpiries writes the rows by which a checkpoint finds the entry's blocks when their last message has expired, one
-// for each time at which some do. matured tells blocks of references from the others of the entry.
+// putExpiries writes the expiry index rows of the entry's blocks, one row per tick. A checkpoint uses them to find blocks whose last
+// message has expired. matured is set for reference blocks, to keep their row keys distinct from those of the entry's other blocks.
 func (e *Engine) putExpiries(batch *pebble.Batch, blocks []*block, matured bool) {
 	ticks := make(map[uint64][]byte)
 	for _, b := range blocks {
@@ -159,7 +159,7 @@ func expiryKey(tick, index uint64, matured bool) []uint64 {
 	return key
 }
 
-// expiring is a block in a row of the expiry index, with the deployments whose postings go with it.
+// expiring is one block in an expiry index row. deps lists the deployments whose posting rows are deleted with the block.
 type expiring struct {
 	topic, base uint64
 	deps        []uint64
@@ -187,8 +187,8 @@ func (e *Engine) put(batch *pebble.Batch, value []byte, kind byte, parts ...uint
 	_ = op.Finish()
 }
 
-// expiryUnit is how fine the expiry index tells times apart, in milliseconds. There is one row a block
-// whatever it is; a coarse unit keeps what has expired on the disk until the unit has passed.
+// expiryUnit is the resolution of the expiry index, in milliseconds. A coarser unit would not reduce the number of rows, and would
+// keep expired data on disk longer.
 const expiryUnit = 1000
 
 // expiryTick is the first tick of the expiry index at or after a time.

@@ -12,8 +12,9 @@ import (
 const CmdBlockingCall Kind = 90
 
 // BlockingCall is a Call of BLPOP or another blocking command. The engine never waits. If the command finds nothing, the result is
-// Parked and is not recorded, so the leader can propose it again under the same number. From feature level 4, so is a WRONGTYPE error
-// while none of the keys has elements. That result keeps its reply, and the leader decides whether the client gets it or goes on waiting.
+// Parked and is not recorded, so the leader can propose it again under the same number. From feature level 4, a WRONGTYPE error is
+// also Parked if none of the keys has elements; it keeps its reply, and the leader decides whether the client gets it or keeps
+// waiting.
 type BlockingCall struct{ Call }
 
 // Kind implements Command.

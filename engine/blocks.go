@@ -8,7 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// inMemory returns the block in memory that holds off, or the first behind it.
+// inMemory returns the in-memory block that contains off, or else the first one after off.
 func (t *topic) inMemory(off uint64) *block {
 	live := t.recent[t.head:]
 	if n := len(live); n > 0 && off < live[n-1].end() {
@@ -34,12 +34,11 @@ func (t *topic) memoryBase() uint64 {
 	return t.next
 }
 
-// readAhead is how many headers one visit to the store brings in.
+// readAhead is the number of block headers fetched by one read of the store.
 const readAhead = 32
 
-// stored returns the stored block that holds off, or the first behind it and below bound, nil without one.
-// bound is never above the topic's next offset of the entry being applied, which is what makes rows of later
-// entries invisible (invariant I6).
+// stored returns the stored block that contains off, or else the first one after off and below bound, or nil. bound never exceeds the
+// topic's next offset as of the current entry, which hides rows written by later entries before a crash (I6).
 func (e *Engine) stored(t *topic, off, bound uint64) (found *block, err error) {
 	defer e.damaged(&err)
 	off = max(off, t.floor.offset)
@@ -103,7 +102,7 @@ func (e *Engine) headerAt(t *topic, it *pebble.Iterator) (*block, error) {
 	return b, nil
 }
 
-// blockFor returns the block that holds off, or the first behind it, nil at the end of the log.
+// blockFor returns the block that contains off, or else the first one after off, or nil at the end of the topic.
 func (e *Engine) blockFor(t *topic, off uint64) (*block, error) {
 	if off >= t.next && !e.seeLaterRows {
 		return nil, nil
@@ -118,9 +117,9 @@ func (e *Engine) blockFor(t *topic, off uint64) (*block, error) {
 	return t.inMemory(off), nil
 }
 
-// firstLive returns the first message at or behind off that has not expired at now, with its block and place
-// in it; a nil block means there is none. hint is a block to look into first. advance allows remembering
-// that everything below has expired or was removed; only apply, whose now is the entry's stamp, may.
+// firstLive returns the block and in-block index of the first message at or after off that is live at now, or a nil block. hint is a
+// block to try first. If advance is set, the topic records that all earlier messages are expired or removed; only Apply may set it,
+// because its now is the entry's timestamp.
 func (e *Engine) firstLive(t *topic, hint *block, off uint64, now int64, advance bool) (*block, uint32, error) {
 	off = max(off, t.gone, t.first)
 	dead := advance && off == max(t.gone, t.first) // everything below off has expired or was removed
@@ -173,7 +172,7 @@ func (e *Engine) blockAt(t *topic, hint *block, off uint64) (*block, uint32, err
 	return b, uint32(off - b.base), nil
 }
 
-// byID finds a message of the topic by its ID. A nil block means it is not stored (any more).
+// byID finds a message of the topic by its ID. It returns a nil block if the message is not stored.
 func (e *Engine) byID(t *topic, id MessageID) (*block, uint32, error) {
 	if id.Shard != e.o.Shard || id.Kind == KindDuplicate {
 		return nil, 0, nil
@@ -196,7 +195,7 @@ func (e *Engine) byID(t *topic, id MessageID) (*block, uint32, error) {
 		}
 		return t.open, i, nil
 	}
-	// Rows of this entry and later ones may be there from before a crash: they do not exist yet.
+	// Rows of this and later entries may survive from before a crash. They must stay invisible until they are replayed.
 	if id.Index >= e.index && !e.seeLaterRows && (e.applying || id.Index > e.index) {
 		return nil, 0, nil
 	}
@@ -205,7 +204,7 @@ func (e *Engine) byID(t *topic, id MessageID) (*block, uint32, error) {
 	if n := len(live); n > 0 && id.Index >= live[0].index {
 		k := sort.Search(n, func(i int) bool { return live[i].index >= id.Index })
 		if k < n && live[k].refs != nil {
-			k++ // what matured with an entry stands before what the entry brought
+			k++ // an entry's reference block precedes its block of new messages
 		}
 		if k == n || live[k].index != id.Index {
 			if !e.seeLaterRows {
@@ -234,7 +233,7 @@ func (e *Engine) byID(t *topic, id MessageID) (*block, uint32, error) {
 			return nil, 0, err
 		}
 		if b == nil || b.base != base {
-			return nil, 0, nil // expired and removed in part: the header went with the same checkpoint
+			return nil, 0, nil // the block expired, and a checkpoint has deleted its header
 		}
 	}
 	i, ok := b.byPos(id.Pos)

@@ -8,7 +8,7 @@ type recentEntry struct {
 	blocks []*block
 }
 
-// keep puts the blocks of an entry into the ring and drops the oldest beyond its size.
+// keep adds an entry's blocks to the cache of recent entries and evicts the oldest entries if the cache is over its limit.
 func (e *Engine) keep(entry []byte, blocks []*block) {
 	if cap(entry) >= keepCopied {
 		var bytes uint64
@@ -25,7 +25,7 @@ func (e *Engine) keep(entry []byte, blocks []*block) {
 	for _, b := range blocks {
 		t := e.byInc[b.topic]
 		t.recent = append(t.recent, b)
-		records += 4*int64(cap(b.starts)) + headerBytes(b) // which is more than a small message has
+		records += 4*int64(cap(b.starts)) + headerBytes(b) // the header can be larger than a small message
 		if b.own {
 			records += int64(cap(b.data))
 		}
@@ -35,11 +35,11 @@ func (e *Engine) keep(entry []byte, blocks []*block) {
 	e.trimRecent()
 }
 
-// keepCopied is the size from which on an entry is not kept for the sake of a few messages in it: parts of large messages come in
-// such entries, and would be kept with every small message that came beside them.
+// keepCopied is the entry size from which keep copies the records out of an entry that is mostly other data. Otherwise one small
+// message would pin the upload parts that share its entry.
 const keepCopied = 64 << 10
 
-// compactRecords lets the blocks of the entry being applied have copies of their records in place of the entry.
+// compactRecords copies the blocks' records into one new buffer, so that the blocks no longer reference the entry.
 func (e *Engine) compactRecords(blocks []*block, bytes uint64) []byte {
 	out := make([]byte, 0, bytes)
 	for _, b := range blocks {
@@ -58,15 +58,15 @@ func (e *Engine) compactRecords(blocks []*block, bytes uint64) []byte {
 	return out
 }
 
-// trimRecent drops the oldest entries beyond the ring's size.
+// trimRecent evicts the oldest cached entries until the cache is within RecentBytes.
 func (e *Engine) trimRecent() {
 	for e.recentBytes > e.o.RecentBytes && e.recentHead < len(e.recent) {
 		old := &e.recent[e.recentHead]
 		for _, b := range old.blocks {
-			b.data, b.starts = nil, nil // groups hold on to the header
+			b.data, b.starts = nil, nil // groups may still reference the header
 			t := e.byInc[b.topic]
 			if t == nil {
-				continue // deleted meanwhile
+				continue // the topic has been deleted
 			}
 			t.recent[t.head] = nil
 			t.head++
@@ -87,7 +87,7 @@ func (e *Engine) trimRecent() {
 	}
 }
 
-// headerCache holds decoded headers of stored blocks, the oldest dropped first.
+// headerCache is a FIFO cache of decoded block headers.
 type headerCache struct {
 	mu    sync.Mutex
 	m     map[headerKey]*block
@@ -140,10 +140,9 @@ func (c *headerCache) reset() {
 	c.m, c.order, c.head, c.bytes = nil, nil, 0, 0
 }
 
-// payloadCache holds payloads read last, the oldest dropped first: whoever reads a backlog asks for each block many
-// times over.
+// payloadCache is a FIFO cache of block payloads. Consumers of a backlog request each block many times.
 type payloadCache struct {
-	// reading is held, by a hash of the block, while a payload is read. It is taken before mu.
+	// reading holds striped locks, chosen by a hash of the block, that are held during a payload read. Lock order: reading, then mu.
 	reading [1 << readingBits]sync.Mutex
 
 	mu    sync.Mutex

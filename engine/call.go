@@ -52,7 +52,7 @@ func inspectCall(r reader) (CommandInfo, error) {
 	return CommandInfo{}, r.Err()
 }
 
-// callStores reports whether the body of a Call names a command that adds data.
+// callStores reports whether an encoded Call is a command that adds data.
 func callStores(body []byte) bool {
 	r := newReader(body)
 	r.Byte()
@@ -61,8 +61,8 @@ func callStores(body []byte) bool {
 	return cmd != nil && cmd.Stores()
 }
 
-// callable returns the row that args name. An unknown name is refused like one of a higher level, so that releases with different
-// tables agree on the result.
+// callable looks up the command that args name. An unknown name gets the same error as a command of a higher feature level, so that
+// releases with different command tables produce the same result.
 func callable(level uint32, args [][]byte, write bool) (*kv.Command, error) {
 	if len(args) == 0 {
 		return nil, errs.Of(errs.BadRequest)
@@ -108,7 +108,7 @@ func (k keyAccess) call(c *Call, res *Result) error {
 // replyBytes bounds a reply that is made under the engine's lock. It holds the longest string of feature level 3.
 const replyBytes = kv.StringBytesMax + 64<<10
 
-// smallReply is the size up to which a reply takes nothing from the room of its transaction.
+// smallReply is the size up to which a reply does not count against its transaction's reply budget.
 const smallReply = 32
 
 func (k keyAccess) answerCall(words []string, out *StreamAnswer) error {

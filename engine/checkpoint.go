@@ -13,10 +13,9 @@ import (
 // ErrClosed is returned by calls on an engine that was closed.
 var ErrClosed = errors.New("engine: closed")
 
-// Checkpoint writes all state that changed since the last one, what became dead, and the applied index in one
-// atomic batch, and waits until it is on disk: then the durable point moves, and the log below it is needed
-// no more. It may run beside Apply, which it holds up only while it encodes; rows of entries applied in the
-// meantime may reach the disk with it, which replay allows for (rule 16(a)).
+// Checkpoint writes the changed state, the deletions of dead rows and the applied index in one atomic batch, and waits until it is on
+// disk. The log below that index is then no longer needed. It may run concurrently with Apply, which it blocks only while encoding.
+// Rows of entries applied meanwhile may reach the disk with it; replay tolerates that (rule 16(a) in DESIGN.md).
 func (e *Engine) Checkpoint() (Meta, error) {
 	e.cpMu.Lock()
 	defer e.cpMu.Unlock()
@@ -28,7 +27,7 @@ func (e *Engine) checkpoint() (Meta, error) {
 		return Meta{}, err
 	}
 	if e.installed != nil {
-		// What is in memory is already replaced; only Reopen leads on from here.
+		// An installed snapshot supersedes the in-memory state, so there is nothing to write until Reopen.
 		return e.installed.meta(), nil
 	}
 	e.dbMu.RLock()
@@ -50,7 +49,7 @@ func (e *Engine) checkpoint() (Meta, error) {
 		e.fail(err)
 		return Meta{}, err
 	}
-	nextKeys := dedup.NewTable(e.keysTaken) // the last checkpoint says how many to expect
+	nextKeys := dedup.NewTable(e.keysTaken) // sized from the previous checkpoint's key count
 	e.mu.Lock()
 	s := e.cloneState()
 	e.newKeys, e.leavingKeys = nextKeys, e.newKeys
@@ -81,7 +80,7 @@ func (e *Engine) checkpoint() (Meta, error) {
 		e.fail(err)
 		return Meta{}, err
 	}
-	// Before the checkpoint itself: if that is on the disk, they are.
+	// Idempotency keys are written first, so that a durable checkpoint implies that they are durable.
 	if err := e.saveKeys(s.stamp.Cluster); err != nil {
 		e.fail(err)
 		return Meta{}, err
@@ -142,7 +141,7 @@ func (e *Engine) checkpoint() (Meta, error) {
 	return s.meta(), nil
 }
 
-// flush waits until everything committed so far is on disk, or the store says that it cannot be.
+// flush waits until all committed batches are on disk, or the store fails.
 func (e *Engine) flush() error {
 	// A batch that exceeds the memtables starts a flush of its own. Until that ends, AsyncFlush would wait with Pebble's commit lock held,
 	// and Apply behind it.
@@ -159,19 +158,18 @@ func (e *Engine) flush() error {
 	}
 	select {
 	case <-done:
-		// A flush that failed for good does not end, but one failure may have preceded success: it counts.
+		// Pebble retries a failed flush, so it may have failed before it succeeded. That failure is still fatal.
 		return e.Err()
 	case <-e.failure:
 		return e.Err()
 	}
 }
 
-// encodeDirty puts every changed row into the batch. The order within the batch is that of names and numbers,
-// so that equal histories write equal batches. Apply waits meanwhile: of a million topics and strings only those that
-// changed are sorted.
+// encodeDirty adds every changed row to the batch, in sorted order, so that equal histories write equal batches. It blocks Apply, so
+// it sorts only the topics and strings that changed, not all of them.
 func (e *Engine) encodeDirty(batch *pebble.Batch) error {
 	for _, inc := range e.removedStrings {
-		_ = batch.Delete(e.keys.key(rowString, inc), nil) // a batch in memory takes everything
+		_ = batch.Delete(e.keys.key(rowString, inc), nil) // a write to an in-memory batch cannot fail
 	}
 	e.removedStrings = nil
 	for _, incs := range e.removedRanges() {
@@ -183,7 +181,7 @@ func (e *Engine) encodeDirty(batch *pebble.Batch) error {
 	}
 	for _, ids := range e.removedGroups {
 		if e.byInc[ids[0]] == nil {
-			continue // it went with its topic
+			continue // its rows were deleted with its topic
 		}
 		_ = batch.Delete(e.keys.key(rowGroup, ids[0], ids[1]), nil)
 		for _, kind := range []byte{rowChunk, rowConsumer, rowTurn} {

@@ -12,26 +12,26 @@ import (
 	"tercet.dev/tercet/internal/feature"
 )
 
-// A chunk of the unsettled set covers 1<<chunkShift consecutive offsets, as one of removal marks does. From level 3 on it covers 1<<pageShift:
-// the chunk is the unit of paging, and retries that come due in random order read and write one each.
+// A chunk of unacknowledged messages covers 1<<chunkShift consecutive offsets, like a chunk of removal marks. From feature level 3 it
+// covers only 1<<pageShift, because chunks are the unit of paging and each retry that comes due out of order reads and writes one.
 const (
 	chunkShift = 12
 	chunkMask  = 1<<chunkShift - 1
 	pageShift  = 9
 )
 
-// chunk holds the unsettled messages of a range of offsets: slots sorted by offset, freed ones among
-// them until there are too many. slots and notes are nil while it is evicted.
+// chunk holds a group's unacknowledged messages for one range of offsets. slots is sorted by offset and keeps freed slots until there
+// are too many. slots and notes are nil while the chunk is evicted.
 type chunk struct {
 	key    uint64 // base >> group.shift
 	base   uint64 // the first offset of the range
 	slots  []lease
-	notes  map[uint16]string // the last error of messages that were released with one
+	notes  map[uint16]string // the last error text of each message that was released with one
 	live   int
-	who    uint64 // a bit for the number modulo 64 of each consumer that may have entries here
-	oldest int64  // nothing that is pending here was given before that; not known if it is not above 0
+	who    uint64 // bit n%64 is set if consumer n may have entries in this chunk
+	oldest int64  // lower bound on the delivery times of the pending entries; unknown if not positive
 
-	lowest, highest StreamID // no entry has an ID outside
+	lowest, highest StreamID // bounds on the stream IDs of the entries
 
 	residency
 	dirty  bool // differs from its stored row
@@ -42,10 +42,11 @@ type chunk struct {
 
 func (c *chunk) offset(l *lease) uint64 { return c.base + uint64(l.low) }
 
-// endOf is the first offset behind a chunk's range.
+// endOf is the first offset after a chunk's range.
 func (g *group) endOf(c *chunk) uint64 { return c.base + 1<<g.shift }
 
-// firstID is at most the ID of the chunk's first entry, and above those of earlier chunks if IDs rise with the offsets.
+// firstID returns a lower bound on the ID of the chunk's first entry. If IDs increase with offsets, it exceeds all IDs of earlier
+// chunks.
 func (c *chunk) firstID() StreamID {
 	if c.evicted() {
 		return c.lowest
@@ -59,7 +60,7 @@ func (c *chunk) noteConsumer(num uint32) {
 	}
 }
 
-// mayHold reports whether a consumer may have entries in the chunk. The queue protocol's, number 0, has only its live leases.
+// mayHold reports whether a consumer may have entries in the chunk. Consumer 0, the HTTP protocol, owns only its live leases.
 func (c *chunk) mayHold(num uint32) bool {
 	if c.evicted() {
 		return c.summary.has(func(k entryClass) bool { return k.consumer == num && (num != 0 || k.kind == kindLeased) })
@@ -93,7 +94,7 @@ func (c *chunk) noteBytes() int {
 	return n
 }
 
-// cover notes the ID of an entry, the first one or another.
+// cover extends the chunk's ID bounds to include id. If first is set, it resets them to id.
 func (c *chunk) cover(id StreamID, first bool) {
 	if first || id.less(c.lowest) {
 		c.lowest = id
@@ -105,13 +106,13 @@ func (c *chunk) cover(id StreamID, first bool) {
 
 func (c *chunk) covers(id StreamID) bool { return !id.less(c.lowest) && !c.highest.less(id) }
 
-// at returns the place of low, or where it would be.
+// at returns the index of the slot for offset low, or the index at which to insert it.
 func (c *chunk) at(low uint16) (int, bool) {
 	s := c.slots
 	if len(s) == 0 {
 		return 0, false
 	}
-	// Most groups go through a chunk in order and without gaps: the place follows from the first slot.
+	// Fast path: slots are usually consecutive, so the index is the distance from the first slot.
 	if i := int(low) - int(s[0].low); i >= 0 && i < len(s) && s[i].low == low {
 		return i, true
 	}
@@ -128,12 +129,11 @@ func (c *chunk) find(low uint16) *lease {
 	return nil
 }
 
-// appendRow appends a resident chunk of g as of now: what has expired is left out, and what is spent has
-// the form that folding gives it, so that two replicas that tidied at different moments write the same bytes. It
-// returns nil if nothing is left.
+// appendRow appends the stored form of a resident chunk as of now, or returns nil if the chunk is then empty. Expired entries are
+// omitted and the others are written as if folded, so that replicas that cleaned up at different times write the same bytes.
 func (c *chunk) appendRow(b []byte, g *group, now int64) []byte {
 	n := 0
-	more := false // some entry has what most have not
+	more := false // whether any entry needs the optional fields
 	for i := range c.slots {
 		l := &c.slots[i]
 		if l.state == slotFree {
@@ -199,12 +199,12 @@ func (c *chunk) appendRow(b []byte, g *group, now int64) []byte {
 	return b
 }
 
-// appendTime appends a time relative to another; never has a form of its own.
+// appendTime appends at as a difference from from. The value never has a special encoding.
 func appendTime(b []byte, at, from int64) []byte {
 	if at == never {
 		return append(b, 1)
 	}
-	// Zigzag would use odd numbers for negative values; here odd means never, so the sign goes one bit up.
+	// The lowest bit marks never, so the zigzag value is shifted left by one.
 	d := at - from
 	return binary.AppendUvarint(b, (uint64(d<<1)^uint64(d>>63))<<1)
 }
@@ -218,8 +218,8 @@ func (r *reader) time(from int64) int64 {
 	return from + (int64(u>>1) ^ -int64(u&1))
 }
 
-// A stored state has three bits for itself, three for why an entry was parked, one for counts of handoffs and claims that follow
-// it, and one for a routed lease. In a released entry, the lowest bit of the reason marks a coalesced message.
+// The stored state byte has three bits for the state, three for the dead-letter reason, one that says handoff and claim counts follow,
+// and one for a routed lease. In a released entry, the lowest bit of the reason marks a coalesced message.
 const (
 	coalescedBit = 1 << whyShift
 	stateMask    = 0x07
@@ -254,7 +254,7 @@ func parseChunk(g *group, key uint64, row []byte) (*chunk, error) {
 			handoffs, claims = uint16(r.UpTo(1<<16-1)), uint16(r.UpTo(1<<16-1))
 		}
 		l := lease{low: prev.low + uint16(d), state: leaseState(state & stateMask), why: ParkReason(state & whyMask >> whyShift), routed: state&routedBit != 0, count: uint32(r.UpTo(1<<32 - 1)), consumer: uint32(r.UpTo(1<<32 - 1))}
-		l.routed = l.routed && l.state == leased // some were stored with the bit after XNACK
+		l.routed = l.routed && l.state == leased // older rows may have the bit set after XNACK
 		l.handoffs, l.claims = handoffs, claims
 		if l.state == released && state&whyMask == coalescedBit {
 			l.coalesced, l.why = true, ParkUnknown
@@ -265,7 +265,7 @@ func parseChunk(g *group, key uint64, row []byte) (*chunk, error) {
 		l.expiry = r.time(l.granted)
 		l.stream = StreamID{Ms: prev.stream.Ms + uint64(r.Varint()), Seq: r.Uvarint()}
 		if more {
-			base := r.UpTo(1<<33 - 1) // above the count where that once overflowed
+			base := r.UpTo(1<<33 - 1) // may exceed count in rows where count overflowed
 			l.base, l.kept = uint32(base>>1), base&1 != 0
 			l.dep = r.Uvarint()
 			c.setNote(l.low, r.Text())
@@ -281,7 +281,7 @@ func parseChunk(g *group, key uint64, row []byte) (*chunk, error) {
 	return c, r.Err()
 }
 
-// putChunk makes a resident chunk the group's. It counts no entries.
+// putChunk adds a resident chunk to the group without updating the group's entry counters.
 func (g *group) putChunk(key uint64, c *chunk) {
 	c.key, c.base, c.group, g.chunks[key] = key, key<<g.shift, g, c
 	if n := len(g.order); n == 0 || g.order[n-1] < key {
@@ -293,7 +293,7 @@ func (g *group) putChunk(key uint64, c *chunk) {
 	g.pager.link(c)
 }
 
-// deleteChunk removes a chunk. Its row goes with the next checkpoint.
+// deleteChunk removes a chunk. The next checkpoint deletes its row.
 func (g *group) deleteChunk(c *chunk) {
 	if c.stored {
 		g.gone = append(g.gone, c.key)
@@ -304,13 +304,13 @@ func (g *group) deleteChunk(c *chunk) {
 	delete(g.chunks, c.key)
 	g.lastChunk.Store(nil)
 	if i, _ := slices.BinarySearch(g.order, c.key); i == 0 && len(g.order) > 64 {
-		g.order = g.order[1:] // a long set mostly shrinks from the front
+		g.order = g.order[1:] // avoids copying: a large set usually shrinks from the front
 	} else {
 		g.order = slices.Delete(g.order, i, i+1)
 	}
 }
 
-// chunkShift is the size of chunks at the present feature level.
+// chunkShift returns log2 of the chunk size at the current feature level.
 func (e *Engine) chunkShift() uint8 {
 	if e.level < levelThree {
 		return chunkShift
@@ -318,12 +318,12 @@ func (e *Engine) chunkShift() uint8 {
 	return e.o.pageShift
 }
 
-// setLevel changes the feature level, and migrates the unsettled sets to the chunks of that level. The next checkpoint replaces their rows
-// in the batch that stores the level. The limits of level 2 bound the work.
+// setLevel changes the feature level and migrates every group's unacknowledged messages to that level's chunk size. The next
+// checkpoint writes the new rows and the level in one batch. The limits of level 2 bound the work.
 func (e *Engine) setLevel(level uint32) {
 	for _, g := range e.groups {
 		if g != nil {
-			e.fold(g) // what was given up by now was so at the level before
+			e.fold(g) // leases that have already ended are handled by the old level's rules
 		}
 	}
 	migrates := e.level < levelThree && level >= levelThree
@@ -374,10 +374,10 @@ func (g *group) rechunk(shift uint8) {
 	}
 }
 
-// addChunk puts a loaded chunk into the set. Its entries get their heap items with the next rebuild.
+// addChunk adds a chunk loaded from the store to the group and updates its counters. The next rebuild adds the heap items.
 func (g *group) addChunk(key uint64, c *chunk) error {
 	g.putChunk(key, c)
-	g.noteBytes += c.noteBytes() // whatever the limit: rows may have notes that time has ended since
+	g.noteBytes += c.noteBytes() // the limit is not checked: the rows may include notes that have since expired
 	g.live += c.live
 	g.indexed += c.live
 	g.crowd.held += c.live
@@ -433,8 +433,8 @@ func (e *Engine) loadChunk(key, v []byte) error {
 	return nil
 }
 
-// foldDirty folds the chunks that a checkpoint is about to write. Their rows show them folded, and the loss counters in the group's row have
-// to agree with that.
+// foldDirty folds the chunks that a checkpoint is about to write. Rows are written in folded form, and the loss counters in the
+// group's row must agree with them.
 func (g *group) foldDirty(now int64) {
 	if !g.dirty || !g.accounts() || !g.expiring.due(now) && !g.leaseEnds.due(now) {
 		return
@@ -469,8 +469,8 @@ func (e *Engine) encodeChunks(batch *pebble.Batch, g *group) {
 	}
 }
 
-// appendChunks appends the canonical form of the unsettled set: the row of each chunk as of now or, from level 3 on, the hash of that row,
-// which the summary of an evicted chunk has.
+// appendChunks appends the canonical form of the group's unacknowledged messages for the state hash: each chunk's row as of now. From
+// feature level 3 it appends the row's hash instead, which an evicted chunk keeps in its summary.
 func (g *group) appendChunks(b []byte, now int64) []byte {
 	var row []byte
 	for c := range g.chunksIn(0, endless) {

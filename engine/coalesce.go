@@ -8,25 +8,25 @@ import (
 	"tercet.dev/tercet/internal/feature"
 )
 
-// Concurrency keys. In every group, the live lease of a message with a concurrency key holds that key. Another message of the key that is
-// claimed meanwhile is coalesced: the holder's acknowledgement has to cover it, as does that of any later holder, whose delivery starts
-// after the message was published.
+// Concurrency keys. In every group, a live lease on a message with a concurrency key holds that key. Another message with the same key
+// that is received meanwhile is coalesced: it is acknowledged together with the holder, or with any later holder, since that delivery
+// starts after the message was published.
 //
-// A coalesced message stays in the unsettled set until such an acknowledgement. It is due just after the holder's lease ends, so it is
-// delivered if the holder expires, is parked or is removed. Below level 4 it counts as acknowledged at once.
+// A coalesced message stays unacknowledged until then. It is due just after the holder's lease ends, so it is delivered if the holder
+// expires, is dead-lettered or is removed. Below feature level 4 it is acknowledged immediately.
 
 // keyBusyRetry is how long, in ms, a message waits when its key is held and it cannot be coalesced.
 const keyBusyRetry = 1000
 
-// coveredMax bounds the coalesced messages that one acknowledgement settles. More can gather over several failed deliveries; those are
-// delivered.
+// coveredMax is the maximum number of coalesced messages that one acknowledgement also acknowledges. Any excess, which can accumulate
+// over several failed deliveries, is delivered normally.
 const coveredMax = math.MaxUint16
 
 // keyClaims is a local index of a group's concurrency keys. It may list entries that have changed since.
 type keyClaims struct {
 	holders   map[uint64]uint64              // the offset of each key's holder
 	coalesced map[uint64]map[uint64]struct{} // the offsets of each key's coalesced messages
-	listed    int                            // the number of those offsets
+	listed    int                            // the total number of offsets in coalesced
 }
 
 func (x *keyClaims) coalesce(key, off uint64) {
@@ -40,8 +40,8 @@ func (x *keyClaims) coalesce(key, off uint64) {
 	x.listed += len(offs)
 }
 
-// claimKey follows the grant of a message with a concurrency key. errs.OK means that the lease holds the key now. Otherwise the grant is
-// undone, l is invalid, and the message was coalesced (errs.Coalesced) or waits (errs.KeyBusy).
+// claimKey is called after a message with a concurrency key is leased. errs.OK means that the lease now holds the key. Otherwise the
+// lease is undone, l is invalid, and the message was coalesced (errs.Coalesced) or must wait (errs.KeyBusy).
 func (e *Engine) claimKey(g *group, off uint64, l *lease, key uint64) errs.Code {
 	x := e.keyClaims(g)
 	at, holder := x.holderOf(g, key)
@@ -52,7 +52,7 @@ func (e *Engine) claimKey(g *group, off uint64, l *lease, key uint64) errs.Code 
 	if g.delivered--; l.count > 1 {
 		g.redelivered--
 	}
-	if !l.coalesced { // otherwise this holder has counted it, or started later
+	if !l.coalesced { // if already coalesced, it was counted by this holder or predates it
 		if g.exhausted(holder) || holder.claims == math.MaxUint16 {
 			g.takeBack(off, l, e.stamp.Cluster+keyBusyRetry)
 			return errs.KeyBusy
@@ -71,7 +71,7 @@ func (e *Engine) claimKey(g *group, off uint64, l *lease, key uint64) errs.Code 
 	return errs.Coalesced
 }
 
-// cover acknowledges the messages that were coalesced under the key of a holder that has just been acknowledged. It invalidates every *lease.
+// cover acknowledges the messages coalesced under the key of a holder that was just acknowledged. It invalidates every *lease.
 func (e *Engine) cover(g *group, holder uint64) {
 	if e.level < feature.Level4 {
 		return
@@ -109,7 +109,7 @@ func (g *group) awaitsCover(off uint64, l *lease) bool {
 	return l != nil && l.coalesced && l.state == released && !g.topic.removed(off)
 }
 
-// holderOf returns the lease that holds a key, nil without one. The group is folded.
+// holderOf returns the lease that holds a key, or nil. The group must be folded.
 func (x *keyClaims) holderOf(g *group, key uint64) (uint64, *lease) {
 	if len(x.holders) > 2*g.inflight+64 {
 		maps.DeleteFunc(x.holders, func(_, off uint64) bool {
@@ -125,7 +125,7 @@ func (x *keyClaims) holderOf(g *group, key uint64) (uint64, *lease) {
 	return 0, nil
 }
 
-// keyClaims returns the index of a folded group. It builds one if there is none, or if most of it is obsolete.
+// keyClaims returns a folded group's concurrency key index, rebuilding it if it is missing or mostly stale.
 func (e *Engine) keyClaims(g *group) *keyClaims {
 	if x := g.claims; x != nil && x.listed <= 2*g.live+64 {
 		return x

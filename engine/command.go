@@ -14,44 +14,44 @@ import (
 // commandVersion is the version byte of every command this release writes and reads.
 const commandVersion = 1
 
-// levelMax is the highest feature level this release understands. What an entry comes to hangs on the entries before it alone: new
-// behaviour of old commands begins where the level rises in the log, so that nodes of two releases agree and a replay repeats what was.
+// levelMax is the highest feature level this release supports. An entry's result depends only on earlier entries, and new behaviour of
+// existing commands starts where the log raises the level. Nodes of different releases therefore agree, and replay is repeatable.
 const levelMax = feature.Max
 
-// levelTwo is the feature level from which on
-//   - XNACK leaves an entry with the highest count to those who claim it (giveBack), and XCLAIM and XAUTOCLAIM take what was given
-//     back however short it has been idle (claimable);
-//   - DELREF ends what is pending of entries that are gone (dropRefsTo);
-//   - an entry drops no more of what is acknowledged than limits.DropPerEntryMax, from all topics together (dropDone);
-//   - a stream keeps as many IDs as it has delayed messages (idsFor);
-//   - settings, new groups and uploads count as changes of a topic, so that one which an upload has made can be deleted when that
-//     breaks off (unused);
-//   - receives say by whom they are, and may leave it to others to make their topic and group (ByLevel);
-//   - messages settled out of turn do not keep a group from those before them (room);
-//   - a group that is read by IDs alone goes on behind as many messages as it may hold (passGiven);
-//   - a group's cursor follows those of its deployments (follow);
-//   - parked entries go with their messages (deleteEntry, makeRoom), and deleted ones are not parked (parks);
-//   - XCLAIM FORCE gives what nobody was given whatever the most deliveries are;
-//   - messages that were removed do not fill a topic, and a full one looks for what it can drop (bound);
-//   - a blocked XREADGROUP CLAIM tells idle times (readNew);
-//   - a group whose position lies ahead of the stream needs nothing up to there (needed, trimAcked);
-//   - trimming by ~ that is to leave nothing leaves nothing (trim);
-//   - deliveries can be taken back (TakeBack);
-//   - the moved messages of a topic leave room for those of others (mayChange), and go with it (dropChanges); cancelled ones take none
-//     (settleChange), nor do they count for what an entry matures (mature);
-//   - a purge leaves nothing of what its own entry had delayed (purge);
-//   - reads of a transaction are refused once those before them have looked at too much (execRead);
-//   - an answer of few messages holds one at most that is given again for the last time, and that first (retried);
-//   - a transaction does nothing behind a read that finds more than the reply has room for (givesAll).
+// levelTwo is the feature level that enables the following:
+//   - XNACK leaves an entry at its maximum delivery count available for claiming (giveBack), and XCLAIM and XAUTOCLAIM take released
+//     entries regardless of idle time (claimable).
+//   - DELREF also removes the pending entries of deleted messages (dropRefsTo).
+//   - A log entry drops at most limits.DropPerEntryMax acknowledged messages across all topics (dropDone).
+//   - A stream reserves one ID for each of its delayed messages (idsFor).
+//   - Settings, new groups and uploads count as changes of a topic, so that a topic created by an upload can be deleted safely if the
+//     upload is aborted (unused).
+//   - Receives can name the consumer, and can require that the topic and group already exist (ByLevel).
+//   - Messages acknowledged ahead of the cursor cannot block the delivery of earlier ones (room).
+//   - A group that is read only by ID advances its cursor, so it keeps working past its limit of unacknowledged messages (passGiven).
+//   - A group's cursor follows the cursors of its deployments (follow).
+//   - Dead letters are removed with their messages (deleteEntry, makeRoom), and deleted messages are not dead-lettered (parks).
+//   - XCLAIM FORCE delivers an undelivered message regardless of MaxDeliveries.
+//   - Removed messages do not count against a topic's limit, and a full topic looks for messages to drop (bound).
+//   - A blocked XREADGROUP CLAIM reports idle times (readNew).
+//   - A group positioned beyond the stream's end needs no message up to that position (needed, trimAcked).
+//   - An approximate trim (~) that asks to remove every entry does so (trim).
+//   - Deliveries can be undone (TakeBack).
+//   - One topic's rescheduled messages cannot use up the shared limit (mayChange), and are dropped with the topic (dropChanges).
+//     Cancelled messages count neither against that limit (settleChange) nor against the due messages per entry (mature).
+//   - A purge also removes delayed messages published earlier in the same entry (purge).
+//   - A transaction's reads are rejected once its earlier reads have scanned too much (execRead).
+//   - A small batch has at most one message on its last delivery, and has it first (retried).
+//   - A transaction stops at a read whose result does not fit in the reply (givesAll).
 const levelTwo = feature.Level2
 
-// ByLevel is the feature level from which on a Receive and a ReceiveID may say by whom they are, and a Receive that it is of what exists.
+// ByLevel is the feature level from which Receive and ReceiveID support the field By, and Receive supports Existing.
 const ByLevel = levelTwo
 
-// TakeBackLevel is the feature level from which on there is TakeBack.
+// TakeBackLevel is the feature level that introduces TakeBack.
 const TakeBackLevel = levelTwo
 
-// LevelMax returns the highest feature level this release understands, for the announcement to the leader.
+// LevelMax returns the highest feature level this release supports. Nodes report it to the leader.
 func LevelMax() uint32 { return levelMax }
 
 // Flags of a message record.
@@ -60,8 +60,8 @@ const (
 	recordKey        = 1 << 1
 	recordDeployment = 1 << 2
 	recordHeaders    = 1 << 3
-	recordFields     = 1 << 4 // the body is pairs of bytes (Valkey fields) instead of a message
-	recordLarge      = 1 << 5 // in place of the body stand the parts of a large message
+	recordFields     = 1 << 4 // the body holds Valkey field-value pairs
+	recordLarge      = 1 << 5 // the body is a reference to the parts of a large message
 	recordDefault    = 1 << 6 // the retention is the topic's default
 	recordKnownFlags = recordDelay | recordKey | recordDeployment | recordHeaders | recordFields | recordLarge | recordDefault
 )
@@ -136,8 +136,8 @@ func (c *Publish) AppendTo(b []byte) []byte {
 	return b
 }
 
-// appendRecord appends the message in the form in which it travels and in which it is stored: its size,
-// flags, retention, the optional fields, content type, headers, and the body as what is left.
+// appendRecord appends the message's record, which is used both in commands and in storage: size, flags, retention, optional fields,
+// content type, headers, and the body as the remaining bytes.
 func (m *NewMessage) appendRecord(b []byte) []byte {
 	var flags byte
 	n := 1 + codec.UvarintLen(seconds(m.Retention))
@@ -205,7 +205,7 @@ func (m *NewMessage) appendRecord(b []byte) []byte {
 	return append(b, m.Body...)
 }
 
-// record is a message record taken apart; its slices point into the encoding.
+// record is a parsed message record. Its slices point into the encoded bytes.
 type record struct {
 	flags       byte
 	retention   uint64 // seconds, 0 for none
@@ -214,15 +214,15 @@ type record struct {
 	deployment  []byte
 	contentType []byte
 	headers     int    // number of headers
-	headerBytes []byte // the encoded headers and, behind them, the body
+	headerBytes []byte // the encoded headers, followed by the body
 	body        []byte
 }
 
-// retentionLimit keeps sums of times far from overflow.
+// retentionLimit bounds retentions and delays, in seconds, so that adding them to a time cannot overflow.
 const retentionLimit = 1 << 33
 
-// recordHead reads the size of the record at the head of r, its flags and its retention, and leaves r
-// behind the record. rest is what follows the retention.
+// recordHead reads the flags and retention of the next record in r, and advances r past the record. rest holds the record's bytes
+// after the retention.
 func recordHead(r *reader) (flags byte, retention uint64, rest reader) {
 	rest = r.nested()
 	flags = rest.Byte()
@@ -233,7 +233,7 @@ func recordHead(r *reader) (flags byte, retention uint64, rest reader) {
 	return flags, retention, rest
 }
 
-// parseRecord reads the record at the head of r completely. Headers are checked and left encoded.
+// parseRecord parses the next record in r. Headers are validated but left encoded.
 func parseRecord(r *reader, rec *record) {
 	*rec = record{}
 	var in reader
@@ -285,8 +285,8 @@ func (rec *record) message() NewMessage {
 	return m
 }
 
-// large is what stands in place of the body of a record with recordLarge, of a message of a topic. The parts of an entry
-// of XADD are no topic's: its stream may not have existed when they came.
+// large decodes the reference to the parts in a record with recordLarge. The parts of an XADD entry are stored under topic 0, because
+// the stream may not have existed when they were uploaded.
 func (rec *record) large(topic uint64) Large {
 	l, _ := parseLarge(rec.body)
 	if l.Fields = rec.flags&recordFields != 0; !l.Fields {
@@ -307,7 +307,7 @@ func (rec *record) decodeHeaders() []Header {
 	return out
 }
 
-// receiveExisting is the flag of a Receive that is Existing.
+// receiveExisting is the flag bit for Receive.Existing.
 const receiveExisting = 4
 
 // AppendTo implements Command.
@@ -332,7 +332,7 @@ func (c *Receive) AppendTo(b []byte) []byte {
 	return appendBy(append(b, flags), c.By)
 }
 
-// appendBy appends who receives, if that is said: the last of a command that had an end before.
+// appendBy appends the optional consumer name. It comes last, so commands written without it still decode.
 func appendBy(b []byte, by string) []byte {
 	if by == "" {
 		return b
@@ -351,8 +351,8 @@ func (r *reader) by() (by []byte) {
 	return by
 }
 
-// WithoutBy returns an encoded Receive or ReceiveID without what counts from ByLevel on: who receives, and Existing. Any other command
-// is returned as it is, and the given slice is not changed.
+// WithoutBy removes the fields that need ByLevel (By and Existing) from an encoded Receive or ReceiveID. Other commands are returned
+// unchanged. It does not modify cmd.
 func WithoutBy(cmd []byte) []byte {
 	if len(cmd) == 0 || Kind(cmd[0]) != CmdReceive && Kind(cmd[0]) != CmdReceiveID {
 		return cmd
@@ -370,7 +370,7 @@ func WithoutBy(cmd []byte) []byte {
 	return cmd
 }
 
-// byLen is how many bytes at the end of the command say who receives.
+// byLen returns the encoded length of the consumer name at the end of the command.
 func (i *CommandInfo) byLen() int {
 	if len(i.By) == 0 {
 		return 0
@@ -472,7 +472,7 @@ func (r *reader) receipt() Receipt {
 	return Receipt{Shard: uint16(r.UpTo(1<<16 - 1)), Topic: r.Uvarint(), Group: r.Uvarint(), Offset: r.Uvarint(), Epoch: r.Uvarint()}
 }
 
-// visibilityLimit bounds what a command may carry in seconds, so that no sum of times overflows.
+// visibilityLimit bounds a visibility timeout, in seconds, so that adding it to a time cannot overflow.
 const visibilityLimit = 1 << 32
 
 // advanceLimit bounds one step of the virtual clock, in milliseconds: 100 years.
@@ -481,7 +481,7 @@ const advanceLimit = 100 * 366 * 86400 * 1000
 // recordBytesMin is the size of the smallest record: size, flags, retention, content type length.
 const recordBytesMin = 4
 
-// receiveView is a Receive as apply reads it: names point into the entry. Times are milliseconds.
+// receiveView is a Receive parsed without copying: its names point into the entry. Times are in milliseconds.
 type receiveView struct {
 	topic, group, deployment []byte
 	by                       []byte
@@ -521,7 +521,7 @@ func (v *receiveIDView) parse(r *reader) {
 	v.by = r.by()
 }
 
-// settleView leaves the reader at the first of count receipts.
+// settleView is a Settle parsed without copying. parse leaves the reader at the first of count receipts.
 type settleView struct {
 	topic, group, deployment, reason []byte
 	op                               SettleOp
@@ -544,8 +544,8 @@ func (v *settleView) parse(r *reader) {
 	v.count = r.Count(5)
 }
 
-// WithPark returns an encoded Receive or StreamReadGroup with its Park flag set or cleared, without decoding
-// it. The given slice is not changed. A StreamReadGroup that cannot park is errs.BadRequest.
+// WithPark returns a copy of an encoded Receive or StreamReadGroup with its Park flag set or cleared. It returns errs.BadRequest for a
+// StreamReadGroup that cannot block.
 func WithPark(cmd []byte, park bool) ([]byte, error) {
 	info, err := Inspect(cmd)
 	if err != nil || info.Kind != CmdReceive && (info.Kind != CmdStreamReadGroup || info.Topic == nil) {
@@ -560,11 +560,11 @@ func WithPark(cmd []byte, park bool) ([]byte, error) {
 	return out, nil
 }
 
-// ParkStreamsMax is how many streams a StreamReadGroup that parks may read.
+// ParkStreamsMax is the maximum number of streams in a blocking StreamReadGroup.
 const ParkStreamsMax = 1024
 
-// ParkProbe returns what Park needs to know of an encoded Receive, StreamReadGroup or StreamAutoClaim, nil if only Apply can
-// tell what that finds.
+// ParkProbe converts an encoded Receive, StreamReadGroup or StreamAutoClaim to the argument of Park. It returns nil if the command's
+// result cannot be predicted without applying it.
 func ParkProbe(cmd []byte) *Receive {
 	info, err := Inspect(cmd)
 	switch {

@@ -2,9 +2,9 @@ package engine
 
 import "tercet.dev/tercet/internal/kv"
 
-// Consumes classifies an encoded command that adds data (CommandInfo.Stores), so that a nearly full disk can refuse producers and
-// still serve consumers. consumes is set for what workers fetch, lock and finish jobs with; kv.Workload has the rules. grows is false
-// if the command only moves elements between keys. Nothing replicated depends on the result.
+// Consumes classifies an encoded command that adds data (CommandInfo.Stores), so that a node with a nearly full disk can reject
+// producers and still serve consumers. consumes is set for commands that workers use to fetch, lock and finish jobs; kv.Workload has
+// the rules. grows is false if the command only moves elements between keys. No replicated state depends on the result.
 func Consumes(cmd []byte) (consumes, grows bool) {
 	var w kv.Workload
 	r := newReader(cmd[2:])

@@ -5,10 +5,10 @@ import (
 	"slices"
 )
 
-// Message counts leave out what has expired or was removed behind a message that is still live. Where messages expire out of order
-// (topic.mixed), that takes a look at every block header; countChunk caches the result for each chunk of offsets.
+// Message counts exclude expired and removed messages, even those after a live one. If a topic's messages expire out of order
+// (topic.mixed), counting reads every block header, so countChunk caches the result per chunk of offsets.
 
-// liveFrom counts the messages that are live at now, from the live one at off to the end of the topic.
+// liveFrom counts the messages that are live at now, from off to the end of the topic. The message at off must be live.
 func (e *Engine) liveFrom(t *topic, off uint64, now int64) (uint64, error) {
 	if !t.mixed {
 		return t.next - off - t.marksIn(off, t.next), nil
@@ -61,12 +61,12 @@ func (e *Engine) undeliveredFrom(g *group, off uint64, now int64) (uint64, error
 	return n - min(ahead, n), nil
 }
 
-// depthBound remembers that a topic had live messages when its next offset was next. Only publishing raises the count, so that
+// depthBound records a topic's live message count and its next offset at that moment. Only publishing raises the count, so the pair
 // gives an upper bound at any later time.
 type depthBound struct{ live, next uint64 }
 
-// depth returns the number of live messages from the live one at first on, or an upper bound if that is at most enough. Only Apply may
-// call it.
+// depth returns the number of live messages from first, which must be live. It returns a cheap upper bound instead if that bound is at
+// most enough. Only Apply may call it.
 func (e *Engine) depth(t *topic, first, enough uint64) (uint64, error) {
 	if bound := min(t.next-first, t.depth.live+t.next-t.depth.next); bound <= enough {
 		return bound, nil
@@ -78,8 +78,8 @@ func (e *Engine) depth(t *topic, first, enough uint64) (uint64, error) {
 	return n, err
 }
 
-// warmCounts fills the cached counts of the topics that a query will count, one chunk at a time, so that Apply does not wait while
-// the query reads the headers of a large backlog. dbMu is held.
+// warmCounts fills the count caches of the topics that a query will count. It locks once per chunk, so that Apply is not blocked while
+// the headers of a large backlog are read. The caller holds dbMu.
 func (e *Engine) warmCounts(q *Query) {
 	var topics []*topic
 	add := func(t *topic) {
@@ -105,7 +105,7 @@ func (e *Engine) warmCounts(q *Query) {
 				e.countMu.Lock()
 				_, err := e.countChunk(t, key, max(q.Now, e.stamp.Cluster))
 				e.countMu.Unlock()
-				more = err == nil // the query meets the error again and reports it
+				more = err == nil // the query will hit the same error and report it
 			}
 			e.mu.RUnlock()
 		}

@@ -1,29 +1,27 @@
 package engine
 
-// A group with few unsettled messages is given new ones whatever the others do. The larger sets are bounded together,
-// since each takes memory on every node (decision 17): while they are full, groups are given new messages only up to
-// what is always allowed.
+// Unacknowledged messages take memory on every node, so large groups share one limit (decision 17). While that limit is reached, a
+// group receives new messages only up to a small guaranteed allowance.
 
-// crowd is what all unsettled sets of a shard hold.
+// crowd counts the unacknowledged messages of all groups in a shard.
 type crowd struct {
-	// held counts the entries of all of them, but for those that are parked: with them each entry of the log would have to look at all
-	// groups once there are many.
+	// held counts the entries of all groups except dead letters. If it included them, many dead letters would make every log entry scan
+	// all groups.
 	held int
-	// leases counts their live leases, which are all that counts from level 3 on.
+	// leases counts the live leases. From feature level 3 only these count against the limit.
 	leases int
-	// always is how many entries a set may have in any case; sets with fewer do not count. most is how many entries
-	// all others may have together.
+	// always is each group's guaranteed allowance; groups below it do not count against the limit. most is the limit for all other
+	// groups together.
 	always, most int
-	// full says that they had as many when the last entry was applied. It follows from the replicated state alone, so it
-	// is not stored.
+	// full reports whether the limit was reached after the last applied entry. It is derived from replicated state and not stored.
 	full bool
 }
 
-// fullAgain is how long, in ms, whoever waits for a new message waits before it looks again whether there is room.
-// Room that an entry of the log makes is announced at once; time makes some without.
+// fullAgain is how often, in ms, a long poll that is blocked by a limit checks again. Capacity freed by a log entry wakes it at once,
+// but capacity freed by expiry does not.
 const fullAgain = 1000
 
-// recount finds out whether the larger sets are full.
+// recount updates crowd.full, and wakes long polls if the shard is no longer full.
 func (e *Engine) recount() {
 	c := &e.crowd
 	was := c.full
@@ -41,7 +39,8 @@ func (e *Engine) recount() {
 	}
 }
 
-// larger counts the entries of the larger sets. Replicas fold at different moments, and only ever count too much without.
+// larger counts the entries of the groups that are at or above their guaranteed allowance. It folds them first, because replicas fold
+// at different times and an unfolded group overcounts.
 func (e *Engine) larger() (held int) {
 	for _, g := range e.groups {
 		if g == nil || g.live < e.crowd.always {
@@ -55,7 +54,7 @@ func (e *Engine) larger() (held int) {
 	return held
 }
 
-// crowded reports whether a topic has one of the larger sets.
+// crowded reports whether any group of the topic is at or above its guaranteed allowance.
 func (e *Engine) crowded(t *topic) bool {
 	for _, g := range t.byInc {
 		if g.counted() >= e.crowd.always {
@@ -65,8 +64,8 @@ func (e *Engine) crowded(t *topic) bool {
 	return false
 }
 
-// Full reports that the unsettled messages of all groups together are as many as they may be: groups that have more
-// than a few are given no new ones.
+// Full reports whether the shard has reached its limit of unacknowledged messages. Groups then receive new messages only up to a small
+// guaranteed allowance.
 func (e *Engine) Full() bool {
 	e.mu.RLock()
 	defer e.mu.RUnlock()

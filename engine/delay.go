@@ -17,14 +17,14 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// Delayed messages. What an entry brings with a delay is staged: the records under topic and raft index (Q), a
-// summary of them (Z), and one row per due time (D). A cursor over D, part of the state, says
-// what has matured. An entry matures what is due as of its stamp before its commands are applied, a bounded number
-// of messages in order of (due, topic, raft index): they get a block of references in the topic's log, and rows
-// that lead from IDs to offsets (R). Payloads are neither read nor copied for it. Moved messages are memory over the
-// last checkpoint. What is settled, cancelled or matured before its first time, the next checkpoint takes out of the rows.
+// Delayed messages. An entry's delayed messages are staged in Pebble: their records by topic and Raft index (Q rows), a summary (Z),
+// and one row per due time (D). A replicated cursor over D records which have matured, that is, become deliverable. Before its
+// commands are applied, each entry matures a bounded number of due messages in (due, topic, Raft index) order. They get a reference
+// block in the topic's log and rows that map their IDs to offsets (R); payloads are not read or copied. Rescheduled messages are
+// tracked in memory and checkpointed. The next checkpoint removes from the rows any message that was cancelled, or that matured before
+// its original due time.
 
-// dueKey is a place in the order in which messages mature.
+// dueKey is the sort key by which delayed messages mature.
 type dueKey struct {
 	due          int64
 	topic, index uint64
@@ -40,15 +40,15 @@ func (k dueKey) before(o dueKey) bool {
 	return k.index < o.index
 }
 
-// refRun is a run of staged messages of one entry with consecutive positions and equal properties. In a block of
-// references, from is the first message's place in the block.
+// refRun is a run of delayed messages from one entry, with consecutive positions and equal properties. In a reference block, from is
+// the index of the run's first message in the block.
 type refRun struct {
 	index         uint64
 	pos, count    uint32
-	cluster, wall int64 // of the entry that staged them
+	cluster, wall int64 // timestamps of the entry that published them
 	due           int64
 	retention     uint32
-	bytes         uint32 // of all messages together, with the parts of large ones; math.MaxUint32 is at least that
+	bytes         uint32 // total size including the parts of large messages; saturates at math.MaxUint32
 	dep           uint64
 	key           messageKey
 	from          uint32
@@ -63,7 +63,7 @@ func (r *refRun) expiry() int64 {
 
 func (r *refRun) addBytes(n uint32) { r.bytes += min(n, math.MaxUint32-r.bytes) }
 
-// follows reports whether a message directly continues the run.
+// follows reports whether o directly continues the run r.
 func (r *refRun) follows(o *refRun) bool {
 	return r.index == o.index && r.pos+r.count == o.pos && r.retention == o.retention && r.due == o.due && r.dep == o.dep && r.key == o.key
 }
@@ -79,7 +79,7 @@ type stagedMessage struct {
 	key         messageKey
 }
 
-// appendRuns appends the rows' common form of staged messages.
+// appendRuns encodes runs of delayed messages in the format shared by D and Z rows.
 func appendRuns(b []byte, cluster, wall int64, runs []refRun) []byte {
 	b = append(b, rowVersion, flags(anyKey(runs)))
 	b = binary.AppendUvarint(b, uint64(cluster))
@@ -119,7 +119,7 @@ func parseRuns(kind byte, index uint64, row []byte) ([]refRun, error) {
 	return runs, r.Err()
 }
 
-// stage takes a delayed message of the entry being applied.
+// stage adds a delayed message to the entry being applied.
 func (e *Engine) stage(t *topic, m stagedMessage) {
 	if len(t.staged) == 0 {
 		e.staging = append(e.staging, t)
@@ -130,7 +130,7 @@ func (e *Engine) stage(t *topic, m stagedMessage) {
 	e.delayNext = min(e.delayNext, m.due)
 }
 
-// stagedRuns are the runs of what the entry staged for the topic.
+// stagedRuns groups the current entry's delayed messages for the topic into runs.
 func (e *Engine) stagedRuns(t *topic) []refRun {
 	var runs []refRun
 	for i := range t.staged {
@@ -146,7 +146,7 @@ func (e *Engine) stagedRuns(t *topic) []refRun {
 	return runs
 }
 
-// putStaged writes the rows of what the entry staged for the topic.
+// putStaged writes the rows for the current entry's delayed messages for the topic.
 func (e *Engine) putStaged(batch *pebble.Batch, t *topic, entry []byte) {
 	runs := e.stagedRuns(t)
 	size := 0
@@ -168,7 +168,7 @@ func (e *Engine) putStaged(batch *pebble.Batch, t *topic, entry []byte) {
 	}
 	_ = op.Finish()
 	e.put(batch, appendRuns(e.rowBuf[:0], e.stamp.Cluster, e.stamp.Wall, runs), rowStagedIndex, t.inc, e.index)
-	// One row per due time, in the order of positions within it.
+	// Write one row per due time, with its runs in position order.
 	slices.SortStableFunc(runs, func(a, b refRun) int { return cmp.Compare(a.due, b.due) })
 	for i, from := range runs {
 		last = max(last, from.expiry())
@@ -186,7 +186,7 @@ func (e *Engine) putStaged(batch *pebble.Batch, t *topic, entry []byte) {
 	}
 }
 
-// unstage forgets what the entry being applied has staged for a topic.
+// unstage discards the current entry's delayed messages for the topic.
 func (e *Engine) unstage(t *topic) {
 	if len(t.staged) > 0 {
 		e.staging = slices.DeleteFunc(e.staging, func(o *topic) bool { return o == t })
@@ -194,9 +194,9 @@ func (e *Engine) unstage(t *topic) {
 	}
 }
 
-// NextTick returns the cluster time at which something is due that waits for an entry, though no command asks
-// for it: a delayed message, the end of an upload that was broken off, what is left to be dropped, a key that expires
-// while clients wait for it or have it in their caches. The leader proposes a Tick then.
+// NextTick returns the cluster time at which the engine next needs a log entry for background work: a delayed message, an abandoned
+// upload's timeout, acknowledged messages still to drop, or a key's expiry, which blocked or caching clients must learn of. The leader
+// proposes a Tick at that time.
 func (e *Engine) NextTick() (cluster int64, ok bool) {
 	e.mu.RLock()
 	defer e.mu.RUnlock()
@@ -216,12 +216,12 @@ func (e *Engine) NextTick() (cluster int64, ok bool) {
 	return at, at != never
 }
 
-// dueRecent is how long before the first question, in ms, a lease may have begun whose holder is taken to be at work.
+// dueRecent is how long before the first QueryDue, in ms, a lease may have started and still count as work in progress.
 const dueRecent = 1000
 
-// dueAnswer tells when time will next bring something to consumers that wait for messages, and which groups have some that
-// these were given since the first answer, or just before, and not settled, or could be given. Groups that nobody ever
-// waited for on this node do not count: nothing happens there until somebody asks.
+// dueAnswer answers QueryDue. It returns the time until a message next becomes deliverable to a long poll, and the groups that have a
+// deliverable message or an open lease granted since just before the first query. It ignores groups that never had a long poll on this
+// node, because nothing is delivered there without a request.
 func (e *Engine) dueAnswer(q *Query, now int64) (a Answer, err error) {
 	if q.Group != "" {
 		if t := e.topics[q.Topic]; t != nil && t.groups[q.Group] != nil {
@@ -233,7 +233,7 @@ func (e *Engine) dueAnswer(q *Query, now int64) (a Answer, err error) {
 	since := now - dueRecent
 	if q.After != "" {
 		if since, err = strconv.ParseInt(q.After, 10, 64); err != nil {
-			return a, errs.New(errs.BadRequest, "%q is no time of the cluster", q.After)
+			return a, errs.New(errs.BadRequest, "%q is not a valid cluster time", q.After)
 		}
 	}
 	a.Last = strconv.FormatInt(since, 10)
@@ -306,7 +306,7 @@ func (e *Engine) dueOf(g *group, since, now int64) (at int64, info GroupInfo, er
 	return at, info, nil
 }
 
-// freshTo returns the first message that a receive of a deployment, or with none, would be given for the first time.
+// freshTo returns the first undelivered message for a receive with the given deployment, which may be empty.
 func (e *Engine) freshTo(g *group, deployed string, now int64) (b *block, i uint32, err error) {
 	if deployed != "" {
 		return e.freshOf(g, deployment(deployed), endless, now)
@@ -319,7 +319,7 @@ func (e *Engine) freshTo(g *group, deployed string, now int64) (b *block, i uint
 	return e.fresh(g, g.next, now, false)
 }
 
-// awaited reports that somebody waits, or did, for messages of a deployment.
+// awaited reports whether a current or past long poll on the group accepts messages of the deployment.
 func (g *group) awaited(dep uint64) bool {
 	for d := range g.waits {
 		if d == "" && !g.excluded(dep) || d != "" && deployment(d) == dep {
@@ -329,8 +329,8 @@ func (g *group) awaited(dep uint64) bool {
 	return false
 }
 
-// mature makes visible what is due as of the entry's stamp, at most limits.MaturePerEntryMax messages and whatever
-// shares the last one's row.
+// mature makes the delayed messages that are due at the entry's timestamp deliverable. It stops after limits.MaturePerEntryMax
+// messages, but always finishes the current row.
 func (e *Engine) mature() (err error) {
 	now := e.stamp.Cluster
 	if e.delayNext > now {
@@ -345,7 +345,8 @@ func (e *Engine) mature() (err error) {
 	defer func() { _ = it.Close() }()
 	valid := it.First()
 	var order []*topic
-	// A checkpoint may have taken settled messages out of a row, or not yet: only what matures counts, and the row itself.
+	// A checkpoint may or may not have removed cancelled messages from a row yet. To stay deterministic, count only the messages that
+	// mature, and at least one per row.
 	byRow := e.level >= levelTwo
 	left := limits.MaturePerEntryMax
 	for {
@@ -394,7 +395,7 @@ func (e *Engine) mature() (err error) {
 			if len(changes) == 0 && (t == nil || t.purgedDelayed(run.index, run.pos+run.count-1)) {
 				continue
 			}
-			// A purge may have come in the middle of a run: its first message says whether any was emptied out.
+			// A purge may split a run. If the first message survived, the whole run did.
 			if len(changes) == 0 && !t.purgedDelayed(run.index, run.pos) {
 				order = e.matureRun(order, t, run, now)
 				n += int(run.count)
@@ -430,12 +431,12 @@ func dueOf(key []byte) dueKey {
 	return dueKey{int64(due), topic, index}
 }
 
-// purgedDelayed reports whether a purge came behind the staging of a message.
+// purgedDelayed reports whether the topic was purged after the delayed message was published.
 func (t *topic) purgedDelayed(index uint64, pos uint32) bool {
 	return index < t.firstIndex || index == t.firstIndex && pos < t.firstPos
 }
 
-// settleChange drops a change that nothing will ask for any more.
+// settleChange drops the change record of a message that was cancelled or has matured, once the record is no longer needed.
 func (e *Engine) settleChange(k delayKey, c *delayChange) {
 	passed := !e.matured.before(dueKey{c.run.due, k.topic, k.index})
 	if c.due != never || !passed && e.level < levelTwo {
@@ -450,20 +451,20 @@ func (e *Engine) settleChange(k delayKey, c *delayChange) {
 	}
 }
 
-// dropChanges drops all changes of a topic that was deleted or purged: nothing of what it had delayed will ever be seen.
+// dropChanges drops all change records of a deleted or purged topic, whose delayed messages will never be delivered.
 func (e *Engine) dropChanges(topic uint64) {
 	if e.level < levelTwo {
 		return
 	}
 	delete(e.settled, topic)
-	for k := range e.changes.of[topic] { // which goes first does not show
+	for k := range e.changes.of[topic] { // map order does not affect the state
 		e.changes.remove(k)
 		e.removedChanges = append(e.removedChanges, k)
 	}
 }
 
-// mayChange reports whether another delayed message of a topic can be moved. A topic may have as many changes as it leaves free to the
-// others.
+// mayChange reports whether the topic may reschedule another delayed message. A topic may use at most as much of the shared limit as
+// remains free for other topics.
 func (e *Engine) mayChange(topic uint64) bool {
 	if e.level < levelTwo {
 		return e.changes.n < e.changesMax
@@ -471,7 +472,7 @@ func (e *Engine) mayChange(topic uint64) bool {
 	return e.changes.n+len(e.changes.of[topic]) < 2*e.changesMax
 }
 
-// matureRun adds messages to the block of references that the topic gets.
+// matureRun adds due messages to the topic's reference block for this entry.
 func (e *Engine) matureRun(order []*topic, t *topic, run refRun, now int64) []*topic {
 	t.delayed -= min(t.delayed, uint64(run.count))
 	t.dirty = true
@@ -489,7 +490,7 @@ func (e *Engine) matureRun(order []*topic, t *topic, run refRun, now int64) []*t
 	return order
 }
 
-// addRefs appends staged messages to a block of references under construction.
+// addRefs appends delayed messages to a reference block under construction.
 func (b *block) addRefs(run refRun) {
 	run.from = b.count
 	if k := len(b.refs) - 1; k >= 0 && b.refs[k].follows(&run) {
@@ -503,7 +504,7 @@ func (b *block) addRefs(run refRun) {
 	b.lastExpiry = max(b.lastExpiry, run.expiry())
 }
 
-// placeMatured writes the blocks of references.
+// placeMatured appends the entry's reference blocks to their topics and writes their rows.
 func (e *Engine) placeMatured(order []*topic) error {
 	if len(order) == 0 {
 		return nil
@@ -516,7 +517,7 @@ func (e *Engine) placeMatured(order []*topic) error {
 		t.maturing = nil
 		id, ok := t.nextStreamID(uint64(e.stamp.Wall), uint64(b.count))
 		if !ok {
-			continue // the stream is exhausted: there is no place for anything
+			continue // the stream has run out of IDs
 		}
 		b.base, b.stream = t.next, id
 		e.putHeader(batch, b)
@@ -557,7 +558,7 @@ func (e *Engine) placeMatured(order []*topic) error {
 	return nil
 }
 
-// placeOf returns the offset at which a delayed message stands in the log, if it has matured.
+// placeOf returns a delayed message's offset in the topic, if it has matured.
 func (e *Engine) placeOf(t *topic, id MessageID) (off uint64, ok bool, err error) {
 	if t.purgedDelayed(id.Index, id.Pos) || id.Index > e.index && !e.seeLaterRows {
 		return 0, false, nil
@@ -565,15 +566,15 @@ func (e *Engine) placeOf(t *topic, id MessageID) (off uint64, ok bool, err error
 	defer e.damaged(&err)
 	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: e.keys.key(rowPlace, t.inc, id.Index), UpperBound: e.keys.key(rowPlace, t.inc, id.Index+1)})
 	if err != nil {
-		return 0, false, fmt.Errorf("reading the place of a message: %w", err)
+		return 0, false, fmt.Errorf("reading the offset of a delayed message: %w", err)
 	}
 	defer func() { _ = it.Close() }()
-	// Rows of later maturities may be there from before a crash: one entry may have matured in several steps.
+	// Scan backwards: one entry's messages may mature in several steps, and rows of later steps may survive from before a crash.
 	for valid := it.SeekLT(e.keys.key(rowPlace, t.inc, id.Index, uint64(id.Pos)+1)); valid; valid = it.Prev() {
 		pos, _ := keyPart(it.Key(), 2)
 		v, err := it.ValueAndErr()
 		if err != nil {
-			return 0, false, fmt.Errorf("reading the place of a message: %w", err)
+			return 0, false, fmt.Errorf("reading the offset of a delayed message: %w", err)
 		}
 		index, base, count, err := parsePlace(v)
 		if err != nil {
@@ -586,7 +587,7 @@ func (e *Engine) placeOf(t *topic, id MessageID) (off uint64, ok bool, err error
 	return 0, false, it.Error()
 }
 
-// parsePlace returns the index of the entry in which messages matured, where they stand and how many they are.
+// parsePlace decodes an R row: the index of the entry in which the messages matured, their first offset and their count.
 func parsePlace(row []byte) (index, base, count uint64, err error) {
 	r := newReader(row)
 	if v := r.Byte(); v != rowVersion {
@@ -596,8 +597,7 @@ func parsePlace(row []byte) (index, base, count uint64, err error) {
 	return index, base, count, r.Err()
 }
 
-// waiting returns the run of the one delayed message of that ID, if it has not matured, with the time at which it
-// will.
+// waiting looks up a delayed message that has not matured, and returns a run of that one message and its current due time.
 func (e *Engine) waiting(t *topic, id MessageID) (run refRun, due int64, ok bool, err error) {
 	if id.Kind != KindDelayed || id.Shard != e.o.Shard || t.purgedDelayed(id.Index, id.Pos) {
 		return run, 0, false, nil
@@ -630,8 +630,8 @@ func (e *Engine) waiting(t *topic, id MessageID) (run refRun, due int64, ok bool
 	return run, run.due, e.matured.before(dueKey{run.due, t.inc, id.Index}), nil
 }
 
-// stagedBy returns what an earlier entry has staged, in the order of positions. Apply keeps the last answer until a checkpoint takes something out of
-// it: whoever cancels one message of many that came together may go on with the others, one by one.
+// stagedBy returns the delayed messages of an earlier entry, in position order. Apply caches the last result until the next
+// checkpoint, because a client that cancels one message of a batch often cancels the others too.
 func (e *Engine) stagedBy(x stagedEntry) ([]refRun, error) {
 	if e.asked == x {
 		return e.askedRuns, nil
@@ -704,7 +704,7 @@ func (e *Engine) applyDelayed(r *reader, res *Result) error {
 	return nil
 }
 
-// loadStaged fills delayed messages from where they were staged.
+// loadStaged loads a delayed message's payload into d from its Q row.
 func (e *Engine) loadStaged(d *Delivery) (ok bool, err error) {
 	defer e.damaged(&err)
 	v, closer, err := e.db.Get(e.keys.key(rowStaged, d.Receipt.Topic, d.ID.Index))

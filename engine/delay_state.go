@@ -9,18 +9,18 @@ import (
 	"tercet.dev/tercet/internal/codec"
 )
 
-// delayState is the statePart of the delayed messages: what has happened to them since their rows were written.
+// delayState is the statePart for delayed messages. It tracks reschedules and cancellations since their rows were written.
 type delayState struct {
-	// changes are the delayed messages that were moved, moved is their order. settled are those that the next checkpoint takes out of what
-	// is staged, leaving those that one is taking out; nobody changes that.
+	// changes holds the rescheduled messages, and moved is a heap of them by due time. settled holds the messages that the next
+	// checkpoint removes from the rows; leaving holds those that the running checkpoint is removing, and is read-only.
 	changes          delayChanges
 	removedChanges   []delayKey
 	moved            []movedItem
 	settled, leaving settledDelays
-	// askedRuns is what the entry asked staged; see stagedBy.
+	// asked and askedRuns cache the last argument and result of stagedBy.
 	asked     stagedEntry
 	askedRuns []refRun
-	// delayNext is no later than the first time at which a delayed message is due; 0 before that was looked up.
+	// delayNext is a lower bound on the next due time. It is 0 after loading, until mature computes it.
 	delayNext int64
 }
 
@@ -37,7 +37,7 @@ func (d *delayState) save(w *checkpointWriter) {
 	}
 	d.removedChanges = nil
 	for _, changes := range d.changes.of {
-		for k, c := range changes { // rows of different keys: their order in the batch does not show
+		for k, c := range changes { // the keys differ, so their order in the batch does not matter
 			if c.dirty {
 				c.dirty, c.stored = false, true
 				w.put(c.appendRow(nil), rowChange, k.topic, k.index, uint64(k.pos))
@@ -49,23 +49,23 @@ func (d *delayState) save(w *checkpointWriter) {
 	}
 }
 
-// delayKey names a delayed message.
+// delayKey identifies a delayed message.
 type delayKey struct {
 	topic, index uint64
 	pos          uint32
 }
 
-// delayChange says that a delayed message was moved. It stays until that has matured or is cancelled; below feature level 2, where
-// there are changes of cancelled messages too, until the cursor has passed the message's first place as well.
+// delayChange records that a delayed message was rescheduled. It is kept until the message matures or is cancelled. Below feature
+// level 2 it also records cancellations, and is kept until the cursor has passed the original due time too.
 type delayChange struct {
-	run       refRun // of the one message; due is where it was staged
-	due       int64  // where it was moved to; never if it was cancelled or has matured
+	run       refRun // just this message; run.due is the original due time
+	due       int64  // the new due time; never if the message was cancelled or has matured
 	cancelled bool
 
 	dirty, stored bool
 }
 
-// movedItem is an entry of the heap of moved messages.
+// movedItem is an item in the heap of rescheduled messages.
 type movedItem struct {
 	due int64
 	key delayKey
@@ -76,7 +76,7 @@ func (a movedItem) before(b movedItem) bool {
 	return x.before(y) || x == y && a.key.pos < b.key.pos
 }
 
-// delayChanges are those of all topics, by topic.
+// delayChanges holds the change records of all topics, indexed by topic.
 type delayChanges struct {
 	of map[uint64]map[delayKey]*delayChange
 	n  int
@@ -103,7 +103,7 @@ func (s *delayChanges) remove(k delayKey) {
 	s.n--
 }
 
-// keys lists them in order.
+// keys returns the keys of all change records, sorted.
 func (s *delayChanges) keys() []delayKey {
 	keys := make([]delayKey, 0, s.n)
 	for _, topic := range sortedKeys(s.of) {
@@ -116,7 +116,7 @@ func (s *delayChanges) keys() []delayKey {
 	return keys
 }
 
-// settledDelays are delayed messages, by topic, of which nothing comes at their first time, which is their value.
+// settledDelays holds, by topic, the delayed messages that must not mature at their original due time. The value is that time.
 type settledDelays map[uint64]map[delayKey]int64
 
 func (s *settledDelays) add(k delayKey, due int64) {
@@ -134,7 +134,7 @@ func (s settledDelays) has(k delayKey) bool {
 	return ok
 }
 
-// without returns runs of a topic's delayed messages without those that are settled.
+// without returns a topic's runs with the messages in s removed.
 func (s settledDelays) without(topic uint64, runs []refRun) []refRun {
 	if len(s[topic]) == 0 {
 		return runs
@@ -155,13 +155,13 @@ func (s settledDelays) without(topic uint64, runs []refRun) []refRun {
 			}
 		}
 		if len(left) == from+1 && left[from].count == r.count {
-			left[from] = r // untouched, with all its bytes
+			left[from] = r // nothing was removed: keep the exact byte count
 		}
 	}
 	return left
 }
 
-// runsOf parses a row of a topic's delayed messages as the next checkpoint will leave it.
+// runsOf parses a row of delayed messages and filters out those that a checkpoint has yet to remove.
 func (d *delayState) runsOf(kind byte, topic, index uint64, row []byte) ([]refRun, error) {
 	runs, err := parseRuns(kind, index, row)
 	return d.leaving.without(topic, d.settled.without(topic, runs)), err
@@ -179,7 +179,7 @@ func (d *delayState) pushMoved(m movedItem) {
 	}
 	d.moved = s
 	d.delayNext = min(d.delayNext, m.due)
-	if len(d.moved) > 2*d.changes.n+64 { // most say where messages were to go before they were moved again
+	if len(d.moved) > 2*d.changes.n+64 { // most items are stale, because their messages were rescheduled again: rebuild the heap
 		d.moved = d.moved[:0]
 		for _, changes := range d.changes.of {
 			for k, c := range changes {
@@ -213,7 +213,7 @@ func (d *delayState) popMoved() {
 	d.moved = s
 }
 
-// firstMoved returns the moved message that matures first; items that are obsolete are dropped.
+// firstMoved returns the rescheduled message that is due first, dropping stale heap items.
 func (d *delayState) firstMoved() (movedItem, *delayChange) {
 	for len(d.moved) > 0 {
 		m := d.moved[0]
@@ -268,7 +268,7 @@ func (d *delayState) loadChange(key, row []byte) error {
 	return nil
 }
 
-// appendHash appends the changes in the form that replicas agree upon.
+// appendHash appends the canonical form of the change records for the state hash.
 func (d *delayState) appendHash(b []byte) []byte {
 	keys := d.changes.keys()
 	b = binary.AppendUvarint(b, uint64(len(keys)))

@@ -10,8 +10,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// takeOut writes the rows of what is staged without the delayed messages that were settled as of the checkpoint of s: nothing else will
-// remember them. The row of a due time stays though nothing may be left in it, since the cursor passes it on every node.
+// takeOut rewrites the rows of delayed messages without those in e.leaving, which is forgotten after this checkpoint. A D row is kept
+// even if it becomes empty, because the cursor must pass the same rows on every node.
 func (e *Engine) takeOut(batch *pebble.Batch, s *state) (err error) {
 	defer e.damaged(&err)
 	if len(e.leaving) == 0 {
@@ -29,8 +29,8 @@ func (e *Engine) takeOut(batch *pebble.Batch, s *state) (err error) {
 	defer func() { _ = due.Close() }()
 	rewrite := func(it *pebble.Iterator, kind byte, topic, index uint64, key []byte) error {
 		runs, err := runsAt(it, kind, index, key)
-		if err == nil && len(runs) > 0 { // else all of it has expired
-			_ = batch.Set(key, appendRuns(nil, runs[0].cluster, runs[0].wall, e.leaving.without(topic, runs)), nil) // a batch in memory takes everything
+		if err == nil && len(runs) > 0 { // no runs means that the row has expired
+			_ = batch.Set(key, appendRuns(nil, runs[0].cluster, runs[0].wall, e.leaving.without(topic, runs)), nil) // a write to an in-memory batch cannot fail
 		}
 		return err
 	}
@@ -56,7 +56,7 @@ func (e *Engine) takeOut(batch *pebble.Batch, s *state) (err error) {
 	return nil
 }
 
-// inOrder returns an iterator over all rows of a kind, for who looks for many of them one after the other.
+// inOrder returns an iterator over all rows of a kind, for callers that look up many rows in sequence.
 func (e *Engine) inOrder(kind byte) (*pebble.Iterator, error) {
 	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: e.keys.key(kind), UpperBound: keyspaceEnd(e.keys, kind)})
 	if err != nil {
@@ -65,7 +65,7 @@ func (e *Engine) inOrder(kind byte) (*pebble.Iterator, error) {
 	return it, nil
 }
 
-// runsAt returns the delayed messages that the row of a key lists, nil if there is none.
+// runsAt returns the delayed messages in the row with that key, or nil if the row does not exist.
 func runsAt(it *pebble.Iterator, kind byte, index uint64, key []byte) ([]refRun, error) {
 	if !it.SeekGE(key) || !bytes.Equal(it.Key(), key) {
 		return nil, it.Error()
@@ -81,7 +81,7 @@ func runsAt(it *pebble.Iterator, kind byte, index uint64, key []byte) ([]refRun,
 	return runs, nil
 }
 
-// sweepStaged removes delayed messages that have expired, with the rows that lead to them.
+// sweepStaged deletes expired delayed messages and their index rows.
 func (e *Engine) sweepStaged(batch *pebble.Batch, upto int64) error {
 	from, to := e.keys.key(rowStagedExpiry, uint64(e.swept)), e.keys.key(rowStagedExpiry, uint64(upto)+1)
 	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
@@ -108,19 +108,19 @@ func (e *Engine) sweepStaged(batch *pebble.Batch, upto int64) error {
 	return nil
 }
 
-// stagedEntry names what an entry of the log staged for a topic.
+// stagedEntry identifies the delayed messages that one log entry published to one topic.
 type stagedEntry struct{ topic, index uint64 }
 
 func (e *Engine) removeStaged(batch *pebble.Batch, x stagedEntry, matured bool) {
 	e.stagedDeleted++
 	_ = batch.Delete(e.keys.key(rowStaged, x.topic, x.index), nil)
 	_ = batch.Delete(e.keys.key(rowStagedIndex, x.topic, x.index), nil)
-	if matured { // many ranges are hard on Pebble
+	if matured { // skipped if possible: many range deletions slow Pebble down
 		_ = batch.DeleteRange(e.keys.key(rowPlace, x.topic, x.index), e.keys.key(rowPlace, x.topic, x.index+1), nil)
 	}
 }
 
-// dropStaged removes what was staged by entries of which no message is left as of the checkpoint of s.
+// dropStaged deletes the delayed-message rows of log entries that have no message left as of checkpoint s.
 func (e *Engine) dropStaged(batch *pebble.Batch, gone *goneBlocks, s *state) error {
 	if len(gone.staged) == 0 {
 		return nil
@@ -156,7 +156,7 @@ func (e *Engine) dropStaged(batch *pebble.Batch, gone *goneBlocks, s *state) err
 	}
 	e.mu.RLock()
 	for _, k := range e.removedChanges {
-		delete(gone.staged, stagedEntry{k.topic, k.index}) // it waited as of s: the next checkpoint looks again
+		delete(gone.staged, stagedEntry{k.topic, k.index}) // it may not have matured as of s; the next checkpoint checks again
 	}
 	e.mu.RUnlock()
 	for x, matured := range gone.staged {
@@ -165,7 +165,7 @@ func (e *Engine) dropStaged(batch *pebble.Batch, gone *goneBlocks, s *state) err
 	return nil
 }
 
-// stagedWaits reports whether a message of a staged entry has not matured, or may not have.
+// stagedWaits reports whether any delayed message of x may still be waiting to mature.
 func (e *Engine) stagedWaits(staged *pebble.Iterator, x stagedEntry, s *state) (bool, error) {
 	runs, err := runsAt(staged, rowStagedIndex, x.index, e.keys.key(rowStagedIndex, x.topic, x.index))
 	if err != nil {
@@ -187,7 +187,7 @@ func (e *Engine) stagedWaits(staged *pebble.Iterator, x stagedEntry, s *state) (
 	return false, nil
 }
 
-// stagedStands reports whether a message of a staged entry is in a block that stays.
+// stagedStands reports whether any delayed message of x is referenced by a block that this checkpoint keeps.
 func (e *Engine) stagedStands(places *pebble.Iterator, x stagedEntry, gone *goneBlocks, s *state) (bool, error) {
 	of := e.keys.key(rowPlace, x.topic, x.index)
 	if gone.staged[x] = places.SeekGE(of) && bytes.HasPrefix(places.Key(), of); !gone.staged[x] {
@@ -201,7 +201,7 @@ func (e *Engine) stagedStands(places *pebble.Iterator, x stagedEntry, gone *gone
 	for ; places.Valid() && bytes.HasPrefix(places.Key(), of); places.Next() {
 		v, err := places.ValueAndErr()
 		if err != nil {
-			return false, fmt.Errorf("engine: reading the place of a message: %w", err)
+			return false, fmt.Errorf("engine: reading the offset of a delayed message: %w", err)
 		}
 		index, off, _, err := parsePlace(v)
 		if err != nil {
@@ -211,7 +211,7 @@ func (e *Engine) stagedStands(places *pebble.Iterator, x stagedEntry, gone *gone
 			return true, nil
 		}
 		if !blocks.SeekLT(e.keys.key(rowBlock, x.topic, off+1)) {
-			if err := blocks.Error(); err != nil { // the next seek forgets it
+			if err := blocks.Error(); err != nil { // check now: the next seek clears the error
 				return false, fmt.Errorf("engine: reading block headers: %w", err)
 			}
 			continue

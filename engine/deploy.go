@@ -15,30 +15,28 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// Deployment partitions. One log holds all messages of a topic; a block's header says which deployments its messages
-// are of, and a posting row per deployment and block (B) lets a receive for one deployment pass over the others
-// without looking at them. A group has the cursor that all messages pass, and one per deployment it was read with; a
-// message is new if it lies at or above both. Receives without a deployment leave those that the group excludes alone:
-// what the group's cursor goes over meanwhile stays open in spans of its own. Deployments are known by 64 bits of SHA-256
-// of their names, 0 for none.
+// Deployment partitions. All messages of a topic share one log. A block's header lists its messages' deployments, and a posting row
+// (B) per deployment and block lets a receive for one deployment skip the others without reading them. A group has a main cursor, and
+// one cursor for each deployment that was received from; a message is new if it is at or above both. Receives without a deployment
+// skip the deployments that the group excludes, and the skipped offsets are recorded as spans for later delivery. A deployment is
+// identified by 64 bits of the SHA-256 of its name; 0 means none.
 
-// depRun says that the messages of a block from from on are of a deployment.
+// depRun is a run of a block's messages that belong to one deployment, starting at index from.
 type depRun struct {
 	dep  uint64
 	from uint32
 }
 
-// partition is what a group keeps for a deployment it was read with.
+// partition is a group's delivery state for one deployment.
 type partition struct {
-	// next is the first offset that was not looked at for this deployment.
+	// next is the deployment's cursor: the first offset not yet examined for it.
 	next uint64
-	// open are the offsets whose messages of this deployment are new wherever the group's cursor and next stand: what the
-	// group's cursor went over while the deployment was excluded. They are in order and apart from each other. The last
-	// one has no end while the deployment is excluded.
+	// open holds the offset ranges that the group's cursor skipped while the deployment was excluded. The deployment's messages in them
+	// are undelivered regardless of the cursors. The ranges are sorted and disjoint, and the last is endless while the exclusion lasts.
 	open []span
 }
 
-// span is a range of offsets, and the position that the group had when it began: what lies at or below that is not given.
+// span is a range of offsets. after is the group's stream position when the span began; messages at or below it are not delivered.
 type span struct {
 	from, to uint64
 	after    StreamID
@@ -47,15 +45,15 @@ type span struct {
 // endless is the end of the span of an excluded deployment.
 const endless = math.MaxUint64
 
-// excluded reports that the deployment's messages are left alone by receives that name none.
+// excluded reports whether receives without a deployment skip this deployment's messages.
 func (p *partition) excluded() bool {
 	return len(p.open) > 0 && p.open[len(p.open)-1].to == endless
 }
 
-// behind reports that a receive without a deployment finds messages below the group's cursor here.
+// behind reports whether the deployment is no longer excluded but still has spans to deliver below the group's cursor.
 func (p *partition) behind() bool { return len(p.open) > 0 && !p.excluded() }
 
-// keeps reports that a message is new whatever the cursors say.
+// keeps reports whether off lies in a span, and so is undelivered regardless of the cursors.
 func (p *partition) keeps(off uint64) bool {
 	for i := range p.open {
 		if s := &p.open[i]; off < s.to {
@@ -65,7 +63,7 @@ func (p *partition) keeps(off uint64) bool {
 	return false
 }
 
-// deployment returns the number of a name.
+// deployment hashes a deployment name to its ID. The empty name gives 0.
 func deployment[T ~string | ~[]byte](name T) uint64 {
 	if len(name) == 0 {
 		return 0
@@ -93,7 +91,7 @@ func (b *block) depRun(i uint32) int {
 	return k
 }
 
-// depEnd is where the run of messages of one deployment that holds the i-th ends.
+// depEnd returns the end index of the same-deployment run that contains the i-th message.
 func (b *block) depEnd(i uint32) uint32 {
 	switch {
 	case b.refs != nil:
@@ -107,7 +105,7 @@ func (b *block) depEnd(i uint32) uint32 {
 	return b.count
 }
 
-// addDep says of which deployment the last message of a block under construction is.
+// addDep records the deployment of the last message added to a block under construction.
 func (b *block) addDep(dep uint64) {
 	i := b.count - 1
 	if b.deps == nil {
@@ -123,7 +121,7 @@ func (b *block) addDep(dep uint64) {
 	}
 }
 
-// deployments lists those of a block, each once, in ascending order.
+// deployments returns the block's distinct deployments in ascending order.
 func (b *block) deployments() []uint64 {
 	var out []uint64
 	for _, d := range b.deps {
@@ -163,7 +161,7 @@ func (b *block) parseDeps(r *reader) {
 	}
 }
 
-// putPostings writes the rows that lead to a block by deployment.
+// putPostings writes the rows that index a block by deployment.
 func (e *Engine) putPostings(batch *pebble.Batch, b *block, deps []uint64) {
 	last := uint64(0)
 	if b.lastExpiry != never {
@@ -176,7 +174,7 @@ func (e *Engine) putPostings(batch *pebble.Batch, b *block, deps []uint64) {
 	}
 }
 
-// nextOf returns the first message of a deployment at or behind off that has not expired at now, nil without one.
+// nextOf returns the deployment's first message at or after off that is live at now, or a nil block.
 func (e *Engine) nextOf(t *topic, dep, off uint64, now int64) (found *block, at uint32, err error) {
 	defer e.damaged(&err)
 	off = max(off, t.gone, t.first)
@@ -230,7 +228,7 @@ func (e *Engine) nextOf(t *topic, dep, off uint64, now int64) (found *block, at 
 				return nil, 0, err
 			}
 			if b == nil || b.base != base {
-				continue // removed with what was around it
+				continue // the block has been deleted
 			}
 			if i, ok := within(b); ok {
 				return b, i, nil
@@ -248,7 +246,7 @@ func (e *Engine) nextOf(t *topic, dep, off uint64, now int64) (found *block, at 
 	return nil, 0, nil
 }
 
-// passed reports that one of the cursors a message passes has passed it.
+// passed reports whether the group's cursor or the deployment's cursor has passed the message at off.
 func (g *group) passed(off, dep uint64) bool {
 	if dep == 0 || g.parts == nil {
 		return off < g.next
@@ -263,8 +261,8 @@ func (g *group) passed(off, dep uint64) bool {
 	return off < g.next || off < p.next || p.excluded()
 }
 
-// unread returns the first offset at or behind off that no cursor of a deployment has passed, where what is said of it
-// ends, and the position that messages have to be behind.
+// unread returns the first range of offsets at or after off that no cursor has passed for the deployment. Only messages with a stream
+// ID above after are deliverable in that range.
 func (g *group) unread(dep, off uint64) (from, to uint64, after StreamID) {
 	if p := g.parts[dep]; p != nil {
 		for i := range p.open {
@@ -277,14 +275,14 @@ func (g *group) unread(dep, off uint64) (from, to uint64, after StreamID) {
 	return max(off, g.next), endless, g.pos
 }
 
-// reaches reports whether a message that no cursor has passed lies behind the position from which on the group is given messages.
+// reaches reports whether a message that no cursor has passed has a stream ID above the group's position, and so is deliverable.
 func (g *group) reaches(b *block, i uint32) bool {
 	_, _, after := g.unread(b.dep(i), b.base+uint64(i))
 	return after.less(b.streamOf(i))
 }
 
-// unreadOf returns the first message of a deployment at or behind off that lives and that no cursor has passed, nil
-// without one, and the position that it has to be behind to be given. The group may hold it already.
+// unreadOf returns the deployment's first live message at or after off that no cursor has passed, or a nil block. It also returns the
+// stream ID that the message must exceed to be deliverable. The group may already have received the message by ID.
 func (e *Engine) unreadOf(g *group, dep, off uint64, now int64) (*block, uint32, StreamID, error) {
 	for {
 		from, to, after := g.unread(dep, off)
@@ -298,15 +296,15 @@ func (e *Engine) unreadOf(g *group, dep, off uint64, now int64) (*block, uint32,
 	}
 }
 
-// end is where what the group's cursor has left behind ends.
+// end returns the end of the last span.
 func (p *partition) end() uint64 { return p.open[len(p.open)-1].to }
 
-// excluded reports that receives without a deployment do not see messages of this one.
+// excluded reports whether receives without a deployment skip the messages of dep.
 func (g *group) excluded(dep uint64) bool {
 	return dep != 0 && g.excludes != nil && g.excludes[dep]
 }
 
-// compile makes of the settings what is looked up often.
+// compile rebuilds the set of excluded deployments from the group's settings.
 func (g *group) compile() {
 	g.excludes = nil
 	for _, name := range g.settings.ExcludeDeployments {
@@ -317,8 +315,8 @@ func (g *group) compile() {
 	}
 }
 
-// skips returns how many messages from the i-th on a receive without a deployment passes over: those that are
-// another's, or that the cursor of their own deployment has passed.
+// skips returns how many messages, starting at the i-th, a receive without a deployment skips: those of an excluded deployment, or
+// those that their deployment's cursor has passed.
 func (g *group) skips(b *block, i uint32) uint32 {
 	if g.excludes == nil && g.parts == nil {
 		return 0
@@ -337,11 +335,11 @@ func (g *group) skips(b *block, i uint32) uint32 {
 	return 0
 }
 
-// looksMax bounds the runs of messages of other deployments that one receive without a deployment passes over; the
-// next one goes on.
+// looksMax is the maximum number of runs of messages that one receive without a deployment skips. The next receive continues from
+// there.
 const looksMax = 1000
 
-// partition returns the group's cursor for a deployment, beginning it if need be, or says why not. The group is
+// partition returns the group's state for a deployment, creating it if needed, or the error code that prevents that. The group must be
 // folded.
 func (e *Engine) partition(g *group, dep uint64) (*partition, errs.Code, error) {
 	if p := g.parts[dep]; p != nil {
@@ -364,7 +362,7 @@ func (e *Engine) partition(g *group, dep uint64) (*partition, errs.Code, error) 
 	return p, errs.OK, nil
 }
 
-// pass moves a partition's cursors to next, over messages that were given out, that are gone, or that were settled ahead.
+// pass advances a deployment's cursor and spans to next. The messages passed must be delivered, gone or already acknowledged.
 func (g *group) pass(dep uint64, p *partition, next uint64) {
 	first, _, _ := g.unread(dep, 0)
 	if first >= next {
@@ -403,7 +401,7 @@ func (g *group) pass(dep uint64, p *partition, next uint64) {
 	g.dirty = true
 }
 
-// passGone moves the cursor of a deployment to its first message that lives, and returns that; nil without one.
+// passGone advances a deployment's cursor to its first live message and returns that message, or a nil block.
 func (e *Engine) passGone(g *group, dep uint64, p *partition) (*block, uint32, error) {
 	b, i, _, err := e.unreadOf(g, dep, 0, e.stamp.Cluster)
 	switch {
@@ -418,11 +416,11 @@ func (e *Engine) passGone(g *group, dep uint64, p *partition) (*block, uint32, e
 	return b, i, err
 }
 
-// spansMax is how often a deployment may have been excluded and not with messages left from each time.
+// spansMax is the maximum number of past exclusions of one deployment that still have undelivered messages.
 const spansMax = 64
 
-// exclude puts the excluded deployments of settings in force, which are not the group's yet: each has an endless span
-// from here on, and the span of one that is excluded no longer ends here.
+// exclude applies the excluded deployments of s, before s becomes the group's settings. A newly excluded deployment gets an endless
+// span from the cursor, and the span of one that is no longer excluded ends at the cursor.
 func (e *Engine) exclude(g *group, s *GroupSettings) (errs.Code, error) {
 	wanted := make(map[uint64]bool, len(s.ExcludeDeployments))
 	for _, name := range s.ExcludeDeployments {
@@ -431,7 +429,7 @@ func (e *Engine) exclude(g *group, s *GroupSettings) (errs.Code, error) {
 	if len(wanted) == 0 && g.excludes == nil {
 		return errs.OK, nil
 	}
-	// What says nothing goes first, so that the bounds count only what does.
+	// Drop empty spans and redundant cursors first, so that they do not count against the limits.
 	for _, dep := range sortedKeys(g.parts) {
 		p := g.parts[dep]
 		if len(p.open) == 0 {
@@ -489,7 +487,7 @@ func (e *Engine) exclude(g *group, s *GroupSettings) (errs.Code, error) {
 	return errs.OK, nil
 }
 
-// reopen forgets all cursors of deployments, since the group's has been put elsewhere. What is excluded stays so.
+// reopen resets all deployment cursors after the group's cursor was repositioned. Excluded deployments stay excluded.
 func (g *group) reopen() {
 	g.parts, g.behind = nil, 0
 	g.resetKeyed()
@@ -510,7 +508,7 @@ func (g *group) countBehind() {
 	}
 }
 
-// forgetParts drops the cursors that say nothing: nothing lives between the group's and themselves.
+// forgetParts drops redundant deployment cursors: those with no live message between the group's cursor and themselves.
 func (e *Engine) forgetParts(g *group) error {
 	if len(g.parts) == 0 {
 		return nil
@@ -528,7 +526,7 @@ func (e *Engine) forgetParts(g *group) error {
 			delete(g.parts, d)
 		}
 	}
-	g.countAhead() // the set may hold what only a dropped cursor had passed: messages parked for longer than they live
+	g.countAhead() // dead letters that outlive their messages may have been passed only by a dropped cursor
 	return nil
 }
 
@@ -572,8 +570,7 @@ func (g *group) parseParts(r *reader) {
 	g.countBehind()
 }
 
-// readyOf counts the messages of a deployment that the group was never given. It looks at so many blocks, and takes what
-// lies between them and the deployment's last message to be like them.
+// readyOf counts a deployment's undelivered messages in the group. It reads a bounded number of blocks and extrapolates over the rest.
 func (e *Engine) readyOf(g *group, dep uint64, now int64) (count uint64, err error) {
 	off, first := uint64(0), uint64(endless)
 	for range 2 * looksMax {
@@ -598,8 +595,8 @@ func (e *Engine) readyOf(g *group, dep uint64, now int64) (count uint64, err err
 	return count + count*uint64(rest)/(off-first), err
 }
 
-// readyOfAll counts the messages that the group was never given, whatever their deployment, and finds the first one.
-// Of each deployment that is or was excluded it looks at so many blocks before the group's cursor.
+// readyOfAll counts the group's undelivered messages in all deployments and returns the first one's offset. For each deployment with
+// spans it reads a bounded number of blocks below the group's cursor.
 func (e *Engine) readyOfAll(g *group, now int64) (count, first uint64, err error) {
 	t := g.topic
 	first = endless

@@ -1,21 +1,20 @@
 // Package engine is Tercet's deterministic state machine: topics, consumer groups, leases.
 //
-// It is given committed log entries and turns them into state and results; the same entries give the same
-// state and results on every node, after any crash and from any checkpoint. It has no goroutine, clock or
-// randomness of its own, and no I/O besides the Pebble store beneath it. Time comes with the entries.
+// It turns committed log entries into state and results. The same entries give the same state and results on every node, after any
+// crash and from any checkpoint. It has no goroutine, clock or randomness of its own, and does no I/O outside its store. Time comes
+// from the entries' timestamps.
 //
-//	topic   a log of messages with dense offsets and rising stream IDs, stored in blocks: what one entry
-//	        brought to it
-//	group   a position in a topic, and the unsettled set: all that was given to the group and is not done
-//	lease   one message of the set, given to a consumer until a deadline; its receipt names the grant
-//	intake  one node's numbered commands with their results, so that a command of unknown outcome can be
-//	        proposed again and is done once
+//	topic   a log of messages with dense offsets and rising stream IDs, stored in blocks. A block holds
+//	        the messages that one entry added
+//	group   a position in a topic, and the unsettled set: the delivered, unacknowledged messages
+//	lease   one message of the set, held by a consumer until a deadline and identified by a receipt
+//	intake  a client session: one node's numbered commands and their results, so that a command of
+//	        unknown outcome can be retried and is applied once
 //
-// A caller feeds Apply, ApplyConfiguration and ApplyEmpty from one goroutine in log order. Everything else
-// may be called from any goroutine. After a crash Open gives the state of the last checkpoint, and the caller
-// applies the log from there; entries that are already in are skipped. An error of Apply is for good: a node
-// that cannot follow the log must stop.
+// Apply, ApplyConfiguration and ApplyEmpty must be called from one goroutine, in log order. Everything else may be called from any
+// goroutine. After a crash, Open restores the last checkpoint and the caller replays the log from there; entries that are already
+// applied are skipped. An error from Apply is permanent, and the node must stop.
 //
-// What changes lives in memory and reaches the disk in checkpoints; what never changes is written when it is
-// applied. DESIGN.md says why that is right after a crash, and numbers the invariants that comments refer to.
+// Mutable state lives in memory and reaches the disk in checkpoints. Immutable data is written when its entry is applied. DESIGN.md
+// explains why this is crash-safe, and numbers the invariants that comments cite.
 package engine

@@ -11,7 +11,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// document is one value of a table. Documents are memory over the last checkpoint, as all state that changes.
+// document is one replicated value in a table. Like all mutable state, it lives in memory and is saved by checkpoints.
 type document struct {
 	value    []byte
 	revision uint64
@@ -23,10 +23,10 @@ type documentTable struct {
 	docs map[string]*document
 }
 
-// documentName is a document's place.
+// documentName identifies a document.
 type documentName struct{ table, key string }
 
-// validName reports whether a name may be that of a table or, longer, of a document.
+// validName reports whether name is a valid table or document name of at most limit bytes.
 func validName(name []byte, limit int) bool {
 	return len(name) > 0 && len(name) <= limit && utf8.Valid(name) && !slices.Contains(name, 0)
 }
@@ -73,7 +73,7 @@ func (e *Engine) applyDocument(r *reader, res *Result) {
 			t = &documentTable{docs: make(map[string]*document)}
 			e.documents[string(table)] = t
 		}
-		// The value outlives the entry it came in, which may be large.
+		// Copy the value so that it does not pin the entry, which may be large.
 		t.docs[string(key)] = &document{value: slices.Clone(value), revision: e.index, dirty: true}
 		res.Revision = e.index
 	}
@@ -103,7 +103,7 @@ func parseDocument(row []byte) (*document, error) {
 	return d, nil
 }
 
-// documentKey is the row's key: the table ends with a zero byte, which no name contains.
+// documentKey returns a document's row key. A zero byte, which names cannot contain, separates table and key.
 func (k keyspace) documentKey(table, key string) []byte {
 	b := append(k.key(rowDocument), table...)
 	return append(append(b, 0), key...)
@@ -120,7 +120,7 @@ func splitDocumentKey(row []byte) (table, key string, ok bool) {
 
 // documentState is the statePart of the documents.
 type documentState struct {
-	// documents are the tables of configuration.
+	// documents holds the replicated configuration tables by name.
 	documents        map[string]*documentTable
 	removedDocuments []documentName
 }
@@ -131,7 +131,7 @@ func (s *documentState) load(scan scanFunc) error { return scan(rowDocument, s.l
 
 func (s *documentState) save(w *checkpointWriter) {
 	for _, n := range s.removedDocuments {
-		_ = w.batch.Delete(w.keys.documentKey(n.table, n.key), nil) // before what took its name
+		_ = w.batch.Delete(w.keys.documentKey(n.table, n.key), nil) // deletions come first, because the name may have been reused
 	}
 	s.removedDocuments = nil
 	for _, table := range sortedKeys(s.documents) {
@@ -164,7 +164,7 @@ func (s *documentState) loadDocument(rowKey, row []byte) error {
 	return nil
 }
 
-// appendHash appends the documents in the form that replicas agree upon.
+// appendHash appends the canonical form of the documents for the state hash.
 func (s *documentState) appendHash(b []byte) []byte {
 	for _, table := range sortedKeys(s.documents) {
 		t := s.documents[table]

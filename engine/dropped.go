@@ -6,26 +6,26 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// Dropping what is acknowledged. In a topic that asks for it a message goes as soon as every group has done with it: it is
-// marked as XDEL would mark it, and what is marked from the topic's beginning on goes as by XTRIM. Two things lead to
-// that at the end of an entry: an acknowledgement of the message itself, and a look at the head of the log, which
-// also finds what was done with by time (given up, expired) or all at once (a group was deleted or moved, the setting was
-// made). The look is bounded, for all topics together; what it has not come to is looked at by the next entries, which NextTick asks for.
+// DropAcknowledged. In a topic with this setting, a message is removed once every group has finished with it. It is marked as by XDEL,
+// and a marked prefix of the topic is removed as by XTRIM. At the end of each log entry, the engine checks the messages that the entry
+// acknowledged and scans the head of the topic. The scan also finds messages that were finished by a timeout or in bulk (a group was
+// deleted or repositioned, or the setting was enabled). It is bounded across all topics; NextTick requests further entries to continue
+// it.
 
-// doneNote is a message that a group has done with in the entry being applied.
+// doneNote identifies a message that a group finished with in the current entry.
 type doneNote struct {
 	topic *topic
 	off   uint64
 }
 
-// noteDone has the end of the entry look at a message that the group has done with.
+// noteDone queues a message that the group has finished with, for dropDone to check at the end of the entry.
 func (e *Engine) noteDone(g *group, off uint64) {
 	if g.topic.settings.DropAcknowledged {
 		e.done = append(e.done, doneNote{g.topic, off})
 	}
 }
 
-// catchUp has the end of the entry, and following ones, look at the head of the topic's log.
+// catchUp schedules a scan of the topic's head at the end of this entry, and of later ones until it is complete.
 func (e *Engine) catchUp(t *topic) {
 	if t.settings.DropAcknowledged {
 		e.setCatching(t, true)
@@ -44,7 +44,7 @@ func (e *Engine) setCatching(t *topic, on bool) {
 	}
 }
 
-// dropDone removes what all groups have done with, as far as the entry leads to it.
+// dropDone removes the messages that all groups have finished with, among those queued by noteDone and catchUp.
 func (e *Engine) dropDone() error {
 	if len(e.done) == 0 && len(e.catching) == 0 {
 		return nil
@@ -84,7 +84,7 @@ func (e *Engine) dropDone() error {
 	}
 	turn := sortedKeys(e.catching)
 	if e.level >= levelTwo && len(turn) > 0 {
-		// Each entry begins with another topic, so that none waits for one that always has something to drop.
+		// Rotate the starting topic, so that a busy topic cannot starve the others.
 		k := int(e.index % uint64(len(turn)))
 		turn = slices.Concat(turn[k:], turn[:k])
 		turn = turn[:min(len(turn), left)]
@@ -97,7 +97,7 @@ func (e *Engine) dropDone() error {
 	return nil
 }
 
-// dropHead removes messages from the head of the log on, up to the first that a group needs, left at most.
+// dropHead removes up to *left messages from the head of the topic, stopping at the first that a group still needs.
 func (e *Engine) dropHead(t *topic, left *int) error {
 	now := e.stamp.Cluster
 	if len(t.byInc) == 0 {

@@ -18,27 +18,26 @@ import (
 
 // Options configures an Engine.
 type Options struct {
-	// Dir holds the generations of the store.
+	// Dir is the directory that holds the store's generation directories.
 	Dir string
 	// FS is the file system; nil is the operating system's.
 	FS vfs.FS
 	// Shard is this state machine's shard number.
 	Shard uint16
-	// CacheBytes bounds Pebble's block cache (default 64 MiB), MemTableBytes one of its memtables (32 MiB; up
-	// to four exist while a flush is behind), RecentBytes the entries kept so that fresh messages are
-	// delivered without reading (64 MiB; negative keeps none).
+	// CacheBytes is the size of Pebble's block cache (default 64 MiB). MemTableBytes is the size of one memtable (32 MiB; up to four
+	// exist while a flush lags). RecentBytes limits the cache of recent entries, from which new messages are delivered without a disk
+	// read (64 MiB; negative disables it).
 	CacheBytes, MemTableBytes, RecentBytes int64
-	// CheckpointLogBytes and CheckpointDirtyBytes are where NeedsCheckpoint turns true (128 MiB, 32 MiB).
+	// CheckpointLogBytes and CheckpointDirtyBytes are the thresholds of NeedsCheckpoint (default 128 MiB and 32 MiB).
 	CheckpointLogBytes, CheckpointDirtyBytes int64
 	Logger                                   hclog.Logger
-	// OnFatal is called when the store reports damage or a failed write in the background, with what it said.
-	// From then on Apply, Checkpoint and Load return the error. It must not call back into the Engine. The
-	// default does nothing more.
+	// OnFatal, if set, is called with the first fatal error, such as corruption or a failed background write. From then on Apply,
+	// Checkpoint and Load return that error. It must not call back into the Engine.
 	OnFatal func(error)
-	// Spawn runs a function beside its caller, to write files that nobody waits for. The default runs it at once.
+	// Spawn runs a function concurrently; the engine uses it for background file writes. The default runs it synchronously.
 	Spawn func(func())
 
-	// Log is where the entries come from, if payloads of InLogBytes (16 KiB) and more may stay there; with nil all are copied.
+	// Log, if set, lets payloads of at least InLogBytes (default 16 KiB) stay in the WAL. If it is nil, all payloads are copied.
 	Log        Log
 	InLogBytes int64
 
@@ -49,8 +48,8 @@ type Options struct {
 	entryRowBytes            int // limits.RowBytesPerEntryMax, for tests
 
 	bufferBytes int64  // replaces the constant; for tests
-	packBytes   int64  // where a pack ends; for tests
-	fatal       func() // called instead of panicking where Pebble cannot go on; for tests, must not return
+	packBytes   int64  // the maximum size of a pack; for tests
+	fatal       func() // for tests: called instead of panicking on a fatal Pebble error; must not return
 }
 
 func (o *Options) defaults() {
@@ -83,22 +82,22 @@ func (o *Options) defaults() {
 
 // Engine is the state machine of one shard: see DESIGN.md beside this file.
 //
-// Locks, in the order in which they are taken: cpMu, dbMu, mu.
+// Lock order: cpMu, dbMu, mu.
 type Engine struct {
 	o    Options
 	keys keyspace
 
-	// cpMu serialises whatever moves the durable point or copies it: Checkpoint, Export, Install, Reopen.
+	// cpMu serialises the operations that replace or copy the durable checkpoint: Checkpoint, Export, Install and Reopen.
 	cpMu    sync.Mutex
 	durable atomic.Pointer[state]
 	gen     uint64 // the generation that is open
-	// installed is the state CURRENT points to when an install has been committed and not reopened yet.
+	// installed is the state of a snapshot that has been installed but not yet loaded by Reopen.
 	installed *state
 	swept     int64 // expired blocks up to this tick have been removed
 
 	reclaimState
 
-	// dbMu is held for reading by whoever reads the store outside mu, and for writing while it is replaced.
+	// dbMu is read-locked to read the store outside mu, and write-locked while the store is replaced.
 	dbMu sync.RWMutex
 
 	// mu guards everything below.
@@ -106,7 +105,7 @@ type Engine struct {
 	db *pebble.DB
 
 	state
-	// levelSeen and secretSeen are state's as of the last entry, for who does not hold mu.
+	// levelSeen and secretSeen are copies of the level and secret as of the last entry, for readers that do not hold mu.
 	levelSeen  atomic.Uint32
 	secretSeen atomic.Pointer[[]byte]
 	topics     map[string]*topic
@@ -121,16 +120,16 @@ type Engine struct {
 	keyspaceState
 	entryScratch
 
-	// speculation is the one that is open, if any.
+	// speculation is the open Speculation, if any.
 	speculation atomic.Pointer[Speculation]
 	// fork is set in the scratch engine of a fork.
 	fork *fork
 
-	// catching are the topics whose flag of that name is set.
+	// catching holds the incarnations of the topics whose head dropDone has yet to scan.
 	catching map[uint64]bool
-	// keptUploads are the large messages whose parts have to outlive them.
+	// keptUploads holds the large messages whose parts must outlive the message, because it is a dead letter.
 	keptUploads map[uint64]bool
-	// removedTopics and removedGroups (topic, group) have rows that go with the next checkpoint.
+	// removedTopics and removedGroups (topic, group) list the deleted incarnations whose rows the next checkpoint deletes.
 	removedTopics []uint64
 	removedGroups [][2]uint64
 	freeGroups    []uint64
@@ -138,7 +137,7 @@ type Engine struct {
 	pager         pager
 	crowd         crowd
 	past          pastLeases
-	groups        []*group // all of them; the place is the group's number in due
+	groups        []*group // all groups, indexed by the number that identifies them in due
 
 	recent      []recentEntry
 	recentHead  int
@@ -147,39 +146,39 @@ type Engine struct {
 	payloads    payloadCache
 	packs       *pack.Set
 
-	due       timers // parked groups by the time at which something becomes deliverable
+	due       timers // groups with long polls, by the time at which a message next becomes deliverable
 	tidyAt    int
-	logBytes  atomic.Int64 // since the last checkpoint
+	logBytes  atomic.Int64 // bytes of log applied since the last checkpoint
 	dirtRough atomic.Int64
 
 	unsettledMax, valkeyMax, newKeysMax, consumersMax, changesMax int
 
 	// countMu guards topic.counts, which queries fill too.
 	countMu sync.Mutex
-	// scanMu guards the list of all keys that SCAN goes by, as of a version of the keyspace.
+	// scanMu guards scanList, SCAN's cached list of all keys, and scanVersion, the keyspace version that it reflects.
 	scanMu      sync.Mutex
 	scanList    []keyName
 	scanVersion uint64
 
-	// strings are the keys that hold no topic, below feature level 3; expiries holds them and topics by the time at which they expire.
+	// strings holds the string keys below feature level 3. expiries orders those keys and topics by expiry time.
 	strings        map[string]*stringKey
 	stringBytes    int64
 	removedStrings []uint64
 	expiries       timers
-	byExpiry       map[uint64]string // incarnation -> present name, of keys that expire
-	expired        uint64            // keys whose time came while this engine applied
+	byExpiry       map[uint64]string // incarnation -> current name, for keys with an expiry
+	expired        uint64            // number of keys that have expired since this engine was opened
 	failed         atomic.Pointer[failure]
-	failure        chan struct{} // closed with failed
+	failure        chan struct{} // closed when failed is set
 	flushed        chan struct{} // signalled when Pebble has flushed
 
-	// The negative controls of the crash tests break rule 16(a) with the one, (b) and (c) with the other.
+	// Negative controls for the crash tests: seeLaterRows breaks rule 16(a) of DESIGN.md, and beforeStore breaks (b) and (c).
 	seeLaterRows bool
 	beforeStore  func(*Engine) error
 }
 
 type failure struct{ err error }
 
-// recordHeadNote is what apply notes of a message while it checks a publish.
+// recordHeadNote holds a record's location and metadata, saved while a publish is validated.
 type recordHeadNote struct {
 	start, size uint32
 	body        uint32
@@ -187,7 +186,7 @@ type recordHeadNote struct {
 	key         messageKey
 }
 
-// fail notes the first fatal error; later calls of Apply, Checkpoint and Load return it.
+// fail records the first fatal error. Later calls of Apply, Checkpoint and Load return it.
 func (e *Engine) fail(err error) {
 	if e.failed.CompareAndSwap(nil, &failure{err}) {
 		close(e.failure)
@@ -197,7 +196,7 @@ func (e *Engine) fail(err error) {
 	}
 }
 
-// Err returns what made the engine stop working, nil while it works.
+// Err returns the error that stopped the engine, or nil.
 func (e *Engine) Err() error {
 	if f := e.failed.Load(); f != nil {
 		return f.err
@@ -241,11 +240,11 @@ func (e *Engine) Secret() []byte {
 	return nil
 }
 
-// show publishes what is read without mu.
+// show updates the copies of the level and secret that are read without mu.
 func (e *Engine) show() {
 	e.levelSeen.Store(e.level)
 	if seen := e.secretSeen.Load(); seen == nil || !bytes.Equal(*seen, e.secret) {
-		secret := e.secret // replaced, never written to
+		secret := e.secret // safe to share: the slice is replaced, never modified
 		e.secretSeen.Store(&secret)
 	}
 }
@@ -267,14 +266,14 @@ func (e *Engine) Configuration() (encoded []byte, index uint64) {
 	return slices.Clone(e.configuration), e.configurationIndex
 }
 
-// Intake reports whether an intake is open.
+// Intake reports whether a client session is open.
 func (e *Engine) Intake(id IntakeID) bool {
 	e.mu.RLock()
 	defer e.mu.RUnlock()
 	return e.intakes[id] != nil
 }
 
-// Durable returns the place of the durable checkpoint: the zero Meta before the first.
+// Durable returns the log position of the last durable checkpoint, or the zero Meta if there is none.
 func (e *Engine) Durable() Meta {
 	if s := e.durable.Load(); s != nil {
 		return s.meta()
@@ -282,13 +281,13 @@ func (e *Engine) Durable() Meta {
 	return Meta{}
 }
 
-// NeedsCheckpoint reports that enough log or changed state has gathered since the last checkpoint. Time is
-// the caller's to watch.
+// NeedsCheckpoint reports whether enough log or dirty state has accumulated since the last checkpoint. The caller is responsible for
+// time-based checkpoints.
 func (e *Engine) NeedsCheckpoint() bool {
 	return e.logBytes.Load() >= e.o.CheckpointLogBytes || e.dirtRough.Load()+e.buffered.Load() >= e.o.CheckpointDirtyBytes
 }
 
-// Metrics returns the store's own figures as Pebble keeps them, nil once it is closed.
+// Metrics returns Pebble's metrics, or nil after Close.
 func (e *Engine) Metrics() *pebble.Metrics {
 	e.dbMu.RLock()
 	defer e.dbMu.RUnlock()
@@ -372,7 +371,7 @@ func (e *Engine) load() (err error) {
 			return err
 		}
 		e.topics[t.name], e.byInc[inc] = t, t
-		t.stagedFrom = t.firstIndex // the checkpoint that wrote the row removed what was below
+		t.stagedFrom = t.firstIndex // the checkpoint that wrote this row also deleted the earlier delayed messages
 		if t.catching {
 			e.catching[inc] = true
 		}
@@ -482,7 +481,7 @@ func (e *Engine) scan(kind byte, visit func(key, value []byte) error) (err error
 	return nil
 }
 
-// keyspaceEnd is behind all keys of a kind in a shard.
+// keyspaceEnd returns an upper bound for all row keys of a kind in a shard.
 func keyspaceEnd(k keyspace, kind byte) []byte {
 	return append(k.key(kind), 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff)
 }

@@ -11,14 +11,14 @@ const entryVersion = 1
 
 // Tags of the items of an entry.
 const (
-	tagIntake  = 1 // intake id u64, lowest uvarint: the commands that follow are that intake's
+	tagIntake  = 1 // session ID u64, lowest uvarint: the following commands belong to that session
 	tagCommand = 2 // number uvarint, length-prefixed command
 )
 
-// EntryBuilder assembles the commands of several intakes into one raft entry.
+// EntryBuilder assembles the commands of several client sessions (intakes) into one Raft entry.
 //
 //	version u8 | level uvarint | cluster ms uvarint | wall ms uvarint
-//	{ 1 | intake u64 | lowest uvarint    the commands behind are this intake's; its results below lowest are dropped
+//	{ 1 | intake u64 | lowest uvarint    the following commands belong to this session; its results below lowest are dropped
 //	| 2 | number uvarint | length uvarint | command }*
 type EntryBuilder struct {
 	buf     []byte
@@ -30,9 +30,8 @@ type EntryBuilder struct {
 
 const entryHeadMax = 1 + 5 + 10 + 10
 
-// Reset begins an entry. The bytes of an earlier one stay its own: raft, the log and the engine keep them.
-// sizeHint is what the caller expects to add (the commands and EntryOverhead for each), so that the entry is
-// allocated once and holds on to no more than it needs.
+// Reset starts a new entry in a new buffer, because Raft, the log and the engine retain the previous one. sizeHint is the expected
+// size of the commands plus EntryOverhead for each, so that the buffer is allocated once and is not oversized.
 func (eb *EntryBuilder) Reset(level uint32, s Stamp, sizeHint int) {
 	*eb = EntryBuilder{buf: make([]byte, 0, entryHeadMax+sizeHint)}
 	eb.buf = append(eb.buf, entryVersion)
@@ -41,8 +40,8 @@ func (eb *EntryBuilder) Reset(level uint32, s Stamp, sizeHint int) {
 	eb.buf = binary.AppendUvarint(eb.buf, uint64(max(s.Wall, 0)))
 }
 
-// Add appends a command that is number of an intake, whose lowest number still waited for is lowest. Intake
-// zero is none.
+// Add appends a command with its session and sequence number. lowest is the lowest number for which the session still awaits a result.
+// Session 0 means none.
 func (eb *EntryBuilder) Add(intake IntakeID, number, lowest uint64, cmd []byte) {
 	if !eb.section || eb.intake != intake || eb.lowest != lowest {
 		eb.buf = append(eb.buf, tagIntake)
@@ -56,7 +55,7 @@ func (eb *EntryBuilder) Add(intake IntakeID, number, lowest uint64, cmd []byte) 
 	eb.count++
 }
 
-// EntryOverhead bounds what Add adds to the bytes of a command.
+// EntryOverhead is the maximum number of framing bytes that Add writes for a command.
 const EntryOverhead = 1 + 8 + 10 + 1 + 10 + 10
 
 // Len returns the size of the entry so far.
@@ -96,16 +95,16 @@ func parseEntryHead(r *reader) (entryHead, error) {
 	return h, nil
 }
 
-// entryItem is one command of an entry with its place in an intake.
+// entryItem is one command of an entry, with its session and sequence number.
 type entryItem struct {
 	intake  IntakeID
 	lowest  uint64
-	opened  bool // the first command of its section
+	opened  bool // set for the first command after a session tag
 	number  uint64
 	command []byte
 }
 
-// nextItem reads the next command; ok is false at the end. it carries the section from call to call.
+// nextItem reads the next command into it; ok is false at the end of the entry. Pass the same it each time: it carries the session.
 func nextItem(r *reader, it *entryItem) (ok bool, err error) {
 	it.opened = false
 	for len(r.Rest) > 0 {

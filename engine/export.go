@@ -13,9 +13,9 @@ import (
 
 // Export is a copy of a durable checkpoint, made by hard links, to be sent to another node.
 type Export struct {
-	// Meta is the checkpoint's place in the log.
+	// Meta is the checkpoint's log position.
 	Meta Meta
-	// Files are the copy's files in the order of their names.
+	// Files lists the export's files, sorted by name.
 	Files []ExportFile
 
 	fs  vfs.FS
@@ -39,11 +39,11 @@ func (e *Engine) exporting() bool {
 	})
 }
 
-// Export copies the durable checkpoint, making one first if there is none. Close deletes the copy. One export
-// is open at a time, so that forgotten ones cannot fill the disk: an earlier one that was left open is deleted.
+// Export copies the durable checkpoint, making one first if there is none. Close deletes the copy. Only one export exists at a time: a
+// previous one that was left open is deleted, so that leaked exports cannot fill the disk.
 func (e *Engine) Export() (*Export, error) { return e.export(e.exportDir(), false) }
 
-// ExportBackup is Export of a new checkpoint, and can be open beside an Export.
+// ExportBackup makes a new checkpoint and exports it. The result can be open at the same time as one from Export.
 func (e *Engine) ExportBackup() (*Export, error) { return e.export(e.backupDir(), true) }
 
 func (e *Engine) export(dir string, fresh bool) (*Export, error) {

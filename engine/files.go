@@ -11,27 +11,27 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// storeFS is the file system as a generation's store needs it.
+// storeFS wraps the store's file system to work around Pebble's handling of hard links and manifests.
 type storeFS struct{ vfs.FS }
 
-// Link implements vfs.FS. Where files cannot have two names, it copies: without that no export could be made, and no node be brought up to date
-// by one. Pebble takes the refusal of such file systems for one of permissions, and gives up. A copy leaves 16 times its size free, with packs
-// as much as the largest reserve that is the default.
+// Link implements vfs.FS. If the file system has no hard links it copies the file, because Pebble would treat the failure as a
+// permission error and no snapshot could be exported. It copies only if 16 times the file's size stays free, which for a full pack
+// equals the largest default disk reserve.
 func (m storeFS) Link(from, to string) error { return m.link(from, to, 0) }
 
-// link is Link for a file behind which others follow that take so many bytes more.
+// link is Link, but also keeps more bytes free for files that will be copied next.
 func (m storeFS) link(from, to string, more uint64) error {
 	err := m.FS.Link(from, to)
 	if err == nil || isNotExist(err) || errors.Is(err, fs.ErrExist) {
 		return err
 	}
 	if st, serr := m.Stat(from); serr != nil || 17*uint64(st.Size())+more > roomOn(m.FS, m.PathDir(to)) {
-		return fmt.Errorf("%w: %s, and there is no room for a copy", fs.ErrPermission, err.Error()) // Pebble copies after any other error
+		return fmt.Errorf("%w: %s, and there is no room for a copy", fs.ErrPermission, err.Error()) // Pebble falls back to copying on any other error
 	}
 	return vfs.Copy(m.FS, from, to)
 }
 
-// roomOn is what is free on the disk that has a directory, as far as that is known.
+// roomOn returns the free bytes on dir's disk, or math.MaxUint64 if that is unknown.
 func roomOn(fs vfs.FS, dir string) uint64 {
 	if u, err := fs.GetDiskUsage(dir); err == nil {
 		return u.AvailBytes
@@ -39,9 +39,8 @@ func roomOn(fs vfs.FS, dir string) uint64 {
 	return math.MaxUint64
 }
 
-// Create implements vfs.FS. It syncs the directory as soon as a manifest has been created in it. Pebble itself syncs it only
-// after it has created the marker that names the new manifest; on a file system that may keep the one entry
-// and lose the other, a power failure in between would leave a store that does not open.
+// Create implements vfs.FS. It syncs the directory right after a manifest is created. Pebble syncs it only after creating the marker
+// file that names the manifest, so a power failure in between could keep the marker, lose the manifest and leave the store unusable.
 func (m storeFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	f, err := m.FS.Create(name, category)
 	if err != nil || !strings.HasPrefix(m.PathBase(name), "MANIFEST-") {
@@ -53,7 +52,7 @@ func (m storeFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, 
 	return f, nil
 }
 
-// readFile reads one of the small files.
+// readFile reads a small marker file such as CURRENT.
 func readFile(fs vfs.FS, path string) (string, error) {
 	f, err := fs.Open(path)
 	if err != nil {
@@ -66,7 +65,7 @@ func readFile(fs vfs.FS, path string) (string, error) {
 	return string(b), nil
 }
 
-// writeFile replaces one of the small files as a whole: written aside, synced, renamed, the directory synced.
+// writeFile atomically replaces a small marker file: it writes and syncs a temporary file, renames it and syncs the directory.
 func writeFile(fs vfs.FS, dir, name, text string) error {
 	tmp := fs.PathJoin(dir, name+".new")
 	f, err := fs.Create(tmp, vfs.WriteCategoryUnspecified)

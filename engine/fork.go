@@ -9,11 +9,11 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// fork runs stream commands on private copies of an engine's topics and groups, with the engine's own appliers and queries. It behaves
-// like one log entry that never ends: added entries stay in the open blocks, and nothing is stored. Stored blocks are read from the
-// source's store.
+// fork runs stream commands on private copies of an engine's topics and groups, using the engine's own appliers and queries. It
+// behaves like one log entry that is never finished: new messages stay in the open blocks and nothing is stored. Existing blocks are
+// read from the source engine's store.
 //
-// Its methods need the source's lock, at least for reading. Once the fork is outdated, only release may be called: the copies share
+// Its methods need at least a read lock on the source. Once the fork is outdated, only release may be called, because the copies share
 // memory with the source.
 type fork struct {
 	scratch Engine
@@ -23,10 +23,10 @@ type fork struct {
 	// origins has the origin of each copied topic, and groups lists the copied groups.
 	origins map[*topic]*topicOrigin
 	groups  []groupOrigin
-	// values are those keys of the running command that hold another type.
+	// values lists the running command's keys that hold a non-stream type.
 	values []string
-	// until is the cluster time from which the running command might have another result, because a message that it has used expires or
-	// is given up.
+	// until is the cluster time at which the running command's result may become invalid, because a message that it used expires or runs
+	// out of deliveries.
 	until int64
 	// observed counts the pending entries that the running command has looked at.
 	observed int
@@ -38,7 +38,7 @@ type topicOrigin struct {
 	changed, first uint64
 	// copies counts the groups that were copied.
 	copies int
-	// removed is set once the fork has removed entries, which the groups that are not copied yet have missed.
+	// removed is set once the fork has removed entries. Groups that were not yet copied have missed that removal.
 	removed bool
 }
 
@@ -48,8 +48,8 @@ type groupOrigin struct {
 	version uint64
 }
 
-// forkNumbers is the log index of a fork, and the start of its incarnations and uploads. It is above all real ones. A leader has applied
-// every entry whose rows are in its store, so a fork has no later rows to ignore (rule 16(a)).
+// forkNumbers is a fork's log index and the base of its incarnation and upload numbers. It exceeds all real ones. A leader has applied
+// every entry whose rows are in its store, so a fork has no later rows to hide (rule 16(a)).
 const forkNumbers = 1 << 60
 
 func newFork(source *Engine) *fork {
@@ -64,7 +64,7 @@ func newFork(source *Engine) *fork {
 	return f
 }
 
-// release ends the sharing of chunks.
+// release stops sharing chunks with the source's groups.
 func (f *fork) release() {
 	for _, g := range f.groups {
 		if f.copied(g.source) {
@@ -73,7 +73,7 @@ func (f *fork) release() {
 	}
 }
 
-// outdated reports whether a command has changed the source of a copy.
+// outdated reports whether the source has changed a topic or group that the fork copied.
 func (f *fork) outdated() bool {
 	for _, o := range f.origins {
 		if o.source.changed != o.changed || o.source.first != o.first {
@@ -84,15 +84,15 @@ func (f *fork) outdated() bool {
 		slices.ContainsFunc(f.groups, func(g groupOrigin) bool { return g.source.version != g.version })
 }
 
-// begin prepares for a command of a script that runs at now. The stamp follows the source's, which may have folded its groups and deleted
-// expired blocks up to there.
+// begin prepares for a script command that runs at now. The fork's clock never lags the source's, because the source may already have
+// folded groups and deleted expired blocks up to its own time.
 func (f *fork) begin(now Stamp) {
 	e, applied := &f.scratch, f.source.stamp
 	e.scriptTime, e.stamp = now, Stamp{Cluster: max(now.Cluster, applied.Cluster), Wall: max(now.Wall, applied.Wall)}
 	f.values, f.until, f.observed = f.values[:0], never, 0
 }
 
-// topic returns the copy of the topic under a name, which exists in the fork or else in the source.
+// topic returns the fork's copy of the named topic, copying it on first use. The topic must exist in the fork or the source.
 func (f *fork) topic(name string) (*topic, error) {
 	t := f.scratch.topics[name]
 	if t == nil {
@@ -101,7 +101,7 @@ func (f *fork) topic(name string) (*topic, error) {
 			return nil, err
 		}
 	}
-	if o := f.origins[t]; o != nil { // these change with every entry and checkpoint
+	if o := f.origins[t]; o != nil { // refresh the fields that change with every entry and checkpoint
 		t.recent, t.head, t.floor, t.gone = o.source.recent, o.source.head, o.source.floor, max(t.gone, o.source.gone)
 	}
 	return t, nil
@@ -115,7 +115,7 @@ func (f *fork) copyTopic(source *topic) (*topic, error) {
 	if err != nil {
 		return nil, err
 	}
-	t.expireAt, t.front = 0, source.front // the key's header decides about its expiry
+	t.expireAt, t.front = 0, source.front // expiry is tracked by the key's header instead
 	if source.marked > 0 {
 		t.marks, t.marked, t.borrowed.marks = source.marks, source.marked, source.marks
 	}
@@ -139,7 +139,7 @@ type borrowedMarks struct {
 	cloned bool
 }
 
-// ownMarks precedes a change of the marks of one chunk, or of the set of chunks.
+// ownMarks copies shared removal marks on write. Call it before modifying, adding or deleting the chunk of marks at key.
 func (t *topic) ownMarks(key uint64) {
 	b := &t.borrowed
 	if b.marks == nil {
@@ -154,7 +154,7 @@ func (t *topic) ownMarks(key uint64) {
 	}
 }
 
-// uncopied counts the groups of a topic that only its source has.
+// uncopied counts the topic's groups that have not been copied from the source.
 func (f *fork) uncopied(t *topic) int {
 	if o := f.origins[t]; o != nil {
 		return len(o.source.groups) - o.copies
@@ -164,14 +164,14 @@ func (f *fork) uncopied(t *topic) int {
 
 func (f *fork) copied(source *group) bool { return source.borrower != nil && source.borrower.fork == f }
 
-// copyEarlyFor is for how long, in milliseconds, a group is copied before removals after a script has needed that.
+// copyEarlyFor is how long, in milliseconds, forks keep copying a group before removals after a script used it following a removal.
 const copyEarlyFor = 60_000
 
-// copyGroup copies the group of that name, if the source has one. It reports false if it is too late for that.
+// copyGroup copies the named group, if the source has it. It returns false if the fork has already removed entries without that group.
 //
-// Removing entries can change every group of a topic, but most scripts that trim a stream never look at its groups, and must neither
-// pay for copies nor conflict with consumers. A group is therefore copied before a removal only if a recent script has used it after
-// one. The first such script is run again.
+// Removing entries can change every group of a topic, but most scripts that trim a stream never use its groups, and should neither pay
+// for copies nor conflict with consumers. A group is therefore copied before a removal only if a recent script used it after a
+// removal. The first such script is rerun.
 func (f *fork) copyGroup(t *topic, name string) (ok bool, err error) {
 	o := f.origins[t]
 	if o == nil || o.source.groups[name] == nil {
@@ -192,7 +192,7 @@ func (f *fork) copyGroup(t *topic, name string) (ok bool, err error) {
 	return true, err
 }
 
-// copyGroups is copyGroup for all groups of a topic, or only for those that are to be copied before a removal.
+// copyGroups calls copyGroup for every group of the topic if all is set, and otherwise for those marked for copying before a removal.
 func (f *fork) copyGroups(t *topic, all bool) (ok bool, err error) {
 	o := f.origins[t]
 	if o == nil || o.removed && !all {
@@ -211,7 +211,7 @@ func (f *fork) copyGroups(t *topic, all bool) (ok bool, err error) {
 	return ok, nil
 }
 
-// cloneGroup makes a copy that shares the entries of each chunk with its source until one of the two changes them.
+// cloneGroup copies a group. The chunks' entries are shared with the source, copy-on-write.
 func (f *fork) cloneGroup(t *topic, source *group) (*group, error) {
 	e := &f.scratch
 	e.rowBuf = source.appendRow(e.rowBuf[:0])
@@ -244,7 +244,7 @@ func (f *fork) cloneGroup(t *topic, source *group) (*group, error) {
 	return g, nil
 }
 
-// own precedes access to the entries of a resident chunk. It copies them if they are shared with the source of a fork.
+// own copies a resident chunk's entries if they are shared with a fork's source. Call it before accessing them.
 func (c *chunk) own() *chunk {
 	if c.borrowed {
 		c.slots, c.notes, c.borrowed = slices.Clone(c.slots), maps.Clone(c.notes), false
@@ -252,7 +252,8 @@ func (c *chunk) own() *chunk {
 	return c
 }
 
-// beforeFold precedes the folding of an entry, which is the only change of a group that leaves its copy valid.
+// beforeFold gives a fork its own copy of the chunk at off before the source folds an entry in it. Folding is the only change to a
+// group that does not invalidate the fork.
 func (g *group) beforeFold(off uint64) {
 	if g.borrower == nil {
 		return
@@ -262,7 +263,7 @@ func (g *group) beforeFold(off uint64) {
 	}
 }
 
-// observe notes that the running command of a fork depends on an entry's staying in the pending list.
+// observe records that the fork's running command depends on l staying in the pending list.
 func (g *group) observe(l *lease) {
 	if g.fork == nil {
 		return
@@ -296,7 +297,7 @@ func (f *fork) shareKey(t *topic, key string) {
 	}
 }
 
-// shareUpload lets the next command end an upload of the source, unless the fork has ended it.
+// shareUpload lets the next command commit or abort one of the source's uploads, unless the fork has already done so.
 func (f *fork) shareUpload(id uint64) {
 	if u := f.source.uploads[id]; u != nil && !slices.Contains(f.scratch.removedUploads, id) {
 		own := *u
@@ -304,7 +305,7 @@ func (f *fork) shareUpload(id uint64) {
 	}
 }
 
-// upload makes an upload of the fork for the next command.
+// upload stores body as a fork-local upload for the next command to use.
 func (f *fork) upload(body []byte) *Large {
 	e := &f.scratch
 	e.incarnations++
@@ -325,7 +326,7 @@ func (f *fork) loadPart(l Large, number uint32) ([]byte, error) {
 	return f.source.LoadPart(l, number)
 }
 
-// copyStream is COPY. The groups of the topic have been copied into the fork.
+// copyStream runs COPY on a stream. The topic's groups must already be copied into the fork.
 func (f *fork) copyStream(t *topic, to string) (err error) {
 	defer f.scratch.recoverPageFault(&err)
 	f.showRecords(t)
@@ -350,7 +351,7 @@ func (f *fork) apply(c Command, res *Result) (addsData bool, err error) {
 	return stores(cmd), err
 }
 
-// answer answers a query, except for the contents of entries.
+// answer runs a query without loading the payloads of stream entries.
 func (f *fork) answer(q *Query) (a Answer, err error) {
 	e := &f.scratch
 	defer e.recoverPageFault(&err)
@@ -361,7 +362,7 @@ func (f *fork) answer(q *Query) (a Answer, err error) {
 	return e.answerStream(q, &answerRoom{left: answerBytes})
 }
 
-// fold folds a group, so that afterwards only a command makes it dirty.
+// fold folds a group and clears its dirty flag, so that the flag then shows whether a command changed it.
 func (f *fork) fold(g *group) (err error) {
 	defer f.scratch.recoverPageFault(&err)
 	f.scratch.fold(g)
@@ -369,7 +370,8 @@ func (f *fork) fold(g *group) (err error) {
 	return nil
 }
 
-// showRecords precedes a read of a topic's open block. The fork's entry moves as it grows.
+// showRecords points the topic's open block at the fork's entry buffer, which is reallocated as it grows. Call it before reading the
+// block.
 func (f *fork) showRecords(t *topic) {
 	if t.open != nil && !t.open.own {
 		t.open.data = f.scratch.entry
