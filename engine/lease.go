@@ -100,7 +100,7 @@ func (e *Engine) applyReceive(r *reader, res *Result) error {
 			continue
 		}
 		known := g.ahead > 0 && g.find(off) != nil
-		if !g.pos.less(b.streamOf(i)) { // XGROUP SETID put the position ahead of the log
+		if !g.pos.less(b.streamOf(i)) { // XGROUP SETID moved the group's position past this message
 			g.skip(b, i, now)
 			g.advance(off + 1)
 			continue
@@ -112,9 +112,9 @@ func (e *Engine) applyReceive(r *reader, res *Result) error {
 		g.pos = b.streamOf(i)
 		if known {
 			skips--
-			continue // given out through its ID before
+			continue // already delivered by a receive by ID
 		}
-		g.entriesRead = -1 // estimated from here on, since keeping it costs every receive
+		g.entriesRead = -1 // unknown, so XINFO estimates it: maintaining it would slow every receive
 		ds = e.deliverNew(ds, g, b, i, v.visibility)
 	}
 	if ds, err = e.retried(g, &v, ds, room, &bytes, g.retry); err != nil {
@@ -122,7 +122,7 @@ func (e *Engine) applyReceive(r *reader, res *Result) error {
 	}
 	e.scratch = ds[:0]
 	if g.parked {
-		e.look(g) // what was granted now has deadlines that whoever waits has to know
+		e.look(g) // waiters need the deadlines of the new leases
 	}
 	if len(ds) > 0 {
 		res.Deliveries = slices.Clone(ds)
@@ -156,7 +156,7 @@ func (e *Engine) applyReceive(r *reader, res *Result) error {
 	return nil
 }
 
-// receiveOf grants messages of a deployment.
+// receiveOf leases the messages of one deployment: new ones first, then retries.
 func (e *Engine) receiveOf(g *group, v *receiveView, ds []Delivery, room int, bytes *answerRoom, now int64, res *Result) ([]Delivery, error) {
 	dep := e.deploymentOf(v.deployment)
 	p, code, err := e.partition(g, dep)
@@ -196,7 +196,7 @@ func (e *Engine) receiveOf(g *group, v *receiveView, ds []Delivery, room int, by
 	return e.retried(g, v, ds, room, bytes, func() (uint64, *lease) { return g.retryOf(dep) })
 }
 
-// atCursor returns the first message from the group's cursor on that is there. If there is none, the cursor passes all of the log.
+// atCursor returns the first live message at or after the group's cursor. If there is none, it moves the cursor to the end of the log.
 func (e *Engine) atCursor(g *group, now int64) (*block, uint32, error) {
 	b, i, err := e.firstLive(g.topic, g.cur, g.next, now, true)
 	if err != nil {
@@ -208,7 +208,7 @@ func (e *Engine) atCursor(g *group, now int64) (*block, uint32, error) {
 	return b, i, nil
 }
 
-// advanceIn moves the group's cursor behind the first n messages of a block, and its position too, unless that lies further ahead.
+// advanceIn moves the group's cursor past the first n messages of b. The stream position follows unless it is already further ahead.
 func (g *group) advanceIn(b *block, n uint32) {
 	g.advance(b.base + uint64(n))
 	if id := b.streamOf(n - 1); g.pos.less(id) {
@@ -216,7 +216,7 @@ func (g *group) advanceIn(b *block, n uint32) {
 	}
 }
 
-// follow moves the group's cursor over what those of deployments have passed: what lies behind it counts as the group's backlog.
+// follow moves the group's cursor past the messages that deployment cursors have passed, so that they no longer count as backlog.
 func (e *Engine) follow(g *group, now int64) error {
 	for range looksMax {
 		b, i, err := e.atCursor(g, now)
@@ -236,7 +236,8 @@ func (e *Engine) follow(g *group, now int64) error {
 	return nil
 }
 
-// deliverNew leases a message for the first time and appends it to ds, unless its concurrency key is held.
+// deliverNew leases a message for the first time and appends it to ds. If another lease holds its concurrency key, the message is coalesced
+// instead.
 func (e *Engine) deliverNew(ds []Delivery, g *group, b *block, i uint32, visibility int64) []Delivery {
 	off := b.base + uint64(i)
 	l := g.grantOf(off, b.dep(i), b.streamOf(i), b.expiry(i), e.stamp.Cluster, visibility)
@@ -268,7 +269,7 @@ func (e *Engine) deliverAgain(ds []Delivery, g *group, v *receiveView, b *block,
 	return append(ds, d), true
 }
 
-// retried grants messages again, in the order in which next names them.
+// retried appends redeliveries to ds, in the order that next returns them.
 func (e *Engine) retried(g *group, v *receiveView, ds []Delivery, room int, bytes *answerRoom, next func() (uint64, *lease)) ([]Delivery, error) {
 	for oneLast, fits := false, true; fits && len(ds) < room && e.roomForRetry(g); {
 		off, l := next()
@@ -288,28 +289,31 @@ func (e *Engine) retried(g *group, v *receiveView, ds []Delivery, room int, byte
 	return ds, nil
 }
 
-// room reports whether the group may be given the messages that come next in order. Below level 3, what was settled out of turn counts
-// until the cursor passes it: a set full of that would never be given anything again, so a few go out beside it.
+// room reports whether the group's limits allow the next new message in log order.
+//
+// At level 2, messages acknowledged ahead of the cursor count against the limit until the cursor passes them. A set
+// filled with those would block the group forever, so a few extra deliveries are allowed.
 func (e *Engine) room(g *group) bool {
 	return e.roomByID(g) || e.level == levelTwo && g.parkedCount < limits.ParkedPerGroupMax &&
 		g.unsettled()-g.settled < min(e.crowd.always, e.groupLimit(g))
 }
 
-// roomByID reports whether the group may be given a message out of turn that it was never given.
+// roomByID reports whether the group's limits allow the first delivery of a message by ID.
 func (e *Engine) roomByID(g *group) bool {
 	return g.counted() < e.unsettledLimit(g) && (e.level >= levelThree || g.parkedCount < limits.ParkedPerGroupMax)
 }
 
-// roomForRetry reports whether the group may lease a message of its set again. Below level 3 that message is counted already.
+// roomForRetry reports whether the group's limits allow a redelivery. Below level 3 they always do, because the message already counts
+// against them.
 func (e *Engine) roomForRetry(g *group) bool { return e.level < levelThree || e.room(g) }
 
-// roomAt is room for a query, which cannot fold away the leases that have expired by now.
+// roomAt is room for queries. They cannot remove expired leases, so it discounts those that have expired by now.
 func (e *Engine) roomAt(g *group, now int64) bool {
 	return e.room(g) || e.level >= levelThree && g.inflightAt(now) < e.unsettledLimit(g)
 }
 
-// scanLimit is how many entries of a set one command passes over in search of a message. The next command goes on from there. Below
-// level 3 the limits of the set bound that.
+// scanLimit returns how many entries of the unsettled set one command may skip while looking for a message. The next command resumes there.
+// Below level 3 the set is small enough to need no limit.
 func (e *Engine) scanLimit() int {
 	if e.level < levelThree {
 		return math.MaxInt
@@ -317,11 +321,10 @@ func (e *Engine) scanLimit() int {
 	return e.o.scanLimit
 }
 
-// passGiven moves the cursors over what was given through IDs. A group that is only read by them would keep all that it has settled, and be
-// full one day. What a Valkey consumer has pending there stays: XREADGROUP gives it again.
+// passGiven moves the cursors past messages that were delivered by ID. Otherwise a group that is only read by ID would keep every
+// acknowledged entry and eventually fill up. It stops at entries pending for a Valkey consumer, because XREADGROUP redelivers those.
 //
-// dep is the deployment of the message that is asked for: its cursor also passes what lies between messages of others that the group was
-// never given.
+// dep is the deployment of the requested message. Its cursor also advances, even past undelivered messages of other deployments.
 func (e *Engine) passGiven(g *group, dep uint64, now int64) error {
 	given := func(b *block, i uint32) bool {
 		l := g.find(b.base + uint64(i))
@@ -338,7 +341,7 @@ func (e *Engine) passGiven(g *group, dep uint64, now int64) error {
 		n := g.skips(b, i)
 		if n == 0 {
 			if !given(b, i) {
-				g.advance(b.base + uint64(i)) // over what was removed
+				g.advance(b.base + uint64(i)) // skip only the removed messages before it
 				break
 			}
 			n = 1
@@ -348,12 +351,12 @@ func (e *Engine) passGiven(g *group, dep uint64, now int64) error {
 	var own *partition
 	if g.settled > 0 && dep != 0 && g.unsettled() >= e.unsettledLimit(g) {
 		var err error
-		if own, _, err = e.partition(g, dep); err != nil { // nil if there are too many
+		if own, _, err = e.partition(g, dep); err != nil { // own is nil if the group has too many deployments
 			return err
 		}
 	}
 	looks := looksMax
-	// Without anything settled there is nothing that their cursors could take out of the set.
+	// Moving deployment cursors frees entries only if some are acknowledged ahead of the cursor.
 	for _, dep := range sortedWhere(g.parts, func(p *partition) bool { return g.settled > 0 && (p == own || len(p.open) > 0) }) {
 		for p := g.parts[dep]; (p == own || len(p.open) > 0) && looks > 0; looks-- {
 			b, i, err := e.passGone(g, dep, p)

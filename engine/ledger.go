@@ -9,8 +9,8 @@ import (
 // ledger records which offsets a group has received, so that those it never receives can be counted as lost. Neither the log nor the
 // unsettled set can tell that later: block headers and entries are deleted when their messages expire.
 //
-// Every offset below low is accounted for. Above it, credits count the offsets that were delivered out of log order or are not the
-// group's to receive. A group that reads in log order has none.
+// Every offset below low is accounted for. Above it, credits count the offsets that were delivered out of log order or that the group is
+// not meant to receive. A group that reads in log order has no credits.
 type ledger struct {
 	low     uint64
 	credits []credit // sorted and disjoint
@@ -24,7 +24,7 @@ const creditsMax = 64
 
 func (c credit) full() bool { return c.n == c.to-c.from }
 
-// take accounts for one offset.
+// take marks one offset as accounted for.
 func (l *ledger) take(off uint64) {
 	switch {
 	case off == l.low && len(l.credits) == 0:
@@ -40,7 +40,7 @@ func (l *ledger) take(off uint64) {
 	}
 }
 
-// add accounts for n offsets of a range behind all other credits.
+// add marks n offsets in [from, to) as accounted for. The range must lie after all existing credits.
 func (l *ledger) add(from, to, n uint64) {
 	switch c := (credit{from, to, n}); {
 	case n == 0:
@@ -69,8 +69,8 @@ func (l *ledger) insert(i int, c credit) {
 	l.credits = slices.Delete(s, k+1, k+2)
 }
 
-// owed counts the offsets below to that are not accounted for. A credit that to divides is applied to its lower part first, so the
-// result is never too high.
+// owed counts the offsets below to that are not accounted for. If to splits a credit's range, the credit is assumed to cover the lower
+// part, so the result is a lower bound.
 func (l *ledger) owed(to uint64) uint64 {
 	n := max(to, l.low) - l.low
 	for _, c := range l.credits {
@@ -82,7 +82,7 @@ func (l *ledger) owed(to uint64) uint64 {
 	return n
 }
 
-// close accounts for all offsets below to, and returns how many were owed.
+// close marks all offsets below to as accounted for, and returns how many were not before.
 func (l *ledger) close(to uint64) uint64 {
 	n := l.owed(to)
 	l.low = max(l.low, to)

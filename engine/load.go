@@ -9,7 +9,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// contentType is string(b) without an allocation for those that most messages have.
+// contentType converts b to a string, without allocating for the common content types.
 func contentType(b []byte) string {
 	switch string(b) {
 	case "":
@@ -54,10 +54,9 @@ func (d *Delivery) fill(rec *record) {
 	}
 }
 
-// Load fills the contents of deliveries that Apply granted or a Query found. It may be called from any
-// goroutine. Bodies may point into the engine's caches and must not be changed. A message
-// that expired and was removed in the meantime is marked Gone, and Load then returns errs.MessageNotFound
-// after it has loaded the others.
+// Load reads the payloads of deliveries returned by Apply or Query. It is safe for concurrent use. Bodies may point into the engine's
+// caches and must not be modified. A message that was deleted in the meantime is marked Gone; Load still loads the others and then returns
+// errs.MessageNotFound.
 func (e *Engine) Load(ds []Delivery) error {
 	e.dbMu.RLock()
 	defer e.dbMu.RUnlock()
@@ -78,7 +77,7 @@ func (e *Engine) loadAll(ds []Delivery) error {
 	return e.loadStored(ds)
 }
 
-// loadRecent loads the deliveries whose entries are in memory, with mu held. It reports whether there are others.
+// loadRecent loads the deliveries whose log entries are still cached, and reports whether any others remain. The caller holds mu.
 func (e *Engine) loadRecent(ds []Delivery) (cold bool, err error) {
 	for i := range ds {
 		d := &ds[i]
@@ -117,10 +116,10 @@ func (e *Engine) loadStored(ds []Delivery) (err error) {
 	defer func() { _ = it.Close() }()
 	gone := false
 	var (
-		topic, base, count uint64 // what rest has been read of: record count of the block at base
+		topic, base, count uint64 // the block being read: its topic, base offset and number of records
 		rest               reader
-		at                 uint64 // place of the record at the head of rest
-		index              uint64 // of the block's entry
+		at                 uint64 // position in the block of the next record in rest
+		index              uint64 // log index of the block
 		valid              bool
 		key                []byte
 		borrowed           borrowers
@@ -178,7 +177,7 @@ func (e *Engine) loadStored(ds []Delivery) (err error) {
 			}
 			borrowed.begin(v)
 			rest, at, index = newReader(v), 0, b.index
-			if v == nil { // no block has it any more
+			if v == nil { // the payload is gone; a dead letter may have a copy
 				ok, err := e.loadKept(d.Receipt.Topic, off, d, true)
 				if err != nil {
 					return err
@@ -204,7 +203,7 @@ func (e *Engine) loadStored(ds []Delivery) (err error) {
 		for ; at < off-base; at++ {
 			rest.Bytes()
 		}
-		if len(rest.Rest) > 0 && rest.Rest[0] == 0 { // dropped when the block was rewritten
+		if len(rest.Rest) > 0 && rest.Rest[0] == 0 { // an empty record: a pack rewrite dropped this message
 			ok, err := e.loadKept(d.Receipt.Topic, off, d, true)
 			if err != nil {
 				return err
@@ -232,17 +231,17 @@ func (e *Engine) loadStored(ds []Delivery) (err error) {
 	return nil
 }
 
-// pinnedPerByteMax bounds the payload that the deliveries of one load keep in memory, per byte of their records.
+// pinnedPerByteMax is the most payload memory that loaded deliveries may keep alive per byte that they use.
 const pinnedPerByteMax = 8
 
 // borrowers are the deliveries that point into one block's payload.
 type borrowers struct {
 	list []*Delivery
-	// pinned is the size of the payload, used that of their records.
+	// pinned is the payload's size, and used the total size of the deliveries' records.
 	pinned, used int
 }
 
-// begin moves on to the next payload.
+// begin finishes the previous payload and starts tracking a new one.
 func (b *borrowers) begin(payload []byte) {
 	b.end()
 	b.list, b.pinned, b.used = b.list[:0], cap(payload), 0
@@ -253,7 +252,7 @@ func (b *borrowers) add(d *Delivery, recordBytes int) {
 	b.used += recordBytes
 }
 
-// end gives the deliveries copies if they are a small part of the payload. Otherwise copying costs more than it frees.
+// end copies the deliveries' bodies if they are a small part of the payload, so that the payload can be garbage collected.
 func (b *borrowers) end() {
 	if b.used*pinnedPerByteMax >= b.pinned {
 		return
@@ -264,7 +263,7 @@ func (b *borrowers) end() {
 	}
 }
 
-// payloadHead is what stands before the records of a payload row.
+// payloadHead appends a payload's header: the version and the number of records.
 func payloadHead(dst []byte, count uint32) []byte {
 	return binary.AppendUvarint(append(dst, rowVersion), uint64(count))
 }

@@ -22,13 +22,13 @@ const (
 	LostRemoved
 	// LostPurged: the topic was purged.
 	LostPurged
-	// LostSkipped: a seek or XGROUP SETID passed it, or XGROUP DELCONSUMER deleted its pending entry.
+	// LostSkipped: a seek or XGROUP SETID skipped the message, or XGROUP DELCONSUMER deleted its pending entry.
 	LostSkipped
 	// LostDropped: it was a dead letter that was dropped.
 	LostDropped
 
 	lossReasons = iota
-	// notLost is the reason of a removal from the unsettled set after which the group receives the message again.
+	// notLost marks a removal from the unsettled set that is not a loss, for example because the message will be delivered again.
 	notLost LossReason = lossReasons
 )
 
@@ -42,7 +42,7 @@ func (r LossReason) String() string {
 	return lossNames[r]
 }
 
-// Requested reports whether the loss is what a management command asked for.
+// Requested reports whether an operator's command caused the loss.
 func (r LossReason) Requested() bool { return r == LostPurged || r == LostSkipped || r == LostDropped }
 
 // Lost counts the messages that left a group without an acknowledgement, from feature level 4 on.
@@ -108,14 +108,15 @@ func (g *group) forgo(off uint64, why LossReason) {
 	g.lose(why, 1)
 }
 
-// skip precedes a cursor's move over a message at or below the group's position, which XGROUP SETID has put ahead of the log.
+// skip counts a message as skipped if it is still undelivered. Call it before moving a cursor past a message that XGROUP SETID has jumped
+// over.
 func (g *group) skip(b *block, i uint32, now int64) {
 	if g.accounts() && g.undelivered(b, i, now) {
 		g.forgo(b.base+uint64(i), LostSkipped)
 	}
 }
 
-// forfeit removes an entry of a folded group without an acknowledgement.
+// forfeit removes an entry and counts it as lost, unless it was acknowledged. The group must be folded.
 func (g *group) forfeit(off uint64, l *lease, why LossReason) {
 	if l.state != settledAhead {
 		g.lose(why, 1)
@@ -135,8 +136,8 @@ func (k entryKind) lossOnExpiry() LossReason {
 	}
 }
 
-// lossOnGiveUp is the reason under which a spent entry is counted if it does not stay as a dead letter. It must not depend on when the
-// entry is folded.
+// lossOnGiveUp returns the loss reason for an entry that used up its deliveries and is not kept as a dead letter. The result must not
+// depend on when the entry is folded.
 func (g *group) lossOnGiveUp() LossReason {
 	if g.settings.Park {
 		return LostDeadLetterExpired
@@ -144,7 +145,7 @@ func (g *group) lossOnGiveUp() LossReason {
 	return LostMaxDeliveries
 }
 
-// lostAt returns the counters as folding the group up to now would leave them. It changes nothing.
+// lostAt returns the loss counters as they would be after folding the group up to now, without modifying the group.
 func (g *group) lostAt(now int64) Lost {
 	lost := g.lost
 	if !g.accounts() || !g.expiring.due(now) && !g.leaseEnds.due(now) {
@@ -176,7 +177,7 @@ func (g *group) lostAt(now int64) Lost {
 	return lost
 }
 
-// auditor reconciles a group's ledger with its topic's log at one time. A failed read is a pageFault.
+// auditor reconciles a group's ledger with its topic's log as of now. Its methods panic with a pageFault if a read fails.
 type auditor struct {
 	e   *Engine
 	g   *group
@@ -185,7 +186,7 @@ type auditor struct {
 
 func (e *Engine) audit(g *group) auditor { return auditor{e, g, e.stamp.Cluster} }
 
-// firstLive returns the first live message at or behind off, and its offset: the end of the log without one.
+// firstLive returns the block and offset of the first live message at or after off, or nil and the end of the log.
 func (a auditor) firstLive(hint *block, off uint64) (*block, uint64) {
 	b, i, err := a.e.firstLive(a.g.topic, hint, off, a.now, false)
 	if err != nil {
@@ -203,12 +204,12 @@ func (a auditor) frontier() uint64 {
 	return off
 }
 
-// lossLag is how far, in ms, a query's count of losses stays behind its clock. An entry that is stamped but not yet applied may still
-// acknowledge a message, and a counter must not fall.
+// lossLag is how many milliseconds in the past a query counts losses. A log entry that is timestamped but not yet applied may still
+// acknowledge a message, and the counters must never decrease.
 const lossLag = 250
 
-// lost returns the group's counters with the undelivered messages that have expired, and about when the last loss was that no command
-// asked for: cluster time, 0 for none. It changes nothing.
+// lost returns the group's loss counters, including undelivered messages that have expired. last is the approximate cluster time of the
+// last loss that no operator requested, or 0. It does not modify the group.
 func (a auditor) lost() (lost Lost, last int64) {
 	g := a.g
 	if !g.accounts() {
@@ -224,15 +225,15 @@ func (a auditor) lost() (lost Lost, last int64) {
 	return lost, last
 }
 
-// catchUp precedes commands that deliver. It drops the credits below the frontier, so that a new delivery is not credited to a message
-// that lost has reported as expired.
+// catchUp closes the ledger up to the frontier. Call it before delivering, so that a new delivery cannot cancel a loss that a query has
+// already reported.
 func (a auditor) catchUp() {
 	if len(a.g.ledger.credits) > 0 {
 		a.writeOff(0, notLost)
 	}
 }
 
-// writeOff counts the undelivered messages below the frontier as expired, and the others below to under why.
+// writeOff counts the undelivered messages below the frontier as expired, and those from there up to offset to as lost for reason why.
 func (a auditor) writeOff(to uint64, why LossReason) {
 	if g := a.g; g.accounts() {
 		g.lose(LostExpired, g.ledger.close(a.frontier()))
@@ -241,8 +242,8 @@ func (a auditor) writeOff(to uint64, why LossReason) {
 	}
 }
 
-// abandon is writeOff for a command that moves the group's cursors to an offset and then calls open. It first counts the messages that
-// have expired behind a live one, which open would not tell from messages that expired before the group existed.
+// abandon is writeOff for a command that moves the group's cursors and then calls open. It first counts the expired messages that follow a
+// live one, because open cannot distinguish them from messages that expired before the group existed.
 func (a auditor) abandon(to uint64, why LossReason) {
 	g := a.g
 	if !g.accounts() {
@@ -256,7 +257,7 @@ func (a auditor) abandon(to uint64, why LossReason) {
 	a.writeOff(to, why)
 }
 
-// open starts the ledger anew: the group is owed the live messages that it has not received.
+// open resets the ledger, so that only the live, undelivered messages remain unaccounted for.
 func (a auditor) open() {
 	if g := a.g; g.accounts() {
 		g.ledger, _ = a.survey()
@@ -264,8 +265,8 @@ func (a auditor) open() {
 	}
 }
 
-// survey makes the ledger for open. It examines a bounded number of live messages. Beyond them, exact is false and it assumes that none
-// has expired, and that all below a deployment's cursor were received.
+// survey builds a new ledger by scanning a bounded number of live messages. If more remain, exact is false, and it assumes that none of the
+// rest has expired and that everything below a deployment's cursor was delivered.
 func (a auditor) survey() (l ledger, exact bool) {
 	g, t := a.g, a.g.topic
 	b, off := a.firstLive(nil, g.nearestCursor())
@@ -301,7 +302,7 @@ func (a auditor) survey() (l ledger, exact bool) {
 	return l, false
 }
 
-// removing precedes the removal of one live message from the topic.
+// removing counts a live message as removed if the group has not received it. Call it before deleting the message from the topic.
 func (a auditor) removing(b *block, i uint32) {
 	if a.g.accounts() && a.g.undelivered(b, i, a.now) {
 		a.catchUp()
@@ -309,8 +310,8 @@ func (a auditor) removing(b *block, i uint32) {
 	}
 }
 
-// seeking precedes a seek to an offset, which empties the unsettled set of a folded group except for dead letters. It counts what the
-// group will not receive again.
+// seeking prepares a folded group for a seek to offset to. It removes all pending entries except dead letters, and counts the messages that
+// will not be delivered again as skipped.
 func (a auditor) seeking(to uint64) {
 	g := a.g
 	if !g.accounts() {

@@ -5,11 +5,11 @@ import "encoding/binary"
 // KeyLevel is the feature level that introduces message keys, keyed groups, coalescing, handoffs and Hold.
 const KeyLevel = levelThree
 
-// The message headers that give a message its key. A message has one key: with both headers, the concurrency key counts.
+// The message headers that set a message's key. If both are present, the concurrency key wins.
 const (
 	// HeaderKey is the key by which keyed groups order, limit and rotate deliveries.
 	HeaderKey = "tercet-key"
-	// HeaderConcurrencyKey is such a key that also coalesces, in every group: see claimKey.
+	// HeaderConcurrencyKey works like HeaderKey. In addition, in every group, a message is coalesced into a live lease with the same key.
 	HeaderConcurrencyKey = "vqs-experimental-concurrency-key"
 )
 
@@ -35,7 +35,7 @@ func (rec *record) messageKey() (key messageKey) {
 	return key
 }
 
-// MessageKey returns the key that a message's headers give it, empty for none.
+// MessageKey returns the message key set by headers, or "" if there is none.
 func MessageKey(headers []Header) (key string) {
 	for _, h := range headers {
 		switch h.Name {
@@ -96,7 +96,7 @@ func anyKey(runs []refRun) bool {
 	return false
 }
 
-// appendRunKeys appends the keys of runs of delayed messages, unless none has one. The row's flags say which.
+// appendRunKeys appends the message key of each run of delayed messages, or nothing if no run has one. A flag in the row records which.
 func appendRunKeys(dst []byte, runs []refRun) []byte {
 	if anyKey(runs) {
 		for i := range runs {

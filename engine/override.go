@@ -10,7 +10,7 @@ import (
 	"tercet.dev/tercet/internal/feature"
 )
 
-// CmdGroupOverride sets what a group's push subscriptions ask for.
+// CmdGroupOverride is the kind of GroupOverride.
 const CmdGroupOverride Kind = 41
 
 // QueryOverriddenGroups lists the groups of all topics that have an override, from Query.From on. Only their Topic and Name are set.
@@ -20,13 +20,13 @@ const QueryOverriddenGroups QueryKind = 32
 // which GroupSet changes. A nonzero setting of the override takes precedence, and exclusions add up. It needs feature level 4.
 type GroupOverride struct {
 	Topic, Group string
-	// Revision orders the commands of several writers. One that is below the group's last changes nothing.
+	// Revision orders concurrent writers: a command with a lower revision than the group's is ignored.
 	Revision uint64
 	// Settings is the override; nil removes it. With Settings a missing group is created at the beginning of its topic. The start of
 	// deliveries is delayed by InitialDelay for a group without an override, and by StartDelay otherwise. Paused, Visibility and Deployment are ignored.
 	Settings *GroupSettings
-	// Merged is what the subscriptions asked for until now. Below level 4 that was written into the group's own settings, so the first
-	// GroupOverride of such a group resets those that equal it.
+	// Merged is the subscriptions' previous request. Below level 4 it was written into the group's own settings, so the group's first
+	// GroupOverride resets the own settings that equal it.
 	Merged *GroupSettings
 }
 
@@ -101,7 +101,7 @@ func (r *reader) settingsLayers() *SettingsLayers {
 	return &SettingsLayers{r.groupSettings(), r.groupSettings()}
 }
 
-// unmerge splits settings into which a release below level 4 has written an override.
+// unmerge separates a group's own settings from an override that was merged into them below level 4.
 func unmerge(s GroupSettings, merged *GroupSettings) SettingsLayers {
 	l := SettingsLayers{Own: *new(GroupSettings).over(s, ^s.Changes(merged)&^OnlyDeployment)}
 	l.Own.ExcludeDeployments = slices.DeleteFunc(slices.Clone(s.ExcludeDeployments), func(d string) bool { return slices.Contains(merged.ExcludeDeployments, d) })
@@ -116,7 +116,7 @@ type overrideState struct {
 	// layers is nil while the group has no override: its effective settings are then its own.
 	layers   *SettingsLayers
 	revision uint64
-	// merged marks a group from below level 4 until its first GroupOverride.
+	// merged is set for a group created below level 4, until its first GroupOverride.
 	merged bool
 }
 

@@ -14,13 +14,13 @@ import (
 //
 // Which chunks are resident is local to a node, like folding. No result, stored row or hash depends on it.
 //
-// A *lease points into a resident chunk. Eviction therefore happens only where nobody holds one: in trim, and in evictIfOver for a
-// chunk that the caller itself has just paged in.
+// A *lease points into a resident chunk, so chunks are evicted only where no such pointer is held: in trim, and in evictIfOver for a chunk
+// that the caller has just paged in.
 
 const (
 	// residentSlots is the default budget of resident slots, on top of one for each live lease: about 65 MiB with their heap items.
 	residentSlots = 1 << 19
-	// chunkOverhead is what a resident chunk costs beside its slots, in slots.
+	// chunkOverhead is the fixed memory cost of a resident chunk, measured in slots.
 	chunkOverhead = 4
 )
 
@@ -31,7 +31,7 @@ type pager struct {
 	slots int
 	// oldest and newest are the ends of the queue of resident chunks. Eviction is second chance: a used chunk goes to the back once.
 	oldest, newest *chunk
-	// saving are the chunks in the checkpoint batch that is not committed yet.
+	// saving lists the chunks in the checkpoint batch that is being committed.
 	saving []*chunk
 	// copies caches evicted chunks that were decoded for queries, which hold only the read lock.
 	copies [8]atomic.Pointer[chunkCopy]
@@ -50,7 +50,8 @@ type residency struct {
 	saving  bool
 }
 
-// chunkCopy is a read-only copy of an evicted chunk. Each eviction makes a new summary, so that identifies the version.
+// chunkCopy is a read-only copy of an evicted chunk. Each eviction creates a new summary, so the summary pointer identifies the chunk's
+// version.
 type chunkCopy struct {
 	of    *summary
 	chunk *chunk
@@ -85,7 +86,7 @@ func (p *pager) unlink(c *chunk) {
 	c.older, c.newer, c.cost = nil, nil, 0
 }
 
-// charge accounts for the present capacity of a resident chunk.
+// charge updates the memory accounting after a resident chunk's capacity has changed.
 func (p *pager) charge(c *chunk) {
 	cost := cap(c.slots) + chunkOverhead
 	p.slots += cost - int(c.cost)
@@ -108,7 +109,7 @@ func (p *pager) over() bool {
 	return p.e.o.residentSlots < 0 || p.slots > p.e.o.residentSlots+p.e.crowd.leases
 }
 
-// trim evicts chunks until the budget is kept. It invalidates every *lease.
+// trim evicts chunks until memory is within the budget. It invalidates every *lease.
 func (p *pager) trim() {
 	for p.over() {
 		c := p.oldest
@@ -122,7 +123,7 @@ func (p *pager) trim() {
 	}
 }
 
-// trimInApply is trim for code that queries run too, which hold only the read lock.
+// trimInApply calls trim only during Apply. It is for code shared with queries, which hold only the read lock.
 func (p *pager) trimInApply() {
 	if p.e != nil && p.e.applying {
 		p.trim()
@@ -140,7 +141,7 @@ func (p *pager) evictIfOver(c *chunk) {
 // evict replaces the entries of a resident chunk by their summary.
 func (p *pager) evict(c *chunk) {
 	g, now := c.group, p.e.stamp.Cluster
-	// The row shows the entries as of now. The group's counters have to agree with it when it is read back.
+	// The row encodes the entries in folded form, so fold first to keep the group's counters consistent with it.
 	if g.foldChunk(c, now); c.live == 0 {
 		return
 	}
@@ -167,13 +168,13 @@ func (p *pager) pageIn(c *chunk) {
 	for i := range c.slots {
 		l := &c.slots[i]
 		if !l.idle() && !l.running() && l.due() <= p.e.stamp.Cluster {
-			l.flags |= flagReady // a group that is folded stays so
+			l.flags |= flagReady // paging in must not leave a folded group with work to fold
 		}
 		g.index(c.offset(l), l)
 	}
 }
 
-// open returns a chunk with its entries. Apply pages it in; everybody else gets a copy, which must not be changed.
+// open returns c with its entries loaded. During Apply it pages c in; otherwise it may return a read-only copy.
 func (p *pager) open(c *chunk) *chunk {
 	if !c.evicted() {
 		return c.own()
@@ -191,11 +192,11 @@ func (p *pager) open(c *chunk) *chunk {
 	return read
 }
 
-// pageFault is the panic by which a failed read of a chunk leaves the code of the groups. The engine cannot go on after one, so the
-// error goes straight to the exported method: see recoverPageFault.
+// pageFault is the panic value for a failed chunk read. The failure is fatal to the engine, so it unwinds straight to the exported method,
+// where recoverPageFault catches it.
 type pageFault struct{ error }
 
-// recoverPageFault, deferred, turns a pageFault into an error. err may be nil.
+// recoverPageFault, when deferred, catches a pageFault, stops the engine and stores the error in *err if err is not nil.
 func (e *Engine) recoverPageFault(err *error) {
 	p := recover()
 	if p == nil {
@@ -245,7 +246,7 @@ func (p *pager) decode(c *chunk) (read *chunk, err error) {
 	return parseChunk(g, c.key, row)
 }
 
-// saved notes that the checkpoint's batch is committed: the store has the rows of its chunks.
+// saved releases the in-memory rows of evicted chunks once the checkpoint batch that holds them is committed.
 func (p *pager) saved() {
 	for _, c := range p.saving {
 		if c.saving = false; !c.dirty {

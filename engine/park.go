@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// Refs are the groups that a receive waits for: one, but for a StreamReadGroup of several streams.
+// Refs returns the groups that a receive waits on. Only a StreamReadGroup of several streams has more than one.
 func (r *Receive) Refs() []GroupRef {
 	refs := []GroupRef{{Topic: r.Topic, Group: r.Group, Deployment: r.Deployment}}
 	for _, topic := range r.others {
@@ -15,8 +15,8 @@ func (r *Receive) Refs() []GroupRef {
 	return refs
 }
 
-// Bound is the bound on concurrency that the receive itself brings along, 0 for none and -1 for a StreamReadGroup, which heeds none.
-// Of receives that wait for the same group and deployment, those with the same Bound find something at the same moments.
+// Bound returns the receive's own concurrency limit: 0 for none, or -1 for a StreamReadGroup, which ignores such limits. Waiters with the
+// same group, deployment and Bound become ready at the same time.
 func (r *Receive) Bound() int {
 	if r.consumer != "" {
 		return -1
@@ -24,11 +24,11 @@ func (r *Receive) Bound() int {
 	return r.MaxConcurrency
 }
 
-// Park decides, under the lock that Apply takes, whether a receive would find nothing at now. If the group
-// exists (each of them, when there are several) and nothing is deliverable, it calls register, if that is not nil, and reports true: whatever makes
-// the group deliverable from then on is reported by the Effects of the Apply that does it. With a nil
-// register it only answers. A receive that does not park, of a group that holds as much as it may, is for Apply
-// to refuse.
+// Park reports whether a receive would find nothing at now and can therefore wait as a long poll. That requires all of
+// its groups to exist and have nothing deliverable. In that case Park calls register under the lock that Apply takes,
+// and Effects reports any later change that makes a message deliverable. With a nil register, Park only checks.
+//
+// If a group is at its limit and r.Park is not set, Park returns false so that Apply can return the error.
 func (e *Engine) Park(r *Receive, now Stamp, register func()) (parked bool, err error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -66,8 +66,8 @@ func (e *Engine) HasTopic(name string) bool {
 	return e.topics[name] != nil
 }
 
-// seenEvery is how often, in milliseconds, a consumer that asks and finds nothing is noted as seen: consumers that are not seen for
-// long are deleted by their applications, pending entries and all.
+// seenEvery is how often, in milliseconds, an empty read refreshes a consumer's last-seen time. Applications delete consumers that look
+// idle, along with their pending entries.
 const seenEvery = 60_000
 
 // empty reports whether a receive may wait for its group of a topic: the group exists, and nothing is deliverable.
@@ -80,10 +80,10 @@ func (e *Engine) empty(r *Receive, topic string, now Stamp) (bool, error) {
 	if r.consumer != "" {
 		c := g.consumers[r.consumer]
 		if c == nil || g.settings.keyed() && r.claim == nil {
-			return false, nil // reading creates it, or is refused
+			return false, nil // Apply must create the consumer or return an error
 		}
 		if now.Wall-c.seen >= seenEvery {
-			return false, nil // whoever only ever finds nothing is still there
+			return false, nil // let Apply refresh the consumer's last-seen time
 		}
 		c.polled = now.Wall
 	}
@@ -92,19 +92,19 @@ func (e *Engine) empty(r *Receive, topic string, now Stamp) (bool, error) {
 		held = g.inflight
 	}
 	if r.claim == nil && !r.Park && held >= e.unsettledLimit(g) {
-		return false, nil // it is not just empty, and its answer says so
+		return false, nil // the group is at its limit: Apply returns that error
 	}
 	at := max(now.Cluster, e.stamp.Cluster)
 	if r.claim != nil {
 		return e.claimsNothing(g, r.claim, at), nil
 	}
-	if r.consumer != "" { // the group's deployment and its bound on concurrency are the queue protocol's
+	if r.consumer != "" { // XREADGROUP ignores the group's deployment and concurrency limit
 		ok, err := e.readable(g, at, false)
 		if ok || err != nil || e.room(g) || g.paused() {
 			return !ok && err == nil, err
 		}
 		b, _, err := e.fresh(g, g.next, at, false)
-		return b == nil, err // what there is does not fit: Apply says so, and has it wait
+		return b == nil, err // if a message exists but the group is full, Apply reports that and parks the read
 	}
 	if most := g.concurrency(r.MaxConcurrency); most <= 0 || g.inflightAtMost(at) < most {
 		ok, err := e.deliverable(g, g.named(r.Deployment), at, false)
@@ -112,12 +112,13 @@ func (e *Engine) empty(r *Receive, topic string, now Stamp) (bool, error) {
 			return false, err
 		}
 	} else if !r.Park {
-		return false, nil // likewise
+		return false, nil // at the concurrency limit: Apply returns that error
 	}
 	return true, nil
 }
 
-// claimsNothing reports whether an XAUTOCLAIM would find nothing to claim and nothing to clear away, up to the end.
+// claimsNothing reports whether an XAUTOCLAIM would scan to the end of the pending list without finding an entry to claim or a deleted one
+// to drop.
 func (e *Engine) claimsNothing(g *group, c *StreamAutoClaim, now int64) bool {
 	_, scan := c.bounds()
 	nothing := true
@@ -129,9 +130,9 @@ func (e *Engine) claimsNothing(g *group, c *StreamAutoClaim, now int64) bool {
 	return nothing
 }
 
-// NextDue tells when time will next make a message of the group deliverable or end a lease of it: the cluster
-// time, later than the last stamp, at which to propose a parked receive, or a tick. What is deliverable
-// already does not count: Park and the Effects tell that.
+// NextDue returns the next cluster time at which a message of the group becomes deliverable or one of its leases expires. The caller should
+// then propose a waiting receive or a Tick. The time is after the last applied entry's; messages that are already deliverable are reported
+// by Park and Effects instead.
 func (e *Engine) NextDue(topic, group string) (cluster int64, ok bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -151,7 +152,7 @@ func (e *Engine) NextDue(topic, group string) (cluster int64, ok bool) {
 	return g.told, g.told != never
 }
 
-// park notes that receives wait for the group on this node.
+// park records that long polls on this node wait for the group and deployment.
 func (e *Engine) park(g *group, deployment string) {
 	if g.waits == nil {
 		g.waits = make(map[string]uint64)
@@ -174,8 +175,8 @@ func (e *Engine) park(g *group, deployment string) {
 	}
 }
 
-// nextEvent returns when time will next do something for the group: to its unsettled set, or by letting it have
-// a message that is kept from it until then.
+// nextEvent returns the next time at which a lease, retry or expiry of the group is due, or a message held back by a delay becomes
+// deliverable.
 func (e *Engine) nextEvent(g *group, now int64, apply bool) (int64, error) {
 	at := g.nextEvent()
 	if e.crowd.full && g.counted() >= e.crowd.always {
@@ -214,7 +215,7 @@ func (e *Engine) nextEvent(g *group, now int64, apply bool) (int64, error) {
 	return at, nil
 }
 
-// named is the deployment of a receive that names this one.
+// named returns deployment, or the group's default deployment if it is empty.
 func (g *group) named(deployment string) string {
 	if deployment == "" {
 		return g.settings.Deployment
@@ -222,14 +223,13 @@ func (g *group) named(deployment string) string {
 	return deployment
 }
 
-// fresh returns the first message at or behind off that the group was never given and has not expired, nil
-// without one. Having passed over much that is other deployments' or in the set, it takes the next for one: whoever asks for it goes
-// on from there.
+// fresh returns the first live, undelivered message at or after off, or nil. The scan is bounded: after skipping too many excluded or
+// already delivered messages it returns the next one regardless, and a receive continues from there.
 func (e *Engine) fresh(g *group, off uint64, now int64, apply bool) (*block, uint32, error) {
 	return e.unpassed(g, off, now, false, apply)
 }
 
-// unpassed is fresh or, with pending, also finds what is in the set and XREADGROUP would be given again.
+// unpassed implements fresh. With pending set, it also returns delivered messages that XREADGROUP would redeliver.
 func (e *Engine) unpassed(g *group, off uint64, now int64, pending, apply bool) (*block, uint32, error) {
 	for looks, skips := looksMax, e.scanLimit(); ; skips-- {
 		b, i, err := e.firstLive(g.topic, g.cur, off, now, apply)
@@ -255,7 +255,7 @@ func (e *Engine) unpassed(g *group, off uint64, now int64, pending, apply bool) 
 	}
 }
 
-// waiting lists the deployments that receives wait for.
+// waiting returns the deployments that long polls wait for, sorted.
 func (g *group) waiting() []string {
 	if _, all := g.waits[""]; all && len(g.waits) == 1 {
 		return onlyAll
@@ -263,10 +263,11 @@ func (g *group) waiting() []string {
 	return sortedKeys(g.waits)
 }
 
-// waitsKept is how many deployments a group has to wait for before it is asked which of them nobody waits for any more.
+// waitsKept is the number of awaited deployments above which forgetWaits prunes a group's list.
 const waitsKept = 16
 
-// forgetWaits forgets those. What this entry parked is not known to anybody else yet.
+// forgetWaits drops the deployments that no long poll waits for any more. It keeps those added by the current log entry, whose waiters are
+// not registered yet.
 func (e *Engine) forgetWaits(g *group) {
 	if len(g.waits) <= waitsKept || e.fx.Waits == nil {
 		return
@@ -280,7 +281,7 @@ func (e *Engine) forgetWaits(g *group) {
 
 var onlyAll = []string{""}
 
-// announce tells whoever waits for the group here to ask again.
+// announce wakes all long polls on this node that wait for the group.
 func (e *Engine) announce(g *group) {
 	if g.parked && e.fx != nil {
 		for _, d := range sortedKeys(g.waits) {
@@ -289,8 +290,8 @@ func (e *Engine) announce(g *group) {
 	}
 }
 
-// appendRefs appends under which names receives wait for a deployment: those that name none wait under no name, and so does
-// XREADGROUP, which knows no deployments.
+// appendRefs appends the GroupRefs under which long polls for a deployment are registered. For the group's default deployment that includes
+// the ref without a deployment, used by XREADGROUP and by receives that name none.
 func (g *group) appendRefs(refs []GroupRef, deployment string) []GroupRef {
 	if deployment == "" || deployment == g.settings.Deployment {
 		refs = append(refs, GroupRef{Topic: g.topic.name, Group: g.name})
@@ -301,7 +302,7 @@ func (g *group) appendRefs(refs []GroupRef, deployment string) []GroupRef {
 	return refs
 }
 
-// freshOf is fresh for a deployment, below an offset.
+// freshOf returns the first live, undelivered message of a deployment below offset end. Like fresh, its scan is bounded.
 func (e *Engine) freshOf(g *group, dep, end uint64, now int64) (*block, uint32, error) {
 	return e.freshWithin(g, dep, 0, end, e.scanLimit(), now)
 }
@@ -310,7 +311,8 @@ func (e *Engine) freshFrom(g *group, dep, off, end uint64, now int64) (*block, u
 	return e.freshWithin(g, dep, off, end, math.MaxInt, now)
 }
 
-// freshWithin is freshFrom, but takes the next message for a new one after it has passed over skips others.
+// freshWithin returns the first live, undelivered message of a deployment in [off, end). After skipping skips delivered messages it returns
+// the next one regardless.
 func (e *Engine) freshWithin(g *group, dep, off, end uint64, skips int, now int64) (*block, uint32, error) {
 	for ; ; off, skips = off+1, skips-1 {
 		b, i, after, err := e.unreadOf(g, dep, off, now)
@@ -326,29 +328,28 @@ func (e *Engine) freshWithin(g *group, dep, off, end uint64, skips int, now int6
 	}
 }
 
-// behindFrom returns the first message at or behind off that the group's cursor left behind of deployments which were
-// excluded, nil without one.
+// behindFrom returns the first message at or after off that the group's cursor skipped while its deployment was excluded, or nil.
 func (e *Engine) behindFrom(g *group, off uint64, now int64) (*block, uint32, error) {
 	l := leftBehind{from: off}
 	return l.next(e, g, now)
 }
 
-// leftBehind finds what behindFrom does for a command that takes one message after the other: there may be thousands of deployments, of which
-// only that of the message taken has another first one.
+// leftBehind iterates in log order over the messages that behindFrom finds. It caches each deployment's first message, because there may be
+// thousands of deployments and each step changes only one of them.
 type leftBehind struct {
 	from  uint64
-	heads []behindHead // in the order of their messages, once known
+	heads []behindHead // sorted by offset; valid once known is set
 	known bool
 }
 
-// behindHead is the first message that was left behind of a deployment.
+// behindHead is a deployment's first skipped message.
 type behindHead struct {
 	off, dep uint64
 	b        *block
 	i        uint32
 }
 
-// next returns the first message, nil without one. What it returned before has been passed.
+// next returns the next message, or nil. The caller must have moved the cursor past the previous one.
 func (l *leftBehind) next(e *Engine, g *group, now int64) (*block, uint32, error) {
 	var look []uint64
 	if !l.known {
@@ -376,7 +377,8 @@ func (l *leftBehind) next(e *Engine, g *group, now int64) (*block, uint32, error
 	return l.heads[0].b, l.heads[0].i, nil
 }
 
-// passBehind ends the spans in which nothing is left for receives without a deployment.
+// passBehind advances the cursors of formerly excluded deployments to message at of block first, the earliest skipped message that remains.
+// With a nil first it closes their spans.
 func (g *group) passBehind(first *block, at uint32) {
 	for dep, p := range g.parts {
 		if !p.behind() {
@@ -390,7 +392,7 @@ func (g *group) passBehind(first *block, at uint32) {
 	}
 }
 
-// look puts a group with parked receives on the list of those to be looked at when the entry is done.
+// look schedules the group's long polls to be rechecked at the end of the current log entry.
 func (e *Engine) look(g *group) {
 	if e.fx != nil && g.touched != e.index {
 		g.touched = e.index
@@ -398,7 +400,7 @@ func (e *Engine) look(g *group) {
 	}
 }
 
-// arm sees to it that the group is looked at when cluster time reaches at.
+// arm schedules the group's long polls to be rechecked when cluster time reaches at.
 func (e *Engine) arm(g *group, at int64) {
 	if at < g.armed {
 		g.armed = at
@@ -406,7 +408,7 @@ func (e *Engine) arm(g *group, at int64) {
 	}
 }
 
-// report lists the groups that have become deliverable for receives parked on this node.
+// report adds to Effects the groups whose long polls on this node can now be served, and those whose next due time has moved earlier.
 func (e *Engine) report() error {
 	if e.fx == nil {
 		return nil
@@ -446,7 +448,7 @@ func (e *Engine) report() error {
 		}
 		e.arm(g, at)
 		if g.told <= now {
-			g.told = never // that timer has run out
+			g.told = never // the last reported due time has passed
 		}
 		if at < g.told {
 			g.told = at
@@ -458,8 +460,8 @@ func (e *Engine) report() error {
 	return nil
 }
 
-// deliverable reports whether a receive without a bound on concurrency would be given something at now.
-// It is one that names the deployment, if that is not empty.
+// deliverable reports whether a receive without a concurrency limit would get a message at now. deployed, if not empty, restricts it to
+// that deployment.
 func (e *Engine) deliverable(g *group, deployed string, now int64, apply bool) (bool, error) {
 	if g.paused() {
 		return false, nil
@@ -499,8 +501,8 @@ func (e *Engine) deliverable(g *group, deployed string, now int64, apply bool) (
 	return l != nil || g.nextEvent() <= now, nil
 }
 
-// readable reports whether XREADGROUP would be given something. What it retakes is asked for first: the look for what the group was never
-// given goes through all that is pending there.
+// readable reports whether XREADGROUP would return a message. It checks for redeliveries first, because the search for a new message would
+// have to scan past all of them.
 func (e *Engine) readable(g *group, now int64, apply bool) (bool, error) {
 	if ok, err := e.retakes(g, now, apply); ok || err != nil {
 		return ok, err
@@ -508,19 +510,20 @@ func (e *Engine) readable(g *group, now int64, apply bool) (bool, error) {
 	return e.deliverable(g, "", now, apply)
 }
 
-// retakes reports whether XREADGROUP would be given something although nothing is deliverable: what is pending behind the group's
-// cursor, as after XGROUP SETID to an earlier ID, is given to the next consumer that reads.
+// retakes reports whether XREADGROUP would redeliver a pending entry that lies ahead of the group's cursor, as happens after XGROUP SETID
+// to an earlier ID.
 func (e *Engine) retakes(g *group, now int64, apply bool) (bool, error) {
-	if g.ahead == 0 || g.behind > 0 || g.paused() || g.settings.keyed() { // what was left behind comes first, and may be held back
+	if g.ahead == 0 || g.behind > 0 || g.paused() || g.settings.keyed() { // skipped messages of formerly excluded deployments come first, and may be delayed
 		return false, nil
 	}
 	b, i, err := e.unpassed(g, g.next, now, true, apply)
-	// What is not in the set comes first, and is not deliverable. After too many skipped runs reading goes on from there.
+	// A new message found here is not a redelivery, and blocks those after it. If the scan stopped at its limit, report true so that a read
+	// continues it.
 	return b != nil && (g.skips(b, i) > 0 || g.find(b.base+uint64(i)) != nil), err
 }
 
-// inflightAtMost bounds the leases that run at now from above without visiting them all: those that have
-// just run out show as an earliest time that has passed, which deliverable then finds.
+// inflightAtMost returns the number of live leases at now. It scans them only if a lease end or expiry is due, and otherwise uses the
+// counter.
 func (g *group) inflightAtMost(now int64) int {
 	if g.nextRoom() <= now {
 		return g.inflightAt(now)

@@ -7,23 +7,23 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// A message whose last lease has run out after MaxDeliveries is *spent*. Nothing happens at that moment: being
-// spent follows from deadline, count and settings, folding only brings the entry into the form it has then, and
-// the canonical encoding shows it in that form whether it was folded or not. So replicas that fold at different
-// moments are equal. Settings change only after the group was folded completely.
+// A message is spent when the lease of its last allowed delivery (MaxDeliveries) has expired. Nothing is written at that moment: the state
+// follows from the deadline, the count and the settings. Folding later converts the entry, and the canonical encoding always shows the
+// converted form, so replicas that fold at different times have equal state. A group is folded completely before its settings change.
 
-// spent reports that the group gave the message up by time: its last lease ran out before it expired.
+// spent reports whether the lease of the message's last allowed delivery ended by now, and before the message expired.
 func (g *group) spent(l *lease, now int64) bool {
 	most := g.settings.MaxDeliveries
 	return most > 0 && l.state == leased && l.deadline <= now && l.deadline < l.expiry && l.count-l.base >= most
 }
 
-// parks reports whether a message that is given up is parked. One that was deleted meanwhile is nothing that anybody could see or redrive.
+// parks reports whether a message that is out of deliveries becomes a dead letter. A deleted message does not, since it could be neither
+// shown nor redriven.
 func (g *group) parks(off uint64) bool {
 	return g.settings.Park && (*g.level < levelTwo || !g.topic.removed(off))
 }
 
-// parkedForm is what a spent entry becomes, if the group parks it.
+// parkedForm returns l converted to a dead letter.
 func (g *group) parkedForm(l *lease, why ParkReason) lease {
 	p := *l
 	p.state, p.flags, p.routed, p.consumer, p.why, p.coalesced = parked, 0, false, 0, why, false
@@ -35,7 +35,7 @@ func (g *group) parkedForm(l *lease, why ParkReason) lease {
 	return p
 }
 
-// giveUp brings a spent entry into its final form: parked, or lost.
+// giveUp turns an entry that is out of deliveries into a dead letter, or counts it as lost.
 func (g *group) giveUp(off uint64, l *lease, now int64, why ParkReason) {
 	if !g.parks(off) {
 		g.lose(g.lossOnGiveUp(), 1)
@@ -72,7 +72,7 @@ func (g *group) giveUp(off uint64, l *lease, now int64, why ParkReason) {
 	}
 }
 
-// view is the entry as of now, whether it was folded or not; false if it is not there any more.
+// view returns the entry as it would be after folding up to now, and false if folding would remove it.
 func (g *group) view(off uint64, l *lease, now int64) (lease, bool) {
 	v := *l
 	switch {
@@ -87,7 +87,7 @@ func (g *group) view(off uint64, l *lease, now int64) (lease, bool) {
 	return v, v.expiry > now
 }
 
-// park gives a message up at once.
+// park ends an entry's lease now and makes it a dead letter, or counts it as lost.
 func (g *group) park(off uint64, l *lease, now int64, why ParkReason) {
 	l.deadline = now
 	g.giveUp(off, l, now, why)
@@ -97,7 +97,7 @@ func (g *group) park(off uint64, l *lease, now int64, why ParkReason) {
 	}
 }
 
-// exhausted reports that a pending entry was delivered as often as the group allows: the next delivery parks it.
+// exhausted reports whether a pending entry has used all its allowed deliveries.
 func (g *group) exhausted(l *lease) bool {
 	most := g.settings.MaxDeliveries
 	return most > 0 && l.count-l.base >= most
@@ -109,21 +109,21 @@ func (g *group) lastDelivery(l *lease) bool {
 	return most > 0 && l.count-l.base >= most-1
 }
 
-// exhaust gives a pending entry up at once, whoever has it.
+// exhaust is park for an entry that is either leased or released.
 func (g *group) exhaust(off uint64, l *lease, now int64, why ParkReason) {
 	if l.state == released {
-		l.state, l.flags = leased, flagLapsed // as one whose lease is over, which it is
+		l.state, l.flags = leased, flagLapsed // treat it as an expired lease
 	}
 	g.park(off, l, now, why)
 }
 
-// noted reports whether the note of an entry belongs to its last delivery: a message that was parked because that ended
-// without a release may have a note from an earlier one.
+// noted reports whether the entry's stored error belongs to its last delivery. If a dead letter's last delivery ended without a release,
+// the error is from an earlier one.
 func (l *lease) noted() bool {
 	return l.state != parked || l.why == ParkUnknown || l.why == ParkReleased
 }
 
-// noteOf is the reason that the last release of an entry gave, if any. l is the entry as of now.
+// noteOf returns the error text from the entry's last release, if any. l must be the entry's current view.
 func (g *group) noteOf(off uint64, l *lease) string {
 	if c := g.chunk(off); c != nil && g.noteBytes > 0 && l.noted() {
 		return g.pager.open(c).notes[uint16(off-c.base)]
@@ -131,7 +131,7 @@ func (g *group) noteOf(off uint64, l *lease) string {
 	return ""
 }
 
-// note keeps the last error of a resident entry, or forgets it. The set's bytes are bounded; what is beyond is dropped.
+// note stores the last error of a resident entry; empty text clears it. Text that would exceed the group's byte limit is dropped.
 func (g *group) note(off uint64, text []byte) {
 	if g.noteBytes == 0 && len(text) == 0 {
 		return
@@ -146,13 +146,13 @@ func (g *group) note(off uint64, text []byte) {
 	}
 }
 
-// matches reports whether a parked entry meets the filter, as far as that shows without the message.
+// matches reports whether a dead letter satisfies the filter's time and error conditions.
 func (f *ParkedFilter) matches(g *group, off uint64, l *lease, wallWhen func(int64) int64) bool {
 	at := wallWhen(l.deadline)
 	return (f.Since == 0 || at >= f.Since) && (f.Until == 0 || at < f.Until) && (f.Error == "" || strings.Contains(g.noteOf(off, l), f.Error))
 }
 
-// parkedFrom visits the parked entries from an offset on in their order until visit returns false.
+// parkedFrom visits the dead letters at or after offset from, in order, until visit returns false.
 func (g *group) parkedFrom(from uint64, now int64, visit func(off uint64, l *lease) bool) {
 	from = max(from, g.topic.first)
 	for c := range g.chunksIn(from, endless) {
@@ -165,10 +165,10 @@ func (g *group) parkedFrom(from uint64, now int64, visit func(off uint64, l *lea
 	}
 }
 
-// selected returns the parked messages a filter selects, at most limit, and where to go on (0 at the end).
+// selected returns the offsets of up to limit dead letters that match f, and the offset to resume from (0 at the end).
 func (e *Engine) selected(g *group, f *ParkedFilter, from uint64, limit int, now int64) (offs []uint64, next uint64, err error) {
 	if len(f.IDs) > 0 || len(f.Streams) > 0 {
-		// Found by ID: the group's list need not be walked.
+		// Look the IDs up directly instead of scanning the dead letters.
 		seen := make(map[uint64]bool)
 		take := func(off uint64, l *lease) {
 			if l == nil || seen[off] || off < from || len(offs) == limit || g.topic.removed(off) {

@@ -32,7 +32,7 @@ type scanFunc func(kind byte, visit func(key, value []byte) error) error
 type checkpointWriter struct {
 	batch *pebble.Batch
 	keys  keyspace
-	// state is that of the checkpoint, previous that of the durable one before it.
+	// state is the state being checkpointed, and previous that of the last durable checkpoint.
 	state, previous *state
 }
 
@@ -44,32 +44,32 @@ func (w *checkpointWriter) delete(kind byte, parts ...uint64) {
 	_ = w.batch.Delete(w.keys.key(kind, parts...), nil)
 }
 
-// entryScratch is what the entry being applied gathers. It holds no state between entries, only buffers for reuse.
+// entryScratch holds the temporary data of the log entry being applied. Between entries it keeps only reusable buffers.
 type entryScratch struct {
 	applying bool
 	entry    []byte
 	fx       *Effects
 	// scriptTime is set while the stream commands of a script are applied: see commandTime.
 	scriptTime Stamp
-	// giving is what the commands of the transaction in hand may still give, nil outside of one.
+	// giving is the remaining reply size budget of the running transaction, or nil outside one.
 	giving   *answerRoom
 	pos      uint32
 	open     []*topic
 	heads    []recordHeadNote
 	specials []special
-	// deploymentNames is a cache.
+	// deploymentNames caches the hashes of deployment names.
 	deploymentNames map[string]uint64
 	staging         []*topic
 	newParts        []part
 	newLarge        []newLarge
-	copied          int64    // bytes that the entry's COPYs took
-	intake          IntakeID // of the command being applied
+	copied          int64    // bytes copied by this entry's COPY commands
+	intake          IntakeID // client session of the command being applied
 	scratch         []Delivery
 	done            []doneNote
 	touched         []*group
 	advance         int64
 	rowBuf          []byte
-	// rowBytesExempt is what the entry had written of the keyspace when the running transaction began.
+	// rowBytesExempt is the number of keyspace bytes that the entry had written before the running transaction began.
 	rowBytesExempt int
 	// effectsApplied counts the entry's script effects, and rowsBefore is the hash of the keyspace's rows when it began.
 	effectsApplied, rowsBefore uint64

@@ -9,7 +9,7 @@ import (
 	"tercet.dev/tercet/engine/internal/pack"
 )
 
-// packBytes is where a pack ends and the next begins.
+// packBytes is the size at which a new pack file is started.
 const packBytes = 64 << 20
 
 // newPacks returns an empty set of packs in a generation's directory.
@@ -32,20 +32,20 @@ func (e *Engine) loadPack(key, row []byte) error {
 	return e.packs.Load(number, r.Rest)
 }
 
-// takePacks lists the packs in the batch of a checkpoint, but for those of which everything has expired by then, and
-// those in rewritten. mu is held.
+// takePacks writes the list of packs to a checkpoint's batch, and removes from it the packs that have fully expired or are in rewritten.
+// The caller holds mu.
 func (e *Engine) takePacks(batch *pebble.Batch, rewritten map[uint64]bool) (*pack.Checkpoint, error) {
 	expired := max(e.stamp.Cluster/expiryUnit, e.swept) * expiryUnit
 	return e.packs.Checkpoint(expired, rewritten, func(number uint64, row []byte) {
 		if row == nil {
-			_ = batch.Delete(e.keys.key(rowPack, number), nil) // a batch in memory takes everything
+			_ = batch.Delete(e.keys.key(rowPack, number), nil) // writing to an unindexed batch cannot fail
 			return
 		}
 		e.put(batch, append([]byte{rowVersion}, row...), rowPack, number)
 	})
 }
 
-// payload returns a block's payload, nil if it is not stored any more. at is its place as it was read. With disk it is what the disk has.
+// payload returns a block's payload, or nil if it has been deleted. at is its last known location. With disk set, all caches are bypassed.
 func (e *Engine) payload(topic, base uint64, at pack.Place, disk bool) ([]byte, error) {
 	if disk {
 		return e.readPayload(topic, base, at, true)
@@ -74,9 +74,9 @@ func (e *Engine) readPayload(topic, base uint64, at pack.Place, disk bool) ([]by
 	})
 }
 
-// readPack reads what stands at a place, or where lookup says that it stands now: it may have been rewritten or removed
-// since the place was read. It returns nil for what is not stored any more. With disk it is read from the disk itself, and the
-// engine goes on if it is damaged: whoever looks decides what to do about it.
+// readPack reads the payload at a location. If that pack has since been rewritten or deleted, it calls lookup for the new location, and
+// returns nil if there is none. With disk set it bypasses the caches, and damage is only returned to the caller instead of stopping the
+// engine.
 func (e *Engine) readPack(topic, base uint64, at pack.Place, disk bool, lookup func() (pack.Place, error)) ([]byte, error) {
 	if disk {
 		if err := e.toDisk(at); err != nil {
@@ -104,7 +104,7 @@ func (e *Engine) readPack(topic, base uint64, at pack.Place, disk bool, lookup f
 	return b, nil
 }
 
-// toDisk sees to it that what stands at a place is in the file, and that the next read of it comes from the disk.
+// toDisk flushes the payload at a location to its file and evicts it from the page cache, so that the next read comes from the disk.
 func (e *Engine) toDisk(at pack.Place) error {
 	if e.packs.Unwritten(at) {
 		e.mu.Lock()
@@ -116,7 +116,7 @@ func (e *Engine) toDisk(at pack.Place) error {
 	}
 	err := e.packs.Evict(at)
 	if errors.Is(err, pack.ErrGone) {
-		return nil // it was rewritten: the reader looks it up again
+		return nil // the pack was rewritten; the reader will look up the new location
 	}
 	return err
 }

@@ -10,7 +10,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// special is what some messages of a publish have.
+// special holds the optional attributes of a message being published.
 type special struct {
 	delay           uint32 // seconds
 	byDefault       bool   // the retention is the topic's default
@@ -51,7 +51,7 @@ func (e *Engine) applyPublish(r *reader, end uint32, res *Result) error {
 	return e.publish(t, res)
 }
 
-// whole is the size of a message, with its parts if it has any.
+// whole returns the message's size, including the parts of a large message.
 func (h *recordHeadNote) whole() uint32 { return max(h.size, h.body) }
 
 // publishedSize is what a message adds to its topic's published bytes. Below level 4 the parts of a large message do not count.
@@ -66,7 +66,7 @@ func (e *Engine) beginPublish() {
 	e.heads, e.specials = e.heads[:0], e.specials[:0]
 }
 
-// noteRecord checks a record by itself and notes it as the next message to be published.
+// noteRecord validates a record, apart from the topic's settings, and adds it to the pending publish (e.heads).
 func (e *Engine) noteRecord(rec *record, start, size uint32) (code errs.Code) {
 	body := len(rec.body)
 	switch {
@@ -101,10 +101,10 @@ func (e *Engine) noteRecord(rec *record, start, size uint32) (code errs.Code) {
 	return code
 }
 
-// publish puts the messages noted into the topic, all or none.
+// publish appends the pending messages (e.heads) to the topic, all or none.
 func (e *Engine) publish(t *topic, res *Result) error { return e.publishAt(t, StreamID{}, res) }
 
-// publishAt is publish of one message under a stream ID that is above the topic's last; 0-0 lets the topic choose.
+// publishAt is publish with an explicit first stream ID, which must be above the topic's last. With 0-0 the ID is generated.
 func (e *Engine) publishAt(t *topic, at StreamID, res *Result) error {
 	n := len(e.heads)
 	if t.settings != (TopicSettings{}) || len(e.specials) > 0 {
@@ -121,7 +121,7 @@ func (e *Engine) publishAt(t *topic, at StreamID, res *Result) error {
 		res.Code = errs.StreamExhausted
 		return nil
 	}
-	// Nothing is refused from here on.
+	// Validation is complete: the publish cannot be rejected after this point.
 	plain := n
 	if len(e.specials) > 0 {
 		var err error
@@ -189,7 +189,7 @@ func (e *Engine) publishAt(t *topic, at StreamID, res *Result) error {
 	return nil
 }
 
-// publishEach is publishAt for messages of which the topic's settings may refuse some: the others are put into the topic.
+// publishEach publishes the pending messages one by one, so that the topic's settings can reject some and accept the rest.
 func (e *Engine) publishEach(t *topic, _ StreamID, res *Result) error {
 	heads := e.heads
 	defer func() { e.heads = heads }()
@@ -225,7 +225,7 @@ func (e *Engine) publishEach(t *topic, _ StreamID, res *Result) error {
 	return nil
 }
 
-// deploymentOf is deployment with a memory of the last names: those of an application change rarely.
+// deploymentOf returns the hash of a deployment name. It caches the results, since an application uses few names.
 func (s *entryScratch) deploymentOf(name []byte) uint64 {
 	if len(name) == 0 {
 		return 0
@@ -241,7 +241,7 @@ func (s *entryScratch) deploymentOf(name []byte) uint64 {
 	return d
 }
 
-// bound applies the topic's settings to the messages noted.
+// bound applies the topic's retention settings to the pending messages, and checks its size and depth limits.
 func (e *Engine) bound(t *topic) (errs.Code, error) {
 	s := &t.settings
 	longest := uint32(min(int64(s.RetentionMax/time.Second), math.MaxUint32))
@@ -256,7 +256,7 @@ func (e *Engine) bound(t *topic) (errs.Code, error) {
 				h.retention = uint32(min(int64(s.RetentionDefault/time.Second), math.MaxUint32))
 			}
 		}
-		if h.retention == 0 && s.RetentionDefault > 0 { // an entry of XADD
+		if h.retention == 0 && s.RetentionDefault > 0 { // XADD without a retention
 			h.retention = uint32(min(int64(s.RetentionDefault/time.Second), math.MaxUint32))
 		}
 		if longest > 0 && (h.retention == 0 || h.retention > longest) {
@@ -283,7 +283,7 @@ func (e *Engine) bound(t *topic) (errs.Code, error) {
 		default:
 			first := b.base + uint64(i)
 			held += t.next - first
-			if held > s.DepthMax && e.level >= levelTwo { // what is acknowledged may have been dropped behind one that stays
+			if held > s.DepthMax && e.level >= levelTwo { // discount acknowledged messages that were dropped after the first live one
 				held -= t.marked - t.marksIn(t.first, first)
 			}
 		}
@@ -294,7 +294,7 @@ func (e *Engine) bound(t *topic) (errs.Code, error) {
 			}
 			if n := uint64(known); known < len(e.heads) && held-n > s.DepthMax {
 				if e.level >= levelTwo {
-					e.catchUp(t) // what time has given up is found at the head alone, and there may be nobody to acknowledge anything
+					e.catchUp(t) // a full topic may get no acknowledgements, so check its head for messages that are now droppable
 				}
 				return errs.TopicFull, nil
 			}
@@ -303,7 +303,7 @@ func (e *Engine) bound(t *topic) (errs.Code, error) {
 	return errs.OK, nil
 }
 
-// known counts those of the messages noted whose keys are held: they were stored before, and take no more room.
+// known counts the pending messages that are duplicates by idempotency key. They do not add to the topic's depth.
 func (e *Engine) known(t *topic) (n int, err error) {
 	for i := range e.specials {
 		if x := &e.specials[i]; len(x.key) > 0 {
@@ -319,7 +319,8 @@ func (e *Engine) known(t *topic) (n int, err error) {
 	return n, nil
 }
 
-// judge says what each of the messages noted is: plain, delayed, or a duplicate. It returns how many are plain.
+// judge classifies each pending message as plain, delayed or duplicate, and records new idempotency keys. It returns the number of plain
+// messages.
 func (e *Engine) judge(t *topic, res *Result) (plain int, err error) {
 	now := e.stamp.Cluster
 	p := &res.Published
@@ -354,7 +355,7 @@ func (e *Engine) judge(t *topic, res *Result) (plain int, err error) {
 	return plain, nil
 }
 
-// lives reports whether a message is there, visible or not.
+// lives reports whether a message exists and has not expired. It may still be delayed.
 func (e *Engine) lives(t *topic, id MessageID, now int64) (bool, error) {
 	b, i, err := e.byID(t, id)
 	if err != nil || b != nil {
@@ -364,8 +365,8 @@ func (e *Engine) lives(t *topic, id MessageID, now int64) (bool, error) {
 	return ok && run.expiry() > now, err
 }
 
-// idsFor is how many IDs a stream has to have left that n messages are added to: delayed ones get theirs when their time comes, and would be
-// lost without.
+// idsFor returns how many stream IDs must remain to add n messages. It reserves one for each delayed message, which gets its ID when it is
+// due and would otherwise be lost.
 func (e *Engine) idsFor(t *topic, n int) uint64 {
 	if e.level < levelTwo {
 		return uint64(n)
@@ -373,10 +374,10 @@ func (e *Engine) idsFor(t *topic, n int) uint64 {
 	return uint64(n) + t.delayed
 }
 
-// leaves reports whether there are n IDs above id.
+// leaves reports whether at least n stream IDs exist above id.
 func (id StreamID) leaves(n uint64) bool { return id.Ms < math.MaxUint64 || id.Seq <= math.MaxUint64-n }
 
-// nextStreamID is the ID of the first of n messages that take consecutive ones.
+// nextStreamID returns the first of n consecutive new stream IDs, or false if the IDs are exhausted.
 func (t *topic) nextStreamID(wall, n uint64) (StreamID, bool) {
 	id := StreamID{Ms: wall}
 	switch {
@@ -389,7 +390,7 @@ func (t *topic) nextStreamID(wall, n uint64) (StreamID, bool) {
 		return id, false
 	}
 	if id == (StreamID{}) {
-		id.Seq = 1 // 0-0 is no ID
+		id.Seq = 1 // 0-0 is not a valid ID
 	}
 	return id, true
 }

@@ -10,45 +10,45 @@ type QueryKind uint8
 
 // The kinds of Query.
 const (
-	// QueryPeek asks for what a receive of Topic and Group would be given, changing nothing.
+	// QueryPeek returns what a receive of Topic and Group would, without leasing anything.
 	QueryPeek QueryKind = 1
-	// QueryBrowse asks for stored messages of Topic from offset From on, whatever any group did with them.
+	// QueryBrowse lists the stored messages of Topic from offset From, whether or not groups have consumed them.
 	QueryBrowse QueryKind = 2
-	// QueryTopic asks for one topic's figures.
+	// QueryTopic returns one topic's TopicInfo.
 	QueryTopic QueryKind = 3
-	// QueryGroup asks for one group's figures; with Deployment, or for a group bound to one, Ready counts that
-	// deployment's messages alone (in no more than 2000 blocks).
+	// QueryGroup returns one group's GroupInfo. If Deployment is set or the group is bound to one, Ready counts only that deployment's
+	// messages, in at most 2000 blocks.
 	QueryGroup QueryKind = 4
 	// QueryTopics lists topics by name after After.
 	QueryTopics QueryKind = 5
 	// QueryGroups lists the groups of Topic by name after After.
 	QueryGroups QueryKind = 6
-	// QueryMessage asks for the message ID of Topic as a ReceiveID of Group and Deployment that came now would be given it, changing
-	// nothing. Refusal says why it would not be. What bounds leases does not count.
+	// QueryMessage returns what a ReceiveID with the same Topic, Group, Deployment and ID would, without leasing the message.
+	// Answer.Refusal holds the error, if any. Limits on leases are ignored.
 	QueryMessage QueryKind = 7
-	// QueryDocuments lists the documents of Table by key after After, or asks for the one of Key, if that is
-	// not empty: without it the answer is empty.
+	// QueryDocuments lists the documents of Table in key order, starting after After. If Key is set it returns only that document, or
+	// nothing if it does not exist.
 	QueryDocuments QueryKind = 8
-	// QueryParked lists what a group has parked from offset From on, as Parked selects.
+	// QueryParked lists a group's dead letters from offset From that match the Parked filter.
 	QueryParked QueryKind = 9
-	// QueryStory asks what became of the message ID of Topic, for all its groups.
+	// QueryStory returns the timeline of message ID in all groups of Topic.
 	QueryStory QueryKind = 10
-	// QueryDelayed lists the delayed messages of Topic in the order in which they become visible, after After
-	// (Answer.Last). LeaseUntil of a message in the answer is when that is.
+	// QueryDelayed lists the delayed messages of Topic by due time, which is returned in each message's LeaseUntil. To continue, set After
+	// to Answer.Last.
 	QueryDelayed QueryKind = 11
-	// QueryDue is for whoever moves the virtual clock: it tells when time will next bring something to a consumer that
-	// waits (Next), and what such consumers have not done with (Groups). With a Group it tells only whether one waits there,
-	// or did (More).
+	// QueryDue supports the virtual clock. Answer.Next says when the next timer fires for a waiting consumer, and Answer.Groups lists the
+	// groups whose waiting consumers still have work. If Group is set, only Answer.More is returned: whether a consumer waits, or has
+	// waited, on that group.
 	QueryDue QueryKind = 12
-	// QueryGrant asks which grant of the message at offset From is in force for a group: Next is its epoch, 0 for none, and
-	// the Story has the group's count of deliveries, the times of the lease, and as VisibleAt the present time. More is set when there were more than Max since
-	// the message was last redriven.
+	// QueryGrant returns a group's current lease on the message at offset From. Answer.Next is the lease's epoch, or 0 if there is none.
+	// Answer.Story has the delivery count, the lease's times, and the current time in VisibleAt. Answer.More is set if the message was
+	// delivered more than Max times since its last redrive.
 	QueryGrant QueryKind = 13
-	// QueryVerify has the node read the message ID of Topic from its disk, and not from its memory: the Story has only the size and the
-	// checksum of what is there. The contents of delayed messages come out of the store, which may hold them in its own memory.
+	// QueryVerify reads message ID of Topic from disk, bypassing the caches, and returns only its size and checksum in Answer.Story.
+	// Delayed messages are read through Pebble, which may serve them from memory.
 	QueryVerify QueryKind = 14
-	// QueryDelayedOf counts the delayed messages of Deployment in Topic: Topics has the topic's name and, in Delayed, the number among
-	// those looked at, Next the From of the query that goes on, 0 at the end.
+	// QueryDelayedOf counts the delayed messages of Deployment in Topic, one page at a time. Answer.Topics holds the topic's name and the
+	// page's count in Delayed. Answer.Next is the From of the next page, or 0 at the end.
 	QueryDelayedOf QueryKind = 15
 	// QueryGroupLimit sets Refusal if a limit keeps Group from receiving new messages.
 	QueryGroupLimit QueryKind = 30
@@ -57,7 +57,7 @@ const (
 	QueryNewestUndelivered QueryKind = 31
 )
 
-// DrainNone is the Query.DrainRate of a group that takes nothing.
+// DrainNone is the Query.DrainRate of a group that is not consuming at all.
 const DrainNone = math.MaxUint64
 
 // Query is a read of the applied state. It can be encoded, since a follower passes it to the leader.
@@ -67,52 +67,52 @@ type Query struct {
 	// Max bounds the items of the answer; 0 means one. For a query about Valkey keys, any other value refuses a large read with
 	// errs.ReplyTooLarge.
 	Max int
-	// From is the first offset of QueryBrowse, and the Next of an earlier QueryDelayedOf.
+	// From is the first offset for QueryBrowse. For QueryDelayedOf it is Answer.Next of the previous page.
 	From uint64
-	// After is the name behind which QueryTopics and QueryGroups begin, and the Last of an earlier QueryDue.
+	// After is the name after which QueryTopics and QueryGroups start. For QueryDue it is the previous Answer.Last.
 	After string
 	// ID is the message of QueryMessage, QueryStory and QueryVerify.
 	ID MessageID
 	// Deployment restricts QueryPeek, QueryMessage and QueryGroup.
 	Deployment string
-	// Now is cluster time as the reader knows it; the last stamp counts if it is later.
+	// Now is the caller's cluster time. The last applied entry's time is used if it is later.
 	Now int64
-	// Table and Key are those of QueryDocuments.
+	// Table and Key select the documents for QueryDocuments.
 	Table, Key string
 	// Filter restricts QueryBrowse and QueryDelayed, Parked restricts QueryParked.
 	Filter MessageFilter
 	Parked ParkedFilter
-	// DrainRate is how many messages the group of a QueryGroup is given for the first time in 1000 seconds: the
-	// answer then says how many will expire before they are reached. DrainNone is a group that is given nothing.
+	// DrainRate is the group's rate of first deliveries, in messages per 1000 seconds, or DrainNone. If it is set, QueryGroup estimates
+	// GroupInfo.Expiring.
 	DrainRate uint64
-	// Wait makes a QueryStreamRead that finds nothing wait this long for something to come, on the node that leads. The
-	// engine does not look at it. A stream that has become another kind of key counts as empty then.
+	// Wait is how long a QueryStreamRead that finds nothing blocks on the leader. The caller does the waiting, not the engine. When it is
+	// set, a stream that was replaced by another type of key counts as empty.
 	Wait time.Duration
-	// Stream is what the stream and key queries need beyond this.
+	// Stream holds the additional arguments of stream and key queries.
 	Stream *StreamQuery
 	// DB is the database of QueryCall, QueryScan, QueryDBSize and QueryRandomKey. It must be 0 below feature level 3.
 	DB uint8
 }
 
-// Answer is what a Query gave; which fields are set depends on its kind.
+// Answer is the result of a Query. Which fields are set depends on the query's kind.
 type Answer struct {
-	// Messages are loaded. In a peek their receipts have epoch 0; in a browse they have none.
+	// Messages have their payloads loaded. Their receipts have epoch 0 in a peek, and are unset in a browse.
 	Messages []Delivery
 	Topics   []TopicInfo
 	Groups   []GroupInfo
-	// Next is where a browse that was cut short goes on, 0 at the end. Of a QueryDue it is 1 more than the milliseconds
-	// until something is due, 0 for never.
+	// Next is the offset at which a truncated browse continues, or 0 at the end. For QueryDue it is the milliseconds until the next timer
+	// plus 1, or 0 if there is none.
 	Next uint64
-	// More is set when a list was cut short: ask again after its last name.
+	// More is set if a list was truncated. Query again with After set to its last name.
 	More bool
 	// Documents are the answer to QueryDocuments, Parked to QueryParked, Story to QueryStory.
 	Documents []StoredDocument
 	Parked    []ParkedMessage
 	Story     *Story
-	// Last is what After of the next QueryDelayed has to be when More is set, and of each later QueryDue that belongs to
-	// this one: what was leased in between counts.
+	// Last is the After for the next page of a QueryDelayed, if More is set. For QueryDue, pass it as After in follow-up queries so that
+	// they count leases from the same start time.
 	Last string
-	// Refusal is the Result that a ReceiveID would have in place of the message of a QueryMessage, nil for none.
+	// Refusal is the error result that a ReceiveID would get, for QueryMessage and QueryGroupLimit. It is nil on success.
 	Refusal *Result
 	// Stream is the answer to stream and key queries.
 	Stream *StreamAnswer
@@ -129,10 +129,10 @@ type TopicInfo struct {
 	// Dead counts the messages from First to Next that have expired or were removed; the others are live. It is 0 below feature level 3.
 	Dead uint64
 	Last StreamID
-	// Published and Bytes count everything ever published, as stored.
+	// Published and Bytes count all messages ever published, and their stored size.
 	Published, Bytes uint64
 	Groups           int
-	// OldestAt is when the oldest message that has not expired was published, Unix ms, 0 without any.
+	// OldestAt is the publish time of the oldest live message in Unix ms, or 0 if there is none.
 	OldestAt int64
 	// Delayed counts messages that are not visible yet.
 	Delayed  uint64
@@ -143,35 +143,35 @@ type TopicInfo struct {
 type GroupInfo struct {
 	Topic, Name string
 	Incarnation uint64
-	// Position is the ID of the last message passed, Offset the first offset not yet looked at.
+	// Position is the stream ID of the last message that the group's cursor has passed, and Offset is the cursor: the next offset to read.
 	Position StreamID
 	Offset   uint64
-	// Ready counts live messages the group has not been given, Unsettled all it was given
-	// and has not settled, Inflight those of them under a lease that runs.
+	// Ready counts the live, undelivered messages. Unsettled counts those delivered but not acknowledged, and Inflight those of them with a
+	// live lease.
 	Ready     uint64
 	Unsettled int
 	Inflight  int
-	// Delivered, Redelivered and Acknowledged count for ever.
+	// Delivered, Redelivered and Acknowledged are totals since the group was created.
 	Delivered, Redelivered, Acknowledged uint64
-	// OldestAt is when the oldest message this group has not settled was published, Unix ms, 0 without any.
+	// OldestAt is the publish time of the group's oldest unacknowledged message in Unix ms, or 0 if there is none.
 	OldestAt int64
-	// AgeMax is how old, in milliseconds since it was published, the oldest message was that the group was given within the last minute
-	// or two, 0 without any.
+	// AgeMax is the highest age at delivery, in milliseconds since publishing, of the messages delivered in the last one to two minutes, or
+	// 0.
 	AgeMax int64
-	// CountMax is how often the group was given the message that it was given most often, of those that it has not settled, or has within
-	// the last minute or two; 0 without any.
+	// CountMax is the highest delivery count among the messages that are unacknowledged or were acknowledged in the last one to two
+	// minutes, or 0.
 	CountMax int64
-	// Parked counts what the group gave up and keeps. Unsettled does not count it.
+	// Parked counts the dead letters. They are not included in Unsettled.
 	Parked int
-	// Expiring counts messages that the group was never given and that will expire before it reaches them at
-	// Query.DrainRate; 0 unless that was given. What its receives leave alone is not among them.
+	// Expiring estimates how many undelivered messages will expire before the group reaches them at Query.DrainRate. It is 0 if no rate was
+	// given, and omits deployments that the group does not receive.
 	Expiring uint64
-	// Settings are the effective ones. Layers is nil unless the group has an override.
+	// Settings are the effective settings. Layers is nil unless the group has an override.
 	Settings GroupSettings
 	Layers   *SettingsLayers
 	// Lost is for the whole group, whatever Query.Deployment is.
 	Lost Lost
-	// LostAt is about when the group last lost a message other than on request, Unix ms. It is 0 if this node has seen no such loss
+	// LostAt is the approximate time, in Unix ms, of the group's last loss that no operator requested. It is 0 if this node has seen none
 	// since it started.
 	LostAt int64
 }

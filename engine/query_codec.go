@@ -13,7 +13,7 @@ const (
 	answerVersion = 2
 )
 
-// AppendQuery appends the encoded query, for the way to the leader.
+// AppendQuery appends the encoding of q, which a follower sends to the leader.
 func AppendQuery(b []byte, q *Query) []byte {
 	b = append(b, queryVersion, byte(q.Kind))
 	b = codec.AppendBytes(b, q.Topic)
@@ -56,7 +56,7 @@ func DecodeQuery(b []byte) (Query, error) {
 	return q, nil
 }
 
-// AppendAnswer appends the encoded answer, for the way back.
+// AppendAnswer appends the encoding of a, which the leader sends back to a follower.
 func AppendAnswer(b []byte, a *Answer) []byte {
 	b = append(b, answerVersion)
 	b = appendDeliveries(b, a.Messages)
@@ -170,7 +170,7 @@ func (r *reader) answer() Answer {
 	a.Documents, a.Parked, a.Story, a.Last = r.documents(), r.parkedMessages(), r.story(), r.Text()
 	if r.Bool() {
 		refusal := newReader(r.Bytes())
-		result := refusal.result(1) // no transaction's
+		result := refusal.result(1) // depth 1 rejects nested transaction results
 		if a.Refusal = &result; !refusal.Done() {
 			r.Fail()
 		}

@@ -7,7 +7,7 @@ import (
 	"tercet.dev/tercet/internal/codec"
 )
 
-// Durations of settings travel in milliseconds, those of messages and leases in seconds.
+// Durations in settings are encoded in milliseconds; those of messages and leases in seconds.
 func appendMillis(b []byte, d time.Duration) []byte {
 	return binary.AppendUvarint(b, uint64(max(d, 0)/time.Millisecond))
 }
@@ -147,7 +147,7 @@ func (s *GroupSettings) append(b []byte) []byte {
 		b = binary.AppendUvarint(b, uint64(s.KeyConcurrency-1))
 	}
 	b = binary.AppendUvarint(b, uint64(s.MaxDeliveries))
-	for _, d := range []time.Duration{s.ParkedRetention, 0, s.InitialDelay, s.StartDelay, s.Visibility} { // the second place is not used
+	for _, d := range []time.Duration{s.ParkedRetention, 0, s.InitialDelay, s.StartDelay, s.Visibility} { // the second field is unused
 		b = appendMillis(b, d)
 	}
 	b = binary.AppendUvarint(b, uint64(max(s.NotBefore, 0)))
@@ -265,7 +265,7 @@ func (c *UploadAbort) AppendTo(b []byte) []byte {
 	return binary.AppendUvarint(append(b, byte(CmdUploadAbort), commandVersion), c.Upload)
 }
 
-// appendLarge appends what stands in a record in place of the body.
+// append appends the reference that replaces the body in a large message's record.
 func (l *Large) append(b []byte) []byte {
 	b = binary.AppendUvarint(b, l.Upload)
 	b = binary.AppendUvarint(b, uint64(l.Parts))
@@ -273,7 +273,7 @@ func (l *Large) append(b []byte) []byte {
 	return binary.AppendUvarint(b, uint64(l.CRC))
 }
 
-// appendWhole appends all of it, for answers.
+// appendWhole appends all fields of l, for results and query answers.
 func (l *Large) appendWhole(b []byte) []byte {
 	b = binary.AppendUvarint(b, l.Topic)
 	return append(l.append(b), bit(l.Fields, 1))
@@ -287,14 +287,14 @@ func (l *Large) size() int {
 	return codec.UvarintLen(l.Upload) + codec.UvarintLen(uint64(l.Parts)) + codec.UvarintLen(uint64(max(l.Bytes, 0))) + codec.UvarintLen(uint64(l.CRC))
 }
 
-// parseLarge reads the body of a record with recordLarge; the zero value and false if it is none.
+// parseLarge decodes the body of a record that has the recordLarge flag. It returns false if the body is malformed.
 func parseLarge(body []byte) (Large, bool) {
 	r := newReader(body)
 	l := Large{Upload: r.Uvarint(), Parts: uint32(r.UpTo(1<<32 - 1)), Bytes: int64(r.UpTo(1 << 50)), CRC: uint32(r.UpTo(1<<32 - 1))}
 	return l, r.Done()
 }
 
-// append appends the query's filters behind the fields all queries have.
+// append appends the filter's encoding, which is part of an encoded query.
 func (f *MessageFilter) append(b []byte) []byte {
 	b = append(b, byte(f.State))
 	b = codec.AppendVarint(b, f.Since)
@@ -352,7 +352,7 @@ func (r *reader) parkedMessages() []ParkedMessage {
 	return out
 }
 
-// oneDelivery reads a list that has to have one item.
+// oneDelivery decodes a list of deliveries that must have exactly one item.
 func (r *reader) oneDelivery() Delivery {
 	ds := r.deliveries()
 	if len(ds) != 1 {

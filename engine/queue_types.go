@@ -2,37 +2,36 @@ package engine
 
 import "time"
 
-// The command kinds of the queue's management. Numbers are append-only, as all kinds.
+// The kinds of the management commands. Like all kinds, the numbers are append-only.
 const (
-	CmdDocument     Kind = 12 // one document: set or delete
-	CmdTopicSet     Kind = 13 // a topic's settings
+	CmdDocument     Kind = 12 // set or delete a document
+	CmdTopicSet     Kind = 13 // change a topic's settings
 	CmdTopicDelete  Kind = 14
-	CmdPurge        Kind = 15 // drop everything a topic stores
-	CmdGroupSet     Kind = 16 // create, seek, settings of a group
+	CmdPurge        Kind = 15 // delete all messages of a topic
+	CmdGroupSet     Kind = 16 // create, seek or configure a group
 	CmdGroupDelete  Kind = 17
-	CmdParked       Kind = 18 // redrive or drop parked messages
-	CmdDelayed      Kind = 19 // cancel or move a delayed message
+	CmdParked       Kind = 18 // redrive or drop dead letters
+	CmdDelayed      Kind = 19 // cancel or reschedule a delayed message
 	CmdUploadOpen   Kind = 20 // large messages: begin, part, commit, abort
 	CmdUploadPart   Kind = 21
 	CmdUploadCommit Kind = 22
 	CmdUploadAbort  Kind = 23
 )
 
-// Document sets or deletes one document: a replicated key and value of configuration, kept in memory. Tables
-// come into being with their first document. Result.Revision is the raft index of the change, which is the
-// document's new revision. A condition that does not hold is errs.Conflict; deleting what is not there is
-// errs.NotFound.
+// Document sets or deletes a document: a replicated configuration value that is kept in memory. A table is created with its first document.
+// Result.Revision is the document's new revision, the Raft index of the change. A failed condition returns errs.Conflict, and deleting a
+// missing document errs.NotFound.
 type Document struct {
 	Table, Key string
 	Value      []byte
-	// IfRevision, if not 0, has to be the document's present revision.
+	// IfRevision, if not 0, must equal the document's current revision.
 	IfRevision uint64
 	// IfAbsent requires that there is no such document.
 	IfAbsent bool
 	Delete   bool
 }
 
-// StoredDocument is a document as it stands.
+// StoredDocument is a document's current value and revision.
 type StoredDocument struct {
 	Table, Key string
 	Value      []byte
@@ -40,8 +39,8 @@ type StoredDocument struct {
 	Revision uint64
 }
 
-// TopicSet sets a topic's settings. A nil Settings leaves them; with Create the topic is made if need be, else
-// one that does not exist is errs.TopicNotFound.
+// TopicSet changes a topic's settings; nil Settings leaves them unchanged. A missing topic is created if Create is set, and returns
+// errs.TopicNotFound otherwise.
 type TopicSet struct {
 	Topic    string
 	Create   bool
@@ -53,7 +52,7 @@ type TopicSet struct {
 // SettingMask names settings of a topic or group.
 type SettingMask uint16
 
-// The settings that can be set one by one. The first is both a topic's and a group's.
+// The settings that can be changed individually. OnlyPaused applies to both topics and groups.
 const (
 	OnlyPaused SettingMask = 1 << iota
 	OnlyRetentionDefault
@@ -68,7 +67,7 @@ const (
 	OnlyVisibility
 	OnlyDropAcknowledged
 	OnlyKeyConcurrency
-	// OnlyDeployment names both Deployment and ExcludeDeployments, which contradict one another.
+	// OnlyDeployment covers both Deployment and ExcludeDeployments, which are mutually exclusive.
 	OnlyDeployment
 	OnlyOrdered
 	OnlyFair
@@ -76,26 +75,24 @@ const (
 	settingMasks = iota
 )
 
-// TopicSettings are what an operator says about a topic. The zero value of a field leaves the limit of the
-// cluster in force.
+// TopicSettings are a topic's configuration. A zero field means that the cluster's default or limit applies.
 type TopicSettings struct {
-	// Paused stops all deliveries of the topic; publishes go on.
+	// Paused stops all deliveries from the topic. Publishes are still accepted.
 	Paused bool
-	// RetentionDefault is the retention of messages that ask for the default, and of entries that XADD gives none;
-	// RetentionMax cuts longer ones. Whole seconds.
+	// RetentionDefault applies to messages published without a retention, including XADD entries. RetentionMax caps every message's
+	// retention. Both are in whole seconds.
 	RetentionDefault, RetentionMax time.Duration
 	// MessageBytesMax bounds a message's body.
 	MessageBytesMax int64
-	// DepthMax bounds the messages the topic holds: those not removed from the first that has not expired to the end, and
-	// the delayed ones. Publishes beyond it are errs.TopicFull.
+	// DepthMax limits the number of live and delayed messages in the topic. A publish beyond it returns errs.TopicFull. Below feature level
+	// 3, expired messages after the first live one count too.
 	DepthMax uint64
-	// DropAcknowledged removes a message as soon as every group of the topic has done with it, instead of keeping it
-	// until it expires. A group that is made later starts with what is left; without a group nothing goes.
+	// DropAcknowledged removes a message as soon as every group has finished with it, instead of when it expires. A group created later
+	// sees only the remaining messages. Nothing is removed from a topic without groups.
 	DropAcknowledged bool
 }
 
-// TopicDelete deletes a topic with its groups, messages, delayed messages and settings. A topic of that name
-// that appears later is another one.
+// TopicDelete deletes a topic with its groups, messages, delayed messages and settings. A later topic of the same name is unrelated to it.
 type TopicDelete struct{ Topic string }
 
 // Purge drops every message a topic holds, delayed ones included, for all groups. Groups and settings stay.
@@ -108,15 +105,15 @@ type StartKind uint8
 const (
 	// StartBeginning is the first message that has not expired.
 	StartBeginning StartKind = 0
-	// StartEnd is behind everything stored.
+	// StartEnd is after the last stored message.
 	StartEnd StartKind = 1
 	// StartTime is the first message published at or after a wall time.
 	StartTime StartKind = 2
-	// StartID is behind a stream ID, as in Valkey.
+	// StartID is the first message after a stream ID, as in Valkey.
 	StartID StartKind = 3
 )
 
-// Start is a place in a topic's log.
+// Start is a position in a topic's log.
 type Start struct {
 	Kind StartKind
 	// Time is Unix ms, for StartTime.
@@ -125,45 +122,45 @@ type Start struct {
 	ID StreamID
 }
 
-// GroupSet creates a group, moves it, or sets its settings; each part is left out by its zero value.
+// GroupSet creates a group, seeks it, or changes its settings. Each action is skipped if its fields are zero.
 type GroupSet struct {
 	Topic, Group string
-	// Create makes topic and group if they do not exist, at Start. Without it a missing group is
+	// Create creates the topic and the group, positioned at Start, if they do not exist. Otherwise a missing group returns
 	// errs.GroupNotFound.
 	Create bool
-	// Seek moves an existing group to Start: all its leases end, their receipts with them, and everything
-	// from Start on is delivered anew. Parked messages stay parked.
+	// Seek moves an existing group to Start. All leases end, their receipts become invalid, and every message from Start on is delivered
+	// again. Dead letters are kept.
 	Seek  bool
 	Start Start
-	// Settings replace the group's own, if not nil; Only, if not 0, names those that are replaced.
+	// Settings, if not nil, replace the group's own settings. Only, if not 0, selects which of them are replaced.
 	Settings *GroupSettings
 	Only     SettingMask
 }
 
-// GroupSettings are what an operator says about a group.
+// GroupSettings are a consumer group's configuration.
 type GroupSettings struct {
 	// Paused stops deliveries; leases can still be settled and extended.
 	Paused bool
-	// MaxDeliveries is after how many deliveries a message is given up: once the last lease is over it is
-	// lost, or with Park is parked. 0 is never.
+	// MaxDeliveries limits the deliveries of a message; 0 is unlimited. When the last lease ends, the message becomes a dead letter if Park
+	// is set, and is lost otherwise.
 	MaxDeliveries uint32
 	Park          bool
-	// ParkedRetention is how long a parked message is kept at least, counted from its parking: it may outlive
-	// the message's own retention. 0 is the message's own.
+	// ParkedRetention is the minimum time for which a message is kept after it becomes a dead letter, even beyond its own retention. With 0
+	// only its own retention applies.
 	ParkedRetention time.Duration
-	// InitialDelay keeps each message from the group until it is that old.
+	// InitialDelay is the minimum age of a message before it is delivered to the group.
 	InitialDelay time.Duration
-	// StartDelay, in a command, sets NotBefore to the entry's stamp plus it. It is not kept.
+	// StartDelay sets NotBefore to the command's time plus this delay. It is not stored.
 	StartDelay time.Duration
 	// NotBefore is the cluster time before which nothing is delivered.
 	NotBefore int64
-	// MaxConcurrency bounds the group's messages under lease beside what a receive asks for; 0 is no bound.
+	// MaxConcurrency limits the group's live leases, in addition to any limit in a receive; 0 is unlimited.
 	MaxConcurrency int
-	// Visibility is the pending time-out of what XREADGROUP gives and XCLAIM takes over; 0 is none.
+	// Visibility is the lease duration of entries delivered by XREADGROUP or XCLAIM. With 0 they stay pending indefinitely.
 	Visibility time.Duration
-	// Deployment is the partition of receives that name none.
+	// Deployment is the default for receives that name no deployment.
 	Deployment string
-	// ExcludeDeployments are partitions that receives without one do not see.
+	// ExcludeDeployments are hidden from receives that name no deployment.
 	ExcludeDeployments []string
 	// Ordered delivers the messages of each key one at a time, in log order. Fair lets the keys take turns. KeyConcurrency bounds the live
 	// leases of each key; 0 is no bound. They need KeyLevel.
@@ -179,16 +176,14 @@ type ParkedOp uint8
 
 // The operations of Parked.
 const (
-	// Redrive makes parked messages deliverable again; their count of deliveries goes on, MaxDeliveries counts
-	// anew.
+	// Redrive makes dead letters deliverable again. Their delivery count keeps rising, but they get MaxDeliveries more attempts.
 	Redrive ParkedOp = 1
-	// Drop ends them for the group, as an acknowledgement would.
+	// Drop removes dead letters from the group, as an acknowledgement would.
 	Drop ParkedOp = 2
 )
 
-// Parked redrives or drops parked messages of a group in the order of their offsets: at most Max of those that
-// match, from offset From on. Result.Count says how many, Result.Next where to go on (0: that was all). With
-// DryRun nothing changes.
+// Parked redrives or drops up to Max dead letters that match Filter, in offset order starting at From. Result.Count is the number affected,
+// and Result.Next the From to continue with, or 0 at the end. DryRun only counts.
 type Parked struct {
 	Topic, Group string
 	Op           ParkedOp
@@ -198,50 +193,47 @@ type Parked struct {
 	DryRun       bool
 }
 
-// ParkedFilter selects parked messages; all conditions that are set have to hold.
+// ParkedFilter selects dead letters. All conditions that are set must match.
 type ParkedFilter struct {
 	IDs []MessageID
-	// Streams are IDs as Valkey knows them; what either list has is selected.
+	// Streams are Valkey stream IDs. A message matches if it is in either IDs or Streams.
 	Streams []StreamID
-	// Error is a part of the last error.
+	// Error matches a substring of the last error.
 	Error string
-	// Since and Until bound the time of parking, Unix ms, Until exclusively; 0 is no bound.
+	// Since (inclusive) and Until (exclusive) bound when the message became a dead letter, in Unix ms; 0 is unbounded.
 	Since, Until int64
 }
 
-// Delayed cancels a delayed message that has not matured, or moves it to another time. One that has matured is
-// errs.Conflict.
+// Delayed cancels or reschedules a delayed message. It returns errs.Conflict if the message is already visible.
 type Delayed struct {
 	Topic string
 	ID    MessageID
-	// Cancel drops the message; else it matures after Delay from now, at once if that is zero. A delay beyond
-	// the message's expiry is errs.BadRequest.
+	// Cancel deletes the message. Otherwise it becomes due Delay from now. A delay beyond the message's expiry returns errs.BadRequest.
 	Cancel bool
 	Delay  time.Duration
 }
 
-// UploadOpen begins a large message; without a topic one that a StreamAdd ends. Result.Upload names it; if Key is known already, the result is that of a
-// Publish that the key drops (Published with one duplicate) and there is nothing to upload. An upload ends by
-// its commit or abort, limits.UploadIdleMax after its last part, or with its intake.
+// UploadOpen starts the upload of a large message and returns its ID in Result.Upload. Topic is empty if a StreamAdd will complete the
+// upload. If Key is a known idempotency key, no upload starts and the result is that of a duplicate Publish. An upload ends when it is
+// committed or aborted, limits.UploadIdleMax after its last part, or when its client session closes.
 type UploadOpen struct {
 	Topic           string
 	Key, Deployment string
 }
 
-// UploadPart adds a part. Parts come in order, from 0, each of limits.PartBytes except the last. A part that
-// is there already is passed over.
+// UploadPart adds a part to an upload. Parts are numbered from 0 and must arrive in order; all but the last have limits.PartBytes. A
+// repeated part is ignored.
 type UploadPart struct {
 	Upload uint64
 	Number uint32
 	Data   []byte
 }
 
-// UploadCommit makes an upload a message of its topic: Message without a body. Its result is that of a Publish
-// of one message.
+// UploadCommit publishes an upload as the body of Message. Its result is that of a Publish of one message.
 type UploadCommit struct {
 	Upload  uint64
 	Message NewMessage
-	// Parts, Bytes and CRC are what was sent; what does not agree is errs.Conflict, and the upload stays.
+	// Parts, Bytes and CRC must match the uploaded data. Otherwise the result is errs.Conflict and the upload stays open.
 	Parts uint32
 	Bytes int64
 	// CRC is the CRC-32C of the content.
@@ -251,35 +243,35 @@ type UploadCommit struct {
 // UploadAbort drops an upload.
 type UploadAbort struct{ Upload uint64 }
 
-// Large is the body of a large message: where its parts are (Engine.LoadPart).
+// Large refers to the parts of a large message's body. Engine.LoadPart reads them.
 type Large struct {
-	// Topic is an incarnation, Upload the upload the message was made from.
+	// Topic is the topic's incarnation, and Upload the ID of the upload that stored the parts.
 	Topic, Upload uint64
 	Parts         uint32
 	Bytes         int64
 	CRC           uint32
-	// Fields tells that the content is that of an entry of XADD, as FieldsWriter has written it.
+	// Fields is set if the content is the fields of an XADD entry, encoded by FieldsWriter.
 	Fields bool
 }
 
-// MessageState is what is to be said of a message, by itself or to a group.
+// MessageState is the state of a message in its topic or in one group.
 type MessageState uint8
 
 // The states of a message.
 const (
-	// StateAny, in a filter, is all of them.
+	// StateAny matches every state in a filter.
 	StateAny MessageState = iota
 	// StateDelayed: not visible yet.
 	StateDelayed
-	// StateReady: deliverable, or never given and kept back by a pause or an initial delay.
+	// StateReady: deliverable, or undelivered and held back by a pause or an initial delay.
 	StateReady
-	// StateLeased: under a lease that runs.
+	// StateLeased: held by a live lease.
 	StateLeased
-	// StateWaiting: given before, deliverable again later.
+	// StateWaiting: delivered before, and waiting for a retry.
 	StateWaiting
-	// StateParked: given up by the group.
+	// StateParked: a dead letter.
 	StateParked
-	// StateAcknowledged: done for the group, or passed over by one that began behind the message or was moved there.
+	// StateAcknowledged: acknowledged, or skipped because the group started or was moved past the message.
 	StateAcknowledged
 )
 
@@ -303,42 +295,41 @@ func ParseMessageState(name string) (MessageState, bool) {
 	return StateAny, false
 }
 
-// MessageFilter selects messages of a QueryBrowse; all conditions that are set have to hold.
+// MessageFilter selects the messages of a QueryBrowse. All conditions that are set must match.
 type MessageFilter struct {
-	// State is what the message is to Query.Group; StateDelayed needs no group.
+	// State is the message's state in Query.Group. StateDelayed needs no group.
 	State MessageState
-	// Since and Until bound the time of publishing, Unix ms, Until exclusively; 0 is no bound.
+	// Since (inclusive) and Until (exclusive) bound the publish time, in Unix ms; 0 is unbounded.
 	Since, Until int64
-	// Header is a header's name in lower case; the message has to have it, with Value if that is not empty.
+	// Header is the lower-case name of a header that the message must have. Value, if not empty, is its required value.
 	Header, Value string
 }
 
-// ParkedMessage is a message that a group gave up.
+// ParkedMessage is a dead letter.
 type ParkedMessage struct {
-	// Delivery holds the message; Count is the number of deliveries, ExpiresAt until when it is kept.
+	// Delivery holds the message. Its Count is the number of deliveries, and its ExpiresAt is when the dead letter expires.
 	Delivery Delivery
-	// ParkedAt is Unix ms.
+	// ParkedAt is when the message became a dead letter, in Unix ms.
 	ParkedAt int64
-	// Reason is how the last delivery ended, Error what the consumer said of it, or that it said nothing.
+	// Reason is how the last delivery ended. Error is the consumer's error text, or a description of Reason if it gave none.
 	Reason ParkReason
 	Error  string
 }
 
-// ParkReason is how the last delivery of a parked message ended. Whatever it was, the group allowed no further one.
+// ParkReason is how the last allowed delivery of a dead letter ended.
 type ParkReason uint8
 
 // The reasons.
 const (
 	// ParkUnknown: not parked.
 	ParkUnknown ParkReason = iota
-	// ParkLeaseExpired: the lease ran out.
+	// ParkLeaseExpired: the lease expired.
 	ParkLeaseExpired
-	// ParkReleased: the consumer gave the message back.
+	// ParkReleased: the consumer released the message.
 	ParkReleased
-	// ParkRejected: the consumer said that trying again is of no use (XNACK FATAL).
+	// ParkRejected: the consumer reported a permanent failure (XNACK FATAL).
 	ParkRejected
-	// ParkMaxDeliveries: the message was still pending, without a time limit, when a Valkey consumer asked for one delivery more
-	// than the group allows.
+	// ParkMaxDeliveries: a Valkey consumer claimed a pending message that had no lease deadline and no deliveries left.
 	ParkMaxDeliveries
 
 	parkReasonLast = ParkMaxDeliveries
@@ -360,14 +351,14 @@ func (r ParkReason) String() string {
 	return parkReasons[r].name
 }
 
-// Story is what became of one message.
+// Story is the timeline of one message.
 type Story struct {
-	// Message is the message with its contents. Stream and Receipt.Offset are set once it is in the log. Of one that only groups
-	// know that have parked it for longer than it lives, ExpiresAt is until when the last of them keeps it.
+	// Message is the message with its payload. Stream and Receipt.Offset are set once it is visible. If it has expired and survives only as
+	// a dead letter, ExpiresAt is when the last group drops it.
 	Message Delivery
 	// State is StateDelayed, or StateReady once the message is in the log.
 	State MessageState
-	// VisibleAt is when it became visible, or will, Unix ms; 0 if that is not known any more.
+	// VisibleAt is when the message became or will become visible, in Unix ms, or 0 if that is no longer known.
 	VisibleAt int64
 	// Bytes is the size of the body, CRC its CRC-32C.
 	Bytes  int64
@@ -375,35 +366,34 @@ type Story struct {
 	Groups []GroupStory
 }
 
-// GroupStory is what a group did with a message.
+// GroupStory is a message's state and delivery history in one group.
 type GroupStory struct {
 	Group string
 	State MessageState
-	// Count is the number of deliveries; 0 for an acknowledged message means that it is not known any more.
+	// Count is the number of deliveries. For an acknowledged message, 0 means that it is no longer known.
 	Count uint32
-	// Consumer has the message, or had it last, unless it is parked: a Valkey consumer's name, or HTTPConsumer for all of the queue protocol.
+	// Consumer is the current or last holder: a Valkey consumer's name, or HTTPConsumer for any HTTP client. It is empty for a dead letter.
 	Consumer string
-	// By is what the receive of that lease said of whom it is by, as long as this node remembers.
+	// By identifies the client that received the last lease, if this node still remembers it.
 	By string
-	// LeasedAt and LeasedUntil are the last lease, which an acknowledgement ends, NextAt is when the message is deliverable again, ParkedAt
-	// when it was parked; Unix ms, 0 for none.
+	// LeasedAt and LeasedUntil span the last lease, which ends early on acknowledgement. NextAt is when the next retry is due, and ParkedAt
+	// when the message became a dead letter. All are Unix ms, or 0 if they do not apply.
 	LeasedAt, LeasedUntil, NextAt, ParkedAt int64
-	// Reason is why a parked message is.
+	// Reason is why the message became a dead letter.
 	Reason ParkReason
-	// Error is the last reason a release gave; of a parked message it is that of the last delivery, or says that there is none.
+	// Error is the error text of the last release. For a dead letter it is the same as ParkedMessage.Error.
 	Error string
 }
 
-// Totals are figures of all topics and groups together, for metrics.
+// Totals are counts over all topics and groups, for metrics.
 type Totals struct {
 	Topics, Groups int
-	// Ready counts, over all groups, messages never given to the group, Inflight those under lease, Waiting
-	// those given before and not done, Parked those given up. Delayed counts messages of all topics.
+	// Ready (undelivered), Inflight (leased), Waiting (awaiting a retry) and Parked (dead letters) are summed over all groups. Delayed is
+	// summed over all topics.
 	Ready, Inflight, Waiting, Parked, Delayed uint64
 	// Uploads is the number of open uploads.
 	Uploads int
-	// OldestAt is when the oldest message was published that some group has not been given, Unix ms, 0 without
-	// any.
+	// OldestAt is the publish time, in Unix ms, of the oldest message that some group has not received, or 0 if there is none.
 	OldestAt int64
 }
 

@@ -10,21 +10,21 @@ import (
 // Disk space is reclaimed by checkpoints: they delete expired packs, rewrite those that are mostly dead, and compact the rows of delayed
 // messages. This file tells the engine's owner when a checkpoint is worth making for that alone.
 
-// Times are cluster time since the durable checkpoint, in milliseconds.
+// The minimum intervals between a durable checkpoint and one made to reclaim space, in milliseconds of cluster time.
 const (
-	// reclaimEvery paces checkpoints that are made only to reclaim packs.
+	// reclaimEvery is the interval for checkpoints that only reclaim packs.
 	reclaimEvery = 10_000
-	// reclaimRowsEvery paces those for expired delayed or large messages, whose size is not known beforehand.
+	// reclaimRowsEvery is the interval for checkpoints that delete expired delayed or large messages, whose size is not known in advance.
 	reclaimRowsEvery = 30_000
-	// reclaimPressureEvery paces checkpoints under disk pressure, which are made unconditionally.
+	// reclaimPressureEvery is the interval under disk pressure, when checkpoints are made unconditionally.
 	reclaimPressureEvery = 4_000
 )
 
 // reclaimState is local to a node; nothing replicated depends on it.
 type reclaimState struct {
 	pressure atomic.Bool
-	// stagedRowCount is how many rows of delayed payloads were last counted, stagedDeleted how many were deleted since. stagedPurged
-	// is set after a range deletion. Engine.cpMu guards them.
+	// stagedRowCount is the number of delayed-payload rows at the last count, and stagedDeleted the number deleted since. stagedPurged is
+	// set after a range deletion. Engine.cpMu guards all three.
 	stagedRowCount, stagedDeleted uint64
 	stagedPurged                  bool
 	compactor                     keyspaceCompactor
@@ -55,7 +55,8 @@ func (e *Engine) NeedsReclaim(now int64) bool {
 	return due || since >= reclaimEvery && e.keyspaceGarbage(now) || since >= reclaimRowsEvery && (e.anyExpired(rowLargeExpiry, now) || e.anyExpired(rowStagedExpiry, now))
 }
 
-// anyExpired reports whether an expiry index has a row that is due at now. A read error counts as one: the checkpoint reports it.
+// anyExpired reports whether an expiry index has a row that is due at now. It returns true on a read error, which the checkpoint then
+// reports.
 func (e *Engine) anyExpired(kind byte, now int64) bool {
 	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: e.keys.key(kind), UpperBound: e.keys.key(kind, uint64(now/expiryUnit))})
 	if err != nil {
@@ -65,8 +66,8 @@ func (e *Engine) anyExpired(kind byte, now int64) bool {
 	return it.Close() != nil || found
 }
 
-// compactStaged compacts the rows of delayed payloads if most of what they take on disk is deleted. Pebble does not notice that on an idle
-// store: the values are in blob files, and the tables with their tombstones are tiny. It follows a checkpoint, with cpMu and dbMu held.
+// compactStaged compacts the rows of delayed payloads if most of their disk space is garbage. An idle Pebble would not, because the values
+// are in blob files and the tables with the tombstones are tiny. It runs after a checkpoint, with cpMu and dbMu held.
 func (e *Engine) compactStaged() (err error) {
 	if !e.stagedPurged && e.stagedDeleted <= e.stagedRowCount/4 {
 		return nil
@@ -101,9 +102,9 @@ func (e *Engine) rowBytes(kind byte) uint64 {
 
 // DiskUsage is what the engine keeps on disk, in bytes.
 type DiskUsage struct {
-	// Live is an estimate for the Valkey keys, and the messages that are neither expired nor removed. It follows removals with a delay of up to two minutes.
+	// Live estimates the size of the Valkey keys and the live messages. It reflects removals within two minutes.
 	Live uint64
-	// Stored is what packs and Pebble take. It includes segments of the log that hold payloads, and no others.
+	// Stored is the size of the packs and of Pebble. It includes only those WAL segments that packs link to.
 	Stored uint64
 }
 

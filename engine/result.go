@@ -12,7 +12,7 @@ import (
 
 const resultVersion = 1
 
-// Which fields of a Result follow.
+// Flags that say which fields an encoded Result contains.
 const (
 	resultRepeat = 1 << iota
 	resultParked
@@ -28,13 +28,13 @@ const (
 	resultRevision
 	resultNext
 	resultUpload
-	resultKinds // of Published
+	resultKinds // Published.Kinds
 	resultStream
 	resultWrapped
 	resultFlagsEnd
 )
 
-// AppendResult appends the encoded result, contents of deliveries included, for the way between nodes.
+// AppendResult appends the encoding of r, including the payloads of its deliveries, for sending to another node.
 func AppendResult(b []byte, r *Result) []byte {
 	var flags uint64
 	set := func(f uint64, on bool) {
@@ -130,7 +130,7 @@ func DecodeResult(b []byte) (Result, error) {
 	return out, nil
 }
 
-// result reads a Result; depth counts the transactions around it, of which there is one at most.
+// result decodes a Result. depth is the number of enclosing transactions, at most 1.
 func (r *reader) result(depth int) Result {
 	var out Result
 	if r.Byte() != resultVersion {
@@ -200,7 +200,7 @@ func (r *reader) result(depth int) Result {
 	return out
 }
 
-// millis reads a duration in milliseconds that cannot overflow.
+// millis decodes a duration in milliseconds, and fails on values that could overflow.
 func (r *reader) millis() time.Duration {
 	ms := r.Varint()
 	if ms > advanceLimit || ms < -advanceLimit {
@@ -215,7 +215,7 @@ func (id StreamID) append(b []byte) []byte {
 	return binary.AppendUvarint(b, id.Seq)
 }
 
-// next is the lowest ID above id; the highest has none and stays.
+// next returns the ID after id, or id itself if it is the maximum.
 func (id StreamID) next() StreamID {
 	switch {
 	case id.Seq != math.MaxUint64:
@@ -265,7 +265,7 @@ func appendDeliveries(b []byte, ds []Delivery) []byte {
 // deliveryBytesMin is the size of the smallest encoded delivery.
 const deliveryBytesMin = 4 + 5 + 2 + 1 + 3 + 1 + 5
 
-// deliveryBytesUsual is about what an encoded delivery without headers takes beside its body.
+// deliveryBytesUsual estimates the size of an encoded delivery without its headers and body.
 const deliveryBytesUsual = 96
 
 func (r *reader) deliveries() []Delivery {

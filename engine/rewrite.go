@@ -10,17 +10,16 @@ import (
 	"tercet.dev/tercet/engine/internal/pack"
 )
 
-// rewritePacks rewrites, at a checkpoint, the packs of which little is alive: what lives is copied into
-// a new pack, without the records that nobody can ask for any more, and the batch gets headers that say so. It goes
-// before all removals of the same batch, so that what they take is gone. Whether it runs, and when, has no effect on
-// what anybody sees: the place in a header is no part of the logical state.
+// rewritePacks compacts mostly dead packs during a checkpoint. It copies the live records to a new pack and writes the updated block
+// headers to batch. It must run before the batch's deletions, so that it does not restore a deleted header. Payload locations are not
+// replicated state, so its timing is invisible to clients.
 //
-// A part of a large message is alive as long as it has a row; what this checkpoint removes is left to the next look. gone are messages that
-// need theirs no more.
+// A part of a large message counts as live while its row exists; parts that this checkpoint deletes are reclaimed by the next scan. gone
+// lists the large messages whose parts can be deleted.
 func (e *Engine) rewritePacks(batch *pebble.Batch) (rewritten map[uint64]bool, gone []Large, err error) {
 	p := e.packs
 	if e.exporting() {
-		return nil, nil, nil // it has links to the packs: what they take would not be free
+		return nil, nil, nil // an export holds hard links to the packs, so no space would be freed
 	}
 	e.mu.Lock()
 	now, applied := e.stamp.Cluster, e.index
@@ -46,9 +45,9 @@ func (e *Engine) rewritePacks(batch *pebble.Batch) (rewritten map[uint64]bool, g
 		}
 		n, dead := e.aliveIn(b, now)
 		if n == 0 {
-			// The header stays until its last message expires, if one was removed before that: it has no payload any more.
+			// All its messages are gone, but the header stays until the last one would have expired. Clear its payload location.
 			b.at = pack.Place{}
-			_ = batch.Set(e.keys.key(rowBlock, b.topic, b.base), b.appendRow(nil), nil) // a batch in memory takes everything
+			_ = batch.Set(e.keys.key(rowBlock, b.topic, b.base), b.appendRow(nil), nil) // writing to an unindexed batch cannot fail
 			return nil
 		}
 		payload, err := ahead.Read(b.topic, b.base, b.at)
@@ -60,7 +59,7 @@ func (e *Engine) rewritePacks(batch *pebble.Batch) (rewritten map[uint64]bool, g
 			return err
 		}
 		b.addLive(blocks.Lifetimes(), now, dead)
-		_ = batch.Set(e.keys.key(rowBlock, b.topic, b.base), b.appendRow(nil), nil) // a batch in memory takes everything
+		_ = batch.Set(e.keys.key(rowBlock, b.topic, b.base), b.appendRow(nil), nil) // cannot fail
 		return nil
 	})
 	if err == nil {
@@ -79,7 +78,7 @@ func (e *Engine) rewritePacks(batch *pebble.Batch) (rewritten map[uint64]bool, g
 				return err
 			}
 			addPart(parts.Lifetimes(), at)
-			_ = batch.Set(key, appendPart(nil, index, at), nil) // a batch in memory takes everything
+			_ = batch.Set(key, appendPart(nil, index, at), nil) // cannot fail
 			return nil
 		})
 	}
@@ -94,7 +93,7 @@ func (e *Engine) wastedPacks(scan *pack.Scan, now int64, applied uint64) (victim
 	err = e.eachStored(func(b *block) error {
 		live := scan.Lifetimes(b.at)
 		if b.index > applied {
-			return nil // Apply counts it
+			return nil // applied after the scan began; Apply accounts for it
 		}
 		if n, dead := e.aliveIn(b, now); n > 0 {
 			b.addLive(live, now, dead)
@@ -159,8 +158,8 @@ func (e *Engine) eachStored(visit func(b *block) error) error {
 	})
 }
 
-// aliveIn counts the messages of a block that are neither expired nor removed and says which are not; nil
-// means that all are alive.
+// aliveIn counts the messages of a block that are neither expired nor removed. If n is not 0, dead marks the others, and is nil if there
+// are none.
 func (e *Engine) aliveIn(b *block, now int64) (n uint32, dead []bool) {
 	e.mu.RLock()
 	defer e.mu.RUnlock()

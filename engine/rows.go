@@ -9,10 +9,9 @@ import (
 	"tercet.dev/tercet/internal/codec"
 )
 
-// Row kinds: the first byte of every key; the shard follows. Letters that later features will use are
-// listed so that nobody takes them for something else.
+// Row kinds. A key begins with its kind and the shard. Each comment gives the rest of the key, the value, and when the row is written.
 const (
-	rowBlock        = 'M' // topic, base offset -> block header and where its payload stands; written once, but for the place
+	rowBlock        = 'M' // topic, base offset -> block header and payload location; only the location is ever updated
 	rowByIndex      = 'I' // topic, raft index -> base offset; written once
 	rowByStream     = 'X' // topic, stream ID, base offset -> raft index; written once
 	rowExpiry       = 'E' // expiry tick, raft index, 1 for references -> blocks; written once
@@ -21,20 +20,20 @@ const (
 	rowChunk        = 'U' // topic, group, chunk -> unsettled messages; checkpoint
 	rowTurn         = 't' // topic, group, key -> the key's last delivery in a fair group; checkpoint
 	rowIntake       = 'N' // intake -> intake; checkpoint
-	rowState        = 'S' // applied index and all else; checkpoint
-	rowKey          = 'K' // class, bucket, first bits of the hash -> idempotency keys; added to by checkpoints
-	rowDue          = 'D' // due time, topic, raft index -> delayed messages; checkpoints take out those that are settled
+	rowState        = 'S' // applied index and other shard-wide state; checkpoint
+	rowKey          = 'K' // class, bucket, hash prefix -> idempotency keys; checkpoints merge in new keys
+	rowDue          = 'D' // due time, topic, raft index -> delayed messages; checkpoints remove the cancelled and rescheduled ones
 	rowStaged       = 'Q' // topic, raft index -> records of delayed messages; written once
-	rowStagedIndex  = 'Z' // topic, raft index -> what is staged there; checkpoints take out what is settled
+	rowStagedIndex  = 'Z' // topic, raft index -> the delayed messages of that entry; updated like rowDue
 	rowStagedExpiry = 'W' // expiry tick, topic, raft index; written once
-	rowPlace        = 'R' // topic, raft index, position -> where matured messages are in the log; written once
-	rowChange       = 'J' // topic, raft index, position -> a delayed message that was moved; checkpoint
+	rowPlace        = 'R' // topic, raft index, position -> offsets of delayed messages that became due; written once
+	rowChange       = 'J' // topic, raft index, position -> a rescheduled or cancelled delayed message; checkpoint
 	rowPosting      = 'B' // topic, deployment, base offset -> raft index, expiry; written once
-	rowKept         = 'p' // topic, offset -> copy of a parked message that outlives its block; checkpoint, not part of the logical state
+	rowKept         = 'p' // topic, offset -> copy of a dead letter that outlives its block; checkpoint, not replicated
 	rowKeptID       = 'q' // topic, message ID -> offset of its copy; from level 3 on, written and removed with the copy
-	rowPart         = 'L' // topic, upload, number -> where a part stands; written once, but for the place
+	rowPart         = 'L' // topic, upload, number -> location of a large message's part; only the location is ever updated
 	rowLargeExpiry  = 'H' // expiry tick, topic, upload; written once
-	rowLarge        = 'l' // upload -> the message it became; written once
+	rowLarge        = 'l' // upload -> the message that it was committed as; written once
 	rowUpload       = 'A' // upload -> upload; checkpoint
 	rowDocument     = 'O' // table, key -> document; checkpoint
 	rowMarks        = 'Y' // topic, chunk -> removed entries; checkpoint
@@ -42,8 +41,8 @@ const (
 	rowString       = 'V' // number of the key -> string; checkpoint
 	rowKeyspace     = 'v' // a row of internal/kv; checkpoint, from level 3 on. It sorts last, so other rows never share its tables.
 	rowKeyspaceHash = 'u' // rolling hash of the writes to those rows; checkpoint, from level 3 on
-	rowPack         = 'k' // pack -> whether it is a segment of the log, size, last expiry; checkpoint, not part of the logical state
-	rowFloor        = 'F' // topic -> where its stored blocks begin; checkpoint, not part of the logical state
+	rowPack         = 'k' // pack -> whether it links a WAL segment, size, last expiry; checkpoint, not replicated
+	rowFloor        = 'F' // topic -> where its stored blocks begin; checkpoint, not replicated
 )
 
 // topicRows are the kinds whose key begins with a topic.
@@ -68,7 +67,7 @@ func (k keyspace) key(kind byte, parts ...uint64) []byte {
 	return k.append(make([]byte, 0, 3+8*len(parts)), kind, parts...)
 }
 
-// part returns the i-th number of a key.
+// keyPart returns the i-th 64-bit component of a key.
 func keyPart(key []byte, i int) (uint64, bool) {
 	at := 3 + 8*i
 	if len(key) < at+8 {
@@ -136,7 +135,7 @@ func parseGroup(t *topic, inc uint64, row []byte) (*group, error) {
 	return g, r.Err()
 }
 
-// floor says where the stored rows of a topic begin: all below is removed.
+// floor is the start of a topic's stored rows. Everything below it has been deleted.
 type floor struct {
 	offset, index uint64
 	stream        StreamID
@@ -158,14 +157,14 @@ func parseFloor(row []byte) (floor, error) {
 	return f, r.Err()
 }
 
-// sortedKeys returns the keys of m in order; apply and the encoders never range over a map otherwise.
+// sortedKeys returns the keys of m in order. Apply and the encoders iterate over maps through it, to stay deterministic.
 func sortedKeys[K ~uint64 | ~string, V any](m map[K]V) []K {
 	keys := slices.AppendSeq(make([]K, 0, len(m)), maps.Keys(m))
 	slices.Sort(keys)
 	return keys
 }
 
-// sortedWhere returns the keys of the values that are wanted, in order.
+// sortedWhere returns the sorted keys of m whose values satisfy wanted.
 func sortedWhere[K ~uint64 | ~string, V any](m map[K]V, wanted func(V) bool) []K {
 	var keys []K
 	for k, v := range m {

@@ -10,14 +10,14 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// The kinds of scripts. The engine does not run scripts: the leader runs them on a Speculation and proposes their effects.
+// The command kinds for scripts. The engine does not run scripts: the leader runs them on a Speculation and proposes their effects.
 const (
 	CmdScript        Kind = 100
 	CmdScriptEffects Kind = 101
 )
 
-// Script asks the leader to run scripts. It never enters the log, where it is refused: the leader answers it without an entry, or
-// proposes its effects under its number. Result.Stream.Value is the reply.
+// Script asks the leader to run scripts. It is never logged, and Apply rejects it. The leader either replies directly or proposes the
+// scripts' effects under this command's sequence number. Result.Stream.Value is the reply.
 type Script struct {
 	// Request is opaque to the engine. It extends to the end of the encoded command.
 	Request []byte
@@ -41,17 +41,16 @@ func refuseScript(_ *Engine, _ reader, _ uint32, res *Result) error {
 	return nil
 }
 
-// scriptEffects is what the scripts of one request did. If what they read is unchanged, the writes are applied and the result is
-// reply. Otherwise nothing happens, and the result is Parked, so that the leader can use the number again.
+// scriptEffects holds the reads, writes and reply of one request's scripts. If the keys that they read are unchanged, Apply performs the
+// writes and returns reply. Otherwise it changes nothing and sets Result.Parked, so that the leader can reuse the sequence number.
 //
 //	position | cluster ms | wall ms | rows | streams | listed u8 | n | (name, version) × n | writes | reply
 type scriptEffects struct {
-	// position counts the effects of the same speculation before these, which must all have been applied in this entry.
+	// position is the number of earlier effects from the same speculation. All of them must have been applied in this entry.
 	position uint64
 	// at is the time at which the scripts ran, and at which their data commands are applied.
 	at Stamp
-	// listed is set if a script has listed or counted keys. The hash of the keyspace's rows must then have been rows when this entry
-	// began.
+	// listed is set if a script listed or counted keys. The keyspace's hash at the start of this entry must then equal rows.
 	listed bool
 	rows   uint64
 	// streams is how many streams the writes create.
@@ -107,7 +106,7 @@ func (e *Engine) keyVersion(k *kv.Keyspace, key kv.Key) (version uint64, expires
 	return stat.Version + 1, stat.Expiry.At
 }
 
-// upToDate reports whether the effects are those that the scripts would have at this place in the log.
+// upToDate reports whether everything that the scripts read is unchanged, so that their effects are still valid.
 func (e *Engine) upToDate(k *kv.Keyspace, c *scriptEffects) bool {
 	if c.position != e.effectsApplied || c.listed && c.rows != e.rowsBefore || c.streams > 0 && len(e.topics)+int(c.streams) > limits.TopicsMax {
 		return false

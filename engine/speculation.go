@@ -24,7 +24,7 @@ import (
 type Speculation struct {
 	e   *Engine
 	now Stamp
-	// overlay runs commands on rows, and applied looks up the versions of the keys that they read.
+	// overlay runs commands on the private rows. applied reads the applied state, to look up key versions.
 	overlay, applied kv.Keyspace
 	rows             *kv.Overlay
 	// txn is set if the changes are replicated as rows.
@@ -32,29 +32,29 @@ type Speculation struct {
 	// holding is set while the speculation holds the engine's lock for a whole command.
 	holding bool
 	closed  chan struct{}
-	// canceled makes the next command fail as in a conflict.
+	// canceled makes the next command fail with a conflict.
 	canceled atomic.Bool
 
-	// Guarded by the engine's lock, of which the speculation's goroutine takes the read side.
+	// The engine's lock guards the following fields; the speculation's goroutine takes it for reading.
 	//
-	// keys are the names that were read, and whether they were written. stale is set once an entry has changed one.
+	// keys maps each key that was read to whether it was also written. stale is set once a log entry has changed one of them.
 	keys  map[string]bool
 	stale bool
 
-	// hash is that of the applied rows at the start. listed is set once a command has depended on all keys.
+	// hash is the keyspace's hash when the speculation began. listed is set once a command has depended on all keys.
 	hash    uint64
 	listed  bool
 	streams speculatedStreams
 	changes int
 
-	// effects are those of the current request, readBytes bounds the size of their reads, and stores says that they add data.
+	// effects are the current request's effects. readBytes bounds the encoded size of their reads, and stores is set if they add data.
 	effects   scriptEffects
 	readBytes int
 	stores    bool
 	begun     savepoint
 	encoded   []byte
 
-	// err ends the speculation.
+	// err, once set, ends the speculation.
 	err error
 }
 
@@ -69,7 +69,7 @@ var (
 	errRolledBack = errors.New("the speculation was rolled back")
 )
 
-// writeBuffers has the buffers of closed speculations for scriptEffects.writes.
+// writeBuffers pools the buffers for scriptEffects.writes.
 var writeBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
 // Speculate starts a speculation whose writes are replicated as commands, as feature level 3 requires. The caller must close it.
@@ -101,7 +101,8 @@ func (e *Engine) speculate(now Stamp, txn *Transaction) *Speculation {
 // speculationReplyBytes bounds the reply to one command of a speculation that is not a Transaction.
 const speculationReplyBytes = 64 << 20
 
-// lock takes the engine's lock and returns the applied rows, or ends the speculation if they are no longer those that it has read.
+// lock takes the engine's lock and returns the applied rows. If anything that was read has changed, it ends the speculation and returns an
+// error without the lock.
 func (s *Speculation) lock() (kv.RowReader, error) {
 	s.lockAlways()
 	switch e := s.e; {
@@ -145,7 +146,8 @@ func (s *Speculation) Close() {
 	writeBuffers.Put(&writes)
 }
 
-// invalidate tells the speculation what an entry has changed; nil stands for everything. The engine's lock is held.
+// invalidate marks the speculation stale if fx changes anything that it has read. A nil fx means that everything changed. The caller holds
+// the engine's lock.
 func (s *Speculation) invalidate(fx *Effects) {
 	if s == nil {
 		return
@@ -208,7 +210,7 @@ func (s *Speculation) Begin() {
 	}
 }
 
-// Rollback removes the commands since Begin from the request's effects. The streams cannot undo them, so the speculation ends.
+// Rollback removes the commands since Begin from the request's effects. Stream changes cannot be undone, so the speculation also ends.
 func (s *Speculation) Rollback() {
 	if s.txn != nil {
 		s.txn.rollback()
@@ -229,7 +231,7 @@ func (s *Speculation) Commit(reply []byte) (cmd []byte, stores bool) {
 	return cmd, stores
 }
 
-// Skip forgets the current request, when neither it nor an earlier one has written.
+// Skip discards the current request's reads. Call it only if nothing has been written in this speculation.
 func (s *Speculation) Skip() {
 	s.e.mu.RLock()
 	defer s.e.mu.RUnlock()
@@ -253,7 +255,7 @@ func (s *Speculation) locked(command func() error) error {
 	return s.run(command)
 }
 
-// run runs one command. An error that is not the command's refusal ends the speculation.
+// run runs one command. Internal errors and exceeded limits end the speculation; ordinary command errors do not.
 func (s *Speculation) run(command func() error) (err error) {
 	if s.err == nil && s.canceled.Load() {
 		s.err = errConflict
@@ -278,7 +280,7 @@ func (s *Speculation) run(command func() error) (err error) {
 // read records a key, and outside a Transaction its version, when a command first looks at it.
 func (s *Speculation) read(db int, key []byte) {
 	if _, known := s.keys[string(key)]; known && db == 0 && !kv.Qualified(key) {
-		return // without an allocation
+		return // fast path that avoids allocating the qualified name
 	}
 	name := kv.Qualify(db, key)
 	if _, known := s.keys[name]; known {
@@ -333,7 +335,7 @@ func (s *Speculation) Unchanged(watches []Watch) (unchanged bool, err error) {
 	return unchanged, err
 }
 
-// Call runs a command of internal/kv. An error is the command's refusal, unless the speculation has Ended.
+// Call runs a command of internal/kv. An error is an ordinary command error, unless Ended reports true.
 func (s *Speculation) Call(db int, cmd *kv.Command, args [][]byte) (reply kv.Value, err error) {
 	err = s.run(func() (err error) {
 		if cmd.MinLevel() > s.overlay.Level {
@@ -345,7 +347,7 @@ func (s *Speculation) Call(db int, cmd *kv.Command, args [][]byte) (reply kv.Val
 			}
 		}
 		before := s.changes
-		s.overlay.DB, s.overlay.Seed = db, rand.Uint64() // no random command is replicated
+		s.overlay.DB, s.overlay.Seed = db, rand.Uint64() // safe, because only a random command's effects are replicated
 		switch reply, err = s.overlay.Run(cmd, args); {
 		case s.changes == before:
 		case s.txn != nil:
@@ -373,7 +375,7 @@ func (s *Speculation) list() error {
 	return s.locked(func() error { return nil })
 }
 
-// replicated returns the command that has the same effect on every replica as args had with that reply.
+// replicated returns a deterministic command with the same effect as args: SPOP becomes SREM of the members in reply.
 func replicated(args [][]byte, reply *kv.Value) [][]byte {
 	if string(args[0]) != "spop" {
 		return args

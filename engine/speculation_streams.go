@@ -12,16 +12,16 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// This file connects a speculation to its fork: it copies what a stream command will use, and records the command if it changed
-// something.
+// A speculation runs stream commands on a fork, a private copy of the topics and groups that they use. This file fills the fork on demand,
+// and records the commands that change something.
 
 // speculatedStreams is the stream state of a Speculation.
 type speculatedStreams struct {
 	// fork is made by the first command that needs it.
 	fork *fork
-	// names only grows. It has the keys that stream commands have used, and whether they used their groups.
+	// names maps each key that stream commands have used to whether they used its groups. Entries are never removed.
 	names map[string]bool
-	// guard is what the recorded commands depend on, apart from the fork's groups.
+	// guard holds the preconditions of the recorded commands, other than the versions of the fork's groups.
 	guard    streamGuard
 	created  int
 	removals int
@@ -44,7 +44,7 @@ func (s *speculatedStreams) use(name string) {
 // outdated reports whether an entry has changed a topic or group that was used.
 func (s *speculatedStreams) outdated() bool { return s.fork != nil && s.fork.outdated() }
 
-// guardAt returns the guard of a transaction that has run at now.
+// guardAt returns the preconditions for committing a transaction that ran at now.
 func (s *speculatedStreams) guardAt(now Stamp) streamGuard {
 	guard := s.guard
 	if s.fork != nil {
@@ -124,15 +124,15 @@ func (s *Speculation) fork() *fork {
 	return s.streams.fork
 }
 
-// streamUse says what a command or query needs of the fork.
+// streamUse describes the state that must be copied into the fork for a command or query.
 type streamUse struct {
 	keys []string
-	// group is used in each stream if named is set.
+	// group is the consumer group used in each stream. It is valid only if named is set.
 	group string
 	named bool
 	// all is set if all groups are used, and removes if entries may be removed.
 	all, removes bool
-	// level3 is set for what scripts may do at feature level 3, whose effects have no streamGuard and apply at the entry's time.
+	// level3 is set if scripts may run the command at feature level 3, where effects have no streamGuard and apply at the log entry's time.
 	level3 bool
 }
 
@@ -158,7 +158,7 @@ func commandUse(c Command) (u streamUse, err error) {
 		u = ofRemoval(c.Key, c.Trim.Refs)
 		u.removes, u.all = c.Trim.By != TrimNone, u.all && c.Trim.By != TrimNone
 		u.level3 = u.level3 && c.Token == "" && c.Retention == 0 && c.Large == nil
-		if c.Delay != 0 { // the reply is a message ID, which has the index of the log entry
+		if c.Delay != 0 { // the reply is a message ID, which contains a log index that is not known yet
 			err = notFromScripts("XADD with DELAY")
 		} else if len(c.More) > 0 {
 			err = errs.Of(errs.BadRequest)
@@ -290,7 +290,8 @@ func (s *Speculation) onFork(run func(f *fork) error) error {
 		f := s.fork()
 		err := run(f)
 		s.spend(streamCommandWork + pendingEntryWork*f.observed)
-		// A checkpoint may replace the row of an evicted chunk after the source has folded it.
+		// A failed chunk read counts as a conflict if entries were applied meanwhile, because a checkpoint may have replaced the chunk's
+		// row.
 		if errors.Is(err, errConflict) || f.scratch.Err() != nil && s.e.index != f.began {
 			s.err = errConflict
 			return nil
@@ -299,7 +300,7 @@ func (s *Speculation) onFork(run func(f *fork) error) error {
 	})
 }
 
-// Apply runs a stream command of a transaction. An error is the command's refusal, unless the speculation has Ended.
+// Apply runs a stream command of a transaction. An error is an ordinary command error, unless Ended reports true.
 func (s *Speculation) Apply(c Command) (res Result, err error) {
 	u, err := commandUse(c)
 	if err != nil {
@@ -312,7 +313,7 @@ func (s *Speculation) Apply(c Command) (res Result, err error) {
 	var entries []*StreamEntry
 	err = s.onFork(func(f *fork) error {
 		run := c
-		if body != nil { // the size of the entry, which bounds replies, is that of the upload
+		if body != nil { // run it as an upload, so that reply limits see the size that it will have when applied
 			add := *c.(*StreamAdd)
 			add.Large, add.ContentType, add.Fields = f.upload(body), contentType, nil
 			run = &add
@@ -330,13 +331,13 @@ func (s *Speculation) Apply(c Command) (res Result, err error) {
 	return res, err
 }
 
-// apply runs a command, which is c unless that needs an upload, and records c if it has changed something.
+// apply executes run in the fork, and records c if it changed something. run is c itself, or its upload form for a large XADD.
 func (s *Speculation) apply(f *fork, u *streamUse, c, run Command, res *Result) error {
 	before, err := s.prepare(f, u, make([]*topic, 0, 1))
 	if err != nil {
 		return err
 	}
-	var gone uint64 // only commands with one key remove entries
+	var gone uint64 // entries removed so far; a command that removes entries has only one key
 	for _, t := range before {
 		if t != nil {
 			t.dirty, t.changed, gone = false, 0, t.first+t.marked
@@ -396,7 +397,7 @@ func (s *Speculation) created(f *fork, t *topic, res *Result) (bool, error) {
 	return err == nil, err
 }
 
-// noteChanges reports whether a command has changed one of its topics or groups, and tells WATCH.
+// noteChanges reports whether a command changed any of its topics or groups, and marks changed topics as written for WATCH.
 func (s *Speculation) noteChanges(u *streamUse, topics []*topic) (changed bool) {
 	for _, t := range topics {
 		if t == nil {
@@ -427,7 +428,7 @@ func (s *Speculation) guardCommand(f *fork, u *streamUse, c Command, topics []*t
 		if t == nil || !u.named {
 			continue
 		}
-		// Time makes room in a full group, and adds dead letters.
+		// The result depends on the next lease end, which frees room in a full group and can add dead letters.
 		if g := t.groups[u.group]; g != nil && (!f.scratch.room(g) || c.Kind() == CmdParked) {
 			f.dependOn(g.nextRoom())
 		}
@@ -437,7 +438,7 @@ func (s *Speculation) guardCommand(f *fork, u *streamUse, c Command, topics []*t
 	}
 }
 
-// replicatedStream returns the command that has the effect at the entry's time that c has just had in the fork.
+// replicatedStream rewrites c so that applying it later has the same effect that it just had in the fork.
 func replicatedStream(f *fork, t *topic, c Command, res *Result, removed bool) (_ Command, err error) {
 	switch c := c.(type) {
 	case *StreamAdd:
@@ -470,7 +471,7 @@ func replicatedTrim(f *fork, t *topic, trim Trim, removed bool) (Trim, error) {
 	return Trim{By: TrimMinID, MinID: first, Refs: trim.Refs}, err
 }
 
-// uploadBody returns the content of the upload that an entry will travel as, or nil if it needs none.
+// uploadBody returns the encoded fields of an XADD that is too large to replicate inline, or nil for any other command.
 func (s *Speculation) uploadBody(c Command) (body []byte, contentType string, err error) {
 	add, ok := c.(*StreamAdd)
 	if !ok || s.txn == nil || !s.txn.needsUpload(add) {
@@ -485,8 +486,8 @@ func (s *Speculation) uploadBody(c Command) (body []byte, contentType string, er
 	return b.Bytes(), contentType, err
 }
 
-// Query answers a stream query of a transaction, and QueryKeys with the types alone. An error is the query's refusal, unless the
-// speculation has Ended.
+// Query runs a stream query of a transaction. For QueryKeys it returns only the keys' types. An error is an ordinary query error, unless
+// Ended reports true.
 func (s *Speculation) Query(q *Query) (Answer, error) {
 	if q.Kind == QueryKeys {
 		return s.keyTypes(q.Stream.Keys)
@@ -515,7 +516,7 @@ func (s *Speculation) keyTypes(names []string) (Answer, error) {
 	})
 }
 
-// query answers a query as far as one answer has room.
+// query runs a query once. The result may be truncated at the size limit of one Answer.
 func (s *Speculation) query(q *Query) (a Answer, err error) {
 	u, err := queryUse(q)
 	if err != nil {
@@ -543,7 +544,7 @@ func (s *Speculation) query(q *Query) (a Answer, err error) {
 	return a, err
 }
 
-// readRest continues a read that was cut, one answer at a time, so that the engine is not locked for long.
+// readRest completes a truncated read page by page, so that the engine is never locked for long.
 func (s *Speculation) readRest(q *Query, read *StreamRead) error {
 	rest := StreamQuery{Start: q.Stream.Start, End: q.Stream.End, Reverse: q.Stream.Reverse}
 	if q.Kind == QueryStreamRead {

@@ -7,7 +7,7 @@ import (
 	"tercet.dev/tercet/internal/codec"
 )
 
-// goneSlots is how many places names share in state.gone.
+// goneSlots is the number of hash slots in state.gone.
 const goneSlots = 1024
 
 // state is the part of the replicated state that belongs to no topic.
@@ -21,15 +21,15 @@ type state struct {
 	chain uint64
 	// incarnations numbers topics and groups, intakeCount numbers intakes. Neither number is used twice.
 	incarnations, intakeCount uint64
-	// absent is the index of the last entry in which a key came or went, gone the same for each place that names share: the
-	// version of a key that does not exist.
+	// absent is the index of the last entry that created or deleted a key. gone holds the same per hash slot of key names, and serves as
+	// the WATCH version of a missing key.
 	absent             uint64
 	gone               [goneSlots]uint64
 	inSync             InSync
 	members            []Member
 	configuration      []byte
 	configurationIndex uint64
-	// matured is the last of the due messages that were looked at.
+	// matured is the cursor over delayed messages: the last due row that was processed.
 	matured dueKey
 	walls   wallHistory
 }
@@ -41,7 +41,7 @@ func (s *state) appendRow(b []byte) []byte {
 	return s.appendRest(b)
 }
 
-// appendRest appends what replicas at equal state agree upon: an entry without content moves the index alone.
+// appendRest appends the state without its index and term. Equal replicas may differ in those, because an empty entry changes nothing else.
 func (s *state) appendRest(b []byte) []byte {
 	b = binary.AppendUvarint(b, uint64(s.stamp.Cluster))
 	b = binary.AppendUvarint(b, uint64(s.stamp.Wall))

@@ -18,8 +18,8 @@ type TopicStats struct {
 	Groups []GroupInfo
 }
 
-// Stats returns the counters of all topics, in no particular order, and the wall time in Unix ms that their timestamps compare
-// with. now is cluster time. Apply runs between batches of topics, so the result is not a snapshot of one log index.
+// Stats returns the counters of all topics, in no particular order, and the wall time in Unix ms that corresponds to cluster time now.
+// Apply may run between batches of topics, so the result is not a consistent snapshot.
 func (e *Engine) Stats(now int64) (topics []TopicStats, wall int64, err error) {
 	e.dbMu.RLock()
 	defer e.dbMu.RUnlock()
@@ -162,7 +162,7 @@ func (e *Engine) httpConsumers(t *topic, now int64) map[consumerKey]*ConsumerSta
 		if p.by == nil {
 			continue
 		}
-		if previous == nil || p.group != previous.group || p.by != previous.by { // neighbours are mostly of one batch
+		if previous == nil || p.group != previous.group || p.by != previous.by { // consecutive leases usually come from one receive, so reuse the lookup
 			previous = p
 			if g = t.byInc[p.group]; g != nil {
 				key := consumerKey{g.name, *p.by}

@@ -36,7 +36,7 @@ func generationNumber(name string) (uint64, bool) {
 	return n, err == nil && generationName(n) == name
 }
 
-// CorruptError says that the store is damaged beyond what it can be trusted with.
+// CorruptError reports that the store is damaged and cannot be used.
 type CorruptError struct {
 	File   string
 	Detail string
@@ -52,8 +52,8 @@ func (e *CorruptError) Error() string {
 	return text
 }
 
-// damaged turns a panic of Pebble's into an error: it panics over some kinds of damage to a blob file instead
-// of reporting them. It is deferred around reads of the store, and around nothing else.
+// damaged, when deferred, turns a panic into a *CorruptError and stops the engine. Pebble panics on some damaged blob files. Use it only
+// around store reads, so that it hides no other panic.
 func (e *Engine) damaged(err *error) {
 	if p := recover(); p != nil {
 		*err = &CorruptError{File: e.o.FS.PathJoin(e.o.Dir, generationName(e.gen)), Detail: fmt.Sprint("reading failed: ", p), Remedy: remedyReplace}
@@ -68,7 +68,7 @@ func Open(o Options) (*Engine, error) {
 	o.defaults()
 	e := &Engine{o: o, keys: keyspace{o.Shard}, failure: make(chan struct{}), flushed: make(chan struct{}, 1)}
 	fs := o.FS
-	// An earlier process may have ended between naming a generation and making that durable.
+	// An earlier process may have crashed after replacing CURRENT but before syncing the directory.
 	if err := errors.Join(mkdirSync(fs, o.Dir), syncDir(fs, o.Dir)); err != nil {
 		return nil, err
 	}
@@ -98,7 +98,7 @@ func (e *Engine) asCorruption(gen uint64, err error) error {
 	if _, ok := errors.AsType[*CorruptError](err); ok {
 		return err
 	}
-	// Pebble does not mark the errors of its comparison of the manifest with the directory.
+	// Pebble does not mark mismatches between its manifest and the directory as corruption, so match the text.
 	inconsistent := strings.Contains(err.Error(), "object size mismatch") || strings.Contains(err.Error(), "unknown to the objstorage provider")
 	if !inconsistent && !pebble.IsCorruptionError(err) && !isNotExist(err) {
 		return err
@@ -106,8 +106,8 @@ func (e *Engine) asCorruption(gen uint64, err error) error {
 	return &CorruptError{File: e.o.FS.PathJoin(e.o.Dir, generationName(gen)), Detail: err.Error(), Remedy: remedyReplace}
 }
 
-// writeDurable notes beside the store which checkpoint it has reached. Pebble takes damage in its manifest
-// for the end of it and opens with an earlier state: with the note that shows.
+// writeDurable records the last checkpoint in the DURABLE file. Pebble treats a damaged manifest as truncated and silently opens an older
+// state; checkDurable uses this file to detect that.
 func (e *Engine) writeDurable(s *state) error {
 	line := fmt.Sprintf("%s %d %d", generationName(e.gen), s.index, s.term)
 	return writeFile(e.o.FS, e.o.Dir, durableFile, fmt.Sprintf("%s %016x\n", line, xxhash.Sum64String(line)))
@@ -130,13 +130,13 @@ func (e *Engine) checkDurable() error {
 		return &CorruptError{File: path, Detail: fmt.Sprintf("holds %q", text), Remedy: remedyReplace}
 	}
 	if have := e.Durable().Index; gen == generationName(e.gen) && have < index {
-		return &CorruptError{File: e.o.FS.PathJoin(e.o.Dir, gen), Detail: fmt.Sprintf("holds the checkpoint of entry %d, though that of entry %d was made", have, index), Remedy: remedyReplace}
+		return &CorruptError{File: e.o.FS.PathJoin(e.o.Dir, gen), Detail: fmt.Sprintf("has the checkpoint at index %d, but a later one at index %d was written", have, index), Remedy: remedyReplace}
 	}
 	return nil
 }
 
-// createFirst creates the first generation and only then CURRENT: what a crash leaves in between has never
-// held a checkpoint. A generation that has one is not thrown away for the lack of a pointer to it.
+// createFirst creates the first generation and then CURRENT. A crash in between leaves a generation without a checkpoint, which is reused.
+// If a generation has a checkpoint, the missing CURRENT is reported as corruption.
 func (e *Engine) createFirst() (uint64, error) {
 	fs := e.o.FS
 	names, err := fs.List(e.o.Dir)
@@ -174,7 +174,7 @@ func (e *Engine) createFirst() (uint64, error) {
 	return 1, writeCurrent(fs, e.o.Dir, 1)
 }
 
-// removeLeftovers removes what an install or export that was cut off has left.
+// removeLeftovers deletes the directories left by an interrupted snapshot install or export.
 func (e *Engine) removeLeftovers(current uint64) error {
 	names, err := e.o.FS.List(e.o.Dir)
 	if err != nil {
@@ -183,7 +183,7 @@ func (e *Engine) removeLeftovers(current uint64) error {
 	for _, name := range names {
 		n, isGen := generationNumber(name)
 		if isGen && n != current || strings.HasPrefix(name, exportPrefix) {
-			e.o.Logger.Info("removing what is left of an install or export", "name", name)
+			e.o.Logger.Info("removing the remains of an interrupted snapshot install or export", "name", name)
 			if err := e.o.FS.RemoveAll(e.o.FS.PathJoin(e.o.Dir, name)); err != nil {
 				return fmt.Errorf("engine: removing %s: %w", name, err)
 			}
@@ -242,16 +242,17 @@ func (e *Engine) pebbleOptions(readOnly bool) *pebble.Options {
 		CompactionConcurrencyRange:  func() (int, int) { return 1, 2 },
 		Logger:                      pebbleLogger{e.o.Logger.Named("pebble"), e},
 	}
-	// Delayed messages are kept out of the tables that compactions rewrite, as the payloads in packs are. Nothing is compressed, which would cost every message more than the disk gains.
+	// Store delayed payloads in blob files, so that compactions do not rewrite them. Compression is off, because its CPU cost per message
+	// outweighs the disk space saved.
 	o.Experimental.ValueSeparationPolicy = func() pebble.ValueSeparationPolicy {
 		return pebble.ValueSeparationPolicy{Enabled: true, MinimumSize: 1 << 10, MaxBlobReferenceDepth: 10, RewriteMinimumAge: 30 * time.Second, TargetGarbageRatio: 0.3}
 	}
-	// The keyspace's values stay in their tables, where a read finds them in one block and Pebble sees the space that a deletion frees.
+	// Keep keyspace values inline in their tables, so that a read needs one block and Pebble can account for the space that deletions free.
 	o.Experimental.SpanPolicyFunc = pebble.MakeStaticSpanPolicyFunc(bytes.Compare, pebble.KeyRange{Start: []byte{rowKeyspace}, End: []byte{rowKeyspace + 1}},
 		pebble.SpanPolicy{ValueStoragePolicy: pebble.ValueStorageLowReadLatency})
 	for i := range o.Levels {
 		o.Levels[i].Compression = func() *sstable.CompressionProfile { return sblock.NoCompression }
-		o.Levels[i].FilterPolicy = bloom.FilterPolicy(10) // every new Valkey key is first looked up
+		o.Levels[i].FilterPolicy = bloom.FilterPolicy(10) // creating a Valkey key starts with a lookup that misses
 	}
 	o.EventListener = &pebble.EventListener{
 		BackgroundError: func(err error) { e.fail(fmt.Errorf("engine: the store failed in the background: %w", err)) },
@@ -268,8 +269,8 @@ func (e *Engine) pebbleOptions(readOnly bool) *pebble.Options {
 	return o
 }
 
-// pebbleLogger passes on what Pebble logs. Pebble calls Fatalf where it cannot go on, for instance when its
-// manifest cannot be written, and expects it not to return.
+// pebbleLogger forwards Pebble's log messages. Pebble calls Fatalf on unrecoverable errors, such as a failed manifest write, and expects it
+// not to return.
 type pebbleLogger struct {
 	l hclog.Logger
 	e *Engine
@@ -289,14 +290,14 @@ func (p pebbleLogger) Errorf(format string, args ...any) { p.l.Error(fmt.Sprintf
 func (p pebbleLogger) Fatalf(format string, args ...any) {
 	msg := fmt.Sprintf(format, args...)
 	p.l.Error(msg)
-	p.e.fail(errors.New("engine: the store cannot go on: " + msg))
+	p.e.fail(errors.New("engine: fatal store error: " + msg))
 	if p.e.o.fatal != nil {
 		p.e.o.fatal()
 	}
-	panic("engine: the store cannot go on: " + msg)
+	panic("engine: fatal store error: " + msg)
 }
 
-// Close closes the store. What was applied after the last checkpoint is the log's to keep.
+// Close closes the store without a checkpoint. Entries applied since the last checkpoint must be replayed from the log.
 func (e *Engine) Close() error {
 	e.cpMu.Lock()
 	defer e.cpMu.Unlock()
@@ -331,7 +332,7 @@ func readCurrent(fs vfs.FS, dir string) (gen uint64, ok bool, err error) {
 		return 0, false, &CorruptError{File: path, Detail: fmt.Sprintf("holds %q", text), Remedy: remedyReplace}
 	}
 	if _, err := fs.Stat(fs.PathJoin(dir, generationName(gen))); isNotExist(err) {
-		return 0, false, &CorruptError{File: path, Detail: "names " + generationName(gen) + ", which is not there", Remedy: remedyReplace}
+		return 0, false, &CorruptError{File: path, Detail: "names " + generationName(gen) + ", which does not exist", Remedy: remedyReplace}
 	} else if err != nil {
 		return 0, false, fmt.Errorf("engine: looking for %s: %w", generationName(gen), err)
 	}

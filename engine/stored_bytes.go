@@ -1,10 +1,10 @@
 package engine
 
-// storedScanMax bounds the offsets whose block headers one call of StoredBytes reads.
+// storedScanMax limits how many offsets one call of StoredBytes scans block headers for.
 const storedScanMax = 1 << 19
 
-// StoredBytes returns the approximate size of the visible and delayed messages of each topic, at cluster time now. The descriptions may
-// come from another replica.
+// StoredBytes returns the approximate size of the visible and delayed messages of each topic, at cluster time now. topics may come from
+// another replica.
 //
 // Sizes come from block headers and are cached with the counts of each chunk. Messages that are delayed, not applied here yet, or beyond
 // what one call reads count with the topic's average size, so repeated calls on a large backlog converge. Apply runs between chunks.
@@ -35,8 +35,8 @@ func (e *Engine) StoredBytes(topics []TopicInfo, now int64) ([]uint64, error) {
 	return sizes, nil
 }
 
-// measureChunk returns the live messages of a chunk, and charges the offsets that it reads to budget. With no budget left it returns
-// only what is cached.
+// measureChunk returns the count and size of a chunk's live messages, and subtracts the offsets that it scans from budget. With no budget
+// left it returns only what is cached.
 func (e *Engine) measureChunk(inc, key uint64, now int64, budget *int64) (rangeCount, error) {
 	e.mu.RLock()
 	defer e.mu.RUnlock()
