@@ -32,7 +32,7 @@ func (e *Engine) applyStreamReadGroup(c *StreamReadGroup, res *Result) error {
 		res.Code = errs.ReplyTooLarge
 		return nil
 	}
-	// Nothing is given before it is known that the consumer can be had of every group.
+	// Check that every group accepts the consumer before delivering anything.
 	consumers := make([]*consumer, len(groups))
 	for _, g := range groups {
 		if g.raiseVersion(); !e.hasRoomFor(g, c.Consumer) {
@@ -80,7 +80,8 @@ func (e *Engine) applyStreamReadGroup(c *StreamReadGroup, res *Result) error {
 			return err
 		}
 		cut = cut || read.Cut
-		// An empty history says that nothing is pending: it is left out where there was only no room.
+		// An empty history reply means that nothing is pending, so omit it if the reply budget was
+		// the cause.
 		if len(read.Entries) > 0 || !read.fresh && !read.Cut {
 			out.Reads = append(out.Reads, read)
 		}
@@ -95,7 +96,7 @@ func (e *Engine) applyStreamReadGroup(c *StreamReadGroup, res *Result) error {
 	}
 	switch {
 	case cut:
-		res.Code = errs.ReplyTooLarge // what came before it in its transaction has left no room
+		res.Code = errs.ReplyTooLarge // earlier commands in the transaction used up the reply budget
 	case full:
 		res.Code = errs.UnsettledLimit
 	}
@@ -108,8 +109,8 @@ func (e *Engine) applyStreamReadGroup(c *StreamReadGroup, res *Result) error {
 	return nil
 }
 
-// pendingDeadline is when an entry that a consumer is given now becomes due again: never, unless the group has a time
-// for that.
+// pendingDeadline returns when an entry delivered now becomes due for redelivery: never, unless the
+// group has a visibility timeout.
 func (g *group) pendingDeadline(now int64) int64 {
 	if v := g.settings.Visibility.Milliseconds(); v > 0 {
 		return now + v
@@ -117,8 +118,9 @@ func (g *group) pendingDeadline(now int64) int64 {
 	return never
 }
 
-// readBehind reads what the group's cursor left behind of deployments that were excluded. done says that there is no
-// going on, full that the group holds as much as it may.
+// readBehind delivers messages that the group's cursor skipped while their deployment was excluded.
+// done means that the read must stop, and full that the group is at its limit of unacknowledged
+// messages.
 func (e *Engine) readBehind(g *group, k *consumer, c *StreamReadGroup, count uint64, read *StreamRead, room *answerRoom) (done, full bool, err error) {
 	var left leftBehind
 	for now, at := e.stamp.Cluster, e.commandTime().Cluster; g.behind > 0 && uint64(len(read.Entries)) < count; {
@@ -155,11 +157,11 @@ func (e *Engine) readBehind(g *group, k *consumer, c *StreamReadGroup, count uin
 	return false, false, nil
 }
 
-// entriesAheadMax bounds the entries that a read allocates before it has found them.
+// entriesAheadMax limits how many entries a read preallocates.
 const entriesAheadMax = 256
 
-// readNew gives a consumer entries that the group was not given, then those that have become due again. It reports
-// whether the group's set was too full for more.
+// readNew implements XREADGROUP ">": it delivers new entries, then those due for redelivery. It
+// reports whether the group's limit of unacknowledged messages stopped it.
 func (e *Engine) readNew(g *group, k *consumer, c *StreamReadGroup, count uint64, read *StreamRead, room *answerRoom) (limited bool, err error) {
 	t, now, at := g.topic, e.stamp.Cluster, e.commandTime().Cluster
 	if c.NoAck {
@@ -192,7 +194,7 @@ func (e *Engine) readNew(g *group, k *consumer, c *StreamReadGroup, count uint64
 			break
 		}
 		off, id := b.base+uint64(i), b.streamOf(i)
-		if n := g.skips(b, i); n > 0 { // another deployment's
+		if n := g.skips(b, i); n > 0 { // skip messages of an excluded deployment
 			g.advance(off + uint64(n))
 			g.pos = b.streamOf(i + n - 1)
 			g.entriesRead = -1
@@ -203,7 +205,7 @@ func (e *Engine) readNew(g *group, k *consumer, c *StreamReadGroup, count uint64
 		}
 		if !g.pos.less(id) {
 			g.skip(b, i, now)
-			g.advance(off + 1) // below a position that lies ahead of the stream
+			g.advance(off + 1) // the group's position was set beyond this ID
 			continue
 		}
 		var l *lease
@@ -234,7 +236,7 @@ func (e *Engine) readNew(g *group, k *consumer, c *StreamReadGroup, count uint64
 			continue
 		}
 		if l != nil {
-			l = g.find(off) // the chunk may have been packed
+			l = g.find(off) // advance may have compacted the chunk, which invalidates l
 		} else {
 			g.received(off)
 		}
@@ -292,8 +294,8 @@ func (e *Engine) readNew(g *group, k *consumer, c *StreamReadGroup, count uint64
 	return limited, nil
 }
 
-// readIdle gives a consumer pending entries that have been idle for long enough, in the order of the stream. The list may be long and
-// hold none: chunks in which everything was given later are passed over.
+// readIdle claims, in stream order, pending entries that have been idle for at least idle ms. The
+// pending list may be long, so it skips chunks whose oldest delivery is too recent.
 func (e *Engine) readIdle(g *group, k *consumer, idle int64, count uint64, read *StreamRead, room *answerRoom) error {
 	t, now, at := g.topic, e.stamp.Cluster, e.commandTime().Cluster
 	var offs []uint64
@@ -328,7 +330,8 @@ func (e *Engine) readIdle(g *group, k *consumer, idle int64, count uint64, read 
 	return nil
 }
 
-// claimIdle gives a consumer a pending entry that another one has left. It reports whether there was no room for it.
+// claimIdle transfers an idle pending entry to k. It reports whether the reply budget prevented
+// that.
 func (e *Engine) claimIdle(g *group, k *consumer, off uint64, read *StreamRead, room *answerRoom) (cut bool, err error) {
 	now, at, l := e.stamp.Cluster, e.commandTime().Cluster, g.find(off)
 	if g.exhausted(l) {
@@ -352,7 +355,7 @@ func (e *Engine) claimIdle(g *group, k *consumer, off uint64, read *StreamRead, 
 	return false, nil
 }
 
-// readHistory gives a consumer its own pending entries above an ID once more.
+// readHistory redelivers the consumer's own pending entries with IDs above read.From.
 func (e *Engine) readHistory(g *group, k *consumer, count uint64, read *StreamRead, room *answerRoom) error {
 	t, now, at := g.topic, e.stamp.Cluster, e.commandTime().Cluster
 	from, ok := StreamID.Next(read.From)

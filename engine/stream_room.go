@@ -5,21 +5,24 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// answerRoom is how many bytes of entries one command gives, or all commands of a transaction together.
+// answerRoom is a reply budget: the bytes of entries that one command, or a whole transaction, may
+// still return.
 type answerRoom struct {
 	left  int64
-	given bool // something was
-	// shared is set for a transaction's room. What is in parts takes little of it, but is given only if it is the first.
+	given bool // the reply is not empty
+	// shared is set for a transaction's budget. A large entry fits only as the first entry, and is
+	// then charged only for its record, not its parts.
 	shared bool
 }
 
-// execBytes is the room of a transaction's commands: with the 4 MiB of its reads it fits a frame.
+// execBytes is the reply budget of a transaction's writes. Together with 4 MiB for its reads, it
+// fits in one frame.
 const execBytes = limits.FieldsBytesMax
 
-// entryOverhead is what an entry takes of an answer beside its record.
+// entryOverhead is the reply size of an entry in addition to its record.
 const entryOverhead = 16
 
-// take reports whether so many bytes are still given: the first always are.
+// take charges size bytes to the budget and reports whether they fit. With first they always fit.
 func (a *answerRoom) take(size uint64, first bool) bool {
 	if !first && a.left < int64(size) {
 		return false
@@ -35,8 +38,8 @@ func (a *answerRoom) take(size uint64, first bool) bool {
 // entry is take for an entry with a record of that size.
 func (a *answerRoom) entry(size uint64, first bool) bool { return a.take(size+entryOverhead, first) }
 
-// claims reports whether another entry is claimed: by a command of its own until the room is used up, in a transaction only
-// while all of it fits.
+// claims reports whether another entry may be claimed. A standalone command continues until the
+// budget is used up. In a transaction, each entry after the first must fit entirely.
 func (a *answerRoom) claims(size uint64) bool {
 	if a.shared {
 		return !a.given || a.left >= int64(size+entryOverhead)
@@ -44,8 +47,8 @@ func (a *answerRoom) claims(size uint64) bool {
 	return a.left > 0
 }
 
-// answerRoom returns the room for what the command gives. It is used up when the commands before it in a transaction have given
-// as much as one may.
+// answerRoom returns the current command's reply budget. usedUp is set if earlier commands in its
+// transaction have spent all of it.
 func (e *Engine) answerRoom() (room *answerRoom, usedUp bool) {
 	if e.giving == nil {
 		return &answerRoom{left: answerBytes}, false
@@ -65,12 +68,12 @@ func (e *Engine) streamEntry(b *block, i uint32) StreamEntry {
 	return s
 }
 
-// boundParts refuses the reads of a transaction whose entries in parts are more than one entry may have, beside those that its
-// commands gave: whoever answers the client holds them all in memory.
+// boundParts fails a transaction's reads once the large entries in its reply, counting those that
+// writes returned, exceed StreamEntryBytesMax. The replying node must hold them all in memory.
 func (s *StreamResult) boundParts() {
 	sum := func(list []*StreamEntry) (n int64) {
 		for _, entry := range list {
-			if l := entry.large; l.Fields || l.Bytes <= limits.StreamEntryBytesMax { // others are told by their size
+			if l := entry.large; l.Fields || l.Bytes <= limits.StreamEntryBytesMax { // for a larger message only the size is returned
 				n += l.Bytes
 			}
 		}

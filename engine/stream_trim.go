@@ -7,7 +7,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// approxRun is how many entries "~" removes at a time: what Valkey keeps in one node.
+// approxRun is the granularity of trimming with "~": the number of entries in a Valkey stream node.
 const approxRun = 100
 
 // trim trims a topic and returns the number of entries removed.
@@ -54,7 +54,7 @@ func (e *Engine) trim(t *topic, c *Trim) (uint64, error) {
 	default:
 		for _, g := range t.byInc {
 			if g.settings.Park {
-				e.fold(g) // what was given up before now is parked, what is given up later is not
+				e.fold(g) // park the entries that exhausted their deliveries before this trim
 			}
 		}
 		e.trimBelow(t, to)
@@ -67,9 +67,10 @@ func (e *Engine) trim(t *topic, c *Trim) (uint64, error) {
 	return n, nil
 }
 
-// trimBelow removes the entries below an offset. The groups lose those that they have not received.
+// trimBelow removes the entries below an offset, and counts undelivered ones as lost for each
+// group.
 func (e *Engine) trimBelow(t *topic, to uint64) {
-	for _, g := range t.byInc { // independent of each other
+	for _, g := range t.byInc { // map order does not matter
 		if g.ledger.low < to {
 			e.audit(g).writeOff(to, LostRemoved)
 		}
@@ -77,7 +78,8 @@ func (e *Engine) trimBelow(t *topic, to uint64) {
 	t.removeBelow(to)
 }
 
-// bound returns how many of n excess entries are removed. With all, they are the whole stream, and the last run goes however short it is.
+// bound returns how many of n excess entries to remove. If all is set, they are the whole stream,
+// and "~" removes the final partial run too.
 func (t *Trim) bound(n uint64, all bool) uint64 {
 	if !t.Approx {
 		return n
@@ -91,14 +93,15 @@ func (t *Trim) bound(n uint64, all bool) uint64 {
 	return n
 }
 
-// ackedLooks bounds the entries that one trimming with ACKED looks at: what the groups hold is looked at each time.
+// ackedLooks limits the entries that one trim with ACKED examines. Every trim examines the pending
+// ones again.
 const ackedLooks = 10_000
 
-// trimAcked removes the entries below an offset that no group needs any more.
+// trimAcked removes the entries below an offset that every group has acknowledged.
 func (e *Engine) trimAcked(t *topic, to uint64, now int64) (n uint64, err error) {
-	for _, g := range t.byInc { // what a group was not given it needs
+	for _, g := range t.byInc { // keep what any group has not received yet
 		next := g.next
-		if next < to && e.level >= levelTwo { // its position may lie ahead of the log
+		if next < to && e.level >= levelTwo { // the group's last-delivered ID may be ahead of its cursor
 			b, i, err := e.firstLive(t, g.cur, next, now, false)
 			if err == nil && b != nil && !g.pos.less(b.streamOf(i)) {
 				next, err = e.behindID(t, g.pos)
@@ -131,10 +134,10 @@ func (e *Engine) trimAcked(t *topic, to uint64, now int64) (n uint64, err error)
 	return n, nil
 }
 
-// needed reports whether a group has not been given a message, or not done with it.
+// needed reports whether some group has yet to receive or acknowledge a message.
 func (t *topic) needed(b *block, i uint32, now int64) bool {
 	off, dep := b.base+uint64(i), b.dep(i)
-	for _, g := range t.byInc { // asks all of them in any order
+	for _, g := range t.byInc { // map order does not matter
 		l := g.find(off)
 		if l == nil {
 			if !g.passed(off, dep) && (*g.level < levelTwo || g.reaches(b, i)) {
@@ -150,7 +153,7 @@ func (t *topic) needed(b *block, i uint32, now int64) bool {
 	return false
 }
 
-// dropRefs takes the entries below an offset that still exist out of the sets of all groups.
+// dropRefs removes the live entries below an offset from every group's unacknowledged set (DELREF).
 func (e *Engine) dropRefs(t *topic, to uint64) {
 	for _, inc := range sortedKeys(t.byInc) {
 		g := t.byInc[inc]
@@ -162,9 +165,10 @@ func (e *Engine) dropRefs(t *topic, to uint64) {
 	}
 }
 
-// makeRoom drops what stands before a stream's beginning from pending lists that are full, and from the parked entries of a group that
-// has as many as it may: nobody can have it any more, and it would keep the groups from new entries for good.
-// From level 3 on only live leases block a group, but the same thresholds bound what a capped stream leaves in its sets.
+// makeRoom drops entries before the start of the stream from pending lists and dead-letter lists
+// that are full. They can never be delivered again, and would block the group forever. From level 3
+// on only live leases block a group, but the same thresholds limit what a capped stream leaves
+// behind.
 func (e *Engine) makeRoom(t *topic) {
 	most := limits.ParkedPerGroupMax
 	if e.level < levelTwo {
@@ -230,7 +234,7 @@ func (e *Engine) applyStreamDelete(c *StreamDelete, res *Result) error {
 	return nil
 }
 
-// deleteEntry removes an entry as a policy says.
+// deleteEntry deletes an entry, handling references from pending lists as refs says.
 func (e *Engine) deleteEntry(t *topic, id StreamID, refs RefPolicy) (int8, error) {
 	now := e.stamp.Cluster
 	b, i, err := e.entryAt(t, id, now)
@@ -248,7 +252,7 @@ func (e *Engine) deleteEntry(t *topic, id StreamID, refs RefPolicy) (int8, error
 		g := t.byInc[inc]
 		e.fold(g)
 		e.audit(g).removing(b, i)
-		// A parked entry without its message is nothing that anybody could see or redrive.
+		// A parked entry whose message is deleted could be neither listed nor redriven.
 		if l := g.find(off); l != nil && (refs == DelRef || e.level >= levelTwo && l.state == parked) {
 			g.forfeit(off, l, LostRemoved)
 			if g.parked {
@@ -260,7 +264,7 @@ func (e *Engine) deleteEntry(t *topic, id StreamID, refs RefPolicy) (int8, error
 	return StatusDeleted, e.removeEntry(t, b, i)
 }
 
-// dropRefsTo takes an entry that exists no more out of the pending lists of all groups.
+// dropRefsTo removes an already deleted entry from every group's pending list.
 func (e *Engine) dropRefsTo(t *topic, id StreamID) {
 	now := e.stamp.Cluster
 	for _, inc := range sortedKeys(t.byInc) {

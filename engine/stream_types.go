@@ -6,25 +6,25 @@ import (
 	"time"
 )
 
-// The commands of the Valkey front end. The front end parses arguments and words replies; whether a key
-// exists, what type it has and how its IDs lie is judged here, and said in codes:
+// The commands of the Valkey front end, which parses arguments and formats replies. The engine
+// checks a key's existence, type and IDs, and reports these codes:
 //
-//	errs.TopicNotFound     no such key (XREADGROUP and what else needs both: or GroupNotFound)
-//	errs.GroupNotFound     no such group; for XREADGROUP Result.Count says at which stream
+//	errs.TopicNotFound     no such key
+//	errs.GroupNotFound     no such group; for XREADGROUP Result.Count is the stream's index
 //	errs.WrongType         the key holds another type
 //	errs.GroupExists       BUSYGROUP
 //	errs.StreamIDTooLow    XADD not above the top item; XSETID below it
 //	errs.StreamIDZero      XADD 0-0
-//	errs.StreamExhausted   XADD behind the greatest ID
+//	errs.StreamExhausted   XADD after the greatest possible ID
 //	errs.StreamIDDeleted   XSETID below the greatest deleted ID
 //	errs.StreamCountTooLow XSETID ENTRIESADDED below the length
 //	errs.KeyChanged        a watched key changed: EXEC answers null
-//	errs.ReservedConsumer  the consumer's name belongs to the queue protocol
+//	errs.ReservedConsumer  the consumer's name is HTTPConsumer
 //	errs.UnsettledLimit    XREADGROUP > with the group full and nothing due: OOM
-//	errs.MemoryLimit       strings or COPY beyond what the node keeps: OOM
+//	errs.MemoryLimit       strings or COPY exceed the memory limit: OOM
 //
-// Numbers, replies to XACK, XDEL, DEL and the like, are in Result.Count. Where a key or group that is absent
-// is no error in Valkey (XACK, XDEL, XTRIM, DEL), the code is OK and the count 0.
+// Integer replies (XACK, XDEL, DEL and so on) are in Result.Count. Where Valkey does not treat a
+// missing key or group as an error (XACK, XDEL, XTRIM, DEL), the code is OK and the count is 0.
 const (
 	CmdStreamAdd       Kind = 64 // XADD
 	CmdStreamDelete    Kind = 65 // XDEL, XDELEX
@@ -46,8 +46,7 @@ const (
 	CmdExec            Kind = 81 // MULTI … EXEC
 )
 
-// HTTPConsumer is the name under which leases of the queue protocol show among a group's consumers. Nobody
-// else may use it.
+// HTTPConsumer is the reserved consumer name under which HTTP leases appear in a group.
 const HTTPConsumer = "tercet:http"
 
 // StreamIDMin and StreamIDMax are what "-" and "+" stand for.
@@ -74,10 +73,10 @@ func (id StreamID) Compare(o StreamID) int {
 
 func (id StreamID) less(o StreamID) bool { return id.Ms < o.Ms || id.Ms == o.Ms && id.Seq < o.Seq }
 
-// Next is the lowest ID above id, false for the greatest, which has none.
+// Next returns the lowest ID above id. It returns false for StreamIDMax.
 func (id StreamID) Next() (StreamID, bool) { return id.next(), id != StreamIDMax }
 
-// Prev is the greatest ID below id, false for 0-0, which has none.
+// Prev returns the greatest ID below id. It returns false for 0-0.
 func (id StreamID) Prev() (StreamID, bool) {
 	switch {
 	case id.Seq > 0:
@@ -94,7 +93,7 @@ type AddID uint8
 // The forms of the ID of XADD.
 const (
 	AddAuto     AddID = 0 // *
-	AddAutoSeq  AddID = 1 // ms-*: StreamAdd.ID.Ms counts
+	AddAutoSeq  AddID = 1 // ms-*: only StreamAdd.ID.Ms is used
 	AddExplicit AddID = 2 // ms-seq
 )
 
@@ -115,7 +114,7 @@ type RefPolicy uint8
 const (
 	KeepRef RefPolicy = 0 // pending lists keep it
 	DelRef  RefPolicy = 1 // it leaves every pending list
-	Acked   RefPolicy = 2 // it is deleted only once every group was given it and has acknowledged it
+	Acked   RefPolicy = 2 // it is deleted only if every group has received and acknowledged it
 )
 
 // Trim is the trimming part of XADD and XTRIM.
@@ -137,22 +136,24 @@ type StreamAdd struct {
 	ID       StreamID
 	NoCreate bool
 	Trim     Trim
-	// Token makes the addition idempotent (IDMP), with AddAuto only: another one with the same token within the
-	// window of its retention answers the first one's ID and adds nothing; Result.Published.Kinds[0] is then
-	// KindDuplicate, and the ID 0-0 if the first one is not there any more or not visible yet. Empty for none.
+	// Token, if not empty, makes the add idempotent (IDMP) and requires AddAuto. Repeating it
+	// within the retention adds nothing and returns the first entry's ID, with Published.Kinds[0]
+	// set to KindDuplicate. The ID is 0-0 if that entry is gone or still delayed.
 	Token string
-	// Delay makes the entry visible later, with AddAuto only: it gets its ID then, Result.Published.Stream is 0-0 and
-	// Published.Kinds[0] KindDelayed. Retention bounds its life. Beyond Valkey, zero for none. Whole seconds.
+	// Delay and Retention are Tercet extensions, in whole seconds; zero means none. Delay requires
+	// AddAuto. A delayed entry gets its ID when it becomes visible, so Published.Stream is 0-0 and
+	// Published.Kinds[0] is KindDelayed. The entry expires after Retention.
 	Delay, Retention time.Duration
-	// Fields are names and values in turn.
+	// Fields are alternating names and values.
 	Fields [][]byte
-	// Large stands in place of Fields that are larger than limits.FieldsBytesMax: an upload without a topic has their
-	// WriteFields under this ContentType. The upload ends with the command, whatever comes of that.
+	// Large replaces Fields when they exceed limits.FieldsBytesMax. It names an upload without a
+	// topic that holds the output of WriteFields, of type ContentType. The command ends the upload
+	// whether or not it succeeds.
 	Large       *Large
 	ContentType string
-	// More are the fields of further entries, each added under the next ID as if by a command of its own; with AddAuto only,
-	// and neither Token nor Delay. Trim is done once, behind the last. Result.Published.Count is how many were added; if
-	// not all were, Result.Codes has a code for each.
+	// More holds the fields of further entries, each added under the next ID as if by a separate
+	// command. It requires AddAuto and excludes Token and Delay. Trim runs once, at the end.
+	// Published.Count is the number added; if some failed, Result.Codes has a code for each entry.
 	More [][][]byte
 }
 
@@ -172,7 +173,7 @@ const (
 	StatusKept     int8 = 2 // some group still refers to it
 )
 
-// StreamTrim trims. Result.Count is the number removed.
+// StreamTrim is XTRIM. Result.Count is the number of entries removed.
 type StreamTrim struct {
 	Key  string
 	Trim Trim
@@ -216,7 +217,7 @@ type StreamGroup struct {
 // StreamPosition is one stream of a read and where in it to begin.
 type StreamPosition struct {
 	Key string
-	// ID: entries above it are given.
+	// ID is exclusive: the read returns entries above it.
 	ID StreamID
 	// New is ">" in StreamReadGroup. In QueryStreamRead it is "$": the last ID as of now.
 	New bool
@@ -224,25 +225,28 @@ type StreamPosition struct {
 	Tail bool
 }
 
-// StreamReadGroup is XREADGROUP. Result.Stream.Reads has the streams that have something to give, in order: history reads
-// always, new ones only with entries. Nothing at all: Result.Stream is nil, or Result.Parked is set.
+// StreamReadGroup is XREADGROUP. Result.Stream.Reads has, in request order, every history read and
+// every ">" read that found entries. If there are none, Result.Stream is nil, and with Park,
+// Result.Parked is set.
 type StreamReadGroup struct {
 	Group, Consumer string
 	Streams         []StreamPosition
-	// Count bounds the entries of each stream, Total those of all together; 0 is no bound. At most 4 MiB are given,
-	// counted over all, or Size bytes if that is less and not 0; the first entry is given whatever its size.
+	// Count limits the entries per stream and Total the entries overall; 0 means no limit. The
+	// reply is limited to 4 MiB, or to Size bytes if that is smaller and not 0. The first entry is
+	// returned whatever its size.
 	Count, Total, Size uint64
 	NoAck              bool
 	// Claim makes ">" take pending entries idle for at least ClaimIdle milliseconds before the new ones.
 	Claim     bool
 	ClaimIdle int64
-	// Park, with ">" alone, makes a read that finds nothing leave no result, as Receive.Park does.
+	// Park makes an empty read record no result, so that it can wait; see Receive.Park. Every
+	// position must be ">".
 	Park bool
 }
 
-// StreamAck is XACK: Result.Count is the number of entries acknowledged. With Delete (XACKDEL) the entries
-// are also removed from the stream as Refs says. With Delete or Each Result.Stream.Statuses has one Status per ID; StatusDeleted
-// is an entry that was acknowledged.
+// StreamAck is XACK: Result.Count is the number of entries acknowledged. Delete (XACKDEL) also
+// removes them from the stream, subject to Refs. With Delete or Each, Result.Stream.Statuses has
+// one status per ID, where StatusDeleted means acknowledged.
 type StreamAck struct {
 	Key, Group   string
 	IDs          []StreamID
@@ -274,25 +278,26 @@ type StreamAutoClaim struct {
 	JustID               bool
 }
 
-// NackMode says what giving back does to the delivery count.
+// NackMode says how XNACK changes the delivery count.
 type NackMode uint8
 
 // The modes of XNACK.
 const (
 	NackSilent NackMode = 0 // the delivery does not count: count - 1
 	NackFail   NackMode = 1 // the count stays
-	NackFatal  NackMode = 2 // the count becomes the highest there is
+	NackFatal  NackMode = 2 // the count is set to the maximum
 )
 
-// StreamNack is XNACK: pending entries of a group are given back at once, to be had by CLAIM, XAUTOCLAIM,
-// XREADGROUP > and receives; those that have the highest count by claims alone. Result.Count is their number.
+// StreamNack is XNACK: it releases pending entries, which are at once available to claims,
+// XREADGROUP ">" and HTTP receives. Entries with the maximum count can only be claimed.
+// Result.Count is the number released.
 type StreamNack struct {
 	Key, Group string
 	Mode       NackMode
 	IDs        []StreamID
 	// RetryCount sets the delivery count unless it is negative.
 	RetryCount int64
-	// Force makes entries pending that are not.
+	// Force adds entries that are not pending to the pending list.
 	Force bool
 }
 
@@ -324,8 +329,8 @@ const (
 	IfSooner  When = 5 // XX LT: as IfLess, and only with an expiry
 )
 
-// Deadline is when a key expires: After milliseconds from now, or At a Unix time in milliseconds. Neither
-// (both zero) is no deadline. The front end refuses what overflows.
+// Deadline is when a key expires: Ms milliseconds from now or, if Absolute, at Unix time Ms.
+// Without Set there is no deadline. The front end rejects values that overflow.
 type Deadline struct {
 	Set      bool
 	Absolute bool
@@ -354,47 +359,52 @@ type StringSet struct {
 // StringGetDel is GETDEL: Result.Stream.Value is nil if there was no key.
 type StringGetDel struct{ Key string }
 
-// Flush is FLUSHALL: every key of every database goes, whoever created it. Documents stay.
+// Flush is FLUSHALL: it deletes every key of every database, including topics created over HTTP.
+// Documents are kept.
 type Flush struct{}
 
-// Watch is one key of WATCH with its version as QueryKeyVersion answered it.
+// Watch is a watched key and its KeyInfo.Version at the time of WATCH.
 type Watch struct {
 	Key     string
 	Version uint64
 }
 
-// ExecOp is one command of a transaction: a write, or a read, which is answered at its place.
+// ExecOp is one operation of a transaction: a write (Command) or a read (Query).
 type ExecOp struct {
 	Command Command
 	Query   *Query
 }
 
-// Exec applies several commands at one place of the log. Result.Stream.Exec has one result each; refusals
-// concern their own command alone. If a watched key has changed nothing is done: errs.KeyChanged. Reads are
-// answered on the node that proposed the entry; a repeat of unknown outcome that holds reads ends as
-// errs.OutcomeUnknown, unless the feature level is 3 and all are QueryCall, QueryKeys or QueryString. Parking commands and Exec itself cannot be part of it.
+// Exec applies several operations atomically. Result.Stream.Exec has a result for each, and a
+// failed one does not affect the others. If a watched key has changed, nothing runs and the code is
+// errs.KeyChanged. It cannot contain blocking commands or another Exec.
+//
+// Reads are answered on the node that proposed the entry. A retry of an applied Exec with reads
+// therefore returns errs.OutcomeUnknown, except from feature level 3 on if they are all QueryCall,
+// QueryKeys or QueryString.
 type Exec struct {
 	Ops     []ExecOp
 	Watches []Watch
 }
 
-// StreamResult is what stream commands give beyond a code, a count and an ID.
+// StreamResult holds the results of stream commands other than the code, count and ID.
 type StreamResult struct {
-	// Reads is XREADGROUP's.
+	// Reads is set by XREADGROUP.
 	Reads []StreamRead
-	// Entries, Deleted and Next are XCLAIM's and XAUTOCLAIM's.
+	// Entries, Deleted and Next are set by XCLAIM and XAUTOCLAIM.
 	Entries []StreamEntry
 	Deleted []StreamID
 	Next    StreamID
-	// Statuses is XDELEX's and XACKDEL's.
+	// Statuses is set by XDELEX and XACKDEL.
 	Statuses []int8
-	// Value is GETDEL's and SET GET's: nil without a key.
+	// Value is set by GETDEL and SET GET. It is nil if the key was missing.
 	Value []byte
-	// Exec is a transaction's.
+	// Exec has the result of each operation of a transaction.
 	Exec []ExecResult
 }
 
-// ExecResult is the result of one command of a transaction: of a read, Answer is set unless Result.Code refuses it.
+// ExecResult is the result of one operation of a transaction. A read has an Answer unless
+// Result.Code is an error.
 type ExecResult struct {
 	Result Result
 	Answer *Answer
@@ -402,56 +412,61 @@ type ExecResult struct {
 	read bool // a read whose answer is not recorded; set on every node, also where it is not answered
 }
 
-// StreamRead is what a read gives of one stream.
+// StreamRead is the result of reading one stream.
 type StreamRead struct {
 	Key     string
 	Entries []StreamEntry
-	// From is the ID behind which the read began: "$" resolved, to ask again with.
+	// From is the ID after which the read began, with "$" resolved, so that a blocked read can be
+	// repeated.
 	From StreamID
-	// Cut is set when more entries exist than the size of one answer allows: ask on behind the last one.
+	// Cut is set if the reply size limit truncated Entries. Continue after the last one.
 	Cut bool
 
-	fresh bool // XREADGROUP with ">": what is gone before it is loaded is left out
+	fresh bool // XREADGROUP ">": entries deleted before they are loaded are omitted
 }
 
 // StreamEntry is an entry as Valkey clients see it.
 type StreamEntry struct {
 	ID StreamID
-	// Fields are names and values in turn. A message of the queue protocol has the fields body and
-	// content-type, and one for each of its headers.
+	// Fields are alternating names and values. A message published over HTTP has the fields body
+	// and content-type, and one for each header.
 	Fields [][]byte
-	// Deleted: the entry is pending and exists no more.
+	// Deleted is set for an entry that is pending but no longer in the stream.
 	Deleted bool
-	// Claimed is set for what XREADGROUP CLAIM took over, and for what is parked: it is given with Idle and Count.
+	// Claimed is set if Idle and Count are valid: for entries taken by XREADGROUP CLAIM, and parked
+	// entries.
 	Claimed bool
-	// Idle is how long ago it was last delivered in milliseconds, Count how often it was, as of before this.
+	// Idle is the milliseconds since the previous delivery, and Count the number of earlier
+	// deliveries.
 	Idle  int64
 	Count uint64
 
-	// topic and offset are where Load finds the fields; topic 0 is nowhere.
+	// topic and offset tell Load where the fields are. topic is 0 if there is nothing to load.
 	topic, offset uint64
-	// stagedIndex and stagedPos tell, of one that was delayed, where its record is; index 0 for others.
+	// stagedIndex and stagedPos locate the record of a delayed message. stagedIndex is 0 for
+	// others.
 	stagedIndex uint64
 	stagedPos   uint32
 	loaded      bool
-	// large stands for what is in parts, index is the entry of the log with which they were there.
+	// large describes the parts of a large entry. A node has them once it has applied Raft index
+	// index.
 	large *Large
 	index uint64
 }
 
-// The stream and key queries. Key is Query.Topic, Query.Group the group; what else they need is in
-// Query.Stream, which may be nil. Refusals are *errs.Error with the codes listed above.
+// The stream and key queries. Query.Topic is the key and Query.Group the group. Other arguments are
+// in Query.Stream, which may be nil. Errors are *errs.Error with the codes listed above.
 const (
-	// QueryStreamRange is XRANGE and XREVRANGE: Start to End, both included; Answer.Stream.Reads has one element.
-	// A key that is absent gives none.
+	// QueryStreamRange is XRANGE and XREVRANGE, from Start to End inclusive. Answer.Stream.Reads
+	// has one element, which is empty for a missing key.
 	QueryStreamRange QueryKind = 64
 	// QueryStreamRead is XREAD: one element of Answer.Stream.Reads for each of Streams, in their order, those without
 	// entries included, with From.
 	QueryStreamRead QueryKind = 65
 	// QueryStreamLen is XLEN: Answer.Stream.Count.
 	QueryStreamLen QueryKind = 66
-	// QueryStreamInfo is XINFO STREAM: Answer.Stream.Info. Full adds entries, groups, pending entries, consumers, Count of
-	// each (0: all).
+	// QueryStreamInfo is XINFO STREAM: Answer.Stream.Info. Full adds the groups and consumers, and
+	// up to Count entries and pending entries (0: all).
 	QueryStreamInfo QueryKind = 67
 	// QueryStreamGroups is XINFO GROUPS: Answer.Stream.Info.Groups.
 	QueryStreamGroups QueryKind = 68
@@ -463,7 +478,8 @@ const (
 	QueryPendingRange QueryKind = 71
 	// QueryKeys answers about Keys, one element of Answer.Stream.Keys each: EXISTS, TYPE, the TTL family, WATCH.
 	QueryKeys QueryKind = 72
-	// QueryScan is SCAN and KEYS: names of keys behind Cursor, at most Count looked at; Answer.Stream.Keys and Next.
+	// QueryScan is SCAN and KEYS. It examines at most Count keys after Cursor and sets
+	// Answer.Stream.Keys and Next.
 	QueryScan QueryKind = 73
 	// QueryString is GET: Answer.Stream.Value, nil without a key.
 	QueryString QueryKind = 74
@@ -495,28 +511,30 @@ type StreamQuery struct {
 	Type   string
 }
 
-// StreamAnswer is what stream and key queries give.
+// StreamAnswer is the result of a stream or key query.
 type StreamAnswer struct {
 	Reads   []StreamRead
 	Count   uint64
 	Info    *StreamInfo
 	Pending *PendingInfo
 	Keys    []KeyInfo
-	// Next is the cursor behind which a scan goes on, 0 at the end.
+	// Next is the cursor at which to continue a scan, or 0 at the end.
 	Next   uint64
 	Value  []byte
 	Parked []ParkedEntry
 
-	// work is how many keys and steps of a pattern were gone through for it, which what it gives does not tell.
+	// work is the query's cost in keys examined and pattern-matching steps, which the reply's size
+	// does not show.
 	work int
 }
 
-// HasEntries reports whether a read gave anything.
+// HasEntries reports whether a read returned any entries.
 func (a *StreamAnswer) HasEntries() bool {
 	return a != nil && slices.ContainsFunc(a.Reads, func(r StreamRead) bool { return len(r.Entries) > 0 })
 }
 
-// ParkedEntry is an entry that a group has parked: Entry.Idle is since when, Entry.Count how often it was delivered.
+// ParkedEntry is a dead letter. Entry.Idle is the time since it was parked, and Entry.Count its
+// delivery count.
 type ParkedEntry struct {
 	Entry StreamEntry
 	// Error is the last reason a release gave, empty if there was none.
@@ -577,7 +595,8 @@ type StreamGroupInfo struct {
 	Consumers []ConsumerInfo
 }
 
-// ConsumerInfo is one consumer of XINFO. Times are Unix ms; ActiveAt is negative if it was never given anything.
+// ConsumerInfo is one consumer of XINFO. Times are Unix ms; ActiveAt is negative before its first
+// delivery.
 type ConsumerInfo struct {
 	Name             string
 	Pending          uint64
@@ -598,18 +617,19 @@ type PendingInfo struct {
 // PendingEntry is one pending entry.
 type PendingEntry struct {
 	ID       StreamID
-	Consumer string // empty for one that was given back, or whose lease is over
-	// Idle is in milliseconds, DeliveredAt Unix ms; -1 and 0 when nobody has it.
+	Consumer string // empty if the entry was released or its HTTP lease expired
+	// Idle is in milliseconds and DeliveredAt in Unix ms. They are -1 and 0 for an entry without an
+	// owner.
 	Idle, DeliveredAt int64
 	Count             uint64
 }
 
-// HasContents reports whether LoadResult has something to fill.
+// HasContents reports whether the result has payloads for LoadResult to load.
 func (r *Result) HasContents() bool {
 	return len(r.Deliveries) > 0 || r.Stream != nil && (len(r.Stream.Reads) > 0 || len(r.Stream.Entries) > 0 || len(r.Stream.Exec) > 0)
 }
 
-// Given counts the messages and entries that a command gave.
+// Given counts the messages and entries that a command returned.
 func (r *Result) Given() int {
 	n := len(r.Deliveries)
 	if r.Stream != nil {
@@ -621,9 +641,9 @@ func (r *Result) Given() int {
 	return n
 }
 
-// LoadResult fills the contents of what a command gave: of its deliveries as Load does, and of its entries.
-// Entries whose contents a checkpoint has removed in the meantime are left out, or marked Deleted in a read of a
-// consumer's own pending entries: they stay pending, as those that were deleted while pending.
+// LoadResult loads the payloads of a result's deliveries and stream entries. An entry whose payload
+// a checkpoint has removed meanwhile stays pending and is omitted. In a read of a consumer's
+// history it is marked Deleted instead.
 func (e *Engine) LoadResult(r *Result) error {
 	e.dbMu.RLock()
 	defer e.dbMu.RUnlock()
@@ -642,10 +662,9 @@ func (e *Engine) LoadResult(r *Result) error {
 	return nil
 }
 
-// gone reports whether an entry is not there any more.
 func (s StreamEntry) gone() bool { return s.Deleted }
 
-// dropGone leaves out what was gone before it could be loaded.
+// dropGone omits the entries that were deleted before they could be loaded.
 func (s *StreamResult) dropGone() {
 	s.Entries = slices.DeleteFunc(s.Entries, StreamEntry.gone)
 	for i := range s.Reads {

@@ -5,22 +5,23 @@ import (
 	"slices"
 )
 
-// summary is what stays in memory of an evicted chunk: enough to count its entries, to know when time changes one, and to find the next
-// retry, without reading the row.
+// summary is what stays in memory of an evicted chunk. It is enough to count its entries and find
+// its next deadline, expiry and retry without reading the row.
 type summary struct {
-	// at is the cluster time of the eviction. The entries were folded up to it.
+	// at is the cluster time of the eviction. Leases that had expired by then were cleaned up.
 	at int64
 	// leaseEnd is the earliest deadline of a live lease, firstExpiry and lastExpiry bound the expiries.
 	leaseEnd, firstExpiry, lastExpiry int64
 	hash                              uint64 // of the row
 	classes                           []entryClass
 	noteBytes                         int32
-	// deliveries is the highest number of deliveries since a redrive among the expired leases: a lower MaxDeliveries gives them up.
+	// deliveries is the highest delivery count since a redrive among the expired leases. Lowering
+	// MaxDeliveries to it exhausts at least one of them.
 	deliveries uint32
-	coalesced  bool // some entry is
+	coalesced  bool // at least one entry has coalesced messages
 }
 
-// entryKind is the state of a folded entry.
+// entryKind is the state of an entry after expired leases have been cleaned up.
 type entryKind uint8
 
 const (
@@ -53,12 +54,13 @@ type entryClass struct {
 	consumer uint32
 	countMax uint32 // the highest delivery count, without XNACK FATAL's mark
 	n        uint16
-	low      uint16 // of the first entry
+	low      uint16 // position of the first entry in the chunk
 	dueLow   uint16
 	kind     entryKind
 }
 
-// summarize describes a resident chunk that is folded up to now. It also makes the chunk's filters exact.
+// summarize returns the summary of a resident chunk whose leases are cleaned up to now. It also
+// recomputes the chunk's consumer, age and ID filters.
 func (c *chunk) summarize(now int64, hash uint64) *summary {
 	s := &summary{at: now, leaseEnd: never, firstExpiry: never, hash: hash, noteBytes: int32(c.noteBytes())}
 	c.who, c.oldest = 0, now
@@ -107,7 +109,8 @@ func (s *summary) classOf(l *lease) *entryClass {
 // current reports that no lease has ended and no entry has expired by now: the classes and the hash still hold.
 func (s *summary) current(now int64) bool { return now < min(s.leaseEnd, s.firstExpiry) }
 
-// expired reports that all entries have expired by now. One with a lease that ends may be parked for longer instead.
+// expired reports whether all entries have expired by now. It is false if any is leased, because
+// the end of a lease may park an entry with a longer retention.
 func (s *summary) expired(now int64) bool { return s.lastExpiry <= now && s.leaseEnd == never }
 
 func (s *summary) has(wanted func(k entryClass) bool) bool {
@@ -125,10 +128,10 @@ func (c *chunk) mayBeParked(now int64) bool {
 	return s == nil || !s.expired(now) && (s.leaseEnd <= now || s.has(func(k entryClass) bool { return k.kind == kindParked }))
 }
 
-// firstRetry is the heap item of a class of an evicted chunk.
+// firstRetry returns the timer for the earliest retry in one class of an evicted chunk.
 func (c *chunk) firstRetry(k *entryClass) timer { return timer{k.due, c.base + uint64(k.dueLow)} }
 
-// classDue returns the class of an evicted chunk whose first retry a heap item names, nil if the item is obsolete.
+// classDue returns the class whose firstRetry is t, or nil if the timer is stale.
 func (c *chunk) classDue(t timer) *entryClass {
 	for i := range c.summary.classes {
 		if k := &c.summary.classes[i]; c.firstRetry(k) == t {

@@ -8,8 +8,9 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// removedRanges joins the numbers of the topics that were removed into ranges in which none exists: Pebble takes few long ranges far more
-// easily than many short ones, which FLUSHALL would leave.
+// removedRanges merges the incarnations of deleted topics into ranges that contain no live topic.
+// Pebble handles a few long range deletions far better than the many short ones that FLUSHALL would
+// cause.
 func (e *Engine) removedRanges() (ranges [][2]uint64) {
 	if len(e.removedTopics) == 0 {
 		return nil
@@ -27,7 +28,7 @@ func (e *Engine) removedRanges() (ranges [][2]uint64) {
 	return ranges
 }
 
-// removePurged removes what was delayed before a topic's last purge.
+// removePurged deletes the delayed messages that were published before the topic's last purge.
 func (e *Engine) removePurged(batch *pebble.Batch, t *topic) {
 	if t.firstIndex <= t.stagedFrom {
 		return
@@ -38,7 +39,8 @@ func (e *Engine) removePurged(batch *pebble.Batch, t *topic) {
 	}
 }
 
-// removeBelow removes the rows of all blocks of a topic below f, which something explicit has emptied.
+// removeBelow deletes the rows of a topic's blocks below f, after their messages were explicitly
+// removed.
 func (e *Engine) removeBelow(batch *pebble.Batch, t *topic, f floor) error {
 	old := t.floor
 	if err := e.removeBlocks(batch, t.inc, old, f, t.rewound); err != nil {
@@ -53,7 +55,7 @@ func (e *Engine) removeBelow(batch *pebble.Batch, t *topic, f floor) error {
 func (e *Engine) removeBlocks(batch *pebble.Batch, inc uint64, from, to floor, rewound bool) error {
 	switch {
 	case rewound:
-		// IDs do not rise with the offsets: a range of them may hold those of others.
+		// IDs are out of order, so a range deletion could hit the rows of live blocks.
 		if err := e.removeIDs(batch, inc, from.offset, to.offset); err != nil {
 			return err
 		}
@@ -65,10 +67,10 @@ func (e *Engine) removeBlocks(batch *pebble.Batch, inc uint64, from, to floor, r
 	return nil
 }
 
-// sweep adds to the checkpoint of s the removal of all blocks whose last message had expired or was removed by
-// then. Dead blocks at the head of a topic go with one range deletion per kind, from where the last one ended;
-// others one by one. What was staged goes with the last block that refers to it, or when the last of its changes is settled. It returns the
-// floors that move with the checkpoint.
+// sweep adds to the checkpoint of s the deletion of every block whose messages have all expired or
+// been removed, and returns the topics' new floors. Dead blocks at the head of a topic take one
+// range deletion per row kind; others are deleted one by one. Delayed payloads are deleted with the
+// last block that refers to them, or once their last reschedule or cancellation is resolved.
 func (e *Engine) sweep(batch *pebble.Batch, s *state, removed map[uint64]removedBlocks, settled []delayKey) (floors map[uint64]floor, swept int64, err error) {
 	defer e.damaged(&err)
 	now := s.stamp.Cluster
@@ -128,7 +130,7 @@ func (e *Engine) sweep(batch *pebble.Batch, s *state, removed map[uint64]removed
 		if t != nil {
 			old = t.floor
 		}
-		deleted := slices.Contains(e.removedTopics, inc) // after s, for which its blocks have to agree with the packs
+		deleted := slices.Contains(e.removedTopics, inc) // deleted after s, so this checkpoint must still keep its blocks and packs consistent
 		e.mu.RUnlock()
 		if t == nil && !deleted {
 			continue
@@ -172,13 +174,15 @@ func (e *Engine) sweep(batch *pebble.Batch, s *state, removed map[uint64]removed
 	return floors, upto, nil
 }
 
-// goneBlocks are the blocks that go with a checkpoint: those below the floors that move, and the dead ones by topic and base offset.
+// goneBlocks are the blocks that a checkpoint deletes: those below the new floors, and the dead
+// ones by topic and base offset.
 type goneBlocks struct {
 	floors map[uint64]floor
 	dead   map[uint64]map[uint64]bool
-	// staged is what they refer to, and what else may be needed no more; true if messages of it may have matured.
+	// staged are the delayed payloads that may now be unreferenced. The value is true if some of
+	// their messages may have become due.
 	staged map[stagedEntry]bool
-	// packs are those that had their payloads.
+	// packs are the packs that held the blocks' payloads.
 	packs map[uint64]bool
 }
 
@@ -189,8 +193,8 @@ func (g *goneBlocks) note(b *block) {
 	}
 }
 
-// raiseFloor walks the stored headers of a topic from its floor over dead ones, and those that end at first or
-// below, and returns where the first other block begins.
+// raiseFloor returns a topic's new floor: the start of the first stored block that is not dead and
+// ends above first.
 func (e *Engine) raiseFloor(inc uint64, old floor, gone *goneBlocks, first uint64, s *state) (floor, error) {
 	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: e.keys.key(rowBlock, inc, old.offset), UpperBound: e.keys.key(rowBlock, inc+1)})
 	if err != nil {

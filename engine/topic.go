@@ -11,7 +11,7 @@ import (
 type topic struct {
 	name string
 	inc  uint64
-	// next is the offset of the next message, last the highest stream ID given out.
+	// next is the offset of the next message, and last the highest stream ID assigned.
 	next uint64
 	last StreamID
 	// published and bytes count everything ever published.
@@ -21,38 +21,41 @@ type topic struct {
 	dirty            bool
 	streamPart
 
-	// What follows is memory of this node alone.
+	// The following fields are local to this node.
 
 	open     *block // the block of the entry being applied
 	staged   []stagedMessage
 	maturing *block
 	ranges   []pack.Range
-	// recent are the blocks whose entries are kept in memory, from head on, without gaps.
+	// recent[head:] are the newest blocks, without gaps. Their entries are cached in memory.
 	recent   []*block
 	head     int
 	settings TopicSettings
-	// first is the offset below which everything was removed explicitly. Delayed messages published before
-	// firstIndex, or in that entry before position firstPos, went with it.
+	// first is the offset below which all messages were explicitly removed. So were the delayed
+	// messages published before Raft index firstIndex, or at that index before position firstPos.
 	first, firstIndex uint64
 	firstPos          uint32
-	// keySpace is what idempotency keys are hashed with besides, 0 for the incarnation.
+	// keySpace is mixed into the hashes of idempotency keys. If it is 0, the incarnation is used.
 	keySpace uint64
 	depth    depthBound
 	// delayed counts messages that are not visible yet.
 	delayed uint64
-	// gone is a cache: all below it has expired as of the last applied stamp, or was removed. front is the block in which the first
-	// message that lives was found last.
+	// Caches for finding the first live message: every offset below gone is expired or removed, and
+	// front is the block where it was last found.
 	gone  uint64
 	front *block
 	keptCopies
-	// cut is where stored rows may be removed up to with the next checkpoint, by an explicit removal.
+	// cut is the position up to which the next checkpoint may delete rows, after an explicit
+	// removal.
 	cut   floor
 	floor floor
-	// stagedFrom is the raft index below which checkpoints have removed what was delayed.
+	// stagedFrom is the Raft index below which checkpoints have deleted the purged delayed
+	// messages.
 	stagedFrom uint64
 	parked     []*group
 	keyed      []*group // the groups that deliver by key
-	// made is the index of the entry in which an upload made the topic, 0 if somebody has asked for it.
+	// made is the Raft index at which an upload implicitly created the topic, or 0 if it was
+	// created otherwise.
 	made     uint64
 	borrowed borrowedMarks
 }

@@ -1,13 +1,15 @@
 package engine
 
-// totalsTopics bounds the topics that are looked at in one go, while Apply waits.
+// totalsTopics limits the topics that Totals visits each time it takes the lock, which blocks
+// Apply.
 const totalsTopics = 256
 
-// totalsBlocks is how many blocks of a group that is read by deployment are counted before the rest is sampled.
+// totalsBlocks is how many blocks are counted exactly for a group that is read by deployment. The
+// rest is sampled.
 const totalsBlocks = 256
 
-// Totals returns figures of all topics and groups together. It visits every group.
-// Apply is let in between so many topics: the figures are those of no one moment.
+// Totals returns statistics summed over all topics and groups. It lets Apply run between batches of
+// topics, so the result is not a consistent snapshot.
 func (e *Engine) Totals() Totals {
 	e.dbMu.RLock()
 	defer e.dbMu.RUnlock()
@@ -24,7 +26,7 @@ func (e *Engine) Totals() Totals {
 	return out
 }
 
-// addTotals adds the figures of some topics.
+// addTotals adds the statistics of the given topics to out.
 func (e *Engine) addTotals(out *Totals, incs []uint64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -59,7 +61,8 @@ func (e *Engine) addTotals(out *Totals, incs []uint64) {
 	}
 }
 
-// readyTotal counts the live messages behind a group's cursor that it has not received, 0 if the store cannot be read.
+// readyTotal counts the live messages that a group has not received yet. It returns 0 if the store
+// cannot be read.
 func (e *Engine) readyTotal(g *group, now int64) uint64 {
 	if e.db == nil {
 		return 0

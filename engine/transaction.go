@@ -60,7 +60,8 @@ type transactionRequest struct {
 	valueOnly bool
 }
 
-// Up to these sizes, a transaction's rows and a request's result travel in the entry of the commit.
+// Up to these sizes, a transaction's rows and a request's result are sent in the commit's Raft
+// entry.
 const (
 	inlineRowBytes    = 512 << 10
 	inlineResultBytes = 192 << 10
@@ -133,8 +134,9 @@ func (t *Transaction) needsUpload(add *StreamAdd) bool {
 // Cancel ends the transaction as a conflict would, at its next command. It may be called from any goroutine.
 func (t *Transaction) Cancel() { t.canceled.Store(true) }
 
-// Probe returns nil if a request can be run. Otherwise it may have a recorded result, and Probe returns a command to propose alone under
-// its number. That has the recorded result, or is Parked.
+// Probe returns nil if a request can be run. Otherwise the request may have run already, and Probe
+// returns a command to propose alone under the request's number. That command returns the recorded
+// result, or Parked if there is none.
 func (t *Transaction) Probe(intake IntakeID, number uint64) []byte {
 	t.lockAlways()
 	defer t.unlock()
@@ -144,8 +146,8 @@ func (t *Transaction) Probe(intake IntakeID, number uint64) []byte {
 	return (&transactionOutcome{}).AppendTo(nil)
 }
 
-// Run runs a Script, a key command, an Exec or an Uploaded one. script runs the request of a Script. An error is the request's refusal, unless there is a Conflict.
-// A BlockingCall that finds nothing is Parked.
+// Run runs a Script, a key command, an Exec or an Uploaded command, calling script for a Script. An
+// error rejects the request, unless Conflict is true. A BlockingCall that finds nothing is Parked.
 func (t *Transaction) Run(cmd []byte, script func(*Speculation, []byte) []byte) (res Result, err error) {
 	t.upload, t.workload = 0, kv.Workload{Atomic: true}
 	if Kind(cmd[0]) == CmdUploaded {
@@ -264,7 +266,7 @@ func (t *Transaction) classify(c Command) {
 	}
 }
 
-// Consumes is the function Consumes for the current request.
+// Consumes classifies the current request as the package-level Consumes does.
 func (t *Transaction) Consumes() (consumes, grows bool) {
 	return t.workload.Consumes(), t.workload.Grows()
 }
@@ -276,11 +278,11 @@ func (t *Transaction) Stores() bool { return t.stores }
 func (t *Transaction) Add(intake IntakeID, number uint64, res *Result) {
 	r := transactionRequest{requestID: requestID{intake, number}, transactionOutcome: transactionOutcome{upload: t.upload}}
 	switch {
-	case res.HasContents(): // an intake records no contents
+	case res.HasContents(): // a client session does not record payloads, so wrap the result
 		if r.result = AppendResult(nil, res); len(r.result) <= inlineResultBytes {
 			r.result = AppendResult(nil, &Result{wrapped: true, Stream: &StreamResult{Value: r.result}})
 		}
-	case res.Count == 0 && res.Stream != nil && len(res.Stream.Value) > 2*inlineResultBytes: // without a copy
+	case res.Count == 0 && res.Stream != nil && len(res.Stream.Value) > 2*inlineResultBytes: // avoid copying a large value
 		r.result, r.valueOnly = res.Stream.Value, true
 	default:
 		r.result = AppendResult(make([]byte, 0, 128), res)
@@ -301,7 +303,8 @@ func (t *Transaction) Large() bool {
 	return t.rows.Bytes() > inlineRowBytes || len(t.large) > 0 || slices.ContainsFunc(t.requests, func(r transactionRequest) bool { return r.large() })
 }
 
-// Stage uploads what does not fit the entry of the commit. propose has commands of the leader applied in one entry.
+// Stage uploads what does not fit in the commit's Raft entry. propose must apply the given commands
+// in one entry.
 func (t *Transaction) Stage(propose func(cmds [][]byte) ([]Result, error)) error {
 	upload := func(open Command, write func(*uploader) error) (Large, error) {
 		u, err := openUpload(propose, open)
@@ -315,7 +318,7 @@ func (t *Transaction) Stage(propose func(cmds [][]byte) ([]Result, error)) error
 		return u.large, err
 	}
 	if t.rows.Bytes() > inlineRowBytes {
-		if t.e.buffered.Load() >= t.e.o.CheckpointDirtyBytes { // here, so that Apply need not wait for it
+		if t.e.buffered.Load() >= t.e.o.CheckpointDirtyBytes { // checkpoint now, so that Apply need not wait for one
 			if _, err := t.e.Checkpoint(); err != nil {
 				return err
 			}
@@ -381,7 +384,8 @@ func (t *Transaction) Commands() (commit []byte, outcomes [][]byte, err error) {
 	return c.AppendTo(make([]byte, 0, len(c.delta)+len(c.changes)+16*len(c.requests)+256)), outcomes, nil
 }
 
-// guard adds to a commit what depends on the applied state.
+// guard validates the transaction against the applied state and adds the commit's preconditions to
+// c.
 func (t *Transaction) guard(c *transactionCommit) (err error) {
 	e := t.e
 	t.lockAlways()

@@ -44,14 +44,15 @@ func (c *Fence) AppendTo(b []byte) []byte {
 	return codec.AppendBool(binary.AppendUvarint(appendStep(b, stepFence), c.Resume), c.Busy)
 }
 
-// BusyMarks counts the applied fences that were Busy. It is local, and does not wait for Apply.
+// BusyMarks counts the fences with Busy that this node has applied. It does not block on Apply.
 func (e *Engine) BusyMarks() uint64 { return e.busyMarks.Load() }
 
 func appendStep(b []byte, step byte) []byte {
 	return append(b, byte(CmdTransaction), commandVersion, step)
 }
 
-// stageOpen opens an upload for the delta of a large transaction, and ends that of an earlier one.
+// stageOpen opens an upload for the delta of a large transaction, and aborts the previous such
+// upload.
 type stageOpen struct{}
 
 func (*stageOpen) Kind() Kind               { return CmdTransaction }
@@ -99,10 +100,10 @@ func (c *transactionCommit) AppendTo(b []byte) []byte {
 	return append(codec.AppendBytes(codec.AppendBytes(b, c.streamGuard.appendTo(nil)), c.delta), c.changes...)
 }
 
-// transactionOutcome takes the place of a request, under its number, behind the commit in the same entry. If that failed, its result is
-// Parked.
+// transactionOutcome records a request's result. It is proposed under the request's number, after
+// the commit in the same entry. If the commit failed, its result is Parked.
 type transactionOutcome struct {
-	// upload held the request, and ends here.
+	// upload is the upload that carried the request, if any. Applying the outcome deletes it.
 	upload uint64
 	result []byte
 }
@@ -182,7 +183,7 @@ func (e *Engine) abortUpload(id uint64) {
 	}
 }
 
-// holds is the commit's guard.
+// holds reports whether the commit's preconditions still hold.
 func (c *transactionCommit) holds(e *Engine) bool {
 	if c.rows != e.rows.Hash || c.staged != 0 && (c.staged != e.staged.upload || !e.staged.delta.Complete()) {
 		return false
@@ -200,7 +201,7 @@ func (c *transactionCommit) holds(e *Engine) bool {
 	return c.streamGuard.holds(e)
 }
 
-// awaited reports whether a result can be recorded for a request, and none is.
+// awaited reports whether the request's client session can record a result for it and has none yet.
 func (e *Engine) awaited(id requestID) bool {
 	in := e.intakes[id.intake]
 	return in != nil && id.number >= in.lowest && in.room(id.number) && in.find(id.number) == nil
@@ -258,21 +259,21 @@ type stagedRows struct {
 	delta  *rowbuf.Staged
 }
 
-// add is told of each part of an upload.
+// add must be called for each part of every upload.
 func (s *stagedRows) add(upload uint64, part []byte) {
 	if upload == s.upload {
 		s.delta.Add(part)
 	}
 }
 
-// end is told of the end of each upload.
+// end must be called when any upload ends.
 func (s *stagedRows) end(upload uint64) {
 	if upload == s.upload {
 		*s = stagedRows{}
 	}
 }
 
-// load rebuilds the delta from the parts that a checkpoint's upload has.
+// load rebuilds the delta from the upload's checkpointed parts.
 func (s *stagedRows) load(e *Engine, upload uint64) error {
 	u := e.uploads[upload]
 	if u == nil {
@@ -304,7 +305,7 @@ func (e *Engine) Unwrap(r *Result) (Result, error) {
 	switch contents, err := e.loadUpload(r.Upload, r.Count); {
 	case err != nil:
 		return Result{}, err
-	case r.Stream != nil: // the upload is its value
+	case r.Stream != nil: // the upload holds only Stream.Value
 		return Result{Stream: &StreamResult{Value: contents}}, nil
 	default:
 		return DecodeResult(contents)

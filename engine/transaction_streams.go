@@ -89,7 +89,7 @@ func applyStreamChanges(e *Engine, changes []byte, end uint32) (err error) {
 				db, key := kv.Split(name)
 				m.ExpireStream(db, key, kv.Expiry{At: r.Varint(), Wall: r.Varint()})
 			}
-		case changeMove: // the leader has made the checks, here and for a copy
+		case changeMove: // the leader has already validated moves and copies
 			_ = m.MoveStream(keyOf(r.Text()), keyOf(r.Text()))
 		case changeCopy:
 			_ = m.CopyStream(keyOf(r.Text()), keyOf(r.Text()))

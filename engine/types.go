@@ -6,27 +6,27 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// Stamp is the pair of clocks every entry carries, in milliseconds, set by the leader that proposed it.
-// Neither ever falls from one entry to the next.
+// Stamp holds the two timestamps of a Raft entry, in milliseconds, set by the leader that proposed
+// it. Neither decreases from one entry to the next.
 type Stamp struct {
-	// Cluster rules leases, delays, retention and idempotency keys. It advances with the leader's
-	// monotonic clock from the last stamp and is not a date.
+	// Cluster is the clock for leases, delays, retention and idempotency keys. It advances with the
+	// leader's monotonic clock and is not a date.
 	Cluster int64
-	// Wall is Unix time. It dates messages for people and makes stream IDs.
+	// Wall is Unix time, used for the timestamps that clients see and for stream IDs.
 	Wall int64
 }
 
 // NodeID is a member's identity: its name and the incarnation of its data directory ("n1.5f3a…").
 type NodeID string
 
-// IntakeID names an intake: one node process's numbered sequence of commands. Zero is no intake: the
-// command is applied each time it appears.
+// IntakeID identifies a client session, in which one node process numbers its commands so that a
+// retry is applied only once. Zero means no session: the command is applied each time it appears.
 type IntakeID uint64
 
 // StreamID is a position in a topic's log as Valkey clients see it ("ms-seq"). It strictly increases.
 type StreamID struct{ Ms, Seq uint64 }
 
-// MessageID names a message for ever: where in the replicated log it was published.
+// MessageID is a message's permanent ID: the position in the Raft log at which it was published.
 type MessageID struct {
 	Shard uint16
 	// Index is the raft index of the entry, Pos the message's position among the messages of that entry.
@@ -40,7 +40,7 @@ type MessageID struct {
 	OriginalKind  MessageKind
 }
 
-// Original returns the message a duplicate leads to, and any other ID itself.
+// Original returns the ID of the message that id duplicates, or id itself if it is not a duplicate.
 func (id MessageID) Original() MessageID {
 	if id.Kind != KindDuplicate {
 		return id
@@ -67,7 +67,7 @@ type Kind uint8
 const (
 	CmdInit       Kind = 1 // cluster id, secret and first feature level, once
 	CmdOpenIntake Kind = 2
-	CmdTick       Kind = 3 // nothing but the entry's stamp
+	CmdTick       Kind = 3 // only advances the clocks
 	CmdPublish    Kind = 4
 	CmdReceive    Kind = 5
 	CmdReceiveID  Kind = 6
@@ -85,25 +85,28 @@ type Command interface {
 	AppendTo(b []byte) []byte
 }
 
-// Init founds the cluster's replicated identity. Applied once; later ones are no-ops.
+// Init sets the cluster's replicated identity at bootstrap. Later ones have no effect without
+// Refound.
 type Init struct {
 	ClusterID string
 	// Secret keys the check code of receipt handles and message IDs, and the hashes of idempotency keys (32 bytes).
 	Secret []byte
 	Level  uint32
-	// Refound gives an existing state a new cluster id (and, if Secret is not empty, a new secret, which forgets idempotency keys): what is
-	// left of a cluster after forced recovery is another cluster.
+	// Refound gives existing state a new cluster ID, because a forced recovery creates a different
+	// cluster. If Secret is not empty it also replaces the secret, which invalidates all
+	// idempotency keys.
 	Refound bool
 }
 
-// OpenIntake opens an intake for a node process and closes the node's earlier ones. Result.Intake is its ID.
+// OpenIntake opens a client session for a node process and closes the node's earlier ones.
+// Result.Intake is its ID.
 type OpenIntake struct {
 	Node NodeID
-	// Nonce tells repeated proposals of one opening apart from a new one.
+	// Nonce distinguishes a retry of this command from a request for a new session.
 	Nonce uint64
 }
 
-// Tick carries time alone.
+// Tick advances the clocks to its entry's Stamp.
 type Tick struct{}
 
 // Publish appends messages to a topic, all or none.
@@ -128,16 +131,17 @@ type NewMessage struct {
 	Body       []byte
 	// Large stands for a body that was uploaded in parts; only UploadCommit sets it.
 	Large *Large
-	// Fields are names and values in turn, as XADD brings them, instead of ContentType, Headers and Body.
+	// Fields are the alternating names and values of an XADD. They replace ContentType, Headers and
+	// Body.
 	Fields [][]byte
 }
 
 // Header is one name and value.
 type Header struct{ Name, Value string }
 
-// Receive leases up to Max messages of a topic for a group, and no more than 7 MiB together, or 4 MiB if Max is above
-// limits.ReceiveMessagesMax, unless the first is larger.
-// A topic and a group that do not exist are created.
+// Receive leases up to Max messages of a topic for a group, creating the topic and group if needed.
+// Their total size is limited to 7 MiB, or 4 MiB if Max exceeds limits.ReceiveMessagesMax, but the
+// first message is always delivered.
 type Receive struct {
 	Topic, Group string
 	Max          int
@@ -147,20 +151,20 @@ type Receive struct {
 	Deployment     string
 	// Latest makes a group that this receive creates start after everything stored.
 	Latest bool
-	// Park makes a receive that finds nothing leave no result: its number stays open in the intake, so that
-	// the same command can be proposed again behind a publish.
+	// Park makes an empty receive record no result in the client session, so that a long poll can
+	// propose the same command again after a publish.
 	Park bool
-	// Existing makes a receive from what does not exist errs.TopicNotFound or errs.GroupNotFound, and creates nothing. It counts from
-	// feature level ByLevel on, like By.
+	// Existing makes a missing topic or group an error (errs.TopicNotFound, errs.GroupNotFound)
+	// instead of creating it. It requires feature level ByLevel.
 	Existing bool
-	// By says who receives, for whoever asks what became of a message: limits.NameBytesMax at most. It counts from feature level
-	// ByLevel on; before that it is left out (WithoutBy).
+	// By names the consumer in the message's timeline, in at most limits.NameBytesMax bytes. Below
+	// feature level ByLevel it must be omitted; see WithoutBy.
 	By string
 
-	consumer string   // in the probe of a StreamReadGroup: it does not park before its consumer exists
-	others   []string // likewise: the streams beside Topic that it reads
+	consumer string   // when probing a StreamReadGroup: its consumer, which must exist before it waits
+	others   []string // when probing a StreamReadGroup: its streams other than Topic
 
-	claim *StreamAutoClaim // in the probe of one, which never parks
+	claim *StreamAutoClaim // set when probing a StreamAutoClaim, which never waits
 }
 
 // ReceiveID leases one message by its ID.
@@ -177,8 +181,8 @@ type ReceiveID struct {
 type Settle struct {
 	Topic, Group string
 	Op           SettleOp
-	// Visibility counts from the entry's stamp. For Extend it is the lease's new end, zero releases; for Release
-	// it is the delay until the message is deliverable again.
+	// Visibility counts from the entry's timestamp. For Extend it is the new lease duration, and
+	// zero releases the message. For Release it is the redelivery delay.
 	Visibility time.Duration
 	Deployment string
 	// Reason, of a Release, is kept as the message's last error for the group (limits.ReasonBytesMax).
@@ -196,37 +200,39 @@ const (
 	Acknowledge SettleOp = 1
 	Extend      SettleOp = 2
 	Release     SettleOp = 3
-	// Route lets a ReceiveID of the group take the lease over: whoever holds it has told a consumer of the message
-	// and waits for it to ask. The delivery that was counted for the lease is then the consumer's.
+	// Route lets a ReceiveID in the same group take over the lease, as the same delivery. The
+	// holder uses it after notifying a consumer, which then fetches the message by ID.
 	Route SettleOp = 4
-	// TakeBack makes the message deliverable as if it had not been given: whoever holds the lease has shown it to nobody. The
-	// delivery does not count. Below TakeBackLevel it is refused.
+	// TakeBack undoes a delivery that no consumer has seen: the message is deliverable again, and
+	// the delivery is not counted. It requires feature level TakeBackLevel.
 	TakeBack SettleOp = 5
-	// AcknowledgeCoalesced is Acknowledge for a lease into which up to Settle.Coalesced messages were coalesced. With more, either gives
-	// errs.CoalescedPending and their number in Result.Count. Below KeyLevel it is refused.
+	// AcknowledgeCoalesced is Acknowledge for a lease into which up to Settle.Coalesced messages
+	// were coalesced. If there are more, both operations return errs.CoalescedPending and their
+	// number in Result.Count. It requires feature level KeyLevel.
 	AcknowledgeCoalesced SettleOp = 6
 	// HandOff ends the lease now, and the delivery counts towards neither MaxDeliveries nor the backoff. Result.Count is the number of
 	// handoffs accepted; beyond limits.HandoffsMax it is a Release. Below KeyLevel it is refused.
 	HandOff SettleOp = 7
 )
 
-// Receipt is a decoded receipt handle: it names one grant of one message to one group.
+// Receipt is a decoded receipt handle. It identifies one delivery of a message to a group.
 type Receipt struct {
 	Shard uint16
 	// Topic and Group are incarnation numbers.
 	Topic, Group uint64
 	Offset       uint64
-	// Epoch is the grant's number within the group; 0 is a peek's, which settles nothing.
+	// Epoch is the lease's sequence number within the group. A peek has 0, which cannot change any
+	// lease.
 	Epoch uint64
 }
 
-// Shrink takes a node out of the in-sync set. It applies only if Epoch is the set's.
+// Shrink removes a node from the in-sync set, if Epoch equals the set's current epoch.
 type Shrink struct {
 	Node  NodeID
 	Epoch uint64
 }
 
-// Expand puts a member into the in-sync set. It applies only if Epoch is the set's.
+// Expand adds a member to the in-sync set, if Epoch equals the set's current epoch.
 type Expand struct {
 	Node  NodeID
 	Epoch uint64
@@ -238,14 +244,15 @@ type Advance struct{ By time.Duration }
 // Level raises the replicated feature level.
 type Level struct{ Level uint32 }
 
-// Result is what applying one command gave. Only the fields of its command's kind are set.
+// Result is the result of applying one command. Only the fields for that command's kind are set.
 type Result struct {
 	Code errs.Code
-	// Repeat is set when the intake knew the command's number: the effect is that of an earlier entry, the
-	// acknowledgement must still wait for the watermark of this one.
+	// Repeat is set for a retry of a command that an earlier entry applied. The response must still
+	// wait until the retry's entry is durable.
 	Repeat bool
-	// Parked is set for a Receive with Park that found nothing: no result is recorded, and the same number may
-	// be proposed again. Code may then say why (ConcurrencyLimit, UnsettledLimit) for whoever gives up waiting.
+	// Parked is set for a Receive with Park that found nothing. No result is recorded, so the same
+	// number may be proposed again. Code may hold the reason (ConcurrencyLimit, UnsettledLimit) to
+	// report if the wait times out.
 	Parked bool
 	// wrapped is what Wrapped returns.
 	wrapped bool
@@ -259,21 +266,21 @@ type Result struct {
 	Codes []errs.Code
 	// RetryAfter tells when a refused request may succeed (leases, delays).
 	RetryAfter time.Duration
-	// Inflight is the number under lease when ConcurrencyLimit or UnsettledLimit was answered.
+	// Inflight is the number of leased messages, with ConcurrencyLimit or UnsettledLimit.
 	Inflight int
 	// ExpiresAt is the message's wall expiry in Unix ms, with ExtendPastExpiry.
 	ExpiresAt int64
 	// Original is the first message, with Duplicate.
 	Original MessageID
-	// Revision is that of the document a Document command set.
+	// Revision is the new revision of the document that a Document command wrote.
 	Revision uint64
-	// Count is how many a command that works on several has found, and the bound in force with ConcurrencyLimit.
+	// Count is the number of items that a command affected. With ConcurrencyLimit it is the limit.
 	Count int64
-	// Next is where to go on when a command of several was cut short, 0 at the end.
+	// Next is the cursor at which to continue a bulk command that stopped early, or 0 at the end.
 	Next uint64
 	// Upload names the upload that UploadOpen began.
 	Upload uint64
-	// Stream is what stream commands give beyond that, nil for nothing.
+	// Stream holds the other results of stream commands, or is nil.
 	Stream *StreamResult
 }
 
@@ -288,9 +295,9 @@ type Published struct {
 	// neither.
 	Offset uint64
 	Stream StreamID
-	// Kinds has the kind of each message; nil means that all are plain.
+	// Kinds has the kind of each message; nil means that all are KindPlain.
 	Kinds []MessageKind
-	// Originals has, for each duplicate in order, the message it is one of.
+	// Originals has the ID of the original message for each duplicate, in order.
 	Originals []MessageID
 	// IDs are the messages' own IDs where they do not follow from Index and Pos. The engine leaves it empty.
 	IDs []MessageID
@@ -329,75 +336,80 @@ type Delivery struct {
 	Stream  StreamID
 	// Count is the number of deliveries to this group, this one included.
 	Count uint32
-	// Handoffs is how many of them ended in a handoff.
+	// Handoffs is the number of earlier deliveries that ended in a handoff.
 	Handoffs uint16
 	// PublishedAt, ExpiresAt and LeaseUntil are Unix ms.
 	PublishedAt, ExpiresAt, LeaseUntil int64
-	// What follows is filled by Engine.Load.
+	// The following fields are filled by Engine.Load.
 
-	// Gone is set by Load if the message expired between the grant and the load: it must not be shown.
+	// Gone is set if the message expired between being leased and being loaded. It must not be
+	// delivered.
 	Gone        bool
 	ContentType string
 	Headers     []Header
 	Deployment  string
 	Body        []byte
-	// Large stands in place of the body of a large message: it is read in parts (Engine.LoadPart).
+	// Large replaces Body for a large message, which is read with Engine.LoadPart.
 	Large *Large
 
-	// asFields asks Load for names and values in turn instead.
+	// asFields makes Load fill fields, with alternating names and values, instead of Body.
 	asFields bool
 	fields   [][]byte
-	// index is the entry of the log in which the record came.
+	// index is the Raft index of the entry that carried the record.
 	index uint64
-	// keep asks for fields where the message has them, for a copy that is like it.
+	// keep makes Load preserve a stream entry's fields, so that it can be republished unchanged.
 	keep bool
-	// copy asks for the record itself.
+	// copy, if set, receives the raw record for COPY.
 	copy *recordCopy
-	// disk asks for what is on the disk, whatever is in memory.
+	// disk makes Load bypass the caches.
 	disk bool
 	// key is set when the message is read from a dead letter's copy.
 	key messageKey
 }
 
-// Effects is what one Apply changed that the leader acts upon; followers ignore it. It is reused: Apply
-// resets it first.
+// Effects reports what one Apply changed, mostly for the leader to act on. Apply resets it first,
+// so it can be reused.
 type Effects struct {
-	// Deliverable lists groups that may now give something to a parked receive.
+	// Deliverable lists groups that may now have a message for a long-poll waiter.
 	Deliverable []GroupRef
-	// Due lists groups with parked receives whose next message becomes deliverable earlier than NextDue said
-	// before: whoever holds a timer for them sets it anew.
+	// Due lists groups with long-poll waiters whose NextDue has moved earlier. Their timers must be
+	// reset.
 	Due []GroupRef
-	// Appended names the topics that got entries or came to stand under this name, Topics is set when a topic came or went, and Documents names the tables
-	// that changed. They are for whoever watches this node's state, on followers too.
-	// Keys names the keys that changed otherwise, as WATCH sees it; a name may stand there more than once.
+	// These fields are for watchers on any node. Appended lists topics that gained entries or were
+	// renamed to this name. Keys lists keys with other changes that WATCH sees, possibly with
+	// duplicates. Topics is set if a topic was created or deleted. Documents lists the tables that
+	// changed.
 	Appended  []string
 	Keys      []string
 	Topics    bool
 	Documents []string
 	// Flushed has bit n set if database n was emptied, or changed by a large transaction. Keys need not list its keys.
 	Flushed uint16
-	// Unused are topics, each as of its last change, that were made for uploads which have ended without a message, and that nobody else has
-	// used. The state keeps them until the leader deletes them.
+	// Unused lists topics, with their versions, that were created only for uploads that ended
+	// without a message. The leader deletes them.
 	Unused []Watch
 	// InSync is set when the in-sync set changed.
 	InSync bool
 	// Configuration is set when the membership changed.
 	Configuration bool
 
-	// Answer is the caller's and not reset: this node proposed the entry, so the reads of an Exec are answered.
+	// Answer is an input and is not reset. It means that this node proposed the entry, so Apply
+	// must answer the reads of an Exec.
 	Answer bool
-	// Waits is the caller's, too: it tells whether receives are parked for a group, or one of its deployments, and is called under the
-	// lock that Apply takes. With it, deployments are forgotten that nobody waits for any more.
+	// Waits is also an input. It reports whether a group, or one of its deployments, has long-poll
+	// waiters, so that the engine can forget deployments that have none. It is called with Apply's
+	// lock held.
 	Waits func(GroupRef) bool
 }
 
 // GroupRef names a group and, for receives that name one, the deployment they wait for.
 type GroupRef struct{ Topic, Group, Deployment string }
 
-// Meta is the durable checkpoint's place in the replicated log. It is the node's only snapshot.
+// Meta is the Raft log position of the durable checkpoint, which is the node's only snapshot.
 type Meta struct {
 	Index, Term uint64
-	// Configuration is the encoded membership in force at Index, ConfigurationIndex where it was made.
+	// Configuration is the encoded membership at Index, and ConfigurationIndex the entry that set
+	// it.
 	Configuration      []byte
 	ConfigurationIndex uint64
 }

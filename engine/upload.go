@@ -17,44 +17,46 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// Large messages. An upload is state of the shard; its parts stand in packs, each with a row (L) that says where, and become a
-// message's body by the commit, whose record names the upload in place of a body. They pass through none of the caches,
-// so that the memory a node takes does not depend on how much of them there is. Parts of an upload that ends without
-// a commit, or whose commit turned out to be a duplicate, go with the next checkpoint; those of a message go when it
-// expires (rows H), with its topic, or after a while when it was removed (rows l).
+// Large messages. An upload is replicated state. Its parts are stored in packs, each located by a
+// row (L). The commit publishes a record that names the upload instead of holding a body. Parts
+// bypass all caches, so a node's memory does not grow with their size.
+//
+// The next checkpoint deletes the parts of an upload that was aborted or whose commit was a
+// duplicate. A message's parts are deleted when it expires (rows H), with its topic, or some time
+// after it is removed (rows l).
 
-// upload is a large message under way.
+// upload is a large message that is being uploaded.
 type upload struct {
 	id    uint64
 	topic uint64
-	// intake is where it was begun: it ends with that.
+	// intake is the client session that opened the upload. Closing it aborts the upload.
 	intake   IntakeID
 	parts    uint32
 	bytes    int64
 	crc      uint32
 	deadline int64
-	// ended is set when a part was shorter than the others: there can be no further one.
+	// ended is set after a short part, which must be the last.
 	ended bool
 	dirty bool
 }
 
-// part is one that the entry being applied has brought.
+// part is an upload part added by the Raft entry being applied.
 type part struct {
 	topic, upload uint64
 	number        uint32
 	data          []byte
-	start         uint32 // where it begins in the entry, 0 for a copy
+	start         uint32 // offset of data in the entry; 0 for a part made by COPY
 }
 
-// deadParts are parts to be removed: of uploads from from to before to.
+// deadParts schedules the deletion of the parts of a topic's uploads with IDs in [from, to).
 type deadParts struct{ topic, from, to uint64 }
 
-// newLarge is an upload that has become a message of a topic with the entry being applied.
+// newLarge is an upload that the Raft entry being applied has published as a message.
 type newLarge struct {
 	topic  uint64
 	large  Large
 	id     MessageID
-	expiry int64 // when its parts may go
+	expiry int64 // when its parts may be deleted
 }
 
 func (e *Engine) applyUploadOpen(r *reader, res *Result) error {
@@ -77,7 +79,7 @@ func (e *Engine) applyUploadOpen(r *reader, res *Result) error {
 		res.Code, res.RetryAfter = errs.TooManyUploads, time.Second
 		return nil
 	}
-	t := &topic{} // none, for an entry of XADD
+	t := &topic{} // the upload of a large XADD has no topic
 	if len(name) > 0 {
 		var code errs.Code
 		old := e.topics[string(name)]
@@ -89,7 +91,7 @@ func (e *Engine) applyUploadOpen(r *reader, res *Result) error {
 		case old == nil:
 			t.made = e.index
 		case e.level >= levelTwo && t.published == 0:
-			// Whoever is about to delete it as unused sees that it is not.
+			// Change the topic's version, so that a pending deletion of it as unused fails.
 			unused := t.made == t.changed
 			e.changedKey(t, nil)
 			if unused {
@@ -187,7 +189,8 @@ func (e *Engine) applyUploadCommit(r *reader, end uint32, res *Result) error {
 	return nil
 }
 
-// endLarge ends an upload by the command that has made it a message of t, or has not.
+// endLarge ends an upload after an attempt to publish it to t. The parts are kept only if res says
+// that a new message was stored.
 func (e *Engine) endLarge(u *upload, t *topic, res *Result) {
 	if res.Code != errs.OK || res.Published.ID(0).Kind == KindDuplicate {
 		e.endUpload(u, true)
@@ -214,7 +217,7 @@ func (e *Engine) applyUploadAbort(r *reader, res *Result) {
 	}
 }
 
-// endUpload forgets an upload, and its parts unless they have become a message.
+// endUpload removes an upload. If dead is set, it also schedules the deletion of its parts.
 func (e *Engine) endUpload(u *upload, dead bool) {
 	delete(e.uploads, u.id)
 	e.staged.end(u.id)
@@ -228,8 +231,8 @@ func (e *Engine) endUpload(u *upload, dead bool) {
 	e.dirtRough.Add(32)
 }
 
-// unused reports whether an upload made the topic, and nothing has come of it. Whoever uses it from now on, in this entry too,
-// changes it.
+// unused reports whether the topic was created by an upload and has no messages, groups or uploads.
+// Any later use, even in this entry, changes its version.
 func (e *Engine) unused(t *topic) bool {
 	if e.level < levelTwo || t.made != t.changed || t.made == e.index || t.published > 0 || len(t.groups) > 0 {
 		return false
@@ -242,9 +245,9 @@ func (e *Engine) unused(t *topic) bool {
 	return true
 }
 
-// endUploads ends those that have been silent for too long, or that whether tells.
+// endUploads aborts the uploads that match a predicate.
 func (e *Engine) endUploads(which func(u *upload) bool) {
-	for _, u := range e.uploads { // ending one has no effect on another
+	for _, u := range e.uploads { // map order does not matter
 		if which(u) {
 			e.endUpload(u, true)
 		}
@@ -263,7 +266,7 @@ func (e *Engine) purgeParts(t *topic) {
 	e.deadParts = append(e.deadParts, deadParts{t.inc, from, e.incarnations + 1})
 }
 
-// putParts writes the parts that the entry has brought, and the rows of what it has brought of large messages.
+// putParts writes the current entry's upload parts and the index rows of its large messages.
 func (e *Engine) putParts(batch *pebble.Batch) error {
 	for i := range e.newParts {
 		p := &e.newParts[i]
@@ -288,7 +291,7 @@ func (e *Engine) putParts(batch *pebble.Batch) error {
 	return nil
 }
 
-// putPart leaves a part in the log, or puts it into the pack of parts.
+// putPart links to a part in the WAL if it can, and otherwise appends it to the pack of parts.
 func (e *Engine) putPart(p *part) (at pack.Place, err error) {
 	head := binary.AppendUvarint(nil, uint64(p.number))
 	if p.start > 0 && e.packs.Leaves(uint64(len(p.data))) {
@@ -299,7 +302,7 @@ func (e *Engine) putPart(p *part) (at pack.Place, err error) {
 	return e.packs.AppendPart(p.topic, p.upload, len(p.data), func(dst []byte) []byte { return append(append(dst, head...), p.data...) })
 }
 
-// appendRow appends the row that leads from an upload to the message that it has become.
+// appendRow appends the row that maps an upload to its message.
 func (l *newLarge) appendRow(b []byte, index uint64) []byte {
 	b = append(b, rowVersion)
 	for _, v := range []uint64{index, l.topic, l.large.Topic} {
@@ -317,7 +320,7 @@ func parseLargeRow(row []byte) (l newLarge, index uint64, err error) {
 	return l, index, r.Err()
 }
 
-// goneLarge lists the large messages that have expired or were removed as of the entry applied.
+// goneLarge lists the large messages, up to Raft index applied, that have expired or were removed.
 func (e *Engine) goneLarge(applied uint64, now int64) (gone []Large, err error) {
 	err = e.scan(rowLarge, func(key, row []byte) error {
 		l, index, err := parseLargeRow(row)
@@ -382,7 +385,7 @@ func (e *Engine) LoadPart(l Large, number uint32) (data []byte, err error) {
 	return data, nil
 }
 
-// readPart reads a stored part; it returns nil if there is none. With disk it is what the disk has.
+// readPart reads a stored part, or returns nil if there is none. With disk it bypasses the caches.
 func (e *Engine) readPart(topic, upload uint64, number uint32, disk bool) ([]byte, error) {
 	lookup := func() (pack.Place, error) {
 		v, closer, err := e.db.Get(e.keys.key(rowPart, topic, upload, uint64(number)))
@@ -410,7 +413,7 @@ func (e *Engine) readPart(topic, upload uint64, number uint32, disk bool) ([]byt
 	return r.Rest, nil
 }
 
-// appendPart appends the row of a part: by which entry it came and where it stands.
+// appendPart appends a part's row: the Raft index that added it and its location in a pack.
 func appendPart(b []byte, index uint64, at pack.Place) []byte {
 	b = append(b, rowVersion)
 	b = binary.AppendUvarint(b, index)
@@ -447,7 +450,7 @@ func parseUpload(id uint64, row []byte) (*upload, error) {
 
 // uploadState is the statePart of the uploads.
 type uploadState struct {
-	// uploads are the large messages under way.
+	// uploads are the uploads in progress, by ID.
 	uploads        map[uint64]*upload
 	removedUploads []uint64
 	deadParts      []deadParts

@@ -12,9 +12,10 @@ import (
 // CmdUploaded is the kind of a command that is too large for a log entry.
 const CmdUploaded Kind = 91
 
-// Uploaded applies the command that is the contents of an upload without a topic, ends the upload, and has that command's result.
-// The parts must be in earlier entries. The command is a Call, or an Exec that adds no stream entries, since those refer to their
-// log entry. From feature level 4 the leader runs it in a Transaction, and it may also be a Script, another key command or any Exec.
+// Uploaded applies a command that was sent as an upload without a topic, ends the upload and
+// returns the command's result. The parts must be in earlier entries. The command is a Call, or an
+// Exec that adds no stream entries, since those refer to their log entry. From feature level 4 the
+// leader runs it in a Transaction, and it may also be a Script, another key command or any Exec.
 type Uploaded struct {
 	Upload uint64
 	// Bytes is the length of the command.

@@ -8,9 +8,10 @@ import (
 	"tercet.dev/tercet/internal/codec"
 )
 
-// wallHistory records how far wall time was ahead of cluster time, from feature level 3 on. The difference jumps when the whole cluster
-// was down, because cluster time stands still meanwhile, and when the leader's date is changed. Past events keep their cluster time only,
-// so they need the difference of their own time to keep their date.
+// wallHistory records the offset of wall time from cluster time, from feature level 3 on. The
+// offset jumps when the leader's date changes, and after an outage of the whole cluster, during
+// which cluster time stops. Past events store only cluster time, so dating them needs the offset
+// that held then.
 //
 // It is part of the state row. The slice is replaced, never written to.
 type wallHistory []wallStep
@@ -19,9 +20,11 @@ type wallHistory []wallStep
 type wallStep struct{ from, offset int64 }
 
 const (
-	// wallTolerance is the change of the difference, in milliseconds, that is not recorded: both clocks are rounded.
+	// wallTolerance is the largest change of the offset, in milliseconds, that is ignored as
+	// rounding error.
 	wallTolerance = 2
-	// wallStepsMax bounds the history. The smallest step goes first, so jitter never displaces an outage.
+	// wallStepsMax limits the history. The smallest step is dropped first, so jitter never
+	// displaces an outage.
 	wallStepsMax = 256
 )
 
@@ -61,21 +64,22 @@ func parseWallHistory(r *reader) wallHistory {
 	return h
 }
 
-// raiseStamp takes the stamp of an entry; neither clock goes back.
+// raiseStamp advances both clocks to an entry's stamp. Neither goes back.
 func (s *state) raiseStamp(to Stamp) {
-	from := max(to.Cluster, s.stamp.Cluster+1) // what happened at the last stamp keeps its date
+	from := max(to.Cluster, s.stamp.Cluster+1) // events at the previous stamp keep the old offset
 	s.stamp = Stamp{Cluster: max(s.stamp.Cluster, to.Cluster), Wall: max(s.stamp.Wall, to.Wall)}
 	s.noteWall(from)
 }
 
-// noteWall records the present difference of the clocks as valid from a cluster time on.
+// noteWall records the current offset between the clocks as valid from cluster time from.
 func (s *state) noteWall(from int64) {
 	if s.level >= levelThree {
 		s.walls = s.walls.with(wallStep{from, s.stamp.Wall - s.stamp.Cluster})
 	}
 }
 
-// wallAt converts a cluster time to wall time as the clocks stand now: right for deadlines, which an outage moves.
+// wallAt converts a cluster time to wall time with the current offset. Use it for deadlines, which
+// an outage postpones.
 func (s *state) wallAt(cluster int64) int64 { return s.stamp.Wall + cluster - s.stamp.Cluster }
 
 // wallWhen converts the cluster time of a past event to the wall time at which it happened.

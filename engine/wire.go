@@ -2,7 +2,7 @@ package engine
 
 import "tercet.dev/tercet/internal/codec"
 
-// errMalformed is returned by every decoder of this package for bytes that are not what they should be.
+// errMalformed is returned by every decoder in this package for invalid input.
 var errMalformed = codec.ErrMalformed
 
 // reader adds the decoders of the engine's types to codec.Reader.
