@@ -1,17 +1,11 @@
-// Package bench measures Tercet: against the disk under it, against the same engine on a stock log and
-// transport (bench/baseline), and against itself under kills. `tercet bench` is its command line.
+// Package bench has the load generators and fault runs behind `tercet bench`.
 //
-// The parts:
+// This package is part of Tercet's implementation. Applications should use server/client or server/node.
 //
-//   - a Workload says what is asked of the cluster, Run drives it with one Publisher per goroutine, closed loop
-//     or at a fixed rate, and a Result is what came of it;
-//   - publishers speak HTTP by a client that costs little (Dial), or call a node from inside its own process
-//     through an Endpoint, a loopback listener that a hidden flag of the server opens;
-//   - StartCluster runs three server processes in a directory of their own;
-//   - Probe measures what the disk does, in the mode the write-ahead log uses, in the same minute;
-//   - a Meter accounts for CPU seconds, also for those that others took meanwhile.
+// Run drives a Workload with one Publisher per goroutine, in a closed loop or at a fixed rate, and returns a Result. Publishers use
+// HTTP or RESP, or run inside a server process, controlled through an Endpoint. Measure runs a workload against a Subject, the cluster
+// under test. Probe measures the disk in the WAL's write mode, and a Meter measures CPU time, including that of other programs.
 //
-// Latencies are HdrHistograms in microseconds. At a fixed rate they count from the moment a request was due, so
-// that a stall is charged to every request it held up (no coordinated omission); in a closed loop they count
-// from the moment of the call.
+// Latencies are HdrHistograms in microseconds. At a fixed rate they count from when a request was due, which avoids coordinated
+// omission. In a closed loop they count from the call.
 package bench

@@ -1,5 +1,7 @@
 // Package engine is Tercet's deterministic state machine: topics, consumer groups, leases.
 //
+// This package is part of Tercet's implementation. Applications should use server/client or server/node.
+//
 // It turns committed log entries into state and results. The same entries give the same state and results on every node, after any
 // crash and from any checkpoint. It has no goroutine, clock or randomness of its own, and does no I/O outside its store. Time comes
 // from the entries' timestamps.

@@ -2,6 +2,8 @@
 // cluster: the write-ahead log, the engine's store, the connections to the other nodes, and the
 // hashicorp/raft instance between them. Programs talk to it in two verbs, which work on every node:
 //
+// This package is part of Tercet's implementation. Applications should use server/client or server/node.
+//
 //   - [Node.Propose] has a command applied once by the replicated engine and returns its result when the
 //     durability asked for has been reached;
 //   - [Node.Query] reads the applied state linearizably.

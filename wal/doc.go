@@ -1,5 +1,7 @@
 // Package wal is Tercet's write-ahead log: one stream per node for all shards, with group commit.
 //
+// This package is part of Tercet's implementation. Applications should use server/client or server/node.
+//
 // There are five nouns. The log is a stream of records. A shard is one consensus group's log of entries in that
 // stream, with a few stable values beside it. A batch is what one write and one sync bring to disk. A segment is a
 // file of fixed size that holds batches; it is filled with zeros, or merely allocated, before its first use and

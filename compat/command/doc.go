@@ -2,6 +2,8 @@
 // and which categories of access rules hold them. COMMAND answers from it, the front end checks against it, and package acl
 // gives permissions over it.
 //
+// This package is part of Tercet's implementation. Applications should use server/client or server/node.
+//
 // It knows two kinds of names. Those of Specs are answered by this front end. Those of foreign.go are Valkey's as well and
 // are only known so that access rules written for Valkey can be read.
 package command

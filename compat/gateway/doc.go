@@ -2,6 +2,8 @@
 // There is no Tercet cluster behind it: a Gateway is a server.Backend whose state is upstream alone, so that any
 // number of gateway processes can run side by side.
 //
+// This package is part of Tercet's implementation. Applications should use server/client or server/node.
+//
 // What the upstream cannot promise is not promised: Probe finds out what a publish is worth there, and each answer
 // says it.
 package gateway

@@ -1,6 +1,8 @@
 // Package logstore fits one shard of the write-ahead log (package wal) to what hashicorp/raft asks of its log and of
 // its stable store.
 //
+// This package is part of Tercet's implementation. Applications should use server/client or server/node.
+//
 // A Store is hraft.LogStore, hraft.MonotonicLogStore and hraft.StableStore in one. It differs from a plain adapter
 // in what it knows about time:
 //

@@ -1,6 +1,8 @@
 // Package peer connects the nodes of a cluster: one listener a node, and between each two nodes a few
 // long-lived connections over which numbered frames travel.
 //
+// This package is part of Tercet's implementation. Applications should use server/client or server/node.
+//
 // A Mesh is one node's side of all of this. It dials every node in its table and keeps those connections up
 // (Link), accepts the others' (Request, answered in any order), and carries four kinds of traffic on separate
 // connections, so that a large one never stands in front of a small one:

@@ -1,6 +1,8 @@
 // Package transport is hashicorp/raft's Transport over the connections of package peer, together with the two things
 // that only a transport can see: when an answer may count, and who holds what.
 //
+// This package is part of Tercet's implementation. Applications should use server/client or server/node.
+//
 // The response gate. The log store returns before the disk has synced. What makes that safe happens here: a follower's
 // answer to an append is written to the wire only when its own disk holds what the answer claims, and the leader hands
 // an answer to raft only when its own disk holds what the request carried. Since a commit needs an answer of

@@ -1,6 +1,8 @@
 // Package auth says who makes a request and what they may do: bearer tokens from the configuration and from the
 // replicated state, and JWTs of OpenID Connect issuers. The HTTP server and the Valkey front end check the same
 // credentials with it.
+//
+// This package is part of Tercet's implementation. Applications should use server/client or server/node.
 package auth
 
 import (

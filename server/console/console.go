@@ -1,5 +1,7 @@
 // Package console is the web console that every node serves at /: static files, and the API below /v1/console that they read.
 //
+// This package is part of Tercet's implementation. Applications should use server/client or server/node.
+//
 // The API reads this node's applied state, so it responds without quorum. The browser makes changes through the ordinary /v1 routes,
 // which check scopes and write the audit log. The one exception is killing a node of a development cluster.
 package console

@@ -1,5 +1,7 @@
 // Package servertest holds tests of the HTTP surface that need nothing but a base URL: they run against a handler in
 // process, a node, and real processes, leader and follower alike.
+//
+// This package is part of Tercet's implementation. Applications should use server/client or server/node.
 package servertest
 
 import (

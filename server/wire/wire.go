@@ -1,5 +1,7 @@
 // Package wire holds what the HTTP server and its clients agree on and nothing else: header names, media
 // types, the JSON documents of /v1, and the compact framing of message batches. It imports nothing of Tercet.
+//
+// This package is part of Tercet's implementation. Applications should use server/client or server/node.
 package wire
 
 import (

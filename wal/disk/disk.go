@@ -1,6 +1,8 @@
 // Package disk is the little of a file system that the write-ahead log needs, with its contracts in prose, so that
 // the log's real code can be run on a disk that loses power (package wal/disk/sim).
 //
+// This package is part of Tercet's implementation. Applications should use server/client or server/node.
+//
 // Three rules hold for every implementation, and the log relies on nothing else:
 //
 //   - What WriteAt wrote may be lost, wholly or in part and sector by sector, until a later Sync of the same file

@@ -1,6 +1,8 @@
 // Package bridge keeps a stream on one server in step with a stream on another, over the Valkey protocol on both sides:
 // a real ElastiCache and a Tercet cluster's compat port, in either direction.
 //
+// This package is part of Tercet's implementation. Applications should use server/client or server/node.
+//
 // Entries keep their IDs. The place up to which the copy is complete is stored on the receiving side in the same
 // transaction as the entries, so that a bridge that died goes on exactly where the copy ends.
 package bridge

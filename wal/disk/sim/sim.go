@@ -3,6 +3,8 @@
 // written, and undoes names whose directory was not synced. Any operation can be made to fail or to be the last one.
 // The disk can be slow, full, or frozen. All of it follows from a seed and the order of the operations.
 //
+// This package is part of Tercet's implementation. Applications should use server/client or server/node.
+//
 //	d := sim.New(seed, sim.Options{})
 //	... run on d ...
 //	d = d.Crash()   // the power fails: d is dead, the new disk is what the next start finds
