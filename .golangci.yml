@@ -58,6 +58,10 @@ linters:
         feature:
           files: ["**/internal/feature/**"]
           allow: [$gostd]
+        # The CLI and the Go client import the settings table, so it links nothing of the engine.
+        settings:
+          files: ["**/internal/settings/**"]
+          allow: [$gostd, tercet.dev/tercet/internal/codec, tercet.dev/tercet/internal/feature, tercet.dev/tercet/internal/limits]
         glob:
           files: ["**/internal/glob/**"]
           allow: [$gostd]

@@ -243,7 +243,7 @@ func (e *Engine) peek(t *topic, g *group, deployed string, limit int, now int64)
 		deployed = g.named(deployed)
 	}
 	dep := deployment(deployed)
-	if g != nil && g.settings.keyed() {
+	if g != nil && byKey(&g.settings) {
 		a, sizes = e.peekKeyed(g, dep, limit, now)
 		return a, sizes, nil
 	}

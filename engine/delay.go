@@ -294,7 +294,7 @@ func (e *Engine) dueOf(g *group, since, now int64) (at int64, info GroupInfo, er
 			info.Ready = 1
 		}
 	}
-	if g.settings.keyed() {
+	if byKey(&g.settings) {
 		info.Ready, at = 0, min(at, e.nextKeyed(g, now))
 		if slices.ContainsFunc(g.waiting(), func(d string) bool { return e.deliverableKeyed(g, deployment(d), now) }) {
 			info.Ready = 1

@@ -20,8 +20,8 @@ type keyedGroup struct {
 	claims *keyClaims
 }
 
-// keyed reports whether the settings make a group deliver by key.
-func (s *GroupSettings) keyed() bool { return s.Ordered || s.Fair || s.KeyConcurrency > 0 }
+// byKey reports whether the settings make a group deliver by key.
+func byKey(s *GroupSettings) bool { return s.Ordered || s.Fair || s.KeyConcurrency > 0 }
 
 // orders reports whether the messages of a key are delivered in publish order.
 func (g *group) orders(key uint64) bool { return key != 0 && g.settings.Ordered }
@@ -47,9 +47,9 @@ func (g *group) rekey(old *GroupSettings) {
 		g.turns.clear()
 	}
 	switch {
-	case s.keyed() && !old.keyed():
+	case byKey(s) && !byKey(old):
 		g.topic.keyed = append(g.topic.keyed, g)
-	case !s.keyed() && old.keyed():
+	case !byKey(s) && byKey(old):
 		g.unkey()
 	}
 }

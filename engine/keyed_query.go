@@ -51,7 +51,7 @@ func (e *Engine) usesKeyIndex(q *Query) bool {
 		return true
 	case QueryPeek, QueryNewestUndelivered, QueryGroupKeys:
 		g, code := e.groupOf(q.Topic, q.Group)
-		return code == errs.OK && g.settings.keyed()
+		return code == errs.OK && byKey(&g.settings)
 	default:
 		return false
 	}
@@ -164,7 +164,7 @@ func (k *keyTally) messages() uint64 { return k.Ready + k.Inflight + k.Waiting }
 
 // keysAnswer answers QueryGroupKeys. Messages has one message of each key, from which finishKeys takes its name.
 func (e *Engine) keysAnswer(g *group, limit int) (a Answer) {
-	if !g.settings.keyed() {
+	if !byKey(&g.settings) {
 		return a
 	}
 	x := e.keyIndex(g)

@@ -133,7 +133,7 @@ func (e *Engine) loadKeyed() error {
 		return err
 	}
 	for _, g := range e.groups {
-		if g.turns.unsaved = nil; g.settings.keyed() {
+		if g.turns.unsaved = nil; byKey(&g.settings) {
 			e.keyIndex(g)
 		}
 	}

@@ -54,7 +54,7 @@ func (e *Engine) applyReceive(r *reader, res *Result) error {
 	}
 	ds := e.scratch[:0]
 	switch {
-	case g.settings.keyed():
+	case byKey(&g.settings):
 		if ds, err = e.receiveKeyed(g, &v, ds, room, &bytes); err != nil {
 			return err
 		}
@@ -435,7 +435,7 @@ func (e *Engine) receiveID(v *receiveIDView, res *Result) error {
 	g.raiseVersion()
 	g.fold(now, math.MaxInt)
 	e.audit(g).catchUp()
-	keyed := g.settings.keyed()
+	keyed := byKey(&g.settings)
 	if keyed {
 		if err := e.passKeyed(g); err != nil {
 			return err

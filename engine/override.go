@@ -8,6 +8,7 @@ import (
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/settings"
 )
 
 // CmdGroupOverride is the kind of GroupOverride.
@@ -37,18 +38,18 @@ func (c *GroupOverride) Kind() Kind { return CmdGroupOverride }
 func (c *GroupOverride) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdGroupOverride), commandVersion)
 	b = binary.AppendUvarint(codec.AppendBytes(codec.AppendBytes(b, c.Topic), c.Group), c.Revision)
-	return c.Merged.appendOptional(c.Settings.appendOptional(b))
+	return appendOptionalSettings(appendOptionalSettings(b, c.Settings), c.Merged)
 }
 
 func decodeGroupOverride(r *reader) Command {
 	return &GroupOverride{Topic: r.Text(), Group: r.Text(), Revision: r.Uvarint(), Settings: r.optionalSettings(), Merged: r.optionalSettings()}
 }
 
-func (s *GroupSettings) appendOptional(b []byte) []byte {
+func appendOptionalSettings(b []byte, s *GroupSettings) []byte {
 	if b = codec.AppendBool(b, s != nil); s == nil {
 		return b
 	}
-	return s.append(b)
+	return settings.AppendGroup(b, s)
 }
 
 func (r *reader) optionalSettings() *GroupSettings {
@@ -72,26 +73,24 @@ func (g *GroupInfo) OwnSettings() GroupSettings {
 
 func (l *SettingsLayers) effective() *GroupSettings {
 	s, o := l.Own, &l.Override
-	s.MaxDeliveries, s.MaxConcurrency = cmp.Or(o.MaxDeliveries, s.MaxDeliveries), cmp.Or(o.MaxConcurrency, s.MaxConcurrency)
-	s.Park, s.ParkedRetention = o.Park || s.Park, cmp.Or(o.ParkedRetention, s.ParkedRetention)
-	s.InitialDelay, s.NotBefore = cmp.Or(o.InitialDelay, s.InitialDelay), max(o.NotBefore, s.NotBefore)
-	s.Ordered, s.Fair, s.KeyConcurrency = o.Ordered || s.Ordered, o.Fair || s.Fair, cmp.Or(o.KeyConcurrency, s.KeyConcurrency)
+	settings.Subscriptions().Nonzero(o).Copy(&s, o)
+	s.NotBefore = max(o.NotBefore, s.NotBefore)
 	s.ExcludeDeployments = slices.Concat(s.ExcludeDeployments, o.ExcludeDeployments)
-	return s.resolved(0)
+	return resolveSettings(&s, 0)
 }
 
 func (l *SettingsLayers) clone() *SettingsLayers {
 	if l == nil {
 		return nil
 	}
-	return &SettingsLayers{*l.Own.resolved(0), *l.Override.resolved(0)}
+	return &SettingsLayers{*resolveSettings(&l.Own, 0), *resolveSettings(&l.Override, 0)}
 }
 
 func (l *SettingsLayers) append(b []byte) []byte {
 	if b = codec.AppendBool(b, l != nil); l == nil {
 		return b
 	}
-	return l.Override.append(l.Own.append(b))
+	return settings.AppendGroup(settings.AppendGroup(b, &l.Own), &l.Override)
 }
 
 func (r *reader) settingsLayers() *SettingsLayers {
@@ -103,7 +102,8 @@ func (r *reader) settingsLayers() *SettingsLayers {
 
 // unmerge separates a group's own settings from an override that was merged into them below level 4.
 func unmerge(s GroupSettings, merged *GroupSettings) SettingsLayers {
-	l := SettingsLayers{Own: *new(GroupSettings).over(s, ^s.Changes(merged)&^OnlyDeployment)}
+	l := SettingsLayers{Own: s}
+	settings.Groups.Selected(^s.Changes(merged)&^OnlyDeployment, "").Copy(&l.Own, new(GroupSettings))
 	l.Own.ExcludeDeployments = slices.DeleteFunc(slices.Clone(s.ExcludeDeployments), func(d string) bool { return slices.Contains(merged.ExcludeDeployments, d) })
 	if l.Own.InitialDelay != s.InitialDelay {
 		l.Override.InitialDelay, l.Override.NotBefore, l.Own.NotBefore = s.InitialDelay, s.NotBefore, 0
@@ -136,7 +136,7 @@ func (g *group) ownSettings() GroupSettings {
 }
 
 func (e *Engine) applyGroupOverride(c *GroupOverride, res *Result) error {
-	if e.level < feature.Level4 || c.Settings != nil && !c.Settings.valid() {
+	if e.level < feature.Level4 || c.Settings != nil && !validGroupSettings(e.level, c.Settings, "") {
 		res.Code = errs.BadRequest
 		return nil
 	}
@@ -158,7 +158,7 @@ func (e *Engine) applyGroupOverride(c *GroupOverride, res *Result) error {
 		} else if s.InitialDelay == old.Override.InitialDelay {
 			s.NotBefore = old.Override.NotBefore
 		}
-		override = s.resolved(e.stamp.Cluster)
+		override = resolveSettings(s, e.stamp.Cluster)
 	}
 	var err error
 	if res.Code, err = e.configure(g, &old.Own, override); res.Code == errs.OK && err == nil {

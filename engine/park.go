@@ -79,7 +79,7 @@ func (e *Engine) empty(r *Receive, topic string, now Stamp) (bool, error) {
 	g := t.groups[r.Group]
 	if r.consumer != "" {
 		c := g.consumers[r.consumer]
-		if c == nil || g.settings.keyed() && r.claim == nil {
+		if c == nil || byKey(&g.settings) && r.claim == nil {
 			return false, nil // Apply must create the consumer or return an error
 		}
 		if now.Wall-c.seen >= seenEvery {
@@ -182,7 +182,7 @@ func (e *Engine) nextEvent(g *group, now int64, apply bool) (int64, error) {
 	if e.crowd.full && g.counted() >= e.crowd.always {
 		at = min(at, now+fullAgain)
 	}
-	if g.settings.keyed() {
+	if byKey(&g.settings) {
 		return min(at, e.nextKeyed(g, now)), nil
 	}
 	if g.settings.NotBefore <= now && g.settings.InitialDelay == 0 {
@@ -466,7 +466,7 @@ func (e *Engine) deliverable(g *group, deployed string, now int64, apply bool) (
 	if g.paused() {
 		return false, nil
 	}
-	if g.settings.keyed() {
+	if byKey(&g.settings) {
 		return e.deliverableKeyed(g, deployment(deployed), now), nil
 	}
 	if e.room(g) {
@@ -513,7 +513,7 @@ func (e *Engine) readable(g *group, now int64, apply bool) (bool, error) {
 // retakes reports whether XREADGROUP would redeliver a pending entry that lies ahead of the group's cursor, as happens after XGROUP SETID
 // to an earlier ID.
 func (e *Engine) retakes(g *group, now int64, apply bool) (bool, error) {
-	if g.ahead == 0 || g.behind > 0 || g.paused() || g.settings.keyed() { // skipped messages of formerly excluded deployments come first, and may be delayed
+	if g.ahead == 0 || g.behind > 0 || g.paused() || byKey(&g.settings) { // skipped messages of formerly excluded deployments come first, and may be delayed
 		return false, nil
 	}
 	b, i, err := e.unpassed(g, g.next, now, true, apply)

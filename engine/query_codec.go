@@ -6,6 +6,7 @@ import (
 
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/settings"
 )
 
 const (
@@ -73,7 +74,7 @@ func AppendAnswer(b []byte, a *Answer) []byte {
 		b = binary.AppendUvarint(b, uint64(t.Groups))
 		b = codec.AppendVarint(b, t.OldestAt)
 		b = binary.AppendUvarint(b, t.Delayed)
-		b = t.Settings.append(b)
+		b = settings.AppendTopic(b, &t.Settings)
 	}
 	b = binary.AppendUvarint(b, uint64(len(a.Groups)))
 	for i := range a.Groups {
@@ -94,7 +95,7 @@ func AppendAnswer(b []byte, a *Answer) []byte {
 		b = codec.AppendVarint(b, g.CountMax)
 		b = binary.AppendUvarint(b, uint64(g.Parked))
 		b = binary.AppendUvarint(b, g.Expiring)
-		b = g.Settings.append(b)
+		b = settings.AppendGroup(b, &g.Settings)
 	}
 	b = binary.AppendUvarint(b, a.Next)
 	b = codec.AppendBool(b, a.More)

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/settings"
 )
 
 // Durations in settings are encoded in milliseconds; those of messages and leases in seconds.
@@ -83,22 +84,9 @@ func (c *TopicSet) AppendTo(b []byte) []byte {
 	b = codec.AppendBytes(b, c.Topic)
 	b = append(b, flags(c.Create, c.Settings != nil))
 	if c.Settings != nil {
-		b = binary.AppendUvarint(c.Settings.append(b), uint64(c.Only))
+		b = settings.AppendSelection(settings.AppendTopic(b, c.Settings), c.Only, c.Also)
 	}
 	return b
-}
-
-func (s *TopicSettings) append(b []byte) []byte {
-	b = append(b, flags(s.Paused, s.DropAcknowledged))
-	b = appendMillis(b, s.RetentionDefault)
-	b = appendMillis(b, s.RetentionMax)
-	b = binary.AppendUvarint(b, uint64(max(s.MessageBytesMax, 0)))
-	return binary.AppendUvarint(b, s.DepthMax)
-}
-
-func (r *reader) topicSettings() TopicSettings {
-	f := r.Flags(2)
-	return TopicSettings{Paused: f&1 != 0, DropAcknowledged: f&2 != 0, RetentionDefault: r.duration(), RetentionMax: r.duration(), MessageBytesMax: int64(r.UpTo(1 << 50)), DepthMax: r.Uvarint()}
 }
 
 func (r *reader) topicSet() *TopicSet {
@@ -106,8 +94,8 @@ func (r *reader) topicSet() *TopicSet {
 	f := r.Flags(2)
 	c.Create = f&1 != 0
 	if f&2 != 0 {
-		s := r.topicSettings()
-		c.Settings, c.Only = &s, SettingMask(r.UpTo(uint64(OnlyOrdered-1)))
+		c.Settings = new(r.topicSettings())
+		c.Only, c.Also = settings.ReadSelection(&r.Reader, OnlyOrdered-1)
 	}
 	return c
 }
@@ -135,39 +123,9 @@ func (c *GroupSet) AppendTo(b []byte) []byte {
 		b = c.Start.ID.append(b)
 	}
 	if c.Settings != nil {
-		b = binary.AppendUvarint(c.Settings.append(b), uint64(c.Only))
+		b = settings.AppendSelection(settings.AppendGroup(b, c.Settings), c.Only, c.Also)
 	}
 	return b
-}
-
-func (r *reader) settingMask() SettingMask { return SettingMask(r.UpTo(1<<settingMasks - 1)) }
-
-func (s *GroupSettings) append(b []byte) []byte {
-	if b = append(b, flags(s.Paused, s.Park, s.Ordered, s.Fair, s.KeyConcurrency > 0)); s.KeyConcurrency > 0 {
-		b = binary.AppendUvarint(b, uint64(s.KeyConcurrency-1))
-	}
-	b = binary.AppendUvarint(b, uint64(s.MaxDeliveries))
-	for _, d := range []time.Duration{s.ParkedRetention, 0, s.InitialDelay, s.StartDelay, s.Visibility} { // the second field is unused
-		b = appendMillis(b, d)
-	}
-	b = binary.AppendUvarint(b, uint64(max(s.NotBefore, 0)))
-	b = binary.AppendUvarint(b, uint64(max(s.MaxConcurrency, 0)))
-	b = codec.AppendBytes(b, s.Deployment)
-	return appendStrings(b, s.ExcludeDeployments)
-}
-
-func (r *reader) groupSettings() GroupSettings {
-	f := r.Flags(5)
-	s := GroupSettings{Paused: f&1 != 0, Park: f&2 != 0, Ordered: f&4 != 0, Fair: f&8 != 0}
-	if f&16 != 0 {
-		s.KeyConcurrency = int(r.UpTo(1<<31-2)) + 1
-	}
-	s.MaxDeliveries, s.ParkedRetention = uint32(r.UpTo(1<<32-1)), r.duration()
-	r.duration()
-	s.InitialDelay, s.StartDelay, s.Visibility = r.duration(), r.duration(), r.duration()
-	s.NotBefore, s.MaxConcurrency = int64(r.UpTo(1<<61)), int(r.UpTo(1<<31))
-	s.Deployment, s.ExcludeDeployments = r.Text(), r.strings()
-	return s
 }
 
 func (r *reader) groupSet() *GroupSet {
@@ -185,8 +143,8 @@ func (r *reader) groupSet() *GroupSet {
 		r.Fail()
 	}
 	if f&4 != 0 {
-		s := r.groupSettings()
-		c.Settings, c.Only = &s, r.settingMask()
+		c.Settings = new(r.groupSettings())
+		c.Only, c.Also = settings.ReadSelection(&r.Reader, ^SettingMask(0))
 	}
 	return c
 }

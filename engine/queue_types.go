@@ -1,6 +1,10 @@
 package engine
 
-import "time"
+import (
+	"time"
+
+	"tercet.dev/tercet/internal/settings"
+)
 
 // The kinds of the management commands. Like all kinds, the numbers are append-only.
 const (
@@ -45,52 +49,38 @@ type TopicSet struct {
 	Topic    string
 	Create   bool
 	Settings *TopicSettings
-	// Only, if not 0, names the settings that are replaced; the others stay.
+	// Only and Also select the settings to replace. If both are empty, all are replaced. Also lists settings that have no SettingMask
+	// bit by their JSON names, separated by commas.
 	Only SettingMask
+	Also string
 }
 
-// SettingMask names settings of a topic or group.
-type SettingMask uint16
+// SettingMask selects settings of a topic or group.
+type SettingMask = settings.Mask
 
-// The settings that can be changed individually. OnlyPaused applies to both topics and groups.
+// The bits of SettingMask. OnlyPaused applies to topics and groups.
 const (
-	OnlyPaused SettingMask = 1 << iota
-	OnlyRetentionDefault
-	OnlyRetentionMax
-	OnlyMessageBytesMax
-	OnlyDepthMax
-	OnlyMaxDeliveries
-	OnlyPark
-	OnlyParkedRetention
-	OnlyInitialDelay
-	OnlyMaxConcurrency
-	OnlyVisibility
-	OnlyDropAcknowledged
-	OnlyKeyConcurrency
-	// OnlyDeployment covers both Deployment and ExcludeDeployments, which are mutually exclusive.
-	OnlyDeployment
-	OnlyOrdered
-	OnlyFair
-
-	settingMasks = iota
+	OnlyPaused           = settings.OnlyPaused
+	OnlyRetentionDefault = settings.OnlyRetentionDefault
+	OnlyRetentionMax     = settings.OnlyRetentionMax
+	OnlyMessageBytesMax  = settings.OnlyMessageBytesMax
+	OnlyDepthMax         = settings.OnlyDepthMax
+	OnlyMaxDeliveries    = settings.OnlyMaxDeliveries
+	OnlyPark             = settings.OnlyPark
+	OnlyParkedRetention  = settings.OnlyParkedRetention
+	OnlyInitialDelay     = settings.OnlyInitialDelay
+	OnlyMaxConcurrency   = settings.OnlyMaxConcurrency
+	OnlyVisibility       = settings.OnlyVisibility
+	OnlyDropAcknowledged = settings.OnlyDropAcknowledged
+	OnlyKeyConcurrency   = settings.OnlyKeyConcurrency
+	// OnlyDeployment selects both Deployment and ExcludeDeployments, which exclude each other.
+	OnlyDeployment = settings.OnlyDeployment
+	OnlyOrdered    = settings.OnlyOrdered
+	OnlyFair       = settings.OnlyFair
 )
 
-// TopicSettings are a topic's configuration. A zero field means that the cluster's default or limit applies.
-type TopicSettings struct {
-	// Paused stops all deliveries from the topic. Publishes are still accepted.
-	Paused bool
-	// RetentionDefault applies to messages published without a retention, including XADD entries. RetentionMax caps every message's
-	// retention. Both are in whole seconds.
-	RetentionDefault, RetentionMax time.Duration
-	// MessageBytesMax bounds a message's body.
-	MessageBytesMax int64
-	// DepthMax limits the number of live and delayed messages in the topic. A publish beyond it returns errs.TopicFull. Below feature level
-	// 3, expired messages after the first live one count too.
-	DepthMax uint64
-	// DropAcknowledged removes a message as soon as every group has finished with it, instead of when it expires. A group created later
-	// sees only the remaining messages. Nothing is removed from a topic without groups.
-	DropAcknowledged bool
-}
+// TopicSettings are the settings of a topic.
+type TopicSettings = settings.Topic
 
 // TopicDelete deletes a topic with its groups, messages, delayed messages and settings. A later topic of the same name is unrelated to it.
 type TopicDelete struct{ Topic string }
@@ -132,41 +122,14 @@ type GroupSet struct {
 	// again. Dead letters are kept.
 	Seek  bool
 	Start Start
-	// Settings, if not nil, replace the group's own settings. Only, if not 0, selects which of them are replaced.
+	// Settings, if not nil, replace the group's own. Only and Also select among them, as in TopicSet.
 	Settings *GroupSettings
 	Only     SettingMask
+	Also     string
 }
 
-// GroupSettings are a consumer group's configuration.
-type GroupSettings struct {
-	// Paused stops deliveries; leases can still be settled and extended.
-	Paused bool
-	// MaxDeliveries limits the deliveries of a message; 0 is unlimited. When the last lease ends, the message becomes a dead letter if Park
-	// is set, and is lost otherwise.
-	MaxDeliveries uint32
-	Park          bool
-	// ParkedRetention is the minimum time for which a message is kept after it becomes a dead letter, even beyond its own retention. With 0
-	// only its own retention applies.
-	ParkedRetention time.Duration
-	// InitialDelay is the minimum age of a message before it is delivered to the group.
-	InitialDelay time.Duration
-	// StartDelay sets NotBefore to the command's time plus this delay. It is not stored.
-	StartDelay time.Duration
-	// NotBefore is the cluster time before which nothing is delivered.
-	NotBefore int64
-	// MaxConcurrency limits the group's live leases, in addition to any limit in a receive; 0 is unlimited.
-	MaxConcurrency int
-	// Visibility is the lease duration of entries delivered by XREADGROUP or XCLAIM. With 0 they stay pending indefinitely.
-	Visibility time.Duration
-	// Deployment is the default for receives that name no deployment.
-	Deployment string
-	// ExcludeDeployments are hidden from receives that name no deployment.
-	ExcludeDeployments []string
-	// Ordered delivers the messages of each key one at a time, in log order. Fair lets the keys take turns. KeyConcurrency bounds the live
-	// leases of each key; 0 is no bound. They need KeyLevel.
-	Ordered, Fair  bool
-	KeyConcurrency int
-}
+// GroupSettings are the settings of a consumer group.
+type GroupSettings = settings.Group
 
 // GroupDelete deletes a group with its leases and parked messages.
 type GroupDelete struct{ Topic, Group string }

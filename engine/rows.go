@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/settings"
 )
 
 // Row kinds. A key begins with its kind and the shard. Each comment gives the rest of the key, the value, and when the row is written.
@@ -83,7 +84,7 @@ func rowError(kind byte, version byte) error {
 func (g *group) appendRow(b []byte) []byte { return g.appendRowWith(b, g.lost) }
 
 func (g *group) appendRowWith(b []byte, lost Lost) []byte {
-	more := !g.settings.isZero()
+	more := !defaultSettings(&g.settings)
 	levelFour := lost != Lost{} || g.ledger.low > 0 || len(g.ledger.credits) > 0 || g.override != overrideState{}
 	b = append(b, rowVersion, flags(more, len(g.parts) > 0, levelFour))
 	b = codec.AppendBytes(b, g.name)
@@ -94,9 +95,9 @@ func (g *group) appendRowWith(b []byte, lost Lost) []byte {
 	b = binary.AppendUvarint(b, g.redelivered)
 	b = binary.AppendUvarint(b, g.acked)
 	if more {
-		b = g.settings.append(b)
+		b = settings.AppendGroup(b, &g.settings)
 	}
-	if g.settings.keyed() {
+	if byKey(&g.settings) {
 		b = binary.LittleEndian.AppendUint64(binary.AppendUvarint(b, g.horizon), g.turns.sum)
 	}
 	if len(g.parts) > 0 {
@@ -121,7 +122,7 @@ func parseGroup(t *topic, inc uint64, row []byte) (*group, error) {
 		g.settings = r.groupSettings()
 		g.compile()
 	}
-	if g.settings.keyed() {
+	if byKey(&g.settings) {
 		g.horizon = r.Uvarint()
 		r.Uint64() // loadKeyed computes the sum from the turns
 	}

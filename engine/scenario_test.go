@@ -315,7 +315,7 @@ func (s *scenario) query(d *datadriven.TestData, words func(int) []string, arg f
 			fmt.Fprintf(out, " delayed %d", t.Delayed)
 		}
 		if t.Settings != (TopicSettings{}) {
-			fmt.Fprintf(out, " settings %+v", t.Settings)
+			fmt.Fprint(out, strings.Replace(fmt.Sprintf(" settings %+v", t.Settings), " Extra:{encoded:}", "", 1))
 		}
 		fmt.Fprintln(out)
 	}
@@ -328,8 +328,8 @@ func (s *scenario) query(d *datadriven.TestData, words func(int) []string, arg f
 		if g.Expiring > 0 {
 			fmt.Fprintf(out, " expiring %d", g.Expiring)
 		}
-		if !g.Settings.isZero() {
-			fmt.Fprint(out, strings.Replace(fmt.Sprintf(" settings %+v", g.Settings), " Ordered:false Fair:false KeyConcurrency:0", "", 1))
+		if !defaultSettings(&g.Settings) {
+			fmt.Fprint(out, strings.Replace(fmt.Sprintf(" settings %+v", g.Settings), " Ordered:false Fair:false KeyConcurrency:0 Extra:{encoded:}", "", 1))
 		}
 		fmt.Fprintln(out)
 	}

@@ -3,17 +3,19 @@ package engine
 import (
 	"encoding/binary"
 	"math"
+	"reflect"
 	"slices"
 	"time"
 
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/settings"
 )
 
-// foldAll makes fold go on until nothing is left to do.
+// foldAll is the work budget with which fold runs to completion.
 const foldAll = math.MaxInt
 
-// groupOf returns an existing group, or says what is missing.
+// groupOf returns a group, or TopicNotFound or GroupNotFound.
 func (e *Engine) groupOf(topic, name string) (*group, errs.Code) {
 	t := e.topics[topic]
 	if t == nil {
@@ -26,10 +28,10 @@ func (e *Engine) groupOf(topic, name string) (*group, errs.Code) {
 	return g, errs.OK
 }
 
-// paused reports that nothing of the group is delivered.
+// paused reports whether the group or its topic is paused.
 func (g *group) paused() bool { return g.settings.Paused || g.topic.settings.Paused }
 
-// concurrency is the bound in force when a receive asks for one.
+// concurrency returns the stricter of the group's concurrency limit and a receive's; 0 is no limit.
 func (g *group) concurrency(asked int) int {
 	switch own := g.settings.MaxConcurrency; {
 	case own == 0:
@@ -41,7 +43,7 @@ func (g *group) concurrency(asked int) int {
 	}
 }
 
-// held is until when a message that was never given is kept from the group.
+// held returns the earliest cluster time for the first delivery of message i of b.
 func (g *group) held(b *block, i uint32) int64 {
 	s := &g.settings
 	if s.InitialDelay == 0 {
@@ -54,14 +56,13 @@ func (e *Engine) applyTopicSet(r *reader, res *Result) {
 	c := r.topicSet()
 	t := e.topics[c.Topic]
 	s := c.Settings
-	if s != nil && c.Only != 0 {
-		old := TopicSettings{}
-		if t != nil {
-			old = t.settings
+	if s != nil && (c.Only != 0 || c.Also != "") {
+		if s = new(TopicSettings); t != nil {
+			*s = t.settings
 		}
-		s = s.over(old, c.Only)
+		settings.Topics.Selected(c.Only, c.Also).Copy(s, c.Settings)
 	}
-	if r.Err() != nil || s != nil && (s.RetentionDefault%time.Second != 0 || s.RetentionMax%time.Second != 0 || s.RetentionMax > 0 && s.RetentionDefault > s.RetentionMax) {
+	if r.Err() != nil || s != nil && (!settings.Topics.Accepts(e.level, c.Settings, c.Settings.Extra, c.Also) || !validRetention(s)) {
 		res.Code = errs.BadRequest
 		return
 	}
@@ -88,73 +89,8 @@ func (e *Engine) applyTopicSet(r *reader, res *Result) {
 	}
 }
 
-// replace sets a setting if only names it.
-func replace[T any](only, which SettingMask, setting *T, value T) {
-	if only&which != 0 {
-		*setting = value
-	}
-}
-
-// mark adds a setting to only if it differs.
-func mark(only *SettingMask, which SettingMask, differs bool) {
-	if differs {
-		*only |= which
-	}
-}
-
-// Changes names the settings in which s differs from old. Whoever sends only those leaves alone what others set meanwhile.
-func (s *TopicSettings) Changes(old *TopicSettings) (only SettingMask) {
-	mark(&only, OnlyPaused, s.Paused != old.Paused)
-	mark(&only, OnlyRetentionDefault, s.RetentionDefault != old.RetentionDefault)
-	mark(&only, OnlyRetentionMax, s.RetentionMax != old.RetentionMax)
-	mark(&only, OnlyMessageBytesMax, s.MessageBytesMax != old.MessageBytesMax)
-	mark(&only, OnlyDepthMax, s.DepthMax != old.DepthMax)
-	mark(&only, OnlyDropAcknowledged, s.DropAcknowledged != old.DropAcknowledged)
-	return only
-}
-
-// Changes names the settings in which s differs from old. Whoever sends only those leaves alone what others set meanwhile.
-func (s *GroupSettings) Changes(old *GroupSettings) (only SettingMask) {
-	mark(&only, OnlyPaused, s.Paused != old.Paused)
-	mark(&only, OnlyMaxDeliveries, s.MaxDeliveries != old.MaxDeliveries)
-	mark(&only, OnlyPark, s.Park != old.Park)
-	mark(&only, OnlyParkedRetention, s.ParkedRetention != old.ParkedRetention)
-	mark(&only, OnlyInitialDelay, s.InitialDelay != old.InitialDelay)
-	mark(&only, OnlyMaxConcurrency, s.MaxConcurrency != old.MaxConcurrency)
-	mark(&only, OnlyOrdered, s.Ordered != old.Ordered)
-	mark(&only, OnlyFair, s.Fair != old.Fair)
-	mark(&only, OnlyKeyConcurrency, s.KeyConcurrency != old.KeyConcurrency)
-	mark(&only, OnlyVisibility, s.Visibility != old.Visibility)
-	mark(&only, OnlyDeployment, s.Deployment != old.Deployment || !slices.Equal(s.ExcludeDeployments, old.ExcludeDeployments))
-	return only
-}
-
-// over returns old with the settings that only names taken from s.
-func (s *TopicSettings) over(old TopicSettings, only SettingMask) *TopicSettings {
-	replace(only, OnlyPaused, &old.Paused, s.Paused)
-	replace(only, OnlyRetentionDefault, &old.RetentionDefault, s.RetentionDefault)
-	replace(only, OnlyRetentionMax, &old.RetentionMax, s.RetentionMax)
-	replace(only, OnlyMessageBytesMax, &old.MessageBytesMax, s.MessageBytesMax)
-	replace(only, OnlyDepthMax, &old.DepthMax, s.DepthMax)
-	replace(only, OnlyDropAcknowledged, &old.DropAcknowledged, s.DropAcknowledged)
-	return &old
-}
-
-// over returns old with the settings that only names taken from s.
-func (s *GroupSettings) over(old GroupSettings, only SettingMask) *GroupSettings {
-	replace(only, OnlyPaused, &old.Paused, s.Paused)
-	replace(only, OnlyMaxDeliveries, &old.MaxDeliveries, s.MaxDeliveries)
-	replace(only, OnlyPark, &old.Park, s.Park)
-	replace(only, OnlyParkedRetention, &old.ParkedRetention, s.ParkedRetention)
-	replace(only, OnlyInitialDelay, &old.InitialDelay, s.InitialDelay)
-	replace(only, OnlyMaxConcurrency, &old.MaxConcurrency, s.MaxConcurrency)
-	replace(only, OnlyOrdered, &old.Ordered, s.Ordered)
-	replace(only, OnlyFair, &old.Fair, s.Fair)
-	replace(only, OnlyKeyConcurrency, &old.KeyConcurrency, s.KeyConcurrency)
-	replace(only, OnlyVisibility, &old.Visibility, s.Visibility)
-	replace(only, OnlyDeployment, &old.Deployment, s.Deployment)
-	replace(only, OnlyDeployment, &old.ExcludeDeployments, s.ExcludeDeployments)
-	return &old
+func validRetention(s *TopicSettings) bool {
+	return s.RetentionDefault%time.Second == 0 && s.RetentionMax%time.Second == 0 && (s.RetentionMax == 0 || s.RetentionDefault <= s.RetentionMax)
 }
 
 func (e *Engine) applyTopicDelete(r *reader, res *Result) {
@@ -170,8 +106,7 @@ func (e *Engine) applyTopicDelete(r *reader, res *Result) {
 	}
 }
 
-// dropTopic ends a topic's incarnation. Its rows go with the next checkpoint, which is the first that does not
-// know it any more.
+// dropTopic deletes a topic with its groups. The next checkpoint deletes its rows.
 func (e *Engine) dropTopic(t *topic) {
 	for _, inc := range sortedKeys(t.byInc) {
 		e.dropGroup(t.byInc[inc])
@@ -189,14 +124,14 @@ func (e *Engine) dropTopic(t *topic) {
 	e.dropChanges(t.inc)
 	e.keyGone(t.name)
 	e.noteKey(t.name)
-	// Its open block is written like those of topics that stay: what the entry gave before is still to be loaded.
+	// The open block is still written: earlier commands of this entry may have delivered messages whose payloads are yet to be loaded.
 	e.endUploads(func(u *upload) bool { return u.topic == t.inc })
 	e.unstage(t)
 	e.removedTopics = append(e.removedTopics, t.inc)
 	e.dirtRough.Add(256)
 }
 
-// dropGroup ends a group. Whoever waits for it here is told to ask again: what comes after it is another group.
+// dropGroup deletes a group. It wakes this node's waiting receives, so that they retry on a new group of the same name.
 func (e *Engine) dropGroup(g *group) {
 	e.announce(g)
 	g.parked = false
@@ -232,7 +167,7 @@ func (e *Engine) applyPurge(r *reader, res *Result) {
 	}
 }
 
-// purge drops all a topic holds.
+// purge removes all messages of a topic, including delayed ones.
 func (e *Engine) purge(t *topic) {
 	for _, inc := range sortedKeys(t.byInc) {
 		g := t.byInc[inc]
@@ -244,8 +179,8 @@ func (e *Engine) purge(t *topic) {
 	t.firstIndex, t.firstPos = e.index, e.pos
 	t.changed = e.index
 	e.noteKey(t.name)
-	// Keys of what is gone are free again. Their rows are, as ever, never written a second time: the topic takes
-	// a new number to hash them with.
+	// The idempotency keys of purged messages can be used again. A key's row is never overwritten, so the topic hashes its keys
+	// with a new number.
 	e.incarnations++
 	t.keySpace = e.incarnations
 	if b := t.open; b != nil {
@@ -284,24 +219,17 @@ func (e *Engine) applyGroupDelete(r *reader, res *Result) {
 	}
 }
 
-func (s *GroupSettings) valid() bool {
-	if s.ParkedRetention > limits.ParkedRetentionMax || len(s.Deployment) > limits.NameBytesMax || len(s.ExcludeDeployments) > limits.DeploymentsPerGroupMax {
-		return false
-	}
-	if s.Deployment != "" && len(s.ExcludeDeployments) > 0 {
-		return false
-	}
-	for _, d := range s.ExcludeDeployments {
-		if d == "" || len(d) > limits.NameBytesMax {
-			return false
-		}
-	}
-	return true
+func validGroupSettings(level uint32, s *GroupSettings, also string) bool {
+	return settings.Groups.Accepts(level, s, s.Extra, also) && s.ParkedRetention <= limits.ParkedRetentionMax &&
+		len(s.Deployment) <= limits.NameBytesMax && (s.Deployment == "" || len(s.ExcludeDeployments) == 0) &&
+		len(s.ExcludeDeployments) <= limits.DeploymentsPerGroupMax &&
+		!slices.ContainsFunc(s.ExcludeDeployments, func(d string) bool { return d == "" || len(d) > limits.NameBytesMax })
 }
 
 func (e *Engine) applyGroupSet(r *reader, res *Result) error {
 	c := r.groupSet()
-	if r.Err() != nil || c.Settings != nil && (!c.Settings.valid() || e.level < KeyLevel && (c.Settings.keyed() || c.Only >= OnlyOrdered)) {
+	// A release below KeyLevel cannot decode the two highest bits of the mask.
+	if r.Err() != nil || c.Settings != nil && (!validGroupSettings(e.level, c.Settings, c.Also) || e.level < KeyLevel && c.Only >= OnlyOrdered) {
 		res.Code = errs.BadRequest
 		return nil
 	}
@@ -327,15 +255,16 @@ func (e *Engine) applyGroupSet(r *reader, res *Result) error {
 		e.catchUp(g.topic)
 	}
 	if s := c.Settings; s != nil {
-		if c.Only != 0 {
-			s = s.over(g.ownSettings(), c.Only)
+		if c.Only != 0 || c.Also != "" {
+			s = new(g.ownSettings())
+			settings.Groups.Selected(c.Only, c.Also).Copy(s, c.Settings)
 		}
 		var override *GroupSettings
 		if l := g.override.layers; l != nil {
 			override = &l.Override
 		}
 		var err error
-		if res.Code, err = e.configure(g, s.resolved(e.stamp.Cluster), override); res.Code != errs.OK || err != nil {
+		if res.Code, err = e.configure(g, resolveSettings(s, e.stamp.Cluster), override); res.Code != errs.OK || err != nil {
 			return err
 		}
 	}
@@ -343,7 +272,7 @@ func (e *Engine) applyGroupSet(r *reader, res *Result) error {
 	return nil
 }
 
-// groupToSet returns a group, which it makes if it is missing and create is set.
+// groupToSet returns a group. With create, it creates a missing group and its topic.
 func (e *Engine) groupToSet(topic, name string, create bool) (g *group, created bool, code errs.Code) {
 	if g, code = e.groupOf(topic, name); code == errs.OK || !create {
 		return g, false, code
@@ -355,37 +284,37 @@ func (e *Engine) groupToSet(topic, name string, create bool) (g *group, created 
 	return g, true, code
 }
 
-// reconsider follows a change of a group's position or settings, which may make messages deliverable.
+// reconsider checks for newly deliverable messages after a group's position or settings have changed.
 func (e *Engine) reconsider(g *group) {
 	g.raiseVersion()
-	if g.settings.keyed() {
+	if byKey(&g.settings) {
 		e.lookAhead(g, false)
 	}
 	g.dirty = true
 	e.look(g)
 }
 
-// configure gives a folded group its own settings and its override, nil for none. Both are resolved.
+// configure sets a group's own settings and its override (nil for none). The group must be folded, and both settings resolved.
 func (e *Engine) configure(g *group, own, override *GroupSettings) (errs.Code, error) {
 	var layers *SettingsLayers
 	s := own
 	if override != nil {
 		layers = &SettingsLayers{*own, *override}
-		if s = layers.effective(); !s.valid() {
+		if s = layers.effective(); !validGroupSettings(e.level, s, "") {
 			return errs.BadRequest, nil
 		}
 	}
 	if code, err := e.exclude(g, s); code != errs.OK || err != nil {
 		return code, err
 	}
-	e.announce(g) // which deployment a receive waits for may be another from here on: it is told under the old one
+	e.announce(g) // wake waiting receives under the old default deployment, which may change
 	g.override.layers = layers
 	g.set(s, e.stamp.Cluster)
 	return errs.OK, nil
 }
 
-// resolved returns a copy in the stored form: StartDelay has become NotBefore, and the exclusions are a sorted set.
-func (s *GroupSettings) resolved(now int64) *GroupSettings {
+// resolveSettings returns a copy in the stored form: StartDelay has become NotBefore, and the exclusions are a sorted set.
+func resolveSettings(s *GroupSettings, now int64) *GroupSettings {
 	out := *s
 	if out.StartDelay > 0 {
 		out.NotBefore, out.StartDelay = now+out.StartDelay.Milliseconds(), 0
@@ -394,14 +323,14 @@ func (s *GroupSettings) resolved(now int64) *GroupSettings {
 	return &out
 }
 
-// set puts resolved settings in force. The group is folded.
+// set replaces the effective settings. The group must be folded, and s resolved.
 func (g *group) set(s *GroupSettings, now int64) {
 	old := g.settings
 	g.settings = *s
 	g.compile()
 	g.rekey(&old)
-	// What the old settings made of the set is written as it is: the rows would be read under the new ones. What
-	// is spent under the new ones is given up now.
+	// Rewrite the chunks as folded under the old settings, or a restart would fold their old rows under the new ones. Messages
+	// that have reached the new MaxDeliveries are parked or dropped now.
 	for c := range g.chunksIn(0, endless) {
 		if !c.evicted() {
 			c.dirty = true
@@ -413,7 +342,7 @@ func (g *group) set(s *GroupSettings, now int64) {
 	g.rebuild()
 }
 
-// place finds a Start in a topic: the first offset behind it, and the stream ID before that.
+// place returns the cursor for a Start: the next offset to deliver, and the stream ID that precedes it.
 func (e *Engine) place(t *topic, s *Start) (uint64, StreamID, error) {
 	switch s.Kind {
 	case StartBeginning:
@@ -445,14 +374,14 @@ func (e *Engine) place(t *topic, s *Start) (uint64, StreamID, error) {
 			lo = max(mid+1, b.end())
 		}
 	}
-	// Blocks that have expired may be there still or not: the place is the first message that lives.
+	// Replicas reclaim expired blocks at different times, so skip to the first unexpired message.
 	if b, i, err = e.firstLive(t, nil, lo, now, false); err != nil || b == nil {
 		return t.next, t.last, err
 	}
 	return b.base + uint64(i), b.streamOf(i).prev(), nil
 }
 
-// prev is the highest ID below id; the lowest has none and stays.
+// prev returns the highest ID below id, or id itself for 0-0.
 func (id StreamID) prev() StreamID {
 	switch {
 	case id.Seq != 0:
@@ -463,9 +392,9 @@ func (id StreamID) prev() StreamID {
 	return id
 }
 
-// topicMore is the part of a topic's row that only topics with settings, purges or delays have.
+// appendMore appends the optional part of a topic's row, for topics with settings, removed messages or delayed messages.
 func (t *topic) appendMore(b []byte) []byte {
-	b = t.settings.append(b)
+	b = settings.AppendTopic(b, &t.settings)
 	b = binary.AppendUvarint(b, t.first)
 	b = binary.AppendUvarint(b, t.firstIndex)
 	b = binary.AppendUvarint(b, uint64(t.firstPos))
@@ -483,7 +412,9 @@ func (t *topic) parseMore(r *reader) {
 	t.keySpace, t.delayed = r.Uvarint(), r.Uvarint()
 }
 
-func (s *GroupSettings) isZero() bool {
-	return !s.Paused && s.MaxDeliveries == 0 && !s.Park && s.ParkedRetention == 0 && s.InitialDelay == 0 && s.NotBefore == 0 &&
-		s.MaxConcurrency == 0 && s.Visibility == 0 && s.Deployment == "" && len(s.ExcludeDeployments) == 0 && !s.keyed()
-}
+func (r *reader) topicSettings() TopicSettings { return settings.ReadTopic(&r.Reader) }
+
+func (r *reader) groupSettings() GroupSettings { return settings.ReadGroup(&r.Reader) }
+
+// defaultSettings reports whether resolved settings are all zero. A group's row then omits them.
+func defaultSettings(s *GroupSettings) bool { return reflect.ValueOf(s).Elem().IsZero() }

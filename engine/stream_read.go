@@ -22,7 +22,7 @@ func (e *Engine) applyStreamReadGroup(c *StreamReadGroup, res *Result) error {
 			res.Code, res.Count = errs.GroupNotFound, int64(i)
 			return nil
 		}
-		if p := &c.Streams[i]; groups[i].settings.keyed() && (p.New || p.ID == StreamIDMax) {
+		if p := &c.Streams[i]; byKey(&groups[i].settings) && (p.New || p.ID == StreamIDMax) {
 			res.Code = errs.KeyedGroup
 			return nil
 		}

@@ -19,7 +19,7 @@ func (e *Engine) undeliveredAnswer(t *topic, q *Query, now int64) (a Answer, err
 // newestUndelivered finds the last message that the group has never received and could receive now. The log can only be
 // searched forwards, so it bisects the offsets.
 func (e *Engine) newestUndelivered(g *group, dep uint64, now int64) (*Story, error) {
-	if g.settings.keyed() {
+	if byKey(&g.settings) {
 		return e.newestKeyed(g, dep, now), nil
 	}
 	var newest *Story
