@@ -7,32 +7,32 @@ import (
 	"time"
 )
 
-// never is the deadline or expiry of what has none.
+// never is the deadline or expiry that means "none".
 const never = math.MaxInt64
 
-// lease is one entry of a group's unsettled set: a message that was given to the group and is not done.
+// lease is one entry of a group's unsettled set: a message that was delivered to the group and is not yet acknowledged.
 type lease struct {
-	// granted is when it was last given away. deadline is when the lease ends or, of a released message, when
-	// it becomes deliverable. expiry is the message's. All are cluster time.
+	// granted is the time of the last delivery. deadline is when the lease ends or, for a released message, when it becomes deliverable.
+	// expiry is when the message expires. All are in cluster time.
 	granted, deadline, expiry int64
 	stream                    StreamID
-	// epoch is the number of the last grant within the group.
+	// epoch is the group-wide sequence number of this message's latest lease.
 	epoch    uint64
 	count    uint32
-	consumer uint32 // 0 is the reserved one of the queue protocol
+	consumer uint32 // 0 is reserved for the HTTP protocol
 	dep      uint64 // the message's deployment
 	base     uint32 // deliveries that do not count against MaxDeliveries: handoffs, and those before the last redrive
 	low      uint16 // offset within the chunk
 	handoffs uint16 // deliveries that ended in a handoff
-	// claims is 0 unless the last grant took a concurrency key. It then counts that message and those coalesced into it.
+	// claims is 0 unless the last delivery took a concurrency key. It then counts this message and those coalesced into it.
 	claims uint16
-	kept   bool // the entry outlives the message: it was parked for longer
+	kept   bool // the entry is retained past the message's expiry, because it was dead-lettered
 	state  leaseState
-	flags  uint8 // what folding noted; never stored, never hashed
-	// routed: a ReceiveID may take the lease over (Route).
+	flags  uint8 // set by folding; local to the node, so not stored or hashed
+	// routed is set if a ReceiveID may take over the lease (see Route).
 	routed bool
-	why    ParkReason // of a parked entry
-	// coalesced marks a released entry that the next acknowledged holder of its concurrency key covers.
+	why    ParkReason // the dead-letter reason, if state is parked
+	// coalesced marks a released entry that is acknowledged together with the next holder of its concurrency key.
 	coalesced bool
 }
 
@@ -40,30 +40,30 @@ type leaseState uint8
 
 const (
 	slotFree leaseState = 0
-	// leased: given away; the lease is over once deadline has passed.
+	// leased: held by a consumer until deadline.
 	leased leaseState = 1
-	// released: given back; deliverable from deadline on.
+	// released: returned by the consumer, and deliverable again from deadline.
 	released leaseState = 2
-	// settledAhead: acknowledged through its ID before the group's cursor came to it. It stays in the set
-	// until the cursor has passed, so that it is not given out once more.
+	// settledAhead: received by ID and acknowledged before the group's cursor reached it. It stays in the set until the cursor passes,
+	// so that it is not delivered again.
 	settledAhead leaseState = 3
-	// parked: given up by the group. deadline is when that was. It stays until it is redriven, dropped, or
-	// expires, which may be later than the message would have.
+	// parked: dead-lettered at the time in deadline. It stays until it is redriven, is dropped or expires, which may be later than the
+	// message's own expiry.
 	parked leaseState = 4
 )
 
-// idle reports that time does nothing to the entry but expire it.
+// idle reports whether the entry is acknowledged or dead-lettered, so that its only remaining timed event is expiry.
 func (l *lease) idle() bool { return l.state >= settledAhead }
 
-// running reports that the entry counts as a live lease: it is leased, and folding has not noted the end of that.
+// running reports whether the entry counts as a live lease: it is leased, and folding has not yet marked the lease as expired.
 func (l *lease) running() bool { return l.state == leased && l.flags&flagLapsed == 0 }
 
 const (
-	flagLapsed = 1 << iota // the end of the lease was noted and is no longer counted as in flight
-	flagReady              // it stands in the ready heap
+	flagLapsed = 1 << iota // the lease has expired and no longer counts as in flight
+	flagReady              // the entry is in the ready heap
 )
 
-// Forced backoff: from this delivery on, the next comes no sooner than 2^(count-32) seconds later.
+// Forced backoff: from delivery number backoffFrom, a retry waits at least 2^(count-32) seconds, up to backoffMax.
 const (
 	backoffFrom = 33
 	backoffMax  = 900 * time.Second
@@ -90,70 +90,71 @@ func (l *lease) due() int64 {
 	return l.deadline
 }
 
-// group is a consumer group: its position in the topic and its unsettled set.
+// group is a consumer group: its position in the topic and its unsettled set (the delivered, unacknowledged messages).
 type group struct {
 	topic *topic
 	name  string
 	inc   uint64
 
-	// pos is the stream ID of the last message passed; next is its cache, the first offset not looked at.
+	// pos is the stream ID of the last message that the cursor passed. next caches the cursor as an offset: the first not yet examined.
 	pos  StreamID
 	next uint64
-	// epoch numbers the grants. It never falls, so no receipt is given out twice.
+	// epoch counts the leases granted. It never decreases, so receipts are unique.
 	epoch                               uint64
 	delivered, redelivered, acked       uint64
 	chunks                              map[uint64]*chunk
-	lastChunk                           atomic.Pointer[chunk] // a cache that queries, of which several run at once, fill as well
-	live                                int                   // entries of the set
-	ahead                               int                   // those of them that no cursor has passed
-	inflight                            int                   // leased and not noted as over
+	lastChunk                           atomic.Pointer[chunk] // the chunk used last; atomic because concurrent queries also update it
+	live                                int                   // number of entries in the unsettled set
+	ahead                               int                   // number of entries that no cursor has passed
+	inflight                            int                   // number of leases not yet marked as expired
 	leaseEnds, pending, ready, expiring timers
-	indexed                             int      // what may have heap items: resident entries, and the classes of evicted chunks
+	indexed                             int      // number of things that can have heap items: resident entries, and the classes of evicted chunks
 	shift                               uint8    // a chunk covers 1<<shift offsets
-	gone                                []uint64 // stored rows of chunks that no longer exist
+	gone                                []uint64 // keys of deleted chunks whose rows the next checkpoint deletes
 	dirty                               bool
-	settings                            GroupSettings // the effective ones
+	settings                            GroupSettings // the effective settings, including overrides
 	override                            overrideState
 	lost                                Lost
 	ledger                              ledger
-	parkedCount                         int // entries of the set that are parked
-	// noteBytes is what the notes of all chunks take.
+	parkedCount                         int // number of dead letters in the set
+	// noteBytes is the total size of the error texts in all chunks.
 	noteBytes int
 	streamGroup
 	keyedGroup
-	// parts are the cursors of the deployments that the group was read with, excludes those that receives without a
-	// deployment do not see.
+	// parts holds a cursor for each deployment that was received from. excludes holds the deployments that receives without a deployment
+	// skip.
 	parts    map[uint64]*partition
 	excludes map[uint64]bool
-	behind   int // parts with messages below next for receives without a deployment
-	// readyOf orders the deliverable messages of each deployment, as ready does those of all; readyParts counts its items.
+	behind   int // number of formerly excluded deployments with undelivered messages below next
+	// readyOf holds a ready heap for each deployment; readyParts is the total number of items in them.
 	readyOf    map[uint64]*timers
 	readyParts int
-	// waits are the deployments that receives parked here wait for, each with the index of the last entry when one was parked.
+	// waits maps each deployment that a long poll on this node has waited for to the applied index at which the latest one began.
 	waits map[string]uint64
-	// kept are the offsets of entries that outlive their messages.
+	// kept holds the offsets of entries that are retained past their messages' expiry.
 	kept offsetSet
 
-	// What follows is memory of this node alone.
+	// The remaining fields are local to this node and not replicated.
 	pool    *slotPool
 	pager   *pager
 	crowd   *crowd
 	level   *uint32 // the shard's feature level
-	cur     *block  // where next was found last
-	parked  bool    // receives were parked here; sticky
-	told    int64   // what NextDue has last said, or the effects since
-	armed   int64   // the earliest time the due queue of the engine holds for it
-	number  uint64  // place among the engine's groups
-	touched uint64  // the index of the entry that put it on the list of groups to look at
-	// ages are how old messages were, in milliseconds, when the group was given them, counts how often it was given those that it has done with.
+	cur     *block  // the block that last contained the cursor; a lookup hint
+	parked  bool    // a long poll has waited for this group on this node; never cleared
+	told    int64   // the due time last reported by NextDue or in Effects
+	armed   int64   // the group's earliest time in the engine's due heap
+	number  uint64  // index in Engine.groups
+	touched uint64  // index of the last entry that queued the group for a deliverability check
+	// ages tracks the recent peak of message age at delivery, in milliseconds. counts tracks the recent peak of the delivery counts of
+	// finished messages.
 	ages, counts peak
 	past         *pastLeases
-	// fork is set in the groups of a fork, and borrower is a fork's copy of this group. Until copyEarly, a fork copies it before it removes
-	// entries. Only the speculation's goroutine writes the last two, under the read lock.
+	// fork is set in a fork's groups, and borrower is a fork's copy of this group. Until the time copyEarly, a fork copies this group
+	// before it removes entries. Only the speculation's goroutine writes borrower and copyEarly, under the read lock.
 	fork      *fork
 	borrower  *group
 	copyEarly int64
-	lastLoss  int64 // when a loss was last counted that no command asked for
+	lastLoss  int64 // time of the last loss that no command requested, such as an expiry
 }
 
 func newGroup(t *topic, name string, inc uint64) *group {
@@ -173,11 +174,10 @@ func (g *group) chunk(off uint64) *chunk {
 	return c
 }
 
-// slotPool keeps the arrays of chunks that have become empty: groups that are drained would else grow one anew every
-// few thousand messages.
+// slotPool recycles the slot arrays of emptied chunks, so that a group that keeps up does not grow a new array for every chunk.
 type slotPool struct{ free [][]lease }
 
-// slotPoolMax is how many it keeps.
+// slotPoolMax is the maximum number of arrays in a slotPool.
 const slotPoolMax = 8
 
 func (p *slotPool) take() []lease {
@@ -196,7 +196,7 @@ func (p *slotPool) give(s []lease) {
 	}
 }
 
-// find returns the entry of an offset, nil if the set has none. It is valid until the next insert or eviction, and only Apply may change it.
+// find returns the entry at an offset, or nil. The pointer is valid until the next insert or eviction, and only Apply may modify it.
 func (g *group) find(off uint64) *lease {
 	if c := g.chunk(off); c != nil {
 		return g.pager.open(c).find(uint16(off - c.base))
@@ -204,7 +204,7 @@ func (g *group) find(off uint64) *lease {
 	return nil
 }
 
-// touch marks the offset's chunk, and with it the group, as changed.
+// touch marks the group and the chunk that covers off as dirty.
 func (g *group) touch(off uint64) {
 	c := g.chunk(off)
 	c.dirty, c.used, c.oldest = true, true, 0
@@ -212,7 +212,7 @@ func (g *group) touch(off uint64) {
 	g.entryChanged(off)
 }
 
-// insert adds an entry for a message of a deployment that has none.
+// insert adds an entry for the message at off, which must not have one yet.
 func (g *group) insert(off, dep uint64, stream StreamID) *lease {
 	c := g.chunk(off)
 	if c == nil {
@@ -283,15 +283,14 @@ func (g *group) remove(off uint64, l *lease) {
 	}
 }
 
-// advance moves the cursor to next, over messages that were given out (their entries are in the set), that
-// have expired, or that were settled ahead of it.
+// advance moves the cursor to next. The messages passed must be delivered, expired or already acknowledged.
 func (g *group) advance(next uint64) {
 	pass := func(off uint64, l *lease) {
 		if g.passed(off, l.dep) {
-			return // by the cursor of its deployment
+			return // its deployment's cursor has already passed it
 		}
 		if p := g.parts[l.dep]; p != nil && p.keeps(off) {
-			return // for that cursor to pass
+			return // it lies in a span, which only its deployment's cursor passes
 		}
 		if l.state == settledAhead {
 			g.remove(off, l)
@@ -308,7 +307,7 @@ func (g *group) advance(next uint64) {
 	g.dirty = true
 }
 
-// grant leases an entry of the set, or a new one.
+// grant starts a new lease on an entry and counts a delivery.
 func (g *group) grant(off uint64, l *lease, now, visibility int64) {
 	if l.running() {
 		g.countInflight(-1)
@@ -318,7 +317,7 @@ func (g *group) grant(off uint64, l *lease, now, visibility int64) {
 	}
 	g.epoch++
 	l.epoch = g.epoch
-	l.count = min(l.count, math.MaxUint32-1) + 1 // XNACK FATAL and RETRYCOUNT may have set it to the highest
+	l.count = min(l.count, math.MaxUint32-1) + 1 // saturates: XNACK FATAL and RETRYCOUNT can set the maximum
 	l.granted, l.deadline = now, now+visibility
 	l.state, l.flags, l.routed, l.claims = leased, 0, false, 0
 	g.countInflight(1)
@@ -330,8 +329,8 @@ func (g *group) grant(off uint64, l *lease, now, visibility int64) {
 	g.schedule(&g.leaseEnds, timer{l.deadline, off})
 }
 
-// takeOver hands a routed lease to whoever asked for the message by its ID. It is a new grant, but not another
-// delivery.
+// takeOver transfers a routed lease to the consumer that requested the message by ID. The lease gets a new epoch, but the delivery
+// count does not change.
 func (g *group) takeOver(off uint64, l *lease, now, visibility int64) {
 	g.epoch++
 	l.epoch = g.epoch
@@ -340,7 +339,7 @@ func (g *group) takeOver(off uint64, l *lease, now, visibility int64) {
 	g.schedule(&g.leaseEnds, timer{l.deadline, off})
 }
 
-// grantOf leases a message of a deployment for the first time.
+// grantOf adds an entry for a message's first delivery and leases it.
 func (g *group) grantOf(off, dep uint64, stream StreamID, expiry, now, visibility int64) *lease {
 	g.received(off)
 	l := g.insert(off, dep, stream)
@@ -350,13 +349,12 @@ func (g *group) grantOf(off, dep uint64, stream StreamID, expiry, now, visibilit
 	return l
 }
 
-// release ends a lease and makes the message deliverable again at a time, or later if it has been delivered too
-// often.
+// release ends a lease and makes the message deliverable again at the given time, or later if the forced backoff applies.
 func (g *group) release(off uint64, l *lease, at int64) {
 	g.releaseAt(off, l, max(at, l.granted+backoff(l.attempts())))
 }
 
-// takeBack is release for a grant that does not count as a delivery.
+// takeBack releases a lease and undoes its increment of the delivery count.
 func (g *group) takeBack(off uint64, l *lease, at int64) {
 	l.count--
 	l.base = min(l.base, l.count)
@@ -377,14 +375,14 @@ func (g *group) handOff(off uint64, l *lease, now int64) {
 	g.releaseAt(off, l, now)
 }
 
-// extend moves the end of a running lease.
+// extend changes the deadline of a live lease.
 func (g *group) extend(off uint64, l *lease, deadline int64) {
 	l.deadline = deadline
 	g.touch(off)
 	g.schedule(&g.leaseEnds, timer{deadline, off})
 }
 
-// acknowledge ends a message for the group.
+// acknowledge marks a message as acknowledged by the group, and removes its entry if a cursor has passed it.
 func (g *group) acknowledge(off uint64, l *lease) {
 	g.acked++
 	g.dirty = true
@@ -395,7 +393,7 @@ func (g *group) acknowledge(off uint64, l *lease) {
 	g.settleAhead(off, l)
 }
 
-// settleAhead keeps an entry that is done in the set, since the cursor has not come to it.
+// settleAhead marks an entry as finished but keeps it in the set, because the cursor has not reached it yet.
 func (g *group) settleAhead(off uint64, l *lease) {
 	g.over(off, l)
 	if l.running() {
@@ -409,7 +407,7 @@ func (g *group) settleAhead(off uint64, l *lease) {
 	g.touch(off)
 }
 
-// pastLease is the last lease of a message that a group has done with. Of one that it has not done with it tells nothing but by whom.
+// pastLease records a message's last lease. Until the group has finished with the message, only the consumer name, by, is filled in.
 type pastLease struct {
 	group, off, epoch uint64
 	by                *string
@@ -417,19 +415,19 @@ type pastLease struct {
 	count, consumer   uint32
 }
 
-// pastLeases are the latest of all groups of a shard: each takes the place of an older one. Each node notes them for itself, and
-// begins anew when it starts.
+// pastLeases is a fixed-size hash table of recent leases in all groups of a shard; a new lease overwrites any older one in its slot.
+// It is local to the node and lost on restart.
 type pastLeases struct {
 	stamp *Stamp
 	last  []pastLease
-	// names are texts of by that came last: most come again and again.
+	// names interns the consumer names, which repeat often.
 	names map[string]*string
 }
 
-// pastNamesMax is how many names are remembered to be used again.
+// pastNamesMax is the maximum number of interned consumer names.
 const pastNamesMax = 1024
 
-// given notes by whom messages were received.
+// given records the name of the consumer that received the deliveries.
 func (p *pastLeases) given(ds []Delivery, by []byte) {
 	if len(by) == 0 {
 		return
@@ -449,7 +447,7 @@ func (p *pastLeases) given(ds []Delivery, by []byte) {
 	}
 }
 
-// by returns by whom a grant was, empty if that is not known.
+// by returns the name of the consumer that held a lease, or "" if it is unknown.
 func (p *pastLeases) by(group, off, epoch uint64) string {
 	if l := p.place(group, off); l.group == group && l.off == off && l.epoch == epoch && l.by != nil {
 		return *l.by
@@ -457,20 +455,20 @@ func (p *pastLeases) by(group, off, epoch uint64) string {
 	return ""
 }
 
-// pastLeasesMax is how many there are.
+// pastLeasesMax is the number of slots in pastLeases.
 const pastLeasesMax = 1 << 16
 
 func (p *pastLeases) place(group, off uint64) *pastLease {
 	return &p.last[(group*0x9e3779b97f4a7c15>>32+off)%pastLeasesMax]
 }
 
-// over notes the last lease of an entry that the group has done with; what was parked has lost its consumer.
+// over records an entry's last lease when the group finishes with it. It skips dead letters, which no longer have a consumer.
 func (g *group) over(off uint64, l *lease) {
 	if g.past == nil || g.fork != nil || l.idle() {
 		return
 	}
 	now := g.past.stamp.Cluster
-	if l.count != math.MaxUint32 { // XNACK FATAL's mark
+	if l.count != math.MaxUint32 { // XNACK FATAL sets the count to the maximum
 		g.counts.note(now, int64(l.count))
 	}
 	p := g.past.place(g.inc, off)
@@ -480,7 +478,7 @@ func (g *group) over(off uint64, l *lease) {
 	*p = pastLease{g.inc, off, l.epoch, p.by, l.granted, min(l.deadline, now), l.count, l.consumer}
 }
 
-// peak is the greatest value noted in this minute of cluster time, and in the one before it. Each node notes for itself.
+// peak tracks the maximum of a value over the current and the previous minute of cluster time. It is local to the node.
 type peak struct{ minute, now, before int64 }
 
 func (p *peak) turn(now int64) {
@@ -506,10 +504,11 @@ func (p peak) greatest(now int64) int64 {
 	return max(p.now, p.before)
 }
 
-// unsettled counts the entries of the set that are not parked.
+// unsettled counts the entries of the set that are not dead letters.
 func (g *group) unsettled() int { return g.live - g.parkedCount }
 
-// counted is what counts against the group's limit: its live leases, or below level 3 all that is unsettled.
+// counted returns the number that is checked against the group's limit: its live leases, or below feature level 3 all its entries
+// except dead letters.
 func (g *group) counted() int {
 	if *g.level >= levelThree {
 		return g.inflight
@@ -517,13 +516,13 @@ func (g *group) counted() int {
 	return g.unsettled()
 }
 
-// countInflight notes that n leases more are live, or fewer.
+// countInflight adds n, which may be negative, to the group's and the shard's counts of live leases.
 func (g *group) countInflight(n int) {
 	g.inflight += n
 	g.crowd.leases += n
 }
 
-// countParked notes that n entries of the set more are parked, or fewer.
+// countParked adds n, which may be negative, to the number of dead letters. They do not count against the shard's limit.
 func (g *group) countParked(n int) {
 	g.parkedCount += n
 	g.crowd.held -= n

@@ -2,13 +2,14 @@ package engine
 
 import "math"
 
-// backlogSamples is how many messages backlog samples where it does not count.
+// backlogSamples is the number of messages sampled to estimate a backlog that is too large to count.
 const backlogSamples = 128
 
-// backlog counts the live messages from the group's cursor on that it has not received, and finds the first one (endless without one).
+// backlog counts the group's live, undelivered messages from its cursor on, and returns the first one's offset, or endless.
 //
-// Unread messages of a retired deployment hold that cursor back while other deployments' cursors move on. Up to the furthest cursor a
-// message's deployment therefore decides whether it was received. That range is counted for a number of blocks and sampled beyond them.
+// Unread messages of a retired deployment hold the group's cursor back while other deployments' cursors advance. Below the furthest
+// cursor, whether a message was delivered therefore depends on its deployment. That range is counted exactly for the given number of
+// blocks, and sampled beyond them.
 func (e *Engine) backlog(g *group, blocks int, now int64) (count, first uint64, err error) {
 	t, reach, off := g.topic, g.furthestCursor(), g.next
 	first = endless
@@ -46,7 +47,7 @@ func (e *Engine) backlog(g *group, blocks int, now int64) (count, first uint64, 
 	return count, first, err
 }
 
-// furthestCursor returns the offset from which on no cursor of the group has passed anything.
+// furthestCursor returns the highest offset that the group's cursor or any deployment's cursor has reached.
 func (g *group) furthestCursor() uint64 {
 	reach := g.next
 	for _, p := range g.parts {
@@ -63,12 +64,12 @@ func (g *group) undelivered(b *block, i uint32, now int64) bool {
 	return b.expiry(i) > now && !g.topic.removed(off) && !g.passed(off, b.dep(i)) && (g.ahead == 0 || g.find(off) == nil)
 }
 
-// sampleBacklog estimates the undelivered messages with offsets in [from, to), and returns the lowest that it saw.
+// sampleBacklog estimates the number of undelivered messages with offsets in [from, to), and returns the lowest such offset sampled.
 func (e *Engine) sampleBacklog(g *group, from, to uint64, now int64) (count, first uint64, err error) {
 	first = endless
 	n := min(to-from, backlogSamples)
 	for k := range n {
-		// One sample from each of n equal parts, at a varying place, since deployments may alternate in a fixed pattern.
+		// Take one sample from each of n equal parts. Vary its position, because deployments may alternate in a fixed pattern.
 		_, within := math.Modf(float64(k) * math.Phi)
 		off := from + uint64((float64(k)+within)*float64(to-from)/float64(n))
 		b, err := e.blockFor(g.topic, off)

@@ -6,11 +6,12 @@ import (
 	"slices"
 )
 
-// Queries of the unsettled set. They hold only the read lock, so they fold nothing and judge each entry by view. An evicted chunk is
-// counted from its summary unless time has changed some of its entries but not expired all.
+// Queries on a group's unacknowledged messages. They hold only the read lock, so they cannot fold; they call view to get each entry's
+// state at the query's time. An evicted chunk is counted from its summary, unless time has changed some of its entries without
+// expiring all of them.
 
-// scanAt calls summarized for each evicted chunk whose summary holds at now, and visit for the entries of all other chunks. If
-// summarized returns false, that chunk is read too.
+// scanAt calls summarized for each evicted chunk whose summary is still accurate at now, and visit for the entries of all other
+// chunks. If summarized returns false, that chunk's entries are visited too.
 func (g *group) scanAt(now int64, summarized func(c *chunk) bool, visit func(off uint64, l *lease)) {
 	for c := range g.chunksIn(0, endless) {
 		if s := c.summary; s == nil || !s.expired(now) && !(s.current(now) && summarized(c)) {
@@ -23,7 +24,7 @@ func (g *group) scanAt(now int64, summarized func(c *chunk) bool, visit func(off
 func (g *group) dueRetries(dep uint64, limit int, now int64) []timer {
 	receives := func(of uint64) bool { return dep == 0 && !g.excluded(of) || dep != 0 && of == dep }
 	var due []timer
-	bound := timer{now, endless} // what is not before it is not among the first
+	bound := timer{now, endless} // only items before bound can be among the first limit
 	cut := func() {
 		slices.SortFunc(due, func(a, b timer) int { return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.off, b.off)) })
 		if len(due) > limit {
@@ -57,7 +58,7 @@ func (g *group) tally(info *GroupInfo, only uint64, now int64) uint64 {
 			fallthrough
 		case kindWaiting:
 			info.Unsettled += n
-			if count != math.MaxUint32 { // XNACK FATAL's mark
+			if count != math.MaxUint32 { // XNACK FATAL sets the count to the maximum
 				info.CountMax = max(info.CountMax, int64(count))
 			}
 		case kindSettled:
@@ -65,7 +66,7 @@ func (g *group) tally(info *GroupInfo, only uint64, now int64) uint64 {
 	}
 	g.scanAt(now, func(c *chunk) bool {
 		if oldest == never && g.endOf(c) > t.first && c.summary.has(func(k entryClass) bool { return k.kind.pending() && counts(k.dep) }) {
-			return false // it may hold the oldest
+			return false // read this chunk: it may contain the oldest pending message
 		}
 		for _, k := range c.summary.classes {
 			if counts(k.dep) {
@@ -88,7 +89,7 @@ func (g *group) tally(info *GroupInfo, only uint64, now int64) uint64 {
 	return oldest
 }
 
-// inflightAt counts the leases that run at now without folding anything.
+// inflightAt counts the leases that are live at now, without folding.
 func (g *group) inflightAt(now int64) int {
 	n := 0
 	g.scanAt(now, func(c *chunk) bool {
@@ -106,7 +107,7 @@ func (g *group) inflightAt(now int64) int {
 	return n
 }
 
-// countPending adds the pending entries of each consumer at now to counts. 0 is the queue protocol's consumer.
+// countPending adds each consumer's number of pending entries at now to counts. Consumer 0 is the HTTP protocol.
 func (g *group) countPending(counts map[uint32]uint64, now int64) {
 	g.scanAt(now, func(c *chunk) bool {
 		for _, k := range c.summary.classes {

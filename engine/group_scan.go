@@ -20,8 +20,8 @@ func (g *group) chunksIn(from, to uint64) iter.Seq[*chunk] {
 	}
 }
 
-// scanChunk visits the entries of a chunk from an offset on until visit returns false, and reports whether it came to the end. visit may
-// remove the entry it is given, and no other. A chunk that had to be paged in may be evicted again at the end.
+// scanChunk visits a chunk's entries from an offset on, until visit returns false, and reports whether it reached the end. visit may
+// remove only the entry that it is given. A chunk that had to be paged in may be evicted again afterwards.
 func (g *group) scanChunk(c *chunk, from uint64, visit func(off uint64, l *lease) bool) bool {
 	wasEvicted := c.evicted()
 	open := g.pager.open(c)
@@ -38,7 +38,7 @@ func (g *group) scanChunk(c *chunk, from uint64, visit func(off uint64, l *lease
 		if !visit(c.offset(l), l) {
 			return false
 		}
-		if len(open.slots) != n { // the removal has packed the slots
+		if len(open.slots) != n { // the removal compacted the slots, so find the position again
 			i, _ = open.at(low)
 			i--
 		}
@@ -66,14 +66,15 @@ func (g *group) eachIn(c *chunk, from, to uint64, visit func(off uint64, l *leas
 	})
 }
 
-// removal selects entries of the set.
+// removal selects the entries for removeAll to remove.
 type removal struct {
 	from, to uint64
-	// wanted selects by state and consumer; nil selects all. The group has to be folded if it tells live leases from other entries.
+	// wanted filters by state and consumer; nil selects all. If it distinguishes live leases from other entries, the group must be
+	// folded.
 	wanted func(kind entryKind, consumer uint32) bool
 	// owner, unless it is 0, is the only consumer that wanted selects: chunks without its entries are skipped.
 	owner uint32
-	// stored leaves entries whose message was removed from the topic.
+	// stored, if set, skips entries whose message has been removed from the topic.
 	stored bool
 	// lost is the reason under which the unacknowledged entries are counted. Unless it is notLost, the group has to be folded.
 	lost LossReason
@@ -112,7 +113,7 @@ func (g *group) removeAll(r removal) int {
 	return n
 }
 
-// firstOffset is the offset of the first entry of a set that is not empty.
+// firstOffset returns the offset of the group's first entry. The set must not be empty.
 func (g *group) firstOffset() uint64 {
 	c := g.chunks[g.order[0]]
 	if c.evicted() {

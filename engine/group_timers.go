@@ -1,10 +1,10 @@
 package engine
 
-// A group has four lazily cleaned heaps: leaseEnds, pending (retries that are not due yet), ready (retries that are due; readyOf has one
-// more for each deployment) and expiring. A resident entry has items of its own. An evicted chunk has one for its first lease end, one for
-// its first expiry and one for the first retry of each class, so its retries come due without a read.
+// A group has four lazily cleaned heaps: leaseEnds, pending (retries that are not due yet), ready (retries that are due; readyOf adds
+// one such heap per deployment) and expiring. Each resident entry has its own items. An evicted chunk has one item for its first lease
+// end, one for its first expiry and one for the first retry of each class, so its retries come due without a disk read.
 
-// timer is a heap item: what happens at a time to an offset.
+// timer is a heap item: an event for the message at offset off, at time at.
 type timer struct {
 	at  int64
 	off uint64
@@ -12,8 +12,8 @@ type timer struct {
 
 func (a timer) before(b timer) bool { return a.at < b.at || a.at == b.at && a.off < b.off }
 
-// timers is a binary heap by (at, off). Items are not removed when they become obsolete: whoever takes one
-// off checks it against the lease it speaks of.
+// timers is a binary min-heap ordered by (at, off). Stale items are not removed, so the caller must check each popped item against its
+// lease.
 type timers []timer
 
 func (h *timers) push(t timer) {
@@ -96,7 +96,7 @@ func (g *group) schedule(h *timers, t timer) {
 	}
 }
 
-// pushReady puts a deliverable entry into the heaps it is looked for in.
+// pushReady adds a deliverable entry to the group's ready heap, unless its deployment is excluded, and to its deployment's heap.
 func (g *group) pushReady(t timer, dep uint64) {
 	if !g.excluded(dep) {
 		g.ready.push(t)
@@ -113,7 +113,7 @@ func (g *group) pushReady(t timer, dep uint64) {
 	}
 }
 
-// overgrown reports that a heap of that many items holds mostly obsolete ones.
+// overgrown reports whether a heap with that many items consists mostly of stale ones.
 func (g *group) overgrown(items int) bool { return items > 2*g.indexed+64 }
 
 func (g *group) compactHeaps() {
@@ -122,11 +122,11 @@ func (g *group) compactHeaps() {
 	}
 }
 
-// rebuild makes the heaps anew from the set.
+// rebuild recreates the heaps from the group's entries.
 func (g *group) rebuild() {
 	for _, h := range []*timers{&g.leaseEnds, &g.pending, &g.ready, &g.expiring} {
 		if *h = (*h)[:0]; cap(*h) > 4*g.indexed+4096 {
-			*h = nil // the group's chunks were evicted: the memory is for other groups
+			*h = nil // free the array: evicting the group's chunks has left it oversized
 		}
 	}
 	clear(g.readyOf)
@@ -155,7 +155,7 @@ func (g *group) locate(off uint64) (*lease, *chunk) {
 	}
 }
 
-// The next three report whether an item of expiring, leaseEnds or pending still holds for what locate found.
+// The next three functions report whether an item of expiring, leaseEnds or pending still matches the entry or chunk from locate.
 
 func expiresAt(t timer, l *lease, c *chunk) bool {
 	return l != nil && l.expiry == t.at || c != nil && c.summary.firstExpiry == t.at
@@ -169,9 +169,9 @@ func comesDueAt(t timer, l *lease, c *chunk) bool {
 	return l != nil && l.kind() == kindWaiting && l.flags&flagReady == 0 && l.due() == t.at || c != nil && c.classDue(t) != nil
 }
 
-// fold notes what time has brought: leases that ran out, messages that became deliverable, messages that
-// expired, about limit of them at most; it returns how many. Every answer compares deadlines with a time of its
-// own after folding the group completely, so nothing depends on when else it is called.
+// fold processes the timed events up to now: expired leases, retries that became due, and expired messages. It handles roughly limit
+// events at most and returns the number handled. A command folds its group completely first, so results do not depend on when else
+// fold is called.
 func (g *group) fold(now int64, limit int) int {
 	n := 0
 	for n < limit {
@@ -245,7 +245,7 @@ func (g *group) foldEvicted(c *chunk, now int64) {
 	g.pager.evictIfOver(c)
 }
 
-// retry returns the retried message that is first in order, nil without one. The group is folded. It invalidates every other *lease.
+// retry returns the first due retry, or nil. The group must be folded. It invalidates every other *lease.
 func (g *group) retry() (uint64, *lease) {
 	g.pager.trim()
 	off, l, _ := g.firstReady(&g.ready)
@@ -254,7 +254,7 @@ func (g *group) retry() (uint64, *lease) {
 
 // retryOf is retry for the messages of a deployment.
 func (g *group) retryOf(dep uint64) (uint64, *lease) {
-	g.pager.trim() // before the heap is looked up: it may rebuild the heaps
+	g.pager.trim() // trim may rebuild the heaps, so call it before looking one up
 	h := g.readyOf[dep]
 	if h == nil {
 		return 0, nil
@@ -283,7 +283,7 @@ func (g *group) firstReady(h *timers) (off uint64, l *lease, dropped int) {
 	return 0, nil, dropped
 }
 
-// earliest returns the time of the first item of a heap that still holds, or never.
+// earliest returns the time of a heap's first item that is not stale, or never.
 func (g *group) earliest(h *timers, holds func(timer, *lease, *chunk) bool) int64 {
 	for ; len(*h) > 0; h.pop() {
 		t := (*h)[0]
@@ -294,13 +294,13 @@ func (g *group) earliest(h *timers, holds func(timer, *lease, *chunk) bool) int6
 	return never
 }
 
-// nextRoom returns when time will next end a lease or expire an entry of a folded group, never if it will not. It is the same on all nodes.
+// nextRoom returns the next time at which a lease ends or an entry expires in a folded group, or never. It is the same on all nodes.
 func (g *group) nextRoom() int64 {
 	return min(g.earliest(&g.expiring, expiresAt), g.earliest(&g.leaseEnds, leaseEndsAt))
 }
 
-// nextEvent is nextRoom, or the time at which a retry comes due if that is earlier. It leaves out retries that wait behind a due one of
-// their class in an evicted chunk, so from level 3 on it must not go into a result.
+// nextEvent returns the earlier of nextRoom and the time at which the next retry comes due. It misses retries queued behind a due one
+// of their class in an evicted chunk. From feature level 3 it can therefore differ between nodes, and must not be used in a result.
 func (g *group) nextEvent() int64 {
 	return min(g.nextRoom(), g.earliest(&g.pending, comesDueAt))
 }

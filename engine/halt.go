@@ -11,21 +11,21 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// From feature level 4 the work of an entry's key commands is bounded. A command that would exceed the bound has no effect and halts
-// its intake, whose later commands then have none either, which keeps pipelines in order. The leader runs them in a Transaction, and
-// ends the halt with a Fence.
+// From feature level 4, the work of an entry's key commands is bounded. A command that would exceed the bound has no effect and halts
+// its client session. The session's later commands then have no effect either, which keeps pipelines in order. The leader runs them in
+// a Transaction and ends the halt with a Fence.
 
-// stepArgumentsMax bounds the arguments of a command that runs under the engine's lock. Their work is not checked once the command
-// has made its first change.
+// stepArgumentsMax is the maximum number of arguments of a command that runs under the engine's lock. It is needed because the work
+// budget is not checked after a command's first write.
 const stepArgumentsMax = 4096
 
 // stepReplyBytes bounds the replies to the key commands of an Exec that runs under the engine's lock.
 const stepReplyBytes = 1 << 20
 
-// halt is the intakes whose commands are returned to the leader. It ends with its term, because intakes send all their outstanding
-// commands to a new leader in order.
+// halt lists the client sessions whose commands are returned to the leader unapplied. It ends with the Raft term, because sessions
+// resend all their outstanding commands to a new leader in order.
 type halt struct {
-	// term and index are those of the last entry that halted an intake.
+	// term and index identify the last entry that halted a session.
 	term, index uint64
 	intakes     []IntakeID
 }
@@ -66,7 +66,7 @@ func (r *Result) Halted() (halted, oversized bool) {
 	return halted, halted && r.Count != 0
 }
 
-// clientCommand applies a command of the entry, unless its intake is halted or the command halts it.
+// clientCommand applies a command of the entry, unless its client session is halted or the command halts it.
 func (e *Engine) clientCommand(cmd []byte, at uint32, res *Result) error {
 	if e.level < feature.Level4 || e.intake == 0 || len(cmd) < 2 || Kind(cmd[0]) == CmdTransaction {
 		return e.command(cmd, at, res)
@@ -101,7 +101,7 @@ func (e *Engine) meteredCommand(cmd []byte, at uint32, res *Result) (fits bool, 
 		if fits, err := e.execFits(newReader(cmd[2:])); !fits || err != nil {
 			return false, err
 		}
-		meter = &kv.Budget{Command: math.MaxInt} // its reads run on one node alone, so only the trial counts
+		meter = &kv.Budget{Command: math.MaxInt} // unlimited: its reads run on one node only, so only the trial run is charged
 	}
 	e.meter, e.budget.Exceeded = meter, false
 	err = e.command(cmd, at, res)
@@ -123,7 +123,8 @@ func argumentCount(cmd []byte) uint64 {
 	}
 }
 
-// execFits tries the key commands of an Exec on an overlay, because an Exec cannot stop halfway.
+// execFits reports whether an Exec's key commands fit the budget. It does a trial run on an overlay, because an Exec cannot stop
+// halfway.
 func (e *Engine) execFits(r reader) (bool, error) {
 	r.execWatches()
 	var k keyAccess
@@ -170,7 +171,7 @@ func (k keyAccess) run(op ExecOp) (r ExecResult, err error) {
 	return r, refuseWith(&r.Result, err)
 }
 
-// valueBytes returns about the size of the values and key names in a result.
+// valueBytes returns the approximate size of the values and key names in a result.
 func (r *ExecResult) valueBytes() (n int) {
 	if r.Result.Stream != nil {
 		n += len(r.Result.Stream.Value)
@@ -184,7 +185,7 @@ func (r *ExecResult) valueBytes() (n int) {
 	return n
 }
 
-// noStreams is the kv.Streams of a trial.
+// noStreams is a no-op kv.Streams for trial runs.
 type noStreams struct{}
 
 func (noStreams) DropStream(int, []byte)              {}

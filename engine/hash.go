@@ -13,9 +13,8 @@ import (
 	"tercet.dev/tercet/internal/codec"
 )
 
-// StateHash returns the applied index and a hash of everything replicas have to agree upon at it: all
-// entries applied so far, and the state in memory. It reads only evicted chunks in which a lease has ended or
-// a message has expired, and that were not folded since.
+// StateHash returns the applied index and a hash that must be equal on all replicas at that index. It covers the entries applied so
+// far and the state in memory. It reads an evicted chunk only if a lease or message in it has expired since it was last folded.
 func (e *Engine) StateHash() (index uint64, hash uint64) {
 	e.mu.RLock()
 	defer e.mu.RUnlock()
@@ -23,11 +22,10 @@ func (e *Engine) StateHash() (index uint64, hash uint64) {
 	return e.index, xxhash.Sum64(e.appendCanonical(nil))
 }
 
-// FullHash hashes, besides what StateHash does, every stored row that belongs to the state: those of entries
-// up to the applied one whose messages have not all expired. It reads everything and holds Apply up: a
-// means of tests and of diagnosis.
+// FullHash is StateHash plus the stored rows of all applied entries that still have a live message. It reads the whole store and
+// blocks Apply, so it is meant for tests and diagnosis.
 func (e *Engine) FullHash() (index uint64, hash uint64, err error) {
-	e.cpMu.Lock() // no checkpoint is writing keys
+	e.cpMu.Lock() // keeps a checkpoint from writing idempotency keys meanwhile
 	defer e.cpMu.Unlock()
 	e.dbMu.RLock()
 	defer e.dbMu.RUnlock()
@@ -51,8 +49,7 @@ func (e *Engine) FullHash() (index uint64, hash uint64, err error) {
 	return e.index, h.Sum64(), err
 }
 
-// logicalRows visits the stored rows of all live blocks, with the rows that lead to them, and checks that
-// they agree.
+// logicalRows visits the stored rows of all live blocks and their index rows, and checks that they are consistent.
 func (e *Engine) logicalRows(visit func(key, value []byte) error) (err error) {
 	defer e.damaged(&err)
 	now := e.stamp.Cluster
@@ -139,7 +136,7 @@ func (e *Engine) logicalRows(visit func(key, value []byte) error) (err error) {
 	return e.keyRows(visit, now)
 }
 
-// keyRows visits each key that is held as if it had a row of its own: replicas write them together in different ways.
+// keyRows visits each live idempotency key as if it had its own row, because replicas merge keys into rows differently.
 func (e *Engine) keyRows(visit func(key, value []byte) error, now int64) error {
 	var row []dedup.Entry
 	var at dedup.Bucket
@@ -171,8 +168,8 @@ func (e *Engine) keyRows(visit func(key, value []byte) error, now int64) error {
 	return cmp.Or(err, flush())
 }
 
-// stagedRows visits the rows of delayed messages that have not matured, as the next checkpoint will leave them: another replica may have
-// made its own.
+// stagedRows visits the rows of delayed messages that have not matured. It shows them as the next checkpoint will leave them, because
+// another replica may already have made that checkpoint.
 func (e *Engine) stagedRows(visit func(key, value []byte) error, now int64) error {
 	return e.scan(rowDue, func(key, v []byte) error {
 		at := dueOf(key)
@@ -217,7 +214,7 @@ func (e *Engine) stagedRows(visit func(key, value []byte) error, now int64) erro
 	})
 }
 
-// logicalPayload is what of a block's payload is the same on every node: one may have dropped dead records, another not.
+// logicalPayload returns a block's payload without its dead records, which some replicas may already have dropped.
 func (e *Engine) logicalPayload(t *topic, b *block) ([]byte, error) {
 	alive, dead := t.aliveIn(b, e.stamp.Cluster, true)
 	if alive == 0 {
@@ -230,16 +227,16 @@ func (e *Engine) logicalPayload(t *topic, b *block) ([]byte, error) {
 	return appendThinned(nil, payload, dead), nil
 }
 
-// listed checks that a row of the expiry index leads to the block.
+// listed checks that an expiry index row lists the block.
 func listed(row []byte, b *block) error {
 	blocks, err := parseExpiry(row)
 	if err == nil && !slices.ContainsFunc(blocks, func(x expiring) bool { return x.topic == b.topic && x.base == b.base }) {
-		err = fmt.Errorf("engine: no row of the expiry index leads to the block at offset %d: %w", b.base, errMalformed)
+		err = fmt.Errorf("engine: the expiry index does not list the block at offset %d: %w", b.base, errMalformed)
 	}
 	return err
 }
 
-// appendCanonical appends the replicated state in memory in its one form: what has expired is left out.
+// appendCanonical appends the canonical encoding of the replicated in-memory state, omitting everything that has expired.
 func (e *Engine) appendCanonical(b []byte) []byte {
 	now := e.stamp.Cluster
 	b = e.state.appendRest(b)

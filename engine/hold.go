@@ -33,7 +33,7 @@ func (c *Hold) AppendTo(b []byte) []byte {
 	return c.Publish.AppendTo(b)
 }
 
-// hold reads a Hold as the receive that it makes and the encoded publish, which is also decoded.
+// hold parses a Hold into its receive and its publish. The publish is returned both encoded and decoded.
 func (r *reader) hold() (v receiveIDView, encoded []byte, publish Command) {
 	v = receiveIDView{topic: r.Bytes(), group: r.Bytes(), visibility: int64(r.UpTo(visibilityLimit)) * 1000, by: r.Bytes()}
 	encoded = r.Take(uint64(len(r.Rest)))

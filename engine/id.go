@@ -15,14 +15,14 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// Sealer turns message IDs and receipts into the opaque texts that clients hold, and back. Both carry a code
-// keyed with the cluster's secret. It is safe for concurrent use.
+// Sealer converts message IDs and receipts to and from the opaque strings that clients see. Both carry a MAC keyed with the cluster
+// secret. It is safe for concurrent use.
 type Sealer struct {
 	id   cipher.Block
 	macs sync.Pool
 }
 
-// Message IDs are five bytes of check code away from a guess, receipts sixteen.
+// A message ID carries a 5-byte MAC, and a receipt a 16-byte one.
 const (
 	idCheckBytes    = 5
 	idBytesMax      = 3 + 10 + 5 + 1 + 10 + 5 + 1 + idCheckBytes
@@ -31,7 +31,8 @@ const (
 	receiptVersion  = 1
 )
 
-// idText has no vowels that make words and no characters that a shell or a flag parser takes for its own.
+// idText is a base32 alphabet that omits i, l, o and u, to avoid spelling words, and has no characters special to shells or flag
+// parsers.
 var idText = base32.NewEncoding("0123456789abcdefghjkmnpqrstvwxyz").WithPadding(base32.NoPadding)
 
 var receiptText = base64.RawURLEncoding.Strict()
@@ -57,11 +58,11 @@ type mac struct {
 	h   hash.Hash
 	buf []byte
 	sum [sha256.Size]byte
-	// block is idCheck's. A local array would escape through cipher.Block.
+	// block is scratch space for idCheck. A local array would escape to the heap through cipher.Block.
 	block [aes.BlockSize]byte
 }
 
-// idCheck is the head of one AES block over all of the ID: a pseudo-random function of exactly 16 bytes.
+// idCheck computes an ID's MAC by encrypting the ID as one AES block. Callers use the first idCheckBytes.
 func (s *Sealer) idCheck(id MessageID) [16]byte {
 	m := s.macs.Get().(*mac)
 	defer s.macs.Put(m)
@@ -73,7 +74,7 @@ func (s *Sealer) idCheck(id MessageID) [16]byte {
 	block[14] = byte(id.Kind)
 	s.id.Encrypt(block, block)
 	if id.Kind == KindDuplicate {
-		// A second block; the kind in the first one says that there is one.
+		// Chain a second block, as in CBC-MAC. The kind in the first block fixes the length, which keeps that secure.
 		var second [16]byte
 		binary.LittleEndian.PutUint64(second[0:], id.OriginalIndex)
 		binary.LittleEndian.PutUint32(second[8:], id.OriginalPos)
@@ -99,8 +100,7 @@ func (s *Sealer) AppendMessageID(dst []byte, id MessageID) []byte {
 	return idText.AppendEncode(dst, append(id.append(raw[:0]), sum[:idCheckBytes]...))
 }
 
-// ParseMessageID reads what MessageID wrote. Anything else is errs.MessageNotFound: no message was ever
-// called that.
+// ParseMessageID is the inverse of MessageID. Any other text gives errs.MessageNotFound, since no message can have that ID.
 func (s *Sealer) ParseMessageID(text string) (MessageID, error) {
 	var raw [idTextMax]byte
 	if len(text) > idTextMax {
@@ -139,11 +139,10 @@ func (s *Sealer) AppendReceipt(dst []byte, rc Receipt) []byte {
 	return dst
 }
 
-// receiptTextMax bounds a receipt's text: version, five numbers, code.
+// receiptTextMax is the maximum length of a receipt's text: a version, five numbers and the MAC.
 const receiptTextMax = (1 + 3 + 4*10 + receiptMACBytes + 2) / 3 * 4
 
-// ParseReceipt reads what Receipt wrote; anything else is errs.InvalidReceipt. Where the text differs from a
-// valid one does not show in the time it takes.
+// ParseReceipt is the inverse of Receipt. Any other text gives errs.InvalidReceipt. The MAC is compared in constant time.
 func (s *Sealer) ParseReceipt(text string) (Receipt, error) {
 	if len(text) > receiptTextMax {
 		return Receipt{}, errs.Of(errs.InvalidReceipt)
@@ -152,7 +151,7 @@ func (s *Sealer) ParseReceipt(text string) (Receipt, error) {
 	defer s.macs.Put(m)
 	var err error
 	m.buf, err = receiptText.AppendDecode(m.buf[:0], []byte(text))
-	// The decoder passes over line breaks; a receipt has one text only.
+	// The decoder skips line breaks, so check the length to accept only the canonical encoding.
 	if err != nil || len(m.buf) <= receiptMACBytes || receiptText.EncodedLen(len(m.buf)) != len(text) {
 		return Receipt{}, errs.Of(errs.InvalidReceipt)
 	}

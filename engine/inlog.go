@@ -2,28 +2,28 @@ package engine
 
 import "tercet.dev/tercet/engine/internal/pack"
 
-// Log is the log that Apply's entries come from, as far as payloads may stay there. Its methods are called by one goroutine at a
-// time each, and may run beside each other.
+// Log is the part of the write-ahead log that lets payloads stay in its segment files instead of being copied. Each method is called
+// by one goroutine at a time, but the two may run concurrently with each other.
 type Log interface {
-	// Place tells in which segment an entry that is being applied stands, and at which byte of that file its data begin; they
-	// are on the disk. If that is not segment have, the file gets the name link as well, and keeps its content for as long as it
-	// has that. Segment 0 is none.
+	// Place returns the segment and file offset of the data of the entry being applied, which is already on disk. Unless that segment is
+	// have (0 for none), Place also hard-links its file to the path link. The file's content is preserved while the link exists.
 	Place(index, have uint64, link string) (segment uint64, offset int64, err error)
-	// Recycle removes a name that Place gave. The file may be written again once it has no other.
+	// Recycle removes a link created by Place. The log may reuse the file once it has no other links.
 	Recycle(name string) error
 }
 
 const (
-	// inLogBytes is how large a payload has to be to stay in the log. Small entries fill blocks of the disk only in part, and their payloads
-	// are better off close together.
+	// inLogBytes is the minimum size of a payload that stays in the WAL. Smaller entries waste space on partly filled disk blocks, so
+	// their payloads are copied next to each other instead.
 	inLogBytes = 16 << 10
-	// inLogSpread is in how many times its own size a payload may be strewn: all of that is read with it.
+	// inLogSpread is the maximum ratio of the byte range that a payload spans in its entry to the payload's size. A read fetches the
+	// whole range.
 	inLogSpread = 4
-	// inLogTable is how many times smaller than the payload the table of its parts has to be.
+	// inLogTable is the minimum ratio of a payload's size to the size of the table that lists its byte ranges.
 	inLogTable = 64
 )
 
-// leave leaves the payload of the topic's open block where the log has it. It reports false for one that has to be copied.
+// leave tries to leave the payload of the topic's open block in its WAL segment. It returns false if the payload must be copied.
 func (e *Engine) leave(t *topic, entry []byte) (at pack.Place, ok bool) {
 	b := t.open
 	if !e.packs.Leaves(b.bytes) || b.own {

@@ -20,8 +20,7 @@ type Install struct {
 	done bool
 }
 
-// BeginInstall makes an empty new generation. One install runs at a time: what is left of an earlier one is
-// removed.
+// BeginInstall creates an empty new generation. Only one install runs at a time: the remains of an earlier one are removed.
 func (e *Engine) BeginInstall() (*Install, error) {
 	e.cpMu.Lock()
 	defer e.cpMu.Unlock()
@@ -29,7 +28,7 @@ func (e *Engine) BeginInstall() (*Install, error) {
 		return nil, err
 	}
 	if e.installed != nil {
-		return nil, errors.New("engine: an installed state has not been opened yet")
+		return nil, errors.New("engine: an installed snapshot has not been opened yet")
 	}
 	if err := e.removeGenerations(e.gen); err != nil {
 		return nil, err
@@ -78,9 +77,8 @@ type syncedFile struct{ vfs.File }
 // Close implements io.Closer.
 func (f syncedFile) Close() error { return errors.Join(f.Sync(), f.File.Close()) }
 
-// Commit verifies that the new generation is whole (every block's checksum) and is the checkpoint m, makes
-// it durable, and points CURRENT to it: from then on, also after a crash, that is the engine's state. Reopen
-// opens it.
+// Commit verifies all checksums of the new generation and that it is checkpoint m, syncs it, and points CURRENT to it. From then on it
+// is the engine's state, even after a crash. Reopen loads it.
 func (in *Install) Commit(m Meta) error {
 	e := in.e
 	e.cpMu.Lock()
@@ -98,8 +96,8 @@ func (in *Install) Commit(m Meta) error {
 	}
 	if err := writeCurrent(fs, e.o.Dir, in.gen); err != nil {
 		if gen, ok, unread := readCurrent(fs, e.o.Dir); unread != nil || !ok || gen != e.gen {
-			in.done = true // Abort must not remove what CURRENT may name
-			e.fail(err)    // which state a restart finds is open
+			in.done = true // Abort must not remove a generation that CURRENT may point to
+			e.fail(err)    // it is unknown which generation a restart would open
 		}
 		return err
 	}
@@ -115,7 +113,7 @@ func (in *Install) verify(m Meta) (*state, error) {
 	v.o.OnFatal = nil
 	db, err := pebble.Open(in.dir, v.pebbleOptions(true))
 	if err != nil {
-		return nil, fmt.Errorf("engine: the received state cannot be opened: %w", err)
+		return nil, fmt.Errorf("engine: opening the received snapshot: %w", err)
 	}
 	v.db = db
 	var s *state
@@ -127,7 +125,7 @@ func (in *Install) verify(m Meta) (*state, error) {
 			return err
 		}
 		if s = v.durable.Load(); s == nil || s.index != m.Index || s.term != m.Term {
-			return fmt.Errorf("the received state is not the checkpoint of entry %d, term %d", m.Index, m.Term)
+			return fmt.Errorf("the received snapshot is not the checkpoint of entry %d, term %d", m.Index, m.Term)
 		}
 		it, err := db.NewIter(nil)
 		if err != nil {
@@ -143,7 +141,7 @@ func (in *Install) verify(m Meta) (*state, error) {
 		}
 		err = v.eachStored(func(b *block) error {
 			if b.index > s.index {
-				return nil // of an entry that the log brings again
+				return nil // written after the checkpoint; replay rewrites it
 			}
 			_, err := v.packs.Read(b.topic, b.base, b.at)
 			return err
@@ -151,7 +149,7 @@ func (in *Install) verify(m Meta) (*state, error) {
 		if err == nil {
 			err = v.eachPart(func(key []byte, index uint64, at pack.Place) error {
 				if index > s.index {
-					return nil // the same
+					return nil // written after the checkpoint; replay rewrites it
 				}
 				topic, _ := keyPart(key, 0)
 				upload, _ := keyPart(key, 1)
@@ -162,7 +160,7 @@ func (in *Install) verify(m Meta) (*state, error) {
 		return errors.Join(err, v.Err())
 	}
 	if err := errors.Join(check(), v.closeStore()); err != nil {
-		return nil, fmt.Errorf("engine: verifying the received state: %w", err)
+		return nil, fmt.Errorf("engine: verifying the received snapshot: %w", err)
 	}
 	return s, nil
 }
@@ -182,7 +180,7 @@ func (in *Install) Abort() error {
 	return nil
 }
 
-// Reopen closes the generation in use and opens the one that Install.Commit switched to. No Apply may run.
+// Reopen closes the current generation and opens the one that Install.Commit switched to. It must not run concurrently with Apply.
 func (e *Engine) Reopen() error {
 	e.cpMu.Lock()
 	defer e.cpMu.Unlock()

@@ -9,13 +9,13 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// intake keeps the results of one node's numbered commands from the lowest it still waits for on, so that a
-// command of unknown outcome can be proposed again and is done once.
+// intake is one node's client session. It keeps the results of the node's numbered commands, from the lowest number still awaited, so
+// that a command with an unknown outcome can be proposed again and is applied only once.
 type intake struct {
 	id    IntakeID
 	node  NodeID
 	nonce uint64
-	// heard is the cluster time of the last entry that carried commands of it.
+	// heard is the cluster time of the last entry that had commands from this session.
 	heard  int64
 	lowest uint64
 	// high is one more than the highest number with a result; slots is a ring indexed by number.
@@ -27,7 +27,7 @@ type intake struct {
 type outcome struct {
 	kind outcomeKind
 	code errs.Code
-	// acked is the number of receipts of a Settle that were all in order.
+	// acked is the number of receipts of a Settle in which all of them succeeded.
 	acked     uint32
 	published Published
 	count     int64
@@ -41,9 +41,9 @@ const (
 	outcomeDone
 )
 
-// outcomeMore is what only some results have.
+// outcomeMore holds the fields that most results do not need.
 type outcomeMore struct {
-	// result is without Deliveries; nil if there is nothing but those.
+	// result is the result without its Deliveries, or nil if it has nothing else.
 	result *Result
 	grants []grantRecord
 }
@@ -67,7 +67,7 @@ func (o *outcome) set(r *Result) {
 		return
 	}
 	if r.Stream.deepReads() {
-		// What it read cannot be read again (decision 12).
+		// The results of its reads cannot be reproduced later, so a retry gets an unknown outcome (decision 12).
 		o.more = &outcomeMore{result: &Result{Code: errs.OutcomeUnknown}}
 		return
 	}
@@ -138,10 +138,10 @@ func (in *intake) find(n uint64) *outcome {
 	return nil
 }
 
-// room reports whether a number lies within what an intake may have outstanding.
+// room reports whether command number n is within the session's window of outstanding commands.
 func (in *intake) room(n uint64) bool { return n-in.lowest < limits.IntakeOpenMax }
 
-// record keeps the result of a number for which room is.
+// record stores the result of command n, which must be within the window (see room).
 func (in *intake) record(n uint64, r *Result) {
 	need := n - in.lowest + 1
 	if need > uint64(len(in.slots)) {
@@ -211,7 +211,7 @@ func parseIntake(id IntakeID, row []byte) (*intake, error) {
 	if r.Failed {
 		return nil, errMalformed
 	}
-	// Numbers without a result up to high need slots as well.
+	// Grow the ring to cover all numbers below high, even those without a result.
 	if high > in.high {
 		if need := high - in.lowest; need > uint64(len(in.slots)) {
 			in.record(high-1, &Result{})
@@ -222,10 +222,10 @@ func parseIntake(id IntakeID, row []byte) (*intake, error) {
 	return in, nil
 }
 
-// intakeState is the statePart of the intakes.
+// intakeState is the statePart for client sessions.
 type intakeState struct {
 	intakes map[IntakeID]*intake
-	// removedIntakes have rows that the next checkpoint deletes.
+	// removedIntakes lists the closed sessions whose rows the next checkpoint deletes.
 	removedIntakes []IntakeID
 }
 

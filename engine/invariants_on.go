@@ -15,8 +15,7 @@ import (
 // invariants turns on the checks of DESIGN.md's numbered invariants after every entry.
 const invariants = true
 
-// checkInvariants panics with the number of the invariant that does not hold. The other place where each is
-// looked at is named in DESIGN.md.
+// checkInvariants panics with the number of the first invariant that is violated. DESIGN.md lists the invariants.
 func (e *Engine) checkInvariants() {
 	assert := func(ok bool, name string, args ...any) {
 		if !ok {
@@ -163,6 +162,6 @@ func (e *Engine) checkGroup(g *group, assert func(bool, string, ...any)) {
 	if e.level < levelThree {
 		assert(g.unsettled()-g.settled <= e.groupLimit(g) && g.parkedCount <= limits.ParkedPerGroupMax+e.groupLimit(g), "I9", g.name, g.live, g.parkedCount)
 	} else {
-		assert(leasedNow <= e.groupLimit(g) || g.consumerCount > 0, "I9", g.name, leasedNow) // claims are not refused
+		assert(leasedNow <= e.groupLimit(g) || g.consumerCount > 0, "I9", g.name, leasedNow) // XCLAIM and XAUTOCLAIM may exceed the limit
 	}
 }

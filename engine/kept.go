@@ -11,13 +11,12 @@ import (
 	"tercet.dev/tercet/internal/codec"
 )
 
-// Parked messages may outlive their block. Every checkpoint copies what has been parked for longer than the message
-// lives into a row of its own, so that the block can go when its time comes: with that checkpoint at the earliest,
-// since a message is parked before it expires. The copies are physical: an entry of the set reads its message from
-// the block while that is there, and from the copy afterwards, with the same result.
+// Dead letters may outlive their block. Each checkpoint copies every dead letter that is retained past its message's expiry into its
+// own row, so that the block can be deleted on time. A message is dead-lettered before it expires, so the copy is never later than the
+// deletion. Copies are local to a node: reading from the block or from the copy gives the same result.
 
-// offsetOf returns the place of a message by its ID, also if it has expired and a group has parked it for longer: until a checkpoint has
-// made the copy, the rows that lead from the ID are there.
+// offsetOf returns a message's offset by its ID, even if the message has expired and survives only as a dead letter. Its index rows
+// remain until a checkpoint has made the copy.
 func (e *Engine) offsetOf(t *topic, id MessageID) (uint64, bool, error) {
 	b, i, err := e.byID(t, id)
 	if b != nil {
@@ -29,8 +28,8 @@ func (e *Engine) offsetOf(t *topic, id MessageID) (uint64, bool, error) {
 	return e.copyOf(t, id)
 }
 
-// expiredRouted returns the message of a routed lease by its ID, if that has expired: its group had parked it for longer,
-// and redriven it. A nil block means there is none.
+// expiredRouted looks up by ID a message that has a routed lease but is past its own expiry, which happens when a dead letter is
+// redriven. It returns a nil block if there is none.
 func (e *Engine) expiredRouted(g *group, id MessageID, now int64) (*block, uint32, error) {
 	if g == nil || len(g.kept) == 0 {
 		return nil, 0, nil
@@ -45,7 +44,7 @@ func (e *Engine) expiredRouted(g *group, id MessageID, now int64) (*block, uint3
 	return e.blockAt(g.topic, nil, off)
 }
 
-// appendKept appends a copy: ID, times and contents of a message.
+// appendKept encodes the copy of a dead letter: its IDs, publish time, deployment and contents.
 func appendKept(b []byte, d *Delivery, dep uint64) []byte {
 	b = append(b, rowVersion)
 	b = d.ID.append(b)
@@ -98,7 +97,7 @@ func (e *Engine) readKept(topic, off uint64, d *Delivery, contents bool) (dep ui
 	return dep, size, errors.Join(err, closer.Close())
 }
 
-// keeps reports whether a group of the topic has an entry that outlives its message there.
+// keeps reports whether any group retains the message at off past its expiry.
 func (t *topic) keeps(off uint64) bool {
 	if t.removed(off) {
 		return false
@@ -111,7 +110,7 @@ func (t *topic) keeps(off uint64) bool {
 	return false
 }
 
-// again describes a message of the unsettled set as its next delivery: from its block, or from its copy.
+// again builds the Delivery for an unacknowledged message from its lease and its block or dead-letter copy.
 func (e *Engine) again(g *group, off uint64, l *lease) (Delivery, error) {
 	b, i, err := e.blockAt(g.topic, g.cur, off)
 	if err != nil {
@@ -132,7 +131,7 @@ func (e *Engine) againIn(b *block, i uint32, g *group, l *lease) Delivery {
 	return d
 }
 
-// keptBlock returns a block of the one message whose own has been removed, made from the message's copy.
+// keptBlock builds a one-message block from a dead letter's copy, for use after the original block was deleted.
 func (e *Engine) keptBlock(t *topic, off uint64) (*block, error) {
 	var d Delivery
 	dep, size, err := e.readKept(t.inc, off, &d, false)
@@ -156,8 +155,8 @@ func (e *Engine) keptBlock(t *topic, off uint64) (*block, error) {
 	return b, nil
 }
 
-// keptBytes is what an entry that outlives its message counts for where the answers of commands are bounded: the message's own
-// block, which would tell, may be gone on one node and not on another. An answer of nothing but the largest of them still fits into a frame.
+// keptBytes is the size assumed for a message retained past its expiry when a response's size is limited. The real size is in its
+// block, which some nodes may have deleted. The value is large enough that a response of only maximum-size messages fits in a frame.
 const keptBytes = 1 << 20
 
 // sizeIn is an estimate of the size of an entry's message, the same on every node.
@@ -168,11 +167,11 @@ func (l *lease) sizeIn(b *block, i uint32) uint64 {
 	return b.sizeOf(i)
 }
 
-// keptAgain is when the parts of a kept large message are looked at again, in ticks of the expiry index.
+// keptAgain returns the expiry index tick, one hour after upto, at which the parts of a large dead letter are checked again.
 func keptAgain(upto int64) uint64 { return uint64(min(upto+3600*1000/expiryUnit, math.MaxInt64)) }
 
-// firstKept returns an offset below which no group has an entry that outlives its message: one is found by its place, as long as
-// that is not removed.
+// firstKept returns a lower bound on the offsets that groups retain past their expiry. The topic's first offset must not move beyond
+// it, or those messages would count as removed.
 func (e *Engine) firstKept(t *topic) uint64 {
 	first := t.next
 	for _, g := range t.byInc {

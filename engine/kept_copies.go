@@ -11,10 +11,10 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// Bookkeeping of the copies of parked messages (kept.go). There may be millions, so memory holds one bit for each, and from feature level 3
-// on the index by message ID is in the store.
+// Bookkeeping for the copies of dead letters (kept.go). There may be millions, so each takes one bit of memory, and from feature level
+// 3 the index by message ID is in the store.
 
-// offsetSet is a bitmap of offsets: a word for each 64 of them that has any.
+// offsetSet is a sparse bitmap of offsets, stored as a map of non-zero 64-bit words.
 type offsetSet map[uint64]uint64
 
 const wordShift = 6
@@ -38,7 +38,7 @@ func (s offsetSet) remove(word, mask uint64) {
 	}
 }
 
-// offsetsIn yields the offsets of the bits of a word.
+// offsetsIn yields the offsets whose bits are set in mask, the value of the given word of an offsetSet.
 func offsetsIn(word, mask uint64) iter.Seq[uint64] {
 	return func(yield func(uint64) bool) {
 		for ; mask != 0 && yield(word<<wordShift+uint64(bits.TrailingZeros64(mask))); mask &= mask - 1 {
@@ -46,25 +46,26 @@ func offsetsIn(word, mask uint64) iter.Seq[uint64] {
 	}
 }
 
-// keptCopies tracks the copies of a topic's messages.
+// keptCopies tracks the copies of a topic's dead letters.
 type keptCopies struct {
-	// copied are the offsets that have a copy. recheck are those that the next checkpoint looks at: they may lack one, or need it no more.
+	// copied holds the offsets that have a copy. recheck holds those for which the next checkpoint may have to create or delete one.
 	copied, recheck offsetSet
 	// copiesFrom is the topic's first offset when a checkpoint last looked for copies of trimmed messages.
 	copiesFrom uint64
-	// unindexed leads from an ID to a copy that has no index row: all of them below level 3, none after the first checkpoint at it.
+	// unindexed maps IDs to offsets for copies without an index row. That is every copy below feature level 3, and none after the first
+	// checkpoint at level 3.
 	unindexed map[MessageID]uint64
 	// copyUploads are the uploads of the copies of large messages, by offset.
 	copyUploads map[uint64]uint64
 }
 
-// keep notes that an entry of the set outlives its message.
+// keep records that the entry at off is retained past its message's expiry.
 func (g *group) keep(off uint64) {
 	g.kept.add(off>>wordShift, offsetBit(off))
 	g.topic.recheck.add(off>>wordShift, offsetBit(off))
 }
 
-// unkeep notes that the entries with offsets in [from, to) have left the set.
+// unkeep undoes keep for the entries with offsets in [from, to), which have been removed from the group.
 func (g *group) unkeep(from, to uint64) {
 	for ; from < to && len(g.kept) > 0; from = (from>>wordShift + 1) << wordShift {
 		word, mask := from>>wordShift, ^(offsetBit(from) - 1)
@@ -78,22 +79,22 @@ func (g *group) unkeep(from, to uint64) {
 	}
 }
 
-// unkeepAll is unkeep for a group that is deleted.
+// unkeepAll is unkeep for all entries of a deleted group.
 func (g *group) unkeepAll() {
 	for word, mask := range g.kept {
 		g.topic.recheck.add(word, mask)
 	}
 }
 
-// recheckCopy has the next checkpoint look at the copy of a message that was removed.
+// recheckCopy makes the next checkpoint check whether a removed message's copy is still needed.
 func (t *topic) recheckCopy(off uint64) {
 	if t.copied.has(off) {
 		t.recheck.add(off>>wordShift, offsetBit(off))
 	}
 }
 
-// noteCopy notes that there is a copy of a message; upload is 0 unless that is a large one. The next checkpoint looks at it again: the
-// message may have been removed meanwhile, or the copy made for a checkpoint that a crash cut off.
+// noteCopy records that a message has a copy; upload is 0 unless the message is large. The next checkpoint rechecks the copy, because
+// the message may have been removed since, or the copy may belong to a checkpoint that a crash interrupted.
 func (e *Engine) noteCopy(t *topic, off, upload uint64) {
 	t.copied.add(off>>wordShift, offsetBit(off))
 	t.recheck.add(off>>wordShift, offsetBit(off))
@@ -153,7 +154,7 @@ func (e *Engine) copyOf(t *topic, id MessageID) (off uint64, ok bool, err error)
 	return off, err == nil, errors.Join(err, closer.Close())
 }
 
-// loadCopies notes the stored copies. From level 3 on it reads their index and not the messages.
+// loadCopies rebuilds the in-memory record of stored copies. From feature level 3 it reads only their index rows.
 func (e *Engine) loadCopies() error {
 	kind := byte(rowKeptID)
 	if e.level < levelThree {
@@ -163,7 +164,7 @@ func (e *Engine) loadCopies() error {
 		inc, _ := keyPart(key, 0)
 		t := e.byInc[inc]
 		if t == nil {
-			return nil // of a topic deleted after the copy was made, or before the checkpoint it was made for
+			return nil // the copy's topic is not in this checkpoint
 		}
 		if kind == rowKeptID {
 			off, upload, err := parseKeptID(row)
@@ -179,7 +180,7 @@ func (e *Engine) loadCopies() error {
 	})
 }
 
-// copyWord is a word of a topic's offsets.
+// copyWord is one word of a topic's offsetSet.
 type copyWord struct {
 	topic      *topic
 	word, mask uint64
@@ -192,17 +193,17 @@ type keptItem struct {
 	d     Delivery
 }
 
-// copyWork is what a checkpoint has to do about copies.
+// copyWork lists the dead-letter copies that a checkpoint must create, delete or index.
 type copyWork struct {
 	missing []keptItem
-	// obsolete are the copies that nobody needs as of the checkpoint.
+	// obsolete lists the copies that are no longer needed as of the checkpoint.
 	obsolete []copyWord
-	// indexed says that the level is 3 or above. migrated are the topics whose unindexed copies get their index rows.
+	// indexed is set from feature level 3. migrated lists the topics whose unindexed copies get index rows in this checkpoint.
 	indexed  bool
 	migrated []*topic
 }
 
-// mayKeep reports whether there are copies of the topic's messages, or may have to be. Of most topics there are none.
+// mayKeep reports whether the topic has, or may need, dead-letter copies. Most topics do not.
 func (t *topic) mayKeep() bool {
 	if len(t.copied)+len(t.recheck) > 0 {
 		return true
@@ -215,12 +216,12 @@ func (t *topic) mayKeep() bool {
 	return false
 }
 
-// wordsToCheck lists the words in which copies may be missing or obsolete, each with the offsets that need a copy now.
+// wordsToCheck lists the bitmap words in which copies may be missing or obsolete. Each mask holds the offsets that need a copy now.
 func (e *Engine) wordsToCheck() (words []copyWord, err error) {
 	defer e.recoverPageFault(&err)
 	for _, inc := range sortedWhere(e.byInc, (*topic).mayKeep) {
 		t := e.byInc[inc]
-		var parking []*group // few have anything parked for longer
+		var parking []*group // the groups that retain dead letters past their expiry; usually few
 		for _, g := range t.byInc {
 			if g.settings.ParkedRetention > 0 {
 				e.fold(g)
@@ -248,7 +249,7 @@ func (e *Engine) wordsToCheck() (words []copyWord, err error) {
 	return words, nil
 }
 
-// needed leaves out the offsets of messages that were removed.
+// needed returns w's mask without the offsets of removed messages.
 func (w copyWord) needed() uint64 {
 	mask := w.mask
 	for off := range offsetsIn(w.word, w.mask) {
@@ -283,11 +284,11 @@ func (e *Engine) missingCopies(words []copyWord) ([]keptItem, error) {
 	return items, nil
 }
 
-// earlyWords is how many words copyEarly looks at each time it holds Apply up.
+// earlyWords is the number of bitmap words that copyEarly processes per acquisition of the lock that blocks Apply.
 const earlyWords = 64
 
-// copyEarly makes most of the copies that the coming checkpoint needs, a few thousand at a time: one change of settings may have parked
-// millions of messages. Their blocks are there until that checkpoint removes them.
+// copyEarly makes most of the copies that the next checkpoint needs, a few thousand at a time, because one settings change can
+// dead-letter millions of messages. Their blocks exist until that checkpoint deletes them.
 func (e *Engine) copyEarly() error {
 	e.mu.Lock()
 	words, err := e.wordsToCheck()
@@ -329,7 +330,7 @@ func (e *Engine) gatherCopies(batch *pebble.Batch) (work copyWork, err error) {
 		t := e.byInc[inc]
 		work.migrated = append(work.migrated, t)
 		for id, off := range t.unindexed {
-			_ = batch.Set(e.keys.keptIDKey(inc, id), appendKeptID(nil, off, t.copyUploads[off]), nil) // a batch in memory takes everything
+			_ = batch.Set(e.keys.keptIDKey(inc, id), appendKeptID(nil, off, t.copyUploads[off]), nil) // a write to an in-memory batch cannot fail
 		}
 	}
 	work.missing, err = e.missingCopies(words)
@@ -339,7 +340,7 @@ func (e *Engine) gatherCopies(batch *pebble.Batch) (work copyWork, err error) {
 // keptBatchBytes bounds a batch of copies, or of their deletions.
 const keptBatchBytes = 8 << 20
 
-// commitCopies commits a batch that is full, or the last one, and empties it.
+// commitCopies commits and resets the batch if it is full or last is set.
 func commitCopies(batch *pebble.Batch, last bool) error {
 	if batch.Empty() || !last && batch.Len() < keptBatchBytes {
 		return nil
@@ -351,7 +352,8 @@ func commitCopies(batch *pebble.Batch, last bool) error {
 	return nil
 }
 
-// writeCopies writes the missing copies, without holding mu. Their batches precede the checkpoint's, so the disk has them if it has that.
+// writeCopies writes the missing copies, without holding mu. Its batches precede the checkpoint's, so they are durable if the
+// checkpoint is.
 func (e *Engine) writeCopies(work *copyWork) error {
 	if len(work.missing) == 0 {
 		return nil
@@ -391,8 +393,8 @@ func (e *Engine) writeCopies(work *copyWork) error {
 	return commitCopies(batch, true)
 }
 
-// dropCopies deletes the obsolete copies, without holding mu. Its batches follow the checkpoint's, so the disk has that if it has them.
-// What a crash leaves is found at the next start.
+// dropCopies deletes the obsolete copies, without holding mu. Its batches follow the checkpoint's, so they are durable only if the
+// checkpoint is. Copies left behind by a crash are found at the next start.
 func (e *Engine) dropCopies(work *copyWork) error {
 	e.mu.Lock()
 	for _, t := range work.migrated {
@@ -412,7 +414,7 @@ func (e *Engine) dropCopies(work *copyWork) error {
 			if found {
 				ids = append(ids, d.ID)
 				_ = batch.Delete(e.keys.key(rowKept, w.topic.inc, off), nil)
-				// Below level 3 too: a checkpoint at level 3 that a crash cut off may have left the row.
+				// Also below level 3: a level 3 checkpoint interrupted by a crash may have left an index row.
 				_ = batch.Delete(e.keys.keptIDKey(w.topic.inc, d.ID), nil)
 			}
 		}

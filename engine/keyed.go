@@ -5,13 +5,15 @@ import (
 	"slices"
 )
 
-// A keyed group (Ordered, Fair or KeyConcurrency) delivers out of log order. It uses the state that a receive by ID does: a message
-// delivered ahead of the cursor has an entry in the unsettled set, which stays as settled ahead until the cursor passes. So a message
-// that waits for its key is simply undelivered, and counts, retention and paging need no special case. keyIndex picks the next message.
+// A keyed group (Ordered, Fair or KeyConcurrency) delivers out of log order. It uses the same state as a receive by ID: a message
+// delivered ahead of the cursor has an entry in the unsettled set, which remains after acknowledgement until the cursor passes it. A
+// message that waits for its key is simply undelivered, so counts, retention and paging need no special case. keyIndex picks the next
+// message.
 
 // keyedGroup is a group's state for message keys.
 type keyedGroup struct {
-	// horizon is the first offset that the group does not consider yet. It bounds the index's memory and the work of one command.
+	// horizon is the end of the look-ahead window: messages at or above this offset are not yet considered for delivery. It bounds the
+	// index's memory and the work of one command.
 	horizon uint64
 	turns   turns
 
@@ -26,7 +28,7 @@ func byKey(s *GroupSettings) bool { return s.Ordered || s.Fair || s.KeyConcurren
 // orders reports whether the messages of a key are delivered in publish order.
 func (g *group) orders(key uint64) bool { return key != 0 && g.settings.Ordered }
 
-// keyLimit bounds the live leases of a key.
+// keyLimit returns the maximum number of live leases for a key.
 func (g *group) keyLimit(key uint64) int {
 	switch {
 	case g.orders(key):
@@ -37,7 +39,7 @@ func (g *group) keyLimit(key uint64) int {
 	return math.MaxInt
 }
 
-// rekey follows a change of settings. The index survives changes that do not affect ranks, such as a pause.
+// rekey updates the keyed state after a settings change. The index is kept if the change does not affect ranks, as with a pause.
 func (g *group) rekey(old *GroupSettings) {
 	s := &g.settings
 	if s.Changes(old)&(OnlyOrdered|OnlyFair|OnlyKeyConcurrency|OnlyInitialDelay|OnlyDeployment) != 0 || s.NotBefore != old.NotBefore {
@@ -54,13 +56,13 @@ func (g *group) rekey(old *GroupSettings) {
 	}
 }
 
-// unkey ends a group's delivery by key.
+// unkey turns off delivery by key for the group.
 func (g *group) unkey() {
 	g.topic.keyed = slices.DeleteFunc(g.topic.keyed, func(o *group) bool { return o == g })
 	g.resetKeyed()
 }
 
-// resetKeyed starts delivery by key anew from the cursor.
+// resetKeyed discards the horizon, index and turns, so that delivery by key restarts at the cursor.
 func (g *group) resetKeyed() {
 	g.horizon, g.keys = 0, nil
 	g.turns.clear()
@@ -77,8 +79,8 @@ func (g *group) nearestCursor() uint64 {
 	return low
 }
 
-// lookAheadRoom is how many more messages the group may consider. The quick count includes expired and removed messages behind a
-// blocked cursor; the exact one takes a pass over the unsettled set, and is made only if the quick one leaves no room.
+// lookAheadRoom returns how many more messages fit in the group's look-ahead window. The quick count of messages already in it
+// includes expired and removed ones. If it leaves no room and exact is set, they are counted exactly, which scans the unsettled set.
 func (e *Engine) lookAheadRoom(g *group, exact bool) int {
 	from := min(g.furthestCursor(), g.horizon)
 	most := e.o.lookAhead - (g.unsettled() - g.settled)
@@ -110,7 +112,7 @@ func (e *Engine) lookAhead(g *group, exact bool) *keyIndex {
 	return x
 }
 
-// lookAheadWork, times scanLimit, bounds the work of one lookAhead: about a million messages of few keys.
+// lookAheadWork times scanLimit bounds the work of one lookAhead. That is about a million messages if they have few keys.
 const lookAheadWork = 16
 
 // published lets the keyed groups of a topic index its new messages while their block is in memory.
@@ -130,7 +132,7 @@ func (e *Engine) deletedFrom(t *topic) {
 	}
 }
 
-// receiveKeyed grants the next messages of a keyed group, new ones and retries alike.
+// receiveKeyed leases the next messages of a keyed group, both new ones and retries.
 func (e *Engine) receiveKeyed(g *group, v *receiveView, ds []Delivery, room int, bytes *answerRoom) ([]Delivery, error) {
 	now, dep := e.stamp.Cluster, e.deploymentOf(v.deployment)
 	x := e.lookAhead(g, false)
@@ -149,7 +151,7 @@ func (e *Engine) receiveKeyed(g *group, v *receiveView, ds []Delivery, room int,
 				break
 			}
 			q.backlog = q.backlog[1:]
-			x.pending[off] = pendingEntry{queue: q, kind: kindSettled} // spares reconcile the lookup
+			x.pending[off] = pendingEntry{queue: q, kind: kindSettled} // saves a lookup in reconcile
 			g.entriesRead = -1
 			ds = e.deliverNew(ds, g, b, i, v.visibility)
 		} else if l := g.find(off); g.topic.removed(off) {
@@ -168,7 +170,7 @@ func (e *Engine) receiveKeyed(g *group, v *receiveView, ds []Delivery, room int,
 	return ds, e.passKeyed(g)
 }
 
-// passKeyed moves the cursors of a keyed group over what it has delivered.
+// passKeyed advances a keyed group's cursors over the messages that it has delivered.
 func (e *Engine) passKeyed(g *group) error {
 	now := e.stamp.Cluster
 	for left := e.scanLimit(); left > 0; e.pager.trim() {
@@ -228,7 +230,7 @@ func (e *Engine) deliverableKeyed(g *group, dep uint64, now int64) bool {
 	return e.room(g) && (x.nextAt(dep) <= now || x.expiries.due(now) || g.horizon < g.topic.next && e.lookAheadRoom(g, true) > 0)
 }
 
-// nextKeyed is the first time after now at which a message of a keyed group comes due for the receives that wait, never if none does.
+// nextKeyed returns the first time after now at which a keyed group's message becomes due for a waiting long poll, or never.
 func (e *Engine) nextKeyed(g *group, now int64) int64 {
 	x, at := e.keyIndex(g), int64(never)
 	for _, d := range g.waiting() {

@@ -10,7 +10,8 @@ import (
 // turns, and can be dropped and rebuilt at any time without changing a result.
 //
 // A queue may still list messages that have expired, were removed or were received by ID. Such a message ranks no later than its
-// successor, so it surfaces in time, and first skips it. Everything here judges by the last stamp, never by a query's later time.
+// successor, so it reaches the top in time for the method first to skip it. The index always uses the last entry's timestamp, never a
+// query's later time.
 //
 // A failed read panics with a pageFault, as the pager's do.
 type keyIndex struct {
@@ -18,16 +19,16 @@ type keyIndex struct {
 	g *group
 	// queues holds the first queue of each key. Messages without a key share key 0.
 	queues map[uint64]*keyQueue
-	// pending are the leased and waiting entries of the unsettled set, by offset.
+	// pending holds the group's leased messages and waiting retries, by offset.
 	pending map[uint64]pendingEntry
-	// all ranks the queues for receives without a deployment, byDeployment for the others.
+	// all ranks the queues for receives without a deployment. byDeployment ranks them for receives with one.
 	all          queueHeap
 	byDeployment map[uint64]*queueHeap
-	// changed are offsets whose entries may differ from pending. dirty are queues whose keys have to be ranked again.
+	// changed lists the offsets whose entries may no longer match pending. dirty lists the queues whose keys must be ranked again.
 	changed []uint64
 	dirty   []*keyQueue
-	// spanning holds the ordered keys that have messages of several deployments, with the expiry of the first one. Only a receive of
-	// that message's deployment would notice that it is gone, so expiries orders them, with the key in place of an offset.
+	// spanning maps each ordered key that has messages in several deployments to the expiry of its first message. Only a receive for
+	// that message's deployment would notice the expiry, so the heap expiries tracks these times, with the key in place of an offset.
 	spanning map[uint64]int64
 	expiries timers
 	// deleted is set when XDEL or XTRIM has removed messages, stale when the index has to be rebuilt.
@@ -44,13 +45,14 @@ type keyQueue struct {
 	retries *timers
 	next    rank
 	leases  int32
-	// slots are its places in keyIndex.all and in its deployment's heap, counted from 1.
+	// slots holds the queue's 1-based positions in keyIndex.all and in its deployment's heap; 0 means absent.
 	slots [2]int32
 	retry bool // next is a retry
 	dirty bool
 }
 
-// queuedMessage is an undelivered message: its offset, and in the low 16 bits its place in its block, by whose base headers are cached.
+// queuedMessage packs an undelivered message's offset and, in the low 16 bits, its index in its block. The index gives the block's
+// base offset, which is the key of the header cache.
 type queuedMessage uint64
 
 func queued(b *block, i uint32) queuedMessage {
@@ -79,14 +81,14 @@ func (a rank) before(b rank) bool {
 	return a.off < b.off
 }
 
-// pendingEntry is what the index knows of an entry of the unsettled set.
+// pendingEntry is the index's record of one leased message or waiting retry.
 type pendingEntry struct {
 	queue *keyQueue
 	kind  entryKind
-	due   int64 // of a waiting one
+	due   int64 // the due time of a waiting retry
 }
 
-// queueHeap is a heap of queues by rank. slot says which of their slots it uses.
+// queueHeap is a heap of queues by rank. slot selects the element of keyQueue.slots that holds a queue's position in this heap.
 type queueHeap struct {
 	queues []*keyQueue
 	slot   int
@@ -114,7 +116,7 @@ func (h *queueHeap) Pop() any {
 	return q
 }
 
-// place puts a queue where its rank belongs, or takes it out if it has no message.
+// place inserts or repositions a queue according to its rank, or removes it if it has no message.
 func (h *queueHeap) place(q *keyQueue) {
 	switch at := int(q.slots[h.slot]) - 1; {
 	case at >= 0 && q.next == noMessage:
@@ -126,7 +128,7 @@ func (h *queueHeap) place(q *keyQueue) {
 	}
 }
 
-// keyIndex folds a keyed group and returns its index, up to date. The write lock is held. It invalidates every *lease.
+// keyIndex folds a keyed group and returns its updated index. The caller holds the write lock. It invalidates every *lease.
 func (e *Engine) keyIndex(g *group) *keyIndex {
 	g.fold(e.stamp.Cluster, foldAll)
 	if g.keys == nil {
@@ -144,7 +146,7 @@ func (g *group) entryChanged(off uint64) {
 }
 
 func (x *keyIndex) note(off uint64) {
-	if n := len(x.changed); n == cap(x.changed) && n >= 1<<16 { // leases may be extended for ever without a receive
+	if n := len(x.changed); n == cap(x.changed) && n >= 1<<16 { // deduplicate: leases can be extended indefinitely without a receive that drains the list
 		slices.Sort(x.changed)
 		x.changed = slices.Grow(slices.Compact(x.changed), n/2)
 	}
@@ -204,14 +206,14 @@ func (x *keyIndex) rebuild() {
 	}
 }
 
-// What enqueue counts for a block and for a change of key, where a message counts 1. That is about the ratio of their costs.
+// The cost that enqueue charges for a block and for a change of key, relative to 1 for a message.
 const (
 	blockWork = 32
 	keyWork   = 8
 )
 
-// enqueue adds the undelivered messages with offsets in [from, to), at most room of them, and returns where to continue. work bounds its
-// effort. It counts live messages only, so every replica stops at the same one.
+// enqueue adds at most room undelivered messages with offsets in [from, to), and returns the offset at which to continue. work is its
+// cost budget. Only live messages are charged, so every replica stops at the same message.
 func (x *keyIndex) enqueue(from, to uint64, room, work int) uint64 {
 	e, t := x.e, x.g.topic
 	for now := e.stamp.Cluster; from < to; {
@@ -311,8 +313,8 @@ func (x *keyIndex) reconcile(off uint64, l *lease) {
 	}
 }
 
-// queueAt looks up the queue of a message, nil if the message is gone and not pending. A pending entry whose message was removed has
-// no key, because some replicas have deleted its block.
+// queueAt returns a message's queue, or nil if the message is gone and not pending. A pending entry whose message was removed is
+// treated as having no key, because some replicas have deleted its block.
 func (x *keyIndex) queueAt(off uint64, l *lease) *keyQueue {
 	var b *block
 	switch {
@@ -329,11 +331,11 @@ func (x *keyIndex) queueAt(off uint64, l *lease) *keyQueue {
 	return x.queue(b.key(i).id(), b.dep(i))
 }
 
-// pendingBlock returns the block of an entry's message, which was not removed.
+// pendingBlock returns the block of a pending entry's message, which must not have been removed.
 func (x *keyIndex) pendingBlock(off uint64) *block {
 	b, _, err := x.e.blockAt(x.g.topic, x.hint, off)
 	x.check(err)
-	if b.lastExpiry != never { // else it may be a dead letter's copy, which lacks the message's times
+	if b.lastExpiry != never { // otherwise it may be built from a dead letter's copy, which lacks the message's times
 		x.hint = b
 	}
 	return b
@@ -342,7 +344,7 @@ func (x *keyIndex) pendingBlock(off uint64) *block {
 // liveBlock returns the block of a message, nil if that has expired or was removed.
 func (x *keyIndex) liveBlock(off uint64) *block { return x.liveBlockFrom(off, off) }
 
-// liveBlockFrom is liveBlock where an earlier offset of the block is known.
+// liveBlockFrom is like liveBlock, but looks the block up by base, an earlier offset in the same block.
 func (x *keyIndex) liveBlockFrom(base, off uint64) *block {
 	t, b := x.g.topic, x.hint
 	if off < t.gone || t.removed(off) {
@@ -362,9 +364,9 @@ func (x *keyIndex) liveBlockFrom(base, off uint64) *block {
 	return b
 }
 
-// forgetDeleted frees the keys that removed messages have blocked.
+// forgetDeleted unblocks the keys whose pending messages have been removed from the topic.
 func (x *keyIndex) forgetDeleted() {
-	for off, p := range x.pending { // ranks are a total order, so this order does not show
+	for off, p := range x.pending { // ranks are totally ordered, so map order does not affect the result
 		if p.queue.key != 0 && x.g.topic.removed(off) {
 			x.reconcile(off, nil)
 			x.note(off)
@@ -405,7 +407,7 @@ func (x *keyIndex) firstQueued(q *keyQueue) (*block, uint32) {
 	return nil, 0
 }
 
-// queuedBlock returns the block of a listed message, nil if the message is not undelivered any more.
+// queuedBlock returns the block of a queued message, or nil if the message has since been delivered or is gone.
 func (x *keyIndex) queuedBlock(m queuedMessage) (*block, uint32) {
 	if b := x.liveBlockFrom(m.base(), m.offset()); b != nil {
 		if i := uint32(m.offset() - b.base); x.undelivered(b, i) {
@@ -415,7 +417,8 @@ func (x *keyIndex) queuedBlock(m queuedMessage) (*block, uint32) {
 	return nil, 0
 }
 
-// deliverableFrom is when a keyed group may first deliver the messages of a block. Unlike group.held it never falls along the log.
+// deliverableFrom returns the earliest time at which a keyed group may deliver a block's messages. Unlike group.held, it never
+// decreases from one block to the next.
 func (g *group) deliverableFrom(b *block) int64 {
 	return max(g.settings.NotBefore, b.cluster+g.settings.InitialDelay.Milliseconds())
 }
@@ -542,7 +545,7 @@ func (x *keyIndex) first(dep uint64) *keyQueue {
 	}
 }
 
-// nextAt is when a receive of a deployment can next be served if no lease ends before, never if it cannot.
+// nextAt returns when a receive for a deployment can next get a message, assuming that no lease ends first, or never.
 func (x *keyIndex) nextAt(dep uint64) int64 {
 	if q := x.first(dep); q != nil {
 		return q.next.at

@@ -8,8 +8,8 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// QueryGroupKeys asks for the Max keys of a keyed Group that have the most messages, and the Max most blocked ones (Answer.Keys). Next is
-// the number of keys that have messages.
+// QueryGroupKeys returns, in Answer.Keys, a keyed group's Max keys with the most messages and its Max most blocked keys. Answer.Next
+// is the number of keys that have messages.
 const QueryGroupKeys QueryKind = 40
 
 // KeyState says whether a key's next message can be delivered.
@@ -17,7 +17,7 @@ type KeyState uint8
 
 // The states of a key, from the least to the most blocked.
 const (
-	// KeyActive: nothing holds the key up.
+	// KeyActive: nothing blocks the key.
 	KeyActive KeyState = iota
 	// KeyLimited: messages wait because the key has as many leases as the group allows.
 	KeyLimited
@@ -36,8 +36,8 @@ type GroupKey struct {
 	State KeyState
 	// Ready counts undelivered messages, Inflight live leases, Waiting retries. Ready may include messages that have just expired.
 	Ready, Inflight, Waiting uint64
-	// The key's oldest unacknowledged message: its ID, when it was published and when it is retried (Unix ms, 0 if it is not waiting),
-	// its deliveries and the reason of its last release.
+	// These fields describe the key's oldest unacknowledged message: its ID, its publish and next retry times (Unix ms; NextAt is 0 if
+	// no retry is waiting), its delivery count and the reason for its last release.
 	ID                  MessageID
 	PublishedAt, NextAt int64
 	Count               uint32
@@ -57,7 +57,7 @@ func (e *Engine) usesKeyIndex(q *Query) bool {
 	}
 }
 
-// upcoming returns the first queues, at most limit, from which a receive of a deployment would be served at now.
+// upcoming returns up to limit queues that have a message due at now for a deployment, in rank order.
 func (x *keyIndex) upcoming(dep uint64, limit int, now int64) (found []*keyQueue) {
 	if x.first(dep) == nil {
 		return nil
@@ -82,8 +82,8 @@ func (x *keyIndex) upcoming(dep uint64, limit int, now int64) (found []*keyQueue
 	return found
 }
 
-// peekKeyed is peek for a keyed group: leases that have ended since the last entry, the next message of each key, and then further
-// ones of the keys that may have more leases. A receive may take the same messages in another order.
+// peekKeyed is peek for a keyed group. It lists messages whose leases have ended since the last entry, then the next message of each
+// key, then further messages of keys that allow more leases. A receive may return the same messages in another order.
 func (e *Engine) peekKeyed(g *group, dep uint64, limit int, now int64) (a Answer, sizes []uint64) {
 	x := e.keyIndex(g)
 	if g.paused() || !e.roomAt(g, now) {
@@ -106,7 +106,7 @@ func (e *Engine) peekKeyed(g *group, dep uint64, limit int, now int64) (a Answer
 			retry(t.off)
 		}
 	}
-	clear(shown) // those count as leases already
+	clear(shown) // spare already counts the messages above as leases
 	queues := x.upcoming(dep, limit, now)
 	for _, q := range queues {
 		if q.retry && shown[q.key] < x.spare(q.key) {
@@ -142,7 +142,7 @@ func (e *Engine) newestKeyed(g *group, dep uint64, now int64) (newest *Story) {
 		if newest != nil && q.backlog[m].offset() < newest.Message.Receipt.Offset {
 			continue
 		}
-		for least := max(m-looksMax, 0); m >= least; m-- { // earlier canaries have taken the last ones
+		for least := max(m-looksMax, 0); m >= least; m-- { // scan backwards: earlier canaries may have received the newest messages by ID
 			if b, i := x.queuedBlock(q.backlog[m]); b != nil && g.deliverableFrom(b) <= now {
 				if newest == nil || b.base+uint64(i) > newest.Message.Receipt.Offset {
 					newest = &Story{Message: e.stored1(g.topic, g, b, i), State: StateReady}
@@ -154,7 +154,7 @@ func (e *Engine) newestKeyed(g *group, dep uint64, now int64) (newest *Story) {
 	return newest
 }
 
-// keyTally is a key's figures, and the offset of its first pending entry.
+// keyTally holds a key's statistics and the offset of its first pending entry.
 type keyTally struct {
 	GroupKey
 	key, pending uint64
@@ -162,7 +162,7 @@ type keyTally struct {
 
 func (k *keyTally) messages() uint64 { return k.Ready + k.Inflight + k.Waiting }
 
-// keysAnswer answers QueryGroupKeys. Messages has one message of each key, from which finishKeys takes its name.
+// keysAnswer answers QueryGroupKeys. It also returns one message per key, from which finishKeys reads the key's name.
 func (e *Engine) keysAnswer(g *group, limit int) (a Answer) {
 	if !byKey(&g.settings) {
 		return a
@@ -254,7 +254,7 @@ func (x *keyIndex) describe(k *keyTally) (d Delivery, ok bool) {
 		}
 	}
 	for q := x.queues[k.key]; q != nil && k.pending == endless; q = q.sibling {
-		x.touch(q) // firstQueued may drop the message that it is ranked by
+		x.touch(q) // firstQueued may drop the message that determines q's rank
 		if b, i := x.firstQueued(q); b != nil && (!ok || b.base+uint64(i) < d.Receipt.Offset) {
 			d, ok = e.stored1(g.topic, g, b, i), true
 		}
@@ -263,7 +263,7 @@ func (x *keyIndex) describe(k *keyTally) (d Delivery, ok bool) {
 	return d, ok
 }
 
-// finishKeys names the keys after their loaded messages, and drops those.
+// finishKeys sets each key's name from the headers of its loaded message, then drops the messages from the answer.
 func (a *Answer) finishKeys() {
 	for i := range a.Keys {
 		a.Keys[i].Key = MessageKey(a.Messages[i].Headers)

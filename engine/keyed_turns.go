@@ -8,8 +8,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// turn is the last delivery of a key in a fair group: its cluster time and epoch. The key's next message ranks behind everything that
-// was deliverable then, which makes a round robin whose first round is in log order.
+// turn records the cluster time and epoch of a key's last delivery in a fair group. The key's next message ranks after everything that
+// was deliverable at that time. This gives round-robin delivery, with the first round in log order.
 type turn struct {
 	at    int64
 	epoch uint64
@@ -24,12 +24,13 @@ func (t turn) hash(key uint64) uint64 {
 	return xxhash.Sum64(t.appendRow(binary.LittleEndian.AppendUint64(buf[:0], key)))
 }
 
-// turns are replicated state. Only keys that had more messages waiting at their last delivery have one.
+// turns holds a fair group's turns by key, and is replicated. A key has a turn only if it had more messages waiting at its last
+// delivery.
 type turns struct {
 	of map[uint64]turn
-	// sum adds up their hashes. It stands in the group's row, and so in the state hash.
+	// sum is the sum of the turns' hashes. It is stored in the group's row, so the state hash covers it.
 	sum uint64
-	// unsaved are the keys whose rows are out of date, and cleared is set if all rows are.
+	// unsaved holds the keys whose rows are out of date. cleared is set if all the stored rows must be deleted.
 	unsaved map[uint64]struct{}
 	cleared bool
 }
@@ -72,7 +73,7 @@ func (s *turns) clear() {
 	}
 }
 
-// spareTurns is how many turns a group may have beyond twice its messages.
+// spareTurns is the slack in the limit on turns: a group may have twice as many turns as messages, plus spareTurns.
 const spareTurns = 1024
 
 // takeTurn moves a key to the back of the round after a delivery.
@@ -112,7 +113,8 @@ func (e *Engine) encodeTurns(batch *pebble.Batch, g *group) {
 	s.unsaved, s.cleared = nil, false
 }
 
-// loadKeyed reads the turns and builds the indexes, so that the first receive after a start does not. Everything else is loaded.
+// loadKeyed reads the turns and builds the key indexes, so that the first receive after a start is not slow. All other state must
+// already be loaded.
 func (e *Engine) loadKeyed() error {
 	err := e.scan(rowTurn, func(rowKey, row []byte) error {
 		topic, _ := keyPart(rowKey, 0)

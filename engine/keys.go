@@ -14,25 +14,24 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// Idempotency keys. A key is held in memory until the next checkpoint, which writes all new ones in rows K of many keys
-// each. One by one, at random places, they would cost a message several times more, and as rows of their own still as much
-// as the rest of it. A row stands in the bucket of its retention class and expiry, and falls with the bucket. A filter in
-// memory per bucket makes it improbable that the search for a key that is not there reads anything; what a filter says is
-// verified by the row, so filters, which are made anew at every start, have no part in what replicas decide.
+// Idempotency keys. New keys stay in memory until the next checkpoint, which writes them in K rows of many keys each. Writing each key
+// at once, or to its own row, would at least double the cost of a publish. Rows are grouped in buckets by retention class and expiry,
+// and a bucket is deleted as a whole. An in-memory Bloom filter per bucket avoids most reads for absent keys. Every filter hit is
+// verified against the row, so the filters, which are rebuilt at each start, cannot affect results.
 
 const (
-	// keyDirt is what a new key takes in memory, and counts towards the next checkpoint.
+	// keyDirt is the memory used by a new key, which counts towards the checkpoint threshold.
 	keyDirt = 128
-	// newKeysMax is how many new keys wait for a checkpoint, which is asked for at half of that. Beyond it Apply writes them.
+	// newKeysMax is the number of unwritten keys at which Apply writes them itself. A checkpoint is requested at half that number.
 	newKeysMax = 1 << 19
-	// keyRowsPerBatch bounds how long Apply waits if its own batch comes behind one with keys: less than a millisecond.
+	// keyRowsPerBatch keeps batches of keys small, so that one delays Apply's own batch by less than a millisecond.
 	keyRowsPerBatch = 512
 )
 
 // dedupState is the statePart of the idempotency keys.
 type dedupState struct {
-	// keyFilters are the buckets of the idempotency keys in the store. newKeys are not there yet, leavingKeys are those that a
-	// checkpoint is writing.
+	// keyFilters holds a Bloom filter for each bucket of stored keys. newKeys holds the keys not yet written, and leavingKeys those that
+	// a checkpoint is writing.
 	keyFilters           map[dedup.Bucket]*dedup.Filter
 	newKeys, leavingKeys *dedup.Table
 	keysTaken            int // how many new idempotency keys the last checkpoint found
@@ -45,8 +44,8 @@ func (s *dedupState) reset() {
 // appendHash appends nothing: which keys are in memory depends on when a node made its checkpoints. FullHash covers them.
 func (s *dedupState) appendHash(b []byte) []byte { return b }
 
-// hashKey hashes a key with its scope. A purge gives the topic another number to hash with. The cluster's secret is in it so that
-// nobody can choose keys that meet in one place of a table, a filter or a row.
+// hashKey hashes an idempotency key with its topic and deployment. A purge changes the topic's number in the hash, which invalidates
+// its keys. The cluster secret is mixed in, so that clients cannot choose keys that collide in a table, filter or row.
 func (e *Engine) hashKey(t *topic, deployment, key []byte) dedup.Hash {
 	b := e.rowBuf[:0]
 	b = binary.BigEndian.AppendUint64(b, max(t.inc, t.keySpace)^e.keySecret())
@@ -59,7 +58,7 @@ func (e *Engine) hashKey(t *topic, deployment, key []byte) dedup.Hash {
 
 func (e *Engine) keySecret() uint64 {
 	if len(e.secret) < 8 {
-		return 0 // not founded
+		return 0 // the cluster is not bootstrapped yet
 	}
 	return binary.BigEndian.Uint64(e.secret)
 }
@@ -71,7 +70,7 @@ func (e *Engine) findKey(h dedup.Hash, now int64) (MessageID, bool, error) {
 			return e.heldBy(ref), true, nil
 		}
 	}
-	for b, f := range e.keyFilters { // at most one row lives, so the order does not show
+	for b, f := range e.keyFilters { // at most one bucket has a live match, so map order does not affect the result
 		if b.Over(now) || !f.Has(h) {
 			continue
 		}
@@ -106,7 +105,7 @@ func (e *Engine) holdKey(h dedup.Hash, pos uint32, kind MessageKind, now, window
 	e.dirtRough.Add(keyDirt)
 }
 
-// keyWindow is how long a key is held: the life of its message.
+// keyWindow returns how long an idempotency key is held, in ms: its message's retention, or RetentionMax if it has none.
 func keyWindow(retention uint32) int64 {
 	if retention == 0 {
 		return limits.RetentionMax.Milliseconds()
@@ -114,7 +113,7 @@ func keyWindow(retention uint32) int64 {
 	return int64(retention) * 1000
 }
 
-// saveKeys writes the keys that a checkpoint has taken, beside Apply, which finds them in memory until they are written.
+// saveKeys writes leavingKeys for a checkpoint. It runs concurrently with Apply, which finds them in memory until they are written.
 func (e *Engine) saveKeys(now int64) error {
 	t := e.leavingKeys
 	e.keysTaken = t.Len()
@@ -129,8 +128,7 @@ func (e *Engine) saveKeys(now int64) error {
 	return nil
 }
 
-// spillKeys writes the new keys before a checkpoint does, which rule 16(a) allows for: rows of later entries may be there
-// at any time.
+// spillKeys writes the new keys without waiting for a checkpoint. Rule 16(a) allows that: rows of later entries may exist at any time.
 func (e *Engine) spillKeys() error {
 	t := e.newKeys
 	rows := t.Rows(e.stamp.Cluster)
@@ -142,7 +140,7 @@ func (e *Engine) spillKeys() error {
 	return nil
 }
 
-// putKeys adds keys to their rows. Pebble joins what one row is given at several times when it reads or compacts.
+// putKeys merges keys into their rows. Pebble's merge operator joins the writes to a row when it reads or compacts.
 func (e *Engine) putKeys(keys []dedup.Entry, rows map[dedup.Bucket][]uint32) error {
 	var row []byte
 	for b, places := range rows {
@@ -171,7 +169,7 @@ func (s *dedupState) filterKeys(keys []dedup.Entry, rows map[dedup.Bucket][]uint
 	for b, places := range rows {
 		f := s.keyFilters[b]
 		if f == nil {
-			// The bucket before it says how many keys to expect, if there is one.
+			// Size the filter from the previous bucket, if there is one.
 			f = dedup.NewFilter(max(4*len(places), s.keyFilters[dedup.Bucket{Class: b.Class, Epoch: b.Epoch - 1}].Count()))
 			s.keyFilters[b] = f
 		}
@@ -182,7 +180,7 @@ func (s *dedupState) filterKeys(keys []dedup.Entry, rows map[dedup.Bucket][]uint
 	}
 }
 
-// save removes the buckets that are over as of a checkpoint. New keys are written by saveKeys, outside the lock.
+// save deletes the buckets that have expired as of the checkpoint. New keys are written by saveKeys, outside the lock.
 func (s *dedupState) save(w *checkpointWriter) {
 	for b := range s.keyFilters {
 		if b.Over(w.state.stamp.Cluster) {
@@ -192,7 +190,7 @@ func (s *dedupState) save(w *checkpointWriter) {
 	}
 }
 
-// load makes the filters from the rows. Rows of later entries are among them, which does no harm.
+// load builds the filters from the stored rows. These may include keys of later entries, which only cause false positives.
 func (s *dedupState) load(scan scanFunc) error {
 	var at dedup.Bucket
 	var hashes []dedup.Hash

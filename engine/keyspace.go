@@ -14,30 +14,30 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// keyspaceState is the statePart of the Valkey keyspace from feature level 3 on: the rows of internal/kv. They have a header for every
-// key, including topics. Below that level it is empty, and stream_keys.go has the keyspace.
+// keyspaceState is the statePart for the Valkey keyspace from feature level 3: the rows of internal/kv. Every key has a header row,
+// including topics. Below that level it is empty, and stream_keys.go implements the keyspace.
 type keyspaceState struct {
 	owner *Engine
 	rows  *rowbuf.Buffer
-	// frozen is what the running checkpoint writes, from save on.
+	// frozen is the write buffer that save handed to the running checkpoint.
 	frozen  *rowbuf.Frozen
 	sweeper kv.Sweeper
 	// onChange is Engine.keyChanged, bound once.
 	onChange func(db int, key []byte, kind kv.Kind)
-	// mirroring is set while a topic follows a change that internal/kv makes to its header.
+	// mirroring is set while a topic is updated to match a change that internal/kv made to its header.
 	mirroring bool
 	// buffered is the size of the write buffer after the last entry, for callers without Engine.mu.
 	buffered atomic.Int64
 	// overfull is set when Apply has to wait for a checkpoint.
 	overfull atomic.Bool
-	// largeRead is held by the read that has a snapshot of the rows. It is taken before Engine.dbMu.
+	// largeRead is held during a read on a snapshot of the rows. It is locked before Engine.dbMu.
 	largeRead sync.Mutex
 	// halt and staged are replicated, from feature level 4 on.
 	halt   halt
 	staged stagedRows
 	// busyMarks is what Engine.BusyMarks returns.
 	busyMarks atomic.Uint64
-	// queries varies the choices of random reads, which are not replicated.
+	// queries counts reads, to vary the seed of random reads, which are not replicated.
 	queries atomic.Uint64
 }
 
@@ -52,7 +52,8 @@ func (s *keyspaceState) reset() {
 	s.measure()
 }
 
-// measure publishes the size of the write buffer. A spliced delta may exceed bufferBytes, so only a second one makes Apply wait.
+// measure updates buffered and overfull. One transaction's delta may exceed bufferBytes by itself, so only a second delta makes Apply
+// wait.
 func (s *keyspaceState) measure() {
 	deltas, since := s.rows.Spliced()
 	s.buffered.Store(s.rows.Bytes())
@@ -119,7 +120,7 @@ func keyOf(name string) kv.Key {
 	return kv.Key{DB: db, Name: []byte(key)}
 }
 
-// mustRead stops the engine, like an unreadable chunk, if the keyspace could not be read.
+// mustRead panics with a pageFault, which stops the engine, if reading the keyspace failed.
 func mustRead(err error) {
 	if err != nil {
 		panic(pageFault{err})
@@ -157,8 +158,8 @@ func (e *Engine) keyChanged(db int, key []byte, kind kv.Kind) {
 	}
 }
 
-// lapsedVersion marks the version of a key that has expired and is still stored, so that it equals neither the version before nor
-// that after its deletion.
+// lapsedVersion is a bit set in the version of a key that has expired but is still stored. It makes that version differ from those
+// before the expiry and after the deletion.
 const lapsedVersion = 1 << 63
 
 // versionOf is Engine.version for a key that is not a live topic.
@@ -199,7 +200,7 @@ func (e *Engine) migrateKeys() {
 	for _, inc := range sortedKeys(e.byInc) {
 		t := e.byInc[inc]
 		mustRead(k.PutStream(kv.Key{Name: []byte(t.name)}, kv.Expiry{At: t.expireAt, Wall: t.expireWall}))
-		if kv.Qualified(t.name) { // it would read as a key of another database
+		if kv.Qualified(t.name) { // the name would be mistaken for a key of another database
 			e.wakeParked(t)
 			t.name, t.dirty = kv.Qualify(0, t.name), true
 			e.expires(t.inc, t.name, t.expireAt)

@@ -26,7 +26,7 @@ func (e *Engine) keyWriter() keyAccess {
 	return keyAccess{k, e}
 }
 
-// byLevel returns the applier of a key command, which is old below feature level 3.
+// byLevel returns the applier of a key command. Below feature level 3 it calls old.
 func byLevel[C Command](old func(*Engine, C, *Result) error) applier {
 	return decoded(func(e *Engine, c C, res *Result) error {
 		if e.level < levelThree {
@@ -46,7 +46,7 @@ func keyCommand(kind Kind) bool {
 	}
 }
 
-// apply returns a refusal as an error.
+// apply runs a key command. A rejection is returned as an error, not put in res.
 func (k keyAccess) apply(c Command, res *Result) error {
 	switch c := c.(type) {
 	case *Call:
@@ -71,7 +71,7 @@ func (k keyAccess) apply(c Command, res *Result) error {
 	return errs.Of(errs.BadRequest)
 }
 
-// refuseWith puts the error of a command on the rows into res, or returns it if it is fatal.
+// refuseWith stores a key command's error in res as its code. It returns the error instead if it is fatal.
 func refuseWith(res *Result, err error) error {
 	if code := errs.CodeOf(err); code == errs.Internal {
 		return err
@@ -81,8 +81,8 @@ func refuseWith(res *Result, err error) error {
 	return nil
 }
 
-// admit refuses a command that may write much more than its own size, once the entry or the transaction has written its share. That
-// keeps the write buffer bounded, which only a checkpoint between two entries can empty.
+// admit rejects a command that may write much more than its own size, once the entry or transaction has used up its write budget. That
+// bounds the write buffer, which only a checkpoint between entries can empty.
 func (e *Engine) admit() error {
 	if e.rows.EntryBytes()-e.rowBytesExempt > e.o.entryRowBytes {
 		return errs.Of(errs.Overloaded)
@@ -97,7 +97,7 @@ func (k keyAccess) admit() error {
 	return k.e.admit()
 }
 
-// room returns the room for a command's reply.
+// room returns the size budget for a command's reply.
 func (k keyAccess) room() *answerRoom {
 	if k.e == nil {
 		return &answerRoom{}
@@ -161,7 +161,7 @@ func (k keyAccess) copyKey(c *KeyCopy, res *Result) error {
 	return k.Copy(from, to)
 }
 
-// expiry converts a client's deadline. One that has passed is not the zero Expiry.
+// expiry converts a client's deadline. A deadline in the past never gives the zero Expiry, which means no expiry.
 func (k keyAccess) expiry(d Deadline) kv.Expiry {
 	if !d.Set {
 		return kv.Expiry{}

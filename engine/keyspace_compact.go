@@ -10,7 +10,7 @@ import (
 // keyspaceCompactor frees the disk space of deleted keyspace rows. Pebble compacts only as writes arrive, so a queue that was drained
 // because the disk is full would keep its space. It is local to a node.
 type keyspaceCompactor struct {
-	// settled is set while no checkpoint has written rows since the last compaction began, at cluster time began.
+	// settled is set if no checkpoint has written keyspace rows since the last compaction began. began is that cluster time.
 	settled, running atomic.Bool
 	began            atomic.Int64
 	// cancel ends the running compaction. Engine.cpMu guards it.
@@ -18,7 +18,8 @@ type keyspaceCompactor struct {
 	done   sync.WaitGroup
 }
 
-// compactRate, in bytes per millisecond, paces compactions by the size of the keyspace, because Pebble may overestimate the garbage.
+// compactRate, in bytes per millisecond, sets the minimum interval between compactions: the keyspace's size divided by this rate. The
+// limit is needed because Pebble may overestimate the garbage.
 const compactRate = 5 << 10
 
 // keyspaceGarbage reports whether compacting the keyspace is worthwhile at cluster time now. dbMu is held.

@@ -25,7 +25,7 @@ func keyQuery(kind QueryKind) bool {
 // keyTypes maps the kinds of internal/kv to the public ones.
 var keyTypes = [...]KeyType{kv.KindString: KeyString, kv.KindList: KeyList, kv.KindSet: KeySet, kv.KindZSet: KeySortedSet, kv.KindHash: KeyHash, kv.KindStream: KeyStream}
 
-// describe returns what a key is. name is qualified. Only the engine's own keyspace has versions.
+// describe returns the KeyInfo for a qualified name. Version is set only for the engine's own keyspace, not for a snapshot or overlay.
 func (k keyAccess) describe(name string, s kv.Stat) KeyInfo {
 	info := KeyInfo{Name: name, Type: keyTypes[s.Kind], TTL: -1}
 	switch {
@@ -41,7 +41,7 @@ func (k keyAccess) describe(name string, s kv.Stat) KeyInfo {
 	return info
 }
 
-// answer answers a query for which keyQuery holds.
+// answer runs a query whose kind satisfies keyQuery.
 func (k keyAccess) answer(q *Query, out *StreamAnswer) (err error) {
 	s := cmp.Or(q.Stream, &StreamQuery{})
 	k.DB = int(q.DB)
@@ -94,7 +94,8 @@ func (e *Engine) queryKeys(q *Query) (Answer, error) {
 			*out = StreamAnswer{}
 			lapsed, err = e.readLarge(q, out)
 		}
-		// A transaction takes effect as of its start, and may yet extend the life of a key that has expired since.
+		// A running transaction takes effect as of its start, so it may still extend a key that this read saw as expired. Wait for it and
+		// retry.
 		if s := e.speculation.Load(); s != nil && s.txn != nil && lapsed > s.now.Cluster {
 			<-s.closed
 			continue

@@ -6,8 +6,8 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// From feature level 3 on, a topic and its header in the keyspace follow each other (I22). The header follows when the engine creates
-// or drops a topic; the topic follows, through topicMirror, when a command of internal/kv changes the header.
+// From feature level 3, a topic and its header in the keyspace are kept in sync (I22). The engine updates the header when it creates
+// or deletes a topic. topicMirror updates the topic when a command of internal/kv changes the header.
 
 // addHeader writes the header of a new topic.
 func (e *Engine) addHeader(t *topic) {
@@ -16,7 +16,7 @@ func (e *Engine) addHeader(t *topic) {
 	}
 }
 
-// deleteHeader deletes the header of a topic that has left Engine.topics.
+// deleteHeader deletes the header of a topic that has been removed from Engine.topics.
 func (e *Engine) deleteHeader(t *topic) {
 	if e.level >= levelThree && !e.mirroring {
 		_, err := e.writer().Delete(keyOf(t.name))
@@ -77,7 +77,7 @@ func (m *topicMirror) CopyStream(from, to kv.Key) error {
 	return errorOf(res.Code)
 }
 
-// FlushStreams implements kv.Streams. It also tells WATCH and the Effects of the flush, since no key of it reaches keyChanged.
+// FlushStreams implements kv.Streams. It also reports the flush to WATCH and in Effects, because a flush does not call keyChanged.
 func (m *topicMirror) FlushStreams(db int) {
 	m.follow(func(e *Engine) {
 		for _, name := range sortedWhere(e.topics, func(t *topic) bool { in, _ := kv.Split(t.name); return in == db }) {

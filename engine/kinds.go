@@ -15,7 +15,7 @@ type kindInfo struct {
 	// value, because a pointer passed through a function value would move the reader to the heap.
 	inspect func(r reader) (CommandInfo, error)
 	route   routing
-	// level is the feature level that introduces the kind; 0 for what a cluster needs in order to form.
+	// level is the feature level that introduces the kind, or 0 for commands needed to bootstrap a cluster.
 	level uint32
 	// stores computes CommandInfo.Stores from the body; nil means false.
 	stores func(body []byte) bool
@@ -33,7 +33,7 @@ const (
 	byGroup         // the topic, then the group
 )
 
-// kinds is indexed by Kind. init fills it, because a transaction's decoder refers back to it.
+// kinds is indexed by Kind. It is filled in init to avoid an initialization cycle with the transaction decoder.
 var kinds [256]kindInfo
 
 func init() {
@@ -95,7 +95,7 @@ func init() {
 	}
 }
 
-// Level returns the feature level a command belongs to. What a cluster needs to exist belongs to none.
+// Level returns the feature level that a command kind requires, or 0 for the commands needed to bootstrap a cluster.
 func (k Kind) Level() uint32 {
 	if kinds[k].decode == nil {
 		return 1
@@ -109,8 +109,8 @@ func stores(cmd []byte) bool {
 	return f != nil && f(cmd[2:])
 }
 
-// openCommand checks kind and version. An unknown one must halt the node: whoever proposed it knows
-// something this release does not, and guessing would part the replicas.
+// openCommand checks a command's kind and version and returns a reader of its body. An unknown kind or version must halt the node: a
+// newer release proposed it, and guessing its effect would make the replicas diverge.
 func openCommand(cmd []byte) (Kind, reader, error) {
 	if len(cmd) < 2 {
 		return 0, reader{}, errMalformed
@@ -154,12 +154,12 @@ func (k *kindInfo) decodeAll(r reader) (Command, error) {
 	return c, nil
 }
 
-// CommandInfo is what the coalescer needs to know of an encoded command. Topic and Group point into it.
+// CommandInfo is what the leader's batcher needs to know about an encoded command. Topic and Group point into the command's bytes.
 type CommandInfo struct {
 	Kind Kind
-	// Stores is set for a command that adds to what is stored, and for a transaction with one: its acknowledgement waits for all
-	// in-sync zones by default, and it is refused while a disk is full, unless it Consumes. What only moves along what is stored (receives,
-	// acknowledgements, claims) waits for a majority.
+	// Stores is set for a command that adds data, or a transaction that contains one. By default its response waits for all in-sync
+	// zones, and it is rejected while a disk is full, unless Consumes exempts it. Commands that only change delivery state (receives,
+	// acknowledgements, claims) wait for a majority.
 	Stores bool
 	// WritesKeys is set for a Valkey command that changes keys other than through a stream command, and for a transaction with one. Even
 	// if it only removes data, its acknowledgement waits for the in-sync zones by default.
@@ -167,19 +167,19 @@ type CommandInfo struct {
 	Topic, Group []byte
 	// Messages is the number of messages of a Publish, 1 for a StreamAdd.
 	Messages int
-	// Max and Park are a Receive's, and those of a StreamReadGroup that may park: new entries alone. Topic, that of the
-	// first stream, and Group are set for both, Others has the other streams.
+	// Max and Park are set for a Receive, and for a StreamReadGroup that can block because it reads only new entries. Topic and Group
+	// are then set too. For a StreamReadGroup, Topic is the first stream and Others lists the rest.
 	Max    int
 	Park   bool
 	Others []string
-	// Consumer is a StreamReadGroup's, where Topic and Group are set.
+	// Consumer is the consumer name of a StreamReadGroup that can block.
 	Consumer []byte
-	// By is a Receive's and a ReceiveID's.
+	// By is the consumer name of a Receive or ReceiveID.
 	By []byte
 }
 
-// Inspect checks an encoded command completely, as Apply would read it, and says what it is about. A node calls it on every
-// command before it is proposed. It does not allocate for Publish, StreamAdd, Call, Receive, ReceiveID and Settle.
+// Inspect fully validates an encoded command, as Apply would parse it, and returns its CommandInfo. A node calls it on every command
+// before proposing it. It does not allocate for Publish, StreamAdd, Call, Receive, ReceiveID and Settle.
 func Inspect(cmd []byte) (CommandInfo, error) {
 	k, r, err := openCommand(cmd)
 	if err != nil {
