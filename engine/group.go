@@ -140,7 +140,7 @@ type group struct {
 	crowd   *crowd
 	level   *uint32 // the shard's feature level
 	cur     *block  // the block that last contained the cursor; a lookup hint
-	parked  bool    // a long poll has waited for this group on this node; never cleared
+	parked  bool    // a long poll has waited for this group on this node; stays set after the poll ends
 	told    int64   // the due time last reported by NextDue or in Effects
 	armed   int64   // the group's earliest time in the engine's due heap
 	number  uint64  // index in Engine.groups
