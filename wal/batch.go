@@ -14,22 +14,22 @@ const batchBytes = 1 << 20
 // sparesMax bounds the buffers kept for reuse.
 const sparesMax = 8
 
-// batch is what one write and one sync bring to disk: a header and records, padded to whole blocks. It is bound to a
-// place in a segment from the start, since the checksums of its records cover that place. It is filled under WAL.mu
-// and belongs to the committer from sealing on.
+// batch is the unit of one write and one sync: a header and records, padded to whole blocks. Its location is fixed at creation, because its
+// records' checksums include it. It is filled under WAL.mu, and owned by the committer once sealed.
 type batch struct {
 	seg   *segment
-	off   int64 // in the segment
-	lsn   LSN   // of its first byte
+	off   int64 // offset in the segment
+	lsn   LSN   // LSN of its first byte
 	buf   []byte
 	n     int64 // bytes used
-	limit int64 // bytes that may be used
+	limit int64 // capacity in bytes
 	count uint32
 	flags uint32
 
-	prevSeg, prevEnd uint64 // for the header
+	prevSeg, prevEnd uint64 // copied into the batch header
 
-	// oldest, if not 0, is what the batch's newest state record says: older segments may go once it is durable.
+	// oldest, if not 0, is the oldest needed segment according to the batch's last state record. Older segments are freed once the batch is
+	// durable.
 	oldest uint64
 	// began is when the first record was appended, in nanoseconds since WAL.epoch.
 	began int64
@@ -37,7 +37,7 @@ type batch struct {
 	moves []move
 }
 
-// move is a rewritten entry on its way to its new place.
+// move is an entry that was copied out of an old segment and whose new copy is not durable yet.
 type move struct {
 	shard    *Shard
 	index    uint64
@@ -47,8 +47,7 @@ type move struct {
 // end is the LSN after the batch, padding included.
 func (b *batch) end() LSN { return b.lsn + LSN(disk.AlignUp(b.n)) }
 
-// reserve returns a batch with room for a record of n bytes, beginning a batch, and a segment if need be.
-// Called with mu.
+// reserve returns a batch with room for a record of n bytes, starting a new batch or segment if necessary. Called with mu.
 func (w *WAL) reserve(n int64) *batch {
 	if b := w.cur; b != nil {
 		if b.n+n <= b.limit {
@@ -56,13 +55,13 @@ func (w *WAL) reserve(n int64) *batch {
 		}
 		w.seal()
 	}
-	// A segment keeps a block for the marker behind its last batch. A large record skips the segments that are too small for it.
+	// Leave one block for a marker after a segment's last batch. A large record skips segments that are too small for it.
 	for w.tail.off+disk.AlignUp(batchHeaderSize+n)+blockSize > w.tail.seg.size {
 		w.rotate()
 		if b := w.cur; b.n+n <= b.limit {
 			return b
 		}
-		w.seal() // the record outgrows the buffer that holds the state record
+		w.seal() // the record does not fit in the batch that holds the state record
 	}
 	w.cur = w.newBatch(n)
 	return w.cur
@@ -80,7 +79,7 @@ func (w *WAL) newBatch(n int64) *batch {
 	return b
 }
 
-// newMarker seals a batch without records of its own behind everything else. Called with mu; nothing is buffered.
+// newMarker seals an empty batch at the tail. Called with mu, when nothing is buffered.
 func (w *WAL) newMarker() {
 	w.cur = &batch{
 		seg: w.tail.seg, off: w.tail.off, lsn: w.tail.lsn, n: batchHeaderSize, limit: blockSize, flags: flagMarker,
@@ -103,15 +102,14 @@ func (w *WAL) takeBuffer(n int) []byte {
 	return disk.Aligned(max(n, int(min(batchBytes, w.opts.SegmentSize))))
 }
 
-// giveBuffer takes a buffer back. Called with mu.
+// giveBuffer returns a buffer to the free list. Called with mu.
 func (w *WAL) giveBuffer(b []byte) {
 	if len(b) <= batchBytes && len(w.spare) < sparesMax {
 		w.spare = append(w.spare, b)
 	}
 }
 
-// put appends a record to the current batch, in which reserve has made room, and returns where it stands and the
-// position after it. Called with mu.
+// put appends a record to the current batch and returns its location and the LSN after it. Called with mu, after reserve.
 func (w *WAL) put(h recordHeader, data, aux []byte) (location, LSN) {
 	b := w.cur
 	at := b.off + b.n
@@ -127,7 +125,7 @@ func (w *WAL) put(h recordHeader, data, aux []byte) (location, LSN) {
 	return location{seg: b.seg, off: uint32(at), size: uint32(size)}, end
 }
 
-// record appends a record without a place in the index. Called with mu.
+// record appends a record that is not an entry, and so is not indexed. Called with mu.
 func (w *WAL) record(h recordHeader, data, aux []byte) LSN {
 	h.dataLen, h.auxLen = uint32(len(data)), uint32(len(aux))
 	h.payloadSum = payloadSum(data, aux)
@@ -136,8 +134,8 @@ func (w *WAL) record(h recordHeader, data, aux []byte) LSN {
 	return lsn
 }
 
-// seal closes the current batch: from here on it is the committer's. Staged commit indexes go along if there is room.
-// Called with mu; cur is not nil.
+// seal closes the current batch and passes it to the committer. It adds the staged commit indexes if they fit. Called with mu; cur must not
+// be nil.
 func (w *WAL) seal() {
 	b := w.cur
 	w.cur = nil
@@ -158,7 +156,7 @@ func (w *WAL) putCommits(b *batch) {
 		}
 		h := recordHeader{typ: recordCommit, shard: s.id, index: staged}
 		if b.n+h.size() > b.limit {
-			return // they go with the next batch
+			return // the next batch will carry them
 		}
 		h.encode(b.buf[b.n:], place{w.stream, b.seg.id, b.off + b.n})
 		b.n += h.size()
@@ -167,8 +165,8 @@ func (w *WAL) putCommits(b *batch) {
 	}
 }
 
-// rotate begins a segment: its first batch begins with a state record, so that nothing before it is needed to know
-// the shards' state. Called with mu; nothing is being filled.
+// rotate starts a new segment. Its first record is a state record, so the shards' state can be recovered without earlier segments. Called
+// with mu, when no batch is open.
 func (w *WAL) rotate() {
 	w.rotations.Add(1)
 	w.beginSegment(w.tail.seg.id, uint64(w.tail.off))
@@ -186,7 +184,7 @@ func (w *WAL) beginSegment(prevSeg, prevEnd uint64) {
 	w.putState(w.needed())
 }
 
-// needed returns the lowest segment that holds an entry somebody needs, or the tail. Called with mu.
+// needed returns the lowest segment that holds a live entry, or the tail segment. Called with mu.
 func (w *WAL) needed() uint64 {
 	for _, seg := range w.segs {
 		if seg.live > 0 {
@@ -209,21 +207,21 @@ func (w *WAL) putState(oldest uint64) {
 	}
 }
 
-// releaseOld appends a state record if a segment has become unnecessary since the last one; the segment goes when
-// the record is durable. Called with mu.
+// releaseOld appends a state record if a segment has become obsolete since the last one. The segment is freed once the record is durable.
+// Called with mu.
 func (w *WAL) releaseOld() {
 	if w.needed() == w.oldest {
 		return
 	}
 	w.reserve(recordHeaderSize + int64(w.stateBytes))
-	// A segment begun just now has brought the record along.
+	// If reserve started a new segment, it has already written a state record.
 	if oldest := w.needed(); oldest != w.oldest {
 		w.putState(oldest)
 	}
 	w.signal()
 }
 
-// state describes all shards. Called with mu.
+// state returns the contents of a state record for all shards. Called with mu.
 func (w *WAL) state(oldest uint64) *logState {
 	st := &logState{oldest: oldest, shards: make([]shardState, 0, len(w.shards))}
 	for _, s := range w.order {

@@ -15,8 +15,8 @@ func (w *WAL) signal() {
 	}
 }
 
-// commitLoop writes and syncs one batch after the other. While a batch is being synced the next one fills: under load
-// batches form by themselves, and nothing ever waits to make them larger.
+// commitLoop writes and syncs one batch at a time. The next batch fills during the sync, so batches grow with the load without any added
+// delay.
 func (w *WAL) commitLoop() {
 	defer w.done.Done()
 	idle := time.NewTimer(time.Hour)
@@ -51,7 +51,7 @@ func (w *WAL) commitLoop() {
 	}
 }
 
-// flush writes all that is buffered, and a marker. Errors have poisoned the log.
+// flush writes everything that is buffered, followed by a marker. It returns no error, because any failure poisons the log.
 func (w *WAL) flush() {
 	for {
 		did, err := w.commitOnce(false)
@@ -73,8 +73,8 @@ func (w *WAL) markerPending() bool {
 	return w.markerDue
 }
 
-// commitOnce writes and syncs the oldest batch, if there is one; with marker set and nothing buffered, a marker, if
-// the last batch has none behind it yet.
+// commitOnce writes and syncs the oldest buffered batch, if any. If there is none and marker is set, it writes a marker, unless the last
+// batch was one.
 func (w *WAL) commitOnce(marker bool) (did bool, err error) {
 	w.commitMu.Lock()
 	defer w.commitMu.Unlock()
@@ -103,7 +103,7 @@ func (w *WAL) commitOnce(marker bool) (did bool, err error) {
 	return true, nil
 }
 
-// write brings a batch to disk. Its error is final: what a second attempt reported would prove nothing.
+// write writes and syncs a batch. An error is final, because a successful retry would not prove that the data is on disk.
 func (w *WAL) write(b *batch) error {
 	if b.seg.file == nil {
 		f, err := w.keeper.take(b.seg)
@@ -113,8 +113,8 @@ func (w *WAL) write(b *batch) error {
 		b.seg.file = f
 	}
 	if at := b.seg.synced.Load(); b.off != at {
-		// Invariants 1 and 2: behind what is durable, and nowhere else.
-		return fmt.Errorf("batch for %d of %s, which is written up to %d", b.off, b.seg.path, at)
+		// Invariants 1 and 2: a batch is written directly after the durable part of its segment.
+		return fmt.Errorf("batch at offset %d of %s does not follow the synced offset %d", b.off, b.seg.path, at)
 	}
 	n := disk.AlignUp(b.n)
 	clear(b.buf[b.n:n])
@@ -141,7 +141,7 @@ func (w *WAL) write(b *batch) error {
 	return nil
 }
 
-// landed makes it known that a batch is durable.
+// landed publishes that a batch is durable: it wakes waiters, completes moves and frees obsolete segments.
 func (w *WAL) landed(b *batch) {
 	b.seg.synced.Store(b.off + disk.AlignUp(b.n))
 	w.durable.Store(uint64(b.end()))
@@ -176,7 +176,7 @@ func (w *WAL) landed(b *batch) {
 	b.buf = nil
 	w.wake()
 	if len(b.moves) > 0 {
-		w.keeper.poke() // the next segment may be nearly empty as well
+		w.keeper.poke() // the next oldest segment may be nearly empty too
 	}
 	if len(freed) > 0 {
 		w.freed.Add(int64(len(freed)))
@@ -184,7 +184,7 @@ func (w *WAL) landed(b *batch) {
 	}
 }
 
-// relocate makes a rewritten entry be read from its new place, unless it has gone meanwhile. Called with WAL.mu.
+// relocate points the index at the new copy of a moved entry, unless the entry was truncated meanwhile. Called with WAL.mu.
 func (s *Shard) relocate(m move) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -2,15 +2,17 @@
 //
 // This package is part of Tercet's implementation. Applications should use server/client or server/node.
 //
-// There are five nouns. The log is a stream of records. A shard is one consensus group's log of entries in that
-// stream, with a few stable values beside it. A batch is what one write and one sync bring to disk. A segment is a
-// file of fixed size that holds batches; it is filled with zeros, or merely allocated, before its first use and
-// recycled after its last. A position in the stream is an LSN: what lies before Durable() is on disk, what lies before Written()
-// has been appended.
+// Its terms are:
 //
-// Appending never waits for the disk. Who needs durability waits for the LSN that the append returned; while one batch
-// is being synced, the next one fills. Damage is told from a torn write, since each batch is written only after the one
-// before it was synced: a readable batch behind something unreadable proves that this had been synced, and is damaged.
+//   - The log is a stream of records.
+//   - A shard is one Raft group's entries in that stream, plus a few stable values such as its term and vote.
+//   - A batch is the unit of one write and one sync.
+//   - A segment is a fixed-size file of batches. It is zero-filled or preallocated before use, and recycled afterwards.
+//   - An LSN is a position in the stream. Everything before Written has been appended, and everything before Durable is on disk.
+//
+// Appending never blocks on the disk. A caller that needs durability waits for the LSN that the append returned. A batch is written only
+// after the previous one is synced, which lets recovery tell corruption from a torn write: unreadable data that is followed by a valid
+// batch must have been synced, so it is corrupt.
 //
 // DESIGN.md has the format, the invariants by number, and a crash argument for each operation.
 package wal

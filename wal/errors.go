@@ -11,10 +11,10 @@ var (
 	ErrNotFound = errors.New("wal: no such entry")
 	// ErrClosed reports a call on a closed log.
 	ErrClosed = errors.New("wal: closed")
-	// ErrPoisoned reports that a write or a sync failed earlier. Nothing can be written any more; what was durable
-	// stays so, and only opening the log again in a new process tells what that is.
+	// ErrPoisoned reports that an earlier write or sync failed, so the log accepts no more writes. Durable data is safe, but only reopening
+	// the log in a new process shows what else survived.
 	ErrPoisoned = errors.New("wal: poisoned by an earlier disk error")
-	// ErrCanceled reports that a wait was given up. What was waited for may still become durable.
+	// ErrCanceled reports that a wait was canceled. The data may still become durable.
 	ErrCanceled = errors.New("wal: wait canceled")
 	// ErrTooLarge reports an entry or value that does not fit into a record.
 	ErrTooLarge = errors.New("wal: record too large")
@@ -24,22 +24,22 @@ var (
 	ErrCorrupt = errors.New("wal: corrupt")
 )
 
-// Remedy is what an operator does about a damaged log: the other zones hold what this one lost.
+// Remedy is the command that repairs a node with a corrupt log, by copying the data from the other nodes.
 const Remedy = "tercet cluster replace NODE"
 
-// CorruptionError reports damage that a crash cannot explain: something is unreadable that had been synced. A log
-// with such damage is not opened, since cutting it would forget what was promised.
+// CorruptionError reports that synced data is unreadable, which a crash cannot explain. Such a log is not opened, because truncating it
+// would lose acknowledged entries.
 type CorruptionError struct {
 	// File is the damaged segment file, and Offset where in it the damage begins.
 	File   string
 	Offset int64
-	// Shard is the shard whose entries First to Last cannot be read. First is 0 when no entry is known to be
-	// affected; Last is 0 when it is not known where the damage ends.
+	// Shard is the shard whose entries First to Last are unreadable. First is 0 if no entry is known to be affected, and Last is 0 if the
+	// end of the damage is unknown.
 	Shard       uint16
 	First, Last uint64
-	// Reason says what is wrong, in words.
+	// Reason describes the damage.
 	Reason string
-	// Remedy is the command that helps, empty if none does.
+	// Remedy is the command that repairs the node, or empty if there is none.
 	Remedy string
 }
 

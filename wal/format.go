@@ -16,7 +16,7 @@ const (
 	blockSize = disk.BlockSize
 	// batchMagic begins every batch ("TWB1").
 	batchMagic = 0x31425754
-	// formatVersion is raised when a reader of this version could misunderstand what a writer wrote.
+	// formatVersion must be raised for any change that an older reader could misinterpret.
 	formatVersion = 1
 
 	batchHeaderSize  = 80
@@ -37,18 +37,18 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 func checksum(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
 
-// batchHeader stands at the start of each batch. Since a batch is written only after the sync of the one before it
-// returned, a valid header at some offset proves that everything before that offset had been synced.
+// batchHeader begins each batch. A batch is written only after the previous one is synced, so a valid header proves that everything before
+// it was synced.
 type batchHeader struct {
-	stream  uint64 // drawn once per log directory; tells our blocks from those of other logs
+	stream  uint64 // random ID of the log directory, which distinguishes its blocks from other logs'
 	segment uint64 // number of the segment
-	offset  uint64 // of the batch in the segment
-	size    uint64 // of the segment file
+	offset  uint64 // offset of the batch in the segment
+	size    uint64 // size of the segment file
 	used    uint32 // bytes of header and records; the rest of the last block is zero
-	count   uint32 // records
-	prevSeg uint64 // first batch: the segment before this one, or 0
-	prevEnd uint64 // first batch: where the log ends in prevSeg; else the offset of the batch before
-	time    int64  // Unix nanoseconds, for people
+	count   uint32 // number of records
+	prevSeg uint64 // in a segment's first batch, the previous segment; otherwise 0
+	prevEnd uint64 // in a first batch, where the log ends in prevSeg; otherwise the previous batch's offset
+	time    int64  // Unix nanoseconds, informational only
 	flags   uint32
 }
 
@@ -110,17 +110,17 @@ type recordType uint8
 const (
 	// recordEntry appends the entry index, which follows the last one or starts an empty log.
 	recordEntry recordType = iota + 1
-	// recordRewrite repeats an entry of an old segment, so that the old segment can go.
+	// recordRewrite is a copy of an entry from an old segment, so that the segment can be freed.
 	recordRewrite
 	// recordTruncate drops the entries from index on.
 	recordTruncate
-	// recordReset drops everything; the log goes on at index.
+	// recordReset drops all entries; the log continues at index.
 	recordReset
 	// recordStable sets a stable value: aux is the key, data the value; entryType 1 removes the key.
 	recordStable
 	// recordCommit says that the entries up to index are committed.
 	recordCommit
-	// recordState holds the state of all shards at its place in the stream, except the entries themselves.
+	// recordState is a snapshot of all shards' state, without their entries.
 	recordState
 )
 
@@ -133,9 +133,8 @@ func (t recordType) String() string {
 	return fmt.Sprintf("type %d", uint8(t))
 }
 
-// recordHeader stands before each record's data and aux bytes. The header's checksum covers the log, the segment's
-// number and the record's place in it, so that what an earlier life of the file left behind cannot be taken for a record; the
-// payload's checksum does not, so that it can be computed before the place is known and outside the log's lock.
+// recordHeader precedes each record's data and aux bytes. Its checksum includes the record's location, so stale data in a recycled file
+// never passes as a record. The payload's checksum does not, so it can be computed outside the log's lock, before the location is known.
 type recordHeader struct {
 	payloadSum uint32
 	dataLen    uint32
@@ -150,15 +149,15 @@ type recordHeader struct {
 
 func (h *recordHeader) size() int64 { return recordHeaderSize + int64(h.dataLen) + int64(h.auxLen) }
 
-// place is where a record stands: the log, the segment's number, and the offset in it.
+// place is a record's location for checksumming: the log's stream ID, the segment number and the offset.
 type place struct {
 	stream, segment uint64
 	offset          int64
 }
 
-// sum is the start value of the header checksum of a record. A CRC is a bijection of its start value, and the products
-// are bijections of the halves: a header found at its old place in a recycled file never matches, unless 2^32 segments
-// lie between the two lives; one of another log does so once in 2^32.
+// sum returns the seed of a record header's checksum. A CRC is a bijection of its seed, and so is each product of its 32-bit input. A stale
+// header at the same offset of a recycled file therefore never matches unless the segment numbers are 2^32 or more apart. A header from
+// another log matches with probability 2^-32.
 func (p place) sum() uint32 {
 	return uint32(p.segment)*0x9e3779b1 ^ uint32(p.segment>>32)*0x85ebca77 ^ uint32(p.offset) ^
 		uint32(p.stream)*0xc2b2ae3d ^ uint32(p.stream>>32)*0x27d4eb2f
@@ -215,7 +214,7 @@ func fromUnixNano(n int64) time.Time {
 	return time.Unix(0, n)
 }
 
-// shardState is what a state record says of one shard.
+// shardState is one shard's part of a state record.
 type shardState struct {
 	id          uint16
 	first, next uint64 // the log holds [first, next)
@@ -266,7 +265,7 @@ func (s *logState) append(b []byte) []byte {
 	return b
 }
 
-// decodeState reads a state record's payload. It allocates in proportion to b, whatever the counts in it say.
+// decodeState decodes a state record's payload. Its allocations are bounded by len(b), even if the counts in it are corrupt.
 func decodeState(b []byte) (s logState, ok bool) {
 	le := binary.LittleEndian
 	if len(b) < 12 {

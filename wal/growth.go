@@ -20,7 +20,7 @@ func (w *WAL) planGrowth(first uint64) {
 	}
 }
 
-// segmentSize returns the size of a segment that was begun since Open, or will be.
+// segmentSize returns the size of a segment that is created after Open.
 func (w *WAL) segmentSize(id uint64) int64 {
 	if id >= w.fullFrom {
 		return w.opts.SegmentSize

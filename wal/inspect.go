@@ -12,17 +12,17 @@ import (
 
 // Record is one record of a log as Dump shows it.
 type Record struct {
-	// Segment is the number of the segment, Offset the record's place in its file, Bytes what it takes there.
+	// Segment is the segment's number, Offset the record's position in that file, and Bytes its size.
 	Segment uint64 `json:"segment"`
 	Offset  int64  `json:"offset"`
 	Bytes   int64  `json:"bytes"`
-	// Batch is the offset of the batch the record was written in, WrittenAt when that was.
+	// Batch is the offset of the record's batch, and WrittenAt the time when the batch was written.
 	Batch     int64     `json:"batch"`
 	WrittenAt time.Time `json:"written_at"`
 	// Kind is entry, rewrite, truncate, reset, stable, commit, state, or marker for a batch without records.
 	Kind  string `json:"kind"`
 	Shard uint16 `json:"shard"`
-	// Index is the entry's index, or the one the record speaks of; Term, Type and AppendedAt are of entries.
+	// Index is the index of the entry, or the one that the record refers to. Term, Type and AppendedAt are set only for entries.
 	Index      uint64    `json:"index,omitempty"`
 	Term       uint64    `json:"term,omitempty"`
 	Type       uint8     `json:"type,omitempty"`
@@ -35,7 +35,7 @@ type Record struct {
 	Shards []ShardSummary `json:"shards,omitempty"`
 }
 
-// ShardSummary is what a log amounts to for one shard.
+// ShardSummary is one shard's state after replaying the log.
 type ShardSummary struct {
 	Shard uint16 `json:"shard"`
 	// First and Last are the bounds of the log, 0 and 0 when it is empty.
@@ -51,7 +51,7 @@ type ShardSummary struct {
 type SegmentReport struct {
 	Segment uint64 `json:"segment"`
 	File    string `json:"file"`
-	// Batches and Records were readable, up to End.
+	// Batches and Records count what was readable, which ends at offset End.
 	Batches int   `json:"batches"`
 	Records int   `json:"records"`
 	End     int64 `json:"end"`
@@ -61,25 +61,24 @@ type SegmentReport struct {
 type Report struct {
 	Segments []SegmentReport `json:"segments"`
 	Shards   []ShardSummary  `json:"shards"`
-	// TornFile and TornOffset say where the next start would cut a torn tail; TornFile is empty when there is none.
+	// TornFile and TornOffset locate the torn write that the next start would discard. TornFile is empty if there is none.
 	TornFile   string `json:"torn_file,omitempty"`
 	TornOffset int64  `json:"torn_offset,omitempty"`
-	// Spare are files that are no part of the log: prepared, freed, or left behind by a crash.
+	// Spare lists the files that are not part of the log: preallocated, freed, or left by a crash.
 	Spare []string `json:"spare,omitempty"`
 	// Corruption is the damage found, nil when the log is sound. A log with damage is not opened.
 	Corruption *CorruptionError `json:"corruption,omitempty"`
 }
 
-// Dump calls fn for every record of a stopped node's log, in the order of the stream, and changes nothing. It ends
-// with fn's error, or with a *CorruptionError at the first damage; a torn tail is an ordinary end. The log of a node that
-// runs is refused with disk.ErrLocked. A nil fsys is the operating system's.
+// Dump calls fn for every record of a stopped node's log, in order, without modifying it. It returns fn's error, or a *CorruptionError at
+// the first damage; a torn tail is not an error. It fails with disk.ErrLocked if the node is running. A nil fsys means disk.OS().
 func Dump(fsys disk.FS, dir string, fn func(*Record) error) error {
 	_, err := inspect(fsys, dir, fn)
 	return err
 }
 
-// Verify reads a stopped node's log as a start would, and reports what it amounts to. The error is one of reading, or
-// disk.ErrLocked when the node runs; damage is in the report.
+// Verify reads a stopped node's log as Open would, without modifying it. Corruption is returned in the report. The error is for a failed
+// read, or disk.ErrLocked if the node is running.
 func Verify(fsys disk.FS, dir string) (*Report, error) {
 	r, err := inspect(fsys, dir, nil)
 	if errors.As(err, &r.Corruption) {
@@ -88,7 +87,7 @@ func Verify(fsys disk.FS, dir string) (*Report, error) {
 	return r, err
 }
 
-// inspector counts, and hands records to fn.
+// inspector is a visitor that counts batches and records, and passes the records to fn.
 type inspector struct {
 	report *Report
 	fn     func(*Record) error
@@ -154,8 +153,8 @@ func inspect(fsys disk.FS, dir string, fn func(*Record) error) (*Report, error) 
 		return rep, fmt.Errorf("wal: list %s: %w", dir, err)
 	}
 	if l.lock {
-		// A log that is written to meanwhile can look damaged: a batch that was not there a moment ago proves that the
-		// place where the scan ended had been synced. Where the lock cannot be had for another reason, nobody can write.
+		// Take the lock, because a log that is being written can look corrupt: a new batch may appear after the point where the scan
+		// stopped. If locking fails for another reason, such as a read-only disk, no writer can be running either.
 		lock, err := fsys.Lock(filepath.Join(dir, lockName))
 		if errors.Is(err, disk.ErrLocked) {
 			return rep, fmt.Errorf("wal: the log is in use, stop its node first: %w", err)

@@ -13,53 +13,52 @@ import (
 )
 
 const (
-	// fillChunk is how much of a new segment is written and synced at a time, so that no sync of the log queues behind all of it. fillPause is
-	// how long the keeper then steps aside while the log is written to: 50 MB/s, unless the committer waits for the segment.
+	// A new segment is zero-filled in synced chunks of fillChunk, so that the log's own syncs never queue behind a whole segment. While the
+	// log is active, the keeper pauses for fillPause after each chunk (50 MB/s), unless the committer is waiting for the segment.
 	fillChunk = 1 << 20
 	fillPause = 20 * time.Millisecond
-	// fillRate is how many bytes a second the log may write while new segments are filled. Beyond it filling would take more from the disk
-	// than filled segments give back: a segment that is needed is then merely allocated.
+	// fillRate is the log's write rate, in bytes per second, above which new segments are only allocated. Zero-filling would then cost more
+	// disk time than it saves.
 	fillRate = 8 << 20
-	// rateSpan is over how long that is measured at least.
+	// rateSpan is the shortest interval over which the write rate is measured.
 	rateSpan = 50 * time.Millisecond
 	// keeperRetry is how long the keeper waits when the disk is full or a freed segment is still being read.
 	keeperRetry = 100 * time.Millisecond
-	// poolSpare is how many freed segments beyond Prefill are kept for reuse. One fewer is kept once no segment was begun for spareIdle.
+	// poolSpare is how many freed segments beyond Prefill are kept for reuse. One fewer is kept after spareIdle without a rotation.
 	poolSpare = 2
 	spareIdle = time.Minute
-	// rewriteAfter is how many segments the log may consist of before the oldest is emptied by moving its entries,
-	// rewriteShare the share of a segment, as a divisor, that they may take for that. A shard at work lets go of its
-	// entries before the log is that long: moving them would only make it and its callers wait for the disk.
+	// Once the log has rewriteAfter segments, the oldest is emptied by moving its entries, provided that they fill at most 1/rewriteShare
+	// of it. A busy shard truncates its entries before the log is that long, so it does not pay for needless moves.
 	rewriteAfter = 8
 	rewriteShare = 4
 )
 
-// keeper prepares segments ahead of the committer, recycles freed ones, and moves the last entries out of old ones.
-// All of that happens in its own goroutine; in a stepped log, in pass.
+// keeper prepares segments ahead of the committer, recycles freed ones, and moves the last live entries out of old ones. It runs in its own
+// goroutine, except in stepped mode, where the caller runs pass.
 type keeper struct {
 	w *WAL
 
-	// work is held for each step of preparing segments, by the keeper or by a committer that cannot wait for it.
+	// work serialises the steps of preparing segments. The committer takes it too, when the keeper's goroutine is not running.
 	work sync.Mutex
 	// filling is the new segment being filled, nil when there is none. Guarded by work.
 	filling *filling
-	zeros   []byte // what is written; only as long as something is being filled
-	// small is the finished file for the wanted segment, if that is smaller than those of the pool. Guarded by work.
+	zeros   []byte // source buffer for zero-filling; nil when nothing is being filled
+	// small is the finished file for the wanted segment, if that segment is smaller than the pool's files. Guarded by work.
 	small string
-	// mustFill says that the file system cannot allocate without writing.
+	// mustFill is set if the file system does not support Allocate.
 	mustFill bool
-	// busy tells that the log writes more than fillRate, as of looked, when it had written so many bytes. Guarded by work.
+	// busy is set if the log wrote faster than fillRate at the last measurement, which found written bytes at time looked. Guarded by work.
 	busy    bool
 	looked  time.Time
 	written int64
 
 	mu   sync.Mutex
 	cond *sync.Cond // signalled when next was prepared, and when the log fails or stops
-	// next is the prepared segment file, nextID its number, 0 when none is prepared. wanted is the number to prepare.
+	// next is the prepared segment file and nextID its number, or 0 if there is none. wanted is the number of the next segment to prepare.
 	next    disk.File
 	nextID  uint64
 	wanted  uint64
-	waiting bool // the committer is in take
+	waiting bool // the committer is blocked in take
 	full    bool // the disk was full at the last try
 	low     bool // the free space was below the reserve when Space was last called
 	// rotated is when the committer last took a segment.
@@ -67,15 +66,15 @@ type keeper struct {
 	pool    []string
 	poolSeq uint64
 	tempSeq uint64
-	// freed are segments to recycle once nobody reads them.
+	// freed are the segments to recycle once they have no readers.
 	freed []*segment
 
 	kick chan struct{}
-	// started is set before the goroutine starts; without it, whoever needs something does it himself.
+	// started is set before the goroutine starts. Until then, callers do the keeper's work themselves.
 	started bool
 }
 
-// filling is a segment file on its way into the pool.
+// filling is a new segment file that is being zero-filled or allocated.
 type filling struct {
 	file disk.File
 	name string
@@ -89,7 +88,7 @@ func (k *keeper) init(w *WAL) {
 	k.kick = make(chan struct{}, 1)
 }
 
-// wake makes the keeper look whether there is something to do.
+// wake wakes the keeper's goroutine and any committer that is blocked in take.
 func (k *keeper) wake() {
 	k.mu.Lock()
 	k.cond.Broadcast()
@@ -126,7 +125,7 @@ func (k *keeper) setLow(low bool) {
 	}
 }
 
-// addPool takes a file found at start into the pool, if it can be a segment. Called before the keeper runs.
+// addPool adds a file found at start to the pool if it is reusable, and deletes it otherwise. Called before the keeper runs.
 func (k *keeper) addPool(path string) {
 	if k.fits(path) {
 		k.pool = append(k.pool, path)
@@ -135,8 +134,8 @@ func (k *keeper) addPool(path string) {
 	_ = k.w.fs.Remove(path)
 }
 
-// fits reports whether a file can be a segment of this life of the log, whose segments may have another size than those before. One that has a
-// second name is somebody's copy: that may have been made of links while the log was closed.
+// fits reports whether a file can be reused as a segment. It must have the configured size, which may have changed since the last run, and
+// no other hard link, which could belong to a copy of the closed log.
 func (k *keeper) fits(path string) bool {
 	links, err := k.w.fs.Links(path)
 	var size int64
@@ -150,11 +149,11 @@ func (k *keeper) fits(path string) bool {
 	if err == nil && size == k.w.opts.SegmentSize {
 		return true
 	}
-	k.w.log.Debug("file cannot be a segment again", "file", path, "names", links, "bytes", size, "error", err)
+	k.w.log.Debug("file cannot be reused as a segment", "file", path, "names", links, "bytes", size, "error", err)
 	return false
 }
 
-// freePath recycles a file that is no part of the log.
+// freePath queues a file that is not part of the log for recycling.
 func (k *keeper) freePath(path string) {
 	seg := &segment{path: path}
 	if k.fits(path) {
@@ -165,7 +164,7 @@ func (k *keeper) freePath(path string) {
 	k.mu.Unlock()
 }
 
-// free recycles segments that are no longer part of the log, once nobody reads them.
+// free queues obsolete segments for recycling once they have no readers.
 func (k *keeper) free(segs []*segment) {
 	k.w.chunks.drop(segs)
 	k.mu.Lock()
@@ -180,7 +179,7 @@ func (k *keeper) take(seg *segment) (disk.File, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.wanted != seg.id {
-		return nil, fmt.Errorf("segment %d follows, not %d", k.wanted, seg.id)
+		return nil, fmt.Errorf("next segment is %d, not %d", k.wanted, seg.id)
 	}
 	if k.nextID != seg.id {
 		if k.started {
@@ -253,8 +252,7 @@ func (k *keeper) run() {
 	}
 }
 
-// pass does all there is to do. It reports whether something has to be tried again later. Errors other than a full
-// disk poison the log.
+// pass does all pending work, and reports whether some must be retried later. Errors other than a full disk poison the log.
 func (k *keeper) pass() (again bool) {
 	w := k.w
 	for w.Err() == nil {
@@ -299,7 +297,7 @@ func (k *keeper) pass() (again bool) {
 	return false
 }
 
-// measure finds out whether the log is busy. Called with work.
+// measure updates busy from the log's recent write rate. Called with work.
 func (k *keeper) measure() {
 	now, written := time.Now(), k.w.syncedBytes.Load()
 	span := now.Sub(k.looked)
@@ -310,8 +308,8 @@ func (k *keeper) measure() {
 	k.looked, k.written = now, written
 }
 
-// advance does one step of preparing segments: freed ones are recycled, the next one is prepared from the pool, and
-// if the pool lacks some, a piece of a new one is filled. It reports whether there is more to fill. Called with work.
+// advance does one step: it recycles freed segments, prepares the next one from the pool, and zero-fills one chunk of a new file if the
+// pool is short. It reports whether there is more to fill. Called with work.
 func (k *keeper) advance() (more bool, err error) {
 	if err := k.recycle(); err != nil {
 		return false, err
@@ -326,7 +324,7 @@ func (k *keeper) advance() (more bool, err error) {
 	ready, size := k.nextID == k.wanted, k.w.segmentSize(k.wanted)
 	lacking := len(k.pool) < k.w.opts.Prefill && k.wanted > k.w.fullFrom
 	waiting := k.waiting
-	hurry := waiting && (k.started || k.w.opts.stepped) // not for the first segment of all
+	hurry := waiting && (k.started || k.w.opts.stepped) // the first segment, during Open, is always zero-filled
 	k.mu.Unlock()
 	if k.started {
 		k.measure()
@@ -344,7 +342,7 @@ func (k *keeper) advance() (more bool, err error) {
 	}
 	if !ready && (hurry || k.busy) && !k.mustFill {
 		if size < k.w.opts.SegmentSize {
-			k.dropFilling() // no later segment has its size
+			k.dropFilling() // later segments are larger, so the half-filled file is useless
 		}
 		err := k.allocate(size, room)
 		if err == nil {
@@ -368,9 +366,8 @@ func (k *keeper) advance() (more bool, err error) {
 	return true, k.prepare()
 }
 
-// recycle gives freed segments that nobody reads a name in the pool, or deletes them if there are enough. Nothing
-// needs to be synced here: a freed segment that a power loss brings back is known to be unneeded by the state record
-// that freed it, and one that is reused is renamed again and synced before it is written.
+// recycle moves freed segments without readers into the pool, or deletes them if it is full. No sync is needed. If a power loss restores a
+// freed segment, the state record still marks it as obsolete, and a reused file is renamed and synced again before it is written.
 func (k *keeper) recycle() error {
 	k.mu.Lock()
 	freed := k.freed
@@ -385,7 +382,7 @@ func (k *keeper) recycle() error {
 	for i, seg := range freed {
 		if seg.file != nil {
 			if !seg.refs.CompareAndSwap(1, 0) {
-				left = append(left, seg) // somebody reads it
+				left = append(left, seg) // still being read
 				continue
 			}
 			_ = seg.file.Close()
@@ -394,9 +391,9 @@ func (k *keeper) recycle() error {
 		links, err := k.w.fs.Links(seg.path)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			left = append(left, freed[i:]...)
-			return fmt.Errorf("look at %s: %w", seg.path, err)
+			return fmt.Errorf("stat %s: %w", seg.path, err)
 		}
-		// Nobody has been able to give the file a name since the last reader went.
+		// The link count cannot rise any more, because Place needs to pin the segment.
 		if links != 1 || seg.size != k.w.opts.SegmentSize || !k.room() {
 			if err := k.w.fs.Remove(seg.path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 				left = append(left, freed[i+1:]...)
@@ -412,7 +409,7 @@ func (k *keeper) recycle() error {
 	return nil
 }
 
-// room reports whether the pool takes another segment.
+// room reports whether the pool has room for another file.
 func (k *keeper) room() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -445,8 +442,8 @@ func (k *keeper) trim() error {
 	return nil
 }
 
-// adopt removes the name that a kept segment has outside of the log, and takes the file into the pool if that was its last
-// one. A power loss may bring the name back, but its owner has already forgotten it.
+// adopt removes an external hard link to a segment. If it was the last link, the file may go into the pool. A power loss may restore the
+// link, but its owner no longer refers to it.
 func (k *keeper) adopt(path string) error {
 	if k.room() && k.fits(path) {
 		k.mu.Lock()
@@ -466,14 +463,14 @@ func (k *keeper) adopt(path string) error {
 	return k.w.fs.Remove(path)
 }
 
-// pooled gives a file a name in the pool.
+// pooled renames a file into the pool.
 func (k *keeper) pooled(path string) error {
 	k.mu.Lock()
 	name := k.w.path(poolName(k.poolSeq))
 	k.poolSeq++
 	k.mu.Unlock()
 	if err := k.w.fs.Rename(path, name); err != nil {
-		return fmt.Errorf("take %s into the pool: %w", path, err)
+		return fmt.Errorf("move %s to the pool: %w", path, err)
 	}
 	k.mu.Lock()
 	k.pool = append(k.pool, name)
@@ -481,7 +478,7 @@ func (k *keeper) pooled(path string) error {
 	return nil
 }
 
-// finished takes a new file that has its size and is synced. Called with work.
+// finished makes a new, fully sized and synced file available as a segment. Called with work.
 func (k *keeper) finished(f *filling) error {
 	if f.size < k.w.opts.SegmentSize {
 		k.small = f.name
@@ -490,8 +487,8 @@ func (k *keeper) finished(f *filling) error {
 	return k.pooled(f.name)
 }
 
-// prepare makes the file of the wanted segment, unless it stands ready or there is no file of its size. Its name is
-// durable before anything is written to it. Called with work.
+// prepare renames a spare file to the wanted segment and opens it, unless that is done already or no file of the right size exists. It
+// syncs the directory, so the name is durable before the first write. Called with work.
 func (k *keeper) prepare() error {
 	w := k.w
 	k.mu.Lock()
@@ -511,7 +508,7 @@ func (k *keeper) prepare() error {
 			k.pool = append(k.pool, from)
 			k.mu.Unlock()
 		}
-		return fmt.Errorf("name segment %d: %w", id, err)
+		return fmt.Errorf("rename a spare file to segment %d: %w", id, err)
 	}
 	k.small = ""
 	if err := w.fs.SyncDir(w.opts.Dir); err != nil {
@@ -528,25 +525,25 @@ func (k *keeper) prepare() error {
 	return nil
 }
 
-// create begins a segment file under a temporary name. With less than room bytes free it does not: trying would
-// take the last space from everybody else.
+// create creates a segment file under a temporary name. It fails with ENOSPC if fewer than room bytes are free, so as not to take the last
+// space from other users of the disk.
 func (k *keeper) create(size, room int64, mode disk.Mode) (*filling, error) {
 	w := k.w
 	if free, err := w.fs.Free(w.opts.Dir); err != nil {
 		return nil, fmt.Errorf("free space: %w", err)
 	} else if free < room {
-		return nil, fmt.Errorf("begin a segment with %d bytes free: %w", free, syscall.ENOSPC)
+		return nil, fmt.Errorf("create a segment with %d bytes free: %w", free, syscall.ENOSPC)
 	}
 	name := w.path(fmt.Sprintf("%s%08x", tempPrefix, k.tempSeq))
 	k.tempSeq++
 	f, err := w.fs.Create(name, mode)
 	if err != nil {
-		return nil, fmt.Errorf("begin a segment: %w", err)
+		return nil, fmt.Errorf("create a segment: %w", err)
 	}
 	return &filling{file: f, name: name, size: size}, nil
 }
 
-// allocate makes a segment file whose blocks have room on the disk and were never written. Called with work.
+// allocate creates a segment file with fallocate, without writing it. Called with work.
 func (k *keeper) allocate(size, room int64) error {
 	f, err := k.create(size, room, disk.Buffered)
 	if err != nil {
@@ -556,14 +553,14 @@ func (k *keeper) allocate(size, room int64) error {
 		err = f.file.Sync()
 	}
 	if err = errors.Join(err, f.file.Close()); err != nil {
-		_ = k.w.fs.Remove(f.name) // else the next start does
+		_ = k.w.fs.Remove(f.name) // on failure, the next start removes it
 		return fmt.Errorf("allocate a segment: %w", err)
 	}
 	return k.finished(f)
 }
 
-// fill writes a piece of the segment being filled. The zeros are real and
-// synced: space that is merely allocated would make each later sync of the log wait for the file system's journal.
+// fill writes and syncs the next chunk of zeros. In space that is only allocated, every sync of the log would also wait for the file
+// system's journal.
 func (k *keeper) fill() error {
 	f := k.filling
 	n := min(fillChunk, f.size-f.off)
@@ -589,7 +586,7 @@ func (k *keeper) fill() error {
 	return k.finished(f)
 }
 
-// dropFilling gives up on the segment being filled. What cannot be removed is removed at the next start.
+// dropFilling abandons the file being filled. If it cannot be removed, the next start removes it.
 func (k *keeper) dropFilling() {
 	if f := k.filling; f != nil {
 		k.filling, k.zeros = nil, nil
@@ -598,9 +595,8 @@ func (k *keeper) dropFilling() {
 	}
 }
 
-// rewrite moves the entries that are left in the oldest segment to the tail, when they are few and the log has
-// become long: a shard on which nothing happens must not keep all segments since then. The old copies stay valid
-// until the new ones are durable.
+// rewrite copies the remaining entries of the oldest segment to the tail, if they are few and the log is long. Otherwise an idle shard
+// would pin every segment since its last entry. The old copies stay valid until the new ones are durable.
 func (k *keeper) rewrite() error {
 	w := k.w
 	type item struct {
@@ -610,13 +606,14 @@ func (k *keeper) rewrite() error {
 	}
 	var items []item
 	w.mu.Lock()
-	// Entries on their way would be found again. They are not waited for: the committer may need the keeper first.
+	// Skip if moves are pending, which would be repeated. Waiting for them could deadlock, because the committer may be waiting for the
+	// keeper.
 	if len(w.segs) < rewriteAfter || w.moving > 0 || w.usable() != nil {
 		w.mu.Unlock()
 		return nil
 	}
 	front := w.segs[0]
-	// Once a batch of the segment after it is durable, all of it is.
+	// The oldest segment is fully durable once the next one has a durable batch.
 	if front.live == 0 || front.liveBytes > w.opts.SegmentSize/rewriteShare || w.segs[1].synced.Load() == 0 {
 		w.mu.Unlock()
 		return nil

@@ -1,8 +1,7 @@
 package wal
 
-// Preload reads the recovered entries from an index on into the ring, or the newest of them that fit. It is for a caller
-// that reads them several times during its start: direct I/O has no page cache. It must be called before anything is
-// appended to the shard or truncated, and only once.
+// Preload caches the recovered entries from index from in memory, or the newest of them that fit. It helps a caller that reads them several
+// times at start, since direct I/O has no page cache. Call it once, before any append or truncation.
 func (s *Shard) Preload(from uint64) error {
 	w := s.w
 	// Entries point into chunks of their segment, so the padding between them takes memory too.
@@ -32,7 +31,7 @@ func (s *Shard) Preload(from uint64) error {
 	s.mu.Lock()
 	s.recentFirst = from
 	for _, e := range entries {
-		r := recent{Entry: e} // at position 0, which is always durable
+		r := recent{Entry: e} // LSN 0 always counts as durable
 		s.recent.push(r)
 		w.ring.bytes += r.bytes()
 		w.ring.refs.push(ringRef{shard: s})

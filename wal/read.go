@@ -10,11 +10,11 @@ import (
 )
 
 const (
-	// readAhead is read around an entry that is not in memory; a reader that goes on where the last read ended gets
-	// readAheadMax, so that a lagging follower or a replay costs few reads.
+	// readAhead is the size of a read for an entry that is not in memory. A sequential reader, such as a lagging follower or a replay, gets
+	// readAheadMax.
 	readAhead    = 128 << 10
 	readAheadMax = 1 << 20
-	// chunksMax bounds the chunks kept: one for each of several readers at different places.
+	// chunksMax is the number of cached chunks, enough for a few readers at different positions.
 	chunksMax = 4
 )
 
@@ -46,7 +46,7 @@ func (c *chunkCache) get(loc location) []byte {
 	return nil
 }
 
-// follows reports whether a record lies at the end of a chunk: its reader goes through the segment in order.
+// follows reports whether a record continues where a cached chunk ends, which indicates a sequential reader.
 func (c *chunkCache) follows(loc location) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -87,7 +87,7 @@ func (c *chunkCache) drop(segs []*segment) {
 	c.chunks = kept
 }
 
-// readEntry reads an entry that is durable from its segment, which the caller has pinned.
+// readEntry reads a durable entry from its segment. The caller must have pinned the segment.
 func (w *WAL) readEntry(shard uint16, index uint64, loc location, e *Entry) error {
 	raw := w.chunks.get(loc)
 	if raw == nil {
@@ -95,7 +95,7 @@ func (w *WAL) readEntry(shard uint16, index uint64, loc location, e *Entry) erro
 		if raw, err = w.readChunk(loc); err != nil {
 			err = fmt.Errorf("wal: read entry %d of shard %d from %s at %d: %w", index, shard, loc.seg.path, loc.off, err)
 			if errors.Is(err, io.EOF) {
-				return w.damagedEntry(shard, index, loc, "the file ends before it")
+				return w.damagedEntry(shard, index, loc, "the file is truncated")
 			}
 			return w.fail(err)
 		}
@@ -103,14 +103,14 @@ func (w *WAL) readEntry(shard uint16, index uint64, loc location, e *Entry) erro
 	h, ok := decodeRecordHeader(raw, place{w.stream, loc.seg.id, int64(loc.off)})
 	switch {
 	case !ok:
-		return w.damagedEntry(shard, index, loc, "the checksum of its header is wrong")
+		return w.damagedEntry(shard, index, loc, "record header checksum mismatch")
 	case h.size() != int64(loc.size) || h.shard != shard || h.index != index:
-		return w.damagedEntry(shard, index, loc, "another record is in its place")
+		return w.damagedEntry(shard, index, loc, "a different record is at the entry's offset")
 	}
 	data := raw[recordHeaderSize : recordHeaderSize+int(h.dataLen) : recordHeaderSize+int(h.dataLen)]
 	aux := raw[recordHeaderSize+int(h.dataLen):]
 	if payloadSum(data, aux) != h.payloadSum {
-		return w.damagedEntry(shard, index, loc, "the checksum of its content is wrong")
+		return w.damagedEntry(shard, index, loc, "record payload checksum mismatch")
 	}
 	*e = Entry{Index: h.index, Term: h.term, Type: h.entryType, AppendedAt: fromUnixNano(h.appendedAt), Data: data}
 	if len(aux) > 0 {
@@ -119,7 +119,7 @@ func (w *WAL) readEntry(shard uint16, index uint64, loc location, e *Entry) erro
 	return nil
 }
 
-// damagedEntry poisons the log: a node that cannot read what it promised to keep has to be replaced.
+// damagedEntry poisons the log and returns a *CorruptionError. A node that has lost a durable entry must be replaced.
 func (w *WAL) damagedEntry(shard uint16, index uint64, loc location, reason string) error {
 	err := &CorruptionError{
 		File: loc.seg.path, Offset: int64(loc.off), Shard: shard, First: index, Last: index, Reason: reason, Remedy: Remedy,
@@ -135,7 +135,7 @@ func (w *WAL) readChunk(loc location) ([]byte, error) {
 		ahead = readAheadMax
 	}
 	start := disk.AlignDown(int64(loc.off))
-	// Only what is durable: beyond it a write may be under way, and a chunk is never read again.
+	// Read only durable bytes: later ones may still change, and a cached chunk is never refreshed.
 	end := min(max(start+ahead, int64(loc.off)+int64(loc.size)), loc.seg.synced.Load())
 	if end < int64(loc.off)+int64(loc.size) {
 		return nil, io.EOF

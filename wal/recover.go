@@ -41,23 +41,22 @@ func list(fsys disk.FS, dir string) (listing, error) {
 	return l, nil
 }
 
-// chain is what the segment files of a directory amount to: those that make up the log, oldest first, and those
-// that do not.
+// chain classifies a directory's segment files. links are the segments that form the log, oldest first.
 type chain struct {
 	links  []link
 	stream uint64
-	unused []uint64 // above the last link: prepared, or abandoned by a crash before their first batch was synced
-	stale  []uint64 // below the first link, or between links: freed, or abandoned, and renamed back by a crash
+	unused []uint64 // after the last link: preallocated, or a crash came before their first batch was synced
+	stale  []uint64 // before or between links: freed or abandoned, then restored by a crash
 	maxID  uint64
 }
 
 // link is one segment of the chain.
 type link struct {
 	id  uint64
-	end int64 // where its successor says it ends; -1 for the last one
+	end int64 // its end offset according to the next segment; -1 for the last one
 }
 
-// prober opens segments for reading. Recovery opens them the way they will be used, the inspector read-only.
+// prober opens segments for scanning: in the log's write mode for recovery, and read-only for inspection.
 type prober struct {
 	fs   disk.FS
 	dir  string
@@ -100,7 +99,7 @@ func (p *prober) corrupt(id uint64, off int64, format string, args ...any) *Corr
 	return &CorruptionError{File: p.path(id), Offset: off, Reason: fmt.Sprintf(format, args...), Remedy: Remedy}
 }
 
-// headOnly stops a scan behind the state record at the head of a segment.
+// headOnly is a visitor that stops after a segment's first state record.
 type headOnly struct{ state *logState }
 
 var errStop = errors.New("stop")
@@ -114,7 +113,7 @@ func (h *headOnly) record(r *scanned) error {
 	return errStop
 }
 
-// statesOnly notes the newest state record of a segment.
+// statesOnly is a visitor that keeps a segment's last state record.
 type statesOnly struct{ state *logState }
 
 func (v *statesOnly) batch(*batchHeader) error { return nil }
@@ -128,8 +127,7 @@ func (v *statesOnly) record(r *scanned) error {
 	return nil
 }
 
-// head reads the head of a segment. It returns nil without an error when the segment does not begin with a valid
-// header and state record.
+// head returns a segment's first batch header and state record, or nil without an error if they are not valid.
 func (s *scanner) head() (*batchHeader, *logState, error) {
 	var v headOnly
 	st, err := s.scan(-1, &v)
@@ -142,9 +140,9 @@ func (s *scanner) head() (*batchHeader, *logState, error) {
 	return st.first, v.state, nil
 }
 
-// findChain finds out which segments make up the log. The last one is the highest with a readable head; those above
-// it must not hold a single valid batch, since a head is synced before anything follows it. From the last one the
-// links lead back to the oldest segment that the newest state record names.
+// findChain determines which segments form the log. The last is the highest one with a valid first batch. Any valid batch in a higher
+// segment is corruption, because a first batch is synced before the next is written. findChain then follows prevSeg back to the oldest
+// segment that the newest state record needs.
 func (p *prober) findChain(ids []uint64) (chain, error) {
 	c := chain{}
 	if len(ids) == 0 {
@@ -156,7 +154,7 @@ func (p *prober) findChain(ids []uint64) (chain, error) {
 	for ; last >= 0; last-- {
 		err := p.with(ids[last], 0, func(sc *scanner) (err error) {
 			if sc.size < SegmentSizeMin || sc.size%blockSize != 0 {
-				return p.corrupt(ids[last], sc.size, "the file has been cut: segments get their name at full size")
+				return p.corrupt(ids[last], sc.size, "the segment file is truncated")
 			}
 			head, _, err = sc.head()
 			return err
@@ -175,7 +173,7 @@ func (p *prober) findChain(ids []uint64) (chain, error) {
 		err := p.with(id, c.stream, func(sc *scanner) error {
 			at, found, err := sc.findBatch(blockSize)
 			if err == nil && found {
-				return p.corrupt(id, 0, "the head of the segment is unreadable, but a batch at %d shows that it had been synced", at)
+				return p.corrupt(id, 0, "the first batch is unreadable, but a later batch at offset %d shows that it was synced", at)
 			}
 			return err
 		})
@@ -207,12 +205,12 @@ func (p *prober) findChain(ids []uint64) (chain, error) {
 			break
 		}
 		if head.prevSeg == 0 {
-			return c, p.corrupt(id, 0, "the log needs segments from %d on, but this one is the first", oldest)
+			return c, p.corrupt(id, 0, "the log needs segments from %d on, but this one has no predecessor", oldest)
 		}
 		next := head.prevSeg
 		end = int64(head.prevEnd)
 		if next >= id {
-			return c, p.corrupt(id, 0, "the segment before it is said to be %d", next)
+			return c, p.corrupt(id, 0, "the header names an invalid previous segment, %d", next)
 		}
 		if !have[next] {
 			return c, &CorruptionError{File: p.path(next), Reason: "the segment is missing", Remedy: Remedy}
@@ -220,7 +218,7 @@ func (p *prober) findChain(ids []uint64) (chain, error) {
 		if err := p.with(next, c.stream, func(sc *scanner) (err error) {
 			head, _, err = sc.head()
 			if err == nil && head == nil {
-				return p.corrupt(next, 0, "the head of the segment is unreadable, but segment %d shows that it had been synced", id)
+				return p.corrupt(next, 0, "the first batch is unreadable, but segment %d shows that it was synced", id)
 			}
 			return err
 		}); err != nil {
@@ -245,15 +243,14 @@ type replay struct {
 	state   bool // a state record has been read
 	records int
 	bytes   int64
-	// place makes a location; nil when nobody will read the entries.
+	// place converts a record to its location. It is nil if the entries will not be read.
 	place func(r *scanned) location
-	// more, if not nil, sees everything as well.
+	// more, if not nil, also visits every batch and record.
 	more visitor
 }
 
-// replayed is a shard's log being rebuilt. The entries [first, hollow) were said to exist by the first state record;
-// their records stood in segments that are gone, unless they were moved to later ones (moved). The records of
-// [hollow, next) have been read.
+// replayed is a shard's log during replay. Entries [hollow, next) have been read. Entries [first, hollow) exist according to the first
+// state record, but were written to segments that are now freed, so each must turn up as a copy in moved.
 type replayed struct {
 	first, hollow, next uint64
 
@@ -279,16 +276,16 @@ func (s *replayed) reset(next uint64) {
 	s.first, s.hollow, s.next = next, next, next
 }
 
-// truncate drops what is not below next.
+// truncate drops the entries from next on.
 func (s *replayed) truncate(next uint64) {
 	if next < s.hollow {
-		s.hollow = next // entries moved above it are not looked at any more
+		s.hollow = next // copies in moved at or above hollow are ignored from now on
 	}
 	s.locs.cutBack(int(next - s.hollow))
 	s.next = next
 }
 
-// begin drops what is below first.
+// begin drops the entries below first.
 func (s *replayed) begin(first uint64) {
 	if first > s.hollow {
 		s.locs.dropFront(int(first - s.hollow))
@@ -314,7 +311,7 @@ func (s *replayed) missing() (first, last uint64, any bool) {
 	return 0, 0, false
 }
 
-// locations returns where all entries are. None is missing.
+// locations returns the location of every entry. None may be missing.
 func (s *replayed) locations() fifo[location] {
 	if s.first == s.hollow {
 		return s.locs
@@ -371,7 +368,7 @@ func (p *replay) record(r *scanned) error {
 		s.locs.push(loc)
 		s.next++
 	case recordRewrite:
-		// Outside of [first, next) it repeats an entry that was dropped after it had been read.
+		// Ignore a copy outside [first, next): the entry was truncated after the keeper read it.
 		if r.index >= s.hollow && r.index < s.next {
 			*s.locs.at(int(r.index - s.hollow)) = loc
 		} else if r.index >= s.first && r.index < s.hollow {
@@ -396,8 +393,8 @@ func (p *replay) record(r *scanned) error {
 	return nil
 }
 
-// applyState takes over the first state record. Each later one only repeats what the records before it amount to,
-// except that the logs may begin later: prefix truncations have no record of their own.
+// applyState initialises the shards from the first state record, and checks later ones against the replayed state. A later record may only
+// raise a shard's first index, because prefix truncations have no record of their own.
 func (p *replay) applyState(r *scanned, bad func(string, ...any) error) error {
 	st, ok := decodeState(r.data)
 	if !ok {
@@ -421,23 +418,23 @@ func (p *replay) applyState(r *scanned, bad func(string, ...any) error) error {
 			s.reset(in.next)
 		}
 		if in.next != s.next || in.first < s.first {
-			return bad("the state of shard %d is stated as [%d, %d), but the records amount to [%d, %d)", in.id, in.first, in.next, s.first, s.next)
+			return bad("the state record gives shard %d the entries [%d, %d), but replay found [%d, %d)", in.id, in.first, in.next, s.first, s.next)
 		}
 		s.begin(in.first)
 		s.commit = max(s.commit, in.commit)
 		if len(in.stable) != len(s.stable) {
-			return bad("shard %d has %d stable values, stated as %d", in.id, len(s.stable), len(in.stable))
+			return bad("shard %d has %d stable values, but the state record has %d", in.id, len(s.stable), len(in.stable))
 		}
 		for _, kv := range in.stable {
 			if v, ok := s.stable[kv.key]; !ok || string(v) != string(kv.value) {
-				return bad("the stable value %q of shard %d is not the one stated", kv.key, in.id)
+				return bad("the stable value %q of shard %d differs from the state record", kv.key, in.id)
 			}
 		}
 	}
 	return nil
 }
 
-// complete checks that every entry was met: an entry that the state knows and no segment holds is lost.
+// complete returns a *CorruptionError if the state lists an entry that no segment holds.
 func (p *replay) complete(c *chain) error {
 	for id, s := range p.shards {
 		if first, last, any := s.missing(); any {
@@ -466,35 +463,34 @@ func (p *replay) run(c *chain, open func(link) (*scanner, error)) (tail stop, er
 		}
 		if i < len(c.links)-1 {
 			if !st.clean {
-				return stop{}, p.damaged(sc, l, st, fmt.Sprintf("segment %d shows that this had been synced", c.links[i+1].id))
+				return stop{}, p.damaged(sc, l, st, fmt.Sprintf("segment %d shows that this data was synced", c.links[i+1].id))
 			}
 			continue
 		}
-		// The last segment ends where its batches end. What is unreadable there was being written when the node
-		// stopped, unless a later batch shows that it had been synced.
+		// Unreadable data at the end of the last segment is a torn write, unless a later valid batch proves that it was synced.
 		at, found, err := sc.findBatch(st.next)
 		if err != nil {
 			return stop{}, fmt.Errorf("%s: %w", p.p.path(l.id), err)
 		}
 		if found {
-			return stop{}, p.damaged(sc, l, st, fmt.Sprintf("the batch at %d shows that this had been synced", at))
+			return stop{}, p.damaged(sc, l, st, fmt.Sprintf("the batch at %d shows that this data was synced", at))
 		}
 		tail = st
 	}
 	return tail, p.complete(c)
 }
 
-// damaged describes damage in a segment, and which entries it hides as far as what follows tells.
+// damaged builds the error for corruption in a segment, naming the affected entries as far as they can be determined.
 func (p *replay) damaged(sc *scanner, l link, st stop, proof string) *CorruptionError {
 	e := p.p.corrupt(l.id, st.end, "%s, and %s", st.reason, proof)
-	// A readable header names the entry at once.
+	// If the record's header is readable, it identifies the entry.
 	if b, err := sc.bytes(st.end, recordHeaderSize); err == nil && st.end%blockSize != 0 {
 		if h, ok := decodeRecordHeader(b, place{sc.stream, l.id, st.end}); ok && (h.typ == recordEntry || h.typ == recordRewrite) {
 			e.Shard, e.First, e.Last = h.shard, h.index, h.index
 			return e
 		}
 	}
-	// Otherwise the entries missing between what was read before and the first entry that comes after.
+	// Otherwise, report the gap between the last entry before the damage and the first one after it.
 	at, found, err := sc.findBatch(st.next)
 	if err == nil && found {
 		after := &firstEntries{first: make(map[uint16]uint64)}
@@ -520,7 +516,7 @@ func (p *replay) damaged(sc *scanner, l link, st stop, proof string) *Corruption
 	return e
 }
 
-// firstEntries notes the first entry of each shard.
+// firstEntries is a visitor that records each shard's first entry index.
 type firstEntries struct{ first map[uint16]uint64 }
 
 func (v *firstEntries) batch(*batchHeader) error { return nil }
@@ -532,7 +528,7 @@ func (v *firstEntries) record(r *scanned) error {
 	return nil
 }
 
-// from visits what can be read of the batches from an offset on, for a better error message.
+// from visits the readable batches from an offset on. It is used only to improve an error message.
 func (s *scanner) from(off int64, v visitor) {
 	for {
 		b, err := s.bytes(off, batchHeaderSize)
@@ -550,7 +546,7 @@ func (s *scanner) from(off int64, v visitor) {
 	}
 }
 
-// found is what recovery hands to begin.
+// found is the result of recover, which begin uses to make the log writable.
 type found struct {
 	chain chain
 	list  listing
@@ -562,7 +558,7 @@ type found struct {
 // recover reads the log and changes nothing.
 func (w *WAL) recover() (*found, error) {
 	f := &found{}
-	// Names that an earlier process left without syncing the directory must not vanish after they were relied upon.
+	// Sync the directory first: a crashed process may have left unsynced names, which must not vanish after recovery has relied on them.
 	if err := w.fs.SyncDir(w.opts.Dir); err != nil {
 		return nil, fmt.Errorf("wal: sync %s: %w", w.opts.Dir, err)
 	}
@@ -600,7 +596,7 @@ func (w *WAL) recover() (*found, error) {
 		return nil, wrapOpen(err)
 	}
 	if n := len(c.links); n > 0 {
-		// What was read may stand in a cache only, when it was the process that died and not the power.
+		// After a process crash, the data just read may be only in a cache. Make it durable.
 		lastSeg := w.segs[n-1]
 		if err := lastSeg.file.Sync(); err != nil {
 			return nil, fmt.Errorf("wal: sync %s: %w", lastSeg.path, err)
@@ -626,7 +622,7 @@ func (w *WAL) recover() (*found, error) {
 	return f, nil
 }
 
-// wrapOpen says what was being done, except to damage, whose message is complete.
+// wrapOpen adds context to an error, except to a *CorruptionError, whose message is already complete.
 func wrapOpen(err error) error {
 	var corrupt *CorruptionError
 	if errors.As(err, &corrupt) {

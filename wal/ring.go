@@ -8,10 +8,10 @@ type recent struct {
 
 func (r *recent) bytes() int64 { return int64(len(r.Data)+len(r.Extensions)) + recentOverhead }
 
-// recentOverhead is about what the bookkeeping of one recent entry takes.
+// recentOverhead is the approximate memory overhead of one cached entry, in bytes.
 const recentOverhead = 160
 
-// fifo is a queue whose front is dropped and whose back is cut, over one slice that is moved seldom.
+// fifo is a slice-backed queue that can be trimmed at both ends. It compacts the slice only occasionally.
 type fifo[T any] struct {
 	items []T
 	head  int
@@ -36,14 +36,14 @@ func (f *fifo[T]) dropFront(n int) {
 	}
 }
 
-// cutBack forgets all but the first n items.
+// cutBack keeps only the first n items.
 func (f *fifo[T]) cutBack(n int) {
 	clear(f.items[f.head+n:])
 	f.items = f.items[:f.head+n]
 }
 
-// ringRef names a recent entry in the order of appending over all shards. It is stale when the shard no longer
-// keeps an entry with that LSN in front.
+// ringRef refers to a cached entry. The ring holds them in append order across all shards. A ref is stale if its shard's oldest cached
+// entry has a different LSN.
 type ringRef struct {
 	shard *Shard
 	lsn   LSN
@@ -56,8 +56,8 @@ type ring struct {
 	max   int64
 }
 
-// evict drops the oldest recent entries while there are too many bytes of them. Entries that are not durable stay,
-// since they cannot be read from anywhere else. Called with WAL.mu and without any Shard.mu.
+// evict drops the oldest cached entries until the ring is within its limit. Entries that are not durable stay, because they cannot be read
+// from disk. Called with WAL.mu and without any Shard.mu.
 func (r *ring) evict(durable LSN) {
 	n := 0
 	for n < r.refs.len() {

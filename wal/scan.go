@@ -11,12 +11,12 @@ import (
 // scanWindow is how much of a segment is read at a time.
 const scanWindow = 1 << 20
 
-// scanner reads a segment file from front to back through a window. It allocates no more than the file is long.
+// scanner reads a segment file sequentially through a buffer, which is never larger than the file.
 type scanner struct {
 	file    disk.File
 	size    int64
 	segment uint64
-	stream  uint64 // 0 accepts any
+	stream  uint64 // expected stream ID; 0 accepts any
 
 	buf   []byte
 	start int64 // offset of buf[0]
@@ -52,7 +52,7 @@ func (s *scanner) bytes(off, n int64) ([]byte, error) {
 	return s.buf[off-s.start : off-s.start+n], nil
 }
 
-// scanned is one record as the scanner meets it. Data and aux are valid until the visit returns.
+// scanned is a record passed to a visitor. data and aux are valid only during the call.
 type scanned struct {
 	recordHeader
 	segment   uint64
@@ -60,37 +60,37 @@ type scanned struct {
 	data, aux []byte
 }
 
-// visitor is told what a scan meets. Its error ends the scan and is returned as it is.
+// visitor receives the batches and records of a scan. An error stops the scan and is returned unchanged.
 type visitor interface {
 	batch(h *batchHeader) error
 	record(r *scanned) error
 }
 
-// stop says where and why a scan ended.
+// stop describes where and why a scan ended.
 type stop struct {
-	// end is the offset up to which the segment is good.
+	// end is the offset up to which the segment is valid.
 	end int64
-	// clean: end is where the caller said the segment ends, or where a batch would begin and none does.
+	// clean is set if the scan reached the expected end, or, with none given, a batch boundary without a valid batch.
 	clean bool
 	// next is where to look for later batches.
 	next int64
-	// started: a batch had begun at end, or the block there is not blank, so that something was being written.
+	// started is set if the data at end shows that a batch was being written.
 	started bool
 	reason  string
-	// batches counts those that were read completely, and last is the offset of the last of them.
+	// batches counts the complete batches, and last is the offset of the last one.
 	batches int
 	last    int64
 	// first is the header of the batch at the head of the segment, if that is valid.
 	first *batchHeader
-	// headBad: the state record at the head of the segment is unreadable.
+	// headBad is set if the segment's first state record is unreadable.
 	headBad bool
 }
 
 // torn reports whether the scan ended at a write that was in progress.
 func (st stop) torn() bool { return !st.clean || st.started }
 
-// scan reads batches from the head of the segment up to end, or, if end is negative, as far as they go.
-// The error is one of reading, or of the visitor; damage is described by the result.
+// scan reads batches from the start of the segment up to offset end, or up to the last valid one if end is negative. Damage is described in
+// the result. The error is for a failed read or from the visitor.
 func (s *scanner) scan(end int64, v visitor) (stop, error) {
 	st := stop{}
 	off := int64(0)
@@ -100,7 +100,7 @@ func (s *scanner) scan(end int64, v visitor) (stop, error) {
 			return st, nil
 		}
 		if end >= 0 && off > end {
-			st.end, st.next, st.reason = end, off, "a batch reaches beyond the end that the next segment states"
+			st.end, st.next, st.reason = end, off, "a batch extends past the end recorded in the next segment"
 			return st, nil
 		}
 		b, err := s.bytes(off, batchHeaderSize)
@@ -125,14 +125,14 @@ func (s *scanner) scan(end int64, v visitor) (stop, error) {
 		bad := ""
 		switch {
 		case int64(h.size) != s.size:
-			bad = fmt.Sprintf("the file has %d bytes, written as %d", s.size, h.size)
+			bad = fmt.Sprintf("the file has %d bytes, but its batch header says %d", s.size, h.size)
 		case next > s.size:
-			bad = "a batch reaches beyond the end of the file"
+			bad = "a batch extends past the end of the file"
 		case off > 0 && (int64(h.prevEnd) != st.last || h.prevSeg != 0):
 			bad = "a batch does not follow the one before it"
 		}
 		if bad != "" {
-			// The header is genuine, so this is no torn write: what it speaks of had been synced.
+			// The header is valid, so this is not a torn write: the data that it contradicts was already synced.
 			st.end, st.next, st.reason, st.started = off, off, bad, true
 			return st, nil
 		}
@@ -163,8 +163,8 @@ func (s *scanner) scan(end int64, v visitor) (stop, error) {
 
 var magicBytes = [4]byte{'T', 'W', 'B', '1'}
 
-// records visits the records of the batch at off. It returns how far they are good, the number of the record it
-// stopped at, and why it stopped early, if it did for another reason than having reached end.
+// records visits the records of the batch at off. It returns the offset after the last valid record, the number of valid records, and a
+// reason if it stopped at damage.
 func (s *scanner) records(h *batchHeader, off, end int64, v visitor) (pos int64, n uint32, reason string, err error) {
 	pos = off + batchHeaderSize
 	limit := off + int64(h.used)
@@ -179,9 +179,9 @@ func (s *scanner) records(h *batchHeader, off, end int64, v visitor) (pos int64,
 		rh, ok := decodeRecordHeader(b, place{s.stream, s.segment, pos})
 		switch {
 		case !ok || pos+recordHeaderSize > limit:
-			return pos, n, "the checksum of a record's header is wrong", nil
+			return pos, n, "record header checksum mismatch", nil
 		case pos+rh.size() > limit:
-			return pos, n, "a record reaches beyond its batch", nil
+			return pos, n, "a record extends past its batch", nil
 		case off == 0 && n == 0 && rh.typ != recordState:
 			return pos, n, "a segment does not begin with a state record", nil
 		}
@@ -192,7 +192,7 @@ func (s *scanner) records(h *batchHeader, off, end int64, v visitor) (pos int64,
 		r.data = b[recordHeaderSize : recordHeaderSize+int64(rh.dataLen)]
 		r.aux = b[recordHeaderSize+int64(rh.dataLen):]
 		if payloadSum(r.data, r.aux) != rh.payloadSum {
-			return pos, n, "the checksum of a record's content is wrong", nil
+			return pos, n, "record payload checksum mismatch", nil
 		}
 		if err := v.record(&r); err != nil {
 			return pos, n, "", err
@@ -211,7 +211,7 @@ func (s *scanner) records(h *batchHeader, off, end int64, v visitor) (pos int64,
 	}
 	for _, c := range pad {
 		if c != 0 {
-			return pos, n, "the padding behind a batch is not zero", nil
+			return pos, n, "the padding after a batch is not zero", nil
 		}
 	}
 	return pos, n, "", nil

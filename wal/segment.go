@@ -35,13 +35,12 @@ func parseName(name, prefix, suffix string) (uint64, bool) {
 	return n, err == nil
 }
 
-// segment is one file of the log. Its number is fixed; the file comes into being when the committer first writes to
-// it (for a segment found at start, when it is opened).
+// segment is one file of the log. The file is opened by recovery, or attached when the committer first writes to a new segment.
 type segment struct {
 	id   uint64
 	path string
 
-	// file is set before the segment's first byte is durable, and read only by those who look for durable bytes.
+	// file is set before the segment has durable bytes, and readers use it only for durable bytes, so it needs no lock.
 	file disk.File
 	// size of the file; it never changes.
 	size int64
@@ -63,7 +62,7 @@ func newSegment(dir string, id uint64, size int64) *segment {
 	return s
 }
 
-// pin keeps the file open and its content in place until unpin. It fails when the log has let go of the segment.
+// pin prevents the file from being closed or recycled until unpin. It fails if the log has already released the segment.
 func (s *segment) pin() bool {
 	for {
 		n := s.refs.Load()
@@ -79,11 +78,11 @@ func (s *segment) pin() bool {
 // unpin gives a reference back and closes the file with the last one.
 func (s *segment) unpin() {
 	if s.refs.Add(-1) == 0 && s.file != nil {
-		_ = s.file.Close() // nothing rests on it: what had to be durable was synced
+		_ = s.file.Close() // the error does not matter: everything durable was synced
 	}
 }
 
-// location is where an entry's record stands.
+// location is the position and size of an entry's record.
 type location struct {
 	seg  *segment
 	off  uint32

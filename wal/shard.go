@@ -9,8 +9,7 @@ import (
 	"time"
 )
 
-// Entry is one entry of a shard's log. The log keeps Data and Extensions by reference and returns them so: neither
-// the appender nor a reader may modify them.
+// Entry is one entry of a shard's log. The log stores and returns Data and Extensions by reference, so they must not be modified.
 type Entry struct {
 	Index      uint64
 	Term       uint64
@@ -26,7 +25,7 @@ type Shard struct {
 	w  *WAL
 	id uint16
 
-	// mu guards what readers look at. Writers hold WAL.mu as well.
+	// mu guards the fields that readers use. Writers hold WAL.mu as well.
 	mu          sync.RWMutex
 	first, next uint64 // the log holds [first, next)
 	locs        fifo[location]
@@ -34,7 +33,7 @@ type Shard struct {
 	recent      fifo[recent]
 	stable      map[string][]byte
 
-	// staged is the newest staged commit index; recordedCommit, guarded by WAL.mu, the newest appended one.
+	// staged is the latest commit index passed to StageCommit. recordedCommit, guarded by WAL.mu, is the latest one written to a batch.
 	staged         atomic.Uint64
 	recordedCommit uint64
 }
@@ -54,7 +53,7 @@ func (s *Shard) Last() uint64 {
 	return last
 }
 
-// Range returns the first and last index of the log as of one moment, 0 and 0 when it is empty.
+// Range returns the first and last index of the log atomically, or 0 and 0 if it is empty.
 func (s *Shard) Range() (first, last uint64) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -64,8 +63,7 @@ func (s *Shard) Range() (first, last uint64) {
 	return s.first, s.next - 1
 }
 
-// Sizes yields the index of each entry, oldest first, and how many bytes of the log it takes, the padding before it
-// included. The loop must not use the shard.
+// Sizes yields each entry's index and its size in the log including preceding padding, oldest first. The loop body must not use the shard.
 func (s *Shard) Sizes() iter.Seq2[uint64, int64] {
 	return func(yield func(uint64, int64) bool) {
 		s.mu.RLock()
@@ -74,7 +72,7 @@ func (s *Shard) Sizes() iter.Seq2[uint64, int64] {
 		for i := range s.locs.len() {
 			loc := *s.locs.at(i)
 			size := int64(loc.size)
-			if loc.seg == last.seg && loc.off > last.off { // else it begins a segment, or was moved to another one
+			if loc.seg == last.seg && loc.off > last.off { // otherwise the entry begins a segment or was moved, and has no padding
 				size += int64(loc.off) - int64(last.off) - int64(last.size)
 			}
 			if !yield(s.first+uint64(i), size) {
@@ -108,10 +106,9 @@ func (s *Shard) Get(index uint64, e *Entry) error {
 	return s.w.readEntry(s.id, index, loc, e)
 }
 
-// Place tells in which segment an entry that is durable stands, and at which byte of the file its data begin. Whoever keeps
-// entries beyond the log can have them without a copy: if the segment is not the one he has, its file gets another name, link, in a
-// directory of the same file system, and is not written again as long as it has that. The name is durable only when
-// the caller has synced the directory, which he does before he truncates the log.
+// Place returns the segment of a durable entry and the file offset of its data, so that the caller can keep the data without copying it. If
+// the segment is not have, the one that the caller linked last, Place hard-links it as link, on the same file system. A linked file is
+// never overwritten. The caller must sync link's directory before it truncates the log.
 func (s *Shard) Place(index, have uint64, link string) (segment uint64, offset int64, err error) {
 	s.mu.RLock()
 	if index < s.first || index >= s.next {
@@ -119,7 +116,7 @@ func (s *Shard) Place(index, have uint64, link string) (segment uint64, offset i
 		return 0, 0, ErrNotFound
 	}
 	loc := *s.locs.at(int(index - s.first))
-	pinned := loc.seg.pin() // else the keeper might take the file while it gets the name
+	pinned := loc.seg.pin() // keeps the file from being recycled while it is linked
 	s.mu.RUnlock()
 	if !pinned {
 		return 0, 0, ErrClosed
@@ -127,22 +124,22 @@ func (s *Shard) Place(index, have uint64, link string) (segment uint64, offset i
 	defer loc.seg.unpin()
 	if loc.seg.id != have {
 		if err := s.w.fs.Link(loc.seg.path, link); err != nil {
-			return 0, 0, fmt.Errorf("wal: keep %s as %s: %w", loc.seg.path, link, err)
+			return 0, 0, fmt.Errorf("wal: link %s as %s: %w", loc.seg.path, link, err)
 		}
-		// There are file systems that link files and do not count their names.
+		// Some file systems support links but report no link count, which recycling depends on.
 		if n, err := s.w.fs.Links(link); err != nil || n < 2 {
-			return 0, 0, errors.Join(fmt.Errorf("wal: keep %s as %s: it has %d names: %w", loc.seg.path, link, n, errors.ErrUnsupported), err, s.w.fs.Remove(link))
+			return 0, 0, errors.Join(fmt.Errorf("wal: link %s as %s: link count is %d: %w", loc.seg.path, link, n, errors.ErrUnsupported), err, s.w.fs.Remove(link))
 		}
 	}
 	return loc.seg.id, int64(loc.off) + recordHeaderSize, nil
 }
 
-// Recycle removes a name that Place gave, of this or of an earlier life of the log. If the file has no other one, it may become a
-// segment again.
+// Recycle removes a hard link that Place created, possibly before a restart. If it was the file's last link, the file may be reused as a
+// segment.
 func (s *Shard) Recycle(name string) error { return s.w.keeper.adopt(name) }
 
-// Append appends entries that follow each other and the last one; on an empty log they may start at any index but 0.
-// It returns at once with the position to wait for; the entries can be read at once. Either all or none are appended.
+// Append atomically appends consecutive entries after the last one. An empty log may start at any index but 0. Append does not block on the
+// disk: it returns the LSN to wait for, and the entries are readable at once.
 func (s *Shard) Append(entries []Entry) (LSN, error) {
 	w := s.w
 	if len(entries) == 0 {
@@ -157,7 +154,7 @@ func (s *Shard) Append(entries []Entry) (LSN, error) {
 			return 0, fmt.Errorf("%w: entry %d of shard %d takes %d bytes of at most %d", ErrTooLarge, e.Index, s.id, size, w.recordMax())
 		}
 		if e.Index == 0 || e.Index != entries[0].Index+uint64(i) {
-			return 0, fmt.Errorf("%w: entry %d of shard %d at place %d of an append from %d on", ErrGap, e.Index, s.id, i, entries[0].Index)
+			return 0, fmt.Errorf("%w: entry %d of shard %d at position %d of an append that starts at %d", ErrGap, e.Index, s.id, i, entries[0].Index)
 		}
 		sums = append(sums, payloadSum(e.Data, e.Extensions))
 	}
@@ -170,7 +167,7 @@ func (s *Shard) Append(entries []Entry) (LSN, error) {
 		if s.first != s.next {
 			return 0, fmt.Errorf("%w: entry %d of shard %d after %d", ErrGap, from, s.id, s.next-1)
 		}
-		// The log is empty, but perhaps only because of a prefix truncation that no record speaks of yet.
+		// Write a reset record: the log may be empty only because of a prefix truncation that is not on disk yet.
 		w.record(recordHeader{typ: recordReset, shard: s.id, index: from}, nil, nil)
 		s.drop(from, from)
 	}
@@ -208,8 +205,8 @@ func (s *Shard) push(e *Entry, loc location, lsn LSN) {
 	s.w.ring.refs.push(ringRef{s, lsn})
 }
 
-// Forget drops the oldest entries up to through from memory while the shard keeps more than keep bytes there: whoever still
-// asks for one of them is served from the disk. Entries that are not durable stay. The log itself is not changed.
+// Forget evicts the oldest cached entries, up to index through, until the cache holds at most keep bytes. Later reads of them go to disk.
+// Entries that are not durable stay cached. The log itself is unchanged.
 func (s *Shard) Forget(through uint64, keep int64) {
 	w := s.w
 	w.mu.Lock()
@@ -229,7 +226,7 @@ func (s *Shard) Forget(through uint64, keep int64) {
 	}
 }
 
-// drop makes [first, next) what the log holds, a part of what it held, or nothing. Called with WAL.mu.
+// drop shrinks the log to [first, next), which is either empty or within its current range. Called with WAL.mu.
 func (s *Shard) drop(first, next uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -262,7 +259,7 @@ func (s *Shard) drop(first, next uint64) {
 	}
 }
 
-// forget takes the locations [i, j) out of their segments' accounts.
+// forget subtracts the locations [i, j) from their segments' live counts.
 func (s *Shard) forget(i, j int) {
 	for ; i < j; i++ {
 		loc := s.locs.at(i)
@@ -277,8 +274,8 @@ func (s *Shard) forgetRecent(i, j int) {
 	}
 }
 
-// TruncateSuffix drops the entries from an index on. The truncation is durable when the returned position is; it is
-// in force at once, and what is appended after it stands after it on disk.
+// TruncateSuffix drops the entries from an index on. It takes effect at once, is ordered before later appends on disk, and is durable once
+// the returned LSN is.
 func (s *Shard) TruncateSuffix(from uint64) (LSN, error) {
 	w := s.w
 	w.mu.Lock()
@@ -290,8 +287,8 @@ func (s *Shard) TruncateSuffix(from uint64) (LSN, error) {
 		return w.Written(), nil
 	}
 	if from <= s.first {
-		// Written as a reset: at the next start the log may begin lower than now, since prefix truncations are
-		// recorded late.
+		// Write a reset, not a truncate. Prefix truncations are recorded lazily, so after a crash a truncate could leave older entries
+		// behind.
 		return s.reset(max(from, 1)), nil
 	}
 	lsn := w.record(recordHeader{typ: recordTruncate, shard: s.id, index: from}, nil, nil)
@@ -301,8 +298,8 @@ func (s *Shard) TruncateSuffix(from uint64) (LSN, error) {
 	return lsn, nil
 }
 
-// TruncatePrefix drops the entries up to and including an index. Nothing waits for the disk: after a crash some of
-// them may be back. Segments that no shard needs any more are freed once a state record saying so is durable.
+// TruncatePrefix drops the entries up to and including an index. It does not wait for the disk, so some may reappear after a crash.
+// Obsolete segments are freed once a state record that excludes them is durable.
 func (s *Shard) TruncatePrefix(through uint64) error {
 	w := s.w
 	w.mu.Lock()
@@ -319,11 +316,11 @@ func (s *Shard) TruncatePrefix(through uint64) error {
 		s.drop(through+1, s.next)
 	}
 	w.releaseOld()
-	w.keeper.wake() // what remains may be little enough to be moved
+	w.keeper.wake() // the remaining entries may now be few enough to move
 	return nil
 }
 
-// Reset drops everything; the next append may start at next (or at any other index). The commit index stays.
+// Reset drops all entries and keeps the commit index. The next append may start at next, or at any other index.
 func (s *Shard) Reset(next uint64) (LSN, error) {
 	w := s.w
 	w.mu.Lock()
@@ -344,8 +341,8 @@ func (s *Shard) reset(next uint64) LSN {
 	return lsn
 }
 
-// SetStable sets a small value, all or nothing, and waits until it is durable. A nil value removes the key. When it
-// fails, the value may still turn up at the next start.
+// SetStable atomically sets a small value and waits until it is durable. A nil value removes the key. After an error, the new value may
+// still appear at the next start.
 func (s *Shard) SetStable(key string, value []byte) error {
 	lsn, err := s.setStable(key, value)
 	if err != nil {
@@ -399,8 +396,8 @@ func (s *Shard) Stable(key string) []byte {
 	return append([]byte{}, v...)
 }
 
-// StageCommit notes that the entries up to index are committed. It is written with the next batch and never causes
-// one; a lower index than before is ignored.
+// StageCommit records that the entries up to index are committed. The index is written with the next batch and never triggers a write
+// itself. A lower index than before is ignored.
 func (s *Shard) StageCommit(index uint64) {
 	for {
 		old := s.staged.Load()
@@ -410,6 +407,5 @@ func (s *Shard) StageCommit(index uint64) {
 	}
 }
 
-// Committed returns the newest staged commit index; after Open, the newest that was recorded. It may lie above the
-// last entry, or in entries that are gone.
+// Committed returns the latest staged commit index, or after Open the latest one on disk. It may be outside the range of the log's entries.
 func (s *Shard) Committed() uint64 { return s.staged.Load() }

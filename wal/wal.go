@@ -19,17 +19,17 @@ import (
 	"tercet.dev/tercet/wal/disk"
 )
 
-// LSN is a position in the stream of everything that was written since the log was opened. Positions rise; they mean
-// nothing to another life of the log.
+// LSN is a log sequence number: a position in the stream of everything written since Open. LSNs increase, and are not comparable across
+// restarts.
 type LSN uint64
 
-// DirectMode says whether segments are written past the page cache.
+// DirectMode selects whether segments are written with direct I/O, bypassing the page cache.
 type DirectMode uint8
 
 const (
 	// Auto uses direct I/O where it works and falls back to buffered writes and fdatasync.
 	Auto DirectMode = iota
-	// On insists on direct I/O; Open fails where it does not work.
+	// On requires direct I/O; Open fails where it does not work.
 	On
 	// Off writes through the page cache.
 	Off
@@ -44,44 +44,42 @@ const (
 	SegmentSizeMin = 32 << 10
 	// SegmentSizeMax keeps offsets within 32 bits.
 	SegmentSizeMax = 1 << 30
-	// PrefillDefault keeps two segments ready beyond the prepared one, as many as the log between two checkpoints.
+	// PrefillDefault is the default number of spare segments, about as much log as is written between two checkpoints.
 	PrefillDefault = 2
-	// RingBytesDefault keeps in memory what replication and apply have not read yet, unless a follower lags.
+	// RingBytesDefault is large enough that replication and apply read entries from memory, unless a follower lags.
 	RingBytesDefault = 64 << 20
-	// MarkerDelayDefault is how long nothing must be written until a marker records the synced offset.
+	// MarkerDelayDefault is the idle time after which a marker is written, to prove that the last batch was synced.
 	MarkerDelayDefault = 5 * time.Millisecond
 )
 
 // Options configure a log. Only Dir is required.
 type Options struct {
-	// Dir is the log's directory; it is made if it is missing, and locked while the log is open.
+	// Dir is the log's directory. It is created if missing, and locked while the log is open.
 	Dir string
 	// FS is the file system, disk.OS() by default.
 	FS disk.FS
-	// SegmentSize is the size of new segment files, a multiple of 4096; segments of other sizes are read all the same.
-	// From 16 MiB up, a log without spare segments starts with three smaller ones.
+	// SegmentSize is the size of new segment files, a multiple of 4096. Existing segments may have other sizes. From 16 MiB up, a log
+	// without spare segments starts with three smaller ones.
 	SegmentSize int64
-	// Prefill is how many segments are kept filled in the pool, beside the one that is prepared to be next.
-	// Negative means none.
+	// Prefill is the number of zero-filled spare segments, in addition to the prepared next one. Negative means none.
 	Prefill int
 	// Direct chooses direct I/O.
 	Direct DirectMode
 	// RingBytes bounds the entries kept in memory over all shards. Entries that are not yet durable are kept beyond it.
 	RingBytes int64
-	// Reserve is how many bytes must stay free on the file system; see Space. The log adds what its pool still needs.
+	// Reserve is how many bytes must stay free on the file system. Space adds the log's own needs to it.
 	Reserve int64
 	// Logger receives state changes; nil discards them.
 	Logger hclog.Logger
-	// OnFatal is called once, in a goroutine of its own, when a write or sync failed or damage was met while reading. The
-	// log is poisoned by then.
+	// OnFatal is called once, in its own goroutine, after a failed write or sync or a corrupt read has poisoned the log.
 	OnFatal func(error)
-	// ObserveSync, if not nil, is called after each sync of a batch with its duration, write included, and its bytes.
+	// ObserveSync, if not nil, is called after each batch with the duration of its write and sync, and its size.
 	ObserveSync func(d time.Duration, bytes int)
 	// MarkerDelay overrides MarkerDelayDefault; negative writes no markers.
 	MarkerDelay time.Duration
 
-	// stepped leaves all work to the caller's goroutine, so that a seed determines every operation: WaitDurable
-	// commits, and what the keeper does happens after commits. For the crash tests of this package.
+	// stepped disables the background goroutines, so that crash tests are deterministic. WaitDurable then commits batches and runs the
+	// keeper itself.
 	stepped bool
 	// stream fixes the stream id of a new log, for golden files.
 	stream uint64
@@ -136,11 +134,11 @@ type WAL struct {
 	log    hclog.Logger
 	mode   disk.Mode
 	lock   io.Closer
-	stream uint64 // of this log directory, in every batch
+	stream uint64 // random ID of the log directory, stored in every batch
 	// fullFrom is the first segment since Open that has the full size; see growth.go.
 	fullFrom uint64
 
-	// mu orders the stream: whatever is appended is appended under it.
+	// mu serialises all appends, and so defines the order of the stream.
 	mu     sync.Mutex
 	shards map[uint16]*Shard
 	order  []*Shard // by id
@@ -164,14 +162,14 @@ type WAL struct {
 	// stateBytes is the size of a state record's payload.
 	stateBytes int
 	ring       ring
-	// moving counts entries in buffered batches that are on their way out of an old segment.
+	// moving counts the entries that were copied out of an old segment and are not durable yet.
 	moving    int
 	markerDue bool
 	closing   bool
 
 	written atomic.Uint64
 	durable atomic.Uint64
-	// oldestUnsynced is when the oldest bytes that are not durable were appended, in nanoseconds since epoch; 0: none.
+	// oldestUnsynced is when the oldest unsynced bytes were appended, in nanoseconds since epoch, or 0 if there are none.
 	oldestUnsynced atomic.Int64
 	epoch          time.Time
 
@@ -181,7 +179,7 @@ type WAL struct {
 	fatal  atomic.Pointer[fatalError]
 	closed atomic.Bool
 
-	// commitMu is held by whoever writes a batch: the committer, or in stepped mode the caller.
+	// commitMu is held while writing a batch: by the committer, or in stepped mode by the caller.
 	commitMu sync.Mutex
 	kick     chan struct{}
 	stop     chan struct{}
@@ -195,21 +193,21 @@ type WAL struct {
 
 type fatalError struct{ err error }
 
-// Recovery says what Open found.
+// Recovery describes what Open recovered.
 type Recovery struct {
 	// Segments and Records are how many were read.
 	Segments, Records int
 	// Bytes is how many bytes of batches were read.
 	Bytes int64
-	// TornFile and TornOffset say where a torn tail was cut; TornFile is empty when there was none.
+	// TornFile and TornOffset locate the torn write that was discarded. TornFile is empty if there was none.
 	TornFile   string
 	TornOffset int64
-	// Duration is how long it took.
+	// Duration is how long recovery took.
 	Duration time.Duration
 }
 
-// Open opens the log in a directory, or makes a new one there, and recovers what it holds. Everything it then
-// reports is durable. Damage that is not a torn tail makes it fail with a *CorruptionError, and nothing is changed.
+// Open opens and recovers the log in a directory, or creates one. Everything recovered is durable. On damage other than a torn tail, it
+// returns a *CorruptionError and modifies nothing.
 func Open(o Options) (*WAL, error) {
 	if err := o.withDefaults(); err != nil {
 		return nil, err
@@ -221,7 +219,7 @@ func Open(o Options) (*WAL, error) {
 	w.ring.max = o.RingBytes
 	w.keeper.init(w)
 	if err := w.fs.MkdirAll(o.Dir); err != nil {
-		return nil, fmt.Errorf("wal: make %s: %w", o.Dir, err)
+		return nil, fmt.Errorf("wal: create %s: %w", o.Dir, err)
 	}
 	lock, err := w.fs.Lock(w.path(lockName))
 	if err != nil {
@@ -264,13 +262,13 @@ func (w *WAL) open() error {
 	w.recovery.Duration = time.Since(start)
 	r := &w.recovery
 	if r.TornFile != "" {
-		w.log.Warn("log ends in a torn write: cut there", "file", r.TornFile, "offset", r.TornOffset)
+		w.log.Warn("discarded a torn write at the end of the log", "file", r.TornFile, "offset", r.TornOffset)
 	}
 	w.log.Info("log opened", "mode", w.mode, "segments", r.Segments, "records", r.Records, "bytes", r.Bytes, "duration", r.Duration)
 	return nil
 }
 
-// Shard returns the shard's log, which begins to exist with its first use.
+// Shard returns a shard's log, creating it on first use.
 func (w *WAL) Shard(id uint16) *Shard {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -289,7 +287,7 @@ func (w *WAL) shardLocked(id uint16) *Shard {
 	return s
 }
 
-// Recovery says what Open found.
+// Recovery returns what Open recovered.
 func (w *WAL) Recovery() Recovery { return w.recovery }
 
 // Written returns the position after everything appended so far.
@@ -298,8 +296,8 @@ func (w *WAL) Written() LSN { return LSN(w.written.Load()) }
 // Durable returns the position up to which everything is on disk.
 func (w *WAL) Durable() LSN { return LSN(w.durable.Load()) }
 
-// WaitDurable waits until everything before lsn is on disk. It returns ErrCanceled when cancel is closed first (a nil
-// cancel never is), ErrClosed when the log is closed first, and an error matching ErrPoisoned when writing failed.
+// WaitDurable blocks until everything before lsn is on disk. It returns ErrCanceled if cancel (which may be nil) is closed first, ErrClosed
+// if the log is closed first, and an error matching ErrPoisoned if writing failed.
 func (w *WAL) WaitDurable(lsn LSN, cancel <-chan struct{}) error {
 	for {
 		if w.Durable() >= lsn {
@@ -317,7 +315,7 @@ func (w *WAL) WaitDurable(lsn LSN, cancel <-chan struct{}) error {
 		w.waitMu.Lock()
 		ch := w.notify
 		w.waitMu.Unlock()
-		// Look again: what happened before notify was taken would otherwise be missed.
+		// Check again, to catch a change that happened before notify was read.
 		if w.Durable() >= lsn {
 			return nil
 		}
@@ -344,7 +342,7 @@ func (w *WAL) WaitDurableContext(ctx context.Context, lsn LSN) error {
 	return err
 }
 
-// wake lets all waiters look again.
+// wake wakes all callers blocked in WaitDurable.
 func (w *WAL) wake() {
 	w.waitMu.Lock()
 	close(w.notify)
@@ -352,8 +350,8 @@ func (w *WAL) wake() {
 	w.waitMu.Unlock()
 }
 
-// Unsynced returns how many bytes are appended and not yet durable, padding left out where it is not known yet, and
-// for how long the oldest of them have been waiting.
+// Unsynced returns the number of appended bytes that are not durable yet, without the open batch's padding, and the age of the oldest of
+// them.
 func (w *WAL) Unsynced() (bytes int64, oldest time.Duration) {
 	at := w.oldestUnsynced.Load()
 	d := w.durable.Load()
@@ -374,7 +372,7 @@ func (w *WAL) Err() error {
 	return nil
 }
 
-// fail poisons the log. The first error counts; the others are its consequences.
+// fail poisons the log. Only the first error is kept.
 func (w *WAL) fail(cause error) error {
 	f := &fatalError{fmt.Errorf("%w: %w", ErrPoisoned, cause)}
 	if !w.fatal.CompareAndSwap(nil, f) {
@@ -388,13 +386,13 @@ func (w *WAL) fail(cause error) error {
 	case w.opts.stepped:
 		w.opts.OnFatal(f.err)
 	default:
-		// Its own goroutine: the owner may want to wait for what is waiting for this one, Close included.
+		// Use a new goroutine, because OnFatal may call Close, which waits for this one.
 		go w.opts.OnFatal(f.err)
 	}
 	return f.err
 }
 
-// usable reports why nothing may be appended.
+// usable returns an error if the log is closing or poisoned.
 func (w *WAL) usable() error {
 	if w.closing {
 		return ErrClosed
@@ -406,16 +404,16 @@ func (w *WAL) usable() error {
 type Stats struct {
 	// Direct says whether direct I/O is in use.
 	Direct bool
-	// Segments are needed by the log; Pool stand ready, the prepared one included. Bytes is what all of them take.
+	// Segments counts the segments in use, and Pool the spare ones including the prepared next one. Bytes is their total size.
 	Segments, Pool int
 	Bytes          int64
-	// Syncs and SyncedBytes count batches and their padded bytes since Open; Markers those that held nothing else.
+	// Syncs and SyncedBytes count the batches since Open and their padded size. Markers counts the batches that were markers.
 	Syncs, SyncedBytes, Markers int64
-	// Rotations counts segments begun, RotationWaits how often the next one was not ready.
+	// Rotations counts new segments, and RotationWaits how often the committer had to wait for one.
 	Rotations, RotationWaits int64
-	// Freed counts segments that the log no longer needed, Rewritten the entries moved out of old segments for that.
+	// Freed counts freed segments, and Rewritten the entries that were moved to free them.
 	Freed, Rewritten int64
-	// RingBytes is what the recent entries in memory take; DiskReads counts reads of entries from disk.
+	// RingBytes is the size of the entries cached in memory. DiskReads counts reads from disk.
 	RingBytes, DiskReads int64
 }
 
@@ -438,18 +436,17 @@ func (w *WAL) Stats() Stats {
 	return s
 }
 
-// Space is the room on the file system of the log.
+// Space describes the free space on the log's file system.
 type Space struct {
-	// Free is what may still be allocated, Reserve what must stay free so that the log is never the one to run out.
+	// Free is the available bytes. Reserve is how many must stay free so that the log itself never runs out.
 	Free, Reserve int64
 }
 
-// Low reports that less than the reserve is free: nothing should be proposed any more.
+// Low reports whether free space is below the reserve, in which case callers should stop adding data.
 func (s Space) Low() bool { return s.Free < s.Reserve }
 
-// Space returns the room on the file system, and the reserve: the option's, the prefilled segments that the pool
-// still lacks, and as many as the log has that are kept by others: it cannot use them again. While the space is low,
-// the log deletes its spare segments.
+// Space returns the free space and the reserve. The reserve is Options.Reserve, plus the spare segments that the pool lacks, plus the
+// hard-linked segments, which cannot be recycled. While space is low, the log deletes its surplus spare segments.
 func (w *WAL) Space() (Space, error) {
 	free, err := w.fs.Free(w.opts.Dir)
 	if err != nil {
@@ -470,8 +467,8 @@ func (w *WAL) Space() (Space, error) {
 	return s, nil
 }
 
-// Close writes what is buffered, a marker behind it, and closes the files. Waiters get ErrClosed unless what they wait
-// for has become durable. It returns the poisoning error of a poisoned log.
+// Close writes the buffered batches and a marker, then closes the files. Waiters get ErrClosed unless their LSN has become durable. If the
+// log is poisoned, Close returns that error.
 func (w *WAL) Close() error {
 	w.mu.Lock()
 	if w.closing {

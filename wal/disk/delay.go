@@ -2,9 +2,8 @@ package disk
 
 import "time"
 
-// WithSyncDelay returns fs with every File.Sync taking delay longer: a slower disk for benchmarks, on which the
-// number of syncs in a path shows. Writes of Direct files count as unsynced until the delayed Sync as far as a
-// caller can tell, since it has to call Sync anyway.
+// WithSyncDelay returns fs with delay added to every File.Sync. Benchmarks use it to emulate a slow disk and count the syncs on a path. It
+// works for Direct files too, since callers must still call Sync.
 func WithSyncDelay(fs FS, delay time.Duration) FS {
 	if delay <= 0 {
 		return fs

@@ -1,17 +1,16 @@
-// Package disk is the little of a file system that the write-ahead log needs, with its contracts in prose, so that
-// the log's real code can be run on a disk that loses power (package wal/disk/sim).
+// Package disk is the minimal file system interface that the write-ahead log needs. It lets the log's real code run on a simulated disk
+// that loses power (package wal/disk/sim).
 //
 // This package is part of Tercet's implementation. Applications should use server/client or server/node.
 //
 // Three rules hold for every implementation, and the log relies on nothing else:
 //
-//   - What WriteAt wrote may be lost, wholly or in part and sector by sector, until a later Sync of the same file
-//     returned nil. What it replaces is then in doubt as well: a block being written may come back old, new, zero
-//     or as garbage. Blocks that were not written since the last Sync do not change.
-//   - Create, Link, Rename and Remove take effect at once for everyone who looks, but may be undone by a power loss, each
-//     for itself, until a SyncDir of their directory returned nil. A Rename is done or not done, never half.
-//   - After WriteAt or Sync returned an error the content of the file is in doubt until it has been read back by
-//     another process. Calling Sync again proves nothing.
+//   - A write may be lost in a power failure, entirely or sector by sector, until a later Sync of the file succeeds. A block being written
+//     may come back old, new, zeroed or as garbage. Blocks not written since the last Sync do not change.
+//   - Create, Link, Rename and Remove are visible at once, but a power failure may undo any of them independently until a SyncDir of their
+//     directory succeeds. Rename is atomic.
+//   - After WriteAt or Sync fails, the file's contents are unknown until another process reads them back. A successful second Sync proves
+//     nothing.
 package disk
 
 import (
@@ -21,20 +20,20 @@ import (
 	"unsafe"
 )
 
-// BlockSize is the unit of direct I/O: offsets, lengths and buffer addresses of files opened as Direct are
-// multiples of it. It is also the largest unit that a power loss is taken to damage around a write.
+// BlockSize is the alignment of offsets, lengths and buffer addresses for direct I/O. A torn write is assumed to damage only the blocks of
+// this size that it touches.
 const BlockSize = 4096
 
 // Mode says how a file is opened.
 type Mode uint8
 
 const (
-	// ReadOnly opens an existing file for ReadAt alone.
+	// ReadOnly opens an existing file for ReadAt only.
 	ReadOnly Mode = iota
 	// Buffered reads and writes through the page cache; Sync makes what was written durable.
 	Buffered
-	// Direct reads and writes past the page cache, and each WriteAt is durable when it returns, so that Sync has
-	// nothing left to do. Writes must be aligned to BlockSize in offset, length and address; reads need not be.
+	// Direct bypasses the page cache. Each WriteAt is durable when it returns, so Sync does nothing. Writes must be aligned to BlockSize in
+	// offset, length and address; reads need not be.
 	Direct
 )
 
@@ -55,28 +54,27 @@ func (m Mode) String() string {
 // ErrLocked reports that another process (or another holder in this one) has the lock.
 var ErrLocked = errors.New("disk: locked by another process")
 
-// Errors of missing and existing files, as in package io/fs; test for them with errors.Is.
+// Errors for missing and existing files, as in package io/fs. Test for them with errors.Is.
 var (
 	ErrNotExist = fs.ErrNotExist
 	ErrExist    = fs.ErrExist
 )
 
-// FS is a file system. Names are paths; the separator is that of the operating system. All methods may be called by
-// several goroutines at once.
+// FS is a file system. Names are paths with the operating system's separator. It is safe for concurrent use.
 type FS interface {
 	// Create makes a new empty file and opens it. It fails with ErrExist if the name is taken. The name is durable
 	// only after SyncDir of its directory.
 	Create(name string, mode Mode) (File, error)
 	// Open opens an existing file; it never creates one (ErrNotExist).
 	Open(name string, mode Mode) (File, error)
-	// Rename gives a file a new name in the same directory, replacing whatever had it. Open handles stay valid.
+	// Rename renames a file within its directory, replacing any file of that name. Open handles stay valid.
 	Rename(from, to string) error
 	// Remove deletes a name. Open handles stay valid, and so do the file's other names.
 	Remove(name string) error
-	// Link gives a file another name, which may be in another directory of the same file system. It fails with ErrExist
-	// if the name is taken. The new name is durable only after SyncDir of its directory.
+	// Link creates a hard link, possibly in another directory of the same file system. It fails with ErrExist if the name is taken. The
+	// link is durable only after SyncDir of its directory.
 	Link(from, to string) error
-	// Links returns how many names a file has.
+	// Links returns a file's hard link count.
 	Links(name string) (int, error)
 	// List returns the base names of the entries of a directory, sorted.
 	List(dir string) ([]string, error)
@@ -84,23 +82,23 @@ type FS interface {
 	MkdirAll(dir string) error
 	// SyncDir makes all earlier Create, Link, Rename and Remove in dir durable.
 	SyncDir(dir string) error
-	// Lock takes an exclusive lock on a file, which it creates if need be, and fails with ErrLocked at once if
-	// somebody has it. The lock ends with Close, or with the process.
+	// Lock takes an exclusive lock on a file, creating it if necessary. It fails at once with ErrLocked if the lock is held. Close or the
+	// end of the process releases it.
 	Lock(name string) (io.Closer, error)
 	// Free returns the bytes that may still be allocated below dir.
 	Free(dir string) (int64, error)
-	// DirectWorks tries whether files in dir can be opened as Direct and written, by writing one and removing it.
+	// DirectWorks reports whether direct I/O works in dir, by writing and removing a test file.
 	DirectWorks(dir string) bool
 }
 
-// File is an open file. ReadAt may run beside WriteAt and Sync of other ranges; writers are serialised by the caller.
+// File is an open file. ReadAt may run concurrently with Sync, and with WriteAt of other ranges. The caller serialises writes.
 type File interface {
 	io.ReaderAt
 	io.WriterAt
 	// Sync makes all earlier writes of this file durable, its length included.
 	Sync() error
-	// Allocate gives a new file n bytes, which read as zeros, and the room for them on the disk without writing them: the
-	// first write to each of them costs more. It fails with an error matching errors.ErrUnsupported where that cannot be done.
+	// Allocate reserves n bytes for a new file without writing them, like fallocate. They read as zeros, and the first write to each block
+	// is slower. If this is unsupported, the error matches errors.ErrUnsupported.
 	Allocate(n int64) error
 	// Size returns the file's length in bytes.
 	Size() (int64, error)

@@ -45,9 +45,8 @@ func openOS(name string, mode Mode, flag int) (File, error) {
 		return nil, err
 	}
 	if mode != ReadOnly {
-		// What an earlier process wrote and did not live to sync may stand in a cache, the kernel's or the drive's, as if
-		// it were on disk. Make it durable or fail, then forget the cached copy, so that what is read is what the disk
-		// holds.
+		// A crashed process may have left unsynced writes in the kernel's or the drive's cache. Sync them, then drop the cached pages, so
+		// that reads return what the disk really holds.
 		if err := syncData(f); err != nil {
 			_ = f.Close()
 			return nil, fmt.Errorf("sync %s on opening: %w", name, err)
@@ -134,7 +133,7 @@ func (osFS) Free(dir string) (int64, error) {
 	return int64(st.Bavail) * int64(st.Bsize), nil //nolint:unconvert // Bsize differs between systems
 }
 
-// probeName is the file DirectWorks writes; a leftover of it is overwritten and removed.
+// probeName is the file that DirectWorks writes. A leftover one is replaced.
 const probeName = "direct-probe.tmp"
 
 func (o osFS) DirectWorks(dir string) bool {
@@ -164,7 +163,7 @@ type osFile struct {
 	mode Mode
 }
 
-// bounce holds aligned buffers for reads of Direct files that are not aligned themselves.
+// bounce pools aligned buffers for unaligned reads of Direct files.
 var bounce = sync.Pool{New: func() any {
 	b := Aligned(bounceBytes)
 	return &b
@@ -198,9 +197,9 @@ func (f *osFile) ReadAt(p []byte, off int64) (int, error) {
 	return done, nil
 }
 
-// asyncBytes is up to which size a durable write leaves its processor to others. Small batches mean few clients, and each
-// waits for what that processor does next. Behind large ones there are many; then every processor is busy, and looks at what the
-// poller has to say only after everything else, a millisecond later than at a thread that comes back from the kernel.
+// asyncBytes is the largest direct write that uses asynchronous I/O, which frees the goroutine's processor for other work. That helps at
+// low load, when batches are small. Large batches mean that all processors are busy, and the network poller would then report the
+// completion about a millisecond later than a blocking write returns.
 const asyncBytes = 16 << 10
 
 func (f *osFile) WriteAt(p []byte, off int64) (int, error) {
@@ -215,7 +214,7 @@ func (f *osFile) WriteAt(p []byte, off int64) (int, error) {
 
 func (f *osFile) Sync() error {
 	if f.mode == Direct {
-		return nil // O_DSYNC: every WriteAt that returned was durable
+		return nil // with O_DSYNC, every completed WriteAt is already durable
 	}
 	return syncData(f.f)
 }

@@ -8,15 +8,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// directFlags open a file past the page cache with every write synchronous.
+// directFlags bypass the page cache and make every write synchronous.
 const directFlags = unix.O_DIRECT | unix.O_DSYNC
 
-// syncData makes the file's data durable, and of its metadata what is needed to read them back.
+// syncData calls fdatasync: it syncs the file's data and the metadata needed to read it.
 func syncData(f *os.File) error {
 	for {
 		err := unix.Fdatasync(int(f.Fd()))
 		if errors.Is(err, unix.EINTR) {
-			continue // not carried out; unlike an I/O error this may be repeated
+			continue // unlike an I/O error, EINTR is safe to retry
 		}
 		if err != nil {
 			return &fs.PathError{Op: "fdatasync", Path: f.Name(), Err: err}
@@ -25,7 +25,7 @@ func syncData(f *os.File) error {
 	}
 }
 
-// dropCache forgets the clean cached pages of the file. It is advice; failing to follow it costs nothing but doubt.
+// dropCache asks the kernel to drop the file's clean cached pages. It is only a hint, so errors are ignored.
 func dropCache(f *os.File) { _ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) }
 
 // allocate reserves the first n bytes of a file.

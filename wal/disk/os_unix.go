@@ -11,7 +11,7 @@ import (
 // directFlags is zero where direct synchronous writes are not offered.
 const directFlags = 0
 
-// syncData makes the file durable, on Darwin through the drive's cache as well.
+// syncData makes the file durable. On Darwin that also flushes the drive's cache.
 func syncData(f *os.File) error { return f.Sync() }
 
 // dropCache has no portable counterpart.

@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// sleep sleeps for as long as it says, as a write to a slow disk would: without holding a processor. time.Sleep would
-// take up to a millisecond more, as long as what is emulated.
+// sleep waits for d on a timerfd, without holding a processor. time.Sleep can overshoot by a millisecond, which is as long as the delays
+// being emulated.
 func sleep(d time.Duration) {
 	fd, err := unix.TimerfdCreate(unix.CLOCK_MONOTONIC, unix.TFD_NONBLOCK|unix.TFD_CLOEXEC)
 	if err != nil {

@@ -1,9 +1,9 @@
 // Package dedup has the data structures behind idempotency keys: a table for keys that are not stored yet, a Bloom filter for those
 // that are, and the format of their rows. Keys are stored in buckets by expiry, and a bucket is deleted as a whole.
 //
-// Class c holds windows of [2^c, 2^(c+1)) seconds, in buckets of half of 2^c. So no bucket has two messages for one key: what
-// takes up an expired key again, within the same class, expires at least 2^c after the one before it did, which is beyond
-// the end of that one's bucket.
+// A key with a deduplication window of [2^c, 2^(c+1)) seconds belongs to class c, whose buckets span 2^(c-1) seconds. A bucket therefore
+// never holds two messages for one key: if an expired key is reused in the same class, it expires at least 2^c seconds later, in a later
+// bucket.
 package dedup
 
 import (
@@ -17,29 +17,29 @@ import (
 // Hash is 128 bits of SHA-256 over topic, deployment and key.
 type Hash struct{ Hi, Lo uint64 }
 
-// Bucket names a bucket.
+// Bucket identifies the keys of one class that expire in the same time interval.
 type Bucket struct {
 	Class uint64
 	Epoch uint64
 }
 
-// Ref is what a key leads to.
+// Ref identifies the message that a key was first published with, and holds the key's expiry.
 type Ref struct {
 	Index  uint64
 	Expiry int64
 	Pos    uint32
 	Kind   uint8
-	Class  uint8 // of its bucket; in the store the row's key says it
+	Class  uint8 // the bucket's class; stored in the row's key, not its value
 }
 
-// Entry is a key on its way to or from the store.
+// Entry is a key's hash with its message reference.
 type Entry struct {
 	Hash Hash
 	Ref  Ref
 }
 
-// rowBits is how many bits of the hash name the row of a key in its bucket. With a million keys in a bucket a row has 61,
-// and a search for one that is there reads 1.6 KB.
+// rowBits is the number of hash bits that select a key's row within its bucket. With a million keys in a bucket, a row holds 61 keys and a
+// successful lookup reads 1.6 KB.
 const rowBits = 14
 
 // Row returns the number of the row that holds the key within its bucket.
@@ -54,7 +54,7 @@ func Class(window int64) uint64 {
 	return min(uint64(bits.Len64(s))-1, ClassMax)
 }
 
-// width is how long a bucket of the class is, in milliseconds.
+// width returns the time span of a bucket of the class, in milliseconds.
 func width(class uint64) uint64 { return 500 << class }
 
 // BucketOf returns the bucket of a key that expires at a cluster time.
@@ -62,10 +62,10 @@ func BucketOf(class uint64, expiry int64) Bucket {
 	return Bucket{Class: class, Epoch: uint64(expiry) / width(class)}
 }
 
-// Over reports that everything in the bucket has expired.
+// Over reports whether every key in the bucket has expired.
 func (b Bucket) Over(now int64) bool { return (b.Epoch+1)*width(b.Class) <= uint64(now) }
 
-// AppendRow appends what a row is given at a time.
+// AppendRow encodes the keys at the given indexes as one operand, which Pebble's merge operator appends to the row.
 func AppendRow(b []byte, bucket Bucket, keys []Entry, places []uint32) []byte {
 	b = append(b, rowVersion)
 	b = binary.AppendUvarint(b, uint64(len(places)))
@@ -81,7 +81,7 @@ func AppendRow(b []byte, bucket Bucket, keys []Entry, places []uint32) []byte {
 	return b
 }
 
-// ParseRow visits the keys of a row until visit returns false. After a crash some may be there twice.
+// ParseRow visits the keys of a row until visit returns false. After a crash, a key may appear twice.
 func ParseRow(row []byte, bucket Bucket, visit func(*Entry) bool) error {
 	r := codec.Reader{Rest: row}
 	from := bucket.Epoch * width(bucket.Class)

@@ -2,18 +2,18 @@ package dedup
 
 import "math/bits"
 
-// Filter is a Bloom filter in blocks of a cache line, 16 bits a key, in layers each at least four times as large as
-// the one before, twice once they are large: the number of keys is not known when it begins.
+// Filter is a scalable Bloom filter with 16 bits per key and cache-line-sized blocks. The number of keys is not known in advance, so it
+// grows by adding layers. Each is at least four times as large as the previous one, or twice once they are large.
 type Filter struct {
 	layers [][][8]uint64
-	room   int // keys the last layer still takes
+	room   int // remaining capacity of the last layer, in keys
 	keys   int
 }
 
 const (
-	filterBlockKeys = 32               // 512 bits, 16 a key
+	filterBlockKeys = 32               // 512 bits per block, 16 per key
 	filterFirst     = 256              // blocks of the smallest layer: 16 KiB
-	filterLarge     = 16 * filterFirst // blocks of the first layer whose next one is only twice as large
+	filterLarge     = 16 * filterFirst // from this many blocks on, layers grow by a factor of 2 instead of 4
 )
 
 func filterBlocks(keys int) int { return (keys + filterBlockKeys - 1) / filterBlockKeys }
@@ -46,18 +46,19 @@ func (f *Filter) bytes() int {
 	return n
 }
 
-// Expect makes room for n keys in one layer. Keys that come in their order would else fill a layer's first blocks alone.
+// Expect ensures that the last layer has room for n more keys. Keys arrive sorted by hash, so a batch split across layers would overload
+// some blocks.
 func (f *Filter) Expect(n int) {
 	if f.room < n {
 		last, times := len(f.layers[len(f.layers)-1]), 4
 		if last >= filterLarge {
-			times = 2 // what stays empty of a large layer weighs more than another look
+			times = 2 // for large layers, unused space costs more than probing one more layer
 		}
 		f.grow(max(times*last, filterBlocks(n)))
 	}
 }
 
-// Add adds a key for which there is room.
+// Add adds a key. The caller must have reserved room with Expect or NewFilter.
 func (f *Filter) Add(h Hash) {
 	f.room--
 	f.keys++

@@ -1,16 +1,15 @@
 package dedup
 
-// Table holds keys in memory, in the order in which they came. It is a hash table with linear probing whose slots lead
-// into a list: most searches are for keys that are not there, and they read one slot. Go's maps need several times as long for
-// that, and for visiting all keys.
+// Table holds keys in memory, in insertion order. It is a linear-probing hash table whose slots index into Keys. Most lookups are misses
+// and read a single slot. A Go map is several times slower, both for misses and for iteration.
 type Table struct {
 	Keys []Entry
-	// slots are a power of two, at least half of them zero. The upper half of a slot is part of the hash, the lower one the
-	// place of the key, from 1.
+	// slots has a power-of-two length and is at most half full. A slot holds 32 bits of the hash in its upper half, and the key's index in
+	// Keys plus 1 in its lower half.
 	slots []uint64
 }
 
-// NewTable expects n keys and takes any number.
+// NewTable returns a table sized for n keys. It grows as needed.
 func NewTable(n int) *Table {
 	size := 64
 	for size < 2*n {
@@ -27,7 +26,7 @@ func (t *Table) Len() int {
 	return len(t.Keys)
 }
 
-// slot returns the slot of a key, or the empty one that it would take.
+// slot returns a key's slot, or the empty slot where it would be inserted.
 func (t *Table) slot(h Hash) *uint64 {
 	for i := h.Hi; ; i++ {
 		s := &t.slots[i&uint64(len(t.slots)-1)]
@@ -37,7 +36,7 @@ func (t *Table) slot(h Hash) *uint64 {
 	}
 }
 
-// Find returns what was added last for a key, or nil.
+// Find returns the most recent Ref added for a key, or nil.
 func (t *Table) Find(h Hash) *Ref {
 	if t == nil {
 		return nil
@@ -48,7 +47,7 @@ func (t *Table) Find(h Hash) *Ref {
 	return nil
 }
 
-// Add puts a key in the place of one that has expired, which stays in the list, or in a new one.
+// Add inserts a key. If the key was added before, the new entry shadows the old, expired one, which stays in Keys.
 func (t *Table) Add(h Hash, ref Ref) {
 	if 2*len(t.Keys) >= len(t.slots) {
 		t.slots = make([]uint64, 2*len(t.slots))
@@ -68,7 +67,7 @@ func (t *Table) Clear() {
 	clear(t.slots)
 }
 
-// Rows returns the places of the keys by bucket, without those that have expired, in the order of their rows.
+// Rows returns the indexes of the unexpired keys, grouped by bucket and sorted by row.
 func (t *Table) Rows(now int64) map[Bucket][]uint32 {
 	out := make(map[Bucket][]uint32)
 	for i := range t.Len() {
@@ -78,7 +77,7 @@ func (t *Table) Rows(now int64) map[Bucket][]uint32 {
 		}
 	}
 	for b, places := range out {
-		var next [1 << rowBits]uint32 // where the next key of a row goes
+		var next [1 << rowBits]uint32 // counting sort: the next output position of each row
 		for _, i := range places {
 			next[t.Keys[i].Hash.Row()]++
 		}

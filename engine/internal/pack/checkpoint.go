@@ -9,7 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Checkpoint is the packs' share of a checkpoint of the engine.
+// Checkpoint is the part of an engine checkpoint that concerns packs.
 type Checkpoint struct {
 	p      *Set
 	ticket uint64
@@ -85,13 +85,13 @@ func (c *Checkpoint) Sync() error {
 	return nil
 }
 
-// Finish deletes the dropped packs once the checkpoint is durable. One that cannot be deleted goes at the next start. It does not need the
+// Finish deletes the dropped packs once the checkpoint is durable. If a deletion fails, the next start repeats it. Finish does not need the
 // engine's lock.
 func (c *Checkpoint) Finish() {
 	c.p.durable = c.listed
 	for _, k := range c.dead {
 		if err := c.p.remove(k); err != nil {
-			c.p.o.Logger.Warn("a file that is not needed any more cannot be removed", "file", c.p.Path(k.number), "error", err)
+			c.p.o.Logger.Warn("cannot remove an obsolete pack file", "file", c.p.Path(k.number), "error", err)
 		}
 	}
 }
@@ -116,13 +116,13 @@ func (p *Set) remove(k *pack) (err error) {
 	return err
 }
 
-// File describes a pack of a checkpoint. Size is how much of it is listed, DiskBytes what its file takes.
+// File describes a pack in a checkpoint. Size is the length that the checkpoint covers, and DiskBytes the file's size on disk.
 type File struct {
 	Number, Size, DiskBytes uint64
 	InLog                   bool
 }
 
-// Durable returns the packs that the durable checkpoint lists. It must not run beside a checkpoint.
+// Durable returns the packs that the durable checkpoint lists. It must not run concurrently with a checkpoint.
 func (p *Set) Durable() []File {
 	files := make([]File, len(p.durable))
 	for i, k := range p.durable {

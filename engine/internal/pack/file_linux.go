@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// openPast makes writes to a file go past the page cache: what a queue stores is read soon, from memory, or late. Where
-// the file system cannot do that, they go through it and are on their way to the disk at once.
+// openPast switches a file to direct I/O. The page cache would not help: payloads are read either at once, from the engine's own cache, or
+// much later. Where direct I/O is unsupported, it uses buffered writes with early writeback.
 func openPast(f vfs.File) vfs.File {
 	if setDirect(f, unix.O_DIRECT) != nil {
 		return throughCache(f)
@@ -20,17 +20,17 @@ func openPast(f vfs.File) vfs.File {
 func writePast(f vfs.File, b []byte) (int, error) {
 	n, err := f.Write(b)
 	if n == 0 && errors.Is(err, unix.EINVAL) && setDirect(f, 0) == nil {
-		// Some file systems take the flag and refuse the write.
+		// Some file systems accept O_DIRECT but fail the write. Retry without it.
 		return f.Write(b)
 	}
 	return n, err
 }
 
-// forget drops what the system has in memory of a part of a file that was written.
+// forget evicts a written range of a file from the page cache.
 func forget(f vfs.File, off, n int64) {
 	if fd := f.Fd(); fd != vfs.InvalidFd {
 		from := off &^ (packBlock - 1)
-		_ = unix.Fadvise(int(fd), from, int64(alignUp(int(off+n-from))), unix.FADV_DONTNEED) // advice
+		_ = unix.Fadvise(int(fd), from, int64(alignUp(int(off+n-from))), unix.FADV_DONTNEED) // only a hint
 	}
 }
 

@@ -20,40 +20,40 @@ type Log interface {
 // Range is a part of an entry that holds consecutive records.
 type Range struct{ From, To uint32 }
 
-// Link leaves a payload in the log until expiry. region starts at byte from of entry index; head and ranges are as in Place. It reports
-// false if the segment cannot be linked: all payloads are copied from then on.
+// Link stores a payload by hard-linking its WAL segment, which is kept until expiry. region starts at byte from of entry index; head and
+// ranges are as in Place. If the segment cannot be linked, Link returns false and all later payloads are copied.
 func (p *Set) Link(index uint64, region []byte, from uint32, head, ranges string, expiry int64) (at Place, ok bool) {
 	next := p.last + 1
 	segment, data, err := p.o.Log.Place(index, p.segment, p.Path(next))
 	if err != nil {
 		p.copies = true
-		p.o.Logger.Warn("messages cannot stay in the log: they are written to the disk twice", "error", err)
+		p.o.Logger.Warn("cannot hard-link log segments: payloads will be written to disk twice", "error", err)
 		return Place{}, false
 	}
 	if segment != p.segment {
 		p.segment, p.tail = segment, &pack{number: next, inLog: true}
 		p.last, p.made, p.list[next] = next, true, p.tail
-		if st, err := p.fs.Stat(p.Path(next)); err == nil { // else what is used of it counts
+		if st, err := p.fs.Stat(p.Path(next)); err == nil { // on error, the used size stands in for the file size
 			p.tail.room = uint64(st.Size())
 		}
 	}
 	k := p.tail
 	at = Place{Pack: k.number, offset: uint64(data) + uint64(from), Length: uint32(len(region)), InLog: true, sum: xxhash.Sum64(region), head: head, ranges: ranges}
 	k.size, k.expiry = max(k.size, at.offset+uint64(at.Length)), max(k.expiry, expiry)
-	k.listed = 0 // there is something new, even if it does not grow: the log may have moved what stands there
+	k.listed = 0 // rewrite the pack's row even if its size is unchanged: the WAL may have moved an entry to a lower offset
 	return at, true
 }
 
-// Leaves reports whether a payload of so many bytes may stay in the log.
+// Leaves reports whether a payload of this size should be linked from the WAL instead of copied.
 func (p *Set) Leaves(bytes uint64) bool {
 	return p.o.Log != nil && !p.copies && bytes >= p.o.InLogBytes
 }
 
-// leaveSegment has the next payload that stays in the log name its segment anew.
+// leaveSegment forgets the current WAL segment, so that the next Link creates a new hard link.
 func (p *Set) leaveSegment() { p.segment, p.tail = 0, nil }
 
-// AppendRanges appends which bytes of a region are records: how many times, after how many others, and how many, for each
-// run of equal ones. Nothing says that all are.
+// AppendRanges appends a run-length encoding of the byte ranges that hold records, as (count, gap before, length) triples. A single range,
+// which covers the whole region, is encoded as nothing.
 func AppendRanges(b []byte, ranges []Range) []byte {
 	if len(ranges) == 1 {
 		return b
@@ -73,7 +73,7 @@ func AppendRanges(b []byte, ranges []Range) []byte {
 	return b
 }
 
-// readLog returns what stays in the log, put together as it would stand in a pack.
+// readLog reads a payload from a linked WAL segment and reassembles it in the format of a copied payload.
 func (p *Set) readLog(at Place) ([]byte, error) {
 	buf := make([]byte, len(at.head)+int(at.Length))
 	n := copy(buf, at.head)
@@ -103,10 +103,10 @@ func (p *Set) readLog(at Place) ([]byte, error) {
 		}
 	}
 	if r.Failed {
-		return nil, fmt.Errorf("engine: the table of the payload at byte %d of %s: %w", at.offset, Name(at.Pack), codec.ErrMalformed)
+		return nil, fmt.Errorf("engine: range table of the payload at byte %d of %s: %w", at.offset, Name(at.Pack), codec.ErrMalformed)
 	}
 	if n < len(buf)/2 {
-		return append([]byte(nil), buf[:n]...), nil // it may be kept in memory
+		return append([]byte(nil), buf[:n]...), nil // copy, so that a cache does not retain the larger buffer
 	}
 	return buf[:n], nil
 }

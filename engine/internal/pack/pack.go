@@ -1,5 +1,5 @@
-// Package pack stores message payloads in append-only files beside Pebble's. A pack is either written here, a chunk at a time, or is a
-// hard link to a segment of the write-ahead log that already holds the payloads. The engine stores the Place of each payload.
+// Package pack stores message payloads in append-only files next to Pebble's. A pack is either written by this package in chunks, or is a
+// hard link to a WAL segment that already holds the payloads. The engine stores the Place of each payload.
 //
 // A pack is synced before the checkpoint that lists it is committed, and is read only up to the listed size. Bytes beyond that, and
 // unlisted packs, belong to entries that the log replays.
@@ -25,12 +25,12 @@ import (
 
 const (
 	packPrefix = "pack-"
-	// packHead stands before every payload: checksum of what follows u64, topic u64, base offset u64, length u32, all
-	// little endian.
+	// packHead is the size of the header before each payload: u64 checksum of the rest, u64 topic, u64 base offset and u32 length, all
+	// little-endian.
 	packHead = 8 + 8 + 8 + 4
 	// Never is the expiry of payloads that do not expire.
 	Never = math.MaxInt64
-	// packHandles is how many packs are open for reading at most.
+	// packHandles is the maximum number of packs that are open for reading.
 	packHandles = 64
 )
 
@@ -47,18 +47,18 @@ func Number(name string) (uint64, bool) {
 	return n, err == nil && Name(n) == name
 }
 
-// pack is what is known of one of the files.
+// pack is the metadata of one pack file.
 type pack struct {
 	number uint64
 	size   uint64
-	expiry int64  // when the last of its messages expires: never for parts of large ones
-	listed uint64 // the size that its row tells
-	inLog  bool   // it is a segment of the log
-	room   uint64 // what the file of a segment takes on the disk
+	expiry int64  // expiry of its last message; Never if it holds parts of large messages
+	listed uint64 // the size recorded in its checkpoint row
+	inLog  bool   // it is a hard link to a WAL segment
+	room   uint64 // file size of that segment
 	usage
 }
 
-// takes is how much of the disk a pack takes.
+// takes returns the pack's size on disk.
 func (k *pack) takes() uint64 { return max(k.size, k.room) }
 
 func (k *pack) appendRow(b []byte) []byte {
@@ -81,7 +81,7 @@ type packWriter struct {
 	packPart
 }
 
-// append puts a payload behind what was added before and says where it stands.
+// append adds a payload to the write buffer and returns its location.
 func (w *packWriter) append(topic, base uint64, size int, expiry int64, payload func(dst []byte) []byte) Place {
 	w.expiry = max(w.expiry, expiry)
 	if room := packHead + 16 + size; cap(w.buf)-len(w.buf) < room {
@@ -102,7 +102,7 @@ func (w *packWriter) append(topic, base uint64, size int, expiry int64, payload 
 	return Place{Pack: w.number, offset: w.start + uint64(at), Length: length}
 }
 
-// write has what was added written, if it is a chunk by now or has to be on its way.
+// write queues the buffer for writing if it holds a full chunk, or if now is set.
 func (w *packWriter) write(now bool) error {
 	if len(w.buf) == 0 || !now && len(w.buf) < packChunk {
 		return nil
@@ -117,13 +117,13 @@ func (w *packWriter) write(now bool) error {
 type Options struct {
 	FS  vfs.FS
 	Dir string
-	// Limit is the size at which a pack ends.
+	// Limit is the size at which a new pack is started.
 	Limit uint64
-	// Payloads of at least InLogBytes may stay in Log. With a nil Log all are copied.
+	// Payloads of at least InLogBytes are linked from Log instead of copied. With a nil Log, all are copied.
 	Log        Log
 	InLogBytes uint64
 	Logger     hclog.Logger
-	// Spawn runs the writing of chunks beside its caller. Fail is called when a write fails.
+	// Spawn runs the chunk writer in the background. Fail is called when a write fails.
 	Spawn func(func())
 	Fail  func(error)
 	// SyncDir syncs Dir.
@@ -142,23 +142,23 @@ type Set struct {
 	// Guarded by Engine.mu.
 
 	list map[uint64]*pack
-	// cur takes the payloads of blocks, parts the parts of large messages.
+	// cur receives the payloads of blocks, and parts the parts of large messages.
 	cur, parts *packWriter
-	// sealed are files to which nothing is added any more and that were not synced yet, made tells that the directory was not.
+	// sealed are the finished files that still need a sync. made is set if the directory needs one.
 	sealed []vfs.File
 	made   bool
 	last   uint64 // the highest number in use
 	scans  scans
-	// tail is the pack that is the log's segment of that number, nil while there is none. copies tells that payloads cannot stay in the log.
+	// tail is the pack that links the WAL segment numbered segment, or nil. copies is set once linking has failed.
 	tail    *pack
 	segment uint64
 	copies  bool
 
 	// Guarded by Engine.cpMu.
 
-	durable []pack // those that the durable checkpoint lists
+	durable []pack // the packs that the durable checkpoint lists
 
-	// mu guards the files open for reading. It is held while one is read, so that none is closed meanwhile.
+	// mu guards open. It is held during each read, so that the file is not closed meanwhile.
 	mu   sync.RWMutex
 	open map[uint64]vfs.File
 }
@@ -184,12 +184,12 @@ func (p *Set) create() (*packWriter, error) {
 	return &packWriter{pack: k, q: p.queue, packPart: packPart{f: openPast(f), pack: k.number}}, nil
 }
 
-// throughCache has the system begin to write what it is given, so that a checkpoint finds little left to do.
+// throughCache wraps a file so that writeback starts early, which keeps the sync at the next checkpoint short.
 func throughCache(f vfs.File) vfs.File {
 	return cachedFile{vfs.NewSyncingFile(f, vfs.SyncingFileOptions{NoSyncOnClose: true, BytesPerSync: packChunk})}
 }
 
-// cachedFile writes a copy: a vfs.File may change what it is given, and readers look at it meanwhile.
+// cachedFile copies each buffer before writing it, because a vfs.File may modify the buffer while readers still use it.
 type cachedFile struct{ vfs.File }
 
 func (f cachedFile) Write(b []byte) (int, error) { return f.File.Write(slices.Clone(b)) }
@@ -219,7 +219,7 @@ func (p *Set) append(w **packWriter, topic, base uint64, size int, expiry int64,
 	return (*w).append(topic, base, size, expiry, payload), nil
 }
 
-// seal ends a pack.
+// seal writes the rest of a pack and stops appending to it.
 func (p *Set) seal(w **packWriter) error {
 	err := (*w).write(true)
 	p.sealed = append(p.sealed, (*w).f)
@@ -227,7 +227,8 @@ func (p *Set) seal(w **packWriter) error {
 	return err
 }
 
-// EndParts is called when an entry's parts were added, if it had any to copy. They are handed over at once: readers see the open chunk of blocks only.
+// EndParts must be called after a log entry's parts were added. It queues them for writing at once, because readers can see only the open
+// chunk of blocks.
 func (p *Set) EndParts() error {
 	if p.parts == nil {
 		return nil
@@ -235,7 +236,7 @@ func (p *Set) EndParts() error {
 	return p.parts.write(true)
 }
 
-// End is called when an entry's payloads were added.
+// End must be called after a log entry's payloads were added. It makes them readable.
 func (p *Set) End() error {
 	if p.cur == nil {
 		return nil
@@ -246,7 +247,7 @@ func (p *Set) End() error {
 	return p.queue.show(p.cur.packPart)
 }
 
-// Close closes all files, without writing or syncing the rest: what is not synced is not listed.
+// Close closes all files without writing or syncing buffered data, which no checkpoint refers to.
 func (p *Set) Close() {
 	if p == nil {
 		return
@@ -268,7 +269,7 @@ func (p *Set) Close() {
 	p.sealed, p.cur, p.parts, p.open = nil, nil, nil, nil
 }
 
-// Load notes a listed pack.
+// Load adds a pack from its checkpoint row, and checks that its file is long enough.
 func (p *Set) Load(number uint64, row []byte) error {
 	k, err := parsePack(number, row)
 	if err != nil {
@@ -281,20 +282,20 @@ func (p *Set) Load(number uint64, row []byte) error {
 	case err != nil:
 		return fmt.Errorf("engine: looking for %s: %w", Name(number), err)
 	case st.Size() < int64(k.size):
-		return p.o.Corrupt(p.Path(number), fmt.Sprintf("has %d bytes of %d", st.Size(), k.size))
+		return p.o.Corrupt(p.Path(number), fmt.Sprintf("has %d bytes, expected at least %d", st.Size(), k.size))
 	}
 	if k.inLog {
 		k.room = uint64(st.Size())
 	}
 	p.list[number] = k
-	k.scanned.Add(0, k.expiry, k.takes()) // until the first scan
+	k.scanned.Add(0, k.expiry, k.takes()) // assume that all of it is live until the first scan
 	p.Loosen()
 	p.last = max(p.last, number)
 	p.durable = append(p.durable, *k)
 	return nil
 }
 
-// RemoveUnlisted removes the packs of entries that the log brings again.
+// RemoveUnlisted deletes the packs that the checkpoint does not list. Log replay recreates their contents.
 func (p *Set) RemoveUnlisted() error {
 	names, err := p.fs.List(p.o.Dir)
 	if err != nil {

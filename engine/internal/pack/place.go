@@ -6,13 +6,13 @@ import (
 	"tercet.dev/tercet/internal/codec"
 )
 
-// Place is where a block's payload stands. Nothing stands at length 0: for references, and for blocks in which nothing was
-// alive when their pack was rewritten.
+// Place is the location of a block's payload. Length is 0 if the block has none: it only refers to delayed messages, or all its messages
+// were dead when its pack was rewritten.
 type Place struct {
 	Pack, offset uint64
 	Length       uint32
-	// InLog says that these bytes are a part of an entry as the log has it. sum is their xxHash64, head what stands before the records in a
-	// pack, and ranges which of the bytes are records; see AppendRanges.
+	// InLog is set if the bytes are part of an entry in a linked WAL segment. Then sum is their xxHash64, head is the payload header to
+	// prepend, and ranges says which bytes are records; see AppendRanges.
 	InLog        bool
 	sum          uint64
 	head, ranges string
@@ -21,7 +21,7 @@ type Place struct {
 // Append appends the encoded place.
 func (at Place) Append(b []byte) []byte {
 	if at.InLog {
-		b = append(b, 0) // no pack has that number
+		b = append(b, 0) // marks a linked place; pack numbers start at 1
 	}
 	b = binary.AppendUvarint(b, at.Pack)
 	b = binary.AppendUvarint(b, at.offset)

@@ -10,14 +10,13 @@ import (
 )
 
 const (
-	// packChunk is how much of a pack is written at a time, outside of Apply and past the system's page cache: that takes
-	// a fifth of the CPU time that writes of an entry each into the cache do, and a tenth once the cache has to take
-	// memory that the machine has not touched for a while. With 1 MiB the log's syncs wait longer behind it.
+	// packChunk is the size of the direct writes that run in the background. They take a fifth of the CPU time of one buffered write per
+	// log entry, and a tenth when the page cache has to grow into untouched memory. Chunks of 1 MiB delay the WAL's syncs more.
 	packChunk = 256 << 10
-	// packWaiting is how many chunks may wait for being written before Apply does.
+	// packWaiting is how many chunks can be queued for writing before Apply blocks.
 	packWaiting = 2
-	// packBlock is what the address, the place and the length of such a write have to be multiples of: the page of
-	// nearly all machines, which no disk's sector exceeds.
+	// packBlock is the alignment of the address, offset and length of a direct write. It is the usual page size, and no disk has larger
+	// sectors.
 	packBlock = 4096
 )
 
@@ -32,8 +31,7 @@ func alignedBytes(n int) []byte {
 	return b[skip : skip+n : skip+n]
 }
 
-// packPart is a part of a pack that was not written yet. It begins and ends at a multiple of packBlock once it is
-// handed over.
+// packPart is a chunk of a pack that is not written yet. Once it is queued, its start and end are multiples of packBlock.
 type packPart struct {
 	f     vfs.File
 	pack  uint64
@@ -41,24 +39,23 @@ type packPart struct {
 	buf   []byte
 }
 
-// holds tells whether all of a block's payload is in the chunk.
+// holds reports whether the chunk contains the n bytes at a location.
 func (c *packPart) holds(at Place, n int) bool {
 	return c.pack == at.Pack && c.start <= at.offset && at.offset+uint64(n) <= c.start+uint64(len(c.buf))
 }
 
-// packQueue writes chunks in the order in which they are handed over, one at a time, and gives back to readers what is
-// not written yet. Its methods may be called concurrently.
+// packQueue writes chunks one at a time, in order, and serves reads of data that is not written yet. It is safe for concurrent use.
 type packQueue struct {
 	spawn func(func())
 	fail  func(error)
 
 	mu      sync.Mutex
-	moved   *sync.Cond // on mu: a chunk was written, or nothing more will be
-	open    packPart   // what Apply still adds to, as far as its entries are complete
+	moved   *sync.Cond // on mu; signalled when a chunk is written or the writer stops
+	open    packPart   // the chunk that Apply is filling, up to its last complete entry
 	waiting []packPart
 	busy    bool
-	handed  uint64 // chunks handed over so far
-	written uint64 // of these, chunks in the file
+	handed  uint64 // number of chunks queued so far
+	written uint64 // number of chunks written so far
 	err     error
 	spare   [][]byte
 }
@@ -69,7 +66,7 @@ func newPackQueue(spawn func(func()), fail func(error)) *packQueue {
 	return q
 }
 
-// show lets readers see what was added to the chunk that is being filled.
+// show makes the contents of the chunk being filled visible to readers.
 func (q *packQueue) show(c packPart) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -77,8 +74,8 @@ func (q *packQueue) show(c packPart) error {
 	return q.err
 }
 
-// hand hands a chunk over for writing, and waits while too many do. The buffer belongs to the queue from then on.
-// Whatever was shown of the same pack is replaced by it.
+// hand queues a chunk for writing, and blocks while the queue is full. The queue takes ownership of the buffer. The chunk replaces the open
+// chunk of the same pack.
 func (q *packQueue) hand(c packPart) error {
 	n := len(c.buf)
 	if padded := alignUp(n); padded > n {
@@ -115,7 +112,7 @@ func (q *packQueue) hand(c packPart) error {
 	return q.err
 }
 
-// write writes all chunks that wait.
+// write writes all queued chunks.
 func (q *packQueue) write() {
 	q.mu.Lock()
 	for len(q.waiting) > 0 && q.err == nil {
@@ -165,14 +162,14 @@ func (q *packQueue) buffer(n int) []byte {
 	return alignedBytes(alignUp(n))[:0]
 }
 
-// ticket is what wait waits for: everything handed over so far.
+// ticket returns a position that covers all chunks queued so far, for wait.
 func (q *packQueue) ticket() uint64 {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.handed
 }
 
-// wait waits until what was handed over before the ticket was taken is written.
+// wait blocks until the chunks covered by ticket are written.
 func (q *packQueue) wait(ticket uint64) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -191,7 +188,7 @@ func (q *packQueue) idle() {
 	}
 }
 
-// read copies the bytes at a place into buf, if they are not in the file yet.
+// read copies the bytes at a location into buf if they are still in memory, and reports whether they were.
 func (q *packQueue) read(at Place, buf []byte) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -203,14 +200,14 @@ func (q *packQueue) read(at Place, buf []byte) bool {
 	return true
 }
 
-// holds tells whether a block at a place is not in the file yet.
+// holds reports whether the payload at a location is not written yet.
 func (q *packQueue) holds(at Place) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.find(at, packHead+int(at.Length)) != nil
 }
 
-// find returns the part that has the n bytes at a place, nil if they are in the file. mu is held.
+// find returns the unwritten chunk that has the n bytes at a location, or nil. The caller holds mu.
 func (q *packQueue) find(at Place, n int) *packPart {
 	if q.open.holds(at, n) {
 		return &q.open

@@ -48,7 +48,7 @@ func (p *Set) readAt(number uint64, buf []byte, off int64) error {
 	return p.use(number, func(f vfs.File) error { return readFull(f, buf, off) })
 }
 
-// use does something with the file of a pack, open for reading.
+// use calls do with a pack's file, opening it for reading if necessary.
 func (p *Set) use(number uint64, do func(f vfs.File) error) error {
 	p.mu.RLock()
 	f := p.open[number]
@@ -69,7 +69,7 @@ func (p *Set) use(number uint64, do func(f vfs.File) error) error {
 		} else if err != nil {
 			return fmt.Errorf("engine: opening %s: %w", Name(number), err)
 		}
-		for n, other := range p.open { // any of them: which one has no effect but on time
+		for n, other := range p.open { // close arbitrary files; the choice affects only speed
 			if len(p.open) < packHandles {
 				break
 			}

@@ -7,8 +7,8 @@ import (
 	"sync"
 )
 
-// RewriteMax is about how many packs one checkpoint writes: the room of what they replace is free only afterwards. On a disk that is nearly
-// full, which may be why something was purged, it writes less.
+// RewriteMax is roughly the most packs that one checkpoint writes. The old packs are freed only afterwards, so it writes fewer when the
+// disk is nearly full.
 const RewriteMax = 4
 
 // Times are cluster time, in milliseconds.
@@ -17,9 +17,9 @@ const (
 	scanEveryMin     = 10_000
 	scanEveryMax     = 60_000
 	scanRowsPerMilli = 10
-	// expiresSoon is how close to its expiry a pack is left to go by itself.
+	// expiresSoon is the remaining lifetime below which a pack is left to expire instead of being rewritten.
 	expiresSoon = 30_000
-	// openWaste is the share of Options.Limit, as a divisor, that must be dead in a pack that is still open before it is rewritten.
+	// openWaste sets the least garbage, Options.Limit/openWaste, for which a pack that is still open is rewritten.
 	openWaste = 8
 )
 
@@ -27,10 +27,10 @@ const (
 type scans struct {
 	next     int64 // earliest time of the next scan
 	loosened bool  // payloads were removed before their expiry, which only a scan shows
-	more     bool  // the last scan found more than its checkpoint could rewrite
+	more     bool  // the last scan found more packs to rewrite than one checkpoint could handle
 }
 
-// Loosen notes that payloads were removed before their expiry.
+// Loosen records that payloads were removed before their expiry, so that a scan is needed.
 func (p *Set) Loosen() { p.scans.loosened = true }
 
 // Loosened reports whether payloads were removed since the last scan began.
@@ -121,7 +121,7 @@ func (p *Set) BeginScan() *Scan {
 	return &Scan{p: p, found: make(map[uint64]*Lifetimes)}
 }
 
-// Lifetimes returns where to count the payload at a place. It does not need the engine's lock.
+// Lifetimes returns the histogram in which to count the payload at a location. It does not need the engine's lock.
 func (s *Scan) Lifetimes(at Place) *Lifetimes {
 	s.rows++
 	l := s.found[at.Pack]
@@ -146,7 +146,7 @@ func (s *Scan) Victims(now int64, pressure bool, room uint64) (map[uint64]bool, 
 	victims, copied := make(map[uint64]bool), uint64(0)
 	for _, k := range list {
 		if copied > 0 && copied+k.live > RewriteMax*p.o.Limit || copied+k.live > room/2 {
-			p.scans.more = len(victims) > 0 // without room, the next try waits its turn
+			p.scans.more = len(victims) > 0 // continue at the next checkpoint, unless there was no room for even one pack
 			break
 		}
 		copied += k.live
@@ -162,7 +162,7 @@ func (s *Scan) Victims(now int64, pressure bool, room uint64) (map[uint64]bool, 
 	return victims, nil
 }
 
-// LoosenIn notes that payloads of these packs have gone. A pack that holds one without expiry does not go by itself.
+// LoosenIn records that payloads were removed from these packs. It requests a scan if one of them never expires.
 func (p *Set) LoosenIn(numbers map[uint64]bool) {
 	for n := range numbers {
 		if k := p.list[n]; k != nil && k.expiry == Never {
@@ -171,7 +171,7 @@ func (p *Set) LoosenIn(numbers map[uint64]bool) {
 	}
 }
 
-// Copier writes the live payloads of rewritten packs into new ones, beside those that Append adds to.
+// Copier writes the live payloads of rewritten packs into new packs, separate from those that Set.Append fills.
 type Copier struct {
 	p  *Set
 	mu sync.Locker
@@ -189,7 +189,7 @@ func (c *Copier) Append(topic, base uint64, size int, expiry int64, payload func
 	if err == nil && c.w == nil {
 		c.mu.Lock()
 		c.w, err = c.p.create()
-		delete(c.p.list, c.p.last) // until Close: the pack changes outside the lock
+		delete(c.p.list, c.p.last) // unlisted until Close, because it is modified outside the lock
 		c.mu.Unlock()
 	}
 	if err != nil {
@@ -199,7 +199,7 @@ func (c *Copier) Append(topic, base uint64, size int, expiry int64, payload func
 	return at, c.w.write(false)
 }
 
-// Lifetimes returns where to count the payload that was appended last.
+// Lifetimes returns the histogram in which to count the payload that was appended last.
 func (c *Copier) Lifetimes() *Lifetimes { return &c.w.scanned }
 
 // Close ends the current pack. The next checkpoint lists it.
@@ -207,7 +207,7 @@ func (c *Copier) Close() error {
 	if c.w == nil {
 		return nil
 	}
-	err := c.w.write(true) // it may wait for the disk: not while Apply waits for mu
+	err := c.w.write(true) // may block on the disk, so do it before taking mu
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	k := c.w.pack

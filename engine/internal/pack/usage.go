@@ -41,10 +41,10 @@ func (l Lifetimes) live(now int64) (least, likely uint64) {
 
 // usage is what is known of a pack's live bytes. It is not stored: the first scan after a start rebuilds it.
 type usage struct {
-	// scanned is what the last scan found, added what was appended since that scan began.
+	// scanned is what the last scan found, and added what was appended since that scan began.
 	scanned, added Lifetimes
-	// full, for a pack made by rewriting, is the sum of its Lifetimes at that time. It stands for the whole file: record sizes are
-	// estimates, and a pack must not look wasted when it has just been written.
+	// full is set for a pack made by rewriting: its estimated live bytes at that time. Estimates are scaled so that full equals the file's
+	// size, because otherwise estimation error could make a new pack look wasteful.
 	full uint64
 }
 
@@ -59,7 +59,7 @@ func (k *pack) live(now int64) (least, likely uint64) {
 	return min(least, k.takes()), min(likely, k.takes())
 }
 
-// Lifetimes returns where to count a payload that was just appended or linked at a place.
+// Lifetimes returns the histogram in which to count a payload that was just appended or linked.
 func (p *Set) Lifetimes(at Place) *Lifetimes { return &p.list[at.Pack].added }
 
 // Overhead is how many bytes a payload takes besides its records.

@@ -19,7 +19,8 @@ import (
 // Buffer implements kv.Rows. Reads may run concurrently with each other and with Frozen.WriteTo; all else needs exclusive access.
 type Buffer struct {
 	store *store
-	// active takes the writes. Below it are layers, the oldest first, and then store. A checkpoint is writing the first frozen layers.
+	// active receives the writes. Reads fall through to layers (ordered oldest first) and then to store. frozen is the number of layers,
+	// from the oldest, that a checkpoint is writing.
 	active *kv.Overlay
 	layers []*kv.Overlay
 	frozen int
@@ -76,7 +77,7 @@ func (b *Buffer) Bytes() int64 {
 	return int64(n)
 }
 
-// Splice applies a staged delta in constant time, as a layer of its own until the next checkpoint. hash stands for its contents.
+// Splice applies a staged delta in constant time, by adding it as a layer until the next checkpoint. hash is the hash of its contents.
 func (b *Buffer) Splice(s *Staged, hash uint64) {
 	b.note(nil, hash)
 	s.rows.SetBase(b.active)
@@ -89,17 +90,18 @@ func (b *Buffer) Spliced() (deltas int, bytesSince int64) {
 	return (len(b.layers) - b.frozen) / 2, int64(b.active.Bytes())
 }
 
-// Snapshot is the rows as of one moment. Its reads need the same exclusion from changes as those of the Buffer.
+// Snapshot is a point-in-time view of the rows. Like the Buffer, it must not be read during a write.
 type Snapshot struct {
 	kv.RowReader
 	stored *pebble.Snapshot
 	active *kv.Overlay
 }
 
-// snapshotCacheBytes holds the rows that a read returns to, such as a database's generation and the upper nodes of a tree.
+// snapshotCacheBytes is the size of a snapshot's cache for rows that are read repeatedly, such as a database's generation and the upper
+// nodes of a tree.
 const snapshotCacheBytes = 1 << 20
 
-// Snapshot takes a snapshot in constant time. One is open at a time.
+// Snapshot takes a snapshot in constant time. Only one may be open at a time.
 func (b *Buffer) Snapshot() *Snapshot {
 	s := &Snapshot{stored: b.store.db.NewSnapshot(), active: b.active}
 	s.RowReader = &store{reader: reader{s.stored, b.store.prefix}, cache: cache{limit: snapshotCacheBytes}}

@@ -9,8 +9,8 @@ import (
 	"tercet.dev/tercet/internal/kv"
 )
 
-// A delta is the replicated form of changed rows: a sequence of (key, value), each with its length. An empty value deletes the row.
-// An empty key drops the prefix in the value.
+// A delta is the replicated form of changed rows: a sequence of length-prefixed keys and values. An empty value deletes the row. An empty
+// key deletes all rows that have the value as their prefix.
 
 // AppendRow appends a changed row to a delta. A nil value is a deletion.
 func AppendRow(delta []byte, key string, value []byte) []byte {
@@ -45,7 +45,7 @@ func encode(t *kv.Transaction, w io.Writer, written func(key string)) (err error
 	return err
 }
 
-// EncodeCounters appends the counters that a transaction has changed to a delta, with their values above current.
+// EncodeCounters appends to a delta the counters that a transaction has changed, with the changes applied to their values in current.
 func EncodeCounters(delta []byte, t *kv.Transaction, current kv.RowReader) ([]byte, error) {
 	dropped := outermost(t.Dropped())
 	err := t.CounterChanges(current, func(key string, value []byte) {
@@ -63,7 +63,7 @@ type Writer interface {
 	Drop(prefix []byte)
 }
 
-// Decode passes the whole rows at the start of a delta to w, unless that is nil, and returns the rest. It copies the values.
+// Decode passes the complete rows at the start of a delta to w, unless w is nil, and returns the remaining bytes. It copies the values.
 func Decode(delta []byte, w Writer) (rest []byte) {
 	for r := (codec.Reader{Rest: delta}); len(delta) > 0; delta = r.Rest {
 		switch key, value := r.Bytes(), r.Bytes(); {

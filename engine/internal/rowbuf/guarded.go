@@ -6,8 +6,8 @@ import (
 	"tercet.dev/tercet/internal/kv"
 )
 
-// Guarded reads rows that another goroutine changes. It holds their lock for one row, or for one slice of a scan, and never while
-// its caller works.
+// Guarded reads rows that another goroutine modifies. It holds the lock only for one row or one slice of a scan, and never while a callback
+// runs.
 type Guarded struct {
 	// Lock takes the lock and returns the rows. After an error the lock is not held.
 	Lock   func() (kv.RowReader, error)

@@ -74,7 +74,7 @@ func (s reader) Scan(from, to []byte, visit func(key, value []byte) bool) (err e
 	return nil
 }
 
-// cache holds recently read rows, and nil for missing ones. When young is full it replaces old.
+// cache is a two-generation cache of recently read rows; nil records a missing row. When young is full, it replaces old.
 type cache struct {
 	mu         sync.Mutex
 	young, old map[string][]byte

@@ -1,7 +1,6 @@
-// Package sim is a disk in memory that behaves as badly as a real one may under the contract of package disk. A power
-// loss (Crash) keeps of the writes that were not synced none, all, or any sectors, tears blocks that were being
-// written, and undoes names whose directory was not synced. Any operation can be made to fail or to be the last one.
-// The disk can be slow, full, or frozen. All of it follows from a seed and the order of the operations.
+// Package sim is an in-memory disk with the worst behaviour that package disk allows. A power loss (Crash) keeps any subset of the unsynced
+// sectors, tears blocks that were being written, and undoes unsynced directory changes. Any operation can be made to fail or to crash the
+// disk, and the disk can be slow, full or frozen. The seed and the order of operations determine every outcome.
 //
 // This package is part of Tercet's implementation. Applications should use server/client or server/node.
 //
@@ -25,38 +24,38 @@ import (
 	"tercet.dev/tercet/wal/disk"
 )
 
-// ErrCrashed is what operations on a disk without power return, unless they hang.
+// ErrCrashed is returned by operations on a crashed disk, unless Options.Hang is set.
 var ErrCrashed = errors.New("sim: the disk has lost power")
 
 // ErrInjected is what an operation chosen by FailAt returns when no other error was given.
 var ErrInjected = fmt.Errorf("sim: injected fault: %w", syscall.EIO)
 
-// Keep says what a power loss leaves of the writes and names that were not synced.
+// Keep selects which unsynced writes and directory changes survive a power loss.
 type Keep uint8
 
 const (
-	// KeepRandom decides anew at each crash, for each file and for the names, among all that may happen.
+	// KeepRandom picks a random outcome at each crash, separately for each file and for the directory changes.
 	KeepRandom Keep = iota
 	// KeepNone loses everything that was not synced.
 	KeepNone
-	// KeepAll loses nothing, as if the process had been killed and the power had stayed.
+	// KeepAll loses nothing, as if only the process had been killed.
 	KeepAll
 )
 
 // Options configure a disk.
 type Options struct {
-	// Keep says what power losses leave behind.
+	// Keep selects what survives a power loss.
 	Keep Keep
-	// Hang makes operations on a dead disk block until Release instead of returning ErrCrashed: a node without power
-	// says nothing any more, and hashicorp/raft panics when saving its term fails.
+	// Hang makes operations on a crashed disk block until Release, instead of returning ErrCrashed. That models a node that goes silent,
+	// and avoids hashicorp/raft's panic when it cannot save its term.
 	Hang bool
 	// Capacity bounds the bytes of all files; 0 is unlimited.
 	Capacity int64
 	// NoDirect makes direct I/O unavailable.
 	NoDirect bool
-	// NoAllocate makes room that is not written unavailable.
+	// NoAllocate makes File.Allocate unsupported.
 	NoAllocate bool
-	// NoTear never damages the blocks around an unsynced write; sectors are then old or new.
+	// NoTear disables torn blocks, so each sector of an unsynced write is either old or new.
 	NoTear bool
 }
 
@@ -68,7 +67,7 @@ const (
 // Disk is a simulated disk. It implements disk.FS.
 type Disk struct {
 	*state
-	// unaware marks who goes on after the power has failed, though nobody will see what he does: see Store.
+	// unaware makes operations keep succeeding after a crash, although their effects are never recovered; see Store.
 	unaware bool
 }
 
@@ -81,7 +80,7 @@ type state struct {
 	names   map[string]*node
 	dirs    map[string]bool
 	durable map[string]*node // names as of the last SyncDir
-	dirOps  []dirOp          // names changed since
+	dirOps  []dirOp          // directory changes since then
 	locks   map[string]bool
 	used    int64
 
@@ -102,7 +101,7 @@ type state struct {
 // node is a file, independent of its names.
 type node struct {
 	data    []byte  // what a reader sees
-	durable []byte  // what survives for certain
+	durable []byte  // what is guaranteed to survive a power loss
 	pending []write // unsynced writes, in order
 }
 
@@ -111,7 +110,7 @@ type write struct {
 	data []byte
 }
 
-// dirOp is a change of names that is not durable.
+// dirOp is an unsynced directory change.
 type dirOp struct {
 	dir      string
 	from, to string // from is empty for a creation, to for a removal
@@ -140,7 +139,7 @@ func (d *Disk) reset() {
 // Seed returns the seed of the disk, for messages.
 func (d *Disk) Seed() uint64 { return d.seed }
 
-// SetSyncLatency makes each Sync and SyncDir take what fn returns; nil is no time.
+// SetSyncLatency makes each Sync and SyncDir take the duration that fn returns. A nil fn means no delay.
 func (d *Disk) SetSyncLatency(fn func() time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -169,14 +168,14 @@ func (d *Disk) Thaw() {
 	}
 }
 
-// Ops returns how many operations the disk has been asked for.
+// Ops returns the number of operations so far.
 func (d *Disk) Ops() int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.ops
 }
 
-// OpsByKind returns how many operations of each kind the disk has been asked for.
+// OpsByKind returns the number of operations so far, by kind.
 func (d *Disk) OpsByKind() map[string]int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -187,9 +186,8 @@ func (d *Disk) OpsByKind() map[string]int {
 	return out
 }
 
-// FailAt makes the n-th operation from now on fail with err, or with ErrInjected if err is nil. A write that fails is
-// done in part. A sync that fails leaves some of the writes undone for good, though reading shows them and a second
-// sync succeeds, as Linux does it.
+// FailAt makes the n-th operation from now fail with err, or with ErrInjected if err is nil. A failed write is applied partially. A failed
+// sync permanently loses some writes, although reads still show them and a second sync succeeds, as on Linux.
 func (d *Disk) FailAt(n int, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -199,14 +197,14 @@ func (d *Disk) FailAt(n int, err error) {
 	d.failAt, d.failErr = d.ops+n, err
 }
 
-// Failed names the operation that FailAt made fail, empty if it has not come to that.
+// Failed returns the kind of the operation that FailAt made fail, or "" if it has not been reached.
 func (d *Disk) Failed() string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.failed
 }
 
-// CrashAt lets the power fail during the n-th operation from now on.
+// CrashAt causes a power loss during the n-th operation from now.
 func (d *Disk) CrashAt(n int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -238,7 +236,7 @@ func (d *Disk) Release() {
 	}
 }
 
-// die ends the power. Called with mu.
+// die marks the disk as crashed. Called with mu.
 func (d *Disk) die() {
 	if !d.dead {
 		d.dead = true
@@ -246,8 +244,8 @@ func (d *Disk) die() {
 	}
 }
 
-// Crash is a power loss: this disk is dead, and the one returned is what the next start finds. If the power has
-// failed already (CrashAt), it only returns what is found; each further call may find something else.
+// Crash simulates a power loss. d stops working, and the returned disk holds what survived. It may be called after CrashAt has fired, or
+// repeatedly, and each call may return a different outcome.
 func (d *Disk) Crash() *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -255,8 +253,8 @@ func (d *Disk) Crash() *Disk {
 	return d.next(d.opts.Keep, false)
 }
 
-// Kill is the death of the process alone: this disk is dead, and the one returned shows everything that was written,
-// though what was not synced may still be lost when the power fails.
+// Kill simulates a process crash. d stops working, and the returned disk shows all writes, but a later power loss can still lose the
+// unsynced ones.
 func (d *Disk) Kill() *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -271,7 +269,7 @@ func (d *Disk) Clone() *Disk {
 	return d.next(d.opts.Keep, true)
 }
 
-// next builds the disk that is found later. Called with mu.
+// next builds the disk that a restart would see. With cached set, unsynced changes are carried over as they are. Called with mu.
 func (d *Disk) next(keep Keep, cached bool) *Disk {
 	seed := d.rng.Uint64()
 	n := &Disk{state: &state{
@@ -330,7 +328,7 @@ func (d *Disk) next(keep Keep, cached bool) *Disk {
 	return n
 }
 
-// keepNames applies those changes of names that survive.
+// keepNames applies the directory changes that survive a power loss.
 func (d *Disk) keepNames(names map[string]*node, keep Keep) {
 	ops := d.dirOps
 	each := false
@@ -343,9 +341,9 @@ func (d *Disk) keepNames(names map[string]*node, keep Keep) {
 		case 0:
 			ops = nil
 		case 1:
-		case 2: // a journal: the first ones
+		case 2: // a prefix, as on a journaling file system
 			ops = ops[:d.rng.IntN(len(ops)+1)]
-		case 3: // no order between them
+		case 3: // any subset
 			each = true
 		}
 	}
@@ -357,7 +355,7 @@ func (d *Disk) keepNames(names map[string]*node, keep Keep) {
 		case op.from == "":
 			names[op.to] = op.node
 		case names[op.from] != op.node:
-			// What it was to act upon did not survive.
+			// The operation's source file did not survive.
 		case op.to == "":
 			delete(names, op.from)
 		default:
@@ -392,7 +390,7 @@ func (d *Disk) keepWrites(f *node, keep Keep) []byte {
 		}
 		return out
 	}
-	// Sectors, each for itself.
+	// Each sector survives independently.
 	odds := [...]int{1, 2, 9}[d.rng.IntN(3)]
 	for _, w := range pending {
 		for at := int64(0); at < int64(len(w.data)); {
@@ -432,7 +430,7 @@ func (d *Disk) tear(f *node, pending []write, out []byte) {
 			for i := range piece {
 				piece[i] = byte(d.rng.Uint32())
 			}
-		case 2: // partly as it was before
+		case 2: // partly the old contents
 			cut := d.rng.IntN(len(piece))
 			if start+int64(len(piece)) <= int64(len(f.durable)) {
 				copy(piece[cut:], f.durable[start+int64(cut):])
@@ -457,16 +455,16 @@ func apply(b []byte, off int64, data []byte) []byte {
 	return b
 }
 
-// verdict is what becomes of an operation.
+// verdict is the outcome chosen for an operation.
 type verdict uint8
 
 const (
 	proceed verdict = iota
-	fails           // do it in part, then return the injected error
-	crashes         // do it unsynced, then the power is gone
+	fails           // apply it partially, then return the injected error
+	crashes         // apply it without syncing, then lose power
 )
 
-// begin counts an operation and decides about it. It returns with mu held unless it returns an error.
+// begin counts an operation and chooses its outcome. Unless it returns an error, it returns with mu held.
 func (d *Disk) begin(kind string, waits bool) (verdict, error) {
 	d.mu.Lock()
 	for waits && !d.dead {
@@ -488,7 +486,7 @@ func (d *Disk) begin(kind string, waits bool) (verdict, error) {
 	}
 	d.ops++
 	d.kinds[kind]++
-	if d.crashAt > 0 && d.ops >= d.crashAt && !d.dead { // the one chosen may have been refused for another reason
+	if d.crashAt > 0 && d.ops >= d.crashAt && !d.dead { // >= because operation crashAt may have returned early with another error
 		return crashes, nil
 	}
 	if d.ops == d.failAt {
@@ -498,7 +496,8 @@ func (d *Disk) begin(kind string, waits bool) (verdict, error) {
 	return proceed, nil
 }
 
-// deadLocked is what an operation on a dead disk comes to. Called with mu, which it releases.
+// deadLocked returns the result of an operation on a crashed disk, after blocking if Options.Hang is set. Called with mu, which it
+// releases.
 func (d *Disk) deadLocked() error {
 	if d.unaware {
 		d.mu.Unlock()
@@ -528,7 +527,7 @@ func (d *Disk) finish(v verdict) error {
 	}
 }
 
-// sleep lets a sync take its time. A power loss ends it.
+// sleep waits for the configured sync latency, or until a power loss.
 func (d *Disk) sleep() {
 	d.mu.Lock()
 	fn, dead := d.latency, d.deadCh
@@ -639,7 +638,7 @@ func (d *Disk) Remove(name string) error {
 	return d.finish(v)
 }
 
-// unnamed gives back the room of a file that has lost a name, if it was the last. Called with mu.
+// unnamed frees a file's space if it has no links left. Called with mu.
 func (d *Disk) unnamed(f *node) {
 	if f != nil && d.links(f) == 0 {
 		d.used -= int64(len(f.data))
@@ -765,7 +764,7 @@ func (d *Disk) SyncDir(dir string) error {
 	return d.finish(v)
 }
 
-// Lock implements disk.FS. Locks end with the power.
+// Lock implements disk.FS. A crash releases all locks.
 func (d *Disk) Lock(name string) (io.Closer, error) {
 	name = filepath.Clean(name)
 	v, err := d.begin("lock", false)
@@ -962,7 +961,7 @@ func (d *Disk) ReadFile(name string) []byte {
 	return append([]byte(nil), f.data...)
 }
 
-// WriteFile replaces a file's content behind everybody's back, durably: bit rot, or an operator.
+// WriteFile replaces a file's contents durably, without counting an operation. It simulates bit rot or an operator's edit.
 func (d *Disk) WriteFile(name string, content []byte) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

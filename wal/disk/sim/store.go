@@ -15,8 +15,8 @@ import (
 	"tercet.dev/tercet/wal/disk"
 )
 
-// Store returns the disk as Pebble sees a file system, so that a store and a log can share files and lose power together. Pebble
-// takes the process down when it cannot write: it does not learn that the power has failed, and what it does then is lost on a Disk that nobody opens.
+// Store returns the disk as a Pebble file system, so that a store and a log can share files and lose power together. Pebble kills the
+// process when a write fails, so its operations keep succeeding after a crash. They affect only the crashed Disk, which is never reopened.
 func (d *Disk) Store() vfs.FS { return store{&Disk{state: d.state, unaware: true}} }
 
 type store struct{ d *Disk }
@@ -77,7 +77,7 @@ func (s store) Remove(name string) error {
 	return s.RemoveAll(name)
 }
 
-// RemoveAll implements vfs.FS. The names of directories go at once, as they come.
+// RemoveAll implements vfs.FS. Removing a directory, like creating one, is durable at once.
 func (s store) RemoveAll(name string) error {
 	name = filepath.Clean(name)
 	for _, file := range s.d.Names() {
@@ -198,7 +198,7 @@ func (f *storeFile) Sync() error {
 // SyncData implements vfs.File.
 func (f *storeFile) SyncData() error { return f.Sync() }
 
-// SyncTo implements vfs.File. It promises nothing.
+// SyncTo implements vfs.File. It does nothing.
 func (f *storeFile) SyncTo(int64) (bool, error) { return false, nil }
 
 // Preallocate implements vfs.File.
