@@ -46,8 +46,8 @@ func (x *exchange) advanceClock() {
 	if a.WaitSeconds != nil {
 		wait = *a.WaitSeconds
 	}
-	if e := bound("waitSeconds", wait, handlersMax); e != nil {
-		x.fail(e)
+	if wait < 0 || wait > handlersMax {
+		x.fail(errs.New(errs.InvalidBody, "waitSeconds must be from 0 to %d", handlersMax))
 		return
 	}
 	_ = http.NewResponseController(x.w).SetWriteDeadline(time.Time{})

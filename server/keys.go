@@ -17,8 +17,11 @@ type leveled interface{ FeatureLevel() uint32 }
 
 var _ leveled = (*raft.Node)(nil)
 
-// needKeys returns an error unless the backend has the features of engine.KeyLevel. what names the one that is asked for.
-func (s *Server) needKeys(what string) *errs.Error {
+// needKeys returns an error unless the backend supports message keys.
+func (s *Server) needKeys(what string) *errs.Error { return s.needLevel(engine.KeyLevel, what) }
+
+// needLevel returns an error unless the backend has reached a feature level. what names the feature that needs it.
+func (s *Server) needLevel(need uint32, what string) *errs.Error {
 	b, ok := s.backend.(leveled)
 	if !ok {
 		e := errs.New(errs.Unsupported, "the gateway does not support %s", what)
@@ -28,8 +31,8 @@ func (s *Server) needKeys(what string) *errs.Error {
 	switch level := b.FeatureLevel(); {
 	case level == 0:
 		return errs.New(errs.NoLeader, "this node has not joined its cluster yet")
-	case level < engine.KeyLevel:
-		return errs.New(errs.Unsupported, "%s needs feature level %d, and the cluster is at %d: upgrade all nodes, then run tercet cluster finalize", what, engine.KeyLevel, level)
+	case level < need:
+		return errs.New(errs.Unsupported, "%s needs feature level %d, and the cluster is at %d: upgrade all nodes, then run tercet cluster finalize", what, need, level)
 	}
 	return nil
 }
@@ -95,17 +98,6 @@ func (p *messageHead) keepKey() (e *errs.Error) {
 		e = p.keep(engine.HeaderConcurrencyKey, p.concurrencyKey)
 	}
 	return e
-}
-
-// checkKeySettings checks a change to the settings by which a group delivers by key.
-func (s *Server) checkKeySettings(old, next *engine.GroupSettings) *errs.Error {
-	switch {
-	case next.Changes(old)&(engine.OnlyOrdered|engine.OnlyFair|engine.OnlyKeyConcurrency) == 0:
-		return nil
-	case next.Ordered && next.KeyConcurrency > 1:
-		return errs.New(errs.InvalidBody, "an ordered group has one message per key in flight, so keyConcurrency must be 0 or 1")
-	}
-	return s.needKeys("an ordered, fair or key-limited group")
 }
 
 // keysListed is the length of each list of listKeys.

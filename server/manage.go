@@ -168,13 +168,9 @@ func (x *exchange) setTopic(create bool, change []byte) {
 		case !create || e.Code != errs.TopicNotFound:
 			return nil, e
 		}
-		settings, e := changeTopicSettings(old, change)
-		if e != nil {
-			return nil, e
-		}
 		command := &engine.TopicSet{Topic: x.topic, Create: create}
-		if only := settings.Changes(&old); only != 0 { // 0 would be all
-			command.Settings, command.Only = &settings, only
+		if e := x.s.patchTopic(command, old, change); e != nil {
+			return nil, e
 		}
 		if e := x.command(ctx, command); e != nil {
 			return nil, e
@@ -240,12 +236,8 @@ func (x *exchange) createGroup() {
 		}
 		command := &engine.GroupSet{Topic: x.topic, Group: x.group, Create: e == nil, Start: start}
 		if len(in.Settings) > 0 {
-			settings, e := x.changeGroupSettings(old, in.Settings)
-			if e != nil {
+			if e := x.s.patchGroup(command, old, in.Settings); e != nil {
 				return nil, e
-			}
-			if only := settings.Changes(&old); only != 0 {
-				command.Settings, command.Only = &settings, only
 			}
 		}
 		if e := x.command(ctx, command); e != nil {
@@ -278,14 +270,9 @@ func (x *exchange) setGroup(change []byte) {
 		if e != nil {
 			return nil, e
 		}
-		old := g.OwnSettings()
-		settings, e := x.changeGroupSettings(old, change)
-		if e != nil {
-			return nil, e
-		}
 		command := &engine.GroupSet{Topic: x.topic, Group: x.group}
-		if only := settings.Changes(&old); only != 0 { // 0 would be all
-			command.Settings, command.Only = &settings, only
+		if e := x.s.patchGroup(command, g.OwnSettings(), change); e != nil {
+			return nil, e
 		}
 		if e := x.command(ctx, command); e != nil {
 			return nil, e

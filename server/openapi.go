@@ -9,6 +9,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -36,6 +37,11 @@ func assembleOpenAPI(extensions []Extension) (openAPI, error) {
 		}
 		if err := merge(document, more, ""); err != nil {
 			return openAPI{}, fmt.Errorf("OpenAPI document of an extension: %w", err)
+		}
+	}
+	for _, schema := range document["components"].(map[string]any)["schemas"].(map[string]any) {
+		if schema, ok := schema.(map[string]any); ok {
+			settings.ExpandSchema(schema)
 		}
 	}
 	var o openAPI

@@ -608,32 +608,11 @@ components:
         secondsToDrain: {type: number, description: Absent when the group never catches up.}
         delayed: {type: integer, format: int64}
         expiringUnreached: {type: integer, format: int64, description: "Undelivered messages that will expire before their first delivery at the rate reachedPerSecond, which is 0 for a paused group; what its receives skip (excludeDeployments) is not counted."}
-    TopicSettings:
-      type: object
-      required: [paused, retentionDefaultSeconds, retentionMaxSeconds, messageBytesMax, depthMax, dropAcknowledged]
-      properties:
-        paused: {type: boolean}
-        retentionDefaultSeconds: {type: integer, format: int64, description: "Retention of messages sent without one; 0 means a day."}
-        retentionMaxSeconds: {type: integer, format: int64, description: Longer retentions are capped to this.}
-        messageBytesMax: {type: integer, format: int64}
-        depthMax: {type: integer, format: int64, description: "Publishes beyond it are 429 topic_full."}
-        dropAcknowledged: {type: boolean, description: "Delete a message once every group has acknowledged it, instead of at expiry. Groups created later do not see it."}
-    GroupSettings:
-      type: object
-      required: [paused, maxDeliveries, park, parkedRetentionSeconds, initialDelaySeconds, maxConcurrency, pendingSeconds, deploymentId, excludeDeployments, ordered, fair, keyConcurrency]
-      properties:
-        paused: {type: boolean}
-        maxDeliveries: {type: integer, description: "Deliveries after which a message is parked or dropped; 0 for no limit."}
-        park: {type: boolean, description: "After maxDeliveries, keep the message as a dead letter instead of dropping it."}
-        parkedRetentionSeconds: {type: integer, format: int64}
-        initialDelaySeconds: {type: integer, format: int64}
-        maxConcurrency: {type: integer}
-        pendingSeconds: {type: integer, format: int64, description: Lease duration of messages delivered to Valkey clients.}
-        deploymentId: {type: string}
-        excludeDeployments: {type: array, items: {type: string}}
-        ordered: {type: boolean, description: "Deliver the messages of each key one at a time, in publish order."}
-        fair: {type: boolean, description: Keys take turns.}
-        keyConcurrency: {type: integer, description: "Messages in flight per key; 0 for no limit."}
+    # The server replaces x-settings with the rows of internal/settings/table.go.
+    TopicSettings: {type: object, x-settings: topic}
+    GroupSettings: {type: object, x-settings: group}
+    TopicChange: {type: object, additionalProperties: false, x-settings: topic}
+    GroupChange: {type: object, additionalProperties: false, x-settings: group}
     GroupKeys:
       type: object
       required: [total, blocked, busiest]
@@ -655,32 +634,6 @@ components:
         deliveryCount: {type: integer}
         nextAt: {type: string, format: date-time}
         lastError: {type: string}
-    TopicChange:
-      type: object
-      additionalProperties: false
-      properties:
-        paused: {type: boolean}
-        retentionDefaultSeconds: {type: integer, format: int64, description: "Retention of messages sent without one; 0 means a day."}
-        retentionMaxSeconds: {type: integer, format: int64, description: Longer retentions are capped to this.}
-        messageBytesMax: {type: integer, format: int64}
-        depthMax: {type: integer, format: int64, description: "Publishes beyond it are 429 topic_full."}
-        dropAcknowledged: {type: boolean, description: "Delete a message once every group has acknowledged it, instead of at expiry. Groups created later do not see it."}
-    GroupChange:
-      type: object
-      additionalProperties: false
-      properties:
-        paused: {type: boolean}
-        maxDeliveries: {type: integer, description: "Deliveries after which a message is parked or dropped; 0 for no limit."}
-        park: {type: boolean, description: "After maxDeliveries, keep the message as a dead letter instead of dropping it."}
-        parkedRetentionSeconds: {type: integer, format: int64}
-        initialDelaySeconds: {type: integer, format: int64}
-        maxConcurrency: {type: integer}
-        pendingSeconds: {type: integer, format: int64, description: Lease duration of messages delivered to Valkey clients.}
-        deploymentId: {type: string}
-        excludeDeployments: {type: array, items: {type: string}}
-        ordered: {type: boolean, description: "Deliver the messages of each key one at a time, in publish order."}
-        fair: {type: boolean, description: Keys take turns.}
-        keyConcurrency: {type: integer, description: "Messages in flight per key; 0 for no limit."}
     Start:
       type: object
       additionalProperties: false

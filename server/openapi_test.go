@@ -2,6 +2,7 @@ package server
 
 import (
 	"encoding/json"
+	"maps"
 	"net/http"
 	"net/url"
 	"reflect"
@@ -12,6 +13,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/wire"
 )
@@ -177,7 +179,7 @@ func TestOpenAPISchemas(t *testing.T) {
 	// What is changed may be left out, so the same members are all optional there.
 	for change, whole := range map[string]string{"TopicChange": "TopicSettings", "GroupChange": "GroupSettings"} {
 		seen[change] = true
-		if a, b := doc.Components.Schemas[change], doc.Components.Schemas[whole]; len(a.Required) > 0 || !reflect.DeepEqual(a.Properties, b.Properties) {
+		if a, b := doc.Components.Schemas[change], doc.Components.Schemas[whole]; len(a.Required) > 0 || !slices.Equal(slices.Sorted(maps.Keys(a.Properties)), slices.Sorted(maps.Keys(b.Properties))) {
 			t.Errorf("the schema %s is not %s with everything optional", change, whole)
 		}
 	}
@@ -205,6 +207,12 @@ func compareSchema(t *testing.T, s schema, typ reflect.Type) {
 	var names []string
 	for _, f := range reflect.VisibleFields(typ) {
 		tag, ok := f.Tag.Lookup("json")
+		if f.Type == reflect.TypeFor[settings.Extra]() {
+			for _, s := range map[string]settings.Table{"TopicSettings": settings.Topics, "GroupSettings": settings.Groups}[typ.Name()].InExtra() {
+				names = append(names, s.Name)
+			}
+			continue
+		}
 		if f.Anonymous {
 			continue // its fields are visible themselves
 		}

@@ -8,6 +8,7 @@ package settings
 import (
 	"cmp"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -35,7 +36,7 @@ type Setting struct {
 	// Combine makes a group setting available to push subscriptions. It merges the values of two subscriptions that share a group, and
 	// must be commutative and associative.
 	Combine func(a, b uint64) uint64
-	// ExplicitZero makes subscriptions accept and show 0. Otherwise they omit the setting.
+	// ExplicitZero marks the released setting for which a subscription accepts and shows 0. It must omit the other released ones.
 	ExplicitZero bool
 
 	// field and mask are set for the settings of release 5333c21 only.
@@ -49,7 +50,7 @@ type Type struct {
 	JSON string
 	// Syntax is the placeholder for a value in help texts.
 	Syntax string
-	// Parse and Format are set for a number that users write as a string, such as a rate. They are not called for zero, which is "".
+	// Parse and Format are set for a number that users write as a string, such as a rate. They are not called for zero, which is "" or "0".
 	Parse  func(text string) (uint64, error)
 	Format func(n uint64) string
 }
@@ -115,19 +116,13 @@ func invalidName(name string) bool {
 	})
 }
 
-// JSON returns v as a value for encoding/json.
-func (s *Setting) JSON(v Value) any {
-	switch {
-	case s.Type == Bool:
-		return v.N != 0
-	case s.Type == Deployments:
-		return append([]string{}, v.Names...)
-	case s.Type.JSON == "integer":
-		return v.N
-	case s.Type.Format != nil && v.N != 0:
-		return s.Type.Format(v.N)
+// CheckSubscription is Check for the setting in a subscription's JSON form.
+func (s *Setting) CheckSubscription(holder any) error {
+	v := s.Get(holder)
+	if f := s.locate(holder); f.Kind() == reflect.Pointer && !f.IsNil() && !s.ExplicitZero && (v.N == 0 || v.N > s.Max) {
+		return fmt.Errorf("%s must be from 1 to %d", s.Name, s.Max)
 	}
-	return strings.Join(v.Names, "")
+	return s.Check(v)
 }
 
 // A Table is a list of settings. Its methods take pointers to structs that hold them: see Setting.Get.
@@ -145,6 +140,9 @@ func (t Table) Find(name string) *Setting {
 func (t Table) Where(keep func(*Setting) bool) Table {
 	return slices.DeleteFunc(slices.Clone(t), func(s *Setting) bool { return !keep(s) })
 }
+
+// InExtra returns the settings that are kept in an Extra.
+func (t Table) InExtra() Table { return t.Where(func(s *Setting) bool { return s.field == "" }) }
 
 // Subscriptions returns the group settings that a push subscription can have.
 func Subscriptions() Table { return Groups.Where(func(s *Setting) bool { return s.Combine != nil }) }

@@ -11,15 +11,15 @@ import (
 const (
 	retentionMin = uint64(limits.RetentionMin / time.Second)
 	retentionMax = uint64(limits.RetentionMax / time.Second)
-	// streamRetentionMax is ten years: Valkey streams may keep entries for longer than the queue protocol allows.
-	streamRetentionMax = 10 * 365 * 24 * 3600
+	// StreamRetentionMax is ten years, in seconds: Valkey streams may keep entries for longer than the queue protocol allows.
+	StreamRetentionMax = 10 * 365 * 24 * 3600
 )
 
 // Topics is the table of topic settings. TERCET GETSTREAM replies in its order, so new rows go last.
 var Topics = Table{
-	{Name: "retentionDefaultSeconds", Type: Seconds, Min: retentionMin, Max: retentionMax, Default: "1 day", Flag: "retention", Valkey: "retention", ValkeyMax: streamRetentionMax,
+	{Name: "retentionDefaultSeconds", Type: Seconds, Min: retentionMin, Max: retentionMax, Default: "1 day", Flag: "retention", Valkey: "retention", ValkeyMax: StreamRetentionMax,
 		Label: "Default retention", Help: "retention of messages that set none", field: "RetentionDefault", mask: OnlyRetentionDefault},
-	{Name: "retentionMaxSeconds", Type: Seconds, Min: retentionMin, Max: retentionMax, Default: "7 days over HTTP", Flag: "retention-max", Valkey: "retentionmax", ValkeyMax: streamRetentionMax,
+	{Name: "retentionMaxSeconds", Type: Seconds, Min: retentionMin, Max: retentionMax, Default: "7 days over HTTP", Flag: "retention-max", Valkey: "retentionmax", ValkeyMax: StreamRetentionMax,
 		Label: "Maximum retention", Help: "maximum retention; longer ones are reduced to it", field: "RetentionMax", mask: OnlyRetentionMax},
 	{Name: "depthMax", Type: Count, Max: math.MaxUint64, Default: "no limit", Flag: "depth-max", Valkey: "maxentries", ValkeyMax: 1 << 53,
 		Label: "Maximum depth", Help: "maximum number of messages in the topic; publishes beyond it are refused", field: "DepthMax", mask: OnlyDepthMax},

@@ -154,7 +154,7 @@ func (c *canaries) send(m *candidate) bool {
 		return t != nil
 	}
 	r := engine.ReceiveID{Topic: l.topic, Group: sub.Group, ID: m.id, Visibility: time.Duration(sub.Lease) * time.Second,
-		MaxConcurrency: int(l.settings.Load().maxConcurrency), Deployment: sub.Deployment, By: sub.ID}
+		MaxConcurrency: l.settings.Load().asked.MaxConcurrency, Deployment: sub.Deployment, By: sub.ID}
 	ctx, cancel := context.WithTimeout(c.d.life, laneTimeout)
 	defer cancel()
 	reply, err := c.d.backend.Propose(ctx, raft.Proposal{Command: r.AppendTo(nil), Bare: true})

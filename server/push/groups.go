@@ -2,13 +2,13 @@ package push
 
 import (
 	"context"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/settings"
 )
 
 // A groupChange takes one group from what its subscriptions asked for to what they ask for now. The engine keeps that as an override,
@@ -50,17 +50,15 @@ func (g *groupSettings) override() *engine.GroupSettings {
 	if g == nil {
 		return nil
 	}
-	return &engine.GroupSettings{
-		MaxDeliveries: uint32(g.maxDeliveries), Park: g.park, ParkedRetention: time.Duration(g.parkedRetention) * time.Second,
-		InitialDelay: time.Duration(g.initialDelay) * time.Second, MaxConcurrency: int(min(g.maxConcurrency, concurrencyMax)),
-		Ordered: g.ordered, Fair: g.fair, KeyConcurrency: int(g.keyConcurrency), ExcludeDeployments: g.excluded(),
-	}
+	s := g.asked
+	s.ExcludeDeployments = g.excluded()
+	return &s
 }
 
 // ensure is apply for a lane: it writes no log entry if the group has the override already.
 func (c groupChange) ensure(ctx context.Context, b Backend) error {
 	g, err := groupOf(ctx, b, c.groupKey)
-	if err != nil || g != nil && g.Layers != nil && c.after.override().Changes(&g.Layers.Override) == 0 {
+	if err != nil || g != nil && g.Layers != nil && len(settings.Groups.Changed(c.after.override(), &g.Layers.Override)) == 0 {
 		return err
 	}
 	return c.apply(ctx, b)

@@ -176,7 +176,7 @@ func (l *lane) rest() {
 // deployments is as wide as they need together.
 func (l *lane) room() int {
 	most := l.feed.sub.MaxConcurrency
-	if most == 0 || most == l.settings.Load().maxConcurrency {
+	if most == 0 || most == int64(l.settings.Load().asked.MaxConcurrency) {
 		return laneMax - laneMax%l.feed.sub.perRequest()
 	}
 	return int(most - l.underway.Load())
@@ -232,7 +232,7 @@ func (l *lane) ensure() error {
 func (l *lane) receive(t turn, most int) (raft.Reply, error) {
 	s := l.feed.sub
 	r := engine.Receive{Topic: l.topic, Group: s.Group, Max: most, Visibility: time.Duration(s.Lease) * time.Second, Deployment: s.Deployment,
-		MaxConcurrency: int(l.settings.Load().maxConcurrency), Existing: true, By: s.ID}
+		MaxConcurrency: l.settings.Load().asked.MaxConcurrency, Existing: true, By: s.ID}
 	p := raft.Proposal{Bare: true}
 	timeout := laneTimeout
 	if !t.probe {

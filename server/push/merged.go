@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/settings"
 )
 
 // Below feature level 4 a group has one set of settings, and what its subscriptions ask for is merged into it. A setting counts as theirs
@@ -29,14 +30,11 @@ func (c groupChange) mergeInto(ctx context.Context, b proposer, g *engine.GroupI
 	}
 	want, none := have, new(engine.GroupSettings)
 	before, after := cmp.Or(c.before.override(), none), cmp.Or(c.after.override(), none)
-	mergeSetting(&want.MaxDeliveries, before.MaxDeliveries, after.MaxDeliveries)
-	mergeSetting(&want.Park, before.Park, after.Park)
-	mergeSetting(&want.ParkedRetention, before.ParkedRetention, after.ParkedRetention)
-	mergeSetting(&want.InitialDelay, before.InitialDelay, after.InitialDelay)
-	mergeSetting(&want.MaxConcurrency, before.MaxConcurrency, after.MaxConcurrency)
-	mergeSetting(&want.Ordered, before.Ordered, after.Ordered)
-	mergeSetting(&want.Fair, before.Fair, after.Fair)
-	mergeSetting(&want.KeyConcurrency, before.KeyConcurrency, after.KeyConcurrency)
+	for _, s := range settings.Subscriptions() {
+		if v := s.Get(after); !v.IsZero() || s.Get(&want).Equal(s.Get(before)) {
+			s.Set(&want, v)
+		}
+	}
 	if want.InitialDelay != have.InitialDelay {
 		want.NotBefore = 0
 	}
@@ -57,13 +55,6 @@ func (c groupChange) mergeInto(ctx context.Context, b proposer, g *engine.GroupI
 	}
 	_, err := apply(ctx, b, &engine.GroupSet{Topic: c.topic, Group: c.group, Create: c.after != nil, Settings: &want, Only: only})
 	return err
-}
-
-func mergeSetting[T comparable](setting *T, before, after T) {
-	var unset T
-	if after != unset || *setting == before {
-		*setting = after
-	}
 }
 
 // ensureMerged is merge for a lane, whose plan may be older than the group's exclusions. If they differ, it goes by the stored

@@ -74,6 +74,7 @@ components:
     Subscription:
       type: object
       required: [topic, consumerGroup, url]
+      x-settings: subscription # the server adds the rows of internal/settings/table.go
       properties:
         id: {type: string, readOnly: true}
         topic: {type: string, description: "A name, or a prefix of names and one *."}
@@ -82,14 +83,6 @@ components:
         deploymentId: {type: string, description: Only messages of this deployment.}
         type: {type: string, enum: [queue/v2beta, queue/v1beta], default: queue/v2beta}
         retryAfterSeconds: {type: integer, minimum: 1, maximum: 604800, default: 60}
-        initialDelaySeconds: {type: integer, minimum: 0, maximum: 604800, default: 0}
-        maxConcurrency: {type: integer, minimum: 1}
-        ordered: {type: boolean, default: false, description: "Push the messages of each key one at a time, in publish order."}
-        fair: {type: boolean, default: false, description: Keys take turns.}
-        keyConcurrency: {type: integer, minimum: 1, description: Messages in flight per key.}
-        maxDeliveries: {type: integer, minimum: 1}
-        park: {type: boolean, default: false, description: "After maxDeliveries, keep the message as a dead letter instead of dropping it."}
-        parkedRetentionSeconds: {type: integer, minimum: 1, maximum: 2592000, description: How long parked messages are kept at least.}
         inlineBytesMax: {type: integer, minimum: 0, maximum: 262144, default: 262144}
         batchSize: {type: integer, minimum: 1, maximum: 100, description: "Makes each request a CloudEvents batch of at most this many messages, which its response settles."}
         leaseSeconds: {type: integer, minimum: 30, maximum: 3600, default: 60}

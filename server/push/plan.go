@@ -3,6 +3,9 @@ package push
 import (
 	"slices"
 	"strings"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/settings"
 )
 
 // plan says which subscription pushes which topics, and how the groups have to be set for that.
@@ -15,15 +18,8 @@ type plan struct {
 
 // groupSettings are what all subscriptions of one group in one topic ask for together.
 type groupSettings struct {
-	maxDeliveries, maxConcurrency int64
-	initialDelay                  int64
-	park                          bool
-	parkedRetention               int64
-	// A key is shared by all deployments, so the strictest of these holds.
-	ordered, fair  bool
-	keyConcurrency int64
-	// anyDeliveries and anyConcurrency: one of them asks for no bound.
-	anyDeliveries, anyConcurrency bool
+	// asked combines their settings by the rules of the settings table.
+	asked engine.GroupSettings
 	// claimed are the deployments that subscriptions name, in order. rest: there is a subscription that names none beside
 	// them, or alone. It gets what no other claims.
 	claimed []string
@@ -44,10 +40,7 @@ func (g *groupSettings) excluded() []string {
 func (g *groupSettings) shared() bool { return len(g.claimed) > 1 || g.rest && len(g.claimed) > 0 }
 
 func (g *groupSettings) equal(h *groupSettings) bool {
-	return g.maxDeliveries == h.maxDeliveries && g.maxConcurrency == h.maxConcurrency && g.initialDelay == h.initialDelay &&
-		g.park == h.park && g.parkedRetention == h.parkedRetention &&
-		g.ordered == h.ordered && g.fair == h.fair && g.keyConcurrency == h.keyConcurrency &&
-		slices.Equal(g.excluded(), h.excluded())
+	return len(settings.Groups.Changed(g.override(), h.override())) == 0
 }
 
 // makePlan distributes the topics. Of several subscriptions that fit one topic, group and deployment, the one with the
@@ -71,28 +64,19 @@ func makePlan(subs []*Subscription, known map[string][]string) *plan {
 		}
 	}
 	p := &plan{topics: make(map[string][]string), settings: make(map[groupKey]*groupSettings)}
+	table := settings.Subscriptions()
 	for at, s := range owner {
 		p.topics[s.ID] = append(p.topics[s.ID], at.topic)
 		g := p.settings[at.groupKey]
 		if g == nil {
-			g = &groupSettings{initialDelay: s.InitialDelay}
+			g = new(groupSettings)
 			p.settings[at.groupKey] = g
-		}
-		// One group has one bound. What each deployment's subscription asks for is held by its lane; the group's is as
-		// wide as they need together.
-		g.maxDeliveries = max(g.maxDeliveries, s.MaxDeliveries)
-		g.maxConcurrency += s.MaxConcurrency
-		if s.MaxDeliveries == 0 {
-			g.anyDeliveries = true
-		}
-		if s.MaxConcurrency == 0 {
-			g.anyConcurrency = true
-		}
-		g.initialDelay = min(g.initialDelay, s.InitialDelay) // a trial of one deployment does not delay the others
-		g.park, g.parkedRetention = g.park || s.Park, max(g.parkedRetention, s.ParkedRetention)
-		g.ordered, g.fair = g.ordered || s.Ordered, g.fair || s.Fair
-		if s.KeyConcurrency > 0 && (g.keyConcurrency == 0 || s.KeyConcurrency < g.keyConcurrency) {
-			g.keyConcurrency = s.KeyConcurrency
+			table.Copy(&g.asked, s)
+		} else {
+			for _, setting := range table {
+				n := setting.Combine(setting.Get(&g.asked).N, setting.Get(s).N)
+				setting.Set(&g.asked, settings.Value{N: min(n, max(setting.Max, 1))})
+			}
 		}
 		if at.deployment == "" {
 			g.rest = true
@@ -102,12 +86,6 @@ func makePlan(subs []*Subscription, known map[string][]string) *plan {
 	}
 	for _, g := range p.settings {
 		slices.Sort(g.claimed)
-		if g.anyDeliveries {
-			g.maxDeliveries = 0
-		}
-		if g.anyConcurrency {
-			g.maxConcurrency = 0
-		}
 	}
 	for _, t := range p.topics {
 		slices.Sort(t)

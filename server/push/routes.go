@@ -12,6 +12,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/wire"
 )
@@ -68,7 +69,9 @@ func (d *Dispatcher) Extension() server.Extension {
 
 func (d *Dispatcher) serveCreate(c *server.Call) (int, any, error) {
 	var w wire.Subscription
-	if err := c.Decode(&w); err != nil {
+	in := settings.Subscription(&w)
+	in.Strict = true
+	if err := c.Decode(in); err != nil {
 		return 0, nil, err
 	}
 	if w.Topic != "" {
@@ -93,9 +96,9 @@ func (d *Dispatcher) serveCreate(c *server.Call) (int, any, error) {
 		out.Change = "unchanged"
 	}
 	if dryRun {
-		return http.StatusOK, out, nil
+		return http.StatusOK, settings.Subscription(&out), nil
 	}
-	return http.StatusCreated, out, nil
+	return http.StatusCreated, settings.Subscription(&out), nil
 }
 
 func (d *Dispatcher) serveList(c *server.Call) (int, any, error) {
@@ -124,10 +127,15 @@ func (d *Dispatcher) serveList(c *server.Call) (int, any, error) {
 		asked[i] = &out.Subscriptions[i]
 	}
 	d.fillStates(c.Context(), asked)
-	for _, s := range asked {
+	documents := make([]*settings.Document, len(asked))
+	for i, s := range asked {
 		redact(c, s)
+		documents[i] = settings.Subscription(s)
 	}
-	return http.StatusOK, out, nil
+	return http.StatusOK, struct {
+		Subscriptions []*settings.Document `json:"subscriptions"`
+		Next          string               `json:"next,omitempty"`
+	}{documents, out.Next}, nil
 }
 
 func (d *Dispatcher) serveGet(c *server.Call) (int, any, error) {
@@ -140,7 +148,7 @@ func (d *Dispatcher) serveGet(c *server.Call) (int, any, error) {
 	}
 	d.fillStates(c.Context(), []*wire.Subscription{&out})
 	redact(c, &out)
-	return http.StatusOK, out, nil
+	return http.StatusOK, settings.Subscription(&out), nil
 }
 
 func (d *Dispatcher) serveDelete(c *server.Call) (int, any, error) {
@@ -170,7 +178,7 @@ func (d *Dispatcher) serveRotate(c *server.Call) (int, any, error) {
 	if err != nil {
 		return 0, nil, err
 	}
-	return http.StatusOK, out, nil
+	return http.StatusOK, settings.Subscription(&out), nil
 }
 
 func (d *Dispatcher) serveDrain(c *server.Call) (int, any, error) {

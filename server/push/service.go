@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -51,8 +52,10 @@ func (d *Dispatcher) Create(ctx context.Context, w *wire.Subscription, dryRun bo
 			secret = newSecret()
 			next.Secrets = []Secret{{Text: secret}}
 		}
-		if (s.Ordered || s.Fair || s.KeyConcurrency > 0) && d.backend.Status().Level < engine.KeyLevel {
-			return out, false, false, errs.New(errs.Unsupported, "ordered, fair and keyConcurrency need feature level %d: upgrade all nodes, then run tercet cluster finalize", engine.KeyLevel)
+		for _, setting := range settings.Subscriptions().Nonzero(s) {
+			if d.backend.Status().Level < setting.Level {
+				return out, false, false, errs.New(errs.Unsupported, "%s needs feature level %d: upgrade all nodes, then run tercet cluster finalize", setting.Name, setting.Level)
+			}
 		}
 		if dryRun {
 			return next.toWire(), old == nil, true, nil

@@ -6,6 +6,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/raft"
 )
 
@@ -47,7 +48,7 @@ type proposer interface {
 
 func decode(doc *engine.StoredDocument) (*Subscription, error) {
 	s := new(Subscription)
-	if err := json.Unmarshal(doc.Value, s); err != nil {
+	if err := json.Unmarshal(doc.Value, settings.Subscription(s)); err != nil {
 		return nil, err
 	}
 	s.ID, s.Revision = doc.Key, doc.Revision
@@ -65,7 +66,7 @@ func find(ctx context.Context, b querier, id string) (*Subscription, error) {
 
 // put stores a subscription if it is still at the revision it was read at (0: it must not exist).
 func put(ctx context.Context, b proposer, s *Subscription, revision uint64) error {
-	value, err := json.Marshal(s)
+	value, err := json.Marshal(settings.Subscription(s))
 	if err != nil {
 		return errs.Of(errs.Internal).With(err)
 	}

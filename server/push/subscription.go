@@ -15,6 +15,7 @@ import (
 
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -22,10 +23,6 @@ import (
 const (
 	retryAfterDefault = 60
 	retryAfterMax     = int64(limits.RetentionMax / time.Second)
-	initialDelayMax   = int64(limits.DelayMax / time.Second)
-	concurrencyMax    = 1<<31 - 1
-	deliveriesMax     = 1<<31 - 1
-	parkedMax         = int64(limits.ParkedRetentionMax / time.Second)
 	inlineBytesMax    = 256 << 10
 	// The lease has to outlast the SDK's first extension, after 10 s at the soonest, with room to spare.
 	leaseDefault   = 60
@@ -77,6 +74,8 @@ type Subscription struct {
 	CreatedAt int64 `json:"createdAt"`
 	ChangedAt int64 `json:"changedAt"`
 
+	// Extra holds the group settings that have no field. settings.Subscription stores them as members like the others.
+	Extra settings.Extra `json:"-"`
 	// Revision is the document's.
 	Revision uint64 `json:"-"`
 }
@@ -149,7 +148,7 @@ func fromWire(w *wire.Subscription, guard *Guard) (*Subscription, error) {
 	var problems []string
 	problem := func(format string, args ...any) { problems = append(problems, fmt.Sprintf(format, args...)) }
 	s := &Subscription{
-		Topic: w.Topic, Group: w.ConsumerGroup, URL: w.URL, Deployment: w.DeploymentID, Type: w.Type, Park: w.Park, Paused: w.Paused, Source: w.Source,
+		Topic: w.Topic, Group: w.ConsumerGroup, URL: w.URL, Deployment: w.DeploymentID, Type: w.Type, Paused: w.Paused, Source: w.Source,
 		BearerToken: w.BearerToken, ClientCertificate: w.ClientCertificate, ClientKey: w.ClientKey, CACertificate: w.CACertificate,
 	}
 	if !validPattern(s.Topic) {
@@ -173,14 +172,14 @@ func fromWire(w *wire.Subscription, guard *Guard) (*Subscription, error) {
 		problem("url: %v", err)
 	}
 	s.RetryAfter = number(&problems, "retryAfterSeconds", w.RetryAfterSeconds, retryAfterDefault, 1, retryAfterMax)
-	s.InitialDelay = number(&problems, "initialDelaySeconds", w.InitialDelaySeconds, 0, 0, initialDelayMax)
-	s.MaxConcurrency = number(&problems, "maxConcurrency", w.MaxConcurrency, 0, 1, concurrencyMax)
-	s.Ordered, s.Fair = w.Ordered, w.Fair
-	if s.KeyConcurrency = number(&problems, "keyConcurrency", w.KeyConcurrency, 0, 1, concurrencyMax); s.Ordered && s.KeyConcurrency > 1 {
+	for _, setting := range settings.Subscriptions() {
+		if err := setting.CheckSubscription(w); err != nil {
+			problem("%v", err)
+		}
+	}
+	if settings.Subscriptions().Copy(s, w); s.Ordered && s.KeyConcurrency > 1 {
 		problem("an ordered subscription has one message per key in flight, so keyConcurrency can only be 1")
 	}
-	s.MaxDeliveries = number(&problems, "maxDeliveries", w.MaxDeliveries, 0, 1, deliveriesMax)
-	s.ParkedRetention = number(&problems, "parkedRetentionSeconds", w.ParkedRetentionSeconds, 0, 1, parkedMax)
 	if s.Park && w.MaxDeliveries == nil {
 		problem("park needs maxDeliveries")
 	}
@@ -223,25 +222,14 @@ func (s *Subscription) toWire() wire.Subscription {
 	some := func(v int64) *int64 { return &v }
 	w := wire.Subscription{
 		ID: s.ID, Topic: s.Topic, ConsumerGroup: s.Group, URL: s.URL, DeploymentID: s.Deployment, Type: s.Type,
-		RetryAfterSeconds: some(s.RetryAfter), InitialDelaySeconds: some(s.InitialDelay), InlineBytesMax: some(s.InlineMax),
-		LeaseSeconds: some(s.Lease), TimeoutSeconds: some(s.Timeout), Park: s.Park, Paused: s.Paused, Source: s.Source,
+		RetryAfterSeconds: some(s.RetryAfter), InlineBytesMax: some(s.InlineMax),
+		LeaseSeconds: some(s.Lease), TimeoutSeconds: some(s.Timeout), Paused: s.Paused, Source: s.Source,
 		ClientCertificate: s.ClientCertificate, CACertificate: s.CACertificate, HasBearerToken: s.BearerToken != "",
 		CreatedAt: timeText(s.CreatedAt), ChangedAt: timeText(s.ChangedAt), Revision: s.Revision,
 	}
-	if s.MaxConcurrency > 0 {
-		w.MaxConcurrency = some(s.MaxConcurrency)
-	}
-	if w.Ordered, w.Fair = s.Ordered, s.Fair; s.KeyConcurrency > 0 {
-		w.KeyConcurrency = some(s.KeyConcurrency)
-	}
-	if s.MaxDeliveries > 0 {
-		w.MaxDeliveries = some(s.MaxDeliveries)
-	}
+	settings.Subscriptions().Copy(&w, s)
 	if s.BatchSize > 0 {
 		w.BatchSize = some(s.BatchSize)
-	}
-	if s.ParkedRetention > 0 {
-		w.ParkedRetentionSeconds = some(s.ParkedRetention)
 	}
 	return w
 }
@@ -252,7 +240,7 @@ func (s *Subscription) same(t *Subscription) bool {
 	a.CreatedAt, a.ChangedAt, a.Revision = b.CreatedAt, b.ChangedAt, b.Revision
 	x, errX := json.Marshal(&a)
 	y, errY := json.Marshal(&b)
-	return errX == nil && errY == nil && string(x) == string(y)
+	return errX == nil && errY == nil && string(x) == string(y) && a.Extra == b.Extra
 }
 
 func timeText(ms int64) string {

@@ -28,6 +28,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
 )
@@ -215,10 +216,10 @@ func TestPlan(t *testing.T) {
 			t.Errorf("%s of %q has %v, want %v", s.Topic, s.Deployment, got, want)
 		}
 	}
-	if g := p.settings[groupKey{"order-1", "g"}]; g.maxDeliveries != 9 || g.maxConcurrency != 5 {
+	if g := p.settings[groupKey{"order-1", "g"}]; g.asked.MaxDeliveries != 9 || g.asked.MaxConcurrency != 5 {
 		t.Errorf("%+v", g)
 	}
-	if g := p.settings[groupKey{"x", "g"}]; g.maxDeliveries != 0 || g.maxConcurrency != 0 {
+	if g := p.settings[groupKey{"x", "g"}]; g.asked.MaxDeliveries != 0 || g.asked.MaxConcurrency != 0 {
 		t.Errorf("%+v", g)
 	}
 }
@@ -241,7 +242,7 @@ func TestOpenAPI(t *testing.T) {
 		typ := reflect.TypeOf(v)
 		for i := range typ.NumField() {
 			member, _, _ := strings.Cut(typ.Field(i).Tag.Get("json"), ",")
-			if _, ok := have[member]; !ok {
+			if _, ok := have[member]; !ok && (name != "Subscription" || member != "-" && settings.Subscriptions().Find(member) == nil) {
 				t.Errorf("%s lacks %s", name, member)
 			}
 			delete(have, member)

@@ -1,5 +1,7 @@
 package wire
 
+import "tercet.dev/tercet/internal/settings"
+
 // Types of subscriptions: what a push looks like.
 const (
 	// PushV2Beta is a CloudEvent in binary mode that carries the message where it fits.
@@ -39,6 +41,9 @@ type Subscription struct {
 	Park bool `json:"park,omitempty"`
 	// ParkedRetentionSeconds is how long it is kept at least (default: as long as any message).
 	ParkedRetentionSeconds *int64 `json:"parkedRetentionSeconds,omitempty"`
+	// Extra holds the group settings that have no field. In the API they are members like the others, but encoding/json skips them:
+	// JSON methods would take over every struct that embeds a Subscription.
+	Extra settings.Extra `json:"-"`
 	// InlineBytesMax is the size up to which a message travels with its push (default 262144; 0: never).
 	InlineBytesMax *int64 `json:"inlineBytesMax,omitempty"`
 	// BatchSize, 1 to 100, makes each request a CloudEvents batch of at most this many messages, which its response settles (default: no batches).

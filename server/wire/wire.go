@@ -7,6 +7,8 @@ package wire
 import (
 	"encoding/json"
 	"time"
+
+	"tercet.dev/tercet/internal/settings"
 )
 
 // Header names in canonical form, so that they can index an http.Header directly.
@@ -275,6 +277,19 @@ type TopicSettings struct {
 	DepthMax                uint64 `json:"depthMax"`
 	// DropAcknowledged removes a message once every group has acknowledged it, instead of keeping it until it expires.
 	DropAcknowledged bool `json:"dropAcknowledged"`
+	// Extra holds the settings that have no field. In JSON they are members like the others.
+	Extra settings.Extra `json:"-"`
+}
+
+// MarshalJSON implements json.Marshaler.
+func (s TopicSettings) MarshalJSON() ([]byte, error) { return s.document().MarshalJSON() }
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (s *TopicSettings) UnmarshalJSON(data []byte) error { return s.document().UnmarshalJSON(data) }
+
+func (s *TopicSettings) document() *settings.Document {
+	type fields TopicSettings
+	return &settings.Document{Table: settings.Topics, Struct: (*fields)(s)}
 }
 
 // Groups is the answer to GET /v1/topics/{topic}/groups. Next, when set, is the ?after= of the next page.
@@ -355,6 +370,19 @@ type GroupSettings struct {
 	Ordered        bool `json:"ordered"`
 	Fair           bool `json:"fair"`
 	KeyConcurrency int  `json:"keyConcurrency"`
+	// Extra holds the settings that have no field. In JSON they are members like the others.
+	Extra settings.Extra `json:"-"`
+}
+
+// MarshalJSON implements json.Marshaler.
+func (s GroupSettings) MarshalJSON() ([]byte, error) { return s.document().MarshalJSON() }
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (s *GroupSettings) UnmarshalJSON(data []byte) error { return s.document().UnmarshalJSON(data) }
+
+func (s *GroupSettings) document() *settings.Document {
+	type fields GroupSettings
+	return &settings.Document{Table: settings.Groups, Struct: (*fields)(s)}
 }
 
 // Start is a place in a topic.

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/url"
 
+	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -17,11 +18,11 @@ func (c *Client) CreateSubscription(ctx context.Context, s wire.Subscription, dr
 	if dryRun {
 		path += "?dryRun=true"
 	}
-	body, err := json.Marshal(s)
+	body, err := json.Marshal(settings.Subscription(&s))
 	if err != nil {
 		return out, err
 	}
-	err = c.json(ctx, request{method: http.MethodPost, path: path, header: http.Header{"Content-Type": {wire.MediaJSON}}, body: body, repeatable: true}, &out)
+	err = c.json(ctx, request{method: http.MethodPost, path: path, header: http.Header{"Content-Type": {wire.MediaJSON}}, body: body, repeatable: true}, settings.Subscription(&out))
 	return out, err
 }
 
@@ -30,11 +31,20 @@ func (c *Client) Subscriptions(ctx context.Context) ([]wire.Subscription, error)
 	var all []wire.Subscription
 	after := ""
 	for {
-		var p wire.Subscriptions
+		var p struct {
+			Subscriptions []json.RawMessage
+			Next          string
+		}
 		if err := c.json(ctx, request{method: http.MethodGet, path: page("/v1/subscriptions", "after", after, 500)}, &p); err != nil {
 			return nil, err
 		}
-		all = append(all, p.Subscriptions...)
+		for _, document := range p.Subscriptions {
+			var s wire.Subscription
+			if err := json.Unmarshal(document, settings.Subscription(&s)); err != nil {
+				return nil, err
+			}
+			all = append(all, s)
+		}
 		if after = p.Next; after == "" {
 			return all, nil
 		}
@@ -43,7 +53,7 @@ func (c *Client) Subscriptions(ctx context.Context) ([]wire.Subscription, error)
 
 // Subscription returns one subscription with its state.
 func (c *Client) Subscription(ctx context.Context, id string) (s wire.Subscription, err error) {
-	err = c.json(ctx, request{method: http.MethodGet, path: "/v1/subscriptions/" + url.PathEscape(id)}, &s)
+	err = c.json(ctx, request{method: http.MethodGet, path: "/v1/subscriptions/" + url.PathEscape(id)}, settings.Subscription(&s))
 	return s, err
 }
 
@@ -54,7 +64,7 @@ func (c *Client) DeleteSubscription(ctx context.Context, id string) error {
 
 // RotateSecret gives a subscription a new signing secret.
 func (c *Client) RotateSecret(ctx context.Context, id string, r wire.RotateSecret) (s wire.Subscription, err error) {
-	err = c.post(ctx, "/v1/subscriptions/"+url.PathEscape(id)+"/secret", r, &s)
+	err = c.post(ctx, "/v1/subscriptions/"+url.PathEscape(id)+"/secret", r, settings.Subscription(&s))
 	return s, err
 }
 
