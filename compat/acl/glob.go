@@ -2,6 +2,6 @@ package acl
 
 import "tercet.dev/tercet/internal/glob"
 
-// Match reports whether s matches a pattern of Valkey's kind: * for any bytes, ? for one, [abc], [^a-z], and \ before
-// a byte that is meant literally.
+// Match reports whether s matches a Valkey glob pattern: * for any bytes, ? for one byte, [abc],
+// [^a-z], and \ to escape the next byte.
 func Match(pattern, s string) bool { return glob.Match(pattern, s) }

@@ -16,7 +16,7 @@ type Store struct {
 	users atomic.Pointer[map[string]*User]
 }
 
-// NewStore returns a Store with the open default user alone.
+// NewStore returns a Store whose only user is the unrestricted default user; see Open.
 func NewStore() *Store {
 	s := new(Store)
 	s.Replace(nil, false)
@@ -26,10 +26,10 @@ func NewStore() *Store {
 // Get returns the user of that name, nil for none.
 func (s *Store) Get(name string) *User { return (*s.users.Load())[name] }
 
-// Default returns the user of connections that have not named one.
+// Default returns the user for connections that have not authenticated.
 func (s *Store) Default() *User { return s.Get(DefaultName) }
 
-// All returns the users by name.
+// All returns all users, sorted by name.
 func (s *Store) All() []*User {
 	m := *s.users.Load()
 	out := make([]*User, 0, len(m))
@@ -39,8 +39,8 @@ func (s *Store) All() []*User {
 	return out
 }
 
-// Replace sets all users. When users does not say what the default user is, that one is open, or off when closed is set and
-// there is another user.
+// Replace replaces all users. If users has no default user, an unrestricted one is added, or a
+// disabled one if closed is set and users is not empty.
 func (s *Store) Replace(users []*User, closed bool) {
 	m := make(map[string]*User, len(users)+1)
 	for _, u := range users {
@@ -59,13 +59,14 @@ func (s *Store) Replace(users []*User, closed bool) {
 // ValidName reports whether a user may have that name.
 func ValidName(name string) bool { return name != "" && !HasBlanks(name) }
 
-// HasBlanks reports whether a word would not come back as one from where users are kept, with blanks between names and rules.
+// HasBlanks reports whether word contains white space or a NUL byte. Such a word cannot be stored,
+// because stored names and rules are separated by spaces.
 func HasBlanks(word string) bool {
 	return strings.ContainsFunc(word, func(r rune) bool { return r == 0 || unicode.IsSpace(r) })
 }
 
-// Parse reads users in the form of Valkey's file: `user NAME rule rule …`, one a line; empty lines and those that begin with #
-// are passed over.
+// Parse reads users in Valkey's ACL file format: one `user NAME rule rule …` per line. It skips
+// empty lines and those that begin with #.
 func Parse(r io.Reader) ([]*User, error) {
 	var users []*User
 	seen := map[string]bool{}

@@ -11,18 +11,18 @@ import (
 	"tercet.dev/tercet/compat/command"
 )
 
-// DefaultName is the user of connections that have not named one.
+// DefaultName is the name of the user for connections that have not authenticated.
 const DefaultName = "default"
 
-// A User is immutable.
+// A User is a Valkey ACL user. It is immutable.
 type User struct {
 	Name    string
 	Enabled bool
-	// NoPassword lets any password in.
+	// NoPassword accepts any password.
 	NoPassword bool
 	// passwords are SHA-256 in hex.
 	passwords []string
-	// selectors begin with the user's own permissions; the others were given in parentheses.
+	// selectors[0] holds the root permissions. The others come from rules in parentheses.
 	selectors []selector
 }
 
@@ -31,7 +31,8 @@ type selector struct {
 	commands []uint64
 	// firstArgs has the first arguments with which an otherwise denied command is allowed. Its slices are never changed in place.
 	firstArgs map[command.ID][]string
-	// future is set when commands that do not exist yet are allowed: the base of the rules is +@all.
+	// future is set if the rules start from +@all, which also allows commands added in later
+	// releases.
 	future bool
 	// rules are the command rules on top of the base, in order.
 	rules                []string
@@ -94,7 +95,7 @@ func (u *User) clone() *User {
 	return &c
 }
 
-// RuleError is a rule that was refused, in Valkey's words.
+// RuleError reports an invalid rule, with Valkey's error text.
 type RuleError struct{ Rule, Text string }
 
 // Error implements error.
@@ -110,7 +111,7 @@ func (e *UnmatchedError) Error() string {
 	return "Unmatched parenthesis in acl selector starting at '" + e.Rule + "'."
 }
 
-// ruleText is why a rule is refused, in Valkey's words.
+// ruleText is Valkey's error text for an invalid rule.
 type ruleText string
 
 func (t ruleText) Error() string { return string(t) }
@@ -125,8 +126,8 @@ const (
 	errAllChans ruleText = "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and does not have any effect. Try 'resetchannels' to start with an empty list of channels"
 )
 
-// Set returns the user with rules applied in order, or the first rule that is refused as *RuleError or *UnmatchedError.
-// A rule in parentheses may be cut into several words.
+// Set returns a copy of the user with the rules applied in order. The first invalid rule gives a
+// *RuleError or *UnmatchedError. A selector in parentheses may span several arguments.
 func (u *User) Set(rules ...string) (*User, error) {
 	c := u.clone()
 	merged, err := mergeSelectors(rules)
@@ -141,7 +142,7 @@ func (u *User) Set(rules ...string) (*User, error) {
 	return c, nil
 }
 
-// mergeSelectors puts rules in parentheses together that were cut at their blanks.
+// mergeSelectors rejoins selectors in parentheses that were split into several arguments.
 func mergeSelectors(rules []string) ([]string, error) {
 	var out []string
 	for i := 0; i < len(rules); i++ {
@@ -199,7 +200,7 @@ func (u *User) set(rule string) error {
 		u.NoPassword, u.passwords = false, nil
 		return nil
 	case "sanitize-payload", "skip-sanitize-payload":
-		return nil // about RESTORE, which does not exist here
+		return nil // these affect only RESTORE, which Tercet does not have
 	case "clearselectors":
 		u.selectors = u.selectors[:1]
 		return nil
@@ -237,7 +238,7 @@ func (u *User) set(rule string) error {
 		s := newSelector()
 		for word := range strings.FieldsSeq(strings.TrimSuffix(rule[1:], ")")) {
 			if strings.ContainsAny(word, "()") {
-				return errSyntax // could not be told from the end of the selector
+				return errSyntax // a nested parenthesis would be ambiguous
 			}
 			if err := s.set(word); err != nil {
 				return err
@@ -300,7 +301,7 @@ func (s *selector) set(rule string) error {
 	return errSyntax
 }
 
-// addKeys takes ~pattern and %RW~pattern.
+// addKeys applies a ~pattern or %RW~pattern rule.
 func (s *selector) addKeys(rule string) error {
 	k := keyPattern{pattern: rule[1:], read: true, write: true}
 	if rule[0] == '%' {
@@ -328,7 +329,8 @@ func (s *selector) addKeys(rule string) error {
 	return nil
 }
 
-// setCommands takes what follows + or -: a command, command|subcommand, command|first-argument, or @category.
+// setCommands applies a + or - rule. what is a command, command|subcommand, command|first-argument
+// or @category.
 func (s *selector) setCommands(allow bool, what string) error {
 	var list []command.ID
 	if name, ok := strings.CutPrefix(what, "@"); ok {
@@ -363,7 +365,7 @@ func (s *selector) setCommands(allow bool, what string) error {
 	return nil
 }
 
-// allowFirstArg takes command|first-argument, for a command without subcommands.
+// allowFirstArg applies +command|first-argument, for a command without subcommands.
 func (s *selector) allowFirstArg(what string) error {
 	i := strings.LastIndexByte(what, '|')
 	if i < 0 {
@@ -386,7 +388,7 @@ func (s *selector) allowFirstArg(what string) error {
 	return nil
 }
 
-// Authenticate reports whether the password opens the user.
+// Authenticate reports whether the user is enabled and accepts the password.
 func (u *User) Authenticate(password string) bool {
 	if !u.Enabled {
 		return false
@@ -401,7 +403,7 @@ func (u *User) Authenticate(password string) bool {
 	return ok == 1
 }
 
-// Verdict says what a user lacks.
+// Verdict is the result of a permission check: Allowed, or the kind of permission that is missing.
 type Verdict uint8
 
 // The verdicts.
@@ -412,22 +414,24 @@ const (
 	DeniedChannel
 )
 
-// String returns the word of ACL LOG.
+// String returns the reason as ACL LOG shows it.
 func (v Verdict) String() string {
 	return [...]string{"allowed", "command", "key", "channel"}[v]
 }
 
-// Access is what a command wants.
+// Access describes a command and the keys and channels that it uses.
 type Access struct {
 	Command command.ID
 	Args    [][]byte
 	Keys    []command.KeyUse
-	// Channels are arguments [from, to) that name channels, patterns when Literal is set.
+	// Args[ChannelsFrom:ChannelsTo] are channels. If Literal is set they are patterns, which must
+	// equal one of the user's patterns.
 	ChannelsFrom, ChannelsTo int
 	Literal                  bool
 }
 
-// Check decides whether the user may do what a describes. object is the index of the argument that is in the way.
+// Check reports whether the user may run the command. object is the index of the denied key or
+// channel in a.Args.
 func (u *User) Check(a *Access) (v Verdict, object int) {
 	v = DeniedCommand
 	for i := range u.selectors {
@@ -480,7 +484,8 @@ func (s *selector) key(key string, read, write bool) bool {
 	return false
 }
 
-// channel matches a channel with the patterns; a pattern to subscribe to must be one of them.
+// channel reports whether name matches one of the selector's channel patterns or, with literal,
+// equals one.
 func (s *selector) channel(name string, literal bool) bool {
 	for _, p := range s.channels {
 		if literal && p == name || !literal && Match(p, name) {
@@ -490,10 +495,10 @@ func (s *selector) channel(name string, literal bool) bool {
 	return false
 }
 
-// AllKeys reports whether the user may use any key, as commands need that have no keys and look at all.
+// AllKeys reports whether the user may use every key, which commands on the whole keyspace require.
 func (u *User) AllKeys() bool { return u.selectors[0].allKeys }
 
-// MayRead reports whether the user may read the key, as SCAN and KEYS never show others.
+// MayRead reports whether the user may read the key. SCAN and KEYS list only such keys.
 func (u *User) MayRead(key string) bool {
 	for i := range u.selectors {
 		if s := &u.selectors[i]; s.allKeys || s.key(key, true, false) {
@@ -503,7 +508,8 @@ func (u *User) MayRead(key string) bool {
 	return false
 }
 
-// MayReceive reports whether the user may hear the channel, or with literal subscribe to that pattern.
+// MayReceive reports whether the user may subscribe to the channel or, with literal, to the
+// pattern.
 func (u *User) MayReceive(channel string, literal bool) bool {
 	for i := range u.selectors {
 		if s := &u.selectors[i]; s.allChannels || s.channel(channel, literal) {
@@ -513,7 +519,7 @@ func (u *User) MayReceive(channel string, literal bool) bool {
 	return false
 }
 
-// Permissions of one selector in Valkey's words.
+// Permissions are the rules of one selector, in Valkey's ACL syntax.
 type Permissions struct{ Commands, Keys, Channels string }
 
 func (s *selector) permissions() Permissions {
@@ -579,7 +585,7 @@ func (u *User) Permissions() (own Permissions, selectors []Permissions) {
 	return u.selectors[0].permissions(), selectors
 }
 
-// Rules returns the rules that make this user out of a new one, on one line. Set reads them.
+// Rules returns one line of rules that, passed to Set, recreate this user from NewUser.
 func (u *User) Rules() string {
 	words := u.Flags()
 	for _, p := range u.passwords {

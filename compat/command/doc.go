@@ -1,11 +1,11 @@
-// Package command is the catalogue of commands: which names exist, how many arguments they take, which of them are keys,
-// and which categories of access rules hold them. COMMAND answers from it, the front end checks against it, and package acl
-// gives permissions over it.
+// Package command is the catalogue of Valkey commands: their names, arity, key positions and ACL
+// categories. The front end uses it to validate requests and answer COMMAND, and package acl to
+// check permissions.
 //
 // This package is part of Tercet's implementation. Applications should use server/client or server/node.
 //
-// It knows two kinds of names. Those of Specs are answered by this front end. Those of foreign.go are Valkey's as well and
-// are only known so that access rules written for Valkey can be read.
+// Specs lists the commands that Tercet implements. foreign.go names Valkey's other commands, so
+// that ACL rules written for Valkey still parse.
 package command
 
 import (
@@ -18,22 +18,25 @@ import (
 // Spec describes one command, or one subcommand as "xgroup|create". The values are those that Valkey's COMMAND INFO gives.
 type Spec struct {
 	Name string
-	// Arity is the number of arguments, the name included; a negative one is the least number.
+	// Arity is the number of arguments, including the name. -n means at least n.
 	Arity int
 	// Flags are separated by blanks.
 	Flags string
-	// First, Last and Step say which arguments are keys; First 0 for none, or for keys found another way (see Keys).
+	// First, Last and Step are the positions of the key arguments. First is 0 if there are no keys
+	// at fixed positions; see Keys.
 	First, Last, Step int
 	// NumKeys, if not 0, is the index of an argument that counts further keys, which follow it. Each of those is followed by
 	// NumKeysSkip other arguments.
 	NumKeys, NumKeysSkip int
-	// KeyFlags says what is done to the keys, in Valkey's words; with a | each key has its own.
+	// KeyFlags are Valkey's key specification flags. A | separates the flags of successive keys.
 	KeyFlags string
 	// Categories and Tips are separated by blanks.
 	Categories, Tips string
-	// Since is the release of Redis or Valkey that brought the command, Group its chapter in the documentation.
+	// Since is the Redis or Valkey release that added the command, and Group its section in their
+	// documentation.
 	Since, Group string
-	// Summary says in a sentence what the command does, Syntax what its arguments are; those in brackets may be left out.
+	// Summary describes the command in one sentence. Syntax lists its arguments, the optional ones
+	// in brackets.
 	Summary string
 	Syntax  []string
 
@@ -46,13 +49,13 @@ type Spec struct {
 	// syntax is Syntax as the table writes it.
 	syntax string
 	flags  Flag
-	// uses are the keys' flags; the last one holds for all keys that follow.
+	// uses has the parsed KeyFlags. The last element applies to all further keys.
 	uses []KeyUse
 	// movable finds the keys of a command with NumKeys, and those of SORT.
 	movable *kv.Command
 }
 
-// ID numbers a name of the catalogue. Subcommands have numbers of their own. Numbers are not stable over releases.
+// ID identifies a command or subcommand in the catalogue. IDs are not stable across releases.
 type ID uint16
 
 // Flag is a property of a command that the front end acts upon.
@@ -138,14 +141,14 @@ func Specs() []*Spec { return top }
 // Lookup finds a command by its name in lower case.
 func Lookup(name string) *Spec { return byName[name] }
 
-// AnyID returns the number of a name of the catalogue, in lower case, whether this front end answers it or not.
+// AnyID returns the ID of a lower-case command name, whether or not Tercet implements the command.
 func AnyID(name string) (ID, bool) {
 	id, ok := ids[name]
 	return id, ok
 }
 
-// Find finds the command that args, in any case, ask for: nil for an unknown name. unknown is set when the name is known and
-// wants a subcommand that args name and that does not exist.
+// Find returns the command or subcommand that args name, ignoring case, or nil for an unknown
+// command. For an unknown subcommand it returns the parent and sets unknown.
 func Find(args [][]byte) (s *Spec, unknown bool) {
 	var low [64]byte
 	if len(args[0]) > len(low) {
@@ -163,7 +166,7 @@ func Find(args [][]byte) (s *Spec, unknown bool) {
 	return s, true
 }
 
-// Lower returns what a client sent in lower case. As for Is, that concerns the letters of ASCII alone.
+// Lower converts the ASCII letters of word to lower case.
 func Lower[T string | []byte](word T) string {
 	var low [64]byte
 	return string(appendLower(low[:0], word))
@@ -180,9 +183,10 @@ func appendLower[T string | []byte](dst []byte, word T) []byte {
 	return dst
 }
 
-// Is reports whether a client's word is the given one, which is in lower case. Whatever finds keys, judges or carries out a command
-// asks here, so that all read the same. It is what Valkey does: letters of ASCII count in either case, others only as they are (to
-// strings.EqualFold, ſ is an s), and a zero byte ends the word.
+// Is reports whether a client's word equals name, which is in lower case. Key extraction,
+// permission checks and execution must all use it, so that they parse a command identically. Like
+// Valkey, it folds only ASCII case (strings.EqualFold would match ſ with s) and ends the word at a
+// zero byte.
 func Is[T string | []byte](word T, name string) bool {
 	if len(word) < len(name) || len(word) > len(name) && word[len(name)] != 0 {
 		return false
@@ -238,18 +242,18 @@ func InCategory(name string) ([]ID, bool) {
 	return byCategory[name], slices.Contains(categories, name)
 }
 
-// KeyUse is a key among a command's arguments and what is done to it.
+// KeyUse is a key argument of a command and how the command accesses it.
 type KeyUse struct {
-	// Index is its place among the arguments.
+	// Index is the key's position in the arguments.
 	Index int
-	// Read and Write are the rights that this needs; looking whether a key exists needs neither.
+	// Read and Write are the permissions required. A check for existence requires neither.
 	Read, Write bool
-	// Flags are Valkey's words for it, separated by blanks.
+	// Flags are Valkey's key specification flags, separated by spaces.
 	Flags string
 }
 
 func keyUse(flags string) KeyUse {
-	u := KeyUse{Flags: strings.TrimSuffix(flags, " variable_flags")} // that one is about the command, not about a key
+	u := KeyUse{Flags: strings.TrimSuffix(flags, " variable_flags")} // that flag describes the command, not a key
 	for f := range strings.FieldsSeq(flags) {
 		switch f {
 		case "access":
@@ -261,10 +265,11 @@ func keyUse(flags string) KeyUse {
 	return u
 }
 
-// plainSet is what SET does to its key when it is not asked for the old value.
+// plainSet is the key access of SET without the GET option.
 var plainSet = keyUse("OW update")
 
-// Keys appends the keys among args, which satisfy the command's arity. Malformed arguments have the keys that could be found.
+// Keys appends the keys in args, which must satisfy the command's arity. For malformed arguments it
+// appends those it can find.
 func (s *Spec) Keys(dst []KeyUse, args [][]byte) []KeyUse {
 	switch s.Name {
 	case "xread", "xreadgroup":
@@ -323,7 +328,7 @@ func (s *Spec) movableKeys(dst []KeyUse, args [][]byte) []KeyUse {
 	return dst
 }
 
-// split cuts a syntax at the blanks that stand outside of brackets.
+// split splits a syntax string at the spaces outside brackets.
 func split(syntax string) []string {
 	var out []string
 	from, depth := 0, 0

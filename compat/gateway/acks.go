@@ -10,22 +10,24 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// acksMost bounds the leases that one script ends: other clients of the upstream wait for it.
+// acksMost limits the acknowledgements per script, because a script blocks the upstream's other
+// clients.
 const acksMost = 100
 
-// acks carry acknowledgements. The queue protocol ends one lease a request, and a script costs the upstream several times what a
-// lease in it does; so while one runs, those of the same group gather, and go together next.
+// acks batches acknowledgements. Each HTTP request acknowledges one lease, and running a script
+// costs the upstream several times as much as one acknowledgement in it. So those that arrive while
+// a group's script runs are sent together in the next.
 type acks struct {
 	g  *Gateway
 	mu sync.Mutex
-	// lines are the jobs that gather, by whose they are; there is a line, if an empty one, while a script runs.
+	// lines holds the queued jobs. A key is present, even with no jobs, while its script runs.
 	lines map[ackLine][]*ackJob
 }
 
-// ackLine is what jobs that go together have in common.
+// ackLine identifies the jobs that can share a script.
 type ackLine struct{ topic, group, deployment string }
 
-// ackJob is an acknowledgement in a line. done is closed when its fields are set.
+// ackJob is a queued acknowledgement. done is closed once codes and err are set.
 type ackJob struct {
 	ctx      context.Context
 	receipts []engine.Receipt
@@ -36,7 +38,7 @@ type ackJob struct {
 
 func (a *acks) init(g *Gateway) { a.g, a.lines = g, make(map[ackLine][]*ackJob) }
 
-// run carries an acknowledgement out.
+// run queues an acknowledgement and waits for its result.
 func (a *acks) run(ctx context.Context, c *engine.Settle) (raft.Reply, error) {
 	j := &ackJob{ctx: ctx, receipts: c.Receipts, done: make(chan struct{})}
 	at := ackLine{c.Topic, c.Group, c.Deployment}
@@ -57,7 +59,7 @@ func (a *acks) run(ctx context.Context, c *engine.Settle) (raft.Reply, error) {
 	}
 }
 
-// until returns a context that ends when no job has any time left.
+// until returns a context that ends at the latest of the jobs' deadlines.
 func until(jobs []*ackJob) (context.Context, context.CancelFunc) {
 	ctx, last := context.WithoutCancel(jobs[0].ctx), time.Time{}
 	for _, j := range jobs {
@@ -72,7 +74,8 @@ func until(jobs []*ackJob) (context.Context, context.CancelFunc) {
 	return context.WithDeadline(ctx, last)
 }
 
-// next carries out what has gathered, and sees to what gathers meanwhile: there is something in the line.
+// next runs one batch from a non-empty queue, and starts a goroutine for the next batch if there is
+// one.
 func (a *acks) next(at ackLine) {
 	a.mu.Lock()
 	line := a.lines[at]
@@ -84,7 +87,7 @@ func (a *acks) next(at ackLine) {
 	jobs := line[:n:n]
 	a.lines[at] = line[n:]
 	a.mu.Unlock()
-	// It belongs to many callers, and ends with the time of the last, not when one of them goes.
+	// One caller's cancellation must not fail the whole batch.
 	ctx, cancel := until(jobs)
 	reply, err := a.g.settle(ctx, &c)
 	cancel()
@@ -100,5 +103,5 @@ func (a *acks) next(at ackLine) {
 		delete(a.lines, at)
 		return
 	}
-	go a.next(at) // the caller's own is done
+	go a.next(at) // the caller's own job is done, so let it return
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/valkey-io/valkey-go"
 )
 
-// What a bridge has to know of a gateway's messages and of the state beside their stream.
+// This file gives package bridge access to the gateway's message fields and auxiliary keys.
 
 var (
 	//go:embed lua/hold.lua
@@ -22,7 +22,8 @@ var (
 	scriptDelayed = valkey.NewLuaScript(luaCommon + luaDelayed)
 )
 
-// reserved returns one of the fields that the gateway adds to its messages, "" for an entry that has none or is somebody else's.
+// reserved returns the value of one of the gateway's metadata fields, or "" if the entry lacks it
+// or no gateway wrote the entry.
 func reserved(pairs []string, name string) string {
 	if len(pairs) < 4 || pairs[0] != fieldBody || pairs[2] != fieldType {
 		return ""
@@ -47,30 +48,32 @@ func Expiry(pairs []string) int64 {
 // DeploymentOf returns the deployment that an entry is for, "" for none.
 func DeploymentOf(pairs []string) string { return reserved(pairs, fieldDeployment) }
 
-// Hold makes a command by which gateways take over what another server's queue protocol held for a group. held has entries and
-// their numbers of deliveries in turn; -1 is for entries that are settled there.
+// Hold builds the command that imports another server's HTTP leases into a gateway's group. held
+// alternates entry IDs and delivery counts. A count of -1 acknowledges the entry.
 func Hold(b valkey.Builder, stream, group, consumer string, held []string) valkey.Completed {
 	keys := keysOf(stream, group)
 	return b.Eval().Script(luaCommon + luaHold).Numkeys(int64(len(keys))).Key(keys...).Arg(append([]string{group, consumer}, held...)...).Build()
 }
 
-// DelayedKey holds a topic's messages whose time has not come: a sorted set.
+// DelayedKey returns the key of the sorted set of a topic's delayed messages.
 func DelayedKey(topic string) string { return keysOf(topic, "")[1] }
 
-// ParkedKey holds a group's dead letters: a sorted set.
+// ParkedKey returns the key of the sorted set of a group's dead letters.
 func ParkedKey(topic, group string) string { return keysOf(topic, group)[8] }
 
-// Delayed is a message whose time has not come.
+// Delayed is a delayed message that is not yet due.
 type Delayed struct {
-	// Number is the message's own. Publication makes it unique beyond the life of the server's data.
+	// Number is the message's sequence number. With Publication, its publish time, it is unique
+	// even after the upstream loses its data.
 	Number, Publication string
-	// Due and Expires are what is left until then.
+	// Due and Expires are the time remaining until it is due and until it expires.
 	Due, Expires time.Duration
 	// Pairs are the fields that its entry will have.
 	Pairs []string
 }
 
-// TakeDelayed lists at most so many of a topic's delayed messages, the next due first, after it has forgotten those of the given numbers.
+// TakeDelayed deletes the delayed messages whose numbers are in moved, then returns up to most of
+// the rest, earliest due first.
 func TakeDelayed(ctx context.Context, c valkey.Client, topic string, most int, moved []string) ([]Delayed, error) {
 	rows, err := scriptDelayed.Exec(ctx, c, keysOf(topic, ""), append([]string{strconv.Itoa(most)}, moved...)).ToArray()
 	if err != nil {

@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// unheardError is the failure of a connection on which the server had not responded yet. The client waits for the reply to its
-// login, so it had sent no command.
+// unheardError is a connection failure before the server's first reply. No command was sent,
+// because the client first waits for the reply to its login.
 type unheardError struct{ error }
 
 func (e unheardError) Unwrap() error { return e.error }
@@ -75,8 +75,9 @@ func (c *upstreamConn) Read(b []byte) (int, error) {
 	return n, c.mark(err)
 }
 
-// Write fails without writing if the server has closed the connection. The kernel would accept the bytes, and only the read would fail.
-// The first write is not checked, so that the client reads why a server turns it away.
+// Write fails without writing if the server has closed the connection. Otherwise the kernel would
+// accept the bytes, and only the read would fail. The first write is not checked, so that the
+// client can read why a server rejected the connection.
 func (c *upstreamConn) Write(b []byte) (int, error) {
 	if c.heard.Load() {
 		var closed bool
@@ -99,7 +100,8 @@ func (c *upstreamConn) mark(err error) error {
 	return unheardError{err}
 }
 
-// connAddr is the server's address, by which the client names the connection that it asks credentials for.
+// connAddr is a server address that also identifies the connection. The client library passes it to
+// the credentials callback.
 type connAddr struct {
 	net.Addr
 	of *upstreamConn

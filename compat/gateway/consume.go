@@ -14,19 +14,20 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// foreverMs stands for the expiry of an entry that another program wrote: 9999-12-31.
+// foreverMs (9999-12-31) is the expiry reported for an entry that no gateway wrote.
 const foreverMs = 253402300799999
 
-// A receipt names the grant it is for: its delivery count and its time in milliseconds. The count alone would not do: a
-// failover may take grants back, and the count with them, and a lease that is lost must not become somebody else's.
+// countBits is the width of the delivery count in a receipt's epoch. The other bits are the
+// delivery time in milliseconds. The count alone is not unique: a failover can roll it back, and an
+// old receipt must not match a new lease.
 const countBits = 24
 
-// grantNumber is a grant as a receipt names it, never 0.
+// grantNumber returns the receipt epoch for a lease. It is never 0.
 func grantNumber(count uint64, granted int64) uint64 {
 	return uint64(granted)<<countBits | count&(1<<countBits-1)
 }
 
-// delivery makes a delivery of {id, count, time of the grant, deadline, pairs}.
+// delivery parses a script's row {id, count, delivery time, deadline, fields}.
 func (g *Gateway) delivery(topic, group string, row []valkey.ValkeyMessage, leased bool) (engine.Delivery, error) {
 	var d engine.Delivery
 	bad := func(err error) (engine.Delivery, error) {
@@ -73,7 +74,7 @@ func (g *Gateway) delivery(topic, group string, row []valkey.ValkeyMessage, leas
 	return d, nil
 }
 
-// fill takes the content out of an entry's fields.
+// fill sets a delivery's body, headers and metadata from an entry's fields.
 func fill(d *engine.Delivery, pairs []string) {
 	if len(pairs) < 4 || pairs[0] != fieldBody || pairs[2] != fieldType {
 		d.ContentType, d.Body = bodyOf(pairs)
@@ -101,10 +102,11 @@ func fill(d *engine.Delivery, pairs []string) {
 	}
 }
 
-// receive leases messages, waiting for them if asked to, until stop is closed at most.
+// receive leases messages. If there are none, it long-polls for up to wait, or until stop is
+// closed.
 func (g *Gateway) receive(ctx context.Context, c *engine.Receive, wait time.Duration, stop <-chan struct{}) (raft.Reply, error) {
 	for due := time.Duration(0); due == 0; {
-		// Nothing found, and more to look at now, is what a script answers that has passed as much as it may at a time.
+		// No messages with due == 0 means that the script hit its scan limit, so run it again.
 		var reply raft.Reply
 		var err error
 		if reply, due, err = g.tryReceive(ctx, c); err != nil || len(reply.Deliveries) > 0 || ctx.Err() != nil || due != 0 && wait <= 0 {
@@ -115,10 +117,12 @@ func (g *Gateway) receive(ctx context.Context, c *engine.Receive, wait time.Dura
 	defer cancel()
 	w := g.waits.join(c.Topic)
 	defer w.leave()
-	// Whatever arrives once the watcher knows its place wakes this wait; what was there before, the next attempt finds.
+	// Wait for the watcher's start position. Later messages wake this receive, and the next attempt
+	// finds earlier ones.
 	w.armed(patience)
 	for {
-		// The end of the wait does not break an attempt off: what it leases would be nobody's.
+		// Use ctx, not the poll's deadline: an interrupted attempt could lease messages to no
+		// consumer.
 		reply, due, err := g.tryReceive(ctx, c)
 		if errs.CodeOf(err) == errs.OutcomeUnknown && w.wait(patience, stop, redialEvery) {
 			continue // as the consumer would: whatever the attempt leased is redelivered when its lease ends
@@ -133,7 +137,8 @@ func (g *Gateway) receive(ctx context.Context, c *engine.Receive, wait time.Dura
 	}
 }
 
-// tryReceive leases what is there, and tells when something may become due.
+// tryReceive makes one attempt to lease messages. It also returns the time until one may become
+// due, or -1.
 func (g *Gateway) tryReceive(ctx context.Context, c *engine.Receive) (raft.Reply, time.Duration, error) {
 	start := "0"
 	if c.Latest {
@@ -146,7 +151,7 @@ func (g *Gateway) tryReceive(ctx context.Context, c *engine.Receive) (raft.Reply
 	var reply raft.Reply
 	due := time.Duration(-1)
 	err := g.up.call(ctx, false, func(client valkey.Client) error {
-		// Nobody breaks it off: what it leases would be nobody's.
+		// Do not cancel the script: it could lease messages to no consumer.
 		answer, err := scriptReceive.Exec(context.WithoutCancel(ctx), client, keysOf(c.Topic, c.Group), args).ToArray()
 		if err != nil {
 			return err
@@ -188,7 +193,7 @@ func (g *Gateway) tryReceive(ctx context.Context, c *engine.Receive) (raft.Reply
 	return reply, due, err
 }
 
-// deliveries is what scripts are told that give messages up.
+// deliveries returns the script arguments for MaxDeliveries and Park.
 func (g *Gateway) deliveries() []string {
 	park := "0"
 	if g.o.Park {
@@ -197,7 +202,8 @@ func (g *Gateway) deliveries() []string {
 	return []string{strconv.Itoa(g.o.MaxDeliveries), park}
 }
 
-// given hands a receive's messages on, or gives them back if the client went while they were leased.
+// given returns reply, unless the request was cancelled meanwhile. Then it releases the leased
+// messages and returns an error.
 func (g *Gateway) given(ctx context.Context, topic, group string, reply raft.Reply) (raft.Reply, error) {
 	if len(reply.Deliveries) == 0 || ctx.Err() == nil {
 		return reply, nil
@@ -223,13 +229,13 @@ func (g *Gateway) receiveID(ctx context.Context, c *engine.ReceiveID) (raft.Repl
 	return g.given(ctx, c.Topic, c.Group, reply)
 }
 
-// byID leases a message, or with peek looks at it. stale allows a look at a reader, which is believed only if it finds the
-// message.
+// byID leases a message by ID, or with peek only reads it. stale lets a peek try a replica first.
+// The replica's result is used only if it finds the message.
 func (g *Gateway) byID(ctx context.Context, c *engine.ReceiveID, peek, stale bool) (raft.Reply, error) {
 	var reply raft.Reply
 	id := c.ID
 	if id.Kind == engine.KindDuplicate {
-		// A duplicate is judged by whether its original lives.
+		// A duplicate's ID is valid as long as the original message exists.
 		original := id.Original()
 		look := *c
 		look.ID = original
@@ -248,7 +254,7 @@ func (g *Gateway) byID(ctx context.Context, c *engine.ReceiveID, peek, stale boo
 		kind, text = "d", strconv.FormatUint(id.Index, 10)
 	}
 	args := append([]string{c.Group, g.o.Consumer, kind, text, itoa(c.Visibility.Milliseconds()), strconv.Itoa(c.MaxConcurrency), c.Deployment, "0"}, g.deliveries()...)
-	asking := context.WithoutCancel(ctx) // as for any receive
+	asking := context.WithoutCancel(ctx) // a cancelled script could lease the message to no consumer
 	if peek {
 		asking = ctx
 		args[7] = "1"
@@ -377,10 +383,11 @@ var settled = map[string]errs.Code{
 	"over": errs.LeaseExpired, "expiry": errs.ExtendPastExpiry,
 }
 
-// peekRounds bounds the scripts of a peek, which pass the messages of other deployments anew each time.
+// peekRounds limits the script calls of one peek. A peek stores no cursor, so each one has to skip
+// other deployments' messages again.
 const peekRounds = 100
 
-// peek shows what a receive would be given.
+// peek returns the messages that a receive would, without leasing them.
 func (g *Gateway) peek(ctx context.Context, q engine.Query) ([]engine.Delivery, error) {
 	var ds []engine.Delivery
 	run := func(client valkey.Client) error {
@@ -423,7 +430,7 @@ func (g *Gateway) peek(ctx context.Context, q engine.Query) ([]engine.Delivery, 
 	return ds, err
 }
 
-// message shows one message.
+// message returns one message by ID, without leasing it.
 func (g *Gateway) message(ctx context.Context, q engine.Query) ([]engine.Delivery, error) {
 	reply, err := g.byID(ctx, &engine.ReceiveID{Topic: q.Topic, Group: q.Group, ID: q.ID, Deployment: q.Deployment}, true, true)
 	if err != nil {

@@ -14,8 +14,9 @@ import (
 	"tercet.dev/tercet/server"
 )
 
-// Contact is the contact-form template's stream on the upstream, as the template itself uses it: plain entries, one
-// consumer group, pending entries that another consumer takes over after a time-out. A server.ContactStore.
+// Contact is the server.ContactStore on an upstream. It uses the stream as the contact-form
+// template does: plain entries, one consumer group, and pending entries that another consumer
+// claims after a timeout.
 type Contact struct {
 	g *Gateway
 	o server.ContactOptions
@@ -57,9 +58,10 @@ func (c *Contact) Consume(ctx context.Context, consumer string) (d *server.Conta
 	return d, err
 }
 
-// consume looks at the consumer's own pending entries, then at those held too long by others, then at new ones.
+// consume returns one of the consumer's own pending entries, or else one that has timed out, or
+// else a new one.
 func (c *Contact) consume(ctx context.Context, v valkey.Client, consumer string) (*server.ContactDelivery, error) {
-	// Reading one's own entries with XREADGROUP would count as deliveries and renew them for ever; looking does not.
+	// Use XPENDING: XREADGROUP would count another delivery and reset the idle time on every call.
 	for {
 		rows, err := v.Do(ctx, v.B().Xpending().Key(c.o.Stream).Group(c.o.Group).Start("-").End("+").Count(1).Consumer(consumer).Build()).ToArray()
 		if err != nil {
@@ -73,7 +75,7 @@ func (c *Contact) consume(ctx context.Context, v valkey.Client, consumer string)
 			return nil, err
 		}
 		if own.idle >= c.o.Timeout {
-			break // like everybody's that was held too long
+			break // timed out: XAUTOCLAIM handles it below
 		}
 		entries, err := v.Do(ctx, v.B().Xrange().Key(c.o.Stream).Start(own.id).End(own.id).Build()).AsXRange()
 		if err != nil {
@@ -82,13 +84,13 @@ func (c *Contact) consume(ctx context.Context, v valkey.Client, consumer string)
 		if len(entries) > 0 {
 			return c.delivery(entries[0], own.count), nil
 		}
-		// Trimmed or deleted since: nothing is left to show.
+		// The entry was trimmed or deleted, so drop it from the pending list.
 		if err := v.Do(ctx, v.B().Xack().Key(c.o.Stream).Group(c.o.Group).Id(own.id).Build()).Error(); err != nil {
 			return nil, err
 		}
 	}
 	for place := "0-0"; ; {
-		// One call looks at ten pending entries, and says where the next has to go on.
+		// Each call scans ten pending entries and returns a cursor.
 		claimed, err := v.Do(ctx, v.B().Xautoclaim().Key(c.o.Stream).Group(c.o.Group).Consumer(consumer).
 			MinIdleTime(strconv.FormatInt(c.o.Timeout.Milliseconds(), 10)).Start(place).Count(1).Build()).ToArray()
 		if err != nil {
@@ -167,7 +169,7 @@ func (c *Contact) delivery(e valkey.XRangeEntry, count int64) *server.ContactDel
 // Acknowledge implements server.ContactStore.
 func (c *Contact) Acknowledge(ctx context.Context, id string) (int, error) {
 	if _, ok := parseID(id); !ok {
-		return 0, nil // no message was ever called that
+		return 0, nil // not a valid ID, so no such message
 	}
 	var n int64
 	err := c.g.up.call(ctx, true, func(v valkey.Client) error {

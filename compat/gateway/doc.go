@@ -4,6 +4,6 @@
 //
 // This package is part of Tercet's implementation. Applications should use server/client or server/node.
 //
-// What the upstream cannot promise is not promised: Probe finds out what a publish is worth there, and each answer
-// says it.
+// Durability is only what the upstream provides. Probe determines the level, and each publish
+// response reports it.
 package gateway

@@ -12,27 +12,27 @@ import (
 	"github.com/valkey-io/valkey-go"
 )
 
-// Worth is what an acknowledged publish waited for besides the primary's memory.
+// Worth configures the durability that a publish waits for, beyond the primary's memory.
 type Worth struct {
 	// Replicas is how many replicas must have the message in memory (WAIT).
 	Replicas int
 	// Fsync makes the primary and Replicas replicas have it on disk as well (WAITAOF). It needs append-only files.
 	Fsync bool
-	// MultiAZLog says that the service was set up with a durable multi-zone log that takes every write before its
-	// reply (ElastiCache's durability option, synchronous). It cannot be read from the server, so it is declared, and
-	// refused where what can be read rules it out.
+	// MultiAZLog declares that the service commits every write to a multi-zone log before replying
+	// (ElastiCache's synchronous durability option). The server does not report this, so Probe
+	// rejects it only where the server's properties rule it out.
 	MultiAZLog bool
 	// Timeout bounds the wait for replicas (default 5 s). What was not confirmed by then has an unknown outcome.
 	Timeout time.Duration
 }
 
-// Level is how much a publish is worth, in rising order.
+// Level is the durability of an acknowledged publish.
 type Level struct {
 	rank     int
 	replicas int
 }
 
-// ranks of a Level.
+// The ranks of a Level, from weakest to strongest.
 const (
 	rankMemory = iota
 	rankReplicas
@@ -40,7 +40,7 @@ const (
 	rankMultiAZ
 )
 
-// Level returns what the wait makes a publish worth.
+// Level returns the durability that these settings give.
 func (w Worth) Level() Level {
 	switch {
 	case w.MultiAZLog:
@@ -53,7 +53,8 @@ func (w Worth) Level() Level {
 	return Level{}
 }
 
-// String is the level as answers and flags write it: memory, replicas=N, fsync=N (N disks), multi-az-log.
+// String returns the level as it appears in responses and flags: memory, replicas=N, fsync=N (N
+// disks) or multi-az-log.
 func (l Level) String() string {
 	switch l.rank {
 	case rankReplicas:
@@ -93,7 +94,7 @@ func (l Level) covers(want Level) bool {
 
 // Report is what Probe found out about an upstream.
 type Report struct {
-	// Server is the program and Version its version, as far as it says.
+	// Server and Version are the server's name and version, as it reports them.
 	Server, Version string
 	// Mode is Single or Cluster. Role is the role of the node that answered.
 	Mode Mode
@@ -103,27 +104,29 @@ type Report struct {
 	// AppendOnly tells whether the server keeps an append-only file, and Fsync its policy ("" where not readable).
 	AppendOnly bool
 	Fsync      string
-	// MaxMemoryPolicy is how the server makes room ("" where not readable). The allkeys-* policies may drop streams.
+	// MaxMemoryPolicy is the eviction policy ("" if not readable). The allkeys-* policies may evict
+	// streams.
 	MaxMemoryPolicy string
 	// TLS tells whether the connection is encrypted.
 	TLS bool
-	// User is who the gateway is there ("" where the server does not say), Refused the commands that it needs and may not call.
+	// User is the gateway's ACL user ("" if the server does not report it). Refused lists the
+	// required commands that this user may not run.
 	User    string
 	Refused []string
 	// Latency is the median of a few round trips.
 	Latency time.Duration
-	// Readers are the servers that looks may be answered from.
+	// Readers are the replicas that may serve peeks.
 	Readers []ReaderReport
-	// Level is what the configured waits make of a publish here.
+	// Level is the durability that the configured settings give.
 	Level Level
-	// Problems are what keeps the gateway from working as configured, Remarks what the operator should know. Both end
-	// with the way out.
+	// Problems prevent the gateway from working as configured. Remarks are warnings. Each text ends
+	// with the remedy.
 	Problems, Remarks []string
 
-	clockAhead time.Duration // the server's clock, less this process's
+	clockAhead time.Duration // the server's clock minus this process's
 }
 
-// Allows refuses an upstream with problems, or one below a level.
+// Allows returns an error if the upstream has problems or cannot give the durability want.
 func (r Report) Allows(want Level) error {
 	if len(r.Problems) > 0 {
 		return fmt.Errorf("the upstream is not usable: %s", strings.Join(r.Problems, "; "))
@@ -138,7 +141,7 @@ func (r Report) Allows(want Level) error {
 	return nil
 }
 
-// Probe connects to an upstream and reports what it is and what a publish there is worth.
+// Probe connects to an upstream and reports its properties and the durability of a publish to it.
 func Probe(ctx context.Context, t Target, w Worth, reading Reading) (Report, error) {
 	c, err := t.Dial()
 	if err != nil {
@@ -178,7 +181,7 @@ func probe(ctx context.Context, c valkey.Client, t Target, w Worth) (Report, err
 		if r.Replicas, away, err = fewestReplicas(ctx, c); err != nil {
 			return r, refusedOutright("INFO", err, w)
 		}
-		if len(away) > 0 { // no problem: a shard that fails over is back soon, and the others have messages to hand out
+		if len(away) > 0 { // not fatal: a failover is short, and the other shards still serve
 			r.Remarks = append(r.Remarks, fmt.Sprintf("cluster node %s does not respond: topics of a shard without a primary are unavailable until it has one", strings.Join(away, ", ")))
 		}
 	}
@@ -233,7 +236,8 @@ func probe(ctx context.Context, c valkey.Client, t Target, w Worth) (Report, err
 		remark("the server has no WAIT command, like ElastiCache Serverless: publishes with Tercet-Durability: all are refused")
 	}
 	if w.Replicas > r.Replicas {
-		// No problem: after a failover a replica is away for minutes, and a gateway that starts then has messages to hand out.
+		// Not fatal: after a failover a replica can be missing for minutes, and receives still
+		// work.
 		remark("--wait-replicas is %d and the number of connected replicas %d: publishes are refused until there are as many; add replicas, or wait for fewer", w.Replicas, r.Replicas)
 	}
 	if w.Fsync && !r.AppendOnly {
@@ -270,7 +274,7 @@ func probe(ctx context.Context, c valkey.Client, t Target, w Worth) (Report, err
 	return r, nil
 }
 
-// clockAhead is the server's clock, less this process's.
+// clockAhead returns the server's clock minus this process's.
 func clockAhead(ctx context.Context, c valkey.Client) (time.Duration, error) {
 	start := time.Now()
 	clock, err := c.Do(ctx, c.B().Time().Build()).AsIntSlice()
@@ -283,8 +287,8 @@ func clockAhead(ctx context.Context, c valkey.Client) (time.Duration, error) {
 	return time.Unix(clock[0], clock[1]*1000).Sub(start.Add(time.Since(start) / 2)), nil
 }
 
-// anyServer runs f with the upstream's servers, one after the other, until one has answered: in cluster mode the client asks any of them what has no key, and
-// a shard may be failing over.
+// anyServer calls f on each of the upstream's nodes until one responds. In cluster mode the client
+// would send a keyless command to an arbitrary node, which may be failing over.
 func anyServer(c valkey.Client, f func(valkey.Client) error) (err error) {
 	for _, one := range append(slices.Collect(maps.Values(c.Nodes())), c) {
 		if err = f(one); err == nil || isServerError(err) {
@@ -294,7 +298,8 @@ func anyServer(c valkey.Client, f func(valkey.Client) error) (err error) {
 	return err
 }
 
-// fewestReplicas asks all primaries of a cluster: which node answers a command without keys is chance. It tells who does not answer.
+// fewestReplicas returns the lowest replica count among a cluster's primaries, and the nodes that
+// did not respond. It asks every node, because a keyless command goes to an arbitrary one.
 func fewestReplicas(ctx context.Context, c valkey.Client) (fewest int, away []string, err error) {
 	fewest = -1
 	nodes := c.Nodes()
@@ -316,8 +321,8 @@ func fewestReplicas(ctx context.Context, c valkey.Client) (fewest int, away []st
 	return max(fewest, 0), away, nil
 }
 
-// rightsFor is what the access string of the gateway's user has to have. A server that does not know WAITAOF refuses a
-// string that names it.
+// rightsFor returns the ACL rules that the gateway's user needs. WAITAOF is included only if
+// needed, because a server without it rejects a rule that names it.
 func rightsFor(w Worth) string {
 	s := "+@stream +@sortedset +@hash +@string +@scripting +@connection +info +time " + clusterRights + " +wait"
 	if w.Fsync {
@@ -326,7 +331,7 @@ func rightsFor(w Worth) string {
 	return s
 }
 
-// refusedOutright is the error of a command without which nothing can be said about an upstream.
+// refusedOutright wraps the failure of a command that the probe cannot do without.
 func refusedOutright(command string, err error, w Worth) error {
 	if err != nil && strings.HasPrefix(err.Error(), "NOPERM") {
 		return fmt.Errorf("the user may not call %s (%w): add to its access string %s", command, err, rightsFor(w))
@@ -334,11 +339,12 @@ func refusedOutright(command string, err error, w Worth) error {
 	return fmt.Errorf("the upstream does not respond to %s: %w", command, err)
 }
 
-// probePrefix begins the keys that are the gateway's own, and the one that is asked about and never exists.
+// probePrefix is the prefix of the gateway's global keys, and of the probe key, which is never
+// created.
 const probePrefix = "tercet:gateway:"
 
-// used are the commands that the gateway and its scripts call, each in a form that makes no key of one that does not exist.
-// The key stands where a word is empty.
+// used lists the commands that the gateway and its scripts call, each with arguments that never
+// create a key. An empty word is replaced by the probe key.
 var used = [][]string{
 	{"XADD", "", "NOMKSTREAM", "*", "a", "b"}, {"XRANGE", "", "-", "+", "COUNT", "1"}, {"XREVRANGE", "", "+", "-", "COUNT", "1"}, {"XLEN", ""}, {"XDEL", "", "0-1"},
 	{"XACK", "", "g", "0-1"}, {"XCLAIM", "", "g", "c", "0", "0-1"}, {"XPENDING", "", "g"}, {"XINFO", "GROUPS", ""}, {"XGROUP", "SETID", "", "g", "0"},
@@ -349,17 +355,19 @@ var used = [][]string{
 	{"EVALSHA", noScript, "1", ""}, {"EVAL", "return 1", "1", ""}, {"EVALSHA_RO", noScript, "1", ""}, {"EVAL_RO", "return 1", "1", ""},
 }
 
-// usedToWait are those of a gateway whose publishes wait, and usedForDisks of one that waits for disks.
+// usedToWait is also needed if publishes wait for replicas or fsync, and usedForDisks if they wait
+// for fsync.
 var (
 	usedToWait   = []string{"WAIT", "0", "1"}
 	usedForDisks = []string{"WAITAOF", "0", "0", "1"}
 )
 
-// noScript is the hash of no script.
+// noScript is a SHA-1 that matches no script.
 const noScript = "0000000000000000000000000000000000000000"
 
-// rights asks the server about each command that is used, on a key that does not exist. It returns those that the server does not know, which is also
-// what managed services say of those that they block, and whether keys of that name are refused.
+// rights runs each required command on the probe key and adds the forbidden ones to r.Refused. It
+// returns the unknown commands, which include those that a managed service blocks, and whether
+// access to the key was denied.
 func (r *Report) rights(ctx context.Context, c valkey.Client, w Worth) (unknown []string, keys bool) {
 	commands := slices.Clone(used)
 	if w.Replicas > 0 || w.Fsync {
@@ -410,7 +418,8 @@ func parseInfo(s string) map[string]string {
 	return m
 }
 
-// modeOf is the mode that a server's INFO tells: some have redis_mode, some server_mode, and a service may keep lines back.
+// modeOf derives the mode from INFO. It checks three fields, because servers differ in their names
+// and managed services omit some.
 func modeOf(info map[string]string) Mode {
 	if info["cluster_enabled"] == "1" || info["redis_mode"] == "cluster" || info["server_mode"] == "cluster" {
 		return Cluster

@@ -625,8 +625,8 @@ func TestTLSAndUsers(t *testing.T) {
 	// Without the CA, and with another name than the certificate's, nothing is sent.
 	for _, bad := range []struct{ url, ca, says string }{
 		{url, "", "with --upstream-ca"}, {strings.Replace(url, "localhost", "127.0.0.1", 1), ca, "use the endpoint's name"},
-		{strings.Replace(url, "secret", "wrong", 1), ca, "see that user and password"},
-		{strings.Replace(url, "rediss", "redis", 1), "", "write rediss://"}, {"redis://localhost:1", "", "see that address and port"},
+		{strings.Replace(url, "secret", "wrong", 1), ca, "check the user and password"},
+		{strings.Replace(url, "rediss", "redis", 1), "", "write rediss://"}, {"redis://localhost:1", "", "check the address and port"},
 	} {
 		target, err := ParseTarget(bad.url, bad.ca)
 		if err != nil {

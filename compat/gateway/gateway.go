@@ -19,23 +19,25 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// Options are what a Gateway is opened with. Target is required; the zero value of everything else means its default.
+// Options configure a Gateway. Target is required. Other fields use a default when zero.
 type Options struct {
 	Target Target
-	// Worth is what publishes wait for besides the primary's memory.
+	// Worth is the durability that publishes wait for.
 	Worth Worth
-	// Require refuses to open when the upstream cannot give this much.
+	// Require makes Open fail if the upstream cannot give this durability.
 	Require Level
-	// Reading says where looks may be answered from; the zero value is the primary.
+	// Reading selects the servers that serve peeks. The zero value is the primary.
 	Reading Reading
-	// Consumer is the name under which the gateway's leases stand in the streams' pending entries lists (default "tercet").
+	// Consumer is the consumer name for the gateway's leases in pending entries lists (default
+	// "tercet").
 	Consumer string
-	// MaxDeliveries ends a message's deliveries to a group; 0 is no limit. With Park it is kept as a dead letter.
+	// MaxDeliveries limits the deliveries of a message to a group; 0 means no limit. With Park, the
+	// message then becomes a dead letter.
 	MaxDeliveries int
 	Park          bool
 	// Version is shown by /v1/node.
 	Version string
-	// Patience is how long Open waits for an upstream at whose address nobody answers, as in the middle of a failover.
+	// Patience is how long Open retries an unreachable upstream, as during a failover.
 	Patience time.Duration
 	// Logger receives the gateway's log; the default discards it.
 	Logger hclog.Logger
@@ -48,10 +50,10 @@ type Gateway struct {
 	o      Options
 	log    hclog.Logger
 	up     *Upstream
-	reader *reader // nil for none
+	reader *reader // nil if peeks go to the primary
 	found  Report
 	secret atomic.Pointer[[]byte]
-	// clockAhead is the upstream's clock less this process's, in milliseconds.
+	// clockAhead is the upstream's clock minus this process's, in milliseconds.
 	clockAhead atomic.Int64
 	waits      waits
 	lanes      lanes
@@ -65,14 +67,16 @@ type Gateway struct {
 	group sync.WaitGroup
 }
 
-// silence is how long the upstream may take for an answer: a connection that died without a word is found out about within a second more, which
-// leaves a request the time to be repeated, if it can be. Waits for replicas and for messages have their own.
+// silence is the upstream response timeout. A connection that dies silently is detected at most a
+// second later, which leaves time to retry the request. Replica waits and long polls have their own
+// timeouts.
 const silence = 4 * time.Second
 
 // startTimeouts is the deadline for probing the upstream and loading the secret, in response timeouts.
 const startTimeouts = 5
 
-// Open connects to the upstream, looks at what it is, and refuses if it promises less than Options.Require.
+// Open connects to the upstream and probes it. It fails if the upstream cannot give
+// Options.Require.
 func Open(ctx context.Context, o Options) (*Gateway, error) {
 	if o.Logger == nil {
 		o.Logger = hclog.NewNullLogger()
@@ -127,7 +131,7 @@ func Open(ctx context.Context, o Options) (*Gateway, error) {
 	return g, nil
 }
 
-// connect dials the upstream, again and again while nobody answers, or nobody who takes writes, and there is patience left.
+// connect dials the upstream, retrying for Options.Patience while it is unreachable or read-only.
 func connect(ctx context.Context, o Options) (*Upstream, error) {
 	patience, cancel := context.WithTimeout(ctx, o.Patience)
 	defer cancel()
@@ -135,9 +139,9 @@ func connect(ctx context.Context, o Options) (*Upstream, error) {
 		last := patience.Err() != nil
 		up, err := Connect(o.Target, o.Logger)
 		if err == nil {
-			c := up.current.Load().Client // the key does not exist, and is not made
+			c := up.current.Load().Client // SET XX on a missing key tests for a primary without writing
 			if err = c.Do(ctx, c.B().Set().Key(probePrefix+"probe").Value("x").Xx().Build()).Error(); !moved(err) || last {
-				return up, nil // the report says what is wrong
+				return up, nil // the probe reports any other problem
 			}
 			up.Close()
 		}
@@ -150,7 +154,7 @@ func connect(ctx context.Context, o Options) (*Upstream, error) {
 		timer := time.NewTimer(redialEvery)
 		select {
 		case <-timer.C:
-		case <-patience.Done(): // a last time
+		case <-patience.Done(): // make one last attempt
 			timer.Stop()
 			if ctx.Err() != nil {
 				return nil, err
@@ -159,13 +163,13 @@ func connect(ctx context.Context, o Options) (*Upstream, error) {
 	}
 }
 
-// Report is what Open found.
+// Report returns the result of Open's probe.
 func (g *Gateway) Report() Report { return g.found }
 
 // Drain makes the gateway not ready; requests are served as before.
 func (g *Gateway) Drain() { g.draining.Store(true) }
 
-// Close ends waits and connections. Requests that run fail.
+// Close stops long polls and closes connections. Requests in progress fail.
 func (g *Gateway) Close() error {
 	g.Drain()
 	g.stop()
@@ -193,7 +197,8 @@ func (g *Gateway) Ready() error {
 	return nil
 }
 
-// Live implements server.Backend: a gateway has no state that a restart would mend.
+// Live implements server.Backend. It always succeeds: a gateway has no state that a restart would
+// repair.
 func (g *Gateway) Live() error { return nil }
 
 // Status implements server.Backend.
@@ -207,7 +212,7 @@ func (g *Gateway) Status() raft.Status {
 // StateHash implements server.Backend: a gateway has no state.
 func (g *Gateway) StateHash() (index, hash uint64) { return 0, 0 }
 
-// noCluster is the answer to what only a cluster has.
+// noCluster returns the error for operations that only a cluster supports.
 func noCluster() error {
 	return errs.New(errs.Unsupported, "a gateway has no cluster of its own: its state is in the upstream")
 }
@@ -242,7 +247,8 @@ func (g *Gateway) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, err
 		reply, err = g.publish(ctx, c, p.Require)
 		g.metrics.observe("publish", start, err)
 	case *engine.Receive:
-		// What no gateway has published is found by its age in any case.
+		// Schedule the sweep with the longest age, which finds expired messages that no gateway
+		// scheduled one for.
 		g.tasks.plan(task{sweepAges[len(sweepAges)-1], c.Topic}, time.Hour)
 		reply, err = g.receive(ctx, c, p.Wait, p.Stop)
 		g.metrics.observe("receive", start, err)
@@ -270,7 +276,7 @@ func (g *Gateway) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, err
 	return reply, nil
 }
 
-// asError makes every error one of the catalogue.
+// asError converts err to an *errs.Error, with code Internal if it is not one.
 func asError(err error) error {
 	if e, ok := errors.AsType[*errs.Error](err); ok {
 		return e
@@ -298,7 +304,7 @@ func (g *Gateway) Query(ctx context.Context, q engine.Query) (engine.Answer, err
 	return a, nil
 }
 
-// groupHash and topicHash stand in receipts for the incarnation numbers that a cluster would have there.
+// groupHash identifies a topic and group in receipts, in place of a cluster's incarnation numbers.
 func groupHash(topic, group string) uint64 {
 	h := fnv.New64a()
 	h.Write([]byte(topic))

@@ -15,9 +15,10 @@ import (
 	"github.com/valkey-io/valkey-go"
 )
 
-// IAM makes ElastiCache passwords out of AWS credentials: each is a SigV4-presigned URL without its scheme, good for
-// logging in during 15 minutes. The service closes a connection after 12 hours unless it logs in anew, so live
-// connections do that well before. Source: ElastiCache user guide, "Authenticating with IAM". Safe for concurrent use.
+// IAM generates ElastiCache authentication tokens from AWS credentials. A token is a
+// SigV4-presigned URL without its scheme, valid for 15 minutes. The service closes a connection 12
+// hours after its last login, so connections log in again well before that (ElastiCache user guide,
+// "Authenticating with IAM"). IAM is safe for concurrent use.
 type IAM struct {
 	// Cache is the replication group's id or the serverless cache's name, not its endpoint.
 	Cache string
@@ -25,25 +26,26 @@ type IAM struct {
 	User string
 	// Region is the cache's AWS region.
 	Region string
-	// Serverless adds what the service asks of tokens for serverless caches.
+	// Serverless adds the resource type that tokens for serverless caches require.
 	Serverless bool
 	// Credentials is where the AWS credentials come from.
 	Credentials aws.CredentialsProvider
 	// Now is the clock; nil is time.Now.
 	Now func() time.Time
 
-	relogin time.Duration // in tests; 0 is iamRelogin
+	relogin time.Duration // overrides iamRelogin in tests
 }
 
-// Times of the service.
+// Token lifetime and renewal intervals.
 const (
 	iamTokenLife = 15 * time.Minute
 	iamRelogin   = 10 * time.Hour // the limit is 12
-	iamRetry     = time.Minute    // after a login for which there were no credentials
+	iamRetry     = time.Minute    // retry interval when AWS credentials are unavailable
 	emptySHA256  = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"
 )
 
-// NewIAM finds AWS credentials as every AWS program does: environment, shared files, container, instance, web identity.
+// NewIAM loads AWS credentials from the SDK's default chain: environment, shared files, container,
+// instance or web identity.
 func NewIAM(ctx context.Context, cache, user, region string, serverless bool) (*IAM, error) {
 	cfg, err := config.LoadDefaultConfig(ctx, config.WithRegion(region))
 	if err != nil {
@@ -62,7 +64,7 @@ func (i *IAM) now() time.Time {
 	return time.Now()
 }
 
-// Token returns a password that logs in during the next 15 minutes.
+// Token returns a password that is valid for the next 15 minutes.
 func (i *IAM) Token(ctx context.Context) (string, error) {
 	creds, err := i.Credentials.Retrieve(ctx)
 	if err != nil {
@@ -83,21 +85,22 @@ func (i *IAM) Token(ctx context.Context) (string, error) {
 	return strings.TrimPrefix(signed, "http://"), nil
 }
 
-// loginAgain is after how long a connection logs in anew.
+// loginAgain returns the interval at which a connection logs in again.
 func (i *IAM) loginAgain() time.Duration { return cmp.Or(i.relogin, iamRelogin) }
 
-// credentials is what the client asks for at each login.
+// credentials is the client library's callback for each login.
 func (i *IAM) credentials(about valkey.AuthCredentialsContext) (valkey.AuthCredentials, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	token, err := i.Token(ctx)
 	if at, ok := about.Address.(connAddr); err != nil && ok && at.of.heard.Load() {
-		// An error would end the connection, whose login is good for two more hours. Without a password the client leaves it as it is.
+		// An error would close the connection, whose login is valid for two more hours. With an
+		// empty password the client keeps it open.
 		return valkey.AuthCredentials{RefreshAfter: time.Now().Add(min(i.loginAgain(), iamRetry))}, nil
 	}
 	if err != nil {
 		return valkey.AuthCredentials{}, unheardError{err}
 	}
-	// The token is as old as the clock that signs says; when to log in anew is a matter of this process's time.
+	// Schedule the next login by the process's clock, not the signing clock i.Now.
 	return valkey.AuthCredentials{Username: i.User, Password: token, RefreshAfter: time.Now().Add(i.loginAgain())}, nil
 }

@@ -14,30 +14,32 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// laneIdle ends a lane that has had nothing to do.
+// laneIdle is the idle time after which a lane stops.
 const laneIdle = 10 * time.Second
 
-// laneBatch bounds the jobs that share one wait.
+// laneBatch limits the publishes that share one WAIT.
 const laneBatch = 512
 
-// lanes carry publishes that wait for replicas. WAIT is about what its own connection wrote, and holds that connection
-// up; so the publishes of a topic go through one connection in batches, each batch followed by one wait for all of it.
-// The batch that gathers meanwhile is the next one: group commit, with the round trip to the replicas as the clock.
+// lanes runs the publishes that wait for replicas. WAIT covers only its own connection's writes and
+// blocks that connection. So each topic has a lane: a dedicated connection that sends publishes in
+// batches, each followed by one WAIT. Publishes that arrive meanwhile form the next batch (group
+// commit).
 type lanes struct {
 	g       *Gateway
 	mu      sync.Mutex
 	byTopic map[string]*lane
 	closed  bool
 	running sync.WaitGroup
-	keep    int // how many lanes there may be that keep their connections while they are idle
-	// lacked is when there were last fewer replicas than a publish waits for, in Unix seconds.
+	keep    int // with more lanes than this, connections are released between batches
+	// lacked is the last time, in Unix seconds, that there were too few replicas.
 	lacked atomic.Int64
 }
 
-// lackedFor is how long after that replicas are counted before anything is stored.
+// lackedFor is how long after a shortage of replicas each batch counts them before it publishes.
 const lackedFor = time.Minute
 
-// replicaSilence is how many seconds after its last report a replica does not count any more. Its server keeps it for a minute.
+// replicaSilence is the lag, in seconds, above which a replica is not counted. Its primary lists it
+// for a minute.
 const replicaSilence = 5
 
 type lane struct {
@@ -45,7 +47,7 @@ type lane struct {
 	jobs  chan *laneJob
 }
 
-// laneJob is a publish in a lane. done is closed when its fields are set.
+// laneJob is a queued publish. done is closed once its result is set.
 type laneJob struct {
 	*publishJob
 	ctx    context.Context
@@ -56,7 +58,7 @@ type laneJob struct {
 
 func (l *lanes) init(g *Gateway) { l.g, l.byTopic, l.keep = g, make(map[string]*lane), blockingMost/4 }
 
-// close ends the lanes; jobs that are in them fail.
+// close rejects new jobs and waits for the lanes to stop.
 func (l *lanes) close() {
 	l.mu.Lock()
 	l.closed = true
@@ -64,18 +66,18 @@ func (l *lanes) close() {
 	l.running.Wait()
 }
 
-// run carries a job out.
+// run queues a publish and waits for its result.
 func (l *lanes) run(ctx context.Context, c valkey.Client, job *publishJob) error {
 	j := &laneJob{publishJob: job, ctx: ctx, client: c, done: make(chan struct{})}
 	if err := l.enter(j); err != nil {
 		return err
 	}
-	// Once in the lane, the job is carried out whether or not somebody waits; so waiting is over when it is.
+	// A queued job runs even if ctx ends, so always wait for its outcome.
 	<-j.done
 	return j.err
 }
 
-// enter puts a job into its topic's lane, which it starts if need be.
+// enter queues a job in its topic's lane, starting the lane if needed.
 func (l *lanes) enter(j *laneJob) error {
 	for {
 		l.mu.Lock()
@@ -93,7 +95,7 @@ func (l *lanes) enter(j *laneJob) error {
 				l.serve(a)
 			}()
 		}
-		// The lane is left only with the lock held and nothing in it.
+		// Send under the lock: a lane stops only while it holds the lock and its queue is empty.
 		select {
 		case a.jobs <- j:
 			l.mu.Unlock()
@@ -111,7 +113,7 @@ func (l *lanes) enter(j *laneJob) error {
 	}
 }
 
-// serve runs a lane until it has been idle.
+// serve runs a lane until it has been idle for laneIdle.
 func (l *lanes) serve(a *lane) {
 	var conn dedicated
 	defer conn.release()
@@ -140,7 +142,8 @@ func (l *lanes) serve(a *lane) {
 			batch = append(batch, <-a.jobs)
 		}
 		for len(batch) > 0 {
-			// Jobs that entered before the client was replaced go through the client they came with.
+			// Split the batch where the client was replaced: each job uses the client it was queued
+			// with.
 			n := 1
 			for n < len(batch) && batch[n].client == batch[0].client {
 				n++
@@ -152,28 +155,28 @@ func (l *lanes) serve(a *lane) {
 		crowded := len(l.byTopic) > l.keep
 		l.mu.Unlock()
 		if crowded {
-			conn.release() // another lane may wait for one
+			conn.release() // another lane may be waiting for a connection
 		}
 	}
 }
 
-// dedicated is a connection of a lane's own.
+// dedicated is a lane's connection.
 type dedicated struct {
 	of     valkey.Client
 	conn   valkey.DedicatedClient
 	giveUp func()
-	until  time.Time // when it is closed, the zero time for never
+	until  time.Time // when to reconnect; zero for never
 	used   time.Time
 }
 
-// laneDoubt is how long a connection may have been idle that is used without asking whether it still is one.
+// laneDoubt is the idle time after which a connection is checked with PING before use.
 const laneDoubt = 100 * time.Millisecond
 
-// get returns a connection of c. Where logins end, the client renews them on the connections that it has itself, but not on those that it has
-// lent out; so a lane that is never idle takes another one well before.
+// get returns a dedicated connection of c. The client library renews IAM logins only on its shared
+// connections, so a busy lane reconnects well before its login expires.
 func (d *dedicated) get(ctx context.Context, c valkey.Client, iam *IAM) valkey.DedicatedClient {
 	old := d.of != nil && !d.until.IsZero() && time.Now().After(d.until)
-	// Of a publish over one that broke meanwhile, as in a failover, the outcome would be unknown.
+	// Check an idle connection first: a publish on a broken one would have an unknown outcome.
 	if old || d.of == c && time.Since(d.used) > laneDoubt && d.conn.Do(ctx, d.conn.B().Ping().Build()).Error() != nil {
 		d.conn.Close()
 		d.release()
@@ -196,10 +199,10 @@ func (d *dedicated) release() {
 	}
 }
 
-// carry sends a batch and its wait in one pipeline and hands each job its answers.
+// carry sends a batch and its WAIT in one pipeline, and sets each job's result.
 func (l *lanes) carry(conn *dedicated, batch []*laneJob) {
 	worth := Worth{Timeout: l.g.o.Worth.Timeout}
-	ctx := context.WithoutCancel(batch[0].ctx) // the batch belongs to many callers; none of them ends it
+	ctx := context.WithoutCancel(batch[0].ctx) // one caller's cancellation must not fail the whole batch
 	cmds := make([]valkey.Completed, 0, len(batch)+2)
 	c := conn.get(ctx, batch[0].client, l.g.o.Target.IAM)
 	ctx, cancel := context.WithTimeout(ctx, 2*worth.Timeout+time.Second)
@@ -219,8 +222,8 @@ func (l *lanes) carry(conn *dedicated, batch []*laneJob) {
 	}
 	ms := worth.Timeout.Milliseconds()
 	if worth.Fsync {
-		// A wait for memories comes first: a replica answers a question about its disk at once if it has been asked about its
-		// memory before, and otherwise with its next report, up to a second later. What it finds out does not matter, so it is short.
+		// Send WAIT first. A replica then answers WAITAOF at once instead of with its next report,
+		// up to a second later. WAIT's result is ignored, so its timeout is short.
 		cmds = append(cmds, c.B().Wait().Numreplicas(int64(worth.Replicas)).Timeout(max(ms/10, 1)).Build(),
 			c.B().Waitaof().Numlocal(1).Numreplicas(int64(worth.Replicas)).Timeout(ms).Build())
 	} else {
@@ -264,14 +267,15 @@ func waitRefused(err error) bool {
 	return lacksCommand(err) || isServerError(err) && strings.HasPrefix(err.Error(), "NOPERM")
 }
 
-// countReplicas has the jobs that wait for all replicas wait for those that are connected now. Where a publish has just waited in vain it refuses what
-// cannot be confirmed either: it would be stored, and stored again by publishers that repeat it.
+// countReplicas sets the jobs that wait for all replicas to the number connected now. After a
+// recent shortage of replicas, it also rejects a batch that cannot be confirmed. Otherwise each
+// client retry would store another copy.
 func (l *lanes) countReplicas(ctx context.Context, c valkey.DedicatedClient, batch []*laneJob) error {
 	lacked := time.Since(time.Unix(l.lacked.Load(), 0)) < lackedFor
 	if !lacked && !slices.ContainsFunc(batch, func(j *laneJob) bool { return j.all }) {
 		return nil
 	}
-	// The key leads to the shard that is asked.
+	// XLEN only pins the connection to the topic's shard.
 	answers := c.DoMulti(ctx, c.B().Xlen().Key(batch[0].topic).Build(), c.B().Info().Section("replication").Build(),
 		c.B().Wait().Numreplicas(0).Timeout(1).Build())
 	if err := answers[2].Error(); waitRefused(err) {
@@ -293,11 +297,11 @@ func (l *lanes) countReplicas(ctx context.Context, c valkey.DedicatedClient, bat
 		lag, _, _ = strings.Cut(lag, ",")
 		silent, _ := strconv.Atoi(lag) // seconds; replicas report once a second
 		if !strings.Contains(about, "state=online") || silent > replicaSilence {
-			connected-- // it is being sent the data set, or its machine is gone, and confirms nothing
+			connected-- // it is still syncing or is down, so it cannot confirm
 		}
 	}
 	wanted := l.g.o.Worth.Replicas
-	if lacked && connected < wanted && fields["role"] == "master" { // any other says so itself when it is written to
+	if lacked && connected < wanted && fields["role"] == "master" { // a demoted primary fails the write with READONLY instead
 		l.lacked.Store(time.Now().Unix())
 		return errs.New(errs.ZonesUnavailable, "the upstream has %d of the %d replicas that have to confirm a message: nothing was stored", connected, wanted)
 	}

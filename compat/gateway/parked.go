@@ -11,7 +11,7 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// changeParked makes dead letters deliverable again, or ends them.
+// changeParked redrives or drops dead letters.
 func (g *Gateway) changeParked(ctx context.Context, c *engine.Parked) (reply raft.Reply, err error) {
 	operation := "drop"
 	if c.Op == engine.Redrive {
@@ -25,12 +25,12 @@ func (g *Gateway) changeParked(ctx context.Context, c *engine.Parked) (reply raf
 }
 
 const (
-	// listBytes ends a page of dead letters, and listScripts how long one is looked for: what is left is another page's.
+	// A page of dead letters ends after listBytes of bodies or listScripts script calls.
 	listBytes   = 4 << 20
 	listScripts = 100
 )
 
-// listParked returns a page of dead letters. Where few of many are meant, that takes several scripts.
+// listParked returns a page of dead letters. A selective filter can take several script calls.
 func (g *Gateway) listParked(ctx context.Context, q engine.Query) (next uint64, page []engine.ParkedMessage, err error) {
 	next = q.From
 	size := 0
@@ -47,8 +47,8 @@ func (g *Gateway) listParked(ctx context.Context, q engine.Query) (next uint64, 
 	return next, page, err
 }
 
-// parked runs one operation on the dead letters of a group. From and next are ranks, one too high: 0 is the beginning and
-// the end.
+// parked runs one operation on a group's dead letters. c.From and next are a sorted-set rank plus
+// one, so that 0 can mean the beginning or the end.
 func (g *Gateway) parked(ctx context.Context, c *engine.Parked, operation, deployment string) (count int64, next uint64, rows []engine.ParkedMessage, err error) {
 	rank, dry := uint64(0), "0"
 	if c.From > 0 {

@@ -18,7 +18,8 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// Fields of an entry that the gateway wrote. The application's headers stand between fieldType and the reserved ones.
+// Field names of an entry written by the gateway. The message's headers come between fieldType and
+// the reserved fields.
 const (
 	fieldBody       = "body"
 	fieldType       = "content-type"
@@ -31,10 +32,11 @@ const (
 
 func itoa(n int64) string { return strconv.FormatInt(n, 10) }
 
-// publish stores messages, all or none. One without key and delay is an XADD; everything else is a script's.
+// publish stores messages atomically. A single message without key or delay is one XADD; anything
+// else runs a script.
 func (g *Gateway) publish(ctx context.Context, c *engine.Publish, require raft.Require) (raft.Reply, error) {
 	for i := range c.Messages {
-		if c.Messages[i].RetentionDefault { // there are no settings of topics here
+		if c.Messages[i].RetentionDefault { // a gateway has no topic settings
 			c.Messages[i].Retention = limits.RetentionDefault
 			if c.Messages[i].Delay > limits.RetentionDefault {
 				return raft.Reply{}, errs.Of(errs.BadRequest)
@@ -48,17 +50,17 @@ func (g *Gateway) publish(ctx context.Context, c *engine.Publish, require raft.R
 			}
 		}
 	}
-	// A durable log that takes every write before its reply has nothing above it.
+	// With a multi-zone log, waiting for replicas adds no durability.
 	job := &publishJob{topic: c.Topic, worth: g.o.Worth, all: require == raft.AllZones && !g.o.Worth.MultiAZLog}
 	if m := &c.Messages[0]; len(c.Messages) == 1 && m.Key == "" && m.Delay == 0 {
 		job.add = append(append([]string{"*"}, entryOf(m)...), fieldExpires, itoa(g.serverNow()+m.Retention.Milliseconds()))
 	} else {
 		job.script(c)
 	}
-	// A publish under keys can be repeated: what was stored is recognised.
+	// If every message has an idempotency key, the publish is safe to retry.
 	repeatable := !slices.ContainsFunc(c.Messages, func(m engine.NewMessage) bool { return m.Key == "" })
 	reply, err := g.store(ctx, job, repeatable)
-	// What follows from it has to be done also where the outcome is unknown.
+	// Schedule maintenance even after an error: the messages may have been stored.
 	delay := time.Duration(0)
 	for i := range c.Messages {
 		m := &c.Messages[i]
@@ -74,9 +76,9 @@ func (g *Gateway) publish(ctx context.Context, c *engine.Publish, require raft.R
 	return reply, err
 }
 
-// store carries a publish out and waits until it is worth what it has to be.
+// store runs a publish and waits until it has the required durability.
 func (g *Gateway) store(ctx context.Context, job *publishJob, repeatable bool) (raft.Reply, error) {
-	var broke error // of an attempt that may have stored it: what later ones say is no answer to that
+	var broke error // from an attempt with an unknown outcome, which a later failure does not resolve
 	err := g.up.call(ctx, repeatable, func(client valkey.Client) (err error) {
 		begun := monotonic()
 		if job.worth.Replicas == 0 && !job.worth.Fsync && !job.all {
@@ -109,21 +111,21 @@ func (g *Gateway) store(ctx context.Context, job *publishJob, repeatable bool) (
 	return reply, nil
 }
 
-// publishJob is one publish as commands, and what came of it.
+// publishJob holds the command for one publish, and its result.
 type publishJob struct {
 	topic string
 	worth Worth
-	all   bool     // it waits for as many replicas as are connected, which the lane writes into worth
-	add   []string // what is behind the key in XADD
-	keys  []string // of the script, when add is nil
+	all   bool     // wait for all connected replicas; the lane sets Replicas to their number
+	add   []string // the arguments of XADD after the key
+	keys  []string // the script's keys, if add is nil
 	args  []string
 
 	ids      []engine.MessageID
 	copies   int  // the replicas that confirmed it
-	unsynced bool // the primary was asked about its disk, and had not written it
+	unsynced bool // the primary did not confirm its fsync in time
 }
 
-// script makes one script call of all messages.
+// script builds the keys and arguments of one script call for all messages.
 func (j *publishJob) script(c *engine.Publish) {
 	j.keys = append(keysOf(c.Topic, ""), keyIndex(c.Topic))
 	for i := range c.Messages {
@@ -137,7 +139,7 @@ func (j *publishJob) script(c *engine.Publish) {
 	}
 }
 
-// packed is a list of strings as MessagePack has it, which scripts can read.
+// packed encodes a list of strings as MessagePack, which scripts can decode.
 func packed(list []string) string {
 	size := 5
 	for _, s := range list {
@@ -172,7 +174,7 @@ func (j *publishJob) command(b valkey.Builder) valkey.Completed {
 	return b.Arbitrary("XADD").Keys(j.topic).Args(j.add...).Build()
 }
 
-// run carries the job out on a client that pipelines by itself.
+// run sends the job on the shared, auto-pipelining client.
 func (j *publishJob) run(ctx context.Context, c valkey.Client) error {
 	if j.add == nil {
 		return j.judge(scriptPublish.Exec(ctx, c, j.keys, j.args))
@@ -180,7 +182,7 @@ func (j *publishJob) run(ctx context.Context, c valkey.Client) error {
 	return j.judge(c.Do(ctx, j.command(c.B())))
 }
 
-// judge reads the answer.
+// judge parses the reply into j.ids.
 func (j *publishJob) judge(a valkey.ValkeyResult) error {
 	if j.add != nil {
 		text, err := a.ToString()
@@ -250,8 +252,8 @@ func parseID(s string) (streamID, bool) {
 	return streamID{a, b}, err == nil && err2 == nil
 }
 
-// message is the entry's ID as one of the queue protocol. Only entries with a sequence below 2^32 have one; scripts leave
-// those that other programs gave higher numbers to native consumers.
+// message converts an entry ID to a message ID, which holds only sequence numbers below 2^32. The
+// scripts leave entries with higher ones to native consumers.
 func (id streamID) message() engine.MessageID {
 	return engine.MessageID{Index: id.ms, Pos: uint32(id.seq), Kind: engine.KindPlain}
 }
@@ -295,7 +297,7 @@ func bodyOf(pairs []string) (contentType string, body []byte) {
 	return "application/json", append(body, '}')
 }
 
-// serverNow is the upstream's time in Unix milliseconds, as far as this process knows it.
+// serverNow estimates the upstream's time in Unix milliseconds.
 func (g *Gateway) serverNow() int64 {
 	return time.Now().UnixMilli() + g.clockAhead.Load()
 }

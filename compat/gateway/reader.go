@@ -12,14 +12,14 @@ import (
 	"github.com/valkey-io/valkey-go"
 )
 
-// Reading says where looks may be answered from: reads that change nothing, and may be a moment old. What leases are judged
-// by is never read there.
+// Reading selects the replicas that serve peeks, which tolerate slightly stale data. Lease
+// decisions always use the primary.
 type Reading struct {
-	// Addrs are a reader endpoint, or replicas' own endpoints. In cluster mode the shards' replicas are known, and it
-	// may be empty.
+	// Addrs are a reader endpoint or the replicas' own endpoints. It may be empty in cluster mode,
+	// where the slot map lists the replicas.
 	Addrs []string
-	// Zone is the availability zone that is preferred, empty for none: a replica there, the primary if it is there, any
-	// replica, the primary.
+	// Zone is the preferred availability zone, or empty. The order of preference is a replica in
+	// it, the primary if in it, any replica, the primary.
 	Zone string
 }
 
@@ -43,9 +43,9 @@ func ParseReading(addrs, zone string) (Reading, error) {
 
 func (r Reading) wanted() bool { return len(r.Addrs) > 0 || r.Zone != "" }
 
-// options adds to a client's what makes it read from replicas.
+// options configures a client to read from replicas.
 func (r Reading) options(o *valkey.ClientOption, mode Mode) {
-	o.SendToReplicas = func(valkey.Completed) bool { return true } // it is asked nothing else than looks
+	o.SendToReplicas = func(valkey.Completed) bool { return true } // this client is used only for peeks
 	if r.Zone != "" {
 		o.EnableReplicaAZInfo, o.AZFromInfo = true, true
 		o.ReadNodeSelector = valkey.AZAffinityReplicasAndPrimaryNodeSelector(r.Zone)
@@ -57,7 +57,7 @@ func (r Reading) options(o *valkey.ClientOption, mode Mode) {
 		if r.Zone == "" {
 			o.ReadNodeSelector = valkey.PreferReplicaNodeSelector()
 		}
-		// Replicas come and go without a redirection that would tell.
+		// No redirection announces a change of replicas, so poll the slot map.
 		o.ClusterOption.ShardsRefreshInterval = readerRefresh
 		return
 	}
@@ -68,11 +68,11 @@ func (r Reading) options(o *valkey.ClientOption, mode Mode) {
 // readerRefresh is how often a cluster is asked for its replicas.
 const readerRefresh = 10 * time.Second
 
-// readerRetry is how long looks go to the primary after readers could not be reached.
+// readerRetry is how long peeks use the primary after the replicas were unreachable.
 const readerRetry = time.Second
 
-// reader is the client for looks. It is dialled when it is first needed, and again after it failed; meanwhile the primary
-// answers.
+// reader is the client for peeks. It dials on first use and again after a failure. Until it is
+// connected, peeks use the primary.
 type reader struct {
 	target  Target
 	reading Reading
@@ -80,7 +80,7 @@ type reader struct {
 	mu      sync.Mutex
 	ref     *clientRef
 	failed  time.Time
-	dials   bool // somebody does: the primary answers everybody else
+	dials   bool // a dial is in progress; other callers use the primary
 	closed  bool
 	retired sync.WaitGroup
 }
@@ -119,7 +119,7 @@ func (r *reader) get() *clientRef {
 	return r.ref
 }
 
-// use runs a look, and reports whether it was answered.
+// use runs f on a replica and reports whether it succeeded. r may be nil.
 func (r *reader) use(ctx context.Context, f func(valkey.Client) error) bool {
 	if r == nil {
 		return false
@@ -141,7 +141,7 @@ func (r *reader) use(ctx context.Context, f func(valkey.Client) error) bool {
 	return false
 }
 
-// drop has the next look dial anew.
+// drop discards a failed client, so that a later peek dials again.
 func (r *reader) drop(ref *clientRef) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -170,13 +170,13 @@ func (r *reader) close() {
 type ReaderReport struct {
 	Addr string `json:"addr"`
 	Role string `json:"role"`
-	// Zone is the server's availability zone, as far as it says.
+	// Zone is the server's availability zone, if it reports one.
 	Zone string `json:"zone,omitempty"`
 	// Linked tells whether a replica is connected to its primary.
 	Linked bool `json:"linked"`
 }
 
-// probeReaders looks at each reader.
+// probeReaders checks each reader address and adds the findings to r.
 func (r *Report) probeReaders(ctx context.Context, t Target, reading Reading) {
 	problem := func(format string, args ...any) { r.Problems = append(r.Problems, fmt.Sprintf(format, args...)) }
 	remark := func(format string, args ...any) { r.Remarks = append(r.Remarks, fmt.Sprintf(format, args...)) }

@@ -6,7 +6,8 @@ import (
 	"github.com/valkey-io/valkey-go"
 )
 
-// The scripts, each behind what they share. Every one but those of the secret and the tasks runs on the keys of one topic, which live in one slot.
+// The Lua scripts. Except for the secret and task scripts, each uses the keys of one topic, which
+// share a hash slot.
 var (
 	//go:embed lua/common.lua
 	luaCommon string
@@ -35,7 +36,7 @@ var (
 	//go:embed lua/expirekeys.lua
 	luaExpireKeys string
 
-	// The looks are read-only, so that replicas run them.
+	// The peek scripts are read-only, so that replicas can run them.
 	scriptLook   = valkey.NewLuaScriptReadOnly(luaCommon + luaPeek)
 	scriptLookID = valkey.NewLuaScriptReadOnly(luaCommon + luaReceiveID)
 
@@ -54,8 +55,8 @@ var (
 	scriptExpireKeys = valkey.NewLuaScript(luaAlways + luaExpireKeys)
 )
 
-// luaAlways has a script run on a server that is at its memory limit. Those that hand messages out, settle and remove them have to: nobody else makes
-// room there.
+// luaAlways lets a script run on a server at its memory limit. Scripts that deliver, acknowledge or
+// delete messages need it, because they are what frees memory.
 const luaAlways = "#!lua flags=allow-oom\n"
 
 // keysOf returns the keys of a topic, and of a group of it, in the order that the scripts expect. A stream's own

@@ -10,20 +10,22 @@ import (
 	"github.com/valkey-io/valkey-go"
 )
 
-// secretKey holds what keys receipts and message IDs, the same for all gateways of one upstream.
+// secretKey holds the secret that signs receipts and message IDs. All gateways of an upstream share
+// it.
 const secretKey = "tercet:gateway:secret"
 
-// A secret is the time it was made at, in milliseconds of the upstream's clock, and 256 random bits.
+// secretBytes is the size of a secret: its creation time in ms on the upstream's clock, then 256
+// random bits.
 const secretBytes = 8 + 32
 
-// secretEvery is how often a gateway compares its secret with the upstream's: as long as that, gateways that started after the key was lost may refuse
-// the receipts of those before.
+// secretEvery is how often a gateway compares its secret with the upstream's. After the upstream
+// loses the key, a newly started gateway may reject older receipts for this long.
 const secretEvery = time.Second
 
 // Secret implements server.Backend.
 func (g *Gateway) Secret() []byte { return *g.secret.Load() }
 
-// openSecret takes the upstream's secret over, or gives it one.
+// openSecret loads the upstream's secret, creating it if there is none.
 func (g *Gateway) openSecret(ctx context.Context) error {
 	fresh := make([]byte, secretBytes)
 	binary.BigEndian.PutUint64(fresh, uint64(g.serverNow()))
@@ -46,7 +48,8 @@ func (g *Gateway) openSecret(ctx context.Context) error {
 	return nil
 }
 
-// keepSecret puts the secret back when the upstream has lost it, and follows the upstream's clock, until the gateway is closed.
+// keepSecret periodically restores a lost secret and measures the upstream's clock offset, until
+// the gateway is closed.
 func (g *Gateway) keepSecret() {
 	ticker := time.NewTicker(secretEvery)
 	defer ticker.Stop()
@@ -68,7 +71,8 @@ func (g *Gateway) keepSecret() {
 	}
 }
 
-// followClock measures the upstream's clock anew: clocks drift, and a failover leads to another one. What cannot be measured stays as it was.
+// followClock measures the clock offset again, because clocks drift and a failover changes the
+// server. On an error it keeps the old value.
 func (g *Gateway) followClock() {
 	_ = g.up.current.Load().use(func(c valkey.Client) error {
 		ahead, err := clockAhead(g.ctx, c)
@@ -79,7 +83,7 @@ func (g *Gateway) followClock() {
 	})
 }
 
-// agreeOnSecret compares the secret with the upstream's. Where they differ the older one holds, for all.
+// agreeOnSecret compares the secret with the upstream's. If they differ, both adopt the older one.
 func (g *Gateway) agreeOnSecret(ctx context.Context) error {
 	own := valkey.BinaryString(g.Secret())
 	held := ""

@@ -16,10 +16,11 @@ import (
 	"tercet.dev/tercet/compat/resp"
 )
 
-// Target is what the Valkey port passes commands on to.
+// A Target is the upstream to which a node's Valkey port forwards commands.
 var _ compat.Upstream = Target{}
 
-// Session implements compat.Upstream: a connection to the primary, or to a shard's, logged in.
+// Session implements compat.Upstream. It returns an authenticated connection to the primary, or to
+// the shard at addr.
 func (t Target) Session(ctx context.Context, addr string, version, database int) (net.Conn, error) {
 	if database >= 0 {
 		t.Database = database
@@ -84,7 +85,8 @@ func (t Target) login(ctx context.Context, nc net.Conn, version int) error {
 	return err
 }
 
-// exchange sends commands and returns the replies, the first error reply as an error. Nothing else may be on its way.
+// exchange sends commands and returns their replies, or the first error reply as an error. The
+// connection must have no other replies outstanding.
 func exchange(nc net.Conn, commands [][]string) ([][]byte, error) {
 	var out resp.Buffer
 	for _, c := range commands {
@@ -124,7 +126,7 @@ func exchange(nc net.Conn, commands [][]string) ([][]byte, error) {
 	return replies, nil
 }
 
-// ask runs f with a connection to one server: the target's own, whatever its mode.
+// ask runs f with a temporary connection to t.Addr alone, even in cluster mode.
 func (t Target) ask(f func(valkey.Client) error) error {
 	t.Mode = Single
 	c, err := t.Dial()
@@ -153,7 +155,7 @@ func readCommands(table map[string]compat.UpstreamCommand, rows []valkey.ValkeyM
 	for _, row := range rows {
 		parts, err := row.ToArray()
 		if err != nil || len(parts) < 6 {
-			return fmt.Errorf("COMMAND answers a row of %d parts: %w", len(parts), err)
+			return fmt.Errorf("COMMAND returned a row of %d parts: %w", len(parts), err)
 		}
 		name, err := parts[0].ToString()
 		if err != nil {
@@ -167,7 +169,7 @@ func readCommands(table map[string]compat.UpstreamCommand, rows []valkey.ValkeyM
 		own := false
 		for _, f := range flags {
 			u.NoMulti = u.NoMulti || f == "no_multi"
-			u.Waits = u.Waits || f == "blocking" && !strings.HasPrefix(strings.ToLower(name), "wait") // WAIT and WAITAOF, which newer servers call so, wait for no client
+			u.Waits = u.Waits || f == "blocking" && !strings.HasPrefix(strings.ToLower(name), "wait") // newer servers flag WAIT and WAITAOF as blocking, but they wait for no client
 			u.ReadOnly = u.ReadOnly || f == "readonly"
 			u.Writes = u.Writes || f == "write" || f == "may_replicate"
 			own = own || f == "noscript" || f == "blocking" || f == "pubsub" || f == "movablekeys"
@@ -230,7 +232,8 @@ func readCommands(table map[string]compat.UpstreamCommand, rows []valkey.ValkeyM
 	return nil
 }
 
-// readKeys reads one of the places that COMMAND names for a command's keys, false for one that it cannot describe.
+// readKeys parses one key specification from COMMAND. ok is false for an unknown type of
+// specification.
 func readKeys(spec valkey.ValkeyMessage) (k compat.UpstreamKeys, ok bool, err error) {
 	all, err := spec.AsMap()
 	if err != nil {
@@ -328,15 +331,15 @@ func (t Target) shards(ctx context.Context) (shards []compat.UpstreamShard, err 
 	return shards, err
 }
 
-// readSlots reads CLUSTER SLOTS: rows of a first and a last slot, the primary, and replicas. A primary without a host is at
-// the one that answered.
+// readSlots parses CLUSTER SLOTS: rows of first slot, last slot, primary and replicas. A primary
+// without a host name is on the host that was asked.
 func readSlots(rows []valkey.ValkeyMessage, asked string) ([]compat.UpstreamShard, error) {
 	at := make(map[string]int)
 	var shards []compat.UpstreamShard
 	for _, row := range rows {
 		parts, err := row.ToArray()
 		if err != nil || len(parts) < 3 {
-			return nil, fmt.Errorf("CLUSTER SLOTS answers a row of %d parts: %w", len(parts), err)
+			return nil, fmt.Errorf("CLUSTER SLOTS returned a row of %d parts: %w", len(parts), err)
 		}
 		first, err1 := parts[0].AsInt64()
 		last, err2 := parts[1].AsInt64()

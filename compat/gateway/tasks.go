@@ -15,10 +15,12 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// tasksKey holds what has to be done at topics when time has passed, whoever uses them then: a sorted set of tasks by when they are due.
+// tasksKey is the sorted set of maintenance tasks by due time. All gateways share it, so a task
+// runs even if the gateway that added it is gone.
 const tasksKey = probePrefix + "tasks"
 
-// task is what has to be done at a topic: remove messages that were kept for so long, or with age 0 place delayed ones whose time has come.
+// task is a maintenance task for a topic: delete the expired messages that have reached age or, if
+// age is 0, move due delayed messages into the stream.
 type task struct {
 	age   time.Duration
 	topic string
@@ -32,8 +34,9 @@ func parseTask(s string) (task, bool) {
 	return task{time.Duration(ms) * time.Millisecond, topic}, ok && err == nil
 }
 
-// sweepAges are the ages at which messages are looked at. One that has expired is removed at the next of them: so each entry is read once for each
-// age that the topic's retentions need, however they are mixed.
+// sweepAges are the ages at which messages are checked for expiry. An expired message is deleted at
+// the next one. Each entry is read once per age that the topic needs, whatever its mix of
+// retentions.
 var sweepAges = []time.Duration{
 	limits.RetentionMin, 5 * time.Minute, 15 * time.Minute, time.Hour, 6 * time.Hour, limits.RetentionDefault, 3 * 24 * time.Hour, limits.RetentionMax,
 }
@@ -45,33 +48,42 @@ func sweepAge(retention time.Duration) time.Duration {
 }
 
 const (
-	// tasksEvery is how often a gateway asks for tasks that are due: a delayed message may come to native consumers so much later.
+	// tasksEvery is how often a gateway polls for due tasks. A delayed message can reach native
+	// consumers this much late.
 	tasksEvery = time.Second
-	// tasksMost bounds the tasks that a gateway works on at a time, and taskPatience the time it has for them until another one may have them.
+	// A gateway leases at most tasksMost tasks at a time. After taskPatience, another gateway may
+	// take them.
 	tasksMost    = 16
 	taskPatience = 30 * time.Second
-	// tasksTold bounds the tasks that one script enters: serverless caches take less than 4000 arguments.
+	// tasksTold limits the tasks that one script call adds, because ElastiCache Serverless accepts
+	// fewer than 4000 arguments.
 	tasksTold = 1000
-	// othersMost bounds the tasks that a gateway leaves to others, and othersFor is how long it does: rights change.
+	// A gateway remembers up to othersMost tasks that it has no permission for. It tries them again
+	// after othersFor, because permissions can change.
 	othersMost = 500
 	othersFor  = 10 * time.Minute
-	// sweepEvery keeps a topic in which something expires all the time from being swept all the time.
+	// sweepEvery is the minimum interval between sweeps of a topic whose messages expire
+	// continuously.
 	sweepEvery = 10 * time.Second
-	// sweepMost bounds the entries that one script looks at, and sweepRounds the scripts that a task runs at a time.
+	// sweepMost limits the entries examined per script call, and sweepRounds the calls per run of a
+	// task.
 	sweepMost   = 100
 	sweepRounds = 200
-	// sweepSlack is how much the clock by which a message expires may differ from the one that made its ID.
+	// sweepSlack is the tolerated skew between the clock that set a message's expiry and the one
+	// that made its ID.
 	sweepSlack = 5 * time.Second
 )
 
-// tasks take part in what all gateways of an upstream do together.
+// tasks is this gateway's worker for the shared maintenance tasks.
 type tasks struct {
 	g  *Gateway
 	mu sync.Mutex
-	// coming are those to enter in the upstream's list, by when they are due there, and done those to strike out.
+	// Changes for the next exchange with the upstream: coming has the tasks to add, with their due
+	// times, and done those to remove.
 	coming map[task]int64
 	done   []task
-	// others are due at topics that the gateway's user may not touch: other gateways have to do them. since is when the first was met.
+	// others are tasks on topics that this gateway's user may not access, left to other gateways.
+	// since is when the first was added.
 	others map[task]bool
 	since  time.Time
 }
@@ -80,7 +92,7 @@ func (t *tasks) init(g *Gateway) {
 	t.g, t.coming, t.others = g, make(map[task]int64), make(map[task]bool)
 }
 
-// leave has a task done by another gateway.
+// leave hands a task back for another gateway to run.
 func (t *tasks) leave(k task) {
 	t.plan(k, 0)
 	t.mu.Lock()
@@ -94,7 +106,7 @@ func (t *tasks) leave(k task) {
 	t.others[k] = true
 }
 
-// plan has a task done after a time, or before.
+// plan schedules a task to run after the given time, unless it is already due sooner.
 func (t *tasks) plan(k task, after time.Duration) { t.planAt(k, t.g.serverNow()+after.Milliseconds()) }
 
 func (t *tasks) planAt(k task, at int64) {
@@ -105,9 +117,10 @@ func (t *tasks) planAt(k task, at int64) {
 	}
 }
 
-// enter is plan for a task that must be done though this gateway dies now.
+// enter is like plan but stores the task upstream at once, so that it survives a crash of this
+// gateway.
 func (t *tasks) enter(ctx context.Context, k task, after time.Duration) {
-	t.plan(k, after) // again with the next exchange: a failover may take the entry back
+	t.plan(k, after) // store it again with the next exchange, in case a failover loses it
 	err := t.g.up.current.Load().use(func(c valkey.Client) error {
 		return c.Do(ctx, c.B().Arbitrary("ZADD").Keys(tasksKey).Args("LT", itoa(t.g.serverNow()+after.Milliseconds()), k.String()).Build()).Error()
 	})
@@ -116,7 +129,7 @@ func (t *tasks) enter(ctx context.Context, k task, after time.Duration) {
 	}
 }
 
-// run does what is due until the gateway is closed.
+// run processes due tasks until the gateway is closed.
 func (t *tasks) run() {
 	ticker := time.NewTicker(tasksEvery)
 	defer ticker.Stop()
@@ -137,7 +150,7 @@ func (t *tasks) run() {
 	}
 }
 
-// work does all that is due now.
+// work runs all tasks that are due now.
 func (t *tasks) work(ctx context.Context) error {
 	for {
 		due, err := t.exchange(ctx)
@@ -152,7 +165,7 @@ func (t *tasks) work(ctx context.Context) error {
 	}
 }
 
-// exchange tells the upstream of tasks that are to come or done, and returns some that are due.
+// exchange sends new and finished tasks to the upstream, and leases some that are due.
 func (t *tasks) exchange(ctx context.Context) (due []task, err error) {
 	for more := true; more && err == nil && len(due) < tasksMost; {
 		t.mu.Lock()
@@ -202,7 +215,7 @@ func (t *tasks) exchange(ctx context.Context) (due []task, err error) {
 	return due, err
 }
 
-// do carries a task out, and plans the next one of its kind if the topic needs it.
+// do runs a task and reschedules it if the topic has more work.
 func (t *tasks) do(ctx context.Context, k task) {
 	work, pause := t.g.expire, sweepEvery
 	if k.age == 0 {
@@ -212,7 +225,7 @@ func (t *tasks) do(ctx context.Context, k task) {
 	switch {
 	case ctx.Err() != nil:
 		return
-	case err != nil && errs.From(err).Code == errs.Conflict: // the key holds something else by now
+	case err != nil && errs.From(err).Code == errs.Conflict: // the key is no longer a stream
 	case err != nil && errs.From(err).Code == errs.Forbidden:
 		t.g.log.Info("no access to the topic: leaving its maintenance to other gateways", "topic", k.topic, "error", err)
 		t.leave(k)
@@ -229,7 +242,8 @@ func (t *tasks) do(ctx context.Context, k task) {
 	t.done = append(t.done, k)
 }
 
-// place has the topic's delayed messages in the stream whose time has come, and returns when the next one's has: 0 for now, negative for never.
+// place moves a topic's due delayed messages into its stream. It returns the time until the next
+// one is due: 0 if more are due now, negative if there is none.
 func (g *Gateway) place(ctx context.Context, k task) (time.Duration, error) {
 	for range sweepRounds {
 		var left int64
@@ -244,8 +258,8 @@ func (g *Gateway) place(ctx context.Context, k task) (time.Duration, error) {
 	return 0, nil
 }
 
-// sweep removes the expired among the messages that have the task's age, with all that groups know of them, and returns when there are more: 0 for
-// now, negative for never.
+// sweep deletes the expired messages that have reached the task's age, along with their group
+// state. It returns the time until the next sweep is needed: 0 for now, negative for never.
 func (g *Gateway) sweep(ctx context.Context, k task) (time.Duration, error) {
 	head := []string{itoa((k.age + sweepSlack).Milliseconds()), strconv.Itoa(sweepMost)}
 	args := append(head, "")

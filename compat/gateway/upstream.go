@@ -32,7 +32,7 @@ const (
 	Auto Mode = "auto"
 	// Single is one primary, with or without replicas.
 	Single Mode = "single"
-	// Cluster is cluster mode: several slots ranges, MOVED and ASK.
+	// Cluster is cluster mode: slots spread over shards, with MOVED and ASK redirections.
 	Cluster Mode = "cluster"
 )
 
@@ -41,12 +41,12 @@ type Target struct {
 	// Addr is host:port, of the primary endpoint or the configuration endpoint. TLS certificates are checked against
 	// the host, so it should be a name.
 	Addr string
-	// Others are further addresses of the same service, each as good as Addr: the other nodes of a Tercet cluster. A
-	// connection that is refused, or whose node does not serve, is made to the next.
+	// Others are alternatives to Addr: the other nodes of a Tercet cluster. They are tried in turn
+	// if a node is unreachable or not serving.
 	Others []string
 	// TLS is nil for a plain connection.
 	TLS *tls.Config
-	// Username and Password log in; a password alone is the AUTH token of the default user.
+	// Username and Password are the credentials. A password alone is the default user's AUTH token.
 	Username, Password string
 	// IAM makes the password from AWS credentials instead.
 	IAM *IAM
@@ -55,15 +55,15 @@ type Target struct {
 	// Database is selected in Single mode.
 	Database int
 
-	// tokenMade is told when IAM made a token, in Unix seconds; nil is nobody.
+	// tokenMade, if set, receives the Unix time in seconds of each new IAM token.
 	tokenMade *atomic.Int64
-	renewed   *atomic.Int64 // when a live connection last logged in anew, the same way
-	silence   time.Duration // how long an answer may take before its connection is given up; 0 is 10 s, an election's time
+	renewed   *atomic.Int64 // Unix time of the last new login on an open connection
+	silence   time.Duration // response timeout; 0 means 10 s, enough for an election
 }
 
-// ParseTarget reads an upstream address: redis://, rediss://, valkey://, valkeys:// with [user[:password]@]host[:port][/database],
-// or host:port alone. Several hosts,
-// separated by commas, are nodes of one Tercet cluster. caFile names further trusted certificates.
+// ParseTarget parses an upstream address: host:port, or a redis://, rediss://, valkey:// or
+// valkeys:// URL with [user[:password]@]host[:port][/database]. Several comma-separated hosts are
+// nodes of one Tercet cluster. caFile, if set, holds additional trusted certificates.
 func ParseTarget(s, caFile string) (Target, error) {
 	var t Target
 	if !strings.Contains(s, "://") {
@@ -104,7 +104,7 @@ func ParseTarget(s, caFile string) (Target, error) {
 		t.Username = u.User.Username()
 		t.Password, _ = u.User.Password()
 		if t.Password == "" {
-			// redis://secret@host is a password without a user in none of the clients; :secret@host is.
+			// Clients read redis://secret@host as a user name. A password alone needs the colon.
 			if t.Username != "" {
 				return t, errors.New("upstream: a user without a password; write redis://:PASSWORD@host for a password alone")
 			}
@@ -161,11 +161,11 @@ func (t Target) String() string {
 	return scheme + strings.Join(append([]string{t.Addr}, t.Others...), ",")
 }
 
-// blockingMost bounds the connections to a server that may wait for something, beside those that all requests share. Half of them are for topics that
-// receives wait for, a quarter for topics that keep one between publishes that wait for replicas.
+// blockingMost limits the blocking and dedicated connections per server. Half are for long-poll
+// watchers, and a quarter for lanes that keep theirs between batches.
 const blockingMost = 4096
 
-// options are the client's for this target.
+// options returns the client options for this target.
 func (t Target) options() valkey.ClientOption {
 	o := valkey.ClientOption{
 		InitAddress: []string{t.Addr},
@@ -174,12 +174,12 @@ func (t Target) options() valkey.ClientOption {
 		Password:    t.Password,
 		SelectDB:    t.Database,
 		ClientName:  "tercet-gateway",
-		// Nothing is cached: every answer is about the present. Buffers are per connection, and every waiting topic
-		// has one.
+		// No client-side cache: every read must be current. Buffers are small because each
+		// long-polled topic has its own connection.
 		DisableCache:        true,
 		ReadBufferEachConn:  32 << 10,
 		WriteBufferEachConn: 32 << 10,
-		// A write whose connection broke is the caller's to judge.
+		// Only the caller knows whether a write is safe to retry after a broken connection.
 		DisableRetry:      true,
 		ConnWriteTimeout:  cmp.Or(t.silence, 10*time.Second),
 		BlockingPoolSize:  blockingMost,
@@ -209,7 +209,8 @@ func (t Target) Dial() (valkey.Client, error) {
 	return c, err
 }
 
-// dialFrom connects to one of the addresses, trying them in turn from the given one on, and returns which it was.
+// dialFrom tries the addresses in order, starting at index turn, and returns the index of the one
+// that connected.
 func (t Target) dialFrom(turn int) (valkey.Client, int, error) {
 	addrs := append([]string{t.Addr}, t.Others...)
 	var first error
@@ -230,7 +231,7 @@ func (t Target) dialFrom(turn int) (valkey.Client, int, error) {
 func (t Target) dialOne() (valkey.Client, error) {
 	o := t.options()
 	if t.Mode == Cluster {
-		// Two addresses make the client insist on cluster mode; the second is the first again.
+		// Repeating the address makes the client require cluster mode.
 		o.InitAddress = []string{t.Addr, t.Addr}
 	}
 	c, err := valkey.NewClient(o)
@@ -245,7 +246,7 @@ func (t Target) dialOne() (valkey.Client, error) {
 	return c, nil
 }
 
-// advice is what usually helps against a failure to connect, empty for nothing in particular.
+// advice returns a hint to append to a connection error, or "".
 func (t Target) advice(err error) string {
 	var dns *net.DNSError
 	var authority x509.UnknownAuthorityError
@@ -256,13 +257,13 @@ func (t Target) advice(err error) string {
 	case errors.As(err, &name):
 		return "; use the endpoint's name, which its certificate is for"
 	case refusedLogin(err) && t.IAM != nil:
-		return "; see that the cache's name, the user and the region are right, that the role may elasticache:Connect to both cache and user, and that --iam-serverless is given for a serverless cache"
+		return "; check the cache name, user and region, that the role allows elasticache:Connect on both cache and user, and that --iam-serverless is given for a serverless cache"
 	case refusedLogin(err):
-		return "; see that user and password of the address are right (a password alone is written redis://:PASSWORD@host)"
+		return "; check the user and password in the address (a password alone is written redis://:PASSWORD@host)"
 	case errors.As(err, &dns):
-		return "; the names of caches are known inside their VPC only: connect from there, or share its DNS"
+		return "; cache names resolve only inside their VPC: connect from there, or share its DNS"
 	case notDialled(err):
-		return "; see that address and port are right, and that the cache's security group admits this machine"
+		return "; check the address and port, and that the cache's security group admits this machine"
 	case t.TLS != nil && errors.Is(err, context.DeadlineExceeded):
 		return "; a server without encryption in transit does not respond to rediss://: write redis://"
 	case t.Mode == Cluster && strings.Contains(err.Error(), "cluster support disabled"):
@@ -275,21 +276,21 @@ func (t Target) advice(err error) string {
 	return ""
 }
 
-// Upstream holds the client and replaces it when the primary has moved: the address is a name, and only a new
-// connection follows it. It is safe for concurrent use.
+// Upstream holds the client for a Target and replaces it when the primary moves, because only a new
+// connection resolves the endpoint's name again. It is safe for concurrent use.
 type Upstream struct {
 	target   Target
 	log      hclog.Logger
 	current  atomic.Pointer[clientRef]
 	retiring sync.WaitGroup
 	mu       sync.Mutex
-	turn     int       // which of the addresses the present client was dialled at
-	dialling *dialling // nil while nobody dials
+	turn     int       // index of the address that the current client dialled
+	dialling *dialling // nil unless a dial is in progress
 	closed   bool
 }
 
-// clientRef is a client and who uses it: calls hold the lock for reading, so that a replaced client is closed when the
-// last of them has returned. Closing it under a call would make that call's outcome unknowable.
+// clientRef is a client that is closed only when idle. Calls hold users for reading. Closing the
+// client during a call would make that call's outcome unknown.
 type clientRef struct {
 	valkey.Client
 	users   sync.RWMutex
@@ -326,13 +327,16 @@ func Connect(t Target, log hclog.Logger) (*Upstream, error) {
 	return u, nil
 }
 
-// redialEvery keeps a primary that refuses for long from being dialled by every request.
+// redialEvery is the minimum age of a client before it is replaced, so that not every failing
+// request dials.
 const redialEvery = 200 * time.Millisecond
 
-// clusterRedial takes its place in cluster mode, where the client follows each shard by itself: while one fails over, the others keep their connections.
+// clusterRedial replaces redialEvery in cluster mode. There the client handles a shard's failover
+// itself, and replacing it would drop the other shards' connections.
 const clusterRedial = 10 * time.Second
 
-// lackedRedial is how old a client has to be for that when its server lacks replicas.
+// lackedRedial is the minimum age of a client before it is replaced because its server has too few
+// replicas.
 const lackedRedial = 10 * time.Second
 
 // dialling is an attempt to replace the client. err is set when done is closed.
@@ -341,7 +345,8 @@ type dialling struct {
 	err  error
 }
 
-// replace dials anew unless somebody else has since old was handed out, and waits for it until ctx ends.
+// replace replaces the client old, unless that has already happened, and waits for the dial until
+// ctx ends.
 func (u *Upstream) replace(ctx context.Context, old *clientRef, why error) error {
 	d, err := u.redial(old, why)
 	if d == nil {
@@ -355,8 +360,8 @@ func (u *Upstream) replace(ctx context.Context, old *clientRef, why error) error
 	}
 }
 
-// redial begins to dial anew, or joins the attempt that runs: one that nobody answers takes seconds, and requests do not queue for turns.
-// It returns nil when there is nothing to wait for.
+// redial starts a dial to replace old, or returns the one in progress. Callers share it, because a
+// dial can take seconds to time out. It returns nil if no dial is needed.
 func (u *Upstream) redial(old *clientRef, why error) (*dialling, error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -400,7 +405,7 @@ func (u *Upstream) redial(old *clientRef, why error) (*dialling, error) {
 	return u.dialling, nil
 }
 
-// Close disconnects once the calls that run have returned.
+// Close waits for calls in progress and disconnects.
 func (u *Upstream) Close() {
 	u.mu.Lock()
 	first := !u.closed
@@ -414,7 +419,8 @@ func (u *Upstream) Close() {
 
 var errClosed = errors.New("the gateway is closed")
 
-// moved reports whether an error says that the server is not, or not yet, the one to write to. Nothing was done.
+// moved reports whether err means that the server is not a writable primary at the moment. The
+// command did not run.
 func moved(err error) bool {
 	ve, ok := valkey.IsValkeyErr(err)
 	if !ok {
@@ -429,16 +435,15 @@ func moved(err error) bool {
 	return false
 }
 
-// passing reports whether an error says that the same upstream will take the request in a moment: a slot that is on its
-// way to another shard or has none yet, a data set that is loading, an election of the cluster's own, another program's script that takes long, too
-// many connections of other programs.
+// passing reports whether err is transient and needs no new client: a migrating or unassigned slot,
+// a loading data set, a cluster election, a long-running script, or too many connections.
 func passing(err error) bool {
 	ve, ok := valkey.IsValkeyErr(err)
 	return errors.Is(err, valkey.ErrNoSlot) || ok && (ve.IsTryAgain() || ve.IsLoading() || ve.IsClusterDown() || strings.HasPrefix(ve.Error(), "BUSY ") || strings.HasPrefix(ve.Error(), "max number of clients") || redirected(err))
 }
 
-// redirected reports whether an error says that another shard has the slot. The client follows these by itself, and learns
-// from them; a connection of one's own stays where it is, and has to be made anew.
+// redirected reports whether err is MOVED or ASK. The shared client follows these itself, but a
+// dedicated connection must be replaced.
 func redirected(err error) bool {
 	ve, ok := valkey.IsValkeyErr(err)
 	if !ok {
@@ -449,7 +454,7 @@ func redirected(err error) bool {
 	return gone || going
 }
 
-// renewing reports whether a live connection may be waiting for the answer to a new login, or has just had it.
+// renewing reports whether an open connection has recently sent a new login.
 func (t Target) renewing() bool {
 	return t.renewed != nil && time.Since(time.Unix(t.renewed.Load(), 0)) < 2*silence
 }
@@ -460,18 +465,18 @@ func refusedLogin(err error) bool {
 	return ok && (strings.HasPrefix(ve.Error(), "WRONGPASS") || strings.HasPrefix(ve.Error(), "NOAUTH"))
 }
 
-// Use runs f once with the present client. When f says that the connection broke, or that the server is not the one to
-// write to any more, the next call has a new client.
+// Use runs f once with the current client. If f's error shows a broken connection, a rejected login
+// or a moved primary, it replaces the client for the next call.
 func (u *Upstream) Use(f func(valkey.Client) error) error {
 	ref := u.current.Load()
 	err := ref.use(f)
 	if err != nil && !valkey.IsValkeyNil(err) && (moved(err) && (!passing(err) || len(u.target.Others) > 0) || refusedLogin(err) || broken(err)) {
-		_ = u.replace(context.Background(), ref, err) // the next call finds out
+		_ = u.replace(context.Background(), ref, err) // if this fails, so will the next call
 	}
 	return err
 }
 
-// Unreachable reports whether an error says that nobody answers at an address, as opposed to somebody who refuses.
+// Unreachable reports whether err is a connection failure, as opposed to an error reply.
 func Unreachable(err error) bool { return broken(err) }
 
 // broken reports whether an error came from the connection.
@@ -480,15 +485,18 @@ func broken(err error) bool {
 	return errors.As(err, &ne) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, valkey.ErrClosing)
 }
 
-// call runs f until it succeeds, is refused for good, or ctx ends. A refusal that did nothing (moved, no connection)
-// is repeated on a new client. repeatable says that f may be repeated even when the connection broke while it ran.
+// call retries f until it succeeds, fails permanently, or ctx ends. Errors that mean the command
+// did not run are always retried, on a new client if needed. If repeatable is set, so is a
+// connection that broke during f.
 func (u *Upstream) call(ctx context.Context, repeatable bool, f func(valkey.Client) error) error {
 	delay := 20 * time.Millisecond
 	for {
 		ref, begun := u.current.Load(), monotonic()
 		err := ref.use(f)
 		if refusedLogin(err) && u.target.renewing() {
-			// When a new login on a live connection is refused, the client says so of all that was on its way there: it may have been done.
+			// If a new login on an open connection fails, the client returns that error for all
+			// commands in flight, which may have run. Hide its type, so that the outcome counts as
+			// unknown.
 			err = errors.New(err.Error())
 		}
 		switch {
@@ -497,7 +505,7 @@ func (u *Upstream) call(ctx context.Context, repeatable bool, f func(valkey.Clie
 		case moved(err), refusedLogin(err), neverSent(err), idleSince(err, begun):
 		case judged(err):
 			if errors.Is(err, errs.Of(errs.ZonesUnavailable)) && time.Since(ref.since) > lackedRedial {
-				_, _ = u.redial(ref, err) // a primary that its replicas have left may not be the one any more that the name leads to
+				_, _ = u.redial(ref, err) // the endpoint may already point to a new primary
 			}
 			return err
 		case ctx.Err() != nil:
@@ -532,7 +540,8 @@ func (u *Upstream) isClosed() bool {
 	return u.closed
 }
 
-// unknownOr is what is said of a call that was given up while it ran.
+// unknownOr returns the error for a call abandoned in flight: outcome unknown, unless it is safe to
+// retry.
 func unknownOr(repeatable bool, err error) error {
 	if repeatable {
 		return errs.New(errs.NoLeader, "the upstream did not respond in time: %v", err)
@@ -540,20 +549,21 @@ func unknownOr(repeatable bool, err error) error {
 	return errs.New(errs.OutcomeUnknown, "the upstream did not respond in time: %v", err)
 }
 
-// neverSent reports whether there was no connection over which anything could have been asked. A bare valkey.ErrClosing does not
-// show that: the client also returns it for commands in flight on a connection that it closes, such as one to a node that left the cluster.
+// neverSent reports whether err proves that the command was not sent. A bare valkey.ErrClosing does
+// not: the client also returns it for commands in flight on a connection that it closes, such as
+// one to a node that left the cluster.
 func neverSent(err error) bool {
 	_, unheard := errors.AsType[unheardError](err)
 	return notDialled(err) || unheard || errors.Is(err, valkey.ErrNoSlot)
 }
 
-// notDialled reports whether nobody took the connection.
+// notDialled reports whether err is a failure to dial.
 func notDialled(err error) bool {
 	var op *net.OpError
 	return errors.As(err, &op) && op.Op == "dial"
 }
 
-// judged reports whether f has said itself what came of it.
+// judged reports whether err is an *errs.Error with a known outcome.
 func judged(err error) bool {
 	e, ok := errors.AsType[*errs.Error](err)
 	return ok && e.Code != errs.OutcomeUnknown
@@ -564,7 +574,7 @@ func isServerError(err error) bool {
 	return ok
 }
 
-// serverError words a refusal by the server.
+// serverError converts an error reply to an *errs.Error.
 func (u *Upstream) serverError(err error) error {
 	text := err.Error()
 	switch {

@@ -10,28 +10,30 @@ import (
 )
 
 const (
-	// watchBlock bounds one blocking read of a watcher: login refreshes and failovers wait for its end. So long it goes on when nobody waits any more: most
-	// consumers come again at once, and a connection would be made for each message.
+	// watchBlock is the timeout of a watcher's blocking read, which delays login refreshes and
+	// failovers. A watcher also outlives its last waiter by up to this long, so that consumers that
+	// poll again at once reuse its connection.
 	watchBlock = 5 * time.Second
-	// lookEvery bounds the sleep of a waiting receive: what another gateway released or scheduled wakes nobody here.
+	// lookEvery is how often a long poll retries without being woken, to find messages that another
+	// gateway released or delayed.
 	lookEvery = time.Second
 )
 
-// waits wakes receives that wait. Each topic somebody waits for has one watcher, a blocking read behind the newest
-// entry, whatever the number of waiting receives.
+// waits wakes long-polling receives. Each topic with waiters has one watcher, which runs a blocking
+// XREAD after the newest entry.
 type waits struct {
 	g       *Gateway
 	mu      sync.Mutex
 	byTopic map[string]*watcher
 	closed  bool
 	running sync.WaitGroup
-	places  chan struct{} // of the connections that watchers have
+	places  chan struct{} // semaphore for the watchers' connections
 }
 
 // watcher follows one topic.
 type watcher struct {
-	runs    bool          // it reads, and ends by itself
-	ready   chan struct{} // closed once the place is known
+	runs    bool          // its goroutine is running and will remove it from byTopic
+	ready   chan struct{} // closed once its start position is known
 	waiting map[*waiter]struct{}
 }
 
@@ -41,7 +43,7 @@ type waiter struct {
 	topic string
 	of    *watcher
 	woken chan struct{}
-	full  atomic.Bool // its group has as many leases as it may have
+	full  atomic.Bool // its group is at the concurrency limit
 }
 
 func (w *waits) init(g *Gateway) {
@@ -67,7 +69,7 @@ func (w *waits) join(topic string) *waiter {
 			select {
 			case w.places <- struct{}{}:
 				a.runs = true
-			default: // too many topics are waited for: those who wait for this one find what comes when they look of themselves
+			default: // too many watchers: this topic's waiters rely on periodic retries
 			}
 		}
 		if a.runs {
@@ -93,7 +95,7 @@ func (m *waiter) leave() {
 	}
 }
 
-// armed waits until the watcher knows its place, or ctx ends.
+// armed waits until the watcher has its start position, or ctx ends.
 func (m *waiter) armed(ctx context.Context) {
 	select {
 	case <-m.of.ready:
@@ -101,8 +103,8 @@ func (m *waiter) armed(ctx context.Context) {
 	}
 }
 
-// wait returns true when it is worth another look, false when ctx has ended or stop is closed. due is when something may
-// become due, negative for never.
+// wait sleeps until the receive should retry. It returns false if ctx ends or stop is closed. due
+// is the time until a message may become due, or negative for never.
 func (m *waiter) wait(ctx context.Context, stop <-chan struct{}, due time.Duration) bool {
 	sleep := lookEvery
 	if due >= 0 && due < sleep {
@@ -123,7 +125,7 @@ func (m *waiter) wait(ctx context.Context, stop <-chan struct{}, due time.Durati
 	return true
 }
 
-// wake wakes who waits for a topic.
+// wake wakes all waiters of a topic.
 func (w *waits) wake(topic string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -145,7 +147,7 @@ func (m *waiter) wake() {
 	}
 }
 
-// freed wakes who waits for a lease of the topic to end.
+// freed wakes the topic's waiters whose group was at its concurrency limit.
 func (w *waits) freed(topic string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -158,14 +160,15 @@ func (w *waits) freed(topic string) {
 	}
 }
 
-// watch follows a topic until nobody waits for it.
+// watch wakes a topic's waiters on each new entry, until none is left.
 func (w *waits) watch(ctx context.Context, topic string, a *watcher) {
 	place := ""
 	armed := false
 	for idle := false; !idle && ctx.Err() == nil; {
 		err := w.g.up.call(ctx, true, func(c valkey.Client) error {
 			if place != "" {
-				// One entry says that something has come. There may be many, and large ones, which need not all be read for that.
+				// Read one entry only: there may be many large ones, and only their arrival
+				// matters.
 				err := c.Do(ctx, c.B().Xread().Count(1).Block(watchBlock.Milliseconds()).Streams().Key(topic).Id(place).Build()).Error()
 				if valkey.IsValkeyNil(err) {
 					return nil
@@ -184,7 +187,7 @@ func (w *waits) watch(ctx context.Context, topic string, a *watcher) {
 			return nil
 		})
 		if err != nil {
-			place = "" // behind a failover the newest entry may be an older one
+			place = "" // after a failover, the newest entry may have a lower ID
 		}
 		if err == nil && !armed {
 			armed = true

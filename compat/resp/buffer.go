@@ -32,7 +32,7 @@ func (b *Buffer) Simple(s string) {
 	b.B = append(b.B, '\r', '\n')
 }
 
-// Error writes an error. Line ends in it become blanks.
+// Error writes an error, replacing CR and LF with spaces.
 func (b *Buffer) Error(s string) {
 	if b.OnError != nil {
 		b.OnError(s)
@@ -160,7 +160,7 @@ func (b *Buffer) Set(n int) {
 	}
 }
 
-// Push begins a message that answers no command: in RESP2 an array.
+// Push begins an out-of-band push message, which is an array in RESP2.
 func (b *Buffer) Push(n int) {
 	if b.V3 {
 		b.head('>', int64(n))

@@ -2,10 +2,10 @@
 //
 // This package is part of Tercet's implementation. Applications should use server/client or server/node.
 //
-// A Reader turns bytes into commands without copying them: the arguments it returns lie in its buffer and are good
-// until the next call. Nothing is allocated for a number that a client sends, only for bytes that have arrived. A
-// Buffer collects replies.
+// A Reader parses commands without copying: the arguments alias its buffer and are valid until the
+// next call. It allocates for bytes that have arrived, never for a length that a client announces.
+// A Buffer collects replies.
 //
-// Protocol errors have Valkey's words. Where Valkey lets something pass that no client means (a bulk string that
-// does not end in CR LF), this package does not.
+// Protocol errors use Valkey's texts. Unlike Valkey, this package rejects a bulk string that does
+// not end in CR LF.
 package resp

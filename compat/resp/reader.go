@@ -8,13 +8,14 @@ import (
 	"slices"
 )
 
-// ProtocolError is input after which a connection cannot go on. Its text is what Valkey answers before it closes.
+// ProtocolError reports input after which the connection must be closed. Text is the error that
+// Valkey sends before it closes.
 type ProtocolError struct{ Text string }
 
 // Error implements error.
 func (e *ProtocolError) Error() string { return e.Text }
 
-// ErrMemory is returned when the budget refuses the bytes that a command needs.
+// ErrMemory is returned when a command does not fit in the memory budget.
 var ErrMemory = errors.New("resp: no memory for the command")
 
 // Limits bound one command. A field of zero means its default.
@@ -25,7 +26,8 @@ type Limits struct {
 	Bulk int
 	// Command bounds the bytes of one command on the wire (default 64 MiB).
 	Command int
-	// Unauthenticated gives excesses the words Valkey has for clients that have not authenticated.
+	// Unauthenticated selects Valkey's error texts for unauthenticated clients when a limit is
+	// exceeded.
 	Unauthenticated bool
 }
 
@@ -48,9 +50,9 @@ const (
 	bufferMin = 2 << 10
 	// bufferIdle is the largest buffer an idle connection keeps.
 	bufferIdle = 64 << 10
-	// quietMax is how many reads in a row that fill little of the buffer make it shrink.
+	// quietMax is the number of consecutive small reads after which the buffer shrinks.
 	quietMax = 64
-	// argsIdle is the largest list of arguments that is kept.
+	// argsIdle is the largest argument slice that an idle connection keeps.
 	argsIdle = 1 << 10
 )
 
@@ -63,19 +65,20 @@ type Reader struct {
 	limits Limits
 
 	buf []byte
-	// buf[start:end] has been read from src and not been handed out. A command begins at start; pos, relative to
-	// start, is how far it is understood.
+	// buf[start:end] is buffered input that has not been returned yet. A command begins at start,
+	// and its first pos bytes have been parsed.
 	start, end, pos int
 	// last is the length of the command that was handed out last.
 	last int
-	// quiet counts reads that filled little of the buffer; full is set when the last one filled all that was left.
+	// quiet counts consecutive small reads. full is set if the last read filled the buffer.
 	quiet int
 	full  bool
-	// missing is the number of arguments still to come, -1 before the command's first line is understood.
+	// missing is the number of arguments still to come, or -1 before the array header is parsed.
 	missing int
 	// bulk is the length of the argument that is being read, -1 before it is known.
 	bulk int
-	// spans are the arguments found, relative to start. listed is what reserve was told of them and of args.
+	// spans locate the parsed arguments, relative to start. listed is the memory reserved for spans
+	// and args.
 	spans  []span
 	args   [][]byte
 	listed int
@@ -83,7 +86,7 @@ type Reader struct {
 
 type span struct{ from, to uint32 }
 
-// argBytes is what an argument takes beside its bytes: its span, and its place in args.
+// argBytes is the memory overhead of an argument: its span and its slice header in args.
 const argBytes = 8 + 24
 
 // NewReader returns a Reader of src. reserve may be nil.
@@ -113,13 +116,14 @@ func (r *Reader) SetLimits(l Limits) {
 // Buffered returns the number of bytes that were read and belong to no command that Next has returned.
 func (r *Reader) Buffered() int { return r.end - r.start }
 
-// Raw returns the bytes of the command that Next or Buffer returned last, as they came. They are good until the next read, and
-// the capacity reaches to the end of the buffer: the raw bytes of a command that came right behind begin where these end.
+// Raw returns the wire bytes of the command that Next or Buffer returned last. They are valid until
+// the next read. The capacity extends to the end of the buffer, so a caller can reslice to include
+// the commands that follow.
 func (r *Reader) Raw() []byte { return r.buf[r.start-r.last : r.start] }
 
-// Next returns the next command, reading as much as that takes. The arguments are good until the next call. An
-// empty line and an empty array are no commands and are passed over. Errors are those of the source, io.EOF only
-// between commands, ErrMemory, and *ProtocolError.
+// Next returns the next command, reading as much as needed. The arguments are valid until the next
+// call. It skips empty lines and empty arrays. The error is ErrMemory, a *ProtocolError or the
+// source's; it is io.EOF only between commands.
 func (r *Reader) Next() ([][]byte, error) {
 	for {
 		args, err := r.Buffer()
@@ -170,8 +174,9 @@ func (r *Reader) Fill() error {
 	return err
 }
 
-// room makes room behind end. The buffer at most doubles, so that memory follows what has arrived. It does so, up to a bound, also
-// when commands are small but more of them have come than it holds: a pipeline is read in few pieces.
+// room makes room for a read after end. The buffer at most doubles, so memory is proportional to
+// the data received. It also grows, up to bufferIdle, when a read has filled it, so that a pipeline
+// takes few reads.
 func (r *Reader) room() error {
 	if r.start == r.end {
 		r.start, r.end = 0, 0
@@ -214,14 +219,14 @@ func (r *Reader) grow() bool {
 	return true
 }
 
-// Release gives the buffer back. The Reader is of no use afterwards.
+// Release returns the buffer's memory to the budget. The Reader must not be used afterwards.
 func (r *Reader) Release() {
 	r.reserve(-cap(r.buf) - r.listed)
 	r.buf, r.start, r.end, r.listed = nil, 0, 0, 0
 }
 
-// parse goes on with the command at start. It reports done with the arguments of a whole command, which are none
-// for an empty one.
+// parse continues parsing the command at start. When it is complete, parse sets done and returns
+// its arguments, which an empty command does not have.
 func (r *Reader) parse() (args [][]byte, done bool, err error) {
 	in := r.buf[r.start:r.end]
 	if r.missing < 0 {
@@ -300,8 +305,8 @@ func (r *Reader) parse() (args [][]byte, done bool, err error) {
 	return args, true, nil
 }
 
-// number reads the decimal line that begins at from; what are its names in errors. rest is where the next line begins, 0
-// when the line has not ended.
+// number parses the decimal line at from. invalid and long name the number in the two possible
+// errors. rest is the start of the next line, or 0 if this one is incomplete.
 func (r *Reader) number(in []byte, from int, invalid, long string) (n int64, rest int, err error) {
 	cr := bytes.IndexByte(in[from:], '\r')
 	if cr < 0 {
@@ -387,9 +392,9 @@ func ParseInt(b []byte) (int64, bool) {
 	return 0, false
 }
 
-// splitWords splits a line the way Valkey's command line does: words in blanks, "…" with escapes, '…' with \' alone. It
-// reports false for quotes that are not closed or are followed by anything but a blank. Words without quotes are parts
-// of the line.
+// splitWords splits an inline command as Valkey does: at white space, with backslash escapes in "…"
+// and only \' in '…'. It returns false for a quote that is not closed, or is followed by anything
+// but white space. Unquoted words alias line.
 func splitWords(words [][]byte, line []byte) ([][]byte, bool) {
 	i := 0
 	for {

@@ -5,17 +5,17 @@ import (
 	"math"
 )
 
-// Scanner finds the ends of replies in a stream of bytes, in either version of the protocol, without reading what is in
-// them. It keeps its place between calls, so that a reply that arrives in many pieces is looked at once. The zero value is
-// ready.
+// Scanner finds the boundaries of RESP2 or RESP3 replies without decoding them. It keeps its
+// position between calls, so a reply that arrives in pieces is scanned once. The zero value is
+// ready to use.
 type Scanner struct {
-	pos  int // what was looked at of the reply at hand
+	pos  int // bytes of the current reply scanned so far
 	need int // values that are still to come
 	busy bool
 }
 
-// Reply looks at in, which begins with the reply at hand, and returns the reply's length, or 0 while its end has not
-// arrived. in must keep its beginning until then.
+// Reply returns the length of the reply at the start of in, or 0 if it is incomplete. The next call
+// must then pass the same bytes with more appended.
 func (s *Scanner) Reply(in []byte) (int, error) {
 	if !s.busy {
 		s.pos, s.need, s.busy = 0, 1, true
@@ -51,7 +51,7 @@ func (s *Scanner) Reply(in []byte) (int, error) {
 				more *= 2
 			}
 			if head[0] == '|' {
-				more++ // an attribute is followed by what it is about
+				more++ // an attribute is followed by the value that it annotates
 			}
 		default:
 			return 0, &ProtocolError{Text: "Protocol error: a reply of an unknown type"}

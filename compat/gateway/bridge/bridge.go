@@ -1,10 +1,10 @@
-// Package bridge keeps a stream on one server in step with a stream on another, over the Valkey protocol on both sides:
-// a real ElastiCache and a Tercet cluster's compat port, in either direction.
+// Package bridge replicates a stream from one server to another over the Valkey protocol, for
+// example between ElastiCache and a Tercet cluster, in either direction.
 //
 // This package is part of Tercet's implementation. Applications should use server/client or server/node.
 //
-// Entries keep their IDs. The place up to which the copy is complete is stored on the receiving side in the same
-// transaction as the entries, so that a bridge that died goes on exactly where the copy ends.
+// Entries keep their IDs. The copy's position is stored at the destination in the same transaction
+// as the entries, so a restarted bridge resumes exactly where the copy ends.
 package bridge
 
 import (
@@ -25,36 +25,40 @@ import (
 	"tercet.dev/tercet/compat/gateway"
 )
 
-// Options are what a Bridge is made with. From, To and Stream are required.
+// Options configure a Bridge. From, To and Stream are required.
 type Options struct {
 	From, To gateway.Target
-	// Stream is the source's key, Copy the receiving one (default: the same name).
+	// Stream is the source key, and Copy the destination key (default: the same).
 	Stream, Copy string
-	// Groups says whether the state of consumer groups is carried along: positions, and pending entries with their consumers.
+	// Groups also copies consumer groups: their positions, and pending entries with their
+	// consumers.
 	Groups bool
-	// Consumer is the name under which gateways hold messages on a real server (default: theirs).
+	// Consumer is the consumer name that gateways use for their leases on an upstream (default
+	// "tercet").
 	Consumer string
-	// Partial copies messages that the copy cannot have as they are: those for one deployment, and those too large for a Valkey port.
+	// Partial allows messages that cannot be copied faithfully: those for one deployment, and those
+	// too large for the Valkey port.
 	Partial bool
 	// BatchEntries and BatchBytes bound one transaction (defaults 2000 and 2 MiB).
 	BatchEntries int
 	BatchBytes   int
-	// Progress is told what has happened, about ten times a second; nil is nobody.
+	// Progress, if set, is called about ten times a second.
 	Progress func(Progress)
 	Logger   hclog.Logger
 }
 
 // Progress is a bridge's state.
 type Progress struct {
-	// Copied counts the entries of all runs, Total those and what is missing.
+	// Copied counts the entries copied by all runs. Total adds those still to be copied.
 	Copied, Total int64
 	// Position is the ID of the last entry copied.
 	Position string
-	// Lag is the number of entries missing on the receiving side, -1 where the source does not say. Behind is how much newer the
-	// source's last entry is than the copy's, by their IDs.
+	// Lag is the number of entries still to be copied, or -1 if unknown. Behind is the time between
+	// the IDs of the copy's last entry and the source's.
 	Lag    int64
 	Behind time.Duration
-	// Trimmed is the number of entries that the source trimmed before they were copied: the copy lacks them for good.
+	// Trimmed is the number of entries lost because the source trimmed them before they were
+	// copied.
 	Trimmed int64
 	// Rate is entries per second in this run.
 	Rate float64
@@ -62,46 +66,48 @@ type Progress struct {
 	Following bool
 }
 
-// Bridge copies one stream. It is not safe for concurrent use; two processes on one stream take turns without harm,
-// since each transaction is conditional on the place it continues from.
+// Bridge copies one stream. It is not safe for concurrent use. Two processes cannot corrupt one
+// copy, because each transaction is conditional on the stored position.
 type Bridge struct {
 	o        Options
 	from, to *gateway.Upstream
-	// fromTercet and toTercet say which sides are Tercet clusters: the others have gateways' state beside their streams.
+	// fromTercet and toTercet say which sides are Tercet clusters. Other servers may hold gateway
+	// state next to the stream.
 	fromTercet, toTercet bool
 	log                  hclog.Logger
 
-	place  string // key of the record beside the copy
-	record        // as it was last written, or as the copy was found
+	place  string // destination key of the record
+	record        // as last written, or as found at start-up
 	writer writer
-	// interrupted is the record of the last transaction whose outcome was not awaited.
+	// interrupted is the record of the last transaction that was abandoned with an unknown outcome.
 	interrupted record
 	// established is set once a killed predecessor's last transaction can no longer commit: the record has changed since Open.
 	established bool
 
 	started  time.Time
-	ours     int64 // copied in this run
+	ours     int64 // entries copied in this run
 	told     time.Time
-	source   streamInfo // as it was when last asked for
+	source   streamInfo // cached XINFO STREAM of the source
 	asked    time.Time
 	pastHead bool
-	shorter  bool   // the source ended before the copy when it was looked at
+	shorter  bool   // at the last check, the source ended before the copy
 	head     string // the source's last entry when the present run began
 }
 
 const (
 	readBlock   = 2 * time.Second
 	groupsEvery = 5 * time.Second
-	// connectPatience is how long a bridge that starts waits for somebody to listen.
+	// connectPatience is how long a starting bridge retries an unreachable server.
 	connectPatience = 15 * time.Second
-	// readMost bounds the entries of one read: those to come may be much larger than those before.
+	// readMost limits the entries per read, because the next entries may be much larger than the
+	// previous ones.
 	readMost = 250
 	retryMin = 50 * time.Millisecond
 	retryMax = 5 * time.Second
 )
 
-// Open connects to both sides and finds the place to go on from. A receiving stream that holds something else than a
-// copy's beginning is refused.
+// Open connects to both sides and finds the position to resume from. It fails if the destination
+// stream holds anything but a prefix of the source.
 func Open(ctx context.Context, o Options) (*Bridge, error) {
 	if o.Copy == "" {
 		o.Copy = o.Stream
@@ -154,7 +160,7 @@ func Open(ctx context.Context, o Options) (*Bridge, error) {
 func (b *Bridge) isTercet(ctx context.Context, side *gateway.Upstream, key string) (bool, error) {
 	err := b.ask(ctx, side, "TERCET GETSTREAM", key).Error()
 	switch {
-	case err == nil || missing(err) || strings.Contains(err.Error(), "NOPERM"): // others do not know the command, whoever asks
+	case err == nil || missing(err) || strings.Contains(err.Error(), "NOPERM"): // other servers reply "unknown command" before they check permissions
 		return true, nil
 	case strings.Contains(err.Error(), "unknown command"):
 		return false, nil
@@ -162,7 +168,8 @@ func (b *Bridge) isTercet(ctx context.Context, side *gateway.Upstream, key strin
 	return false, err
 }
 
-// apart refuses to copy a stream onto itself: two addresses may lead to one server, and only what is written there tells.
+// apart returns an error if source and copy are the same stream. Two addresses may lead to one
+// server, so it writes a record to the destination and looks for it at the source.
 func (b *Bridge) apart(ctx context.Context) error {
 	if b.o.Stream != b.o.Copy {
 		return nil
@@ -181,7 +188,7 @@ func (b *Bridge) apart(ctx context.Context) error {
 	if err := look(); err != nil || !same {
 		return err
 	}
-	b.Turn += rand.Uint64N(1 << 32) // no other bridge writes the same
+	b.Turn += rand.Uint64N(1 << 32) // make the record differ from any other bridge's
 	if _, err := b.transact(ctx, b.record, func(valkey.Client) []valkey.Completed { return nil }); err != nil {
 		return err
 	}
@@ -191,7 +198,8 @@ func (b *Bridge) apart(ctx context.Context) error {
 	return fmt.Errorf("source and copy are the same stream: %s and %s lead to the same server", b.o.From, b.o.To)
 }
 
-// connect dials one side. A bridge may be started in the middle of a failover: nobody listening is waited out for a while.
+// connect dials one side. It retries an unreachable server for connectPatience, in case a failover
+// is in progress.
 func (b *Bridge) connect(ctx context.Context, what string, t gateway.Target) (u *gateway.Upstream, err error) {
 	patience, cancel := context.WithTimeout(ctx, connectPatience)
 	defer cancel()
@@ -219,7 +227,7 @@ func (b *Bridge) Close() {
 // Position is the ID of the last entry copied.
 func (b *Bridge) Position() string { return b.Place }
 
-// locate finds out how far the copy goes.
+// locate loads the destination's record and determines the position to resume from.
 func (b *Bridge) locate(ctx context.Context) error {
 	b.record = record{Source: b.o.Stream, Place: "0-0"}
 	text, err := b.ask(ctx, b.to, "GET", b.place).ToString()
@@ -248,10 +256,10 @@ func (b *Bridge) locate(ctx context.Context) error {
 		switch {
 		case err != nil:
 			return fmt.Errorf("receiving side: %w", err)
-		case !less("0-0", had.newest): // the copy was deleted, to begin anew
+		case !less("0-0", had.newest): // the copy was deleted: start again
 			b.was, b.Turn = text, rec.Turn
 			return nil
-		case less(had.newest, rec.Place): // the last entry was refused, and nobody was there to take the record back
+		case less(had.newest, rec.Place): // the last entry was rejected, and the bridge stopped before rolling back the record
 			rec.Place, rec.Copied, rec.Passed = had.newest, rec.Copied-1, max(rec.Passed-1, 0)
 		}
 		if len(mine) == 0 || !less(rec.Place, mine[0].id) {
@@ -264,8 +272,8 @@ func (b *Bridge) locate(ctx context.Context) error {
 	if len(mine) == 0 {
 		return nil
 	}
-	// The copy holds entries that no bridge in this direction brought: the way back after a switch, or the way forth
-	// after that. It can go on if the newest of them is the source's too.
+	// The destination has entries that no bridge in this direction wrote, as when migrating back
+	// after a switch-over. Resume only if the source has the newest of them too.
 	same, err := b.ask(ctx, b.from, "XRANGE", b.o.Stream, mine[0].id, mine[0].id).ToArray()
 	if err != nil {
 		return fmt.Errorf("source: %w", err)
@@ -283,9 +291,11 @@ func (b *Bridge) locate(ctx context.Context) error {
 	return b.goOnBehind(ctx, text, mine[0].id)
 }
 
-// locateWithout finds the place where the source has not, or no longer, the newest entry of the copy, with the record that lies beside the copy.
+// locateWithout determines the position when the source lacks the destination's newest entry. known
+// is the destination's record.
 func (b *Bridge) locateWithout(ctx context.Context, known record, newest string) error {
-	// The source may have been the copy: what came from here and has expired or was deleted there since needs no way back.
+	// The source may itself be a copy of the destination. Entries that were copied to it and have
+	// since expired or been deleted need not be copied back.
 	text, err := b.ask(ctx, b.from, "GET", recordKey(b.o.Stream)).ToString()
 	if err != nil && !valkey.IsValkeyNil(err) {
 		return fmt.Errorf("source: %w", err)
@@ -296,7 +306,7 @@ func (b *Bridge) locateWithout(ctx context.Context, known record, newest string)
 	if !known.Delayed {
 		return b.foreign(newest)
 	}
-	// Delayed messages that were moved make a complete copy grow by itself.
+	// Moved delayed messages add entries to a finished copy as they become due.
 	list, err := b.ask(ctx, b.from, "XREVRANGE", b.o.Stream, "+", "-", "COUNT", "1").ToArray()
 	if err != nil {
 		return fmt.Errorf("source: %w", err)
@@ -317,7 +327,8 @@ func (b *Bridge) foreign(newest string) error {
 		"stream (--copy NAME), or delete it first", b.o.Copy, newest)}
 }
 
-// goOnBehind continues a copy that no bridge in this direction made so far. text is the record beside it.
+// goOnBehind resumes after the entry newest, which no bridge in this direction wrote. text is the
+// destination's current record.
 func (b *Bridge) goOnBehind(ctx context.Context, text, newest string) (err error) {
 	b.Place, b.was = newest, text
 	b.Copied, err = b.ask(ctx, b.to, "XLEN", b.o.Copy).AsInt64()
@@ -359,10 +370,11 @@ func entriesOf(list []valkey.ValkeyMessage) ([]entry, error) {
 	return es, nil
 }
 
-// clockSlack is how far the clocks of the two servers and of the bridge may be apart for the end of a message's life.
+// clockSlack is the clock skew between the bridge and the servers that is tolerated when checking
+// expiry.
 const clockSlack = 5 * time.Second
 
-// expired reports whether a message's time is over, so that either side may have removed it.
+// expired reports whether the message has expired, so that either side may have deleted it.
 func (e *entry) expired() bool {
 	at := gateway.Expiry(e.pairs)
 	return at > 0 && at <= time.Now().Add(clockSlack).UnixMilli()
@@ -402,7 +414,8 @@ func chain(sum uint64, es []entry) uint64 {
 	return h.Sum64()
 }
 
-// Run copies until ctx ends, or, without follow, until nothing is missing of what the source had when it was called. Trouble on either side is waited out.
+// Run copies until ctx ends or, without follow, until it has copied everything that the source had
+// when Run was called. It retries transient errors on either side.
 func (b *Bridge) Run(ctx context.Context, follow bool) error {
 	b.started, b.ours = time.Now(), 0
 	if err := b.retry(ctx, "source", func() error { return b.look(ctx, true) }); err != nil {
@@ -413,14 +426,15 @@ func (b *Bridge) Run(ctx context.Context, follow bool) error {
 		err := b.run(ctx, follow)
 		switch {
 		case errors.Is(err, errOurs):
-			// An earlier Run ended in the middle of it.
+			// A transaction that an earlier Run abandoned has committed.
 			b.record = b.interrupted
 			continue
 		case errors.Is(err, errElsewhere) && !b.established:
 			b.established = true
 			b.log.Info("another bridge changed the copy after this one started: resuming once from its position")
 		case errors.Is(err, errBehind):
-			// A failover of the receiving side took the last transactions back, record and entries together.
+			// A failover at the destination rolled back the last transactions, both record and
+			// entries.
 			b.log.Warn("the destination lost the end of the copy: resuming from its last entry", "position", b.Place)
 		default:
 			return err
@@ -451,7 +465,7 @@ func (b *Bridge) run(ctx context.Context, follow bool) error {
 				return err
 			}
 		}
-		// A busy stream has always something newer.
+		// A busy stream may never be caught up with, so reaching the initial head counts too.
 		caught := read.caughtUp()
 		reached := caught || !less(b.Place, b.head)
 		b.pastHead = b.pastHead || reached
@@ -475,10 +489,10 @@ func (b *Bridge) run(ctx context.Context, follow bool) error {
 	return ctx.Err()
 }
 
-// checkSource watches for a source that lost entries which had been copied: a failover to a replica that was behind. They
-// stay in the copy. What the source appends from then on is newer than they are, unless its clock is behind as well; that
-// cannot be brought into the order of the copy, and is not passed over in silence. Looking at one entry is enough: nothing
-// can have been appended below one that both sides have.
+// checkSource detects that the source lost entries which were already copied, as after a failover
+// to a lagging replica. Those stay in the copy. If the source's clock is also behind, it may append
+// IDs below the copy's end. They cannot be copied in order, which is a fatal error. Checking one
+// entry is enough: nothing can be appended below an entry that both sides have.
 func (b *Bridge) checkSource(ctx context.Context) error {
 	list, err := b.ask(ctx, b.from, "XREVRANGE", b.o.Stream, "+", "-", "COUNT", "1").ToArray()
 	if err != nil {
@@ -507,7 +521,7 @@ func (b *Bridge) checkSource(ctx context.Context) error {
 	if err != nil || len(theirs) == 0 || theirs[0].expired() {
 		return err
 	}
-	// The copy's entry at that place, or the one behind it.
+	// Fetch the copy's entry with that ID, or the next one.
 	if list, err = b.ask(ctx, b.to, "XRANGE", b.o.Copy, theirs[0].id, "+", "COUNT", "1").ToArray(); err != nil {
 		return err
 	}
@@ -522,7 +536,7 @@ func (b *Bridge) checkSource(ctx context.Context) error {
 		"stream (--copy NAME)", theirs[0].id, b.Place)}
 }
 
-// tell reports progress.
+// tell calls Options.Progress, at most every 100 ms unless caught is set.
 func (b *Bridge) tell(ctx context.Context, caught bool) {
 	if b.o.Progress == nil || time.Since(b.told) < 100*time.Millisecond && !caught {
 		return
@@ -541,11 +555,11 @@ func (b *Bridge) tell(ctx context.Context, caught bool) {
 	b.o.Progress(p)
 }
 
-// askEvery is how old what is known of the source's length may be while a copy is far behind.
+// askEvery is how often the source's length is refreshed while the copy is behind.
 const askEvery = time.Second
 
-// measure says how many entries the copy lacks, -1 if that is not known, and how much newer the source's last one is. The source's length does not tell: it
-// may have been trimmed. The number of entries that it ever had does, less those up to the place of the copy.
+// measure returns Progress.Lag and Progress.Behind. Trimming makes the source's length useless for
+// this, so the lag is its entries-added minus the entries up to the copy's position.
 func (b *Bridge) measure(ctx context.Context, anew bool) (lag int64, behind time.Duration) {
 	if anew || time.Since(b.asked) >= askEvery || !less(b.Place, b.source.last) {
 		if b.look(ctx, false) != nil {
@@ -570,8 +584,8 @@ func (b *Bridge) measure(ctx context.Context, anew bool) (lag int64, behind time
 	return lag, time.Duration(min(newest-oldest, uint64(math.MaxInt64/time.Millisecond))) * time.Millisecond
 }
 
-// look asks for the source's stream, and counts anew how many entries it has had up to the place of the copy, where it tells. still says that nothing
-// was read which is not stored.
+// look refreshes b.source and, where it can be derived, the count of source entries up to the
+// copy's position (Passed). still means that every entry read has been stored.
 func (b *Bridge) look(ctx context.Context, still bool) error {
 	s, err := b.info(ctx, b.from, b.o.Stream)
 	if err != nil {
@@ -587,8 +601,8 @@ func (b *Bridge) look(ctx context.Context, still bool) error {
 	case s.last != b.Place:
 		return nil
 	}
-	// What the source has had and was not copied was trimmed, unless it was deleted, which moves the greatest deleted ID. A cluster's entries expire,
-	// and it does not tell that from trimming.
+	// Entries that were added but never copied were trimmed, unless XDEL moved
+	// max-deleted-entry-id. Skip this for a Tercet source, where expiry looks the same as trimming.
 	if trimmed := passed - b.Passed; trimmed > 0 && b.Deleted != "" && s.deleted == b.Deleted && !b.fromTercet {
 		b.Trimmed += trimmed
 		b.log.Warn("the source trimmed entries before they were copied: the copy lacks them", "entries", trimmed, "up to", s.first)
@@ -599,7 +613,8 @@ func (b *Bridge) look(ctx context.Context, still bool) error {
 	return nil
 }
 
-// begin counts what the source had before the first entries that are copied. Nobody misses it.
+// begin counts the entries that the source removed before the first batch, so that they are not
+// reported as lost.
 func (b *Bridge) begin(ctx context.Context, first []entry) {
 	s, err := b.info(ctx, b.from, b.o.Stream)
 	if err != nil || s.added < 0 {
@@ -613,11 +628,11 @@ func (b *Bridge) begin(ctx context.Context, first []entry) {
 	}
 }
 
-// streamInfo is what a side says about its stream. IDs are empty where there is none.
+// streamInfo is part of XINFO STREAM. An absent ID is empty.
 type streamInfo struct {
-	length, added        int64 // added counts the entries there ever were; -1 where the server does not say
+	length, added        int64 // added is entries-added, or -1 if the server does not report it
 	first, last, deleted string
-	newest               string // the greatest ID there ever was
+	newest               string // last-generated-id
 }
 
 func (b *Bridge) info(ctx context.Context, side *gateway.Upstream, stream string) (s streamInfo, err error) {
@@ -650,7 +665,7 @@ func (b *Bridge) info(ctx context.Context, side *gateway.Upstream, stream string
 	return s, err
 }
 
-// reader fetches batches ahead of their being stored.
+// reader prefetches batches from the source.
 type reader struct {
 	b      *Bridge
 	got    chan batch
@@ -658,11 +673,11 @@ type reader struct {
 	done   chan struct{}
 	behind bool    // the source had more when it was last read
 	rest   []entry // read and not stored yet
-	err    error   // why there are no further ones
+	err    error   // the error that ended reading
 }
 
-// batch is what was read. all says that the source had no more: a read without entries does, a short one does not, since a
-// source may give fewer than it was asked for.
+// batch is the result of a read. all means that the source had no more. Only an empty read shows
+// that, because a source may return fewer entries than requested.
 type batch struct {
 	entries []entry
 	all     bool
@@ -670,7 +685,8 @@ type batch struct {
 }
 
 func (b *Bridge) reader(ctx context.Context) *reader {
-	// With a deadline the client would sit out a read that waits, and stop with it.
+	// Drop the deadline: with one, the client would not interrupt a blocking read, and stop would
+	// hang.
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	r := &reader{b: b, got: make(chan batch, 2), cancel: cancel, done: make(chan struct{}), behind: true}
 	go r.run(ctx, b.Place)
@@ -679,17 +695,18 @@ func (b *Bridge) reader(ctx context.Context) *reader {
 
 func (r *reader) stop() {
 	r.cancel()
-	for range r.got { // until the goroutine has gone
+	for range r.got { // drain until the goroutine closes the channel
 	}
 	<-r.done
 }
 
-// run reads from the source, from a place on. What nobody has room for yet is gathered up to a transaction's size.
+// run reads the source's entries after place. While the channel is full, it accumulates up to one
+// transaction's worth.
 func (r *reader) run(ctx context.Context, place string) {
 	defer close(r.done)
 	defer close(r.got)
 	block := false
-	count := 1 // its size tells how many may come at once
+	count := 1 // the first entry's size determines the next count
 	var gathered []entry
 	for ctx.Err() == nil {
 		var es []entry
@@ -742,7 +759,7 @@ func (r *reader) run(ctx context.Context, place string) {
 	}
 }
 
-// fromXRead takes the entries out of the answer of an XREAD of one stream, in either protocol version.
+// fromXRead parses the RESP2 or RESP3 reply to an XREAD of one stream.
 func fromXRead(answer any) ([]entry, error) {
 	var list any
 	switch a := answer.(type) {
@@ -783,7 +800,7 @@ func fromXRead(answer any) ([]entry, error) {
 	return es, nil
 }
 
-// fitting is how many entries like these a transaction takes.
+// fitting returns how many entries of the same average size as es fit in a transaction.
 func (b *Bridge) fitting(es []entry) int {
 	size := 0
 	for i := range es {
@@ -792,8 +809,8 @@ func (b *Bridge) fitting(es []entry) int {
 	return max(1, min(b.o.BatchEntries, b.o.BatchBytes*len(es)/size))
 }
 
-// next returns what is to be stored in one transaction: as much of what was read as it takes. An empty one means that nothing
-// came for a while.
+// next returns as many prefetched entries as fit in one transaction. It returns none if the source
+// is idle.
 func (r *reader) next(ctx context.Context) ([]entry, error) {
 	n, size := 0, 0
 	for {
@@ -823,7 +840,7 @@ func (r *reader) next(ctx context.Context) ([]entry, error) {
 	}
 }
 
-// cut takes the first n entries of the rest.
+// cut removes and returns the first n buffered entries.
 func (r *reader) cut(n int) []entry {
 	out := r.rest[:n]
 	r.rest = r.rest[n:]
@@ -833,7 +850,7 @@ func (r *reader) cut(n int) []entry {
 // caughtUp reports whether everything that was read is stored and the source had nothing more.
 func (r *reader) caughtUp() bool { return !r.behind && len(r.rest) == 0 && len(r.got) == 0 }
 
-// fatal is an error that repeating does not help.
+// fatal marks an error that must not be retried.
 type fatal struct{ error }
 
 func (f fatal) Unwrap() error { return f.error }
@@ -850,7 +867,7 @@ func (b *Bridge) retry(ctx context.Context, what string, f func() error) error {
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case errors.As(err, &final):
-			return err // still marked: this may be part of something that is retried, too
+			return err // keep the wrapper, for an enclosing retry
 		case refused(err):
 			return fmt.Errorf("%s: %w%s", what, err, b.advice(what, err))
 		}
@@ -866,7 +883,7 @@ func (b *Bridge) retry(ctx context.Context, what string, f func() error) error {
 	}
 }
 
-// advice is what helps against a refusal, empty for nothing in particular.
+// advice returns a hint to append to a server's error, or "".
 func (b *Bridge) advice(what string, err error) string {
 	switch {
 	case strings.Contains(err.Error(), "are on the upstream") && what == "source":
@@ -884,13 +901,14 @@ func (b *Bridge) advice(what string, err error) string {
 		stream, strings.TrimSuffix(recordKey(stream), "bridge"))
 }
 
-// refused reports whether the server's answer is about the request and not about the moment.
+// refused reports whether err is a permanent error reply from the server.
 func refused(err error) bool {
 	ve, ok := errors.AsType[*valkey.ValkeyError](err)
 	if !ok || ve.IsNil() {
 		return false
 	}
-	// The client leaves ERR out. The last two are about a group that came or went since it was looked at.
+	// These are transient. The client strips the ERR prefix. BUSYGROUP and NOGROUP mean that a
+	// group was created or deleted concurrently.
 	for _, passing := range []string{"READONLY", "LOADING", "MASTERDOWN", "CLUSTERDOWN", "TRYAGAIN", "UNBLOCKED", "WRONGPASS", "OOM", "NOREPLICAS", "MISCONF", "BUSY ", "outcome unknown", "max number of clients", "EXECABORT", "MOVED", "ASK", "BUSYGROUP", "NOGROUP"} {
 		if strings.HasPrefix(ve.Error(), passing) {
 			return false

@@ -12,7 +12,7 @@ import (
 	"tercet.dev/tercet/compat/gateway"
 )
 
-// Left says, in words, what the source has at present and the bridge does not carry along; empty for nothing.
+// Left describes, for users, the source's current state that the bridge does not copy.
 func (b *Bridge) Left(ctx context.Context) (left []string, err error) {
 	err = b.retry(ctx, "source", func() (err error) {
 		left = nil
@@ -32,7 +32,7 @@ func (b *Bridge) Left(ctx context.Context) (left []string, err error) {
 		}
 		again := ""
 		if !b.fromTercet {
-			again = ", which would be redelivered to the group" // gateways keep them among its pending entries
+			again = ", which would be redelivered to the group" // a gateway keeps dead letters in the pending list
 		}
 		for _, g := range groups {
 			n, err := b.parked(ctx, g.name)
@@ -48,7 +48,8 @@ func (b *Bridge) Left(ctx context.Context) (left []string, err error) {
 	return left, err
 }
 
-// Newer returns the source's last entry if the copy lacks it, empty if it does not: after a switch somebody still writes there.
+// Newer returns the ID of the source's last entry if it has not been copied, or "". After a
+// switch-over, an ID means that a client still writes to the source.
 func (b *Bridge) Newer(ctx context.Context) (id string, err error) {
 	err = b.retry(ctx, "source", func() error {
 		s, err := b.info(ctx, b.from, b.o.Stream)
@@ -60,10 +61,11 @@ func (b *Bridge) Newer(ctx context.Context) (id string, err error) {
 	return id, err
 }
 
-// movesDelayed reports whether delayed messages can go along: from a gateway's server to a cluster.
+// movesDelayed reports whether delayed messages can be moved, which works only from a gateway's
+// upstream to a Tercet cluster.
 func (b *Bridge) movesDelayed() bool { return !b.fromTercet && b.toTercet }
 
-// delayed counts the source's messages whose time has not come.
+// delayed counts the source's delayed messages that are not yet due.
 func (b *Bridge) delayed(ctx context.Context) (int64, error) {
 	if b.fromTercet {
 		return b.setting(ctx, "TERCET GETSTREAM", "delayed")
@@ -79,8 +81,9 @@ func (b *Bridge) parked(ctx context.Context, group string) (int64, error) {
 	return b.kept(ctx, gateway.ParkedKey(b.o.Stream, group))
 }
 
-// kept counts what gateways keep under a key beside the source's stream. Their topics have no hash tags, and the bridge's user has no right to keys of
-// such a name.
+// kept returns the size of one of the gateway's sorted sets for the source stream. It skips a
+// stream with a hash tag, which cannot be a gateway topic: the bridge's user may not access such
+// keys.
 func (b *Bridge) kept(ctx context.Context, key string) (int64, error) {
 	if strings.Contains(b.o.Stream, "{") {
 		return 0, nil
@@ -88,7 +91,8 @@ func (b *Bridge) kept(ctx context.Context, key string) (int64, error) {
 	return b.ask(ctx, b.from, "ZCARD", key).AsInt64()
 }
 
-// setting reads a number out of what a cluster says about the source's stream, or a group of it. What does not exist has none.
+// setting returns a numeric field of a TERCET GETSTREAM or GETGROUP reply from the source, or 0 if
+// the stream does not exist.
 func (b *Bridge) setting(ctx context.Context, command, name string, group ...string) (int64, error) {
 	facts, err := b.ask(ctx, b.from, command, b.o.Stream, group...).AsMap()
 	if err != nil {
@@ -104,9 +108,10 @@ func (b *Bridge) setting(ctx context.Context, command, name string, group ...str
 // delayedPage is how many delayed messages are moved at a time.
 const delayedPage = 100
 
-// MoveDelayed moves the delayed messages of the source's gateways to the cluster, with what is left of their delays, and returns how many. It is
-// the end of a copy: they come into the receiving stream by themselves, and nobody may write on either side any more. A bridge that is killed meanwhile
-// goes on, and each is there once: the cluster knows them by their numbers.
+// MoveDelayed moves the gateway's delayed messages from the source to the cluster, with their
+// remaining delays, and returns their number. It must be the last step, with no writers on either
+// side, because the messages will add entries to the copy as they become due. It is safe to repeat
+// after a crash: the cluster deduplicates them by number.
 func (b *Bridge) MoveDelayed(ctx context.Context) (moved int, err error) {
 	if !b.movesDelayed() {
 		return 0, nil
@@ -152,7 +157,7 @@ func (b *Bridge) MoveDelayed(ctx context.Context) (moved int, err error) {
 	}
 }
 
-// delay adds a delayed message at the cluster, once however often it is sent.
+// delay adds a delayed message to the cluster, idempotently.
 func (b *Bridge) delay(ctx context.Context, m *gateway.Delayed) error {
 	seconds := func(d time.Duration) string { return strconv.FormatInt(int64((d+time.Second-1)/time.Second), 10) }
 	args := append([]string{"IDMP", "tercet:gateway", m.Number + "@" + m.Publication, "DELAY", seconds(m.Due), "RETENTION", seconds(m.Expires), "*"}, m.Pairs...)

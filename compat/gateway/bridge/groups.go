@@ -14,10 +14,10 @@ import (
 	"tercet.dev/tercet/engine"
 )
 
-// copyGroups makes the receiving side's consumer groups what the source's are: position, pending entries with their
-// owners, idle times and delivery counts. Entries that are not pending at the source any more are acknowledged. Groups that
-// exist on the receiving side alone are left as they are, and so is a group from which somebody there has read: its state
-// is theirs from then on.
+// copyGroups copies the source's consumer groups: their positions and their pending entries, with
+// owners, idle times and delivery counts. Entries that are no longer pending at the source are
+// acknowledged. It leaves alone groups that exist only at the destination, and groups that a
+// consumer has read from there.
 func (b *Bridge) copyGroups(ctx context.Context) error {
 	groups, err := b.groups(ctx, b.from, b.o.Stream)
 	if err != nil || len(groups) == 0 {
@@ -74,27 +74,27 @@ func (b *Bridge) groups(ctx context.Context, side *gateway.Upstream, stream stri
 	return out, nil
 }
 
-// pending is a line of the long form of XPENDING. What the queue protocol holds has no consumer here: the sides call it differently, and its
-// leases end with the switch.
+// pending is a row of the extended form of XPENDING. consumer is empty for an HTTP lease: the two
+// sides use different names for it, and such leases end at the switch-over.
 type pending struct {
 	id, consumer string
 	idle, count  int64
 }
 
-// pageSize bounds one answer about pending entries, and one transaction that changes them.
+// pageSize limits the pending entries per XPENDING call and the changes per transaction.
 const pageSize = 1000
 
 // command is one change of a group.
 type command struct {
-	words []string // the command's own
-	args  []string // behind the key
+	words []string // command and subcommand
+	args  []string // arguments after the key
 }
 
-// changes make a group of the copy what the source's is.
+// changes collects the commands that make a destination group match the source's.
 type changes struct {
 	b     *Bridge
 	group string
-	// first makes the group or moves it. held is for gateway.Hold, which comes next, and the rest is in any order.
+	// first creates or repositions the group. Then comes gateway.Hold with held, and then rest.
 	first, rest []command
 	held        []string
 }
@@ -103,7 +103,7 @@ func (c *changes) size() int { return len(c.first) + len(c.held)/2 + len(c.rest)
 
 func (c *changes) clear() { c.first, c.held, c.rest = c.first[:0], c.held[:0], c.rest[:0] }
 
-// settle ends what is pending in the copy.
+// settle acknowledges a pending entry at the destination.
 func (c *changes) settle(p pending) {
 	if p.consumer == "" && !c.b.toTercet {
 		c.held = append(c.held, p.id, "-1")
@@ -112,7 +112,8 @@ func (c *changes) settle(p pending) {
 	c.rest = append(c.rest, command{[]string{"XACK"}, []string{c.group, p.id}})
 }
 
-// hold makes an entry pending as it is at the source. What the queue protocol held there can be given out at once.
+// hold makes an entry pending at the destination as it is at the source. An entry under an HTTP
+// lease becomes deliverable at once.
 func (c *changes) hold(p pending) {
 	count := strconv.FormatInt(p.count, 10)
 	switch {
@@ -161,7 +162,7 @@ func (b *Bridge) copyGroup(ctx context.Context, g groupInfo, theirs map[string]g
 	}
 	position, read := g.position, g.read
 	if less(b.Place, position) {
-		position, read = b.Place, "" // what is not copied yet was not passed
+		position, read = b.Place, "" // the position must not pass entries that are not copied yet
 	}
 	todo := changes{b: b, group: g.name}
 	if !exists || old.position != position || read != "" && old.read != read {
@@ -207,7 +208,7 @@ func (b *Bridge) copyGroup(ctx context.Context, g groupInfo, theirs map[string]g
 			return err
 		}
 	}
-	// Both lists are in the order of IDs: one walk over the two finds what differs.
+	// Both lists are sorted by ID, so merge them to find the differences.
 	for here.ok || there.ok {
 		switch {
 		case !here.ok || there.ok && less(there.at.id, here.at.id):
@@ -238,12 +239,12 @@ func (b *Bridge) copyGroup(ctx context.Context, g groupInfo, theirs map[string]g
 	return flush(0)
 }
 
-// pages walks a pending entries list.
+// pages iterates over a group's pending entries, a page at a time.
 type pages struct {
 	b      *Bridge
 	source bool
 	group  string
-	queue  string // the consumer under which the side shows what the queue protocol holds
+	queue  string // this side's consumer name for HTTP leases
 	list   []pending
 	more   bool
 	at     pending
@@ -253,7 +254,7 @@ type pages struct {
 func newPages(ctx context.Context, b *Bridge, source bool, group string) (*pages, error) {
 	p := &pages{b: b, source: source, group: group, queue: b.o.Consumer, more: true}
 	if source && b.fromTercet || !source && b.toTercet {
-		p.queue = engine.HTTPConsumer // which nobody else may be called there
+		p.queue = engine.HTTPConsumer // a reserved name on a Tercet cluster
 	}
 	return p, p.fetch(ctx, "-")
 }
@@ -286,7 +287,7 @@ func (p *pages) fetch(ctx context.Context, from string) error {
 		if err != nil {
 			return err
 		}
-		e.count = min(e.count, math.MaxUint32) // XNACK FATAL sets the highest there is, which scripts cannot hold
+		e.count = min(e.count, math.MaxUint32) // XNACK FATAL sets a count too large for a Lua number
 		if e.consumer == p.queue || e.consumer == engine.HTTPConsumer {
 			e.consumer = ""
 		}

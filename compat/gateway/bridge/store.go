@@ -15,31 +15,33 @@ import (
 	"tercet.dev/tercet/engine"
 )
 
-// record is what lies beside the copy and moves with it: each transaction that appends entries writes it too. It is a
-// string, which every receiving side has.
+// record is the bridge's checkpoint, stored at the destination by every transaction that appends
+// entries. It is a JSON string, because every kind of destination supports strings.
 type record struct {
-	// Source is the stream that is copied, not its address: that is another after a failover.
+	// Source is the name of the source stream. Its address is not stored, because a failover
+	// changes it.
 	Source string `json:"source"`
 	// Place is the ID of the last entry copied.
 	Place string `json:"position"`
 	// Copied counts the entries, Sum chains their checksums.
 	Copied int64  `json:"copied"`
 	Sum    uint64 `json:"sum,string"`
-	// Passed counts the entries that the source ever had up to Place, 0 where that is not known.
+	// Passed counts the entries ever added to the source up to Place, or is 0 if unknown.
 	Passed int64 `json:"passed,omitempty"`
 	// Trimmed counts the entries that the source trimmed before they were copied. Deleted is the source's max-deleted-entry-id at the last count.
 	Trimmed int64  `json:"trimmed,omitempty"`
 	Deleted string `json:"deleted,omitempty"`
-	// Turn counts the transactions, so that each record is another than the one before.
+	// Turn counts the transactions, so that each record differs from the previous one.
 	Turn uint64 `json:"turn"`
-	// Delayed says that the source's delayed messages were moved, or some of them: the copy is complete, and the groups are its own.
+	// Delayed is set once MoveDelayed has begun. The copy is then complete, and groups are no
+	// longer copied.
 	Delayed bool `json:"delayed,omitempty"`
-	// Groups are the positions that the bridge gave the copy's groups, by name in ASCII. Own are the groups that
-	// consumers at the receiving side have taken over.
+	// Groups has the position that the bridge last set for each group, keyed by groupName. Own has
+	// the groups that consumers at the destination have taken over.
 	Groups map[string]string `json:"groups,omitempty"`
 	Own    map[string]bool   `json:"own,omitempty"`
 
-	was string // as it stands on the receiving side
+	was string // the JSON text as stored at the destination
 }
 
 func parseRecord(text string) (record, error) {
@@ -53,7 +55,7 @@ func parseRecord(text string) (record, error) {
 	return r, nil
 }
 
-// behind is the record once further entries were copied.
+// behind returns the record after copying es.
 func (r record) behind(es []entry) record {
 	if len(es) == 0 {
 		return r
@@ -69,12 +71,12 @@ func (r record) behind(es []entry) record {
 func (r *record) text() string {
 	b, err := json.Marshal(r)
 	if err != nil {
-		panic(err) // strings and numbers
+		panic(err) // unreachable: every field can be marshalled
 	}
 	return string(b)
 }
 
-// recordKey is the record's key. It lies in the copy's slot.
+// recordKey returns the key of a stream's record, which is in the stream's hash slot.
 func recordKey(stream string) string {
 	if _, rest, ok := strings.Cut(stream, "{"); ok && strings.Index(rest, "}") > 0 {
 		return stream + ":tercet:bridge"
@@ -83,28 +85,28 @@ func recordKey(stream string) string {
 }
 
 var (
-	// errElsewhere says that another bridge has moved the copy on.
+	// errElsewhere means that another bridge has advanced the copy.
 	errElsewhere = errors.New("another bridge writes to the same copy: stop one of them")
 	// errBehind says that the receiving side has lost what this bridge had stored.
 	errBehind = errors.New("the receiving side lost the end of the copy")
-	// errOurs says that a transaction happened which this bridge did not wait for.
+	// errOurs means that a transaction which this bridge abandoned has committed.
 	errOurs = errors.New("a transaction that was interrupted did happen")
-	// errRaced says that the record changed between the look at it and the transaction.
+	// errRaced means that the record changed between WATCH and EXEC.
 	errRaced = errors.New("the record changed under the transaction")
 )
 
-// writer is the connection that carries out transactions. It watches the record from the end of one to the next, so that
-// each takes one round trip.
+// writer is the dedicated connection for transactions. It keeps a WATCH on the record between them,
+// so that each takes one round trip.
 type writer struct {
 	of       valkey.Client
 	conn     valkey.DedicatedClient
 	giveUp   func()
 	since    time.Time
-	watching bool // and the record is as it was last written
+	watching bool // the record is watched, and was as last written
 }
 
-// writerAge is how long a connection is used. Where logins end, the client renews them on the connections that it has itself, but not on those
-// that it has lent out.
+// writerAge is the lifetime of the writer's connection. The client library renews IAM logins only
+// on its shared connections, not on dedicated ones.
 const writerAge = time.Hour
 
 func (w *writer) get(c valkey.Client) valkey.DedicatedClient {
@@ -127,9 +129,10 @@ func (w *writer) release() {
 	}
 }
 
-// transact carries commands out together with the record next, if the record is still what this bridge knows. build is
-// asked for the commands each time. When the outcome of an attempt is not known, the record tells. It returns the answers of
-// the commands, nil if an earlier attempt was the one that succeeded.
+// transact atomically runs the commands from build and writes the record next, provided the stored
+// record is unchanged. build is called for each attempt. After an unknown outcome, the stored
+// record shows whether the attempt committed. transact returns the commands' replies, or nil if
+// they were lost.
 func (b *Bridge) transact(ctx context.Context, next record, build func(valkey.Client) []valkey.Completed) (answers []valkey.ValkeyMessage, err error) {
 	next.Turn = b.Turn + 1
 	text := next.text()
@@ -145,7 +148,7 @@ func (b *Bridge) transact(ctx context.Context, next record, build func(valkey.Cl
 	next.was = text
 	if err != nil {
 		if !errors.Is(err, errOurs) {
-			b.interrupted = next // it may happen yet
+			b.interrupted = next // it may still commit
 		}
 		return nil, err
 	}
@@ -178,7 +181,7 @@ func (b *Bridge) attempt(ctx context.Context, client valkey.Client, text string,
 		switch {
 		case at == text:
 			w.watching = true
-			return nil, nil // a transaction whose answer was lost did happen
+			return nil, nil // an earlier attempt committed, and its reply was lost
 		case at != b.was:
 			return nil, b.judge(at)
 		}
@@ -213,7 +216,7 @@ func (b *Bridge) attempt(ctx context.Context, client valkey.Client, text string,
 	return results[:len(own)], nil
 }
 
-// judge says what it means that the record is not what this bridge wrote.
+// judge returns the error for finding the unexpected record at in the destination.
 func (b *Bridge) judge(at string) error {
 	switch at {
 	case "":
@@ -248,7 +251,8 @@ func (b *Bridge) store(ctx context.Context, es []entry) error {
 		return err
 	}
 	if results == nil {
-		// The answer was lost, and with it whether the entry was refused: one that may be too large is alone in its transaction.
+		// The reply was lost, so check whether the entry was rejected. An entry that may be too
+		// large is always alone in its transaction.
 		var had streamInfo
 		err := b.retry(ctx, "receiving side", func() (err error) {
 			had, err = b.info(ctx, b.to, b.o.Copy)
@@ -270,8 +274,9 @@ func (b *Bridge) store(ctx context.Context, es []entry) error {
 	return nil
 }
 
-// fits refuses messages that a copy would not have as they are: those for one deployment would be for all, and of those that are too
-// large for a Valkey port a cluster tells the size alone.
+// fits returns an error for messages that cannot be copied faithfully: those for one deployment,
+// which would lose it, and those too large for the Valkey port, for which a cluster returns only
+// the size.
 func (b *Bridge) fits(es []entry) error {
 	if b.o.Partial {
 		return nil
@@ -290,10 +295,12 @@ func (b *Bridge) fits(es []entry) error {
 	return nil
 }
 
-// retentionMax is the longest life, in seconds, that a cluster gives an entry: what lives longer is there for good.
+// retentionMax is a cluster's longest retention, in seconds. A message with a later expiry is
+// copied without one.
 const retentionMax = 10 * 365 * 24 * 3600
 
-// life is what XADD is told about a message's expiry. A real server leaves that to its gateways, which read it from the message.
+// life returns the RETENTION arguments of XADD for a Tercet destination. Other servers need none:
+// their gateways read the expiry from the message's fields.
 func (b *Bridge) life(e *entry) []string {
 	at := gateway.Expiry(e.pairs)
 	if !b.toTercet || at == 0 {
@@ -306,9 +313,9 @@ func (b *Bridge) life(e *entry) []string {
 	return []string{"RETENTION", strconv.FormatInt(left, 10)}
 }
 
-// takeBack undoes a transaction of which an entry was refused: a gap must not be followed by anything. The copy ends before
-// that entry afterwards, so that the next run meets it again. What was refused may be there all the same, from somebody else: only what the
-// transaction added is deleted.
+// takeBack deletes the entries that a transaction added after a rejected one, so that the copy has
+// no gap and the next run retries that entry. It deletes only entries that this transaction added:
+// a rejected ID may belong to another writer.
 func (b *Bridge) takeBack(ctx context.Context, before record, es []entry, refused int, results []valkey.ValkeyMessage) error {
 	refusal := results[refused].Error()
 	next := before.behind(es[:refused])
@@ -333,5 +340,5 @@ func (b *Bridge) takeBack(ctx context.Context, before record, es []entry, refuse
 	return fmt.Errorf("the receiving side refuses entry %s of %d bytes: %w; the copy ends before it. Fix the cause or delete the entry at the source, then run the bridge again", es[refused].id, es[refused].bytes(), refusal)
 }
 
-// groupName makes a group's name fit for the record, whatever its bytes.
+// groupName quotes a group name as ASCII, so that any bytes survive in the JSON record.
 func groupName(name string) string { return strconv.QuoteToASCII(name) }

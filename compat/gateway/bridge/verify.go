@@ -11,7 +11,8 @@ type Comparison struct {
 	// Source and Copy count the entries up to Position; Missing, Foreign and Different say how they differ.
 	Source, Copy                int64
 	Missing, Foreign, Different int64
-	// Deleted counts the entries of the copy that the source had and has deleted or trimmed since: no difference.
+	// Deleted counts the copy's entries that the source has since deleted or trimmed. They are not
+	// differences.
 	Deleted int64
 	// Trimmed counts the entries that the source trimmed before they were copied, as far as that is known.
 	Trimmed int64
@@ -22,19 +23,20 @@ type Comparison struct {
 	Position string
 }
 
-// Equal reports whether the copy is the source up to the position.
+// Equal reports whether the copy matches the source up to Position and no entry was lost to
+// trimming.
 func (c Comparison) Equal() bool { return c.Same() && c.Trimmed == 0 }
 
-// Same reports whether the copy is what the source still has up to the position.
+// Same reports whether the copy matches the entries that the source still has up to Position.
 func (c Comparison) Same() bool { return c.Missing == 0 && c.Foreign == 0 && c.Different == 0 }
 
-// had reports whether the source may have had an entry that it has no more.
+// had reports whether the source may have trimmed or deleted the entry with this ID.
 func (s *streamInfo) had(id string) bool {
 	return s.first != "" && less(id, s.first) || s.deleted != "" && !less(s.deleted, id)
 }
 
-// Verify reads both streams up to the bridge's position and compares every entry. With since, an earlier comparison, it goes
-// on from where that one ended. progress is told the number of entries read; nil is nobody.
+// Verify compares both streams entry by entry up to the bridge's position, continuing from the
+// earlier comparison since. progress, if not nil, is called with the number of entries read.
 func (b *Bridge) Verify(ctx context.Context, since Comparison, progress func(int64)) (Comparison, error) {
 	c := since
 	if err := b.retry(ctx, "source", func() error { return b.look(ctx, true) }); err != nil {
@@ -56,7 +58,8 @@ func (b *Bridge) Verify(ctx context.Context, since Comparison, progress func(int
 			return c, fmt.Errorf("receiving side: %w", err)
 		}
 		if !okS && !okD {
-			// One late deletion at the source makes every entry before it one that may have been deleted. Yet the copy has no more of them than were copied.
+			// After one XDEL, every lower ID looks possibly deleted. But any entries beyond the
+			// number copied must be foreign.
 			if foreign := c.Copy - b.Copied; foreign > c.Foreign && !b.Delayed {
 				c.Deleted -= foreign - c.Foreign
 				c.Foreign = foreign
@@ -88,7 +91,7 @@ func (b *Bridge) Verify(ctx context.Context, since Comparison, progress func(int
 		default:
 			expired := d.expired()
 			if !expired && (!known || !gone.had(d.id)) {
-				// It may have been deleted since the last look.
+				// Refresh: it may have been deleted since the last XINFO.
 				err := b.retry(ctx, "source", func() (err error) {
 					gone, err = b.info(ctx, b.from, b.o.Stream)
 					return err
@@ -113,19 +116,19 @@ func (b *Bridge) Verify(ctx context.Context, since Comparison, progress func(int
 	}
 }
 
-// ranges walks a stream up to the bridge's position.
+// ranges iterates over a stream up to the bridge's position.
 type ranges struct {
 	b    *Bridge
-	side bool // the source's
+	side bool // true for the source, false for the copy
 	list []entry
 	at   int
 	last string
-	// count is how many to ask for, as when they are copied.
+	// count is the COUNT of the next XRANGE, sized as for copying.
 	count int
 	end   bool
 }
 
-// back undoes one next that found something.
+// back undoes the last call of next, if ok says that it returned an entry.
 func (r *ranges) back(ok bool) {
 	if ok {
 		r.at--
@@ -153,7 +156,7 @@ func (r *ranges) next(ctx context.Context) (entry, bool, error) {
 			return entry{}, false, err
 		}
 		r.at = 0
-		r.end = len(r.list) == 0 // fewer than asked for may be all that fit an answer
+		r.end = len(r.list) == 0 // a short page may only mean that the reply was full
 		if len(r.list) > 0 {
 			r.last, r.count = r.list[len(r.list)-1].id, min(r.b.fitting(r.list), readMost)
 		}

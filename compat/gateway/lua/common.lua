@@ -1,6 +1,6 @@
 -- Shared by all scripts of a topic. Keys, in this order:
 --   1 stream, 2 delayed, 3 staged, 4 placed, 5 leases, 6 next, 7 held, 8 aside, 9 parked, 10 why, 11 late
--- All of them hash to the stream's slot. What each holds is drawn in DESIGN.md.
+-- All of them hash to the stream's slot. DESIGN.md describes their contents.
 local stream, delayed, staged, placed = KEYS[1], KEYS[2], KEYS[3], KEYS[4]
 local leases, nexts, held, aside, parked, why, late = KEYS[5], KEYS[6], KEYS[7], KEYS[8], KEYS[9], KEYS[10], KEYS[11]
 
@@ -18,20 +18,22 @@ local function field(pairs, name)
   return nil
 end
 
--- expiry returns when an entry expires, 0 for never. Other programs' entries may have anything in that field, and an error here would be one for all.
+-- expiry returns when an entry expires, 0 for never. It ignores an invalid value, which another
+-- client may write and which must not block the topic.
 local function expiry(pairs)
   local at = string.match(field(pairs, 'tercet-expires') or '', '^%d+$')
   return at and #at < 16 and tonumber(at) or 0
 end
 
--- fresh returns a number that no message of the topic had before, also if the server has lost what it knew: it follows the clock.
+-- fresh returns a new message number. It is based on the clock, so it is unique even after data
+-- loss.
 local function fresh()
   local n = number(math.max(tonumber(redis.call('HGET', placed, 'sequence') or '0') + 1, now * 1000))
   redis.call('HSET', placed, 'sequence', n)
   return n
 end
 
--- mature places delayed messages whose time has come, a bounded number at a time.
+-- mature moves up to most due delayed messages into the stream.
 local function mature(most)
   local due = redis.call('ZRANGE', delayed, '-inf', now, 'BYSCORE', 'LIMIT', 0, most)
   for _, n in ipairs(due) do
@@ -49,8 +51,9 @@ local function mature(most)
   end
 end
 
--- A held message: "count granted expires ahead base deployment". base is the count at its last return from the dead letters. ahead is 1 for a message that was given out by its id
--- before the group's position reached it, 2 once that one is settled.
+-- A value in held is "count granted expires ahead base deployment". base is the count at the last
+-- redrive. ahead is 1 for a message received by ID ahead of the group's position, and 2 once that
+-- message is acknowledged.
 local function read(v)
   if not v then return nil end
   local count, granted, expires, ahead, base, deployment = string.match(v, '^(%d+) (%d+) (%d+) (%d) (%d+) (.*)$')
@@ -65,20 +68,20 @@ end
 
 local function save(id, h) redis.call('HSET', held, id, packed(h)) end
 
--- backoff is the earliest time of the next delivery: from the 33rd delivery on it is forced apart.
+-- backoff returns the earliest time of the next delivery. Exponential backoff starts at the 33rd.
 local function backoff(h)
   if h.count < 33 then return 0 end
   return h.granted + math.min(2 ^ (h.count - 32), 900) * 1000
 end
 
--- How often a message may be given to a group, 0 for no limit, and whether it is kept as a dead letter then. Scripts that have to know are told.
+-- MaxDeliveries (0: no limit) and Park. Scripts that need them set them from ARGV.
 local deliveries, park = 0, false
 
--- spent reports that a message was given out as often as it may be.
+-- spent reports whether a message has reached the delivery limit.
 local function spent(h) return deliveries > 0 and h.count - h.base >= deliveries end
 
--- grant leases a message and returns what is told to the consumer. It holds once granted has been called: that many messages take
--- one command a key is most of what receiving them costs.
+-- grant leases a message and returns its result row. The writes are buffered until granted is
+-- called, because one command per key for all messages is much cheaper.
 local new = { held = {}, leases = {}, nexts = {} }
 local function grant(id, pairs, h, visibility)
   h.count = h.count + 1
@@ -98,7 +101,7 @@ local function granted()
   new = { held = {}, leases = {}, nexts = {} }
 end
 
--- forget ends the group's interest in messages.
+-- forget deletes the group's state for the given messages.
 local function forget(group, ...)
   redis.call('XACK', stream, group, ...)
   redis.call('ZREM', leases, ...)
@@ -107,7 +110,8 @@ local function forget(group, ...)
   redis.call('HDEL', why, ...)
 end
 
--- finish settles a message. What the group's position has not reached is remembered, or it would be given out again then.
+-- finish acknowledges a message. One ahead of the group's position is remembered, so that it is not
+-- delivered again.
 local function finish(group, id, h)
   if h.ahead ~= 1 then
     forget(group, id)
@@ -121,21 +125,21 @@ local function finish(group, id, h)
   save(id, h)
 end
 
--- giveUp ends the deliveries of a message that is spent.
+-- giveUp parks or drops a message that has reached the delivery limit.
 local function giveUp(group, id, h)
   if not park then
     finish(group, id, h)
     return
   end
   redis.call('ZADD', parked, now, id)
-  if not redis.call('HGET', why, id) then -- else a consumer said why
+  if not redis.call('HGET', why, id) then -- keep a consumer's reason
     redis.call('HSET', why, id, 'max_deliveries')
   end
   redis.call('ZREM', nexts, id)
   redis.call('ZREM', leases, id)
 end
 
--- parts of an id, for comparing.
+-- before reports whether entry ID a is less than b.
 local function before(a, b)
   local ams, aseq = string.match(a, '^(%d+)-(%d+)$')
   local bms, bseq = string.match(b, '^(%d+)-(%d+)$')
@@ -168,11 +172,11 @@ local function padded(id)
   return string.rep('0', 20 - #ms) .. ms .. '-' .. string.rep('0', 20 - #seq) .. seq
 end
 
--- apart is how aside and late name an entry: those of one deployment stand together, in the order of the stream.
+-- apart returns an entry's member in aside and late. Members sort by deployment, then by ID.
 local function apart(deployment, id) return deployment .. '\1' .. padded(id) end
 
--- named reports whether a message ID can name an entry. Those with a sequence of 2^32 or more, which nobody but another program gives, are left to
--- native consumers.
+-- named reports whether an entry fits in a message ID. Entries with a sequence of 2^32 or more,
+-- which only other clients create, are left to native consumers.
 local function named(id) return tonumber(string.match(id, '-(%d+)$')) < 2 ^ 32 end
 
 local function unpadded(id)

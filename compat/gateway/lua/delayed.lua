@@ -1,6 +1,6 @@
--- Lists messages whose time has not come, for a move to another server, and forgets those that have moved.
--- ARGV: how many to list, then the numbers of those that have moved
--- Answer: for each: {number, ms until it is due, ms until it expires, fields}
+-- Deletes the delayed messages that were moved to another server, and lists the next ones.
+-- ARGV: how many to list, then the numbers of the moved messages
+-- Result: for each: {number, ms until it is due, ms until it expires, fields}
 for i = 2, #ARGV do
   redis.call('ZREM', delayed, ARGV[i])
   redis.call('HDEL', staged, ARGV[i])

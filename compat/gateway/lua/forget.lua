@@ -1,4 +1,4 @@
--- Removes what a group knows of messages that have expired.
+-- Deletes a group's state for expired messages.
 -- ARGV: group, then for each message: id, deployment
 local group = ARGV[1]
 for i = 2, #ARGV, 2 do

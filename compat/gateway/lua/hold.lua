@@ -1,4 +1,4 @@
--- Makes entries that another server's queue protocol held for a group this one's: they can be given out at once.
+-- Imports another server's HTTP leases into a group, as messages that are deliverable at once.
 -- ARGV: group, consumer, then for each entry: id, deliveries, -1 for one that is settled
 local group, consumer = ARGV[1], ARGV[2]
 local at = position(group)

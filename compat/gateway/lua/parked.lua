@@ -1,12 +1,12 @@
--- Lists a group's dead letters, makes them deliverable again, or ends them. They are walked in the order of their parking.
+-- Lists, redrives or drops a group's dead letters, in the order in which they were parked.
 -- ARGV: group, operation (list, redrive, drop), max, rank to begin at, dry run (1), part of the reason, since, until (ms, 0: no bound),
---       deployment, max deliveries (0: no limit), park (1: keep as dead letters), then the IDs that are meant, none for all: kind (p or d) and ID in one
--- Answer: {count, rank to go on at or 0, rows}; a row: {id, deliveries, time of the last, time of parking, fields, reason}. It may go on though fewer than
---       max were found: others wait while a script runs.
+--       deployment, max deliveries (0: no limit), park (1: keep as dead letters), then the selected IDs (none: all), each prefixed by its kind (p or d)
+-- Result: {count, rank to continue at or 0, rows}; a row is {id, deliveries, last delivery time,
+-- time of parking, fields, reason}. The scan is bounded, so it may stop with fewer than max.
 local group, operation, max, rank = ARGV[1], ARGV[2], tonumber(ARGV[3]), tonumber(ARGV[4])
 local dry, part, since, till, deployment = ARGV[5] == '1', ARGV[6], tonumber(ARGV[7]), tonumber(ARGV[8]), ARGV[9]
 deliveries, park = tonumber(ARGV[10]), ARGV[11] == '1'
--- A last lease that ran out made a dead letter, though nobody has received since.
+-- Park messages whose last lease has expired, even if no receive has run since.
 if deliveries > 0 then
   for _, id in ipairs(redis.call('ZRANGE', leases, '-inf', now, 'BYSCORE', 'LIMIT', 0, 1000)) do
     local h = load(id)
@@ -15,7 +15,8 @@ if deliveries > 0 then
 end
 local count, rows, looked, size = 0, {}, 0, 0
 
--- work does what is asked for to a dead letter if it is meant, and reports whether it is one afterwards.
+-- work applies the operation to a dead letter if it matches, and reports whether it is still
+-- parked.
 local function work(id, at)
   looked = looked + 1
   local h = load(id)
@@ -23,11 +24,11 @@ local function work(id, at)
   local reason = lives and redis.call('HGET', why, id) or ''
   if lives and not ((part == '' or string.find(reason, part, 1, true)) and (since == 0 or at >= since) and (till == 0 or at < till)
     and (deployment == '' or h.deployment == deployment)) then
-    return true -- its entry, which may be large, is not read for that
+    return true -- no match: skip reading the entry, which may be large
   end
   local entry = lives and redis.call('XRANGE', stream, id, id)[1]
   if not entry then
-    forget(group, id) -- it has expired, and is nobody's any more
+    forget(group, id) -- expired or deleted
     redis.call('ZREM', parked, id)
     return false
   end
@@ -65,5 +66,5 @@ while count < max and looked < 1000 and size < 2 ^ 20 do
   if not first[1] then return { count, 0, rows } end
   if work(first[1], tonumber(first[2])) then rank = rank + 1 end
 end
--- The place is told one too high, since 0 is the end.
+-- The cursor is the rank plus one, because 0 means the end.
 return { count, redis.call('ZRANGE', parked, rank, rank)[1] and rank + 1 or 0, rows }

@@ -1,11 +1,12 @@
--- Shows what a receive would be given, changing nothing.
--- ARGV: group, max, deployment, max deliveries (0: no limit), the place in the stream that the caller has reached ("": it begins)
--- Answer: {messages, place or "" when there is no more}
+-- Returns what a receive would, without changing anything.
+-- ARGV: group, max, deployment, max deliveries (0: no limit), the cursor from the previous call ("" at first)
+-- Result: {messages, cursor or "" at the end}
 local group, max, deployment, place = ARGV[1], tonumber(ARGV[2]), ARGV[3], ARGV[5]
 deliveries = tonumber(ARGV[4])
 local out = {}
 
--- show adds a message, unless it has expired, was given out too often, or is for another deployment.
+-- show adds a message, unless it has expired, has reached the delivery limit, or is for another
+-- deployment.
 local function show(id, pairs, h)
   local expires = expiry(pairs)
   local own = field(pairs, 'tercet-deployment') or ''
@@ -14,7 +15,7 @@ local function show(id, pairs, h)
   end
 end
 
--- passed shows what receives for other deployments have put into a set.
+-- passed adds the messages in set, which receives for other deployments skipped.
 local function passed(set)
   if #out == max then return end
   local from, to = '-', '+'
@@ -30,7 +31,7 @@ if place == '' then
   passed(aside)
   place = position(group) or '0-0'
 end
-local looked, size = 0, 0 -- others wait while a script reads
+local looked, size = 0, 0 -- bound the scan: a script blocks other clients
 while #out < max do
   if looked >= 1000 or size >= 2 ^ 20 then return { out, place } end
   local got = redis.call('XRANGE', stream, '(' .. place, '+', 'COUNT', max - #out)

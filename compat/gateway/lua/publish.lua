@@ -1,7 +1,8 @@
--- Publishes messages that have an idempotency key or a delay. Keys behind the common ones: the index of idempotency keys, then the keys.
--- ARGV: for each message: index of its key in KEYS or 0, the key's life in ms, delay in ms, its fields as one packed list: serverless caches take
---       less than 4000 arguments.
--- Answer: for each message {kind, id[, original]}; kinds: p plain, d delayed, x duplicate.
+-- Publishes messages atomically. KEYS, after the common ones: the index of idempotency keys, then
+-- the keys.
+-- ARGV: for each message: index of its key in KEYS or 0, retention in ms, delay in ms, and its
+-- fields as one packed list, because ElastiCache Serverless accepts fewer than 4000 arguments.
+-- Result: for each message {kind, id[, original]}; kinds: p plain, d delayed, x duplicate.
 local index = KEYS[12]
 
 -- original returns the message that was published under an idempotency key, unless the key has expired. A key that is not in the index
@@ -23,7 +24,7 @@ for at = 1, #ARGV, 4 do
     pairs[#pairs + 1] = number(now + life)
     local kind, id
     if delay > 0 then
-      redis.call('XLEN', stream) -- refuses a key of another kind now: nobody could be told when the time has come
+      redis.call('XLEN', stream) -- fail now on a key of the wrong type: later no client would see the error
       kind, id = 'd', fresh()
       pairs[#pairs + 1] = 'tercet-id'
       pairs[#pairs + 1] = id

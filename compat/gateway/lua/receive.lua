@@ -1,8 +1,8 @@
--- Leases messages for a group: those never given out first, in the order of the stream, then those whose lease or
--- retry delay is over, in the order in which they became due.
+-- Leases messages for a group: first new ones in stream order, then those whose lease or retry
+-- delay has ended, in order of due time.
 -- ARGV: group, consumer, max, visibility ms, max concurrency (0: none), start of a new group (0 or $), deployment ("": all),
 --       max deliveries (0: no limit), park (1: keep as dead letters)
--- Answer: {entries, ms until something may become due or -1, under lease, limited (1)}
+-- Result: {entries, ms until something may become due or -1, under lease, limited (1)}
 local group, consumer, max, visibility = ARGV[1], ARGV[2], tonumber(ARGV[3]), tonumber(ARGV[4])
 local concurrency, start, deployment = tonumber(ARGV[5]), ARGV[6], ARGV[7]
 deliveries, park = tonumber(ARGV[8]), ARGV[9] == '1'
@@ -14,16 +14,18 @@ if concurrency > 0 then
   if room <= 0 then limited = 1 end
 end
 local out = {}
-local more = false -- whether what was looked at is not all there is
+local more = false -- set if a scan stopped at its limit
 
--- take reads an entry that the group has on its list, with a native delivery count kept in step for other tools.
+-- take returns a pending entry's fields. XCLAIM also keeps the native delivery count right for
+-- other tools.
 local function take(id)
   local got = redis.call('XCLAIM', stream, group, consumer, 0, id)
   if got[1] and got[1][1] then return got[1][2] end
   return nil
 end
 
--- over ends a message that nobody is given any more, and reports whether it is one.
+-- over retires a message that has expired or reached the delivery limit, and reports whether it
+-- did.
 local function over(id, h)
   if h.expires > 0 and h.expires <= now then
     forget(group, id)
@@ -35,7 +37,7 @@ local function over(id, h)
   return true
 end
 
--- again leases a message that was given out before.
+-- again redelivers a message.
 local function again(id, h)
   local pairs = take(id)
   if pairs then
@@ -45,7 +47,7 @@ local function again(id, h)
   end
 end
 
--- passed leases what receives for other deployments have put into a set.
+-- passed leases the messages in set, which receives for other deployments skipped.
 local function passed(set, lease)
   local from, to, looked = '-', '+', 0
   if deployment ~= '' then from, to = '[' .. deployment .. '\1', '(' .. deployment .. '\2' end
@@ -69,7 +71,7 @@ passed(aside, function(id, own)
   if not over(id, h) then out[#out + 1] = grant(id, pairs, h, visibility) end
 end)
 
-local looked, size = 0, 0 -- size is that of entries for other deployments: others wait while a script reads them
+local looked, size = 0, 0 -- bound the scan, which blocks other clients; size counts skipped entries
 while #out < room and looked < 1000 and size < 2 ^ 20 do
   local got = redis.pcall('XREADGROUP', 'GROUP', group, consumer, 'COUNT', room - #out, 'STREAMS', stream, '>')
   if got and got.err then
@@ -89,9 +91,9 @@ while #out < room and looked < 1000 and size < 2 ^ 20 do
     local own = field(pairs, 'tercet-deployment') or ''
     local h = read(known[i])
     if h and h.ahead == 2 then
-      forget(group, id) -- settled through its id before
+      forget(group, id) -- already acknowledged by ID
     elseif h then
-      h.ahead = 0 -- given out through its id before
+      h.ahead = 0 -- already received by ID
       save(id, h)
     elseif expires > 0 and expires <= now then
       redis.call('XACK', stream, group, id)
@@ -112,7 +114,7 @@ passed(late, function(id)
   if h and not over(id, h) then again(id, h) end
 end)
 
--- Those of other deployments are put where their own receives find them and nobody else has to pass them again.
+-- Retries for other deployments move to late, so that no receive has to skip them again.
 looked = 0
 while #out < room and looked < 1000 do
   local due = redis.call('ZRANGE', nexts, '-inf', now, 'BYSCORE', 'LIMIT', 0, room - #out)
@@ -135,7 +137,7 @@ while #out < room and looked < 1000 do
   granted()
 end
 
--- Where the limit is reached nothing else than the end of a lease makes room.
+-- At the concurrency limit, only the end of a lease allows another delivery.
 local wait = more and 0 or -1
 local function soon(first)
   if not first[2] then return end

@@ -1,14 +1,14 @@
 -- Leases one message by its id.
 -- ARGV: group, consumer, kind (p or d), id, visibility ms, max concurrency, deployment, peek (1: change nothing), max deliveries (0: no limit),
 --       park (1: keep as dead letters)
--- Answer: {status[, number | entry]}; statuses: ok, gone, acknowledged, parked, leased (ms left), delayed (ms left), limited (under lease)
+-- Result: {status[, number | entry]}; statuses: ok, gone, acknowledged, parked, leased (ms left), delayed (ms left), limited (under lease)
 local group, consumer, kind, id = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
 local visibility, concurrency, deployment, peek = tonumber(ARGV[5]), tonumber(ARGV[6]), ARGV[7], ARGV[8] == '1'
 deliveries, park = tonumber(ARGV[9]), ARGV[10] == '1'
 if not peek then mature(100) end
 if kind == 'd' then
   local at = redis.call('ZSCORE', delayed, id)
-  if at then return { 'delayed', number(math.max(tonumber(at) - now, 1)) } end -- or it is about to be placed
+  if at then return { 'delayed', number(math.max(tonumber(at) - now, 1)) } end -- also if it is due but not moved yet
   id = redis.call('HGET', placed, id)
   if not id then return { 'gone' } end
 end

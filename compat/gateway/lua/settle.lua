@@ -1,7 +1,7 @@
 -- Ends or changes leases.
 -- ARGV: group, operation (ack, extend, release), ms, reason, deployment, max deliveries (0: no limit), park (1: keep as dead letters), then for each
 --       lease: id, count and time of the grant, their low 24 and 40 bits
--- Answer: {codes, expiry}; codes: ok, gone, stale, released, over, expiry
+-- Result: {codes, expiry}; codes: ok, gone, stale, released, over, expiry
 local group, operation, ms, reason, deployment = ARGV[1], ARGV[2], tonumber(ARGV[3]), ARGV[4], ARGV[5]
 deliveries, park = tonumber(ARGV[6]), ARGV[7] == '1'
 local codes, limit = {}, 0
@@ -12,7 +12,7 @@ for i = 8, #ARGV, 3 do
   local id, count, since = ARGV[i], tonumber(ARGV[i + 1]), tonumber(ARGV[i + 2])
   local n = #codes + 1
   if seen[id] then
-    -- Somebody settles a lease twice at once: the second finds what the first has left.
+    -- The same lease appears twice in this batch: the second must see the first's effect.
     if #ended > 0 then forget(group, unpack(ended)) end
     ended = {}
     known[n], deadlines[n] = redis.call('HGET', held, id), redis.call('ZSCORE', leases, id)

@@ -1,7 +1,9 @@
--- Walks through the entries that have been there for a time, each once, and lists the expired messages among them. What the caller has seen to is
--- removed first.
--- ARGV: that time in ms, most (fewer if they are large), the place that the caller has reached ("": it begins), then for each message whose groups have let go of it: id, number or ""
--- Answer: {place or "" when there was nothing to look at, ms until there is or -1, messages, groups}; a message: {id, number, deployment}
+-- Deletes the messages that the previous call listed, then scans on through the entries that have
+-- reached an age, and lists the expired ones.
+-- ARGV: age in ms, maximum entries to scan, cursor ("" at first), then for each message to delete:
+-- id, number or ""
+-- Result: {cursor or "" if nothing was scanned, ms until the next entry reaches the age or -1,
+-- messages, groups}; a message is {id, number, deployment}
 local age, most, place = tonumber(ARGV[1]), tonumber(ARGV[2]), ARGV[3]
 local mark = 'swept:' .. ARGV[1]
 if place == '' then

@@ -1,8 +1,8 @@
--- Gives tasks that are due to one gateway each. A task stands under its name, with the time when it is due. While a gateway has it, it stands under its
--- name with a mark, and is due again if that gateway does not come back.
--- KEYS: the tasks'. ARGV: most, ms that a gateway has for a task, number of tasks that are done, number of those that the gateway cannot do, the names of
---       both, then for each to come: time, name
--- Answer: names
+-- Leases due tasks to a gateway. The sorted set maps task names to due times. A leased task is
+-- stored as "!name" and becomes due again when the lease ends.
+-- KEYS: the task set. ARGV: maximum tasks to lease, lease in ms, number of finished tasks, number
+-- of tasks to skip, the names of both, then for each new task: time, name
+-- Result: names
 local tasks, most, done, others = KEYS[1], tonumber(ARGV[1]), tonumber(ARGV[3]), tonumber(ARGV[4])
 local clock = redis.call('TIME')
 local now = clock[1] * 1000 + math.floor(clock[2] / 1000)

@@ -5,20 +5,21 @@ import (
 	"net"
 )
 
-// replyBuffer is what has come from the upstream and is not handed out yet. What it grows by is taken from the budget of all clients' buffers.
+// replyBuffer holds upstream replies that have not been delivered yet. Its growth is charged to the
+// memory budget for client buffers.
 type replyBuffer struct {
 	p     *Pool
 	b     []byte
-	size  int // when it has nothing to hold
+	size  int // the initial capacity, which is not charged
 	taken int
 }
 
-// replyKept is how large a buffer stays that holds nothing.
+// replyKept is the largest capacity that an empty buffer keeps.
 const replyKept = 1 << 20
 
-// room forgets what was handed out, and makes room for more.
+// room discards the first used bytes and makes room for another read.
 func (r *replyBuffer) room(used int) error {
-	if used > 0 { // a large reply would be moved onto itself with every read
+	if used > 0 { // otherwise every read would copy a large reply onto itself
 		r.b = r.b[:copy(r.b, r.b[used:])]
 	}
 	switch {
@@ -40,7 +41,7 @@ func (r *replyBuffer) resize(size int) error {
 	return nil
 }
 
-// account takes what a buffer of a size takes, instead of what the present one does.
+// account adjusts the budget for a new capacity, and reports whether the budget allows it.
 func (r *replyBuffer) account(size int) bool {
 	more := size - r.size - r.taken
 	if !r.p.Budget(more) {
@@ -50,10 +51,10 @@ func (r *replyBuffer) account(size int) bool {
 	return true
 }
 
-// give hands the buffer over up to end, where a large reply does, and goes on with a copy of the rest.
+// give leaves the buffer to the large reply that ends at end, and copies the rest to a new one.
 func (r *replyBuffer) give(end int) {
 	size := max(r.size, len(r.b)-end)
-	r.account(size) // no more than before
+	r.account(size) // cannot fail: the buffer shrinks
 	r.b = append(make([]byte, 0, size), r.b[end:]...)
 }
 

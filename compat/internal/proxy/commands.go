@@ -9,7 +9,7 @@ import (
 	"tercet.dev/tercet/compat/resp"
 )
 
-// Send sends a command to whoever has its slot, -1 for one without keys.
+// Send sends a command to the shard that owns slot, which is -1 for a command without keys.
 func (c *Client) Send(args [][]byte, slot int, after []byte) {
 	u, err := c.sessionOf(slot)
 	if err != nil {
@@ -19,7 +19,8 @@ func (c *Client) Send(args [][]byte, slot int, after []byte) {
 	c.sendTo(u, args, 1, after)
 }
 
-// sendTo sends a command to one server. replies is 1, or -1 for a command that is answered by messages; after follows the reply.
+// sendTo sends a command on one session. replies is 1, or -1 for a command answered by push
+// messages. after is sent to the client after the reply.
 func (c *Client) sendTo(u *session, args [][]byte, replies int, after []byte) {
 	c.loginAgain(u)
 	full := u.room()
@@ -38,7 +39,8 @@ func (c *Client) sendTo(u *session, args [][]byte, replies int, after []byte) {
 			w.sent = &sentCommand{replies: 1, selects: s}
 		}
 	case command.Is(args[0], "ping"), len(args) == 1 && strings.Contains(command.Lower(args[0]), "unsub"):
-		// The end of all subscriptions has as many answers as there are, and cannot fail.
+		// These cannot fail, and unsubscribing from everything has an unknown number of
+		// confirmations.
 	default:
 		w = &wait{sent: &sentCommand{raw: raw.B, replies: max(len(args)-1, 1), sub: command.Lower(args[0])}}
 	}
@@ -52,7 +54,7 @@ func (c *Client) sendTo(u *session, args [][]byte, replies int, after []byte) {
 	}
 }
 
-// deliver enqueues, and answers for a session that is over.
+// deliver enqueues a command, or replies with an error if the session is closed.
 func (c *Client) deliver(u *session, args [][]byte, raw []byte, w *wait) {
 	switch {
 	case u.enqueue(args, raw, w):
@@ -80,7 +82,7 @@ func (c *Client) Exec(t *Transaction, after []byte) {
 		return
 	}
 	if watched != nil && (u != watched || u.over()) {
-		// The watch is somewhere else, or went with its connection: whether its keys changed is not known.
+		// The WATCH was on another shard or a lost connection, so abort as if its keys had changed.
 		if !watched.over() {
 			watched.enqueue([][]byte{[]byte("UNWATCH")}, nil, &wait{})
 			watched.send()
@@ -97,11 +99,12 @@ func (c *Client) Exec(t *Transaction, after []byte) {
 	c.deliver(u, nil, sent.raw, &wait{s: c.conn.Place(after), sent: sent})
 }
 
-// waitChannel is where nobody listens.
+// waitChannel is the channel for Wait's dummy PUBLISH.
 const waitChannel = "tercet:wait"
 
-// Wait passes WAIT or WAITAOF on. Both speak of what their own connection wrote, and the client's writes may have gone over others: those
-// that clients share, or one that broke. So the connection writes last: a replica that has that has all before it.
+// Wait forwards WAIT or WAITAOF. They cover only their own connection's writes, but the client may
+// have written over a shared or since broken connection. So Wait first sends a dummy PUBLISH: a
+// replica that has it also has all earlier writes.
 func (c *Client) Wait(args [][]byte) {
 	u, err := c.sessionOf(-1)
 	if err != nil {
@@ -117,7 +120,8 @@ func (c *Client) Wait(args [][]byte) {
 	c.deliver(u, nil, raw.B, &wait{s: c.conn.Place(nil), sent: &sentCommand{raw: raw.B, replies: 2, strict: true}})
 }
 
-// Watch has keys watched. What it finds out is needed to judge EXEC, so it waits for the answer.
+// Watch forwards WATCH and waits for the reply, because Exec must know which session holds the
+// watch.
 func (c *Client) Watch(args [][]byte, slot int) {
 	u, err := c.sessionOf(slot)
 	switch {
@@ -128,7 +132,7 @@ func (c *Client) Watch(args [][]byte, slot int) {
 		c.conn.Respond(func(w *resp.Buffer) { w.Error("CROSSSLOT Watched keys must be on the same shard") })
 		return
 	case c.watch != nil && c.watch != u:
-		// What was watched first is not watched any more, and EXEC has to say so.
+		// The first WATCH was lost with its connection. Keep c.watch, so that EXEC aborts.
 		c.conn.Respond((*resp.Buffer).OK)
 		return
 	}
@@ -143,7 +147,7 @@ func (c *Client) Watch(args [][]byte, slot int) {
 	}
 }
 
-// Unwatch ends the watch that there is.
+// Unwatch ends the current WATCH, if any.
 func (c *Client) Unwatch() {
 	if u := c.watch; u != nil {
 		c.watch = nil
@@ -151,7 +155,7 @@ func (c *Client) Unwatch() {
 	}
 }
 
-// Unreachable says that there is nobody to pass a command to.
+// Unreachable replies to the current command that the upstream cannot be reached.
 func (c *Client) Unreachable(err error) {
 	c.p.Refused(1)
 	c.conn.Refuse(c.unreachableText(err))
@@ -170,16 +174,16 @@ func oneLine(s string) string {
 	}, s)
 }
 
-// Subscribe sends what begins or ends subscriptions. Its answers are messages.
+// Subscribe forwards a subscribe or unsubscribe command, whose replies are push messages.
 func (c *Client) Subscribe(name string, args [][]byte, slot int) {
 	c.subscribing = true
 	sharded := name == "ssubscribe" || name == "sunsubscribe"
 	clustered := c.p.Clustered()
 	if !sharded || !clustered {
-		slot = -1 // messages go to every shard
+		slot = -1 // every shard receives non-sharded messages
 	}
 	if sharded && clustered && slot < 0 {
-		// All channels of all shards.
+		// SUNSUBSCRIBE without channels goes to every shard with subscriptions.
 		any := false
 		for _, u := range c.allSessions() {
 			if u.subscribed() {
@@ -207,8 +211,8 @@ func (c *Client) Subscribe(name string, args [][]byte, slot int) {
 	c.sendTo(u, args, -1, nil)
 }
 
-// SendKeyless sends a command without keys to whom it concerns: to all shards if everywhere is set, or to any. how is the
-// response policy by which the replies become one.
+// SendKeyless sends a command without keys to all shards if everywhere is set, and otherwise to
+// one. how is the response policy for merging the replies.
 func (c *Client) SendKeyless(name string, args [][]byte, everywhere bool, how string) {
 	switch {
 	case name == "select" && (len(args) != 2 || string(args[1]) != "0"):
@@ -255,7 +259,7 @@ func (c *Client) SendKeyless(name string, args [][]byte, everywhere bool, how st
 	}
 }
 
-// scan goes through the shards one after the other. Which one it is at is part of the cursor.
+// scan runs SCAN over the shards in turn. The cursor encodes the current shard.
 func (c *Client) scan(args [][]byte) {
 	if _, err := c.sessionOf(-1); err != nil {
 		c.Unreachable(err)
@@ -268,7 +272,7 @@ func (c *Client) scan(args [][]byte) {
 		cursor, err = strconv.ParseUint(string(args[1]), 10, 64)
 	}
 	if len(args) < 2 || err != nil {
-		c.Send(args, -1, nil) // its error is the upstream's to word
+		c.Send(args, -1, nil) // let the upstream report the syntax error
 		return
 	}
 	at := cursor % n

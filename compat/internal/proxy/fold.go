@@ -10,11 +10,11 @@ import (
 	"tercet.dev/tercet/compat/resp"
 )
 
-// fold makes one reply of those of several shards.
+// fold merges the replies of several shards into one.
 type fold struct {
 	s   Reply
 	how string
-	// shard of shards is where a SCAN is.
+	// For SCAN: the current shard and the number of shards.
 	shard, shards uint64
 
 	mu      sync.Mutex
@@ -22,7 +22,7 @@ type fold struct {
 	replies [][]byte
 }
 
-// take takes one shard's reply, and reports whether the client's writer has to be woken.
+// take stores one shard's reply, and reports whether the client's writer must be woken.
 func (f *fold) take(part int, reply []byte) bool {
 	f.mu.Lock()
 	f.replies[part] = reply
@@ -32,7 +32,7 @@ func (f *fold) take(part int, reply []byte) bool {
 	return left == 0 && f.s.Fill(f.whole())
 }
 
-// whole is the reply to the client.
+// whole returns the merged reply.
 func (f *fold) whole() []byte {
 	first := f.replies[0]
 	var failed, succeeded []byte
@@ -69,7 +69,7 @@ func (f *fold) whole() []byte {
 	return f.joined()
 }
 
-// scanned puts the shard into the cursor of a SCAN's reply.
+// scanned encodes the shard in the cursor of a SCAN reply.
 func (f *fold) scanned(reply []byte) []byte {
 	head, rest, ok := bytes.Cut(reply, []byte("\r\n"))
 	_, rest, ok2 := bytes.Cut(rest, []byte("\r\n"))
@@ -93,7 +93,7 @@ func (f *fold) scanned(reply []byte) []byte {
 	return b.B
 }
 
-// aggregated is the sum, least or greatest of integers, or of arrays of them, place by place.
+// aggregated returns the sum, minimum or maximum of integer replies, element by element for arrays.
 func (f *fold) aggregated() []byte {
 	lines := bytes.SplitAfter(f.replies[0], []byte("\r\n"))
 	for _, r := range f.replies[1:] {
@@ -124,7 +124,7 @@ func (f *fold) aggregated() []byte {
 	return bytes.Join(lines, nil)
 }
 
-// logical joins arrays of integers that are truths, place by place.
+// logical combines arrays of 0 and 1 element by element, with AND or OR.
 func (f *fold) logical() []byte {
 	lines := bytes.SplitAfter(f.replies[0], []byte("\r\n"))
 	for _, r := range f.replies[1:] {
@@ -144,7 +144,7 @@ func (f *fold) logical() []byte {
 	return bytes.Join(lines, nil)
 }
 
-// joined puts arrays behind each other.
+// joined concatenates array, set or map replies.
 func (f *fold) joined() []byte {
 	count := int64(0)
 	var all []byte

@@ -15,11 +15,11 @@ func (c *Client) loginAgain(u *session) {
 	u.login.renew(c.p, func(raw []byte) { u.enqueue(nil, raw, &wait{}) })
 }
 
-// stayLoggedIn logs in anew whenever that is due, until the session ends: a client that only listens sends nothing that a login
-// could go ahead of.
+// stayLoggedIn renews the login whenever it is due, until the session ends. A subscriber sends no
+// commands that would trigger the renewal.
 func (u *session) stayLoggedIn() {
 	for {
-		timer := time.NewTimer(min(u.login.left(), time.Minute)) // it is due sooner when the last one was refused
+		timer := time.NewTimer(min(u.login.left(), time.Minute)) // wake regularly: a rejected login is retried sooner
 		select {
 		case <-u.ended:
 			timer.Stop()
@@ -31,14 +31,15 @@ func (u *session) stayLoggedIn() {
 	}
 }
 
-// login says when a connection to the upstream has to log in anew. Who sends meanwhile waits for whoever does it.
+// login tracks when an upstream connection must authenticate again. Senders block while one of them
+// renews it.
 type login struct {
 	expires bool // set by begin
 	mu      sync.Mutex
 	due     atomic.Int64 // in Unix nanoseconds
 }
 
-// LoginRetry is how long a failed login is left alone.
+// LoginRetry is the delay before a failed login is retried.
 const LoginRetry = 10 * time.Second
 
 // begin is called when the connection has just logged in, before it is used.
@@ -51,10 +52,11 @@ func (l *login) begin(ctx context.Context, p *Pool) {
 
 func (l *login) dueIn(d time.Duration) { l.due.Store(time.Now().Add(d).UnixNano()) }
 
-// left is how long the present login is good for.
+// left returns the time until the next renewal.
 func (l *login) left() time.Duration { return time.Until(time.Unix(0, l.due.Load())) }
 
-// answered takes the reply to a login that was sent anew. The connection goes on under the last one when it is refused, and tries again.
+// answered handles the reply to a renewal. After a rejection the connection keeps its old login and
+// retries later.
 func (l *login) answered(p *Pool, reply []byte) {
 	if l.expires && reply[0] == '-' {
 		l.dueIn(LoginRetry)

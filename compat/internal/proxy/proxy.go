@@ -97,7 +97,7 @@ type Reply interface {
 type Receiver interface {
 	// Owes reports whether the session will complete the position.
 	Owes(r Reply) bool
-	// SetUntaken says whether the session is waiting for the client to read.
+	// SetUntaken records whether the session is waiting for the client to read.
 	SetUntaken(untaken bool)
 }
 
@@ -116,7 +116,8 @@ type Client struct {
 	v3  atomic.Bool
 	// own is set once the client needs a session; until then it uses a shared connection.
 	own bool
-	// large is set by a reply that other clients should not wait for, and when the client is behind with reading.
+	// large stops the use of shared connections. It is set after a large reply, or when the client
+	// reads too slowly.
 	large atomic.Bool
 	// database is the selected database, or noDatabase.
 	database atomic.Int32
@@ -149,7 +150,7 @@ func (c *Client) Ping(args [][]byte) bool {
 	}
 	replies := 1
 	if !c.conn.V3() {
-		replies = -1 // its reply is a message
+		replies = -1 // in RESP2 the reply looks like a pub/sub message
 	}
 	c.sendTo(u, args, replies, nil)
 	return true
@@ -201,20 +202,20 @@ func (t *Transaction) Add(args [][]byte, slot int) {
 	}
 }
 
-// Bounds of one client's connection to the upstream.
+// Limits of one client's session with the upstream.
 const (
 	DialTimeout = 5 * time.Second
-	// Ahead bounds the commands that wait for the upstream's replies, keptMax their bytes where they are kept
-	// for another shard, sendBuffer the bytes that are not yet sent.
+	// Ahead limits the commands awaiting replies, keptMax the bytes of them kept for redirection,
+	// and sendBuffer the unsent bytes.
 	Ahead      = 4096
 	keptMax    = 4 << 20
 	sendBuffer = 64 << 10
-	// aheadMost takes Ahead's place while the client reads nothing: many write a whole pipeline first. Each place beyond
-	// Ahead takes placeBytes of the budget.
+	// aheadMost replaces Ahead while the client is not reading, because many clients write a whole
+	// pipeline first. Each command beyond Ahead charges placeBytes to the budget.
 	aheadMost  = 1 << 17
 	placeBytes = 512
 	// replyMax bounds one reply.
 	replyMax = 512 << 20
-	// linger is how long replies are waited for once the client has ended its side.
+	// linger is how long to wait for outstanding replies after the client stops sending.
 	linger = time.Second
 )

@@ -13,7 +13,7 @@ import (
 	"tercet.dev/tercet/compat/resp"
 )
 
-// routes is a map of a cluster's slots. It does not change; a new one takes its place.
+// routes is an immutable slot map of a cluster.
 type routes struct {
 	shards []string // addresses of primaries
 	slot   [slotCount]uint16
@@ -21,10 +21,11 @@ type routes struct {
 	patched bool
 }
 
-// noShard marks a slot that nobody has.
+// noShard marks an unassigned slot.
 const noShard = math.MaxUint16
 
-// RetryAfter is how long a failure to ask is remembered, and how long a map of the slots is good enough.
+// RetryAfter is the minimum interval between requests for the slot map, whether or not the last one
+// succeeded.
 const RetryAfter = time.Second
 
 // hopsMax bounds the redirections that a command follows.
@@ -37,7 +38,7 @@ func (p *Pool) LoadShards(ctx context.Context) error {
 	return p.ask(ctx)
 }
 
-// ask asks for the map of the slots, with the lock held.
+// ask fetches the slot map. p.mu must be held.
 func (p *Pool) ask(ctx context.Context) error {
 	var known []string
 	old := p.routes.Load()
@@ -71,7 +72,7 @@ func (p *Pool) ask(ctx context.Context) error {
 	return nil
 }
 
-// refresh asks again, unless that was done a moment ago.
+// refresh fetches the slot map, at most once per RetryAfter.
 func (p *Pool) refresh() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -83,7 +84,7 @@ func (p *Pool) refresh() error {
 	return p.ask(ctx)
 }
 
-// moved notes where a slot is now.
+// moved updates the slot map after a MOVED redirection.
 func (p *Pool) moved(slot int, addr string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -104,11 +105,11 @@ func (p *Pool) moved(slot int, addr string) {
 // Clustered reports whether the upstream is known to be in cluster mode.
 func (p *Pool) Clustered() bool { return p.routes.Load() != nil }
 
-// errUnserved says that nobody has a slot.
+// errUnserved means that a key's slot is unassigned.
 var errUnserved = errors.New("no shard serves the slot of the key")
 
-// sessionOf returns the session with whoever has a slot; -1 is for commands without keys, which go to any shard, for a
-// client always to the same.
+// sessionOf returns the session with the shard that owns slot. For -1 (no keys) each client always
+// uses the same shard.
 func (c *Client) sessionOf(slot int) (*session, error) {
 	if c.v3.Load() != c.conn.V3() {
 		c.v3.Store(c.conn.V3())
@@ -118,7 +119,7 @@ func (c *Client) sessionOf(slot int) (*session, error) {
 	}
 	if !c.p.Clustered() {
 		if !c.own {
-			c.conn.Settle() // what went over the shared connection comes first
+			c.conn.Settle() // commands already sent on the shared connection must finish first
 			c.leaveShared()
 			c.own = true
 		}
@@ -131,7 +132,7 @@ func (c *Client) sessionOf(slot int) (*session, error) {
 	c.adoptRoutes()
 	u, err := c.shardOf(slot)
 	if err != nil {
-		// Somebody else may have its place.
+		// The shard may have failed over.
 		if again := c.p.refresh(); again != nil {
 			return nil, err
 		}
@@ -152,8 +153,8 @@ func (c *Client) shardOf(slot int) (*session, error) {
 	return c.sessionAt(r.shards[r.slot[slot]])
 }
 
-// adoptRoutes makes the client follow the newest map. Everything sent by an older one is answered first: so two commands
-// on one key, of which the first is redirected, arrive in their order.
+// adoptRoutes switches the client to the newest slot map. It first waits for all outstanding
+// replies, so that a command cannot overtake a redirected one on the same key.
 func (c *Client) adoptRoutes() {
 	r := c.p.routes.Load()
 	if c.routes == r {
@@ -168,7 +169,8 @@ func (c *Client) adoptRoutes() {
 	c.routes = r
 }
 
-// follow sends a command after its slot, and reports whether the answer will come from there.
+// follow handles a MOVED or ASK reply by resending the command. It returns false if the redirection
+// must be passed to the client instead.
 func (u *session) follow(w *wait) bool {
 	sent, c := w.sent, u.c
 	words := strings.Fields(sent.redirect)
@@ -184,7 +186,7 @@ func (u *session) follow(w *wait) bool {
 	if err != nil {
 		return false
 	}
-	if host == "" { // the one that answered, at another port
+	if host == "" { // an empty host means the one that replied
 		host, _, _ = net.SplitHostPort(u.addr)
 	}
 	addr := net.JoinHostPort(host, port)
@@ -192,7 +194,7 @@ func (u *session) follow(w *wait) bool {
 		c.p.moved(slot, addr)
 	}
 	if sent.watched {
-		// There the keys are not watched: as if they had changed.
+		// The new shard has no WATCH, so abort as if the keys had changed.
 		null := resp.Buffer{V3: sent.v3}
 		null.NullArray()
 		if w.s.Fill(null.B) {
@@ -208,7 +210,7 @@ func (u *session) follow(w *wait) bool {
 		refusal = "-ERR the upstream's shard " + addr + " cannot be reached, nothing was done: " + oneLine(err.Error()) + "\r\n"
 	} else if to.enqueueAfter(words[0] == "ASK", next) {
 		to.send()
-		c.conn.Recheck() // its receiver may wait for this very reply
+		c.conn.Recheck() // the new session's receiver may be blocked in AwaitRoom
 		return true
 	}
 	if u.answer(&next, []byte(refusal)) {
@@ -217,8 +219,8 @@ func (u *session) follow(w *wait) bool {
 	return true
 }
 
-// enqueueAfter is enqueue for a command that was redirected. With asking it is preceded by ASKING, whose reply nobody
-// wants; in a transaction that holds up to its end.
+// enqueueAfter enqueues a redirected command. With asking it first sends ASKING and discards the
+// reply. One ASKING covers a whole transaction.
 func (u *session) enqueueAfter(asking bool, w wait) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -13,58 +13,61 @@ import (
 	"tercet.dev/tercet/compat/resp"
 )
 
-// session is a client's session with one server of the upstream. Commands go out in their order; replies come back in
-// it and take their places in the client's queue.
+// session is a client's own connection to one upstream server. Replies arrive in command order and
+// fill their positions in the client's reply queue.
 type session struct {
 	c     *Client
-	addr  string // of the shard, empty for an upstream that is one server
+	addr  string // the shard's address; empty if the upstream is not a cluster
 	nc    net.Conn
 	v3    bool
 	login login
 
-	writing sync.Mutex // held while what is buffered is written
+	writing sync.Mutex // held while writing to nc
 
 	mu      sync.Mutex
 	moved   sync.Cond
 	out     resp.Buffer // not yet sent
 	spare   []byte
-	waiting []wait // for replies, in order
+	waiting []wait // commands awaiting replies, in order
 	kept    int    // bytes of commands in waiting
-	beyond  int    // places for which the budget was asked
-	untaken bool   // the client does not take its replies
+	beyond  int    // commands beyond Ahead, which are charged to the budget
+	untaken bool   // the client is not reading its replies
 	closed  bool
 	ending  bool
-	left    bool // the client has said that it needs no subscription any more
-	// subscribing is set once there was a subscription, subs are how many there are, as the upstream last said.
+	left    bool // the client sent RESET, so losing its subscriptions must not disconnect it
+	// subscribing is set after the first subscribe command. subs is the upstream's latest count of
+	// subscriptions.
 	subscribing bool
 	subs        int
 	ended       chan struct{}
 }
 
-// wait is a place in the order of a session's replies.
+// wait is a command that awaits its reply on a session.
 type wait struct {
-	s    Reply // takes the reply; nil for one that nobody wants
+	s    Reply // receives the reply; nil to discard it
 	sent *sentCommand
 }
 
-// sentCommand is what is known of a command beyond whose it is: its bytes where it may have to follow its slot to another
-// shard, and for a transaction how many replies it has.
+// sentCommand is the state of a command that may be redirected, has several replies, or otherwise
+// needs more than a reply position.
 type sentCommand struct {
 	raw  []byte
-	left int // replies that are due, of which the last is the answer
-	// redirect is the first MOVED or ASK among them, refusal the first error where that is the answer, which strict says.
+	left int // replies outstanding; only the last goes to the client
+	// redirect is the first MOVED or ASK reply. With strict, the first error is kept in refusal and
+	// replaces the last reply.
 	redirect string
 	strict   bool
-	readOnly bool // a server that is not the primary any more has refused one of its commands
+	readOnly bool // one of the replies was READONLY
 	refusal  []byte
 	hops     int
-	// sub is the word of a command that subscribes: its confirmations are messages, and only an error is a reply.
+	// sub is the name of a subscribe or unsubscribe command. Its confirmations are push messages;
+	// only an error counts as a reply.
 	sub     string
-	watched bool // whose keys are watched: it runs where it was sent or not at all
+	watched bool // a transaction under WATCH, which must not be redirected
 	v3      bool
 	fold    *fold
-	part    int        // of fold
-	at      *session   // where the answer came from; read after the client's queue is settled
+	part    int        // index in fold.replies
+	at      *session   // the session that replied; read it only after Conn.Settle
 	replies int        // the value of left when it is sent
 	selects *selection // nil for a command that selects no database
 }
@@ -72,13 +75,13 @@ type sentCommand struct {
 // noDatabase stands for the database that the upstream's address names.
 const noDatabase = -1
 
-// selection is a SELECT on its way.
+// selection is a SELECT that awaits its reply.
 type selection struct {
 	database int32
-	at       int // its place in a transaction, -1 outside of one
+	at       int // its index in a transaction, or -1
 }
 
-// selectionOf returns what a command selects, nil for nothing.
+// selectionOf returns the selection for a valid SELECT, and nil for any other command.
 func selectionOf(args [][]byte) *selection {
 	if len(args) != 2 || !command.Is(args[0], "select") {
 		return nil
@@ -90,7 +93,7 @@ func selectionOf(args [][]byte) *selection {
 	return &selection{int32(n), -1}
 }
 
-// succeeded reads the reply to the command, or to its transaction.
+// succeeded reports whether the SELECT succeeded, given its reply or that of its EXEC.
 func (s *selection) succeeded(reply []byte) bool {
 	if s.at >= 0 {
 		var scan resp.Scanner
@@ -113,14 +116,14 @@ func appendCommand(out *resp.Buffer, args [][]byte) {
 	}
 }
 
-// errBroken is what a command hears that could not be sent.
+// errBroken is the reply to a command that could not be sent.
 const errBroken = "-ERR the connection to the upstream is broken, nothing was done\r\n"
 
 // errBrokeOff is the reply to what had been sent when the connection broke.
 const errBrokeOff = "-ERR the connection to the upstream broke, the outcome is unknown\r\n"
 
-// enqueue buffers a command, given as words or as bytes, and the place of its reply. It reports false when the session is
-// over.
+// enqueue buffers a command, given as args or as raw bytes, and registers w for its reply. It
+// returns false if the session is closed.
 func (u *session) enqueue(args [][]byte, raw []byte, w *wait) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -142,7 +145,8 @@ func (u *session) enqueue(args [][]byte, raw []byte, w *wait) bool {
 	return true
 }
 
-// room waits until the session may take another command.
+// room blocks until the session can take another command, and reports whether the send buffer is
+// full.
 func (u *session) room() (full bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -157,7 +161,8 @@ func (u *session) room() (full bool) {
 	return len(u.out.B) >= sendBuffer
 }
 
-// placeLocked finds a place for another command, and reports whether there is one.
+// placeLocked reports whether another command may be sent, charging the budget for one beyond
+// Ahead.
 func (u *session) placeLocked() bool {
 	switch {
 	case u.kept >= keptMax:
@@ -171,8 +176,8 @@ func (u *session) placeLocked() bool {
 	return true
 }
 
-// awaitClient holds the receiver up while its replies would only gather here: what the client has not taken stays with the upstream, as it does without a
-// node in between.
+// awaitClient blocks the receiver while the client is not reading. Unread replies then stay in the
+// upstream's buffers, as they would without a proxy.
 func (u *session) awaitClient() {
 	u.mu.Lock()
 	var next Reply
@@ -195,7 +200,7 @@ func (u *session) Owes(s Reply) bool {
 	return slices.ContainsFunc(u.waiting, func(w wait) bool { return w.s == s })
 }
 
-// SetUntaken notes whether the client is what the receiver waits for.
+// SetUntaken records whether the receiver is waiting for the client to read.
 func (u *session) SetUntaken(untaken bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -206,7 +211,8 @@ func (u *session) SetUntaken(untaken bool) {
 	}
 }
 
-// send writes what is buffered. Its failure is the receiver's to tell.
+// send writes the buffered commands. On an error it closes the connection, and the receiver reports
+// the failure.
 func (u *session) send() {
 	u.writing.Lock()
 	defer u.writing.Unlock()
@@ -228,7 +234,7 @@ func (u *session) send() {
 	u.spare = buf
 }
 
-// sessionAt returns the client's session with a server, and makes it unless there is one.
+// sessionAt returns the client's session with a server, dialling one if needed.
 func (c *Client) sessionAt(addr string) (*session, error) {
 	c.mu.Lock()
 	u := c.sessions[addr]
@@ -243,14 +249,14 @@ func (c *Client) sessionAt(addr string) (*session, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.left {
-		// A redirection after the client has said its last: the answer is all that the session is for.
+		// A redirection after the client stopped sending: close the session after the reply.
 		u.mu.Lock()
 		u.ending = true
 		u.mu.Unlock()
 		_ = u.nc.SetReadDeadline(time.Now().Add(linger))
 	}
 	if other := c.sessions[addr]; other != nil && !other.over() {
-		u.nc.Close() // a redirection and the client's own command came at once
+		u.nc.Close() // a redirection and a new command dialled concurrently
 		return other, nil
 	}
 	if c.sessions == nil {
@@ -321,8 +327,8 @@ func (c *Client) dial(addr string) (*session, error) {
 	return u, nil
 }
 
-// Close lets the replies that are due come in for a moment, and closes the sessions. blocked says that
-// a command may be blocked on the upstream.
+// Close closes the sessions, waiting briefly for outstanding replies. blocked means that a command
+// may be blocked on the upstream.
 func (c *Client) Close(blocked bool) {
 	c.mu.Lock()
 	c.left = true
@@ -333,7 +339,7 @@ func (c *Client) Close(blocked bool) {
 		u.send()
 		u.mu.Lock()
 		u.ending = true
-		if len(u.waiting) == 0 || blocked { // what it would still be given would be lost
+		if len(u.waiting) == 0 || blocked { // a blocked command could consume data that nobody will read
 			u.nc.Close()
 		} else {
 			_ = u.nc.SetReadDeadline(time.Now().Add(linger))
@@ -342,7 +348,8 @@ func (c *Client) Close(blocked bool) {
 	}
 }
 
-// Leave ends the client's sessions there; the next command begins others.
+// Leave waits for outstanding replies and closes the client's sessions. The next command dials new
+// ones.
 func (c *Client) Leave() {
 	c.watch = nil
 	list := c.allSessions()
@@ -358,7 +365,7 @@ func (c *Client) Leave() {
 	c.mu.Lock()
 	clear(c.sessions)
 	c.mu.Unlock()
-	c.one, c.own = nil, c.database.Load() != noDatabase // those that clients share are in the address's database
+	c.one, c.own = nil, c.database.Load() != noDatabase // shared connections use only the default database
 }
 
 // receive hands replies to their slots until the connection ends.
@@ -383,7 +390,7 @@ func (u *session) receive() {
 			due = u.take(buf.b[start:start+n]) || due
 			start += n
 		default:
-			// What came together goes on together: the client's writer is woken once for all of it.
+			// Wake the client's writer once for all replies from one read.
 			if due {
 				u.c.conn.Flush()
 				due = false
@@ -415,12 +422,13 @@ func (u *session) receive() {
 		}
 	}
 	if wasSubscribed {
-		// The client has to subscribe anew, and learns of it as it would from the server itself.
+		// Disconnect the client, as the upstream would have, so that it subscribes again.
 		u.c.conn.Close()
 	}
 }
 
-// answer hands over a reply, which has to stay as it is, and reports whether the client's writer has to be woken.
+// answer delivers a reply, which must not be modified afterwards, and reports whether the client's
+// writer must be woken.
 func (u *session) answer(w *wait, reply []byte) bool {
 	switch {
 	case w.sent != nil && w.sent.fold != nil:
@@ -432,7 +440,7 @@ func (u *session) answer(w *wait, reply []byte) bool {
 	return w.s != nil && w.s.Fill(reply)
 }
 
-// toKeep returns a reply as it can be kept. A large one has its buffer for itself.
+// toKeep returns a copy of reply, unless it is large and so already owns its buffer.
 func toKeep(reply []byte) []byte {
 	if len(reply) > replyKept {
 		return reply
@@ -440,7 +448,7 @@ func toKeep(reply []byte) []byte {
 	return bytes.Clone(reply)
 }
 
-// take gives one reply to whom it belongs, and reports whether the client's writer has to be woken for it.
+// take routes one reply or push message, and reports whether the client's writer must be woken.
 func (u *session) take(reply []byte) (due bool) {
 	push := reply[0] == '>'
 	u.mu.Lock()
@@ -465,7 +473,7 @@ func (u *session) take(reply []byte) (due bool) {
 	}
 	if len(u.waiting) == 0 {
 		u.mu.Unlock()
-		u.nc.Close() // a reply to nothing: the two sides do not agree any more
+		u.nc.Close() // an unexpected reply: the connection is out of sync
 		return false
 	}
 	w, refused := u.waiting[0], refusesWrites(reply)
@@ -503,15 +511,15 @@ func (u *session) take(reply []byte) (due bool) {
 		due = u.answer(&w, toKeep(reply))
 	}
 	if last || refused {
-		u.nc.Close() // the name leads to another server now; the next command dials it
+		u.nc.Close() // after READONLY, the next command dials the new primary
 	}
 	return due
 }
 
-// refusesWrites reports whether a reply is a replica's to a write.
+// refusesWrites reports whether reply is a READONLY error.
 func refusesWrites(reply []byte) bool { return bytes.HasPrefix(reply, []byte("-READONLY ")) }
 
-// head is what is known of the command whose reply is next.
+// head returns the state of the command whose reply is next.
 func (u *session) head() *sentCommand {
 	if len(u.waiting) == 0 || u.waiting[0].sent == nil {
 		return &noCommand
@@ -521,7 +529,7 @@ func (u *session) head() *sentCommand {
 
 var noCommand sentCommand
 
-// pop takes the place of the next reply away.
+// pop removes the oldest waiting command.
 func (u *session) pop() {
 	if sent := u.waiting[0].sent; sent != nil {
 		u.kept -= len(sent.raw)
@@ -535,8 +543,8 @@ func (u *session) pop() {
 	u.moved.Signal()
 }
 
-// subscription recognises what pub/sub sends: confirmations, with the number of subscriptions, and messages, for which the
-// number is -1.
+// subscription parses a pub/sub confirmation or message. count is the number of subscriptions for a
+// confirmation, and -1 for a message.
 func subscription(reply []byte) (word string, count int, ok bool) {
 	if reply[0] != '*' && reply[0] != '>' {
 		return "", 0, false

@@ -19,31 +19,32 @@ type relays struct {
 	open map[relayKey]*relay
 }
 
-// relayKey tells the connections apart: by the version of the protocol, and by number.
+// relayKey identifies a shared connection by protocol version and number.
 type relayKey struct {
 	v3 bool
 	n  uint64
 }
 
 const (
-	// RelayCount is how many connections share the clients of a version: while the upstream works on what one has brought,
-	// another is filled.
+	// RelayCount is the number of shared connections per protocol version. One can be filled while
+	// the upstream works on the other.
 	RelayCount = 2
-	// relayLarge bounds the commands and the replies for which others wait. A client that has larger ones gets a session of its own.
+	// relayLarge limits the commands and replies on a shared connection. A client with larger ones
+	// gets its own session.
 	relayLarge = 64 << 10
-	// relayBuffer bounds what is not yet sent; clients wait beyond.
+	// relayBuffer limits the unsent bytes. Beyond it, clients block.
 	relayBuffer = 1 << 20
 )
 
-// relay is a connection to the upstream for the commands of many clients that need no session. What came from a client in one
-// read goes out in one piece and has one place in the order of replies, whatever the number of its commands; and one write
-// carries what all clients have brought in the meantime.
+// relay is an upstream connection shared by clients that need no session. The commands from one
+// read of a client are sent as a unit, with one position in its reply queue. One write carries the
+// commands of all clients since the previous write.
 type relay struct {
 	p     *Pool
-	ready chan struct{} // closed when it is dialled, or err says why not
+	ready chan struct{} // closed when the dial has finished; err has its result
 	err   error
 	nc    net.Conn
-	wake  chan struct{} // of the writer
+	wake  chan struct{} // wakes the writer
 
 	login login
 
@@ -54,18 +55,20 @@ type relay struct {
 	clients int
 	// ending is set when no more commands are taken; the connection is closed when all are answered.
 	ending, closed bool
-	// owed says that a reply was due when over last looked, heard that anything came since. They are the receiver's.
+	// For detecting a silent upstream: owed means that a reply was outstanding at the last check,
+	// and heard that data has arrived since. Only the receiver uses them.
 	owed, heard bool
 }
 
-// relayWait is a place in the order of replies.
+// relayWait is one client's run of commands that await replies.
 type relayWait struct {
 	c    *Client
-	s    Reply // takes them; nil when nobody wants them
-	left int   // how many are due
+	s    Reply // receives the replies; nil to discard them
+	left int   // replies outstanding
 }
 
-// sharedRun are the commands of a client, standing behind one another in what has been read, that go to its relay together.
+// sharedRun is a run of commands that are adjacent in the client's read buffer and go to its relay
+// together.
 type sharedRun struct {
 	at    *relay
 	slot  Reply
@@ -81,10 +84,10 @@ func (c *Client) MayShare(raw []byte) bool {
 // StopSharing gives the client a session of its own from its next command on. Any goroutine may call it.
 func (c *Client) StopSharing() { c.large.Store(true) }
 
-// Share takes a command into the client's run. raw must stay valid until Flush.
+// Share adds a command to the client's current run. raw must stay valid until Flush.
 func (c *Client) Share(raw []byte) {
 	r := &c.shared
-	if r.raw != nil && cap(r.raw)-len(r.raw) == cap(raw) { // nothing stands between them
+	if r.raw != nil && cap(r.raw)-len(r.raw) == cap(raw) { // raw directly follows the run in the read buffer
 		r.raw = r.raw[:len(r.raw)+len(raw)]
 		r.count++
 		return
@@ -118,7 +121,7 @@ func (c *Client) sendShared() {
 	r.slot, r.raw = nil, nil
 }
 
-// leaveShared ends the client's part in its relay, which goes with the last one.
+// leaveShared detaches the client from its relay, which closes when its last client leaves.
 func (c *Client) leaveShared() {
 	r := c.shared.at
 	if r == nil {
@@ -132,7 +135,8 @@ func (c *Client) leaveShared() {
 	}
 }
 
-// join returns a relay, which is dialled unless there is one. Who comes while it is being dialled shares the outcome.
+// join returns the relay for key, dialling it if needed. Concurrent callers share one dial and its
+// result.
 func (rs *relays) join(p *Pool, key relayKey) (*relay, error) {
 	rs.mu.Lock()
 	r := rs.open[key]
@@ -195,7 +199,7 @@ func (r *relay) dial(v3 bool) error {
 	return nil
 }
 
-// endLocked takes no more commands, and waits a moment for the replies that are due.
+// endLocked stops accepting commands and allows a short time for outstanding replies.
 func (r *relay) endLocked() {
 	if r.ending || r.closed {
 		return
@@ -208,7 +212,8 @@ func (r *relay) endLocked() {
 	}
 }
 
-// take buffers commands and the place of their replies. It reports false, with nothing done, when the connection is over.
+// take buffers commands and registers w for their replies. It returns false, without sending, if
+// the relay is closing.
 func (r *relay) take(raw []byte, w relayWait) bool {
 	r.login.renew(r.p, func(auth []byte) { r.enqueue(auth, relayWait{left: 1}) })
 	return r.enqueue(raw, w)
@@ -241,11 +246,11 @@ func (r *relay) rouse() {
 	}
 }
 
-// write sends what clients have brought until the connection is closed.
+// write sends the buffered commands until the connection is closed.
 func (r *relay) write() {
 	var spare []byte
 	for range r.wake {
-		// Clients whose commands have arrived, too, bring them first.
+		// Yield, so that other runnable clients can add their commands to this write.
 		runtime.Gosched()
 		r.mu.Lock()
 		if r.closed {
@@ -266,8 +271,9 @@ func (r *relay) write() {
 	}
 }
 
-// over is called now and then, and reports whether the connection ends: it was left, or the upstream has sent nothing since the last time and owed a
-// reply all the while. Its machine is lost then, which TCP alone takes a quarter of an hour to find out.
+// over runs at each read timeout and reports whether to close the connection: the relay is ending,
+// or the upstream has owed a reply and sent nothing since the previous call. That detects a lost
+// machine, which TCP alone takes 15 minutes to do.
 func (r *relay) over() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -320,12 +326,13 @@ func (r *relay) receive() {
 	}
 }
 
-// handOut gives the whole replies in buf to their clients, those of a run together, and returns how much that was.
+// handOut delivers the complete replies in buf to their clients, a run at a time, and returns the
+// bytes consumed.
 func (r *relay) handOut(scan *resp.Scanner, buf []byte) (used int, err error) {
 	for {
 		r.mu.Lock()
 		if len(r.waiting) == 0 {
-			if r.ending || used < len(buf) { // a reply to nothing: the two sides do not agree any more
+			if r.ending || used < len(buf) { // done, or an unexpected reply: the connection is out of sync
 				err = net.ErrClosed
 			}
 			r.mu.Unlock()
@@ -352,7 +359,7 @@ func (r *relay) handOut(scan *resp.Scanner, buf []byte) (used int, err error) {
 		}
 		r.mu.Lock()
 		if moved {
-			r.endLocked() // the name leads to another server now; the next command dials it
+			r.endLocked() // after READONLY, the next command dials the new primary
 		}
 		if w.left > 0 {
 			r.waiting[0].left = w.left

@@ -33,7 +33,7 @@ var Words = [Kinds][3]string{
 	Shard:   {"ssubscribe", "sunsubscribe", "smessage"},
 }
 
-// Bus knows who has subscribed to what on this node.
+// Bus holds this node's subscriptions.
 type Bus struct {
 	mu   sync.RWMutex
 	subs [Kinds]map[string]map[Client]struct{}
@@ -133,7 +133,8 @@ func (b *Bus) Sizes() (channels, patterns, shard int) {
 	return len(b.subs[Channel]), len(b.subs[Pattern]), len(b.subs[Shard])
 }
 
-// Matching returns what is subscribed to and matches. Matching may take long, and holds up nobody.
+// Matching returns the subscribed names that satisfy matches. It calls matches, which may be slow,
+// without the lock.
 func (b *Bus) Matching(kind int, matches func(name string) bool) []string {
 	b.mu.RLock()
 	names := slices.Collect(maps.Keys(b.subs[kind]))

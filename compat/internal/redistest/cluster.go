@@ -12,20 +12,21 @@ import (
 // slotCount is the number of hash slots of a cluster.
 const slotCount = 16384
 
-// nodeTimeout is after how many milliseconds of silence a node counts as gone: a busy machine is silent for seconds.
+// nodeTimeout is cluster-node-timeout in milliseconds. It is long because a loaded machine can
+// stall for seconds.
 const nodeTimeout = "5000"
 
 // Shards are the primaries of a real cluster.
 type Shards []*Server
 
-// Cluster starts a cluster of so many primaries, each with its part of the slots.
+// Cluster starts a cluster of count primaries that share the slots evenly.
 func Cluster(t *testing.T, count int, args ...string) Shards {
 	t.Helper()
 	return cluster(t, count, func(*Server) []string { return args })
 }
 
-// TLSCluster is a cluster whose clients connect by TLS as well, at the servers' TLSPort, and are told names: the certificate is
-// for localhost. It returns the file of its authority's certificate.
+// TLSCluster is like Cluster, but the servers also accept TLS at TLSPort and announce the host name
+// localhost, which their certificate is for. It also returns the CA file.
 func TLSCluster(t *testing.T, count int) (c Shards, ca string) {
 	t.Helper()
 	ca, cert, key := Certificates(t)
@@ -75,7 +76,7 @@ func (c Shards) Owner(key string) (slot string, owner, other *Server) {
 	return slot, nil, nil
 }
 
-// Migration is a slot on its way from one shard to another.
+// Migration is a slot migration in progress.
 type Migration struct {
 	slot     string
 	from, to *Server
@@ -83,7 +84,7 @@ type Migration struct {
 	toID     string
 }
 
-// Migrate begins to move a slot: from now on new keys of it are the other shard's.
+// Migrate begins to migrate a slot. From then on, its new keys are created on to.
 func Migrate(slot string, from, to *Server) *Migration {
 	m := &Migration{slot: slot, from: from, to: to, fromID: from.Do("CLUSTER", "MYID"), toID: to.Do("CLUSTER", "MYID")}
 	to.Do("CLUSTER", "SETSLOT", slot, "IMPORTING", m.fromID)
@@ -91,7 +92,7 @@ func Migrate(slot string, from, to *Server) *Migration {
 	return m
 }
 
-// Move moves at most so many keys, and returns how many.
+// Move migrates up to count keys and returns how many it moved.
 func (m *Migration) Move(count int) int {
 	keys := strings.Fields(m.from.Do("CLUSTER", "GETKEYSINSLOT", m.slot, strconv.Itoa(count)))
 	for _, k := range keys {
@@ -115,7 +116,7 @@ func (c Shards) Replica(t *testing.T, of *Server) *Server {
 	r := Start(t, "--cluster-enabled", "yes", "--cluster-node-timeout", nodeTimeout)
 	r.Do("CLUSTER", "MEET", "127.0.0.1", strconv.Itoa(c[0].Port))
 	id := of.Do("CLUSTER", "MYID")
-	// Told once: each REPLICATE breaks the connection off and begins anew, so that repeating it may never end.
+	// Send REPLICATE only until it succeeds: each one restarts the synchronisation.
 	Until(t, 60*time.Second, "the shard's replica", func() error {
 		if !strings.Contains(r.Do("CLUSTER", "NODES"), id) {
 			return fmt.Errorf("the primary is not known yet")
@@ -139,8 +140,8 @@ func (c Shards) Replica(t *testing.T, of *Server) *Server {
 	return r
 }
 
-// Failover has a replica take its primary's place, and calls while in the meantime. Redis gives it five seconds; where that was
-// not enough it is asked again.
+// Failover promotes a replica and calls while until that is done. Redis abandons a manual failover
+// after five seconds, so it is then requested again.
 func Failover(t *testing.T, replica *Server, while func()) {
 	t.Helper()
 	var asked time.Time

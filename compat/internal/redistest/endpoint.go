@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// Endpoint is what a service's name is: an address that leads to whoever is the primary. New connections go there; those
-// that exist stay where they are.
+// Endpoint is a TCP proxy that simulates a service's primary endpoint. New connections go to the
+// current primary, and existing ones stay with their server.
 type Endpoint struct {
 	l       net.Listener
 	primary atomic.Pointer[string]
@@ -24,17 +24,17 @@ type Endpoint struct {
 // pair is the two ends of a connection through the endpoint.
 type pair struct {
 	client, server net.Conn
-	lost           atomic.Bool // what comes from either is dropped, and neither is told
+	lost           atomic.Bool // silently drop data in both directions
 }
 
-// copy passes on what comes from one end.
+// copy forwards data in one direction.
 func (p *pair) copy(to, from net.Conn) {
 	buf := make([]byte, 32<<10)
 	for {
 		n, err := from.Read(buf)
 		if err != nil {
 			if p.lost.Load() {
-				return // a machine that is gone says no goodbye
+				return // a lost machine sends no FIN
 			}
 			to.Close()
 			return
@@ -95,7 +95,7 @@ func (e *Endpoint) serve(c net.Conn) {
 	e.conns[c] = p
 	e.mu.Unlock()
 	e.group.Go(func() { p.copy(c, s) })
-	p.copy(s, c) // until the client has gone, or was cut off
+	p.copy(s, c) // until the client disconnects or is cut off
 	e.mu.Lock()
 	delete(e.conns, c)
 	e.mu.Unlock()
@@ -112,8 +112,8 @@ func (e *Endpoint) Cut() {
 	}
 }
 
-// Lose makes the connections that exist black holes: they stay open, and nothing passes any more. It is what the loss of a
-// machine, or of a route to it, looks like.
+// Lose turns the existing connections into black holes: they stay open but carry no data, as when a
+// machine or route is lost.
 func (e *Endpoint) Lose() {
 	e.mu.Lock()
 	defer e.mu.Unlock()

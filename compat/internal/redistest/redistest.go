@@ -24,7 +24,8 @@ type Server struct {
 	Dir  string
 	Args []string
 	cmd  *exec.Cmd
-	// TLS has the server take TLS alone, at Port; TLSPort is where one of a TLSCluster does besides.
+	// TLS makes Port accept only TLS. TLSPort is the additional TLS port of a server in a
+	// TLSCluster.
 	TLS     bool
 	TLSPort int
 }
@@ -127,7 +128,7 @@ func (r *Server) Do(args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// Client is a client of the server's own.
+// Client returns a client connected to this server.
 func (r *Server) Client() valkey.Client {
 	r.t.Helper()
 	c, err := valkey.NewClient(valkey.ClientOption{InitAddress: []string{r.Addr()}, ForceSingleClient: true, DisableCache: true})
@@ -141,7 +142,7 @@ func (r *Server) Client() valkey.Client {
 // Until calls f until it succeeds.
 func Until(t *testing.T, limit time.Duration, what string, f func() error) {
 	t.Helper()
-	limit *= 4 // a bound against hanging: machines are busy and their caches cold
+	limit *= 4 // the limit only guards against hangs, so allow for slow machines
 	deadline := time.After(limit)
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
