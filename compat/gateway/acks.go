@@ -10,22 +10,22 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// acksMost limits the acknowledgements per script, because a script blocks the upstream's other
+// acksPerScript limits the acknowledgements per script, because a script blocks the upstream's other
 // clients.
-const acksMost = 100
+const acksPerScript = 100
 
-// acks batches acknowledgements. Each HTTP request acknowledges one lease, and running a script
+// ackBatcher batches acknowledgements. Each HTTP request acknowledges one lease, and running a script
 // costs the upstream several times as much as one acknowledgement in it. So those that arrive while
 // a group's script runs are sent together in the next.
-type acks struct {
+type ackBatcher struct {
 	g  *Gateway
 	mu sync.Mutex
-	// lines holds the queued jobs. A key is present, even with no jobs, while its script runs.
-	lines map[ackLine][]*ackJob
+	// queues holds the queued jobs. A key is present, even with no jobs, while its script runs.
+	queues map[ackKey][]*ackJob
 }
 
-// ackLine identifies the jobs that can share a script.
-type ackLine struct{ topic, group, deployment string }
+// ackKey identifies the jobs that can share a script.
+type ackKey struct{ topic, group, deployment string }
 
 // ackJob is a queued acknowledgement. done is closed once codes and err are set.
 type ackJob struct {
@@ -36,15 +36,15 @@ type ackJob struct {
 	done     chan struct{}
 }
 
-func (a *acks) init(g *Gateway) { a.g, a.lines = g, make(map[ackLine][]*ackJob) }
+func (a *ackBatcher) init(g *Gateway) { a.g, a.queues = g, make(map[ackKey][]*ackJob) }
 
 // run queues an acknowledgement and waits for its result.
-func (a *acks) run(ctx context.Context, c *engine.Settle) (raft.Reply, error) {
+func (a *ackBatcher) run(ctx context.Context, c *engine.Settle) (raft.Reply, error) {
 	j := &ackJob{ctx: ctx, receipts: c.Receipts, done: make(chan struct{})}
-	at := ackLine{c.Topic, c.Group, c.Deployment}
+	at := ackKey{c.Topic, c.Group, c.Deployment}
 	a.mu.Lock()
-	line, busy := a.lines[at]
-	a.lines[at] = append(line, j)
+	line, busy := a.queues[at]
+	a.queues[at] = append(line, j)
 	a.mu.Unlock()
 	if !busy {
 		a.next(at)
@@ -55,12 +55,12 @@ func (a *acks) run(ctx context.Context, c *engine.Settle) (raft.Reply, error) {
 		reply.Codes = j.codes
 		return reply, j.err
 	case <-ctx.Done():
-		return reply, unknownOr(false, ctx.Err())
+		return reply, abandonedError(false, ctx.Err())
 	}
 }
 
-// until returns a context that ends at the latest of the jobs' deadlines.
-func until(jobs []*ackJob) (context.Context, context.CancelFunc) {
+// latestDeadline returns a context that ends at the latest of the jobs' deadlines.
+func latestDeadline(jobs []*ackJob) (context.Context, context.CancelFunc) {
 	ctx, last := context.WithoutCancel(jobs[0].ctx), time.Time{}
 	for _, j := range jobs {
 		deadline, ok := j.ctx.Deadline()
@@ -76,19 +76,19 @@ func until(jobs []*ackJob) (context.Context, context.CancelFunc) {
 
 // next runs one batch from a non-empty queue, and starts a goroutine for the next batch if there is
 // one.
-func (a *acks) next(at ackLine) {
+func (a *ackBatcher) next(at ackKey) {
 	a.mu.Lock()
-	line := a.lines[at]
+	line := a.queues[at]
 	n, c := 0, engine.Settle{Topic: at.topic, Group: at.group, Deployment: at.deployment, Op: engine.Acknowledge}
-	for n < len(line) && (n == 0 || len(c.Receipts)+len(line[n].receipts) <= acksMost) {
+	for n < len(line) && (n == 0 || len(c.Receipts)+len(line[n].receipts) <= acksPerScript) {
 		c.Receipts = append(c.Receipts, line[n].receipts...)
 		n++
 	}
 	jobs := line[:n:n]
-	a.lines[at] = line[n:]
+	a.queues[at] = line[n:]
 	a.mu.Unlock()
 	// One caller's cancellation must not fail the whole batch.
-	ctx, cancel := until(jobs)
+	ctx, cancel := latestDeadline(jobs)
 	reply, err := a.g.settle(ctx, &c)
 	cancel()
 	for _, j := range jobs {
@@ -99,8 +99,8 @@ func (a *acks) next(at ackLine) {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if len(a.lines[at]) == 0 {
-		delete(a.lines, at)
+	if len(a.queues[at]) == 0 {
+		delete(a.queues, at)
 		return
 	}
 	go a.next(at) // the caller's own job is done, so let it return

@@ -43,14 +43,14 @@ func TestAcksTogether(t *testing.T) {
 	a.ack(204, "t", "g", receipts[0])
 	again := a.call("DELETE", "/api/v3/topic/t/consumer/g/lease/"+receipts[0], "").status
 	// A script seems to run, until all are there.
-	line := ackLine{topic: "t", group: "g"}
+	line := ackKey{topic: "t", group: "g"}
 	redistest.Until(t, 20*time.Second, "the line to be free", func() error {
 		a.g.acks.mu.Lock()
 		defer a.g.acks.mu.Unlock()
-		if _, busy := a.g.acks.lines[line]; busy {
+		if _, busy := a.g.acks.queues[line]; busy {
 			return fmt.Errorf("it is not")
 		}
-		a.g.acks.lines[line] = nil
+		a.g.acks.queues[line] = nil
 		return nil
 	})
 	statuses := make([][2]int, messages)
@@ -69,7 +69,7 @@ func TestAcksTogether(t *testing.T) {
 	redistest.Until(t, 20*time.Second, "all acknowledgements", func() error {
 		a.g.acks.mu.Lock()
 		defer a.g.acks.mu.Unlock()
-		if n := len(a.g.acks.lines[line]); n != 2*messages {
+		if n := len(a.g.acks.queues[line]); n != 2*messages {
 			return fmt.Errorf("%d are there", n)
 		}
 		return nil
@@ -99,8 +99,8 @@ func TestAcksTime(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	line := ackLine{topic: "t", group: "g"}
-	a.g.acks.lines[line] = nil // a script seems to run
+	line := ackKey{topic: "t", group: "g"}
+	a.g.acks.queues[line] = nil // a script seems to run
 	settle := &engine.Settle{Topic: "t", Group: "g", Op: engine.Acknowledge, Receipts: []engine.Receipt{receipt}}
 	late, cancel := context.WithTimeout(t.Context(), time.Nanosecond)
 	defer cancel()
@@ -117,7 +117,7 @@ func TestAcksTime(t *testing.T) {
 	redistest.Until(t, 20*time.Second, "both", func() error {
 		a.g.acks.mu.Lock()
 		defer a.g.acks.mu.Unlock()
-		if n := len(a.g.acks.lines[line]); n != 2 {
+		if n := len(a.g.acks.queues[line]); n != 2 {
 			return fmt.Errorf("%d are there", n)
 		}
 		return nil

@@ -12,11 +12,11 @@ import (
 	"time"
 )
 
-// unheardError is a connection failure before the server's first reply. No command was sent,
+// notSentError is a connection failure before the server's first reply. No command was sent,
 // because the client first waits for the reply to its login.
-type unheardError struct{ error }
+type notSentError struct{ error }
 
-func (e unheardError) Unwrap() error { return e.error }
+func (e notSentError) Unwrap() error { return e.error }
 
 // connError is the failure of an established connection. The client returns it for all commands on that connection, sent or not.
 type connError struct {
@@ -40,8 +40,8 @@ func monotonic() int64 { return int64(time.Since(processStart)) }
 // upstreamConn is a connection whose errors tell whether a command may have been sent.
 type upstreamConn struct {
 	net.Conn
-	socket syscall.RawConn
-	heard  atomic.Bool
+	socket    syscall.RawConn
+	responded atomic.Bool
 	// written is the monotonic time at which the last write began.
 	written atomic.Int64
 }
@@ -53,7 +53,7 @@ func dialConn(ctx context.Context, addr string, d *net.Dialer, secure *tls.Confi
 	}
 	c, err := dial(ctx, "tcp", addr)
 	if err != nil {
-		return nil, unheardError{err}
+		return nil, notSentError{err}
 	}
 	tcp := c
 	if t, ok := c.(*tls.Conn); ok {
@@ -62,15 +62,15 @@ func dialConn(ctx context.Context, addr string, d *net.Dialer, secure *tls.Confi
 	socket, err := tcp.(*net.TCPConn).SyscallConn()
 	if err != nil {
 		c.Close()
-		return nil, unheardError{err}
+		return nil, notSentError{err}
 	}
 	return &upstreamConn{Conn: c, socket: socket}, nil
 }
 
 func (c *upstreamConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
-	if n > 0 && !c.heard.Load() {
-		c.heard.Store(true)
+	if n > 0 && !c.responded.Load() {
+		c.responded.Store(true)
 	}
 	return n, c.mark(err)
 }
@@ -79,7 +79,7 @@ func (c *upstreamConn) Read(b []byte) (int, error) {
 // accept the bytes, and only the read would fail. The first write is not checked, so that the
 // client can read why a server rejected the connection.
 func (c *upstreamConn) Write(b []byte) (int, error) {
-	if c.heard.Load() {
+	if c.responded.Load() {
 		var closed bool
 		if err := c.socket.Control(func(fd uintptr) { closed = closedByPeer(int(fd)) }); err != nil || closed {
 			return 0, c.mark(cmp.Or(err, io.EOF))
@@ -94,10 +94,10 @@ func (c *upstreamConn) mark(err error) error {
 	switch {
 	case err == nil:
 		return nil
-	case c.heard.Load():
+	case c.responded.Load():
 		return connError{err, c}
 	}
-	return unheardError{err}
+	return notSentError{err}
 }
 
 // connAddr is a server address that also identifies the connection. The client library passes it to

@@ -22,8 +22,8 @@ const foreverMs = 253402300799999
 // old receipt must not match a new lease.
 const countBits = 24
 
-// grantNumber returns the receipt epoch for a lease. It is never 0.
-func grantNumber(count uint64, granted int64) uint64 {
+// leaseEpoch returns the receipt epoch for a lease. It is never 0.
+func leaseEpoch(count uint64, granted int64) uint64 {
 	return uint64(granted)<<countBits | count&(1<<countBits-1)
 }
 
@@ -68,7 +68,7 @@ func (g *Gateway) delivery(topic, group string, row []valkey.ValkeyMessage, leas
 	d.PublishedAt, d.ExpiresAt = int64(min(id.ms, foreverMs)), foreverMs
 	d.Receipt = engine.Receipt{Topic: groupHash(topic, group), Group: id.seq, Offset: id.ms}
 	if leased {
-		d.Receipt.Epoch = grantNumber(count, granted)
+		d.Receipt.Epoch = leaseEpoch(count, granted)
 	}
 	fill(&d, pairs)
 	return d, nil
@@ -113,25 +113,25 @@ func (g *Gateway) receive(ctx context.Context, c *engine.Receive, wait time.Dura
 			return reply, err
 		}
 	}
-	patience, cancel := context.WithTimeout(ctx, wait)
+	limited, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	w := g.waits.join(c.Topic)
 	defer w.leave()
 	// Wait for the watcher's start position. Later messages wake this receive, and the next attempt
 	// finds earlier ones.
-	w.armed(patience)
+	w.awaitWatcher(limited)
 	for {
 		// Use ctx, not the poll's deadline: an interrupted attempt could lease messages to no
 		// consumer.
 		reply, due, err := g.tryReceive(ctx, c)
-		if errs.CodeOf(err) == errs.OutcomeUnknown && w.wait(patience, stop, redialEvery) {
+		if errs.CodeOf(err) == errs.OutcomeUnknown && w.wait(limited, stop, redialEvery) {
 			continue // as the consumer would: whatever the attempt leased is redelivered when its lease ends
 		}
 		if err != nil || len(reply.Deliveries) > 0 {
 			return reply, err
 		}
 		w.full.Store(reply.Code == errs.ConcurrencyLimit)
-		if !w.wait(patience, stop, due) {
+		if !w.wait(limited, stop, due) {
 			return reply, nil
 		}
 	}
@@ -147,19 +147,19 @@ func (g *Gateway) tryReceive(ctx context.Context, c *engine.Receive) (raft.Reply
 	args := append([]string{
 		c.Group, g.o.Consumer, strconv.Itoa(min(c.Max, limits.ReceiveMessagesMax)), itoa(c.Visibility.Milliseconds()), strconv.Itoa(c.MaxConcurrency),
 		start, c.Deployment,
-	}, g.deliveries()...)
+	}, g.deliveryLimitArgs()...)
 	var reply raft.Reply
 	due := time.Duration(-1)
 	err := g.up.call(ctx, false, func(client valkey.Client) error {
 		// Do not cancel the script: it could lease messages to no consumer.
-		answer, err := scriptReceive.Exec(context.WithoutCancel(ctx), client, keysOf(c.Topic, c.Group), args).ToArray()
+		result, err := scriptReceive.Exec(context.WithoutCancel(ctx), client, keysOf(c.Topic, c.Group), args).ToArray()
 		if err != nil {
 			return err
 		}
-		if len(answer) != 4 {
-			return errs.New(errs.Internal, "malformed upstream response to the receive script: %d elements", len(answer))
+		if len(result) != 4 {
+			return errs.New(errs.Internal, "malformed upstream response to the receive script: %d elements", len(result))
 		}
-		rows, err := answer[0].ToArray()
+		rows, err := result[0].ToArray()
 		if err != nil {
 			return err
 		}
@@ -174,27 +174,27 @@ func (g *Gateway) tryReceive(ctx context.Context, c *engine.Receive) (raft.Reply
 			}
 			reply.Deliveries = append(reply.Deliveries, d)
 		}
-		left, err := answer[1].ToInt64()
+		left, err := result[1].ToInt64()
 		if err != nil {
 			return err
 		}
 		if left >= 0 {
 			due = time.Duration(left) * time.Millisecond
 		}
-		busy, _ := answer[2].ToInt64()
-		if limited, _ := answer[3].ToInt64(); limited == 1 {
+		busy, _ := result[2].ToInt64()
+		if limited, _ := result[3].ToInt64(); limited == 1 {
 			reply.Code, reply.Inflight, reply.Count = errs.ConcurrencyLimit, int(busy), int64(c.MaxConcurrency)
 		}
 		return nil
 	})
 	if err == nil {
-		reply, err = g.given(ctx, c.Topic, c.Group, reply)
+		reply, err = g.releaseIfCanceled(ctx, c.Topic, c.Group, reply)
 	}
 	return reply, due, err
 }
 
-// deliveries returns the script arguments for MaxDeliveries and Park.
-func (g *Gateway) deliveries() []string {
+// deliveryLimitArgs returns the script arguments for MaxDeliveries and Park.
+func (g *Gateway) deliveryLimitArgs() []string {
 	park := "0"
 	if g.o.Park {
 		park = "1"
@@ -202,9 +202,9 @@ func (g *Gateway) deliveries() []string {
 	return []string{strconv.Itoa(g.o.MaxDeliveries), park}
 }
 
-// given returns reply, unless the request was cancelled meanwhile. Then it releases the leased
+// releaseIfCanceled returns reply, unless the request was cancelled meanwhile. Then it releases the leased
 // messages and returns an error.
-func (g *Gateway) given(ctx context.Context, topic, group string, reply raft.Reply) (raft.Reply, error) {
+func (g *Gateway) releaseIfCanceled(ctx context.Context, topic, group string, reply raft.Reply) (raft.Reply, error) {
 	if len(reply.Deliveries) == 0 || ctx.Err() == nil {
 		return reply, nil
 	}
@@ -212,9 +212,9 @@ func (g *Gateway) given(ctx context.Context, topic, group string, reply raft.Rep
 	for i := range reply.Deliveries {
 		back.Receipts = append(back.Receipts, reply.Deliveries[i].Receipt)
 	}
-	patience, cancel := context.WithTimeout(g.ctx, 2*silence)
+	limited, cancel := context.WithTimeout(g.ctx, 2*responseTimeout)
 	defer cancel()
-	if _, err := g.settle(patience, back); err != nil {
+	if _, err := g.settle(limited, back); err != nil {
 		g.log.Warn("messages of an abandoned receive stay leased until the lease expires", "topic", topic, "group", group, "error", err)
 	}
 	return raft.Reply{}, errs.New(errs.NoLeader, "the upstream did not respond in time: %v", ctx.Err())
@@ -226,7 +226,7 @@ func (g *Gateway) receiveID(ctx context.Context, c *engine.ReceiveID) (raft.Repl
 	if err != nil {
 		return reply, err
 	}
-	return g.given(ctx, c.Topic, c.Group, reply)
+	return g.releaseIfCanceled(ctx, c.Topic, c.Group, reply)
 }
 
 // byID leases a message by ID, or with peek only reads it. stale lets a peek try a replica first.
@@ -253,7 +253,7 @@ func (g *Gateway) byID(ctx context.Context, c *engine.ReceiveID, peek, stale boo
 	if id.Kind == engine.KindDelayed {
 		kind, text = "d", strconv.FormatUint(id.Index, 10)
 	}
-	args := append([]string{c.Group, g.o.Consumer, kind, text, itoa(c.Visibility.Milliseconds()), strconv.Itoa(c.MaxConcurrency), c.Deployment, "0"}, g.deliveries()...)
+	args := append([]string{c.Group, g.o.Consumer, kind, text, itoa(c.Visibility.Milliseconds()), strconv.Itoa(c.MaxConcurrency), c.Deployment, "0"}, g.deliveryLimitArgs()...)
 	asking := context.WithoutCancel(ctx) // a cancelled script could lease the message to no consumer
 	if peek {
 		asking = ctx
@@ -262,20 +262,20 @@ func (g *Gateway) byID(ctx context.Context, c *engine.ReceiveID, peek, stale boo
 	script := scriptReceiveID
 	run := func(client valkey.Client) error {
 		reply = raft.Reply{}
-		answer, err := script.Exec(asking, client, keysOf(c.Topic, c.Group), args).ToArray()
+		result, err := script.Exec(asking, client, keysOf(c.Topic, c.Group), args).ToArray()
 		if err != nil {
 			return err
 		}
-		if len(answer) == 0 {
+		if len(result) == 0 {
 			return errs.New(errs.Internal, "empty upstream response to a receive by ID")
 		}
-		status, err := answer[0].ToString()
+		status, err := result[0].ToString()
 		if err != nil {
 			return err
 		}
 		var n int64
-		if len(answer) == 2 && status != "ok" {
-			text, err := answer[1].ToString()
+		if len(result) == 2 && status != "ok" {
+			text, err := result[1].ToString()
 			if err != nil {
 				return err
 			}
@@ -285,7 +285,7 @@ func (g *Gateway) byID(ctx context.Context, c *engine.ReceiveID, peek, stale boo
 		}
 		switch status {
 		case "ok":
-			parts, err := answer[1].ToArray()
+			parts, err := result[1].ToArray()
 			if err != nil {
 				return err
 			}
@@ -312,7 +312,7 @@ func (g *Gateway) byID(ctx context.Context, c *engine.ReceiveID, peek, stale boo
 		return nil
 	}
 	if peek {
-		script = scriptLookID
+		script = scriptPeekID
 		if stale && g.reader.use(ctx, run) && reply.Code == errs.OK {
 			return reply, nil
 		}
@@ -333,7 +333,7 @@ func (g *Gateway) settle(ctx context.Context, c *engine.Settle) (raft.Reply, err
 	case c.Op == engine.Release, c.Visibility == 0:
 		operation = "release"
 	}
-	args := append([]string{c.Group, operation, itoa(c.Visibility.Milliseconds()), c.Reason, c.Deployment}, g.deliveries()...)
+	args := append([]string{c.Group, operation, itoa(c.Visibility.Milliseconds()), c.Reason, c.Deployment}, g.deliveryLimitArgs()...)
 	var asked []int
 	for i, r := range c.Receipts {
 		if r.Topic != hash {
@@ -347,21 +347,21 @@ func (g *Gateway) settle(ctx context.Context, c *engine.Settle) (raft.Reply, err
 		return reply, nil
 	}
 	err := g.up.call(ctx, false, func(client valkey.Client) error {
-		answer, err := scriptSettle.Exec(ctx, client, keysOf(c.Topic, c.Group), args).ToArray()
+		result, err := scriptSettle.Exec(ctx, client, keysOf(c.Topic, c.Group), args).ToArray()
 		if err != nil {
 			return err
 		}
-		if len(answer) != 2 {
-			return errs.New(errs.Internal, "malformed upstream response to the settle script: %d elements", len(answer))
+		if len(result) != 2 {
+			return errs.New(errs.Internal, "malformed upstream response to the settle script: %d elements", len(result))
 		}
-		codes, err := answer[0].AsStrSlice()
+		codes, err := result[0].AsStrSlice()
 		if err != nil || len(codes) != len(asked) {
 			return errs.New(errs.Internal, "malformed upstream response to the settle script: %d codes for %d leases: %v", len(codes), len(asked), err)
 		}
 		for i, code := range codes {
-			reply.Codes[asked[i]] = settled[code]
+			reply.Codes[asked[i]] = settleCodes[code]
 		}
-		limit, err := answer[1].ToString()
+		limit, err := result[1].ToString()
 		if err == nil {
 			reply.ExpiresAt, err = strconv.ParseInt(limit, 10, 64)
 		}
@@ -377,8 +377,8 @@ func (g *Gateway) settle(ctx context.Context, c *engine.Settle) (raft.Reply, err
 	return reply, err
 }
 
-// settled translates the settle script's codes.
-var settled = map[string]errs.Code{
+// settleCodes translates the settle script's codes.
+var settleCodes = map[string]errs.Code{
 	"ok": errs.OK, "gone": errs.MessageNotFound, "stale": errs.NotHolder, "released": errs.NotInFlight,
 	"over": errs.LeaseExpired, "expiry": errs.ExtendPastExpiry,
 }
@@ -392,17 +392,17 @@ func (g *Gateway) peek(ctx context.Context, q engine.Query) ([]engine.Delivery, 
 	var ds []engine.Delivery
 	run := func(client valkey.Client) error {
 		ds = ds[:0]
-		place := ""
+		cursor := ""
 		for range peekRounds {
-			args := []string{q.Group, strconv.Itoa(max(q.Max, 1) - len(ds)), q.Deployment, strconv.Itoa(g.o.MaxDeliveries), place}
-			answer, err := scriptLook.Exec(ctx, client, keysOf(q.Topic, q.Group), args).ToArray()
+			args := []string{q.Group, strconv.Itoa(max(q.Max, 1) - len(ds)), q.Deployment, strconv.Itoa(g.o.MaxDeliveries), cursor}
+			result, err := scriptPeek.Exec(ctx, client, keysOf(q.Topic, q.Group), args).ToArray()
 			if err != nil {
 				return err
 			}
-			if len(answer) != 2 {
-				return errs.New(errs.Internal, "malformed upstream response to the peek script: %d elements", len(answer))
+			if len(result) != 2 {
+				return errs.New(errs.Internal, "malformed upstream response to the peek script: %d elements", len(result))
 			}
-			rows, err := answer[0].ToArray()
+			rows, err := result[0].ToArray()
 			if err != nil {
 				return err
 			}
@@ -417,7 +417,7 @@ func (g *Gateway) peek(ctx context.Context, q engine.Query) ([]engine.Delivery, 
 				}
 				ds = append(ds, d)
 			}
-			if place, err = answer[1].ToString(); err != nil || place == "" {
+			if cursor, err = result[1].ToString(); err != nil || cursor == "" {
 				return err
 			}
 		}

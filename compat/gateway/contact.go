@@ -36,7 +36,7 @@ func (c *Contact) Fields() []string { return c.o.Fields }
 
 // Produce implements server.ContactStore.
 func (c *Contact) Produce(ctx context.Context, m server.ContactMessage) (id string, stored raft.Reply, err error) {
-	job := &publishJob{topic: c.o.Stream, worth: c.g.o.Worth, add: append([]string{"MAXLEN", "~", strconv.FormatUint(c.o.Keep, 10), "*"}, m...)}
+	job := &publishJob{topic: c.o.Stream, durability: c.g.o.Worth, add: append([]string{"MAXLEN", "~", strconv.FormatUint(c.o.Keep, 10), "*"}, m...)}
 	if stored, err = c.g.store(ctx, job, false); err != nil {
 		return "", stored, err
 	}
@@ -89,10 +89,10 @@ func (c *Contact) consume(ctx context.Context, v valkey.Client, consumer string)
 			return nil, err
 		}
 	}
-	for place := "0-0"; ; {
+	for cursor := "0-0"; ; {
 		// Each call scans ten pending entries and returns a cursor.
 		claimed, err := v.Do(ctx, v.B().Xautoclaim().Key(c.o.Stream).Group(c.o.Group).Consumer(consumer).
-			MinIdleTime(strconv.FormatInt(c.o.Timeout.Milliseconds(), 10)).Start(place).Count(1).Build()).ToArray()
+			MinIdleTime(strconv.FormatInt(c.o.Timeout.Milliseconds(), 10)).Start(cursor).Count(1).Build()).ToArray()
 		if err != nil {
 			return nil, err
 		}
@@ -119,10 +119,10 @@ func (c *Contact) consume(ctx context.Context, v valkey.Client, consumer string)
 			}
 			return c.delivery(entries[0], count), nil
 		}
-		if place, err = claimed[0].ToString(); err != nil {
+		if cursor, err = claimed[0].ToString(); err != nil {
 			return nil, err
 		}
-		if place == "0-0" {
+		if cursor == "0-0" {
 			break
 		}
 	}

@@ -164,7 +164,7 @@ func probe(ctx context.Context, c valkey.Client, t Target, w Worth) (Report, err
 		return err
 	})
 	if err != nil {
-		return r, refusedOutright("INFO", err, w)
+		return r, probeError("INFO", err, w)
 	}
 	fields := parseInfo(info)
 	r.Server, r.Version = "redis", fields["redis_version"]
@@ -179,7 +179,7 @@ func probe(ctx context.Context, c valkey.Client, t Target, w Worth) (Report, err
 	if r.Mode == Cluster && t.Mode != Single {
 		var away []string
 		if r.Replicas, away, err = fewestReplicas(ctx, c); err != nil {
-			return r, refusedOutright("INFO", err, w)
+			return r, probeError("INFO", err, w)
 		}
 		if len(away) > 0 { // not fatal: a failover is short, and the other shards still serve
 			r.Remarks = append(r.Remarks, fmt.Sprintf("cluster node %s does not respond: topics of a shard without a primary are unavailable until it has one", strings.Join(away, ", ")))
@@ -194,23 +194,23 @@ func probe(ctx context.Context, c valkey.Client, t Target, w Worth) (Report, err
 	for range 9 {
 		start := time.Now()
 		if err := one.Do(ctx, one.B().Ping().Build()).Error(); err != nil {
-			return r, refusedOutright("PING", err, w)
+			return r, probeError("PING", err, w)
 		}
 		best = append(best, time.Since(start))
 	}
 	r.Latency = median(best)
 	if r.clockAhead, err = clockAhead(ctx, one); err != nil {
-		return r, refusedOutright("TIME", err, w)
+		return r, probeError("TIME", err, w)
 	}
 	if who, err := one.Do(ctx, one.B().AclWhoami().Build()).ToString(); err == nil {
 		r.User = who
 	}
-	unknown, keys := r.rights(ctx, c, w)
+	unknown, keys := r.checkCommands(ctx, c, w)
 
 	problem := func(format string, args ...any) { r.Problems = append(r.Problems, fmt.Sprintf(format, args...)) }
 	remark := func(format string, args ...any) { r.Remarks = append(r.Remarks, fmt.Sprintf(format, args...)) }
 	if len(r.Refused) > 0 {
-		problem("the user may not call %s: add them to its access string, or %s", strings.Join(r.Refused, ", "), rightsFor(w))
+		problem("the user may not call %s: add them to its access string, or %s", strings.Join(r.Refused, ", "), requiredRules(w))
 	}
 	if len(unknown) > 0 {
 		problem("the server does not know %s, or its service blocks them: upgrade it, or leave out the flags that need them (--wait-replicas, --wait-fsync)",
@@ -321,20 +321,20 @@ func fewestReplicas(ctx context.Context, c valkey.Client) (fewest int, away []st
 	return max(fewest, 0), away, nil
 }
 
-// rightsFor returns the ACL rules that the gateway's user needs. WAITAOF is included only if
+// requiredRules returns the ACL rules that the gateway's user needs. WAITAOF is included only if
 // needed, because a server without it rejects a rule that names it.
-func rightsFor(w Worth) string {
-	s := "+@stream +@sortedset +@hash +@string +@scripting +@connection +info +time " + clusterRights + " +wait"
+func requiredRules(w Worth) string {
+	s := "+@stream +@sortedset +@hash +@string +@scripting +@connection +info +time " + clusterRules + " +wait"
 	if w.Fsync {
 		s += " +waitaof"
 	}
 	return s
 }
 
-// refusedOutright wraps the failure of a command that the probe cannot do without.
-func refusedOutright(command string, err error, w Worth) error {
+// probeError wraps the failure of a command that the probe cannot do without.
+func probeError(command string, err error, w Worth) error {
 	if err != nil && strings.HasPrefix(err.Error(), "NOPERM") {
-		return fmt.Errorf("the user may not call %s (%w): add to its access string %s", command, err, rightsFor(w))
+		return fmt.Errorf("the user may not call %s (%w): add to its access string %s", command, err, requiredRules(w))
 	}
 	return fmt.Errorf("the upstream does not respond to %s: %w", command, err)
 }
@@ -343,9 +343,9 @@ func refusedOutright(command string, err error, w Worth) error {
 // created.
 const probePrefix = "tercet:gateway:"
 
-// used lists the commands that the gateway and its scripts call, each with arguments that never
+// requiredCommands lists the commands that the gateway and its scripts call, each with arguments that never
 // create a key. An empty word is replaced by the probe key.
-var used = [][]string{
+var requiredCommands = [][]string{
 	{"XADD", "", "NOMKSTREAM", "*", "a", "b"}, {"XRANGE", "", "-", "+", "COUNT", "1"}, {"XREVRANGE", "", "+", "-", "COUNT", "1"}, {"XLEN", ""}, {"XDEL", "", "0-1"},
 	{"XACK", "", "g", "0-1"}, {"XCLAIM", "", "g", "c", "0", "0-1"}, {"XPENDING", "", "g"}, {"XINFO", "GROUPS", ""}, {"XGROUP", "SETID", "", "g", "0"},
 	{"GET", ""}, {"SET", "", "x", "XX"}, {"HGET", "", "a"}, {"HDEL", "", "a"}, {"ZADD", "", "XX", "1", "a"}, {"ZRANGE", "", "0", "0"}, {"ZSCORE", "", "a"},
@@ -355,26 +355,26 @@ var used = [][]string{
 	{"EVALSHA", noScript, "1", ""}, {"EVAL", "return 1", "1", ""}, {"EVALSHA_RO", noScript, "1", ""}, {"EVAL_RO", "return 1", "1", ""},
 }
 
-// usedToWait is also needed if publishes wait for replicas or fsync, and usedForDisks if they wait
+// waitCommand is also needed if publishes wait for replicas or fsync, and waitAOFCommand if they wait
 // for fsync.
 var (
-	usedToWait   = []string{"WAIT", "0", "1"}
-	usedForDisks = []string{"WAITAOF", "0", "0", "1"}
+	waitCommand    = []string{"WAIT", "0", "1"}
+	waitAOFCommand = []string{"WAITAOF", "0", "0", "1"}
 )
 
 // noScript is a SHA-1 that matches no script.
 const noScript = "0000000000000000000000000000000000000000"
 
-// rights runs each required command on the probe key and adds the forbidden ones to r.Refused. It
+// checkCommands runs each required command on the probe key and adds the forbidden ones to r.Refused. It
 // returns the unknown commands, which include those that a managed service blocks, and whether
 // access to the key was denied.
-func (r *Report) rights(ctx context.Context, c valkey.Client, w Worth) (unknown []string, keys bool) {
-	commands := slices.Clone(used)
+func (r *Report) checkCommands(ctx context.Context, c valkey.Client, w Worth) (unknown []string, keys bool) {
+	commands := slices.Clone(requiredCommands)
 	if w.Replicas > 0 || w.Fsync {
-		commands = append(commands, usedToWait)
+		commands = append(commands, waitCommand)
 	}
 	if w.Fsync {
-		commands = append(commands, usedForDisks)
+		commands = append(commands, waitAOFCommand)
 	}
 	for _, words := range commands {
 		name := words[0]

@@ -33,8 +33,8 @@ func TestDurabilityIsTold(t *testing.T) {
 	tell := func(a *api, want string, request []string, headers ...string) {
 		t.Helper()
 		got := a.call(request[0], request[1], request[2], headers...)
-		if worth := got.head.Get("Tercet-Durability"); got.status/100 != 2 || worth != want {
-			t.Errorf("%s %v: %d %s, worth %q, want %q", request[1], headers, got.status, got.body, worth, want)
+		if durability := got.head.Get("Tercet-Durability"); got.status/100 != 2 || durability != want {
+			t.Errorf("%s %v: %d %s, worth %q, want %q", request[1], headers, got.status, got.body, durability, want)
 		}
 	}
 	send := []string{"POST", "/api/v3/topic/t", "x"}
@@ -106,7 +106,7 @@ func TestReplicaGone(t *testing.T) {
 	}
 	redistest.Replica(t, second)
 	e.Lead(second.Addr())
-	a.g.up.current.Load().since = time.Now().Add(-lackedRedial)
+	a.g.up.current.Load().since = time.Now().Add(-shortageRedial)
 	redistest.Until(t, 20*time.Second, "a publish at the new primary", func() error {
 		if got := send("t"); got.status != 201 {
 			return fmt.Errorf("%d %s", got.status, got.body)
@@ -115,8 +115,8 @@ func TestReplicaGone(t *testing.T) {
 	})
 }
 
-// TestIdleLane breaks the connection off over which publishes waited for a replica, while it is idle: the next one takes another.
-func TestIdleLane(t *testing.T) {
+// TestIdleBatcher breaks the connection off over which publishes waited for a replica, while it is idle: the next one takes another.
+func TestIdleBatcher(t *testing.T) {
 	testenv.Integration(t)
 	r := redistest.Start(t)
 	redistest.Replica(t, r)
@@ -126,7 +126,7 @@ func TestIdleLane(t *testing.T) {
 	used := time.Now()
 	e.Cut()
 	redistest.Until(t, time.Second, "the connection to be idle", func() error {
-		if idle := time.Since(used); idle < 2*laneDoubt {
+		if idle := time.Since(used); idle < 2*pingAfterIdle {
 			return fmt.Errorf("for %v", idle)
 		}
 		return nil
@@ -359,7 +359,7 @@ func TestRightsAreWhole(t *testing.T) {
 		"HELLO":     true, // needs no permission
 		"ARBITRARY": true, // the name follows
 	}
-	for _, words := range append([][]string{usedToWait, usedForDisks}, used...) {
+	for _, words := range append([][]string{waitCommand, waitAOFCommand}, requiredCommands...) {
 		known[words[0]] = true
 	}
 	sent := regexp.MustCompile(`redis\.p?call\('(\w+)'|B\(\)\.([A-Z][a-z]+)|Arbitrary\("(\w+)"`)

@@ -25,7 +25,7 @@ func TestClusterAccessString(t *testing.T) {
 	t.Parallel()
 	shards := redistest.Cluster(t, 2)
 	for _, s := range shards {
-		s.Do(append([]string{"ACL", "SETUSER", "app", "on", ">secret", "~*"}, strings.Fields(rightsFor(Worth{}))...)...)
+		s.Do(append([]string{"ACL", "SETUSER", "app", "on", ">secret", "~*"}, strings.Fields(requiredRules(Worth{}))...)...)
 		s.Do("ACL", "SETUSER", "blind", "on", ">secret", "~*", "+@all", "-cluster")
 	}
 	target := func(user string, mode Mode) Target {
@@ -38,7 +38,7 @@ func TestClusterAccessString(t *testing.T) {
 		a.one(topic, "g", "x")
 	}
 	for _, mode := range []Mode{Auto, Cluster} {
-		if _, err := Probe(t.Context(), target("blind", mode), Worth{}, Reading{}); err == nil || !strings.Contains(err.Error(), clusterRights) {
+		if _, err := Probe(t.Context(), target("blind", mode), Worth{}, Reading{}); err == nil || !strings.Contains(err.Error(), clusterRules) {
 			t.Errorf("mode %s without the slot map: %v", mode, err)
 		}
 	}
@@ -57,7 +57,7 @@ func TestOpenHasDeadline(t *testing.T) {
 		}
 		return args
 	})
-	_, err := Open(t.Context(), Options{Target: Target{Addr: f.l.Addr().String(), Mode: Single, silence: 2 * time.Second}})
+	_, err := Open(t.Context(), Options{Target: Target{Addr: f.l.Addr().String(), Mode: Single, timeout: 2 * time.Second}})
 	if err == nil || !strings.Contains(err.Error(), secretKey) {
 		t.Errorf("Open: %v", err)
 	}
@@ -140,7 +140,7 @@ func TestKeysExpire(t *testing.T) {
 	send("reused", 1)
 	backdate("reused")
 	send("reused", 2)
-	for i := range sweepMost + 1 {
+	for i := range sweepScanMax + 1 {
 		send(fmt.Sprint("expired", i), 3+i)
 		backdate(fmt.Sprint("expired", i))
 	}

@@ -37,7 +37,7 @@ func TestFailover(t *testing.T) {
 				return nil
 			})
 			e := redistest.NewEndpoint(t, first.Addr())
-			a := open(t, Options{Target: Target{Addr: e.Addr(), Mode: Single, silence: silence}, Worth: Worth{Replicas: 1, Timeout: time.Second}, Require: Level{rankReplicas, 1}})
+			a := open(t, Options{Target: Target{Addr: e.Addr(), Mode: Single, timeout: responseTimeout}, Worth: Worth{Replicas: 1, Timeout: time.Second}, Require: Level{rankReplicas, 1}})
 
 			ctx, stop := context.WithCancel(t.Context())
 			var mu sync.Mutex
@@ -145,7 +145,7 @@ func TestSilentConnection(t *testing.T) {
 	r := redistest.Start(t)
 	e := redistest.NewEndpoint(t, r.Addr())
 	front := server.Options{Limits: server.Limits{RequestTimeout: time.Minute}}
-	a := openServer(t, Options{Target: Target{Addr: e.Addr(), Mode: Single, silence: silence}}, front, server.ContactOptions{})
+	a := openServer(t, Options{Target: Target{Addr: e.Addr(), Mode: Single, timeout: responseTimeout}}, front, server.ContactOptions{})
 	a.send("t", "x")
 	e.Lose()
 	var wg sync.WaitGroup
@@ -313,12 +313,12 @@ func TestClusterFailover(t *testing.T) {
 	shards := redistest.Cluster(t, 2)
 	slot, owner, other := shards.Owner("t")
 	replica := shards.Replica(t, owner)
-	worth := Worth{Replicas: 1, Timeout: time.Minute}
-	if r, err := Probe(t.Context(), Target{Addr: owner.Addr()}, worth, Reading{}); err != nil || r.Replicas != 0 || !strings.Contains(strings.Join(r.Remarks, " "), "connected replicas 0") {
+	durability := Worth{Replicas: 1, Timeout: time.Minute}
+	if r, err := Probe(t.Context(), Target{Addr: owner.Addr()}, durability, Reading{}); err != nil || r.Replicas != 0 || !strings.Contains(strings.Join(r.Remarks, " "), "connected replicas 0") {
 		t.Errorf("a shard without a replica: %+v, %v", r, err)
 	}
 	shards.Replica(t, other)
-	a := open(t, Options{Target: Target{Addr: owner.Addr()}, Worth: worth})
+	a := open(t, Options{Target: Target{Addr: owner.Addr()}, Worth: durability})
 	sent := 0
 	send := func(count int) {
 		t.Helper()
@@ -340,7 +340,7 @@ func TestClusterFailover(t *testing.T) {
 
 	// A gateway that starts now has the topics of the other shards to serve.
 	other.Kill()
-	if r, err := Probe(t.Context(), Target{Addr: replica.Addr()}, worth, Reading{}); err != nil || len(r.Problems) > 0 {
+	if r, err := Probe(t.Context(), Target{Addr: replica.Addr()}, durability, Reading{}); err != nil || len(r.Problems) > 0 {
 		t.Errorf("a shard is away: %+v, %v", r, err)
 	}
 	// One that runs leaves its connections to them as they are.
@@ -426,13 +426,13 @@ func TestCluster(t *testing.T) {
 func TestIdleConnectionsClosed(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
-	for name, worth := range map[string]Worth{"shared connections": {}, "a lane": {Replicas: 1, Timeout: 30 * time.Second}} {
+	for name, durability := range map[string]Worth{"shared connections": {}, "a batcher": {Replicas: 1, Timeout: 30 * time.Second}} {
 		t.Run(name, func(t *testing.T) {
 			r := redistest.Start(t)
-			if worth.Replicas > 0 {
+			if durability.Replicas > 0 {
 				redistest.Replica(t, r)
 			}
-			a := open(t, Options{Target: Target{Addr: r.Addr(), Mode: Single}, Worth: worth})
+			a := open(t, Options{Target: Target{Addr: r.Addr(), Mode: Single}, Worth: durability})
 			for range 2 {
 				a.send("t", "x")
 				r.Do("CLIENT", "KILL", "TYPE", "normal")
@@ -673,7 +673,7 @@ func TestAdvice(t *testing.T) {
 		t.Errorf("a server that is no cluster: %v", err)
 	}
 	// It would take seconds: the server waits for the rest of a command.
-	if got := (Target{TLS: &tls.Config{}}).advice(fmt.Errorf("dial: %w", context.DeadlineExceeded)); !strings.Contains(got, "write redis://") {
+	if got := (Target{TLS: &tls.Config{}}).hint(fmt.Errorf("dial: %w", context.DeadlineExceeded)); !strings.Contains(got, "write redis://") {
 		t.Errorf("a server without TLS: %q", got)
 	}
 }
@@ -731,7 +731,7 @@ func TestRights(t *testing.T) {
 		t.Errorf("a user who may not look: %v", err)
 	}
 	// What is told to be added is what this server takes.
-	r.Do(append([]string{"ACL", "SETUSER", "told", "on", ">secret", "~*"}, strings.Fields(rightsFor(Worth{}))...)...)
+	r.Do(append([]string{"ACL", "SETUSER", "told", "on", ">secret", "~*"}, strings.Fields(requiredRules(Worth{}))...)...)
 	if got := probe("told"); len(got.Refused) > 0 || len(got.Problems) > 0 {
 		t.Errorf("a user with the rights that are told: %+v", got)
 	}

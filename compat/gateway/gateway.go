@@ -51,13 +51,13 @@ type Gateway struct {
 	log    hclog.Logger
 	up     *Upstream
 	reader *reader // nil if peeks go to the primary
-	found  Report
+	report Report
 	secret atomic.Pointer[[]byte]
 	// clockAhead is the upstream's clock minus this process's, in milliseconds.
 	clockAhead atomic.Int64
 	waits      waits
-	lanes      lanes
-	acks       acks
+	batchers   publishBatchers
+	acks       ackBatcher
 	tasks      tasks
 	metrics    *metrics
 	draining   atomic.Bool
@@ -67,10 +67,10 @@ type Gateway struct {
 	group sync.WaitGroup
 }
 
-// silence is the upstream response timeout. A connection that dies silently is detected at most a
+// responseTimeout is the upstream response timeout. A connection that dies silently is detected at most a
 // second later, which leaves time to retry the request. Replica waits and long polls have their own
 // timeouts.
-const silence = 4 * time.Second
+const responseTimeout = 4 * time.Second
 
 // startTimeouts is the deadline for probing the upstream and loading the secret, in response timeouts.
 const startTimeouts = 5
@@ -87,8 +87,8 @@ func Open(ctx context.Context, o Options) (*Gateway, error) {
 	if o.Worth.Timeout <= 0 {
 		o.Worth.Timeout = 5 * time.Second
 	}
-	o.Target.silence = cmp.Or(o.Target.silence, silence)
-	o.Target.tokenMade, o.Target.renewed = new(atomic.Int64), new(atomic.Int64)
+	o.Target.timeout = cmp.Or(o.Target.timeout, responseTimeout)
+	o.Target.tokenTime, o.Target.renewed = new(atomic.Int64), new(atomic.Int64)
 	up, err := connect(ctx, o)
 	if err != nil {
 		return nil, err
@@ -100,18 +100,18 @@ func Open(ctx context.Context, o Options) (*Gateway, error) {
 		return nil, err
 	}
 	// Upstream.call retries for as long as its context lasts.
-	ctx, cancel := context.WithTimeout(ctx, startTimeouts*o.Target.silence)
+	ctx, cancel := context.WithTimeout(ctx, startTimeouts*o.Target.timeout)
 	defer cancel()
-	g.found, err = probe(ctx, up.current.Load().Client, o.Target, o.Worth)
+	g.report, err = probe(ctx, up.current.Load().Client, o.Target, o.Worth)
 	if err == nil {
 		if o.Reading.wanted() {
-			g.found.probeReaders(ctx, o.Target, o.Reading)
-			g.reader = newReader(o.Target, g.found.Mode, o.Reading, o.Logger)
+			g.report.probeReaders(ctx, o.Target, o.Reading)
+			g.reader = newReader(o.Target, g.report.Mode, o.Reading, o.Logger)
 		}
-		err = g.found.Allows(o.Require)
+		err = g.report.Allows(o.Require)
 	}
 	if err == nil {
-		g.clockAhead.Store(g.found.clockAhead.Milliseconds())
+		g.clockAhead.Store(g.report.clockAhead.Milliseconds())
 		err = g.openSecret(ctx)
 	}
 	if err != nil {
@@ -120,9 +120,9 @@ func Open(ctx context.Context, o Options) (*Gateway, error) {
 		return nil, err
 	}
 	g.waits.init(g)
-	g.lanes.init(g)
-	if g.found.Replicas < o.Worth.Replicas {
-		g.lanes.lacked.Store(time.Now().Unix())
+	g.batchers.init(g)
+	if g.report.Replicas < o.Worth.Replicas {
+		g.batchers.lastShortage.Store(time.Now().Unix())
 	}
 	g.acks.init(g)
 	g.tasks.init(g)
@@ -133,28 +133,28 @@ func Open(ctx context.Context, o Options) (*Gateway, error) {
 
 // connect dials the upstream, retrying for Options.Patience while it is unreachable or read-only.
 func connect(ctx context.Context, o Options) (*Upstream, error) {
-	patience, cancel := context.WithTimeout(ctx, o.Patience)
+	limited, cancel := context.WithTimeout(ctx, o.Patience)
 	defer cancel()
-	for told := false; ; told = true {
-		last := patience.Err() != nil
+	for logged := false; ; logged = true {
+		last := limited.Err() != nil
 		up, err := Connect(o.Target, o.Logger)
 		if err == nil {
 			c := up.current.Load().Client // SET XX on a missing key tests for a primary without writing
-			if err = c.Do(ctx, c.B().Set().Key(probePrefix+"probe").Value("x").Xx().Build()).Error(); !moved(err) || last {
+			if err = c.Do(ctx, c.B().Set().Key(probePrefix+"probe").Value("x").Xx().Build()).Error(); !notWritable(err) || last {
 				return up, nil // the probe reports any other problem
 			}
 			up.Close()
 		}
-		if !Unreachable(err) && !moved(err) || last {
+		if !Unreachable(err) && !notWritable(err) || last {
 			return nil, err
 		}
-		if !told {
+		if !logged {
 			o.Logger.Warn("waiting for the upstream", "upstream", o.Target.String(), "patience", o.Patience, "error", err)
 		}
 		timer := time.NewTimer(redialEvery)
 		select {
 		case <-timer.C:
-		case <-patience.Done(): // make one last attempt
+		case <-limited.Done(): // make one last attempt
 			timer.Stop()
 			if ctx.Err() != nil {
 				return nil, err
@@ -164,7 +164,7 @@ func connect(ctx context.Context, o Options) (*Upstream, error) {
 }
 
 // Report returns the result of Open's probe.
-func (g *Gateway) Report() Report { return g.found }
+func (g *Gateway) Report() Report { return g.report }
 
 // Drain makes the gateway not ready; requests are served as before.
 func (g *Gateway) Drain() { g.draining.Store(true) }
@@ -174,7 +174,7 @@ func (g *Gateway) Close() error {
 	g.Drain()
 	g.stop()
 	g.waits.close()
-	g.lanes.close()
+	g.batchers.close()
 	g.group.Wait()
 	g.reader.close()
 	g.up.Close()
@@ -249,7 +249,7 @@ func (g *Gateway) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, err
 	case *engine.Receive:
 		// Schedule the sweep with the longest age, which finds expired messages that no gateway
 		// scheduled one for.
-		g.tasks.plan(task{sweepAges[len(sweepAges)-1], c.Topic}, time.Hour)
+		g.tasks.schedule(task{sweepAges[len(sweepAges)-1], c.Topic}, time.Hour)
 		reply, err = g.receive(ctx, c, p.Wait, p.Stop)
 		g.metrics.observe("receive", start, err)
 	case *engine.ReceiveID:

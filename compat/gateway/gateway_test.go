@@ -391,7 +391,7 @@ func TestQueue(t *testing.T) {
 		}
 		for range 2 { // the second time from the place that the first one reached
 			r.Do("XADD", "mixed", "*", "name", "Ada")
-			expired(sweepMost + 1)
+			expired(sweepScanMax + 1)
 			a.sweep("mixed")
 		}
 		a.send("mixed", "alive")
@@ -575,12 +575,12 @@ func TestWaitingReadsLittle(t *testing.T) {
 		t.Errorf("one message was received, and the upstream sent %d MiB", sent>>20)
 	}
 	// What has expired is looked at in small portions, too.
-	answer, err := scriptSweep.Exec(t.Context(), a.g.up.current.Load().Client, keysOf("t", ""), []string{"0", "100", ""}).ToArray()
+	result, err := scriptSweep.Exec(t.Context(), a.g.up.current.Load().Client, keysOf("t", ""), []string{"0", "100", ""}).ToArray()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if place, _ := answer[0].ToString(); place == "" || r.Do("XRANGE", "t", "("+place, "+", "COUNT", "1") == "" {
-		t.Errorf("one script looked at 30 MiB, up to %q", place)
+	if cursor, _ := result[0].ToString(); cursor == "" || r.Do("XRANGE", "t", "("+cursor, "+", "COUNT", "1") == "" {
+		t.Errorf("one script looked at 30 MiB, up to %q", cursor)
 	}
 }
 

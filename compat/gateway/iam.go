@@ -93,13 +93,13 @@ func (i *IAM) credentials(about valkey.AuthCredentialsContext) (valkey.AuthCrede
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	token, err := i.Token(ctx)
-	if at, ok := about.Address.(connAddr); err != nil && ok && at.of.heard.Load() {
+	if at, ok := about.Address.(connAddr); err != nil && ok && at.of.responded.Load() {
 		// An error would close the connection, whose login is valid for two more hours. With an
 		// empty password the client keeps it open.
 		return valkey.AuthCredentials{RefreshAfter: time.Now().Add(min(i.loginAgain(), iamRetry))}, nil
 	}
 	if err != nil {
-		return valkey.AuthCredentials{}, unheardError{err}
+		return valkey.AuthCredentials{}, notSentError{err}
 	}
 	// Schedule the next login by the process's clock, not the signing clock i.Now.
 	return valkey.AuthCredentials{Username: i.User, Password: token, RefreshAfter: time.Now().Add(i.loginAgain())}, nil

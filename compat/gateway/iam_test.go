@@ -157,10 +157,10 @@ func (s *front) cut() {
 // iamServer checks each login as the service does.
 type iamServer struct {
 	*front
-	now    atomic.Int64 // Unix seconds
-	logins atomic.Int64
-	waited sync.Map     // the connections that were asked to WAIT
-	lanes  atomic.Int64 // how many these are
+	now      atomic.Int64 // Unix seconds
+	logins   atomic.Int64
+	waited   sync.Map     // the connections that were asked to WAIT
+	batchers atomic.Int64 // how many these are
 }
 
 func newIAMServer(t *testing.T, behind string) *iamServer {
@@ -176,7 +176,7 @@ func (s *iamServer) login(c net.Conn, args []string) []string {
 	switch {
 	case strings.EqualFold(args[0], "WAIT"):
 		if _, known := s.waited.LoadOrStore(c, true); !known {
-			s.lanes.Add(1)
+			s.batchers.Add(1)
 		}
 	case strings.EqualFold(args[0], "HELLO") && len(args) >= 5 && strings.EqualFold(args[2], "AUTH"):
 		if !s.check(args[3], args[4]) {
@@ -336,10 +336,10 @@ func TestIAMLogin(t *testing.T) {
 	if ran != 1 || !errors.Is(err, errs.Of(errs.OutcomeUnknown)) {
 		t.Errorf("a command ran %d times while a login was refused: %v", ran, err)
 	}
-	// A lane that is busy all the time takes another connection before its login ends.
+	// A batcher that is busy all the time takes another connection before its login ends.
 	redistest.Until(t, 20*time.Second, "a second connection that waits for replicas", func() error {
 		a.send("t", "more", "Tercet-Durability", "all")
-		if n := s.lanes.Load(); n < 2 {
+		if n := s.batchers.Load(); n < 2 {
 			return fmt.Errorf("%d connections", n)
 		}
 		return nil

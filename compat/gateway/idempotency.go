@@ -27,7 +27,7 @@ func (g *Gateway) expireKeys(ctx context.Context, topic string) (time.Duration, 
 		keys := append([]string{keyIndex(topic)}, expired...)
 		var left int64
 		err := g.up.call(ctx, true, func(c valkey.Client) error {
-			result, err := scriptExpireKeys.Exec(ctx, c, keys, []string{strconv.Itoa(sweepMost)}).ToArray()
+			result, err := scriptExpireKeys.Exec(ctx, c, keys, []string{strconv.Itoa(sweepScanMax)}).ToArray()
 			if err != nil {
 				return err
 			}

@@ -37,7 +37,7 @@ func openServer(t *testing.T, o Options, front server.Options, contact server.Co
 	t.Helper()
 	o.Logger = hclog.New(&hclog.LoggerOptions{Output: testWriter{t}, Level: hclog.Info})
 	// Machines stand still for seconds.
-	o.Target.silence = cmp.Or(o.Target.silence, time.Minute)
+	o.Target.timeout = cmp.Or(o.Target.timeout, time.Minute)
 	front.Limits.RequestTimeout = cmp.Or(front.Limits.RequestTimeout, time.Minute)
 	g, err := Open(t.Context(), o)
 	if err != nil {

@@ -22,18 +22,18 @@ func newMetrics(r prometheus.Registerer, g *Gateway) (*metrics, error) {
 	if r == nil {
 		return m, nil
 	}
-	worth := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+	durability := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "tercet_gateway_info", Help: "Always 1; the label is the durability of a publish.",
 		ConstLabels: prometheus.Labels{"durability": g.o.Worth.Level().String()},
 	}, func() float64 { return 1 })
 	connected := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "tercet_gateway_connection_age_seconds", Help: "Time since the upstream was last dialled anew.",
 	}, func() float64 { return time.Since(g.up.current.Load().since).Seconds() })
-	collectors := []prometheus.Collector{m.operations, worth, connected}
+	collectors := []prometheus.Collector{m.operations, durability, connected}
 	if g.o.Target.IAM != nil {
 		collectors = append(collectors, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "tercet_gateway_token_age_seconds", Help: "Time since the last IAM token was made. Connections log in again after 10 hours.",
-		}, func() float64 { return time.Since(time.Unix(g.o.Target.tokenMade.Load(), 0)).Seconds() }))
+		}, func() float64 { return time.Since(time.Unix(g.o.Target.tokenTime.Load(), 0)).Seconds() }))
 	}
 	for _, c := range collectors {
 		if err := r.Register(c); err != nil {

@@ -58,7 +58,7 @@ func (g *Gateway) parked(ctx context.Context, c *engine.Parked, operation, deplo
 		dry = "1"
 	}
 	args := append([]string{c.Group, operation, strconv.Itoa(c.Max), strconv.FormatUint(rank, 10), dry, c.Filter.Error, itoa(c.Filter.Since), itoa(c.Filter.Until), deployment},
-		g.deliveries()...)
+		g.deliveryLimitArgs()...)
 	for _, id := range c.Filter.IDs {
 		if id.Kind == engine.KindDelayed {
 			args = append(args, "d"+strconv.FormatUint(id.Index, 10))
@@ -67,20 +67,20 @@ func (g *Gateway) parked(ctx context.Context, c *engine.Parked, operation, deplo
 		}
 	}
 	err = g.up.call(ctx, operation != "redrive", func(client valkey.Client) error {
-		answer, err := scriptParked.Exec(ctx, client, keysOf(c.Topic, c.Group), args).ToArray()
+		result, err := scriptParked.Exec(ctx, client, keysOf(c.Topic, c.Group), args).ToArray()
 		if err != nil {
 			return err
 		}
-		if len(answer) != 3 {
-			return errs.New(errs.Internal, "malformed upstream response to the dead letter script: %d elements", len(answer))
+		if len(result) != 3 {
+			return errs.New(errs.Internal, "malformed upstream response to the dead letter script: %d elements", len(result))
 		}
-		if count, err = answer[0].AsInt64(); err != nil {
+		if count, err = result[0].AsInt64(); err != nil {
 			return err
 		}
-		if next, err = answer[1].AsUint64(); err != nil {
+		if next, err = result[1].AsUint64(); err != nil {
 			return err
 		}
-		list, err := answer[2].ToArray()
+		list, err := result[2].ToArray()
 		if err != nil {
 			return err
 		}

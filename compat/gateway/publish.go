@@ -51,7 +51,7 @@ func (g *Gateway) publish(ctx context.Context, c *engine.Publish, require raft.R
 		}
 	}
 	// With a multi-zone log, waiting for replicas adds no durability.
-	job := &publishJob{topic: c.Topic, worth: g.o.Worth, all: require == raft.AllZones && !g.o.Worth.MultiAZLog}
+	job := &publishJob{topic: c.Topic, durability: g.o.Worth, all: require == raft.AllZones && !g.o.Worth.MultiAZLog}
 	if m := &c.Messages[0]; len(c.Messages) == 1 && m.Key == "" && m.Delay == 0 {
 		job.add = append(append([]string{"*"}, entryOf(m)...), fieldExpires, itoa(g.serverNow()+m.Retention.Milliseconds()))
 	} else {
@@ -65,13 +65,13 @@ func (g *Gateway) publish(ctx context.Context, c *engine.Publish, require raft.R
 	for i := range c.Messages {
 		m := &c.Messages[i]
 		age := sweepAge(m.Retention)
-		g.tasks.plan(task{age, c.Topic}, age+sweepSlack)
+		g.tasks.schedule(task{age, c.Topic}, age+sweepSlack)
 		if m.Delay > 0 && (delay == 0 || m.Delay < delay) {
 			delay = m.Delay
 		}
 	}
 	if delay > 0 {
-		g.tasks.enter(ctx, task{0, c.Topic}, delay)
+		g.tasks.scheduleDurably(ctx, task{0, c.Topic}, delay)
 	}
 	return reply, err
 }
@@ -81,12 +81,12 @@ func (g *Gateway) store(ctx context.Context, job *publishJob, repeatable bool) (
 	var broke error // from an attempt with an unknown outcome, which a later failure does not resolve
 	err := g.up.call(ctx, repeatable, func(client valkey.Client) (err error) {
 		begun := monotonic()
-		if job.worth.Replicas == 0 && !job.worth.Fsync && !job.all {
+		if job.durability.Replicas == 0 && !job.durability.Fsync && !job.all {
 			err = job.run(ctx, client)
 		} else {
-			err = g.lanes.run(ctx, client, job)
+			err = g.batchers.run(ctx, client, job)
 		}
-		if err != nil && !isServerError(err) && !neverSent(err) && !idleSince(err, begun) && !judged(err) {
+		if err != nil && !isServerError(err) && !neverSent(err) && !idleSince(err, begun) && !hasKnownOutcome(err) {
 			broke = err
 		}
 		return err
@@ -97,12 +97,12 @@ func (g *Gateway) store(ctx context.Context, job *publishJob, repeatable bool) (
 	case err != nil:
 		return raft.Reply{}, err
 	case job.unsynced:
-		return raft.Reply{}, errs.New(errs.OutcomeUnknown, "the message is in the primary's memory, and the primary did not have it on disk within %s", job.worth.Timeout)
-	case job.copies < job.worth.Replicas:
+		return raft.Reply{}, errs.New(errs.OutcomeUnknown, "the message is in the primary's memory, and the primary did not have it on disk within %s", job.durability.Timeout)
+	case job.copies < job.durability.Replicas:
 		return raft.Reply{}, errs.New(errs.OutcomeUnknown, "the message is on the primary, and only %d of %d replicas confirmed it within %s",
-			job.copies, job.worth.Replicas, job.worth.Timeout)
+			job.copies, job.durability.Replicas, job.durability.Timeout)
 	}
-	reached := job.worth
+	reached := job.durability
 	reached.Replicas = job.copies
 	reply := raft.Reply{Zones: 1 + job.copies, Worth: reached.Level().String()}
 	reply.Published.Count = uint32(len(job.ids))
@@ -113,12 +113,12 @@ func (g *Gateway) store(ctx context.Context, job *publishJob, repeatable bool) (
 
 // publishJob holds the command for one publish, and its result.
 type publishJob struct {
-	topic string
-	worth Worth
-	all   bool     // wait for all connected replicas; the lane sets Replicas to their number
-	add   []string // the arguments of XADD after the key
-	keys  []string // the script's keys, if add is nil
-	args  []string
+	topic      string
+	durability Worth
+	all        bool     // wait for all connected replicas; the batcher sets Replicas to their number
+	add        []string // the arguments of XADD after the key
+	keys       []string // the script's keys, if add is nil
+	args       []string
 
 	ids      []engine.MessageID
 	copies   int  // the replicas that confirmed it
@@ -177,13 +177,13 @@ func (j *publishJob) command(b valkey.Builder) valkey.Completed {
 // run sends the job on the shared, auto-pipelining client.
 func (j *publishJob) run(ctx context.Context, c valkey.Client) error {
 	if j.add == nil {
-		return j.judge(scriptPublish.Exec(ctx, c, j.keys, j.args))
+		return j.parseReply(scriptPublish.Exec(ctx, c, j.keys, j.args))
 	}
-	return j.judge(c.Do(ctx, j.command(c.B())))
+	return j.parseReply(c.Do(ctx, j.command(c.B())))
 }
 
-// judge parses the reply into j.ids.
-func (j *publishJob) judge(a valkey.ValkeyResult) error {
+// parseReply parses the reply into j.ids.
+func (j *publishJob) parseReply(a valkey.ValkeyResult) error {
 	if j.add != nil {
 		text, err := a.ToString()
 		if err != nil {

@@ -135,7 +135,7 @@ func (r *reader) use(ctx context.Context, f func(valkey.Client) error) bool {
 	if ctx.Err() == nil {
 		r.log.Debug("a reader does not respond: using the primary", "error", err)
 	}
-	if broken(err) || refusedLogin(err) || moved(err) {
+	if broken(err) || refusedLogin(err) || notWritable(err) {
 		r.drop(ref)
 	}
 	return false
@@ -188,7 +188,7 @@ func (r *Report) probeReaders(ctx context.Context, t Target, reading Reading) {
 		one := t
 		one.Addr, one.Others, one.Mode = addr, nil, Single
 		found := ReaderReport{Addr: addr}
-		err := one.ask(func(c valkey.Client) error {
+		err := one.withNode(func(c valkey.Client) error {
 			info, err := c.Do(ctx, c.B().Info().Build()).ToString()
 			fields := parseInfo(info)
 			found.Role, found.Zone = fields["role"], fields["availability_zone"]

@@ -70,13 +70,13 @@ func (z *zoned) serve(c net.Conn) {
 	z.mu.Lock()
 	z.conns = append(z.conns, c, back)
 	z.mu.Unlock()
-	answers := make(chan bool, 1024) // whether the next answer is INFO's
+	results := make(chan bool, 1024) // whether the next answer is INFO's
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		defer c.Close()
 		r := bufio.NewReader(back)
-		for isInfo := range answers {
+		for isInfo := range results {
 			if !isInfo {
 				if err := copyReply(c, r); err != nil {
 					return
@@ -93,7 +93,7 @@ func (z *zoned) serve(c net.Conn) {
 		}
 	}()
 	defer func() {
-		close(answers)
+		close(results)
 		back.Close()
 		<-done
 	}()
@@ -105,7 +105,7 @@ func (z *zoned) serve(c net.Conn) {
 		if runsScript(args) {
 			z.looks.Add(1)
 		}
-		answers <- strings.EqualFold(args[0], "INFO")
+		results <- strings.EqualFold(args[0], "INFO")
 		fmt.Fprintf(back, "*%d\r\n", len(args))
 		for _, a := range args {
 			fmt.Fprintf(back, "$%d\r\n%s\r\n", len(a), a)

@@ -37,27 +37,27 @@ var (
 	luaExpireKeys string
 
 	// The peek scripts are read-only, so that replicas can run them.
-	scriptLook   = valkey.NewLuaScriptReadOnly(luaCommon + luaPeek)
-	scriptLookID = valkey.NewLuaScriptReadOnly(luaCommon + luaReceiveID)
+	scriptPeek   = valkey.NewLuaScriptReadOnly(luaCommon + luaPeek)
+	scriptPeekID = valkey.NewLuaScriptReadOnly(luaCommon + luaReceiveID)
 
 	scriptPublish   = valkey.NewLuaScript(luaCommon + luaPublish)
-	scriptReceive   = valkey.NewLuaScript(luaAlways + luaCommon + luaReceive)
-	scriptReceiveID = valkey.NewLuaScript(luaAlways + luaCommon + luaReceiveID)
-	scriptSettle    = valkey.NewLuaScript(luaAlways + luaCommon + luaSettle)
-	scriptSweep     = valkey.NewLuaScript(luaAlways + luaCommon + luaSweep)
-	scriptForget    = valkey.NewLuaScript(luaAlways + luaCommon + luaForget)
-	scriptPlace     = valkey.NewLuaScript(luaAlways + luaCommon + luaPlace)
-	scriptParked    = valkey.NewLuaScript(luaAlways + luaCommon + luaParked)
+	scriptReceive   = valkey.NewLuaScript(luaAllowOOM + luaCommon + luaReceive)
+	scriptReceiveID = valkey.NewLuaScript(luaAllowOOM + luaCommon + luaReceiveID)
+	scriptSettle    = valkey.NewLuaScript(luaAllowOOM + luaCommon + luaSettle)
+	scriptSweep     = valkey.NewLuaScript(luaAllowOOM + luaCommon + luaSweep)
+	scriptForget    = valkey.NewLuaScript(luaAllowOOM + luaCommon + luaForget)
+	scriptPlace     = valkey.NewLuaScript(luaAllowOOM + luaCommon + luaPlace)
+	scriptParked    = valkey.NewLuaScript(luaAllowOOM + luaCommon + luaParked)
 
-	scriptTasks  = valkey.NewLuaScript(luaAlways + luaTasks)
-	scriptSecret = valkey.NewLuaScript(luaAlways + luaSecret)
+	scriptTasks  = valkey.NewLuaScript(luaAllowOOM + luaTasks)
+	scriptSecret = valkey.NewLuaScript(luaAllowOOM + luaSecret)
 
-	scriptExpireKeys = valkey.NewLuaScript(luaAlways + luaExpireKeys)
+	scriptExpireKeys = valkey.NewLuaScript(luaAllowOOM + luaExpireKeys)
 )
 
-// luaAlways lets a script run on a server at its memory limit. Scripts that deliver, acknowledge or
+// luaAllowOOM lets a script run on a server at its memory limit. Scripts that deliver, acknowledge or
 // delete messages need it, because they are what frees memory.
-const luaAlways = "#!lua flags=allow-oom\n"
+const luaAllowOOM = "#!lua flags=allow-oom\n"
 
 // keysOf returns the keys of a topic, and of a group of it, in the order that the scripts expect. A stream's own
 // name is its hash tag: "{orders}:…" and "orders" are in one slot.

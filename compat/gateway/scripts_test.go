@@ -49,12 +49,12 @@ func TestBehindOtherDeployments(t *testing.T) {
 		a.send("t", strings.Repeat("x", 700_000), "Vqs-Deployment-Id", "old")
 	}
 	a.send("t", "x", "Vqs-Deployment-Id", "new")
-	long, err := scriptLook.Exec(t.Context(), a.g.up.current.Load().Client, keysOf("t", "g"), []string{"g", "1", "new", "0", ""}).ToArray()
+	long, err := scriptPeek.Exec(t.Context(), a.g.up.current.Load().Client, keysOf("t", "g"), []string{"g", "1", "new", "0", ""}).ToArray()
 	if err != nil || len(long) != 2 {
 		t.Fatalf("a look: %v, %v", long, err)
 	}
-	if place, err := long[1].ToString(); err != nil || place == "" {
-		t.Errorf("one script has read all entries of the other deployment: place %q, %v", place, err)
+	if cursor, err := long[1].ToString(); err != nil || cursor == "" {
+		t.Errorf("one script has read all entries of the other deployment: place %q, %v", cursor, err)
 	}
 	a.one("t", "g", "x", "Vqs-Deployment-Id", "new", "Vqs-Visibility-Timeout-Seconds", "0")
 	a.one("t", "g", "x", "Vqs-Deployment-Id", "new")

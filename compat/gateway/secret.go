@@ -53,27 +53,27 @@ func (g *Gateway) openSecret(ctx context.Context) error {
 func (g *Gateway) keepSecret() {
 	ticker := time.NewTicker(secretEvery)
 	defer ticker.Stop()
-	told := ""
+	logged := ""
 	for {
 		select {
 		case <-g.ctx.Done():
 			return
 		case <-ticker.C:
 		}
-		g.followClock()
+		g.syncClock()
 		err := g.agreeOnSecret(g.ctx)
 		if err == nil {
-			told = ""
-		} else if g.ctx.Err() == nil && err.Error() != told {
-			told = err.Error()
+			logged = ""
+		} else if g.ctx.Err() == nil && err.Error() != logged {
+			logged = err.Error()
 			g.log.Warn("cannot check the receipt secret", "key", secretKey, "error", err)
 		}
 	}
 }
 
-// followClock measures the clock offset again, because clocks drift and a failover changes the
+// syncClock measures the clock offset again, because clocks drift and a failover changes the
 // server. On an error it keeps the old value.
-func (g *Gateway) followClock() {
+func (g *Gateway) syncClock() {
 	_ = g.up.current.Load().use(func(c valkey.Client) error {
 		ahead, err := clockAhead(g.ctx, c)
 		if err == nil {

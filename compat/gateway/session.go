@@ -126,8 +126,8 @@ func exchange(nc net.Conn, commands [][]string) ([][]byte, error) {
 	return replies, nil
 }
 
-// ask runs f with a temporary connection to t.Addr alone, even in cluster mode.
-func (t Target) ask(f func(valkey.Client) error) error {
+// withNode runs f with a temporary connection to t.Addr alone, even in cluster mode.
+func (t Target) withNode(f func(valkey.Client) error) error {
 	t.Mode = Single
 	c, err := t.Dial()
 	if err != nil {
@@ -139,7 +139,7 @@ func (t Target) ask(f func(valkey.Client) error) error {
 
 // KeyTable implements compat.Upstream.
 func (t Target) KeyTable(ctx context.Context) (table map[string]compat.UpstreamCommand, err error) {
-	err = t.ask(func(c valkey.Client) error {
+	err = t.withNode(func(c valkey.Client) error {
 		rows, err := c.Do(ctx, c.B().Arbitrary("COMMAND").ReadOnly()).ToArray()
 		if err != nil {
 			return fmt.Errorf("COMMAND: %w", err)
@@ -308,7 +308,7 @@ func (t Target) Shards(ctx context.Context, known []string) ([]compat.UpstreamSh
 }
 
 func (t Target) shards(ctx context.Context) (shards []compat.UpstreamShard, err error) {
-	err = t.ask(func(c valkey.Client) error {
+	err = t.withNode(func(c valkey.Client) error {
 		info, err := c.Do(ctx, c.B().Arbitrary("INFO").ReadOnly()).ToString()
 		if err != nil {
 			return err

@@ -51,24 +51,24 @@ const (
 	// tasksEvery is how often a gateway polls for due tasks. A delayed message can reach native
 	// consumers this much late.
 	tasksEvery = time.Second
-	// A gateway leases at most tasksMost tasks at a time. After taskPatience, another gateway may
+	// A gateway leases at most tasksLeasedMax tasks at a time. After taskLease, another gateway may
 	// take them.
-	tasksMost    = 16
-	taskPatience = 30 * time.Second
-	// tasksTold limits the tasks that one script call adds, because ElastiCache Serverless accepts
+	tasksLeasedMax = 16
+	taskLease      = 30 * time.Second
+	// tasksPerScript limits the tasks that one script call adds, because ElastiCache Serverless accepts
 	// fewer than 4000 arguments.
-	tasksTold = 1000
-	// A gateway remembers up to othersMost tasks that it has no permission for. It tries them again
-	// after othersFor, because permissions can change.
-	othersMost = 500
-	othersFor  = 10 * time.Minute
+	tasksPerScript = 1000
+	// A gateway remembers up to deniedMax tasks that it has no permission for. It tries them again
+	// after deniedRetry, because permissions can change.
+	deniedMax   = 500
+	deniedRetry = 10 * time.Minute
 	// sweepEvery is the minimum interval between sweeps of a topic whose messages expire
 	// continuously.
 	sweepEvery = 10 * time.Second
-	// sweepMost limits the entries examined per script call, and sweepRounds the calls per run of a
+	// sweepScanMax limits the entries examined per script call, and sweepRounds the calls per run of a
 	// task.
-	sweepMost   = 100
-	sweepRounds = 200
+	sweepScanMax = 100
+	sweepRounds  = 200
 	// sweepSlack is the tolerated skew between the clock that set a message's expiry and the one
 	// that made its ID.
 	sweepSlack = 5 * time.Second
@@ -78,49 +78,51 @@ const (
 type tasks struct {
 	g  *Gateway
 	mu sync.Mutex
-	// Changes for the next exchange with the upstream: coming has the tasks to add, with their due
+	// Changes for the next exchange with the upstream: added has the tasks to add, with their due
 	// times, and done those to remove.
-	coming map[task]int64
-	done   []task
-	// others are tasks on topics that this gateway's user may not access, left to other gateways.
+	added map[task]int64
+	done  []task
+	// denied are tasks on topics that this gateway's user may not access, left to other gateways.
 	// since is when the first was added.
-	others map[task]bool
+	denied map[task]bool
 	since  time.Time
 }
 
 func (t *tasks) init(g *Gateway) {
-	t.g, t.coming, t.others = g, make(map[task]int64), make(map[task]bool)
+	t.g, t.added, t.denied = g, make(map[task]int64), make(map[task]bool)
 }
 
-// leave hands a task back for another gateway to run.
-func (t *tasks) leave(k task) {
-	t.plan(k, 0)
+// handBack hands a task back for another gateway to run.
+func (t *tasks) handBack(k task) {
+	t.schedule(k, 0)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if len(t.others) == othersMost {
-		clear(t.others)
+	if len(t.denied) == deniedMax {
+		clear(t.denied)
 	}
-	if len(t.others) == 0 {
+	if len(t.denied) == 0 {
 		t.since = time.Now()
 	}
-	t.others[k] = true
+	t.denied[k] = true
 }
 
-// plan schedules a task to run after the given time, unless it is already due sooner.
-func (t *tasks) plan(k task, after time.Duration) { t.planAt(k, t.g.serverNow()+after.Milliseconds()) }
+// schedule schedules a task to run after the given time, unless it is already due sooner.
+func (t *tasks) schedule(k task, after time.Duration) {
+	t.scheduleAt(k, t.g.serverNow()+after.Milliseconds())
+}
 
-func (t *tasks) planAt(k task, at int64) {
+func (t *tasks) scheduleAt(k task, at int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if known, ok := t.coming[k]; !ok || at < known {
-		t.coming[k] = at
+	if known, ok := t.added[k]; !ok || at < known {
+		t.added[k] = at
 	}
 }
 
-// enter is like plan but stores the task upstream at once, so that it survives a crash of this
+// scheduleDurably is like schedule but stores the task upstream at once, so that it survives a crash of this
 // gateway.
-func (t *tasks) enter(ctx context.Context, k task, after time.Duration) {
-	t.plan(k, after) // store it again with the next exchange, in case a failover loses it
+func (t *tasks) scheduleDurably(ctx context.Context, k task, after time.Duration) {
+	t.schedule(k, after) // store it again with the next exchange, in case a failover loses it
 	err := t.g.up.current.Load().use(func(c valkey.Client) error {
 		return c.Do(ctx, c.B().Arbitrary("ZADD").Keys(tasksKey).Args("LT", itoa(t.g.serverNow()+after.Milliseconds()), k.String()).Build()).Error()
 	})
@@ -133,7 +135,7 @@ func (t *tasks) enter(ctx context.Context, k task, after time.Duration) {
 func (t *tasks) run() {
 	ticker := time.NewTicker(tasksEvery)
 	defer ticker.Stop()
-	told := ""
+	logged := ""
 	for {
 		select {
 		case <-t.g.ctx.Done():
@@ -142,9 +144,9 @@ func (t *tasks) run() {
 		}
 		err := t.work(t.g.ctx)
 		if err == nil {
-			told = ""
-		} else if t.g.ctx.Err() == nil && err.Error() != told {
-			told = err.Error()
+			logged = ""
+		} else if t.g.ctx.Err() == nil && err.Error() != logged {
+			logged = err.Error()
 			t.g.log.Warn("cannot fetch maintenance tasks: expired messages are not being removed", "key", tasksKey, "error", err)
 		}
 	}
@@ -159,7 +161,7 @@ func (t *tasks) work(ctx context.Context) error {
 			working.Go(func() { t.do(ctx, k) })
 		}
 		working.Wait()
-		if err != nil || len(due) < tasksMost {
+		if err != nil || len(due) < tasksLeasedMax {
 			return err
 		}
 	}
@@ -167,26 +169,26 @@ func (t *tasks) work(ctx context.Context) error {
 
 // exchange sends new and finished tasks to the upstream, and leases some that are due.
 func (t *tasks) exchange(ctx context.Context) (due []task, err error) {
-	for more := true; more && err == nil && len(due) < tasksMost; {
+	for more := true; more && err == nil && len(due) < tasksLeasedMax; {
 		t.mu.Lock()
 		done := t.done
 		t.done = nil
-		if time.Since(t.since) > othersFor {
-			clear(t.others)
+		if time.Since(t.since) > deniedRetry {
+			clear(t.denied)
 		}
-		others := slices.Collect(maps.Keys(t.others))
-		coming := make(map[task]int64, min(len(t.coming), tasksTold))
-		for k, at := range t.coming {
-			if len(coming) == tasksTold {
+		others := slices.Collect(maps.Keys(t.denied))
+		coming := make(map[task]int64, min(len(t.added), tasksPerScript))
+		for k, at := range t.added {
+			if len(coming) == tasksPerScript {
 				break
 			}
 			coming[k] = at
-			delete(t.coming, k)
+			delete(t.added, k)
 		}
-		more = len(t.coming) > 0
+		more = len(t.added) > 0
 		t.mu.Unlock()
 
-		args := []string{strconv.Itoa(tasksMost - len(due)), itoa(taskPatience.Milliseconds()), strconv.Itoa(len(done)), strconv.Itoa(len(others))}
+		args := []string{strconv.Itoa(tasksLeasedMax - len(due)), itoa(taskLease.Milliseconds()), strconv.Itoa(len(done)), strconv.Itoa(len(others))}
 		for _, k := range slices.Concat(done, others) {
 			args = append(args, k.String())
 		}
@@ -200,7 +202,7 @@ func (t *tasks) exchange(ctx context.Context) (due []task, err error) {
 		})
 		if err != nil {
 			for k, at := range coming {
-				t.planAt(k, at)
+				t.scheduleAt(k, at)
 			}
 			t.mu.Lock()
 			t.done = append(t.done, done...)
@@ -219,7 +221,7 @@ func (t *tasks) exchange(ctx context.Context) (due []task, err error) {
 func (t *tasks) do(ctx context.Context, k task) {
 	work, pause := t.g.expire, sweepEvery
 	if k.age == 0 {
-		work, pause = t.g.place, 0
+		work, pause = t.g.promoteDelayed, 0
 	}
 	left, err := work(ctx, k)
 	switch {
@@ -228,23 +230,23 @@ func (t *tasks) do(ctx context.Context, k task) {
 	case err != nil && errs.From(err).Code == errs.Conflict: // the key is no longer a stream
 	case err != nil && errs.From(err).Code == errs.Forbidden:
 		t.g.log.Info("no access to the topic: leaving its maintenance to other gateways", "topic", k.topic, "error", err)
-		t.leave(k)
+		t.handBack(k)
 	case err != nil:
 		t.g.log.Warn("cannot remove expired messages, or place delayed ones", "topic", k.topic, "error", err)
-		t.plan(k, sweepEvery)
+		t.schedule(k, sweepEvery)
 	case left == 0:
-		t.plan(k, 0)
+		t.schedule(k, 0)
 	case left > 0:
-		t.plan(k, max(left, pause))
+		t.schedule(k, max(left, pause))
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.done = append(t.done, k)
 }
 
-// place moves a topic's due delayed messages into its stream. It returns the time until the next
+// promoteDelayed moves a topic's due delayed messages into its stream. It returns the time until the next
 // one is due: 0 if more are due now, negative if there is none.
-func (g *Gateway) place(ctx context.Context, k task) (time.Duration, error) {
+func (g *Gateway) promoteDelayed(ctx context.Context, k task) (time.Duration, error) {
 	for range sweepRounds {
 		var left int64
 		err := g.up.call(ctx, true, func(c valkey.Client) (err error) {
@@ -261,28 +263,28 @@ func (g *Gateway) place(ctx context.Context, k task) (time.Duration, error) {
 // sweep deletes the expired messages that have reached the task's age, along with their group
 // state. It returns the time until the next sweep is needed: 0 for now, negative for never.
 func (g *Gateway) sweep(ctx context.Context, k task) (time.Duration, error) {
-	head := []string{itoa((k.age + sweepSlack).Milliseconds()), strconv.Itoa(sweepMost)}
+	head := []string{itoa((k.age + sweepSlack).Milliseconds()), strconv.Itoa(sweepScanMax)}
 	args := append(head, "")
 	for range sweepRounds {
-		var place string
+		var cursor string
 		var left int64
 		var messages [][]string
 		var groups []string
 		err := g.up.call(ctx, true, func(c valkey.Client) error {
-			answer, err := scriptSweep.Exec(ctx, c, keysOf(k.topic, ""), args).ToArray()
+			result, err := scriptSweep.Exec(ctx, c, keysOf(k.topic, ""), args).ToArray()
 			if err != nil {
 				return err
 			}
-			if len(answer) != 4 {
-				return errs.New(errs.Internal, "malformed upstream response to the sweep script: %d elements", len(answer))
+			if len(result) != 4 {
+				return errs.New(errs.Internal, "malformed upstream response to the sweep script: %d elements", len(result))
 			}
-			if place, err = answer[0].ToString(); err != nil {
+			if cursor, err = result[0].ToString(); err != nil {
 				return err
 			}
-			if left, err = answer[1].ToInt64(); err != nil {
+			if left, err = result[1].ToInt64(); err != nil {
 				return err
 			}
-			rows, err := answer[2].ToArray()
+			rows, err := result[2].ToArray()
 			if err != nil {
 				return err
 			}
@@ -294,13 +296,13 @@ func (g *Gateway) sweep(ctx context.Context, k task) (time.Duration, error) {
 				}
 				messages = append(messages, m)
 			}
-			groups, err = answer[3].AsStrSlice()
+			groups, err = result[3].AsStrSlice()
 			return err
 		})
-		if err != nil || place == "" {
+		if err != nil || cursor == "" {
 			return time.Duration(left) * time.Millisecond, err
 		}
-		args = append(head[:2:2], place)
+		args = append(head[:2:2], cursor)
 		var known []string
 		for _, m := range messages {
 			args, known = append(args, m[0], m[1]), append(known, m[0], m[2])

@@ -95,7 +95,7 @@ func TestTasksOfOthers(t *testing.T) {
 		}
 		own.g.tasks.mu.Lock()
 		defer own.g.tasks.mu.Unlock()
-		if got := r.Do("ZRANGE", tasksKey, "0", "-1"); got != theirs.String() || !own.g.tasks.others[theirs] {
+		if got := r.Do("ZRANGE", tasksKey, "0", "-1"); got != theirs.String() || !own.g.tasks.denied[theirs] {
 			return fmt.Errorf("tasks: %s", got)
 		}
 		return nil

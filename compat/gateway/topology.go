@@ -9,9 +9,9 @@ import (
 	"github.com/valkey-io/valkey-go"
 )
 
-// clusterRights are the ACL rules with which valkey-go can read the slot map: it calls CLUSTER SHARDS on servers from
+// clusterRules are the ACL rules with which valkey-go can read the slot map: it calls CLUSTER SHARDS on servers from
 // version 8, and CLUSTER SLOTS on older ones.
-const clusterRights = "+cluster|slots +cluster|shards"
+const clusterRules = "+cluster|slots +cluster|shards"
 
 // checkFallback fails if valkey-go has fallen back to a single connection although the server is in cluster mode. It does
 // that silently when it cannot read the slot map, and then reaches only the keys of one shard.
@@ -27,7 +27,7 @@ func (t Target) checkFallback(c valkey.Client) error {
 	}
 	if mode, ok := hello["mode"]; ok {
 		if name, _ := mode.ToString(); name == string(Cluster) {
-			return fmt.Errorf("the server is in cluster mode and its slot map cannot be read: add %s to the user's access string", clusterRights)
+			return fmt.Errorf("the server is in cluster mode and its slot map cannot be read: add %s to the user's access string", clusterRules)
 		}
 	}
 	return nil

@@ -55,10 +55,10 @@ type Target struct {
 	// Database is selected in Single mode.
 	Database int
 
-	// tokenMade, if set, receives the Unix time in seconds of each new IAM token.
-	tokenMade *atomic.Int64
+	// tokenTime, if set, receives the Unix time in seconds of each new IAM token.
+	tokenTime *atomic.Int64
 	renewed   *atomic.Int64 // Unix time of the last new login on an open connection
-	silence   time.Duration // response timeout; 0 means 10 s, enough for an election
+	timeout   time.Duration // response timeout; 0 means 10 s, enough for an election
 }
 
 // ParseTarget parses an upstream address: host:port, or a redis://, rediss://, valkey:// or
@@ -161,9 +161,9 @@ func (t Target) String() string {
 	return scheme + strings.Join(append([]string{t.Addr}, t.Others...), ",")
 }
 
-// blockingMost limits the blocking and dedicated connections per server. Half are for long-poll
-// watchers, and a quarter for lanes that keep theirs between batches.
-const blockingMost = 4096
+// blockingConnsMax limits the blocking and dedicated connections per server. Half are for long-poll
+// watchers, and a quarter for batchers that keep theirs between batches.
+const blockingConnsMax = 4096
 
 // options returns the client options for this target.
 func (t Target) options() valkey.ClientOption {
@@ -181,8 +181,8 @@ func (t Target) options() valkey.ClientOption {
 		WriteBufferEachConn: 32 << 10,
 		// Only the caller knows whether a write is safe to retry after a broken connection.
 		DisableRetry:      true,
-		ConnWriteTimeout:  cmp.Or(t.silence, 10*time.Second),
-		BlockingPoolSize:  blockingMost,
+		ConnWriteTimeout:  cmp.Or(t.timeout, 10*time.Second),
+		BlockingPoolSize:  blockingConnsMax,
 		ForceSingleClient: t.Mode == Single,
 		Dialer:            net.Dialer{Timeout: 5 * time.Second, KeepAlive: time.Second},
 		DialCtxFn:         dialConn,
@@ -190,9 +190,9 @@ func (t Target) options() valkey.ClientOption {
 	if t.IAM != nil {
 		o.AuthCredentialsFn = func(c valkey.AuthCredentialsContext) (valkey.AuthCredentials, error) {
 			made, err := t.IAM.credentials(c)
-			if made.Password != "" && t.tokenMade != nil {
-				t.tokenMade.Store(time.Now().Unix())
-				if at, ok := c.Address.(connAddr); ok && at.of.heard.Load() {
+			if made.Password != "" && t.tokenTime != nil {
+				t.tokenTime.Store(time.Now().Unix())
+				if at, ok := c.Address.(connAddr); ok && at.of.responded.Load() {
 					t.renewed.Store(time.Now().Unix())
 				}
 			}
@@ -241,13 +241,13 @@ func (t Target) dialOne() (valkey.Client, error) {
 		}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("cannot connect to %s: %w%s", t, err, t.advice(err))
+		return nil, fmt.Errorf("cannot connect to %s: %w%s", t, err, t.hint(err))
 	}
 	return c, nil
 }
 
-// advice returns a hint to append to a connection error, or "".
-func (t Target) advice(err error) string {
+// hint returns a hint to append to a connection error, or "".
+func (t Target) hint(err error) string {
 	var dns *net.DNSError
 	var authority x509.UnknownAuthorityError
 	var name x509.HostnameError
@@ -269,7 +269,7 @@ func (t Target) advice(err error) string {
 	case t.Mode == Cluster && strings.Contains(err.Error(), "cluster support disabled"):
 		return "; leave --upstream-mode out"
 	case strings.HasPrefix(err.Error(), "NOPERM") && strings.Contains(err.Error(), "cluster"):
-		return "; add " + clusterRights + " to the user's access string"
+		return "; add " + clusterRules + " to the user's access string"
 	case t.TLS == nil && broken(err):
 		return "; a server with encryption in transit closes plain connections: write rediss://"
 	}
@@ -311,7 +311,7 @@ func (r *clientRef) use(f func(valkey.Client) error) error {
 	r.users.RLock()
 	defer r.users.RUnlock()
 	if r.retired {
-		return unheardError{valkey.ErrClosing}
+		return notSentError{valkey.ErrClosing}
 	}
 	return f(r.Client)
 }
@@ -335,9 +335,9 @@ const redialEvery = 200 * time.Millisecond
 // itself, and replacing it would drop the other shards' connections.
 const clusterRedial = 10 * time.Second
 
-// lackedRedial is the minimum age of a client before it is replaced because its server has too few
+// shortageRedial is the minimum age of a client before it is replaced because its server has too few
 // replicas.
-const lackedRedial = 10 * time.Second
+const shortageRedial = 10 * time.Second
 
 // dialling is an attempt to replace the client. err is set when done is closed.
 type dialling struct {
@@ -419,9 +419,9 @@ func (u *Upstream) Close() {
 
 var errClosed = errors.New("the gateway is closed")
 
-// moved reports whether err means that the server is not a writable primary at the moment. The
+// notWritable reports whether err means that the server is not a writable primary at the moment. The
 // command did not run.
-func moved(err error) bool {
+func notWritable(err error) bool {
 	ve, ok := valkey.IsValkeyErr(err)
 	if !ok {
 		return false
@@ -435,9 +435,9 @@ func moved(err error) bool {
 	return false
 }
 
-// passing reports whether err is transient and needs no new client: a migrating or unassigned slot,
+// transient reports whether a retry after err needs no new client: a migrating or unassigned slot,
 // a loading data set, a cluster election, a long-running script, or too many connections.
-func passing(err error) bool {
+func transient(err error) bool {
 	ve, ok := valkey.IsValkeyErr(err)
 	return errors.Is(err, valkey.ErrNoSlot) || ok && (ve.IsTryAgain() || ve.IsLoading() || ve.IsClusterDown() || strings.HasPrefix(ve.Error(), "BUSY ") || strings.HasPrefix(ve.Error(), "max number of clients") || redirected(err))
 }
@@ -456,7 +456,7 @@ func redirected(err error) bool {
 
 // renewing reports whether an open connection has recently sent a new login.
 func (t Target) renewing() bool {
-	return t.renewed != nil && time.Since(time.Unix(t.renewed.Load(), 0)) < 2*silence
+	return t.renewed != nil && time.Since(time.Unix(t.renewed.Load(), 0)) < 2*responseTimeout
 }
 
 // refusedLogin reports whether credentials were refused, which for IAM means that the token was too old.
@@ -470,7 +470,7 @@ func refusedLogin(err error) bool {
 func (u *Upstream) Use(f func(valkey.Client) error) error {
 	ref := u.current.Load()
 	err := ref.use(f)
-	if err != nil && !valkey.IsValkeyNil(err) && (moved(err) && (!passing(err) || len(u.target.Others) > 0) || refusedLogin(err) || broken(err)) {
+	if err != nil && !valkey.IsValkeyNil(err) && (notWritable(err) && (!transient(err) || len(u.target.Others) > 0) || refusedLogin(err) || broken(err)) {
 		_ = u.replace(context.Background(), ref, err) // if this fails, so will the next call
 	}
 	return err
@@ -502,21 +502,21 @@ func (u *Upstream) call(ctx context.Context, repeatable bool, f func(valkey.Clie
 		switch {
 		case err == nil:
 			return nil
-		case moved(err), refusedLogin(err), neverSent(err), idleSince(err, begun):
-		case judged(err):
-			if errors.Is(err, errs.Of(errs.ZonesUnavailable)) && time.Since(ref.since) > lackedRedial {
+		case notWritable(err), refusedLogin(err), neverSent(err), idleSince(err, begun):
+		case hasKnownOutcome(err):
+			if errors.Is(err, errs.Of(errs.ZonesUnavailable)) && time.Since(ref.since) > shortageRedial {
 				_, _ = u.redial(ref, err) // the endpoint may already point to a new primary
 			}
 			return err
 		case ctx.Err() != nil:
-			return unknownOr(repeatable, err)
+			return abandonedError(repeatable, err)
 		case isServerError(err):
 			return u.serverError(err)
 		case !repeatable:
 			_, _ = u.redial(ref, err) // the caller need not wait for it
 			return errs.New(errs.OutcomeUnknown, "the connection to the upstream broke during the request: %v", err)
 		}
-		if !passing(err) {
+		if !transient(err) {
 			if e := u.replace(ctx, ref, err); e != nil && u.isClosed() {
 				return errs.Of(errs.Draining)
 			}
@@ -540,9 +540,9 @@ func (u *Upstream) isClosed() bool {
 	return u.closed
 }
 
-// unknownOr returns the error for a call abandoned in flight: outcome unknown, unless it is safe to
+// abandonedError returns the error for a call abandoned in flight: outcome unknown, unless it is safe to
 // retry.
-func unknownOr(repeatable bool, err error) error {
+func abandonedError(repeatable bool, err error) error {
 	if repeatable {
 		return errs.New(errs.NoLeader, "the upstream did not respond in time: %v", err)
 	}
@@ -553,7 +553,7 @@ func unknownOr(repeatable bool, err error) error {
 // not: the client also returns it for commands in flight on a connection that it closes, such as
 // one to a node that left the cluster.
 func neverSent(err error) bool {
-	_, unheard := errors.AsType[unheardError](err)
+	_, unheard := errors.AsType[notSentError](err)
 	return notDialled(err) || unheard || errors.Is(err, valkey.ErrNoSlot)
 }
 
@@ -563,8 +563,8 @@ func notDialled(err error) bool {
 	return errors.As(err, &op) && op.Op == "dial"
 }
 
-// judged reports whether err is an *errs.Error with a known outcome.
-func judged(err error) bool {
+// hasKnownOutcome reports whether err is an *errs.Error with a known outcome.
+func hasKnownOutcome(err error) bool {
 	e, ok := errors.AsType[*errs.Error](err)
 	return ok && e.Code != errs.OutcomeUnknown
 }

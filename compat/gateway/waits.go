@@ -14,9 +14,9 @@ const (
 	// failovers. A watcher also outlives its last waiter by up to this long, so that consumers that
 	// poll again at once reuse its connection.
 	watchBlock = 5 * time.Second
-	// lookEvery is how often a long poll retries without being woken, to find messages that another
+	// pollEvery is how often a long poll retries without being woken, to find messages that another
 	// gateway released or delayed.
-	lookEvery = time.Second
+	pollEvery = time.Second
 )
 
 // waits wakes long-polling receives. Each topic with waiters has one watcher, which runs a blocking
@@ -27,7 +27,7 @@ type waits struct {
 	byTopic map[string]*watcher
 	closed  bool
 	running sync.WaitGroup
-	places  chan struct{} // semaphore for the watchers' connections
+	slots   chan struct{} // semaphore for the watchers' connections
 }
 
 // watcher follows one topic.
@@ -47,7 +47,7 @@ type waiter struct {
 }
 
 func (w *waits) init(g *Gateway) {
-	w.g, w.byTopic, w.places = g, make(map[string]*watcher), make(chan struct{}, blockingMost/2)
+	w.g, w.byTopic, w.slots = g, make(map[string]*watcher), make(chan struct{}, blockingConnsMax/2)
 }
 
 func (w *waits) close() {
@@ -67,7 +67,7 @@ func (w *waits) join(topic string) *waiter {
 		w.byTopic[topic] = a
 		if !w.closed {
 			select {
-			case w.places <- struct{}{}:
+			case w.slots <- struct{}{}:
 				a.runs = true
 			default: // too many watchers: this topic's waiters rely on periodic retries
 			}
@@ -75,7 +75,7 @@ func (w *waits) join(topic string) *waiter {
 		if a.runs {
 			w.running.Go(func() {
 				w.watch(w.g.ctx, topic, a)
-				<-w.places
+				<-w.slots
 			})
 		} else {
 			close(a.ready)
@@ -95,8 +95,8 @@ func (m *waiter) leave() {
 	}
 }
 
-// armed waits until the watcher has its start position, or ctx ends.
-func (m *waiter) armed(ctx context.Context) {
+// awaitWatcher waits until the watcher has its start position, or ctx ends.
+func (m *waiter) awaitWatcher(ctx context.Context) {
 	select {
 	case <-m.of.ready:
 	case <-ctx.Done():
@@ -106,7 +106,7 @@ func (m *waiter) armed(ctx context.Context) {
 // wait sleeps until the receive should retry. It returns false if ctx ends or stop is closed. due
 // is the time until a message may become due, or negative for never.
 func (m *waiter) wait(ctx context.Context, stop <-chan struct{}, due time.Duration) bool {
-	sleep := lookEvery
+	sleep := pollEvery
 	if due >= 0 && due < sleep {
 		sleep = due + time.Millisecond
 	}
@@ -130,11 +130,11 @@ func (w *waits) wake(topic string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if a := w.byTopic[topic]; a != nil {
-		w.rouse(a)
+		w.wakeAll(a)
 	}
 }
 
-func (w *waits) rouse(a *watcher) {
+func (w *waits) wakeAll(a *watcher) {
 	for m := range a.waiting {
 		m.wake()
 	}
@@ -162,14 +162,14 @@ func (w *waits) freed(topic string) {
 
 // watch wakes a topic's waiters on each new entry, until none is left.
 func (w *waits) watch(ctx context.Context, topic string, a *watcher) {
-	place := ""
+	cursor := ""
 	armed := false
 	for idle := false; !idle && ctx.Err() == nil; {
 		err := w.g.up.call(ctx, true, func(c valkey.Client) error {
-			if place != "" {
+			if cursor != "" {
 				// Read one entry only: there may be many large ones, and only their arrival
 				// matters.
-				err := c.Do(ctx, c.B().Xread().Count(1).Block(watchBlock.Milliseconds()).Streams().Key(topic).Id(place).Build()).Error()
+				err := c.Do(ctx, c.B().Xread().Count(1).Block(watchBlock.Milliseconds()).Streams().Key(topic).Id(cursor).Build()).Error()
 				if valkey.IsValkeyNil(err) {
 					return nil
 				}
@@ -181,26 +181,26 @@ func (w *waits) watch(ctx context.Context, topic string, a *watcher) {
 			if err != nil {
 				return err
 			}
-			if place = "0-0"; len(last) > 0 {
-				place = last[0].ID
+			if cursor = "0-0"; len(last) > 0 {
+				cursor = last[0].ID
 			}
 			return nil
 		})
 		if err != nil {
-			place = "" // after a failover, the newest entry may have a lower ID
+			cursor = "" // after a failover, the newest entry may have a lower ID
 		}
 		if err == nil && !armed {
 			armed = true
 			close(a.ready)
 		}
 		w.mu.Lock()
-		w.rouse(a)
+		w.wakeAll(a)
 		if idle = len(a.waiting) == 0; idle {
 			delete(w.byTopic, topic)
 		}
 		w.mu.Unlock()
 		if err != nil && !idle && ctx.Err() == nil {
-			timer := time.NewTimer(lookEvery)
+			timer := time.NewTimer(pollEvery)
 			select {
 			case <-ctx.Done():
 			case <-timer.C:

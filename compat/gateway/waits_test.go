@@ -18,7 +18,7 @@ func TestManyTopics(t *testing.T) {
 	const topics = 6
 	r := redistest.Start(t)
 	a := open(t, Options{Target: Target{Addr: r.Addr(), Mode: Single}})
-	a.g.waits.places, a.g.lanes.keep = make(chan struct{}, 2), 1
+	a.g.waits.slots, a.g.batchers.keep = make(chan struct{}, 2), 1
 	received := make(chan []message)
 	for i := range topics {
 		go func() { received <- a.receive("waited"+strconv.Itoa(i), "g", "Tercet-Wait-Seconds", "60") }()

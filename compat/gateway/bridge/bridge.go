@@ -76,7 +76,7 @@ type Bridge struct {
 	fromTercet, toTercet bool
 	log                  hclog.Logger
 
-	place  string // destination key of the record
+	key    string // destination key of the record
 	record        // as last written, or as found at start-up
 	writer writer
 	// interrupted is the record of the last transaction that was abandoned with an unknown outcome.
@@ -84,26 +84,26 @@ type Bridge struct {
 	// established is set once a killed predecessor's last transaction can no longer commit: the record has changed since Open.
 	established bool
 
-	started  time.Time
-	ours     int64 // entries copied in this run
-	told     time.Time
-	source   streamInfo // cached XINFO STREAM of the source
-	asked    time.Time
-	pastHead bool
-	shorter  bool   // at the last check, the source ended before the copy
-	head     string // the source's last entry when the present run began
+	started     time.Time
+	copiedInRun int64 // entries copied in this run
+	reportedAt  time.Time
+	source      streamInfo // cached XINFO STREAM of the source
+	refreshedAt time.Time
+	pastHead    bool
+	shorter     bool   // at the last check, the source ended before the copy
+	head        string // the source's last entry when the present run began
 }
 
 const (
 	readBlock   = 2 * time.Second
 	groupsEvery = 5 * time.Second
-	// connectPatience is how long a starting bridge retries an unreachable server.
-	connectPatience = 15 * time.Second
-	// readMost limits the entries per read, because the next entries may be much larger than the
+	// connectTimeout is how long a starting bridge retries an unreachable server.
+	connectTimeout = 15 * time.Second
+	// readCountMax limits the entries per read, because the next entries may be much larger than the
 	// previous ones.
-	readMost = 250
-	retryMin = 50 * time.Millisecond
-	retryMax = 5 * time.Second
+	readCountMax = 250
+	retryMin     = 50 * time.Millisecond
+	retryMax     = 5 * time.Second
 )
 
 // Open connects to both sides and finds the position to resume from. It fails if the destination
@@ -127,7 +127,7 @@ func Open(ctx context.Context, o Options) (*Bridge, error) {
 	if o.From.Addr == o.To.Addr && o.Stream == o.Copy {
 		return nil, errors.New("source and copy are the same stream")
 	}
-	b := &Bridge{o: o, log: o.Logger, place: recordKey(o.Copy)}
+	b := &Bridge{o: o, log: o.Logger, key: recordKey(o.Copy)}
 	var err error
 	if b.from, err = b.connect(ctx, "source", o.From); err != nil {
 		return nil, err
@@ -158,7 +158,7 @@ func Open(ctx context.Context, o Options) (*Bridge, error) {
 
 // isTercet reports whether a side is a Tercet cluster: no other server knows the command.
 func (b *Bridge) isTercet(ctx context.Context, side *gateway.Upstream, key string) (bool, error) {
-	err := b.ask(ctx, side, "TERCET GETSTREAM", key).Error()
+	err := b.do(ctx, side, "TERCET GETSTREAM", key).Error()
 	switch {
 	case err == nil || missing(err) || strings.Contains(err.Error(), "NOPERM"): // other servers reply "unknown command" before they check permissions
 		return true, nil
@@ -168,20 +168,20 @@ func (b *Bridge) isTercet(ctx context.Context, side *gateway.Upstream, key strin
 	return false, err
 }
 
-// apart returns an error if source and copy are the same stream. Two addresses may lead to one
+// checkDistinct returns an error if source and copy are the same stream. Two addresses may lead to one
 // server, so it writes a record to the destination and looks for it at the source.
-func (b *Bridge) apart(ctx context.Context) error {
+func (b *Bridge) checkDistinct(ctx context.Context) error {
 	if b.o.Stream != b.o.Copy {
 		return nil
 	}
 	same := false
 	look := func() error {
 		return b.retry(ctx, "source", func() error {
-			text, err := b.ask(ctx, b.from, "GET", b.place).ToString()
+			text, err := b.do(ctx, b.from, "GET", b.key).ToString()
 			if valkey.IsValkeyNil(err) {
 				err = nil
 			}
-			same = text == b.was
+			same = text == b.stored
 			return err
 		})
 	}
@@ -198,10 +198,10 @@ func (b *Bridge) apart(ctx context.Context) error {
 	return fmt.Errorf("source and copy are the same stream: %s and %s lead to the same server", b.o.From, b.o.To)
 }
 
-// connect dials one side. It retries an unreachable server for connectPatience, in case a failover
+// connect dials one side. It retries an unreachable server for connectTimeout, in case a failover
 // is in progress.
 func (b *Bridge) connect(ctx context.Context, what string, t gateway.Target) (u *gateway.Upstream, err error) {
-	patience, cancel := context.WithTimeout(ctx, connectPatience)
+	patience, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	var last error
 	err = b.retry(patience, what, func() error {
@@ -230,11 +230,11 @@ func (b *Bridge) Position() string { return b.Place }
 // locate loads the destination's record and determines the position to resume from.
 func (b *Bridge) locate(ctx context.Context) error {
 	b.record = record{Source: b.o.Stream, Place: "0-0"}
-	text, err := b.ask(ctx, b.to, "GET", b.place).ToString()
+	text, err := b.do(ctx, b.to, "GET", b.key).ToString()
 	if err != nil && !valkey.IsValkeyNil(err) {
 		return fmt.Errorf("receiving side: %w", err)
 	}
-	last, err := b.ask(ctx, b.to, "XREVRANGE", b.o.Copy, "+", "-", "COUNT", "1").ToArray()
+	last, err := b.do(ctx, b.to, "XREVRANGE", b.o.Copy, "+", "-", "COUNT", "1").ToArray()
 	if err != nil {
 		return fmt.Errorf("receiving side: %w", err)
 	}
@@ -247,7 +247,7 @@ func (b *Bridge) locate(ctx context.Context) error {
 		rec, err := parseRecord(text)
 		switch {
 		case err != nil:
-			return fatal{fmt.Errorf("the record %s on the receiving side cannot be read: %w", b.place, err)}
+			return fatal{fmt.Errorf("the record %s on the receiving side cannot be read: %w", b.key, err)}
 		case rec.Source != b.o.Stream:
 			return fatal{fmt.Errorf("stream %s on the receiving side is a copy of stream %q, not of %q: copy into another stream (--copy NAME)",
 				b.o.Copy, rec.Source, b.o.Stream)}
@@ -257,7 +257,7 @@ func (b *Bridge) locate(ctx context.Context) error {
 		case err != nil:
 			return fmt.Errorf("receiving side: %w", err)
 		case !less("0-0", had.newest): // the copy was deleted: start again
-			b.was, b.Turn = text, rec.Turn
+			b.stored, b.Turn = text, rec.Turn
 			return nil
 		case less(had.newest, rec.Place): // the last entry was rejected, and the bridge stopped before rolling back the record
 			rec.Place, rec.Copied, rec.Passed = had.newest, rec.Copied-1, max(rec.Passed-1, 0)
@@ -274,7 +274,7 @@ func (b *Bridge) locate(ctx context.Context) error {
 	}
 	// The destination has entries that no bridge in this direction wrote, as when migrating back
 	// after a switch-over. Resume only if the source has the newest of them too.
-	same, err := b.ask(ctx, b.from, "XRANGE", b.o.Stream, mine[0].id, mine[0].id).ToArray()
+	same, err := b.do(ctx, b.from, "XRANGE", b.o.Stream, mine[0].id, mine[0].id).ToArray()
 	if err != nil {
 		return fmt.Errorf("source: %w", err)
 	}
@@ -283,31 +283,31 @@ func (b *Bridge) locate(ctx context.Context) error {
 		return fmt.Errorf("source: %w", err)
 	}
 	if len(theirs) == 0 {
-		return b.locateWithout(ctx, known, mine[0].id)
+		return b.locateMissing(ctx, known, mine[0].id)
 	}
 	if chain(0, theirs) != chain(0, mine) {
 		return b.foreign(mine[0].id)
 	}
-	return b.goOnBehind(ctx, text, mine[0].id)
+	return b.resumeAfter(ctx, text, mine[0].id)
 }
 
-// locateWithout determines the position when the source lacks the destination's newest entry. known
+// locateMissing determines the position when the source lacks the destination's newest entry. known
 // is the destination's record.
-func (b *Bridge) locateWithout(ctx context.Context, known record, newest string) error {
+func (b *Bridge) locateMissing(ctx context.Context, known record, newest string) error {
 	// The source may itself be a copy of the destination. Entries that were copied to it and have
 	// since expired or been deleted need not be copied back.
-	text, err := b.ask(ctx, b.from, "GET", recordKey(b.o.Stream)).ToString()
+	text, err := b.do(ctx, b.from, "GET", recordKey(b.o.Stream)).ToString()
 	if err != nil && !valkey.IsValkeyNil(err) {
 		return fmt.Errorf("source: %w", err)
 	}
 	if rec, err := parseRecord(text); err == nil && rec.Source == b.o.Copy && !less(rec.Place, newest) {
-		return b.goOnBehind(ctx, known.was, newest)
+		return b.resumeAfter(ctx, known.stored, newest)
 	}
 	if !known.Delayed {
 		return b.foreign(newest)
 	}
 	// Moved delayed messages add entries to a finished copy as they become due.
-	list, err := b.ask(ctx, b.from, "XREVRANGE", b.o.Stream, "+", "-", "COUNT", "1").ToArray()
+	list, err := b.do(ctx, b.from, "XREVRANGE", b.o.Stream, "+", "-", "COUNT", "1").ToArray()
 	if err != nil {
 		return fmt.Errorf("source: %w", err)
 	}
@@ -327,16 +327,16 @@ func (b *Bridge) foreign(newest string) error {
 		"stream (--copy NAME), or delete it first", b.o.Copy, newest)}
 }
 
-// goOnBehind resumes after the entry newest, which no bridge in this direction wrote. text is the
+// resumeAfter resumes after the entry newest, which no bridge in this direction wrote. text is the
 // destination's current record.
-func (b *Bridge) goOnBehind(ctx context.Context, text, newest string) (err error) {
-	b.Place, b.was = newest, text
-	b.Copied, err = b.ask(ctx, b.to, "XLEN", b.o.Copy).AsInt64()
+func (b *Bridge) resumeAfter(ctx context.Context, text, newest string) (err error) {
+	b.Place, b.stored = newest, text
+	b.Copied, err = b.do(ctx, b.to, "XLEN", b.o.Copy).AsInt64()
 	return err
 }
 
-// ask runs one command on a key of one side.
-func (b *Bridge) ask(ctx context.Context, side *gateway.Upstream, command, key string, args ...string) (r valkey.ValkeyResult) {
+// do runs one command on a key of one side.
+func (b *Bridge) do(ctx context.Context, side *gateway.Upstream, command, key string, args ...string) (r valkey.ValkeyResult) {
 	_ = side.Use(func(c valkey.Client) error {
 		r = c.Do(ctx, c.B().Arbitrary(strings.Fields(command)...).Keys(key).Args(args...).Build())
 		return r.Error()
@@ -417,22 +417,22 @@ func chain(sum uint64, es []entry) uint64 {
 // Run copies until ctx ends or, without follow, until it has copied everything that the source had
 // when Run was called. It retries transient errors on either side.
 func (b *Bridge) Run(ctx context.Context, follow bool) error {
-	b.started, b.ours = time.Now(), 0
-	if err := b.retry(ctx, "source", func() error { return b.look(ctx, true) }); err != nil {
+	b.started, b.copiedInRun = time.Now(), 0
+	if err := b.retry(ctx, "source", func() error { return b.refreshSource(ctx, true) }); err != nil {
 		return err
 	}
 	b.head = b.source.last
 	for {
 		err := b.run(ctx, follow)
 		switch {
-		case errors.Is(err, errOurs):
+		case errors.Is(err, errLateCommit):
 			// A transaction that an earlier Run abandoned has committed.
 			b.record = b.interrupted
 			continue
-		case errors.Is(err, errElsewhere) && !b.established:
+		case errors.Is(err, errOtherBridge) && !b.established:
 			b.established = true
 			b.log.Info("another bridge changed the copy after this one started: resuming once from its position")
-		case errors.Is(err, errBehind):
+		case errors.Is(err, errRolledBack):
 			// A failover at the destination rolled back the last transactions, both record and
 			// entries.
 			b.log.Warn("the destination lost the end of the copy: resuming from its last entry", "position", b.Place)
@@ -446,7 +446,7 @@ func (b *Bridge) Run(ctx context.Context, follow bool) error {
 }
 
 func (b *Bridge) run(ctx context.Context, follow bool) error {
-	if err := b.apart(ctx); err != nil {
+	if err := b.checkDistinct(ctx); err != nil {
 		return err
 	}
 	read := b.reader(ctx)
@@ -481,7 +481,7 @@ func (b *Bridge) run(ctx context.Context, follow bool) error {
 			}
 			checked = time.Now()
 		}
-		b.tell(ctx, caught || last)
+		b.report(ctx, caught || last)
 		if last {
 			return nil
 		}
@@ -494,7 +494,7 @@ func (b *Bridge) run(ctx context.Context, follow bool) error {
 // IDs below the copy's end. They cannot be copied in order, which is a fatal error. Checking one
 // entry is enough: nothing can be appended below an entry that both sides have.
 func (b *Bridge) checkSource(ctx context.Context) error {
-	list, err := b.ask(ctx, b.from, "XREVRANGE", b.o.Stream, "+", "-", "COUNT", "1").ToArray()
+	list, err := b.do(ctx, b.from, "XREVRANGE", b.o.Stream, "+", "-", "COUNT", "1").ToArray()
 	if err != nil {
 		return err
 	}
@@ -514,7 +514,7 @@ func (b *Bridge) checkSource(ctx context.Context) error {
 	if len(newest) == 0 {
 		return nil
 	}
-	if list, err = b.ask(ctx, b.from, "XREVRANGE", b.o.Stream, b.Place, "-", "COUNT", "1").ToArray(); err != nil {
+	if list, err = b.do(ctx, b.from, "XREVRANGE", b.o.Stream, b.Place, "-", "COUNT", "1").ToArray(); err != nil {
 		return err
 	}
 	theirs, err := entriesOf(list)
@@ -522,26 +522,26 @@ func (b *Bridge) checkSource(ctx context.Context) error {
 		return err
 	}
 	// Fetch the copy's entry with that ID, or the next one.
-	if list, err = b.ask(ctx, b.to, "XRANGE", b.o.Copy, theirs[0].id, "+", "COUNT", "1").ToArray(); err != nil {
+	if list, err = b.do(ctx, b.to, "XRANGE", b.o.Copy, theirs[0].id, "+", "COUNT", "1").ToArray(); err != nil {
 		return err
 	}
 	mine, err := entriesOf(list)
 	if err != nil || len(mine) == 1 && chain(0, mine) == chain(0, theirs) {
 		return err
 	}
-	if list, err = b.ask(ctx, b.to, "XREVRANGE", b.o.Copy, theirs[0].id, "-", "COUNT", "1").ToArray(); err != nil || len(list) == 0 {
+	if list, err = b.do(ctx, b.to, "XREVRANGE", b.o.Copy, theirs[0].id, "-", "COUNT", "1").ToArray(); err != nil || len(list) == 0 {
 		return err // the copy was trimmed
 	}
 	return fatal{fmt.Errorf("the source lost entries and reused lower IDs: entry %s cannot follow %s in the copy; copy into another "+
 		"stream (--copy NAME)", theirs[0].id, b.Place)}
 }
 
-// tell calls Options.Progress, at most every 100 ms unless caught is set.
-func (b *Bridge) tell(ctx context.Context, caught bool) {
-	if b.o.Progress == nil || time.Since(b.told) < 100*time.Millisecond && !caught {
+// report calls Options.Progress, at most every 100 ms unless caught is set.
+func (b *Bridge) report(ctx context.Context, caught bool) {
+	if b.o.Progress == nil || time.Since(b.reportedAt) < 100*time.Millisecond && !caught {
 		return
 	}
-	b.told = time.Now()
+	b.reportedAt = time.Now()
 	p := Progress{Copied: b.Copied, Position: b.Place, Following: b.pastHead}
 	p.Lag, p.Behind = b.measure(ctx, caught)
 	p.Trimmed = b.Trimmed
@@ -550,19 +550,19 @@ func (b *Bridge) tell(ctx context.Context, caught bool) {
 		p.Total = b.Copied + p.Lag
 	}
 	if s := time.Since(b.started).Seconds(); s > 0 {
-		p.Rate = float64(b.ours) / s
+		p.Rate = float64(b.copiedInRun) / s
 	}
 	b.o.Progress(p)
 }
 
-// askEvery is how often the source's length is refreshed while the copy is behind.
-const askEvery = time.Second
+// refreshEvery is how often the source's length is refreshed while the copy is behind.
+const refreshEvery = time.Second
 
 // measure returns Progress.Lag and Progress.Behind. Trimming makes the source's length useless for
 // this, so the lag is its entries-added minus the entries up to the copy's position.
-func (b *Bridge) measure(ctx context.Context, anew bool) (lag int64, behind time.Duration) {
-	if anew || time.Since(b.asked) >= askEvery || !less(b.Place, b.source.last) {
-		if b.look(ctx, false) != nil {
+func (b *Bridge) measure(ctx context.Context, refresh bool) (lag int64, behind time.Duration) {
+	if refresh || time.Since(b.refreshedAt) >= refreshEvery || !less(b.Place, b.source.last) {
+		if b.refreshSource(ctx, false) != nil {
 			return -1, 0
 		}
 	}
@@ -584,19 +584,19 @@ func (b *Bridge) measure(ctx context.Context, anew bool) (lag int64, behind time
 	return lag, time.Duration(min(newest-oldest, uint64(math.MaxInt64/time.Millisecond))) * time.Millisecond
 }
 
-// look refreshes b.source and, where it can be derived, the count of source entries up to the
-// copy's position (Passed). still means that every entry read has been stored.
-func (b *Bridge) look(ctx context.Context, still bool) error {
+// refreshSource refreshes b.source and, where it can be derived, the count of source entries up to the
+// copy's position (Passed). drained means that every entry read has been stored.
+func (b *Bridge) refreshSource(ctx context.Context, drained bool) error {
 	s, err := b.info(ctx, b.from, b.o.Stream)
 	if err != nil {
 		return err
 	}
-	b.source, b.asked = s, time.Now()
+	b.source, b.refreshedAt = s, time.Now()
 	passed := s.added
 	switch {
 	case s.added < 0:
 		return nil
-	case still && less(b.Place, s.first):
+	case drained && less(b.Place, s.first):
 		passed -= s.length
 	case s.last != b.Place:
 		return nil
@@ -637,7 +637,7 @@ type streamInfo struct {
 
 func (b *Bridge) info(ctx context.Context, side *gateway.Upstream, stream string) (s streamInfo, err error) {
 	s.added = -1
-	facts, err := b.ask(ctx, side, "XINFO STREAM", stream).AsMap()
+	facts, err := b.do(ctx, side, "XINFO STREAM", stream).AsMap()
 	if err != nil {
 		if missing(err) {
 			err = nil
@@ -723,7 +723,7 @@ func (r *reader) run(ctx context.Context, place string) {
 				} else {
 					built = cmd.ReadOnly()
 				}
-				answer, err := c.Do(ctx, built).ToAny()
+				reply, err := c.Do(ctx, built).ToAny()
 				if valkey.IsValkeyNil(err) {
 					es = nil
 					return nil
@@ -731,7 +731,7 @@ func (r *reader) run(ctx context.Context, place string) {
 				if err != nil {
 					return err
 				}
-				es, err = fromXRead(answer)
+				es, err = fromXRead(reply)
 				return err
 			})
 		})
@@ -744,9 +744,9 @@ func (r *reader) run(ctx context.Context, place string) {
 		}
 		block = len(es) == 0
 		if !block {
-			place, count = es[len(es)-1].id, min(r.b.fitting(es), readMost)
+			place, count = es[len(es)-1].id, min(r.b.batchSize(es), readCountMax)
 			gathered = append(gathered, es...)
-			if len(r.got) == cap(r.got) && len(gathered) < r.b.fitting(gathered) {
+			if len(r.got) == cap(r.got) && len(gathered) < r.b.batchSize(gathered) {
 				continue
 			}
 		}
@@ -760,9 +760,9 @@ func (r *reader) run(ctx context.Context, place string) {
 }
 
 // fromXRead parses the RESP2 or RESP3 reply to an XREAD of one stream.
-func fromXRead(answer any) ([]entry, error) {
+func fromXRead(reply any) ([]entry, error) {
 	var list any
-	switch a := answer.(type) {
+	switch a := reply.(type) {
 	case map[string]any:
 		for _, v := range a {
 			list = v
@@ -776,7 +776,7 @@ func fromXRead(answer any) ([]entry, error) {
 	}
 	rows, ok := list.([]any)
 	if !ok {
-		return nil, fmt.Errorf("the source responded to XREAD with %T", answer)
+		return nil, fmt.Errorf("the source responded to XREAD with %T", reply)
 	}
 	es := make([]entry, 0, len(rows))
 	for _, row := range rows {
@@ -800,8 +800,8 @@ func fromXRead(answer any) ([]entry, error) {
 	return es, nil
 }
 
-// fitting returns how many entries of the same average size as es fit in a transaction.
-func (b *Bridge) fitting(es []entry) int {
+// batchSize returns how many entries of the same average size as es fit in a transaction.
+func (b *Bridge) batchSize(es []entry) int {
 	size := 0
 	for i := range es {
 		size += es[i].bytes()
@@ -868,8 +868,8 @@ func (b *Bridge) retry(ctx context.Context, what string, f func() error) error {
 			return ctx.Err()
 		case errors.As(err, &final):
 			return err // keep the wrapper, for an enclosing retry
-		case refused(err):
-			return fmt.Errorf("%s: %w%s", what, err, b.advice(what, err))
+		case permanent(err):
+			return fmt.Errorf("%s: %w%s", what, err, b.hint(what, err))
 		}
 		b.log.Warn("waiting", "side", what, "error", err, "retry", delay)
 		timer := time.NewTimer(delay)
@@ -883,8 +883,8 @@ func (b *Bridge) retry(ctx context.Context, what string, f func() error) error {
 	}
 }
 
-// advice returns a hint to append to a server's error, or "".
-func (b *Bridge) advice(what string, err error) string {
+// hint returns a hint to append to a server's error, or "".
+func (b *Bridge) hint(what string, err error) string {
 	switch {
 	case strings.Contains(err.Error(), "are on the upstream") && what == "source":
 		return "; give the upstream's own address as the source"
@@ -901,8 +901,8 @@ func (b *Bridge) advice(what string, err error) string {
 		stream, strings.TrimSuffix(recordKey(stream), "bridge"))
 }
 
-// refused reports whether err is a permanent error reply from the server.
-func refused(err error) bool {
+// permanent reports whether err is a permanent error reply from the server.
+func permanent(err error) bool {
 	ve, ok := errors.AsType[*valkey.ValkeyError](err)
 	if !ok || ve.IsNil() {
 		return false

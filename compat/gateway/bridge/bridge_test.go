@@ -358,7 +358,7 @@ func TestKilledAfterRefusal(t *testing.T) {
 	fill(t, from.Client(), "orders", 0, 100)
 	b := open()
 	refused := []entry{{from.Do("XADD", "orders", "*", "large", "x"), []string{"large", "x"}}}
-	_, err := b.transact(t.Context(), b.behind(refused), func(c valkey.Client) []valkey.Completed {
+	_, err := b.transact(t.Context(), b.after(refused), func(c valkey.Client) []valkey.Completed {
 		return []valkey.Completed{c.B().Xadd().Key("orders").Id("0-1").FieldValue().FieldValue("large", "x").Build()}
 	})
 	if err != nil {
@@ -450,7 +450,7 @@ func TestTwoBridges(t *testing.T) {
 	}
 	elsewhere := 0
 	for range bridges {
-		if err := <-results; errors.Is(err, errElsewhere) {
+		if err := <-results; errors.Is(err, errOtherBridge) {
 			elsewhere++
 		} else if err != nil {
 			t.Error(err)
@@ -487,12 +487,12 @@ func TestGroupsElsewhere(t *testing.T) {
 	}
 	move := func(turns int64) {
 		t.Helper()
-		rec, err := parseRecord(to.Do("GET", b.place))
+		rec, err := parseRecord(to.Do("GET", b.key))
 		if err != nil {
 			t.Fatal(err)
 		}
 		rec.Turn += uint64(turns)
-		to.Do("SET", b.place, rec.text())
+		to.Do("SET", b.key, rec.text())
 	}
 	if err := run(); err != nil {
 		t.Fatal(err)
@@ -505,7 +505,7 @@ func TestGroupsElsewhere(t *testing.T) {
 		t.Errorf("pending at the source %q, in the copy %q", here, there)
 	}
 	move(5)
-	if err := run(); !errors.Is(err, errElsewhere) {
+	if err := run(); !errors.Is(err, errOtherBridge) {
 		t.Errorf("behind another bridge: %v", err)
 	}
 }
@@ -700,7 +700,7 @@ func TestLateTransactionOfPredecessor(t *testing.T) {
 			equal(t, b, 30)
 
 			// A bridge that is still running is refused.
-			if err := killed.Run(t.Context(), false); !errors.Is(err, errElsewhere) {
+			if err := killed.Run(t.Context(), false); !errors.Is(err, errOtherBridge) {
 				t.Errorf("the older bridge: %v", err)
 			}
 		})
@@ -717,7 +717,7 @@ func TestSecondChangeIsAnotherBridge(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer b.Close()
-	for i, want := range []error{nil, errElsewhere} {
+	for i, want := range []error{nil, errOtherBridge} {
 		fill(t, from.Client(), "orders", 10+5*i, 5)
 		if err := running.Run(t.Context(), false); err != nil {
 			t.Fatal(err)

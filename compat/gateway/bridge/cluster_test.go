@@ -123,15 +123,15 @@ func (p *producer) append(ctx context.Context, from, n int) error {
 		if p.replicas > 0 {
 			cmds = append(cmds, c.B().Wait().Numreplicas(int64(p.replicas)).Timeout(2000).Build())
 		}
-		answers := c.DoMulti(ctx, cmds...)
+		replies := c.DoMulti(ctx, cmds...)
 		if p.replicas > 0 {
-			if got, err := answers[n].AsInt64(); err != nil || got < int64(p.replicas) {
+			if got, err := replies[n].AsInt64(); err != nil || got < int64(p.replicas) {
 				return errors.Join(err, fmt.Errorf("%d replicas", got))
 			}
 		}
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		for i, a := range answers[:n] {
+		for i, a := range replies[:n] {
 			if err := a.Error(); err != nil {
 				return err
 			}
@@ -781,7 +781,7 @@ func TestRefusedInTheMiddle(t *testing.T) {
 	if got := to.Do("XREVRANGE", "orders", "+", "-", "COUNT", "1"); !strings.HasPrefix(got, at) && !strings.HasPrefix(got, "99999999999999-1") || strings.Contains(got, "b") {
 		t.Errorf("the newest entry is %s", got)
 	}
-	rec, err := parseRecord(to.Do("GET", b.place))
+	rec, err := parseRecord(to.Do("GET", b.key))
 	if err != nil || rec.Place != "99999999999999-1" || rec.Copied != 101 {
 		t.Errorf("the record says %+v %v", rec, err)
 	}

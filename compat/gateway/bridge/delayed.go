@@ -70,7 +70,7 @@ func (b *Bridge) delayed(ctx context.Context) (int64, error) {
 	if b.fromTercet {
 		return b.setting(ctx, "TERCET GETSTREAM", "delayed")
 	}
-	return b.kept(ctx, gateway.DelayedKey(b.o.Stream))
+	return b.setSize(ctx, gateway.DelayedKey(b.o.Stream))
 }
 
 // parked counts a group's dead letters at the source.
@@ -78,23 +78,23 @@ func (b *Bridge) parked(ctx context.Context, group string) (int64, error) {
 	if b.fromTercet {
 		return b.setting(ctx, "TERCET GETGROUP", "parked", group)
 	}
-	return b.kept(ctx, gateway.ParkedKey(b.o.Stream, group))
+	return b.setSize(ctx, gateway.ParkedKey(b.o.Stream, group))
 }
 
-// kept returns the size of one of the gateway's sorted sets for the source stream. It skips a
+// setSize returns the size of one of the gateway's sorted sets for the source stream. It skips a
 // stream with a hash tag, which cannot be a gateway topic: the bridge's user may not access such
 // keys.
-func (b *Bridge) kept(ctx context.Context, key string) (int64, error) {
+func (b *Bridge) setSize(ctx context.Context, key string) (int64, error) {
 	if strings.Contains(b.o.Stream, "{") {
 		return 0, nil
 	}
-	return b.ask(ctx, b.from, "ZCARD", key).AsInt64()
+	return b.do(ctx, b.from, "ZCARD", key).AsInt64()
 }
 
 // setting returns a numeric field of a TERCET GETSTREAM or GETGROUP reply from the source, or 0 if
 // the stream does not exist.
 func (b *Bridge) setting(ctx context.Context, command, name string, group ...string) (int64, error) {
-	facts, err := b.ask(ctx, b.from, command, b.o.Stream, group...).AsMap()
+	facts, err := b.do(ctx, b.from, command, b.o.Stream, group...).AsMap()
 	if err != nil {
 		if missing(err) {
 			err = nil
@@ -144,7 +144,7 @@ func (b *Bridge) MoveDelayed(ctx context.Context) (moved int, err error) {
 		done = done[:0]
 		for i := range list {
 			if list[i].Expires > 0 {
-				if err := b.fits([]entry{{list[i].Number, list[i].Pairs}}); err != nil {
+				if err := b.checkCopyable([]entry{{list[i].Number, list[i].Pairs}}); err != nil {
 					return moved, err
 				}
 				if err := b.delay(ctx, &list[i]); err != nil {
@@ -161,5 +161,5 @@ func (b *Bridge) MoveDelayed(ctx context.Context) (moved int, err error) {
 func (b *Bridge) delay(ctx context.Context, m *gateway.Delayed) error {
 	seconds := func(d time.Duration) string { return strconv.FormatInt(int64((d+time.Second-1)/time.Second), 10) }
 	args := append([]string{"IDMP", "tercet:gateway", m.Number + "@" + m.Publication, "DELAY", seconds(m.Due), "RETENTION", seconds(m.Expires), "*"}, m.Pairs...)
-	return b.retry(ctx, "receiving side", func() error { return b.ask(ctx, b.to, "XADD", b.o.Copy, args...).Error() })
+	return b.retry(ctx, "receiving side", func() error { return b.do(ctx, b.to, "XADD", b.o.Copy, args...).Error() })
 }

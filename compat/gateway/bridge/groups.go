@@ -43,7 +43,7 @@ func (b *Bridge) copyGroups(ctx context.Context) error {
 type groupInfo struct{ name, position, read string }
 
 func (b *Bridge) groups(ctx context.Context, side *gateway.Upstream, stream string) ([]groupInfo, error) {
-	rows, err := b.ask(ctx, side, "XINFO GROUPS", stream).ToArray()
+	rows, err := b.do(ctx, side, "XINFO GROUPS", stream).ToArray()
 	if err != nil {
 		if missing(err) {
 			return nil, nil
@@ -103,8 +103,8 @@ func (c *changes) size() int { return len(c.first) + len(c.held)/2 + len(c.rest)
 
 func (c *changes) clear() { c.first, c.held, c.rest = c.first[:0], c.held[:0], c.rest[:0] }
 
-// settle acknowledges a pending entry at the destination.
-func (c *changes) settle(p pending) {
+// ack acknowledges a pending entry at the destination.
+func (c *changes) ack(p pending) {
 	if p.consumer == "" && !c.b.toTercet {
 		c.held = append(c.held, p.id, "-1")
 		return
@@ -212,13 +212,13 @@ func (b *Bridge) copyGroup(ctx context.Context, g groupInfo, theirs map[string]g
 	for here.ok || there.ok {
 		switch {
 		case !here.ok || there.ok && less(there.at.id, here.at.id):
-			todo.settle(there.at)
+			todo.ack(there.at)
 			err = there.advance(ctx)
 		default:
 			same := there.ok && there.at.id == here.at.id
 			if !less(b.Place, here.at.id) && (!same || there.at.consumer != here.at.consumer || there.at.count != here.at.count) {
 				if same && there.at.consumer == "" && here.at.consumer != "" {
-					todo.settle(there.at)
+					todo.ack(there.at)
 				}
 				todo.hold(here.at)
 			}
@@ -264,7 +264,7 @@ func (p *pages) fetch(ctx context.Context, from string) error {
 	if p.source {
 		side, key = p.b.from, p.b.o.Stream
 	}
-	rows, err := p.b.ask(ctx, side, "XPENDING", key, p.group, from, "+", strconv.Itoa(pageSize)).ToArray()
+	rows, err := p.b.do(ctx, side, "XPENDING", key, p.group, from, "+", strconv.Itoa(pageSize)).ToArray()
 	if err != nil {
 		return err
 	}

@@ -113,8 +113,8 @@ func TestQueueMessages(t *testing.T) {
 		t.Fatal(err)
 	}
 	to = asBridge(t, to, func(words ...string) string {
-		answer := ask(t, reach(t, nodes(cluster)), words...)
-		text, _ := answer.ToString()
+		reply := ask(t, reach(t, nodes(cluster)), words...)
+		text, _ := reply.ToString()
 		return text
 	})
 	from := asBridge(t, target(server), server.Do, "+@scripting", "+time")
@@ -291,11 +291,11 @@ func TestHighestCount(t *testing.T) {
 func TestLargeMessage(t *testing.T) {
 	es := []entry{{"1-1", []string{"body", "", "content-type", "x/y"}}, {"2-1", []string{engine.FieldBodyBytes, "50000000", "body", "", "content-type", "x/y"}}}
 	b := &Bridge{fromTercet: true}
-	if err := b.fits(es); err == nil || !strings.Contains(err.Error(), "entry 2-1 is a message of 50000000 bytes") {
+	if err := b.checkCopyable(es); err == nil || !strings.Contains(err.Error(), "entry 2-1 is a message of 50000000 bytes") {
 		t.Errorf("refused with %v", err)
 	}
 	b.o.Partial = true
-	if err := b.fits(es); err != nil {
+	if err := b.checkCopyable(es); err != nil {
 		t.Error(err)
 	}
 }

@@ -41,11 +41,11 @@ type record struct {
 	Groups map[string]string `json:"groups,omitempty"`
 	Own    map[string]bool   `json:"own,omitempty"`
 
-	was string // the JSON text as stored at the destination
+	stored string // the JSON text as stored at the destination
 }
 
 func parseRecord(text string) (record, error) {
-	r := record{was: text}
+	r := record{stored: text}
 	if err := json.Unmarshal([]byte(text), &r); err != nil {
 		return r, err
 	}
@@ -55,8 +55,8 @@ func parseRecord(text string) (record, error) {
 	return r, nil
 }
 
-// behind returns the record after copying es.
-func (r record) behind(es []entry) record {
+// after returns the record after copying es.
+func (r record) after(es []entry) record {
 	if len(es) == 0 {
 		return r
 	}
@@ -85,12 +85,12 @@ func recordKey(stream string) string {
 }
 
 var (
-	// errElsewhere means that another bridge has advanced the copy.
-	errElsewhere = errors.New("another bridge writes to the same copy: stop one of them")
-	// errBehind says that the receiving side has lost what this bridge had stored.
-	errBehind = errors.New("the receiving side lost the end of the copy")
-	// errOurs means that a transaction which this bridge abandoned has committed.
-	errOurs = errors.New("a transaction that was interrupted did happen")
+	// errOtherBridge means that another bridge has advanced the copy.
+	errOtherBridge = errors.New("another bridge writes to the same copy: stop one of them")
+	// errRolledBack says that the receiving side has lost what this bridge had stored.
+	errRolledBack = errors.New("the receiving side lost the end of the copy")
+	// errLateCommit means that a transaction which this bridge abandoned has committed.
+	errLateCommit = errors.New("a transaction that was interrupted did happen")
 	// errRaced means that the record changed between WATCH and EXEC.
 	errRaced = errors.New("the record changed under the transaction")
 )
@@ -100,7 +100,7 @@ var (
 type writer struct {
 	of       valkey.Client
 	conn     valkey.DedicatedClient
-	giveUp   func()
+	putBack  func()
 	since    time.Time
 	watching bool // the record is watched, and was as last written
 }
@@ -117,14 +117,14 @@ func (w *writer) get(c valkey.Client) valkey.DedicatedClient {
 	if w.of != c {
 		w.release()
 		w.of, w.since = c, time.Now()
-		w.conn, w.giveUp = c.Dedicate()
+		w.conn, w.putBack = c.Dedicate()
 	}
 	return w.conn
 }
 
 func (w *writer) release() {
 	if w.of != nil {
-		w.giveUp()
+		w.putBack()
 		*w = writer{}
 	}
 }
@@ -133,34 +133,34 @@ func (w *writer) release() {
 // record is unchanged. build is called for each attempt. After an unknown outcome, the stored
 // record shows whether the attempt committed. transact returns the commands' replies, or nil if
 // they were lost.
-func (b *Bridge) transact(ctx context.Context, next record, build func(valkey.Client) []valkey.Completed) (answers []valkey.ValkeyMessage, err error) {
+func (b *Bridge) transact(ctx context.Context, next record, build func(valkey.Client) []valkey.Completed) (replies []valkey.ValkeyMessage, err error) {
 	next.Turn = b.Turn + 1
 	text := next.text()
 	err = b.retry(ctx, "receiving side", func() error {
 		return b.to.Use(func(client valkey.Client) error {
-			answers, err = b.attempt(ctx, client, text, build)
+			replies, err = b.attempt(ctx, client, text, build)
 			if err != nil {
 				b.writer.release()
 			}
 			return err
 		})
 	})
-	next.was = text
+	next.stored = text
 	if err != nil {
-		if !errors.Is(err, errOurs) {
+		if !errors.Is(err, errLateCommit) {
 			b.interrupted = next // it may still commit
 		}
 		return nil, err
 	}
 	b.record, b.established = next, true
-	return answers, nil
+	return replies, nil
 }
 
 func (b *Bridge) attempt(ctx context.Context, client valkey.Client, text string, build func(valkey.Client) []valkey.Completed) ([]valkey.ValkeyMessage, error) {
 	w := &b.writer
 	c := w.get(client)
 	look := func() []valkey.Completed {
-		return []valkey.Completed{c.B().Watch().Key(b.place).Build(), c.B().Get().Key(b.place).Build()}
+		return []valkey.Completed{c.B().Watch().Key(b.key).Build(), c.B().Get().Key(b.key).Build()}
 	}
 	seen := func(watched, got valkey.ValkeyResult) (string, error) {
 		if err := watched.Error(); err != nil {
@@ -182,8 +182,8 @@ func (b *Bridge) attempt(ctx context.Context, client valkey.Client, text string,
 		case at == text:
 			w.watching = true
 			return nil, nil // an earlier attempt committed, and its reply was lost
-		case at != b.was:
-			return nil, b.judge(at)
+		case at != b.stored:
+			return nil, b.conflictError(at)
 		}
 		w.watching = true
 	}
@@ -191,24 +191,24 @@ func (b *Bridge) attempt(ctx context.Context, client valkey.Client, text string,
 	cmds := make([]valkey.Completed, 0, len(own)+5)
 	cmds = append(cmds, c.B().Multi().Build())
 	cmds = append(cmds, own...)
-	cmds = append(cmds, c.B().Set().Key(b.place).Value(text).Build(), c.B().Exec().Build())
+	cmds = append(cmds, c.B().Set().Key(b.key).Value(text).Build(), c.B().Exec().Build())
 	cmds = append(cmds, look()...)
-	answers := c.DoMulti(ctx, cmds...)
+	replies := c.DoMulti(ctx, cmds...)
 	w.watching = false
 	exec := len(own) + 2
-	for _, a := range answers[:exec] {
+	for _, a := range replies[:exec] {
 		if err := a.Error(); err != nil {
 			return nil, err
 		}
 	}
-	results, err := answers[exec].ToArray()
+	results, err := replies[exec].ToArray()
 	switch {
 	case valkey.IsValkeyNil(err):
 		return nil, errRaced
 	case err != nil:
 		return nil, err
 	}
-	if at, err := seen(answers[exec+1], answers[exec+2]); err == nil && at == text {
+	if at, err := seen(replies[exec+1], replies[exec+2]); err == nil && at == text {
 		w.watching = true
 	} else {
 		w.release()
@@ -216,34 +216,34 @@ func (b *Bridge) attempt(ctx context.Context, client valkey.Client, text string,
 	return results[:len(own)], nil
 }
 
-// judge returns the error for finding the unexpected record at in the destination.
-func (b *Bridge) judge(at string) error {
+// conflictError returns the error for finding the unexpected record at in the destination.
+func (b *Bridge) conflictError(at string) error {
 	switch at {
 	case "":
-		return fatal{errBehind}
-	case b.interrupted.was:
-		return fatal{errOurs}
+		return fatal{errRolledBack}
+	case b.interrupted.stored:
+		return fatal{errLateCommit}
 	}
 	rec, err := parseRecord(at)
 	switch {
 	case err != nil:
-		return fatal{fmt.Errorf("the record %s on the receiving side cannot be read: %w", b.place, err)}
+		return fatal{fmt.Errorf("the record %s on the receiving side cannot be read: %w", b.key, err)}
 	case rec.Source == b.Source && (less(rec.Place, b.Place) || rec.Place == b.Place && rec.Turn < b.Turn):
-		return fatal{errBehind}
+		return fatal{errRolledBack}
 	}
-	return fatal{fmt.Errorf("%w (the record says %s, this one is at %s)", errElsewhere, rec.Place, b.Place)}
+	return fatal{fmt.Errorf("%w (the record says %s, this one is at %s)", errOtherBridge, rec.Place, b.Place)}
 }
 
 // store appends entries to the copy.
 func (b *Bridge) store(ctx context.Context, es []entry) error {
-	if err := b.fits(es); err != nil {
+	if err := b.checkCopyable(es); err != nil {
 		return err
 	}
 	before := b.record
-	results, err := b.transact(ctx, before.behind(es), func(c valkey.Client) []valkey.Completed {
+	results, err := b.transact(ctx, before.after(es), func(c valkey.Client) []valkey.Completed {
 		cmds := make([]valkey.Completed, len(es))
 		for i := range es {
-			cmds[i] = c.B().Arbitrary("XADD").Keys(b.o.Copy).Args(b.life(&es[i])...).Args(es[i].id).Args(es[i].pairs...).Build()
+			cmds[i] = c.B().Arbitrary("XADD").Keys(b.o.Copy).Args(b.retentionArgs(&es[i])...).Args(es[i].id).Args(es[i].pairs...).Build()
 		}
 		return cmds
 	})
@@ -262,22 +262,22 @@ func (b *Bridge) store(ctx context.Context, es []entry) error {
 			return err
 		}
 		if less(had.newest, b.Place) {
-			return errBehind
+			return errRolledBack
 		}
 	}
 	for i, r := range results {
 		if refusal := r.Error(); refusal != nil {
-			return b.takeBack(ctx, before, es, i, results)
+			return b.rollBack(ctx, before, es, i, results)
 		}
 	}
-	b.ours += int64(len(es))
+	b.copiedInRun += int64(len(es))
 	return nil
 }
 
-// fits returns an error for messages that cannot be copied faithfully: those for one deployment,
+// checkCopyable returns an error for messages that cannot be copied faithfully: those for one deployment,
 // which would lose it, and those too large for the Valkey port, for which a cluster returns only
 // the size.
-func (b *Bridge) fits(es []entry) error {
+func (b *Bridge) checkCopyable(es []entry) error {
 	if b.o.Partial {
 		return nil
 	}
@@ -299,9 +299,9 @@ func (b *Bridge) fits(es []entry) error {
 // copied without one.
 const retentionMax = 10 * 365 * 24 * 3600
 
-// life returns the RETENTION arguments of XADD for a Tercet destination. Other servers need none:
+// retentionArgs returns the RETENTION arguments of XADD for a Tercet destination. Other servers need none:
 // their gateways read the expiry from the message's fields.
-func (b *Bridge) life(e *entry) []string {
+func (b *Bridge) retentionArgs(e *entry) []string {
 	at := gateway.Expiry(e.pairs)
 	if !b.toTercet || at == 0 {
 		return nil
@@ -313,12 +313,12 @@ func (b *Bridge) life(e *entry) []string {
 	return []string{"RETENTION", strconv.FormatInt(left, 10)}
 }
 
-// takeBack deletes the entries that a transaction added after a rejected one, so that the copy has
+// rollBack deletes the entries that a transaction added after a rejected one, so that the copy has
 // no gap and the next run retries that entry. It deletes only entries that this transaction added:
 // a rejected ID may belong to another writer.
-func (b *Bridge) takeBack(ctx context.Context, before record, es []entry, refused int, results []valkey.ValkeyMessage) error {
+func (b *Bridge) rollBack(ctx context.Context, before record, es []entry, refused int, results []valkey.ValkeyMessage) error {
 	refusal := results[refused].Error()
-	next := before.behind(es[:refused])
+	next := before.after(es[:refused])
 	var ids []string
 	for i := refused; i < len(es); i++ {
 		if results[i].Error() == nil {

@@ -72,7 +72,7 @@ func TestPassing(t *testing.T) {
 		"WRONGTYPE Operation against a key":                     true,
 	} {
 		err := c.Do(t.Context(), c.B().Eval().Script("return redis.error_reply(ARGV[1])").Numkeys(0).Arg(text).Build()).Error()
-		if got := refused(err); got != want {
+		if got := permanent(err); got != want {
 			t.Errorf("%v: refused for good %v, want %v", err, got, want)
 		}
 	}

@@ -39,11 +39,11 @@ func (s *streamInfo) had(id string) bool {
 // earlier comparison since. progress, if not nil, is called with the number of entries read.
 func (b *Bridge) Verify(ctx context.Context, since Comparison, progress func(int64)) (Comparison, error) {
 	c := since
-	if err := b.retry(ctx, "source", func() error { return b.look(ctx, true) }); err != nil {
+	if err := b.retry(ctx, "source", func() error { return b.refreshSource(ctx, true) }); err != nil {
 		return c, fmt.Errorf("source: %w", err)
 	}
 	c.Trimmed = b.Trimmed
-	source := &ranges{b: b, side: true, last: c.Position}
+	source := &ranges{b: b, source: true, last: c.Position}
 	copied := &ranges{b: b, last: c.Position}
 	c.Position = b.Place
 	var gone streamInfo
@@ -118,11 +118,11 @@ func (b *Bridge) Verify(ctx context.Context, since Comparison, progress func(int
 
 // ranges iterates over a stream up to the bridge's position.
 type ranges struct {
-	b    *Bridge
-	side bool // true for the source, false for the copy
-	list []entry
-	at   int
-	last string
+	b      *Bridge
+	source bool // true for the source, false for the copy
+	list   []entry
+	at     int
+	last   string
 	// count is the COUNT of the next XRANGE, sized as for copying.
 	count int
 	end   bool
@@ -138,14 +138,14 @@ func (r *ranges) back(ok bool) {
 func (r *ranges) next(ctx context.Context) (entry, bool, error) {
 	if r.at == len(r.list) && !r.end {
 		side, key, from := r.b.to, r.b.o.Copy, "-"
-		if r.side {
+		if r.source {
 			side, key = r.b.from, r.b.o.Stream
 		}
 		if r.last != "" {
 			from = "(" + r.last
 		}
 		err := r.b.retry(ctx, "verify", func() error {
-			list, err := r.b.ask(ctx, side, "XRANGE", key, from, r.b.Place, "COUNT", strconv.Itoa(max(1, r.count))).ToArray()
+			list, err := r.b.do(ctx, side, "XRANGE", key, from, r.b.Place, "COUNT", strconv.Itoa(max(1, r.count))).ToArray()
 			if err != nil {
 				return err
 			}
@@ -158,7 +158,7 @@ func (r *ranges) next(ctx context.Context) (entry, bool, error) {
 		r.at = 0
 		r.end = len(r.list) == 0 // a short page may only mean that the reply was full
 		if len(r.list) > 0 {
-			r.last, r.count = r.list[len(r.list)-1].id, min(r.b.fitting(r.list), readMost)
+			r.last, r.count = r.list[len(r.list)-1].id, min(r.b.batchSize(r.list), readCountMax)
 		}
 	}
 	if r.at == len(r.list) {

@@ -51,8 +51,8 @@ func (r *replyBuffer) account(size int) bool {
 	return true
 }
 
-// give leaves the buffer to the large reply that ends at end, and copies the rest to a new one.
-func (r *replyBuffer) give(end int) {
+// detach leaves the buffer to the large reply that ends at end, and copies the rest to a new one.
+func (r *replyBuffer) detach(end int) {
 	size := max(r.size, len(r.b)-end)
 	r.account(size) // cannot fail: the buffer shrinks
 	r.b = append(make([]byte, 0, size), r.b[end:]...)

@@ -26,13 +26,13 @@ func (c *Client) sendTo(u *session, args [][]byte, replies int, after []byte) {
 	full := u.room()
 	c.p.Passed(1)
 	var raw resp.Buffer
-	var w *wait
+	var w *pendingReply
 	if u.addr != "" {
 		appendCommand(&raw, args)
 	}
 	switch {
 	case replies > 0:
-		w = &wait{s: c.conn.Place(after)}
+		w = &pendingReply{s: c.conn.Place(after)}
 		if u.addr != "" {
 			w.sent = &sentCommand{raw: raw.B, replies: 1}
 		} else if s := selectionOf(args); s != nil {
@@ -42,7 +42,7 @@ func (c *Client) sendTo(u *session, args [][]byte, replies int, after []byte) {
 		// These cannot fail, and unsubscribing from everything has an unknown number of
 		// confirmations.
 	default:
-		w = &wait{sent: &sentCommand{raw: raw.B, replies: max(len(args)-1, 1), sub: command.Lower(args[0])}}
+		w = &pendingReply{sent: &sentCommand{raw: raw.B, replies: max(len(args)-1, 1), sub: command.Lower(args[0])}}
 	}
 	if raw.B != nil {
 		c.deliver(u, nil, raw.B, w)
@@ -55,13 +55,13 @@ func (c *Client) sendTo(u *session, args [][]byte, replies int, after []byte) {
 }
 
 // deliver enqueues a command, or replies with an error if the session is closed.
-func (c *Client) deliver(u *session, args [][]byte, raw []byte, w *wait) {
+func (c *Client) deliver(u *session, args [][]byte, raw []byte, w *pendingReply) {
 	switch {
 	case u.enqueue(args, raw, w):
 	case w == nil:
-		c.conn.Push([]byte(errBroken))
+		c.conn.Push([]byte(errNotSent))
 	default:
-		if u.answer(w, []byte(errBroken)) {
+		if u.answer(w, []byte(errNotSent)) {
 			c.conn.Flush()
 		}
 	}
@@ -81,10 +81,10 @@ func (c *Client) Exec(t *Transaction, after []byte) {
 		c.Unreachable(err)
 		return
 	}
-	if watched != nil && (u != watched || u.over()) {
+	if watched != nil && (u != watched || u.isClosed()) {
 		// The WATCH was on another shard or a lost connection, so abort as if its keys had changed.
-		if !watched.over() {
-			watched.enqueue([][]byte{[]byte("UNWATCH")}, nil, &wait{})
+		if !watched.isClosed() {
+			watched.enqueue([][]byte{[]byte("UNWATCH")}, nil, &pendingReply{})
 			watched.send()
 		}
 		c.conn.Respond((*resp.Buffer).NullArray)
@@ -96,7 +96,7 @@ func (c *Client) Exec(t *Transaction, after []byte) {
 	u.room()
 	sent := &sentCommand{raw: t.raw.B, replies: t.commands + 2, watched: watched != nil, v3: c.conn.V3(), selects: t.selects}
 	c.p.Passed(t.commands)
-	c.deliver(u, nil, sent.raw, &wait{s: c.conn.Place(after), sent: sent})
+	c.deliver(u, nil, sent.raw, &pendingReply{s: c.conn.Place(after), sent: sent})
 }
 
 // waitChannel is the channel for Wait's dummy PUBLISH.
@@ -117,7 +117,7 @@ func (c *Client) Wait(args [][]byte) {
 	var raw resp.Buffer
 	appendCommand(&raw, [][]byte{[]byte("PUBLISH"), []byte(waitChannel), nil})
 	appendCommand(&raw, args)
-	c.deliver(u, nil, raw.B, &wait{s: c.conn.Place(nil), sent: &sentCommand{raw: raw.B, replies: 2, strict: true}})
+	c.deliver(u, nil, raw.B, &pendingReply{s: c.conn.Place(nil), sent: &sentCommand{raw: raw.B, replies: 2, strict: true}})
 }
 
 // Watch forwards WATCH and waits for the reply, because Exec must know which session holds the
@@ -128,7 +128,7 @@ func (c *Client) Watch(args [][]byte, slot int) {
 	case err != nil:
 		c.Unreachable(err)
 		return
-	case c.watch != nil && c.watch != u && !c.watch.over():
+	case c.watch != nil && c.watch != u && !c.watch.isClosed():
 		c.conn.Respond(func(w *resp.Buffer) { w.Error("CROSSSLOT Watched keys must be on the same shard") })
 		return
 	case c.watch != nil && c.watch != u:
@@ -141,7 +141,7 @@ func (c *Client) Watch(args [][]byte, slot int) {
 	var raw resp.Buffer
 	appendCommand(&raw, args)
 	sent := &sentCommand{raw: raw.B, replies: 1, at: u}
-	c.deliver(u, nil, raw.B, &wait{s: c.conn.Place(nil), sent: sent})
+	c.deliver(u, nil, raw.B, &pendingReply{s: c.conn.Place(nil), sent: sent})
 	if c.conn.Settle() {
 		c.watch = sent.at
 	}
@@ -151,7 +151,7 @@ func (c *Client) Watch(args [][]byte, slot int) {
 func (c *Client) Unwatch() {
 	if u := c.watch; u != nil {
 		c.watch = nil
-		u.enqueue([][]byte{[]byte("UNWATCH")}, nil, &wait{})
+		u.enqueue([][]byte{[]byte("UNWATCH")}, nil, &pendingReply{})
 	}
 }
 
@@ -196,7 +196,7 @@ func (c *Client) Subscribe(name string, args [][]byte, slot int) {
 		}
 	}
 	u, err := c.channels, error(nil)
-	if u == nil || u.over() || slot >= 0 {
+	if u == nil || u.isClosed() || slot >= 0 {
 		if u, err = c.sessionOf(slot); err != nil {
 			c.Unreachable(err)
 			return
@@ -212,8 +212,8 @@ func (c *Client) Subscribe(name string, args [][]byte, slot int) {
 }
 
 // SendKeyless sends a command without keys to all shards if everywhere is set, and otherwise to
-// one. how is the response policy for merging the replies.
-func (c *Client) SendKeyless(name string, args [][]byte, everywhere bool, how string) {
+// one. policy is the response policy for merging the replies.
+func (c *Client) SendKeyless(name string, args [][]byte, everywhere bool, policy string) {
 	switch {
 	case name == "select" && (len(args) != 2 || string(args[1]) != "0"):
 		c.conn.Respond(func(w *resp.Buffer) { w.Error("ERR SELECT is not allowed in cluster mode") })
@@ -235,15 +235,15 @@ func (c *Client) SendKeyless(name string, args [][]byte, everywhere bool, how st
 		c.adoptRoutes()
 	}
 	if name == "randomkey" {
-		how = "first"
+		policy = "first"
 	}
 	var raw resp.Buffer
 	appendCommand(&raw, args)
 	targets := c.routes.serving()
-	f := &fold{s: c.conn.Place(nil), how: how, replies: make([][]byte, len(targets)), left: len(targets)}
+	f := &merger{s: c.conn.Place(nil), policy: policy, replies: make([][]byte, len(targets)), left: len(targets)}
 	c.p.Passed(1)
 	for i, at := range targets {
-		w := &wait{sent: &sentCommand{fold: f, part: i, replies: 1}}
+		w := &pendingReply{sent: &sentCommand{merger: f, part: i, replies: 1}}
 		u, err := c.sessionAt(c.routes.shards[at])
 		if err != nil {
 			if f.take(i, []byte("-ERR the upstream's shard "+c.routes.shards[at]+" cannot be reached: "+oneLine(err.Error())+"\r\n")) {
@@ -253,7 +253,7 @@ func (c *Client) SendKeyless(name string, args [][]byte, everywhere bool, how st
 		}
 		c.loginAgain(u)
 		u.room()
-		if !u.enqueue(nil, raw.B, w) && f.take(i, []byte(errBroken)) {
+		if !u.enqueue(nil, raw.B, w) && f.take(i, []byte(errNotSent)) {
 			c.conn.Flush()
 		}
 	}
@@ -283,11 +283,11 @@ func (c *Client) scan(args [][]byte) {
 	}
 	words := slices.Clone(args)
 	words[1] = strconv.AppendUint(nil, cursor/n, 10)
-	f := &fold{s: c.conn.Place(nil), how: "scan", shard: at, shards: n, replies: make([][]byte, 1), left: 1}
+	f := &merger{s: c.conn.Place(nil), policy: "scan", shard: at, shards: n, replies: make([][]byte, 1), left: 1}
 	c.p.Passed(1)
 	c.loginAgain(u)
 	u.room()
-	if !u.enqueue(words, nil, &wait{sent: &sentCommand{fold: f, replies: 1}}) && f.take(0, []byte(errBroken)) {
+	if !u.enqueue(words, nil, &pendingReply{sent: &sentCommand{merger: f, replies: 1}}) && f.take(0, []byte(errNotSent)) {
 		c.conn.Flush()
 	}
 }

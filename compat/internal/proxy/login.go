@@ -12,7 +12,7 @@ import (
 
 // loginAgain sends a fresh login ahead of the next command when it is due.
 func (c *Client) loginAgain(u *session) {
-	u.login.renew(c.p, func(raw []byte) { u.enqueue(nil, raw, &wait{}) })
+	u.login.renew(c.p, func(raw []byte) { u.enqueue(nil, raw, &pendingReply{}) })
 }
 
 // stayLoggedIn renews the login whenever it is due, until the session ends. A subscriber sends no

@@ -210,10 +210,10 @@ const (
 	Ahead      = 4096
 	keptMax    = 4 << 20
 	sendBuffer = 64 << 10
-	// aheadMost replaces Ahead while the client is not reading, because many clients write a whole
-	// pipeline first. Each command beyond Ahead charges placeBytes to the budget.
-	aheadMost  = 1 << 17
-	placeBytes = 512
+	// aheadMax replaces Ahead while the client is not reading, because many clients write a whole
+	// pipeline first. Each command beyond Ahead charges pendingReplyBytes to the budget.
+	aheadMax          = 1 << 17
+	pendingReplyBytes = 512
 	// replyMax bounds one reply.
 	replyMax = 512 << 20
 	// linger is how long to wait for outstanding replies after the client stops sending.

@@ -35,11 +35,11 @@ const hopsMax = 16
 func (p *Pool) LoadShards(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.ask(ctx)
+	return p.fetchRoutes(ctx)
 }
 
-// ask fetches the slot map. p.mu must be held.
-func (p *Pool) ask(ctx context.Context) error {
+// fetchRoutes fetches the slot map. p.mu must be held.
+func (p *Pool) fetchRoutes(ctx context.Context) error {
 	var known []string
 	old := p.routes.Load()
 	if old != nil {
@@ -81,7 +81,7 @@ func (p *Pool) refresh() error {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), DialTimeout)
 	defer cancel()
-	return p.ask(ctx)
+	return p.fetchRoutes(ctx)
 }
 
 // moved updates the slot map after a MOVED redirection.
@@ -114,7 +114,7 @@ func (c *Client) sessionOf(slot int) (*session, error) {
 	if c.v3.Load() != c.conn.V3() {
 		c.v3.Store(c.conn.V3())
 	}
-	if c.one != nil && !c.one.over() {
+	if c.one != nil && !c.one.isClosed() {
 		return c.one, nil
 	}
 	if !c.p.Clustered() {
@@ -171,11 +171,11 @@ func (c *Client) adoptRoutes() {
 
 // follow handles a MOVED or ASK reply by resending the command. It returns false if the redirection
 // must be passed to the client instead.
-func (u *session) follow(w *wait) bool {
+func (u *session) follow(w *pendingReply) bool {
 	sent, c := w.sent, u.c
 	words := strings.Fields(sent.redirect)
 	sent.redirect = ""
-	if len(words) != 3 || sent.fold != nil || sent.hops >= hopsMax || !c.p.Clustered() {
+	if len(words) != 3 || sent.merger != nil || sent.hops >= hopsMax || !c.p.Clustered() {
 		return false
 	}
 	slot, err := strconv.Atoi(words[1])
@@ -203,12 +203,12 @@ func (u *session) follow(w *wait) bool {
 		return true
 	}
 	sent.hops++
-	next := wait{s: w.s, sent: sent}
+	next := pendingReply{s: w.s, sent: sent}
 	to, err := c.sessionAt(addr)
-	refusal := errBroken
+	refusal := errNotSent
 	if err != nil {
 		refusal = "-ERR the upstream's shard " + addr + " cannot be reached, nothing was done: " + oneLine(err.Error()) + "\r\n"
-	} else if to.enqueueAfter(words[0] == "ASK", next) {
+	} else if to.enqueueRedirected(words[0] == "ASK", next) {
 		to.send()
 		c.conn.Recheck() // the new session's receiver may be blocked in AwaitRoom
 		return true
@@ -219,16 +219,16 @@ func (u *session) follow(w *wait) bool {
 	return true
 }
 
-// enqueueAfter enqueues a redirected command. With asking it first sends ASKING and discards the
+// enqueueRedirected enqueues a redirected command. With asking it first sends ASKING and discards the
 // reply. One ASKING covers a whole transaction.
-func (u *session) enqueueAfter(asking bool, w wait) bool {
+func (u *session) enqueueRedirected(asking bool, w pendingReply) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.closed {
 		return false
 	}
 	if asking {
-		u.waiting = append(u.waiting, wait{})
+		u.waiting = append(u.waiting, pendingReply{})
 		u.out.Raw([]byte("*1\r\n$6\r\nASKING\r\n"))
 	}
 	w.sent.left = w.sent.replies

@@ -28,10 +28,10 @@ type session struct {
 	moved   sync.Cond
 	out     resp.Buffer // not yet sent
 	spare   []byte
-	waiting []wait // commands awaiting replies, in order
-	kept    int    // bytes of commands in waiting
-	beyond  int    // commands beyond Ahead, which are charged to the budget
-	untaken bool   // the client is not reading its replies
+	waiting []pendingReply // commands awaiting replies, in order
+	kept    int            // bytes of commands in waiting
+	beyond  int            // commands beyond Ahead, which are charged to the budget
+	untaken bool           // the client is not reading its replies
 	closed  bool
 	ending  bool
 	left    bool // the client sent RESET, so losing its subscriptions must not disconnect it
@@ -42,8 +42,8 @@ type session struct {
 	ended       chan struct{}
 }
 
-// wait is a command that awaits its reply on a session.
-type wait struct {
+// pendingReply is a command that awaits its reply on a session.
+type pendingReply struct {
 	s    Reply // receives the reply; nil to discard it
 	sent *sentCommand
 }
@@ -65,7 +65,7 @@ type sentCommand struct {
 	sub     string
 	watched bool // a transaction under WATCH, which must not be redirected
 	v3      bool
-	fold    *fold
+	merger  *merger
 	part    int        // index in fold.replies
 	at      *session   // the session that replied; read it only after Conn.Settle
 	replies int        // the value of left when it is sent
@@ -116,15 +116,15 @@ func appendCommand(out *resp.Buffer, args [][]byte) {
 	}
 }
 
-// errBroken is the reply to a command that could not be sent.
-const errBroken = "-ERR the connection to the upstream is broken, nothing was done\r\n"
+// errNotSent is the reply to a command that could not be sent.
+const errNotSent = "-ERR the connection to the upstream is broken, nothing was done\r\n"
 
-// errBrokeOff is the reply to what had been sent when the connection broke.
-const errBrokeOff = "-ERR the connection to the upstream broke, the outcome is unknown\r\n"
+// errOutcomeUnknown is the reply to what had been sent when the connection broke.
+const errOutcomeUnknown = "-ERR the connection to the upstream broke, the outcome is unknown\r\n"
 
 // enqueue buffers a command, given as args or as raw bytes, and registers w for its reply. It
 // returns false if the session is closed.
-func (u *session) enqueue(args [][]byte, raw []byte, w *wait) bool {
+func (u *session) enqueue(args [][]byte, raw []byte, w *pendingReply) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.closed {
@@ -150,26 +150,26 @@ func (u *session) enqueue(args [][]byte, raw []byte, w *wait) bool {
 func (u *session) room() (full bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if !u.closed && !u.placeLocked() {
+	if !u.closed && !u.reserveLocked() {
 		u.mu.Unlock()
 		u.c.conn.PassOn()
 		u.mu.Lock()
-		for !u.closed && !u.placeLocked() {
+		for !u.closed && !u.reserveLocked() {
 			u.moved.Wait()
 		}
 	}
 	return len(u.out.B) >= sendBuffer
 }
 
-// placeLocked reports whether another command may be sent, charging the budget for one beyond
+// reserveLocked reports whether another command may be sent, charging the budget for one beyond
 // Ahead.
-func (u *session) placeLocked() bool {
+func (u *session) reserveLocked() bool {
 	switch {
 	case u.kept >= keptMax:
 		return false
 	case len(u.waiting) < Ahead:
 		return true
-	case !u.untaken || len(u.waiting) >= aheadMost || !u.c.p.Budget(placeBytes):
+	case !u.untaken || len(u.waiting) >= aheadMax || !u.c.p.Budget(pendingReplyBytes):
 		return false
 	}
 	u.beyond++
@@ -183,8 +183,8 @@ func (u *session) awaitClient() {
 	var next Reply
 	if len(u.waiting) > 0 {
 		w := &u.waiting[0]
-		if next = w.s; w.sent != nil && w.sent.fold != nil {
-			next = w.sent.fold.s
+		if next = w.s; w.sent != nil && w.sent.merger != nil {
+			next = w.sent.merger.s
 		}
 	}
 	u.mu.Unlock()
@@ -197,7 +197,7 @@ func (u *session) awaitClient() {
 func (u *session) Owes(s Reply) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return slices.ContainsFunc(u.waiting, func(w wait) bool { return w.s == s })
+	return slices.ContainsFunc(u.waiting, func(w pendingReply) bool { return w.s == s })
 }
 
 // SetUntaken records whether the receiver is waiting for the client to read.
@@ -239,7 +239,7 @@ func (c *Client) sessionAt(addr string) (*session, error) {
 	c.mu.Lock()
 	u := c.sessions[addr]
 	c.mu.Unlock()
-	if u != nil && !u.over() {
+	if u != nil && !u.isClosed() {
 		return u, nil
 	}
 	u, err := c.dial(addr)
@@ -255,7 +255,7 @@ func (c *Client) sessionAt(addr string) (*session, error) {
 		u.mu.Unlock()
 		_ = u.nc.SetReadDeadline(time.Now().Add(linger))
 	}
-	if other := c.sessions[addr]; other != nil && !other.over() {
+	if other := c.sessions[addr]; other != nil && !other.isClosed() {
 		u.nc.Close() // a redirection and a new command dialled concurrently
 		return other, nil
 	}
@@ -266,7 +266,7 @@ func (c *Client) sessionAt(addr string) (*session, error) {
 	return u, nil
 }
 
-func (u *session) over() bool {
+func (u *session) isClosed() bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.closed
@@ -383,7 +383,7 @@ func (u *session) receive() {
 			cause = err
 		case n > replyKept:
 			reply := buf.b[start : start+n]
-			buf.give(start + n)
+			buf.detach(start + n)
 			start = 0
 			due = u.take(reply) || due
 		case n > 0:
@@ -409,7 +409,7 @@ func (u *session) receive() {
 	u.nc.Close()
 	u.mu.Lock()
 	u.closed = true
-	u.c.p.Budget(-u.beyond * placeBytes)
+	u.c.p.Budget(-u.beyond * pendingReplyBytes)
 	u.beyond = 0
 	rest := u.waiting
 	u.waiting = nil
@@ -417,7 +417,7 @@ func (u *session) receive() {
 	u.moved.Broadcast()
 	u.mu.Unlock()
 	for _, w := range rest {
-		if u.answer(&w, []byte(errBrokeOff)) {
+		if u.answer(&w, []byte(errOutcomeUnknown)) {
 			u.c.conn.Flush()
 		}
 	}
@@ -429,10 +429,10 @@ func (u *session) receive() {
 
 // answer delivers a reply, which must not be modified afterwards, and reports whether the client's
 // writer must be woken.
-func (u *session) answer(w *wait, reply []byte) bool {
+func (u *session) answer(w *pendingReply, reply []byte) bool {
 	switch {
-	case w.sent != nil && w.sent.fold != nil:
-		return w.sent.fold.take(w.sent.part, reply)
+	case w.sent != nil && w.sent.merger != nil:
+		return w.sent.merger.take(w.sent.part, reply)
 	case w.sent != nil && w.sent.sub != "":
 		u.c.conn.Push(reply)
 		return false
@@ -534,11 +534,11 @@ func (u *session) pop() {
 	if sent := u.waiting[0].sent; sent != nil {
 		u.kept -= len(sent.raw)
 	}
-	u.waiting[0] = wait{}
+	u.waiting[0] = pendingReply{}
 	u.waiting = u.waiting[1:]
 	if u.beyond > 0 {
 		u.beyond--
-		u.c.p.Budget(-placeBytes)
+		u.c.p.Budget(-pendingReplyBytes)
 	}
 	u.moved.Signal()
 }

@@ -233,13 +233,13 @@ func (r *relay) enqueue(raw []byte, w relayWait) bool {
 	r.waiting = append(r.waiting, w)
 	r.mu.Unlock()
 	if first {
-		r.rouse()
+		r.wakeWriter()
 	}
 	return true
 }
 
-// rouse wakes the writer.
-func (r *relay) rouse() {
+// wakeWriter wakes the writer.
+func (r *relay) wakeWriter() {
 	select {
 	case r.wake <- struct{}{}:
 	default:
@@ -271,10 +271,10 @@ func (r *relay) write() {
 	}
 }
 
-// over runs at each read timeout and reports whether to close the connection: the relay is ending,
+// shouldClose runs at each read timeout and reports whether to close the connection: the relay is ending,
 // or the upstream has owed a reply and sent nothing since the previous call. That detects a lost
 // machine, which TCP alone takes 15 minutes to do.
-func (r *relay) over() bool {
+func (r *relay) shouldClose() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.ending {
@@ -291,11 +291,11 @@ func (r *relay) over() bool {
 
 // receive hands out replies until the connection ends.
 func (r *relay) receive() {
-	r.over()
+	r.shouldClose()
 	var scan resp.Scanner
 	buf := replyBuffer{p: r.p, size: sendBuffer}
 	for {
-		used, cause := r.handOut(&scan, buf.b)
+		used, cause := r.deliver(&scan, buf.b)
 		if cause == nil {
 			cause = buf.room(used)
 		}
@@ -304,7 +304,7 @@ func (r *relay) receive() {
 		}
 		got, cause := buf.read(r.nc)
 		r.heard = r.heard || got > 0
-		if cause != nil && (!errors.Is(cause, os.ErrDeadlineExceeded) || r.over()) {
+		if cause != nil && (!errors.Is(cause, os.ErrDeadlineExceeded) || r.shouldClose()) {
 			break
 		}
 	}
@@ -316,19 +316,19 @@ func (r *relay) receive() {
 	r.waiting, r.out = nil, nil
 	r.moved.Broadcast()
 	r.mu.Unlock()
-	r.rouse()
+	r.wakeWriter()
 	for _, w := range rest {
 		if w.s != nil {
 			c := w.c
-			w.s.Add(bytes.Repeat([]byte(errBrokeOff), w.left), true)
+			w.s.Add(bytes.Repeat([]byte(errOutcomeUnknown), w.left), true)
 			c.conn.Flush()
 		}
 	}
 }
 
-// handOut delivers the complete replies in buf to their clients, a run at a time, and returns the
+// deliver delivers the complete replies in buf to their clients, a run at a time, and returns the
 // bytes consumed.
-func (r *relay) handOut(scan *resp.Scanner, buf []byte) (used int, err error) {
+func (r *relay) deliver(scan *resp.Scanner, buf []byte) (used int, err error) {
 	for {
 		r.mu.Lock()
 		if len(r.waiting) == 0 {

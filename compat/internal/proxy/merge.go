@@ -10,10 +10,10 @@ import (
 	"tercet.dev/tercet/compat/resp"
 )
 
-// fold merges the replies of several shards into one.
-type fold struct {
-	s   Reply
-	how string
+// merger merges the replies of several shards into one.
+type merger struct {
+	s      Reply
+	policy string
 	// For SCAN: the current shard and the number of shards.
 	shard, shards uint64
 
@@ -23,17 +23,17 @@ type fold struct {
 }
 
 // take stores one shard's reply, and reports whether the client's writer must be woken.
-func (f *fold) take(part int, reply []byte) bool {
+func (f *merger) take(part int, reply []byte) bool {
 	f.mu.Lock()
 	f.replies[part] = reply
 	f.left--
 	left := f.left
 	f.mu.Unlock()
-	return left == 0 && f.s.Fill(f.whole())
+	return left == 0 && f.s.Fill(f.merged())
 }
 
-// whole returns the merged reply.
-func (f *fold) whole() []byte {
+// merged returns the merged reply.
+func (f *merger) merged() []byte {
 	first := f.replies[0]
 	var failed, succeeded []byte
 	for _, r := range f.replies {
@@ -44,12 +44,12 @@ func (f *fold) whole() []byte {
 		}
 	}
 	switch {
-	case f.how == "one_succeeded" && succeeded != nil:
+	case f.policy == "one_succeeded" && succeeded != nil:
 		return succeeded
 	case failed != nil:
 		return failed
 	}
-	switch f.how {
+	switch f.policy {
 	case "scan":
 		return f.scanned(first)
 	case "first":
@@ -70,7 +70,7 @@ func (f *fold) whole() []byte {
 }
 
 // scanned encodes the shard in the cursor of a SCAN reply.
-func (f *fold) scanned(reply []byte) []byte {
+func (f *merger) scanned(reply []byte) []byte {
 	head, rest, ok := bytes.Cut(reply, []byte("\r\n"))
 	_, rest, ok2 := bytes.Cut(rest, []byte("\r\n"))
 	number, rest, ok3 := bytes.Cut(rest, []byte("\r\n"))
@@ -94,7 +94,7 @@ func (f *fold) scanned(reply []byte) []byte {
 }
 
 // aggregated returns the sum, minimum or maximum of integer replies, element by element for arrays.
-func (f *fold) aggregated() []byte {
+func (f *merger) aggregated() []byte {
 	lines := bytes.SplitAfter(f.replies[0], []byte("\r\n"))
 	for _, r := range f.replies[1:] {
 		other := bytes.SplitAfter(r, []byte("\r\n"))
@@ -110,7 +110,7 @@ func (f *fold) aggregated() []byte {
 			if err1 != nil || err2 != nil || other[i][0] != ':' {
 				return f.replies[0]
 			}
-			switch f.how {
+			switch f.policy {
 			case "agg_sum":
 				a += b
 			case "agg_min":
@@ -125,7 +125,7 @@ func (f *fold) aggregated() []byte {
 }
 
 // logical combines arrays of 0 and 1 element by element, with AND or OR.
-func (f *fold) logical() []byte {
+func (f *merger) logical() []byte {
 	lines := bytes.SplitAfter(f.replies[0], []byte("\r\n"))
 	for _, r := range f.replies[1:] {
 		other := bytes.SplitAfter(r, []byte("\r\n"))
@@ -136,7 +136,7 @@ func (f *fold) logical() []byte {
 			if len(lines[i]) != 4 || len(other[i]) != 4 {
 				continue
 			}
-			if set := f.how == "agg_logical_or"; (other[i][1] == '1') == set {
+			if set := f.policy == "agg_logical_or"; (other[i][1] == '1') == set {
 				lines[i] = other[i]
 			}
 		}
@@ -145,7 +145,7 @@ func (f *fold) logical() []byte {
 }
 
 // joined concatenates array, set or map replies.
-func (f *fold) joined() []byte {
+func (f *merger) joined() []byte {
 	count := int64(0)
 	var all []byte
 	for _, r := range f.replies {

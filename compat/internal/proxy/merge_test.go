@@ -15,8 +15,8 @@ func TestAggregated(t *testing.T) {
 		{"agg_sum", ":2|", "$-1|", ":2|"},
 	} {
 		wire := func(s string) []byte { return []byte(strings.ReplaceAll(s, "|", "\r\n")) }
-		f := fold{how: c.how, replies: [][]byte{wire(c.one), wire(c.other)}}
-		if got := strings.ReplaceAll(string(f.whole()), "\r\n", "|"); got != c.want {
+		f := merger{policy: c.how, replies: [][]byte{wire(c.one), wire(c.other)}}
+		if got := strings.ReplaceAll(string(f.merged()), "\r\n", "|"); got != c.want {
 			t.Errorf("%s of %s and %s is %s, want %s", c.how, c.one, c.other, got, c.want)
 		}
 	}
