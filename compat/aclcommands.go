@@ -14,13 +14,13 @@ import (
 	"tercet.dev/tercet/compat/resp"
 )
 
-// aclLogMax is the number of entries that ACL LOG keeps; aclLogMerge is how long equal ones are counted together.
+// ACL LOG keeps aclLogMax entries. Identical denials within aclLogMerge are merged into one.
 const (
 	aclLogMax   = 128
 	aclLogMerge = 60 * time.Second
 )
 
-// aclLog remembers refusals, newest first.
+// aclLog holds recent denials, newest first.
 type aclLog struct {
 	mu      sync.Mutex
 	next    int64
@@ -168,7 +168,7 @@ func cmdACLGetUser(c *conn, a [][]byte) {
 	}
 }
 
-// requestContext bounds an administrative request.
+// requestContext returns a context that ends after Limits.RequestTimeout.
 func (c *conn) requestContext() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.Background(), c.s.limits.RequestTimeout)
 }
@@ -176,14 +176,14 @@ func (c *conn) requestContext() (context.Context, context.CancelFunc) {
 // validUser reports whether a user may have that name.
 func validUser(name string) bool { return acl.ValidName(name) && len(name) <= 1024 }
 
-// validRule reports whether a rule can be told from others where users are kept: rules stand there with blanks between them.
-// Of passwords only the hash is kept, and what is in parentheses is taken apart at its blanks.
+// validRule reports whether a rule can be stored in a space-separated list. Passwords may contain
+// spaces because only their hash is stored, and selectors because they are split at spaces.
 func validRule(rule string) bool {
 	return !acl.HasBlanks(rule) || strings.HasPrefix(rule, ">") || strings.HasPrefix(rule, "<") || strings.HasPrefix(rule, "(")
 }
 
-// changingUsers carries out a change of users. If it ends the client's own user, or takes channels from it that the client hears,
-// the client is cut off once it has the reply.
+// changingUsers runs a change to the users. If that deletes the client's own user or revokes a
+// channel it is subscribed to, the client is disconnected after the reply.
 func (c *conn) changingUsers(change func()) {
 	c.changesUsers.Store(true)
 	change()
@@ -233,7 +233,7 @@ func cmdACLSetUser(c *conn, a [][]byte) {
 		c.w.Error(text)
 		return
 	}
-	c.logAudit("acl|setuser", strconv.Quote(name)) // without the rules: passwords are among them
+	c.logAudit("acl|setuser", strconv.Quote(name)) // omit the rules, which may contain passwords
 	c.w.OK()
 }
 

@@ -11,34 +11,35 @@ import (
 	"tercet.dev/tercet/engine"
 )
 
-// auditing says when a command leaves a line in the node's log, as changes below /v1 do: when it changes more than entries,
-// or takes entries away from whoever still needs them.
+// auditing says when a command writes an audit line to the node's log, like changes under /v1.
+// Commands are audited if they change configuration or destroy stream data.
 type auditing uint8
 
 const (
 	notAudited auditing = iota
-	// audited commands always do.
+	// audited commands are always logged.
 	audited
-	// auditedOnStreams do when a key that they remove, replace or have expire holds a stream: strings come and go like entries.
+	// auditedOnStreams commands are logged only if they delete, replace or expire a stream.
 	auditedOnStreams
-	// auditedNowAndThen do at most once in auditEvery for each user, command and stream: some clients trim with every entry.
+	// auditedNowAndThen commands are logged at most once per auditEvery for each user, command and
+	// stream, because some clients trim with every XADD.
 	auditedNowAndThen
 )
 
-// auditEvery is how often the same user is noted to take entries out of the same stream by the same command; auditKeysMax
-// bounds what is remembered for that.
+// auditEvery is the interval for rate-limited audit lines. auditKeysMax limits the entries kept to
+// enforce it.
 const (
 	auditEvery   = time.Minute
 	auditKeysMax = 1024
 )
 
-// auditArguments and auditBytes bound what a line of the log says of a command.
+// An audit line shows at most auditArguments arguments of auditBytes each.
 const (
 	auditArguments = 32
 	auditBytes     = 128
 )
 
-// audits remembers which lines were written a moment ago.
+// audits holds the time of each recent rate-limited audit line.
 type audits struct {
 	mu sync.Mutex
 	at map[auditKey]time.Time
@@ -46,7 +47,7 @@ type audits struct {
 
 type auditKey struct{ user, command, key string }
 
-// due reports whether it is time for another line, and notes that it is written.
+// due reports whether another line may be written and, if so, records the time.
 func (l *audits) due(user, command string, key []byte) bool {
 	now := time.Now()
 	l.mu.Lock()
@@ -61,7 +62,7 @@ func (l *audits) due(user, command string, key []byte) bool {
 	return true
 }
 
-// audit leaves the line of a command that was built and is about to be carried out.
+// audit logs a validated command before it runs.
 func (c *conn) audit(spec *command.Spec, args [][]byte, how auditing) {
 	if handlers[spec.ID].call != nil {
 		var keys [][]byte // never the values
@@ -79,7 +80,7 @@ func (c *conn) audit(spec *command.Spec, args [][]byte, how auditing) {
 		if c.add.Trim.By == engine.TrimNone {
 			return
 		}
-		args = args[:1] // an entry's fields are nobody's business
+		args = args[:1] // never log an entry's fields
 	case "set":
 		args = args[:1]
 	case "copy":
@@ -108,7 +109,7 @@ func quoteArguments(args [][]byte) string {
 	return strings.Join(words, " ")
 }
 
-// removedKeys are those of a command's arguments whose keys it removes, replaces, moves or has expire.
+// removedKeys returns the keys that a command deletes, replaces, moves or expires.
 func removedKeys(name string, args [][]byte) [][]byte {
 	switch name {
 	case "copy":
@@ -126,7 +127,8 @@ func (c *conn) logAudit(name, on string) {
 	c.s.log.Info("audit", "who", strconv.Quote(c.user.Name), "did", strings.ToUpper(strings.ReplaceAll(name, "|", " ")), "on", on, "client", c.nc.RemoteAddr().String())
 }
 
-// namesStream reports whether one of the keys is a stream, as far as this node knows.
+// namesStream reports whether any of the keys is a stream in this node's local state, or the
+// look-up fails.
 func (c *conn) namesStream(keys [][]byte) bool {
 	a, err := c.s.backend.StaleQuery(engine.Query{Kind: engine.QueryKeys, Stream: &engine.StreamQuery{Keys: c.qualifyAll(keys)}})
 	return err != nil || slices.ContainsFunc(a.Stream.Keys, func(k engine.KeyInfo) bool { return k.Type == engine.KeyStream })

@@ -9,27 +9,29 @@ import (
 
 // Backend is what the front end needs of a node. *raft.Node is one.
 //
-// Errors are *errs.Error. A result that carries a code other than errs.OK is a refusal by the replicated engine.
+// Errors are *errs.Error. A result with a code other than errs.OK means that the engine rejected
+// the command.
 type Backend interface {
-	// Submit has a command applied without waiting: done is called once, from any goroutine. Commands submitted by one
-	// goroutine are applied in their order and share log entries.
+	// Submit proposes a command asynchronously. done is called once, from any goroutine. Commands
+	// submitted by one goroutine are applied in order, and may share log entries.
 	Submit(p raft.Proposal, done func(raft.Reply, error))
-	// Propose has a command applied and returns its result, with the contents of what it gives.
+	// Propose proposes a command and returns its result, with payloads loaded.
 	Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
-	// Query reads the applied state linearizably, StaleQuery this node's as it stands.
+	// Query is a linearizable read. StaleQuery reads this node's local state.
 	Query(ctx context.Context, q engine.Query) (engine.Answer, error)
 	StaleQuery(q engine.Query) (engine.Answer, error)
-	// Keyspace returns figures of this node's keys.
+	// Keyspace returns this node's key statistics.
 	Keyspace() engine.Keyspace
-	// LoadPart returns a part of an entry that is in parts (engine.StreamEntry.Parts).
+	// LoadPart returns one part of a large entry; see engine.StreamEntry.Parts.
 	LoadPart(ctx context.Context, d *engine.Delivery, number uint32) ([]byte, error)
 	// Watch returns a channel of capacity 1 that is signalled after changes of the kind were applied on this node.
 	Watch(kind raft.WatchKind, name string) (<-chan struct{}, func())
-	// Leading reports whether this node leads and is open for service.
+	// Leading reports whether this node is the leader and is ready to serve.
 	Leading() (term uint64, ok bool)
-	// Secret is the cluster's, empty before the node has met it: message IDs are made with it.
+	// Secret returns the cluster's secret, which signs message IDs. It is empty until the node has
+	// learned it.
 	Secret() []byte
-	// Status is the node's own view and never waits for others.
+	// Status returns the node's local view, without contacting other nodes.
 	Status() raft.Status
 }
 

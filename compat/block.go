@@ -12,9 +12,10 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// Blocking reads. They wait on the node that leads, whichever node the client talks to: XREADGROUP is a command that stands
-// in the lines of its groups there and rides in the entry that brings what it waits for, XREAD is a query that is answered
-// when the leader has applied something. When another node leads they wait there, and the client does not notice.
+// Blocking reads wait on the leader, whichever node the client is connected to. XREADGROUP joins
+// its groups' long-poll waiters and is proposed in the same log entry as the messages it waits for.
+// XREAD is a query that runs again when the leader applies new entries. After a change of leader
+// the wait moves to the new one, unnoticed by the client.
 
 func signal(ch chan struct{}) {
 	select {
@@ -35,8 +36,8 @@ const (
 	clientGone
 )
 
-// wait blocks the client until it is woken, time is over, or it is released from outside. While it waits the
-// connection is watched: a client that has gone must not be given anything.
+// wait blocks a client until it is woken, times out or is unblocked. It keeps reading the
+// connection to detect a disconnect, so that nothing is delivered to a client that has left.
 type wait struct {
 	c *conn
 	// wake is signalled when there is an outcome.
@@ -44,16 +45,18 @@ type wait struct {
 	timer *time.Timer
 	time  <-chan time.Time
 	from  chan unblock
-	// gone is closed when the client has disconnected, as goneErr says; watched when nobody reads ahead any more.
+	// gone is closed when the client disconnects, with the error in goneErr. watched is closed when
+	// the watch goroutine exits.
 	gone    chan struct{}
 	goneErr error
 	watched chan struct{}
 }
 
-// aheadMax is how much is read of what a client sends while it waits. That it has gone is not noticed behind more.
+// aheadMax limits the input read from a blocked client. A disconnect after more than this is not
+// detected.
 const aheadMax = 64 << 10
 
-// block makes the client wait. The caller must have settled everything before.
+// block starts a wait. The caller must have called settle.
 func (c *conn) block(timeout time.Duration) *wait {
 	b := &wait{c: c, wake: make(chan struct{}, 1), from: make(chan unblock, 1), gone: make(chan struct{}), watched: make(chan struct{})}
 	c.passOn() // reading ahead moves the reader's buffer
@@ -73,7 +76,7 @@ func (c *conn) block(timeout time.Duration) *wait {
 	return b
 }
 
-// watch reads ahead, in the place of the connection's reader: it finds out when the client goes.
+// watch reads ahead on the blocked connection, to detect a disconnect.
 func (b *wait) watch() {
 	defer close(b.watched)
 	for b.c.r.Buffered() < aheadMax {
@@ -89,7 +92,7 @@ func (b *wait) watch() {
 	}
 }
 
-// end ends the waiting.
+// end stops the wait and its watch goroutine.
 func (b *wait) end() {
 	c := b.c
 	if b.timer != nil {
@@ -107,7 +110,7 @@ func (b *wait) end() {
 	c.s.blocked.Add(-1)
 }
 
-// next waits for the next thing that happens.
+// next blocks until the wait ends, and returns why.
 func (b *wait) next() ending {
 	var revocation chan struct{}
 	if g := b.c.grant; g != nil {
@@ -151,22 +154,23 @@ func (c *conn) finishWait(e ending) {
 	}
 }
 
-// waitSlice is how long a read waits at the leader before it is asked for anew.
+// waitSlice is how long a read waits on the leader before it is sent again.
 const waitSlice = 10 * time.Minute
 
-// atOnce is how long an answer may take before the client counts as waiting.
+// atOnce is how long a read may take before the client is marked as blocked.
 const atOnce = 3 * time.Millisecond
 
-// outcome is what one question of a waiting read came to.
+// outcome is the result of one attempt of a blocking read.
 type outcome struct {
 	reply  raft.Reply
 	answer engine.Answer
 	err    error
 }
 
-// await asks until there is an outcome to be told, time is over, or the wait is ended from outside. ask waits for slice at
-// most, and no longer than waiting lasts; ctx ends when nobody wants its outcome any more. tell words an outcome, or reports
-// false for one that is nothing. What was given is told even if the wait was ended at the same moment.
+// await repeats a blocking read until it has a result, times out or is interrupted. ask makes one
+// attempt, which waits for at most slice or until waiting ends; ctx ends when its result is no
+// longer wanted. tell writes the reply, or returns false for an empty result. Delivered entries are
+// sent even if the wait was interrupted at the same moment.
 func (c *conn) await(block, slice time.Duration, ask func(ctx, waiting context.Context, slice time.Duration) outcome, tell func(o *outcome) bool) {
 	started := time.Now()
 	left := func() time.Duration { return max(block-time.Since(started), 0) }
@@ -194,7 +198,7 @@ func (c *conn) await(block, slice time.Duration, ask func(ctx, waiting context.C
 			case <-soon.C:
 				timeout := block
 				if block > 0 {
-					// The leader's clock ends the wait; this one is for when there is none.
+					// The leader normally ends the wait. This timer covers having no leader.
 					timeout = left() + 100*time.Millisecond
 				}
 				b, waits = c.block(timeout), true
@@ -234,7 +238,7 @@ func (c *conn) await(block, slice time.Duration, ask func(ctx, waiting context.C
 	}
 }
 
-// outcomeOf waits until it is certain what a read was given whose waiting has ended, for as long as any command may take.
+// outcomeOf waits up to the request timeout for the result of a read whose wait was interrupted.
 func (c *conn) outcomeOf(b *wait, received <-chan struct{}, ended ending) {
 	if ended == clientGone {
 		return
@@ -258,7 +262,7 @@ func (c *conn) readBlocking(op *operation) {
 		c.wordRead(&a, err, op)
 		return
 	}
-	// What "$" and "+" meant when the call was made is what they mean while it waits.
+	// Pin "$" and "+" to the IDs that they had at the first attempt.
 	for i := range a.Stream.Reads {
 		p := &q.Stream.Streams[i]
 		if p.New || p.Tail {
@@ -269,7 +273,7 @@ func (c *conn) readBlocking(op *operation) {
 		q := q
 		q.Wait = slice
 		if o.answer, o.err = c.s.backend.Query(waiting, q); waiting.Err() != nil {
-			o.err = nil // it changes nothing: what is not known was not given
+			o.err = nil // the read changes nothing, so treat an interrupted one as empty
 		}
 		return o
 	}, func(o *outcome) bool {
@@ -288,10 +292,10 @@ func (c *conn) readGroup(op *operation) {
 	cmd := encode(op)
 	var claim []byte
 	if op.group.Claim {
-		// Nothing tells when an entry has been idle for long enough: that is looked at now and then.
+		// No event signals that an entry has become idle, so poll for that.
 		claim = cmd
 		plain := *op.group
-		plain.Claim, plain.ClaimIdle = false, max(plain.ClaimIdle, 1) // the reply still tells idle times and counts
+		plain.Claim, plain.ClaimIdle = false, max(plain.ClaimIdle, 1) // the reply still includes idle times and delivery counts
 		cmd = plain.AppendTo(nil)
 		slice = min(max(time.Duration(op.group.ClaimIdle)*time.Millisecond, claimEveryMin), claimEveryMax)
 	}
@@ -307,7 +311,8 @@ func (c *conn) readGroup(op *operation) {
 		}
 		o.reply, o.err = c.s.backend.Propose(ctx, raft.Proposal{Command: cmd, Wait: slice, Stop: waiting.Done()})
 		if o.err == nil && o.reply.Code == errs.UnsettledLimit {
-			// The group was full at some time while this waited. Whoever has waited in vain is told if it still is.
+			// The group was full at some point during the wait. Ask again, and report that only if
+			// it still is.
 			if o.reply = (raft.Reply{}); waiting.Err() == nil && (claim == nil || op.block > 0 && time.Since(begun) >= op.block) {
 				o.reply, o.err = c.s.backend.Propose(ctx, raft.Proposal{Command: cmd})
 			}
@@ -323,7 +328,8 @@ func (c *conn) readGroup(op *operation) {
 	})
 }
 
-// claimEveryMin and claimEveryMax bound how often XREADGROUP CLAIM BLOCK looks for entries that have been idle.
+// claimEveryMin and claimEveryMax bound the interval at which XREADGROUP CLAIM BLOCK polls for idle
+// entries.
 const (
 	claimEveryMin = 50 * time.Millisecond
 	claimEveryMax = time.Second

@@ -10,8 +10,9 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// A key command, a script or a transaction that is too large for a log entry, such as a bulk enqueue, is uploaded in parts like a large stream
-// entry. A small command then applies it atomically, at its place in the pipeline.
+// A key command, script or transaction that is too large for a log entry, such as a bulk enqueue,
+// is uploaded in parts like a large stream entry. A small command then applies it atomically, in
+// pipeline order.
 
 // inlineBytesMax is the size up to which a command is proposed as it is.
 const inlineBytesMax = limits.EntryBytesMax - 4<<10
@@ -59,8 +60,8 @@ func (c *conn) checkBulk(cmd []byte) error {
 	return nil
 }
 
-// propose waits for the outcome of a write that names the staged uploads. Unlike a context's deadline, its timeout does not count the
-// time that it waits for scripts.
+// propose proposes a write that refers to staged uploads, and waits for its result. Unlike a
+// context's deadline, its timeout excludes time spent waiting for scripts.
 func (c *conn) propose(cmd []byte, staged *staging) (raft.Reply, error) {
 	reply, err := c.s.backend.Propose(context.Background(), raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout})
 	staged.end(err != nil || reply.Code != errs.OK)

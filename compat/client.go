@@ -60,8 +60,8 @@ func cmdReset(c *conn, _ [][]byte) {
 	c.w.Simple("RESET")
 }
 
-// validName reports whether a client, or library, may have that name: it is not too long and has no blanks and no control
-// characters.
+// validName reports whether b is a valid client or library name: printable ASCII without spaces,
+// within the length limit.
 func validName(b []byte) bool {
 	if len(b) > limits.ClientNameBytesMax {
 		return false
@@ -76,7 +76,7 @@ func validName(b []byte) bool {
 
 const errName = "ERR Client names cannot contain spaces, newlines or special characters."
 
-// The kinds of names that a client has the server remember.
+// The kinds of names that the server stores for a client.
 const (
 	subscribedNames = iota
 	watchedNames
@@ -84,8 +84,8 @@ const (
 	nameKinds
 )
 
-// remember notes how many bytes the names of a kind take from now on. It reports false, and changes nothing, when that is more
-// than the client may have remembered, or the budget has.
+// remember sets the total size of the client's stored names of one kind. It returns false, changing
+// nothing, if that exceeds the client's limit or the memory budget.
 func (c *conn) remember(kind, bytes int) bool {
 	more := bytes - c.names[kind]
 	total := more
@@ -222,7 +222,8 @@ func cmdClientCaching(c *conn, a [][]byte) {
 }
 
 func cmdReadOnly(c *conn, _ [][]byte) {
-	// Without a cluster Valkey refuses it; clients that read from replicas send it to any node.
+	// Valkey rejects this outside cluster mode, but clients that read from replicas send it to any
+	// node.
 	c.readOnly = true
 	c.w.OK()
 }

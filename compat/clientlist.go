@@ -16,9 +16,9 @@ import (
 	"tercet.dev/tercet/internal/codec"
 )
 
-// description is what others may look at: CLIENT LIST, ACL LOG.
+// description is the connection state that other goroutines may read, for CLIENT LIST and ACL LOG.
 type description struct {
-	lastAt      atomic.Int64 // when something was last read
+	lastAt      atomic.Int64 // time of the last read from the client, in Unix nanoseconds
 	lastCommand atomic.Pointer[command.Spec]
 
 	mu          sync.Mutex
@@ -34,7 +34,7 @@ type description struct {
 	watch       int
 	qbuf        int
 	flags       string
-	redirect    int64 // of tracking, -1 without
+	redirect    int64 // ID of the client that receives invalidations; -1 without tracking
 	monitor     bool
 	noEvict     bool
 	noTouch     bool
@@ -131,7 +131,7 @@ func (s *Server) parseFilter(a [][]byte, kill bool) (clientFilter, string) {
 			for i++; i < len(a); i++ {
 				n, ok := resp.ParseInt(a[i])
 				if !ok {
-					break // the next filter
+					break // the name of the next filter
 				}
 				if n < 1 {
 					return f, "ERR client-id should be greater than 0"
@@ -181,7 +181,7 @@ func (s *Server) parseFilter(a [][]byte, kill bool) (clientFilter, string) {
 	return f, ""
 }
 
-// matches reports whether k is one of those that the client with the ID me asks for.
+// matches reports whether k matches the filter. me is the ID of the requesting client.
 func (f *clientFilter) matches(me uint64, k *conn) bool {
 	k.desc.mu.Lock()
 	user, subs := k.desc.user, k.desc.sub+k.desc.psub+k.desc.ssub
@@ -324,7 +324,7 @@ func (s *Server) serveUnblockClient(args [][]byte) []peers.Item {
 	return []peers.Item{{Key: string(args[0])}}
 }
 
-// unblock ends a blocked read. It reports false when the client does not wait.
+// unblock interrupts a blocked read. It returns false if the client is not blocked.
 func (c *conn) unblock(u unblock) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

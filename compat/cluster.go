@@ -32,7 +32,8 @@ var crc16Table = func() (t [256]uint16) {
 	return t
 }()
 
-// keySlot is the hash slot of a key: of what stands between its first { and the next }, if anything does.
+// keySlot returns a key's hash slot. If the key has a non-empty hash tag in braces, only that is
+// hashed.
 func keySlot(key []byte) int {
 	if open := strings.IndexByte(string(key), '{'); open >= 0 {
 		if n := strings.IndexByte(string(key[open+1:]), '}'); n > 0 {
@@ -46,7 +47,7 @@ func keySlot(key []byte) int {
 	return int(crc) % slotCount
 }
 
-// hexID makes forty hexadecimal digits, as Valkey names nodes, out of a name.
+// hexID derives a Valkey node ID, 40 hexadecimal digits, from a name.
 func hexID(name string) string {
 	sum := sha256.Sum256([]byte(name))
 	return hex.EncodeToString(sum[:20])
@@ -76,8 +77,8 @@ func isWildcard(host string) bool { return host == "" || net.ParseIP(host).IsUns
 
 func isLoopback(host string) bool { return host == "localhost" || net.ParseIP(host).IsLoopback() }
 
-// redirect sends a client of cluster mode to the node that leads, when the command has keys and that is another one. While
-// nobody leads the command is passed on as in standalone mode, which holds it through the election.
+// redirect replies MOVED to a command with keys if another node is the leader, and reports whether
+// it did. Without a leader the command runs as in standalone mode, where it waits for the election.
 func (c *conn) redirect(spec *command.Spec, args [][]byte) bool {
 	c.keyUses = spec.Keys(c.keyUses[:0], args)
 	if len(c.keyUses) == 0 {
@@ -128,7 +129,7 @@ func (c *conn) shard() []shardNode {
 	return out
 }
 
-// clustered wraps the CLUSTER subcommands.
+// clustered wraps a CLUSTER subcommand so that it fails outside cluster mode.
 func clustered(f func(c *conn, a [][]byte)) func(c *conn, a [][]byte) {
 	return func(c *conn, a [][]byte) {
 		if !c.s.opts.Cluster {
@@ -142,7 +143,7 @@ func clustered(f func(c *conn, a [][]byte)) func(c *conn, a [][]byte) {
 func cmdClusterSlots(c *conn, _ [][]byte) {
 	nodes := c.shard()
 	if len(nodes) == 0 || !nodes[0].leader {
-		// Nobody leads: the slots are nobody's for the moment.
+		// Without a leader, no node owns the slots.
 		c.w.Array(0)
 		return
 	}
@@ -278,7 +279,7 @@ func cmdClusterMyShardID(c *conn, _ [][]byte) { c.w.String(hexID(c.s.backend.Sta
 
 func cmdClusterKeySlot(c *conn, a [][]byte) { c.w.Int(int64(keySlot(a[2]))) }
 
-// slotKeys calls f with the keys of a slot that the client's user may read until f reports false.
+// slotKeys calls f for each key of a slot that the client's user may read, until f returns false.
 func (c *conn) slotKeys(slot int, f func(key string) bool) error {
 	q := engine.Query{Kind: engine.QueryScan, Stream: &engine.StreamQuery{Count: scanCountMax}}
 	for {
@@ -343,7 +344,8 @@ func cmdClusterGetKeys(c *conn, a [][]byte) {
 	}
 }
 
-// cmdClusterRefused answers what would change who belongs to the cluster, who leads it, or which node has which slots.
+// cmdClusterRefused rejects the subcommands that would change membership, leadership or slot
+// assignment.
 func cmdClusterRefused(c *conn, a [][]byte) {
 	c.w.Error("ERR CLUSTER " + strings.ToUpper(string(a[1])) + " is not supported: one shard has all slots, and its nodes are managed with the command tercet cluster")
 }

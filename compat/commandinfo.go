@@ -66,7 +66,8 @@ func writeSpec(w *resp.Buffer, s *command.Spec) {
 	}
 }
 
-// writeKeySpecs says where a command's keys are, in the form of Redis 7: one range of keys for each use of them.
+// writeKeySpecs writes a command's Redis 7 key specifications, one for each element of its
+// KeyFlags.
 func writeKeySpecs(w *resp.Buffer, s *command.Spec) {
 	if s.KeyFlags == "" {
 		w.Set(0)
@@ -108,7 +109,7 @@ func writeKeySpecs(w *resp.Buffer, s *command.Spec) {
 				w.Int(1)
 			}
 		} else {
-			if i == len(uses)-1 { // it has all remaining keys
+			if i == len(uses)-1 { // the last specification covers all remaining keys
 				if last = s.Last; last > 0 {
 					last -= s.First + i
 				}
@@ -217,7 +218,7 @@ func writeDocs(w *resp.Buffer, s *command.Spec) {
 	}
 }
 
-// writeArgument describes one argument, or several that can only be left out together.
+// writeArgument writes the COMMAND DOCS entry for one argument or optional group of arguments.
 func writeArgument(w *resp.Buffer, text string) {
 	inner, optional := strings.CutPrefix(text, "[")
 	if !optional {
@@ -271,7 +272,7 @@ func cmdCommandList(c *conn, a [][]byte) {
 	}
 }
 
-// keysOf finds the keys of a command that is given as arguments, or writes why that cannot be done.
+// keysOf returns the keys of the command in a, or writes an error.
 func (c *conn) keysOf(a [][]byte) ([]command.KeyUse, bool) {
 	spec, bad := command.Find(a)
 	if spec == nil || bad {

@@ -25,7 +25,8 @@ func (s *Server) bound() string {
 	return strings.Join(hosts, " ")
 }
 
-// configuration is what CONFIG GET answers: what clients and tools ask for.
+// configuration returns the parameters for CONFIG GET: those that clients and tools commonly
+// request.
 func (s *Server) configuration(c *conn) [][2]string {
 	return [][2]string{
 		{"appendfsync", "always"},

@@ -19,11 +19,11 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// conn is one client. Two goroutines serve it: the reader takes commands and carries them out or submits them, the writer
-// sends replies. Between them lies the queue of replies, in the order of the commands: a reply goes out when it and all
-// before it are there, whoever completes it.
+// conn is a client connection, served by two goroutines. The reader parses commands and runs or
+// submits them, and the writer sends replies. They share a queue of replies in command order. Any
+// goroutine may complete a reply, which is sent once all earlier ones are complete.
 //
-// Fields without a note belong to the reader.
+// The fields above mu belong to the reader, unless they are atomic or noted otherwise.
 type conn struct {
 	s     *Server
 	nc    net.Conn
@@ -31,9 +31,9 @@ type conn struct {
 	since time.Time
 	r     *resp.Reader
 
-	// w takes the reply of the command in hand.
+	// w receives the reply to the current command.
 	w resp.Buffer
-	// user is who the client is; authenticated is set once it has said so, or need not.
+	// user is the client's ACL user. authenticated is set after a login, or if none is required.
 	user          *acl.User
 	authenticated bool
 	usersRev      uint64
@@ -45,10 +45,10 @@ type conn struct {
 	tracking      tracking
 	subs          *subscriber
 	monitor       *monitor.Session
-	// skipReply and noReply are CLIENT REPLY's.
+	// skipReply and noReply are set by CLIENT REPLY.
 	skipReply, noReply bool
 	capaStale          bool
-	// held is what the large entries of the reply in hand take of the budget for them.
+	// held is the current reply's share of the budget for large entries.
 	held int64
 	// inExec is set while a local command is run as part of a transaction.
 	inExec      bool
@@ -56,31 +56,35 @@ type conn struct {
 	add         engine.StreamAdd
 	runs        commandRun
 	scripts     scriptPipeline
-	// reading is set once a read of entries was submitted, until everything under way has its outcome.
+	// reading is set from submitting a read of stream entries until all submitted commands have
+	// completed.
 	reading bool
 	// getting is set once a GET was submitted, until a write that removes values has waited for it (beforeRemoval).
 	getting bool
 	// speculation answers the reads of a handler that a script calls.
 	speculation *engine.Speculation
 	keyUses     []command.KeyUse
-	// writes counts the writes submitted, for reads that have to be repeated (askLater).
+	// writes counts the submitted writes, so that a retried read can detect a later one; see
+	// askLater.
 	writes atomic.Uint64
 
 	desc description
-	// names is how many bytes the names of each kind take that the client has the server remember.
+	// names has the total size of the client's stored names, by kind.
 	names [nameKinds]int
-	// changesUsers is set while the client changes users: it hears the reply even if it is not one any more.
+	// changesUsers is set while the client changes users, so that it gets the reply even if it
+	// deletes its own.
 	changesUsers atomic.Bool
 
 	// up is the client's side of the upstream, nil without one.
 	up *proxy.Client
-	// upWrote is set once the client has sent something there that may write.
+	// upWrote is set once the client has sent the upstream a command that may write.
 	upWrote bool
-	// upMulti says where an open transaction runs, upQueue what is in it, upDirty that a command of it was refused.
+	// upMulti is the side on which the open transaction runs, and upQueue has its commands. upDirty
+	// is set if one was rejected.
 	upMulti multiSide
 	upQueue upstreamQueue
 	upDirty bool
-	// upWaits is set while a command that went to the upstream may wait there.
+	// upWaits is set while a forwarded command may be blocked on the upstream.
 	upWaits bool
 
 	// lastZones is how many zones held the last write when it was acknowledged; wrote is set once there was one.
@@ -89,23 +93,25 @@ type conn struct {
 
 	mu      sync.Mutex
 	changed sync.Cond
-	// waiting is set while anybody waits for changed.
+	// waiting is set while a goroutine waits on changed.
 	waiting bool
-	// out are replies to be written, spare the buffer that takes turns with it; writing is how much is being written.
+	// out has the replies to write, and is swapped with spare for each write. writing is the size
+	// of the write in progress.
 	out     resp.Buffer
 	spare   []byte
 	writing int
-	// behind is how much replies hold that are there before their turn; taken is what all of this took from the budget.
+	// behind is the size of the completed replies that wait for earlier ones. taken is the output's
+	// share of the memory budget.
 	behind int
 	taken  share
-	// large is how much of all this belongs to replies above largeBytes.
+	// large is the part of the output that belongs to replies above largeBytes.
 	large int
 	queue []*slot
 	head  int
-	// pending counts the submitted commands without outcome, with their bytes.
+	// pending and pendingBytes count the submitted commands that have no result yet.
 	pending, pendingBytes int
-	// upDue are the commands to which the upstream owes a reply over a connection that clients share, upWhole is how large a reply of its is that is
-	// given out although it is above the limit.
+	// upDue counts the replies outstanding on a shared upstream connection. upWhole is the size of
+	// an upstream reply that is sent although it exceeds the output limit.
 	upDue, upWhole int
 	// blocked is set while the client waits in a blocking read: sending on it ends the wait.
 	blocked chan unblock
@@ -114,25 +120,25 @@ type conn struct {
 	finishing bool
 	dead      bool
 	reason    string
-	// answering is set by the reader while it answers a read under tracking. late are the keys whose invalidations wait for the reply,
-	// lateAll says that it is all keys.
+	// answering is set while the reader serves a tracked read. Invalidations are deferred until
+	// after its reply: those of the keys in late, or of all keys if lateAll is set.
 	answering bool
 	late      []string
 	lateAll   bool
 
 	wake chan struct{}
-	// delayed wakes the writer for replies that the reader has made while it goes on with a pipeline.
+	// delayed wakes the writer after a short time if the reader is still busy with a pipeline.
 	delayed delayedFlush
-	// writeUntil is the deadline of writes; the writer's own.
+	// writeUntil is the current write deadline. Only the writer uses it.
 	writeUntil time.Time
 	done       chan struct{} // closed by kill
 	readEnd    chan struct{} // closed when the reader has ended
 }
 
-// unblock says how a blocked read is ended from outside.
+// unblock is a CLIENT UNBLOCK request.
 type unblock struct{ withError bool }
 
-// outFree is the output that a connection may hold without asking the budget.
+// outFree is the amount of buffered output that is not charged to the memory budget.
 const outFree = 16 << 10
 
 func newConn(s *Server, nc net.Conn) *conn {
@@ -182,8 +188,8 @@ func (c *conn) serve() {
 	}
 }
 
-// begin makes the client the default user if that one needs no password, or who its certificate says.
-// It reports false when the connection has ended before that was known.
+// begin sets the client's initial user: the one named by its certificate, or the default user. It
+// returns false if the TLS handshake fails.
 func (c *conn) begin() bool {
 	c.usersRev = c.s.usersRev.Load()
 	c.setUser(c.s.users.Default(), false)
@@ -279,14 +285,14 @@ func (c *conn) ended(err error) {
 			c.finish("idle")
 		}
 	case errors.Is(err, io.EOF):
-		// What was sent before is carried out and answered.
+		// Commands already received still run and get their replies.
 		c.finish("")
 	default:
 		c.kill("")
 	}
 }
 
-// leave gives back what the reader holds.
+// leave releases the reader's resources.
 func (c *conn) leave() {
 	c.sendRun()
 	c.unsubscribeAll()
@@ -301,14 +307,15 @@ func (c *conn) leave() {
 	c.r.Release()
 }
 
-// isEnding reports whether no further command is to be carried out.
+// isEnding reports whether the connection is closing and must run no more commands.
 func (c *conn) isEnding() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.finishing || c.dead
 }
 
-// finish lets the replies that are due go out and closes the connection then. reason is counted unless empty.
+// finish closes the connection after the outstanding replies are sent. A non-empty reason is
+// counted in the metrics.
 func (c *conn) finish(reason string) {
 	c.mu.Lock()
 	if !c.finishing && !c.dead {

@@ -11,7 +11,7 @@ import (
 // counts are totals for INFO.
 type counts struct {
 	connections, commands, rejected atomic.Uint64
-	// input and output are bytes, reads and writes how often some came or went.
+	// input and output count bytes; reads and writes count the I/O calls.
 	input, output, reads, writes atomic.Uint64
 	errors                       errorCounts
 	rates                        rates
@@ -72,14 +72,14 @@ func (e *errorCounts) total() (n uint64) {
 	return n
 }
 
-// rates turns totals into what happens in a second. Nothing runs for it: whoever asks compares with those who asked before,
-// a second ago or more.
+// rates computes per-second rates without a goroutine: each call compares the totals with a sample
+// that an earlier call took at least a second ago.
 type rates struct {
 	mu         sync.Mutex
 	last, base sample
 }
 
-// sample are totals at a time, or what they grew by in a second.
+// sample holds the totals at a time, or their rates per second.
 type sample struct {
 	at                      time.Time
 	commands, input, output float64

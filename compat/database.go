@@ -36,7 +36,8 @@ func (c *conn) parseSelect(a [][]byte) (db uint8, text string) {
 	return uint8(n), c.checkDB("select", n)
 }
 
-// databases is how many databases clients can reach. With an upstream, SELECT is the upstream's.
+// databases returns the number of selectable databases. With an upstream, SELECT is forwarded to
+// it.
 func (s *Server) databases() int64 {
 	if s.opts.Cluster || s.opts.Upstream != nil {
 		return 1
@@ -90,7 +91,7 @@ func (c *conn) qualifyAll(keys [][]byte) []string {
 	return names
 }
 
-// plainKey returns the key that a client knows a qualified name by.
+// plainKey strips the database prefix from a qualified name.
 func plainKey(name string) string {
 	_, key := kv.Split(name)
 	return key

@@ -19,13 +19,14 @@ type operation struct {
 	word    wordFunc
 	// call is set for a command of internal/kv.
 	call *kv.Command
-	// block is how long a read that finds nothing waits; negative is not at all, 0 for ever.
+	// block is how long an empty read waits: negative for not at all, 0 for ever.
 	block time.Duration
 	// group is set for XREADGROUP with ">" alone, which may wait.
 	group *engine.StreamReadGroup
-	// runs is set for an XADD or XACK that may become one command with those beside it.
+	// runs is set for an XADD or XACK that may be merged with adjacent ones into one command.
 	runs bool
-	// polls is set for a command that costs no entry of the log when it finds nothing, unless it has a place among others.
+	// polls is set for a command that needs no log entry if it finds nothing, provided it is not
+	// part of a pipeline.
 	polls bool
 	// size estimates the encoded command.
 	size int
@@ -34,7 +35,7 @@ type operation struct {
 // noBlock is the block of an operation that does not wait.
 const noBlock = time.Duration(-1)
 
-// dispatch carries one command out.
+// dispatch checks and runs one command.
 func (c *conn) dispatch(args [][]byte) {
 	s := c.s
 	s.counts.commands.Add(1)
@@ -121,7 +122,7 @@ func (c *conn) dispatch(args [][]byte) {
 	}
 }
 
-// run carries out a command that has passed all checks.
+// run runs a command that has passed all checks.
 func (c *conn) run(spec *command.Spec, args [][]byte) {
 	h := &handlers[spec.ID]
 	c.s.metrics.ran(spec)
@@ -135,13 +136,13 @@ func (c *conn) run(spec *command.Spec, args [][]byte) {
 		c.emit()
 		return
 	}
-	if h.audit != notAudited && op.command != nil { // without one it changes nothing: its arguments are wrong
+	if h.audit != notAudited && op.command != nil { // no command means invalid arguments, so nothing changes
 		c.audit(spec, args, h.audit)
 	}
 	c.execute(spec, args, &op)
 }
 
-// execute submits a write, asks a query, and waits where a read may.
+// execute submits a write or runs a query, blocking if the operation asks for that.
 func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation) {
 	switch {
 	case op.group != nil:
@@ -184,7 +185,8 @@ func unbounded(op *operation) bool {
 	return op.call != nil && op.call.LargeReply && strings.Contains(op.call.Categories, "slow")
 }
 
-// beforeRemoval is called before a write is submitted. One that removes values waits for a GET under way, which may have to be asked once more.
+// beforeRemoval must be called before submitting a write. A write that deletes values waits for any
+// GET in flight, because that may have to be retried.
 func (c *conn) beforeRemoval(cmd engine.Command) {
 	if !c.getting {
 		return
@@ -199,7 +201,8 @@ func (c *conn) beforeRemoval(cmd engine.Command) {
 	}
 }
 
-// poll carries out a command that may find nothing, when no other is under way for this client.
+// poll runs a command that may find nothing, synchronously. The client must have no other command
+// in flight.
 func (c *conn) poll(op *operation) {
 	ctx, cancel := c.requestContext()
 	defer cancel()
@@ -209,11 +212,11 @@ func (c *conn) poll(op *operation) {
 	c.emit()
 }
 
-// givingAhead is how many commands that may give entries a client has under way at once. Each can give 4 MiB, which this node
-// holds until the reply's turn has come.
+// givingAhead limits a client's in-flight commands that can return entries. Each can return 4 MiB,
+// which this node holds until the earlier replies are sent.
 const givingAhead = 16
 
-// replyRoom is what an operation takes of what a client may have under way, beside its own bytes.
+// replyRoom returns how much of the client's pipeline limit to reserve for an operation's reply.
 func (c *conn) replyRoom(op *operation) int {
 	gives := op.call != nil && op.call.LargeReply
 	switch cmd := op.command.(type) {
@@ -238,7 +241,8 @@ func encode(op *operation) []byte {
 	return op.command.AppendTo(make([]byte, 0, op.size+64))
 }
 
-// reject answers a command with an error before it is carried out. In a transaction the EXEC will fail.
+// reject replies with an error to a command that has not run. An open transaction will then fail at
+// EXEC.
 func (c *conn) reject(spec *command.Spec, text string) {
 	if c.multi != nil {
 		c.multi.dirty = true
@@ -256,7 +260,8 @@ func wrongArguments(spec *command.Spec) string {
 	return "ERR wrong number of arguments for '" + spec.Name + "' command"
 }
 
-// unknownCommand words the error as Valkey does, blanks included: libraries look for parts of it.
+// unknownCommand formats the error exactly as Valkey does, because client libraries match parts of
+// it.
 func unknownCommand(args [][]byte) string {
 	var b strings.Builder
 	for _, a := range args[1:] {
@@ -268,7 +273,7 @@ func unknownCommand(args [][]byte) string {
 	return "ERR unknown command '" + clip(args[0], 128) + "', with args beginning with: " + b.String()
 }
 
-// clip returns at most n bytes of b, as far as a C string would go.
+// clip returns at most n bytes of b, stopping at a NUL byte.
 func clip(b []byte, n int) string {
 	if i := bytes.IndexByte(b, 0); i >= 0 {
 		b = b[:i]
@@ -289,7 +294,7 @@ func allowedWhileSubscribed(spec *command.Spec) bool {
 	return false
 }
 
-// subscribedOnly is what a RESP2 client with subscriptions hears that sends anything else.
+// subscribedOnly returns the error for a command that a subscribed RESP2 client may not send.
 func subscribedOnly(name string) string {
 	return "ERR Can't execute '" + strings.ReplaceAll(name, "|", " ") + "': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
 }

@@ -9,11 +9,12 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// errUnknownOutcome is what a client hears whose write may or may not have happened. The connection stays.
+// errUnknownOutcome is the reply to a write that may or may not have been applied. The connection
+// stays open.
 const errUnknownOutcome = "ERR outcome unknown, retry with IDMP"
 
-// isRefusal reports whether a code is the engine's answer to the command, which the command words itself. What is not is
-// about the node or the cluster.
+// isRefusal reports whether a code is a result of the command itself, which its handler formats.
+// Other codes describe the state of the node or cluster.
 func isRefusal(code errs.Code) bool {
 	switch code {
 	case errs.OK, errs.TopicNotFound, errs.GroupNotFound, errs.MessageNotFound, errs.WrongType, errs.GroupExists, errs.StreamIDTooLow, errs.StreamIDZero,
@@ -23,8 +24,8 @@ func isRefusal(code errs.Code) bool {
 	return false
 }
 
-// errorText words what a command failed with for reasons that are not its own. The first words are those that clients
-// look at: TRYAGAIN and CLUSTERDOWN may be retried, since nothing was done.
+// errorText formats an error that is not specific to the command. Clients act on the first word:
+// TRYAGAIN and CLUSTERDOWN mean that nothing happened and a retry is safe.
 func errorText(err error) string {
 	if errors.Is(err, net.ErrClosed) {
 		return "ERR the connection is closed"
@@ -36,7 +37,7 @@ func errorText(err error) string {
 	return refusalOf(e.Code, e.Text())
 }
 
-// refusalText words a refusal without particulars.
+// refusalText formats an error code with its default text.
 func refusalText(code errs.Code) string { return refusalOf(code, code.Info().Text) }
 
 func refusalOf(code errs.Code, text string) string {
@@ -76,7 +77,7 @@ func refusalOf(code errs.Code, text string) string {
 	return "ERR " + text
 }
 
-// wordOutcome words what a command came to.
+// wordOutcome writes the reply for a command's result or error.
 func wordOutcome(w *resp.Buffer, word wordFunc, r *engine.Result, err error) {
 	if err != nil {
 		e := errs.From(err)
@@ -87,17 +88,17 @@ func wordOutcome(w *resp.Buffer, word wordFunc, r *engine.Result, err error) {
 		word(w, &engine.Result{Code: e.Code}, nil)
 		return
 	}
-	if !isRefusal(r.Code) && r.Code != errs.ReplyTooLarge { // which EXEC words
+	if !isRefusal(r.Code) && r.Code != errs.ReplyTooLarge { // the handler formats ReplyTooLarge itself
 		w.Error(refusalText(r.Code))
 		return
 	}
 	word(w, r, nil)
 }
 
-// wordRead words an answer into w.
+// wordRead writes the reply to a query into c.w, first loading any large entries.
 func (c *conn) wordRead(a *engine.Answer, err error, op *operation) {
 	if c.capaStale && c.w.V3 && c.readsStale() {
-		// An attribute, which is no part of the reply: |1 stale → true.
+		// A RESP3 attribute before the reply: stale = true.
 		c.w.Raw([]byte("|1\r\n+stale\r\n#t\r\n"))
 	}
 	if err == nil {
@@ -113,7 +114,7 @@ func (c *conn) wordRead(a *engine.Answer, err error, op *operation) {
 	op.word(&c.w, &engine.Result{}, a)
 }
 
-// wordGiven words into w what a command came to that was waited for.
+// wordGiven writes the reply to a synchronous command into c.w, first loading any large entries.
 func (c *conn) wordGiven(word wordFunc, r *engine.Result, err error) {
 	if err == nil && r.Stream != nil {
 		if entries := r.Stream.InParts(); len(entries) > 0 {

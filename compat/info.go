@@ -13,14 +13,14 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// What this server says it is. Clients choose features by these numbers: the Redis version that Valkey names for
-// compatibility, and the Valkey release whose answers are given.
+// The versions reported to clients, which choose features by them: the Valkey release that Tercet
+// follows, and the Redis version that this release reports.
 const (
 	redisVersion  = "7.2.4"
 	valkeyVersion = "8.1.0"
 )
 
-// mode is what HELLO and INFO call the presentation.
+// mode returns the server mode for HELLO and INFO.
 func (s *Server) mode() string {
 	if s.opts.Cluster {
 		return "cluster"
@@ -28,7 +28,7 @@ func (s *Server) mode() string {
 	return "standalone"
 }
 
-// leads reports whether this node is to be shown as the primary: every node is, except in cluster mode.
+// leads reports whether to present this node as the primary. Outside cluster mode, every node is.
 func (s *Server) leads() bool {
 	if !s.opts.Cluster {
 		return true
@@ -37,7 +37,7 @@ func (s *Server) leads() bool {
 	return ok
 }
 
-// role is the word of HELLO and CLUSTER SHARDS.
+// role returns the role name for HELLO and CLUSTER SHARDS.
 func (s *Server) role() string {
 	if s.leads() {
 		return "master"
@@ -274,7 +274,7 @@ func infoKeyspace(c *conn, b *strings.Builder) {
 	}
 }
 
-// infoTercet tells what no Valkey has: who leads, and which zones hold every write.
+// infoTercet writes Tercet's own section: the Raft state and the in-sync zones.
 func infoTercet(c *conn, b *strings.Builder) {
 	st := c.s.backend.Status()
 	line(b, "node", st.ID)

@@ -26,7 +26,7 @@ func buildDel(_ *conn, a [][]byte) (operation, bool) {
 	return operation{command: &engine.KeyDelete{Keys: strs(a[1:])}, word: wordCount, size: size}, true
 }
 
-// keysQuery makes an operation that asks about keys and words what is known of them.
+// keysQuery returns an operation that looks up keys and formats the result with word.
 func keysQuery(keys [][]byte, word func(w *resp.Buffer, keys []engine.KeyInfo)) operation {
 	return operation{
 		query: &engine.Query{Kind: engine.QueryKeys, Stream: &engine.StreamQuery{Keys: strs(keys)}}, block: noBlock,
@@ -58,7 +58,7 @@ func buildType(_ *conn, a [][]byte) (operation, bool) {
 	}), true
 }
 
-// buildTTL builds the family of TTL: what is left, or when, in milliseconds or in seconds rounded.
+// buildTTL returns the builder for TTL, PTTL, EXPIRETIME or PEXPIRETIME.
 func buildTTL(absolute, seconds bool) func(c *conn, a [][]byte) (operation, bool) {
 	return func(_ *conn, a [][]byte) (operation, bool) {
 		return keysQuery(a[1:2], func(w *resp.Buffer, keys []engine.KeyInfo) {
@@ -81,7 +81,7 @@ func buildTTL(absolute, seconds bool) func(c *conn, a [][]byte) (operation, bool
 	}
 }
 
-// expireWords are the names that errors of expiries mention.
+// errExpire returns Valkey's error for an invalid expiry time.
 func errExpire(name string) string { return "ERR invalid expire time in '" + name + "' command" }
 
 // deadline turns a number into a deadline, false when it overflows.
@@ -215,7 +215,7 @@ func buildMemoryUsage(c *conn, a [][]byte) (operation, bool) {
 			w.Null()
 			return
 		}
-		// What a key costs in memory: its entries are on disk.
+		// Count memory only: a stream's entries are on disk.
 		w.Int(int64(len(keys[0].Name)) + 512)
 	}), true
 }

@@ -16,20 +16,21 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// Entries above limits.FieldsBytesMax travel in parts, as large messages over HTTP do, one part in flight at a time. Nothing
-// is visible before the XADD, or the EXEC that has it, is applied: that is a small command in its place among the others.
-// What is read is put together here, from this node's own store, when the client has taken what stands before it. So a
-// client makes a node hold one large entry, whatever its pipeline, and a large entry holds up no other client.
+// Entries above limits.FieldsBytesMax are uploaded one part at a time, like large messages over
+// HTTP. Nothing is visible until the XADD or its EXEC is applied, as a small command in pipeline
+// order. A read assembles the parts from this node's store once the client has consumed the earlier
+// replies. So a client holds at most one large entry in memory however long its pipeline, and
+// blocks no other client.
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// stagedMax bounds the entries in parts of all clients whose command has not been answered: half of the node's uploads.
+// stagedMax limits the uploads in progress for all Valkey clients to half of the node's limit.
 const stagedMax = limits.UploadsPerNodeMax / 2
 
-// abortPatience is how long the dropping of an upload may take. One that is not dropped ends by its deadline.
+// abortPatience is the timeout for aborting uploads. One that is not aborted expires by itself.
 const abortPatience = 5 * time.Second
 
-// staging is a command's hold on uploads.
+// staging holds the uploads of one command and their slots in Server.staged.
 type staging struct {
 	s       *Server
 	uploads []uint64
@@ -37,7 +38,7 @@ type staging struct {
 	once    sync.Once
 }
 
-// stage sends the fields of entries in parts. If that fails nothing has happened.
+// stage uploads the entries' fields in parts. After an error nothing has happened.
 func (c *conn) stage(adds ...*engine.StreamAdd) (*staging, error) {
 	if len(adds) > stagedMax {
 		return nil, errs.New(errs.MessageTooLarge, "it has more than %d large entries", stagedMax)
@@ -51,7 +52,7 @@ func (c *conn) stage(adds ...*engine.StreamAdd) (*staging, error) {
 
 // stageWith makes n uploads, whose contents write produces.
 func (c *conn) stageWith(n int, write func(p *partWriter, i int) error) (*staging, error) {
-	c.passOn() // what stands before must not wait
+	c.passOn() // earlier commands must not wait for the upload
 	st := &staging{s: c.s, places: int64(n)}
 	ctx, cancel := c.requestContext()
 	err := c.s.staged.Acquire(ctx, st.places)
@@ -84,7 +85,7 @@ func (c *conn) stageOne(st *staging, write func(*partWriter) error) error {
 	return p.send()
 }
 
-// step has one command of an upload carried out.
+// step proposes one upload command and waits for its result.
 func (c *conn) step(cmd engine.Command) (raft.Reply, error) {
 	ctx, cancel := c.requestContext()
 	defer cancel()
@@ -128,8 +129,8 @@ func (p *partWriter) send() error {
 	return nil
 }
 
-// end is called when the command that names the uploads has its outcome, or will not be sent. Unless it was applied they
-// are dropped.
+// end releases the upload slots once the command has a result or will not be sent. With drop it
+// first aborts the uploads.
 func (st *staging) end(drop bool) {
 	if st == nil {
 		return
@@ -164,8 +165,8 @@ func (c *conn) submitLarge(op *operation) {
 	c.submit(op.command.AppendTo(nil), op.word, st, 0)
 }
 
-// incomplete leaves of entries that are in parts those that are put together. What is larger than an entry of XADD may be is
-// a message of the queue protocol and stays as it is: with its size in place of its body.
+// incomplete filters large entries down to those that must be assembled. A message published over
+// HTTP that exceeds XADD's size limit is left out: its reply has the size instead of the body.
 func incomplete(entries []*engine.StreamEntry) []*engine.StreamEntry {
 	return slices.DeleteFunc(entries, func(s *engine.StreamEntry) bool {
 		l := s.Parts().Large
@@ -173,8 +174,8 @@ func incomplete(entries []*engine.StreamEntry) []*engine.StreamEntry {
 	})
 }
 
-// complete puts the entries of a reply together that are in parts, and returns what that holds of the budget for them until
-// the reply is worded. The caller must have settled everything before.
+// complete assembles a reply's large entries. It returns the bytes taken from their budget, to be
+// released once the reply is formatted. The caller must have called settle.
 func (c *conn) complete(entries []*engine.StreamEntry) (held int64, err error) {
 	if entries = incomplete(entries); len(entries) == 0 {
 		return 0, nil
@@ -221,7 +222,7 @@ func (c *conn) putOneTogether(s *engine.StreamEntry) error {
 		part, err := c.s.backend.LoadPart(ctx, d, n)
 		cancel()
 		if errs.CodeOf(err) == errs.MessageNotFound {
-			s.Deleted = true // it went while it was on its way
+			s.Deleted = true // deleted while it was being read
 			return nil
 		}
 		if err != nil {
@@ -235,7 +236,7 @@ func (c *conn) putOneTogether(s *engine.StreamEntry) error {
 	return s.SetBody(body)
 }
 
-// entryBytes is about what entries hold in memory, and more than they take in a reply.
+// entryBytes estimates the memory that entries use, which is more than their size in a reply.
 func entryBytes(list []engine.StreamEntry) (n int) {
 	for i := range list {
 		n += slotBytes
@@ -246,10 +247,10 @@ func entryBytes(list []engine.StreamEntry) (n int) {
 	return n
 }
 
-// fieldBytes is what a field takes beside its bytes.
+// fieldBytes is the memory overhead of a field.
 const fieldBytes = 16
 
-// contentBytes is about what the entries and values of a result hold in memory.
+// contentBytes estimates the memory used by a result's entries and values.
 func contentBytes(s *engine.StreamResult) (n int) {
 	if s == nil {
 		return 0
@@ -270,10 +271,11 @@ func contentBytes(s *engine.StreamResult) (n int) {
 	return n
 }
 
-// errGiven is what a client hears of entries that it was given and cannot be sent.
+// errGiven is the error for entries that were delivered to the client but could not be loaded.
 var errGiven = errs.New(errs.RequestTimeout, "timed out loading large entries; they are pending and can be claimed")
 
-// completeLater completes the reply of a submitted command whose turn it is not yet.
+// completeLater waits until the slot is next in the queue, then assembles its large entries and
+// completes it.
 func (s *slot) completeLater(r raft.Reply, entries []*engine.StreamEntry) {
 	if !s.awaitTurn(outFree) {
 		return
@@ -286,11 +288,12 @@ func (s *slot) completeLater(r raft.Reply, entries []*engine.StreamEntry) {
 	s.done(r, err)
 }
 
-// execRoom is what a transaction's commands may have beside what is in parts.
+// execRoom limits the size of a transaction's commands, excluding uploaded entries.
 const execRoom = limits.EntryBytesMax - limits.EntryBytesMax/8
 
-// stageExec sends entries of a transaction in parts: those that are too large by themselves, and then the largest until the
-// rest fits one entry of the log. It returns nil if all fits, or if the transaction can be uploaded as a whole (stageBulk).
+// stageExec uploads a transaction's oversized entries, and then the largest others until the rest
+// fits in one log entry. It returns nil if everything fits, or if stageBulk can upload the whole
+// transaction.
 func (c *conn) stageExec(ops []operation) (*staging, error) {
 	size, added := 0, 0
 	var adds []int

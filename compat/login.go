@@ -55,7 +55,7 @@ func cmdHello(c *conn, a [][]byte) {
 	if proto != 0 {
 		if c.up != nil && c.w.V3 != (proto == 3) {
 			c.dropUpstreamMulti()
-			c.up.Leave() // its sessions speak the other version
+			c.up.Leave() // its upstream sessions use the old protocol version
 		}
 		c.w.V3 = proto == 3
 		c.desc.set(func(d *description) { d.proto = proto })
@@ -101,7 +101,7 @@ func cmdAuth(c *conn, a [][]byte) {
 	}
 }
 
-// login makes the client that user, or writes why not.
+// login authenticates the client as user, or writes the error.
 func (c *conn) login(user, password string) bool {
 	u := c.s.users.Get(user)
 	if (u == nil || !u.Authenticate(password)) && c.s.freshUsers() {
@@ -110,7 +110,7 @@ func (c *conn) login(user, password string) bool {
 	}
 	if u == nil || !u.Authenticate(password) {
 		if u == nil {
-			acl.HashPassword(password) // a name that does not exist takes as long
+			acl.HashPassword(password) // take as long as for an existing user, to hide which names exist
 		}
 		c.s.metrics.refused.WithLabelValues("password").Inc()
 		c.s.logins.failed(c)
@@ -122,7 +122,8 @@ func (c *conn) login(user, password string) bool {
 	return true
 }
 
-// logins slows down failing logins: above the allowed number in a second, each waits for a place in a queue.
+// logins rate-limits failed logins. Beyond Limits.AuthFailures per second, each failure's reply is
+// delayed.
 type logins struct {
 	mu   sync.Mutex
 	next time.Time
@@ -132,7 +133,7 @@ func (l *logins) failed(c *conn) {
 	every := time.Second / time.Duration(c.s.limits.AuthFailures)
 	now := time.Now()
 	l.mu.Lock()
-	// A second's worth may come at once.
+	// Allow a burst of one second's quota.
 	if earliest := now.Add(-time.Second); l.next.Before(earliest) {
 		l.next = earliest
 	}

@@ -20,14 +20,14 @@ func (m *memory) take(n int) bool {
 	return true
 }
 
-// share is what one buffer has taken from one of a server's two budgets.
+// share is one buffer's allocation from one of the server's two memory budgets.
 type share struct {
 	from  *memory
 	bytes int
 }
 
-// resize changes a share. A large buffer moves to the budget for those, so that it cannot crowd out other clients. After false the
-// share is unchanged.
+// resize changes a share's size. A large buffer moves to Server.large, so that it cannot starve
+// other clients. If resize returns false, the share is unchanged.
 func (h *share) resize(s *Server, bytes int, large bool) bool {
 	to := &s.memory
 	if large && bytes > largeBytes || h.from == &s.large && bytes > outFree {

@@ -10,16 +10,17 @@ import (
 	"tercet.dev/tercet/compat/command"
 )
 
-// metrics are the front end's own series. Labels take few values; names that clients make up are bounded in number.
+// metrics are the front end's Prometheus metrics. Label cardinality is bounded, even for names that
+// clients choose.
 type metrics struct {
 	unsupported *prometheus.CounterVec
 	closed      *prometheus.CounterVec
 	refused     *prometheus.CounterVec
 	commands    *prometheus.CounterVec
-	// ofCommand remembers the counter of each command by its ID, so that a command looks nothing up.
+	// ofCommand caches each command's counter by ID, to avoid a label look-up per command.
 	ofCommand []atomic.Pointer[prometheus.Counter]
 	upstream  *prometheus.CounterVec
-	passed    prometheus.Counter // of upstream: the one that is counted with every command
+	passed    prometheus.Counter // cached upstream{result="passed"}
 
 	mu    sync.Mutex
 	names map[string]bool
@@ -84,7 +85,7 @@ func (m *metrics) unknown(name string) {
 	m.unsupported.WithLabelValues(name).Inc()
 }
 
-// ran counts a command that is carried out.
+// ran counts a command that is about to run.
 func (m *metrics) ran(spec *command.Spec) {
 	counter := m.ofCommand[spec.ID].Load()
 	if counter == nil {

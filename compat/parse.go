@@ -12,7 +12,7 @@ import (
 	"tercet.dev/tercet/engine"
 )
 
-// The errors that arguments end with, in Valkey's words.
+// Valkey's error texts for invalid arguments.
 const (
 	errSyntax        = "ERR syntax error"
 	errNotInteger    = "ERR value is not an integer or out of range"
@@ -32,7 +32,8 @@ func errNoGroupOfKey(key, group string) string {
 	return "NOGROUP No such consumer group '" + group + "' for key name '" + plainKey(key) + "'"
 }
 
-// view is an argument as a string that is good as long as the argument: for what is encoded at once.
+// view returns b as a string without copying. It is valid only as long as b, so use it only for
+// values that are encoded at once.
 func view(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
 
 // fail writes an error and reports false, for builders.
@@ -52,8 +53,8 @@ func (c *conn) integerOr(b []byte, text string) (int64, bool) {
 	return n, ok
 }
 
-// parseUint reads a number the way C's strtoull does, which is Valkey's: blanks, a sign and leading zeros are let pass, and
-// a negative number behind blanks or zeros wraps around.
+// parseUint parses a number as Valkey does, with C's strtoull. It accepts leading white space, a
+// sign and leading zeros. A negative number wraps around if it has leading white space or zeros.
 func parseUint(s string) (uint64, bool) {
 	if n, ok := resp.ParseInt([]byte(s)); ok {
 		return uint64(n), n >= 0
@@ -77,7 +78,7 @@ func parseUint(s string) (uint64, bool) {
 	return n, true
 }
 
-// idText returns the text of an ID as C would see it; false if it is too long.
+// idText returns b up to its first NUL byte, or false if b is too long for an ID.
 func idText(b []byte) (string, bool) {
 	if len(b) > 127 {
 		return "", false
@@ -88,7 +89,8 @@ func idText(b []byte) (string, bool) {
 	return string(b), true
 }
 
-// parseID reads an ID; a missing sequence number is missing. - and + are no IDs unless extremes says so.
+// parseID parses a stream ID. missing is the default sequence number. "-" and "+" are accepted only
+// if extremes is set.
 func parseID(b []byte, missing uint64, extremes bool) (engine.StreamID, bool) {
 	if id, ok := parseSimpleID(b); ok {
 		return id, true
@@ -133,7 +135,7 @@ func parseSimpleID(b []byte) (id engine.StreamID, ok bool) {
 	return id, ok && i == len(b)
 }
 
-// id reads an ID in its strict form, or writes the error.
+// streamID parses an ID other than "-" and "+", or writes the error.
 func (c *conn) streamID(b []byte) (engine.StreamID, bool) {
 	id, ok := parseID(b, 0, false)
 	if !ok {
@@ -142,7 +144,8 @@ func (c *conn) streamID(b []byte) (engine.StreamID, bool) {
 	return id, ok
 }
 
-// ids reads IDs. It writes nothing: where a bad one is an error depends on the key.
+// parseIDs parses IDs without writing an error, because the error for an invalid ID depends on the
+// key.
 func parseIDs(list [][]byte) ([]engine.StreamID, bool) {
 	out := make([]engine.StreamID, len(list))
 	for i, b := range list {
@@ -155,7 +158,8 @@ func parseIDs(list [][]byte) ([]engine.StreamID, bool) {
 	return out, true
 }
 
-// rangeStart and rangeEnd read the bounds of a range: IDs, - and +, and ( before an ID that is excluded.
+// parseRangeStart parses a range bound: an ID, "-", "+", or "(" and an exclusive ID. It returns the
+// error text, if any.
 func parseRangeStart(b []byte) (engine.StreamID, string) {
 	id, open, ok := parseBound(b, 0)
 	if !ok {

@@ -10,7 +10,7 @@ import (
 
 var outboxPrefix = []byte(limits.OutboxPrefix)
 
-// permission checks what the client's user may do and returns the refusal, empty for none.
+// permission checks a command against the client's ACL rules and returns the error, or "".
 func (c *conn) permission(spec *command.Spec, args [][]byte) string {
 	verdict, object := c.verdict(spec, args)
 	if verdict == acl.Allowed {
@@ -62,7 +62,7 @@ func nameChannels(a *acl.Access, name string) {
 		a.ChannelsFrom, a.ChannelsTo = 1, min(2, len(a.Args))
 	}
 	if name == "ssubscribe" || name == "spublish" {
-		a.Keys = nil // they tell the slot, and are no keys
+		a.Keys = nil // the shard channel determines the slot but is not a key
 	}
 }
 
@@ -83,7 +83,8 @@ func (c *conn) context() string {
 	return "toplevel"
 }
 
-// refreshUser looks the client's user up again after users have changed. A client whose user is gone is cut off.
+// refreshUser reloads the client's user after a change to the users. If it was deleted, the client
+// is disconnected.
 func (c *conn) refreshUser(rev uint64) bool {
 	c.usersRev = rev
 	u := c.s.users.Get(c.user.Name)

@@ -139,7 +139,7 @@ func closed(ch <-chan struct{}) bool {
 	}
 }
 
-// pushBack returns what a stopped pop has taken to its key.
+// pushBack returns the elements that a stopped pop removed to their key.
 func (s *Server) pushBack(p *blockedPop) {
 	ctx, cancel := context.WithTimeout(context.Background(), pushBackTimeout)
 	defer cancel()

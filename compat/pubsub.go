@@ -17,13 +17,13 @@ import (
 // Broadcaster carries messages to the front ends of the other nodes. A Backend that is one makes PUBLISH reach the
 // subscribers of all nodes; *raft.Node is one.
 type Broadcaster interface {
-	// Broadcast hands payload to every other node that can be reached, and returns their answers.
+	// Broadcast sends payload to every other reachable node and returns their responses.
 	Broadcast(ctx context.Context, payload []byte) [][]byte
-	// OnBroadcast sets what answers the payloads of other nodes.
+	// OnBroadcast sets the handler for other nodes' broadcasts.
 	OnBroadcast(answer func(payload []byte) []byte)
 }
 
-// broadcastTimeout bounds how long PUBLISH waits for another node. Pub/sub promises nothing to those who are not there.
+// broadcastTimeout limits how long PUBLISH waits for another node. Pub/sub delivery is best effort.
 const broadcastTimeout = 500 * time.Millisecond
 
 // listener is a connection as package pubsub sees it.
@@ -45,7 +45,7 @@ func (s *subscriber) count() int {
 	return len(s.names[pubsub.Channel]) + len(s.names[pubsub.Pattern]) + len(s.names[pubsub.Shard])
 }
 
-// number is what a confirmation tells: shard channels count apart.
+// number returns the subscription count for a confirmation. Shard channels are counted separately.
 func (s *subscriber) number(kind int) int64 {
 	if kind == pubsub.Shard {
 		return int64(len(s.names[pubsub.Shard]))
@@ -53,7 +53,7 @@ func (s *subscriber) number(kind int) int64 {
 	return int64(len(s.names[pubsub.Channel]) + len(s.names[pubsub.Pattern]))
 }
 
-// within reports whether a user may hear all of it; nil may hear nothing.
+// within reports whether u is allowed all of these subscriptions. It returns false for a nil user.
 func (s *subscriber) within(u *acl.User) bool {
 	if u == nil {
 		return false
@@ -81,7 +81,7 @@ func (c *conn) unsubscribeAll() {
 	c.subs = nil
 }
 
-// outdated returns the clients that have subscribed to what their users, who have changed, may not hear any more.
+// outdated returns the clients with a subscription that their changed user no longer allows.
 func (s *Server) outdated(changed map[string]*acl.User) (out []*conn) {
 	s.bus.Each(func(client pubsub.Client, kind int, name string) {
 		c := client.(listener).c
@@ -186,13 +186,13 @@ func subscribe(kind int) func(c *conn, a [][]byte) {
 		c.remember(subscribedNames, bytes)
 		c.describeSubscriptions()
 		if c.s.usersRev.Load() != c.usersRev && !c.subs.within(c.s.users.Get(c.user.Name)) {
-			c.finish("permission") // taken away meanwhile, before there was a subscription to be ended
+			c.finish("permission") // revoked before the subscription was registered
 		}
 	}
 }
 
-// emitConfirmation takes the confirmation of a subscription or its end, unless it is part of a transaction's reply. CLIENT REPLY does not
-// silence it.
+// emitConfirmation queues a subscribe or unsubscribe confirmation, unless it is part of a
+// transaction's reply. CLIENT REPLY does not suppress it.
 func (c *conn) emitConfirmation() {
 	if c.inExec {
 		return

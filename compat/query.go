@@ -10,8 +10,9 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// readsStale reports whether the client is given this node's state as it stands. Many clients send READONLY whenever they
-// connect; where every node shows itself as the primary, only one that says it knows of stale answers means that.
+// readsStale reports whether the client's reads use this follower's local state. Many clients send
+// READONLY on every connection. Outside cluster mode, where every node appears to be the primary,
+// it therefore counts only together with CLIENT CAPA stale.
 func (c *conn) readsStale() bool {
 	if !c.readOnly || !c.s.opts.Cluster && !c.capaStale {
 		return false
@@ -20,7 +21,7 @@ func (c *conn) readsStale() bool {
 	return !leads
 }
 
-// read asks the engine.
+// read runs a query for the client, after its earlier commands unless the read is stale.
 func (c *conn) read(q *engine.Query) (engine.Answer, error) {
 	if c.speculation != nil {
 		return c.speculation.Query(q)
@@ -35,7 +36,7 @@ func (c *conn) read(q *engine.Query) (engine.Answer, error) {
 	return c.wholeAnswer(q, c.ask)
 }
 
-// ask asks the engine for what holds at present.
+// ask runs a linearizable query.
 func (c *conn) ask(q engine.Query) (engine.Answer, error) {
 	ctx, cancel := c.requestContext()
 	defer cancel()
@@ -50,8 +51,8 @@ func (c *conn) wholeAnswer(q *engine.Query, ask func(engine.Query) (engine.Answe
 	return a, err
 }
 
-// goOn asks for what an answer to XRANGE lacks, as far as there is room for the reply: whoever pages with COUNT takes a short page for
-// the last one.
+// goOn continues a truncated XRANGE as far as the reply limit allows, because a client that pages
+// with COUNT treats a short page as the last.
 func (c *conn) goOn(q *engine.Query, a *engine.Answer, ask func(engine.Query) (engine.Answer, error)) error {
 	if !cutShort(q, a) {
 		return nil
@@ -86,20 +87,22 @@ func (c *conn) goOn(q *engine.Query, a *engine.Answer, ask func(engine.Query) (e
 	return nil
 }
 
-// cutShort reports whether the answer to XRANGE lacks entries that did not fit it.
+// cutShort reports whether a is a truncated result of XRANGE.
 func cutShort(q *engine.Query, a *engine.Answer) bool {
 	return q.Kind == engine.QueryStreamRange && len(a.Stream.Reads) == 1 && a.Stream.Reads[0].Cut
 }
 
-// rangeRoom is how large the reply to XRANGE may be: a quarter of what a client may leave untaken, and of what is left of the budget.
+// rangeRoom returns the size limit for an XRANGE reply: a quarter of the client's output limit
+// minus its unsent output, and at most a quarter of the free memory budget.
 func (c *conn) rangeRoom() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return min(c.s.limits.OutputBytes/4-len(c.out.B)-c.writing-c.behind, int(c.s.memory.max-c.s.memory.used.Load())/4)
 }
 
-// submitRead has a read answered at its place in the log, so that what stands behind it in the pipeline need not wait for the
-// writes before it. Only writes wait for a read of entries (beforeWrite).
+// submitRead proposes a read through the log, so that it keeps its pipeline order without stalling
+// the reader until earlier writes complete. Only a later write waits for a read of entries; see
+// beforeWrite.
 func (c *conn) submitRead(op *operation) {
 	q, word := *op.query, op.word
 	c.reading = c.reading || q.Kind == engine.QueryStreamRange || q.Kind == engine.QueryStreamRead
@@ -109,7 +112,7 @@ func (c *conn) submitRead(op *operation) {
 	s.silent = c.silence()
 	s.word = func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 		if r.Stream == nil {
-			word(w, r, nil) // a refusal
+			word(w, r, nil) // an error
 			return
 		}
 		x := &r.Stream.Exec[0]
@@ -134,20 +137,22 @@ func (c *conn) submitRead(op *operation) {
 				return
 			}
 		}
-		// The log takes no more, or it was asked twice, over a change of leaders. A read can always be asked again.
+		// The log rejected the read, or its result was lost in a change of leader. Retry it as a
+		// query.
 		go s.askLater(q, writes)
 	})
 }
 
-// goOnLater completes what XRANGE was given at its place, once all that stands before it has its outcome.
+// goOnLater continues a truncated pipelined XRANGE once all earlier commands have completed.
 func (s *slot) goOnLater(q *engine.Query, r raft.Reply) {
 	if s.awaitTurn(math.MaxInt) {
 		s.complete(r, s.c.goOn(q, r.Stream.Exec[0].Answer, s.c.ask))
 	}
 }
 
-// askLater asks a query once all that stands before it has its outcome. writes is conn.writes at the query's place in the pipeline: a
-// data command fails rather than show the effect of a later write.
+// askLater runs a query once all earlier commands have completed. writes is the value of
+// conn.writes when the query was submitted: a data command fails rather than show the effect of a
+// later write.
 func (s *slot) askLater(q engine.Query, writes uint64) {
 	if !s.awaitTurn(math.MaxInt) {
 		return
