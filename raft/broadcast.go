@@ -10,19 +10,18 @@ import (
 	"tercet.dev/tercet/raft/peer"
 )
 
-// kindBroadcast carries a message of a front end to those of the other nodes. Nothing of it is kept.
+// kindBroadcast carries a message from a front end to the front ends of the other nodes. It is not stored.
 const kindBroadcast = peer.KindUser + 49
 
-// kindAsk carries a question of a front end to the one on the leader, and its answer back: the length of the subject in
-// one byte, the subject, the question.
+// kindAsk carries a front end's request to the front end on the leader, and the response back. The request is the subject's length in
+// one byte, the subject, and the payload.
 const kindAsk = peer.KindUser + 50
 
-// OnBroadcast sets what answers the messages that other nodes broadcast. It must not block for long.
+// OnBroadcast sets the handler for messages that other nodes broadcast. It must not block for long.
 func (n *Node) OnBroadcast(answer func(payload []byte) []byte) { n.broadcast.Store(&answer) }
 
-// Broadcast hands payload to the other nodes that are connected, and returns their answers. It promises nothing: a node that
-// is away, or does not answer until ctx ends, is left out. Two broadcasts arrive in their order if the second begins after
-// the first has returned.
+// Broadcast sends payload to all other connected nodes and returns their responses. It is best effort: a node that is down, or does
+// not respond before ctx ends, is omitted. Two broadcasts arrive in order if the second starts after the first has returned.
 func (n *Node) Broadcast(ctx context.Context, payload []byte) [][]byte {
 	var (
 		mu      sync.Mutex
@@ -38,7 +37,7 @@ func (n *Node) Broadcast(ctx context.Context, payload []byte) [][]byte {
 			defer wg.Done()
 			answer, err := n.mesh.Call(ctx, id, kindBroadcast, payload)
 			if err != nil {
-				n.log.Debug("a broadcast did not arrive", "to", engine.NodeID(id), "error", err)
+				n.log.Debug("broadcast failed", "to", engine.NodeID(id), "error", err)
 				return
 			}
 			mu.Lock()
@@ -59,13 +58,13 @@ func (n *Node) serveBroadcast(payload []byte) ([]byte, error) {
 	return (*answer)(payload), nil
 }
 
-// OnAsk sets what answers the questions about a subject that other nodes ask the leader. It must not block for long.
+// OnAsk sets the handler for AskLeader requests with the given subject. It must not block for long.
 func (n *Node) OnAsk(subject string, answer func(question []byte) ([]byte, error)) {
 	n.asked.Store(subject, answer)
 }
 
-// AskLeader puts a question to the node that leads, as far as this one knows; to itself if that is the case. It promises
-// nothing: what the leader knows and does not keep may be gone with the next election.
+// AskLeader sends a request to the node that this node believes to be the leader, possibly itself. It is best effort and not
+// linearizable: the leader's in-memory state may be lost at the next election.
 func (n *Node) AskLeader(ctx context.Context, subject string, question []byte) ([]byte, error) {
 	switch leader := n.replica.LeaderNow(); leader {
 	case "":
@@ -81,7 +80,7 @@ func (n *Node) AskLeader(ctx context.Context, subject string, question []byte) (
 	}
 }
 
-// serveAsk answers another node's question.
+// serveAsk handles another node's AskLeader or AskMember request.
 func (n *Node) serveAsk(body []byte) ([]byte, error) {
 	if len(body) == 0 || len(body) < 1+int(body[0]) {
 		return nil, codec.ErrMalformed

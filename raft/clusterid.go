@@ -9,21 +9,21 @@ import (
 	"tercet.dev/tercet/wal/disk"
 )
 
-// A log holds one cluster ID from its bootstrap and one more for each recovery. A node that replays it from the start
-// passes through all of them, so the first ID in its state need not be that of its cluster. The ID that counts is the
-// one in node.json, or for a joining node the one it was told on admission.
+// A log holds one cluster ID from its bootstrap and one more for each recovery. A node that replays it from the start passes through
+// all of them, so the first ID in its state may be outdated. The authoritative ID is the one in node.json or, for a joining node, the
+// one it was given on admission.
 
 // checkClusterID compares the replayed state with node.json at start.
 func (n *Node) checkClusterID() error {
 	have, ident := n.replica.Engine.ClusterID(), n.dir.Identity
 	switch {
 	case ident.Joins && ident.Cluster == "":
-		// It asks for admission again, and learns the ID then.
+		// The node will request admission again and learn the ID then.
 	case have == "" || ident.Cluster == "" || ident.Previous != "" || have == ident.Cluster:
 		n.followClusterID()
 	case n.isAppliedMember(n.id):
-		// Earlier releases wrote the first ID that a joining node replayed. The state lists this directory's random
-		// incarnation, so it is this node's, and it has passed the node's admission, so its ID is the current one.
+		// Earlier releases saved the first ID that a joining node replayed. The state lists this directory's incarnation as a member, so
+		// it belongs to this node and includes its admission. The state's ID is therefore the current one.
 		n.log.Warn("correcting the cluster ID in "+datadir.IdentityName, "from", ident.Cluster, "to", have)
 		n.adoptClusterID(have)
 	default:
@@ -62,7 +62,7 @@ func (n *Node) adoptClusterID(id string) {
 		return
 	}
 	if ident.Previous != "" || ident.Joins {
-		// A power loss may take the state back to the last checkpoint, which must not hold an earlier ID then.
+		// Checkpoint first, so that a power loss cannot roll the state back to an earlier cluster ID.
 		if _, err := n.replica.Engine.Checkpoint(); err != nil {
 			n.fatal(fmt.Errorf("checkpoint: %w", err))
 			return
@@ -84,7 +84,7 @@ func (n *Node) isAppliedMember(id engine.NodeID) bool {
 	return slices.ContainsFunc(n.replica.Engine.Members(), func(m engine.Member) bool { return m.ID == id })
 }
 
-// Belongs reports whether a data directory is that of a cluster's member, for which who founded it matters no more.
+// Belongs reports whether a data directory already belongs to a cluster, so that its bootstrap settings no longer matter.
 func Belongs(dir string) bool {
 	id, err := datadir.ReadIdentity(disk.OS(), dir)
 	return err == nil && id.Cluster != ""

@@ -12,10 +12,10 @@ import (
 	"tercet.dev/tercet/raft/peer"
 )
 
-// exchangeEvery is how often nodes exchange cards.
+// exchangeEvery is how often nodes exchange status messages.
 const exchangeEvery = 500 * time.Millisecond
 
-// exchange sends this node's card to the others and takes theirs, until the node stops.
+// exchange periodically sends this node's status to the others and records theirs, until the node stops.
 func (n *Node) exchange() {
 	t := time.NewTicker(exchangeEvery)
 	defer t.Stop()
@@ -38,7 +38,7 @@ func (n *Node) exchange() {
 	}
 }
 
-// sendCard sends a card without waiting for the answer.
+// sendCard sends this node's encoded status to a peer, and records the peer's reply asynchronously.
 func (n *Node) sendCard(id peer.ID, body []byte) {
 	link, err := n.mesh.Link(id, peer.Forward)
 	if err != nil {
@@ -56,7 +56,7 @@ func (n *Node) sendCard(id peer.ID, body []byte) {
 	})
 }
 
-// noteCard takes note of another node's card.
+// noteCard records another node's status.
 func (n *Node) noteCard(c directory.Card) {
 	n.directory.Put(c, n.now())
 	if c.Leads != 0 {
@@ -64,7 +64,7 @@ func (n *Node) noteCard(c directory.Card) {
 	}
 }
 
-// exchangeNow has the cards exchanged at once.
+// exchangeNow triggers an immediate status exchange.
 func (n *Node) exchangeNow() {
 	select {
 	case n.exchangeKick <- struct{}{}:
@@ -72,7 +72,7 @@ func (n *Node) exchangeNow() {
 	}
 }
 
-// serveCard takes another node's card and answers with this one's.
+// serveCard records another node's status and responds with this node's.
 func (n *Node) serveCard(from engine.NodeID, body []byte) ([]byte, error) {
 	var c directory.Card
 	if err := json.Unmarshal(body, &c); err != nil || c.ID != from {
@@ -82,7 +82,7 @@ func (n *Node) serveCard(from engine.NodeID, body []byte) ([]byte, error) {
 	return json.Marshal(n.card())
 }
 
-// card describes this node.
+// card returns this node's current status message.
 func (n *Node) card() directory.Card {
 	free, reserve := n.space()
 	index, _ := n.replica.Engine.Applied()
@@ -106,10 +106,10 @@ func (n *Node) space() (free, reserve int64) {
 	return s.Free, max(s.Reserve, n.cfg.DiskReserve)
 }
 
-// diskNewsMax is how old a card may be for its free space to count.
+// diskNewsMax is the age after which a node's reported free space is ignored.
 const diskNewsMax = 10 * time.Second
 
-// noteDisk finds out whether a node of the in-sync set has reached its reserve.
+// noteDisk records whether any in-sync node's free space has dropped to its reserve.
 func (n *Node) noteDisk() {
 	set := n.replica.InSync()
 	if set == nil {
@@ -130,10 +130,10 @@ func (n *Node) noteDisk() {
 	n.directory.FullDisk.Store(full)
 }
 
-// saveEvery is how often members.json is written if what is known of the others has changed.
+// saveEvery is how often members.json is written if the other nodes' details have changed.
 const saveEvery = 250 * time.Millisecond
 
-// saveDirectory keeps members.json up to date. It has a goroutine of its own because it may wait for the disk.
+// saveDirectory keeps members.json up to date. It runs in its own goroutine because it may block on the disk.
 func (n *Node) saveDirectory() {
 	for n.tasks.Sleep(context.Background(), saveEvery) == nil {
 		if err := n.directory.Save(func(id engine.NodeID, heard bool) bool {

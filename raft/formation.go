@@ -21,41 +21,40 @@ import (
 	"tercet.dev/tercet/raft/transport"
 )
 
-// How a node with an empty directory comes to take part (decision 7).
+// How a node with an empty data directory enters a cluster (decision 7).
 //
-// Founding. Every node of Peers asks every other who it is, until it knows the identity of all. What it knows then is
-// frozen: it answers with it, and founds with nothing else; only when one of them turns out to have been emptied it
-// begins anew. It founds when all others have answered with the same, by bootstrapping the same configuration in the
-// same order. A node that finds another one founded already does the same if it is listed there, or, once that cluster
-// works, has everything sent to it; if it is not listed it is a wiped member. So no two nodes ever found with different
-// configurations, and none founds alone.
+// Bootstrap. Every node in Peers polls the others until it knows all their identities. That view is then frozen: the node reports it
+// to the others and bootstraps with no other, restarting only if a peer turns out to have been wiped. It bootstraps once all others
+// have reported the same view, so all use the same configuration. A node that finds a peer already bootstrapped adopts that
+// configuration if it is listed in it, or, if the cluster is already running, receives the log from the leader. If its name is listed
+// with another incarnation, it is a wiped member. So no two nodes bootstrap with different configurations, and none bootstraps alone.
 //
-// Joining. A node asks members for admission until the leader has taken it in (see members.go). So does one that was to
-// found and finds a cluster without it, as after its replacement.
+// Joining. A node polls the members until the leader has admitted it (see members.go). A node that meant to bootstrap but finds a
+// cluster without it, as after a replacement, does the same.
 
-// kindIntroduce is the kind of the one request of an introduction.
+// kindIntroduce is the frame kind of an introduction, a single request between nodes that share no cluster yet.
 const kindIntroduce = peer.KindUser + 48
 
-// introduceEvery is how often questions are repeated.
+// introduceEvery is how often a bootstrapping node polls its peers.
 const introduceEvery = 100 * time.Millisecond
 
 // joinEvery is how often a node asks for admission.
 const joinEvery = 500 * time.Millisecond
 
-// introduction is the question a node asks, and the answer.
+// introduction is both the request and the response of an introduction.
 type introduction struct {
-	// Want is "found", "join" or "membership" in a question.
+	// Want is the request's purpose: "found" (bootstrap), "join" or "membership".
 	Want string        `json:"want,omitempty"`
 	ID   engine.NodeID `json:"id"`
 	Zone string        `json:"zone"`
 	Addr string        `json:"addr"`
 	// Level is the highest feature level the node's release knows.
 	Level *uint32 `json:"level,omitempty"`
-	// View is who the founding members are, by name, once all of them are known.
+	// View maps the names of the bootstrap peers to their identities, once all are known.
 	View map[string]engine.NodeID `json:"view,omitempty"`
 
-	// Founded says that the answering node is part of a cluster; Members is its configuration then, and Leader
-	// the address of the leader it knows.
+	// Founded is set if the responding node is part of a cluster. Members is then its configuration, and Leader the address of the
+	// leader that it knows.
 	Founded bool                     `json:"founded,omitempty"`
 	Cluster string                   `json:"cluster,omitempty"`
 	Members map[engine.NodeID]string `json:"members,omitempty"`
@@ -64,18 +63,18 @@ type introduction struct {
 	Admitted bool `json:"admitted,omitempty"`
 	// Applied says whether the answering node's applied configuration lists the asking node.
 	Applied membership `json:"applied,omitzero"`
-	// Known names the member that has the asking node's name and another incarnation.
+	// Known is the member that has the requesting node's name but another incarnation.
 	Known engine.NodeID `json:"known,omitempty"`
-	// Taken names the member of another name that is listed at the asking node's address.
+	// Taken is the member with another name that is listed at the requesting node's address.
 	Taken engine.NodeID `json:"taken,omitempty"`
-	// NeedLevel says that the asking node's release is too old for the cluster.
+	// NeedLevel is the cluster's feature level, set if the requesting node's release is too old for it.
 	NeedLevel uint32 `json:"needLevel,omitempty"`
 }
 
-// founding is what a node knows while the cluster is founded.
+// founding holds the peer identities that a node has collected during bootstrap.
 type founding struct {
 	mu sync.Mutex
-	// ids are the identities that were seen, by name; frozen is set once all are known.
+	// ids holds the identities seen so far, by name. frozen is set once all are known.
 	ids    map[string]engine.NodeID
 	frozen bool
 }
@@ -90,7 +89,7 @@ func (f *founding) view() map[string]engine.NodeID {
 	return maps.Clone(f.ids)
 }
 
-// saw takes note of an identity. Once all are known nothing changes any more.
+// saw records a peer's identity. The view freezes once it has as many identities as names.
 func (f *founding) saw(id engine.NodeID, names int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -101,7 +100,7 @@ func (f *founding) saw(id engine.NodeID, names int) {
 	f.frozen = len(f.ids) == names
 }
 
-// introduce answers another node's question.
+// introduce handles another node's introduction request.
 func (n *Node) introduce(_ context.Context, from peer.Remote, body []byte) ([]byte, error) {
 	var q introduction
 	if err := json.Unmarshal(body, &q); err != nil || q.ID != engine.NodeID(from.ID) {
@@ -130,7 +129,7 @@ func (n *Node) introduce(_ context.Context, from peer.Remote, body []byte) ([]by
 		a.Members[id] = string(s.Address)
 		switch {
 		case id == q.ID:
-			// Who joins asks no more once it is told so, and what has not been committed may never be.
+			// A joining node stops asking once it is admitted, so report only a committed configuration: an uncommitted one may be lost.
 			a.Admitted = q.Want == "found" || n.isAppliedMember(id)
 		case datadir.NameOf(id) == datadir.NameOf(q.ID):
 			a.Known = id
@@ -158,7 +157,7 @@ func (n *Node) introduce(_ context.Context, from peer.Remote, body []byte) ([]by
 	return json.Marshal(a)
 }
 
-// ask asks the node at an address.
+// ask sends an introduction request to the node at addr.
 func (n *Node) ask(ctx context.Context, addr string, q introduction) (introduction, error) {
 	level := n.levelMax()
 	q.ID, q.Zone, q.Addr, q.Level = n.id, n.cfg.Zone, n.cfg.PeerAddr, &level
@@ -193,7 +192,7 @@ func certificateRemedy(name string) string {
 		"a new cluster needs its founding token on every node, and one with your own CA needs --peer-tls-cert, --peer-tls-key and --peer-tls-ca", name)
 }
 
-// takePart makes an empty node part of a cluster. Others need nothing.
+// takePart bootstraps or joins a cluster if the node's log is empty. Otherwise it only completes an interrupted join.
 func (n *Node) takePart(ctx context.Context) error {
 	entries, term, err := n.replica.Stored()
 	if err != nil {
@@ -205,11 +204,11 @@ func (n *Node) takePart(ctx context.Context) error {
 			others = append(others, p.Addr)
 		}
 	}
-	// A term and nothing else, not even a cluster, is what bootstrap leaves when it is broken off: raft has never run here.
+	// A term without entries or a cluster ID is left by an interrupted bootstrap. Raft has never run then, so the node counts as empty.
 	if entries || term > 0 && n.dir.Identity.Cluster != "" {
 		if members := slices.Concat(others, n.cfg.Join); n.dir.Identity.Joins && n.dir.Identity.Cluster == "" && len(members) > 0 {
-			// It was sent the beginning of the log and not yet the cluster's name: without that it would take a leader for a stranger
-			// whom that beginning does not list.
+			// The node has the start of the log but not yet the cluster ID. Without the ID it would reject a leader that the start of the
+			// log does not list.
 			return n.join(ctx, members)
 		}
 		return nil
@@ -237,8 +236,7 @@ func (n *Node) takePart(ctx context.Context) error {
 	}
 }
 
-// configurationOf makes the configuration that the founding members stand for: sorted by name, so that it is the
-// same on all of them.
+// configurationOf builds the bootstrap configuration from a view, sorted by name so that it is identical on all peers.
 func (n *Node) configurationOf(view map[string]engine.NodeID) hraft.Configuration {
 	peers := slices.Clone(n.cfg.Peers)
 	slices.SortFunc(peers, func(a, b Peer) int {
@@ -256,11 +254,11 @@ func (n *Node) configurationOf(view map[string]engine.NodeID) hraft.Configuratio
 
 func (n *Node) foundingNow() *founding { return n.foundingPtr.Load() }
 
-// errFounded says that the others are a cluster already, whose members may have changed since: what this one would found with
-// need not be the first entry of the others' log.
+// errFounded means that the other peers already form a cluster. Its members may have changed since, so this node's bootstrap
+// configuration may not match the first entry of their log, and it must join instead.
 var errFounded = errors.New("the cluster was bootstrapped without this node")
 
-// found waits until all founding members agree on who they are.
+// found polls the peers until all agree on each other's identities, and returns the bootstrap configuration.
 func (n *Node) found(ctx context.Context) (hraft.Configuration, error) {
 	begin := func() *founding {
 		f := &founding{ids: make(map[string]engine.NodeID)}
@@ -301,15 +299,16 @@ func (n *Node) found(ctx context.Context) (hraft.Configuration, error) {
 			case a.Founded:
 				return hraft.Configuration{}, errFounded
 			case f.view() != nil && f.view()[p.Name] != a.ID:
-				// It has been emptied. Forgetting between two rounds is safe: who founds goes by the answers to one of its own, so
-				// that of two nodes which founded differently each would have answered the other before its own round began.
+				// The peer was wiped, so start over. Discarding the view between rounds is safe, because a node bootstraps only on the
+				// responses of a single round. For two nodes to bootstrap differently, each would have to respond to the other before its own
+				// round began, which is impossible.
 				f = begin()
 				break round
 			}
 			n.directory.PutLevel(a.ID, a.Level)
 			f.saw(a.ID, len(n.cfg.Peers))
 			if view := f.view(); view != nil {
-				// Whoever founds first connects at once, and should not be taken for a stranger.
+				// The first peer to bootstrap connects at once, and must not be rejected as unknown.
 				n.mesh.SetPeers(transport.Peers(n.configurationOf(view)))
 				if maps.Equal(view, a.View) {
 					agreed++
@@ -332,7 +331,7 @@ func (n *Node) found(ctx context.Context) (hraft.Configuration, error) {
 	}
 }
 
-// foundedConfiguration is what a founding member does that finds another one ahead: the same.
+// foundedConfiguration returns the configuration of a peer that has already bootstrapped, after checking it against Peers.
 func (n *Node) foundedConfiguration(a introduction) (hraft.Configuration, error) {
 	view := make(map[string]engine.NodeID)
 	for id := range a.Members {
@@ -350,14 +349,14 @@ func (n *Node) foundedConfiguration(a introduction) (hraft.Configuration, error)
 	return n.configurationOf(view), nil
 }
 
-// wiped is the refusal of a node whose name another incarnation has.
+// wiped returns the start error for a node whose name belongs to another incarnation in the cluster.
 func (n *Node) wiped(a introduction) error {
 	return &StartError{Kind: ErrWiped,
 		Message: fmt.Sprintf("%s is empty, but %s is already a member, as %s", n.cfg.Dir, n.cfg.Name, a.Known),
 		Remedy:  datadir.ReplaceRemedy(n.cfg.Name)}
 }
 
-// join asks the members at these addresses for admission until this node is one.
+// join polls the members at these addresses until this node is admitted.
 func (n *Node) join(ctx context.Context, members []string) error {
 	if ident := n.dir.Identity; !ident.Joins {
 		ident.Joins = true
@@ -393,7 +392,7 @@ func (n *Node) join(ctx context.Context, members []string) error {
 			}
 			n.directory.Put(directory.Card{ID: a.ID, Zone: a.Zone, Peer: a.Addr, Level: a.Level}, n.now())
 			if a.NeedLevel != 0 {
-				return &StartError{Kind: ErrRefused, Message: fmt.Sprintf("the cluster is at feature level %d, and this release knows %d", a.NeedLevel, level),
+				return &StartError{Kind: ErrRefused, Message: fmt.Sprintf("the cluster is at feature level %d, and this release supports up to %d", a.NeedLevel, level),
 					Remedy: sameRelease}
 			}
 			if a.Admitted {
@@ -422,7 +421,7 @@ func (n *Node) join(ctx context.Context, members []string) error {
 	}
 }
 
-// admitted takes the table of members from the node that knows.
+// admitted adopts the cluster ID and the peer addresses from the response that confirmed admission.
 func (n *Node) admitted(a introduction) {
 	n.mesh.SetCluster(a.Cluster)
 	if a.Applied.Listed {

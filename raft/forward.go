@@ -13,36 +13,36 @@ import (
 	"tercet.dev/tercet/raft/peer"
 )
 
-// Kinds of the requests that nodes pass to each other on forward connections, after those of package proposal.
+// Frame kinds of the requests on forward connections. They continue the numbering of package proposal.
 const (
 	// kindQuery carries a read to the leader, and its answer back.
 	kindQuery = proposal.KindWithdraw + 1 + iota
-	// kindCard exchanges what nodes tell each other about themselves.
+	// kindCard exchanges node status messages.
 	kindCard
 	// kindAdmin carries a membership operation to the leader.
 	kindAdmin
-	// kindQueryHere carries a read of what the asked node itself has applied.
+	// kindQueryHere carries a read of the receiving node's own applied state, whether or not it leads.
 	kindQueryHere
 )
 
-// take is offered each forwarded request in the order of arrival, and passes commands on in that order.
+// take is called for each forwarded request in arrival order. It consumes the commands and passes them on in that order.
 func (n *Node) take(r *peer.Request) bool {
 	if r.Kind == kindQuery {
 		if q, err := engine.DecodeQuery(r.Body); err == nil && q.Wait > 0 {
-			r.Rest() // as for receives that wait
+			r.Rest() // like a long poll, a waiting query does not count against the limit on forwarded requests
 		}
 	}
 	return r.Kind == proposal.KindCommand && n.running() && n.replica.Service.Take(r)
 }
 
-// forward serves what other nodes pass on.
+// forward handles the forwarded requests that take did not consume.
 func (n *Node) forward(ctx context.Context, from peer.Remote, kind peer.Kind, body []byte) ([]byte, error) {
 	switch {
 	case kind == proposal.KindCommand:
-		return proposal.NotServing(), nil // left by take
+		return proposal.NotServing(), nil // take declined it, because the node was not running
 	case n.running():
 	case kind == kindAdmin:
-		return json.Marshal(adminReplyOf(errs.Of(errs.NotLeader))) // for the same reason
+		return json.Marshal(adminReplyOf(errs.Of(errs.NotLeader))) // tells the sender that nothing happened, so it can retry
 	default:
 		return nil, errors.New("the node is starting or stopping")
 	}

@@ -9,19 +9,18 @@ import (
 	"tercet.dev/tercet/raft/internal/datadir"
 )
 
-// How releases mix (decision 15). The replicated state holds a feature level. Each node tells the others the highest one
-// that its release knows: when it is founded or joins, and with every card. A cluster is founded at the lowest level of
-// its founders; a leader proposes only commands of the level; and the level rises by an entry, at an operator's wish,
-// once every member has said lately that it knows the new one. A node whose release knows less than the cluster's level
-// is neither admitted nor started.
+// Mixed releases (decision 15). The replicated state holds a feature level. Each node reports the highest level that its release
+// supports at bootstrap, on joining and in every status message. A cluster bootstraps at the lowest level among its peers, and a
+// leader proposes only commands of the current level. An operator raises the level with a log entry, once every member has recently
+// reported support for it. A node whose release does not support the cluster's level can neither join nor start.
 
-// levelNewsMax is how old a member's word about the level it knows may be.
+// levelNewsMax is the maximum age of a member's reported feature level for Finalize to rely on it.
 const levelNewsMax = 3 * time.Second
 
-// sameRelease is the way out for a node whose release is too old.
+// sameRelease is the remedy shown to a node whose release is too old.
 const sameRelease = "run the release that the other nodes run"
 
-// levelMax is the highest feature level this node knows.
+// levelMax returns the highest feature level that this node supports.
 func (n *Node) levelMax() uint32 {
 	if n.cfg.test.levelMax != nil {
 		return *n.cfg.test.levelMax
@@ -29,12 +28,12 @@ func (n *Node) levelMax() uint32 {
 	return engine.LevelMax()
 }
 
-// foundingLevel is the level a cluster begins with.
+// foundingLevel returns the feature level of a new cluster: the lowest that its peers support.
 func (n *Node) foundingLevel() uint32 {
 	level := n.levelMax()
 	for _, s := range n.replica.Configuration().Servers {
 		if id := engine.NodeID(s.ID); id != n.id {
-			// The founders have told it when they came to know each other; one that was restarted since has its card.
+			// The peers reported their levels during bootstrap. After a restart, their status messages supply them.
 			if c, _ := n.directory.Get(id); c.LevelKnown() {
 				level = min(level, *c.Level)
 			}
@@ -43,7 +42,7 @@ func (n *Node) foundingLevel() uint32 {
 	return level
 }
 
-// levelOfAll is the highest level that every member has lately said it knows.
+// levelOfAll returns the highest feature level that every member has recently reported support for.
 func (n *Node) levelOfAll() (uint32, error) {
 	level := n.levelMax()
 	now := n.now()
@@ -61,7 +60,7 @@ func (n *Node) levelOfAll() (uint32, error) {
 	return level, nil
 }
 
-// finalize raises the feature level to what every member knows. Nobody is admitted meanwhile.
+// finalize raises the feature level to the highest that every member supports. No node is admitted meanwhile.
 func (n *Node) finalize(ctx context.Context) error {
 	if err := n.beginChange(ctx); err != nil {
 		return err
@@ -81,14 +80,13 @@ func (n *Node) finalize(ctx context.Context) error {
 	return nil
 }
 
-// Finalize raises the cluster's feature level to the highest that every member knows: what newer releases can do is in
-// use from then on, and no older one can take part any more. It refuses while a member is away, and does nothing when
-// the level is reached.
+// Finalize raises the cluster's feature level to the highest that every member supports. That enables the newer features and locks
+// older releases out. It fails while a member is unreachable, and does nothing if the level is already reached.
 func (n *Node) Finalize(ctx context.Context) error {
 	return n.admin(ctx, adminRequest{Do: "finalize"})
 }
 
-// tooOld reports whether a node that knows that level cannot be a member.
+// tooOld reports whether a node that supports only the given feature level is too old for the cluster.
 func (n *Node) tooOld(level uint32) bool { return level < n.replica.Engine.Level() }
 
 // FeatureLevel returns the replicated feature level as this node has applied it, 0 before it has joined. It takes no lock.

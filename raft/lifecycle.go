@@ -13,17 +13,16 @@ import (
 	"tercet.dev/tercet/raft/internal/proposal"
 )
 
-// drainPoll is how often Drain looks whether what it waits for has come.
+// drainPoll is the polling interval of Leave and Drain.
 const drainPoll = 2 * time.Millisecond
 
-// Leave is the first half of a stop: nothing depends on the node any more, and it goes on serving.
+// Leave is the first half of a shutdown. Afterwards the cluster no longer depends on the node, which keeps serving.
 //
-//  1. The node leaves the in-sync set, so that nobody waits for it once it is gone.
-//  2. Leadership goes to the in-sync voter whose disk has most (see transfer).
+//  1. The node leaves the in-sync set, so that publishes do not wait for it once it stops.
+//  2. Leadership moves to the in-sync voter with the longest durable log.
 //
-// Requests of the node's own clients go to the new leader. A node that cannot hand over (no other can lead) stays what it
-// is, and serves. The error is ErrNoMajority when so many others have gone, or are about to, that no majority is left: then
-// there is nothing to wait for.
+// The node forwards its clients' requests to the new leader. If no other node can lead, it keeps its role. Leave returns ErrNoMajority
+// without waiting if so many nodes are down or stopping that no majority is left.
 func (n *Node) Leave(ctx context.Context) error {
 	if n.draining.CompareAndSwap(false, true) {
 		n.log.Info("draining")
@@ -46,14 +45,14 @@ func (n *Node) Leave(ctx context.Context) error {
 	return err
 }
 
-// ErrNoMajority ends what only a majority could bring about.
+// ErrNoMajority is returned by an operation that needs a majority of the voters when there is none.
 var ErrNoMajority = errors.New("a majority of the voters is unreachable or stopping")
 
-// silentLooks is at how many looks in a row a node has to be silent to count as gone: when this process has stood still all
-// of them seem to be, for a moment.
+// silentLooks is the number of consecutive checks in which a node must be silent to count as down. One check is not enough: after this
+// process was paused, all nodes briefly seem silent.
 const silentLooks = 20
 
-// whileMajority derives a context that ends when so many voters are gone that no majority is left, this node included.
+// whileMajority returns a context that is cancelled when this node and the available voters no longer form a majority.
 func (n *Node) whileMajority(ctx context.Context, there func(engine.NodeID) bool) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	missing := func(silent bool) bool {
@@ -93,17 +92,16 @@ func (n *Node) whileMajority(ctx context.Context, there func(engine.NodeID) bool
 	return ctx, func() { cancel(nil) }
 }
 
-// Drain takes the node out of service without an unknown outcome (decision 28): it does what Leave does, refuses new
-// requests, and waits until what was taken is done. What nobody decides any more, or not until ctx ends, is answered as that.
-// Messages of other nodes are passed on until Close.
+// Drain takes the node out of service without leaving requests with an unknown outcome (decision 28). It calls Leave, rejects new
+// requests, and waits for the accepted ones. Those still undecided when the majority is lost or ctx ends fail with an unknown outcome.
+// The node keeps handling other nodes' messages until Close.
 func (n *Node) Drain(ctx context.Context) error {
 	if n.drained.Swap(true) {
 		return nil
 	}
-	// Again after a Leave: a node that stayed long enough may have been taken into the in-sync set once more.
+	// Call Leave even if it has run before: the node may have rejoined the in-sync set since.
 	err := n.Leave(ctx)
-	// From here on new requests are refused and waiting receives are answered; what else was taken finishes at
-	// the leader.
+	// From here on, new requests are rejected and long polls return. Other accepted requests finish on the leader.
 	n.intake.Refuse(errs.Of(errs.Draining))
 	if len(n.replica.Voters()) > 1 {
 		var stop context.CancelFunc
@@ -120,12 +118,12 @@ func (n *Node) Drain(ctx context.Context) error {
 }
 
 const (
-	// handOverTries is how often a stopping leader tries to hand over, handOverRest how long it serves in between.
+	// handOverTries is the number of leadership transfers that a stopping leader attempts. It serves for handOverRest between them.
 	handOverTries = 8
 	handOverRest  = 400 * time.Millisecond
 )
 
-// handOver takes the node out of the in-sync set, and out of the lead.
+// handOver removes the node from the in-sync set and transfers its leadership.
 func (n *Node) handOver(ctx context.Context) error {
 	for tries := 1; ; {
 		set := n.replica.InSync()
@@ -137,7 +135,7 @@ func (n *Node) handOver(ctx context.Context) error {
 			if n.replica.LeaderNow() != "" {
 				return nil
 			}
-			// Whoever is elected next may be this node.
+			// There is no leader, and this node may be elected next, so keep waiting.
 		case !leads:
 			// The leader proposes the shrink; a follower asks it to.
 			if err := n.leaveSet(ctx); err != nil {
@@ -158,7 +156,7 @@ func (n *Node) handOver(ctx context.Context) error {
 	}
 }
 
-// leaveSet proposes this node's own shrink through the leader.
+// leaveSet proposes, through the leader, to remove this node from the in-sync set.
 func (n *Node) leaveSet(ctx context.Context) error {
 	set := n.replica.InSync()
 	if len(set.Nodes) == 1 {
@@ -175,11 +173,11 @@ func (n *Node) leaveSet(ctx context.Context) error {
 	return nil
 }
 
-// Close stops the node. It does not wait for other nodes; call Drain first for a stop without consequences.
+// Close stops the node without waiting for other nodes. Call Drain first for a graceful stop.
 //
-// The order: requests end (with an unknown outcome where they may have been proposed); the replica stops; the node's own
-// goroutines, which may have been waiting in raft; the mesh, whose handlers may still read the store; the replica's
-// log and store; the write-ahead log; the directory's lock.
+// It stops the parts in this order: requests (with an unknown outcome if they may have been proposed), the replica, the node's
+// goroutines (which may be blocked in Raft), the mesh (whose handlers may still read the store), the replica's log and store, the
+// write-ahead log, and the directory lock.
 func (n *Node) Close() error {
 	n.setErr(ErrClosed)
 	n.closeOnce.Do(func() {

@@ -16,29 +16,28 @@ import (
 	"tercet.dev/tercet/raft/peer"
 )
 
-// Membership changes in small steps, each of them safe to stop after:
+// Membership changes proceed in small steps, and it is safe to stop after any of them:
 //
 //	AddMember n4:      n4 is invited ─ n4 asks to join ─ non-voter ─ caught up ─ voter
 //	ReplaceMember n2:  n2.old is removed ─ n2 is invited ─ n2.new asks … as above
 //	RemoveMember n3:   n3 is removed
 //
-//	n2 has moved:      n2 tells its new address ─ it answers there ─ the configuration has it
+//	n2 has moved:      n2 reports its new address ─ it responds there ─ the configuration is updated
 //
-// The invitation travels with the nodes' cards, and whoever leads takes the next step; an operator's call ends when
-// its first step is done. A zone has one voter (decision 11): a second one stays a non-voter until the first
-// is gone, however long that takes.
+// Invitations are spread in the nodes' status messages, so any leader can take the next step. An operator's call returns after the
+// first step. A zone has one voter (decision 11): a second node stays a non-voter until the first is removed.
 
-// stranger is a node that asked to join.
+// stranger is a node that has asked to join.
 type stranger struct {
 	id   engine.NodeID
 	addr string
 	at   time.Time
 }
 
-// strangerLife is how long a request to join counts; those who wait ask again twice a second.
+// strangerLife is how long a join request stays valid. A waiting node repeats it twice a second.
 const strangerLife = 5 * time.Second
 
-// membershipEvery is how often the leader looks whether there is a step to take.
+// membershipEvery is how often the leader checks for a pending membership step.
 const membershipEvery = 200 * time.Millisecond
 
 // stepMembership takes the next step of a change under way, if there is one.
@@ -68,20 +67,20 @@ func (n *Node) stepMembership() {
 	}
 	n.replica.StepZones()
 	if own := hraft.ServerAddress(n.cfg.PeerAddr); len(config.Servers) == 1 && config.Servers[0].Address != own {
-		// Most clusters that begin with one node begin on an address that only this machine can reach.
+		// Correct the address of a single-node cluster, which often starts on loopback.
 		n.change("moving", func() hraft.IndexFuture { return n.replica.Raft.AddNonvoter(hraft.ServerID(n.id), own, 0, 0) })
 		return
 	}
-	var moving func() hraft.IndexFuture // after all else: it is reached all the same
+	var moving func() hraft.IndexFuture // lowest priority: a node that has moved is reachable anyway
 	for _, s := range config.Servers {
 		id := engine.NodeID(s.ID)
 		at := n.mesh.At(peerID(id))
-		// Raft takes no address twice: one that another member had waits until that one's new one is noted.
+		// Raft rejects duplicate addresses, so an address that another member had must wait until that member's entry is updated.
 		taken := slices.ContainsFunc(config.Servers, func(o hraft.Server) bool { return string(o.Address) == at })
 		if at != "" && !taken && at == n.told(peerID(id)) {
 			moving = func() hraft.IndexFuture {
 				n.log.Info("member has moved", "node", id, "address", at)
-				return n.replica.Raft.AddNonvoter(s.ID, hraft.ServerAddress(at), 0, 0) // leaves a voter what it is
+				return n.replica.Raft.AddNonvoter(s.ID, hraft.ServerAddress(at), 0, 0) // only updates the address: a voter stays a voter
 			}
 		}
 		if s.Suffrage == hraft.Voter {
@@ -91,7 +90,7 @@ func (n *Node) stepMembership() {
 			continue
 		}
 		if other, taken := zoneVoter[n.directory.Zone(id)]; taken {
-			n.logEvery("zone-taken", "a non-voter waits: its zone has a voter", "node", id, "zone", n.directory.Zone(id), "voter", other)
+			n.logEvery("zone-taken", "not promoting a non-voter: its zone already has a voter", "node", id, "zone", n.directory.Zone(id), "voter", other)
 			continue
 		}
 		n.change("promoting", func() hraft.IndexFuture { return n.replica.Raft.AddVoter(s.ID, s.Address, 0, 0) })
@@ -112,8 +111,8 @@ func (n *Node) stepMembership() {
 	}
 }
 
-// admit makes a node a non-voter, unless the feature level has risen since it asked: it does not while a change is under way. Then there
-// is no future.
+// admit adds a joining node as a non-voter. It returns nil if the feature level has risen beyond the node's since it asked. The level
+// cannot rise after this check, because Finalize waits for the change in progress.
 func (n *Node) admit(st stranger) hraft.IndexFuture {
 	if c, _ := n.directory.Get(st.id); c.LevelKnown() && n.tooOld(*c.Level) {
 		return nil
@@ -121,14 +120,14 @@ func (n *Node) admit(st stranger) hraft.IndexFuture {
 	return n.replica.Raft.AddNonvoter(hraft.ServerID(st.id), hraft.ServerAddress(st.addr), 0, 0)
 }
 
-// placeTaken reports whether a newcomer has to wait: a member has its name, or the address that another has left is still listed for that one.
+// placeTaken reports whether a joining node must wait because a member has its name or is still listed at its address.
 func placeTaken(members []hraft.Server, st stranger) bool {
 	return slices.ContainsFunc(members, func(s hraft.Server) bool {
 		return datadir.NameOf(engine.NodeID(s.ID)) == datadir.NameOf(st.id) || string(s.Address) == st.addr
 	})
 }
 
-// change makes a configuration change on a goroutine of its own, one at a time. There is none if do returns nil.
+// change runs a configuration change in a new goroutine, unless one is in progress. do returns nil to cancel the change.
 func (n *Node) change(what string, do func() hraft.IndexFuture) {
 	if !n.changing.CompareAndSwap(false, true) {
 		return
@@ -145,7 +144,7 @@ func (n *Node) change(what string, do func() hraft.IndexFuture) {
 	})
 }
 
-// beginChange waits until no other change is under way. The caller ends its own by n.changing.
+// beginChange waits until no other membership change is in progress. The caller must clear n.changing when it is done.
 func (n *Node) beginChange(ctx context.Context) error {
 	for !n.changing.CompareAndSwap(false, true) {
 		select {
@@ -159,7 +158,7 @@ func (n *Node) beginChange(ctx context.Context) error {
 	return nil
 }
 
-// strangersNow returns who asked to join lately.
+// strangersNow returns the nodes with an unexpired join request.
 func (n *Node) strangersNow(now time.Time) []stranger {
 	n.strangersMu.Lock()
 	defer n.strangersMu.Unlock()
@@ -174,14 +173,14 @@ func (n *Node) strangersNow(now time.Time) []stranger {
 	return out
 }
 
-// adminRequest is an operator's wish on its way to the leader.
+// adminRequest is an operator's membership request, as forwarded to the leader.
 type adminRequest struct {
 	// Do is "add", "remove", "replace", "transfer" or "finalize".
 	Do   string `json:"do"`
 	Name string `json:"name"`
 }
 
-// adminReply is the answer.
+// adminReply is the leader's response to an adminRequest.
 type adminReply struct {
 	Code    errs.Code `json:"code"`
 	Message string    `json:"message,omitempty"`
@@ -203,18 +202,18 @@ func (r adminReply) err() error {
 	return &errs.Error{Code: r.Code, Message: r.Message, Hint: r.Hint}
 }
 
-// AddMember lets the node of this name join: it comes in as a non-voter, catches up, and becomes a voter if its
-// zone has none. The call returns when the invitation stands, which may be before the node asks.
+// AddMember invites the named node to join. It enters as a non-voter, catches up, and becomes a voter if its zone has none. The call
+// returns once the invitation is recorded, which may be before the node asks to join.
 func (n *Node) AddMember(ctx context.Context, name string) error {
 	return n.admin(ctx, adminRequest{"add", name})
 }
 
-// RemoveMember takes the member out of the cluster for good.
+// RemoveMember permanently removes the member from the cluster.
 func (n *Node) RemoveMember(ctx context.Context, name string) error {
 	return n.admin(ctx, adminRequest{"remove", name})
 }
 
-// ReplaceMember removes the member's present incarnation and lets the next one that asks under the same name join.
+// ReplaceMember removes the member's current incarnation and invites a new node of the same name to join.
 func (n *Node) ReplaceMember(ctx context.Context, name string) error {
 	return n.admin(ctx, adminRequest{"replace", name})
 }
@@ -225,7 +224,7 @@ func (n *Node) TransferLeadership(ctx context.Context, name string) error {
 	return n.admin(ctx, adminRequest{"transfer", name})
 }
 
-// admin has the leader do what an operator wants.
+// admin runs a membership request on the leader, retrying until one is found.
 func (n *Node) admin(ctx context.Context, a adminRequest) error {
 	for {
 		leader := n.replica.LeaderNow()
@@ -242,7 +241,7 @@ func (n *Node) admin(ctx context.Context, a adminRequest) error {
 			var raw []byte
 			var conn *peer.Conn
 			if conn, err = n.toLeader(leader); err == nil {
-				// Not only while it leads: what is wished for may be that it does not.
+				// Unlike a read, this call is not cancelled by a leader change, because the request may be a leadership transfer.
 				raw, err = conn.Call(ctx, kindAdmin, 0, body)
 			}
 			if err == nil {
@@ -271,7 +270,7 @@ func (n *Node) admin(ctx context.Context, a adminRequest) error {
 	}
 }
 
-// administer carries an operator's wish out, on the leader.
+// administer runs a membership request. This node must be the leader.
 func (n *Node) administer(ctx context.Context, a adminRequest) error {
 	if n.replica.OpenTerm() == 0 {
 		return errs.Of(errs.NotLeader)
@@ -316,7 +315,7 @@ func (n *Node) memberID(name string) (engine.NodeID, bool) {
 	return "", false
 }
 
-// remove takes all incarnations of a name out of the configuration.
+// remove removes the named member from the configuration. If there is none, that is an error only if must is set.
 func (n *Node) remove(ctx context.Context, name string, must bool) error {
 	id, ok := n.memberID(name)
 	if !ok {
@@ -347,5 +346,5 @@ func validName(name string) bool {
 	return true
 }
 
-// peerID translates an identity for package peer.
+// peerID converts a node ID to the type of package peer.
 func peerID(id engine.NodeID) peer.ID { return peer.ID(id) }

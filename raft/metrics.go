@@ -6,7 +6,7 @@ import (
 	"tercet.dev/tercet/raft/internal/replica"
 )
 
-// metrics are what a node exports. Gauges that can be read when asked for are.
+// metrics holds the node's Prometheus collectors. Where possible, gauges are computed at scrape time.
 type metrics struct {
 	registry   *prometheus.Registry
 	registerer prometheus.Registerer
@@ -22,9 +22,9 @@ func newMetrics(n *Node) *metrics {
 		m.registerer = m.registry
 	}
 	m.replica.IsLeader = prometheus.NewGauge(prometheus.GaugeOpts{Name: "tercet_raft_is_leader",
-		Help: "1 while this node leads."})
+		Help: "1 while this node is the leader."})
 	m.replica.LeaderChanges = prometheus.NewCounter(prometheus.CounterOpts{Name: "tercet_raft_leader_changes_total",
-		Help: "Times this node began or ceased to lead."})
+		Help: "Times this node gained or lost leadership."})
 	m.fsync = prometheus.NewHistogram(prometheus.HistogramOpts{Name: "tercet_wal_fsync_duration_seconds",
 		Help:    "Time to write and sync one batch of the write-ahead log.",
 		Buckets: []float64{.00005, .0001, .0002, .0004, .0008, .0016, .0032, .0064, .0128, .0256, .0512, .1, .2, .4, .8, 1.6, 3.2}})
@@ -58,7 +58,7 @@ func newMetrics(n *Node) *metrics {
 			index, _ := n.replica.Engine.Applied()
 			return float64(n.replica.Log.Last()) - float64(index)
 		}),
-		gauge("tercet_raft_leader_contact_seconds", "Time since this node heard of a leader.", func() float64 { return n.lag().Seconds() }),
+		gauge("tercet_raft_leader_contact_seconds", "Time since this node last heard from a leader.", func() float64 { return n.lag().Seconds() }),
 		gauge("tercet_checkpoint_index", "The last entry covered by the durable checkpoint.", func() float64 { return float64(n.replica.Engine.Durable().Index) }),
 		gauge("tercet_wal_unsynced_bytes", "Bytes of the log that wait for the disk.", func() float64 {
 			bytes, _ := n.wal.Unsynced()
@@ -78,9 +78,9 @@ func newMetrics(n *Node) *metrics {
 		gauge("tercet_stored_bytes", "Bytes of the message store on disk, including space not yet reclaimed. The write-ahead log takes up to 600 MiB more.", func() float64 {
 			return float64(n.replica.Engine.DiskUsage(0).Stored)
 		}),
-		gauge("tercet_requests_outstanding", "Commands of this node without an outcome.", func() float64 { return float64(n.intake.Outstanding()) }),
-		gauge("tercet_receives_parked", "Receives that wait on this node as leader.", func() float64 { return float64(n.replica.Service.Parked()) }),
-		gauge("tercet_unsettled_full", "1 while groups that hold more than a few messages are given no new ones, since all groups together hold as many as they may.", func() float64 { return oneIf(n.replica.Engine.Full()) }),
+		gauge("tercet_requests_outstanding", "Commands accepted by this node that are waiting for an outcome.", func() float64 { return float64(n.intake.Outstanding()) }),
+		gauge("tercet_receives_parked", "Long polls waiting on this node as the leader.", func() float64 { return float64(n.replica.Service.Parked()) }),
+		gauge("tercet_unsettled_full", "1 while the cluster-wide limit on unacknowledged messages is reached, so that groups with many of them receive no new ones.", func() float64 { return oneIf(n.replica.Engine.Full()) }),
 		gauge("tercet_publishes_awaiting_zones", "Applied publishes that wait for the disks of the zones they require.", func() float64 { return float64(n.replica.Service.AwaitingZones()) }),
 		gauge("tercet_raft_stalled", "1 while this node's disk is stalled.", func() float64 { return oneIf(n.replica.Stalled()) }),
 	}
@@ -92,7 +92,7 @@ func newMetrics(n *Node) *metrics {
 	return m
 }
 
-// unregister takes the metrics out of a registry that outlives the node.
+// unregister removes the metrics from the registry, which may outlive the node.
 func (m *metrics) unregister() {
 	for _, c := range m.collectors {
 		m.registerer.Unregister(c)

@@ -31,13 +31,13 @@ import (
 // shard is the one shard of this release. Log records, frames and message IDs carry its number.
 const shard uint16 = 0
 
-// testHooks are what tests replace in a Config.
+// testHooks holds the settings that tests override in a Config.
 type testHooks struct {
 	disk disk.FS
 	fs   vfs.FS
 	dial func(ctx context.Context, address string) (net.Conn, error)
 	wall func() time.Time
-	// oneDisk says that disk and fs show the same files. inLogBytes overrides the engine's.
+	// oneDisk is set if disk and fs are views of the same files. inLogBytes overrides the engine's option.
 	oneDisk    bool
 	inLogBytes int64
 	// checkpointLogBytes overrides the engine's.
@@ -47,7 +47,7 @@ type testHooks struct {
 	direct       wal.DirectMode
 	// installGrace overrides installGrace, when not zero.
 	installGrace time.Duration
-	// parkSlice overrides parkSliceMax, when not zero, and nothing else renews receives that wait.
+	// parkSlice, if not zero, overrides parkSliceMax and disables all other renewals of long polls.
 	parkSlice time.Duration
 	// forwardMax overrides the mesh's, when not zero.
 	forwardMax int
@@ -55,12 +55,12 @@ type testHooks struct {
 	levelMax *uint32
 	// keepIntake overrides keepIntakeEvery, when not zero.
 	keepIntake time.Duration
-	// patience overrides raft's time-outs, when not zero: a node campaigns when it is told to, and a leader that hears
-	// of nobody goes on believing that it leads.
+	// patience, if not zero, overrides Raft's timeouts. With a large value a node campaigns only when told to, and an isolated leader
+	// does not step down.
 	patience time.Duration
-	// noWatermark acknowledges publishes without waiting for any disk but those of a majority, against R4.
+	// noWatermark acknowledges publishes once a majority has them, deliberately violating R4.
 	noWatermark bool
-	// evidence wraps what reads wait for.
+	// evidence wraps the quorum check that reads wait for.
 	evidence func(replica.Evidence) replica.Evidence
 }
 
@@ -69,7 +69,7 @@ type Node struct {
 	cfg Config
 	log hclog.Logger
 	id  engine.NodeID
-	// incarnation is the part of id that was drawn with the data directory.
+	// incarnation is the random part of id, generated with the data directory.
 	incarnation string
 
 	dir       *datadir.Dir
@@ -79,42 +79,42 @@ type Node struct {
 	metrics   *metrics
 	parts     *partPacer
 
-	// replica is this node's member of the one Raft group, intake its client session with that group.
+	// replica is this node's member of the Raft group, and sessions holds its client sessions with that group.
 	replica *replica.Replica
 	intake  *proposal.Intakes
 
-	// reign ends when this node learns of another leader, or that there is none.
+	// reign is cancelled when this node learns that the leader has changed or that there is none.
 	reign    atomic.Pointer[context.Context]
-	endReign context.CancelFunc // of tick alone
+	endReign context.CancelFunc // used only by tick
 
 	// draining is set by Leave, drained by Drain.
 	draining, drained atomic.Bool
-	ready             atomic.Bool // hraft runs
+	ready             atomic.Bool // set once hashicorp/raft is running
 	changing          atomic.Bool // a membership change is under way
 	clusterID         atomic.Pointer[string]
 
-	// evidence wakes tick when a link reports something.
+	// evidence wakes tick when a peer connection comes up or is refused.
 	evidence     chan struct{}
 	exchangeKick chan struct{}
 
 	// listedAt is the index of the latest committed configuration known to list this node. After the start, only watchRemoval uses it.
 	listedAt uint64
 
-	// Of tick alone.
+	// Used only by tick.
 	membersNext time.Time
 	shownLeader engine.NodeID
 
-	// broadcast answers the messages that front ends of other nodes send to all.
+	// broadcast is the handler set by OnBroadcast.
 	broadcast atomic.Pointer[func([]byte) []byte]
-	// asked answers the questions that other nodes' front ends put to the leader's, by subject.
+	// asked holds the handlers set by OnAsk, by subject.
 	asked sync.Map // string → func([]byte) ([]byte, error)
 
 	strangersMu sync.Mutex
-	// strangers are by name: of a node that was emptied while it waited only the present incarnation is there to join.
+	// strangers holds join requests by node name, so that if a waiting node is wiped, only its latest incarnation can join.
 	strangers map[string]stranger
 
 	foundingPtr atomic.Pointer[founding]
-	quiet       sync.Map // string → time.Time of the last such line
+	quiet       sync.Map // logEvery's key → time.Time of its last log line
 
 	tasks *tasks.Group
 	done  chan struct{}
@@ -125,7 +125,7 @@ type Node struct {
 	closeErr  error
 }
 
-// fill checks a Config and fills the defaults.
+// fill validates a Config and sets its defaults.
 func (c *Config) fill() error {
 	switch {
 	case !validName(c.Name):
@@ -186,9 +186,8 @@ func (c *Config) fill() error {
 	return nil
 }
 
-// Start opens the data directory, rebuilds the state, and takes part in the cluster. It returns once the node
-// runs, which may be before a leader is known (see Ready); with empty directories it waits, until ctx ends, for
-// the founding members or for admission.
+// Start opens the data directory, rebuilds the state, and enters the cluster. It returns once the node is running, which may be before
+// a leader is known (see Ready). With an empty directory it first waits, until ctx ends, for its bootstrap peers or for admission.
 func Start(ctx context.Context, cfg Config) (*Node, error) {
 	if err := cfg.fill(); err != nil {
 		closeAll(cfg.PeerListeners)
@@ -208,7 +207,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	return n, nil
 }
 
-// start brings the parts up, from the disk to the network. What it leaves in the Node is what Close takes down.
+// start starts the node's parts, from the disk up to the network. On an error, Close stops those that were started.
 func (n *Node) start(ctx context.Context) error {
 	cfg := &n.cfg
 	var err error
@@ -302,25 +301,25 @@ func (n *Node) openStorage() error {
 		return err
 	}
 	if have := n.replica.Engine.Level(); have > n.levelMax() {
-		return &StartError{Kind: ErrForeign, Message: fmt.Sprintf("%s is at feature level %d, and this release knows %d", cfg.Dir, have, n.levelMax()),
+		return &StartError{Kind: ErrForeign, Message: fmt.Sprintf("%s is at feature level %d, and this release supports up to %d", cfg.Dir, have, n.levelMax()),
 			Remedy: sameRelease}
 	}
 	return n.checkClusterID()
 }
 
-// syncPeers makes the table of nodes fit a configuration. A joining node has none yet, and keeps the table it was given.
+// syncPeers updates the mesh's peer table from a configuration. A joining node has no configuration yet, and keeps its table.
 func (n *Node) syncPeers(c hraft.Configuration) {
 	if peers := transport.Peers(c); len(peers) > 0 {
 		n.mesh.SetPeers(peers)
 	}
 }
 
-// queueBytes bounds each of the two queues of commands, the intake's and the leader's.
+// queueBytes returns the size limit of each of the two command queues, the session's and the leader's.
 func (n *Node) queueBytes() int64 {
 	return max(n.cfg.MemoryBudget/8, 16<<20)
 }
 
-// told returns the address at which a node may be if it is not where the configuration says.
+// told returns an alternative address to try for a node that may have moved from its configured one.
 func (n *Node) told(id peer.ID) string {
 	card, heard := n.directory.Get(engine.NodeID(id))
 	if !heard.IsZero() {
@@ -333,9 +332,9 @@ func (n *Node) told(id peer.ID) string {
 	return unheard(n.mesh.Peers()[id], card.Peer, listed, n.now())
 }
 
-// unheard chooses for a node that has not been heard since this process began: between the address that it told an earlier one, and the one
-// that Config.Peers gives it, either of which may be empty. The latter is newer if all nodes have moved at once; the former as a rule if it
-// differs from the configuration's. Members that have exchanged their addresses differ for good, so both take turns then.
+// unheard picks the alternative address of a node that has sent no status since this process started. told is the address that it
+// reported before the restart, and listed the one in Config.Peers; either may be empty. listed is newer if all nodes moved at once,
+// while told is usually newer if it differs from configured. If members swapped addresses, either can be right, so the two alternate.
 func unheard(configured, told, listed string, now time.Time) string {
 	if listed != "" && (told == "" || told == configured || now.Unix()%2 == 0) {
 		return listed
@@ -343,7 +342,7 @@ func unheard(configured, told, listed string, now time.Time) string {
 	return told
 }
 
-// observe takes what a link found out.
+// observe handles a connection event from the mesh.
 func (n *Node) observe(e peer.Event) {
 	id := engine.NodeID(e.Peer)
 	switch e.Kind {
@@ -377,10 +376,10 @@ func (n *Node) logEvery(key, msg string, args ...any) {
 	n.log.Warn(msg, args...)
 }
 
-// Secret returns the cluster's key for receipts and message IDs, nil before the cluster is founded.
+// Secret returns the cluster's key for receipts and message IDs, or nil before the cluster is bootstrapped.
 func (n *Node) Secret() []byte { return n.replica.Engine.Secret() }
 
-// Done is closed when the node has stopped, after Close or by itself.
+// Done returns a channel that is closed when the node has stopped, after Close or a fatal error.
 func (n *Node) Done() <-chan struct{} { return n.done }
 
 // Err returns why the node stopped: ErrClosed after Close, else the fatal error. Nil while it runs.
@@ -398,8 +397,8 @@ func (n *Node) setErr(err error) {
 	}
 }
 
-// fatal stops the node for an error that it must not survive: what is on its disk, or what it applied, may differ
-// from what it promised. It may be called from any goroutine.
+// fatal stops the node after an error that may have left its disk or applied state inconsistent with what it acknowledged. It may be
+// called from any goroutine.
 func (n *Node) fatal(err error) {
 	if n.tasks.Stopping() && (errors.Is(err, wal.ErrClosed) || errors.Is(err, wal.ErrCanceled)) {
 		return

@@ -11,19 +11,18 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// othersWindow is for how long a message that was published counts as somebody who must not wait.
+// othersWindow is how long a publish counts as concurrent traffic, which makes partPacer throttle downloads.
 const othersWindow = 250 * time.Millisecond
 
-// partPacer rations the parts of large messages that leave a node while others publish. As fast as clients take them, a few
-// such messages keep all processors busy, and a small publish waited a hundred times as long. Its methods may be called
-// from any goroutine.
+// partPacer rate-limits downloads of large messages while other clients publish. Unthrottled, a few downloads use all CPUs and make
+// small publishes a hundred times slower. It is safe for concurrent use.
 type partPacer struct {
 	limiter *rate.Limiter
 
 	mu     sync.Mutex
-	since  time.Time // when the present window began
-	seen   uint64    // entries with messages until then
-	others bool      // whether there were any in the last one
+	since  time.Time // start of the current window
+	seen   uint64    // the count of entries with messages at that start
+	others bool      // whether the previous window had any publishes
 }
 
 func newPartPacer() *partPacer {
@@ -31,7 +30,7 @@ func newPartPacer() *partPacer {
 	return &partPacer{limiter: rate.NewLimiter(rate.Limit(perSecond), limits.PartBytes)}
 }
 
-// wait returns when the next part may go. appended is how many entries with messages the node has applied.
+// wait blocks until the next part may be sent. appended is the number of entries with messages that the node has applied.
 func (p *partPacer) wait(ctx context.Context, now time.Time, appended uint64) error {
 	p.mu.Lock()
 	if now.Sub(p.since) >= othersWindow {

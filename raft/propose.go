@@ -8,10 +8,10 @@ import (
 	"tercet.dev/tercet/raft/internal/proposal"
 )
 
-// Propose has a command applied and returns its result. Any node takes it; a follower passes it to the leader.
-// Through an election it is held, and repeated under its number on the new leader, until ctx or the proposal's time ends. Errors are
-// *errs.Error: an outcome of None means that nothing happened and nothing will. A result that refuses the command
-// comes as Reply.Code with a nil error.
+// Propose applies a command and returns its result. It works on any node; a follower forwards the command to the leader. During an
+// election the command is held and then resent under the same sequence number, until ctx ends or the proposal times out. Errors are
+// *errs.Error, and an outcome of None means that the command had no effect and never will. If the engine rejects the command, the
+// error is nil and the reason is in Reply.Code.
 func (n *Node) Propose(ctx context.Context, p Proposal) (Reply, error) {
 	c, err := n.newCall(p)
 	if err != nil {
@@ -35,13 +35,13 @@ func (n *Node) Propose(ctx context.Context, p Proposal) (Reply, error) {
 	return reply, nil
 }
 
-// Submit has a command applied as Propose does, without waiting for it: done is called with the outcome, once, from
-// any goroutine, possibly before Submit returns. It must not block.
+// Submit is the asynchronous form of Propose. It calls done once with the outcome, from any goroutine, possibly before it returns.
+// done must not block.
 //
-// Commands submitted through one node are applied in the order in which Submit was called, whoever leads and however
-// often that changes; those that come close together share entries of the log. What is refused with an outcome of None
-// leaves the others where they are. A receive that waits (Proposal.Wait) is not part of the order: it is served when
-// there is something for it. Neither is an engine.Script. Commands passed to Propose are ordered only by its returning.
+// Commands submitted through one node are applied in the order of the Submit calls, across leader changes. Commands submitted close
+// together share log entries. A command rejected with an outcome of None does not affect the order of the others. Long polls
+// (Proposal.Wait) and engine.Script commands are not ordered. Commands passed to Propose are ordered only if one returns before the
+// next is called.
 func (n *Node) Submit(p Proposal, done func(Reply, error)) {
 	c, err := n.newCall(p)
 	if err != nil {
@@ -72,7 +72,7 @@ func (n *Node) Submit(p Proposal, done func(Reply, error)) {
 	})
 }
 
-// newCall makes a call of a proposal, if clients may propose it.
+// newCall validates a proposal and wraps it in a Call. It rejects commands that are internal to the cluster.
 func (n *Node) newCall(p Proposal) (*proposal.Call, error) {
 	if n.replica.Engine.Level() < engine.ByLevel {
 		p.Command = engine.WithoutBy(p.Command)
@@ -93,10 +93,10 @@ func (n *Node) newCall(p Proposal) (*proposal.Call, error) {
 	return c, nil
 }
 
-// release gives back what a receive was given whose client is gone: nobody has seen it.
+// release returns the messages of a receive whose client has gone without seeing them.
 func (n *Node) release(receive []byte, ds []engine.Delivery) {
 	var topic, group string
-	op := engine.Extend // by no time
+	op := engine.Extend // an extension of zero ends the lease
 	switch cmd, err := engine.DecodeCommand(receive); cmd := cmd.(type) {
 	case *engine.Receive:
 		topic, group = cmd.Topic, cmd.Group
@@ -104,7 +104,7 @@ func (n *Node) release(receive []byte, ds []engine.Delivery) {
 			op = engine.TakeBack
 		}
 	case *engine.ReceiveID:
-		topic, group = cmd.Topic, cmd.Group // a lease that it took over is a delivery of the one who had it
+		topic, group = cmd.Topic, cmd.Group // not TakeBack: if it took over a routed lease, that delivery was the previous holder's and must still count
 	default:
 		n.log.Warn("cannot release the messages of an abandoned receive", "error", err)
 		return
@@ -122,6 +122,6 @@ func (n *Node) release(receive []byte, ds []engine.Delivery) {
 	})
 }
 
-// Load fills the contents of deliveries that were asked for without them. An error is errs.MessageNotFound when one of
-// them has expired meanwhile (Delivery.Gone).
+// Load loads the payloads of deliveries that were requested without them (Proposal.Bare). It returns errs.MessageNotFound if one of
+// them has since expired (Delivery.Gone).
 func (n *Node) Load(ds []engine.Delivery) error { return n.replica.Engine.Load(ds) }

@@ -37,7 +37,7 @@ const noQuorumRemedy = "start the unreachable nodes or repair the network; if th
 // quorumView is which members one node can reach at one moment.
 type quorumView struct {
 	voters int
-	// unreachable lists members, lostVoters the names of the voters among them.
+	// unreachable lists the unreachable members, and lostVoters the names of the voters among them.
 	unreachable []engine.NodeID
 	lostVoters  []string
 	// leader is the known leader if it is reachable.
@@ -63,7 +63,7 @@ func (n *Node) quorum() quorumView {
 	}
 	slices.Sort(q.lostVoters)
 	leader := n.replica.RaftLeader()
-	// A leader that has lost its majority has not noticed yet; a follower leaves that judgement to its leader.
+	// A leader without a majority is about to step down, so do not report it. A follower trusts any leader that it can reach.
 	if id := leader; !slices.Contains(q.unreachable, id) && (id != n.id || q.majority()) {
 		q.leader = id
 	}

@@ -12,8 +12,7 @@ import (
 	"tercet.dev/tercet/raft/peer"
 )
 
-// Query reads the applied state. The answer is linearizable: it holds everything that was acknowledged before
-// the call.
+// Query reads the applied state. The result is linearizable: it reflects everything acknowledged before the call.
 func (n *Node) Query(ctx context.Context, q engine.Query) (engine.Answer, error) {
 	for {
 		answer, err := n.tryQuery(ctx, &q)
@@ -40,8 +39,7 @@ func (n *Node) Query(ctx context.Context, q engine.Query) (engine.Answer, error)
 	}
 }
 
-// toLeader returns the connection to the leader. It does not wait for one: a leader that cannot be reached is soon
-// another one.
+// toLeader returns the current connection to the leader. It does not wait for one, because an unreachable leader is soon replaced.
 func (n *Node) toLeader(leader engine.NodeID) (*peer.Conn, error) {
 	link, err := n.mesh.Link(peerID(leader), peer.Forward)
 	if err != nil {
@@ -54,7 +52,7 @@ func (n *Node) toLeader(leader engine.NodeID) (*peer.Conn, error) {
 	return conn, nil
 }
 
-// askLeader passes a read on, for as long as the leader is the one.
+// askLeader forwards a read to the leader, and cancels it if the leader changes.
 func (n *Node) askLeader(ctx context.Context, leader engine.NodeID, body []byte) ([]byte, error) {
 	reign := *n.reign.Load()
 	conn, err := n.toLeader(leader)
@@ -62,7 +60,7 @@ func (n *Node) askLeader(ctx context.Context, leader engine.NodeID, body []byte)
 		return nil, err
 	}
 	if n.replica.LeaderNow() != leader {
-		return nil, errs.Of(errs.NotLeader) // reign may be the next one's
+		return nil, errs.Of(errs.NotLeader) // the leader has changed, so the context loaded above may belong to the next one
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -70,12 +68,11 @@ func (n *Node) askLeader(ctx context.Context, leader engine.NodeID, body []byte)
 	return conn.Call(ctx, kindQuery, 0, body)
 }
 
-// StaleQuery reads what this node has applied, which may be behind what was acknowledged.
+// StaleQuery reads this node's applied state, which may lag behind acknowledged writes.
 func (n *Node) StaleQuery(q engine.Query) (engine.Answer, error) { return n.replica.StaleQuery(q) }
 
-// LoadPart returns one part of a large message that was delivered or browsed (engine.Engine.LoadPart), from this
-// node's own store. A node that is behind waits until it has applied the message's entry, and while others publish it hands parts
-// out at a limited rate.
+// LoadPart returns one part of a delivered or browsed large message from this node's store (see engine.Engine.LoadPart). A lagging
+// node first waits until it has applied the message's entry. Parts are rate-limited while other clients publish.
 func (n *Node) LoadPart(ctx context.Context, d *engine.Delivery, number uint32) ([]byte, error) {
 	if d.Large == nil {
 		return nil, errs.New(errs.BadRequest, "the message is not in parts")
@@ -93,7 +90,7 @@ func (n *Node) LoadPart(ctx context.Context, d *engine.Delivery, number uint32) 
 	return data, nil
 }
 
-// tryQuery asks the leader of the moment once.
+// tryQuery sends a query to the current leader once.
 func (n *Node) tryQuery(ctx context.Context, q *engine.Query) (engine.Answer, error) {
 	leader := n.replica.LeaderNow()
 	switch leader {
@@ -113,12 +110,12 @@ func (n *Node) tryQuery(ctx context.Context, q *engine.Query) (engine.Answer, er
 	return answer, err
 }
 
-// readHere reads what is too large to come from the leader. An entry of its own, which the leader appends after the read arrived,
-// tells this node when it holds everything that was acknowledged before.
+// readHere runs a query locally because its result is too large to forward. To stay linearizable, it first proposes a Tick and waits
+// until this node has applied it.
 func (n *Node) readHere(ctx context.Context, q *engine.Query) (engine.Answer, error) {
 	r, err := n.Propose(ctx, Proposal{Command: (&engine.Tick{}).AppendTo(nil)})
 	if errs.CodeOf(err) == errs.OutcomeUnknown {
-		err = errs.Of(errs.NotLeader).With(err) // of a read there is nothing to know
+		err = errs.Of(errs.NotLeader).With(err) // a read has no effect, so report a retryable error
 	}
 	if err == nil {
 		err = n.replica.WaitApplied(ctx, r.Index)
@@ -129,8 +126,8 @@ func (n *Node) readHere(ctx context.Context, q *engine.Query) (engine.Answer, er
 	return n.StaleQuery(*q)
 }
 
-// QueryMember reads what a member of the cluster has applied and holds on its own disk, which may be behind what was
-// acknowledged. It is for looking at each replica by itself.
+// QueryMember reads the named member's applied state, which may lag behind acknowledged writes. It is meant for inspecting individual
+// replicas.
 func (n *Node) QueryMember(ctx context.Context, name string, q engine.Query) (engine.Answer, error) {
 	id, ok := n.memberID(name)
 	switch {
@@ -146,7 +143,7 @@ func (n *Node) QueryMember(ctx context.Context, name string, q engine.Query) (en
 	return readAnswer(reply)
 }
 
-// readAnswer reads what answerOf wrote.
+// readAnswer decodes a response encoded by answerOf.
 func readAnswer(reply []byte) (engine.Answer, error) {
 	r := codec.Reader{Rest: reply}
 	code := errs.Code(r.Uvarint())
@@ -163,7 +160,7 @@ func readAnswer(reply []byte) (engine.Answer, error) {
 	return a, nil
 }
 
-// serveQuery answers another node.
+// serveQuery handles a linearizable read forwarded by another node.
 func (n *Node) serveQuery(ctx context.Context, body []byte) ([]byte, error) {
 	q, err := engine.DecodeQuery(body)
 	if err != nil {
@@ -171,13 +168,13 @@ func (n *Node) serveQuery(ctx context.Context, body []byte) ([]byte, error) {
 	}
 	switch q.Kind {
 	case engine.QueryCall, engine.QueryKeys, engine.QueryString, engine.QueryScan:
-		q.Max = 1 // a large read is for the node that has the client
+		q.Max = 1 // rejects a large read, which the client's node then runs itself
 	default:
 	}
 	return answerOf(n.replica.ReadLocal(ctx, &q)), nil
 }
 
-// serveQueryHere answers another node from this one's own state.
+// serveQueryHere handles another node's QueryMember from this node's applied state.
 func (n *Node) serveQueryHere(body []byte) ([]byte, error) {
 	q, err := engine.DecodeQuery(body)
 	if err != nil {
@@ -186,7 +183,7 @@ func (n *Node) serveQueryHere(body []byte) ([]byte, error) {
 	return answerOf(n.StaleQuery(q)), nil
 }
 
-// answerOf writes the outcome of a query: that an answer is too large, if no frame holds it.
+// answerOf encodes a query's result or error. A result that does not fit in a frame becomes errs.ReplyTooLarge.
 func answerOf(a engine.Answer, err error) []byte {
 	if err == nil {
 		b := engine.AppendAnswer(binary.AppendUvarint(nil, uint64(errs.OK)), &a)
@@ -199,8 +196,8 @@ func answerOf(a engine.Answer, err error) []byte {
 	return append(binary.AppendUvarint(nil, uint64(e.Code)), e.Text()...)
 }
 
-// Totals returns this node's figures of all topics and groups together (engine.Engine.Totals).
+// Totals returns this node's statistics summed over all topics and groups (engine.Engine.Totals).
 func (n *Node) Totals() engine.Totals { return n.replica.Engine.Totals() }
 
-// Keyspace returns this node's figures of all keys together (engine.Engine.Keyspace).
+// Keyspace returns this node's statistics for the whole Valkey keyspace (engine.Engine.Keyspace).
 func (n *Node) Keyspace() engine.Keyspace { return n.replica.Engine.Keyspace() }

@@ -20,10 +20,10 @@ import (
 
 // RecoverReport is what Recover did, or would do.
 type RecoverReport struct {
-	// Node is the node's identity, ClusterID the new cluster's (the old one's when nothing was done).
+	// Node is the node's identity. ClusterID is the new cluster's ID, or the old one in a dry run.
 	Node, ClusterID string
-	// Applied is the last entry known to have been committed, Last the last one of the log. What lies between
-	// is kept, though it may never have been acknowledged.
+	// Applied is the last entry known to be committed, and Last the last entry of the log. The entries between them are kept, though
+	// they may never have been acknowledged.
 	Applied, Last uint64
 	// At is when the last entry of the log was appended.
 	At time.Time
@@ -31,11 +31,10 @@ type RecoverReport struct {
 	Lost []string
 }
 
-// Recover turns the stopped node in dir into a cluster of one (decision 8). It appends to the log, in a new term, a
-// configuration with this node alone and an entry that gives the cluster a new id, and keeps everything before them:
-// what is not known to be committed is kept, not cut, so nothing that this node acknowledged or holds is lost.
-// The intended number of zones stays what it was (see Node.SetIntendedZones).
-// Nodes of the old cluster carry another cluster id and cannot rejoin by themselves. Without force it only reports.
+// Recover turns the stopped node in dir into a single-node cluster (decision 8). In a new term, it appends a configuration with only
+// this node and an entry that sets a new cluster ID. All earlier entries are kept, even those not known to be committed, so nothing
+// that this node holds is lost. The intended number of zones is unchanged (see Node.SetIntendedZones). The old cluster's nodes have a
+// different cluster ID and cannot rejoin by themselves. Without force it is a dry run.
 func Recover(dir string, force bool) (RecoverReport, error) {
 	return recoverDir(disk.OS(), vfs.Default, dir, force)
 }
@@ -115,10 +114,10 @@ func recoverDir(files disk.FS, store vfs.FS, dir string, force bool) (report Rec
 		return report, err
 	}
 	next := d.Identity
-	if next.Previous == "" || len(report.Lost) > 0 { // else this is a repetition, and the ID drawn before is still unused
+	if next.Previous == "" || len(report.Lost) > 0 { // otherwise Recover has already run, and the ID it generated is still unused
 		next.Previous, next.Cluster = next.Cluster, newClusterID()
 	}
-	// The identity first: a crash after it leaves a node that nobody talks to, and on which this is repeated.
+	// Write the identity first. After a crash, the old cluster's nodes then reject this one, and Recover can be run again.
 	if err := d.SetIdentity(next); err != nil {
 		return report, err
 	}
@@ -168,8 +167,8 @@ func appendTakeover(log *logstore.Store, eng *engine.Engine, last hraft.Log, sel
 	})
 }
 
-// damagedSurvivor makes damage a refusal to recover. Errors about damage send the operator to the other nodes, which are
-// gone here.
+// damagedSurvivor turns a corruption error into a refusal to recover. It drops the usual remedy, replacing the node, because that
+// needs the other nodes.
 func damagedSurvivor(message string, err error) error {
 	if c, ok := errors.AsType[*wal.CorruptionError](err); ok {
 		bare := *c

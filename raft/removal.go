@@ -14,11 +14,12 @@ import (
 	"tercet.dev/tercet/wal/disk"
 )
 
-// Raft does not tell a node that its removal has committed, and tells it nothing if it was down. So a node without a leader asks the
-// others for their applied configuration. It was removed if one that is later than a configuration with this node omits it. Both are
-// committed, so neither a lagging member nor the old configurations that a joining node replays can stop it by mistake.
+// Raft does not tell a node that its removal has committed, and tells it nothing if it was down. A node without a leader therefore
+// asks the others for their applied configuration. It was removed if a configuration omits it and is later than one that lists it.
+// Both are committed, so neither a lagging member nor the old configurations that a joining node replays can stop it by mistake.
 
-// removalCheckEvery is how often a node looks. It asks at the second look without a leader, which skips ordinary elections.
+// removalCheckEvery is how often a node checks for its removal. It asks the others only after two checks without a leader, to skip
+// ordinary elections.
 const removalCheckEvery = time.Second
 
 // membership says whether an applied configuration lists a node.
@@ -37,7 +38,7 @@ func (n *Node) appliedMembership(id engine.NodeID) membership {
 	return membership{index, slices.ContainsFunc(hraft.DecodeConfiguration(encoded).Servers, func(s hraft.Server) bool { return engine.NodeID(s.ID) == id })}
 }
 
-// provesRemoval takes note of a configuration, and reports whether it shows that this node was removed.
+// provesRemoval records whether a configuration lists this node, and reports whether it proves that the node was removed.
 func (n *Node) provesRemoval(m membership) bool {
 	if m.Listed {
 		n.listedAt = max(n.listedAt, m.Index)
@@ -68,7 +69,7 @@ func (n *Node) watchRemoval() {
 	}
 }
 
-// othersReportRemoval asks at every address that this node knows.
+// othersReportRemoval asks every known address whether this node was removed.
 func (n *Node) othersReportRemoval(ctx context.Context) bool {
 	addrs := slices.Clone(n.cfg.Join)
 	for _, p := range n.cfg.Peers {

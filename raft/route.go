@@ -8,14 +8,14 @@ import (
 	"tercet.dev/tercet/raft/internal/proposal"
 )
 
-// policyEvery is how often the in-sync policy, the stall watchdog and the router look.
+// policyEvery is how often the in-sync policy, the disk stall watchdog and the route to the leader are updated.
 const policyEvery = 25 * time.Millisecond
 
-// keepIntakeEvery is how long this process's intake may be idle before something is brought in that only shows it is
-// there. The cluster closes an intake after limits.IntakeSilenceMax.
+// keepIntakeEvery is how long a client session may be idle before the node sends a keep-alive command. The cluster closes a session
+// after limits.IntakeSilenceMax.
 const keepIntakeEvery = limits.IntakeSilenceMax / 5
 
-// tick runs what has to be looked at regularly, and when a link reports something.
+// tick runs the node's periodic checks, and runs them early when a peer connection comes up or is refused.
 func (n *Node) tick() {
 	t := time.NewTicker(policyEvery)
 	defer t.Stop()
@@ -33,7 +33,7 @@ func (n *Node) tick() {
 	}
 }
 
-// updateRoute tells the intake who leads.
+// updateRoute tells the client sessions which node is the leader.
 func (n *Node) updateRoute() {
 	node := n.replica.RaftLeader()
 	if node != n.shownLeader {
@@ -45,8 +45,8 @@ func (n *Node) updateRoute() {
 	}
 	r := proposal.Route{Node: node, Term: n.replica.Raft.CurrentTerm()}
 	if node == "" {
-		// Raft cannot say who leads while this node's disk is stalled: it would have to save the term first. The
-		// leader itself can, and what it is sent needs no disk here.
+		// While this node's disk is stalled, Raft cannot save a new term and so cannot learn the leader. Take it from the leader's status
+		// message instead; forwarding needs no local disk.
 		if id, term := n.directory.Leader(n.now()); id != n.id {
 			r = proposal.Route{Node: id, Term: term}
 			node = id
@@ -58,7 +58,7 @@ func (n *Node) updateRoute() {
 	}
 }
 
-// beginReign replaces the context that ends with the leader known now.
+// beginReign cancels the previous leader's context and creates one for the current leader.
 func (n *Node) beginReign() {
 	if n.endReign != nil {
 		n.endReign()

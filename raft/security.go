@@ -11,15 +11,15 @@ import (
 	"tercet.dev/tercet/raft/peer"
 )
 
-// PeerFiles name the PEM files that secure the connections between nodes: this node's certificate with its key, and the
-// authorities that sign the nodes' certificates. A certificate is for one node: its DNS names hold the node's id.
+// PeerFiles names the PEM files that secure connections between nodes: this node's certificate and key, and the CAs that sign node
+// certificates. A certificate is for one node, and its DNS names must include that node's ID.
 type PeerFiles struct{ Cert, Key, CA string }
 
-// PeerTLS reads the files and returns what secures connections in both directions. They are read again for each
-// connection, so that a renewed certificate, or another authority beside the old one, is used without a restart.
+// PeerTLS returns a mutual TLS configuration for connections between nodes. The files are reread for each connection, so a renewed
+// certificate or an additional CA takes effect without a restart.
 //
-// Nodes are dialled by addresses, and who answers is not known before: so a certificate is verified against the
-// authorities alone, and then compared with the identity its holder claims (see admitPeer).
+// Nodes are dialled by address, so the expected name is not known in advance. A certificate is therefore verified against the CAs
+// alone, and then compared with the identity that its holder claims (see admitPeer).
 func PeerTLS(f PeerFiles) (*tls.Config, error) {
 	authorities := func() (*x509.CertPool, error) {
 		pool := x509.NewCertPool()
@@ -44,7 +44,7 @@ func PeerTLS(f PeerFiles) (*tls.Config, error) {
 	return PeerTLSOf(authorities, load), nil
 }
 
-// PeerTLSOf is PeerTLS for authorities and a certificate that are at hand: both functions are called for each connection.
+// PeerTLSOf is like PeerTLS, but gets the CAs and the certificate from functions, which it calls for each connection.
 func PeerTLSOf(authorities func() (*x509.CertPool, error), load func() (*tls.Certificate, error)) *tls.Config {
 	return &tls.Config{
 		MinVersion:             tls.VersionTLS13,
@@ -73,7 +73,7 @@ func PeerTLSOf(authorities func() (*x509.CertPool, error), load func() (*tls.Cer
 	}
 }
 
-// admitPeer compares a node's certificate with the name it goes by. Without TLS everybody is who they say.
+// admitPeer checks that a node's certificate matches the name in its handshake. Without TLS, the name is trusted.
 func admitPeer(h peer.Hello, state *tls.ConnectionState) error {
 	if state == nil {
 		return nil

@@ -102,14 +102,14 @@ func fullDiskHint(nodes []NodeStatus) string {
 		"tercet topic list and purge them"
 }
 
-// MemoryBudget returns the configured budget, or what took its place.
+// MemoryBudget returns the configured memory budget, or the default if none was set.
 func (n *Node) MemoryBudget() int64 { return n.cfg.MemoryBudget }
 
-// StateHash returns the applied index and the hash of the replicated state at it. It reads all state in memory, and holds up what
-// is applied for as long: Status, which clients ask for whenever they connect, goes without.
+// StateHash returns the applied index and the hash of the replicated state at that index. It reads all in-memory state and blocks
+// Apply meanwhile, so it is not part of Status, which clients request on every connection.
 func (n *Node) StateHash() (index, hash uint64) { return n.replica.Engine.StateHash() }
 
-// readyLagMax is how many entries a follower may be behind the leader, and behind what it has on disk, and be ready.
+// readyLagMax is the maximum number of entries by which a ready node's applied index may trail its own log or the leader.
 const readyLagMax = 4096
 
 // Ready returns nil when requests sent to this node can be expected to succeed, else why not.
@@ -140,11 +140,11 @@ func (n *Node) notReady() *errs.Error {
 	}
 	last := n.replica.Log.Last()
 	if id := leader; id != n.id {
-		// Hearing the leader is not enough: requests go there by a connection of this node's own.
+		// Receiving heartbeats is not enough: requests are forwarded on a separate, outgoing connection.
 		if _, err := n.toLeader(id); err != nil {
 			return errs.New(errs.NoLeader, "this node cannot reach the leader")
 		}
-		// A node that was away has an old log, too.
+		// Compare with the leader's position too, because the log of a node that was down is also behind.
 		card, at := n.directory.Get(id)
 		if at.IsZero() {
 			return errs.New(errs.NoLeader, "this node has not received the leader's log position yet")
@@ -168,7 +168,7 @@ func (n *Node) Live() error {
 	return n.replica.Engine.Err()
 }
 
-// lag is how long ago this node heard of a leader.
+// lag returns the time since this node last heard from a leader.
 func (n *Node) lag() time.Duration {
 	if n.replica.Raft.State() == hraft.Leader {
 		return 0

@@ -54,8 +54,7 @@ func closeAll(ls []net.Listener) {
 	}
 }
 
-// listen returns one listener for all of the given ones, or for an address; one without a host stands for both
-// loopback addresses.
+// listen merges the given listeners into one. If there are none, it listens on addr; an empty host means both loopback addresses.
 func listen(addr string, given []net.Listener) (net.Listener, error) {
 	if len(given) == 0 {
 		host, port, err := net.SplitHostPort(addr)

@@ -25,8 +25,8 @@ const (
 	// All acknowledges a publish when every intended zone has it on disk, and refuses publishes while one
 	// is missing or not in sync.
 	All
-	// OnlyMajority acknowledges a publish when a majority has it on disk, which promises less. It is there to be
-	// measured beside the others, and no flag that is documented leads to it.
+	// OnlyMajority acknowledges a publish when a majority has it on disk, which is a weaker guarantee. It exists for benchmarks, and no
+	// documented flag selects it.
 	OnlyMajority
 )
 
@@ -41,7 +41,7 @@ func (d Durability) String() string {
 	return "in-sync"
 }
 
-// ParseDurability reads what String writes, but for OnlyMajority.
+// ParseDurability is the inverse of String, except that it rejects OnlyMajority.
 func ParseDurability(s string) (Durability, error) {
 	switch s {
 	case "", "in-sync":
@@ -52,7 +52,7 @@ func ParseDurability(s string) (Durability, error) {
 	return InSync, fmt.Errorf("durability %q: want in-sync or all", s)
 }
 
-// Peer is a founding member: a node's name and its node-to-node address.
+// Peer is one of a cluster's initial members: a node's name and its node-to-node address.
 type Peer struct {
 	Name string
 	Addr string
@@ -77,20 +77,20 @@ type Config struct {
 	// PeerTLS, when not nil, secures the connections between nodes in both directions: see the function PeerTLS. All nodes
 	// have it or none.
 	PeerTLS *tls.Config
-	// Enrol, when not nil, is given the connections that negotiated an application protocol, which PeerTLS may let
-	// through without a certificate: nodes that are about to obtain one. It closes them. They reach nothing else.
+	// Enrol, if set, handles and closes connections that negotiated an ALPN protocol. They come from nodes that are requesting a
+	// certificate, so PeerTLS may accept them without one. They can reach nothing else.
 	Enrol func(ctx context.Context, conn net.Conn)
-	// HTTPAddr and ValkeyAddr are told to the other nodes, for Status; the node does not listen on them.
+	// HTTPAddr and ValkeyAddr are advertised to the other nodes for Status. The node does not listen on them.
 	HTTPAddr, ValkeyAddr string
 
-	// Peers are the founding members, this node among them, the same on all of them in any order. They matter while
-	// the data directory is empty, and to find members that have moved; with neither Peers nor Join an empty directory
-	// becomes a cluster of one.
+	// Peers lists the initial members, including this node. It must be the same on all of them, in any order. It is used to bootstrap an
+	// empty data directory and to find members that have moved. With neither Peers nor Join, an empty directory becomes a single-node
+	// cluster.
 	Peers []Peer
-	// Join are addresses of members that an empty directory asks for admission.
+	// Join lists the addresses of members that a node with an empty directory asks for admission.
 	Join []string
 
-	// Durability is what Require Default means for what this node is given, whoever leads.
+	// Durability applies to proposals made through this node with Require Default, whichever node is the leader.
 	Durability Durability
 	// ZoneTimeout is how long a silent zone stays in the in-sync set (default 2 s).
 	ZoneTimeout time.Duration
@@ -110,14 +110,14 @@ type Config struct {
 
 	// Logger receives the node's log; the default discards it.
 	Logger hclog.Logger
-	// Registerer receives the node's metrics; the default is a registry of the node's own.
+	// Registerer receives the node's metrics; the default is a private registry.
 	Registerer prometheus.Registerer
 
 	// test holds what tests replace: disks, clocks, limits.
 	test testHooks
 }
 
-// Require says what must hold of a proposal's entry before Propose returns its result.
+// Require is the durability that a proposal's entry must reach before Propose returns its result.
 type Require = proposal.Require
 
 const (
@@ -143,14 +143,14 @@ func (d Durability) require() Require {
 	return InSyncZones
 }
 
-// Proposal is one command for the replicated engine: the encoded Command, what it has to Require, how long a receive
-// may Wait and what can Stop that, and a Timeout for the outcome.
+// Proposal is one command for the replicated engine: the encoded Command, the durability to Require, how long a receive may Wait, a
+// way to Stop that wait, and a Timeout for the outcome.
 type Proposal = proposal.Proposal
 
 // Reply is the engine.Result of a proposal, with the Index and Term of its entry and the number of Zones that held it.
 type Reply = proposal.Reply
 
-// Role is a node's part in the cluster at the moment.
+// Role is a node's current role in the cluster.
 type Role string
 
 // The roles.
@@ -158,7 +158,7 @@ const (
 	Leader    Role = "leader"
 	Follower  Role = "follower"
 	Candidate Role = "candidate"
-	// NonVoter is a member that receives the log and does not count yet.
+	// NonVoter is a member that receives the log but does not vote or count towards a majority.
 	NonVoter Role = "nonvoter"
 	// Outsider is a node that is not a member: joining, or removed.
 	Outsider Role = "outsider"
@@ -166,7 +166,7 @@ const (
 
 // Status is a node's view of itself and of the cluster.
 type Status struct {
-	// ID is the node's name, Incarnation its data directory's.
+	// ID is the node's name, and Incarnation the random ID of its data directory.
 	ID, Zone, Incarnation, Version string
 	Role                           Role
 	// AppliedIndex is the last entry in the engine's state.
@@ -202,14 +202,13 @@ type NodeStatus struct {
 	InSync             bool
 	// Unreachable is set when the member's port is closed or it has been silent for 2 s.
 	Unreachable bool
-	// MatchIndex is the last entry the member is known to have on disk. Only the leader knows it of the
-	// others.
+	// MatchIndex is the last entry the member is known to have on disk. Only the leader knows it for other members.
 	MatchIndex uint64
 	// LevelMax is the highest feature level the member's release knows, 0 where unknown.
 	LevelMax uint32
-	// DiskFree is what the member last reported, 0 where unknown.
+	// DiskFree is the free space that the member last reported, in bytes, or 0 if unknown.
 	DiskFree int64
-	// DiskFull is set when that is below the member's reserve.
+	// DiskFull is set when DiskFree is below the member's reserve.
 	DiskFull bool
 }
 
@@ -227,8 +226,8 @@ var (
 	ErrRefused = datadir.ErrRefused
 )
 
-// StartError is a deliberate refusal to start: a precondition that an operator has to restore. Its Kind is one of the
-// errors above, Message says what was found where, and Remedy what to do. Programs exit with status 4.
+// StartError is a deliberate refusal to start, which an operator must resolve. Kind is one of the errors above, Message describes the
+// problem, and Remedy says what to do. Programs exit with status 4.
 type StartError = datadir.StartError
 
 // ErrClosed is what Err returns after Close.

@@ -9,8 +9,8 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// unwrap replaces a wrapped result by the one it stands for. A large one is an upload, which this node reads from its own store once
-// it has applied the entry.
+// unwrap replaces a wrapped result with the actual one. A large result is stored as an upload, which this node reads from its own
+// store once it has applied the entry.
 func (n *Node) unwrap(reply *Reply) error {
 	ctx, cancel := context.WithTimeout(context.Background(), limits.UploadIdleMax)
 	defer cancel()

@@ -10,9 +10,9 @@ import (
 // intendedZonesMax rejects a mistyped number; Raft groups are far smaller.
 const intendedZonesMax = 15
 
-// SetIntendedZones sets how many zones durability all requires. The number follows the voters upwards by itself and
-// stays when a member is removed, replaced or lost in a recovery; this is the only way to lower it. It cannot be less
-// than the number of voters.
+// SetIntendedZones sets how many zones durability "all" requires. The number rises automatically with the number of voters, and stays
+// when a member is removed, replaced or lost in a recovery. This is the only way to lower it. It cannot be less than the number of
+// voters.
 func (n *Node) SetIntendedZones(ctx context.Context, zones int) error {
 	if zones < 1 || zones > intendedZonesMax {
 		return errs.New(errs.BadRequest, "the number of zones must be from 1 to %d, not %d", intendedZonesMax, zones)
@@ -29,7 +29,7 @@ func (n *Node) SetIntendedZones(ctx context.Context, zones int) error {
 	if r.Code != errs.OK {
 		return errs.Of(r.Code)
 	}
-	// So that this node's Status shows it. The change is committed even if the wait ends early.
+	// Wait so that this node's Status shows the change. It is committed even if the wait ends early.
 	_ = n.replica.WaitApplied(ctx, r.Index)
 	return nil
 }

@@ -5,7 +5,7 @@ import (
 	"fmt"
 )
 
-// The keys raft uses. It calls them by these names since its first release.
+// The stable store keys that hashicorp/raft uses, unchanged since its first release.
 const (
 	raftTerm     = "CurrentTerm"
 	raftVoteTerm = "LastVoteTerm"
@@ -16,13 +16,12 @@ const (
 const (
 	keyTerm   = "raft.term"
 	keyVote   = "raft.vote" // term u64, then the candidate
-	keyPrefix = "raft.kv."  // whatever else raft may store
+	keyPrefix = "raft.kv."  // prefix for any other key that Raft stores
 )
 
-// SetUint64 implements hraft.StableStore. It returns when the value is durable, with one exception: the term of a vote
-// is held back until the candidate is named, so that both are one record (decision 4). Raft's two calls would
-// otherwise leave, after a crash between them, the new term beside the candidate of the old vote, and raft grants
-// that candidate a "repeated" vote without comparing logs.
+// SetUint64 implements hraft.StableStore. It returns when the value is durable, except that a vote's term is buffered until its
+// candidate is set, so that both form one record (decision 4). Otherwise a crash between Raft's two calls would pair the new term with
+// the old candidate, and Raft would treat that candidate's request as a repeat and grant it without comparing logs.
 func (s *Store) SetUint64(key []byte, v uint64) error {
 	s.stable.Lock()
 	defer s.stable.Unlock()
@@ -31,8 +30,8 @@ func (s *Store) SetUint64(key []byte, v uint64) error {
 		s.stable.held, s.stable.isHeld = v, true
 		return nil
 	case raftTerm:
-		// Raft writes its term at every start. The lock is held while a write waits for the disk, so that an equal
-		// value seen here is a durable one.
+		// Raft rewrites its term at every start, so skip an unchanged one. Writers hold the lock until their fsync ends, so the value read
+		// here is durable.
 		if have, err := s.uint64(keyTerm); err == nil && have == v && v != 0 {
 			return nil
 		}
@@ -48,8 +47,8 @@ func (s *Store) SetUint64(key []byte, v uint64) error {
 	}
 }
 
-// GetUint64 implements hraft.StableStore. For the term of a vote it returns the durable record's, never one that is
-// held back: beside it raft reads the candidate, and the two must belong together.
+// GetUint64 implements hraft.StableStore. For a vote's term it returns the durable value, never a buffered one, because the term must
+// match the candidate that Raft reads with it.
 func (s *Store) GetUint64(key []byte) (uint64, error) {
 	switch string(key) {
 	case raftVoteTerm:

@@ -12,7 +12,7 @@ import (
 	"tercet.dev/tercet/wal"
 )
 
-// WAL is what a Store asks of the stream its shard lives in. *wal.WAL is one.
+// WAL is the part of the write-ahead log that a Store needs. *wal.WAL implements it.
 type WAL interface {
 	// Written returns the position after everything appended so far.
 	Written() wal.LSN
@@ -24,33 +24,32 @@ type WAL interface {
 
 // Options configure a Store.
 type Options struct {
-	// WAL is the stream, Shard this shard's log in it.
+	// WAL is the write-ahead log, and Shard is this Raft group's log in it.
 	WAL   WAL
 	Shard *wal.Shard
-	// Base is the configuration of the state the log continues (the engine's checkpoint, the snapshot) and
-	// BaseIndex the index of the entry that established it; zero when there is none.
+	// Base is the cluster configuration as of the checkpoint or snapshot that the log follows. BaseIndex is the index of that
+	// configuration's entry, or zero if there is none.
 	Base      hraft.Configuration
 	BaseIndex uint64
-	// Applied, if not zero, is the last entry in that state. No configuration lies between BaseIndex and it, so Open skips
-	// those entries. The caller must Reconcile the log with the state.
+	// Applied, if not zero, is the index of that checkpoint. No configuration lies between BaseIndex and it, so Open skips those
+	// entries. The caller must still call Reconcile.
 	Applied uint64
-	// OnConfiguration, if not nil, is called with the latest configuration whenever it changes: when an entry
-	// with one is stored, when such an entry is truncated, and once by Open if there is one. Raft acts on a
-	// configuration right after the store has it, so that this comes in time for the transport's table. It is
-	// called on raft's main goroutine and must not block.
+	// OnConfiguration, if set, is called with the latest configuration whenever it changes: when a configuration entry is stored or
+	// truncated, and once by Open if there is one. It runs before Raft acts on the configuration, so the transport can update its peer
+	// table in time. It is called on Raft's main goroutine and must not block.
 	OnConfiguration func(index uint64, c hraft.Configuration)
 	// OnTerm, if not nil, is called when raft has durably entered a term, before raft acts in it.
 	OnTerm func(term uint64)
 	// OnDurable, if not nil, is called after Durable has advanced, from one goroutine of the store.
 	OnDurable func()
-	// RetainFrom, if not nil, returns the lowest index that must stay in the log though a snapshot covers it (a
-	// node is catching up from there). A prefix deletion stops below it.
+	// RetainFrom, if set, returns the lowest index that must stay in the log even if a snapshot covers it, because a node is catching up
+	// from there. A prefix deletion stops below it.
 	RetainFrom func() uint64
 	// Logger is the parent of the store's logger.
 	Logger hclog.Logger
 }
 
-// Store is one shard's log as raft wants to see it. Raft's goroutines and the transport's may use it at once.
+// Store adapts one shard's log to hashicorp/raft. It is safe for concurrent use.
 type Store struct {
 	o   Options
 	log hclog.Logger
@@ -60,13 +59,12 @@ type Store struct {
 
 	mu struct {
 		sync.Mutex
-		// pending are the appends that may not be durable yet, oldest first: both fields rise. It is empty when
-		// everything is durable.
+		// pending lists the appends that may not be durable yet, in increasing order of index and position.
 		pending []mark
 		// durable is the newest index known to be on disk together with all before it.
 		durable uint64
-		grown   chan struct{} // cap 1: pending is not empty
-		// base is the configuration of the state that the log continues, configs are those in the log, oldest first.
+		grown   chan struct{} // capacity 1; signalled when pending gains an item
+		// base is the configuration of the checkpoint that the log follows. configs lists the configurations in the log, oldest first.
 		base    configuration
 		configs []configuration
 		scratch []wal.Entry
@@ -74,7 +72,7 @@ type Store struct {
 
 	stable struct {
 		sync.Mutex
-		// held is the term of a vote whose candidate has not been named yet.
+		// held is a vote's term, buffered until its candidate is set.
 		held   uint64
 		isHeld bool
 	}
@@ -91,8 +89,7 @@ type configuration struct {
 	config hraft.Configuration
 }
 
-// Open makes a Store of a shard whose log has been recovered. It reads every entry above the base and Applied once, for
-// the configurations among them.
+// Open creates a Store for a recovered shard. It scans the entries above BaseIndex and Applied for configurations.
 func Open(o Options) (*Store, error) {
 	if o.Logger == nil {
 		o.Logger = hclog.NewNullLogger()
@@ -101,7 +98,7 @@ func Open(o Options) (*Store, error) {
 	s.mu.grown = make(chan struct{}, 1)
 	s.mu.base = configuration{o.BaseIndex, o.Base}
 	first, last := o.Shard.Range()
-	s.mu.durable = last // Open of the WAL returns only what is on disk
+	s.mu.durable = last // a freshly opened WAL holds only durable entries
 	for i := max(first, o.BaseIndex+1, o.Applied+1); i <= last && first > 0; i++ {
 		var e wal.Entry
 		if err := o.Shard.Get(i, &e); err != nil {
@@ -171,9 +168,9 @@ func (s *Store) GetLog(index uint64, l *hraft.Log) error {
 // StoreLog implements hraft.LogStore.
 func (s *Store) StoreLog(l *hraft.Log) error { return s.StoreLogs([]*hraft.Log{l}) }
 
-// StoreLogs implements hraft.LogStore. The entries can be read when it returns, and are on disk only if one of them is
-// a configuration, or if the latest configuration has a single voter or is not known: then nobody else's gated
-// answer stands between raft's early count of this node and a commit (decision 3a).
+// StoreLogs implements hraft.LogStore. The entries are readable when it returns. It waits for the fsync only if one of them is a
+// configuration, or if the latest configuration has a single voter or is unknown. In those cases Raft could commit on this node's copy
+// alone, with no gated follower response to delay it (decision 3a).
 func (s *Store) StoreLogs(logs []*hraft.Log) error {
 	if len(logs) == 0 {
 		return nil
@@ -216,8 +213,8 @@ func (s *Store) StoreLogs(logs []*hraft.Log) error {
 	return nil
 }
 
-// soleVoter tells whether nobody's answer is needed for a commit. A configuration without voters is one that is not
-// known.
+// soleVoter reports whether a commit needs no follower's response. It also returns true for an unknown configuration, which has no
+// voters.
 func soleVoter(c hraft.Configuration) bool {
 	voters := 0
 	for _, server := range c.Servers {
@@ -236,7 +233,7 @@ func (s *Store) latest() configuration {
 	return s.mu.base
 }
 
-// pushLocked notes an append. s.mu is held.
+// pushLocked records an append that is not yet durable. s.mu is held.
 func (s *Store) pushLocked(index uint64, lsn wal.LSN) {
 	s.mu.pending = append(s.mu.pending, mark{index, lsn})
 	select {
@@ -245,9 +242,9 @@ func (s *Store) pushLocked(index uint64, lsn wal.LSN) {
 	}
 }
 
-// DeleteRange implements hraft.LogStore. Raft deletes a suffix that contradicts the leader, a prefix that a snapshot
-// covers, or, after an installed snapshot, everything. What reaches the last index is always obeyed; only a
-// shorter prefix may be kept for others (Options.RetainFrom).
+// DeleteRange implements hraft.LogStore. Raft deletes a suffix that conflicts with the leader, a prefix that a snapshot covers, or
+// everything after installing a snapshot. A range that includes the last index is always deleted; part of a shorter prefix may be kept
+// for lagging nodes (Options.RetainFrom).
 func (s *Store) DeleteRange(from, through uint64) error {
 	s.mu.Lock()
 	before := s.latest()
@@ -287,7 +284,7 @@ func (s *Store) deleteLocked(from, through uint64) error {
 				through = retain - 1
 			}
 		}
-		// Of the configurations below, the newest still says who is a member.
+		// The newest configuration in the deleted prefix becomes the base.
 		if n := sort.Search(len(s.mu.configs), func(i int) bool { return s.mu.configs[i].index > through }); n > 0 {
 			s.mu.base = s.mu.configs[n-1]
 			s.mu.configs = append([]configuration(nil), s.mu.configs[n:]...)
@@ -298,11 +295,11 @@ func (s *Store) deleteLocked(from, through uint64) error {
 	}
 }
 
-// cutLocked forgets what was known of the entries from an index on. s.mu is held.
+// cutLocked drops the pending marks and configurations of the entries at or above from. s.mu is held.
 func (s *Store) cutLocked(from uint64) {
 	for i := range s.mu.pending {
 		if s.mu.pending[i].index >= from {
-			// This append began below the cut only if the one before it ends below from-1.
+			// If this append also has entries below from, keep a shortened mark for them.
 			if i == 0 && s.mu.durable < from-1 || i > 0 && s.mu.pending[i-1].index < from-1 {
 				s.mu.pending[i].index = from - 1
 				i++
@@ -316,8 +313,8 @@ func (s *Store) cutLocked(from uint64) {
 	s.mu.configs = s.mu.configs[:n:n]
 }
 
-// SetBase tells the store the configuration of a snapshot that has been installed, and the index of its entry. It is called
-// by the state machine's Restore: raft deletes the whole log next, so what that holds does not count any more.
+// SetBase records the configuration of an installed snapshot and the index of its entry. The state machine's Restore calls it. Raft
+// deletes the whole log next, so the configurations in the log are discarded.
 func (s *Store) SetBase(index uint64, c hraft.Configuration) {
 	s.mu.Lock()
 	s.mu.base, s.mu.configs = configuration{index, c}, nil
@@ -327,8 +324,8 @@ func (s *Store) SetBase(index uint64, c hraft.Configuration) {
 	}
 }
 
-// Configuration returns the latest configuration in the log (or the one it continues), committed or not, and the
-// index of its entry; 0 when there is none.
+// Configuration returns the latest configuration, committed or not, and the index of its entry (0 if there is none). If the log holds
+// no configuration, it returns the base.
 func (s *Store) Configuration() (uint64, hraft.Configuration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -336,8 +333,8 @@ func (s *Store) Configuration() (uint64, hraft.Configuration) {
 	return c.index, c.config.Clone()
 }
 
-// Position returns the place of the stream that has to be durable before this node may say that it holds the log up
-// to index: the end of the append that brought the present entry there. 0 means that it is durable already.
+// Position returns the WAL position that must be durable before this node may claim to hold the log up to index. That is the end of
+// the append that wrote the entry, or 0 if the entry is already durable.
 func (s *Store) Position(index uint64) wal.LSN {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -348,7 +345,7 @@ func (s *Store) Position(index uint64) wal.LSN {
 	if i < len(s.mu.pending) {
 		return s.mu.pending[i].lsn
 	}
-	// Not in the log: truncated, or covered by a snapshot. Whatever was done last decides.
+	// The entry was truncated or is covered by a snapshot, so wait for everything written so far.
 	return s.o.WAL.Written()
 }
 
@@ -359,8 +356,8 @@ func (s *Store) Durable() uint64 {
 	return s.mu.durable
 }
 
-// WaitDurable waits until the log up to index is on this node's disk. The state machine calls it before it applies:
-// then what is applied is never ahead of the log after a crash.
+// WaitDurable waits until the log up to index is on this node's disk. The state machine calls it before applying, so that the applied
+// state is never ahead of the log after a crash.
 func (s *Store) WaitDurable(index uint64, cancel <-chan struct{}) error {
 	lsn := s.Position(index)
 	if lsn == 0 {
@@ -369,7 +366,7 @@ func (s *Store) WaitDurable(index uint64, cancel <-chan struct{}) error {
 	return s.o.WAL.WaitDurable(lsn, cancel)
 }
 
-// follow moves durable along behind the disk.
+// follow advances the durable index as the WAL syncs, until the store is closed.
 func (s *Store) follow() {
 	defer close(s.done)
 	for {
@@ -388,7 +385,7 @@ func (s *Store) follow() {
 			}
 		}
 		if err := s.o.WAL.WaitDurable(head, s.stop); err != nil {
-			// Stopped, closed, or poisoned: nothing becomes durable any more. A poisoned log ends the process.
+			// The store or the WAL is closed, or the WAL has failed, which stops the node. Nothing more will become durable.
 			return
 		}
 		durable := s.o.WAL.Durable()
@@ -409,13 +406,13 @@ func (s *Store) follow() {
 	}
 }
 
-// StageCommit notes that the entries up to index are committed. The WAL writes it with the next batch; it never
-// causes a sync of its own. The state machine calls it after it applied.
+// StageCommit records that the entries up to index are committed. The WAL writes the index with its next batch, without an extra
+// fsync. The state machine calls it after applying.
 func (s *Store) StageCommit(index uint64) { s.o.Shard.StageCommit(index) }
 
-// ReplayCommitted hands every entry above applied that is known to be committed to fn, in order, of every type. It is
-// called before raft starts, with the index the engine's durable state has reached. Raft may hand the same entries
-// over again later; the engine skips what it has. It returns the last index handed over, applied if none was.
+// ReplayCommitted calls fn, in order, for every entry of any type above applied that is known to be committed. It is called before
+// Raft starts, with the index of the engine's checkpoint. Raft may deliver the same entries again, and the engine skips them. It
+// returns the last index replayed, or applied if there was none.
 //
 // The log's Data must not be modified and may be kept.
 func (s *Store) ReplayCommitted(applied uint64, fn func(l *hraft.Log) error) (uint64, error) {
@@ -425,7 +422,7 @@ func (s *Store) ReplayCommitted(applied uint64, fn func(l *hraft.Log) error) (ui
 		return applied, nil
 	}
 	if first > applied+1 {
-		return applied, fmt.Errorf("the state ends at entry %d and the log begins at %d: what lies between is missing; replace this node", applied, first)
+		return applied, fmt.Errorf("the state ends at entry %d and the log begins at %d: the entries between are missing; replace this node", applied, first)
 	}
 	for i := applied + 1; i <= through; i++ {
 		l := new(hraft.Log)
@@ -439,16 +436,16 @@ func (s *Store) ReplayCommitted(applied uint64, fn func(l *hraft.Log) error) (ui
 	return through, nil
 }
 
-// Reconcile makes the log fit the state it continues, at start: a log that ends below the snapshot, or holds another
-// term at its index, is one that a crash during an install left behind, and is dropped (decision 2). A log that
-// begins above the snapshot has lost entries, which is an error. It reports whether it dropped the log.
+// Reconcile checks the log against the snapshot's index and term at start, and reports whether it dropped the log. A log that ends
+// below the snapshot, or has another term at its index, was left by a crash during an install and is dropped (decision 2). A log that
+// begins above the snapshot has lost entries, which is an error.
 func (s *Store) Reconcile(index, term uint64) (reset bool, err error) {
 	first, last := s.o.Shard.Range()
 	switch {
 	case first == 0:
 		return false, nil
 	case first > index+1:
-		return false, fmt.Errorf("the state ends at entry %d and the log begins at %d: what lies between is missing", index, first)
+		return false, fmt.Errorf("the state ends at entry %d and the log begins at %d: the entries between are missing", index, first)
 	case index == 0:
 		return false, nil
 	case last >= index:
@@ -463,7 +460,7 @@ func (s *Store) Reconcile(index, term uint64) (reset bool, err error) {
 			return false, nil
 		}
 	}
-	s.log.Warn("log does not reach the installed state and is dropped", "log_first", first, "log_last", last,
+	s.log.Warn("dropping the log: it does not match the installed snapshot", "log_first", first, "log_last", last,
 		"state_index", index, "state_term", term)
 	s.mu.Lock()
 	lsn, err := s.o.Shard.Reset(index + 1)

@@ -10,7 +10,7 @@ import (
 	"syscall"
 )
 
-// Conn is one established connection that this node dialled. It asks; the other end answers in any order.
+// Conn is an established outgoing connection. This node sends requests on it, and the other end responds in any order.
 type Conn struct {
 	*wire
 	remote  Remote
@@ -24,24 +24,23 @@ type Conn struct {
 	}
 }
 
-// Remote returns who is at the other end.
+// Remote returns the identity of the other end.
 func (c *Conn) Remote() Remote { return c.remote }
 
-// Done is closed when the connection has ended.
+// Done returns a channel that is closed when the connection has ended.
 func (c *Conn) Done() <-chan struct{} { return c.done }
 
 // Err returns why the connection ended; it is meaningful once Done is closed.
 func (c *Conn) Err() error { return c.reason() }
 
-// Close ends the connection. Requests without an answer fail with a *ConnError.
+// Close ends the connection. Outstanding requests fail with a *ConnError.
 func (c *Conn) Close() { c.end(errLinger) }
 
-// Go sends a request and calls done with the answer, exactly once and from the connection's own goroutine: done
-// must not block. An error is a *RemoteError when the other node answered with one, else a *ConnError. The body
-// must not be changed until done was called.
+// Go sends a request and calls done exactly once with the response, normally on the connection's goroutine, so done must not block.
+// The error is a *RemoteError if the other node returned one, and otherwise a *ConnError. body must not be modified until done is
+// called.
 //
-// Go itself never blocks: its caller bounds what it has unanswered. Requests of one caller arrive in the order
-// of their calls.
+// Go never blocks, so the caller must bound its outstanding requests. One caller's requests arrive in the order of its calls.
 func (c *Conn) Go(kind Kind, shard uint16, body [][]byte, done func(reply []byte, err error)) {
 	_ = c.request(kind, shard, body, done)
 }
@@ -64,7 +63,7 @@ func (c *Conn) request(kind Kind, shard uint16, body [][]byte, done func([]byte,
 	return id
 }
 
-// take removes a pending request and returns what to call for it, nil if that has been done.
+// take removes a pending request and returns its callback, or nil if it was already removed.
 func (c *Conn) take(id uint64) func([]byte, error) {
 	c.pending.Lock()
 	defer c.pending.Unlock()
@@ -73,7 +72,7 @@ func (c *Conn) take(id uint64) func([]byte, error) {
 	return done
 }
 
-// Call sends a request and waits for its answer. When ctx ends first, the other node is told that nobody waits.
+// Call sends a request and waits for its response. If ctx ends first, it sends the other node a cancellation.
 func (c *Conn) Call(ctx context.Context, kind Kind, shard uint16, body ...[]byte) ([]byte, error) {
 	type answer struct {
 		reply []byte
@@ -86,17 +85,17 @@ func (c *Conn) Call(ctx context.Context, kind Kind, shard uint16, body ...[]byte
 		return a.reply, a.err
 	case <-ctx.Done():
 		if c.take(id) == nil {
-			// The answer won the race.
+			// The response arrived before the cancellation.
 			a := <-got
 			return a.reply, a.err
 		}
-		_ = c.send(kindCancel, 0, shard, id, nil) // a broken connection cancels as well
+		_ = c.send(kindCancel, 0, shard, id, nil) // if the send fails, the broken connection cancels the request
 		return nil, &ConnError{Peer: c.remote.ID, Sent: true, Cause: context.Cause(ctx)}
 	}
 }
 
-// Stream sends frames that belong to the request of the given number, waiting while more than room bytes are
-// queued. It is how the parts of a snapshot travel: no frame of them is answered.
+// Stream sends a further frame for the given request, blocking while more than room bytes are queued. These frames get no response.
+// Snapshot parts are sent this way.
 func (c *Conn) Stream(kind Kind, shard uint16, request uint64, body [][]byte, room int) error {
 	if err := c.sendWait(kind, 0, shard, request, body, room); err != nil {
 		return &ConnError{Peer: c.remote.ID, Sent: true, Cause: err}
@@ -104,12 +103,12 @@ func (c *Conn) Stream(kind Kind, shard uint16, request uint64, body [][]byte, ro
 	return nil
 }
 
-// Begin is Go that also returns the request's number, for Stream.
+// Begin is like Go, but also returns the request's number for Stream.
 func (c *Conn) Begin(kind Kind, shard uint16, body [][]byte, done func(reply []byte, err error)) uint64 {
 	return c.request(kind, shard, body, done)
 }
 
-// readLoop hands answers to those who wait for them until the connection ends.
+// readLoop passes responses to their callbacks until the connection ends, and then fails the outstanding requests.
 func (c *Conn) readLoop() {
 	for {
 		f, err := readFrame(c.br, bodyMax)
@@ -140,13 +139,13 @@ func (c *Conn) dispatch(f frame) error {
 		if e, ok := decodeRefusal(f.body); ok {
 			return e
 		}
-		return &FrameError{Reason: "refusal cut short"}
+		return &FrameError{Reason: "truncated refusal"}
 	case f.flags&flagReply == 0:
 		return &FrameError{Reason: fmt.Sprintf("request of kind %d on a connection this node dialled", f.kind)}
 	}
 	done := c.take(f.request)
 	if done == nil {
-		return nil // its caller no longer waits
+		return nil // the request was cancelled
 	}
 	if f.flags&flagError != 0 {
 		done(nil, decodeRemoteError(f.body))
@@ -156,7 +155,7 @@ func (c *Conn) dispatch(f frame) error {
 	return nil
 }
 
-// quiet tells whether an ended connection is an ordinary event: the other process went away.
+// quiet reports whether a connection ended for an ordinary reason, such as a close by either end, that needs no warning.
 func quiet(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) || errors.Is(err, errLinger) || errors.Is(err, ErrClosed) || errors.Is(err, ErrRemoved)
 }

@@ -1,22 +1,20 @@
-// Package peer connects the nodes of a cluster: one listener a node, and between each two nodes a few
-// long-lived connections over which numbered frames travel.
+// Package peer connects the nodes of a cluster. Each node has one listener, and each pair of nodes has a few long-lived connections
+// that carry numbered frames.
 //
 // This package is part of Tercet's implementation. Applications should use server/client or server/node.
 //
-// A Mesh is one node's side of all of this. It dials every node in its table and keeps those connections up
-// (Link), accepts the others' (Request, answered in any order), and carries four kinds of traffic on separate
-// connections, so that a large one never stands in front of a small one:
+// A Mesh is one node's set of connections. It dials every node in its peer table and keeps those connections up (Link), and it accepts
+// the others' connections (Session). Each kind of traffic has its own connection, so that a large message never delays a small one:
 //
 //	Control       heartbeats, votes: small, answered at once
-//	Data          log entries: large, answered when the disk is done
+//	Data          log entries: large, answered after the fsync
 //	Snapshot      one connection for each running transfer
-//	Forward       requests that a node passes to another (Mesh.Call), many at a time
+//	Forward       requests that a node forwards to another (Mesh.Call), many at a time
 //	Introduction  before two nodes share a cluster: one request, one answer, closed
 //
-// A connection has a direction: who dialled it asks, who accepted it answers. Two nodes therefore hold two
-// connections per purpose, and neither side's answers can block its own questions.
+// A connection is one-directional: the dialler sends requests and the acceptor responds. Two nodes therefore hold two connections per
+// purpose, and a node's responses never queue behind its own requests.
 //
-// Every connection begins with a handshake in which both ends say who they are (name.incarnation), which
-// cluster they belong to and what they speak. A mismatch is refused with a reason that both sides log.
-// DESIGN.md beside this file has the byte layouts and the argument.
+// Every connection begins with a handshake in which both ends state their identity (name.incarnation), cluster and protocol versions.
+// A mismatch is refused with a reason that both sides log. DESIGN.md has the formats and the reasoning.
 package peer

@@ -7,20 +7,20 @@ import (
 	"unicode/utf8"
 )
 
-// Conditions that callers branch on.
+// Sentinel errors for errors.Is.
 var (
 	// ErrClosed says that the mesh has been closed.
 	ErrClosed = errors.New("peer: closed")
-	// ErrUnknownPeer says that the node is not in the table.
-	ErrUnknownPeer = errors.New("peer: node is not in the table")
-	// ErrRemoved says that the node was taken from the table while something waited for it.
-	ErrRemoved = errors.New("peer: node was removed from the table")
+	// ErrUnknownPeer means that the node is not in the peer table.
+	ErrUnknownPeer = errors.New("peer: node is not in the peer table")
+	// ErrRemoved means that the node was removed from the peer table while a call waited for it.
+	ErrRemoved = errors.New("peer: node was removed from the peer table")
 )
 
 // RefusedCode says why a connection was refused.
 type RefusedCode uint8
 
-// The reasons. They travel on the wire, so their numbers are fixed.
+// The refusal codes. They are sent on the wire, so their numbers are fixed.
 const (
 	// RefusedVersion: no protocol version that both ends speak.
 	RefusedVersion RefusedCode = 1
@@ -28,18 +28,18 @@ const (
 	RefusedCluster RefusedCode = 2
 	// RefusedTarget: the node that answered is not the one that was dialled.
 	RefusedTarget RefusedCode = 3
-	// RefusedIdentity: the dialling node is not who it may be: its name is known with another incarnation (a
-	// wiped node under its old name), or it shares no cluster with this one and is not in its table.
+	// RefusedIdentity: the node's name is known with another incarnation (it was wiped), or it shares no cluster with this node and is
+	// not in the peer table.
 	RefusedIdentity RefusedCode = 4
 	// RefusedPurpose: the purpose is unknown here or not served.
 	RefusedPurpose RefusedCode = 5
-	// RefusedBusy: the node holds as many connections as it may.
+	// RefusedBusy: the node has reached its connection limit.
 	RefusedBusy RefusedCode = 6
-	// RefusedPolicy: Options.Admit said no.
+	// RefusedPolicy: Options.Admit returned an error.
 	RefusedPolicy RefusedCode = 7
-	// RefusedProtocol: what arrived was no handshake.
+	// RefusedProtocol: the first frame was not a valid handshake.
 	RefusedProtocol RefusedCode = 8
-	// RefusedPlaintext: the node requires TLS, and the other one spoke without it.
+	// RefusedPlaintext: the node requires TLS, and the other end connected without it.
 	RefusedPlaintext RefusedCode = 9
 )
 
@@ -69,12 +69,11 @@ func (c RefusedCode) String() string {
 	}
 }
 
-// RefusedError says that one end of a connection did not want the other. Both ends have it: the one that
-// refused logs it, the other gets it over the wire.
+// RefusedError reports a rejected handshake. The refusing end logs it and sends it to the other end.
 type RefusedError struct {
-	// Code is what a program branches on.
+	// Code is the machine-readable reason.
 	Code RefusedCode
-	// Reason is what an operator reads: both sides' values, and what to do.
+	// Reason is the text for operators: both sides' values, and the remedy.
 	Reason string
 	// ByRemote tells whether the other end refused (true) or this one did.
 	ByRemote bool
@@ -89,24 +88,24 @@ func (e *RefusedError) Error() string {
 	return fmt.Sprintf("%s (%s): %s", who, e.Code, e.Reason)
 }
 
-// Code says why a node did not answer a request. It travels on the wire.
+// Code classifies a RemoteError. It is sent on the wire.
 type Code uint8
 
 // The codes of a RemoteError.
 const (
 	// CodeFailed: the handler returned an error; its text is in RemoteError.Text.
 	CodeFailed Code = 1
-	// CodeBusy: the node has more requests than it may; nothing was done.
+	// CodeBusy: the node has too many requests. This one had no effect.
 	CodeBusy Code = 2
-	// CodeUnbound: nobody serves the request's shard or kind there (yet); nothing was done.
+	// CodeUnbound: the node has no handler for the request's shard or kind. The request had no effect.
 	CodeUnbound Code = 3
 )
 
-// RemoteError is an answer that says why there is none.
+// RemoteError is an error response from the other node.
 type RemoteError struct {
-	// Code is what a program branches on.
+	// Code is the machine-readable reason.
 	Code Code
-	// Text is for people.
+	// Text is the human-readable message.
 	Text string
 }
 
@@ -149,13 +148,13 @@ func decodeRemoteError(b []byte) *RemoteError {
 	return e
 }
 
-// ConnError says that a connection went away, or could not be had.
+// ConnError reports that a connection was lost or could not be established.
 type ConnError struct {
 	// Peer is the node at the other end.
 	Peer ID
-	// Sent tells whether the request may have reached the other node: if false, nothing has happened there.
+	// Sent is set if the request may have reached the other node. Otherwise it had no effect.
 	Sent bool
-	// Cause is why.
+	// Cause is the underlying error.
 	Cause error
 }
 
@@ -188,7 +187,7 @@ func decodeRefusal(b []byte) (*RefusedError, bool) {
 		return nil, false
 	}
 	reason := string(b[2:])
-	// The text comes from outside and goes to a log: control characters must not forge lines there.
+	// The text is untrusted and will be logged, so quote control characters to prevent forged log lines.
 	for _, r := range reason {
 		if r < ' ' || r == utf8.RuneError {
 			reason = fmt.Sprintf("%q", reason)

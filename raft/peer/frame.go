@@ -10,7 +10,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// Kind says what a frame asks. Numbers below KindUser belong to this package.
+// Kind is the type of a frame. Numbers below KindUser are reserved for this package.
 type Kind uint8
 
 // The kinds of this package.
@@ -19,9 +19,9 @@ const (
 	kindRefuse Kind = 2 // both directions, last frame: the code and text of a *RefusedError
 	kindPing   Kind = 3 // request; answered by pong without body
 	kindPong   Kind = 4
-	kindCancel Kind = 5 // the asker no longer waits for the request of this number
+	kindCancel Kind = 5 // cancels the request with this number
 
-	// KindUser is the first kind that users of the package may give a meaning.
+	// KindUser is the first kind available to users of the package.
 	KindUser Kind = 16
 )
 
@@ -45,7 +45,7 @@ const (
 // All numbers are little-endian.
 const headerSize = 20
 
-// Bounds of a body by the state of the connection. A peer that has not said who it is gets little room.
+// Limits on a frame's body. They are small until the peer has completed a member's handshake.
 const (
 	bodyMax      = limits.FrameBytesMax - headerSize
 	helloMax     = 4 << 10
@@ -57,7 +57,7 @@ const BodyMax = bodyMax
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// frame is one received frame. Its body is freshly allocated and belongs to whoever gets the frame.
+// frame is one received frame. Its body is freshly allocated, and the receiver owns it.
 type frame struct {
 	kind    Kind
 	flags   uint8
@@ -66,25 +66,25 @@ type frame struct {
 	body    []byte
 }
 
-// FrameError says that what arrived is no frame of this protocol. Its connection is closed.
+// FrameError reports data that is not a valid frame. The connection is closed.
 type FrameError struct {
-	// Reason says what is wrong with it.
+	// Reason describes the defect.
 	Reason string
 }
 
 // Error implements error.
 func (e *FrameError) Error() string { return "bad frame: " + e.Reason }
 
-// errTLS is what a node without a certificate finds among nodes that have some.
+// errTLS is the error of a plaintext node that receives a TLS record.
 var errTLS = &FrameError{Reason: "the other node speaks TLS, and this one has neither --peer-token nor --peer-tls-cert"}
 
-// isTLS reports whether what is no frame begins as a handshake or an alert of TLS does.
+// isTLS reports whether the bytes begin like a TLS handshake or alert record.
 func isTLS(h []byte) bool { return len(h) > 2 && (h[0] == 22 || h[0] == 21) && h[1] == 3 && h[2] < 5 }
 
-// readFrame reads one frame whose body may have at most limit bytes. The length is checked before anything is
-// allocated for it; the checksum before anything is done with it.
+// readFrame reads one frame with a body of at most limit bytes. It checks the length before allocating, and the checksum before
+// returning the frame.
 func readFrame(r *bufio.Reader, limit int) (frame, error) {
-	// Peek instead of a local array: an array handed to an io.Reader would escape, one allocation a frame.
+	// Use Peek, because a local array passed to an io.Reader would escape and cost one allocation per frame.
 	h, err := r.Peek(headerSize)
 	if err != nil {
 		if isTLS(h) {
@@ -135,12 +135,12 @@ func readFrame(r *bufio.Reader, limit int) (frame, error) {
 	return f, nil
 }
 
-// inlineMax is the size up to which the first part of a body is copied behind its header: one small copy is
-// cheaper than one more vector of the write call.
+// inlineMax is the size up to which the first part of a body is copied into the header's buffer. A small copy is cheaper than an extra
+// iovec.
 const inlineMax = 1 << 10
 
-// appendFrame appends the frame to queue as vectors for one write call and returns its size. Parts larger than
-// inlineMax are referenced, not copied: nobody may change them until the frame is written.
+// appendFrame appends a frame to queue as buffers for a vectored write, and returns its size. Except for a small first one, the parts
+// of body are not copied, and must not be modified until the frame is written.
 func appendFrame(queue [][]byte, kind Kind, flags uint8, shard uint16, request uint64, body [][]byte) ([][]byte, int, error) {
 	length := 0
 	for _, p := range body {

@@ -13,24 +13,24 @@ const (
 	VersionOldest uint16 = 1
 )
 
-// helloMagic begins every handshake; what does not start with it is no node of ours.
+// helloMagic begins every handshake. A connection that sends anything else is not from a Tercet node.
 const helloMagic uint32 = 0x74637274 // "trct"
 
-// nameMax bounds each text of a handshake.
+// nameMax is the maximum length of each string in a handshake.
 const nameMax = 512
 
-// Hello is what one end of a connection says about itself and about what it wants. The answer has the same form.
+// Hello is the handshake message: the sender's identity and the connection's purpose. The response has the same form.
 type Hello struct {
-	// Newest and Oldest bound the protocol versions the speaker knows. In an answer both are the chosen one.
+	// Newest and Oldest are the range of protocol versions that the sender supports. In a response, both are the chosen version.
 	Newest, Oldest uint16
 	// Purpose is what the connection is for.
 	Purpose Purpose
-	// Cluster is the speaker's cluster, empty before formation.
+	// Cluster is the sender's cluster ID, empty before bootstrap.
 	Cluster string
-	// ID and Zone are the speaker's.
+	// ID and Zone identify the sender.
 	ID   ID
 	Zone string
-	// Target is who the speaker believes to talk to; empty only in an introduction.
+	// Target is the node that the sender expects at the other end. It is empty only in an introduction.
 	Target ID
 }
 
@@ -59,7 +59,7 @@ func decodeHello(b []byte) (Hello, error) {
 	var texts [4]string
 	for i := range texts {
 		if len(b) < 2 {
-			return h, &FrameError{Reason: "handshake cut short"}
+			return h, &FrameError{Reason: "truncated handshake"}
 		}
 		n := int(binary.LittleEndian.Uint16(b))
 		b = b[2:]
@@ -72,7 +72,7 @@ func decodeHello(b []byte) (Hello, error) {
 			return h, &FrameError{Reason: "handshake text is not printable"}
 		}
 	}
-	// What follows the four texts belongs to a newer version, which the version check judges.
+	// Trailing bytes are ignored, so that newer versions can add fields.
 	h.Cluster, h.ID, h.Zone, h.Target = texts[0], ID(texts[1]), texts[2], ID(texts[3])
 	if h.ID == "" {
 		return h, &FrameError{Reason: "handshake without identity"}
@@ -80,7 +80,7 @@ func decodeHello(b []byte) (Hello, error) {
 	return h, nil
 }
 
-// printable tells whether s may appear in a log line as it is.
+// printable reports whether s can be logged without escaping.
 func printable(s string) bool {
 	if !utf8.ValidString(s) {
 		return false
@@ -104,15 +104,13 @@ func negotiate(newest, oldest uint16) (uint16, *RefusedError) {
 	return v, nil
 }
 
-// judge decides whether a connection from (or, in its answer, to) the speaker of h may exist. Target has been
-// checked by the caller; table maps the names of the nodes this one knows to their identities.
+// judge decides whether to accept a connection with the sender of h. The caller has checked Target. table maps the names of known
+// nodes to their identities.
 //
-// Two nodes that both belong to a cluster must belong to the same. While one of them does not know its cluster
-// yet, being in the other's table takes its place: that is how the first leader reaches followers that have not
-// applied the entry which names the cluster. A name that the table knows with another incarnation is a node that
-// lost its memory, and is refused. One that belongs to the same cluster all the same was admitted in the other's place, or
-// has been replaced itself: raft tells them apart, and it may be the leader from whom this node learns of the change. What
-// clients of it want is not served before.
+// If both nodes have a cluster ID, the IDs must match. If either has none yet, the sender must be in the peer table; that lets the
+// first leader reach followers that have not applied the entry with the ID. A name that is known with another incarnation belongs to a
+// wiped node and is refused, unless the node is in the same cluster. Then one incarnation has replaced the other, Raft can tell which,
+// and the sender may be the leader that brings the news. Its forwarded client requests are refused until then.
 func judge(h Hello, cluster string, table map[string][]ID) *RefusedError {
 	known := false
 	other := ID("")
@@ -134,7 +132,7 @@ func judge(h Hello, cluster string, table map[string][]ID) *RefusedError {
 	}
 	if !known && (cluster == "" || h.Cluster == "") {
 		return &RefusedError{Code: RefusedIdentity, Reason: fmt.Sprintf(
-			"node %s is not in the table, and without a common cluster that is needed", h.ID)}
+			"node %s is not a known peer and shares no cluster with this node", h.ID)}
 	}
 	return nil
 }

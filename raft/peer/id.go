@@ -4,11 +4,11 @@ import (
 	"strings"
 )
 
-// ID names one life of a node: "name.incarnation". The name is what an operator calls it; the incarnation is
-// drawn at random when its data directory is born, so that a wiped node is a stranger and not an amnesiac.
+// ID identifies a node as "name.incarnation". The operator chooses the name. The incarnation is generated at random with the data
+// directory, so a wiped node is a new node rather than an old one that forgot its log and votes.
 type ID string
 
-// Name returns the part an operator chose.
+// Name returns the name part of the ID.
 func (id ID) Name() string {
 	if i := strings.LastIndexByte(string(id), '.'); i >= 0 {
 		return string(id[:i])
@@ -16,7 +16,7 @@ func (id ID) Name() string {
 	return string(id)
 }
 
-// Incarnation returns the part that was drawn when the data directory was born.
+// Incarnation returns the random part of the ID, generated with the data directory.
 func (id ID) Incarnation() string {
 	if i := strings.LastIndexByte(string(id), '.'); i >= 0 {
 		return string(id[i+1:])
@@ -26,11 +26,11 @@ func (id ID) Incarnation() string {
 
 // Remote is the other end of a connection, as the handshake established it.
 type Remote struct {
-	// ID is who it is.
+	// ID is the node's identity.
 	ID ID
-	// Zone is where it says it stands.
+	// Zone is the zone that the node reported.
 	Zone string
-	// Cluster is the cluster it belongs to, empty before formation.
+	// Cluster is the node's cluster ID, empty before bootstrap.
 	Cluster string
 	// Address is the network address of its end of the connection.
 	Address string
@@ -41,7 +41,7 @@ type Remote struct {
 // Purpose says what a connection carries.
 type Purpose uint8
 
-// The purposes. They travel in the handshake, so their numbers are fixed.
+// The connection purposes. They are sent in the handshake, so their numbers are fixed.
 const (
 	Control      Purpose = 1
 	Data         Purpose = 2

@@ -11,21 +11,20 @@ import (
 	"time"
 )
 
-// EventKind says what a link has found out about the node at its other end.
+// EventKind is the type of a connection event on a Link.
 type EventKind uint8
 
-// What a link can find out.
+// The connection events.
 const (
-	// Up: a connection is established and both ends agreed.
+	// Up: a connection was established and the handshake succeeded.
 	Up EventKind = 1 + iota
-	// Lost: an established connection ended. The link redials at once; what that shows is the next event.
+	// Lost: an established connection ended. The link redials at once and reports the result as the next event.
 	Lost
-	// PortRefused: dialling found a machine on which nothing listens. The process is gone: this is the evidence on
-	// which a zone is dropped at once.
+	// PortRefused: the connection was refused, so the process is down. On a redial, this removes its zone from the in-sync set at once.
 	PortRefused
 	// TimedOut: dialling or the handshake got no answer: the machine, the network or the process hangs.
 	TimedOut
-	// Rejected: the other end is there and will not have this node, or is not who it should be.
+	// Rejected: the other end refused this node, or is not the expected node.
 	Rejected
 	// Failed: anything else.
 	Failed
@@ -51,23 +50,23 @@ func (k EventKind) String() string {
 	}
 }
 
-// Event is one piece of evidence about a node.
+// Event reports a change in the state of a connection to a node.
 type Event struct {
-	// Peer and Address are who was dialled and where.
+	// Peer and Address identify the node that was dialled.
 	Peer    ID
 	Address string
-	// Purpose is which connection it is about.
+	// Purpose identifies which of the node's connections this is.
 	Purpose Purpose
-	// Kind says what happened, Err in more words (nil for Up).
+	// Kind is what happened, and Err the cause (nil for Up).
 	Kind EventKind
 	Err  error
 	// Redial tells whether this link had a connection to that node before.
 	Redial bool
-	// At is when.
+	// At is the time of the event.
 	At time.Time
 }
 
-// classify tells what a failed dial or handshake is evidence of.
+// classify maps the error of a dial or handshake to an EventKind.
 func classify(err error) EventKind {
 	var refused *RefusedError
 	if errors.As(err, &refused) {
@@ -83,23 +82,23 @@ func classify(err error) EventKind {
 	return Failed
 }
 
-// Link keeps one connection of one purpose to one node up: it dials, redials when the connection ends, and hands
-// the present connection to whoever needs it.
+// Link maintains one connection, for one purpose, to one node. It dials, redials when the connection ends, and gives callers the
+// current connection.
 type Link struct {
 	mesh    *Mesh
 	peer    ID
 	purpose Purpose
-	kick    chan struct{} // cap 1: dial now instead of after the backoff
+	kick    chan struct{} // capacity 1; a signal skips the backoff and dials at once
 
 	mu struct {
 		sync.Mutex
 		address string
 		conn    *Conn
-		at      string        // where conn was dialled
+		at      string        // the address at which conn was dialled
 		changed chan struct{} // closed and replaced when conn or gone changes
-		gone    error         // why the link ended for good
-		lastErr error         // of the last dial
-		linger  *time.Timer   // set while the node is out of the table and the link lives on for a moment
+		gone    error         // why the link was permanently closed
+		lastErr error         // the error of the last dial or connection
+		linger  *time.Timer   // closes the link shortly after its node has left the peer table
 	}
 	cancel context.CancelFunc
 }
@@ -118,7 +117,7 @@ func newLink(m *Mesh, peer ID, address string, purpose Purpose) *Link {
 	return l
 }
 
-// Peer returns who is at the other end.
+// Peer returns the identity of the other end.
 func (l *Link) Peer() ID { return l.peer }
 
 // Current returns the established connection, nil if there is none.
@@ -126,7 +125,7 @@ func (l *Link) Current() *Conn {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.mu.conn != nil && l.mu.conn.ended() {
-		return nil // the link has not noticed yet
+		return nil // it has ended, but run has not cleared it yet
 	}
 	return l.mu.conn
 }
@@ -156,7 +155,7 @@ func (l *Link) Conn(ctx context.Context) (*Conn, error) {
 	}
 }
 
-// set publishes a change to those who wait in Conn.
+// set runs change under the lock and wakes the callers waiting in Conn.
 func (l *Link) set(change func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -165,7 +164,7 @@ func (l *Link) set(change func()) {
 	l.mu.changed = make(chan struct{})
 }
 
-// wake dials now if the link waits between two attempts: the other node has just been heard.
+// wake cuts the link's backoff short, because the other node is known to be up.
 func (l *Link) wake() {
 	select {
 	case l.kick <- struct{}{}:
@@ -179,7 +178,7 @@ func (l *Link) run(ctx context.Context) {
 	log := m.log.With("peer", string(l.peer), "purpose", l.purpose.String())
 	backoff := m.o.RedialMin
 	redial := false
-	quietly := EventKind(0) // the kind of failure that has been logged of this link
+	quietly := EventKind(0) // the last kind of failure logged, to avoid repeating it
 	for ctx.Err() == nil {
 		l.mu.Lock()
 		address := l.mu.address
@@ -201,7 +200,7 @@ func (l *Link) run(ctx context.Context) {
 				conn, err = m.dial(ctx, l.peer, told, l.purpose)
 			}
 			if err != nil {
-				if l.pause(ctx, backoff) { // else woken: whoever knocked is there now
+				if l.pause(ctx, backoff) { // no longer backoff after a wake: the node is up
 					backoff = min(backoff*2, m.o.RedialMax)
 				}
 				continue
@@ -231,8 +230,8 @@ func (l *Link) run(ctx context.Context) {
 			log.Warn("connection lost", "error", err)
 		}
 		m.observe(Event{Peer: l.peer, Address: address, Purpose: l.purpose, Kind: Lost, Err: err, Redial: true})
-		// The first redial comes at once: whether it is refused is the evidence everybody waits for. A node that
-		// accepts and closes at once must not be dialled in a loop, though.
+		// Redial at once, because a refused redial is the fastest way to detect a dead process. Back off only if the connection was
+		// short-lived, to avoid a busy loop with a node that accepts and closes immediately.
 		if time.Since(established) > m.o.RedialMax {
 			backoff = m.o.RedialMin
 		} else {
@@ -248,7 +247,7 @@ func (l *Link) run(ctx context.Context) {
 	})
 }
 
-// pause waits for d, spread by a quarter either way, and reports false if the link was woken before.
+// pause waits for d with ±25% jitter. It returns false if the link was woken early.
 func (l *Link) pause(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d*3/4 + rand.N(d/2+1))
 	defer t.Stop()
@@ -261,8 +260,7 @@ func (l *Link) pause(ctx context.Context, d time.Duration) bool {
 	return true
 }
 
-// retire ends the link after a moment, in which what is on its way may still arrive: a node that is being removed
-// should learn so. stay undoes it.
+// retire closes the link after a delay, so that messages in flight can still tell a removed node of its removal. stay cancels it.
 func (l *Link) retire(after time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -274,7 +272,7 @@ func (l *Link) retire(after time.Duration) {
 	}
 }
 
-// stay keeps a link whose node is (again) in the table, and reports false if it has ended already.
+// stay updates the link's address and cancels a pending retire. It returns false if the link is already closed.
 func (l *Link) stay(address string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

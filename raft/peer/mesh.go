@@ -15,45 +15,43 @@ import (
 	hclog "github.com/hashicorp/go-hclog"
 )
 
-// Options configure a Mesh. Zero durations and bounds take the defaults named.
+// Options configure a Mesh. A zero duration or limit selects the default given in its comment.
 type Options struct {
-	// ID and Zone are this node's.
+	// ID and Zone identify this node.
 	ID   ID
 	Zone string
-	// Cluster is this node's cluster, empty before formation; see Mesh.SetCluster.
+	// Cluster is this node's cluster ID, empty before bootstrap; see Mesh.SetCluster.
 	Cluster string
 	// Listener accepts the other nodes' connections. The mesh owns it from New on.
 	Listener net.Listener
 	// Dial connects to an address; nil dials TCP.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
-	// Told, if not nil, returns the address that a node tells of itself, empty if it is not known. It is dialled when the table's
-	// does not lead to that node, which may have moved.
+	// Told, if set, returns the address that a node has reported for itself, or "" if unknown. It is dialled when the address in the
+	// peer table fails, in case the node has moved.
 	Told func(ID) string
 	// TLS, if not nil, secures every connection in both directions: it needs a certificate, RootCAs for the
 	// dialling side and ClientCAs with ClientAuth for the accepting side. ServerName defaults to the address's host.
 	TLS *tls.Config
-	// Enrol, if not nil, takes over each accepted connection whose TLS handshake negotiated an application protocol (ALPN):
-	// nodes do not, so it comes from one that has no certificate yet. It closes the connection, which never reaches the
-	// handshake of nodes; without Enrol it is closed at once. ctx ends with the mesh.
+	// Enrol, if set, takes over and closes each accepted connection that negotiated an ALPN protocol. Members do not use ALPN, so such a
+	// connection is from a node that has no certificate yet. It never reaches the peer handshake, and is closed at once if Enrol is nil.
+	// ctx ends when the mesh closes.
 	Enrol func(ctx context.Context, conn net.Conn)
-	// Admit, if not nil, is asked last about every handshake this node accepts or receives the answer of; an error
-	// refuses the connection with that text. It is where certificate names are compared with identities.
+	// Admit, if set, is the last check of every handshake, incoming or outgoing. An error refuses the connection with that text. It is
+	// the place to compare certificate names with identities.
 	Admit func(h Hello, state *tls.ConnectionState) error
 	// Logger is the parent of the mesh's logger.
 	Logger hclog.Logger
-	// Observe, if not nil, is told what the links find out. It is called from the links' goroutines and must not
-	// block.
+	// Observe, if set, receives the links' connection events. It is called from the links' goroutines and must not block.
 	Observe func(Event)
-	// Take, if not nil, is offered each forwarded request first, in the order of arrival on its connection and on that
-	// connection's goroutine: it must not block. If it reports true it has taken the request and answers it whenever
-	// it likes; else the request goes to Forward.
+	// Take, if set, sees each forwarded request first, in arrival order and on the connection's goroutine, so it must not block. If it
+	// returns true, it owns the request and may respond at any time. Otherwise the request goes to Forward.
 	Take func(r *Request) bool
 	// Forward and Introduce serve forwarded requests and introductions; nil refuses them.
 	Forward   ForwardHandler
 	Introduce IntroduceHandler
 
-	// ForwardMax and ForwardBytesMax bound the forwarded requests in hand, from all nodes together: 16384 and
-	// 256 MiB. What exceeds them is answered CodeBusy.
+	// ForwardMax and ForwardBytesMax limit the forwarded requests in progress from all nodes together: 16384 and 256 MiB. Further
+	// requests fail with CodeBusy.
 	ForwardMax      int
 	ForwardBytesMax int64
 	// ForwardConns is how many connections carry this node's forwarded requests to each other node: 2.
@@ -61,17 +59,17 @@ type Options struct {
 	// SessionsMax bounds the connections this node accepts: 256.
 	SessionsMax int
 
-	// DialTimeout and HandshakeTimeout bound the two steps of a connection: 1 s and 2 s.
+	// DialTimeout and HandshakeTimeout limit the TCP connect and the handshake: 1 s and 2 s.
 	DialTimeout, HandshakeTimeout time.Duration
 	// RedialMin and RedialMax bound the pause between attempts: 20 ms and 500 ms. The first redial after a
 	// connection ended comes at once.
 	RedialMin, RedialMax time.Duration
-	// KeepAlive is after what silence a connection is asked for a sign of life: 1 s.
+	// KeepAlive is the idle time after which a connection is pinged: 1 s.
 	KeepAlive time.Duration
-	// Silence is after what silence a connection is given up: 4 s; a snapshot connection whose node is heard on others, after
-	// SnapshotSilence: 30 s.
+	// Silence is how long a connection may receive nothing before it is closed: 4 s. A snapshot connection gets SnapshotSilence, 30 s,
+	// while its node is active on other connections.
 	Silence, SnapshotSilence time.Duration
-	// Linger is how long connections to a node live on after it left the table: 2 s.
+	// Linger is how long connections to a node stay open after it leaves the peer table: 2 s.
 	Linger time.Duration
 }
 
@@ -124,10 +122,10 @@ type Mesh struct {
 	wg     sync.WaitGroup
 	born   time.Time
 
-	forwarding   atomic.Int64 // forwarded requests in hand
-	forwardBytes atomic.Int64 // and their bytes
+	forwarding   atomic.Int64 // number of forwarded requests in progress
+	forwardBytes atomic.Int64 // total size of those requests
 	nextForward  atomic.Uint64
-	turnedAway   atomic.Int64 // when a warning of that was last logged, in Unix nanoseconds
+	turnedAway   atomic.Int64 // when a rejected connection was last logged, in Unix nanoseconds
 
 	handlers sync.Map // uint16 → Handler
 
@@ -139,10 +137,10 @@ type Mesh struct {
 		names           map[string][]ID // every identity known for a name, this node's included
 		links           map[linkKey]*Link
 		wires           map[*wire]*Conn // every established connection; nil for accepted ones
-		sessions        int             // accepted connections, handshakes included
-		greeting        map[string]int  // handshakes under way, by the address they come from
+		sessions        int             // number of accepted connections, including those still in the handshake
+		greeting        map[string]int  // number of handshakes in progress, by source address
 		heard           map[ID]*atomic.Int64
-		away            map[ID]bool // nodes whose present outage has been warned of
+		away            map[ID]bool // nodes whose current outage has already been logged as a warning
 	}
 }
 
@@ -168,8 +166,7 @@ func New(o Options) *Mesh {
 	return m
 }
 
-// Start begins to accept connections and to dial the nodes of the table. What serves requests should be bound
-// before.
+// Start begins accepting connections and dialling the nodes in the peer table. Handlers should be bound first.
 func (m *Mesh) Start() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -183,8 +180,7 @@ func (m *Mesh) Start() {
 	m.relink()
 }
 
-// Close ends every connection and returns when all of the mesh's goroutines have: handlers of forwarded requests
-// included, whose contexts end.
+// Close ends every connection, cancels the handlers of forwarded requests, and waits for all of the mesh's goroutines.
 func (m *Mesh) Close() error {
 	m.mu.Lock()
 	if m.mu.closed {
@@ -210,30 +206,28 @@ func (m *Mesh) Close() error {
 	return err
 }
 
-// ID returns who this node is.
+// ID returns this node's identity.
 func (m *Mesh) ID() ID { return m.o.ID }
 
 // Addr returns where the mesh listens.
 func (m *Mesh) Addr() net.Addr { return m.o.Listener.Addr() }
 
-// SetCluster tells the mesh its cluster once it is known. Connections made before are kept: their ends knew each
-// other by identity.
+// SetCluster sets the cluster ID once it is known. Existing connections are kept, because they were admitted by the peer table.
 func (m *Mesh) SetCluster(id string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.mu.cluster = id
 }
 
-// Cluster returns this node's cluster, empty before formation.
+// Cluster returns this node's cluster ID, empty before bootstrap.
 func (m *Mesh) Cluster() string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.mu.cluster
 }
 
-// SetPeers replaces the table of nodes: identity to address. This node itself may be among them. New ones are
-// dialled at once, connections to those that are gone end after a moment (Options.Linger), a changed address is
-// used for the next dial.
+// SetPeers replaces the peer table, which maps identities to addresses and may include this node. New nodes are dialled at once,
+// connections to removed ones close after Options.Linger, and a changed address is used for the next dial.
 func (m *Mesh) SetPeers(peers map[ID]string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -251,7 +245,7 @@ func (m *Mesh) SetPeers(peers map[ID]string) {
 	}
 }
 
-// Peers returns the table of nodes, without this one.
+// Peers returns the peer table, without this node.
 func (m *Mesh) Peers() map[ID]string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -262,7 +256,7 @@ func (m *Mesh) Peers() map[ID]string {
 	return peers
 }
 
-// relink makes the links match the table. m.mu is held.
+// relink creates and retires links to match the peer table. m.mu is held.
 func (m *Mesh) relink() {
 	for key, l := range m.mu.links {
 		address, ok := m.mu.peers[key.peer]
@@ -278,7 +272,7 @@ func (m *Mesh) relink() {
 	}
 }
 
-// linkLocked returns the link of the key, made if the node is in the table, nil if it is not. m.mu is held.
+// linkLocked returns the link for key, creating it if needed. It returns nil if the node is not in the peer table. m.mu is held.
 func (m *Mesh) linkLocked(key linkKey) *Link {
 	if l := m.mu.links[key]; l != nil {
 		return l
@@ -292,8 +286,7 @@ func (m *Mesh) linkLocked(key linkKey) *Link {
 	return l
 }
 
-// Link returns the link of a purpose to a node of the table: Control, Data or Forward. The error is ErrUnknownPeer
-// or ErrClosed.
+// Link returns the Control, Data or Forward link to a node in the peer table. The error is ErrUnknownPeer or ErrClosed.
 func (m *Mesh) Link(id ID, purpose Purpose) (*Link, error) {
 	return m.link(linkKey{peer: id, purpose: purpose})
 }
@@ -310,7 +303,8 @@ func (m *Mesh) link(key linkKey) (*Link, error) {
 	return nil, ErrUnknownPeer
 }
 
-// Dial opens a connection of its own to a node of the table, for a snapshot: where that node is connected. The caller closes it.
+// Dial opens a dedicated connection, for a snapshot, to a node in the peer table. It prefers the address of the node's current control
+// connection. The caller closes it.
 func (m *Mesh) Dial(ctx context.Context, id ID, purpose Purpose) (*Conn, error) {
 	at := m.At(id)
 	m.mu.Lock()
@@ -336,7 +330,7 @@ func (m *Mesh) Dial(ctx context.Context, id ID, purpose Purpose) (*Conn, error) 
 // Bind makes h serve the requests of a shard. Requests for a shard that is not bound are answered CodeUnbound.
 func (m *Mesh) Bind(shard uint16, h Handler) { m.handlers.Store(shard, h) }
 
-// Unbind ends what Bind began. Requests already handed over stay with their handler.
+// Unbind removes a shard's handler. Requests that the handler has already received stay with it.
 func (m *Mesh) Unbind(shard uint16) { m.handlers.Delete(shard) }
 
 func (m *Mesh) handler(shard uint16) Handler {
@@ -362,8 +356,7 @@ func (m *Mesh) Call(ctx context.Context, id ID, kind Kind, body ...[]byte) ([]by
 	return conn.Call(ctx, kind, 0, body...)
 }
 
-// Introduce asks whoever answers at address, member of any cluster or none, one question. It returns who that was
-// with the answer.
+// Introduce sends one request to the node at address, which need not be in this cluster. It returns that node's identity and response.
 func (m *Mesh) Introduce(ctx context.Context, address string, kind Kind, body []byte) (Remote, []byte, error) {
 	if len(body) > introduceMax {
 		return Remote{}, nil, &FrameError{Reason: "introduction too long"}
@@ -377,7 +370,7 @@ func (m *Mesh) Introduce(ctx context.Context, address string, kind Kind, body []
 	return conn.remote, reply, err
 }
 
-// LastHeard returns when anything last arrived from a node, on whatever connection; zero if nothing has.
+// LastHeard returns when data last arrived from a node on any connection, or the zero time.
 func (m *Mesh) LastHeard(id ID) time.Time {
 	m.mu.Lock()
 	at := m.mu.heard[id]
@@ -388,10 +381,10 @@ func (m *Mesh) LastHeard(id ID) time.Time {
 	return m.born.Add(time.Duration(at.Load()))
 }
 
-// Connected tells whether a control connection to the node stands.
+// Connected reports whether a control connection to the node is established.
 func (m *Mesh) Connected(id ID) bool { return m.At(id) != "" }
 
-// At returns the address at which a control connection to the node stands, empty if none does.
+// At returns the address of the established control connection to the node, or "" if there is none.
 func (m *Mesh) At(id ID) string {
 	m.mu.Lock()
 	l := m.mu.links[linkKey{peer: id, purpose: Control}]
@@ -411,10 +404,10 @@ func (m *Mesh) observe(e Event) {
 	}
 }
 
-// clock returns the nanoseconds since the mesh was made: one number to compare and to store atomically.
+// clock returns the monotonic nanoseconds since the mesh was created, a timestamp that can be stored atomically.
 func (m *Mesh) clock() int64 { return int64(time.Since(m.born)) }
 
-// hearing returns where to note that a node was heard.
+// hearing records that a node is active now, and returns its last-activity timestamp for a connection to update.
 func (m *Mesh) hearing(id ID) *atomic.Int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -427,8 +420,8 @@ func (m *Mesh) hearing(id ID) *atomic.Int64 {
 	return at
 }
 
-// outageLevel tells how loud to be about a failed dial: a warning for each outage of a node, details for who looks for
-// them. Before the cluster is founded nodes come to know each other one by one, and refuse whom they do not know yet.
+// outageLevel returns the log level for a failed dial: Warn for the first failure of an outage, and Info after that. Refusals of
+// unknown nodes are expected during bootstrap, and get Debug.
 func (m *Mesh) outageLevel(id ID, err error) hclog.Level {
 	if m.forming(err) {
 		return hclog.Debug
@@ -442,13 +435,13 @@ func (m *Mesh) outageLevel(id ID, err error) hclog.Level {
 	return hclog.Warn
 }
 
-// forming reports whether an error is a refusal of one that is not known yet, before the cluster is founded.
+// forming reports whether err is the refusal of a node that is not known yet, while the cluster is still being bootstrapped.
 func (m *Mesh) forming(err error) bool {
 	refused, ok := errors.AsType[*RefusedError](err)
 	return ok && refused.Code == RefusedIdentity && m.Cluster() == ""
 }
 
-// outageOver says that a connection to the node stands.
+// outageOver records that the node is reachable again, so that its next outage is logged as a warning.
 func (m *Mesh) outageOver(id ID) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -489,7 +482,7 @@ func (m *Mesh) newWire(nc net.Conn, p Purpose) *wire {
 	return w
 }
 
-// judge applies the rules of admission to what the other end said.
+// judge applies the admission rules to the other end's handshake.
 func (m *Mesh) judge(h Hello, nc net.Conn) *RefusedError {
 	if h.ID == m.o.ID {
 		return &RefusedError{Code: RefusedIdentity, Reason: fmt.Sprintf("%s is this node itself", h.ID)}
@@ -498,7 +491,7 @@ func (m *Mesh) judge(h Hello, nc net.Conn) *RefusedError {
 		m.mu.Lock()
 		cluster, names := m.mu.cluster, m.mu.names
 		m.mu.Unlock()
-		// names is replaced as a whole by SetPeers, never changed.
+		// names is safe to read without the lock: SetPeers replaces the map and never modifies it.
 		if refused := judge(h, cluster, names); refused != nil {
 			return refused
 		}
@@ -516,7 +509,7 @@ func (m *Mesh) judge(h Hello, nc net.Conn) *RefusedError {
 	return nil
 }
 
-// dial opens a connection and shakes hands. target is empty for an introduction.
+// dial opens a connection and performs the handshake. target is empty for an introduction.
 func (m *Mesh) dial(ctx context.Context, target ID, address string, purpose Purpose) (*Conn, error) {
 	dctx, cancel := context.WithTimeout(ctx, m.o.DialTimeout)
 	nc, err := m.o.Dial(dctx, address)
@@ -524,7 +517,7 @@ func (m *Mesh) dial(ctx context.Context, target ID, address string, purpose Purp
 	if err != nil {
 		return nil, err
 	}
-	// The mesh's end ends a handshake that hangs.
+	// Cancelling ctx aborts a stuck handshake.
 	socket := nc // TLS replaces nc while the callback may run
 	stop := context.AfterFunc(ctx, func() { _ = socket.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
@@ -574,7 +567,7 @@ func (m *Mesh) greet(nc net.Conn, target ID, purpose Purpose) (Hello, uint16, er
 	if err := writeFrame(nc, kindHello, mine.encode()); err != nil {
 		return Hello{}, 0, err
 	}
-	// Nothing but the answer arrives before this node's first request, so a reader that reads ahead loses nothing.
+	// Discarding the buffered reader is safe: the other end sends nothing after its hello until it gets a request.
 	f, err := readFrame(bufio.NewReaderSize(nc, helloMax+headerSize), helloMax)
 	if err != nil {
 		return Hello{}, 0, err
@@ -652,7 +645,7 @@ func (m *Mesh) accept() {
 		m.mu.Unlock()
 		if full || closed {
 			if full {
-				m.seldom(hclog.Warn, "connection turned away: too many", "from", nc.RemoteAddr().String(), "max", m.o.SessionsMax)
+				m.seldom(hclog.Warn, "connection rejected: too many connections", "from", nc.RemoteAddr().String(), "max", m.o.SessionsMax)
 			}
 			_ = nc.Close()
 			continue
@@ -667,10 +660,10 @@ func (m *Mesh) accept() {
 	}
 }
 
-// greetingMax bounds the handshakes under way with one address: who has no certificate must not take the places of those who have.
+// greetingMax limits concurrent handshakes per source address, so that one unauthenticated client cannot use up all connection slots.
 const greetingMax = 64
 
-// machineOf names who an address belongs to. Over IPv6 one machine has a network of 64 bits.
+// machineOf returns the key under which an address's handshakes are limited: its IP address, or its /64 prefix for IPv6.
 func machineOf(a net.Addr) string {
 	at, err := netip.ParseAddrPort(a.String())
 	if err != nil {
@@ -691,10 +684,10 @@ func (m *Mesh) greeted(from string) {
 	}
 }
 
-// turnedAwayEvery is how often a connection that was turned away is logged: who is refused tries again all the time.
+// turnedAwayEvery is the minimum interval between warnings about rejected connections, which are retried constantly.
 const turnedAwayEvery = time.Second
 
-// seldom logs that a connection was turned away, unless another one was a moment ago.
+// seldom logs a rejected connection. Warnings are rate-limited.
 func (m *Mesh) seldom(level hclog.Level, msg string, args ...any) {
 	last, now := m.turnedAway.Load(), time.Now().UnixNano()
 	if level < hclog.Warn || now-last >= int64(turnedAwayEvery) && m.turnedAway.CompareAndSwap(last, now) {
@@ -702,7 +695,7 @@ func (m *Mesh) seldom(level hclog.Level, msg string, args ...any) {
 	}
 }
 
-// serve is the life of an accepted connection. It calls greeted, which may be called again, when the handshake is over.
+// serve handles an accepted connection until it ends. It calls greeted when the handshake is over, possibly more than once.
 func (m *Mesh) serve(nc net.Conn, greeted func()) {
 	defer greeted()
 	socket := nc // TLS replaces nc while the callback may run
@@ -762,11 +755,11 @@ func (m *Mesh) serve(nc net.Conn, greeted func()) {
 	go func() { defer m.wg.Done(); w.writeLoop() }()
 	s.readLoop()
 	if err := w.reason(); m.ctx.Err() == nil && !quiet(err) {
-		m.log.Warn("connection of another node ended", "peer", string(h.ID), "purpose", h.Purpose.String(), "error", err)
+		m.log.Warn("incoming connection ended", "peer", string(h.ID), "purpose", h.Purpose.String(), "error", err)
 	}
 }
 
-// welcome is the accepting side of the handshake. Nothing is allocated for the other end beyond a small hello.
+// welcome is the accepting side of the handshake. It allocates only a small, fixed buffer for the unauthenticated peer.
 func (m *Mesh) welcome(nc net.Conn) (Hello, uint16, error) {
 	f, err := readFrame(bufio.NewReaderSize(nc, helloMax+headerSize), helloMax)
 	if err != nil {
@@ -801,7 +794,7 @@ func (m *Mesh) welcome(nc net.Conn) (Hello, uint16, error) {
 	return h, version, writeFrame(nc, kindHello, mine.encode())
 }
 
-// wake makes the links to a node dial now: it has just dialled this one, so it is there.
+// wake makes the links to a node redial at once. The node has just connected to this one, so it is up.
 func (m *Mesh) wake(id ID) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -812,7 +805,7 @@ func (m *Mesh) wake(id ID) {
 	}
 }
 
-// keep asks silent connections for a sign of life and ends those that give none.
+// keep pings idle connections and closes those that stay silent.
 func (m *Mesh) keep() {
 	defer m.wg.Done()
 	t := time.NewTicker(max(m.o.KeepAlive/2, time.Millisecond))
@@ -837,7 +830,7 @@ func (m *Mesh) keep() {
 		for _, e := range all {
 			e.w.check(now, m.o.Silence)
 			if e.c != nil && time.Duration(now-e.w.heard.Load()) >= m.o.KeepAlive {
-				_ = e.w.send(kindPing, 0, 0, 0, nil) // an ended connection needs none
+				_ = e.w.send(kindPing, 0, 0, 0, nil) // it fails only if the connection has ended
 			}
 		}
 	}

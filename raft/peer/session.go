@@ -10,14 +10,13 @@ import (
 
 // Handler serves the requests of one shard on control, data and snapshot connections.
 type Handler interface {
-	// HandleRequest is called for each request, in the order of arrival on its connection and on that
-	// connection's goroutine: it must not block, except on a snapshot connection, where blocking holds the
-	// sender back. It keeps r and answers it whenever it likes.
+	// HandleRequest is called for each request, in arrival order and on the connection's goroutine. It must not block, except on a
+	// snapshot connection, where blocking applies backpressure. It may retain r and respond at any time.
 	HandleRequest(r *Request)
 }
 
-// ForwardHandler serves forwarded requests, each on its own goroutine. ctx ends when the asking node no longer
-// waits, its connection is gone, or the mesh closes. An error reaches the asker as *RemoteError with its text.
+// ForwardHandler serves forwarded requests, each on its own goroutine. ctx ends when the sender cancels, the connection ends, or the
+// mesh closes. An error reaches the sender as a *RemoteError with the same text.
 type ForwardHandler func(ctx context.Context, from Remote, kind Kind, body []byte) (reply []byte, err error)
 
 // IntroduceHandler answers a node that may belong to no cluster yet, or to another one.
@@ -38,26 +37,26 @@ type Session struct {
 	}
 }
 
-// Remote returns who dialled.
+// Remote returns the identity of the node that dialled.
 func (s *Session) Remote() Remote { return s.remote }
 
 // Purpose returns what the connection is for.
 func (s *Session) Purpose() Purpose { return s.purpose }
 
-// Done is closed when the connection has ended: nobody waits for answers any more.
+// Done returns a channel that is closed when the connection has ended.
 func (s *Session) Done() <-chan struct{} { return s.done }
 
 // Context ends with the connection.
 func (s *Session) Context() context.Context { return s.ctx }
 
-// Close ends the connection and says why in the log: what arrived on it cannot be trusted.
+// Close ends the connection and logs the reason. Use it when the connection has delivered invalid data.
 func (s *Session) Close(reason error) { s.end(reason) }
 
-// Request is one request as it arrived.
+// Request is one received request.
 type Request struct {
 	// Session is the connection it came on.
 	Session *Session
-	// Kind, Shard and Number are the frame's. Number is unique on the connection while unanswered.
+	// Kind, Shard and Number come from the frame header. Number is unique among the connection's outstanding requests.
 	Kind   Kind
 	Shard  uint16
 	Number uint64
@@ -65,11 +64,11 @@ type Request struct {
 	Body []byte
 
 	answered atomic.Bool
-	// counted is set while the request is among the forwarded ones in hand.
+	// counted is set while the request counts against Options.ForwardMax.
 	counted bool
 }
 
-// answer reports whether this is the first answer.
+// answer marks the request as answered, and reports whether it was unanswered before.
 func (r *Request) answer() bool {
 	if !r.answered.CompareAndSwap(false, true) {
 		return false
@@ -78,8 +77,8 @@ func (r *Request) answer() bool {
 	return true
 }
 
-// Rest takes a forwarded request out of those in hand, whose number is bounded: it waits for something, and costs little until
-// that comes. It is for Options.Take, before anybody may answer; who asks bounds how many wait.
+// Rest exempts a forwarded request from Options.ForwardMax and ForwardBytesMax. It is for cheap requests that wait a long time, such
+// as long polls, whose number the sender must bound. Call it from Options.Take, before the request can be answered.
 func (r *Request) Rest() {
 	if r.counted {
 		r.counted = false
@@ -136,7 +135,7 @@ func (s *Session) dispatch(f frame) error {
 		if e, ok := decodeRefusal(f.body); ok {
 			return e
 		}
-		return &FrameError{Reason: "refusal cut short"}
+		return &FrameError{Reason: "truncated refusal"}
 	case f.flags != 0 || f.kind < KindUser:
 		return &FrameError{Reason: fmt.Sprintf("kind %d with flags %#x on a connection this node accepted", f.kind, f.flags)}
 	}
@@ -205,7 +204,7 @@ func (s *Session) forward(r *Request) {
 	}()
 }
 
-// abandon ends the context of a forwarded request whose asker no longer waits.
+// abandon cancels the context of a forwarded request that its sender has cancelled.
 func (s *Session) abandon(number uint64) {
 	s.mu.Lock()
 	cancel := s.mu.forwarded[number]
@@ -215,11 +214,11 @@ func (s *Session) abandon(number uint64) {
 	}
 }
 
-// introduce answers the one request of an introduction and ends the connection behind the answer.
+// introduce answers the single request of an introduction, and closes the connection once the response is written.
 func (s *Session) introduce(r *Request) {
 	m := s.mesh
 	if m.o.Introduce == nil {
-		r.Fail(CodeUnbound, "this node introduces nobody")
+		r.Fail(CodeUnbound, "this node does not accept introductions")
 		s.endAfter(errLinger)
 		return
 	}

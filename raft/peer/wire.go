@@ -14,10 +14,10 @@ import (
 // memory.
 const readBuffer = 64 << 10
 
-// errSilent and errStalled end connections whose other end no longer takes part.
+// errSilent and errStalled close connections whose other end has stopped sending or reading.
 var (
-	errSilent  = &timeoutError{"nothing was heard for too long"}
-	errStalled = &timeoutError{"the other end takes no more bytes"}
+	errSilent  = &timeoutError{"read timed out"}
+	errStalled = &timeoutError{"write timed out"}
 	errLinger  = errors.New("closed by this node")
 )
 
@@ -28,28 +28,28 @@ func (e *timeoutError) Error() string   { return e.text }
 func (e *timeoutError) Timeout() bool   { return true }
 func (e *timeoutError) Temporary() bool { return true }
 
-// wire is one established connection below the handshake: a reader, and a writer that sends everything queued in
-// one call. It belongs to exactly one Conn (this node dialled) or one session (this node accepted).
+// wire is the framing layer of an established connection: a reader, and a writer that sends its whole queue in one call. It belongs to
+// exactly one Conn (outgoing) or Session (incoming).
 type wire struct {
 	nc net.Conn
 	br *bufio.Reader
-	// vectored tells whether nc takes a list of buffers in one system call.
+	// vectored is set if nc supports vectored writes.
 	vectored bool
 	// gathers is set where many goroutines send small frames: see gatherLocked.
 	gathers bool
 
-	// done is closed when the connection has ended; err is set before, and onEnd, if not nil, called after.
+	// done is closed when the connection has ended. mu.err is set before that, and onEnd, if set, is called after.
 	done  chan struct{}
 	onEnd func()
 
-	// heard is when bytes last arrived, in nanoseconds since the mesh was made. clock reads that time.
+	// heard is when bytes last arrived, as a value of clock (see Mesh.clock).
 	heard atomic.Int64
 	clock func() int64
-	// also is the same for the node as a whole, over all its connections; nil before the handshake.
+	// also points to the time when bytes last arrived on any of the node's connections. It is nil before the handshake.
 	also atomic.Pointer[atomic.Int64]
 	// writing is when the write in progress began, 0 when none is.
 	writing atomic.Int64
-	// silence and stall are after what time without bytes, or in one write, the connection is given up.
+	// The connection is closed if it receives nothing for silence, or one write takes longer than stall.
 	silence, stall time.Duration
 
 	mu struct {
@@ -72,7 +72,7 @@ func newWire(nc net.Conn, clock func() int64, silence, stall time.Duration) *wir
 	return w
 }
 
-// hearing notes when bytes arrive.
+// hearing is a reader that records when bytes arrive.
 type hearing struct{ w *wire }
 
 func (h hearing) Read(p []byte) (int, error) {
@@ -90,7 +90,7 @@ func (h hearing) Read(p []byte) (int, error) {
 // send queues a frame. It never blocks; the caller bounds what it has outstanding. It fails when the connection has
 // ended or the frame is too large.
 func (w *wire) send(kind Kind, flags uint8, shard uint16, request uint64, body [][]byte) error {
-	// The checksum over a large body is not computed under the lock.
+	// Encode before locking, because the checksum of a large body is slow.
 	vec, n, err := appendFrame(nil, kind, flags, shard, request, body)
 	if err != nil {
 		return err
@@ -113,7 +113,7 @@ func (w *wire) endedErr() error {
 	return errLinger
 }
 
-// sendWait is send for callers that produce as fast as they may: it first waits until the queue has room.
+// sendWait is send with backpressure: it first waits until at most room bytes are queued.
 func (w *wire) sendWait(kind Kind, flags uint8, shard uint16, request uint64, body [][]byte, room int) error {
 	w.mu.Lock()
 	for !w.mu.ended && !w.mu.drain && w.mu.bytes > room {
@@ -178,11 +178,11 @@ func (w *wire) gatherLocked() {
 	}
 }
 
-// joinMax is how much writeJoined collects into one write: a few TLS records.
+// joinMax is the most that writeJoined buffers for one write: a few TLS records.
 const joinMax = 64 << 10
 
-// writeJoined is the writer for connections without vectored writes (TLS, in-memory): small parts are joined, so
-// that a frame is not torn into one record for its header and one for its body.
+// writeJoined writes to a connection without vectored writes (TLS, in-memory). It joins small buffers, so that a frame's header and
+// body do not become separate TLS records.
 func writeJoined(nc net.Conn, queue [][]byte, scratch []byte) ([]byte, error) {
 	if scratch == nil {
 		scratch = make([]byte, 0, joinMax)
@@ -231,7 +231,7 @@ func (w *wire) end(err error) {
 	w.mu.queue = nil
 	w.mu.cond.Broadcast()
 	w.mu.Unlock()
-	_ = w.nc.Close() // the connection is given up either way
+	_ = w.nc.Close() // nothing can be done about an error here
 	close(w.done)
 	if w.onEnd != nil {
 		w.onEnd()
@@ -266,8 +266,8 @@ func (w *wire) reason() error {
 	return w.endedErr()
 }
 
-// check ends the connection if its other end no longer takes part, or nothing was heard from its node on any connection for
-// the time given. The mesh's keeper calls it now and then.
+// check closes the connection if a write is stuck, if it has been silent too long, or if its node has been silent on all connections
+// for away. Mesh.keep calls it periodically.
 func (w *wire) check(now int64, away time.Duration) {
 	if t := w.writing.Load(); t != 0 && time.Duration(now-t) > w.stall {
 		w.end(errStalled)

@@ -12,16 +12,15 @@ import (
 	"tercet.dev/tercet/wal"
 )
 
-// retryMin and retryMax bound the pause before an append is repeated to a node that is there and does not serve it.
+// retryMin and retryMax bound the backoff before an append is resent to a node that is connected but busy or starting.
 const (
 	retryMin = 10 * time.Millisecond
 	retryMax = 200 * time.Millisecond
 )
 
-// AppendEntries implements hraft.Transport. A heartbeat fails after Options.CallTimeout. Anything else waits as long as
-// it takes to reach the follower: until it is connected (again), the term has passed, or the transport is closed. An
-// error would make raft back off for up to ten seconds, and a returned node would not be served for as long (decision
-// 9). Repeating an append is harmless: within a term, raft's log matching makes it do nothing twice.
+// AppendEntries implements hraft.Transport. A heartbeat fails after Options.CallTimeout. Any other request waits until the follower
+// reconnects, the term ends or the transport is closed. Returning an error would make Raft back off for up to ten seconds, which would
+// delay a returning node (decision 9). Resending is safe, because log matching makes an append idempotent within a term.
 func (t *Transport) AppendEntries(id hraft.ServerID, _ hraft.ServerAddress, args *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse) error {
 	if isHeartbeat(args) {
 		return t.sendHeartbeat(id, args, resp)
@@ -83,7 +82,7 @@ func (t *Transport) appendPart(n *tenure, link *peer.Link, id hraft.ServerID, te
 		case errors.As(err, &remote) && remote.Code == peer.CodeFailed:
 			return hraft.AppendEntriesResponse{}, err
 		case errors.As(err, &remote):
-			// It is there and cannot take it now: starting, or busy.
+			// The follower is starting or busy.
 			select {
 			case <-time.After(pause):
 			case <-n.ctx.Done():
@@ -91,12 +90,11 @@ func (t *Transport) appendPart(n *tenure, link *peer.Link, id hraft.ServerID, te
 			}
 			pause = min(pause*2, retryMax)
 		}
-		// Else the connection was lost: the link waits for the next one.
+		// Otherwise the connection was lost, and link.Conn waits for the next one.
 	}
 }
 
-// note enters what an answer proves into the watermark. It does not wait for the own disk: what it notes is about the
-// follower's, and this node's own row stands beside it.
+// note records a follower's response in the watermark. It does not wait for the leader's disk, which has its own row.
 func (t *Transport) note(id hraft.ServerID, term, last uint64, sent time.Time, r *hraft.AppendEntriesResponse) {
 	if r.Term != term {
 		return
@@ -108,8 +106,8 @@ func (t *Transport) note(id hraft.ServerID, term, last uint64, sent time.Time, r
 	}
 }
 
-// leaderGate waits until this node's own disk holds what a request carried, so that raft, which counts the leader's
-// own copy as soon as it is buffered, commits nothing on the strength of it.
+// leaderGate waits until the leader's disk holds the entries of a request. Raft counts the leader's copy as soon as it is buffered, so
+// passing the response on earlier could commit an entry that is not durable here.
 func (t *Transport) leaderGate(at wal.LSN, cancel <-chan struct{}, cause func() error) error {
 	if at == 0 || t.faults.openLeaderGate {
 		return nil
@@ -142,9 +140,9 @@ func (t *Transport) AppendEntriesPipeline(id hraft.ServerID, _ hraft.ServerAddre
 	return p, nil
 }
 
-// pipeline sends appends of one term to one follower without waiting for the answers, and hands the answers to raft in
-// order. It outlives connections: what is unanswered when one ends is sent again, in order, on the next. It ends
-// with the term, with Close, or with the first answer that is not a success, which is the last it delivers.
+// pipeline sends one term's appends to one follower without waiting for responses, and passes the responses to Raft in order. It
+// survives reconnects by resending the unanswered requests in order. It ends with the term, on Close, or after delivering the first
+// unsuccessful response.
 type pipeline struct {
 	t    *Transport
 	id   hraft.ServerID
@@ -158,13 +156,13 @@ type pipeline struct {
 
 	mu struct {
 		sync.Mutex
-		cond    *sync.Cond // window, broken or an answer has changed
+		cond    *sync.Cond // signalled when window or broken changes, or a response arrives
 		tenure  *tenure
-		stop    func() bool // undoes the watch on the tenure
+		stop    func() bool // unregisters the callback that fails the pipeline when the term ends
 		conn    *peer.Conn  // nil between connections
-		window  []*inflight // sent and not delivered, in order
+		window  []*inflight // sent frames whose responses Raft has not received yet, in order
 		bytes   int
-		futures []*appendFuture // not delivered, in order
+		futures []*appendFuture // futures that Raft has not received yet, in order
 		broken  error
 	}
 }
@@ -264,7 +262,7 @@ func (p *pipeline) whyBroken(err error) error {
 	return err
 }
 
-// send puts a frame on the present connection. p.mu is held; the answer comes on the connection's goroutine.
+// send sends a frame on the current connection. p.mu is held. The response is handled on the connection's goroutine.
 func (p *pipeline) send(in *inflight) {
 	conn := p.mu.conn
 	conn.Go(kindAppend, p.t.o.Shard, in.body, func(reply []byte, err error) {
@@ -283,15 +281,15 @@ func (p *pipeline) send(in *inflight) {
 			p.mu.cond.Broadcast()
 			p.mu.Unlock()
 		case errors.As(err, &remote):
-			// Not handed over there. What follows it may have been, and was then rejected for lack of it: the
-			// order is lost, and raft finds the follower's end again by itself.
+			// The follower did not pass this request to its Raft, so later ones may have been rejected for the gap. Abort, and let Raft find
+			// the follower's last index again.
 			p.fail(ErrPipelineAborted)
 		}
-		// Else the connection was lost: connect sends everything again.
+		// Otherwise the connection was lost, and connect resends the window.
 	})
 }
 
-// connect keeps the pipeline on a connection, and repeats what is unanswered when that changes.
+// connect keeps the pipeline connected, and resends the unanswered frames on each new connection.
 func (p *pipeline) connect() {
 	defer p.wg.Done()
 	for {
@@ -326,7 +324,7 @@ func (p *pipeline) connect() {
 	}
 }
 
-// deliver hands answers to raft, in order and behind the leader's side of the gate.
+// deliver passes responses to Raft in order, each after leaderGate.
 func (p *pipeline) deliver() {
 	defer p.wg.Done()
 	for {
@@ -369,7 +367,7 @@ func (p *pipeline) deliver() {
 			return
 		}
 		if !in.resp.Success {
-			// Raft reads no further, so nothing further may wait for it to.
+			// Raft stops reading after a failure, so a further delivery would block for ever.
 			p.fail(ErrPipelineAborted)
 			return
 		}
@@ -403,8 +401,8 @@ func (p *pipeline) fail(err error) {
 // Consumer implements hraft.AppendPipeline.
 func (p *pipeline) Consumer() <-chan hraft.AppendFuture { return p.out }
 
-// Close implements hraft.AppendPipeline. It returns when the pipeline's goroutines have ended. A last rejection ends raft's reader
-// as well: raft does that by itself, but not when its sending goroutine was ended because the log cannot be read.
+// Close implements hraft.AppendPipeline. It waits for the pipeline's goroutines, then delivers one failed response to stop Raft's
+// reading goroutine. Raft normally stops that itself, but not if its sender exited because the log could not be read.
 func (p *pipeline) Close() error {
 	p.fail(hraft.ErrPipelineShutdown)
 	p.mu.Lock()
@@ -422,7 +420,7 @@ func (p *pipeline) Close() error {
 		default:
 		}
 		select {
-		case <-p.out: // nobody needs it any more
+		case <-p.out: // the channel is full: drop an old response to make room
 		default:
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"tercet.dev/tercet/raft/peer"
 )
 
-// The frame kinds of raft's messages. They travel on the wire, so their numbers are fixed.
+// The frame kinds of Raft's messages, with the connection that carries each. Their numbers are part of the wire format.
 const (
 	kindHeartbeat     = peer.KindUser + 0 // control
 	kindAppend        = peer.KindUser + 1 // data
@@ -23,21 +23,21 @@ const (
 	kindSnapshotPart  = peer.KindUser + 6 // snapshot; never answered
 	kindSnapshotEnd   = peer.KindUser + 7 // snapshot; never answered
 
-	// KindNode is the first frame kind that this package leaves to others.
+	// KindNode is the first frame kind available to other packages.
 	KindNode = peer.KindUser + 16
 )
 
-// Bounds that a decoder checks before it allocates. Raft itself takes no more entries a request.
+// Limits that a decoder checks before it allocates. entriesMax is also hashicorp/raft's limit per request.
 const (
 	entriesMax       = 1024
 	addressMax       = 1 << 10
 	configurationMax = 1 << 20
 )
 
-// errMalformed says that a body does not have the form its kind demands.
+// errMalformed means that a frame's body does not match the format of its kind.
 var errMalformed = errors.New("transport: malformed message")
 
-// decoder reads numbers off a body; after the first failure it only returns zeros and bad is set.
+// decoder reads fixed-width numbers from a body. After the first failure it sets bad and returns only zeros.
 type decoder struct {
 	b   []byte
 	bad bool
@@ -89,8 +89,8 @@ func (d *decoder) end() error {
 	return nil
 }
 
-// header is the part that every request begins with: the protocol version of raft and the sender's address. The
-// sender's identity is not in it: that is the connection's.
+// appendHeader appends the header of every request: Raft's protocol version and the sender's address. The sender's identity comes from
+// the connection's handshake instead.
 func appendHeader(b []byte, h hraft.RPCHeader) []byte {
 	b = append(b, byte(h.ProtocolVersion))
 	b = binary.LittleEndian.AppendUint16(b, uint16(len(h.Addr)))
@@ -108,8 +108,7 @@ func (d *decoder) header(from peer.ID) hraft.RPCHeader {
 	return h
 }
 
-// isHeartbeat tells whether raft means a request as a heartbeat. It is raft's own rule: such a request says nothing
-// about the log.
+// isHeartbeat reports whether a request is a heartbeat, by hashicorp/raft's own rule. A heartbeat says nothing about the log.
 func isHeartbeat(a *hraft.AppendEntriesRequest) bool {
 	return a.Term != 0 && a.PrevLogEntry == 0 && a.PrevLogTerm == 0 && len(a.Entries) == 0 && a.LeaderCommitIndex == 0
 }
@@ -132,20 +131,19 @@ func decodeHeartbeat(from peer.ID, body []byte) (*hraft.AppendEntriesRequest, er
 	return a, nil
 }
 
-// entryMeta is the length of what an append says about each entry before the payloads.
+// entryMeta is the size of each entry's metadata in an append, which precedes the payloads.
 const entryMeta = 8 + 1 + 8 + 4 + 4
 
-// part is one frame's worth of an append: a request in its own right.
+// part is one frame of an append. It is a valid request by itself.
 type part struct {
 	body [][]byte
-	// last is the index up to which its success proves the log: its last entry, or the one before it.
+	// last is the index up to which a success proves that the logs match: the last entry, or the previous index if there is none.
 	last  uint64
 	bytes int
 }
 
-// encodeAppend makes one or more frames of a request. Raft bounds a request by the number of entries only; one that
-// does not fit into a frame is cut into several, each of which is a valid request of the same term: its entries
-// follow the ones before. Payloads are referenced, not copied.
+// encodeAppend encodes a request as one or more frames. Raft limits only the number of entries, so a request that exceeds a frame is
+// split into consecutive valid requests of the same term. Payloads are referenced, not copied.
 func encodeAppend(a *hraft.AppendEntriesRequest, limit int) ([]part, error) {
 	prevIndex, prevTerm := a.PrevLogEntry, a.PrevLogTerm
 	entries := a.Entries
@@ -201,12 +199,12 @@ func encodeAppend(a *hraft.AppendEntriesRequest, limit int) ([]part, error) {
 	}
 }
 
-// besideLarge is the size from which on an entry does not share its frame with those of less than an eighth of it: the
-// state machine keeps recent entries by their own size, and each would keep the part of a large message beside it.
+// besideLarge is the entry size from which decodeAppend copies much smaller entries (under an eighth) out of the same frame. The
+// engine's cache counts only an entry's own size, so a small entry would otherwise pin the whole frame.
 const besideLarge = 64 << 10
 
-// decodeAppend reads one frame's worth. The payloads of its entries alias body, which therefore must be the frame's
-// own: raft, the log's ring and the state machine keep them.
+// decodeAppend decodes one frame of an append. The entries' payloads alias body, which must not be reused: Raft, the log's ring and
+// the engine retain them.
 func decodeAppend(from peer.ID, body []byte) (*hraft.AppendEntriesRequest, error) {
 	d := decoder{b: body}
 	a := &hraft.AppendEntriesRequest{RPCHeader: d.header(from), Term: d.u64(), PrevLogEntry: d.u64(), PrevLogTerm: d.u64(),
@@ -233,7 +231,7 @@ func decodeAppend(from peer.ID, body []byte) (*hraft.AppendEntriesRequest, error
 			if extensions > 0 {
 				l.Extensions = d.take(extensions)
 			}
-			// Raft panics on a type it does not know, once the entry is committed and on every node.
+			// Reject unknown entry types: Raft would panic on every node once such an entry is committed.
 			if d.bad || l.Type > hraft.LogConfiguration || l.Term == 0 || l.Term > a.Term {
 				return nil, errMalformed
 			}
@@ -255,14 +253,13 @@ func decodeAppend(from peer.ID, body []byte) (*hraft.AppendEntriesRequest, error
 	return a, nil
 }
 
-// clampCommit lowers the leader's commit index to what the request covers. Raft's paper demands it of the follower,
-// and the library takes the minimum with its last index instead: that may lie beyond what the leader has compared,
-// in a suffix that the leader does not have (decision 3d).
+// clampCommit lowers the leader's commit index to the last index that the request covers, as the Raft paper requires. The library uses
+// the follower's last index instead, which could commit a stale suffix that the leader does not have (decision 3d).
 func clampCommit(a *hraft.AppendEntriesRequest) {
 	a.LeaderCommitIndex = min(a.LeaderCommitIndex, covers(a))
 }
 
-// covers returns the index up to which the success of a request proves the follower's log.
+// covers returns the index up to which a successful request proves that the follower's log matches the leader's.
 func covers(a *hraft.AppendEntriesRequest) uint64 {
 	if n := len(a.Entries); n > 0 {
 		return a.Entries[n-1].Index
@@ -438,8 +435,8 @@ func decodeSnapshotEnd(body []byte) (size uint64, crc uint32, err error) {
 	return d.u64(), d.u32(), d.end()
 }
 
-// encodeAddress makes what raft stores and compares as a node's address: it names the incarnation as well. Raft
-// remembers a vote by these bytes alone, and a wiped node that returns to the old address is not the node it voted for.
+// encodeAddress encodes a node's address for Raft, including its incarnation. Raft records a vote by these bytes alone, and a wiped
+// node at the same address must not inherit that vote.
 func encodeAddress(id hraft.ServerID, addr hraft.ServerAddress) []byte {
 	b := binary.LittleEndian.AppendUint16(make([]byte, 0, 2+len(id)+len(addr)), uint16(len(id)))
 	b = append(b, id...)

@@ -24,7 +24,7 @@ func (t *Transport) HandleRequest(r *peer.Request) {
 		err = take(t, r, decodePreVote, func(v *hraft.RequestPreVoteResponse) []byte { return encodeVerdict(v.Term, v.Granted) })
 	case purpose == peer.Control && r.Kind == kindTimeoutNow:
 		if t.stalled() {
-			// Elected, this node could not commit: better that the leader looks for another successor.
+			// This node could not commit if it were elected, so make the leader pick another successor.
 			r.Fail(peer.CodeFailed, ErrStalled.Error())
 			return
 		}
@@ -41,7 +41,7 @@ func (t *Transport) HandleRequest(r *peer.Request) {
 	}
 }
 
-// handOver gives a request to raft, or reports that raft has too many.
+// handOver queues a request for Raft. It returns false if the queue is full.
 func (t *Transport) handOver(rpc hraft.RPC) bool {
 	select {
 	case t.consumer <- rpc:
@@ -51,9 +51,8 @@ func (t *Transport) handOver(rpc hraft.RPC) bool {
 	}
 }
 
-// take hands a small request over and answers it when raft has. Votes need no gate: what a granted vote promises is
-// the term and the vote, which the stable store has synced before raft answers, and with them everything that was
-// in the log before (it is one stream).
+// take passes a small request to Raft and sends Raft's response. Votes need no gate: the stable store syncs the term and the vote
+// before Raft responds, and that also syncs all earlier entries, which are in the same WAL.
 func take[Req, Resp any](t *Transport, r *peer.Request, decode func(peer.ID, []byte) (*Req, error), encode func(*Resp) []byte) error {
 	req, err := decode(r.Session.Remote().ID, r.Body)
 	if err != nil {
@@ -72,7 +71,7 @@ func take[Req, Resp any](t *Transport, r *peer.Request, decode func(peer.ID, []b
 			case a.Error != nil:
 				r.Fail(peer.CodeFailed, a.Error.Error())
 			case !ok:
-				r.Fail(peer.CodeFailed, "raft gave no answer")
+				r.Fail(peer.CodeFailed, "raft did not respond")
 			default:
 				r.Reply(encode(resp))
 			}
@@ -97,7 +96,7 @@ func (t *Transport) spawn(f func()) error {
 	return nil
 }
 
-// beat is a heartbeat on its way to raft.
+// beat is a received heartbeat that is queued for Raft.
 type beat struct {
 	r   *peer.Request
 	req *hraft.AppendEntriesRequest
@@ -111,18 +110,16 @@ func (t *Transport) takeHeartbeat(r *peer.Request) error {
 	select {
 	case t.beats <- &beat{r, req}:
 	default:
-		r.Fail(peer.CodeBusy, "heartbeats are not taken")
+		r.Fail(peer.CodeBusy, "the heartbeat queue is full")
 	}
 	return nil
 }
 
-// serveHeartbeats hands heartbeats to raft beside everything else, so that a leader does not seem dead because the
-// follower is busy. Raft may have to store a new term for one, which waits for the disk: hence a goroutine of its
-// own, and not the connection's.
+// serveHeartbeats passes heartbeats to Raft separately from other requests, so that a busy follower does not suspect the leader. It
+// runs in its own goroutine rather than the connection's, because Raft may have to sync a new term to disk.
 //
-// A follower answers whatever its disk does. The answer is true: it says which term the follower is in, and a
-// stalled disk does not make that false. Withholding it would take a healthy leader's lease and confirmed reads away
-// and would bring nobody closer to a commit.
+// A follower responds even if its disk is stalled. The response only states the follower's term, which is still true. Withholding it
+// would cost a healthy leader its lease and its reads, and would help no commit.
 func (t *Transport) serveHeartbeats() {
 	defer t.wg.Done()
 	for {
@@ -144,17 +141,16 @@ func (t *Transport) serveHeartbeats() {
 			if resp, ok := a.Response.(*hraft.AppendEntriesResponse); ok && a.Error == nil {
 				b.r.Reply(encodeAppendResponse(resp))
 			} else {
-				b.r.Fail(peer.CodeFailed, "raft gave no answer")
+				b.r.Fail(peer.CodeFailed, "raft did not respond")
 			}
 		default:
-			// Raft is stopping and answers no more.
+			// Raft is shutting down and did not respond.
 			b.r.Fail(peer.CodeUnbound, "raft has stopped")
 		}
 	}
 }
 
-// answerer sends the answers to the appends of one connection: in their order, each when the disk holds what it
-// claims.
+// answerer sends the responses to one connection's appends, in order, each once its entries are on disk.
 type answerer struct {
 	t       *Transport
 	session *peer.Session
@@ -162,7 +158,7 @@ type answerer struct {
 	ctx     context.Context // ends with the connection or the transport
 }
 
-// handed is an append that raft has got.
+// handed is an append that was passed to Raft and awaits its response.
 type handed struct {
 	r      *peer.Request
 	answer chan hraft.RPCResponse
@@ -190,8 +186,8 @@ func (t *Transport) takeAppend(r *peer.Request) error {
 		r.Fail(peer.CodeBusy, "too many bytes are waiting for raft")
 		return nil
 	}
-	// First the place among the answers, then raft: the answers then stand in the order in which raft got the
-	// requests. This connection's goroutine is the only one that adds to its queue.
+	// Check for room in the response queue before passing the request to Raft, so that the queue has the same order as Raft's. Only this
+	// connection's goroutine adds to the queue, so the room cannot disappear.
 	if len(a.queue) == cap(a.queue) {
 		t.inboxBytes.Add(-h.bytes)
 		r.Fail(peer.CodeBusy, "too many requests of one connection are waiting for raft")
@@ -209,7 +205,7 @@ func (t *Transport) takeAppend(r *peer.Request) error {
 	return nil
 }
 
-// answererOf returns the answerer of a connection, made with its first append.
+// answererOf returns a connection's answerer, creating it on the first append.
 func (t *Transport) answererOf(s *peer.Session) (*answerer, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -237,7 +233,7 @@ func (t *Transport) answererOf(s *peer.Session) (*answerer, error) {
 	return a, nil
 }
 
-// finish settles the accounts of what will not be answered.
+// finish drops the queued appends and releases their bytes from the inbox limit.
 func (a *answerer) finish() {
 	for {
 		select {
@@ -268,7 +264,7 @@ func (a *answerer) run(ctx context.Context) {
 		t.inboxBytes.Add(-h.bytes)
 		resp, ok := answer.Response.(*hraft.AppendEntriesResponse)
 		if !ok || answer.Error != nil {
-			text := "raft gave no answer"
+			text := "raft did not respond"
 			if answer.Error != nil {
 				text = answer.Error.Error()
 			}
@@ -277,7 +273,7 @@ func (a *answerer) run(ctx context.Context) {
 		}
 		if resp.Success && !t.faults.openFollowerGate {
 			if err := t.followerGate(ctx, t.o.Log.Position(h.covers)); err != nil {
-				// The disk will not hold it, or nobody waits: no answer, ever.
+				// The sync failed or the connection ended. Success must never be reported, so close the connection.
 				if errors.Is(err, wal.ErrCanceled) {
 					err = peer.ErrClosed
 				}
@@ -289,7 +285,7 @@ func (a *answerer) run(ctx context.Context) {
 	}
 }
 
-// followerGate waits until this node's disk holds what an answer claims.
+// followerGate waits until the WAL is durable up to the position that a response vouches for.
 func (t *Transport) followerGate(ctx context.Context, at wal.LSN) error {
 	if at == 0 {
 		return nil

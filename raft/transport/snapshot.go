@@ -13,9 +13,8 @@ import (
 	"tercet.dev/tercet/raft/peer"
 )
 
-// snapshotPart is how much of a snapshot one frame carries, snapshotRoom how many bytes may wait to be written before
-// the sender waits, snapshotBuffers how many buffers it uses in turn: by the time one is used again, the frame that
-// it was used for has been written.
+// snapshotPart is the size of one snapshot frame. snapshotRoom is the number of queued bytes at which the sender blocks.
+// snapshotBuffers is the number of buffers used in rotation, enough that each is written before it is reused.
 const (
 	snapshotPart    = 256 << 10
 	snapshotRoom    = 2 * snapshotPart
@@ -29,9 +28,8 @@ var (
 	errSnapshot   = errors.New("transport: snapshot arrived damaged")
 )
 
-// InstallSnapshot implements hraft.Transport. The snapshot travels on a connection of its own, in frames of 256 KiB with
-// a checksum each and one over all of them. It waits until the follower can be reached; once begun, a failure is
-// raft's to repeat.
+// InstallSnapshot implements hraft.Transport. It sends the snapshot on a dedicated connection, in 256 KiB frames with a checksum for
+// each and one for the whole. It waits until the follower is reachable, but leaves retrying a failed transfer to Raft.
 func (t *Transport) InstallSnapshot(id hraft.ServerID, _ hraft.ServerAddress, args *hraft.InstallSnapshotRequest, resp *hraft.InstallSnapshotResponse, data io.Reader) error {
 	n, err := t.enter(args.Term)
 	if err != nil {
@@ -39,7 +37,7 @@ func (t *Transport) InstallSnapshot(id hraft.ServerID, _ hraft.ServerAddress, ar
 	}
 	defer t.leave(n)
 	if len(args.Configuration) > configurationMax {
-		return fmt.Errorf("snapshot's configuration has %d bytes of at most %d", len(args.Configuration), configurationMax)
+		return fmt.Errorf("the snapshot's configuration has %d bytes, and the limit is %d", len(args.Configuration), configurationMax)
 	}
 	t.marks.Lead(args.Term)
 	gate := t.o.Log.Position(args.LastLogIndex)
@@ -88,11 +86,11 @@ func (t *Transport) InstallSnapshot(id hraft.ServerID, _ hraft.ServerAddress, ar
 				return fmt.Errorf("read snapshot: %w", err)
 			}
 		}
-		return nil // answered before everything was sent: it is not wanted
+		return nil // the follower responded early, so it does not need the rest
 	}()
 	var a answer
 	if sent != nil {
-		// The follower may have said why it does not want it, before or while it hung up.
+		// The follower may have responded before it closed the connection. Prefer its response to the write error.
 		conn.Close()
 		if a = <-got; a.err != nil {
 			if cause := context.Cause(n.ctx); cause != nil {
@@ -101,7 +99,7 @@ func (t *Transport) InstallSnapshot(id hraft.ServerID, _ hraft.ServerAddress, ar
 			return errors.Join(sent, a.err)
 		}
 	} else {
-		a = <-got // ends with the connection, which ends with the tenure
+		a = <-got // cannot hang: the connection is closed when the term ends
 		if a.err != nil {
 			if cause := context.Cause(n.ctx); cause != nil {
 				return cause
@@ -125,8 +123,8 @@ func (t *Transport) InstallSnapshot(id hraft.ServerID, _ hraft.ServerAddress, ar
 	return nil
 }
 
-// install is a snapshot being received: what arrives on its connection on one side, raft's reader on the other. At
-// most one part waits between them, so that a slow disk holds the sender back through the connection.
+// install pipes a snapshot from its connection to Raft's reader. It buffers at most one part, so that a slow disk applies backpressure
+// to the sender.
 type install struct {
 	session *peer.Session
 	number  uint64
@@ -138,11 +136,11 @@ type install struct {
 		part []byte
 		size uint64
 		crc  uint32
-		err  error // io.EOF once everything arrived whole
+		err  error // io.EOF once the whole snapshot has arrived intact
 	}
 }
 
-// Read implements io.Reader for raft. It returns io.EOF only after the checksum over everything was right.
+// Read implements io.Reader for Raft. It returns io.EOF only after the size and overall checksum have been verified.
 func (s *install) Read(p []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -160,7 +158,7 @@ func (s *install) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// put adds a part, waiting until the one before has been read. It reports false when nobody reads any more.
+// put adds a part, waiting until the previous one has been read. It returns false if the stream has ended.
 func (s *install) put(part []byte) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -177,7 +175,7 @@ func (s *install) put(part []byte) bool {
 	return true
 }
 
-// finish ends the stream: with io.EOF if it arrived whole.
+// finish ends the stream: with io.EOF if the size and checksum match, and otherwise with errSnapshot.
 func (s *install) finish(size uint64, crc uint32) {
 	s.mu.Lock()
 	whole := size == s.mu.size && crc == s.mu.crc
@@ -189,7 +187,7 @@ func (s *install) finish(size uint64, crc uint32) {
 	}
 }
 
-// fail ends the stream. What has been put can still be read before io.EOF; any other end drops it.
+// fail ends the stream with err. A buffered part can still be read if err is io.EOF, and is dropped otherwise.
 func (s *install) fail(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -203,8 +201,8 @@ func (s *install) fail(err error) {
 	s.mu.cond.Broadcast()
 }
 
-// supersede ends the reception of a snapshot of an older term: raft's main goroutine is reading it, and would not see
-// the new leader's request before the old leader's connection is given up.
+// supersede aborts the incoming snapshot if it is from an older term. Raft's main goroutine is reading it, and would not see the new
+// leader's request until the old leader's connection timed out.
 func (t *Transport) supersede(term uint64) {
 	t.mu.Lock()
 	s := t.mu.install
@@ -223,7 +221,7 @@ func (t *Transport) takeSnapshot(r *peer.Request) error {
 	s := t.mu.install
 	t.mu.Unlock()
 	if s == nil || s.session != r.Session || s.number != r.Number {
-		// It ended here; the sender learns so from the answer or the end of the connection.
+		// This install has ended. The sender learns that from the response or from the closed connection.
 		return nil
 	}
 	switch r.Kind {
@@ -244,8 +242,7 @@ func (t *Transport) takeSnapshot(r *peer.Request) error {
 	}
 }
 
-// beginInstall hands a snapshot to raft and answers when raft has installed it and the disk holds what the answer
-// claims (decision 3c).
+// beginInstall passes a snapshot to Raft, and responds once it is installed and durable (decision 3c).
 func (t *Transport) beginInstall(r *peer.Request) error {
 	req, err := decodeSnapshotBegin(r.Session.Remote().ID, r.Body)
 	if err != nil {
@@ -290,16 +287,16 @@ func (t *Transport) beginInstall(r *peer.Request) error {
 			s.fail(hraft.ErrTransportShutdown)
 			return
 		}
-		s.fail(errSuperseded) // raft reads no further; a part that waits must not hold the connection
+		s.fail(errSuperseded) // Raft has stopped reading, so unblock a put that is waiting on the connection's goroutine
 		resp, ok := a.Response.(*hraft.InstallSnapshotResponse)
 		switch {
 		case a.Error != nil:
 			r.Fail(peer.CodeFailed, a.Error.Error())
 		case !ok:
-			r.Fail(peer.CodeFailed, "raft gave no answer")
+			r.Fail(peer.CodeFailed, "raft did not respond")
 		default:
 			if resp.Success && !t.faults.openInstallGate {
-				// The removal of the old log stands behind the snapshot in the stream: all of it must hold.
+				// Wait for everything written so far, because the deletion of the old log must be durable too.
 				ctx, cancel := context.WithCancel(r.Session.Context())
 				defer cancel()
 				defer context.AfterFunc(t.ctx, cancel)()

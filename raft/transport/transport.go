@@ -17,46 +17,45 @@ import (
 	"tercet.dev/tercet/wal"
 )
 
-// Conditions that raft logs and tests look for.
+// Errors that the transport returns to Raft.
 var (
-	// ErrStalled says that this node's disk has not synced for too long, so that it neither leads nor campaigns.
-	ErrStalled = errors.New("transport: withheld, this node's disk is stalled")
-	// ErrPipelineAborted says that a pipeline has ended, because the follower rejected a request or could not be
-	// served; raft goes on without a pipeline.
+	// ErrStalled means that this node's disk has not synced for too long, so it neither leads nor campaigns.
+	ErrStalled = errors.New("transport: request not sent: this node's disk is stalled")
+	// ErrPipelineAborted means that a pipeline ended because the follower rejected a request or was busy. Raft continues without
+	// pipelining.
 	ErrPipelineAborted = errors.New("transport: append pipeline aborted")
 )
 
-// Log is what the gate asks of this node's log. *logstore.Store is one.
+// Log is the part of this node's log store that the response gate needs. *logstore.Store implements it.
 type Log interface {
-	// Position returns the place of the stream that has to be durable before this node may say that it holds the
-	// log up to index, 0 if it is.
+	// Position returns the WAL position that must be durable for the log to be durable up to index, or 0 if it already is.
 	Position(index uint64) wal.LSN
 	// Durable returns the newest index that is on disk together with everything before it.
 	Durable() uint64
 }
 
-// WAL is what the gate asks of the stream the log lives in. *wal.WAL is one.
+// WAL is the part of the write-ahead log that the response gate needs. *wal.WAL implements it.
 type WAL interface {
 	// Written returns the position after everything appended so far.
 	Written() wal.LSN
 	// WaitDurable waits until everything before lsn is on disk.
 	WaitDurable(lsn wal.LSN, cancel <-chan struct{}) error
-	// Unsynced returns how many bytes wait for the disk, and for how long nothing has become durable meanwhile.
+	// Unsynced returns the number of bytes waiting for an fsync, and how long they have waited without any progress.
 	Unsynced() (bytes int64, stalled time.Duration)
 }
 
-// Options configure a Transport. Zero durations and bounds take the defaults named.
+// Options configure a Transport. A zero duration or limit selects the default given in its comment.
 type Options struct {
-	// Mesh carries the frames, Shard is which shard's.
+	// Mesh carries the frames, and Shard is the Raft group that this transport serves.
 	Mesh  *peer.Mesh
 	Shard uint16
 	// Address is where the other nodes reach this one, as the raft configuration has it.
 	Address hraft.ServerAddress
-	// Log and WAL are this node's.
+	// Log and WAL are this node's log store and write-ahead log.
 	Log Log
 	WAL WAL
-	// OnAdvance, if not nil, is told whenever the watermark or the confirmed instant rises, one call at a time and
-	// never backwards. It is called from connections' goroutines and must not block.
+	// OnAdvance, if set, is called whenever the watermark or the leadership confirmation time advances. Calls do not overlap or go
+	// backwards. It runs on connection goroutines and must not block.
 	OnAdvance func(Advance)
 	// ObserveGate, if not nil, is told how long the gate held each answer back, on the follower's or leader's side.
 	ObserveGate func(leader bool, held time.Duration)
@@ -65,7 +64,8 @@ type Options struct {
 
 	// CallTimeout bounds heartbeats, pre-votes and TimeoutNow, the wait for a connection included: 500 ms.
 	CallTimeout time.Duration
-	// StallMax is after what time without a sync heartbeats, appends and candidacies are withheld: limits.StallMax.
+	// StallMax is how long the disk may go without a sync before the node stops sending heartbeats, appends and vote requests:
+	// limits.StallMax.
 	StallMax time.Duration
 	// InFlightMax and InFlightBytesMax bound the unanswered appends of one pipeline: 64 and 32 MiB.
 	InFlightMax      int
@@ -90,15 +90,15 @@ func (o *Options) fill() {
 	}
 }
 
-// inboxMax bounds the requests handed over to raft and not yet answered, inboxBytesMax their bytes. Both lie well
-// above what the other nodes may have in flight together; what exceeds them is answered as busy, never waited for:
-// the reader serves other shards too.
+// inboxMax and inboxBytesMax limit the requests that were passed to Raft and not yet answered. Both are well above what all other
+// nodes may have in flight. Excess requests fail as busy instead of blocking, because the connection's reader also serves other
+// shards.
 const (
 	inboxMax      = 512
 	inboxBytesMax = 128 << 20
 )
 
-// frameLimit is how large the transport makes a frame; tests lower it.
+// frameLimit is the maximum size of an append's frame. Tests lower it.
 const frameLimit = peer.BodyMax
 
 // Transport implements hraft.Transport, hraft.WithPreVote and hraft.WithClose for one shard.
@@ -122,19 +122,19 @@ type Transport struct {
 		sync.Mutex
 		closed  bool
 		term    uint64 // newest term known to this node
-		over    uint64 // terms up to this one have passed for this node as a leader
+		over    uint64 // this node's leadership has ended for all terms up to this one
 		tenures map[*tenure]struct{}
 		answers map[*peer.Session]*answerer
 		install *install // the snapshot being received, nil if none
 	}
 
-	// faults are switched on by negative controls in this package's tests, and by nothing else.
+	// faults are injected only by the negative controls in this package's tests.
 	faults struct {
 		openFollowerGate bool // answer appends before the disk has synced
-		openLeaderGate   bool // deliver answers before the own disk has synced
+		openLeaderGate   bool // deliver responses before the leader's disk has synced
 		openInstallGate  bool // answer InstallSnapshot before the disk has synced
-		skipClamp        bool // hand the leader's commit index over as it came
-		skipOwnRow       bool // take the own disk for synced in the watermark
+		skipClamp        bool // pass the leader's commit index to Raft unclamped
+		skipOwnRow       bool // treat the leader's disk as fully synced in the watermark
 	}
 }
 
@@ -161,8 +161,8 @@ func New(o Options) *Transport {
 	return t
 }
 
-// Close ends what waits in the transport and frees its goroutines; the mesh stays open. It is idempotent: raft calls
-// it too, once its own goroutines have ended.
+// Close aborts all waiting calls and stops the transport's goroutines. The mesh stays open. It is idempotent, because Raft also calls
+// it during shutdown.
 func (t *Transport) Close() error {
 	t.mu.Lock()
 	t.mu.closed = true
@@ -178,10 +178,10 @@ func (t *Transport) Close() error {
 	return nil
 }
 
-// Watermark returns the table of who holds what.
+// Watermark returns the table of each node's durable log index.
 func (t *Transport) Watermark() *Watermark { return t.marks }
 
-// LogDurable tells the transport that this node's own disk holds more of the log: logstore.Options.OnDurable.
+// LogDurable tells the transport that this node's durable index has advanced. It is meant as logstore.Options.OnDurable.
 func (t *Transport) LogDurable() { t.marks.logDurable() }
 
 func (t *Transport) ownDurable() uint64 {
@@ -191,8 +191,8 @@ func (t *Transport) ownDurable() uint64 {
 	return t.o.Log.Durable()
 }
 
-// ObserveTerm tells the transport that this node has entered a term: logstore.Options.OnTerm. Appends of earlier terms
-// that wait for an unreachable node end.
+// ObserveTerm tells the transport that this node has entered a term, which aborts the waiting appends of earlier terms. It is meant as
+// logstore.Options.OnTerm.
 func (t *Transport) ObserveTerm(term uint64) {
 	t.mu.Lock()
 	t.mu.term = max(t.mu.term, term)
@@ -202,17 +202,17 @@ func (t *Transport) ObserveTerm(term uint64) {
 	}
 }
 
-// LeadershipLost tells the transport that this node no longer leads in the given term, for the case that it learnt
-// so without a new one: it gave up, or it is stopping. Appends of that term that wait for an unreachable node end.
+// LeadershipLost tells the transport that this node stepped down or is stopping without seeing a new term. It aborts the waiting
+// appends of the given term.
 func (t *Transport) LeadershipLost(term uint64) { t.endTenures(term, ErrTermPassed) }
 
-// SetConfiguration tells the transport the latest configuration: logstore.Options.OnConfiguration. It makes the mesh's
-// table of nodes match, unless several shards share the mesh, whose owner then joins their tables.
+// SetConfiguration passes the latest configuration to the watermark. It is meant as logstore.Options.OnConfiguration. The mesh's owner
+// updates the peer table separately (see Peers).
 func (t *Transport) SetConfiguration(_ uint64, c hraft.Configuration) {
 	t.marks.SetConfiguration(c)
 }
 
-// Peers returns the table of nodes that a configuration stands for, for peer.Mesh.SetPeers.
+// Peers converts a configuration to a peer table for peer.Mesh.SetPeers.
 func Peers(c hraft.Configuration) map[peer.ID]string {
 	peers := make(map[peer.ID]string, len(c.Servers))
 	for _, server := range c.Servers {
@@ -221,7 +221,7 @@ func Peers(c hraft.Configuration) map[peer.ID]string {
 	return peers
 }
 
-// tenure is the time in which something sent on behalf of one term may wait.
+// tenure is the context of one outgoing request or pipeline. It is cancelled when the request's term ends.
 type tenure struct {
 	term   uint64
 	began  time.Time
@@ -229,7 +229,7 @@ type tenure struct {
 	cancel context.CancelCauseFunc
 }
 
-// enter begins a tenure, or reports why there is none. The caller leaves it.
+// enter starts a tenure, unless the term has passed or the transport is closed. The caller must call leave.
 func (t *Transport) enter(term uint64) (*tenure, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -253,7 +253,7 @@ func (t *Transport) leave(n *tenure) {
 	delete(t.mu.tenures, n)
 }
 
-// endTenures ends everything of terms up to the given one.
+// endTenures cancels the tenures of all terms up to and including through.
 func (t *Transport) endTenures(through uint64, cause error) {
 	t.mu.Lock()
 	t.mu.over = max(t.mu.over, through)
@@ -277,7 +277,7 @@ func (t *Transport) stalled() bool {
 	return oldest > t.o.StallMax
 }
 
-// stallPoll is how often a stalled node looks whether its disk is back.
+// stallPoll is how often a stalled node checks whether its disk has recovered.
 const stallPoll = 50 * time.Millisecond
 
 // waitUnstalled waits until the disk syncs again.
@@ -295,7 +295,7 @@ func (t *Transport) waitUnstalled(ctx context.Context) error {
 			return context.Cause(ctx)
 		}
 	}
-	t.log.Info("disk syncs again")
+	t.log.Info("disk is no longer stalled")
 	return nil
 }
 
@@ -316,8 +316,9 @@ func (t *Transport) EncodePeer(id hraft.ServerID, addr hraft.ServerAddress) []by
 // DecodePeer implements hraft.Transport.
 func (t *Transport) DecodePeer(b []byte) hraft.ServerAddress { return decodeAddress(b) }
 
-// call sends a small request on the control connection and waits for its answer, all within Options.CallTimeout; for a vote, which may
-// take two syncs, and for a pre-vote, which may wait behind one, that much longer. It returns when the request was sent.
+// call sends a small request on the control connection, and returns the response and the time at which the request was sent. The
+// timeout is Options.CallTimeout, plus two stall limits for votes, which may take two fsyncs, and for pre-votes, which may queue
+// behind a vote.
 func (t *Transport) call(ctx context.Context, id hraft.ServerID, kind peer.Kind, body []byte) ([]byte, time.Time, error) {
 	within := t.o.CallTimeout
 	if kind == kindVote || kind == kindPreVote {
@@ -338,8 +339,8 @@ func (t *Transport) call(ctx context.Context, id hraft.ServerID, kind peer.Kind,
 	return reply, sent, err
 }
 
-// sendHeartbeat asks a follower whether it still follows. The answer says nothing about the log, so no gate holds it
-// back; it is what reads are confirmed by.
+// sendHeartbeat sends a heartbeat to a follower. The response says nothing about the log, so it is not gated. It confirms the
+// leadership for reads.
 func (t *Transport) sendHeartbeat(id hraft.ServerID, args *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse) error {
 	n, err := t.enter(args.Term)
 	if err != nil {
@@ -395,7 +396,8 @@ func (t *Transport) RequestPreVote(id hraft.ServerID, _ hraft.ServerAddress, arg
 	reply, _, err := t.call(t.ctx, id, kindPreVote, encodePreVote(args))
 	if err != nil {
 		if strings.Contains(err.Error(), "unexpected command") {
-			// Raft takes this text for a node without pre-vote and counts it as granted. All of ours have it.
+			// Raft treats this text as a node without pre-vote support and counts the vote as granted. Every release supports pre-votes, so
+			// replace the text.
 			return fmt.Errorf("pre-vote: %s did not understand it", id)
 		}
 		return err
@@ -408,7 +410,7 @@ func (t *Transport) RequestPreVote(id hraft.ServerID, _ hraft.ServerAddress, arg
 	return nil
 }
 
-// TimeoutNow implements hraft.Transport. Raft cannot give up on it, so it must end by itself.
+// TimeoutNow implements hraft.Transport. Raft cannot cancel it, so it has its own timeout.
 func (t *Transport) TimeoutNow(id hraft.ServerID, _ hraft.ServerAddress, args *hraft.TimeoutNowRequest, resp *hraft.TimeoutNowResponse) error {
 	_, _, err := t.call(t.ctx, id, kindTimeoutNow, encodeTimeoutNow(args))
 	if err != nil {

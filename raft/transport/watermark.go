@@ -13,24 +13,22 @@ import (
 // ErrTermPassed says that a newer term has begun, or leadership was lost, while something waited.
 var ErrTermPassed = errors.New("transport: the term has passed")
 
-// Advance is what the watermark tells the node: how far this term's log is known to be on disk, and until when this
-// leader is known to have led.
+// Advance is a reading of the watermark: how much of this term's log is on disk, and when the leadership was last confirmed.
 type Advance struct {
-	// Term is the term all of this holds in.
+	// Term is the term to which the other fields apply.
 	Term uint64
-	// Set counts the calls of SetRequired: Required is about the nodes of that call. An Advance of an older set than
-	// the node works with says nothing to it.
+	// Set is the sequence number of the SetRequired call to which Required refers. Ignore Required if Set is out of date.
 	Set uint64
 	// Required is the index that every required node holds.
 	Required uint64
 	// All is the index that every voter holds.
 	All uint64
-	// Confirmed is the latest instant of which is known that a majority answered, in this term, something sent at
-	// that instant or later. With a single voter it is not kept up: see Watermark.Confirmed.
+	// Confirmed is the latest time t such that a majority responded, in this term, to requests sent at t or later. It is not maintained
+	// with a single voter; see Watermark.Confirmed.
 	Confirmed time.Time
 }
 
-// Progress is what is known of one node in this term.
+// Progress is one node's replication state in this term.
 type Progress struct {
 	// ID is the node.
 	ID hraft.ServerID
@@ -38,15 +36,15 @@ type Progress struct {
 	Match uint64
 	// MatchAt is when Match last rose, zero if it has not in this term.
 	MatchAt time.Time
-	// Behind is since when the node has lacked something that this node's disk holds; zero when it lacks nothing.
+	// Behind is the time since which the node has lacked entries that are on the leader's disk, or zero if it is caught up.
 	Behind time.Time
-	// Answered is when an answer of the node last arrived in this term, whatever it said.
+	// Answered is when the node last responded in this term, successfully or not.
 	Answered time.Time
-	// Exchange is when the newest request that the node has answered in this term was sent.
+	// Exchange is the send time of the newest request that the node has answered in this term.
 	Exchange time.Time
 }
 
-// Silent returns for how long the node has made no progress although it lacked something, 0 if it lacks nothing.
+// Silent returns how long the node has been behind without making progress, or 0 if it is caught up.
 func (p Progress) Silent(now time.Time) time.Duration {
 	if p.Behind.IsZero() {
 		return 0
@@ -58,16 +56,15 @@ func (p Progress) Silent(now time.Time) time.Duration {
 	return max(now.Sub(since), 0)
 }
 
-// Watermark is a leader's knowledge of who holds which part of its log on disk, for one shard. Every row is a fact
-// about a disk: a follower's says what the follower answered, and its answer waits for its disk; the leader's own row
-// is what its own disk has. None is derived from what raft believes.
+// Watermark is the leader's table of how much of one shard's log each node has on disk. A follower's row comes from its gated
+// responses, and the leader's row from its own durable index. None is derived from Raft's match indexes.
 //
 // The table belongs to one term. A new term empties it, because a deposed and re-elected leader may hold other
 // entries under the same indexes.
 type Watermark struct {
 	self    hraft.ServerID
-	durable func() uint64 // own disk
-	tell    func(Advance) // never called with mu held
+	durable func() uint64 // returns this node's durable index
+	tell    func(Advance) // Options.OnAdvance; never called with mu held
 
 	mu struct {
 		sync.Mutex
@@ -80,7 +77,7 @@ type Watermark struct {
 		changed  chan struct{} // closed and replaced when confirmed, term or voters change
 	}
 
-	// telling serialises the calls of tell, so that what the node hears only rises.
+	// telling serialises the calls of tell, so that the reported values never decrease.
 	telling struct {
 		sync.Mutex
 		last Advance
@@ -102,8 +99,8 @@ func newWatermark(self hraft.ServerID, durable func() uint64, tell func(Advance)
 	return w
 }
 
-// Lead begins a term of this node's leadership: it empties the table. The transport calls it before it sends anything
-// of the term; the node does so when it becomes leader, for the case that there is nobody to send to.
+// Lead starts a new term of this node's leadership and empties the table. The transport calls it before sending anything in the term.
+// The node also calls it on election, in case there are no followers.
 func (w *Watermark) Lead(term uint64) {
 	w.mu.Lock()
 	if term > w.mu.term {
@@ -128,7 +125,7 @@ func (w *Watermark) row(id hraft.ServerID) *row {
 	return r
 }
 
-// wakeLocked lets those who wait in WaitConfirmed look again. w.mu is held.
+// wakeLocked wakes the callers of WaitConfirmed. w.mu is held.
 func (w *Watermark) wakeLocked() {
 	close(w.mu.changed)
 	w.mu.changed = make(chan struct{})
@@ -175,7 +172,7 @@ func (w *Watermark) exchanged(id hraft.ServerID, term uint64, sent, now time.Tim
 	}
 }
 
-// logDurable notes that this node's own disk holds more.
+// logDurable handles an advance of this node's durable index, marking followers that lack it as behind.
 func (w *Watermark) logDurable() {
 	w.mu.Lock()
 	if w.mu.term == 0 {
@@ -201,7 +198,7 @@ func (w *Watermark) logDurable() {
 	w.say()
 }
 
-// levelLocked computes what holds now. w.mu is held.
+// levelLocked computes the current Advance. w.mu is held.
 func (w *Watermark) levelLocked() Advance {
 	own := w.durable()
 	lowest := func(ids []hraft.ServerID) uint64 {
@@ -218,7 +215,7 @@ func (w *Watermark) levelLocked() Advance {
 		Confirmed: w.confirmedLocked()}
 }
 
-// matchLocked returns a node's row; own is this node's. w.mu is held.
+// matchLocked returns a node's durable index. own is this node's. w.mu is held.
 func (w *Watermark) matchLocked(id hraft.ServerID, own uint64) uint64 {
 	if id == w.self {
 		return own
@@ -229,8 +226,8 @@ func (w *Watermark) matchLocked(id hraft.ServerID, own uint64) uint64 {
 	return 0
 }
 
-// confirmedLocked returns the latest instant that a majority of the voters confirms, zero when there is none or this
-// node alone is the majority. w.mu is held.
+// confirmedLocked returns the latest time at which a majority confirmed the leadership. It is zero if there is none, or if this node
+// is the only voter. w.mu is held.
 func (w *Watermark) confirmedLocked() time.Time {
 	need := len(w.mu.voters)/2 + 1
 	times := make([]time.Time, 0, 8)
@@ -250,7 +247,7 @@ func (w *Watermark) confirmedLocked() time.Time {
 	return times[need-1]
 }
 
-// say tells the node if something has risen.
+// say calls tell if the watermark has changed since the last call.
 func (w *Watermark) say() {
 	if w.tell == nil {
 		return
@@ -277,8 +274,7 @@ func (w *Watermark) say() {
 	w.tell(a)
 }
 
-// SetConfiguration tells the table who the voters are: the latest configuration, committed or not, as raft itself
-// counts. It does not call OnAdvance.
+// SetConfiguration sets the voters from the latest configuration, committed or not, as Raft does. It does not call OnAdvance.
 func (w *Watermark) SetConfiguration(c hraft.Configuration) {
 	voters := make([]hraft.ServerID, 0, len(c.Servers))
 	keep := make(map[hraft.ServerID]bool, len(c.Servers))
@@ -299,9 +295,9 @@ func (w *Watermark) SetConfiguration(c hraft.Configuration) {
 	w.wakeLocked()
 }
 
-// SetRequired tells the table which nodes an acknowledgement waits for: the in-sync set. It returns what holds under
-// the new set, without calling OnAdvance; what OnAdvance says about an older set is void from here on (Advance.Set).
-// A larger set may have a lower watermark: the node replaces its own copy by the answer.
+// SetRequired sets the nodes that an acknowledgement waits for: the in-sync set. It returns the watermark for the new set without
+// calling OnAdvance. That may be lower than before, so the caller must replace its copy and ignore later reports for older sets
+// (Advance.Set).
 func (w *Watermark) SetRequired(ids ...hraft.ServerID) Advance {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -310,7 +306,7 @@ func (w *Watermark) SetRequired(ids ...hraft.ServerID) Advance {
 	return w.levelLocked()
 }
 
-// Level returns what holds now.
+// Level returns the current watermark.
 func (w *Watermark) Level() Advance {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -346,8 +342,7 @@ func (w *Watermark) Holders(index uint64, dst []hraft.ServerID) []hraft.ServerID
 	return dst
 }
 
-// Progress returns what is known of a node in the present term. The zero Progress (but for its ID) stands for a node
-// that has not been heard of.
+// Progress returns a node's replication state in the current term. For an unknown node, only ID is set.
 func (w *Watermark) Progress(id hraft.ServerID) Progress {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -362,11 +357,11 @@ func (w *Watermark) Progress(id hraft.ServerID) Progress {
 	return p
 }
 
-// Confirmed returns the latest instant of which is known that a majority of the voters answered, in the present term,
-// something sent at that instant or later. A node that is the majority by itself needs nobody: for it that is now.
+// Confirmed returns the current term and the latest time t such that a majority of the voters responded, in that term, to requests
+// sent at t or later. For a single voter, t is now.
 //
-// A read that arrived before that instant may be answered from state that has applied everything committed when it
-// arrived, if this node still leads in that term (decision 13).
+// If this node still leads in that term, it may answer a read that arrived before t, once it has applied everything that was committed
+// at the read's arrival (ReadIndex, decision 13).
 func (w *Watermark) Confirmed() (term uint64, at time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -380,9 +375,8 @@ func (w *Watermark) aloneLocked() bool {
 	return len(w.mu.voters) == 1 && w.mu.voters[0] == w.self
 }
 
-// WaitConfirmed waits until a majority has answered, in the given term, something sent at or after since. It does not
-// cause anything to be sent: raft's heartbeats do, and Raft.VerifyLeader asks for them at once. The error is
-// ErrTermPassed or the context's.
+// WaitConfirmed waits until a majority has responded, in the given term, to requests sent at or after since. It sends nothing itself
+// and relies on Raft's heartbeats, which Raft.VerifyLeader can trigger at once. The error is ErrTermPassed or the context's.
 func (w *Watermark) WaitConfirmed(ctx context.Context, term uint64, since time.Time) error {
 	for {
 		w.mu.Lock()
@@ -403,7 +397,7 @@ func (w *Watermark) WaitConfirmed(ctx context.Context, term uint64, since time.T
 	}
 }
 
-// passed ends all terms up to the given one: what waits in them fails.
+// passed marks all terms up to the given one as ended, which fails their WaitConfirmed calls.
 func (w *Watermark) passed(term uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

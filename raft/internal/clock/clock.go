@@ -8,48 +8,46 @@ import (
 	"tercet.dev/tercet/engine"
 )
 
-// Clock estimates the two clocks an entry is stamped with (R9).
+// Clock estimates the cluster time and the wall time for an entry's timestamp (R9).
 //
-// Cluster time is the highest of: each stamp of the present term that has reached this node, plus the monotonic time
-// since it did. Stamps come with the entries when they are stored in the log, and with the cards of the node that
-// leads, so that an idle cluster has them as well. So cluster time advances on every node, a new leader goes on where
-// the old one was give or take the time a message travels, and it stands still only while no node runs. A new term's
-// first stamp replaces what was estimated before, downwards too: a node that has run longer than its leader would
-// otherwise be ahead of cluster time, and leases would end early when it leads. What this node has stamped itself
-// replaces nothing: its own clock was cluster time then, and the entry's way to the log would be lost each time.
+// Cluster time is the maximum, over all timestamps received in the current term, of the timestamp plus the monotonic time since its
+// arrival. Timestamps arrive with stored entries, and with the leader's status messages when the cluster is idle. Cluster time
+// therefore advances on every node, a new leader continues within about one network delay of the old one, and time stops only while no
+// node runs. The first timestamp of a new term replaces the estimate even if it is lower; otherwise a node that ran longer than its
+// leader would be ahead, and would end leases early once elected. This node's own timestamps never replace the estimate, which would
+// lose each entry's latency.
 //
-// Wall time is this machine's, but never lower than a stamp already used; with a virtual clock it also keeps whatever
-// lead the last stamp had. The wall clock is read nowhere else in the decision path: a step of it moves dates, and
-// nothing that decides.
+// Wall time is this machine's clock, but never lower than a timestamp already used. A virtual clock also keeps the last timestamp's
+// lead over real time. No decision reads the wall clock, so a step in it changes only displayed dates.
 type Clock struct {
 	// mono and wall are time.Now unless a test replaces them.
 	mono func() time.Time
 	wall func() time.Time
-	// virtual keeps the lead of the last wall stamp.
+	// virtual is set if wall time keeps its lead over real time after an Advance.
 	virtual bool
 
 	mu   sync.Mutex
 	base engine.Stamp
 	at   time.Time
-	// term is the newest one that a stamp has come of.
+	// term is the newest term from which a timestamp was seen.
 	term uint64
 	// stamped is the highest cluster time this node has given to an entry.
 	stamped int64
 }
 
-// New makes a clock that goes on from the stamp that was recovered, and the term it is of.
+// New returns a clock that continues from the recovered timestamp and its term.
 func New(mono, wall func() time.Time, virtual bool, term uint64, recovered engine.Stamp) *Clock {
 	return &Clock{mono: mono, wall: wall, virtual: virtual, term: term, base: recovered, at: mono()}
 }
 
-// SeeTerm takes note of a term that was in the log at start, so that its stamps do not count as a new leader's.
+// SeeTerm records a term found in the log at start, so that its timestamps are not mistaken for a new leader's.
 func (c *Clock) SeeTerm(term uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.term = max(c.term, term)
 }
 
-// Follow takes note of the stamp of an entry of the given term.
+// Follow updates the clock from the timestamp of an entry of the given term.
 func (c *Clock) Follow(term uint64, s engine.Stamp) {
 	now := c.mono()
 	c.mu.Lock()
@@ -64,8 +62,8 @@ func (c *Clock) Follow(term uint64, s engine.Stamp) {
 		}
 	}
 	lead := now.Sub(c.at).Milliseconds()
-	// Keeping the higher of the two is what makes the clock run at the rate of the monotonic one: taking
-	// each stamp as "now" would lose the time its commit took, once per entry.
+	// Keep the higher of the timestamp and the estimate, so that the clock runs at the monotonic rate. Resetting to every timestamp
+	// would lose each entry's commit latency.
 	if s.Cluster > c.base.Cluster+lead {
 		c.base.Cluster, c.at = s.Cluster, now
 		if s.Wall > c.base.Wall || !c.virtual {
@@ -76,7 +74,7 @@ func (c *Clock) Follow(term uint64, s engine.Stamp) {
 	c.base.Wall = max(c.base.Wall, s.Wall-c.virtualLead(lead))
 }
 
-// Hear takes note of the cluster time that the leader of a term has just told.
+// Hear updates the clock from the cluster time in a leader's status message.
 func (c *Clock) Hear(term uint64, cluster int64) {
 	now := c.mono()
 	c.mu.Lock()
@@ -88,13 +86,13 @@ func (c *Clock) Hear(term uint64, cluster int64) {
 	}
 }
 
-// setLocked makes cluster the cluster time of now, and leaves wall time where it is.
+// setLocked sets the cluster time at now, without changing the wall time.
 func (c *Clock) setLocked(cluster int64, now time.Time) {
 	c.base.Wall += c.virtualLead(now.Sub(c.at).Milliseconds())
 	c.base.Cluster, c.at = cluster, now
 }
 
-// virtualLead is what must be taken off a wall stamp seen lead after base, so that base plus lead is that stamp.
+// virtualLead returns how far wall time has advanced from base after lead milliseconds: lead for a virtual clock, and otherwise 0.
 func (c *Clock) virtualLead(lead int64) int64 {
 	if c.virtual {
 		return lead
@@ -118,7 +116,7 @@ func (c *Clock) Now() engine.Stamp {
 	defer c.mu.Unlock()
 	lead := mono.Sub(c.at).Milliseconds()
 	s := engine.Stamp{Cluster: c.base.Cluster + lead, Wall: max(c.base.Wall+c.virtualLead(lead), wall)}
-	// What was handed out is a floor: two entries of one leader are proposed before either is applied.
+	// Remember the wall time as a floor, because a leader can stamp a second entry before the first is applied.
 	c.base.Wall = max(c.base.Wall, s.Wall-c.virtualLead(lead))
 	return s
 }

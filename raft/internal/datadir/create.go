@@ -9,7 +9,7 @@ import (
 	"tercet.dev/tercet/wal/disk"
 )
 
-// mountPointEntry is in the root of an otherwise empty file system.
+// mountPointEntry is the one entry allowed in an empty directory, because a fresh file system has it.
 const mountPointEntry = "lost+found"
 
 // Create locks an empty or absent directory and lets fill populate it and complete its new identity. The identity is written

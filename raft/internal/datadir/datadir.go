@@ -1,4 +1,4 @@
-// Package datadir opens and locks a node's data directory, keeps its identity, and defines the errors that refuse a start.
+// Package datadir opens and locks a node's data directory, stores its identity, and defines the errors that prevent a start.
 package datadir
 
 import (
@@ -21,8 +21,8 @@ import (
 // What a data directory holds:
 //
 //	lock          held by the process that uses the directory
-//	node.json     who this is: written when the directory is born, again when the cluster is known
-//	members.json  what was last known of the other members; losing it loses nothing
+//	node.json     the node's identity: written at creation, and again when the cluster ID is known
+//	members.json  a cache of the other members' zones and addresses; safe to lose
 //	removed       empty; exists once the node has learned of its removal from the cluster
 //	wal/          the write-ahead log
 //	engine/       the store
@@ -41,14 +41,14 @@ const dataFormat = 1
 // Identity is the content of node.json.
 type Identity struct {
 	Format int `json:"format"`
-	// Name and Incarnation make the node's ID. The incarnation is drawn when the directory is born, so a node
-	// that lost its directory comes back as a stranger (R1).
+	// Name and Incarnation form the node's ID. The incarnation is generated at random with the directory, so a node that lost its
+	// directory returns as a new node (R1).
 	Name        string `json:"name"`
 	Incarnation string `json:"incarnation"`
-	// Cluster is the one whose state the node holds, empty until it does.
+	// Cluster is the ID of the cluster whose state the node holds, empty until it holds any.
 	Cluster string `json:"cluster,omitempty"`
-	// Joins says that the node has asked a cluster for admission. It may be a member already that was sent nothing yet: so it
-	// does not found a cluster alone, nor after others have.
+	// Joins is set once the node has asked a cluster for admission. It may then be a member that has not received anything yet, so it
+	// must never bootstrap a cluster, alone or after its peers.
 	Joins bool `json:"joins,omitempty"`
 	// Previous is an earlier ID of the cluster. It is set while the state has not reached the entry that renames it to
 	// Cluster: after Recover, and on a node that joins a recovered cluster.
@@ -84,7 +84,7 @@ type Dir struct {
 	Identity Identity
 }
 
-// Open locks dir and reads or makes its identity.
+// Open locks the directory at path and reads or creates its identity.
 func Open(fs disk.FS, path, name string) (*Dir, error) {
 	d, err := lock(fs, path)
 	if err != nil {
@@ -158,8 +158,7 @@ func parseIdentity(raw []byte, id *Identity) error {
 	return nil
 }
 
-// birth gives an empty directory its identity. A directory that holds a log or a store but no identity is not
-// empty, and not ours to begin anew in.
+// birth gives an empty directory a new identity. It refuses a directory that has a log or a store but no identity.
 func (d *Dir) birth(name string) error {
 	for _, sub := range []string{WALDirName, StoreDirName} {
 		if names, err := d.FS.List(filepath.Join(d.path, sub)); err == nil && len(names) > 0 {
@@ -225,7 +224,7 @@ func ReadFile(fs disk.FS, name string) ([]byte, error) {
 	return b, nil
 }
 
-// WriteFile replaces a small file: the new content is on disk before the name leads to it.
+// WriteFile atomically and durably replaces a small file.
 func WriteFile(fs disk.FS, name string, content []byte) error {
 	tmp := name + ".tmp"
 	if err := fs.Remove(tmp); err != nil && !errors.Is(err, disk.ErrNotExist) {
@@ -250,13 +249,13 @@ func WriteFile(fs disk.FS, name string, content []byte) error {
 	return fs.SyncDir(filepath.Dir(name))
 }
 
-// GiveBack has log, store and identity belong to the user whose log it is. Opening them writes already, and root may do it for a
-// node that runs as somebody else, who could not read them then.
+// GiveBack changes the owner of the log, store and identity files to the owner of the WAL directory. Opening them creates files, so a
+// command run as root could otherwise leave files that the node's user cannot read.
 func (d *Dir) GiveBack() error {
 	return d.chownLike(WALDirName, []string{lockName, IdentityName}, []string{WALDirName, StoreDirName})
 }
 
-// chownLike gives files and trees to the owner of model, if this process runs as root.
+// chownLike changes the owner of files and directory trees to the owner of model, if this process runs as root.
 func (d *Dir) chownLike(model string, files, trees []string) error {
 	st, err := os.Stat(d.Join(model))
 	if err != nil {
@@ -271,7 +270,7 @@ func (d *Dir) chownLike(model string, files, trees []string) error {
 		err = errors.Join(err, os.Lchown(d.Join(name), uid, gid))
 	}
 	for _, name := range trees {
-		root, e := os.OpenRoot(d.Join(name)) // so that no link leads to files elsewhere
+		root, e := os.OpenRoot(d.Join(name)) // keeps symbolic links from escaping the tree
 		if e != nil {
 			err = errors.Join(err, e)
 			continue

@@ -9,7 +9,7 @@ var (
 	// ErrWiped: the data directory is empty and the cluster knows a member of this name.
 	ErrWiped = errors.New("the data directory of a member is empty")
 	// ErrForeign: the data directory belongs to another node, another cluster, or a newer release.
-	ErrForeign = errors.New("the data directory is another node's, another cluster's, or a newer release's")
+	ErrForeign = errors.New("the data directory belongs to another node, another cluster or a newer release")
 	// ErrLocked: another process uses the data directory.
 	ErrLocked = errors.New("the data directory is in use")
 	// ErrDamaged: log or store are damaged.
@@ -18,14 +18,13 @@ var (
 	ErrRefused = errors.New("refused by the other nodes")
 )
 
-// StartError is a refusal to start on purpose: a precondition that an operator has to restore. Programs exit
-// with status 4.
+// StartError is a deliberate refusal to start, which an operator must resolve. Programs exit with status 4.
 type StartError struct {
 	// Kind is one of the errors above.
 	Kind error
-	// Message says what was found where.
+	// Message describes the problem.
 	Message string
-	// Remedy is the way out, in words an operator can type.
+	// Remedy tells the operator what to do, usually as a command.
 	Remedy string
 	Cause  error
 }

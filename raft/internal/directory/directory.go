@@ -1,5 +1,5 @@
-// Package directory holds what a node knows of the other nodes outside the Raft log: the status cards they exchange,
-// invitations to join, and whose port is closed.
+// Package directory holds what a node knows about the other nodes outside the Raft log: their status messages, invitations to join,
+// and which of them refuse connections.
 package directory
 
 import (
@@ -13,8 +13,8 @@ import (
 	"tercet.dev/tercet/wal/disk"
 )
 
-// Card is what a node tells the others about itself, twice a second. Nothing of it is needed for safety; the
-// leader uses the free space to refuse publishes in time, and the zones to keep one voter in each.
+// Card is the status message that a node sends the others twice a second. Safety does not depend on it. The leader uses the free space
+// to reject publishes before a disk fills, and the zones to keep one voter in each.
 type Card struct {
 	ID      engine.NodeID `json:"id"`
 	Zone    string        `json:"zone"`
@@ -22,42 +22,42 @@ type Card struct {
 	HTTP    string        `json:"http,omitempty"`
 	Valkey  string        `json:"valkey,omitempty"`
 	Version string        `json:"version,omitempty"`
-	// Free and Reserve are bytes of the data directory's file system.
+	// Free and Reserve are the free space and the reserve of the data directory's file system, in bytes.
 	Free    int64  `json:"free,omitempty"`
 	Reserve int64  `json:"reserve,omitempty"`
 	Applied uint64 `json:"applied,omitempty"`
-	// Leads is the term in which the node is open for service as leader, 0 when it is not.
+	// Leads is the term in which the node is serving as leader, or 0 if it is not.
 	Leads uint64 `json:"leads,omitempty"`
 	// Stalled says that the node's disk has not synced for too long.
 	Stalled bool `json:"stalled,omitempty"`
 	// Draining says that the node is about to stop.
 	Draining bool `json:"draining,omitempty"`
-	// Clock is the cluster time when the card was written, from the node that leads.
+	// Clock is the cluster time when the status was created. Only the leader sets it.
 	Clock int64 `json:"clock,omitempty"`
-	// Level is the newest feature level the node's release knows; nil where it was not told.
+	// Level is the highest feature level that the node supports, or nil if unknown.
 	Level *uint32 `json:"level,omitempty"`
-	// Expected names the nodes that an operator has invited (AddMember, ReplaceMember), with the time until
-	// which that holds, Unix seconds. It travels with the cards so that the next leader knows.
+	// Expected maps the names that an operator has invited (AddMember, ReplaceMember) to each invitation's expiry in Unix seconds. It is
+	// sent with every status, so that a new leader knows them.
 	Expected map[string]int64 `json:"expected,omitempty"`
 }
 
-// LevelKnown reports whether the node has told its feature level.
+// LevelKnown reports whether the node has reported its feature level.
 func (c *Card) LevelKnown() bool { return c.Level != nil }
 
-// InvitationLife is how long an operator's invitation holds.
+// InvitationLife is how long an operator's invitation stays valid.
 const InvitationLife = 24 * time.Hour
 
-// leaderNewsMax is how old a card may be that says who leads.
+// leaderNewsMax is the age after which a status message's Leads, Stalled and Draining fields are ignored.
 const leaderNewsMax = 1500 * time.Millisecond
 
-// Directory is what a node knows of the others' cards, kept in members.json across restarts.
+// Directory holds the latest status of each node. Zones, addresses and invitations are saved in members.json across restarts.
 type Directory struct {
 	fs   disk.FS
 	path string
 
 	mu    sync.Mutex
 	cards map[engine.NodeID]cardAt
-	// expected are the names an operator has invited, with the end of the invitation.
+	// expected maps the names that an operator has invited to the invitations' expiry times.
 	expected map[string]time.Time
 	dirty    bool
 
@@ -93,7 +93,7 @@ func Open(d *datadir.Dir) *Directory {
 	return dir
 }
 
-// Put takes note of a card.
+// Put records a node's status and merges its invitations.
 func (d *Directory) Put(c Card, now time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -110,7 +110,7 @@ func (d *Directory) Put(c Card, now time.Time) {
 	}
 }
 
-// PutLevel takes note of the level a node's release knows, as it says when it introduces itself.
+// PutLevel records the highest feature level that a node reported in an introduction.
 func (d *Directory) PutLevel(id engine.NodeID, level *uint32) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -119,7 +119,7 @@ func (d *Directory) PutLevel(id engine.NodeID, level *uint32) {
 	d.cards[id] = c
 }
 
-// Get returns a node's card and when it came, zero when it is from before this process.
+// Get returns a node's latest status and its arrival time, which is zero if it was loaded from members.json.
 func (d *Directory) Get(id engine.NodeID) (Card, time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -127,7 +127,7 @@ func (d *Directory) Get(id engine.NodeID) (Card, time.Time) {
 	return c.Card, c.at
 }
 
-// Leader returns the node that says of itself, lately, that it leads in the newest term.
+// Leader returns the node with the highest term among those that recently reported being the leader.
 func (d *Directory) Leader(now time.Time) (id engine.NodeID, term uint64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -139,7 +139,7 @@ func (d *Directory) Leader(now time.Time) (id engine.NodeID, term uint64) {
 	return id, term
 }
 
-// Stalled reports whether a node says of itself, lately, that its disk is stalled.
+// Stalled reports whether a node recently reported that its disk is stalled.
 func (d *Directory) Stalled(id engine.NodeID, now time.Time) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -147,7 +147,7 @@ func (d *Directory) Stalled(id engine.NodeID, now time.Time) bool {
 	return ok && c.Stalled && now.Sub(c.at) < leaderNewsMax
 }
 
-// Zone returns the zone of a node; a node that was never heard of is taken to be its own.
+// Zone returns a node's zone, or its name if the zone is unknown.
 func (d *Directory) Zone(id engine.NodeID) string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -165,7 +165,7 @@ func (d *Directory) Invite(name string, until time.Time) {
 	d.dirty = true
 }
 
-// Settled ends an invitation.
+// Settled removes an invitation that has been used.
 func (d *Directory) Settled(name string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -183,7 +183,7 @@ func (d *Directory) Invited(name string, now time.Time) bool {
 	return ok && now.Before(until)
 }
 
-// Invitations returns what goes into this node's card.
+// Invitations returns the unexpired invitations, for this node's status message.
 func (d *Directory) Invitations(now time.Time) map[string]int64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -200,8 +200,7 @@ func (d *Directory) Invitations(now time.Time) map[string]int64 {
 	return out
 }
 
-// Save writes members.json if something worth keeping changed. keep says which nodes are still of interest.
-// It is called with the directory's lock held.
+// Save writes members.json if its content has changed. keep selects the nodes to retain, and is called with the directory's lock held.
 func (d *Directory) Save(keep func(id engine.NodeID, heard bool) bool) error {
 	d.mu.Lock()
 	if !d.dirty {

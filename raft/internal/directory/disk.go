@@ -1,6 +1,6 @@
 package directory
 
-// FullDisk describes a disk of the in-sync set that is below its reserve, an exhausted one if there is any.
+// FullDisk describes an in-sync node whose free space is below its reserve. If several are, an exhausted one is preferred.
 type FullDisk struct {
 	// Node is the node's name.
 	Node string
@@ -8,7 +8,7 @@ type FullDisk struct {
 	Exhausted bool
 }
 
-// exhaustedBelow bounds the part of the reserve that is kept from consumers too: room for the store to flush two memtables.
+// exhaustedBelow is the most of the reserve that even consumers may not use. It leaves the store room to flush two memtables.
 const exhaustedBelow = 64 << 20
 
 // DiskFull reports whether the node's free space is below its reserve.

@@ -8,9 +8,8 @@ import (
 	"tercet.dev/tercet/engine"
 )
 
-// The in-sync set is replicated state: who is in it changes only by an applied Shrink, Expand or
-// configuration. What is here decides when the leader proposes one. It is a state machine without clock or
-// I/O: step is given the present and returns proposals.
+// The in-sync set is replicated state, and changes only by an applied Shrink, Expand or configuration. Policy decides when the leader
+// proposes one: Step takes the current time and the voters' progress, and returns a proposal.
 //
 //	            behind without progress for zone-timeout,
 //	            or its port refused a redial, or it says that its disk is stalled
@@ -19,7 +18,7 @@ import (
 //	      │  in   │                                   │  out   │◄─┐ further behind than 1 MiB,
 //	      └───▲───┘                                   └────┬───┘  │ or no contact
 //	          │  close to the head without a break         │      │
-//	          │  for 2 s, after repeated falls 4 … 60 s    ▼      │
+//	          │  for 2 s, after repeated drops 4 … 60 s    ▼      │
 //	          │                                      ┌─────────┐  │
 //	          └──────────────────────────────────────┤ nearing ├──┘
 //	                                                 └─────────┘
@@ -27,28 +26,28 @@ import (
 const (
 	// TimeoutDefault is how long a zone may be behind without progress.
 	TimeoutDefault = 2 * time.Second
-	// returnAfterMin is how long a zone has to be close to the head before it returns, doubled with each
-	// fall up to returnAfterMax.
+	// returnAfterMin is how long a zone must stay close to the head of the log before it rejoins the set. It doubles each time the zone
+	// drops out, up to returnAfterMax.
 	returnAfterMin = 2 * time.Second
 	returnAfterMax = 60 * time.Second
-	// fallsForgottenAfter in the set without a fall, a zone is trusted like a new one.
+	// fallsForgottenAfter is how long a zone must stay in the set for its count of drop-outs to be reset.
 	fallsForgottenAfter = 5 * time.Minute
 	// ReturnBytesMax is how far behind the head a zone may be to count as close.
 	ReturnBytesMax = 1 << 20
 )
 
-// Voter is what the leader's transport knows of a voter at an instant.
+// Voter is a voter's current replication state, as the leader's transport sees it.
 type Voter struct {
 	ID engine.NodeID
 	// Match is the last index the voter is known to have on disk in this term.
 	Match uint64
 	// BehindBytes estimates the log between Match and the head.
 	BehindBytes int64
-	// Connected says that something was heard from it recently.
+	// Connected is set if data arrived from the voter recently.
 	Connected bool
 	// Refused says that its port refused the last redial.
 	Refused bool
-	// Stalled says that its disk does not sync, by its own word.
+	// Stalled is set if the voter reports that its disk is stalled.
 	Stalled bool
 }
 
@@ -59,8 +58,8 @@ type Change struct {
 	Epoch uint64
 }
 
-// Policy keeps what the decision needs from one step to the next. The falls are kept on every node, from
-// the applied changes, so that a new leader does not trust a flapping zone anew; the rest is a leader's.
+// Policy holds the state between calls of Step. Every node counts drop-outs from the applied changes, so that a new leader does not
+// readmit a flapping zone too early. The rest of the state is used only on the leader.
 type Policy struct {
 	// Timeout is how long a voter may be behind without progress.
 	Timeout time.Duration
@@ -68,10 +67,10 @@ type Policy struct {
 	falls   map[engine.NodeID]*fallRecord
 
 	leading bool
-	// Leaving says that the leader has left the set on purpose, and returns only if the set would be without a living node.
+	// Leaving is set when the leader has left the set in order to stop. It then rejoins only if no live node would remain in the set.
 	Leaving bool
 	voters  map[engine.NodeID]*voterRecord
-	// Lacking says that a voter out of the set is away, as of the last step: nothing will be on every voter's disk soon.
+	// Lacking is set if the last Step found an unavailable voter outside the set, so that no entry will reach every voter's disk soon.
 	Lacking bool
 	// proposedEpoch is the epoch of the set for which a change is under way.
 	proposedEpoch uint64
@@ -81,7 +80,7 @@ type Policy struct {
 // fallRecord counts how often a node left the set.
 type fallRecord struct {
 	count int
-	// at is the last fall, returned the last return.
+	// at is when the node last left the set, and returned when it last rejoined.
 	at, returned time.Time
 }
 
@@ -90,7 +89,7 @@ type voterRecord struct {
 	match uint64
 	// since is when the voter last made progress or had nothing to do.
 	since time.Time
-	// closeSince is since when it has been close to the head, zero while it is not.
+	// closeSince is when the voter came close to the head of the log, or zero if it is not close.
 	closeSince time.Time
 }
 
@@ -102,7 +101,7 @@ func New(timeout time.Duration) *Policy {
 	return &Policy{Timeout: timeout, falls: make(map[engine.NodeID]*fallRecord)}
 }
 
-// Observe takes note of the set as applied.
+// Observe records the applied in-sync set, and counts the nodes that left it.
 func (p *Policy) Observe(now time.Time, set engine.InSync) {
 	for _, id := range p.set.Nodes {
 		if slices.Contains(set.Nodes, id) {
@@ -127,8 +126,8 @@ func (p *Policy) Observe(now time.Time, set engine.InSync) {
 	p.set = engine.InSync{Epoch: set.Epoch, Nodes: slices.Clone(set.Nodes)}
 }
 
-// Lead starts a term of leadership. since holds, per voter, from when its silence counts: the last frame of the
-// former leader for that one; voters that are missing count from now.
+// Lead starts a term of leadership. since gives the time from which a voter's timeout runs, such as the last contact with the former
+// leader. For other voters it runs from now.
 func (p *Policy) Lead(now time.Time, voters []engine.NodeID, since map[engine.NodeID]time.Time) {
 	p.leading = true
 	p.proposedEpoch = 0
@@ -142,14 +141,14 @@ func (p *Policy) Lead(now time.Time, voters []engine.NodeID, since map[engine.No
 	}
 }
 
-// Follow ends it.
+// Follow ends a term of leadership.
 func (p *Policy) Follow() {
 	p.leading = false
 	p.voters = nil
 }
 
-// Step decides. self is the leader, head the last index of its log, voters all voters but itself. At most one
-// change is under way at a time, since each applies only to the epoch it was decided on; the dead go first.
+// Step returns the change to propose, if any. self is the leader, head the last index of its log, and voters the other voters. Only
+// one change is in progress at a time, because each applies only to the epoch it was decided on. Removals take priority.
 func (p *Policy) Step(now time.Time, self engine.NodeID, head uint64, voters []Voter) (Change, bool) {
 	if !p.leading {
 		return Change{}, false
@@ -167,7 +166,7 @@ func (p *Policy) Step(now time.Time, self engine.NodeID, head uint64, voters []V
 			r.since = now
 		}
 		in := slices.Contains(p.set.Nodes, v.ID)
-		// Being close includes moving: one that stands still a few entries behind would fall at once.
+		// A close voter must also be making progress. One that is stuck a few entries behind would drop out again at once.
 		close := v.Connected && !v.Refused && !v.Stalled && v.Match > 0 && v.BehindBytes <= ReturnBytesMax &&
 			now.Sub(r.since) < p.Timeout/2
 		switch {
@@ -192,10 +191,10 @@ func (p *Policy) Step(now time.Time, self engine.NodeID, head uint64, voters []V
 	}
 	change := Change{Epoch: p.set.Epoch}
 	switch {
-	case leaves != "" && len(p.set.Nodes) > 1: // the set is never empty: the last one leaves when another is in
+	case leaves != "" && len(p.set.Nodes) > 1: // the set is never empty: its last node leaves only after another has joined
 		change.Node, change.Out = leaves, true
 	case !slices.Contains(p.set.Nodes, self) && (!p.Leaving || leaves != ""):
-		// What the leader appends is on its own disk when it counts, so it is never behind itself.
+		// The leader can rejoin at once, because every committed entry is on its own disk.
 		change.Node = self
 	case returns != "":
 		change.Node = returns

@@ -1,4 +1,4 @@
-// Package rafttest holds what the tests of raft and its internal packages share.
+// Package rafttest holds helpers shared by the tests of raft and its internal packages.
 package rafttest
 
 import (
@@ -8,7 +8,7 @@ import (
 	"tercet.dev/tercet/engine"
 )
 
-// Timeout bounds everything a test waits for. It is a bound for broken code, not an assertion.
+// Timeout limits every wait in a test. It only stops broken code from hanging, and asserts nothing about speed.
 const Timeout = 2 * time.Minute
 
 // Poll waits until ok holds.

@@ -9,10 +9,10 @@ import (
 	"time"
 )
 
-// ErrClosed is the error of a wait that Stop ended.
+// ErrClosed is returned by a wait that was interrupted by Stop.
 var ErrClosed = errors.New("the node is closed")
 
-// Group is a set of goroutines that stop together. Unlike a sync.WaitGroup it may be offered work while it stops.
+// Group is a set of goroutines that stop together. Unlike with a sync.WaitGroup, it is safe to call Go while the group is stopping.
 type Group struct {
 	mu       sync.Mutex // orders Go with Stop
 	stopping atomic.Bool
