@@ -102,8 +102,8 @@ func (w *WAL) takeBuffer(n int) []byte {
 	return disk.Aligned(max(n, int(min(batchBytes, w.opts.SegmentSize))))
 }
 
-// giveBuffer returns a buffer to the free list. Called with mu.
-func (w *WAL) giveBuffer(b []byte) {
+// releaseBuffer returns a buffer to the free list. Called with mu.
+func (w *WAL) releaseBuffer(b []byte) {
 	if len(b) <= batchBytes && len(w.spare) < sparesMax {
 		w.spare = append(w.spare, b)
 	}
@@ -115,7 +115,7 @@ func (w *WAL) put(h recordHeader, data, aux []byte) (location, LSN) {
 	at := b.off + b.n
 	size := h.size()
 	dst := b.buf[b.n : b.n+size]
-	h.encode(dst, place{w.stream, b.seg.id, at})
+	h.encode(dst, recordPosition{w.stream, b.seg.id, at})
 	copy(dst[recordHeaderSize:], data)
 	copy(dst[recordHeaderSize+len(data):], aux)
 	b.n += size
@@ -158,7 +158,7 @@ func (w *WAL) putCommits(b *batch) {
 		if b.n+h.size() > b.limit {
 			return // the next batch will carry them
 		}
-		h.encode(b.buf[b.n:], place{w.stream, b.seg.id, b.off + b.n})
+		h.encode(b.buf[b.n:], recordPosition{w.stream, b.seg.id, b.off + b.n})
 		b.n += h.size()
 		b.count++
 		s.recordedCommit = staged
@@ -181,11 +181,11 @@ func (w *WAL) beginSegment(prevSeg, prevEnd uint64) {
 	w.cur = w.newBatch(recordHeaderSize + int64(w.stateBytes))
 	w.cur.flags = flagFirst
 	w.cur.prevSeg, w.cur.prevEnd = prevSeg, prevEnd
-	w.putState(w.needed())
+	w.putState(w.oldestNeeded())
 }
 
-// needed returns the lowest segment that holds a live entry, or the tail segment. Called with mu.
-func (w *WAL) needed() uint64 {
+// oldestNeeded returns the lowest segment that holds a live entry, or the tail segment. Called with mu.
+func (w *WAL) oldestNeeded() uint64 {
 	for _, seg := range w.segs {
 		if seg.live > 0 {
 			return seg.id
@@ -210,12 +210,12 @@ func (w *WAL) putState(oldest uint64) {
 // releaseOld appends a state record if a segment has become obsolete since the last one. The segment is freed once the record is durable.
 // Called with mu.
 func (w *WAL) releaseOld() {
-	if w.needed() == w.oldest {
+	if w.oldestNeeded() == w.oldest {
 		return
 	}
 	w.reserve(recordHeaderSize + int64(w.stateBytes))
 	// If reserve started a new segment, it has already written a state record.
-	if oldest := w.needed(); oldest != w.oldest {
+	if oldest := w.oldestNeeded(); oldest != w.oldest {
 		w.putState(oldest)
 	}
 	w.signal()

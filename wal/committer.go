@@ -99,14 +99,14 @@ func (w *WAL) commitOnce(marker bool) (did bool, err error) {
 	if err := w.write(b); err != nil {
 		return false, w.fail(err)
 	}
-	w.landed(b)
+	w.markDurable(b)
 	return true, nil
 }
 
 // write writes and syncs a batch. An error is final, because a successful retry would not prove that the data is on disk.
 func (w *WAL) write(b *batch) error {
 	if b.seg.file == nil {
-		f, err := w.keeper.take(b.seg)
+		f, err := w.prealloc.take(b.seg)
 		if err != nil {
 			return err
 		}
@@ -141,8 +141,8 @@ func (w *WAL) write(b *batch) error {
 	return nil
 }
 
-// landed publishes that a batch is durable: it wakes waiters, completes moves and frees obsolete segments.
-func (w *WAL) landed(b *batch) {
+// markDurable publishes that a batch is durable: it wakes waiters, completes moves and frees obsolete segments.
+func (w *WAL) markDurable(b *batch) {
 	b.seg.synced.Store(b.off + disk.AlignUp(b.n))
 	w.durable.Store(uint64(b.end()))
 	w.mu.Lock()
@@ -171,16 +171,16 @@ func (w *WAL) landed(b *batch) {
 		freed = append(freed, w.segs[:n]...)
 		w.segs = append(w.segs[:0], w.segs[n:]...)
 	}
-	w.giveBuffer(b.buf)
+	w.releaseBuffer(b.buf)
 	w.mu.Unlock()
 	b.buf = nil
 	w.wake()
 	if len(b.moves) > 0 {
-		w.keeper.poke() // the next oldest segment may be nearly empty too
+		w.prealloc.poke() // the next oldest segment may be nearly empty too
 	}
 	if len(freed) > 0 {
 		w.freed.Add(int64(len(freed)))
-		w.keeper.free(freed)
+		w.prealloc.free(freed)
 	}
 }
 

@@ -382,11 +382,11 @@ func (l *life) keep(s *Shard) error {
 		names := slices.Sorted(maps.Keys(l.kept))
 		name := names[l.rng.IntN(len(names))]
 		delete(l.kept, name)
-		pool := len(l.log.keeper.pool)
+		pool := len(l.log.prealloc.pool)
 		if err := s.Recycle(name); err != nil {
 			return err
 		}
-		if len(l.log.keeper.pool) > pool {
+		if len(l.log.prealloc.pool) > pool {
 			l.seen.recycled++
 		}
 		return nil
@@ -551,7 +551,7 @@ func (l *life) step() error {
 	case p < 98:
 		return fail(l.keep(s))
 	default:
-		w.keeper.pass()
+		w.prealloc.pass()
 		return fail(w.Err())
 	}
 	if l.rng.IntN(8) == 0 {

@@ -432,7 +432,7 @@ func script(w *WAL) (acked uint64, stable string, err error) {
 			if err := s.TruncatePrefix(i - 8); err != nil {
 				return acked, stable, err
 			}
-			w.keeper.pass()
+			w.prealloc.pass()
 		}
 		if i%15 == 0 {
 			var e Entry

@@ -149,8 +149,8 @@ type recordHeader struct {
 
 func (h *recordHeader) size() int64 { return recordHeaderSize + int64(h.dataLen) + int64(h.auxLen) }
 
-// place is a record's location for checksumming: the log's stream ID, the segment number and the offset.
-type place struct {
+// recordPosition is a record's location for checksumming: the log's stream ID, the segment number and the offset.
+type recordPosition struct {
 	stream, segment uint64
 	offset          int64
 }
@@ -158,12 +158,12 @@ type place struct {
 // sum returns the seed of a record header's checksum. A CRC is a bijection of its seed, and so is each product of its 32-bit input. A stale
 // header at the same offset of a recycled file therefore never matches unless the segment numbers are 2^32 or more apart. A header from
 // another log matches with probability 2^-32.
-func (p place) sum() uint32 {
+func (p recordPosition) sum() uint32 {
 	return uint32(p.segment)*0x9e3779b1 ^ uint32(p.segment>>32)*0x85ebca77 ^ uint32(p.offset) ^
 		uint32(p.stream)*0xc2b2ae3d ^ uint32(p.stream>>32)*0x27d4eb2f
 }
 
-func (h *recordHeader) encode(b []byte, at place) {
+func (h *recordHeader) encode(b []byte, at recordPosition) {
 	_ = b[recordHeaderSize-1]
 	le := binary.LittleEndian
 	le.PutUint32(b[4:], h.payloadSum)
@@ -179,7 +179,7 @@ func (h *recordHeader) encode(b []byte, at place) {
 	le.PutUint32(b[0:], crc32.Update(at.sum(), castagnoli, b[4:recordHeaderSize]))
 }
 
-func decodeRecordHeader(b []byte, at place) (h recordHeader, ok bool) {
+func decodeRecordHeader(b []byte, at recordPosition) (h recordHeader, ok bool) {
 	le := binary.LittleEndian
 	if len(b) < recordHeaderSize {
 		return h, false

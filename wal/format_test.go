@@ -181,7 +181,7 @@ func mendChecksums(b []byte) {
 				shard: le.Uint16(b[at+18:]), index: le.Uint64(b[at+24:]), term: le.Uint64(b[at+32:]), appendedAt: int64(le.Uint64(b[at+40:])),
 			}
 			h.payloadSum = payloadSum(b[at+recordHeaderSize:at+size], nil)
-			h.encode(b[at:], place{le.Uint64(b[off+8:]), 1, int64(at)})
+			h.encode(b[at:], recordPosition{le.Uint64(b[off+8:]), 1, int64(at)})
 			at += size
 		}
 		off += (used + blockSize - 1) / blockSize * blockSize
@@ -209,7 +209,7 @@ func segmentBytes(records ...func(h *recordHeader) []byte) []byte {
 		var h recordHeader
 		data := r(&h)
 		h.dataLen, h.payloadSum = uint32(len(data)), payloadSum(data, nil)
-		h.encode(b[n:], place{9, 1, int64(n)})
+		h.encode(b[n:], recordPosition{9, 1, int64(n)})
 		n += recordHeaderSize + copy(b[n+recordHeaderSize:], data)
 	}
 	bh := batchHeader{stream: 9, segment: 1, size: SegmentSizeMin, used: uint32(n), count: uint32(len(records)), flags: flagFirst}

@@ -11,7 +11,7 @@ const growFromDefault = 16 << 20
 
 // planGrowth decides whether the segments from first on start small. It is called once, before the first one is made.
 func (w *WAL) planGrowth(first uint64) {
-	if w.opts.SegmentSize < w.opts.growFrom || len(w.keeper.pool) > 0 {
+	if w.opts.SegmentSize < w.opts.growFrom || len(w.prealloc.pool) > 0 {
 		return
 	}
 	w.fullFrom = first + uint64(len(growthShifts))

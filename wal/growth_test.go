@@ -68,14 +68,14 @@ func TestLowSpaceDeletesSpareSegments(t *testing.T) {
 	}
 	must(t, s.TruncatePrefix(20))
 	must(t, w.WaitDurable(w.Written(), nil))
-	if got := len(w.keeper.pool); got != 1+poolSpare {
+	if got := len(w.prealloc.pool); got != 1+poolSpare {
 		t.Fatalf("a pool of %d with plenty of space", got)
 	}
 	w.opts.Reserve = 1 << 20
 	_, err := w.Space()
 	must(t, err)
-	w.keeper.pass()
-	if got := len(w.keeper.pool); got != 1 {
+	w.prealloc.pass()
+	if got := len(w.prealloc.pool); got != 1 {
 		t.Errorf("a pool of %d below the reserve", got)
 	}
 	must(t, w.Close())

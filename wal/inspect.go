@@ -108,7 +108,7 @@ func (in *inspector) batch(h *batchHeader) error {
 	return nil
 }
 
-func (in *inspector) record(r *scanned) error {
+func (in *inspector) record(r *scannedRecord) error {
 	in.report.Segments[len(in.report.Segments)-1].Records++
 	if in.fn == nil {
 		return nil
@@ -166,7 +166,7 @@ func inspect(fsys disk.FS, dir string, fn func(*Record) error) (*Report, error) 
 			return rep, fmt.Errorf("wal: list %s: %w", dir, err)
 		}
 	}
-	p := &prober{fs: fsys, dir: dir, mode: disk.ReadOnly}
+	p := &segmentOpener{fs: fsys, dir: dir, mode: disk.ReadOnly}
 	for _, n := range l.pool {
 		rep.Spare = append(rep.Spare, poolName(n))
 	}
@@ -178,7 +178,7 @@ func inspect(fsys disk.FS, dir string, fn func(*Record) error) (*Report, error) 
 	for _, id := range append(c.stale, c.unused...) {
 		rep.Spare = append(rep.Spare, segmentName(id))
 	}
-	r := &replay{p: p, shards: make(map[uint16]*replayed), more: &inspector{report: rep, fn: fn}}
+	r := &replay{p: p, shards: make(map[uint16]*replayedShard), observer: &inspector{report: rep, fn: fn}}
 	var file disk.File
 	closeFile := func() error {
 		if file == nil {

@@ -365,11 +365,11 @@ func TestFullDisk(t *testing.T) {
 	cancel := make(chan struct{})
 	go func() {
 		defer close(cancel)
-		for full := false; !full; { // until the keeper has tried in vain
+		for full := false; !full; { // until the preallocator has tried in vain
 			runtime.Gosched()
-			w.keeper.mu.Lock()
-			full = w.keeper.full && w.keeper.waiting
-			w.keeper.mu.Unlock()
+			w.prealloc.mu.Lock()
+			full = w.prealloc.full && w.prealloc.waiting
+			w.prealloc.mu.Unlock()
 			if free, _ := d.Free("/log"); free > 0 {
 				full = false
 			}
@@ -498,7 +498,7 @@ func TestIdleShardDoesNotPinSegments(t *testing.T) {
 }
 
 // TestMovingEntriesDoesNotHoldUpRotation: an idle shard pins the oldest segment while another writes at full speed.
-// The keeper moves the pinned entry, and must not wait for that while the committer waits for the keeper's segment.
+// The preallocator moves the pinned entry, and must not wait for that while the committer waits for the preallocator's segment.
 func TestMovingEntriesDoesNotHoldUpRotation(t *testing.T) {
 	d := sim.New(1, sim.Options{})
 	w := mustOpen(t, Options{Dir: "/log", FS: d, SegmentSize: 32 << 10, Prefill: -1, RingBytes: 1})

@@ -31,7 +31,7 @@ func (s *Shard) Preload(from uint64) error {
 	s.mu.Lock()
 	s.recentFirst = from
 	for _, e := range entries {
-		r := recent{Entry: e} // LSN 0 always counts as durable
+		r := cachedEntry{Entry: e} // LSN 0 always counts as durable
 		s.recent.push(r)
 		w.ring.bytes += r.bytes()
 		w.ring.refs.push(ringRef{shard: s})

@@ -46,8 +46,8 @@ func (c *chunkCache) get(loc location) []byte {
 	return nil
 }
 
-// follows reports whether a record continues where a cached chunk ends, which indicates a sequential reader.
-func (c *chunkCache) follows(loc location) bool {
+// sequential reports whether a record continues where a cached chunk ends, which indicates a sequential reader.
+func (c *chunkCache) sequential(loc location) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, ch := range c.chunks {
@@ -100,7 +100,7 @@ func (w *WAL) readEntry(shard uint16, index uint64, loc location, e *Entry) erro
 			return w.fail(err)
 		}
 	}
-	h, ok := decodeRecordHeader(raw, place{w.stream, loc.seg.id, int64(loc.off)})
+	h, ok := decodeRecordHeader(raw, recordPosition{w.stream, loc.seg.id, int64(loc.off)})
 	switch {
 	case !ok:
 		return w.damagedEntry(shard, index, loc, "record header checksum mismatch")
@@ -131,7 +131,7 @@ func (w *WAL) damagedEntry(shard uint16, index uint64, loc location, reason stri
 func (w *WAL) readChunk(loc location) ([]byte, error) {
 	w.diskReads.Add(1)
 	ahead := int64(readAhead)
-	if w.chunks.follows(loc) {
+	if w.chunks.sequential(loc) {
 		ahead = readAheadMax
 	}
 	start := disk.AlignDown(int64(loc.off))

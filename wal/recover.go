@@ -56,16 +56,16 @@ type link struct {
 	end int64 // its end offset according to the next segment; -1 for the last one
 }
 
-// prober opens segments for scanning: in the log's write mode for recovery, and read-only for inspection.
-type prober struct {
+// segmentOpener opens segments for scanning: in the log's write mode for recovery, and read-only for inspection.
+type segmentOpener struct {
 	fs   disk.FS
 	dir  string
 	mode disk.Mode
 }
 
-func (p *prober) path(id uint64) string { return filepath.Join(p.dir, segmentName(id)) }
+func (p *segmentOpener) path(id uint64) string { return filepath.Join(p.dir, segmentName(id)) }
 
-func (p *prober) open(id, stream uint64) (disk.File, *scanner, error) {
+func (p *segmentOpener) open(id, stream uint64) (disk.File, *scanner, error) {
 	f, err := p.fs.Open(p.path(id), p.mode)
 	if err != nil {
 		return nil, nil, err
@@ -79,7 +79,7 @@ func (p *prober) open(id, stream uint64) (disk.File, *scanner, error) {
 }
 
 // with runs fn on a segment and closes it again.
-func (p *prober) with(id, stream uint64, fn func(*scanner) error) error {
+func (p *segmentOpener) with(id, stream uint64, fn func(*scanner) error) error {
 	f, sc, err := p.open(id, stream)
 	if err != nil {
 		return err
@@ -95,30 +95,30 @@ func (p *prober) with(id, stream uint64, fn func(*scanner) error) error {
 	return err
 }
 
-func (p *prober) corrupt(id uint64, off int64, format string, args ...any) *CorruptionError {
+func (p *segmentOpener) corrupt(id uint64, off int64, format string, args ...any) *CorruptionError {
 	return &CorruptionError{File: p.path(id), Offset: off, Reason: fmt.Sprintf(format, args...), Remedy: Remedy}
 }
 
-// headOnly is a visitor that stops after a segment's first state record.
-type headOnly struct{ state *logState }
+// firstStateVisitor is a visitor that stops after a segment's first state record.
+type firstStateVisitor struct{ state *logState }
 
 var errStop = errors.New("stop")
 
-func (h *headOnly) batch(*batchHeader) error { return nil }
+func (h *firstStateVisitor) batch(*batchHeader) error { return nil }
 
-func (h *headOnly) record(r *scanned) error {
+func (h *firstStateVisitor) record(r *scannedRecord) error {
 	if st, ok := decodeState(r.data); ok {
 		h.state = &st
 	}
 	return errStop
 }
 
-// statesOnly is a visitor that keeps a segment's last state record.
-type statesOnly struct{ state *logState }
+// lastStateVisitor is a visitor that keeps a segment's last state record.
+type lastStateVisitor struct{ state *logState }
 
-func (v *statesOnly) batch(*batchHeader) error { return nil }
+func (v *lastStateVisitor) batch(*batchHeader) error { return nil }
 
-func (v *statesOnly) record(r *scanned) error {
+func (v *lastStateVisitor) record(r *scannedRecord) error {
 	if r.typ == recordState {
 		if st, ok := decodeState(r.data); ok {
 			v.state = &st
@@ -129,7 +129,7 @@ func (v *statesOnly) record(r *scanned) error {
 
 // head returns a segment's first batch header and state record, or nil without an error if they are not valid.
 func (s *scanner) head() (*batchHeader, *logState, error) {
-	var v headOnly
+	var v firstStateVisitor
 	st, err := s.scan(-1, &v)
 	if err != nil && !errors.Is(err, errStop) {
 		return nil, nil, err
@@ -143,7 +143,7 @@ func (s *scanner) head() (*batchHeader, *logState, error) {
 // findChain determines which segments form the log. The last is the highest one with a valid first batch. Any valid batch in a higher
 // segment is corruption, because a first batch is synced before the next is written. findChain then follows prevSeg back to the oldest
 // segment that the newest state record needs.
-func (p *prober) findChain(ids []uint64) (chain, error) {
+func (p *segmentOpener) findChain(ids []uint64) (chain, error) {
 	c := chain{}
 	if len(ids) == 0 {
 		return c, nil
@@ -185,7 +185,7 @@ func (p *prober) findChain(ids []uint64) (chain, error) {
 	if head == nil {
 		return c, nil
 	}
-	var newest statesOnly
+	var newest lastStateVisitor
 	if err := p.with(ids[last], c.stream, func(sc *scanner) error {
 		_, err := sc.scan(-1, &newest)
 		return err
@@ -238,21 +238,21 @@ func (p *prober) findChain(ids []uint64) (chain, error) {
 
 // replay rebuilds the shards' logs from the records of the chain. It serves recovery and the inspector.
 type replay struct {
-	p       *prober
-	shards  map[uint16]*replayed
+	p       *segmentOpener
+	shards  map[uint16]*replayedShard
 	state   bool // a state record has been read
 	records int
 	bytes   int64
-	// place converts a record to its location. It is nil if the entries will not be read.
-	place func(r *scanned) location
-	// more, if not nil, also visits every batch and record.
-	more visitor
+	// locate converts a record to its location. It is nil if the entries will not be read.
+	locate func(r *scannedRecord) location
+	// observer, if not nil, also visits every batch and record.
+	observer visitor
 }
 
-// replayed is a shard's log during replay. Entries [hollow, next) have been read. Entries [first, hollow) exist according to the first
+// replayedShard is a shard's log during replay. Entries [firstRead, next) have been read. Entries [first, firstRead) exist according to the first
 // state record, but were written to segments that are now freed, so each must turn up as a copy in moved.
-type replayed struct {
-	first, hollow, next uint64
+type replayedShard struct {
+	first, firstRead, next uint64
 
 	moved  map[uint64]location
 	locs   fifo[location]
@@ -260,47 +260,47 @@ type replayed struct {
 	stable map[string][]byte
 }
 
-func (p *replay) shard(id uint16) *replayed {
+func (p *replay) shard(id uint16) *replayedShard {
 	s := p.shards[id]
 	if s == nil {
-		s = &replayed{stable: make(map[string][]byte), moved: make(map[uint64]location)}
+		s = &replayedShard{stable: make(map[string][]byte), moved: make(map[uint64]location)}
 		p.shards[id] = s
 	}
 	return s
 }
 
 // reset drops everything.
-func (s *replayed) reset(next uint64) {
+func (s *replayedShard) reset(next uint64) {
 	clear(s.moved)
 	s.locs = fifo[location]{}
-	s.first, s.hollow, s.next = next, next, next
+	s.first, s.firstRead, s.next = next, next, next
 }
 
 // truncate drops the entries from next on.
-func (s *replayed) truncate(next uint64) {
-	if next < s.hollow {
-		s.hollow = next // copies in moved at or above hollow are ignored from now on
+func (s *replayedShard) truncate(next uint64) {
+	if next < s.firstRead {
+		s.firstRead = next // copies in moved at or above firstRead are ignored from now on
 	}
-	s.locs.cutBack(int(next - s.hollow))
+	s.locs.cutBack(int(next - s.firstRead))
 	s.next = next
 }
 
-// begin drops the entries below first.
-func (s *replayed) begin(first uint64) {
-	if first > s.hollow {
-		s.locs.dropFront(int(first - s.hollow))
-		s.hollow = first
+// dropBelow drops the entries below first.
+func (s *replayedShard) dropBelow(first uint64) {
+	if first > s.firstRead {
+		s.locs.dropFront(int(first - s.firstRead))
+		s.firstRead = first
 	}
 	s.first = first
 }
 
 // missing returns the first range of entries that no record was found for.
-func (s *replayed) missing() (first, last uint64, any bool) {
-	for first = s.first; first < s.hollow; first++ {
+func (s *replayedShard) missing() (first, last uint64, any bool) {
+	for first = s.first; first < s.firstRead; first++ {
 		if _, ok := s.moved[first]; ok {
 			continue
 		}
-		last = s.hollow - 1
+		last = s.firstRead - 1
 		for i := range s.moved {
 			if i > first && i <= last {
 				last = i - 1
@@ -312,12 +312,12 @@ func (s *replayed) missing() (first, last uint64, any bool) {
 }
 
 // locations returns the location of every entry. None may be missing.
-func (s *replayed) locations() fifo[location] {
-	if s.first == s.hollow {
+func (s *replayedShard) locations() fifo[location] {
+	if s.first == s.firstRead {
 		return s.locs
 	}
 	var out fifo[location]
-	for i := s.first; i < s.hollow; i++ {
+	for i := s.first; i < s.firstRead; i++ {
 		out.push(s.moved[i])
 	}
 	for i := range s.locs.len() {
@@ -328,16 +328,16 @@ func (s *replayed) locations() fifo[location] {
 
 func (p *replay) batch(h *batchHeader) error {
 	p.bytes += disk.AlignUp(int64(h.used))
-	if p.more != nil {
-		return p.more.batch(h)
+	if p.observer != nil {
+		return p.observer.batch(h)
 	}
 	return nil
 }
 
-func (p *replay) record(r *scanned) error {
+func (p *replay) record(r *scannedRecord) error {
 	p.records++
-	if p.more != nil {
-		if err := p.more.record(r); err != nil {
+	if p.observer != nil {
+		if err := p.observer.record(r); err != nil {
 			return err
 		}
 	}
@@ -354,8 +354,8 @@ func (p *replay) record(r *scanned) error {
 	}
 	s := p.shard(r.shard)
 	var loc location
-	if p.place != nil && (r.typ == recordEntry || r.typ == recordRewrite) {
-		loc = p.place(r)
+	if p.locate != nil && (r.typ == recordEntry || r.typ == recordRewrite) {
+		loc = p.locate(r)
 	}
 	switch r.typ {
 	case recordEntry:
@@ -368,10 +368,10 @@ func (p *replay) record(r *scanned) error {
 		s.locs.push(loc)
 		s.next++
 	case recordRewrite:
-		// Ignore a copy outside [first, next): the entry was truncated after the keeper read it.
-		if r.index >= s.hollow && r.index < s.next {
-			*s.locs.at(int(r.index - s.hollow)) = loc
-		} else if r.index >= s.first && r.index < s.hollow {
+		// Ignore a copy outside [first, next): the entry was truncated after the preallocator read it.
+		if r.index >= s.firstRead && r.index < s.next {
+			*s.locs.at(int(r.index - s.firstRead)) = loc
+		} else if r.index >= s.first && r.index < s.firstRead {
 			s.moved[r.index] = loc
 		}
 	case recordTruncate:
@@ -395,7 +395,7 @@ func (p *replay) record(r *scanned) error {
 
 // applyState initialises the shards from the first state record, and checks later ones against the replayed state. A later record may only
 // raise a shard's first index, because prefix truncations have no record of their own.
-func (p *replay) applyState(r *scanned, bad func(string, ...any) error) error {
+func (p *replay) applyState(r *scannedRecord, bad func(string, ...any) error) error {
 	st, ok := decodeState(r.data)
 	if !ok {
 		return bad("a state record cannot be decoded")
@@ -407,7 +407,7 @@ func (p *replay) applyState(r *scanned, bad func(string, ...any) error) error {
 		s := p.shard(in.id)
 		if first {
 			s.reset(in.first)
-			s.hollow, s.next = in.next, in.next
+			s.firstRead, s.next = in.next, in.next
 			s.commit = in.commit
 			for _, kv := range in.stable {
 				s.stable[kv.key] = kv.value
@@ -420,7 +420,7 @@ func (p *replay) applyState(r *scanned, bad func(string, ...any) error) error {
 		if in.next != s.next || in.first < s.first {
 			return bad("the state record gives shard %d the entries [%d, %d), but replay found [%d, %d)", in.id, in.first, in.next, s.first, s.next)
 		}
-		s.begin(in.first)
+		s.dropBelow(in.first)
 		s.commit = max(s.commit, in.commit)
 		if len(in.stable) != len(s.stable) {
 			return bad("shard %d has %d stable values, but the state record has %d", in.id, len(s.stable), len(in.stable))
@@ -434,8 +434,8 @@ func (p *replay) applyState(r *scanned, bad func(string, ...any) error) error {
 	return nil
 }
 
-// complete returns a *CorruptionError if the state lists an entry that no segment holds.
-func (p *replay) complete(c *chain) error {
+// checkComplete returns a *CorruptionError if the state lists an entry that no segment holds.
+func (p *replay) checkComplete(c *chain) error {
 	for id, s := range p.shards {
 		if first, last, any := s.missing(); any {
 			e := p.p.corrupt(c.links[0].id, 0, "entries that the log should hold are in none of its segments")
@@ -447,45 +447,45 @@ func (p *replay) complete(c *chain) error {
 }
 
 // run replays the chain. It returns where and how the last segment ends.
-func (p *replay) run(c *chain, open func(link) (*scanner, error)) (tail stop, err error) {
+func (p *replay) run(c *chain, open func(link) (*scanner, error)) (tail scanResult, err error) {
 	for i, l := range c.links {
 		sc, err := open(l)
 		if err != nil {
-			return stop{}, err
+			return scanResult{}, err
 		}
 		st, err := sc.scan(l.end, p)
 		if err != nil {
 			var corrupt *CorruptionError
 			if errors.As(err, &corrupt) {
-				return stop{}, err
+				return scanResult{}, err
 			}
-			return stop{}, fmt.Errorf("%s: %w", p.p.path(l.id), err)
+			return scanResult{}, fmt.Errorf("%s: %w", p.p.path(l.id), err)
 		}
 		if i < len(c.links)-1 {
 			if !st.clean {
-				return stop{}, p.damaged(sc, l, st, fmt.Sprintf("segment %d shows that this data was synced", c.links[i+1].id))
+				return scanResult{}, p.damaged(sc, l, st, fmt.Sprintf("segment %d shows that this data was synced", c.links[i+1].id))
 			}
 			continue
 		}
 		// Unreadable data at the end of the last segment is a torn write, unless a later valid batch proves that it was synced.
 		at, found, err := sc.findBatch(st.next)
 		if err != nil {
-			return stop{}, fmt.Errorf("%s: %w", p.p.path(l.id), err)
+			return scanResult{}, fmt.Errorf("%s: %w", p.p.path(l.id), err)
 		}
 		if found {
-			return stop{}, p.damaged(sc, l, st, fmt.Sprintf("the batch at %d shows that this data was synced", at))
+			return scanResult{}, p.damaged(sc, l, st, fmt.Sprintf("the batch at %d shows that this data was synced", at))
 		}
 		tail = st
 	}
-	return tail, p.complete(c)
+	return tail, p.checkComplete(c)
 }
 
 // damaged builds the error for corruption in a segment, naming the affected entries as far as they can be determined.
-func (p *replay) damaged(sc *scanner, l link, st stop, proof string) *CorruptionError {
+func (p *replay) damaged(sc *scanner, l link, st scanResult, proof string) *CorruptionError {
 	e := p.p.corrupt(l.id, st.end, "%s, and %s", st.reason, proof)
 	// If the record's header is readable, it identifies the entry.
 	if b, err := sc.bytes(st.end, recordHeaderSize); err == nil && st.end%blockSize != 0 {
-		if h, ok := decodeRecordHeader(b, place{sc.stream, l.id, st.end}); ok && (h.typ == recordEntry || h.typ == recordRewrite) {
+		if h, ok := decodeRecordHeader(b, recordPosition{sc.stream, l.id, st.end}); ok && (h.typ == recordEntry || h.typ == recordRewrite) {
 			e.Shard, e.First, e.Last = h.shard, h.index, h.index
 			return e
 		}
@@ -494,7 +494,7 @@ func (p *replay) damaged(sc *scanner, l link, st stop, proof string) *Corruption
 	at, found, err := sc.findBatch(st.next)
 	if err == nil && found {
 		after := &firstEntries{first: make(map[uint16]uint64)}
-		sc.from(at, after)
+		sc.visitFrom(at, after)
 		for id, first := range after.first {
 			next := uint64(1)
 			if s := p.shards[id]; s != nil {
@@ -521,15 +521,15 @@ type firstEntries struct{ first map[uint16]uint64 }
 
 func (v *firstEntries) batch(*batchHeader) error { return nil }
 
-func (v *firstEntries) record(r *scanned) error {
+func (v *firstEntries) record(r *scannedRecord) error {
 	if _, ok := v.first[r.shard]; !ok && r.typ == recordEntry {
 		v.first[r.shard] = r.index
 	}
 	return nil
 }
 
-// from visits the readable batches from an offset on. It is used only to improve an error message.
-func (s *scanner) from(off int64, v visitor) {
+// visitFrom visits the readable batches from an offset on. It is used only to improve an error message.
+func (s *scanner) visitFrom(off int64, v visitor) {
 	for {
 		b, err := s.bytes(off, batchHeaderSize)
 		if err != nil {
@@ -546,18 +546,18 @@ func (s *scanner) from(off int64, v visitor) {
 	}
 }
 
-// found is the result of recover, which begin uses to make the log writable.
-type found struct {
+// recovered is the result of recover, which startWriting uses to make the log writable.
+type recovered struct {
 	chain chain
 	list  listing
 	// lastID is the last segment, 0 for a new log, and tail is how it ends.
 	lastID uint64
-	tail   stop
+	tail   scanResult
 }
 
 // recover reads the log and changes nothing.
-func (w *WAL) recover() (*found, error) {
-	f := &found{}
+func (w *WAL) recover() (*recovered, error) {
+	f := &recovered{}
 	// Sync the directory first: a crashed process may have left unsynced names, which must not vanish after recovery has relied on them.
 	if err := w.fs.SyncDir(w.opts.Dir); err != nil {
 		return nil, fmt.Errorf("wal: sync %s: %w", w.opts.Dir, err)
@@ -566,7 +566,7 @@ func (w *WAL) recover() (*found, error) {
 	if f.list, err = list(w.fs, w.opts.Dir); err != nil {
 		return nil, fmt.Errorf("wal: list %s: %w", w.opts.Dir, err)
 	}
-	p := &prober{fs: w.fs, dir: w.opts.Dir, mode: w.mode}
+	p := &segmentOpener{fs: w.fs, dir: w.opts.Dir, mode: w.mode}
 	if f.chain, err = p.findChain(f.list.segments); err != nil {
 		return nil, wrapOpen(err)
 	}
@@ -576,8 +576,8 @@ func (w *WAL) recover() (*found, error) {
 		w.stream = w.opts.stream
 	}
 	segs := make(map[uint64]*segment)
-	r := &replay{p: p, shards: make(map[uint16]*replayed)}
-	r.place = func(rec *scanned) location {
+	r := &replay{p: p, shards: make(map[uint16]*replayedShard)}
+	r.locate = func(rec *scannedRecord) location {
 		return location{seg: segs[rec.segment], off: uint32(rec.off), size: uint32(rec.size())}
 	}
 	f.tail, err = r.run(c, func(l link) (*scanner, error) {

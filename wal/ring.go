@@ -1,12 +1,12 @@
 package wal
 
-// recent is an entry kept in memory, by reference to the caller's bytes.
-type recent struct {
+// cachedEntry is an entry kept in memory, by reference to the caller's bytes.
+type cachedEntry struct {
 	Entry
 	lsn LSN
 }
 
-func (r *recent) bytes() int64 { return int64(len(r.Data)+len(r.Extensions)) + recentOverhead }
+func (r *cachedEntry) bytes() int64 { return int64(len(r.Data)+len(r.Extensions)) + recentOverhead }
 
 // recentOverhead is the approximate memory overhead of one cached entry, in bytes.
 const recentOverhead = 160

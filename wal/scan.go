@@ -52,8 +52,8 @@ func (s *scanner) bytes(off, n int64) ([]byte, error) {
 	return s.buf[off-s.start : off-s.start+n], nil
 }
 
-// scanned is a record passed to a visitor. data and aux are valid only during the call.
-type scanned struct {
+// scannedRecord is a record passed to a visitor. data and aux are valid only during the call.
+type scannedRecord struct {
 	recordHeader
 	segment   uint64
 	off       int64
@@ -63,11 +63,11 @@ type scanned struct {
 // visitor receives the batches and records of a scan. An error stops the scan and is returned unchanged.
 type visitor interface {
 	batch(h *batchHeader) error
-	record(r *scanned) error
+	record(r *scannedRecord) error
 }
 
-// stop describes where and why a scan ended.
-type stop struct {
+// scanResult describes where and why a scan ended.
+type scanResult struct {
 	// end is the offset up to which the segment is valid.
 	end int64
 	// clean is set if the scan reached the expected end, or, with none given, a batch boundary without a valid batch.
@@ -87,12 +87,12 @@ type stop struct {
 }
 
 // torn reports whether the scan ended at a write that was in progress.
-func (st stop) torn() bool { return !st.clean || st.started }
+func (st scanResult) torn() bool { return !st.clean || st.started }
 
 // scan reads batches from the start of the segment up to offset end, or up to the last valid one if end is negative. Damage is described in
 // the result. The error is for a failed read or from the visitor.
-func (s *scanner) scan(end int64, v visitor) (stop, error) {
-	st := stop{}
+func (s *scanner) scan(end int64, v visitor) (scanResult, error) {
+	st := scanResult{}
 	off := int64(0)
 	for {
 		if off == end {
@@ -176,7 +176,7 @@ func (s *scanner) records(h *batchHeader, off, end int64, v visitor) (pos int64,
 		if err != nil {
 			return pos, n, "", err
 		}
-		rh, ok := decodeRecordHeader(b, place{s.stream, s.segment, pos})
+		rh, ok := decodeRecordHeader(b, recordPosition{s.stream, s.segment, pos})
 		switch {
 		case !ok || pos+recordHeaderSize > limit:
 			return pos, n, "record header checksum mismatch", nil
@@ -185,7 +185,7 @@ func (s *scanner) records(h *batchHeader, off, end int64, v visitor) (pos int64,
 		case off == 0 && n == 0 && rh.typ != recordState:
 			return pos, n, "a segment does not begin with a state record", nil
 		}
-		r := scanned{recordHeader: rh, segment: s.segment, off: pos}
+		r := scannedRecord{recordHeader: rh, segment: s.segment, off: pos}
 		if b, err = s.bytes(pos, rh.size()); err != nil {
 			return pos, n, "", err
 		}

@@ -30,7 +30,7 @@ type Shard struct {
 	first, next uint64 // the log holds [first, next)
 	locs        fifo[location]
 	recentFirst uint64 // recent holds [recentFirst, next)
-	recent      fifo[recent]
+	recent      fifo[cachedEntry]
 	stable      map[string][]byte
 
 	// staged is the latest commit index passed to StageCommit. recordedCommit, guarded by WAL.mu, is the latest one written to a batch.
@@ -136,7 +136,7 @@ func (s *Shard) Place(index, have uint64, link string) (segment uint64, offset i
 
 // Recycle removes a hard link that Place created, possibly before a restart. If it was the file's last link, the file may be reused as a
 // segment.
-func (s *Shard) Recycle(name string) error { return s.w.keeper.adopt(name) }
+func (s *Shard) Recycle(name string) error { return s.w.prealloc.adopt(name) }
 
 // Append atomically appends consecutive entries after the last one. An empty log may start at any index but 0. Append does not block on the
 // disk: it returns the LSN to wait for, and the entries are readable at once.
@@ -195,7 +195,7 @@ func (s *Shard) push(e *Entry, loc location, lsn LSN) {
 	if s.recent.len() == 0 {
 		s.recentFirst = e.Index
 	}
-	s.recent.push(recent{*e, lsn})
+	s.recent.push(cachedEntry{*e, lsn})
 	bytes := s.recent.at(s.recent.len() - 1).bytes()
 	s.next = e.Index + 1
 	s.mu.Unlock()
@@ -231,7 +231,7 @@ func (s *Shard) drop(first, next uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if first == next {
-		s.forget(0, s.locs.len())
+		s.releaseLocations(0, s.locs.len())
 		s.locs.dropFront(s.locs.len())
 		s.forgetRecent(0, s.recent.len())
 		s.recent.dropFront(s.recent.len())
@@ -239,7 +239,7 @@ func (s *Shard) drop(first, next uint64) {
 		return
 	}
 	if n := int(s.next - next); n > 0 {
-		s.forget(s.locs.len()-n, s.locs.len())
+		s.releaseLocations(s.locs.len()-n, s.locs.len())
 		s.locs.cutBack(s.locs.len() - n)
 		n = min(n, s.recent.len())
 		s.forgetRecent(s.recent.len()-n, s.recent.len())
@@ -247,7 +247,7 @@ func (s *Shard) drop(first, next uint64) {
 		s.next = next
 	}
 	if n := int(first - s.first); n > 0 {
-		s.forget(0, n)
+		s.releaseLocations(0, n)
 		s.locs.dropFront(n)
 		if first > s.recentFirst {
 			n = min(int(first-s.recentFirst), s.recent.len())
@@ -259,8 +259,8 @@ func (s *Shard) drop(first, next uint64) {
 	}
 }
 
-// forget subtracts the locations [i, j) from their segments' live counts.
-func (s *Shard) forget(i, j int) {
+// releaseLocations subtracts the locations [i, j) from their segments' live counts.
+func (s *Shard) releaseLocations(i, j int) {
 	for ; i < j; i++ {
 		loc := s.locs.at(i)
 		loc.seg.live--
@@ -316,7 +316,7 @@ func (s *Shard) TruncatePrefix(through uint64) error {
 		s.drop(through+1, s.next)
 	}
 	w.releaseOld()
-	w.keeper.wake() // the remaining entries may now be few enough to move
+	w.prealloc.wake() // the remaining entries may now be few enough to move
 	return nil
 }
 

@@ -9,9 +9,9 @@ import (
 	"tercet.dev/tercet/wal/disk"
 )
 
-// begin makes a recovered log writable. It continues the last segment if it can, so that a restart takes no disk space, and otherwise
+// startWriting makes a recovered log writable. It continues the last segment if it can, so that a restart takes no disk space, and otherwise
 // starts a new one. Either way the first batch is a state record, and stale segments are freed only when that is durable.
-func (w *WAL) begin(f *found) error {
+func (w *WAL) startWriting(f *recovered) error {
 	if err := w.collectSpares(f); err != nil {
 		return err
 	}
@@ -20,12 +20,12 @@ func (w *WAL) begin(f *found) error {
 	if !resume && w.opts.SegmentSize < w.opts.growFrom {
 		keep = 1 // the new segment needs a full-size file
 	}
-	if err := w.keeper.releaseSpares(keep); err != nil {
+	if err := w.prealloc.releaseSpares(keep); err != nil {
 		return err
 	}
 	w.nextSegment = f.chain.maxID + 1
 	w.planGrowth(w.nextSegment)
-	w.keeper.wanted = w.nextSegment
+	w.prealloc.wanted = w.nextSegment
 	if resume {
 		if err := w.resume(f.tail); err != nil {
 			return err
@@ -39,16 +39,16 @@ func (w *WAL) begin(f *found) error {
 		return err
 	}
 	for _, stale := range f.chain.stale {
-		w.keeper.freePath(w.path(segmentName(stale)))
+		w.prealloc.freePath(w.path(segmentName(stale)))
 	}
 	return nil
 }
 
 // collectSpares puts the pool files and unused segments into the pool, and removes temporary files.
-func (w *WAL) collectSpares(f *found) error {
+func (w *WAL) collectSpares(f *recovered) error {
 	for _, n := range f.list.pool {
-		w.keeper.poolSeq = n + 1
-		w.keeper.addPool(w.path(poolName(n)))
+		w.prealloc.poolSeq = n + 1
+		w.prealloc.addPool(w.path(poolName(n)))
 	}
 	for _, name := range f.list.temps {
 		if err := w.fs.Remove(w.path(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -56,14 +56,14 @@ func (w *WAL) collectSpares(f *found) error {
 		}
 	}
 	for _, unused := range f.chain.unused {
-		w.keeper.addPool(w.path(segmentName(unused)))
+		w.prealloc.addPool(w.path(segmentName(unused)))
 	}
 	return nil
 }
 
 // canResume reports whether the last segment can be continued: it ends with a whole batch, has room for a state record and a marker, and
 // has no other hard link, which could be a copy of the closed log.
-func (w *WAL) canResume(f *found) bool {
+func (w *WAL) canResume(f *recovered) bool {
 	if len(w.segs) == 0 || !f.tail.clean {
 		return false
 	}
@@ -79,7 +79,7 @@ func (w *WAL) canResume(f *found) bool {
 //
 // A crash may have persisted later blocks of a batch without its header. Their records are valid for their location, so they could pass for
 // the rest of a new batch that is torn in turn. The extent of the largest possible batch is therefore zeroed and synced first.
-func (w *WAL) resume(tail stop) error {
+func (w *WAL) resume(tail scanResult) error {
 	seg := w.segs[len(w.segs)-1]
 	end := min(tail.end+disk.AlignUp(batchHeaderSize+limits.WALRecordBytesMax), seg.size)
 	zeros := disk.Aligned(int(end - tail.end))
@@ -94,15 +94,15 @@ func (w *WAL) resume(tail stop) error {
 	defer w.mu.Unlock()
 	w.tail.seg, w.tail.off, w.tail.prev = seg, tail.end, tail.last
 	w.cur = w.newBatch(recordHeaderSize + int64(w.stateBytes))
-	w.putState(w.needed())
+	w.putState(w.oldestNeeded())
 	return nil
 }
 
 // headroom is the free space that spare segments leave to the other users of the disk, so that those can start.
 func (w *WAL) headroom() int64 { return min(w.opts.Reserve, w.opts.SegmentSize) }
 
-// releaseSpares deletes pool files, down to keep, until the disk has the headroom. Called before the keeper runs.
-func (k *keeper) releaseSpares(keep int) error {
+// releaseSpares deletes pool files, down to keep, until the disk has the headroom. Called before the preallocator runs.
+func (k *preallocator) releaseSpares(keep int) error {
 	w := k.w
 	for len(k.pool) > keep && w.headroom() > 0 {
 		free, err := w.fs.Free(w.opts.Dir)

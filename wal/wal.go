@@ -79,7 +79,7 @@ type Options struct {
 	MarkerDelay time.Duration
 
 	// stepped disables the background goroutines, so that crash tests are deterministic. WaitDurable then commits batches and runs the
-	// keeper itself.
+	// preallocator itself.
 	stepped bool
 	// stream fixes the stream id of a new log, for golden files.
 	stream uint64
@@ -127,7 +127,7 @@ func (o *Options) withDefaults() error {
 
 // WAL is an open log. All methods may be called by several goroutines at once.
 //
-// Lock order: mu, then one Shard.mu at a time; waitMu and keeper.mu are leaves.
+// Lock order: mu, then one Shard.mu at a time; waitMu and prealloc.mu are leaves.
 type WAL struct {
 	opts   Options
 	fs     disk.FS
@@ -184,7 +184,7 @@ type WAL struct {
 	kick     chan struct{}
 	stop     chan struct{}
 	done     sync.WaitGroup
-	keeper   keeper
+	prealloc preallocator
 	chunks   chunkCache
 	recovery Recovery
 
@@ -217,7 +217,7 @@ func Open(o Options) (*WAL, error) {
 		epoch: time.Now(), notify: make(chan struct{}), kick: make(chan struct{}, 1), stop: make(chan struct{}),
 	}
 	w.ring.max = o.RingBytes
-	w.keeper.init(w)
+	w.prealloc.init(w)
 	if err := w.fs.MkdirAll(o.Dir); err != nil {
 		return nil, fmt.Errorf("wal: create %s: %w", o.Dir, err)
 	}
@@ -233,10 +233,10 @@ func Open(o Options) (*WAL, error) {
 		return nil, errors.Join(err, lock.Close())
 	}
 	if !o.stepped {
-		w.keeper.started = true
+		w.prealloc.started = true
 		w.done.Add(2)
 		go w.commitLoop()
-		go w.keeper.run()
+		go w.prealloc.run()
 	}
 	return w, nil
 }
@@ -256,7 +256,7 @@ func (w *WAL) open() error {
 	if err != nil {
 		return err
 	}
-	if err := w.begin(found); err != nil {
+	if err := w.startWriting(found); err != nil {
 		return fmt.Errorf("wal: start writing: %w", err)
 	}
 	w.recovery.Duration = time.Since(start)
@@ -309,7 +309,7 @@ func (w *WAL) WaitDurable(lsn LSN, cancel <-chan struct{}) error {
 			} else if !did && w.Durable() < lsn {
 				return fmt.Errorf("wal: nothing left to write before position %d", lsn)
 			}
-			w.keeper.pass()
+			w.prealloc.pass()
 			continue
 		}
 		w.waitMu.Lock()
@@ -380,7 +380,7 @@ func (w *WAL) fail(cause error) error {
 	}
 	w.log.Error("log poisoned: this node must stop", "error", cause)
 	w.wake()
-	w.keeper.wake()
+	w.prealloc.wake()
 	switch {
 	case w.opts.OnFatal == nil:
 	case w.opts.stepped:
@@ -419,7 +419,7 @@ type Stats struct {
 
 // Stats returns a view of the log.
 func (w *WAL) Stats() Stats {
-	pool, poolBytes := w.keeper.stats()
+	pool, poolBytes := w.prealloc.stats()
 	s := Stats{
 		Direct: w.mode == disk.Direct, Pool: pool, Bytes: poolBytes,
 		Syncs: w.syncs.Load(), SyncedBytes: w.syncedBytes.Load(), Markers: w.markers.Load(),
@@ -452,7 +452,7 @@ func (w *WAL) Space() (Space, error) {
 	if err != nil {
 		return Space{}, fmt.Errorf("wal: free space of %s: %w", w.opts.Dir, err)
 	}
-	_, pooled := w.keeper.stats()
+	_, pooled := w.prealloc.stats()
 	lacking := max(int64(w.opts.Prefill+1)*w.opts.SegmentSize-pooled, 0)
 	w.mu.Lock()
 	segs := slices.Clone(w.segs)
@@ -463,7 +463,7 @@ func (w *WAL) Space() (Space, error) {
 		}
 	}
 	s := Space{Free: free, Reserve: w.opts.Reserve + lacking}
-	w.keeper.setLow(s.Low())
+	w.prealloc.setLow(s.Low())
 	return s, nil
 }
 
@@ -481,11 +481,11 @@ func (w *WAL) Close() error {
 		w.flush()
 	}
 	close(w.stop)
-	w.keeper.wake()
+	w.prealloc.wake()
 	w.done.Wait()
 	w.closed.Store(true)
 	w.wake()
-	w.keeper.close()
+	w.prealloc.close()
 	w.mu.Lock()
 	segs := w.segs
 	w.segs = nil

@@ -67,8 +67,8 @@ const (
 // Disk is a simulated disk. It implements disk.FS.
 type Disk struct {
 	*state
-	// unaware makes operations keep succeeding after a crash, although their effects are never recovered; see Store.
-	unaware bool
+	// ignoreCrash makes operations keep succeeding after a crash, although their effects are never recovered; see Store.
+	ignoreCrash bool
 }
 
 type state struct {
@@ -455,17 +455,17 @@ func apply(b []byte, off int64, data []byte) []byte {
 	return b
 }
 
-// verdict is the outcome chosen for an operation.
-type verdict uint8
+// outcome is the outcome chosen for an operation.
+type outcome uint8
 
 const (
-	proceed verdict = iota
+	proceed outcome = iota
 	fails           // apply it partially, then return the injected error
 	crashes         // apply it without syncing, then lose power
 )
 
 // begin counts an operation and chooses its outcome. Unless it returns an error, it returns with mu held.
-func (d *Disk) begin(kind string, waits bool) (verdict, error) {
+func (d *Disk) begin(kind string, waits bool) (outcome, error) {
 	d.mu.Lock()
 	for waits && !d.dead {
 		thawed, dead := d.thawed, d.deadCh
@@ -481,7 +481,7 @@ func (d *Disk) begin(kind string, waits bool) (verdict, error) {
 			d.mu.Lock()
 		}
 	}
-	if d.dead && !d.unaware {
+	if d.dead && !d.ignoreCrash {
 		return 0, d.deadLocked()
 	}
 	d.ops++
@@ -499,7 +499,7 @@ func (d *Disk) begin(kind string, waits bool) (verdict, error) {
 // deadLocked returns the result of an operation on a crashed disk, after blocking if Options.Hang is set. Called with mu, which it
 // releases.
 func (d *Disk) deadLocked() error {
-	if d.unaware {
+	if d.ignoreCrash {
 		d.mu.Unlock()
 		return nil
 	}
@@ -512,7 +512,7 @@ func (d *Disk) deadLocked() error {
 }
 
 // finish ends an operation that begin let through: it releases mu and turns the verdict into an error.
-func (d *Disk) finish(v verdict) error {
+func (d *Disk) finish(v outcome) error {
 	switch v {
 	case crashes:
 		d.die()
@@ -612,7 +612,7 @@ func (d *Disk) Rename(from, to string) error {
 	old := d.names[to]
 	delete(d.names, from)
 	d.names[to] = f
-	d.unnamed(old)
+	d.unlinked(old)
 	d.dirOps = append(d.dirOps, dirOp{dir: filepath.Dir(to), from: from, to: to, node: f})
 	return d.finish(v)
 }
@@ -633,13 +633,13 @@ func (d *Disk) Remove(name string) error {
 		return pathError("remove", name, fs.ErrNotExist)
 	}
 	delete(d.names, name)
-	d.unnamed(f)
+	d.unlinked(f)
 	d.dirOps = append(d.dirOps, dirOp{dir: filepath.Dir(name), from: name, node: f})
 	return d.finish(v)
 }
 
-// unnamed frees a file's space if it has no links left. Called with mu.
-func (d *Disk) unnamed(f *node) {
+// unlinked frees a file's space if it has no links left. Called with mu.
+func (d *Disk) unlinked(f *node) {
 	if f != nil && d.links(f) == 0 {
 		d.used -= int64(len(f.data))
 	}

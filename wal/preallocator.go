@@ -14,7 +14,7 @@ import (
 
 const (
 	// A new segment is zero-filled in synced chunks of fillChunk, so that the log's own syncs never queue behind a whole segment. While the
-	// log is active, the keeper pauses for fillPause after each chunk (50 MB/s), unless the committer is waiting for the segment.
+	// log is active, the preallocator pauses for fillPause after each chunk (50 MB/s), unless the committer is waiting for the segment.
 	fillChunk = 1 << 20
 	fillPause = 20 * time.Millisecond
 	// fillRate is the log's write rate, in bytes per second, above which new segments are only allocated. Zero-filling would then cost more
@@ -22,8 +22,8 @@ const (
 	fillRate = 8 << 20
 	// rateSpan is the shortest interval over which the write rate is measured.
 	rateSpan = 50 * time.Millisecond
-	// keeperRetry is how long the keeper waits when the disk is full or a freed segment is still being read.
-	keeperRetry = 100 * time.Millisecond
+	// preallocRetry is how long the preallocator waits when the disk is full or a freed segment is still being read.
+	preallocRetry = 100 * time.Millisecond
 	// poolSpare is how many freed segments beyond Prefill are kept for reuse. One fewer is kept after spareIdle without a rotation.
 	poolSpare = 2
 	spareIdle = time.Minute
@@ -33,24 +33,24 @@ const (
 	rewriteShare = 4
 )
 
-// keeper prepares segments ahead of the committer, recycles freed ones, and moves the last live entries out of old ones. It runs in its own
+// preallocator prepares segments ahead of the committer, recycles freed ones, and moves the last live entries out of old ones. It runs in its own
 // goroutine, except in stepped mode, where the caller runs pass.
-type keeper struct {
+type preallocator struct {
 	w *WAL
 
-	// work serialises the steps of preparing segments. The committer takes it too, when the keeper's goroutine is not running.
+	// work serialises the steps of preparing segments. The committer takes it too, when the preallocator's goroutine is not running.
 	work sync.Mutex
 	// filling is the new segment being filled, nil when there is none. Guarded by work.
-	filling *filling
+	filling *newSegmentFile
 	zeros   []byte // source buffer for zero-filling; nil when nothing is being filled
 	// small is the finished file for the wanted segment, if that segment is smaller than the pool's files. Guarded by work.
 	small string
 	// mustFill is set if the file system does not support Allocate.
 	mustFill bool
 	// busy is set if the log wrote faster than fillRate at the last measurement, which found written bytes at time looked. Guarded by work.
-	busy    bool
-	looked  time.Time
-	written int64
+	busy       bool
+	measuredAt time.Time
+	written    int64
 
 	mu   sync.Mutex
 	cond *sync.Cond // signalled when next was prepared, and when the log fails or stops
@@ -70,40 +70,40 @@ type keeper struct {
 	freed []*segment
 
 	kick chan struct{}
-	// started is set before the goroutine starts. Until then, callers do the keeper's work themselves.
+	// started is set before the goroutine starts. Until then, callers do the preallocator's work themselves.
 	started bool
 }
 
-// filling is a new segment file that is being zero-filled or allocated.
-type filling struct {
+// newSegmentFile is a new segment file that is being zero-filled or allocated.
+type newSegmentFile struct {
 	file disk.File
 	name string
 	off  int64
 	size int64
 }
 
-func (k *keeper) init(w *WAL) {
+func (k *preallocator) init(w *WAL) {
 	k.w = w
 	k.cond = sync.NewCond(&k.mu)
 	k.kick = make(chan struct{}, 1)
 }
 
-// wake wakes the keeper's goroutine and any committer that is blocked in take.
-func (k *keeper) wake() {
+// wake wakes the preallocator's goroutine and any committer that is blocked in take.
+func (k *preallocator) wake() {
 	k.mu.Lock()
 	k.cond.Broadcast()
 	k.mu.Unlock()
 	k.poke()
 }
 
-func (k *keeper) poke() {
+func (k *preallocator) poke() {
 	select {
 	case k.kick <- struct{}{}:
 	default:
 	}
 }
 
-func (k *keeper) stats() (n int, bytes int64) {
+func (k *preallocator) stats() (n int, bytes int64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	n = len(k.pool)
@@ -116,7 +116,7 @@ func (k *keeper) stats() (n int, bytes int64) {
 }
 
 // setLow records whether the free space is below the reserve.
-func (k *keeper) setLow(low bool) {
+func (k *preallocator) setLow(low bool) {
 	k.mu.Lock()
 	k.low = low
 	k.mu.Unlock()
@@ -125,18 +125,18 @@ func (k *keeper) setLow(low bool) {
 	}
 }
 
-// addPool adds a file found at start to the pool if it is reusable, and deletes it otherwise. Called before the keeper runs.
-func (k *keeper) addPool(path string) {
-	if k.fits(path) {
+// addPool adds a file found at start to the pool if it is reusable, and deletes it otherwise. Called before the preallocator runs.
+func (k *preallocator) addPool(path string) {
+	if k.reusable(path) {
 		k.pool = append(k.pool, path)
 		return
 	}
 	_ = k.w.fs.Remove(path)
 }
 
-// fits reports whether a file can be reused as a segment. It must have the configured size, which may have changed since the last run, and
+// reusable reports whether a file can be reused as a segment. It must have the configured size, which may have changed since the last run, and
 // no other hard link, which could belong to a copy of the closed log.
-func (k *keeper) fits(path string) bool {
+func (k *preallocator) reusable(path string) bool {
 	links, err := k.w.fs.Links(path)
 	var size int64
 	if err == nil && links == 1 {
@@ -154,9 +154,9 @@ func (k *keeper) fits(path string) bool {
 }
 
 // freePath queues a file that is not part of the log for recycling.
-func (k *keeper) freePath(path string) {
+func (k *preallocator) freePath(path string) {
 	seg := &segment{path: path}
-	if k.fits(path) {
+	if k.reusable(path) {
 		seg.size = k.w.opts.SegmentSize
 	}
 	k.mu.Lock()
@@ -165,7 +165,7 @@ func (k *keeper) freePath(path string) {
 }
 
 // free queues obsolete segments for recycling once they have no readers.
-func (k *keeper) free(segs []*segment) {
+func (k *preallocator) free(segs []*segment) {
 	k.w.chunks.drop(segs)
 	k.mu.Lock()
 	k.freed = append(k.freed, segs...)
@@ -173,8 +173,8 @@ func (k *keeper) free(segs []*segment) {
 	k.wake()
 }
 
-// take hands the file of a segment to the committer, which waits for it only if the keeper has fallen behind.
-func (k *keeper) take(seg *segment) (disk.File, error) {
+// take hands the file of a segment to the committer, which waits for it only if the preallocator has fallen behind.
+func (k *preallocator) take(seg *segment) (disk.File, error) {
 	w := k.w
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -214,8 +214,8 @@ func (k *keeper) take(seg *segment) (disk.File, error) {
 	return f, nil
 }
 
-// running reports whether the keeper's goroutine does the work.
-func (k *keeper) running() bool {
+// running reports whether the preallocator's goroutine does the work.
+func (k *preallocator) running() bool {
 	if !k.started {
 		return false
 	}
@@ -227,8 +227,8 @@ func (k *keeper) running() bool {
 	}
 }
 
-// run does the keeper's work until the log stops.
-func (k *keeper) run() {
+// run does the preallocator's work until the log stops.
+func (k *preallocator) run() {
 	defer k.w.done.Done()
 	retry := time.NewTimer(time.Hour)
 	retry.Stop()
@@ -240,7 +240,7 @@ func (k *keeper) run() {
 			return
 		}
 		if again {
-			retry.Reset(keeperRetry)
+			retry.Reset(preallocRetry)
 		}
 		select {
 		case <-k.kick:
@@ -253,7 +253,7 @@ func (k *keeper) run() {
 }
 
 // pass does all pending work, and reports whether some must be retried later. Errors other than a full disk poison the log.
-func (k *keeper) pass() (again bool) {
+func (k *preallocator) pass() (again bool) {
 	w := k.w
 	for w.Err() == nil {
 		k.work.Lock()
@@ -298,19 +298,19 @@ func (k *keeper) pass() (again bool) {
 }
 
 // measure updates busy from the log's recent write rate. Called with work.
-func (k *keeper) measure() {
+func (k *preallocator) measure() {
 	now, written := time.Now(), k.w.syncedBytes.Load()
-	span := now.Sub(k.looked)
+	span := now.Sub(k.measuredAt)
 	if span < rateSpan {
 		return
 	}
 	k.busy = float64(written-k.written) > fillRate*span.Seconds()
-	k.looked, k.written = now, written
+	k.measuredAt, k.written = now, written
 }
 
 // advance does one step: it recycles freed segments, prepares the next one from the pool, and zero-fills one chunk of a new file if the
 // pool is short. It reports whether there is more to fill. Called with work.
-func (k *keeper) advance() (more bool, err error) {
+func (k *preallocator) advance() (more bool, err error) {
 	if err := k.recycle(); err != nil {
 		return false, err
 	}
@@ -368,7 +368,7 @@ func (k *keeper) advance() (more bool, err error) {
 
 // recycle moves freed segments without readers into the pool, or deletes them if it is full. No sync is needed. If a power loss restores a
 // freed segment, the state record still marks it as obsolete, and a reused file is renamed and synced again before it is written.
-func (k *keeper) recycle() error {
+func (k *preallocator) recycle() error {
 	k.mu.Lock()
 	freed := k.freed
 	k.freed = nil
@@ -394,14 +394,14 @@ func (k *keeper) recycle() error {
 			return fmt.Errorf("stat %s: %w", seg.path, err)
 		}
 		// The link count cannot rise any more, because Place needs to pin the segment.
-		if links != 1 || seg.size != k.w.opts.SegmentSize || !k.room() {
+		if links != 1 || seg.size != k.w.opts.SegmentSize || !k.poolHasRoom() {
 			if err := k.w.fs.Remove(seg.path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 				left = append(left, freed[i+1:]...)
 				return fmt.Errorf("remove %s: %w", seg.path, err)
 			}
 			continue
 		}
-		if err := k.pooled(seg.path); err != nil {
+		if err := k.moveToPool(seg.path); err != nil {
 			left = append(left, freed[i+1:]...)
 			return err
 		}
@@ -409,15 +409,15 @@ func (k *keeper) recycle() error {
 	return nil
 }
 
-// room reports whether the pool has room for another file.
-func (k *keeper) room() bool {
+// poolHasRoom reports whether the pool has room for another file.
+func (k *preallocator) poolHasRoom() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return len(k.pool) < k.poolMax()
 }
 
 // poolMax is how many files the pool may hold now. Called with mu.
-func (k *keeper) poolMax() int {
+func (k *preallocator) poolMax() int {
 	switch {
 	case k.low:
 		return k.w.opts.Prefill
@@ -428,7 +428,7 @@ func (k *keeper) poolMax() int {
 }
 
 // trim deletes the files that the pool holds beyond poolMax.
-func (k *keeper) trim() error {
+func (k *preallocator) trim() error {
 	k.mu.Lock()
 	keep := min(len(k.pool), k.poolMax())
 	surplus := slices.Clone(k.pool[keep:])
@@ -444,8 +444,8 @@ func (k *keeper) trim() error {
 
 // adopt removes an external hard link to a segment. If it was the last link, the file may go into the pool. A power loss may restore the
 // link, but its owner no longer refers to it.
-func (k *keeper) adopt(path string) error {
-	if k.room() && k.fits(path) {
+func (k *preallocator) adopt(path string) error {
+	if k.poolHasRoom() && k.reusable(path) {
 		k.mu.Lock()
 		name := k.w.path(poolName(k.poolSeq))
 		k.poolSeq++
@@ -463,8 +463,8 @@ func (k *keeper) adopt(path string) error {
 	return k.w.fs.Remove(path)
 }
 
-// pooled renames a file into the pool.
-func (k *keeper) pooled(path string) error {
+// moveToPool renames a file into the pool.
+func (k *preallocator) moveToPool(path string) error {
 	k.mu.Lock()
 	name := k.w.path(poolName(k.poolSeq))
 	k.poolSeq++
@@ -478,18 +478,18 @@ func (k *keeper) pooled(path string) error {
 	return nil
 }
 
-// finished makes a new, fully sized and synced file available as a segment. Called with work.
-func (k *keeper) finished(f *filling) error {
+// addSpare makes a new, fully sized and synced file available as a segment. Called with work.
+func (k *preallocator) addSpare(f *newSegmentFile) error {
 	if f.size < k.w.opts.SegmentSize {
 		k.small = f.name
 		return nil
 	}
-	return k.pooled(f.name)
+	return k.moveToPool(f.name)
 }
 
 // prepare renames a spare file to the wanted segment and opens it, unless that is done already or no file of the right size exists. It
 // syncs the directory, so the name is durable before the first write. Called with work.
-func (k *keeper) prepare() error {
+func (k *preallocator) prepare() error {
 	w := k.w
 	k.mu.Lock()
 	id, n := k.wanted, len(k.pool)
@@ -527,7 +527,7 @@ func (k *keeper) prepare() error {
 
 // create creates a segment file under a temporary name. It fails with ENOSPC if fewer than room bytes are free, so as not to take the last
 // space from other users of the disk.
-func (k *keeper) create(size, room int64, mode disk.Mode) (*filling, error) {
+func (k *preallocator) create(size, room int64, mode disk.Mode) (*newSegmentFile, error) {
 	w := k.w
 	if free, err := w.fs.Free(w.opts.Dir); err != nil {
 		return nil, fmt.Errorf("free space: %w", err)
@@ -540,11 +540,11 @@ func (k *keeper) create(size, room int64, mode disk.Mode) (*filling, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create a segment: %w", err)
 	}
-	return &filling{file: f, name: name, size: size}, nil
+	return &newSegmentFile{file: f, name: name, size: size}, nil
 }
 
 // allocate creates a segment file with fallocate, without writing it. Called with work.
-func (k *keeper) allocate(size, room int64) error {
+func (k *preallocator) allocate(size, room int64) error {
 	f, err := k.create(size, room, disk.Buffered)
 	if err != nil {
 		return err
@@ -556,12 +556,12 @@ func (k *keeper) allocate(size, room int64) error {
 		_ = k.w.fs.Remove(f.name) // on failure, the next start removes it
 		return fmt.Errorf("allocate a segment: %w", err)
 	}
-	return k.finished(f)
+	return k.addSpare(f)
 }
 
 // fill writes and syncs the next chunk of zeros. In space that is only allocated, every sync of the log would also wait for the file
 // system's journal.
-func (k *keeper) fill() error {
+func (k *preallocator) fill() error {
 	f := k.filling
 	n := min(fillChunk, f.size-f.off)
 	if k.zeros == nil {
@@ -583,11 +583,11 @@ func (k *keeper) fill() error {
 	if err := f.file.Close(); err != nil {
 		return fmt.Errorf("close a filled segment: %w", err)
 	}
-	return k.finished(f)
+	return k.addSpare(f)
 }
 
 // dropFilling abandons the file being filled. If it cannot be removed, the next start removes it.
-func (k *keeper) dropFilling() {
+func (k *preallocator) dropFilling() {
 	if f := k.filling; f != nil {
 		k.filling, k.zeros = nil, nil
 		_ = f.file.Close()
@@ -597,7 +597,7 @@ func (k *keeper) dropFilling() {
 
 // rewrite copies the remaining entries of the oldest segment to the tail, if they are few and the log is long. Otherwise an idle shard
 // would pin every segment since its last entry. The old copies stay valid until the new ones are durable.
-func (k *keeper) rewrite() error {
+func (k *preallocator) rewrite() error {
 	w := k.w
 	type item struct {
 		shard *Shard
@@ -607,7 +607,7 @@ func (k *keeper) rewrite() error {
 	var items []item
 	w.mu.Lock()
 	// Skip if moves are pending, which would be repeated. Waiting for them could deadlock, because the committer may be waiting for the
-	// keeper.
+	// preallocator.
 	if len(w.segs) < rewriteAfter || w.moving > 0 || w.usable() != nil {
 		w.mu.Unlock()
 		return nil
@@ -658,8 +658,8 @@ func (k *keeper) rewrite() error {
 	return nil
 }
 
-// close closes the prepared segment and drops a half-filled one. The keeper has stopped.
-func (k *keeper) close() {
+// close closes the prepared segment and drops a half-filled one. The preallocator has stopped.
+func (k *preallocator) close() {
 	k.work.Lock()
 	k.dropFilling()
 	k.work.Unlock()
