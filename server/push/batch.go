@@ -17,8 +17,8 @@ const (
 	// batchSizeMax bounds a subscription's batchSize, and batchLevel is the feature level from which every leader honours it.
 	batchSizeMax = 100
 	batchLevel   = feature.Level3
-	// aloneFrom is the delivery from which a message gets a request of its own, so that one which fails whole requests does not
-	// take others with it.
+	// aloneFrom is the delivery count from which a message is sent in its own request, so that a poison message does not keep failing whole
+	// batches.
 	aloneFrom = 3
 	// budgetPoll is how often a batch checks whether its bodies fit the memory budget.
 	budgetPoll = 20 * time.Millisecond
@@ -27,7 +27,7 @@ const (
 // perRequest is how many messages a request may carry.
 func (s *Subscription) perRequest() int { return int(max(s.BatchSize, 1)) }
 
-// checkBatchLevel refuses a batched subscription while an older leader could push its messages one by one.
+// checkBatchLevel rejects a batched subscription below batchLevel, where an older leader would push its messages one by one.
 func (d *Dispatcher) checkBatchLevel(s *Subscription) error {
 	level := d.backend.Status().Level
 	if s.BatchSize == 0 || level >= batchLevel {
@@ -71,8 +71,8 @@ func (l *lane) startBatch(ds []engine.Delivery, bare bool, t *ticket, granted ti
 	}()
 }
 
-// A batch is one request with several messages. Unlike a push, it is settled by its response, and the dispatcher keeps its leases
-// until then.
+// A batch is one request with several messages. Unlike a single push, its response settles the messages, and the dispatcher extends their
+// leases until then.
 type batch struct {
 	d        *Dispatcher
 	feed     *feed
@@ -82,7 +82,7 @@ type batch struct {
 	bare     bool
 }
 
-// single returns the push of one of the messages, for its queries.
+// single wraps one of the messages in a push, so that push's lease queries can be used on it.
 func (b *batch) single(d *engine.Delivery) *push {
 	return &push{d: b.d, feed: b.feed, topic: b.lane.topic, delivery: *d}
 }
@@ -130,12 +130,12 @@ func (b *batch) run(granted time.Time) {
 	b.ticket.observe(&a)
 	stop()
 	if a.silent && b.d.life.Err() != nil {
-		return // this node cut the request off, and the handler may be running: the leases decide
+		return // shutdown aborted the request and the handler may still be running, so let the leases expire
 	}
 	b.finish(results, result{delay: max(time.Duration(sub.RetryAfter)*time.Second, a.pause), reason: a.reason})
 }
 
-// keepLeases extends the leases until stop is called. valid reports whether they are known to be running still.
+// keepLeases extends the leases until stop is called. valid reports whether they are known to be still live.
 func (b *batch) keepLeases(granted time.Time) (stop func(), valid func() bool) {
 	lease, receipts := time.Duration(b.feed.sub.Lease)*time.Second, receiptsOf(b.messages)
 	ctx, cancel := context.WithCancel(b.d.life)
@@ -146,7 +146,7 @@ func (b *batch) keepLeases(granted time.Time) (stop func(), valid func() bool) {
 		for waitUntil(ctx, nil, time.Now().Add(lease/3)) == nil {
 			if next := time.Now().Add(lease); b.settle(engine.Settle{Op: engine.Extend, Visibility: lease}, receipts) != nil {
 				mu.Lock()
-				if time.Now().Before(until) { // an extension does not revive them
+				if time.Now().Before(until) { // extending an expired lease has no effect
 					until = next
 				}
 				mu.Unlock()
@@ -160,16 +160,16 @@ func (b *batch) keepLeases(granted time.Time) (stop func(), valid func() bool) {
 	}
 }
 
-// inline reports whether a loaded message travels with the request.
+// inline reports whether a loaded message's body is included in the request.
 func (b *batch) inline(d *engine.Delivery) bool {
 	return d.Large == nil && int64(len(d.Body)) <= b.feed.sub.InlineMax
 }
 
-// load reads the messages and takes their size from the memory budget. It waits for room with the bodies dropped, because an
-// endpoint for batches need not be able to fetch a message itself.
+// load reads the messages and reserves their size in the memory budget. If there is no room it drops the bodies, waits and reads them
+// again. It cannot fall back to routing-only, because a batch endpoint may be unable to fetch messages.
 func (b *batch) load(budget *push) bool {
 	if !b.bare {
-		return true // this node has lost the leadership since, and they are in memory already
+		return true // leadership has moved, and the forwarded receive already returned the bodies
 	}
 	read := func() ([]engine.Delivery, bool) {
 		if b.d.loads.Acquire(b.d.life, 1) != nil {
@@ -199,7 +199,7 @@ func (b *batch) load(budget *push) bool {
 	return ok
 }
 
-// route lets the endpoint receive by ID the messages that do not travel with the request.
+// route marks the leases of messages that are not inline as routed, so that the endpoint can receive them by ID.
 func (b *batch) route() {
 	routed := slices.DeleteFunc(slices.Clone(b.messages), func(d engine.Delivery) bool { return b.inline(&d) })
 	b.feed.claiming.RLock()
@@ -207,7 +207,7 @@ func (b *batch) route() {
 	b.settle(engine.Settle{Op: engine.Route}, receiptsOf(routed))
 }
 
-// send makes the request. results is nil unless the response has them.
+// send makes the request. results is nil unless the response has per-message results.
 func (b *batch) send() (a answer, results map[string]result) {
 	d, http := b.d, b.feed.http
 	if http.err != nil {
@@ -241,7 +241,7 @@ func (b *batch) finish(results map[string]result, failed result) {
 			r = failed
 		}
 		receipt := d.Receipt
-		if !b.inline(d) { // a receive by ID has given the same delivery another lease
+		if !b.inline(d) { // the endpoint's receive by ID may have replaced the lease, so look up its epoch
 			if a, err := b.single(d).grant(0); err == nil && a.Next != 0 && a.Story.Groups[0].Count == d.Count {
 				receipt.Epoch = a.Next
 			}
@@ -257,7 +257,7 @@ func (b *batch) finish(results map[string]result, failed result) {
 	}
 }
 
-// acknowledge acknowledges messages. One into which others were coalesced is handed off instead: its next delivery covers them.
+// acknowledge acknowledges messages. If others were coalesced into one, it is handed off instead, so that its next delivery covers them.
 func (b *batch) acknowledge(receipts []engine.Receipt) {
 	var rerun []engine.Receipt
 	for i, code := range b.settle(engine.Settle{Op: engine.Acknowledge}, receipts) {
@@ -268,7 +268,7 @@ func (b *batch) acknowledge(receipts []engine.Receipt) {
 	b.settle(engine.Settle{Op: engine.HandOff}, rerun)
 }
 
-// settle changes leases and returns the result for each, or nil if the command failed. The leases then run out.
+// settle applies s to the leases and returns a code for each. If the command fails it returns nil, and the leases expire.
 func (b *batch) settle(s engine.Settle, receipts []engine.Receipt) []errs.Code {
 	if len(receipts) == 0 {
 		return nil
@@ -277,7 +277,7 @@ func (b *batch) settle(s engine.Settle, receipts []engine.Receipt) []errs.Code {
 	s.Topic, s.Group, s.Deployment, s.Receipts = b.lane.topic, sub.Group, sub.Deployment, receipts
 	reply, err := b.d.backend.Propose(context.Background(), raft.Proposal{Command: s.AppendTo(nil), Timeout: laneTimeout})
 	if err != nil {
-		b.d.log.Debug("the leases of a batch could not be changed and run out instead", "subscription", sub.ID, "error", err)
+		b.d.log.Debug("cannot update the leases of a batch; they will expire", "subscription", sub.ID, "error", err)
 	}
 	return reply.Codes
 }

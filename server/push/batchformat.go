@@ -85,7 +85,7 @@ func (b *batch) event(d *engine.Delivery) batchEvent {
 	return e
 }
 
-// embeddable reports whether a body is JSON that is still valid as the data of an event in a batch: parsers limit the depth.
+// embeddable reports whether a body is valid JSON, and stays within the parser's depth limit when nested in a batch.
 func embeddable(body []byte) bool {
 	return json.Valid(append(append([]byte("[["), body...), "]]"...)) && json.Valid(body)
 }
@@ -116,14 +116,14 @@ func (b *batch) request(ctx context.Context, now time.Time) (*http.Request, erro
 	return e.signed(ctx, http.Header{"Content-Type": {mediaCloudEventsBatch}}, body.Bytes())
 }
 
-// result is what becomes of a message: it is acknowledged, or retried after delay.
+// result is the outcome for one message: acknowledged, or retried after delay.
 type result struct {
 	acknowledged bool
 	delay        time.Duration
 	reason       string
 }
 
-// judge reads the response to a batch. The answer has a reason if any message is without a result, or if all have failed.
+// judge classifies the response to a batch. The answer has a failure reason if any message has no result, or if all failed.
 func (b *batch) judge(res *http.Response, err error, now time.Time) (answer, map[string]result) {
 	if err != nil || res.StatusCode/100 != 2 {
 		return judge(res, err, now), nil
@@ -158,8 +158,8 @@ func (b *batch) judge(res *http.Response, err error, now time.Time) (answer, map
 	return a, results
 }
 
-// parseResults reads the results of a batch by message ID. Each is read by itself, so that a mistake in one does not void the
-// others. retryAfter is the default delay in seconds.
+// parseResults returns a batch's results by message ID. Each is parsed separately, so that a malformed one does not invalidate the others.
+// retryAfter is the default delay in seconds.
 func parseResults(text []byte, retryAfter int64) (map[string]result, error) {
 	if len(text) > resultsBytesMax {
 		return nil, fmt.Errorf("the response to a batch has more than %d bytes", resultsBytesMax)
@@ -176,7 +176,7 @@ func parseResults(text []byte, retryAfter int64) (map[string]result, error) {
 		}
 		id := string(r.ID)
 		if r.Status == "ack" {
-			if _, repeated := results[id]; !repeated { // of contradictory results, a retry wins
+			if _, repeated := results[id]; !repeated { // if results conflict, a retry wins
 				results[id] = result{acknowledged: true}
 			}
 			continue

@@ -6,8 +6,8 @@ import (
 	"tercet.dev/tercet/engine"
 )
 
-// snapshotOf describes a feed. A subscription that would be pushing is "blocked" while a limit stops one of its topics, and
-// the reason says which.
+// snapshotOf returns a feed's state. An otherwise working subscription is "blocked" while a limit stops one of its topics, and reason then
+// names the limit.
 func (d *Dispatcher) snapshotOf(f *feed) (s snapshot, reason string) {
 	if s = f.ep.snapshot(); s.state == "active" || s.state == "failing" && s.breaker == breakerClosed.String() {
 		if reason = d.blockedBy(f); reason != "" {

@@ -11,17 +11,17 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// A run of poison messages looks like an endpoint that is down: every request fails or hangs. Probes take the oldest message,
-// so they would keep confirming it. A canary is the newest message that was never delivered, pushed out of order while the
-// subscription is stuck. If it is served, the breaker closes. If it fails, the breaker and the limit stay as they are.
+// A run of poison messages looks like an outage: every request fails or hangs. Probes use the oldest message, so they would keep confirming
+// the outage. A canary is the newest undelivered message, pushed out of order while the subscription is stuck. If the endpoint handles it,
+// the breaker closes. If it fails, the breaker and the concurrency limit are unchanged.
 const (
-	// canaryGap is the minimum time between canaries for newly arrived messages, and how long all slots must have been taken
-	// without a new request before a subscription counts as stuck.
+	// canaryGap is the minimum time between canaries for newly arrived messages. A subscription also counts as stuck once all its slots
+	// have been busy for this long without a new request.
 	canaryGap = 4 * time.Second
 	// canaryBackoff is the first pause before an older message is tried. It doubles up to retryAfterSeconds.
 	canaryBackoff = 2 * time.Second
-	// canaryBurst is how many older messages are tried without that pause once the breaker has opened, since a good message may
-	// have a few poison messages behind it too.
+	// canaryBurst is how many older messages are tried without that pause after the breaker opens, because the newest few may be poison
+	// too.
 	canaryBurst = 16
 	// canaryPoll is how often a stuck subscription looks for a candidate. It is below probeMin, so that the first canary comes
 	// before the first probe when only one message may be in flight.
@@ -42,7 +42,7 @@ func candidateOf(l *lane, d *engine.Delivery, waiter *ticket) *candidate {
 	return &candidate{lane: l, id: d.ID, offset: d.Receipt.Offset, publishedAt: d.PublishedAt, waiter: waiter}
 }
 
-// before orders candidates: topics take turns, and of those that never had one the newest message goes first.
+// before orders candidates. The topic whose last canary is oldest goes first; on a tie, the newest message does.
 func (c *candidate) before(other *candidate) bool {
 	if other == nil {
 		return true
@@ -78,7 +78,7 @@ func (c *canaries) run() {
 	}
 }
 
-// step sends one canary if one is due. healthy means that the last one was served, so the endpoint needs no sparing.
+// step sends one canary if one is due. healthy means that the last canary succeeded, so no back-off is needed.
 func (c *canaries) step(healthy bool) {
 	now := time.Now()
 	if healthy {
@@ -148,7 +148,7 @@ func (c *canaries) candidates() map[*lane]*candidate {
 // send starts the push of a candidate, and reports false if it has no slot or is no longer available.
 func (c *canaries) send(m *candidate) bool {
 	l, sub := m.lane, c.feed.sub
-	l.canaryAt = time.Now() // also when it fails: a topic at its maxConcurrency must not hold up the others
+	l.canaryAt = time.Now() // count the turn even on failure, so that a topic at its maxConcurrency does not starve the others
 	t := c.feed.ep.admitCanary(m.waiter)
 	if t == nil || m.waiter != nil {
 		return t != nil
@@ -181,8 +181,8 @@ type staleReader interface {
 
 var _ staleReader = (*raft.Node)(nil)
 
-// peek queries the lane's group. The result is a hint, and a subscription may have thousands of lanes, so the leader's own
-// state is enough.
+// peek queries the lane's group in the leader's local state. It skips the quorum check, because the result is only a hint and a
+// subscription may have thousands of lanes.
 func (l *lane) peek(kind engine.QueryKind) (engine.Answer, error) {
 	q := engine.Query{Kind: kind, Topic: l.topic, Group: l.feed.sub.Group, Deployment: l.feed.sub.Deployment}
 	if b, ok := l.d.backend.(staleReader); ok {
@@ -193,22 +193,23 @@ func (l *lane) peek(kind engine.QueryKind) (engine.Answer, error) {
 	return l.d.backend.Query(ctx, q)
 }
 
-// canaryState is the endpoint's part of the mechanism. The endpoint's mutex guards it.
+// canaryState is an endpoint's state for canaries, guarded by the endpoint's mutex.
 type canaryState struct {
-	// inflight counts canaries that have neither ended nor stalled. They take no slot from other messages.
+	// inflight counts the canaries that have neither ended nor stalled. They use extra slots beyond the limit.
 	inflight int
-	// admittedAt is when the last other request got its slot.
+	// admittedAt is when an ordinary request last got a slot.
 	admittedAt time.Time
-	// healthy is set while the last served request was the last canary.
+	// healthy is set if the most recent request that the endpoint served was the latest canary.
 	healthy bool
-	// unreachable is set while the last request could not even connect. No message causes that, so no canary is sent.
+	// unreachable is set if the last request failed to connect. A poison message cannot cause that, so no canaries are sent.
 	unreachable bool
 	// asleep is set while canaries.run waits for wake without a timer.
 	asleep bool
 	wake   chan struct{}
 }
 
-// closedToNewLocked reports whether a new message cannot be pushed in the ordinary way.
+// closedToNewLocked reports whether only a canary could reach the endpoint: the breaker is open or all slots are busy, yet it is reachable
+// and not paused.
 func (e *endpoint) closedToNewLocked() bool {
 	return (e.breaker != breakerClosed || e.roomLocked() <= 0) && !e.canary.unreachable && !e.paused
 }
@@ -224,7 +225,7 @@ func (e *endpoint) wakeCanariesLocked() {
 	}
 }
 
-// stuck reports whether a canary may be sent now, and when to look again: the zero time means when woken.
+// stuck reports whether a canary may be sent now, and when to check again. A zero next means to wait for canary.wake.
 func (e *endpoint) stuck(after time.Duration) (stuck, healthy bool, next time.Time) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -266,8 +267,8 @@ func (e *endpoint) waitingCandidates() map[*lane]*candidate {
 	return newest
 }
 
-// admitCanary takes a slot beyond the adaptive limit, for a waiting ticket or, given nil, for a new one. It returns nil if
-// maxConcurrency or the node's limits leave none.
+// admitCanary takes a slot beyond the adaptive limit for the waiting ticket t, or for a new ticket if t is nil. It returns nil if
+// maxConcurrency or the node's limits allow no more requests.
 func (e *endpoint) admitCanary(t *ticket) *ticket {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -301,7 +302,7 @@ func (t *ticket) dropCanaryLocked() {
 	}
 }
 
-// observe records what a finished request says about the need for canaries.
+// observe updates the canary state from a finished request.
 func (t *ticket) observe(a *answer) {
 	e := t.e
 	e.mu.Lock()

@@ -13,14 +13,13 @@ import (
 	"time"
 )
 
-// A Guard decides which addresses pushes may go to. It is asked when a connection is dialled, about the address that
-// was resolved, so that a name cannot point elsewhere after it was checked, and redirects, which are not followed,
-// could not either.
+// A Guard decides which addresses may be pushed to. It checks the resolved address at dial time, so DNS rebinding cannot bypass it.
+// Redirects are never followed.
 type Guard struct {
-	// Allow lists networks that pushes may go to although they are not public, and may go to without TLS.
+	// Allow lists non-public networks that may be pushed to, also without TLS.
 	Allow []netip.Prefix
-	// Own reports whether an address is one of the cluster's nodes: a push to it would act with the rights of whoever is
-	// inside.
+	// Own reports whether an address belongs to a node of the cluster. Those are refused, because a push would reach the node from a
+	// trusted network position.
 	Own func(netip.AddrPort) bool
 }
 
@@ -41,7 +40,7 @@ func ParseAllow(list []string) ([]netip.Prefix, error) {
 	return out, nil
 }
 
-// BlockedError is a push that was not sent because of where it would have gone.
+// BlockedError reports a push that was not sent because its destination is not allowed.
 type BlockedError struct {
 	Addr   netip.AddrPort
 	Reason string
@@ -52,13 +51,13 @@ func (e *BlockedError) Error() string {
 	return fmt.Sprintf("pushes may not go to %s: %s", e.Addr, e.Reason)
 }
 
-// Networks that are not the public internet, besides what netip knows by name.
+// special lists the non-public networks that netip has no predicate for.
 var special = []struct {
 	prefix netip.Prefix
 	reason string
 }{
 	{netip.MustParsePrefix("0.0.0.0/8"), "not a public address"},
-	{netip.MustParsePrefix("100.64.0.0/10"), "a carrier's private address (CGNAT)"},
+	{netip.MustParsePrefix("100.64.0.0/10"), "a carrier-grade NAT address"},
 	{netip.MustParsePrefix("192.0.0.0/24"), "not a public address"},
 	{netip.MustParsePrefix("192.0.2.0/24"), "a documentation address"},
 	{netip.MustParsePrefix("192.88.99.0/24"), "a relay address"},
@@ -70,13 +69,13 @@ var special = []struct {
 	{netip.MustParsePrefix("64:ff9b::/96"), "a NAT64 address"},
 	{netip.MustParsePrefix("64:ff9b:1::/48"), "a NAT64 address"},
 	{netip.MustParsePrefix("100::/64"), "a discard address"},
-	{netip.MustParsePrefix("2001::/23"), "a protocol's address"},
+	{netip.MustParsePrefix("2001::/23"), "an address reserved for protocol assignments"},
 	{netip.MustParsePrefix("2001:db8::/32"), "a documentation address"},
 	{netip.MustParsePrefix("2002::/16"), "a 6to4 address"},
 	{netip.MustParsePrefix("fec0::/10"), "a site-local address"},
 }
 
-// private says why an address is not one of the public internet, or nothing.
+// private returns why an address is not public, or "" if it is.
 func private(a netip.Addr) string {
 	switch {
 	case !a.IsValid(), a.IsUnspecified():
@@ -101,7 +100,7 @@ func private(a netip.Addr) string {
 	return ""
 }
 
-// Check decides about one resolved address. The zone of an IPv6 address does not matter to it.
+// Check returns a *BlockedError if a resolved address may not be pushed to. It ignores IPv6 zones.
 func (g *Guard) Check(addr netip.AddrPort, tls bool) error {
 	a := addr.Addr().WithZone("").Unmap()
 	addr = netip.AddrPortFrom(a, addr.Port())
@@ -125,7 +124,7 @@ func (g *Guard) Check(addr netip.AddrPort, tls bool) error {
 	return nil
 }
 
-// CheckURL checks what can be known of a URL before it is dialled, and returns it parsed.
+// CheckURL parses a URL and applies the checks that need no DNS lookup.
 func (g *Guard) CheckURL(text string) (*url.URL, error) {
 	u, err := url.Parse(text)
 	switch {
@@ -160,19 +159,19 @@ func (g *Guard) CheckURL(text string) (*url.URL, error) {
 	return u, nil
 }
 
-// Bounds of the steps of a request that have nothing to do with how long a handler works.
+// Connection-level timeouts and limits, independent of how long a handler runs.
 const (
 	dialTimeout     = 10 * time.Second
 	tlsTimeout      = 10 * time.Second
 	idleConnTimeout = 60 * time.Second
-	// silenceMax is how long the other end of a connection may take nothing that is sent, or answer no ping of HTTP/2. Its
-	// machine is gone then, and whatever is pushed on the connection would wait for an answer in vain.
+	// silenceMax is how long a peer may leave TCP data or an HTTP/2 ping unacknowledged before the connection is dropped. Otherwise pushes
+	// would hang on a connection to a dead machine.
 	silenceMax = 60 * time.Second
-	// answerHeaderBytesMax bounds the head of an answer.
+	// answerHeaderBytesMax limits the size of a response's headers.
 	answerHeaderBytesMax = 64 << 10
 )
 
-// dialer returns a dial function that asks the guard about every address it is about to connect to.
+// dialer returns a dial function that checks each resolved address with the guard before connecting.
 func (g *Guard) dialer(tls bool) func(ctx context.Context, network, addr string) (net.Conn, error) {
 	d := net.Dialer{
 		Timeout: dialTimeout, KeepAlive: 15 * time.Second,
@@ -191,5 +190,5 @@ func (g *Guard) dialer(tls bool) func(ctx context.Context, network, addr string)
 	return d.DialContext
 }
 
-// noRedirects makes a client return redirects as they are.
+// noRedirects is a CheckRedirect function that returns redirects instead of following them.
 func noRedirects(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }

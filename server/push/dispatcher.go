@@ -20,17 +20,17 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// Backend is what the dispatcher needs of a node. *raft.Node is one.
+// Backend is the node interface that the dispatcher uses. *raft.Node implements it.
 type Backend interface {
 	Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
 	Query(ctx context.Context, q engine.Query) (engine.Answer, error)
-	// Load fills deliveries that came without their contents (raft.Proposal.Bare).
+	// Load reads the payloads of deliveries that were received without them (raft.Proposal.Bare).
 	Load(ds []engine.Delivery) error
-	// Leading reports whether this node leads and is open for service, and since which term.
+	// Leading reports whether this node is the leader and ready to serve, and its term.
 	Leading() (term uint64, ok bool)
 	// Watch signals changes after they were applied.
 	Watch(kind raft.WatchKind, name string) (<-chan struct{}, func())
-	// OnAsk and AskLeader carry questions to the dispatcher that pushes.
+	// OnAsk and AskLeader let other nodes send requests to the leader's dispatcher.
 	OnAsk(subject string, answer func(question []byte) ([]byte, error))
 	AskLeader(ctx context.Context, subject string, question []byte) ([]byte, error)
 	Status() raft.Status
@@ -39,12 +39,12 @@ type Backend interface {
 
 var _ Backend = (*raft.Node)(nil)
 
-// Options are what a Dispatcher is made with.
+// Options configure a Dispatcher.
 type Options struct {
 	Backend Backend
 	// Region is the ce-vqsregion of pushes (default iad1).
 	Region string
-	// Allow lists networks that are not public and that pushes may go to all the same, also without TLS.
+	// Allow lists non-public networks that may be pushed to, also without TLS.
 	Allow []netip.Prefix
 	// Version is shown in the User-Agent.
 	Version string
@@ -52,26 +52,25 @@ type Options struct {
 	Logger hclog.Logger
 	// Registerer receives the metrics; the default is none.
 	Registerer prometheus.Registerer
-	// BodyBytes bounds the messages that are held for requests in progress (default 64 MiB).
+	// BodyBytes limits the memory for message bodies of requests in progress (default 64 MiB).
 	BodyBytes int64
 }
 
 const (
 	regionDefault    = "iad1"
 	bodyBytesDefault = 64 << 20
-	// bodyShare is what part of BodyBytes one subscription may have.
+	// bodyShare limits one subscription to 1/bodyShare of BodyBytes.
 	bodyShare = 8
-	// bodyFree is the size up to which a message is not counted: its request costs more.
+	// bodyFree is the size up to which a body is not charged to the budget, because the request's own overhead is larger.
 	bodyFree = 4 << 10
-	// loadsMax bounds messages that are being read from the store.
+	// loadsMax limits concurrent reads from the store.
 	loadsMax = 32
-	// lanesMax bounds the topics of all subscriptions together.
+	// lanesMax limits the total number of lanes, one per subscription and topic.
 	lanesMax = 20_000
 )
 
-// A Dispatcher pushes messages to the subscriptions' endpoints while its node leads. All it knows beyond the moment
-// is in the replicated state: the subscriptions are documents, and what is in flight is under leases. It starts
-// with Start and ends with Close.
+// A Dispatcher pushes messages to the subscriptions' endpoints while its node is the leader. It has no durable state of its own:
+// subscriptions are replicated documents, and messages in flight are leased. Call Start to run it and Close to stop it.
 type Dispatcher struct {
 	backend Backend
 	guard   *Guard
@@ -87,28 +86,28 @@ type Dispatcher struct {
 	stuckAfter time.Duration
 	sealer     atomic.Pointer[engine.Sealer]
 
-	// life ends with Close: then requests in progress are cut off.
+	// life is canceled by Close, which aborts the requests in progress.
 	life   context.Context
 	end    context.CancelFunc
 	stop   context.CancelFunc
 	loop   sync.WaitGroup
 	pushes sync.WaitGroup
-	// underway counts them for those who may not wait while others add, rests how often there were none any more.
+	// underway counts the running pushes, for callers that cannot use the WaitGroup. rests counts how often it has dropped to zero.
 	underway, rests atomic.Int64
-	// draining is set once no lane may begin any more; guarded by mu.
+	// draining is set once no new lanes may start. It is guarded by mu.
 	draining bool
 
-	// planning is held by reconcile, before mu.
+	// planning serialises reconcile. It is locked before mu.
 	planning sync.Mutex
 
 	mu sync.Mutex
-	// term is the one in which feeds run, 0 while this node does not lead.
+	// term is the Raft term in which the feeds run, or 0 while this node is not the leader.
 	term  uint64
 	feeds map[string]*feed
 	lanes int
 }
 
-// feed is one subscription at work.
+// feed is the running state of one subscription.
 type feed struct {
 	sub    *Subscription
 	ep     *endpoint
@@ -116,8 +115,8 @@ type feed struct {
 	lanes  map[string]*lane
 	ctx    context.Context
 	cancel context.CancelFunc
-	// claiming is held exclusively from the choice of a canary until it is leased. Meanwhile no lease becomes routing-only, which
-	// the canary's receive by ID would take over, and no probe takes the last slot of a deployment's maxConcurrency.
+	// claiming is write-locked from choosing a canary until it is leased. That keeps leases from becoming routing-only, which the canary's
+	// receive by ID would take over, and keeps a probe from taking the last slot of a deployment's maxConcurrency.
 	claiming sync.RWMutex
 	// overLimit is set while lanesMax leaves some of its topics without a lane.
 	overLimit atomic.Bool
@@ -154,7 +153,7 @@ func New(o Options) (*Dispatcher, error) {
 	return d, nil
 }
 
-// Start begins to push whenever the node leads.
+// Start starts the dispatcher, which pushes whenever the node is the leader.
 func (d *Dispatcher) Start() {
 	ctx, cancel := context.WithCancel(d.life)
 	d.stop = cancel
@@ -165,8 +164,7 @@ func (d *Dispatcher) Start() {
 	}()
 }
 
-// Drain stops asking for messages and waits for the requests in progress until ctx ends. Those that remain are
-// decided by their leases.
+// Drain stops receiving messages and waits for the requests in progress. When ctx ends it aborts them and leaves their leases to expire.
 func (d *Dispatcher) Drain(ctx context.Context) {
 	defer context.AfterFunc(ctx, d.end)()
 	d.mu.Lock()
@@ -175,21 +173,20 @@ func (d *Dispatcher) Drain(ctx context.Context) {
 	if d.stop != nil {
 		d.stop()
 	}
-	d.loop.Wait() // only lanes and canaries begin pushes
+	d.loop.Wait() // only lanes and canaries start pushes, so none starts after this
 	d.pushes.Wait()
 }
 
-// Close stops and cuts off the requests in progress.
+// Close stops the dispatcher and aborts the requests in progress.
 func (d *Dispatcher) Close() {
 	d.end()
 	d.Drain(d.life)
 }
 
-// reconcileMin is the least time between two looks at topics and subscriptions, so that a burst of new topics costs
-// a few of them.
+// reconcileMin is the minimum delay before reconciling after a topic is created, so that a burst of new topics is handled in a few passes.
 const reconcileMin = 20 * time.Millisecond
 
-// run follows leadership, the subscriptions and the topics.
+// run reconciles whenever the leadership, the subscriptions or the topics change.
 func (d *Dispatcher) run(ctx context.Context) {
 	leader, stopLeader := d.backend.Watch(raft.WatchLeader, "")
 	defer stopLeader()
@@ -218,7 +215,7 @@ func (d *Dispatcher) run(ctx context.Context) {
 			continue
 		case <-documents:
 		case <-topics:
-			// New topics come in bursts; the first of one is not waited with.
+			// New topics come in bursts, so wait briefly to handle them together.
 			if waitUntil(ctx, leader, time.Now().Add(pause)) != nil {
 				return
 			}
@@ -227,8 +224,8 @@ func (d *Dispatcher) run(ctx context.Context) {
 	}
 }
 
-// follow ends all feeds: another node pushes from now on. Requests in progress go on; what they end with is
-// brought to the new leader.
+// follow stops all feeds when this node is not the leader. Requests in progress continue, and their results are forwarded to the new
+// leader.
 func (d *Dispatcher) follow() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -245,7 +242,7 @@ func (f *feed) stop() {
 	f.http.retire()
 }
 
-// successor returns the lane that brings a topic to the endpoint that a subscription has now, nil while it pushes nothing of it.
+// successor returns the topic's lane in the current version of f's subscription, or nil if that cannot take over a single push.
 func (d *Dispatcher) successor(f *feed, topic string) *lane {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -256,9 +253,9 @@ func (d *Dispatcher) successor(f *feed, topic string) *lane {
 	return next.lanes[topic]
 }
 
-// reconcile makes the feeds fit the subscriptions, and their lanes the topics.
+// reconcile starts and stops feeds and lanes to match the current subscriptions and topics.
 func (d *Dispatcher) reconcile(ctx context.Context, term uint64) error {
-	d.planning.Lock() // what was read last is what holds
+	d.planning.Lock() // serialised, so that an older plan never overwrites a newer one
 	defer d.planning.Unlock()
 	revision := d.backend.Status().AppliedIndex
 	subs, err := list(ctx, d.backend)
@@ -278,7 +275,7 @@ func (d *Dispatcher) reconcile(ctx context.Context, term uint64) error {
 	return removeOrphans(ctx, d.backend, p)
 }
 
-// setFeeds starts and stops feeds and lanes as a plan says, unless the term is over.
+// setFeeds starts and stops feeds and lanes according to a plan, unless this node is no longer the leader in term.
 func (d *Dispatcher) setFeeds(subs []*Subscription, plan *plan, term uint64) {
 	secret := d.backend.Secret()
 	d.mu.Lock()
@@ -298,7 +295,7 @@ func (d *Dispatcher) setFeeds(subs []*Subscription, plan *plan, term uint64) {
 	}
 	for id, f := range d.feeds {
 		i, there := slices.BinarySearchFunc(subs, id, func(s *Subscription, id string) int { return strings.Compare(s.ID, id) })
-		// Without a lane nobody would look whether the endpoint is back for what waits to be pushed.
+		// Also restart a feed that lost all its topics: without a lane to probe the endpoint, its waiting pushes would be stuck.
 		if !there || subs[i].Revision != f.sub.Revision || len(f.lanes) > 0 && len(plan.topics[id]) == 0 {
 			d.lanes -= len(f.lanes)
 			f.stop()
@@ -323,8 +320,7 @@ func (d *Dispatcher) newFeed(s *Subscription) *feed {
 	return f
 }
 
-// setLanes starts a lane for each topic that is new, ends those of topics that are not the feed's any more, and tells
-// the others what has become of their groups.
+// setLanes starts a lane for each new topic of a feed, stops those of removed topics, and updates the group settings of the rest.
 func (d *Dispatcher) setLanes(f *feed, p *plan) {
 	want := p.topics[f.sub.ID]
 	for topic, l := range f.lanes {

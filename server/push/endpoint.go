@@ -8,20 +8,19 @@ import (
 	"time"
 )
 
-// Bounds of requests. A subscription begins with startLimit requests at a time, and gets more while its endpoint
-// answers and less when it does not.
+// Concurrency limits. A subscription starts with startLimit slots for requests. The limit rises while its endpoint responds, and falls when
+// the endpoint is overloaded.
 const (
 	startLimit = 16
-	// requestsMax bounds the requests of one subscription.
+	// requestsMax limits the concurrent requests of one subscription.
 	requestsMax = 1024
-	// requestsFree is how many requests every subscription may have whatever the others do; all beyond that come
-	// out of one pool.
+	// requestsFree is the number of slots guaranteed to each subscription. Further slots come from a shared pool.
 	requestsFree = 4
-	// poolMax is the size of that pool.
+	// poolMax is the number of slots in the shared pool.
 	poolMax = 4096
 )
 
-// Breaker.
+// Circuit breaker settings.
 const (
 	// breakerFailures is how many requests in a row have to fail for the breaker to open.
 	breakerFailures = 5
@@ -29,19 +28,19 @@ const (
 	probeMin = time.Second
 )
 
-// verdict is what an answer, or the lack of one, says of the endpoint.
+// verdict classifies a request's outcome for the circuit breaker and the concurrency limit.
 type verdict uint8
 
 const (
-	// served: the endpoint answered, whatever it made of the message. A handler's error is one of these.
+	// served: the endpoint responded and was not overloaded. That includes a handler's errors.
 	served verdict = iota
-	// overloaded: it could not be reached, did not answer in time, or answered 429 or 502 to 504.
+	// overloaded: the endpoint was unreachable, timed out, or responded with 429 or 502 to 504.
 	overloaded
-	// told: it was overloaded, and that is no news.
+	// told: an overload that must not affect the breaker or the limit, for example because it was already counted as a stall.
 	told
 )
 
-// breakerState is where a breaker is.
+// breakerState is the state of a circuit breaker.
 type breakerState uint8
 
 const (
@@ -49,7 +48,7 @@ const (
 	breakerClosed breakerState = iota
 	// breakerOpen lets nothing through until the next probe is due.
 	breakerOpen
-	// breakerProbing waits for the answer to a probe.
+	// breakerProbing (half-open) waits for the response to a probe.
 	breakerProbing
 )
 
@@ -57,14 +56,14 @@ func (b breakerState) String() string {
 	return [...]string{"closed", "open", "probing"}[b]
 }
 
-// pool is what the requests beyond each subscription's own few have in common.
+// pool holds the slots that subscriptions share beyond their guaranteed requestsFree.
 type pool struct {
 	mu      sync.Mutex
 	free    int
 	waiting []*endpoint
 }
 
-// take takes a place, or promises to wake the endpoint when one is free.
+// take takes a slot. If none is free, it queues the endpoint for one and returns false.
 func (p *pool) take(e *endpoint) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -79,8 +78,8 @@ func (p *pool) take(e *endpoint) bool {
 	return false
 }
 
-// give gives a place back. If somebody waits for one, the place is theirs, and they are to be told (awake) with no lock
-// held: whoever gives one back must not be able to take it again before those who have waited longer.
+// give returns a slot. If an endpoint is waiting, the slot passes directly to it, so that the caller cannot take it back out of turn. The
+// caller must then call awake on the result, with no lock held.
 func (p *pool) give() *endpoint {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -94,9 +93,8 @@ func (p *pool) give() *endpoint {
 	return e
 }
 
-// An endpoint is how one subscription's URL fares: how many requests it may have at a time, whether it is worth
-// asking at all, and what became of the requests so far. Two subscriptions with one URL are two endpoints: what one
-// of them meets says nothing of the other's route.
+// An endpoint holds one subscription's concurrency limit, circuit breaker and request statistics. Two subscriptions with the same URL have
+// separate endpoints, so that failures of one do not slow the other.
 type endpoint struct {
 	pool *pool
 	// probeMax is the longest pause between two probes.
@@ -104,26 +102,26 @@ type endpoint struct {
 	most     int
 	paused   bool
 
-	// inPool is guarded by the pool.
+	// inPool is set while the endpoint is queued for a pool slot. The pool's mutex guards it.
 	inPool bool
 
 	mu       sync.Mutex
 	limit    float64
 	inflight int
-	// stalled of them hold nobody up: what they wait for is not worth a place any more.
+	// stalled counts the requests in inflight that have stalled. They do not count against the limit.
 	stalled int
-	// pooled of them have a place of the pool; offered is one that is about to be taken.
+	// pooled counts the requests that hold a pool slot. offered counts pool slots handed to this endpoint and not yet used.
 	pooled, offered int
-	// growth is how many answers may still raise the limit because messages waited for a place.
+	// growth is how many more responses may raise the limit even if not all slots are busy; see pressed.
 	growth int
-	// slow is set once the endpoint has been overloaded: from then on the limit grows by one a round.
+	// slow is set after the first overload. It ends slow start: the limit then grows by one per round of requests.
 	slow    bool
 	waiters []*ticket
-	// changed is closed and made anew when the breaker, or the number of places, changes.
+	// changed is closed and replaced when the breaker's state or the number of free slots changes.
 	changed chan struct{}
-	// turns wakes one of the lanes that would probe if another one did not.
+	// turns wakes one waiting lane when another has given up its turn to probe.
 	turns chan struct{}
-	// opened ends when the breaker opens, and when the endpoint asks for a pause.
+	// opened is canceled when the breaker opens or the endpoint sends Retry-After.
 	opened context.Context
 	open   context.CancelFunc
 
@@ -133,7 +131,7 @@ type endpoint struct {
 	probeAt   time.Time
 	probeGap  time.Duration
 	notBefore time.Time
-	// retired: nobody asks for messages on its behalf any more. What was granted is attempted, the breaker open or not.
+	// retired is set once the feed has stopped. Messages that are already leased are then attempted even if the breaker is open.
 	retired bool
 
 	canary canaryState
@@ -156,8 +154,8 @@ func newEndpoint(s *Subscription, p *pool) *endpoint {
 	return e
 }
 
-// changeLocked wakes the lanes that wait for a change of state, if there may be something for them to do: they are thousands, and a place
-// that goes to a message that waited for one is none of theirs.
+// changeLocked wakes the waiting lanes, unless the breaker is closed and no slot is free. There can be thousands of lanes, so needless
+// wake-ups matter.
 func (e *endpoint) changeLocked() {
 	e.wakeCanariesLocked()
 	if e.breaker == breakerClosed && e.roomLocked() <= 0 {
@@ -167,27 +165,26 @@ func (e *endpoint) changeLocked() {
 	e.changed = make(chan struct{})
 }
 
-// placesLocked is how many requests may run, stalled requests and canaries included.
+// placesLocked returns how many requests may run, including stalled requests and canaries.
 func (e *endpoint) placesLocked() int {
 	return min(max(int(e.limit), 1)+e.stalled+e.canary.inflight, requestsMax)
 }
 
-// roomLocked is for how many messages there would be a place.
+// roomLocked returns the number of free slots that no waiting request will take.
 func (e *endpoint) roomLocked() int { return e.placesLocked() - e.inflight - len(e.waiters) }
 
-// turn is what a lane may ask for.
+// turn is a lane's permission to receive.
 type turn struct {
-	// places is how many messages at most; 0 when the wait was given up.
+	// places is the number of free slots, or 0 if the wait was canceled.
 	places int
-	// probe: the breaker is open and this is the one that may try. It ends with probed.
+	// probe is set if this lane may send the open breaker's one probe. If it finds no message, it must call unprobed.
 	probe bool
-	// broken is done when the breaker opens or the endpoint asks for a pause: what is waited for then should not be
-	// waited for any more.
+	// broken is canceled when the breaker opens or the endpoint sends Retry-After. The lane must then stop its long poll.
 	broken context.Context
 }
 
-// await waits until it makes sense to ask for messages: the breaker is closed and a place is free, or a probe is
-// due. A lane that has just looked for a message to probe with and found none passes notBefore.
+// await blocks until the lane may receive: the breaker is closed and a slot is free, or a probe is due. A lane that has just found no
+// message to probe with passes notBefore to delay its next probe.
 func (e *endpoint) await(ctx context.Context, notBefore time.Time) (turn, error) {
 	for {
 		e.mu.Lock()
@@ -209,7 +206,7 @@ func (e *endpoint) await(ctx context.Context, notBefore time.Time) (turn, error)
 				e.mu.Unlock()
 				return turn{places: 1, probe: true}, nil
 			}
-			// What was granted before the breaker opened comes first.
+			// Probe with a message that was leased before the breaker opened.
 			e.breaker, e.waiters[0].probe = breakerProbing, true
 			e.inflight++
 			e.nextLocked()
@@ -220,7 +217,7 @@ func (e *endpoint) await(ctx context.Context, notBefore time.Time) (turn, error)
 			}
 		case now.Before(notBefore):
 			until = notBefore
-		default: // another lane probes
+		default: // another lane is probing
 			changed := e.changed
 			e.mu.Unlock()
 			select {
@@ -256,15 +253,15 @@ func waitUntil(ctx context.Context, signal <-chan struct{}, until time.Time) err
 	return nil
 }
 
-// pressed says that there were as many messages as places, and probably more: for a round of answers the limit grows
-// whether or not all places are taken when one comes. They seldom are, since the next messages are a commit away.
+// pressed records that a receive filled all free slots, so more messages are probably waiting. For one round of responses the limit then
+// grows even if not all slots are busy. They seldom are, because refilling one takes a Raft commit.
 func (e *endpoint) pressed() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.growth = int(e.limit)
 }
 
-// unprobed gives the right to probe back: there was no message to probe with. It wakes one lane, as thousands may wait and each gives it back.
+// unprobed returns the right to probe when a lane found no message. It wakes only one other lane, because thousands may be waiting.
 func (e *endpoint) unprobed() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -277,21 +274,21 @@ func (e *endpoint) unprobed() {
 	}
 }
 
-// ticket is a request's place, or its position among those who wait for one.
+// ticket is a request's concurrency slot, or its position in the queue for one.
 type ticket struct {
 	e *endpoint
-	// probe: the request is the one that may try while the breaker is open. It is known once there is a place.
+	// probe is set if the request is the open breaker's probe. It is valid once the ticket has a slot.
 	probe bool
-	// ready is closed once there is a place; nil for one that there was at once.
+	// ready is closed when the ticket gets a slot. It is nil if a slot was free at once.
 	ready chan struct{}
-	// stalled and over are the request's; guarded by the endpoint.
+	// stalled and over record that the request has stalled or ended. The endpoint's mutex guards them.
 	stalled, over bool
-	// canary is known once there is a place; candidate is set while a waiting message could become one.
+	// canary is valid once the ticket has a slot. candidate is set while the waiting message could become a canary.
 	canary    bool
 	candidate *candidate
 }
 
-// enter takes a place for one request, or the last position among those who wait. A probe always has a place.
+// enter takes a slot for one request, or joins the queue for one. A probe always gets a slot.
 func (e *endpoint) enter(probe bool) *ticket {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -310,7 +307,7 @@ func (e *endpoint) enter(probe bool) *ticket {
 	return t
 }
 
-// wait returns once the place is there, or with an error when ctx ends first; the position is kept.
+// wait blocks until the ticket has a slot. If ctx ends first it returns an error, and the ticket keeps its position in the queue.
 func (t *ticket) wait(ctx context.Context) error {
 	if t.ready == nil {
 		return nil
@@ -323,7 +320,7 @@ func (t *ticket) wait(ctx context.Context) error {
 	}
 }
 
-// leave gives up the position, or the place that was given in the same moment.
+// leave removes the ticket from the queue, or returns its slot if it has just been given one.
 func (t *ticket) leave() {
 	t.e.mu.Lock()
 	for i, w := range t.e.waiters {
@@ -338,13 +335,14 @@ func (t *ticket) leave() {
 	t.cancel()
 }
 
-// cancel gives back a place that no request was made with.
+// cancel returns a slot that was not used for a request.
 func (t *ticket) cancel() {
 	t.end()
 	t.e.cancelled(t.probe)
 }
 
-// stall gives the place of a request to others that goes on, and that nothing is expected of any more. It reports whether it is the only one.
+// stall frees the slot of a request that is still running but no longer expected to succeed. It reports whether this is the endpoint's only
+// stalled request.
 func (t *ticket) stall(reason string) bool {
 	e, now := t.e, time.Now()
 	e.mu.Lock()
@@ -354,11 +352,11 @@ func (t *ticket) stall(reason string) bool {
 	}
 	t.dropCanaryLocked()
 	t.stalled = true
-	e.canary.unreachable = false // it has connected
+	e.canary.unreachable = false // the request did connect
 	e.stalled++
 	e.lastError, e.lastErrorAt = reason, now
 	e.recent.note(reason, now)
-	if t.probe || !t.canary && e.breaker != breakerProbing { // an older request says nothing of the probe, and each would have another one sent
+	if t.probe || !t.canary && e.breaker != breakerProbing { // while a probe is running, ignore older requests: each would trigger another probe
 		e.overloadedLocked(now, 0)
 	}
 	e.pumpLocked()
@@ -366,8 +364,8 @@ func (t *ticket) stall(reason string) bool {
 	return e.stalled == 1
 }
 
-// inHand says that a handler has the message of a request that goes on. If that is a probe, the endpoint is back: the answer may take as long as
-// the handler, and all others would wait for it.
+// inHand records that a handler is working on the request's message. For a probe or canary that closes the breaker at once, because the
+// response may take as long as the handler and would block all other messages.
 func (t *ticket) inHand() {
 	e := t.e
 	e.mu.Lock()
@@ -381,8 +379,8 @@ func (t *ticket) inHand() {
 	e.changeLocked()
 }
 
-// end says that the request is over, before its place is given back, and reports whether an overload would be no news: it had stalled, it is a canary, or it is
-// older than the probe that is under way, and says nothing of that.
+// end marks the request as finished; call it before releasing the slot. It reports whether an overload should be ignored, because the
+// request had stalled, is a canary, or is older than the running probe.
 func (t *ticket) end() bool {
 	t.e.mu.Lock()
 	defer t.e.mu.Unlock()
@@ -394,7 +392,7 @@ func (t *ticket) end() bool {
 	return t.stalled || t.canary || !t.probe && t.e.breaker == breakerProbing
 }
 
-// admitLocked takes a place if there is one.
+// admitLocked takes a slot if one is free and requests are allowed now.
 func (e *endpoint) admitLocked() bool {
 	if e.inflight >= e.placesLocked() || time.Now().Before(e.notBefore) || e.breaker != breakerClosed && !e.retired {
 		return false
@@ -406,7 +404,7 @@ func (e *endpoint) admitLocked() bool {
 	return true
 }
 
-// takeLocked counts one more request, unless it needs a place in the pool and there is none.
+// takeLocked counts one more request. It returns false if that needs a pool slot and none is free.
 func (e *endpoint) takeLocked() bool {
 	if e.inflight-e.pooled >= requestsFree {
 		switch {
@@ -421,21 +419,21 @@ func (e *endpoint) takeLocked() bool {
 	return true
 }
 
-// pumpLocked gives free places to those who wait for them.
+// pumpLocked gives free slots to waiting tickets, in order.
 func (e *endpoint) pumpLocked() {
 	for len(e.waiters) > 0 && e.admitLocked() {
 		e.nextLocked()
 	}
 }
 
-// nextLocked tells the first who waits that there is a place.
+// nextLocked wakes the first waiting ticket, which now has a slot.
 func (e *endpoint) nextLocked() {
 	close(e.waiters[0].ready)
 	e.waiters = e.waiters[1:]
 	e.lastPushAt = time.Now()
 }
 
-// retire lets what waits go on without regard to the breaker.
+// retire lets the waiting requests proceed regardless of the breaker.
 func (e *endpoint) retire() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -443,8 +441,7 @@ func (e *endpoint) retire() {
 	e.pumpLocked()
 }
 
-// release gives a place back with what the request said. reason is empty for a success; pause is what the endpoint asked
-// for, 0 for nothing.
+// release returns a slot and records the request's outcome. reason is empty for a success, and pause is the Retry-After, or 0.
 func (e *endpoint) release(v verdict, reason string, pause time.Duration) {
 	now := time.Now()
 	e.mu.Lock()
@@ -478,7 +475,7 @@ func (e *endpoint) release(v verdict, reason string, pause time.Duration) {
 	wake.awake()
 }
 
-// cancelled gives a place back that no request was made with.
+// cancelled returns a slot that was not used for a request.
 func (e *endpoint) cancelled(probe bool) {
 	e.mu.Lock()
 	e.inflight--
@@ -496,7 +493,7 @@ func (e *endpoint) cancelled(probe bool) {
 	wake.awake()
 }
 
-// awake takes a place of the pool for those who wait, or passes it on.
+// awake gives a slot from pool.give to one of e's waiting requests, or passes it to the next endpoint. e may be nil.
 func (e *endpoint) awake() {
 	for e != nil {
 		e.mu.Lock()
@@ -517,13 +514,13 @@ func (e *endpoint) servedLocked(full bool) {
 	e.failures = 0
 	if e.breaker != breakerClosed {
 		e.breaker, e.probeGap, e.health = breakerClosed, 0, health{}
-		e.limit = float64(min(startLimit, e.most)) // as a subscription begins: from 1 on it would take slow handlers hours
+		e.limit = float64(min(startLimit, e.most)) // restart at startLimit: growing from 1 would take hours with slow handlers
 		e.opened, e.open = context.WithCancel(context.Background())
 		return
 	}
 	switch {
 	case !full:
-		// More places would not have been used.
+		// The limit was not the bottleneck, so do not raise it.
 	case e.slow:
 		e.limit += 1 / e.limit
 	default:
@@ -539,7 +536,7 @@ func (e *endpoint) overloadedLocked(now time.Time, pause time.Duration) {
 	if pause > 0 {
 		if at := now.Add(pause); at.After(e.notBefore) {
 			e.notBefore = at
-			// What was granted already waits for the end of it; what is parked asks anew then.
+			// Leased messages wait until the pause ends. Long polls are canceled, and restart then.
 			time.AfterFunc(at.Sub(now), func() {
 				e.mu.Lock()
 				defer e.mu.Unlock()
@@ -559,7 +556,7 @@ func (e *endpoint) overloadedLocked(now time.Time, pause time.Duration) {
 		e.openSince, e.probeGap = now, 0
 		e.open()
 	case e.breaker == breakerOpen:
-		// A request from before it opened.
+		// The request started before the breaker opened.
 		return
 	}
 	e.breaker = breakerOpen
@@ -568,7 +565,7 @@ func (e *endpoint) overloadedLocked(now time.Time, pause time.Duration) {
 	e.probeAt = now.Add(e.probeGap)
 }
 
-// snapshot describes the endpoint as of now.
+// snapshot is a copy of an endpoint's state.
 type snapshot struct {
 	state, breaker              string
 	openSince, nextProbe        time.Time

@@ -11,8 +11,8 @@ import (
 	"tercet.dev/tercet/internal/settings"
 )
 
-// A groupChange takes one group from what its subscriptions asked for to what they ask for now. The engine keeps that as an override,
-// apart from the group's own settings. merged.go has the fallback for clusters below feature level 4.
+// A groupChange updates the settings that subscriptions request for one group. The engine stores them as an override, separate from the
+// group's own settings. merged.go has the fallback below feature level 4.
 type groupChange struct {
 	groupKey
 	// before and after are nil for a group without subscriptions.
@@ -20,7 +20,7 @@ type groupChange struct {
 	// revision is a log index that was applied before the subscriptions were read. The engine ignores a change that is older than the
 	// group's last, so writers need no coordination.
 	revision uint64
-	// restartDelay begins the initial delay anew, unless that would hold back other subscriptions.
+	// restartDelay restarts the initial delay, unless other subscriptions share the group.
 	restartDelay bool
 }
 
@@ -55,7 +55,7 @@ func (g *groupSettings) override() *engine.GroupSettings {
 	return &s
 }
 
-// ensure is apply for a lane: it writes no log entry if the group has the override already.
+// ensure is apply for a lane. It skips the log entry if the group already has the override.
 func (c groupChange) ensure(ctx context.Context, b Backend) error {
 	g, err := groupOf(ctx, b, c.groupKey)
 	if err != nil || g != nil && g.Layers != nil && len(settings.Groups.Changed(c.after.override(), &g.Layers.Override)) == 0 {
@@ -85,7 +85,8 @@ func settingsOf(ctx context.Context, b querier, topic, group string) (s engine.G
 	return g.Settings, true, nil
 }
 
-// removeOrphans removes the overrides of groups that have no subscription in a plan of all of them. An interrupted change leaves those.
+// removeOrphans removes the overrides of groups that have no subscription in p, which must cover all subscriptions. An interrupted change
+// can leave such overrides.
 func removeOrphans(ctx context.Context, b Backend, p *plan) error {
 	var orphans []groupChange
 	for q, more := (engine.Query{Kind: engine.QueryOverriddenGroups, Max: pageMax}), hasOverrides(b); more; {

@@ -6,7 +6,7 @@ import (
 )
 
 const (
-	// healthWindow is how many results an endpoint is judged by, and healthSample from how many their share of failures counts.
+	// healthWindow is the number of recent results kept. healthSample is the minimum number for the failure rate to count.
 	healthWindow = 50
 	healthSample = 20
 	// failingStreak failures in a row make an endpoint failing, and recoveryStreak successes healthy again.
@@ -18,7 +18,7 @@ const (
 
 // health holds an endpoint's latest results. Unlike the breaker it counts every failure, and has no effect on delivery.
 type health struct {
-	// failures has a bit for each of the count results, the newest lowest.
+	// failures is a bitmap of the last count results, with the newest in the lowest bit. A set bit is a failure.
 	failures uint64
 	count    int
 	at       time.Time

@@ -29,7 +29,7 @@ func newHoldCheck(life context.Context, b Backend) *holdCheck {
 	return &holdCheck{backend: b, changed: changed}
 }
 
-// subscriptions returns the cached list, which may lag behind the leader's, or with fresh the leader's.
+// subscriptions returns the cached list, which may be stale. With fresh set, it reads the leader's current list.
 func (h *holdCheck) subscriptions(ctx context.Context, fresh bool) ([]*Subscription, error) {
 	if fresh {
 		return list(ctx, h.backend)
@@ -51,7 +51,7 @@ func (h *holdCheck) subscriptions(ctx context.Context, fresh bool) ([]*Subscript
 
 func (h *holdCheck) check(ctx context.Context, topic, group, deployment string) error {
 	var groups []string
-	for _, fresh := range []bool{false, true} { // a refusal is never based on the cache
+	for _, fresh := range []bool{false, true} { // recheck against the leader before rejecting
 		subs, err := h.subscriptions(ctx, fresh)
 		if err != nil {
 			return err
@@ -60,7 +60,7 @@ func (h *holdCheck) check(ctx context.Context, topic, group, deployment string) 
 		if groups, subscribed = pushedGroups(subs, topic, group, deployment); len(groups) == 0 || slices.Contains(groups, group) {
 			return nil
 		}
-		if !subscribed { // an existing group without a subscription has consumers that poll
+		if !subscribed { // an existing group without a subscription is consumed by polling, so a hold may name it
 			_, err := h.backend.Query(ctx, engine.Query{Kind: engine.QueryGroup, Topic: topic, Group: group})
 			if code := errs.CodeOf(err); code != errs.TopicNotFound && code != errs.GroupNotFound {
 				return err

@@ -13,41 +13,41 @@ import (
 )
 
 const (
-	// laneWait is how long one receive is parked.
+	// laneWait is the duration of one long poll.
 	laneWait = time.Minute
-	// laneTimeout bounds what is done beside waiting: a receive that does not wait, a settle.
+	// laneTimeout is the timeout for a command or query, not counting a long poll's wait.
 	laneTimeout = 30 * time.Second
-	// laneRetry is how long a lane rests after an error; the pause doubles up to laneRetryMax.
+	// laneRetry is the first back-off after an error. It doubles up to laneRetryMax.
 	laneRetry    = 100 * time.Millisecond
 	laneRetryMax = 5 * time.Second
-	// laneMax bounds the messages of one receive. They come without their contents.
+	// laneMax limits the messages of one receive, which returns them without payloads.
 	laneMax = 256
-	// probeRest is how long a lane that had no message to probe with lets others try.
+	// probeRest is how long a lane that found no message to probe with leaves probing to other lanes.
 	probeRest = time.Second
 )
 
-// A lane brings the messages of one topic to one subscription. It asks for messages and starts their requests; it
-// waits for none of them.
+// A lane is the receive loop for one subscription and topic. It starts a request for each message, without waiting for the response.
 type lane struct {
 	d        *Dispatcher
 	feed     *feed
 	topic    string
 	settings atomic.Pointer[groupSettings]
-	// begun is set once it is known to have waited for messages.
+	// begun is set once the lane is known to have started a long poll.
 	begun  atomic.Bool
 	ctx    context.Context
 	cancel context.CancelFunc
-	// underway counts the pushes that something is expected of; ended tells that there is one less.
+	// underway counts the lane's pushes that have neither ended nor stalled. ended is signalled when it drops.
 	underway atomic.Int64
 	ended    chan struct{}
 	// configured is set once the group has the subscription's settings.
 	configured atomic.Bool
 
-	// Owned by canaries.run. Messages from offset canarySeen on are new arrivals; canaryAt is the lane's last turn.
+	// These belong to canaries.run. Messages from offset canarySeen on are new arrivals, and canaryAt is when the lane last sent a canary.
 	canarySeen uint64
 	canaryAt   time.Time
 
-	// Of run alone. group is the incarnation of the group that messages last came of. found tells that the last receive brought any.
+	// These belong to run. group is the incarnation of the group that last delivered messages, and found is set if the last receive
+	// returned any.
 	ensured *groupSettings
 	group   uint64
 	found   bool
@@ -58,7 +58,7 @@ type lane struct {
 	overrides bool
 }
 
-// run asks for messages until the lane is cancelled.
+// run receives messages until the lane is cancelled.
 func (l *lane) run() {
 	l.want = 1
 	for l.ctx.Err() == nil {
@@ -84,10 +84,10 @@ func (l *lane) run() {
 	}
 }
 
-// step makes one receive and starts the requests for what it was given.
+// step makes one receive and starts the requests for its messages.
 func (l *lane) step() error {
 	if !l.found && !l.exists() {
-		_ = waitUntil(l.ctx, nil, time.Now().Add(laneRetry)) // the lane ends with its topic, unless that has come again
+		_ = waitUntil(l.ctx, nil, time.Now().Add(laneRetry)) // the topic was deleted; wait for reconcile to stop the lane, or for the topic to return
 		return nil
 	}
 	if err := l.ensure(); err != nil {
@@ -111,7 +111,7 @@ func (l *lane) step() error {
 	default:
 		select {
 		case <-l.ended:
-		case <-t.broken.Done(): // what is under way may be waiting for somebody to probe
+		case <-t.broken.Done(): // the lane's pushes may now be waiting for a probe, so go back and send one
 		case <-l.ctx.Done():
 		}
 		return nil
@@ -127,9 +127,9 @@ func (l *lane) step() error {
 	granted, ds := time.Now(), reply.Deliveries
 	if l.found = len(ds) > 0; l.found {
 		if l.group != ds[0].Receipt.Group {
-			// The group may have been deleted since it was set, or its topic, and somebody else's receive has made it anew.
+			// The group or its topic may have been deleted and recreated by another receive, without the subscription's settings.
 			l.ensured = nil
-			_ = l.ensure() // or the next step does
+			_ = l.ensure() // on failure, the next step retries
 		}
 		l.group = ds[0].Receipt.Group
 	}
@@ -138,16 +138,15 @@ func (l *lane) step() error {
 			l.rest()
 			return err
 		}
-		// Its place is taken before anything else may look at the breaker.
+		// Take the probe's slot now, before anything else can see the breaker's state.
 		l.start(ds[0], reply.Bare, l.feed.ep.enter(true), granted)
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	// Many messages at a time only where there are many: what is asked for while nothing is there should not take more
-	// than a place or two from other topics of the subscription. Where there are, a receive that took too few would hold
-	// up the rest, since the next one begins when it has ended.
+	// Adapt the size of the next receive to the backlog. An idle topic asks for one or two messages, so that it cannot take many slots from
+	// the subscription's other topics. A busy one asks for many, because receives run one at a time.
 	switch requests := (len(ds) + size - 1) / size; {
 	case requests < asked:
 		l.want = max(2*requests, 1)
@@ -172,8 +171,8 @@ func (l *lane) rest() {
 	l.feed.ep.unprobed()
 }
 
-// room is how many more messages the lane may ask for. A bound that is the group's as well is held by the engine; that of a group with several
-// deployments is as wide as they need together.
+// room returns how many more messages the lane may receive under the subscription's maxConcurrency. If that equals the group's limit, the
+// engine enforces it. A group shared by several deployments has the sum of their limits, so each lane must enforce its own.
 func (l *lane) room() int {
 	most := l.feed.sub.MaxConcurrency
 	if most == 0 || most == int64(l.settings.Load().asked.MaxConcurrency) {
@@ -182,7 +181,7 @@ func (l *lane) room() int {
 	return int(most - l.underway.Load())
 }
 
-// count adds a push to those under way, or takes one away.
+// count adds n to the number of running pushes.
 func (l *lane) count(n int64) {
 	if l.underway.Add(n); n < 0 {
 		select {
@@ -192,8 +191,8 @@ func (l *lane) count(n int64) {
 	}
 }
 
-// exists reports whether there is a topic to receive from. A subscription to a topic by its name makes it; one to a prefix takes
-// those that are there, and setting its group would bring one back that was deleted.
+// exists reports whether the lane's topic exists. A subscription by exact name creates its topic, so it always does. A prefix subscription
+// must check, because configuring the group would recreate a deleted topic.
 func (l *lane) exists() bool {
 	if !strings.HasSuffix(l.feed.sub.Topic, "*") {
 		return true
@@ -204,7 +203,7 @@ func (l *lane) exists() bool {
 	return errs.CodeOf(err) != errs.TopicNotFound && (err != nil || len(a.Topics) > 0)
 }
 
-// ensure sees to it that the group is set as its subscriptions ask for.
+// ensure gives the group the settings that its subscriptions request.
 func (l *lane) ensure() error {
 	if !l.overrides && hasOverrides(l.d.backend) {
 		l.overrides, l.ensured = true, nil
@@ -228,7 +227,7 @@ func (l *lane) ensure() error {
 	return err
 }
 
-// receive asks for messages; parked, unless it is to find a message to probe with.
+// receive leases up to most messages. It long-polls unless it is looking for a message to probe with.
 func (l *lane) receive(t turn, most int) (raft.Reply, error) {
 	s := l.feed.sub
 	r := engine.Receive{Topic: l.topic, Group: s.Group, Max: most, Visibility: time.Duration(s.Lease) * time.Second, Deployment: s.Deployment,
@@ -238,7 +237,8 @@ func (l *lane) receive(t turn, most int) (raft.Reply, error) {
 	if !t.probe {
 		p.Wait = laneWait
 		timeout += laneWait
-		// The end of the lane, or of its turn, ends the wait and not the receive: what it is given in that moment is a delivery.
+		// Stopping the lane or opening the breaker ends only the wait. The receive completes, because any message that it has leased counts
+		// as delivered.
 		wait, end := context.WithCancel(l.ctx)
 		defer end()
 		defer context.AfterFunc(t.broken, end)()
@@ -253,17 +253,17 @@ func (l *lane) receive(t turn, most int) (raft.Reply, error) {
 	}
 	switch reply.Code {
 	case errs.OK, errs.ConcurrencyLimit, errs.UnsettledLimit:
-		return reply, nil // a group that is at its bound has handlers at work
+		return reply, nil // at its limit, the group has handlers running, so this is not an error
 	case errs.TopicNotFound, errs.GroupNotFound:
-		l.ensured = nil // deleted since
+		l.ensured = nil // the group was deleted, so configure it again
 	}
 	e := errs.Of(reply.Code)
 	e.RetryAfter = reply.RetryAfter
 	return reply, e
 }
 
-// start begins the push of one message. From here on it is attempted, whatever becomes of the lane. The caller takes the
-// ticket, because what the lane asks for next depends on it.
+// start starts the push of one message, which continues even if the lane stops. The caller takes the ticket, because the size of its next
+// receive depends on the free slots.
 func (l *lane) start(delivery engine.Delivery, bare bool, t *ticket, granted time.Time) {
 	if l.feed.sub.BatchSize > 0 {
 		l.startBatch([]engine.Delivery{delivery}, bare, t, granted)

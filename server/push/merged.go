@@ -9,8 +9,8 @@ import (
 	"tercet.dev/tercet/internal/settings"
 )
 
-// Below feature level 4 a group has one set of settings, and what its subscriptions ask for is merged into it. A setting counts as theirs
-// while it has the value that they asked for, so removing a subscription cannot restore the group's own value.
+// Below feature level 4 a group has one set of settings, and the subscriptions' values are merged into it. A setting is assumed to come
+// from a subscription if it has the requested value, so removing a subscription cannot restore the group's own value.
 
 func (c groupChange) merge(ctx context.Context, b proposer) error {
 	g, err := groupOf(ctx, b, c.groupKey)
@@ -57,8 +57,8 @@ func (c groupChange) mergeInto(ctx context.Context, b proposer, g *engine.GroupI
 	return err
 }
 
-// ensureMerged is merge for a lane, whose plan may be older than the group's exclusions. If they differ, it goes by the stored
-// subscriptions instead, and repeats that until those have not changed during its write.
+// ensureMerged is merge for a lane, whose plan may be older than the group's excluded deployments. If the two differ, it uses the stored
+// subscriptions instead, and repeats until they did not change during its write.
 func (c groupChange) ensureMerged(ctx context.Context, b proposer) error {
 	g, err := groupOf(ctx, b, c.groupKey)
 	if err != nil {

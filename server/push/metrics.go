@@ -8,8 +8,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// metrics are the dispatcher's series. None has a label that users choose; what one subscription does is shown by
-// GET /v1/subscriptions/{id}.
+// metrics are the dispatcher's Prometheus metrics. None has a user-chosen label; GET /v1/subscriptions/{id} has the figures for one
+// subscription.
 type metrics struct {
 	requests *prometheus.CounterVec
 	duration prometheus.Histogram
@@ -58,7 +58,7 @@ var (
 	lanesDesc         = prometheus.NewDesc("tercet_push_topics", "Topics that this node pushes, counted once for each subscription.", nil, nil)
 )
 
-// stateCollector counts when it is asked.
+// stateCollector computes the state gauges at scrape time.
 type stateCollector struct{ d *Dispatcher }
 
 // Describe implements prometheus.Collector.

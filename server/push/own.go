@@ -12,15 +12,14 @@ import (
 )
 
 const (
-	// ownFor is how long what was found out about the nodes' addresses is good.
+	// ownFor is how long the nodes' resolved addresses are cached.
 	ownFor = 5 * time.Second
-	// ownTimeout bounds finding it out. Names without an answer keep the addresses that they had.
+	// ownTimeout limits a refresh. Names that do not resolve keep their previous addresses.
 	ownTimeout = time.Second
 )
 
-// ownAddresses tells which addresses are those of the cluster's nodes: any port of a node, at any address that one
-// of them gives as its own or that this machine has. A node that listens on all addresses of its machine names none of
-// them, so other addresses of other machines are not known. Host names are looked up.
+// ownAddresses recognises the cluster's own listeners: any node's port, on any advertised address or any address of this machine. Host
+// names are resolved. If a node on another machine listens on all interfaces, its unadvertised addresses are not recognised.
 type ownAddresses struct {
 	nodes  func() []raft.NodeStatus
 	lookup func(ctx context.Context, network, host string) ([]netip.Addr, error)
@@ -32,7 +31,7 @@ type ownAddresses struct {
 	machine []netip.Addr
 }
 
-// has reports whether an address, without a zone and not mapped, is one of a node.
+// has reports whether addr is a node's listener. addr must have no IPv6 zone and must not be IPv4-mapped.
 func (o *ownAddresses) has(addr netip.AddrPort) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -74,12 +73,12 @@ func (o *ownAddresses) refresh() {
 			}
 			addrs, err := o.lookup(ctx, "ip", host)
 			if err != nil {
-				addrs = before[host] // of a node that is away, perhaps
+				addrs = before[host] // the node may be down; keep its last addresses
 			}
 			o.names[host] = plain(addrs)
 		}
 	}
-	local, _ := net.InterfaceAddrs() // without them the names are all there is
+	local, _ := net.InterfaceAddrs() // on error, only the advertised addresses are used
 	for _, l := range local {
 		if p, err := netip.ParsePrefix(l.String()); err == nil {
 			o.machine = append(o.machine, p.Addr())
@@ -88,7 +87,7 @@ func (o *ownAddresses) refresh() {
 	o.machine = plain(o.machine)
 }
 
-// plain returns addresses as the guard compares them.
+// plain normalises addresses for comparison: no IPv6 zone, and not IPv4-mapped.
 func plain(addrs []netip.Addr) []netip.Addr {
 	out := make([]netip.Addr, len(addrs))
 	for i, a := range addrs {

@@ -8,27 +8,27 @@ import (
 	"tercet.dev/tercet/internal/settings"
 )
 
-// plan says which subscription pushes which topics, and how the groups have to be set for that.
+// plan assigns topics to subscriptions, and holds the resulting settings of each group.
 type plan struct {
 	topics   map[string][]string
 	settings map[groupKey]*groupSettings
-	// revision is groupChange.revision for a plan that lanes work by.
+	// revision is the groupChange.revision that lanes use for this plan.
 	revision uint64
 }
 
-// groupSettings are what all subscriptions of one group in one topic ask for together.
+// groupSettings are the combined settings of all subscriptions to one topic and group.
 type groupSettings struct {
 	// asked combines their settings by the rules of the settings table.
 	asked engine.GroupSettings
-	// claimed are the deployments that subscriptions name, in order. rest: there is a subscription that names none beside
-	// them, or alone. It gets what no other claims.
+	// claimed lists the deployments that subscriptions name, sorted. rest is set if a subscription names none; it receives the messages of
+	// all other deployments.
 	claimed []string
 	rest    bool
 	// revision is the plan's.
 	revision uint64
 }
 
-// excluded are the deployments that receives without one are to leave alone.
+// excluded returns the deployments that receives without a deployment must skip.
 func (g *groupSettings) excluded() []string {
 	if !g.rest {
 		return nil
@@ -36,15 +36,14 @@ func (g *groupSettings) excluded() []string {
 	return g.claimed
 }
 
-// shared reports whether several subscriptions have the group.
+// shared reports whether several subscriptions use the group.
 func (g *groupSettings) shared() bool { return len(g.claimed) > 1 || g.rest && len(g.claimed) > 0 }
 
 func (g *groupSettings) equal(h *groupSettings) bool {
 	return len(settings.Groups.Changed(g.override(), h.override())) == 0
 }
 
-// makePlan distributes the topics. Of several subscriptions that fit one topic, group and deployment, the one with the
-// longest pattern has it, so that a name comes before a prefix.
+// makePlan assigns the topics. If several subscriptions match one topic, group and deployment, an exact name wins, then the longest prefix.
 func makePlan(subs []*Subscription, known map[string][]string) *plan {
 	type place struct {
 		groupKey
@@ -102,7 +101,7 @@ func (p *plan) at(revision uint64) *plan {
 	return p
 }
 
-// narrower reports whether pattern a is more particular than b, both of which fit one topic.
+// narrower reports whether pattern a is more specific than b. Both must match the same topic.
 func narrower(a, b string) bool {
 	wildA, wildB := strings.HasSuffix(a, "*"), strings.HasSuffix(b, "*")
 	if wildA != wildB {

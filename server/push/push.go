@@ -12,34 +12,34 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// A push is one message on its way to its endpoint. The message is under a lease from before it starts.
+// A push is the delivery of one leased message to its endpoint.
 type push struct {
 	d     *Dispatcher
 	feed  *feed
 	topic string
-	// lane is the one that asked for the message, or has taken it over; left is done once it expects nothing of the push any more.
+	// lane is the lane that received the message or took it over. left ensures that the push is subtracted from the lane's count only once.
 	lane     *lane
 	left     sync.Once
 	delivery engine.Delivery
 	bare     bool
 	ticket   *ticket
 	begun    time.Time
-	// until is when the lease ends by this node's clock, which is the endpoint's as well. The cluster's may be days ahead,
-	// when it is a virtual one.
+	// until is when the lease ends by this node's wall clock, which the endpoint can compare with its own. A virtual cluster clock may be
+	// days ahead.
 	until time.Time
-	// routing: the message does not travel with the request, and the lease is one that a receive by id takes over.
+	// routing is set for a routing-only push: the request has no body, and the handler's receive by ID takes over the lease.
 	routing bool
-	// held is what of the budget for bodies this push has.
+	// held is the number of bytes reserved in the memory budget for bodies.
 	held int64
 }
 
-// lease is how long each lease is that the push holds.
+// lease returns the subscription's lease duration.
 func (p *push) lease() time.Duration { return time.Duration(p.feed.sub.Lease) * time.Second }
 
-// leaveLane lets the lane ask for another message.
+// leaveLane removes the push from its lane's count, so that the lane can receive another message.
 func (p *push) leaveLane() { p.left.Do(func() { p.lane.count(-1) }) }
 
-// run makes the request and settles what the endpoint did not.
+// run sends the request, and releases the message if the request failed.
 func (p *push) run() {
 	if !p.place() {
 		p.ticket.leave()
@@ -60,11 +60,11 @@ func (p *push) run() {
 	a := p.send()
 	p.d.metrics.observe(a)
 	delay, failure := max(time.Duration(sub.RetryAfter)*time.Second, a.pause), a.reason
-	// A receive by ID has replaced the lease, and the release then changes nothing.
+	// If the handler received the message by ID, this lease is stale and the release has no effect.
 	if failure == "" && p.routing && p.d.release(p.topic, sub, p.delivery.Receipt, delay, notReceived) {
 		failure = notReceived
 	}
-	if p.ticket.end() && a.verdict == overloaded && a.pause == 0 { // what it asks for with Retry-After is news
+	if p.ticket.end() && a.verdict == overloaded && a.pause == 0 { // an overload with Retry-After is never ignored
 		a.verdict = told
 	}
 	ep.release(a.verdict, failure, a.pause)
@@ -72,7 +72,7 @@ func (p *push) run() {
 	if a.silent && p.inHand() {
 		return
 	}
-	// An answer settles nothing: what it means, the SDK has said to the queue itself.
+	// A successful response does not acknowledge the message. The SDK does that with its own request.
 	if a.reason != "" {
 		if held := p.d.release(p.topic, sub, p.delivery.Receipt, delay, a.reason); !held && p.routing {
 			p.releaseTaken(delay, a.reason)
@@ -86,33 +86,33 @@ func (p *push) run() {
 // notReceived is the failure of a routing-only push that got a 2xx although nobody fetched its message.
 const notReceived = "responded without receiving the message by ID"
 
-// putOff gives a message back for as long as its lease still runs, if its handler has asked for a later delivery. The public client
-// extends the lease for that: the message would take one of the few places in flight while nobody works on it.
+// putOff releases a message for the rest of its lease if the handler asked for a later delivery. The SDK asks by extending the lease, which
+// would occupy a concurrency slot while no handler is running.
 func (p *push) putOff() {
 	a, err := p.grant(0)
 	if err != nil || a.Next == 0 || a.Story.Groups[0].Count != p.delivery.Count {
-		return // it is acknowledged, as nearly always
+		return // already acknowledged, which is the usual case
 	}
 	r, l := p.delivery.Receipt, a.Story.Groups[0]
 	r.Epoch = a.Next
-	// Commands have whole seconds: rounded up, or the message would come too early.
+	// Commands take whole seconds. Round up, so that the message is not delivered early.
 	left := time.Duration(l.LeasedUntil-a.Story.VisibleAt)*time.Millisecond + time.Second - time.Millisecond
 	p.d.release(p.topic, p.feed.sub, r, left, "the handler asked for a later delivery")
 }
 
-// inHandSlack is by how much a lease may differ from what the push knows of it: an extension takes its time. Handlers extend
-// theirs after ten seconds at the soonest.
+// inHandSlack is how far a lease may differ from the push's own record before that counts as a handler's extension. It covers the latency
+// of the push's extensions; handlers extend after ten seconds at the earliest.
 const inHandSlack = 5 * time.Second
 
-// inHand reports whether a handler may be at work though it has not answered. That its request is over says nothing of that: this
-// node may have cut it off, or a proxy may have given it up. A lease that is not what the push has made of it does.
+// inHand reports whether a handler may still be working on the message without having responded. A failed request does not rule that out,
+// because this node or a proxy may have aborted it. The evidence is a lease that someone else has extended or taken over.
 func (p *push) inHand() bool {
 	if p.d.life.Err() != nil {
 		return true
 	}
 	a, err := p.grant(0)
 	if err != nil || a.Next != p.delivery.Receipt.Epoch {
-		return true // not known, or taken over
+		return true // the query failed, or the lease was taken over
 	}
 	if p.routing {
 		return false
@@ -122,8 +122,8 @@ func (p *push) inHand() bool {
 	return extended.Abs() > inHandSlack
 }
 
-// exceeds reports whether this delivery is one more than the subscription allows. The group may allow more, for another
-// deployment's subscription. Deliveries before the message was last redriven do not count; only the engine knows of them.
+// exceeds reports whether this delivery is beyond the subscription's maxDeliveries. The group may allow more, for another deployment's
+// subscription. Deliveries before the last redrive do not count, and only the engine knows those.
 func (p *push) exceeds() bool {
 	sub := p.feed.sub
 	if sub.MaxDeliveries == 0 || sub.Park || int64(p.delivery.Count)-int64(p.delivery.Handoffs) <= sub.MaxDeliveries {
@@ -133,29 +133,28 @@ func (p *push) exceeds() bool {
 	return err == nil && a.More
 }
 
-// grant asks which grant of the message is in force, and whether it was delivered more than most times.
+// grant queries the message's current lease, and whether it was delivered more than most times.
 func (p *push) grant(most int) (engine.Answer, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), laneTimeout)
 	defer cancel()
 	return p.d.backend.Query(ctx, engine.Query{Kind: engine.QueryGrant, Topic: p.topic, Group: p.feed.sub.Group, From: p.delivery.Receipt.Offset, Max: most})
 }
 
-// releaseTaken makes a message deliverable again whose lease was taken over from this push by a receive by its ID: the
-// handler has failed and made no other call. That it is still this delivery shows in the count, which a lease that is
-// taken over keeps and every other grant raises.
+// releaseTaken releases the lease that a failed handler took over with a receive by ID. The delivery count shows whether the lease still
+// belongs to this delivery: a takeover keeps the count, and any other lease raises it.
 func (p *push) releaseTaken(delay time.Duration, reason string) {
 	r := p.delivery.Receipt
 	a, err := p.grant(0)
 	if err != nil || a.Next == 0 || a.Story.Groups[0].Count != p.delivery.Count {
-		return // it was settled, its lease ran out, or it has been given again
+		return // settled, expired or redelivered
 	}
 	r.Epoch = a.Next
 	p.d.release(p.topic, p.feed.sub, r, delay, reason)
 }
 
-// place waits for a place among the endpoint's requests. The lease is kept meanwhile. When the subscription changes, the push goes on
-// to the endpoint that it has then, and without one the message is given back: the old one may not answer, and whoever waits there would
-// wait for all others to be given up.
+// place waits for a concurrency slot, extending the lease meanwhile, and reports whether to send the request. If the subscription changes,
+// the push moves to its new endpoint, or gives the message back if there is none. The old endpoint may be down, and its queue would drain
+// only by timeouts.
 func (p *push) place() bool {
 	for waits := p.lane.ctx; ; {
 		ctx, cancel := context.WithTimeout(waits, p.lease()/3)
@@ -178,7 +177,7 @@ func (p *push) place() bool {
 			case p.giveBack():
 				return false
 			default:
-				waits = p.d.life // attempted in any case, and there may be a successor by then
+				waits = p.d.life // it must be attempted, so keep waiting; a successor may appear meanwhile
 			}
 		}
 		if !p.extend() {
@@ -187,14 +186,15 @@ func (p *push) place() bool {
 	}
 }
 
-// giveBack makes a message deliverable again that was shown to nobody, and reports whether this node has nothing to do with it any more. Where
-// the outcome is not known the lease runs out.
+// giveBack returns an unsent message to the group, and reports whether this node is done with it. If the outcome is unknown, the lease
+// expires.
 func (p *push) giveBack() bool {
 	sub, receipt := p.feed.sub, p.delivery.Receipt
 	if code, err := p.d.change(p.topic, sub, receipt, engine.Settle{Op: engine.TakeBack}); err != nil || code != errs.BadRequest {
 		return true
 	}
-	// Below feature level 2 it counts as a delivery. The last one that the group allows is attempted all the same: it would be given up unseen.
+	// Below feature level 2 there is no TakeBack, and a release uses up the delivery. The last allowed delivery is therefore attempted, or
+	// the message would be dropped unseen.
 	ctx, cancel := context.WithTimeout(p.d.life, laneTimeout)
 	defer cancel()
 	s, _, err := settingsOf(ctx, p.d.backend, p.topic, sub.Group)
@@ -205,7 +205,7 @@ func (p *push) giveBack() bool {
 	return true
 }
 
-// load reads the message, and decides whether it travels with the request.
+// load reads the message and decides between an inline and a routing-only push. It returns false if the push cannot proceed.
 func (p *push) load() bool {
 	d, sub := p.d, p.feed.sub
 	if p.bare {
@@ -216,14 +216,14 @@ func (p *push) load() bool {
 		err := d.backend.Load(one)
 		d.loads.Release(1)
 		if p.delivery = one[0]; err != nil || p.delivery.Gone {
-			// Expired meanwhile; or the node is on its way out, and the lease runs out.
+			// The message has expired, or the node is stopping and the lease will expire.
 			return false
 		}
 	}
 	size := int64(len(p.delivery.Body))
-	// An empty body may look like none to a framework, and the SDK refuses an inline push without one.
+	// An empty body goes routing-only, because frameworks may report it as missing and the SDK rejects an inline push without a body.
 	if sub.Type == wire.PushV2Beta && p.delivery.Large == nil && size > 0 && size <= sub.InlineMax && p.hold(size) {
-		// A node that was cut off while the message waited for its place may have lost it to another one.
+		// If this node was partitioned while waiting for a slot, the lease may have expired and gone to another node.
 		return time.Now().Before(p.until)
 	}
 	p.routing = true
@@ -233,8 +233,8 @@ func (p *push) load() bool {
 	return p.settle(engine.Settle{Op: engine.Route})
 }
 
-// hold takes a body's size from the budget. Where it does not fit, the message goes routing only, which holds
-// nothing: an endpoint that is slow to take bodies costs no other endpoint its own.
+// hold reserves size bytes in the memory budget for bodies, and reports whether they fit. Each subscription has a limited share, so that a
+// slow endpoint cannot exhaust the budget.
 func (p *push) hold(size int64) bool {
 	if size <= bodyFree {
 		return true
@@ -270,7 +270,7 @@ func (p *push) send() answer {
 	now := time.Now()
 	e := event{sub: sub, url: p.feed.http.url, topic: p.topic, region: d.region, agent: d.agent, id: sealer.MessageID(p.delivery.ID), delivery: &p.delivery, until: p.until, now: now}
 	if p.routing {
-		// The lease is for this node alone, to know that nobody else pushes the message meanwhile.
+		// Keep extending the lease, so that no other node pushes the message before the handler takes it over.
 		stop := p.keep(ctx)
 		defer stop()
 	} else {
@@ -291,22 +291,22 @@ func (p *push) send() answer {
 	return a
 }
 
-// renewed is how long before its end a lease is looked at. Who wants it longer has made it so by then, and a message that is settled can still
-// be told from one that was left.
+// renewed is how long before its end a lease is checked for a stall. A running handler has extended it by then, and a settled message can
+// still be told from an abandoned one.
 const renewed = time.Second
 
-// watch gives the place of a request to others once nobody has its message in hand: the lease is all but over, and no handler has made it
-// longer, or none has asked for a message that does not travel. The request goes on, as its answer is waited for whatever the lease does.
+// watch marks the request as stalled, which frees its slot, once no handler is working on the message. That is when the lease is about to
+// expire without an extension, or a routing-only message was never fetched. The request itself keeps running.
 func (p *push) watch(ctx context.Context) {
 	for {
 		a, err := p.grant(0)
-		left := p.lease() / 3 // until the next look, if this one told nothing
+		left := p.lease() / 3 // time until the next check, if the query fails
 		if err == nil {
 			if a.Story == nil {
 				if end := p.delivery.ExpiresAt; end > p.begun.UnixMilli() && end <= time.Now().UnixMilli() {
-					break // nobody can hold on to it any more
+					break // the message has expired
 				}
-				p.ticket.inHand() // settled
+				p.ticket.inHand() // a handler has settled the message
 				return
 			}
 			l := a.Story.Groups[0]
@@ -329,7 +329,7 @@ func (p *push) watch(ctx context.Context) {
 	}
 }
 
-// keep holds the lease of a routing-only push until it is stopped, or was taken over.
+// keep extends the lease of a routing-only push until stop is called or the lease is taken over.
 func (p *push) keep(ctx context.Context) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan struct{})
@@ -344,19 +344,18 @@ func (p *push) keep(ctx context.Context) (stop func()) {
 	return func() { cancel(); <-done }
 }
 
-// extend makes the push's own lease longer, and reports whether it was still its own. Where the outcome is not known it
-// may be: it shows the next time.
+// extend extends the push's lease, and reports whether the push still holds it. An unknown outcome counts as held until the next call.
 func (p *push) extend() bool {
 	until := time.Now().Add(p.lease())
 	code, err := p.d.change(p.topic, p.feed.sub, p.delivery.Receipt, engine.Settle{Op: engine.Extend, Visibility: p.lease()})
 	if err == nil && code == errs.OK {
 		p.until = until
 	}
-	// A lease that cannot be made longer than its message lives is still this one's.
+	// A lease that cannot be extended past the message's expiry is still held.
 	return err != nil || code == errs.OK || code == errs.ExtendPastExpiry
 }
 
-// settle changes the push's own lease, and reports whether it was still its own.
+// settle applies s to the push's lease, and reports whether the push still held it.
 func (p *push) settle(s engine.Settle) bool {
 	return p.d.settle(p.topic, p.feed.sub, p.delivery.Receipt, s)
 }
@@ -366,15 +365,15 @@ func (d *Dispatcher) settle(topic string, sub *Subscription, receipt engine.Rece
 	return err == nil && code == errs.OK
 }
 
-// change has a lease changed. An error means that the outcome is not known.
+// change proposes s for one lease. An error means that the outcome is unknown.
 func (d *Dispatcher) change(topic string, sub *Subscription, receipt engine.Receipt, s engine.Settle) (errs.Code, error) {
 	s.Topic, s.Group, s.Deployment, s.Receipts = topic, sub.Group, sub.Deployment, []engine.Receipt{receipt}
-	// Not the dispatcher's life: what is left to say is said while the node stops, too.
+	// Do not use d.life: results must still be recorded while the node shuts down.
 	ctx, cancel := context.WithTimeout(context.Background(), laneTimeout)
 	defer cancel()
 	r, err := d.backend.Propose(ctx, raft.Proposal{Command: s.AppendTo(nil)})
 	if err != nil {
-		d.log.Debug("a lease could not be changed and runs out instead", "subscription", sub.ID, "error", err)
+		d.log.Debug("cannot update a lease; it will expire", "subscription", sub.ID, "error", err)
 		return errs.OK, err
 	}
 	if r.Code == errs.OK && len(r.Codes) > 0 {
@@ -383,8 +382,7 @@ func (d *Dispatcher) change(topic string, sub *Subscription, receipt engine.Rece
 	return r.Code, nil
 }
 
-// release makes a message deliverable again after a delay, if the lease is still the one of this delivery, and reports
-// whether it was.
+// release makes a message deliverable again after a delay. It reports false, and does nothing, if the receipt is stale.
 func (d *Dispatcher) release(topic string, sub *Subscription, receipt engine.Receipt, delay time.Duration, reason string) bool {
 	if len(reason) > limits.ReasonBytesMax {
 		reason = reason[:limits.ReasonBytesMax]

@@ -27,14 +27,14 @@ const (
 	mediaCloudEvent = "application/cloudevents+json"
 )
 
-// headersBytesMax is up to which size a message's application headers travel with a push: Node.js, for one, refuses a
-// head of more than 16 KiB, and what it refuses it would refuse for ever.
+// headersBytesMax is the size up to which a message's application headers are included in a push. Node.js, for example, rejects more than
+// 16 KiB of headers, and every retry would fail the same way.
 const headersBytesMax = 8 << 10
 
-// headerPrefix stands before the name of an application header, which could otherwise pass for one of the event's.
+// headerPrefix is prepended to application headers, so that they cannot be mistaken for the event's own.
 const headerPrefix = "tercet-header-"
 
-// traceHeaders are the producer's, and travel under names of their own. So does the message's key.
+// traceHeaders maps the producer's trace headers and the message key to their names in a push. They get no headerPrefix.
 var traceHeaders = map[string]string{
 	engine.HeaderKey: engine.HeaderKey,
 	"traceparent":    "x-vercel-queue-traceparent",
@@ -42,21 +42,21 @@ var traceHeaders = map[string]string{
 	"baggage":        "x-vercel-queue-baggage",
 }
 
-// event is one push before it is a request.
+// event holds the data from which a push request is built.
 type event struct {
 	sub    *Subscription
 	url    *url.URL
 	topic  string
 	region string
 	agent  string
-	// id and receipt are texts. An empty receipt makes a push routing only.
+	// id and receipt are in their external text form. An empty receipt makes the push routing-only.
 	id, receipt string
 	delivery    *engine.Delivery
-	// until is when the lease ends. It and now are by this node's clock.
+	// until is when the lease ends. Both times are from this node's wall clock.
 	until, now time.Time
 }
 
-// request makes the HTTP request. Names of headers are set as they go on the wire.
+// request builds the HTTP request. Header names are set exactly as sent, without canonicalisation.
 func (e *event) request(ctx context.Context) (*http.Request, error) {
 	h := make(http.Header, 24)
 	var body []byte
@@ -95,7 +95,7 @@ func (e *event) request(ctx context.Context) (*http.Request, error) {
 				set("ce-vqsexperimentalhandoffcount", strconv.Itoa(int(n)))
 			}
 			set("ce-vqscreatedat", published)
-			if e.delivery.ExpiresAt > 0 { // what XADD has added need not expire
+			if e.delivery.ExpiresAt > 0 { // an XADD entry may have no expiry
 				set("ce-vqsexpiresat", string(wire.AppendTime(nil, e.delivery.ExpiresAt)))
 			}
 			set("ce-vqsvisibilitydeadline", string(wire.AppendTime(nil, e.until.UnixMilli())))
@@ -130,7 +130,7 @@ func (e *event) signed(ctx context.Context, h http.Header, body []byte) (*http.R
 	return req, nil
 }
 
-// messageHeaders adds the headers that the message was published with: the application's as often as they were there.
+// messageHeaders adds the headers that the message was published with, keeping repeated application headers.
 func (e *event) messageHeaders(to http.Header) {
 	size := 0
 	for _, h := range e.delivery.Headers {
@@ -138,7 +138,7 @@ func (e *event) messageHeaders(to http.Header) {
 	}
 	for _, h := range e.delivery.Headers {
 		if !token(h.Name) || !printable(h.Value) {
-			continue // stored by the other protocol
+			continue // not valid in HTTP; it was published over the Valkey protocol
 		}
 		if name, ok := traceHeaders[h.Name]; ok {
 			if len(h.Value) <= headersBytesMax/4 {
@@ -150,7 +150,7 @@ func (e *event) messageHeaders(to http.Header) {
 	}
 }
 
-// token reports whether s can be a header's name.
+// token reports whether s is a valid HTTP header name.
 func token(s string) bool {
 	for i := 0; i < len(s); i++ {
 		c := s[i]
@@ -161,42 +161,42 @@ func token(s string) bool {
 	return s != ""
 }
 
-// printable reports whether s can be a header's value: all but control characters, bytes beyond ASCII too.
+// printable reports whether s is a valid HTTP header value. Only control characters other than tab are invalid.
 func printable(s string) bool {
 	return !strings.ContainsFunc(s, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f })
 }
 
-// answer is what became of a request.
+// answer is the outcome of a request.
 type answer struct {
 	verdict verdict
-	// reason says why it counts as failed; empty for a 2xx.
+	// reason describes the failure. It is empty for a 2xx.
 	reason string
-	// kind is how metrics call it.
+	// kind is the value of the metrics label "answer".
 	kind string
-	// pause is what a Retry-After asked for.
+	// pause is the response's Retry-After.
 	pause time.Duration
-	// silent: whoever answered, if anybody did, it was not the handler, which may be at work.
+	// silent is set if there was no response, or a proxy timed out, so the handler may still be running.
 	silent bool
 	// unreachable: no connection could be made, so the message played no part in the failure.
 	unreachable bool
-	// through: the public client has answered. It is through with the message then, and has acknowledged it or extended its lease
-	// until it is to come again.
+	// through is set if the SDK sent its success response. It has then either acknowledged the message, or extended the lease to delay the
+	// next delivery.
 	through bool
 }
 
-// clientAnswer is what the public client answers for a message that its handler has not failed on.
+// clientAnswer is the SDK's response body when the handler did not fail.
 const clientAnswer = `{"status":"success"}`
 
-// retryAfterHeaderMax bounds what a Retry-After can ask for, of the endpoint's pushes and of the message.
+// retryAfterHeaderMax caps a Retry-After, both as the endpoint's pause and as the message's retry delay.
 const retryAfterHeaderMax = time.Hour
 
-// answerBytesMax is how much of an answer is read; what follows is cut off with the connection.
+// answerBytesMax is how much of a response body is read. If there is more, the connection is closed.
 const answerBytesMax = 64 << 10
 
-// reasonBytesMax bounds what is kept of an answer's body in a reason.
+// reasonBytesMax limits how much of a response body is quoted in a failure reason.
 const reasonBytesMax = 200
 
-// judge reads an answer to its end, or says why there is none.
+// judge reads a response and classifies it, or classifies err if there is none.
 func judge(res *http.Response, err error, now time.Time) answer {
 	if err != nil {
 		return judgeError(err)
@@ -204,13 +204,13 @@ func judge(res *http.Response, err error, now time.Time) answer {
 	defer res.Body.Close()
 	head := make([]byte, 0, 512)
 	var readErr error
-	if res.StatusCode != http.StatusSwitchingProtocols { // then the connection does not end with the request
+	if res.StatusCode != http.StatusSwitchingProtocols { // after a 101 the body is the open connection, and reading it could block forever
 		head, readErr = readSome(res.Body, head)
 	}
 	a := answer{kind: strconv.Itoa(res.StatusCode/100) + "xx"}
 	switch code := res.StatusCode; {
 	case code >= 200 && code < 300:
-		// Without the rest the status has arrived all the same, and the lease decides in any case.
+		// A read error does not matter here: the status has arrived, and the lease decides the outcome.
 		a.through = readErr == nil && string(bytes.TrimSpace(head)) == clientAnswer
 		return a
 	case code == http.StatusTooManyRequests:
@@ -233,7 +233,7 @@ func judge(res *http.Response, err error, now time.Time) answer {
 	return a
 }
 
-// readSome reads an answer's body up to its bound and returns how it begins.
+// readSome reads up to answerBytesMax of a response body, and returns as much of its start as fits in head.
 func readSome(r io.Reader, head []byte) ([]byte, error) {
 	r = io.LimitReader(r, answerBytesMax)
 	for len(head) < cap(head) {
@@ -250,7 +250,7 @@ func readSome(r io.Reader, head []byte) ([]byte, error) {
 	return head, err
 }
 
-// judgeError says what a request without an answer failed of. The address stands in it, the request does not.
+// judgeError classifies a request that got no response. The reason includes the address but not the URL.
 func judgeError(err error) answer {
 	a := answer{verdict: overloaded, kind: "connection", silent: true}
 	if u, ok := errors.AsType[*url.Error](err); ok {
@@ -278,7 +278,7 @@ func isTimeout(err error) bool {
 	return ok && t.Timeout()
 }
 
-// clean makes one short line of text that an endpoint chose.
+// clean turns untrusted response text into one short line without control characters.
 func clean(b []byte) string {
 	b = bytes.TrimSpace(b)
 	cut := len(b) > reasonBytesMax
@@ -303,7 +303,7 @@ func clean(b []byte) string {
 	return text
 }
 
-// retryAfter reads the header in its two forms: seconds, and a date. It is an hour at most.
+// retryAfter parses a Retry-After header, given in seconds or as a date, and caps it at retryAfterHeaderMax.
 func retryAfter(value string, now time.Time) time.Duration {
 	if value == "" {
 		return 0

@@ -10,19 +10,19 @@ import (
 	"time"
 )
 
-// requester is what carries a subscription's requests.
+// requester is a subscription's HTTP client.
 type requester struct {
 	client *http.Client
 	url    *url.URL
-	// err is why there is none.
+	// err is set if the client could not be created.
 	err error
-	// bytes counts the bodies of requests in progress.
+	// bytes is the total body size of the requests in progress.
 	bytes atomic.Int64
-	// begun holds when each push began that waits for its answer.
+	// begun maps each push that awaits a response to its start time.
 	begun sync.Map
 }
 
-// oldest is when the request was begun that has waited longest, zero for none.
+// oldest returns the start time of the oldest request in progress, or the zero time.
 func (r *requester) oldest() (oldest time.Time) {
 	r.begun.Range(func(_, begun any) bool {
 		if t := begun.(time.Time); oldest.IsZero() || t.Before(oldest) {
@@ -39,17 +39,17 @@ func newRequester(s *Subscription, guard *Guard, connections int) *requester {
 	return r
 }
 
-// idleRace is how long after a request was begun its connection may turn out to have been closed while it was idle.
+// idleRace is how soon after its start a request must fail to be blamed on an idle connection that the server had just closed.
 const idleRace = time.Second
 
-// do makes a request. If the endpoint has just closed the idle connection that it went out on, it is made again on a new one, once:
-// net/http would try all idle connections, and a message that kills whoever handles it would reach the process behind each of them. Not so if a
-// handler has had the message in hand: it may have acknowledged it before its connection broke.
+// do sends a request. If it fails because the endpoint had just closed the idle connection, do retries once on a new connection. net/http's
+// own retry would try every idle connection, so a message that crashes its handler would reach every process. There is no retry if inHand
+// reports that a handler got the message, which it may have acknowledged.
 func (r *requester) do(req *http.Request, inHand func() bool) (*http.Response, error) {
 	begun, reused := time.Now(), false
 	trace := &httptrace.ClientTrace{GotConn: func(c httptrace.GotConnInfo) {
 		secure, ok := c.Conn.(*tls.Conn)
-		// HTTP/2 tells a request that went out too late from one that its handler reset.
+		// HTTP/2 needs no retry here: it can tell a request that raced a close from one that the handler reset.
 		reused = c.Reused && !(ok && secure.ConnectionState().NegotiatedProtocol == "h2")
 	}}
 	res, err := r.client.Do(req.WithContext(httptrace.WithClientTrace(req.Context(), trace)))
@@ -58,11 +58,11 @@ func (r *requester) do(req *http.Request, inHand func() bool) (*http.Response, e
 	}
 	r.client.CloseIdleConnections()
 	again := req.Clone(req.Context())
-	again.Body, _ = req.GetBody() // of bytes in memory it never fails
+	again.Body, _ = req.GetBody() // cannot fail for an in-memory body
 	return r.client.Do(again)
 }
 
-// retire closes connections that nothing uses.
+// retire closes the idle connections.
 func (r *requester) retire() {
 	if r.client != nil {
 		r.client.CloseIdleConnections()

@@ -47,8 +47,8 @@ func redact(c *server.Call, s *wire.Subscription) {
 	}
 }
 
-// Extension returns the routes of subscriptions for the HTTP server. Whoever may administrate the topics of a
-// subscription may see and delete it; to create or replace one takes the right to receive as well.
+// Extension returns the subscription routes for the HTTP server. Reading or deleting a subscription needs the admin scope for its topics,
+// and monitor suffices for a redacted read. Creating or replacing one also needs the receive scope.
 func (d *Dispatcher) Extension() server.Extension {
 	route := func(method, pattern string, handle func(*server.Call) (int, any, error)) server.Route {
 		access := server.Admin
@@ -75,7 +75,7 @@ func (d *Dispatcher) serveCreate(c *server.Call) (int, any, error) {
 		return 0, nil, err
 	}
 	if w.Topic != "" {
-		// Whoever has messages sent somewhere can read them there.
+		// A subscription lets its creator read the messages, so it needs the receive scope too.
 		for _, access := range []server.Access{server.Admin, server.Receive} {
 			if err := c.Allows(access, w.Topic); err != nil {
 				return 0, nil, err
@@ -188,19 +188,19 @@ func (d *Dispatcher) serveDrain(c *server.Call) (int, any, error) {
 	}
 	for _, g := range out.Groups {
 		if c.Allows(readAccess, g.Topic) != nil {
-			return 0, nil, errs.New(errs.Forbidden, "the token needs the scope admin or monitor for every topic of the deployment") // whose names it need not know
+			return 0, nil, errs.New(errs.Forbidden, "the token needs the scope admin or monitor for every topic of the deployment") // do not reveal the topics' names
 		}
 	}
 	return http.StatusOK, out, nil
 }
 
-// stateSubject is what the dispatchers of other nodes ask about.
+// stateSubject is the AskLeader subject for subscription states.
 const stateSubject = "push state"
 
-// workSubject is what the virtual clock asks: whether pushes are under way.
+// workSubject is the AskLeader subject with which the virtual clock asks whether pushes are in progress.
 const workSubject = "push work"
 
-// answerWork answers with one byte, 1 while pushes are under way or subscriptions have not begun to ask for messages.
+// answerWork returns one byte: 1 while pushes are in progress or a subscription has not started receiving, and 0 otherwise.
 func (d *Dispatcher) answerWork([]byte) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(d.life, askTimeout)
 	defer cancel()
@@ -210,8 +210,8 @@ func (d *Dispatcher) answerWork([]byte) ([]byte, error) {
 	return []byte{0}, nil
 }
 
-// begun reports whether all subscriptions wait for messages, those too that were made a moment ago. One whose endpoint
-// is not to be asked at present does not.
+// begun reports whether every active subscription has started its long polls, including any that was just created. Paused, throttled and
+// failing subscriptions are ignored.
 func (d *Dispatcher) begun(ctx context.Context) bool {
 	term, ok := d.backend.Leading()
 	if !ok || d.reconcile(ctx, term) != nil {
@@ -240,23 +240,23 @@ func (d *Dispatcher) begun(ctx context.Context) bool {
 	return true
 }
 
-// busy reports whether the leader has pushes under way, or is about to begin.
+// busy reports whether the leader has pushes in progress or about to start.
 func (d *Dispatcher) busy(ctx context.Context) bool {
 	answer, err := d.backend.AskLeader(ctx, workSubject, nil)
 	return err == nil && len(answer) == 1 && answer[0] == 1
 }
 
-// askTimeout bounds a question to the leader: the rest of the answer is there already.
+// askTimeout is the timeout for AskLeader. It is short, because a response is still useful without the leader's part.
 const askTimeout = 2 * time.Second
 
-// pushState is the state of a subscription of a certain revision.
+// pushState is the state of one revision of a subscription.
 type pushState struct {
 	ID       string                  `json:"id"`
 	Revision uint64                  `json:"revision"`
 	State    *wire.SubscriptionState `json:"state,omitempty"`
 }
 
-// answerStates answers other nodes' questions for the states of subscriptions.
+// answerStates serves other nodes' requests for subscription states.
 func (d *Dispatcher) answerStates(question []byte) ([]byte, error) {
 	var of []pushState
 	if err := json.Unmarshal(question, &of); err != nil {
@@ -268,8 +268,7 @@ func (d *Dispatcher) answerStates(question []byte) ([]byte, error) {
 	return json.Marshal(of)
 }
 
-// fillStates asks the leader, which alone knows how endpoints fare. Where there is nothing to be had, the answer goes
-// without.
+// fillStates fetches the subscriptions' states from the leader, the only node that has them. On failure it leaves them unset.
 func (d *Dispatcher) fillStates(ctx context.Context, subs []*wire.Subscription) {
 	if _, leads := d.backend.Leading(); leads || len(subs) == 0 {
 		return

@@ -14,12 +14,11 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// writeAttempts is how often a change is tried anew that another one got ahead of.
+// writeAttempts is how often a change is attempted when it conflicts with a concurrent one.
 const writeAttempts = 8
 
-// Create creates or replaces the subscription of a topic, group and deployment; created says which. When it returns,
-// the subscription is in force: the groups exist from the beginning of their topics on, and whatever is published
-// from now on is pushed. With dryRun it only says what it would do.
+// Create creates or replaces the subscription of a topic, group and deployment; created reports which. When it returns, the groups exist,
+// starting at the beginning of their topics, and every later publish will be pushed. With dryRun it only reports what would change.
 func (d *Dispatcher) Create(ctx context.Context, w *wire.Subscription, dryRun bool) (out wire.Subscription, created, changed bool, err error) {
 	s, err := fromWire(w, d.guard)
 	if err == nil {
@@ -74,8 +73,8 @@ func (d *Dispatcher) Create(ctx context.Context, w *wire.Subscription, dryRun bo
 	return out, false, false, errs.New(errs.Conflict, "the subscription is being changed concurrently")
 }
 
-// wholly returns a context for a change of several steps, which goes on when its client has gone: groups would else keep bounds for
-// which there is no subscription. The time that the request has stays.
+// wholly returns a context that keeps ctx's deadline but ignores its cancellation. A multi-step change must finish even if the client
+// disconnects, or groups would keep settings that belong to no subscription.
 func wholly(ctx context.Context) (context.Context, context.CancelFunc) {
 	until, limited := ctx.Deadline()
 	if !limited {
@@ -84,16 +83,17 @@ func wholly(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithDeadline(context.WithoutCancel(ctx), until)
 }
 
-// store configures a subscription's groups and stores it, as put does. If it could not be stored, its groups do not keep what it asks for.
+// store configures a subscription's groups, then stores it with put. If storing fails, it rolls the groups' settings back.
 func (d *Dispatcher) store(ctx context.Context, next *Subscription, revision uint64) error {
-	// Before the subscription is stored, so that nothing is pushed under the old settings.
+	// Configure first, so that nothing is pushed under the old settings.
 	err := d.configure(ctx, next, adding)
 	if err == nil {
 		err = put(ctx, d.backend, next, revision)
 	}
 	switch errs.CodeOf(err) {
 	case errs.OK:
-		// The leader may have undone that meanwhile, going by the stored subscriptions. If this fails, its lanes catch up.
+		// Configure again: the leader may have reverted the settings before the subscription was stored. If this fails, the lanes repair
+		// them.
 		if err := d.configure(ctx, next, added); err != nil {
 			d.log.Warn("cannot confirm the settings of a subscription's groups", "subscription", next.ID, "error", err)
 		}
@@ -101,13 +101,13 @@ func (d *Dispatcher) store(ctx context.Context, next *Subscription, revision uin
 	case errs.Conflict, errs.Precondition, errs.NotFound:
 		return err
 	}
-	// The cluster may be away, and then the request's time is over.
+	// Use a new deadline, because an unavailable cluster may have used up the request's.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), laneTimeout)
 	defer cancel()
 	now, e := find(ctx, d.backend, next.ID)
 	if e == nil && now != nil && now.same(next) {
 		next.Revision = now.Revision
-		return nil // only the answer was lost, and nobody would be told the secret
+		return nil // it was stored and only the reply was lost; an error would hide the new secret from the caller
 	}
 	if e == nil {
 		e = d.configure(ctx, next, removed)
@@ -118,7 +118,7 @@ func (d *Dispatcher) store(ctx context.Context, next *Subscription, revision uin
 	return err
 }
 
-// A stage says how a subscription relates to the stored ones.
+// A stage is the point in a subscription's change at which configure is called.
 type stage int
 
 const (
@@ -129,7 +129,7 @@ const (
 
 // configure updates the groups of a subscription that is being added or removed.
 func (d *Dispatcher) configure(ctx context.Context, sub *Subscription, at stage) error {
-	now, err := apply(ctx, d.backend, &engine.Tick{}) // this node's applied index may lag
+	now, err := apply(ctx, d.backend, &engine.Tick{}) // the Tick yields a current log index; this node's applied index may lag
 	if err != nil {
 		return err
 	}
@@ -155,7 +155,7 @@ func (d *Dispatcher) configure(ctx context.Context, sub *Subscription, at stage)
 	return applyAll(ctx, d.backend, changes)
 }
 
-// names lists the topics that a pattern stands for now; one that is a name stands for itself.
+// names returns the existing topics that match a prefix pattern, or the pattern itself if it is an exact name.
 func (d *Dispatcher) names(ctx context.Context, pattern string) ([]string, error) {
 	if prefix, wild := strings.CutSuffix(pattern, "*"); wild {
 		return topics(ctx, d.backend, prefix)
@@ -163,7 +163,7 @@ func (d *Dispatcher) names(ctx context.Context, pattern string) ([]string, error
 	return []string{pattern}, nil
 }
 
-// planFor makes a plan for certain topics alone.
+// planFor makes a plan for only the named topics.
 func planFor(subs []*Subscription, names []string) *plan {
 	known := make(map[string][]string)
 	var fit []*Subscription
@@ -187,7 +187,7 @@ func planFor(subs []*Subscription, names []string) *plan {
 	return makePlan(fit, known)
 }
 
-// List returns subscriptions by ID after one, with what this node knows of their state.
+// List returns up to limit subscriptions with IDs above after, in order. Their states are set only on the leader.
 func (d *Dispatcher) List(ctx context.Context, after string, limit int) (wire.Subscriptions, error) {
 	out := wire.Subscriptions{Subscriptions: []wire.Subscription{}}
 	a, err := d.backend.Query(ctx, engine.Query{Kind: engine.QueryDocuments, Table: Table, After: after, Max: limit})
@@ -228,8 +228,8 @@ func (d *Dispatcher) find(ctx context.Context, id string) (*Subscription, error)
 	return s, err
 }
 
-// Delete deletes a subscription. Its groups stay, with what they have done; what is in flight is settled as ever. The
-// bounds it set no longer hold, and what it claimed of a deployment is no longer kept from the group's other receives.
+// Delete deletes a subscription. Its groups keep their positions, and messages in flight are settled as usual. Its limits are lifted, and
+// its deployment's messages become visible to the group's other consumers.
 func (d *Dispatcher) Delete(ctx context.Context, id string) error {
 	ctx, cancel := wholly(ctx)
 	defer cancel()
@@ -246,8 +246,7 @@ func (d *Dispatcher) Delete(ctx context.Context, id string) error {
 	return nil
 }
 
-// Rotate gives a subscription a new signing secret. Pushes are signed with the old ones as well until overlap has
-// passed.
+// Rotate gives a subscription a new signing secret. Pushes are also signed with the old secrets until the overlap period ends.
 func (d *Dispatcher) Rotate(ctx context.Context, id string, r wire.RotateSecret) (wire.Subscription, error) {
 	var out wire.Subscription
 	overlap := overlapDefault
@@ -295,7 +294,7 @@ func (d *Dispatcher) Rotate(ctx context.Context, id string, r wire.RotateSecret)
 	return out, errs.New(errs.Conflict, "the subscription is being changed concurrently")
 }
 
-// Drained says what the groups of a deployment's subscriptions have not done of its messages.
+// Drained reports how many of a deployment's messages its subscriptions have not finished, by group.
 func (d *Dispatcher) Drained(ctx context.Context, deployment string) (wire.DeploymentDrain, error) {
 	out := wire.DeploymentDrain{DeploymentID: deployment, Drained: true, Groups: []wire.DrainGroup{}}
 	if !validName(deployment) {
@@ -321,7 +320,7 @@ func (d *Dispatcher) Drained(ctx context.Context, deployment string) (wire.Deplo
 		}
 		found = true
 		for _, topic := range p.topics[s.ID] {
-			// Delayed ones first: what becomes visible meanwhile is then counted twice and not missed.
+			// Count delayed messages first, so that one that becomes visible meanwhile is counted twice instead of missed.
 			left := wire.DrainGroup{SubscriptionID: s.ID, Topic: topic, ConsumerGroup: s.Group}
 			if left.Delayed, err = d.delayed(ctx, topic, deployment); err != nil {
 				return out, err
@@ -368,7 +367,7 @@ func (d *Dispatcher) delayed(ctx context.Context, topic, deployment string) (n u
 	}
 }
 
-// State is what this node knows of a subscription while it leads, nil otherwise.
+// State returns the state of a subscription's revision, or nil if this node is not pushing it.
 func (d *Dispatcher) State(id string, revision uint64) *wire.SubscriptionState {
 	d.mu.Lock()
 	f := d.feeds[id]

@@ -18,14 +18,14 @@ const (
 	secretBytes    = 32
 )
 
-// newSecret draws a signing secret.
+// newSecret generates a random signing secret.
 func newSecret() string {
 	var b [secretBytes]byte
 	_, _ = rand.Read(b[:]) // never fails, by its contract
 	return secretPrefix + base64.StdEncoding.EncodeToString(b[:])
 }
 
-// secretKey returns the key that a secret's text stands for.
+// secretKey decodes a secret's text into its HMAC key.
 func secretKey(text string) ([]byte, error) {
 	encoded, ok := strings.CutPrefix(text, secretPrefix)
 	if !ok {

@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// giveUpAfter has the system break a connection whose other end has taken nothing for so long. By itself it goes on for a
-// quarter of an hour.
+// giveUpAfter sets TCP_USER_TIMEOUT, so that the kernel drops a connection whose data stays unacknowledged for d. The default is about 15
+// minutes.
 func giveUpAfter(c syscall.RawConn, d time.Duration) {
 	_ = c.Control(func(fd uintptr) {
 		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(d.Milliseconds()))

@@ -16,7 +16,7 @@ const Table = "subscriptions"
 // pageMax is how many items one query asks for.
 const pageMax = 500
 
-// list returns all subscriptions by ID. One that cannot be read is passed over: a newer release may have written it.
+// list returns all subscriptions, sorted by ID. It skips those that it cannot decode, which a newer release may have written.
 func list(ctx context.Context, b querier) ([]*Subscription, error) {
 	var out []*Subscription
 	after := ""
@@ -78,7 +78,7 @@ func put(ctx context.Context, b proposer, s *Subscription, revision uint64) erro
 	return nil
 }
 
-// apply has a command applied; a refusal by the engine is an error.
+// apply proposes a command, and turns a result code other than OK into an error.
 func apply(ctx context.Context, b proposer, c engine.Command) (raft.Reply, error) {
 	r, err := b.Propose(ctx, raft.Proposal{Command: c.AppendTo(nil)})
 	if err == nil && r.Code != errs.OK {
@@ -89,12 +89,12 @@ func apply(ctx context.Context, b proposer, c engine.Command) (raft.Reply, error
 	return r, err
 }
 
-// topics lists the names of topics that begin with a prefix and that the queue protocol can name.
+// topics lists the topics that begin with prefix and have names that are valid in the HTTP protocol.
 func topics(ctx context.Context, b querier, prefix string) ([]string, error) {
 	out := []string{}
 	after := ""
 	if prefix != "" {
-		// The first name to be listed is the prefix itself, if there is such a topic.
+		// Start just below the prefix, so that a topic named exactly like it is included.
 		after = prefix[:len(prefix)-1] + string([]byte{prefix[len(prefix)-1] - 1, 0xff})
 	}
 	for {

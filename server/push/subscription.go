@@ -24,7 +24,7 @@ const (
 	retryAfterDefault = 60
 	retryAfterMax     = int64(limits.RetentionMax / time.Second)
 	inlineBytesMax    = 256 << 10
-	// The lease has to outlast the SDK's first extension, after 10 s at the soonest, with room to spare.
+	// The lease must comfortably outlast the SDK's first extension, which comes after 10 s at the earliest.
 	leaseDefault   = 60
 	leaseMin       = 30
 	leaseMax       = int64(limits.VisibilityMax / time.Second)
@@ -35,14 +35,13 @@ const (
 	tokenBytesMax  = 8 << 10
 	pemBytesMax    = 16 << 10
 	sourceBytesMax = 256
-	// overlapDefault is how long an old secret is used beside a new one, overlapMax the longest choice.
+	// overlapDefault is how long an old secret stays in use after a rotation, and overlapMax the most that can be requested.
 	overlapDefault = int64(24 * time.Hour / time.Second)
 	overlapMax     = int64(30 * 24 * time.Hour / time.Second)
 	secretsMax     = 4
 )
 
-// Subscription is a subscription as it is stored: with all numbers set and all secrets inside. Stored ones are never
-// changed in place.
+// Subscription is the stored form of a subscription, with defaults filled in and secrets included. It is immutable once stored.
 type Subscription struct {
 	ID                string   `json:"id"`
 	Topic             string   `json:"topic"`
@@ -76,18 +75,18 @@ type Subscription struct {
 
 	// Extra holds the group settings that have no field. settings.Subscription stores them as members like the others.
 	Extra settings.Extra `json:"-"`
-	// Revision is the document's.
+	// Revision is the revision of the stored document.
 	Revision uint64 `json:"-"`
 }
 
-// Secret is one of a subscription's signing secrets, the newest first.
+// Secret is a signing secret. A subscription lists its secrets newest first.
 type Secret struct {
 	Text string `json:"text"`
 	// Until is when it stops being used, Unix ms; 0 for the newest.
 	Until int64 `json:"until,omitempty"`
 }
 
-// SubscriptionID names the subscription of a topic or prefix, a group and a deployment.
+// SubscriptionID derives a subscription's ID from its topic or prefix, group and deployment.
 func SubscriptionID(topic, group, deployment string) string {
 	sum := sha256.Sum256([]byte(topic + "\x00" + group + "\x00" + deployment))
 	return "sub_" + strings.ToLower(base32.StdEncoding.WithPadding(base32.NoPadding).EncodeToString(sum[:15]))
@@ -114,7 +113,7 @@ func validPattern(s string) bool {
 	return wild && prefix == "" || validName(prefix)
 }
 
-// Matches reports whether a topic is one of those the pattern stands for.
+// Matches reports whether a topic matches a pattern, which is a name or a prefix followed by *.
 func Matches(pattern, topic string) bool {
 	if prefix, wild := strings.CutSuffix(pattern, "*"); wild {
 		return strings.HasPrefix(topic, prefix) && validName(topic)
@@ -122,7 +121,7 @@ func Matches(pattern, topic string) bool {
 	return pattern == topic
 }
 
-// visible reports whether s can stand in a header.
+// visible reports whether s consists of printable ASCII characters.
 func visible(s string) bool {
 	for i := 0; i < len(s); i++ {
 		if s[i] < ' ' || s[i] >= 0x7f {
@@ -132,7 +131,7 @@ func visible(s string) bool {
 	return true
 }
 
-// number reads an optional number of a document.
+// number returns *v, or def if v is nil. If the value is out of range, it adds a message to problems.
 func number(problems *[]string, name string, v *int64, def, least, most int64) int64 {
 	switch {
 	case v == nil:
@@ -143,7 +142,7 @@ func number(problems *[]string, name string, v *int64, def, least, most int64) i
 	return *v
 }
 
-// fromWire checks a document and makes it a subscription without a secret of its own.
+// fromWire validates a request's subscription and converts it. It does not generate a secret.
 func fromWire(w *wire.Subscription, guard *Guard) (*Subscription, error) {
 	var problems []string
 	problem := func(format string, args ...any) { problems = append(problems, fmt.Sprintf(format, args...)) }
@@ -217,7 +216,7 @@ func fromWire(w *wire.Subscription, guard *Guard) (*Subscription, error) {
 	return s, nil
 }
 
-// toWire makes the document that is shown: without secrets.
+// toWire converts s to its API form, without secrets.
 func (s *Subscription) toWire() wire.Subscription {
 	some := func(v int64) *int64 { return &v }
 	w := wire.Subscription{
@@ -234,7 +233,7 @@ func (s *Subscription) toWire() wire.Subscription {
 	return w
 }
 
-// same reports whether s asks for what t asks for, whatever they were made from.
+// same reports whether s and t are equal apart from their timestamps and revisions.
 func (s *Subscription) same(t *Subscription) bool {
 	a, b := *s, *t
 	a.CreatedAt, a.ChangedAt, a.Revision = b.CreatedAt, b.ChangedAt, b.Revision
@@ -250,7 +249,7 @@ func timeText(ms int64) string {
 	return string(wire.AppendTime(nil, ms))
 }
 
-// keys returns the keys to sign with at a time.
+// keys returns the signing keys that are valid at nowMs.
 func (s *Subscription) keys(nowMs int64) [][]byte {
 	var keys [][]byte
 	for _, secret := range s.Secrets {
@@ -264,7 +263,7 @@ func (s *Subscription) keys(nowMs int64) [][]byte {
 	return keys
 }
 
-// tlsConfig is what the subscription's certificates ask for.
+// tlsConfig builds the TLS configuration from the subscription's certificates.
 func (s *Subscription) tlsConfig() (*tls.Config, error) {
 	c := &tls.Config{MinVersion: tls.VersionTLS12}
 	if (s.ClientCertificate == "") != (s.ClientKey == "") {
@@ -273,7 +272,7 @@ func (s *Subscription) tlsConfig() (*tls.Config, error) {
 	if s.ClientCertificate != "" {
 		pair, err := tls.X509KeyPair([]byte(s.ClientCertificate), []byte(s.ClientKey))
 		if err != nil {
-			// The key itself never shows in an error.
+			// Do not wrap err: it must never reveal the key.
 			return nil, errors.New("clientCertificate and clientKey are not a PEM certificate and its key")
 		}
 		c.Certificates = []tls.Certificate{pair}
@@ -287,8 +286,7 @@ func (s *Subscription) tlsConfig() (*tls.Config, error) {
 	return c, nil
 }
 
-// client makes what carries the subscription's pushes: connections of its own, so that nothing of one endpoint can
-// hold another up.
+// client builds the subscription's HTTP client. It has its own connection pool, so that one endpoint cannot block another.
 func (s *Subscription) client(guard *Guard, connections int) (*http.Client, *url.URL, error) {
 	u, err := guard.CheckURL(s.URL)
 	if err != nil {
@@ -300,7 +298,7 @@ func (s *Subscription) client(guard *Guard, connections int) (*http.Client, *url
 	}
 	secure := u.Scheme == "https"
 	t := &http.Transport{
-		// No proxy: it would see the requests and resolve the names.
+		// No proxy: it would see the requests, and resolve host names past the guard.
 		DialContext:            guard.dialer(secure),
 		TLSClientConfig:        config,
 		TLSHandshakeTimeout:    tlsTimeout,
@@ -315,5 +313,5 @@ func (s *Subscription) client(guard *Guard, connections int) (*http.Client, *url
 	return &http.Client{Transport: t, CheckRedirect: noRedirects}, u, nil
 }
 
-// groupKey is what the subscriptions of one group's deployments have in common.
+// groupKey identifies a consumer group.
 type groupKey struct{ topic, group string }
