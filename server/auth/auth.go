@@ -1,6 +1,5 @@
-// Package auth says who makes a request and what they may do: bearer tokens from the configuration and from the
-// replicated state, and JWTs of OpenID Connect issuers. The HTTP server and the Valkey front end check the same
-// credentials with it.
+// Package auth authenticates requests and checks their scopes. It accepts bearer tokens from the configuration and the replicated state,
+// and JWTs from OpenID Connect issuers. The HTTP server and the Valkey front end both use it.
 //
 // This package is part of Tercet's implementation. Applications should use server/client or server/node.
 package auth
@@ -11,7 +10,7 @@ import (
 	"strings"
 )
 
-// Access is what a request wants to do.
+// Access is a set of permissions.
 type Access uint8
 
 // The kinds of access.
@@ -27,7 +26,7 @@ const (
 	// Region is the access of a neighbouring cluster: it reads the hashes of publishing tokens, and publishes on their behalf.
 	Region
 
-	// Look shows figures and no contents: whoever may receive or administer may.
+	// Look is Receive or Admin: either allows reading a topic's statistics, without payloads.
 	Look = Receive | Admin
 	// Observe is Look or Monitor: the access that metrics and counters need.
 	Observe = Look | Monitor
@@ -38,7 +37,7 @@ var accessNames = []struct {
 	name   string
 }{{Publish, "publish"}, {Receive, "receive"}, {Admin, "admin"}, {Monitor, "monitor"}, {Region, "region"}}
 
-// String returns the names as scopes spell them.
+// String returns the permissions' names as written in a scope.
 func (a Access) String() string {
 	var names []string
 	for _, n := range accessNames {
@@ -49,8 +48,8 @@ func (a Access) String() string {
 	return strings.Join(names, ",")
 }
 
-// A Scope allows kinds of access to the topics a pattern names. It is written "publish,receive:orders-*"; without a
-// pattern it holds for everything, the cluster included.
+// A Scope grants permissions on the topics that match a pattern, and is written like "publish,receive:orders-*". Without a pattern it
+// applies to all topics and to the cluster itself.
 type Scope struct {
 	Access Access
 	// Prefix is the pattern without its asterisk; Exact is set for a pattern that has none.
@@ -83,7 +82,7 @@ next:
 	return scope, nil
 }
 
-// ParseScopes reads a list of scopes that is not empty.
+// ParseScopes parses a list of scopes, which must not be empty.
 func ParseScopes(list []string) ([]Scope, error) {
 	if len(list) == 0 {
 		return nil, errors.New("at least one scope is required")
@@ -118,18 +117,17 @@ func (s Scope) covers(pattern string, wild bool) bool {
 	return strings.HasPrefix(pattern, s.Prefix)
 }
 
-// Principal is who makes a request. A nil Principal is everybody while nothing is configured, and may do everything.
+// Principal is an authenticated caller. A nil Principal means that authentication is off, and may do everything.
 type Principal struct {
-	// Name is the token's, or the issuer's and subject's of a JWT. It is for logs and people.
+	// Name is the token's name, or a JWT's issuer and subject. It is for display and logs.
 	Name   string
 	scopes []Scope
 	limits Limits
-	// key is whose uses are counted together.
+	// key identifies the principal for rate limits and quotas.
 	key string
 }
 
-// Allows reports whether the principal has one of the kinds of access to a topic. The empty topic stands for the
-// cluster and everything in it.
+// Allows reports whether the principal has any of the permissions in access on a topic. An empty topic means the whole cluster.
 func (p *Principal) Allows(access Access, topic string) bool {
 	return p.allows(access, topic, topic == "")
 }
@@ -152,7 +150,7 @@ func (p *Principal) allows(access Access, pattern string, wild bool) bool {
 	return false
 }
 
-// AllowsSome reports whether there may be topics to which the principal has one of the kinds of access.
+// AllowsSome reports whether the principal has any of the permissions in access on at least one topic or pattern.
 func (p *Principal) AllowsSome(access Access) bool {
 	if p == nil {
 		return true

@@ -23,20 +23,20 @@ import (
 
 var errLimits = errors.New("limits must not be negative, and burst needs requests-per-second")
 
-// Token is a bearer token as it is kept: by its hash. What bears it is known to its holder alone.
+// Token is the stored form of a bearer token. Only the hash of its secret is kept.
 type Token struct {
 	Name string `json:"name" yaml:"name"`
 	// SHA256 is the hash of the token's text, 64 hexadecimal digits.
 	SHA256 string   `json:"sha256" yaml:"sha256"`
 	Scopes []string `json:"scopes" yaml:"scopes"`
 	Limits Limits   `json:"limits,omitzero" yaml:"limits"`
-	// Expires ends it; the zero time never does.
+	// Expires is when the token stops being valid. The zero time means never.
 	Expires time.Time `json:"expiresAt,omitzero" yaml:"expires"`
 	// Created is when a stored token was made.
 	Created time.Time `json:"createdAt,omitzero" yaml:"-"`
 }
 
-// Everything reports whether the token allows an access to everything.
+// Everything reports whether the token has the access on all topics and the cluster.
 func (t *Token) Everything(access Access) bool {
 	scopes, err := ParseScopes(t.Scopes)
 	p := &Principal{scopes: scopes}
@@ -53,27 +53,27 @@ func NewSecret() string {
 	return tokenPrefix + base64.RawURLEncoding.EncodeToString(random[:])
 }
 
-// secretBytesMin is the shortest text that may be chosen for a token.
+// secretBytesMin is the minimum length of a user-chosen token.
 const secretBytesMin = 20
 
-// HashSecret returns what is kept of a token's text.
+// HashSecret validates a token's text and returns its SHA-256 in hexadecimal.
 func HashSecret(secret string) (string, error) {
 	if len(secret) < secretBytesMin || len(secret) > credentialBytesMax {
-		return "", fmt.Errorf("a token has %d to %d characters", secretBytesMin, credentialBytesMax)
+		return "", fmt.Errorf("a token must have %d to %d characters", secretBytesMin, credentialBytesMax)
 	}
 	for i := 0; i < len(secret); i++ {
 		if c := secret[i]; c <= ' ' || c >= 0x7f {
-			return "", errors.New("a token has visible ASCII characters only")
+			return "", errors.New("a token must contain only visible ASCII characters")
 		}
 	}
 	sum := sha256.Sum256([]byte(secret))
 	return hex.EncodeToString(sum[:]), nil
 }
 
-// Check refuses a token that could not be used.
+// Check validates the token's name, hash, scopes and limits.
 func (t *Token) Check() error {
 	if t.Name == "" || len(t.Name) > 128 {
-		return errors.New("a token's name has 1 to 128 characters")
+		return errors.New("a token's name must have 1 to 128 characters")
 	}
 	for _, c := range []byte(t.Name) {
 		if c <= ' ' || c >= 0x7f || c == '/' || c == '"' || c == '\\' {
@@ -81,7 +81,7 @@ func (t *Token) Check() error {
 		}
 	}
 	if sum, err := hex.DecodeString(t.SHA256); err != nil || len(sum) != sha256.Size {
-		return fmt.Errorf("token %s: sha256 has 64 hexadecimal digits", t.Name)
+		return fmt.Errorf("token %s: sha256 must have 64 hexadecimal digits", t.Name)
 	}
 	if _, err := ParseScopes(t.Scopes); err != nil {
 		return fmt.Errorf("token %s: %w", t.Name, err)
@@ -92,17 +92,17 @@ func (t *Token) Check() error {
 	return nil
 }
 
-// Options are what an Authenticator is made with.
+// Options configure an Authenticator.
 type Options struct {
-	// Tokens are those of the configuration. They hold besides the stored ones.
+	// Tokens are the tokens from the configuration file. They are valid in addition to the stored ones.
 	Tokens  []Token
 	Issuers []Issuer
-	// Stored says that there is a replicated table of tokens as well: until SetStored was called nobody is let in,
-	// since a token may have been required all along.
+	// Stored is set if the cluster also has a replicated token table. Until SetStored is called, authentication is assumed to be required,
+	// since that table may hold tokens.
 	Stored bool
-	// Client fetches issuers' keys; the default has time-outs and follows no redirects to plain http.
+	// Client fetches issuers' keys. The default has timeouts and follows no redirects to plain HTTP.
 	Client *http.Client
-	// Now is the time; the default is time.Now.
+	// Now returns the current time. The default is time.Now.
 	Now func() time.Time
 	// Logger receives failures to fetch an issuer's keys; the default discards them.
 	Logger hclog.Logger
@@ -113,19 +113,19 @@ type Authenticator struct {
 	now     func() time.Time
 	issuers map[string]*issuer
 
-	mu                 sync.Mutex // guards what the table is built from
+	mu                 sync.Mutex // guards the inputs of table
 	configured, stored []Token
-	loaded             bool // stored was set
+	loaded             bool // SetStored has been called, or there are no stored tokens
 	table              atomic.Pointer[table]
 }
 
-// table is what is known at a time. It never changes.
+// table is an immutable snapshot of the valid tokens.
 type table struct {
-	// byHash is looked up by a hash that nobody can choose, so the time a look-up takes says nothing of the tokens.
+	// byHash is keyed by SHA-256, which an attacker cannot steer, so lookup timing reveals nothing about the tokens.
 	byHash map[[sha256.Size]byte]*entry
-	// required: somebody has to say who they are.
+	// required is set if requests need a credential.
 	required bool
-	// loaded: the stored tokens are among them.
+	// loaded is set if the stored tokens are included.
 	loaded bool
 }
 
@@ -175,8 +175,8 @@ func checkTokens(tokens []Token) error {
 	return nil
 }
 
-// SetConfigured replaces the tokens of the configuration, all of them or, with an error, none. The last one cannot be
-// taken away like that.
+// SetConfigured atomically replaces the tokens from the configuration. It refuses to remove the last one, which could turn authentication
+// off.
 func (a *Authenticator) SetConfigured(tokens []Token) error {
 	if err := checkTokens(tokens); err != nil {
 		return err
@@ -187,11 +187,11 @@ func (a *Authenticator) SetConfigured(tokens []Token) error {
 		return errors.New("removing the last configured token needs a restart, because it may turn authentication off")
 	}
 	a.configured = tokens
-	_ = a.build() // of stored tokens that cannot be used, which SetStored has told
+	_ = a.build() // any error is about a stored token, and SetStored has already reported it
 	return nil
 }
 
-// SetStored replaces the tokens of the replicated table. One that cannot be used is left out, and named in the error.
+// SetStored replaces the tokens from the replicated table. Invalid ones are skipped and named in the error.
 func (a *Authenticator) SetStored(tokens []Token) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -199,7 +199,7 @@ func (a *Authenticator) SetStored(tokens []Token) error {
 	return a.build()
 }
 
-// build makes the table anew.
+// build rebuilds the token table.
 func (a *Authenticator) build() error {
 	t := &table{byHash: make(map[[sha256.Size]byte]*entry), loaded: a.loaded}
 	t.required = len(a.configured)+len(a.issuers)+len(a.stored) > 0
@@ -249,12 +249,12 @@ func (a *Authenticator) Ready() error {
 	return nil
 }
 
-// credentialBytesMax bounds what is looked at as a token.
+// credentialBytesMax is the maximum length of a credential.
 const credentialBytesMax = 8 << 10
 
 var errCredential = errs.Of(errs.Unauthorized)
 
-// Authenticate returns who makes a request, by its Authorization header.
+// Authenticate returns the principal for a request's Authorization header.
 func (a *Authenticator) Authenticate(r *http.Request) (*Principal, error) {
 	values := r.Header["Authorization"]
 	switch t := a.table.Load(); {
@@ -273,8 +273,8 @@ func (a *Authenticator) Authenticate(r *http.Request) (*Principal, error) {
 	return a.Check(r.Context(), credential)
 }
 
-// Check returns who bears a token, or an *errs.Error of code Unauthorized that says nothing of why. The error has a
-// retryable code if the token cannot be checked at the moment.
+// Check returns the principal for a token or JWT. For an invalid one it returns an *errs.Error with code Unauthorized, which deliberately
+// gives no reason. The error has a retryable code if the credential cannot be checked at the moment.
 func (a *Authenticator) Check(ctx context.Context, credential string) (*Principal, error) {
 	if len(credential) == 0 || len(credential) > credentialBytesMax {
 		return nil, errCredential
@@ -298,7 +298,7 @@ func (a *Authenticator) Check(ctx context.Context, credential string) (*Principa
 	return nil, errCredential
 }
 
-// notLoaded is a refusal that is over in a moment: the credential may be one of the stored ones.
+// notLoaded returns a retryable error, because the credential may be a stored token that is not loaded yet.
 func notLoaded() error {
 	return errs.New(errs.NoLeader, "this node has not loaded the cluster's tokens yet")
 }

@@ -61,7 +61,7 @@ func (k *keySet) VerifySignature(ctx context.Context, jwt string) ([]byte, error
 		payload, ok = k.verify(jws)
 	}
 	if !ok {
-		return nil, errors.New("no key of the issuer made the signature")
+		return nil, errors.New("the signature matches none of the issuer's keys")
 	}
 	return payload, nil
 }
@@ -193,7 +193,7 @@ func (k *keySet) fetch(ctx context.Context) ([]jose.JSONWebKey, error) {
 	}
 	var keys []jose.JSONWebKey
 	for _, text := range raw.Keys {
-		// A key of a kind that is not known here does not spoil the others.
+		// Parse each key separately, so that an unsupported one does not invalidate the others.
 		var key jose.JSONWebKey
 		if json.Unmarshal(text, &key) == nil && key.Valid() && key.IsPublic() && (key.Use == "" || key.Use == "sig") {
 			keys = append(keys, key)

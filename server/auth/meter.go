@@ -8,18 +8,18 @@ import (
 	"time"
 )
 
-// Limits bound what one token, or one subject of an issuer, may ask of the cluster. Zero is no bound. Meters count them.
+// Limits are the rate limits and quota of one token or OIDC subject, enforced by Meters. Zero means unlimited.
 type Limits struct {
-	// RequestsPerSecond may be exceeded for as long as a burst of Burst requests lasts (default: one second's worth).
+	// RequestsPerSecond is the sustained request rate, and Burst the size of its token bucket (default: one second's worth).
 	RequestsPerSecond float64 `json:"requestsPerSecond,omitempty" yaml:"requests-per-second"`
 	Burst             int     `json:"burst,omitempty" yaml:"burst"`
-	// BytesPerSecond bounds what is published. A message may be larger: the next one waits the longer.
+	// BytesPerSecond limits the publish rate. A larger message is accepted, and delays the next one.
 	BytesPerSecond int64 `json:"bytesPerSecond,omitempty" yaml:"bytes-per-second"`
-	// BytesPerDay is what may be published from one midnight UTC to the next.
+	// BytesPerDay limits the bytes published per UTC day.
 	BytesPerDay int64 `json:"bytesPerDay,omitempty" yaml:"bytes-per-day"`
 }
 
-// Check refuses what cannot be meant.
+// Check rejects negative limits, and a Burst without RequestsPerSecond.
 func (l Limits) Check() error {
 	if l.RequestsPerSecond < 0 || l.Burst < 0 || l.BytesPerSecond < 0 || l.BytesPerDay < 0 ||
 		l.RequestsPerSecond != l.RequestsPerSecond || l.Burst > 0 && l.RequestsPerSecond == 0 {
@@ -28,8 +28,8 @@ func (l Limits) Check() error {
 	return nil
 }
 
-// bucket is a token bucket that can be overdrawn: what is taken may exceed what is there, and the debt is paid by
-// waiting. So one request may be larger than the burst.
+// bucket is a token bucket whose level can go negative, so that one request may be larger than the burst. Later requests wait until it has
+// refilled.
 type bucket struct {
 	rate, burst, level float64
 	last               time.Time
@@ -44,7 +44,7 @@ func (b *bucket) refill(now time.Time) {
 	b.last = now
 }
 
-// wait returns how long it takes until at least need is there, 0 when it is.
+// wait returns the time until the bucket holds need tokens, or 0 if it does now.
 func (b *bucket) wait(now time.Time, need float64) time.Duration {
 	if b.rate == 0 {
 		return 0
@@ -60,8 +60,8 @@ func (b *bucket) wait(now time.Time, need float64) time.Duration {
 type meter struct {
 	requests, bytes bucket
 	perDay          int64
-	day             int64 // of today
-	today           int64 // bytes
+	day             int64 // current UTC day, in days since the Unix epoch
+	today           int64 // bytes published on that day
 }
 
 func newMeter(l Limits) *meter {
@@ -96,31 +96,31 @@ func (m *meter) publish(now time.Time, n int64) Verdict {
 
 const daySeconds = 24 * 60 * 60
 
-// turn begins a new day at midnight UTC.
+// turn resets the daily count after midnight UTC.
 func (m *meter) turn(now time.Time) {
 	if day := now.Unix() / daySeconds; day != m.day {
 		m.day, m.today = day, 0
 	}
 }
 
-// idle reports that a new meter would allow what this one does.
+// idle reports whether the meter is equivalent to a new one, and so can be discarded.
 func (m *meter) idle(now time.Time) bool {
 	m.turn(now)
 	return m.today == 0 && m.requests.wait(now, m.requests.burst) == 0 && m.bytes.wait(now, m.bytes.burst) == 0
 }
 
-// Use is what a principal with limits is about to do: a request, or publishing Bytes.
+// Use is one action to count against a principal's limits: a request, or a publish of Bytes.
 type Use struct {
-	// Key tells principals apart.
+	// Key identifies the principal.
 	Key     string `json:"key"`
 	Limits  Limits `json:"limits"`
 	Publish bool   `json:"publish,omitempty"`
 	Bytes   int64  `json:"bytes,omitempty"`
-	// Back takes the bytes off the day's: they were counted and then not published.
+	// Back refunds Bytes to the daily quota, after a publish that was counted has failed.
 	Back bool `json:"back,omitempty"`
 }
 
-// Request returns the use that a request is, and false where nothing has to be counted.
+// Request returns the Use for one request. limited is false if the principal has no request limit.
 func (p *Principal) Request() (u Use, limited bool) {
 	if p == nil || p.limits.RequestsPerSecond == 0 {
 		return Use{}, false
@@ -128,7 +128,7 @@ func (p *Principal) Request() (u Use, limited bool) {
 	return Use{Key: p.key, Limits: p.limits}, true
 }
 
-// Publish returns the use that publishing n bytes is, and false where nothing has to be counted.
+// Publish returns the Use for publishing n bytes. limited is false if the principal has no byte limit.
 func (p *Principal) Publish(n int64) (u Use, limited bool) {
 	if p == nil || p.limits.BytesPerSecond == 0 && p.limits.BytesPerDay == 0 {
 		return Use{}, false
@@ -138,30 +138,29 @@ func (p *Principal) Publish(n int64) (u Use, limited bool) {
 
 // Verdict says whether a use is within the limits.
 type Verdict struct {
-	// RetryAfter is positive when it is not, and says when it may be tried again.
+	// RetryAfter is how long to wait if a limit is exceeded, and 0 if the use is allowed.
 	RetryAfter time.Duration `json:"retryAfter"`
-	// Quota tells that it is the day's bytes that are used up.
+	// Quota is set if the exceeded limit is the daily quota.
 	Quota bool `json:"quota,omitempty"`
 }
 
-// metersMax bounds the principals that are counted at a time.
+// metersMax limits how many principals are tracked at once.
 const metersMax = 100_000
 
-// Meters count what principals use. Every node has them, and those of the node that leads count for the cluster. They
-// need not know a principal: its limits come with each use, so that a token of one node's configuration counts as well.
-// They are forgotten when the node stops. The zero value is ready.
+// Meters enforce principals' limits, in memory. Every node has them, and the leader's count for the whole cluster. Each Use carries its own
+// limits, so the leader can also meter a token that only another node has configured. The zero value is ready to use.
 type Meters struct {
 	mu   sync.Mutex
 	byOf map[meterOf]*meter
 }
 
-// meterOf is whose meter it is. With other limits a principal begins anew.
+// meterOf is a meter's key. It includes the limits, so changing them resets the meter.
 type meterOf struct {
 	key    string
 	limits Limits
 }
 
-// Count judges a use, and counts it if it is allowed.
+// Count checks a use against its limits, and records it if it is allowed.
 func (m *Meters) Count(now time.Time, u *Use) Verdict {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -173,7 +172,7 @@ func (m *Meters) Count(now time.Time, u *Use) Verdict {
 		}
 		if len(m.byOf) >= metersMax {
 			maps.DeleteFunc(m.byOf, func(_ meterOf, one *meter) bool { return one.idle(now) })
-			if len(m.byOf) > metersMax/2 { // or the next ones would look through all of them again
+			if len(m.byOf) > metersMax/2 { // free enough room that the next calls do not scan the map again
 				clear(m.byOf)
 			}
 		}
@@ -191,7 +190,7 @@ func (m *Meters) Count(now time.Time, u *Use) Verdict {
 	return one.request(now)
 }
 
-// Answer is Count for a use that another node asks about: an encoded Use, answered by an encoded Verdict.
+// Answer is Count for a request from another node. It takes a JSON Use and returns a JSON Verdict.
 func (m *Meters) Answer(question []byte) ([]byte, error) {
 	var u Use
 	if err := json.Unmarshal(question, &u); err != nil {

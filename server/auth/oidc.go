@@ -24,31 +24,30 @@ import (
 type Issuer struct {
 	// Issuer is the URL that tokens carry as iss, and where the discovery document is found.
 	Issuer string `yaml:"issuer"`
-	// Audience has to be among a token's aud.
+	// Audience must be in a token's aud claim.
 	Audience string `yaml:"audience"`
-	// JWKSURL is where the keys are; the default is what the discovery document says.
+	// JWKSURL is the URL of the issuer's keys. By default it comes from the discovery document.
 	JWKSURL string `yaml:"jwks-url"`
-	// Claims have to be in a token, each with one of the values.
+	// Claims lists required claims, each with its accepted values.
 	Claims map[string][]string `yaml:"claims"`
-	// Scopes are what every accepted token may do. ScopesClaim names a claim that holds further scopes, as a list or
-	// separated by spaces; what is no scope of ours there is passed over.
+	// Scopes are granted to every accepted token. ScopesClaim names a claim with further scopes, as a list or separated by spaces. Values
+	// in it that are not Tercet scopes are ignored.
 	Scopes      []string `yaml:"scopes"`
 	ScopesClaim string   `yaml:"scopes-claim"`
-	// Limits hold for each subject by itself.
+	// Limits apply to each subject separately.
 	Limits Limits `yaml:"limits"`
 }
 
 // The rules for JWTs.
 const (
-	// leeway is how far clocks may differ.
+	// leeway is the clock skew allowed when checking exp and nbf.
 	leeway = time.Minute
-	// verifiedMax bounds the remembered tokens and subjects, verifiedFor how long a signature is not checked again.
+	// A verified JWT is cached for verifiedFor. The cache holds at most verifiedMax of them.
 	verifiedMax = 4096
 	verifiedFor = time.Minute
 )
 
-// algorithms are the signatures that are accepted: with public keys only, so that no public key is ever taken for a
-// shared secret.
+// algorithms are the accepted signature algorithms. All are asymmetric, so a public key can never be misused as an HMAC secret.
 var algorithms = []jose.SignatureAlgorithm{jose.RS256, jose.ES256, jose.EdDSA}
 
 // issuer checks the tokens of one issuer.
@@ -110,7 +109,7 @@ func newIssuer(c Issuer, client *http.Client, now func() time.Time, log hclog.Lo
 	return i, nil
 }
 
-// checkURL refuses addresses whose content anybody on the way could replace.
+// checkURL requires https, except on loopback, so that keys cannot be replaced in transit.
 func checkURL(s string) error {
 	u, err := url.Parse(s)
 	if err != nil || u.Host == "" {
@@ -128,7 +127,7 @@ func checkURL(s string) error {
 	return nil
 }
 
-// claimedIssuer reads iss without believing it.
+// claimedIssuer returns a JWT's iss claim without verifying it.
 func claimedIssuer(jwt string) string {
 	_, rest, _ := strings.Cut(jwt, ".")
 	payload, _, _ := strings.Cut(rest, ".")
@@ -145,7 +144,7 @@ func claimedIssuer(jwt string) string {
 	return claims.Issuer
 }
 
-// check returns whose token it is.
+// check verifies a JWT and returns its principal.
 func (i *issuer) check(ctx context.Context, jwt string, hash [sha256.Size]byte) (*Principal, error) {
 	now := i.now()
 	i.mu.Lock()
@@ -205,7 +204,7 @@ func (i *issuer) check(ctx context.Context, jwt string, hash [sha256.Size]byte) 
 	return p, nil
 }
 
-// texts returns a claim's value as the texts in it.
+// texts returns a claim's value as a list of strings.
 func texts(v any) (out []string) {
 	switch v := v.(type) {
 	case string:

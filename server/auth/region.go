@@ -11,7 +11,7 @@ import (
 // ID identifies the principal to Resume: the hash of a token, or the issuer and subject of a JWT. It is not a credential.
 func (p *Principal) ID() string { return p.key }
 
-// Credentials returns the tokens and issuers in force, from which another region builds an equivalent Authenticator.
+// Credentials returns the current tokens and issuers, from which another region can build an equivalent Authenticator.
 func (a *Authenticator) Credentials() (tokens []Token, issuers []Issuer) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

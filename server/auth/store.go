@@ -13,16 +13,16 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// Table is the table of documents that holds the cluster's tokens, one each, by name.
+// Table is the document table that holds the cluster's tokens, keyed by name.
 const Table = "tokens"
 
-// Backend is what following the tokens needs of a node. *raft.Node is one.
+// Backend is the node interface that Follow uses. *raft.Node implements it.
 type Backend interface {
 	Query(ctx context.Context, q engine.Query) (engine.Answer, error)
 	Watch(kind raft.WatchKind, name string) (<-chan struct{}, func())
 }
 
-// documents returns a table's documents, asked for page by page.
+// documents reads all documents of a table, page by page.
 func documents(table string, query func(engine.Query) (engine.Answer, error)) ([]engine.StoredDocument, error) {
 	var all []engine.StoredDocument
 	for after := ""; ; {
@@ -38,8 +38,8 @@ func documents(table string, query func(engine.Query) (engine.Answer, error)) ([
 	}
 }
 
-// Stored returns the tokens of the replicated table as a query function shows them. Documents that cannot be read are
-// left out, and named in the error, which comes beside the tokens.
+// Stored reads the replicated token table through query. A document that cannot be parsed is returned as a token with only a name, and
+// reported in unreadable.
 func Stored(query func(engine.Query) (engine.Answer, error)) (tokens []Token, unreadable, err error) {
 	docs, err := documents(Table, query)
 	if err != nil {
@@ -50,7 +50,7 @@ func Stored(query func(engine.Query) (engine.Answer, error)) (tokens []Token, un
 		var t Token
 		if e := json.Unmarshal(d.Value, &t); e != nil || t.Name != d.Key {
 			unreadable = fmt.Errorf("the stored token %q cannot be parsed", d.Key)
-			// It counts: a token was required, and still is.
+			// Keep a placeholder, so that authentication stays required.
 			t = Token{Name: d.Key}
 		}
 		tokens = append(tokens, t)
@@ -58,16 +58,15 @@ func Stored(query func(engine.Query) (engine.Answer, error)) (tokens []Token, un
 	return tokens, unreadable, nil
 }
 
-// How the tokens are followed.
+// Intervals for rereading the stored tokens.
 const (
 	followRetry = 200 * time.Millisecond
-	// followEvery is a safety net below the watch, which is signalled by every change.
+	// followEvery is a periodic fallback. Changes normally arrive at once through the watch.
 	followEvery = 30 * time.Second
 )
 
-// Follow keeps the authenticator's stored tokens equal to the replicated table until ctx ends. Every reading is
-// linearizable: what a node has applied itself is old while it catches up, and would let in whom the others have turned out
-// meanwhile. As long as nothing can be read the tokens stay as they are.
+// Follow keeps the stored tokens in sync with the replicated table until ctx ends. Reads are linearizable, because a lagging node's local
+// state could still accept revoked tokens. While reads fail, the current tokens stay in use.
 func (a *Authenticator) Follow(ctx context.Context, b Backend, log hclog.Logger) {
 	changed, cancel := b.Watch(raft.WatchDocuments, Table)
 	defer cancel()

@@ -82,7 +82,8 @@ type Message struct {
 	// IdempotencyKey deduplicates publishes: of all messages of a topic with the same key, one is delivered. Set it if you repeat
 	// a publish yourself, as after [ErrOutcomeUnknown]. The default is a random key, which covers the Client's own retries.
 	IdempotencyKey string
-	// Key, of up to 256 bytes, is what an ordered, fair or key-limited group delivers the message by, such as an account or a tenant.
+	// Key is the message key, of up to 256 bytes, such as an account or a tenant. Ordered, fair and key-limited groups schedule deliveries
+	// by it.
 	Key string
 	// Delay is how long the message stays invisible to consumers.
 	Delay time.Duration
@@ -147,7 +148,7 @@ func (c *Client) sendBatch(ctx context.Context, topic string, messages []Message
 	return sent, convert(ctx, err)
 }
 
-// prepare checks what the server cannot: text that would change on its way through a header.
+// prepare converts the message and rejects text that an HTTP header would alter, which the server could not detect.
 func (m *Message) prepare() (api.Message, error) {
 	out := api.Message{
 		Body: m.Body, ContentType: cmp.Or(m.ContentType, "application/octet-stream"), Header: m.Header,

@@ -109,7 +109,7 @@ type consumer struct {
 	running sync.WaitGroup
 }
 
-// receive starts a handler, under the context handlers, for each message until ctx ends.
+// receive receives messages until ctx ends, and starts a handler for each with the context handlers.
 func (k *consumer) receive(ctx, handlers context.Context) error {
 	for {
 		free := k.reserve(ctx)
@@ -189,7 +189,7 @@ func (k *consumer) process(handlers context.Context, m *api.Delivery) {
 		err = leaseErr
 	default:
 		k.log.Warn("tercet: handler failed", "id", m.ID, "attempt", m.Count, "error", failure)
-		var delay time.Duration // cut off by the shutdown: another consumer can take over at once
+		var delay time.Duration // stays 0 if shutdown canceled the handler, so that another consumer can take over at once
 		if handlers.Err() == nil {
 			delay = roundUp(min(max(k.opts.RetryDelay(d, failure), 0), limits.VisibilityMax))
 		}

@@ -9,7 +9,7 @@ import (
 // bodyBytesMax bounds the part of a message that the console shows.
 const bodyBytesMax = 256 << 10
 
-// bodyResponse is the start of a message's body. Bytes is the size of all of it.
+// bodyResponse holds the start of a message's body. Bytes is the full body's size.
 type bodyResponse struct {
 	Body  []byte `json:"body"`
 	Bytes int64  `json:"bytes"`

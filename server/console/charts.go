@@ -19,7 +19,7 @@ type historyResponse struct {
 	From   int64   `json:"from"`
 	To     int64   `json:"to"`
 	Points []point `json:"points"`
-	// Charts are rates, backlog and oldest. There are none without a width, or before the second point.
+	// Charts has the keys rates, backlog and oldest. It is empty if no width was requested or there are fewer than two points.
 	Charts map[string]chart `json:"charts"`
 }
 
@@ -88,7 +88,8 @@ func (c *Console) visiblePoints(call *server.Call, key seriesKey) ([]point, erro
 	return c.history.points(keys...), nil
 }
 
-// backfillTTL is how long the points from another node are reused. They do not change; the limit only retries unreachable nodes.
+// backfillTTL is how long points fetched from another node are cached. They never change, so it only sets how soon unreachable nodes are
+// retried.
 const backfillTTL = time.Minute
 
 // backfilled returns a series. During this node's first hour, the points from before its start come from another node.
@@ -114,7 +115,7 @@ func (c *Console) backfilled(key seriesKey) []point {
 	return slices.Concat(earlier, points)
 }
 
-// encodeKey writes a key whose names may be any bytes: escape leaves no slash in either.
+// encodeKey encodes a series key as topic/group. Both names are escaped, so they may contain any bytes.
 func encodeKey(key seriesKey) string { return escape(key.Topic) + "/" + escape(key.Group) }
 
 func (c *Console) answerHistory(question []byte) ([]byte, error) {
@@ -130,7 +131,7 @@ type chartLine struct {
 type chartSpec struct {
 	name  string
 	lines []chartLine
-	// axis returns the step between ticks that is at least the given one, and how to label them.
+	// axis returns a tick interval of at least atLeast, and a function that formats tick labels.
 	axis func(atLeast float64) (step float64, label func(float64) string)
 }
 
@@ -147,7 +148,7 @@ var chartSpecs = []chartSpec{
 const valueSteps = 3
 
 func (spec *chartSpec) render(h *historyResponse, width int, zone *time.Location) (chart, error) {
-	// The library draws what has a colour, and writes the class name in its place.
+	// The library draws only elements that have a colour, so set a dummy one. The SVG gets the class name instead.
 	ink := chartdraw.ColorBlack
 	class := func(name string) chartdraw.Style {
 		return chartdraw.Style{ClassName: name, StrokeColor: ink, StrokeWidth: 1, FontStyle: chartdraw.FontStyle{FontSize: 8.5}}

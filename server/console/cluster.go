@@ -15,7 +15,7 @@ import (
 	"tercet.dev/tercet/server"
 )
 
-// The subjects that the consoles of a cluster ask each other about.
+// The subjects of the requests that a cluster's consoles send each other.
 const (
 	subjectReport  = "console report"
 	subjectHistory = "console history"
@@ -24,14 +24,14 @@ const (
 )
 
 const (
-	// askTimeout keeps a page under a second when a node hangs.
+	// askTimeout keeps page loads under a second when a node hangs.
 	askTimeout = 700 * time.Millisecond
 	membersTTL = 400 * time.Millisecond
 	// killDelay lets the response and the audit record leave before the process ends.
 	killDelay = 200 * time.Millisecond
 )
 
-// report is what a node says about itself.
+// report is a node's status, as reported by that node.
 type report struct {
 	Version string `json:"version"`
 	// Problem is why the node is not ready.
@@ -67,7 +67,7 @@ func (c *Console) answerReport([]byte) ([]byte, error) {
 	return json.Marshal(r)
 }
 
-// reply is one member's response to a question.
+// reply is one member's response to askMembers.
 type reply[T any] struct {
 	node  raft.NodeStatus
 	value T
@@ -109,7 +109,7 @@ type member struct {
 	Reachable bool   `json:"reachable"`
 	// Lag counts the leader's log entries that the member's disk lacks. It is nil without a leader.
 	Lag *uint64 `json:"lag"`
-	// Report is nil for a node that is unreachable, slow, starting, or of a release without a console.
+	// Report is nil if the node is unreachable, slow or starting, or runs a release without a console.
 	Report *report `json:"report"`
 }
 

@@ -125,7 +125,7 @@ func (c *Console) run(ctx context.Context) {
 		now := time.Now()
 		status := c.node.Status()
 		c.observer.noteLeader(now, status.Term, status.Leader)
-		// A node that replays its log would record the replay as traffic.
+		// Do not sample until the node is ready, or log replay would show as traffic.
 		if !now.Before(next) && c.node.Ready() == nil {
 			next = now.Add(sampleInterval - leaderInterval/2)
 			if err := c.sample(); err != nil {

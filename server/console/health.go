@@ -16,7 +16,7 @@ const (
 	levelCritical = "critical"
 )
 
-// health is the state of the cluster in one sentence, with what follows from it.
+// health is the cluster's state in one sentence, with its consequences in Detail.
 type health struct {
 	Level   string `json:"level"`
 	Summary string `json:"summary"`
@@ -35,7 +35,7 @@ type statusResponse struct {
 	Cluster       bool `json:"cluster"`
 	Admin         bool `json:"admin"`
 	Subscriptions bool `json:"subscriptions"`
-	// Serving is false while requests that need a leader would wait for one.
+	// Serving is false while the node is not ready or the cluster has no quorum.
 	Serving bool   `json:"serving"`
 	Health  health `json:"health"`
 }

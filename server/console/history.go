@@ -33,13 +33,13 @@ type values struct {
 	oldestAt                  int64
 }
 
-// reading holds from its time, in Unix ms, until the next one.
+// reading is a series' values from time at, in Unix ms, until the next reading.
 type reading struct {
 	at int64
 	values
 }
 
-// round is one time at which series were recorded. wall is that time by the cluster's clock.
+// round is a time at which series were recorded: at by this node's clock, and wall by the cluster's.
 type round struct{ at, wall int64 }
 
 // series stores a reading only when it differs from the previous one, so an idle topic costs one reading.
@@ -65,8 +65,8 @@ func (s *series) store(at int64) bool {
 
 // history holds the last hour of the cluster and of every topic and group, in memory.
 //
-// The cluster's series has a reading per sample. Topics and groups share readingsPerSpan: the more of them change, the longer the
-// pause before their next round.
+// The cluster's series gets a reading per sample. Topics and groups share a budget of readingsPerSpan, so the more of them change, the less
+// often they are recorded.
 type history struct {
 	mu           sync.Mutex
 	total        series

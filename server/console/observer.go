@@ -55,7 +55,7 @@ func (o *observer) noteDisk(d raft.DiskStats) {
 	o.disks = append(o.disks[max(len(o.disks)-int(fsyncWindow/sampleInterval), 0):], d)
 }
 
-// latency compares the histogram with the oldest one in the window.
+// latency returns the fsync latency over the window, from the difference between now and the oldest stored histogram.
 func (o *observer) latency(now raft.DiskStats) fsyncLatency {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -50,6 +50,6 @@ func escape(name string) string { return strings.ReplaceAll(url.QueryEscape(name
 
 // unescape reverses escape.
 func unescape(escaped string) string {
-	name, _ := url.QueryUnescape(escaped) // an invalid one names nothing
+	name, _ := url.QueryUnescape(escaped) // invalid input yields "", which matches no name
 	return name
 }

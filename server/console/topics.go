@@ -95,7 +95,7 @@ var sortKeys = map[string]func(*figures) float64{
 	},
 }
 
-// listing says which page of a list is wanted.
+// listing is the search, sort order and page requested for a list.
 type listing struct {
 	search, sort  string
 	descending    bool
@@ -169,7 +169,7 @@ func (c *Console) serveTopics(call *server.Call) (any, error) {
 	return l.list(entries), nil
 }
 
-// addSizes points each entry to a copy of its topic with StoredBytes. The sampler leaves sizes out because they take reads of the store.
+// addSizes replaces each entry's topic with a copy that has StoredBytes set. The sampler omits sizes, because they need store reads.
 func (c *Console) addSizes(entries []entry) error {
 	topics := make([]engine.TopicInfo, len(entries))
 	for i, e := range entries {
@@ -239,7 +239,7 @@ func (c *Console) serveOverview(call *server.Call) (any, error) {
 			}
 		}
 	}
-	if out.Topics <= overviewRows { // of many idle topics, the scan would pick different ones each time
+	if out.Topics <= overviewRows { // with more topics, each scan would show a different set of idle ones
 		busy = append(busy, idle...)
 	}
 	out.Attention = (&listing{sort: "state", descending: true, limit: overviewRows}).list(attention)
@@ -264,7 +264,8 @@ type groupDetail struct {
 	// request ran out of time for estimates.
 	Expiring      *uint64 `json:"expiring"`
 	ConsumerCount int     `json:"consumerCount"`
-	// Consumers and OldestOffset, where a search for unacknowledged messages starts, are set only when one group is requested.
+	// Consumers and OldestOffset are set only when one group is requested. OldestOffset is where a search for unacknowledged messages
+	// starts.
 	Consumers    []consumer `json:"consumers,omitempty"`
 	OldestOffset uint64     `json:"oldestOffset"`
 }
@@ -285,7 +286,7 @@ type permissions struct {
 
 const (
 	consumersMax = 200
-	// httpConsumerIdleMax is how long an HTTP consumer is listed after its last delivery. It has no registration that could end.
+	// httpConsumerIdleMax is how long an HTTP consumer stays listed after its last delivery, since it never disconnects explicitly.
 	httpConsumerIdleMax = 5 * time.Minute
 )
 

@@ -9,15 +9,15 @@ import (
 )
 
 const (
-	// rateWindow is the shortest time that a rate is averaged over, once a topic or group is that old. The longest is twice that.
+	// Rates are averaged over one to two rateWindows, or less for a new topic or group.
 	rateWindow = 10 * time.Second
 	// stalledAfter is how long a group with ready messages may go without a delivery or an acknowledgement.
 	stalledAfter = time.Minute
-	// keepingUp is the backlog, in time at the current ack rate, up to which a group counts as keeping up.
+	// keepingUp: a group is keeping up if it can clear its backlog within this time at its current ack rate.
 	keepingUp = 3 * time.Second
 	// losingFor is how long a group needs attention after it has lost a message.
 	losingFor = 24 * time.Hour
-	// scanShare limits the scans that requests trigger to one part in scanShare of the time.
+	// scanShare limits scans triggered by requests to 1/scanShare of the time.
 	scanShare = 200
 )
 
@@ -105,14 +105,14 @@ type groupFigures struct {
 	incarnation uint64
 	paused      bool
 	acked       uint64
-	// losing is set for a while after a loss that no command asked for.
+	// losing is set for losingFor after a loss that no operator requested.
 	losing bool
 }
 
 // snapshot holds the figures of all topics, in no particular order. It is immutable.
 type snapshot struct {
 	at time.Time
-	// wall is at by the cluster's clock, in Unix ms.
+	// wall is the snapshot's time by the cluster's clock, in Unix ms.
 	wall   int64
 	topics []topicFigures
 }
@@ -126,7 +126,7 @@ type mark struct {
 
 // trend is what the tracker remembers of one topic or group.
 type trend struct {
-	// base is the reading that rates compare with; next replaces it.
+	// base is the reading that rates are computed from. next replaces it when the window moves.
 	base, next mark
 	// progress is deliveries plus acknowledgements. progressAt is when it last changed, or the group last had nothing to do.
 	progress   uint64
@@ -167,7 +167,7 @@ func (t *tracker) measure() (*snapshot, error) {
 	return t.rescan(true)
 }
 
-// current returns recent figures of all topics. With many topics it returns the sampler's.
+// current returns recent figures for all topics. It reuses the last snapshot if scans are expensive.
 func (t *tracker) current() (*snapshot, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

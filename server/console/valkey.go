@@ -15,7 +15,7 @@ import (
 const (
 	clientsPerNodeMax = 200
 	keysPerPage       = 50
-	// keysExaminedMax bounds the work of one request whose pattern matches few keys; keysPerStep how long it holds the engine's lock.
+	// keysExaminedMax limits the keys examined by one request, and keysPerStep those examined per hold of the engine's lock.
 	keysExaminedMax = 100_000
 	keysPerStep     = 1000
 )

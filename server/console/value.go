@@ -23,7 +23,7 @@ const (
 	pageReadBytes = 1 << 20
 )
 
-// cell is the start of a string. Bytes is the size of all of it.
+// cell holds the start of a string. Bytes is the full string's size.
 type cell = bodyResponse
 
 func cellOf(b []byte) cell {
@@ -34,7 +34,7 @@ func cellOf(b []byte) cell {
 // followed by its fields and values.
 type valueRow struct {
 	Cells []cell `json:"cells"`
-	// Omitted counts the further fields of a stream entry.
+	// Omitted counts the fields of a stream entry that are not shown.
 	Omitted int `json:"omitted,omitempty"`
 }
 
@@ -53,7 +53,7 @@ type keyReader struct {
 	name string
 }
 
-// call runs a read of the command table.
+// call runs a read-only Valkey command on the key.
 func (r keyReader) call(command string, args ...string) (kv.Value, error) {
 	a, err := r.node.StaleQuery(engine.Query{Kind: engine.QueryCall, DB: r.db, Stream: &engine.StreamQuery{Keys: append([]string{command, r.name}, args...)}})
 	if err != nil {
@@ -91,7 +91,8 @@ func (r keyReader) describe(info engine.KeyInfo, call *server.Call) key {
 	return k
 }
 
-// serveValue needs the scope receive for the key's name, like a message's body, besides the route's admin.
+// serveValue returns a page of a key's value. Besides the route's admin scope it needs receive for the key's name, as a message's body
+// does.
 func (c *Console) serveValue(call *server.Call) (any, error) {
 	p := params{Values: call.Query()}
 	r := keyReader{c.node, uint8(p.number("db", 0, 0, kv.Databases-1)), unescape(p.Get("key"))}
@@ -121,7 +122,7 @@ func (c *Console) serveValue(call *server.Call) (any, error) {
 	return out, err
 }
 
-// page reads from cursor, in steps that grow only while the elements are small.
+// page reads one page from cursor. It starts with one element and doubles each read, so that large elements end the page early.
 func (r keyReader) page(kind engine.KeyType, cursor string) (rows []valueRow, next string, err error) {
 	rows, next = []valueRow{}, cursor
 	for count, bytes := 1, int64(0); len(rows) < rowsPerPage && bytes < pageReadBytes; count = min(2*count, rowsPerPage-len(rows)) {
@@ -141,7 +142,9 @@ func (r keyReader) page(kind engine.KeyType, cursor string) (rows []valueRow, ne
 	return rows, next, nil
 }
 
-func badCursor() error { return errs.New(errs.BadRequest, "cursor must be the next of a page") }
+func badCursor() error {
+	return errs.New(errs.BadRequest, "cursor must be the value of next from the previous page")
+}
 
 // step reads about count rows.
 func (r keyReader) step(kind engine.KeyType, cursor string, count int) (rows []valueRow, next string, err error) {

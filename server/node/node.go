@@ -49,7 +49,7 @@ type Node struct {
 	close           func() error
 }
 
-// The sizes suit a process that runs several nodes beside its own work.
+// These sizes are small, because one process may run several nodes next to its own work.
 const (
 	memoryBudget = 256 << 20
 	segmentSize  = 8 << 20

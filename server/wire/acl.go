@@ -1,6 +1,6 @@
 package wire
 
-// ACLUsers is the answer to GET /v1/acl/users.
+// ACLUsers is the response to GET /v1/acl/users.
 type ACLUsers struct {
 	Users []ACLUser `json:"users"`
 }
@@ -8,7 +8,7 @@ type ACLUsers struct {
 // ACLUser is a user of the Valkey port.
 type ACLUser struct {
 	Name string `json:"name"`
-	// Rules make the user out of one that is off and may do nothing. Passwords show as their SHA-256.
+	// Rules are the ACL rules that define the user, starting from a disabled one without permissions. Passwords appear as their SHA-256.
 	Rules []string `json:"rules"`
 }
 

@@ -7,14 +7,13 @@ import (
 	"io"
 )
 
-// The compact framing carries messages without boundaries to search for:
+// The compact framing is length-prefixed, so a reader need not search for boundaries:
 //
 //	frame = length head-length head body
 //
-// length counts everything behind it and head-length the head, both as unsigned LEB128 (the varint of
-// Protocol Buffers and encoding/binary). The head is a list of "name: value" lines, each ended by a line feed:
-// exactly the part headers of the multipart form. An empty head means all defaults. A stream is a sequence of
-// frames up to the end of the body.
+// length is the size of the rest of the frame, and head-length the size of the head. Both are unsigned LEB128, the varint of Protocol
+// Buffers and encoding/binary. The head has the same headers as a part in the multipart format, as "name: value" lines that each end with a
+// line feed. An empty head means all defaults. An HTTP body is a sequence of frames.
 
 // AppendFrame appends one frame to b.
 func AppendFrame(b, head, body []byte) []byte {
@@ -22,7 +21,7 @@ func AppendFrame(b, head, body []byte) []byte {
 	return append(b, body...)
 }
 
-// AppendFrameHead appends a frame up to its body, which has to follow.
+// AppendFrameHead appends a frame without its body. The caller must write that many body bytes next.
 func AppendFrameHead(b, head []byte, body int) []byte {
 	b = binary.AppendUvarint(b, uint64(uvarintLen(uint64(len(head)))+len(head)+body))
 	b = binary.AppendUvarint(b, uint64(len(head)))
@@ -38,10 +37,10 @@ func uvarintLen(v uint64) int {
 	return n
 }
 
-// ErrFrame is a frame whose lengths contradict each other or the data.
+// ErrFrame reports a frame whose lengths contradict each other or the data.
 var ErrFrame = errors.New("malformed frame")
 
-// NextFrame cuts the first frame off data. Head and body alias data.
+// NextFrame splits the first frame off data. Head and body alias data.
 func NextFrame(data []byte) (head, body, rest []byte, err error) {
 	length, data, ok := cutUvarint(data)
 	if !ok || length > uint64(len(data)) {
@@ -55,11 +54,11 @@ func NextFrame(data []byte) (head, body, rest []byte, err error) {
 	return frame[:headLen:headLen], frame[headLen:len(frame):len(frame)], rest, nil
 }
 
-// Head is where a frame's head stands.
+// Head is the offset and length of a frame's head.
 type Head struct{ From, Length int64 }
 
-// FrameHead reads the lengths that a frame begins with, out of the first bytes of data of size bytes: where its head stands
-// and how long the whole frame is.
+// FrameHead returns the position of a frame's head and the frame's total length. prefix is the start of the data, and size is the data's
+// full length.
 func FrameHead(prefix []byte, size int64) (head Head, frame int64, err error) {
 	length, rest, ok := cutUvarint(prefix)
 	first := int64(len(prefix) - len(rest))
@@ -96,8 +95,8 @@ func NewReader(r io.Reader, max int) *Reader {
 	return &Reader{r: bufio.NewReaderSize(r, 64<<10), max: uint64(max)}
 }
 
-// Next returns the next frame in memory of its own, io.EOF after the last one, and io.ErrUnexpectedEOF when the
-// stream ends within a frame.
+// Next returns the next frame in a newly allocated buffer. It returns io.EOF after the last frame, and io.ErrUnexpectedEOF if the stream
+// ends within one.
 func (r *Reader) Next() (head, body []byte, err error) {
 	if _, err := r.r.Peek(1); err != nil {
 		return nil, nil, err

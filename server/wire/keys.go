@@ -2,12 +2,12 @@ package wire
 
 // Headers of message keys, and of the experimental features of @vercel/queue.
 const (
-	// HeaderKey gives a message the key by which ordered, fair and key-limited groups deliver it.
+	// HeaderKey sets a message's key, by which ordered, fair and key-limited groups schedule deliveries.
 	HeaderKey = "Tercet-Key"
-	// HeaderConcurrencyKey gives it a key that also coalesces.
+	// HeaderConcurrencyKey sets a message key that also coalesces messages.
 	HeaderConcurrencyKey = "Vqs-Experimental-Concurrency-Key"
-	// HeaderIfCoalesced is the number of coalesced messages that an acknowledgement covers. If there are more, the response has their
-	// number in HeaderCoalesced, and its code in HeaderErrorCode.
+	// HeaderIfCoalesced is the number of coalesced messages that an acknowledgement covers. If there are more, the request fails, with
+	// their number in HeaderCoalesced and the error code in HeaderErrorCode.
 	HeaderIfCoalesced = "Vqs-Experimental-If-Coalesced"
 	HeaderCoalesced   = "Vqs-Experimental-Coalesced"
 	HeaderErrorCode   = "Vqs-Error-Code"

@@ -7,7 +7,7 @@ const HeaderResidency = "Tercet-Residency"
 const (
 	// ResidencyFailover lets a neighbouring region store a message while its home region is unavailable. It is the default.
 	ResidencyFailover = "failover"
-	// ResidencyStrict has the message refused instead.
+	// ResidencyStrict rejects the publish while the home region is unavailable.
 	ResidencyStrict = "strict"
 )
 
@@ -29,7 +29,7 @@ type Regions struct {
 const (
 	NeighbourUp   = "up"
 	NeighbourDown = "down"
-	// NeighbourRejecting responds, but does not accept this cluster's token or is another region than configured.
+	// NeighbourRejecting means that the neighbour responds, but rejects this cluster's token or is not the configured region.
 	NeighbourRejecting = "rejecting"
 )
 
@@ -40,14 +40,15 @@ type Neighbour struct {
 	State  string   `json:"state"`
 	// Error says why it is not up.
 	Error string `json:"error,omitempty"`
-	// Residency is that of its cluster. It is empty until its policy has been fetched.
+	// Residency is the neighbour cluster's residency setting. It is empty until its policy has been fetched.
 	Residency string `json:"residency,omitempty"`
-	// Outbox is the topic that holds its messages. Deferred of them wait for relocation, the oldest since OldestAt; it has refused Parked.
+	// Outbox is the topic that holds the messages deferred for the neighbour. Deferred counts those awaiting relocation, and OldestAt is
+	// when the oldest arrived. Parked counts those that the neighbour rejected.
 	Outbox   string `json:"outbox"`
 	Deferred int64  `json:"deferred"`
 	Parked   int64  `json:"parked"`
 	OldestAt string `json:"oldestAt,omitempty"`
-	// DeferredBytes is what they take of QuotaBytes.
+	// DeferredBytes is the size of the deferred messages, which QuotaBytes limits.
 	DeferredBytes int64 `json:"deferredBytes"`
 	QuotaBytes    int64 `json:"quotaBytes"`
 	// RelocationError says why relocation is delayed.

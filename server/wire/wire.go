@@ -1,5 +1,5 @@
-// Package wire holds what the HTTP server and its clients agree on and nothing else: header names, media
-// types, the JSON documents of /v1, and the compact framing of message batches. It imports nothing of Tercet.
+// Package wire defines the formats that the HTTP server and its clients share: header names, media types, the JSON documents of /v1, and
+// the compact framing of message batches.
 //
 // This package is part of Tercet's implementation. Applications should use server/client or server/node.
 package wire
@@ -38,8 +38,8 @@ const (
 	HeaderRequestID = "X-Request-Id"
 )
 
-// HandedOver ends the receipt handle of a message that was pushed by a subscription without a deployment: whoever was given
-// it may settle it, whichever deployment it belongs to itself.
+// HandedOver is the suffix of a receipt handle pushed by a subscription without a deployment. It lets the holder settle the message
+// whatever the holder's own deployment is.
 const HandedOver = "~"
 
 // Media types.
@@ -49,15 +49,15 @@ const (
 	MediaMultipart = "multipart/mixed"
 	// MediaBatch is the compact framing (see Reader).
 	MediaBatch = "application/vnd.tercet.batch"
-	// MediaOctets is the content type of a message that was sent without one (decision D3).
+	// MediaOctets is the content type of a message that was sent without one.
 	MediaOctets = "application/octet-stream"
 )
 
 // TimeFormat is how times are written: UTC with milliseconds.
 const TimeFormat = "2006-01-02T15:04:05.000Z"
 
-// AppendTime appends a Unix time in milliseconds in TimeFormat. Each message given out has two of them, for which interpreting
-// the format would take as long as for the rest of its head.
+// AppendTime appends a Unix time in milliseconds in TimeFormat. It avoids Time.AppendFormat, which for a delivery's two timestamps would
+// cost as much as all its other headers.
 func AppendTime(b []byte, ms int64) []byte {
 	t := time.UnixMilli(ms).UTC()
 	year, month, day := t.Date()
@@ -74,7 +74,7 @@ func AppendTime(b []byte, ms int64) []byte {
 	return appendDigits(b, 3, t.Nanosecond()/int(time.Millisecond), 'Z')
 }
 
-// appendDigits appends v with so many digits, and what follows it.
+// appendDigits appends v as n zero-padded digits, followed by the byte end.
 func appendDigits(b []byte, n, v int, end byte) []byte {
 	at := len(b)
 	b = append(b, "0000"[:n]...)
@@ -85,27 +85,27 @@ func appendDigits(b []byte, n, v int, end byte) []byte {
 	return append(b, end)
 }
 
-// Error is the body of every answer that is none of the asked-for ones.
+// Error is the body of every error response.
 type Error struct {
 	Error string `json:"error"`
 	// Code is the stable identifier to branch on.
 	Code string `json:"code"`
-	// Outcome is "none" when nothing happened and nothing will, "unknown" when it may have.
+	// Outcome is "none" if the request had no effect and never will, and "unknown" if it may have had one.
 	Outcome   string `json:"outcome"`
 	Hint      string `json:"hint"`
 	RequestID string `json:"requestId"`
 
-	// With concurrency_limit and unsettled_limit.
+	// Set for the codes concurrency_limit and unsettled_limit.
 	CurrentInflight int `json:"currentInflight,omitempty"`
 	MaxConcurrency  int `json:"maxConcurrency,omitempty"`
-	// With duplicate.
+	// Set for the code duplicate.
 	OriginalMessageID string `json:"originalMessageId,omitempty"`
-	// With extend_past_expiry.
+	// Set for the code extend_past_expiry.
 	MessageExpiresAt   string `json:"messageExpiresAt,omitempty"`
 	RequestedExpiresAt string `json:"requestedExpiresAt,omitempty"`
 }
 
-// Sent is the answer to a send.
+// Sent is the response to a send.
 type Sent struct {
 	MessageID string `json:"messageId"`
 }
@@ -115,14 +115,14 @@ type BatchResult struct {
 	// Status is "sent" or "failed".
 	Status    string `json:"status"`
 	MessageID string `json:"messageId,omitempty"`
-	// With "failed".
+	// Set if Status is "failed".
 	StatusCode int    `json:"statusCode,omitempty"`
 	Code       string `json:"code,omitempty"`
 	Error      string `json:"error,omitempty"`
 	Retryable  bool   `json:"retryable,omitempty"`
 }
 
-// Batch is the JSON answer to a batch: one result per message, in order.
+// Batch is the JSON response to a batch: one result per message, in order.
 type Batch struct {
 	Results []BatchResult `json:"results"`
 }
@@ -130,27 +130,28 @@ type Batch struct {
 // Extend is the body of a visibility change.
 type Extend struct {
 	VisibilityTimeoutSeconds int64 `json:"visibilityTimeoutSeconds"`
-	// Release ends the lease: the time is until the message is delivered again. Reason is kept as its last error.
+	// Release ends the lease, and VisibilityTimeoutSeconds is then the delay before redelivery. Reason is stored as the message's last
+	// error.
 	Release bool   `json:"release,omitempty"`
 	Reason  string `json:"reason,omitempty"`
 }
 
-// Leases is the body of a request that ends or changes many leases. An acknowledgement names the handles alone.
+// Leases is the body of a request that acknowledges, extends or releases several leases. An acknowledgement sets only ReceiptHandles.
 type Leases struct {
 	ReceiptHandles []string `json:"receiptHandles"`
-	// The rest is that of Extend, for all of them.
+	// The remaining fields are as in Extend, and apply to every lease.
 	VisibilityTimeoutSeconds *int64 `json:"visibilityTimeoutSeconds,omitempty"`
 	Release                  bool   `json:"release,omitempty"`
 	Reason                   string `json:"reason,omitempty"`
 }
 
-// Settled is the answer to Leases.
+// Settled is the response to Leases.
 type Settled struct {
 	Succeeded int             `json:"succeeded"`
 	Failed    []SettleFailure `json:"failed"`
 }
 
-// SettleFailure says why a lease was not ended or changed. Code is one that the same call with a single handle answers.
+// SettleFailure says why one lease was not changed. Code is the error code that a request for that lease alone would return.
 type SettleFailure struct {
 	ReceiptHandle string `json:"receiptHandle"`
 	Code          string `json:"code"`
@@ -163,7 +164,7 @@ type Message struct {
 	ReceiptHandle string `json:"receiptHandle"`
 	DeliveryCount uint32 `json:"deliveryCount"`
 	Timestamp     string `json:"timestamp"`
-	// ExpiresAt is left out of what never expires.
+	// ExpiresAt is omitted if the message never expires.
 	ExpiresAt   string `json:"expiresAt,omitempty"`
 	ContentType string `json:"contentType"`
 	// Headers are the application and trace headers the message was sent with; several of one name are joined with commas.
@@ -171,7 +172,7 @@ type Message struct {
 	Body    []byte            `json:"body"`
 }
 
-// Node is the answer to GET /v1/node.
+// Node is the response to GET /v1/node.
 type Node struct {
 	ID           string `json:"id"`
 	Zone         string `json:"zone"`
@@ -184,14 +185,14 @@ type Node struct {
 	Draining  bool   `json:"draining"`
 }
 
-// Cluster is the answer to GET /v1/cluster.
+// Cluster is the response to GET /v1/cluster.
 type Cluster struct {
 	ClusterID  string   `json:"clusterId"`
 	Term       uint64   `json:"term"`
 	Leader     string   `json:"leader"`
 	Durability string   `json:"durability"`
 	InSync     []string `json:"inSync"`
-	// Level is the feature level: what releases older than all members of it do not know is not in use below it.
+	// Level is the feature level. Features of a higher level stay off, so that nodes of older releases remain compatible.
 	Level uint32        `json:"featureLevel"`
 	Nodes []ClusterNode `json:"nodes"`
 	// Health is "ok", "degraded", "electing" or "no_quorum". Unless it is "ok", Hint gives the cause and the remedy. A
@@ -218,9 +219,9 @@ type ClusterNode struct {
 	Role        string `json:"role"`
 	InSync      bool   `json:"inSync"`
 	MatchIndex  uint64 `json:"matchIndex"`
-	// DiskFree is what the member last reported, 0 where unknown.
+	// DiskFree is the free space that the member last reported, or 0 if unknown.
 	DiskFree int64 `json:"diskFree"`
-	// DiskFull is set when that is below the member's reserve.
+	// DiskFull is set when DiskFree is below the member's reserve.
 	DiskFull bool `json:"diskFull,omitempty"`
 	// LevelMax is the highest feature level the member's release knows, 0 where unknown.
 	LevelMax uint32 `json:"featureLevelMax"`
@@ -236,12 +237,11 @@ type Member struct {
 // Advance is the body of POST /v1/clock/advance.
 type Advance struct {
 	Seconds int64 `json:"seconds"`
-	// WaitSeconds is how long the clock stands at a time at which something is due, for consumers that were given a message
-	// and have not settled it (default 2).
+	// WaitSeconds is how long the clock pauses at each due time for consumers to settle the messages delivered then (default 2).
 	WaitSeconds *int64 `json:"waitSeconds,omitempty"`
 }
 
-// Topics is the answer to GET /v1/topics. Next, when set, is the ?after= of the next page.
+// Topics is the response to GET /v1/topics. Next, when set, is the ?after= of the next page.
 type Topics struct {
 	Topics []Topic `json:"topics"`
 	Next   string  `json:"next,omitempty"`
@@ -268,7 +268,7 @@ type Topic struct {
 	Settings TopicSettings `json:"settings"`
 }
 
-// TopicSettings are what an operator says about a topic. 0 leaves the cluster's limit in force.
+// TopicSettings are a topic's configuration. 0 means that the cluster's default or limit applies.
 type TopicSettings struct {
 	Paused                  bool   `json:"paused"`
 	RetentionDefaultSeconds int64  `json:"retentionDefaultSeconds"`
@@ -292,7 +292,7 @@ func (s *TopicSettings) document() *settings.Document {
 	return &settings.Document{Table: settings.Topics, Struct: (*fields)(s)}
 }
 
-// Groups is the answer to GET /v1/topics/{topic}/groups. Next, when set, is the ?after= of the next page.
+// Groups is the response to GET /v1/topics/{topic}/groups. Next, when set, is the ?after= of the next page.
 type Groups struct {
 	Groups []Group `json:"groups"`
 	Next   string  `json:"next,omitempty"`
@@ -302,67 +302,67 @@ type Groups struct {
 type Group struct {
 	Topic string `json:"topic"`
 	Name  string `json:"name"`
-	// NextOffset is the first offset the group has not looked at.
+	// NextOffset is the group's cursor: the next offset to read.
 	NextOffset uint64 `json:"nextOffset"`
-	// Depth is Ready, Inflight and Returned together. Ready counts messages the group was never given, Inflight those
-	// under a lease, Returned those whose lease ended without an acknowledgement, Parked those it gave up and keeps.
+	// Depth is the sum of Ready (undelivered), Inflight (leased) and Returned (lease ended without an acknowledgement). Parked counts the
+	// dead letters.
 	Depth    uint64 `json:"depth"`
 	Ready    uint64 `json:"ready"`
 	Inflight int    `json:"inflight"`
 	Returned int    `json:"returned"`
 	Parked   int    `json:"parked"`
-	// Delivered, Redelivered and Acknowledged count for ever.
+	// Delivered, Redelivered and Acknowledged are totals since the group was created.
 	Delivered    uint64 `json:"delivered"`
 	Redelivered  uint64 `json:"redelivered"`
 	Acknowledged uint64 `json:"acknowledged"`
-	// Lost counts the messages that left the group without an acknowledgement, from feature level 4 on. LastLostAt is about when the
-	// last one did, purges, seeks and drops aside; it is empty if the leader has seen none since it started.
+	// Lost counts the messages that left the group without an acknowledgement, from feature level 4 on. LastLostAt is the approximate time
+	// of the last loss other than by a purge, seek or drop. It is empty if the leader has seen none since it started.
 	Lost         uint64            `json:"lost"`
 	LostByReason map[string]uint64 `json:"lostByReason,omitempty"`
 	LastLostAt   string            `json:"lastLostAt,omitempty"`
-	// OldestAt is when the oldest message the group has not settled was published.
+	// OldestAt is when the group's oldest unacknowledged message was published.
 	OldestAt string `json:"oldestAt,omitempty"`
 	// Settings are the effective ones. A group with push subscriptions also has the two sets that they are derived from.
 	Settings             GroupSettings  `json:"settings"`
 	OwnSettings          *GroupSettings `json:"ownSettings,omitempty"`
 	SubscriptionSettings *GroupSettings `json:"subscriptionSettings,omitempty"`
-	// Rates are there when one group is asked for.
+	// Rates is set only when a single group is requested.
 	Rates *GroupRates `json:"rates,omitempty"`
 }
 
-// GroupRates are how a group gets on, as this node has seen it over a while.
+// GroupRates are a group's recent rates, as observed by the responding node.
 type GroupRates struct {
-	// OverSeconds is how long that was.
+	// OverSeconds is the period over which they were measured.
 	OverSeconds float64 `json:"overSeconds"`
 	// ArrivalPerSecond counts messages that became visible, DrainPerSecond acknowledgements, ReachedPerSecond first
 	// deliveries.
 	ArrivalPerSecond float64 `json:"arrivalPerSecond"`
 	DrainPerSecond   float64 `json:"drainPerSecond"`
 	ReachedPerSecond float64 `json:"reachedPerSecond"`
-	// SecondsToDrain is when the group has nothing left if both rates go on; absent when it never has.
+	// SecondsToDrain estimates the time until the backlog is empty at the current rates. It is omitted if the backlog is not shrinking.
 	SecondsToDrain *float64 `json:"secondsToDrain,omitempty"`
 	// Delayed counts messages of the topic that are not visible yet.
 	Delayed uint64 `json:"delayed"`
-	// ExpiringUnreached counts messages that the group was never given and that will expire before it comes to them if
-	// first deliveries go on at ReachedPerSecond. A paused group comes to none.
+	// ExpiringUnreached estimates how many undelivered messages will expire before the group reaches them at ReachedPerSecond. A paused
+	// group reaches none of them.
 	ExpiringUnreached uint64 `json:"expiringUnreached"`
 }
 
-// GroupSettings are what an operator says about a group.
+// GroupSettings are a consumer group's configuration.
 type GroupSettings struct {
 	Paused bool `json:"paused"`
-	// MaxDeliveries is after how many deliveries a message is given up, 0 for never: then it is parked, or lost
-	// without Park.
+	// MaxDeliveries limits the deliveries of a message; 0 is unlimited. After the last one, the message becomes a dead letter if Park is
+	// set, and is lost otherwise.
 	MaxDeliveries uint32 `json:"maxDeliveries"`
 	Park          bool   `json:"park"`
-	// ParkedRetentionSeconds is how long a parked message is kept at least; 0 is its own retention.
+	// ParkedRetentionSeconds is the minimum time for which a dead letter is kept. With 0 only the message's own retention applies.
 	ParkedRetentionSeconds int64 `json:"parkedRetentionSeconds"`
 	InitialDelaySeconds    int64 `json:"initialDelaySeconds"`
 	// MaxConcurrency bounds the messages under lease, 0 for no bound.
 	MaxConcurrency int `json:"maxConcurrency"`
-	// PendingSeconds is the lease of what Valkey clients are given, 0 for none.
+	// PendingSeconds is the lease duration for deliveries to Valkey clients. With 0 they stay pending indefinitely.
 	PendingSeconds int64 `json:"pendingSeconds"`
-	// DeploymentID is the partition of receives that name none; ExcludeDeployments are those that they do not see.
+	// DeploymentID is the default for receives that name no deployment. ExcludeDeployments are hidden from such receives.
 	DeploymentID       string   `json:"deploymentId"`
 	ExcludeDeployments []string `json:"excludeDeployments"`
 	// Ordered delivers the messages of each key one at a time, in publish order. Fair lets keys take turns. KeyConcurrency bounds the
@@ -385,14 +385,13 @@ func (s *GroupSettings) document() *settings.Document {
 	return &settings.Document{Table: settings.Groups, Struct: (*fields)(s)}
 }
 
-// Start is a place in a topic.
+// Start is a position in a topic.
 type Start struct {
 	// At is "beginning" (the default), "end", "time", "message" or "id".
 	At string `json:"at,omitempty"`
-	// Time is with "time": the first message published then or later.
+	// Time is used with At "time": the group starts at the first message published at or after it.
 	Time string `json:"time,omitempty"`
-	// ID is with "message" the id of the message to begin with, and with "id" a stream ID, as Valkey writes it, to begin
-	// behind.
+	// With At "message", ID is the first message to deliver. With At "id", it is a Valkey stream ID, and delivery starts after it.
 	ID string `json:"id,omitempty"`
 }
 
@@ -402,41 +401,41 @@ type NewGroup struct {
 	Settings json.RawMessage `json:"settings,omitempty"`
 }
 
-// Parked is the answer to GET /v1/topics/{topic}/groups/{group}/parked. Next is the ?from= to go on with, 0 at the end.
+// Parked is the response to GET /v1/topics/{topic}/groups/{group}/parked. Next is the ?from= of the next page, or 0 at the end.
 type Parked struct {
 	Messages []ParkedMessage `json:"messages"`
 	Next     uint64          `json:"next"`
 }
 
-// ParkedMessage is a message that a group gave up.
+// ParkedMessage is a dead letter.
 type ParkedMessage struct {
 	BrowsedMessage
 	Deliveries uint32 `json:"deliveries"`
 	ParkedAt   string `json:"parkedAt"`
 	// Reason is how the last delivery ended: "lease_expired", "released", "rejected" or "max_deliveries".
 	Reason string `json:"reason,omitempty"`
-	// LastError is what the consumer said of the last delivery, or that it said nothing.
+	// LastError is the consumer's error text for the last delivery, or a description of Reason if it gave none.
 	LastError string `json:"lastError,omitempty"`
 }
 
-// ParkedChange is the body of …/parked/redrive and …/parked/drop: which messages, all conditions together.
+// ParkedChange is the body of …/parked/redrive and …/parked/drop. It selects the dead letters that match all of its conditions.
 type ParkedChange struct {
 	MessageIDs []string `json:"messageIds,omitempty"`
-	// Error is a part of the last error.
+	// Error matches a substring of the last error.
 	Error string `json:"error,omitempty"`
-	// Since and Until bound the time of parking.
+	// Since and Until bound when the message became a dead letter.
 	Since string `json:"since,omitempty"`
 	Until string `json:"until,omitempty"`
-	// All says that a change without any condition is meant.
+	// All confirms that a request without conditions should affect every dead letter.
 	All bool `json:"all,omitempty"`
 	// Max bounds the messages that are changed, 0 for no bound.
 	Max    int  `json:"max,omitempty"`
 	DryRun bool `json:"dryRun,omitempty"`
-	// RatePerSecond spreads a redrive over time, 0 for at once.
+	// RatePerSecond limits a redrive to this many messages a second; 0 redrives all at once.
 	RatePerSecond int `json:"ratePerSecond,omitempty"`
 }
 
-// ParkedChanged is the answer to it.
+// ParkedChanged is the response to a ParkedChange.
 type ParkedChanged struct {
 	Count  int64 `json:"count"`
 	DryRun bool  `json:"dryRun"`
@@ -447,13 +446,13 @@ type Move struct {
 	DelaySeconds *int64 `json:"delaySeconds"`
 }
 
-// Story is the answer to GET /v1/topics/{topic}/messages/{id}.
+// Story is the response to GET /v1/topics/{topic}/messages/{id}: the message's timeline.
 type Story struct {
 	MessageID string `json:"messageId"`
 	Topic     string `json:"topic"`
 	// State is "delayed", or "visible" once the message is in the log.
 	State string `json:"state"`
-	// DuplicateOf is set for a message that an idempotency key dropped: the rest tells of the original.
+	// DuplicateOf is set if the message was deduplicated by its idempotency key. The other fields then describe the original.
 	DuplicateOf  string            `json:"duplicateOf,omitempty"`
 	Offset       uint64            `json:"offset"`
 	PublishedAt  string            `json:"publishedAt"`
@@ -466,32 +465,31 @@ type Story struct {
 	// CRC32C is the checksum of the body, 8 hexadecimal digits.
 	CRC32C string       `json:"crc32c"`
 	Groups []GroupStory `json:"groups"`
-	// Zones are there with ?verify=true: what each node read from its own disk.
+	// Zones is set with ?verify=true, and has what each node read from its own disk.
 	Zones []ZoneCopy `json:"zones,omitempty"`
-	// Verified is there with ?verify=true, and set when all nodes hold the same bytes.
+	// Verified is present with ?verify=true, and is true if all nodes hold the same bytes.
 	Verified *bool `json:"verified,omitempty"`
 }
 
-// GroupStory is what one group did with a message.
+// GroupStory is a message's state and delivery history in one group.
 type GroupStory struct {
 	Group string `json:"group"`
 	// State is delayed, ready, leased, waiting, parked or acknowledged.
 	State      string `json:"state"`
 	Deliveries uint32 `json:"deliveries"`
-	// Consumer has the message, or had it last: a consumer of the Valkey port by its name, or "tercet:http" for any that receives over
-	// HTTP or is pushed to, since those have no names.
+	// Consumer is the current or last holder: a Valkey consumer's name, or "tercet:http" for any HTTP or push consumer.
 	Consumer string `json:"consumer,omitempty"`
-	// By is who received it over HTTP: a token's name, without tokens the client's address, or a push subscription's ID. It is known of the
-	// latest messages.
+	// By identifies the HTTP receiver: a token's name, the client's address if there are no tokens, or a push subscription's ID. It is
+	// known only for recent deliveries.
 	By       string `json:"by,omitempty"`
 	LeasedAt string `json:"leasedAt,omitempty"`
-	// LeasedUntil is the end of the last lease; of an acknowledged message, when that was.
+	// LeasedUntil is the end of the last lease. For an acknowledged message it is the time of the acknowledgement.
 	LeasedUntil string `json:"leasedUntil,omitempty"`
 	NextAt      string `json:"nextAt,omitempty"`
 	ParkedAt    string `json:"parkedAt,omitempty"`
-	// Reason is why a parked message is, as in ParkedMessage.
+	// Reason is why the message became a dead letter, as in ParkedMessage.
 	Reason string `json:"reason,omitempty"`
-	// LastError is the last reason a release gave; of a parked message, that of its last delivery.
+	// LastError is the error text of the last release. For a dead letter it is as in ParkedMessage.
 	LastError string `json:"lastError,omitempty"`
 }
 
@@ -501,12 +499,12 @@ type ZoneCopy struct {
 	Zone   string `json:"zone"`
 	Bytes  int64  `json:"bytes"`
 	CRC32C string `json:"crc32c"`
-	// Same is set when bytes and checksum are those of what was sent; Error says why there is none to compare.
+	// Same is set if the size and checksum match the published message. Error says why the copy could not be read.
 	Same  bool   `json:"same"`
 	Error string `json:"error,omitempty"`
 }
 
-// Messages is the answer to GET /v1/topics/{topic}/messages. Next is the ?from= to go on with, 0 at the end.
+// Messages is the response to GET /v1/topics/{topic}/messages. Next is the ?from= of the next page, or 0 at the end.
 type Messages struct {
 	Messages []BrowsedMessage `json:"messages"`
 	Next     uint64           `json:"next"`
@@ -514,7 +512,7 @@ type Messages struct {
 	After string `json:"after,omitempty"`
 }
 
-// BrowsedMessage is a stored message, apart from any group. Body is base64 on the wire.
+// BrowsedMessage is a stored message, independent of any group. Body is base64 on the wire.
 type BrowsedMessage struct {
 	MessageID    string            `json:"messageId"`
 	Offset       uint64            `json:"offset"`
@@ -524,26 +522,26 @@ type BrowsedMessage struct {
 	DeploymentID string            `json:"deploymentId,omitempty"`
 	Headers      map[string]string `json:"headers,omitempty"`
 	Bytes        int64             `json:"bytes"`
-	// Body is left out of a large message, and where it was not asked for.
+	// Body is omitted for a large message, or if it was not requested.
 	Body []byte `json:"body,omitempty"`
 }
 
-// NodeAuthority is the answer to GET /v1/cluster/authority: what signs the certificates that nodes show each other.
+// NodeAuthority is the response to GET /v1/cluster/authority. It describes the CA that signs the nodes' peer certificates.
 type NodeAuthority struct {
 	// Fingerprint is the SHA-256 of its certificate in hexadecimal digits.
 	Fingerprint string    `json:"fingerprint"`
 	ExpiresAt   time.Time `json:"expiresAt"`
-	// Rotating is set while it is being replaced. WaitingFor are the members that this waits for.
+	// Rotating is set while the CA is being replaced. WaitingFor lists the members that the rotation is waiting for.
 	Rotating   bool     `json:"rotating"`
 	WaitingFor []string `json:"waitingFor"`
 }
 
-// JoinTokens is the answer to GET /v1/cluster/tokens.
+// JoinTokens is the response to GET /v1/cluster/tokens.
 type JoinTokens struct {
 	Tokens []JoinToken `json:"tokens"`
 }
 
-// JoinToken describes a token that lets one node into the cluster, once.
+// JoinToken describes a single-use token with which one node can join the cluster.
 type JoinToken struct {
 	ID        string    `json:"id"`
 	Node      string    `json:"node"`
@@ -555,34 +553,34 @@ type JoinToken struct {
 // NewJoinToken is the body of POST /v1/cluster/tokens.
 type NewJoinToken struct {
 	Node string `json:"node"`
-	// TTLSeconds is how long the token can be used; 0 is an hour.
+	// TTLSeconds is the token's lifetime; 0 means one hour.
 	TTLSeconds int64 `json:"ttlSeconds,omitempty"`
 }
 
-// CreatedJoinToken is the answer to POST /v1/cluster/tokens.
+// CreatedJoinToken is the response to POST /v1/cluster/tokens.
 type CreatedJoinToken struct {
 	JoinToken
-	// Token is what the node is started with, shown this once.
+	// Token is the secret to start the node with. It is returned only once.
 	Token string `json:"token"`
 }
 
-// Tokens is the answer to GET /v1/tokens.
+// Tokens is the response to GET /v1/tokens.
 type Tokens struct {
 	Tokens []Token `json:"tokens"`
 }
 
-// Token describes a bearer token. Its text is known to its holder alone.
+// Token describes a bearer token, without its secret.
 type Token struct {
 	Name   string      `json:"name"`
 	Scopes []string    `json:"scopes"`
 	Limits TokenLimits `json:"limits,omitzero"`
-	// Source is "cluster" for a token that POST /v1/tokens made, "configuration" for one of the node's file.
+	// Source is "cluster" for a token created with POST /v1/tokens, or "configuration" for one from the node's configuration file.
 	Source    string    `json:"source"`
 	CreatedAt time.Time `json:"createdAt,omitzero"`
 	ExpiresAt time.Time `json:"expiresAt,omitzero"`
 }
 
-// TokenLimits bound what a token may ask of the cluster.
+// TokenLimits are a token's rate limits and daily quota.
 type TokenLimits struct {
 	RequestsPerSecond float64 `json:"requestsPerSecond,omitempty"`
 	Burst             int     `json:"burst,omitempty"`
@@ -595,16 +593,16 @@ type NewToken struct {
 	Name   string      `json:"name"`
 	Scopes []string    `json:"scopes"`
 	Limits TokenLimits `json:"limits,omitzero"`
-	// SHA256 is the hash of a text that the client chose, in hexadecimal; without it the server makes one up.
+	// SHA256 is the hexadecimal hash of a secret that the client chose. If it is omitted, the server generates a secret.
 	SHA256    string    `json:"sha256,omitempty"`
 	ExpiresAt time.Time `json:"expiresAt,omitzero"`
 }
 
-// CreatedToken is the answer to POST /v1/tokens.
+// CreatedToken is the response to POST /v1/tokens.
 type CreatedToken struct {
 	Token
-	// Secret is the text to present, shown this once; empty when the client chose it.
+	// Secret is the bearer token itself, returned only once. It is empty if the client chose it.
 	Secret string `json:"secret,omitempty"`
-	// Warning describes access to the same data that tokens do not protect.
+	// Warning is set if the same data is reachable without a token.
 	Warning string `json:"warning,omitempty"`
 }
