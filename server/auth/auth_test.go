@@ -235,7 +235,7 @@ func TestMetersMax(t *testing.T) {
 		meters.Count(now, &Use{Key: strconv.Itoa(i), Limits: Limits{RequestsPerSecond: 1}})
 		now = now.Add(time.Millisecond)
 	}
-	if n := len(meters.byOf); n > metersMax/2 {
+	if n := len(meters.byKey); n > metersMax/2 {
 		t.Errorf("%d are counted", n)
 	}
 	if v := meters.Count(now, &full); !v.Quota {

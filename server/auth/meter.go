@@ -82,7 +82,7 @@ func (m *meter) request(now time.Time) Verdict {
 }
 
 func (m *meter) publish(now time.Time, n int64) Verdict {
-	m.turn(now)
+	m.rollDay(now)
 	if m.perDay > 0 && m.today+n > m.perDay {
 		return Verdict{RetryAfter: time.Unix((m.day+1)*daySeconds, 0).Sub(now), Quota: true}
 	}
@@ -96,8 +96,8 @@ func (m *meter) publish(now time.Time, n int64) Verdict {
 
 const daySeconds = 24 * 60 * 60
 
-// turn resets the daily count after midnight UTC.
-func (m *meter) turn(now time.Time) {
+// rollDay resets the daily count after midnight UTC.
+func (m *meter) rollDay(now time.Time) {
 	if day := now.Unix() / daySeconds; day != m.day {
 		m.day, m.today = day, 0
 	}
@@ -105,7 +105,7 @@ func (m *meter) turn(now time.Time) {
 
 // idle reports whether the meter is equivalent to a new one, and so can be discarded.
 func (m *meter) idle(now time.Time) bool {
-	m.turn(now)
+	m.rollDay(now)
 	return m.today == 0 && m.requests.wait(now, m.requests.burst) == 0 && m.bytes.wait(now, m.bytes.burst) == 0
 }
 
@@ -150,12 +150,12 @@ const metersMax = 100_000
 // Meters enforce principals' limits, in memory. Every node has them, and the leader's count for the whole cluster. Each Use carries its own
 // limits, so the leader can also meter a token that only another node has configured. The zero value is ready to use.
 type Meters struct {
-	mu   sync.Mutex
-	byOf map[meterOf]*meter
+	mu    sync.Mutex
+	byKey map[meterKey]*meter
 }
 
-// meterOf is a meter's key. It includes the limits, so changing them resets the meter.
-type meterOf struct {
+// meterKey is a meter's key. It includes the limits, so changing them resets the meter.
+type meterKey struct {
 	key    string
 	limits Limits
 }
@@ -164,24 +164,24 @@ type meterOf struct {
 func (m *Meters) Count(now time.Time, u *Use) Verdict {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	of := meterOf{u.Key, u.Limits}
-	one := m.byOf[of]
+	of := meterKey{u.Key, u.Limits}
+	one := m.byKey[of]
 	if one == nil {
-		if m.byOf == nil {
-			m.byOf = make(map[meterOf]*meter)
+		if m.byKey == nil {
+			m.byKey = make(map[meterKey]*meter)
 		}
-		if len(m.byOf) >= metersMax {
-			maps.DeleteFunc(m.byOf, func(_ meterOf, one *meter) bool { return one.idle(now) })
-			if len(m.byOf) > metersMax/2 { // free enough room that the next calls do not scan the map again
-				clear(m.byOf)
+		if len(m.byKey) >= metersMax {
+			maps.DeleteFunc(m.byKey, func(_ meterKey, one *meter) bool { return one.idle(now) })
+			if len(m.byKey) > metersMax/2 { // free enough room that the next calls do not scan the map again
+				clear(m.byKey)
 			}
 		}
 		one = newMeter(u.Limits)
-		m.byOf[of] = one
+		m.byKey[of] = one
 	}
 	switch {
 	case u.Back:
-		one.turn(now)
+		one.rollDay(now)
 		one.today = max(0, one.today-u.Bytes)
 		return Verdict{}
 	case u.Publish:

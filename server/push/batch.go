@@ -39,34 +39,34 @@ func (d *Dispatcher) checkBatchLevel(s *Subscription) error {
 }
 
 // startBatches divides the messages of a receive into requests and starts them.
-func (l *lane) startBatches(ds []engine.Delivery, bare bool, granted time.Time) {
-	sub := l.feed.sub
+func (l *topicWorker) startBatches(ds []engine.Delivery, bare bool, granted time.Time) {
+	sub := l.runner.sub
 	var together []engine.Delivery
 	for _, d := range ds {
 		if attempt := int64(d.Count) - int64(d.Handoffs); attempt >= aloneFrom || attempt > 1 && attempt == sub.MaxDeliveries {
-			l.startBatch([]engine.Delivery{d}, bare, l.feed.ep.enter(false), granted)
+			l.startBatch([]engine.Delivery{d}, bare, l.runner.ep.enter(false), granted)
 		} else {
 			together = append(together, d)
 		}
 	}
 	for part := range slices.Chunk(together, sub.perRequest()) {
-		l.startBatch(part, bare, l.feed.ep.enter(false), granted)
+		l.startBatch(part, bare, l.runner.ep.enter(false), granted)
 	}
 }
 
 // startBatch is start for the messages of one batched request.
-func (l *lane) startBatch(ds []engine.Delivery, bare bool, t *ticket, granted time.Time) {
+func (l *topicWorker) startBatch(ds []engine.Delivery, bare bool, t *ticket, granted time.Time) {
 	l.d.pushes.Add(1)
 	l.d.underway.Add(1)
 	l.count(int64(len(ds)))
 	t.offer(l, &ds[len(ds)-1])
-	b := &batch{d: l.d, feed: l.feed, lane: l, ticket: t, messages: ds, bare: bare}
+	b := &batch{d: l.d, runner: l.runner, worker: l, ticket: t, messages: ds, bare: bare}
 	go func() {
 		defer l.d.pushes.Done()
 		b.run(granted)
 		l.count(-int64(len(ds)))
 		if l.d.underway.Add(-1) == 0 {
-			l.d.rests.Add(1)
+			l.d.idleCount.Add(1)
 		}
 	}()
 }
@@ -75,8 +75,8 @@ func (l *lane) startBatch(ds []engine.Delivery, bare bool, t *ticket, granted ti
 // leases until then.
 type batch struct {
 	d        *Dispatcher
-	feed     *feed
-	lane     *lane
+	runner   *runner
+	worker   *topicWorker
 	ticket   *ticket
 	messages []engine.Delivery
 	bare     bool
@@ -84,7 +84,7 @@ type batch struct {
 
 // single wraps one of the messages in a push, so that push's lease queries can be used on it.
 func (b *batch) single(d *engine.Delivery) *push {
-	return &push{d: b.d, feed: b.feed, topic: b.lane.topic, delivery: *d}
+	return &push{d: b.d, runner: b.runner, topic: b.worker.topic, delivery: *d}
 }
 
 func receiptsOf(ds []engine.Delivery) []engine.Receipt {
@@ -97,24 +97,24 @@ func receiptsOf(ds []engine.Delivery) []engine.Receipt {
 
 // run makes the request and settles its messages.
 func (b *batch) run(granted time.Time) {
-	sub, ep := b.feed.sub, b.feed.ep
+	sub, ep := b.runner.sub, b.runner.ep
 	stop, valid := b.keepLeases(granted)
 	defer stop()
-	if b.ticket.wait(b.lane.ctx) != nil || b.lane.ctx.Err() != nil {
+	if b.ticket.wait(b.worker.ctx) != nil || b.worker.ctx.Err() != nil {
 		b.ticket.leave()
 		b.settle(engine.Settle{Op: engine.TakeBack}, receiptsOf(b.messages))
 		return
 	}
 	b.messages = slices.DeleteFunc(b.messages, func(d engine.Delivery) bool {
 		p := b.single(&d)
-		exceeds := p.exceeds()
+		exceeds := p.exceedsMaxDeliveries()
 		if exceeds {
 			p.settle(engine.Settle{Op: engine.Acknowledge})
 		}
 		return exceeds
 	})
-	budget := &push{d: b.d, feed: b.feed}
-	defer budget.letGo()
+	budget := &push{d: b.d, runner: b.runner}
+	defer budget.releaseBudget()
 	if !b.load(budget) || len(b.messages) == 0 || !valid() {
 		b.ticket.cancel()
 		b.settle(engine.Settle{Op: engine.TakeBack}, receiptsOf(b.messages))
@@ -124,12 +124,12 @@ func (b *batch) run(granted time.Time) {
 	a, results := b.send()
 	b.d.metrics.observe(a)
 	if b.ticket.end() && a.verdict == overloaded && a.pause == 0 {
-		a.verdict = told
+		a.verdict = ignoredOverload
 	}
 	ep.release(a.verdict, a.reason, a.pause)
 	b.ticket.observe(&a)
 	stop()
-	if a.silent && b.d.life.Err() != nil {
+	if a.noResponse && b.d.life.Err() != nil {
 		return // shutdown aborted the request and the handler may still be running, so let the leases expire
 	}
 	b.finish(results, result{delay: max(time.Duration(sub.RetryAfter)*time.Second, a.pause), reason: a.reason})
@@ -137,12 +137,12 @@ func (b *batch) run(granted time.Time) {
 
 // keepLeases extends the leases until stop is called. valid reports whether they are known to be still live.
 func (b *batch) keepLeases(granted time.Time) (stop func(), valid func() bool) {
-	lease, receipts := time.Duration(b.feed.sub.Lease)*time.Second, receiptsOf(b.messages)
+	lease, receipts := time.Duration(b.runner.sub.Lease)*time.Second, receiptsOf(b.messages)
 	ctx, cancel := context.WithCancel(b.d.life)
 	var mu sync.Mutex
 	until := granted.Add(lease)
-	var keeper sync.WaitGroup
-	keeper.Go(func() {
+	var extending sync.WaitGroup
+	extending.Go(func() {
 		for waitUntil(ctx, nil, time.Now().Add(lease/3)) == nil {
 			if next := time.Now().Add(lease); b.settle(engine.Settle{Op: engine.Extend, Visibility: lease}, receipts) != nil {
 				mu.Lock()
@@ -153,7 +153,7 @@ func (b *batch) keepLeases(granted time.Time) (stop func(), valid func() bool) {
 			}
 		}
 	})
-	return func() { cancel(); keeper.Wait() }, func() bool {
+	return func() { cancel(); extending.Wait() }, func() bool {
 		mu.Lock()
 		defer mu.Unlock()
 		return time.Now().Before(until)
@@ -162,7 +162,7 @@ func (b *batch) keepLeases(granted time.Time) (stop func(), valid func() bool) {
 
 // inline reports whether a loaded message's body is included in the request.
 func (b *batch) inline(d *engine.Delivery) bool {
-	return d.Large == nil && int64(len(d.Body)) <= b.feed.sub.InlineMax
+	return d.Large == nil && int64(len(d.Body)) <= b.runner.sub.InlineMax
 }
 
 // load reads the messages and reserves their size in the memory budget. If there is no room it drops the bodies, waits and reads them
@@ -185,9 +185,9 @@ func (b *batch) load(budget *push) bool {
 	for i := range ds {
 		size += int64(len(ds[i].Body))
 	}
-	if size = min(size, b.d.share); ok && !budget.hold(size) {
-		for !budget.hold(size) {
-			if waitUntil(b.lane.ctx, nil, time.Now().Add(budgetPoll)) != nil {
+	if size = min(size, b.d.share); ok && !budget.reserveBudget(size) {
+		for !budget.reserveBudget(size) {
+			if waitUntil(b.worker.ctx, nil, time.Now().Add(budgetPoll)) != nil {
 				return false
 			}
 		}
@@ -202,30 +202,30 @@ func (b *batch) load(budget *push) bool {
 // route marks the leases of messages that are not inline as routed, so that the endpoint can receive them by ID.
 func (b *batch) route() {
 	routed := slices.DeleteFunc(slices.Clone(b.messages), func(d engine.Delivery) bool { return b.inline(&d) })
-	b.feed.claiming.RLock()
-	defer b.feed.claiming.RUnlock()
+	b.runner.claiming.RLock()
+	defer b.runner.claiming.RUnlock()
 	b.settle(engine.Settle{Op: engine.Route}, receiptsOf(routed))
 }
 
 // send makes the request. results is nil unless the response has per-message results.
-func (b *batch) send() (a answer, results map[string]result) {
-	d, http := b.d, b.feed.http
+func (b *batch) send() (a outcome, results map[string]result) {
+	d, http := b.d, b.runner.http
 	if http.err != nil {
-		return answer{verdict: overloaded, kind: "blocked", unreachable: true, reason: http.err.Error()}, nil
+		return outcome{verdict: overloaded, kind: "blocked", unreachable: true, reason: http.err.Error()}, nil
 	}
-	ctx, cancel := context.WithTimeout(d.life, time.Duration(b.feed.sub.Timeout)*time.Second)
+	ctx, cancel := context.WithTimeout(d.life, time.Duration(b.runner.sub.Timeout)*time.Second)
 	defer cancel()
 	now := time.Now()
 	req, err := b.request(ctx, now)
 	if err != nil {
-		return judgeError(err), nil
+		return classifyError(err), nil
 	}
 	http.begun.Store(b, now)
 	defer http.begun.Delete(b)
 	d.metrics.inflight.Inc()
 	defer d.metrics.inflight.Dec()
 	res, err := http.do(req, func() bool { return false })
-	a, results = b.judge(res, err, now)
+	a, results = b.classify(res, err, now)
 	d.metrics.duration.Observe(time.Since(now).Seconds())
 	return a, results
 }
@@ -242,7 +242,7 @@ func (b *batch) finish(results map[string]result, failed result) {
 		}
 		receipt := d.Receipt
 		if !b.inline(d) { // the endpoint's receive by ID may have replaced the lease, so look up its epoch
-			if a, err := b.single(d).grant(0); err == nil && a.Next != 0 && a.Story.Groups[0].Count == d.Count {
+			if a, err := b.single(d).queryLease(0); err == nil && a.Next != 0 && a.Story.Groups[0].Count == d.Count {
 				receipt.Epoch = a.Next
 			}
 		}
@@ -273,9 +273,9 @@ func (b *batch) settle(s engine.Settle, receipts []engine.Receipt) []errs.Code {
 	if len(receipts) == 0 {
 		return nil
 	}
-	sub := b.feed.sub
-	s.Topic, s.Group, s.Deployment, s.Receipts = b.lane.topic, sub.Group, sub.Deployment, receipts
-	reply, err := b.d.backend.Propose(context.Background(), raft.Proposal{Command: s.AppendTo(nil), Timeout: laneTimeout})
+	sub := b.runner.sub
+	s.Topic, s.Group, s.Deployment, s.Receipts = b.worker.topic, sub.Group, sub.Deployment, receipts
+	reply, err := b.d.backend.Propose(context.Background(), raft.Proposal{Command: s.AppendTo(nil), Timeout: commandTimeout})
 	if err != nil {
 		b.d.log.Debug("cannot update the leases of a batch; they will expire", "subscription", sub.ID, "error", err)
 	}

@@ -53,7 +53,7 @@ type batchEvent struct {
 }
 
 func (b *batch) event(d *engine.Delivery) batchEvent {
-	id, topic, group := b.d.sealer.Load().MessageID(d.ID), b.lane.topic, b.feed.sub.Group
+	id, topic, group := b.d.sealer.Load().MessageID(d.ID), b.worker.topic, b.runner.sub.Group
 	e := batchEvent{
 		SpecVersion: "1.0", Type: eventV2Beta, Source: "/topic/" + topic + "/consumer/" + group, ID: id, Time: timeText(d.PublishedAt),
 		Topic: topic, Group: group, MessageID: id, Region: b.d.region, DeliveryCount: d.Count, ExpiresAt: timeText(d.ExpiresAt),
@@ -112,7 +112,7 @@ func (b *batch) request(ctx context.Context, now time.Time) (*http.Request, erro
 	}
 	body.WriteString("]\n")
 	// The webhook ID is new for each request, because the same messages may be grouped differently the next time.
-	e := event{sub: b.feed.sub, url: b.feed.http.url, agent: b.d.agent, id: "batch_" + rand.Text(), now: now}
+	e := event{sub: b.runner.sub, url: b.runner.http.url, agent: b.d.agent, id: "batch_" + rand.Text(), now: now}
 	return e.signed(ctx, http.Header{"Content-Type": {mediaCloudEventsBatch}}, body.Bytes())
 }
 
@@ -123,19 +123,19 @@ type result struct {
 	reason       string
 }
 
-// judge classifies the response to a batch. The answer has a failure reason if any message has no result, or if all failed.
-func (b *batch) judge(res *http.Response, err error, now time.Time) (answer, map[string]result) {
+// classify classifies the response to a batch. The outcome has a failure reason if any message has no result, or if all failed.
+func (b *batch) classify(res *http.Response, err error, now time.Time) (outcome, map[string]result) {
 	if err != nil || res.StatusCode/100 != 2 {
-		return judge(res, err, now), nil
+		return classify(res, err, now), nil
 	}
 	defer res.Body.Close()
 	text, err := io.ReadAll(io.LimitReader(res.Body, resultsBytesMax+1))
 	if err != nil {
-		return judgeError(err), nil
+		return classifyError(err), nil
 	}
-	a, results := answer{kind: "2xx"}, map[string]result{}
+	a, results := outcome{kind: "2xx"}, map[string]result{}
 	if res.StatusCode != http.StatusNoContent {
-		if results, err = parseResults(text, b.feed.sub.RetryAfter); err != nil {
+		if results, err = parseResults(text, b.runner.sub.RetryAfter); err != nil {
 			a.reason = err.Error()
 			return a, nil
 		}

@@ -6,9 +6,9 @@ import (
 	"tercet.dev/tercet/engine"
 )
 
-// snapshotOf returns a feed's state. An otherwise working subscription is "blocked" while a limit stops one of its topics, and reason then
+// snapshotOf returns a runner's state. An otherwise working subscription is "blocked" while a limit stops one of its topics, and reason then
 // names the limit.
-func (d *Dispatcher) snapshotOf(f *feed) (s snapshot, reason string) {
+func (d *Dispatcher) snapshotOf(f *runner) (s snapshot, reason string) {
 	if s = f.ep.snapshot(); s.state == "active" || s.state == "failing" && s.breaker == breakerClosed.String() {
 		if reason = d.blockedBy(f); reason != "" {
 			s.state = "blocked"
@@ -17,12 +17,12 @@ func (d *Dispatcher) snapshotOf(f *feed) (s snapshot, reason string) {
 	return s, reason
 }
 
-func (d *Dispatcher) blockedBy(f *feed) string {
+func (d *Dispatcher) blockedBy(f *runner) string {
 	if f.overLimit.Load() {
-		return fmt.Sprintf("some topics are not pushed: all subscriptions together have reached the limit of %d topics", lanesMax)
+		return fmt.Sprintf("some topics are not pushed: all subscriptions together have reached the limit of %d topics", workersMax)
 	}
 	first := ""
-	for _, l := range d.lanesOf(f) {
+	for _, l := range d.workersOf(f) {
 		if a, err := l.peek(engine.QueryGroupLimit); err == nil && a.Refusal != nil && (first == "" || l.topic < first) {
 			first = l.topic
 		}

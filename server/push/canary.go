@@ -30,7 +30,7 @@ const (
 
 // candidate is a message that could be the next canary.
 type candidate struct {
-	lane        *lane
+	worker      *topicWorker
 	id          engine.MessageID
 	offset      uint64
 	publishedAt int64
@@ -38,8 +38,8 @@ type candidate struct {
 	waiter *ticket
 }
 
-func candidateOf(l *lane, d *engine.Delivery, waiter *ticket) *candidate {
-	return &candidate{lane: l, id: d.ID, offset: d.Receipt.Offset, publishedAt: d.PublishedAt, waiter: waiter}
+func candidateOf(l *topicWorker, d *engine.Delivery, waiter *ticket) *candidate {
+	return &candidate{worker: l, id: d.ID, offset: d.Receipt.Offset, publishedAt: d.PublishedAt, waiter: waiter}
 }
 
 // before orders candidates. The topic whose last canary is oldest goes first; on a tie, the newest message does.
@@ -47,7 +47,7 @@ func (c *candidate) before(other *candidate) bool {
 	if other == nil {
 		return true
 	}
-	if order := c.lane.canaryAt.Compare(other.lane.canaryAt); order != 0 {
+	if order := c.worker.canaryAt.Compare(other.worker.canaryAt); order != 0 {
 		return order < 0
 	}
 	return c.publishedAt > other.publishedAt
@@ -55,8 +55,8 @@ func (c *candidate) before(other *candidate) bool {
 
 // canaries picks and paces the canaries of one subscription.
 type canaries struct {
-	d    *Dispatcher
-	feed *feed
+	d      *Dispatcher
+	runner *runner
 	// arrivalAt and backlogAt are the earliest times for a canary that is newly arrived, and for an older one.
 	arrivalAt, backlogAt time.Time
 	backoff              time.Duration
@@ -65,14 +65,14 @@ type canaries struct {
 	burst  int
 }
 
-// run sends canaries whenever the subscription is stuck, until its feed stops.
+// run sends canaries whenever the subscription is stuck, until its runner stops.
 func (c *canaries) run() {
-	for ep := c.feed.ep; ; {
+	for ep := c.runner.ep; ; {
 		stuck, healthy, next := ep.stuck(c.d.stuckAfter)
 		if stuck {
 			c.step(healthy)
 		}
-		if waitUntil(c.feed.ctx, ep.canary.wake, next) != nil {
+		if waitUntil(c.runner.ctx, ep.canary.wake, next) != nil {
 			return
 		}
 	}
@@ -84,7 +84,7 @@ func (c *canaries) step(healthy bool) {
 	if healthy {
 		c.arrivalAt, c.backlogAt, c.backoff = now, now, canaryBackoff/2
 	}
-	if opened := c.feed.ep.snapshot().openSince; opened.IsZero() {
+	if opened := c.runner.ep.snapshot().openSince; opened.IsZero() {
 		c.burst = 0
 	} else if !opened.Equal(c.opened) {
 		c.opened, c.burst, c.backlogAt = opened, canaryBurst, now
@@ -92,12 +92,12 @@ func (c *canaries) step(healthy bool) {
 	if now.Before(c.arrivalAt) && now.Before(c.backlogAt) {
 		return
 	}
-	c.feed.claiming.Lock()
-	defer c.feed.claiming.Unlock()
+	c.runner.claiming.Lock()
+	defer c.runner.claiming.Unlock()
 	all := c.candidates()
 	var arrival, backlog *candidate
 	for _, m := range all {
-		if isNew := m.offset >= m.lane.canarySeen; isNew && m.before(arrival) {
+		if isNew := m.offset >= m.worker.canarySeen; isNew && m.before(arrival) {
 			arrival = m
 		} else if !isNew && m.before(backlog) {
 			backlog = m
@@ -109,14 +109,14 @@ func (c *canaries) step(healthy bool) {
 			return
 		}
 		for _, m := range all {
-			m.lane.canarySeen = max(m.lane.canarySeen, m.offset+1)
+			m.worker.canarySeen = max(m.worker.canarySeen, m.offset+1)
 		}
 		c.arrivalAt, c.backoff = now.Add(canaryGap), canaryBackoff
 	case backlog != nil && !now.Before(c.backlogAt):
 		if !c.send(backlog) {
 			return
 		}
-		c.backoff = max(min(2*c.backoff, c.feed.ep.probeMax), canaryBackoff)
+		c.backoff = max(min(2*c.backoff, c.runner.ep.probeMax), canaryBackoff)
 	default:
 		return
 	}
@@ -128,9 +128,9 @@ func (c *canaries) step(healthy bool) {
 }
 
 // candidates returns the newest undelivered message of each topic that has one.
-func (c *canaries) candidates() map[*lane]*candidate {
-	newest := c.feed.ep.waitingCandidates()
-	for _, l := range c.d.lanesOf(c.feed) {
+func (c *canaries) candidates() map[*topicWorker]*candidate {
+	newest := c.runner.ep.waitingCandidates()
+	for _, l := range c.d.workersOf(c.runner) {
 		if !l.configured.Load() || l.room() <= 0 {
 			continue
 		}
@@ -147,31 +147,31 @@ func (c *canaries) candidates() map[*lane]*candidate {
 
 // send starts the push of a candidate, and reports false if it has no slot or is no longer available.
 func (c *canaries) send(m *candidate) bool {
-	l, sub := m.lane, c.feed.sub
+	l, sub := m.worker, c.runner.sub
 	l.canaryAt = time.Now() // count the turn even on failure, so that a topic at its maxConcurrency does not starve the others
-	t := c.feed.ep.admitCanary(m.waiter)
+	t := c.runner.ep.admitCanary(m.waiter)
 	if t == nil || m.waiter != nil {
 		return t != nil
 	}
 	r := engine.ReceiveID{Topic: l.topic, Group: sub.Group, ID: m.id, Visibility: time.Duration(sub.Lease) * time.Second,
 		MaxConcurrency: l.settings.Load().asked.MaxConcurrency, Deployment: sub.Deployment, By: sub.ID}
-	ctx, cancel := context.WithTimeout(c.d.life, laneTimeout)
+	ctx, cancel := context.WithTimeout(c.d.life, commandTimeout)
 	defer cancel()
 	reply, err := c.d.backend.Propose(ctx, raft.Proposal{Command: r.AppendTo(nil), Bare: true})
 	if err != nil || reply.Code != errs.OK || len(reply.Deliveries) == 0 {
 		t.cancel()
 		return false
 	}
-	c.feed.ep.canarySent()
+	c.runner.ep.canarySent()
 	l.start(reply.Deliveries[0], reply.Bare, t, time.Now())
 	return true
 }
 
-// lanesOf returns the current lanes of a feed.
-func (d *Dispatcher) lanesOf(f *feed) []*lane {
+// workersOf returns the current workers of a runner.
+func (d *Dispatcher) workersOf(f *runner) []*topicWorker {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return slices.Collect(maps.Values(f.lanes))
+	return slices.Collect(maps.Values(f.workers))
 }
 
 // staleReader is a Backend that can read its own state without a quorum check.
@@ -181,10 +181,10 @@ type staleReader interface {
 
 var _ staleReader = (*raft.Node)(nil)
 
-// peek queries the lane's group in the leader's local state. It skips the quorum check, because the result is only a hint and a
-// subscription may have thousands of lanes.
-func (l *lane) peek(kind engine.QueryKind) (engine.Answer, error) {
-	q := engine.Query{Kind: kind, Topic: l.topic, Group: l.feed.sub.Group, Deployment: l.feed.sub.Deployment}
+// peek queries the worker's group in the leader's local state. It skips the quorum check, because the result is only a hint and a
+// subscription may have thousands of workers.
+func (l *topicWorker) peek(kind engine.QueryKind) (engine.Answer, error) {
+	q := engine.Query{Kind: kind, Topic: l.topic, Group: l.runner.sub.Group, Deployment: l.runner.sub.Deployment}
 	if b, ok := l.d.backend.(staleReader); ok {
 		return b.StaleQuery(q)
 	}
@@ -211,7 +211,7 @@ type canaryState struct {
 // closedToNewLocked reports whether only a canary could reach the endpoint: the breaker is open or all slots are busy, yet it is reachable
 // and not paused.
 func (e *endpoint) closedToNewLocked() bool {
-	return (e.breaker != breakerClosed || e.roomLocked() <= 0) && !e.canary.unreachable && !e.paused
+	return (e.breaker != breakerClosed || e.freeSlotsLocked() <= 0) && !e.canary.unreachable && !e.paused
 }
 
 // wakeCanariesLocked is called after every change that can make the subscription stuck.
@@ -245,7 +245,7 @@ func (e *endpoint) stuck(after time.Duration) (stuck, healthy bool, next time.Ti
 }
 
 // offer makes a message on its first delivery a candidate while it waits for a slot.
-func (t *ticket) offer(l *lane, d *engine.Delivery) {
+func (t *ticket) offer(l *topicWorker, d *engine.Delivery) {
 	if t.ready == nil || d.Count != 1 {
 		return
 	}
@@ -254,14 +254,14 @@ func (t *ticket) offer(l *lane, d *engine.Delivery) {
 	t.candidate = candidateOf(l, d, t)
 }
 
-// waitingCandidates returns the newest offered message of each lane.
-func (e *endpoint) waitingCandidates() map[*lane]*candidate {
+// waitingCandidates returns the newest offered message of each worker.
+func (e *endpoint) waitingCandidates() map[*topicWorker]*candidate {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	newest := make(map[*lane]*candidate)
+	newest := make(map[*topicWorker]*candidate)
 	for _, t := range e.waiters {
-		if m := t.candidate; m != nil && (newest[m.lane] == nil || m.offset > newest[m.lane].offset) {
-			newest[m.lane] = m
+		if m := t.candidate; m != nil && (newest[m.worker] == nil || m.offset > newest[m.worker].offset) {
+			newest[m.worker] = m
 		}
 	}
 	return newest
@@ -273,7 +273,7 @@ func (e *endpoint) admitCanary(t *ticket) *ticket {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	at := slices.Index(e.waiters, t)
-	if t != nil && at < 0 || e.inflight-e.stalled >= e.most || e.inflight >= requestsMax || !e.takeLocked() {
+	if t != nil && at < 0 || e.inflight-e.stalled >= e.maxLimit || e.inflight >= requestsMax || !e.takeLocked() {
 		return nil
 	}
 	e.canary.inflight++
@@ -303,7 +303,7 @@ func (t *ticket) dropCanaryLocked() {
 }
 
 // observe updates the canary state from a finished request.
-func (t *ticket) observe(a *answer) {
+func (t *ticket) observe(a *outcome) {
 	e := t.e
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -156,7 +156,7 @@ func (s *simulation) RoundTrip(r *http.Request) (*http.Response, error) {
 
 func simulate(t *testing.T) *simulation {
 	s := &simulation{memoryQueue: &memoryQueue{taken: map[uint64]bool{}, changed: make(chan struct{})}, requests: make(chan string, 10_000)}
-	s.d = &Dispatcher{backend: s.memoryQueue, log: hclog.NewNullLogger(), pool: pool{free: poolMax}, feeds: map[string]*feed{}, stuckAfter: canaryGap}
+	s.d = &Dispatcher{backend: s.memoryQueue, log: hclog.NewNullLogger(), pool: pool{free: poolMax}, runners: map[string]*runner{}, stuckAfter: canaryGap}
 	d := s.d
 	d.life, d.end = context.WithCancel(context.Background())
 	d.sealer.Store(engine.NewSealer(make([]byte, 32)))
@@ -164,12 +164,12 @@ func simulate(t *testing.T) *simulation {
 	d.guard = &Guard{Allow: loopback}
 	sub := &Subscription{ID: "s", Topic: "orders", URL: "http://127.0.0.1:3000", Type: wire.PushV2Beta, InlineMax: 10, Lease: 60, Timeout: 1800, RetryAfter: 60}
 	d.mu.Lock()
-	f := d.newFeed(sub)
+	f := d.newRunner(sub)
 	f.http.client = &http.Client{Transport: s}
-	d.feeds[sub.ID] = f
-	l := &lane{d: d, feed: f, topic: "orders", ended: make(chan struct{}, 1), ctx: f.ctx, ensured: new(groupSettings)}
+	d.runners[sub.ID] = f
+	l := &topicWorker{d: d, runner: f, topic: "orders", ended: make(chan struct{}, 1), ctx: f.ctx, ensured: new(groupSettings)}
 	l.settings.Store(l.ensured)
-	f.lanes[l.topic] = l
+	f.workers[l.topic] = l
 	d.mu.Unlock()
 	d.loop.Go(l.run)
 	t.Cleanup(d.Close)

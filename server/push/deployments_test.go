@@ -199,18 +199,18 @@ func TestDeploymentsPinnedClient(t *testing.T) {
 	r.settled()
 }
 
-// A lane whose plan is older than the last change of subscriptions does not undo it.
+// A worker whose plan is older than the last change of subscriptions does not undo it.
 func TestLaneWithOutdatedPlan(t *testing.T) { atBothLevels(t, testLaneWithOutdatedPlan) }
 
 func testLaneWithOutdatedPlan(t *testing.T, r *rig) {
 	e := newEndpointServer(t)
-	r.d.Close() // the test's lane is the only one
+	r.d.Close() // the test's worker is the only one
 	var revision uint64
 	for _, deployment := range []string{"", "blue", "red"} {
 		revision = r.node.Status().AppliedIndex
 		r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: e.URL, DeploymentID: deployment})
 	}
-	l := &lane{d: r.d, feed: &feed{sub: &Subscription{Group: "g"}}, topic: "orders", ctx: t.Context()}
+	l := &topicWorker{d: r.d, runner: &runner{sub: &Subscription{Group: "g"}}, topic: "orders", ctx: t.Context()}
 	for _, claimed := range [][]string{{"blue"}, {"blue", "deleted"}, {"blue", "red"}} {
 		l.settings.Store(&groupSettings{rest: true, claimed: claimed, revision: revision})
 		if err := l.ensure(); err != nil {

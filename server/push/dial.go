@@ -167,8 +167,8 @@ const (
 	// silenceMax is how long a peer may leave TCP data or an HTTP/2 ping unacknowledged before the connection is dropped. Otherwise pushes
 	// would hang on a connection to a dead machine.
 	silenceMax = 60 * time.Second
-	// answerHeaderBytesMax limits the size of a response's headers.
-	answerHeaderBytesMax = 64 << 10
+	// responseHeaderBytesMax limits the size of a response's headers.
+	responseHeaderBytesMax = 64 << 10
 )
 
 // dialer returns a dial function that checks each resolved address with the guard before connecting.
@@ -183,7 +183,7 @@ func (g *Guard) dialer(tls bool) func(ctx context.Context, network, addr string)
 			if err != nil {
 				return &BlockedError{Reason: "the address " + address + " is not an IP address and port"}
 			}
-			giveUpAfter(c, silenceMax)
+			setUserTimeout(c, silenceMax)
 			return g.Check(addr, tls)
 		},
 	}

@@ -65,8 +65,8 @@ const (
 	bodyFree = 4 << 10
 	// loadsMax limits concurrent reads from the store.
 	loadsMax = 32
-	// lanesMax limits the total number of lanes, one per subscription and topic.
-	lanesMax = 20_000
+	// workersMax limits the total number of workers, one per subscription and topic.
+	workersMax = 20_000
 )
 
 // A Dispatcher pushes messages to the subscriptions' endpoints while its node is the leader. It has no durable state of its own:
@@ -93,32 +93,32 @@ type Dispatcher struct {
 	loop   sync.WaitGroup
 	pushes sync.WaitGroup
 	// underway counts the running pushes, for callers that cannot use the WaitGroup. rests counts how often it has dropped to zero.
-	underway, rests atomic.Int64
-	// draining is set once no new lanes may start. It is guarded by mu.
+	underway, idleCount atomic.Int64
+	// draining is set once no new workers may start. It is guarded by mu.
 	draining bool
 
 	// planning serialises reconcile. It is locked before mu.
 	planning sync.Mutex
 
 	mu sync.Mutex
-	// term is the Raft term in which the feeds run, or 0 while this node is not the leader.
-	term  uint64
-	feeds map[string]*feed
-	lanes int
+	// term is the Raft term in which the runners run, or 0 while this node is not the leader.
+	term    uint64
+	runners map[string]*runner
+	workers int
 }
 
-// feed is the running state of one subscription.
-type feed struct {
-	sub    *Subscription
-	ep     *endpoint
-	http   *requester
-	lanes  map[string]*lane
-	ctx    context.Context
-	cancel context.CancelFunc
+// runner is the running state of one subscription.
+type runner struct {
+	sub     *Subscription
+	ep      *endpoint
+	http    *requester
+	workers map[string]*topicWorker
+	ctx     context.Context
+	cancel  context.CancelFunc
 	// claiming is write-locked from choosing a canary until it is leased. That keeps leases from becoming routing-only, which the canary's
 	// receive by ID would take over, and keeps a probe from taking the last slot of a deployment's maxConcurrency.
 	claiming sync.RWMutex
-	// overLimit is set while lanesMax leaves some of its topics without a lane.
+	// overLimit is set while workersMax leaves some of its topics without a worker.
 	overLimit atomic.Bool
 }
 
@@ -139,7 +139,7 @@ func New(o Options) (*Dispatcher, error) {
 	d := &Dispatcher{
 		backend: o.Backend, log: o.Logger, region: o.Region, agent: "tercet/" + o.Version, pool: pool{free: poolMax},
 		loads: semaphore.NewWeighted(loadsMax), bodies: semaphore.NewWeighted(o.BodyBytes), share: o.BodyBytes / bodyShare,
-		feeds: make(map[string]*feed), stuckAfter: canaryGap,
+		runners: make(map[string]*runner), stuckAfter: canaryGap,
 	}
 	own := ownAddresses{nodes: func() []raft.NodeStatus { return d.backend.Status().Nodes }, lookup: net.DefaultResolver.LookupNetIP}
 	d.guard = &Guard{Allow: o.Allow, Own: own.has}
@@ -173,7 +173,7 @@ func (d *Dispatcher) Drain(ctx context.Context) {
 	if d.stop != nil {
 		d.stop()
 	}
-	d.loop.Wait() // only lanes and canaries start pushes, so none starts after this
+	d.loop.Wait() // only workers and canaries start pushes, so none starts after this
 	d.pushes.Wait()
 }
 
@@ -194,7 +194,7 @@ func (d *Dispatcher) run(ctx context.Context) {
 	defer stopDocuments()
 	topics, stopTopics := d.backend.Watch(raft.WatchTopics, "")
 	defer stopTopics()
-	defer d.follow()
+	defer d.stopRunners()
 	for {
 		var again <-chan time.Time
 		pause := reconcileMin
@@ -206,7 +206,7 @@ func (d *Dispatcher) run(ctx context.Context) {
 			}
 			pause = max(pause, 4*time.Since(begun))
 		} else {
-			d.follow()
+			d.stopRunners()
 		}
 		select {
 		case <-ctx.Done():
@@ -224,36 +224,36 @@ func (d *Dispatcher) run(ctx context.Context) {
 	}
 }
 
-// follow stops all feeds when this node is not the leader. Requests in progress continue, and their results are forwarded to the new
+// stopRunners stops all runners when this node is not the leader. Requests in progress continue, and their results are forwarded to the new
 // leader.
-func (d *Dispatcher) follow() {
+func (d *Dispatcher) stopRunners() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for id, f := range d.feeds {
+	for id, f := range d.runners {
 		f.stop()
-		delete(d.feeds, id)
+		delete(d.runners, id)
 	}
-	d.term, d.lanes = 0, 0
+	d.term, d.workers = 0, 0
 }
 
-func (f *feed) stop() {
+func (f *runner) stop() {
 	f.cancel()
 	f.ep.retire()
 	f.http.retire()
 }
 
-// successor returns the topic's lane in the current version of f's subscription, or nil if that cannot take over a single push.
-func (d *Dispatcher) successor(f *feed, topic string) *lane {
+// successor returns the topic's worker in the current version of f's subscription, or nil if that cannot take over a single push.
+func (d *Dispatcher) successor(f *runner, topic string) *topicWorker {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	next := d.feeds[f.sub.ID]
+	next := d.runners[f.sub.ID]
 	if next == nil || next.sub.Paused || next.sub.BatchSize > 0 {
 		return nil
 	}
-	return next.lanes[topic]
+	return next.workers[topic]
 }
 
-// reconcile starts and stops feeds and lanes to match the current subscriptions and topics.
+// reconcile starts and stops runners and workers to match the current subscriptions and topics.
 func (d *Dispatcher) reconcile(ctx context.Context, term uint64) error {
 	d.planning.Lock() // serialised, so that an older plan never overwrites a newer one
 	defer d.planning.Unlock()
@@ -271,12 +271,12 @@ func (d *Dispatcher) reconcile(ctx context.Context, term uint64) error {
 		}
 	}
 	p := makePlan(subs, known).at(revision)
-	d.setFeeds(subs, p, term)
+	d.setRunners(subs, p, term)
 	return removeOrphans(ctx, d.backend, p)
 }
 
-// setFeeds starts and stops feeds and lanes according to a plan, unless this node is no longer the leader in term.
-func (d *Dispatcher) setFeeds(subs []*Subscription, plan *plan, term uint64) {
+// setRunners starts and stops runners and workers according to a plan, unless this node is no longer the leader in term.
+func (d *Dispatcher) setRunners(subs []*Subscription, plan *plan, term uint64) {
 	secret := d.backend.Secret()
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -284,68 +284,68 @@ func (d *Dispatcher) setFeeds(subs []*Subscription, plan *plan, term uint64) {
 		return
 	}
 	if d.term != term {
-		for id, f := range d.feeds {
+		for id, f := range d.runners {
 			f.stop()
-			delete(d.feeds, id)
+			delete(d.runners, id)
 		}
-		d.lanes = 0
+		d.workers = 0
 		d.sealer.Store(engine.NewSealer(secret))
 		d.term = term
 		d.log.Info("pushing", "term", term, "subscriptions", len(subs))
 	}
-	for id, f := range d.feeds {
+	for id, f := range d.runners {
 		i, there := slices.BinarySearchFunc(subs, id, func(s *Subscription, id string) int { return strings.Compare(s.ID, id) })
-		// Also restart a feed that lost all its topics: without a lane to probe the endpoint, its waiting pushes would be stuck.
-		if !there || subs[i].Revision != f.sub.Revision || len(f.lanes) > 0 && len(plan.topics[id]) == 0 {
-			d.lanes -= len(f.lanes)
+		// Also restart a runner that lost all its topics: without a worker to probe the endpoint, its waiting pushes would be stuck.
+		if !there || subs[i].Revision != f.sub.Revision || len(f.workers) > 0 && len(plan.topics[id]) == 0 {
+			d.workers -= len(f.workers)
 			f.stop()
-			delete(d.feeds, id)
+			delete(d.runners, id)
 		}
 	}
 	for _, s := range subs {
-		f := d.feeds[s.ID]
+		f := d.runners[s.ID]
 		if f == nil {
-			f = d.newFeed(s)
-			d.feeds[s.ID] = f
+			f = d.newRunner(s)
+			d.runners[s.ID] = f
 		}
-		d.setLanes(f, plan)
+		d.setWorkers(f, plan)
 	}
 }
 
-func (d *Dispatcher) newFeed(s *Subscription) *feed {
-	f := &feed{sub: s, ep: newEndpoint(s, &d.pool), lanes: make(map[string]*lane)}
-	f.http = newRequester(s, d.guard, f.ep.most)
+func (d *Dispatcher) newRunner(s *Subscription) *runner {
+	f := &runner{sub: s, ep: newEndpoint(s, &d.pool), workers: make(map[string]*topicWorker)}
+	f.http = newRequester(s, d.guard, f.ep.maxLimit)
 	f.ctx, f.cancel = context.WithCancel(d.life)
-	d.loop.Go((&canaries{d: d, feed: f}).run)
+	d.loop.Go((&canaries{d: d, runner: f}).run)
 	return f
 }
 
-// setLanes starts a lane for each new topic of a feed, stops those of removed topics, and updates the group settings of the rest.
-func (d *Dispatcher) setLanes(f *feed, p *plan) {
+// setWorkers starts a worker for each new topic of a runner, stops those of removed topics, and updates the group settings of the rest.
+func (d *Dispatcher) setWorkers(f *runner, p *plan) {
 	want := p.topics[f.sub.ID]
-	for topic, l := range f.lanes {
+	for topic, l := range f.workers {
 		if _, wanted := slices.BinarySearch(want, topic); !wanted {
 			l.cancel()
-			delete(f.lanes, topic)
-			d.lanes--
+			delete(f.workers, topic)
+			d.workers--
 		}
 	}
 	for _, topic := range want {
 		settings := p.settings[groupKey{topic, f.sub.Group}]
-		if l := f.lanes[topic]; l != nil {
+		if l := f.workers[topic]; l != nil {
 			l.settings.Store(settings)
 			continue
 		}
-		if d.lanes >= lanesMax {
-			d.log.Error("the limit of subscribed topics is reached", "max", lanesMax, "subscription", f.sub.ID)
+		if d.workers >= workersMax {
+			d.log.Error("the limit of subscribed topics is reached", "max", workersMax, "subscription", f.sub.ID)
 			f.overLimit.Store(true)
 			return
 		}
-		l := &lane{d: d, feed: f, topic: topic, ended: make(chan struct{}, 1)}
+		l := &topicWorker{d: d, runner: f, topic: topic, ended: make(chan struct{}, 1)}
 		l.settings.Store(settings)
 		l.ctx, l.cancel = context.WithCancel(f.ctx)
-		f.lanes[topic] = l
-		d.lanes++
+		f.workers[topic] = l
+		d.workers++
 		d.loop.Add(1)
 		go func() {
 			defer d.loop.Done()

@@ -817,7 +817,7 @@ func TestMadeAnew(t *testing.T) {
 	parks("with a new group")
 }
 
-// What a group holds back is not pushed when its topic was deleted and made anew, and a lane that asks for more of a topic that is deleted
+// What a group holds back is not pushed when its topic was deleted and made anew, and a worker that asks for more of a topic that is deleted
 // does not bring it back.
 func TestDeleted(t *testing.T) {
 	r, app := newRig(t), newEndpointServer(t)
@@ -840,11 +840,11 @@ func TestDeleted(t *testing.T) {
 		t.Errorf("given at once: %+v", g)
 	}
 
-	f := r.d.newFeed(&Subscription{ID: "s", Topic: "order-*", Group: "g", URL: app.URL, Lease: 60})
+	f := r.d.newRunner(&Subscription{ID: "s", Topic: "order-*", Group: "g", URL: app.URL, Lease: 60})
 	defer f.stop()
-	l := &lane{d: r.d, feed: f, topic: "order-1", ctx: f.ctx, ensured: new(groupSettings)}
+	l := &topicWorker{d: r.d, runner: f, topic: "order-1", ctx: f.ctx, ensured: new(groupSettings)}
 	l.settings.Store(l.ensured)
-	if _, err := l.receive(turn{probe: true}, 1); errs.CodeOf(err) != errs.TopicNotFound || l.ensured != nil {
+	if _, err := l.receive(permit{probe: true}, 1); errs.CodeOf(err) != errs.TopicNotFound || l.ensured != nil {
 		t.Errorf("a receive from a topic that was deleted: %v", err)
 	}
 	if names, err := topics(t.Context(), r.node, "order-"); err != nil || len(names) > 0 {

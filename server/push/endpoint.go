@@ -36,8 +36,8 @@ const (
 	served verdict = iota
 	// overloaded: the endpoint was unreachable, timed out, or responded with 429 or 502 to 504.
 	overloaded
-	// told: an overload that must not affect the breaker or the limit, for example because it was already counted as a stall.
-	told
+	// ignoredOverload: an overload that must not affect the breaker or the limit, for example because it was already counted as a stall.
+	ignoredOverload
 )
 
 // breakerState is the state of a circuit breaker.
@@ -79,7 +79,7 @@ func (p *pool) take(e *endpoint) bool {
 }
 
 // give returns a slot. If an endpoint is waiting, the slot passes directly to it, so that the caller cannot take it back out of turn. The
-// caller must then call awake on the result, with no lock held.
+// caller must then call offerPoolSlot on the result, with no lock held.
 func (p *pool) give() *endpoint {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -99,7 +99,7 @@ type endpoint struct {
 	pool *pool
 	// probeMax is the longest pause between two probes.
 	probeMax time.Duration
-	most     int
+	maxLimit int
 	paused   bool
 
 	// inPool is set while the endpoint is queued for a pool slot. The pool's mutex guards it.
@@ -112,14 +112,14 @@ type endpoint struct {
 	stalled int
 	// pooled counts the requests that hold a pool slot. offered counts pool slots handed to this endpoint and not yet used.
 	pooled, offered int
-	// growth is how many more responses may raise the limit even if not all slots are busy; see pressed.
+	// growth is how many more responses may raise the limit even if not all slots are busy; see noteBacklog.
 	growth int
-	// slow is set after the first overload. It ends slow start: the limit then grows by one per round of requests.
-	slow    bool
-	waiters []*ticket
+	// slowStartOver is set after the first overload. It ends slow start: the limit then grows by one per round of requests.
+	slowStartOver bool
+	waiters       []*ticket
 	// changed is closed and replaced when the breaker's state or the number of free slots changes.
 	changed chan struct{}
-	// turns wakes one waiting lane when another has given up its turn to probe.
+	// turns wakes one waiting worker when another has given up its turn to probe.
 	turns chan struct{}
 	// opened is canceled when the breaker opens or the endpoint sends Retry-After.
 	opened context.Context
@@ -131,7 +131,7 @@ type endpoint struct {
 	probeAt   time.Time
 	probeGap  time.Duration
 	notBefore time.Time
-	// retired is set once the feed has stopped. Messages that are already leased are then attempted even if the breaker is open.
+	// retired is set once the runner has stopped. Messages that are already leased are then attempted even if the breaker is open.
 	retired bool
 
 	canary canaryState
@@ -144,48 +144,48 @@ type endpoint struct {
 }
 
 func newEndpoint(s *Subscription, p *pool) *endpoint {
-	e := &endpoint{pool: p, probeMax: max(probeMin, time.Duration(s.RetryAfter)*time.Second), most: requestsMax, paused: s.Paused, changed: make(chan struct{}), turns: make(chan struct{}, 1)}
+	e := &endpoint{pool: p, probeMax: max(probeMin, time.Duration(s.RetryAfter)*time.Second), maxLimit: requestsMax, paused: s.Paused, changed: make(chan struct{}), turns: make(chan struct{}, 1)}
 	if s.MaxConcurrency > 0 && s.Topic[len(s.Topic)-1] != '*' {
-		e.most = int(min(int64(e.most), s.MaxConcurrency))
+		e.maxLimit = int(min(int64(e.maxLimit), s.MaxConcurrency))
 	}
 	e.canary.wake = make(chan struct{}, 1)
-	e.limit = float64(min(startLimit, e.most))
+	e.limit = float64(min(startLimit, e.maxLimit))
 	e.opened, e.open = context.WithCancel(context.Background())
 	return e
 }
 
-// changeLocked wakes the waiting lanes, unless the breaker is closed and no slot is free. There can be thousands of lanes, so needless
+// notifyLocked wakes the waiting workers, unless the breaker is closed and no slot is free. There can be thousands of workers, so needless
 // wake-ups matter.
-func (e *endpoint) changeLocked() {
+func (e *endpoint) notifyLocked() {
 	e.wakeCanariesLocked()
-	if e.breaker == breakerClosed && e.roomLocked() <= 0 {
+	if e.breaker == breakerClosed && e.freeSlotsLocked() <= 0 {
 		return
 	}
 	close(e.changed)
 	e.changed = make(chan struct{})
 }
 
-// placesLocked returns how many requests may run, including stalled requests and canaries.
-func (e *endpoint) placesLocked() int {
+// slotsLocked returns how many requests may run, including stalled requests and canaries.
+func (e *endpoint) slotsLocked() int {
 	return min(max(int(e.limit), 1)+e.stalled+e.canary.inflight, requestsMax)
 }
 
-// roomLocked returns the number of free slots that no waiting request will take.
-func (e *endpoint) roomLocked() int { return e.placesLocked() - e.inflight - len(e.waiters) }
+// freeSlotsLocked returns the number of free slots that no waiting request will take.
+func (e *endpoint) freeSlotsLocked() int { return e.slotsLocked() - e.inflight - len(e.waiters) }
 
-// turn is a lane's permission to receive.
-type turn struct {
-	// places is the number of free slots, or 0 if the wait was canceled.
-	places int
-	// probe is set if this lane may send the open breaker's one probe. If it finds no message, it must call unprobed.
+// permit is a worker's permission to receive.
+type permit struct {
+	// slots is the number of free slots, or 0 if the wait was canceled.
+	slots int
+	// probe is set if this worker may send the open breaker's one probe. If it finds no message, it must call cancelProbe.
 	probe bool
-	// broken is canceled when the breaker opens or the endpoint sends Retry-After. The lane must then stop its long poll.
-	broken context.Context
+	// interrupted is canceled when the breaker opens or the endpoint sends Retry-After. The worker must then stop its long poll.
+	interrupted context.Context
 }
 
-// await blocks until the lane may receive: the breaker is closed and a slot is free, or a probe is due. A lane that has just found no
+// await blocks until the worker may receive: the breaker is closed and a slot is free, or a probe is due. A worker that has just found no
 // message to probe with passes notBefore to delay its next probe.
-func (e *endpoint) await(ctx context.Context, notBefore time.Time) (turn, error) {
+func (e *endpoint) await(ctx context.Context, notBefore time.Time) (permit, error) {
 	for {
 		e.mu.Lock()
 		now := time.Now()
@@ -195,8 +195,8 @@ func (e *endpoint) await(ctx context.Context, notBefore time.Time) (turn, error)
 		case now.Before(e.notBefore):
 			until = e.notBefore
 		case e.breaker == breakerClosed:
-			if room := e.roomLocked(); room > 0 {
-				t := turn{places: room, broken: e.opened}
+			if room := e.freeSlotsLocked(); room > 0 {
+				t := permit{slots: room, interrupted: e.opened}
 				e.mu.Unlock()
 				return t, nil
 			}
@@ -204,7 +204,7 @@ func (e *endpoint) await(ctx context.Context, notBefore time.Time) (turn, error)
 			if len(e.waiters) == 0 {
 				e.breaker = breakerProbing
 				e.mu.Unlock()
-				return turn{places: 1, probe: true}, nil
+				return permit{slots: 1, probe: true}, nil
 			}
 			// Probe with a message that was leased before the breaker opened.
 			e.breaker, e.waiters[0].probe = breakerProbing, true
@@ -217,21 +217,21 @@ func (e *endpoint) await(ctx context.Context, notBefore time.Time) (turn, error)
 			}
 		case now.Before(notBefore):
 			until = notBefore
-		default: // another lane is probing
+		default: // another worker is probing
 			changed := e.changed
 			e.mu.Unlock()
 			select {
 			case <-e.turns:
 			case <-changed:
 			case <-ctx.Done():
-				return turn{}, context.Cause(ctx)
+				return permit{}, context.Cause(ctx)
 			}
 			continue
 		}
 		changed := e.changed
 		e.mu.Unlock()
 		if err := waitUntil(ctx, changed, until); err != nil {
-			return turn{}, err
+			return permit{}, err
 		}
 	}
 }
@@ -253,16 +253,16 @@ func waitUntil(ctx context.Context, signal <-chan struct{}, until time.Time) err
 	return nil
 }
 
-// pressed records that a receive filled all free slots, so more messages are probably waiting. For one round of responses the limit then
+// noteBacklog records that a receive filled all free slots, so more messages are probably waiting. For one round of responses the limit then
 // grows even if not all slots are busy. They seldom are, because refilling one takes a Raft commit.
-func (e *endpoint) pressed() {
+func (e *endpoint) noteBacklog() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.growth = int(e.limit)
 }
 
-// unprobed returns the right to probe when a lane found no message. It wakes only one other lane, because thousands may be waiting.
-func (e *endpoint) unprobed() {
+// cancelProbe returns the right to probe when a worker found no message. It wakes only one other worker, because thousands may be waiting.
+func (e *endpoint) cancelProbe() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.breaker == breakerProbing {
@@ -326,7 +326,7 @@ func (t *ticket) leave() {
 	for i, w := range t.e.waiters {
 		if w == t {
 			t.e.waiters = append(t.e.waiters[:i], t.e.waiters[i+1:]...)
-			t.e.changeLocked()
+			t.e.notifyLocked()
 			t.e.mu.Unlock()
 			return
 		}
@@ -359,14 +359,14 @@ func (t *ticket) stall(reason string) bool {
 	if t.probe || !t.canary && e.breaker != breakerProbing { // while a probe is running, ignore older requests: each would trigger another probe
 		e.overloadedLocked(now, 0)
 	}
-	e.pumpLocked()
-	e.changeLocked()
+	e.admitWaitersLocked()
+	e.notifyLocked()
 	return e.stalled == 1
 }
 
-// inHand records that a handler is working on the request's message. For a probe or canary that closes the breaker at once, because the
+// handlerStarted records that a handler is working on the request's message. For a probe or canary that closes the breaker at once, because the
 // response may take as long as the handler and would block all other messages.
-func (t *ticket) inHand() {
+func (t *ticket) handlerStarted() {
 	e := t.e
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -375,8 +375,8 @@ func (t *ticket) inHand() {
 	}
 	t.probe = false
 	e.servedLocked(false)
-	e.pumpLocked()
-	e.changeLocked()
+	e.admitWaitersLocked()
+	e.notifyLocked()
 }
 
 // end marks the request as finished; call it before releasing the slot. It reports whether an overload should be ignored, because the
@@ -394,7 +394,7 @@ func (t *ticket) end() bool {
 
 // admitLocked takes a slot if one is free and requests are allowed now.
 func (e *endpoint) admitLocked() bool {
-	if e.inflight >= e.placesLocked() || time.Now().Before(e.notBefore) || e.breaker != breakerClosed && !e.retired {
+	if e.inflight >= e.slotsLocked() || time.Now().Before(e.notBefore) || e.breaker != breakerClosed && !e.retired {
 		return false
 	}
 	if !e.takeLocked() {
@@ -419,8 +419,8 @@ func (e *endpoint) takeLocked() bool {
 	return true
 }
 
-// pumpLocked gives free slots to waiting tickets, in order.
-func (e *endpoint) pumpLocked() {
+// admitWaitersLocked gives free slots to waiting tickets, in order.
+func (e *endpoint) admitWaitersLocked() {
 	for len(e.waiters) > 0 && e.admitLocked() {
 		e.nextLocked()
 	}
@@ -438,14 +438,14 @@ func (e *endpoint) retire() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.retired = true
-	e.pumpLocked()
+	e.admitWaitersLocked()
 }
 
 // release returns a slot and records the request's outcome. reason is empty for a success, and pause is the Retry-After, or 0.
 func (e *endpoint) release(v verdict, reason string, pause time.Duration) {
 	now := time.Now()
 	e.mu.Lock()
-	full := e.inflight >= e.placesLocked() || e.growth > 0
+	full := e.inflight >= e.slotsLocked() || e.growth > 0
 	e.growth = max(e.growth-1, 0)
 	e.inflight--
 	var wake *endpoint
@@ -466,13 +466,13 @@ func (e *endpoint) release(v verdict, reason string, pause time.Duration) {
 		e.servedLocked(full)
 	case overloaded:
 		e.overloadedLocked(now, pause)
-	case told:
+	case ignoredOverload:
 	}
 	e.health.note(reason != "", now)
-	e.pumpLocked()
-	e.changeLocked()
+	e.admitWaitersLocked()
+	e.notifyLocked()
 	e.mu.Unlock()
-	wake.awake()
+	wake.offerPoolSlot()
 }
 
 // cancelled returns a slot that was not used for a request.
@@ -487,24 +487,24 @@ func (e *endpoint) cancelled(probe bool) {
 	if probe && e.breaker == breakerProbing {
 		e.breaker = breakerOpen
 	}
-	e.pumpLocked()
-	e.changeLocked()
+	e.admitWaitersLocked()
+	e.notifyLocked()
 	e.mu.Unlock()
-	wake.awake()
+	wake.offerPoolSlot()
 }
 
-// awake gives a slot from pool.give to one of e's waiting requests, or passes it to the next endpoint. e may be nil.
-func (e *endpoint) awake() {
+// offerPoolSlot gives a slot from pool.give to one of e's waiting requests, or passes it to the next endpoint. e may be nil.
+func (e *endpoint) offerPoolSlot() {
 	for e != nil {
 		e.mu.Lock()
 		e.offered++
-		e.pumpLocked()
+		e.admitWaitersLocked()
 		var next *endpoint
 		if e.offered > 0 {
 			e.offered--
 			next = e.pool.give()
 		}
-		e.changeLocked()
+		e.notifyLocked()
 		e.mu.Unlock()
 		e = next
 	}
@@ -514,23 +514,23 @@ func (e *endpoint) servedLocked(full bool) {
 	e.failures = 0
 	if e.breaker != breakerClosed {
 		e.breaker, e.probeGap, e.health = breakerClosed, 0, health{}
-		e.limit = float64(min(startLimit, e.most)) // restart at startLimit: growing from 1 would take hours with slow handlers
+		e.limit = float64(min(startLimit, e.maxLimit)) // restart at startLimit: growing from 1 would take hours with slow handlers
 		e.opened, e.open = context.WithCancel(context.Background())
 		return
 	}
 	switch {
 	case !full:
 		// The limit was not the bottleneck, so do not raise it.
-	case e.slow:
+	case e.slowStartOver:
 		e.limit += 1 / e.limit
 	default:
 		e.limit++
 	}
-	e.limit = min(e.limit, float64(e.most))
+	e.limit = min(e.limit, float64(e.maxLimit))
 }
 
 func (e *endpoint) overloadedLocked(now time.Time, pause time.Duration) {
-	e.slow, e.growth = true, 0
+	e.slowStartOver, e.growth = true, 0
 	e.limit = max(e.limit/2, 1)
 	e.failures++
 	if pause > 0 {
@@ -540,8 +540,8 @@ func (e *endpoint) overloadedLocked(now time.Time, pause time.Duration) {
 			time.AfterFunc(at.Sub(now), func() {
 				e.mu.Lock()
 				defer e.mu.Unlock()
-				e.pumpLocked()
-				e.changeLocked()
+				e.admitWaitersLocked()
+				e.notifyLocked()
 			})
 			if e.breaker == breakerClosed {
 				e.open()

@@ -64,14 +64,14 @@ func TestBreaker(t *testing.T) {
 			t.Fatalf("with an answer between the failures the breaker is %s", s.breaker)
 		}
 		now, err := e.await(t.Context(), time.Time{})
-		if err != nil || now.probe || now.broken.Err() != nil {
+		if err != nil || now.probe || now.interrupted.Err() != nil {
 			t.Fatalf("await: %+v, %v", now, err)
 		}
 		fail(t, e, 1)
 		if s := e.snapshot(); s.breaker != "open" || s.state != "failing" {
 			t.Fatalf("after %d failures the breaker is %s", breakerFailures, s.breaker)
 		}
-		if now.broken.Err() == nil {
+		if now.interrupted.Err() == nil {
 			t.Error("who waits for messages is not told that the breaker opened")
 		}
 		for _, gap := range []time.Duration{1, 2, 4, 5, 5} {
@@ -104,7 +104,7 @@ func TestBreaker(t *testing.T) {
 	})
 }
 
-// A lane that finds no message gives the right to probe to the next one, and rests.
+// A worker that finds no message gives the right to probe to the next one, and rests.
 func TestProbeGoesRound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := testEndpoint(Subscription{})
@@ -114,7 +114,7 @@ func TestProbeGoesRound(t *testing.T) {
 			t.Fatal(first, err)
 		}
 		const others = 3
-		next := make(chan turn, others)
+		next := make(chan permit, others)
 		for range others {
 			go func() {
 				t, _ := e.await(t.Context(), time.Time{})
@@ -127,7 +127,7 @@ func TestProbeGoesRound(t *testing.T) {
 				t.Fatal("two lanes probe at the same time")
 			}
 			changed := e.changed
-			e.unprobed()
+			e.cancelProbe()
 			synctest.Wait()
 			if got := <-next; !got.probe {
 				t.Errorf("the next lane got %+v", got)
@@ -136,7 +136,7 @@ func TestProbeGoesRound(t *testing.T) {
 				t.Error("all lanes are woken for one to probe")
 			}
 		}
-		e.unprobed()
+		e.cancelProbe()
 		begun := time.Now()
 		if again, err := e.await(t.Context(), begun.Add(probeRest)); err != nil || !again.probe || time.Since(begun) != probeRest {
 			t.Errorf("a resting lane got %+v, %v after %v", again, err, time.Since(begun))
@@ -155,7 +155,7 @@ func TestLimit(t *testing.T) {
 	if limit() != startLimit {
 		t.Errorf("one request at a time raised the limit to %d", limit())
 	}
-	e.pressed()
+	e.noteBacklog()
 	for range 2 * startLimit {
 		serve(t, e, 1)
 	}
@@ -237,7 +237,7 @@ func TestPlaces(t *testing.T) {
 	})
 }
 
-// A place that a waiting message takes wakes no lane: where thousands of topics have a backlog that would be most of the work.
+// A place that a waiting message takes wakes no worker: where thousands of topics have a backlog that would be most of the work.
 func TestLanesAreNotWokenInVain(t *testing.T) {
 	e := testEndpoint(Subscription{MaxConcurrency: 1})
 	e.enter(false)
@@ -297,7 +297,7 @@ func TestBreakerHoldsBack(t *testing.T) {
 		for range breakerFailures {
 			e.release(overloaded, "HTTP 503", 0)
 		}
-		lane := make(chan turn, 1)
+		lane := make(chan permit, 1)
 		go func() {
 			turn, _ := e.await(t.Context(), time.Time{})
 			lane <- turn
@@ -327,7 +327,7 @@ func TestBreakerHoldsBack(t *testing.T) {
 		}
 		<-places
 		e.release(served, "", 0)
-		if got := <-lane; got.places == 0 {
+		if got := <-lane; got.slots == 0 {
 			t.Errorf("await: %+v", got)
 		}
 	})
@@ -385,7 +385,7 @@ func TestPool(t *testing.T) {
 
 // A handler that has the message of a probe in hand shows that the endpoint is back, however long its answer takes.
 func TestProbeThatTakesLong(t *testing.T) {
-	for left, want := range map[time.Duration]string{5 * time.Minute: "closed", 0: "closed", renewed + time.Millisecond: "probing", unreachable: "probing"} {
+	for left, want := range map[time.Duration]string{5 * time.Minute: "closed", 0: "closed", stallCheckLead + time.Millisecond: "probing", unreachable: "probing"} {
 		synctest.Test(t, func(t *testing.T) {
 			e := testEndpoint(Subscription{})
 			fail(t, e, breakerFailures)
@@ -393,10 +393,10 @@ func TestProbeThatTakesLong(t *testing.T) {
 				t.Fatal(turn, err)
 			}
 			d := &Dispatcher{backend: granted{left: func() time.Duration { return left }}}
-			p := &push{d: d, feed: &feed{sub: &Subscription{Lease: 60}}, lane: new(lane), ticket: e.enter(true), begun: time.Now()}
+			p := &push{d: d, runner: &runner{sub: &Subscription{Lease: 60}}, worker: new(topicWorker), ticket: e.enter(true), begun: time.Now()}
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
-			go p.watch(ctx)
+			go p.watchForStall(ctx)
 			synctest.Wait()
 			if s := e.snapshot(); s.breaker != want {
 				t.Errorf("with %v left of the lease (0: acknowledged) the breaker is %s, want %s", left, s.breaker, want)

@@ -57,7 +57,7 @@ func (c groupChange) mergeInto(ctx context.Context, b proposer, g *engine.GroupI
 	return err
 }
 
-// ensureMerged is merge for a lane, whose plan may be older than the group's excluded deployments. If the two differ, it uses the stored
+// ensureMerged is merge for a worker, whose plan may be older than the group's excluded deployments. If the two differ, it uses the stored
 // subscriptions instead, and repeats until they did not change during its write.
 func (c groupChange) ensureMerged(ctx context.Context, b proposer) error {
 	g, err := groupOf(ctx, b, c.groupKey)

@@ -49,13 +49,13 @@ func newMetrics(reg prometheus.Registerer, d *Dispatcher) (*metrics, error) {
 	return m, nil
 }
 
-func (m *metrics) observe(a answer) { m.requests.WithLabelValues(a.kind).Inc() }
+func (m *metrics) observe(a outcome) { m.requests.WithLabelValues(a.kind).Inc() }
 
 var (
 	subscriptionsDesc = prometheus.NewDesc("tercet_push_subscriptions", "Subscriptions that this node pushes, by the state of their endpoint.", []string{"state"}, nil)
 	stalledDesc       = prometheus.NewDesc("tercet_push_requests_stalled", "Requests still without a response after their message's lease ended. They hold no concurrency slot.", nil, nil)
 	oldestDesc        = prometheus.NewDesc("tercet_push_request_oldest_seconds", "Age of the oldest request that awaits a response; 0 without any.", nil, nil)
-	lanesDesc         = prometheus.NewDesc("tercet_push_topics", "Topics that this node pushes, counted once for each subscription.", nil, nil)
+	workersDesc       = prometheus.NewDesc("tercet_push_topics", "Topics that this node pushes, counted once for each subscription.", nil, nil)
 )
 
 // stateCollector computes the state gauges at scrape time.
@@ -66,18 +66,18 @@ func (c *stateCollector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- subscriptionsDesc
 	ch <- stalledDesc
 	ch <- oldestDesc
-	ch <- lanesDesc
+	ch <- workersDesc
 }
 
 // Collect implements prometheus.Collector.
 func (c *stateCollector) Collect(ch chan<- prometheus.Metric) {
 	count := map[string]int{"active": 0, "paused": 0, "throttled": 0, "failing": 0, "blocked": 0}
 	c.d.mu.Lock()
-	lanes := c.d.lanes
-	feeds := slices.Collect(maps.Values(c.d.feeds))
+	workers := c.d.workers
+	runners := slices.Collect(maps.Values(c.d.runners))
 	c.d.mu.Unlock()
 	stalled, oldest := 0, time.Duration(0)
-	for _, f := range feeds {
+	for _, f := range runners {
 		s, _ := c.d.snapshotOf(f)
 		count[s.state]++
 		stalled += s.stalled
@@ -90,5 +90,5 @@ func (c *stateCollector) Collect(ch chan<- prometheus.Metric) {
 	for state, n := range count {
 		ch <- prometheus.MustNewConstMetric(subscriptionsDesc, prometheus.GaugeValue, float64(n), state)
 	}
-	ch <- prometheus.MustNewConstMetric(lanesDesc, prometheus.GaugeValue, float64(lanes))
+	ch <- prometheus.MustNewConstMetric(workersDesc, prometheus.GaugeValue, float64(workers))
 }

@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// ownFor is how long the nodes' resolved addresses are cached.
-	ownFor = 5 * time.Second
+	// ownAddressesTTL is how long the nodes' resolved addresses are cached.
+	ownAddressesTTL = 5 * time.Second
 	// ownTimeout limits a refresh. Names that do not resolve keep their previous addresses.
 	ownTimeout = time.Second
 )
@@ -37,7 +37,7 @@ func (o *ownAddresses) has(addr netip.AddrPort) bool {
 	defer o.mu.Unlock()
 	if now := time.Now(); now.After(o.until) {
 		o.refresh()
-		o.until = now.Add(ownFor)
+		o.until = now.Add(ownAddressesTTL)
 	}
 	a := addr.Addr()
 	if !slices.Contains(o.ports, addr.Port()) {

@@ -12,7 +12,7 @@ import (
 type plan struct {
 	topics   map[string][]string
 	settings map[groupKey]*groupSettings
-	// revision is the groupChange.revision that lanes use for this plan.
+	// revision is the groupChange.revision that workers use for this plan.
 	revision uint64
 }
 
@@ -45,18 +45,18 @@ func (g *groupSettings) equal(h *groupSettings) bool {
 
 // makePlan assigns the topics. If several subscriptions match one topic, group and deployment, an exact name wins, then the longest prefix.
 func makePlan(subs []*Subscription, known map[string][]string) *plan {
-	type place struct {
+	type target struct {
 		groupKey
 		deployment string
 	}
-	owner := make(map[place]*Subscription)
+	owner := make(map[target]*Subscription)
 	for _, s := range subs {
 		names := []string{s.Topic}
 		if prefix, wild := strings.CutSuffix(s.Topic, "*"); wild {
 			names = known[prefix]
 		}
 		for _, topic := range names {
-			at := place{groupKey{topic, s.Group}, s.Deployment}
+			at := target{groupKey{topic, s.Group}, s.Deployment}
 			if o := owner[at]; o == nil || narrower(s.Topic, o.Topic) {
 				owner[at] = s
 			}

@@ -14,11 +14,11 @@ import (
 
 // A push is the delivery of one leased message to its endpoint.
 type push struct {
-	d     *Dispatcher
-	feed  *feed
-	topic string
-	// lane is the lane that received the message or took it over. left ensures that the push is subtracted from the lane's count only once.
-	lane     *lane
+	d      *Dispatcher
+	runner *runner
+	topic  string
+	// worker is the worker that received the message or took it over. left ensures that the push is subtracted from the worker's count only once.
+	worker   *topicWorker
 	left     sync.Once
 	delivery engine.Delivery
 	bare     bool
@@ -34,20 +34,20 @@ type push struct {
 }
 
 // lease returns the subscription's lease duration.
-func (p *push) lease() time.Duration { return time.Duration(p.feed.sub.Lease) * time.Second }
+func (p *push) lease() time.Duration { return time.Duration(p.runner.sub.Lease) * time.Second }
 
-// leaveLane removes the push from its lane's count, so that the lane can receive another message.
-func (p *push) leaveLane() { p.left.Do(func() { p.lane.count(-1) }) }
+// leaveWorker removes the push from its worker's count, so that the worker can receive another message.
+func (p *push) leaveWorker() { p.left.Do(func() { p.worker.count(-1) }) }
 
 // run sends the request, and releases the message if the request failed.
 func (p *push) run() {
-	if !p.place() {
+	if !p.waitForSlot() {
 		p.ticket.leave()
 		return
 	}
-	defer p.letGo()
-	sub, ep := p.feed.sub, p.feed.ep
-	if p.exceeds() {
+	defer p.releaseBudget()
+	sub, ep := p.runner.sub, p.runner.ep
+	if p.exceedsMaxDeliveries() {
 		p.ticket.cancel()
 		p.settle(engine.Settle{Op: engine.Acknowledge})
 		return
@@ -65,11 +65,11 @@ func (p *push) run() {
 		failure = notReceived
 	}
 	if p.ticket.end() && a.verdict == overloaded && a.pause == 0 { // an overload with Retry-After is never ignored
-		a.verdict = told
+		a.verdict = ignoredOverload
 	}
 	ep.release(a.verdict, failure, a.pause)
 	p.ticket.observe(&a)
-	if a.silent && p.inHand() {
+	if a.noResponse && p.handlerRunning() {
 		return
 	}
 	// A successful response does not acknowledge the message. The SDK does that with its own request.
@@ -78,18 +78,18 @@ func (p *push) run() {
 			p.releaseTaken(delay, a.reason)
 		}
 	}
-	if a.through && (sub.MaxConcurrency > 0 || sub.KeyConcurrency > 0) {
-		p.putOff()
+	if a.sdkSucceeded && (sub.MaxConcurrency > 0 || sub.KeyConcurrency > 0) {
+		p.releaseIfPostponed()
 	}
 }
 
 // notReceived is the failure of a routing-only push that got a 2xx although nobody fetched its message.
 const notReceived = "responded without receiving the message by ID"
 
-// putOff releases a message for the rest of its lease if the handler asked for a later delivery. The SDK asks by extending the lease, which
+// releaseIfPostponed releases a message for the rest of its lease if the handler asked for a later delivery. The SDK asks by extending the lease, which
 // would occupy a concurrency slot while no handler is running.
-func (p *push) putOff() {
-	a, err := p.grant(0)
+func (p *push) releaseIfPostponed() {
+	a, err := p.queryLease(0)
 	if err != nil || a.Next == 0 || a.Story.Groups[0].Count != p.delivery.Count {
 		return // already acknowledged, which is the usual case
 	}
@@ -97,20 +97,20 @@ func (p *push) putOff() {
 	r.Epoch = a.Next
 	// Commands take whole seconds. Round up, so that the message is not delivered early.
 	left := time.Duration(l.LeasedUntil-a.Story.VisibleAt)*time.Millisecond + time.Second - time.Millisecond
-	p.d.release(p.topic, p.feed.sub, r, left, "the handler asked for a later delivery")
+	p.d.release(p.topic, p.runner.sub, r, left, "the handler asked for a later delivery")
 }
 
-// inHandSlack is how far a lease may differ from the push's own record before that counts as a handler's extension. It covers the latency
+// extensionSlack is how far a lease may differ from the push's own record before that counts as a handler's extension. It covers the latency
 // of the push's extensions; handlers extend after ten seconds at the earliest.
-const inHandSlack = 5 * time.Second
+const extensionSlack = 5 * time.Second
 
-// inHand reports whether a handler may still be working on the message without having responded. A failed request does not rule that out,
+// handlerRunning reports whether a handler may still be working on the message without having responded. A failed request does not rule that out,
 // because this node or a proxy may have aborted it. The evidence is a lease that someone else has extended or taken over.
-func (p *push) inHand() bool {
+func (p *push) handlerRunning() bool {
 	if p.d.life.Err() != nil {
 		return true
 	}
-	a, err := p.grant(0)
+	a, err := p.queryLease(0)
 	if err != nil || a.Next != p.delivery.Receipt.Epoch {
 		return true // the query failed, or the lease was taken over
 	}
@@ -119,61 +119,61 @@ func (p *push) inHand() bool {
 	}
 	l := a.Story.Groups[0]
 	extended := time.Duration(l.LeasedUntil-l.LeasedAt)*time.Millisecond - p.until.Sub(p.begun)
-	return extended.Abs() > inHandSlack
+	return extended.Abs() > extensionSlack
 }
 
-// exceeds reports whether this delivery is beyond the subscription's maxDeliveries. The group may allow more, for another deployment's
+// exceedsMaxDeliveries reports whether this delivery is beyond the subscription's maxDeliveries. The group may allow more, for another deployment's
 // subscription. Deliveries before the last redrive do not count, and only the engine knows those.
-func (p *push) exceeds() bool {
-	sub := p.feed.sub
+func (p *push) exceedsMaxDeliveries() bool {
+	sub := p.runner.sub
 	if sub.MaxDeliveries == 0 || sub.Park || int64(p.delivery.Count)-int64(p.delivery.Handoffs) <= sub.MaxDeliveries {
 		return false
 	}
-	a, err := p.grant(int(sub.MaxDeliveries))
+	a, err := p.queryLease(int(sub.MaxDeliveries))
 	return err == nil && a.More
 }
 
-// grant queries the message's current lease, and whether it was delivered more than most times.
-func (p *push) grant(most int) (engine.Answer, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), laneTimeout)
+// queryLease queries the message's current lease, and whether it was delivered more than most times.
+func (p *push) queryLease(most int) (engine.Answer, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
 	defer cancel()
-	return p.d.backend.Query(ctx, engine.Query{Kind: engine.QueryGrant, Topic: p.topic, Group: p.feed.sub.Group, From: p.delivery.Receipt.Offset, Max: most})
+	return p.d.backend.Query(ctx, engine.Query{Kind: engine.QueryGrant, Topic: p.topic, Group: p.runner.sub.Group, From: p.delivery.Receipt.Offset, Max: most})
 }
 
 // releaseTaken releases the lease that a failed handler took over with a receive by ID. The delivery count shows whether the lease still
 // belongs to this delivery: a takeover keeps the count, and any other lease raises it.
 func (p *push) releaseTaken(delay time.Duration, reason string) {
 	r := p.delivery.Receipt
-	a, err := p.grant(0)
+	a, err := p.queryLease(0)
 	if err != nil || a.Next == 0 || a.Story.Groups[0].Count != p.delivery.Count {
 		return // settled, expired or redelivered
 	}
 	r.Epoch = a.Next
-	p.d.release(p.topic, p.feed.sub, r, delay, reason)
+	p.d.release(p.topic, p.runner.sub, r, delay, reason)
 }
 
-// place waits for a concurrency slot, extending the lease meanwhile, and reports whether to send the request. If the subscription changes,
+// waitForSlot waits for a concurrency slot, extending the lease meanwhile, and reports whether to send the request. If the subscription changes,
 // the push moves to its new endpoint, or gives the message back if there is none. The old endpoint may be down, and its queue would drain
 // only by timeouts.
-func (p *push) place() bool {
-	for waits := p.lane.ctx; ; {
+func (p *push) waitForSlot() bool {
+	for waits := p.worker.ctx; ; {
 		ctx, cancel := context.WithTimeout(waits, p.lease()/3)
 		err := p.ticket.wait(ctx)
 		cancel()
-		if err == nil && (p.lane.ctx.Err() == nil || waits == p.d.life) {
+		if err == nil && (p.worker.ctx.Err() == nil || waits == p.d.life) {
 			return true
 		}
 		if p.d.life.Err() != nil {
 			return false
 		}
-		if p.lane.ctx.Err() != nil {
-			next := p.d.successor(p.feed, p.topic)
+		if p.worker.ctx.Err() != nil {
+			next := p.d.successor(p.runner, p.topic)
 			switch {
 			case next != nil:
 				p.ticket.leave()
-				p.lane.count(-1)
+				p.worker.count(-1)
 				next.count(1)
-				p.feed, p.ticket, p.lane, waits = next.feed, next.feed.ep.enter(false), next, next.ctx
+				p.runner, p.ticket, p.worker, waits = next.runner, next.runner.ep.enter(false), next, next.ctx
 			case p.giveBack():
 				return false
 			default:
@@ -189,13 +189,13 @@ func (p *push) place() bool {
 // giveBack returns an unsent message to the group, and reports whether this node is done with it. If the outcome is unknown, the lease
 // expires.
 func (p *push) giveBack() bool {
-	sub, receipt := p.feed.sub, p.delivery.Receipt
+	sub, receipt := p.runner.sub, p.delivery.Receipt
 	if code, err := p.d.change(p.topic, sub, receipt, engine.Settle{Op: engine.TakeBack}); err != nil || code != errs.BadRequest {
 		return true
 	}
 	// Below feature level 2 there is no TakeBack, and a release uses up the delivery. The last allowed delivery is therefore attempted, or
 	// the message would be dropped unseen.
-	ctx, cancel := context.WithTimeout(p.d.life, laneTimeout)
+	ctx, cancel := context.WithTimeout(p.d.life, commandTimeout)
 	defer cancel()
 	s, _, err := settingsOf(ctx, p.d.backend, p.topic, sub.Group)
 	if err != nil || s.MaxDeliveries > 0 && p.delivery.Count >= s.MaxDeliveries {
@@ -207,7 +207,7 @@ func (p *push) giveBack() bool {
 
 // load reads the message and decides between an inline and a routing-only push. It returns false if the push cannot proceed.
 func (p *push) load() bool {
-	d, sub := p.d, p.feed.sub
+	d, sub := p.d, p.runner.sub
 	if p.bare {
 		if err := d.loads.Acquire(d.life, 1); err != nil {
 			return false
@@ -222,115 +222,115 @@ func (p *push) load() bool {
 	}
 	size := int64(len(p.delivery.Body))
 	// An empty body goes routing-only, because frameworks may report it as missing and the SDK rejects an inline push without a body.
-	if sub.Type == wire.PushV2Beta && p.delivery.Large == nil && size > 0 && size <= sub.InlineMax && p.hold(size) {
+	if sub.Type == wire.PushV2Beta && p.delivery.Large == nil && size > 0 && size <= sub.InlineMax && p.reserveBudget(size) {
 		// If this node was partitioned while waiting for a slot, the lease may have expired and gone to another node.
 		return time.Now().Before(p.until)
 	}
 	p.routing = true
 	p.delivery.Body = nil
-	p.feed.claiming.RLock()
-	defer p.feed.claiming.RUnlock()
+	p.runner.claiming.RLock()
+	defer p.runner.claiming.RUnlock()
 	return p.settle(engine.Settle{Op: engine.Route})
 }
 
-// hold reserves size bytes in the memory budget for bodies, and reports whether they fit. Each subscription has a limited share, so that a
+// reserveBudget reserves size bytes in the memory budget for bodies, and reports whether they fit. Each subscription has a limited share, so that a
 // slow endpoint cannot exhaust the budget.
-func (p *push) hold(size int64) bool {
+func (p *push) reserveBudget(size int64) bool {
 	if size <= bodyFree {
 		return true
 	}
-	if p.feed.http.bytes.Add(size) > p.d.share {
-		p.feed.http.bytes.Add(-size)
+	if p.runner.http.bytes.Add(size) > p.d.share {
+		p.runner.http.bytes.Add(-size)
 		return false
 	}
 	if !p.d.bodies.TryAcquire(size) {
-		p.feed.http.bytes.Add(-size)
+		p.runner.http.bytes.Add(-size)
 		return false
 	}
 	p.held = size
 	return true
 }
 
-func (p *push) letGo() {
+func (p *push) releaseBudget() {
 	if p.held > 0 {
-		p.feed.http.bytes.Add(-p.held)
+		p.runner.http.bytes.Add(-p.held)
 		p.d.bodies.Release(p.held)
 	}
 }
 
 // send makes the request.
-func (p *push) send() answer {
-	d, sub := p.d, p.feed.sub
-	if p.feed.http.err != nil {
-		return answer{verdict: overloaded, kind: "blocked", unreachable: true, reason: p.feed.http.err.Error()}
+func (p *push) send() outcome {
+	d, sub := p.d, p.runner.sub
+	if p.runner.http.err != nil {
+		return outcome{verdict: overloaded, kind: "blocked", unreachable: true, reason: p.runner.http.err.Error()}
 	}
 	ctx, cancel := context.WithTimeout(d.life, time.Duration(sub.Timeout)*time.Second)
 	defer cancel()
 	sealer := d.sealer.Load()
 	now := time.Now()
-	e := event{sub: sub, url: p.feed.http.url, topic: p.topic, region: d.region, agent: d.agent, id: sealer.MessageID(p.delivery.ID), delivery: &p.delivery, until: p.until, now: now}
+	e := event{sub: sub, url: p.runner.http.url, topic: p.topic, region: d.region, agent: d.agent, id: sealer.MessageID(p.delivery.ID), delivery: &p.delivery, until: p.until, now: now}
 	if p.routing {
 		// Keep extending the lease, so that no other node pushes the message before the handler takes it over.
-		stop := p.keep(ctx)
+		stop := p.keepLease(ctx)
 		defer stop()
 	} else {
 		e.receipt = sealer.Receipt(p.delivery.Receipt)
 	}
 	req, err := e.request(ctx)
 	if err != nil {
-		return judgeError(err)
+		return classifyError(err)
 	}
-	defer time.AfterFunc(e.until.Sub(now)-renewed, func() { p.watch(ctx) }).Stop()
-	p.feed.http.begun.Store(p, now)
-	defer p.feed.http.begun.Delete(p)
+	defer time.AfterFunc(e.until.Sub(now)-stallCheckLead, func() { p.watchForStall(ctx) }).Stop()
+	p.runner.http.begun.Store(p, now)
+	defer p.runner.http.begun.Delete(p)
 	d.metrics.inflight.Inc()
 	defer d.metrics.inflight.Dec()
-	res, err := p.feed.http.do(req, p.inHand)
-	a := judge(res, err, now)
+	res, err := p.runner.http.do(req, p.handlerRunning)
+	a := classify(res, err, now)
 	d.metrics.duration.Observe(time.Since(now).Seconds())
 	return a
 }
 
-// renewed is how long before its end a lease is checked for a stall. A running handler has extended it by then, and a settled message can
+// stallCheckLead is how long before its end a lease is checked for a stall. A running handler has extended it by then, and a settled message can
 // still be told from an abandoned one.
-const renewed = time.Second
+const stallCheckLead = time.Second
 
-// watch marks the request as stalled, which frees its slot, once no handler is working on the message. That is when the lease is about to
+// watchForStall marks the request as stalled, which frees its slot, once no handler is working on the message. That is when the lease is about to
 // expire without an extension, or a routing-only message was never fetched. The request itself keeps running.
-func (p *push) watch(ctx context.Context) {
+func (p *push) watchForStall(ctx context.Context) {
 	for {
-		a, err := p.grant(0)
+		a, err := p.queryLease(0)
 		left := p.lease() / 3 // time until the next check, if the query fails
 		if err == nil {
 			if a.Story == nil {
 				if end := p.delivery.ExpiresAt; end > p.begun.UnixMilli() && end <= time.Now().UnixMilli() {
 					break // the message has expired
 				}
-				p.ticket.inHand() // a handler has settled the message
+				p.ticket.handlerStarted() // a handler has settled the message
 				return
 			}
 			l := a.Story.Groups[0]
-			left = time.Duration(l.LeasedUntil-a.Story.VisibleAt)*time.Millisecond - renewed
+			left = time.Duration(l.LeasedUntil-a.Story.VisibleAt)*time.Millisecond - stallCheckLead
 			if left <= 0 || l.Count != p.delivery.Count || p.routing && a.Next == p.delivery.Receipt.Epoch {
 				break
 			}
-			if left > inHandSlack {
-				p.ticket.inHand()
+			if left > extensionSlack {
+				p.ticket.handlerStarted()
 			}
 		}
 		if waitUntil(ctx, nil, time.Now().Add(left)) != nil {
 			return
 		}
 	}
-	p.leaveLane()
+	p.leaveWorker()
 	if p.ticket.stall("no response, and no handler has extended the lease") {
-		p.d.log.Warn("a push has stalled: no response, and no handler has extended the lease", "subscription", p.feed.sub.ID,
+		p.d.log.Warn("a push has stalled: no response, and no handler has extended the lease", "subscription", p.runner.sub.ID,
 			"message", p.d.sealer.Load().MessageID(p.delivery.ID), "waited", time.Since(p.begun).Round(time.Second))
 	}
 }
 
-// keep extends the lease of a routing-only push until stop is called or the lease is taken over.
-func (p *push) keep(ctx context.Context) (stop func()) {
+// keepLease extends the lease of a routing-only push until stop is called or the lease is taken over.
+func (p *push) keepLease(ctx context.Context) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan struct{})
 	go func() {
@@ -347,7 +347,7 @@ func (p *push) keep(ctx context.Context) (stop func()) {
 // extend extends the push's lease, and reports whether the push still holds it. An unknown outcome counts as held until the next call.
 func (p *push) extend() bool {
 	until := time.Now().Add(p.lease())
-	code, err := p.d.change(p.topic, p.feed.sub, p.delivery.Receipt, engine.Settle{Op: engine.Extend, Visibility: p.lease()})
+	code, err := p.d.change(p.topic, p.runner.sub, p.delivery.Receipt, engine.Settle{Op: engine.Extend, Visibility: p.lease()})
 	if err == nil && code == errs.OK {
 		p.until = until
 	}
@@ -357,7 +357,7 @@ func (p *push) extend() bool {
 
 // settle applies s to the push's lease, and reports whether the push still held it.
 func (p *push) settle(s engine.Settle) bool {
-	return p.d.settle(p.topic, p.feed.sub, p.delivery.Receipt, s)
+	return p.d.settle(p.topic, p.runner.sub, p.delivery.Receipt, s)
 }
 
 func (d *Dispatcher) settle(topic string, sub *Subscription, receipt engine.Receipt, s engine.Settle) bool {
@@ -369,7 +369,7 @@ func (d *Dispatcher) settle(topic string, sub *Subscription, receipt engine.Rece
 func (d *Dispatcher) change(topic string, sub *Subscription, receipt engine.Receipt, s engine.Settle) (errs.Code, error) {
 	s.Topic, s.Group, s.Deployment, s.Receipts = topic, sub.Group, sub.Deployment, []engine.Receipt{receipt}
 	// Do not use d.life: results must still be recorded while the node shuts down.
-	ctx, cancel := context.WithTimeout(context.Background(), laneTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
 	defer cancel()
 	r, err := d.backend.Propose(ctx, raft.Proposal{Command: s.AppendTo(nil)})
 	if err != nil {

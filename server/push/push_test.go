@@ -289,7 +289,7 @@ func TestRoutingOnlyKeepsItsLease(t *testing.T) {
 	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, InlineBytesMax: n64(0), LeaseSeconds: n64(60)})
 	r.publish("orders", "m")
 	p := app.next()
-	push := &push{d: r.d, feed: r.d.feeds[SubscriptionID("orders", "g", "")], topic: "orders"}
+	push := &push{d: r.d, runner: r.d.runners[SubscriptionID("orders", "g", "")], topic: "orders"}
 	sealer := engine.NewSealer(r.node.Secret())
 	id, err := sealer.ParseMessageID(p.id())
 	if err != nil {
@@ -380,8 +380,8 @@ func TestDeletedTopics(t *testing.T) {
 	until(t, "the lanes to end", func() error {
 		r.d.mu.Lock()
 		defer r.d.mu.Unlock()
-		if r.d.lanes > 0 {
-			return fmt.Errorf("there are %d", r.d.lanes)
+		if r.d.workers > 0 {
+			return fmt.Errorf("there are %d", r.d.workers)
 		}
 		return nil
 	})

@@ -166,8 +166,8 @@ func printable(s string) bool {
 	return !strings.ContainsFunc(s, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f })
 }
 
-// answer is the outcome of a request.
-type answer struct {
+// outcome is the classified result of a request.
+type outcome struct {
 	verdict verdict
 	// reason describes the failure. It is empty for a 2xx.
 	reason string
@@ -175,31 +175,31 @@ type answer struct {
 	kind string
 	// pause is the response's Retry-After.
 	pause time.Duration
-	// silent is set if there was no response, or a proxy timed out, so the handler may still be running.
-	silent bool
+	// noResponse is set if there was no response, or a proxy timed out, so the handler may still be running.
+	noResponse bool
 	// unreachable: no connection could be made, so the message played no part in the failure.
 	unreachable bool
-	// through is set if the SDK sent its success response. It has then either acknowledged the message, or extended the lease to delay the
+	// sdkSucceeded is set if the SDK sent its success response. It has then either acknowledged the message, or extended the lease to delay the
 	// next delivery.
-	through bool
+	sdkSucceeded bool
 }
 
-// clientAnswer is the SDK's response body when the handler did not fail.
-const clientAnswer = `{"status":"success"}`
+// sdkSuccessBody is the SDK's response body when the handler did not fail.
+const sdkSuccessBody = `{"status":"success"}`
 
 // retryAfterHeaderMax caps a Retry-After, both as the endpoint's pause and as the message's retry delay.
 const retryAfterHeaderMax = time.Hour
 
-// answerBytesMax is how much of a response body is read. If there is more, the connection is closed.
-const answerBytesMax = 64 << 10
+// responseBytesMax is how much of a response body is read. If there is more, the connection is closed.
+const responseBytesMax = 64 << 10
 
 // reasonBytesMax limits how much of a response body is quoted in a failure reason.
 const reasonBytesMax = 200
 
-// judge reads a response and classifies it, or classifies err if there is none.
-func judge(res *http.Response, err error, now time.Time) answer {
+// classify reads a response and classifies it, or classifies err if there is none.
+func classify(res *http.Response, err error, now time.Time) outcome {
 	if err != nil {
-		return judgeError(err)
+		return classifyError(err)
 	}
 	defer res.Body.Close()
 	head := make([]byte, 0, 512)
@@ -207,18 +207,18 @@ func judge(res *http.Response, err error, now time.Time) answer {
 	if res.StatusCode != http.StatusSwitchingProtocols { // after a 101 the body is the open connection, and reading it could block forever
 		head, readErr = readSome(res.Body, head)
 	}
-	a := answer{kind: strconv.Itoa(res.StatusCode/100) + "xx"}
+	a := outcome{kind: strconv.Itoa(res.StatusCode/100) + "xx"}
 	switch code := res.StatusCode; {
 	case code >= 200 && code < 300:
 		// A read error does not matter here: the status has arrived, and the lease decides the outcome.
-		a.through = readErr == nil && string(bytes.TrimSpace(head)) == clientAnswer
+		a.sdkSucceeded = readErr == nil && string(bytes.TrimSpace(head)) == sdkSuccessBody
 		return a
 	case code == http.StatusTooManyRequests:
 		a.kind = "429"
 		a.verdict = overloaded
 	case code >= 502 && code <= 504:
 		a.verdict = overloaded
-		a.silent = code == http.StatusGatewayTimeout
+		a.noResponse = code == http.StatusGatewayTimeout
 	}
 	if a.verdict == overloaded {
 		a.pause = retryAfter(res.Header.Get("Retry-After"), now)
@@ -233,9 +233,9 @@ func judge(res *http.Response, err error, now time.Time) answer {
 	return a
 }
 
-// readSome reads up to answerBytesMax of a response body, and returns as much of its start as fits in head.
+// readSome reads up to responseBytesMax of a response body, and returns as much of its start as fits in head.
 func readSome(r io.Reader, head []byte) ([]byte, error) {
-	r = io.LimitReader(r, answerBytesMax)
+	r = io.LimitReader(r, responseBytesMax)
 	for len(head) < cap(head) {
 		n, err := r.Read(head[len(head):cap(head)])
 		head = head[:len(head)+n]
@@ -250,9 +250,9 @@ func readSome(r io.Reader, head []byte) ([]byte, error) {
 	return head, err
 }
 
-// judgeError classifies a request that got no response. The reason includes the address but not the URL.
-func judgeError(err error) answer {
-	a := answer{verdict: overloaded, kind: "connection", silent: true}
+// classifyError classifies a request that got no response. The reason includes the address but not the URL.
+func classifyError(err error) outcome {
+	a := outcome{verdict: overloaded, kind: "connection", noResponse: true}
 	if u, ok := errors.AsType[*url.Error](err); ok {
 		err = u.Err
 	}
@@ -262,7 +262,7 @@ func judgeError(err error) answer {
 	blocked, isBlocked := errors.AsType[*BlockedError](err)
 	switch {
 	case isBlocked:
-		a.kind, a.reason, a.silent = "blocked", blocked.Error(), false
+		a.kind, a.reason, a.noResponse = "blocked", blocked.Error(), false
 	case errors.Is(err, context.DeadlineExceeded):
 		a.kind, a.reason = "timeout", "no response before the timeout"
 	case isTimeout(err):

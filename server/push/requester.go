@@ -43,9 +43,9 @@ func newRequester(s *Subscription, guard *Guard, connections int) *requester {
 const idleRace = time.Second
 
 // do sends a request. If it fails because the endpoint had just closed the idle connection, do retries once on a new connection. net/http's
-// own retry would try every idle connection, so a message that crashes its handler would reach every process. There is no retry if inHand
+// own retry would try every idle connection, so a message that crashes its handler would reach every process. There is no retry if handlerRunning
 // reports that a handler got the message, which it may have acknowledged.
-func (r *requester) do(req *http.Request, inHand func() bool) (*http.Response, error) {
+func (r *requester) do(req *http.Request, handlerRunning func() bool) (*http.Response, error) {
 	begun, reused := time.Now(), false
 	trace := &httptrace.ClientTrace{GotConn: func(c httptrace.GotConnInfo) {
 		secure, ok := c.Conn.(*tls.Conn)
@@ -53,7 +53,7 @@ func (r *requester) do(req *http.Request, inHand func() bool) (*http.Response, e
 		reused = c.Reused && !(ok && secure.ConnectionState().NegotiatedProtocol == "h2")
 	}}
 	res, err := r.client.Do(req.WithContext(httptrace.WithClientTrace(req.Context(), trace)))
-	if err == nil || !reused || req.Context().Err() != nil || time.Since(begun) > idleRace || inHand() {
+	if err == nil || !reused || req.Context().Err() != nil || time.Since(begun) > idleRace || handlerRunning() {
 		return res, err
 	}
 	r.client.CloseIdleConnections()

@@ -217,13 +217,13 @@ func (d *Dispatcher) begun(ctx context.Context) bool {
 	if !ok || d.reconcile(ctx, term) != nil {
 		return false
 	}
-	var starting []*lane
+	var starting []*topicWorker
 	d.mu.Lock()
-	for _, f := range d.feeds {
+	for _, f := range d.runners {
 		if f.ep.snapshot().state != "active" {
 			continue
 		}
-		for _, l := range f.lanes {
+		for _, l := range f.workers {
 			if !l.begun.Load() {
 				starting = append(starting, l)
 			}
@@ -231,7 +231,7 @@ func (d *Dispatcher) begun(ctx context.Context) bool {
 	}
 	d.mu.Unlock()
 	for _, l := range starting {
-		a, err := d.backend.Query(ctx, engine.Query{Kind: engine.QueryDue, Topic: l.topic, Group: l.feed.sub.Group, Deployment: l.feed.sub.Deployment})
+		a, err := d.backend.Query(ctx, engine.Query{Kind: engine.QueryDue, Topic: l.topic, Group: l.runner.sub.Group, Deployment: l.runner.sub.Deployment})
 		if err != nil || !a.More {
 			return false
 		}

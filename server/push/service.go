@@ -27,7 +27,7 @@ func (d *Dispatcher) Create(ctx context.Context, w *wire.Subscription, dryRun bo
 	if err != nil {
 		return out, false, false, err
 	}
-	ctx, cancel := wholly(ctx)
+	ctx, cancel := uncancelable(ctx)
 	defer cancel()
 	for range writeAttempts {
 		old, err := find(ctx, d.backend, s.ID)
@@ -73,12 +73,12 @@ func (d *Dispatcher) Create(ctx context.Context, w *wire.Subscription, dryRun bo
 	return out, false, false, errs.New(errs.Conflict, "the subscription is being changed concurrently")
 }
 
-// wholly returns a context that keeps ctx's deadline but ignores its cancellation. A multi-step change must finish even if the client
+// uncancelable returns a context that keeps ctx's deadline but ignores its cancellation. A multi-step change must finish even if the client
 // disconnects, or groups would keep settings that belong to no subscription.
-func wholly(ctx context.Context) (context.Context, context.CancelFunc) {
+func uncancelable(ctx context.Context) (context.Context, context.CancelFunc) {
 	until, limited := ctx.Deadline()
 	if !limited {
-		until = time.Now().Add(laneTimeout)
+		until = time.Now().Add(commandTimeout)
 	}
 	return context.WithDeadline(context.WithoutCancel(ctx), until)
 }
@@ -92,7 +92,7 @@ func (d *Dispatcher) store(ctx context.Context, next *Subscription, revision uin
 	}
 	switch errs.CodeOf(err) {
 	case errs.OK:
-		// Configure again: the leader may have reverted the settings before the subscription was stored. If this fails, the lanes repair
+		// Configure again: the leader may have reverted the settings before the subscription was stored. If this fails, the workers repair
 		// them.
 		if err := d.configure(ctx, next, added); err != nil {
 			d.log.Warn("cannot confirm the settings of a subscription's groups", "subscription", next.ID, "error", err)
@@ -102,7 +102,7 @@ func (d *Dispatcher) store(ctx context.Context, next *Subscription, revision uin
 		return err
 	}
 	// Use a new deadline, because an unavailable cluster may have used up the request's.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), laneTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), commandTimeout)
 	defer cancel()
 	now, e := find(ctx, d.backend, next.ID)
 	if e == nil && now != nil && now.same(next) {
@@ -231,7 +231,7 @@ func (d *Dispatcher) find(ctx context.Context, id string) (*Subscription, error)
 // Delete deletes a subscription. Its groups keep their positions, and messages in flight are settled as usual. Its limits are lifted, and
 // its deployment's messages become visible to the group's other consumers.
 func (d *Dispatcher) Delete(ctx context.Context, id string) error {
-	ctx, cancel := wholly(ctx)
+	ctx, cancel := uncancelable(ctx)
 	defer cancel()
 	gone, err := d.find(ctx, id)
 	if err != nil {
@@ -370,10 +370,10 @@ func (d *Dispatcher) delayed(ctx context.Context, topic, deployment string) (n u
 // State returns the state of a subscription's revision, or nil if this node is not pushing it.
 func (d *Dispatcher) State(id string, revision uint64) *wire.SubscriptionState {
 	d.mu.Lock()
-	f := d.feeds[id]
+	f := d.runners[id]
 	topics := 0
 	if f != nil {
-		topics = len(f.lanes)
+		topics = len(f.workers)
 	}
 	d.mu.Unlock()
 	if f == nil || f.sub.Revision != revision {

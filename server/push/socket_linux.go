@@ -7,9 +7,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// giveUpAfter sets TCP_USER_TIMEOUT, so that the kernel drops a connection whose data stays unacknowledged for d. The default is about 15
+// setUserTimeout sets TCP_USER_TIMEOUT, so that the kernel drops a connection whose data stays unacknowledged for d. The default is about 15
 // minutes.
-func giveUpAfter(c syscall.RawConn, d time.Duration) {
+func setUserTimeout(c syscall.RawConn, d time.Duration) {
 	_ = c.Control(func(fd uintptr) {
 		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(d.Milliseconds()))
 	})

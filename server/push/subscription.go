@@ -307,7 +307,7 @@ func (s *Subscription) client(guard *Guard, connections int) (*http.Client, *url
 		MaxIdleConns:           connections,
 		MaxIdleConnsPerHost:    connections,
 		IdleConnTimeout:        idleConnTimeout,
-		MaxResponseHeaderBytes: answerHeaderBytesMax,
+		MaxResponseHeaderBytes: responseHeaderBytesMax,
 		DisableCompression:     true,
 	}
 	return &http.Client{Transport: t, CheckRedirect: noRedirects}, u, nil

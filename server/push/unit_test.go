@@ -164,7 +164,7 @@ func TestRetryAfterHeader(t *testing.T) {
 func TestJudge(t *testing.T) {
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	for status := 200; status < 600; status++ {
-		a := judge(&http.Response{StatusCode: status, Header: http.Header{"Retry-After": {"7"}}, Body: io.NopCloser(strings.NewReader("text"))}, nil, now)
+		a := classify(&http.Response{StatusCode: status, Header: http.Header{"Retry-After": {"7"}}, Body: io.NopCloser(strings.NewReader("text"))}, nil, now)
 		want, pause := served, time.Duration(0)
 		switch status {
 		case 429, 502, 503, 504:
@@ -178,11 +178,11 @@ func TestJudge(t *testing.T) {
 		"timeout":    &url.Error{Op: "Post", URL: "http://x", Err: context.DeadlineExceeded},
 		"connection": &url.Error{Op: "Post", URL: "http://x", Err: &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}},
 	} {
-		if a := judge(nil, err, now); a.verdict != overloaded || a.kind != kind || a.reason == "" {
+		if a := classify(nil, err, now); a.verdict != overloaded || a.kind != kind || a.reason == "" {
 			t.Errorf("%v is judged %+v", err, a)
 		}
 	}
-	if a := judge(nil, os.ErrDeadlineExceeded, now); a.verdict != overloaded || a.kind != "timeout" {
+	if a := classify(nil, os.ErrDeadlineExceeded, now); a.verdict != overloaded || a.kind != "timeout" {
 		t.Errorf("a deadline of the connection is judged %+v", a)
 	}
 }
@@ -195,10 +195,10 @@ func TestReasonIsOneCleanLine(t *testing.T) {
 			t.Errorf("%q: %q, want %q", in, got, want)
 		}
 	}
-	if a := judgeError(&BlockedError{Reason: "x"}); a.kind != "blocked" || a.verdict != overloaded {
+	if a := classifyError(&BlockedError{Reason: "x"}); a.kind != "blocked" || a.verdict != overloaded {
 		t.Errorf("%+v", a)
 	}
-	if a := judgeError(errors.New("connection reset")); a.kind != "connection" || a.reason != "connection reset" {
+	if a := classifyError(errors.New("connection reset")); a.kind != "connection" || a.reason != "connection reset" {
 		t.Errorf("%+v", a)
 	}
 }
@@ -327,8 +327,8 @@ func TestEndlessAnswer(t *testing.T) {
 	cut := make(chan error, 1)
 	app := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		var err error
-		for n := 0; n < enough && err == nil; n += answerBytesMax {
-			_, err = w.Write(make([]byte, answerBytesMax))
+		for n := 0; n < enough && err == nil; n += responseBytesMax {
+			_, err = w.Write(make([]byte, responseBytesMax))
 		}
 		cut <- err
 	}))
@@ -347,11 +347,11 @@ func TestEndlessAnswer(t *testing.T) {
 	}
 	body := &counted{ReadCloser: res.Body}
 	res.Body = body
-	if a := judge(res, nil, time.Now()); a.verdict != served || a.reason != "" {
+	if a := classify(res, nil, time.Now()); a.verdict != served || a.reason != "" {
 		t.Errorf("judged %+v", a)
 	}
-	if body.n != answerBytesMax {
-		t.Errorf("%d bytes were read, want %d", body.n, answerBytesMax)
+	if body.n != responseBytesMax {
+		t.Errorf("%d bytes were read, want %d", body.n, responseBytesMax)
 	}
 	if <-cut == nil {
 		t.Error("the endpoint could send all it had")
@@ -382,7 +382,7 @@ func TestSwitchedProtocol(t *testing.T) {
 		t.Fatal(err)
 	}
 	cancel()
-	if a := judge(res, nil, time.Now()); a.kind != "1xx" || a.reason == "" {
+	if a := classify(res, nil, time.Now()); a.kind != "1xx" || a.reason == "" {
 		t.Errorf("judged %+v", a)
 	}
 }
@@ -414,14 +414,14 @@ func (a answering) Query(context.Context, engine.Query) (engine.Answer, error) {
 	return a.answer, a.err
 }
 
-// Handlers that are at work for longer than a lane waits are no error: the lane asks again at once, so that the next message does not
+// Handlers that are at work for longer than a worker waits are no error: the worker asks again at once, so that the next message does not
 // wait for it.
 func TestBoundIsNoError(t *testing.T) {
 	for code, failed := range map[errs.Code]bool{errs.ConcurrencyLimit: false, errs.UnsettledLimit: false, errs.TooManyGroups: true} {
 		d := &Dispatcher{backend: answering{reply: raft.Reply{Result: engine.Result{Code: code}}}, life: t.Context()}
-		l := &lane{d: d, feed: &feed{sub: &Subscription{Topic: "orders"}}, ctx: t.Context()}
+		l := &topicWorker{d: d, runner: &runner{sub: &Subscription{Topic: "orders"}}, ctx: t.Context()}
 		l.settings.Store(new(groupSettings))
-		if _, err := l.receive(turn{broken: t.Context()}, 1); (err != nil) != failed {
+		if _, err := l.receive(permit{interrupted: t.Context()}, 1); (err != nil) != failed {
 			t.Errorf("%v: %v", code, err)
 		}
 	}
@@ -432,12 +432,12 @@ func TestNothingIsPushedBeyondItsLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sub := &Subscription{Topic: "orders", Type: wire.PushV2Beta, InlineMax: 10, Lease: 30, MaxConcurrency: 1}
 		d := &Dispatcher{backend: answering{err: errs.Of(errs.OutcomeUnknown)}, log: hclog.NewNullLogger(), life: t.Context()}
-		f := &feed{sub: sub, ep: newEndpoint(sub, &d.pool), ctx: t.Context()}
+		f := &runner{sub: sub, ep: newEndpoint(sub, &d.pool), ctx: t.Context()}
 		for _, wait := range []time.Duration{25 * time.Second, 35 * time.Second} {
 			f.ep.enter(false)
-			p := &push{d: d, feed: f, lane: &lane{ctx: t.Context()}, ticket: f.ep.enter(false), until: time.Now().Add(30 * time.Second), delivery: engine.Delivery{Body: []byte("m")}}
+			p := &push{d: d, runner: f, worker: &topicWorker{ctx: t.Context()}, ticket: f.ep.enter(false), until: time.Now().Add(30 * time.Second), delivery: engine.Delivery{Body: []byte("m")}}
 			time.AfterFunc(wait, func() { f.ep.release(served, "", 0) })
-			if got := p.place() && p.load(); got != (wait < 30*time.Second) {
+			if got := p.waitForSlot() && p.load(); got != (wait < 30*time.Second) {
 				t.Errorf("pushed after %v: %t", wait, got)
 			}
 			f.ep.release(served, "", 0)
@@ -484,37 +484,37 @@ func TestStalledRequest(t *testing.T) {
 		holds time.Duration
 		kind  string
 	}{
-		"left":         {func(since time.Duration) time.Duration { return lease - since }, lease - renewed, wire.PushV2Beta},
+		"left":         {func(since time.Duration) time.Duration { return lease - since }, lease - stallCheckLead, wire.PushV2Beta},
 		"extended":     {func(time.Duration) time.Duration { return lease }, timeout, wire.PushV2Beta},
-		"then left":    {func(since time.Duration) time.Duration { return 5*time.Minute - since }, 5*time.Minute - renewed, wire.PushV2Beta},
+		"then left":    {func(since time.Duration) time.Duration { return 5*time.Minute - since }, 5*time.Minute - stallCheckLead, wire.PushV2Beta},
 		"acknowledged": {func(time.Duration) time.Duration { return 0 }, timeout, wire.PushV2Beta},
-		"expired":      {func(time.Duration) time.Duration { return 0 }, lease - renewed, wire.PushV2Beta},
+		"expired":      {func(time.Duration) time.Duration { return 0 }, lease - stallCheckLead, wire.PushV2Beta},
 		"left while nobody answered": {func(since time.Duration) time.Duration {
 			if since < lease {
 				return unreachable
 			}
 			return lease - since
-		}, lease - renewed + lease/3, wire.PushV2Beta},
-		"not asked for": {func(time.Duration) time.Duration { return lease }, lease - renewed, wire.PushV1Beta}, // the lease is the push's own
+		}, lease - stallCheckLead + lease/3, wire.PushV2Beta},
+		"not asked for": {func(time.Duration) time.Duration { return lease }, lease - stallCheckLead, wire.PushV1Beta}, // the lease is the push's own
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				begun := time.Now()
 				sub := &Subscription{ID: "s", Topic: "orders", Type: test.kind, InlineMax: 10, Lease: int64(lease / time.Second), Timeout: int64(timeout / time.Second), MaxConcurrency: 1}
 				left := func() time.Duration { return test.left(time.Since(begun)) }
-				d := &Dispatcher{backend: granted{left: left}, log: hclog.NewNullLogger(), life: t.Context(), feeds: make(map[string]*feed)}
+				d := &Dispatcher{backend: granted{left: left}, log: hclog.NewNullLogger(), life: t.Context(), runners: make(map[string]*runner)}
 				d.sealer.Store(engine.NewSealer(make([]byte, 32)))
 				registry := prometheus.NewRegistry()
 				var err error
 				if d.metrics, err = newMetrics(registry, d); err != nil {
 					t.Fatal(err)
 				}
-				f := &feed{sub: sub, ep: newEndpoint(sub, &d.pool), http: &requester{client: &http.Client{Transport: silence{}}, url: new(url.URL)}}
-				d.feeds[sub.ID] = f
-				p := &push{d: d, feed: f, topic: "orders", lane: &lane{ctx: t.Context()}, ticket: f.ep.enter(false), begun: begun, until: begun.Add(lease),
+				f := &runner{sub: sub, ep: newEndpoint(sub, &d.pool), http: &requester{client: &http.Client{Transport: silence{}}, url: new(url.URL)}}
+				d.runners[sub.ID] = f
+				p := &push{d: d, runner: f, topic: "orders", worker: &topicWorker{ctx: t.Context()}, ticket: f.ep.enter(false), begun: begun, until: begun.Add(lease),
 					delivery: engine.Delivery{Body: []byte("m"), Receipt: engine.Receipt{Epoch: 1}}}
 				if name == "expired" {
-					p.delivery.ExpiresAt = begun.Add(lease - 2*renewed).UnixMilli()
+					p.delivery.ExpiresAt = begun.Add(lease - 2*stallCheckLead).UnixMilli()
 				}
 				ended := make(chan struct{})
 				go func() {
@@ -587,11 +587,11 @@ func TestLastDeliveryIsNotGivenBack(t *testing.T) {
 		gone, leave := context.WithCancel(t.Context())
 		leave()
 		for count := range uint32(3) {
-			f := &feed{sub: sub, ep: newEndpoint(sub, &d.pool)}
+			f := &runner{sub: sub, ep: newEndpoint(sub, &d.pool)}
 			f.ep.enter(false)
-			p := &push{d: d, feed: f, lane: &lane{ctx: gone}, ticket: f.ep.enter(false), delivery: engine.Delivery{Count: count}}
+			p := &push{d: d, runner: f, worker: &topicWorker{ctx: gone}, ticket: f.ep.enter(false), delivery: engine.Delivery{Count: count}}
 			time.AfterFunc(10*time.Millisecond, func() { f.ep.release(served, "", 0) })
-			if got := p.place(); got != (count == 2) {
+			if got := p.waitForSlot(); got != (count == 2) {
 				t.Errorf("delivery %d was attempted: %t", count, got)
 			}
 		}
@@ -603,16 +603,16 @@ func TestChangedBeforeItWasSent(t *testing.T) {
 	d := &Dispatcher{backend: answering{}, life: t.Context(), pool: pool{free: poolMax}}
 	gone, leave := context.WithCancel(t.Context())
 	leave()
-	newFeed := func() *feed {
+	newFeed := func() *runner {
 		sub := &Subscription{ID: "s", Topic: "orders", Lease: 30}
-		return &feed{sub: sub, ep: newEndpoint(sub, &d.pool)}
+		return &runner{sub: sub, ep: newEndpoint(sub, &d.pool)}
 	}
 	old, now := newFeed(), newFeed()
-	now.lanes = map[string]*lane{"orders": {feed: now, ctx: t.Context()}}
-	d.feeds = map[string]*feed{"s": now}
-	p := &push{d: d, feed: old, topic: "orders", lane: &lane{ctx: gone}, ticket: old.ep.enter(false)}
-	if !p.place() || p.feed != now || old.ep.inflight != 0 || now.ep.inflight != 1 {
-		t.Errorf("it is at the endpoint of now: %t; %d there and %d at the other one", p.feed == now, now.ep.inflight, old.ep.inflight)
+	now.workers = map[string]*topicWorker{"orders": {runner: now, ctx: t.Context()}}
+	d.runners = map[string]*runner{"s": now}
+	p := &push{d: d, runner: old, topic: "orders", worker: &topicWorker{ctx: gone}, ticket: old.ep.enter(false)}
+	if !p.waitForSlot() || p.runner != now || old.ep.inflight != 0 || now.ep.inflight != 1 {
+		t.Errorf("it is at the endpoint of now: %t; %d there and %d at the other one", p.runner == now, now.ep.inflight, old.ep.inflight)
 	}
 }
 
@@ -696,7 +696,7 @@ func (b backlog) Propose(_ context.Context, p raft.Proposal) (r raft.Reply, err 
 }
 
 // A subscription with a bound has no more messages in flight than that, though its group has another deployment without one. What it has
-// granted is tried also while the breaker is open and no other lane is there to probe, and what has stalled holds nothing up.
+// granted is tried also while the breaker is open and no other worker is there to probe, and what has stalled holds nothing up.
 func TestBoundOfOneDeployment(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sub := &Subscription{ID: "s", Topic: "order-*", Deployment: "blue", Lease: 60, Timeout: 3600, RetryAfter: 1, MaxConcurrency: 1}
@@ -707,8 +707,8 @@ func TestBoundOfOneDeployment(t *testing.T) {
 		if d.metrics, err = newMetrics(nil, d); err != nil {
 			t.Fatal(err)
 		}
-		f := &feed{sub: sub, ep: newEndpoint(sub, &d.pool), http: &requester{client: &http.Client{Transport: silence{}}, url: new(url.URL)}}
-		d.backend = backlog{granted: granted{left: func() time.Duration { return renewed }}, during: new(sync.Once), do: func() {
+		f := &runner{sub: sub, ep: newEndpoint(sub, &d.pool), http: &requester{client: &http.Client{Transport: silence{}}, url: new(url.URL)}}
+		d.backend = backlog{granted: granted{left: func() time.Duration { return stallCheckLead }}, during: new(sync.Once), do: func() {
 			for range requestsFree { // other topics take all places, and one of their requests opens the breaker
 				f.ep.enter(false)
 			}
@@ -716,7 +716,7 @@ func TestBoundOfOneDeployment(t *testing.T) {
 			time.AfterFunc(time.Second, func() { f.ep.release(overloaded, "HTTP 503", 0) })
 		}}
 		both := new(groupSettings)
-		l := &lane{d: d, feed: f, topic: "order-a", ctx: life, ended: make(chan struct{}, 1), found: true, ensured: both}
+		l := &topicWorker{d: d, runner: f, topic: "order-a", ctx: life, ended: make(chan struct{}, 1), found: true, ensured: both}
 		l.settings.Store(both)
 		d.loop.Go(l.run)
 		synctest.Wait()
