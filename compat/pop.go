@@ -23,7 +23,7 @@ const leaderGrace = 100 * time.Millisecond
 // pushBackTimeout bounds the wait for the outcome of a pop whose client has left, and the push that returns its elements.
 const pushBackTimeout = 30 * time.Second
 
-// noRows is an empty keyspace, which a blocking command does not change.
+// noRows is an empty keyspace, used to validate the arguments of a blocking command.
 var noRows = kv.NewOverlay(nil)
 
 // blockedPop is a blocking pop in progress.

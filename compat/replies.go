@@ -9,32 +9,33 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// slot is the place of one reply in the queue.
+// slot is the position of one reply in the reply queue.
 type slot struct {
 	c *conn
-	// raw is a reply that is ready. Otherwise the reply is made by word when the outcome is there.
+	// raw is an encoded reply. If it is nil, word formats the reply once the result arrives.
 	raw  []byte
 	word wordFunc
-	// run is the number of commands of a run that the slot has the replies of, and words words them; 0 for any other command.
+	// run is the number of merged commands whose replies the slot holds, and words formats them.
+	// run is 0 for an ordinary command.
 	run    int
 	words  func(w *resp.Buffer, n int, r *engine.Result, err error)
 	v3     bool
 	silent bool
 	ready  bool
 	size   int
-	behind int // what it has of the connection's
+	behind int // this slot's part of conn.behind
 	reply  raft.Reply
 	err    error
-	// after follows the reply: an invalidation.
+	// after is an invalidation to send right after the reply.
 	after []byte
-	// staged are the uploads that the command names, held what the large entries of the reply take of the budget for them.
+	// staged are the command's uploads. held is the reply's share of the budget for large entries.
 	staged *staging
 	held   int64
-	// complete is finish, bound once.
+	// complete is the method value s.finish, allocated once.
 	complete func(raft.Reply, error)
 }
 
-// wordFunc words the outcome of a command. r is nil when err is not, and the other way round. ans is set for reads.
+// wordFunc formats the reply to a command from its result. ans is set for reads.
 type wordFunc func(w *resp.Buffer, r *engine.Result, ans *engine.Answer)
 
 var slots = sync.Pool{New: func() any {
@@ -43,7 +44,7 @@ var slots = sync.Pool{New: func() any {
 	return s
 }}
 
-// emit takes the reply in w.
+// emit moves the reply in c.w to the output, or to the queue if earlier replies are pending.
 func (c *conn) emit() {
 	if c.held > 0 {
 		c.s.wholes.Release(c.held)
@@ -61,7 +62,7 @@ func (c *conn) emit() {
 	if len(c.queue) == c.head {
 		c.noteLargeLocked(len(c.w.B))
 		if len(c.out.B) == 0 && len(c.w.B) > outFree {
-			c.out.B, c.w.B = c.w.B, c.out.B // large replies are not copied once more
+			c.out.B, c.w.B = c.w.B, c.out.B // swap the buffers to avoid copying a large reply
 		} else {
 			c.out.B = append(c.out.B, c.w.B...)
 		}
@@ -79,7 +80,7 @@ func (c *conn) emit() {
 	}
 }
 
-// silence reports whether the reply of the command in hand is unwanted (CLIENT REPLY).
+// silence reports whether CLIENT REPLY suppresses the current command's reply.
 func (c *conn) silence() bool {
 	if c.skipReply {
 		c.skipReply = false
@@ -88,7 +89,7 @@ func (c *conn) silence() bool {
 	return c.noReply
 }
 
-// push takes a message that answers no command.
+// push sends an out-of-band message, ahead of any queued replies.
 func (c *conn) push(p []byte) {
 	c.mu.Lock()
 	if !c.dead {
@@ -106,7 +107,7 @@ func (c *conn) newSlot() *slot {
 	return s
 }
 
-// drainLocked moves the replies that are there to the output.
+// drainLocked moves the completed replies at the head of the queue to the output.
 func (c *conn) drainLocked() {
 	moved := false
 	for c.head < len(c.queue) && c.queue[c.head].ready {
@@ -153,10 +154,11 @@ func (c *conn) drainLocked() {
 	c.wakeLocked()
 }
 
-// accountLocked takes from the budget what the output holds, and closes a client that takes too little of it.
+// accountLocked charges the buffered output to the budget, and disconnects a client that exceeds
+// its output limit or the budget.
 func (c *conn) accountLocked() {
 	if c.dead {
-		c.out.B = nil // the writer has given back what was taken, or will: nobody would after it
+		c.out.B = nil // charge nothing more: the writer releases the share only once
 		return
 	}
 	held := len(c.out.B) + c.writing + c.behind
@@ -175,15 +177,15 @@ func (c *conn) accountLocked() {
 	}
 }
 
-// noteLargeLocked is told the size of each reply before it is counted.
+// noteLargeLocked must be called with the size of each reply before accountLocked.
 func (c *conn) noteLargeLocked(reply int) {
 	if reply > largeBytes {
 		c.large += reply
 	}
 }
 
-// awaitLarge waits until the client has taken its large replies, so that it makes the node hold one at a time. The write timeout bounds
-// the wait.
+// awaitLarge waits until the client has read its large replies, so that the node holds only one at
+// a time for it. The write timeout bounds the wait.
 func (c *conn) awaitLarge() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -193,10 +195,10 @@ func (c *conn) awaitLarge() {
 	}
 }
 
-// slotBytes is what a reply that waits for its turn takes beside its bytes, and each entry in it.
+// slotBytes is the memory overhead of a queued reply, and of each entry in it.
 const slotBytes = 128
 
-// keepLocked counts what a reply holds that is there before its turn.
+// keepLocked accounts for a completed reply of n bytes that is still in the queue.
 func (s *slot) keepLocked(n int) {
 	s.behind = n + slotBytes
 	s.c.behind += s.behind
@@ -204,7 +206,7 @@ func (s *slot) keepLocked(n int) {
 	s.c.accountLocked()
 }
 
-// finish takes the outcome of a submitted command.
+// finish is the callback for a submitted command's result.
 func (s *slot) finish(r raft.Reply, err error) {
 	s.staged.end(err != nil || r.Code != errs.OK)
 	if err == nil && r.Stream != nil {
@@ -229,7 +231,7 @@ func (s *slot) done(r raft.Reply, err error) {
 	c.noteWrite(&r, err)
 	c.mu.Lock()
 	held := len(s.raw)
-	if s.held == 0 { // else its entries have a budget of their own
+	if s.held == 0 { // large entries are charged to their own budget
 		held += contentBytes(r.Stream)
 	}
 	s.reply, s.err, s.ready = r, err, true
@@ -246,8 +248,8 @@ func (s *slot) done(r raft.Reply, err error) {
 	}
 }
 
-// awaitTurn waits until the slot is the head of the queue, and the client has taken all but so many bytes of what stands
-// before it. It reports false when the connection is closed.
+// awaitTurn waits until the slot is at the head of the queue and at most untaken bytes of output
+// are unsent. It returns false if the connection is closed.
 func (s *slot) awaitTurn(untaken int) bool {
 	c := s.c
 	c.mu.Lock()
@@ -259,17 +261,17 @@ func (s *slot) awaitTurn(untaken int) bool {
 	return !c.dead
 }
 
-// noteWrite keeps for WAIT how many zones hold what the client has written.
+// noteWrite records, for WAIT, how many zones hold the client's last write.
 func (c *conn) noteWrite(r *raft.Reply, err error) {
-	if err != nil || r.Zones == 0 { // an empty poll took no entry
+	if err != nil || r.Zones == 0 { // an empty poll writes no log entry
 		return
 	}
 	c.lastZones.Store(int32(r.Zones))
 	c.wrote.Store(true)
 }
 
-// submit has a command applied; its reply takes the next place in the queue. staged are the uploads that it names, room is
-// what it takes of what the client may have under way beside its own bytes.
+// submit proposes a command and reserves the next slot for its reply. staged are its uploads. room
+// is extra space to reserve in the pipeline limit; see replyRoom.
 func (c *conn) submit(cmd []byte, word wordFunc, staged *staging, room int) {
 	s := c.newSlot()
 	s.word, s.silent, s.staged = word, c.silence(), staged
@@ -278,7 +280,7 @@ func (c *conn) submit(cmd []byte, word wordFunc, staged *staging, room int) {
 	c.s.backend.Submit(raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout}, s.complete)
 }
 
-// passOn sends what is held back to go with what follows: the run of commands, and what is buffered for the upstream.
+// passOn sends the commands that are buffered for batching, both to the log and to the upstream.
 func (c *conn) passOn() {
 	c.sendRun()
 	if c.up != nil {
@@ -286,17 +288,19 @@ func (c *conn) passOn() {
 	}
 }
 
-// beforeWrite is called before a write that may remove entries takes its place. A read of entries under way may still have to be asked for the rest, or once more: it must
-// not miss what a write behind it removes.
+// beforeWrite must be called before submitting a write that may delete entries. It waits for any
+// read of entries in flight, which may need to be continued or retried and must not see the
+// deletion.
 func (c *conn) beforeWrite() {
 	if c.reading {
 		c.reading = !c.settle()
 		return
 	}
-	c.passOn() // what follows may have to wait for replies from there
+	c.passOn() // enqueue may block until buffered commands have their replies
 }
 
-// enqueue gives s the next place in the queue, once there is room for another command, which takes size bytes.
+// enqueue waits until the pipeline has room for a command of size bytes, then appends s to the
+// queue.
 func (c *conn) enqueue(s *slot, size int) {
 	c.mu.Lock()
 	for !c.dead && c.pending > 0 && !c.roomLocked(size) {
@@ -330,7 +334,8 @@ func (c *conn) wakeLocked() {
 	}
 }
 
-// settle waits until everything submitted has its outcome. It reports false when the connection is closed.
+// settle waits until all submitted commands have completed. It returns false if the connection is
+// closed.
 func (c *conn) settle() bool {
 	c.passOn()
 	c.mu.Lock()
@@ -344,7 +349,7 @@ func (c *conn) settle() bool {
 	return !c.dead
 }
 
-// owes reports whether a command of the client has no outcome yet.
+// owes reports whether the client has a command in flight.
 func (c *conn) owes() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -65,7 +65,7 @@ func (c *conn) revoke(u *acl.User) {
 	}
 }
 
-// awaitRevoked waits until no revoked command of this node can take anything any more.
+// awaitRevoked waits until this node's revoked blocking commands have ended.
 func (s *Server) awaitRevoked(ctx context.Context) {
 	for _, c := range s.clients.list() {
 		c.mu.Lock()

@@ -9,33 +9,34 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// commandRun is a row of XADDs, or of XACKs, of a pipeline that becomes one command: whatever is done for each command, from here to
-// the engine and back, is then done once for all of them. It takes the XADDs that stand behind one another in what has been read, name
-// one stream and differ in their fields alone, or the XACKs of one entry each in one group, and is sent before the reader reads on or
-// waits, so that nothing is held up.
+// commandRun merges consecutive pipelined commands into one engine command, so that the per-command
+// cost is paid once. It merges XADDs to one stream that differ only in their fields, or single-ID
+// XACKs in one group. A run is sent before the reader reads again or blocks, so it adds no delay.
 type commandRun struct {
-	// slot has the replies; nil when no run is open.
+	// slot receives the replies. It is nil if no run is open.
 	slot *slot
-	// key is what all commands have in common; ids is set in a run of XACKs.
+	// key is the stream.
 	key []byte
-	// cmd is the command of XADDs so far, noCreate and trim are common to them.
+	// For XADDs: the command encoded so far, and the options that they share.
 	cmd      []byte
 	noCreate bool
 	trim     engine.Trim
-	// group and ids are what XACKs are about.
+	// For XACKs: the group and the IDs so far. ids is empty in a run of XADDs.
 	group []byte
 	ids   []engine.StreamID
 }
 
-// runBytesMax bounds a run: several of them go into an entry of the log, and those of other clients beside them.
+// runBytesMax limits a run, so that several fit in a log entry together with other clients'
+// commands.
 const runBytesMax = 64 << 10
 
-// submitAdd submits an XADD whose ID is * and that has no token, delay or retention. size is about what it takes encoded.
+// submitAdd submits an XADD with ID * and no token, delay or retention. size estimates its encoded
+// size.
 func (c *conn) submitAdd(add *engine.StreamAdd, size int) {
 	r := &c.runs
 	if r.slot != nil && len(r.ids) == 0 && add.Key == string(r.key) && add.NoCreate == r.noCreate && add.Trim == r.trim && c.extendRun(size) {
 		if cap(r.cmd)-len(r.cmd) < size {
-			// As much as has arrived behind it, if that is not far more than the run has so far.
+			// Make room for the buffered input too, up to three times the run's size.
 			r.cmd = slices.Grow(r.cmd, size+min(3*len(r.cmd), c.r.Buffered()))
 		}
 		r.cmd = engine.AppendEntry(r.cmd, 0, add.Fields)
@@ -53,7 +54,7 @@ func (c *conn) submitAdd(add *engine.StreamAdd, size int) {
 func (c *conn) submitAck(ack *engine.StreamAck, size int) {
 	r := &c.runs
 	if r.slot == nil || len(r.ids) == 0 || ack.Key != string(r.key) || ack.Group != string(r.group) || !c.extendRun(size) {
-		c.beforeWrite() // what everybody has acknowledged may go
+		c.beforeWrite() // an acknowledgement can delete entries (DropAcknowledged)
 		r.slot = c.beginRun(zeroUnlessThere, wordAcks, size)
 		r.key, r.group, r.ids = append(r.key[:0], ack.Key...), append(r.group[:0], ack.Group...), ack.IDs
 		return
@@ -61,17 +62,17 @@ func (c *conn) submitAck(ack *engine.StreamAck, size int) {
 	r.ids = append(r.ids, ack.IDs[0])
 }
 
-// beginRun sends the open run and returns the slot of the next one, which has its first command.
+// beginRun sends the open run, and returns the slot for a new run of one command.
 func (c *conn) beginRun(word wordFunc, words func(*resp.Buffer, int, *engine.Result, error), size int) *slot {
 	s := c.newSlot()
 	s.word, s.words, s.silent, s.run = word, words, c.silence(), 1
-	c.passOn() // what follows may have to wait for replies from there
+	c.passOn() // enqueue may block until buffered commands have their replies
 	c.enqueue(s, size)
 	return s
 }
 
-// extendRun makes room in the open run for another command. It reports false if its reply would not stand behind the others', or
-// not be as they are, and when the run or the pipeline is full.
+// extendRun adds a command to the open run's slot. It returns false if another reply was queued in
+// between, the reply mode or protocol has changed, or the run or pipeline is full.
 func (c *conn) extendRun(size int) bool {
 	s := c.runs.slot
 	if c.skipReply || c.noReply != s.silent || c.w.V3 != s.v3 || s.size+size > runBytesMax {
@@ -107,7 +108,7 @@ func (c *conn) sendRun() {
 	c.s.backend.Submit(raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout}, s.complete)
 }
 
-// wordAdds words the outcome of a run of n XADDs, one reply for each.
+// wordAdds writes the n replies of a run of XADDs.
 func wordAdds(w *resp.Buffer, n int, r *engine.Result, err error) {
 	one := engine.Result{Code: r.Code, Published: r.Published}
 	for i := range n {
@@ -121,7 +122,7 @@ func wordAdds(w *resp.Buffer, n int, r *engine.Result, err error) {
 	}
 }
 
-// wordAcks words the outcome of a run of n XACKs, one reply for each.
+// wordAcks writes the n replies of a run of XACKs.
 func wordAcks(w *resp.Buffer, n int, r *engine.Result, err error) {
 	one := engine.Result{Code: r.Code, Count: r.Count}
 	for i := range n {

@@ -11,7 +11,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// scanCountMax bounds the keys one step of SCAN looks at, keysMax what KEYS answers.
+// scanCountMax limits the keys that one SCAN call examines, and keysMax the keys that KEYS returns.
 const (
 	scanCountMax = 10000
 	keysMax      = 1000000
@@ -54,7 +54,7 @@ func buildScan(c *conn, a [][]byte) (operation, bool) {
 		sq.Match = ""
 	}
 	if none {
-		// No key has such a type: the cursor moves on all the same.
+		// No key matches an unknown type, but the cursor must still advance.
 		sq.Type = ""
 	}
 	user := c.user
@@ -79,7 +79,7 @@ func buildScan(c *conn, a [][]byte) (operation, bool) {
 		}}, true
 }
 
-// cmdKeys answers KEYS with as many steps of SCAN as that takes, each of which lets others in between.
+// cmdKeys implements KEYS as a series of SCAN queries, so that it does not block other commands.
 func cmdKeys(c *conn, a [][]byte) {
 	pattern := string(a[1])
 	q := engine.Query{Kind: engine.QueryScan, DB: c.db, Stream: &engine.StreamQuery{Count: scanCountMax}}
@@ -113,7 +113,8 @@ func cmdKeys(c *conn, a [][]byte) {
 	}
 }
 
-// buildKeys is KEYS in a transaction: one step at its place among the other commands, for as many keys as a step looks at.
+// buildKeys builds KEYS inside a transaction, as a single SCAN query. It fails if that does not
+// cover all keys.
 func buildKeys(c *conn, a [][]byte) (operation, bool) {
 	pattern, user := string(a[1]), c.user
 	return operation{query: &engine.Query{Kind: engine.QueryScan, DB: c.db, Stream: &engine.StreamQuery{Count: scanCountMax}}, block: noBlock,
@@ -149,7 +150,7 @@ func buildDBSize(c *conn, _ [][]byte) (operation, bool) {
 	}}, true
 }
 
-// randomKeyTries is how many keys RANDOMKEY looks at for one that the client's user may read.
+// randomKeyTries is how many keys RANDOMKEY tries to find one that the user may read.
 const randomKeyTries = 16
 
 func cmdRandomKey(c *conn, a [][]byte) {

@@ -36,7 +36,7 @@ type scriptList struct {
 	bytes int
 }
 
-// scriptOverhead is what a script counts beside its source.
+// scriptOverhead is the size charged for a cached script in addition to its source.
 const scriptOverhead = 1 << 10
 
 // get returns a script, or nil. named says that a client has asked for it by its SHA-1.

@@ -198,7 +198,8 @@ func parseReply(b []byte) (v kv.Value, rest []byte) {
 	return v, rest
 }
 
-// publish leaves the message to the caller's node. The reply can only count the subscribers that the leader has.
+// publish defers the message for the caller's node to send after the commit. The reply counts only
+// the leader's subscribers.
 func (r *scriptRunner) publish(spec *command.Spec, args [][]byte) (kv.Value, error) {
 	if len(args[1])+len(args[2]) > limits.BroadcastBytesMax {
 		return kv.Error(errMessageTooLong), nil

@@ -147,7 +147,8 @@ func (c *conn) execScripts(t *transaction, watches []engine.Watch, refused map[i
 	c.addUnit(p, &u, local || c.answering)
 }
 
-// anticipate does for a transaction's later commands what a local one will do when its reply is made.
+// anticipate applies early the effect that a local command has on the later commands of its
+// transaction. The command itself runs only when its reply is formatted.
 func (c *conn) anticipate(q queued) {
 	switch q.spec.Name {
 	case "select":
@@ -189,7 +190,7 @@ func cmdScriptFlush(c *conn, a [][]byte) {
 		c.w.Error("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
 		return
 	}
-	c.settle() // a script before it in the pipeline would bring its source to the leader again
+	c.settle() // an earlier pipelined script could otherwise be cached again after the flush
 	c.s.tellNodes(scriptFlush, nil)
 	c.s.scripts.cache.flush()
 	c.w.OK()

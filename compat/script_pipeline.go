@@ -19,7 +19,7 @@ type scriptPipeline struct {
 	units []*pendingUnit
 	// encoded has the units back to back.
 	encoded []byte
-	// user is who has sent the units, and rules are that user's without the passwords.
+	// user sent the units. rules are its ACL rules, without the passwords.
 	user  *acl.User
 	rules []byte
 }
@@ -35,7 +35,7 @@ type pendingUnit struct {
 	slot *slot
 }
 
-// unitBytesTypical holds the keys and arguments of a job framework's script.
+// unitBytesTypical is enough for the keys and arguments of a job framework's script.
 const unitBytesTypical = 1 << 10
 
 // addUnit queues a unit. With alone, it runs the unit at once and leaves the reply in c.w.
@@ -135,7 +135,7 @@ func (c *conn) scriptRequest(units []*pendingUnit, encoded []byte, withSources b
 	return q.appendTo(cmd), n
 }
 
-// completeUnit carries out a unit's side effects and makes its reply.
+// completeUnit performs a unit's side effects and formats its reply.
 func (c *conn) completeUnit(p *pendingUnit, o *unitOutcome, err error) {
 	w, s := &c.w, p.slot
 	if s != nil {

@@ -145,7 +145,7 @@ func (r *scriptRunner) run(spec *engine.Speculation, request []byte) []byte {
 		}
 		if err != nil {
 			spec.Rollback()
-			if response = response[:before]; first || !errors.Is(err, errScriptTooLarge) && !errors.Is(err, errReplyTooLarge) { // else it may fit into a request of its own
+			if response = response[:before]; first || !errors.Is(err, errScriptTooLarge) && !errors.Is(err, errReplyTooLarge) { // otherwise leave it to be retried in a request of its own
 				o = abortedUnit(err.Error())
 				response = o.appendTo(response)
 			}
@@ -234,7 +234,8 @@ func (r *scriptRunner) runScript(step *scriptStep, s *script.Script) (kv.Value, 
 	return reply, err
 }
 
-// abortError words an error of the speculation that ends a unit. The text of a conflict is never sent.
+// abortError converts a speculation error to the reply of an aborted unit. A conflict's text never
+// reaches the client.
 func abortError(err error) error {
 	switch {
 	case err == nil:

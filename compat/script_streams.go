@@ -63,7 +63,7 @@ func (r *scriptRunner) streamCommand(spec *command.Spec, args [][]byte) (kv.Valu
 	return reply, r.note(noteAudit, words[:min(len(words), 1+auditArguments)]...)
 }
 
-// wordsRefusal reports whether the handlers of queries have their own words for a refusal.
+// wordsRefusal reports whether query handlers format this error themselves.
 func wordsRefusal(err error) bool {
 	code := errs.CodeOf(err)
 	return code == errs.TopicNotFound || code == errs.GroupNotFound

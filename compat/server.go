@@ -24,76 +24,81 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// Options are what a Server is made with. Backend is required; the zero value of everything else means its default.
+// Options configure a Server. Backend is required. Other fields use a default when zero.
 type Options struct {
 	Backend Backend
-	// Version is this program's, shown by INFO, HELLO and LOLWUT.
+	// Version is Tercet's version, shown by INFO, HELLO and LOLWUT.
 	Version string
 	// Logger receives the server's log; the default discards it.
 	Logger hclog.Logger
 	// Registerer receives the server's metrics; the default is a registry of its own.
 	Registerer prometheus.Registerer
-	// Cluster presents the nodes as a Valkey cluster of one shard: CLUSTER answers, and a node that does not lead sends
-	// clients to the one that does. Otherwise every node looks like a primary of its own and passes requests on.
+	// Cluster presents the nodes as a Valkey cluster with one shard: CLUSTER commands work, and
+	// followers redirect clients to the leader. Otherwise every node appears as a standalone
+	// primary and forwards requests.
 	Cluster bool
 	// MasterNames are the names that SENTINEL MASTERS lists (default mymaster). The other SENTINEL commands accept any name.
 	MasterNames []string
-	// FlushAllowed offers FLUSHALL and FLUSHDB.
+	// FlushAllowed enables FLUSHALL and FLUSHDB.
 	FlushAllowed bool
 	// ReserveOutboxes denies all users the keys that hold the messages deferred for neighbouring regions.
 	ReserveOutboxes bool
-	// Users are the users of an access file, with UsersFrom as its name. Without a file users are documents, the same on
-	// all nodes, and ACL SETUSER changes them.
+	// Users are the users from the ACL file named UsersFrom. Without a file, users are replicated
+	// to all nodes and changed with ACL SETUSER.
 	Users     []*acl.User
 	UsersFrom string
-	// Insecure lets clients from other machines in although the default user needs no password.
+	// Insecure accepts remote clients even if the default user needs no password.
 	Insecure bool
-	// TLS, when set, is spoken on every connection; ClientCertificates says that it lets nobody in without a certificate.
+	// TLS, if set, is required on every connection. ClientCertificates says that it requires a
+	// client certificate.
 	TLS                *tls.Config
 	ClientCertificates bool
-	// CertificateUsers makes a client the user that its certificate's common name says, if there is such a user and it is on
-	// (Valkey's tls-auth-clients-user CN).
+	// CertificateUsers authenticates a client as the user named by its certificate's common name,
+	// if that user exists and is enabled (Valkey's tls-auth-clients-user CN).
 	CertificateUsers bool
-	// Upstream, when set, is a real server that answers what the log does not: commands on keys that match no pattern of
-	// UpstreamKeep, and commands that the log does not know.
+	// Upstream, if set, is a Valkey server that receives the commands that Tercet does not
+	// implement, and those on keys that match no pattern in UpstreamKeep.
 	Upstream     Upstream
 	UpstreamKeep []string
 	Limits       Limits
 }
 
-// Limits bound what clients can make the server hold. The zero value of a field means its default.
+// Limits bound the resources that clients can use. A zero field means its default.
 type Limits struct {
 	// Connections bounds open connections (default 16384).
 	Connections int
-	// OutputBytes bounds the replies that a client has not taken (default 64 MiB).
+	// OutputBytes bounds one client's unread replies (default 64 MiB).
 	OutputBytes int
-	// MemoryBytes bounds input and output of all clients together (default 256 MiB). Entries that are put together from parts
-	// take half as much besides.
+	// MemoryBytes bounds the input and output buffers of all clients together (default 256 MiB).
+	// Large entries that are being assembled have a separate budget of half that size.
 	MemoryBytes int64
 	// LargeBytes bounds the commands, transactions and replies above 4 MiB of all clients together (default 1 GiB). They count
 	// against neither MemoryBytes nor OutputBytes.
 	LargeBytes int64
-	// WriteTimeout is how long a client may take nothing of what was sent (default 60 s).
+	// WriteTimeout is how long a write to a client may stall (default 60 s).
 	WriteTimeout time.Duration
-	// CommandTimeout is the longest pause within a command (default 60 s), LoginTimeout how long a client that has to
-	// authenticate may take before (30 s).
+	// CommandTimeout is the longest pause within a command (default 60 s). LoginTimeout is the time
+	// allowed to authenticate (default 30 s).
 	CommandTimeout, LoginTimeout time.Duration
-	// IdleTimeout is the longest silence between two commands; 0, the default, is no limit: Valkey has none, and pools
-	// keep connections for hours. Clients that are gone are found by keep-alive probes within two minutes.
+	// IdleTimeout is the longest pause between commands. The default, 0, is no limit, as in Valkey,
+	// because pools keep connections for hours. Keep-alive probes detect dead clients within two
+	// minutes.
 	IdleTimeout time.Duration
-	// RequestTimeout is how long a command may be held, through an election for instance, before it fails (default
-	// 4.5 s: clients give up after 5 s, and some repeat then what may have happened). Time spent
-	// waiting for the leader's scripts and large transactions does not count.
+	// RequestTimeout is how long a command may wait, for example for an election, before it fails.
+	// The default is 4.5 s, because clients give up after 5 s and some then retry a write that may
+	// have been applied. Time spent waiting for the leader's scripts and large transactions does
+	// not count.
 	RequestTimeout time.Duration
-	// UpstreamSilence is how long the upstream may send nothing over a connection that clients share, and owe a reply all the while (default
-	// 5 s). Its machine is taken for lost then, and the name dialled anew.
+	// UpstreamSilence is how long a shared upstream connection may receive nothing while a reply is
+	// outstanding (default 5 s). It is then considered dead and dialled again.
 	UpstreamSilence time.Duration
 	// TransactionBytes bounds what MULTI queues (default 512 MiB), Watches the keys of WATCH (default 4096).
 	TransactionBytes, Watches int
-	// PipelineCommands and PipelineBytes bound the writes of one connection whose outcome is awaited (defaults 4096 and 8 MiB).
+	// PipelineCommands and PipelineBytes bound one connection's writes in flight (defaults 4096 and
+	// 8 MiB).
 	PipelineCommands, PipelineBytes int
-	// AuthFailures is the number of failed logins a second, by all clients, above which answers are slowed down
-	// (default 50).
+	// AuthFailures is the rate of failed logins per second, over all clients, above which their
+	// replies are delayed (default 50).
 	AuthFailures int
 }
 
@@ -130,8 +135,8 @@ func (l *Limits) setDefaults() {
 
 // Server answers the Valkey protocol for one node.
 //
-// A stop has the same steps as the HTTP server's: Drain (blocked reads end as if their time were over), the node's own
-// drain, Shutdown, and the node's Close.
+// Stop it like the HTTP server: call Drain, which times out blocked reads, then drain the node,
+// then call Shutdown, and finally close the node.
 type Server struct {
 	sealed   atomic.Pointer[sealed]
 	backend  Backend
@@ -143,15 +148,16 @@ type Server struct {
 	usersRev atomic.Uint64
 	level    atomic.Uint32 // a feature level that the cluster is known to have reached
 	usersMu  sync.Mutex    // orders loads of the users
-	// usersFresh is when a failed login last had them read, in nanoseconds.
+	// usersFresh is when a failed login last reloaded the users, in Unix nanoseconds.
 	usersFresh atomic.Int64
 	start      sync.Once
-	warnOnce   sync.Once // the first client that protected mode turns away
+	warnOnce   sync.Once // logs only the first rejection by protected mode
 	aclLog     aclLog
 	audits     audits
-	// large is the budget for Limits.LargeBytes.
+	// The budgets for Limits.MemoryBytes and Limits.LargeBytes.
 	memory, large memory
-	// staged holds a place for each large entry on its way in, wholes a byte for each of those that are put together.
+	// staged limits the number of uploads in progress, and wholes the bytes of large entries being
+	// assembled.
 	staged, wholes *semaphore.Weighted
 	wholesMax      int64
 	clients        clients
@@ -170,7 +176,7 @@ type Server struct {
 	upstream       upstreamTable
 	proxy          *proxy.Pool // nil without an upstream
 
-	// draining is closed by Drain, closing when no more connections are taken.
+	// draining is closed by Drain, and closing when the server stops accepting connections.
 	draining, closing chan struct{}
 	drainOnce         sync.Once
 	closeOnce         sync.Once
@@ -252,7 +258,7 @@ func (s *Server) Serve(l net.Listener) error {
 		if !errors.As(err, &temporary) || !temporary.Temporary() {
 			return err
 		}
-		// Out of file descriptors, say: others may close theirs.
+		// For example, out of file descriptors: wait for some to be closed.
 		pause = min(max(2*pause, 5*time.Millisecond), time.Second)
 		s.log.Warn("cannot accept connections", "error", err)
 		select {
@@ -263,7 +269,7 @@ func (s *Server) Serve(l net.Listener) error {
 	}
 }
 
-// begin starts what serves all connections.
+// begin loads the users and starts the server's background goroutines.
 func (s *Server) begin() {
 	if b, ok := s.backend.(Broadcaster); ok {
 		b.OnBroadcast(s.received)
@@ -293,18 +299,18 @@ func (s *Server) begin() {
 	}()
 }
 
-// errTooMany and errProtected are all that a connection hears that is not taken.
+// errTooMany and errProtected are the replies to a rejected connection.
 const (
 	errTooMany   = "-ERR max number of clients reached\r\n"
 	errProtected = "-DENIED Tercet is running in protected mode: no user with a password is configured, so only connections from " +
 		"this machine are accepted. Configure users with --valkey-acl or ACL SETUSER, or start the node with --insecure.\r\n"
 )
 
-// accept takes a connection or turns it away.
+// accept starts serving a connection, or rejects it.
 func (s *Server) accept(nc net.Conn) {
 	s.counts.connections.Add(1)
 	if tcp, ok := nc.(*net.TCPConn); ok {
-		// A client that is gone without a word is found within 90 seconds.
+		// Detect a dead client within 90 seconds.
 		_ = tcp.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: 30 * time.Second, Interval: 15 * time.Second, Count: 4})
 	}
 	refuse := func(reason, text string) {
@@ -353,7 +359,8 @@ func (s *Server) accept(nc net.Conn) {
 	}()
 }
 
-// protected reports whether a connection from another machine must be turned away because nobody is asked for a password.
+// protected reports whether protected mode rejects the connection: it is remote, and no
+// authentication is required.
 func (s *Server) protected(nc net.Conn) bool {
 	if s.opts.Insecure {
 		return false
@@ -376,11 +383,11 @@ func remoteIP(nc net.Conn) (netip.Addr, bool) {
 	return tcp.AddrPort().Addr().Unmap(), true
 }
 
-// Drain ends blocked reads, which are answered as if their time were over.
+// Drain ends blocked reads as if they had timed out.
 func (s *Server) Drain() { s.drainOnce.Do(func() { close(s.draining) }) }
 
-// Shutdown stops accepting connections, lets commands that are being carried out finish, answers them, and closes. When ctx
-// ends it closes what is left. It implies Drain.
+// Shutdown calls Drain, stops accepting connections, and closes each connection once its running
+// commands have replied. When ctx ends it closes the rest at once.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.Drain()
 	s.stopListening()

@@ -8,11 +8,12 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// The stream commands: arguments in, engine commands and queries out, and the replies worded. The order in which Valkey
-// checks things is kept, since clients see which error comes first: where it looks at the key before it looks at an
-// argument, a bad argument becomes a question about the key (see unlessMissing).
+// The stream commands parse arguments into engine commands and queries, and format the replies.
+// They check for errors in Valkey's order, which clients can observe. Where Valkey checks the key
+// first, an invalid argument becomes a query about the key; see unlessMissing.
 
-// detach copies a command whose builder reuses it. Its parts are those of the arguments.
+// detach returns a shallow copy of a command that its builder reuses. The copy still aliases the
+// arguments.
 func detach(cmd engine.Command) engine.Command {
 	if add, ok := cmd.(*engine.StreamAdd); ok {
 		copied := *add
@@ -21,7 +22,7 @@ func detach(cmd engine.Command) engine.Command {
 	return cmd
 }
 
-// wordCount words commands that answer a number.
+// wordCount writes an integer reply.
 func wordCount(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 	if r.Code != errs.OK {
 		w.Error(refusalText(r.Code))
@@ -30,7 +31,7 @@ func wordCount(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 	w.Int(r.Count)
 }
 
-// wordOK words commands that answer OK.
+// wordOK writes an OK reply.
 func wordOK(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 	if r.Code != errs.OK {
 		w.Error(refusalText(r.Code))
@@ -39,7 +40,7 @@ func wordOK(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 	w.OK()
 }
 
-// zeroUnlessThere words a number for commands to which an absent key or group is none.
+// zeroUnlessThere is like wordCount, but writes 0 for a missing key or group.
 func zeroUnlessThere(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 	if r.Code == errs.TopicNotFound || r.Code == errs.GroupNotFound {
 		w.Int(0)
@@ -48,8 +49,8 @@ func zeroUnlessThere(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 	wordCount(w, r, a)
 }
 
-// unlessMissing makes an operation that answers with an error about arguments, unless the key, or the group of the key when
-// one is named, is missing: then missing words the answer.
+// unlessMissing returns an operation that replies with the argument error text. If the key, or the
+// group when one is named, does not exist, missing writes the reply instead.
 func unlessMissing(key, group, text string, missing func(w *resp.Buffer, hasKey bool)) operation {
 	if group == "" {
 		return operation{
@@ -93,7 +94,8 @@ func unlessMissing(key, group, text string, missing func(w *resp.Buffer, hasKey 
 
 func missingIsZero(w *resp.Buffer, _ bool) { w.Int(0) }
 
-// noGroup words the absence of a key or group for XPENDING, XCLAIM and XAUTOCLAIM.
+// noGroup writes the error, if r has one, and reports whether it did. A missing key or group gives
+// NOGROUP.
 func noGroup(w *resp.Buffer, r *engine.Result, key, group string) bool {
 	switch r.Code {
 	case errs.OK:
@@ -106,7 +108,7 @@ func noGroup(w *resp.Buffer, r *engine.Result, key, group string) bool {
 	return true
 }
 
-// subcommandSyntax is the error of a subcommand with options it does not have.
+// subcommandSyntax returns the error for a subcommand with invalid options.
 func subcommandSyntax(a [][]byte) string {
 	return "ERR unknown subcommand or wrong number of arguments for '" + clip(a[1], 128) + "'. Try " + strings.ToUpper(string(a[0])) + " HELP."
 }

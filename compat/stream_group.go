@@ -68,7 +68,7 @@ func buildXGroupPosition(c *conn, a [][]byte, op engine.GroupOp) (operation, boo
 	return operation{command: cmd, size: len(key) + len(group) + 40, word: wordGroup(key, group, wordOK)}, true
 }
 
-// wordGroup words the absence of key and group for XGROUP, and the rest by word.
+// wordGroup wraps word with XGROUP's errors for a missing key or group.
 func wordGroup(key, group string, word wordFunc) wordFunc {
 	return func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 		switch r.Code {

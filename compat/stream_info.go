@@ -130,7 +130,7 @@ func writeFullConsumer(w *resp.Buffer, k *engine.ConsumerInfo) {
 	}
 }
 
-// writeUnknown writes a number that may be unknown.
+// writeUnknown writes n, or null if it is negative (unknown).
 func writeUnknown(w *resp.Buffer, n int64) {
 	if n < 0 {
 		w.Null()

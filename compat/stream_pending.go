@@ -19,7 +19,7 @@ func buildXAck(_ *conn, a [][]byte) (operation, bool) {
 
 func buildXClaim(_ *conn, a [][]byte) (operation, bool) {
 	key, group := string(a[1]), string(a[2])
-	// The group is looked at before the arguments.
+	// Valkey reports a missing group before an invalid argument.
 	bad := func(text string) (operation, bool) {
 		return unlessMissing(key, group, text, func(w *resp.Buffer, _ bool) { w.Error(errNoGroup(key, group)) }), true
 	}
@@ -49,7 +49,7 @@ func buildXClaim(_ *conn, a [][]byte) (operation, bool) {
 			if n, ok = resp.ParseInt(a[i]); !ok {
 				return bad("ERR Invalid IDLE option argument for XCLAIM")
 			}
-			// A time ahead of now is now, and so is one before 1970.
+			// A delivery time in the future or before 1970 becomes now.
 			if n < 0 || n > time.Now().UnixMilli() {
 				n = 0
 			}
@@ -193,7 +193,7 @@ func buildXPending(c *conn, a [][]byte) (operation, bool) {
 	none := count <= 0 || hasConsumer && sq.Consumer == ""
 	q := &engine.Query{Kind: engine.QueryPendingRange, Topic: key, Group: group, Stream: sq}
 	if none {
-		// Nothing is wanted, but the group has to be there.
+		// The result is empty, but a missing group is still an error.
 		q = &engine.Query{Kind: engine.QueryPending, Topic: key, Group: group}
 	}
 	return operation{query: q, block: noBlock, word: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
@@ -239,7 +239,7 @@ func buildXNack(_ *conn, a [][]byte) (operation, bool) {
 	key, group := string(a[1]), string(a[2])
 	cmd := &engine.StreamNack{Key: key, Group: group, RetryCount: -1}
 	if text := parseNack(cmd, a); text != "" {
-		// The group is looked at before the arguments.
+		// Valkey reports a missing group before an invalid argument.
 		return unlessMissing(key, group, text, func(w *resp.Buffer, _ bool) { w.Error(errNoGroup(key, group)) }), true
 	}
 	return operation{command: cmd, size: len(key) + len(group) + 20*len(cmd.IDs), word: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
@@ -249,7 +249,7 @@ func buildXNack(_ *conn, a [][]byte) (operation, bool) {
 	}}, true
 }
 
-// parseNack reads what follows the group of XNACK. It returns the error.
+// parseNack parses the arguments of XNACK after the group, and returns the error text, if any.
 func parseNack(cmd *engine.StreamNack, a [][]byte) (text string) {
 	switch lower(a[3]) {
 	case "silent":

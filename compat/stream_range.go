@@ -52,7 +52,8 @@ func buildRange(reverse bool) func(c *conn, a [][]byte) (operation, bool) {
 		}
 		q := &engine.Query{Kind: engine.QueryStreamRange, Topic: string(a[1]), Stream: &engine.StreamQuery{Start: start, End: end, Reverse: reverse}}
 		if count == 0 {
-			// No entries are wanted, but a key of another type is an error, and no key is an empty array.
+			// COUNT 0 returns no entries, but the reply still depends on the key's existence and
+			// type.
 			op := unlessMissing(q.Topic, "", "", func(w *resp.Buffer, _ bool) { w.Array(0) })
 			word := op.word
 			op.word = func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
@@ -72,7 +73,8 @@ func buildRange(reverse bool) func(c *conn, a [][]byte) (operation, bool) {
 	}
 }
 
-// wordWholeRange words the answer to a client that asked for all there is. It may delete the stream next, so a part of it is an error.
+// wordWholeRange writes the reply to XRANGE without COUNT. A truncated result is an error, because
+// the client may delete the stream next.
 func wordWholeRange(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 	if r.Code == errs.OK && len(a.Stream.Reads) == 1 && a.Stream.Reads[0].Cut {
 		w.Error("ERR the reply would be too large, use COUNT or a narrower range")
@@ -101,7 +103,7 @@ func writeEntries(w *resp.Buffer, entries []engine.StreamEntry, claim bool) {
 	}
 }
 
-// writeEntry writes an entry: its ID and its fields, and with claim how long ago and how often it was delivered.
+// writeEntry writes an entry's ID and fields and, with claim, its idle time and delivery count.
 func writeEntry(w *resp.Buffer, e *engine.StreamEntry, claim bool) {
 	if claim {
 		w.Array(4)
@@ -123,7 +125,8 @@ func writeEntry(w *resp.Buffer, e *engine.StreamEntry, claim bool) {
 	}
 }
 
-// writeDeliveries writes how often an entry was delivered. The highest count, which XNACK FATAL sets, is that of Redis.
+// writeDeliveries writes a delivery count. The maximum, which XNACK FATAL sets, is reported as
+// Redis's maximum.
 func writeDeliveries(w *resp.Buffer, n uint64) {
 	if n >= math.MaxUint32 {
 		n = math.MaxInt64

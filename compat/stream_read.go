@@ -118,7 +118,7 @@ func (c *conn) timeout(b []byte) (time.Duration, bool) {
 		c.w.Error("ERR timeout is out of range")
 		return 0, false
 	}
-	// Durations end after 292 years.
+	// Clamp to the longest time.Duration, about 292 years.
 	return time.Duration(min(n, math.MaxInt64/int64(time.Millisecond))) * time.Millisecond, true
 }
 
@@ -148,8 +148,8 @@ func buildXRead(c *conn, a [][]byte) (operation, bool) {
 	return operation{query: q, block: r.block, word: wordRead}, true
 }
 
-// readOrder answers an error about the ID of the last of keys, unless one of the keys is of another type, which Valkey looks
-// at first.
+// readOrder returns an operation that replies with text, the error for the last key's ID. WRONGTYPE
+// for any of the keys takes precedence, as in Valkey.
 func readOrder(keys [][]byte, _ []byte, text string) operation {
 	names := make([]string, len(keys))
 	for i, k := range keys {
@@ -173,7 +173,7 @@ func readOrder(keys [][]byte, _ []byte, text string) operation {
 	}
 }
 
-// hasEntries reports whether a read gave anything.
+// hasEntries reports whether a read returned any entries.
 func hasEntries(reads []engine.StreamRead) bool {
 	for i := range reads {
 		if len(reads[i].Entries) > 0 {
@@ -183,7 +183,7 @@ func hasEntries(reads []engine.StreamRead) bool {
 	return false
 }
 
-// wordRead words XREAD.
+// wordRead writes the reply to XREAD.
 func wordRead(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 	if r.Code != errs.OK {
 		w.Error(refusalText(r.Code))
@@ -192,8 +192,9 @@ func wordRead(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 	writeReads(w, a.Stream.Reads, false, nil)
 }
 
-// writeReads writes what a read gives of several streams; those without entries are left out unless empty ones count. claims are the
-// streams of a read with CLAIM: what is new or claimed of them has its idle time and count with it.
+// writeReads writes the results of reading several streams, omitting those without entries unless
+// empty is set. claims are the positions of a read with CLAIM, whose ">" streams include idle times
+// and delivery counts.
 func writeReads(w *resp.Buffer, reads []engine.StreamRead, empty bool, claims []engine.StreamPosition) {
 	n := 0
 	for i := range reads {
@@ -259,7 +260,7 @@ func buildXReadGroup(c *conn, a [][]byte) (operation, bool) {
 		}
 		onlyNew, someNew = onlyNew && p.New, someNew || p.New
 	}
-	cmd.Claim = cmd.Claim && someNew // it says nothing about a consumer's own entries
+	cmd.Claim = cmd.Claim && someNew // CLAIM does not apply to history reads
 	size := len(cmd.Group) + len(cmd.Consumer) + 24
 	for i := range cmd.Streams {
 		size += len(cmd.Streams[i].Key) + 24
@@ -275,7 +276,8 @@ func buildXReadGroup(c *conn, a [][]byte) (operation, bool) {
 	return op, true
 }
 
-// readGroupOrder answers an error about the ID of the last of keys, unless one of the keys or its group is missing.
+// readGroupOrder returns an operation that replies with text, the error for the last key's ID. A
+// missing key or group takes precedence, as in Valkey.
 func (c *conn) readGroupOrder(keys [][]byte, group, text string) operation {
 	for _, k := range keys[:len(keys)-1] {
 		a, err := c.read(&engine.Query{Kind: engine.QueryStreamGroups, Topic: string(k), Stream: &engine.StreamQuery{}})

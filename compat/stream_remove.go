@@ -21,7 +21,8 @@ func isRefPolicy(b []byte, refs *engine.RefPolicy) bool {
 	return true
 }
 
-// countedIDs returns the IDs of IDS n id …, with which a begins. tooFew is the error when there are not as many.
+// countedIDs parses "IDS n id …" at the start of a. notPositive and tooFew are the error texts for
+// an invalid n.
 func countedIDs(a [][]byte, notPositive, tooFew string) ([][]byte, string) {
 	n, ok := resp.ParseInt(a[1])
 	switch {
@@ -33,7 +34,7 @@ func countedIDs(a [][]byte, notPositive, tooFew string) ([][]byte, string) {
 	return a[2 : 2+n], ""
 }
 
-// parseRemoval reads what follows the key or group of XDELEX and XACKDEL, in any order. It returns the error.
+// parseRemoval parses the options of XDELEX and XACKDEL, in any order. text is the error, if any.
 func parseRemoval(a [][]byte) (refs engine.RefPolicy, ids [][]byte, text string) {
 	refsGiven := false
 	for i := 0; i < len(a); i++ {
@@ -55,8 +56,8 @@ func parseRemoval(a [][]byte) (refs engine.RefPolicy, ids [][]byte, text string)
 	return refs, ids, text
 }
 
-// badRemoval answers an error about the arguments of XDELEX and XACKDEL. A key of another type comes before it, and IDs are looked at
-// only when there is something that may have them.
+// badRemoval returns an operation that reports an argument error of XDELEX or XACKDEL. WRONGTYPE
+// takes precedence, and an invalid ID is an error only if the key and group exist.
 func badRemoval(key, group, text string, ids int) operation {
 	if text != errInvalidID {
 		return unlessMissing(key, "", text, func(w *resp.Buffer, _ bool) { w.Error(text) })
@@ -71,7 +72,8 @@ func writeNotFound(w *resp.Buffer, ids int) {
 	}
 }
 
-// wordStatuses words XDELEX and XACKDEL: without the key or group no entry was found.
+// wordStatuses writes the reply to XDELEX or XACKDEL. If the key or group is missing, every ID is
+// reported as not found.
 func wordStatuses(n int) wordFunc {
 	return func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 		switch {

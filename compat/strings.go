@@ -9,7 +9,7 @@ import (
 )
 
 func buildSet(c *conn, a [][]byte) (operation, bool) {
-	if len(a[2]) > limits.ValueBytesMax { // the row knows the limit of the feature level
+	if len(a[2]) > limits.ValueBytesMax { // the kv command checks the limit for the feature level
 		if text := c.needLevel("set", kv.FirstLevel); text != "" {
 			return c.fail(text)
 		}

@@ -12,32 +12,34 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// Client-side caching. A client hears of keys that an entry of the log changes, on whatever node that was asked for: with BCAST of
-// those with one of its prefixes, else of those that it has read since they last changed.
+// Client-side caching. A client receives an invalidation when a log entry changes a key, whichever
+// node proposed it. With BCAST it covers the keys with the client's prefixes, and otherwise the
+// keys that the client has read since their last change.
 
-// tracking is what CLIENT TRACKING has set up.
+// tracking holds a client's CLIENT TRACKING options.
 type tracking struct {
 	on, optIn, optOut, noLoop, bcast bool
-	// caching is what CLIENT CACHING said about the next command.
+	// caching is the CLIENT CACHING setting for the next command, if cachingSet.
 	caching, cachingSet bool
 	// redirect is the client that invalidations go to, 0 for this one.
 	redirect uint64
 	prefixes []string
 }
 
-// KeyFollower tells of the keys that change. *raft.Node is one. With a Backend that is none there is no CLIENT TRACKING BCAST, and what is
-// read under tracking is invalidated behind its reply.
+// KeyFollower is a Backend that reports changed keys, as *raft.Node does. Without one, CLIENT
+// TRACKING BCAST is unavailable, and every tracked read is invalidated right after its reply.
 type KeyFollower interface {
-	// OnKeys sets what is called with the keys that each applied entry changed, nil for all. It must not keep the slice.
+	// OnKeys sets the callback for the keys that each applied entry changes; nil means all keys.
+	// The callback must not keep the slice.
 	OnKeys(changed func(keys []string))
 }
 
-// invalidateChannel is where clients of RESP2 hear of invalidations that were redirected to them.
+// invalidateChannel is the channel for invalidations that are redirected to a RESP2 client.
 const invalidateChannel = "__redis__:invalidate"
 
-// trackers are the clients that are to hear of changed keys.
+// trackers holds the clients that have tracking enabled.
 type trackers struct {
-	count atomic.Int64 // lets what nobody tracks cost one load
+	count atomic.Int64 // len(by), so that keysChanged needs no lock if it is 0
 	mu    sync.Mutex
 	by    map[*conn]*tracker
 }
@@ -50,12 +52,12 @@ type tracker struct {
 	reads map[uint64]struct{}
 }
 
-// trackedReadBytes is what a key takes that was read under tracking.
+// trackedReadBytes is the memory charged for each tracked key.
 const trackedReadBytes = 24
 
 var trackedSeed = maphash.MakeSeed()
 
-// ofLocked returns what the client is to hear of, as its tracking says at present.
+// ofLocked returns the client's tracker, creating it if needed and updating it from c.tracking.
 func (b *trackers) ofLocked(c *conn) *tracker {
 	k := b.by[c]
 	if k == nil {
@@ -77,7 +79,8 @@ func (b *trackers) remove(c *conn) {
 	b.count.Store(int64(len(b.by)))
 }
 
-// hears reports whether the client is to be told of a change of the key.
+// hears reports whether a change of key must be sent to the client. Without BCAST it also stops
+// tracking the key.
 func (k *tracker) hears(key string) bool {
 	if k.bcast {
 		return len(k.prefixes) == 0 || slices.ContainsFunc(k.prefixes, func(p string) bool { return strings.HasPrefix(key, p) })
@@ -121,11 +124,12 @@ func (s *Server) keysChanged(keys []string) {
 	}
 }
 
-// lateMax is how many invalidations are kept back one by one.
+// lateMax limits the deferred invalidations. Beyond it, all keys are invalidated.
 const lateMax = 1024
 
-// changedKeys tells the client of changed keys, nil for all. While it reads under tracking they are kept back: the reply may hold an old value,
-// and a client drops only what it has.
+// changedKeys sends invalidations for keys, or for all keys if it is nil. During a tracked read
+// they are deferred until after the reply, which may hold an old value that the client would
+// otherwise keep.
 func (c *conn) changedKeys(redirect uint64, keys []string) {
 	c.mu.Lock()
 	answering := c.answering
@@ -142,8 +146,8 @@ func (c *conn) changedKeys(redirect uint64, keys []string) {
 	}
 }
 
-// trackReads is called before the keys that commands read are looked at, if they do. Under tracking the client hears of what changes from
-// now on, once it has the reply (answered).
+// trackReads must be called before the commands run. It starts tracking the keys that they read,
+// and defers invalidations until answered is called.
 func (c *conn) trackReads(commands ...queued) {
 	if !c.tracking.on || !c.tracking.bcast && !c.tracking.tracked() {
 		return
@@ -155,7 +159,7 @@ func (c *conn) trackReads(commands ...queued) {
 		}
 		for _, u := range q.spec.Keys(nil, q.args) {
 			if name := string(q.args[u.Index]); q.spec.Group == "stream" && !c.tracking.bcast {
-				late = append(late, name) // a stream also changes without a word: by age, and by who reads it
+				late = append(late, name) // invalidate at once: expiry and group reads change a stream unreported
 			} else {
 				names = append(names, name)
 			}
@@ -175,8 +179,8 @@ func (c *conn) trackReads(commands ...queued) {
 	c.mu.Unlock()
 }
 
-// rememberReads has the client told when keys change that it is about to read. It reports false when they cannot be remembered. The caller
-// holds the lock of the trackers.
+// rememberReads starts tracking keys that the client is about to read. It returns false if they
+// cannot be tracked. trackers.mu must be held.
 func (c *conn) rememberReads(names []string) bool {
 	if _, follows := c.s.backend.(KeyFollower); !follows {
 		return false
@@ -185,7 +189,7 @@ func (c *conn) rememberReads(names []string) bool {
 	bytes := max((len(k.reads)+len(names))*trackedReadBytes, c.names[trackedNames]) // a map does not shrink
 	if bytes > limits.RememberedBytesMax/2 || !c.remember(trackedNames, bytes) {
 		if len(k.reads) > 0 {
-			c.invalidate(k.redirect, nil) // it begins anew
+			c.invalidate(k.redirect, nil) // over the limit: invalidate everything and start again
 		}
 		k.reads = nil
 		c.remember(trackedNames, 0)
@@ -200,7 +204,7 @@ func (c *conn) rememberReads(names []string) bool {
 	return true
 }
 
-// answered tells what was kept back while a read under tracking was answered.
+// answered sends the invalidations that were deferred during a tracked read.
 func (c *conn) answered() {
 	c.mu.Lock()
 	late, all := c.late, c.lateAll
@@ -212,8 +216,8 @@ func (c *conn) answered() {
 	}
 }
 
-// invalidate tells the client, or the one it redirects to, that keys have changed; nil stands for all. It may be called from
-// any goroutine.
+// invalidate sends an invalidation to the client or its redirect target. nil keys means all. It may
+// be called from any goroutine.
 func (c *conn) invalidate(redirect uint64, keys []string) {
 	to := c
 	if redirect != 0 {
@@ -238,7 +242,7 @@ func (c *conn) invalidate(redirect uint64, keys []string) {
 		w.String("message")
 		w.String(invalidateChannel)
 	default:
-		return // RESP2 has no place for it
+		return // RESP2 cannot carry it without a subscription
 	}
 	appendKeys(&w, keys)
 	to.push(w.B)
@@ -349,7 +353,7 @@ func cmdClientTracking(c *conn, a [][]byte) {
 // prefixesMax bounds the prefixes of one client: each changed key is compared with all of them.
 const prefixesMax = 64
 
-// overlap says which prefixes contain one another, as Valkey does.
+// overlap returns Valkey's error if one prefix is a prefix of another, or "".
 func overlap(old, given []string) string {
 	both := func(a, b string) bool { return strings.HasPrefix(a, b) || strings.HasPrefix(b, a) }
 	for i, p := range given {
@@ -367,7 +371,7 @@ func overlap(old, given []string) string {
 	return ""
 }
 
-// endTracking ends what CLIENT TRACKING has set up.
+// endTracking turns tracking off.
 func (c *conn) endTracking() {
 	if c.tracking.on {
 		c.s.trackers.remove(c)
@@ -427,7 +431,8 @@ func cmdClientGetRedir(c *conn, _ [][]byte) {
 	}
 }
 
-// tracked reports whether a command's reads are to be invalidated; it uses up what CLIENT CACHING has said.
+// tracked reports whether the current command's reads are tracked. It consumes the CLIENT CACHING
+// setting.
 func (t *tracking) tracked() bool {
 	if !t.on || t.bcast {
 		return false
@@ -439,7 +444,7 @@ func (t *tracking) tracked() bool {
 	return tracked
 }
 
-// invalidateNames appends to w the invalidation of what was read on an upstream.
+// invalidateNames appends to w an invalidation for keys that were read from the upstream.
 func (c *conn) invalidateNames(w *resp.Buffer, names []string) {
 	if c.w.V3 && len(names) > 0 {
 		w.Push(2)

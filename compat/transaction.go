@@ -13,28 +13,29 @@ import (
 
 // transaction is what MULTI collects.
 type transaction struct {
-	// user is who the client was when it began: rules that have changed since are looked at by EXEC.
+	// user is the client's user at MULTI. If it has changed by EXEC, permissions are checked again.
 	user     *acl.User
 	commands []queued
 	bytes    int
-	// taken is what of the bytes was taken from the budget.
+	// taken is the part of bytes that is charged to the budget.
 	taken share
-	// dirty is set when a command was refused while it was queued: EXEC fails.
+	// dirty is set if a command was rejected while queueing, which makes EXEC fail.
 	dirty bool
 }
 
-// queued is one command of a transaction, with arguments of its own.
+// queued is one command of a transaction, with a copy of its arguments.
 type queued struct {
 	spec *command.Spec
 	args [][]byte
 }
 
-// queuedOverhead is what a queued command and each of its arguments count beyond their bytes.
+// queuedOverhead is the size charged for a queued command, and for each argument, in addition to
+// its bytes.
 const queuedOverhead = 48
 
 func (c *conn) queueCommand(spec *command.Spec, args [][]byte) {
 	t := c.multi
-	if t.dirty { // EXEC will say so: nothing is kept any more
+	if t.dirty { // EXEC will fail, so do not store the command
 		c.w.Simple("QUEUED")
 		c.emit()
 		return
@@ -86,7 +87,8 @@ func (c *conn) dropQueued() {
 	}
 }
 
-// endTransaction ends the open transaction, whose commands keep their place in the budget until dropQueued.
+// endTransaction leaves MULTI mode and unwatches all keys. It does not release the queued commands'
+// memory.
 func (c *conn) endTransaction() {
 	c.multi = nil
 	c.unwatch()
@@ -103,7 +105,8 @@ func cmdDiscard(c *conn, _ [][]byte) {
 	c.w.OK()
 }
 
-// refusals returns why the client's user may not run commands of the open transaction any more, by their places.
+// refusals returns the errors, by index, for the queued commands that the client's user may no
+// longer run.
 func (c *conn) refusals() map[int]string {
 	t := c.multi
 	if t.user == c.user || t.dirty {
@@ -119,8 +122,8 @@ func (c *conn) refusals() map[int]string {
 	return out
 }
 
-// cmdExec carries a transaction out. What concerns the engine becomes one command, and so one place in the log; the rest is
-// answered while the reply is made.
+// cmdExec runs a transaction. Its engine operations become one atomic command. Local commands run
+// while the reply is formatted.
 func cmdExec(c *conn, _ [][]byte) {
 	t := c.multi
 	if t == nil {
@@ -154,7 +157,7 @@ func cmdExec(c *conn, _ [][]byte) {
 		c.s.metrics.ran(q.spec)
 		if h.build == nil {
 			p.local = q
-			if q.spec.Name == "select" { // for the commands after it; it takes effect when its reply is made
+			if q.spec.Name == "select" { // applies to the later commands now, and to the connection when it runs
 				if selected, text := c.parseSelect(q.args); text == "" {
 					c.db = selected
 				}
@@ -172,7 +175,7 @@ func cmdExec(c *conn, _ [][]byte) {
 		}
 		p.word = op.word
 		if op.command != nil {
-			// The builders reuse what they return; here several are alive at once.
+			// Builders reuse their command, so copy it.
 			op.command = detach(op.command)
 			exec.Ops = append(exec.Ops, engine.ExecOp{Command: op.command})
 		} else {
@@ -229,11 +232,11 @@ func cmdExec(c *conn, _ [][]byte) {
 			c.beforeRemoval(op.Command)
 		}
 		c.writes.Add(1)
-		c.submit(cmd, word, staged, 2*room) // what its commands give, and what its reads do
+		c.submit(cmd, word, staged, 2*room) // writes and reads each have a reply budget
 		return
 	}
-	// Local commands run on this goroutine, between the engine's results and anything that follows. So do reads under tracking, behind whose
-	// replies invalidations may have to stand.
+	// Wait for the result, so that local commands run on this goroutine before any later command.
+	// Tracked reads also wait, because invalidations may have to follow their reply.
 	if !c.settle() {
 		staged.end(true)
 		return
@@ -242,13 +245,13 @@ func cmdExec(c *conn, _ [][]byte) {
 	c.wordGiven(word, &reply.Result, err)
 }
 
-// execPart is how one command of a transaction is answered.
+// execPart says how to reply to one command of a transaction.
 type execPart struct {
-	// text is an error that was found before anything was done.
+	// text is an encoded error that was found before the transaction ran.
 	text []byte
-	// local is answered without the engine.
+	// local is a command that runs without the engine.
 	local queued
-	// word words the next of the engine's results.
+	// word formats the next of the engine's results.
 	word wordFunc
 }
 

@@ -10,66 +10,72 @@ import (
 	"tercet.dev/tercet/compat/internal/proxy"
 )
 
-// Upstream is a real server beside the log, or a cluster of them. Keys that match Options.UpstreamKeep are the log's;
-// whatever is about other keys, and commands that the log does not know, go to the upstream as they came.
+// Upstream is a Valkey server or cluster behind the Valkey port. Keys that match
+// Options.UpstreamKeep are stored in Tercet. Commands on other keys, and commands that Tercet does
+// not implement, are forwarded unchanged.
 type Upstream interface {
-	// Session opens a connection that is logged in and speaks the version of the protocol, 2 or 3. addr is one of the
-	// addresses of Shards, or empty for the upstream's own; a negative database is the upstream's own, too.
+	// Session opens an authenticated connection with RESP version 2 or 3. addr is an address from
+	// Shards, or empty for the configured one. A negative database also means the configured one.
 	Session(ctx context.Context, addr string, version, database int) (net.Conn, error)
-	// Login returns the command that logs in, nil for none, and after how long a session has to log in again, 0 for never.
+	// Login returns the AUTH command, or nil, and the interval at which a session must log in
+	// again, or 0 for never.
 	Login(ctx context.Context) (args []string, again time.Duration, err error)
-	// KeyTable returns the upstream's own account of its commands, by name in lower case; subcommands are called
-	// "script|load".
+	// KeyTable returns the upstream's COMMAND table, by lower-case name. Subcommands have names
+	// like "script|load".
 	KeyTable(ctx context.Context) (map[string]UpstreamCommand, error)
-	// Shards returns who has which slots, nil for a server that is not in cluster mode. known are further addresses to ask
-	// when the upstream's own does not answer.
+	// Shards returns the slot map, or nil if the upstream is not in cluster mode. known are further
+	// addresses to try if the configured one does not respond.
 	Shards(ctx context.Context, known []string) ([]UpstreamShard, error)
 	// String names the upstream without its secrets.
 	String() string
 }
 
-// UpstreamCommand is what COMMAND says of a command: how many words it has, the name included (at least as many if
-// negative), where its keys are, and what to do with it in cluster mode.
+// UpstreamCommand is the upstream's description of a command: its arity (including the name; -n
+// means at least n), its keys, and its routing in cluster mode.
 type UpstreamCommand struct {
 	Arity int
 	Keys  []UpstreamKeys
-	// NoMulti is set for what MULTI does not take, ReadOnly for what changes nothing, Writes for what may write, as scripts may.
+	// NoMulti commands are not allowed in MULTI, and ReadOnly ones change nothing. Writes is set
+	// for commands that may write, including scripts.
 	NoMulti, ReadOnly, Writes bool
-	// Sessionless is set for commands that neither depend on their connection nor change it, and never wait: they may share one with
-	// those of other clients.
+	// Sessionless is set for commands that neither use nor change connection state and never block,
+	// so they can use a shared connection.
 	Sessionless bool
-	// Waits is set for commands that may wait for what other clients do.
+	// Waits is set for commands that may block until another client acts.
 	Waits bool
-	// Everywhere is set for commands without keys that go to all shards; Fold says how their replies become one, as the
-	// response_policy does.
+	// Everywhere is set for keyless commands that go to all shards. Fold is the response_policy for
+	// merging their replies.
 	Everywhere bool
 	Fold       string
 }
 
-// UpstreamKeys are some keys of a command: where they stand, and what is done to them.
+// UpstreamKeys is one key specification of a command: where the keys are and how they are accessed.
 type UpstreamKeys struct {
-	// First is the word of the first key. With a Keyword, in lower case, it is the word from which on that is looked for, or
-	// from the end backwards if negative, and the first key follows it.
+	// First is the index of the first key. If Keyword (in lower case) is set, the first key follows
+	// that keyword, and First is where the search for it starts; a negative First searches
+	// backwards from the end.
 	First   int
 	Keyword string
-	// Last is the last key, counted from the first, or from the end if negative, and Step the way from one to the next.
+	// Last is the index of the last key relative to the first, or to the end if negative. Step is
+	// the distance between keys.
 	Last, Step int
-	// Counted is set where the word Count says how many keys there are, the first of which is Skip words further. Both are counted from First.
+	// Counted is set if the argument at First+Count is the number of keys, which start at
+	// First+Skip.
 	Counted     bool
 	Count, Skip int
 	Read, Write bool
 }
 
-// UpstreamShard is a primary of a cluster, with the slots that it has, first and last of each range.
+// UpstreamShard is a primary of a cluster and its slot ranges, both ends included.
 type UpstreamShard struct {
 	Addr  string
 	Slots [][2]int
 }
 
-// upstreamTable is what the upstream says of its commands. It is asked once.
+// upstreamTable caches the upstream's COMMAND table, which is fetched once.
 type upstreamTable struct {
-	known  atomic.Pointer[map[string]UpstreamCommand] // every command of every client looks here
-	plain  atomic.Pointer[map[string]*plainCommand]   // or here before
+	known  atomic.Pointer[map[string]UpstreamCommand] // read for every command, hence atomic
+	plain  atomic.Pointer[map[string]*plainCommand]   // the subset for the fast path, sharePlain
 	mu     sync.Mutex
 	failed error
 	at     time.Time

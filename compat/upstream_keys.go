@@ -9,7 +9,8 @@ import (
 	"tercet.dev/tercet/compat/command"
 )
 
-// sideOf decides by the keys. What has none is the upstream's, unless only the log knows it.
+// sideOf routes a command by its keys, which it leaves in c.keyUses. A keyless command goes to the
+// upstream unless only Tercet knows it.
 func (c *conn) sideOf(spec *command.Spec, name string, args [][]byte, known UpstreamCommand, ok bool) side {
 	c.keyUses = c.keyUses[:0]
 	switch {
@@ -60,7 +61,7 @@ func (u *UpstreamCommand) keys(dst []command.KeyUse, args [][]byte) []command.Ke
 		case k.Counted:
 			n := 0
 			if at := first + k.Count; at < len(args) {
-				n, _ = strconv.Atoi(string(args[at])) // the upstream says what is wrong with it
+				n, _ = strconv.Atoi(string(args[at])) // the upstream reports an invalid count
 			}
 			first += k.Skip
 			last = first + (min(n, len(args))-1)*k.Step
@@ -74,7 +75,8 @@ func (u *UpstreamCommand) keys(dst []command.KeyUse, args [][]byte) []command.Ke
 	return dst
 }
 
-// behind finds the word behind a keyword, which is looked for from a word on, or backwards if that is negative; 0 for none.
+// behind returns the index after keyword, or 0 if it is absent. The search starts at from, and runs
+// backwards from the end if from is negative.
 func behind(args [][]byte, keyword string, from int) int {
 	step := 1
 	if from < 0 {
@@ -88,7 +90,7 @@ func behind(args [][]byte, keyword string, from int) int {
 	return 0
 }
 
-// byPattern marks a use of whatever keys a pattern leads to.
+// byPattern marks an argument that is a SORT pattern, which can read any key.
 const byPattern = "pattern"
 
 // sortKeys appends the keys of SORT that COMMAND cannot describe: the one of STORE, and the patterns of BY and GET.
@@ -110,7 +112,8 @@ func sortKeys(dst []command.KeyUse, args [][]byte) []command.KeyUse {
 	return dst
 }
 
-// kept reports whether a key is the log's. What Tercet's own programs put beside a stream, under its hash tag, goes with it.
+// kept reports whether a key is stored in Tercet. A "{stream}:tercet:…" key, such as the bridge's
+// record, goes with its stream.
 func (s *Server) kept(key []byte) bool {
 	if name, rest, ok := bytes.Cut(key, []byte("}")); ok && len(name) > 1 && name[0] == '{' && bytes.HasPrefix(rest, []byte(":tercet:")) {
 		key = name[1:]
@@ -123,15 +126,15 @@ func (s *Server) kept(key []byte) bool {
 	return false
 }
 
-// upstreamPermission checks what the client's user may do on the upstream. The upstream itself knows one user: the one of
-// the session.
+// upstreamPermission checks a forwarded command against the client's ACL rules. The upstream
+// cannot, because all sessions use one upstream user.
 func (c *conn) upstreamPermission(spec *command.Spec, name string, args [][]byte) string {
 	id, ok := command.AnyID(name)
 	switch {
 	case spec != nil && len(spec.Subcommands) == 0:
 		id = spec.ID
 	case !ok:
-		// Newer than the catalogue: who may do what is dangerous may do this.
+		// A command that is newer than the catalogue requires the permission for DEBUG.
 		id, _ = command.AnyID("debug")
 	case len(c.keyUses) == 0 && len(args) > 1 && len(args[1]) <= 32:
 		if sub, ok := command.AnyID(name + "|" + lower(args[1])); ok {
@@ -158,12 +161,12 @@ func (c *conn) upstreamPermission(spec *command.Spec, name string, args [][]byte
 	return denial(verdict, c.user.Name, name)
 }
 
-// side is where a command goes.
+// side is where a command runs: in Tercet (sideLog) or on the upstream.
 type side uint8
 
 const (
 	sideLog side = iota
 	sideUpstream
-	sideBoth // its keys lie on both sides
-	sideNone // the log does not know it, and a key is the log's
+	sideBoth // an error: it has keys on both sides
+	sideNone // an error: only the upstream can run it, but a key is in Tercet
 )

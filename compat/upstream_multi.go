@@ -5,7 +5,8 @@ import (
 	"tercet.dev/tercet/compat/resp"
 )
 
-// inTransaction takes a command that concerns neither side into the transaction that is open, wherever that runs.
+// inTransaction handles a command that belongs to neither side. It returns true if the command was
+// taken by a transaction that runs on the upstream.
 func (c *conn) inTransaction(name string, args [][]byte) bool {
 	switch c.upMulti {
 	case multiUpstream:
@@ -20,13 +21,13 @@ func (c *conn) inTransaction(name string, args [][]byte) bool {
 		return true
 	case multiOpen:
 		if c.multi == nil {
-			c.multi = &transaction{} // until it is known to be the upstream's
+			c.multi = &transaction{} // queue locally until the side is decided
 		}
 	}
 	return false
 }
 
-// decideMulti says where the open transaction runs. The commands that came before and concern neither side go there.
+// decideMulti fixes the side of the open transaction, and moves the commands queued so far to it.
 func (c *conn) decideMulti(side multiSide) {
 	c.upMulti = side
 	early := c.multi
@@ -42,7 +43,7 @@ func (c *conn) decideMulti(side multiSide) {
 	c.dropQueued()
 	c.multi, c.upDirty = nil, c.upDirty || early.dirty
 	table, _ := c.s.upstreamCommands()
-	uses := c.keyUses // of the command in hand
+	uses := c.keyUses // save the current command's keys
 	c.keyUses = nil
 	for _, q := range commands {
 		known, ok := lookUp(table, lower(q.args[0]), q.args)
@@ -53,7 +54,8 @@ func (c *conn) decideMulti(side multiSide) {
 	c.keyUses = uses
 }
 
-// multiSide says where an open transaction runs. The first command that is about one side decides.
+// multiSide says where an open transaction runs. It is multiOpen until a command that belongs to
+// one side decides.
 type multiSide uint8
 
 const (
@@ -63,7 +65,7 @@ const (
 	multiUpstream
 )
 
-// refuseInMulti answers a command with an error; a transaction that is open fails with it.
+// refuseInMulti replies with an error and makes any open transaction fail.
 func (c *conn) refuseInMulti(text string) {
 	if c.upMulti != multiNone {
 		c.upDirty = true
@@ -76,7 +78,7 @@ func (c *conn) refuseInMulti(text string) {
 	c.emit()
 }
 
-// queueUpstream answers a command of a transaction that will run on the upstream.
+// queueUpstream queues a command in an upstream transaction and replies QUEUED.
 func (c *conn) queueUpstream(args [][]byte, known UpstreamCommand, isKnown bool, slot int) {
 	if refusal := c.addUpstream(args, known, isKnown, slot); refusal != "" {
 		c.refuseInMulti(refusal)
@@ -86,8 +88,9 @@ func (c *conn) queueUpstream(args [][]byte, known UpstreamCommand, isKnown bool,
 	c.emit()
 }
 
-// addUpstream keeps a command of such a transaction, or says why not. The transaction goes there as one when
-// EXEC comes: only then is it known to be on one shard, and it can follow its slot to another.
+// addUpstream buffers a command of an upstream transaction, or returns an error text. The
+// transaction is sent whole at EXEC: only then is its shard known, and it can then be redirected as
+// a unit.
 func (c *conn) addUpstream(args [][]byte, known UpstreamCommand, isKnown bool, slot int) (refusal string) {
 	t := &c.upQueue
 	switch {
@@ -115,10 +118,10 @@ func (c *conn) addUpstream(args [][]byte, known UpstreamCommand, isKnown bool, s
 	return ""
 }
 
-// upstreamQueue is the transaction that a client is putting together.
+// upstreamQueue is an open upstream transaction.
 type upstreamQueue struct {
 	proxy.Transaction
-	taken int      // of the budget
+	taken int      // bytes charged to the memory budget
 	reads []string // the keys that were read under tracking
 }
 
@@ -133,7 +136,7 @@ func (c *conn) dropUpstreamMulti() {
 func (c *conn) endUpstreamMulti(name string) bool {
 	switch {
 	case c.upMulti != multiOpen || c.multi == nil:
-	case c.up.Watching(): // nothing in it was about a side, but this is
+	case c.up.Watching(): // no command decided the side, so the WATCH does
 		c.decideMulti(multiUpstream)
 	default:
 		c.decideMulti(multiLog)
@@ -143,7 +146,7 @@ func (c *conn) endUpstreamMulti(name string) bool {
 		return false
 	}
 	defer c.dropUpstreamMulti()
-	c.endTransaction() // the log's keys are not watched any more either
+	c.endTransaction() // also unwatches the keys in Tercet
 	switch {
 	case name == "discard":
 		c.up.Unwatch()
@@ -161,7 +164,7 @@ func (c *conn) endUpstreamMulti(name string) bool {
 	return true
 }
 
-// execUpstream sends the transaction that was put together.
+// execUpstream sends the buffered transaction.
 func (c *conn) execUpstream() {
 	if _, err := c.s.upstreamCommands(); err != nil {
 		c.up.Unreachable(err)

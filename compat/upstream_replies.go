@@ -48,12 +48,13 @@ func (p proxied) AwaitRoom(next proxy.Reply, from proxy.Receiver) {
 	waited := false
 	c.mu.Lock()
 	for {
-		c.drainLocked() // the writer does not while the client takes nothing
+		c.drainLocked() // the writer cannot drain the queue while it is blocked in a write
 		if c.dead || c.head == len(c.queue) {
 			break
 		}
-		// The client's next reply waits for the client alone. Any other one waits for those before it, too, of which this session may owe the first:
-		// a command that was redirected stands behind later ones.
+		// If next is at the head of the queue, wait for the client to read. Otherwise wait for the
+		// earlier replies, unless this session owes the first of them: a redirected command is
+		// queued behind later ones.
 		first := c.queue[c.head] == next
 		held := c.behind
 		if first {
@@ -100,7 +101,8 @@ func (s *slot) Expect(n int) {
 	s.run = n
 }
 
-// Add puts replies behind those that the slot has; last completes it. It reports whether the client's writer has to be woken.
+// Add appends replies to the slot, and last completes it. It reports whether the client's writer
+// must be woken.
 func (s *slot) Add(raw []byte, last bool) bool {
 	c := s.c
 	c.mu.Lock()
@@ -110,7 +112,7 @@ func (s *slot) Add(raw []byte, last bool) bool {
 	}
 	first := c.queue[c.head] == s
 	if first {
-		// It is the client's next reply: there is no need to keep it.
+		// The slot is at the head of the queue, so write straight to the output.
 		c.out.B = append(append(c.out.B, s.raw...), raw...)
 		s.raw = nil
 		c.behind -= s.behind
@@ -123,7 +125,7 @@ func (s *slot) Add(raw []byte, last bool) bool {
 	c.allowLocked(len(raw))
 	c.accountLocked()
 	if len(c.out.B)+c.writing+c.behind > c.s.limits.OutputBytes/2 {
-		c.up.StopSharing() // a session of its own waits for it
+		c.up.StopSharing() // only its own session can apply backpressure
 	}
 	s.ready = last
 	if last {
@@ -133,7 +135,8 @@ func (s *slot) Add(raw []byte, last bool) bool {
 	return first
 }
 
-// allowLocked makes room for n bytes more from the upstream. A single reply may be above the limit, or it could never be read.
+// allowLocked raises the output limit for an upstream reply of n bytes. A single reply must be
+// allowed to exceed the limit, or it could never be read.
 func (c *conn) allowLocked(n int) {
 	half := c.s.limits.OutputBytes / 2
 	switch {

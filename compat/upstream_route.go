@@ -10,8 +10,8 @@ import (
 	"tercet.dev/tercet/compat/resp"
 )
 
-// passThrough takes a command that is the upstream's, and reports whether it did. spec is nil for a name that the log does
-// not know.
+// passThrough forwards a command if it belongs to the upstream, and reports whether it handled the
+// command. spec is nil for a command that Tercet does not know.
 func (c *conn) passThrough(spec *command.Spec, args [][]byte) bool {
 	name := lower(args[0][:min(len(args[0]), 64)])
 	if endsEarly(name, args) {
@@ -26,7 +26,7 @@ func (c *conn) passThrough(spec *command.Spec, args [][]byte) bool {
 				c.refuseInMulti("ERR Command not allowed inside a transaction")
 				return true
 			}
-			// It would tell of a stream that no other command reaches here.
+			// It would operate on a local stream that all other commands route to the upstream.
 			if name == "tercet" && spec.First != 0 && spec.First < len(args) && !c.s.kept(args[spec.First]) {
 				c.refuseInMulti("ERR 'tercet' runs in Tercet only, and keys that match none of " + strings.Join(c.s.opts.UpstreamKeep, " ") +
 					" are on the upstream: use keys that match one of these")
@@ -35,7 +35,8 @@ func (c *conn) passThrough(spec *command.Spec, args [][]byte) bool {
 			return c.inTransaction(name, args)
 		}
 	case "wait", "waitaof":
-		// What the log has acknowledged is where it has to be. The upstream speaks for what was written there.
+		// Writes to Tercet are durable once acknowledged, so forward this only after an upstream
+		// write.
 		if !c.upWrote || c.upMulti != multiNone {
 			return c.inTransaction(name, args)
 		}
@@ -70,7 +71,7 @@ func (c *conn) passThrough(spec *command.Spec, args [][]byte) bool {
 	}
 	var table map[string]UpstreamCommand
 	var err error
-	// What is the log's alone does not wait for an upstream that has not been met yet.
+	// A command on Tercet's keys must not wait for the first contact with the upstream.
 	if c.s.upstream.known.Load() != nil || spec == nil || c.sideOf(spec, name, args, UpstreamCommand{}, false) != sideLog || len(c.keyUses) == 0 {
 		table, err = c.s.upstreamCommands()
 	}
@@ -125,7 +126,7 @@ func (c *conn) passThrough(spec *command.Spec, args [][]byte) bool {
 			c.refuseInMulti("ERR Command not allowed inside a transaction")
 			return true
 		}
-		c.settle() // messages overtake nothing
+		c.settle() // pub/sub messages must not overtake earlier replies
 		if err != nil {
 			c.up.Unreachable(err)
 		} else {
@@ -164,7 +165,7 @@ func (c *conn) passThrough(spec *command.Spec, args [][]byte) bool {
 	return true
 }
 
-// trackUpstream returns the invalidation that follows the reply to a read under tracking, nil for none.
+// trackUpstream returns the invalidation to send after the reply to a tracked read, or nil.
 func (c *conn) trackUpstream(args [][]byte, known UpstreamCommand) []byte {
 	if !c.tracking.tracked() || !known.ReadOnly {
 		return nil
@@ -178,8 +179,9 @@ func (c *conn) trackUpstream(args [][]byte, known UpstreamCommand) []byte {
 	return w.B
 }
 
-// refuseTracking says why CLIENT TRACKING cannot be had beside an upstream, empty for no reason. Of what others change there
-// nobody hears. Channels are the upstream's, and another connection would be told of a read before its reply is there.
+// refuseTracking returns the error for CLIENT TRACKING options that cannot work with an upstream,
+// or "". BCAST cannot see changes to upstream keys. REDIRECT cannot work because channels belong to
+// the upstream, and the invalidation could arrive before the read's reply.
 func (c *conn) refuseTracking(t *tracking) string {
 	switch {
 	case c.s.opts.Upstream == nil:
@@ -192,15 +194,15 @@ func (c *conn) refuseTracking(t *tracking) string {
 	return ""
 }
 
-// keptPrefix reports whether all keys that begin so are the log's.
+// keptPrefix reports whether all keys with this prefix are stored in Tercet.
 func (s *Server) keptPrefix(prefix string) bool {
 	return slices.ContainsFunc(s.opts.UpstreamKeep, func(p string) bool {
 		return strings.HasSuffix(p, "*") && !strings.HasSuffix(p, `\*`) && acl.Match(p, prefix)
 	})
 }
 
-// endsEarly reports a zero byte in the words that name a command. An upstream compares them up to there, and may find a command that no rule here
-// has seen.
+// endsEarly reports whether a command or subcommand name contains a NUL byte. The upstream would
+// ignore the rest of the name, and so could run a command that bypassed the ACL check here.
 func endsEarly(name string, args [][]byte) bool {
 	if bytes.IndexByte(args[0], 0) >= 0 {
 		return true
@@ -216,7 +218,7 @@ func endsEarly(name string, args [][]byte) bool {
 	return known
 }
 
-// lookUp finds a command, or the subcommand that args name, in the upstream's own account.
+// lookUp finds a command, or the subcommand that args name, in the upstream's table.
 func lookUp(table map[string]UpstreamCommand, name string, args [][]byte) (UpstreamCommand, bool) {
 	known, ok := table[name]
 	if ok && len(known.Keys) == 0 && len(args) > 1 && len(args[1]) <= 32 {
@@ -244,8 +246,8 @@ func plainCommands(table map[string]UpstreamCommand) *map[string]*plainCommand {
 	return &plain
 }
 
-// sharePlain takes the commands that nearly all of a cache's are, and reports whether it did: sessionless, on the upstream's keys
-// alone, by a user who may. It decides nothing that passThrough would not, only sooner.
+// sharePlain is the fast path of passThrough for typical cache commands: sessionless, permitted,
+// and only on upstream keys. It reports whether it forwarded the command.
 func (c *conn) sharePlain(args [][]byte) bool {
 	plain := c.s.upstream.plain.Load()
 	if plain == nil || c.upMulti != multiNone || c.multi != nil || !c.authenticated || c.usersRev != c.s.usersRev.Load() || !c.mayShare() {
@@ -280,9 +282,9 @@ func (c *conn) sharePlain(args [][]byte) bool {
 	return true
 }
 
-// mayShare reports whether the command in hand, which needs no session, can go without one.
+// mayShare reports whether the current sessionless command can use a shared connection.
 func (c *conn) mayShare() bool {
-	if c.skipReply || c.noReply || c.tracking.on && !c.tracking.bcast { // invalidations stand between its replies
+	if c.skipReply || c.noReply || c.tracking.on && !c.tracking.bcast { // these modes must suppress or add to individual replies
 		return false
 	}
 	return c.up.MayShare(c.r.Raw())

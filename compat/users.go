@@ -23,8 +23,8 @@ import (
 // usersTable is the table of documents that holds the users, by name; a value is the user's rules.
 const usersTable = "acl"
 
-// loadUsersPatience bounds how long the start waits for the users as the cluster knows them. A node whose state is old, or
-// empty because it is new, must not let clients in by rules that do not hold any more.
+// loadUsersPatience limits how long start-up waits to read the users from the leader. A node with
+// stale or empty state must not admit clients under outdated rules.
 const loadUsersPatience = 10 * time.Second
 
 // fetchUsers reads the users of the cluster.
@@ -39,7 +39,7 @@ func (s *Server) fetchUsers(query func(q engine.Query) (engine.Answer, error)) (
 		for _, d := range a.Documents {
 			u, err := acl.NewUser(d.Key).Set(strings.Fields(string(d.Value))...)
 			if err != nil {
-				// A rule of a newer release: the user can do nothing here.
+				// A rule from a newer release: disable the user on this node.
 				s.log.Error("a user's rules cannot be read: the user is off on this node", "user", d.Key, "error", err)
 				u = acl.NewUser(d.Key)
 			}
@@ -52,7 +52,8 @@ func (s *Server) fetchUsers(query func(q engine.Query) (engine.Answer, error)) (
 	}
 }
 
-// loadUsers brings the users up to date. Loads are one after the other, so that an older one never replaces a newer one.
+// loadUsers reloads the users. Loads are serialized, so that an older result never replaces a newer
+// one.
 func (s *Server) loadUsers(ctx context.Context) error {
 	s.usersMu.Lock()
 	defer s.usersMu.Unlock()
@@ -64,10 +65,11 @@ func (s *Server) loadUsers(ctx context.Context) error {
 	return nil
 }
 
-// freshUsersEvery is how often failed logins may have the users read anew.
+// freshUsersEvery is the minimum interval between reloads that failed logins trigger.
 const freshUsersEvery = 50 * time.Millisecond
 
-// freshUsers reads the users anew, unless they come from a file or were read a moment ago.
+// freshUsers reloads the users, unless they come from a file or were just reloaded. It reports
+// whether it did.
 func (s *Server) freshUsers() bool {
 	now := time.Now().UnixNano()
 	last := s.usersFresh.Load()
@@ -79,8 +81,9 @@ func (s *Server) freshUsers() bool {
 	return s.loadUsers(ctx) == nil
 }
 
-// setUsers puts users in force. A file that names users and not the default one closes that; ACL SETUSER does not, as in
-// Valkey, since it would lock out whoever is at it, and every client that runs.
+// setUsers installs a new set of users. An ACL file that defines users but not the default user
+// disables that one. As in Valkey, ACL SETUSER does not, because it would lock out the
+// administrator and every running client.
 func (s *Server) setUsers(users []*acl.User) {
 	before := s.users.All()
 	s.users.Replace(users, s.opts.UsersFrom != "")
@@ -119,7 +122,7 @@ func (s *Server) cutOff(changed map[string]*acl.User) {
 	}
 }
 
-// firstUsers loads the users before the first client is let in.
+// firstUsers loads the users before the first client is accepted.
 func (s *Server) firstUsers() {
 	if s.opts.UsersFrom != "" {
 		return
@@ -193,12 +196,13 @@ func (s *Server) watchUsers() {
 	}
 }
 
-// errUsersFile is the answer to changes while the users come from a file.
+// errUsersFile returns the error for changing a user when the users come from a file.
 func (s *Server) errUsersFile() string {
 	return "ERR the users of this node come from the file " + s.opts.UsersFrom + ": change it on every node and run ACL LOAD"
 }
 
-// changeUser replaces a user's document by what change makes of the user. It returns what to answer, empty for success.
+// changeUser stores a changed user and enforces the change on this node. It returns the error text,
+// or "".
 func (s *Server) changeUser(ctx context.Context, name string, change userChange) string {
 	if _, err := changeUser(ctx, s.backend, name, change); err != nil {
 		return errorText(err)
@@ -235,16 +239,17 @@ func announceUsers(b UserDocuments) {
 	}
 }
 
-// UserDocuments is what keeping users needs of a node. *raft.Node is one.
+// UserDocuments is the part of a node that stores users. *raft.Node implements it.
 type UserDocuments interface {
 	Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
 	Query(ctx context.Context, q engine.Query) (engine.Answer, error)
 }
 
-// userChange makes a user anew, out of what is stored if it asks for that.
+// userChange computes a user's new state. It may call stored to get the current one.
 type userChange func(stored func() (*acl.User, error)) (*acl.User, error)
 
-// changeUser replaces a user's document by what change makes of the user, which it returns.
+// changeUser applies change to a stored user, retrying on a concurrent update, and returns the
+// result.
 func changeUser(ctx context.Context, b UserDocuments, name string, change userChange) (*acl.User, error) {
 	for attempt := 0; ; attempt++ {
 		a, err := b.Query(ctx, engine.Query{Kind: engine.QueryDocuments, Table: usersTable, Key: name})

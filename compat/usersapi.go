@@ -15,14 +15,15 @@ import (
 //go:embed openapi.yaml
 var openAPI []byte
 
-// usersAPI is the users of the Valkey port over HTTP.
+// usersAPI serves the HTTP API for the Valkey port's users.
 type usersAPI struct {
 	b    UserDocuments
 	from string
 }
 
-// UsersExtension returns the routes of the Valkey port's users for the HTTP server: the same documents that ACL SETUSER
-// changes, so every node's port follows. from is the file that users come from instead, which is then all that is told.
+// UsersExtension returns the HTTP routes that manage the Valkey port's users. They change the same
+// replicated documents as ACL SETUSER. If from names an ACL file, every route returns an error that
+// says so.
 func UsersExtension(b UserDocuments, from string) server.Extension {
 	u := usersAPI{b, from}
 	route := func(method, pattern string, handle func(*server.Call) (int, any, error)) server.Route {
@@ -81,7 +82,7 @@ func (u usersAPI) show(c *server.Call) (int, any, error) {
 	return http.StatusOK, storedUser(&a.Documents[0]), nil
 }
 
-// set makes a user anew out of rules: what the user was before does not count.
+// set replaces all of a user's rules.
 func (u usersAPI) set(c *server.Call) (int, any, error) {
 	var in wire.ACLRules
 	if err := c.Decode(&in); err != nil {

@@ -9,8 +9,8 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// cmdWait tells how many other zones hold what the client has written. Writes are acknowledged once every in-sync zone
-// holds them, so there is only something to wait for while a zone is away.
+// cmdWait replies with the number of other zones that hold the client's writes. A write is
+// acknowledged once every in-sync zone has it, so WAIT blocks only while a zone is out of sync.
 func cmdWait(c *conn, a [][]byte) {
 	n, ok1 := resp.ParseInt(a[1])
 	timeout, ok2 := resp.ParseInt(a[2])
@@ -52,14 +52,15 @@ func cmdWaitAOF(c *conn, a [][]byte) {
 	}
 }
 
-// zonesEvery is how often WAIT looks whether a zone that was away is back.
+// zonesEvery is how often a blocked WAIT checks whether more zones are in sync.
 const zonesEvery = 50 * time.Millisecond
 
 // waitMax bounds the time-out of WAIT, in milliseconds.
 const waitMax = int64(1 << 40)
 
-// replicas waits until n other zones hold the client's writes, at most timeout milliseconds or, with 0, for ever, and returns
-// their number. In a transaction it does not wait. It reports false when the client has gone, or was told otherwise.
+// replicas waits until n other zones hold the client's writes, and returns how many do. timeout is
+// in milliseconds; 0 means for ever. In a transaction it does not wait. It returns false if the
+// client has disconnected or was sent an error.
 func (c *conn) replicas(n, timeout int64) (held int64, ok bool) {
 	if !c.settle() {
 		return 0, false
@@ -97,13 +98,13 @@ func (c *conn) replicas(n, timeout int64) (held int64, ok bool) {
 	return held, true
 }
 
-// heldNow returns how many other zones hold everything written so far, 0 while fewer than n are in sync. A zone that holds an
-// entry holds all that came before it.
+// heldNow returns how many other zones hold everything written so far, or 0 if fewer than n are in
+// sync. It commits an empty entry: a zone that holds it also holds all earlier ones.
 func (c *conn) heldNow(n int64, most time.Duration) int64 {
 	if int64(len(c.s.backend.Status().InSync)) <= n {
 		return 0
 	}
-	// A zone that goes away now must not hold this up: it is looked for again.
+	// Keep the timeout short in case a zone fails now. The caller retries.
 	limit := time.Second
 	if most > 0 {
 		limit = min(limit, most)

@@ -75,10 +75,11 @@ func (c *conn) readerEnded() bool {
 	}
 }
 
-// writeChunk is what one write deadline is given for.
+// writeChunk is the most that is written under one deadline.
 const writeChunk = 64 << 10
 
-// send writes buf. Each piece has at least three quarters of the time-out: the deadline is not set anew for every reply.
+// send writes buf in chunks. To avoid setting a deadline for every reply, it renews the deadline
+// only when less than three quarters of the timeout remain.
 func (c *conn) send(buf []byte) error {
 	for len(buf) > 0 {
 		n := min(len(buf), writeChunk)
@@ -96,8 +97,8 @@ func (c *conn) send(buf []byte) error {
 	return nil
 }
 
-// linger ends this side of the connection first, and for a moment takes what the client is still sending: a connection
-// that is closed over unread input takes the last replies with it.
+// linger half-closes the connection and briefly discards further input. Closing with unread input
+// would send a reset, which can lose the last replies.
 func (c *conn) linger(reason string) {
 	if half, ok := c.nc.(interface{ CloseWrite() error }); ok && reason != "" {
 		_ = half.CloseWrite()
