@@ -71,7 +71,7 @@ func (c *conn) needLevel(name string, level uint32) string {
 	return ""
 }
 
-// hasLevel reports whether the cluster has reached a feature level that introduces commands of internal/kv.
+// hasLevel reports whether the cluster has reached a feature level.
 func (c *conn) hasLevel(level uint32) (bool, error) {
 	s := c.s
 	if s.level.Load() >= level {
@@ -81,7 +81,11 @@ func (c *conn) hasLevel(level uint32) (bool, error) {
 		// This node may only be lagging, so ask the leader with the bare name of such a command. One that has the command objects to the
 		// arguments. One that lacks it says unsupported or, if its release has no QueryCall, that the empty topic does not exist.
 		commands := kv.Commands()
-		probe := commands[slices.IndexFunc(commands, func(cmd kv.Command) bool { return cmd.MinLevel() == level && !cmd.Accepts(1) })].Name
+		i := slices.IndexFunc(commands, func(cmd kv.Command) bool { return cmd.MinLevel() == level && !cmd.Accepts(1) })
+		if i < 0 { // the level introduces only settings
+			return false, nil
+		}
+		probe := commands[i].Name
 		_, err := c.ask(engine.Query{Kind: engine.QueryCall, Stream: &engine.StreamQuery{Keys: []string{probe}}})
 		switch errs.CodeOf(err) {
 		case errs.OK, errs.BadRequest:

@@ -1,6 +1,11 @@
 package compat
 
-import "strings"
+import (
+	"slices"
+	"strings"
+
+	"tercet.dev/tercet/internal/settings"
+)
 
 // help returns the handler of a HELP subcommand.
 func help(lines ...string) func(c *conn, a [][]byte) {
@@ -81,27 +86,18 @@ var (
 	}
 )
 
-// tercetHelp lists what goes beyond Valkey.
-var tercetHelp = []string{
-	"GETGROUP <key> <group>", "    Return the settings of a group and how many entries it has parked.",
-	"SETGROUP <key> <group> <setting> <value> [<setting> <value> ...]", "    Change settings of a group; those not named stay. 0 turns a setting off. Settings are:",
-	"    * PENDING <seconds>", "      XREADGROUP > redelivers entries that were not acknowledged within this time, after new ones.",
-	"    * MAXDELIVERIES <n>", "      After n deliveries an entry leaves the pending list. It is dropped unless PARK is set.",
-	"    * PARK YES|NO", "      Keep such entries as dead letters, for TERCET PARKED, REDRIVE and DROP.",
-	"    * PARKEDRETENTION <seconds>", "      Keep parked entries this long at least, also beyond their retention.",
-	"    * INITIALDELAY <seconds>", "      Deliver an entry only once it is this old.",
-	"    * PAUSED YES|NO", "      Stop deliveries to the group.",
-	"    * MAXCONCURRENCY <n>", "      Deliver nothing over HTTP while n messages are leased.",
-	"    * DEPLOYMENT <id>", "      HTTP receives that name no deployment get only this deployment's messages; an empty id means all.",
-	"    * EXCLUDEDEPLOYMENTS <id>[,<id> ...]", "      HTTP receives that name no deployment skip these deployments. This and DEPLOYMENT replace each other.",
-	"GETSTREAM <key>", "    Return the settings of a stream.",
-	"SETSTREAM <key> <setting> <value> [<setting> <value> ...]", "    Change settings of a stream; those not named stay. 0 turns a setting off. Settings are:",
-	"    * RETENTION <seconds>", "      Entries without a retention of their own expire after this time.",
-	"    * RETENTIONMAX <seconds>", "      No entry stays longer than this.",
-	"    * MAXENTRIES <n>", "      Refuse entries while the stream holds n.",
-	"    * MAXBYTES <n>", "      Refuse entries larger than n bytes.",
-	"    * DROPACKNOWLEDGED YES|NO", "      Remove an entry once every group has acknowledged it.",
-	"    * PAUSED YES|NO", "      Stop deliveries to all its groups.",
+// tercetHelp answers TERCET HELP, which lists Tercet's extensions of Valkey.
+func tercetHelp(c *conn, a [][]byte) {
+	help(slices.Concat([]string{
+		"GETGROUP <key> <group>", "    Return the settings of a group and how many entries it has parked.",
+		"SETGROUP <key> <group> <setting> <value> [<setting> <value> ...]", "    Change the named settings of a group. 0 or an empty string turns one off. Settings are:",
+	}, settingsHelp(settings.Groups), []string{
+		"GETSTREAM <key>", "    Return the settings of a stream.",
+		"SETSTREAM <key> <setting> <value> [<setting> <value> ...]", "    Change the named settings of a stream. 0 turns one off. Settings are:",
+	}, settingsHelp(settings.Topics), tercetHelpRest)...)(c, a)
+}
+
+var tercetHelpRest = []string{
 	"PARKED <key> <group> [FROM <cursor>] [COUNT <n>]", "    List parked entries: id, fields, deliveries, milliseconds since it was parked, last error.",
 	"REDRIVE <key> <group> *|<id> [<id> ...]", "    Make parked entries deliverable again, at most 1000 at a time. Return their number.",
 	"DROP <key> <group> *|<id> [<id> ...]", "    Acknowledge parked entries, at most 1000 at a time. Return their number.",

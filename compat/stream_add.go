@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/settings"
 )
 
 // trimArgs are the options that XADD and XTRIM share.
@@ -104,7 +105,7 @@ loop:
 			most := secondsOf(limits.DelayMax)
 			into := &t.delay
 			if is(opt, "retention") {
-				most, into = retentionMax, &t.retention
+				most, into = settings.StreamRetentionMax, &t.retention
 			}
 			n, ok := resp.ParseInt(a[i+1])
 			if !ok || n < 0 || n > most {

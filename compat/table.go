@@ -198,7 +198,7 @@ func init() {
 		"tercet|drop":                       {build: buildParkedOp(engine.Drop), audit: audited},
 		"tercet|getgroup":                   {build: buildGetGroup},
 		"tercet|getstream":                  {build: buildGetStream},
-		"tercet|help":                       {local: help(tercetHelp...)},
+		"tercet|help":                       {local: tercetHelp},
 		"tercet|parked":                     {build: buildParked},
 		"tercet|redrive":                    {build: buildParkedOp(engine.Redrive), audit: audited},
 		"tercet|setgroup":                   {build: buildSetGroup, audit: audited},

@@ -13,6 +13,7 @@ import (
 	"unicode/utf8"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -132,6 +133,9 @@ func whatIsWrong(err error) string {
 	const shown = 100 // a member's name is the client's, and may be long
 	if name, ok := strings.CutPrefix(err.Error(), "json: unknown field "); ok && len(name) < shown {
 		return ": it has no member " + name
+	}
+	if wrong, ok := errors.AsType[*settings.ValueError](err); ok {
+		return ": " + wrong.Error()
 	}
 	if wrong := (*json.UnmarshalTypeError)(nil); errors.As(err, &wrong) && wrong.Field != "" && len(wrong.Value) < shown {
 		return ": a " + wrong.Value + " is not what " + wrong.Field + " takes"

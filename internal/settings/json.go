@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
-	"reflect"
 	"strings"
 )
 
@@ -43,10 +42,16 @@ func (s *Setting) parseJSON(data []byte) (v Value, err error) {
 		v, err = s.ParseText(text)
 	}
 	if err != nil {
-		return v, &json.UnmarshalTypeError{Field: s.Name, Value: "value " + string(data), Type: reflect.TypeFor[Value]()}
+		return v, &ValueError{s}
 	}
 	return v, nil
 }
+
+// A ValueError is a JSON value that does not have a setting's type.
+type ValueError struct{ Setting *Setting }
+
+// Error implements error.
+func (e *ValueError) Error() string { return e.Setting.Name + " must be " + e.Setting.Type.Description }
 
 // A Document is a struct in JSON, with the settings of its field Extra as members beside the other fields.
 type Document struct {

@@ -48,8 +48,8 @@ type Setting struct {
 type Type struct {
 	// JSON is the JSON Schema type.
 	JSON string
-	// Syntax is the placeholder for a value in help texts.
-	Syntax string
+	// Syntax is the placeholder for a value in help texts. Description completes "the value must be".
+	Syntax, Description string
 	// Parse and Format are set for a number that users write as a string, such as a rate. They are not called for zero, which is "" or "0".
 	Parse  func(text string) (uint64, error)
 	Format func(n uint64) string
@@ -57,12 +57,12 @@ type Type struct {
 
 // The types of settings.
 var (
-	Bool        = &Type{JSON: "boolean"}
-	Count       = &Type{JSON: "integer", Syntax: "number"}
-	Bytes       = &Type{JSON: "integer", Syntax: "bytes"}
-	Seconds     = &Type{JSON: "integer", Syntax: "seconds"}
-	Deployment  = &Type{JSON: "string", Syntax: "id"}
-	Deployments = &Type{JSON: "array", Syntax: "id,..."}
+	Bool        = &Type{JSON: "boolean", Description: "true or false"}
+	Count       = &Type{JSON: "integer", Syntax: "number", Description: "a whole number"}
+	Bytes       = &Type{JSON: "integer", Syntax: "bytes", Description: "a whole number of bytes"}
+	Seconds     = &Type{JSON: "integer", Syntax: "seconds", Description: "a whole number of seconds"}
+	Deployment  = &Type{JSON: "string", Syntax: "id", Description: "a deployment ID"}
+	Deployments = &Type{JSON: "array", Syntax: "id,...", Description: "a comma-separated list of deployment IDs"}
 )
 
 // Largest is a Combine function. For a Bool it is "or".

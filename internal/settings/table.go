@@ -51,7 +51,7 @@ var Groups = Table{
 	{Name: "deploymentId", Type: Deployment, Max: 1, Default: "all", Flag: "deployment", Valkey: "deployment",
 		Label: "Deployment", Help: "deployment ID of HTTP receives that name none", field: "Deployment", mask: OnlyDeployment},
 	{Name: "excludeDeployments", Type: Deployments, Max: limits.DeploymentsPerGroupMax, Default: "none", Valkey: "excludedeployments",
-		Label: "Excluded deployments", Help: "deployments that HTTP receives skip if they name none; cannot be combined with a deployment ID", field: "ExcludeDeployments", mask: OnlyDeployment},
+		Label: "Excluded deployments", Help: "deployments that HTTP receives skip if they name none; an alternative to the deployment ID", field: "ExcludeDeployments", mask: OnlyDeployment},
 	// A key is shared by all deployments, so the strictest subscription decides these three. Valkey clients cannot read such a group.
 	{Name: "ordered", Type: Bool, Level: feature.Level3, Flag: "ordered", Combine: Largest,
 		Label: "In order per key", Help: "deliver the messages of each key one at a time, in publish order", field: "Ordered", mask: OnlyOrdered},

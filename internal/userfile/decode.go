@@ -151,8 +151,16 @@ func (c *checker) checkMapping(node *yaml.Node, t reflect.Type) {
 	}
 }
 
+// Keyed is a map type that takes only certain keys, each with its own type.
+type Keyed interface {
+	Keys() map[string]reflect.Type
+}
+
 // fieldsOf returns the type of each key of a struct or map, and the type of all other keys if it takes any.
 func fieldsOf(t reflect.Type) (fields map[string]reflect.Type, other reflect.Type) {
+	if keyed, ok := reflect.Zero(t).Interface().(Keyed); ok {
+		return keyed.Keys(), nil
+	}
 	if t.Kind() == reflect.Map {
 		return nil, t.Elem()
 	}

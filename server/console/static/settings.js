@@ -1,37 +1,36 @@
 // Shows and edits the settings of a topic or a group.
 
 import { describe } from "./actions.js";
-import { change, pathOf } from "./api.js";
+import { change, get, pathOf } from "./api.js";
 import { ask, field, select } from "./dialog.js";
 import { h } from "./dom.js";
 import { bytes, count, duration } from "./format.js";
 import { button, card, facts, muted } from "./ui.js";
 
+/** @typedef {{title: string, "x-default"?: string, "x-syntax"?: string}} Schema */
+
 /**
- * Each setting's label and the meaning of zero or empty. A setting that is missing here is shown under its API name.
- * @type {Record<string, [label: string, unset?: string]>}
+ * The server's table of settings, by API name. A setting that is missing here is shown under that name.
+ * @type {Record<string, Schema> | undefined}
  */
-const known = {
-  retentionDefaultSeconds: ["Default retention", "1 day"],
-  retentionMaxSeconds: ["Maximum retention", "7 days"],
-  messageBytesMax: ["Maximum message size", "100 MiB"],
-  depthMax: ["Maximum depth", "no limit"],
-  dropAcknowledged: ["Drop when acknowledged"],
-  maxDeliveries: ["Maximum deliveries", "no limit"],
-  park: ["Keep dead letters"],
-  parkedRetentionSeconds: ["Dead-letter retention", "the message's retention"],
-  initialDelaySeconds: ["Initial delay", "none"],
-  maxConcurrency: ["Maximum in flight", "no limit"],
-  ordered: ["In order per key"],
-  fair: ["Keys take turns"],
-  keyConcurrency: ["Maximum in flight per key", "no limit"],
-  pendingSeconds: ["Valkey lease", "no timeout"],
-  deploymentId: ["Deployment", "all"],
-  excludeDeployments: ["Excluded deployments", "none"],
-};
+let known;
+
+/** Reads the table from the OpenAPI document, once. The cards below need it. */
+export async function loadSettings() {
+  if (known) return;
+  /** @type {{components: {schemas: Record<string, {properties: Record<string, Schema>}>}}} */
+  const { components: { schemas } } = await get("v1/openapi.json");
+  known = { ...schemas.TopicSettings?.properties, ...schemas.GroupSettings?.properties };
+}
 
 /** @param {string} name */
-const labelOf = (name) => known[name]?.[0] ?? name;
+const labelOf = (name) => known?.[name]?.title ?? name;
+
+/** @param {string} name */
+const defaultOf = (name) => known?.[name]?.["x-default"] ?? "not set";
+
+/** @param {string} name */
+const syntaxOf = (name) => known?.[name]?.["x-syntax"];
 
 /** @param {unknown} value */
 const textOf = (value) => (Array.isArray(value) ? value.join(", ") : String(value));
@@ -42,10 +41,10 @@ const textOf = (value) => (Array.isArray(value) ? value.join(", ") : String(valu
  */
 function display(name, value) {
   if (typeof value === "boolean") return value ? "yes" : muted("no");
-  if (value === 0 || textOf(value) === "") return muted(known[name]?.[1] ?? "not set");
+  if (value === 0 || textOf(value) === "") return muted(defaultOf(name));
   if (typeof value !== "number") return textOf(value);
-  if (name.endsWith("Seconds")) return duration(value);
-  return name.includes("Bytes") ? bytes(value) : count(value);
+  if (syntaxOf(name) === "seconds") return duration(value);
+  return syntaxOf(name) === "bytes" ? bytes(value) : count(value);
 }
 
 /**
@@ -59,9 +58,9 @@ function editor(name, value) {
     return field(labelOf(name), control);
   }
   const numeric = typeof value === "number";
-  const unit = name.endsWith("Seconds") ? "Seconds. " : name.includes("Bytes") ? "Bytes. " : Array.isArray(value) ? "Comma-separated. " : "";
+  const unit = syntaxOf(name) === "seconds" ? "Seconds. " : syntaxOf(name) === "bytes" ? "Bytes. " : Array.isArray(value) ? "Comma-separated. " : "";
   const control = h("input", { name, value: textOf(value), ...(numeric ? { type: "number", min: 0, step: "any", required: true } : {}) });
-  return field(labelOf(name), control, `${unit}${numeric ? "0" : "Empty"} means ${known[name]?.[1] ?? "not set"}`);
+  return field(labelOf(name), control, `${unit}${numeric ? "0" : "Empty"} means ${defaultOf(name)}`);
 }
 
 /**

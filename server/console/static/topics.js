@@ -7,7 +7,7 @@ import { h } from "./dom.js";
 import { columns, countTiles, deadLettersLink, figure, stateBadge } from "./figures.js";
 import { bytes, count, duration, plural, shellWord } from "./format.js";
 import { keyCards } from "./keys.js";
-import { overridesCard, settingsCard } from "./settings.js";
+import { loadSettings, overridesCard, settingsCard } from "./settings.js";
 import { card, empty, facts, footer, heading, linkButton, listing, muted, notice, pager, search, table, tiles } from "./ui.js";
 
 export const noTopics = () => empty("No topics yet", "The first message creates its topic.", `tercet send orders '{"id": 1}' --server ${location.origin}`);
@@ -56,9 +56,9 @@ function expiring({ expiring: n }) {
 export async function topicPage(route) {
   const [topicPath = ""] = route.args;
   const wanted = listing(route.query);
-  /** @type {[TopicDetail, StoredTopic, Series]} */
+  /** @type {[TopicDetail, StoredTopic, Series, void]} */
   const [{ topic, groups, total, may }, stored, series] = await Promise.all([
-    get(`v1/console/topics/${topicPath}`, wanted), read(route, `v1/topics/${topicPath}`), loadSeries(route, topicPath),
+    get(`v1/console/topics/${topicPath}`, wanted), read(route, `v1/topics/${topicPath}`), loadSeries(route, topicPath), loadSettings(),
   ]);
   const c = columns;
   /** @type {Column<GroupDetail>[]} */
@@ -129,9 +129,9 @@ function consumersCard(group) {
 /** @param {Route} route */
 export async function groupPage(route) {
   const [topicPath = "", groupPath = ""] = route.args;
-  /** @type {[Awaited<ReturnType<typeof getGroup>>, StoredGroup, Series]} */
+  /** @type {[Awaited<ReturnType<typeof getGroup>>, StoredGroup, Series, void]} */
   const [{ detail: { topic, may }, group }, stored, series] = await Promise.all([
-    getGroup(topicPath, groupPath), read(route, `v1/${pathOf({ topicPath, groupPath })}`, { rates: false }), loadSeries(route, topicPath, groupPath),
+    getGroup(topicPath, groupPath), read(route, `v1/${pathOf({ topicPath, groupPath })}`, { rates: false }), loadSeries(route, topicPath, groupPath), loadSettings(),
   ]);
   return [
     heading(group.group, {

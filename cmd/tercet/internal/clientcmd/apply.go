@@ -16,6 +16,7 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/app/vercel"
+	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/internal/userfile"
 	"tercet.dev/tercet/server/wire"
 )
@@ -30,29 +31,23 @@ type manifest struct {
 
 // manifestSubscription is wire.Subscription as it stands in YAML. Secrets stand in files beside it, or in variables.
 type manifestSubscription struct {
-	Topic               string `yaml:"topic"`
-	ConsumerGroup       string `yaml:"consumerGroup"`
-	URL                 string `yaml:"url"`
-	DeploymentID        string `yaml:"deploymentId"`
-	Type                string `yaml:"type"`
-	RetryAfterSeconds   *int64 `yaml:"retryAfterSeconds"`
-	InitialDelaySeconds *int64 `yaml:"initialDelaySeconds"`
-	MaxConcurrency      *int64 `yaml:"maxConcurrency"`
-	Ordered             bool   `yaml:"ordered"`
-	Fair                bool   `yaml:"fair"`
-	KeyConcurrency      *int64 `yaml:"keyConcurrency"`
-	MaxDeliveries       *int64 `yaml:"maxDeliveries"`
-	InlineBytesMax      *int64 `yaml:"inlineBytesMax"`
-	BatchSize           *int64 `yaml:"batchSize"`
-	LeaseSeconds        *int64 `yaml:"leaseSeconds"`
-	TimeoutSeconds      *int64 `yaml:"timeoutSeconds"`
-	Paused              bool   `yaml:"paused"`
-	parking             `yaml:",inline"`
-	Secret              secret `yaml:"secret"`
-	BearerToken         secret `yaml:"bearerToken"`
-	ClientCertificate   secret `yaml:"clientCertificate"`
-	ClientKey           secret `yaml:"clientKey"`
-	CACertificate       secret `yaml:"caCertificate"`
+	Topic             string           `yaml:"topic"`
+	ConsumerGroup     string           `yaml:"consumerGroup"`
+	URL               string           `yaml:"url"`
+	DeploymentID      string           `yaml:"deploymentId"`
+	Type              string           `yaml:"type"`
+	RetryAfterSeconds *int64           `yaml:"retryAfterSeconds"`
+	InlineBytesMax    *int64           `yaml:"inlineBytesMax"`
+	BatchSize         *int64           `yaml:"batchSize"`
+	LeaseSeconds      *int64           `yaml:"leaseSeconds"`
+	TimeoutSeconds    *int64           `yaml:"timeoutSeconds"`
+	Paused            bool             `yaml:"paused"`
+	Settings          manifestSettings `yaml:",inline"`
+	Secret            secret           `yaml:"secret"`
+	BearerToken       secret           `yaml:"bearerToken"`
+	ClientCertificate secret           `yaml:"clientCertificate"`
+	ClientKey         secret           `yaml:"clientKey"`
+	CACertificate     secret           `yaml:"caCertificate"`
 }
 
 // parking says what becomes of messages after maxDeliveries.
@@ -157,10 +152,10 @@ func readManifest(file string, prune bool, in io.Reader, getenv func(string) (st
 		s := &m.Subscriptions[i]
 		w := wire.Subscription{
 			Topic: s.Topic, ConsumerGroup: s.ConsumerGroup, URL: s.URL, DeploymentID: s.DeploymentID, Type: s.Type, RetryAfterSeconds: s.RetryAfterSeconds,
-			InitialDelaySeconds: s.InitialDelaySeconds, MaxConcurrency: s.MaxConcurrency, MaxDeliveries: s.MaxDeliveries, InlineBytesMax: s.InlineBytesMax,
-			BatchSize: s.BatchSize, LeaseSeconds: s.LeaseSeconds, TimeoutSeconds: s.TimeoutSeconds, Paused: s.Paused, Source: source,
-			Ordered: s.Ordered, Fair: s.Fair, KeyConcurrency: s.KeyConcurrency,
-			Park: s.Park, ParkedRetentionSeconds: s.ParkedRetentionSeconds,
+			InlineBytesMax: s.InlineBytesMax, BatchSize: s.BatchSize, LeaseSeconds: s.LeaseSeconds, TimeoutSeconds: s.TimeoutSeconds, Paused: s.Paused, Source: source,
+		}
+		if err := setSettings(&w, s.Settings); err != nil {
+			problems = append(problems, fmt.Errorf("%s: topic %q, group %q: %w", file, s.Topic, s.ConsumerGroup, err))
 		}
 		for _, v := range []struct {
 			name     string
@@ -323,14 +318,9 @@ func differences(a, b *wire.Subscription) []string {
 	add("url", a.URL, b.URL)
 	add("type", a.Type, b.Type)
 	add("retryAfterSeconds", bound(a.RetryAfterSeconds), bound(b.RetryAfterSeconds))
-	add("initialDelaySeconds", bound(a.InitialDelaySeconds), bound(b.InitialDelaySeconds))
-	add("maxConcurrency", bound(a.MaxConcurrency), bound(b.MaxConcurrency))
-	add("ordered", fmt.Sprint(a.Ordered), fmt.Sprint(b.Ordered))
-	add("fair", fmt.Sprint(a.Fair), fmt.Sprint(b.Fair))
-	add("keyConcurrency", bound(a.KeyConcurrency), bound(b.KeyConcurrency))
-	add("maxDeliveries", bound(a.MaxDeliveries), bound(b.MaxDeliveries))
-	add("park", fmt.Sprint(a.Park), fmt.Sprint(b.Park))
-	add("parkedRetentionSeconds", bound(a.ParkedRetentionSeconds), bound(b.ParkedRetentionSeconds))
+	for _, s := range settings.Subscriptions() {
+		add(s.Name, settingText(s, a), settingText(s, b))
+	}
 	add("inlineBytesMax", bound(a.InlineBytesMax), bound(b.InlineBytesMax))
 	add("batchSize", bound(a.BatchSize), bound(b.BatchSize))
 	add("leaseSeconds", bound(a.LeaseSeconds), bound(b.LeaseSeconds))

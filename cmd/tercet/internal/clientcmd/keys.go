@@ -14,13 +14,6 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// The help of the flags that groups and subscriptions share.
-const (
-	orderedUsage        = "deliver the messages of each key one at a time, in publish order"
-	fairUsage           = "let keys take turns, so that one key's backlog does not delay the others"
-	keyConcurrencyUsage = "maximum `number` of messages in flight per key"
-)
-
 func (a *app) groupKeysCommand() *cobra.Command {
 	return a.verb("keys TOPIC GROUP", "List a group's blocked and busiest keys", `Lists the keys of a group that is ordered, fair or has a key concurrency: blocked keys first, then those
 with the most messages. A key is "failing" while it waits for the retry of an ordered message, and

@@ -15,6 +15,7 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -37,83 +38,6 @@ func (a *app) verb(use, short, long, example string, args cobra.PositionalArgs, 
 		flags(cmd.Flags())
 	}
 	return cmd
-}
-
-// settingFlags are flags that change settings: those that were given, by the names of JSON.
-type settingFlags struct {
-	flags *pflag.FlagSet
-	list  []struct {
-		flag, name string
-		value      func() any
-	}
-}
-
-func (s *settingFlags) add(flag, name string, value func() any) {
-	s.list = append(s.list, struct {
-		flag, name string
-		value      func() any
-	}{flag, name, value})
-}
-
-func (s *settingFlags) seconds(flag, name, usage string) {
-	v := s.flags.Duration(flag, 0, usage)
-	s.add(flag, name, func() any { return *v })
-}
-
-func (s *settingFlags) number(flag, name, usage string) {
-	v := s.flags.Uint64(flag, 0, usage)
-	s.add(flag, name, func() any { return *v })
-}
-
-func (s *settingFlags) bool(flag, name, usage string) {
-	v := s.flags.Bool(flag, false, usage)
-	s.add(flag, name, func() any { return *v })
-}
-
-func (s *settingFlags) text(flag, name, usage string) {
-	v := s.flags.String(flag, "", usage)
-	s.add(flag, name, func() any { return *v })
-}
-
-// given returns the settings whose flags were given.
-func (s *settingFlags) given() (client.Settings, error) {
-	out := client.Settings{}
-	for _, f := range s.list {
-		if !s.flags.Changed(f.flag) {
-			continue
-		}
-		value := f.value()
-		if d, ok := value.(time.Duration); ok {
-			if err := cli.WholeSeconds("--"+f.flag, d); err != nil {
-				return nil, err
-			}
-			value = int64(d / time.Second)
-		}
-		out[f.name] = value
-	}
-	return out, nil
-}
-
-func (s *settingFlags) topic(f *pflag.FlagSet) {
-	s.flags = f
-	s.seconds("retention", "retentionDefaultSeconds", "retention of messages that set none (0: 24h)")
-	s.seconds("retention-max", "retentionMaxSeconds", "maximum retention; longer ones are reduced to it (0: 7 days)")
-	s.number("message-bytes-max", "messageBytesMax", "largest message in `bytes` (0: the cluster's limit)")
-	s.number("depth-max", "depthMax", "maximum number of `messages` in the topic (0: no limit)")
-	s.bool("drop-acknowledged", "dropAcknowledged", "remove a message once every group has acknowledged it, instead of when it expires")
-}
-
-func (s *settingFlags) group(f *pflag.FlagSet) {
-	s.flags = f
-	s.number("max-deliveries", "maxDeliveries", "maximum `number` of deliveries; then a message is dropped or parked (0: no limit)")
-	s.bool("park", "park", "keep messages that reach --max-deliveries as dead letters instead of dropping them")
-	s.seconds("parked-retention", "parkedRetentionSeconds", "minimum retention of dead letters")
-	s.seconds("initial-delay", "initialDelaySeconds", "minimum age of a message before its first delivery")
-	s.number("max-concurrency", "maxConcurrency", "maximum number of `messages` in flight (0: no limit)")
-	s.bool("ordered", "ordered", orderedUsage)
-	s.bool("fair", "fair", fairUsage)
-	s.number("key-concurrency", "keyConcurrency", keyConcurrencyUsage+" (0: no limit)")
-	s.text("deployment", "deploymentId", "default `deployment` ID of receives")
 }
 
 func printTopics(w io.Writer, list []wire.Topic) error {
@@ -211,7 +135,7 @@ func (a *app) printGroup(g wire.Group) error {
 }
 
 func (a *app) topicCommand() *cobra.Command {
-	var create, change settingFlags
+	given, flags := settingFlags(settings.Topics, "0")
 	var yes string
 	confirm := func(f *pflag.FlagSet) {
 		f.StringVar(&yes, "confirm", "", "repeat the topic's `name`; this cannot be undone")
@@ -265,13 +189,9 @@ func (a *app) topicCommand() *cobra.Command {
 		a.verb("create TOPIC", "Create a topic with settings", "The first publish creates a topic automatically. Use this command to give it settings beforehand.", `
 			tercet topic create orders
 			tercet topic create orders --retention 72h --depth-max 1000000
-			tercet topic create orders --message-bytes-max 65536 -o json`, cobra.ExactArgs(1), create.topic,
+			tercet topic create orders --message-bytes-max 65536 -o json`, cobra.ExactArgs(1), flags,
 			func(ctx context.Context, cl *client.Client, args []string) error {
-				settings, err := create.given()
-				if err != nil {
-					return err
-				}
-				t, err := cl.CreateTopic(ctx, args[0], settings)
+				t, err := cl.CreateTopic(ctx, args[0], given)
 				if err != nil {
 					return err
 				}
@@ -280,16 +200,12 @@ func (a *app) topicCommand() *cobra.Command {
 		a.verb("set TOPIC", "Change a topic's settings", "Changes only the settings that you name. 0 restores the cluster's default.", `
 			tercet topic set orders --retention 72h
 			tercet topic set orders --depth-max 0
-			tercet topic set orders --message-bytes-max 65536 -o json`, cobra.ExactArgs(1), change.topic,
+			tercet topic set orders --message-bytes-max 65536 -o json`, cobra.ExactArgs(1), flags,
 			func(ctx context.Context, cl *client.Client, args []string) error {
-				settings, err := change.given()
-				if err != nil {
-					return err
-				}
-				if len(settings) == 0 {
+				if len(given) == 0 {
 					return cli.Usage(errors.New("nothing to change: pass at least one setting flag"))
 				}
-				t, err := cl.ChangeTopic(ctx, args[0], settings)
+				t, err := cl.ChangeTopic(ctx, args[0], given)
 				if err != nil {
 					return err
 				}
@@ -398,7 +314,7 @@ func moment(flag, text string) (time.Time, error) {
 }
 
 func (a *app) groupCommand() *cobra.Command {
-	var create, change settingFlags
+	given, flags := settingFlags(settings.Groups, "0")
 	var begin, to startFlags
 	var yes string
 	pause := func(use, short string, paused bool) *cobra.Command {
@@ -452,18 +368,14 @@ choose another start position or settings. An existing group keeps its position.
 			tercet group create orders billing
 			tercet group create orders billing --at end
 			tercet group create orders billing --ordered
-			tercet group create orders billing --time 2h --max-deliveries 5 --park`, cobra.ExactArgs(2), func(f *pflag.FlagSet) { create.group(f); begin.register(f) },
+			tercet group create orders billing --time 2h --max-deliveries 5 --park`, cobra.ExactArgs(2), func(f *pflag.FlagSet) { flags(f); begin.register(f) },
 			func(ctx context.Context, cl *client.Client, args []string) error {
-				settings, err := create.given()
-				if err != nil {
-					return err
-				}
 				at, err := begin.start(false)
 				if err != nil {
 					return err
 				}
 				_, none := cl.Group(ctx, args[0], args[1])
-				g, err := cl.CreateGroup(ctx, args[0], args[1], at, settings)
+				g, err := cl.CreateGroup(ctx, args[0], args[1], at, given)
 				if err != nil {
 					return err
 				}
@@ -475,16 +387,12 @@ choose another start position or settings. An existing group keeps its position.
 		a.verb("set TOPIC GROUP", "Change a group's settings", "Changes only the settings that you name.", `
 			tercet group set orders billing --max-deliveries 5 --park
 			tercet group set orders billing --max-concurrency 0
-			tercet group set orders billing --park=false -o json`, cobra.ExactArgs(2), change.group,
+			tercet group set orders billing --park=false -o json`, cobra.ExactArgs(2), flags,
 			func(ctx context.Context, cl *client.Client, args []string) error {
-				settings, err := change.given()
-				if err != nil {
-					return err
-				}
-				if len(settings) == 0 {
+				if len(given) == 0 {
 					return cli.Usage(errors.New("nothing to change: pass at least one setting flag"))
 				}
-				g, err := cl.ChangeGroup(ctx, args[0], args[1], settings)
+				g, err := cl.ChangeGroup(ctx, args[0], args[1], given)
 				if err != nil {
 					return err
 				}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -14,6 +15,7 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/internal/userfile"
 	"tercet.dev/tercet/server/wire"
 )
@@ -68,15 +70,16 @@ func (s *wholeTime) Type() string { return "time" }
 func (a *app) subscriptionCreate() *cobra.Command {
 	var c cli.Connection
 	var s wire.Subscription
-	var n struct{ concurrency, keyConcurrency, deliveries, inline, batch int64 }
-	retry, delay, lease, timeout, keep := wholeTime(60), wholeTime(0), wholeTime(60), wholeTime(1800), wholeTime(0)
+	var n struct{ inline, batch int64 }
+	retry, lease, timeout := wholeTime(60), wholeTime(60), wholeTime(1800)
+	given, registerSettings := settingFlags(settings.Subscriptions(), "default")
 	var files struct{ secret, token, cert, key, ca string }
 	var flags *pflag.FlagSet
 	cmd := &cobra.Command{
 		Use:   "create TOPIC",
 		Short: "Create a subscription, or replace the one of the same topic, group and deployment",
 		Long: `Creates a subscription. TOPIC is a name, or a prefix followed by *. The subscription is active when the
-command returns, and a new group starts at the beginning of the topic.
+command returns, or after --initial-delay. A new group starts at the beginning of the topic.
 
 A new subscription gets a random secret that signs its pushes (Standard Webhooks). The secret is printed
 only once. Your own secrets are read from files, to keep them out of the shell's history.`,
@@ -87,15 +90,15 @@ only once. Your own secrets are read from files, to keep them out of the shell's
 		Args: cobra.ExactArgs(1),
 		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
 			s.Topic = args[0]
+			if err := setSettings(&s, given); err != nil {
+				return cli.Usage(err)
+			}
 			for name, f := range map[string]struct {
 				from *int64
 				to   **int64
 			}{
-				"retry-after": {(*int64)(&retry), &s.RetryAfterSeconds}, "initial-delay": {(*int64)(&delay), &s.InitialDelaySeconds},
-				"max-concurrency": {&n.concurrency, &s.MaxConcurrency}, "max-deliveries": {&n.deliveries, &s.MaxDeliveries},
-				"inline-bytes": {&n.inline, &s.InlineBytesMax}, "lease": {(*int64)(&lease), &s.LeaseSeconds}, "answer-timeout": {(*int64)(&timeout), &s.TimeoutSeconds},
-				"parked-retention": {(*int64)(&keep), &s.ParkedRetentionSeconds}, "batch-size": {&n.batch, &s.BatchSize},
-				"key-concurrency": {&n.keyConcurrency, &s.KeyConcurrency},
+				"retry-after": {(*int64)(&retry), &s.RetryAfterSeconds}, "batch-size": {&n.batch, &s.BatchSize}, "inline-bytes": {&n.inline, &s.InlineBytesMax},
+				"lease": {(*int64)(&lease), &s.LeaseSeconds}, "answer-timeout": {(*int64)(&timeout), &s.TimeoutSeconds},
 			} {
 				if flags.Changed(name) {
 					*f.to = f.from
@@ -123,7 +126,7 @@ only once. Your own secrets are read from files, to keep them out of the shell's
 			if err != nil {
 				return err
 			}
-			return a.Print(out, func(w io.Writer) error {
+			return a.Print(settings.Subscription(&out), func(w io.Writer) error {
 				if _, err := fmt.Fprintf(w, "%s %s\n", out.ID, out.Change); err != nil {
 					return err
 				}
@@ -142,14 +145,7 @@ only once. Your own secrets are read from files, to keep them out of the shell's
 	flags.StringVar(&s.DeploymentID, "deployment", "", "only messages of this deployment `ID`")
 	flags.StringVar(&s.Type, "type", wire.PushV2Beta, "request format: queue/v2beta, or queue/v1beta, which never includes the payload")
 	flags.Var(&retry, "retry-after", "`time` to wait before retrying a failed delivery")
-	flags.Var(&delay, "initial-delay", "`time` before the first delivery of each message, and before the subscription starts")
-	flags.Int64Var(&n.concurrency, "max-concurrency", 0, "maximum `number` of messages in flight per topic (default: no limit)")
-	flags.BoolVar(&s.Ordered, "ordered", false, orderedUsage)
-	flags.BoolVar(&s.Fair, "fair", false, fairUsage)
-	flags.Int64Var(&n.keyConcurrency, "key-concurrency", 0, keyConcurrencyUsage+" (default: no limit)")
-	flags.Int64Var(&n.deliveries, "max-deliveries", 0, "maximum `number` of deliveries; then a message is dropped or parked (default: no limit)")
-	flags.BoolVar(&s.Park, "park", false, "keep messages that reach --max-deliveries as dead letters instead of dropping them")
-	flags.Var(&keep, "parked-retention", "minimum `time` to keep dead letters (default: the message's retention)")
+	registerSettings(flags)
 	flags.Int64Var(&n.inline, "inline-bytes", 256<<10, "largest payload in `bytes` to include in the request; 0 for none")
 	flags.Int64Var(&n.batch, "batch-size", 0, "send CloudEvents batches of up to this `number` of messages, 1 to 100; the response settles each (default: one message per request)")
 	flags.Var(&lease, "lease", "initial lease `time` of a pushed message")
@@ -182,7 +178,7 @@ func (a *app) subscriptionList() *cobra.Command {
 			}
 			if a.Output == cli.OutputJSON {
 				for i := range all {
-					if err := a.Print(all[i], nil); err != nil {
+					if err := a.Print(settings.Subscription(&all[i]), nil); err != nil {
 						return err
 					}
 				}
@@ -229,7 +225,7 @@ func (a *app) subscriptionShow() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Print(s, func(w io.Writer) error { return showSubscription(w, &s) })
+			return a.Print(settings.Subscription(&s), func(w io.Writer) error { return showSubscription(w, &s) })
 		}),
 	}
 	c.Register(cmd)
@@ -243,6 +239,9 @@ func showSubscription(w io.Writer, s *wire.Subscription) error {
 		{"max concurrency", bound(s.MaxConcurrency)}, {"max deliveries", bound(s.MaxDeliveries)}, {"then", afterDeliveries(s)}, {"inline up to", bound(s.InlineBytesMax) + " bytes"},
 		{"ordered", strconv.FormatBool(s.Ordered)}, {"fair", strconv.FormatBool(s.Fair)}, {"key concurrency", bound(s.KeyConcurrency)},
 		{"lease", seconds(s.LeaseSeconds)}, {"answer within", seconds(s.TimeoutSeconds)}, {"source", orDash(s.Source)}, {"created", s.CreatedAt}, {"changed", s.ChangedAt},
+	}
+	for _, setting := range settings.Subscriptions().InExtra() {
+		rows = append(rows, []string{strings.ToLower(setting.Label), settingText(setting, s)})
 	}
 	if s.BatchSize != nil {
 		rows = append(rows, []string{"batch size", bound(s.BatchSize)})
@@ -362,7 +361,7 @@ secrets, so you can update the endpoint without failures.`,
 			if err != nil {
 				return err
 			}
-			return a.Print(out, func(w io.Writer) error {
+			return a.Print(settings.Subscription(&out), func(w io.Writer) error {
 				_, err := fmt.Fprintln(w, out.Secret)
 				return err
 			})

@@ -1,0 +1,115 @@
+package clientcmd
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+	"strconv"
+
+	"github.com/spf13/pflag"
+
+	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/server/wire"
+)
+
+// settingFlag is the flag of one setting. It stores its value in given, and leaves the range check to the server.
+type settingFlag struct {
+	setting *settings.Setting
+	given   client.Settings
+}
+
+// settingFlags returns the settings that the command line will give, and a function that registers their flags.
+func settingFlags(table settings.Table, zero string) (client.Settings, func(*pflag.FlagSet)) {
+	given := client.Settings{}
+	return given, func(flags *pflag.FlagSet) {
+		for _, s := range table {
+			switch {
+			case s.Flag == "":
+			case s.Type == settings.Bool:
+				flags.VarPF(settingFlag{s, given}, s.Flag, "", s.Help).NoOptDefVal = "true"
+			case s.Type == settings.Deployment || s.Type == settings.Deployments:
+				flags.Var(settingFlag{s, given}, s.Flag, s.Help)
+			default:
+				flags.Var(settingFlag{s, given}, s.Flag, fmt.Sprintf("%s (%s: %s)", s.Help, zero, s.Default))
+			}
+		}
+	}
+}
+
+// Set implements pflag.Value.
+func (f settingFlag) Set(text string) (err error) {
+	var v settings.Value
+	switch s := f.setting; {
+	case s.Type == settings.Bool:
+		f.given[s.Name], err = strconv.ParseBool(text)
+		return err
+	case s.Type == settings.Deployment:
+		v.Names = []string{text}
+	case s.Type == settings.Seconds:
+		var t wholeTime
+		if err = t.Set(text); t < 0 {
+			err = errors.New("want a time that is not negative")
+		}
+		v.N = uint64(t)
+	case s.Type.JSON == "integer":
+		if v.N, err = strconv.ParseUint(text, 0, 64); err != nil {
+			err = errors.New("want a whole number that is not negative")
+		}
+	default:
+		v, err = s.ParseText(text)
+	}
+	f.given[f.setting.Name] = f.setting.JSON(v)
+	return err
+}
+
+// String implements pflag.Value.
+func (f settingFlag) String() string {
+	if v, ok := f.given[f.setting.Name]; ok {
+		return fmt.Sprint(v)
+	}
+	return ""
+}
+
+// Type implements pflag.Value.
+func (f settingFlag) Type() string {
+	switch f.setting.Type {
+	case settings.Bool:
+		return "bool"
+	case settings.Seconds:
+		return "time"
+	}
+	return f.setting.Type.Syntax
+}
+
+// setSettings stores group settings, given by their JSON names, in a subscription.
+func setSettings(s *wire.Subscription, given map[string]any) error {
+	data, err := json.Marshal(given)
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(data, settings.Subscription(s))
+}
+
+// settingText formats a group setting of a subscription.
+func settingText(setting *settings.Setting, s *wire.Subscription) string {
+	v := setting.Get(s)
+	if v.IsZero() && setting.Type != settings.Bool && !setting.ExplicitZero {
+		return "-"
+	}
+	return fmt.Sprint(setting.JSON(v))
+}
+
+// manifestSettings are the group settings of a subscription in a manifest.
+type manifestSettings map[string]any
+
+// Keys implements userfile.Keyed.
+func (manifestSettings) Keys() map[string]reflect.Type {
+	types := map[string]reflect.Type{"boolean": reflect.TypeFor[bool](), "integer": reflect.TypeFor[int64](), "string": reflect.TypeFor[string]()}
+	keys := map[string]reflect.Type{}
+	for _, s := range settings.Subscriptions() {
+		keys[s.Name] = types[s.Type.JSON]
+	}
+	return keys
+}

@@ -1,0 +1,158 @@
+package compat
+
+import (
+	"slices"
+	"strings"
+
+	"tercet.dev/tercet/compat/resp"
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/settings"
+)
+
+// TERCET SETGROUP, GETGROUP, SETSTREAM and GETSTREAM offer the rows of internal/settings that have a Valkey name.
+
+func offered(table settings.Table) settings.Table {
+	return table.Where(func(s *settings.Setting) bool { return s.Valkey != "" })
+}
+
+// parseSettings stores pairs of name and value in holder, and returns the settings that they name, or an error reply.
+func (c *conn) parseSettings(a [][]byte, table settings.Table, holder any) (named settings.Table, failure string) {
+	table = offered(table)
+	for pair := range slices.Chunk(a, 2) {
+		i := slices.IndexFunc(table, func(s *settings.Setting) bool { return is(pair[0], s.Valkey) })
+		if i < 0 {
+			return nil, "ERR unknown setting '" + clip(pair[0], 128) + "'. Try TERCET HELP."
+		}
+		if len(pair) == 1 {
+			return nil, errSyntax
+		}
+		s := table[i]
+		v, want := parseSetting(s, pair[1])
+		if want != "" {
+			return nil, "ERR the value of '" + s.Valkey + "' must be " + want
+		}
+		if s.Level > 0 {
+			if failure = c.needLevel(s.Valkey, s.Level); failure != "" {
+				return nil, failure
+			}
+		}
+		if s.Set(holder, v); !slices.Contains(named, s) {
+			named = append(named, s)
+		}
+	}
+	return named, ""
+}
+
+// parseSetting returns a value, or what it should have been.
+func parseSetting(s *settings.Setting, text []byte) (v settings.Value, want string) {
+	switch {
+	case s.Type == settings.Bool && is(text, "yes"):
+		v.N = 1
+	case s.Type == settings.Bool && is(text, "no"):
+	case s.Type == settings.Bool:
+		want = "YES or NO"
+	case s.Type.JSON == "integer":
+		low, high := s.Min, s.Max
+		if s.ValkeyMax > 0 {
+			low, high = 0, s.ValkeyMax
+		}
+		n, ok := resp.ParseInt(text)
+		if v.N = uint64(n); !ok || n < 0 || v.N > high || n > 0 && v.N < low {
+			want = "a whole number from " + itoa(int64(low)) + " to " + itoa(int64(high))
+		}
+	default:
+		var err error
+		if v, err = s.ParseText(string(text)); err != nil || s.Check(v) != nil {
+			want = s.Type.Description
+		}
+	}
+	return v, want
+}
+
+// writeSettings writes a map of the settings in holder, followed by one counter.
+func writeSettings(w *resp.Buffer, table settings.Table, holder any, counter string, count int64) {
+	table = offered(table)
+	w.Map(len(table) + 1)
+	for _, s := range table {
+		w.String(s.Valkey)
+		switch v := s.JSON(s.Get(holder)).(type) {
+		case bool:
+			w.String(map[bool]string{true: "yes", false: "no"}[v])
+		case uint64:
+			w.Int(int64(v))
+		case []string:
+			w.String(strings.Join(v, ","))
+		case string:
+			w.String(v)
+		}
+	}
+	w.String(counter)
+	w.Int(count)
+}
+
+// settingsHelp returns the lines of TERCET HELP for a table.
+func settingsHelp(table settings.Table) (lines []string) {
+	for _, s := range offered(table) {
+		syntax := "<" + s.Type.Syntax + ">"
+		if s.Type == settings.Bool {
+			syntax = "YES|NO"
+		}
+		lines = append(lines, "    * "+strings.ToUpper(s.Valkey)+" "+syntax, "      "+s.Sentence())
+	}
+	return lines
+}
+
+func buildSetGroup(c *conn, a [][]byte) (operation, bool) {
+	key, group := string(a[2]), string(a[3])
+	set := &engine.GroupSet{Topic: key, Group: group, Settings: new(engine.GroupSettings)}
+	named, failure := c.parseSettings(a[4:], settings.Groups, set.Settings)
+	if failure != "" {
+		return c.fail(failure)
+	}
+	set.Only, set.Also = named.Selection()
+	return operation{command: set, size: len(key) + len(group) + 64,
+		word: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+			if !noGroup(w, r, key, group) {
+				w.OK()
+			}
+		}}, true
+}
+
+func buildGetGroup(_ *conn, a [][]byte) (operation, bool) {
+	key, group := string(a[2]), string(a[3])
+	return operation{query: &engine.Query{Kind: engine.QueryGroup, Topic: key, Group: group}, block: noBlock,
+		word: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+			switch {
+			case noGroup(w, r, key, group):
+			case len(a.Groups) != 1:
+				w.Error(errNoGroup(key, group))
+			default:
+				writeSettings(w, settings.Groups, &a.Groups[0].Settings, "parked", int64(a.Groups[0].Parked))
+			}
+		}}, true
+}
+
+func buildSetStream(c *conn, a [][]byte) (operation, bool) {
+	set := &engine.TopicSet{Topic: string(a[2]), Settings: new(engine.TopicSettings)}
+	named, failure := c.parseSettings(a[3:], settings.Topics, set.Settings)
+	if failure != "" {
+		return c.fail(failure)
+	}
+	set.Only, set.Also = named.Selection()
+	return operation{command: set, size: len(set.Topic) + 64, word: wordOK}, true
+}
+
+func buildGetStream(_ *conn, a [][]byte) (operation, bool) {
+	return operation{query: &engine.Query{Kind: engine.QueryTopic, Topic: string(a[2])}, block: noBlock,
+		word: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+			switch {
+			case r.Code != errs.OK:
+				w.Error(refusalText(r.Code))
+			case len(a.Topics) != 1:
+				w.Error(errNoKey)
+			default:
+				writeSettings(w, settings.Topics, &a.Topics[0].Settings, "delayed", int64(a.Topics[0].Delayed))
+			}
+		}}, true
+}
