@@ -5,7 +5,7 @@ import (
 	"syscall"
 )
 
-// allocated is the space a file takes.
+// allocated returns the disk space allocated to a file.
 func allocated(info fs.FileInfo) int64 {
 	if st, ok := info.Sys().(*syscall.Stat_t); ok {
 		return st.Blocks * 512

@@ -4,5 +4,5 @@ package bench
 
 import "io/fs"
 
-// allocated is the space a file takes, as far as its length tells.
+// allocated approximates a file's disk space by its length.
 func allocated(info fs.FileInfo) int64 { return info.Size() }

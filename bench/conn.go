@@ -16,23 +16,24 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// conn is an HTTP/1.1 client for one connection and one request at a time. It exists because the client's CPU is the
-// servers' loss on a machine that runs both: a request is one write of bytes prepared beforehand, an answer is parsed
-// in place, and neither allocates. It understands what Tercet's own server sends, and fails loudly on anything else.
+// conn is a minimal HTTP/1.1 client for one request at a time. The benchmark shares its CPUs with the servers, so conn writes prebuilt
+// requests and parses responses in place, without allocating. It understands only what Tercet's server sends, and returns an error for
+// anything else.
 type conn struct {
 	addrs   []string
-	at      int // the address in use
+	at      int // index of the current address
 	timeout time.Duration
 	used    time.Time // when the last request began
 
 	c    net.Conn
-	open atomic.Pointer[net.Conn] // the same, for interrupt
-	// bound is the context whose end interrupts requests, until unbind. It is the same for all requests of a run.
+	open atomic.Pointer[net.Conn] // c, for interrupt to use from other goroutines
+	// bound is the context whose cancellation interrupts requests. A run uses one context for all its requests, so it is registered only
+	// once.
 	bound  context.Context
 	unbind func() bool
 	r      *bufio.Reader
-	body   []byte // of the last answer, used again for the next one
-	// pieces and out are a request as it is written.
+	body   []byte // the last response's body; the buffer is reused
+	// pieces and out are reusable buffers for the vectored write of a request.
 	pieces [2][]byte
 	out    net.Buffers
 }
@@ -43,12 +44,12 @@ const dialTimeout = time.Second
 // idleMax is how long a connection is reused after a request. A node closes it after two idle minutes.
 const idleMax = time.Minute
 
-// newConn returns a client that connects to addrs[first] when it is needed, and to the next address after a failure.
+// newConn returns a client that connects lazily to addrs[first], and moves to the next address after a failure.
 func newConn(addrs []string, first int, timeout time.Duration) *conn {
 	return &conn{addrs: addrs, at: first % len(addrs), timeout: timeout, r: bufio.NewReaderSize(nil, 16<<10)}
 }
 
-// answer is what is read of a response.
+// answer is a parsed HTTP response.
 type answer struct {
 	status int
 	// zones is the header Tercet-Zones, -1 if absent.
@@ -57,10 +58,10 @@ type answer struct {
 	body []byte
 }
 
-// interrupt makes a request that waits return at once. Any goroutine may call it.
+// interrupt makes a blocked request return at once. Any goroutine may call it.
 func (c *conn) interrupt() {
 	if open := c.open.Load(); open != nil {
-		_ = (*open).SetDeadline(time.Unix(1, 0)) // fails on a closed connection, which nobody waits for
+		_ = (*open).SetDeadline(time.Unix(1, 0)) // fails only if the connection is already closed
 	}
 }
 
@@ -75,7 +76,7 @@ func (c *conn) bind(ctx context.Context) {
 	c.bound, c.unbind = ctx, context.AfterFunc(ctx, c.interrupt)
 }
 
-// Close closes the connection for good.
+// Close closes the connection and releases its context.
 func (c *conn) Close() error {
 	if c.unbind != nil {
 		c.unbind()
@@ -94,7 +95,7 @@ func (c *conn) hangUp() error {
 	return err
 }
 
-// connect connects unless it is connected.
+// connect dials the current address unless a connection is open.
 func (c *conn) connect(ctx context.Context) error {
 	if c.c != nil {
 		return nil
@@ -112,8 +113,8 @@ func (c *conn) connect(ctx context.Context) error {
 	return nil
 }
 
-// do sends a complete request, in one or two pieces, and reads the answer. After an error the outcome is unknown,
-// the connection is closed, and the next request goes to the next address.
+// do sends a request, given as head and optional body, and reads the response. After an I/O error the outcome is unknown: the connection is
+// closed, and the next request uses the next address.
 func (c *conn) do(ctx context.Context, head, body []byte) (answer, error) {
 	c.bind(ctx)
 	if time.Since(c.used) > idleMax {
@@ -127,7 +128,7 @@ func (c *conn) do(ctx context.Context, head, body []byte) (answer, error) {
 		c.turn()
 		return answer{}, errs.Of(errs.NotLeader).With(err) // nothing was sent
 	}
-	// Only now: an interruption that came before the deadline was set would have been undone by it.
+	// Check ctx after SetDeadline, which would have overwritten an earlier interrupt.
 	if err := ctx.Err(); err != nil {
 		return answer{}, err
 	}
@@ -137,24 +138,24 @@ func (c *conn) do(ctx context.Context, head, body []byte) (answer, error) {
 		return a, errs.Of(errs.OutcomeUnknown).With(err)
 	}
 	if !again {
-		_ = c.hangUp() // everything was read
+		_ = c.hangUp() // the response is complete, so the error does not matter
 	}
 	return a, nil
 }
 
 // turn closes the connection and makes the next request go to the next address.
 func (c *conn) turn() {
-	_ = c.hangUp() // what it says of a broken connection is not news
+	_ = c.hangUp() // the connection is already broken
 	c.at = (c.at + 1) % len(c.addrs)
 }
 
-// exchange reports as again whether the connection can be used for another request.
+// exchange writes a request and reads its response. again reports whether the connection can be reused.
 func (c *conn) exchange(head, body []byte) (a answer, again bool, err error) {
 	if len(body) == 0 {
 		_, err = c.c.Write(head)
 	} else {
 		c.pieces = [2][]byte{head, body}
-		c.out = c.pieces[:] // WriteTo takes it apart
+		c.out = c.pieces[:] // WriteTo consumes the slice
 		_, err = c.out.WriteTo(c.c)
 	}
 	if err != nil {
@@ -211,13 +212,13 @@ func (c *conn) read() (a answer, again bool, err error) {
 	case length >= 0:
 		err = c.append(length)
 	default:
-		err = errors.New("an answer without a length")
+		err = errors.New("response has no Content-Length")
 	}
 	a.body = c.body
 	return a, again, err
 }
 
-// is compares without regard to case; to is in lower case.
+// is reports whether b equals to, ignoring case. to must be in lower case.
 func is(b []byte, to string) bool {
 	if len(b) != len(to) {
 		return false
@@ -233,7 +234,7 @@ func is(b []byte, to string) bool {
 	return true
 }
 
-// line reads one line without its end. It is valid until the next read.
+// line reads one line without its line ending. The result is valid until the next read.
 func (c *conn) line() ([]byte, error) {
 	line, err := c.r.ReadSlice('\n')
 	if err != nil {
@@ -246,14 +247,14 @@ func (c *conn) line() ([]byte, error) {
 	return line, nil
 }
 
-// answerBytesMax bounds what is read of one answer.
+// answerBytesMax limits the size of a response.
 const answerBytesMax = 64 << 20
 
-// append reads n bytes behind what the body has.
+// append reads n more bytes into c.body.
 func (c *conn) append(n int64) error {
 	have := len(c.body)
 	if n > answerBytesMax-int64(have) {
-		return fmt.Errorf("an answer of more than %d bytes", int64(answerBytesMax))
+		return fmt.Errorf("response is larger than %d bytes", int64(answerBytesMax))
 	}
 	if need := have + int(n); cap(c.body) < need {
 		c.body = append(make([]byte, 0, max(need, 2*cap(c.body))), c.body...)
@@ -281,7 +282,7 @@ func (c *conn) chunks() error {
 			return err
 		}
 		if len(line) != 0 {
-			return fmt.Errorf("behind a chunk of %d bytes stands %.20q", size, line)
+			return fmt.Errorf("a chunk of %d bytes is followed by %.20q", size, line)
 		}
 		if size == 0 {
 			return nil
@@ -289,7 +290,7 @@ func (c *conn) chunks() error {
 	}
 }
 
-// failure makes an error of an answer that is no success.
+// failure converts an error response to an error.
 func (a answer) failure() error {
 	code := errs.Internal
 	if name := stringMember(a.body, "code"); name != "" {

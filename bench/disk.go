@@ -10,19 +10,19 @@ import (
 	"time"
 )
 
-// Disk is what the kernel says about a disk.
+// Disk describes a block device, as reported by the kernel.
 type Disk struct {
 	Name string `json:"name"`
-	// WriteCache is "write back" if the disk has said that its cache forgets with the power, so that syncs flush it, and
-	// "write through" if syncs take for safe whatever the disk has accepted.
+	// WriteCache is "write back" if the disk reports a volatile cache, which syncs then flush. It is "write through" if completed writes
+	// are assumed to be durable.
 	WriteCache string `json:"writeCache"`
-	// FUA disks write single blocks past their cache.
+	// FUA is set if the disk supports Force Unit Access: single writes that bypass its cache.
 	FUA        bool `json:"fua"`
 	Rotational bool `json:"rotational"`
 }
 
-// disksUnder finds the disks below a block device by its number, such as "254:1": of a partition the disk that it is on, of
-// a volume of the device mapper or a RAID all that it is made of. It finds none where sys, which is /sys, has nothing.
+// disksUnder returns the disks behind a block device number such as "254:1": a partition's disk, or all members of a device-mapper or RAID
+// volume. sys is the path of /sys. It returns nil if the device is not listed there.
 func disksUnder(sys, number string) []Disk {
 	device, err := filepath.EvalSymlinks(filepath.Join(sys, "dev", "block", number))
 	if err != nil {
@@ -65,15 +65,14 @@ func disksOf(device string) []Disk {
 	return []Disk{d}
 }
 
-// What a sync takes at least if the data is where it stays when the power fails: a plate has to turn, flash has to be
-// programmed.
+// The shortest plausible times for a sync that reaches a spinning disk's platter or an SSD's flash. A faster one ended in a cache.
 const (
 	plateSync = 2 * time.Millisecond
 	flashSync = 200 * time.Microsecond
 )
 
-// DiskText writes, as a paragraph below a table, what the kernel knows about the disks and what it can mean that a sync
-// took so long. It is silent where the kernel knows nothing.
+// DiskText writes a paragraph that describes the disks, with a warning if the measured sync time is implausibly short. It writes nothing if
+// disks is empty.
 func DiskText(w io.Writer, disks []Disk, sync time.Duration) error {
 	if len(disks) == 0 {
 		return nil
@@ -81,28 +80,28 @@ func DiskText(w io.Writer, disks []Disk, sync time.Duration) error {
 	var b strings.Builder
 	rotational := false
 	for _, d := range disks {
-		cache, fua, kind := "syncs flush its cache", "no FUA", "not rotating"
+		cache, fua, kind := "syncs flush its cache", "no FUA", "non-rotational"
 		if d.WriteCache == "write through" {
-			cache = "syncs do not flush its cache, since it says that this is safe"
+			cache = "it reports no volatile cache, so syncs flush nothing"
 		}
 		if d.FUA {
 			fua = "FUA"
 		}
 		if d.Rotational {
-			rotational, kind = true, "rotating"
+			rotational, kind = true, "rotational"
 		}
-		fmt.Fprintf(&b, "\n%s: %s (%s), %s, %s as far as it says.", d.Name, d.WriteCache, cache, fua, kind)
+		fmt.Fprintf(&b, "\n%s: %s (%s), %s, reported as %s.", d.Name, d.WriteCache, cache, fua, kind)
 	}
 	quick := ""
 	switch {
 	case sync > 0 && sync < flashSync:
-		quick = "quicker than flash can be programmed, so that a memory answers it"
+		quick = "too fast for flash, so it ends in a write cache"
 	case sync > 0 && sync < plateSync && rotational:
-		quick = "quicker than a plate turns, so that the disk is none that rotates or a memory answers it"
+		quick = "too fast for a spinning disk, so this is an SSD or a write cache"
 	}
 	if quick != "" {
-		fmt.Fprintf(&b, "\nA sync in %s ms is %s. That is as good as\na disk if capacitors or a battery keep the memory, and a lie if it is a plain cache, be it of the disk or of\n"+
-			"a virtual machine's host. The data sheet or the provider knows which.", formatMillis(sync.Microseconds()), quick)
+		fmt.Fprintf(&b, "\nA sync in %s ms is %s.\nA cache with a battery or capacitors is durable. A volatile one, in the disk or in a virtual machine's host,\n"+
+			"loses synced data in a power failure. Check the data sheet or ask the provider.", formatMillis(sync.Microseconds()), quick)
 	}
 	_, err := fmt.Fprintln(w, b.String())
 	return err

@@ -2,5 +2,5 @@
 
 package bench
 
-// disksBelow finds nothing: there is no /sys.
+// disksBelow returns nil, because this platform has no /sys.
 func disksBelow(string) []Disk { return nil }

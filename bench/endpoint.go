@@ -15,8 +15,8 @@ import (
 	"time"
 )
 
-// Endpoint is a listener inside a server process that runs workloads against the process's own node and hands out
-// profiles. It is opened by a hidden flag, on a loopback address only, and asks nobody who they are.
+// Endpoint is a listener inside a server process that runs workloads against its own node and serves profiles. A hidden flag opens it. It
+// has no authentication, so it listens only on loopback.
 type Endpoint struct {
 	node   Node
 	l      net.Listener
@@ -31,7 +31,7 @@ func Listen(addr string, node Node) (*Endpoint, error) {
 		return nil, err
 	}
 	if !tcp.IP.IsLoopback() {
-		return nil, fmt.Errorf("%s is no loopback address", addr)
+		return nil, fmt.Errorf("%s is not a loopback address", addr)
 	}
 	l, err := net.ListenTCP("tcp", tcp)
 	if err != nil {
@@ -43,7 +43,7 @@ func Listen(addr string, node Node) (*Endpoint, error) {
 	mux.HandleFunc("GET /debug/pprof/", pprof.Index)
 	mux.HandleFunc("GET /debug/pprof/profile", pprof.Profile)
 	mux.HandleFunc("GET /debug/pprof/trace", pprof.Trace)
-	// Blocking is recorded only while somebody looks.
+	// Block and mutex profiling have a cost, so they are turned on only on request.
 	mux.HandleFunc("POST /debug/contention", func(_ http.ResponseWriter, r *http.Request) {
 		on := r.URL.Query().Get("on") == "true"
 		rate, fraction := 0, 0
@@ -72,9 +72,9 @@ func (e *Endpoint) Close() error {
 	return err
 }
 
-// event is one line of the answer to POST /load.
+// event is one line of the response to POST /load.
 type event struct {
-	// Phase is "begin" when the part that counts begins, "progress", "end" when it has ended, or "result".
+	// Phase is "begin" or "end" for the bounds of the measured period, "progress", or "result".
 	Phase        string  `json:"phase"`
 	Published    int64   `json:"published,omitempty"`
 	Acknowledged int64   `json:"acknowledged,omitempty"`
@@ -82,7 +82,7 @@ type event struct {
 	Error        string  `json:"error,omitempty"`
 }
 
-// load runs the workload of the request's body and answers with a line of JSON per event, each as it happens.
+// load runs the workload in the request's body, and streams one line of JSON per event.
 func (e *Endpoint) load(w http.ResponseWriter, r *http.Request) {
 	var workload Workload
 	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, 1<<16)).Decode(&workload); err != nil {
@@ -98,7 +98,7 @@ func (e *Endpoint) load(w http.ResponseWriter, r *http.Request) {
 	say := func(ev event) {
 		mu.Lock()
 		defer mu.Unlock()
-		_ = enc.Encode(ev) // if nobody listens any more the request's context ends the run
+		_ = enc.Encode(ev) // if the client has disconnected, the request's context ends the run
 		_ = flush()
 	}
 	driver := &NodeDriver{Node: e.node, Workload: workload}
@@ -115,7 +115,7 @@ func (e *Endpoint) load(w http.ResponseWriter, r *http.Request) {
 	say(last)
 }
 
-// RunRemote has the endpoint at addr run a workload. The hook Published is not called.
+// RunRemote runs a workload on the Endpoint at addr. The Published hook is not called.
 func RunRemote(ctx context.Context, addr string, w Workload, hooks Hooks) (*Result, error) {
 	body, err := json.Marshal(w)
 	if err != nil {
@@ -132,8 +132,8 @@ func RunRemote(ctx context.Context, addr string, w Workload, hooks Hooks) (*Resu
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		text, _ := io.ReadAll(io.LimitReader(resp.Body, 4<<10)) // as much of the reason as there is
-		return nil, fmt.Errorf("the leader's endpoint answers %s: %s", resp.Status, bytes.TrimSpace(text))
+		text, _ := io.ReadAll(io.LimitReader(resp.Body, 4<<10)) // best effort
+		return nil, fmt.Errorf("the leader's endpoint returned %s: %s", resp.Status, bytes.TrimSpace(text))
 	}
 	call := func(f func()) {
 		if f != nil {

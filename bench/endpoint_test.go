@@ -119,7 +119,7 @@ func TestEndpointRefuses(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer e.Close()
-	if _, err := RunRemote(t.Context(), e.Addr(), Workload{}, Hooks{}); err == nil || !strings.Contains(err.Error(), "no topic") {
+	if _, err := RunRemote(t.Context(), e.Addr(), Workload{}, Hooks{}); err == nil || !strings.Contains(err.Error(), "a topic is required") {
 		t.Errorf("an empty workload: %v", err)
 	}
 	resp, err := http.Post("http://"+e.Addr()+"/load", "application/json", strings.NewReader("{"))

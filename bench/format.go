@@ -17,7 +17,7 @@ func FormatBytes(n int64) string {
 	return fmt.Sprintf("%.1f %s", v, units[0])
 }
 
-// FormatCount writes a number with thin groups of three digits: 151 700.
+// FormatCount formats a number in groups of three digits: 151 700.
 func FormatCount(n float64) string {
 	s := fmt.Sprintf("%.0f", n)
 	sign := ""
@@ -30,7 +30,7 @@ func FormatCount(n float64) string {
 	return sign + s
 }
 
-// formatMillis writes a duration in milliseconds with as many digits as it has.
+// formatMillis formats microseconds as milliseconds, with fewer decimals for larger values.
 func formatMillis(us int64) string {
 	switch ms := float64(us) / 1000; {
 	case ms < 10:

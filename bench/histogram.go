@@ -9,16 +9,15 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 )
 
-// What a Histogram can hold, in microseconds. Longer times are recorded as the longest.
+// The range of a Histogram, in microseconds. Longer times are recorded as histogramMax.
 const (
 	histogramMin    = 1
 	histogramMax    = int64(10 * time.Minute / time.Microsecond)
 	histogramDigits = 3
 )
 
-// Histogram is a set of durations with a resolution of a microsecond or three digits, whichever is coarser.
-// Its methods may be called from any goroutine. As JSON it is the standard serialised form of HdrHistogram
-// (version 2, compressed, base64), which the tools around HdrHistogram read.
+// Histogram records durations with a resolution of one microsecond or three significant digits, whichever is coarser. It is safe for
+// concurrent use. Its JSON form is HdrHistogram's standard encoding (version 2, compressed, base64), which HdrHistogram tools can read.
 type Histogram struct {
 	mu sync.Mutex
 	h  *hdrhistogram.Histogram
@@ -58,7 +57,7 @@ func (h *Histogram) Count() int64 {
 	return h.h.TotalCount()
 }
 
-// Quantile returns the duration that percent of all do not exceed; zero when there are none.
+// Quantile returns the given percentile, or zero if the histogram is empty.
 func (h *Histogram) Quantile(percent float64) time.Duration {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -82,7 +81,7 @@ func (h *Histogram) Mean() time.Duration {
 	return time.Duration(h.h.Mean() * float64(time.Microsecond))
 }
 
-// Percentiles are the figures of a report.
+// Percentiles summarise a Histogram.
 type Percentiles struct {
 	Count int64 `json:"count"`
 	// In microseconds.
@@ -94,7 +93,7 @@ type Percentiles struct {
 	Mean int64 `json:"meanus"`
 }
 
-// Percentiles returns the figures of a report.
+// Percentiles summarises the histogram.
 func (h *Histogram) Percentiles() Percentiles {
 	us := func(d time.Duration) int64 { return int64(d / time.Microsecond) }
 	return Percentiles{
@@ -130,7 +129,7 @@ func (h *Histogram) UnmarshalJSON(data []byte) error {
 	return nil
 }
 
-// recorder gathers one goroutine's durations, so that the histogram's lock is taken once in a while.
+// recorder buffers one goroutine's durations, so that the histogram's lock is taken once per batch.
 type recorder struct {
 	to   *Histogram
 	n    int

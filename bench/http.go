@@ -18,10 +18,9 @@ import (
 
 // HTTPDriver drives a cluster over the queue protocol, one connection per publisher and consumer.
 type HTTPDriver struct {
-	// Addrs are the nodes' HTTP addresses. Publisher i starts at the i-th and goes on to the next one after a
-	// failure.
+	// Addrs are the nodes' HTTP addresses. Publisher i starts at address i, and moves to the next after a failure.
 	Addrs []string
-	// Workload is what the requests are made for.
+	// Workload is the workload to build requests for.
 	Workload Workload
 	// Multipart sends batches as multipart/mixed instead of the compact framing.
 	Multipart bool
@@ -33,7 +32,7 @@ type HTTPDriver struct {
 	requests *requests
 }
 
-// Prepare makes the requests that publishers send. It is called once, before the driver is used.
+// Prepare builds the requests that publishers send. Call it once, before using the driver.
 func (d *HTTPDriver) Prepare() error {
 	if len(d.Addrs) == 0 {
 		return errors.New("no server address")
@@ -52,7 +51,7 @@ func (d *HTTPDriver) request(topic string, bodies [][]byte) request {
 	path, contentType := "/api/v3/topic/"+topic, wire.MediaOctets
 	var body []byte
 	retention := strconv.FormatInt(int64(w.Retention/time.Second), 10)
-	var inHead string // retention belongs to the request, in a batch as well
+	var inHead string // extra request headers
 	var frameHead []byte
 	if w.Keyed {
 		frameHead = []byte(wire.HeaderIdempotencyKey + ": " + keyPlace + "\n")
@@ -85,7 +84,7 @@ func (d *HTTPDriver) request(topic string, bodies [][]byte) request {
 		head.WriteString(wire.HeaderDurability + ": all\r\n")
 	}
 	if w.Keyed && w.Batch == 1 {
-		// The key is put into what is sent as the body, so that the head goes there, too.
+		// Keys are patched into request.body, so put the headers there too.
 		fmt.Fprintf(&head, "%s: %s\r\n\r\n%s", wire.HeaderIdempotencyKey, keyPlace, body)
 		return request{body: []byte(head.String())}
 	}
@@ -119,7 +118,7 @@ func (p *httpPublisher) Publish(ctx context.Context, due time.Time) (Ack, error)
 	}
 	if a.status != http.StatusCreated && a.status != http.StatusOK {
 		if a.status == http.StatusServiceUnavailable || a.status == http.StatusTooManyRequests {
-			p.turn() // the next attempt goes elsewhere
+			p.turn() // try the next node
 		}
 		return Ack{Stamp: p.stamp}, a.failure()
 	}
@@ -212,10 +211,10 @@ func (c *httpConsumer) Overlap() func(ctx context.Context) (int, error) {
 // Close implements Consumer.
 func (c *httpConsumer) Close() error { return errors.Join(c.conn.Close(), c.settler.conn.Close()) }
 
-// settler acknowledges on a connection of its own, so that the next receive need not wait for it.
+// settler acknowledges on a separate connection, so that the next receive need not wait for it.
 type settler struct {
 	conn *conn
-	head string // up to the length
+	head string // the request's head, up to the value of Content-Length
 	body []byte
 }
 

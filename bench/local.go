@@ -12,20 +12,20 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// Node is what a load inside a node's own process needs of it. *raft.Node is one.
+// Node is the interface that in-process workloads use. *raft.Node implements it.
 type Node interface {
 	Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
 }
 
 var _ Node = (*raft.Node)(nil)
 
-// submitter is a Node that takes commands without waiting for their results.
+// submitter is a Node that also accepts proposals asynchronously.
 type submitter interface {
 	Submit(p raft.Proposal, done func(raft.Reply, error))
 }
 
-// NodeDriver drives a node from inside its process: the replicated queue without HTTP. Commands are encoded
-// beforehand, so that a publish costs what the node makes of it and next to nothing before that.
+// NodeDriver drives a node from inside its process, which measures replication without a protocol. Commands are encoded in advance, so the
+// driver itself adds almost no cost.
 type NodeDriver struct {
 	Node     Node
 	Workload Workload
@@ -33,7 +33,7 @@ type NodeDriver struct {
 	requests *requests
 }
 
-// Prepare encodes the commands that publishers propose. It is called once, before the driver is used.
+// Prepare encodes the commands that publishers propose. Call it once, before using the driver.
 func (d *NodeDriver) Prepare() {
 	if d.Workload.Publishers > 0 {
 		d.requests = prepare(d.Workload, d.command)
@@ -68,7 +68,7 @@ type nodePublisher struct {
 	require raft.Require
 }
 
-// proposal makes the next one. The node keeps it, so that a marked body has to be one of its own.
+// proposal returns the next proposal. The node retains the command, so one built in the feed's reused buffer is copied.
 func (p *nodePublisher) proposal(due time.Time) (request, raft.Proposal) {
 	req := p.take(due)
 	command := req.body
@@ -108,7 +108,7 @@ func (p *nodePublisher) Send(ctx context.Context, due time.Time, done func(Ack, 
 	return nil
 }
 
-// failed is the error of a reply that is no success.
+// failed returns err, or the reply's code as an error if it is not OK.
 func failed(reply raft.Reply, err error) error {
 	if err == nil && reply.Code != errs.OK {
 		return errs.Of(reply.Code)

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// Machine is where and with what a measurement was made.
+// Machine describes the hardware and software of a measurement.
 type Machine struct {
 	CPUs       int    `json:"cpus"`
 	CPU        string `json:"cpu,omitempty"`
@@ -21,7 +21,7 @@ type Machine struct {
 	Pebble   string `json:"pebble,omitempty"`
 }
 
-// ThisMachine describes the machine of this process. dir is where the servers' data is, if it is here.
+// ThisMachine describes the local machine. dir is the servers' data directory, or empty if they are remote.
 func ThisMachine(dir string) Machine {
 	m := Machine{CPUs: runtime.NumCPU(), Platform: runtime.GOOS + "/" + runtime.GOARCH, Go: runtime.Version()}
 	if text, err := os.ReadFile("/proc/sys/kernel/osrelease"); err == nil {
@@ -68,7 +68,7 @@ func filesystemOf(mounts, path string) string {
 			continue
 		}
 		at := strings.TrimSuffix(fields[1], "/")
-		// The last of equal mount points covers the others.
+		// If a mount point is listed twice, the later mount hides the earlier one.
 		if (path == at || strings.HasPrefix(path, at+"/")) && len(at) >= best {
 			best, found = len(at), fields[2]
 		}

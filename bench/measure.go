@@ -9,10 +9,10 @@ import (
 	"tercet.dev/tercet/wal/disk"
 )
 
-// Plan says how a subject is measured.
+// Plan configures a measurement.
 type Plan struct {
 	Workload Workload
-	// Via says where the publishers are: inside the leader, or clients in this process.
+	// Via selects how the publishers reach the cluster.
 	Via Via
 	// Spread sends clients' requests to all nodes in turn instead of the leader alone.
 	Spread bool
@@ -24,25 +24,24 @@ type Plan struct {
 	Token string
 	// Progress is called about once a second while the workload runs.
 	Progress func(published, acknowledged int64)
-	// During is called when the part that counts has begun, on a goroutine of its own; Measure waits for it. It is
-	// told who leads, and may for instance take profiles.
+	// During runs in its own goroutine once the measured period has begun, for example to take profiles. Measure waits for it to return.
 	During func(ctx context.Context, s *Subject, leader string)
 }
 
-// Via is a way into a cluster.
+// Via is how publishers reach a cluster.
 type Via string
 
-// The ways.
+// The values of Via.
 const (
-	// ViaLeader is publishers inside the leader's process: the replicated queue without a protocol.
+	// ViaLeader runs the publishers inside the leader's process, without a protocol.
 	ViaLeader Via = "leader"
-	// ViaHTTP is clients of the queue protocol.
+	// ViaHTTP uses clients of the HTTP protocol.
 	ViaHTTP Via = "http"
-	// ViaRESP is clients of the Valkey port.
+	// ViaRESP uses clients of the Valkey port.
 	ViaRESP Via = "resp"
 )
 
-// ParseVia checks a way's name.
+// ParseVia parses the name of a Via.
 func ParseVia(s string) (Via, error) {
 	switch v := Via(s); v {
 	case ViaLeader, ViaHTTP, ViaRESP:
@@ -51,7 +50,7 @@ func ParseVia(s string) (Via, error) {
 	return "", fmt.Errorf("%q: want %s, %s or %s", s, ViaLeader, ViaHTTP, ViaRESP)
 }
 
-// Measure puts the workload on the subject and reports. The disk is probed before and after, in the same minute.
+// Measure runs the workload against s and returns a report. It probes the disk just before and after.
 func Measure(ctx context.Context, s *Subject, p Plan) (*Report, error) {
 	r := &Report{
 		Variant: s.Variant, At: time.Now(), Machine: ThisMachine(s.Dir), Workload: p.Workload,
@@ -66,11 +65,10 @@ func Measure(ctx context.Context, s *Subject, p Plan) (*Report, error) {
 	}
 	leader, ok := s.node(cluster.Leader)
 	if !ok && !p.Spread {
-		return nil, fmt.Errorf("the leader %s is none of the given servers", cluster.Leader)
+		return nil, fmt.Errorf("the leader %s is not among the given servers", cluster.Leader)
 	}
 	r.Leader, r.Durability, r.InSync = cluster.Leader, cluster.Durability, cluster.InSync
 	if len(cluster.Nodes) > 0 {
-		// Every node of the cluster runs the program that answered, as far as the bench started them.
 		r.Nodes = len(cluster.Nodes)
 	}
 	probes := prober{dir: s.Dir, delay: s.Delay, duration: p.Probe, report: r}
@@ -79,7 +77,7 @@ func Measure(ctx context.Context, s *Subject, p Plan) (*Report, error) {
 			return nil, err
 		}
 	}
-	// The log pads each sync to a block, so that this is what a single publisher waits for.
+	// The log pads each sync to one block, so this probe is the sync time that a single publisher sees.
 	if err := probes.run(ctx, disk.BlockSize, 1); err != nil {
 		return nil, err
 	}
@@ -95,7 +93,7 @@ func Measure(ctx context.Context, s *Subject, p Plan) (*Report, error) {
 	return r, nil
 }
 
-// load runs the workload and fills in what was counted meanwhile.
+// load runs the workload, and records its result, the servers' counters and the CPU usage.
 func (r *Report) load(ctx context.Context, s *Subject, p Plan, leader SubjectNode) error {
 	var (
 		before, after map[string]Counters
@@ -108,7 +106,7 @@ func (r *Report) load(ctx context.Context, s *Subject, p Plan, leader SubjectNod
 		Begin: func() {
 			before = s.counters(ctx)
 			if s.Pids != nil {
-				// Without /proc there is no account; everything else stands.
+				// Without /proc the report just has no CPU figures.
 				meter, _ = StartMeter(s.Pids())
 			}
 			if p.During != nil {
@@ -182,7 +180,7 @@ type prober struct {
 	report   *Report
 }
 
-// run adds one probe to the report: in the log's mode, over prefilled blocks.
+// run adds one probe to the report. It writes prefilled blocks in the log's I/O mode.
 func (p *prober) run(ctx context.Context, size int64, streams int) error {
 	if p.dir == "" || p.duration <= 0 {
 		return nil
@@ -197,20 +195,19 @@ func (p *prober) run(ctx context.Context, size int64, streams int) error {
 	return err
 }
 
-// The space a run may need, besides what it publishes: per node the log's prefilled segments, a memtable being
-// written, and files waiting to be deleted.
+// Constants for estimating a run's disk space. nodeOverhead covers a node's prefilled log segments, a memtable being flushed, and files
+// awaiting deletion.
 const (
 	nodeOverhead = 1 << 30
-	// storedTwice: a payload byte is in the log and in the store.
+	// storedTwice allows for each payload byte being in both the log and the store.
 	storedTwice = 2
-	// expiryLag is how long expired messages may lie about until a checkpoint removes them.
+	// expiryLag is how long expired messages may stay on disk before a checkpoint removes them.
 	expiryLag = 60 * time.Second
-	// rateGuess is a payload rate that no machine this is made for exceeds, in bytes a second, if no other bound
-	// is known.
+	// rateGuess is an upper bound on payload bytes per second, used if the workload has no fixed rate or count.
 	rateGuess = 200 << 20
 )
 
-// Fits refuses a workload whose data would not fit the disk that holds the data of so many nodes in dir.
+// Fits returns an error if the workload's data for all nodes might not fit on the disk that holds dir.
 func Fits(dir string, w Workload, nodes int) error {
 	free, err := disk.OS().Free(dir)
 	if err != nil {
@@ -223,9 +220,9 @@ func Fits(dir string, w Workload, nodes int) error {
 	return nil
 }
 
-// spaceNeeded bounds the space that a workload takes on a disk shared by so many nodes.
+// spaceNeeded returns an upper bound on a workload's disk use, summed over the nodes.
 func spaceNeeded(w Workload, nodes int) int64 {
-	const perMessage = 64 // encoding
+	const perMessage = 64 // encoding overhead, in bytes
 	message := w.MeanSize() + perMessage
 	var payload float64
 	switch alive := min(w.Warmup+w.Duration, w.Retention+expiryLag).Seconds(); {

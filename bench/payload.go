@@ -8,11 +8,11 @@ import (
 	"time"
 )
 
-// poolBytes bounds the memory of a pool of prepared requests. It is large beside the window of the store's block
-// compression, so that no two equal bodies meet there.
+// poolBytes limits the memory of a pool of prepared requests. It is much larger than a compression window, so repeated bodies do not
+// compress.
 const poolBytes = 8 << 20
 
-// poolSize is how many different requests of this size are prepared.
+// poolSize returns how many distinct requests of the given size to prepare.
 func poolSize(bytes int) int { return max(8, min(8192, poolBytes/max(1, bytes))) }
 
 // bodies makes incompressible message bodies; equal seeds give equal bodies.
@@ -34,21 +34,22 @@ func (b *bodies) next(size int) []byte {
 
 // request is a prepared publish.
 type request struct {
-	// head comes before the body, if the driver sends two pieces. No publisher changes it.
+	// head is sent before body, if the driver uses two pieces. It is read-only.
 	head []byte
 	body []byte
-	// marks are where in body the message bodies begin; bytes is their length together, messages their number.
+	// marks are the offsets in body at which each message's stamp or time mark is written. bytes is the total size of the messages, and
+	// messages their number.
 	marks []int
-	// keys are where in body the idempotency keys stand.
+	// keys are the offsets of the idempotency keys in body.
 	keys     []int
 	bytes    int
 	messages int
 }
 
-// keyPlace is where a key is put in a prepared request.
+// keyPlace is the placeholder for an idempotency key in a prepared request.
 const keyPlace = "key:seed:publisher:number......."
 
-// putKey writes a key that no other message has.
+// putKey overwrites a placeholder with a unique key.
 func putKey(b []byte, seed uint64, publisher uint32, number uint64) {
 	copy(b[:len(keyPlace)], fmt.Sprintf("%08x%08x%016x", uint32(seed), publisher, number)) //nolint:gosec // a seed is small
 }
@@ -59,12 +60,12 @@ type requests struct {
 	pool []request
 }
 
-// prepare makes the pool. encode makes a request out of bodies; what it makes holds each of them in one piece.
+// prepare builds the pool of requests. encode must keep each body contiguous in the request that it returns.
 func prepare(w Workload, encode func(topic string, bodies [][]byte) request) *requests {
 	source := newBodies(w.Seed)
 	sizes := w.sizes()
 	n := max(poolSize(int(w.MeanSize())*w.Batch), len(sizes), w.topics())
-	n = (n + w.topics() - 1) / w.topics() * w.topics() // all topics equally often
+	n = (n + w.topics() - 1) / w.topics() * w.topics() // round up, so that all topics are used equally
 	rs := &requests{w: w, pool: make([]request, n)}
 	for i := range rs.pool {
 		bodies := make([][]byte, w.Batch)
@@ -82,7 +83,7 @@ func prepare(w Workload, encode func(topic string, bodies [][]byte) request) *re
 			if len(r.marks) > 0 {
 				from = r.marks[len(r.marks)-1] + 1
 			}
-			// The bodies are random and not short, so that they stand nowhere else by chance.
+			// Bodies are random and long enough not to match elsewhere by chance.
 			r.marks = append(r.marks, from+bytes.Index(r.body[from:], b))
 		}
 		if w.Keyed {
@@ -100,18 +101,18 @@ func prepare(w Workload, encode func(topic string, bodies [][]byte) request) *re
 	return rs
 }
 
-// feed hands one publisher its requests.
+// feed is one publisher's iterator over the prepared requests.
 type feed struct {
 	rs    *requests
 	next  int
 	stamp Stamp
-	own   []byte // the body of a marked request, used again for the next one
-	keys  uint64 // that were given
+	own   []byte // reused buffer for requests that get marks or keys
+	keys  uint64 // number of idempotency keys generated
 }
 
 // feed returns the feed of publisher i.
 func (rs *requests) feed(i int) *feed {
-	// Far from what the others send at the moment.
+	// Spread the publishers' starting positions over the pool.
 	return &feed{rs: rs, next: i * len(rs.pool) / max(1, rs.w.Publishers), stamp: Stamp{Publisher: uint32(i)}}
 }
 
@@ -139,16 +140,15 @@ func (f *feed) take(due time.Time) request {
 	return r
 }
 
-// ack is the acknowledgement of a whole request that take returned last.
+// ack builds the Ack for r, the request that take returned last.
 func (f *feed) ack(r request, zones int) Ack {
 	return Ack{Messages: r.messages, Bytes: r.bytes, Zones: zones, Stamp: f.stamp}
 }
 
-// Bodies hands the messages of one publisher to drivers that do not prepare requests: of other systems, by clients
-// made for them.
+// Bodies supplies one publisher's message bodies to drivers that use another system's client library, and so cannot use prepared requests.
 type Bodies struct{ feed *feed }
 
-// NewBodies returns those of publisher i. Publishers of equal workloads share what they hand out.
+// NewBodies returns the Bodies of publisher i. Publishers of equal workloads share one pool.
 func NewBodies(w Workload, i int) *Bodies {
 	sharedBodies.Lock()
 	defer sharedBodies.Unlock()
@@ -162,15 +162,15 @@ func NewBodies(w Workload, i int) *Bodies {
 	return &Bodies{sharedBodies.rs.feed(i)}
 }
 
-// sharedBodies are those of the last workload that was asked for.
+// sharedBodies caches the pool of the most recent workload.
 var sharedBodies struct {
 	sync.Mutex
 	key string
 	rs  *requests
 }
 
-// Next returns the topic and the bodies of the next request. The caller must not change them; unless the workload is
-// marked they stay as they are, otherwise they are the caller's.
+// Next returns the topic and bodies of the next request. They stay valid after the next call. They may be shared with other publishers, and
+// must not be modified.
 func (b *Bodies) Next(due time.Time) (topic string, bodies [][]byte) {
 	b.feed.own = nil
 	r := b.feed.take(due)
@@ -181,7 +181,7 @@ func (b *Bodies) Next(due time.Time) (topic string, bodies [][]byte) {
 	return string(r.head), bodies
 }
 
-// Ack acknowledges what Next returned last.
+// Ack builds the Ack for the request that Next returned last.
 func (b *Bodies) Ack(zones int) Ack {
 	last := b.feed.rs.pool[(b.feed.next-1)%len(b.feed.rs.pool)]
 	return b.feed.ack(last, zones)

@@ -14,14 +14,13 @@ import (
 	"tercet.dev/tercet/wal/disk"
 )
 
-// ProbeOptions says what Probe measures.
+// ProbeOptions configure Probe.
 type ProbeOptions struct {
 	// Dir is where the files are made; they are removed afterwards.
 	Dir string
 	// Direct writes with O_DIRECT and O_DSYNC, else through the page cache with fdatasync.
 	Direct bool
-	// Prefilled overwrites blocks that have been written before, as the write-ahead log does. Otherwise each
-	// write makes the file longer.
+	// Prefilled overwrites existing blocks, as the write-ahead log does. Otherwise each write extends the file.
 	Prefilled bool
 	// Size is the bytes written between two syncs, rounded up to whole blocks.
 	Size int64
@@ -33,13 +32,13 @@ type ProbeOptions struct {
 	Delay time.Duration
 }
 
-// ProbeResult is what the disk did.
+// ProbeResult holds the measurements of one Probe.
 type ProbeResult struct {
 	Mode      string `json:"mode"`
 	Prefilled bool   `json:"prefilled"`
 	Size      int64  `json:"size"`
 	Streams   int    `json:"streams"`
-	// Sync is the time from the begin of a write to the end of its sync.
+	// Sync is the time from the start of a write to the end of its sync.
 	Sync Percentiles `json:"sync"`
 	// SyncsPerSecond and BytesPerSecond are per stream.
 	SyncsPerSecond float64 `json:"syncsPerSecond"`
@@ -48,7 +47,7 @@ type ProbeResult struct {
 	CPUPerSync float64 `json:"cpuPerSyncUs"`
 }
 
-// Median returns the middle time of a sync.
+// Median returns the median sync time.
 func (r ProbeResult) Median() time.Duration { return time.Duration(r.Sync.P50) * time.Microsecond }
 
 // String is the label of the probe: "direct 64 KiB × 3".
@@ -60,17 +59,17 @@ func (r ProbeResult) String() string {
 	return fmt.Sprintf("%s × %d, %s%s", FormatBytes(r.Size), r.Streams, r.Mode, prefilled)
 }
 
-// DirectWorks reports which mode the write-ahead log takes for files in dir.
+// DirectWorks reports whether the write-ahead log would use direct I/O in dir.
 func DirectWorks(dir string) bool { return disk.OS().DirectWorks(dir) }
 
-// The space one stream of a probe cycles through: enough to not rewrite the same blocks at once, small enough to
-// be prefilled in no time.
+// Bounds on the file size that one probe stream cycles through: large enough not to rewrite the same blocks at once, and small enough to
+// prefill quickly.
 const (
 	probeSpanMin = 16 << 20
 	probeSpanMax = 256 << 20
 )
 
-// Probe writes and syncs as the options say, and nothing else.
+// Probe measures the disk's write and sync latency, without any other work.
 func Probe(ctx context.Context, o ProbeOptions) (ProbeResult, error) {
 	mode := disk.Buffered
 	if o.Direct {
@@ -96,7 +95,7 @@ func Probe(ctx context.Context, o ProbeOptions) (ProbeResult, error) {
 	copy(body, newBodies(uint64(size)).next(int(size)))
 	files := make([]disk.File, r.Streams)
 	for i := range files {
-		// Prefilled without the emulated delay, which would only take time.
+		// Prefill without the emulated delay, to save time.
 		name := filepath.Join(dir, fmt.Sprintf("stream-%d", i))
 		if err := prepareProbeFile(name, body, span, o.Prefilled); err != nil {
 			return r, err
@@ -160,7 +159,7 @@ func prepareProbeFile(name string, body []byte, span int64, prefilled bool) erro
 	return f.Sync()
 }
 
-// probeStream writes and syncs one file until the deadline, but once at least.
+// probeStream writes and syncs one file until the deadline, and at least once.
 func probeStream(ctx context.Context, f disk.File, body []byte, span int64, deadline time.Time, wrap bool, hist *Histogram) (int64, error) {
 	rec := recorder{to: hist}
 	defer rec.flush()
@@ -183,7 +182,7 @@ func probeStream(ctx context.Context, f disk.File, body []byte, span int64, dead
 	return n, ctx.Err()
 }
 
-// QuickestSync is the least of the median times that one stream's syncs took.
+// QuickestSync returns the lowest median sync time among the single-stream probes.
 func QuickestSync(results []ProbeResult) time.Duration {
 	var least time.Duration
 	for _, r := range results {

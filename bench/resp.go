@@ -15,15 +15,15 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// RESPDriver drives streams over the protocol of Redis and Valkey, one connection per publisher and consumer: XADD
-// with one field, XREADGROUP, XACK. A request of several messages is that many commands in one write.
+// RESPDriver drives Valkey or Redis streams with XADD (one field), XREADGROUP and XACK, on one connection per publisher and consumer. A
+// batch is sent as pipelined commands in one write.
 type RESPDriver struct {
-	// Addrs are the servers' addresses. Publisher i starts at the i-th and goes on to the next one after a failure.
+	// Addrs are the servers' addresses. Publisher i starts at address i, and moves to the next after a failure.
 	Addrs []string
-	// Workload is what the commands are made for. Retention is not said: it is the stream's.
+	// Workload is the workload to build commands for. Its Retention is not sent; the stream's own applies.
 	Workload Workload
-	// WaitReplicas adds WAIT with this number to each request that writes, and takes it for failed if fewer
-	// replicas have it. 0 is for servers that answer only when all zones have it.
+	// WaitReplicas adds a WAIT for this many replicas to each write, which fails if fewer confirm. Use 0 for servers that reply only once
+	// all zones have the write.
 	WaitReplicas int
 	// Timeout bounds a request (default 30 s).
 	Timeout time.Duration
@@ -31,13 +31,13 @@ type RESPDriver struct {
 	requests *requests
 }
 
-// Prepare makes the commands that publishers send. It is called once, before the driver is used.
+// Prepare builds the commands that publishers send. Call it once, before using the driver.
 func (d *RESPDriver) Prepare() error {
 	if len(d.Addrs) == 0 {
 		return errors.New("no server address")
 	}
 	if d.Workload.AllZones {
-		return errors.New("the protocol has no durability of a single request")
+		return errors.New("the Valkey protocol cannot set the durability of a single request")
 	}
 	if d.Timeout == 0 {
 		d.Timeout = 30 * time.Second
@@ -90,12 +90,12 @@ func (d *RESPDriver) Publisher(i int) (Publisher, error) {
 	return &respPublisher{respConn: newRESPConn(d, i), feed: d.requests.feed(i)}, nil
 }
 
-// respConn is a connection on which one request follows the other.
+// respConn is a RESP connection with one request in flight at a time.
 type respConn struct {
 	d       *RESPDriver
-	at      int // the address in use
+	at      int // index of the current address
 	c       net.Conn
-	open    atomic.Pointer[net.Conn] // the same, for interrupt
+	open    atomic.Pointer[net.Conn] // c, for interrupt to use from other goroutines
 	bound   context.Context
 	unbind  func() bool
 	r       *bufio.Reader
@@ -128,10 +128,10 @@ func (c *respConn) connect(ctx context.Context) error {
 	return nil
 }
 
-// interrupt makes a request that waits return at once. Any goroutine may call it.
+// interrupt makes a blocked request return at once. Any goroutine may call it.
 func (c *respConn) interrupt() {
 	if open := c.open.Load(); open != nil {
-		_ = (*open).SetDeadline(time.Unix(1, 0)) // fails on a closed connection, which nobody waits for
+		_ = (*open).SetDeadline(time.Unix(1, 0)) // fails only if the connection is already closed
 	}
 }
 
@@ -139,13 +139,13 @@ func (c *respConn) interrupt() {
 func (c *respConn) hangUp() {
 	c.open.Store(nil)
 	if c.c != nil {
-		_ = c.c.Close() // what it says of a broken connection is not news
+		_ = c.c.Close() // the connection is being abandoned
 		c.c = nil
 	}
 	c.at = (c.at + 1) % len(c.d.Addrs)
 }
 
-// Close closes the connection for good.
+// Close closes the connection and releases its context.
 func (c *respConn) Close() error {
 	if c.unbind != nil {
 		c.unbind()
@@ -154,8 +154,8 @@ func (c *respConn) Close() error {
 	return nil
 }
 
-// do sends commands and calls each with the reply to each of them, as many as there are. The reply's bytes are valid
-// until the next request. An error reply to any command is returned when all have been read, and the connection stays.
+// do sends commands, reads the given number of replies and passes them to each. A reply's bytes are valid until the next is read. An error
+// reply is returned after all replies were read, and leaves the connection open.
 func (c *respConn) do(ctx context.Context, commands []byte, replies int, each func(i int, v respValue) error) error {
 	if err := c.connect(ctx); err != nil {
 		return err
@@ -164,7 +164,7 @@ func (c *respConn) do(ctx context.Context, commands []byte, replies int, each fu
 		c.hangUp()
 		return errs.Of(errs.NotLeader).With(err) // nothing was sent
 	}
-	// Only now: an interruption that came before the deadline was set would have been undone by it.
+	// Check ctx after SetDeadline, which would have overwritten an earlier interrupt.
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -192,30 +192,30 @@ func (c *respConn) do(ctx context.Context, commands []byte, replies int, each fu
 	return refused
 }
 
-// judge is what a publisher makes of the replies to one request.
+// judge checks the replies to one publish request.
 type judge struct {
 	d *RESPDriver
-	// written counts XADDs with a reply that is an ID; replicas is what WAIT said.
+	// written counts the XADDs that returned an ID, and replicas is WAIT's reply.
 	written  int
 	replicas int64
 }
 
-// reply takes note of one.
+// reply checks one reply.
 func (j *judge) reply(_ int, v respValue) error {
 	if v.kind == ':' {
 		if j.replicas = v.n; j.replicas < int64(j.d.WaitReplicas) {
-			return errs.New(errs.OutcomeUnknown, "%d replicas of %d", j.replicas, j.d.WaitReplicas)
+			return errs.New(errs.OutcomeUnknown, "WAIT confirmed %d of %d replicas", j.replicas, j.d.WaitReplicas)
 		}
 		return nil
 	}
 	if v.kind != '$' || v.null {
-		return errs.New(errs.Internal, "XADD answers %q", v.kind)
+		return errs.New(errs.Internal, "unexpected XADD reply of type %q", v.kind)
 	}
 	j.written++
 	return nil
 }
 
-// zones is how many servers are known to hold it.
+// zones returns how many servers are known to hold the write, or -1 without WAIT.
 func (j *judge) zones() int {
 	if j.d.WaitReplicas == 0 {
 		return -1
@@ -234,7 +234,7 @@ func (d *RESPDriver) replies(r request) int {
 type respPublisher struct {
 	*respConn
 	*feed
-	line *respLine // of a pipeline, once it is used
+	line *respLine // the pipeline, created by the first Send
 }
 
 // Publish implements Publisher.
@@ -262,7 +262,7 @@ func (p *respPublisher) Send(ctx context.Context, due time.Time, done func(Ack, 
 	}
 	req := p.take(due)
 	if len(req.marks) > 0 {
-		req.body = bytes.Clone(req.body) // it is written later
+		req.body = bytes.Clone(req.body) // it is written asynchronously, and the feed reuses its buffer
 	}
 	return p.line.send(ctx, sent{req, p.ack(req, 0), done})
 }
@@ -276,26 +276,26 @@ func (p *respPublisher) Close() error {
 	return err
 }
 
-// sent is one request of a line.
+// sent is one pipelined request.
 type sent struct {
 	request
 	ack  Ack
 	done func(Ack, error)
 }
 
-// respLine is a connection on which requests are written as they come, and answered in order.
+// respLine is a pipelined connection: requests are written without waiting, and replies are read in order.
 type respLine struct {
 	d     *RESPDriver
 	c     net.Conn
 	queue chan sent
-	// flying are written, or about to be.
+	// flying holds the requests that await a reply.
 	flying chan sent
 	failed chan struct{} // closed when the connection broke
 	stop   chan struct{}
 	ended  chan struct{}
 }
 
-// lineDepth bounds what a line holds in either direction; the window of the workload is what counts.
+// lineDepth is the capacity of a pipeline's two queues. The workload's Window is the effective limit.
 const lineDepth = 1024
 
 func newRESPLine(d *RESPDriver, c net.Conn, r *bufio.Reader) *respLine {
@@ -303,7 +303,7 @@ func newRESPLine(d *RESPDriver, c net.Conn, r *bufio.Reader) *respLine {
 		d: d, c: c, queue: make(chan sent, lineDepth), flying: make(chan sent, lineDepth),
 		failed: make(chan struct{}), stop: make(chan struct{}), ended: make(chan struct{}),
 	}
-	_ = c.SetDeadline(time.Time{}) // the window's end is the run's end
+	_ = c.SetDeadline(time.Time{}) // no per-request timeout; the run's end closes the connection
 	go l.write()
 	go l.read(r)
 	return l
@@ -329,7 +329,7 @@ func (l *respLine) send(ctx context.Context, s sent) error {
 	}
 }
 
-// write writes requests; those that have come meanwhile share a system call.
+// write writes the queued requests, batching those that arrive together into one system call.
 func (l *respLine) write() {
 	defer close(l.flying)
 	w := bufio.NewWriterSize(l.c, 64<<10)
@@ -341,9 +341,9 @@ func (l *respLine) write() {
 			return
 		}
 		for more := true; more; {
-			l.flying <- s // the reader takes them until the line is closed
+			l.flying <- s // read drains this channel until the pipeline is closed
 			if _, err := w.Write(s.body); err != nil {
-				_ = l.c.Close() // the reader reports it
+				_ = l.c.Close() // read then reports the failure
 			}
 			select {
 			case s = <-l.queue:
@@ -352,12 +352,12 @@ func (l *respLine) write() {
 			}
 		}
 		if err := w.Flush(); err != nil {
-			_ = l.c.Close() // as above
+			_ = l.c.Close() // read then reports the failure
 		}
 	}
 }
 
-// read hands out the outcomes until the line is closed.
+// read reads the replies and calls each request's done, until the pipeline is closed.
 func (l *respLine) read(r *bufio.Reader) {
 	defer close(l.ended)
 	var scratch []byte
@@ -370,7 +370,7 @@ func (l *respLine) read(r *bufio.Reader) {
 			if err != nil {
 				broken = errs.Of(errs.OutcomeUnknown).With(err)
 				close(l.failed)
-				_ = l.c.Close() // the writer must not wait for it
+				_ = l.c.Close() // unblock the writer
 				break
 			}
 			if err := errors.Join(v.failure(), j.unless(v)); err != nil && refused == nil {
@@ -389,7 +389,7 @@ func (l *respLine) read(r *bufio.Reader) {
 	}
 }
 
-// unless is reply, for what is no error.
+// unless is reply, except that it ignores error replies.
 func (j *judge) unless(v respValue) error {
 	if v.kind == '-' {
 		return nil
@@ -397,9 +397,9 @@ func (j *judge) unless(v respValue) error {
 	return j.reply(0, v)
 }
 
-// close ends the line. What was under way is given up; its done is called before close returns.
+// close ends the pipeline. It fails the outstanding requests, calling their done before it returns.
 func (l *respLine) close() {
-	_ = l.c.Close() // for the sake of those that wait for it
+	_ = l.c.Close() // unblock the reader and the writer
 	close(l.stop)
 	<-l.ended
 	for {
@@ -412,7 +412,7 @@ func (l *respLine) close() {
 	}
 }
 
-// Consumer implements Driver. It makes the group, which begins with the first entry.
+// Consumer implements Driver. Its first Receive creates the group, at the start of the stream.
 func (d *RESPDriver) Consumer(i int, found func(body []byte)) (Consumer, error) {
 	topic, group := d.Workload.Consumes(i)
 	return &respConsumer{
@@ -425,7 +425,7 @@ func (d *RESPDriver) Consumer(i int, found func(body []byte)) (Consumer, error) 
 
 type respConsumer struct {
 	*respConn
-	// acks is the connection for acknowledgements beside a read that may block.
+	// acks is a second connection, so that acknowledgements do not wait behind a blocking read.
 	acks         *respConn
 	topic, group string
 	found        func(body []byte)
@@ -445,13 +445,13 @@ func (c *respConsumer) Receive(ctx context.Context) (int, error) {
 		c.created = true
 	}
 	err := c.do(ctx, c.read, 1, func(_ int, v respValue) error {
-		for _, stream := range v.items { // one: its name and its entries
+		for _, stream := range v.items { // a single stream: its name and its entries
 			if len(stream.items) != 2 {
-				return errs.New(errs.Internal, "XREADGROUP answers with %d parts", len(stream.items))
+				return errs.New(errs.Internal, "XREADGROUP returned a stream with %d elements, want 2", len(stream.items))
 			}
 			for _, entry := range stream.items[1].items {
 				if len(entry.items) != 2 {
-					return errs.New(errs.Internal, "an entry of %d parts", len(entry.items))
+					return errs.New(errs.Internal, "XREADGROUP returned an entry with %d elements, want 2", len(entry.items))
 				}
 				c.ids = append(c.ids, string(entry.items[0].data))
 				if fields := entry.items[1].items; c.found != nil && len(fields) == 2 {
@@ -487,11 +487,11 @@ func (c *respConsumer) settle(ctx context.Context, ids []string) (int, error) {
 	err := c.acks.do(ctx, commands, replies, func(i int, v respValue) error {
 		switch {
 		case v.kind != ':':
-			return errs.New(errs.Internal, "XACK answers %q", v.kind)
+			return errs.New(errs.Internal, "unexpected XACK reply of type %q", v.kind)
 		case i == 0:
 			done = int(v.n)
 		case v.n < int64(c.d.WaitReplicas):
-			return errs.New(errs.OutcomeUnknown, "%d replicas of %d", v.n, c.d.WaitReplicas)
+			return errs.New(errs.OutcomeUnknown, "WAIT confirmed %d of %d replicas", v.n, c.d.WaitReplicas)
 		}
 		return nil
 	})
@@ -507,7 +507,7 @@ type respValue struct {
 	items []respValue
 }
 
-// failure makes an error of an error reply.
+// failure converts an error reply to an error, and returns nil for any other reply.
 func (v respValue) failure() error {
 	if v.kind != '-' {
 		return nil
@@ -523,7 +523,7 @@ func (v respValue) failure() error {
 	return errs.New(code, "%s", v.data)
 }
 
-// The bounds of what is read of one reply.
+// Limits on a reply's nesting and array length.
 const (
 	respDepthMax = 8
 	respItemsMax = 1 << 16
@@ -540,7 +540,7 @@ func readRESP(r *bufio.Reader, scratch *[]byte) (respValue, error) {
 	return v, nil
 }
 
-// parseRESP leaves in n where in scratch the data begins, since scratch may still move.
+// parseRESP parses one reply. For a string it stores the offset into scratch in n, because scratch may still be reallocated.
 func parseRESP(r *bufio.Reader, scratch *[]byte, depth int) (respValue, error) {
 	line, err := r.ReadSlice('\n')
 	if err != nil {
@@ -578,7 +578,7 @@ func parseRESP(r *bufio.Reader, scratch *[]byte, depth int) (respValue, error) {
 			return v, err
 		}
 		if end := (*scratch)[at+int(n):]; end[0] != '\r' || end[1] != '\n' {
-			return v, fmt.Errorf("behind a string of %d bytes stands %q", n, end)
+			return v, fmt.Errorf("a bulk string of %d bytes is followed by %q", n, end)
 		}
 		*scratch = (*scratch)[:at+int(n)]
 		v.n, v.data = int64(at), (*scratch)[at:]
@@ -593,7 +593,7 @@ func parseRESP(r *bufio.Reader, scratch *[]byte, depth int) (respValue, error) {
 	return v, nil
 }
 
-// locate sets data of strings, now that scratch stays where it is.
+// locate points the strings' data into scratch, once parsing has finished.
 func (v *respValue) locate(scratch []byte) {
 	if v.kind != ':' && v.kind != '*' && !v.null {
 		v.data = scratch[v.n : int(v.n)+len(v.data)]

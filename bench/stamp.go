@@ -10,15 +10,13 @@ import (
 	"time"
 )
 
-// A time mark is the beginning of the body of a Timed workload: a word to know it by, and the nanoseconds since
-// epoch at which the message was due.
+// In a Timed workload each body begins with a time mark: a magic word, then the message's due time in nanoseconds since epoch.
 const (
 	timeMarkWord = "due:at: "
 	timeMarkSize = len(timeMarkWord) + 8
 )
 
-// epoch is what time marks count from. Its monotonic reading keeps them apart from changes of the clock, which is why
-// publishers and consumers have to be in one process.
+// epoch is the origin of time marks. They use the monotonic clock, so publishers and consumers must be in one process.
 var epoch = time.Now()
 
 // putTimeMark writes a mark over the beginning of a body.
@@ -35,7 +33,7 @@ func readTimeMark(body []byte) (time.Time, bool) {
 	return epoch.Add(time.Duration(binary.BigEndian.Uint64(body[len(timeMarkWord):]))), true
 }
 
-// Stamp names one message of a run: its publisher and that publisher's number for it, from 1.
+// Stamp identifies one message of a run by its publisher and a sequence number that starts at 1.
 type Stamp struct {
 	Publisher uint32
 	Number    uint64
@@ -78,11 +76,11 @@ func parseStamp(body []byte) (Stamp, error) {
 	return s, nil
 }
 
-// Ledger holds what was acknowledged, and what was found, of the stamped messages of a run.
+// Ledger tracks which stamped messages of a run were acknowledged to publishers, and which were received by consumers.
 type Ledger struct {
 	mu                  sync.Mutex
 	acknowledged, found map[Stamp]uint32
-	// missing counts the stamps of acknowledged that are not in found.
+	// missing counts the messages that are acknowledged but not yet found.
 	missing int64
 }
 
@@ -91,7 +89,7 @@ func NewLedger() *Ledger {
 	return &Ledger{acknowledged: map[Stamp]uint32{}, found: map[Stamp]uint32{}}
 }
 
-// Acknowledged enters a message that the cluster said it has.
+// Acknowledged records a message whose publish the cluster has acknowledged.
 func (l *Ledger) Acknowledged(s Stamp) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -100,7 +98,7 @@ func (l *Ledger) Acknowledged(s Stamp) {
 	}
 }
 
-// Found enters a message that a consumer was given.
+// Found records a message that a consumer has received.
 func (l *Ledger) Found(s Stamp) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -123,18 +121,18 @@ func (l *Ledger) onlyAcknowledged() *Ledger {
 	return &Ledger{acknowledged: maps.Clone(l.acknowledged), found: map[Stamp]uint32{}, missing: int64(len(l.acknowledged))}
 }
 
-// Balance is the proof at a run's end.
+// Balance compares the acknowledged messages with the received ones at the end of a run.
 type Balance struct {
-	// Acknowledged messages, and those of them that no consumer ever saw.
+	// Acknowledged counts the acknowledged publishes, and Lost those of them that no consumer received.
 	Acknowledged int64 `json:"acknowledged"`
 	Lost         int64 `json:"lost"`
-	// Unacknowledged messages were found although their publisher had got no answer or an error.
+	// Unacknowledged counts the messages that were received although their publish failed or got no response.
 	Unacknowledged int64 `json:"unacknowledged"`
-	// Duplicates are messages found more often than once.
+	// Duplicates counts the deliveries beyond the first of each message.
 	Duplicates int64 `json:"duplicates"`
 }
 
-// Balance closes the account.
+// Balance returns the ledger's totals.
 func (l *Ledger) Balance() Balance {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -18,16 +18,16 @@ type ProcessUsage struct {
 	// User and System are CPU time, of all threads.
 	User   time.Duration `json:"user"`
 	System time.Duration `json:"system"`
-	// Written is what the process caused to be sent to the disk, in bytes.
+	// Written is the bytes that the process has caused to be written to disk.
 	Written int64 `json:"written"`
-	// RSS is the memory it holds at the moment, in bytes.
+	// RSS is the current resident memory, in bytes.
 	RSS int64 `json:"rss"`
 }
 
 // CPU is user and system time together.
 func (u ProcessUsage) CPU() time.Duration { return u.User + u.System }
 
-// Sub returns what was used since earlier. RSS stays the present one.
+// Sub returns the usage since earlier. RSS keeps its current value.
 func (u ProcessUsage) Sub(earlier ProcessUsage) ProcessUsage {
 	u.User -= earlier.User
 	u.System -= earlier.System
@@ -47,7 +47,7 @@ func ReadProcess(pid int) (ProcessUsage, error) {
 		return u, fmt.Errorf("%s/stat: %w", dir, err)
 	}
 	u.RSS *= int64(os.Getpagesize())
-	// Not every container lets it be read; then the figure is left out.
+	// Some containers deny access to this file. Written then stays 0.
 	if io, err := os.ReadFile(dir + "/io"); err == nil {
 		u.Written = parseProcessIO(io)
 	}
@@ -62,7 +62,7 @@ func parseProcessStat(stat []byte) (ProcessUsage, error) {
 		return ProcessUsage{}, errors.New("no command field")
 	}
 	fields := bytes.Fields(stat[end+1:])
-	const user, system, rss = 14 - 3, 15 - 3, 24 - 3 // numbered from 1 in proc(5), the first behind the command is 3
+	const user, system, rss = 14 - 3, 15 - 3, 24 - 3 // proc(5) numbers fields from 1, and the first after the command is field 3
 	if len(fields) <= rss {
 		return ProcessUsage{}, fmt.Errorf("%d fields", len(fields)+2)
 	}
@@ -90,7 +90,7 @@ func parseProcessIO(text []byte) int64 {
 	return 0
 }
 
-// MachineUsage is what all CPUs together have done since the machine started.
+// MachineUsage is the total CPU time of all CPUs since boot.
 type MachineUsage struct {
 	// Busy is time spent for processes and for the kernel, Stolen what the hypervisor gave to other machines.
 	Busy   time.Duration
@@ -130,7 +130,7 @@ func parseMachineStat(text []byte) (MachineUsage, error) {
 	return MachineUsage{Busy: time.Duration(busy) * clockTick, Stolen: time.Duration(ticks[7]) * clockTick}, nil
 }
 
-// Meter accounts for the CPU time of a run: of named processes, of this one, and of what was lost to others.
+// Meter measures a run's CPU time: that of named processes, of this process, and of everything else on the machine.
 type Meter struct {
 	pids    map[string]int
 	at      time.Time
@@ -139,7 +139,7 @@ type Meter struct {
 	process map[string]ProcessUsage
 }
 
-// StartMeter begins to account for this process and those given by name.
+// StartMeter starts measuring this process and the named ones.
 func StartMeter(pids map[string]int) (*Meter, error) {
 	m := &Meter{pids: pids}
 	err := m.read()
@@ -157,13 +157,13 @@ func (m *Meter) read() error {
 	}
 	m.process = make(map[string]ProcessUsage, len(m.pids))
 	for name, pid := range m.pids {
-		// A process that is gone used nothing more; kill runs end with one less.
+		// Ignore the error: a fault run may have killed the process.
 		m.process[name], _ = ReadProcess(pid)
 	}
 	return nil
 }
 
-// CPUReport is what a Meter saw.
+// CPUReport is a Meter's result.
 type CPUReport struct {
 	// Elapsed is the wall time it covers.
 	Elapsed time.Duration `json:"elapsed"`
@@ -175,7 +175,7 @@ type CPUReport struct {
 	Stolen time.Duration `json:"stolen"`
 }
 
-// LostCores is how many CPUs were not to be had on average.
+// LostCores returns the average number of CPUs taken by other programs and the hypervisor.
 func (r CPUReport) LostCores() float64 {
 	if r.Elapsed <= 0 {
 		return 0
@@ -191,7 +191,7 @@ func (r CPUReport) Servers() (sum time.Duration) {
 	return sum
 }
 
-// Stop ends the account.
+// Stop returns the usage since StartMeter.
 func (m *Meter) Stop() (CPUReport, error) {
 	end := Meter{pids: m.pids}
 	if err := end.read(); err != nil {
@@ -207,7 +207,7 @@ func (m *Meter) Stop() (CPUReport, error) {
 		own += r.Processes[name].CPU()
 	}
 	machine := end.machine.Sub(m.machine)
-	// Each of the readings is rounded to a tick, so that the difference may fall below nothing.
+	// The readings are rounded to clock ticks, so the difference can be negative.
 	r.Others = max(0, machine.Busy-own)
 	r.Stolen = machine.Stolen
 	return r, nil

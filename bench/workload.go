@@ -12,59 +12,55 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// Workload is what is asked of a cluster. It travels as JSON to the process that carries it out.
+// Workload describes the load to put on a cluster. It is sent as JSON to the process that runs it.
 type Workload struct {
 	Topic string `json:"topic"`
-	// Publishers is the number of requests in flight; each publishes one request after the other.
+	// Publishers is the number of concurrent publishers.
 	Publishers int `json:"publishers"`
-	// Window is the number of requests that a publisher has under way at once, on one connection. 0 and 1: it
-	// waits for each answer before it sends the next request.
+	// Window is the number of requests that each publisher pipelines on its connection. With 0 or 1 it waits for each response.
 	Window int `json:"window,omitempty"`
 	// Size is the body's length in bytes, Batch the number of messages of a request.
 	Size  int `json:"size"`
 	Batch int `json:"batch"`
-	// Sizes are the lengths of bodies that take turns, request by request, instead of Size.
+	// Sizes, if set, replaces Size: requests cycle through these body lengths.
 	Sizes []int `json:"sizes,omitempty"`
-	// Topics is the number of topics that requests take turns at; 0 and 1: there is one, named Topic. Otherwise
-	// they are named by TopicName.
+	// Topics is the number of topics that requests cycle through, named by TopicName. With 0 or 1 there is only Topic.
 	Topics int `json:"topics,omitempty"`
-	// Rate is the number of messages a second that become due, spread evenly over the publishers. Zero is a
-	// closed loop: as fast as the answers come.
+	// Rate is the target in messages per second, spread evenly over the publishers. Zero means a closed loop, at full speed.
 	Rate float64 `json:"rate,omitempty"`
-	// Warmup comes before the Duration that counts.
+	// Warmup is run first and not measured. Duration is the measured period.
 	Warmup   time.Duration `json:"warmup"`
 	Duration time.Duration `json:"duration"`
-	// Messages ends the run after so many instead: published, without publishers acknowledged, with both published
-	// and acknowledged. Everything counts then.
+	// Messages, if set, ends the run after this many messages instead, with no warm-up. They must be published if there are publishers, and
+	// acknowledged if there are consumers.
 	Messages int64 `json:"messages,omitempty"`
-	// Retention is that of the messages.
+	// Retention is the messages' retention.
 	Retention time.Duration `json:"retention"`
 	// AllZones asks for durability all with each publish.
 	AllZones bool `json:"allZones,omitempty"`
-	// Keyed gives each message an idempotency key of its own; runs on one cluster need different seeds to have different
-	// ones. Delay keeps it from consumers for so long, with a NodeDriver only: a Timed message is due after that.
+	// Keyed gives each message a unique idempotency key; runs on the same cluster need different seeds. Delay delays each message, with a
+	// NodeDriver only, and a Timed message's latency counts from the end of the delay.
 	Keyed bool          `json:"keyed,omitempty"`
 	Delay time.Duration `json:"delay,omitempty"`
 
-	// Consumers receive up to ReceiveMax messages at a time for a group, acknowledge them, and begin anew. They are
-	// spread over the topics first and then over the groups.
+	// Consumers is the number of consumers, each of which receives and acknowledges up to ReceiveMax messages at a time. They are spread
+	// over the topics first, then over the groups.
 	Consumers  int    `json:"consumers,omitempty"`
 	Group      string `json:"group,omitempty"`
 	ReceiveMax int    `json:"receiveMax,omitempty"`
-	// Groups is the number of groups that each receive every message; 0 and 1: there is one, named Group.
-	// Otherwise they are named by GroupName.
+	// Groups is the number of consumer groups, named by GroupName. With 0 or 1 there is only Group.
 	Groups int `json:"groups,omitempty"`
 
-	// Stamped makes the beginning of each body name its publisher and number (see Stamp).
+	// Stamped starts each body with a Stamp that identifies it.
 	Stamped bool `json:"stamped,omitempty"`
-	// Timed makes each body carry the moment at which it was due, so that consumers can tell how long it took to
-	// reach them. Publishers and consumers are in one process then.
+	// Timed starts each body with its due time, so that consumers can measure end-to-end latency. Publishers and consumers must be in one
+	// process.
 	Timed bool `json:"timed,omitempty"`
-	// Seed makes the bodies.
+	// Seed seeds the random bodies.
 	Seed uint64 `json:"seed"`
 }
 
-// Validate checks the workload against the limits of the protocol and of good sense.
+// Validate checks the workload for consistency and against the protocol's limits.
 func (w *Workload) Validate() error {
 	var problems []error
 	check := func(ok bool, format string, args ...any) {
@@ -72,47 +68,47 @@ func (w *Workload) Validate() error {
 			problems = append(problems, fmt.Errorf(format, args...))
 		}
 	}
-	check(w.Topic != "", "no topic")
-	check(w.Publishers >= 0 && w.Consumers >= 0 && w.Publishers+w.Consumers > 0, "neither publishers nor consumers")
+	check(w.Topic != "", "a topic is required")
+	check(w.Publishers >= 0 && w.Consumers >= 0 && w.Publishers+w.Consumers > 0, "at least one publisher or consumer is required")
 	check(w.Publishers <= 1<<16 && w.Consumers <= 1<<16, "more than 65536 publishers or consumers")
 	check(w.Window >= 0 && w.Window <= 1<<16, "the window must be 1 to 65536 requests")
-	check(w.Window <= 1 || w.Rate == 0, "a fixed rate needs publishers that wait for each answer: leave out the window")
+	check(w.Window <= 1 || w.Rate == 0, "a fixed rate cannot be combined with a window")
 	for _, size := range w.sizes() {
 		check(size >= 0 && size <= limits.MessageBytesMax, "the size must be 0 to %d bytes", limits.MessageBytesMax)
-		check((size+128)*w.Batch <= limits.BatchBytesMax || w.Batch == 1, "a batch may have %d bytes", limits.BatchBytesMax)
-		check(!w.Timed || size >= timeMarkSize, "timed messages need %d bytes", timeMarkSize)
+		check((size+128)*w.Batch <= limits.BatchBytesMax || w.Batch == 1, "a batch may have at most %d bytes", limits.BatchBytesMax)
+		check(!w.Timed || size >= timeMarkSize, "timed messages need at least %d bytes", timeMarkSize)
 	}
 	check(w.Topics >= 0 && w.Topics <= topicsMax, "the number of topics must be 1 to %d", topicsMax)
 	check(w.Groups >= 0 && w.Groups <= 1<<10, "the number of groups must be 1 to 1024")
-	check(w.Batch >= 1 && w.Batch <= limits.BatchMessagesMax, "a batch has 1 to %d messages", limits.BatchMessagesMax)
+	check(w.Batch >= 1 && w.Batch <= limits.BatchMessagesMax, "a batch must have 1 to %d messages", limits.BatchMessagesMax)
 	check(w.Rate >= 0, "the rate must not be negative")
 	check(w.Delay >= 0 && w.Delay%time.Second == 0 && (w.Delay == 0 || w.Delay < w.Retention), "the delay must be whole seconds, and shorter than the retention")
 	check(w.Warmup >= 0 && (w.Duration > 0 || w.Messages > 0), "the duration must be positive")
 	check(w.Retention >= limits.RetentionMin && w.Retention <= limits.RetentionMax && w.Retention%time.Second == 0,
 		"the retention must be %s to %s, in whole seconds", limits.RetentionMin, limits.RetentionMax)
 	if w.Consumers > 0 {
-		check(w.Group != "", "no consumer group")
+		check(w.Group != "", "consumers need a group")
 		check(w.ReceiveMax >= 1 && w.ReceiveMax <= receiveMax, "a receive takes 1 to %d messages", receiveMax)
-		check(w.Consumers >= w.topics()*w.groups(), "%d topics and %d groups need a consumer each", w.topics(), w.groups())
+		check(w.Consumers >= w.topics()*w.groups(), "%d topics with %d groups need at least one consumer per topic and group", w.topics(), w.groups())
 	}
 	if w.Stamped {
 		check(w.Batch == 1 && w.Window <= 1 && len(w.Sizes) == 0 && w.topics() == 1 && !w.Timed && w.Size >= StampSize,
-			"stamped messages need %d bytes, and neither batches, windows, mixed sizes, several topics, nor times", StampSize)
+			"stamped messages need at least %d bytes, and cannot be combined with batches, a window, mixed sizes, several topics or timing", StampSize)
 	}
 	return errors.Join(problems...)
 }
 
-// topicsMax bounds the number of topics of a workload: each has a prepared request at least.
+// topicsMax limits a workload's topics, because each needs at least one prepared request.
 const topicsMax = 1 << 14
 
-// receiveMax bounds what a receive of any protocol takes; drivers ask for as much of it as theirs allows.
+// receiveMax limits Workload.ReceiveMax. A driver lowers it further to its protocol's limit.
 const receiveMax = 1000
 
 func (w *Workload) topics() int { return max(1, w.Topics) }
 func (w *Workload) groups() int { return max(1, w.Groups) }
 func (w *Workload) window() int { return max(1, w.Window) }
 
-// sizes are the lengths of bodies that take turns.
+// sizes returns the body lengths that requests cycle through.
 func (w *Workload) sizes() []int {
 	if len(w.Sizes) == 0 {
 		return []int{w.Size}
@@ -145,80 +141,77 @@ func (w *Workload) GroupName(i int) string {
 	return fmt.Sprintf("%s-%d", w.Group, i%w.groups())
 }
 
-// Consumes returns what consumer i receives.
+// Consumes returns the topic and group of consumer i.
 func (w *Workload) Consumes(i int) (topic, group string) {
 	return w.TopicName(i % w.topics()), w.GroupName(i / w.topics())
 }
 
 // A Publisher publishes, one request at a time. Only one goroutine calls it.
 type Publisher interface {
-	// Publish sends the next request and waits for its answer. due is what a Timed body carries. An Ack without a
-	// Stamp in a Stamped workload is of no use.
+	// Publish sends the next request and waits for the response. due is the time that a Timed body carries. In a Stamped workload, the Ack
+	// must have its Stamp set.
 	Publish(ctx context.Context, due time.Time) (Ack, error)
 	Close() error
 }
 
-// A Pipeline is a Publisher that can have several requests under way. A workload with a Window needs one.
+// A Pipeline is a Publisher that can have several requests in flight. A workload with a Window needs one.
 type Pipeline interface {
 	Publisher
-	// Send hands the next request over without waiting for its answer, and may wait for room to do so. done is
-	// called once with the outcome, from any goroutine. After an error done is not called. Requests that are under
-	// way when the context ends may be given up.
+	// Send sends the next request without waiting for the response, but may block until there is room. Unless it returns an error, done is
+	// called once with the outcome, from any goroutine. Requests in flight may be abandoned when ctx ends.
 	Send(ctx context.Context, due time.Time, done func(Ack, error)) error
 }
 
 // Ack is the acknowledgement of one request.
 type Ack struct {
-	// Messages is the number of messages it stored, Bytes the length of their bodies, Zones the number of zones
-	// that hold them, -1 if that was not told.
+	// Messages is the number of messages stored, and Bytes the total size of their bodies. Zones is the number of zones that hold them, or
+	// -1 if unknown.
 	Messages int
 	Bytes    int
 	Zones    int
-	// Stamp is the last message's, in a Stamped workload.
+	// Stamp is the stamp of the request's last message, in a Stamped workload.
 	Stamp Stamp
 }
 
 // A Consumer receives and acknowledges. Only one goroutine calls it.
 type Consumer interface {
-	// Receive leases some messages, waiting a while for the first one, and returns their number.
+	// Receive leases messages, waiting briefly for the first one, and returns their number.
 	Receive(ctx context.Context) (int, error)
-	// Settle acknowledges what the last Receive leased and returns how many it got done.
+	// Settle acknowledges the messages of the last Receive, and returns how many succeeded.
 	Settle(ctx context.Context) (int, error)
 	Close() error
 }
 
-// An Overlapper is a Consumer that acknowledges while it receives more, as applications do whose handlers run beside
-// their receiving loop.
+// An Overlapper is a Consumer that can acknowledge one batch while it receives the next, as an application with concurrent handlers does.
 type Overlapper interface {
 	Consumer
-	// Overlap takes over what the last Receive leased. The function it returns does what Settle would, and may run on
-	// another goroutine during the next Receive, but not beside another of its kind.
+	// Overlap detaches the messages of the last Receive, and returns a function that acknowledges them like Settle. The function may run
+	// concurrently with the next Receive, but only one such function may run at a time.
 	Overlap() func(ctx context.Context) (int, error)
 }
 
 // A Driver makes the publishers and consumers of a workload.
 type Driver interface {
 	Publisher(i int) (Publisher, error)
-	// Consumer makes consumer i, which receives what Workload.Consumes says and calls found, unless it is nil,
-	// with each body, which is valid until found returns.
+	// Consumer creates consumer i, for the topic and group that Workload.Consumes returns. It calls found, if not nil, with each body,
+	// which is valid only during the call.
 	Consumer(i int, found func(body []byte)) (Consumer, error)
 }
 
-// Result is what came of a workload. Counts and times are those of the part that counts.
+// Result holds a workload's measurements. Unless noted, they cover only the measured period.
 type Result struct {
 	Elapsed time.Duration `json:"elapsed"`
-	// Messages with so many Bytes of bodies were acknowledged to their publishers, by Requests requests.
+	// Messages, Bytes and Requests count the successful publishes: their messages, body bytes and requests.
 	Messages int64 `json:"messages"`
 	Bytes    int64 `json:"bytes"`
 	Requests int64 `json:"requests"`
-	// Failed requests, by the stable code of their error, over the whole run.
+	// Failed counts the failed requests by error code, over the whole run.
 	Failed map[string]int64 `json:"failed,omitempty"`
 	// Zones counts requests by the number of zones that held their messages.
 	Zones map[int]int64 `json:"zones,omitempty"`
-	// Publish is the time of a request.
+	// Publish is the latency of publish requests.
 	Publish *Histogram `json:"publish"`
-	// Received and Acknowledged count messages, Receive and Acknowledge are the times of a request. A receive
-	// that found nothing is not counted.
+	// Received and Acknowledged count messages. Receive and Acknowledge are request latencies, excluding empty receives.
 	Received     int64      `json:"received,omitempty"`
 	Acknowledged int64      `json:"acknowledged,omitempty"`
 	Receive      *Histogram `json:"receive,omitempty"`
@@ -239,19 +232,19 @@ func perSecond(n int64, d time.Duration) float64 {
 
 // Hooks are called while a workload runs. All are optional.
 type Hooks struct {
-	// Begin is called when the part that counts begins, End when it has ended, on one goroutine.
+	// Begin and End are called at the start and end of the measured period, from the same goroutine.
 	Begin, End func()
 	// Progress is called about once a second with what was published and acknowledged so far.
 	Progress func(published, acknowledged int64)
-	// Published is called for each finished request of publisher i, by that publisher's goroutine. Not with a Window.
+	// Published is called for each finished request of publisher i, on that publisher's goroutine. It is not called if the workload has a
+	// Window.
 	Published func(i int, ack Ack, err error)
 	// Received is called with the body of each message that consumer i received, by that consumer's goroutine. The
 	// body is valid until it returns.
 	Received func(i int, body []byte)
 }
 
-// Run carries out the workload. It returns early with the context's error, or with the first error of a publisher
-// or consumer that could not be made; requests that fail are counted and the run goes on.
+// Run runs the workload. It returns early if ctx ends, or if a publisher or consumer cannot be created. Failed requests are only counted.
 func Run(ctx context.Context, w Workload, d Driver, hooks Hooks) (*Result, error) {
 	if err := w.Validate(); err != nil {
 		return nil, err
@@ -263,7 +256,7 @@ func Run(ctx context.Context, w Workload, d Driver, hooks Hooks) (*Result, error
 	workers, err := r.workers(d)
 	defer func() {
 		for _, w := range workers {
-			_ = w.close() // what was to be said has been said
+			_ = w.close() // the results are already recorded
 		}
 	}()
 	if err != nil {
@@ -280,8 +273,7 @@ const (
 	over
 )
 
-// failurePause is how long a publisher or consumer waits after an error, so that a cluster that refuses everything
-// is not asked a million times a second.
+// failurePause is how long a publisher or consumer waits after an error, so that it does not spin while the cluster is down.
 const failurePause = 5 * time.Millisecond
 
 type run struct {
@@ -289,10 +281,10 @@ type run struct {
 	hooks Hooks
 
 	phase atomic.Int32
-	start time.Time // of the whole run: requests become due from here
+	start time.Time // start of the run, including warm-up; the origin of the request schedule
 	// published and acknowledged count messages over the whole run.
 	published, acknowledged atomic.Int64
-	publishing              atomic.Int64 // publishers that have not ended
+	publishing              atomic.Int64 // number of publishers still running
 	cancel                  context.CancelFunc
 
 	mu     sync.Mutex
@@ -316,7 +308,7 @@ func (r *run) workers(d Driver) ([]worker, error) {
 		if r.w.window() > 1 {
 			pipeline, ok := p.(Pipeline)
 			if !ok {
-				return all, errors.Join(errors.New("this way of publishing has one request under way at a time: leave out the window"), p.Close())
+				return all, errors.Join(errors.New("this kind of publisher cannot pipeline requests: leave out the window"), p.Close())
 			}
 			loop = func(ctx context.Context) { r.pipeline(ctx, pipeline) }
 		}
@@ -333,7 +325,7 @@ func (r *run) workers(d Driver) ([]worker, error) {
 	return all, nil
 }
 
-// found returns what consumer i calls with each body, or nil if nobody wants to know.
+// found returns consumer i's callback for each body, or nil if none is needed.
 func (r *run) found(i int, arrivals *recorder) func(body []byte) {
 	if !r.w.Timed && r.hooks.Received == nil {
 		return nil
@@ -419,10 +411,10 @@ func (r *run) finish(began time.Time) {
 	}
 }
 
-// publishedAll reports whether a run of a number of messages has published them all.
+// publishedAll reports whether a run with a message count has published that many.
 func (r *run) publishedAll() bool { return r.w.Messages > 0 && r.published.Load() >= r.w.Messages }
 
-// done reports whether a run of a number of messages is complete.
+// done reports whether a run with a message count is complete.
 func (r *run) done() bool {
 	switch {
 	case r.w.Messages == 0 || r.w.Publishers > 0 && !r.publishedAll():
@@ -430,7 +422,7 @@ func (r *run) done() bool {
 	case r.w.Consumers == 0:
 		return true
 	}
-	// A few requests may have been under way when enough was published; they are waited for.
+	// Requests in flight may publish a few messages beyond the count. Wait for those to be acknowledged too.
 	groups := int64(r.w.groups())
 	return r.publishing.Load() == 0 && r.acknowledged.Load()/groups >= max(r.w.Messages, r.published.Load())
 }
@@ -480,12 +472,12 @@ func (r *Result) count(ack Ack) {
 	r.Zones[ack.Zones]++
 }
 
-// pipeline is the loop of one publisher with several requests under way.
+// pipeline is the loop of one publisher with several requests in flight.
 func (r *run) pipeline(ctx context.Context, p Pipeline) {
 	defer r.publishing.Add(-1)
 	var (
 		mu    sync.Mutex
-		over  bool // what comes now comes too late
+		over  bool // the loop has returned, so later results are ignored
 		bad   atomic.Bool
 		rec   = recorder{to: r.result.Publish}
 		local = Result{Failed: map[string]int64{}, Zones: map[int]int64{}}
@@ -533,7 +525,7 @@ func (r *run) pipeline(ctx context.Context, p Pipeline) {
 			pause(ctx, failurePause)
 		}
 	}
-	for range r.w.window() { // what is under way is waited for, unless the run is over
+	for range r.w.window() { // wait for the requests in flight, unless the run is over
 		if !fill() {
 			return
 		}
@@ -553,7 +545,7 @@ func (r *run) consume(ctx context.Context, c Consumer) {
 		took time.Duration
 		err  error
 	}
-	under := make(chan settled, 1) // of the one settlement under way
+	under := make(chan settled, 1) // receives the result of the one acknowledgement in flight
 	busy := false
 	finish := func() {
 		if !busy {
@@ -576,13 +568,13 @@ func (r *run) consume(ctx context.Context, c Consumer) {
 		n, err := f(ctx)
 		r.acknowledged.Add(int64(n))
 		if r.done() {
-			r.cancel() // nobody has anything to wait for
+			r.cancel() // wake the other consumers from their long polls
 		}
 		under <- settled{n, time.Since(began), err}
 	}
 	for ctx.Err() == nil {
 		if r.done() {
-			r.cancel() // the others wait for nothing
+			r.cancel() // wake the other consumers from their long polls
 			return
 		}
 		began := time.Now()
@@ -628,10 +620,10 @@ func (r *run) add(local *Result) {
 	}
 }
 
-// codeName is the stable name of an error.
+// codeName returns the name of an error's code.
 func codeName(err error) string { return errs.CodeOf(err).String() }
 
-// pause waits without holding up the run's end.
+// pause sleeps for d, or until ctx ends.
 func pause(ctx context.Context, d time.Duration) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -641,7 +633,7 @@ func pause(ctx context.Context, d time.Duration) {
 	}
 }
 
-// schedule says when the requests of one publisher are due. In an open loop that does not depend on the answers.
+// schedule holds the due times of one publisher's requests. At a fixed rate they do not depend on the responses.
 type schedule struct {
 	start    time.Time
 	interval time.Duration // between two requests of this publisher; 0 in a closed loop
@@ -652,8 +644,8 @@ func newSchedule(start time.Time, w Workload, i int) *schedule {
 	if w.Rate <= 0 {
 		return &schedule{}
 	}
-	// All publishers together have Rate/Batch requests a second; publisher i starts i/Publishers of an interval
-	// late, so that they do not march in step.
+	// Together the publishers make Rate/Batch requests a second. Publisher i is offset by i/Publishers of an interval, so that they do not
+	// all send at once.
 	interval := float64(w.Publishers) * float64(w.Batch) / w.Rate * float64(time.Second)
 	return &schedule{
 		start:    start.Add(time.Duration(interval * float64(i) / float64(w.Publishers))),
@@ -661,7 +653,7 @@ func newSchedule(start time.Time, w Workload, i int) *schedule {
 	}
 }
 
-// wait returns when request n is due, which may be long past. False: the run ended before.
+// wait blocks until request n is due and returns its due time, which may be in the past. ok is false if ctx ends first.
 func (s *schedule) wait(ctx context.Context, n int64) (due time.Time, ok bool) {
 	if s.interval == 0 {
 		return time.Now(), true

@@ -13,11 +13,11 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// logCacheEntries is how many entries are kept in memory, so that replication and apply do not read the log again:
-// 64 MiB of full entries, as much as Tercet's log keeps.
+// logCacheEntries is the number of entries cached for replication and apply. It allows for 64 MiB of full entries, the same as Tercet's
+// log.
 const logCacheEntries = 256
 
-// openLog opens the log as its authors recommend it: default segments, and raft's cache in front.
+// openLog opens raft-wal in its recommended configuration: default segments, behind raft's LogCache.
 func openLog(dir string, delay time.Duration, stats *syncStats) (*raftwal.WAL, hraft.LogStore, error) {
 	wal, err := raftwal.Open(dir, raftwal.WithSegmentFiler(segment.NewFiler(dir, &meteredFS{fs.New(), delay, stats})))
 	if err != nil {
@@ -32,7 +32,7 @@ type syncStats struct {
 	count, nanos, bytes atomic.Int64
 }
 
-// meteredFS counts syncs and makes each take longer if asked to.
+// meteredFS counts syncs, and optionally delays each one.
 type meteredFS struct {
 	types.VFS
 	delay time.Duration
@@ -79,8 +79,8 @@ func (f *meteredFile) Sync() error {
 	return err
 }
 
-// discardSnapshots satisfies raft, which cuts its log at snapshots: the state is in the engine's own store, and no
-// node of a measurement ever falls so far behind that it would need another's.
+// discardSnapshots provides the snapshot store that raft needs to truncate its log. The snapshots are empty: the state is in the engine's
+// store, and no node in a benchmark lags far enough to need one.
 type discardSnapshots struct{ dir string }
 
 func (d discardSnapshots) store() (hraft.SnapshotStore, error) {

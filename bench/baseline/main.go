@@ -1,9 +1,8 @@
-// Command baseline is what Tercet's log and transport are measured against: the same engine and the same
-// coalescing of commands, on hashicorp/raft with its stock TCP transport and on hashicorp/raft-wal. A publish is
-// acknowledged when all three nodes have synced it, as Tercet's is.
+// Command baseline is the reference for Tercet's log and transport. It runs the same engine and command batching on hashicorp/raft with its
+// stock TCP transport and hashicorp/raft-wal. As in Tercet, a publish is acknowledged once all three nodes have synced it.
 //
-// It takes the arguments of `tercet server` that `tercet bench` passes, and serves as much of the HTTP interface as
-// the bench looks at. It only publishes: there are no receives, no in-sync set, and no changes of membership.
+// It accepts the `tercet server` flags that `tercet bench` passes, and serves only the HTTP routes that the benchmark reads. It supports
+// only publishing: there are no receives, no in-sync set and no membership changes.
 package main
 
 import (
@@ -67,7 +66,7 @@ func run(args []string) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 
-	// Without a host: loopback, as in `tercet server`.
+	// An address without a host means loopback, as in `tercet server`.
 	addr := *httpAddr
 	if strings.HasPrefix(addr, ":") {
 		addr = "127.0.0.1" + addr

@@ -27,7 +27,7 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// entriesInFlight is as in Tercet's own coalescer.
+// entriesInFlight is the number of unfinished log entries allowed, the same as in Tercet.
 const entriesInFlight = 4
 
 type peer struct{ name, addr string }
@@ -55,7 +55,7 @@ type node struct {
 	failed chan error
 	done   sync.WaitGroup
 	leads  atomic.Bool
-	init   atomic.Bool // the cluster's identity has been applied
+	init   atomic.Bool // set once the Init command has been applied
 }
 
 // op is one proposal.
@@ -69,7 +69,7 @@ type opResult struct {
 	err   error
 }
 
-// flight is one entry on its way.
+// flight is a log entry that has been proposed and not yet completed.
 type flight struct {
 	future hraft.ApplyFuture
 	ops    []*op
@@ -128,7 +128,7 @@ func (n *node) startRaft() error {
 	conf.LocalID = hraft.ServerID(n.o.id)
 	conf.Logger = n.log.Named("raft")
 	conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout = time.Second, time.Second, 500*time.Millisecond
-	// Snapshots come when the engine has written its state, see checkpoint.
+	// Disable raft's own snapshots; checkpoint triggers them.
 	conf.SnapshotThreshold, conf.SnapshotInterval, conf.TrailingLogs = 1<<40, time.Hour, 1024
 	if err := hraft.BootstrapCluster(conf, store, wal, snapshots, tcp, configuration); err != nil && !errors.Is(err, hraft.ErrCantBootstrap) {
 		return err
@@ -152,7 +152,7 @@ func (n *node) close() error {
 	return errors.Join(err, n.wal.Close(), n.engine.Close())
 }
 
-// lead proposes the cluster's identity whenever this node becomes leader; the engine applies it once.
+// lead proposes Init whenever this node becomes the leader. The engine applies only the first.
 func (n *node) lead() {
 	defer n.done.Done()
 	for {
@@ -169,7 +169,7 @@ func (n *node) lead() {
 	}
 }
 
-// entry makes one raft entry of some commands.
+// entry encodes commands as one log entry.
 func (n *node) entry(ops []*op) []byte {
 	size := 0
 	for _, o := range ops {
@@ -206,7 +206,7 @@ func (n *node) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
 	}
 }
 
-// coalesce puts what waits into entries, without waiting for more while there is room in flight.
+// coalesce batches the queued commands into log entries. It proposes as soon as a slot is free, without waiting for more commands.
 func (n *node) coalesce() {
 	defer n.done.Done()
 	for {
@@ -237,7 +237,7 @@ func (n *node) coalesce() {
 	}
 }
 
-// complete answers the proposals of one entry after the other.
+// complete returns the results of each entry's proposals, in log order.
 func (n *node) complete() {
 	defer n.done.Done()
 	for {
@@ -278,7 +278,7 @@ func (n *node) answer(f *flight) {
 	}
 }
 
-// checkpoint has the engine write its state, and raft cut its log, as often as in Tercet.
+// checkpoint checkpoints the engine and truncates the log on the same schedule as Tercet.
 func (n *node) checkpoint() {
 	defer n.done.Done()
 	tick := time.NewTicker(100 * time.Millisecond)
@@ -300,7 +300,7 @@ func (n *node) checkpoint() {
 	}
 }
 
-// fsm is the node as raft sees it.
+// fsm is the node's hraft.FSM.
 type fsm node
 
 // Apply implements hraft.FSM.
@@ -328,14 +328,14 @@ func (f *fsm) ApplyBatch(logs []*hraft.Log) []any {
 // Snapshot implements hraft.FSM.
 func (f *fsm) Snapshot() (hraft.FSMSnapshot, error) { return snapshot{f.engine}, nil }
 
-// Restore implements hraft.FSM. A measurement starts from nothing and restarts nobody.
+// Restore implements hraft.FSM. It always fails: benchmarks start empty and never restart a node.
 func (f *fsm) Restore(r io.ReadCloser) error {
 	return errors.Join(errors.New("the baseline cannot restore a snapshot"), r.Close())
 }
 
 type snapshot struct{ engine *engine.Engine }
 
-// Persist implements hraft.FSMSnapshot: the state is made durable where it is.
+// Persist implements hraft.FSMSnapshot. It checkpoints the engine and writes nothing to the sink.
 func (s snapshot) Persist(sink hraft.SnapshotSink) error {
 	_, err := s.engine.Checkpoint()
 	if err != nil {
@@ -347,13 +347,13 @@ func (s snapshot) Persist(sink hraft.SnapshotSink) error {
 // Release implements hraft.FSMSnapshot.
 func (snapshot) Release() {}
 
-// handler serves what the bench asks a server for.
+// handler serves the routes that the benchmark reads.
 func (n *node) handler() http.Handler {
 	mux := http.NewServeMux()
 	answer := func(path string, document func() any) {
 		mux.HandleFunc("GET "+path, func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Type", wire.MediaJSON)
-			_ = json.NewEncoder(w).Encode(document()) // whoever asked has gone
+			_ = json.NewEncoder(w).Encode(document()) // fails only if the client has disconnected
 		})
 	}
 	answer("/v1/cluster", func() any { return n.cluster() })
@@ -379,7 +379,7 @@ func (n *node) cluster() wire.Cluster {
 	match := n.watermark.matched()
 	for _, p := range n.o.peers {
 		id := hraft.ServerID(p.name)
-		// Only the leader knows; a follower takes the others for present.
+		// Only the leader tracks replication, so a follower reports all nodes as in sync.
 		if id == leader || match[id] > 0 || n.o.id != string(leader) {
 			c.InSync = append(c.InSync, p.name)
 		}
@@ -388,7 +388,7 @@ func (n *node) cluster() wire.Cluster {
 	return c
 }
 
-// version names the libraries that this program stands for.
+// version returns the versions of the Raft libraries being measured.
 func version() string {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {

@@ -6,8 +6,8 @@ import (
 	hraft "github.com/hashicorp/raft"
 )
 
-// watermark knows up to which entry each follower has acknowledged this leader's log. The stock transport tells
-// nobody, so that its results are watched on their way to raft.
+// watermark tracks the last index that each follower has acknowledged. The stock transport does not expose that, so watchedTransport
+// intercepts its responses.
 type watermark struct {
 	mu     sync.Mutex
 	moved  sync.Cond
@@ -23,7 +23,7 @@ func newWatermark(others int) *watermark {
 	return w
 }
 
-// observe takes note of an answered request. What counts is the last index sent, in this term.
+// observe records the last index of a successful AppendEntries in the current term.
 func (w *watermark) observe(id hraft.ServerID, req *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse) {
 	if !resp.Success || len(req.Entries) == 0 {
 		return
@@ -51,7 +51,7 @@ func (w *watermark) reached(index uint64) (n int) {
 	return n
 }
 
-// wait returns once all followers have index, or false when the node closes.
+// wait blocks until all followers have index. It returns false if the node closes first.
 func (w *watermark) wait(index uint64) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -78,8 +78,8 @@ func (w *watermark) close() {
 	w.moved.Broadcast()
 }
 
-// watchedTransport is the stock transport with its results observed. Everything else, pre-vote above all, is
-// promoted unchanged.
+// watchedTransport wraps the stock transport to observe its responses. It embeds the concrete type, so that optional interfaces such as
+// pre-vote still work.
 type watchedTransport struct {
 	*hraft.NetworkTransport
 	w *watermark

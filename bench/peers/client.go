@@ -8,7 +8,7 @@ import (
 	"tercet.dev/tercet/bench"
 )
 
-// inOrder waits for the confirmations of a pipeline's requests, one after the other.
+// inOrder waits for the confirmations of pipelined requests, in the order in which they were sent.
 type inOrder[F any] struct {
 	ctx    context.Context
 	await  func(context.Context, F) error
@@ -22,7 +22,7 @@ type pending[F any] struct {
 	done    func(bench.Ack, error)
 }
 
-// newInOrder returns one whose goroutine ends with close.
+// newInOrder starts an inOrder. Its goroutine runs until close.
 func newInOrder[F any](ctx context.Context, await func(context.Context, F) error) *inOrder[F] {
 	o := &inOrder[F]{ctx: ctx, await: await, queue: make(chan pending[F], 1<<16)}
 	o.waited.Go(func() {
@@ -52,7 +52,7 @@ func (o *inOrder[F]) close() {
 	o.waited.Wait()
 }
 
-// gather waits a while for a first message and takes along what else is there.
+// gather waits up to firstMessageWait for a message, then adds those that have already arrived, up to settleAt.
 func gather[M any](ctx context.Context, arrived <-chan M, into []M) []M {
 	timer := time.NewTimer(firstMessageWait)
 	defer timer.Stop()

@@ -31,7 +31,7 @@ func tercetBench(ctx context.Context, o options, command string, more ...string)
 		args = append(args, "--baseline-binary", binary+"-baseline")
 	}
 	cmd := exec.CommandContext(ctx, binary, args...)
-	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) } // it has servers to stop
+	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) } // let it stop its servers
 	cmd.WaitDelay = 10 * time.Second
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
@@ -52,7 +52,7 @@ func benchJSON[T any](ctx context.Context, o options, command string) (*T, error
 	return report, err
 }
 
-// injectFaults adds the leader kill and the durability run to results that lack them, and notes what fails.
+// injectFaults runs the leader kill and the durability test unless res already has them, and records failures as notes.
 func injectFaults(ctx context.Context, o options, res *results) {
 	kill, durability, patience := "publish --kill leader --rate 3000 --warmup 2s --duration 9s", "durability --duration 45s --every 5s", 3*time.Minute
 	if o.full {
@@ -86,7 +86,7 @@ func injectFaults(ctx context.Context, o options, res *results) {
 // profile writes profiles of each node under load beside the report, and returns the busiest functions.
 func profile(ctx context.Context, o options) (string, error) {
 	dir := filepath.Join(o.out, "profiles")
-	if err := os.RemoveAll(dir); err != nil { // those of another run
+	if err := os.RemoveAll(dir); err != nil { // remove an earlier run's profiles
 		return "", err
 	}
 	if _, err := tercetBench(ctx, o, "publish --via leader --publishers 256", "--profile", dir); err != nil {
@@ -130,12 +130,12 @@ func (o options) sized(short, normal, full int) int {
 	return normal
 }
 
-// timed is a command with the duration of the run.
+// timed appends the run's --duration to a command.
 func (o options) timed(command string) string {
 	return fmt.Sprintf("%s --duration %s", command, cmp.Or(o.measure, 5*time.Second))
 }
 
-// publish begins a `tercet bench publish` command.
+// publish returns the start of a `tercet bench publish` command.
 func (o options) publish() string {
 	return fmt.Sprintf("%s --warmup %s ", o.timed("publish"), cmp.Or(o.warmup, time.Duration(o.sized(1, 8, 25))*time.Second))
 }

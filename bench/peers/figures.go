@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// spread is a figure with how far its repetitions lie apart.
+// spread is the minimum, median and maximum of a figure over n rounds.
 type spread struct {
 	min, median, max float64
 	n                int
@@ -55,7 +55,7 @@ func countText(n int64) string {
 
 func millisText(ms float64) string { return fmt.Sprintf("%.2f ms", ms) }
 
-// figure is what a row compares.
+// figure is a metric that a row compares.
 type figure struct {
 	name string
 	// latency figures are milliseconds, and lower is better.
@@ -84,7 +84,7 @@ func (f figure) advantage(a, b spread) float64 {
 	return a.median / b.median
 }
 
-// invalid says why the line has no figures, or returns "".
+// invalid returns why the line's results do not count, or "".
 func (l *lineResult) invalid() string {
 	for _, r := range l.Done {
 		if r.Disturbed != "" {
@@ -115,7 +115,7 @@ type row struct {
 	figure
 	title, invalid          string
 	leader, follower, floor spread
-	// peers has the best first.
+	// peers is sorted best first.
 	peers []peerFigure
 }
 

@@ -34,7 +34,7 @@ const (
 	setExtra  = "extra" // run only by name
 )
 
-// The names of the systems. What follows a plus is a variant of the same program.
+// The names of the systems. A suffix that starts with + names a variant of the same program.
 const (
 	sysTercet   = "tercet"
 	sysRaftWAL  = "raft-wal"
@@ -54,7 +54,7 @@ const (
 
 const (
 	zoneRTT = time.Millisecond
-	// linePath counts the fsyncs and round trips of a publish by making each longer by pathStep, which dwarfs the noise.
+	// linePath is the line that counts a publish's fsyncs and round trips, by lengthening each by pathStep, which is far above the noise.
 	linePath = "path"
 	pathStep = 5 * time.Millisecond
 )
@@ -74,7 +74,7 @@ func both(system string, ways ...string) []contender {
 	return all
 }
 
-// contenders returns Tercet in the given ways, the peers that fsync, and the floor.
+// contenders returns Tercet with each of the given client types, the peers that fsync, and the floor (a stub that only fsyncs).
 func contenders(variant string, ways ...string) []contender {
 	all := both(sysTercet+variant, ways...)
 	for _, name := range []string{sysValkey, sysAlways, sysRabbit, sysFloor} {
@@ -83,12 +83,12 @@ func contenders(variant string, ways ...string) []contender {
 	return all
 }
 
-// shape says how long the lines of a run take.
+// shape sets the durations, rounds and backlog of a run's lines.
 type shape struct {
 	warmup, duration time.Duration
 	rounds           int
 	backlog          int64
-	// counted lines end after a number of messages instead of a time, so that a slow machine completes them too.
+	// counted makes lines end after a number of messages instead of a time, so that a slow machine completes them too.
 	counted bool
 }
 
@@ -200,7 +200,7 @@ func (t *lineTable) extra() {
 	for _, n := range []int{16, 64, 1024} {
 		t.add(fmt.Sprint("clients-", n), fmt.Sprintf("publish, %d clients", n), all, clients(n))
 	}
-	// The largest, with its field name, is the limit of a stream entry.
+	// The largest size, plus its field name, just fits in a stream entry.
 	for _, size := range []int64{100, 16 << 10, 1023 << 10} {
 		t.add("size-"+strings.ReplaceAll(bench.FormatBytes(size), " ", ""), "publish, 64 clients, "+bench.FormatBytes(size), all,
 			func(_ *line, w *bench.Workload) { w.Publishers, w.Size = 64, int(size) })

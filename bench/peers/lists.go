@@ -12,7 +12,7 @@ import (
 	"tercet.dev/tercet/bench"
 )
 
-// What the clients of a list send, in a loop.
+// The list workloads: what each client sends in a loop.
 const (
 	listPush      = "push"      // LPUSH
 	listAlternate = "alternate" // LPUSH, then BRPOP
@@ -21,7 +21,7 @@ const (
 
 // respServer is a cluster that speaks RESP.
 type respServer interface {
-	// respAddr returns where a way leads, and for how many replicas a client must WAIT after a write.
+	// respAddr returns the address for a client type, and the number of replicas that a client must WAIT for after a write.
 	respAddr(ctx context.Context, way string) (addr string, replicas int, err error)
 }
 
@@ -78,7 +78,7 @@ type listClient struct {
 	waits    bool
 }
 
-// Publish implements bench.Publisher. BRPOP's timeout bounds how long it outlasts the run.
+// Publish implements bench.Publisher. It ignores the context; BRPOP's timeout limits how long it can outlast the run.
 func (c *listClient) Publish(context.Context, time.Time) (ack bench.Ack, err error) {
 	if _, err := c.Write(c.commands[c.sent%len(c.commands)]); err != nil {
 		return ack, err

@@ -1,5 +1,5 @@
-// Command peers runs Tercet and other queues on this machine in turn, with the same workloads and, as far as each offers it, the
-// same durability, and writes a report.
+// Command peers benchmarks Tercet and other queues in turn on this machine, with the same workloads and as nearly as possible the same
+// durability, and writes a report.
 //
 // It is a module of its own, so that tercet links neither other systems' clients nor the chart library.
 package main
@@ -115,7 +115,7 @@ func run(ctx context.Context, args []string) error {
 	return fmt.Errorf("unknown command %q; %s", args[0], usage)
 }
 
-// allSystems are the systems with the programs of a directory. The first is Tercet as it ships.
+// allSystems returns all systems, using the programs in bin. The first is Tercet with its default settings.
 func allSystems(bin string) []system {
 	own, raftWAL, nats := filepath.Join(bin, "tercet"), filepath.Join(bin, "tercet-baseline"), filepath.Join(bin, "nats-server")
 	const all = "fsynced on all three nodes"
@@ -201,7 +201,7 @@ func list(o options) error {
 	return nil
 }
 
-// newRunner returns a runner whose budget begins now, and a context that ends a tenth after the budget.
+// newRunner returns a runner whose time budget starts now, and a context that ends after 110 % of the budget.
 func newRunner(ctx context.Context, o options) (*runner, context.Context, context.CancelFunc) {
 	budget := 14 * time.Minute
 	if o.full || o.measure > 0 || o.rounds > 0 {
@@ -226,7 +226,7 @@ func commandLine() string {
 	return strings.Join(append([]string{filepath.Base(os.Args[0])}, os.Args[1:]...), " ")
 }
 
-// revision names the sources.
+// revision returns the git description of the working tree.
 func revision(ctx context.Context) string {
 	out, err := exec.CommandContext(ctx, "git", "describe", "--tags", "--always", "--dirty").Output()
 	if err != nil {

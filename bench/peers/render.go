@@ -9,7 +9,7 @@ import (
 	"tercet.dev/tercet/bench"
 )
 
-// render writes report.md and its charts. A chart that fails is no reason to lose the page.
+// render writes report.md and its charts. It writes the page even if a chart fails.
 func render(r *results, dir string, png bool) error {
 	charts, err := drawAll(r, dir, png)
 	if failed := writeFile(dir, "report.md", markdown(r, charts)); failed != nil {
@@ -115,7 +115,7 @@ func (p *page) slower(rows []row) {
 	p.paragraph("%s\n\nSystems that acknowledge before an fsync are not compared.", strings.Join(items, "\n"))
 }
 
-// steps returns how many times a publish waited for something that was made pathStep longer.
+// steps returns how many times a publish waits for an operation, from the latency that lengthening it by pathStep adds.
 func steps(base, slower spread) int {
 	return max(0, int(math.Round((slower.median-base.median)/millis(pathStep.Microseconds()))))
 }
@@ -187,7 +187,7 @@ func (p *page) durability() {
 func (p *page) systems() {
 	var cells [][]string
 	for _, s := range p.Systems {
-		// A variant differs from its program only as its line says.
+		// Omit variants, whose differences are described with their lines.
 		if s.Version != "" && (s.Name == program(s.Name) || p.system(program(s.Name)) == nil) {
 			cells = append(cells, []string{s.Version, s.Promise})
 		}

@@ -32,7 +32,7 @@ type results struct {
 	Durability *bench.DurabilityReport `json:"durability,omitempty"`
 	// Profiles has each node's busiest functions.
 	Profiles string `json:"profiles,omitempty"`
-	// Notes say what failed outside the lines.
+	// Notes list the failures that belong to no line.
 	Notes []string `json:"notes,omitempty"`
 }
 
@@ -70,7 +70,7 @@ type measurement struct {
 	// ServerMicros and ClientMicros are CPU time per message.
 	ServerMicros float64 `json:"serverUs"`
 	ClientMicros float64 `json:"clientUs"`
-	// LostCores went to other programs and the hypervisor.
+	// LostCores is the average number of CPUs taken by other programs and the hypervisor.
 	LostCores float64 `json:"lostCores"`
 	// Error says why there is no result.
 	Error string `json:"error,omitempty"`

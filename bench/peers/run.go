@@ -18,9 +18,9 @@ import (
 const (
 	// crowded is the number of CPUs lost to other work and the hypervisor above which a turn is disturbed.
 	crowded = 0.6
-	// attemptsMax bounds the attempts at a probe, a turn and a round, and the starts of a system.
+	// attemptsMax limits the attempts at a probe, a turn, a round, or starting a system.
 	attemptsMax = 3
-	// startPatience bounds the start of a system.
+	// startPatience is the timeout for starting a system.
 	startPatience = 2 * time.Minute
 
 	notInstalled = "not installed: "
@@ -35,7 +35,7 @@ type runner struct {
 	results *results
 	// save is called after each line.
 	save func() error
-	// After deadline, a line gets only its first round. spare is the time left for repeating what was disturbed or failed.
+	// After deadline, a line gets only its first round. spare is the time left for repeating disturbed or failed measurements.
 	deadline time.Time
 	spare    time.Duration
 	// smoke ignores disturbances, and always repeats a failed turn.
@@ -153,7 +153,7 @@ func (r *runner) stop(name string) {
 	os.RemoveAll(filepath.Join(r.dir, name))
 }
 
-// mayRepeat charges an attempt that does not count to the spare time, and reports whether there is time for another.
+// mayRepeat subtracts a wasted attempt from the spare time, and reports whether there is time for another.
 func (r *runner) mayRepeat(began time.Time) bool {
 	r.spare -= time.Since(began)
 	return r.smoke || r.spare > 0 && time.Now().Before(r.deadline)
@@ -222,7 +222,8 @@ func (d *round) disturbance(usual time.Duration) string {
 	return ""
 }
 
-// probe returns the median time of a 4 KiB fsync, or 0 if that fails. It gives the last turn's writeback a moment to end.
+// probe returns the median time of a 4 KiB fsync, or 0 on failure. It retries a slow probe, in case the last turn's writeback is still
+// running.
 func (r *runner) probe(ctx context.Context) (median time.Duration) {
 	if r.smoke {
 		return 0
@@ -244,7 +245,7 @@ func (r *runner) probe(ctx context.Context) (median time.Duration) {
 	return median
 }
 
-// turn measures a contender, and again if that failed or was disturbed and there is time.
+// turn measures a contender. It repeats a failed or disturbed measurement while there is time.
 func (r *runner) turn(ctx context.Context, l line, who contender) measurement {
 	for attempt := 1; ; attempt++ {
 		began := time.Now()
@@ -260,7 +261,7 @@ func (r *runner) turn(ctx context.Context, l line, who contender) measurement {
 	}
 }
 
-// patience bounds a turn.
+// patience returns the timeout for one turn.
 func (r *runner) patience(w bench.Workload) time.Duration {
 	if r.smoke {
 		return 5 * time.Minute // a busy machine may take a second for a sync
@@ -282,14 +283,14 @@ func (r *runner) measure(ctx context.Context, l line, who contender) (m measurem
 	}
 	ctx, cancel := context.WithTimeout(ctx, r.patience(w))
 	defer cancel()
-	// Not every client obeys a context, but each returns when its server is gone.
+	// Some clients ignore their context, so a timeout stops the servers instead.
 	watchdog := context.AfterFunc(ctx, c.stop)
 	defer func() {
 		if !watchdog() {
 			r.stop(who.System)
 			err = errors.Join(fmt.Errorf("the turn, limited to %s, was stopped: %w", r.patience(w), ctx.Err()), err)
 		}
-		syncDisk() // the next contender must not pay for this one's page cache
+		syncDisk() // keep this turn's writeback out of the next one
 	}()
 	if l.List != "" {
 		return r.metered(c, w, func(hooks bench.Hooks) (*bench.Result, error) { return runList(ctx, c, l.List, w, who.Way, hooks) })

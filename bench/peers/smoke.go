@@ -13,7 +13,7 @@ import (
 	"tercet.dev/tercet/bench"
 )
 
-// smokeExtras are the lines outside the report that use another driver or another path in one.
+// smokeExtras are the lines outside the report that exercise additional drivers or code paths.
 var smokeExtras = []string{"clients-16", "window", "push", "baseline", "durability-1"}
 
 // smoke is `peers smoke`.
@@ -49,7 +49,7 @@ func smoke(ctx context.Context, o options) error {
 	return nil
 }
 
-// outcome is the last line of a smoke run, which claims no more than was tried.
+// outcome returns the last line of a smoke run, which names any driver that was skipped.
 func (r *results) outcome(took time.Duration) string {
 	var left []string
 	for _, s := range r.Systems {
@@ -64,20 +64,20 @@ func (r *results) outcome(took time.Duration) string {
 	return "every driver works: " + done
 }
 
-// smokeFaults has servers killed and paused under load, and every message accounted for.
+// smokeFaults kills and pauses servers under load, and checks that no message is lost.
 func smokeFaults(ctx context.Context, o options) error {
 	const load = " --publishers 6 --rate 300"
 	kill, err := benchJSON[bench.DisruptReport](ctx, o, "publish --kill leader --duration 6s"+load)
 	if err != nil {
 		return err
 	}
-	// The next leader has four seconds to push something; where the machine has no time for that, it gets a minute.
+	// The new leader has four seconds to push a message. On an overloaded machine, retry with a minute.
 	if _, err := tercetBench(ctx, o, "push --kill leader --duration 6s"); err != nil {
 		if _, err = tercetBench(ctx, o, "push --kill leader --duration 90s"); err != nil {
 			return err
 		}
 	}
-	// The seed begins with a kill of two servers and a pause.
+	// With this seed, the run begins with a kill of two servers and a pause.
 	proof, err := benchJSON[bench.DurabilityReport](ctx, o, "durability --faults kill,pause --duration 10s --every 2s --seed 228"+load)
 	if err != nil {
 		return err
@@ -85,7 +85,7 @@ func smokeFaults(ctx context.Context, o options) error {
 	return errors.Join(checkKill(kill), checkDurability(proof))
 }
 
-// checkKill looks for a kill that proves nothing.
+// checkKill returns an error unless a server was killed under load, nothing was lost and the replicas are equal.
 func checkKill(r *bench.DisruptReport) error {
 	if r.Victim == "" || r.DisruptedAt <= 0 || r.Balance.Acknowledged == 0 || r.Balance.Lost > 0 || !r.Equal {
 		return fmt.Errorf("publish --kill: victim %q after %s, %+v, replicas equal: %t", r.Victim, r.DisruptedAt, r.Balance, r.Equal)
@@ -93,7 +93,8 @@ func checkKill(r *bench.DisruptReport) error {
 	return nil
 }
 
-// checkDurability looks for lost messages, and for a proof without a kill, without messages or without one of the zones.
+// checkDurability returns an error if messages were lost or replicas differ, or if the run had no kill, no messages or fewer than three
+// zones.
 func checkDurability(r *bench.DurabilityReport) error {
 	killed := slices.ContainsFunc(r.Faults, func(f bench.FaultDone) bool { return f.Kind == bench.FaultKill })
 	if !killed || r.Balance.Acknowledged == 0 || len(r.Zones) != 3 || r.Lost() > 0 || !r.Equal {
@@ -102,10 +103,10 @@ func checkDurability(r *bench.DurabilityReport) error {
 	return nil
 }
 
-// packaged systems come from the distribution, which not every machine can reach. The others are built beside this program.
+// packaged lists the systems installed from OS packages, which may be unavailable. The others are built with this program.
 var packaged = []string{sysValkey, sysRabbit}
 
-// check looks for drivers that did not do their work.
+// check returns an error for each required system that was skipped, and each contender without a result.
 func check(res *results) error {
 	var problems []error
 	for _, s := range res.Systems {

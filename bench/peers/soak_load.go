@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	// failEvery is how often a job or a pushed batch fails and is retried.
+	// failEvery makes one in this many jobs and pushed batches fail and be retried.
 	failEvery = 10
 	// pacedPublishers is how many publishers share the rate of one calibrating publisher. Each waits for its response, so too few would
 	// fall behind their schedule whenever latency doubles, and the soak would measure their backlog.
@@ -165,7 +165,7 @@ func (l *soakLoad) trim(ctx context.Context, stream string) error {
 		case <-ctx.Done():
 			return nil
 		case <-tick:
-			_, _ = redisCommand(ctx, l.c.valkey[0], "XTRIM", stream, "MAXLEN", streamLength) // the next attempt makes up for it
+			_, _ = redisCommand(ctx, l.c.valkey[0], "XTRIM", stream, "MAXLEN", streamLength) // on failure, the next tick trims
 		}
 	}
 }

@@ -10,7 +10,7 @@ import (
 type system interface {
 	// name is what reports call it, without spaces.
 	name() string
-	// promise says in one line what an acknowledgement of a publish means, and its policy of syncs.
+	// promise describes in one line the durability of an acknowledged publish, and the fsync policy.
 	promise() string
 	// missing names what is not installed and the command that installs it, or is empty.
 	missing() string
@@ -18,24 +18,23 @@ type system interface {
 	start(ctx context.Context, h *host, dir string) (cluster, error)
 }
 
-// A cluster is a system that runs.
+// A cluster is a running system.
 type cluster interface {
 	// version is the product's name and version.
 	version() string
 	// pids are the servers' processes by name.
 	pids() map[string]int
-	// run makes the topics and groups of a workload, carries it out by clients of the given way, and is told when
-	// the part that counts begins and ends. Topics have names that were not used before.
+	// run creates a workload's topics and groups, and runs it with clients of type way. The topics' names must be new.
 	run(ctx context.Context, w bench.Workload, way string, hooks bench.Hooks) (*bench.Result, error)
-	// clean removes the workload's topics with all that is in them, as far as the system can.
+	// clean deletes the workload's topics and their messages, if the system can.
 	clean(ctx context.Context, w bench.Workload) error
-	// stop ends the servers. Their data is of no more use.
+	// stop ends the servers, without preserving their data.
 	stop()
 }
 
-// The ways of a client into a system that has several.
+// The client types ("ways") with which a system can be driven.
 const (
-	// wayNative is the only one of most systems.
+	// wayNative is the system's own client, the only type that most systems have.
 	wayNative = ""
 	// wayLeader is publishers inside the leader's process.
 	wayLeader = "leader"
@@ -43,11 +42,11 @@ const (
 	wayRESP   = "resp"
 	// wayPush publishes over HTTP and has messages pushed to the consumers.
 	wayPush = "push"
-	// atFollower ends a way whose clients connect to a follower instead of the leader.
+	// atFollower is a suffix for a client type that connects to a follower instead of the leader.
 	atFollower = "-follower"
 )
 
-// contender is a system and a way into it.
+// contender is a system together with a client type.
 type contender struct {
 	System string `json:"system"`
 	Way    string `json:"way,omitempty"`
@@ -61,7 +60,7 @@ func (c contender) String() string {
 	return c.System + "/" + c.Way
 }
 
-// prepared is a driver that has to be prepared.
+// prepared is a driver whose Prepare must be called before use.
 type prepared interface {
 	bench.Driver
 	Prepare() error

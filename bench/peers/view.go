@@ -13,16 +13,16 @@ import (
 	"tercet.dev/tercet/bench"
 )
 
-// view shows a run while it goes on: a line of text per measurement, and on a terminal one below them that moves.
+// view prints a run's progress: one line per measurement and, on a terminal, a live status line below them.
 type view struct {
 	mu       sync.Mutex
 	out      io.Writer
 	terminal bool
 	started  time.Time
-	at       string // what is done now
+	at       string // name of the current line
 	shown    time.Time
 	last     int64
-	lines    int // done, of all
+	lines    int // number of lines finished
 	all      int
 }
 
@@ -30,7 +30,7 @@ func newView(out *os.File) *view {
 	return &view{out: out, terminal: term.IsTerminal(int(out.Fd())), started: time.Now()}
 }
 
-// clear wipes the moving line; show draws it. Callers hold mu.
+// clear erases the status line, and show draws it. Callers hold mu.
 func (v *view) clear() {
 	if v.terminal {
 		fmt.Fprint(v.out, "\r\x1b[K")
@@ -73,7 +73,7 @@ func (v *view) line(i, n int, l line) {
 	v.lines, v.all, v.at, v.last, v.shown = i, n, l.Name, 0, time.Now()
 }
 
-// progress is a hook of a workload.
+// progress implements bench.Hooks.Progress.
 func (v *view) progress(published, acknowledged int64) {
 	v.mu.Lock()
 	defer v.mu.Unlock()

@@ -25,13 +25,13 @@ func TestBenchUsage(t *testing.T) {
 		"want http://HOST:PORT":         "bench publish --server 127.0.0.1:7301",
 		"want leader, follower":         "bench publish --kill everybody",
 		"want leader, term-leader":      "bench push --kill follower",
-		"neither publishers":            "bench publish --publishers 0",
-		"a batch has 1 to 100":          "bench publish --batch 101",
+		"one publisher or consumer":     "bench publish --publishers 0",
+		"a batch must have 1 to 100":    "bench publish --batch 101",
 		"the size must be":              "bench publish --size 2MiB",
 		"stamped messages need":         "bench publish --kill leader --size 5",
 		"want kill, pause or power":     "bench durability --faults earthquake",
 		"no faults":                     "bench durability --faults=",
-		"leave out the window":          "bench publish --window 4 --rate 100",
+		"a fixed rate cannot":           "bench publish --window 4 --rate 100",
 		"--end-to-end needs":            "bench publish --end-to-end",
 		"--mixed-sizes":                 "bench publish --mixed-sizes 1KiB,big",
 		"is not a size such as":         "bench disk --size big",
@@ -57,7 +57,7 @@ func TestBenchIgnoresTheEnvironment(t *testing.T) {
 	}
 	// With --server set the complaint would be that there is nothing to kill.
 	code := a.Run(a.Root(Command(a)), []string{"bench", "publish", "--kill", "leader", "--publishers", "0"})
-	if code != cli.ExitUsage || !strings.Contains(stderr.String(), "neither publishers") {
+	if code != cli.ExitUsage || !strings.Contains(stderr.String(), "one publisher or consumer") {
 		t.Errorf("exit %d, stderr %q", code, stderr.String())
 	}
 }
