@@ -18,7 +18,7 @@ type trimArgs struct {
 	trim       engine.Trim
 	noCreate   bool
 	token      string
-	auto       bool // IDMPAUTO: the token is completed with the fields
+	auto       bool // IDMPAUTO: a hash of the fields is added to the token
 	idAt       int
 	by         engine.AddID
 	id         engine.StreamID
@@ -34,7 +34,7 @@ const (
 	errTrimNothing = "ERR syntax error, XTRIM must be called with a trimming strategy"
 )
 
-// trimLimitDefault is the LIMIT of ~ without one: a hundred runs of a hundred entries.
+// trimLimitDefault is the default LIMIT for "~": 100 nodes of 100 entries, as in Valkey.
 const trimLimitDefault = 100 * 100
 
 // parseTrim reads the options of XADD up to its ID, or those of XTRIM.
@@ -145,7 +145,8 @@ loop:
 	return t, true
 }
 
-// parseToken reads IDMP or IDMPAUTO, with which a begins. It returns the error.
+// parseToken parses the IDMP or IDMPAUTO option at the start of a, and returns the error text, if
+// any.
 func (t *trimArgs) parseToken(a [][]byte) string {
 	auto := is(a[0], "idmpauto")
 	switch {
@@ -176,7 +177,7 @@ func (t *trimArgs) parseAddID(b []byte) bool {
 	return ok
 }
 
-// idempotencyToken makes one token of a producer and a message's ID.
+// idempotencyToken combines a producer ID and a message ID into one token.
 func idempotencyToken(producer, id []byte) string {
 	return "idmp:" + itoa(int64(len(producer))) + ":" + string(producer) + string(id)
 }
@@ -225,7 +226,8 @@ func buildXAdd(c *conn, a [][]byte) (operation, bool) {
 	return op, true
 }
 
-// fieldsToken makes a token of a producer and what it sends, in whatever order: many clients keep fields in maps that have none.
+// fieldsToken derives a token from a producer ID and the fields. It ignores their order, because
+// many clients keep fields in unordered maps.
 func fieldsToken(producer string, fields [][]byte) string {
 	pairs := slices.Collect(slices.Chunk(fields, 2))
 	slices.SortFunc(pairs, func(a, b [][]byte) int { return slices.CompareFunc(a, b, bytes.Compare) })

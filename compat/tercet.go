@@ -10,8 +10,8 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// What goes beyond Valkey: the TERCET commands, and the options of XADD that have no counterpart there. All of it is off
-// unless it is asked for, and all durations are whole seconds.
+// Tercet's extensions to Valkey: the TERCET commands and the extra options of XADD. All are opt-in,
+// and all durations are whole seconds.
 
 func seconds(n int64) time.Duration { return time.Duration(n) * time.Second }
 
@@ -119,21 +119,22 @@ type sealed struct {
 	sealer *engine.Sealer
 }
 
-// sealer returns what turns message IDs into the texts that the queue protocol has for them too, or why there is none.
+// sealer returns the encoder for message IDs, the same as HTTP uses, or an error text.
 func (s *Server) sealer() (*engine.Sealer, string) {
 	secret := s.backend.Secret()
 	if k := s.sealed.Load(); k != nil && bytes.Equal(k.secret, secret) {
 		return k.sealer, ""
 	}
 	if len(secret) == 0 {
-		return nil, "CLUSTERDOWN The cluster is down: this node has not met its cluster yet, nothing was done"
+		return nil, "CLUSTERDOWN The cluster is down: this node has not joined its cluster yet, nothing was done"
 	}
 	k := &sealed{secret: bytes.Clone(secret), sealer: engine.NewSealer(secret)}
 	s.sealed.Store(k)
 	return k.sealer, ""
 }
 
-// wordAddOnce words an XADD whose entry may have no stream ID, not yet or not any more: it is called by its message ID then.
+// wordAddOnce writes the reply to an XADD with extension options. It replies with the message ID if
+// the entry has no stream ID, because it is delayed or its original is gone.
 func wordAddOnce(s *engine.Sealer) wordFunc {
 	return func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 		p := &r.Published
