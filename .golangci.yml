@@ -52,6 +52,13 @@ linters:
           deny:
             - {pkg: tercet.dev/tercet/server, desc: imports point down}
             - {pkg: tercet.dev/tercet/bench, desc: imports point down}
+        forward:
+          files: ["**/internal/forward/**"]
+          allow: [$gostd, tercet.dev/tercet/internal/errs]
+        server:
+          files: ["**/server/**", "!**/server/node/**", "!**/server/client/**", "!$test"]
+          deny:
+            - {pkg: tercet.dev/tercet/internal/app, desc: imports point down}
         httpconn:
           files: ["**/server/internal/httpconn/**"]
           allow: [$gostd, github.com/hashicorp/go-hclog, golang.org/x/sys/unix, tercet.dev/tercet/server/wire]

@@ -6,8 +6,6 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
-
-	"tercet.dev/tercet/internal/app/region"
 )
 
 // Options are what a Server is made with. Backend is required; the zero value of everything else means its
@@ -28,7 +26,7 @@ type Options struct {
 	// Contact keeps the messages of the contact-form template's routes, /api/messages/…; without it there are none.
 	Contact ContactStore
 	// Regions serves /regions/{region}/… and region failover; without it there is neither. `tercet server` sets it.
-	Regions *region.Router
+	Regions regionRouter
 	// Extensions add paths below /v1.
 	Extensions []Extension
 	// Spool is a directory for the bodies of batches that are not held in memory; without one there are none, and no message

@@ -139,7 +139,7 @@ func (x *exchange) routeAdmin(rest string, escaped bool) (handler, Access, *errs
 			}
 		}
 	}
-	if m.access == Receive && x.s.regions.HasNeighbours() && strings.HasPrefix(x.topic, limits.OutboxPrefix) {
+	if m.access == Receive && x.s.regions != nil && x.s.regions.HasNeighbours() && strings.HasPrefix(x.topic, limits.OutboxPrefix) {
 		m.access = Admin // another region's messages are not for this one's consumers
 	}
 	return m.handle, m.access, nil

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/app/region"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/forward"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
@@ -24,9 +24,10 @@ type regional struct {
 	uncertain bool
 
 	// home is set if the messages are deferred. unreserved is what they will take of its quota.
-	home       *region.Neighbour
-	envelope   region.Envelope
-	unreserved region.Amount
+	home       forward.Neighbour
+	homeName   string
+	envelope   forward.Envelope
+	unreserved forward.Amount
 
 	// topic is set if the messages are being relocated to this region. allowed is the last caller that passed the check.
 	topic   *engine.TopicSettings
@@ -38,7 +39,7 @@ func (r *regional) deferring() bool { return r != nil && r.home != nil }
 // batchMax bounds the messages of a batch.
 func (r *regional) batchMax() int {
 	if r != nil && r.topic != nil {
-		return region.BatchMax
+		return forward.BatchMax
 	}
 	return limits.BatchMessagesMax
 }
@@ -65,24 +66,24 @@ func (r *regional) prepare(m engine.NewMessage, index int, size int64, head []by
 	}
 	switch {
 	case r.home != nil:
-		if e := checkResidency(r.values(head, wire.HeaderResidency), r.home.Region); e != nil {
+		if e := checkResidency(r.values(head, wire.HeaderResidency), r.homeName); e != nil {
 			return m, e
 		}
-		m = r.envelope.Wrap(m)
+		m, size = r.x.s.regions.Wrap(&r.envelope, m, size)
 		r.unreserved.Messages++
-		r.unreserved.Bytes += region.Size(m.Headers, size)
+		r.unreserved.Bytes += size
 	case r.topic != nil:
-		if caller := r.header(head, region.HeaderCaller); caller != r.allowed || caller == "" {
+		if caller := r.header(head, forward.HeaderCaller); caller != r.allowed || caller == "" {
 			if _, e := r.x.s.regions.Caller(caller, r.x.topic); e != nil {
 				return m, e
 			}
 			r.allowed = caller
 		}
-		age, e := number(region.HeaderAge, r.header(head, region.HeaderAge), 0, 1<<42)
+		age, e := number(forward.HeaderAge, r.header(head, forward.HeaderAge), 0, 1<<42)
 		if e != nil {
 			return m, e
 		}
-		return region.Backdate(m, time.Duration(age)*time.Millisecond, r.topic)
+		return r.x.s.regions.Backdate(m, time.Duration(age)*time.Millisecond, r.topic)
 	}
 	return m, nil
 }

@@ -2,15 +2,19 @@ package server
 
 import (
 	"bytes"
+	"context"
 	"crypto/rand"
+	"crypto/tls"
 	"io"
 	"net/http"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
-	"tercet.dev/tercet/internal/app/region"
+	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/forward"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/internal/httpconn"
@@ -22,10 +26,34 @@ import (
 
 const regionsPrefix = "/regions/"
 
+// regionRouter is what the server needs from region failover. internal/app/region implements it and documents each method.
+type regionRouter interface {
+	// The local region and this node's health.
+	Local() string
+	HasNeighbours() bool
+	Leaderless() *atomic.Bool
+	Isolated() bool
+	AwaitElection(ctx context.Context)
+
+	// Publishes for the local region that this node cannot store.
+	CheckHandOver(topic string) *errs.Error
+	HandOver(ctx context.Context, p *forward.Request) *forward.Response
+
+	// Requests for a neighbour.
+	Home(region string) (forward.Neighbour, *errs.Error)
+	Authenticate(region string, r *http.Request, state *tls.ConnectionState) (*auth.Principal, error)
+	CallerOf(p *auth.Principal) string
+	Wrap(e *forward.Envelope, m engine.NewMessage, bodyBytes int64) (engine.NewMessage, int64)
+
+	// Publishes from a neighbour.
+	Caller(caller, topic string) (*auth.Principal, *errs.Error)
+	Backdate(m engine.NewMessage, age time.Duration, topic *engine.TopicSettings) (engine.NewMessage, *errs.Error)
+}
+
 // routeLocal routes below /api/v3/topic/ of the local region.
 func (x *exchange) routeLocal(rest string, escaped bool) (handler, Access, *errs.Error) {
 	h, access, e := x.routeTopic(rest, escaped)
-	if e == nil && x.s.regions.Leaderless() && x.op.publishes() {
+	if e == nil && x.s.leaderless.Load() && x.op.publishes() {
 		return (*exchange).publishLeaderless, 0, nil
 	}
 	return h, access, e
@@ -39,7 +67,7 @@ func (x *exchange) routeRegion(rest string, escaped bool) (handler, Access, *err
 		return nil, 0, errs.Of(errs.NotFound)
 	}
 	local := name == x.s.regions.Local()
-	if local && x.r.Header[region.HeaderCaller] == nil && x.r.Header[region.HeaderRelocation] == nil {
+	if local && x.r.Header[forward.HeaderCaller] == nil && x.r.Header[forward.HeaderRelocation] == nil {
 		return x.routeLocal(rest, escaped)
 	}
 	h, access, e := x.routeTopic(rest, escaped)
@@ -49,19 +77,19 @@ func (x *exchange) routeRegion(rest string, escaped bool) (handler, Access, *err
 	case local:
 		return (*exchange).publishFromNeighbour, 0, nil
 	}
-	home, e := x.s.regions.Neighbour(name)
+	home, e := x.s.regions.Home(name)
 	if e != nil {
 		return nil, 0, e
 	}
 	if x.op == opAcknowledge || x.op == opExtend {
-		return func(x *exchange) { x.settleForNeighbour(home) }, 0, nil
+		return func(x *exchange) { x.settleForNeighbour(name, home) }, 0, nil
 	}
 	if !x.op.publishes() {
 		e = errs.New(errs.BadRequest, "this cluster is region %s, and forwards only publishes and changes of leases to region %s", x.s.regions.Local(), name)
 		e.Hint = "send receives to the nodes of the message's own region"
 		return nil, 0, e
 	}
-	return func(x *exchange) { x.publishForNeighbour(home) }, 0, nil
+	return func(x *exchange) { x.publishForNeighbour(name, home) }, 0, nil
 }
 
 // publishHere stores a send or a batch in this cluster.
@@ -108,23 +136,19 @@ func (x *exchange) admitNeighbour() *errs.Error {
 	if x.regional, e = newRegional(x); e != nil {
 		return e
 	}
-	if x.r.Header[region.HeaderRelocation] != nil {
+	if x.r.Header[forward.HeaderRelocation] != nil {
 		x.principal = nil // the neighbour has counted the messages against their publishers' limits
 		return x.regional.beginRelocation()
 	}
-	if x.principal, e = x.s.regions.Caller(x.r.Header.Get(region.HeaderCaller), topic); e != nil {
+	if x.principal, e = x.s.regions.Caller(x.r.Header.Get(forward.HeaderCaller), topic); e != nil {
 		return e
 	}
 	return x.countRequest()
 }
 
 // publishForNeighbour forwards a publish to its home region, or defers it if that is unavailable.
-func (x *exchange) publishForNeighbour(home *region.Neighbour) {
-	policy, e := home.Policy()
-	var caller string
-	if e == nil {
-		caller, e = x.authorizeAs(policy)
-	}
+func (x *exchange) publishForNeighbour(region string, home forward.Neighbour) {
+	caller, e := x.authorizeAs(region)
 	if e == nil {
 		x.regional, e = newRegional(x)
 	}
@@ -133,14 +157,14 @@ func (x *exchange) publishForNeighbour(home *region.Neighbour) {
 		return
 	}
 	r := *x.r
-	envelope := region.Envelope{Topic: x.topic, Caller: caller, AllZones: r.Header.Get(wire.HeaderDurability) == "all"}
+	envelope := forward.Envelope{Topic: x.topic, Caller: caller, AllZones: r.Header.Get(wire.HeaderDurability) == "all"}
 	if home.Up() {
-		p, e := x.outgoing(home.Region)
+		p, e := x.outgoing(region)
 		if e != nil {
 			x.fail(e)
 			return
 		}
-		p.Header.Set(region.HeaderCaller, caller)
+		p.Header.Set(forward.HeaderCaller, caller)
 		begun := time.Now()
 		if x.relay(p, home.Forward(r.Context(), p)) {
 			return
@@ -151,28 +175,24 @@ func (x *exchange) publishForNeighbour(home *region.Neighbour) {
 			r.Body = io.NopCloser(io.MultiReader(r.Body, x.r.Body))
 		}
 	}
-	if e = home.CheckDeferral(policy, x.topic); e == nil {
-		e = checkResidency(r.Header[wire.HeaderResidency], home.Region)
+	if e = home.CheckDeferral(x.topic); e == nil {
+		e = checkResidency(r.Header[wire.HeaderResidency], region)
 	}
 	if e != nil {
 		x.fail(e)
 		return
 	}
-	x.regional.home, x.regional.envelope = home, envelope
+	x.regional.homeName, x.regional.home, x.regional.envelope = region, home, envelope
 	x.r, x.topic = &r, home.Outbox()
 	x.publishHere()
 }
 
 // settleForNeighbour forwards an acknowledgement or a visibility change to its home region: the sender of a forwarded hold makes
 // them at the address that it published to. The home checks the client's own credentials.
-func (x *exchange) settleForNeighbour(home *region.Neighbour) {
-	policy, e := home.Policy()
-	if e != nil {
-		x.fail(e)
-		return
-	}
+func (x *exchange) settleForNeighbour(region string, home forward.Neighbour) {
+	var e *errs.Error
 	credentials := []string{} // not nil, which would make it the cluster's own request
-	switch principal, err := policy.Authenticate(x.r, httpconn.TLSState(x.r)); {
+	switch principal, err := x.s.regions.Authenticate(region, x.r, httpconn.TLSState(x.r)); {
 	case err != nil:
 		e = errs.From(err)
 	case principal == nil:
@@ -180,9 +200,9 @@ func (x *exchange) settleForNeighbour(home *region.Neighbour) {
 	default:
 		credentials = x.r.Header["Authorization"]
 	}
-	var p *region.Request
+	var p *forward.Request
 	if x.regional = (&regional{x: x}); e == nil {
-		p, e = x.outgoing(home.Region)
+		p, e = x.outgoing(region)
 	}
 	if e != nil {
 		x.fail(e)
@@ -192,27 +212,27 @@ func (x *exchange) settleForNeighbour(home *region.Neighbour) {
 	res := home.Forward(x.r.Context(), p)
 	switch {
 	case p.Uncertain && (res == nil || res.Status/100 != 2): // a repeated acknowledgement finds no lease
-		x.fail(errs.New(errs.OutcomeUnknown, "a node of region %s stopped responding, and may have changed the lease", home.Region))
+		x.fail(errs.New(errs.OutcomeUnknown, "a node of region %s stopped responding, and may have changed the lease", region))
 	case !x.relay(p, res):
-		x.fail(errs.New(errs.RegionUnavailable, "region %s is unavailable; it redelivers the message when the lease ends", home.Region))
+		x.fail(errs.New(errs.RegionUnavailable, "region %s is unavailable; it redelivers the message when the lease ends", region))
 	}
 }
 
 // authorizeAs applies the home region's rules to a publish and returns the caller to name there.
-func (x *exchange) authorizeAs(policy *region.Policy) (caller string, e *errs.Error) {
-	p, err := policy.Authenticate(x.r, httpconn.TLSState(x.r))
+func (x *exchange) authorizeAs(region string) (caller string, e *errs.Error) {
+	p, err := x.s.regions.Authenticate(region, x.r, httpconn.TLSState(x.r))
 	switch {
 	case err != nil:
 		return "", errs.From(err)
 	case p == nil: // that the home is open does not open this cluster
-		return region.CallerOf(nil), x.authorizeHere(Publish | auth.Region | Admin)
+		return x.s.regions.CallerOf(nil), x.authorizeHere(Publish | auth.Region | Admin)
 	case !p.Allows(Publish, x.topic):
 		return "", forbidden(Publish, x.topic)
 	case x.r.Header[wire.HeaderHoldGroup] != nil && !p.Allows(Receive, x.topic):
 		return "", holdForbidden()
 	}
 	x.principal = p
-	return region.CallerOf(p), x.countRequest()
+	return x.s.regions.CallerOf(p), x.countRequest()
 }
 
 // publishLeaderless waits for an election, and hands the publish to a neighbour if there is no quorum to hold one.
@@ -269,10 +289,11 @@ func (x *exchange) handOver() *errs.Error {
 // checkResidency returns an error unless the values of the residency header let a message be stored outside its home.
 func checkResidency(values []string, home string) *errs.Error {
 	for _, value := range values {
-		if strict, ok := region.ParseResidency(value); !ok {
+		if value == wire.ResidencyStrict {
+			return forward.StrictError(home, "the request")
+		}
+		if value != "" && value != wire.ResidencyFailover {
 			return errs.New(errs.InvalidHeader, "%s must be strict or failover", wire.HeaderResidency)
-		} else if strict {
-			return region.StrictError(home, "the request")
 		}
 	}
 	return nil
@@ -280,19 +301,19 @@ func checkResidency(values []string, home string) *errs.Error {
 
 // outgoing prepares the request for another region. A body that fits one log entry is buffered, so that it can be sent again or
 // deferred. A larger one is streamed.
-func (x *exchange) outgoing(home string) (*region.Request, *errs.Error) {
+func (x *exchange) outgoing(home string) (*forward.Request, *errs.Error) {
 	_, path, _ := strings.Cut(x.r.URL.EscapedPath(), topicPrefix)
-	p := &region.Request{Home: home, Method: x.r.Method, Path: path, Length: x.r.ContentLength, Header: http.Header{}}
+	p := &forward.Request{Home: home, Method: x.r.Method, Path: path, Length: x.r.ContentLength, Header: http.Header{}}
 	for name, values := range x.r.Header {
 		switch {
-		case name == region.HeaderRelocation, name == region.HeaderCaller:
+		case name == forward.HeaderRelocation, name == forward.HeaderCaller:
 		case name == "Content-Type", name == "Accept", protocolHeader(name), stored(name) && !x.s.dropped.has(name) && !hopByHop(x.r.Header, name):
 			p.Header[name] = values
 		}
 	}
 	p.Header.Set(wire.HeaderRequestID, x.requestID())
 	if x.op.publishes() {
-		p.Header.Set(region.HeaderPublishID, x.regional.id)
+		p.Header.Set(forward.HeaderPublishID, x.regional.id)
 	}
 	most := limits.MessageBytesMax
 	if x.op == opBatch {
@@ -329,7 +350,7 @@ func (b *pacedBody) Read(p []byte) (int, error) {
 }
 
 // relay passes another region's response on. Without one it reports false, provided that the body is still available.
-func (x *exchange) relay(p *region.Request, res *region.Response) (responded bool) {
+func (x *exchange) relay(p *forward.Request, res *forward.Response) (responded bool) {
 	x.regional.uncertain = p.Uncertain
 	if p.Rest != nil {
 		x.writeDeadline(0)
@@ -372,11 +393,11 @@ var relayedHeaders = map[string]bool{
 
 // newRegional begins a publish that involves another region. It keeps the publish ID of an earlier hop.
 func newRegional(x *exchange) (*regional, *errs.Error) {
-	id, present, e := one(x.r.Header, region.HeaderPublishID)
+	id, present, e := one(x.r.Header, forward.HeaderPublishID)
 	if !present {
 		id = rand.Text()
 	} else if !saneID(id) {
-		e = errs.New(errs.InvalidHeader, "%s must have 1 to 128 visible characters", region.HeaderPublishID)
+		e = errs.New(errs.InvalidHeader, "%s must have 1 to 128 visible characters", forward.HeaderPublishID)
 	}
 	return &regional{x: x, id: id}, e
 }

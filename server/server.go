@@ -14,7 +14,6 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"tercet.dev/tercet/internal/app/region"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/auth"
@@ -44,12 +43,14 @@ type Server struct {
 	paths        adminPaths
 	pages        http.Handler
 	contact      ContactStore
-	regions      *region.Router
-	unknown      unknownHeaders
-	openAPI      func() (openAPI, error)
-	rates        rates
-	largeMax     int64 // bytes of a message in parts
-	spool        string
+	regions      regionRouter
+	// leaderless is the flag of regionRouter.Leaderless, so that a publish needs no interface call to read it.
+	leaderless *atomic.Bool
+	unknown    unknownHeaders
+	openAPI    func() (openAPI, error)
+	rates      rates
+	largeMax   int64 // bytes of a message in parts
+	spool      string
 	// batchBodyMax bounds the messages of a batch, where they may be stored in parts.
 	batchBodyMax int64
 	virtual      bool
@@ -101,12 +102,16 @@ func New(o Options) (*Server, error) {
 		spool:        o.Spool,
 		contact:      o.Contact,
 		regions:      o.Regions,
+		leaderless:   new(atomic.Bool),
 		unknown:      unknownHeaders{log: o.Logger},
 		virtual:      o.VirtualClock,
 		limits:       o.Limits,
 	}
 	if s.spool != "" {
 		s.batchBodyMax = s.largeMax
+	}
+	if s.regions != nil {
+		s.leaderless = s.regions.Leaderless()
 	}
 	var err error
 	if s.paths, err = ownPaths(); err != nil {

@@ -2,8 +2,8 @@
 //
 //	apidiff OLD-DIRECTORY NEW-DIRECTORY
 //
-// It differs from golang.org/x/exp/cmd/apidiff in one respect: a type may move to another package if it leaves an alias.
-// The stock command reports every use of such a type as a break, and stops comparing its fields and methods.
+// It differs from golang.org/x/exp/cmd/apidiff in two respects. A type may move to another package if it leaves an alias: the stock
+// command reports every use of such a type as a break, and stops comparing its fields and methods. And it accepts the changes in harmless.
 package main
 
 import (
@@ -21,6 +21,12 @@ import (
 
 // An api holds a module's importable packages by path.
 type api map[string]*types.Package
+
+// harmless lists incompatible changes that no program outside the module can depend on.
+var harmless = []string{
+	// The released type is internal and no public function returns one, so the only value that a program can assign is nil.
+	"tercet.dev/tercet/server: Options.Regions: changed from *tercet.dev/tercet/internal/region.Router to regionRouter",
+}
 
 func main() {
 	log.SetFlags(0)
@@ -66,8 +72,8 @@ func compare(released, current api) []string {
 			continue
 		}
 		for _, change := range apidiff.Changes(released[path], current[path]).Changes {
-			if !change.Compatible {
-				breaks = append(breaks, path+": "+change.Message)
+			if text := path + ": " + change.Message; !change.Compatible && !slices.Contains(harmless, text) {
+				breaks = append(breaks, text)
 			}
 		}
 	}

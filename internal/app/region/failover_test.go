@@ -18,6 +18,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/region"
 	"tercet.dev/tercet/internal/certs"
+	"tercet.dev/tercet/internal/forward"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
@@ -189,11 +190,11 @@ func TestRightsAreThoseOfTheHome(t *testing.T) {
 			away.send(token, "orders", "no").want(401, "unauthorized")
 		}
 		// The headers of requests between regions give a publisher nothing.
-		away.send("shop", "orders", "ok", region.HeaderRelocation, "true", region.HeaderCaller, "-").want(accepted, "")
+		away.send("shop", "orders", "ok", forward.HeaderRelocation, "true", forward.HeaderCaller, "-").want(accepted, "")
 		away.do("shop", "POST", "/api/v3/topic/orders", nil).want(401, "")
 	}
 	check(201)
-	home.send("leaked", "orders", "no", region.HeaderCaller, "-").want(401, "")
+	home.send("leaked", "orders", "no", forward.HeaderCaller, "-").want(401, "")
 	home.do("leaked", "GET", "/v1/regions/iad1/policy", nil).want(403, "")
 	if policy := home.do("cle1", "GET", "/v1/regions/iad1/policy", nil).want(200, "shop"); bytes.Contains(policy.body, []byte("root")) {
 		t.Errorf("the policy has a token that cannot publish: %s", policy.body)

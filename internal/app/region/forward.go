@@ -10,50 +10,19 @@ import (
 	"sync/atomic"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/forward"
 )
-
-// Headers of the publishes that regions send each other.
-const (
-	// HeaderCaller identifies the publisher to the home region. In a relocation each message has its own.
-	HeaderCaller = "Tercet-Caller"
-	// HeaderPublishID is a random ID from which messages without an idempotency key get one.
-	HeaderPublishID = "Tercet-Publish-Id"
-	// HeaderRelocation marks a publish of deferred messages.
-	HeaderRelocation = "Tercet-Relocation"
-	// HeaderAge is the time in milliseconds since a relocated message was published.
-	HeaderAge = "Tercet-Age-Ms"
-)
-
-// Request is a publish, or a change of a lease, on its way to another region. It may be sent more than once, so every message in it
-// must have an idempotency key, or Header a HeaderPublishID.
-type Request struct {
-	// Home is the region that the messages belong to.
-	Home string
-	// Path is the escaped path below /api/v3/topic/.
-	Method, Path string
-	Header       http.Header
-	// The body is Buffered followed by Rest, which may be nil. Length is its size, or -1 if that is unknown.
-	Buffered []byte
-	Rest     io.Reader
-	Length   int64
-
-	// Uncertain is set once an attempt may have taken effect.
-	Uncertain bool
-	// Consumed is set once Rest has been read from, so that the request cannot be repeated. ReadErr is the error of that read.
-	Consumed bool
-	ReadErr  error
-}
 
 // Forward sends a request to the neighbour's nodes in turn. It returns the first response that is about the request, be it an
 // error, or nil if no node is able to serve it.
-func (n *Neighbour) Forward(ctx context.Context, p *Request) *Response {
+func (n *Neighbour) Forward(ctx context.Context, p *forward.Request) *forward.Response {
 	for _, t := range n.targets() {
 		if p.Consumed || ctx.Err() != nil {
 			break
 		}
 		res, err := n.attempt(ctx, t, p)
 		if err == nil {
-			failure := res.failure()
+			failure := failureOf(res)
 			if failure == nil || !unavailable(failure, p) {
 				return res
 			}
@@ -67,7 +36,7 @@ func (n *Neighbour) Forward(ctx context.Context, p *Request) *Response {
 }
 
 // unavailable reports whether an error is about the node that responded rather than about the request.
-func unavailable(e *responseError, p *Request) bool {
+func unavailable(e *responseError, p *forward.Request) bool {
 	switch e.code {
 	case errs.NoLeader.String(), errs.NotLeader.String(), errs.Draining.String(), errs.MisdirectedHost.String():
 		return true
@@ -80,7 +49,7 @@ func unavailable(e *responseError, p *Request) bool {
 }
 
 // attempt sends a request to one node.
-func (n *Neighbour) attempt(ctx context.Context, t target, p *Request) (*Response, error) {
+func (n *Neighbour) attempt(ctx context.Context, t target, p *forward.Request) (*forward.Response, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(t.while, cancel)()
@@ -109,7 +78,7 @@ func (n *Neighbour) attempt(ctx context.Context, t target, p *Request) (*Respons
 // restReader lends Request.Rest to an HTTP transport, which may go on reading after its request has returned.
 type restReader struct {
 	mu sync.Mutex
-	p  *Request // nil once detached
+	p  *forward.Request // nil once detached
 	// left is the number of unread bytes, negative if unknown.
 	left int64
 }
@@ -143,13 +112,13 @@ func (r *restReader) detach() (complete bool) {
 }
 
 // HandOver sends a publish of the local region to the neighbours in turn. It returns nil if none can serve it.
-func (r *Router) HandOver(ctx context.Context, p *Request) (last *Response) {
+func (r *Router) HandOver(ctx context.Context, p *forward.Request) (last *forward.Response) {
 	for _, n := range r.neighbours {
 		res := n.Forward(ctx, p)
 		if res == nil {
 			continue
 		}
-		failure := res.failure()
+		failure := failureOf(res)
 		switch {
 		case failure == nil:
 			return res

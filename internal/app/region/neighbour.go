@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"tercet.dev/tercet/internal/forward"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -180,13 +181,6 @@ func (n *Neighbour) targets() []target {
 	return targets
 }
 
-// Response is a neighbour's complete response.
-type Response struct {
-	Status int
-	Header http.Header
-	Body   []byte
-}
-
 // responseError is an error response of a neighbour. code is empty if a proxy made it.
 type responseError struct {
 	status     int
@@ -195,8 +189,8 @@ type responseError struct {
 
 func (e *responseError) Error() string { return fmt.Sprintf("%d %s: %s", e.status, e.code, e.text) }
 
-// failure returns the error that a response reports, or nil for a 2xx.
-func (r *Response) failure() *responseError {
+// failureOf returns the error that a response reports, or nil for a 2xx.
+func failureOf(r *forward.Response) *responseError {
 	if r.Status/100 == 2 {
 		return nil
 	}
@@ -208,7 +202,7 @@ func (r *Response) failure() *responseError {
 }
 
 // roundTrip sends a request, with the neighbour's token unless it has credentials of its own.
-func (n *Neighbour) roundTrip(req *http.Request) (*Response, error) {
+func (n *Neighbour) roundTrip(req *http.Request) (*forward.Response, error) {
 	if n.token != "" && req.Header["Authorization"] == nil {
 		req.Header.Set("Authorization", "Bearer "+n.token)
 	}
@@ -225,7 +219,7 @@ func (n *Neighbour) roundTrip(req *http.Request) (*Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Response{res.StatusCode, res.Header, body}, nil
+	return &forward.Response{Status: res.StatusCode, Header: res.Header, Body: body}, nil
 }
 
 // call sends a request without a body to one node and decodes the JSON response into out. A 204 leaves out unchanged.
@@ -240,7 +234,7 @@ func (n *Neighbour) call(ctx context.Context, base, method, path string, out any
 	if err != nil {
 		return err
 	}
-	if failure := res.failure(); failure != nil {
+	if failure := failureOf(res); failure != nil {
 		return failure
 	}
 	if res.Status == http.StatusNoContent {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/forward"
 )
 
 // Requests of any size and latency keep a series in order, and make no message due early or later than the relocation lasted.
@@ -17,7 +18,7 @@ func TestDueOrder(t *testing.T) {
 		now := int64(1_000_000)
 		for range 40 {
 			now += random.Int64N(2) * random.Int64N(700)
-			m := (&Envelope{Topic: "t"}).Wrap(engine.NewMessage{Delay: delay, Headers: []engine.Header{{Name: engine.HeaderKey, Value: "k"}}})
+			m, _ := new(Router).Wrap(&forward.Envelope{Topic: "t"}, engine.NewMessage{Delay: delay, Headers: []engine.Header{{Name: engine.HeaderKey, Value: "k"}}}, 0)
 			messages = append(messages, &engine.Delivery{Headers: m.Headers, PublishedAt: now})
 		}
 		now += random.Int64N(20_000)
@@ -29,7 +30,7 @@ func TestDueOrder(t *testing.T) {
 			arrived := now + random.Int64N(400)
 			now = arrived + random.Int64N(400)
 			for i, d := range request {
-				m, e := Backdate(engine.NewMessage{Delay: delay}, ages[i], &engine.TopicSettings{})
+				m, e := new(Router).Backdate(engine.NewMessage{Delay: delay}, ages[i], &engine.TopicSettings{})
 				due, original := arrived+m.Delay.Milliseconds(), d.PublishedAt+delay.Milliseconds()
 				if e != nil || due < previous || due < original || due > max(original, begun)+1000+now-begun {
 					t.Fatalf("seed %d: due at %d after a message due at %d; originally at %d: %v", seed, due, previous, original, e)

@@ -8,6 +8,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/forward"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/wire"
 )
@@ -29,18 +30,8 @@ const (
 	delayHeader      = envelopePrefix + "vqs-delay-seconds"
 )
 
-// Envelope is what a deferred message needs besides its own fields.
-type Envelope struct {
-	Topic, Caller string
-	// AllZones records a request for durability all.
-	AllZones bool
-	// Forwarding is how long ago the attempts to forward the message began. It counts towards the age, so that the message does not
-	// outlive the idempotency key of a copy that one of them has stored.
-	Forwarding time.Duration
-}
-
-// Wrap returns the outbox form of a message that has an idempotency key.
-func (e *Envelope) Wrap(m engine.NewMessage) engine.NewMessage {
+// Wrap returns the outbox form of a message that has an idempotency key, and the bytes that it counts against the quota.
+func (*Router) Wrap(e *forward.Envelope, m engine.NewMessage, bodyBytes int64) (engine.NewMessage, int64) {
 	headers := make([]engine.Header, 0, len(m.Headers)+8)
 	add := func(name, value string) {
 		if value != "" {
@@ -69,7 +60,7 @@ func (e *Envelope) Wrap(m engine.NewMessage) engine.NewMessage {
 		headers = append(headers, h)
 	}
 	// Only the home knows the topic's default retention.
-	return engine.NewMessage{ContentType: m.ContentType, Headers: headers, Body: m.Body, Retention: cmp.Or(m.Retention, limits.RetentionMax)}
+	return engine.NewMessage{ContentType: m.ContentType, Headers: headers, Body: m.Body, Retention: cmp.Or(m.Retention, limits.RetentionMax)}, quotaBytes(headers, bodyBytes)
 }
 
 func headerOf(d *engine.Delivery, name string) string {
@@ -105,13 +96,13 @@ func unwrap(d *engine.Delivery, age time.Duration, set func(name, value string))
 			set(strings.TrimPrefix(h.Name, envelopePrefix), h.Value)
 		}
 	}
-	set(HeaderAge, strconv.FormatInt(age.Milliseconds(), 10))
+	set(forward.HeaderAge, strconv.FormatInt(age.Milliseconds(), 10))
 	set("Content-Type", d.ContentType)
 }
 
 // Backdate shortens the delay and the retention of a relocated message by its age, so that it is due and expires when it would
 // have. Both are rounded up to whole seconds. The error is message_not_found if it has expired.
-func Backdate(m engine.NewMessage, age time.Duration, topic *engine.TopicSettings) (engine.NewMessage, *errs.Error) {
+func (*Router) Backdate(m engine.NewMessage, age time.Duration, topic *engine.TopicSettings) (engine.NewMessage, *errs.Error) {
 	retention := cmp.Or(m.Retention, topic.RetentionDefault, limits.RetentionDefault)
 	retention = min(retention, cmp.Or(topic.RetentionMax, retention))
 	age = age.Truncate(time.Second)
@@ -125,8 +116,8 @@ func Backdate(m engine.NewMessage, age time.Duration, topic *engine.TopicSetting
 	return m, nil
 }
 
-// Size is what an outbox message counts against the quota.
-func Size(headers []engine.Header, body int64) int64 {
+// quotaBytes is what an outbox message counts against the quota.
+func quotaBytes(headers []engine.Header, body int64) int64 {
 	for _, h := range headers {
 		body += int64(len(h.Name) + len(h.Value))
 	}
@@ -135,9 +126,9 @@ func Size(headers []engine.Header, body int64) int64 {
 
 func sizeOf(d *engine.Delivery) int64 {
 	if d.Large != nil {
-		return Size(d.Headers, d.Large.Bytes)
+		return quotaBytes(d.Headers, d.Large.Bytes)
 	}
-	return Size(d.Headers, int64(len(d.Body)))
+	return quotaBytes(d.Headers, int64(len(d.Body)))
 }
 
 // backlog is the state of an outbox.

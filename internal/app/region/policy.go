@@ -20,6 +20,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/forward"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/wire"
@@ -229,8 +230,8 @@ func parsePolicy(entries Entries, previous *Policy, n *Neighbour) (*Policy, erro
 	return p, nil
 }
 
-// Policy returns the neighbour's policy. Without one, nothing may be published to the neighbour.
-func (n *Neighbour) Policy() (*Policy, *errs.Error) {
+// loadedPolicy returns the neighbour's policy. Without one, nothing may be published to the neighbour.
+func (n *Neighbour) loadedPolicy() (*Policy, *errs.Error) {
 	if p := n.policy.Load(); p != nil {
 		return p, nil
 	}
@@ -239,15 +240,23 @@ func (n *Neighbour) Policy() (*Policy, *errs.Error) {
 	return nil, e
 }
 
-// Authenticate applies the neighbour's rules to a request. The principal is nil if the neighbour requires no token.
-func (p *Policy) Authenticate(r *http.Request, state *tls.ConnectionState) (*auth.Principal, error) {
+// Authenticate applies a neighbour's rules to a request. The principal is nil if the neighbour requires no token.
+func (r *Router) Authenticate(region string, req *http.Request, state *tls.ConnectionState) (*auth.Principal, error) {
+	n, e := r.Neighbour(region)
+	if e != nil {
+		return nil, e
+	}
+	p, e := n.loadedPolicy()
+	if e != nil {
+		return nil, e
+	}
 	if p.clientCAs != nil && !p.certified(state) {
 		return nil, errs.New(errs.Forbidden, "the home region requires a client certificate signed by its CA")
 	}
 	if !p.cluster.Authenticated {
 		return nil, nil
 	}
-	principal, err := p.tokens.Authenticate(r)
+	principal, err := p.tokens.Authenticate(req)
 	if principal == nil && err == nil { // none of its tokens may publish
 		err = errs.Of(errs.Unauthorized)
 	}
@@ -270,12 +279,15 @@ func (p *Policy) certified(state *tls.ConnectionState) bool {
 const deferralLevel = feature.Level3
 
 // CheckDeferral returns an error if messages of the neighbour's topic must not be stored here.
-func (n *Neighbour) CheckDeferral(p *Policy, topic string) *errs.Error {
+func (n *Neighbour) CheckDeferral(topic string) *errs.Error {
+	p, e := n.loadedPolicy()
 	switch state, cause := n.state(); {
+	case e != nil:
+		return e
 	case p.cluster.Strict:
-		return StrictError(n.Region, "the cluster")
+		return forward.StrictError(n.Region, "the cluster")
 	case p.strictTopics[topic]:
-		return StrictError(n.Region, "the topic")
+		return forward.StrictError(n.Region, "the topic")
 	case n.router.node.FeatureLevel() < deferralLevel:
 		e := errs.New(errs.RegionUnavailable, "region %s is unavailable, and deferring its messages needs feature level %d in region %s", n.Region, deferralLevel, n.router.o.Region)
 		e.Hint = "upgrade every node of the neighbouring region, then run tercet cluster finalize there"
@@ -292,7 +304,7 @@ func (n *Neighbour) CheckDeferral(p *Policy, topic string) *errs.Error {
 const anonymous = "-"
 
 // CallerOf returns the value of HeaderCaller for a principal of the home region.
-func CallerOf(p *auth.Principal) string {
+func (*Router) CallerOf(p *auth.Principal) string {
 	if p == nil {
 		return anonymous
 	}

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/app/region"
+	"tercet.dev/tercet/internal/forward"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -25,7 +25,7 @@ func behindProxy(t *testing.T, bytesMax int64, latency time.Duration) (home, awa
 				http.Error(w, "<h1>413 Request Entity Too Large</h1>", http.StatusRequestEntityTooLarge)
 				return
 			}
-			if r.Header[region.HeaderRelocation] != nil {
+			if r.Header[forward.HeaderRelocation] != nil {
 				time.Sleep(latency)
 			}
 			proxy.ServeHTTP(w, r)

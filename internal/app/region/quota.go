@@ -8,6 +8,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/forward"
 )
 
 // quotaSubject is the subject of the questions that nodes ask the leader, which counts for the cluster.
@@ -16,16 +17,13 @@ const quotaSubject = "deferred quota"
 // askTimeout bounds such a question. Tests raise it.
 var askTimeout = time.Second
 
-// Amount is a number of outbox messages and the sum of their Size.
-type Amount struct{ Messages, Bytes int64 }
-
 // usage is the leader's count of what an outbox holds.
 type usage struct {
 	// counted is closed after the first scan.
 	counted chan struct{}
 
 	mu   sync.Mutex
-	held Amount
+	held forward.Amount
 	// full is set when a reservation is refused.
 	full bool
 }
@@ -33,23 +31,23 @@ type usage struct {
 func (u *usage) add(messages, bytes int64) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.held = Amount{max(u.held.Messages+messages, 0), max(u.held.Bytes+bytes, 0)}
+	u.held = forward.Amount{Messages: max(u.held.Messages+messages, 0), Bytes: max(u.held.Bytes+bytes, 0)}
 }
 
 // reserve adds to the count unless that exceeds the quota.
-func (u *usage) reserve(a Amount, quota int64) (held int64, ok bool) {
+func (u *usage) reserve(a forward.Amount, quota int64) (held int64, ok bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if a.Messages > 0 && u.held.Bytes+a.Bytes > quota {
 		u.full = true
 		return u.held.Bytes, false
 	}
-	u.held = Amount{u.held.Messages + a.Messages, u.held.Bytes + a.Bytes}
+	u.held = forward.Amount{Messages: u.held.Messages + a.Messages, Bytes: u.held.Bytes + a.Bytes}
 	return u.held.Bytes, true
 }
 
 // read returns the count, and whether a reservation was refused since the last call.
-func (u *usage) read() (held Amount, full bool) {
+func (u *usage) read() (held forward.Amount, full bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	full, u.full = u.full, false
@@ -58,7 +56,7 @@ func (u *usage) read() (held Amount, full bool) {
 
 type quotaQuestion struct {
 	Region  string
-	Reserve Amount
+	Reserve forward.Amount
 }
 
 type quotaAnswer struct {
@@ -89,7 +87,7 @@ func (r *Router) answerQuota(question []byte) ([]byte, error) {
 	return json.Marshal(answer)
 }
 
-func (n *Neighbour) askLeader(ctx context.Context, reserve Amount) (answer quotaAnswer, err error) {
+func (n *Neighbour) askLeader(ctx context.Context, reserve forward.Amount) (answer quotaAnswer, err error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	data, err := json.Marshal(quotaQuestion{n.Region, reserve})
@@ -104,7 +102,7 @@ func (n *Neighbour) askLeader(ctx context.Context, reserve Amount) (answer quota
 
 // Reserve counts messages that are about to be deferred against the quota. During an election it admits them: the next leader
 // counts the outbox anew.
-func (n *Neighbour) Reserve(ctx context.Context, a Amount) *errs.Error {
+func (n *Neighbour) Reserve(ctx context.Context, a forward.Amount) *errs.Error {
 	if answer, err := n.askLeader(ctx, a); err == nil && answer.Refused {
 		return errs.New(errs.DeferredQuota, "region %s is unavailable, and %d more bytes would exceed the quota of region %s, which holds %d bytes for it",
 			n.Region, a.Bytes, n.router.o.Region, answer.Bytes)
@@ -151,7 +149,7 @@ func (n *Neighbour) account(ctx context.Context) {
 // recount replaces the count by what a scan of the outbox finds, and keeps the changes made meanwhile.
 func (n *Neighbour) recount(ctx context.Context, u *usage) error {
 	before, _ := u.read()
-	var found Amount
+	var found forward.Amount
 	query := n.router.linearizable(ctx)
 	topic, err := query(engine.Query{Kind: engine.QueryTopic, Topic: n.Outbox()})
 	for from, more := uint64(0), err == nil; more; {
@@ -159,7 +157,7 @@ func (n *Neighbour) recount(ctx context.Context, u *usage) error {
 		var page engine.Answer
 		page, err = query(engine.Query{Kind: engine.QueryBrowse, Topic: n.Outbox(), From: from, Max: int(min(1000, end-from))})
 		for i := range page.Messages {
-			found = Amount{found.Messages + 1, found.Bytes + sizeOf(&page.Messages[i])}
+			found = forward.Amount{Messages: found.Messages + 1, Bytes: found.Bytes + sizeOf(&page.Messages[i])}
 		}
 		from, more = page.Next, err == nil && page.More && page.Next < end
 	}

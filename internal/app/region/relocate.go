@@ -21,14 +21,14 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/forward"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
 )
 
 const (
-	// BatchMax bounds the messages of one relocation request, and batchBytes their size, which stays within one log entry at home.
-	BatchMax   = 4096
+	// batchBytes bounds the size of one relocation request, so that it fits one log entry at home.
 	batchBytes = 2 << 20
 	// topicsAtOnce bounds the topics that are relocated concurrently.
 	topicsAtOnce = 16
@@ -146,7 +146,7 @@ func (p *pass) rewind(ctx context.Context) error {
 // receive leases the next messages. It fails if others are leased outside this pass, such as by a former leader's last receive:
 // they may precede these.
 func (p *pass) receive(ctx context.Context, wait time.Duration) ([]engine.Delivery, error) {
-	command := engine.Receive{Topic: p.Outbox(), Group: Group, Max: BatchMax, Visibility: lease, Existing: true}
+	command := engine.Receive{Topic: p.Outbox(), Group: Group, Max: forward.BatchMax, Visibility: lease, Existing: true}
 	reply, err := p.router.node.Propose(ctx, raft.Proposal{Command: command.AppendTo(nil), Wait: wait, Timeout: wait + commandTimeout})
 	if err == nil && reply.Code != errs.OK {
 		err = errs.Of(reply.Code)
@@ -217,10 +217,10 @@ func (p *pass) settle(ctx context.Context) error {
 		return fmt.Errorf("delete relocated messages: %w", err)
 	}
 	p.leases -= int64(len(p.done))
-	var freed Amount
+	var freed forward.Amount
 	for i, code := range reply.Codes {
 		if code == errs.OK { // else it has expired, or a seek has made it deliverable again
-			freed = Amount{freed.Messages + 1, freed.Bytes + sizeOf(p.done[i])}
+			freed = forward.Amount{Messages: freed.Messages + 1, Bytes: freed.Bytes + sizeOf(p.done[i])}
 		}
 	}
 	if u := p.usage.Load(); u != nil {
@@ -267,7 +267,7 @@ func (p *pass) sendTopic(ctx context.Context, topic string, messages []*engine.D
 		if res == nil {
 			return cmp.Or(request.ReadErr, errDown)
 		}
-		failure := res.failure()
+		failure := failureOf(res)
 		if failure != nil && failure.code == errs.TopicFull.String() && n > 1 {
 			most = n / 2 // a batch is stored whole or not at all, and fewer may fit
 			continue
@@ -298,7 +298,7 @@ func (p *pass) sendTopic(ctx context.Context, topic string, messages []*engine.D
 }
 
 // request builds the request for the first of the messages: a batch, or one large message. It returns the age that it states for each.
-func (p *pass) request(ctx context.Context, topic string, messages []*engine.Delivery) (*Request, []time.Duration) {
+func (p *pass) request(ctx context.Context, topic string, messages []*engine.Delivery) (*forward.Request, []time.Duration) {
 	n, size := 0, int64(0)
 	for limit := p.batchBytes.Load(); n < len(messages) && messages[n].Large == nil; n++ {
 		next := size + sizeOf(messages[n]) + int64(len(messages[n].ContentType)) + 64 // at least its frame
@@ -309,7 +309,7 @@ func (p *pass) request(ctx context.Context, topic string, messages []*engine.Del
 	}
 	n = max(n, 1)
 	ages := p.order.ages(messages[:n], p.now())
-	r := &Request{Home: p.Region, Method: http.MethodPost, Path: topic, Header: http.Header{HeaderRelocation: {"true"}}}
+	r := &forward.Request{Home: p.Region, Method: http.MethodPost, Path: topic, Header: http.Header{forward.HeaderRelocation: {"true"}}}
 	if d := messages[0]; d.Large != nil {
 		unwrap(d, ages[0], r.Header.Add)
 		r.Rest, r.Length = &partReader{ctx: ctx, node: p.router.node, message: d}, d.Large.Bytes

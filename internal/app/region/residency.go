@@ -8,16 +8,12 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/forward"
 	"tercet.dev/tercet/server/wire"
 )
 
 // residencyTable has a document for each local topic with strict residency.
 const residencyTable = "residency"
-
-// StrictError refuses a message that cannot reach its home. source says what made its residency strict.
-func StrictError(home, source string) *errs.Error {
-	return errs.New(errs.RegionUnavailable, "region %s is unavailable, and %s has strict residency, so the message is not stored elsewhere", home, source)
-}
 
 // strictTopic reports whether a local topic has strict residency of its own.
 func strictTopic(topic string, query func(engine.Query) (engine.Answer, error)) (bool, error) {
@@ -32,7 +28,7 @@ func (r *Router) CheckHandOver(topic string) *errs.Error {
 		return errs.Of(errs.NoLeader).With(err)
 	}
 	if strict {
-		return StrictError(r.o.Region, "the topic")
+		return forward.StrictError(r.o.Region, "the topic")
 	}
 	return nil
 }

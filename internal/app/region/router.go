@@ -16,6 +16,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/forward"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/auth"
 )
@@ -92,8 +93,8 @@ func (r *Router) Run(ctx context.Context) {
 // Local returns the name of the local region.
 func (r *Router) Local() string { return r.o.Region }
 
-// HasNeighbours reports whether this node may store outboxes, whose names are then reserved. r may be nil.
-func (r *Router) HasNeighbours() bool { return r != nil && len(r.neighbours) > 0 }
+// HasNeighbours reports whether this node may store outboxes, whose names are then reserved.
+func (r *Router) HasNeighbours() bool { return len(r.neighbours) > 0 }
 
 // Neighbour returns a neighbour by its region, or an unknown_region error.
 func (r *Router) Neighbour(region string) (*Neighbour, *errs.Error) {
@@ -110,15 +111,18 @@ func (r *Router) Neighbour(region string) (*Neighbour, *errs.Error) {
 		region, r.o.Region, cmp.Or(strings.Join(names, ", "), "none"))
 }
 
-// Leaderless reports whether this node has no leader, and may therefore have to hand publishes over. r may be nil.
-func (r *Router) Leaderless() bool { return r != nil && r.leaderless.Load() }
+// Home is Neighbour for package server, which cannot name this package's types.
+func (r *Router) Home(region string) (forward.Neighbour, *errs.Error) { return r.Neighbour(region) }
+
+// Leaderless returns a flag that is set while this node has no leader, and may therefore have to hand publishes over.
+func (r *Router) Leaderless() *atomic.Bool { return &r.leaderless }
 
 // Isolated reports whether this node cannot reach a quorum.
 func (r *Router) Isolated() bool { return r.isolated.Load() }
 
 // AwaitElection returns when there is a leader, when the quorum is lost, or when ctx ends.
 func (r *Router) AwaitElection(ctx context.Context) {
-	for r.Leaderless() && !r.Isolated() {
+	for r.leaderless.Load() && !r.Isolated() {
 		if !sleep(ctx, healthEvery/5) {
 			return
 		}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"tercet.dev/tercet/internal/forward"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -32,7 +33,7 @@ func (r *Router) Status(ctx context.Context) (wire.Regions, error) {
 		if b.oldestAt > 0 {
 			s.OldestAt = string(wire.AppendTime(nil, b.oldestAt))
 		}
-		if leader, err := n.askLeader(ctx, Amount{}); err == nil {
+		if leader, err := n.askLeader(ctx, forward.Amount{}); err == nil {
 			s.DeferredBytes, s.RelocationError = leader.Bytes, leader.RelocationError
 		}
 		out.Neighbours = append(out.Neighbours, s)
@@ -81,7 +82,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 		gauge(upDesc, up)
 		gauge(quotaDesc, float64(c.r.o.Quota))
 		if u := n.usage.Load(); u != nil {
-			held, _ := u.reserve(Amount{}, c.r.o.Quota)
+			held, _ := u.reserve(forward.Amount{}, c.r.o.Quota)
 			gauge(bytesDesc, float64(held))
 		}
 		b, err := n.backlog()
