@@ -6,10 +6,10 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// acks holds the publishes that are applied and wait for the disks of the zones they require (R4). Applied in
-// the order of their entries, they wait in that order, one queue for each requirement.
+// acks holds the applied publishes that wait for the disks of the zones they require (R4). There is one queue per durability level, in
+// log order.
 type acks struct {
-	// watermark returns the last index that every node of the in-sync set, and every voter, has on disk.
+	// watermark returns two indexes: the last that is on disk on every in-sync node, and the last that is on disk on every voter.
 	watermark func() (inSync, all uint64)
 	// zones counts the zones that hold an index.
 	zones func(index uint64) int
@@ -22,7 +22,7 @@ type acks struct {
 	all    []*op
 }
 
-// add takes an applied publish.
+// add queues an applied publish, or returns it to its origin if acks is closed.
 func (a *acks) add(o *op) {
 	a.mu.Lock()
 	closed := a.closed
@@ -39,8 +39,8 @@ func (a *acks) add(o *op) {
 	}
 }
 
-// advance ends the publishes whose watermark has been reached. It is called whenever a mark or the in-sync set
-// changed, from any goroutine.
+// advance acknowledges the publishes that the watermark has reached. It is called, from any goroutine, whenever the watermark or the
+// in-sync set changes.
 func (a *acks) advance() {
 	a.mu.Lock()
 	if len(a.inSync) == 0 && len(a.all) == 0 {
@@ -73,8 +73,8 @@ func (a *acks) advance() {
 	repliedTo(reply)
 }
 
-// giveUp ends the publishes that wait for every voter, now that one is away. Until their deadlines they would hold back the
-// lowest number of their intakes, and with it all that these may still bring.
+// giveUp fails the publishes that wait for every voter, because one is unavailable. Otherwise they would pin their sessions' windows
+// until their deadlines, and block later commands.
 func (a *acks) giveUp() {
 	a.advance()
 	a.mu.Lock()
@@ -91,8 +91,8 @@ func (o *op) endUnreplicated() {
 	o.end(outcome{kind: refused, err: errs.New(errs.OutcomeUnknown, "committed, but not yet replicated to a zone that is unreachable or was removed")})
 }
 
-// reached takes the head of queue: what lies up to index mark is ready, and what nobody waits for any more need not stay.
-// That is no acknowledgement: its caller may be waiting for the next attempt.
+// reached removes ops from the head of queue. Those with an index up to mark go to ready, and abandoned ones to dropped. A dropped op
+// must not be acknowledged, because its caller may be waiting for a retry.
 func reached(queue []*op, mark uint64, ready, dropped []*op) (rest, readyOut, droppedOut []*op) {
 	n := 0
 	for ; n < len(queue); n++ {
@@ -111,8 +111,8 @@ func reached(queue []*op, mark uint64, ready, dropped []*op) (rest, readyOut, dr
 	return queue[n:], ready, dropped
 }
 
-// setClosed closes or opens. Closing sends everything that waits back to its origins: the marks it waits for are
-// of a term that is over.
+// setClosed closes or opens acks. Closing returns all waiting ops to their origins, because the watermark they wait for belongs to a
+// term that has ended.
 func (a *acks) setClosed(closed bool) {
 	a.mu.Lock()
 	a.closed = closed

@@ -12,57 +12,57 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// entriesInFlight is how many entries are proposed and not yet applied at a time. While there is room, ops are
-// proposed as soon as they are worth an entry (enoughLocked); when there is none, they gather, and the next entry takes all of them.
-// Batches form by themselves under load, and a single publisher never waits for company.
+// entriesInFlight is the maximum number of entries that are proposed but not yet applied. Below it, ops are proposed as soon as there
+// are enough for an entry (enoughLocked). At the limit they accumulate for the next entry. Batches therefore form under load, and a
+// lone publisher never waits.
 const entriesInFlight = 3
 
-// smallRecently is for how many entries after the last command that belongs to no large message the parts of those go one
-// at a time, so that whoever comes next waits for one part at most.
+// smallRecently is the number of entries after the last ordinary command during which upload parts are proposed one at a time, so that
+// the next ordinary command waits behind at most one part.
 const smallRecently = 16
 
-// After one of them parts rest so many times as long as it took, since each keeps the disk and the processors of every node busy, and
-// partRestMax at most: a disk that stood still once is no reason to hold uploads up.
+// While there is other traffic, each upload part is followed by a pause of partRest times its duration, because parts load every
+// node's disk and CPU. The pause is capped at partRestMax, so that one disk stall does not hold uploads up.
 const (
 	partRest    = 8
 	partRestMax = 100 * time.Millisecond
 )
 
-// Callers that were just answered mostly come back at once. When the last entry in flight had companyMin ops or more, the next one
-// waits for three quarters of its callers, for twice as long as that entry took and companyWait at most. If they stay away, the next
-// companyRest entries at most do without.
+// Callers that just got a response usually send their next command at once. If the last entry in flight had at least companyMin ops,
+// the next entry therefore waits for three quarters of those callers, for up to twice that entry's latency and at most companyWait. If
+// they do not return, the wait is skipped for a growing number of entries, up to companyRest.
 const (
 	companyMin  = 4
 	companyWait = 5 * time.Millisecond
 	companyRest = 63
 )
 
-// gatherRounds bounds how often the coalescer lets others run before it makes an entry.
+// gatherRounds is the maximum number of times that the batcher yields before it builds an entry.
 const gatherRounds = 16
 
-// pressurePoll is how often the log is looked at while it has too much that is not synced.
+// pressurePoll is how often the batcher rechecks a log that has too much unsynced data.
 const pressurePoll = 2 * time.Millisecond
 
-// coalescerEnv is what the coalescer needs of the node. Functions, so that it can be tested without one.
+// coalescerEnv holds the batcher's dependencies as functions, so that it can be tested without a node.
 type coalescerEnv struct {
-	// stamp returns the clocks for an entry, level the replicated feature level.
+	// stamp returns the timestamps for an entry, and level the replicated feature level.
 	stamp func() engine.Stamp
 	level func() uint32
 	// propose hands an entry to raft.
 	propose func(entry []byte)
-	// pressed reports that the log has more unsynced data than it should.
+	// pressed reports whether the log has too much unsynced data.
 	pressed func() bool
 	// refuse returns why an op must not be proposed now.
 	refuse func(kind engine.Kind, w Workload, stores bool, require Require) *errs.Error
-	// eng answers for the parking lot.
+	// eng is the engine, which waiters asks whether a long poll can be served.
 	eng parker
 	// fatal stops the node.
 	fatal func(error)
 }
 
-// coalescer turns the ops brought to the leader into entries. One goroutine (run) builds and proposes them. What
-// raft says of an entry it gave up is not waited for: it gives entries up only when leadership is lost or handed
-// on, and then the node closes the coalescer, which ends everything in flight.
+// coalescer batches the ops that reach the leader into log entries. One goroutine (run) builds and proposes them. It does not wait for
+// Raft's futures: Raft drops an entry only when leadership is lost or transferred, and the node then closes the batcher, which ends
+// all ops in flight.
 type coalescer struct {
 	env      coalescerEnv
 	lot      *lot
@@ -74,43 +74,42 @@ type coalescer struct {
 	mu    sync.Mutex
 	mode  Mode
 	queue []*op
-	// head is where the queue begins in its slice.
+	// head is the index of the first op in queue.
 	head   int
 	bytes  int64
 	urgent []*op
-	// parts of large messages wait here, behind everything else.
+	// parts queues the parts of large messages, which have the lowest priority.
 	parts []*op
-	// calm counts the entries since the last one with a command that belongs to no large message; passed tells that a part
-	// has let the last entry go first.
+	// calm counts the entries since the last ordinary (non-upload) command. passed is set if the next part has already yielded to one
+	// entry.
 	calm   int
 	passed bool
-	// partFrom is when the next part may go while anybody sends small messages; resting is how long that was off when the
-	// last entry was gathered, 0 if no part waits for it.
+	// partFrom is the earliest time for the next part while there is other traffic. resting is the time that remained until then when
+	// the last entry was gathered, or 0 if no part is waiting.
 	partFrom time.Time
 	resting  time.Duration
-	// lanes hold, for each intake with ordered ops, what was accepted of it since this node began to serve.
+	// lanes tracks, per session, the ordered ops accepted since the batcher last opened.
 	lanes map[engine.IntakeID]*lane
-	// pressed is what env.pressed last said.
+	// pressed caches the last result of env.pressed.
 	pressed bool
 	idle    bool
-	// last is how many ops the last entry brought.
+	// last is the number of ops in the last entry.
 	last int
-	// company is how many ops have to wait for an entry to go while none is in flight, until companyUntil. misses tells how
-	// many entries do not wait after the next time in vain, alone how many still do not.
+	// company is the number of ops that the next entry waits for, until companyUntil, while no entry is in flight. After a wait times
+	// out, the next misses entries do not wait; alone counts them down.
 	company       int
 	companyUntil  time.Time
 	misses, alone int
-	// inFlight holds the proposed entries by the address of their bytes, which raft hands to the state machine
-	// unchanged.
+	// inFlight holds the proposed entries, keyed by the address of their bytes, which Raft passes to the state machine unchanged.
 	inFlight map[*byte]*Batch
 }
 
-// lane is the ordered part of one intake since the coalescer was last closed or paused. Its ops are judged when they come,
-// so that what cannot go on does not wait in vain, and again when their entry is made: what was before them in the queue may
-// have been refused by then, and have come again behind them.
+// lane tracks one session's ordered ops since the batcher was last closed or paused. Each op is checked on arrival, so that an
+// out-of-order one is returned early. It is checked again when its entry is built, because its predecessor may meanwhile have been
+// rejected and queued again behind it.
 type lane struct{ queued, proposed order }
 
-// laneLocked returns the lane of an intake.
+// laneLocked returns a session's ordering state, creating it if needed.
 func (c *coalescer) laneLocked(id engine.IntakeID) *lane {
 	l := c.lanes[id]
 	if l == nil {
@@ -123,26 +122,26 @@ func (c *coalescer) laneLocked(id engine.IntakeID) *lane {
 	return l
 }
 
-// order is what one place has seen of a lane.
+// order is the state of one of a session's two ordering checks.
 type order struct {
-	// last is the highest number that was judged behind the one before it.
+	// last is the highest number seen whose predecessor had been seen too.
 	last uint64
-	// floor is the lowest number whose outcome the origin awaits, as far as is known here.
+	// floor is the lowest ordered number that the session is known to be waiting for.
 	floor uint64
-	// holes are the numbers from floor to last that were refused or sent back.
+	// holes holds the numbers from floor to last that were rejected or returned.
 	holes map[uint64]struct{}
 }
 
-// accept reports whether an ordered op may go on (R12). Its origin names the one before it whose outcome it awaits. That one
-// must have gone on here, and so everything before it has: if it has not come yet, or was refused or sent back, the origin may
-// still bring it. Then this op goes back as well, and comes again behind it.
+// accept reports whether an ordered op may proceed (R12). Each op names its outstanding predecessor, which must have been accepted
+// here; by induction, so have all earlier ones. If the predecessor has not arrived, or was rejected or returned, the session may still
+// resend it. This op is then returned too, to be resent after it.
 func (s *order) accept(o *op) bool {
 	for ; s.floor < o.floor && len(s.holes) > 0; s.floor++ {
-		delete(s.holes, s.floor) // its origin knows
+		delete(s.holes, s.floor) // the session already has its outcome
 	}
 	s.floor = max(s.floor, o.floor)
 	if o.number < s.floor || o.after > s.last {
-		return false // too late, nobody waits for it; or too early
+		return false // either nobody waits for it any more, or its predecessor has not arrived
 	}
 	s.last = max(s.last, o.number)
 	if _, hole := s.holes[o.after]; hole {
@@ -170,24 +169,24 @@ func (c *coalescer) leaveOut(o *op) {
 	c.laneLocked(o.intake).proposed.leaveOut(o)
 }
 
-// stillInOrder judges an op again that is about to be proposed.
+// stillInOrder repeats the ordering check just before an op is proposed.
 func (c *coalescer) stillInOrder(o *op) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.laneLocked(o.intake).proposed.accept(o)
 }
 
-// Mode says what the leader's side of this node does with ops.
+// Mode is the state of a Leader, which decides what it does with ops.
 type Mode uint8
 
 const (
-	// Closed: the node does not lead, or must not; ops are sent back to their origins.
+	// Closed: the node is not serving as leader. Ops are returned to their origins.
 	Closed Mode = iota
 	// Gathering: the node leads but has not yet applied an entry of its term; only urgent ops are proposed.
 	Gathering
 	// Open: ops are proposed.
 	Open
-	// Paused: the node is about to hand leadership on; ops are sent back, urgent ones wait, and nothing is proposed.
+	// Paused: the node is transferring leadership. Ops are returned to their origins, urgent ones wait, and nothing is proposed.
 	Paused
 )
 
@@ -195,9 +194,9 @@ const (
 type Batch struct {
 	entry []byte
 	ops   []*op
-	// part tells that a part of a large message is among them.
+	// part is set if ops includes a part of a large message.
 	part bool
-	// since is when it was built.
+	// since is when the entry was built.
 	since time.Time
 }
 
@@ -219,7 +218,7 @@ func (c *coalescer) signal() {
 	}
 }
 
-// enqueue takes an op, or ends it.
+// enqueue queues an op for the next entry, or ends it if the batcher is closed or full or the op is out of order.
 func (c *coalescer) enqueue(o *op) {
 	c.mu.Lock()
 	if c.mode == Closed || c.mode == Paused && !o.urgent {
@@ -236,8 +235,8 @@ func (c *coalescer) enqueue(o *op) {
 			return
 		}
 		if !o.repeat {
-			// While the disk is behind, ops wait here as they do while entries are in flight: most disks stand still for
-			// a moment now and then, and who waits for that is better off than who is refused.
+			// While the disk lags, ops queue here instead of being rejected, because most disks stall briefly now and then. Only a full
+			// queue rejects them.
 			var err *errs.Error
 			if c.bytes > 0 && c.bytes+int64(len(o.cmd)) > c.bytesMax || len(c.queue)-c.head+len(c.parts) >= limits.IntakeOpenMax {
 				err = &errs.Error{Code: errs.Overloaded, Message: "the leader's queue is full", RetryAfter: time.Second}
@@ -254,7 +253,7 @@ func (c *coalescer) enqueue(o *op) {
 				return
 			}
 		}
-		// An ordered part keeps its place: what comes after it in a pipeline must not go first (R12).
+		// An ordered part stays in the main queue, so that later commands of its pipeline cannot overtake it (R12).
 		if o.kind == engine.CmdUploadPart && !o.ordered {
 			c.parts = append(c.parts, o)
 		} else {
@@ -281,9 +280,9 @@ func (c *coalescer) addPop(o *op) parking {
 	return place
 }
 
-// enoughLocked reports whether what waits is worth an entry of its own. An entry costs every node about the same however much
-// it holds, and the log writes one after the other anyway: so beside others it goes with half of what an entry may hold, or with twice
-// as many ops as the last one had, unless those were few.
+// enoughLocked reports whether enough ops are waiting to start an entry. An entry costs about the same whatever its size, and the log
+// writes entries sequentially. So while others are in flight, a new entry needs half the target size or twice the ops of the last
+// entry, unless that one was small.
 func (c *coalescer) enoughLocked() bool {
 	n := len(c.queue) - c.head + len(c.parts) + int(c.pops.pending.Load())
 	switch {
@@ -295,7 +294,7 @@ func (c *coalescer) enoughLocked() bool {
 	return c.last < companyMin || n >= 2*c.last
 }
 
-// expectLocked says what the next entry waits for, now that nothing is in flight any more.
+// expectLocked sets how many ops the next entry waits for. It is called when b, the last entry in flight, is applied.
 func (c *coalescer) expectLocked(b *Batch) {
 	switch {
 	case len(b.ops) < companyMin || c.mode != Open:
@@ -308,7 +307,7 @@ func (c *coalescer) expectLocked(b *Batch) {
 	}
 }
 
-// companyLocked ends the wait for others once they are there, or it was in vain. It returns how long it goes on.
+// companyLocked ends the wait for returning callers once they have arrived or it has timed out. It returns the time left to wait.
 func (c *coalescer) companyLocked() time.Duration {
 	if c.company == 0 {
 		return 0
@@ -333,8 +332,8 @@ func (c *coalescer) isOpen() bool {
 	return c.mode == Open
 }
 
-// setMode changes what happens to ops. Closing sends everything queued, parked and in flight back to the
-// origins: they bring it to the next leader under the same numbers.
+// setMode changes the batcher's mode. Closing returns all queued, waiting and in-flight ops to their origins, which resend them to the
+// next leader under the same numbers.
 func (c *coalescer) setMode(m Mode) {
 	c.mu.Lock()
 	c.mode = m
@@ -343,7 +342,7 @@ func (c *coalescer) setMode(m Mode) {
 	if m == Closed || m == Paused {
 		queued = append(append(c.fence.close(m == Closed), c.queue[c.head:]...), c.parts...)
 		c.queue, c.head, c.parts, c.bytes = nil, 0, nil, 0
-		c.lanes = nil // what was accepted may go back: the order begins anew
+		c.lanes = nil // accepted ops are being returned, so the ordering checks start over
 		parked = append(c.lot.close(), c.pops.close()...)
 	}
 	if m == Open {
@@ -382,7 +381,7 @@ func (c *coalescer) take(entry []byte) *Batch {
 	if b != nil {
 		delete(c.inFlight, key)
 		if b.part {
-			// The disks and processors are for others.
+			// Pause the parts, to leave the disks and CPUs to other traffic.
 			now := time.Now()
 			c.partFrom = now.Add(min(partRest*now.Sub(b.since), partRestMax))
 		}
@@ -398,7 +397,7 @@ func (c *coalescer) take(entry []byte) *Batch {
 	return b
 }
 
-// flying returns how many entries are proposed and not yet applied. While the coalescer is paused there come no new ones.
+// flying returns the number of entries that are proposed but not yet applied. It does not grow while the batcher is paused.
 func (c *coalescer) flying() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -429,8 +428,8 @@ func (c *coalescer) run(stop <-chan struct{}) {
 	}
 }
 
-// settleDown lets the callers that were just answered bring what they want next, as long as they do: one entry for
-// all of them instead of one for the first and one for the rest.
+// settleDown yields to other goroutines for as long as they add ops. Callers that just got a response then share one entry, instead of
+// the first getting its own.
 func (c *coalescer) settleDown() {
 	seen := 0
 	for range gatherRounds {
@@ -446,8 +445,7 @@ func (c *coalescer) settleDown() {
 	}
 }
 
-// next builds the next entry. When there is nothing to propose it returns nil, and after how long to look
-// again, 0 for when woken.
+// next builds the next entry. If there is nothing to propose, it returns nil and how long to sleep; 0 means until it is woken.
 func (c *coalescer) next() (*Batch, time.Duration) {
 	var stamp engine.Stamp
 	var ride []*op
@@ -455,7 +453,7 @@ func (c *coalescer) next() (*Batch, time.Duration) {
 	c.mu.Lock()
 	if c.mode == Open && len(c.inFlight) < entriesInFlight {
 		c.mu.Unlock()
-		// The lot asks the engine, whose lock is held for as long as an apply takes: not under ours.
+		// Release c.mu, because waiters calls the engine, whose lock is held for a whole apply.
 		if pressed := c.env.pressed(); pressed {
 			c.setPressed(true)
 		} else {
@@ -572,14 +570,14 @@ func (c *coalescer) gatherLocked(riders bool) []*op {
 	return ops
 }
 
-// ofLargeMessage reports whether a command only brings a large message on its way.
+// ofLargeMessage reports whether a command is a step of a large message's upload.
 func ofLargeMessage(k engine.Kind) bool {
 	return k == engine.CmdUploadOpen || k == engine.CmdUploadPart || k == engine.CmdUploadCommit || k == engine.CmdUploadAbort
 }
 
-// partLocked adds a part of a large message to what goes into the next entry; two would be more than an entry should
-// have. Whoever sends small messages waits for the disk to write what is ahead of theirs: so while anybody does, one part
-// is ahead at most, it lets an entry of others go first, and after it parts rest.
+// partLocked adds at most one upload part to the next entry; two would exceed the target size. Small publishes wait for the disk to
+// write what precedes them. So while there are any, only one part is in flight, it lets one entry of other commands go first, and a
+// pause follows it.
 func (c *coalescer) partLocked(ops []*op) []*op {
 	if len(c.parts) == 0 {
 		return ops
@@ -603,12 +601,12 @@ func (c *coalescer) partLocked(ops []*op) []*op {
 	return append(ops, o)
 }
 
-// build makes the entry and enters it among those in flight. It returns nil when nothing is left to propose.
+// build encodes the entry and registers it as in flight. It returns nil if no op is left to propose.
 func (c *coalescer) build(ops, ride []*op) *Batch {
 	kept := ops[:0]
 	size, part := 0, false
 	keep := func(o *op) bool {
-		// From here on the op counts as proposed, unless its origin took it back before.
+		// From here on the op counts as proposed, unless its origin has already withdrawn it.
 		if o.phase.Load() == phaseProposed || o.phase.CompareAndSwap(phaseQueued, phaseProposed) {
 			kept = append(kept, o)
 			size += len(o.cmd) + engine.EntryOverhead
@@ -627,8 +625,8 @@ func (c *coalescer) build(ops, ride []*op) *Batch {
 	}
 	var topics []published
 	for _, o := range ops {
-		// A repeat may have been proposed by an earlier leader, but not if it is above the cluster's level: that would stop the
-		// nodes of an older release.
+		// A retry must not be rejected, because an earlier leader may have proposed it. The exception is a command above the cluster's
+		// feature level: no leader proposes one, since it would stop the nodes of an older release.
 		if err := c.env.refuse(o.kind, o, o.stores, o.require); err != nil && (!o.repeat || err.Code == errs.Unsupported) {
 			if o.phase.CompareAndSwap(phaseQueued, phaseWithdrawn) {
 				c.leaveOut(o)
@@ -665,7 +663,7 @@ func (c *coalescer) build(ops, ride []*op) *Batch {
 	}
 	ride = c.pops.behind(kept, ride)
 	c.pops.endEntry()
-	// From whichever lines of the lot they come: who has waited longest is served first.
+	// Serve the longest-waiting receives and pops first, across all queues.
 	slices.SortStableFunc(ride, func(a, b *op) int { return a.since.Compare(b.since) })
 	for _, o := range ride {
 		keep(o)
@@ -674,7 +672,7 @@ func (c *coalescer) build(ops, ride []*op) *Batch {
 		c.signal() // there may be more in the queue
 		return nil
 	}
-	// One lowest number for each intake, the newest that came: whatever is still awaited lies above it.
+	// Each session gets one lowest outstanding number in the entry: the highest that its ops carry, which is the most recent.
 	type bound struct {
 		intake engine.IntakeID
 		lowest uint64
@@ -702,7 +700,7 @@ func (c *coalescer) build(ops, ride []*op) *Batch {
 	b := &Batch{entry: eb.Bytes(), ops: kept, part: part, since: time.Now()}
 	c.mu.Lock()
 	if c.mode == Closed || c.mode == Paused {
-		// Since a moment ago: nothing was handed to raft.
+		// The mode changed while the entry was being built. Raft has not seen it.
 		c.mu.Unlock()
 		for _, o := range kept {
 			o.endAgain(true)

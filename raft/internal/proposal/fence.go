@@ -8,33 +8,35 @@ import (
 	"tercet.dev/tercet/internal/feature"
 )
 
-// fence is the coalescer's side of scripts, guarded by its lock. While the fence is up, commands that may change keys stay in the
-// leader, so that the state that the scripts read is still the same when their effects are applied. The fence only provides
-// progress: the engine rejects effects whose reads are out of date.
+// fence is the batcher's support for scripts, guarded by the batcher's lock. While the fence is up, the leader holds back commands
+// that may change keys, so that the state a script read is unchanged when its effects are applied. The fence only ensures progress;
+// for safety, the engine rejects effects whose reads are out of date.
 type fence struct {
 	// all makes the fence hold every command.
 	up, all bool
-	// streams are the topics whose publishes are held as well, each with whether its consumers are too. groups is set if any are.
+	// streams holds the topics whose publishes are also held; the value is true if their consumers are held too. groups is set if any
+	// value is.
 	streams map[string]bool
 	groups  bool
-	// held are the ops that the fence has taken out of the queue. blocked are the intakes of the ordered ones, whose later
-	// ordered ops must not overtake them (R12).
+	// held lists the ops that the fence has taken out of the queue. blocked lists the sessions with a held ordered op, whose later
+	// ordered ops must not overtake it (R12).
 	held    []*op
 	blocked []engine.IntakeID
 	// released counts the ops at the head of the queue that the last fence held. The next fence waits for them.
 	released int
-	// pops is set while blocking pops are being taken into an entry, or have been passed over. The next fence waits for that too.
+	// pops is set while blocking pops are being added to an entry, or were skipped because of the fence. The next fence waits for them
+	// too.
 	pops bool
-	// halted are the ops that the engine has returned, in their order. Their intakes are blocked until the script runner has taken them.
+	// halted lists, in order, the ops that the engine returned unapplied. Their sessions are blocked until the script runner takes them.
 	halted []*op
-	// haltIndex is the last entry that returned one. resume is the engine.Fence.Resume that the next entry must carry.
+	// haltIndex is the index of the last entry that halted an op. resume is the engine.Fence.Resume that the next entry must carry.
 	haltIndex, resume uint64
-	// effects open the next entry.
+	// effects holds the ops with script effects, which go first in the next entry.
 	effects []*op
 
-	// gathered and settled count entries. The script runner waits for the entry number awaited.
+	// gathered and settled count the entries started and finished. The script runner waits until settled reaches awaited.
 	gathered, settled, awaited uint64
-	// epoch counts the changes of the mode.
+	// epoch counts how often the batcher was closed or paused.
 	epoch uint64
 	// progress wakes the script runner.
 	progress chan struct{}
@@ -75,7 +77,7 @@ func (f *fence) mark(ops []*op, level uint32) []*op {
 // due reports whether the script runner needs the next entry.
 func (f *fence) due() bool { return len(f.effects) > 0 || !f.up && (f.released > 0 || f.pops) }
 
-// beginPops reports whether blocking pops may be proposed. If so, endPops follows.
+// beginPops reports whether blocking pops may be proposed. If so, the caller must call endPops.
 func (f *fence) beginPops() bool {
 	f.pops = true
 	return !f.up
@@ -102,7 +104,7 @@ func (f *fence) covers(o *op) bool {
 	}
 }
 
-// holdsConsumers reports whether the parked receives of a topic have to stay in the lot.
+// holdsConsumers reports whether the fence holds back a topic's long polls.
 func (c *coalescer) holdsConsumers(topic string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -121,7 +123,7 @@ func (f *fence) takeEffects(ops []*op) (_ []*op, size int) {
 	return ops, size
 }
 
-// close returns the ops that wait here.
+// close resets the fence and returns the ops that it held.
 func (f *fence) close(inFlightToo bool) []*op {
 	ops := slices.Concat(f.halted, f.held, f.effects)
 	f.all, f.halted = false, nil
@@ -150,7 +152,7 @@ func (c *coalescer) entryDone() {
 	f.signal()
 }
 
-// await waits until done, which runs under the lock, reports true. It reports false when stop is closed first.
+// await waits until done, called with c.mu held, returns true. It returns false if stop is closed first.
 func (c *coalescer) await(stop <-chan struct{}, done func(f *fence) bool) bool {
 	for {
 		c.mu.Lock()
@@ -172,7 +174,7 @@ func (c *coalescer) awaitEffects(stop <-chan struct{}) bool {
 	return c.await(stop, func(f *fence) bool { return len(f.effects) == 0 && f.settled >= f.awaited })
 }
 
-// raiseFence returns once the commands that have passed the fence are applied. The fence may be up already.
+// raiseFence raises the fence, if it is not up already, and waits until the commands that have passed it are applied.
 func (c *coalescer) raiseFence(stop <-chan struct{}, streams map[string]bool) bool {
 	groups := slices.Contains(slices.Collect(maps.Values(streams)), true)
 	return c.await(stop, func(f *fence) bool {
@@ -183,7 +185,7 @@ func (c *coalescer) raiseFence(stop <-chan struct{}, streams map[string]bool) bo
 	}) && c.awaitEffects(stop)
 }
 
-// holdAll makes the fence hold every command, or the usual ones again.
+// holdAll sets whether the fence holds every command or only those that may change keys.
 func (c *coalescer) holdAll(all bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -193,8 +195,8 @@ func (c *coalescer) holdAll(all bool) {
 // lowerFence releases what the fence has held.
 func (c *coalescer) lowerFence() { c.proposeEffects(nil, 0, false) }
 
-// proposeEffects has effects open the next entry, if the coalescer has been open since epoch. Unless keepFence is set, whatever the
-// fence has held follows them.
+// proposeEffects puts effects first in the next entry, if the batcher has stayed open since epoch. Unless keepFence is set, it lowers
+// the fence, and the held ops follow the effects.
 func (c *coalescer) proposeEffects(effects []*op, epoch uint64, keepFence bool) {
 	c.mu.Lock()
 	f := &c.fence
@@ -215,7 +217,7 @@ func (c *coalescer) proposeEffects(effects []*op, epoch uint64, keepFence bool) 
 	c.signal()
 }
 
-// halt takes an op that the engine has returned.
+// halt queues an op that the engine returned unapplied, for the script runner.
 func (c *coalescer) halt(o *op) {
 	c.mu.Lock()
 	f, open := &c.fence, c.mode == Open
@@ -235,10 +237,10 @@ func (c *coalescer) hasHalted() bool {
 	return len(c.fence.halted) > 0
 }
 
-// takeHalted returns the first halted ops, for a transaction, and the openEpoch. The fence holds the others. It must be up, and the entries
-// from before that applied. epoch is 0 if stop was closed.
+// takeHalted returns the leading halted ops that should run in a transaction, and the openEpoch; the fence holds the rest. The fence
+// must be up, and all earlier entries applied. epoch is 0 if stop was closed.
 func (c *coalescer) takeHalted(stop <-chan struct{}) (taken []*op, epoch uint64) {
-	// Those entries may have halted an intake whose next ops have passed the fence since. They come back too.
+	// Those entries may have halted a session whose next ops had already passed the fence. Wait for those ops to be halted too.
 	if !c.raiseFence(stop, nil) {
 		return nil, 0
 	}
@@ -260,7 +262,7 @@ func (c *coalescer) takeHalted(stop <-chan struct{}) (taken []*op, epoch uint64)
 	return taken, f.epoch + 1
 }
 
-// openEpoch returns a number that stays the same for as long as the coalescer stays open, and 0 if it is not open.
+// openEpoch returns a number that is constant while the batcher stays open, or 0 if it is not open.
 func (c *coalescer) openEpoch() uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -13,12 +13,12 @@ import (
 	"tercet.dev/tercet/raft/peer"
 )
 
-// Kinds of requests on forward connections. One command is one request; many travel in one write, since a connection
-// sends everything queued at once.
+// Frame kinds on forward connections. Each command is its own request; the connection batches them, because it writes its whole queue
+// at once.
 const (
 	// KindCommand carries an op to the leader, and its outcome back.
 	KindCommand = peer.KindUser + 32
-	// KindWithdraw says that nobody waits for a command any more.
+	// KindWithdraw tells the leader to end a forwarded command's wait.
 	KindWithdraw = peer.KindUser + 33
 )
 
@@ -39,8 +39,7 @@ const (
 	commandRepeat      = 4
 	commandParks       = 8
 	commandOrdered     = 16
-	// commandInSync makes Default mean InSyncZones. An older release does not know it and does what its leader's
-	// Durability says.
+	// commandInSync makes Default mean InSyncZones. A leader of an older release ignores the flag and uses its own Durability.
 	commandInSync = 32
 
 	againProposed = 1
@@ -73,13 +72,14 @@ func appendCommand(b []byte, o *op, now time.Time) []byte {
 		b = binary.AppendUvarint(b, o.after)
 		b = binary.AppendUvarint(b, o.floor)
 	}
-	return b // the command follows as a part of its own, uncopied
+	return b // the caller sends the command as a separate buffer, to avoid a copy
 }
 
 // waitMaxMs bounds the waiting times that another node may ask for.
 const waitMaxMs = uint64(time.Hour / time.Millisecond)
 
-// waitedMaxMs bounds how long a command may have waited. A blocking pop keeps its place in line for as long as it takes.
+// waitedMaxMs bounds the age that a forwarded command may report. It is huge, because a blocking pop can wait indefinitely and keeps
+// its place by its age.
 const waitedMaxMs = 1 << 42
 
 func decodeForwarded(b []byte, now time.Time) (*op, error) {
@@ -117,7 +117,7 @@ func decodeForwarded(b []byte, now time.Time) (*op, error) {
 	return o, nil
 }
 
-// inspect fills what the leader needs to know of a command from its bytes.
+// inspect validates the encoded command and fills in the fields that the leader needs.
 func (o *op) inspect() error {
 	info, err := engine.Inspect(o.cmd)
 	if err != nil {
@@ -172,8 +172,8 @@ func appendOutcome(b []byte, o *op, out outcome) []byte {
 	return b
 }
 
-// outcomeFrame encodes an outcome for the node that asked. A result that no frame holds is told as unknown: the command was
-// carried out, and asking again would bring the same result.
+// outcomeFrame encodes an outcome for the forwarding node. A result too large for a frame is reported as an unknown outcome: the
+// command was applied, and a retry would return the same result.
 func outcomeFrame(o *op, out outcome) []byte {
 	b := appendOutcome(make([]byte, 0, 64), o, out)
 	if len(b) <= peer.BodyMax {
@@ -227,12 +227,12 @@ func decodeOutcome(b []byte, o *op) (outcome, error) {
 	return out, nil
 }
 
-// outbox implements sender: it brings this process's ops to the leader.
+// outbox implements sender. It delivers this process's ops to the leader, locally or over a forward connection.
 type outbox struct {
 	self engine.NodeID
 	mesh *peer.Mesh
 	now  func() time.Time
-	// local takes ops when this node leads, dropLocal takes one back.
+	// local accepts an op when this node is the leader, and dropLocal withdraws one.
 	local, dropLocal func(o *op)
 }
 
@@ -266,13 +266,13 @@ func (b *outbox) send(to engine.NodeID, ops []*op) bool {
 			o.end(out)
 		})
 		if o.dropped.Load() {
-			b.withdraw(to, o) // the one before may have been ahead of the command
+			b.withdraw(to, o) // withdraw again, because the first withdrawal may have overtaken the command
 		}
 	}
 	return true
 }
 
-// ReachedPeer tells whether a request that failed may have been carried out.
+// ReachedPeer reports whether a failed request may have been executed by the other node.
 func ReachedPeer(err error) bool {
 	if remote, ok := errors.AsType[*peer.RemoteError](err); ok {
 		return remote.Code == peer.CodeFailed
@@ -289,7 +289,7 @@ func (b *outbox) withdraw(to engine.NodeID, o *op) {
 		return
 	}
 	if o.parkUntil.IsZero() {
-		return // it is answered soon, and nobody listens
+		return // it does not wait, so it will finish soon and its response is ignored
 	}
 	o.dropped.Store(true)
 	link, err := b.mesh.Link(peer.ID(to), peer.Forward)
@@ -303,7 +303,7 @@ func (b *outbox) withdraw(to engine.NodeID, o *op) {
 	}
 }
 
-// inbox is the leader's side: forwarded receives without an outcome.
+// inbox holds the forwarded receives and blocking pops that are in progress on the leader, so that they can be withdrawn.
 type inbox struct {
 	mu  sync.Mutex
 	ops map[forwardKey]*op
@@ -318,7 +318,7 @@ type forwardKey struct {
 type forwarded struct {
 	l *Leader
 	r *peer.Request
-	// left ends the watch for the end of the connection; nil without one.
+	// left unregisters the callback that drops the op when the connection ends. It is nil if there is none.
 	left func() bool
 }
 
@@ -336,7 +336,7 @@ func (f *forwarded) finish(o *op, out outcome) {
 		f.r.Reply(outcomeFrame(o, out))
 		return
 	}
-	f.l.env.Spawn(func() { // unless the node stops: then the connection's end is the answer
+	f.l.env.Spawn(func() { // if the node is stopping, this does not run, and the sender sees the connection close
 		if err := Load(f.l.env.Engine, o.kind, &o.reply.Result); err != nil {
 			f.r.Fail(peer.CodeFailed, err.Error())
 			return
@@ -345,7 +345,7 @@ func (f *forwarded) finish(o *op, out outcome) {
 	})
 }
 
-// received reads a forwarded command. An older release leaves it to the leader what Default means.
+// received decodes a forwarded command and resolves Default, which older releases leave to the leader.
 func (l *Leader) received(body []byte) (*op, error) {
 	o, err := decodeForwarded(body, time.Now())
 	if err != nil {
@@ -355,34 +355,35 @@ func (l *Leader) received(body []byte) (*op, error) {
 	return o, nil
 }
 
-// Take accepts forwarded commands in the order in which they arrive, but for receives that are not part of an order: what they
-// ask the engine waits for an apply.
+// Take accepts forwarded commands in arrival order. Unordered receives are accepted on another goroutine, because their check of the
+// engine can block behind an apply.
 func (l *Leader) Take(r *peer.Request) bool {
 	o, err := l.received(r.Body)
 	if err != nil {
-		// Its origin has read it, and so runs a newer release. What this one does not know no leader has proposed.
+		// The sender parsed the command, so it must run a newer release. No leader can have proposed a command that this member does not
+		// know.
 		r.Reply(appendOutcome(nil, nil, outcome{kind: refused, err: errs.New(errs.Unsupported, "the leader does not support this command: upgrade all nodes, then tercet cluster finalize")}))
 		return true
 	}
 	f := &forwarded{l: l, r: r}
 	o.from = f
 	if o.receive == nil && o.popKeys == nil || o.ordered {
-		// A connection that ends takes nothing back: the origin repeats what it got no answer to, and what was accepted
-		// keeps its place in the order.
+		// A closed connection does not withdraw the op. The sender resends unanswered commands, and an accepted one keeps its place in the
+		// order.
 		l.accept(o)
 		return true
 	}
 	if !o.parkUntil.IsZero() {
-		r.Rest() // thousands that wait are no reason to turn a publish away
+		r.Rest() // long polls must not use up the forwarding limit and crowd out publishes
 	}
 	l.inbox.mu.Lock()
 	earlier := l.inbox.ops[forwardKey{o.intake, o.number}]
 	l.inbox.ops[forwardKey{o.intake, o.number}] = o
 	l.inbox.mu.Unlock()
-	f.left = context.AfterFunc(r.Session.Context(), func() { l.dropOp(o) }) // nobody is left to answer
+	f.left = context.AfterFunc(r.Session.Context(), func() { l.dropOp(o) }) // the sender can no longer get a response
 	if o.popKeys != nil {
 		if earlier != nil {
-			l.dropOp(earlier) // its connection is broken, so what it took would reach nobody
+			l.dropOp(earlier) // the earlier attempt's connection is broken, so an element that it popped would be lost
 		}
 		l.accept(o)
 		return true
@@ -390,7 +391,7 @@ func (l *Leader) Take(r *peer.Request) bool {
 	return l.env.Spawn(func() { l.accept(o) })
 }
 
-// dropOp takes an op back for which nobody waits.
+// dropOp withdraws an op whose caller has gone.
 func (l *Leader) dropOp(o *op) {
 	o.withdraw()
 	if !o.parkUntil.IsZero() {

@@ -12,69 +12,67 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// The intake is what this process brings into the replicated log. Every command gets a number here and keeps it
-// until its outcome is known, over as many leaders as that takes; the engine applies each number once and
-// remembers its result until the lowest outstanding number, which travels with every entry, has passed it (R5).
+// A session carries this process's commands into the replicated log. Every command gets a sequence number and keeps it until its
+// outcome is known, across any number of leaders. The engine applies each number once, and keeps its result until the session's lowest
+// outstanding number, sent with every entry, has passed it (R5).
 //
-//	Propose ──► call ──► route: this node leads      ──► coalescer
+//	Propose ──► call ──► route: this node leads      ──► batcher
 //	             ▲             another node leads    ──► forward connection
 //	             │             nobody does           ──► held
 //	             └── outcome: replied, refused ──► caller
-//	                          again            ──► held, then the route of the moment
+//	                          again            ──► held, then the current route
 //	                          stillWaiting     ──► a new number, and the same again
 //
-// Commands that were submitted (Node.Submit) are applied in the order of their numbers. The intake sends them in that
-// order and tells with each the one before it whose outcome it does not know; a leader that has not accepted that one
-// sends the command back (order.accept). What may overtake on the way, a new connection beside a broken one or
-// a new leader beside an old one, is so brought into order where entries are made.
+// Submitted commands (Node.Submit) are applied in the order of their numbers. The session sends them in that order, each naming its
+// outstanding predecessor, and a leader that has not accepted the predecessor returns the command (order.accept). Commands can be
+// reordered in transit by a reconnect or a leader change, so the leader restores the order before it builds entries.
 
-// A number that stays open holds the lowest outstanding one back, and with it what the engine has to remember. So a receive
-// waits under one number for parkSliceMax at most, and gets a new one within a second when heldBackMax results, messages and entries
-// were given since. In between it costs the leader nothing. The numbers take turns, renewRounds a second, so that receives which
-// began together do not all come back together.
+// An outstanding number pins the session's window, and so the results that the engine must keep. A long poll therefore waits under one
+// number for at most parkSliceMax, and is renumbered within a second once heldBackMax results, messages and stream entries have
+// accumulated behind it. Between renewals it costs the leader nothing. Renewals are spread over renewRounds slots per second, so that
+// polls that began together do not all renew together.
 const (
 	parkSliceMax = 10 * time.Second
 	heldBackMax  = 1 << 14
 	renewRounds  = 16
 )
 
-// AgainDelay is how long an op that was sent back is held before it is tried on the same node again.
+// AgainDelay is the delay before a returned op is retried on the same node.
 const AgainDelay = 15 * time.Millisecond
 
-// AbandonedMax is how long the outcome of a receive that nobody waits for is awaited, so that what it may have
-// leased can be released.
+// AbandonedMax is how long the session waits for the outcome of an abandoned receive, in order to release any messages it leased.
 const AbandonedMax = 30 * time.Second
 
-// Route is where commands go at the moment.
+// Route identifies the current leader, to which commands are sent.
 type Route struct {
-	// Node leads; empty when nobody is known to.
+	// Node is the leader, or empty if none is known.
 	Node engine.NodeID
 	Term uint64
 }
 
-// sender brings ops to the node of a route. Its methods are called without locks held and do not block.
+// sender delivers ops to the leader. Its methods are called without locks held and do not block.
 type sender interface {
-	// send takes ops. It reports false when nothing was sent.
+	// send sends ops. It returns false if none was sent.
 	send(to engine.NodeID, ops []*op) bool
 	// withdraw tells the node that nobody waits for the op any more.
 	withdraw(to engine.NodeID, o *op)
 }
 
-// Intake numbers this process's commands and sees each to its outcome.
+// Intake is a client session. It numbers this process's commands and resends each until its outcome is known.
 type Intake struct {
-	// name is what the replicated state knows the intake by.
+	// self is this node's ID, and name the session's name in the replicated state.
 	self, name engine.NodeID
 	sender     sender
 	now        func() time.Time
-	// release gives back what an abandoned receive was given.
+	// release releases the messages that an abandoned receive leased.
 	release  func(receive []byte, deliveries []engine.Delivery)
 	bytesMax int64
-	// busyMarks, if set, is engine.Engine.BusyMarks. marks is its last result; it belongs to Run.
+	// busyMarks, if set, is engine.Engine.BusyMarks. marks is its last result, used only by Run.
 	busyMarks func() uint64
 	marks     uint64
-	// slice is parkSliceMax, unless a test wants to see wake-ups that are lost.
+	// slice is parkSliceMax. Tests raise it, so that renewals cannot hide a lost wake-up.
 	slice time.Duration
-	// opening belongs to the caller of Open.
+	// opening is used only by the goroutine that calls Open.
 	opening struct {
 		number uint64
 		route  Route
@@ -84,30 +82,30 @@ type Intake struct {
 	mu      sync.Mutex
 	id      engine.IntakeID // 0: not open yet
 	route   Route
-	closing *errs.Error // set once: nothing is taken any more
+	closing *errs.Error // once set, new calls fail with this error
 	// calls is a ring over the numbers lowest to next-1.
 	calls        []*Call
 	lowest, next uint64
-	// open counts the calls without an outcome, bytes those of their commands.
+	// open is the number of outstanding calls, and bytes the total size of their commands.
 	open  int
 	bytes int64
 	held  []*Call
-	// orderedFirst and orderedLast are the ends of the list of ordered calls without an outcome, by number; orderedHeld
-	// counts those of them that are held.
+	// orderedFirst and orderedLast are the ends of the linked list of outstanding ordered calls, sorted by number. orderedHeld counts
+	// those that are held.
 	orderedFirst, orderedLast *Call
 	orderedHeld               int
-	// outgoing are ordered calls on their way to the sender, each once; pumping while a goroutine passes them on.
+	// outgoing queues ordered calls for the sender, without duplicates. pumping is set while a goroutine is sending them.
 	outgoing []*Call
 	pumping  bool
-	// numberedAt is when a number was last given out.
+	// numberedAt is when the last sequence number was assigned.
 	numberedAt time.Time
-	// given counts the results so far, and the messages, entries and KiB of values in them.
+	// given is the cumulative weight of all results: one for each result, message, stream entry and KiB of values.
 	given uint64
 	// timed counts the calls with a deadline of their own.
 	timed int
-	// told are calls whose outcome is to be passed on once the lock is released.
+	// told lists finished calls whose callers are notified once the lock is released.
 	told []*Call
-	// kick wakes the flusher when something is held and could be sent.
+	// kick wakes Run when a held call can be sent.
 	kick chan struct{}
 }
 
@@ -115,39 +113,38 @@ type Intake struct {
 type Call struct {
 	number  uint64
 	attempt uint32
-	// given is the intake's when the call got its number.
+	// given is the session's given at the time the call got its number.
 	given uint64
 	// waitUntil is when a receive gives up waiting; zero for other commands.
 	waitUntil time.Time
 	// stop ends the waiting when it is closed.
 	stop <-chan struct{}
 
-	// Guarded by the intake's lock.
+	// Guarded by the session's lock.
 	sentTo   engine.NodeID
 	intake   engine.IntakeID
-	sent     int  // times handed to a node
+	sent     int  // number of times the call was sent
 	proposed bool // may have been proposed
 	isHeld   bool
 	heldAt   time.Time
-	// abandoned: the caller is gone; since when.
+	// abandoned is when the caller stopped waiting, or zero if it has not.
 	abandoned time.Time
-	// present is the op of the present attempt. Only when the route was this node itself does its phase
-	// tell whether it was proposed.
+	// present is the op of the current attempt. Its phase shows whether it was proposed only if this node was the leader.
 	present *op
 	isLocal bool
 
-	// ordered calls form a list; unlinked ones have no outcome to wait for.
+	// ordered is set while the call is in the session's list of outstanding ordered calls.
 	ordered      bool
 	isOutgoing   bool
 	before, next *Call
-	// deadline ends a call with a time of its own (Proposal.Timeout); zero for none.
+	// deadline is when the call times out (Proposal.Timeout), or zero for never.
 	deadline time.Time
 	// timeout is Proposal.Timeout, and extended what has been added to the deadline since.
 	timeout, extended time.Duration
 
-	// first is the op of the first attempt; it says what is asked.
+	// first is the op of the first attempt. It holds the request.
 	first op
-	// done is told of the outcome, unless there is a function to call. reply is nil with err, and the op's with a reply.
+	// The outcome is reported by calling notify or, if that is nil, on done. Exactly one of reply and err is then set.
 	done   chan struct{}
 	notify func(*Call)
 	reply  *Reply
@@ -159,7 +156,7 @@ func newIntake(self engine.NodeID, s sender, now func() time.Time, bytesMax int6
 		kick: make(chan struct{}, 1), release: func([]byte, []engine.Delivery) {}}
 }
 
-// unlock releases the intake and passes on the outcomes that were found under its lock.
+// unlock releases the session's lock, and then notifies the callers of the calls that finished under it.
 func (in *Intake) unlock() {
 	told := in.told
 	in.told = nil
@@ -169,7 +166,7 @@ func (in *Intake) unlock() {
 	}
 }
 
-// tellLocked gives c's caller the outcome, once.
+// tellLocked records c's outcome, for unlock to deliver. It must be called only once per call.
 func (in *Intake) tellLocked(c *Call, reply *Reply, err *errs.Error) {
 	c.reply, c.err = reply, err
 	if !c.deadline.IsZero() {
@@ -178,16 +175,16 @@ func (in *Intake) tellLocked(c *Call, reply *Reply, err *errs.Error) {
 	in.told = append(in.told, c)
 }
 
-// tell passes the outcome on, without the intake's lock: whoever is woken may come back at once.
+// tell delivers the outcome. It runs without the session's lock, because the caller may submit another command at once.
 func (c *Call) tell() {
 	if c.notify != nil {
 		c.notify(c)
 		return
 	}
-	c.done <- struct{}{} // there is room for the one outcome
+	c.done <- struct{}{} // never blocks: the channel has capacity 1
 }
 
-// doneChannels holds channels without content, for calls that are waited for.
+// doneChannels is a pool of empty channels for Call.done.
 var doneChannels = sync.Pool{New: func() any { return make(chan struct{}, 1) }}
 
 // submit takes a command without waiting for its outcome: c.notify is called with it. Ordered calls are applied in the
@@ -228,14 +225,14 @@ func (in *Intake) submit(c *Call) {
 	}
 }
 
-// idle reports whether nothing was brought in for a while, and could be.
+// idle reports whether the session is open, has a leader, and has had no new command for the given duration.
 func (in *Intake) idle(every time.Duration) bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	return in.id != 0 && in.route.Node != "" && in.now().Sub(in.numberedAt) >= every
 }
 
-// LowestNumber returns the lowest number without an outcome.
+// LowestNumber returns the lowest outstanding sequence number.
 func (in *Intake) LowestNumber() uint64 {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -250,8 +247,8 @@ func (in *Intake) passLocked(c *Call) {
 	}
 }
 
-// pumpLocked passes the outgoing calls on, in their order, unless another goroutine is doing so: then that one takes
-// these along. It releases the lock while it sends.
+// pumpLocked sends the outgoing calls in order. If another goroutine is already doing so, that one sends them instead. It releases the
+// lock while it sends.
 func (in *Intake) pumpLocked() {
 	if in.pumping {
 		return
@@ -266,7 +263,7 @@ func (in *Intake) pumpLocked() {
 			c.isOutgoing = false
 			switch {
 			case c.isHeld || in.findLocked(c.number) != c:
-				// Held anew when the route changed, or over.
+				// The call has finished, or is held again because the route changed.
 			case in.earlyLocked(c):
 				in.holdLocked(c)
 			case c.foreign(in.id):
@@ -296,7 +293,7 @@ func (in *Intake) sendAll(to engine.NodeID, ops []*op) {
 	}
 }
 
-// Do sees a command to its outcome.
+// Do sends a command and waits for its outcome.
 func (in *Intake) Do(ctx context.Context, c *Call) (Reply, *errs.Error) {
 	in.mu.Lock()
 	if in.closing != nil {
@@ -327,7 +324,7 @@ func (in *Intake) Do(ctx context.Context, c *Call) (Reply, *errs.Error) {
 			<-c.done
 			told = true
 			if c.err != nil && c.err.Code == errs.OutcomeUnknown {
-				c.err.Cause = ctx.Err() // whose deadline it was is worth an answer of its own
+				c.err.Cause = ctx.Err() // lets the caller tell its own deadline or cancellation from other causes
 			}
 		case <-stop:
 			in.endWait(c)
@@ -341,29 +338,29 @@ func (in *Intake) Do(ctx context.Context, c *Call) (Reply, *errs.Error) {
 	return *c.reply, nil
 }
 
-// earlyLocked reports whether c cannot be sent yet. The engine remembers results for IntakeOpenMax numbers from the lowest one on. When a
-// publish that waits for a silent zone holds that one back, they may be used up: what comes then waits here.
+// earlyLocked reports whether c cannot be sent yet: the session is not open, has no leader, or its window is full. The engine keeps
+// results for IntakeOpenMax numbers from the lowest outstanding one, and a publish that waits for a silent zone can pin that window.
 func (in *Intake) earlyLocked(c *Call) bool {
 	return in.id == 0 || in.route.Node == "" || c.number-in.lowest >= limits.IntakeOpenMax-1
 }
 
-// smallCommand is less than a call takes besides its command.
+// smallCommand is the size up to which a command is exempt from the byte limit. It is less than a Call's own overhead.
 const smallCommand = 256
 
-// roomLocked refuses what would break the intake's bounds.
+// roomLocked returns an error if a command of n bytes would exceed the session's limits.
 func (in *Intake) roomLocked(n int) *errs.Error {
-	// Callers that go away while they are held leave their numbers behind: those have a bound of their own.
+	// Held calls that were abandoned leave gaps in the numbers, so limit the range of numbers as well as the count of calls.
 	if in.open >= limits.IntakeOpenMax-1 || in.next-in.lowest >= 2*limits.IntakeOpenMax {
 		return &errs.Error{Code: errs.Overloaded, Message: "too many requests are outstanding on this node", RetryAfter: time.Second}
 	}
-	// Publishes that wait for a zone may fill the queue. Acknowledgements are bounded by their number.
+	// Publishes that wait for a zone may fill the queue, so small commands such as acknowledgements are limited only by count.
 	if n > smallCommand && in.bytes > 0 && in.bytes+int64(n) > in.bytesMax {
 		return &errs.Error{Code: errs.Overloaded, Message: "this node's request queue is full", RetryAfter: time.Second}
 	}
 	return nil
 }
 
-// takeLocked makes c one of the calls whose outcome is awaited.
+// takeLocked numbers c and registers it as outstanding.
 func (in *Intake) takeLocked(c *Call) {
 	in.numberLocked(c)
 	in.open++
@@ -422,10 +419,10 @@ func (in *Intake) findLocked(number uint64) *Call {
 	return in.calls[number%uint64(len(in.calls))]
 }
 
-// foreign reports whether c may have been applied under another intake than this: nobody would know it for a repetition.
+// foreign reports whether c may have been applied under an earlier session ID, so that the engine could not deduplicate a retry.
 func (c *Call) foreign(id engine.IntakeID) bool { return c.proposed && c.intake != id }
 
-// sendLocked makes the op of c's next attempt, for the route of the moment.
+// sendLocked builds the op for c's next attempt on the current route.
 func (in *Intake) sendLocked(c *Call) *op {
 	o := &c.first
 	if c.present != nil {
@@ -463,7 +460,7 @@ func (in *Intake) sendOne(to engine.NodeID, o *op) {
 	in.sendAll(to, o.self[:])
 }
 
-// takeBackLocked takes back the present attempt of c and reports whether it is certain that no node proposed it.
+// takeBackLocked withdraws c's current attempt and reports whether it is certain that no node proposed it.
 func (c *Call) takeBackLocked() bool {
 	if c.proposed {
 		return false
@@ -491,7 +488,7 @@ func (in *Intake) holdLocked(c *Call) {
 	}
 }
 
-// unholdLocked says that c is not held any more.
+// unholdLocked clears c's held flag.
 func (in *Intake) unholdLocked(c *Call) {
 	if c.isHeld && c.ordered {
 		in.orderedHeld--
@@ -499,7 +496,7 @@ func (in *Intake) unholdLocked(c *Call) {
 	c.isHeld = false // flush skips it
 }
 
-// endLocked gives c its outcome.
+// endLocked finishes c with the given reply or error.
 func (in *Intake) endLocked(c *Call, reply *Reply, err *errs.Error) {
 	in.forgetLocked(c)
 	in.open--
@@ -530,13 +527,13 @@ func valueBytes(r *engine.Result) int {
 	return n
 }
 
-// complete takes an outcome from the node that an attempt was sent to.
+// complete handles the outcome of one attempt.
 func (in *Intake) complete(number uint64, attempt uint32, reply *Reply, out outcome) {
 	in.mu.Lock()
 	c := in.findLocked(number)
 	if c == nil || c.attempt != attempt && (out.kind != replied || c.first.kind == engine.CmdScript && reply.Index == 0) {
-		// A late outcome of a former attempt. A result from the log is good whoever brings it; anything else says
-		// nothing of the present attempt, in which a script that wrote nothing before may write.
+		// This is a late outcome of an earlier attempt. A result from the log is valid from any attempt. Anything else says nothing about
+		// the current one; even a script that wrote nothing then may write now.
 		if c != nil && out.proposed {
 			c.proposed = true
 		}
@@ -568,13 +565,13 @@ func (in *Intake) complete(number uint64, attempt uint32, reply *Reply, out outc
 		in.holdLocked(c)
 	case stillWaiting:
 		if c.isHeld && c.abandoned.IsZero() {
-			break // taken back when the route changed: nothing proves that the node still led
+			break // withdrawn because the route changed, so the old leader's empty result is not confirmed
 		}
 		if !c.abandoned.IsZero() || !in.now().Before(c.waitUntil) || in.roomLocked(0) != nil {
 			in.endLocked(c, reply, nil)
 			break
 		}
-		// Nothing is recorded under the old number: a new one lets the lowest rise.
+		// Nothing is recorded under the old number, so renumber the call to let the window advance.
 		in.forgetLocked(c)
 		in.numberLocked(c)
 		c.proposed = false
@@ -590,7 +587,7 @@ func (in *Intake) complete(number uint64, attempt uint32, reply *Reply, out outc
 	in.unlock()
 }
 
-// finish makes the intake the origin of the ops it sends to its own node.
+// finish implements origin for the session's ops.
 func (in *Intake) finish(o *op, out outcome) {
 	o.reply.Zones = out.zones
 	in.complete(o.number, o.attempt, &o.reply, out)
@@ -609,7 +606,7 @@ func (in *Intake) finishAll(ops []*op) {
 		switch {
 		case c == nil:
 		case !c.abandoned.IsZero() || o.reply.Code == errs.IntakeClosed:
-			// Rare, and more than the end of a call.
+			// These cases are rare, and need the extra handling in complete.
 			in.unlock()
 			in.complete(o.number, o.attempt, &o.reply, outcome{kind: replied, zones: o.reply.Zones})
 			in.mu.Lock()
@@ -619,8 +616,8 @@ func (in *Intake) finishAll(ops []*op) {
 	}
 }
 
-// closedLocked handles the answer that the intake is closed: the entry was refused, not applied. What was
-// certainly proposed only this once is brought in again under the next intake.
+// closedLocked handles a result of IntakeClosed, which means that this attempt had no effect. If it was the only attempt, the call is
+// resent under the next session. Otherwise its outcome is unknown.
 func (in *Intake) closedLocked(c *Call) {
 	if in.id == c.intake {
 		in.id = 0
@@ -633,7 +630,7 @@ func (in *Intake) closedLocked(c *Call) {
 	in.endLocked(c, nil, errs.Of(errs.OutcomeUnknown))
 }
 
-// endWait ends the waiting of a receive: what it was given meanwhile is its outcome, or that it was given nothing.
+// endWait ends a long poll early. It returns any messages that were delivered meanwhile, or an empty result.
 func (in *Intake) endWait(c *Call) {
 	in.mu.Lock()
 	var to engine.NodeID
@@ -647,7 +644,7 @@ func (in *Intake) endWait(c *Call) {
 	}
 }
 
-// endWaitLocked returns what to withdraw from which node.
+// endWaitLocked implements endWait. It returns the op that the caller must withdraw, and from which node.
 func (in *Intake) endWaitLocked(c *Call) (to engine.NodeID, o *op) {
 	switch {
 	case c.isHeld && !c.proposed:
@@ -667,7 +664,7 @@ func (in *Intake) abandon(c *Call) {
 	in.mu.Lock()
 	if in.findLocked(c.number) != c || !c.abandoned.IsZero() {
 		in.mu.Unlock()
-		return // it has its outcome
+		return // it has already finished
 	}
 	to, o := in.giveUpLocked(c)
 	in.unlock()
@@ -693,7 +690,7 @@ func (in *Intake) giveUpLocked(c *Call) (to engine.NodeID, o *op) {
 	}
 	to, o = c.sentTo, c.present
 	if possible && (c.first.kind == engine.CmdReceive || c.first.kind == engine.CmdReceiveID) {
-		// Whether it leased something will be known, and is then given back.
+		// Keep the call outstanding, so that any messages it leased can be released when its outcome arrives.
 		c.abandoned = in.now()
 		in.tellLocked(c, nil, err)
 		return to, o
@@ -703,8 +700,8 @@ func (in *Intake) giveUpLocked(c *Call) (to engine.NodeID, o *op) {
 	return to, o
 }
 
-// SetRoute says who leads. Everything outstanding goes to a new leader under its number: the old one may be
-// unable to answer, and applying is idempotent.
+// SetRoute sets the current leader. All outstanding calls are resent to a new leader under the same numbers, because the old one may
+// never respond and applying is idempotent.
 func (in *Intake) SetRoute(r Route) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -719,21 +716,21 @@ func (in *Intake) SetRoute(r Route) {
 		}
 		c.proposed = !c.takeBackLocked()
 		in.holdLocked(c)
-		c.heldAt = time.Time{} // a new route: no reason to wait
+		c.heldAt = time.Time{} // a new leader needs no retry delay
 	}
 	in.kickLocked()
 }
 
-// opened says that the intake is open under id.
+// opened records that the session is open under id.
 func (in *Intake) opened(id engine.IntakeID) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	in.id = id
-	in.numberedAt = in.now() // opening it was a sign of life
+	in.numberedAt = in.now() // opening counts as activity for the keep-alive
 	in.kickLocked()
 }
 
-// Refuse takes no new calls from now on, and ends the waiting of receives.
+// Refuse makes all new calls fail with err, and ends the long polls.
 func (in *Intake) Refuse(err *errs.Error) {
 	in.mu.Lock()
 	if in.closing == nil {
@@ -766,7 +763,7 @@ func (in *Intake) kickLocked() {
 	}
 }
 
-// Run sends what is held, until stop is closed.
+// Run sends held calls and enforces deadlines, until stop is closed.
 func (in *Intake) Run(stop <-chan struct{}) {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
@@ -781,7 +778,7 @@ func (in *Intake) Run(stop <-chan struct{}) {
 	}
 }
 
-// Renewals renews waiting receives until stop is closed.
+// Renewals renumbers long polls that pin the session's window, until stop is closed.
 func (in *Intake) Renewals(stop <-chan struct{}) {
 	t := time.NewTicker(time.Second / renewRounds)
 	defer t.Stop()
@@ -795,8 +792,8 @@ func (in *Intake) Renewals(stop <-chan struct{}) {
 	}
 }
 
-// renew takes back the waiting receives whose numbers hold too much back, of those whose turn it is: they come back as still waiting,
-// and go on under new numbers.
+// renew withdraws the long polls in the given slot that pin too many results. They return as stillWaiting and continue under new
+// numbers.
 func (in *Intake) renew(turn uint64) {
 	var ops []*op
 	in.mu.Lock()
@@ -807,9 +804,9 @@ func (in *Intake) renew(turn uint64) {
 			continue
 		}
 		if in.given-c.given < heldBackMax || c.waitUntil.IsZero() {
-			break // behind a publish that waits for a zone a new number would not let the lowest rise
+			break // if an earlier call that is not a long poll pins the window, renumbering later ones does not help
 		}
-		mine := n%renewRounds == turn || in.next-in.lowest >= limits.IntakeOpenMax/2 // no time for turns: numbers run out
+		mine := n%renewRounds == turn || in.next-in.lowest >= limits.IntakeOpenMax/2 // renew all slots at once if numbers are running out
 		if mine && !c.isHeld && c.waitUntil.After(soon) {
 			ops = append(ops, c.present)
 		}
@@ -820,11 +817,11 @@ func (in *Intake) renew(turn uint64) {
 	}
 }
 
-// deadlineEvery is how often the deadlines of calls are looked at.
+// deadlineEvery is how often the deadlines of calls are checked.
 const deadlineEvery = 100 * time.Millisecond
 
-// flush sends the held calls whose time has come, in the order of their numbers, gives up those whose deadline is
-// over, and returns when to look again.
+// flush fails the calls whose deadline has passed, and sends the held calls that are due, in number order. It returns the delay until
+// the next flush.
 func (in *Intake) flush() time.Duration {
 	in.expire()
 	now := in.now()
@@ -839,7 +836,7 @@ func (in *Intake) flush() time.Duration {
 	slices.SortFunc(in.held, func(a, b *Call) int { return cmp.Compare(a.number, b.number) })
 	var batch []*op
 	rest := in.held[:0]
-	blocked := false // an ordered call waits: those behind it do as well
+	blocked := false // set once an ordered call has to wait, so that later ones wait too
 	for _, c := range in.held {
 		var wait time.Duration
 		switch {
@@ -880,7 +877,7 @@ func (in *Intake) flush() time.Duration {
 // busyWaitMax bounds how long a call waits beyond its timeout for a leader that is busy with transactions.
 const busyWaitMax = 5 * time.Minute
 
-// expire gives up the calls whose deadline is over. The timeout starts again whenever the log shows that the leader is busy.
+// expire fails the calls whose deadline has passed. A call's timeout restarts whenever the log shows that the leader is busy.
 func (in *Intake) expire() {
 	type withdrawal struct {
 		to engine.NodeID
@@ -920,13 +917,13 @@ func (in *Intake) expire() {
 	}
 }
 
-// sweepLocked forgets abandoned calls whose outcome does not come.
+// sweepLocked forgets abandoned calls that have had no outcome for AbandonedMax.
 func (in *Intake) sweepLocked(now time.Time) {
 	for n := in.lowest; n < in.next; n++ {
 		c := in.calls[n%uint64(len(in.calls))]
 		if c == nil || c.abandoned.IsZero() {
 			if c != nil {
-				break // the lowest is alive: nothing is gained behind it
+				break // a live call pins the window, so forgetting later ones gains nothing
 			}
 			continue
 		}
@@ -949,7 +946,7 @@ func compact(held []*Call) []*Call {
 	return rest
 }
 
-// Close ends everything outstanding: what may have been proposed as unknown, the rest with err.
+// Close fails all outstanding calls: with an unknown outcome if they may have been proposed, and otherwise with err.
 func (in *Intake) Close(err *errs.Error) {
 	in.mu.Lock()
 	defer in.unlock()
@@ -970,7 +967,7 @@ func (in *Intake) Close(err *errs.Error) {
 	in.held = nil
 }
 
-// Outstanding returns the number of calls without an outcome.
+// Outstanding returns the number of calls that are waiting for an outcome.
 func (in *Intake) Outstanding() int {
 	in.mu.Lock()
 	defer in.mu.Unlock()

@@ -9,17 +9,17 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// Intakes are the two intakes of a process. Submitted commands and writes of Valkey keys can wait for a script for many seconds. They
-// have an intake of their own, because a command without an outcome limits how many later ones its intake may send.
+// Intakes holds a process's two sessions. Submitted commands and writes of Valkey keys can wait many seconds for a script. They have
+// their own session, because an outstanding command limits how many later ones its session may send.
 type Intakes struct {
 	*Intake
 	keys *Intake
 }
 
-// keysSuffix tells the second intake of a node from the first in the replicated state.
+// keysSuffix distinguishes a node's second session from its first in the replicated state.
 const keysSuffix = "/keys"
 
-// NewIntakes returns intakes that hold their commands until they have a route and are open.
+// NewIntakes returns sessions that hold their commands until they have a route and are open.
 func NewIntakes(o IntakeOptions) *Intakes {
 	in := &Intakes{Intake: NewIntake(o), keys: NewIntake(o)}
 	in.keys.name += keysSuffix
@@ -32,14 +32,14 @@ func (in *Intakes) both(f func(*Intake)) {
 	f(in.keys)
 }
 
-// concurrently is both for a function that blocks.
+// concurrently runs f on both sessions in parallel, and waits for both.
 func (in *Intakes) concurrently(f func(*Intake)) {
 	var wg sync.WaitGroup
 	in.both(func(in *Intake) { wg.Go(func() { f(in) }) })
 	wg.Wait()
 }
 
-// Do is Intake.Do.
+// Do runs a call on the session that serves its kind of command, and waits for the outcome.
 func (in *Intakes) Do(ctx context.Context, c *Call) (Reply, *errs.Error) {
 	if c.first.writesKeys || c.first.kind == engine.CmdExec {
 		return in.keys.Do(ctx, c)
@@ -47,34 +47,34 @@ func (in *Intakes) Do(ctx context.Context, c *Call) (Reply, *errs.Error) {
 	return in.Intake.Do(ctx, c)
 }
 
-// Submit is Intake.Submit.
+// Submit submits an ordered call to the session for keys.
 func (in *Intakes) Submit(c *Call, notify func(*Call)) { in.keys.Submit(c, notify) }
 
-// IsOpen reports whether both intakes are open.
+// IsOpen reports whether both sessions are open.
 func (in *Intakes) IsOpen() bool { return in.ID() != 0 && in.keys.ID() != 0 }
 
-// Outstanding is Intake.Outstanding for both together.
+// Outstanding returns the number of outstanding calls in both sessions.
 func (in *Intakes) Outstanding() int { return in.Intake.Outstanding() + in.keys.Outstanding() }
 
-// SetRoute is Intake.SetRoute.
+// SetRoute sets the current leader for both sessions.
 func (in *Intakes) SetRoute(r Route) { in.both(func(in *Intake) { in.SetRoute(r) }) }
 
-// Open is Intake.Open.
+// Open opens whichever of the sessions is not open.
 func (in *Intakes) Open(r Route) { in.both(func(in *Intake) { in.Open(r) }) }
 
-// KeepAlive is Intake.KeepAlive.
+// KeepAlive sends an empty command on each session that has been idle for this long.
 func (in *Intakes) KeepAlive(every time.Duration) { in.both(func(in *Intake) { in.KeepAlive(every) }) }
 
-// Refuse is Intake.Refuse.
+// Refuse makes both sessions reject new calls and end their long polls.
 func (in *Intakes) Refuse(err *errs.Error) { in.both(func(in *Intake) { in.Refuse(err) }) }
 
-// Close is Intake.Close.
+// Close fails the outstanding calls of both sessions.
 func (in *Intakes) Close(err *errs.Error) { in.both(func(in *Intake) { in.Close(err) }) }
 
-// Run is Intake.Run.
+// Run runs both sessions' send loops until stop is closed.
 func (in *Intakes) Run(stop <-chan struct{}) { in.concurrently(func(in *Intake) { in.Run(stop) }) }
 
-// Renewals is Intake.Renewals.
+// Renewals runs both sessions' long-poll renewals until stop is closed.
 func (in *Intakes) Renewals(stop <-chan struct{}) {
 	in.concurrently(func(in *Intake) { in.Renewals(stop) })
 }

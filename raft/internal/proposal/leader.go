@@ -14,16 +14,16 @@ type Env struct {
 	Clock  *clock.Clock
 	// Propose appends an entry to the log. The same bytes come back to Claim when the entry is applied.
 	Propose func(entry []byte)
-	// Pressed reports that the log has more unsynced data than it should.
+	// Pressed reports whether the log has too much unsynced data.
 	Pressed func() bool
 	// Refuse returns why a command must not be proposed now, or nil.
 	Refuse func(kind engine.Kind, w Workload, stores bool, require Require) *errs.Error
-	// Watermark returns the last index that every node of the in-sync set, and every voter, has on disk.
+	// Watermark returns two indexes: the last that is on disk on every in-sync node, and the last that is on disk on every voter.
 	Watermark func() (inSync, all uint64)
 	// Holding counts the zones that have an index on disk; Intended is how many AllZones requires at least.
 	Holding  func(index uint64) int
 	Intended func() int
-	// Confirm calls done once this node is known to have led after the call (R7).
+	// Confirm calls done once a majority has confirmed that this node was still the leader after the call (R7).
 	Confirm func(done func(error))
 	// Spawn runs f on a goroutine, or reports false because the node is stopping.
 	Spawn func(f func()) bool
@@ -31,11 +31,11 @@ type Env struct {
 	Fatal func(error)
 	// Publishes is what Default means for a publish that an earlier release forwards.
 	Publishes Require
-	// BytesMax bounds the commands that wait for an entry.
+	// BytesMax limits the total size of the commands queued for an entry.
 	BytesMax int64
 }
 
-// Workload is a command or a transaction, as engine.Consumes classifies it. A nil Workload is a producer's.
+// Workload is a command or transaction that can be classified as by engine.Consumes. A nil Workload counts as a producer's.
 type Workload interface {
 	Consumes() (consumes, grows bool)
 }
@@ -72,8 +72,8 @@ func NewLeader(env Env) *Leader {
 // Run builds and proposes entries until stop is closed.
 func (l *Leader) Run(stop <-chan struct{}) { l.coal.run(stop) }
 
-// SetMode changes what happens to commands. Closing returns everything queued, parked, in flight or waiting for zones
-// to its intake, which sends it to the next leader.
+// SetMode changes what happens to commands. Closing returns every command that is queued, parked, in flight or waiting for zones to
+// its session, which resends it to the next leader.
 func (l *Leader) SetMode(m Mode) {
 	if m == Gathering {
 		l.acks.setClosed(false)
@@ -87,8 +87,8 @@ func (l *Leader) SetMode(m Mode) {
 // IsOpen reports whether commands are being proposed.
 func (l *Leader) IsOpen() bool { return l.coal.isOpen() }
 
-// Urge queues a command of the leader itself ahead of all others. done, unless nil, learns whether it is known to have
-// been applied, and must not block.
+// Urge queues one of the leader's own commands ahead of all others. done, if set, is told whether the command is known to have been
+// applied, and must not block.
 func (l *Leader) Urge(cmd engine.Command, done func(applied bool)) {
 	l.coal.enqueue(&op{request: ownRequest(cmd), urgent: true, from: originFunc(func(_ *op, out outcome) {
 		if done != nil {
@@ -100,7 +100,7 @@ func (l *Leader) Urge(cmd engine.Command, done func(applied bool)) {
 // Claim returns the batch of an entry that is about to be applied, or nil if nobody waits for it here.
 func (l *Leader) Claim(entry []byte) *Batch { return l.coal.take(entry) }
 
-// Waits reports whether receives are parked for a group.
+// Waits reports whether a group has waiting long polls.
 func (l *Leader) Waits(ref engine.GroupRef) bool { return l.coal.lot.waits(ref) }
 
 // Advance acknowledges the publishes that the watermark has reached. Call it when the watermark or the in-sync set changes.
@@ -118,22 +118,21 @@ func (l *Leader) Parked() int { return l.coal.lot.len() + int(l.coal.pops.size.L
 // AwaitingZones counts the applied publishes that wait for the disks of other zones.
 func (l *Leader) AwaitingZones() int { return l.acks.waiting() }
 
-// accept takes an op on the node that leads, from its own intake or another node's.
+// accept handles an op on the leader, from a local or a remote session.
 func (l *Leader) accept(o *op) {
 	if o.kind == engine.CmdScript {
 		l.scripts.enqueue(o)
 		return
 	}
-	// A repeat is always proposed: an earlier leader's entry may have leased something under its number.
+	// A retry is always proposed, because an earlier leader's entry may have leased or popped something under its number.
 	if o.popKeys != nil && !o.repeat && !o.ordered && l.env.Refuse(o.kind, o, o.stores, o.require) == nil {
 		l.placed(o, l.coal.addPop(o))
 		return
 	}
 	// An ordered poll has to see what was submitted before it, which may not be applied yet.
 	if o.receive != nil && !o.repeat && !o.ordered && l.coal.isOpen() {
-		// A poll that finds nothing costs no entry: it is answered, or parked, from the applied state. It has
-		// to be proposed when it creates the group, or when its answer is that the group is at a limit, and
-		// engine.Park says no to that.
+		// A poll that finds nothing needs no log entry, and is answered or parked from the applied state. engine.Park returns false if the
+		// poll must be proposed anyway, because it creates the group or must report a limit.
 		place := parked
 		park := func() { place = l.coal.lot.add(o) }
 		if o.parkUntil.IsZero() {
@@ -153,8 +152,8 @@ func (l *Leader) accept(o *op) {
 	l.coal.enqueue(o)
 }
 
-// wait parks a receive or a pop that has found nothing. Nothing is recorded under its number, and no entry of an earlier term can come
-// any more, so it counts as not proposed.
+// wait parks a receive or pop whose entry found nothing. No result is recorded under its number, and no entry of an earlier term can
+// still commit, so it counts as never proposed.
 func (l *Leader) wait(o *op) {
 	o.repeat = false
 	o.phase.Store(phaseQueued)
@@ -165,7 +164,7 @@ func (l *Leader) wait(o *op) {
 	}
 }
 
-// placed ends a receive that could not be parked.
+// placed handles the result of parking an op, and ends the op if it could not be parked.
 func (l *Leader) placed(o *op, place parking) {
 	switch place {
 	case timeOver:
@@ -175,8 +174,8 @@ func (l *Leader) placed(o *op, place parking) {
 	}
 }
 
-// foundNothing answers a receive for which nothing was deliverable, once it is certain that this node led when it
-// looked (decision 13).
+// foundNothing gives a receive an empty result, once a majority has confirmed that this node was the leader when it checked (decision
+// 13).
 func (l *Leader) foundNothing(o *op) {
 	if o.dropped.Load() {
 		o.end(outcome{kind: stillWaiting})
@@ -191,8 +190,8 @@ func (l *Leader) foundNothing(o *op) {
 	})
 }
 
-// Settle hands the results of an applied entry on. It runs on the apply goroutine, between this apply and the
-// next: that is what makes parking here safe (R8).
+// Settle passes the results of an applied entry to their ops. It runs on the apply goroutine before the next apply, so a receive that
+// it parks cannot miss a wake-up (R8).
 func (l *Leader) Settle(b *Batch, index, term uint64, results []engine.Result) error {
 	if len(results) != len(b.ops) {
 		return fmt.Errorf("%d results for %d commands", len(results), len(b.ops))
@@ -220,7 +219,7 @@ func (l *Leader) Settle(b *Batch, index, term uint64, results []engine.Result) e
 		if !o.parkUntil.IsZero() {
 			l.coal.lot.done(o)
 			for _, ref := range o.refs {
-				l.coal.lot.wake(ref) // there may be more, or the same refusal for all
+				l.coal.lot.wake(ref) // the next waiters may also get messages, or the same error
 			}
 		}
 		if zones == 0 {
@@ -235,7 +234,7 @@ func (l *Leader) Settle(b *Batch, index, term uint64, results []engine.Result) e
 	return nil
 }
 
-// Wake tells the lot what an apply made deliverable, now or by time.
+// Wake tells the long polls and blocking pops what an apply made deliverable, now or at a later time.
 func (l *Leader) Wake(fx *engine.Effects) {
 	l.coal.pops.wake(fx.Keys)
 	if fx.Flushed != 0 {

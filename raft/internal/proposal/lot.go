@@ -10,28 +10,27 @@ import (
 	"tercet.dev/tercet/engine"
 )
 
-// The parking lot holds receives that found nothing, in the leader's memory. Why no wake-up is lost (R8):
+// lot holds the long polls: receives that found nothing and wait in the leader's memory. No wake-up is lost (R8), because:
 //
-//  1. A receive enters the lot only in the step that found nothing for it: inside engine.Park, under the lock
-//     that Apply takes, or on the apply goroutine between its own apply and the next.
-//  2. Every apply reports the groups it made deliverable, and the apply goroutine marks them ready here before
-//     the next apply, when what this one parked is in the lot: a publish may have come behind it in its entry.
-//  3. Of what becomes deliverable by time alone, the earliest instant per group is kept here and asked for
-//     anew whenever a command touched the group.
-//  4. A group's ready mark is cleared before the engine is asked whether something can be served, so that an
-//     apply between the answer and the next step sets it again.
+//  1. A receive is parked only in the step that found nothing for it: inside engine.Park, under the lock that Apply takes, or on the
+//     apply goroutine before the next apply.
+//  2. Every apply reports the groups that it made deliverable. The apply goroutine marks them ready before the next apply, and after
+//     parking this entry's receives, because a publish may follow a receive in the same entry.
+//  3. For messages that become deliverable by time alone, each group's earliest due time is kept here, and refreshed whenever a command
+//     touches the group.
+//  4. A group's ready mark is cleared before the engine is asked whether it has a message, so that an apply in between sets it again.
 //
-// A receive leaves the lot to ride in an entry, behind the publish that woke it or alone. One that finds
-// nothing after all comes back to its place, which is by the time it began to wait. One that waits for several
-// groups has its place in each, and leaves all of them when it leaves one.
+// A woken receive is attached to an entry, after the publish that woke it or by itself. If it finds nothing after all, it returns to
+// its place in the queue, which is ordered by the start of the wait. A receive for several groups is in each group's queue, and leaves
+// them all together.
 //
-// The engine is asked for the first of a line only. So receives of a group that can be served at different moments stand in
-// different lines: one that waits because the group is at its bound on concurrency keeps none back that heeds no bound.
+// The engine is asked only about the head of a queue. Receives with different concurrency limits therefore have separate queues, so
+// that one that is blocked by its limit does not hold back the others.
 type lot struct {
-	// signal wakes the coalescer, which is the only one that lets receives ride.
+	// signal wakes the batcher, the only goroutine that attaches receives to entries.
 	signal func()
 
-	// expired is called, on a goroutine of its own, when the time of a parked receive is over.
+	// expired is called, without mu held, when a long poll times out or is withdrawn.
 	expired func(o *op)
 	// deleted is called with the receives that waited for a topic when it was deleted.
 	deleted func(ops []*op)
@@ -49,24 +48,23 @@ type lot struct {
 	size  int
 }
 
-// waiters are a line of parked receives of one group: those with the same engine.Receive.Bound.
+// waiters is the queue of one group's long polls that have the same engine.Receive.Bound.
 type waiters struct {
 	ref   engine.GroupRef
 	bound int
-	// ops wait, by since.
+	// ops is sorted by the start of each wait.
 	ops     []*op
 	isReady bool
 	isStale bool
-	// due is when something becomes deliverable by time, in cluster time; 0 for never. at is its place among the dues
-	// of the lot, -1 for none.
+	// due is the cluster time at which a message next becomes deliverable, or 0 for never. at is the queue's index in the dues heap, or
+	// -1.
 	due int64
 	at  int
-	// notBefore keeps a due time that passed without effect from being acted on in a circle.
+	// notBefore is the earliest next due time. It prevents a busy loop when a due time passes without effect.
 	notBefore int64
 }
 
-// dues is a heap of groups by their due times. Every step of the coalescer looks at the first: with thousands of groups
-// that wait, all of them cannot be looked at.
+// dues is a min-heap of wait queues by due time, so that each step of the batcher checks only the first of possibly thousands.
 type dues []*waiters
 
 // Len, Less, Swap, Push and Pop implement heap.Interface.
@@ -87,7 +85,7 @@ func (d *dues) Pop() any {
 	return w
 }
 
-// setDueLocked notes when something becomes deliverable to w by time, 0 for never.
+// setDueLocked sets w's due time, 0 for never, and updates the heap.
 func (l *lot) setDueLocked(w *waiters, due int64) {
 	w.due = due
 	switch {
@@ -101,27 +99,26 @@ func (l *lot) setDueLocked(w *waiters, due int64) {
 	}
 }
 
-// parkState is where a receive that may park is.
+// parkState is the state of a long poll or blocking pop.
 type parkState uint8
 
 const (
-	// notParked: not in the lot.
+	// notParked: not in a wait queue.
 	notParked parkState = iota
-	// waiting: in the lot.
+	// waiting: in a wait queue.
 	waiting
-	// riding: taken out of the lot into an entry.
+	// riding: woken and attached to an entry that is not yet applied.
 	riding
 )
 
-// ridersBytesMax bounds the receives that ride behind one entry's publishes.
+// ridersBytesMax limits the total size of the long polls attached to one entry's publishes.
 const ridersBytesMax = 64 << 10
 
-// RidersAlone is how many receives of one group are proposed when something became deliverable without a
-// publish to count. When all of them are served, the next ones follow.
+// RidersAlone is the number of one group's long polls that are proposed together when messages become deliverable without a publish,
+// so that their count is unknown. If they are served, the next ones follow.
 const RidersAlone = 16
 
-// dueRetryMs is how soon a due time is acted on again that had no effect, as one whose group is at its
-// concurrency limit.
+// dueRetryMs is the delay before a due time that had no effect is retried, as when the group is at its concurrency limit.
 const dueRetryMs = 20
 
 func newLot(signal func()) *lot {
@@ -129,18 +126,18 @@ func newLot(signal func()) *lot {
 		groups: make(map[engine.GroupRef][]*waiters), topics: make(map[string][]*waiters)}
 }
 
-// parking is what came of an attempt to park.
+// parking is the result of an attempt to park an op.
 type parking uint8
 
 const (
 	parked parking = iota
-	// timeOver: the receive's time is over, or nobody waits for it.
+	// timeOver: the wait has timed out or was withdrawn.
 	timeOver
 	// lotClosed: the node does not lead any more.
 	lotClosed
 )
 
-// add parks o, unless that is too late.
+// add parks o, unless its wait has ended or the node no longer leads.
 func (l *lot) add(o *op) parking {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -170,7 +167,7 @@ func (l *lot) add(o *op) parking {
 	return parked
 }
 
-// lineLocked returns the line of a group that o belongs to, nil if nobody is there.
+// lineLocked returns the group's wait queue for o's concurrency limit, or nil if there is none.
 func (l *lot) lineLocked(ref engine.GroupRef, o *op) *waiters {
 	for _, w := range l.groups[ref] {
 		if w.bound == o.receive.Bound() {
@@ -180,7 +177,7 @@ func (l *lot) lineLocked(ref engine.GroupRef, o *op) *waiters {
 	return nil
 }
 
-// done stops the clock of a receive that got its outcome.
+// done stops the timer of a long poll that has its outcome.
 func (l *lot) done(o *op) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -190,8 +187,8 @@ func (l *lot) done(o *op) {
 	}
 }
 
-// expire ends the waiting of o, because its time is over or nobody waits for it. One that is riding is only
-// marked: its entry decides.
+// expire ends o's wait, because it timed out or was withdrawn. An op that is attached to an entry is only marked, and the entry
+// decides its outcome.
 func (l *lot) expire(o *op) {
 	l.mu.Lock()
 	o.expired = true
@@ -210,7 +207,7 @@ func (l *lot) expire(o *op) {
 	}
 }
 
-// leaveLocked takes o out of the groups it waits for, but for one.
+// leaveLocked removes o from all its wait queues except but.
 func (l *lot) leaveLocked(o *op, but *waiters) {
 	for _, ref := range o.refs {
 		w := l.lineLocked(ref, o)
@@ -224,7 +221,7 @@ func (l *lot) leaveLocked(o *op, but *waiters) {
 	}
 }
 
-// removedLocked forgets w if nobody waits there any more.
+// removedLocked deletes the queue w if it is empty.
 func (l *lot) removedLocked(w *waiters) {
 	if len(w.ops) > 0 {
 		return
@@ -243,7 +240,7 @@ func without[K comparable](lists map[K][]*waiters, key K, w *waiters) {
 	}
 }
 
-// wake marks a group that may now give something.
+// wake marks a group's queues as ready, because it may now have a deliverable message.
 func (l *lot) wake(ref engine.GroupRef) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -267,7 +264,7 @@ func (l *lot) waits(ref engine.GroupRef) bool {
 	return len(l.groups[ref]) > 0
 }
 
-// touch has the group's due time asked for again.
+// touch marks a group's due time for refreshing.
 func (l *lot) touch(ref engine.GroupRef) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -284,13 +281,13 @@ func (l *lot) staleLocked(w *waiters) {
 	}
 }
 
-// behind takes the receives that ride behind a publish of the given number of messages to topic: of each line as many as
-// could be served, within budget bytes. It returns what is left of it.
+// behind appends to ride the long polls that a publish of the given number of messages to topic can serve in the same entry. It takes
+// as many from each queue as could get a message, within budget bytes, and returns the remaining budget.
 func (l *lot) behind(topic string, messages, budget int, ride []*op) ([]*op, int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	lines := l.topics[topic]
-	for i := len(lines) - 1; i >= 0; i-- { // takeLocked may remove the line
+	for i := len(lines) - 1; i >= 0; i-- { // backwards, because takeLocked may remove the queue
 		w := lines[i]
 		served, n := 0, 0
 		for n < len(w.ops) && served < messages && len(w.ops[n].cmd) <= budget {
@@ -321,14 +318,14 @@ func (l *lot) takeLocked(w *waiters, n int, ride []*op) []*op {
 	return ride
 }
 
-// parker is what the lot asks the engine.
+// parker is the part of the engine that waiters needs.
 type parker interface {
 	Park(r *engine.Receive, now engine.Stamp, register func()) (bool, error)
 	NextDue(topic, group string) (int64, bool)
 	HasTopic(name string) bool
 }
 
-// alone takes the receives of ready groups that something can be served to now.
+// alone appends to ride the long polls of ready groups that have a deliverable message now.
 func (l *lot) alone(eng parker, now engine.Stamp, ride []*op) ([]*op, error) {
 	var held []*waiters
 	for {
@@ -342,7 +339,7 @@ func (l *lot) alone(eng parker, now engine.Stamp, ride []*op) ([]*op, error) {
 		}
 		w := l.ready[0]
 		l.ready = l.ready[1:]
-		w.isReady = false // before the engine is asked: see 4 above
+		w.isReady = false // cleared before the engine is asked: see rule 4 above
 		var head *op
 		if len(w.ops) > 0 {
 			head = w.ops[0]
@@ -367,7 +364,8 @@ func (l *lot) alone(eng parker, now engine.Stamp, ride []*op) ([]*op, error) {
 			l.mu.Unlock()
 			continue
 		}
-		// A receive makes the topic that it is for: one that waited while its topic was deleted would undo that. Reads of a stream do not.
+		// A receive creates its topic, so proposing one whose topic was deleted while it waited would recreate it. Stream reads (a
+		// negative bound) do not.
 		if head.receive.Bound() >= 0 && !eng.HasTopic(w.ref.Topic) {
 			l.mu.Lock()
 			ops := l.takeLocked(w, len(w.ops), nil)
@@ -384,8 +382,8 @@ func (l *lot) alone(eng parker, now engine.Stamp, ride []*op) ([]*op, error) {
 	}
 }
 
-// refresh asks for the due times that may have changed and wakes the groups whose time has come. It returns
-// the earliest due time that is still ahead, 0 for none.
+// refresh updates the stale due times and marks the groups that are due as ready. It returns the earliest future due time, or 0 for
+// none.
 func (l *lot) refresh(eng parker, now int64) int64 {
 	for {
 		l.mu.Lock()
@@ -417,7 +415,7 @@ func (l *lot) refresh(eng parker, now int64) int64 {
 		if w.due > now {
 			return w.due
 		}
-		// Asked for again when the wake-up led to nothing, or to a receive.
+		// The due time is refreshed after the wake-up, whether or not it leads to a receive.
 		l.setDueLocked(w, 0)
 		w.notBefore = now + dueRetryMs
 		l.readyLocked(w)
@@ -425,14 +423,14 @@ func (l *lot) refresh(eng parker, now int64) int64 {
 	return 0
 }
 
-// open lets receives in.
+// open allows long polls to be parked.
 func (l *lot) open() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.closed = false
 }
 
-// close empties the lot and keeps it empty.
+// close removes and returns all long polls, and rejects new ones until open.
 func (l *lot) close() []*op {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -442,7 +440,7 @@ func (l *lot) close() []*op {
 		for _, w := range lines {
 			for _, o := range w.ops {
 				if o.park == notParked {
-					continue // it waited for another group as well
+					continue // already collected from another group's queue
 				}
 				o.park = notParked
 				if o.timer != nil {

@@ -10,39 +10,39 @@ import (
 	"tercet.dev/tercet/engine"
 )
 
-// pops holds the leader's blocking pops (engine.BlockingCall), in one line per key, ordered by arrival. A pop joins its lines even
+// pops holds the leader's blocking pops (engine.BlockingCall), in one queue per key, ordered by arrival. A pop joins its queues even
 // if a key has elements, and is proposed only from there. While it waits, nothing is written to the log.
 //
-// Order (R13). A proposed pop keeps its place until its entry is applied, and nothing behind it is proposed in a later entry before
-// then. If it finds nothing after all, it is therefore still the first.
+// Order (R13). A proposed pop keeps its place until its entry is applied, and until then no pop behind it is proposed in a later
+// entry. If it finds nothing after all, it is therefore still first.
 //
-// No wake-up is lost. A line is marked ready when a pop joins it, when an applied entry has changed its key, and when a proposed pop
-// of it is settled. The mark is cleared before the engine is asked for the key's length.
+// No wake-up is lost. A queue is marked ready when a pop joins it, when an applied entry changes its key, and when one of its proposed
+// pops gets its result. The mark is cleared before the engine is asked for the key's length.
 //
-// Only the coalescer's goroutine calls take, behind and endEntry.
+// Only the batcher's goroutine calls take, behind and endEntry.
 type pops struct {
-	// signal wakes the coalescer.
+	// signal wakes the batcher.
 	signal func()
 	// length is engine.Engine.Poppable at the current time.
 	length func(engine.PopKey) (int, error)
 	// empty ends a pop that has taken nothing.
 	empty func(*op)
 
-	// size counts the pops in lines. pending is how many of them have arrived since the last take, and at least 1 if take has work.
+	// size counts the queued pops. pending is how many of them have arrived since the last take, and at least 1 if take has work.
 	size, pending atomic.Int64
 
 	mu     sync.Mutex
 	opened bool
 	lines  map[engine.PopKey]*popLine
 	ready  []*popLine
-	// arrived have not had the types of their keys checked. overdue have timed out.
+	// arrived lists the pops whose keys' types have not been checked yet. overdue lists those that have timed out.
 	arrived, overdue []*op
-	// entry numbers the entry that is being built, and used is how many bytes of pops it has.
+	// entry is the sequence number of the entry being built, and used the total size of its pops.
 	entry uint64
 	used  int
 }
 
-// popLine is the pops that wait for one key, by request.since.
+// popLine is the queue of pops that wait for one key, ordered by request.since.
 type popLine struct {
 	key engine.PopKey
 	ops []*op
@@ -50,25 +50,25 @@ type popLine struct {
 	ready, wrongType bool
 }
 
-// popState is an op's part of pops, and guarded by its lock.
+// popState is an op's state in pops. It is guarded by pops.mu.
 type popState struct {
 	park     parkState
 	canceled bool
 	// blocked is set once the pop is past the check of its keys' types.
 	blocked bool
-	// entry is the entry that it was last taken into.
+	// entry is the sequence number of the entry to which the pop was last attached.
 	entry uint64
 	timer *time.Timer
 }
 
-// popBytesMax bounds one pop, and the pops of one entry.
+// popBytesMax limits the size of one pop, and the total size of the pops in one entry.
 const popBytesMax = 64 << 10
 
-// newPopAge tells a new pop from a renewed one. Only a new one fails on a key of another type: one that is already waiting
-// continues to, as in Valkey.
+// newPopAge is the age up to which a pop counts as new rather than renewed. As in Valkey, only a new pop fails on a key of another
+// type; one that is already blocked keeps waiting.
 const newPopAge = parkSliceMax / 4
 
-// add puts a pop in its lines, or makes a proposed one that found nothing wait again. The caller wakes the coalescer.
+// add puts a pop in its keys' queues, or makes a proposed one that found nothing wait again. The caller wakes the batcher.
 func (p *pops) add(o *op) parking {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -108,7 +108,7 @@ func (p *pops) readyLocked(line *popLine) {
 	p.pending.CompareAndSwap(0, 1)
 }
 
-// removeLocked takes a pop out of its lines.
+// removeLocked removes a pop from all its queues.
 func (p *pops) removeLocked(o *op) {
 	if o.pop.park == notParked {
 		return
@@ -128,8 +128,8 @@ func (p *pops) removeLocked(o *op) {
 	p.size.Add(-1)
 }
 
-// settle is called with the result of a pop's entry. A WRONGTYPE error that the engine has marked as Parked ends a new pop, and one
-// that was already waiting continues to.
+// settle handles the result of a pop's entry. If the engine marked a WRONGTYPE error as Parked, a new pop gets the error, and one that
+// was already blocked keeps waiting.
 func (p *pops) settle(o *op) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -143,14 +143,14 @@ func (p *pops) settle(o *op) {
 	}
 }
 
-// remove is called for a pop that was taken and has its outcome.
+// remove removes a pop that was attached to an entry and has its outcome.
 func (p *pops) remove(o *op) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.removeLocked(o)
 }
 
-// timeOut leaves the decision to take, because a pop must not time out while one of its keys has elements.
+// timeOut marks a pop as overdue. take decides whether it ends, because a pop must not time out while one of its keys has elements.
 func (p *pops) timeOut(o *op) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -173,7 +173,7 @@ func (p *pops) cancel(o *op) {
 	}
 }
 
-// wake marks the lines of keys that an entry has changed.
+// wake marks as ready the queues of the keys that an entry has changed.
 func (p *pops) wake(names []string) {
 	if p.size.Load() == 0 {
 		return
@@ -190,7 +190,7 @@ func (p *pops) wake(names []string) {
 	}
 }
 
-// wakeAll marks every line.
+// wakeAll marks every queue as ready.
 func (p *pops) wakeAll() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -241,7 +241,7 @@ func (p *pops) take(ride []*op) ([]*op, error) {
 	return ride, nil
 }
 
-// lengthUnlocking asks the engine, which may have to wait for an apply, without the lock.
+// lengthUnlocking asks the engine for a key's length. It releases p.mu meanwhile, because the engine may be blocked by an apply.
 func (p *pops) lengthUnlocking(key engine.PopKey) (int, error) {
 	p.mu.Unlock()
 	defer p.mu.Lock()
@@ -272,7 +272,7 @@ func (p *pops) expireLocked(o *op) error {
 	return nil
 }
 
-// behind appends the pops that the pushes among ops can serve in the same entry to ride.
+// behind appends to ride the pops that the pushes among ops can serve in the same entry.
 func (p *pops) behind(ops, ride []*op) []*op {
 	if p.size.Load() == 0 {
 		return ride
@@ -289,7 +289,7 @@ func (p *pops) behind(ops, ride []*op) []*op {
 	return ride
 }
 
-// takeLocked appends the first n waiting pops of a line to ride. It stops at one that is in an earlier entry.
+// takeLocked appends the first n waiting pops of a queue to ride. It stops at one that is attached to an earlier entry.
 func (p *pops) takeLocked(line *popLine, n int, ride []*op) []*op {
 	for _, o := range line.ops {
 		switch {
@@ -324,7 +324,7 @@ func (p *pops) endEntry() {
 	p.used = 0
 }
 
-// open lets pops in.
+// open allows pops to be queued.
 func (p *pops) open() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -333,7 +333,7 @@ func (p *pops) open() {
 	}
 }
 
-// close empties the lines and returns the pops that were waiting. Those that were taken end with their entry.
+// close empties the queues and returns the pops that were waiting. Those attached to an entry end with that entry.
 func (p *pops) close() (out []*op) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

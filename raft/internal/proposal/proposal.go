@@ -9,7 +9,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// Require says what must hold of a proposal's entry before Propose returns its result.
+// Require is the durability that a proposal's entry must reach before Propose returns its result.
 type Require uint8
 
 const (
@@ -24,8 +24,8 @@ const (
 	InSyncZones
 )
 
-// resolve replaces Default; publishes is what it means for a command that stores something. The node that received the
-// command does this, so that its leader need not be configured alike.
+// resolve replaces Default with a concrete durability. publishes is the default for a command that stores data. The node that received
+// the command resolves it, so the leader's own setting does not matter.
 func (r Require) resolve(q *request, publishes Require) Require {
 	switch {
 	case r != Default:
@@ -45,36 +45,35 @@ type Proposal struct {
 	Require Require
 	// Wait makes an engine.Receive or engine.BlockingCall that finds nothing wait this long for something to be delivered.
 	Wait time.Duration
-	// Stop, when it is closed, ends the waiting of a receive: Propose returns what it was given, or nothing, as soon as
-	// that is certain. A context that ends gives up instead, with an outcome that may be unknown.
+	// Stop, when closed, ends a long poll cleanly: Propose returns the delivered messages, or none, as soon as that is certain.
+	// Cancelling the context instead may leave the outcome unknown.
 	Stop <-chan struct{}
-	// Timeout is how long the outcome is awaited, 0 for as long as the node runs, and for Propose its context. It is looked at ten
-	// times a second, and so costs less than a context with a deadline. For a submitted command or a write of Valkey keys, it does not count the
-	// time in which the leader is busy with scripts and large transactions.
+	// Timeout limits the wait for the outcome; 0 means no limit other than the context. It is polled ten times a second, which is
+	// cheaper than a context deadline. For a submitted command or a write of Valkey keys, it excludes the time that the leader spends on
+	// scripts and large transactions.
 	Timeout time.Duration
-	// Bare leaves the contents of deliveries out where this node can load them later (Reply.Bare).
+	// Bare omits the payloads of deliveries if this node can load them later (Reply.Bare).
 	Bare bool
 }
 
 // Reply is the result of a proposal.
 type Reply struct {
 	engine.Result
-	// Index and Term are those of the entry that carried the command to its result. Zero for an empty
-	// receive that was answered without an entry.
+	// Index and Term identify the entry that produced the result. They are zero for an empty receive that needed no entry.
 	Index, Term uint64
 	// Zones is the number of zones that held the entry on disk when the reply was made.
 	Zones int
-	// Worth is what a publish through a gateway is worth, as Tercet-Durability says it. Empty on a node, where that is a matter
-	// of zones.
+	// Worth is the durability of a publish through a gateway, as reported in the Tercet-Durability header. It is empty on a node, which
+	// reports Zones instead.
 	Worth string
-	// Bare is set when the deliveries are without their contents: Node.Load fills them.
+	// Bare is set if the deliveries have no payloads. Node.Load loads them.
 	Bare bool
 }
 
-// commandBytesMax is what a command may have to fit one entry.
+// commandBytesMax is the size of the largest command that fits in one entry.
 const commandBytesMax = limits.EntryBytesMax - engine.EntryOverhead - 64
 
-// NewCall checks a proposal and makes a call of it. publishes is what Default means for a publish.
+// NewCall validates a proposal and wraps it in a Call. publishes is what Default means for a publish.
 func NewCall(p Proposal, publishes Require) (*Call, error) {
 	if len(p.Command) > commandBytesMax {
 		return nil, errs.New(errs.MessageTooLarge, "the command is %d bytes long, and the limit is %d: split it", len(p.Command), commandBytesMax)
@@ -118,21 +117,21 @@ func ownRequest(cmd engine.Command) request {
 // Kind returns the kind of the command.
 func (c *Call) Kind() engine.Kind { return c.first.kind }
 
-// Local reports, once the outcome is known, whether this node was the leader. The reply then lacks the contents of its
-// deliveries: see Load.
+// Local reports, once the outcome is known, whether this node was the leader. If so, the reply's deliveries have no payloads yet; see
+// Load.
 func (c *Call) Local() bool { return c.isLocal }
 
 // Outcome returns the reply or the error of a call that has ended.
 func (c *Call) Outcome() (*Reply, *errs.Error) { return c.reply, c.err }
 
-// Load fills the contents of what a command gave.
+// Load loads the payloads of the messages in a command's result.
 func Load(eng *engine.Engine, kind engine.Kind, r *engine.Result) error {
 	err := eng.LoadResult(r)
 	switch {
 	case err == nil:
 		return nil
 	case errs.CodeOf(err) == errs.MessageNotFound:
-		// Some have expired or were removed since: they are not delivered, and no reason to keep the others back.
+		// Drop the messages that have since expired or been removed, and deliver the others.
 		r.Deliveries = slices.DeleteFunc(r.Deliveries, func(d engine.Delivery) bool { return d.Gone })
 		if kind == engine.CmdReceiveID {
 			r.Code = errs.MessageNotFound

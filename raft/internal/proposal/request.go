@@ -8,68 +8,67 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// request is what is asked: the same for every attempt.
+// request holds the fields of a command that are the same in every attempt.
 type request struct {
 	cmd  []byte
 	kind engine.Kind
-	// stores and writesKeys are those of engine.CommandInfo.
+	// stores and writesKeys are copied from engine.CommandInfo.
 	stores, writesKeys bool
-	// topic is that of engine.CommandInfo, a part of cmd.
+	// topic is engine.CommandInfo.Topic. It points into cmd.
 	topic []byte
-	// refs are the groups of a receive that may park; it is served by whichever has something first.
+	// refs lists the groups of a receive that may wait. It is served by whichever has a message first.
 	refs []engine.GroupRef
-	// count is the number of messages of a publish, the most that a receive takes.
+	// count is the number of messages in a publish, or the batch size of a receive.
 	count int
-	// receive is the decoded command of a receive, for questions to the engine.
+	// receive is the decoded receive, as passed to engine.Park.
 	receive *engine.Receive
 	// popKeys are the keys that a blocking pop waits for; nil for other commands.
 	popKeys []engine.PopKey
 	require Require
-	// since orders parked receives: when this one began to wait.
+	// since is when the command began to wait. It orders the wait queues.
 	since time.Time
 }
 
-// An op is one command on its way through the leader: queued, proposed, applied, waiting for the watermark, or
-// parked. It belongs to whoever brought it in, its origin: a call of this process or a forward connection.
+// An op is one attempt of a command on the leader: queued, proposed, applied, waiting for the watermark, or parked. Its outcome goes
+// to its origin, which is a local session or a forward connection.
 type op struct {
 	request
 	intake         engine.IntakeID
 	number, lowest uint64
 
-	// parkUntil is until when a receive waits; zero when it does not park.
+	// parkUntil is when this attempt stops waiting, or zero if it does not wait.
 	parkUntil time.Time
-	// repeat is set when an earlier leader may have proposed the command already: it may then not be
-	// refused as if nothing had happened.
+	// repeat is set if an earlier attempt may have been proposed. The op must then not be rejected as having had no effect.
 	repeat bool
-	// ordered ops are accepted in the order of their numbers. after is the one before this whose outcome the origin
-	// awaited when it sent this one, 0 for none; floor is the first one of all those, this one included.
+	// ordered ops are accepted in the order of their numbers. after is the session's previous outstanding ordered number, or 0 for none.
+	// floor is its lowest outstanding ordered number, which may be this op's.
 	ordered      bool
 	after, floor uint64
-	// urgent ops go before the queue and are exempt from back-pressure: changes of the in-sync set.
+	// urgent ops, such as changes of the in-sync set, skip the queue and are exempt from backpressure.
 	urgent bool
 
 	from origin
-	// attempt tells the sendings of one number apart.
+	// attempt distinguishes the retries of one sequence number.
 	attempt uint32
 
-	// phase decides between being proposed and being withdrawn.
+	// phase settles the race between proposing and withdrawing the op.
 	phase atomic.Uint32
-	// dropped is set when nobody waits for the outcome any more, or only for that of the next attempt.
+	// dropped is set when nobody waits for this attempt's outcome any more.
 	dropped atomic.Bool
-	// finished makes sure of one outcome.
+	// finished ensures that the op gets only one outcome.
 	finished atomic.Bool
 
-	// Guarded by the lot.
+	// Guarded by waiters.mu.
 	park    parkState
 	expired bool
 	timer   *time.Timer
 
 	pop popState
 
-	// reply is set before the op ends with an outcome of kind replied or stillWaiting, and belongs to the origin then.
+	// reply is set before the op ends with an outcome of replied or stillWaiting. The origin owns it from then on.
 	reply Reply
 
-	// self is a slice of this op alone.
+	// self backs a one-element slice of this op, to avoid an allocation.
 	self [1]*op
 }
 
@@ -82,8 +81,7 @@ const (
 	phaseWithdrawn
 )
 
-// withdraw says that nobody waits for the op any more. It reports whether the op is certain not to have been
-// proposed by this node.
+// withdraw marks the op as abandoned. It reports whether this node is certain never to propose it.
 func (o *op) withdraw() bool {
 	o.dropped.Store(true)
 	return o.phase.CompareAndSwap(phaseQueued, phaseWithdrawn)
@@ -97,13 +95,13 @@ func (o *op) claim() bool {
 // Consumes implements Workload.
 func (o *op) Consumes() (consumes, grows bool) { return engine.Consumes(o.cmd) }
 
-// origin is where outcomes go. finish is called once per op, from any goroutine, and must not block.
+// origin receives the outcomes of ops. finish is called once per op, from any goroutine, and must not block.
 type origin interface {
 	finish(o *op, out outcome)
 }
 
-// repliedTo hands replies to the ops' origins: those of one origin that stand together at once, if it can take them so.
-// The ops' reply.Zones are set.
+// repliedTo passes the ops' replies to their origins. Consecutive ops of one local session are finished under one lock. The caller has
+// set reply.Zones.
 func repliedTo(ops []*op) {
 	for i := 0; i < len(ops); {
 		in, many := ops[i].from.(*Intake)
@@ -120,14 +118,14 @@ func repliedTo(ops []*op) {
 	}
 }
 
-// outcome is what became of an op.
+// outcome is how an op ended.
 type outcome struct {
 	kind outcomeKind
-	// err is the refusal, with kind refused.
+	// err is the error, if kind is refused.
 	err *errs.Error
-	// proposed says, with kind again, that the op may have been proposed.
+	// proposed is set, if kind is again, when the op may have been proposed.
 	proposed bool
-	// zones held the entry when the reply was made.
+	// zones is the number of zones that had the entry on disk at the time of the reply.
 	zones int
 }
 
@@ -138,10 +136,10 @@ const (
 	replied outcomeKind = iota
 	// refused: nothing happened and nothing will, unless the op is a repeat or err says that the outcome is unknown.
 	refused
-	// again: this node does not lead (any more); the origin should bring the op to the node that does.
+	// again: this node is not serving as leader, so the origin should resend the op to the leader.
 	again
-	// stillWaiting: the slice of waiting ended, or the receive was withdrawn, with nothing delivered and
-	// nothing recorded under the op's number.
+	// stillWaiting: this attempt's wait timed out or was withdrawn. Nothing was delivered, and nothing is recorded under the op's
+	// number.
 	stillWaiting
 )
 

@@ -15,9 +15,9 @@ import (
 type ScriptFunc func(s *engine.Speculation, request []byte) (reply []byte)
 
 const (
-	// contentionMemory is for how long after a conflict batches run behind the fence.
+	// contentionMemory is how long after a conflict batches keep running behind the fence.
 	contentionMemory = time.Second
-	// A request is refused once it has had more than conflictsMin conflicts, and the first is conflictsMax ago.
+	// A request is rejected once it has had more than conflictsMin conflicts over more than conflictsMax.
 	conflictsMin = 2
 	conflictsMax = 3 * time.Second
 )
@@ -32,28 +32,28 @@ type scripts struct {
 	running atomic.Pointer[transaction]
 
 	mu sync.Mutex
-	// retries go before queue.
+	// retries holds requests that had a conflict. They run before those in queue.
 	retries, queue []*scriptCall
 	bytes          int64
-	// contended is until when batches run behind the fence, and streams are the streams of the last batch with a conflict.
+	// contended is the time until which batches run behind the fence. streams holds the streams of the last batch that had a conflict.
 	contended time.Time
 	streams   map[string]bool
 }
 
-// scriptCall is a script's request, or a halted command, on its way through the queue. It is the origin of the op that carries its effects.
+// scriptCall is a queued script request or halted command. It is the origin of the op that carries its effects.
 type scriptCall struct {
 	s         *scripts
 	o         *op
 	conflicts int
 	// since is the time of the first conflict.
 	since time.Time
-	// streams are those that its last batch used.
+	// streams holds the streams that its last batch used.
 	streams map[string]bool
 	// stores says that its last run in a transaction added data.
 	stores bool
 }
 
-// OnScript sets what runs scripts. Until then they are sent back to their origins.
+// OnScript sets the function that runs scripts. Until it is set, scripts are returned to their origins.
 func (l *Leader) OnScript(fn ScriptFunc) { l.scripts.fn.Store(&fn) }
 
 // RunScripts runs scripts until stop is closed.
@@ -126,7 +126,7 @@ func (s *scripts) take() (calls []*scriptCall, fenced bool, streams map[string]b
 	return calls, fenced, s.streams
 }
 
-// putBack returns requests for which a batch had no room to the head of the queue.
+// putBack returns the requests that did not fit in a batch to the head of the queue.
 func (s *scripts) putBack(calls []*scriptCall) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -187,7 +187,7 @@ func (s *scripts) runBatch(calls []*scriptCall) {
 	s.confirmReads(reads, epoch)
 }
 
-// confirmReads ends requests that wrote nothing, once it is known whether this node led when they ran (R7).
+// confirmReads finishes read-only requests, once a majority has confirmed that this node was the leader when they ran (R7).
 func (s *scripts) confirmReads(ops []*op, epoch uint64) {
 	if len(ops) == 0 {
 		return
@@ -217,7 +217,7 @@ func (c *scriptCall) standIn(cmd []byte, stores bool) *op {
 	if require == AllZones && !stores {
 		require = InSyncZones // as for any command that only removes data
 	}
-	// The outcome of a transaction must not be refused, because the commit before it is not.
+	// A transaction's result op must not be rejected for storing data, because the commit before it is applied regardless.
 	return &op{request: request{cmd: cmd, kind: kind, stores: stores && kind != engine.CmdTransaction, require: require},
 		intake: o.intake, number: o.number, lowest: o.lowest, repeat: o.repeat, from: c}
 }
@@ -228,7 +228,7 @@ func (c *scriptCall) finish(standIn *op, out outcome) {
 	case out.kind != replied || !standIn.reply.Parked:
 		c.o.reply = standIn.reply
 		c.end(out)
-	case standIn.kind == engine.CmdScriptEffects: // a transaction looks at its outcomes itself
+	case standIn.kind == engine.CmdScriptEffects: // a transaction handles its own conflicts
 		c.retry()
 	}
 }
@@ -257,7 +257,7 @@ func (c *scriptCall) conflict() bool {
 	return false
 }
 
-// retry queues a request again whose reads were out of date.
+// retry requeues a request whose reads were out of date.
 func (c *scriptCall) retry() {
 	if !c.conflict() {
 		return

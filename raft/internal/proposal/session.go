@@ -10,21 +10,21 @@ import (
 	"tercet.dev/tercet/raft/peer"
 )
 
-// IntakeOptions configure an Intake.
+// IntakeOptions configure a Session.
 type IntakeOptions struct {
 	Self engine.NodeID
-	// Leader takes the commands while this node leads, Mesh leads to the others.
+	// Leader accepts the commands while this node leads. Otherwise they are forwarded over Mesh.
 	Leader *Leader
 	Mesh   *peer.Mesh
-	// Release gives back the deliveries of a receive whose caller is gone.
+	// Release releases the messages leased by a receive whose caller has gone.
 	Release func(receive []byte, deliveries []engine.Delivery)
-	// BytesMax bounds the commands without an outcome.
+	// BytesMax limits the total size of the outstanding commands.
 	BytesMax int64
-	// ParkSlice, if not zero, replaces the time for which a receive waits under one number.
+	// ParkSlice, if not zero, overrides how long a long poll waits under one sequence number.
 	ParkSlice time.Duration
 }
 
-// NewIntake returns an intake that holds its commands until it has a route and is open.
+// NewIntake returns a session that holds its commands until it has a route and is open.
 func NewIntake(o IntakeOptions) *Intake {
 	out := &outbox{self: o.Self, mesh: o.Mesh, now: time.Now, local: o.Leader.accept, dropLocal: o.Leader.dropOp}
 	in := newIntake(o.Self, out, time.Now, o.BytesMax)
@@ -39,7 +39,7 @@ func (in *Intake) Submit(c *Call, notify func(*Call)) {
 	in.submit(c)
 }
 
-// KeepAlive sends an empty command if the intake has been idle for this long. The cluster closes an intake after
+// KeepAlive sends an empty command if the session has been idle for this long. The cluster closes a session after
 // limits.IntakeSilenceMax.
 func (in *Intake) KeepAlive(every time.Duration) {
 	if in.idle(every) {
@@ -52,15 +52,15 @@ func (in *Intake) Tick() {
 	in.submit(&Call{first: op{request: ownRequest(&engine.Tick{})}, notify: func(*Call) {}})
 }
 
-// ID returns the intake's ID in the replicated state, 0 while it is not open.
+// ID returns the session's ID in the replicated state, or 0 while it is not open.
 func (in *Intake) ID() engine.IntakeID {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	return in.id
 }
 
-// Open opens the intake at the leader if it is not open: at start, and after the cluster closed it. One goroutine calls
-// it regularly.
+// Open asks the leader to open the session, unless it is open. That is needed at start, and after the cluster has closed it. One
+// goroutine calls Open periodically.
 func (in *Intake) Open(r Route) {
 	if in.ID() != 0 {
 		in.opening.number = 0
@@ -71,7 +71,7 @@ func (in *Intake) Open(r Route) {
 		return
 	}
 	if in.opening.number == 0 {
-		// A nonce per opening: repeats of one give the same intake.
+		// Keep one nonce across retries, so that they all open the same session.
 		var b [8]byte
 		_, _ = rand.Read(b[:]) // never fails, by its contract
 		for i, v := range b {

@@ -13,13 +13,13 @@ import (
 // From feature level 4 the script runner runs each batch in an engine.Transaction. It also runs the commands that the engine has
 // halted because they exceed one apply step. See compat/SCRIPTS.md.
 
-// commitsMax is how often the commit of a transaction behind the fence is proposed before its requests are run again.
+// commitsMax is the number of attempts to commit a transaction behind the fence before its requests are run again.
 const commitsMax = 3
 
-// busyEvery is how often a runner that stays busy tells all nodes, so that the commands which wait for it do not time out.
+// busyEvery is how often a busy script runner notifies all nodes, so that the commands waiting for it do not time out.
 const busyEvery = 250 * time.Millisecond
 
-// errNotLeading ends a transaction when the coalescer has closed or paused since it began.
+// errNotLeading ends a transaction if the batcher has closed or paused since it began.
 var errNotLeading = errors.New("the leader has closed or paused")
 
 // transaction is one batch on its way from the queue to the log.
@@ -59,7 +59,7 @@ func (s *scripts) watch(stop <-chan struct{}) {
 	}
 }
 
-// runHalted runs the first of the commands that the engine has halted, behind the fence, and has the others proposed again.
+// runHalted runs the leading halted commands in transactions behind the fence, and lets the others be proposed again.
 func (s *scripts) runHalted(stop <-chan struct{}) bool {
 	coal := s.l.coal
 	if !coal.raiseFence(stop, nil) {
@@ -91,8 +91,8 @@ func (s *scripts) runTransaction(stop <-chan struct{}, calls []*scriptCall) {
 	}
 }
 
-// transact runs the first calls in one transaction and waits for its commit. It returns the calls that had a conflict, and those for
-// which it had no room.
+// transact runs as many calls as fit in one transaction, and waits for its commit. It returns the calls that had a conflict, and those
+// that did not fit.
 func (s *scripts) transact(stop <-chan struct{}, calls []*scriptCall, epoch uint64, keepFence bool) (retries, rest []*scriptCall) {
 	env := &s.l.env
 	if epoch == 0 || epoch != s.l.coal.openEpoch() {
@@ -183,7 +183,7 @@ func fitsReply(o *op, res *engine.Result) bool {
 	return local || len(res.Stream.Value) <= limits.EntryBytesMax
 }
 
-// commit has the transaction applied. It leaves the calls without an outcome in t.calls.
+// commit proposes the transaction and waits until it is applied. Calls that got no outcome remain in t.calls.
 func (t *transaction) commit() error {
 	coal := t.s.l.coal
 	if t.Large() {
@@ -225,7 +225,7 @@ func (t *transaction) commit() error {
 	}
 }
 
-// proposeOwn has commands of the leader applied in one entry, behind the fence.
+// proposeOwn proposes the leader's own commands in one entry, behind the fence, and returns their results.
 func (t *transaction) proposeOwn(cmds [][]byte) ([]engine.Result, error) {
 	ops := make([]*op, len(cmds))
 	for i, cmd := range cmds {
@@ -241,9 +241,9 @@ func (t *transaction) proposeOwn(cmds [][]byte) ([]engine.Result, error) {
 	return results, nil
 }
 
-// propose has ops applied at the start of one entry, and waits for that. After an error they have been sent back to their origins.
+// propose puts ops at the start of one entry and waits until it is applied. After an error they have been returned to their origins.
 func (t *transaction) propose(ops []*op, keepFence bool) error {
-	// Ops end in their order, but those that wait for zones end later, so the last one is the leader's own.
+	// Add a Tick to detect the apply. Ops finish in order, except that those that wait for zones finish later.
 	applied := make(chan bool, 1)
 	last := &op{request: ownRequest(&engine.Tick{}), from: originFunc(func(_ *op, out outcome) { applied <- out.kind == replied })}
 	t.s.l.coal.proposeEffects(append(ops, last), t.epoch, keepFence)
@@ -257,7 +257,7 @@ func (t *transaction) propose(ops []*op, keepFence bool) error {
 	return errNotLeading
 }
 
-// ownOp returns an op of the leader itself, for whose outcome nobody waits.
+// ownOp returns an op for one of the leader's own commands. Its outcome is discarded.
 func ownOp(cmd []byte) *op {
 	return &op{request: request{cmd: cmd, kind: engine.Kind(cmd[0]), require: Majority}, from: originFunc(func(*op, outcome) {})}
 }

@@ -8,18 +8,18 @@ import (
 const (
 	// checkpointEvery is the longest time between two checkpoints of a state that changes.
 	checkpointEvery = 30 * time.Second
-	// checkpointLook is how often the loop looks.
+	// checkpointLook is how often the loop checks whether a checkpoint is due.
 	checkpointLook = 250 * time.Millisecond
-	// keepLogBytes is how much of the log below the checkpoint stays for followers that lag: catching up from
-	// the log is cheaper than a snapshot, for them and for the leader.
+	// keepLogBytes is how much of the log is kept below the checkpoint for lagging followers. Catching up from the log is cheaper than a
+	// snapshot, for both sides.
 	keepLogBytes = 128 << 20
-	// keepLogBytesFull replaces it while the disk is below its reserve.
+	// keepLogBytesFull replaces keepLogBytes while the disk is below its reserve.
 	keepLogBytesFull = 32 << 20
 	// reclaimLook is how often the loop asks whether a checkpoint would free disk space.
 	reclaimLook = time.Second
 )
 
-// checkpoints makes the engine's state durable now and then, and cuts the log below it.
+// checkpoints periodically checkpoints the engine and truncates the log below the checkpoint.
 func (r *Replica) checkpoints() {
 	t := time.NewTicker(checkpointLook)
 	defer t.Stop()
@@ -45,13 +45,13 @@ func (r *Replica) checkpoints() {
 		last = time.Now()
 		r.cfg.Metrics.Checkpoint.Observe(last.Sub(start).Seconds())
 		if err := r.cutLog(m.Index); err != nil {
-			r.cfg.Fatal(fmt.Errorf("cutting the log: %w", err))
+			r.cfg.Fatal(fmt.Errorf("truncating the log: %w", err))
 			return
 		}
 	}
 }
 
-// reclaimer starts checkpoints that free disk space, also while nothing is published.
+// reclaimer triggers checkpoints that free disk space, even while nothing is published.
 type reclaimer struct {
 	looked time.Time
 	// waiting is set from proposing a tick until an entry after index has been applied.
@@ -69,7 +69,7 @@ func (c *reclaimer) due(r *Replica, applied uint64) bool {
 		return false
 	}
 	c.looked = time.Now()
-	// Reclaiming hard a little above the reserve may avoid refusing publishes at all.
+	// Start reclaiming aggressively a little above the reserve, which may avoid rejecting publishes at all.
 	space, err := r.cfg.WAL.Space()
 	r.Engine.SetDiskPressure(err == nil && space.Free < space.Reserve+space.Reserve/4)
 	if r.Engine.NeedsReclaim(r.Clock.Now().Cluster) {
@@ -79,9 +79,9 @@ func (c *reclaimer) due(r *Replica, applied uint64) bool {
 	return false
 }
 
-// cutLog drops the log below a checkpoint, except for what others may still need, and what raft has yet to hand over: after
-// a start it begins with the last checkpoint, though the engine has replayed more. The checkpoint's own last entry stays: raft names
-// its term with the one after it, and without it would send the same snapshot again and again to who has all up to there.
+// cutLog truncates the log below a checkpoint. It keeps what followers may need, and what Raft has yet to deliver: after a start, Raft
+// resumes from the last checkpoint even though the engine has replayed more. It also keeps the checkpoint's last entry. Raft needs its
+// term to send the next entry, and would otherwise resend the same snapshot for ever.
 func (r *Replica) cutLog(index uint64) error {
 	first := r.Log.Shard.First()
 	cut := min(index-1, r.keptBelow(), r.Raft.AppliedIndex())
@@ -91,11 +91,11 @@ func (r *Replica) cutLog(index uint64) error {
 	return r.Log.DeleteRange(first, cut)
 }
 
-// keptBelow returns the highest index that may be cut as far as the others are concerned: about keepLogBytes
-// stay, and everything from a snapshot on that is on its way, up to a quarter of the free space. The snapshot's own last
-// entry is part of that: raft names its term to the follower with the first entry after it.
+// keptBelow returns the highest index that can be truncated without harming followers. It keeps about keepLogBytes, plus everything
+// from a snapshot in transit, up to a quarter of the free space. That includes the snapshot's last entry, whose term Raft needs to
+// send the next one.
 func (r *Replica) keptBelow() uint64 {
-	space, _ := r.cfg.WAL.Space() // without it, as on a full disk
+	space, _ := r.cfg.WAL.Space() // an error is treated like a full disk
 	keep := int64(keepLogBytes)
 	if space.Low() {
 		keep = keepLogBytesFull
@@ -106,7 +106,7 @@ func (r *Replica) keptBelow() uint64 {
 	end := r.cfg.WAL.Written()
 	below := r.meter.indexBehind(keep, end)
 	if floor, ok := r.snaps.floor(); ok && floor <= below {
-		// The meter knows how far back an entry lies only up to some point; beyond it the log as a whole has to do.
+		// The meter covers only recent entries. For an older snapshot, use the size of the whole log as the estimate.
 		if r.meter.between(floor, below, end) < keep || r.cfg.WAL.Stats().Bytes < space.Free/4 {
 			return floor - 1
 		}

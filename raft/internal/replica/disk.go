@@ -7,8 +7,8 @@ import (
 	"tercet.dev/tercet/raft/internal/proposal"
 )
 
-// refuseOnFullDisk says why a command that adds data must not be proposed. Below the reserve only consumers may write, since they are
-// what frees the disk. When the reserve itself is nearly used up, they may only move elements.
+// refuseOnFullDisk returns an error if a full disk forbids a command that adds data. Below the reserve only consumers may write, since
+// they free space. When the reserve itself is nearly used up, they may only move elements.
 func (r *Replica) refuseOnFullDisk(w proposal.Workload) *errs.Error {
 	full := r.cfg.Directory.FullDisk.Load()
 	if full == nil {

@@ -10,16 +10,15 @@ import (
 	"tercet.dev/tercet/engine"
 )
 
-// machine adapts the engine to hraft. Its methods run on hraft's apply goroutine, one at a time; replay runs
-// them before there is one.
+// machine adapts the engine to hraft.FSM. Its methods run one at a time on hraft's apply goroutine, or in replay before that starts.
 type machine struct {
 	r *Replica
 
 	fx      engine.Effects
 	results []engine.Result
-	// responses is handed to hraft, which wants one per entry; ours travel another way.
+	// responses is a reusable slice of nils, because hraft needs one response per entry. Real results go through Service.Settle.
 	responses []any
-	// dead is set by a fatal error: what follows is not applied.
+	// dead is set after a fatal error. No further entries are applied.
 	dead bool
 }
 
@@ -37,8 +36,8 @@ func (m *machine) ApplyBatch(logs []*hraft.Log) []any {
 	if m.dead || len(logs) == 0 {
 		return responses
 	}
-	// A follower may learn of a commit before its own disk has the entries. Nothing is applied that a crash
-	// could take out of the local log again (R3).
+	// A follower may learn of a commit before its own disk has the entries. Wait, so that a crash cannot lose an applied entry from the
+	// local log (R3).
 	if err := m.r.Log.WaitDurable(logs[len(logs)-1].Index, m.r.tasks.Done()); err != nil {
 		m.die(err)
 		return responses
@@ -53,7 +52,7 @@ func (m *machine) ApplyBatch(logs []*hraft.Log) []any {
 	return responses
 }
 
-// die stops the node for an error that must not be survived: the engine's state may differ from the others'.
+// die stops applying and stops the node, because the engine's state may now differ from the other replicas'.
 func (m *machine) die(err error) {
 	m.dead = true
 	m.r.cfg.Fatal(err)
@@ -81,8 +80,8 @@ func (m *machine) apply(l *hraft.Log) error {
 				return err
 			}
 		}
-		m.r.Service.Wake(&m.fx) // those that this entry parked as well
-		clear(m.results)        // they hold on to deliveries
+		m.r.Service.Wake(&m.fx) // after Settle, so that receives parked by this entry are woken too
+		clear(m.results)        // release the deliveries that they reference
 		return nil
 	case hraft.LogConfiguration:
 		if applied, _ := eng.Applied(); l.Index <= applied {
@@ -105,7 +104,7 @@ func (m *machine) apply(l *hraft.Log) error {
 	}
 }
 
-// Members translates a configuration.
+// Members converts a Raft configuration to the engine's member list.
 func Members(c hraft.Configuration) []engine.Member {
 	out := make([]engine.Member, 0, len(c.Servers))
 	for _, s := range c.Servers {
@@ -120,23 +119,22 @@ func (m *machine) Apply(l *hraft.Log) any {
 	return nil
 }
 
-// StoreConfiguration implements hraft.ConfigurationStore, by which hraft knows that configurations survive in
-// the state machine. Those that are applied come through ApplyBatch.
+// StoreConfiguration implements hraft.ConfigurationStore. It does nothing, because configurations arrive through ApplyBatch; the
+// interface only tells hraft that the state machine stores them.
 func (m *machine) StoreConfiguration(uint64, hraft.Configuration) {}
 
-// Snapshot implements hraft.FSM. Snapshots are what the engine's checkpoint says (decision 2); hraft's own
-// triggers are off, and nothing else asks.
+// Snapshot implements hraft.FSM. It is never called: the engine's checkpoint is the snapshot (decision 2), and hraft's own triggers
+// are disabled.
 func (m *machine) Snapshot() (hraft.FSMSnapshot, error) { return nil, hraft.ErrNothingNewToSnapshot }
 
-// Restore implements hraft.FSM. The state came with the sink, and its Close made it the node's state on disk;
-// here it only becomes the one in use.
+// Restore implements hraft.FSM. The snapshot sink has already installed the state on disk, so Restore only reopens the engine on it.
 func (m *machine) Restore(rc io.ReadCloser) error {
 	_ = rc.Close() // an empty reader: see snapshots.Open
 	if err := m.r.Engine.Reopen(); err != nil {
-		m.die(fmt.Errorf("opening the installed state: %w", err))
+		m.die(fmt.Errorf("opening the installed snapshot: %w", err))
 		return err
 	}
-	// Raft deletes the log next, and with it what that said of the members.
+	// Raft deletes the log next, including its configuration entries, so take the configuration from the snapshot.
 	durable := m.r.Engine.Durable()
 	m.r.Log.SetBase(durable.ConfigurationIndex, hraft.DecodeConfiguration(durable.Configuration))
 	_, term := m.r.Engine.Applied()
@@ -148,7 +146,8 @@ func (m *machine) Restore(rc io.ReadCloser) error {
 	return nil
 }
 
-// noteEffects acts on what an apply changed. Followers only keep track.
+// noteEffects updates the in-sync set and notifies watchers after an apply. On the leader it also deletes topics left by aborted
+// uploads.
 func (r *Replica) noteEffects(fx *engine.Effects) {
 	if fx.InSync {
 		set := r.Engine.InSync()
@@ -180,7 +179,7 @@ func (r *Replica) noteEffects(fx *engine.Effects) {
 		}
 		r.Watches.signal(WatchDocuments, table)
 	}
-	for _, w := range fx.Unused { // what has come to the topic meanwhile keeps it
+	for _, w := range fx.Unused { // the watch cancels the deletion if the topic has changed since
 		remove := engine.ExecOp{Command: &engine.KeyDelete{Keys: []string{w.Key}}}
 		r.Service.Urge(&engine.Exec{Ops: []engine.ExecOp{remove}, Watches: []engine.Watch{w}}, nil)
 	}

@@ -16,12 +16,12 @@ const (
 	heartbeatTimeout = 500 * time.Millisecond
 	leaseTimeout     = 400 * time.Millisecond
 	commitTimeout    = 250 * time.Millisecond
-	// votingSyncs is for how many syncs a candidate waits at least: it stores its term and its vote, so does the node that it asks, and
-	// one may be under way.
+	// votingSyncs is the minimum election timeout, in fsyncs. The candidate and the voter each store a term and a vote, and one more
+	// fsync may be in progress.
 	votingSyncs = 5
-	// electionTimeoutMax is how many heartbeat time-outs it waits at most: each of the syncs may take limits.StallMax.
+	// electionTimeoutMax is the maximum election timeout, in heartbeat timeouts. Each of those fsyncs may take limits.StallMax.
 	electionTimeoutMax = 16
-	// maxAppendEntries bounds a request by count; entries are bounded in bytes.
+	// maxAppendEntries limits the entries per append request. Each entry is itself limited in size.
 	maxAppendEntries = 16
 	// never is longer than any process lives, and doubles without overflow.
 	never = 50 * 365 * 24 * time.Hour
@@ -45,7 +45,7 @@ func (r *Replica) raftConfig() *hraft.Config {
 	return c
 }
 
-// raftLogger is what hraft logs to. That a cluster holds its first election is no reason to warn.
+// raftLogger is hraft's logger. It lowers warnings to Info during bootstrap, when an election is expected.
 type raftLogger struct {
 	hclog.Logger
 	bootstrapping func() bool

@@ -12,7 +12,7 @@ import (
 	"tercet.dev/tercet/wal"
 )
 
-// Log is this node's log, with what the node asks of it.
+// Log wraps the log store to update the clock and to turn I/O errors into an orderly stop.
 type Log struct {
 	*logstore.Store
 	Shard *wal.Shard
@@ -22,8 +22,8 @@ type Log struct {
 // Last returns the last index of the log.
 func (l *Log) Last() uint64 { return l.Shard.Last() }
 
-// GetLog implements hraft.LogStore. Raft panics when it cannot read an entry that it has to apply; like a term that cannot
-// be saved, that ends raft's goroutine here, and the process in order.
+// GetLog implements hraft.LogStore. Raft would panic on an entry that it cannot read, so a read error stops the node cleanly and exits
+// Raft's goroutine instead.
 func (l *Log) GetLog(index uint64, e *hraft.Log) error {
 	err := l.Store.GetLog(index, e)
 	if err != nil && !errors.Is(err, hraft.ErrLogNotFound) && l.r.started.Load() {
@@ -33,8 +33,8 @@ func (l *Log) GetLog(index uint64, e *hraft.Log) error {
 	return err
 }
 
-// StoreLogs implements hraft.LogStore. The clock hears of an entry as early as the log: a node that is elected may hold
-// entries that it has not applied.
+// StoreLogs implements hraft.LogStore. It updates the clock when entries are stored rather than applied, because a newly elected
+// leader may hold entries that it has not applied.
 func (l *Log) StoreLogs(entries []*hraft.Log) error {
 	if err := l.Store.StoreLogs(entries); err != nil {
 		return err
@@ -43,7 +43,7 @@ func (l *Log) StoreLogs(entries []*hraft.Log) error {
 		if e.Type != hraft.LogCommand {
 			continue
 		}
-		if s, err := engine.EntryStamp(e.Data); err == nil { // else applying it will tell
+		if s, err := engine.EntryStamp(e.Data); err == nil { // a malformed entry is reported when it is applied
 			l.r.Clock.Follow(e.Term, s)
 		}
 	}
@@ -53,9 +53,8 @@ func (l *Log) StoreLogs(entries []*hraft.Log) error {
 // StoreLog implements hraft.LogStore.
 func (l *Log) StoreLog(e *hraft.Log) error { return l.StoreLogs([]*hraft.Log{e}) }
 
-// SetUint64 implements hraft.StableStore. When its term cannot be saved, raft panics on its main goroutine. The disk
-// that refused has stopped the node already (wal.Options.OnFatal), so the goroutine ends here instead, and the
-// process by an orderly exit that says why.
+// SetUint64 implements hraft.StableStore. Raft would panic if it cannot save its term. The failed write has already stopped the node
+// (wal.Options.OnFatal), so exit Raft's goroutine instead, and let the process stop cleanly with the cause.
 func (l *Log) SetUint64(key []byte, v uint64) error {
 	err := l.Store.SetUint64(key, v)
 	if err != nil && l.r.started.Load() {
@@ -68,7 +67,7 @@ func (l *Log) SetUint64(key []byte, v uint64) error {
 // CurrentTerm is the key of raft's term in its stable store.
 var CurrentTerm = []byte("CurrentTerm")
 
-// Bootstrap writes the first configuration, as hraft.BootstrapCluster does. That refuses to go on where it was broken off.
+// Bootstrap writes the first configuration. Unlike hraft.BootstrapCluster, it can resume an interrupted bootstrap.
 func (r *Replica) Bootstrap(c hraft.Configuration) error {
 	r.log.Info("bootstrapping the cluster", "members", describe(c))
 	err := r.Log.SetUint64(CurrentTerm, 1)

@@ -23,13 +23,13 @@ func (r *Replica) CaughtUp(id engine.NodeID) bool {
 	return match != 0 && r.meter.between(match, r.Log.Last(), r.cfg.WAL.Written()) <= insync.ReturnBytesMax
 }
 
-// Remove takes a member out of the group that this replica leads.
+// Remove removes a member from the Raft group. This replica must be the leader.
 func (r *Replica) Remove(ctx context.Context, id engine.NodeID) error {
 	if err := r.spare(id); err != nil {
 		return err
 	}
 	if id == r.cfg.ID {
-		// The one who leads cannot replicate its own leaving well: another leader does it.
+		// A leader cannot reliably replicate its own removal, so transfer leadership and let the caller retry on the new leader.
 		if err := r.Transfer(ctx, ""); err != nil {
 			return err
 		}
@@ -52,8 +52,8 @@ func (r *Replica) Remove(ctx context.Context, id engine.NodeID) error {
 	}
 }
 
-// spare returns an error unless the voters that remain without a node can go on. Otherwise they could not even decide on
-// its removal, nor on anything after it, until those return that are away.
+// spare returns an error unless a majority of the voters that would remain without id is reachable. Otherwise they could not commit
+// the removal, or anything after it.
 func (r *Replica) spare(id engine.NodeID) error {
 	voters := r.Voters()
 	if !slices.Contains(voters, id) {

@@ -10,8 +10,8 @@ import (
 	"tercet.dev/tercet/wal"
 )
 
-// syncedLog is the log to those who have to tell a disk that is stalled from one that is slow: however old what waits for a slow one may be,
-// it finishes something now and then.
+// syncedLog wraps the WAL to distinguish a stalled disk from a slow one. A slow disk may have old unsynced data, but still completes a
+// sync now and then.
 type syncedLog struct {
 	log interface {
 		transport.WAL
@@ -21,9 +21,9 @@ type syncedLog struct {
 
 	mu      sync.Mutex
 	durable wal.LSN
-	at      time.Time // when durable was seen to rise
+	at      time.Time // when durable was last seen to advance
 	stalled time.Duration
-	// last is how long the last sync took, syncTime the quicker one of the last two: one that hung says nothing of the disk.
+	// last is the duration of the last sync. syncTime is the shorter of the last two, which ignores a single outlier.
 	last, syncTime time.Duration
 }
 
@@ -35,8 +35,8 @@ func (l *syncedLog) WaitDurable(lsn wal.LSN, cancel <-chan struct{}) error {
 	return l.log.WaitDurable(lsn, cancel)
 }
 
-// Unsynced implements transport.WAL: it returns for how long data has waited without anything having become durable. It has to be
-// called regularly.
+// Unsynced implements transport.WAL. stalled is how long data has waited without any sync completing. It must be called regularly,
+// because it samples the durable position.
 func (l *syncedLog) Unsynced() (bytes int64, stalled time.Duration) {
 	durable, now := l.log.Durable(), l.now()
 	bytes, oldest := l.log.Unsynced()
@@ -50,14 +50,14 @@ func (l *syncedLog) Unsynced() (bytes int64, stalled time.Duration) {
 	return bytes, l.stalled
 }
 
-// takes returns how long a sync takes.
+// takes returns the estimated duration of a sync.
 func (l *syncedLog) takes() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.syncTime
 }
 
-// meterEvery is how much log lies between two samples of a logMeter, meterSamples how many it keeps.
+// meterEvery is the number of log bytes between two samples of a logMeter, and meterSamples the most samples that it keeps.
 const (
 	meterEvery   = 64 << 10
 	meterSamples = 4096
@@ -65,8 +65,7 @@ const (
 
 // logMeter tells roughly how many bytes of log lie between two indexes.
 type logMeter struct {
-	// recovered is how much the log held when it was opened. The log's own positions begin anew with each start, and
-	// behind all that here.
+	// recovered is the size of the log when it was opened. WAL positions restart from zero at each start, so it is added to them.
 	recovered wal.LSN
 
 	mu      sync.Mutex
@@ -78,7 +77,7 @@ type meterSample struct {
 	at    wal.LSN // counted from the first entry that was recovered
 }
 
-// recover takes in what the log holds at the start: each entry's index and size, oldest first.
+// recover samples the entries that the log holds at start, given as index and size, oldest first.
 func (m *logMeter) recover(sizes iter.Seq2[uint64, int64]) {
 	for index, size := range sizes {
 		m.recovered += wal.LSN(size)
@@ -100,8 +99,8 @@ func (m *logMeter) note(index uint64, at wal.LSN) {
 	m.samples = append(m.samples, meterSample{index, at})
 }
 
-// between estimates the bytes of log after index and up to head, which ends at the given position. What lies before
-// the first sample counts as everything since that sample.
+// between estimates the bytes of log after index up to head, which ends at WAL position end. For an index before the first sample, the
+// result is a lower bound.
 func (m *logMeter) between(index, head uint64, end wal.LSN) int64 {
 	if index >= head {
 		return 0
@@ -109,21 +108,20 @@ func (m *logMeter) between(index, head uint64, end wal.LSN) int64 {
 	end += m.recovered
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	// The last sample at or below index: at most meterEvery too much.
+	// Use the last sample at or below index, which overestimates by at most meterEvery.
 	i := sort.Search(len(m.samples), func(i int) bool { return m.samples[i].index > index }) - 1
 	if i >= 0 {
 		return int64(end - m.samples[i].at)
 	}
 	if len(m.samples) > 0 {
-		// Older than everything sampled: certainly behind by all of it, and by at least the bound that matters
-		// unless the log is that young.
+		// index precedes every sample, so it is behind by at least the sampled range. That exceeds the callers' thresholds unless the log
+		// is very short.
 		return int64(end-m.samples[0].at) + int64(m.samples[0].index-index)
 	}
 	return int64(head - index)
 }
 
-// indexBehind returns an index about n bytes before end: what is at or below it is at least that far back. 0 when
-// nothing is known to be.
+// indexBehind returns the highest sampled index that is at least n bytes before end, or 0 if there is none.
 func (m *logMeter) indexBehind(n int64, end wal.LSN) uint64 {
 	end += m.recovered
 	m.mu.Lock()

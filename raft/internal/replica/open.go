@@ -21,8 +21,8 @@ import (
 	"tercet.dev/tercet/wal"
 )
 
-// Open opens the engine and the group's part of the log, and replays what is known to be committed (R2). Damage is a
-// *datadir.StartError.
+// Open opens the engine and the group's shard of the log, and replays the entries known to be committed (R2). Corruption is reported
+// as a *datadir.StartError.
 func Open(cfg Config) (*Replica, error) {
 	eng, err := engine.Open(cfg.Store)
 	if refusal := damagedStore(cfg.ID, err); refusal != nil {
@@ -52,7 +52,7 @@ func Open(cfg Config) (*Replica, error) {
 	return r, nil
 }
 
-// openLog opens the log as raft sees it, and the transport.
+// openLog opens the Raft log store and the transport.
 func (r *Replica) openLog() error {
 	durable := r.Engine.Durable()
 	var base hraft.Configuration
@@ -60,7 +60,7 @@ func (r *Replica) openLog() error {
 		base = hraft.DecodeConfiguration(durable.Configuration)
 	}
 	s := r.cfg.WAL.Shard(r.cfg.Store.Shard)
-	// The entries after the checkpoint are read by the store, by the replay, and twice by raft.
+	// Cache the entries after the checkpoint: the log store and the replay each read them once, and Raft twice.
 	if err := s.Preload(durable.Index + 1); err != nil {
 		return err
 	}
@@ -87,12 +87,12 @@ func (r *Replica) openLog() error {
 	r.meter.recover(s.Sizes())
 	r.trans.Store(transport.New(transport.Options{Mesh: r.cfg.Mesh, Shard: r.cfg.Store.Shard, Address: hraft.ServerAddress(r.cfg.Addr),
 		Log: store, WAL: r.synced, OnAdvance: func(transport.Advance) { r.Service.Advance() }, Logger: r.log, CallTimeout: r.cfg.Test.Patience}))
-	// What the marks hold was told to the store's callbacks before there was a transport.
+	// The store reported its configuration before the transport existed, so repeat it for the watermark.
 	r.configured(store.Configuration())
 	return nil
 }
 
-// buildService makes what serves commands and reads.
+// buildService creates the leader's services for commands and reads.
 func (r *Replica) buildService() {
 	wait, watermark := Evidence(r.evidenceSince), r.watermark
 	if r.cfg.Test.Evidence != nil {
@@ -130,8 +130,7 @@ func (r *Replica) replay() error {
 	return nil
 }
 
-// recoveredClock makes a clock that goes on from what this node has: what it holds was received when its process
-// began, as far as clocks go.
+// recoveredClock returns a clock that continues from the latest timestamp in the state or the log, as if that had arrived just now.
 func (r *Replica) recoveredClock() *clock.Clock {
 	_, term := r.Engine.Applied()
 	c := clock.New(time.Now, r.cfg.Wall, r.cfg.VirtualClock, term, r.Engine.Stamp())
@@ -139,7 +138,7 @@ func (r *Replica) recoveredClock() *clock.Clock {
 	var l hraft.Log
 	for index := r.Log.Last(); index > applied; index-- {
 		if err := r.Log.Store.GetLog(index, &l); err != nil {
-			break // what cannot be read is found when it has to be applied
+			break // an unreadable entry is reported when it is applied
 		}
 		c.SeeTerm(l.Term)
 		if l.Type == hraft.LogCommand {
@@ -152,7 +151,7 @@ func (r *Replica) recoveredClock() *clock.Clock {
 	return c
 }
 
-// damagedStore returns a refusal to start if err is a corruption of the store, and otherwise nil.
+// damagedStore returns a StartError if err is a corruption of the store, and otherwise nil.
 func damagedStore(id engine.NodeID, err error) error {
 	if _, corrupt := errors.AsType[*engine.CorruptError](err); !corrupt {
 		return nil
@@ -160,7 +159,7 @@ func damagedStore(id engine.NodeID, err error) error {
 	return &datadir.StartError{Kind: datadir.ErrDamaged, Message: "the store is damaged", Remedy: datadir.ReplaceRemedy(datadir.NameOf(id)), Cause: err}
 }
 
-// damaged makes an error about log and store a refusal to start.
+// damaged wraps an inconsistency between the log and the store in a StartError.
 func damaged(name string, err error) error {
 	return &datadir.StartError{Kind: datadir.ErrDamaged, Message: "the log and the store are inconsistent", Remedy: datadir.ReplaceRemedy(name), Cause: err}
 }

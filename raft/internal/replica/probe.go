@@ -9,17 +9,17 @@ import (
 	"tercet.dev/tercet/raft/internal/proposal"
 )
 
-// TestHooks are what the cluster tests of package raft replace. The zero value replaces nothing.
+// TestHooks holds the overrides used by the cluster tests of package raft. The zero value overrides nothing.
 type TestHooks struct {
 	// Patience overrides raft's time-outs, KeepLogBytes keepLogBytes, and InstallGrace installGrace.
 	Patience, InstallGrace time.Duration
 	KeepLogBytes           int64
-	// NoWatermark breaks R4; Evidence wraps what reads wait for, and can break R7.
+	// NoWatermark breaks R4. Evidence wraps the quorum check of reads, and can break R7.
 	NoWatermark bool
 	Evidence    func(Evidence) Evidence
 }
 
-// Probe lets those tests, which need whole nodes, drive single steps of a replica. Nothing else uses it.
+// Probe exposes a replica's internal steps to the cluster tests of package raft. Nothing else uses it.
 type Probe struct {
 	Reopen, Follow, WatchOpening func()
 	OpensLater                   func() bool
@@ -44,7 +44,7 @@ func NewProbe(r *Replica) Probe {
 		SnapshotFloor: r.snaps.floor, Unsynced: r.synced.Unsynced, WaitingReads: r.waitingReads.Load, Watches: r.Watches.count.Load}
 }
 
-// LeadAt returns when the service last began to open, after setting that unless set is zero.
+// LeadAt returns when the leader service last began to open. If set is not zero, it first overwrites that time.
 func (p Probe) LeadAt(set time.Time) time.Time {
 	p.r.serviceMu.Lock()
 	defer p.r.serviceMu.Unlock()
@@ -61,7 +61,7 @@ func (p Probe) Policy(f func(*insync.Policy)) {
 	f(p.r.policy)
 }
 
-// View returns what the policy is told of a voter.
+// View returns the state of a voter that the in-sync policy is given.
 func (p Probe) View(id engine.NodeID) insync.Voter { return p.r.view(id, p.r.Log.Last(), time.Now()) }
 
 // ProlongSnapshots makes the snapshots being sent wait another hour for their receivers.
@@ -80,7 +80,7 @@ func (p Probe) PretendSnapshot(index uint64) {
 	p.r.snaps.exports[&export{s: p.r.snaps, index: index, openedAt: time.Now().Add(time.Hour)}] = struct{}{}
 }
 
-// SetMeter leaves the log meter one sample, which puts index at the end of the log or at its start.
+// SetMeter replaces the log meter's samples with one, which places index at the end of the log or at its start.
 func (p Probe) SetMeter(index uint64, atEnd bool) {
 	m := &p.r.meter
 	m.mu.Lock()

@@ -11,15 +11,15 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// readTimeout bounds one round of evidence. A leader without a majority loses its lease long before.
+// readTimeout limits one quorum check for reads. A leader without a majority loses its lease well before that.
 const readTimeout = 2 * time.Second
 
-// Evidence waits until a majority of voters is known to have answered something sent at or after the given time, in the
-// term this node leads.
+// Evidence is the ReadIndex quorum check. It waits until a majority of the voters has responded, in this leader's term, to requests
+// sent at or after since.
 type Evidence func(ctx context.Context, since time.Time) error
 
-// readRounds makes reads linearizable (R7, decision 13): a majority answered a request that was sent after the
-// read arrived, in the present term. Reads that arrive while a round is under way wait for the next one, together.
+// readRounds makes reads linearizable (R7, decision 13): a read waits until a majority has responded, in this term, to a request sent
+// after the read arrived. Reads that arrive during one round of this check share the next.
 type readRounds struct {
 	evidence Evidence
 	now      func() time.Time
@@ -36,8 +36,8 @@ func newReadRounds(now func() time.Time, wait Evidence) *readRounds {
 	return &readRounds{now: now, evidence: wait, wake: make(chan struct{}, 1)}
 }
 
-// confirm calls done once this node is known to have led after the call, or with why that is not known. done must
-// not block.
+// confirm calls done once a majority has confirmed that this node was still the leader after the call, or with the error that
+// prevented it. done must not block.
 func (r *readRounds) confirm(done func(error)) {
 	r.mu.Lock()
 	if r.closed {
@@ -56,7 +56,7 @@ func (r *readRounds) confirm(done func(error)) {
 	}
 }
 
-// run holds the rounds until stop is closed.
+// run performs quorum checks for the waiting reads until stop is closed.
 func (r *readRounds) run(stop <-chan struct{}) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -102,19 +102,18 @@ func (r *readRounds) round(err error) {
 	}
 }
 
-// evidenceSince waits until a majority answered something sent at or after since (decision 13).
+// evidenceSince waits until a majority has responded to requests sent at or after since (decision 13).
 func (r *Replica) evidenceSince(ctx context.Context, since time.Time) error {
 	term := r.openTerm.Load()
 	if term == 0 {
 		return hraft.ErrNotLeader
 	}
-	// Only to have heartbeats sent at once; what it says is not evidence, since it also counts answers to
-	// requests that were sent before.
+	// VerifyLeader only triggers immediate heartbeats. Its result is not used, because it also counts responses to earlier requests.
 	r.Raft.VerifyLeader()
 	return r.trans.Load().Watermark().WaitConfirmed(ctx, term, since)
 }
 
-// StaleQuery reads what this node has applied, which may be behind what was acknowledged.
+// StaleQuery reads this node's applied state, which may lag behind acknowledged writes.
 func (r *Replica) StaleQuery(q engine.Query) (engine.Answer, error) {
 	if q.Now == 0 {
 		q.Now = r.Clock.Now().Cluster
@@ -143,7 +142,7 @@ func (r *Replica) WaitApplied(ctx context.Context, entry uint64) error {
 	}
 }
 
-// ReadLocal reads on the node that leads.
+// ReadLocal performs a linearizable read. This node must be the leader.
 func (r *Replica) ReadLocal(ctx context.Context, q *engine.Query) (engine.Answer, error) {
 	if r.openTerm.Load() == 0 {
 		return engine.Answer{}, errs.Of(errs.NotLeader)
@@ -161,8 +160,9 @@ func (r *Replica) ReadLocal(ctx context.Context, q *engine.Query) (engine.Answer
 	if q.Wait > 0 && q.Kind == engine.QueryStreamRead && q.Stream != nil {
 		return r.readWaiting(ctx, q)
 	}
-	if q.Kind >= engine.QueryStreamRange { // of streams and keys
-		// Another node may have applied more than this one, and told clients that cache: what they read now must hold it.
+	if q.Kind >= engine.QueryStreamRange { // queries of streams and keys
+		// Wait for the commit index. A follower may have applied further and invalidated clients' caches, and their next read must see
+		// that change.
 		if err := r.WaitApplied(ctx, r.Raft.CommitIndex()); err != nil {
 			return engine.Answer{}, err
 		}
@@ -178,10 +178,9 @@ func (r *Replica) ReadLocal(ctx context.Context, q *engine.Query) (engine.Answer
 	return a, nil
 }
 
-// readWaiting reads streams on the node that leads, and waits there for something to come: whoever asks from another
-// node learns of it with the apply of the leader, and not when its own node has learned of the commit. What it is given
-// was committed when it is given, so no further evidence of leading is needed; while the node waits, it may lose the
-// lead, and whoever asks goes to the next leader.
+// readWaiting runs a blocking stream read on the leader, so that a remote client gets new entries when the leader applies them, before
+// its own node learns of the commit. Those entries are committed, so no further quorum check is needed. If this node loses leadership
+// meanwhile, the caller retries on the next leader.
 func (r *Replica) readWaiting(ctx context.Context, q *engine.Query) (engine.Answer, error) {
 	woken := make(chan struct{}, 1)
 	ended, end := r.Watches.addChannel(watchKey{WatchLeader, ""}, make(chan struct{}, 1))
@@ -222,7 +221,7 @@ func (r *Replica) readWaiting(ctx context.Context, q *engine.Query) (engine.Answ
 	}
 }
 
-// signal is a broadcast that can be waited for again and again.
+// signal is a reusable broadcast notification.
 type signal struct {
 	mu sync.Mutex
 	ch chan struct{}
@@ -237,7 +236,7 @@ func (s *signal) broadcast() {
 	s.ch = make(chan struct{})
 }
 
-// next returns what the next broadcast closes.
+// next returns a channel that the next broadcast closes.
 func (s *signal) next() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()

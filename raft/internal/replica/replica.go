@@ -39,10 +39,10 @@ type Config struct {
 
 	// ZoneTimeout is how long a silent zone stays in the in-sync set.
 	ZoneTimeout time.Duration
-	// Publishes is what a publish requires that names no requirement. QueueBytes bounds the leader's queue.
+	// Publishes is the durability of a publish that specifies none. QueueBytes limits the leader's queue.
 	Publishes  proposal.Require
 	QueueBytes int64
-	// Wall is the wall clock; VirtualClock keeps the lead that engine.Advance gave it.
+	// Wall is the wall clock. VirtualClock keeps wall time ahead of it after an engine.Advance.
 	Wall         func() time.Time
 	VirtualClock bool
 
@@ -97,36 +97,36 @@ type Replica struct {
 	meter   logMeter
 	reads   *readRounds
 
-	// config is the latest configuration; inSync and zones are as applied.
+	// config is the latest configuration, committed or not. inSync and zones reflect the applied state.
 	config atomic.Pointer[hraft.Configuration]
 	inSync atomic.Pointer[engine.InSync]
 	zones  atomic.Pointer[zonesDocument]
 
 	appliedSignal signal
 	appended      atomic.Uint64
-	// waitingReads counts the reads of streams that wait here for something to come.
+	// waitingReads counts the blocking stream reads that are waiting on this node.
 	waitingReads atomic.Int64
 	warnRetain   rate.Sometimes
 
-	// serviceMu orders the openings and closings of the service.
+	// serviceMu serialises opening and closing the leader service.
 	serviceMu sync.Mutex
 	// leadAt is when the service last began to open.
 	leadAt time.Time
-	// opensIn is the term whose first applied entry opens the service, 0 while none does.
+	// opensIn is the term whose first applied entry will open the leader service, or 0 if it is not about to open.
 	opensIn  atomic.Uint64
 	openTerm atomic.Uint64
 	stalled  atomic.Bool
 
 	policyMu sync.Mutex
 	policy   *insync.Policy
-	// lastLeader and former are the leader this node knew last and the one before; guarded by policyMu.
+	// lastLeader is the most recent known leader, and former the one before it. policyMu guards both.
 	lastLeader, former engine.NodeID
 
-	// Of Tick alone.
+	// Used only by Tick.
 	shownLeader engine.NodeID
 	abdicatedAt time.Time // when watchReplication last asked for an election
-	electedIn   uint64    // the term when the election time-out was last looked at
-	votedOn     int       // terms since there was a leader
+	electedIn   uint64    // the term at the last call of stepElections
+	votedOn     int       // number of terms since there was a leader
 }
 
 // Start begins to take part in elections and replication.
@@ -149,8 +149,8 @@ func (r *Replica) Stop() error {
 	r.serviceMu.Lock()
 	r.closeService()
 	r.serviceMu.Unlock()
-	// Raft is told before the goroutines are waited for: they may be handing it what it never takes, if its own
-	// goroutine has ended (Log.GetLog). It is waited for after the transport, in which its replication goroutines wait.
+	// Start Raft's shutdown before waiting for the goroutines, which may be blocked on a Raft whose main goroutine has exited
+	// (Log.GetLog). Wait for Raft only after closing the transport, in which its replication goroutines may be blocked.
 	var down hraft.Future
 	if r.Raft != nil {
 		down = r.Raft.Shutdown()
@@ -172,7 +172,7 @@ func (r *Replica) Close() error {
 	return errors.Join(err, r.Engine.Close())
 }
 
-// OpenTerm returns the term in which this replica is open for service as leader, 0 while it is not.
+// OpenTerm returns the term in which this replica is serving as leader, or 0 if it is not.
 func (r *Replica) OpenTerm() uint64 { return r.openTerm.Load() }
 
 // Stalled reports whether the disk has not synced for limits.StallMax.
@@ -181,7 +181,7 @@ func (r *Replica) Stalled() bool { return r.stalled.Load() }
 // InSync returns the applied in-sync set. The caller must not change it.
 func (r *Replica) InSync() *engine.InSync { return r.inSync.Load() }
 
-// Appended counts the applied entries that brought messages.
+// Appended returns the number of applied entries that added messages.
 func (r *Replica) Appended() uint64 { return r.appended.Load() }
 
 // RaftLeader returns the leader that raft knows, "" for none.
@@ -190,7 +190,7 @@ func (r *Replica) RaftLeader() engine.NodeID {
 	return engine.NodeID(id)
 }
 
-// configured is told the latest configuration whenever it changes, committed or not.
+// configured is called with the latest configuration whenever it changes, committed or not.
 func (r *Replica) configured(_ uint64, c hraft.Configuration) {
 	c = c.Clone()
 	r.config.Store(&c)
@@ -200,7 +200,7 @@ func (r *Replica) configured(_ uint64, c hraft.Configuration) {
 	}
 }
 
-// requireSet tells the watermark whom acknowledgements wait for.
+// requireSet tells the watermark which nodes acknowledgements wait for.
 func (r *Replica) requireSet(set engine.InSync) {
 	t := r.trans.Load()
 	if t == nil {
@@ -221,7 +221,7 @@ func (r *Replica) Match(id engine.NodeID) uint64 {
 	return r.trans.Load().Watermark().Match(hraft.ServerID(id))
 }
 
-// LastHeard returns when anything last came from a node.
+// LastHeard returns when data last arrived from a node.
 func (r *Replica) LastHeard(id engine.NodeID) time.Time { return r.cfg.Mesh.LastHeard(peer.ID(id)) }
 
 // IsVoter reports whether a node votes in the latest configuration.
@@ -238,7 +238,7 @@ func (r *Replica) Voters() []engine.NodeID {
 	return out
 }
 
-// LeaderNow returns the leader this node knows, by raft or by the leader's own word.
+// LeaderNow returns the current leader according to Raft or, if Raft cannot tell, according to the nodes' status messages.
 func (r *Replica) LeaderNow() engine.NodeID {
 	_, id := r.Raft.LeaderWithID()
 	node := engine.NodeID(id)
@@ -250,7 +250,7 @@ func (r *Replica) LeaderNow() engine.NodeID {
 	return node
 }
 
-// Leading reports whether the replica is the leader and open for service, and in which term.
+// Leading reports whether the replica is the leader and is serving requests, and in which term.
 func (r *Replica) Leading() (term uint64, ok bool) {
 	term = r.openTerm.Load()
 	return term, term != 0

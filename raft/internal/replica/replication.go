@@ -11,7 +11,7 @@ import (
 // Heartbeats and entries travel on different connections. A leader whose entries are lost while its heartbeats arrive, as
 // behind a link that drops large packets, keeps its followers from electing another leader and commits nothing.
 
-// blockedBeats is for how many heartbeat time-outs (5 s) followers may take no entry before the leader gives up leading.
+// blockedBeats is how long, in heartbeat timeouts (5 s in all), followers may accept no entries before the leader steps down.
 const blockedBeats = 10
 
 // watchReplication asks a follower to start an election when this leader cannot replicate to a majority. It does so only
@@ -50,7 +50,7 @@ func (r *Replica) watchReplication() {
 	})
 }
 
-// askToCampaign makes a voter start an election at once, which the others join although they have a leader.
+// askToCampaign sends a voter TimeoutNow, which starts an election that the others take part in even though they have a leader.
 func (r *Replica) askToCampaign(id engine.NodeID) error {
 	ask := &hraft.TimeoutNowRequest{RPCHeader: hraft.RPCHeader{ProtocolVersion: hraft.ProtocolVersionMax}}
 	return r.trans.Load().TimeoutNow(hraft.ServerID(id), "", ask, new(hraft.TimeoutNowResponse))

@@ -15,7 +15,7 @@ import (
 	"tercet.dev/tercet/raft/internal/proposal"
 )
 
-// This file is what a node does while it leads.
+// The leader service: what a replica does while it leads.
 
 // holding counts the voters whose disks hold index.
 func (r *Replica) holding(index uint64) int {
@@ -29,7 +29,7 @@ func (r *Replica) holding(index uint64) int {
 	return count
 }
 
-// watermark returns the last index that every node of the in-sync set, and every voter, has on disk.
+// watermark returns two indexes: the last that is on disk on every in-sync node, and the last that is on disk on every voter.
 func (r *Replica) watermark() (inSync, all uint64) {
 	level := r.trans.Load().Watermark().Level()
 	return level.Required, level.All
@@ -70,7 +70,7 @@ func (r *Replica) refuse(kind engine.Kind, w proposal.Workload, stores bool, req
 	return r.refuseOnFullDisk(w)
 }
 
-// leadership follows hraft's notifications.
+// leadership opens and closes the leader service on hraft's notifications.
 func (r *Replica) leadership() {
 	for {
 		select {
@@ -87,17 +87,17 @@ func (r *Replica) leadership() {
 	}
 }
 
-// lead begins to serve: ops gather until an entry of this term has been applied, since only then the state is
-// certain to hold everything that was acknowledged before (R6).
+// lead starts to open the leader service. Ops are queued until an entry of this term has been applied, because only then is the state
+// certain to include everything acknowledged earlier (R6).
 func (r *Replica) lead() {
 	r.serviceMu.Lock()
 	defer r.serviceMu.Unlock()
-	// Whoever has seen that this node leads may have been asleep since.
+	// Check again: leadership may have been lost since the caller saw it.
 	if r.tasks.Stopping() || r.stalled.Load() || r.Raft.State() != hraft.Leader {
 		return
 	}
 	term := r.Raft.CurrentTerm()
-	// The transport does this with the first thing it sends; a cluster of one has nobody to send to.
+	// The transport does this on its first send, but a single-node cluster sends nothing.
 	r.trans.Load().Watermark().Lead(term)
 	now := time.Now()
 	since := make(map[engine.NodeID]time.Time)
@@ -125,10 +125,10 @@ func (r *Replica) lead() {
 	r.Service.Urge(cmd, nil)
 }
 
-// opened opens the service: an entry of the term was applied.
+// opened opens the leader service, once an entry of the term has been applied.
 func (r *Replica) opened(term uint64) {
-	// Runs on the apply goroutine, which must not wait for serviceMu: lead and follow hold it only briefly, and
-	// never while they wait for an apply.
+	// This runs on the apply goroutine, so it must not block for long. lead and follow hold serviceMu only briefly, and never while
+	// waiting for an apply.
 	r.serviceMu.Lock()
 	defer r.serviceMu.Unlock()
 	if r.Raft.State() != hraft.Leader || r.Raft.CurrentTerm() != term || r.stalled.Load() || r.tasks.Stopping() {
@@ -142,8 +142,8 @@ func (r *Replica) opened(term uint64) {
 	r.log.Info("open for service", "term", term)
 }
 
-// serve opens or pauses the service, if this node still leads in that term. It reports false as well when there is nothing to
-// change: who finds it paused leaves the transfer to who paused it.
+// serve opens or pauses the leader service, if this node still leads in that term. It also returns false if the service is already in
+// that mode, so that only one of two concurrent transfers proceeds.
 func (r *Replica) serve(term uint64, m proposal.Mode) bool {
 	r.serviceMu.Lock()
 	defer r.serviceMu.Unlock()
@@ -154,7 +154,7 @@ func (r *Replica) serve(term uint64, m proposal.Mode) bool {
 	return true
 }
 
-// Urgently has a command of this leader applied, before all that waits.
+// Urgently proposes one of the leader's own commands ahead of the queue, and waits until it is applied.
 func (r *Replica) Urgently(ctx context.Context, cmd engine.Command) error {
 	done := make(chan bool, 1)
 	r.Service.Urge(cmd, func(applied bool) { done <- applied })
@@ -171,8 +171,8 @@ func (r *Replica) Urgently(ctx context.Context, cmd engine.Command) error {
 	}
 }
 
-// follow ends the service: what is queued, parked, in flight or waiting for the watermark goes back to where it
-// came from, to be brought to the next leader under its number.
+// follow closes the leader service. Ops that are queued, parked, in flight or waiting for the watermark return to their origins, which
+// resend them to the next leader under the same numbers.
 func (r *Replica) follow() {
 	r.serviceMu.Lock()
 	defer r.serviceMu.Unlock()
@@ -182,7 +182,7 @@ func (r *Replica) follow() {
 
 func (r *Replica) closeService() {
 	if term := r.openTerm.Swap(0); term != 0 && r.Raft != nil && r.Raft.State() != hraft.Leader {
-		// Only of a term that is certain: by now this node may lead in a later one.
+		// Pass the term that was open, not the current one, in which this node may be the leader again.
 		r.trans.Load().LeadershipLost(term)
 	}
 	r.opensIn.Store(0)
@@ -193,13 +193,13 @@ func (r *Replica) closeService() {
 	r.policyMu.Unlock()
 }
 
-// pressed reports that the log has more unsynced data than it should (decision 5).
+// pressed reports whether the log has too much unsynced data (decision 5).
 func (r *Replica) pressed() bool {
 	bytes, oldest := r.cfg.WAL.Unsynced()
 	return bytes > limits.UnsyncedBytesMax || oldest > limits.UnsyncedAgeMax
 }
 
-// belowLevel refuses a command that the cluster's level does not have.
+// belowLevel returns an error if a command needs a higher feature level than the cluster's.
 func (r *Replica) belowLevel(kind engine.Kind) *errs.Error {
 	if need, have := kind.Level(), r.Engine.Level(); need > have {
 		return errs.New(errs.Unsupported, "the cluster is at feature level %d, and this needs %d: upgrade all nodes, then tercet cluster finalize", have, need)
@@ -207,7 +207,8 @@ func (r *Replica) belowLevel(kind engine.Kind) *errs.Error {
 	return nil
 }
 
-// reopen opens the service anew, through a new entry of the term: what raft may have given up meanwhile is ended first.
+// reopen closes the leader service and opens it again with a new entry. Closing ends the ops of any entries that Raft may have
+// dropped.
 func (r *Replica) reopen() {
 	r.follow()
 	if r.Raft.State() == hraft.Leader {

@@ -21,7 +21,7 @@ import (
 	"tercet.dev/tercet/internal/codec"
 )
 
-// A snapshot on its way between nodes is a stream:
+// A snapshot is sent between nodes in this format:
 //
 //	magic        u32   "TSNP"
 //	header size  u32
@@ -40,19 +40,19 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// installedPrefix marks the ID of a snapshot that was just installed: its state is in place already.
+// installedPrefix marks the ID of a snapshot that was just received, whose state is already on disk.
 const installedPrefix = "installed-"
 
 // installGrace is how long the log from an exported snapshot on is kept after the export, so that the follower
 // finds the entries it needs next.
 const installGrace = 30 * time.Second
 
-// unreadMax is how long a snapshot waits for its receiver to be there. The copy holds on to files that the store would
-// like to remove, and the log is kept from it on; whoever comes later gets a fresher one.
+// unreadMax is how long an exported snapshot waits for its receiver to connect. The export pins store files and the log, so it is then
+// discarded, and a later receiver gets a new one.
 const unreadMax = 10 * time.Second
 
-// errUnread fails the reading of a snapshot whose receiver came too late for it.
-var errUnread = errors.New("the snapshot has been waiting for too long; a fresh one is sent")
+// errUnread is returned when reading a snapshot that was discarded after unreadMax.
+var errUnread = errors.New("the snapshot expired before its receiver connected; a new one will be sent")
 
 // snapshots implements hraft.SnapshotStore. There is exactly one snapshot: the engine's durable checkpoint
 // (decision 2). Nothing is stored here.
@@ -61,13 +61,13 @@ type snapshots struct {
 	// room reports the free bytes of the data directory.
 	room func() (int64, error)
 	log  hclog.Logger
-	// grace is installGrace, unless a test is in a hurry.
+	// grace is installGrace, unless a test shortens it.
 	grace time.Duration
 
 	mu sync.Mutex
-	// exports holds the index of each snapshot being sent, or sent a moment ago.
+	// exports holds the snapshots that are being sent or were sent within grace.
 	exports map[*export]struct{}
-	// sending is held while an export runs: one at a time. stop ends the wait for it.
+	// sending is a semaphore that allows one export at a time. stop cancels the wait for it.
 	sending chan struct{}
 	stop    <-chan struct{}
 }
@@ -83,7 +83,7 @@ func newSnapshots(s store, room func() (int64, error), log hclog.Logger) *snapsh
 	return &snapshots{store: s, room: room, log: log, grace: installGrace, exports: make(map[*export]struct{}), sending: make(chan struct{}, 1)}
 }
 
-// hraftMeta translates a checkpoint's place.
+// hraftMeta converts a checkpoint's metadata to hraft's type.
 func hraftMeta(m engine.Meta, id string, size int64) *hraft.SnapshotMeta {
 	return &hraft.SnapshotMeta{
 		Version: hraft.SnapshotVersionMax, ID: id, Index: m.Index, Term: m.Term, Size: size,
@@ -100,13 +100,13 @@ func (s *snapshots) List() ([]*hraft.SnapshotMeta, error) {
 	return []*hraft.SnapshotMeta{hraftMeta(m, fmt.Sprintf("%d-%d", m.Term, m.Index), 0)}, nil
 }
 
-// Open implements hraft.SnapshotStore: it makes a copy of the durable state and streams it. What it returns may be
-// fresher than what was listed; hraft goes by what it returns.
+// Open implements hraft.SnapshotStore. It exports the durable checkpoint and streams it. That may be newer than the one that List
+// returned, which is safe, because hraft uses the metadata returned here.
 func (s *snapshots) Open(id string) (*hraft.SnapshotMeta, io.ReadCloser, error) {
 	if strings.HasPrefix(id, installedPrefix) {
 		return hraftMeta(s.store.Durable(), id, 0), io.NopCloser(bytes.NewReader(nil)), nil
 	}
-	// Raft would ask again with each entry that it appends, and log that.
+	// Wait for a running export instead of failing, because Raft would retry, and log the error, with every append.
 	for waits := true; waits; {
 		select {
 		case s.sending <- struct{}{}:
@@ -114,7 +114,7 @@ func (s *snapshots) Open(id string) (*hraft.SnapshotMeta, io.ReadCloser, error) 
 		case <-s.stop:
 			return nil, nil, hraft.ErrRaftShutdown
 		case <-time.After(100 * time.Millisecond):
-			s.floor() // gives up one that nobody reads
+			s.floor() // discards an export that nobody reads
 		}
 	}
 	x, err := s.store.Export()
@@ -135,14 +135,14 @@ func (s *snapshots) Open(id string) (*hraft.SnapshotMeta, io.ReadCloser, error) 
 	return hraftMeta(x.Meta, id, size), e, nil
 }
 
-// floor returns the lowest index a snapshot being sent (or sent a moment ago) begins at; the log from there on is
-// needed. ok is false when there is none.
+// floor returns the lowest index of the snapshots that are being sent or were sent recently. The log must be kept from there. ok is
+// false if there is none.
 func (s *snapshots) floor() (index uint64, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for e := range s.exports {
 		if e.closedAt.IsZero() && time.Since(e.openedAt) > unreadMax && e.abandon() {
-			// Closing takes the lock, and removes files: not here.
+			// Close takes s.mu and deletes files, so run it in another goroutine.
 			go func() { _ = e.Close() }()
 		}
 		if !e.closedAt.IsZero() && time.Since(e.closedAt) > s.grace {
@@ -181,10 +181,10 @@ type export struct {
 	openedAt time.Time
 	closedAt time.Time // guarded by s.mu
 
-	// state decides between being read and being abandoned.
+	// state settles the race between the first read and abandon.
 	state atomic.Uint32
 
-	head io.Reader // header, or the checksum of the file before
+	head io.Reader // the header, or the previous file's checksum, still to be read
 	next int       // the file that comes after head
 	file io.ReadCloser
 	left int64
@@ -284,14 +284,14 @@ func (s *snapshots) Create(_ hraft.SnapshotVersion, index, term uint64, c hraft.
 	k.done = make(chan error, 1)
 	go func() {
 		err := k.receive(bufio.NewReaderSize(r, 256<<10))
-		_ = r.CloseWithError(err) // nil lets nothing more in, which is right: receive read to the end
+		_ = r.CloseWithError(err) // on success this only rejects further writes; receive has read to the end
 		k.done <- err
 	}()
 	s.log.Info("receiving a snapshot", "index", index, "term", term)
 	return k, nil
 }
 
-// sink receives a snapshot. Its Close is the moment the state becomes the node's (decision 2).
+// sink receives a snapshot. Its Close makes the snapshot the node's durable state (decision 2).
 type sink struct {
 	s    *snapshots
 	in   *engine.Install
@@ -309,7 +309,7 @@ func (k *sink) ID() string { return k.id }
 // Write implements io.Writer.
 func (k *sink) Write(p []byte) (int, error) { return k.w.Write(p) }
 
-// Close implements io.Closer: it verifies, syncs and switches.
+// Close implements io.Closer. It verifies and syncs the snapshot, and makes it the current state.
 func (k *sink) Close() error {
 	if k.over {
 		return nil
@@ -320,7 +320,7 @@ func (k *sink) Close() error {
 		return errors.Join(err, k.in.Abort())
 	}
 	if k.got.Index != k.want.Index || k.got.Term != k.want.Term || k.got.ConfigurationIndex != k.want.ConfigurationIndex {
-		return errors.Join(fmt.Errorf("the snapshot is of entry %d, term %d; announced was entry %d, term %d",
+		return errors.Join(fmt.Errorf("the snapshot is at entry %d, term %d, but the leader announced entry %d, term %d",
 			k.got.Index, k.got.Term, k.want.Index, k.want.Term), k.in.Abort())
 	}
 	if err := k.in.Commit(k.got); err != nil {
@@ -336,7 +336,7 @@ func (k *sink) Cancel() error {
 		return nil
 	}
 	k.over = true
-	_ = k.w.CloseWithError(errors.New("the transfer was given up"))
+	_ = k.w.CloseWithError(errors.New("the transfer was cancelled"))
 	<-k.done // its error is expected: the install was abandoned
 	return k.in.Abort()
 }
@@ -345,7 +345,7 @@ func (k *sink) Cancel() error {
 func (k *sink) receive(r *bufio.Reader) error {
 	var fixed [8]byte
 	if _, err := io.ReadFull(r, fixed[:]); err != nil {
-		return fmt.Errorf("reading the snapshot's head: %w", err)
+		return fmt.Errorf("reading the snapshot's header: %w", err)
 	}
 	if binary.LittleEndian.Uint32(fixed[:]) != snapshotMagic {
 		return errors.New("not a snapshot")
@@ -371,7 +371,7 @@ func (k *sink) receive(r *bufio.Reader) error {
 		total += f.Size
 	}
 	if room, err := k.s.room(); err == nil && room < total {
-		return fmt.Errorf("the snapshot needs %d bytes besides the present state, and %d are free", total, room)
+		return fmt.Errorf("the snapshot needs %d bytes in addition to the current state, and %d are free", total, room)
 	}
 	for _, f := range files {
 		if err := k.receiveFile(r, f); err != nil {
@@ -390,7 +390,7 @@ func (k *sink) receiveFile(r io.Reader, f engine.ExportFile) error {
 		return err
 	}
 	sum := crc32.New(castagnoli)
-	// The sum first: Pebble's files may scribble over what they have written.
+	// Hash before writing, because Pebble's files may modify the buffer passed to Write.
 	_, err = io.CopyN(io.MultiWriter(sum, w), r, f.Size)
 	if cerr := w.Close(); err == nil {
 		err = cerr

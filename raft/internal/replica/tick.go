@@ -11,7 +11,7 @@ import (
 	"tercet.dev/tercet/raft/peer"
 )
 
-// Tick does what has to be looked at regularly. One goroutine calls it. draining says that the node is about to stop.
+// Tick runs the replica's periodic checks. One goroutine calls it. draining is set if the node is about to stop.
 func (r *Replica) Tick(draining bool) {
 	r.watchDisk()
 	r.watchOpening()
@@ -37,18 +37,17 @@ func (r *Replica) watchLeader() {
 	}
 }
 
-// formerLeader returns who led before this node.
+// formerLeader returns the leader before this node.
 func (r *Replica) formerLeader() engine.NodeID {
 	r.policyMu.Lock()
 	defer r.policyMu.Unlock()
 	if r.lastLeader != r.cfg.ID {
-		return r.lastLeader // watchLeader will find that this node leads
+		return r.lastLeader // watchLeader has not seen this node's election yet
 	}
 	return r.former
 }
 
-// watchDisk gives up service while the disk is stalled (decision 5). The transport withholds heartbeats by the
-// same measure.
+// watchDisk closes the leader service while the disk is stalled (decision 5). The transport stops heartbeats at the same threshold.
 func (r *Replica) watchDisk() {
 	_, since := r.synced.Unsynced()
 	stalled := since > limits.StallMax
@@ -58,11 +57,11 @@ func (r *Replica) watchDisk() {
 	r.serviceMu.Lock()
 	r.stalled.Store(stalled)
 	if stalled {
-		r.log.Error("the disk is stalled: closing for service", "unsynced_for", since)
+		r.log.Error("the disk is stalled: no longer serving as leader", "unsynced_for", since)
 		r.closeService()
 	}
 	r.serviceMu.Unlock()
-	r.cfg.OnStall() // the next leader need not wait for this zone
+	r.cfg.OnStall() // report it at once, so that the next leader need not wait for this zone to time out
 	if !stalled {
 		r.log.Warn("the disk responds again")
 		if r.Raft.State() == hraft.Leader {
@@ -71,10 +70,10 @@ func (r *Replica) watchDisk() {
 	}
 }
 
-// openingMax is how long the first entry of a term may take into the log until it is proposed anew.
+// openingMax is how long a new leader waits for its first entry to reach the log before it proposes another.
 const openingMax = time.Second
 
-// watchOpening sees to it that a node that leads opens.
+// watchOpening retries opening the leader service if this node has been elected but is not serving after openingMax.
 func (r *Replica) watchOpening() {
 	if r.openTerm.Load() != 0 || r.Raft.State() != hraft.Leader {
 		return
@@ -87,8 +86,8 @@ func (r *Replica) watchOpening() {
 	}
 }
 
-// opensLater reports whether the log ends with an entry of this leader that is not applied yet. The service opens with it, as soon as the
-// disks allow: another one would only wait for them behind it.
+// opensLater reports whether the log ends with an unapplied entry of this leader's term. That entry will open the service once the
+// disks have it, so proposing another would not help.
 func (r *Replica) opensLater() bool {
 	var l hraft.Log
 	last := r.Log.Last()
@@ -96,9 +95,9 @@ func (r *Replica) opensLater() bool {
 	return last > applied && r.Log.Store.GetLog(last, &l) == nil && l.Type == hraft.LogCommand && l.Term == r.Raft.CurrentTerm()
 }
 
-// stepElections sees to it that candidates wait for votes as long as disks need for them: a vote that comes after the candidate has begun
-// anew is lost. Of the disks only this node's is known, and the one that is needed may be slower: so the next candidate has twice the
-// time for each term after the first that has brought no leader yet.
+// stepElections adapts the election timeout to slow disks, because a vote that arrives after the candidate has started a new term is
+// lost. It knows only this node's sync time, and a voter's disk may be slower. So it also doubles the timeout for each consecutive
+// term without a leader, from the second on.
 func (r *Replica) stepElections() {
 	term := r.Raft.CurrentTerm()
 	_, leader := r.Raft.LeaderWithID()
@@ -108,7 +107,7 @@ func (r *Replica) stepElections() {
 	case leader != "":
 		timeout, r.votedOn = c.HeartbeatTimeout, 0
 	case term != r.electedIn && r.electedIn != 0:
-		// Two candidates at once are why the first may bring none.
+		// Do not double after the first failed term, which may be just a split vote.
 		if r.votedOn++; r.votedOn > 1 {
 			timeout *= 2
 		}
@@ -141,7 +140,7 @@ func (r *Replica) stepPolicy(draining bool) {
 	r.nudge(head, views)
 	r.policyMu.Lock()
 	r.policy.Leaving = draining
-	r.policy.Timeout = r.cfg.ZoneTimeout + 2*r.synced.takes() // one that keeps up is behind that long at times
+	r.policy.Timeout = r.cfg.ZoneTimeout + 2*r.synced.takes() // a healthy follower can lag by two syncs
 	change, ok := r.policy.Step(now, r.cfg.ID, head, views)
 	lacking := r.policy.Lacking
 	r.policyMu.Unlock()
@@ -161,19 +160,19 @@ func (r *Replica) stepPolicy(draining bool) {
 	r.Service.Urge(cmd, nil)
 }
 
-// view returns what this leader knows of another voter. One that is stopping counts as not connected, so that it does not return to the
-// in-sync set: publishes would wait for it when it has gone.
+// view returns another voter's state for the in-sync policy. A stopping voter counts as not connected, so that it does not rejoin the
+// in-sync set and make publishes wait for it after it has stopped.
 func (r *Replica) view(id engine.NodeID, head uint64, now time.Time) insync.Voter {
 	match := r.Match(id)
 	return insync.Voter{ID: id, Match: match, BehindBytes: r.meter.between(match, head, r.cfg.WAL.Written()),
 		Connected: r.cfg.Mesh.Connected(peer.ID(id)) && r.cfg.Directory.Stays(id), Refused: r.cfg.Directory.Refusing(id), Stalled: r.cfg.Directory.Stalled(id, now)}
 }
 
-// ringKeep is how much of the log stays in memory although this node has applied it and every other one has it.
+// ringKeep is how much of the log stays in memory after it is applied here and replicated to every member.
 const ringKeep = 8 << 20
 
-// stepRing lets go of the entries in memory that nobody is about to read. What the engine keeps of them for consumers it keeps
-// by itself, by the same bytes; the parts of large messages it does not, and so they do not stay.
+// stepRing evicts applied and replicated entries from the WAL's in-memory ring. The engine holds its own references to the entries
+// that consumers need. It does not hold parts of large messages, so those are freed.
 func (r *Replica) stepRing() {
 	through, _ := r.Engine.Applied()
 	through = min(through, r.Raft.AppliedIndex()) // after a start, raft reads again what the engine has replayed
@@ -187,8 +186,8 @@ func (r *Replica) stepRing() {
 	r.Log.Shard.Forget(through, ringKeep)
 }
 
-// stepDue proposes an entry when something is due that no command asks for: delayed messages become visible with
-// an entry, and uploads that were broken off end with one.
+// stepDue proposes a Tick when the engine has timed work, such as a delayed message or an abandoned upload, which only a log entry can
+// trigger.
 func (r *Replica) stepDue() {
 	if r.openTerm.Load() == 0 || r.Raft.State() != hraft.Leader {
 		return
@@ -199,9 +198,9 @@ func (r *Replica) stepDue() {
 	r.Service.Urge(&engine.Tick{}, nil)
 }
 
-// nudge keeps the log flowing to a voter that is behind. Raft sends at most maxAppendEntries entries for each entry that
-// is appended, and what is left waits for the next one or a quarter of a second: a voter that was slow for a
-// moment would trickle along just when publishers wait for it and append nothing.
+// nudge proposes a Tick to keep entries flowing to a lagging voter. Raft sends at most maxAppendEntries entries per new entry, and the
+// rest waits for the next one or for commitTimeout. Without this, a voter would catch up slowly just when publishers are waiting for
+// it and append nothing.
 func (r *Replica) nudge(head uint64, voters []insync.Voter) {
 	for _, v := range voters {
 		moving := time.Since(r.trans.Load().Watermark().Progress(hraft.ServerID(v.ID)).MatchAt) < time.Second

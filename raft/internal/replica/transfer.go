@@ -17,16 +17,16 @@ import (
 	"tercet.dev/tercet/raft/peer"
 )
 
-// transferPoll is how often a transfer looks whether what it waits for has come.
+// transferPoll is the polling interval during a leadership transfer.
 const transferPoll = 2 * time.Millisecond
 
-// Each half of a transfer, getting ready and taking over, may take transferMax: each waits for two syncs, of disks that may be slow. What
-// waits meanwhile is served by whoever leads then.
+// transferMax limits each of a transfer's two phases, catching up and the election. Each may wait for two slow fsyncs. Commands that
+// wait meanwhile are served by whichever node leads afterwards.
 const transferMax = time.Second + 2*limits.StallMax
 
-// Transfer hands leadership on. Nothing is proposed meanwhile: what comes in waits at its origins for the next leader, or
-// for this one if it stays. Raft's own transfer is not used: once its successor has gone it may go on refusing entries until
-// that returns.
+// Transfer transfers leadership to the named voter, or to the best one if name is empty. Nothing is proposed meanwhile: commands wait
+// in their sessions for the next leader, or for this one if the transfer fails. It avoids hraft's own transfer, which can keep
+// rejecting entries for as long as the successor is down.
 func (r *Replica) Transfer(ctx context.Context, name string) error {
 	to, err := r.successor(name)
 	if err != nil || to == r.cfg.ID {
@@ -45,7 +45,7 @@ func (r *Replica) Transfer(ctx context.Context, name string) error {
 	return nil
 }
 
-// handOn has a node take over that is there, while nothing is proposed.
+// handOn waits for a successor to catch up and makes it start an election. The leader service must be paused.
 func (r *Replica) handOn(ctx context.Context, to engine.NodeID) error {
 	wait := func(what string, ok func() bool) error {
 		ctx, cancel := context.WithTimeoutCause(ctx, transferMax, errors.New(what))
@@ -60,11 +60,11 @@ func (r *Replica) handOn(ctx context.Context, to engine.NodeID) error {
 		}
 		return nil
 	}
-	// It gets votes only with all that the others have.
-	if err := wait("it does not catch up", func() bool { return r.Service.InFlight() == 0 && r.Match(to) >= r.Log.Last() }); err != nil {
+	// The successor wins the election only if it has the whole log.
+	if err := wait("it did not catch up", func() bool { return r.Service.InFlight() == 0 && r.Match(to) >= r.Log.Last() }); err != nil {
 		return err
 	}
-	// Publishes that wait for a zone are best answered here. The next leader does it, too, if that takes longer.
+	// Give publishes that wait for a zone a moment to be acknowledged here. After that, the next leader handles them.
 	for until := time.Now().Add(100 * time.Millisecond); r.Service.AwaitingZones() > 0 && time.Now().Before(until); {
 		if err := r.tasks.Sleep(ctx, transferPoll); err != nil {
 			return err
@@ -76,7 +76,7 @@ func (r *Replica) handOn(ctx context.Context, to engine.NodeID) error {
 	return wait("it was not elected", func() bool { return r.Raft.State() != hraft.Leader })
 }
 
-// successor picks who leads next: the named voter, or of those that can the one whose disk has most.
+// successor picks the next leader: the named voter, or else the eligible one with the longest durable log.
 func (r *Replica) successor(name string) (engine.NodeID, error) {
 	var best engine.NodeID
 	var able, unable []string
@@ -139,7 +139,7 @@ func (r *Replica) unfit(id engine.NodeID) string {
 	return ""
 }
 
-// StepDown does what a leader does before it leaves.
+// StepDown transfers leadership before a shutdown. If in is set, it first removes this node from the in-sync set.
 func (r *Replica) StepDown(ctx context.Context, in bool) error {
 	if _, err := r.successor(""); err != nil {
 		return err

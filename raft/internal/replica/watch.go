@@ -5,29 +5,29 @@ import (
 	"sync/atomic"
 )
 
-// WatchKind says what a Watch is about.
+// WatchKind selects the kind of change that a watch reports.
 type WatchKind uint8
 
 const (
 	// WatchTopic: entries were appended to the named topic.
 	WatchTopic WatchKind = 1 + iota
-	// WatchTopics: a topic came or went.
+	// WatchTopics: a topic was created or deleted.
 	WatchTopics
 	// WatchDocuments: the named table of documents changed.
 	WatchDocuments
-	// WatchLeader: another node leads, or this node opened or closed for service as leader. It has no name.
+	// WatchLeader: the leader changed, or this node started or stopped serving as leader. It takes no name.
 	WatchLeader
 )
 
-// Watches are those who wait for a change of what this node has applied.
+// Watches notifies subscribers of changes to this node's applied state.
 type Watches struct {
-	// count lets what nobody watches cost one load.
+	// count is the number of watches. It lets signal skip the lock when there are none.
 	count atomic.Int64
 
 	mu sync.Mutex
 	by map[watchKey]map[chan struct{}]struct{}
 
-	// keys is told of the keys that an entry changed.
+	// keys is the function set by OnKeys.
 	keys atomic.Pointer[func(keys []string)]
 }
 
@@ -76,7 +76,7 @@ func (w *Watches) addChannel(key watchKey, ch chan struct{}) (<-chan struct{}, f
 	}
 }
 
-// signal tells those who watch the key.
+// signal notifies the watchers of the given kind and name.
 func (w *Watches) signal(kind WatchKind, name string) {
 	if w.count.Load() == 0 {
 		return
@@ -88,7 +88,7 @@ func (w *Watches) signal(kind WatchKind, name string) {
 	}
 }
 
-// signalAll tells everybody: the state was replaced as a whole.
+// signalAll notifies all watchers, after a snapshot has replaced the state.
 func (w *Watches) signalAll() {
 	w.keysChanged(nil)
 	w.mu.Lock()
@@ -100,7 +100,7 @@ func (w *Watches) signalAll() {
 	}
 }
 
-// keysChanged tells of the keys that an entry changed; nil stands for all.
+// keysChanged reports the keys that an entry changed. nil means all keys.
 func (w *Watches) keysChanged(keys []string) {
 	if f := w.keys.Load(); f != nil {
 		(*f)(keys)
@@ -110,6 +110,6 @@ func (w *Watches) keysChanged(keys []string) {
 func tell(ch chan struct{}) {
 	select {
 	case ch <- struct{}{}:
-	default: // it has not looked since the last one
+	default: // a signal is already pending
 	}
 }

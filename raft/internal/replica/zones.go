@@ -9,9 +9,9 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// Durability all requires the intended number of zones: the larger of the number of voters and a replicated document.
-// The document is written before the voters become fewer, by a removal, Recover or Restore, and only SetIntendedZones lowers
-// it. Documents exist at every feature level, so nodes of an earlier release replicate it without knowing it.
+// Durability "all" requires the intended number of zones: the larger of the number of voters and the number in a replicated document.
+// The document is written before a removal, Recover or Restore reduces the voters, and only SetIntendedZones lowers it. Documents
+// exist at every feature level, so nodes of an earlier release replicate it without interpreting it.
 const (
 	clusterTable = "cluster"
 	zonesKey     = "zones"
@@ -55,7 +55,7 @@ func (r *Replica) loadZones() {
 // RecordedZones returns the number in the document, 0 if there is none.
 func (r *Replica) RecordedZones() int { return r.zones.Load().zones }
 
-// recordZones makes the document cover the current voters. The leader calls it before it removes one.
+// recordZones raises the recorded number of zones to the current number of voters. The leader calls it before it removes one.
 func (r *Replica) recordZones(ctx context.Context) error {
 	for {
 		d, voters := r.zones.Load(), len(r.Voters())
@@ -63,7 +63,7 @@ func (r *Replica) recordZones(ctx context.Context) error {
 			return nil
 		}
 		if err := r.Urgently(ctx, d.raise(voters)); err != nil {
-			return errs.Of(errs.NotLeader).With(err) // whatever became of the document, nobody was removed
+			return errs.Of(errs.NotLeader).With(err) // safe to retry: whether or not the document was written, no member was removed
 		}
 		if r.zones.Load() == d {
 			return errs.New(errs.Internal, "cannot record the intended number of zones")
@@ -71,8 +71,8 @@ func (r *Replica) recordZones(ctx context.Context) error {
 	}
 }
 
-// StepZones keeps an existing document from falling below the voters: Recover does not replay the log, and can only
-// write the document where there is none.
+// StepZones raises an existing document that is below the number of voters. That is needed because Recover does not replay the log,
+// and so can write the document only if there is none.
 func (r *Replica) StepZones() {
 	if d, voters := r.zones.Load(), len(r.Voters()); d.revision != 0 && d.zones < voters {
 		r.Service.Urge(d.raise(voters), nil)
