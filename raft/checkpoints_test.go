@@ -166,7 +166,7 @@ func TestLogIsKeptForRaft(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := probe(n).CutLog(m.Index); err != nil {
+	if err := probe(n).TruncateLog(m.Index); err != nil {
 		t.Fatal(err)
 	}
 	c.tweak = nil
@@ -191,7 +191,7 @@ func TestLogIsKeptForTheNextEntry(t *testing.T) {
 	if probe(n).KeptBelow() < m.Index {
 		t.Fatalf("the log is kept from entry %d on, and the checkpoint is at %d", probe(n).KeptBelow()+1, m.Index)
 	}
-	if err := probe(n).CutLog(m.Index); err != nil {
+	if err := probe(n).TruncateLog(m.Index); err != nil {
 		t.Fatal(err)
 	}
 	must(t, n, Proposal{Command: publishCommand("t", "x")})

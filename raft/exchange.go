@@ -20,12 +20,12 @@ func (n *Node) exchange() {
 	t := time.NewTicker(exchangeEvery)
 	defer t.Stop()
 	for {
-		mine := n.card()
+		mine := n.ownStatus()
 		n.directory.Put(mine, n.now())
 		body, err := json.Marshal(mine)
 		if err == nil {
 			for id := range n.mesh.Peers() {
-				n.sendCard(id, body)
+				n.sendStatus(id, body)
 			}
 		}
 		n.noteDisk()
@@ -38,8 +38,8 @@ func (n *Node) exchange() {
 	}
 }
 
-// sendCard sends this node's encoded status to a peer, and records the peer's reply asynchronously.
-func (n *Node) sendCard(id peer.ID, body []byte) {
+// sendStatus sends this node's encoded status to a peer, and records the peer's reply asynchronously.
+func (n *Node) sendStatus(id peer.ID, body []byte) {
 	link, err := n.mesh.Link(id, peer.Forward)
 	if err != nil {
 		return
@@ -48,16 +48,16 @@ func (n *Node) sendCard(id peer.ID, body []byte) {
 	if conn == nil {
 		return
 	}
-	conn.Go(kindCard, 0, [][]byte{body}, func(reply []byte, err error) {
-		var c directory.Card
+	conn.Go(kindStatus, 0, [][]byte{body}, func(reply []byte, err error) {
+		var c directory.Status
 		if err == nil && json.Unmarshal(reply, &c) == nil && c.ID == engine.NodeID(id) {
-			n.noteCard(c)
+			n.recordStatus(c)
 		}
 	})
 }
 
-// noteCard records another node's status.
-func (n *Node) noteCard(c directory.Card) {
+// recordStatus records another node's status.
+func (n *Node) recordStatus(c directory.Status) {
 	n.directory.Put(c, n.now())
 	if c.Leads != 0 {
 		n.replica.Clock.Hear(c.Leads, c.Clock)
@@ -72,18 +72,18 @@ func (n *Node) exchangeNow() {
 	}
 }
 
-// serveCard records another node's status and responds with this node's.
-func (n *Node) serveCard(from engine.NodeID, body []byte) ([]byte, error) {
-	var c directory.Card
+// serveStatus records another node's status and responds with this node's.
+func (n *Node) serveStatus(from engine.NodeID, body []byte) ([]byte, error) {
+	var c directory.Status
 	if err := json.Unmarshal(body, &c); err != nil || c.ID != from {
 		return nil, codec.ErrMalformed
 	}
-	n.noteCard(c)
-	return json.Marshal(n.card())
+	n.recordStatus(c)
+	return json.Marshal(n.ownStatus())
 }
 
-// card returns this node's current status message.
-func (n *Node) card() directory.Card {
+// ownStatus returns this node's current status message.
+func (n *Node) ownStatus() directory.Status {
 	free, reserve := n.space()
 	index, _ := n.replica.Engine.Applied()
 	leads, level := n.replica.OpenTerm(), n.levelMax()
@@ -91,7 +91,7 @@ func (n *Node) card() directory.Card {
 	if leads != 0 {
 		clock = n.replica.Clock.Now().Cluster
 	}
-	return directory.Card{ID: n.id, Zone: n.cfg.Zone, Peer: n.cfg.PeerAddr, HTTP: n.cfg.HTTPAddr, Valkey: n.cfg.ValkeyAddr,
+	return directory.Status{ID: n.id, Zone: n.cfg.Zone, Peer: n.cfg.PeerAddr, HTTP: n.cfg.HTTPAddr, Valkey: n.cfg.ValkeyAddr,
 		Version: n.cfg.Version, Free: free, Reserve: reserve, Applied: index, Level: &level, Leads: leads, Clock: clock, Stalled: n.replica.Stalled(), Draining: n.draining.Load(),
 		Expected: n.directory.Invitations(n.now())}
 }
@@ -106,8 +106,8 @@ func (n *Node) space() (free, reserve int64) {
 	return s.Free, max(s.Reserve, n.cfg.DiskReserve)
 }
 
-// diskNewsMax is the age after which a node's reported free space is ignored.
-const diskNewsMax = 10 * time.Second
+// diskStatusAgeMax is the age after which a node's reported free space is ignored.
+const diskStatusAgeMax = 10 * time.Second
 
 // noteDisk records whether any in-sync node's free space has dropped to its reserve.
 func (n *Node) noteDisk() {
@@ -119,7 +119,7 @@ func (n *Node) noteDisk() {
 	var full *directory.FullDisk
 	for _, id := range set.Nodes {
 		c, at := n.directory.Get(id)
-		if now.Sub(at) > diskNewsMax || !c.DiskFull() {
+		if now.Sub(at) > diskStatusAgeMax || !c.DiskFull() {
 			continue
 		}
 		if full == nil || c.DiskExhausted() {

@@ -206,7 +206,7 @@ func TestOpeningTakesItsTime(t *testing.T) {
 func TestElectionWithASlowDisk(t *testing.T) {
 	const timeout = 100 * time.Millisecond
 	m := newMachines(1)
-	c := newCluster(t, func(cfg *Config) { m.use(cfg); cfg.test.patience = timeout })
+	c := newCluster(t, func(cfg *Config) { m.use(cfg); cfg.test.raftTimeout = timeout })
 	c.start(founders...)
 	c.inSync(3)
 	lead, slow := c.roles()

@@ -53,12 +53,12 @@ type introduction struct {
 	// View maps the names of the bootstrap peers to their identities, once all are known.
 	View map[string]engine.NodeID `json:"view,omitempty"`
 
-	// Founded is set if the responding node is part of a cluster. Members is then its configuration, and Leader the address of the
+	// Bootstrapped is set if the responding node is part of a cluster. Members is then its configuration, and Leader the address of the
 	// leader that it knows.
-	Founded bool                     `json:"founded,omitempty"`
-	Cluster string                   `json:"cluster,omitempty"`
-	Members map[engine.NodeID]string `json:"members,omitempty"`
-	Leader  string                   `json:"leader,omitempty"`
+	Bootstrapped bool                     `json:"founded,omitempty"`
+	Cluster      string                   `json:"cluster,omitempty"`
+	Members      map[engine.NodeID]string `json:"members,omitempty"`
+	Leader       string                   `json:"leader,omitempty"`
 	// Admitted says that the asking node is a member.
 	Admitted bool `json:"admitted,omitempty"`
 	// Applied says whether the answering node's applied configuration lists the asking node.
@@ -71,8 +71,8 @@ type introduction struct {
 	NeedLevel uint32 `json:"needLevel,omitempty"`
 }
 
-// founding holds the peer identities that a node has collected during bootstrap.
-type founding struct {
+// bootstrapView holds the peer identities that a node has collected during bootstrap.
+type bootstrapView struct {
 	mu sync.Mutex
 	// ids holds the identities seen so far, by name. frozen is set once all are known.
 	ids    map[string]engine.NodeID
@@ -80,7 +80,7 @@ type founding struct {
 }
 
 // view returns the identities if all are known.
-func (f *founding) view() map[string]engine.NodeID {
+func (f *bootstrapView) view() map[string]engine.NodeID {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if !f.frozen {
@@ -90,7 +90,7 @@ func (f *founding) view() map[string]engine.NodeID {
 }
 
 // saw records a peer's identity. The view freezes once it has as many identities as names.
-func (f *founding) saw(id engine.NodeID, names int) {
+func (f *bootstrapView) saw(id engine.NodeID, names int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.frozen {
@@ -110,7 +110,7 @@ func (n *Node) introduce(_ context.Context, from peer.Remote, body []byte) ([]by
 	a := introduction{ID: n.id, Zone: n.cfg.Zone, Addr: n.cfg.PeerAddr, Level: &level}
 	config := n.replica.Configuration()
 	if len(config.Servers) == 0 {
-		if f := n.foundingNow(); f != nil {
+		if f := n.currentBootstrap(); f != nil {
 			if q.Want == "found" && slices.ContainsFunc(n.cfg.Peers, func(p Peer) bool { return p.Name == datadir.NameOf(q.ID) }) {
 				n.directory.PutLevel(q.ID, q.Level)
 				f.saw(q.ID, len(n.cfg.Peers))
@@ -119,7 +119,7 @@ func (n *Node) introduce(_ context.Context, from peer.Remote, body []byte) ([]by
 		}
 		return json.Marshal(a)
 	}
-	a.Founded, a.Applied = true, n.appliedMembership(q.ID)
+	a.Bootstrapped, a.Applied = true, n.appliedMembership(q.ID)
 	if id := n.clusterID.Load(); id != nil {
 		a.Cluster = *id
 	}
@@ -146,12 +146,12 @@ func (n *Node) introduce(_ context.Context, from peer.Remote, body []byte) ([]by
 			a.NeedLevel = n.replica.Engine.Level()
 		}
 		if q.Want == "join" && !a.Admitted && a.NeedLevel == 0 && validName(datadir.NameOf(q.ID)) {
-			n.strangersMu.Lock()
-			if _, known := n.strangers[datadir.NameOf(q.ID)]; known || len(n.strangers) < 64 {
-				n.strangers[datadir.NameOf(q.ID)] = stranger{id: q.ID, addr: q.Addr, at: n.now()}
+			n.joinersMu.Lock()
+			if _, known := n.joiners[datadir.NameOf(q.ID)]; known || len(n.joiners) < 64 {
+				n.joiners[datadir.NameOf(q.ID)] = joiner{id: q.ID, addr: q.Addr, at: n.now()}
 			}
-			n.strangersMu.Unlock()
-			n.directory.Put(directory.Card{ID: q.ID, Zone: q.Zone, Peer: q.Addr, Level: q.Level}, n.now())
+			n.joinersMu.Unlock()
+			n.directory.Put(directory.Status{ID: q.ID, Zone: q.Zone, Peer: q.Addr, Level: q.Level}, n.now())
 		}
 	}
 	return json.Marshal(a)
@@ -192,8 +192,8 @@ func certificateRemedy(name string) string {
 		"a new cluster needs its founding token on every node, and one with your own CA needs --peer-tls-cert, --peer-tls-key and --peer-tls-ca", name)
 }
 
-// takePart bootstraps or joins a cluster if the node's log is empty. Otherwise it only completes an interrupted join.
-func (n *Node) takePart(ctx context.Context) error {
+// enterCluster bootstraps or joins a cluster if the node's log is empty. Otherwise it only completes an interrupted join.
+func (n *Node) enterCluster(ctx context.Context) error {
 	entries, term, err := n.replica.Stored()
 	if err != nil {
 		return err
@@ -223,8 +223,8 @@ func (n *Node) takePart(ctx context.Context) error {
 		return &StartError{Kind: ErrRefused, Message: fmt.Sprintf("%s has not been admitted to a cluster yet", n.cfg.Name),
 			Remedy: "start it with --join, or empty its directory to bootstrap a new cluster"}
 	case len(others) > 0:
-		config, err := n.found(ctx)
-		if errors.Is(err, errFounded) {
+		config, err := n.agreeOnPeers(ctx)
+		if errors.Is(err, errBootstrapped) {
 			return n.join(ctx, others)
 		}
 		if err != nil {
@@ -252,18 +252,18 @@ func (n *Node) configurationOf(view map[string]engine.NodeID) hraft.Configuratio
 	return c
 }
 
-func (n *Node) foundingNow() *founding { return n.foundingPtr.Load() }
+func (n *Node) currentBootstrap() *bootstrapView { return n.bootstrapping.Load() }
 
-// errFounded means that the other peers already form a cluster. Its members may have changed since, so this node's bootstrap
+// errBootstrapped means that the other peers already form a cluster. Its members may have changed since, so this node's bootstrap
 // configuration may not match the first entry of their log, and it must join instead.
-var errFounded = errors.New("the cluster was bootstrapped without this node")
+var errBootstrapped = errors.New("the cluster was bootstrapped without this node")
 
-// found polls the peers until all agree on each other's identities, and returns the bootstrap configuration.
-func (n *Node) found(ctx context.Context) (hraft.Configuration, error) {
-	begin := func() *founding {
-		f := &founding{ids: make(map[string]engine.NodeID)}
+// agreeOnPeers polls the peers until all agree on each other's identities, and returns the bootstrap configuration.
+func (n *Node) agreeOnPeers(ctx context.Context) (hraft.Configuration, error) {
+	begin := func() *bootstrapView {
+		f := &bootstrapView{ids: make(map[string]engine.NodeID)}
 		f.saw(n.id, len(n.cfg.Peers))
-		n.foundingPtr.Store(f)
+		n.bootstrapping.Store(f)
 		return f
 	}
 	f := begin()
@@ -290,14 +290,14 @@ func (n *Node) found(ctx context.Context) (hraft.Configuration, error) {
 				return hraft.Configuration{}, &StartError{Kind: ErrRefused,
 					Message: fmt.Sprintf("the node at %s is %s, and --peers says %s", p.Addr, datadir.NameOf(a.ID), p.Name), Remedy: "check --peers"}
 			}
-			n.directory.Put(directory.Card{ID: a.ID, Zone: a.Zone, Peer: a.Addr}, n.now())
+			n.directory.Put(directory.Status{ID: a.ID, Zone: a.Zone, Peer: a.Addr}, n.now())
 			switch {
-			case a.Founded && a.Admitted && a.Cluster == "" && !n.dir.Identity.Joins:
-				return n.foundedConfiguration(a)
-			case a.Founded && a.Known != "":
+			case a.Bootstrapped && a.Admitted && a.Cluster == "" && !n.dir.Identity.Joins:
+				return n.adoptConfiguration(a)
+			case a.Bootstrapped && a.Known != "":
 				return hraft.Configuration{}, n.wiped(a)
-			case a.Founded:
-				return hraft.Configuration{}, errFounded
+			case a.Bootstrapped:
+				return hraft.Configuration{}, errBootstrapped
 			case f.view() != nil && f.view()[p.Name] != a.ID:
 				// The peer was wiped, so start over. Discarding the view between rounds is safe, because a node bootstraps only on the
 				// responses of a single round. For two nodes to bootstrap differently, each would have to respond to the other before its own
@@ -331,8 +331,8 @@ func (n *Node) found(ctx context.Context) (hraft.Configuration, error) {
 	}
 }
 
-// foundedConfiguration returns the configuration of a peer that has already bootstrapped, after checking it against Peers.
-func (n *Node) foundedConfiguration(a introduction) (hraft.Configuration, error) {
+// adoptConfiguration returns the configuration of a peer that has already bootstrapped, after checking it against Peers.
+func (n *Node) adoptConfiguration(a introduction) (hraft.Configuration, error) {
 	view := make(map[string]engine.NodeID)
 	for id := range a.Members {
 		view[datadir.NameOf(id)] = id
@@ -386,11 +386,11 @@ func (n *Node) join(ctx context.Context, members []string) error {
 				last = err
 				continue
 			}
-			if !a.Founded {
+			if !a.Bootstrapped {
 				last = fmt.Errorf("the node at %s is not in a cluster yet", addr)
 				continue
 			}
-			n.directory.Put(directory.Card{ID: a.ID, Zone: a.Zone, Peer: a.Addr, Level: a.Level}, n.now())
+			n.directory.Put(directory.Status{ID: a.ID, Zone: a.Zone, Peer: a.Addr, Level: a.Level}, n.now())
 			if a.NeedLevel != 0 {
 				return &StartError{Kind: ErrRefused, Message: fmt.Sprintf("the cluster is at feature level %d, and this release supports up to %d", a.NeedLevel, level),
 					Remedy: sameRelease}

@@ -17,8 +17,8 @@ import (
 const (
 	// kindQuery carries a read to the leader, and its answer back.
 	kindQuery = proposal.KindWithdraw + 1 + iota
-	// kindCard exchanges node status messages.
-	kindCard
+	// kindStatus exchanges node status messages.
+	kindStatus
 	// kindAdmin carries a membership operation to the leader.
 	kindAdmin
 	// kindQueryHere carries a read of the receiving node's own applied state, whether or not it leads.
@@ -53,8 +53,8 @@ func (n *Node) forward(ctx context.Context, from peer.Remote, kind peer.Kind, bo
 		return n.serveQuery(ctx, body)
 	case kindQueryHere:
 		return n.serveQueryHere(body)
-	case kindCard:
-		return n.serveCard(engine.NodeID(from.ID), body)
+	case kindStatus:
+		return n.serveStatus(engine.NodeID(from.ID), body)
 	case kindBroadcast:
 		return n.serveBroadcast(body)
 	case kindAsk:

@@ -9,7 +9,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// A node that has brought nothing in while the virtual clock went on for longer than an intake may be silent is served
+// A node that has brought nothing in while the virtual clock went on for longer than a session may be silent is served
 // as always, and so is a receive that waited meanwhile.
 func TestAdvanceIsNotSilence(t *testing.T) {
 	c := newCluster(t, func(cfg *Config) { cfg.VirtualClock = true })
@@ -38,7 +38,7 @@ func TestAdvanceIsNotSilence(t *testing.T) {
 	}
 	ids := make(map[string]engine.IntakeID)
 	for _, name := range founders {
-		ids[name] = c.node(name).intake.ID()
+		ids[name] = c.node(name).sessions.ID()
 	}
 	advance := &engine.Advance{By: 700 * time.Second}
 	must(t, c.node(lead), Proposal{Command: advance.AppendTo(nil)})
@@ -50,15 +50,15 @@ func TestAdvanceIsNotSilence(t *testing.T) {
 	}
 	for _, name := range founders {
 		must(t, c.node(name), Proposal{Command: publishCommand("after", name)})
-		if id := c.node(name).intake.ID(); id != ids[name] {
-			t.Errorf("%s has another intake, %d after %d", name, id, ids[name])
+		if id := c.node(name).sessions.ID(); id != ids[name] {
+			t.Errorf("%s has another session, %d after %d", name, id, ids[name])
 		}
 	}
 	c.agree()
 }
 
-// A node whose intake the cluster has closed opens another one and brings its next command in there.
-func TestClosedIntakeIsOpenedAnew(t *testing.T) {
+// A node whose session the cluster has closed opens another one and brings its next command in there.
+func TestClosedSessionIsReopened(t *testing.T) {
 	c := newCluster(t, nil)
 	c.start(founders...)
 	c.inSync(3)
@@ -66,9 +66,9 @@ func TestClosedIntakeIsOpenedAnew(t *testing.T) {
 	for _, name := range []string{lead, follower} {
 		n := c.node(name)
 		must(t, n, Proposal{Command: publishCommand("before", name)})
-		// What closes an intake: another opening of its node, or silence.
+		// What closes a session: another opening of its node, or silence.
 		opening := &engine.OpenIntake{Node: n.id, Nonce: 4711}
-		c.eventually("the intake to be closed", func() bool { // unless the leader changes
+		c.eventually("the session to be closed", func() bool { // unless the leader changes
 			closed := make(chan bool, 1)
 			c.node(c.leader()).replica.Service.Urge(opening, func(applied bool) { closed <- applied })
 			return <-closed
@@ -83,14 +83,14 @@ func TestClosedIntakeIsOpenedAnew(t *testing.T) {
 	c.agree()
 }
 
-// An idle node keeps its intake alive.
-func TestIdleIntakeIsKeptAlive(t *testing.T) {
-	c := newCluster(t, func(cfg *Config) { cfg.test.keepIntake = 20 * time.Millisecond })
+// An idle node keeps its session alive.
+func TestIdleSessionIsKeptAlive(t *testing.T) {
+	c := newCluster(t, func(cfg *Config) { cfg.test.keepAlive = 20 * time.Millisecond })
 	c.start(founders...)
 	c.inSync(3)
 	for _, name := range founders {
 		n := c.node(name)
-		from := n.intake.LowestNumber()
-		c.eventually(name+" to keep its intake alive", func() bool { return n.intake.LowestNumber() >= from+3 })
+		from := n.sessions.LowestNumber()
+		c.eventually(name+" to keep its session alive", func() bool { return n.sessions.LowestNumber() >= from+3 })
 	}
 }

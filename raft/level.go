@@ -14,8 +14,8 @@ import (
 // leader proposes only commands of the current level. An operator raises the level with a log entry, once every member has recently
 // reported support for it. A node whose release does not support the cluster's level can neither join nor start.
 
-// levelNewsMax is the maximum age of a member's reported feature level for Finalize to rely on it.
-const levelNewsMax = 3 * time.Second
+// levelStatusAgeMax is the maximum age of a member's reported feature level for Finalize to rely on it.
+const levelStatusAgeMax = 3 * time.Second
 
 // sameRelease is the remedy shown to a node whose release is too old.
 const sameRelease = "run the release that the other nodes run"
@@ -28,8 +28,8 @@ func (n *Node) levelMax() uint32 {
 	return engine.LevelMax()
 }
 
-// foundingLevel returns the feature level of a new cluster: the lowest that its peers support.
-func (n *Node) foundingLevel() uint32 {
+// bootstrapLevel returns the feature level of a new cluster: the lowest that its peers support.
+func (n *Node) bootstrapLevel() uint32 {
 	level := n.levelMax()
 	for _, s := range n.replica.Configuration().Servers {
 		if id := engine.NodeID(s.ID); id != n.id {
@@ -52,7 +52,7 @@ func (n *Node) levelOfAll() (uint32, error) {
 			continue
 		}
 		c, at := n.directory.Get(id)
-		if !c.LevelKnown() || at.IsZero() || now.Sub(at) > levelNewsMax {
+		if !c.LevelKnown() || at.IsZero() || now.Sub(at) > levelStatusAgeMax {
 			return 0, errs.New(errs.Precondition, "node %s is unreachable, so its feature level is unknown: start or remove it first", datadir.NameOf(id))
 		}
 		level = min(level, *c.Level)

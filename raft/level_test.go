@@ -99,8 +99,8 @@ func TestLevelRisesWhileANodeJoins(t *testing.T) {
 	c.leader()
 	n := c.node("n1")
 	newer, older := engine.LevelMax(), engine.LevelMax()-1
-	st := stranger{id: "n2.a", addr: c.addrs["n2"]}
-	n.directory.Put(directory.Card{ID: st.id, Level: &older}, n.now())
+	st := joiner{id: "n2.a", addr: c.addrs["n2"]}
+	n.directory.Put(directory.Status{ID: st.id, Level: &older}, n.now())
 	if n.admit(st) != nil {
 		t.Error("an older release was admitted")
 	}
@@ -114,7 +114,7 @@ func TestLevelRisesWhileANodeJoins(t *testing.T) {
 	if err := n.Finalize(testContext(t)); err != nil {
 		t.Error(err)
 	}
-	n.directory.Put(directory.Card{ID: st.id, Level: &newer}, n.now())
+	n.directory.Put(directory.Status{ID: st.id, Level: &newer}, n.now())
 	if f := n.admit(st); f == nil || f.Error() != nil {
 		t.Error("a node of this release was not admitted")
 	}

@@ -48,9 +48,9 @@ func (n *Node) Leave(ctx context.Context) error {
 // ErrNoMajority is returned by an operation that needs a majority of the voters when there is none.
 var ErrNoMajority = errors.New("a majority of the voters is unreachable or stopping")
 
-// silentLooks is the number of consecutive checks in which a node must be silent to count as down. One check is not enough: after this
+// silentChecks is the number of consecutive checks in which a node must be silent to count as down. One check is not enough: after this
 // process was paused, all nodes briefly seem silent.
-const silentLooks = 20
+const silentChecks = 20
 
 // whileMajority returns a context that is cancelled when this node and the available voters no longer form a majority.
 func (n *Node) whileMajority(ctx context.Context, there func(engine.NodeID) bool) (context.Context, context.CancelFunc) {
@@ -82,7 +82,7 @@ func (n *Node) whileMajority(ctx context.Context, there func(engine.NodeID) bool
 			if looks++; !missing(true) {
 				looks = 0
 			}
-			if looks == silentLooks || missing(false) {
+			if looks == silentChecks || missing(false) {
 				cancel(ErrNoMajority)
 			}
 		}
@@ -102,15 +102,15 @@ func (n *Node) Drain(ctx context.Context) error {
 	// Call Leave even if it has run before: the node may have rejoined the in-sync set since.
 	err := n.Leave(ctx)
 	// From here on, new requests are rejected and long polls return. Other accepted requests finish on the leader.
-	n.intake.Refuse(errs.Of(errs.Draining))
+	n.sessions.Refuse(errs.Of(errs.Draining))
 	if len(n.replica.Voters()) > 1 {
 		var stop context.CancelFunc
 		ctx, stop = n.whileMajority(ctx, func(id engine.NodeID) bool { return !n.directory.Refusing(id) })
 		defer stop()
 	}
-	for n.intake.Outstanding() > 0 {
+	for n.sessions.Outstanding() > 0 {
 		if perr := n.tasks.Sleep(ctx, drainPoll); perr != nil {
-			n.intake.Close(errs.Of(errs.Draining))
+			n.sessions.Close(errs.Of(errs.Draining))
 			return errors.Join(err, perr)
 		}
 	}
@@ -167,7 +167,7 @@ func (n *Node) leaveSet(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if _, err := n.intake.Do(ctx, c); err != nil {
+	if _, err := n.sessions.Do(ctx, c); err != nil {
 		return err
 	}
 	return nil
@@ -191,8 +191,8 @@ func (n *Node) Close() error {
 
 func (n *Node) close() error {
 	var errList []error
-	if n.intake != nil {
-		n.intake.Close(errs.Of(errs.Draining))
+	if n.sessions != nil {
+		n.sessions.Close(errs.Of(errs.Draining))
 	}
 	if n.replica != nil {
 		errList = append(errList, n.replica.Stop())

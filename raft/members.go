@@ -27,15 +27,15 @@ import (
 // Invitations are spread in the nodes' status messages, so any leader can take the next step. An operator's call returns after the
 // first step. A zone has one voter (decision 11): a second node stays a non-voter until the first is removed.
 
-// stranger is a node that has asked to join.
-type stranger struct {
+// joiner is a node that has asked to join.
+type joiner struct {
 	id   engine.NodeID
 	addr string
 	at   time.Time
 }
 
-// strangerLife is how long a join request stays valid. A waiting node repeats it twice a second.
-const strangerLife = 5 * time.Second
+// joinRequestLife is how long a join request stays valid. A waiting node repeats it twice a second.
+const joinRequestLife = 5 * time.Second
 
 // membershipEvery is how often the leader checks for a pending membership step.
 const membershipEvery = 200 * time.Millisecond
@@ -59,7 +59,7 @@ func (n *Node) stepMembership() {
 	}
 	for name := range n.directory.Invitations(now) {
 		if _, ok := voterOf[name]; ok {
-			n.directory.Settled(name)
+			n.directory.Uninvite(name)
 		}
 	}
 	if n.replica.OpenTerm() == 0 || n.draining.Load() || n.changing.Load() {
@@ -77,7 +77,7 @@ func (n *Node) stepMembership() {
 		at := n.mesh.At(peerID(id))
 		// Raft rejects duplicate addresses, so an address that another member had must wait until that member's entry is updated.
 		taken := slices.ContainsFunc(config.Servers, func(o hraft.Server) bool { return string(o.Address) == at })
-		if at != "" && !taken && at == n.told(peerID(id)) {
+		if at != "" && !taken && at == n.alternativeAddr(peerID(id)) {
 			moving = func() hraft.IndexFuture {
 				n.log.Info("member has moved", "node", id, "address", at)
 				return n.replica.Raft.AddNonvoter(s.ID, hraft.ServerAddress(at), 0, 0) // only updates the address: a voter stays a voter
@@ -96,7 +96,7 @@ func (n *Node) stepMembership() {
 		n.change("promoting", func() hraft.IndexFuture { return n.replica.Raft.AddVoter(s.ID, s.Address, 0, 0) })
 		return
 	}
-	for _, st := range n.strangersNow(now) {
+	for _, st := range n.pendingJoiners(now) {
 		if placeTaken(config.Servers, st) {
 			continue
 		}
@@ -113,7 +113,7 @@ func (n *Node) stepMembership() {
 
 // admit adds a joining node as a non-voter. It returns nil if the feature level has risen beyond the node's since it asked. The level
 // cannot rise after this check, because Finalize waits for the change in progress.
-func (n *Node) admit(st stranger) hraft.IndexFuture {
+func (n *Node) admit(st joiner) hraft.IndexFuture {
 	if c, _ := n.directory.Get(st.id); c.LevelKnown() && n.tooOld(*c.Level) {
 		return nil
 	}
@@ -121,7 +121,7 @@ func (n *Node) admit(st stranger) hraft.IndexFuture {
 }
 
 // placeTaken reports whether a joining node must wait because a member has its name or is still listed at its address.
-func placeTaken(members []hraft.Server, st stranger) bool {
+func placeTaken(members []hraft.Server, st joiner) bool {
 	return slices.ContainsFunc(members, func(s hraft.Server) bool {
 		return datadir.NameOf(engine.NodeID(s.ID)) == datadir.NameOf(st.id) || string(s.Address) == st.addr
 	})
@@ -158,14 +158,14 @@ func (n *Node) beginChange(ctx context.Context) error {
 	return nil
 }
 
-// strangersNow returns the nodes with an unexpired join request.
-func (n *Node) strangersNow(now time.Time) []stranger {
-	n.strangersMu.Lock()
-	defer n.strangersMu.Unlock()
-	var out []stranger
-	for name, s := range n.strangers {
-		if now.Sub(s.at) > strangerLife {
-			delete(n.strangers, name)
+// pendingJoiners returns the nodes with an unexpired join request.
+func (n *Node) pendingJoiners(now time.Time) []joiner {
+	n.joinersMu.Lock()
+	defer n.joinersMu.Unlock()
+	var out []joiner
+	for name, s := range n.joiners {
+		if now.Sub(s.at) > joinRequestLife {
+			delete(n.joiners, name)
 			continue
 		}
 		out = append(out, s)

@@ -196,7 +196,7 @@ func TestReplaceAWipedNodeUnderLoad(t *testing.T) {
 	c.inSync(3)
 	lead, victim := c.roles()
 	l := startLoad(t, 8, func() *Node { return c.node(lead) })
-	c.eventually("the log to be cut", func() bool { // the newcomer needs a snapshot, whoever leads then
+	c.eventually("the log to be cut", func() bool { // the joiner needs a snapshot, whoever leads then
 		for _, n := range c.all() {
 			if n.replica.Log.Shard.First() == 1 {
 				return false
@@ -232,7 +232,7 @@ func TestReplaceAWipedNodeUnderLoad(t *testing.T) {
 		t.Fatalf("after the replacement: %+v", s)
 	}
 	if first := c.node(victim).replica.Log.Shard.First(); first == 1 {
-		t.Fatal("the newcomer got the whole log: no snapshot was installed")
+		t.Fatal("the joiner got the whole log: no snapshot was installed")
 	}
 	c.agree()
 	l.check(c, c.node(victim))
@@ -286,7 +286,7 @@ func TestLatestIncarnationJoins(t *testing.T) {
 	c.start("n1")
 	c.leader()
 	n := c.node("n1")
-	var waiting []stranger
+	var waiting []joiner
 	c.eventually("somebody to wait", func() bool {
 		for _, id := range []engine.NodeID{"n2.a", "n2.b", "n2.c"} {
 			question, err := json.Marshal(introduction{Want: "join", ID: id, Zone: "zone-n2", Addr: c.addrs["n2"]})
@@ -297,7 +297,7 @@ func TestLatestIncarnationJoins(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		waiting = n.strangersNow(n.now())
+		waiting = n.pendingJoiners(n.now())
 		return len(waiting) > 0
 	})
 	if len(waiting) != 1 || waiting[0].id != "n2.c" {
@@ -305,7 +305,7 @@ func TestLatestIncarnationJoins(t *testing.T) {
 	}
 }
 
-// A leader that is cut off tells no newcomer that it is a member: the others may decide otherwise, and it would not ask again.
+// A leader that is cut off tells no joiner that it is a member: the others may decide otherwise, and it would not ask again.
 func TestAdmittedWhenCommitted(t *testing.T) {
 	w := newNetwork(t)
 	c := ruled(t, func(cfg *Config) { w.use(cfg); cfg.ZoneTimeout = time.Hour })
@@ -321,7 +321,7 @@ func TestAdmittedWhenCommitted(t *testing.T) {
 			t.Fatal(err)
 		}
 		var a introduction
-		if err := json.Unmarshal(answer, &a); err != nil || !a.Founded {
+		if err := json.Unmarshal(answer, &a); err != nil || !a.Bootstrapped {
 			t.Fatalf("%s: %v", answer, err)
 		}
 		return a.Admitted
@@ -341,7 +341,7 @@ func TestAdmittedWhenCommitted(t *testing.T) {
 	c.eventually("its admission", admitted)
 }
 
-// A zone that has a voter gets no second one: the newcomer stays a non-voter until the first is gone.
+// A zone that has a voter gets no second one: the joiner stays a non-voter until the first is gone.
 func TestOneVoterInAZone(t *testing.T) {
 	c := newCluster(t, nil)
 	c.start(founders...)
@@ -365,7 +365,7 @@ func TestOneVoterInAZone(t *testing.T) {
 		}
 		return Outsider
 	}
-	c.eventually("the newcomer to catch up", func() bool {
+	c.eventually("the joiner to catch up", func() bool {
 		l := c.node(c.leader()) // who knows how far the others are
 		id, ok := l.memberID("n4")
 		return ok && l.replica.Match(id) > 0 && l.replica.Match(id) == l.replica.Log.Last()
@@ -378,13 +378,13 @@ func TestOneVoterInAZone(t *testing.T) {
 		over := true
 		for _, n := range c.all() {
 			over = over && !n.directory.Invited("n4", n.now())
-			n.directory.Settled("n4")
+			n.directory.Uninvite("n4")
 		}
 		return over
 	})
 	c.stop(taken)
 	c.members(via.RemoveMember, taken)
-	c.eventually("the newcomer to vote", func() bool { return role() == Follower })
+	c.eventually("the joiner to vote", func() bool { return role() == Follower })
 	c.inSync(3)
 }
 
@@ -519,7 +519,7 @@ func TestTransferToAnAbsentNode(t *testing.T) {
 	c.makeLeader(other)
 	n = c.node(other)
 	for range 2 {
-		if err := probe(n).HandOn(testContext(t), gone); err == nil {
+		if err := probe(n).TransferTo(testContext(t), gone); err == nil {
 			t.Errorf("%s took over", away)
 		}
 	}
@@ -684,16 +684,16 @@ func TestUnheard(t *testing.T) {
 		{"configured", "listed", "listed", "listed"},
 		{"told", "listed", "listed", "told"},
 	} {
-		if e, o := unheard("configured", c.told, c.listed, even), unheard("configured", c.told, c.listed, odd); e != c.even || o != c.odd {
+		if e, o := chooseAddr("configured", c.told, c.listed, even), chooseAddr("configured", c.told, c.listed, odd); e != c.even || o != c.odd {
 			t.Errorf("told %q and listed %q: %q, then %q", c.told, c.listed, e, o)
 		}
 	}
 }
 
-// TestPlaceTaken: a newcomer waits for its name and for its address, so that the member that has left the address can be moved first.
+// TestPlaceTaken: a joiner waits for its name and for its address, so that the member that has left the address can be moved first.
 func TestPlaceTaken(t *testing.T) {
 	members := []hraft.Server{{ID: "n1.a", Address: "h1:1"}, {ID: "n2.b", Address: "h2:1"}}
-	for st, want := range map[stranger]bool{
+	for st, want := range map[joiner]bool{
 		{id: "n3.c", addr: "h3:1"}: false, {id: "n2.c", addr: "h3:1"}: true, {id: "n3.c", addr: "h2:1"}: true,
 	} {
 		if got := placeTaken(members, st); got != want {

@@ -78,7 +78,7 @@ func newMetrics(n *Node) *metrics {
 		gauge("tercet_stored_bytes", "Bytes of the message store on disk, including space not yet reclaimed. The write-ahead log takes up to 600 MiB more.", func() float64 {
 			return float64(n.replica.Engine.DiskUsage(0).Stored)
 		}),
-		gauge("tercet_requests_outstanding", "Commands accepted by this node that are waiting for an outcome.", func() float64 { return float64(n.intake.Outstanding()) }),
+		gauge("tercet_requests_outstanding", "Commands accepted by this node that are waiting for an outcome.", func() float64 { return float64(n.sessions.Outstanding()) }),
 		gauge("tercet_receives_parked", "Long polls waiting on this node as the leader.", func() float64 { return float64(n.replica.Service.Parked()) }),
 		gauge("tercet_unsettled_full", "1 while the cluster-wide limit on unacknowledged messages is reached, so that groups with many of them receive no new ones.", func() float64 { return oneIf(n.replica.Engine.Full()) }),
 		gauge("tercet_publishes_awaiting_zones", "Applied publishes that wait for the disks of the zones they require.", func() float64 { return float64(n.replica.Service.AwaitingZones()) }),

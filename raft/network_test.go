@@ -294,9 +294,9 @@ func TestFollowerThatDoesNotKeepUp(t *testing.T) {
 	results := make(chan result, 1<<10)
 	taken := 0
 	for refused := false; !refused; {
-		before := lead.intake.Outstanding()
+		before := lead.sessions.Outstanding()
 		lead.Submit(Proposal{Command: publishCommand("t", body)}, func(r Reply, err error) { results <- result{r, err} })
-		if refused = lead.intake.Outstanding() == before; !refused {
+		if refused = lead.sessions.Outstanding() == before; !refused {
 			taken++
 		}
 		if taken == cap(results) {

@@ -53,15 +53,15 @@ type testHooks struct {
 	forwardMax int
 	// levelMax, when not nil, is the highest feature level the node claims to know: an older release.
 	levelMax *uint32
-	// keepIntake overrides keepIntakeEvery, when not zero.
-	keepIntake time.Duration
-	// patience, if not zero, overrides Raft's timeouts. With a large value a node campaigns only when told to, and an isolated leader
+	// keepAlive overrides keepAliveEvery, when not zero.
+	keepAlive time.Duration
+	// raftTimeout, if not zero, overrides Raft's timeouts. With a large value a node campaigns only when told to, and an isolated leader
 	// does not step down.
-	patience time.Duration
+	raftTimeout time.Duration
 	// noWatermark acknowledges publishes once a majority has them, deliberately violating R4.
 	noWatermark bool
-	// evidence wraps the quorum check that reads wait for.
-	evidence func(replica.Evidence) replica.Evidence
+	// quorumCheck wraps the quorum check that reads wait for.
+	quorumCheck func(replica.QuorumCheck) replica.QuorumCheck
 }
 
 // A Node is one member of the cluster. Its methods may be called from any goroutine.
@@ -80,12 +80,12 @@ type Node struct {
 	parts     *partPacer
 
 	// replica is this node's member of the Raft group, and sessions holds its client sessions with that group.
-	replica *replica.Replica
-	intake  *proposal.Intakes
+	replica  *replica.Replica
+	sessions *proposal.Sessions
 
-	// reign is cancelled when this node learns that the leader has changed or that there is none.
-	reign    atomic.Pointer[context.Context]
-	endReign context.CancelFunc // used only by tick
+	// leaderCtx is cancelled when this node learns that the leader has changed or that there is none.
+	leaderCtx       atomic.Pointer[context.Context]
+	cancelLeaderCtx context.CancelFunc // used only by tick
 
 	// draining is set by Leave, drained by Drain.
 	draining, drained atomic.Bool
@@ -93,8 +93,8 @@ type Node struct {
 	changing          atomic.Bool // a membership change is under way
 	clusterID         atomic.Pointer[string]
 
-	// evidence wakes tick when a peer connection comes up or is refused.
-	evidence     chan struct{}
+	// peerEvents wakes tick when a peer connection comes up or is refused.
+	peerEvents   chan struct{}
 	exchangeKick chan struct{}
 
 	// listedAt is the index of the latest committed configuration known to list this node. After the start, only watchRemoval uses it.
@@ -109,12 +109,12 @@ type Node struct {
 	// asked holds the handlers set by OnAsk, by subject.
 	asked sync.Map // string → func([]byte) ([]byte, error)
 
-	strangersMu sync.Mutex
-	// strangers holds join requests by node name, so that if a waiting node is wiped, only its latest incarnation can join.
-	strangers map[string]stranger
+	joinersMu sync.Mutex
+	// joiners holds join requests by node name, so that if a waiting node is wiped, only its latest incarnation can join.
+	joiners map[string]joiner
 
-	foundingPtr atomic.Pointer[founding]
-	quiet       sync.Map // logEvery's key → time.Time of its last log line
+	bootstrapping atomic.Pointer[bootstrapView]
+	quiet         sync.Map // logEvery's key → time.Time of its last log line
 
 	tasks *tasks.Group
 	done  chan struct{}
@@ -177,8 +177,8 @@ func (c *Config) fill() error {
 	if c.test.fs == nil {
 		c.test.fs, c.test.oneDisk = vfs.Default, true
 	}
-	if c.test.keepIntake == 0 {
-		c.test.keepIntake = keepIntakeEvery
+	if c.test.keepAlive == 0 {
+		c.test.keepAlive = keepAliveEvery
 	}
 	if c.test.wall == nil {
 		c.test.wall = time.Now
@@ -195,11 +195,11 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	}
 	n := &Node{
 		cfg: cfg, log: cfg.Logger.Named("raft").With("node", cfg.Name),
-		evidence: make(chan struct{}, 1), exchangeKick: make(chan struct{}, 1),
-		strangers: make(map[string]stranger), tasks: tasks.New(), done: make(chan struct{}),
+		peerEvents: make(chan struct{}, 1), exchangeKick: make(chan struct{}, 1),
+		joiners: make(map[string]joiner), tasks: tasks.New(), done: make(chan struct{}),
 		parts: newPartPacer(),
 	}
-	n.beginReign()
+	n.resetLeaderCtx()
 	if err := n.start(ctx); err != nil {
 		n.setErr(err)
 		return nil, errors.Join(err, n.Close())
@@ -228,15 +228,15 @@ func (n *Node) start(ctx context.Context) error {
 		return err
 	}
 	n.mesh = peer.New(peer.Options{ID: peerID(n.id), Zone: cfg.Zone, Cluster: n.dir.Identity.Cluster, Listener: listener,
-		TLS: cfg.PeerTLS, Enrol: cfg.Enrol, Admit: admitPeer, Dial: cfg.test.dial, Told: n.told, Logger: n.log, Observe: n.observe, Take: n.take, Forward: n.forward, Introduce: n.introduce,
+		TLS: cfg.PeerTLS, Enrol: cfg.Enrol, Admit: admitPeer, Dial: cfg.test.dial, Told: n.alternativeAddr, Logger: n.log, Observe: n.observe, Take: n.take, Forward: n.forward, Introduce: n.introduce,
 		ForwardMax: cfg.test.forwardMax})
 	if err := n.openStorage(); err != nil {
 		return err
 	}
-	n.intake = proposal.NewIntakes(proposal.IntakeOptions{Self: n.id, Leader: n.replica.Service, Mesh: n.mesh, Release: n.release,
+	n.sessions = proposal.NewSessions(proposal.SessionOptions{Self: n.id, Leader: n.replica.Service, Mesh: n.mesh, Release: n.release,
 		BytesMax: n.queueBytes(), ParkSlice: cfg.test.parkSlice})
 	n.mesh.Start()
-	if err := n.takePart(ctx); err != nil {
+	if err := n.enterCluster(ctx); err != nil {
 		return err
 	}
 	if err := n.replica.Start(); err != nil {
@@ -247,9 +247,9 @@ func (n *Node) start(ctx context.Context) error {
 	n.tasks.Go(n.exchange)
 	n.tasks.Go(n.saveDirectory)
 	n.tasks.Go(n.watchRemoval)
-	n.tasks.Go(func() { n.intake.Run(n.tasks.Done()) })
+	n.tasks.Go(func() { n.sessions.Run(n.tasks.Done()) })
 	if n.cfg.test.parkSlice == 0 {
-		n.tasks.Go(func() { n.intake.Renewals(n.tasks.Done()) })
+		n.tasks.Go(func() { n.sessions.Renewals(n.tasks.Done()) })
 	}
 	return nil
 }
@@ -290,10 +290,10 @@ func (n *Node) openStorage() error {
 		ID: n.id, Addr: cfg.PeerAddr, Store: store, WAL: n.wal, Mesh: n.mesh, Directory: n.directory,
 		ZoneTimeout: cfg.ZoneTimeout, Publishes: cfg.Durability.require(), QueueBytes: n.queueBytes(),
 		Wall: cfg.test.wall, VirtualClock: cfg.VirtualClock, Logger: n.log, Metrics: n.metrics.replica, Fatal: n.fatal,
-		OnConfiguration: n.syncPeers, OnApplied: n.applied, OnStall: n.exchangeNow, Tick: func() { n.intake.Tick() }, FirstLevel: n.foundingLevel,
+		OnConfiguration: n.syncPeers, OnApplied: n.applied, OnStall: n.exchangeNow, Tick: func() { n.sessions.Tick() }, FirstLevel: n.bootstrapLevel,
 		Bootstrapping: func() bool { return n.clusterID.Load() == nil },
-		Test: replica.TestHooks{Patience: cfg.test.patience, KeepLogBytes: cfg.test.keepLogBytes, InstallGrace: cfg.test.installGrace,
-			NoWatermark: cfg.test.noWatermark, Evidence: cfg.test.evidence}})
+		Test: replica.TestHooks{RaftTimeout: cfg.test.raftTimeout, KeepLogBytes: cfg.test.keepLogBytes, InstallGrace: cfg.test.installGrace,
+			NoWatermark: cfg.test.noWatermark, QuorumCheck: cfg.test.quorumCheck}})
 	if _, newer := errors.AsType[*engine.UnknownError](err); newer {
 		return &StartError{Kind: ErrForeign, Message: fmt.Sprintf("%s holds data of a newer release", cfg.Dir), Remedy: sameRelease, Cause: err}
 	}
@@ -319,23 +319,23 @@ func (n *Node) queueBytes() int64 {
 	return max(n.cfg.MemoryBudget/8, 16<<20)
 }
 
-// told returns an alternative address to try for a node that may have moved from its configured one.
-func (n *Node) told(id peer.ID) string {
-	card, heard := n.directory.Get(engine.NodeID(id))
+// alternativeAddr returns an alternative address to try for a node that may have moved from its configured one.
+func (n *Node) alternativeAddr(id peer.ID) string {
+	status, heard := n.directory.Get(engine.NodeID(id))
 	if !heard.IsZero() {
-		return card.Peer
+		return status.Peer
 	}
 	listed := ""
 	if i := slices.IndexFunc(n.cfg.Peers, func(p Peer) bool { return p.Name == id.Name() }); i >= 0 {
 		listed = n.cfg.Peers[i].Addr
 	}
-	return unheard(n.mesh.Peers()[id], card.Peer, listed, n.now())
+	return chooseAddr(n.mesh.Peers()[id], status.Peer, listed, n.now())
 }
 
-// unheard picks the alternative address of a node that has sent no status since this process started. told is the address that it
+// chooseAddr picks the alternative address of a node that has sent no status since this process started. told is the address that it
 // reported before the restart, and listed the one in Config.Peers; either may be empty. listed is newer if all nodes moved at once,
 // while told is usually newer if it differs from configured. If members swapped addresses, either can be right, so the two alternate.
-func unheard(configured, told, listed string, now time.Time) string {
+func chooseAddr(configured, told, listed string, now time.Time) string {
 	if listed != "" && (told == "" || told == configured || now.Unix()%2 == 0) {
 		return listed
 	}
@@ -356,7 +356,7 @@ func (n *Node) observe(e peer.Event) {
 		return
 	}
 	select {
-	case n.evidence <- struct{}{}:
+	case n.peerEvents <- struct{}{}:
 	default:
 	}
 }

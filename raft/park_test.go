@@ -289,7 +289,7 @@ func TestNoWakeUpIsLost(t *testing.T) {
 	})
 	cancel()
 	wg.Wait()
-	c.eventually("an empty lot", func() bool { return c.parked() == 0 })
+	c.eventually("no long poll to wait", func() bool { return c.parked() == 0 })
 }
 
 // Each cause that makes a message deliverable wakes a receive that waits, though nothing else happens.

@@ -17,7 +17,7 @@ func (n *Node) Propose(ctx context.Context, p Proposal) (Reply, error) {
 	if err != nil {
 		return Reply{}, err
 	}
-	reply, refused := n.intake.Do(ctx, c)
+	reply, refused := n.sessions.Do(ctx, c)
 	if refused != nil {
 		return Reply{}, n.explain(refused)
 	}
@@ -48,7 +48,7 @@ func (n *Node) Submit(p Proposal, done func(Reply, error)) {
 		done(Reply{}, err)
 		return
 	}
-	n.intake.Submit(c, func(c *proposal.Call) {
+	n.sessions.Submit(c, func(c *proposal.Call) {
 		switch reply, refused := c.Outcome(); {
 		case refused != nil:
 			done(Reply{}, n.explain(refused))

@@ -54,7 +54,7 @@ func (n *Node) toLeader(leader engine.NodeID) (*peer.Conn, error) {
 
 // askLeader forwards a read to the leader, and cancels it if the leader changes.
 func (n *Node) askLeader(ctx context.Context, leader engine.NodeID, body []byte) ([]byte, error) {
-	reign := *n.reign.Load()
+	leaderCtx := *n.leaderCtx.Load()
 	conn, err := n.toLeader(leader)
 	if err != nil {
 		return nil, err
@@ -64,7 +64,7 @@ func (n *Node) askLeader(ctx context.Context, leader engine.NodeID, body []byte)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(reign, cancel)()
+	defer context.AfterFunc(leaderCtx, cancel)()
 	return conn.Call(ctx, kindQuery, 0, body)
 }
 

@@ -49,7 +49,7 @@ func recoverDir(files disk.FS, store vfs.FS, dir string, force bool) (report Rec
 		return report, err
 	}
 	defer func() { err = errors.Join(err, d.Close()) }()
-	defer func() { err = errors.Join(err, d.GiveBack()) }()
+	defer func() { err = errors.Join(err, d.RestoreOwner()) }()
 	self := d.Identity.ID()
 	w, err := wal.Open(wal.Options{Dir: d.Join(datadir.WALDirName), FS: files, Prefill: -1})
 	if err != nil {

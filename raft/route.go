@@ -11,9 +11,9 @@ import (
 // policyEvery is how often the in-sync policy, the disk stall watchdog and the route to the leader are updated.
 const policyEvery = 25 * time.Millisecond
 
-// keepIntakeEvery is how long a client session may be idle before the node sends a keep-alive command. The cluster closes a session
+// keepAliveEvery is how long a client session may be idle before the node sends a keep-alive command. The cluster closes a session
 // after limits.IntakeSilenceMax.
-const keepIntakeEvery = limits.IntakeSilenceMax / 5
+const keepAliveEvery = limits.IntakeSilenceMax / 5
 
 // tick runs the node's periodic checks, and runs them early when a peer connection comes up or is refused.
 func (n *Node) tick() {
@@ -24,11 +24,11 @@ func (n *Node) tick() {
 		case <-n.tasks.Done():
 			return
 		case <-t.C:
-		case <-n.evidence:
+		case <-n.peerEvents:
 		}
 		n.replica.Tick(n.draining.Load())
 		n.updateRoute()
-		n.intake.KeepAlive(n.cfg.test.keepIntake)
+		n.sessions.KeepAlive(n.cfg.test.keepAlive)
 		n.stepMembership()
 	}
 }
@@ -38,7 +38,7 @@ func (n *Node) updateRoute() {
 	node := n.replica.RaftLeader()
 	if node != n.shownLeader {
 		n.shownLeader = node
-		n.beginReign()
+		n.resetLeaderCtx()
 	}
 	if node == n.id && n.replica.Stalled() {
 		node = ""
@@ -52,18 +52,18 @@ func (n *Node) updateRoute() {
 			node = id
 		}
 	}
-	n.intake.SetRoute(r)
+	n.sessions.SetRoute(r)
 	if node != "" {
-		n.intake.Open(r)
+		n.sessions.Open(r)
 	}
 }
 
-// beginReign cancels the previous leader's context and creates one for the current leader.
-func (n *Node) beginReign() {
-	if n.endReign != nil {
-		n.endReign()
+// resetLeaderCtx cancels the previous leader's context and creates one for the current leader.
+func (n *Node) resetLeaderCtx() {
+	if n.cancelLeaderCtx != nil {
+		n.cancelLeaderCtx()
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	n.reign.Store(&ctx)
-	n.endReign = cancel
+	n.leaderCtx.Store(&ctx)
+	n.cancelLeaderCtx = cancel
 }

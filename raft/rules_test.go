@@ -16,7 +16,7 @@ import (
 	"tercet.dev/tercet/raft/internal/replica"
 )
 
-// In these tests leaders change when the test says so (testHooks.patience), and what is told to a node, or applied by it,
+// In these tests leaders change when the test says so (testHooks.raftTimeout), and what is told to a node, or applied by it,
 // is held up where it matters. Each rule is kept once, and broken once: then the same scenario has to show what the rule
 // is for.
 
@@ -26,7 +26,7 @@ func ruled(t *testing.T, tweak func(*Config)) *cluster {
 	m := newMachines(1)
 	c := newCluster(t, func(cfg *Config) {
 		m.use(cfg)
-		cfg.WALSegmentSize, cfg.test.patience = 4<<20, time.Hour
+		cfg.WALSegmentSize, cfg.test.raftTimeout = 4<<20, time.Hour
 		if tweak != nil {
 			tweak(cfg)
 		}
@@ -118,7 +118,7 @@ func TestRuleOfAcknowledgingWithoutALeader(t *testing.T) {
 		acked <- r
 	})
 	c.eventually("the publish to wait for n3", func() bool { return lead.replica.Service.AwaitingZones() == 1 })
-	lead.intake.SetRoute(proposal.Route{})
+	lead.sessions.SetRoute(proposal.Route{})
 	lead.replica.Service.Advance()
 	select {
 	case r := <-acked:
@@ -183,7 +183,7 @@ func TestRuleOfReading(t *testing.T) {
 					return
 				}
 				cfg.ZoneTimeout = time.Hour // it proposes nothing by itself
-				cfg.test.evidence = func(wait replica.Evidence) replica.Evidence {
+				cfg.test.quorumCheck = func(wait replica.QuorumCheck) replica.QuorumCheck {
 					return func(ctx context.Context, since time.Time) error {
 						asked.Add(1)
 						if !kept {
@@ -226,14 +226,14 @@ func TestRuleOfReading(t *testing.T) {
 			before := asked.Load()
 			counted := make(chan uint64, 1)
 			go func() { counted <- count(t, old, "t") }()
-			c.eventually("the old leader to look for evidence", func() bool { return asked.Load() > before })
+			c.eventually("the old leader to start a quorum check", func() bool { return asked.Load() > before })
 			polled := propose(t, old, receive("g", 1))
 			if !kept {
 				if n := <-counted; n != 2 {
-					t.Errorf("without evidence it counts %d messages", n)
+					t.Errorf("without a quorum check it counts %d messages", n)
 				}
 				if r := <-polled; len(r.Deliveries) != 0 {
-					t.Errorf("without evidence it gives %+v", r.Deliveries)
+					t.Errorf("without a quorum check it gives %+v", r.Deliveries)
 				}
 				return
 			}

@@ -37,7 +37,7 @@ func (n *Node) Status() Status {
 		node := NodeStatus{ID: name, Incarnation: incarnation, Zone: n.directory.Zone(id), Peer: string(server.Address),
 			HTTP: c.HTTP, Valkey: c.Valkey, Role: Follower, Unreachable: slices.Contains(q.unreachable, id)}
 		node.InSync = slices.Contains(set.Nodes, id) && (!node.Unreachable || !q.lost())
-		if n.now().Sub(at) < diskNewsMax {
+		if n.now().Sub(at) < diskStatusAgeMax {
 			node.DiskFree, node.DiskFull = c.Free, c.DiskFull()
 		}
 		switch {
@@ -128,7 +128,7 @@ func (n *Node) notReady() *errs.Error {
 		return errs.New(errs.Overloaded, "the disk is stalled")
 	case n.clusterID.Load() == nil:
 		return errs.New(errs.NoLeader, "the cluster is not bootstrapped yet")
-	case !n.intake.IsOpen():
+	case !n.sessions.IsOpen():
 		return errs.New(errs.NoLeader, "this node has no session with a leader yet")
 	}
 	leader := n.replica.RaftLeader()
@@ -145,11 +145,11 @@ func (n *Node) notReady() *errs.Error {
 			return errs.New(errs.NoLeader, "this node cannot reach the leader")
 		}
 		// Compare with the leader's position too, because the log of a node that was down is also behind.
-		card, at := n.directory.Get(id)
+		status, at := n.directory.Get(id)
 		if at.IsZero() {
 			return errs.New(errs.NoLeader, "this node has not received the leader's log position yet")
 		}
-		last = max(last, card.Applied)
+		last = max(last, status.Applied)
 	}
 	if applied, _ := n.replica.Engine.Applied(); last > applied+readyLagMax {
 		return errs.New(errs.Overloaded, "this node is catching up")

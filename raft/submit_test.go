@@ -113,7 +113,7 @@ func TestSubmitThroughElections(t *testing.T) {
 				return
 			case <-time.After(200 * time.Microsecond):
 			}
-			for i%100 == 0 && c.node(stay).intake.Outstanding() > 10_000 { // more would be refused
+			for i%100 == 0 && c.node(stay).sessions.Outstanding() > 10_000 { // more would be refused
 				<-time.After(time.Millisecond)
 			}
 			for k := range pipelines {

@@ -31,8 +31,8 @@ func readGroupCommand(group string, count uint64, keys ...string) []byte {
 // it, and nothing of it stays in the lines of the others.
 func TestParkedReadOfSeveralStreams(t *testing.T) {
 	c := newCluster(t, func(cfg *Config) {
-		cfg.test.parkSlice = time.Hour                 // none is on its way back when an entry comes
-		cfg.test.forwardMax = proposal.RidersAlone / 2 // what waits takes no place from others
+		cfg.test.parkSlice = time.Hour               // none is on its way back when an entry comes
+		cfg.test.forwardMax = proposal.WakeBatch / 2 // what waits takes no place from others
 	})
 	c.start(founders...)
 	c.inSync(3)
@@ -87,7 +87,7 @@ func TestParkedReadOfSeveralStreams(t *testing.T) {
 		t.Errorf("when its time was over: %+v, %v", r.r, r.err)
 	}
 	var all []chan result
-	for i := range proposal.RidersAlone + 1 {
+	for i := range proposal.WakeBatch + 1 {
 		all = append(all, wait(i+1, "a", "b"))
 	}
 	must(t, c.node(lead), Proposal{Command: (&engine.StreamGroup{Op: engine.GroupDestroy, Key: "b", Group: "g"}).AppendTo(nil)})

@@ -88,7 +88,7 @@ func TestAllWithAZoneLostAfterProposing(t *testing.T) {
 	if len(got.Deliveries) != 1 {
 		t.Fatalf("%+v", got)
 	}
-	c.eventually("nothing waiting for the lost zone", func() bool { n.replica.Service.Advance(); return n.intake.Outstanding() == 0 })
+	c.eventually("nothing waiting for the lost zone", func() bool { n.replica.Service.Advance(); return n.sessions.Outstanding() == 0 })
 }
 
 // Durability all as the node's default.

@@ -155,7 +155,7 @@ func (c *Conn) dispatch(f frame) error {
 	return nil
 }
 
-// quiet reports whether a connection ended for an ordinary reason, such as a close by either end, that needs no warning.
-func quiet(err error) bool {
+// isOrdinaryClose reports whether a connection ended for an ordinary reason, such as a close by either end, that needs no warning.
+func isOrdinaryClose(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) || errors.Is(err, errLinger) || errors.Is(err, ErrClosed) || errors.Is(err, ErrRemoved)
 }

@@ -224,7 +224,7 @@ func (l *Link) run(ctx context.Context) {
 		if ctx.Err() != nil {
 			break
 		}
-		if quiet(err) {
+		if isOrdinaryClose(err) {
 			log.Info("connection ended", "error", err)
 		} else {
 			log.Warn("connection lost", "error", err)

@@ -115,17 +115,17 @@ func (o *Options) fill() {
 
 // Mesh is one node's connections to all others. Its methods may be called from any goroutine.
 type Mesh struct {
-	o      Options
-	log    hclog.Logger
-	ctx    context.Context // ends when the mesh closes
-	cancel context.CancelFunc
-	wg     sync.WaitGroup
-	born   time.Time
+	o       Options
+	log     hclog.Logger
+	ctx     context.Context // ends when the mesh closes
+	cancel  context.CancelFunc
+	wg      sync.WaitGroup
+	created time.Time
 
-	forwarding   atomic.Int64 // number of forwarded requests in progress
-	forwardBytes atomic.Int64 // total size of those requests
-	nextForward  atomic.Uint64
-	turnedAway   atomic.Int64 // when a rejected connection was last logged, in Unix nanoseconds
+	forwarding     atomic.Int64 // number of forwarded requests in progress
+	forwardBytes   atomic.Int64 // total size of those requests
+	nextForward    atomic.Uint64
+	rejectLoggedAt atomic.Int64 // when a rejected connection was last logged, in Unix nanoseconds
 
 	handlers sync.Map // uint16 → Handler
 
@@ -153,7 +153,7 @@ type linkKey struct {
 // New makes a mesh that neither dials nor accepts until Start. It owns o.Listener.
 func New(o Options) *Mesh {
 	o.fill()
-	m := &Mesh{o: o, log: o.Logger.Named("peer"), born: time.Now()}
+	m := &Mesh{o: o, log: o.Logger.Named("peer"), created: time.Now()}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.mu.cluster = o.Cluster
 	m.mu.peers = make(map[ID]string)
@@ -176,7 +176,7 @@ func (m *Mesh) Start() {
 	m.mu.started = true
 	m.wg.Add(2)
 	go m.accept()
-	go m.keep()
+	go m.keepAlive()
 	m.relink()
 }
 
@@ -378,7 +378,7 @@ func (m *Mesh) LastHeard(id ID) time.Time {
 	if at == nil || at.Load() == 0 {
 		return time.Time{}
 	}
-	return m.born.Add(time.Duration(at.Load()))
+	return m.created.Add(time.Duration(at.Load()))
 }
 
 // Connected reports whether a control connection to the node is established.
@@ -405,10 +405,10 @@ func (m *Mesh) observe(e Event) {
 }
 
 // clock returns the monotonic nanoseconds since the mesh was created, a timestamp that can be stored atomically.
-func (m *Mesh) clock() int64 { return int64(time.Since(m.born)) }
+func (m *Mesh) clock() int64 { return int64(time.Since(m.created)) }
 
-// hearing records that a node is active now, and returns its last-activity timestamp for a connection to update.
-func (m *Mesh) hearing(id ID) *atomic.Int64 {
+// markActive records that a node is active now, and returns its last-activity timestamp for a connection to update.
+func (m *Mesh) markActive(id ID) *atomic.Int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	at := m.mu.heard[id]
@@ -482,8 +482,8 @@ func (m *Mesh) newWire(nc net.Conn, p Purpose) *wire {
 	return w
 }
 
-// judge applies the admission rules to the other end's handshake.
-func (m *Mesh) judge(h Hello, nc net.Conn) *RefusedError {
+// checkHello applies the admission rules to the other end's handshake.
+func (m *Mesh) checkHello(h Hello, nc net.Conn) *RefusedError {
 	if h.ID == m.o.ID {
 		return &RefusedError{Code: RefusedIdentity, Reason: fmt.Sprintf("%s is this node itself", h.ID)}
 	}
@@ -492,7 +492,7 @@ func (m *Mesh) judge(h Hello, nc net.Conn) *RefusedError {
 		cluster, names := m.mu.cluster, m.mu.names
 		m.mu.Unlock()
 		// names is safe to read without the lock: SetPeers replaces the map and never modifies it.
-		if refused := judge(h, cluster, names); refused != nil {
+		if refused := checkIdentity(h, cluster, names); refused != nil {
 			return refused
 		}
 	}
@@ -535,7 +535,7 @@ func (m *Mesh) dial(ctx context.Context, target ID, address string, purpose Purp
 		}
 		nc = tc
 	}
-	h, version, err := m.greet(nc, target, purpose)
+	h, version, err := m.clientHandshake(nc, target, purpose)
 	if err != nil {
 		_ = nc.Close()
 		return nil, err
@@ -546,7 +546,7 @@ func (m *Mesh) dial(ctx context.Context, target ID, address string, purpose Purp
 	}
 	_ = nc.SetDeadline(time.Time{})
 	w := m.newWire(nc, purpose)
-	w.also.Store(m.hearing(h.ID))
+	w.nodeHeard.Store(m.markActive(h.ID))
 	c := &Conn{wire: w, purpose: purpose, remote: Remote{
 		ID: h.ID, Zone: h.Zone, Cluster: h.Cluster, Address: nc.RemoteAddr().String(), Version: version,
 	}}
@@ -560,8 +560,8 @@ func (m *Mesh) dial(ctx context.Context, target ID, address string, purpose Purp
 	return c, nil
 }
 
-// greet is the dialling side of the handshake.
-func (m *Mesh) greet(nc net.Conn, target ID, purpose Purpose) (Hello, uint16, error) {
+// clientHandshake is the dialling side of the handshake.
+func (m *Mesh) clientHandshake(nc net.Conn, target ID, purpose Purpose) (Hello, uint16, error) {
 	mine := Hello{Newest: VersionNewest, Oldest: VersionOldest, Purpose: purpose,
 		Cluster: m.Cluster(), ID: m.o.ID, Zone: m.o.Zone, Target: target}
 	if err := writeFrame(nc, kindHello, mine.encode()); err != nil {
@@ -592,7 +592,7 @@ func (m *Mesh) greet(nc net.Conn, target ID, purpose Purpose) (Hello, uint16, er
 			return &RefusedError{Code: RefusedTarget, Reason: fmt.Sprintf("dialled %s, reached %s", target, h.ID)}
 		}
 		h.Purpose = purpose
-		return m.judge(h, nc)
+		return m.checkHello(h, nc)
 	}()
 	if refused != nil {
 		_ = writeFrame(nc, kindRefuse, encodeRefusal(refused)) // so that the other end logs it too
@@ -633,9 +633,9 @@ func (m *Mesh) accept() {
 			continue
 		}
 		pause = m.o.RedialMin
-		from := machineOf(nc.RemoteAddr())
+		from := sourceKey(nc.RemoteAddr())
 		m.mu.Lock()
-		full := m.mu.sessions >= m.o.SessionsMax || m.mu.greeting[from] >= greetingMax
+		full := m.mu.sessions >= m.o.SessionsMax || m.mu.greeting[from] >= handshakesMax
 		closed := m.mu.closed
 		if !full && !closed {
 			m.mu.sessions++
@@ -645,14 +645,14 @@ func (m *Mesh) accept() {
 		m.mu.Unlock()
 		if full || closed {
 			if full {
-				m.seldom(hclog.Warn, "connection rejected: too many connections", "from", nc.RemoteAddr().String(), "max", m.o.SessionsMax)
+				m.logRejected(hclog.Warn, "connection rejected: too many connections", "from", nc.RemoteAddr().String(), "max", m.o.SessionsMax)
 			}
 			_ = nc.Close()
 			continue
 		}
 		go func() {
 			defer m.wg.Done()
-			m.serve(nc, sync.OnceFunc(func() { m.greeted(from) }))
+			m.serve(nc, sync.OnceFunc(func() { m.endHandshake(from) }))
 			m.mu.Lock()
 			m.mu.sessions--
 			m.mu.Unlock()
@@ -660,11 +660,11 @@ func (m *Mesh) accept() {
 	}
 }
 
-// greetingMax limits concurrent handshakes per source address, so that one unauthenticated client cannot use up all connection slots.
-const greetingMax = 64
+// handshakesMax limits concurrent handshakes per source address, so that one unauthenticated client cannot use up all connection slots.
+const handshakesMax = 64
 
-// machineOf returns the key under which an address's handshakes are limited: its IP address, or its /64 prefix for IPv6.
-func machineOf(a net.Addr) string {
+// sourceKey returns the key under which an address's handshakes are limited: its IP address, or its /64 prefix for IPv6.
+func sourceKey(a net.Addr) string {
 	at, err := netip.ParseAddrPort(a.String())
 	if err != nil {
 		return a.String()
@@ -676,7 +676,7 @@ func machineOf(a net.Addr) string {
 	return ip.String()
 }
 
-func (m *Mesh) greeted(from string) {
+func (m *Mesh) endHandshake(from string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.mu.greeting[from]--; m.mu.greeting[from] == 0 {
@@ -684,13 +684,13 @@ func (m *Mesh) greeted(from string) {
 	}
 }
 
-// turnedAwayEvery is the minimum interval between warnings about rejected connections, which are retried constantly.
-const turnedAwayEvery = time.Second
+// rejectLogEvery is the minimum interval between warnings about rejected connections, which are retried constantly.
+const rejectLogEvery = time.Second
 
-// seldom logs a rejected connection. Warnings are rate-limited.
-func (m *Mesh) seldom(level hclog.Level, msg string, args ...any) {
-	last, now := m.turnedAway.Load(), time.Now().UnixNano()
-	if level < hclog.Warn || now-last >= int64(turnedAwayEvery) && m.turnedAway.CompareAndSwap(last, now) {
+// logRejected logs a rejected connection. Warnings are rate-limited.
+func (m *Mesh) logRejected(level hclog.Level, msg string, args ...any) {
+	last, now := m.rejectLoggedAt.Load(), time.Now().UnixNano()
+	if level < hclog.Warn || now-last >= int64(rejectLogEvery) && m.rejectLoggedAt.CompareAndSwap(last, now) {
 		m.log.Log(level, msg, args...)
 	}
 }
@@ -705,7 +705,7 @@ func (m *Mesh) serve(nc net.Conn, greeted func()) {
 	if m.o.TLS != nil {
 		tc := tls.Server(nc, m.o.TLS)
 		if err := tc.HandshakeContext(m.ctx); err != nil {
-			m.seldom(hclog.Warn, "connection without a valid certificate", "from", nc.RemoteAddr().String(), "error", err)
+			m.logRejected(hclog.Warn, "connection without a valid certificate", "from", nc.RemoteAddr().String(), "error", err)
 			if plain, ok := errors.AsType[tls.RecordHeaderError](err); ok && plain.Conn != nil {
 				// Without this, a node that was started without its token sees only EOF.
 				_ = writeFrame(nc, kindRefuse, encodeRefusal(&RefusedError{Code: RefusedPlaintext, Reason: "this cluster requires TLS between nodes"}))
@@ -723,15 +723,15 @@ func (m *Mesh) serve(nc net.Conn, greeted func()) {
 		}
 		nc = tc
 	}
-	h, version, err := m.welcome(nc)
+	h, version, err := m.serverHandshake(nc)
 	if err != nil {
 		_ = nc.Close()
-		if m.ctx.Err() == nil && !quiet(err) {
+		if m.ctx.Err() == nil && !isOrdinaryClose(err) {
 			level := hclog.Warn
 			if m.forming(err) {
 				level = hclog.Debug
 			}
-			m.seldom(level, "connection refused", "from", nc.RemoteAddr().String(), "node", string(h.ID), "zone", h.Zone, "error", err)
+			m.logRejected(level, "connection refused", "from", nc.RemoteAddr().String(), "node", string(h.ID), "zone", h.Zone, "error", err)
 		}
 		return
 	}
@@ -744,7 +744,7 @@ func (m *Mesh) serve(nc net.Conn, greeted func()) {
 	s.ctx, s.cancel = context.WithCancel(m.ctx)
 	w.onEnd = s.cancel
 	if h.Purpose != Introduction {
-		w.also.Store(m.hearing(h.ID))
+		w.nodeHeard.Store(m.markActive(h.ID))
 		m.wake(h.ID)
 	}
 	if !m.adopt(w, nil) {
@@ -754,13 +754,13 @@ func (m *Mesh) serve(nc net.Conn, greeted func()) {
 	m.wg.Add(1)
 	go func() { defer m.wg.Done(); w.writeLoop() }()
 	s.readLoop()
-	if err := w.reason(); m.ctx.Err() == nil && !quiet(err) {
+	if err := w.reason(); m.ctx.Err() == nil && !isOrdinaryClose(err) {
 		m.log.Warn("incoming connection ended", "peer", string(h.ID), "purpose", h.Purpose.String(), "error", err)
 	}
 }
 
-// welcome is the accepting side of the handshake. It allocates only a small, fixed buffer for the unauthenticated peer.
-func (m *Mesh) welcome(nc net.Conn) (Hello, uint16, error) {
+// serverHandshake is the accepting side of the handshake. It allocates only a small, fixed buffer for the unauthenticated peer.
+func (m *Mesh) serverHandshake(nc net.Conn) (Hello, uint16, error) {
 	f, err := readFrame(bufio.NewReaderSize(nc, helloMax+headerSize), helloMax)
 	if err != nil {
 		return Hello{}, 0, err
@@ -786,7 +786,7 @@ func (m *Mesh) welcome(nc net.Conn) (Hello, uint16, error) {
 	if h.Target != m.o.ID && (h.Target != "" || h.Purpose != Introduction) {
 		return refuse(h, &RefusedError{Code: RefusedTarget, Reason: fmt.Sprintf("%s was dialled, this is %s", h.Target, m.o.ID)})
 	}
-	if refused := m.judge(h, nc); refused != nil {
+	if refused := m.checkHello(h, nc); refused != nil {
 		return refuse(h, refused)
 	}
 	mine := Hello{Newest: version, Oldest: version, Purpose: h.Purpose,
@@ -805,8 +805,8 @@ func (m *Mesh) wake(id ID) {
 	}
 }
 
-// keep pings idle connections and closes those that stay silent.
-func (m *Mesh) keep() {
+// keepAlive pings idle connections and closes those that stay silent.
+func (m *Mesh) keepAlive() {
 	defer m.wg.Done()
 	t := time.NewTicker(max(m.o.KeepAlive/2, time.Millisecond))
 	defer t.Stop()

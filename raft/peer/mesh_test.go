@@ -406,7 +406,7 @@ func (l *strangers) Accept() (net.Conn, error) {
 
 // TestHandshakesAreBounded: one address that begins handshakes and ends none leaves room for others, and sessions do not count among them.
 func TestHandshakesAreBounded(t *testing.T) {
-	const most = 2*greetingMax + 8
+	const most = 2*handshakesMax + 8
 	b := start(t, "n2.bb", func(o *Options) {
 		o.SessionsMax, o.Listener = most, &strangers{listen(t), most}
 	})
@@ -417,7 +417,7 @@ func TestHandshakesAreBounded(t *testing.T) {
 		}
 		defer func() { _ = nc.Close() }()
 	}
-	for range greetingMax + 1 {
+	for range handshakesMax + 1 {
 		raw(t, b, Data)
 	}
 }
@@ -428,7 +428,7 @@ func TestMachineOf(t *testing.T) {
 		"192.0.2.7:1": "192.0.2.7", "[::ffff:192.0.2.7]:1": "192.0.2.7", "[2001:db8:1:2:3:4:5:6]:1": "2001:db8:1:2::/64", "[2001:db8:1:2::1]:9": "2001:db8:1:2::/64",
 		"[fe80::1%eth0]:1": "fe80::/64",
 	} {
-		if got := machineOf(net.TCPAddrFromAddrPort(netip.MustParseAddrPort(addr))); got != want {
+		if got := sourceKey(net.TCPAddrFromAddrPort(netip.MustParseAddrPort(addr))); got != want {
 			t.Errorf("%s is %s, want %s", addr, got, want)
 		}
 	}

@@ -45,8 +45,8 @@ type wire struct {
 	// heard is when bytes last arrived, as a value of clock (see Mesh.clock).
 	heard atomic.Int64
 	clock func() int64
-	// also points to the time when bytes last arrived on any of the node's connections. It is nil before the handshake.
-	also atomic.Pointer[atomic.Int64]
+	// nodeHeard points to the time when bytes last arrived on any of the node's connections. It is nil before the handshake.
+	nodeHeard atomic.Pointer[atomic.Int64]
 	// writing is when the write in progress began, 0 when none is.
 	writing atomic.Int64
 	// The connection is closed if it receives nothing for silence, or one write takes longer than stall.
@@ -66,21 +66,21 @@ type wire struct {
 func newWire(nc net.Conn, clock func() int64, silence, stall time.Duration) *wire {
 	w := &wire{nc: nc, done: make(chan struct{}), clock: clock, silence: silence, stall: stall}
 	_, w.vectored = nc.(*net.TCPConn)
-	w.br = bufio.NewReaderSize(hearing{w}, readBuffer)
+	w.br = bufio.NewReaderSize(activityReader{w}, readBuffer)
 	w.mu.cond = sync.NewCond(&w.mu)
 	w.heard.Store(clock())
 	return w
 }
 
-// hearing is a reader that records when bytes arrive.
-type hearing struct{ w *wire }
+// activityReader is a reader that records when bytes arrive.
+type activityReader struct{ w *wire }
 
-func (h hearing) Read(p []byte) (int, error) {
+func (h activityReader) Read(p []byte) (int, error) {
 	n, err := h.w.nc.Read(p)
 	if n > 0 {
 		now := h.w.clock()
 		h.w.heard.Store(now)
-		if also := h.w.also.Load(); also != nil {
+		if also := h.w.nodeHeard.Load(); also != nil {
 			also.Store(now)
 		}
 	}
@@ -273,7 +273,7 @@ func (w *wire) check(now int64, away time.Duration) {
 		w.end(errStalled)
 		return
 	}
-	also := w.also.Load()
+	also := w.nodeHeard.Load()
 	if time.Duration(now-w.heard.Load()) > w.silence || also != nil && time.Duration(now-also.Load()) > away {
 		w.end(errSilent)
 	}

@@ -150,16 +150,16 @@ func (t *Transport) serveHeartbeats() {
 	}
 }
 
-// answerer sends the responses to one connection's appends, in order, each once its entries are on disk.
-type answerer struct {
+// responder sends the responses to one connection's appends, in order, each once its entries are on disk.
+type responder struct {
 	t       *Transport
 	session *peer.Session
-	queue   chan *handed
+	queue   chan *pendingAppend
 	ctx     context.Context // ends with the connection or the transport
 }
 
-// handed is an append that was passed to Raft and awaits its response.
-type handed struct {
+// pendingAppend is an append that was passed to Raft and awaits its response.
+type pendingAppend struct {
 	r      *peer.Request
 	answer chan hraft.RPCResponse
 	covers uint64
@@ -175,12 +175,12 @@ func (t *Transport) takeAppend(r *peer.Request) error {
 		clampCommit(req)
 	}
 	t.supersede(req.Term)
-	a, err := t.answererOf(r.Session)
+	a, err := t.responderOf(r.Session)
 	if err != nil {
 		r.Fail(peer.CodeUnbound, err.Error())
 		return nil
 	}
-	h := &handed{r: r, answer: make(chan hraft.RPCResponse, 1), covers: covers(req), bytes: int64(len(r.Body))}
+	h := &pendingAppend{r: r, answer: make(chan hraft.RPCResponse, 1), covers: covers(req), bytes: int64(len(r.Body))}
 	if t.inboxBytes.Add(h.bytes) > inboxBytesMax && t.inboxBytes.Load() > h.bytes {
 		t.inboxBytes.Add(-h.bytes)
 		r.Fail(peer.CodeBusy, "too many bytes are waiting for raft")
@@ -205,8 +205,8 @@ func (t *Transport) takeAppend(r *peer.Request) error {
 	return nil
 }
 
-// answererOf returns a connection's answerer, creating it on the first append.
-func (t *Transport) answererOf(s *peer.Session) (*answerer, error) {
+// responderOf returns a connection's answerer, creating it on the first append.
+func (t *Transport) responderOf(s *peer.Session) (*responder, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if a := t.mu.answers[s]; a != nil {
@@ -216,7 +216,7 @@ func (t *Transport) answererOf(s *peer.Session) (*answerer, error) {
 		return nil, hraft.ErrTransportShutdown
 	}
 	ctx, cancel := context.WithCancel(s.Context())
-	a := &answerer{t: t, session: s, queue: make(chan *handed, inboxMax), ctx: ctx}
+	a := &responder{t: t, session: s, queue: make(chan *pendingAppend, inboxMax), ctx: ctx}
 	t.mu.answers[s] = a
 	stop := context.AfterFunc(t.ctx, cancel)
 	t.wg.Add(1)
@@ -234,7 +234,7 @@ func (t *Transport) answererOf(s *peer.Session) (*answerer, error) {
 }
 
 // finish drops the queued appends and releases their bytes from the inbox limit.
-func (a *answerer) finish() {
+func (a *responder) finish() {
 	for {
 		select {
 		case h := <-a.queue:
@@ -245,10 +245,10 @@ func (a *answerer) finish() {
 	}
 }
 
-func (a *answerer) run(ctx context.Context) {
+func (a *responder) run(ctx context.Context) {
 	t := a.t
 	for {
-		var h *handed
+		var h *pendingAppend
 		select {
 		case h = <-a.queue:
 		case <-ctx.Done():

@@ -191,7 +191,7 @@ func (r *run) publish(ctx context.Context, publisher int) {
 		r.leads[l.name] = true
 		r.mu.Unlock()
 		r.count.Add(1)
-		// A single voter on a fast disk would otherwise write a log that a slow newcomer takes minutes to fetch:
+		// A single voter on a fast disk would otherwise write a log that a slow joiner takes minutes to fetch:
 		// raft brings a follower up to date by 16 entries a request, and each answer waits for a sync.
 		_ = pause(ctx, 2*time.Millisecond)
 	}

@@ -124,7 +124,7 @@ type Transport struct {
 		term    uint64 // newest term known to this node
 		over    uint64 // this node's leadership has ended for all terms up to this one
 		tenures map[*tenure]struct{}
-		answers map[*peer.Session]*answerer
+		answers map[*peer.Session]*responder
 		install *install // the snapshot being received, nil if none
 	}
 
@@ -153,7 +153,7 @@ func New(o Options) *Transport {
 	t.consumer = make(chan hraft.RPC, inboxMax)
 	t.beats = make(chan *beat, 64)
 	t.mu.tenures = make(map[*tenure]struct{})
-	t.mu.answers = make(map[*peer.Session]*answerer)
+	t.mu.answers = make(map[*peer.Session]*responder)
 	t.marks = newWatermark(hraft.ServerID(t.self), t.ownDurable, o.OnAdvance)
 	t.wg.Add(1)
 	go t.serveHeartbeats()

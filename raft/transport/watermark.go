@@ -62,9 +62,9 @@ func (p Progress) Silent(now time.Time) time.Duration {
 // The table belongs to one term. A new term empties it, because a deposed and re-elected leader may hold other
 // entries under the same indexes.
 type Watermark struct {
-	self    hraft.ServerID
-	durable func() uint64 // returns this node's durable index
-	tell    func(Advance) // Options.OnAdvance; never called with mu held
+	self      hraft.ServerID
+	durable   func() uint64 // returns this node's durable index
+	onAdvance func(Advance) // Options.OnAdvance; never called with mu held
 
 	mu struct {
 		sync.Mutex
@@ -77,8 +77,8 @@ type Watermark struct {
 		changed  chan struct{} // closed and replaced when confirmed, term or voters change
 	}
 
-	// telling serialises the calls of tell, so that the reported values never decrease.
-	telling struct {
+	// notifying serialises the calls of tell, so that the reported values never decrease.
+	notifying struct {
 		sync.Mutex
 		last Advance
 	}
@@ -93,7 +93,7 @@ type row struct {
 }
 
 func newWatermark(self hraft.ServerID, durable func() uint64, tell func(Advance)) *Watermark {
-	w := &Watermark{self: self, durable: durable, tell: tell}
+	w := &Watermark{self: self, durable: durable, onAdvance: tell}
 	w.mu.rows = make(map[hraft.ServerID]*row)
 	w.mu.changed = make(chan struct{})
 	return w
@@ -149,7 +149,7 @@ func (w *Watermark) matched(id hraft.ServerID, term, index uint64, now time.Time
 		r.behind = time.Time{}
 	}
 	w.mu.Unlock()
-	w.say()
+	w.notify()
 }
 
 // exchanged notes that a node answered, in this term, a request that was sent at the given time.
@@ -168,7 +168,7 @@ func (w *Watermark) exchanged(id hraft.ServerID, term uint64, sent, now time.Tim
 	}
 	w.mu.Unlock()
 	if rose {
-		w.say()
+		w.notify()
 	}
 }
 
@@ -195,7 +195,7 @@ func (w *Watermark) logDurable() {
 		}
 	}
 	w.mu.Unlock()
-	w.say()
+	w.notify()
 }
 
 // levelLocked computes the current Advance. w.mu is held.
@@ -247,17 +247,17 @@ func (w *Watermark) confirmedLocked() time.Time {
 	return times[need-1]
 }
 
-// say calls tell if the watermark has changed since the last call.
-func (w *Watermark) say() {
-	if w.tell == nil {
+// notify calls tell if the watermark has changed since the last call.
+func (w *Watermark) notify() {
+	if w.onAdvance == nil {
 		return
 	}
-	w.telling.Lock()
-	defer w.telling.Unlock()
+	w.notifying.Lock()
+	defer w.notifying.Unlock()
 	w.mu.Lock()
 	a := w.levelLocked()
 	w.mu.Unlock()
-	last := w.telling.last
+	last := w.notifying.last
 	if a.Term == last.Term {
 		if a.Set == last.Set {
 			a.Required = max(a.Required, last.Required)
@@ -270,8 +270,8 @@ func (w *Watermark) say() {
 	if a == last {
 		return
 	}
-	w.telling.last = a
-	w.tell(a)
+	w.notifying.last = a
+	w.onAdvance(a)
 }
 
 // SetConfiguration sets the voters from the latest configuration, committed or not, as Raft does. It does not call OnAdvance.

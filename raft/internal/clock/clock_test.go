@@ -169,7 +169,7 @@ func TestClusterClockOfALeaderIsItsOwn(t *testing.T) {
 	}
 }
 
-// A node that catches up with old entries of an idle cluster learns the time from the leader's card.
+// A node that catches up with old entries of an idle cluster learns the time from the leader's status.
 func TestClusterClockHearsTheLeader(t *testing.T) {
 	for _, virtual := range []bool{false, true} {
 		tc := newTestClock()

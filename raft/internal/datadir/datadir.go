@@ -116,7 +116,7 @@ func lock(fs disk.FS, path string) (*Dir, error) {
 func (d *Dir) load(name string) error {
 	raw, err := ReadFile(d.FS, filepath.Join(d.path, IdentityName))
 	if errors.Is(err, disk.ErrNotExist) {
-		return d.birth(name)
+		return d.initIdentity(name)
 	}
 	if err != nil {
 		return err
@@ -158,8 +158,8 @@ func parseIdentity(raw []byte, id *Identity) error {
 	return nil
 }
 
-// birth gives an empty directory a new identity. It refuses a directory that has a log or a store but no identity.
-func (d *Dir) birth(name string) error {
+// initIdentity gives an empty directory a new identity. It refuses a directory that has a log or a store but no identity.
+func (d *Dir) initIdentity(name string) error {
 	for _, sub := range []string{WALDirName, StoreDirName} {
 		if names, err := d.FS.List(filepath.Join(d.path, sub)); err == nil && len(names) > 0 {
 			return &StartError{Kind: ErrDamaged, Message: fmt.Sprintf("%s holds %s but no %s", d.path, sub, IdentityName),
@@ -249,9 +249,9 @@ func WriteFile(fs disk.FS, name string, content []byte) error {
 	return fs.SyncDir(filepath.Dir(name))
 }
 
-// GiveBack changes the owner of the log, store and identity files to the owner of the WAL directory. Opening them creates files, so a
+// RestoreOwner changes the owner of the log, store and identity files to the owner of the WAL directory. Opening them creates files, so a
 // command run as root could otherwise leave files that the node's user cannot read.
-func (d *Dir) GiveBack() error {
+func (d *Dir) RestoreOwner() error {
 	return d.chownLike(WALDirName, []string{lockName, IdentityName}, []string{WALDirName, StoreDirName})
 }
 

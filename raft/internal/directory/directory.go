@@ -13,9 +13,9 @@ import (
 	"tercet.dev/tercet/wal/disk"
 )
 
-// Card is the status message that a node sends the others twice a second. Safety does not depend on it. The leader uses the free space
+// Status is the status message that a node sends the others twice a second. Safety does not depend on it. The leader uses the free space
 // to reject publishes before a disk fills, and the zones to keep one voter in each.
-type Card struct {
+type Status struct {
 	ID      engine.NodeID `json:"id"`
 	Zone    string        `json:"zone"`
 	Peer    string        `json:"peer,omitempty"`
@@ -42,21 +42,21 @@ type Card struct {
 }
 
 // LevelKnown reports whether the node has reported its feature level.
-func (c *Card) LevelKnown() bool { return c.Level != nil }
+func (c *Status) LevelKnown() bool { return c.Level != nil }
 
 // InvitationLife is how long an operator's invitation stays valid.
 const InvitationLife = 24 * time.Hour
 
-// leaderNewsMax is the age after which a status message's Leads, Stalled and Draining fields are ignored.
-const leaderNewsMax = 1500 * time.Millisecond
+// statusAgeMax is the age after which a status message's Leads, Stalled and Draining fields are ignored.
+const statusAgeMax = 1500 * time.Millisecond
 
 // Directory holds the latest status of each node. Zones, addresses and invitations are saved in members.json across restarts.
 type Directory struct {
 	fs   disk.FS
 	path string
 
-	mu    sync.Mutex
-	cards map[engine.NodeID]cardAt
+	mu       sync.Mutex
+	statuses map[engine.NodeID]statusAt
 	// expected maps the names that an operator has invited to the invitations' expiry times.
 	expected map[string]time.Time
 	dirty    bool
@@ -66,25 +66,25 @@ type Directory struct {
 	FullDisk atomic.Pointer[FullDisk]
 }
 
-type cardAt struct {
-	Card
+type statusAt struct {
+	Status
 	at time.Time
 }
 
 // directoryFile is the content of members.json.
 type directoryFile struct {
-	Cards    []Card           `json:"cards"`
+	Statuses []Status         `json:"cards"`
 	Expected map[string]int64 `json:"expected,omitempty"`
 }
 
 // Open loads members.json. A missing or damaged file gives an empty directory.
 func Open(d *datadir.Dir) *Directory {
 	dir := &Directory{fs: d.FS, path: d.Join(datadir.MembersName),
-		cards: make(map[engine.NodeID]cardAt), expected: make(map[string]time.Time)}
+		statuses: make(map[engine.NodeID]statusAt), expected: make(map[string]time.Time)}
 	var f directoryFile
 	if raw, err := datadir.ReadFile(d.FS, dir.path); err == nil && json.Unmarshal(raw, &f) == nil {
-		for _, c := range f.Cards {
-			dir.cards[c.ID] = cardAt{Card: c}
+		for _, c := range f.Statuses {
+			dir.statuses[c.ID] = statusAt{Status: c}
 		}
 		for name, until := range f.Expected {
 			dir.expected[name] = time.Unix(until, 0)
@@ -94,14 +94,14 @@ func Open(d *datadir.Dir) *Directory {
 }
 
 // Put records a node's status and merges its invitations.
-func (d *Directory) Put(c Card, now time.Time) {
+func (d *Directory) Put(c Status, now time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	old := d.cards[c.ID]
+	old := d.statuses[c.ID]
 	if old.Zone != c.Zone || old.HTTP != c.HTTP || old.Peer != c.Peer || old.Valkey != c.Valkey {
 		d.dirty = true
 	}
-	d.cards[c.ID] = cardAt{Card: c, at: now}
+	d.statuses[c.ID] = statusAt{Status: c, at: now}
 	for name, until := range c.Expected {
 		if t := time.Unix(until, 0); t.After(d.expected[name]) {
 			d.expected[name] = t
@@ -114,25 +114,25 @@ func (d *Directory) Put(c Card, now time.Time) {
 func (d *Directory) PutLevel(id engine.NodeID, level *uint32) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	c := d.cards[id]
+	c := d.statuses[id]
 	c.ID, c.Level = id, level
-	d.cards[id] = c
+	d.statuses[id] = c
 }
 
 // Get returns a node's latest status and its arrival time, which is zero if it was loaded from members.json.
-func (d *Directory) Get(id engine.NodeID) (Card, time.Time) {
+func (d *Directory) Get(id engine.NodeID) (Status, time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	c := d.cards[id]
-	return c.Card, c.at
+	c := d.statuses[id]
+	return c.Status, c.at
 }
 
 // Leader returns the node with the highest term among those that recently reported being the leader.
 func (d *Directory) Leader(now time.Time) (id engine.NodeID, term uint64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for _, c := range d.cards {
-		if c.Leads > term && !c.at.IsZero() && now.Sub(c.at) < leaderNewsMax {
+	for _, c := range d.statuses {
+		if c.Leads > term && !c.at.IsZero() && now.Sub(c.at) < statusAgeMax {
 			id, term = c.ID, c.Leads
 		}
 	}
@@ -143,15 +143,15 @@ func (d *Directory) Leader(now time.Time) (id engine.NodeID, term uint64) {
 func (d *Directory) Stalled(id engine.NodeID, now time.Time) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	c, ok := d.cards[id]
-	return ok && c.Stalled && now.Sub(c.at) < leaderNewsMax
+	c, ok := d.statuses[id]
+	return ok && c.Stalled && now.Sub(c.at) < statusAgeMax
 }
 
 // Zone returns a node's zone, or its name if the zone is unknown.
 func (d *Directory) Zone(id engine.NodeID) string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if c, ok := d.cards[id]; ok && c.Zone != "" {
+	if c, ok := d.statuses[id]; ok && c.Zone != "" {
 		return c.Zone
 	}
 	return datadir.NameOf(id)
@@ -165,8 +165,8 @@ func (d *Directory) Invite(name string, until time.Time) {
 	d.dirty = true
 }
 
-// Settled removes an invitation that has been used.
-func (d *Directory) Settled(name string) {
+// Uninvite removes an invitation that has been used.
+func (d *Directory) Uninvite(name string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if _, ok := d.expected[name]; ok {
@@ -209,12 +209,12 @@ func (d *Directory) Save(keep func(id engine.NodeID, heard bool) bool) error {
 	}
 	d.dirty = false
 	var f directoryFile
-	for id, c := range d.cards {
+	for id, c := range d.statuses {
 		if !keep(id, !c.at.IsZero()) {
-			delete(d.cards, id)
+			delete(d.statuses, id)
 			continue
 		}
-		f.Cards = append(f.Cards, Card{ID: c.ID, Zone: c.Zone, Peer: c.Peer, HTTP: c.HTTP, Valkey: c.Valkey})
+		f.Statuses = append(f.Statuses, Status{ID: c.ID, Zone: c.Zone, Peer: c.Peer, HTTP: c.HTTP, Valkey: c.Valkey})
 	}
 	for name, until := range d.expected {
 		if f.Expected == nil {
@@ -248,5 +248,5 @@ func (d *Directory) Refusing(id engine.NodeID) bool {
 // Stays reports whether a node is neither known to be down nor about to stop.
 func (d *Directory) Stays(id engine.NodeID) bool {
 	c, at := d.Get(id)
-	return !d.Refusing(id) && (!c.Draining || time.Since(at) >= leaderNewsMax)
+	return !d.Refusing(id) && (!c.Draining || time.Since(at) >= statusAgeMax)
 }

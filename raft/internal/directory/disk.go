@@ -4,7 +4,7 @@ package directory
 type FullDisk struct {
 	// Node is the node's name.
 	Node string
-	// Exhausted is Card.DiskExhausted.
+	// Exhausted is Status.DiskExhausted.
 	Exhausted bool
 }
 
@@ -12,7 +12,7 @@ type FullDisk struct {
 const exhaustedBelow = 64 << 20
 
 // DiskFull reports whether the node's free space is below its reserve.
-func (c Card) DiskFull() bool { return c.Free < c.Reserve }
+func (c Status) DiskFull() bool { return c.Free < c.Reserve }
 
 // DiskExhausted reports whether less than a quarter of the reserve, and less than exhaustedBelow, is free.
-func (c Card) DiskExhausted() bool { return c.Free < min(c.Reserve/4, exhaustedBelow) }
+func (c Status) DiskExhausted() bool { return c.Free < min(c.Reserve/4, exhaustedBelow) }

@@ -30,8 +30,8 @@ const (
 	// drops out, up to returnAfterMax.
 	returnAfterMin = 2 * time.Second
 	returnAfterMax = 60 * time.Second
-	// fallsForgottenAfter is how long a zone must stay in the set for its count of drop-outs to be reset.
-	fallsForgottenAfter = 5 * time.Minute
+	// dropsResetAfter is how long a zone must stay in the set for its count of drop-outs to be reset.
+	dropsResetAfter = 5 * time.Minute
 	// ReturnBytesMax is how far behind the head a zone may be to count as close.
 	ReturnBytesMax = 1 << 20
 )
@@ -64,7 +64,7 @@ type Policy struct {
 	// Timeout is how long a voter may be behind without progress.
 	Timeout time.Duration
 	set     engine.InSync
-	falls   map[engine.NodeID]*fallRecord
+	drops   map[engine.NodeID]*dropRecord
 
 	leading bool
 	// Leaving is set when the leader has left the set in order to stop. It then rejoins only if no live node would remain in the set.
@@ -77,8 +77,8 @@ type Policy struct {
 	proposedAt    time.Time
 }
 
-// fallRecord counts how often a node left the set.
-type fallRecord struct {
+// dropRecord counts how often a node left the set.
+type dropRecord struct {
 	count int
 	// at is when the node last left the set, and returned when it last rejoined.
 	at, returned time.Time
@@ -98,7 +98,7 @@ func New(timeout time.Duration) *Policy {
 	if timeout <= 0 {
 		timeout = TimeoutDefault
 	}
-	return &Policy{Timeout: timeout, falls: make(map[engine.NodeID]*fallRecord)}
+	return &Policy{Timeout: timeout, drops: make(map[engine.NodeID]*dropRecord)}
 }
 
 // Observe records the applied in-sync set, and counts the nodes that left it.
@@ -107,19 +107,19 @@ func (p *Policy) Observe(now time.Time, set engine.InSync) {
 		if slices.Contains(set.Nodes, id) {
 			continue
 		}
-		f := p.falls[id]
+		f := p.drops[id]
 		if f == nil {
-			f = &fallRecord{}
-			p.falls[id] = f
+			f = &dropRecord{}
+			p.drops[id] = f
 		}
-		if !f.returned.IsZero() && now.Sub(f.returned) >= fallsForgottenAfter {
+		if !f.returned.IsZero() && now.Sub(f.returned) >= dropsResetAfter {
 			f.count = 0
 		}
 		f.count++
 		f.at = now
 	}
 	for _, id := range set.Nodes {
-		if f := p.falls[id]; f != nil && !slices.Contains(p.set.Nodes, id) {
+		if f := p.drops[id]; f != nil && !slices.Contains(p.set.Nodes, id) {
 			f.returned = now
 		}
 	}
@@ -207,7 +207,7 @@ func (p *Policy) Step(now time.Time, self engine.NodeID, head uint64, voters []V
 
 // returnAfter is how long a node has to be close to the head before it may return.
 func (p *Policy) returnAfter(id engine.NodeID) time.Duration {
-	f := p.falls[id]
+	f := p.drops[id]
 	if f == nil || f.count <= 1 {
 		return returnAfterMin
 	}

@@ -238,7 +238,7 @@ func TestZonePolicyTrustsAgainAfterQuiet(t *testing.T) {
 	if d := w.p.returnAfter("c"); d != 16*time.Second {
 		t.Fatalf("after four falls: %v", d)
 	}
-	w.tick(fallsForgottenAfter)
+	w.tick(dropsResetAfter)
 	fall()
 	if d := w.p.returnAfter("c"); d != returnAfterMin {
 		t.Fatalf("after five quiet minutes: %v", d)

@@ -21,20 +21,20 @@ const entriesInFlight = 3
 // the next ordinary command waits behind at most one part.
 const smallRecently = 16
 
-// While there is other traffic, each upload part is followed by a pause of partRest times its duration, because parts load every
-// node's disk and CPU. The pause is capped at partRestMax, so that one disk stall does not hold uploads up.
+// While there is other traffic, each upload part is followed by a pause of partPauseFactor times its duration, because parts load every
+// node's disk and CPU. The pause is capped at partPauseMax, so that one disk stall does not hold uploads up.
 const (
-	partRest    = 8
-	partRestMax = 100 * time.Millisecond
+	partPauseFactor = 8
+	partPauseMax    = 100 * time.Millisecond
 )
 
-// Callers that just got a response usually send their next command at once. If the last entry in flight had at least companyMin ops,
-// the next entry therefore waits for three quarters of those callers, for up to twice that entry's latency and at most companyWait. If
-// they do not return, the wait is skipped for a growing number of entries, up to companyRest.
+// Callers that just got a response usually send their next command at once. If the last entry in flight had at least lingerOpsMin ops,
+// the next entry therefore waits for three quarters of those callers, for up to twice that entry's latency and at most lingerMax. If
+// they do not return, the wait is skipped for a growing number of entries, up to lingerBackoffMax.
 const (
-	companyMin  = 4
-	companyWait = 5 * time.Millisecond
-	companyRest = 63
+	lingerOpsMin     = 4
+	lingerMax        = 5 * time.Millisecond
+	lingerBackoffMax = 63
 )
 
 // gatherRounds is the maximum number of times that the batcher yields before it builds an entry.
@@ -43,8 +43,8 @@ const gatherRounds = 16
 // pressurePoll is how often the batcher rechecks a log that has too much unsynced data.
 const pressurePoll = 2 * time.Millisecond
 
-// coalescerEnv holds the batcher's dependencies as functions, so that it can be tested without a node.
-type coalescerEnv struct {
+// batcherEnv holds the batcher's dependencies as functions, so that it can be tested without a node.
+type batcherEnv struct {
 	// stamp returns the timestamps for an entry, and level the replicated feature level.
 	stamp func() engine.Stamp
 	level func() uint32
@@ -60,12 +60,12 @@ type coalescerEnv struct {
 	fatal func(error)
 }
 
-// coalescer batches the ops that reach the leader into log entries. One goroutine (run) builds and proposes them. It does not wait for
+// batcher batches the ops that reach the leader into log entries. One goroutine (run) builds and proposes them. It does not wait for
 // Raft's futures: Raft drops an entry only when leadership is lost or transferred, and the node then closes the batcher, which ends
 // all ops in flight.
-type coalescer struct {
-	env      coalescerEnv
-	lot      *lot
+type batcher struct {
+	env      batcherEnv
+	waiters  *waiters
 	pops     pops
 	fence    fence
 	bytesMax int64
@@ -80,44 +80,44 @@ type coalescer struct {
 	urgent []*op
 	// parts queues the parts of large messages, which have the lowest priority.
 	parts []*op
-	// calm counts the entries since the last ordinary (non-upload) command. passed is set if the next part has already yielded to one
+	// sinceSmall counts the entries since the last ordinary (non-upload) command. passed is set if the next part has already yielded to one
 	// entry.
-	calm   int
-	passed bool
+	sinceSmall  int
+	partYielded bool
 	// partFrom is the earliest time for the next part while there is other traffic. resting is the time that remained until then when
 	// the last entry was gathered, or 0 if no part is waiting.
-	partFrom time.Time
-	resting  time.Duration
-	// lanes tracks, per session, the ordered ops accepted since the batcher last opened.
-	lanes map[engine.IntakeID]*lane
+	partFrom  time.Time
+	partDelay time.Duration
+	// orders tracks, per session, the ordered ops accepted since the batcher last opened.
+	orders map[engine.IntakeID]*sessionOrder
 	// pressed caches the last result of env.pressed.
 	pressed bool
 	idle    bool
 	// last is the number of ops in the last entry.
 	last int
-	// company is the number of ops that the next entry waits for, until companyUntil, while no entry is in flight. After a wait times
+	// lingerOps is the number of ops that the next entry waits for, until lingerUntil, while no entry is in flight. After a wait times
 	// out, the next misses entries do not wait; alone counts them down.
-	company       int
-	companyUntil  time.Time
-	misses, alone int
+	lingerOps                  int
+	lingerUntil                time.Time
+	lingerBackoff, lingerSkips int
 	// inFlight holds the proposed entries, keyed by the address of their bytes, which Raft passes to the state machine unchanged.
 	inFlight map[*byte]*Batch
 }
 
-// lane tracks one session's ordered ops since the batcher was last closed or paused. Each op is checked on arrival, so that an
+// sessionOrder tracks one session's ordered ops since the batcher was last closed or paused. Each op is checked on arrival, so that an
 // out-of-order one is returned early. It is checked again when its entry is built, because its predecessor may meanwhile have been
 // rejected and queued again behind it.
-type lane struct{ queued, proposed order }
+type sessionOrder struct{ queued, proposed order }
 
-// laneLocked returns a session's ordering state, creating it if needed.
-func (c *coalescer) laneLocked(id engine.IntakeID) *lane {
-	l := c.lanes[id]
+// orderLocked returns a session's ordering state, creating it if needed.
+func (c *batcher) orderLocked(id engine.IntakeID) *sessionOrder {
+	l := c.orders[id]
 	if l == nil {
-		if c.lanes == nil {
-			c.lanes = make(map[engine.IntakeID]*lane)
+		if c.orders == nil {
+			c.orders = make(map[engine.IntakeID]*sessionOrder)
 		}
-		l = &lane{queued: order{holes: make(map[uint64]struct{})}, proposed: order{holes: make(map[uint64]struct{})}}
-		c.lanes[id] = l
+		l = &sessionOrder{queued: order{holes: make(map[uint64]struct{})}, proposed: order{holes: make(map[uint64]struct{})}}
+		c.orders[id] = l
 	}
 	return l
 }
@@ -160,20 +160,20 @@ func (s *order) leaveOut(o *op) {
 }
 
 // leaveOut notes that an op is refused instead of proposed.
-func (c *coalescer) leaveOut(o *op) {
+func (c *batcher) leaveOut(o *op) {
 	if !o.ordered {
 		return
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.laneLocked(o.intake).proposed.leaveOut(o)
+	c.orderLocked(o.session).proposed.leaveOut(o)
 }
 
 // stillInOrder repeats the ordering check just before an op is proposed.
-func (c *coalescer) stillInOrder(o *op) bool {
+func (c *batcher) stillInOrder(o *op) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.laneLocked(o.intake).proposed.accept(o)
+	return c.orderLocked(o.session).proposed.accept(o)
 }
 
 // Mode is the state of a Leader, which decides what it does with ops.
@@ -200,18 +200,18 @@ type Batch struct {
 	since time.Time
 }
 
-func newCoalescer(env coalescerEnv, bytesMax int64) *coalescer {
-	c := &coalescer{env: env, bytesMax: bytesMax, wake: make(chan struct{}, 1),
+func newBatcher(env batcherEnv, bytesMax int64) *batcher {
+	c := &batcher{env: env, bytesMax: bytesMax, wake: make(chan struct{}, 1),
 		inFlight: make(map[*byte]*Batch, entriesInFlight)}
-	c.lot = newLot(c.signal)
-	c.lot.held = c.holdsConsumers
+	c.waiters = newWaiters(c.signal)
+	c.waiters.held = c.holdsConsumers
 	c.pops.signal = c.signal
 	c.fence.progress = make(chan struct{}, 1)
 	return c
 }
 
 // signal wakes run.
-func (c *coalescer) signal() {
+func (c *batcher) signal() {
 	select {
 	case c.wake <- struct{}{}:
 	default:
@@ -219,7 +219,7 @@ func (c *coalescer) signal() {
 }
 
 // enqueue queues an op for the next entry, or ends it if the batcher is closed or full or the op is out of order.
-func (c *coalescer) enqueue(o *op) {
+func (c *batcher) enqueue(o *op) {
 	c.mu.Lock()
 	if c.mode == Closed || c.mode == Paused && !o.urgent {
 		c.mu.Unlock()
@@ -229,7 +229,7 @@ func (c *coalescer) enqueue(o *op) {
 	if o.urgent {
 		c.urgent = append(c.urgent, o)
 	} else {
-		if o.ordered && !c.laneLocked(o.intake).queued.accept(o) {
+		if o.ordered && !c.orderLocked(o.session).queued.accept(o) {
 			c.mu.Unlock()
 			o.endAgain(false)
 			return
@@ -246,7 +246,7 @@ func (c *coalescer) enqueue(o *op) {
 			}
 			if err != nil {
 				if o.ordered {
-					c.laneLocked(o.intake).queued.leaveOut(o)
+					c.orderLocked(o.session).queued.leaveOut(o)
 				}
 				c.mu.Unlock()
 				o.end(outcome{kind: refused, err: err})
@@ -269,7 +269,7 @@ func (c *coalescer) enqueue(o *op) {
 }
 
 // addPop makes a blocking pop wait. It counts towards the next entry like a queued op.
-func (c *coalescer) addPop(o *op) parking {
+func (c *batcher) addPop(o *op) parking {
 	place := c.pops.add(o)
 	c.mu.Lock()
 	wake := c.enoughLocked()
@@ -283,50 +283,50 @@ func (c *coalescer) addPop(o *op) parking {
 // enoughLocked reports whether enough ops are waiting to start an entry. An entry costs about the same whatever its size, and the log
 // writes entries sequentially. So while others are in flight, a new entry needs half the target size or twice the ops of the last
 // entry, unless that one was small.
-func (c *coalescer) enoughLocked() bool {
+func (c *batcher) enoughLocked() bool {
 	n := len(c.queue) - c.head + len(c.parts) + int(c.pops.pending.Load())
 	switch {
 	case len(c.urgent) > 0 || c.fence.due() || c.mode != Open || c.bytes >= limits.EntryBytesTarget/2:
 		return true
 	case len(c.inFlight) == 0:
-		return n >= c.company
+		return n >= c.lingerOps
 	}
-	return c.last < companyMin || n >= 2*c.last
+	return c.last < lingerOpsMin || n >= 2*c.last
 }
 
-// expectLocked sets how many ops the next entry waits for. It is called when b, the last entry in flight, is applied.
-func (c *coalescer) expectLocked(b *Batch) {
+// startLingerLocked sets how many ops the next entry waits for. It is called when b, the last entry in flight, is applied.
+func (c *batcher) startLingerLocked(b *Batch) {
 	switch {
-	case len(b.ops) < companyMin || c.mode != Open:
-	case c.alone > 0:
-		c.alone--
+	case len(b.ops) < lingerOpsMin || c.mode != Open:
+	case c.lingerSkips > 0:
+		c.lingerSkips--
 	default:
 		now := time.Now()
-		c.company = len(c.queue) - c.head + int(c.pops.pending.Load()) + len(b.ops)*3/4
-		c.companyUntil = now.Add(min(2*now.Sub(b.since), companyWait))
+		c.lingerOps = len(c.queue) - c.head + int(c.pops.pending.Load()) + len(b.ops)*3/4
+		c.lingerUntil = now.Add(min(2*now.Sub(b.since), lingerMax))
 	}
 }
 
-// companyLocked ends the wait for returning callers once they have arrived or it has timed out. It returns the time left to wait.
-func (c *coalescer) companyLocked() time.Duration {
-	if c.company == 0 {
+// lingerLocked ends the wait for returning callers once they have arrived or it has timed out. It returns the time left to wait.
+func (c *batcher) lingerLocked() time.Duration {
+	if c.lingerOps == 0 {
 		return 0
 	}
 	if c.enoughLocked() {
-		c.company, c.misses = 0, 0
+		c.lingerOps, c.lingerBackoff = 0, 0
 		return 0
 	}
-	left := time.Until(c.companyUntil)
+	left := time.Until(c.lingerUntil)
 	if left <= 0 {
-		c.company = 0
-		c.misses = min(2*c.misses+1, companyRest)
-		c.alone = c.misses
+		c.lingerOps = 0
+		c.lingerBackoff = min(2*c.lingerBackoff+1, lingerBackoffMax)
+		c.lingerSkips = c.lingerBackoff
 	}
 	return max(0, left)
 }
 
 // isOpen reports whether ops are being proposed.
-func (c *coalescer) isOpen() bool {
+func (c *batcher) isOpen() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.mode == Open
@@ -334,7 +334,7 @@ func (c *coalescer) isOpen() bool {
 
 // setMode changes the batcher's mode. Closing returns all queued, waiting and in-flight ops to their origins, which resend them to the
 // next leader under the same numbers.
-func (c *coalescer) setMode(m Mode) {
+func (c *batcher) setMode(m Mode) {
 	c.mu.Lock()
 	c.mode = m
 	var queued, parked []*op
@@ -342,11 +342,11 @@ func (c *coalescer) setMode(m Mode) {
 	if m == Closed || m == Paused {
 		queued = append(append(c.fence.close(m == Closed), c.queue[c.head:]...), c.parts...)
 		c.queue, c.head, c.parts, c.bytes = nil, 0, nil, 0
-		c.lanes = nil // accepted ops are being returned, so the ordering checks start over
-		parked = append(c.lot.close(), c.pops.close()...)
+		c.orders = nil // accepted ops are being returned, so the ordering checks start over
+		parked = append(c.waiters.close(), c.pops.close()...)
 	}
 	if m == Open {
-		c.lot.open()
+		c.waiters.open()
 		c.pops.open()
 	}
 	if m == Closed {
@@ -374,7 +374,7 @@ func (c *coalescer) setMode(m Mode) {
 }
 
 // take returns the batch whose entry this is, if this node proposed it and still waits for it.
-func (c *coalescer) take(entry []byte) *Batch {
+func (c *batcher) take(entry []byte) *Batch {
 	key := unsafe.SliceData(entry)
 	c.mu.Lock()
 	b := c.inFlight[key]
@@ -383,10 +383,10 @@ func (c *coalescer) take(entry []byte) *Batch {
 		if b.part {
 			// Pause the parts, to leave the disks and CPUs to other traffic.
 			now := time.Now()
-			c.partFrom = now.Add(min(partRest*now.Sub(b.since), partRestMax))
+			c.partFrom = now.Add(min(partPauseFactor*now.Sub(b.since), partPauseMax))
 		}
 		if len(c.inFlight) == 0 {
-			c.expectLocked(b)
+			c.startLingerLocked(b)
 		}
 	}
 	wake := b != nil && c.idle
@@ -397,19 +397,19 @@ func (c *coalescer) take(entry []byte) *Batch {
 	return b
 }
 
-// flying returns the number of entries that are proposed but not yet applied. It does not grow while the batcher is paused.
-func (c *coalescer) flying() int {
+// entriesPending returns the number of entries that are proposed but not yet applied. It does not grow while the batcher is paused.
+func (c *batcher) entriesPending() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return len(c.inFlight)
 }
 
 // run proposes until stop is closed.
-func (c *coalescer) run(stop <-chan struct{}) {
+func (c *batcher) run(stop <-chan struct{}) {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	for {
-		c.settleDown()
+		c.yieldToCallers()
 		b, wait := c.next()
 		if b != nil {
 			c.env.propose(b.entry)
@@ -428,9 +428,9 @@ func (c *coalescer) run(stop <-chan struct{}) {
 	}
 }
 
-// settleDown yields to other goroutines for as long as they add ops. Callers that just got a response then share one entry, instead of
+// yieldToCallers yields to other goroutines for as long as they add ops. Callers that just got a response then share one entry, instead of
 // the first getting its own.
-func (c *coalescer) settleDown() {
+func (c *batcher) yieldToCallers() {
 	seen := 0
 	for range gatherRounds {
 		c.mu.Lock()
@@ -446,9 +446,9 @@ func (c *coalescer) settleDown() {
 }
 
 // next builds the next entry. If there is nothing to propose, it returns nil and how long to sleep; 0 means until it is woken.
-func (c *coalescer) next() (*Batch, time.Duration) {
+func (c *batcher) next() (*Batch, time.Duration) {
 	var stamp engine.Stamp
-	var ride []*op
+	var woken []*op
 	var wait time.Duration
 	c.mu.Lock()
 	if c.mode == Open && len(c.inFlight) < entriesInFlight {
@@ -458,13 +458,13 @@ func (c *coalescer) next() (*Batch, time.Duration) {
 			c.setPressed(true)
 		} else {
 			c.setPressed(false)
-			if c.lot.len() > 0 {
+			if c.waiters.len() > 0 {
 				stamp = c.env.stamp()
-				if due := c.lot.refresh(c.env.eng, stamp.Cluster); due > 0 {
+				if due := c.waiters.refresh(c.env.eng, stamp.Cluster); due > 0 {
 					wait = max(time.Duration(due-stamp.Cluster)*time.Millisecond, time.Millisecond)
 				}
 				var err error
-				if ride, err = c.lot.alone(c.env.eng, stamp, nil); err != nil {
+				if woken, err = c.waiters.takeReady(c.env.eng, stamp, nil); err != nil {
 					c.env.fatal(err)
 					return nil, 0
 				}
@@ -472,25 +472,25 @@ func (c *coalescer) next() (*Batch, time.Duration) {
 		}
 		c.mu.Lock()
 	}
-	if company := c.companyLocked(); company > 0 && (wait <= 0 || company < wait) {
+	if company := c.lingerLocked(); company > 0 && (wait <= 0 || company < wait) {
 		wait = company
 	}
-	receives := len(ride)
+	receives := len(woken)
 	if c.pops.pending.Load() > 0 && c.mode == Open && !c.pressed && len(c.inFlight) < entriesInFlight && (receives > 0 || c.enoughLocked()) && c.fence.beginPops() {
 		c.mu.Unlock()
 		var err error
-		if ride, err = c.pops.take(ride); err != nil {
+		if woken, err = c.pops.take(woken); err != nil {
 			c.env.fatal(err)
 			return nil, 0
 		}
 		c.mu.Lock()
 		c.fence.endPops()
 	}
-	ops := c.gatherLocked(len(ride) > 0)
-	c.last += len(ride) - receives
-	resting := c.resting
+	ops := c.gatherLocked(len(woken) > 0)
+	c.last += len(woken) - receives
+	resting := c.partDelay
 	c.mu.Unlock()
-	if len(ops) == 0 && len(ride) == 0 {
+	if len(ops) == 0 && len(woken) == 0 {
 		if c.isPressed() {
 			wait = pressurePoll
 		}
@@ -499,29 +499,29 @@ func (c *coalescer) next() (*Batch, time.Duration) {
 		}
 		return nil, wait
 	}
-	b := c.build(ops, ride)
+	b := c.build(ops, woken)
 	if b == nil {
 		c.entryDone()
 	}
 	return b, 0
 }
 
-func (c *coalescer) setPressed(p bool) {
+func (c *batcher) setPressed(p bool) {
 	c.mu.Lock()
 	c.pressed = p
 	c.mu.Unlock()
 }
 
-func (c *coalescer) isPressed() bool {
+func (c *batcher) isPressed() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.pressed
 }
 
 // gatherLocked takes what goes into the next entry.
-func (c *coalescer) gatherLocked(riders bool) []*op {
-	c.idle, c.resting = true, 0
-	if c.mode == Closed || c.mode == Paused || len(c.inFlight) >= entriesInFlight || !riders && !c.enoughLocked() {
+func (c *batcher) gatherLocked(hasWoken bool) []*op {
+	c.idle, c.partDelay = true, 0
+	if c.mode == Closed || c.mode == Paused || len(c.inFlight) >= entriesInFlight || !hasWoken && !c.enoughLocked() {
 		return nil
 	}
 	ops := c.urgent
@@ -555,13 +555,13 @@ func (c *coalescer) gatherLocked(riders bool) []*op {
 			c.queue, c.head = c.queue[:n], 0
 		}
 		if small {
-			c.calm = 0
+			c.sinceSmall = 0
 		}
 		if ops = c.partLocked(ops); len(ops) > 0 && !small {
-			c.calm++
+			c.sinceSmall++
 		}
 	}
-	if len(ops) > 0 || riders {
+	if len(ops) > 0 || hasWoken {
 		c.idle = false
 		c.last = len(ops)
 		c.fence.gathered++
@@ -578,12 +578,12 @@ func ofLargeMessage(k engine.Kind) bool {
 // partLocked adds at most one upload part to the next entry; two would exceed the target size. Small publishes wait for the disk to
 // write what precedes them. So while there are any, only one part is in flight, it lets one entry of other commands go first, and a
 // pause follows it.
-func (c *coalescer) partLocked(ops []*op) []*op {
+func (c *batcher) partLocked(ops []*op) []*op {
 	if len(c.parts) == 0 {
 		return ops
 	}
-	if c.calm < smallRecently {
-		if c.resting = max(0, time.Until(c.partFrom)); c.resting > 0 {
+	if c.sinceSmall < smallRecently {
+		if c.partDelay = max(0, time.Until(c.partFrom)); c.partDelay > 0 {
 			return ops
 		}
 		for _, b := range c.inFlight {
@@ -591,7 +591,7 @@ func (c *coalescer) partLocked(ops []*op) []*op {
 				return ops
 			}
 		}
-		if c.passed = len(ops) > 0 && !c.passed; c.passed {
+		if c.partYielded = len(ops) > 0 && !c.partYielded; c.partYielded {
 			return ops
 		}
 	}
@@ -602,7 +602,7 @@ func (c *coalescer) partLocked(ops []*op) []*op {
 }
 
 // build encodes the entry and registers it as in flight. It returns nil if no op is left to propose.
-func (c *coalescer) build(ops, ride []*op) *Batch {
+func (c *batcher) build(ops, woken []*op) *Batch {
 	kept := ops[:0]
 	size, part := 0, false
 	keep := func(o *op) bool {
@@ -655,17 +655,17 @@ func (c *coalescer) build(ops, ride []*op) *Batch {
 			topics = append(topics, published{o.topic, o.count})
 		}
 	}
-	if c.lot.len() > 0 {
-		budget := ridersBytesMax
+	if c.waiters.len() > 0 {
+		budget := attachedBytesMax
 		for _, t := range topics {
-			ride, budget = c.lot.behind(string(t.topic), t.messages, budget, ride)
+			woken, budget = c.waiters.takeForPublish(string(t.topic), t.messages, budget, woken)
 		}
 	}
-	ride = c.pops.behind(kept, ride)
+	woken = c.pops.takeForPushes(kept, woken)
 	c.pops.endEntry()
 	// Serve the longest-waiting receives and pops first, across all queues.
-	slices.SortStableFunc(ride, func(a, b *op) int { return a.since.Compare(b.since) })
-	for _, o := range ride {
+	slices.SortStableFunc(woken, func(a, b *op) int { return a.since.Compare(b.since) })
+	for _, o := range woken {
 		keep(o)
 	}
 	if len(kept) == 0 {
@@ -674,18 +674,18 @@ func (c *coalescer) build(ops, ride []*op) *Batch {
 	}
 	// Each session gets one lowest outstanding number in the entry: the highest that its ops carry, which is the most recent.
 	type bound struct {
-		intake engine.IntakeID
-		lowest uint64
+		session engine.IntakeID
+		lowest  uint64
 	}
 	var boundsArray [4]bound
 	bounds := boundsArray[:0]
 	lowest := func(o *op) *uint64 {
 		for i := range bounds {
-			if bounds[i].intake == o.intake {
+			if bounds[i].session == o.session {
 				return &bounds[i].lowest
 			}
 		}
-		bounds = append(bounds, bound{o.intake, 0})
+		bounds = append(bounds, bound{o.session, 0})
 		return &bounds[len(bounds)-1].lowest
 	}
 	for _, o := range kept {
@@ -695,7 +695,7 @@ func (c *coalescer) build(ops, ride []*op) *Batch {
 	var eb engine.EntryBuilder
 	eb.Reset(c.env.level(), c.env.stamp(), size)
 	for _, o := range kept {
-		eb.Add(o.intake, o.number, *lowest(o), o.cmd)
+		eb.Add(o.session, o.number, *lowest(o), o.cmd)
 	}
 	b := &Batch{entry: eb.Bytes(), ops: kept, part: part, since: time.Now()}
 	c.mu.Lock()

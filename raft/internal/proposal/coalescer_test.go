@@ -10,17 +10,17 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// fakeLeader is what a coalescer needs of a node.
+// fakeLeader is what a batcher needs of a node.
 type fakeLeader struct {
 	mu      sync.Mutex
 	entries [][]byte
 	press   bool
-	asked   int // how often the coalescer has looked whether the disk is behind
+	asked   int // how often the batcher has looked whether the disk is behind
 	refusal *errs.Error
 }
 
-func (f *fakeLeader) env(t *testing.T) coalescerEnv {
-	return coalescerEnv{
+func (f *fakeLeader) env(t *testing.T) batcherEnv {
+	return batcherEnv{
 		stamp: func() engine.Stamp { return engine.Stamp{Cluster: 1, Wall: 1} },
 		level: func() uint32 { return 1 },
 		propose: func(entry []byte) {
@@ -50,9 +50,9 @@ func (f *fakeLeader) set(change func()) {
 	change()
 }
 
-// startCoalescer runs a coalescer until the end of the test.
-func startCoalescer(t *testing.T, f *fakeLeader, bytesMax int64) *coalescer {
-	c := newCoalescer(f.env(t), bytesMax)
+// startBatcher runs a batcher until the end of the test.
+func startBatcher(t *testing.T, f *fakeLeader, bytesMax int64) *batcher {
+	c := newBatcher(f.env(t), bytesMax)
 	stop := make(chan struct{})
 	done := make(chan struct{})
 	go func() { c.run(stop); close(done) }()
@@ -83,7 +83,7 @@ func (o *outcomes) of(number uint64) (outcome, bool) {
 }
 
 func publishOp(number uint64, size int, to origin) *op {
-	o := &op{intake: 1, number: number, lowest: 1, request: request{cmd: publishCommand("t", string(make([]byte, size)))}, from: to}
+	o := &op{session: 1, number: number, lowest: 1, request: request{cmd: publishCommand("t", string(make([]byte, size)))}, from: to}
 	if err := o.inspect(); err != nil {
 		panic(err)
 	}
@@ -91,9 +91,9 @@ func publishOp(number uint64, size int, to origin) *op {
 }
 
 // While there is room each op is an entry of its own; without room they gather, up to the target size.
-func TestCoalescerBatches(t *testing.T) {
+func TestBatcherBatches(t *testing.T) {
 	f := &fakeLeader{}
-	c := startCoalescer(t, f, 64<<20)
+	c := startBatcher(t, f, 64<<20)
 	var out outcomes
 	c.setMode(Open)
 	for i := range uint64(entriesInFlight) {
@@ -135,21 +135,21 @@ func TestCoalescerBatches(t *testing.T) {
 	}
 }
 
-// fedCoalescer is a coalescer whose entries are made by hand.
-type fedCoalescer struct {
-	*coalescer
+// fedBatcher is a batcher whose entries are made by hand.
+type fedBatcher struct {
+	*batcher
 	t      *testing.T
 	out    outcomes
 	number uint64
 }
 
-func newFedCoalescer(t *testing.T) *fedCoalescer {
-	c := &fedCoalescer{t: t, coalescer: newCoalescer((&fakeLeader{}).env(t), 64<<20)}
+func newFedBatcher(t *testing.T) *fedBatcher {
+	c := &fedBatcher{t: t, batcher: newBatcher((&fakeLeader{}).env(t), 64<<20)}
 	c.setMode(Open)
 	return c
 }
 
-func (c *fedCoalescer) bring(n, size int) {
+func (c *fedBatcher) bring(n, size int) {
 	for range n {
 		c.number++
 		c.enqueue(publishOp(c.number, size, &c.out))
@@ -157,7 +157,7 @@ func (c *fedCoalescer) bring(n, size int) {
 }
 
 // expect makes the next entry, which should have so many ops.
-func (c *fedCoalescer) expect(what string, ops int) (entry []byte) {
+func (c *fedBatcher) expect(what string, ops int) (entry []byte) {
 	c.t.Helper()
 	got := 0
 	b, wait := c.next()
@@ -167,20 +167,20 @@ func (c *fedCoalescer) expect(what string, ops int) (entry []byte) {
 	if got != ops {
 		c.t.Fatalf("%s: an entry of %d ops, want %d", what, got, ops)
 	}
-	if c.company > 0 && wait <= 0 {
+	if c.lingerOps > 0 && wait <= 0 {
 		c.t.Fatalf("%s: nothing ends the wait", what)
 	}
 	return entry
 }
 
 // Beside an entry in flight the next one waits for twice as many ops, or half of what an entry holds, unless that one was small.
-func TestCoalescerBeside(t *testing.T) {
-	c := newFedCoalescer(t)
-	c.bring(companyMin-1, 10)
-	c.expect("nothing in flight", companyMin-1)
+func TestBatcherBeside(t *testing.T) {
+	c := newFedBatcher(t)
+	c.bring(lingerOpsMin-1, 10)
+	c.expect("nothing in flight", lingerOpsMin-1)
 	c.bring(1, 10)
 	c.expect("one beside a small entry", 1)
-	c = newFedCoalescer(t)
+	c = newFedBatcher(t)
 	c.bring(10, 10)
 	c.expect("nothing in flight", 10)
 	c.bring(19, 10)
@@ -193,19 +193,19 @@ func TestCoalescerBeside(t *testing.T) {
 
 // Callers that were just answered are waited for when nothing is in flight: three quarters of them, beside what waits, but not
 // for ever, and not the next time when they stayed away.
-func TestCoalescerCompany(t *testing.T) {
-	c := newFedCoalescer(t)
+func TestBatcherLinger(t *testing.T) {
+	c := newFedBatcher(t)
 	late := func() { // the wait is over
-		if c.company == 0 {
+		if c.lingerOps == 0 {
 			t.Fatal("nobody is waited for")
 		}
-		c.companyUntil = time.Now()
+		c.lingerUntil = time.Now()
 	}
 	c.bring(8, 10)
 	first := c.expect("nothing in flight", 8)
 	c.bring(3, 10)
 	c.take(first)
-	c.companyUntil = time.Now().Add(time.Hour)
+	c.lingerUntil = time.Now().Add(time.Hour)
 	c.expect("before anybody is back", 0)
 	c.bring(5, 10)
 	c.expect("with five of eight", 0)
@@ -224,13 +224,13 @@ func TestCoalescerCompany(t *testing.T) {
 	c.expect("after a wait in vain", 1)
 
 	// The longer it is in vain, the longer it is left.
-	c = newFedCoalescer(t)
+	c = newFedBatcher(t)
 	waits := 0
 	for range 200 {
 		c.bring(8, 10)
 		entry := c.expect("all of them", 8)
 		c.take(entry)
-		if c.company > 0 {
+		if c.lingerOps > 0 {
 			waits++
 			late()
 			c.expect("nobody", 0)
@@ -243,13 +243,13 @@ func TestCoalescerCompany(t *testing.T) {
 
 // Parts of large messages go behind everything else, one at a time, while others publish, and as many as may be in flight
 // when nobody does.
-func TestCoalescerParts(t *testing.T) {
+func TestBatcherParts(t *testing.T) {
 	f := &fakeLeader{}
-	c := startCoalescer(t, f, 64<<20)
+	c := startBatcher(t, f, 64<<20)
 	var out outcomes
 	part := func(number uint64) {
 		cmd := engine.UploadPart{Upload: 1, Number: uint32(number), Data: make([]byte, limits.PartBytes)}
-		o := &op{intake: 1, number: number, lowest: 1, request: request{cmd: cmd.AppendTo(nil)}, from: &out}
+		o := &op{session: 1, number: number, lowest: 1, request: request{cmd: cmd.AppendTo(nil)}, from: &out}
 		if err := o.inspect(); err != nil {
 			t.Fatal(err)
 		}
@@ -298,9 +298,9 @@ func TestCoalescerParts(t *testing.T) {
 }
 
 // While others send, parts rest after one; they go by themselves when that is over.
-func TestCoalescerPartsRest(t *testing.T) {
+func TestBatcherPartsRest(t *testing.T) {
 	f := &fakeLeader{}
-	c := startCoalescer(t, f, 64<<20)
+	c := startBatcher(t, f, 64<<20)
 	var out outcomes
 	rest := func(until time.Time) {
 		c.mu.Lock()
@@ -311,7 +311,7 @@ func TestCoalescerPartsRest(t *testing.T) {
 	rest(time.Now().Add(time.Hour))
 	c.setMode(Open)
 	cmd := engine.UploadPart{Upload: 1, Data: make([]byte, limits.PartBytes)}
-	part := &op{intake: 1, number: 1, lowest: 1, request: request{cmd: cmd.AppendTo(nil)}, from: &out}
+	part := &op{session: 1, number: 1, lowest: 1, request: request{cmd: cmd.AppendTo(nil)}, from: &out}
 	if err := part.inspect(); err != nil {
 		t.Fatal(err)
 	}
@@ -329,9 +329,9 @@ func TestCoalescerPartsRest(t *testing.T) {
 }
 
 // A command larger than the target still goes, alone.
-func TestCoalescerLargeCommand(t *testing.T) {
+func TestBatcherLargeCommand(t *testing.T) {
 	f := &fakeLeader{}
-	c := startCoalescer(t, f, 64<<20)
+	c := startBatcher(t, f, 64<<20)
 	var out outcomes
 	c.setMode(Gathering)
 	c.enqueue(publishOp(1, 1<<20, &out))
@@ -344,9 +344,9 @@ func TestCoalescerLargeCommand(t *testing.T) {
 }
 
 // Back-pressure and full queues refuse with nothing proposed; what may have been proposed before is kept.
-func TestCoalescerRefusals(t *testing.T) {
+func TestBatcherRefusals(t *testing.T) {
 	f := &fakeLeader{press: true}
-	c := startCoalescer(t, f, 10<<10)
+	c := startBatcher(t, f, 10<<10)
 	var out outcomes
 	c.setMode(Open)
 	poll(t, "the pressure to be seen", func() bool { return c.isPressed() })
@@ -362,7 +362,7 @@ func TestCoalescerRefusals(t *testing.T) {
 	c.enqueue(publishOp(2, 6<<10, &out))
 	looked := func() (n int) { f.set(func() { n = f.asked }); return n }
 	before := looked()
-	poll(t, "the coalescer to look twice", func() bool { return looked() >= before+2 })
+	poll(t, "the batcher to look twice", func() bool { return looked() >= before+2 })
 	if got, ok := out.of(1); ok || len(f.proposed()) != 0 {
 		t.Fatalf("the first op is not waiting: %+v", got)
 	}
@@ -400,9 +400,9 @@ func TestCoalescerRefusals(t *testing.T) {
 }
 
 // Closing sends everything back, and says of each op whether it may have been proposed.
-func TestCoalescerClose(t *testing.T) {
+func TestBatcherClose(t *testing.T) {
 	f := &fakeLeader{}
-	c := startCoalescer(t, f, 64<<20)
+	c := startBatcher(t, f, 64<<20)
 	var out outcomes
 	c.setMode(Open)
 	c.enqueue(publishOp(1, 10, &out))
@@ -424,7 +424,7 @@ func TestCoalescerClose(t *testing.T) {
 	if c.take(f.proposed()[0]) != nil {
 		t.Error("an entry is still known after closing")
 	}
-	if c.flying() != 0 {
+	if c.entriesPending() != 0 {
 		t.Error("something is in flight after closing")
 	}
 }

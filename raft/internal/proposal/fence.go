@@ -47,20 +47,20 @@ func (f *fence) hold(o *op) bool {
 	if !f.up {
 		f.released = max(f.released-1, 0)
 	}
-	behind := (o.ordered || len(f.halted) > 0) && slices.Contains(f.blocked, o.intake)
+	behind := (o.ordered || len(f.halted) > 0) && slices.Contains(f.blocked, o.session)
 	if !behind && !(f.up && f.covers(o)) {
 		return false
 	}
 	if o.ordered {
-		f.block(o.intake)
+		f.block(o.session)
 	}
 	f.held = append(f.held, o)
 	return true
 }
 
-func (f *fence) block(intake engine.IntakeID) {
-	if !slices.Contains(f.blocked, intake) {
-		f.blocked = append(f.blocked, intake)
+func (f *fence) block(session engine.IntakeID) {
+	if !slices.Contains(f.blocked, session) {
+		f.blocked = append(f.blocked, session)
 	}
 }
 
@@ -105,7 +105,7 @@ func (f *fence) covers(o *op) bool {
 }
 
 // holdsConsumers reports whether the fence holds back a topic's long polls.
-func (c *coalescer) holdsConsumers(topic string) bool {
+func (c *batcher) holdsConsumers(topic string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.fence.up && c.fence.streams[topic]
@@ -144,7 +144,7 @@ func (f *fence) signal() {
 }
 
 // entryDone records that a gathered entry was applied, or was not proposed after all.
-func (c *coalescer) entryDone() {
+func (c *batcher) entryDone() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	f := &c.fence
@@ -153,7 +153,7 @@ func (c *coalescer) entryDone() {
 }
 
 // await waits until done, called with c.mu held, returns true. It returns false if stop is closed first.
-func (c *coalescer) await(stop <-chan struct{}, done func(f *fence) bool) bool {
+func (c *batcher) await(stop <-chan struct{}, done func(f *fence) bool) bool {
 	for {
 		c.mu.Lock()
 		ok := done(&c.fence)
@@ -170,12 +170,12 @@ func (c *coalescer) await(stop <-chan struct{}, done func(f *fence) bool) bool {
 }
 
 // awaitEffects waits until the effects that were last passed to proposeEffects are applied or lost.
-func (c *coalescer) awaitEffects(stop <-chan struct{}) bool {
+func (c *batcher) awaitEffects(stop <-chan struct{}) bool {
 	return c.await(stop, func(f *fence) bool { return len(f.effects) == 0 && f.settled >= f.awaited })
 }
 
 // raiseFence raises the fence, if it is not up already, and waits until the commands that have passed it are applied.
-func (c *coalescer) raiseFence(stop <-chan struct{}, streams map[string]bool) bool {
+func (c *batcher) raiseFence(stop <-chan struct{}, streams map[string]bool) bool {
 	groups := slices.Contains(slices.Collect(maps.Values(streams)), true)
 	return c.await(stop, func(f *fence) bool {
 		if f.up || f.released == 0 && !f.pops {
@@ -186,18 +186,18 @@ func (c *coalescer) raiseFence(stop <-chan struct{}, streams map[string]bool) bo
 }
 
 // holdAll sets whether the fence holds every command or only those that may change keys.
-func (c *coalescer) holdAll(all bool) {
+func (c *batcher) holdAll(all bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.fence.all = all
 }
 
 // lowerFence releases what the fence has held.
-func (c *coalescer) lowerFence() { c.proposeEffects(nil, 0, false) }
+func (c *batcher) lowerFence() { c.proposeEffects(nil, 0, false) }
 
 // proposeEffects puts effects first in the next entry, if the batcher has stayed open since epoch. Unless keepFence is set, it lowers
 // the fence, and the held ops follow the effects.
-func (c *coalescer) proposeEffects(effects []*op, epoch uint64, keepFence bool) {
+func (c *batcher) proposeEffects(effects []*op, epoch uint64, keepFence bool) {
 	c.mu.Lock()
 	f := &c.fence
 	if f.up = f.up && keepFence; !f.up && len(f.halted) == 0 {
@@ -218,12 +218,12 @@ func (c *coalescer) proposeEffects(effects []*op, epoch uint64, keepFence bool) 
 }
 
 // halt queues an op that the engine returned unapplied, for the script runner.
-func (c *coalescer) halt(o *op) {
+func (c *batcher) halt(o *op) {
 	c.mu.Lock()
 	f, open := &c.fence, c.mode == Open
 	if open {
 		f.halted, f.haltIndex = append(f.halted, o), o.reply.Index
-		f.block(o.intake)
+		f.block(o.session)
 	}
 	c.mu.Unlock()
 	if !open {
@@ -231,7 +231,7 @@ func (c *coalescer) halt(o *op) {
 	}
 }
 
-func (c *coalescer) hasHalted() bool {
+func (c *batcher) hasHalted() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return len(c.fence.halted) > 0
@@ -239,7 +239,7 @@ func (c *coalescer) hasHalted() bool {
 
 // takeHalted returns the leading halted ops that should run in a transaction, and the openEpoch; the fence holds the rest. The fence
 // must be up, and all earlier entries applied. epoch is 0 if stop was closed.
-func (c *coalescer) takeHalted(stop <-chan struct{}) (taken []*op, epoch uint64) {
+func (c *batcher) takeHalted(stop <-chan struct{}) (taken []*op, epoch uint64) {
 	// Those entries may have halted a session whose next ops had already passed the fence. Wait for those ops to be halted too.
 	if !c.raiseFence(stop, nil) {
 		return nil, 0
@@ -263,7 +263,7 @@ func (c *coalescer) takeHalted(stop <-chan struct{}) (taken []*op, epoch uint64)
 }
 
 // openEpoch returns a number that is constant while the batcher stays open, or 0 if it is not open.
-func (c *coalescer) openEpoch() uint64 {
+func (c *batcher) openEpoch() uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mode != Open {

@@ -9,7 +9,7 @@ import (
 )
 
 func TestFenceHoldsOnlyWhatCanConflict(t *testing.T) {
-	c := newFedCoalescer(t)
+	c := newFedBatcher(t)
 	stopped := make(chan struct{})
 	close(stopped)
 	bring := func(number uint64, change func(o *op)) *op {
@@ -26,7 +26,7 @@ func TestFenceHoldsOnlyWhatCanConflict(t *testing.T) {
 				got = append(got, o.number)
 			}
 			c.take(b.entry)
-			c.company = 0
+			c.lingerOps = 0
 		}
 		if !slices.Equal(got, want) {
 			t.Fatalf("the entry has ops %v, want %v", got, want)
@@ -47,7 +47,7 @@ func TestFenceHoldsOnlyWhatCanConflict(t *testing.T) {
 	bring(3, func(o *op) { o.ordered, o.after, o.floor = true, 2, 2 })
 	bring(4, func(*op) {})
 	bring(5, func(o *op) { o.topic = []byte("hot") })
-	bring(6, func(o *op) { o.intake, o.ordered, o.floor = o.intake+1, true, 6 })
+	bring(6, func(o *op) { o.session, o.ordered, o.floor = o.session+1, true, 6 })
 	entry(4, 6)
 	c.entryDone()
 
@@ -77,7 +77,7 @@ type deliverable struct{ fakeDues }
 func (deliverable) Park(*engine.Receive, engine.Stamp, func()) (bool, error) { return false, nil }
 
 func TestFenceHoldsTheConsumersOfUsedGroups(t *testing.T) {
-	c := newFedCoalescer(t)
+	c := newFedBatcher(t)
 	c.env.eng = deliverable{}
 	bring := func(cmd engine.Command) *op {
 		c.number++
@@ -95,9 +95,9 @@ func TestFenceHoldsTheConsumersOfUsedGroups(t *testing.T) {
 	for _, topic := range []string{"in", "out"} {
 		waiting := receive(topic)
 		waiting.parkUntil = time.Now().Add(time.Hour)
-		c.lot.add(waiting)
-		defer c.lot.done(waiting)
-		c.lot.wake(waiting.refs[0])
+		c.waiters.add(waiting)
+		defer c.waiters.done(waiting)
+		c.waiters.wake(waiting.refs[0])
 		c.enqueue(receive(topic))
 		c.enqueue(bring(&engine.Settle{Topic: topic, Group: "g", Op: engine.Acknowledge, Receipts: make([]engine.Receipt, 1)}))
 	}
@@ -109,7 +109,7 @@ func TestFenceHoldsTheConsumersOfUsedGroups(t *testing.T) {
 
 // An op that passed the fence before its predecessor's halt was known stays behind that and before its successor.
 func TestHaltedOpsKeepTheirOrder(t *testing.T) {
-	c := newFedCoalescer(t)
+	c := newFedBatcher(t)
 	stopped := make(chan struct{})
 	close(stopped)
 	var ops []*op
@@ -125,7 +125,7 @@ func TestHaltedOpsKeepTheirOrder(t *testing.T) {
 			return nil
 		}
 		c.take(b.entry)
-		c.company = 0
+		c.lingerOps = 0
 		return b.ops
 	}
 	settle := func(halted []*op) {
@@ -143,7 +143,7 @@ func TestHaltedOpsKeepTheirOrder(t *testing.T) {
 	settle(first)
 	bring(engine.CmdStreamAdd)
 	if passed := entry(); passed != nil {
-		t.Fatalf("op %d of a halted intake was proposed", passed[0].number)
+		t.Fatalf("op %d of a halted session was proposed", passed[0].number)
 	}
 	if _, epoch := c.takeHalted(stopped); epoch != 0 {
 		t.Fatal("the halted ops were taken while an entry had another")
@@ -168,13 +168,13 @@ func (k *keptOps) withdraw(engine.NodeID, *op) {}
 // The new leader may run the script with another result, and write.
 func TestLateReplyOfAScriptThatWroteNothingIsIgnored(t *testing.T) {
 	sent := &keptOps{}
-	in := newIntake("self", sent, time.Now, 1<<20)
-	in.opened(1)
-	in.SetRoute(Route{Node: "old", Term: 1})
+	s := newSession("self", sent, time.Now, 1<<20)
+	s.opened(1)
+	s.SetRoute(Route{Node: "old", Term: 1})
 	var reply *Reply
-	in.submit(&Call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdScript}}, notify: func(c *Call) { reply = c.reply }})
-	in.SetRoute(Route{Node: "new", Term: 2})
-	in.flush()
+	s.submit(&Call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdScript}}, notify: func(c *Call) { reply = c.reply }})
+	s.SetRoute(Route{Node: "new", Term: 2})
+	s.flush()
 	if len(sent.ops) != 2 || !sent.ops[1].repeat {
 		t.Fatalf("attempts: %+v", sent.ops)
 	}

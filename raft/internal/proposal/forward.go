@@ -24,7 +24,7 @@ const (
 
 // The body of KindCommand:
 //
-//	version u8 | flags u8 | intake u64 | number, lowest uvarint | waited, wait ms uvarint | if ordered: after, floor uvarint | command
+//	version u8 | flags u8 | session u64 | number, lowest uvarint | waited, wait ms uvarint | if ordered: after, floor uvarint | command
 //
 // and of its answer:
 //
@@ -63,7 +63,7 @@ func appendCommand(b []byte, o *op, now time.Time) []byte {
 		flags |= commandOrdered
 	}
 	b = append(b, forwardVersion, flags)
-	b = binary.LittleEndian.AppendUint64(b, uint64(o.intake))
+	b = binary.LittleEndian.AppendUint64(b, uint64(o.session))
 	b = binary.AppendUvarint(b, o.number)
 	b = binary.AppendUvarint(b, o.lowest)
 	b = binary.AppendUvarint(b, uint64(waited))
@@ -91,7 +91,7 @@ func decodeForwarded(b []byte, now time.Time) (*op, error) {
 	if len(r.Rest) < 8 {
 		return nil, codec.ErrMalformed
 	}
-	o := &op{intake: engine.IntakeID(binary.LittleEndian.Uint64(r.Rest))}
+	o := &op{session: engine.IntakeID(binary.LittleEndian.Uint64(r.Rest))}
 	r.Rest = r.Rest[8:]
 	o.number, o.lowest = r.Uvarint(), r.Uvarint()
 	waited, wait := r.Uvarint(), r.Uvarint()
@@ -297,7 +297,7 @@ func (b *outbox) withdraw(to engine.NodeID, o *op) {
 		return
 	}
 	if conn := link.Current(); conn != nil {
-		body := binary.LittleEndian.AppendUint64(nil, uint64(o.intake))
+		body := binary.LittleEndian.AppendUint64(nil, uint64(o.session))
 		body = binary.AppendUvarint(body, o.number)
 		conn.Go(KindWithdraw, 0, [][]byte{body}, func([]byte, error) {})
 	}
@@ -310,8 +310,8 @@ type inbox struct {
 }
 
 type forwardKey struct {
-	intake engine.IntakeID
-	number uint64
+	session engine.IntakeID
+	number  uint64
 }
 
 // forwarded is the origin of a forwarded op.
@@ -325,7 +325,7 @@ type forwarded struct {
 func (f *forwarded) finish(o *op, out outcome) {
 	if f.left != nil {
 		f.left()
-		key := forwardKey{o.intake, o.number}
+		key := forwardKey{o.session, o.number}
 		f.l.inbox.mu.Lock()
 		if f.l.inbox.ops[key] == o {
 			delete(f.l.inbox.ops, key)
@@ -377,8 +377,8 @@ func (l *Leader) Take(r *peer.Request) bool {
 		r.Rest() // long polls must not use up the forwarding limit and crowd out publishes
 	}
 	l.inbox.mu.Lock()
-	earlier := l.inbox.ops[forwardKey{o.intake, o.number}]
-	l.inbox.ops[forwardKey{o.intake, o.number}] = o
+	earlier := l.inbox.ops[forwardKey{o.session, o.number}]
+	l.inbox.ops[forwardKey{o.session, o.number}] = o
 	l.inbox.mu.Unlock()
 	f.left = context.AfterFunc(r.Session.Context(), func() { l.dropOp(o) }) // the sender can no longer get a response
 	if o.popKeys != nil {
@@ -402,9 +402,9 @@ func (l *Leader) dropOp(o *op) {
 // endWait ends the wait of a receive or a blocking pop.
 func (l *Leader) endWait(o *op) {
 	if o.popKeys != nil {
-		l.coal.pops.cancel(o)
+		l.batcher.pops.cancel(o)
 	} else {
-		l.coal.lot.expire(o)
+		l.batcher.waiters.expire(o)
 	}
 }
 
@@ -414,7 +414,7 @@ func (l *Leader) ServeWithdraw(body []byte) ([]byte, error) {
 	if len(r.Rest) < 8 {
 		return nil, codec.ErrMalformed
 	}
-	key := forwardKey{intake: engine.IntakeID(binary.LittleEndian.Uint64(r.Rest))}
+	key := forwardKey{session: engine.IntakeID(binary.LittleEndian.Uint64(r.Rest))}
 	r.Rest = r.Rest[8:]
 	key.number = r.Uvarint()
 	if r.Failed {

@@ -15,9 +15,9 @@ import (
 func TestForwardedCommandRoundTrip(t *testing.T) {
 	now := time.Now()
 	for _, o := range []*op{
-		{intake: 7, number: 9, lowest: 3, request: request{cmd: publishCommand("t", "x", "y"), require: AllZones}},
-		{intake: 1 << 60, number: 1 << 50, lowest: 1, request: request{cmd: receiveCommand("t", "g", 10), since: now.Add(-3 * time.Second)}, repeat: true, parkUntil: now.Add(time.Second)},
-		{intake: 7, number: 10, lowest: 3, request: request{cmd: publishCommand("t", "x"), require: InSyncZones}},
+		{session: 7, number: 9, lowest: 3, request: request{cmd: publishCommand("t", "x", "y"), require: AllZones}},
+		{session: 1 << 60, number: 1 << 50, lowest: 1, request: request{cmd: receiveCommand("t", "g", 10), since: now.Add(-3 * time.Second)}, repeat: true, parkUntil: now.Add(time.Second)},
+		{session: 7, number: 10, lowest: 3, request: request{cmd: publishCommand("t", "x"), require: InSyncZones}},
 		{request: request{cmd: (&engine.OpenIntake{Node: "n1.x", Nonce: 5}).AppendTo(nil), require: Majority}},
 	} {
 		if err := o.inspect(); err != nil {
@@ -27,7 +27,7 @@ func TestForwardedCommandRoundTrip(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got.intake != o.intake || got.number != o.number || got.lowest != o.lowest || got.require != o.require || got.repeat != o.repeat ||
+		if got.session != o.session || got.number != o.number || got.lowest != o.lowest || got.require != o.require || got.repeat != o.repeat ||
 			!bytes.Equal(got.cmd, o.cmd) || got.kind != o.kind || !slices.Equal(got.refs, o.refs) || got.count != o.count || string(got.topic) != string(o.topic) ||
 			!got.since.Equal(o.since) || !got.parkUntil.Equal(o.parkUntil) {
 			t.Errorf("sent %+v\ngot  %+v", o, got)
@@ -87,7 +87,7 @@ func TestOutcomeTooLarge(t *testing.T) {
 
 func FuzzForwardedCommand(f *testing.F) {
 	now := time.Now()
-	o := &op{intake: 7, number: 9, lowest: 3, request: request{cmd: publishCommand("t", "x")}}
+	o := &op{session: 7, number: 9, lowest: 3, request: request{cmd: publishCommand("t", "x")}}
 	f.Add(append(appendCommand(nil, o, now), o.cmd...))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		o, err := decodeForwarded(b, now)

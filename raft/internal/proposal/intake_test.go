@@ -15,11 +15,11 @@ import (
 	"tercet.dev/tercet/internal/testenv"
 )
 
-// fakeCluster stands for everything behind an intake: nodes of which one leads, whose replies may be lost, late, or
+// fakeCluster stands for everything behind a session: nodes of which one leads, whose replies may be lost, late, or
 // given by several. Like the engine it applies each number once and refuses those below the lowest.
 type fakeCluster struct {
 	t  *testing.T
-	in *Intake
+	in *Session
 
 	mu      sync.Mutex
 	rnd     *rand.Rand
@@ -115,12 +115,12 @@ func (f *fakeCluster) step() {
 
 // Whatever becomes of routes and replies: each command takes effect once, its caller gets that effect's result, and
 // the lowest number never passes one whose outcome is awaited.
-func TestIntakeDoesEachCommandOnce(t *testing.T) {
+func TestSessionDoesEachCommandOnce(t *testing.T) {
 	seed := testenv.Seed(t)
 	f := &fakeCluster{t: t, rnd: rand.New(rand.NewPCG(seed, 3)), applied: make(map[uint64]engine.MessageID)}
 	var clock sync.Mutex
 	now := time.Unix(0, 0)
-	f.in = newIntake("self", f, func() time.Time {
+	f.in = newSession("self", f, func() time.Time {
 		clock.Lock()
 		defer clock.Unlock()
 		now = now.Add(time.Millisecond)
@@ -195,30 +195,30 @@ func (s *quietSender) sent() []*op {
 }
 
 // What a caller is told at its deadline depends on whether the command may have been proposed.
-func TestIntakeOutcomeAtTheDeadline(t *testing.T) {
+func TestSessionOutcomeAtTheDeadline(t *testing.T) {
 	over, cancel := context.WithTimeout(context.Background(), 0)
 	defer cancel()
 	for _, c := range []struct {
 		name string
-		prep func(in *Intake)
+		prep func(s *Session)
 		want errs.Code
 	}{
-		{"no leader", func(in *Intake) { in.opened(1) }, errs.NoLeader},
-		{"intake not open", func(in *Intake) { in.SetRoute(Route{Node: "self"}) }, errs.NotLeader},
-		{"queued here", func(in *Intake) { in.opened(1); in.SetRoute(Route{Node: "self"}) }, errs.NotLeader},
-		{"sent to another node", func(in *Intake) { in.opened(1); in.SetRoute(Route{Node: "b"}) }, errs.OutcomeUnknown},
+		{"no leader", func(s *Session) { s.opened(1) }, errs.NoLeader},
+		{"session not open", func(s *Session) { s.SetRoute(Route{Node: "self"}) }, errs.NotLeader},
+		{"queued here", func(s *Session) { s.opened(1); s.SetRoute(Route{Node: "self"}) }, errs.NotLeader},
+		{"sent to another node", func(s *Session) { s.opened(1); s.SetRoute(Route{Node: "b"}) }, errs.OutcomeUnknown},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			in := newIntake("self", &quietSender{}, time.Now, 1<<20)
-			c.prep(in)
-			_, err := in.Do(over, &Call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdPublish}}})
+			s := newSession("self", &quietSender{}, time.Now, 1<<20)
+			c.prep(s)
+			_, err := s.Do(over, &Call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdPublish}}})
 			if err == nil || err.Code != c.want {
 				t.Fatalf("got %v, want %v", err, c.want)
 			}
 			if late := errors.Is(err, context.DeadlineExceeded); late != (err.Outcome() == errs.Unknown) {
 				t.Errorf("%v names the deadline: %t", err, late)
 			}
-			if n := in.Outstanding(); n != 0 {
+			if n := s.Outstanding(); n != 0 {
 				t.Fatalf("%d calls are left", n)
 			}
 		})
@@ -226,23 +226,23 @@ func TestIntakeOutcomeAtTheDeadline(t *testing.T) {
 }
 
 // A call that is waited for ends by its own time, and says that it was time: over HTTP that is a 504.
-func TestIntakeDeadline(t *testing.T) {
-	in := newIntake("self", &quietSender{}, time.Now, 1<<20)
-	in.opened(1)
-	in.SetRoute(Route{Node: "b"})
+func TestSessionDeadline(t *testing.T) {
+	s := newSession("self", &quietSender{}, time.Now, 1<<20)
+	s.opened(1)
+	s.SetRoute(Route{Node: "b"})
 	stop := make(chan struct{})
 	defer close(stop)
-	go in.Run(stop)
+	go s.Run(stop)
 	c := &Call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdPublish}}, deadline: time.Now().Add(10 * time.Millisecond)}
-	if _, err := in.Do(context.Background(), c); err == nil || err.Code != errs.OutcomeUnknown || !errors.Is(err, context.DeadlineExceeded) {
+	if _, err := s.Do(context.Background(), c); err == nil || err.Code != errs.OutcomeUnknown || !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("got %v", err)
 	}
 }
 
 // An abandoned receive keeps its number until it is known what it was given; that is released.
-func TestIntakeReleasesWhatAnAbandonedReceiveWasGiven(t *testing.T) {
+func TestSessionReleasesWhatAnAbandonedReceiveWasGiven(t *testing.T) {
 	s := &quietSender{}
-	in := newIntake("self", s, time.Now, 1<<20)
+	in := newSession("self", s, time.Now, 1<<20)
 	var released []engine.Delivery
 	in.release = func(_ []byte, ds []engine.Delivery) { released = append(released, ds...) }
 	in.opened(1)
@@ -265,23 +265,23 @@ func TestIntakeReleasesWhatAnAbandonedReceiveWasGiven(t *testing.T) {
 }
 
 // Waiting that is stopped has an outcome: what the receive was given in the last moment, or nothing.
-func TestIntakeStopsWaiting(t *testing.T) {
+func TestSessionStopsWaiting(t *testing.T) {
 	for _, c := range []struct {
 		name string
-		prep func(in *Intake)
+		prep func(s *Session)
 		end  func(o *op)
 		want int
 	}{
-		{"held", func(*Intake) {}, nil, 0},
-		{"nothing given", func(in *Intake) { in.SetRoute(Route{Node: "b"}) }, func(o *op) { o.end(outcome{kind: stillWaiting}) }, 0},
-		{"given", func(in *Intake) { in.SetRoute(Route{Node: "b"}) }, func(o *op) {
+		{"held", func(*Session) {}, nil, 0},
+		{"nothing given", func(s *Session) { s.SetRoute(Route{Node: "b"}) }, func(o *op) { o.end(outcome{kind: stillWaiting}) }, 0},
+		{"given", func(s *Session) { s.SetRoute(Route{Node: "b"}) }, func(o *op) {
 			o.reply.Result.Deliveries = []engine.Delivery{{Count: 1}}
 			o.end(outcome{kind: replied})
 		}, 1},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := &quietSender{}
-			in := newIntake("self", s, time.Now, 1<<20)
+			in := newSession("self", s, time.Now, 1<<20)
 			in.release = func([]byte, []engine.Delivery) { t.Error("released what the caller was given") }
 			in.opened(1)
 			c.prep(in)
@@ -316,10 +316,10 @@ func TestIntakeStopsWaiting(t *testing.T) {
 }
 
 // What a node says of a receive after the route has changed is no answer: it need not have led any more.
-func TestIntakeTakesNoOldWordForNothing(t *testing.T) {
+func TestSessionTakesNoOldWordForNothing(t *testing.T) {
 	s := &quietSender{}
 	now := time.Unix(100, 0)
-	in := newIntake("self", s, func() time.Time { return now }, 1<<20)
+	in := newSession("self", s, func() time.Time { return now }, 1<<20)
 	in.opened(1)
 	in.SetRoute(Route{Node: "b"})
 	c := &Call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdReceive, since: now}}, waitUntil: now}
@@ -346,11 +346,11 @@ func waitingCall(now time.Time, notify func(*Call)) *Call {
 
 // A receive that waits gets a new number with each slice, so that the lowest one rises, and keeps its place. It is brought to
 // the leader a few times in a minute.
-func TestIntakeRenewsTheNumberOfAWaitingReceive(t *testing.T) {
+func TestSessionRenewsTheNumberOfAWaitingReceive(t *testing.T) {
 	s := &quietSender{}
 	start := time.Unix(100, 0)
 	now := start
-	in := newIntake("self", s, func() time.Time { return now }, 1<<20)
+	in := newSession("self", s, func() time.Time { return now }, 1<<20)
 	in.opened(1)
 	in.SetRoute(Route{Node: "b"})
 	over := false
@@ -371,9 +371,9 @@ func TestIntakeRenewsTheNumberOfAWaitingReceive(t *testing.T) {
 }
 
 // A receive that waits does not have the engine remember more and more for it: it goes on under a new number.
-func TestIntakeRenewsWhatHoldsTooMuchBack(t *testing.T) {
+func TestSessionRenewsWhatHoldsTooMuchBack(t *testing.T) {
 	s := &quietSender{}
-	in := newIntake("self", s, time.Now, 1<<20)
+	in := newSession("self", s, time.Now, 1<<20)
 	in.opened(1)
 	in.SetRoute(Route{Node: "b"})
 	renewed := func() int {
@@ -411,10 +411,10 @@ func TestIntakeRenewsWhatHoldsTooMuchBack(t *testing.T) {
 
 // While the lowest number waits for a zone, the engine has to remember what came after it, and does so for a bounded number. What is too
 // far ahead waits, and is not refused.
-func TestIntakeKeepsNearTheLowestNumber(t *testing.T) {
+func TestSessionKeepsNearTheLowestNumber(t *testing.T) {
 	s := &quietSender{}
 	now := time.Unix(100, 0)
-	in := newIntake("self", s, func() time.Time { return now }, 1<<20)
+	in := newSession("self", s, func() time.Time { return now }, 1<<20)
 	in.opened(1)
 	in.SetRoute(Route{Node: "b"})
 	const more = 100
@@ -476,31 +476,31 @@ func TestIntakeKeepsNearTheLowestNumber(t *testing.T) {
 }
 
 // The bounds hold, and full means: nothing happened.
-func TestIntakeBounds(t *testing.T) {
-	in := newIntake("self", &quietSender{}, time.Now, 1000)
-	in.opened(1)
-	go func() { _, _ = in.Do(context.Background(), &Call{first: op{request: request{cmd: make([]byte, 900)}}}) }()
-	poll(t, "the first call", func() bool { return in.Outstanding() == 1 })
-	_, err := in.Do(context.Background(), &Call{first: op{request: request{cmd: make([]byte, 300)}}})
+func TestSessionBounds(t *testing.T) {
+	s := newSession("self", &quietSender{}, time.Now, 1000)
+	s.opened(1)
+	go func() { _, _ = s.Do(context.Background(), &Call{first: op{request: request{cmd: make([]byte, 900)}}}) }()
+	poll(t, "the first call", func() bool { return s.Outstanding() == 1 })
+	_, err := s.Do(context.Background(), &Call{first: op{request: request{cmd: make([]byte, 300)}}})
 	if err == nil || err.Code != errs.Overloaded || err.RetryAfter <= 0 {
 		t.Fatalf("got %v", err)
 	}
 	// What is as small as an acknowledgement is taken all the same.
-	in.submit(&Call{first: op{request: request{cmd: make([]byte, 200)}}, notify: func(*Call) {}})
-	if n := in.Outstanding(); n != 2 {
+	s.submit(&Call{first: op{request: request{cmd: make([]byte, 200)}}, notify: func(*Call) {}})
+	if n := s.Outstanding(); n != 2 {
 		t.Fatalf("%d calls are open", n)
 	}
-	in.Close(errs.Of(errs.Draining))
-	if _, err := in.Do(context.Background(), &Call{first: op{request: request{cmd: []byte("x")}}}); err == nil || err.Code != errs.Draining {
+	s.Close(errs.Of(errs.Draining))
+	if _, err := s.Do(context.Background(), &Call{first: op{request: request{cmd: []byte("x")}}}); err == nil || err.Code != errs.Draining {
 		t.Fatalf("got %v", err)
 	}
 }
 
-// A command whose intake the cluster has closed is brought in again if it was certainly not applied, and is unknown
+// A command whose session the cluster has closed is brought in again if it was certainly not applied, and is unknown
 // if it may have been applied before.
-func TestIntakeClosedByTheCluster(t *testing.T) {
+func TestSessionClosedByTheCluster(t *testing.T) {
 	s := &quietSender{}
-	in := newIntake("self", s, time.Now, 1<<20)
+	in := newSession("self", s, time.Now, 1<<20)
 	in.opened(1)
 	in.SetRoute(Route{Node: "b", Term: 1})
 	Call := func(cmd string, sent int) chan *errs.Error {
@@ -525,12 +525,12 @@ func TestIntakeClosedByTheCluster(t *testing.T) {
 		t.Fatalf("first: %v", err)
 	}
 	if in.ID() != 0 {
-		t.Fatal("the closed intake is still used")
+		t.Fatal("the closed session is still used")
 	}
 	in.opened(2)
 	in.flush()
 	ops := s.sent()
-	if len(ops) != 5 || ops[4].intake != 2 || string(ops[4].cmd) != "y" {
+	if len(ops) != 5 || ops[4].session != 2 || string(ops[4].cmd) != "y" {
 		t.Fatalf("sent %d ops", len(ops))
 	}
 	ops[4].end(outcome{kind: replied})

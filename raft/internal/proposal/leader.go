@@ -42,10 +42,10 @@ type Workload interface {
 
 // Leader is the leader's side of proposals. It is Closed while its node does not lead.
 type Leader struct {
-	env   Env
-	coal  *coalescer
-	acks  *acks
-	inbox inbox
+	env     Env
+	batcher *batcher
+	acks    *acks
+	inbox   inbox
 
 	scripts scripts
 }
@@ -54,13 +54,13 @@ type Leader struct {
 func NewLeader(env Env) *Leader {
 	l := &Leader{env: env, inbox: inbox{ops: make(map[forwardKey]*op)}}
 	l.acks = &acks{watermark: env.Watermark, zones: env.Holding, intended: env.Intended, closed: true}
-	l.coal = newCoalescer(coalescerEnv{stamp: env.Clock.Stamp, level: env.Engine.Level, propose: env.Propose,
+	l.batcher = newBatcher(batcherEnv{stamp: env.Clock.Stamp, level: env.Engine.Level, propose: env.Propose,
 		pressed: env.Pressed, refuse: env.Refuse, eng: env.Engine, fatal: env.Fatal}, env.BytesMax)
 	l.scripts.l, l.scripts.wake = l, make(chan struct{}, 1)
-	l.coal.lot.expired = l.foundNothing
-	l.coal.pops.empty = l.foundNothing
-	l.coal.pops.length = func(key engine.PopKey) (int, error) { return env.Engine.Poppable(key, env.Clock.Now().Cluster) }
-	l.coal.lot.deleted = func(ops []*op) {
+	l.batcher.waiters.expired = l.foundNothing
+	l.batcher.pops.empty = l.foundNothing
+	l.batcher.pops.length = func(key engine.PopKey) (int, error) { return env.Engine.Poppable(key, env.Clock.Now().Cluster) }
+	l.batcher.waiters.deleted = func(ops []*op) {
 		for _, o := range ops {
 			o.reply = Reply{}
 		}
@@ -70,7 +70,7 @@ func NewLeader(env Env) *Leader {
 }
 
 // Run builds and proposes entries until stop is closed.
-func (l *Leader) Run(stop <-chan struct{}) { l.coal.run(stop) }
+func (l *Leader) Run(stop <-chan struct{}) { l.batcher.run(stop) }
 
 // SetMode changes what happens to commands. Closing returns every command that is queued, parked, in flight or waiting for zones to
 // its session, which resends it to the next leader.
@@ -78,19 +78,19 @@ func (l *Leader) SetMode(m Mode) {
 	if m == Gathering {
 		l.acks.setClosed(false)
 	}
-	l.coal.setMode(m)
+	l.batcher.setMode(m)
 	if m == Closed {
 		l.acks.setClosed(true)
 	}
 }
 
 // IsOpen reports whether commands are being proposed.
-func (l *Leader) IsOpen() bool { return l.coal.isOpen() }
+func (l *Leader) IsOpen() bool { return l.batcher.isOpen() }
 
 // Urge queues one of the leader's own commands ahead of all others. done, if set, is told whether the command is known to have been
 // applied, and must not block.
 func (l *Leader) Urge(cmd engine.Command, done func(applied bool)) {
-	l.coal.enqueue(&op{request: ownRequest(cmd), urgent: true, from: originFunc(func(_ *op, out outcome) {
+	l.batcher.enqueue(&op{request: ownRequest(cmd), urgent: true, from: originFunc(func(_ *op, out outcome) {
 		if done != nil {
 			done(out.kind == replied)
 		}
@@ -98,10 +98,10 @@ func (l *Leader) Urge(cmd engine.Command, done func(applied bool)) {
 }
 
 // Claim returns the batch of an entry that is about to be applied, or nil if nobody waits for it here.
-func (l *Leader) Claim(entry []byte) *Batch { return l.coal.take(entry) }
+func (l *Leader) Claim(entry []byte) *Batch { return l.batcher.take(entry) }
 
 // Waits reports whether a group has waiting long polls.
-func (l *Leader) Waits(ref engine.GroupRef) bool { return l.coal.lot.waits(ref) }
+func (l *Leader) Waits(ref engine.GroupRef) bool { return l.batcher.waiters.waits(ref) }
 
 // Advance acknowledges the publishes that the watermark has reached. Call it when the watermark or the in-sync set changes.
 func (l *Leader) Advance() { l.acks.advance() }
@@ -110,10 +110,10 @@ func (l *Leader) Advance() { l.acks.advance() }
 func (l *Leader) GiveUpAll() { l.acks.giveUp() }
 
 // InFlight counts the entries that are proposed and not yet applied.
-func (l *Leader) InFlight() int { return l.coal.flying() }
+func (l *Leader) InFlight() int { return l.batcher.entriesPending() }
 
 // Parked counts the receives that wait for messages, and the blocking pops.
-func (l *Leader) Parked() int { return l.coal.lot.len() + int(l.coal.pops.size.Load()) }
+func (l *Leader) Parked() int { return l.batcher.waiters.len() + int(l.batcher.pops.size.Load()) }
 
 // AwaitingZones counts the applied publishes that wait for the disks of other zones.
 func (l *Leader) AwaitingZones() int { return l.acks.waiting() }
@@ -126,15 +126,15 @@ func (l *Leader) accept(o *op) {
 	}
 	// A retry is always proposed, because an earlier leader's entry may have leased or popped something under its number.
 	if o.popKeys != nil && !o.repeat && !o.ordered && l.env.Refuse(o.kind, o, o.stores, o.require) == nil {
-		l.placed(o, l.coal.addPop(o))
+		l.placed(o, l.batcher.addPop(o))
 		return
 	}
 	// An ordered poll has to see what was submitted before it, which may not be applied yet.
-	if o.receive != nil && !o.repeat && !o.ordered && l.coal.isOpen() {
+	if o.receive != nil && !o.repeat && !o.ordered && l.batcher.isOpen() {
 		// A poll that finds nothing needs no log entry, and is answered or parked from the applied state. engine.Park returns false if the
 		// poll must be proposed anyway, because it creates the group or must report a limit.
 		place := parked
-		park := func() { place = l.coal.lot.add(o) }
+		park := func() { place = l.batcher.waiters.add(o) }
 		if o.parkUntil.IsZero() {
 			park = func() { place = timeOver }
 		}
@@ -149,7 +149,7 @@ func (l *Leader) accept(o *op) {
 			return
 		}
 	}
-	l.coal.enqueue(o)
+	l.batcher.enqueue(o)
 }
 
 // wait parks a receive or pop whose entry found nothing. No result is recorded under its number, and no entry of an earlier term can
@@ -158,9 +158,9 @@ func (l *Leader) wait(o *op) {
 	o.repeat = false
 	o.phase.Store(phaseQueued)
 	if o.popKeys != nil {
-		l.placed(o, l.coal.addPop(o))
+		l.placed(o, l.batcher.addPop(o))
 	} else {
-		l.placed(o, l.coal.lot.add(o))
+		l.placed(o, l.batcher.waiters.add(o))
 	}
 }
 
@@ -169,7 +169,7 @@ func (l *Leader) placed(o *op, place parking) {
 	switch place {
 	case timeOver:
 		l.foundNothing(o)
-	case lotClosed:
+	case waitersClosed:
 		o.endAgain(false)
 	}
 }
@@ -201,12 +201,12 @@ func (l *Leader) Settle(b *Batch, index, term uint64, results []engine.Result) e
 	for i, o := range b.ops {
 		o.reply.Result, o.reply.Index, o.reply.Term = results[i], index, term
 		if halted, _ := o.reply.Halted(); halted {
-			l.coal.halt(o)
+			l.batcher.halt(o)
 			l.scripts.signal()
 			continue
 		}
 		if o.popKeys != nil {
-			l.coal.pops.settle(o)
+			l.batcher.pops.settle(o)
 		}
 		switch {
 		case o.reply.Parked && o.kind != engine.CmdScriptEffects && o.kind != engine.CmdTransaction:
@@ -217,9 +217,9 @@ func (l *Leader) Settle(b *Batch, index, term uint64, results []engine.Result) e
 			continue
 		}
 		if !o.parkUntil.IsZero() {
-			l.coal.lot.done(o)
+			l.batcher.waiters.done(o)
 			for _, ref := range o.refs {
-				l.coal.lot.wake(ref) // the next waiters may also get messages, or the same error
+				l.batcher.waiters.wake(ref) // the next waiters may also get messages, or the same error
 			}
 		}
 		if zones == 0 {
@@ -230,20 +230,20 @@ func (l *Leader) Settle(b *Batch, index, term uint64, results []engine.Result) e
 	}
 	repliedTo(ended)
 	l.acks.advance()
-	l.coal.entryDone()
+	l.batcher.entryDone()
 	return nil
 }
 
 // Wake tells the long polls and blocking pops what an apply made deliverable, now or at a later time.
 func (l *Leader) Wake(fx *engine.Effects) {
-	l.coal.pops.wake(fx.Keys)
+	l.batcher.pops.wake(fx.Keys)
 	if fx.Flushed != 0 {
-		l.coal.pops.wakeAll()
+		l.batcher.pops.wakeAll()
 	}
 	for _, ref := range fx.Deliverable {
-		l.coal.lot.wake(ref)
+		l.batcher.waiters.wake(ref)
 	}
 	for _, ref := range fx.Due {
-		l.coal.lot.touch(ref)
+		l.batcher.waiters.touch(ref)
 	}
 }

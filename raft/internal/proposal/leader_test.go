@@ -30,12 +30,12 @@ var (
 	ackCommand     = rafttest.Ack
 )
 
-// group is a leader with a real engine, whose entries are applied as soon as they are proposed, and the intakes of the
+// group is a leader with a real engine, whose entries are applied as soon as they are proposed, and the sessions of the
 // leader's node and of another node that reaches it over loopback.
 type group struct {
 	t             *testing.T
 	leader        *Leader
-	local, remote *Intake
+	local, remote *Session
 	// mark is the watermark: set it to 0 and publishes wait as for a silent zone.
 	mark atomic.Uint64
 }
@@ -110,30 +110,30 @@ func newGroup(t *testing.T) *group {
 		m.SetPeers(addrs)
 		m.Start()
 	}
-	open := func(id engine.NodeID) *Intake {
-		in := NewIntake(IntakeOptions{Self: id, Leader: g.leader, Mesh: meshes[id], BytesMax: 16 << 20, Release: func([]byte, []engine.Delivery) {}})
-		wg.Go(func() { in.Run(stop) })
+	open := func(id engine.NodeID) *Session {
+		s := NewSession(SessionOptions{Self: id, Leader: g.leader, Mesh: meshes[id], BytesMax: 16 << 20, Release: func([]byte, []engine.Delivery) {}})
+		wg.Go(func() { s.Run(stop) })
 		to := Route{Node: leaderID, Term: 1}
-		in.SetRoute(to)
-		poll(t, "the intake to open", func() bool { in.Open(to); return in.ID() != 0 })
-		return in
+		s.SetRoute(to)
+		poll(t, "the session to open", func() bool { s.Open(to); return s.ID() != 0 })
+		return s
 	}
 	g.local, g.remote = open(leaderID), open(followerID)
 	return g
 }
 
 // submit returns where the reply will be. Anything but success fails the test.
-func (g *group) submit(in *Intake, p Proposal) <-chan Reply {
+func (g *group) submit(s *Session, p Proposal) <-chan Reply {
 	g.t.Helper()
 	c, err := NewCall(p, InSyncZones)
 	if err != nil {
 		g.t.Fatal(err)
 	}
 	done := make(chan Reply, 1)
-	in.Submit(c, func(c *Call) {
+	s.Submit(c, func(c *Call) {
 		r, err := c.Outcome()
 		if err != nil || r.Code != errs.OK {
-			g.t.Errorf("through %s: %+v, %v", in.self, r, err)
+			g.t.Errorf("through %s: %+v, %v", s.self, r, err)
 			r = new(Reply)
 		}
 		done <- *r
@@ -141,24 +141,24 @@ func (g *group) submit(in *Intake, p Proposal) <-chan Reply {
 	return done
 }
 
-// bring sends an op as an intake would, and waits for its outcome.
-func (g *group) bring(in *Intake, o *op) outcome {
+// bring sends an op as a session would, and waits for its outcome.
+func (g *group) bring(s *Session, o *op) outcome {
 	g.t.Helper()
 	done := make(chan outcome, 1)
 	o.from = originFunc(func(_ *op, out outcome) { done <- out })
-	poll(g.t, "a connection to the leader", func() bool { return in.sender.send(leaderID, []*op{o}) })
+	poll(g.t, "a connection to the leader", func() bool { return s.sender.send(leaderID, []*op{o}) })
 	poll(g.t, "an outcome", func() bool { return len(done) == 1 })
 	return <-done
 }
 
-// receiveOp makes a receive of topic t under a number that the intake does not reach.
-func (g *group) receiveOp(in *Intake, group string, number uint64, wait time.Duration) *op {
+// receiveOp makes a receive of topic t under a number that the session does not reach.
+func (g *group) receiveOp(s *Session, group string, number uint64, wait time.Duration) *op {
 	g.t.Helper()
 	c, err := NewCall(Proposal{Command: receiveCommand("t", group, 1), Wait: wait}, InSyncZones)
 	if err != nil {
 		g.t.Fatal(err)
 	}
-	return &op{request: c.first.request, intake: in.ID(), number: 1<<10 + number, lowest: 1, parkUntil: c.waitUntil}
+	return &op{request: c.first.request, session: s.ID(), number: 1<<10 + number, lowest: 1, parkUntil: c.waitUntil}
 }
 
 // A receive that an earlier leader may have proposed is proposed again though nothing is deliverable: what it was
@@ -210,45 +210,45 @@ func TestNotServingMeansNotProposed(t *testing.T) {
 
 // A read of several streams that one of them serves leaves the lines of all.
 func TestServedReadLeavesEveryLine(t *testing.T) {
-	l := newLot(func() {})
+	l := newWaiters(func() {})
 	l.open()
 	o := &op{parkUntil: time.Now().Add(time.Hour), request: request{receive: &engine.Receive{},
 		refs: []engine.GroupRef{{Topic: "a", Group: "g"}, {Topic: "b", Group: "g"}}}}
 	l.add(o)
 	defer l.done(o)
-	if ride, _ := l.behind("b", 1, ridersBytesMax, nil); len(ride) != 1 || l.size != 0 || len(l.groups) != 0 || len(l.topics) != 0 {
-		t.Errorf("%d ride; left in the lot: %d, %v, %v", len(ride), l.size, l.groups, l.topics)
+	if woken, _ := l.takeForPublish("b", 1, attachedBytesMax, nil); len(woken) != 1 || l.size != 0 || len(l.groups) != 0 || len(l.topics) != 0 {
+		t.Errorf("%d ride; still waiting: %d, %v, %v", len(woken), l.size, l.groups, l.topics)
 	}
 }
 
-// Through a node whose publishes wait for a silent zone, commands beyond the intake's window wait and are not refused.
+// Through a node whose publishes wait for a silent zone, commands beyond the session's window wait and are not refused.
 func TestAcknowledgementsBesideASilentZone(t *testing.T) {
 	g := newGroup(t)
-	for i, in := range []*Intake{g.local, g.remote} {
+	for i, s := range []*Session{g.local, g.remote} {
 		topic := fmt.Sprint("t", i)
-		<-g.submit(in, Proposal{Command: publishCommand(topic, make([]string, 100)...)})
-		leased := (<-g.submit(in, Proposal{Command: receiveCommand(topic, "g", 100)})).Deliveries
+		<-g.submit(s, Proposal{Command: publishCommand(topic, make([]string, 100)...)})
+		leased := (<-g.submit(s, Proposal{Command: receiveCommand(topic, "g", 100)})).Deliveries
 		g.mark.Store(0)
-		published := g.submit(in, Proposal{Command: publishCommand(topic, "x")})
+		published := g.submit(s, Proposal{Command: publishCommand(topic, "x")})
 		poll(t, "the publish to wait", func() bool { return g.leader.AwaitingZones() == 1 })
 		// As many commands come and go as there are numbers, but for a few.
-		in.mu.Lock()
+		s.mu.Lock()
 		calls := make([]*Call, limits.IntakeOpenMax)
-		for i := in.lowest; i < in.next; i++ {
-			calls[i%limits.IntakeOpenMax] = in.calls[i%uint64(len(in.calls))]
+		for i := s.lowest; i < s.next; i++ {
+			calls[i%limits.IntakeOpenMax] = s.calls[i%uint64(len(s.calls))]
 		}
-		in.calls = calls
-		in.next += limits.IntakeOpenMax - 50
-		in.mu.Unlock()
+		s.calls = calls
+		s.next += limits.IntakeOpenMax - 50
+		s.mu.Unlock()
 		var acks []<-chan Reply
 		for _, d := range leased {
-			acks = append(acks, g.submit(in, Proposal{Command: ackCommand(topic, "g", d)}))
+			acks = append(acks, g.submit(s, Proposal{Command: ackCommand(topic, "g", d)}))
 		}
 		g.mark.Store(math.MaxUint64)
 		g.leader.Advance()
 		for i, ack := range acks {
 			if r := <-ack; len(r.Codes) != 1 || r.Codes[0] != errs.OK {
-				t.Fatalf("acknowledgement %d through %s: %+v", i, in.self, r.Result)
+				t.Fatalf("acknowledgement %d through %s: %+v", i, s.self, r.Result)
 			}
 		}
 		if r := <-published; r.Zones != 3 || len(leased) != 100 {

@@ -10,7 +10,7 @@ import (
 	"tercet.dev/tercet/engine"
 )
 
-// lot holds the long polls: receives that found nothing and wait in the leader's memory. No wake-up is lost (R8), because:
+// waiters holds the long polls: receives that found nothing and wait in the leader's memory. No wake-up is lost (R8), because:
 //
 //  1. A receive is parked only in the step that found nothing for it: inside engine.Park, under the lock that Apply takes, or on the
 //     apply goroutine before the next apply.
@@ -26,7 +26,7 @@ import (
 //
 // The engine is asked only about the head of a queue. Receives with different concurrency limits therefore have separate queues, so
 // that one that is blocked by its limit does not hold back the others.
-type lot struct {
+type waiters struct {
 	// signal wakes the batcher, the only goroutine that attaches receives to entries.
 	signal func()
 
@@ -39,17 +39,17 @@ type lot struct {
 
 	mu     sync.Mutex
 	closed bool
-	groups map[engine.GroupRef][]*waiters
-	topics map[string][]*waiters
-	ready  []*waiters
-	// stale lists the lines whose due time has to be asked for; dues orders those that have one.
-	stale []*waiters
+	groups map[engine.GroupRef][]*waitQueue
+	topics map[string][]*waitQueue
+	ready  []*waitQueue
+	// stale lists the queues whose due time must be refreshed from the engine. dues orders the queues that have a due time.
+	stale []*waitQueue
 	dues  dues
 	size  int
 }
 
-// waiters is the queue of one group's long polls that have the same engine.Receive.Bound.
-type waiters struct {
+// waitQueue is the queue of one group's long polls that have the same engine.Receive.Bound.
+type waitQueue struct {
 	ref   engine.GroupRef
 	bound int
 	// ops is sorted by the start of each wait.
@@ -65,14 +65,14 @@ type waiters struct {
 }
 
 // dues is a min-heap of wait queues by due time, so that each step of the batcher checks only the first of possibly thousands.
-type dues []*waiters
+type dues []*waitQueue
 
 // Len, Less, Swap, Push and Pop implement heap.Interface.
 func (d dues) Len() int           { return len(d) }
 func (d dues) Less(i, j int) bool { return d[i].due < d[j].due }
 func (d dues) Swap(i, j int)      { d[i], d[j] = d[j], d[i]; d[i].at, d[j].at = i, j }
 func (d *dues) Push(x any) {
-	w := x.(*waiters)
+	w := x.(*waitQueue)
 	w.at = len(*d)
 	*d = append(*d, w)
 }
@@ -86,7 +86,7 @@ func (d *dues) Pop() any {
 }
 
 // setDueLocked sets w's due time, 0 for never, and updates the heap.
-func (l *lot) setDueLocked(w *waiters, due int64) {
+func (l *waiters) setDueLocked(w *waitQueue, due int64) {
 	w.due = due
 	switch {
 	case due == 0 && w.at >= 0:
@@ -107,23 +107,23 @@ const (
 	notParked parkState = iota
 	// waiting: in a wait queue.
 	waiting
-	// riding: woken and attached to an entry that is not yet applied.
-	riding
+	// attached: woken and attached to an entry that is not yet applied.
+	attached
 )
 
-// ridersBytesMax limits the total size of the long polls attached to one entry's publishes.
-const ridersBytesMax = 64 << 10
+// attachedBytesMax limits the total size of the long polls attached to one entry's publishes.
+const attachedBytesMax = 64 << 10
 
-// RidersAlone is the number of one group's long polls that are proposed together when messages become deliverable without a publish,
+// WakeBatch is the number of one group's long polls that are proposed together when messages become deliverable without a publish,
 // so that their count is unknown. If they are served, the next ones follow.
-const RidersAlone = 16
+const WakeBatch = 16
 
 // dueRetryMs is the delay before a due time that had no effect is retried, as when the group is at its concurrency limit.
 const dueRetryMs = 20
 
-func newLot(signal func()) *lot {
-	return &lot{signal: signal, expired: func(*op) {}, deleted: func([]*op) {}, held: func(string) bool { return false }, closed: true,
-		groups: make(map[engine.GroupRef][]*waiters), topics: make(map[string][]*waiters)}
+func newWaiters(signal func()) *waiters {
+	return &waiters{signal: signal, expired: func(*op) {}, deleted: func([]*op) {}, held: func(string) bool { return false }, closed: true,
+		groups: make(map[engine.GroupRef][]*waitQueue), topics: make(map[string][]*waitQueue)}
 }
 
 // parking is the result of an attempt to park an op.
@@ -133,17 +133,17 @@ const (
 	parked parking = iota
 	// timeOver: the wait has timed out or was withdrawn.
 	timeOver
-	// lotClosed: the node does not lead any more.
-	lotClosed
+	// waitersClosed: the node does not lead any more.
+	waitersClosed
 )
 
 // add parks o, unless its wait has ended or the node no longer leads.
-func (l *lot) add(o *op) parking {
+func (l *waiters) add(o *op) parking {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	o.park = notParked
 	if l.closed {
-		return lotClosed
+		return waitersClosed
 	}
 	if o.expired || o.dropped.Load() {
 		return timeOver
@@ -152,9 +152,9 @@ func (l *lot) add(o *op) parking {
 		o.timer = time.AfterFunc(time.Until(o.parkUntil), func() { l.expire(o) })
 	}
 	for _, ref := range o.refs {
-		w := l.lineLocked(ref, o)
+		w := l.queueLocked(ref, o)
 		if w == nil {
-			w = &waiters{ref: ref, bound: o.receive.Bound(), at: -1}
+			w = &waitQueue{ref: ref, bound: o.receive.Bound(), at: -1}
 			l.groups[ref] = append(l.groups[ref], w)
 			l.topics[ref.Topic] = append(l.topics[ref.Topic], w)
 		}
@@ -167,8 +167,8 @@ func (l *lot) add(o *op) parking {
 	return parked
 }
 
-// lineLocked returns the group's wait queue for o's concurrency limit, or nil if there is none.
-func (l *lot) lineLocked(ref engine.GroupRef, o *op) *waiters {
+// queueLocked returns the group's wait queue for o's concurrency limit, or nil if there is none.
+func (l *waiters) queueLocked(ref engine.GroupRef, o *op) *waitQueue {
 	for _, w := range l.groups[ref] {
 		if w.bound == o.receive.Bound() {
 			return w
@@ -178,7 +178,7 @@ func (l *lot) lineLocked(ref engine.GroupRef, o *op) *waiters {
 }
 
 // done stops the timer of a long poll that has its outcome.
-func (l *lot) done(o *op) {
+func (l *waiters) done(o *op) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	o.park = notParked
@@ -189,7 +189,7 @@ func (l *lot) done(o *op) {
 
 // expire ends o's wait, because it timed out or was withdrawn. An op that is attached to an entry is only marked, and the entry
 // decides its outcome.
-func (l *lot) expire(o *op) {
+func (l *waiters) expire(o *op) {
 	l.mu.Lock()
 	o.expired = true
 	if o.timer != nil {
@@ -208,9 +208,9 @@ func (l *lot) expire(o *op) {
 }
 
 // leaveLocked removes o from all its wait queues except but.
-func (l *lot) leaveLocked(o *op, but *waiters) {
+func (l *waiters) leaveLocked(o *op, but *waitQueue) {
 	for _, ref := range o.refs {
-		w := l.lineLocked(ref, o)
+		w := l.queueLocked(ref, o)
 		if w == nil || w == but {
 			continue
 		}
@@ -222,7 +222,7 @@ func (l *lot) leaveLocked(o *op, but *waiters) {
 }
 
 // removedLocked deletes the queue w if it is empty.
-func (l *lot) removedLocked(w *waiters) {
+func (l *waiters) removedLocked(w *waitQueue) {
 	if len(w.ops) > 0 {
 		return
 	}
@@ -232,8 +232,8 @@ func (l *lot) removedLocked(w *waiters) {
 }
 
 // without takes w out of the list under key.
-func without[K comparable](lists map[K][]*waiters, key K, w *waiters) {
-	if rest := slices.DeleteFunc(lists[key], func(x *waiters) bool { return x == w }); len(rest) > 0 {
+func without[K comparable](lists map[K][]*waitQueue, key K, w *waitQueue) {
+	if rest := slices.DeleteFunc(lists[key], func(x *waitQueue) bool { return x == w }); len(rest) > 0 {
 		lists[key] = rest
 	} else {
 		delete(lists, key)
@@ -241,7 +241,7 @@ func without[K comparable](lists map[K][]*waiters, key K, w *waiters) {
 }
 
 // wake marks a group's queues as ready, because it may now have a deliverable message.
-func (l *lot) wake(ref engine.GroupRef) {
+func (l *waiters) wake(ref engine.GroupRef) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, w := range l.groups[ref] {
@@ -250,7 +250,7 @@ func (l *lot) wake(ref engine.GroupRef) {
 	}
 }
 
-func (l *lot) readyLocked(w *waiters) {
+func (l *waiters) readyLocked(w *waitQueue) {
 	if !w.isReady {
 		w.isReady = true
 		l.ready = append(l.ready, w)
@@ -258,14 +258,14 @@ func (l *lot) readyLocked(w *waiters) {
 }
 
 // waits reports whether receives are parked for a group.
-func (l *lot) waits(ref engine.GroupRef) bool {
+func (l *waiters) waits(ref engine.GroupRef) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return len(l.groups[ref]) > 0
 }
 
 // touch marks a group's due time for refreshing.
-func (l *lot) touch(ref engine.GroupRef) {
+func (l *waiters) touch(ref engine.GroupRef) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, w := range l.groups[ref] {
@@ -273,7 +273,7 @@ func (l *lot) touch(ref engine.GroupRef) {
 	}
 }
 
-func (l *lot) staleLocked(w *waiters) {
+func (l *waiters) staleLocked(w *waitQueue) {
 	if !w.isStale {
 		w.isStale = true
 		l.stale = append(l.stale, w)
@@ -281,41 +281,41 @@ func (l *lot) staleLocked(w *waiters) {
 	}
 }
 
-// behind appends to ride the long polls that a publish of the given number of messages to topic can serve in the same entry. It takes
+// takeForPublish appends to ride the long polls that a publish of the given number of messages to topic can serve in the same entry. It takes
 // as many from each queue as could get a message, within budget bytes, and returns the remaining budget.
-func (l *lot) behind(topic string, messages, budget int, ride []*op) ([]*op, int) {
+func (l *waiters) takeForPublish(topic string, messages, budget int, woken []*op) ([]*op, int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	lines := l.topics[topic]
-	for i := len(lines) - 1; i >= 0; i-- { // backwards, because takeLocked may remove the queue
-		w := lines[i]
+	queues := l.topics[topic]
+	for i := len(queues) - 1; i >= 0; i-- { // backwards, because takeLocked may remove the queue
+		w := queues[i]
 		served, n := 0, 0
 		for n < len(w.ops) && served < messages && len(w.ops[n].cmd) <= budget {
 			served += max(1, w.ops[n].count)
 			budget -= len(w.ops[n].cmd)
 			n++
 		}
-		ride = l.takeLocked(w, n, ride)
+		woken = l.takeLocked(w, n, woken)
 	}
-	return ride, budget
+	return woken, budget
 }
 
 // takeLocked moves the first n ops of w to ride.
-func (l *lot) takeLocked(w *waiters, n int, ride []*op) []*op {
+func (l *waiters) takeLocked(w *waitQueue, n int, woken []*op) []*op {
 	if n == 0 {
-		return ride
+		return woken
 	}
 	for _, o := range w.ops[:n] {
-		o.park = riding
+		o.park = attached
 		if len(o.refs) > 1 {
 			l.leaveLocked(o, w)
 		}
 	}
-	ride = append(ride, w.ops[:n]...)
+	woken = append(woken, w.ops[:n]...)
 	w.ops = slices.Delete(w.ops, 0, n)
 	l.size -= n
 	l.removedLocked(w)
-	return ride
+	return woken
 }
 
 // parker is the part of the engine that waiters needs.
@@ -325,9 +325,9 @@ type parker interface {
 	HasTopic(name string) bool
 }
 
-// alone appends to ride the long polls of ready groups that have a deliverable message now.
-func (l *lot) alone(eng parker, now engine.Stamp, ride []*op) ([]*op, error) {
-	var held []*waiters
+// takeReady appends to ride the long polls of ready groups that have a deliverable message now.
+func (l *waiters) takeReady(eng parker, now engine.Stamp, woken []*op) ([]*op, error) {
+	var held []*waitQueue
 	for {
 		l.mu.Lock()
 		if len(l.ready) == 0 {
@@ -335,7 +335,7 @@ func (l *lot) alone(eng parker, now engine.Stamp, ride []*op) ([]*op, error) {
 				l.readyLocked(w)
 			}
 			l.mu.Unlock()
-			return ride, nil
+			return woken, nil
 		}
 		w := l.ready[0]
 		l.ready = l.ready[1:]
@@ -354,7 +354,7 @@ func (l *lot) alone(eng parker, now engine.Stamp, ride []*op) ([]*op, error) {
 		}
 		empty, err := eng.Park(head.receive, now, func() {})
 		if err != nil {
-			return ride, err
+			return woken, err
 		}
 		if empty {
 			l.mu.Lock()
@@ -377,14 +377,14 @@ func (l *lot) alone(eng parker, now engine.Stamp, ride []*op) ([]*op, error) {
 			continue
 		}
 		l.mu.Lock()
-		ride = l.takeLocked(w, min(RidersAlone, len(w.ops)), ride)
+		woken = l.takeLocked(w, min(WakeBatch, len(w.ops)), woken)
 		l.mu.Unlock()
 	}
 }
 
 // refresh updates the stale due times and marks the groups that are due as ready. It returns the earliest future due time, or 0 for
 // none.
-func (l *lot) refresh(eng parker, now int64) int64 {
+func (l *waiters) refresh(eng parker, now int64) int64 {
 	for {
 		l.mu.Lock()
 		if len(l.stale) == 0 {
@@ -424,20 +424,20 @@ func (l *lot) refresh(eng parker, now int64) int64 {
 }
 
 // open allows long polls to be parked.
-func (l *lot) open() {
+func (l *waiters) open() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.closed = false
 }
 
 // close removes and returns all long polls, and rejects new ones until open.
-func (l *lot) close() []*op {
+func (l *waiters) close() []*op {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.closed = true
 	var out []*op
-	for _, lines := range l.groups {
-		for _, w := range lines {
+	for _, queues := range l.groups {
+		for _, w := range queues {
 			for _, o := range w.ops {
 				if o.park == notParked {
 					continue // already collected from another group's queue
@@ -458,7 +458,7 @@ func (l *lot) close() []*op {
 }
 
 // len returns the number of parked receives.
-func (l *lot) len() int {
+func (l *waiters) len() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.size

@@ -24,14 +24,14 @@ func (f fakeDues) NextDue(topic, group string) (int64, bool) {
 
 func (fakeDues) HasTopic(string) bool { return true }
 
-// TestLotDueTimes parks and takes away receives of many groups, moves what they wait for, and lets time pass: the lot
+// TestWaitersDueTimes parks and takes away receives of many groups, moves what they wait for, and lets time pass: waiters
 // wakes each group when its time has come and says rightly when to look again, and what nobody waits for any more
 // leaves nothing behind.
-func TestLotDueTimes(t *testing.T) {
+func TestWaitersDueTimes(t *testing.T) {
 	const groups, steps = 40, 4000
 	seed := testenv.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
-	l := newLot(func() {})
+	l := newWaiters(func() {})
 	l.open()
 	dues := fakeDues{}
 	var ops []*op
@@ -74,7 +74,7 @@ func TestLotDueTimes(t *testing.T) {
 			case len(w.ops) == 0:
 				t.Fatalf("step %d: nobody waits for %v", step, w.ref)
 			case w.due == 0 && ok && due > now && !w.isReady:
-				t.Fatalf("step %d: %v is due at %d, and the lot does not know", step, w.ref, due)
+				t.Fatalf("step %d: %v is due at %d, and waiters does not know", step, w.ref, due)
 			case w.due != 0 && w.due <= now:
 				t.Fatalf("step %d: %v was due at %d and is not woken at %d", step, w.ref, w.due, now)
 			case w.due != 0:
@@ -87,10 +87,10 @@ func TestLotDueTimes(t *testing.T) {
 		if next != want || len(l.dues) != timed {
 			t.Fatalf("step %d: to be looked at again at %d, want %d; %d lines are queued, %d have a due time", step, next, want, len(l.dues), timed)
 		}
-		// The coalescer asks the engine of those that are ready, which finds nothing.
+		// The batcher asks the engine of those that are ready, which finds nothing.
 		woken += len(l.ready)
-		if ride, err := l.alone(dues, engine.Stamp{Cluster: now}, nil); err != nil || len(ride) > 0 {
-			t.Fatalf("step %d: %d receives ride: %v", step, len(ride), err)
+		if woken, err := l.takeReady(dues, engine.Stamp{Cluster: now}, nil); err != nil || len(woken) > 0 {
+			t.Fatalf("step %d: %d receives ride: %v", step, len(woken), err)
 		}
 	}
 	if woken == 0 || left == 0 {
@@ -101,7 +101,7 @@ func TestLotDueTimes(t *testing.T) {
 		l.done(o)
 	}
 	if l.len() != 0 || len(l.dues) != 0 {
-		t.Errorf("closed, the lot holds %d receives and %d due times", l.len(), len(l.dues))
+		t.Errorf("closed, waiters holds %d receives and %d due times", l.len(), len(l.dues))
 	}
 }
 
@@ -117,8 +117,8 @@ func (bounded) NextDue(string, string) (int64, bool) { return 0, false }
 func (bounded) HasTopic(string) bool { return true }
 
 // Receives that cannot be served now keep none of their group back that can.
-func TestLotAsksForEachBound(t *testing.T) {
-	l := newLot(func() {})
+func TestWaitersAsksForEachBound(t *testing.T) {
+	l := newWaiters(func() {})
 	l.open()
 	var ops []*op
 	for i, cmd := range []engine.Command{
@@ -138,17 +138,17 @@ func TestLotAsksForEachBound(t *testing.T) {
 		ops = append(ops, o)
 	}
 	l.wake(ops[0].refs[0])
-	ride, err := l.alone(bounded(2), engine.Stamp{}, nil)
-	if err != nil || len(ride) != 3 || slices.Contains(ride, ops[0]) || l.len() != 1 {
-		t.Fatalf("%d ride and %d stay, %v", len(ride), l.len(), err)
+	woken, err := l.takeReady(bounded(2), engine.Stamp{}, nil)
+	if err != nil || len(woken) != 3 || slices.Contains(woken, ops[0]) || l.len() != 1 {
+		t.Fatalf("%d ride and %d stay, %v", len(woken), l.len(), err)
 	}
 }
 
-// BenchmarkLotRefresh is a step of the coalescer while receives of n groups wait for leases to end.
-func BenchmarkLotRefresh(b *testing.B) {
+// BenchmarkWaitersRefresh is a step of the batcher while receives of n groups wait for leases to end.
+func BenchmarkWaitersRefresh(b *testing.B) {
 	for _, n := range []int{10, 10_000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
-			l := newLot(func() {})
+			l := newWaiters(func() {})
 			l.open()
 			dues := fakeDues{}
 			var ops []*op

@@ -15,17 +15,17 @@ import (
 	"tercet.dev/tercet/internal/testenv"
 )
 
-// unruly stands for the nodes behind an intake and the network between: ops arrive late, connections break with what
-// they carry, replies get lost, leaders change, and each leader judges by its coalescer's rule of order, when an op comes and
+// unruly stands for the nodes behind a session and the network between: ops arrive late, connections break with what
+// they carry, replies get lost, leaders change, and each leader judges by its batcher's rule of order, when an op comes and
 // when its entry is made. What passes is applied in the order of the entries, once.
 type unruly struct {
-	in  *Intake
+	in  *Session
 	rnd *rand.Rand
 
 	mu     sync.Mutex
 	leader engine.NodeID
 	// order judges for the leader of the moment.
-	order *coalescer
+	order *batcher
 	// inOrder off is the negative control.
 	inOrder bool
 	// conns are what is on its way, by connection; ops of one connection arrive in order. queue is the leader's.
@@ -52,13 +52,13 @@ func (u *unruly) send(to engine.NodeID, ops []*op) bool {
 func (u *unruly) withdraw(engine.NodeID, *op) {}
 
 // judge decides whether an op goes on at one place of its lane. It returns the end of one that does not.
-func (u *unruly) judge(o *op, place func(*lane) *order) (end func()) {
+func (u *unruly) judge(o *op, place func(*sessionOrder) *order) (end func()) {
 	if !u.inOrder {
 		return nil
 	}
 	u.order.mu.Lock()
 	defer u.order.mu.Unlock()
-	at := place(u.order.laneLocked(o.intake))
+	at := place(u.order.orderLocked(o.session))
 	switch {
 	case !o.repeat && u.rnd.IntN(20) == 0:
 		at.leaveOut(o)
@@ -75,7 +75,7 @@ func (u *unruly) judge(o *op, place func(*lane) *order) (end func()) {
 // handle is an op's arrival at the leader of the moment.
 func (u *unruly) handle(o *op) {
 	u.mu.Lock()
-	end := u.judge(o, func(l *lane) *order { return &l.queued })
+	end := u.judge(o, func(l *sessionOrder) *order { return &l.queued })
 	if end == nil {
 		u.queue = append(u.queue, o)
 		end = func() {}
@@ -91,7 +91,7 @@ func (u *unruly) propose() {
 	u.queue = u.queue[len(ops):]
 	var ends []func()
 	for _, o := range ops {
-		end := u.judge(o, func(l *lane) *order { return &l.proposed })
+		end := u.judge(o, func(l *sessionOrder) *order { return &l.proposed })
 		if end == nil {
 			end = u.apply(o)
 		}
@@ -146,7 +146,7 @@ func (u *unruly) step() {
 	if change {
 		// The order begins anew with each leader. What still flies to the old one is lost to it.
 		u.leader = []engine.NodeID{"b", "c", "d"}[u.rnd.IntN(3)]
-		u.order = &coalescer{}
+		u.order = &batcher{}
 		for _, ops := range append(u.conns, u.queue) {
 			for _, o := range ops {
 				do = append(do, func() { o.endAgain(true) })
@@ -167,9 +167,9 @@ func (u *unruly) step() {
 
 // pipeline submits commands through an unruly network and returns how many of the applied ones are out of order.
 func pipeline(t *testing.T, seed uint64, inOrder bool) (violations int) {
-	u := &unruly{rnd: rand.New(rand.NewPCG(seed, 5)), inOrder: inOrder, order: &coalescer{}, applied: make(map[uint64]uint64)}
+	u := &unruly{rnd: rand.New(rand.NewPCG(seed, 5)), inOrder: inOrder, order: &batcher{}, applied: make(map[uint64]uint64)}
 	var now atomic.Int64
-	u.in = newIntake("self", u, func() time.Time { return time.Unix(0, now.Add(int64(time.Millisecond))) }, 1<<30)
+	u.in = newSession("self", u, func() time.Time { return time.Unix(0, now.Add(int64(time.Millisecond))) }, 1<<30)
 	u.in.opened(1)
 	const commands = 400
 	var told, refused atomic.Int64
@@ -236,7 +236,7 @@ func TestSubmittedCommandsStayInOrder(t *testing.T) {
 func TestSubmitDeadline(t *testing.T) {
 	var now atomic.Int64
 	s := &quietSender{}
-	in := newIntake("self", s, func() time.Time { return time.Unix(0, now.Load()) }, 1<<20)
+	in := newSession("self", s, func() time.Time { return time.Unix(0, now.Load()) }, 1<<20)
 	in.opened(1)
 	codes := make(chan errs.Code, 2)
 	submit := func() {
@@ -273,11 +273,11 @@ func TestSubmitDeadline(t *testing.T) {
 	}
 }
 
-// refusing is a coalescer that refuses publishes, as one does whose disk is full. Its ordered ops are brought by hand.
-type refusing struct{ *fedCoalescer }
+// refusing is a batcher that refuses publishes, as one does whose disk is full. Its ordered ops are brought by hand.
+type refusing struct{ *fedBatcher }
 
 func newRefusing(t *testing.T) refusing {
-	c := refusing{newFedCoalescer(t)}
+	c := refusing{newFedBatcher(t)}
 	c.env.refuse = func(kind engine.Kind, _ Workload, _ bool, _ Require) *errs.Error {
 		if kind == engine.CmdPublish {
 			return errs.Of(errs.DiskFull)
@@ -295,7 +295,7 @@ func (c refusing) publish(number, after, floor uint64) {
 
 // ack brings a command that is not refused.
 func (c refusing) ack(number, after, floor uint64, size int) {
-	c.enqueue(&op{intake: 1, number: number, lowest: 1, ordered: true, after: after, floor: floor,
+	c.enqueue(&op{session: 1, number: number, lowest: 1, ordered: true, after: after, floor: floor,
 		request: request{cmd: make([]byte, size), kind: engine.CmdStreamAck}, from: &c.out})
 }
 
@@ -325,7 +325,7 @@ func (c refusing) ended(want outcomeKind, numbers ...uint64) {
 
 // What comes behind a refused command is not accepted until its origin knows of the refusal: the refusal may get lost,
 // and the command come again. Behind one that was never accepted nothing is.
-func TestCoalescerOrder(t *testing.T) {
+func TestBatcherOrder(t *testing.T) {
 	c := newRefusing(t)
 	c.setMode(Gathering)
 	c.ack(4, 3, 1, 10)
@@ -345,7 +345,7 @@ func TestCoalescerOrder(t *testing.T) {
 }
 
 // Refused publishes hold up what lies between them once at most, however many follow.
-func TestCoalescerOrderBesideRefusals(t *testing.T) {
+func TestBatcherOrderBesideRefusals(t *testing.T) {
 	c := newRefusing(t)
 	c.publish(1, 0, 1)
 	c.ack(2, 1, 1, 10)
@@ -364,7 +364,7 @@ func TestCoalescerOrderBesideRefusals(t *testing.T) {
 }
 
 // A command that comes again is not overtaken by one that was behind it and still waits for an entry.
-func TestCoalescerOrderAcrossEntries(t *testing.T) {
+func TestBatcherOrderAcrossEntries(t *testing.T) {
 	c := newRefusing(t)
 	const large = limits.EntryBytesTarget // an entry of its own
 	c.publish(1, 0, 1)

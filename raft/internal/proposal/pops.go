@@ -33,8 +33,8 @@ type pops struct {
 
 	mu     sync.Mutex
 	opened bool
-	lines  map[engine.PopKey]*popLine
-	ready  []*popLine
+	queues map[engine.PopKey]*popQueue
+	ready  []*popQueue
 	// arrived lists the pops whose keys' types have not been checked yet. overdue lists those that have timed out.
 	arrived, overdue []*op
 	// entry is the sequence number of the entry being built, and used the total size of its pops.
@@ -42,8 +42,8 @@ type pops struct {
 	used  int
 }
 
-// popLine is the queue of pops that wait for one key, ordered by request.since.
-type popLine struct {
+// popQueue is the queue of pops that wait for one key, ordered by request.since.
+type popQueue struct {
 	key engine.PopKey
 	ops []*op
 	// wrongType is set if the key held another type when its length was last read.
@@ -74,19 +74,19 @@ func (p *pops) add(o *op) parking {
 	defer p.mu.Unlock()
 	switch {
 	case !p.opened:
-		return lotClosed
+		return waitersClosed
 	case o.pop.canceled:
 		p.removeLocked(o)
 		return timeOver
 	case o.pop.park == notParked:
 		for _, key := range o.popKeys {
-			line := p.lines[key]
-			if line == nil {
-				line = &popLine{key: key}
-				p.lines[key] = line
+			queue := p.queues[key]
+			if queue == nil {
+				queue = &popQueue{key: key}
+				p.queues[key] = queue
 			}
-			i := sort.Search(len(line.ops), func(i int) bool { return line.ops[i].since.After(o.since) })
-			line.ops = slices.Insert(line.ops, i, o)
+			i := sort.Search(len(queue.ops), func(i int) bool { return queue.ops[i].since.After(o.since) })
+			queue.ops = slices.Insert(queue.ops, i, o)
 		}
 		o.pop.timer = time.AfterFunc(time.Until(o.parkUntil), func() { p.timeOut(o) })
 		p.arrived = append(p.arrived, o)
@@ -95,15 +95,15 @@ func (p *pops) add(o *op) parking {
 	}
 	o.pop.park = waiting
 	for _, key := range o.popKeys {
-		p.readyLocked(p.lines[key])
+		p.readyLocked(p.queues[key])
 	}
 	return parked
 }
 
-func (p *pops) readyLocked(line *popLine) {
-	if !line.ready {
-		line.ready = true
-		p.ready = append(p.ready, line)
+func (p *pops) readyLocked(queue *popQueue) {
+	if !queue.ready {
+		queue.ready = true
+		p.ready = append(p.ready, queue)
 	}
 	p.pending.CompareAndSwap(0, 1)
 }
@@ -114,12 +114,12 @@ func (p *pops) removeLocked(o *op) {
 		return
 	}
 	for _, key := range o.popKeys {
-		line := p.lines[key]
-		i := slices.Index(line.ops, o)
-		if line.ops = slices.Delete(line.ops, i, i+1); len(line.ops) == 0 {
-			delete(p.lines, key)
-		} else if o.pop.park == riding {
-			p.readyLocked(line)
+		queue := p.queues[key]
+		i := slices.Index(queue.ops, o)
+		if queue.ops = slices.Delete(queue.ops, i, i+1); len(queue.ops) == 0 {
+			delete(p.queues, key)
+		} else if o.pop.park == attached {
+			p.readyLocked(queue)
 			p.signal()
 		}
 	}
@@ -182,8 +182,8 @@ func (p *pops) wake(names []string) {
 	defer p.mu.Unlock()
 	for _, name := range names {
 		for _, sorted := range [...]bool{false, true} {
-			if line := p.lines[engine.PopKey{Name: name, Sorted: sorted}]; line != nil {
-				p.readyLocked(line)
+			if queue := p.queues[engine.PopKey{Name: name, Sorted: sorted}]; queue != nil {
+				p.readyLocked(queue)
 				p.signal()
 			}
 		}
@@ -194,32 +194,32 @@ func (p *pops) wake(names []string) {
 func (p *pops) wakeAll() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, line := range p.lines {
-		p.readyLocked(line)
+	for _, queue := range p.queues {
+		p.readyLocked(queue)
 		p.signal()
 	}
 }
 
 // take appends the pops that the applied state can serve to ride, and ends those that have timed out.
-func (p *pops) take(ride []*op) ([]*op, error) {
+func (p *pops) take(woken []*op) ([]*op, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	ready, arrived, overdue := p.ready, p.arrived, p.overdue
 	p.ready, p.arrived, p.overdue = nil, nil, nil
 	p.pending.Store(0)
-	for _, line := range ready {
-		if line.ready = false; len(line.ops) == 0 {
+	for _, queue := range ready {
+		if queue.ready = false; len(queue.ops) == 0 {
 			continue
 		}
-		n, err := p.lengthUnlocking(line.key)
+		n, err := p.lengthUnlocking(queue.key)
 		if err != nil {
-			return ride, err
+			return woken, err
 		}
-		line.wrongType = n < 0
-		ride = p.takeLocked(line, n, ride)
+		queue.wrongType = n < 0
+		woken = p.takeLocked(queue, n, woken)
 	}
 	for _, o := range arrived {
-		wrongType := func(key engine.PopKey) bool { return p.lines[key].wrongType }
+		wrongType := func(key engine.PopKey) bool { return p.queues[key].wrongType }
 		if o.pop.park != waiting {
 			continue
 		}
@@ -227,18 +227,18 @@ func (p *pops) take(ride []*op) ([]*op, error) {
 			o.pop.blocked = true
 			continue
 		}
-		if p.rideLocked(o) {
-			ride = append(ride, o)
+		if p.attachLocked(o) {
+			woken = append(woken, o)
 		} else {
 			p.arrived = append(p.arrived, o)
 		}
 	}
 	for _, o := range overdue {
 		if err := p.expireLocked(o); err != nil {
-			return ride, err
+			return woken, err
 		}
 	}
-	return ride, nil
+	return woken, nil
 }
 
 // lengthUnlocking asks the engine for a key's length. It releases p.mu meanwhile, because the engine may be blocked by an apply.
@@ -272,49 +272,49 @@ func (p *pops) expireLocked(o *op) error {
 	return nil
 }
 
-// behind appends to ride the pops that the pushes among ops can serve in the same entry.
-func (p *pops) behind(ops, ride []*op) []*op {
+// takeForPushes appends to ride the pops that the pushes among ops can serve in the same entry.
+func (p *pops) takeForPushes(ops, woken []*op) []*op {
 	if p.size.Load() == 0 {
-		return ride
+		return woken
 	}
 	for _, o := range ops {
 		engine.Pushes(o.cmd, func(key engine.PopKey, elements int) {
 			p.mu.Lock()
 			defer p.mu.Unlock()
-			if line := p.lines[key]; line != nil {
-				ride = p.takeLocked(line, elements, ride)
+			if queue := p.queues[key]; queue != nil {
+				woken = p.takeLocked(queue, elements, woken)
 			}
 		})
 	}
-	return ride
+	return woken
 }
 
 // takeLocked appends the first n waiting pops of a queue to ride. It stops at one that is attached to an earlier entry.
-func (p *pops) takeLocked(line *popLine, n int, ride []*op) []*op {
-	for _, o := range line.ops {
+func (p *pops) takeLocked(queue *popQueue, n int, woken []*op) []*op {
+	for _, o := range queue.ops {
 		switch {
-		case n <= 0, o.pop.park == riding && o.pop.entry != p.entry:
-			return ride
-		case o.pop.park == riding:
-		case p.rideLocked(o):
-			ride = append(ride, o)
+		case n <= 0, o.pop.park == attached && o.pop.entry != p.entry:
+			return woken
+		case o.pop.park == attached:
+		case p.attachLocked(o):
+			woken = append(woken, o)
 			n--
 		default:
-			p.readyLocked(line)
-			return ride
+			p.readyLocked(queue)
+			return woken
 		}
 	}
-	return ride
+	return woken
 }
 
-// rideLocked takes a pop into the entry that is being built, if it fits.
-func (p *pops) rideLocked(o *op) bool {
+// attachLocked takes a pop into the entry that is being built, if it fits.
+func (p *pops) attachLocked(o *op) bool {
 	if p.used+len(o.cmd) > popBytesMax {
 		p.pending.CompareAndSwap(0, 1)
 		return false
 	}
 	p.used += len(o.cmd)
-	o.pop.park, o.pop.entry = riding, p.entry
+	o.pop.park, o.pop.entry = attached, p.entry
 	return true
 }
 
@@ -329,7 +329,7 @@ func (p *pops) open() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.opened {
-		p.opened, p.lines = true, map[engine.PopKey]*popLine{}
+		p.opened, p.queues = true, map[engine.PopKey]*popQueue{}
 	}
 }
 
@@ -337,17 +337,17 @@ func (p *pops) open() {
 func (p *pops) close() (out []*op) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, line := range p.lines {
-		for _, o := range line.ops {
+	for _, queue := range p.queues {
+		for _, o := range queue.ops {
 			if o.pop.park == waiting {
 				out = append(out, o)
 			}
 			o.pop.park = notParked
 			o.pop.timer.Stop()
 		}
-		line.ops = nil
+		queue.ops = nil
 	}
-	p.opened, p.lines, p.ready, p.arrived, p.overdue = false, nil, nil, nil, nil
+	p.opened, p.queues, p.ready, p.arrived, p.overdue = false, nil, nil, nil, nil
 	p.size.Store(0)
 	p.pending.Store(0)
 	return out

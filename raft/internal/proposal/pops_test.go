@@ -69,8 +69,8 @@ func TestProposedPopIsNotOvertaken(t *testing.T) {
 		f.remove(o)
 	}
 	f.nextEntry(late)
-	if f.remove(late); f.size.Load() != 0 || len(f.lines) != 0 {
-		t.Errorf("%d pops and %d lines are left", f.size.Load(), len(f.lines))
+	if f.remove(late); f.size.Load() != 0 || len(f.queues) != 0 {
+		t.Errorf("%d pops and %d lines are left", f.size.Load(), len(f.queues))
 	}
 }
 

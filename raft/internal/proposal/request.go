@@ -33,7 +33,7 @@ type request struct {
 // to its origin, which is a local session or a forward connection.
 type op struct {
 	request
-	intake         engine.IntakeID
+	session        engine.IntakeID
 	number, lowest uint64
 
 	// parkUntil is when this attempt stops waiting, or zero if it does not wait.
@@ -104,16 +104,16 @@ type origin interface {
 // set reply.Zones.
 func repliedTo(ops []*op) {
 	for i := 0; i < len(ops); {
-		in, many := ops[i].from.(*Intake)
+		s, many := ops[i].from.(*Session)
 		if !many {
 			ops[i].end(outcome{kind: replied, zones: ops[i].reply.Zones})
 			i++
 			continue
 		}
 		n := i
-		for ; n < len(ops) && ops[n].from == origin(in); n++ {
+		for ; n < len(ops) && ops[n].from == origin(s); n++ {
 		}
-		in.finishAll(ops[i:n])
+		s.finishAll(ops[i:n])
 		i = n
 	}
 }

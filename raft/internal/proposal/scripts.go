@@ -63,7 +63,7 @@ func (l *Leader) RunScripts(stop <-chan struct{}) {
 	watcher.Go(func() { s.watch(stop) })
 	defer watcher.Wait()
 	for {
-		if l.coal.hasHalted() && !s.runHalted(stop) {
+		if l.batcher.hasHalted() && !s.runHalted(stop) {
 			return
 		}
 		calls, fenced, streams := s.take()
@@ -75,7 +75,7 @@ func (l *Leader) RunScripts(stop <-chan struct{}) {
 				return
 			}
 		}
-		if fenced && !l.coal.raiseFence(stop, streams) {
+		if fenced && !l.batcher.raiseFence(stop, streams) {
 			return
 		}
 		if l.env.Engine.Level() >= feature.Level4 {
@@ -83,14 +83,14 @@ func (l *Leader) RunScripts(stop <-chan struct{}) {
 		} else {
 			s.runBatch(calls)
 		}
-		if !l.coal.awaitEffects(stop) {
+		if !l.batcher.awaitEffects(stop) {
 			return
 		}
 	}
 }
 
 func (s *scripts) enqueue(o *op) {
-	if !s.l.coal.isOpen() {
+	if !s.l.batcher.isOpen() {
 		o.endAgain(false)
 		return
 	}
@@ -138,10 +138,10 @@ func (s *scripts) putBack(calls []*scriptCall) {
 
 // runBatch runs a batch at feature level 3, where each request is replicated as its write commands.
 func (s *scripts) runBatch(calls []*scriptCall) {
-	coal, env := s.l.coal, &s.l.env
-	fn, epoch := s.fn.Load(), coal.openEpoch()
+	b, env := s.l.batcher, &s.l.env
+	fn, epoch := s.fn.Load(), b.openEpoch()
 	if fn == nil || epoch == 0 {
-		coal.lowerFence()
+		b.lowerFence()
 		sendBack(calls)
 		return
 	}
@@ -180,7 +180,7 @@ func (s *scripts) runBatch(calls []*scriptCall) {
 	}
 	spec.Close()
 	s.putBack(calls[n:])
-	coal.proposeEffects(effects, epoch, false)
+	b.proposeEffects(effects, epoch, false)
 	if conflicted != nil {
 		conflicted.retry()
 	}
@@ -193,7 +193,7 @@ func (s *scripts) confirmReads(ops []*op, epoch uint64) {
 		return
 	}
 	s.l.env.Confirm(func(err error) {
-		led := err == nil && s.l.coal.openEpoch() == epoch
+		led := err == nil && s.l.batcher.openEpoch() == epoch
 		for _, o := range ops {
 			if led {
 				o.end(outcome{kind: replied})
@@ -219,7 +219,7 @@ func (c *scriptCall) standIn(cmd []byte, stores bool) *op {
 	}
 	// A transaction's result op must not be rejected for storing data, because the commit before it is applied regardless.
 	return &op{request: request{cmd: cmd, kind: kind, stores: stores && kind != engine.CmdTransaction, require: require},
-		intake: o.intake, number: o.number, lowest: o.lowest, repeat: o.repeat, from: c}
+		session: o.session, number: o.number, lowest: o.lowest, repeat: o.repeat, from: c}
 }
 
 // finish implements origin.
@@ -236,7 +236,7 @@ func (c *scriptCall) finish(standIn *op, out outcome) {
 // end gives the request its outcome.
 func (c *scriptCall) end(out outcome) {
 	if c.o.popKeys != nil {
-		c.s.l.coal.pops.remove(c.o)
+		c.s.l.batcher.pops.remove(c.o)
 	}
 	c.o.end(out)
 }

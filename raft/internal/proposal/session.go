@@ -10,8 +10,8 @@ import (
 	"tercet.dev/tercet/raft/peer"
 )
 
-// IntakeOptions configure a Session.
-type IntakeOptions struct {
+// SessionOptions configure a Session.
+type SessionOptions struct {
 	Self engine.NodeID
 	// Leader accepts the commands while this node leads. Otherwise they are forwarded over Mesh.
 	Leader *Leader
@@ -24,68 +24,68 @@ type IntakeOptions struct {
 	ParkSlice time.Duration
 }
 
-// NewIntake returns a session that holds its commands until it has a route and is open.
-func NewIntake(o IntakeOptions) *Intake {
+// NewSession returns a session that holds its commands until it has a route and is open.
+func NewSession(o SessionOptions) *Session {
 	out := &outbox{self: o.Self, mesh: o.Mesh, now: time.Now, local: o.Leader.accept, dropLocal: o.Leader.dropOp}
-	in := newIntake(o.Self, out, time.Now, o.BytesMax)
-	in.release, in.slice = o.Release, cmp.Or(o.ParkSlice, in.slice)
-	return in
+	s := newSession(o.Self, out, time.Now, o.BytesMax)
+	s.release, s.slice = o.Release, cmp.Or(o.ParkSlice, s.slice)
+	return s
 }
 
 // Submit takes a call without waiting, and calls notify with it when it has ended. Submitted calls are applied in the
 // order of submission (R12), except receives that wait.
-func (in *Intake) Submit(c *Call, notify func(*Call)) {
+func (s *Session) Submit(c *Call, notify func(*Call)) {
 	c.ordered, c.notify = c.waitUntil.IsZero(), notify
-	in.submit(c)
+	s.submit(c)
 }
 
 // KeepAlive sends an empty command if the session has been idle for this long. The cluster closes a session after
 // limits.IntakeSilenceMax.
-func (in *Intake) KeepAlive(every time.Duration) {
-	if in.idle(every) {
-		in.Tick()
+func (s *Session) KeepAlive(every time.Duration) {
+	if s.idle(every) {
+		s.Tick()
 	}
 }
 
 // Tick sends an empty command, which advances the state's time on every node. It does not wait for the result.
-func (in *Intake) Tick() {
-	in.submit(&Call{first: op{request: ownRequest(&engine.Tick{})}, notify: func(*Call) {}})
+func (s *Session) Tick() {
+	s.submit(&Call{first: op{request: ownRequest(&engine.Tick{})}, notify: func(*Call) {}})
 }
 
 // ID returns the session's ID in the replicated state, or 0 while it is not open.
-func (in *Intake) ID() engine.IntakeID {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	return in.id
+func (s *Session) ID() engine.IntakeID {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.id
 }
 
 // Open asks the leader to open the session, unless it is open. That is needed at start, and after the cluster has closed it. One
 // goroutine calls Open periodically.
-func (in *Intake) Open(r Route) {
-	if in.ID() != 0 {
-		in.opening.number = 0
+func (s *Session) Open(r Route) {
+	if s.ID() != 0 {
+		s.opening.number = 0
 		return
 	}
-	now := in.now()
-	if in.opening.route == r && now.Before(in.opening.next) {
+	now := s.now()
+	if s.opening.route == r && now.Before(s.opening.next) {
 		return
 	}
-	if in.opening.number == 0 {
+	if s.opening.number == 0 {
 		// Keep one nonce across retries, so that they all open the same session.
 		var b [8]byte
 		_, _ = rand.Read(b[:]) // never fails, by its contract
 		for i, v := range b {
-			in.opening.number |= uint64(v) << (8 * i)
+			s.opening.number |= uint64(v) << (8 * i)
 		}
-		in.opening.number |= 1
+		s.opening.number |= 1
 	}
-	in.opening.route, in.opening.next = r, now.Add(250*time.Millisecond)
-	cmd := &engine.OpenIntake{Node: in.name, Nonce: in.opening.number}
+	s.opening.route, s.opening.next = r, now.Add(250*time.Millisecond)
+	cmd := &engine.OpenIntake{Node: s.name, Nonce: s.opening.number}
 	o := &op{request: ownRequest(cmd), repeat: true}
 	o.from = originFunc(func(o *op, out outcome) {
 		if out.kind == replied && o.reply.Code == errs.OK && o.reply.Intake != 0 {
-			in.opened(o.reply.Intake)
+			s.opened(o.reply.Intake)
 		}
 	})
-	in.sender.send(r.Node, []*op{o})
+	s.sender.send(r.Node, []*op{o})
 }

@@ -50,7 +50,7 @@ func (s *scripts) watch(stop <-chan struct{}) {
 		t := s.running.Load()
 		switch {
 		case t == nil:
-		case t.epoch != s.l.coal.openEpoch():
+		case t.epoch != s.l.batcher.openEpoch():
 			t.Cancel()
 		case wasBusy:
 			s.l.Urge(&engine.Fence{Busy: true}, nil)
@@ -61,30 +61,30 @@ func (s *scripts) watch(stop <-chan struct{}) {
 
 // runHalted runs the leading halted commands in transactions behind the fence, and lets the others be proposed again.
 func (s *scripts) runHalted(stop <-chan struct{}) bool {
-	coal := s.l.coal
-	if !coal.raiseFence(stop, nil) {
+	b := s.l.batcher
+	if !b.raiseFence(stop, nil) {
 		return false
 	}
-	ops, epoch := coal.takeHalted(stop)
+	ops, epoch := b.takeHalted(stop)
 	calls := make([]*scriptCall, len(ops))
 	for i, o := range ops {
 		calls[i] = &scriptCall{s: s, o: o}
 	}
 	for len(calls) > 0 {
-		if calls[0].conflicts > 0 && !coal.raiseFence(stop, calls[0].streams) {
+		if calls[0].conflicts > 0 && !b.raiseFence(stop, calls[0].streams) {
 			return false
 		}
 		retries, rest := s.transact(stop, calls, epoch, true)
 		calls = append(slices.DeleteFunc(retries, func(c *scriptCall) bool { return !c.conflict() }), rest...)
 	}
-	coal.lowerFence()
+	b.lowerFence()
 	return true
 }
 
 // runTransaction runs a batch of scripts.
 func (s *scripts) runTransaction(stop <-chan struct{}, calls []*scriptCall) {
-	retries, rest := s.transact(stop, calls, s.l.coal.openEpoch(), false)
-	s.l.coal.lowerFence()
+	retries, rest := s.transact(stop, calls, s.l.batcher.openEpoch(), false)
+	s.l.batcher.lowerFence()
 	s.putBack(rest)
 	for _, c := range retries {
 		c.retry()
@@ -95,7 +95,7 @@ func (s *scripts) runTransaction(stop <-chan struct{}, calls []*scriptCall) {
 // that did not fit.
 func (s *scripts) transact(stop <-chan struct{}, calls []*scriptCall, epoch uint64, keepFence bool) (retries, rest []*scriptCall) {
 	env := &s.l.env
-	if epoch == 0 || epoch != s.l.coal.openEpoch() {
+	if epoch == 0 || epoch != s.l.batcher.openEpoch() {
 		sendBack(calls)
 		return nil, nil
 	}
@@ -132,7 +132,7 @@ func (t *transaction) runCalls(calls []*scriptCall) (rest []*scriptCall, err err
 		o := c.o
 		// A request that may be refused for what it stores runs alone, because only a whole transaction can be discarded.
 		doubtful := env.Refuse(o.kind, nil, true, o.require) != nil
-		probe := t.Probe(o.intake, o.number)
+		probe := t.Probe(o.session, o.number)
 		if i > 0 && (t.Ended() || t.Full() || time.Since(began) >= limits.ScriptBatchTime) || len(t.calls) > 0 && (doubtful || probe != nil) {
 			return calls[i:], nil
 		}
@@ -171,7 +171,7 @@ func (t *transaction) runCalls(calls []*scriptCall) (rest []*scriptCall, err err
 			t.Skip()
 		default:
 			c.stores, t.calls = t.Stores(), append(t.calls, c)
-			t.Add(o.intake, o.number, &res)
+			t.Add(o.session, o.number, &res)
 		}
 	}
 	return nil, nil
@@ -179,22 +179,22 @@ func (t *transaction) runCalls(calls []*scriptCall) (rest []*scriptCall, err err
 
 // fitsReply reports whether a script's result can reach its origin without an upload.
 func fitsReply(o *op, res *engine.Result) bool {
-	_, local := o.from.(*Intake)
+	_, local := o.from.(*Session)
 	return local || len(res.Stream.Value) <= limits.EntryBytesMax
 }
 
 // commit proposes the transaction and waits until it is applied. Calls that got no outcome remain in t.calls.
 func (t *transaction) commit() error {
-	coal := t.s.l.coal
+	b := t.s.l.batcher
 	if t.Large() {
-		if t.keepFence = true; !coal.raiseFence(t.stop, t.Streams()) {
+		if t.keepFence = true; !b.raiseFence(t.stop, t.Streams()) {
 			return errNotLeading
 		}
 		if err := t.Stage(t.proposeOwn); err != nil {
 			return err
 		}
 	}
-	defer coal.holdAll(false)
+	defer b.holdAll(false)
 	for try := 1; ; try++ {
 		commit, outcomes, err := t.Commands()
 		if err != nil {
@@ -219,7 +219,7 @@ func (t *transaction) commit() error {
 			return nil
 		}
 		// A command that passes the fence, such as a publish that creates a topic, came between the check and the commit.
-		if coal.holdAll(true); !coal.raiseFence(t.stop, t.Streams()) {
+		if b.holdAll(true); !b.raiseFence(t.stop, t.Streams()) {
 			return errNotLeading
 		}
 	}
@@ -246,7 +246,7 @@ func (t *transaction) propose(ops []*op, keepFence bool) error {
 	// Add a Tick to detect the apply. Ops finish in order, except that those that wait for zones finish later.
 	applied := make(chan bool, 1)
 	last := &op{request: ownRequest(&engine.Tick{}), from: originFunc(func(_ *op, out outcome) { applied <- out.kind == replied })}
-	t.s.l.coal.proposeEffects(append(ops, last), t.epoch, keepFence)
+	t.s.l.batcher.proposeEffects(append(ops, last), t.epoch, keepFence)
 	select {
 	case ok := <-applied:
 		if ok {

@@ -8,20 +8,20 @@ import (
 const (
 	// checkpointEvery is the longest time between two checkpoints of a state that changes.
 	checkpointEvery = 30 * time.Second
-	// checkpointLook is how often the loop checks whether a checkpoint is due.
-	checkpointLook = 250 * time.Millisecond
+	// checkpointPoll is how often the loop checks whether a checkpoint is due.
+	checkpointPoll = 250 * time.Millisecond
 	// keepLogBytes is how much of the log is kept below the checkpoint for lagging followers. Catching up from the log is cheaper than a
 	// snapshot, for both sides.
 	keepLogBytes = 128 << 20
 	// keepLogBytesFull replaces keepLogBytes while the disk is below its reserve.
 	keepLogBytesFull = 32 << 20
-	// reclaimLook is how often the loop asks whether a checkpoint would free disk space.
-	reclaimLook = time.Second
+	// reclaimPoll is how often the loop asks whether a checkpoint would free disk space.
+	reclaimPoll = time.Second
 )
 
 // checkpoints periodically checkpoints the engine and truncates the log below the checkpoint.
 func (r *Replica) checkpoints() {
-	t := time.NewTicker(checkpointLook)
+	t := time.NewTicker(checkpointPoll)
 	defer t.Stop()
 	last := time.Now()
 	var reclaim reclaimer
@@ -44,7 +44,7 @@ func (r *Replica) checkpoints() {
 		}
 		last = time.Now()
 		r.cfg.Metrics.Checkpoint.Observe(last.Sub(start).Seconds())
-		if err := r.cutLog(m.Index); err != nil {
+		if err := r.truncateLog(m.Index); err != nil {
 			r.cfg.Fatal(fmt.Errorf("truncating the log: %w", err))
 			return
 		}
@@ -65,7 +65,7 @@ func (c *reclaimer) due(r *Replica, applied uint64) bool {
 		c.waiting = applied == c.index
 		return !c.waiting
 	}
-	if time.Since(c.looked) < reclaimLook {
+	if time.Since(c.looked) < reclaimPoll {
 		return false
 	}
 	c.looked = time.Now()
@@ -79,10 +79,10 @@ func (c *reclaimer) due(r *Replica, applied uint64) bool {
 	return false
 }
 
-// cutLog truncates the log below a checkpoint. It keeps what followers may need, and what Raft has yet to deliver: after a start, Raft
+// truncateLog truncates the log below a checkpoint. It keeps what followers may need, and what Raft has yet to deliver: after a start, Raft
 // resumes from the last checkpoint even though the engine has replayed more. It also keeps the checkpoint's last entry. Raft needs its
 // term to send the next entry, and would otherwise resend the same snapshot for ever.
-func (r *Replica) cutLog(index uint64) error {
+func (r *Replica) truncateLog(index uint64) error {
 	first := r.Log.Shard.First()
 	cut := min(index-1, r.keptBelow(), r.Raft.AppliedIndex())
 	if first == 0 || cut < first {

@@ -32,7 +32,7 @@ func (r *Replica) raftConfig() *hraft.Config {
 	c.LocalID = hraft.ServerID(r.cfg.ID)
 	c.HeartbeatTimeout, c.ElectionTimeout = heartbeatTimeout, heartbeatTimeout
 	c.LeaderLeaseTimeout, c.CommitTimeout = leaseTimeout, commitTimeout
-	if p := r.cfg.Test.Patience; p != 0 {
+	if p := r.cfg.Test.RaftTimeout; p != 0 {
 		c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout = p, p, p
 	}
 	c.MaxAppendEntries = maxAppendEntries

@@ -25,7 +25,7 @@ func (r *Replica) CaughtUp(id engine.NodeID) bool {
 
 // Remove removes a member from the Raft group. This replica must be the leader.
 func (r *Replica) Remove(ctx context.Context, id engine.NodeID) error {
-	if err := r.spare(id); err != nil {
+	if err := r.checkRemovable(id); err != nil {
 		return err
 	}
 	if id == r.cfg.ID {
@@ -52,9 +52,9 @@ func (r *Replica) Remove(ctx context.Context, id engine.NodeID) error {
 	}
 }
 
-// spare returns an error unless a majority of the voters that would remain without id is reachable. Otherwise they could not commit
+// checkRemovable returns an error unless a majority of the voters that would remain without id is reachable. Otherwise they could not commit
 // the removal, or anything after it.
-func (r *Replica) spare(id engine.NodeID) error {
+func (r *Replica) checkRemovable(id engine.NodeID) error {
 	voters := r.Voters()
 	if !slices.Contains(voters, id) {
 		return nil

@@ -50,8 +50,8 @@ func (l *syncedLog) Unsynced() (bytes int64, stalled time.Duration) {
 	return bytes, l.stalled
 }
 
-// takes returns the estimated duration of a sync.
-func (l *syncedLog) takes() time.Duration {
+// syncDuration returns the estimated duration of a sync.
+func (l *syncedLog) syncDuration() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.syncTime

@@ -38,7 +38,7 @@ func TestSlowIsNotStalled(t *testing.T) {
 		f.oldest = 3 * time.Second
 		look(1500 * time.Millisecond)
 	}
-	if got := l.takes(); got < 1400*time.Millisecond || got > 1500*time.Millisecond {
+	if got := l.syncDuration(); got < 1400*time.Millisecond || got > 1500*time.Millisecond {
 		t.Errorf("a sync takes %v", got)
 	}
 	now = now.Add(time.Minute)

@@ -86,7 +86,7 @@ func (r *Replica) openLog() error {
 	}
 	r.meter.recover(s.Sizes())
 	r.trans.Store(transport.New(transport.Options{Mesh: r.cfg.Mesh, Shard: r.cfg.Store.Shard, Address: hraft.ServerAddress(r.cfg.Addr),
-		Log: store, WAL: r.synced, OnAdvance: func(transport.Advance) { r.Service.Advance() }, Logger: r.log, CallTimeout: r.cfg.Test.Patience}))
+		Log: store, WAL: r.synced, OnAdvance: func(transport.Advance) { r.Service.Advance() }, Logger: r.log, CallTimeout: r.cfg.Test.RaftTimeout}))
 	// The store reported its configuration before the transport existed, so repeat it for the watermark.
 	r.configured(store.Configuration())
 	return nil
@@ -94,9 +94,9 @@ func (r *Replica) openLog() error {
 
 // buildService creates the leader's services for commands and reads.
 func (r *Replica) buildService() {
-	wait, watermark := Evidence(r.evidenceSince), r.watermark
-	if r.cfg.Test.Evidence != nil {
-		wait = r.cfg.Test.Evidence(wait)
+	wait, watermark := QuorumCheck(r.checkQuorum), r.watermark
+	if r.cfg.Test.QuorumCheck != nil {
+		wait = r.cfg.Test.QuorumCheck(wait)
 	}
 	if r.cfg.Test.NoWatermark {
 		watermark = func() (uint64, uint64) { return math.MaxUint64, math.MaxUint64 }

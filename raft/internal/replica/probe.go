@@ -11,12 +11,12 @@ import (
 
 // TestHooks holds the overrides used by the cluster tests of package raft. The zero value overrides nothing.
 type TestHooks struct {
-	// Patience overrides raft's time-outs, KeepLogBytes keepLogBytes, and InstallGrace installGrace.
-	Patience, InstallGrace time.Duration
-	KeepLogBytes           int64
-	// NoWatermark breaks R4. Evidence wraps the quorum check of reads, and can break R7.
+	// RaftTimeout overrides raft's time-outs, KeepLogBytes keepLogBytes, and InstallGrace installGrace.
+	RaftTimeout, InstallGrace time.Duration
+	KeepLogBytes              int64
+	// NoWatermark breaks R4. QuorumCheck wraps the leadership check of reads, and can break R7.
 	NoWatermark bool
-	Evidence    func(Evidence) Evidence
+	QuorumCheck func(QuorumCheck) QuorumCheck
 }
 
 // Probe exposes a replica's internal steps to the cluster tests of package raft. Nothing else uses it.
@@ -27,9 +27,9 @@ type Probe struct {
 	Serve                        func(term uint64, m proposal.Mode) bool
 	Unfit                        func(engine.NodeID) string
 	AskToCampaign                func(engine.NodeID) error
-	HandOn                       func(context.Context, engine.NodeID) error
+	TransferTo                   func(context.Context, engine.NodeID) error
 	KeptBelow                    func() uint64
-	CutLog                       func(index uint64) error
+	TruncateLog                  func(index uint64) error
 	SnapshotFloor                func() (uint64, bool)
 	Unsynced                     func() (int64, time.Duration)
 	WaitingReads, Watches        func() int64
@@ -40,7 +40,7 @@ type Probe struct {
 // NewProbe returns the probe of r.
 func NewProbe(r *Replica) Probe {
 	return Probe{r: r, Reopen: r.reopen, Follow: r.follow, WatchOpening: r.watchOpening, OpensLater: r.opensLater, Opened: r.opened,
-		Serve: r.serve, Unfit: r.unfit, AskToCampaign: r.askToCampaign, HandOn: r.handOn, KeptBelow: r.keptBelow, CutLog: r.cutLog,
+		Serve: r.serve, Unfit: r.unfit, AskToCampaign: r.askToCampaign, TransferTo: r.transferTo, KeptBelow: r.keptBelow, TruncateLog: r.truncateLog,
 		SnapshotFloor: r.snaps.floor, Unsynced: r.synced.Unsynced, WaitingReads: r.waitingReads.Load, Watches: r.Watches.count.Load}
 }
 

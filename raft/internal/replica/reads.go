@@ -14,15 +14,15 @@ import (
 // readTimeout limits one quorum check for reads. A leader without a majority loses its lease well before that.
 const readTimeout = 2 * time.Second
 
-// Evidence is the ReadIndex quorum check. It waits until a majority of the voters has responded, in this leader's term, to requests
+// QuorumCheck is the ReadIndex quorum check. It waits until a majority of the voters has responded, in this leader's term, to requests
 // sent at or after since.
-type Evidence func(ctx context.Context, since time.Time) error
+type QuorumCheck func(ctx context.Context, since time.Time) error
 
 // readRounds makes reads linearizable (R7, decision 13): a read waits until a majority has responded, in this term, to a request sent
 // after the read arrived. Reads that arrive during one round of this check share the next.
 type readRounds struct {
-	evidence Evidence
-	now      func() time.Time
+	check QuorumCheck
+	now   func() time.Time
 
 	wake chan struct{}
 
@@ -32,8 +32,8 @@ type readRounds struct {
 	waiting []func(error)
 }
 
-func newReadRounds(now func() time.Time, wait Evidence) *readRounds {
-	return &readRounds{now: now, evidence: wait, wake: make(chan struct{}, 1)}
+func newReadRounds(now func() time.Time, wait QuorumCheck) *readRounds {
+	return &readRounds{now: now, check: wait, wake: make(chan struct{}, 1)}
 }
 
 // confirm calls done once a majority has confirmed that this node was still the leader after the call, or with the error that
@@ -94,7 +94,7 @@ func (r *readRounds) round(err error) {
 	}
 	if err == nil {
 		ctx, cancel := context.WithTimeout(r.ctx, readTimeout)
-		err = r.evidence(ctx, r.now())
+		err = r.check(ctx, r.now())
 		cancel()
 	}
 	for _, done := range waiting {
@@ -102,8 +102,8 @@ func (r *readRounds) round(err error) {
 	}
 }
 
-// evidenceSince waits until a majority has responded to requests sent at or after since (decision 13).
-func (r *Replica) evidenceSince(ctx context.Context, since time.Time) error {
+// checkQuorum waits until a majority has responded to requests sent at or after since (decision 13).
+func (r *Replica) checkQuorum(ctx context.Context, since time.Time) error {
 	term := r.openTerm.Load()
 	if term == 0 {
 		return hraft.ErrNotLeader

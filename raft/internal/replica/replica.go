@@ -123,10 +123,10 @@ type Replica struct {
 	lastLeader, former engine.NodeID
 
 	// Used only by Tick.
-	shownLeader engine.NodeID
-	abdicatedAt time.Time // when watchReplication last asked for an election
-	electedIn   uint64    // the term at the last call of stepElections
-	votedOn     int       // number of terms since there was a leader
+	shownLeader     engine.NodeID
+	abdicatedAt     time.Time // when watchReplication last asked for an election
+	electedIn       uint64    // the term at the last call of stepElections
+	leaderlessTerms int       // number of terms since there was a leader
 }
 
 // Start begins to take part in elections and replication.

@@ -22,7 +22,7 @@ func (r *Replica) watchReplication() {
 		return
 	}
 	now, beat := time.Now(), r.Raft.ReloadableConfig().HeartbeatTimeout
-	limit := blockedBeats*beat + 2*r.synced.takes()
+	limit := blockedBeats*beat + 2*r.synced.syncDuration()
 	if now.Sub(r.abdicatedAt) < limit {
 		return
 	}

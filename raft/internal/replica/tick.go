@@ -105,15 +105,15 @@ func (r *Replica) stepElections() {
 	timeout, longest := c.ElectionTimeout, electionTimeoutMax*c.HeartbeatTimeout
 	switch {
 	case leader != "":
-		timeout, r.votedOn = c.HeartbeatTimeout, 0
+		timeout, r.leaderlessTerms = c.HeartbeatTimeout, 0
 	case term != r.electedIn && r.electedIn != 0:
 		// Do not double after the first failed term, which may be just a split vote.
-		if r.votedOn++; r.votedOn > 1 {
+		if r.leaderlessTerms++; r.leaderlessTerms > 1 {
 			timeout *= 2
 		}
 	}
 	r.electedIn = term
-	beats := 1 + votingSyncs*r.synced.takes()/c.HeartbeatTimeout
+	beats := 1 + votingSyncs*r.synced.syncDuration()/c.HeartbeatTimeout
 	timeout = min(max(timeout, beats*c.HeartbeatTimeout), longest)
 	if timeout == c.ElectionTimeout {
 		return
@@ -140,7 +140,7 @@ func (r *Replica) stepPolicy(draining bool) {
 	r.nudge(head, views)
 	r.policyMu.Lock()
 	r.policy.Leaving = draining
-	r.policy.Timeout = r.cfg.ZoneTimeout + 2*r.synced.takes() // a healthy follower can lag by two syncs
+	r.policy.Timeout = r.cfg.ZoneTimeout + 2*r.synced.syncDuration() // a healthy follower can lag by two syncs
 	change, ok := r.policy.Step(now, r.cfg.ID, head, views)
 	lacking := r.policy.Lacking
 	r.policyMu.Unlock()

@@ -36,7 +36,7 @@ func (r *Replica) Transfer(ctx context.Context, name string) error {
 	if !r.serve(term, proposal.Paused) {
 		return errs.Of(errs.NotLeader)
 	}
-	if err := r.handOn(ctx, to); err != nil {
+	if err := r.transferTo(ctx, to); err != nil {
 		r.serve(term, proposal.Open)
 		r.log.Warn("leadership transfer failed", "to", to, "error", err)
 		return errs.New(errs.Conflict, "cannot transfer leadership to %s: %v", datadir.NameOf(to), err)
@@ -45,8 +45,8 @@ func (r *Replica) Transfer(ctx context.Context, name string) error {
 	return nil
 }
 
-// handOn waits for a successor to catch up and makes it start an election. The leader service must be paused.
-func (r *Replica) handOn(ctx context.Context, to engine.NodeID) error {
+// transferTo waits for a successor to catch up and makes it start an election. The leader service must be paused.
+func (r *Replica) transferTo(ctx context.Context, to engine.NodeID) error {
 	wait := func(what string, ok func() bool) error {
 		ctx, cancel := context.WithTimeoutCause(ctx, transferMax, errors.New(what))
 		defer cancel()
