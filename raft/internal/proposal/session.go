@@ -731,28 +731,28 @@ func (s *Session) opened(id engine.IntakeID) {
 }
 
 // Refuse makes all new calls fail with err, and ends the long polls.
-func (in *Session) Refuse(err *errs.Error) {
-	in.mu.Lock()
-	if in.closing == nil {
-		in.closing = err
+func (s *Session) Refuse(err *errs.Error) {
+	s.mu.Lock()
+	if s.closing == nil {
+		s.closing = err
 	}
 	type sent struct {
 		to engine.NodeID
 		o  *op
 	}
 	var waiting []sent
-	for n := in.lowest; n < in.next; n++ {
-		c := in.calls[n%uint64(len(in.calls))]
+	for n := s.lowest; n < s.next; n++ {
+		c := s.calls[n%uint64(len(s.calls))]
 		if c == nil || c.waitUntil.IsZero() || !c.abandoned.IsZero() {
 			continue
 		}
-		if to, o := in.endWaitLocked(c); to != "" {
+		if to, o := s.endWaitLocked(c); to != "" {
 			waiting = append(waiting, sent{to, o})
 		}
 	}
-	in.unlock()
-	for _, s := range waiting {
-		in.sender.withdraw(s.to, s.o)
+	s.unlock()
+	for _, w := range waiting {
+		s.sender.withdraw(w.to, w.o)
 	}
 }
 
