@@ -267,7 +267,7 @@ func (w *wire) reason() error {
 }
 
 // check closes the connection if a write is stuck, if it has been silent too long, or if its node has been silent on all connections
-// for away. Mesh.keep calls it periodically.
+// for away. Mesh.keepAlive calls it periodically.
 func (w *wire) check(now int64, away time.Duration) {
 	if t := w.writing.Load(); t != 0 && time.Duration(now-t) > w.stall {
 		w.end(errStalled)

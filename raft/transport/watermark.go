@@ -77,7 +77,7 @@ type Watermark struct {
 		changed  chan struct{} // closed and replaced when confirmed, term or voters change
 	}
 
-	// notifying serialises the calls of tell, so that the reported values never decrease.
+	// notifying serialises the calls of onAdvance, so that the reported values never decrease.
 	notifying struct {
 		sync.Mutex
 		last Advance
@@ -247,7 +247,7 @@ func (w *Watermark) confirmedLocked() time.Time {
 	return times[need-1]
 }
 
-// notify calls tell if the watermark has changed since the last call.
+// notify calls onAdvance if the watermark has changed since the last call.
 func (w *Watermark) notify() {
 	if w.onAdvance == nil {
 		return
@@ -320,7 +320,7 @@ func (w *Watermark) Term() uint64 {
 	return w.mu.term
 }
 
-// Match returns the index up to which a node's disk is known to hold the log of the present term.
+// Match returns the index up to which a node's disk is known to hold the log of the current term.
 func (w *Watermark) Match(id hraft.ServerID) uint64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()

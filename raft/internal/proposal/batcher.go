@@ -80,11 +80,11 @@ type batcher struct {
 	urgent []*op
 	// parts queues the parts of large messages, which have the lowest priority.
 	parts []*op
-	// sinceSmall counts the entries since the last ordinary (non-upload) command. passed is set if the next part has already yielded to one
+	// sinceSmall counts the entries since the last ordinary (non-upload) command. partYielded is set if the next part has already yielded to one
 	// entry.
 	sinceSmall  int
 	partYielded bool
-	// partFrom is the earliest time for the next part while there is other traffic. resting is the time that remained until then when
+	// partFrom is the earliest time for the next part while there is other traffic. partDelay is the time that remained until then when
 	// the last entry was gathered, or 0 if no part is waiting.
 	partFrom  time.Time
 	partDelay time.Duration
@@ -96,7 +96,7 @@ type batcher struct {
 	// last is the number of ops in the last entry.
 	last int
 	// lingerOps is the number of ops that the next entry waits for, until lingerUntil, while no entry is in flight. After a wait times
-	// out, the next misses entries do not wait; alone counts them down.
+	// out, the next lingerBackoff entries do not wait; lingerSkips counts them down.
 	lingerOps                  int
 	lingerUntil                time.Time
 	lingerBackoff, lingerSkips int

@@ -19,7 +19,7 @@ import (
 // No wake-up is lost. A queue is marked ready when a pop joins it, when an applied entry changes its key, and when one of its proposed
 // pops gets its result. The mark is cleared before the engine is asked for the key's length.
 //
-// Only the batcher's goroutine calls take, behind and endEntry.
+// Only the batcher's goroutine calls take, takeForPushes and endEntry.
 type pops struct {
 	// signal wakes the batcher.
 	signal func()
@@ -200,7 +200,7 @@ func (p *pops) wakeAll() {
 	}
 }
 
-// take appends the pops that the applied state can serve to ride, and ends those that have timed out.
+// take appends the pops that the applied state can serve to woken, and ends those that have timed out.
 func (p *pops) take(woken []*op) ([]*op, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -272,7 +272,7 @@ func (p *pops) expireLocked(o *op) error {
 	return nil
 }
 
-// takeForPushes appends to ride the pops that the pushes among ops can serve in the same entry.
+// takeForPushes appends to woken the pops that the pushes among ops can serve in the same entry.
 func (p *pops) takeForPushes(ops, woken []*op) []*op {
 	if p.size.Load() == 0 {
 		return woken
@@ -289,7 +289,7 @@ func (p *pops) takeForPushes(ops, woken []*op) []*op {
 	return woken
 }
 
-// takeLocked appends the first n waiting pops of a queue to ride. It stops at one that is attached to an earlier entry.
+// takeLocked appends the first n waiting pops of a queue to woken. It stops at one that is attached to an earlier entry.
 func (p *pops) takeLocked(queue *popQueue, n int, woken []*op) []*op {
 	for _, o := range queue.ops {
 		switch {

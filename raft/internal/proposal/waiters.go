@@ -281,7 +281,7 @@ func (l *waiters) staleLocked(w *waitQueue) {
 	}
 }
 
-// takeForPublish appends to ride the long polls that a publish of the given number of messages to topic can serve in the same entry. It takes
+// takeForPublish appends to woken the long polls that a publish of the given number of messages to topic can serve in the same entry. It takes
 // as many from each queue as could get a message, within budget bytes, and returns the remaining budget.
 func (l *waiters) takeForPublish(topic string, messages, budget int, woken []*op) ([]*op, int) {
 	l.mu.Lock()
@@ -300,7 +300,7 @@ func (l *waiters) takeForPublish(topic string, messages, budget int, woken []*op
 	return woken, budget
 }
 
-// takeLocked moves the first n ops of w to ride.
+// takeLocked moves the first n ops of w to woken.
 func (l *waiters) takeLocked(w *waitQueue, n int, woken []*op) []*op {
 	if n == 0 {
 		return woken
@@ -325,7 +325,7 @@ type parker interface {
 	HasTopic(name string) bool
 }
 
-// takeReady appends to ride the long polls of ready groups that have a deliverable message now.
+// takeReady appends to woken the long polls of ready groups that have a deliverable message now.
 func (l *waiters) takeReady(eng parker, now engine.Stamp, woken []*op) ([]*op, error) {
 	var held []*waitQueue
 	for {
