@@ -191,7 +191,7 @@ func (c *conn) changingUsers(change func()) {
 	switch u := c.s.users.Get(c.user.Name); {
 	case u == nil:
 		c.finish("user deleted")
-	case c.subs != nil && !c.subs.within(u):
+	case c.subs != nil && !c.subs.allowedFor(u):
 		c.finish("permission")
 	}
 }

@@ -21,9 +21,9 @@ const (
 	audited
 	// auditedOnStreams commands are logged only if they delete, replace or expire a stream.
 	auditedOnStreams
-	// auditedNowAndThen commands are logged at most once per auditEvery for each user, command and
+	// auditedRateLimited commands are logged at most once per auditEvery for each user, command and
 	// stream, because some clients trim with every XADD.
-	auditedNowAndThen
+	auditedRateLimited
 )
 
 // auditEvery is the interval for rate-limited audit lines. auditKeysMax limits the entries kept to
@@ -93,7 +93,7 @@ func (c *conn) audit(spec *command.Spec, args [][]byte, how auditing) {
 		if !c.namesStream(removedKeys(spec.Name, args)) {
 			return
 		}
-	case auditedNowAndThen:
+	case auditedRateLimited:
 		if !c.s.audits.due(c.user.Name, spec.Name, args[0]) {
 			return
 		}

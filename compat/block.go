@@ -157,8 +157,8 @@ func (c *conn) finishWait(e ending) {
 // waitSlice is how long a read waits on the leader before it is sent again.
 const waitSlice = 10 * time.Minute
 
-// atOnce is how long a read may take before the client is marked as blocked.
-const atOnce = 3 * time.Millisecond
+// blockedAfter is how long a read may take before the client is marked as blocked.
+const blockedAfter = 3 * time.Millisecond
 
 // outcome is the result of one attempt of a blocking read.
 type outcome struct {
@@ -192,7 +192,7 @@ func (c *conn) await(block, slice time.Duration, ask func(ctx, waiting context.C
 		var out outcome
 		waits := b != nil
 		if !waits {
-			soon := time.NewTimer(atOnce)
+			soon := time.NewTimer(blockedAfter)
 			select {
 			case out = <-done:
 			case <-soon.C:
@@ -215,7 +215,7 @@ func (c *conn) await(block, slice time.Duration, ask func(ctx, waiting context.C
 			}()
 			if ended = b.next(); ended != woken {
 				stop()
-				c.outcomeOf(b, received, ended)
+				c.awaitOutcome(b, received, ended)
 				cancel()
 			}
 			<-received
@@ -238,16 +238,16 @@ func (c *conn) await(block, slice time.Duration, ask func(ctx, waiting context.C
 	}
 }
 
-// outcomeOf waits up to the request timeout for the result of a read whose wait was interrupted.
-func (c *conn) outcomeOf(b *wait, received <-chan struct{}, ended ending) {
+// awaitOutcome waits up to the request timeout for the result of a read whose wait was interrupted.
+func (c *conn) awaitOutcome(b *wait, received <-chan struct{}, ended ending) {
 	if ended == clientGone {
 		return
 	}
-	patience := time.NewTimer(c.s.limits.RequestTimeout)
-	defer patience.Stop()
+	timer := time.NewTimer(c.s.limits.RequestTimeout)
+	defer timer.Stop()
 	select {
 	case <-received:
-	case <-patience.C:
+	case <-timer.C:
 	case <-b.gone:
 	case <-c.done:
 	}

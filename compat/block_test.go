@@ -43,11 +43,11 @@ func TestEndedWaitIsTold(t *testing.T) {
 	for _, silent := range []bool{false, true} {
 		want := map[bool]string{false: given, true: unknown}[silent]
 		b := &stoppedBackend{fakeBackend: newFake(), waiting: make(chan struct{}, 1), silent: silent}
-		patience := time.Minute
+		timer := time.Minute
 		if silent {
-			patience = 20 * time.Millisecond // which is waited for in vain
+			timer = 20 * time.Millisecond // which is waited for in vain
 		}
-		s, addr := start(t, Options{Backend: b, Limits: Limits{RequestTimeout: patience}})
+		s, addr := start(t, Options{Backend: b, Limits: Limits{RequestTimeout: timer}})
 		c := dial(t, addr)
 		id := strings.TrimPrefix(c.do("CLIENT", "ID"), ":")
 		end := map[string]func(){

@@ -89,8 +89,8 @@ func TestRepliesBehindWrite(t *testing.T) {
 		defer k.mu.Unlock()
 		return k.waiting
 	})
-	if n := len(held); n != givingAhead+1 {
-		t.Errorf("%d commands are under way, want the write and %d reads", n, givingAhead)
+	if n := len(held); n != largeRepliesInFlight+1 {
+		t.Errorf("%d commands are under way, want the write and %d reads", n, largeRepliesInFlight)
 	}
 	// Results that are there before their turn count too.
 	write := <-held

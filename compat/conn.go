@@ -65,7 +65,7 @@ type conn struct {
 	speculation *engine.Speculation
 	keyUses     []command.KeyUse
 	// writes counts the submitted writes, so that a retried read can detect a later one; see
-	// askLater.
+	// retryRead.
 	writes atomic.Uint64
 
 	desc description

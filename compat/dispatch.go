@@ -212,9 +212,9 @@ func (c *conn) poll(op *operation) {
 	c.emit()
 }
 
-// givingAhead limits a client's in-flight commands that can return entries. Each can return 4 MiB,
+// largeRepliesInFlight limits a client's in-flight commands that can return entries. Each can return 4 MiB,
 // which this node holds until the earlier replies are sent.
-const givingAhead = 16
+const largeRepliesInFlight = 16
 
 // replyRoom returns how much of the client's pipeline limit to reserve for an operation's reply.
 func (c *conn) replyRoom(op *operation) int {
@@ -233,7 +233,7 @@ func (c *conn) replyRoom(op *operation) int {
 	if !gives {
 		return 0
 	}
-	return c.s.limits.PipelineBytes / (givingAhead + 1)
+	return c.s.limits.PipelineBytes / (largeRepliesInFlight + 1)
 }
 
 // encode encodes an operation's command.

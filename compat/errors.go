@@ -13,9 +13,9 @@ import (
 // stays open.
 const errUnknownOutcome = "ERR outcome unknown, retry with IDMP"
 
-// isRefusal reports whether a code is a result of the command itself, which its handler formats.
+// isCommandResult reports whether a code is a result of the command itself, which its handler formats.
 // Other codes describe the state of the node or cluster.
-func isRefusal(code errs.Code) bool {
+func isCommandResult(code errs.Code) bool {
 	switch code {
 	case errs.OK, errs.TopicNotFound, errs.GroupNotFound, errs.MessageNotFound, errs.WrongType, errs.GroupExists, errs.StreamIDTooLow, errs.StreamIDZero,
 		errs.StreamExhausted, errs.StreamIDDeleted, errs.StreamCountTooLow, errs.KeyChanged, errs.ReservedConsumer, errs.Conflict:
@@ -34,13 +34,13 @@ func errorText(err error) string {
 	if e.Outcome() == errs.Unknown {
 		return errUnknownOutcome
 	}
-	return refusalOf(e.Code, e.Text())
+	return respError(e.Code, e.Text())
 }
 
 // refusalText formats an error code with its default text.
-func refusalText(code errs.Code) string { return refusalOf(code, code.Info().Text) }
+func refusalText(code errs.Code) string { return respError(code, code.Info().Text) }
 
-func refusalOf(code errs.Code, text string) string {
+func respError(code errs.Code, text string) string {
 	switch code {
 	case errs.WrongType:
 		return errWrongType
@@ -81,14 +81,14 @@ func refusalOf(code errs.Code, text string) string {
 func wordOutcome(w *resp.Buffer, word wordFunc, r *engine.Result, err error) {
 	if err != nil {
 		e := errs.From(err)
-		if !isRefusal(e.Code) || errors.Is(err, net.ErrClosed) {
+		if !isCommandResult(e.Code) || errors.Is(err, net.ErrClosed) {
 			w.Error(errorText(err))
 			return
 		}
 		word(w, &engine.Result{Code: e.Code}, nil)
 		return
 	}
-	if !isRefusal(r.Code) && r.Code != errs.ReplyTooLarge { // the handler formats ReplyTooLarge itself
+	if !isCommandResult(r.Code) && r.Code != errs.ReplyTooLarge { // the handler formats ReplyTooLarge itself
 		w.Error(refusalText(r.Code))
 		return
 	}
@@ -119,7 +119,7 @@ func (c *conn) wordGiven(word wordFunc, r *engine.Result, err error) {
 	if err == nil && r.Stream != nil {
 		if entries := r.Stream.InParts(); len(entries) > 0 {
 			if c.held, err = c.complete(entries); err != nil {
-				err = errGiven
+				err = errLoadTimeout
 			}
 		}
 	}

@@ -141,12 +141,12 @@ func buildExpire(name string, absolute, seconds bool) func(c *conn, a [][]byte) 
 		case lt:
 			cmd.When = engine.IfLess
 		}
-		return operation{command: cmd, word: zeroUnlessThere, size: len(a[1])}, true
+		return operation{command: cmd, word: formatCountOrZero, size: len(a[1])}, true
 	}
 }
 
 func buildPersist(_ *conn, a [][]byte) (operation, bool) {
-	return operation{command: &engine.KeyExpire{Key: string(a[1])}, word: zeroUnlessThere, size: len(a[1])}, true
+	return operation{command: &engine.KeyExpire{Key: string(a[1])}, word: formatCountOrZero, size: len(a[1])}, true
 }
 
 func buildRename(keep bool) func(c *conn, a [][]byte) (operation, bool) {
@@ -182,7 +182,7 @@ func buildCopy(c *conn, a [][]byte) (operation, bool) {
 	if cmd.From == cmd.To {
 		return c.fail("ERR source and destination objects are the same")
 	}
-	return operation{command: cmd, word: zeroUnlessThere, size: len(a[1]) + len(a[2])}, true
+	return operation{command: cmd, word: formatCountOrZero, size: len(a[1]) + len(a[2])}, true
 }
 
 func buildObject(what string) func(c *conn, a [][]byte) (operation, bool) {

@@ -27,8 +27,8 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // stagedMax limits the uploads in progress for all Valkey clients to half of the node's limit.
 const stagedMax = limits.UploadsPerNodeMax / 2
 
-// abortPatience is the timeout for aborting uploads. One that is not aborted expires by itself.
-const abortPatience = 5 * time.Second
+// abortTimeout is the timeout for aborting uploads. One that is not aborted expires by itself.
+const abortTimeout = 5 * time.Second
 
 // staging holds the uploads of one command and their slots in Server.staged.
 type staging struct {
@@ -142,7 +142,7 @@ func (st *staging) end(drop bool) {
 		}
 		go func() {
 			defer st.s.staged.Release(st.places)
-			ctx, cancel := context.WithTimeout(context.Background(), abortPatience)
+			ctx, cancel := context.WithTimeout(context.Background(), abortTimeout)
 			defer cancel()
 			for _, id := range st.uploads {
 				if _, err := st.s.backend.Propose(ctx, raft.Proposal{Command: (&engine.UploadAbort{Upload: id}).AppendTo(nil)}); err != nil {
@@ -186,22 +186,22 @@ func (c *conn) complete(entries []*engine.StreamEntry) (held int64, err error) {
 		c.waitLocked()
 	}
 	c.mu.Unlock()
-	return c.putTogether(entries)
+	return c.assemble(entries)
 }
 
-func (c *conn) putTogether(entries []*engine.StreamEntry) (held int64, err error) {
+func (c *conn) assemble(entries []*engine.StreamEntry) (held int64, err error) {
 	size := int64(0)
 	for _, s := range entries {
 		size += s.Parts().Large.Bytes
 	}
-	size = min(size, c.s.wholesMax)
+	size = min(size, c.s.assemblingMax)
 	ctx, cancel := c.requestContext()
 	defer cancel()
 	if err := c.s.wholes.Acquire(ctx, size); err != nil {
 		return 0, errs.New(errs.Overloaded, "too many large entries are being read")
 	}
 	for _, s := range entries {
-		if err := c.putOneTogether(s); err != nil {
+		if err := c.assembleOne(s); err != nil {
 			c.s.wholes.Release(size)
 			return 0, err
 		}
@@ -209,7 +209,7 @@ func (c *conn) putTogether(entries []*engine.StreamEntry) (held int64, err error
 	return size, nil
 }
 
-func (c *conn) putOneTogether(s *engine.StreamEntry) error {
+func (c *conn) assembleOne(s *engine.StreamEntry) error {
 	d := s.Parts()
 	body := make([]byte, 0, d.Large.Bytes)
 	for n := range d.Large.Parts {
@@ -271,8 +271,8 @@ func contentBytes(s *engine.StreamResult) (n int) {
 	return n
 }
 
-// errGiven is the error for entries that were delivered to the client but could not be loaded.
-var errGiven = errs.New(errs.RequestTimeout, "timed out loading large entries; they are pending and can be claimed")
+// errLoadTimeout is the error for entries that were delivered to the client but could not be loaded.
+var errLoadTimeout = errs.New(errs.RequestTimeout, "timed out loading large entries; they are pending and can be claimed")
 
 // completeLater waits until the slot is next in the queue, then assembles its large entries and
 // completes it.
@@ -280,9 +280,9 @@ func (s *slot) completeLater(r raft.Reply, entries []*engine.StreamEntry) {
 	if !s.awaitTurn(outFree) {
 		return
 	}
-	held, err := s.c.putTogether(entries)
+	held, err := s.c.assemble(entries)
 	if err != nil {
-		err = errGiven
+		err = errLoadTimeout
 	}
 	s.held = held
 	s.done(r, err)

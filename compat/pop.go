@@ -105,7 +105,7 @@ func (p *blockedPop) empty() bool {
 // awaitPop blocks the client until the pop has an outcome. If the wait ends first, it stops the pop and allows the request timeout
 // for the outcome.
 func (c *conn) awaitPop(p *blockedPop, timeout time.Duration) ending {
-	soon := time.NewTimer(atOnce)
+	soon := time.NewTimer(blockedAfter)
 	defer soon.Stop()
 	select {
 	case <-p.done:
@@ -117,7 +117,7 @@ func (c *conn) awaitPop(p *blockedPop, timeout time.Duration) ending {
 	ended := b.next()
 	if ended != woken {
 		close(p.stop)
-		c.outcomeOf(b, p.done, ended)
+		c.awaitOutcome(b, p.done, ended)
 	}
 	b.end()
 	if ended != clientGone && closed(b.gone) {

@@ -53,8 +53,8 @@ func (s *subscriber) number(kind int) int64 {
 	return int64(len(s.names[pubsub.Channel]) + len(s.names[pubsub.Pattern]))
 }
 
-// within reports whether u is allowed all of these subscriptions. It returns false for a nil user.
-func (s *subscriber) within(u *acl.User) bool {
+// allowedFor reports whether u is allowed all of these subscriptions. It returns false for a nil user.
+func (s *subscriber) allowedFor(u *acl.User) bool {
 	if u == nil {
 		return false
 	}
@@ -185,7 +185,7 @@ func subscribe(kind int) func(c *conn, a [][]byte) {
 		}
 		c.remember(subscribedNames, bytes)
 		c.describeSubscriptions()
-		if c.s.usersRev.Load() != c.usersRev && !c.subs.within(c.s.users.Get(c.user.Name)) {
+		if c.s.usersRev.Load() != c.usersRev && !c.subs.allowedFor(c.s.users.Get(c.user.Name)) {
 			c.finish("permission") // revoked before the subscription was registered
 		}
 	}

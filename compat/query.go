@@ -31,9 +31,9 @@ func (c *conn) read(q *engine.Query) (engine.Answer, error) {
 		return engine.Answer{}, net.ErrClosed
 	}
 	if c.awaitLarge(); stale {
-		return c.wholeAnswer(q, c.s.backend.StaleQuery)
+		return c.queryAll(q, c.s.backend.StaleQuery)
 	}
-	return c.wholeAnswer(q, c.ask)
+	return c.queryAll(q, c.ask)
 }
 
 // ask runs a linearizable query.
@@ -43,18 +43,18 @@ func (c *conn) ask(q engine.Query) (engine.Answer, error) {
 	return c.s.backend.Query(ctx, q)
 }
 
-func (c *conn) wholeAnswer(q *engine.Query, ask func(engine.Query) (engine.Answer, error)) (engine.Answer, error) {
+func (c *conn) queryAll(q *engine.Query, ask func(engine.Query) (engine.Answer, error)) (engine.Answer, error) {
 	a, err := ask(*q)
 	if err == nil {
-		err = c.goOn(q, &a, ask)
+		err = c.continueRange(q, &a, ask)
 	}
 	return a, err
 }
 
-// goOn continues a truncated XRANGE as far as the reply limit allows, because a client that pages
+// continueRange continues a truncated XRANGE as far as the reply limit allows, because a client that pages
 // with COUNT treats a short page as the last.
-func (c *conn) goOn(q *engine.Query, a *engine.Answer, ask func(engine.Query) (engine.Answer, error)) error {
-	if !cutShort(q, a) {
+func (c *conn) continueRange(q *engine.Query, a *engine.Answer, ask func(engine.Query) (engine.Answer, error)) error {
+	if !isTruncated(q, a) {
 		return nil
 	}
 	read := &a.Stream.Reads[0]
@@ -87,8 +87,8 @@ func (c *conn) goOn(q *engine.Query, a *engine.Answer, ask func(engine.Query) (e
 	return nil
 }
 
-// cutShort reports whether a is a truncated result of XRANGE.
-func cutShort(q *engine.Query, a *engine.Answer) bool {
+// isTruncated reports whether a is a truncated result of XRANGE.
+func isTruncated(q *engine.Query, a *engine.Answer) bool {
 	return q.Kind == engine.QueryStreamRange && len(a.Stream.Reads) == 1 && a.Stream.Reads[0].Cut
 }
 
@@ -129,35 +129,35 @@ func (c *conn) submitRead(op *operation) {
 		r.Zones = 0 // it wrote nothing
 		if err == nil && r.Code == errs.OK && r.Stream != nil && len(r.Stream.Exec) == 1 {
 			switch x := &r.Stream.Exec[0]; {
-			case x.Answer != nil && cutShort(&q, x.Answer):
-				go s.goOnLater(&q, r)
+			case x.Answer != nil && isTruncated(&q, x.Answer):
+				go s.continueRangeLater(&q, r)
 				return
-			case x.Answer != nil, x.Result.Code != errs.OK && isRefusal(x.Result.Code):
+			case x.Answer != nil, x.Result.Code != errs.OK && isCommandResult(x.Result.Code):
 				s.complete(r, nil)
 				return
 			}
 		}
 		// The log rejected the read, or its result was lost in a change of leader. Retry it as a
 		// query.
-		go s.askLater(q, writes)
+		go s.retryRead(q, writes)
 	})
 }
 
-// goOnLater continues a truncated pipelined XRANGE once all earlier commands have completed.
-func (s *slot) goOnLater(q *engine.Query, r raft.Reply) {
+// continueRangeLater continues a truncated pipelined XRANGE once all earlier commands have completed.
+func (s *slot) continueRangeLater(q *engine.Query, r raft.Reply) {
 	if s.awaitTurn(math.MaxInt) {
-		s.complete(r, s.c.goOn(q, r.Stream.Exec[0].Answer, s.c.ask))
+		s.complete(r, s.c.continueRange(q, r.Stream.Exec[0].Answer, s.c.ask))
 	}
 }
 
-// askLater runs a query once all earlier commands have completed. writes is the value of
+// retryRead runs a query once all earlier commands have completed. writes is the value of
 // conn.writes when the query was submitted: a data command fails rather than show the effect of a
 // later write.
-func (s *slot) askLater(q engine.Query, writes uint64) {
+func (s *slot) retryRead(q engine.Query, writes uint64) {
 	if !s.awaitTurn(math.MaxInt) {
 		return
 	}
-	a, err := s.c.wholeAnswer(&q, s.c.ask)
+	a, err := s.c.queryAll(&q, s.c.ask)
 	if err == nil && q.Kind == engine.QueryCall && s.c.writes.Load() != writes {
 		err = errs.New(errs.Overloaded, "the read could not be served ahead of later writes in the pipeline")
 	}

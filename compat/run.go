@@ -55,7 +55,7 @@ func (c *conn) submitAck(ack *engine.StreamAck, size int) {
 	r := &c.runs
 	if r.slot == nil || len(r.ids) == 0 || ack.Key != string(r.key) || ack.Group != string(r.group) || !c.extendRun(size) {
 		c.beforeWrite() // an acknowledgement can delete entries (DropAcknowledged)
-		r.slot = c.beginRun(zeroUnlessThere, wordAcks, size)
+		r.slot = c.beginRun(formatCountOrZero, wordAcks, size)
 		r.key, r.group, r.ids = append(r.key[:0], ack.Key...), append(r.group[:0], ack.Group...), ack.IDs
 		return
 	}
@@ -132,6 +132,6 @@ func wordAcks(w *resp.Buffer, n int, r *engine.Result, err error) {
 				one.Count = 1
 			}
 		}
-		wordOutcome(w, zeroUnlessThere, &one, err)
+		wordOutcome(w, formatCountOrZero, &one, err)
 	}
 }

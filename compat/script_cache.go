@@ -115,8 +115,8 @@ const (
 	scriptKill
 )
 
-// tellNodes broadcasts a message about scripts and returns the other nodes' responses.
-func (s *Server) tellNodes(kind byte, body []byte) [][]byte {
+// broadcastScript broadcasts a message about scripts and returns the other nodes' responses.
+func (s *Server) broadcastScript(kind byte, body []byte) [][]byte {
 	others, ok := s.backend.(Broadcaster)
 	if !ok {
 		return nil
@@ -126,7 +126,7 @@ func (s *Server) tellNodes(kind byte, body []byte) [][]byte {
 	return others.Broadcast(ctx, append([]byte{kind}, body...))
 }
 
-// received handles what another node's tellNodes sent.
+// received handles what another node's broadcastScript sent.
 func (r *scriptRunner) received(payload []byte) []byte {
 	if len(payload) == 0 {
 		return nil
@@ -157,7 +157,7 @@ func (s *Server) findScript(name []byte) *cachedScript {
 	if found := s.scripts.cache.get(sha, true); found != nil {
 		return found
 	}
-	for _, response := range s.tellNodes(scriptFetch, []byte(sha)) {
+	for _, response := range s.broadcastScript(scriptFetch, []byte(sha)) {
 		if len(response) > 0 {
 			found, _, _ := s.scripts.cache.load(response[1:], true)
 			return found

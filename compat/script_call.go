@@ -129,7 +129,7 @@ func (r *scriptRunner) refusal(err error) (kv.Value, error) {
 		return kv.Null, abortError(err)
 	}
 	e := errs.From(err)
-	return kv.Error(refusalOf(e.Code, e.Text())), nil
+	return kv.Error(respError(e.Code, e.Text())), nil
 }
 
 func dataCommand(cmd *kv.Command) scriptCommand {

@@ -105,7 +105,7 @@ func (c *conn) execScripts(t *transaction, watches []engine.Watch, refused map[i
 			step, text = c.parseEval(q.spec, q.args, p)
 		case handlers[q.spec.ID].build == nil:
 			parts[i].local, local = q, true
-			c.anticipate(q)
+			c.applyEarly(q)
 			continue
 		case scriptCommands[q.spec.ID] == nil:
 			c.db = db
@@ -147,9 +147,9 @@ func (c *conn) execScripts(t *transaction, watches []engine.Watch, refused map[i
 	c.addUnit(p, &u, local || c.answering)
 }
 
-// anticipate applies early the effect that a local command has on the later commands of its
+// applyEarly applies early the effect that a local command has on the later commands of its
 // transaction. The command itself runs only when its reply is formatted.
-func (c *conn) anticipate(q queued) {
+func (c *conn) applyEarly(q queued) {
 	switch q.spec.Name {
 	case "select":
 		if db, text := c.parseSelect(q.args); text == "" {
@@ -166,7 +166,7 @@ func cmdScriptLoad(c *conn, a [][]byte) {
 		c.w.Error(err.Error())
 		return
 	}
-	c.s.tellNodes(scriptStore, s.source)
+	c.s.broadcastScript(scriptStore, s.source)
 	c.w.String(s.SHA)
 }
 
@@ -191,13 +191,13 @@ func cmdScriptFlush(c *conn, a [][]byte) {
 		return
 	}
 	c.settle() // an earlier pipelined script could otherwise be cached again after the flush
-	c.s.tellNodes(scriptFlush, nil)
+	c.s.broadcastScript(scriptFlush, nil)
 	c.s.scripts.cache.flush()
 	c.w.OK()
 }
 
 func cmdScriptKill(c *conn, _ [][]byte) {
-	if c.s.scripts.kill() || slices.ContainsFunc(c.s.tellNodes(scriptKill, nil), func(r []byte) bool { return len(r) > 0 }) {
+	if c.s.scripts.kill() || slices.ContainsFunc(c.s.broadcastScript(scriptKill, nil), func(r []byte) bool { return len(r) > 0 }) {
 		c.w.OK()
 		return
 	}

@@ -159,7 +159,7 @@ type Server struct {
 	// staged limits the number of uploads in progress, and wholes the bytes of large entries being
 	// assembled.
 	staged, wholes *semaphore.Weighted
-	wholesMax      int64
+	assemblingMax  int64
 	clients        clients
 	bus            *pubsub.Bus
 	peers          peers.Group
@@ -209,8 +209,8 @@ func New(o Options) (*Server, error) {
 		runID: randomHex(20), zone: o.Backend.Status().Zone,
 	}
 	s.counts.rates.last.at = s.started
-	s.wholesMax = max(o.Limits.MemoryBytes/2, 1)
-	s.staged, s.wholes = semaphore.NewWeighted(stagedMax), semaphore.NewWeighted(s.wholesMax)
+	s.assemblingMax = max(o.Limits.MemoryBytes/2, 1)
+	s.staged, s.wholes = semaphore.NewWeighted(stagedMax), semaphore.NewWeighted(s.assemblingMax)
 	s.bus = pubsub.NewBus()
 	s.peers.Transport, _ = o.Backend.(peers.Transport)
 	s.clients.init(s.peers.Transport != nil)

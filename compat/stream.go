@@ -40,8 +40,8 @@ func wordOK(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 	w.OK()
 }
 
-// zeroUnlessThere is like wordCount, but writes 0 for a missing key or group.
-func zeroUnlessThere(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+// formatCountOrZero is like wordCount, but writes 0 for a missing key or group.
+func formatCountOrZero(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 	if r.Code == errs.TopicNotFound || r.Code == errs.GroupNotFound {
 		w.Int(0)
 		return

@@ -255,7 +255,7 @@ func buildXDel(_ *conn, a [][]byte) (operation, bool) {
 	if !ok {
 		return unlessMissing(string(a[1]), "", errInvalidID, missingIsZero), true
 	}
-	return operation{command: &engine.StreamDelete{Key: string(a[1]), IDs: ids}, word: zeroUnlessThere, size: len(a[1]) + 20*len(ids)}, true
+	return operation{command: &engine.StreamDelete{Key: string(a[1]), IDs: ids}, word: formatCountOrZero, size: len(a[1]) + 20*len(ids)}, true
 }
 
 func buildXTrim(c *conn, a [][]byte) (operation, bool) {
@@ -263,7 +263,7 @@ func buildXTrim(c *conn, a [][]byte) (operation, bool) {
 	if !ok {
 		return operation{}, false
 	}
-	return operation{command: &engine.StreamTrim{Key: string(a[1]), Trim: t.trim}, word: zeroUnlessThere, size: len(a[1])}, true
+	return operation{command: &engine.StreamTrim{Key: string(a[1]), Trim: t.trim}, word: formatCountOrZero, size: len(a[1])}, true
 }
 
 func buildXSetID(c *conn, a [][]byte) (operation, bool) {

@@ -13,7 +13,7 @@ func buildXAck(_ *conn, a [][]byte) (operation, bool) {
 	if !ok {
 		return unlessMissing(string(a[1]), string(a[2]), errInvalidID, missingIsZero), true
 	}
-	return operation{command: &engine.StreamAck{Key: view(a[1]), Group: view(a[2]), IDs: ids}, word: zeroUnlessThere,
+	return operation{command: &engine.StreamAck{Key: view(a[1]), Group: view(a[2]), IDs: ids}, word: formatCountOrZero,
 		size: len(a[1]) + len(a[2]) + 20*len(ids), runs: len(ids) == 1}, true
 }
 

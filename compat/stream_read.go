@@ -137,10 +137,10 @@ func buildXRead(c *conn, a [][]byte) (operation, bool) {
 		case "+":
 			p.Tail = true
 		case ">":
-			return readOrder(r.keys[:i+1], nil, "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option."), true
+			return readIDError(r.keys[:i+1], nil, "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option."), true
 		default:
 			if p.ID, ok = parseID(r.ids[i], 0, false); !ok {
-				return readOrder(r.keys[:i+1], nil, errInvalidID), true
+				return readIDError(r.keys[:i+1], nil, errInvalidID), true
 			}
 		}
 	}
@@ -148,9 +148,9 @@ func buildXRead(c *conn, a [][]byte) (operation, bool) {
 	return operation{query: q, block: r.block, word: wordRead}, true
 }
 
-// readOrder returns an operation that replies with text, the error for the last key's ID. WRONGTYPE
+// readIDError returns an operation that replies with text, the error for the last key's ID. WRONGTYPE
 // for any of the keys takes precedence, as in Valkey.
-func readOrder(keys [][]byte, _ []byte, text string) operation {
+func readIDError(keys [][]byte, _ []byte, text string) operation {
 	names := make([]string, len(keys))
 	for i, k := range keys {
 		names[i] = string(k)
@@ -256,7 +256,7 @@ func buildXReadGroup(c *conn, a [][]byte) (operation, bool) {
 			p.New = p.ID == engine.StreamIDMax
 		}
 		if text != "" {
-			return c.readGroupOrder(r.keys[:i+1], cmd.Group, text), true
+			return c.readGroupIDError(r.keys[:i+1], cmd.Group, text), true
 		}
 		onlyNew, someNew = onlyNew && p.New, someNew || p.New
 	}
@@ -276,9 +276,9 @@ func buildXReadGroup(c *conn, a [][]byte) (operation, bool) {
 	return op, true
 }
 
-// readGroupOrder returns an operation that replies with text, the error for the last key's ID. A
+// readGroupIDError returns an operation that replies with text, the error for the last key's ID. A
 // missing key or group takes precedence, as in Valkey.
-func (c *conn) readGroupOrder(keys [][]byte, group, text string) operation {
+func (c *conn) readGroupIDError(keys [][]byte, group, text string) operation {
 	for _, k := range keys[:len(keys)-1] {
 		a, err := c.read(&engine.Query{Kind: engine.QueryStreamGroups, Topic: string(k), Stream: &engine.StreamQuery{}})
 		found := false

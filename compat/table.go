@@ -214,12 +214,12 @@ func init() {
 		"waitaof":                           {local: cmdWaitAOF},
 		"watch":                             {local: cmdWatch},
 		"xack":                              {build: buildXAck},
-		"xackdel":                           {build: buildXAckDel, audit: auditedNowAndThen},
-		"xadd":                              {build: buildXAdd, audit: auditedNowAndThen},
+		"xackdel":                           {build: buildXAckDel, audit: auditedRateLimited},
+		"xadd":                              {build: buildXAdd, audit: auditedRateLimited},
 		"xautoclaim":                        {build: buildXAutoClaim},
 		"xclaim":                            {build: buildXClaim},
-		"xdel":                              {build: buildXDel, audit: auditedNowAndThen},
-		"xdelex":                            {build: buildXDelEx, audit: auditedNowAndThen},
+		"xdel":                              {build: buildXDel, audit: auditedRateLimited},
+		"xdelex":                            {build: buildXDelEx, audit: auditedRateLimited},
 		"xgroup|create":                     {build: buildXGroupCreate, audit: audited},
 		"xgroup|createconsumer":             {build: buildXGroup(engine.GroupAddConsumer)},
 		"xgroup|delconsumer":                {build: buildXGroup(engine.GroupDelConsumer), audit: audited},
@@ -238,7 +238,7 @@ func init() {
 		"xreadgroup":                        {build: buildXReadGroup},
 		"xrevrange":                         {build: buildRange(true)},
 		"xsetid":                            {build: buildXSetID},
-		"xtrim":                             {build: buildXTrim, audit: auditedNowAndThen},
+		"xtrim":                             {build: buildXTrim, audit: auditedRateLimited},
 	} {
 		spec := command.Lookup(name)
 		if spec == nil {

@@ -79,9 +79,9 @@ func (b *trackers) remove(c *conn) {
 	b.count.Store(int64(len(b.by)))
 }
 
-// hears reports whether a change of key must be sent to the client. Without BCAST it also stops
+// wants reports whether a change of key must be sent to the client. Without BCAST it also stops
 // tracking the key.
-func (k *tracker) hears(key string) bool {
+func (k *tracker) wants(key string) bool {
 	if k.bcast {
 		return len(k.prefixes) == 0 || slices.ContainsFunc(k.prefixes, func(p string) bool { return strings.HasPrefix(key, p) })
 	}
@@ -108,7 +108,7 @@ func (s *Server) keysChanged(keys []string) {
 		}
 		some = some[:0]
 		for _, name := range keys {
-			if key := plainKey(name); k.hears(key) { // as in Valkey, tracking ignores the database
+			if key := plainKey(name); k.wants(key) { // as in Valkey, tracking ignores the database
 				some = append(some, key)
 			}
 		}

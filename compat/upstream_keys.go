@@ -29,7 +29,7 @@ func (c *conn) sideOf(spec *command.Spec, name string, args [][]byte, known Upst
 	}
 	logs := 0
 	for _, u := range c.keyUses {
-		if u.Index < len(args) && c.s.kept(args[u.Index]) {
+		if u.Index < len(args) && c.s.isLocalKey(args[u.Index]) {
 			logs++
 		}
 	}
@@ -112,9 +112,9 @@ func sortKeys(dst []command.KeyUse, args [][]byte) []command.KeyUse {
 	return dst
 }
 
-// kept reports whether a key is stored in Tercet. A "{stream}:tercet:…" key, such as the bridge's
+// isLocalKey reports whether a key is stored in Tercet. A "{stream}:tercet:…" key, such as the bridge's
 // record, goes with its stream.
-func (s *Server) kept(key []byte) bool {
+func (s *Server) isLocalKey(key []byte) bool {
 	if name, rest, ok := bytes.Cut(key, []byte("}")); ok && len(name) > 1 && name[0] == '{' && bytes.HasPrefix(rest, []byte(":tercet:")) {
 		key = name[1:]
 	}

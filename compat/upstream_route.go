@@ -14,7 +14,7 @@ import (
 // command. spec is nil for a command that Tercet does not know.
 func (c *conn) passThrough(spec *command.Spec, args [][]byte) bool {
 	name := lower(args[0][:min(len(args[0]), 64)])
-	if endsEarly(name, args) {
+	if hasNULInName(name, args) {
 		c.refuseInMulti(unknownCommand(args))
 		return true
 	}
@@ -27,7 +27,7 @@ func (c *conn) passThrough(spec *command.Spec, args [][]byte) bool {
 				return true
 			}
 			// It would operate on a local stream that all other commands route to the upstream.
-			if name == "tercet" && spec.First != 0 && spec.First < len(args) && !c.s.kept(args[spec.First]) {
+			if name == "tercet" && spec.First != 0 && spec.First < len(args) && !c.s.isLocalKey(args[spec.First]) {
 				c.refuseInMulti("ERR 'tercet' runs in Tercet only, and keys that match none of " + strings.Join(c.s.opts.UpstreamKeep, " ") +
 					" are on the upstream: use keys that match one of these")
 				return true
@@ -186,7 +186,7 @@ func (c *conn) refuseTracking(t *tracking) string {
 	switch {
 	case c.s.opts.Upstream == nil:
 		return ""
-	case t.bcast && (len(t.prefixes) == 0 || slices.ContainsFunc(t.prefixes, func(p string) bool { return !c.s.keptPrefix(p) })):
+	case t.bcast && (len(t.prefixes) == 0 || slices.ContainsFunc(t.prefixes, func(p string) bool { return !c.s.isLocalPrefix(p) })):
 		return "ERR with --upstream, BCAST covers only keys stored in Tercet: give a PREFIX whose keys all match " + strings.Join(c.s.opts.UpstreamKeep, " ")
 	case t.redirect != 0:
 		return "ERR with --upstream, invalidations cannot be redirected: use RESP3 (HELLO 3)"
@@ -194,16 +194,16 @@ func (c *conn) refuseTracking(t *tracking) string {
 	return ""
 }
 
-// keptPrefix reports whether all keys with this prefix are stored in Tercet.
-func (s *Server) keptPrefix(prefix string) bool {
+// isLocalPrefix reports whether all keys with this prefix are stored in Tercet.
+func (s *Server) isLocalPrefix(prefix string) bool {
 	return slices.ContainsFunc(s.opts.UpstreamKeep, func(p string) bool {
 		return strings.HasSuffix(p, "*") && !strings.HasSuffix(p, `\*`) && acl.Match(p, prefix)
 	})
 }
 
-// endsEarly reports whether a command or subcommand name contains a NUL byte. The upstream would
+// hasNULInName reports whether a command or subcommand name contains a NUL byte. The upstream would
 // ignore the rest of the name, and so could run a command that bypassed the ACL check here.
-func endsEarly(name string, args [][]byte) bool {
+func hasNULInName(name string, args [][]byte) bool {
 	if bytes.IndexByte(args[0], 0) >= 0 {
 		return true
 	}
@@ -269,7 +269,7 @@ func (c *conn) sharePlain(args [][]byte) bool {
 	}
 	c.keyUses = known.keys(c.keyUses[:0], args)
 	for _, u := range c.keyUses {
-		if c.s.kept(args[u.Index]) {
+		if c.s.isLocalKey(args[u.Index]) {
 			return false
 		}
 	}

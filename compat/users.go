@@ -23,9 +23,9 @@ import (
 // usersTable is the table of documents that holds the users, by name; a value is the user's rules.
 const usersTable = "acl"
 
-// loadUsersPatience limits how long start-up waits to read the users from the leader. A node with
+// loadUsersTimeout limits how long start-up waits to read the users from the leader. A node with
 // stale or empty state must not admit clients under outdated rules.
-const loadUsersPatience = 10 * time.Second
+const loadUsersTimeout = 10 * time.Second
 
 // fetchUsers reads the users of the cluster.
 func (s *Server) fetchUsers(query func(q engine.Query) (engine.Answer, error)) ([]*acl.User, error) {
@@ -95,16 +95,16 @@ func (s *Server) setUsers(users []*acl.User) {
 		}
 	}
 	if len(changed) > 0 {
-		s.cutOff(changed)
+		s.enforceOnIdle(changed)
 	}
 	if u := s.users.Default(); len(users) > 0 && u.Enabled && u.NoPassword {
 		s.log.Warn("ACL users exist, but the default user needs no password; run ACL SETUSER default off once your clients authenticate")
 	}
 }
 
-// cutOff applies changed rules to clients that send no commands. It revokes blocking commands, and disconnects deleted users, who are
+// enforceOnIdle applies changed rules to clients that send no commands. It revokes blocking commands, and disconnects deleted users, who are
 // nil here, and subscribers to channels that were revoked.
-func (s *Server) cutOff(changed map[string]*acl.User) {
+func (s *Server) enforceOnIdle(changed map[string]*acl.User) {
 	for _, c := range s.clients.list() {
 		u, ok := changed[c.desc.userName()]
 		if !ok {
@@ -127,7 +127,7 @@ func (s *Server) firstUsers() {
 	if s.opts.UsersFrom != "" {
 		return
 	}
-	ctx, cancel := s.untilClosing(loadUsersPatience)
+	ctx, cancel := s.untilClosing(loadUsersTimeout)
 	defer cancel()
 	for {
 		err := s.loadUsers(ctx)

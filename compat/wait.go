@@ -74,7 +74,7 @@ func (c *conn) replicas(n, timeout int64) (held int64, ok bool) {
 		return held, true
 	}
 	most := time.Duration(min(timeout, waitMax)) * time.Millisecond
-	if held = max(held, c.heldNow(n, most)); held >= n {
+	if held = max(held, c.zonesHoldingAll(n, most)); held >= n {
 		return held, true
 	}
 	b := c.block(most)
@@ -85,7 +85,7 @@ func (c *conn) replicas(n, timeout int64) (held int64, ok bool) {
 		look.Stop()
 		switch ended {
 		case woken:
-			held = max(held, c.heldNow(n, most))
+			held = max(held, c.zonesHoldingAll(n, most))
 		case clientGone:
 			return 0, false
 		case unblockedError:
@@ -98,9 +98,9 @@ func (c *conn) replicas(n, timeout int64) (held int64, ok bool) {
 	return held, true
 }
 
-// heldNow returns how many other zones hold everything written so far, or 0 if fewer than n are in
+// zonesHoldingAll returns how many other zones hold everything written so far, or 0 if fewer than n are in
 // sync. It commits an empty entry: a zone that holds it also holds all earlier ones.
-func (c *conn) heldNow(n int64, most time.Duration) int64 {
+func (c *conn) zonesHoldingAll(n int64, most time.Duration) int64 {
 	if int64(len(c.s.backend.Status().InSync)) <= n {
 		return 0
 	}
