@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 )
 
 // accountModel follows every message through every group from the results of commands alone. It does not predict which message a receive
@@ -51,7 +52,7 @@ type accountEntry struct {
 }
 
 func (g *accountGroup) lose(x *accountMessage, why LossReason) {
-	g.lost.n[why]++
+	lossCounts(&g.lost)[why]++
 	delete(g.owed, x)
 }
 
@@ -102,7 +103,7 @@ func (m *accountModel) do(c Command) Result {
 func (m *accountModel) locate(x *accountMessage) {
 	x.visibleAt = uint64(len(m.a.entries))
 	x.off = endless // it has expired before its delay ended
-	if b, i, _ := m.a.e.byID(m.a.e.topics["t"], x.id); b != nil {
+	if b, i, _ := m.a.e.shard.Topics.byID(m.a.e.shard.Topics.topics["t"], x.id); b != nil {
 		x.off, x.stream = b.base+uint64(i), b.streamOf(i)
 	}
 }
@@ -155,7 +156,7 @@ func (m *accountModel) delivered(g *accountGroup, ds []Delivery, visibility time
 }
 
 func (m *accountModel) stateOf(g *accountGroup, x *accountMessage) MessageState {
-	state, _ := m.a.e.topics["t"].groups[g.name].stateOf(x.off, deployment(x.dep), m.a.now.Cluster)
+	state, _ := groupsOf(m.a.e.shard.Topics.topics["t"]).groups[g.name].stateOf(x.off, deployment(x.dep), m.a.now.Cluster)
 	return state
 }
 
@@ -226,7 +227,7 @@ func (m *accountModel) check(final bool) {
 		got := a.Groups[0].Lost
 		ok := got == b.Groups[0].Lost && got.Total() <= g.lost.Total() && (!final || got.Total() == g.lost.Total())
 		for why, n := range got.All() {
-			ok = ok && n >= g.reported.n[why] && (m.deletes || n == g.lost.n[why] || why == LostExpired && n < g.lost.n[why])
+			ok = ok && n >= lossCounts(&g.reported)[why] && (m.deletes || n == lossCounts(&g.lost)[why] || why == LostExpired && n < lossCounts(&g.lost)[why])
 		}
 		if !ok {
 			m.t.Fatalf("%s: lost %v and %v, before %v, want %v", where, got, b.Groups[0].Lost, g.reported, g.lost)
@@ -239,7 +240,7 @@ func (m *accountModel) check(final bool) {
 func (m *accountModel) start(g *accountGroup, at StartKind) {
 	for _, x := range m.messages {
 		o := g.owed[x]
-		live := !x.purged && x.expiry > m.a.now.Cluster && (x.visibleAt == 0 || at == StartBeginning && !m.a.e.topics["t"].removed(x.off))
+		live := !x.purged && x.expiry > m.a.now.Cluster && (x.visibleAt == 0 || at == StartBeginning && !m.a.e.shard.Topics.topics["t"].removed(x.off))
 		switch {
 		case o != nil && o.state == StateParked:
 		case live:
@@ -280,7 +281,7 @@ func (m *accountModel) readStream(g *accountGroup) {
 func (m *accountModel) remove(c Command) {
 	m.do(c)
 	for _, x := range m.messages {
-		if x.visibleAt == 0 || x.off == endless || !m.a.e.topics["t"].removed(x.off) {
+		if x.visibleAt == 0 || x.off == endless || !m.a.e.shard.Topics.topics["t"].removed(x.off) {
 			continue
 		}
 		x.deleted = true
@@ -351,7 +352,7 @@ func (m *accountModel) step() {
 			m.b.open()
 		}
 	case op < 34:
-		m.b.e.topics["t"].groups[g.name].keys, m.b.e.topics["t"].groups[g.name].claims = nil, nil
+		groupsOf(m.b.e.shard.Topics.topics["t"]).groups[g.name].keys, groupsOf(m.b.e.shard.Topics.topics["t"]).groups[g.name].claims = nil, nil
 	case g.name == "valkey":
 		m.readStream(g)
 	case op < 58:
@@ -380,7 +381,7 @@ func TestEveryMessageIsAccountedFor(t *testing.T) {
 		m := &accountModel{t: t, r: r, deletes: r.IntN(3) == 0, a: openTest(t, Options{pageShift: 2}),
 			b: openTest(t, Options{pageShift: 2, residentSlots: oneOf(r, -1, -1, 0), RecentBytes: -1})}
 		defer func() { m.a.close(); m.b.close() }()
-		m.do(&Init{ClusterID: "c", Level: levelMax})
+		m.do(&Init{ClusterID: "c", Level: feature.Max})
 		m.addGroup("g")
 		m.do(&TopicSet{Topic: "t", Settings: &TopicSettings{DropAcknowledged: r.IntN(4) == 0}})
 		for range 400 {

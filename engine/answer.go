@@ -5,6 +5,7 @@ import (
 	"sort"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -19,22 +20,22 @@ const fewBytes = 7 << 20
 
 // Query answers a read from the applied state. Returned messages include their payloads. It may be called from any goroutine.
 func (e *Engine) Query(q Query) (Answer, error) {
-	if keyQuery(q.Kind) && e.Level() >= levelThree {
+	if keyQuery(q.Kind) && e.Level() >= feature.Level3 {
 		return e.queryKeys(&q)
 	}
-	e.dbMu.RLock()
-	defer e.dbMu.RUnlock()
+	e.shard.dbMu.RLock()
+	defer e.shard.dbMu.RUnlock()
 	if err := e.Err(); err != nil { // checked under dbMu, so that Close cannot run between the check and the read
 		return Answer{}, err
 	}
 	switch {
 	case q.Kind >= queryStreamFirst:
-		return e.streamQuery(&q)
+		return streamQuery(e.shard, &q)
 	case q.Kind == QueryVerify:
-		return e.verifyAnswer(&q)
+		return verifyAnswer(e.shard, &q)
 	}
-	e.warmCounts(&q)
-	a, sizes, err := e.query(&q)
+	e.shard.Topics.warmCounts(&q)
+	a, sizes, err := runQuery(e.shard, &q)
 	if err != nil {
 		return Answer{}, err
 	}
@@ -48,14 +49,14 @@ func (e *Engine) Query(q Query) (Answer, error) {
 	}
 	if len(a.Messages) > 0 {
 		// dbMu is held already; Load would take it a second time.
-		err = e.loadAll(a.Messages)
+		err = e.shard.Topics.loadAll(a.Messages)
 		if errs.CodeOf(err) == errs.MessageNotFound {
 			err = nil
 			if a.Story != nil || q.Kind == QueryMessage {
 				err = errs.Of(errs.MessageNotFound)
 			}
 		}
-		a.finish(&q)
+		finishAnswer(&a, &q)
 	}
 	if q.Kind == QueryBrowse {
 		for i := range a.Messages {
@@ -65,32 +66,32 @@ func (e *Engine) Query(q Query) (Answer, error) {
 	return a, err
 }
 
-// query builds the answer without loading payloads. sizes holds the estimated size of each message.
-func (e *Engine) query(q *Query) (a Answer, sizes []uint64, err error) {
-	if e.mu.RLock(); e.usesKeyIndex(q) {
-		e.mu.RUnlock()
-		e.mu.Lock()
-		defer e.mu.Unlock()
+// runQuery builds the answer without loading payloads. sizes holds the estimated size of each message.
+func runQuery(sh *shardState, q *Query) (a Answer, sizes []uint64, err error) {
+	if sh.mu.RLock(); usesKeyIndex(sh.Groups, q) {
+		sh.mu.RUnlock()
+		sh.mu.Lock()
+		defer sh.mu.Unlock()
 	} else {
-		defer e.mu.RUnlock()
+		defer sh.mu.RUnlock()
 	}
-	defer e.recoverPageFault(&err)
-	return e.queryLocked(q)
+	defer sh.recoverPageFault(&err)
+	return queryLocked(sh, q)
 }
 
 // queryLocked is query with mu held.
-func (e *Engine) queryLocked(q *Query) (Answer, []uint64, error) {
-	now := max(q.Now, e.stamp.Cluster)
+func queryLocked(sh *shardState, q *Query) (Answer, []uint64, error) {
+	now := max(q.Now, sh.stamp.Cluster)
 	limit := min(max(q.Max, 1), browseMax)
 	var a Answer
 	if q.Kind == QueryTopics {
-		names := sortedWhere(e.topics, func(t *topic) bool { return !e.hidden(t.name) })
+		names := sortedWhere(sh.Topics.topics, func(t *topic) bool { return !sh.hidden(t.name) })
 		for _, name := range names[sort.Search(len(names), func(i int) bool { return names[i] > q.After }):] {
 			if len(a.Topics) == limit {
 				a.More = true
 				break
 			}
-			info, err := e.topicInfo(e.topics[name], now)
+			info, err := topicInfo(sh.Topics, sh.Topics.topics[name], now)
 			if err != nil {
 				return a, nil, err
 			}
@@ -99,16 +100,16 @@ func (e *Engine) queryLocked(q *Query) (Answer, []uint64, error) {
 		return a, nil, nil
 	}
 	if q.Kind == QueryDue {
-		a, err := e.dueAnswer(q, now)
+		a, err := dueAnswer(sh, q, now)
 		return a, nil, err
 	}
 	if q.Kind == QueryDocuments {
-		return e.queryDocuments(q, limit), nil, nil
+		return sh.Documents.queryDocuments(q, limit), nil, nil
 	}
 	if q.Kind == QueryOverriddenGroups {
-		return overriddenGroups(e.groups, q.From, limit), nil, nil
+		return overriddenGroups(sh.Groups.groups, q.From, limit), nil, nil
 	}
-	t := e.topics[q.Topic]
+	t := sh.Topics.topics[q.Topic]
 	if t == nil {
 		switch q.Kind {
 		case QueryPeek:
@@ -120,68 +121,68 @@ func (e *Engine) queryLocked(q *Query) (Answer, []uint64, error) {
 	}
 	switch q.Kind {
 	case QueryPeek:
-		return e.peek(t, t.groups[q.Group], q.Deployment, min(limit, limits.ReceiveBatchMax), now)
+		return peek(sh.Groups, t, groupsOf(t).groups[q.Group], q.Deployment, min(limit, limits.ReceiveBatchMax), now)
 	case QueryBrowse:
-		g := t.groups[q.Group]
+		g := groupsOf(t).groups[q.Group]
 		if g == nil && q.Group != "" {
 			return a, nil, errs.New(errs.GroupNotFound, "consumer group %q not found", q.Group)
 		}
-		return e.browse(t, g, q, limit, now)
+		return browse(sh.Groups, t, g, q, limit, now)
 	case QueryParked:
-		g := t.groups[q.Group]
+		g := groupsOf(t).groups[q.Group]
 		if g == nil {
 			return a, nil, errs.New(errs.GroupNotFound, "consumer group %q not found", q.Group)
 		}
-		return e.parkedAnswer(g, q, limit, now)
+		return parkedAnswer(sh.Groups, g, q, limit, now)
 	case QueryGroupKeys:
-		g := t.groups[q.Group]
+		g := groupsOf(t).groups[q.Group]
 		if g == nil {
 			return a, nil, errs.New(errs.GroupNotFound, "consumer group %q not found", q.Group)
 		}
-		return e.keysAnswer(g, min(limit, limits.ReceiveBatchMax)), nil, nil
+		return keysAnswer(sh.Groups, g, min(limit, limits.ReceiveBatchMax)), nil, nil
 	case QueryStory:
-		a, err := e.storyAnswer(t, q, now)
+		a, err := timelineAnswer(sh, t, q, now)
 		return a, nil, err
 	case QueryMessage:
-		return e.messageAnswer(t, q, now)
+		return messageAnswer(sh, t, q, now)
 	case QueryDelayed:
-		a, err := e.delayedAnswer(t, q, limit, now)
+		a, err := sh.Delays.delayedAnswer(t, q, limit, now)
 		return a, nil, err
 	case QueryGroupLimit, QueryNewestUndelivered:
-		a, err := e.undeliveredAnswer(t, q, now)
+		a, err := undeliveredAnswer(sh.Groups, t, q, now)
 		return a, nil, err
 	case QueryDelayedOf:
-		count, next, err := e.delayedOf(t, deployment(q.Deployment), q.From, now)
+		count, next, err := sh.Delays.countDelayed(t, deployment(q.Deployment), q.From, now)
 		a.Topics, a.Next = []TopicInfo{{Name: t.name, Delayed: count}}, next
 		return a, nil, err
 	case QueryTopic:
-		info, err := e.topicInfo(t, now)
+		info, err := topicInfo(sh.Topics, t, now)
 		a.Topics = []TopicInfo{info}
 		return a, nil, err
 	case QueryGroup:
-		g := t.groups[q.Group]
+		g := groupsOf(t).groups[q.Group]
 		if g == nil {
 			return a, nil, errs.New(errs.GroupNotFound, "consumer group %q not found", q.Group)
 		}
-		info, err := e.groupInfo(g, q.Deployment, now)
+		info, err := groupInfo(sh.Groups, g, q.Deployment, now)
 		if err == nil && q.DrainRate > 0 {
-			info.Expiring, err = e.expiring(g, q.Deployment, q.DrainRate, now)
+			info.Expiring, err = countExpiring(sh.Groups, g, q.Deployment, q.DrainRate, now)
 		}
 		a.Groups = []GroupInfo{info}
 		return a, nil, err
 	case QueryGrant:
-		if g := t.groups[q.Group]; g != nil {
-			a = e.grantAnswer(g, q.From, q.Max, now)
+		if g := groupsOf(t).groups[q.Group]; g != nil {
+			a = leaseAnswer(sh.storeState, g, q.From, q.Max, now)
 		}
 		return a, nil, nil
 	case QueryGroups:
-		names := sortedKeys(t.groups)
+		names := sortedKeys(groupsOf(t).groups)
 		for _, name := range names[sort.Search(len(names), func(i int) bool { return names[i] > q.After }):] {
 			if len(a.Groups) == limit {
 				a.More = true
 				break
 			}
-			info, err := e.groupInfo(t.groups[name], "", now)
+			info, err := groupInfo(sh.Groups, groupsOf(t).groups[name], "", now)
 			if err != nil {
 				return a, nil, err
 			}
@@ -192,12 +193,12 @@ func (e *Engine) queryLocked(q *Query) (Answer, []uint64, error) {
 	return a, nil, errs.New(errs.BadRequest, "query kind %d is not known", q.Kind)
 }
 
-// stored1 returns the metadata of the i-th message of b as a Delivery. If g is not nil, the receipt names that group.
-func (e *Engine) stored1(t *topic, g *group, b *block, i uint32) Delivery {
+// deliveryAt returns the metadata of the i-th message of b as a Delivery. If g is not nil, the receipt names that group.
+func (gs *groupState) deliveryAt(t *topic, g *group, b *block, i uint32) Delivery {
 	d := Delivery{
-		ID:     b.id(e.o.Shard, i),
+		ID:     b.id(gs.o.Shard, i),
 		Stream: b.streamOf(i), PublishedAt: b.publishedWall(i), ExpiresAt: b.wallExpiry(i),
-		Receipt: Receipt{Shard: e.o.Shard, Topic: t.inc, Offset: b.base + uint64(i)},
+		Receipt: Receipt{Shard: gs.o.Shard, Topic: t.inc, Offset: b.base + uint64(i)},
 	}
 	if g != nil {
 		d.Receipt.Group = g.inc
@@ -229,13 +230,13 @@ func (b *block) sizeOf(i uint32) uint64 {
 	return b.bytes / uint64(b.count)
 }
 
-func (e *Engine) peek(t *topic, g *group, deployed string, limit int, now int64) (Answer, []uint64, error) {
+func peek(gs *groupState, t *topic, g *group, deployed string, limit int, now int64) (Answer, []uint64, error) {
 	var a Answer
 	var sizes []uint64
 	add := func(b *block, i uint32, count uint32) {
-		d := e.stored1(t, g, b, i)
+		d := gs.deliveryAt(t, g, b, i)
 		d.Count = count + 1
-		d.LeaseUntil = e.stamp.Wall
+		d.LeaseUntil = gs.stamp.Wall
 		a.Messages = append(a.Messages, d)
 		sizes = append(sizes, b.sizeOf(i))
 	}
@@ -244,16 +245,16 @@ func (e *Engine) peek(t *topic, g *group, deployed string, limit int, now int64)
 	}
 	dep := deployment(deployed)
 	if g != nil && byKey(&g.settings) {
-		a, sizes = e.peekKeyed(g, dep, limit, now)
+		a, sizes = peekKeyed(gs, g, dep, limit, now)
 		return a, sizes, nil
 	}
-	open := g == nil || !g.paused() && e.roomAt(g, now)
+	open := g == nil || !g.paused() && gs.hasRoomAt(g, now)
 	room := func() bool { return open && len(a.Messages) < limit }
 	fresh := func(off uint64) (*block, uint32, error) {
 		if g == nil {
-			return e.nextOf(t, dep, off, now)
+			return gs.Topics.nextOf(t, dep, off, now)
 		}
-		return e.freshFrom(g, dep, off, endless, now)
+		return firstUndeliveredFrom(gs, g, dep, off, endless, now)
 	}
 	for off := uint64(0); dep != 0 && room(); off++ {
 		b, i, err := fresh(off)
@@ -272,7 +273,7 @@ func (e *Engine) peek(t *topic, g *group, deployed string, limit int, now int64)
 	}
 	if dep == 0 && g != nil && g.behind > 0 {
 		for from := uint64(0); room() && !held; from++ {
-			b, i, err := e.behindFrom(g, from, now)
+			b, i, err := firstSkipped(gs, g, from, now)
 			if err != nil {
 				return a, nil, err
 			}
@@ -286,7 +287,7 @@ func (e *Engine) peek(t *topic, g *group, deployed string, limit int, now int64)
 		}
 	}
 	for looks := looksMax; dep == 0 && !held && room(); {
-		b, i, err := e.firstLive(t, nil, off, now, false)
+		b, i, err := gs.Topics.firstLive(t, nil, off, now, false)
 		if err != nil {
 			return a, nil, err
 		}
@@ -303,7 +304,7 @@ func (e *Engine) peek(t *topic, g *group, deployed string, limit int, now int64)
 				continue
 			}
 		}
-		if g == nil || (g.ahead == 0 || g.find(off) == nil) && g.pos.less(b.streamOf(i)) {
+		if g == nil || (g.ahead == 0 || g.find(off) == nil) && less(g.pos, b.streamOf(i)) {
 			if g != nil && g.held(b, i) > now {
 				break
 			}
@@ -311,30 +312,30 @@ func (e *Engine) peek(t *topic, g *group, deployed string, limit int, now int64)
 		}
 		off++
 	}
-	if g == nil || g.paused() || len(a.Messages) == limit || !open && e.level >= levelThree {
+	if g == nil || g.paused() || len(a.Messages) == limit || !open && gs.level >= feature.Level3 {
 		return a, sizes, nil
 	}
 	for _, x := range g.dueRetries(dep, limit-len(a.Messages), now) {
 		l := g.find(x.off)
-		b, i, err := e.blockAt(t, g.cur, x.off)
+		b, i, err := gs.Topics.blockAt(t, g.cur, x.off)
 		if err != nil {
 			return a, nil, err
 		}
-		d := e.againIn(b, i, g, l)
-		d.Receipt.Epoch, d.Count, d.LeaseUntil = 0, l.count+1, e.stamp.Wall
+		d := gs.redeliveryIn(b, i, g, l)
+		d.Receipt.Epoch, d.Count, d.LeaseUntil = 0, l.count+1, gs.stamp.Wall
 		a.Messages = append(a.Messages, d)
 		sizes = append(sizes, b.sizeOf(i))
 	}
 	return a, sizes, nil
 }
 
-func (e *Engine) browse(t *topic, g *group, q *Query, limit int, now int64) (Answer, []uint64, error) {
+func browse(gs *groupState, t *topic, g *group, q *Query, limit int, now int64) (Answer, []uint64, error) {
 	from, looks := q.From, browseLooks
 	var a Answer
 	var sizes []uint64
 	var hint *block
 	for {
-		b, i, err := e.firstLive(t, hint, from, now, false)
+		b, i, err := gs.Topics.firstLive(t, hint, from, now, false)
 		if err != nil || b == nil {
 			return a, sizes, err
 		}
@@ -345,20 +346,20 @@ func (e *Engine) browse(t *topic, g *group, q *Query, limit int, now int64) (Ans
 			return a, sizes, nil
 		}
 		looks--
-		if !q.Filter.matchesPlace(g, b, i, now) {
+		if !matchesMetadata(&q.Filter, g, b, i, now) {
 			from++
 			continue
 		}
-		a.Messages = append(a.Messages, e.stored1(t, nil, b, i))
+		a.Messages = append(a.Messages, gs.deliveryAt(t, nil, b, i))
 		sizes = append(sizes, b.sizeOf(i))
 		from++
 	}
 }
 
-func (e *Engine) topicInfo(t *topic, now int64) (TopicInfo, error) {
+func topicInfo(ts *topicState, t *topic, now int64) (TopicInfo, error) {
 	info := TopicInfo{Name: t.name, Incarnation: t.inc, First: max(t.floor.offset, t.gone, t.first), Next: t.next, Last: t.last,
-		Published: t.published, Bytes: t.bytes, Groups: len(t.groups), Delayed: t.delayed, Settings: t.settings}
-	b, i, err := e.firstLive(t, nil, 0, now, false)
+		Published: t.published, Bytes: t.bytes, Groups: len(groupsOf(t).groups), Delayed: t.delayed, Settings: t.settings}
+	b, i, err := ts.firstLive(t, nil, 0, now, false)
 	if err != nil {
 		return info, err
 	}
@@ -367,45 +368,45 @@ func (e *Engine) topicInfo(t *topic, now int64) (TopicInfo, error) {
 		return info, nil
 	}
 	info.First, info.OldestAt = b.base+uint64(i), b.publishedWall(i)
-	if e.level < levelThree {
+	if ts.level < feature.Level3 {
 		return info, nil
 	}
-	live, err := e.liveFrom(t, info.First, now)
+	live, err := ts.liveFrom(t, info.First, now)
 	info.Dead = t.next - info.First - live
 	return info, err
 }
 
 // groupInfo returns a group's statistics, restricted to one deployment if deployed is set.
-func (e *Engine) groupInfo(g *group, deployed string, now int64) (GroupInfo, error) {
+func groupInfo(gs *groupState, g *group, deployed string, now int64) (GroupInfo, error) {
 	t := g.topic
 	info := GroupInfo{Topic: t.name, Name: g.name, Incarnation: g.inc, Position: g.pos, Offset: g.next,
 		Delivered: g.delivered, Redelivered: g.redelivered, Acknowledged: g.acked, AgeMax: g.ages.greatest(now), CountMax: g.counts.greatest(now), Settings: g.settings}
 	info.Settings.ExcludeDeployments = slices.Clone(info.Settings.ExcludeDeployments) // the caller may modify the result
-	lost, last := auditor{e, g, max(now-lossLag, e.stamp.Cluster)}.lost()
-	if info.Layers, info.Lost = g.override.layers.clone(), lost; last > 0 {
-		info.LostAt = e.wallWhen(last)
+	lost, last := auditor{gs, g, max(now-lossLag, gs.stamp.Cluster)}.lost()
+	if info.Layers, info.Lost = cloneLayers(g.override.layers), lost; last > 0 {
+		info.LostAt = gs.wallWhen(last)
 	}
 	oldest := g.tally(&info, deployment(deployed), now)
 	var err error
 	if name := g.named(deployed); name != "" {
 		dep := deployment(name)
-		b, i, e1 := e.freshOf(g, dep, endless, now)
+		b, i, e1 := firstUndeliveredOf(gs, g, dep, endless, now)
 		if e1 != nil {
 			return info, e1
 		}
 		if b != nil {
 			oldest = min(oldest, b.base+uint64(i))
 		}
-		info.Ready, err = e.readyOf(g, dep, now)
+		info.Ready, err = readyOf(gs, g, dep, now)
 	} else {
 		var first uint64
-		info.Ready, first, err = e.readyOfAll(g, now)
+		info.Ready, first, err = readyOfAll(gs, g, now)
 		oldest = min(oldest, first)
 	}
 	if err != nil || oldest == never {
 		return info, err
 	}
-	b, i, err := e.blockAt(t, nil, oldest)
+	b, i, err := gs.Topics.blockAt(t, nil, oldest)
 	if err != nil {
 		return info, err
 	}

@@ -11,6 +11,7 @@ import (
 
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -19,60 +20,60 @@ import (
 // fatal: the node cannot follow the log and must halt.
 func (e *Engine) Apply(index, term uint64, entry []byte, results []Result, fx *Effects) ([]Result, error) {
 	if fx != nil {
-		fx.reset()
+		resetEffects(fx)
 	}
-	if e.overfull.Load() {
+	if e.shard.Keyspace.overfull.Load() {
 		if _, err := e.Checkpoint(); err != nil {
 			return results, err
 		}
 	}
-	e.mu.Lock()
-	defer e.mu.Unlock()
+	e.shard.mu.Lock()
+	defer e.shard.mu.Unlock()
 	if err := e.Err(); err != nil {
 		return results, err
 	}
-	if index <= e.index {
+	if index <= e.shard.index {
 		return results, nil
 	}
-	results, err := e.apply(index, term, entry, results, fx)
-	e.speculation.Load().invalidate(fx)
+	results, err := applyEntry(e.shard, index, term, entry, results, fx)
+	e.speculations.invalidate(fx)
 	if err != nil {
 		err = fmt.Errorf("engine: applying entry %d: %w", index, err)
-		e.fail(err)
+		e.shard.fail(err)
 		return results, err
 	}
-	if invariants && !e.seeLaterRows && e.beforeStore == nil {
-		e.checkInvariants()
+	if invariants && !e.shard.seeLaterRows && e.shard.beforeStore == nil {
+		checkInvariants(e.shard)
 	}
 	return results, nil
 }
 
-func (fx *Effects) reset() {
+func resetEffects(fx *Effects) {
 	fx.Deliverable, fx.Due = fx.Deliverable[:0], fx.Due[:0]
 	fx.Appended, fx.Keys, fx.Documents = fx.Appended[:0], fx.Keys[:0], fx.Documents[:0]
 	fx.Unused, fx.Flushed = fx.Unused[:0], 0
 	fx.Topics, fx.InSync, fx.Configuration = false, false, false
 }
 
-func (e *Engine) apply(index, term uint64, entry []byte, results []Result, fx *Effects) (_ []Result, err error) {
-	defer e.recoverPageFault(&err)
+func applyEntry(sh *shardState, index, term uint64, entry []byte, results []Result, fx *Effects) (_ []Result, err error) {
+	defer sh.recoverPageFault(&err)
 	r := newReader(entry)
 	head, err := parseEntryHead(&r)
 	if err != nil {
 		return results, err
 	}
-	e.begin(index, term, entry, fx)
-	defer e.end()
-	e.raiseStamp(head.stamp)
-	e.closeSilent()
-	if len(e.uploads) > 0 {
-		e.endUploads(func(u *upload) bool { return u.deadline <= e.stamp.Cluster })
+	sh.begin(index, term, entry, fx)
+	defer sh.end()
+	sh.raiseStamp(head.stamp)
+	sh.closeIdleSessions()
+	if len(sh.Uploads.uploads) > 0 {
+		sh.Uploads.endUploads(func(u *upload) bool { return u.deadline <= sh.stamp.Cluster })
 	}
-	e.expireKeys()
-	if e.level < feature.Level4 {
-		e.sweepKeys()
+	sh.expireKeys()
+	if sh.level < feature.Level4 {
+		sh.Keyspace.sweepKeys()
 	}
-	if err := e.mature(); err != nil {
+	if err := sh.Delays.mature(); err != nil {
 		return results, err
 	}
 	var it entryItem
@@ -86,8 +87,8 @@ func (e *Engine) apply(index, term uint64, entry []byte, results []Result, fx *E
 			break
 		}
 		if it.opened {
-			if in = e.intakes[it.intake]; in != nil {
-				in.heard = e.stamp.Cluster
+			if in = sh.Sessions.intakes[it.intake]; in != nil {
+				in.heard = sh.stamp.Cluster
 				in.settle(it.lowest)
 			}
 		}
@@ -96,7 +97,7 @@ func (e *Engine) apply(index, term uint64, entry []byte, results []Result, fx *E
 		if it.intake != 0 {
 			// Look the session up again: it may have been opened earlier in this same entry.
 			if in == nil || in.id != it.intake {
-				in = e.intakes[it.intake]
+				in = sh.Sessions.intakes[it.intake]
 			}
 			if in == nil || it.number < in.lowest {
 				res.Code = errs.IntakeClosed
@@ -113,40 +114,40 @@ func (e *Engine) apply(index, term uint64, entry []byte, results []Result, fx *E
 			}
 		}
 		at := uint32(len(entry) - len(r.Rest) - len(it.command))
-		e.intake = it.intake
-		if err := e.clientCommand(it.command, at, res); err != nil {
+		sh.intake = it.intake
+		if err := clientCommand(sh, it.command, at, res); err != nil {
 			return results, err
 		}
 		if it.intake != 0 && !res.Parked {
 			in.record(it.number, res)
 		}
-		e.pager.trim()
+		sh.Groups.pager.trim()
 	}
-	if e.level >= feature.Level4 && !e.fenced { // runs last, so that a transaction commits against the rows that the leader validated
-		e.sweepKeys()
+	if sh.level >= feature.Level4 && !sh.fenced { // runs last, so that a transaction commits against the rows that the leader validated
+		sh.Keyspace.sweepKeys()
 	}
-	if err := e.dropDone(); err != nil {
+	if err := sh.Groups.dropAcknowledged(); err != nil {
 		return results, err
 	}
-	if err := e.store(entry); err != nil {
+	if err := sh.writeEntry(entry); err != nil {
 		return results, err
 	}
-	e.chain = chainHash(e.chain, index, entry)
-	e.stamp.Cluster += e.advance
-	e.stamp.Wall += e.advance
-	if e.advance > 0 {
-		for _, in := range e.intakes {
-			in.heard += e.advance // an artificial clock advance must not make sessions time out
+	sh.chain = chainHash(sh.chain, index, entry)
+	sh.stamp.Cluster += sh.advance
+	sh.stamp.Wall += sh.advance
+	if sh.advance > 0 {
+		for _, in := range sh.Sessions.intakes {
+			in.heard += sh.advance // an artificial clock advance must not make sessions time out
 		}
 	}
-	e.tidy()
-	e.recount()
-	if err := e.report(); err != nil {
+	sh.Groups.foldNextGroup()
+	sh.Groups.recount()
+	if err := reportDeliverable(sh.Groups); err != nil {
 		return results, err
 	}
-	e.pager.trim()
-	e.logBytes.Add(int64(len(entry)))
-	e.keyspaceState.measure()
+	sh.Groups.pager.trim()
+	sh.logBytes.Add(int64(len(entry)))
+	sh.Keyspace.measure()
 	return results, nil
 }
 
@@ -158,27 +159,31 @@ func chainHash(chain, index uint64, entry []byte) uint64 {
 	return xxhash.Sum64(head[:])
 }
 
-func (e *Engine) begin(index, term uint64, entry []byte, fx *Effects) {
-	e.index, e.term = index, term
-	e.effectsApplied, e.rowsBefore = 0, e.rows.Hash
-	e.rows.BeginEntry()
-	e.entryScratch.begin(entry, fx, uint32(e.incarnations/refoundSkip)<<24)
+func (sh *shardState) begin(index, term uint64, entry []byte, fx *Effects) {
+	sh.index, sh.term = index, term
+	sh.applying, sh.entry, sh.fx, sh.pos = true, entry, fx, uint32(sh.incarnations/refoundSkip)<<24
+	sh.advance, sh.copied, sh.fenced, sh.committed = 0, 0, false, false
+	sh.effectsApplied, sh.rowsBefore = 0, sh.Keyspace.rows.Hash
+	sh.Keyspace.rows.BeginEntry()
+	sh.Keyspace.budget, sh.Keyspace.rowBytesExempt = kv.Budget{Command: limits.StepWorkMax}, 0
+	sh.Topics.open, sh.Delays.staging, sh.Uploads.newParts, sh.Uploads.newLarge = sh.Topics.open[:0], sh.Delays.staging[:0], sh.Uploads.newParts[:0], sh.Uploads.newLarge[:0]
+	sh.Groups.begin()
 }
 
-func (e *Engine) end() {
-	e.applying, e.entry, e.fx = false, nil, nil
-	e.show()
+func (sh *shardState) end() {
+	sh.applying, sh.entry, sh.fx = false, nil, nil
+	sh.publishLevelAndSecret()
 }
 
 // ApplyEmpty advances the applied index over an entry that has no commands, such as a Raft no-op.
 func (e *Engine) ApplyEmpty(index, term uint64) error {
-	e.mu.Lock()
-	defer e.mu.Unlock()
+	e.shard.mu.Lock()
+	defer e.shard.mu.Unlock()
 	if err := e.Err(); err != nil {
 		return err
 	}
-	if index > e.index {
-		e.index, e.term = index, term
+	if index > e.shard.index {
+		e.shard.index, e.shard.term = index, term
 	}
 	return nil
 }
@@ -187,40 +192,40 @@ func (e *Engine) ApplyEmpty(index, term uint64) error {
 // configuration puts all its voters into the set.
 func (e *Engine) ApplyConfiguration(index, term uint64, encoded []byte, members []Member, fx *Effects) error {
 	if fx != nil {
-		fx.reset()
+		resetEffects(fx)
 	}
-	e.mu.Lock()
-	defer e.mu.Unlock()
+	e.shard.mu.Lock()
+	defer e.shard.mu.Unlock()
 	if err := e.Err(); err != nil {
 		return err
 	}
-	if index <= e.index {
+	if index <= e.shard.index {
 		return nil
 	}
-	e.index, e.term = index, term
-	e.configuration, e.configurationIndex = slices.Clone(encoded), index
-	e.members = slices.Clone(members)
-	slices.SortFunc(e.members, func(a, b Member) int { return compare(a.ID, b.ID) })
+	e.shard.index, e.shard.term = index, term
+	e.shard.configuration, e.shard.configurationIndex = slices.Clone(encoded), index
+	e.shard.members = slices.Clone(members)
+	slices.SortFunc(e.shard.members, func(a, b Member) int { return compare(a.ID, b.ID) })
 	var voters []NodeID
-	for _, m := range e.members {
+	for _, m := range e.shard.members {
 		if m.Voter {
 			voters = append(voters, m.ID)
 		}
 	}
-	set := slices.DeleteFunc(slices.Clone(e.inSync.Nodes), func(n NodeID) bool { return !slices.Contains(voters, n) })
+	set := slices.DeleteFunc(slices.Clone(e.shard.inSync.Nodes), func(n NodeID) bool { return !slices.Contains(voters, n) })
 	if len(set) == 0 {
 		// This is the first configuration, or forced recovery removed every in-sync node. All voters become in-sync.
 		set = voters
 	}
-	changed := !slices.Equal(set, e.inSync.Nodes)
+	changed := !slices.Equal(set, e.shard.inSync.Nodes)
 	if changed {
-		e.inSync = InSync{Epoch: e.inSync.Epoch + 1, Nodes: set}
+		e.shard.inSync = InSync{Epoch: e.shard.inSync.Epoch + 1, Nodes: set}
 	}
-	e.chain = chainHash(e.chain, index, encoded)
+	e.shard.chain = chainHash(e.shard.chain, index, encoded)
 	if fx != nil {
 		fx.Configuration, fx.InSync = true, changed
 	}
-	e.logBytes.Add(int64(len(encoded)))
+	e.shard.logBytes.Add(int64(len(encoded)))
 	return nil
 }
 
@@ -234,40 +239,40 @@ func compare[T ~string](a, b T) int {
 	return 0
 }
 
-// closeSilent closes the client sessions that have been idle for longer than IntakeSilenceMax.
-func (e *Engine) closeSilent() {
-	for id, in := range e.intakes { // I10. Sessions close independently, so map order does not affect the state.
-		if e.stamp.Cluster-in.heard > int64(limits.IntakeSilenceMax/time.Millisecond) {
-			e.closeIntake(id)
+// closeIdleSessions closes the client sessions that have been idle for longer than IntakeSilenceMax.
+func (sh *shardState) closeIdleSessions() {
+	for id, in := range sh.Sessions.intakes { // I10. Sessions close independently, so map order does not affect the state.
+		if sh.stamp.Cluster-in.heard > int64(limits.IntakeSilenceMax/time.Millisecond) {
+			sh.closeSession(id)
 		}
 	}
 }
 
-func (e *Engine) closeIntake(id IntakeID) {
-	e.endUploads(func(u *upload) bool { return u.intake == id })
-	delete(e.intakes, id)
-	e.removedIntakes = append(e.removedIntakes, id)
+func (sh *shardState) closeSession(id IntakeID) {
+	sh.Uploads.endUploads(func(u *upload) bool { return u.intake == id })
+	delete(sh.Sessions.intakes, id)
+	sh.Sessions.removedIntakes = append(sh.Sessions.removedIntakes, id)
 }
 
-func (e *Engine) applyInit(r *reader, res *Result) error {
+func applyInit(sh *shardState, r *reader, res *Result) error {
 	id, secret, level, refound := r.Text(), r.Bytes(), r.UpTo(math.MaxUint32), r.Bool()
 	if r.Err() != nil || id == "" {
 		res.Code = errs.BadRequest
 		return nil
 	}
-	if level > levelMax {
+	if level > feature.Max {
 		return &UnknownError{What: "feature level", Value: level}
 	}
 	switch {
-	case e.clusterID == "":
-		e.clusterID, e.secret = id, slices.Clone(secret)
-		e.setLevel(uint32(level))
+	case sh.clusterID == "":
+		sh.clusterID, sh.secret = id, slices.Clone(secret)
+		sh.setLevel(uint32(level))
 	case refound:
-		e.clusterID = id
+		sh.clusterID = id
 		if len(secret) > 0 {
-			e.secret = slices.Clone(secret)
+			sh.secret = slices.Clone(secret)
 		}
-		e.skipNumbers()
+		skipCounters(sh.Groups)
 	}
 	return nil
 }
@@ -275,13 +280,13 @@ func (e *Engine) applyInit(r *reader, res *Result) error {
 // refoundSkip is how far forced recovery advances the counters. It exceeds the numbers that a lost log tail can have allocated.
 const refoundSkip = 1 << 32
 
-// skipNumbers advances the counters after a forced recovery, so that numbers allocated by lost entries are not reused; an old receipt
+// skipCounters advances the counters after a forced recovery, so that numbers allocated by lost entries are not reused; an old receipt
 // could otherwise match another message's lease. The lost log indexes are reused, so message positions within an entry now start at
 // the next multiple of 2^24, which keeps new message IDs distinct from lost ones.
-func (e *Engine) skipNumbers() {
-	e.incarnations += refoundSkip
-	e.intakeCount += refoundSkip
-	for _, g := range e.groups {
+func skipCounters(gs *groupState) {
+	gs.incarnations += refoundSkip
+	gs.intakeCount += refoundSkip
+	for _, g := range gs.groups {
 		if g != nil { // deleted groups leave a nil slot
 			g.epoch += refoundSkip
 			g.dirty = true
@@ -289,163 +294,163 @@ func (e *Engine) skipNumbers() {
 	}
 }
 
-func (e *Engine) applyOpenIntake(r *reader, res *Result) {
+func applyOpenIntake(sh *shardState, r *reader, res *Result) {
 	node, nonce := NodeID(r.Bytes()), r.Uvarint()
 	if r.Err() != nil || node == "" {
 		res.Code = errs.BadRequest
 		return
 	}
-	for _, id := range sortedKeys(e.intakes) {
-		in := e.intakes[id]
+	for _, id := range sortedKeys(sh.Sessions.intakes) {
+		in := sh.Sessions.intakes[id]
 		if in.node != node {
 			continue
 		}
 		if in.nonce == nonce {
-			in.heard = e.stamp.Cluster
+			in.heard = sh.stamp.Cluster
 			res.Intake, res.Repeat = id, true
 			continue
 		}
-		e.closeIntake(id)
+		sh.closeSession(id)
 	}
 	if res.Intake != 0 {
 		return
 	}
-	e.intakeCount++
-	id := IntakeID(e.intakeCount)
-	e.intakes[id] = &intake{id: id, node: node, nonce: nonce, heard: e.stamp.Cluster}
+	sh.intakeCount++
+	id := IntakeID(sh.intakeCount)
+	sh.Sessions.intakes[id] = &intake{id: id, node: node, nonce: nonce, heard: sh.stamp.Cluster}
 	res.Intake = id
 }
 
-func (e *Engine) applyShrink(r *reader, res *Result) {
+func applyShrink(sh *shardState, r *reader, res *Result) {
 	node, epoch := NodeID(r.Bytes()), r.Uvarint()
-	i := slices.Index(e.inSync.Nodes, node)
+	i := slices.Index(sh.inSync.Nodes, node)
 	switch {
 	case r.Err() != nil:
 		res.Code = errs.BadRequest
-	case epoch != e.inSync.Epoch:
+	case epoch != sh.inSync.Epoch:
 		res.Code = errs.Conflict
 	case i < 0:
-	case len(e.inSync.Nodes) == 1:
+	case len(sh.inSync.Nodes) == 1:
 		res.Code = errs.Precondition
 	default:
-		e.setInSync(slices.Delete(slices.Clone(e.inSync.Nodes), i, i+1))
+		setInSync(sh.storeState, slices.Delete(slices.Clone(sh.inSync.Nodes), i, i+1))
 	}
 }
 
-func (e *Engine) applyExpand(r *reader, res *Result) {
+func applyExpand(sh *shardState, r *reader, res *Result) {
 	node, epoch := NodeID(r.Bytes()), r.Uvarint()
 	switch {
 	case r.Err() != nil:
 		res.Code = errs.BadRequest
-	case epoch != e.inSync.Epoch:
+	case epoch != sh.inSync.Epoch:
 		res.Code = errs.Conflict
-	case slices.Contains(e.inSync.Nodes, node):
-	case !slices.Contains(e.members, Member{ID: node, Voter: true}):
+	case slices.Contains(sh.inSync.Nodes, node):
+	case !slices.Contains(sh.members, Member{ID: node, Voter: true}):
 		res.Code = errs.Precondition
 	default:
-		set := append(slices.Clone(e.inSync.Nodes), node)
+		set := append(slices.Clone(sh.inSync.Nodes), node)
 		slices.Sort(set)
-		e.setInSync(set)
+		setInSync(sh.storeState, set)
 	}
 }
 
-func (e *Engine) setInSync(nodes []NodeID) {
-	e.inSync = InSync{Epoch: e.inSync.Epoch + 1, Nodes: nodes}
-	if e.fx != nil {
-		e.fx.InSync = true
+func setInSync(st *storeState, nodes []NodeID) {
+	st.inSync = InSync{Epoch: st.inSync.Epoch + 1, Nodes: nodes}
+	if st.fx != nil {
+		st.fx.InSync = true
 	}
 }
 
-// topicNamed returns the topic, creating it if needed, or the error code that prevents its creation.
-func (e *Engine) topicNamed(name []byte) (*topic, errs.Code) {
-	if t := e.topics[string(name)]; t != nil {
+// ensureTopic returns the topic, creating it if needed, or the error code that prevents its creation.
+func (sh *shardState) ensureTopic(name []byte) (*topic, errs.Code) {
+	if t := sh.Topics.topics[string(name)]; t != nil {
 		return t, errs.OK
 	}
-	if !e.validTopicName(string(name)) {
+	if !sh.validTopicName(string(name)) {
 		return nil, errs.InvalidName
 	}
-	if len(e.topics) >= limits.TopicsMax {
+	if len(sh.Topics.topics) >= limits.TopicsMax {
 		return nil, errs.TooManyTopics
 	}
-	if e.holdsValue(string(name), e.stamp.Cluster) {
+	if sh.Keyspace.holdsValue(string(name), sh.stamp.Cluster) {
 		return nil, errs.WrongType
 	}
-	e.incarnations++
-	t := newTopic(string(name), e.incarnations)
+	sh.incarnations++
+	t := newTopic(string(name), sh.incarnations)
 	t.dirty = true
-	t.changed = e.index
-	e.noteKey(t.name)
-	e.topics[t.name], e.byInc[t.inc] = t, t
-	e.addHeader(t)
-	e.absent = e.index
-	e.dirtRough.Add(int64(len(name)) + 64)
-	if e.fx != nil {
-		e.fx.Topics = true
+	t.changed = sh.index
+	sh.noteKey(t.name)
+	sh.Topics.topics[t.name], sh.Topics.byInc[t.inc] = t, t
+	sh.Keyspace.addHeader(t)
+	sh.absent = sh.index
+	sh.dirtRough.Add(int64(len(name)) + 64)
+	if sh.fx != nil {
+		sh.fx.Topics = true
 	}
 	return t, errs.OK
 }
 
-// groupNamed returns the group, creating it if needed, or the error code that prevents its creation.
-func (e *Engine) groupNamed(t *topic, name []byte, latest bool) (*group, errs.Code) {
-	if g := t.groups[string(name)]; g != nil {
+// ensure returns the group, creating it if needed, or the error code that prevents its creation.
+func (gs *groupState) ensure(t *topic, name []byte, latest bool) (*group, errs.Code) {
+	if g := groupsOf(t).groups[string(name)]; g != nil {
 		return g, errs.OK
 	}
 	if len(name) == 0 || len(name) > limits.KeyBytesMax {
 		return nil, errs.InvalidName
 	}
-	if len(t.groups) >= limits.GroupsPerTopicMax {
+	if len(groupsOf(t).groups) >= limits.GroupsPerTopicMax {
 		return nil, errs.TooManyGroups
 	}
-	e.incarnations++
-	g := newGroup(t, string(name), e.incarnations)
+	gs.incarnations++
+	g := newGroup(t, string(name), gs.incarnations)
 	if latest {
 		g.pos, g.next = t.last, t.next
 	}
 	g.dirty = true
-	e.addGroup(t, g)
-	e.audit(g).open()
-	if e.level >= levelTwo {
-		e.changedKey(t, nil)
+	gs.add(t, g)
+	gs.audit(g).open()
+	if gs.level >= feature.Level2 {
+		gs.Topics.markChanged(t)
 	}
-	e.dirtRough.Add(int64(len(name)) + 64)
+	gs.dirtRough.Add(int64(len(name)) + 64)
 	return g, errs.OK
 }
 
-// tidy cleans up expired state in one group per log entry, round-robin, so that idle groups also release memory.
-func (e *Engine) tidy() {
-	if len(e.groups) == 0 {
+// foldNextGroup cleans up expired state in one group per log entry, round-robin, so that idle groups also release memory.
+func (gs *groupState) foldNextGroup() {
+	if len(gs.groups) == 0 {
 		return
 	}
-	if e.tidyAt >= len(e.groups) {
-		e.tidyAt = 0
+	if gs.tidyAt >= len(gs.groups) {
+		gs.tidyAt = 0
 	}
-	if g := e.groups[e.tidyAt]; g != nil {
-		g.fold(e.stamp.Cluster, limits.FoldPerCommandMax)
+	if g := gs.groups[gs.tidyAt]; g != nil {
+		g.fold(gs.stamp.Cluster, limits.FoldPerCommandMax)
 	}
-	e.tidyAt++
+	gs.tidyAt++
 }
 
-func (e *Engine) applyAdvance(r *reader, res *Result) {
+func applyAdvance(sh *shardState, r *reader, res *Result) {
 	ms := r.UpTo(advanceLimit)
 	if r.Err() != nil {
 		res.Code = errs.BadRequest
 		return
 	}
 	// The advance takes effect with the next entry, so that all messages of an entry have the same timestamp.
-	e.advance += int64(ms)
+	sh.advance += int64(ms)
 }
 
-func (e *Engine) applyLevel(r *reader, res *Result) error {
+func applyLevel(sh *shardState, r *reader, res *Result) error {
 	level := r.UpTo(math.MaxUint32)
 	if r.Err() != nil {
 		res.Code = errs.BadRequest
 		return nil
 	}
-	if level > levelMax {
+	if level > feature.Max {
 		return &UnknownError{What: "feature level", Value: level}
 	}
-	if uint32(level) > e.level {
-		e.setLevel(uint32(level))
+	if uint32(level) > sh.level {
+		sh.setLevel(uint32(level))
 	}
 	return nil
 }

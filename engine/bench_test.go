@@ -467,20 +467,20 @@ func BenchmarkCheckpoint(b *testing.B) {
 		}
 		apply(eb.Bytes())
 		b.StartTimer()
-		e.mu.Lock()
-		batch := e.db.NewBatch()
+		e.shard.mu.Lock()
+		batch := e.shard.db.NewBatch()
 		start := time.Now()
-		for _, c := range e.groups[0].chunks {
+		for _, c := range e.shard.Groups.groups[0].chunks {
 			c.dirty = true
 		}
-		e.groups[0].dirty = true
-		e.encodeDirty(batch)
+		e.shard.Groups.groups[0].dirty = true
+		encodeDirty(e.shard, batch)
 		locked += time.Since(start)
-		for _, c := range e.groups[0].chunks {
+		for _, c := range e.shard.Groups.groups[0].chunks {
 			c.dirty = true
 		}
-		e.groups[0].dirty = true
-		e.mu.Unlock()
+		e.shard.Groups.groups[0].dirty = true
+		e.shard.mu.Unlock()
 		if err := batch.Close(); err != nil {
 			b.Fatal(err)
 		}

@@ -232,7 +232,7 @@ func (b *block) appendHeader(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, b.index)
 	dst = binary.AppendUvarint(dst, uint64(b.cluster))
 	dst = binary.AppendUvarint(dst, uint64(b.wall))
-	dst = b.stream.append(dst)
+	dst = appendStreamID(dst, b.stream)
 	dst = binary.AppendUvarint(dst, b.bytes)
 	dst = binary.AppendUvarint(dst, uint64(b.count))
 	if b.refs != nil {
@@ -380,7 +380,7 @@ func (b *block) parseRefs(r *reader, keyed bool) error {
 		b.lastExpiry = max(b.lastExpiry, run.expiry())
 	}
 	if keyed {
-		r.runKeys(b.refs)
+		parseRunKeys(r, b.refs)
 	}
 	if r.Failed || from != uint64(b.count) || bytes != b.bytes {
 		return errMalformed

@@ -7,99 +7,111 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// store writes the blocks, delayed messages and upload parts of the entry, and adds the blocks to the cache of recent entries.
-func (e *Engine) store(entry []byte) error {
-	if e.beforeStore != nil {
-		if err := e.beforeStore(e); err != nil {
+// writeEntry writes the blocks, delayed messages and upload parts of the entry, and adds the blocks to the cache of recent entries.
+func (sh *shardState) writeEntry(entry []byte) error {
+	if sh.beforeStore != nil {
+		if err := sh.beforeStore(); err != nil {
 			return err
 		}
 	}
-	if e.newKeys.Len() >= e.newKeysMax {
-		if err := e.spillKeys(); err != nil {
+	if sh.Dedup.newKeys.Len() >= sh.Dedup.newKeysMax {
+		if err := sh.Dedup.spillKeys(); err != nil {
 			return err
 		}
 	}
-	if len(e.open) == 0 && len(e.staging) == 0 && len(e.newParts) == 0 && len(e.newLarge) == 0 {
+	if len(sh.Topics.open) == 0 && len(sh.Delays.staging) == 0 && len(sh.Uploads.newParts) == 0 && len(sh.Uploads.newLarge) == 0 {
 		return nil
 	}
-	size := 128 * len(e.newParts)
-	for _, t := range e.staging {
+	size := 128 * len(sh.Uploads.newParts)
+	for _, t := range sh.Delays.staging {
 		for i := range t.staged {
 			size += int(t.staged[i].size) + 128
 		}
 	}
-	for _, t := range e.open {
+	for _, t := range sh.Topics.open {
 		size += 512 + len(t.open.retention)*4
 	}
-	batch := e.db.NewBatchWithSize(size)
+	batch := sh.db.NewBatchWithSize(size)
 	defer func() { _ = batch.Close() }()
-	blocks := make([]*block, 0, len(e.open))
-	if len(e.open) > 0 {
-		for _, t := range e.open {
-			if err := e.putBlock(batch, t, entry); err != nil {
-				return err
-			}
-			blocks = append(blocks, t.open)
-		}
-		e.putExpiries(batch, blocks, false)
-		if err := e.packs.End(); err != nil {
-			return err
-		}
-	}
-	for _, t := range e.staging {
-		e.putStaged(batch, t, entry)
-		t.staged = t.staged[:0]
-	}
-	if err := e.putParts(batch); err != nil {
+	blocks, err := sh.Topics.putBlocks(batch, entry)
+	if err != nil {
 		return err
 	}
-	e.staging, e.newLarge = e.staging[:0], e.newLarge[:0]
-	clear(e.newParts) // they reference the entry's buffer
-	e.newParts = e.newParts[:0]
+	for _, t := range sh.Delays.staging {
+		sh.Delays.putStaged(batch, t, entry)
+		t.staged = t.staged[:0]
+	}
+	if err := sh.Uploads.putParts(batch); err != nil {
+		return err
+	}
+	sh.Delays.staging, sh.Uploads.newLarge = sh.Delays.staging[:0], sh.Uploads.newLarge[:0]
+	clear(sh.Uploads.newParts) // they reference the entry's buffer
+	sh.Uploads.newParts = sh.Uploads.newParts[:0]
 	if err := batch.Commit(pebble.NoSync); err != nil {
 		return fmt.Errorf("writing blocks: %w", err)
 	}
+	sh.Topics.closeBlocks(entry, blocks)
+	return nil
+}
+
+// putBlocks adds the headers and index rows of the entry's blocks to batch, and stores their payloads.
+func (ts *topicState) putBlocks(batch *pebble.Batch, entry []byte) ([]*block, error) {
+	if len(ts.open) == 0 {
+		return nil, nil
+	}
+	blocks := make([]*block, 0, len(ts.open))
+	for _, t := range ts.open {
+		if err := ts.putBlock(batch, t, entry); err != nil {
+			return nil, err
+		}
+		blocks = append(blocks, t.open)
+	}
+	ts.putExpiries(batch, blocks, false)
+	return blocks, ts.packs.End()
+}
+
+// closeBlocks adds the blocks that putBlocks returned to the cache of recent entries.
+func (ts *topicState) closeBlocks(entry []byte, blocks []*block) {
 	stay := blocks[:0]
-	for _, t := range e.open {
+	for _, t := range ts.open {
 		b := t.open
 		t.open = nil
-		if e.byInc[t.inc] != t {
+		if ts.byInc[t.inc] != t {
 			continue // the same entry deleted the topic
 		}
 		stay = append(stay, b)
 		if t.marked > 0 {
 			t.noteDead(b)
 		}
-		if e.fx != nil {
-			e.fx.Appended = append(e.fx.Appended, t.name)
+		if ts.fx != nil {
+			ts.fx.Appended = append(ts.fx.Appended, t.name)
 		}
 	}
 	if len(stay) > 0 {
-		e.keep(entry, stay)
+		ts.cacheEntry(entry, stay)
 	}
-	return nil
 }
 
 // putBlock copies the payload of a topic's open block to a pack, or leaves it in its WAL segment, and writes the block's rows. Each
 // row is written once and holds the entry's index or the payload's location.
-func (e *Engine) putBlock(batch *pebble.Batch, t *topic, entry []byte) error {
+func (ts *topicState) putBlock(batch *pebble.Batch, t *topic, entry []byte) error {
 	b := t.open
 	var ok bool
-	if b.at, ok = e.leave(t, entry); !ok {
-		if err := e.copyBlock(t, entry); err != nil {
+	if b.at, ok = ts.leaveInLog(t, entry); !ok {
+		if err := ts.copyBlock(t, entry); err != nil {
 			return err
 		}
 	}
-	b.addLive(e.packs.Lifetimes(b.at), e.stamp.Cluster, nil)
-	e.put(batch, binary.AppendUvarint(e.rowBuf[:0], b.base), rowByIndex, t.inc, b.index)
-	e.putHeader(batch, b)
+	b.addLive(ts.packs.Lifetimes(b.at), ts.stamp.Cluster, nil)
+	ts.put(batch, binary.AppendUvarint(ts.rowBuf[:0], b.base), rowByIndex, t.inc, b.index)
+	ts.putHeader(batch, b)
 	return nil
 }
 
 // copyBlock copies the payload of a topic's open block to a pack.
-func (e *Engine) copyBlock(t *topic, entry []byte) (err error) {
+func (ts *topicState) copyBlock(t *topic, entry []byte) (err error) {
 	b := t.open
-	b.at, err = e.packs.Append(b.topic, b.base, int(b.bytes), b.lastExpiry, func(dst []byte) []byte {
+	b.at, err = ts.packs.Append(b.topic, b.base, int(b.bytes), b.lastExpiry, func(dst []byte) []byte {
 		dst = payloadHead(dst, b.count)
 		from := len(dst)
 		if b.own {
@@ -118,16 +130,16 @@ func (e *Engine) copyBlock(t *topic, entry []byte) (err error) {
 }
 
 // putHeader writes a block's header and its index rows by stream ID and by deployment.
-func (e *Engine) putHeader(batch *pebble.Batch, b *block) {
-	e.rowBuf = b.appendRow(e.rowBuf[:0])
-	e.put(batch, e.rowBuf, rowBlock, b.topic, b.base)
-	e.put(batch, binary.AppendUvarint(e.rowBuf[:0], b.index), rowByStream, b.topic, b.stream.Ms, b.stream.Seq, b.base)
-	e.putPostings(batch, b, b.deployments())
+func (ts *topicState) putHeader(batch *pebble.Batch, b *block) {
+	ts.rowBuf = b.appendRow(ts.rowBuf[:0])
+	ts.put(batch, ts.rowBuf, rowBlock, b.topic, b.base)
+	ts.put(batch, binary.AppendUvarint(ts.rowBuf[:0], b.index), rowByStream, b.topic, b.stream.Ms, b.stream.Seq, b.base)
+	ts.putPostings(batch, b, b.deployments())
 }
 
 // putExpiries writes the expiry index rows of the entry's blocks, one row per tick. A checkpoint uses them to find blocks whose last
 // message has expired. matured is set for reference blocks, to keep their row keys distinct from those of the entry's other blocks.
-func (e *Engine) putExpiries(batch *pebble.Batch, blocks []*block, matured bool) {
+func (ts *topicState) putExpiries(batch *pebble.Batch, blocks []*block, matured bool) {
 	ticks := make(map[uint64][]byte)
 	for _, b := range blocks {
 		if b.lastExpiry == never {
@@ -147,7 +159,7 @@ func (e *Engine) putExpiries(batch *pebble.Batch, blocks []*block, matured bool)
 		ticks[expiryTick(b.lastExpiry)] = row
 	}
 	for _, tick := range sortedKeys(ticks) {
-		e.put(batch, ticks[tick], rowExpiry, expiryKey(tick, e.index, matured)...)
+		ts.put(batch, ticks[tick], rowExpiry, expiryKey(tick, ts.index, matured)...)
 	}
 }
 
@@ -180,9 +192,9 @@ func parseExpiry(row []byte) (blocks []expiring, err error) {
 	return blocks, r.Err()
 }
 
-func (e *Engine) put(batch *pebble.Batch, value []byte, kind byte, parts ...uint64) {
+func (st *storeState) put(batch *pebble.Batch, value []byte, kind byte, parts ...uint64) {
 	op := batch.SetDeferred(3+8*len(parts), len(value))
-	e.keys.append(op.Key[:0], kind, parts...)
+	st.keys.append(op.Key[:0], kind, parts...)
 	copy(op.Value, value)
 	_ = op.Finish()
 }

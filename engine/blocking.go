@@ -30,28 +30,28 @@ func (c *BlockingCall) AppendTo(b []byte) []byte {
 
 func decodeBlockingCall(r *reader) Command { return &BlockingCall{*decodeCall(r).(*Call)} }
 
-func (e *Engine) applyBlockingCall(c *BlockingCall, res *Result) error {
-	if err := e.applyCall(&c.Call, res); err != nil || res.Code != errs.OK {
+func applyBlockingCall(sh *shardState, c *BlockingCall, res *Result) error {
+	if err := applyCall(sh, &c.Call, res); err != nil || res.Code != errs.OK {
 		return err
 	}
 	switch reply := (kv.Value{Type: kv.Type(res.Stream.Value[0])}); {
 	case reply.IsNull():
 		res.Stream, res.Parked = nil, true
-	case reply.Type == kv.TypeError && e.level >= feature.Level4:
-		res.Parked = e.onlyWrongTypes(c)
+	case reply.Type == kv.TypeError && sh.level >= feature.Level4:
+		res.Parked = onlyWrongTypes(sh.Keyspace, c)
 	}
 	return nil
 }
 
 // onlyWrongTypes reports whether some key of a pop holds another type, and none has elements for it.
-func (e *Engine) onlyWrongTypes(c *BlockingCall) (wrong bool) {
+func onlyWrongTypes(ks *keyspaceState, c *BlockingCall) (wrong bool) {
 	row := kv.Lookup(c.Args[0])
 	if row.Awaits == kv.KindNone {
 		return false
 	}
 	names, _ := row.Wait(c.Args)
 	for _, name := range names {
-		kind := e.stat(kv.Qualify(int(c.DB), name), e.stamp.Cluster).Kind
+		kind := ks.stat(kv.Qualify(int(c.DB), name), ks.stamp.Cluster).Kind
 		if kind == row.Awaits {
 			return false
 		}
@@ -111,15 +111,15 @@ func Pushes(cmd []byte, visit func(key PopKey, elements int)) {
 	}
 }
 
-// Poppable returns how many elements a key has at a cluster time, or -1 if it holds another type.
-func (e *Engine) Poppable(key PopKey, now int64) (int, error) {
+// poppable implements Engine.Poppable.
+func poppable(sh *shardState, key PopKey, now int64) (int, error) {
 	length := "llen"
 	if key.Sorted {
 		length = "zcard"
 	}
 	db, name := kv.Split(key.Name)
 	var out StreamAnswer // not through Query, which may wait for a transaction
-	_, err := e.readSmall(&Query{Kind: QueryCall, DB: uint8(db), Now: now, Stream: &StreamQuery{Keys: []string{length, name}}}, &out)
+	_, err := readSmall(sh, &Query{Kind: QueryCall, DB: uint8(db), Now: now, Stream: &StreamQuery{Keys: []string{length, name}}}, &out)
 	if errs.CodeOf(err) == errs.WrongType {
 		return -1, nil
 	}

@@ -37,48 +37,48 @@ func (t *topic) memoryBase() uint64 {
 // readAhead is the number of block headers fetched by one read of the store.
 const readAhead = 32
 
-// stored returns the stored block that contains off, or else the first one after off and below bound, or nil. bound never exceeds the
+// storedBlock returns the stored block that contains off, or else the first one after off and below bound, or nil. bound never exceeds the
 // topic's next offset as of the current entry, which hides rows written by later entries before a crash (I6).
-func (e *Engine) stored(t *topic, off, bound uint64) (found *block, err error) {
-	defer e.damaged(&err)
+func (ts *topicState) storedBlock(t *topic, off, bound uint64) (found *block, err error) {
+	defer ts.recoverCorruption(&err)
 	off = max(off, t.floor.offset)
-	if e.seeLaterRows {
+	if ts.seeLaterRows {
 		bound = 1<<64 - 1
 	}
 	if off >= bound {
 		return nil, nil
 	}
-	if b := e.headers.get(t.inc, off); b != nil {
+	if b := ts.headers.get(t.inc, off); b != nil {
 		return b, nil
 	}
-	it, err := e.db.NewIter(&pebble.IterOptions{
-		LowerBound: e.keys.key(rowBlock, t.inc, t.floor.offset), UpperBound: e.keys.key(rowBlock, t.inc, bound)})
+	it, err := ts.db.NewIter(&pebble.IterOptions{
+		LowerBound: ts.key(rowBlock, t.inc, t.floor.offset), UpperBound: ts.key(rowBlock, t.inc, bound)})
 	if err != nil {
 		return nil, fmt.Errorf("engine: reading block headers: %w", err)
 	}
 	defer func() { _ = it.Close() }()
-	if it.SeekLT(e.keys.key(rowBlock, t.inc, off+1)) {
-		b, err := e.headerAt(t, it)
+	if it.SeekLT(ts.key(rowBlock, t.inc, off+1)) {
+		b, err := ts.headerAt(t, it)
 		if err != nil {
 			return nil, err
 		}
 		if b.end() > off {
 			found = b
-			e.headers.put(b)
+			ts.headers.put(b)
 		}
 	}
-	if it.Error() == nil && found == nil && it.SeekGE(e.keys.key(rowBlock, t.inc, off+1)) {
-		if found, err = e.headerAt(t, it); err != nil {
+	if it.Error() == nil && found == nil && it.SeekGE(ts.key(rowBlock, t.inc, off+1)) {
+		if found, err = ts.headerAt(t, it); err != nil {
 			return nil, err
 		}
-		e.headers.put(found)
+		ts.headers.put(found)
 	}
 	for n := 1; found != nil && n < readAhead && it.Next(); n++ {
-		b, err := e.headerAt(t, it)
+		b, err := ts.headerAt(t, it)
 		if err != nil {
 			return nil, err
 		}
-		e.headers.put(b)
+		ts.headers.put(b)
 	}
 	if err := it.Error(); err != nil {
 		return nil, fmt.Errorf("engine: reading block headers of topic %q: %w", t.name, err)
@@ -86,7 +86,7 @@ func (e *Engine) stored(t *topic, off, bound uint64) (found *block, err error) {
 	return found, nil
 }
 
-func (e *Engine) headerAt(t *topic, it *pebble.Iterator) (*block, error) {
+func (ts *topicState) headerAt(t *topic, it *pebble.Iterator) (*block, error) {
 	base, _ := keyPart(it.Key(), 1)
 	v, err := it.ValueAndErr()
 	if err != nil {
@@ -96,20 +96,20 @@ func (e *Engine) headerAt(t *topic, it *pebble.Iterator) (*block, error) {
 	if err != nil {
 		return nil, fmt.Errorf("engine: block header of topic %q at offset %d: %w", t.name, base, err)
 	}
-	if !e.seeLaterRows && b.index > e.index {
-		return nil, fmt.Errorf("engine: block of entry %d in view of entry %d", b.index, e.index)
+	if !ts.seeLaterRows && b.index > ts.index {
+		return nil, fmt.Errorf("engine: block of entry %d in view of entry %d", b.index, ts.index)
 	}
 	return b, nil
 }
 
 // blockFor returns the block that contains off, or else the first one after off, or nil at the end of the topic.
-func (e *Engine) blockFor(t *topic, off uint64) (*block, error) {
-	if off >= t.next && !e.seeLaterRows {
+func (ts *topicState) blockFor(t *topic, off uint64) (*block, error) {
+	if off >= t.next && !ts.seeLaterRows {
 		return nil, nil
 	}
 	base := t.memoryBase()
-	if off < base || e.seeLaterRows && off >= t.next {
-		b, err := e.stored(t, off, base)
+	if off < base || ts.seeLaterRows && off >= t.next {
+		b, err := ts.storedBlock(t, off, base)
 		if b != nil || err != nil {
 			return b, err
 		}
@@ -120,17 +120,17 @@ func (e *Engine) blockFor(t *topic, off uint64) (*block, error) {
 // firstLive returns the block and in-block index of the first message at or after off that is live at now, or a nil block. hint is a
 // block to try first. If advance is set, the topic records that all earlier messages are expired or removed; only Apply may set it,
 // because its now is the entry's timestamp.
-func (e *Engine) firstLive(t *topic, hint *block, off uint64, now int64, advance bool) (*block, uint32, error) {
+func (ts *topicState) firstLive(t *topic, hint *block, off uint64, now int64, advance bool) (*block, uint32, error) {
 	off = max(off, t.gone, t.first)
 	dead := advance && off == max(t.gone, t.first) // everything below off has expired or was removed
 	if hint == nil {
 		hint = t.front
 	}
-	for off < t.next || e.seeLaterRows {
+	for off < t.next || ts.seeLaterRows {
 		b := hint
 		if b == nil || off < b.base || off >= b.end() {
 			var err error
-			if b, err = e.blockFor(t, off); err != nil {
+			if b, err = ts.blockFor(t, off); err != nil {
 				return nil, 0, err
 			}
 			if b == nil {
@@ -156,16 +156,16 @@ func (e *Engine) firstLive(t *topic, hint *block, off uint64, now int64, advance
 }
 
 // blockAt returns the block of a message that is known to be stored.
-func (e *Engine) blockAt(t *topic, hint *block, off uint64) (*block, uint32, error) {
+func (ts *topicState) blockAt(t *topic, hint *block, off uint64) (*block, uint32, error) {
 	if hint != nil && off >= hint.base && off < hint.end() {
 		return hint, uint32(off - hint.base), nil
 	}
-	b, err := e.blockFor(t, off)
+	b, err := ts.blockFor(t, off)
 	if err != nil {
 		return nil, 0, err
 	}
 	if b == nil || off < b.base {
-		if b, err = e.keptBlock(t, off); err != nil {
+		if b, err = ts.keptBlock(t, off); err != nil {
 			return nil, 0, err
 		}
 	}
@@ -173,16 +173,16 @@ func (e *Engine) blockAt(t *topic, hint *block, off uint64) (*block, uint32, err
 }
 
 // byID finds a message of the topic by its ID. It returns a nil block if the message is not stored.
-func (e *Engine) byID(t *topic, id MessageID) (*block, uint32, error) {
-	if id.Shard != e.o.Shard || id.Kind == KindDuplicate {
+func (ts *topicState) byID(t *topic, id MessageID) (*block, uint32, error) {
+	if id.Shard != ts.o.Shard || id.Kind == KindDuplicate {
 		return nil, 0, nil
 	}
 	if id.Kind == KindDelayed {
-		off, ok, err := e.placeOf(t, id)
+		off, ok, err := ts.maturedOffset(t, id)
 		if err != nil || !ok || t.removed(off) {
 			return nil, 0, err
 		}
-		b, err := e.blockFor(t, off)
+		b, err := ts.blockFor(t, off)
 		if err != nil || b == nil || off < b.base || b.refs == nil {
 			return nil, 0, err
 		}
@@ -196,7 +196,7 @@ func (e *Engine) byID(t *topic, id MessageID) (*block, uint32, error) {
 		return t.open, i, nil
 	}
 	// Rows of this and later entries may survive from before a crash. They must stay invisible until they are replayed.
-	if id.Index >= e.index && !e.seeLaterRows && (e.applying || id.Index > e.index) {
+	if id.Index >= ts.index && !ts.seeLaterRows && (ts.applying || id.Index > ts.index) {
 		return nil, 0, nil
 	}
 	live := t.recent[t.head:]
@@ -207,7 +207,7 @@ func (e *Engine) byID(t *topic, id MessageID) (*block, uint32, error) {
 			k++ // an entry's reference block precedes its block of new messages
 		}
 		if k == n || live[k].index != id.Index {
-			if !e.seeLaterRows {
+			if !ts.seeLaterRows {
 				return nil, 0, nil
 			}
 		} else {
@@ -215,7 +215,7 @@ func (e *Engine) byID(t *topic, id MessageID) (*block, uint32, error) {
 		}
 	}
 	if b == nil {
-		v, closer, err := e.db.Get(e.keys.key(rowByIndex, t.inc, id.Index))
+		v, closer, err := ts.db.Get(ts.key(rowByIndex, t.inc, id.Index))
 		if errors.Is(err, pebble.ErrNotFound) {
 			return nil, 0, nil
 		}
@@ -229,7 +229,7 @@ func (e *Engine) byID(t *topic, id MessageID) (*block, uint32, error) {
 		if bad != nil {
 			return nil, 0, fmt.Errorf("engine: index row of entry %d: %w", id.Index, bad)
 		}
-		if b, err = e.blockFor(t, base); err != nil {
+		if b, err = ts.blockFor(t, base); err != nil {
 			return nil, 0, err
 		}
 		if b == nil || b.base != base {

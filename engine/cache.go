@@ -8,8 +8,8 @@ type recentEntry struct {
 	blocks []*block
 }
 
-// keep adds an entry's blocks to the cache of recent entries and evicts the oldest entries if the cache is over its limit.
-func (e *Engine) keep(entry []byte, blocks []*block) {
+// cacheEntry adds an entry's blocks to the cache of recent entries and evicts the oldest entries if the cache is over its limit.
+func (ts *topicState) cacheEntry(entry []byte, blocks []*block) {
 	if cap(entry) >= keepCopied {
 		var bytes uint64
 		for _, b := range blocks {
@@ -18,21 +18,21 @@ func (e *Engine) keep(entry []byte, blocks []*block) {
 			}
 		}
 		if bytes < uint64(cap(entry))/2 {
-			entry = e.compactRecords(blocks, bytes)
+			entry = ts.compactRecords(blocks, bytes)
 		}
 	}
 	var records int64
 	for _, b := range blocks {
-		t := e.byInc[b.topic]
+		t := ts.byInc[b.topic]
 		t.recent = append(t.recent, b)
 		records += 4*int64(cap(b.starts)) + headerBytes(b) // the header can be larger than a small message
 		if b.own {
 			records += int64(cap(b.data))
 		}
 	}
-	e.recent = append(e.recent, recentEntry{bytes: int64(cap(entry)) + records, blocks: blocks})
-	e.recentBytes += int64(cap(entry)) + records
-	e.trimRecent()
+	ts.recent = append(ts.recent, recentEntry{bytes: int64(cap(entry)) + records, blocks: blocks})
+	ts.recentBytes += int64(cap(entry)) + records
+	ts.trimRecent()
 }
 
 // keepCopied is the entry size from which keep copies the records out of an entry that is mostly other data. Otherwise one small
@@ -40,14 +40,14 @@ func (e *Engine) keep(entry []byte, blocks []*block) {
 const keepCopied = 64 << 10
 
 // compactRecords copies the blocks' records into one new buffer, so that the blocks no longer reference the entry.
-func (e *Engine) compactRecords(blocks []*block, bytes uint64) []byte {
+func (ts *topicState) compactRecords(blocks []*block, bytes uint64) []byte {
 	out := make([]byte, 0, bytes)
 	for _, b := range blocks {
 		if b.own {
 			continue
 		}
 		i := 0
-		for _, s := range e.byInc[b.topic].ranges {
+		for _, s := range ts.byInc[b.topic].ranges {
 			for ; i < len(b.starts) && b.starts[i] < s.To; i++ {
 				b.starts[i] += uint32(len(out)) - s.From
 			}
@@ -59,12 +59,12 @@ func (e *Engine) compactRecords(blocks []*block, bytes uint64) []byte {
 }
 
 // trimRecent evicts the oldest cached entries until the cache is within RecentBytes.
-func (e *Engine) trimRecent() {
-	for e.recentBytes > e.o.RecentBytes && e.recentHead < len(e.recent) {
-		old := &e.recent[e.recentHead]
+func (ts *topicState) trimRecent() {
+	for ts.recentBytes > ts.o.RecentBytes && ts.recentHead < len(ts.recent) {
+		old := &ts.recent[ts.recentHead]
 		for _, b := range old.blocks {
 			b.data, b.starts = nil, nil // groups may still reference the header
-			t := e.byInc[b.topic]
+			t := ts.byInc[b.topic]
 			if t == nil {
 				continue // the topic has been deleted
 			}
@@ -76,14 +76,14 @@ func (e *Engine) trimRecent() {
 				t.recent, t.head = t.recent[:n], 0
 			}
 		}
-		e.recentBytes -= old.bytes
+		ts.recentBytes -= old.bytes
 		*old = recentEntry{}
-		e.recentHead++
+		ts.recentHead++
 	}
-	if e.recentHead > 64 && e.recentHead > len(e.recent)/2 {
-		n := copy(e.recent, e.recent[e.recentHead:])
-		clear(e.recent[n:])
-		e.recent, e.recentHead = e.recent[:n], 0
+	if ts.recentHead > 64 && ts.recentHead > len(ts.recent)/2 {
+		n := copy(ts.recent, ts.recent[ts.recentHead:])
+		clear(ts.recent[n:])
+		ts.recent, ts.recentHead = ts.recent[:n], 0
 	}
 }
 

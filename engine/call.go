@@ -77,8 +77,8 @@ func callable(level uint32, args [][]byte, write bool) (*kv.Command, error) {
 	}
 }
 
-func (e *Engine) applyCall(c *Call, res *Result) error {
-	return refuseWith(res, e.keyWriter().call(c, res))
+func applyCall(sh *shardState, c *Call, res *Result) error {
+	return refuseWith(res, keyWriter(sh).call(c, res))
 }
 
 func (k keyAccess) call(c *Call, res *Result) error {

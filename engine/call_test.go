@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -29,14 +30,14 @@ func replyOf(t *testing.T, b []byte) kv.Value {
 func TestCallBelowItsLevel(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: levelTwo})
+	l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Level2})
 	tx := &Exec{Ops: []ExecOp{{Command: &StringSet{Key: "k", Value: []byte("1")}}, {Command: callOf("incr k")}}}
 	want(t, "a call", l.apply(callOf("incr k"))[0].Code, errs.Unsupported)
 	want(t, "a transaction", l.apply(tx)[0].Code, errs.BadRequest)
 	want(t, "keys", l.e.Keyspace().Keys, 0)
 	_, err := l.e.Query(*readOf("strlen k"))
 	want(t, "a read", errs.CodeOf(err), errs.Unsupported)
-	l.do(&Level{Level: levelThree})
+	l.do(&Level{Level: feature.Level3})
 	want(t, "the reply at level 3", replyOf(t, l.do(tx).Stream.Exec[1].Result.Stream.Value).Int, 2)
 	for line, code := range map[string]errs.Code{"nosuch k": errs.Unsupported, "incr": errs.BadRequest, "strlen k": errs.BadRequest, "": errs.BadRequest} {
 		want(t, line, l.apply(callOf(line))[0].Code, code)
@@ -49,12 +50,12 @@ func TestCallBelowItsLevel(t *testing.T) {
 func TestCallIsAppliedOnce(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: levelThree})
+	l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Level3})
 	session := l.do(&OpenIntake{Node: "n1", Nonce: 1}).Intake
 	l.do(callOf("psetex k 5000 41"))
 	for range 2 {
 		var eb EntryBuilder
-		eb.Reset(levelThree, l.now, 0)
+		eb.Reset(feature.Level3, l.now, 0)
 		eb.Add(session, 0, 0, callOf("incr k").AppendTo(nil))
 		want(t, "INCR", replyOf(t, l.append(logEntry{data: eb.Bytes()})[0].Stream.Value).Int, 42)
 		hash := l.fullHash()
@@ -72,7 +73,7 @@ func TestCallIsAppliedOnce(t *testing.T) {
 func TestCallReplyLimits(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: levelThree})
+	l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Level3})
 	replace := &Exec{}
 	for _, key := range []string{"a", "b", "c", "d"} {
 		l.do(&StringSet{Key: key, Value: make([]byte, limits.StringBytesMax)})

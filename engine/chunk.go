@@ -96,15 +96,15 @@ func (c *chunk) noteBytes() int {
 
 // cover extends the chunk's ID bounds to include id. If first is set, it resets them to id.
 func (c *chunk) cover(id StreamID, first bool) {
-	if first || id.less(c.lowest) {
+	if first || less(id, c.lowest) {
 		c.lowest = id
 	}
-	if first || c.highest.less(id) {
+	if first || less(c.highest, id) {
 		c.highest = id
 	}
 }
 
-func (c *chunk) covers(id StreamID) bool { return !id.less(c.lowest) && !c.highest.less(id) }
+func (c *chunk) covers(id StreamID) bool { return !less(id, c.lowest) && !less(c.highest, id) }
 
 // at returns the index of the slot for offset low, or the index at which to insert it.
 func (c *chunk) at(low uint16) (int, bool) {
@@ -209,7 +209,7 @@ func appendTime(b []byte, at, from int64) []byte {
 	return binary.AppendUvarint(b, (uint64(d<<1)^uint64(d>>63))<<1)
 }
 
-func (r *reader) time(from int64) int64 {
+func parseTime(r *reader, from int64) int64 {
 	u := r.Uvarint()
 	if u&1 != 0 {
 		return never
@@ -261,8 +261,8 @@ func parseChunk(g *group, key uint64, row []byte) (*chunk, error) {
 		}
 		l.epoch = prev.epoch + uint64(r.Varint())
 		l.granted = prev.granted + r.Varint()
-		l.deadline = r.time(l.granted)
-		l.expiry = r.time(l.granted)
+		l.deadline = parseTime(&r, l.granted)
+		l.expiry = parseTime(&r, l.granted)
 		l.stream = StreamID{Ms: prev.stream.Ms + uint64(r.Varint()), Seq: r.Uvarint()}
 		if more {
 			base := r.UpTo(1<<33 - 1) // may exceed count in rows where count overflowed
@@ -311,35 +311,35 @@ func (g *group) deleteChunk(c *chunk) {
 }
 
 // chunkShift returns log2 of the chunk size at the current feature level.
-func (e *Engine) chunkShift() uint8 {
-	if e.level < levelThree {
+func (gs *groupState) chunkShift() uint8 {
+	if gs.level < feature.Level3 {
 		return chunkShift
 	}
-	return e.o.pageShift
+	return gs.o.pageShift
 }
 
 // setLevel changes the feature level and migrates every group's unacknowledged messages to that level's chunk size. The next
 // checkpoint writes the new rows and the level in one batch. The limits of level 2 bound the work.
-func (e *Engine) setLevel(level uint32) {
-	for _, g := range e.groups {
+func (sh *shardState) setLevel(level uint32) {
+	for _, g := range sh.Groups.groups {
 		if g != nil {
-			e.fold(g) // leases that have already ended are handled by the old level's rules
+			sh.Groups.fold(g) // leases that have already ended are handled by the old level's rules
 		}
 	}
-	migrates := e.level < levelThree && level >= levelThree
-	accounts := e.level < feature.Level4 && level >= feature.Level4
-	if e.level = level; migrates {
-		e.migrateKeys()
+	migrates := sh.level < feature.Level3 && level >= feature.Level3
+	accounts := sh.level < feature.Level4 && level >= feature.Level4
+	if sh.level = level; migrates {
+		sh.Keyspace.migrateKeys()
 	}
-	e.noteWall(e.stamp.Cluster)
-	for _, g := range e.groups {
-		if g != nil && g.shift != e.chunkShift() {
-			e.dirtRough.Add(int64(24 * g.live))
-			g.rechunk(e.chunkShift())
+	sh.noteWall(sh.stamp.Cluster)
+	for _, g := range sh.Groups.groups {
+		if g != nil && g.shift != sh.Groups.chunkShift() {
+			sh.dirtRough.Add(int64(24 * g.live))
+			g.rechunk(sh.Groups.chunkShift())
 		}
 		if g != nil && accounts {
 			g.override.merged = true
-			e.audit(g).open()
+			sh.Groups.audit(g).open()
 		}
 	}
 }
@@ -412,24 +412,24 @@ func (g *group) addChunk(key uint64, c *chunk) error {
 }
 
 // loadChunk adds a stored chunk to its group.
-func (e *Engine) loadChunk(key, v []byte) error {
+func (gs *groupState) loadChunk(key, v []byte) error {
 	tinc, _ := keyPart(key, 0)
 	ginc, _ := keyPart(key, 1)
 	no, _ := keyPart(key, 2)
-	t := e.byInc[tinc]
-	if t == nil || t.byInc[ginc] == nil {
+	t := gs.Topics.byInc[tinc]
+	if t == nil || groupsOf(t).byInc[ginc] == nil {
 		return fmt.Errorf("unsettled messages of unknown group %d: %w", ginc, errMalformed)
 	}
-	c, err := parseChunk(t.byInc[ginc], no, v)
+	c, err := parseChunk(groupsOf(t).byInc[ginc], no, v)
 	if err != nil {
 		return err
 	}
-	g := t.byInc[ginc]
-	if err := g.addChunk(no, c); err != nil || e.level < levelThree {
+	g := groupsOf(t).byInc[ginc]
+	if err := g.addChunk(no, c); err != nil || gs.level < feature.Level3 {
 		return err
 	}
-	g.foldChunk(c, e.stamp.Cluster) // expired leases would count as live, and raise the pager's budget
-	e.pager.evictIfOver(c)
+	g.foldChunk(c, gs.stamp.Cluster) // expired leases would count as live, and raise the pager's budget
+	gs.pager.evictIfOver(c)
 	return nil
 }
 
@@ -447,23 +447,23 @@ func (g *group) foldDirty(now int64) {
 }
 
 // encodeChunks puts the changed chunks of a group into a checkpoint.
-func (e *Engine) encodeChunks(batch *pebble.Batch, g *group) {
+func (gs *groupState) encodeChunks(batch *pebble.Batch, g *group) {
 	for c := range g.chunksIn(0, endless) {
 		if !c.dirty {
 			continue
 		}
 		c.dirty, c.saving = false, true
-		e.pager.saving = append(e.pager.saving, c)
+		gs.pager.saving = append(gs.pager.saving, c)
 		row := c.unsaved
 		if !c.evicted() {
-			if row = c.appendRow(e.rowBuf[:0], g, e.stamp.Cluster); row != nil {
-				e.rowBuf = row[:0]
+			if row = c.appendRow(gs.rowBuf[:0], g, gs.stamp.Cluster); row != nil {
+				gs.rowBuf = row[:0]
 			}
 		}
 		if row != nil {
-			e.put(batch, row, rowChunk, g.topic.inc, g.inc, c.key)
+			gs.put(batch, row, rowChunk, g.topic.inc, g.inc, c.key)
 		} else if c.stored {
-			_ = batch.Delete(e.keys.key(rowChunk, g.topic.inc, g.inc, c.key), nil)
+			_ = batch.Delete(gs.key(rowChunk, g.topic.inc, g.inc, c.key), nil)
 		}
 		c.stored = row != nil
 	}
@@ -484,7 +484,7 @@ func (g *group) appendChunks(b []byte, now int64) []byte {
 		if row = g.pager.open(c).appendRow(row[:0], g, now); len(row) == 0 {
 			continue
 		}
-		if b = binary.AppendUvarint(b, c.key+1); *g.level >= levelThree {
+		if b = binary.AppendUvarint(b, c.key+1); *g.level >= feature.Level3 {
 			b = binary.LittleEndian.AppendUint64(b, xxhash.Sum64(row))
 		} else {
 			b = codec.AppendBytes(b, row)

@@ -22,7 +22,7 @@ const keyBusyRetry = 1000
 // over several failed deliveries, is delivered normally.
 const coveredMax = math.MaxUint16
 
-// keyClaims is a local index of a group's concurrency keys. It may list entries that have changed since.
+// claimsOf is a local index of a group's concurrency keys. It may list entries that have changed since.
 type keyClaims struct {
 	holders   map[uint64]uint64              // the offset of each key's holder
 	coalesced map[uint64]map[uint64]struct{} // the offsets of each key's coalesced messages
@@ -42,8 +42,8 @@ func (x *keyClaims) coalesce(key, off uint64) {
 
 // claimKey is called after a message with a concurrency key is leased. errs.OK means that the lease now holds the key. Otherwise the
 // lease is undone, l is invalid, and the message was coalesced (errs.Coalesced) or must wait (errs.KeyBusy).
-func (e *Engine) claimKey(g *group, off uint64, l *lease, key uint64) errs.Code {
-	x := e.keyClaims(g)
+func (gs *groupState) claimKey(g *group, off uint64, l *lease, key uint64) errs.Code {
+	x := gs.claimsOf(g)
 	at, holder := x.holderOf(g, key)
 	if holder == nil {
 		l.claims, l.coalesced, x.holders[key] = 1, false, off
@@ -54,15 +54,15 @@ func (e *Engine) claimKey(g *group, off uint64, l *lease, key uint64) errs.Code 
 	}
 	if !l.coalesced { // if already coalesced, it was counted by this holder or predates it
 		if g.exhausted(holder) || holder.claims == math.MaxUint16 {
-			g.takeBack(off, l, e.stamp.Cluster+keyBusyRetry)
+			g.takeBack(off, l, gs.stamp.Cluster+keyBusyRetry)
 			return errs.KeyBusy
 		}
 		holder.claims++
 		g.touch(at)
 	}
-	if e.level < feature.Level4 {
+	if gs.level < feature.Level4 {
 		g.acknowledge(off, l)
-		e.noteDone(g, off)
+		gs.noteAcknowledged(g, off)
 		return errs.Coalesced
 	}
 	l.coalesced = true
@@ -72,20 +72,20 @@ func (e *Engine) claimKey(g *group, off uint64, l *lease, key uint64) errs.Code 
 }
 
 // cover acknowledges the messages coalesced under the key of a holder that was just acknowledged. It invalidates every *lease.
-func (e *Engine) cover(g *group, holder uint64) {
-	if e.level < feature.Level4 {
+func (gs *groupState) cover(g *group, holder uint64) {
+	if gs.level < feature.Level4 {
 		return
 	}
-	x := e.keyClaims(g)
+	x := gs.claimsOf(g)
 	if x.listed == 0 {
 		return
 	}
-	key := e.keyAt(g, holder)
+	key := gs.keyAt(g, holder)
 	offs, left := x.coalesced[key], coveredMax
 	x.listed -= len(offs)
 	delete(x.coalesced, key)
 	for _, off := range sortedKeys(offs) {
-		e.pager.trim()
+		gs.pager.trim()
 		switch l := g.find(off); {
 		case !g.awaitsCover(off, l):
 		case left == 0:
@@ -93,10 +93,10 @@ func (e *Engine) cover(g *group, holder uint64) {
 		default:
 			left--
 			g.acknowledge(off, l)
-			e.noteDone(g, off)
+			gs.noteAcknowledged(g, off)
 		}
 	}
-	e.dirtRough.Add(int64(24 * (coveredMax - left)))
+	gs.dirtRough.Add(int64(24 * (coveredMax - left)))
 }
 
 // holdsKey reports whether a folded entry holds its message's concurrency key.
@@ -125,8 +125,8 @@ func (x *keyClaims) holderOf(g *group, key uint64) (uint64, *lease) {
 	return 0, nil
 }
 
-// keyClaims returns a folded group's concurrency key index, rebuilding it if it is missing or mostly stale.
-func (e *Engine) keyClaims(g *group) *keyClaims {
+// claimsOf returns a folded group's concurrency key index, rebuilding it if it is missing or mostly stale.
+func (gs *groupState) claimsOf(g *group) *keyClaims {
 	if x := g.claims; x != nil && x.listed <= 2*g.live+64 {
 		return x
 	}
@@ -137,9 +137,9 @@ func (e *Engine) keyClaims(g *group) *keyClaims {
 		}
 		g.eachIn(c, 0, endless, func(off uint64, l *lease) {
 			if g.holdsKey(off, l) {
-				x.holders[e.keyAt(g, off)] = off
+				x.holders[gs.keyAt(g, off)] = off
 			} else if g.awaitsCover(off, l) {
-				x.coalesce(e.keyAt(g, off), off)
+				x.coalesce(gs.keyAt(g, off), off)
 			}
 		})
 	}
@@ -147,10 +147,8 @@ func (e *Engine) keyClaims(g *group) *keyClaims {
 	return x
 }
 
-func (e *Engine) keyAt(g *group, off uint64) uint64 {
-	b, i, err := e.blockAt(g.topic, g.cur, off)
-	if err != nil {
-		panic(pageFault{err})
-	}
+func (gs *groupState) keyAt(g *group, off uint64) uint64 {
+	b, i, err := gs.Topics.blockAt(g.topic, g.cur, off)
+	mustRead(err)
 	return b.key(i).id()
 }

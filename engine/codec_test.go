@@ -23,6 +23,7 @@ import (
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 )
 
 var updateGolden = flag.Bool("golden", false, "write testdata/golden.txt anew: only together with a new version byte or a new kind")
@@ -186,7 +187,7 @@ func goldenVectors(t testing.TB) map[string][]byte {
 	l.apply(&UploadPart{Upload: id, Data: []byte("{}")})
 	l.apply(&StreamAdd{Key: "x", ContentType: fieldsContentType, Large: &Large{Upload: id, Parts: 1, Bytes: 2, CRC: crc32.Checksum([]byte("{}"), castagnoli)}})
 	for _, kind := range []byte{rowDue} { // a checkpoint removes it
-		if err := l.e.scan(kind, func(key, v []byte) error {
+		if err := l.e.shard.scan(kind, func(key, v []byte) error {
 			out[fmt.Sprintf("row %c %x", kind, key[1:])] = slices.Clone(v)
 			return nil
 		}); err != nil {
@@ -196,14 +197,14 @@ func goldenVectors(t testing.TB) map[string][]byte {
 	l.checkpoint()
 	for _, kind := range []byte{rowBlock, rowByIndex, rowByStream, rowExpiry, rowTopic, rowGroup, rowChunk, rowIntake, rowState, rowFloor, rowDocument,
 		rowKey, rowStaged, rowStagedIndex, rowStagedExpiry, rowPlace, rowChange, rowPack, rowPart, rowLarge} {
-		if err := l.e.scan(kind, func(key, v []byte) error {
+		if err := l.e.shard.scan(kind, func(key, v []byte) error {
 			out[fmt.Sprintf("row %c %x", kind, key[1:])] = slices.Clone(v)
 			return nil
 		}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	f, err := l.o.FS.Open(l.e.packs.Path(1))
+	f, err := l.o.FS.Open(l.e.shard.packs.Path(1))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -339,8 +340,8 @@ func TestUnknown(t *testing.T) {
 	newer := entry(1, tick)
 	newer[0] = 2
 	for name, e := range map[string][]byte{
-		"kind": entry(1, []byte{99, 1}), "kind zero": entry(1, []byte{0, 1}), "version": entry(1, []byte{byte(CmdTick), 2}), "level": entry(levelMax+1, tick), "entry version": newer,
-		"init level": entry(1, (&Init{ClusterID: "c", Level: levelMax + 1}).AppendTo(nil)),
+		"kind": entry(1, []byte{99, 1}), "kind zero": entry(1, []byte{0, 1}), "version": entry(1, []byte{byte(CmdTick), 2}), "level": entry(feature.Max+1, tick), "entry version": newer,
+		"init level": entry(1, (&Init{ClusterID: "c", Level: feature.Max + 1}).AppendTo(nil)),
 	} {
 		l := openTest(t, Options{})
 		_, err := l.e.Apply(1, 1, e, nil, nil)

@@ -14,45 +14,14 @@ import (
 // commandVersion is the version byte of every command this release writes and reads.
 const commandVersion = 1
 
-// levelMax is the highest feature level this release supports. An entry's result depends only on earlier entries, and new behaviour of
-// existing commands starts where the log raises the level. Nodes of different releases therefore agree, and replay is repeatable.
-const levelMax = feature.Max
-
-// levelTwo is the feature level that enables the following:
-//   - XNACK leaves an entry at its maximum delivery count available for claiming (giveBack), and XCLAIM and XAUTOCLAIM take released
-//     entries regardless of idle time (claimable).
-//   - DELREF also removes the pending entries of deleted messages (dropRefsTo).
-//   - A log entry drops at most limits.DropPerEntryMax acknowledged messages across all topics (dropDone).
-//   - A stream reserves one ID for each of its delayed messages (idsFor).
-//   - Settings, new groups and uploads count as changes of a topic, so that a topic created by an upload can be deleted safely if the
-//     upload is aborted (unused).
-//   - Receives can name the consumer, and can require that the topic and group already exist (ByLevel).
-//   - Messages acknowledged ahead of the cursor cannot block the delivery of earlier ones (room).
-//   - A group that is read only by ID advances its cursor, so it keeps working past its limit of unacknowledged messages (passGiven).
-//   - A group's cursor follows the cursors of its deployments (follow).
-//   - Dead letters are removed with their messages (deleteEntry, makeRoom), and deleted messages are not dead-lettered (parks).
-//   - XCLAIM FORCE delivers an undelivered message regardless of MaxDeliveries.
-//   - Removed messages do not count against a topic's limit, and a full topic looks for messages to drop (bound).
-//   - A blocked XREADGROUP CLAIM reports idle times (readNew).
-//   - A group positioned beyond the stream's end needs no message up to that position (needed, trimAcked).
-//   - An approximate trim (~) that asks to remove every entry does so (trim).
-//   - Deliveries can be undone (TakeBack).
-//   - One topic's rescheduled messages cannot use up the shared limit (mayChange), and are dropped with the topic (dropChanges).
-//     Cancelled messages count neither against that limit (settleChange) nor against the due messages per entry (mature).
-//   - A purge also removes delayed messages published earlier in the same entry (purge).
-//   - A transaction's reads are rejected once its earlier reads have scanned too much (execRead).
-//   - A small batch has at most one message on its last delivery, and has it first (retried).
-//   - A transaction stops at a read whose result does not fit in the reply (givesAll).
-const levelTwo = feature.Level2
-
 // ByLevel is the feature level from which Receive and ReceiveID support the field By, and Receive supports Existing.
-const ByLevel = levelTwo
+const ByLevel = feature.Level2
 
 // TakeBackLevel is the feature level that introduces TakeBack.
-const TakeBackLevel = levelTwo
+const TakeBackLevel = feature.Level2
 
 // LevelMax returns the highest feature level this release supports. Nodes report it to the leader.
-func LevelMax() uint32 { return levelMax }
+func LevelMax() uint32 { return feature.Max }
 
 // Flags of a message record.
 const (
@@ -131,14 +100,14 @@ func (c *Publish) AppendTo(b []byte) []byte {
 	b = codec.AppendBytes(b, c.Topic)
 	b = binary.AppendUvarint(b, uint64(len(c.Messages)))
 	for i := range c.Messages {
-		b = c.Messages[i].appendRecord(b)
+		b = appendRecord(b, &c.Messages[i])
 	}
 	return b
 }
 
 // appendRecord appends the message's record, which is used both in commands and in storage: size, flags, retention, optional fields,
 // content type, headers, and the body as the remaining bytes.
-func (m *NewMessage) appendRecord(b []byte) []byte {
+func appendRecord(b []byte, m *NewMessage) []byte {
 	var flags byte
 	n := 1 + codec.UvarintLen(seconds(m.Retention))
 	if m.Delay > 0 {
@@ -383,7 +352,7 @@ func (c *ReceiveID) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdReceiveID), commandVersion)
 	b = codec.AppendBytes(b, c.Topic)
 	b = codec.AppendBytes(b, c.Group)
-	b = c.ID.append(b)
+	b = appendMessageID(b, c.ID)
 	b = binary.AppendUvarint(b, seconds(c.Visibility))
 	b = binary.AppendUvarint(b, uint64(max(c.MaxConcurrency, 0)))
 	return appendBy(codec.AppendBytes(b, c.Deployment), c.By)
@@ -436,7 +405,7 @@ func (c *Level) AppendTo(b []byte) []byte {
 	return binary.AppendUvarint(b, uint64(c.Level))
 }
 
-func (id MessageID) append(b []byte) []byte {
+func appendMessageID(b []byte, id MessageID) []byte {
 	b = binary.AppendUvarint(b, uint64(id.Shard))
 	b = binary.AppendUvarint(b, id.Index)
 	b = binary.AppendUvarint(b, uint64(id.Pos))
@@ -575,11 +544,11 @@ func ParkProbe(cmd []byte) *Receive {
 			return r
 		}
 	case info.Kind == CmdStreamReadGroup && info.Topic != nil:
-		return &Receive{Topic: string(info.Topic), Group: string(info.Group), Max: info.Max, Park: info.Park, consumer: string(info.Consumer), others: info.Others}
+		return &Receive{Topic: string(info.Topic), Group: string(info.Group), Max: info.Max, Park: info.Park, probe: streamProbe{consumer: string(info.Consumer), others: info.Others}}
 	case info.Kind == CmdStreamAutoClaim:
 		c, err := DecodeCommand(cmd)
 		if a, ok := c.(*StreamAutoClaim); ok && err == nil {
-			return &Receive{Topic: a.Key, Group: a.Group, consumer: a.Consumer, claim: a}
+			return &Receive{Topic: a.Key, Group: a.Group, probe: streamProbe{consumer: a.Consumer, claim: a}}
 		}
 	}
 	return nil

@@ -9,15 +9,15 @@ import (
 // (topic.mixed), counting reads every block header, so countChunk caches the result per chunk of offsets.
 
 // liveFrom counts the messages that are live at now, from off to the end of the topic. The message at off must be live.
-func (e *Engine) liveFrom(t *topic, off uint64, now int64) (uint64, error) {
+func (ts *topicState) liveFrom(t *topic, off uint64, now int64) (uint64, error) {
 	if !t.mixed {
 		return t.next - off - t.marksIn(off, t.next), nil
 	}
-	e.countMu.Lock()
-	defer e.countMu.Unlock()
+	ts.countMu.Lock()
+	defer ts.countMu.Unlock()
 	total := uint64(0)
 	for key := off >> chunkShift; key<<chunkShift < t.next; key++ {
-		n, err := e.countChunk(t, key, now)
+		n, err := ts.countChunk(t, key, now)
 		if err != nil {
 			return 0, err
 		}
@@ -25,7 +25,7 @@ func (e *Engine) liveFrom(t *topic, off uint64, now int64) (uint64, error) {
 			if n == to-from {
 				n = to - off
 			} else {
-				c, err := e.countRange(t, off, to, now)
+				c, err := ts.countRange(t, off, to, now)
 				if err != nil {
 					return 0, err
 				}
@@ -38,9 +38,9 @@ func (e *Engine) liveFrom(t *topic, off uint64, now int64) (uint64, error) {
 }
 
 // undeliveredFrom is liveFrom without the messages that the group has received by ID ahead of its cursor.
-func (e *Engine) undeliveredFrom(g *group, off uint64, now int64) (uint64, error) {
+func undeliveredFrom(ts *topicState, g *group, off uint64, now int64) (uint64, error) {
 	t := g.topic
-	n, err := e.liveFrom(t, off, now)
+	n, err := ts.liveFrom(t, off, now)
 	if err != nil || g.ahead == 0 {
 		return n, err
 	}
@@ -67,11 +67,11 @@ type depthBound struct{ live, next uint64 }
 
 // depth returns the number of live messages from first, which must be live. It returns a cheap upper bound instead if that bound is at
 // most enough. Only Apply may call it.
-func (e *Engine) depth(t *topic, first, enough uint64) (uint64, error) {
+func (ts *topicState) depth(t *topic, first, enough uint64) (uint64, error) {
 	if bound := min(t.next-first, t.depth.live+t.next-t.depth.next); bound <= enough {
 		return bound, nil
 	}
-	n, err := e.liveFrom(t, first, e.stamp.Cluster)
+	n, err := ts.liveFrom(t, first, ts.stamp.Cluster)
 	if err == nil {
 		t.depth = depthBound{n, t.next}
 	}
@@ -80,34 +80,34 @@ func (e *Engine) depth(t *topic, first, enough uint64) (uint64, error) {
 
 // warmCounts fills the count caches of the topics that a query will count. It locks once per chunk, so that Apply is not blocked while
 // the headers of a large backlog are read. The caller holds dbMu.
-func (e *Engine) warmCounts(q *Query) {
+func (ts *topicState) warmCounts(q *Query) {
 	var topics []*topic
 	add := func(t *topic) {
 		if t != nil && t.mixed && t.next-max(t.first, t.gone) > chunkMask {
 			topics = append(topics, t)
 		}
 	}
-	e.mu.RLock()
+	ts.mu.RLock()
 	switch q.Kind {
 	case QueryTopic, QueryGroup, QueryGroups:
-		add(e.topics[q.Topic])
+		add(ts.topics[q.Topic])
 	case QueryTopics:
-		for _, t := range e.topics {
+		for _, t := range ts.topics {
 			add(t)
 		}
 	}
-	e.mu.RUnlock()
+	ts.mu.RUnlock()
 	for _, t := range topics {
 		for key, more := uint64(0), true; more; key++ {
-			e.mu.RLock()
+			ts.mu.RLock()
 			key = max(key, max(t.first, t.gone)>>chunkShift)
-			if more = e.db != nil && e.byInc[t.inc] == t && key<<chunkShift < t.next; more {
-				e.countMu.Lock()
-				_, err := e.countChunk(t, key, max(q.Now, e.stamp.Cluster))
-				e.countMu.Unlock()
+			if more = ts.db != nil && ts.byInc[t.inc] == t && key<<chunkShift < t.next; more {
+				ts.countMu.Lock()
+				_, err := ts.countChunk(t, key, max(q.Now, ts.stamp.Cluster))
+				ts.countMu.Unlock()
 				more = err == nil // the query will hit the same error and report it
 			}
-			e.mu.RUnlock()
+			ts.mu.RUnlock()
 		}
 	}
 }

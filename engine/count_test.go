@@ -5,12 +5,13 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 )
 
 // TestCountsAreLive: messages that expire or are deleted behind a longer-lived one are not counted.
 func TestCountsAreLive(t *testing.T) {
 	restarts(t, func(t *testing.T, l *testLog, again func()) {
-		l.apply(&Level{Level: levelThree})
+		l.apply(&Level{Level: feature.Level3})
 		const entries, each = 50, 200 // more than two chunks of offsets
 		var last Published
 		for range entries {
@@ -56,7 +57,7 @@ func TestCountsAreLive(t *testing.T) {
 func TestDepthAtLevelTwo(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	l.apply(&Init{ClusterID: "c", Level: levelTwo}, &TopicSet{Topic: "t", Create: true, Settings: &TopicSettings{DepthMax: 2}},
+	l.apply(&Init{ClusterID: "c", Level: feature.Level2}, &TopicSet{Topic: "t", Create: true, Settings: &TopicSettings{DepthMax: 2}},
 		&Publish{Topic: "t", Messages: append(messages(time.Hour, "long"), messages(time.Second, "short")...)})
 	l.pass(time.Minute)
 	want(t, "publish", l.do(&Publish{Topic: "t", Messages: messages(time.Hour, "x")}).Code, errs.TopicFull)

@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/memfs"
 	"tercet.dev/tercet/internal/testenv"
@@ -128,8 +129,8 @@ func makeWorkload(t testing.TB, seed uint64, n int) *workload {
 			} else {
 				heard = l.now.Cluster
 			}
-			if seed%2 == 0 && len(w.entries) > n/3 && l.e.Level() < levelMax { // half of the logs see the level rise
-				c := &Level{Level: levelMax}
+			if seed%2 == 0 && len(w.entries) > n/3 && l.e.Level() < feature.Max { // half of the logs see the level rise
+				c := &Level{Level: feature.Max}
 				cmds = append(cmds, c)
 				eb.Add(0, 0, 0, c.AppendTo(nil))
 			}
@@ -285,27 +286,27 @@ func (c *crasher) String() string { return "crasher" }
 type breakRules struct{ visibility, mutable, removal bool }
 
 func (b breakRules) set(e *Engine) {
-	e.seeLaterRows = b.visibility
+	e.shard.seeLaterRows = b.visibility
 	switch {
 	case b.mutable:
-		e.beforeStore = storeMutableNow
+		e.shard.beforeStore = func() error { return storeMutableNow(e) }
 	case b.removal:
-		e.beforeStore = removeNow
+		e.shard.beforeStore = func() error { return removeNow(e) }
 	}
 }
 
 // storeMutableNow breaks rule 16(b) for a test: groups are written when they change.
 func storeMutableNow(e *Engine) error {
-	if e.durable.Load() == nil {
+	if e.shard.durable.Load() == nil {
 		return nil
 	}
-	batch := e.db.NewBatch()
+	batch := e.shard.db.NewBatch()
 	defer func() { _ = batch.Close() }()
-	for _, g := range e.groups {
+	for _, g := range e.shard.Groups.groups {
 		if g == nil {
 			continue
 		}
-		e.put(batch, g.appendRow(nil), rowGroup, g.topic.inc, g.inc)
+		e.shard.put(batch, g.appendRow(nil), rowGroup, g.topic.inc, g.inc)
 	}
 	return batch.Commit(pebble.NoSync)
 }
@@ -313,17 +314,17 @@ func storeMutableNow(e *Engine) error {
 // removeNow breaks rule 16(c) for a test: blocks are removed when they have expired.
 func removeNow(e *Engine) error {
 	var dead []*block
-	for _, name := range sortedKeys(e.topics) {
-		t := e.topics[name]
+	for _, name := range sortedKeys(e.shard.Topics.topics) {
+		t := e.shard.Topics.topics[name]
 		for off := t.floor.offset; off < t.next; {
-			b, err := e.blockFor(t, off)
+			b, err := e.shard.Topics.blockFor(t, off)
 			if err != nil {
 				return err
 			}
 			if b == nil {
 				break
 			}
-			if b != t.open && b.lastExpiry <= e.stamp.Cluster {
+			if b != t.open && b.lastExpiry <= e.shard.stamp.Cluster {
 				dead = append(dead, b)
 			}
 			off = b.end()
@@ -331,7 +332,7 @@ func removeNow(e *Engine) error {
 	}
 	for _, b := range dead {
 		for _, kind := range []byte{rowBlock} {
-			if err := e.db.Delete(e.keys.key(kind, b.topic, b.base), pebble.NoSync); err != nil {
+			if err := e.shard.db.Delete(e.shard.key(kind, b.topic, b.base), pebble.NoSync); err != nil {
 				return err
 			}
 		}
@@ -356,7 +357,7 @@ func crashRun(t testing.TB, seed uint64, entries, every int, broken breakRules) 
 		return 0, err
 	}
 	broken.set(e)
-	e.newKeysMax = keysMax
+	e.shard.Dedup.newKeysMax = keysMax
 	durable := func() uint64 { return e.Durable().Index }
 	c.mu.Lock()
 	c.durable = durable
@@ -367,7 +368,7 @@ func crashRun(t testing.TB, seed uint64, entries, every int, broken breakRules) 
 			return 0, fmt.Errorf("without a crash: %w", err)
 		}
 		if flushAlways || rng.IntN(8) == 0 {
-			if err := e.db.Flush(); err != nil {
+			if err := e.shard.db.Flush(); err != nil {
 				return 0, err
 			}
 		}
@@ -402,7 +403,7 @@ func crashRun(t testing.TB, seed uint64, entries, every int, broken breakRules) 
 			return survived, fmt.Errorf("crash %d: %w", survived, err)
 		}
 		broken.set(e)
-		e.newKeysMax = keysMax
+		e.shard.Dedup.newKeysMax = keysMax
 		rc.mu.Lock()
 		rc.durable = nil
 		points = append(points, rc.points...)

@@ -1,5 +1,9 @@
 package engine
 
+import (
+	"tercet.dev/tercet/internal/feature"
+)
+
 // Unacknowledged messages take memory on every node, so large groups share one limit (decision 17). While that limit is reached, a
 // group receives new messages only up to a small guaranteed allowance.
 
@@ -22,52 +26,51 @@ type crowd struct {
 const fullAgain = 1000
 
 // recount updates crowd.full, and wakes long polls if the shard is no longer full.
-func (e *Engine) recount() {
-	c := &e.crowd
+func (gs *groupState) recount() {
+	c := &gs.crowd
 	was := c.full
 	counted := c.held
-	if e.level >= levelThree {
+	if gs.level >= feature.Level3 {
 		counted = c.leases
 	}
-	c.full = counted >= c.most && e.larger() >= c.most
+	c.full = counted >= c.most && gs.countLargeGroups() >= c.most
 	if was && !c.full {
-		for _, g := range e.groups {
+		for _, g := range gs.groups {
 			if g != nil && g.parked {
-				e.look(g)
+				gs.recheckWaiters(g)
 			}
 		}
 	}
 }
 
-// larger counts the entries of the groups that are at or above their guaranteed allowance. It folds them first, because replicas fold
+// countLargeGroups counts the entries of the groups that are at or above their guaranteed allowance. It folds them first, because replicas fold
 // at different times and an unfolded group overcounts.
-func (e *Engine) larger() (held int) {
-	for _, g := range e.groups {
-		if g == nil || g.live < e.crowd.always {
+func (gs *groupState) countLargeGroups() (held int) {
+	for _, g := range gs.groups {
+		if g == nil || g.live < gs.crowd.always {
 			continue
 		}
-		g.fold(e.stamp.Cluster, foldAll)
-		if n := g.counted(); n >= e.crowd.always {
+		g.fold(gs.stamp.Cluster, foldAll)
+		if n := g.counted(); n >= gs.crowd.always {
 			held += n
 		}
 	}
 	return held
 }
 
-// crowded reports whether any group of the topic is at or above its guaranteed allowance.
-func (e *Engine) crowded(t *topic) bool {
-	for _, g := range t.byInc {
-		if g.counted() >= e.crowd.always {
+// hasLargeGroup reports whether any group of the topic is at or above its guaranteed allowance.
+func (gs *groupState) hasLargeGroup(t *topic) bool {
+	for _, g := range groupsOf(t).byInc {
+		if g.counted() >= gs.crowd.always {
 			return true
 		}
 	}
 	return false
 }
 
-// Full reports whether the shard has reached its limit of unacknowledged messages. Groups then receive new messages only up to a small
-// guaranteed allowance.
-func (e *Engine) Full() bool {
-	e.mu.RLock()
-	defer e.mu.RUnlock()
-	return e.crowd.full
+// AtLimit implements Engine.Full.
+func (gs *groupState) AtLimit() bool {
+	gs.mu.RLock()
+	defer gs.mu.RUnlock()
+	return gs.crowd.full
 }

@@ -47,7 +47,7 @@ func newFlood(t *testing.T, limit int, o Options) *flood {
 			t.Error(err)
 		}
 	})
-	e.unsettledMax, e.valkeyMax = limit, limit
+	e.shard.Groups.unsettledMax, e.shard.Groups.valkeyMax = limit, limit
 	return &flood{t: t, e: e, now: testStart}
 }
 
@@ -257,7 +257,7 @@ func crashAfter(l *testLog, crash, at uint64, want []string, hash uint64, broken
 		if _, err := en.applyTo(e, nil); err != nil {
 			return closing(e, err)
 		}
-		if err := e.db.Flush(); err != nil {
+		if err := e.shard.db.Flush(); err != nil {
 			return closing(e, err)
 		}
 		if uint64(i)+1 == at {

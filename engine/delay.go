@@ -14,6 +14,7 @@ import (
 
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -114,28 +115,28 @@ func parseRuns(kind byte, index uint64, row []byte) ([]refRun, error) {
 		runs = append(runs, run)
 	}
 	if keyed {
-		r.runKeys(runs)
+		parseRunKeys(&r, runs)
 	}
 	return runs, r.Err()
 }
 
 // stage adds a delayed message to the entry being applied.
-func (e *Engine) stage(t *topic, m stagedMessage) {
+func (dq *delayState) stage(t *topic, m stagedMessage) {
 	if len(t.staged) == 0 {
-		e.staging = append(e.staging, t)
+		dq.staging = append(dq.staging, t)
 	}
 	t.staged = append(t.staged, m)
 	t.delayed++
 	t.dirty = true
-	e.delayNext = min(e.delayNext, m.due)
+	dq.delayNext = min(dq.delayNext, m.due)
 }
 
 // stagedRuns groups the current entry's delayed messages for the topic into runs.
-func (e *Engine) stagedRuns(t *topic) []refRun {
+func (dq *delayState) stagedRuns(t *topic) []refRun {
 	var runs []refRun
 	for i := range t.staged {
 		m := &t.staged[i]
-		one := refRun{index: e.index, pos: m.pos, count: 1, cluster: e.stamp.Cluster, wall: e.stamp.Wall, due: m.due, retention: m.retention, bytes: m.whole, dep: m.dep, key: m.key}
+		one := refRun{index: dq.index, pos: m.pos, count: 1, cluster: dq.stamp.Cluster, wall: dq.stamp.Wall, due: m.due, retention: m.retention, bytes: m.whole, dep: m.dep, key: m.key}
 		if k := len(runs) - 1; k >= 0 && runs[k].follows(&one) {
 			runs[k].count++
 			runs[k].addBytes(one.bytes)
@@ -147,15 +148,15 @@ func (e *Engine) stagedRuns(t *topic) []refRun {
 }
 
 // putStaged writes the rows for the current entry's delayed messages for the topic.
-func (e *Engine) putStaged(batch *pebble.Batch, t *topic, entry []byte) {
-	runs := e.stagedRuns(t)
+func (dq *delayState) putStaged(batch *pebble.Batch, t *topic, entry []byte) {
+	runs := dq.stagedRuns(t)
 	size := 0
 	for i := range t.staged {
 		size += int(t.staged[i].size) + codec.UvarintLen(uint64(t.staged[i].pos))
 	}
 	head := payloadHead(nil, uint32(len(t.staged)))
 	op := batch.SetDeferred(3+16, len(head)+size)
-	e.keys.append(op.Key[:0], rowStaged, t.inc, e.index)
+	dq.keys.append(op.Key[:0], rowStaged, t.inc, dq.index)
 	v := append(op.Value[:0], head...)
 	last := int64(0)
 	for i := range t.staged {
@@ -167,7 +168,7 @@ func (e *Engine) putStaged(batch *pebble.Batch, t *topic, entry []byte) {
 		panic(fmt.Sprintf("engine: staged messages of %d bytes have %d", len(op.Value), len(v))) // I4
 	}
 	_ = op.Finish()
-	e.put(batch, appendRuns(e.rowBuf[:0], e.stamp.Cluster, e.stamp.Wall, runs), rowStagedIndex, t.inc, e.index)
+	dq.put(batch, appendRuns(dq.rowBuf[:0], dq.stamp.Cluster, dq.stamp.Wall, runs), rowStagedIndex, t.inc, dq.index)
 	// Write one row per due time, with its runs in position order.
 	slices.SortStableFunc(runs, func(a, b refRun) int { return cmp.Compare(a.due, b.due) })
 	for i, from := range runs {
@@ -179,39 +180,37 @@ func (e *Engine) putStaged(batch *pebble.Batch, t *topic, entry []byte) {
 		for n < len(runs) && runs[n].due == from.due {
 			n++
 		}
-		e.put(batch, appendRuns(e.rowBuf[:0], e.stamp.Cluster, e.stamp.Wall, runs[i:n]), rowDue, uint64(from.due), t.inc, e.index)
+		dq.put(batch, appendRuns(dq.rowBuf[:0], dq.stamp.Cluster, dq.stamp.Wall, runs[i:n]), rowDue, uint64(from.due), t.inc, dq.index)
 	}
 	if last != never {
-		e.put(batch, nil, rowStagedExpiry, expiryTick(last), t.inc, e.index)
+		dq.put(batch, nil, rowStagedExpiry, expiryTick(last), t.inc, dq.index)
 	}
 }
 
 // unstage discards the current entry's delayed messages for the topic.
-func (e *Engine) unstage(t *topic) {
+func (dq *delayState) unstage(t *topic) {
 	if len(t.staged) > 0 {
-		e.staging = slices.DeleteFunc(e.staging, func(o *topic) bool { return o == t })
+		dq.staging = slices.DeleteFunc(dq.staging, func(o *topic) bool { return o == t })
 		t.staged = nil
 	}
 }
 
-// NextTick returns the cluster time at which the engine next needs a log entry for background work: a delayed message, an abandoned
-// upload's timeout, acknowledged messages still to drop, or a key's expiry, which blocked or caching clients must learn of. The leader
-// proposes a Tick at that time.
-func (e *Engine) NextTick() (cluster int64, ok bool) {
-	e.mu.RLock()
-	defer e.mu.RUnlock()
-	at := e.delayNext
-	if len(e.catching) > 0 {
-		at = e.stamp.Cluster
+// NextTick implements Engine.NextTick.
+func (sh *shardState) NextTick() (cluster int64, ok bool) {
+	sh.mu.RLock()
+	defer sh.mu.RUnlock()
+	at := sh.Delays.delayNext
+	if len(sh.Topics.catching) > 0 {
+		at = sh.stamp.Cluster
 	}
-	for _, u := range e.uploads {
+	for _, u := range sh.Uploads.uploads {
 		at = min(at, u.deadline)
 	}
-	if len(e.expiries) > 0 {
-		at = min(at, e.expiries[0].at)
+	if len(sh.Keyspace.expiries) > 0 {
+		at = min(at, sh.Keyspace.expiries[0].at)
 	}
-	if e.level >= levelThree {
-		at = min(at, e.sweeper.Next())
+	if sh.level >= feature.Level3 {
+		at = min(at, sh.Keyspace.sweeper.Next())
 	}
 	return at, at != never
 }
@@ -222,10 +221,10 @@ const dueRecent = 1000
 // dueAnswer answers QueryDue. It returns the time until a message next becomes deliverable to a long poll, and the groups that have a
 // deliverable message or an open lease granted since just before the first query. It ignores groups that never had a long poll on this
 // node, because nothing is delivered there without a request.
-func (e *Engine) dueAnswer(q *Query, now int64) (a Answer, err error) {
+func dueAnswer(sh *shardState, q *Query, now int64) (a Answer, err error) {
 	if q.Group != "" {
-		if t := e.topics[q.Topic]; t != nil && t.groups[q.Group] != nil {
-			g := t.groups[q.Group]
+		if t := sh.Topics.topics[q.Topic]; t != nil && groupsOf(t).groups[q.Group] != nil {
+			g := groupsOf(t).groups[q.Group]
 			_, a.More = g.waits[g.named(q.Deployment)]
 		}
 		return a, nil
@@ -238,12 +237,12 @@ func (e *Engine) dueAnswer(q *Query, now int64) (a Answer, err error) {
 	}
 	a.Last = strconv.FormatInt(since, 10)
 	next := int64(never)
-	for _, g := range e.groups {
+	for _, g := range sh.Groups.groups {
 		if g == nil || !g.parked || g.paused() {
 			continue
 		}
-		next = min(next, e.delayNext)
-		at, info, err := e.dueOf(g, since, now)
+		next = min(next, sh.Delays.delayNext)
+		at, info, err := nextDueOf(sh.Groups, g, since, now)
 		if err != nil {
 			return a, err
 		}
@@ -258,8 +257,8 @@ func (e *Engine) dueAnswer(q *Query, now int64) (a Answer, err error) {
 	return a, nil
 }
 
-// dueOf is dueAnswer for one group. Ready is 1 if something is deliverable, Inflight counts leases granted after since.
-func (e *Engine) dueOf(g *group, since, now int64) (at int64, info GroupInfo, err error) {
+// nextDueOf is dueAnswer for one group. Ready is 1 if something is deliverable, Inflight counts leases granted after since.
+func nextDueOf(gs *groupState, g *group, since, now int64) (at int64, info GroupInfo, err error) {
 	at = never
 	info = GroupInfo{Topic: g.topic.name, Name: g.name, Delivered: g.delivered, Acknowledged: g.acked}
 	running := 0
@@ -282,7 +281,7 @@ func (e *Engine) dueOf(g *group, since, now int64) (at int64, info GroupInfo, er
 		}
 	})
 	for _, d := range g.waiting() {
-		b, i, err := e.freshTo(g, d, now)
+		b, i, err := firstUndeliveredFor(gs, g, d, now)
 		if err != nil {
 			return at, info, err
 		}
@@ -290,13 +289,13 @@ func (e *Engine) dueOf(g *group, since, now int64) (at int64, info GroupInfo, er
 		case b == nil:
 		case g.held(b, i) > now:
 			at = min(at, g.held(b, i))
-		case e.room(g):
+		case gs.hasRoom(g):
 			info.Ready = 1
 		}
 	}
 	if byKey(&g.settings) {
-		info.Ready, at = 0, min(at, e.nextKeyed(g, now))
-		if slices.ContainsFunc(g.waiting(), func(d string) bool { return e.deliverableKeyed(g, deployment(d), now) }) {
+		info.Ready, at = 0, min(at, nextKeyed(gs, g, now))
+		if slices.ContainsFunc(g.waiting(), func(d string) bool { return deliverableKeyed(gs, g, deployment(d), now) }) {
 			info.Ready = 1
 		}
 	}
@@ -306,17 +305,17 @@ func (e *Engine) dueOf(g *group, since, now int64) (at int64, info GroupInfo, er
 	return at, info, nil
 }
 
-// freshTo returns the first undelivered message for a receive with the given deployment, which may be empty.
-func (e *Engine) freshTo(g *group, deployed string, now int64) (b *block, i uint32, err error) {
+// firstUndeliveredFor returns the first undelivered message for a receive with the given deployment, which may be empty.
+func firstUndeliveredFor(gs *groupState, g *group, deployed string, now int64) (b *block, i uint32, err error) {
 	if deployed != "" {
-		return e.freshOf(g, deployment(deployed), endless, now)
+		return firstUndeliveredOf(gs, g, deployment(deployed), endless, now)
 	}
 	if g.behind > 0 {
-		if b, i, err = e.behindFrom(g, 0, now); b != nil || err != nil {
+		if b, i, err = firstSkipped(gs, g, 0, now); b != nil || err != nil {
 			return b, i, err
 		}
 	}
-	return e.fresh(g, g.next, now, false)
+	return firstUndelivered(gs.Topics, g, g.next, now, false)
 }
 
 // awaited reports whether a current or past long poll on the group accepts messages of the deployment.
@@ -331,14 +330,14 @@ func (g *group) awaited(dep uint64) bool {
 
 // mature makes the delayed messages that are due at the entry's timestamp deliverable. It stops after limits.MaturePerEntryMax
 // messages, but always finishes the current row.
-func (e *Engine) mature() (err error) {
-	now := e.stamp.Cluster
-	if e.delayNext > now {
+func (dq *delayState) mature() (err error) {
+	now := dq.stamp.Cluster
+	if dq.delayNext > now {
 		return nil
 	}
-	defer e.damaged(&err)
-	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: append(e.keys.key(rowDue, uint64(e.matured.due), e.matured.topic, e.matured.index), 0),
-		UpperBound: keyspaceEnd(e.keys, rowDue)})
+	defer dq.recoverCorruption(&err)
+	it, err := dq.db.NewIter(&pebble.IterOptions{LowerBound: append(dq.key(rowDue, uint64(dq.matured.due), dq.matured.topic, dq.matured.index), 0),
+		UpperBound: dq.keyEnd(rowDue)})
 	if err != nil {
 		return fmt.Errorf("reading due messages: %w", err)
 	}
@@ -347,57 +346,57 @@ func (e *Engine) mature() (err error) {
 	var order []*topic
 	// A checkpoint may or may not have removed cancelled messages from a row yet. To stay deterministic, count only the messages that
 	// mature, and at least one per row.
-	byRow := e.level >= levelTwo
+	byRow := dq.level >= feature.Level2
 	left := limits.MaturePerEntryMax
 	for {
 		at := dueKey{due: never}
 		if valid {
 			at = dueOf(it.Key())
 		}
-		m, c := e.firstMoved()
+		m, c := dq.firstMoved()
 		isMoved := c != nil && !at.before(dueKey{m.due, m.key.topic, m.key.index})
 		if isMoved {
 			at.due = m.due
 		}
-		e.delayNext = at.due
+		dq.delayNext = at.due
 		if at.due > now || left <= 0 {
 			break
 		}
 		if isMoved {
 			left--
-			e.popMoved()
-			if t := e.byInc[m.key.topic]; t != nil && !t.purgedDelayed(c.run.index, c.run.pos) {
-				order = e.matureRun(order, t, c.run, now)
+			dq.popMoved()
+			if t := dq.Topics.byInc[m.key.topic]; t != nil && !t.purgedDelayed(c.run.index, c.run.pos) {
+				order = dq.matureRun(order, t, c.run, now)
 			}
 			c.due, c.dirty = never, true
-			e.settleChange(m.key, c)
+			dq.settleChange(m.key, c)
 			continue
 		}
 		v, err := it.ValueAndErr()
 		if err != nil {
 			return fmt.Errorf("reading due messages: %w", err)
 		}
-		runs, err := e.runsOf(rowDue, at.topic, at.index, v)
+		runs, err := dq.runsOf(rowDue, at.topic, at.index, v)
 		if err != nil {
 			return err
 		}
-		if at.index >= e.index && !e.seeLaterRows {
-			return fmt.Errorf("due messages of entry %d in view of entry %d", at.index, e.index)
+		if at.index >= dq.index && !dq.seeLaterRows {
+			return fmt.Errorf("due messages of entry %d in view of entry %d", at.index, dq.index)
 		}
-		t := e.byInc[at.topic]
-		e.matured = at
+		t := dq.Topics.byInc[at.topic]
+		dq.matured = at
 		n := 0
 		for _, run := range runs {
 			if !byRow {
 				left -= int(run.count)
 			}
-			changes := e.changes.of[at.topic]
+			changes := dq.changes.of[at.topic]
 			if len(changes) == 0 && (t == nil || t.purgedDelayed(run.index, run.pos+run.count-1)) {
 				continue
 			}
 			// A purge may split a run. If the first message survived, the whole run did.
 			if len(changes) == 0 && !t.purgedDelayed(run.index, run.pos) {
-				order = e.matureRun(order, t, run, now)
+				order = dq.matureRun(order, t, run, now)
 				n += int(run.count)
 				continue
 			}
@@ -406,9 +405,9 @@ func (e *Engine) mature() (err error) {
 				one.pos, one.count, one.bytes = run.pos+k, 1, run.bytes/run.count
 				key := delayKey{at.topic, run.index, one.pos}
 				if c := changes[key]; c != nil {
-					e.settleChange(key, c)
+					dq.settleChange(key, c)
 				} else if t != nil && !t.purgedDelayed(one.index, one.pos) {
-					order = e.matureRun(order, t, one, now)
+					order = dq.matureRun(order, t, one, now)
 					n++
 				}
 			}
@@ -421,7 +420,7 @@ func (e *Engine) mature() (err error) {
 	if err := it.Error(); err != nil {
 		return fmt.Errorf("reading due messages: %w", err)
 	}
-	return e.placeMatured(order)
+	return dq.placeMatured(order)
 }
 
 func dueOf(key []byte) dueKey {
@@ -437,53 +436,53 @@ func (t *topic) purgedDelayed(index uint64, pos uint32) bool {
 }
 
 // settleChange drops the change record of a message that was cancelled or has matured, once the record is no longer needed.
-func (e *Engine) settleChange(k delayKey, c *delayChange) {
-	passed := !e.matured.before(dueKey{c.run.due, k.topic, k.index})
-	if c.due != never || !passed && e.level < levelTwo {
+func (dq *delayState) settleChange(k delayKey, c *delayChange) {
+	passed := !dq.matured.before(dueKey{c.run.due, k.topic, k.index})
+	if c.due != never || !passed && dq.level < feature.Level2 {
 		return
 	}
-	e.changes.remove(k)
+	dq.changes.remove(k)
 	if passed || c.stored {
-		e.removedChanges = append(e.removedChanges, k)
+		dq.removedChanges = append(dq.removedChanges, k)
 	}
 	if !passed {
-		e.settled.add(k, c.run.due)
+		dq.settled.add(k, c.run.due)
 	}
 }
 
 // dropChanges drops all change records of a deleted or purged topic, whose delayed messages will never be delivered.
-func (e *Engine) dropChanges(topic uint64) {
-	if e.level < levelTwo {
+func (dq *delayState) dropChanges(topic uint64) {
+	if dq.level < feature.Level2 {
 		return
 	}
-	delete(e.settled, topic)
-	for k := range e.changes.of[topic] { // map order does not affect the state
-		e.changes.remove(k)
-		e.removedChanges = append(e.removedChanges, k)
+	delete(dq.settled, topic)
+	for k := range dq.changes.of[topic] { // map order does not affect the state
+		dq.changes.remove(k)
+		dq.removedChanges = append(dq.removedChanges, k)
 	}
 }
 
 // mayChange reports whether the topic may reschedule another delayed message. A topic may use at most as much of the shared limit as
 // remains free for other topics.
-func (e *Engine) mayChange(topic uint64) bool {
-	if e.level < levelTwo {
-		return e.changes.n < e.changesMax
+func (dq *delayState) mayChange(topic uint64) bool {
+	if dq.level < feature.Level2 {
+		return dq.changes.n < dq.changesMax
 	}
-	return e.changes.n+len(e.changes.of[topic]) < 2*e.changesMax
+	return dq.changes.n+len(dq.changes.of[topic]) < 2*dq.changesMax
 }
 
 // matureRun adds due messages to the topic's reference block for this entry.
-func (e *Engine) matureRun(order []*topic, t *topic, run refRun, now int64) []*topic {
+func (dq *delayState) matureRun(order []*topic, t *topic, run refRun, now int64) []*topic {
 	t.delayed -= min(t.delayed, uint64(run.count))
 	t.dirty = true
 	if run.expiry() <= now {
-		for _, g := range t.byInc {
+		for _, g := range groupsOf(t).byInc {
 			g.lose(LostExpired, uint64(run.count))
 		}
 		return order
 	}
 	if t.maturing == nil {
-		t.maturing = &block{topic: t.inc, index: e.index, cluster: e.stamp.Cluster, wall: e.stamp.Wall}
+		t.maturing = &block{topic: t.inc, index: dq.index, cluster: dq.stamp.Cluster, wall: dq.stamp.Wall}
 		order = append(order, t)
 	}
 	t.maturing.addRefs(run)
@@ -505,33 +504,33 @@ func (b *block) addRefs(run refRun) {
 }
 
 // placeMatured appends the entry's reference blocks to their topics and writes their rows.
-func (e *Engine) placeMatured(order []*topic) error {
+func (dq *delayState) placeMatured(order []*topic) error {
 	if len(order) == 0 {
 		return nil
 	}
-	batch := e.db.NewBatch()
+	batch := dq.db.NewBatch()
 	defer func() { _ = batch.Close() }()
 	kept := recentEntry{}
 	for _, t := range order {
 		b := t.maturing
 		t.maturing = nil
-		id, ok := t.nextStreamID(uint64(e.stamp.Wall), uint64(b.count))
+		id, ok := t.nextStreamID(uint64(dq.stamp.Wall), uint64(b.count))
 		if !ok {
 			continue // the stream has run out of IDs
 		}
 		b.base, b.stream = t.next, id
-		e.putHeader(batch, b)
+		dq.Topics.putHeader(batch, b)
 		for i := range b.refs {
 			r := &b.refs[i]
-			row := append(e.rowBuf[:0], rowVersion)
-			row = binary.AppendUvarint(row, e.index)
+			row := append(dq.rowBuf[:0], rowVersion)
+			row = binary.AppendUvarint(row, dq.index)
 			row = binary.AppendUvarint(row, b.base+uint64(r.from))
 			row = binary.AppendUvarint(row, uint64(r.count))
-			e.put(batch, row, rowPlace, t.inc, r.index, uint64(r.pos))
+			dq.put(batch, row, rowPlace, t.inc, r.index, uint64(r.pos))
 		}
 		t.next += uint64(b.count)
 		t.last = b.streamOf(b.count - 1)
-		t.changed, t.dirty = e.index, true
+		t.changed, t.dirty = dq.index, true
 		for i := range b.refs {
 			for range b.refs[i].count {
 				t.noted(b.refs[i].expiry())
@@ -540,37 +539,37 @@ func (e *Engine) placeMatured(order []*topic) error {
 		t.recent = append(t.recent, b)
 		kept.blocks = append(kept.blocks, b)
 		kept.bytes += headerBytes(b)
-		e.published(t)
-		for _, g := range t.parked {
-			e.look(g)
+		noticePublish(dq.Groups, t)
+		for _, g := range groupsOf(t).parked {
+			dq.Groups.recheckWaiters(g)
 		}
-		if e.fx != nil {
-			e.fx.Appended = append(e.fx.Appended, t.name)
+		if dq.fx != nil {
+			dq.fx.Appended = append(dq.fx.Appended, t.name)
 		}
 	}
-	e.putExpiries(batch, kept.blocks, true)
+	dq.Topics.putExpiries(batch, kept.blocks, true)
 	if err := batch.Commit(pebble.NoSync); err != nil {
 		return fmt.Errorf("writing matured messages: %w", err)
 	}
-	e.recent = append(e.recent, kept)
-	e.recentBytes += kept.bytes
-	e.trimRecent()
+	dq.Topics.recent = append(dq.Topics.recent, kept)
+	dq.Topics.recentBytes += kept.bytes
+	dq.Topics.trimRecent()
 	return nil
 }
 
-// placeOf returns a delayed message's offset in the topic, if it has matured.
-func (e *Engine) placeOf(t *topic, id MessageID) (off uint64, ok bool, err error) {
-	if t.purgedDelayed(id.Index, id.Pos) || id.Index > e.index && !e.seeLaterRows {
+// maturedOffset returns a delayed message's offset in the topic, if it has matured.
+func (ts *topicState) maturedOffset(t *topic, id MessageID) (off uint64, ok bool, err error) {
+	if t.purgedDelayed(id.Index, id.Pos) || id.Index > ts.index && !ts.seeLaterRows {
 		return 0, false, nil
 	}
-	defer e.damaged(&err)
-	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: e.keys.key(rowPlace, t.inc, id.Index), UpperBound: e.keys.key(rowPlace, t.inc, id.Index+1)})
+	defer ts.recoverCorruption(&err)
+	it, err := ts.db.NewIter(&pebble.IterOptions{LowerBound: ts.key(rowPlace, t.inc, id.Index), UpperBound: ts.key(rowPlace, t.inc, id.Index+1)})
 	if err != nil {
 		return 0, false, fmt.Errorf("reading the offset of a delayed message: %w", err)
 	}
 	defer func() { _ = it.Close() }()
 	// Scan backwards: one entry's messages may mature in several steps, and rows of later steps may survive from before a crash.
-	for valid := it.SeekLT(e.keys.key(rowPlace, t.inc, id.Index, uint64(id.Pos)+1)); valid; valid = it.Prev() {
+	for valid := it.SeekLT(ts.key(rowPlace, t.inc, id.Index, uint64(id.Pos)+1)); valid; valid = it.Prev() {
 		pos, _ := keyPart(it.Key(), 2)
 		v, err := it.ValueAndErr()
 		if err != nil {
@@ -581,7 +580,7 @@ func (e *Engine) placeOf(t *topic, id MessageID) (off uint64, ok bool, err error
 			return 0, false, err
 		}
 		if uint64(id.Pos)-pos < count {
-			return base + uint64(id.Pos) - pos, index <= e.index || e.seeLaterRows, nil
+			return base + uint64(id.Pos) - pos, index <= ts.index || ts.seeLaterRows, nil
 		}
 	}
 	return 0, false, it.Error()
@@ -597,19 +596,19 @@ func parsePlace(row []byte) (index, base, count uint64, err error) {
 	return index, base, count, r.Err()
 }
 
-// waiting looks up a delayed message that has not matured, and returns a run of that one message and its current due time.
-func (e *Engine) waiting(t *topic, id MessageID) (run refRun, due int64, ok bool, err error) {
-	if id.Kind != KindDelayed || id.Shard != e.o.Shard || t.purgedDelayed(id.Index, id.Pos) {
+// findDelayed looks up a delayed message that has not matured, and returns a run of that one message and its current due time.
+func (dq *delayState) findDelayed(t *topic, id MessageID) (run refRun, due int64, ok bool, err error) {
+	if id.Kind != KindDelayed || id.Shard != dq.o.Shard || t.purgedDelayed(id.Index, id.Pos) {
 		return run, 0, false, nil
 	}
 	var runs []refRun
 	switch {
-	case e.applying && id.Index == e.index:
-		runs = e.stagedRuns(t)
-	case id.Index > e.index:
+	case dq.applying && id.Index == dq.index:
+		runs = dq.stagedRuns(t)
+	case id.Index > dq.index:
 		return run, 0, false, nil
 	default:
-		if runs, err = e.stagedBy(stagedEntry{t.inc, id.Index}); err != nil {
+		if runs, err = dq.stagedBy(stagedEntry{t.inc, id.Index}); err != nil {
 			return run, 0, false, err
 		}
 	}
@@ -621,22 +620,22 @@ func (e *Engine) waiting(t *topic, id MessageID) (run refRun, due int64, ok bool
 	run.bytes /= run.count
 	run.pos, run.count = id.Pos, 1
 	key := delayKey{t.inc, id.Index, id.Pos}
-	if c := e.changes.find(key); c != nil {
+	if c := dq.changes.find(key); c != nil {
 		return run, c.due, c.due != never, nil
 	}
-	if e.settled.has(key) || e.leaving.has(key) {
+	if dq.settled.has(key) || dq.leaving.has(key) {
 		return run, never, false, nil
 	}
-	return run, run.due, e.matured.before(dueKey{run.due, t.inc, id.Index}), nil
+	return run, run.due, dq.matured.before(dueKey{run.due, t.inc, id.Index}), nil
 }
 
 // stagedBy returns the delayed messages of an earlier entry, in position order. Apply caches the last result until the next
 // checkpoint, because a client that cancels one message of a batch often cancels the others too.
-func (e *Engine) stagedBy(x stagedEntry) ([]refRun, error) {
-	if e.asked == x {
-		return e.askedRuns, nil
+func (dq *delayState) stagedBy(x stagedEntry) ([]refRun, error) {
+	if dq.asked == x {
+		return dq.askedRuns, nil
 	}
-	v, closer, err := e.db.Get(e.keys.key(rowStagedIndex, x.topic, x.index))
+	v, closer, err := dq.db.Get(dq.key(rowStagedIndex, x.topic, x.index))
 	if errors.Is(err, pebble.ErrNotFound) {
 		return nil, nil
 	}
@@ -644,30 +643,30 @@ func (e *Engine) stagedBy(x stagedEntry) ([]refRun, error) {
 		return nil, fmt.Errorf("reading staged messages: %w", err)
 	}
 	runs, err := parseRuns(rowStagedIndex, x.index, v)
-	if err = errors.Join(err, closer.Close()); err == nil && e.applying {
-		e.asked, e.askedRuns = x, runs
+	if err = errors.Join(err, closer.Close()); err == nil && dq.applying {
+		dq.asked, dq.askedRuns = x, runs
 	}
 	return runs, err
 }
 
-func (e *Engine) applyDelayed(r *reader, res *Result) error {
+func (dq *delayState) applyDelayed(r *reader, res *Result) error {
 	topic, id, cancel, delay := r.Text(), r.messageID(), r.Flags(1) != 0, r.duration()
 	if r.Err() != nil {
 		res.Code = errs.BadRequest
 		return nil
 	}
-	now := e.stamp.Cluster
+	now := dq.stamp.Cluster
 	res.Code = errs.MessageNotFound
-	t := e.topics[topic]
+	t := dq.Topics.topics[topic]
 	if t == nil {
 		return nil
 	}
-	run, _, ok, err := e.waiting(t, id)
+	run, _, ok, err := dq.findDelayed(t, id)
 	if err != nil {
 		return err
 	}
 	if !ok {
-		b, i, err := e.byID(t, id)
+		b, i, err := dq.Topics.byID(t, id)
 		if err == nil && b != nil && b.expiry(i) > now {
 			res.Code = errs.Conflict
 		}
@@ -678,17 +677,17 @@ func (e *Engine) applyDelayed(r *reader, res *Result) error {
 	}
 	key := delayKey{t.inc, id.Index, id.Pos}
 	to := now + delay.Milliseconds()
-	c := e.changes.find(key)
+	c := dq.changes.find(key)
 	switch {
 	case !cancel && to > run.expiry():
 		res.Code = errs.BadRequest
 		return nil
-	case c == nil && (!cancel || e.level < levelTwo) && !e.mayChange(t.inc):
+	case c == nil && (!cancel || dq.level < feature.Level2) && !dq.mayChange(t.inc):
 		res.Code = errs.Overloaded
 		return nil
 	case c == nil:
 		c = &delayChange{run: run}
-		e.changes.add(key, c)
+		dq.changes.add(key, c)
 	}
 	res.Code = errs.OK
 	c.dirty, c.cancelled, c.due = true, cancel, to
@@ -696,18 +695,18 @@ func (e *Engine) applyDelayed(r *reader, res *Result) error {
 		c.due = never
 		t.delayed -= min(t.delayed, 1)
 		t.dirty = true
-		e.settleChange(key, c)
+		dq.settleChange(key, c)
 	} else {
-		e.pushMoved(movedItem{to, key})
+		dq.pushMoved(movedItem{to, key})
 	}
-	e.dirtRough.Add(128)
+	dq.dirtRough.Add(128)
 	return nil
 }
 
 // loadStaged loads a delayed message's payload into d from its Q row.
-func (e *Engine) loadStaged(d *Delivery) (ok bool, err error) {
-	defer e.damaged(&err)
-	v, closer, err := e.db.Get(e.keys.key(rowStaged, d.Receipt.Topic, d.ID.Index))
+func (ts *topicState) loadStaged(d *Delivery) (ok bool, err error) {
+	defer ts.recoverCorruption(&err)
+	v, closer, err := ts.db.Get(ts.key(rowStaged, d.Receipt.Topic, d.ID.Index))
 	if errors.Is(err, pebble.ErrNotFound) {
 		return false, nil
 	}
@@ -730,9 +729,9 @@ func (e *Engine) loadStaged(d *Delivery) (ok bool, err error) {
 		if r.Failed {
 			break
 		}
-		d.fill(&rec)
+		fillDelivery(d, &rec)
 		d.Body = append(make([]byte, 0, len(d.Body)), d.Body...)
-		d.fields = cloneFields(d.fields)
+		sourceOf(d).fields = cloneFields(sourceOf(d).fields)
 		return true, nil
 	}
 	return false, fmt.Errorf("engine: staged message %d of entry %d: %w", d.ID.Pos, d.ID.Index, errMalformed)

@@ -11,6 +11,10 @@ import (
 
 // delayState is the statePart for delayed messages. It tracks reschedules and cancellations since their rows were written.
 type delayState struct {
+	*storeState
+	Topics *topicState
+	Groups *groupState
+
 	// changes holds the rescheduled messages, and moved is a heap of them by due time. settled holds the messages that the next
 	// checkpoint removes from the rows; leaving holds those that the running checkpoint is removing, and is read-only.
 	changes          delayChanges
@@ -21,22 +25,32 @@ type delayState struct {
 	asked     stagedEntry
 	askedRuns []refRun
 	// delayNext is a lower bound on the next due time. It is 0 after loading, until mature computes it.
-	delayNext int64
+	delayNext  int64
+	staging    []*topic // the topics that the entry being applied has added delayed messages to
+	changesMax int      // limits.DelayedChangesMax, except in tests
+
+	// stagedRowCount is the number of delayed-payload rows at the last count, and stagedDeleted the number deleted since. stagedPurged is
+	// set after a range deletion. cpMu guards all three.
+	stagedRowCount, stagedDeleted uint64
+	stagedPurged                  bool
 }
 
-func (d *delayState) reset() { *d = delayState{delayNext: never} }
-
-func (d *delayState) load(scan scanFunc) error {
-	d.delayNext = 0
-	return scan(rowChange, d.loadChange)
+func (dq *delayState) Reset() {
+	dq.changes, dq.removedChanges, dq.moved, dq.settled, dq.leaving = delayChanges{}, nil, nil, nil, nil
+	dq.asked, dq.askedRuns, dq.delayNext = stagedEntry{}, nil, never
 }
 
-func (d *delayState) save(w *checkpointWriter) {
-	for _, k := range d.removedChanges {
+func (dq *delayState) Load(scan scanFunc) error {
+	dq.delayNext = 0
+	return scan(rowChange, dq.loadChange)
+}
+
+func (dq *delayState) Save(w *checkpointWriter) {
+	for _, k := range dq.removedChanges {
 		w.delete(rowChange, k.topic, k.index, uint64(k.pos))
 	}
-	d.removedChanges = nil
-	for _, changes := range d.changes.of {
+	dq.removedChanges = nil
+	for _, changes := range dq.changes.of {
 		for k, c := range changes { // the keys differ, so their order in the batch does not matter
 			if c.dirty {
 				c.dirty, c.stored = false, true
@@ -162,13 +176,13 @@ func (s settledDelays) without(topic uint64, runs []refRun) []refRun {
 }
 
 // runsOf parses a row of delayed messages and filters out those that a checkpoint has yet to remove.
-func (d *delayState) runsOf(kind byte, topic, index uint64, row []byte) ([]refRun, error) {
+func (dq *delayState) runsOf(kind byte, topic, index uint64, row []byte) ([]refRun, error) {
 	runs, err := parseRuns(kind, index, row)
-	return d.leaving.without(topic, d.settled.without(topic, runs)), err
+	return dq.leaving.without(topic, dq.settled.without(topic, runs)), err
 }
 
-func (d *delayState) pushMoved(m movedItem) {
-	s := append(d.moved, m)
+func (dq *delayState) pushMoved(m movedItem) {
+	s := append(dq.moved, m)
 	for i := len(s) - 1; i > 0; {
 		p := (i - 1) / 2
 		if !s[i].before(s[p]) {
@@ -177,22 +191,22 @@ func (d *delayState) pushMoved(m movedItem) {
 		s[i], s[p] = s[p], s[i]
 		i = p
 	}
-	d.moved = s
-	d.delayNext = min(d.delayNext, m.due)
-	if len(d.moved) > 2*d.changes.n+64 { // most items are stale, because their messages were rescheduled again: rebuild the heap
-		d.moved = d.moved[:0]
-		for _, changes := range d.changes.of {
+	dq.moved = s
+	dq.delayNext = min(dq.delayNext, m.due)
+	if len(dq.moved) > 2*dq.changes.n+64 { // most items are stale, because their messages were rescheduled again: rebuild the heap
+		dq.moved = dq.moved[:0]
+		for _, changes := range dq.changes.of {
 			for k, c := range changes {
 				if c.due != never {
-					d.pushMoved(movedItem{c.due, k})
+					dq.pushMoved(movedItem{c.due, k})
 				}
 			}
 		}
 	}
 }
 
-func (d *delayState) popMoved() {
-	s := d.moved
+func (dq *delayState) popMoved() {
+	s := dq.moved
 	n := len(s) - 1
 	s[0] = s[n]
 	s = s[:n]
@@ -210,17 +224,17 @@ func (d *delayState) popMoved() {
 		s[i], s[c] = s[c], s[i]
 		i = c
 	}
-	d.moved = s
+	dq.moved = s
 }
 
 // firstMoved returns the rescheduled message that is due first, dropping stale heap items.
-func (d *delayState) firstMoved() (movedItem, *delayChange) {
-	for len(d.moved) > 0 {
-		m := d.moved[0]
-		if c := d.changes.find(m.key); c != nil && c.due == m.due {
+func (dq *delayState) firstMoved() (movedItem, *delayChange) {
+	for len(dq.moved) > 0 {
+		m := dq.moved[0]
+		if c := dq.changes.find(m.key); c != nil && c.due == m.due {
 			return m, c
 		}
-		d.popMoved()
+		dq.popMoved()
 	}
 	return movedItem{}, nil
 }
@@ -249,7 +263,7 @@ func parseChange(k delayKey, row []byte) (*delayChange, error) {
 	return c, r.Err()
 }
 
-func (d *delayState) loadChange(key, row []byte) error {
+func (dq *delayState) loadChange(key, row []byte) error {
 	topic, _ := keyPart(key, 0)
 	index, _ := keyPart(key, 1)
 	pos, ok := keyPart(key, 2)
@@ -261,22 +275,22 @@ func (d *delayState) loadChange(key, row []byte) error {
 	if err != nil {
 		return err
 	}
-	d.changes.add(k, c)
+	dq.changes.add(k, c)
 	if c.due != never {
-		d.pushMoved(movedItem{c.due, k})
+		dq.pushMoved(movedItem{c.due, k})
 	}
 	return nil
 }
 
-// appendHash appends the canonical form of the change records for the state hash.
-func (d *delayState) appendHash(b []byte) []byte {
-	keys := d.changes.keys()
+// AppendHash appends the canonical form of the change records for the state hash.
+func (dq *delayState) AppendHash(b []byte) []byte {
+	keys := dq.changes.keys()
 	b = binary.AppendUvarint(b, uint64(len(keys)))
 	for _, k := range keys {
 		for _, v := range []uint64{k.topic, k.index, uint64(k.pos)} {
 			b = binary.AppendUvarint(b, v)
 		}
-		b = codec.AppendBytes(b, d.changes.find(k).appendRow(nil))
+		b = codec.AppendBytes(b, dq.changes.find(k).appendRow(nil))
 	}
 	return b
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testenv"
 )
@@ -55,8 +56,8 @@ func TestDelaysWithoutCheckpoints(t *testing.T) {
 					cmds = append(cmds, &TopicDelete{Topic: topic})
 				case n == 2:
 					cmds = append(cmds, &StreamTrim{Key: topic, Trim: Trim{By: TrimMaxLen}})
-				case n == 3 && l.e.Level() < levelMax:
-					cmds = append(cmds, &Level{Level: levelMax})
+				case n == 3 && l.e.Level() < feature.Max:
+					cmds = append(cmds, &Level{Level: feature.Max})
 				case n < 16:
 					p := &Publish{Topic: topic, Messages: make([]NewMessage, 1+r.IntN([]int{3, 700}[r.IntN(2)]))}
 					delay := time.Duration(1+r.IntN(3)) * time.Second
@@ -105,7 +106,7 @@ func TestCancelledOneByOne(t *testing.T) {
 	for i := range p.Messages {
 		p.Messages[i].Delay = time.Duration(many-i) * time.Second
 	}
-	published := l.apply(&Init{ClusterID: "c", Secret: []byte("s"), Level: levelMax}, p)[1].Published
+	published := l.apply(&Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Max}, p)[1].Published
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	for i := range many / 2 {
@@ -124,5 +125,5 @@ func TestCancelledOneByOne(t *testing.T) {
 	for range many/limits.MaturePerEntryMax + 1 {
 		l.do(&Tick{})
 	}
-	want(t, "left", l.e.topics["t"].next, many/2)
+	want(t, "left", l.e.shard.Topics.topics["t"].next, many/2)
 }

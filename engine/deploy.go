@@ -162,21 +162,21 @@ func (b *block) parseDeps(r *reader) {
 }
 
 // putPostings writes the rows that index a block by deployment.
-func (e *Engine) putPostings(batch *pebble.Batch, b *block, deps []uint64) {
+func (ts *topicState) putPostings(batch *pebble.Batch, b *block, deps []uint64) {
 	last := uint64(0)
 	if b.lastExpiry != never {
 		last = uint64(b.lastExpiry)
 	}
 	for _, d := range deps {
-		row := append(e.rowBuf[:0], rowVersion)
+		row := append(ts.rowBuf[:0], rowVersion)
 		row = binary.AppendUvarint(row, b.index)
-		e.put(batch, binary.AppendUvarint(row, last), rowPosting, b.topic, d, b.base)
+		ts.put(batch, binary.AppendUvarint(row, last), rowPosting, b.topic, d, b.base)
 	}
 }
 
 // nextOf returns the deployment's first message at or after off that is live at now, or a nil block.
-func (e *Engine) nextOf(t *topic, dep, off uint64, now int64) (found *block, at uint32, err error) {
-	defer e.damaged(&err)
+func (ts *topicState) nextOf(t *topic, dep, off uint64, now int64) (found *block, at uint32, err error) {
+	defer ts.recoverCorruption(&err)
 	off = max(off, t.gone, t.first)
 	bound := t.next
 	if t.open != nil {
@@ -196,12 +196,12 @@ func (e *Engine) nextOf(t *topic, dep, off uint64, now int64) (found *block, at 
 		return 0, false
 	}
 	if off < bound {
-		it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: e.keys.key(rowPosting, t.inc, dep), UpperBound: e.keys.key(rowPosting, t.inc, dep, bound)})
+		it, err := ts.db.NewIter(&pebble.IterOptions{LowerBound: ts.key(rowPosting, t.inc, dep), UpperBound: ts.key(rowPosting, t.inc, dep, bound)})
 		if err != nil {
 			return nil, 0, fmt.Errorf("reading postings: %w", err)
 		}
 		defer func() { _ = it.Close() }()
-		valid := it.SeekLT(e.keys.key(rowPosting, t.inc, dep, off+1))
+		valid := it.SeekLT(ts.key(rowPosting, t.inc, dep, off+1))
 		if !valid && it.Error() == nil {
 			valid = it.First()
 		}
@@ -223,7 +223,7 @@ func (e *Engine) nextOf(t *topic, dep, off uint64, now int64) (found *block, at 
 			if last != 0 && last <= now {
 				continue
 			}
-			b, err := e.blockFor(t, base)
+			b, err := ts.blockFor(t, base)
 			if err != nil {
 				return nil, 0, err
 			}
@@ -278,15 +278,15 @@ func (g *group) unread(dep, off uint64) (from, to uint64, after StreamID) {
 // reaches reports whether a message that no cursor has passed has a stream ID above the group's position, and so is deliverable.
 func (g *group) reaches(b *block, i uint32) bool {
 	_, _, after := g.unread(b.dep(i), b.base+uint64(i))
-	return after.less(b.streamOf(i))
+	return less(after, b.streamOf(i))
 }
 
 // unreadOf returns the deployment's first live message at or after off that no cursor has passed, or a nil block. It also returns the
 // stream ID that the message must exceed to be deliverable. The group may already have received the message by ID.
-func (e *Engine) unreadOf(g *group, dep, off uint64, now int64) (*block, uint32, StreamID, error) {
+func (gs *groupState) unreadOf(g *group, dep, off uint64, now int64) (*block, uint32, StreamID, error) {
 	for {
 		from, to, after := g.unread(dep, off)
-		b, i, err := e.nextOf(g.topic, dep, from, now)
+		b, i, err := gs.Topics.nextOf(g.topic, dep, from, now)
 		if err != nil || b == nil {
 			return nil, 0, after, err
 		}
@@ -341,12 +341,12 @@ const looksMax = 1000
 
 // partition returns the group's state for a deployment, creating it if needed, or the error code that prevents that. The group must be
 // folded.
-func (e *Engine) partition(g *group, dep uint64) (*partition, errs.Code, error) {
+func (gs *groupState) partition(g *group, dep uint64) (*partition, errs.Code, error) {
 	if p := g.parts[dep]; p != nil {
 		return p, errs.OK, nil
 	}
 	if len(g.parts) >= 64 {
-		if err := e.forgetParts(g); err != nil {
+		if err := gs.forgetParts(g); err != nil {
 			return nil, errs.OK, err
 		}
 	}
@@ -402,8 +402,8 @@ func (g *group) pass(dep uint64, p *partition, next uint64) {
 }
 
 // passGone advances a deployment's cursor to its first live message and returns that message, or a nil block.
-func (e *Engine) passGone(g *group, dep uint64, p *partition) (*block, uint32, error) {
-	b, i, _, err := e.unreadOf(g, dep, 0, e.stamp.Cluster)
+func (gs *groupState) passGone(g *group, dep uint64, p *partition) (*block, uint32, error) {
+	b, i, _, err := gs.unreadOf(g, dep, 0, gs.stamp.Cluster)
 	switch {
 	case err != nil:
 	case b != nil:
@@ -421,7 +421,7 @@ const spansMax = 64
 
 // exclude applies the excluded deployments of s, before s becomes the group's settings. A newly excluded deployment gets an endless
 // span from the cursor, and the span of one that is no longer excluded ends at the cursor.
-func (e *Engine) exclude(g *group, s *GroupSettings) (errs.Code, error) {
+func (gs *groupState) exclude(g *group, s *GroupSettings) (errs.Code, error) {
 	wanted := make(map[uint64]bool, len(s.ExcludeDeployments))
 	for _, name := range s.ExcludeDeployments {
 		wanted[deployment(name)] = true
@@ -435,11 +435,11 @@ func (e *Engine) exclude(g *group, s *GroupSettings) (errs.Code, error) {
 		if len(p.open) == 0 {
 			continue
 		}
-		if _, _, err := e.passGone(g, dep, p); err != nil {
+		if _, _, err := gs.passGone(g, dep, p); err != nil {
 			return errs.OK, err
 		}
 	}
-	if err := e.forgetParts(g); err != nil {
+	if err := gs.forgetParts(g); err != nil {
 		return errs.OK, err
 	}
 	added := 0
@@ -509,11 +509,11 @@ func (g *group) countBehind() {
 }
 
 // forgetParts drops redundant deployment cursors: those with no live message between the group's cursor and themselves.
-func (e *Engine) forgetParts(g *group) error {
+func (gs *groupState) forgetParts(g *group) error {
 	if len(g.parts) == 0 {
 		return nil
 	}
-	b, i, err := e.firstLive(g.topic, nil, g.next, e.stamp.Cluster, false)
+	b, i, err := gs.Topics.firstLive(g.topic, nil, g.next, gs.stamp.Cluster, false)
 	if err != nil {
 		return err
 	}
@@ -540,7 +540,7 @@ func (g *group) appendParts(b []byte) []byte {
 		for _, s := range p.open {
 			b = binary.AppendUvarint(b, s.from)
 			b = binary.AppendUvarint(b, s.to)
-			b = s.after.append(b)
+			b = appendStreamID(b, s.after)
 		}
 	}
 	return b
@@ -571,24 +571,24 @@ func (g *group) parseParts(r *reader) {
 }
 
 // readyOf counts a deployment's undelivered messages in the group. It reads a bounded number of blocks and extrapolates over the rest.
-func (e *Engine) readyOf(g *group, dep uint64, now int64) (count uint64, err error) {
+func readyOf(gs *groupState, g *group, dep uint64, now int64) (count uint64, err error) {
 	off, first := uint64(0), uint64(endless)
 	for range 2 * looksMax {
-		b, i, after, err := e.unreadOf(g, dep, off, now)
+		b, i, after, err := gs.unreadOf(g, dep, off, now)
 		if err != nil || b == nil {
 			return count, err
 		}
 		first = min(first, b.base+uint64(i))
 		for ; i < b.count; i++ {
 			at := b.base + uint64(i)
-			if b.dep(i) == dep && b.expiry(i) > now && !g.topic.removed(at) && !g.passed(at, dep) && g.find(at) == nil && after.less(b.streamOf(i)) {
+			if b.dep(i) == dep && b.expiry(i) > now && !g.topic.removed(at) && !g.passed(at, dep) && g.find(at) == nil && less(after, b.streamOf(i)) {
 				count++
 			}
 		}
 		off = b.end()
 	}
 	rest := sort.Search(int(g.topic.next-off), func(n int) bool {
-		b, _, _, failed := e.unreadOf(g, dep, off+uint64(n), now)
+		b, _, _, failed := gs.unreadOf(g, dep, off+uint64(n), now)
 		err = errors.Join(err, failed)
 		return b == nil
 	})
@@ -597,7 +597,7 @@ func (e *Engine) readyOf(g *group, dep uint64, now int64) (count uint64, err err
 
 // readyOfAll counts the group's undelivered messages in all deployments and returns the first one's offset. For each deployment with
 // spans it reads a bounded number of blocks below the group's cursor.
-func (e *Engine) readyOfAll(g *group, now int64) (count, first uint64, err error) {
+func readyOfAll(gs *groupState, g *group, now int64) (count, first uint64, err error) {
 	t := g.topic
 	first = endless
 	note := func(off uint64, n uint64) {
@@ -607,7 +607,7 @@ func (e *Engine) readyOfAll(g *group, now int64) (count, first uint64, err error
 	for _, dep := range sortedKeys(g.parts) {
 		p := g.parts[dep]
 		for off, looks := uint64(0), 2*looksMax; len(p.open) > 0 && looks > 0; looks-- {
-			b, i, after, err := e.unreadOf(g, dep, off, now)
+			b, i, after, err := gs.unreadOf(g, dep, off, now)
 			if err != nil {
 				return 0, 0, err
 			}
@@ -616,13 +616,13 @@ func (e *Engine) readyOfAll(g *group, now int64) (count, first uint64, err error
 			}
 			for off = b.base + uint64(i); off < min(b.end(), g.next); off++ {
 				i := uint32(off - b.base)
-				if b.dep(i) == dep && b.expiry(i) > now && !t.removed(off) && p.keeps(off) && g.find(off) == nil && after.less(b.streamOf(i)) {
+				if b.dep(i) == dep && b.expiry(i) > now && !t.removed(off) && p.keeps(off) && g.find(off) == nil && less(after, b.streamOf(i)) {
 					note(off, 1)
 				}
 			}
 		}
 	}
-	n, at, err := e.backlog(g, 2*looksMax, now)
+	n, at, err := countBacklog(gs.Topics, g, 2*looksMax, now)
 	note(at, n)
 	return count, first, err
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/memfs"
 )
@@ -69,7 +70,7 @@ func TestDeploymentsForgotten(t *testing.T) {
 		}
 		l.pass(10 * time.Second)
 	}
-	if g := l.e.topics["t"].groups["g"]; len(g.parts) > 80 || g.live > 10 || g.ahead != 0 {
+	if g := groupsOf(l.e.shard.Topics.topics["t"]).groups["g"]; len(g.parts) > 80 || g.live > 10 || g.ahead != 0 {
 		t.Errorf("%d cursors, %d entries, %d ahead", len(g.parts), g.live, g.ahead)
 	}
 }
@@ -87,7 +88,7 @@ func TestDeploymentAcknowledged(t *testing.T) {
 		}
 		l.apply(c)
 	}
-	if g := l.e.topics["t"].groups["g"]; g.live != 0 || g.acked != 100 {
+	if g := groupsOf(l.e.shard.Topics.topics["t"]).groups["g"]; g.live != 0 || g.acked != 100 {
 		t.Errorf("%d entries are left of %d acknowledged", g.live, g.acked)
 	}
 	if r := l.apply(&Receive{Topic: "t", Group: "g", Max: 10, Visibility: time.Hour})[0]; len(r.Deliveries) != 0 {
@@ -123,7 +124,7 @@ func TestDeploymentLeavesNoBacklog(t *testing.T) {
 	for _, excluded := range []string{"", "x"} { // by receives without a deployment
 		l := openTest(t, Options{})
 		defer l.close()
-		l.do(&Level{Level: levelTwo})
+		l.do(&Level{Level: feature.Level2})
 		s := &GroupSettings{}
 		if excluded != "" {
 			s.ExcludeDeployments = []string{excluded}
@@ -203,7 +204,7 @@ func TestDeploymentBehind(t *testing.T) {
 			t.Errorf("behind %d messages, a receive that looks at them gives %+v", before, over)
 		}
 		// What the publishes have left to do in the background would count otherwise.
-		if err := f.e.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false); err != nil {
+		if err := f.e.shard.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false); err != nil {
 			t.Fatal(err)
 		}
 		runtime.GC()
@@ -298,7 +299,7 @@ func TestWaitsAreForgotten(t *testing.T) {
 	for i := range 50 {
 		park(fmt.Sprint("dpl", i))
 	}
-	if n := len(l.e.topics["t"].groups["g"].waits); n > waitsKept+1 {
+	if n := len(groupsOf(l.e.shard.Topics.topics["t"]).groups["g"].waits); n > waitsKept+1 {
 		t.Errorf("%d deployments are looked for", n)
 	}
 	waits[GroupRef{Topic: "t", Group: "g", Deployment: "dpl49"}] = true

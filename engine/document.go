@@ -31,7 +31,7 @@ func validName(name []byte, limit int) bool {
 	return len(name) > 0 && len(name) <= limit && utf8.Valid(name) && !slices.Contains(name, 0)
 }
 
-func (e *Engine) applyDocument(r *reader, res *Result) {
+func (dt *documentState) applyDocument(r *reader, res *Result) {
 	f := r.Flags(2)
 	ifAbsent, remove := f&1 != 0, f&2 != 0
 	table, key, revision, value := r.Bytes(), r.Bytes(), r.Uvarint(), r.Bytes()
@@ -46,7 +46,7 @@ func (e *Engine) applyDocument(r *reader, res *Result) {
 		res.Code = errs.MessageTooLarge
 		return
 	}
-	t := e.documents[string(table)]
+	t := dt.documents[string(table)]
 	var d *document
 	if t != nil {
 		d = t.docs[string(key)]
@@ -58,28 +58,28 @@ func (e *Engine) applyDocument(r *reader, res *Result) {
 	case d == nil && revision != 0, d != nil && (ifAbsent || revision != 0 && revision != d.revision):
 		res.Code = errs.Conflict
 		return
-	case d == nil && t != nil && len(t.docs) >= limits.DocumentsPerTableMax, t == nil && len(e.documents) >= limits.DocumentTablesMax:
+	case d == nil && t != nil && len(t.docs) >= limits.DocumentsPerTableMax, t == nil && len(dt.documents) >= limits.DocumentTablesMax:
 		res.Code = errs.Overloaded
 		return
 	}
 	if remove {
 		delete(t.docs, string(key))
-		e.removedDocuments = append(e.removedDocuments, documentName{string(table), string(key)})
+		dt.removedDocuments = append(dt.removedDocuments, documentName{string(table), string(key)})
 		if len(t.docs) == 0 {
-			delete(e.documents, string(table))
+			delete(dt.documents, string(table))
 		}
 	} else {
 		if t == nil {
 			t = &documentTable{docs: make(map[string]*document)}
-			e.documents[string(table)] = t
+			dt.documents[string(table)] = t
 		}
 		// Copy the value so that it does not pin the entry, which may be large.
-		t.docs[string(key)] = &document{value: slices.Clone(value), revision: e.index, dirty: true}
-		res.Revision = e.index
+		t.docs[string(key)] = &document{value: slices.Clone(value), revision: dt.index, dirty: true}
+		res.Revision = dt.index
 	}
-	e.dirtRough.Add(int64(len(key) + len(value) + 64))
-	if e.fx != nil && !slices.Contains(e.fx.Documents, string(table)) {
-		e.fx.Documents = append(e.fx.Documents, string(table))
+	dt.dirtRough.Add(int64(len(key) + len(value) + 64))
+	if dt.fx != nil && !slices.Contains(dt.fx.Documents, string(table)) {
+		dt.fx.Documents = append(dt.fx.Documents, string(table))
 	}
 }
 
@@ -120,22 +120,25 @@ func splitDocumentKey(row []byte) (table, key string, ok bool) {
 
 // documentState is the statePart of the documents.
 type documentState struct {
+	*storeState
 	// documents holds the replicated configuration tables by name.
 	documents        map[string]*documentTable
 	removedDocuments []documentName
 }
 
-func (s *documentState) reset() { *s = documentState{documents: make(map[string]*documentTable)} }
+func (dt *documentState) Reset() {
+	dt.documents, dt.removedDocuments = make(map[string]*documentTable), nil
+}
 
-func (s *documentState) load(scan scanFunc) error { return scan(rowDocument, s.loadDocument) }
+func (dt *documentState) Load(scan scanFunc) error { return scan(rowDocument, dt.loadDocument) }
 
-func (s *documentState) save(w *checkpointWriter) {
-	for _, n := range s.removedDocuments {
+func (dt *documentState) Save(w *checkpointWriter) {
+	for _, n := range dt.removedDocuments {
 		_ = w.batch.Delete(w.keys.documentKey(n.table, n.key), nil) // deletions come first, because the name may have been reused
 	}
-	s.removedDocuments = nil
-	for _, table := range sortedKeys(s.documents) {
-		t := s.documents[table]
+	dt.removedDocuments = nil
+	for _, table := range sortedKeys(dt.documents) {
+		t := dt.documents[table]
 		for _, key := range sortedKeys(t.docs) {
 			if d := t.docs[key]; d.dirty {
 				d.dirty = false
@@ -146,7 +149,7 @@ func (s *documentState) save(w *checkpointWriter) {
 }
 
 // loadDocument takes a stored row into memory.
-func (s *documentState) loadDocument(rowKey, row []byte) error {
+func (dt *documentState) loadDocument(rowKey, row []byte) error {
 	table, key, ok := splitDocumentKey(rowKey)
 	if !ok {
 		return errMalformed
@@ -155,19 +158,19 @@ func (s *documentState) loadDocument(rowKey, row []byte) error {
 	if err != nil {
 		return err
 	}
-	t := s.documents[table]
+	t := dt.documents[table]
 	if t == nil {
 		t = &documentTable{docs: make(map[string]*document)}
-		s.documents[table] = t
+		dt.documents[table] = t
 	}
 	t.docs[key] = d
 	return nil
 }
 
-// appendHash appends the canonical form of the documents for the state hash.
-func (s *documentState) appendHash(b []byte) []byte {
-	for _, table := range sortedKeys(s.documents) {
-		t := s.documents[table]
+// AppendHash appends the canonical form of the documents for the state hash.
+func (dt *documentState) AppendHash(b []byte) []byte {
+	for _, table := range sortedKeys(dt.documents) {
+		t := dt.documents[table]
 		for _, key := range sortedKeys(t.docs) {
 			b = codec.AppendBytes(b, table)
 			b = codec.AppendBytes(b, key)
@@ -178,9 +181,9 @@ func (s *documentState) appendHash(b []byte) []byte {
 }
 
 // queryDocuments answers QueryDocuments.
-func (s *documentState) queryDocuments(q *Query, limit int) Answer {
+func (dt *documentState) queryDocuments(q *Query, limit int) Answer {
 	var a Answer
-	t := s.documents[q.Table]
+	t := dt.documents[q.Table]
 	if t == nil {
 		return a
 	}

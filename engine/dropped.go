@@ -3,6 +3,7 @@ package engine
 import (
 	"slices"
 
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -18,79 +19,79 @@ type doneNote struct {
 	off   uint64
 }
 
-// noteDone queues a message that the group has finished with, for dropDone to check at the end of the entry.
-func (e *Engine) noteDone(g *group, off uint64) {
+// noteAcknowledged queues a message that the group has finished with, for dropAcknowledged to check at the end of the entry.
+func (gs *groupState) noteAcknowledged(g *group, off uint64) {
 	if g.topic.settings.DropAcknowledged {
-		e.done = append(e.done, doneNote{g.topic, off})
+		gs.done = append(gs.done, doneNote{g.topic, off})
 	}
 }
 
-// catchUp schedules a scan of the topic's head at the end of this entry, and of later ones until it is complete.
-func (e *Engine) catchUp(t *topic) {
+// scheduleDrop schedules a scan of the topic's head at the end of this entry, and of later ones until it is complete.
+func (ts *topicState) scheduleDrop(t *topic) {
 	if t.settings.DropAcknowledged {
-		e.setCatching(t, true)
+		ts.setDropping(t, true)
 	}
 }
 
-func (e *Engine) setCatching(t *topic, on bool) {
+func (ts *topicState) setDropping(t *topic, on bool) {
 	if t.catching == on {
 		return
 	}
 	t.catching, t.dirty = on, true
 	if on {
-		e.catching[t.inc] = true
+		ts.catching[t.inc] = true
 	} else {
-		delete(e.catching, t.inc)
+		delete(ts.catching, t.inc)
 	}
 }
 
-// dropDone removes the messages that all groups have finished with, among those queued by noteDone and catchUp.
-func (e *Engine) dropDone() error {
-	if len(e.done) == 0 && len(e.catching) == 0 {
+// dropAcknowledged removes the messages that all groups have finished with, among those queued by noteAcknowledged and scheduleDrop.
+func (gs *groupState) dropAcknowledged() error {
+	if len(gs.done) == 0 && len(gs.Topics.catching) == 0 {
 		return nil
 	}
-	now := e.stamp.Cluster
+	now := gs.stamp.Cluster
 	left := limits.DropPerEntryMax
 	head := func(t *topic) error {
-		if e.level < levelTwo {
+		if gs.level < feature.Level2 {
 			left = limits.DropPerEntryMax
 		}
-		return e.dropHead(t, &left)
+		return gs.dropHead(t, &left)
 	}
 	var b *block
-	for k := range e.done {
-		t, off := e.done[k].topic, e.done[k].off
-		if e.byInc[t.inc] != t || !t.settings.DropAcknowledged {
+	for k := range gs.done {
+		t, off := gs.done[k].topic, gs.done[k].off
+		if gs.Topics.byInc[t.inc] != t || !t.settings.DropAcknowledged {
 			continue
 		}
 		if !t.removed(off) {
 			if b == nil || b.topic != t.inc || off < b.base || off >= b.end() {
 				var err error
-				if b, err = e.blockFor(t, off); err != nil {
+				if b, err = gs.Topics.blockFor(t, off); err != nil {
 					return err
 				}
 			}
-			if b != nil && off >= b.base && b.expiry(uint32(off-b.base)) > now && !t.needed(b, uint32(off-b.base), now) {
-				if err := e.remove(t, b, off); err != nil {
+			if b != nil && off >= b.base && b.expiry(uint32(off-b.base)) > now && !needed(t, b, uint32(off-b.base), now) {
+				if err := gs.remove(t, b, off); err != nil {
 					return err
 				}
 			}
 		}
-		if k+1 == len(e.done) || e.done[k+1].topic != t {
+		if k+1 == len(gs.done) || gs.done[k+1].topic != t {
 			if err := head(t); err != nil {
 				return err
 			}
 		}
 	}
-	turn := sortedKeys(e.catching)
-	if e.level >= levelTwo && len(turn) > 0 {
+	turn := sortedKeys(gs.Topics.catching)
+	if gs.level >= feature.Level2 && len(turn) > 0 {
 		// Rotate the starting topic, so that a busy topic cannot starve the others.
-		k := int(e.index % uint64(len(turn)))
+		k := int(gs.index % uint64(len(turn)))
 		turn = slices.Concat(turn[k:], turn[:k])
 		turn = turn[:min(len(turn), left)]
 	}
 	for _, inc := range turn {
-		if err := head(e.byInc[inc]); err != nil {
+		if err := head(gs.Topics.byInc[inc]); err != nil {
 			return err
 		}
 	}
@@ -98,18 +99,18 @@ func (e *Engine) dropDone() error {
 }
 
 // dropHead removes up to *left messages from the head of the topic, stopping at the first that a group still needs.
-func (e *Engine) dropHead(t *topic, left *int) error {
-	now := e.stamp.Cluster
-	if len(t.byInc) == 0 {
-		e.setCatching(t, false)
+func (gs *groupState) dropHead(t *topic, left *int) error {
+	now := gs.stamp.Cluster
+	if len(groupsOf(t).byInc) == 0 {
+		gs.Topics.setDropping(t, false)
 		return nil
 	}
-	kept := e.firstKept(t)
+	kept := gs.firstKept(t)
 	var b *block
 	for ; ; *left-- {
 		var i uint32
 		var err error
-		if b, i, err = e.firstLive(t, b, 0, now, true); err != nil {
+		if b, i, err = gs.Topics.firstLive(t, b, 0, now, true); err != nil {
 			return err
 		}
 		off := t.next
@@ -117,15 +118,15 @@ func (e *Engine) dropHead(t *topic, left *int) error {
 			off = b.base + uint64(i)
 		}
 		t.removeBelow(min(off, kept))
-		if b == nil || t.needed(b, i, now) {
-			e.setCatching(t, false)
+		if b == nil || needed(t, b, i, now) {
+			gs.Topics.setDropping(t, false)
 			return nil
 		}
 		if *left == 0 {
-			e.setCatching(t, true)
+			gs.Topics.setDropping(t, true)
 			return nil
 		}
-		if err := e.remove(t, b, off); err != nil {
+		if err := gs.remove(t, b, off); err != nil {
 			return err
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/feature"
 )
 
 // entryVersion is the first byte of every entry this release writes.
@@ -83,7 +84,7 @@ func parseEntryHead(r *reader) (entryHead, error) {
 		return h, &UnknownError{What: "entry version", Value: uint64(v)}
 	}
 	level := r.UpTo(1<<32 - 1)
-	if !r.Failed && level > levelMax {
+	if !r.Failed && level > feature.Max {
 		return h, &UnknownError{What: "feature level", Value: level}
 	}
 	h.level = uint32(level)

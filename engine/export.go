@@ -28,55 +28,54 @@ type ExportFile struct {
 	Size int64
 }
 
-func (e *Engine) exportDir() string { return e.o.FS.PathJoin(e.o.Dir, exportPrefix+"000001") }
-func (e *Engine) backupDir() string { return e.o.FS.PathJoin(e.o.Dir, exportPrefix+"000002") }
+func (st *storeState) exportDir() string { return st.o.FS.PathJoin(st.o.Dir, exportPrefix+"000001") }
+func (st *storeState) backupDir() string { return st.o.FS.PathJoin(st.o.Dir, exportPrefix+"000002") }
 
 // exporting reports whether a snapshot or a backup holds hard links to the packs.
-func (e *Engine) exporting() bool {
-	return slices.ContainsFunc([]string{e.exportDir(), e.backupDir()}, func(dir string) bool {
-		_, err := e.o.FS.Stat(dir)
+func (st *storeState) exporting() bool {
+	return slices.ContainsFunc([]string{st.exportDir(), st.backupDir()}, func(dir string) bool {
+		_, err := st.o.FS.Stat(dir)
 		return err == nil
 	})
 }
 
-// Export copies the durable checkpoint, making one first if there is none. Close deletes the copy. Only one export exists at a time: a
-// previous one that was left open is deleted, so that leaked exports cannot fill the disk.
-func (e *Engine) Export() (*Export, error) { return e.export(e.exportDir(), false) }
+// exportSnapshot implements Engine.Export.
+func exportSnapshot(sh *shardState) (*Export, error) { return exportTo(sh, sh.exportDir(), false) }
 
-// ExportBackup makes a new checkpoint and exports it. The result can be open at the same time as one from Export.
-func (e *Engine) ExportBackup() (*Export, error) { return e.export(e.backupDir(), true) }
+// exportBackup implements Engine.ExportBackup.
+func exportBackup(sh *shardState) (*Export, error) { return exportTo(sh, sh.backupDir(), true) }
 
-func (e *Engine) export(dir string, fresh bool) (*Export, error) {
-	e.cpMu.Lock()
-	defer e.cpMu.Unlock()
-	if err := e.Err(); err != nil {
+func exportTo(sh *shardState, dir string, fresh bool) (*Export, error) {
+	sh.cpMu.Lock()
+	defer sh.cpMu.Unlock()
+	if err := sh.Err(); err != nil {
 		return nil, err
 	}
-	if e.installed != nil && fresh {
+	if sh.installed != nil && fresh {
 		return nil, errors.New("engine: a snapshot is being installed")
 	}
-	if fresh || e.durable.Load() == nil {
-		if _, err := e.checkpoint(); err != nil {
+	if fresh || sh.durable.Load() == nil {
+		if _, err := checkpointLocked(sh); err != nil {
 			return nil, err
 		}
 	}
-	fs := e.o.FS
-	x := &Export{Meta: e.durable.Load().meta(), fs: fs, dir: dir}
+	fs := sh.o.FS
+	x := &Export{Meta: sh.durable.Load().meta(), fs: fs, dir: dir}
 	if err := fs.RemoveAll(x.dir); err != nil {
 		return nil, fmt.Errorf("engine: removing an earlier export: %w", err)
 	}
-	if err := e.db.Checkpoint(x.dir); err != nil {
+	if err := sh.db.Checkpoint(x.dir); err != nil {
 		return nil, fmt.Errorf("engine: exporting: %w", err)
 	}
 	sizes, more := make(map[string]int64), uint64(0)
-	packs := e.packs.Durable()
+	packs := sh.packs.Durable()
 	for _, k := range packs {
 		more += k.DiskBytes
 	}
 	for _, k := range packs {
 		more -= k.DiskBytes
 		name := pack.Name(k.Number)
-		if err := (storeFS{fs}).link(e.packs.Path(k.Number), fs.PathJoin(x.dir, name), more); err != nil {
+		if err := (storeFS{fs}).link(sh.packs.Path(k.Number), fs.PathJoin(x.dir, name), more); err != nil {
 			return nil, errors.Join(fmt.Errorf("engine: exporting: %w", err), x.Close())
 		}
 		sizes[name] = int64(k.Size)

@@ -147,7 +147,7 @@ func TestEveryOperationFails(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		err = x.copyTo(io.Discard)
+		err = copyTo(x, io.Discard)
 		if err = errors.Join(err, x.Close()); err != nil {
 			return err
 		}
@@ -234,7 +234,7 @@ func TestEveryOperationFails(t *testing.T) {
 	donor.close()
 }
 
-func (x *Export) copyTo(w io.Writer) error {
+func copyTo(x *Export, w io.Writer) error {
 	for _, f := range x.Files {
 		r, err := x.Open(f.Name)
 		if err != nil {
@@ -307,7 +307,7 @@ func TestInstallCrash(t *testing.T) {
 	if err := w.follow(donor.e, 75); err != nil {
 		t.Fatal(err)
 	}
-	if err := donor.e.db.Flush(); err != nil {
+	if err := donor.e.shard.db.Flush(); err != nil {
 		t.Fatal(err)
 	}
 	rounds := 4

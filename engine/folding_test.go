@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/testenv"
 )
 
@@ -35,10 +36,10 @@ func TestFoldingDoesNotShow(t *testing.T) {
 func foldingRun(t *testing.T, seed uint64, paged bool) bool {
 	r := rand.New(rand.NewPCG(seed, 2))
 	o := Options{FS: vfs.NewMem(), RecentBytes: []int64{-1, 2000, 1 << 20}[r.IntN(3)], MemTableBytes: 64 << 10, CacheBytes: 1 << 20, packBytes: 4096}
-	other, level := Options{FS: vfs.NewMem(), Dir: "engine", MemTableBytes: 64 << 10, CacheBytes: 1 << 20}, uint32(levelTwo)
+	other, level := Options{FS: vfs.NewMem(), Dir: "engine", MemTableBytes: 64 << 10, CacheBytes: 1 << 20}, uint32(feature.Level2)
 	if paged {
 		pageOne(r, &o, &other)
-		level = levelThree
+		level = feature.Level3
 	}
 	l := openTest(t, o)
 	defer func() { l.close() }()
@@ -51,7 +52,7 @@ func foldingRun(t *testing.T, seed uint64, paged bool) bool {
 		l.unsettledMax, l.always, l.most, l.changesMax = 8, 3, 12, 1
 		l.close()
 		l.open()
-		lazy.unsettledMax, lazy.crowd.always, lazy.crowd.most, lazy.changesMax = l.unsettledMax, l.always, l.most, l.changesMax
+		lazy.shard.Groups.unsettledMax, lazy.shard.Groups.crowd.always, lazy.shard.Groups.crowd.most, lazy.shard.Delays.changesMax = l.unsettledMax, l.always, l.most, l.changesMax
 	}
 	var trace []string
 	ids := &refModel{keys: map[string]*refStream{}, now: l.now.Cluster, wall: uint64(l.now.Wall)} // to draw from: it knows one protocol alone

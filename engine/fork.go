@@ -16,20 +16,14 @@ import (
 // Its methods need at least a read lock on the source. Once the fork is outdated, only release may be called, because the copies share
 // memory with the source.
 type fork struct {
-	scratch Engine
-	source  *Engine
+	forkReads
+	scratch *shardState
+	source  *shardState
 	// began is the source's applied index when the fork was made.
 	began uint64
 	// origins has the origin of each copied topic, and groups lists the copied groups.
 	origins map[*topic]*topicOrigin
 	groups  []groupOrigin
-	// values lists the running command's keys that hold a non-stream type.
-	values []string
-	// until is the cluster time at which the running command's result may become invalid, because a message that it used expires or runs
-	// out of deliveries.
-	until int64
-	// observed counts the pending entries that the running command has looked at.
-	observed int
 }
 
 // topicOrigin is the source of a copied topic, and its state at the copy.
@@ -52,16 +46,26 @@ type groupOrigin struct {
 // every entry whose rows are in its store, so a fork has no later rows to hide (rule 16(a)).
 const forkNumbers = 1 << 60
 
-func newFork(source *Engine) *fork {
-	f := &fork{source: source, began: source.index, origins: map[*topic]*topicOrigin{}}
-	e := &f.scratch
-	e.o, e.keys, e.gen, e.db, e.headers, e.packs = source.o, source.keys, source.gen, source.db, source.headers, source.packs
-	e.o.OnFatal, e.failure = nil, make(chan struct{})
-	e.fork, e.pager.e, e.past.stamp, e.applying, e.mirroring = f, e, &e.stamp, true, true
-	e.index, e.incarnations, e.level, e.secret, e.walls = forkNumbers, forkNumbers, source.level, source.secret, source.walls
-	e.topics, e.byInc, e.catching = map[string]*topic{}, map[uint64]*topic{}, map[uint64]bool{}
-	e.crowd, e.unsettledMax, e.valkeyMax, e.consumersMax = source.crowd, source.unsettledMax, source.valkeyMax, source.consumersMax
+func newFork(source *shardState) *fork {
+	sh := newShard(source.o)
+	f := &fork{scratch: sh, source: source, began: source.index, origins: map[*topic]*topicOrigin{}}
+	sh.o.OnFatal, sh.gen, sh.db, sh.packs = nil, source.gen, source.db, source.packs
+	sh.fork, sh.applying, sh.Keyspace.mirroring = &f.forkReads, true, true
+	sh.index, sh.incarnations, sh.level, sh.secret, sh.walls = forkNumbers, forkNumbers, source.level, source.secret, source.walls
+	sh.Topics.initCopy(source.Topics)
+	sh.Groups.initCopy(source.Groups)
 	return f
+}
+
+// initCopy prepares an empty set for copies of the topics in source.
+func (ts *topicState) initCopy(source *topicState) {
+	ts.topics, ts.byInc, ts.catching, ts.headers = map[string]*topic{}, map[uint64]*topic{}, map[uint64]bool{}, source.headers
+}
+
+// initCopy prepares an empty set for copies of the groups in source.
+func (gs *groupState) initCopy(source *groupState) {
+	gs.pager.gs, gs.past.stamp = gs, &gs.stamp
+	gs.crowd, gs.unsettledMax, gs.valkeyMax, gs.consumersMax = source.crowd, source.unsettledMax, source.valkeyMax, source.consumersMax
 }
 
 // release stops sharing chunks with the source's groups.
@@ -80,38 +84,39 @@ func (f *fork) outdated() bool {
 			return true
 		}
 	}
-	return len(f.groups) > 0 && f.source.crowd.full != f.scratch.crowd.full ||
+	return len(f.groups) > 0 && f.source.Groups.crowd.full != f.scratch.Groups.crowd.full ||
 		slices.ContainsFunc(f.groups, func(g groupOrigin) bool { return g.source.version != g.version })
 }
 
 // begin prepares for a script command that runs at now. The fork's clock never lags the source's, because the source may already have
 // folded groups and deleted expired blocks up to its own time.
 func (f *fork) begin(now Stamp) {
-	e, applied := &f.scratch, f.source.stamp
-	e.scriptTime, e.stamp = now, Stamp{Cluster: max(now.Cluster, applied.Cluster), Wall: max(now.Wall, applied.Wall)}
-	f.values, f.until, f.observed = f.values[:0], never, 0
+	sh, applied := f.scratch, f.source.stamp
+	sh.scriptTime, sh.stamp = now, Stamp{Cluster: max(now.Cluster, applied.Cluster), Wall: max(now.Wall, applied.Wall)}
+	f.forkReads = forkReads{now: sh.stamp.Cluster, values: f.values[:0], until: never}
 }
 
 // topic returns the fork's copy of the named topic, copying it on first use. The topic must exist in the fork or the source.
 func (f *fork) topic(name string) (*topic, error) {
-	t := f.scratch.topics[name]
+	t := f.scratch.Topics.topics[name]
 	if t == nil {
 		var err error
-		if t, err = f.copyTopic(f.source.topics[name]); err != nil {
+		source := f.source.Topics.topics[name]
+		if t, err = f.scratch.Topics.clone(f.source.Topics, source); err != nil {
 			return nil, err
 		}
+		f.origins[t] = &topicOrigin{source: source, changed: source.changed, first: source.first}
 	}
 	if o := f.origins[t]; o != nil { // refresh the fields that change with every entry and checkpoint
-		t.recent, t.head, t.floor, t.gone = o.source.recent, o.source.head, o.source.floor, max(t.gone, o.source.gone)
+		t.shareBlocks(o.source)
 	}
 	return t, nil
 }
 
-// copyTopic copies a topic without its groups. It shares the removal marks until it changes them.
-func (f *fork) copyTopic(source *topic) (*topic, error) {
-	e := &f.scratch
-	e.rowBuf = source.appendRow(e.rowBuf[:0])
-	t, err := parseTopic(source.inc, e.rowBuf)
+// clone copies a topic without its groups. It shares the removal marks until it changes them.
+func (ts *topicState) clone(from *topicState, source *topic) (*topic, error) {
+	ts.rowBuf = source.appendRow(ts.rowBuf[:0])
+	t, err := parseTopic(source.inc, ts.rowBuf)
 	if err != nil {
 		return nil, err
 	}
@@ -120,15 +125,14 @@ func (f *fork) copyTopic(source *topic) (*topic, error) {
 		t.marks, t.marked, t.borrowed.marks = source.marks, source.marked, source.marks
 	}
 	if source.mixed { // count in the source, where the cache outlives the fork
-		if _, err := f.source.length(source, e.stamp.Cluster); err != nil {
+		if _, err := from.length(source, ts.stamp.Cluster); err != nil {
 			return nil, err
 		}
-		f.source.countMu.Lock()
+		from.countMu.Lock()
 		t.counts = maps.Clone(source.counts)
-		f.source.countMu.Unlock()
+		from.countMu.Unlock()
 	}
-	e.topics[t.name], e.byInc[t.inc] = t, t
-	f.origins[t] = &topicOrigin{source: source, changed: source.changed, first: source.first}
+	ts.topics[t.name], ts.byInc[t.inc] = t, t
 	return t, nil
 }
 
@@ -137,6 +141,11 @@ type borrowedMarks struct {
 	marks map[uint64]*markChunk
 	// cloned is set once the topic has a map of its own.
 	cloned bool
+}
+
+// shareBlocks points a copy of source at the blocks that source has now, cached and stored.
+func (t *topic) shareBlocks(source *topic) {
+	t.recent, t.head, t.floor, t.gone = source.recent, source.head, source.floor, max(t.gone, source.gone)
 }
 
 // ownMarks copies shared removal marks on write. Call it before modifying, adding or deleting the chunk of marks at key.
@@ -157,12 +166,14 @@ func (t *topic) ownMarks(key uint64) {
 // uncopied counts the topic's groups that have not been copied from the source.
 func (f *fork) uncopied(t *topic) int {
 	if o := f.origins[t]; o != nil {
-		return len(o.source.groups) - o.copies
+		return len(groupsOf(o.source).groups) - o.copies
 	}
 	return 0
 }
 
-func (f *fork) copied(source *group) bool { return source.borrower != nil && source.borrower.fork == f }
+func (f *fork) copied(source *group) bool {
+	return source.borrower != nil && source.borrower.fork == &f.forkReads
+}
 
 // copyEarlyFor is how long, in milliseconds, forks keep copying a group before removals after a script used it following a removal.
 const copyEarlyFor = 60_000
@@ -174,17 +185,17 @@ const copyEarlyFor = 60_000
 // removal. The first such script is rerun.
 func (f *fork) copyGroup(t *topic, name string) (ok bool, err error) {
 	o := f.origins[t]
-	if o == nil || o.source.groups[name] == nil {
+	if o == nil || groupsOf(o.source).groups[name] == nil {
 		return true, nil
 	}
-	source := o.source.groups[name]
+	source := groupsOf(o.source).groups[name]
 	if o.removed {
 		source.copyEarly = f.scratch.stamp.Cluster + copyEarlyFor
 	}
 	if f.copied(source) || o.removed {
 		return f.copied(source), nil
 	}
-	g, err := f.cloneGroup(t, source)
+	g, err := f.scratch.Groups.clone(t, source)
 	if err == nil {
 		source.borrower, f.groups = g, append(f.groups, groupOrigin{source, source.version})
 		o.copies++
@@ -199,7 +210,7 @@ func (f *fork) copyGroups(t *topic, all bool) (ok bool, err error) {
 		return true, nil
 	}
 	ok = true
-	for name, source := range o.source.groups {
+	for name, source := range groupsOf(o.source).groups {
 		if all || source.copyEarly > f.scratch.stamp.Cluster {
 			inTime, err := f.copyGroup(t, name)
 			if err != nil {
@@ -211,16 +222,15 @@ func (f *fork) copyGroups(t *topic, all bool) (ok bool, err error) {
 	return ok, nil
 }
 
-// cloneGroup copies a group. The chunks' entries are shared with the source, copy-on-write.
-func (f *fork) cloneGroup(t *topic, source *group) (*group, error) {
-	e := &f.scratch
-	e.rowBuf = source.appendRow(e.rowBuf[:0])
-	g, err := parseGroup(t, source.inc, e.rowBuf)
+// clone copies a group. The chunks' entries are shared with the source, copy-on-write.
+func (gs *groupState) clone(t *topic, source *group) (*group, error) {
+	gs.rowBuf = source.appendRow(gs.rowBuf[:0])
+	g, err := parseGroup(t, source.inc, gs.rowBuf)
 	if err != nil {
 		return nil, err
 	}
-	e.addGroup(t, g)
-	t.keyed = nil // no stream command reads the index of a keyed group, so XADD must not build it
+	gs.add(t, g)
+	groupsOf(t).keyed = nil // no stream command reads the index of a keyed group, so XADD must not build it
 	g.live, g.ahead, g.inflight, g.parkedCount, g.settled = source.live, source.ahead, source.inflight, source.parkedCount, source.settled
 	g.indexed, g.noteBytes, g.kept, g.cur = source.indexed, source.noteBytes, maps.Clone(source.kept), source.cur
 	g.leaseEnds, g.pending = slices.Clone(source.leaseEnds), slices.Clone(source.pending)
@@ -238,7 +248,7 @@ func (f *fork) cloneGroup(t *topic, source *group) (*group, error) {
 		c.group, c.older, c.newer, c.cost, g.chunks[key] = g, nil, nil, 0, c
 		if c.borrowed = !c.evicted(); c.borrowed {
 			c.dirty = true // if the fork evicts it, the store may have another row by the time it is read back
-			e.pager.link(c)
+			gs.pager.link(c)
 		}
 	}
 	return g, nil
@@ -275,55 +285,53 @@ func (g *group) observe(l *lease) {
 }
 
 // dependOn notes a cluster time at which the result of the running command changes.
-func (f *fork) dependOn(at int64) {
-	if at > f.scratch.stamp.Cluster {
+func (f *forkReads) dependOn(at int64) {
+	if at > f.now {
 		f.until = min(f.until, at)
 	}
 }
 
 // shareKey lets the next command find an idempotency key that the source holds.
-func (f *fork) shareKey(t *topic, key string) {
-	e := &f.scratch
-	if e.newKeys == nil {
-		e.newKeys = dedup.NewTable(0)
+func (ik *dedupState) shareKey(source *dedupState, t *topic, key string) {
+	if ik.newKeys == nil {
+		ik.newKeys = dedup.NewTable(0)
 	}
-	e.leavingKeys, e.keyFilters = f.source.leavingKeys, f.source.keyFilters
+	ik.leavingKeys, ik.keyFilters = source.leavingKeys, source.keyFilters
 	if t == nil {
 		return
 	}
-	h := e.hashKey(t, nil, []byte(key))
-	if ref := f.source.newKeys.Find(h); ref != nil && e.newKeys.Find(h) == nil {
-		e.newKeys.Add(h, *ref)
+	h := ik.hashKey(t, nil, []byte(key))
+	if ref := source.newKeys.Find(h); ref != nil && ik.newKeys.Find(h) == nil {
+		ik.newKeys.Add(h, *ref)
 	}
 }
 
 // shareUpload lets the next command commit or abort one of the source's uploads, unless the fork has already done so.
-func (f *fork) shareUpload(id uint64) {
-	if u := f.source.uploads[id]; u != nil && !slices.Contains(f.scratch.removedUploads, id) {
+func (us *uploadState) shareUpload(source *uploadState, id uint64) {
+	if u := source.uploads[id]; u != nil && !slices.Contains(us.removedUploads, id) {
 		own := *u
-		f.scratch.uploads = map[uint64]*upload{id: &own}
+		us.uploads = map[uint64]*upload{id: &own}
 	}
 }
 
-// upload stores body as a fork-local upload for the next command to use.
-func (f *fork) upload(body []byte) *Large {
-	e := &f.scratch
-	e.incarnations++
-	u := &upload{id: e.incarnations, bytes: int64(len(body))}
+// addInMemory stores body as a fork-local upload for the next command to use.
+func (us *uploadState) addInMemory(body []byte) *Large {
+	us.incarnations++
+	u := &upload{id: us.incarnations, bytes: int64(len(body))}
 	for data := range slices.Chunk(body, limits.PartBytes) {
-		e.newParts = append(e.newParts, part{upload: u.id, number: u.parts, data: data})
+		us.newParts = append(us.newParts, part{upload: u.id, number: u.parts, data: data})
 		u.parts++
 	}
-	e.uploads = map[uint64]*upload{u.id: u}
+	us.uploads = map[uint64]*upload{u.id: u}
 	return &Large{Upload: u.id, Parts: u.parts, Bytes: u.bytes}
 }
 
 // loadPart is Engine.LoadPart for the uploads of the fork and of the source. It needs no lock.
 func (f *fork) loadPart(l Large, number uint32) ([]byte, error) {
 	if l.Upload > forkNumbers {
-		return f.scratch.partOf(l.Topic, l.Upload, number)
+		return f.scratch.Uploads.partOf(l.Topic, l.Upload, number)
 	}
-	return f.source.LoadPart(l, number)
+	return f.source.Uploads.LoadPart(l, number)
 }
 
 // copyStream runs COPY on a stream. The topic's groups must already be copied into the fork.
@@ -331,7 +339,7 @@ func (f *fork) copyStream(t *topic, to string) (err error) {
 	defer f.scratch.recoverPageFault(&err)
 	f.showRecords(t)
 	var res Result
-	if err := f.scratch.applyKeyCopy(&KeyCopy{From: t.name, To: to, Replace: true}, &res); err != nil {
+	if err := applyKeyCopy(f.scratch, &KeyCopy{From: t.name, To: to, Replace: true}, &res); err != nil {
 		return err
 	}
 	return errorOf(res.Code)
@@ -339,33 +347,33 @@ func (f *fork) copyStream(t *topic, to string) (err error) {
 
 // apply runs a command, and returns its CommandInfo.Stores. The records of a StreamAdd stay in the fork's entry.
 func (f *fork) apply(c Command, res *Result) (addsData bool, err error) {
-	e := &f.scratch
-	defer e.recoverPageFault(&err)
-	at := len(e.entry)
-	e.entry = c.AppendTo(e.entry)
-	cmd := e.entry[at:]
-	if err = e.command(cmd, uint32(at), res); c.Kind() != CmdStreamAdd || res.Code != errs.OK {
-		e.entry = e.entry[:at]
+	sh := f.scratch
+	defer sh.recoverPageFault(&err)
+	at := len(sh.entry)
+	sh.entry = c.AppendTo(sh.entry)
+	cmd := sh.entry[at:]
+	if err = command(sh, cmd, uint32(at), res); c.Kind() != CmdStreamAdd || res.Code != errs.OK {
+		sh.entry = sh.entry[:at]
 	}
-	e.pager.trim()
+	sh.Groups.pager.trim()
 	return stores(cmd), err
 }
 
 // answer runs a query without loading the payloads of stream entries.
 func (f *fork) answer(q *Query) (a Answer, err error) {
-	e := &f.scratch
-	defer e.recoverPageFault(&err)
+	sh := f.scratch
+	defer sh.recoverPageFault(&err)
 	if q.Kind < queryStreamFirst {
-		a, _, err = e.queryLocked(q)
+		a, _, err = queryLocked(sh, q)
 		return a, err
 	}
-	return e.answerStream(q, &answerRoom{left: answerBytes})
+	return answerStream(sh, q, &answerRoom{left: answerBytes})
 }
 
 // fold folds a group and clears its dirty flag, so that the flag then shows whether a command changed it.
 func (f *fork) fold(g *group) (err error) {
 	defer f.scratch.recoverPageFault(&err)
-	f.scratch.fold(g)
+	f.scratch.Groups.fold(g)
 	g.dirty = false
 	return nil
 }
@@ -380,13 +388,13 @@ func (f *fork) showRecords(t *topic) {
 
 // loadAdded fills the fields of the entries that were added in the fork. The source loads the others.
 func (f *fork) loadAdded(list []*StreamEntry) error {
-	e := &f.scratch
+	sh := f.scratch
 	var added []*StreamEntry
 	for _, s := range list {
-		if t := e.byInc[s.topic]; t != nil && t.open != nil && s.offset >= t.open.base {
+		if t := sh.Topics.byInc[locationOf(s).topic]; t != nil && t.open != nil && locationOf(s).offset >= t.open.base {
 			f.showRecords(t)
 			added = append(added, s)
 		}
 	}
-	return e.loadEntriesLocked(added)
+	return sh.Topics.loadEntriesLocked(added)
 }

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
+
+	"tercet.dev/tercet/internal/feature"
 )
 
 // never is the deadline or expiry that means "none".
@@ -151,7 +153,7 @@ type group struct {
 	past         *pastLeases
 	// fork is set in a fork's groups, and borrower is a fork's copy of this group. Until the time copyEarly, a fork copies this group
 	// before it removes entries. Only the speculation's goroutine writes borrower and copyEarly, under the read lock.
-	fork      *fork
+	fork      *forkReads
 	borrower  *group
 	copyEarly int64
 	lastLoss  int64 // time of the last loss that no command requested, such as an expiry
@@ -510,7 +512,7 @@ func (g *group) unsettled() int { return g.live - g.parkedCount }
 // counted returns the number that is checked against the group's limit: its live leases, or below feature level 3 all its entries
 // except dead letters.
 func (g *group) counted() int {
-	if *g.level >= levelThree {
+	if *g.level >= feature.Level3 {
 		return g.inflight
 	}
 	return g.unsettled()

@@ -5,18 +5,18 @@ import "math"
 // backlogSamples is the number of messages sampled to estimate a backlog that is too large to count.
 const backlogSamples = 128
 
-// backlog counts the group's live, undelivered messages from its cursor on, and returns the first one's offset, or endless.
+// countBacklog counts the group's live, undelivered messages from its cursor on, and returns the first one's offset, or endless.
 //
 // Unread messages of a retired deployment hold the group's cursor back while other deployments' cursors advance. Below the furthest
 // cursor, whether a message was delivered therefore depends on its deployment. That range is counted exactly for the given number of
 // blocks, and sampled beyond them.
-func (e *Engine) backlog(g *group, blocks int, now int64) (count, first uint64, err error) {
+func countBacklog(ts *topicState, g *group, blocks int, now int64) (count, first uint64, err error) {
 	t, reach, off := g.topic, g.furthestCursor(), g.next
 	first = endless
 	var b *block
 	for ; ; blocks-- {
 		var i uint32
-		if b, i, err = e.firstLive(t, b, off, now, false); err != nil || b == nil {
+		if b, i, err = ts.firstLive(t, b, off, now, false); err != nil || b == nil {
 			return count, first, err
 		}
 		if off = b.base + uint64(i); off >= reach || blocks == 0 {
@@ -29,18 +29,18 @@ func (e *Engine) backlog(g *group, blocks int, now int64) (count, first uint64, 
 		}
 	}
 	if off < reach {
-		n, at, err := e.sampleBacklog(g, off, reach, now)
+		n, at, err := sampleBacklog(ts, g, off, reach, now)
 		if err != nil {
 			return 0, endless, err
 		}
 		count, first = count+n, min(first, at)
-		b, i, err := e.firstLive(t, nil, reach, now, false)
+		b, i, err := ts.firstLive(t, nil, reach, now, false)
 		if err != nil || b == nil {
 			return count, first, err
 		}
 		off = b.base + uint64(i)
 	}
-	n, err := e.undeliveredFrom(g, off, now)
+	n, err := undeliveredFrom(ts, g, off, now)
 	if n > 0 {
 		count, first = count+n, min(first, off)
 	}
@@ -65,14 +65,14 @@ func (g *group) undelivered(b *block, i uint32, now int64) bool {
 }
 
 // sampleBacklog estimates the number of undelivered messages with offsets in [from, to), and returns the lowest such offset sampled.
-func (e *Engine) sampleBacklog(g *group, from, to uint64, now int64) (count, first uint64, err error) {
+func sampleBacklog(ts *topicState, g *group, from, to uint64, now int64) (count, first uint64, err error) {
 	first = endless
 	n := min(to-from, backlogSamples)
 	for k := range n {
 		// Take one sample from each of n equal parts. Vary its position, because deployments may alternate in a fixed pattern.
 		_, within := math.Modf(float64(k) * math.Phi)
 		off := from + uint64((float64(k)+within)*float64(to-from)/float64(n))
-		b, err := e.blockFor(g.topic, off)
+		b, err := ts.blockFor(g.topic, off)
 		if err != nil {
 			return 0, endless, err
 		}

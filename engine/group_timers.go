@@ -75,7 +75,7 @@ func (g *group) indexSummary(c *chunk) {
 	g.expiring.pushUnlessNever(timer{s.firstExpiry, c.base})
 	g.leaseEnds.pushUnlessNever(timer{s.leaseEnd, c.base})
 	for i := range s.classes {
-		if k := &s.classes[i]; k.due <= g.pager.e.stamp.Cluster {
+		if k := &s.classes[i]; k.due <= g.pager.gs.stamp.Cluster {
 			g.pushReady(c.firstRetry(k), k.dep)
 		} else {
 			g.pending.pushUnlessNever(c.firstRetry(k))

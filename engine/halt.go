@@ -67,23 +67,23 @@ func (r *Result) Halted() (halted, oversized bool) {
 }
 
 // clientCommand applies a command of the entry, unless its client session is halted or the command halts it.
-func (e *Engine) clientCommand(cmd []byte, at uint32, res *Result) error {
-	if e.level < feature.Level4 || e.intake == 0 || len(cmd) < 2 || Kind(cmd[0]) == CmdTransaction {
-		return e.command(cmd, at, res)
+func clientCommand(sh *shardState, cmd []byte, at uint32, res *Result) error {
+	if sh.level < feature.Level4 || sh.intake == 0 || len(cmd) < 2 || Kind(cmd[0]) == CmdTransaction {
+		return command(sh, cmd, at, res)
 	}
 	kind, oversized := Kind(cmd[0]), false
-	if !e.halt.covers(e.term, e.intake) {
+	if !sh.Keyspace.halt.covers(sh.term, sh.intake) {
 		if kind != CmdUploaded && kind != CmdExec && !keyCommand(kind) {
-			return e.command(cmd, at, res)
+			return command(sh, cmd, at, res)
 		}
-		if e.budget.Spent < limits.StepWorkMax {
-			fits, err := e.meteredCommand(cmd, at, res)
+		if sh.Keyspace.budget.Spent < limits.StepWorkMax {
+			fits, err := meteredCommand(sh, cmd, at, res)
 			if fits || err != nil {
 				return err
 			}
 			oversized = true
 		}
-		e.halt.add(e.term, e.index, e.intake)
+		sh.Keyspace.halt.add(sh.term, sh.index, sh.intake)
 	}
 	if *res = (Result{Code: errs.Overloaded, Parked: true}); oversized {
 		res.Count = 1
@@ -92,21 +92,21 @@ func (e *Engine) clientCommand(cmd []byte, at uint32, res *Result) error {
 }
 
 // meteredCommand applies a command if it is small enough. Otherwise it changes nothing.
-func (e *Engine) meteredCommand(cmd []byte, at uint32, res *Result) (fits bool, err error) {
-	meter := &e.budget
+func meteredCommand(sh *shardState, cmd []byte, at uint32, res *Result) (fits bool, err error) {
+	meter := &sh.Keyspace.budget
 	switch kind := Kind(cmd[0]); {
 	case kind == CmdUploaded || argumentCount(cmd) > stepArgumentsMax:
 		return false, nil
 	case kind == CmdExec:
-		if fits, err := e.execFits(newReader(cmd[2:])); !fits || err != nil {
+		if fits, err := execFits(sh.Keyspace, newReader(cmd[2:])); !fits || err != nil {
 			return false, err
 		}
 		meter = &kv.Budget{Command: math.MaxInt} // unlimited: its reads run on one node only, so only the trial run is charged
 	}
-	e.meter, e.budget.Exceeded = meter, false
-	err = e.command(cmd, at, res)
-	e.meter = nil
-	return !e.budget.Exceeded, err
+	sh.Keyspace.meter, sh.Keyspace.budget.Exceeded = meter, false
+	err = command(sh, cmd, at, res)
+	sh.Keyspace.meter = nil
+	return !sh.Keyspace.budget.Exceeded, err
 }
 
 // argumentCount returns the length of a key command's list of arguments, if it has one.
@@ -125,7 +125,7 @@ func argumentCount(cmd []byte) uint64 {
 
 // execFits reports whether an Exec's key commands fit the budget. It does a trial run on an overlay, because an Exec cannot stop
 // halfway.
-func (e *Engine) execFits(r reader) (bool, error) {
+func execFits(ks *keyspaceState, r reader) (bool, error) {
 	r.execWatches()
 	var k keyAccess
 	replies := 0
@@ -142,16 +142,16 @@ func (e *Engine) execFits(r reader) (bool, error) {
 			return false, nil
 		}
 		if k.Keyspace == nil {
-			k.Keyspace = e.writer()
-			k.Rows, k.Streams, k.Sweeper, k.OnChange = kv.NewOverlay(e.rows), noStreams{}, nil, nil
+			k.Keyspace = ks.writer()
+			k.Rows, k.Streams, k.Sweeper, k.OnChange = kv.NewOverlay(ks.rows), noStreams{}, nil, nil
 			k.Budget, k.Room = &kv.Budget{Command: limits.StepWorkMax}, stepReplyBytes
-			defer func() { e.budget.Spent += max(2*k.Budget.Total-kv.SmallWork, 0) }()
+			defer func() { ks.budget.Spent += max(2*k.Budget.Total-kv.SmallWork, 0) }()
 		}
 		result, err := k.run(op)
 		if err != nil {
 			return false, err
 		}
-		if replies += result.valueBytes(); k.Budget.Exceeded || k.Budget.Total > limits.StepWorkMax || replies > stepReplyBytes {
+		if replies += valueBytes(&result); k.Budget.Exceeded || k.Budget.Total > limits.StepWorkMax || replies > stepReplyBytes {
 			return false, nil
 		}
 	}
@@ -172,7 +172,7 @@ func (k keyAccess) run(op ExecOp) (r ExecResult, err error) {
 }
 
 // valueBytes returns the approximate size of the values and key names in a result.
-func (r *ExecResult) valueBytes() (n int) {
+func valueBytes(r *ExecResult) (n int) {
 	if r.Result.Stream != nil {
 		n += len(r.Result.Stream.Value)
 	}

@@ -71,14 +71,14 @@ func (l *testLog) open() {
 		l.t.Fatal(err)
 	}
 	if l.unsettledMax > 0 {
-		e.unsettledMax = l.unsettledMax
+		e.shard.Groups.unsettledMax = l.unsettledMax
 	}
 	if l.changesMax > 0 {
-		e.changesMax = l.changesMax
+		e.shard.Delays.changesMax = l.changesMax
 	}
 	if l.most > 0 {
-		e.crowd.always, e.crowd.most = l.always, l.most
-		e.recount()
+		e.shard.Groups.crowd.always, e.shard.Groups.crowd.most = l.always, l.most
+		e.shard.Groups.recount()
 	}
 	l.e = e
 	for _, en := range l.entries {

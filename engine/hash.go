@@ -13,58 +13,56 @@ import (
 	"tercet.dev/tercet/internal/codec"
 )
 
-// StateHash returns the applied index and a hash that must be equal on all replicas at that index. It covers the entries applied so
-// far and the state in memory. It reads an evicted chunk only if a lease or message in it has expired since it was last folded.
-func (e *Engine) StateHash() (index uint64, hash uint64) {
-	e.mu.RLock()
-	defer e.mu.RUnlock()
-	defer e.recoverPageFault(nil)
-	return e.index, xxhash.Sum64(e.appendCanonical(nil))
+// stateHash implements Engine.StateHash.
+func stateHash(sh *shardState) (index uint64, hash uint64) {
+	sh.mu.RLock()
+	defer sh.mu.RUnlock()
+	defer sh.recoverPageFault(nil)
+	return sh.index, xxhash.Sum64(appendCanonical(sh, nil))
 }
 
-// FullHash is StateHash plus the stored rows of all applied entries that still have a live message. It reads the whole store and
-// blocks Apply, so it is meant for tests and diagnosis.
-func (e *Engine) FullHash() (index uint64, hash uint64, err error) {
-	e.cpMu.Lock() // keeps a checkpoint from writing idempotency keys meanwhile
-	defer e.cpMu.Unlock()
-	e.dbMu.RLock()
-	defer e.dbMu.RUnlock()
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	defer e.recoverPageFault(&err)
-	if err := e.spillKeys(); err != nil {
-		return e.index, 0, err
+// fullHash implements Engine.FullHash.
+func fullHash(sh *shardState) (index uint64, hash uint64, err error) {
+	sh.cpMu.Lock() // keeps a checkpoint from writing idempotency keys meanwhile
+	defer sh.cpMu.Unlock()
+	sh.dbMu.RLock()
+	defer sh.dbMu.RUnlock()
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	defer sh.recoverPageFault(&err)
+	if err := sh.Dedup.spillKeys(); err != nil {
+		return sh.index, 0, err
 	}
 	h := xxhash.New()
-	_, _ = h.Write(e.appendCanonical(nil))
+	_, _ = h.Write(appendCanonical(sh, nil))
 	add := func(b []byte) {
 		_, _ = h.Write(binary.AppendUvarint(nil, uint64(len(b))))
 		_, _ = h.Write(b)
 	}
-	err = e.logicalRows(func(key, value []byte) error {
+	err = logicalRows(sh, func(key, value []byte) error {
 		add(key)
 		add(value)
 		return nil
 	})
-	return e.index, h.Sum64(), err
+	return sh.index, h.Sum64(), err
 }
 
 // logicalRows visits the stored rows of all live blocks and their index rows, and checks that they are consistent.
-func (e *Engine) logicalRows(visit func(key, value []byte) error) (err error) {
-	defer e.damaged(&err)
-	now := e.stamp.Cluster
+func logicalRows(sh *shardState, visit func(key, value []byte) error) (err error) {
+	defer sh.recoverCorruption(&err)
+	now := sh.stamp.Cluster
 	get := func(kind byte, parts ...uint64) ([]byte, []byte, error) {
-		key := e.keys.key(kind, parts...)
-		v, closer, err := e.db.Get(key)
+		key := sh.key(kind, parts...)
+		v, closer, err := sh.db.Get(key)
 		if err != nil {
 			return nil, nil, fmt.Errorf("engine: row %x: %w", key, err)
 		}
 		v = append([]byte(nil), v...)
 		return key, v, closer.Close()
 	}
-	for _, inc := range sortedKeys(e.byInc) {
-		t := e.byInc[inc]
-		it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: e.keys.key(rowBlock, inc), UpperBound: e.keys.key(rowBlock, inc, t.next)})
+	for _, inc := range sortedKeys(sh.Topics.byInc) {
+		t := sh.Topics.byInc[inc]
+		it, err := sh.db.NewIter(&pebble.IterOptions{LowerBound: sh.key(rowBlock, inc), UpperBound: sh.key(rowBlock, inc, t.next)})
 		if err != nil {
 			return err
 		}
@@ -86,7 +84,7 @@ func (e *Engine) logicalRows(visit func(key, value []byte) error) (err error) {
 			err = visit(it.Key(), b.appendHeader(nil))
 			if err == nil && b.refs == nil {
 				var payload []byte
-				if payload, err = e.logicalPayload(t, b); err == nil {
+				if payload, err = logicalPayload(sh.storeState, t, b); err == nil {
 					err = visit(nil, payload)
 				}
 			}
@@ -127,17 +125,17 @@ func (e *Engine) logicalRows(visit func(key, value []byte) error) (err error) {
 			return fmt.Errorf("engine: reading topic %q: %w", t.name, err)
 		}
 	}
-	if err := e.stagedRows(visit, now); err != nil {
+	if err := delayedRows(sh.Delays, visit, now); err != nil {
 		return err
 	}
-	if err := e.rows.Each(visit); err != nil {
+	if err := sh.Keyspace.rows.Each(visit); err != nil {
 		return err
 	}
-	return e.keyRows(visit, now)
+	return keyRows(sh.storeState, visit, now)
 }
 
 // keyRows visits each live idempotency key as if it had its own row, because replicas merge keys into rows differently.
-func (e *Engine) keyRows(visit func(key, value []byte) error, now int64) error {
+func keyRows(st *storeState, visit func(key, value []byte) error, now int64) error {
 	var row []dedup.Entry
 	var at dedup.Bucket
 	flush := func() error {
@@ -146,21 +144,21 @@ func (e *Engine) keyRows(visit func(key, value []byte) error, now int64) error {
 		})
 		row = slices.Compact(row)
 		for i, k := range row {
-			if err := visit(e.keys.key(rowKey, at.Class, at.Epoch, k.Hash.Hi, k.Hash.Lo), dedup.AppendRow(nil, at, row, []uint32{uint32(i)})); err != nil {
+			if err := visit(st.key(rowKey, at.Class, at.Epoch, k.Hash.Hi, k.Hash.Lo), dedup.AppendRow(nil, at, row, []uint32{uint32(i)})); err != nil {
 				return err
 			}
 		}
 		row = row[:0]
 		return nil
 	}
-	err := storedKeys(e.scan, func(b dedup.Bucket, k *dedup.Entry) error {
+	err := storedKeys(st.scan, func(b dedup.Bucket, k *dedup.Entry) error {
 		if len(row) > 0 && (b != at || k.Hash.Row() != row[0].Hash.Row()) {
 			if err := flush(); err != nil {
 				return err
 			}
 		}
 		at = b
-		if k.Ref.Index <= e.index && k.Ref.Expiry > now {
+		if k.Ref.Index <= st.index && k.Ref.Expiry > now {
 			row = append(row, *k)
 		}
 		return nil
@@ -168,16 +166,16 @@ func (e *Engine) keyRows(visit func(key, value []byte) error, now int64) error {
 	return cmp.Or(err, flush())
 }
 
-// stagedRows visits the rows of delayed messages that have not matured. It shows them as the next checkpoint will leave them, because
+// delayedRows visits the rows of delayed messages that have not matured. It shows them as the next checkpoint will leave them, because
 // another replica may already have made that checkpoint.
-func (e *Engine) stagedRows(visit func(key, value []byte) error, now int64) error {
-	return e.scan(rowDue, func(key, v []byte) error {
+func delayedRows(dq *delayState, visit func(key, value []byte) error, now int64) error {
+	return dq.scan(rowDue, func(key, v []byte) error {
 		at := dueOf(key)
-		t := e.byInc[at.topic]
-		if t == nil || at.index > e.index || !e.matured.before(at) {
+		t := dq.Topics.byInc[at.topic]
+		if t == nil || at.index > dq.index || !dq.matured.before(at) {
 			return nil
 		}
-		runs, err := e.runsOf(rowDue, at.topic, at.index, v)
+		runs, err := dq.runsOf(rowDue, at.topic, at.index, v)
 		if err != nil {
 			return err
 		}
@@ -189,13 +187,13 @@ func (e *Engine) stagedRows(visit func(key, value []byte) error, now int64) erro
 				return err
 			}
 			for _, kind := range []byte{rowStaged, rowStagedIndex} {
-				key := e.keys.key(kind, at.topic, at.index)
-				v, closer, err := e.db.Get(key)
+				key := dq.key(kind, at.topic, at.index)
+				v, closer, err := dq.db.Get(key)
 				if err != nil {
 					return fmt.Errorf("engine: row %x: %w", key, err)
 				}
 				if kind == rowStagedIndex {
-					runs, err = e.runsOf(kind, at.topic, at.index, v)
+					runs, err = dq.runsOf(kind, at.topic, at.index, v)
 					v = appendRuns(nil, r.cluster, r.wall, runs)
 				}
 				if err == nil {
@@ -215,12 +213,12 @@ func (e *Engine) stagedRows(visit func(key, value []byte) error, now int64) erro
 }
 
 // logicalPayload returns a block's payload without its dead records, which some replicas may already have dropped.
-func (e *Engine) logicalPayload(t *topic, b *block) ([]byte, error) {
-	alive, dead := t.aliveIn(b, e.stamp.Cluster, true)
+func logicalPayload(st *storeState, t *topic, b *block) ([]byte, error) {
+	alive, dead := t.aliveIn(b, st.stamp.Cluster, true)
 	if alive == 0 {
 		return nil, nil
 	}
-	payload, err := e.packs.Read(t.inc, b.base, b.at)
+	payload, err := st.packs.Read(t.inc, b.base, b.at)
 	if err != nil {
 		return nil, err
 	}
@@ -237,35 +235,40 @@ func listed(row []byte, b *block) error {
 }
 
 // appendCanonical appends the canonical encoding of the replicated in-memory state, omitting everything that has expired.
-func (e *Engine) appendCanonical(b []byte) []byte {
-	now := e.stamp.Cluster
-	b = e.state.appendRest(b)
-	for _, p := range e.parts() {
-		b = p.appendHash(b)
+func appendCanonical(sh *shardState, b []byte) []byte {
+	now := sh.stamp.Cluster
+	b = sh.state.appendRest(b)
+	for _, p := range sh.parts() {
+		b = p.AppendHash(b)
 	}
-	b = e.appendStrings(b)
+	b = sh.Keyspace.appendStrings(b)
+	b = binary.AppendUvarint(b, uint64(len(sh.Topics.byInc)))
+	for _, inc := range sortedKeys(sh.Topics.byInc) {
+		t := sh.Topics.byInc[inc]
+		b = groupsOf(t).appendHash(t.appendHash(b), now)
+	}
+	return b
+}
+
+// appendHash appends the topic, without its groups, in the canonical encoding that the state hash covers.
+func (t *topic) appendHash(b []byte) []byte {
+	var buf [128]byte
+	b = codec.AppendBytes(binary.AppendUvarint(b, t.inc), t.appendRow(buf[:0]))
+	for _, key := range sortedKeys(t.marks) {
+		b = t.marks[key].appendRow(binary.AppendUvarint(b, key+1))
+	}
+	return append(b, 0)
+}
+
+// appendHash appends the groups as of now, in the canonical encoding that the state hash covers.
+func (s *topicGroups) appendHash(b []byte, now int64) []byte {
 	var row []byte
-	b = binary.AppendUvarint(b, uint64(len(e.byInc)))
-	for _, inc := range sortedKeys(e.byInc) {
-		t := e.byInc[inc]
-		b = binary.AppendUvarint(b, inc)
-		row = t.appendRow(row[:0])
-		b = codec.AppendBytes(b, row)
-		for _, key := range sortedKeys(t.marks) {
-			b = binary.AppendUvarint(b, key+1)
-			b = t.marks[key].appendRow(b)
-		}
-		b = append(b, 0)
-		b = binary.AppendUvarint(b, uint64(len(t.byInc)))
-		for _, ginc := range sortedKeys(t.byInc) {
-			g := t.byInc[ginc]
-			b = binary.AppendUvarint(b, ginc)
-			row = g.appendRowWith(row[:0], g.lostAt(now))
-			b = codec.AppendBytes(b, row)
-			b = g.appendConsumers(b)
-			b = g.appendChunks(b, now)
-			b = append(b, 0)
-		}
+	b = binary.AppendUvarint(b, uint64(len(s.byInc)))
+	for _, inc := range sortedKeys(s.byInc) {
+		g := s.byInc[inc]
+		row = g.appendRowWith(row[:0], g.lostAt(now))
+		b = codec.AppendBytes(binary.AppendUvarint(b, inc), row)
+		b = append(g.appendChunks(g.appendConsumers(b), now), 0)
 	}
 	return b
 }

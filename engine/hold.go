@@ -51,18 +51,18 @@ func decodeHold(r *reader) Command {
 	return &Hold{Topic: string(v.topic), Group: string(v.group), Visibility: time.Duration(v.visibility) * time.Millisecond, By: string(v.by), Publish: publish}
 }
 
-func (e *Engine) applyHold(r reader, end uint32, res *Result) error {
+func applyHold(sh *shardState, r reader, end uint32, res *Result) error {
 	v, publish, _ := r.hold()
-	if r.Err() != nil || e.level < KeyLevel {
+	if r.Err() != nil || sh.level < KeyLevel {
 		res.Code = errs.BadRequest
 		return nil
 	}
-	if err := e.command(publish, end-uint32(len(publish)), res); err != nil || res.Code != errs.OK {
+	if err := command(sh, publish, end-uint32(len(publish)), res); err != nil || res.Code != errs.OK {
 		return err
 	}
 	received := Result{Code: errs.Duplicate}
 	if v.id = res.Published.ID(0); v.id.Kind != KindDuplicate {
-		if err := e.receiveID(&v, &received); err != nil {
+		if err := receiveID(sh, &v, &received); err != nil {
 			return err
 		}
 	}

@@ -97,7 +97,7 @@ func (s *Sealer) MessageID(id MessageID) string {
 func (s *Sealer) AppendMessageID(dst []byte, id MessageID) []byte {
 	var raw [idBytesMax]byte
 	sum := s.idCheck(id)
-	return idText.AppendEncode(dst, append(id.append(raw[:0]), sum[:idCheckBytes]...))
+	return idText.AppendEncode(dst, append(appendMessageID(raw[:0], id), sum[:idCheckBytes]...))
 }
 
 // ParseMessageID is the inverse of MessageID. Any other text gives errs.MessageNotFound, since no message can have that ID.

@@ -23,19 +23,19 @@ const (
 	inLogTable = 64
 )
 
-// leave tries to leave the payload of the topic's open block in its WAL segment. It returns false if the payload must be copied.
-func (e *Engine) leave(t *topic, entry []byte) (at pack.Place, ok bool) {
+// leaveInLog tries to leave the payload of the topic's open block in its WAL segment. It returns false if the payload must be copied.
+func (ts *topicState) leaveInLog(t *topic, entry []byte) (at pack.Place, ok bool) {
 	b := t.open
-	if !e.packs.Leaves(b.bytes) || b.own {
+	if !ts.packs.Leaves(b.bytes) || b.own {
 		return pack.Place{}, false
 	}
 	from, to := t.ranges[0].From, t.ranges[len(t.ranges)-1].To
 	if uint64(to-from) > inLogSpread*b.bytes {
 		return pack.Place{}, false
 	}
-	e.rowBuf = pack.AppendRanges(e.rowBuf[:0], t.ranges)
-	if uint64(len(e.rowBuf)) > b.bytes/inLogTable {
+	ts.rowBuf = pack.AppendRanges(ts.rowBuf[:0], t.ranges)
+	if uint64(len(ts.rowBuf)) > b.bytes/inLogTable {
 		return pack.Place{}, false
 	}
-	return e.packs.Link(e.index, entry[from:to], from, string(payloadHead(nil, b.count)), string(e.rowBuf), b.lastExpiry)
+	return ts.packs.Link(ts.index, entry[from:to], from, string(payloadHead(nil, b.count)), string(ts.rowBuf), b.lastExpiry)
 }

@@ -14,41 +14,41 @@ import (
 
 // Install receives a checkpoint from another node into a new generation beside the one in use.
 type Install struct {
-	e    *Engine
+	sh   *shardState
 	gen  uint64
 	dir  string
 	done bool
 }
 
-// BeginInstall creates an empty new generation. Only one install runs at a time: the remains of an earlier one are removed.
-func (e *Engine) BeginInstall() (*Install, error) {
-	e.cpMu.Lock()
-	defer e.cpMu.Unlock()
-	if err := e.Err(); err != nil {
+// beginInstall implements Engine.BeginInstall.
+func beginInstall(sh *shardState) (*Install, error) {
+	sh.cpMu.Lock()
+	defer sh.cpMu.Unlock()
+	if err := sh.Err(); err != nil {
 		return nil, err
 	}
-	if e.installed != nil {
+	if sh.installed != nil {
 		return nil, errors.New("engine: an installed snapshot has not been opened yet")
 	}
-	if err := e.removeGenerations(e.gen); err != nil {
+	if err := sh.removeGenerations(sh.gen); err != nil {
 		return nil, err
 	}
-	in := &Install{e: e, gen: e.gen + 1}
-	in.dir = e.o.FS.PathJoin(e.o.Dir, generationName(in.gen))
-	if err := mkdirSync(e.o.FS, in.dir); err != nil {
+	in := &Install{sh: sh, gen: sh.gen + 1}
+	in.dir = sh.o.FS.PathJoin(sh.o.Dir, generationName(in.gen))
+	if err := mkdirSync(sh.o.FS, in.dir); err != nil {
 		return nil, err
 	}
 	return in, nil
 }
 
-func (e *Engine) removeGenerations(keep uint64) error {
-	names, err := e.o.FS.List(e.o.Dir)
+func (st *storeState) removeGenerations(keep uint64) error {
+	names, err := st.o.FS.List(st.o.Dir)
 	if err != nil {
-		return fmt.Errorf("engine: listing %s: %w", e.o.Dir, err)
+		return fmt.Errorf("engine: listing %s: %w", st.o.Dir, err)
 	}
 	for _, name := range names {
 		if n, ok := generationNumber(name); ok && n != keep {
-			if err := e.o.FS.RemoveAll(e.o.FS.PathJoin(e.o.Dir, name)); err != nil {
+			if err := st.o.FS.RemoveAll(st.o.FS.PathJoin(st.o.Dir, name)); err != nil {
 				return fmt.Errorf("engine: removing %s: %w", name, err)
 			}
 		}
@@ -58,7 +58,7 @@ func (e *Engine) removeGenerations(keep uint64) error {
 
 // Create creates a file of the new generation. Closing it syncs it.
 func (in *Install) Create(name string) (io.WriteCloser, error) {
-	fs := in.e.o.FS
+	fs := in.sh.o.FS
 	if in.done {
 		return nil, errors.New("engine: the install has ended")
 	}
@@ -80,9 +80,9 @@ func (f syncedFile) Close() error { return errors.Join(f.Sync(), f.File.Close())
 // Commit verifies all checksums of the new generation and that it is checkpoint m, syncs it, and points CURRENT to it. From then on it
 // is the engine's state, even after a crash. Reopen loads it.
 func (in *Install) Commit(m Meta) error {
-	e := in.e
-	e.cpMu.Lock()
-	defer e.cpMu.Unlock()
+	sh := in.sh
+	sh.cpMu.Lock()
+	defer sh.cpMu.Unlock()
 	if in.done {
 		return errors.New("engine: the install has ended")
 	}
@@ -90,26 +90,26 @@ func (in *Install) Commit(m Meta) error {
 	if err != nil {
 		return err
 	}
-	fs := e.o.FS
+	fs := sh.o.FS
 	if err := syncDir(fs, in.dir); err != nil {
 		return err
 	}
-	if err := writeCurrent(fs, e.o.Dir, in.gen); err != nil {
-		if gen, ok, unread := readCurrent(fs, e.o.Dir); unread != nil || !ok || gen != e.gen {
+	if err := writeCurrent(fs, sh.o.Dir, in.gen); err != nil {
+		if gen, ok, unread := readCurrent(fs, sh.o.Dir); unread != nil || !ok || gen != sh.gen {
 			in.done = true // Abort must not remove a generation that CURRENT may point to
-			e.fail(err)    // it is unknown which generation a restart would open
+			sh.fail(err)   // it is unknown which generation a restart would open
 		}
 		return err
 	}
 	in.done = true
-	e.installed = s
-	e.durable.Store(s)
+	sh.installed = s
+	sh.durable.Store(s)
 	return nil
 }
 
 // verify opens the new generation for reading and reads every row of it.
 func (in *Install) verify(m Meta) (*state, error) {
-	v := &Engine{o: in.e.o, keys: in.e.keys, failure: make(chan struct{})}
+	v := newShard(in.sh.o)
 	v.o.OnFatal = nil
 	db, err := pebble.Open(in.dir, v.pebbleOptions(true))
 	if err != nil {
@@ -120,7 +120,7 @@ func (in *Install) verify(m Meta) (*state, error) {
 	v.gen = in.gen
 	v.packs = v.newPacks(in.dir)
 	check := func() (err error) {
-		defer v.damaged(&err)
+		defer v.recoverCorruption(&err)
 		if err := v.load(); err != nil {
 			return err
 		}
@@ -139,7 +139,7 @@ func (in *Install) verify(m Meta) (*state, error) {
 		if err := errors.Join(it.Error(), it.Close()); err != nil {
 			return err
 		}
-		err = v.eachStored(func(b *block) error {
+		err = v.Topics.eachStored(func(b *block) error {
 			if b.index > s.index {
 				return nil // written after the checkpoint; replay rewrites it
 			}
@@ -147,7 +147,7 @@ func (in *Install) verify(m Meta) (*state, error) {
 			return err
 		})
 		if err == nil {
-			err = v.eachPart(func(key []byte, index uint64, at pack.Place) error {
+			err = v.Uploads.eachPart(func(key []byte, index uint64, at pack.Place) error {
 				if index > s.index {
 					return nil // written after the checkpoint; replay rewrites it
 				}
@@ -159,7 +159,7 @@ func (in *Install) verify(m Meta) (*state, error) {
 		}
 		return errors.Join(err, v.Err())
 	}
-	if err := errors.Join(check(), v.closeStore()); err != nil {
+	if err := errors.Join(check(), closeStore(v.Keyspace)); err != nil {
 		return nil, fmt.Errorf("engine: verifying the received snapshot: %w", err)
 	}
 	return s, nil
@@ -167,14 +167,14 @@ func (in *Install) verify(m Meta) (*state, error) {
 
 // Abort drops the new generation. After Commit it does nothing.
 func (in *Install) Abort() error {
-	e := in.e
-	e.cpMu.Lock()
-	defer e.cpMu.Unlock()
+	sh := in.sh
+	sh.cpMu.Lock()
+	defer sh.cpMu.Unlock()
 	if in.done {
 		return nil
 	}
 	in.done = true
-	if err := e.o.FS.RemoveAll(in.dir); err != nil {
+	if err := sh.o.FS.RemoveAll(in.dir); err != nil {
 		return fmt.Errorf("engine: removing an aborted install: %w", err)
 	}
 	return nil
@@ -182,29 +182,30 @@ func (in *Install) Abort() error {
 
 // Reopen closes the current generation and opens the one that Install.Commit switched to. It must not run concurrently with Apply.
 func (e *Engine) Reopen() error {
-	e.cpMu.Lock()
-	defer e.cpMu.Unlock()
-	gen, ok, err := readCurrent(e.o.FS, e.o.Dir)
+	e.shard.cpMu.Lock()
+	defer e.shard.cpMu.Unlock()
+	gen, ok, err := readCurrent(e.shard.o.FS, e.shard.o.Dir)
 	if err != nil {
 		return err
 	}
 	if !ok {
-		return &CorruptError{File: e.o.FS.PathJoin(e.o.Dir, currentFile), Detail: "missing", Remedy: remedyReplace}
+		return &CorruptError{File: e.shard.o.FS.PathJoin(e.shard.o.Dir, currentFile), Detail: "missing", Remedy: remedyReplace}
 	}
-	e.dbMu.Lock()
-	defer e.dbMu.Unlock()
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	if e.db != nil {
-		if err := e.closeStore(); err != nil {
-			e.o.Logger.Warn("closing the replaced state", "error", err)
+	e.shard.dbMu.Lock()
+	defer e.shard.dbMu.Unlock()
+	e.shard.mu.Lock()
+	defer e.shard.mu.Unlock()
+	e.speculations.invalidate(nil)
+	if e.shard.db != nil {
+		if err := closeStore(e.shard.Keyspace); err != nil {
+			e.shard.o.Logger.Warn("closing the replaced state", "error", err)
 		}
-		e.db = nil
+		e.shard.db = nil
 	}
-	if err := e.openGeneration(gen); err != nil {
-		e.fail(err)
+	if err := openGeneration(e.shard, gen); err != nil {
+		e.shard.fail(err)
 		return err
 	}
-	e.installed = nil
-	return e.removeGenerations(gen)
+	e.shard.installed = nil
+	return e.shard.removeGenerations(gen)
 }

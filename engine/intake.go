@@ -66,7 +66,7 @@ func (o *outcome) set(r *Result) {
 		o.acked = uint32(len(r.Codes))
 		return
 	}
-	if r.Stream.deepReads() {
+	if hasUnrecordedReads(r.Stream) {
 		// The results of its reads cannot be reproduced later, so a retry gets an unknown outcome (decision 12).
 		o.more = &outcomeMore{result: &Result{Code: errs.OutcomeUnknown}}
 		return
@@ -74,7 +74,7 @@ func (o *outcome) set(r *Result) {
 	m := &outcomeMore{}
 	if !plain || len(r.Codes) > 0 {
 		rest := *r
-		rest.Deliveries, rest.Stream = nil, r.Stream.bare()
+		rest.Deliveries, rest.Stream = nil, withoutPayloads(r.Stream)
 		m.result = &rest
 	}
 	if len(r.Deliveries) > 0 {
@@ -98,7 +98,7 @@ func (o *outcome) result() Result {
 	if o.more.result != nil {
 		r = *o.more.result
 		r.Codes = append([]errs.Code(nil), r.Codes...)
-		r.Stream = r.Stream.bare()
+		r.Stream = withoutPayloads(r.Stream)
 	}
 	if len(o.more.grants) > 0 {
 		r.Deliveries = make([]Delivery, len(o.more.grants))
@@ -229,9 +229,9 @@ type intakeState struct {
 	removedIntakes []IntakeID
 }
 
-func (s *intakeState) reset() { *s = intakeState{intakes: make(map[IntakeID]*intake)} }
+func (s *intakeState) Reset() { *s = intakeState{intakes: make(map[IntakeID]*intake)} }
 
-func (s *intakeState) load(scan scanFunc) error {
+func (s *intakeState) Load(scan scanFunc) error {
 	return scan(rowIntake, func(key, row []byte) (err error) {
 		id, _ := keyPart(key, 0)
 		s.intakes[IntakeID(id)], err = parseIntake(IntakeID(id), row)
@@ -239,7 +239,7 @@ func (s *intakeState) load(scan scanFunc) error {
 	})
 }
 
-func (s *intakeState) save(w *checkpointWriter) {
+func (s *intakeState) Save(w *checkpointWriter) {
 	for _, id := range s.removedIntakes {
 		w.delete(rowIntake, uint64(id))
 	}
@@ -249,7 +249,7 @@ func (s *intakeState) save(w *checkpointWriter) {
 	}
 }
 
-func (s *intakeState) appendHash(b []byte) []byte {
+func (s *intakeState) AppendHash(b []byte) []byte {
 	b = binary.AppendUvarint(b, uint64(len(s.intakes)))
 	for _, id := range sortedKeys(s.intakes) {
 		b = binary.AppendUvarint(b, uint64(id))

@@ -5,4 +5,4 @@ package engine
 // invariants turns on the checks of DESIGN.md's numbered invariants after every entry.
 const invariants = false
 
-func (e *Engine) checkInvariants() {}
+func checkInvariants(*shardState) {}

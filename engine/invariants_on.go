@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"slices"
 
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -16,31 +17,46 @@ import (
 const invariants = true
 
 // checkInvariants panics with the number of the first invariant that is violated. DESIGN.md lists the invariants.
-func (e *Engine) checkInvariants() {
+func checkInvariants(sh *shardState) {
 	assert := func(ok bool, name string, args ...any) {
 		if !ok {
-			panic(fmt.Sprintf("engine: invariant %s does not hold after entry %d: %v", name, e.index, args))
+			panic(fmt.Sprintf("engine: invariant %s does not hold after entry %d: %v", name, sh.index, args))
 		}
 	}
-	var kept int64
-	for _, r := range e.recent[e.recentHead:] {
-		kept += r.bytes
-	}
-	assert(kept == e.recentBytes && (e.recentBytes <= max(e.o.RecentBytes, 0) || e.recentHead == len(e.recent)), "I12", kept, e.recentBytes)
-	held, leases, slots := 0, 0, 0
-	for _, t := range e.byInc {
-		assert(e.topics[t.name] == t && t.inc <= e.incarnations, "I3", t.name)
-		assert(t.open == nil, "I4", t.name)
-		if e.level >= levelThree {
-			s := e.stat(t.name, 0)
+	sh.Topics.checkInvariants(assert)
+	sh.Groups.checkInvariants(assert)
+	for _, t := range sh.Topics.byInc {
+		if sh.level >= feature.Level3 {
+			s := sh.Keyspace.stat(t.name, 0)
 			assert(s.Kind == kv.KindStream && s.Expiry == kv.Expiry{At: t.expireAt, Wall: t.expireWall}, "I22", t.name, s)
 		}
+	}
+	for id, in := range sh.Sessions.intakes {
+		assert(in.id == id && uint64(id) <= sh.intakeCount && in.lowest <= in.high && in.high-in.lowest <= limits.IntakeOpenMax, "I10", id)
+		assert(sh.stamp.Cluster-in.heard <= sh.advance+limits.IntakeSilenceMax.Milliseconds(), "I10", id)
+	}
+	assert(slices.IsSorted(sh.inSync.Nodes), "I11", sh.inSync)
+	for _, n := range sh.inSync.Nodes {
+		assert(slices.Contains(sh.members, Member{ID: n, Voter: true}), "I11", n)
+	}
+}
+
+// checkInvariants asserts the invariants of topics and their caches.
+func (ts *topicState) checkInvariants(assert func(bool, string, ...any)) {
+	var kept int64
+	for _, r := range ts.recent[ts.recentHead:] {
+		kept += r.bytes
+	}
+	assert(kept == ts.recentBytes && (ts.recentBytes <= max(ts.o.RecentBytes, 0) || ts.recentHead == len(ts.recent)), "I12", kept, ts.recentBytes)
+	for _, t := range ts.byInc {
+		assert(ts.topics[t.name] == t && t.inc <= ts.incarnations, "I3", t.name)
+		assert(t.open == nil, "I4", t.name)
 		for i, b := range t.recent[t.head:] {
 			end := t.next
 			if rest := t.recent[t.head+i+1:]; len(rest) > 0 {
 				end = rest[0].base
 			}
-			assert(b.end() == end && b.index <= e.index && (len(b.starts) == int(b.count) || b.refs != nil), "I4", t.name, b.base, b.end(), end)
+			assert(b.end() == end && b.index <= ts.index && (len(b.starts) == int(b.count) || b.refs != nil), "I4", t.name, b.base, b.end(), end)
 			n := uint32(0)
 			for _, r := range b.runs {
 				n += r.count
@@ -48,8 +64,15 @@ func (e *Engine) checkInvariants() {
 			assert(b.refs != nil || n == b.count && (b.uniform || len(b.retention) == int(b.count)), "I4", t.name, b.base)
 		}
 		assert(t.gone <= t.next, "I5", t.name, t.gone, t.next)
-		for _, g := range t.byInc {
-			e.checkGroup(g, assert)
+	}
+}
+
+// checkInvariants asserts the invariants of groups and of what they share.
+func (gs *groupState) checkInvariants(assert func(bool, string, ...any)) {
+	held, leases, slots := 0, 0, 0
+	for _, t := range gs.Topics.byInc {
+		for _, g := range groupsOf(t).byInc {
+			gs.checkGroup(g, assert)
 			held += g.unsettled()
 			leases += g.inflight
 			for _, c := range g.chunks {
@@ -57,22 +80,14 @@ func (e *Engine) checkInvariants() {
 			}
 		}
 	}
-	assert(held == e.crowd.held, "I9", held, e.crowd.held)
-	assert(leases == e.crowd.leases, "I9", leases, e.crowd.leases)
-	assert(slots == e.pager.slots && !e.pager.over(), "I21", slots, e.pager.slots)
-	for id, in := range e.intakes {
-		assert(in.id == id && uint64(id) <= e.intakeCount && in.lowest <= in.high && in.high-in.lowest <= limits.IntakeOpenMax, "I10", id)
-		assert(e.stamp.Cluster-in.heard <= e.advance+limits.IntakeSilenceMax.Milliseconds(), "I10", id)
-	}
-	assert(slices.IsSorted(e.inSync.Nodes), "I11", e.inSync)
-	for _, n := range e.inSync.Nodes {
-		assert(slices.Contains(e.members, Member{ID: n, Voter: true}), "I11", n)
-	}
+	assert(held == gs.crowd.held, "I9", held, gs.crowd.held)
+	assert(leases == gs.crowd.leases, "I9", leases, gs.crowd.leases)
+	assert(slots == gs.pager.slots && !gs.pager.over(), "I21", slots, gs.pager.slots)
 }
 
-func (e *Engine) checkGroup(g *group, assert func(bool, string, ...any)) {
-	assert(g.next <= g.topic.next && g.inc <= e.incarnations, "I5", g.name, g.next)
-	now := e.stamp.Cluster
+func (gs *groupState) checkGroup(g *group, assert func(bool, string, ...any)) {
+	assert(g.next <= g.topic.next && g.inc <= gs.incarnations, "I5", g.name, g.next)
+	now := gs.stamp.Cluster
 	live, ahead, inflight, leasedNow, parkedCount, settled, indexed, noteBytes, kept := 0, 0, 0, 0, 0, 0, 0, 0, 0
 	epochs, owned := make(map[uint64]bool), make(map[uint32]int)
 	items := func(h timers) map[timer]bool {
@@ -86,9 +101,9 @@ func (e *Engine) checkGroup(g *group, assert func(bool, string, ...any)) {
 	isReady := func(t timer, dep uint64) bool {
 		return t.at <= now && (ready[t] || g.excluded(dep)) && (dep == 0 || g.readyOf[dep] != nil && slices.Contains(*g.readyOf[dep], t))
 	}
-	assert(g.shift == e.chunkShift() && slices.Equal(g.order, sortedKeys(g.chunks)), "I6", g.name)
+	assert(g.shift == gs.chunkShift() && slices.Equal(g.order, sortedKeys(g.chunks)), "I6", g.name)
 	for key, stub := range g.chunks {
-		c, s := e.pager.open(stub), stub.summary
+		c, s := gs.pager.open(stub), stub.summary
 		if s == nil {
 			indexed += c.live
 		} else {
@@ -159,9 +174,9 @@ func (e *Engine) checkGroup(g *group, assert func(bool, string, ...any)) {
 	assert(live == g.live && ahead == g.ahead && inflight == g.inflight, "I6", g.name, live, g.live, ahead, g.ahead, inflight, g.inflight)
 	assert(parkedCount == g.parkedCount && settled == g.settled && kept == 0, "I6", g.name, parkedCount, g.parkedCount, settled, g.settled, kept)
 	assert(indexed == g.indexed && noteBytes == g.noteBytes, "I21", g.name, indexed, g.indexed, noteBytes, g.noteBytes)
-	if e.level < levelThree {
-		assert(g.unsettled()-g.settled <= e.groupLimit(g) && g.parkedCount <= limits.ParkedPerGroupMax+e.groupLimit(g), "I9", g.name, g.live, g.parkedCount)
+	if gs.level < feature.Level3 {
+		assert(g.unsettled()-g.settled <= gs.groupLimit(g) && g.parkedCount <= limits.ParkedPerGroupMax+gs.groupLimit(g), "I9", g.name, g.live, g.parkedCount)
 	} else {
-		assert(leasedNow <= e.groupLimit(g) || g.consumerCount > 0, "I9", g.name, leasedNow) // XCLAIM and XAUTOCLAIM may exceed the limit
+		assert(leasedNow <= gs.groupLimit(g) || g.consumerCount > 0, "I9", g.name, leasedNow) // XCLAIM and XAUTOCLAIM may exceed the limit
 	}
 }

@@ -17,42 +17,42 @@ import (
 
 // offsetOf returns a message's offset by its ID, even if the message has expired and survives only as a dead letter. Its index rows
 // remain until a checkpoint has made the copy.
-func (e *Engine) offsetOf(t *topic, id MessageID) (uint64, bool, error) {
-	b, i, err := e.byID(t, id)
+func (ts *topicState) offsetOf(t *topic, id MessageID) (uint64, bool, error) {
+	b, i, err := ts.byID(t, id)
 	if b != nil {
 		return b.base + uint64(i), true, nil
 	}
 	if err != nil {
 		return 0, false, err
 	}
-	return e.copyOf(t, id)
+	return ts.copyOf(t, id)
 }
 
 // expiredRouted looks up by ID a message that has a routed lease but is past its own expiry, which happens when a dead letter is
 // redriven. It returns a nil block if there is none.
-func (e *Engine) expiredRouted(g *group, id MessageID, now int64) (*block, uint32, error) {
+func (gs *groupState) expiredRouted(g *group, id MessageID, now int64) (*block, uint32, error) {
 	if g == nil || len(g.kept) == 0 {
 		return nil, 0, nil
 	}
-	off, ok, err := e.offsetOf(g.topic, id)
+	off, ok, err := gs.Topics.offsetOf(g.topic, id)
 	if err != nil || !ok {
 		return nil, 0, err
 	}
 	if l := g.find(off); l == nil || !l.kept || !l.routed || l.state != leased || l.deadline <= now || l.expiry <= now || g.topic.removed(off) {
 		return nil, 0, nil
 	}
-	return e.blockAt(g.topic, nil, off)
+	return gs.Topics.blockAt(g.topic, nil, off)
 }
 
 // appendKept encodes the copy of a dead letter: its IDs, publish time, deployment and contents.
 func appendKept(b []byte, d *Delivery, dep uint64) []byte {
 	b = append(b, rowVersion)
-	b = d.ID.append(b)
-	b = d.Stream.append(b)
+	b = appendMessageID(b, d.ID)
+	b = appendStreamID(b, d.Stream)
 	b = codec.AppendVarint(b, d.PublishedAt)
 	b = binary.AppendUvarint(b, dep)
-	m := NewMessage{ContentType: d.ContentType, Headers: d.Headers, Deployment: d.Deployment, Body: d.Body, Large: d.Large, Fields: d.fields}
-	return m.appendRecord(b)
+	m := NewMessage{ContentType: d.ContentType, Headers: d.Headers, Deployment: d.Deployment, Body: d.Body, Large: d.Large, Fields: sourceOf(d).fields}
+	return appendRecord(b, &m)
 }
 
 func parseKept(row []byte, d *Delivery, contents bool) (dep uint64, err error) {
@@ -67,25 +67,25 @@ func parseKept(row []byte, d *Delivery, contents bool) (dep uint64, err error) {
 	if err := r.Err(); err != nil {
 		return 0, err
 	}
-	d.ID, d.Stream, d.PublishedAt, d.key = id, stream, published, rec.messageKey()
+	d.ID, d.Stream, d.PublishedAt, sourceOf(d).key = id, stream, published, rec.messageKey()
 	if contents {
-		d.fill(&rec)
+		fillDelivery(d, &rec)
 		d.Body = append(make([]byte, 0, len(d.Body)), d.Body...)
-		d.fields = cloneFields(d.fields)
+		sourceOf(d).fields = cloneFields(sourceOf(d).fields)
 	}
 	return dep, nil
 }
 
 // loadKept fills a delivery from the copy of its message, if there is one.
-func (e *Engine) loadKept(topic, off uint64, d *Delivery, contents bool) (ok bool, err error) {
-	_, size, err := e.readKept(topic, off, d, contents)
+func (ts *topicState) loadKept(topic, off uint64, d *Delivery, contents bool) (ok bool, err error) {
+	_, size, err := ts.readKept(topic, off, d, contents)
 	return size > 0, err
 }
 
 // readKept returns the message's deployment and the size of the copy, 0 without one.
-func (e *Engine) readKept(topic, off uint64, d *Delivery, contents bool) (dep uint64, size uint32, err error) {
-	defer e.damaged(&err)
-	v, closer, err := e.db.Get(e.keys.key(rowKept, topic, off))
+func (ts *topicState) readKept(topic, off uint64, d *Delivery, contents bool) (dep uint64, size uint32, err error) {
+	defer ts.recoverCorruption(&err)
+	v, closer, err := ts.db.Get(ts.key(rowKept, topic, off))
 	if errors.Is(err, pebble.ErrNotFound) {
 		return 0, 0, nil
 	}
@@ -97,12 +97,12 @@ func (e *Engine) readKept(topic, off uint64, d *Delivery, contents bool) (dep ui
 	return dep, size, errors.Join(err, closer.Close())
 }
 
-// keeps reports whether any group retains the message at off past its expiry.
-func (t *topic) keeps(off uint64) bool {
+// keepsDeadLetter reports whether any group retains the message at off past its expiry.
+func keepsDeadLetter(t *topic, off uint64) bool {
 	if t.removed(off) {
 		return false
 	}
-	for _, g := range t.groups {
+	for _, g := range groupsOf(t).groups {
 		if g.kept.has(off) {
 			return true
 		}
@@ -110,31 +110,31 @@ func (t *topic) keeps(off uint64) bool {
 	return false
 }
 
-// again builds the Delivery for an unacknowledged message from its lease and its block or dead-letter copy.
-func (e *Engine) again(g *group, off uint64, l *lease) (Delivery, error) {
-	b, i, err := e.blockAt(g.topic, g.cur, off)
+// redelivery builds the Delivery for an unacknowledged message from its lease and its block or dead-letter copy.
+func (gs *groupState) redelivery(g *group, off uint64, l *lease) (Delivery, error) {
+	b, i, err := gs.Topics.blockAt(g.topic, g.cur, off)
 	if err != nil {
 		return Delivery{}, err
 	}
-	return e.againIn(b, i, g, l), nil
+	return gs.redeliveryIn(b, i, g, l), nil
 }
 
-// againIn is again for a message whose block is known.
-func (e *Engine) againIn(b *block, i uint32, g *group, l *lease) Delivery {
-	d := e.stored1(g.topic, g, b, i)
+// redeliveryIn is again for a message whose block is known.
+func (gs *groupState) redeliveryIn(b *block, i uint32, g *group, l *lease) Delivery {
+	d := gs.deliveryAt(g.topic, g, b, i)
 	d.Receipt.Epoch = l.epoch
 	d.Count, d.Handoffs = l.count, l.handoffs
 	if l.kept && l.expiry != never {
-		d.ExpiresAt = e.wallAt(l.expiry)
+		d.ExpiresAt = gs.wallAt(l.expiry)
 	}
-	d.LeaseUntil = e.stamp.Wall + l.deadline - l.granted
+	d.LeaseUntil = gs.stamp.Wall + l.deadline - l.granted
 	return d
 }
 
 // keptBlock builds a one-message block from a dead letter's copy, for use after the original block was deleted.
-func (e *Engine) keptBlock(t *topic, off uint64) (*block, error) {
+func (ts *topicState) keptBlock(t *topic, off uint64) (*block, error) {
 	var d Delivery
-	dep, size, err := e.readKept(t.inc, off, &d, false)
+	dep, size, err := ts.readKept(t.inc, off, &d, false)
 	if err != nil {
 		return nil, err
 	}
@@ -143,10 +143,10 @@ func (e *Engine) keptBlock(t *topic, off uint64) (*block, error) {
 	}
 	b := &block{topic: t.inc, base: off, index: d.ID.Index, wall: d.PublishedAt, stream: d.Stream, count: 1, bytes: uint64(size)}
 	if d.ID.Kind == KindDelayed {
-		b.refs = []refRun{{index: d.ID.Index, pos: d.ID.Pos, count: 1, wall: d.PublishedAt, bytes: size, dep: dep, key: d.key}}
+		b.refs = []refRun{{index: d.ID.Index, pos: d.ID.Pos, count: 1, wall: d.PublishedAt, bytes: size, dep: dep, key: sourceOf(&d).key}}
 	} else {
 		b.uniform, b.runs = true, []posRun{{d.ID.Pos, 1}}
-		b.addKey(d.key)
+		b.addKey(sourceOf(&d).key)
 		if dep != 0 {
 			b.deps = []depRun{{dep: dep}}
 		}
@@ -172,11 +172,11 @@ func keptAgain(upto int64) uint64 { return uint64(min(upto+3600*1000/expiryUnit,
 
 // firstKept returns a lower bound on the offsets that groups retain past their expiry. The topic's first offset must not move beyond
 // it, or those messages would count as removed.
-func (e *Engine) firstKept(t *topic) uint64 {
+func (gs *groupState) firstKept(t *topic) uint64 {
 	first := t.next
-	for _, g := range t.byInc {
+	for _, g := range groupsOf(t).byInc {
 		if len(g.kept) > 0 || g.settings.Park && g.settings.ParkedRetention > 0 {
-			e.fold(g)
+			gs.fold(g)
 		}
 		if len(g.kept) > 0 {
 			first = min(first, g.firstOffset())

@@ -9,6 +9,8 @@ import (
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"tercet.dev/tercet/internal/feature"
 )
 
 // Bookkeeping for the copies of dead letters (kept.go). There may be millions, so each takes one bit of memory, and from feature level
@@ -95,14 +97,14 @@ func (t *topic) recheckCopy(off uint64) {
 
 // noteCopy records that a message has a copy; upload is 0 unless the message is large. The next checkpoint rechecks the copy, because
 // the message may have been removed since, or the copy may belong to a checkpoint that a crash interrupted.
-func (e *Engine) noteCopy(t *topic, off, upload uint64) {
+func (ts *topicState) noteCopy(t *topic, off, upload uint64) {
 	t.copied.add(off>>wordShift, offsetBit(off))
 	t.recheck.add(off>>wordShift, offsetBit(off))
 	if upload != 0 {
 		if t.copyUploads == nil {
 			t.copyUploads = make(map[uint64]uint64)
 		}
-		t.copyUploads[off], e.keptUploads[upload] = upload, true
+		t.copyUploads[off], ts.keptUploads[upload] = upload, true
 	}
 }
 
@@ -113,7 +115,7 @@ func (t *topic) noteUnindexed(id MessageID, off uint64) {
 	t.unindexed[id] = off
 }
 
-func (d *Delivery) upload() uint64 {
+func uploadOf(d *Delivery) uint64 {
 	if d.Large == nil {
 		return 0
 	}
@@ -138,12 +140,12 @@ func parseKeptID(row []byte) (off, upload uint64, err error) {
 }
 
 // copyOf returns the offset of the message with an ID, if there is a copy of it.
-func (e *Engine) copyOf(t *topic, id MessageID) (off uint64, ok bool, err error) {
-	if off, ok = t.unindexed[id]; ok || e.level < levelThree || len(t.copied) == 0 || id.Shard != e.o.Shard {
+func (ts *topicState) copyOf(t *topic, id MessageID) (off uint64, ok bool, err error) {
+	if off, ok = t.unindexed[id]; ok || ts.level < feature.Level3 || len(t.copied) == 0 || id.Shard != ts.o.Shard {
 		return off, ok, nil
 	}
-	defer e.damaged(&err)
-	row, closer, err := e.db.Get(e.keys.keptIDKey(t.inc, id))
+	defer ts.recoverCorruption(&err)
+	row, closer, err := ts.db.Get(ts.keys.keptIDKey(t.inc, id))
 	if errors.Is(err, pebble.ErrNotFound) {
 		return 0, false, nil
 	}
@@ -155,26 +157,26 @@ func (e *Engine) copyOf(t *topic, id MessageID) (off uint64, ok bool, err error)
 }
 
 // loadCopies rebuilds the in-memory record of stored copies. From feature level 3 it reads only their index rows.
-func (e *Engine) loadCopies() error {
+func (ts *topicState) loadCopies() error {
 	kind := byte(rowKeptID)
-	if e.level < levelThree {
+	if ts.level < feature.Level3 {
 		kind = rowKept
 	}
-	return e.scan(kind, func(key, row []byte) error {
+	return ts.scan(kind, func(key, row []byte) error {
 		inc, _ := keyPart(key, 0)
-		t := e.byInc[inc]
+		t := ts.byInc[inc]
 		if t == nil {
 			return nil // the copy's topic is not in this checkpoint
 		}
 		if kind == rowKeptID {
 			off, upload, err := parseKeptID(row)
-			e.noteCopy(t, off, upload)
+			ts.noteCopy(t, off, upload)
 			return err
 		}
 		var d Delivery
 		off, _ := keyPart(key, 1)
 		_, err := parseKept(row, &d, true)
-		e.noteCopy(t, off, d.upload())
+		ts.noteCopy(t, off, uploadOf(&d))
 		t.noteUnindexed(d.ID, off)
 		return err
 	})
@@ -204,11 +206,11 @@ type copyWork struct {
 }
 
 // mayKeep reports whether the topic has, or may need, dead-letter copies. Most topics do not.
-func (t *topic) mayKeep() bool {
+func mayKeep(t *topic) bool {
 	if len(t.copied)+len(t.recheck) > 0 {
 		return true
 	}
-	for _, g := range t.byInc {
+	for _, g := range groupsOf(t).byInc {
 		if g.settings.ParkedRetention > 0 || len(g.kept) > 0 {
 			return true
 		}
@@ -217,14 +219,14 @@ func (t *topic) mayKeep() bool {
 }
 
 // wordsToCheck lists the bitmap words in which copies may be missing or obsolete. Each mask holds the offsets that need a copy now.
-func (e *Engine) wordsToCheck() (words []copyWord, err error) {
-	defer e.recoverPageFault(&err)
-	for _, inc := range sortedWhere(e.byInc, (*topic).mayKeep) {
-		t := e.byInc[inc]
+func wordsToCheck(gs *groupState) (words []copyWord, err error) {
+	defer gs.recoverPageFault(&err)
+	for _, inc := range sortedWhere(gs.Topics.byInc, mayKeep) {
+		t := gs.Topics.byInc[inc]
 		var parking []*group // the groups that retain dead letters past their expiry; usually few
-		for _, g := range t.byInc {
+		for _, g := range groupsOf(t).byInc {
 			if g.settings.ParkedRetention > 0 {
-				e.fold(g)
+				gs.fold(g)
 			}
 			if len(g.kept) > 0 {
 				parking = append(parking, g)
@@ -261,24 +263,24 @@ func (w copyWord) needed() uint64 {
 }
 
 // missingCopies describes the messages that need a copy and have none.
-func (e *Engine) missingCopies(words []copyWord) ([]keptItem, error) {
+func missingCopies(gs *groupState, words []copyWord) ([]keptItem, error) {
 	n := 0
 	for _, w := range words {
 		n += bits.OnesCount64(w.mask &^ w.topic.copied[w.word])
 	}
 	items := make([]keptItem, 0, n)
 	for _, w := range words {
-		if w.mask &^= w.topic.copied[w.word]; e.byInc[w.topic.inc] != w.topic {
+		if w.mask &^= w.topic.copied[w.word]; gs.Topics.byInc[w.topic.inc] != w.topic {
 			continue
 		}
 		var b *block
 		for off := range offsetsIn(w.word, w.needed()) {
 			var i uint32
 			var err error
-			if b, i, err = e.blockAt(w.topic, b, off); err != nil {
+			if b, i, err = gs.Topics.blockAt(w.topic, b, off); err != nil {
 				return nil, err
 			}
-			items = append(items, keptItem{topic: w.topic, dep: b.dep(i), d: e.stored1(w.topic, nil, b, i)})
+			items = append(items, keptItem{topic: w.topic, dep: b.dep(i), d: gs.deliveryAt(w.topic, nil, b, i)})
 		}
 	}
 	return items, nil
@@ -289,27 +291,27 @@ const earlyWords = 64
 
 // copyEarly makes most of the copies that the next checkpoint needs, a few thousand at a time, because one settings change can
 // dead-letter millions of messages. Their blocks exist until that checkpoint deletes them.
-func (e *Engine) copyEarly() error {
-	e.mu.Lock()
-	words, err := e.wordsToCheck()
-	e.mu.Unlock()
+func copyEarly(gs *groupState) error {
+	gs.mu.Lock()
+	words, err := wordsToCheck(gs)
+	gs.mu.Unlock()
 	for ; err == nil && len(words) > earlyWords; words = words[earlyWords:] {
 		var work copyWork
-		e.mu.Lock()
-		work.indexed = e.level >= levelThree
-		work.missing, err = e.missingCopies(words[:earlyWords])
-		e.mu.Unlock()
+		gs.mu.Lock()
+		work.indexed = gs.level >= feature.Level3
+		work.missing, err = missingCopies(gs, words[:earlyWords])
+		gs.mu.Unlock()
 		if err == nil {
-			err = e.writeCopies(&work)
+			err = writeCopies(gs.Topics, &work)
 		}
 	}
 	return err
 }
 
 // gatherCopies finds the copies that are missing or obsolete as of the checkpoint. mu is held.
-func (e *Engine) gatherCopies(batch *pebble.Batch) (work copyWork, err error) {
-	work.indexed = e.level >= levelThree
-	words, err := e.wordsToCheck()
+func gatherCopies(gs *groupState, batch *pebble.Batch) (work copyWork, err error) {
+	work.indexed = gs.level >= feature.Level3
+	words, err := wordsToCheck(gs)
 	if err != nil {
 		return work, err
 	}
@@ -322,18 +324,18 @@ func (e *Engine) gatherCopies(batch *pebble.Batch) (work copyWork, err error) {
 		t.copied.remove(w.word, w.mask)
 		work.obsolete = append(work.obsolete, w)
 		for off := range offsetsIn(w.word, w.mask) {
-			delete(e.keptUploads, t.copyUploads[off])
+			delete(gs.Topics.keptUploads, t.copyUploads[off])
 			delete(t.copyUploads, off)
 		}
 	}
-	for _, inc := range sortedWhere(e.byInc, func(t *topic) bool { return work.indexed && len(t.unindexed) > 0 }) {
-		t := e.byInc[inc]
+	for _, inc := range sortedWhere(gs.Topics.byInc, func(t *topic) bool { return work.indexed && len(t.unindexed) > 0 }) {
+		t := gs.Topics.byInc[inc]
 		work.migrated = append(work.migrated, t)
 		for id, off := range t.unindexed {
-			_ = batch.Set(e.keys.keptIDKey(inc, id), appendKeptID(nil, off, t.copyUploads[off]), nil) // a write to an in-memory batch cannot fail
+			_ = batch.Set(gs.keys.keptIDKey(inc, id), appendKeptID(nil, off, t.copyUploads[off]), nil) // a write to an in-memory batch cannot fail
 		}
 	}
-	work.missing, err = e.missingCopies(words)
+	work.missing, err = missingCopies(gs, words)
 	return work, err
 }
 
@@ -354,36 +356,36 @@ func commitCopies(batch *pebble.Batch, last bool) error {
 
 // writeCopies writes the missing copies, without holding mu. Its batches precede the checkpoint's, so they are durable if the
 // checkpoint is.
-func (e *Engine) writeCopies(work *copyWork) error {
+func writeCopies(ts *topicState, work *copyWork) error {
 	if len(work.missing) == 0 {
 		return nil
 	}
-	batch := e.db.NewBatch()
+	batch := ts.db.NewBatch()
 	defer func() { _ = batch.Close() }()
 	for items := range slices.Chunk(work.missing, 64) {
 		ds := make([]Delivery, len(items))
 		for i := range items {
 			ds[i] = items[i].d
-			ds[i].keep = true
+			sourceOf(&ds[i]).keep = true
 		}
-		if err := e.loadAll(ds); err != nil {
+		if err := ts.loadAll(ds); err != nil {
 			return fmt.Errorf("engine: copying parked messages: %w", err)
 		}
-		e.mu.Lock()
+		ts.mu.Lock()
 		for i, k := range items {
-			if e.byInc[k.topic.inc] != k.topic {
+			if ts.byInc[k.topic.inc] != k.topic {
 				continue
 			}
-			if e.noteCopy(k.topic, k.d.Receipt.Offset, ds[i].upload()); !work.indexed {
+			if ts.noteCopy(k.topic, k.d.Receipt.Offset, uploadOf(&ds[i])); !work.indexed {
 				k.topic.noteUnindexed(k.d.ID, k.d.Receipt.Offset)
 			}
 		}
-		e.mu.Unlock()
+		ts.mu.Unlock()
 		for i, k := range items {
 			off := k.d.Receipt.Offset
-			_ = batch.Set(e.keys.key(rowKept, k.topic.inc, off), appendKept(nil, &ds[i], k.dep), nil)
+			_ = batch.Set(ts.key(rowKept, k.topic.inc, off), appendKept(nil, &ds[i], k.dep), nil)
 			if work.indexed {
-				_ = batch.Set(e.keys.keptIDKey(k.topic.inc, k.d.ID), appendKeptID(nil, off, ds[i].upload()), nil)
+				_ = batch.Set(ts.keys.keptIDKey(k.topic.inc, k.d.ID), appendKeptID(nil, off, uploadOf(&ds[i])), nil)
 			}
 		}
 		if err := commitCopies(batch, false); err != nil {
@@ -395,35 +397,35 @@ func (e *Engine) writeCopies(work *copyWork) error {
 
 // dropCopies deletes the obsolete copies, without holding mu. Its batches follow the checkpoint's, so they are durable only if the
 // checkpoint is. Copies left behind by a crash are found at the next start.
-func (e *Engine) dropCopies(work *copyWork) error {
-	e.mu.Lock()
+func dropCopies(ts *topicState, work *copyWork) error {
+	ts.mu.Lock()
 	for _, t := range work.migrated {
 		t.unindexed = nil
 	}
-	e.mu.Unlock()
-	batch := e.db.NewBatch()
+	ts.mu.Unlock()
+	batch := ts.db.NewBatch()
 	defer func() { _ = batch.Close() }()
 	for _, w := range work.obsolete {
 		var ids []MessageID
 		for off := range offsetsIn(w.word, w.mask) {
 			var d Delivery
-			found, err := e.loadKept(w.topic.inc, off, &d, false)
+			found, err := ts.loadKept(w.topic.inc, off, &d, false)
 			if err != nil {
 				return err
 			}
 			if found {
 				ids = append(ids, d.ID)
-				_ = batch.Delete(e.keys.key(rowKept, w.topic.inc, off), nil)
+				_ = batch.Delete(ts.key(rowKept, w.topic.inc, off), nil)
 				// Also below level 3: a level 3 checkpoint interrupted by a crash may have left an index row.
-				_ = batch.Delete(e.keys.keptIDKey(w.topic.inc, d.ID), nil)
+				_ = batch.Delete(ts.keys.keptIDKey(w.topic.inc, d.ID), nil)
 			}
 		}
 		if !work.indexed {
-			e.mu.Lock()
+			ts.mu.Lock()
 			for _, id := range ids {
 				delete(w.topic.unindexed, id)
 			}
-			e.mu.Unlock()
+			ts.mu.Unlock()
 		}
 		if err := commitCopies(batch, false); err != nil {
 			return err

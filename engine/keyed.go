@@ -7,7 +7,7 @@ import (
 
 // A keyed group (Ordered, Fair or KeyConcurrency) delivers out of log order. It uses the same state as a receive by ID: a message
 // delivered ahead of the cursor has an entry in the unsettled set, which remains after acknowledgement until the cursor passes it. A
-// message that waits for its key is simply undelivered, so counts, retention and paging need no special case. keyIndex picks the next
+// message that waits for its key is simply undelivered, so counts, retention and paging need no special case. indexOf picks the next
 // message.
 
 // keyedGroup is a group's state for message keys.
@@ -18,8 +18,15 @@ type keyedGroup struct {
 	turns   turns
 
 	// keys and claims are local caches, nil until they are needed.
-	keys   *keyIndex
+	keys   *keyChanges
 	claims *keyClaims
+}
+
+// keyChanges tells a group's key index what has changed since its last update. Dropping it drops the index.
+type keyChanges struct {
+	changed []uint64 // the offsets whose entries have changed
+	deleted bool     // XDEL or XTRIM has removed messages
+	index   any      // only package keyed knows its type
 }
 
 // byKey reports whether the settings make a group deliver by key.
@@ -50,7 +57,7 @@ func (g *group) rekey(old *GroupSettings) {
 	}
 	switch {
 	case byKey(s) && !byKey(old):
-		g.topic.keyed = append(g.topic.keyed, g)
+		groupsOf(g.topic).keyed = append(groupsOf(g.topic).keyed, g)
 	case !byKey(s) && byKey(old):
 		g.unkey()
 	}
@@ -58,7 +65,7 @@ func (g *group) rekey(old *GroupSettings) {
 
 // unkey turns off delivery by key for the group.
 func (g *group) unkey() {
-	g.topic.keyed = slices.DeleteFunc(g.topic.keyed, func(o *group) bool { return o == g })
+	groupsOf(g.topic).keyed = slices.DeleteFunc(groupsOf(g.topic).keyed, func(o *group) bool { return o == g })
 	g.resetKeyed()
 }
 
@@ -81,19 +88,19 @@ func (g *group) nearestCursor() uint64 {
 
 // lookAheadRoom returns how many more messages fit in the group's look-ahead window. The quick count of messages already in it
 // includes expired and removed ones. If it leaves no room and exact is set, they are counted exactly, which scans the unsettled set.
-func (e *Engine) lookAheadRoom(g *group, exact bool) int {
+func lookAheadRoom(ts *topicState, g *group, exact bool) int {
 	from := min(g.furthestCursor(), g.horizon)
-	most := e.o.lookAhead - (g.unsettled() - g.settled)
+	most := ts.o.lookAhead - (g.unsettled() - g.settled)
 	room := most - max(int(g.horizon-from)-g.ahead, 0)
 	if room > 0 || !exact {
 		return room
 	}
 	undelivered := func(from uint64) (n uint64) {
-		b, i, err := e.firstLive(g.topic, nil, from, e.stamp.Cluster, false)
+		b, i, err := ts.firstLive(g.topic, nil, from, ts.stamp.Cluster, false)
 		if b != nil {
-			n, err = e.undeliveredFrom(g, b.base+uint64(i), e.stamp.Cluster)
+			n, err = undeliveredFrom(ts, g, b.base+uint64(i), ts.stamp.Cluster)
 		}
-		g.keys.check(err)
+		mustRead(err)
 		return n
 	}
 	all, beyond := undelivered(from), undelivered(g.horizon)
@@ -101,11 +108,11 @@ func (e *Engine) lookAheadRoom(g *group, exact bool) int {
 }
 
 // lookAhead moves a keyed group's horizon towards the end of the log, and returns its index. Only Apply may call it.
-func (e *Engine) lookAhead(g *group, exact bool) *keyIndex {
-	x := e.keyIndex(g)
+func lookAhead(gs *groupState, g *group, exact bool) *keyIndex {
+	x := indexOf(gs, g)
 	if end := g.topic.next; g.horizon < end {
-		if room := e.lookAheadRoom(g, exact); room > 0 {
-			g.horizon, g.dirty = x.enqueue(max(g.horizon, g.nearestCursor()), end, room, lookAheadWork*e.scanLimit()), true
+		if room := lookAheadRoom(gs.Topics, g, exact); room > 0 {
+			g.horizon, g.dirty = x.enqueue(max(g.horizon, g.nearestCursor()), end, room, lookAheadWork*gs.scanLimit()), true
 			x.update()
 		}
 	}
@@ -115,31 +122,31 @@ func (e *Engine) lookAhead(g *group, exact bool) *keyIndex {
 // lookAheadWork times scanLimit bounds the work of one lookAhead. That is about a million messages if they have few keys.
 const lookAheadWork = 16
 
-// published lets the keyed groups of a topic index its new messages while their block is in memory.
-func (e *Engine) published(t *topic) {
-	for _, g := range t.keyed {
-		e.lookAhead(g, false)
+// noticePublish lets the keyed groups of a topic index its new messages while their block is in memory.
+func noticePublish(gs *groupState, t *topic) {
+	for _, g := range groupsOf(t).keyed {
+		lookAhead(gs, g, false)
 	}
 }
 
 // deletedFrom tells the keyed groups of a topic that XDEL or XTRIM removes messages, which may unblock keys.
-func (e *Engine) deletedFrom(t *topic) {
-	for _, g := range t.keyed {
+func (gs *groupState) deletedFrom(t *topic) {
+	for _, g := range groupsOf(t).keyed {
 		if g.keys != nil {
 			g.keys.deleted = true
 		}
-		e.look(g)
+		gs.recheckWaiters(g)
 	}
 }
 
 // receiveKeyed leases the next messages of a keyed group, both new ones and retries.
-func (e *Engine) receiveKeyed(g *group, v *receiveView, ds []Delivery, room int, bytes *answerRoom) ([]Delivery, error) {
-	now, dep := e.stamp.Cluster, e.deploymentOf(v.deployment)
-	x := e.lookAhead(g, false)
-	if g.horizon < g.topic.next && x.nextAt(dep) > now && e.lookAheadRoom(g, false) <= 0 {
-		e.lookAhead(g, true)
+func receiveKeyed(gs *groupState, g *group, v *receiveView, ds []Delivery, room int, bytes *answerRoom) ([]Delivery, error) {
+	now, dep := gs.stamp.Cluster, gs.Topics.deploymentOf(v.deployment)
+	x := lookAhead(gs, g, false)
+	if g.horizon < g.topic.next && x.nextAt(dep) > now && lookAheadRoom(gs.Topics, g, false) <= 0 {
+		lookAhead(gs, g, true)
 	}
-	for oneLast := false; len(ds) < room && e.room(g); {
+	for oneLast := false; len(ds) < room && gs.hasRoom(g); {
 		q := x.first(dep)
 		if q == nil || q.next.at > now {
 			break
@@ -153,13 +160,13 @@ func (e *Engine) receiveKeyed(g *group, v *receiveView, ds []Delivery, room int,
 			q.backlog = q.backlog[1:]
 			x.pending[off] = pendingEntry{queue: q, kind: kindSettled} // saves a lookup in reconcile
 			g.entriesRead = -1
-			ds = e.deliverNew(ds, g, b, i, v.visibility)
+			ds = gs.deliverNew(ds, g, b, i, v.visibility)
 		} else if l := g.find(off); g.topic.removed(off) {
 			g.forfeit(off, l, LostRemoved)
 			continue
 		} else {
 			var granted bool
-			if ds, granted = e.deliverAgain(ds, g, v, x.pendingBlock(off), off, l, bytes, &oneLast); !granted {
+			if ds, granted = gs.deliverAgain(ds, g, v, x.pendingBlock(off), off, l, bytes, &oneLast); !granted {
 				break
 			}
 		}
@@ -167,14 +174,14 @@ func (e *Engine) receiveKeyed(g *group, v *receiveView, ds []Delivery, room int,
 			x.takeTurn(q.key)
 		}
 	}
-	return ds, e.passKeyed(g)
+	return ds, passKeyed(gs, g)
 }
 
 // passKeyed advances a keyed group's cursors over the messages that it has delivered.
-func (e *Engine) passKeyed(g *group) error {
-	now := e.stamp.Cluster
-	for left := e.scanLimit(); left > 0; e.pager.trim() {
-		b, from, err := e.atCursor(g, now)
+func passKeyed(gs *groupState, g *group) error {
+	now := gs.stamp.Cluster
+	for left := gs.scanLimit(); left > 0; gs.pager.trim() {
+		b, from, err := atCursor(gs.Topics, g, now)
 		if err != nil {
 			return err
 		}
@@ -184,7 +191,7 @@ func (e *Engine) passKeyed(g *group) error {
 		i := from
 		for ; i < b.count; i++ {
 			off := b.base + uint64(i)
-			if l := g.find(off); l != nil && l.consumer != 0 || l == nil && g.pos.less(b.streamOf(i)) || g.topic.removed(off) {
+			if l := g.find(off); l != nil && l.consumer != 0 || l == nil && less(g.pos, b.streamOf(i)) || g.topic.removed(off) {
 				break
 			}
 			g.skip(b, i, now)
@@ -198,12 +205,12 @@ func (e *Engine) passKeyed(g *group) error {
 	if len(g.parts) == 0 {
 		return nil
 	}
-	return e.passGiven(g, 0, now)
+	return skipDeliveredByID(gs, g, 0, now)
 }
 
 // admits reports whether a keyed group may lease a message that is asked for by ID. It invalidates every *lease.
-func (e *Engine) admits(g *group, b *block, i uint32) bool {
-	x, key := e.lookAhead(g, false), b.key(i).id()
+func admits(gs *groupState, g *group, b *block, i uint32) bool {
+	x, key := lookAhead(gs, g, false), b.key(i).id()
 	if x.spare(key) <= 0 {
 		return false
 	}
@@ -222,17 +229,17 @@ func (e *Engine) admits(g *group, b *block, i uint32) bool {
 }
 
 // deliverableKeyed is deliverable for a keyed group that is not paused.
-func (e *Engine) deliverableKeyed(g *group, dep uint64, now int64) bool {
-	x := e.keyIndex(g)
+func deliverableKeyed(gs *groupState, g *group, dep uint64, now int64) bool {
+	x := indexOf(gs, g)
 	if g.nextRoom() <= now {
 		return true
 	}
-	return e.room(g) && (x.nextAt(dep) <= now || x.expiries.due(now) || g.horizon < g.topic.next && e.lookAheadRoom(g, true) > 0)
+	return gs.hasRoom(g) && (x.nextAt(dep) <= now || x.expiries.due(now) || g.horizon < g.topic.next && lookAheadRoom(gs.Topics, g, true) > 0)
 }
 
 // nextKeyed returns the first time after now at which a keyed group's message becomes due for a waiting long poll, or never.
-func (e *Engine) nextKeyed(g *group, now int64) int64 {
-	x, at := e.keyIndex(g), int64(never)
+func nextKeyed(gs *groupState, g *group, now int64) int64 {
+	x, at := indexOf(gs, g), int64(never)
 	for _, d := range g.waiting() {
 		if next := x.nextAt(deployment(d)); next > now {
 			at = min(at, next)

@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// keyIndex finds the next message of a keyed group. It is a local cache of the log below the group's horizon, the unsettled set and the
+// indexOf finds the next message of a keyed group. It is a local cache of the log below the group's horizon, the unsettled set and the
 // turns, and can be dropped and rebuilt at any time without changing a result.
 //
 // A queue may still list messages that have expired, were removed or were received by ID. Such a message ranks no later than its
@@ -15,8 +15,9 @@ import (
 //
 // A failed read panics with a pageFault, as the pager's do.
 type keyIndex struct {
-	e *Engine
-	g *group
+	*keyChanges
+	gs *groupState
+	g  *group
 	// queues holds the first queue of each key. Messages without a key share key 0.
 	queues map[uint64]*keyQueue
 	// pending holds the group's leased messages and waiting retries, by offset.
@@ -24,16 +25,14 @@ type keyIndex struct {
 	// all ranks the queues for receives without a deployment. byDeployment ranks them for receives with one.
 	all          queueHeap
 	byDeployment map[uint64]*queueHeap
-	// changed lists the offsets whose entries may no longer match pending. dirty lists the queues whose keys must be ranked again.
-	changed []uint64
-	dirty   []*keyQueue
+	// dirty lists the queues whose keys must be ranked again.
+	dirty []*keyQueue
 	// spanning maps each ordered key that has messages in several deployments to the expiry of its first message. Only a receive for
 	// that message's deployment would notice the expiry, so the heap expiries tracks these times, with the key in place of an offset.
 	spanning map[uint64]int64
 	expiries timers
-	// deleted is set when XDEL or XTRIM has removed messages, stale when the index has to be rebuilt.
-	deleted, stale bool
-	hint           *block
+	stale    bool // the index has to be rebuilt
+	hint     *block
 }
 
 // keyQueue holds the messages of one key and deployment.
@@ -45,7 +44,7 @@ type keyQueue struct {
 	retries *timers
 	next    rank
 	leases  int32
-	// slots holds the queue's 1-based positions in keyIndex.all and in its deployment's heap; 0 means absent.
+	// slots holds the queue's 1-based positions in indexOf.all and in its deployment's heap; 0 means absent.
 	slots [2]int32
 	retry bool // next is a retry
 	dirty bool
@@ -81,7 +80,7 @@ func (a rank) before(b rank) bool {
 	return a.off < b.off
 }
 
-// pendingEntry is the index's record of one leased message or waiting retry.
+// describePending is the index's record of one leased message or waiting retry.
 type pendingEntry struct {
 	queue *keyQueue
 	kind  entryKind
@@ -128,14 +127,16 @@ func (h *queueHeap) place(q *keyQueue) {
 	}
 }
 
-// keyIndex folds a keyed group and returns its updated index. The caller holds the write lock. It invalidates every *lease.
-func (e *Engine) keyIndex(g *group) *keyIndex {
-	g.fold(e.stamp.Cluster, foldAll)
+// indexOf folds a keyed group and returns its updated index. The caller holds the write lock. It invalidates every *lease.
+func indexOf(gs *groupState, g *group) *keyIndex {
+	g.fold(gs.stamp.Cluster, foldAll)
 	if g.keys == nil {
-		g.keys = &keyIndex{e: e, g: g, stale: true}
+		g.keys = new(keyChanges)
+		g.keys.index = &keyIndex{keyChanges: g.keys, gs: gs, g: g, stale: true}
 	}
-	g.keys.update()
-	return g.keys
+	x := g.keys.index.(*keyIndex)
+	x.update()
+	return x
 }
 
 // entryChanged tells the index of a keyed group that the entry at an offset has changed or is gone.
@@ -145,18 +146,12 @@ func (g *group) entryChanged(off uint64) {
 	}
 }
 
-func (x *keyIndex) note(off uint64) {
+func (x *keyChanges) note(off uint64) {
 	if n := len(x.changed); n == cap(x.changed) && n >= 1<<16 { // deduplicate: leases can be extended indefinitely without a receive that drains the list
 		slices.Sort(x.changed)
 		x.changed = slices.Grow(slices.Compact(x.changed), n/2)
 	}
 	x.changed = append(x.changed, off)
-}
-
-func (x *keyIndex) check(err error) {
-	if err != nil {
-		panic(pageFault{err})
-	}
 }
 
 // update applies what has changed since the last call. The group is folded.
@@ -168,7 +163,7 @@ func (x *keyIndex) update() {
 	if x.reconcileAll(); x.stale {
 		x.rebuild()
 	}
-	for now := x.e.stamp.Cluster; x.expiries.due(now); x.expiries.pop() {
+	for now := x.gs.stamp.Cluster; x.expiries.due(now); x.expiries.pop() {
 		if t := x.expiries[0]; x.spanning[t.off] == t.at {
 			x.touch(x.queues[t.off])
 		}
@@ -192,11 +187,12 @@ func reuse[T any](list []T) []T {
 
 func (x *keyIndex) rebuild() {
 	g := x.g
-	*x = keyIndex{e: x.e, g: g, queues: make(map[uint64]*keyQueue), pending: make(map[uint64]pendingEntry),
+	x.changed, x.deleted = nil, false
+	*x = keyIndex{keyChanges: x.keyChanges, gs: x.gs, g: g, queues: make(map[uint64]*keyQueue), pending: make(map[uint64]pendingEntry),
 		byDeployment: make(map[uint64]*queueHeap), spanning: make(map[uint64]int64)}
 	x.enqueue(g.nearestCursor(), g.horizon, math.MaxInt, math.MaxInt)
 	for c := range g.chunksIn(0, endless) {
-		if c.mayPend(x.e.stamp.Cluster) {
+		if c.mayPend(x.gs.stamp.Cluster) {
 			g.eachIn(c, 0, endless, func(off uint64, l *lease) {
 				if l.kind().pending() {
 					x.reconcile(off, l)
@@ -215,10 +211,10 @@ const (
 // enqueue adds at most room undelivered messages with offsets in [from, to), and returns the offset at which to continue. work is its
 // cost budget. Only live messages are charged, so every replica stops at the same message.
 func (x *keyIndex) enqueue(from, to uint64, room, work int) uint64 {
-	e, t := x.e, x.g.topic
-	for now := e.stamp.Cluster; from < to; {
-		b, i, err := e.firstLive(t, x.hint, from, now, false)
-		if x.check(err); b == nil {
+	gs, t := x.gs, x.g.topic
+	for now := gs.stamp.Cluster; from < to; {
+		b, i, err := gs.Topics.firstLive(t, x.hint, from, now, false)
+		if mustRead(err); b == nil {
 			break
 		}
 		x.hint, work = b, work-blockWork
@@ -243,13 +239,13 @@ func (x *keyIndex) enqueue(from, to uint64, room, work int) uint64 {
 			q.backlog = append(q.backlog, queued(b, i))
 			room--
 		}
-		e.pager.trimInApply()
+		gs.pager.trimInApply()
 	}
 	return to
 }
 
 func (x *keyIndex) undelivered(b *block, i uint32) bool {
-	return x.g.undelivered(b, i, x.e.stamp.Cluster) && x.g.reaches(b, i)
+	return x.g.undelivered(b, i, x.gs.stamp.Cluster) && x.g.reaches(b, i)
 }
 
 // queue returns the queue of a key and deployment, and creates it if need be.
@@ -278,7 +274,7 @@ func (x *keyIndex) reconcileAll() {
 		off := x.changed[n]
 		x.changed = x.changed[:n]
 		x.reconcile(off, x.g.find(off))
-		x.e.pager.trimInApply()
+		x.gs.pager.trimInApply()
 	}
 	x.changed = reuse(x.changed)
 }
@@ -333,8 +329,8 @@ func (x *keyIndex) queueAt(off uint64, l *lease) *keyQueue {
 
 // pendingBlock returns the block of a pending entry's message, which must not have been removed.
 func (x *keyIndex) pendingBlock(off uint64) *block {
-	b, _, err := x.e.blockAt(x.g.topic, x.hint, off)
-	x.check(err)
+	b, _, err := x.gs.Topics.blockAt(x.g.topic, x.hint, off)
+	mustRead(err)
 	if b.lastExpiry != never { // otherwise it may be built from a dead letter's copy, which lacks the message's times
 		x.hint = b
 	}
@@ -352,13 +348,13 @@ func (x *keyIndex) liveBlockFrom(base, off uint64) *block {
 	}
 	if b == nil || off < b.base || off >= b.end() {
 		var err error
-		b, err = x.e.blockFor(t, base)
-		if x.check(err); b == nil || off < b.base {
+		b, err = x.gs.Topics.blockFor(t, base)
+		if mustRead(err); b == nil || off < b.base {
 			return nil
 		}
 		x.hint = b
 	}
-	if b.expiry(uint32(off-b.base)) <= x.e.stamp.Cluster {
+	if b.expiry(uint32(off-b.base)) <= x.gs.stamp.Cluster {
 		return nil
 	}
 	return b
@@ -532,7 +528,7 @@ func (x *keyIndex) ranked(dep uint64) []*keyQueue {
 // first returns the queue whose message a receive of a deployment gets next, nil without one. The message may not be due yet. It
 // invalidates every *lease.
 func (x *keyIndex) first(dep uint64) *keyQueue {
-	for x.update(); ; x.e.pager.trimInApply() {
+	for x.update(); ; x.gs.pager.trimInApply() {
 		ranked := x.ranked(dep)
 		if len(ranked) == 0 {
 			return nil

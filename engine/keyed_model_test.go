@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 )
 
 var keyedSeeds = flag.Int("keyedseeds", 0, "seeds of the tests of keyed groups; 0 runs a few")
@@ -29,15 +30,15 @@ func eachKeyedSeed(t *testing.T, run func(t *testing.T, r *rand.Rand)) {
 
 // describeKeyed shows the groups of an engine with their indexes.
 func describeKeyed(e *Engine) (text string) {
-	for _, g := range e.groups {
+	for _, g := range e.shard.Groups.groups {
 		if g == nil {
 			continue
 		}
 		text += fmt.Sprintf("%s %+v\n next %d horizon %d end %d turns %v holders %v\n", g.topic.name, g.settings, g.next, g.horizon, g.topic.next, g.turns.of, g.claims)
 		g.each(func(off uint64, l *lease) { text += fmt.Sprintf(" %d:%d/%d/%d", off, l.kind(), l.count, l.claims) })
 		if g.keys != nil {
-			for _, key := range sortedKeys(g.keys.queues) {
-				for q := g.keys.queues[key]; q != nil; q = q.sibling {
+			for _, key := range sortedKeys(g.keys.index.(*keyIndex).queues) {
+				for q := g.keys.index.(*keyIndex).queues[key]; q != nil; q = q.sibling {
 					text += fmt.Sprintf("\n key %d of %d: %x %v %d %v", key%1000, q.dep%1000, q.backlog, q.retries, q.leases, q.next)
 				}
 			}
@@ -315,7 +316,7 @@ func TestKeyedReplicasAgree(t *testing.T) {
 			return &GroupSettings{Ordered: r.IntN(2) == 0, Fair: r.IntN(2) == 0, KeyConcurrency: oneOf(r, 0, 0, 2), MaxDeliveries: oneOf[uint32](r, 0, 2),
 				Park: r.IntN(4) > 0, ParkedRetention: oneOf(r, 0, time.Hour), InitialDelay: oneOf(r, 0, 0, 0, time.Second), ExcludeDeployments: oneOf(r, nil, nil, []string{"x"})}
 		}
-		do(&Init{ClusterID: "c", Level: oneOf[uint32](r, KeyLevel, levelMax, levelMax)})
+		do(&Init{ClusterID: "c", Level: oneOf[uint32](r, KeyLevel, feature.Max, feature.Max)})
 		do(&GroupSet{Topic: "t", Group: "g", Create: true, Settings: settings()})
 		do(&TopicSet{Topic: "t", Settings: &TopicSettings{DropAcknowledged: r.IntN(4) == 0}})
 		for range 300 {
@@ -360,7 +361,7 @@ func TestKeyedReplicasAgree(t *testing.T) {
 					t.Fatalf("%+v: %v", q, err)
 				}
 			case op < 86:
-				for _, g := range b.e.groups {
+				for _, g := range b.e.shard.Groups.groups {
 					if g != nil {
 						g.keys, g.claims = nil, nil
 					}

@@ -45,12 +45,12 @@ type GroupKey struct {
 }
 
 // usesKeyIndex reports whether a query may update the index of a keyed group, and so needs the write lock.
-func (e *Engine) usesKeyIndex(q *Query) bool {
+func usesKeyIndex(gs *groupState, q *Query) bool {
 	switch q.Kind {
 	case QueryDue:
 		return true
 	case QueryPeek, QueryNewestUndelivered, QueryGroupKeys:
-		g, code := e.groupOf(q.Topic, q.Group)
+		g, code := gs.find(q.Topic, q.Group)
 		return code == errs.OK && byKey(&g.settings)
 	default:
 		return false
@@ -84,21 +84,21 @@ func (x *keyIndex) upcoming(dep uint64, limit int, now int64) (found []*keyQueue
 
 // peekKeyed is peek for a keyed group. It lists messages whose leases have ended since the last entry, then the next message of each
 // key, then further messages of keys that allow more leases. A receive may return the same messages in another order.
-func (e *Engine) peekKeyed(g *group, dep uint64, limit int, now int64) (a Answer, sizes []uint64) {
-	x := e.keyIndex(g)
-	if g.paused() || !e.roomAt(g, now) {
+func peekKeyed(gs *groupState, g *group, dep uint64, limit int, now int64) (a Answer, sizes []uint64) {
+	x := indexOf(gs, g)
+	if g.paused() || !gs.hasRoomAt(g, now) {
 		return a, nil
 	}
 	shown := make(map[uint64]int)
 	add := func(b *block, i uint32, d Delivery) {
-		d.Receipt.Epoch, d.Count, d.LeaseUntil = 0, d.Count+1, e.stamp.Wall
+		d.Receipt.Epoch, d.Count, d.LeaseUntil = 0, d.Count+1, gs.stamp.Wall
 		a.Messages, sizes = append(a.Messages, d), append(sizes, b.sizeOf(i))
 		shown[b.key(i).id()]++
 	}
 	retry := func(off uint64) {
 		if l := g.find(off); len(a.Messages) < limit && l.expiry > now && !g.topic.removed(off) {
 			b := x.pendingBlock(off)
-			add(b, uint32(off-b.base), e.againIn(b, uint32(off-b.base), g, l))
+			add(b, uint32(off-b.base), gs.redeliveryIn(b, uint32(off-b.base), g, l))
 		}
 	}
 	for _, t := range g.dueRetries(dep, limit, now) {
@@ -119,7 +119,7 @@ func (e *Engine) peekKeyed(g *group, dep uint64, limit int, now int64) (a Answer
 				return true
 			}
 			if b, i := x.queuedBlock(q.backlog[round]); b != nil && b.expiry(i) > now && g.deliverableFrom(b) <= now {
-				add(b, i, e.stored1(g.topic, g, b, i))
+				add(b, i, gs.deliveryAt(g.topic, g, b, i))
 			}
 			return false
 		})
@@ -128,8 +128,8 @@ func (e *Engine) peekKeyed(g *group, dep uint64, limit int, now int64) (a Answer
 }
 
 // newestKeyed is newestUndelivered for a keyed group. It looks at the end of the heap, where the latest ranks are.
-func (e *Engine) newestKeyed(g *group, dep uint64, now int64) (newest *Story) {
-	x := e.keyIndex(g)
+func newestKeyed(gs *groupState, g *group, dep uint64, now int64) (newest *Story) {
+	x := indexOf(gs, g)
 	ranked := x.ranked(dep)
 	for _, q := range ranked[max(len(ranked)-looksMax, 0):] {
 		m := len(q.backlog) - 1
@@ -145,7 +145,7 @@ func (e *Engine) newestKeyed(g *group, dep uint64, now int64) (newest *Story) {
 		for least := max(m-looksMax, 0); m >= least; m-- { // scan backwards: earlier canaries may have received the newest messages by ID
 			if b, i := x.queuedBlock(q.backlog[m]); b != nil && g.deliverableFrom(b) <= now {
 				if newest == nil || b.base+uint64(i) > newest.Message.Receipt.Offset {
-					newest = &Story{Message: e.stored1(g.topic, g, b, i), State: StateReady}
+					newest = &Story{Message: gs.deliveryAt(g.topic, g, b, i), State: StateReady}
 				}
 				break
 			}
@@ -163,11 +163,11 @@ type keyTally struct {
 func (k *keyTally) messages() uint64 { return k.Ready + k.Inflight + k.Waiting }
 
 // keysAnswer answers QueryGroupKeys. It also returns one message per key, from which finishKeys reads the key's name.
-func (e *Engine) keysAnswer(g *group, limit int) (a Answer) {
+func keysAnswer(gs *groupState, g *group, limit int) (a Answer) {
 	if !byKey(&g.settings) {
 		return a
 	}
-	x := e.keyIndex(g)
+	x := indexOf(gs, g)
 	pending := x.tallyPending()
 	busier := func(a, b *keyTally) bool {
 		return a.messages() > b.messages() || a.messages() == b.messages() && a.key < b.key
@@ -245,18 +245,18 @@ func (x *keyIndex) tallyPending() map[uint64]*keyTally {
 
 // describe fills in the oldest message of a key, and returns it. It reports false if the key has no message left.
 func (x *keyIndex) describe(k *keyTally) (d Delivery, ok bool) {
-	e, g := x.e, x.g
+	gs, g := x.gs, x.g
 	if k.pending != endless {
 		b, l := x.pendingBlock(k.pending), g.find(k.pending)
-		d, ok = e.againIn(b, uint32(k.pending-b.base), g, l), true
+		d, ok = gs.redeliveryIn(b, uint32(k.pending-b.base), g, l), true
 		if k.Count, k.Error = l.count, g.noteOf(k.pending, l); !l.running() && l.due() != never {
-			k.NextAt = e.wallAt(l.due())
+			k.NextAt = gs.wallAt(l.due())
 		}
 	}
 	for q := x.queues[k.key]; q != nil && k.pending == endless; q = q.sibling {
 		x.touch(q) // firstQueued may drop the message that determines q's rank
 		if b, i := x.firstQueued(q); b != nil && (!ok || b.base+uint64(i) < d.Receipt.Offset) {
-			d, ok = e.stored1(g.topic, g, b, i), true
+			d, ok = gs.deliveryAt(g.topic, g, b, i), true
 		}
 	}
 	k.ID, k.PublishedAt = d.ID, d.PublishedAt
@@ -264,7 +264,7 @@ func (x *keyIndex) describe(k *keyTally) (d Delivery, ok bool) {
 }
 
 // finishKeys sets each key's name from the headers of its loaded message, then drops the messages from the answer.
-func (a *Answer) finishKeys() {
+func finishKeys(a *Answer) {
 	for i := range a.Keys {
 		a.Keys[i].Key = MessageKey(a.Messages[i].Headers)
 	}
@@ -279,7 +279,7 @@ func appendGroupKeys(b []byte, keys []GroupKey) []byte {
 		for _, n := range [...]uint64{k.Ready, k.Inflight, k.Waiting} {
 			b = binary.AppendUvarint(b, n)
 		}
-		b = codec.AppendVarint(codec.AppendVarint(k.ID.append(b), k.PublishedAt), k.NextAt)
+		b = codec.AppendVarint(codec.AppendVarint(appendMessageID(b, k.ID), k.PublishedAt), k.NextAt)
 		b = codec.AppendBytes(binary.AppendUvarint(b, uint64(k.Count)), k.Error)
 	}
 	return b

@@ -10,6 +10,7 @@ import (
 	"unsafe"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -227,7 +228,7 @@ func TestHandoffIsNotAFailure(t *testing.T) {
 	l.settle(Settle{Op: Release}, ds...)
 	ds, got := l.take(1)
 	want(t, "the second attempt, without backoff", got, "0")
-	l.e.topics["t"].groups["g"].find(0).handoffs = limits.HandoffsMax
+	groupsOf(l.e.shard.Topics.topics["t"]).groups["g"].find(0).handoffs = limits.HandoffsMax
 	want(t, "accepted beyond the limit", l.settle(Settle{Op: HandOff}, ds...).Count, int64(0))
 	_, got = l.take(1)
 	want(t, "after the last attempt", got, "")
@@ -252,7 +253,7 @@ func TestHold(t *testing.T) {
 }
 
 func TestKeysNeedTheirLevel(t *testing.T) {
-	l := openBacklog(t, levelTwo, Options{}, GroupSettings{})
+	l := openBacklog(t, feature.Level2, Options{}, GroupSettings{})
 	l.send(HeaderConcurrencyKey, "a", "a")
 	ds, got := l.take(2)
 	want(t, "deliveries", got, "a0 a1")

@@ -85,59 +85,65 @@ func (x *keyIndex) takeTurn(key uint64) {
 	var t turn
 	for q := x.queues[key]; q != nil && t == (turn{}); q = q.sibling {
 		if b, _ := x.firstQueued(q); b != nil || x.firstRetry(q) != noMessage {
-			t = turn{x.e.stamp.Cluster, g.epoch}
+			t = turn{x.gs.stamp.Cluster, g.epoch}
 		}
 		x.touch(q)
 	}
 	g.turns.set(key, t)
 	// Keys whose remaining messages expire leave their turns behind. Starting a new round frees them.
-	if n := len(g.turns.of) - spareTurns; n > 0 && n > 2*min(int(g.topic.next-g.nearestCursor())+g.live, x.e.o.lookAhead) {
+	if n := len(g.turns.of) - spareTurns; n > 0 && n > 2*min(int(g.topic.next-g.nearestCursor())+g.live, x.gs.o.lookAhead) {
 		g.turns.clear()
 		x.stale = true
 	}
 }
 
 // encodeTurns puts the changed turns of a group into a checkpoint.
-func (e *Engine) encodeTurns(batch *pebble.Batch, g *group) {
+func (gs *groupState) encodeTurns(batch *pebble.Batch, g *group) {
 	s := &g.turns
 	if s.cleared {
-		_ = batch.DeleteRange(e.keys.key(rowTurn, g.topic.inc, g.inc), e.keys.key(rowTurn, g.topic.inc, g.inc+1), nil)
+		_ = batch.DeleteRange(gs.key(rowTurn, g.topic.inc, g.inc), gs.key(rowTurn, g.topic.inc, g.inc+1), nil)
 	}
 	for _, key := range sortedKeys(s.unsaved) {
 		if t, ok := s.of[key]; ok {
-			e.put(batch, t.appendRow(e.rowBuf[:0]), rowTurn, g.topic.inc, g.inc, key)
+			gs.put(batch, t.appendRow(gs.rowBuf[:0]), rowTurn, g.topic.inc, g.inc, key)
 		} else {
-			_ = batch.Delete(e.keys.key(rowTurn, g.topic.inc, g.inc, key), nil)
+			_ = batch.Delete(gs.key(rowTurn, g.topic.inc, g.inc, key), nil)
 		}
 	}
 	s.unsaved, s.cleared = nil, false
 }
 
-// loadKeyed reads the turns and builds the key indexes, so that the first receive after a start is not slow. All other state must
-// already be loaded.
-func (e *Engine) loadKeyed() error {
-	err := e.scan(rowTurn, func(rowKey, row []byte) error {
+// loadTurns reads the turns of fair groups.
+func (gs *groupState) loadTurns() error {
+	err := gs.scan(rowTurn, func(rowKey, row []byte) error {
 		topic, _ := keyPart(rowKey, 0)
 		group, _ := keyPart(rowKey, 1)
 		key, ok := keyPart(rowKey, 2)
-		t := e.byInc[topic]
-		if !ok || t == nil || t.byInc[group] == nil {
+		t := gs.Topics.byInc[topic]
+		if !ok || t == nil || groupsOf(t).byInc[group] == nil {
 			return fmt.Errorf("turn of unknown group %d: %w", group, errMalformed)
 		}
 		r := newReader(row)
 		if v := r.Byte(); v != rowVersion {
 			return rowError(rowTurn, v)
 		}
-		t.byInc[group].turns.set(key, turn{int64(r.UpTo(1 << 61)), r.Uvarint()})
+		groupsOf(t).byInc[group].turns.set(key, turn{int64(r.UpTo(1 << 61)), r.Uvarint()})
 		return r.Err()
 	})
 	if err != nil {
 		return err
 	}
-	for _, g := range e.groups {
-		if g.turns.unsaved = nil; byKey(&g.settings) {
-			e.keyIndex(g)
-		}
+	for _, g := range gs.groups {
+		g.turns.unsaved = nil
 	}
 	return nil
+}
+
+// buildIndexes builds the key indexes of a loaded shard, so that the first receive after a start is not slow.
+func buildIndexes(gs *groupState) {
+	for _, g := range gs.groups {
+		if byKey(&g.settings) {
+			indexOf(gs, g)
+		}
+	}
 }

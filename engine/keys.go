@@ -30,6 +30,8 @@ const (
 
 // dedupState is the statePart of the idempotency keys.
 type dedupState struct {
+	*storeState
+	newKeysMax int // the constant, except in tests
 	// keyFilters holds a Bloom filter for each bucket of stored keys. newKeys holds the keys not yet written, and leavingKeys those that
 	// a checkpoint is writing.
 	keyFilters           map[dedup.Bucket]*dedup.Filter
@@ -37,44 +39,44 @@ type dedupState struct {
 	keysTaken            int // how many new idempotency keys the last checkpoint found
 }
 
-func (s *dedupState) reset() {
-	*s = dedupState{keyFilters: make(map[dedup.Bucket]*dedup.Filter), newKeys: dedup.NewTable(0)}
+func (ik *dedupState) Reset() {
+	ik.keyFilters, ik.newKeys, ik.leavingKeys, ik.keysTaken = make(map[dedup.Bucket]*dedup.Filter), dedup.NewTable(0), nil, 0
 }
 
-// appendHash appends nothing: which keys are in memory depends on when a node made its checkpoints. FullHash covers them.
-func (s *dedupState) appendHash(b []byte) []byte { return b }
+// AppendHash appends nothing: which keys are in memory depends on when a node made its checkpoints. FullHash covers them.
+func (ik *dedupState) AppendHash(b []byte) []byte { return b }
 
 // hashKey hashes an idempotency key with its topic and deployment. A purge changes the topic's number in the hash, which invalidates
 // its keys. The cluster secret is mixed in, so that clients cannot choose keys that collide in a table, filter or row.
-func (e *Engine) hashKey(t *topic, deployment, key []byte) dedup.Hash {
-	b := e.rowBuf[:0]
-	b = binary.BigEndian.AppendUint64(b, max(t.inc, t.keySpace)^e.keySecret())
+func (ik *dedupState) hashKey(t *topic, deployment, key []byte) dedup.Hash {
+	b := ik.rowBuf[:0]
+	b = binary.BigEndian.AppendUint64(b, max(t.inc, t.keySpace)^ik.keySecret())
 	b = codec.AppendBytes(b, deployment)
 	b = append(b, key...)
-	e.rowBuf = b[:0]
+	ik.rowBuf = b[:0]
 	sum := sha256.Sum256(b)
 	return dedup.Hash{Hi: binary.BigEndian.Uint64(sum[0:]), Lo: binary.BigEndian.Uint64(sum[8:])}
 }
 
-func (e *Engine) keySecret() uint64 {
-	if len(e.secret) < 8 {
+func (ik *dedupState) keySecret() uint64 {
+	if len(ik.secret) < 8 {
 		return 0 // the cluster is not bootstrapped yet
 	}
-	return binary.BigEndian.Uint64(e.secret)
+	return binary.BigEndian.Uint64(ik.secret)
 }
 
 // findKey returns the message that holds the key at now, if one does.
-func (e *Engine) findKey(h dedup.Hash, now int64) (MessageID, bool, error) {
-	for _, t := range [...]*dedup.Table{e.newKeys, e.leavingKeys} {
+func (ik *dedupState) findKey(h dedup.Hash, now int64) (MessageID, bool, error) {
+	for _, t := range [...]*dedup.Table{ik.newKeys, ik.leavingKeys} {
 		if ref := t.Find(h); ref != nil && ref.Expiry > now {
-			return e.heldBy(ref), true, nil
+			return ik.heldBy(ref), true, nil
 		}
 	}
-	for b, f := range e.keyFilters { // at most one bucket has a live match, so map order does not affect the result
+	for b, f := range ik.keyFilters { // at most one bucket has a live match, so map order does not affect the result
 		if b.Over(now) || !f.Has(h) {
 			continue
 		}
-		v, closer, err := e.db.Get(e.keys.key(rowKey, b.Class, b.Epoch, h.Row()))
+		v, closer, err := ik.db.Get(ik.key(rowKey, b.Class, b.Epoch, h.Row()))
 		if errors.Is(err, pebble.ErrNotFound) {
 			continue
 		}
@@ -92,17 +94,17 @@ func (e *Engine) findKey(h dedup.Hash, now int64) (MessageID, bool, error) {
 		if err != nil {
 			return MessageID{}, false, err
 		}
-		if (found.Index < e.index || e.seeLaterRows) && found.Expiry > now {
-			return e.heldBy(&found), true, nil
+		if (found.Index < ik.index || ik.seeLaterRows) && found.Expiry > now {
+			return ik.heldBy(&found), true, nil
 		}
 	}
 	return MessageID{}, false, nil
 }
 
 // holdKey notes that a message of the entry being applied holds the key.
-func (e *Engine) holdKey(h dedup.Hash, pos uint32, kind MessageKind, now, window int64) {
-	e.newKeys.Add(h, dedup.Ref{Index: e.index, Pos: pos, Kind: uint8(kind), Expiry: now + window, Class: uint8(dedup.Class(window))})
-	e.dirtRough.Add(keyDirt)
+func (ik *dedupState) holdKey(h dedup.Hash, pos uint32, kind MessageKind, now, window int64) {
+	ik.newKeys.Add(h, dedup.Ref{Index: ik.index, Pos: pos, Kind: uint8(kind), Expiry: now + window, Class: uint8(dedup.Class(window))})
+	ik.dirtRough.Add(keyDirt)
 }
 
 // keyWindow returns how long an idempotency key is held, in ms: its message's retention, or RetentionMax if it has none.
@@ -114,38 +116,38 @@ func keyWindow(retention uint32) int64 {
 }
 
 // saveKeys writes leavingKeys for a checkpoint. It runs concurrently with Apply, which finds them in memory until they are written.
-func (e *Engine) saveKeys(now int64) error {
-	t := e.leavingKeys
-	e.keysTaken = t.Len()
+func (ik *dedupState) saveKeys(now int64) error {
+	t := ik.leavingKeys
+	ik.keysTaken = t.Len()
 	rows := t.Rows(now)
-	if err := e.putKeys(t.Keys, rows); err != nil {
+	if err := ik.putKeys(t.Keys, rows); err != nil {
 		return err
 	}
-	e.mu.Lock()
-	e.filterKeys(t.Keys, rows)
-	e.leavingKeys = nil
-	e.mu.Unlock()
+	ik.mu.Lock()
+	ik.filterKeys(t.Keys, rows)
+	ik.leavingKeys = nil
+	ik.mu.Unlock()
 	return nil
 }
 
 // spillKeys writes the new keys without waiting for a checkpoint. Rule 16(a) allows that: rows of later entries may exist at any time.
-func (e *Engine) spillKeys() error {
-	t := e.newKeys
-	rows := t.Rows(e.stamp.Cluster)
-	if err := e.putKeys(t.Keys, rows); err != nil {
+func (ik *dedupState) spillKeys() error {
+	t := ik.newKeys
+	rows := t.Rows(ik.stamp.Cluster)
+	if err := ik.putKeys(t.Keys, rows); err != nil {
 		return err
 	}
-	e.filterKeys(t.Keys, rows)
+	ik.filterKeys(t.Keys, rows)
 	t.Clear()
 	return nil
 }
 
 // putKeys merges keys into their rows. Pebble's merge operator joins the writes to a row when it reads or compacts.
-func (e *Engine) putKeys(keys []dedup.Entry, rows map[dedup.Bucket][]uint32) error {
+func (ik *dedupState) putKeys(keys []dedup.Entry, rows map[dedup.Bucket][]uint32) error {
 	var row []byte
 	for b, places := range rows {
 		for len(places) > 0 {
-			batch := e.db.NewBatch()
+			batch := ik.db.NewBatch()
 			for n := 0; n < keyRowsPerBatch && len(places) > 0; n++ {
 				at := keys[places[0]].Hash.Row()
 				same := 1
@@ -153,7 +155,7 @@ func (e *Engine) putKeys(keys []dedup.Entry, rows map[dedup.Bucket][]uint32) err
 					same++
 				}
 				row = dedup.AppendRow(row[:0], b, keys, places[:same])
-				_ = batch.Merge(e.keys.key(rowKey, b.Class, b.Epoch, at), row, nil)
+				_ = batch.Merge(ik.key(rowKey, b.Class, b.Epoch, at), row, nil)
 				places = places[same:]
 			}
 			if err := errors.Join(batch.Commit(pebble.NoSync), batch.Close()); err != nil {
@@ -165,13 +167,13 @@ func (e *Engine) putKeys(keys []dedup.Entry, rows map[dedup.Bucket][]uint32) err
 }
 
 // filterKeys adds keys that are in the store to the filters of their buckets.
-func (s *dedupState) filterKeys(keys []dedup.Entry, rows map[dedup.Bucket][]uint32) {
+func (ik *dedupState) filterKeys(keys []dedup.Entry, rows map[dedup.Bucket][]uint32) {
 	for b, places := range rows {
-		f := s.keyFilters[b]
+		f := ik.keyFilters[b]
 		if f == nil {
 			// Size the filter from the previous bucket, if there is one.
-			f = dedup.NewFilter(max(4*len(places), s.keyFilters[dedup.Bucket{Class: b.Class, Epoch: b.Epoch - 1}].Count()))
-			s.keyFilters[b] = f
+			f = dedup.NewFilter(max(4*len(places), ik.keyFilters[dedup.Bucket{Class: b.Class, Epoch: b.Epoch - 1}].Count()))
+			ik.keyFilters[b] = f
 		}
 		f.Expect(len(places))
 		for _, i := range places {
@@ -180,18 +182,18 @@ func (s *dedupState) filterKeys(keys []dedup.Entry, rows map[dedup.Bucket][]uint
 	}
 }
 
-// save deletes the buckets that have expired as of the checkpoint. New keys are written by saveKeys, outside the lock.
-func (s *dedupState) save(w *checkpointWriter) {
-	for b := range s.keyFilters {
+// Save deletes the buckets that have expired as of the checkpoint. New keys are written by saveKeys, outside the lock.
+func (ik *dedupState) Save(w *checkpointWriter) {
+	for b := range ik.keyFilters {
 		if b.Over(w.state.stamp.Cluster) {
-			delete(s.keyFilters, b)
+			delete(ik.keyFilters, b)
 			_ = w.batch.DeleteRange(w.keys.key(rowKey, b.Class, b.Epoch), w.keys.key(rowKey, b.Class, b.Epoch+1), nil)
 		}
 	}
 }
 
-// load builds the filters from the stored rows. These may include keys of later entries, which only cause false positives.
-func (s *dedupState) load(scan scanFunc) error {
+// Load builds the filters from the stored rows. These may include keys of later entries, which only cause false positives.
+func (ik *dedupState) Load(scan scanFunc) error {
 	var at dedup.Bucket
 	var hashes []dedup.Hash
 	flush := func() {
@@ -202,7 +204,7 @@ func (s *dedupState) load(scan scanFunc) error {
 		for _, h := range hashes {
 			f.Add(h)
 		}
-		s.keyFilters[at] = f
+		ik.keyFilters[at] = f
 		hashes = hashes[:0]
 	}
 	err := storedKeys(scan, func(b dedup.Bucket, k *dedup.Entry) error {
@@ -236,8 +238,8 @@ func storedKeys(scan scanFunc, visit func(b dedup.Bucket, k *dedup.Entry) error)
 }
 
 // heldBy returns the ID of the message that holds a key.
-func (e *Engine) heldBy(ref *dedup.Ref) MessageID {
-	return MessageID{Shard: e.o.Shard, Kind: MessageKind(ref.Kind), Index: ref.Index, Pos: ref.Pos}
+func (ik *dedupState) heldBy(ref *dedup.Ref) MessageID {
+	return MessageID{Shard: ik.o.Shard, Kind: MessageKind(ref.Kind), Index: ref.Index, Pos: ref.Pos}
 }
 
 // parseKeys is dedup.ParseRow with the engine's error for rows of a newer release.

@@ -17,8 +17,14 @@ import (
 // keyspaceState is the statePart for the Valkey keyspace from feature level 3: the rows of internal/kv. Every key has a header row,
 // including topics. Below that level it is empty, and stream_keys.go implements the keyspace.
 type keyspaceState struct {
-	owner *Engine
-	rows  *rowbuf.Buffer
+	*storeState
+	Topics  *topicState
+	Groups  *groupState
+	Uploads *uploadState
+	// streams updates a topic after internal/kv has changed its header. Open sets it.
+	streams kv.Streams
+
+	rows *rowbuf.Buffer
 	// frozen is the write buffer that save handed to the running checkpoint.
 	frozen  *rowbuf.Frozen
 	sweeper kv.Sweeper
@@ -32,87 +38,106 @@ type keyspaceState struct {
 	overfull atomic.Bool
 	// largeRead is held during a read on a snapshot of the rows. It is locked before Engine.dbMu.
 	largeRead sync.Mutex
-	// halt and staged are replicated, from feature level 4 on.
-	halt   halt
-	staged stagedRows
+	// halt is replicated, from feature level 4 on.
+	halt halt
 	// busyMarks is what Engine.BusyMarks returns.
 	busyMarks atomic.Uint64
 	// queries counts reads, to vary the seed of random reads, which are not replicated.
-	queries atomic.Uint64
+	queries   atomic.Uint64
+	compactor keyspaceCompactor
+
+	// budget sums the work on keys of the entry being applied. meter is the budget of the running command, nil for the limits of feature level 3.
+	budget kv.Budget
+	meter  *kv.Budget
+	// rowBytesExempt is the number of bytes that the entry had written before the running transaction began.
+	rowBytesExempt int
+
+	// expiries orders topics, and the strings below feature level 3, by expiry time.
+	expiries timers
+	byExpiry map[uint64]string // incarnation -> current name, for keys with an expiry
+	expired  uint64            // number of keys that have expired since the engine was opened
+
+	// strings holds the string keys below feature level 3.
+	strings        map[string]*stringKey
+	stringBytes    int64
+	removedStrings []uint64
+	// scanMu guards scanList, the cached list of all keys for SCAN below feature level 3, and scanVersion, the version that it reflects.
+	scanMu      sync.Mutex
+	scanList    []keyName
+	scanVersion uint64
 }
 
 // bufferBytes is the size of the write buffer at which Apply waits for a checkpoint. NeedsCheckpoint asks for one much earlier.
 const bufferBytes = 96 << 20
 
-func (s *keyspaceState) reset() {
-	e := s.owner
-	s.rows = rowbuf.New(e.db, e.keys.key(rowKeyspace), int(e.o.CacheBytes/8))
-	s.frozen, s.sweeper, s.onChange = nil, kv.Sweeper{}, e.keyChanged
-	s.halt, s.staged = halt{}, stagedRows{}
-	s.measure()
+func (ks *keyspaceState) Reset() {
+	ks.rows = rowbuf.New(ks.db, ks.key(rowKeyspace), int(ks.o.CacheBytes/8))
+	ks.frozen, ks.sweeper, ks.onChange, ks.halt = nil, kv.Sweeper{}, ks.keyChanged, halt{}
+	ks.measure()
+	ks.resetKeys()
 }
 
 // measure updates buffered and overfull. One transaction's delta may exceed bufferBytes by itself, so only a second delta makes Apply
 // wait.
-func (s *keyspaceState) measure() {
-	deltas, since := s.rows.Spliced()
-	s.buffered.Store(s.rows.Bytes())
-	s.overfull.Store(deltas > 1 || since >= s.owner.o.bufferBytes)
+func (ks *keyspaceState) measure() {
+	deltas, since := ks.rows.Spliced()
+	ks.buffered.Store(ks.rows.Bytes())
+	ks.overfull.Store(deltas > 1 || since >= ks.o.bufferBytes)
 }
 
-func (s *keyspaceState) load(scan scanFunc) error {
+func (ks *keyspaceState) Load(scan scanFunc) error {
 	return scan(rowKeyspaceHash, func(_, row []byte) error {
 		r := newReader(row)
 		if v := r.Byte(); v != rowVersion {
 			return rowError(rowKeyspaceHash, v)
 		}
-		if s.rows.Hash = r.Uint64(); s.owner.level < feature.Level4 {
+		if ks.rows.Hash = r.Uint64(); ks.level < feature.Level4 {
 			return r.Err()
 		}
 		upload := r.Uvarint()
-		if s.halt = parseHalt(&r); r.Err() != nil {
+		if ks.halt = parseHalt(&r); r.Err() != nil {
 			return r.Err()
 		}
-		return s.staged.load(s.owner, upload)
+		return ks.Uploads.loadStagedRows(upload)
 	})
 }
 
-// save only freezes the write buffer. The checkpoint encodes it after it has released Engine.mu.
-func (s *keyspaceState) save(w *checkpointWriter) {
-	if w.state.level >= levelThree {
-		w.put(s.appendHash([]byte{rowVersion}), rowKeyspaceHash)
+// Save only freezes the write buffer. The checkpoint encodes it after it has released Engine.mu.
+func (ks *keyspaceState) Save(w *checkpointWriter) {
+	if w.state.level >= feature.Level3 {
+		w.put(ks.AppendHash([]byte{rowVersion}), rowKeyspaceHash)
 	}
-	if s.rows.Bytes() > 0 {
-		s.owner.compactor.settled.Store(false)
+	if ks.rows.Bytes() > 0 {
+		ks.compactor.settled.Store(false)
 	}
-	s.frozen = s.rows.Freeze()
-	s.measure()
+	ks.frozen = ks.rows.Freeze()
+	ks.measure()
 }
 
-func (s *keyspaceState) appendHash(b []byte) []byte {
-	if s.owner.level < levelThree {
+func (ks *keyspaceState) AppendHash(b []byte) []byte {
+	if ks.level < feature.Level3 {
 		return b
 	}
-	if b = binary.LittleEndian.AppendUint64(b, s.rows.Hash); s.owner.level < feature.Level4 {
+	if b = binary.LittleEndian.AppendUint64(b, ks.rows.Hash); ks.level < feature.Level4 {
 		return b
 	}
-	return s.halt.append(binary.AppendUvarint(b, s.staged.upload))
+	return ks.halt.append(binary.AppendUvarint(b, ks.Uploads.staged.upload))
 }
 
 // keyspaceAt returns a database at a cluster time. mu is held, exclusively if anything is to change.
-func (e *Engine) keyspaceAt(db int, now int64) *kv.Keyspace {
+func (ks *keyspaceState) keyspaceAt(db int, now int64) *kv.Keyspace {
 	var seed [24]byte
-	binary.LittleEndian.PutUint64(seed[0:], e.chain)
-	binary.LittleEndian.PutUint64(seed[8:], e.rows.Hash)
-	if !e.applying {
-		binary.LittleEndian.PutUint64(seed[16:], e.queries.Add(1))
+	binary.LittleEndian.PutUint64(seed[0:], ks.chain)
+	binary.LittleEndian.PutUint64(seed[8:], ks.rows.Hash)
+	if !ks.applying {
+		binary.LittleEndian.PutUint64(seed[16:], ks.queries.Add(1))
 	}
-	return &kv.Keyspace{Rows: e.rows, Streams: (*topicMirror)(e), Sweeper: &e.sweeper, OnChange: e.onChange, Level: e.level,
-		DB: db, Now: now, Wall: e.stamp.Wall + now - e.stamp.Cluster, Version: e.index, Seed: xxhash.Sum64(seed[:]), Room: replyBytes}
+	return &kv.Keyspace{Rows: ks.rows, Streams: ks.streams, Sweeper: &ks.sweeper, OnChange: ks.onChange, Level: ks.level,
+		DB: db, Now: now, Wall: ks.stamp.Wall + now - ks.stamp.Cluster, Version: ks.index, Seed: xxhash.Sum64(seed[:]), Room: replyBytes}
 }
 
 // writer returns the keyspace as of the entry being applied.
-func (e *Engine) writer() *kv.Keyspace { return e.keyspaceAt(0, e.stamp.Cluster) }
+func (ks *keyspaceState) writer() *kv.Keyspace { return ks.keyspaceAt(0, ks.stamp.Cluster) }
 
 // keyOf returns the key that a qualified name stands for.
 func keyOf(name string) kv.Key {
@@ -128,33 +153,33 @@ func mustRead(err error) {
 }
 
 // stat looks a qualified name up in the rows.
-func (e *Engine) stat(name string, now int64) kv.Stat {
-	s, err := e.keyspaceAt(0, now).Stat(keyOf(name))
+func (ks *keyspaceState) stat(name string, now int64) kv.Stat {
+	s, err := ks.keyspaceAt(0, now).Stat(keyOf(name))
 	mustRead(err)
 	return s
 }
 
 // holdsValue reports whether a key that is not a topic exists.
-func (e *Engine) holdsValue(name string, now int64) bool {
-	if e.level < levelThree {
-		return e.stringAt(name, now) != nil
+func (ks *keyspaceState) holdsValue(name string, now int64) bool {
+	if ks.level < feature.Level3 {
+		return ks.stringAt(name, now) != nil
 	}
-	if e.fork != nil {
-		return slices.Contains(e.fork.values, name)
+	if ks.fork != nil {
+		return slices.Contains(ks.fork.values, name)
 	}
-	if e.mirroring { // the command that changes the header has checked the type
+	if ks.mirroring { // the command that changes the header has checked the type
 		return false
 	}
-	kind := e.stat(name, now).Kind
+	kind := ks.stat(name, now).Kind
 	return kind != kv.KindNone && kind != kv.KindStream
 }
 
 // keyChanged reports a changed header to WATCH and in the Effects.
-func (e *Engine) keyChanged(db int, key []byte, kind kv.Kind) {
+func (ks *keyspaceState) keyChanged(db int, key []byte, kind kv.Kind) {
 	name := kv.Qualify(db, key)
-	e.noteKey(name)
+	ks.noteKey(name)
 	if kind == kv.KindNone {
-		e.gone[goneSlot(name)] = e.index
+		ks.gone[goneSlot(name)] = ks.index
 	}
 }
 
@@ -163,48 +188,48 @@ func (e *Engine) keyChanged(db int, key []byte, kind kv.Kind) {
 const lapsedVersion = 1 << 63
 
 // versionOf is Engine.version for a key that is not a live topic.
-func (e *Engine) versionOf(name string, s kv.Stat) uint64 {
+func (ks *keyspaceState) versionOf(name string, s kv.Stat) uint64 {
 	switch {
 	case s.Lapsed:
 		return s.Version | lapsedVersion
 	case s.Kind == kv.KindNone:
-		return e.gone[goneSlot(name)]
+		return ks.gone[goneSlot(name)]
 	}
 	return s.Version
 }
 
 // sweepKeys deletes expired keys. The bound grows with the entry, so that deletion keeps up with entries that create many keys.
-func (e *Engine) sweepKeys() {
-	if e.level < levelThree || e.sweeper.Next() > e.stamp.Cluster {
+func (ks *keyspaceState) sweepKeys() {
+	if ks.level < feature.Level3 || ks.sweeper.Next() > ks.stamp.Cluster {
 		return
 	}
-	n, err := e.writer().Sweep(limits.ExpirePerEntryMax + len(e.entry)/32)
+	n, err := ks.writer().Sweep(limits.ExpirePerEntryMax + len(ks.entry)/32)
 	mustRead(err)
-	e.expired += uint64(n)
+	ks.expired += uint64(n)
 }
 
 // migrateKeys moves the keyspace of feature level 2 into the rows. Keys keep their versions, so a WATCH survives.
-func (e *Engine) migrateKeys() {
-	k := e.writer()
+func (ks *keyspaceState) migrateKeys() {
+	k := ks.writer()
 	k.OnChange = nil
-	for _, name := range sortedKeys(e.strings) {
-		s := e.strings[name]
+	for _, name := range sortedKeys(ks.strings) {
+		s := ks.strings[name]
 		k.Version = s.changed
 		mustRead(k.PutString(kv.Key{Name: []byte(name)}, s.value, kv.Expiry{At: s.expireAt, Wall: s.expireWall}))
-		delete(e.byExpiry, s.inc)
-		e.removedStrings = append(e.removedStrings, s.inc)
+		delete(ks.byExpiry, s.inc)
+		ks.removedStrings = append(ks.removedStrings, s.inc)
 	}
-	e.strings, e.stringBytes, e.scanList = make(map[string]*stringKey), 0, nil
-	k.Version = e.index
-	e.topics = make(map[string]*topic, len(e.byInc))
-	for _, inc := range sortedKeys(e.byInc) {
-		t := e.byInc[inc]
+	ks.strings, ks.stringBytes, ks.scanList = make(map[string]*stringKey), 0, nil
+	k.Version = ks.index
+	ks.Topics.topics = make(map[string]*topic, len(ks.Topics.byInc))
+	for _, inc := range sortedKeys(ks.Topics.byInc) {
+		t := ks.Topics.byInc[inc]
 		mustRead(k.PutStream(kv.Key{Name: []byte(t.name)}, kv.Expiry{At: t.expireAt, Wall: t.expireWall}))
 		if kv.Qualified(t.name) { // the name would be mistaken for a key of another database
-			e.wakeParked(t)
+			ks.Groups.wakeAllWaiters(t)
 			t.name, t.dirty = kv.Qualify(0, t.name), true
-			e.expires(t.inc, t.name, t.expireAt)
+			ks.scheduleExpiry(t.inc, t.name, t.expireAt)
 		}
-		e.topics[t.name] = t
+		ks.Topics.topics[t.name] = t
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 )
 
 // keyBench applies entries to an engine on disk, with checkpoints beside it as a node makes them.
@@ -47,7 +48,7 @@ func newKeyBench(b *testing.B) *keyBench {
 		e.Close()
 	})
 	k := &keyBench{b: b, e: e}
-	k.apply(entryOf(testStart, []Command{&Init{ClusterID: "c", Secret: []byte("s"), Level: levelThree}}))
+	k.apply(entryOf(testStart, []Command{&Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Level3}}))
 	return k
 }
 

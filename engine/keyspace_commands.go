@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -16,23 +17,23 @@ import (
 type keyAccess struct {
 	*kv.Keyspace
 	// e is set for the engine's own keyspace. Its lock is then held.
-	e *Engine
+	sh *shardState
 }
 
 // keyWriter returns the keyspace for a client's command in the entry being applied.
-func (e *Engine) keyWriter() keyAccess {
-	k := e.writer()
-	k.Budget = e.meter
-	return keyAccess{k, e}
+func keyWriter(sh *shardState) keyAccess {
+	k := sh.Keyspace.writer()
+	k.Budget = sh.Keyspace.meter
+	return keyAccess{k, sh}
 }
 
 // byLevel returns the applier of a key command. Below feature level 3 it calls old.
-func byLevel[C Command](old func(*Engine, C, *Result) error) applier {
-	return decoded(func(e *Engine, c C, res *Result) error {
-		if e.level < levelThree {
-			return old(e, c, res)
+func byLevel[C Command](old func(*shardState, C, *Result) error) applier {
+	return decoded(func(sh *shardState, c C, res *Result) error {
+		if sh.level < feature.Level3 {
+			return old(sh, c, res)
 		}
-		return refuseWith(res, e.keyWriter().apply(c, res))
+		return refuseWith(res, keyWriter(sh).apply(c, res))
 	})
 }
 
@@ -83,26 +84,26 @@ func refuseWith(res *Result, err error) error {
 
 // admit rejects a command that may write much more than its own size, once the entry or transaction has used up its write budget. That
 // bounds the write buffer, which only a checkpoint between entries can empty.
-func (e *Engine) admit() error {
-	if e.rows.EntryBytes()-e.rowBytesExempt > e.o.entryRowBytes {
+func admit(ks *keyspaceState) error {
+	if ks.rows.EntryBytes()-ks.rowBytesExempt > ks.o.entryRowBytes {
 		return errs.Of(errs.Overloaded)
 	}
 	return nil
 }
 
 func (k keyAccess) admit() error {
-	if k.e == nil {
+	if k.sh == nil {
 		return nil
 	}
-	return k.e.admit()
+	return admit(k.sh.Keyspace)
 }
 
 // room returns the size budget for a command's reply.
 func (k keyAccess) room() *answerRoom {
-	if k.e == nil {
+	if k.sh == nil {
 		return &answerRoom{}
 	}
-	room, _ := k.e.answerRoom()
+	room, _ := k.sh.replyBudget()
 	return room
 }
 
@@ -166,14 +167,14 @@ func (k keyAccess) expiry(d Deadline) kv.Expiry {
 	if !d.Set {
 		return kv.Expiry{}
 	}
-	at, wall := d.resolve(Stamp{Cluster: k.Now, Wall: k.Wall})
+	at, wall := resolveDeadline(d, Stamp{Cluster: k.Now, Wall: k.Wall})
 	return kv.Expiry{At: cmp.Or(at, -1), Wall: wall}
 }
 
 func (k keyAccess) expireKey(c *KeyExpire, res *Result) error {
 	old, err := k.Stat(keyOf(c.Key))
 	expiry := k.expiry(c.By)
-	if err != nil || old.Kind == kv.KindNone || c.By.Set && !c.When.allows(old.Expiry.At, expiry.At) || !c.By.Set && old.Expiry.At == 0 {
+	if err != nil || old.Kind == kv.KindNone || c.By.Set && !conditionHolds(c.When, old.Expiry.At, expiry.At) || !c.By.Set && old.Expiry.At == 0 {
 		return err
 	}
 	res.Count = 1
@@ -228,13 +229,13 @@ func (k keyAccess) getDelString(c *StringGetDel, res *Result) error {
 	return err
 }
 
-// rowFigures is Engine.Keyspace from feature level 3 on.
-func (e *Engine) rowFigures() Keyspace {
-	out := Keyspace{Expired: e.expired}
-	if e.Err() != nil {
+// keyspaceStats is Engine.Keyspace from feature level 3 on.
+func keyspaceStats(ks *keyspaceState) Keyspace {
+	out := Keyspace{Expired: ks.expired}
+	if ks.Err() != nil {
 		return out
 	}
-	k := e.keyspaceAt(0, e.stamp.Cluster)
+	k := ks.keyspaceAt(0, ks.stamp.Cluster)
 	sampled, left := 0, 0.0
 	for db := range out.DBs {
 		keys, expiring, err := k.Count(db)

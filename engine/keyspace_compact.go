@@ -23,44 +23,44 @@ type keyspaceCompactor struct {
 const compactRate = 5 << 10
 
 // keyspaceGarbage reports whether compacting the keyspace is worthwhile at cluster time now. dbMu is held.
-func (e *Engine) keyspaceGarbage(now int64) bool {
-	c := &e.compactor
+func (ks *keyspaceState) keyspaceGarbage(now int64) bool {
+	c := &ks.compactor
 	since := now - c.began.Load()
 	if c.settled.Load() || c.running.Load() || since < reclaimEvery {
 		return false
 	}
-	stored, urgency := e.rowBytes(rowKeyspace), uint64(1)
-	if e.pressure.Load() {
+	stored, urgency := ks.rowBytes(rowKeyspace), uint64(1)
+	if ks.pressure.Load() {
 		urgency = 4
 	}
-	if stored < uint64(e.o.packBytes)/4 || uint64(since) < stored/compactRate/urgency {
+	if stored < uint64(ks.o.packBytes)/4 || uint64(since) < stored/compactRate/urgency {
 		return false
 	}
-	estimate := e.db.Metrics().Table.Garbage
+	estimate := ks.db.Metrics().Table.Garbage
 	// Pebble averages value sizes over the tombstones too, which halves its estimate for a table whose rows are all deleted.
 	garbage := min(2*estimate.PointDeletionsBytesEstimate+estimate.RangeDeletionsBytesEstimate, stored)
-	return 2*urgency*garbage >= stored && stored-garbage <= roomOn(e.o.FS, e.o.Dir)/2
+	return 2*urgency*garbage >= stored && stored-garbage <= roomOn(ks.o.FS, ks.o.Dir)/2
 }
 
 // compactKeyspace starts a compaction if one is worthwhile. It follows a checkpoint, with cpMu and dbMu held, but later checkpoints
 // do not wait for it.
-func (e *Engine) compactKeyspace(now int64) {
-	if !e.keyspaceGarbage(now) {
+func (ks *keyspaceState) compactKeyspace(now int64) {
+	if !ks.keyspaceGarbage(now) {
 		return
 	}
-	c, db := &e.compactor, e.db
+	c, db := &ks.compactor, ks.db
 	ctx, cancel := context.WithCancel(context.Background())
 	c.cancel = cancel
 	c.settled.Store(true)
 	c.running.Store(true)
 	c.began.Store(now)
 	c.done.Add(1)
-	e.o.Spawn(func() {
+	ks.o.Spawn(func() {
 		defer c.done.Done()
 		defer c.running.Store(false)
 		defer cancel()
-		if err := db.Compact(ctx, e.keys.key(rowKeyspace), keyspaceEnd(e.keys, rowKeyspace), false); err != nil && ctx.Err() == nil {
-			e.fail(fmt.Errorf("engine: compacting the keyspace: %w", err))
+		if err := db.Compact(ctx, ks.key(rowKeyspace), ks.keyEnd(rowKeyspace), false); err != nil && ctx.Err() == nil {
+			ks.fail(fmt.Errorf("engine: compacting the keyspace: %w", err))
 		}
 	})
 }

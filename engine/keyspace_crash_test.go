@@ -8,6 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/memfs"
 	"tercet.dev/tercet/internal/testenv"
 )
@@ -23,9 +24,9 @@ func makeKeyWorkload(t *testing.T, rng *rand.Rand, n int) *workload {
 		cmds := []Command{streams.draw(), streams.draw(), drawCall(rng), drawCalls(rng)}
 		switch i {
 		case 0:
-			cmds[0] = &Init{ClusterID: "c", Secret: []byte("s"), Level: levelTwo}
+			cmds[0] = &Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Level2}
 		case n / 10:
-			cmds[0], cmds[1] = &StringSet{Key: "string", Value: []byte("7"), By: Deadline{Set: true, Ms: 30_000}}, &Level{Level: levelThree}
+			cmds[0], cmds[1] = &StringSet{Key: "string", Value: []byte("7"), By: Deadline{Set: true, Ms: 30_000}}, &Level{Level: feature.Level3}
 		}
 		w.results = append(w.results, showResults(l.apply(cmds...)))
 		_, hash := l.e.StateHash()

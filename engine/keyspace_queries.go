@@ -29,11 +29,11 @@ var keyTypes = [...]KeyType{kv.KindString: KeyString, kv.KindList: KeyList, kv.K
 func (k keyAccess) describe(name string, s kv.Stat) KeyInfo {
 	info := KeyInfo{Name: name, Type: keyTypes[s.Kind], TTL: -1}
 	switch {
-	case k.e == nil:
+	case k.sh == nil:
 	case s.Kind == kv.KindStream:
-		info.Version = k.e.topics[name].changed
+		info.Version = k.sh.Topics.topics[name].changed
 	default:
-		info.Version = k.e.versionOf(name, s)
+		info.Version = k.sh.Keyspace.versionOf(name, s)
 	}
 	if s.Expiry.At != 0 {
 		info.TTL, info.ExpiresAt = s.Expiry.At-k.Now, s.Expiry.Wall
@@ -67,7 +67,7 @@ func (k keyAccess) answer(q *Query, out *StreamAnswer) (err error) {
 	case QueryScan:
 		room := answerRoom{left: answerBytes - 2*limits.KeyBytesMax}
 		step := kv.ScanStep{Cursor: s.Cursor, Count: cmp.Or(s.Count, math.MaxUint64), Match: s.Match, Kind: s.Type}
-		out.Next, out.work, err = k.Scan(step, func(key []byte, stat kv.Stat) bool {
+		out.Next, *answerWork(out), err = k.Scan(step, func(key []byte, stat kv.Stat) bool {
 			list(key, stat)
 			return room.take(uint64(len(key))+32, false)
 		})
@@ -89,15 +89,14 @@ var errLargeRead = errs.New(errs.ReplyTooLarge, "the read is too large to be for
 func (e *Engine) queryKeys(q *Query) (Answer, error) {
 	for {
 		out := &StreamAnswer{}
-		lapsed, err := e.readSmall(q, out)
+		lapsed, err := readSmall(e.shard, q, out)
 		if errors.Is(err, errLargeRead) && q.Max == 0 {
 			*out = StreamAnswer{}
-			lapsed, err = e.readLarge(q, out)
+			lapsed, err = readLarge(e.shard.Keyspace, q, out)
 		}
 		// A running transaction takes effect as of its start, so it may still extend a key that this read saw as expired. Wait for it and
 		// retry.
-		if s := e.speculation.Load(); s != nil && s.txn != nil && lapsed > s.now.Cluster {
-			<-s.closed
+		if e.speculations.awaitEarlier(lapsed) {
 			continue
 		}
 		if err != nil {
@@ -108,43 +107,43 @@ func (e *Engine) queryKeys(q *Query) (Answer, error) {
 }
 
 // readSmall answers a key query under the lock, or fails with errLargeRead. lapsed is kv.Keyspace.Lapsed.
-func (e *Engine) readSmall(q *Query, out *StreamAnswer) (lapsed int64, err error) {
+func readSmall(sh *shardState, q *Query, out *StreamAnswer) (lapsed int64, err error) {
 	if q.Stream != nil && len(q.Stream.Keys) > stepArgumentsMax {
 		return 0, errLargeRead
 	}
-	e.mu.RLock()
-	defer e.mu.RUnlock()
-	if err := e.Err(); err != nil {
+	sh.mu.RLock()
+	defer sh.mu.RUnlock()
+	if err := sh.Err(); err != nil {
 		return 0, err
 	}
-	defer e.recoverPageFault(&err)
-	k := e.keyspaceAt(0, max(q.Now, e.stamp.Cluster))
+	defer sh.recoverPageFault(&err)
+	k := sh.Keyspace.keyspaceAt(0, max(q.Now, sh.stamp.Cluster))
 	k.Budget = &kv.Budget{Command: limits.StepWorkMax}
-	if err = (keyAccess{k, e}).answer(q, out); k.Budget.Exceeded {
+	if err = (keyAccess{k, sh}).answer(q, out); k.Budget.Exceeded {
 		err = errLargeRead
 	}
 	return k.Lapsed, err
 }
 
 // readLarge answers a key query on a snapshot. One such read runs at a time, which bounds their memory.
-func (e *Engine) readLarge(q *Query, out *StreamAnswer) (lapsed int64, err error) {
-	e.largeRead.Lock()
-	defer e.largeRead.Unlock()
-	e.dbMu.RLock()
-	defer e.dbMu.RUnlock()
-	if err := e.Err(); err != nil {
+func readLarge(ks *keyspaceState, q *Query, out *StreamAnswer) (lapsed int64, err error) {
+	ks.largeRead.Lock()
+	defer ks.largeRead.Unlock()
+	ks.dbMu.RLock()
+	defer ks.dbMu.RUnlock()
+	if err := ks.Err(); err != nil {
 		return 0, err
 	}
-	e.mu.Lock()
-	k, snapshot := e.keyspaceAt(0, max(q.Now, e.stamp.Cluster)), e.rows.Snapshot()
-	e.mu.Unlock()
+	ks.mu.Lock()
+	k, snapshot := ks.keyspaceAt(0, max(q.Now, ks.stamp.Cluster)), ks.rows.Snapshot()
+	ks.mu.Unlock()
 	defer func() {
-		e.mu.Lock()
-		defer e.mu.Unlock()
+		ks.mu.Lock()
+		defer ks.mu.Unlock()
 		err = cmp.Or(err, snapshot.Close())
 	}()
-	k.Rows = kv.NewOverlay(&rowbuf.Guarded{Unlock: e.mu.RUnlock, Lock: func() (kv.RowReader, error) {
-		e.mu.RLock()
+	k.Rows = kv.NewOverlay(&rowbuf.Guarded{Unlock: ks.mu.RUnlock, Lock: func() (kv.RowReader, error) {
+		ks.mu.RLock()
 		return snapshot, nil
 	}})
 	k.Budget, k.Room = &kv.Budget{Command: limits.CommandWorkMax}, limits.TransactionBytesMax

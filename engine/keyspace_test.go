@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -75,7 +76,7 @@ func (l *testLog) watch(name string) *Exec {
 
 // storedRows counts the rows of a kind in Pebble.
 func (l *testLog) storedRows(kind byte) (n int) {
-	if err := l.e.scan(kind, func(_, _ []byte) error { n++; return nil }); err != nil {
+	if err := l.e.shard.scan(kind, func(_, _ []byte) error { n++; return nil }); err != nil {
 		l.t.Fatal(err)
 	}
 	return n
@@ -88,7 +89,7 @@ func (l *testLog) pushMany(db uint8, key string, n int) {
 
 func TestKeyMigration(t *testing.T) {
 	restarts(t, func(t *testing.T, l *testLog, again func()) {
-		l.initLevel(levelTwo)
+		l.initLevel(feature.Level2)
 		odd, long := kv.Qualify(1, "odd"), strings.Repeat("x", limits.StringBytesMax)
 		for key, value := range map[string]string{"plain": "41", "empty": "", "long": long, odd + "string": "v"} {
 			l.do(&StringSet{Key: key, Value: []byte(value)})
@@ -101,7 +102,7 @@ func TestKeyMigration(t *testing.T) {
 		l.checkpoint()
 		want(t, "rows of level 3 at level 2", l.storedRows(rowKeyspace)+l.storedRows(rowKeyspaceHash), 0)
 		again()
-		l.do(&Level{Level: levelThree})
+		l.do(&Level{Level: feature.Level3})
 		again()
 		for _, x := range watches {
 			want(t, "WATCH of "+x.Watches[0].Key, l.do(x).Code, errs.OK)
@@ -121,7 +122,7 @@ func TestKeyMigration(t *testing.T) {
 
 func TestKeyCommands(t *testing.T) {
 	restarts(t, func(t *testing.T, l *testLog, again func()) {
-		l.initLevel(levelThree)
+		l.initLevel(feature.Level3)
 		l.pushMany(0, "list", 50)
 		l.add("s", sid(1, 0), "a", "1")
 		l.calls(0, "set k v -> OK", "hset h f v -> 1", "sadd set m -> 1", "zadd z 1 m -> 1", "exists k h nope k -> 3", "touch s -> 1", "type z -> zset",
@@ -147,7 +148,7 @@ func TestKeyCommands(t *testing.T) {
 		l.pass(7 * time.Second)
 		l.calls(0, "exists list -> 0", "rename k2 list -> OK", "dbsize -> 1")
 		again()
-		want(t, "topics", fmt.Sprint(sortedKeys(l.e.topics)), fmt.Sprint([]string{kv.Qualify(2, "s")}))
+		want(t, "topics", fmt.Sprint(sortedKeys(l.e.shard.Topics.topics)), fmt.Sprint([]string{kv.Qualify(2, "s")}))
 
 		// The kinds of level 2 work on all types.
 		twin := kv.Qualify(3, "twin")
@@ -165,13 +166,13 @@ func TestKeyCommands(t *testing.T) {
 		want(t, "GETDEL of an empty string", l.do(&StringGetDel{Key: "b"}).Stream.Value != nil, true)
 		want(t, "DEL", l.do(&KeyDelete{Keys: []string{twin, twin, "b", "list"}}).Count, 2)
 		again()
-		want(t, "sizes", l.e.Keyspace(), Keyspace{Keys: 2, Expired: l.e.expired, DBs: [kv.Databases]DatabaseSize{2: {Keys: 2}}})
+		want(t, "sizes", l.e.Keyspace(), Keyspace{Keys: 2, Expired: l.e.shard.Keyspace.expired, DBs: [kv.Databases]DatabaseSize{2: {Keys: 2}}})
 	})
 }
 
 func TestDatabases(t *testing.T) {
 	restarts(t, func(t *testing.T, l *testLog, again func()) {
-		l.initLevel(levelThree)
+		l.initLevel(feature.Level3)
 		longest := strings.Repeat("k", limits.KeyBytesMax)
 		for db := range 3 {
 			l.add(kv.Qualify(db, "events"), sid(1, 0), "db", fmt.Sprint(db))
@@ -191,14 +192,14 @@ func TestDatabases(t *testing.T) {
 		l.calls(2, "dbsize -> 3", "get k -> 2")
 		want(t, "streams", l.all("events")+l.all(kv.Qualify(1, "events"))+l.all(kv.Qualify(2, "events")), "1-0[db 0]1-0[db 2]")
 		l.do(&Flush{})
-		want(t, "after FLUSHALL", l.e.Keyspace().Keys+len(l.e.topics), 0)
+		want(t, "after FLUSHALL", l.e.Keyspace().Keys+len(l.e.shard.Topics.topics), 0)
 	})
 }
 
 func TestScanSeesEveryKey(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	l.initLevel(levelThree)
+	l.initLevel(feature.Level3)
 	var all, seen []string
 	for i := range 200 {
 		all = append(all, fmt.Sprint("stays", i))
@@ -222,7 +223,7 @@ func TestScanSeesEveryKey(t *testing.T) {
 // TestKeySweep: expired keys vanish at once for commands, and from the store a bounded number at a time.
 func TestKeySweep(t *testing.T) {
 	restarts(t, func(t *testing.T, l *testLog, again func()) {
-		l.initLevel(levelThree)
+		l.initLevel(feature.Level3)
 		const keys = 2*limits.ExpirePerEntryMax + 100
 		var set []Command
 		for i := range keys {
@@ -255,7 +256,7 @@ func TestKeySweep(t *testing.T) {
 func TestWatchAllTypes(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	l.initLevel(levelThree)
+	l.initLevel(feature.Level3)
 	for _, c := range []struct {
 		before, between string
 		wait            time.Duration
@@ -286,16 +287,16 @@ func TestWatchAllTypes(t *testing.T) {
 func TestDroppedRowsAreDeleted(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	l.initLevel(levelThree)
+	l.initLevel(feature.Level3)
 	for _, line := range []string{"del list", "set list v", "pexpire list 0", "flushall"} {
 		for _, elements := range []int{30, 2000} {
 			l.do(&Flush{})
 			l.pushMany(0, "list", elements)
 			l.checkpoint()
 			l.pushMany(0, "list", 30)
-			before := l.e.rows.Bytes()
+			before := l.e.shard.Keyspace.rows.Bytes()
 			l.call(0, line)
-			if grown := l.e.rows.Bytes() - before; grown > 1000 {
+			if grown := l.e.shard.Keyspace.rows.Bytes() - before; grown > 1000 {
 				t.Errorf("%s of %d elements buffered %d bytes", line, elements, grown)
 			}
 			if l.checkpoint(); l.storedRows(rowKeyspace) > 4 {
@@ -309,11 +310,11 @@ func TestDroppedRowsAreDeleted(t *testing.T) {
 func TestRemovedRowsFreeTheDisk(t *testing.T) {
 	for _, remove := range []string{"lpop list 3900", "del list"} {
 		l := openTest(t, Options{packBytes: 1 << 20})
-		l.initLevel(levelThree)
+		l.initLevel(feature.Level3)
 		l.pushMany(0, "list", 4000)
 		l.pushMany(0, "stays", 100)
 		l.checkpoint()
-		if err := l.e.db.Compact(t.Context(), []byte{rowKeyspace}, []byte{rowKeyspace + 1}, false); err != nil {
+		if err := l.e.shard.db.Compact(t.Context(), []byte{rowKeyspace}, []byte{rowKeyspace + 1}, false); err != nil {
 			t.Fatal(err)
 		}
 		full := l.e.DiskUsage(0).Live
@@ -341,7 +342,7 @@ func TestRemovedRowsFreeTheDisk(t *testing.T) {
 func TestNewKeysReadNoBlocks(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	l.initLevel(levelThree)
+	l.initLevel(feature.Level3)
 	create := func(prefix string) {
 		var cmds []Command
 		for i := range 200 {
@@ -351,7 +352,7 @@ func TestNewKeysReadNoBlocks(t *testing.T) {
 	}
 	create("old")
 	l.checkpoint()
-	if err := l.e.db.Compact(t.Context(), []byte{rowKeyspace}, []byte{rowKeyspace + 1}, false); err != nil {
+	if err := l.e.shard.db.Compact(t.Context(), []byte{rowKeyspace}, []byte{rowKeyspace + 1}, false); err != nil {
 		t.Fatal(err)
 	}
 	before := l.e.Metrics().Filter.Hits
@@ -366,12 +367,12 @@ func TestWriteBufferIsBounded(t *testing.T) {
 	const bound = 200 << 10
 	l := openTest(t, Options{bufferBytes: bound, CheckpointDirtyBytes: bound / 2})
 	defer l.close()
-	l.initLevel(levelThree)
+	l.initLevel(feature.Level3)
 	asked := false
 	for range 30 {
 		l.pushMany(0, "list", 100)
-		if asked = asked || l.e.NeedsCheckpoint(); l.e.rows.Bytes() > 2*bound {
-			t.Fatalf("%d bytes are buffered", l.e.rows.Bytes())
+		if asked = asked || l.e.NeedsCheckpoint(); l.e.shard.Keyspace.rows.Bytes() > 2*bound {
+			t.Fatalf("%d bytes are buffered", l.e.shard.Keyspace.rows.Bytes())
 		}
 	}
 	want(t, "NeedsCheckpoint", asked, true)
@@ -383,7 +384,7 @@ func TestWriteBufferIsBounded(t *testing.T) {
 func TestEntryWritesAreBounded(t *testing.T) {
 	for _, checkpoint := range []bool{false, true} {
 		l := openTest(t, Options{entryRowBytes: 25_000})
-		l.initLevel(levelThree)
+		l.initLevel(feature.Level3)
 		l.pushMany(0, "list", 30)
 		grow := func(key string) Command { return callOf("setrange " + key + " 10000 x") }
 		if l.apply(grow("a"), grow("b")); checkpoint {
@@ -410,13 +411,13 @@ func TestEntryWritesAreBounded(t *testing.T) {
 // TestExecRepeatsItsReads: a transaction that is proposed again, even after a restart, repeats the answers of its reads.
 func TestExecRepeatsItsReads(t *testing.T) {
 	restarts(t, func(t *testing.T, l *testLog, again func()) {
-		l.initLevel(levelThree)
+		l.initLevel(feature.Level3)
 		session := l.do(&OpenIntake{Node: "n1", Nonce: 1}).Intake
 		l.calls(0, "rpush q a b -> 2")
 		x := &Exec{Ops: []ExecOp{{Query: readOf("lrange q 0 -1")}, {Command: callOf("lpop q")}, {Query: &Query{Kind: QueryKeys, Stream: &StreamQuery{Keys: []string{"q"}}}}}}
 		for range 2 {
 			var eb EntryBuilder
-			eb.Reset(levelThree, l.now, 0)
+			eb.Reset(feature.Level3, l.now, 0)
 			eb.Add(session, 0, 0, x.AppendTo(nil))
 			got := l.append(logEntry{data: eb.Bytes()})[0].Stream.Exec
 			want(t, "LRANGE", showReply(replyOf(t, got[0].Answer.Stream.Value)), "[a b]")
@@ -432,16 +433,16 @@ func TestExecRepeatsItsReads(t *testing.T) {
 func TestUnreadableKeyStopsTheEngine(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	l.initLevel(levelThree)
+	l.initLevel(feature.Level3)
 	l.calls(0, "set victim v -> OK")
 	var header []byte
-	l.e.rows.Each(func(key, _ []byte) error {
+	l.e.shard.Keyspace.rows.Each(func(key, _ []byte) error {
 		if strings.HasSuffix(string(key), "victim") {
 			header = slices.Clone(key)
 		}
 		return nil
 	})
-	l.e.rows.Set(header, []byte{0xff})
+	l.e.shard.Keyspace.rows.Set(header, []byte{0xff})
 	_, err := l.e.Apply(l.next(), 1, entryOf(l.now, []Command{&StreamAdd{Key: "victim", Fields: fieldsOf("a", "b")}}), nil, nil)
 	if err == nil || !errors.Is(err, l.e.Err()) {
 		t.Errorf("Apply gave %v, and the engine has %v", err, l.e.Err())

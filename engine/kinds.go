@@ -89,8 +89,8 @@ func init() {
 		CmdBlockingCall: {decode: decodeBlockingCall, inspect: inspectCall, level: kv.FirstLevel, writesKeys: true},
 		CmdCall:         {decode: decodeCall, inspect: inspectCall, level: kv.FirstLevel, stores: callStores, writesKeys: true, inExec: true},
 
-		CmdScript:        {decode: decodeScript, level: levelThree, stores: always, writesKeys: true},
-		CmdScriptEffects: {decode: decodeScriptEffects, level: levelThree, stores: always, writesKeys: true},
+		CmdScript:        {decode: decodeScript, level: feature.Level3, stores: always, writesKeys: true},
+		CmdScriptEffects: {decode: decodeScriptEffects, level: feature.Level3, stores: always, writesKeys: true},
 		CmdTransaction:   {decode: decodeTransaction, level: feature.Level4},
 	}
 }

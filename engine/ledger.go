@@ -111,7 +111,7 @@ func (l *ledger) append(b []byte) []byte {
 	return b
 }
 
-func (r *reader) ledger() ledger {
+func parseLedger(r *reader) ledger {
 	l := ledger{low: r.UpTo(1 << 62)}
 	at := l.low
 	for range r.UpTo(creditsMax) {

@@ -330,7 +330,7 @@ func TestParkedGoWithTheirMessages(t *testing.T) {
 	want(t, "given beside as many parked ones as there may be", receive(), 0)
 	l.do(&StreamTrim{Key: "s", Trim: Trim{By: TrimMaxLen, MaxLen: 1000}})
 	want(t, "given after XTRIM", receive() > 0, true)
-	parked := func() int { return l.e.topics["s"].groups["g"].parkedCount }
+	parked := func() int { return groupsOf(l.e.shard.Topics.topics["s"]).groups["g"].parkedCount }
 	before := parked()
 	first := l.ask(Query{Kind: QueryStreamRange, Topic: "s", Stream: &StreamQuery{End: StreamIDMax, Count: 1}}).Reads[0].Entries[0].ID
 	l.do(&StreamDelete{Key: "s", IDs: []StreamID{first}})
@@ -354,7 +354,7 @@ func TestDeletedIsNotParked(t *testing.T) {
 		l.pass(time.Minute)
 		l.do(&Tick{})
 		again()
-		g := l.e.topics["s"].groups["g"]
+		g := groupsOf(l.e.shard.Topics.topics["s"]).groups["g"]
 		want(t, "parked and held", fmt.Sprint(g.parkedCount, g.live), "3 3")
 	})
 }
@@ -369,7 +369,7 @@ func TestParkedAreNoCrowd(t *testing.T) {
 		held := func(what string, n int) {
 			t.Helper()
 			again()
-			want(t, "held with "+what, l.e.crowd.held, n)
+			want(t, "held with "+what, l.e.shard.Groups.crowd.held, n)
 		}
 		held("5 given", 5)
 		l.pass(time.Minute)
@@ -432,7 +432,7 @@ func TestGivenBackAndGone(t *testing.T) {
 // purged.
 func TestChangesLeaveRoom(t *testing.T) {
 	restarts(t, func(t *testing.T, l *testLog, again func()) {
-		l.changesMax, l.e.changesMax = 10, 10
+		l.changesMax, l.e.shard.Delays.changesMax = 10, 10
 		l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: 2})
 		move := func(topic string) (n int) {
 			p := l.do(&Publish{Topic: topic, Messages: slices.Repeat([]NewMessage{{Delay: time.Hour, Retention: 2 * time.Hour}}, 20)}).Published
@@ -453,14 +453,14 @@ func TestChangesLeaveRoom(t *testing.T) {
 		want(t, "after a purge", move("c"), 10)
 		l.pass(time.Minute)
 		l.do(&Tick{})
-		want(t, "kept behind their time", l.e.changes.n, 0)
+		want(t, "kept behind their time", l.e.shard.Delays.changes.n, 0)
 	})
 }
 
 // TestCancelsLeaveRoom: a topic may cancel as many of its delayed messages as it likes, and the others mature as if those had never been.
 func TestCancelsLeaveRoom(t *testing.T) {
 	restarts(t, func(t *testing.T, l *testLog, again func()) {
-		l.changesMax, l.e.changesMax = 2, 2
+		l.changesMax, l.e.shard.Delays.changesMax = 2, 2
 		l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: 2})
 		const n = 2 * limits.MaturePerEntryMax
 		var all []NewMessage
@@ -497,11 +497,11 @@ func TestCancelsLeaveRoom(t *testing.T) {
 		l.do(&Tick{}) // as many as one entry makes visible: the others were cancelled
 		again()
 		want(t, "visible", l.ask(Query{Kind: QueryStreamLen, Topic: "t"}).Count, n/2-(n/2+2)/3)
-		want(t, "delayed", l.e.topics["t"].delayed, 0)
+		want(t, "delayed", l.e.shard.Topics.topics["t"].delayed, 0)
 		l.checkpoint()
-		want(t, "remembered", len(l.e.settled)+len(l.e.leaving)+l.e.changes.n, 0)
+		want(t, "remembered", len(l.e.shard.Delays.settled)+len(l.e.shard.Delays.leaving)+l.e.shard.Delays.changes.n, 0)
 		staged := 0
-		if err := l.e.scan(rowStaged, func(_, _ []byte) error { staged++; return nil }); err != nil {
+		if err := l.e.shard.scan(rowStaged, func(_, _ []byte) error { staged++; return nil }); err != nil {
 			t.Fatal(err)
 		}
 		want(t, "staged", staged, 1)

@@ -24,15 +24,15 @@ func contentType(b []byte) string {
 	return string(b)
 }
 
-// fill puts the contents of a record into a delivery.
-func (d *Delivery) fill(rec *record) {
-	if d.copy != nil {
-		d.copy.take(rec)
+// fillDelivery puts the contents of a record into a delivery.
+func fillDelivery(d *Delivery, rec *record) {
+	if d.source.copy != nil {
+		d.source.copy.take(rec)
 		d.Body = []byte{}
 		return
 	}
-	if d.asFields {
-		d.fields, d.Body = rec.fields(), []byte{}
+	if d.source.asFields {
+		d.source.fields, d.Body = rec.fields(), []byte{}
 		if rec.flags&recordLarge != 0 {
 			l := rec.large(d.Receipt.Topic)
 			d.Large = &l
@@ -47,41 +47,39 @@ func (d *Delivery) fill(rec *record) {
 	case rec.flags&recordLarge != 0:
 		l := rec.large(d.Receipt.Topic)
 		d.Large, d.Body = &l, []byte{}
-	case rec.flags&recordFields != 0 && d.keep:
-		d.fields, d.Body = decodeFields(rec.body), []byte{}
+	case rec.flags&recordFields != 0 && d.source.keep:
+		d.source.fields, d.Body = decodeFields(rec.body), []byte{}
 	case rec.flags&recordFields != 0:
 		d.show(decodeFields(rec.body))
 	}
 }
 
-// Load reads the payloads of deliveries returned by Apply or Query. It is safe for concurrent use. Bodies may point into the engine's
-// caches and must not be modified. A message that was deleted in the meantime is marked Gone; Load still loads the others and then returns
-// errs.MessageNotFound.
-func (e *Engine) Load(ds []Delivery) error {
-	e.dbMu.RLock()
-	defer e.dbMu.RUnlock()
-	return e.loadAll(ds)
+// LoadDeliveries implements Engine.Load.
+func (ts *topicState) LoadDeliveries(ds []Delivery) error {
+	ts.dbMu.RLock()
+	defer ts.dbMu.RUnlock()
+	return ts.loadAll(ds)
 }
 
 // loadAll is Load with dbMu held.
-func (e *Engine) loadAll(ds []Delivery) error {
-	if err := e.Err(); err != nil {
+func (ts *topicState) loadAll(ds []Delivery) error {
+	if err := ts.Err(); err != nil {
 		return err
 	}
-	e.mu.RLock()
-	cold, err := e.loadRecent(ds)
-	e.mu.RUnlock()
+	ts.mu.RLock()
+	cold, err := ts.loadRecent(ds)
+	ts.mu.RUnlock()
 	if !cold || err != nil {
 		return err
 	}
-	return e.loadStored(ds)
+	return ts.loadStored(ds)
 }
 
 // loadRecent loads the deliveries whose log entries are still cached, and reports whether any others remain. The caller holds mu.
-func (e *Engine) loadRecent(ds []Delivery) (cold bool, err error) {
+func (ts *topicState) loadRecent(ds []Delivery) (cold bool, err error) {
 	for i := range ds {
 		d := &ds[i]
-		t := e.byInc[d.Receipt.Topic]
+		t := ts.byInc[d.Receipt.Topic]
 		if d.ID.Kind == KindDelayed || t == nil || d.Receipt.Offset < t.memoryBase() {
 			cold = true
 			continue
@@ -97,8 +95,8 @@ func (e *Engine) loadRecent(ds []Delivery) (cold bool, err error) {
 		if r.Failed {
 			return false, fmt.Errorf("engine: record at offset %d of topic %q: %w", d.Receipt.Offset, t.name, errMalformed)
 		}
-		d.fill(&rec)
-		d.index = b.index
+		fillDelivery(d, &rec)
+		sourceOf(d).index = b.index
 		if d.Body == nil {
 			d.Body = []byte{}
 		}
@@ -107,9 +105,9 @@ func (e *Engine) loadRecent(ds []Delivery) (cold bool, err error) {
 }
 
 // loadStored loads the deliveries that have no body yet from the store.
-func (e *Engine) loadStored(ds []Delivery) (err error) {
-	defer e.damaged(&err)
-	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: e.keys.key(rowBlock), UpperBound: keyspaceEnd(e.keys, rowBlock)})
+func (ts *topicState) loadStored(ds []Delivery) (err error) {
+	defer ts.recoverCorruption(&err)
+	it, err := ts.db.NewIter(&pebble.IterOptions{LowerBound: ts.key(rowBlock), UpperBound: ts.keyEnd(rowBlock)})
 	if err != nil {
 		return fmt.Errorf("engine: reading messages: %w", err)
 	}
@@ -131,10 +129,10 @@ func (e *Engine) loadStored(ds []Delivery) (err error) {
 			continue
 		}
 		if d.ID.Kind == KindDelayed {
-			d.index = d.ID.Index
-			ok, err := e.loadStaged(d)
+			sourceOf(d).index = d.ID.Index
+			ok, err := ts.loadStaged(d)
 			if err == nil && !ok {
-				ok, err = e.loadKept(d.Receipt.Topic, d.Receipt.Offset, d, true)
+				ok, err = ts.loadKept(d.Receipt.Topic, d.Receipt.Offset, d, true)
 			}
 			if err != nil {
 				return err
@@ -145,13 +143,13 @@ func (e *Engine) loadStored(ds []Delivery) (err error) {
 		}
 		off := d.Receipt.Offset
 		if !valid || topic != d.Receipt.Topic || off < base+at || off >= base+count {
-			key = e.keys.append(key[:0], rowBlock, d.Receipt.Topic, off+1)
+			key = ts.keys.append(key[:0], rowBlock, d.Receipt.Topic, off+1)
 			valid = it.SeekLT(key)
 			if !valid {
 				if err := it.Error(); err != nil {
 					return fmt.Errorf("engine: reading messages: %w", err)
 				}
-				ok, err := e.loadKept(d.Receipt.Topic, off, d, true)
+				ok, err := ts.loadKept(d.Receipt.Topic, off, d, true)
 				if err != nil {
 					return err
 				}
@@ -171,14 +169,14 @@ func (e *Engine) loadStored(ds []Delivery) (err error) {
 			}
 			v = nil
 			if topic == d.Receipt.Topic && off < b.end() && b.refs == nil {
-				if v, err = e.payload(topic, base, b.at, d.disk); err != nil {
+				if v, err = ts.payload(topic, base, b.at, sourceOf(d).disk); err != nil {
 					return err
 				}
 			}
 			borrowed.begin(v)
 			rest, at, index = newReader(v), 0, b.index
 			if v == nil { // the payload is gone; a dead letter may have a copy
-				ok, err := e.loadKept(d.Receipt.Topic, off, d, true)
+				ok, err := ts.loadKept(d.Receipt.Topic, off, d, true)
 				if err != nil {
 					return err
 				}
@@ -191,7 +189,7 @@ func (e *Engine) loadStored(ds []Delivery) (err error) {
 			}
 			count = rest.Uvarint()
 			if topic != d.Receipt.Topic || off-base >= count {
-				ok, err := e.loadKept(d.Receipt.Topic, off, d, true)
+				ok, err := ts.loadKept(d.Receipt.Topic, off, d, true)
 				if err != nil {
 					return err
 				}
@@ -204,7 +202,7 @@ func (e *Engine) loadStored(ds []Delivery) (err error) {
 			rest.Bytes()
 		}
 		if len(rest.Rest) > 0 && rest.Rest[0] == 0 { // an empty record: a pack rewrite dropped this message
-			ok, err := e.loadKept(d.Receipt.Topic, off, d, true)
+			ok, err := ts.loadKept(d.Receipt.Topic, off, d, true)
 			if err != nil {
 				return err
 			}
@@ -218,8 +216,8 @@ func (e *Engine) loadStored(ds []Delivery) (err error) {
 		if r.Failed {
 			return fmt.Errorf("engine: record %d of the block at offset %d: %w", off-base, base, errMalformed)
 		}
-		d.fill(&rec)
-		d.index = index
+		fillDelivery(d, &rec)
+		sourceOf(d).index = index
 		if d.Body == nil {
 			d.Body = []byte{}
 		}
@@ -259,7 +257,7 @@ func (b *borrowers) end() {
 	}
 	for _, d := range b.list {
 		d.Body = append(make([]byte, 0, len(d.Body)), d.Body...)
-		d.fields = cloneFields(d.fields)
+		sourceOf(d).fields = cloneFields(sourceOf(d).fields)
 	}
 }
 

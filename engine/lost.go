@@ -48,6 +48,9 @@ func (r LossReason) Requested() bool { return r == LostPurged || r == LostSkippe
 // Lost counts the messages that left a group without an acknowledgement, from feature level 4 on.
 type Lost struct{ n [lossReasons]uint64 }
 
+// lossCounts returns the counters of l, indexed by LossReason.
+func lossCounts(l *Lost) *[lossReasons]uint64 { return &l.n }
+
 // All yields every reason with its count.
 func (l Lost) All() iter.Seq2[LossReason, uint64] {
 	return func(yield func(LossReason, uint64) bool) {
@@ -67,7 +70,7 @@ func (l Lost) Total() (total uint64) {
 	return total
 }
 
-func (l *Lost) append(b []byte) []byte {
+func appendLost(b []byte, l *Lost) []byte {
 	b = append(b, lossReasons)
 	for _, n := range l.n {
 		b = binary.AppendUvarint(b, n)
@@ -87,7 +90,7 @@ func (g *group) accounts() bool { return *g.level >= feature.Level4 }
 
 func (g *group) lose(why LossReason, n uint64) {
 	if n > 0 && why != notLost && g.accounts() {
-		g.lost.n[why] += n
+		lossCounts(&g.lost)[why] += n
 		if g.dirty = true; !why.Requested() {
 			g.lastLoss = g.past.stamp.Cluster
 		}
@@ -153,7 +156,7 @@ func (g *group) lostAt(now int64) Lost {
 	}
 	add := func(why LossReason, n uint64) {
 		if why != notLost {
-			lost.n[why] += n
+			lossCounts(&lost)[why] += n
 		}
 	}
 	for c := range g.chunksIn(0, endless) {
@@ -179,19 +182,17 @@ func (g *group) lostAt(now int64) Lost {
 
 // auditor reconciles a group's ledger with its topic's log as of now. Its methods panic with a pageFault if a read fails.
 type auditor struct {
-	e   *Engine
+	gs  *groupState
 	g   *group
 	now int64
 }
 
-func (e *Engine) audit(g *group) auditor { return auditor{e, g, e.stamp.Cluster} }
+func (gs *groupState) audit(g *group) auditor { return auditor{gs, g, gs.stamp.Cluster} }
 
 // firstLive returns the block and offset of the first live message at or after off, or nil and the end of the log.
 func (a auditor) firstLive(hint *block, off uint64) (*block, uint64) {
-	b, i, err := a.e.firstLive(a.g.topic, hint, off, a.now, false)
-	if err != nil {
-		panic(pageFault{err})
-	}
+	b, i, err := a.gs.Topics.firstLive(a.g.topic, hint, off, a.now, false)
+	mustRead(err)
 	if b == nil {
 		return nil, a.g.topic.next
 	}
@@ -219,13 +220,13 @@ func (a auditor) lost() (lost Lost, last int64) {
 		last = a.now
 	}
 	if n := g.ledger.owed(a.frontier()); n > 0 {
-		lost.n[LostExpired] += n
+		lossCounts(&lost)[LostExpired] += n
 		last = max(last, min(a.now, g.topic.topExpiry))
 	}
 	return lost, last
 }
 
-// catchUp closes the ledger up to the frontier. Call it before delivering, so that a new delivery cannot cancel a loss that a query has
+// scheduleDrop closes the ledger up to the frontier. Call it before delivering, so that a new delivery cannot cancel a loss that a query has
 // already reported.
 func (a auditor) catchUp() {
 	if len(a.g.ledger.credits) > 0 {
@@ -274,7 +275,7 @@ func (a auditor) survey() (l ledger, exact bool) {
 	if !t.mixed && t.marked == 0 && g.ahead == 0 && len(g.parts) == 0 {
 		return l, true
 	}
-	for blocks, left := looksMax, a.e.scanLimit(); b != nil && blocks > 0 && left > 0; left-- {
+	for blocks, left := looksMax, a.gs.scanLimit(); b != nil && blocks > 0 && left > 0; left-- {
 		if !g.undelivered(b, uint32(off-b.base), a.now) {
 			l.add(off, off+1, 1)
 		}

@@ -125,7 +125,7 @@ func TestLedgerNeverOvercounts(t *testing.T) {
 			t.Fatalf("at %d: counted %d of %d with %d credits", low, counted, missed, len(l.credits))
 		}
 		in := newReader(l.append(nil))
-		if decoded := in.ledger(); !in.Done() || fmt.Sprint(decoded) != fmt.Sprint(l) {
+		if decoded := parseLedger(&in); !in.Done() || fmt.Sprint(decoded) != fmt.Sprint(l) {
 			t.Fatalf("%v decodes to %v", l, decoded)
 		}
 	}

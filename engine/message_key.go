@@ -1,9 +1,13 @@
 package engine
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+
+	"tercet.dev/tercet/internal/feature"
+)
 
 // KeyLevel is the feature level that introduces message keys, keyed groups, coalescing, handoffs and Hold.
-const KeyLevel = levelThree
+const KeyLevel = feature.Level3
 
 // The message headers that set a message's key. If both are present, the concurrency key wins.
 const (
@@ -106,7 +110,7 @@ func appendRunKeys(dst []byte, runs []refRun) []byte {
 	return dst
 }
 
-func (r *reader) runKeys(runs []refRun) {
+func parseRunKeys(r *reader, runs []refRun) {
 	for i := range runs {
 		runs[i].key = messageKey(r.Uint64())
 	}

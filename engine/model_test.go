@@ -14,6 +14,7 @@ import (
 	"pgregory.net/rapid"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/memfs"
 	"tercet.dev/tercet/internal/testenv"
@@ -111,7 +112,7 @@ func (m *model) counted(t *modelTopic, g *modelGroup) int {
 	return m.unsettled(t, g)
 }
 
-// roomForRetry reports whether the group may lease a message again.
+// hasRoomForRetry reports whether the group may lease a message again.
 func (m *model) roomForRetry(t *modelTopic, g *modelGroup) bool { return !m.leasesOnly || m.room(t, g) }
 
 // recount finds out whether groups that hold more than they always may hold as much as they may together.
@@ -417,7 +418,7 @@ type history struct {
 	routed map[grantKey]bool
 }
 
-type waiter struct {
+type modelWaiter struct {
 	conc     int
 	notified bool
 	timer    int64
@@ -432,7 +433,7 @@ type machine struct {
 	of      []grantKey
 	ids     []MessageID
 	idTopic []string
-	waiters map[GroupRef]*waiter
+	waiters map[GroupRef]*modelWaiter
 	intake  IntakeID
 	nonce   uint64
 	heard   int64
@@ -741,7 +742,7 @@ func modelRun(rt *rapid.T, hits map[string]int) {
 	most := rapid.SampledFrom([]int{7, 1000}).Draw(rt, "all")
 	const always = 3
 	fs := memfs.New()
-	mc := &machine{fs: fs, m: newModel(limit, always, most), waiters: map[GroupRef]*waiter{}, results: map[uint64]string{}, numbers: map[uint64]Command{}, hits: hits,
+	mc := &machine{fs: fs, m: newModel(limit, always, most), waiters: map[GroupRef]*modelWaiter{}, results: map[uint64]string{}, numbers: map[uint64]Command{}, hits: hits,
 		h: history{until: map[grantKey]int64{}, count: map[grantKey]uint32{}, epochs: map[string]uint64{}, acked: map[grantKey]bool{}, routed: map[grantKey]bool{}}}
 	o := Options{FS: fs, Dir: "engine", RecentBytes: rapid.SampledFrom([]int64{-1, 300, 1 << 20}).Draw(rt, "recent"), CacheBytes: 1 << 20, MemTableBytes: 256 << 10}
 	drawPaging(rt, &o)
@@ -750,14 +751,14 @@ func modelRun(rt *rapid.T, hits map[string]int) {
 	defer func() { mc.l.close() }()
 	mc.m.now = mc.l.now.Cluster
 	mc.m.leasesOnly = rapid.Bool().Draw(rt, "level 3")
-	mc.l.apply(&Init{ClusterID: "c", Level: map[bool]uint32{false: levelTwo, true: levelMax}[mc.m.leasesOnly]})
+	mc.l.apply(&Init{ClusterID: "c", Level: map[bool]uint32{false: feature.Level2, true: feature.Max}[mc.m.leasesOnly]})
 	rt.Repeat(map[string]func(*rapid.T){
 		"finalize": func(rt *rapid.T) {
 			if mc.m.leasesOnly || rapid.IntRange(0, 3).Draw(rt, "really") > 0 {
 				rt.Skip()
 			}
 			mc.apply(rt, nil, false)
-			mc.l.apply(&Level{Level: levelMax})
+			mc.l.apply(&Level{Level: feature.Max})
 			mc.m.leasesOnly = true
 			mc.m.recount()
 			clear(mc.waiters)
@@ -877,7 +878,7 @@ func modelRun(rt *rapid.T, hits map[string]int) {
 				hits["crash"]++
 				// A flush at any moment is Pebble's right.
 				if rapid.Bool().Draw(rt, "flushed") {
-					if err := mc.l.e.db.Flush(); err != nil {
+					if err := mc.l.e.shard.db.Flush(); err != nil {
 						rt.Fatal(err)
 					}
 				}
@@ -897,7 +898,7 @@ func modelRun(rt *rapid.T, hits map[string]int) {
 }
 
 func (mc *machine) wait(ref GroupRef, conc int) {
-	w := &waiter{conc: conc, timer: never}
+	w := &modelWaiter{conc: conc, timer: never}
 	if at, ok := mc.l.e.NextDue(ref.Topic, ref.Group); ok {
 		w.timer = at
 	}

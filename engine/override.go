@@ -71,7 +71,7 @@ func (g *GroupInfo) OwnSettings() GroupSettings {
 	return g.Settings
 }
 
-func (l *SettingsLayers) effective() *GroupSettings {
+func effectiveSettings(l *SettingsLayers) *GroupSettings {
 	s, o := l.Own, &l.Override
 	settings.Subscriptions().Nonzero(o).Copy(&s, o)
 	s.NotBefore = max(o.NotBefore, s.NotBefore)
@@ -79,14 +79,14 @@ func (l *SettingsLayers) effective() *GroupSettings {
 	return resolveSettings(&s, 0)
 }
 
-func (l *SettingsLayers) clone() *SettingsLayers {
+func cloneLayers(l *SettingsLayers) *SettingsLayers {
 	if l == nil {
 		return nil
 	}
 	return &SettingsLayers{*resolveSettings(&l.Own, 0), *resolveSettings(&l.Override, 0)}
 }
 
-func (l *SettingsLayers) append(b []byte) []byte {
+func appendLayers(b []byte, l *SettingsLayers) []byte {
 	if b = codec.AppendBool(b, l != nil); l == nil {
 		return b
 	}
@@ -121,10 +121,10 @@ type overrideState struct {
 }
 
 func (o *overrideState) append(b []byte) []byte {
-	return o.layers.append(binary.AppendUvarint(codec.AppendBool(b, o.merged), o.revision))
+	return appendLayers(binary.AppendUvarint(codec.AppendBool(b, o.merged), o.revision), o.layers)
 }
 
-func (r *reader) overrideState() overrideState {
+func parseOverride(r *reader) overrideState {
 	return overrideState{merged: r.Bool(), revision: r.Uvarint(), layers: r.settingsLayers()}
 }
 
@@ -135,16 +135,16 @@ func (g *group) ownSettings() GroupSettings {
 	return g.settings
 }
 
-func (e *Engine) applyGroupOverride(c *GroupOverride, res *Result) error {
-	if e.level < feature.Level4 || c.Settings != nil && !validGroupSettings(e.level, c.Settings, "") {
+func applyGroupOverride(sh *shardState, c *GroupOverride, res *Result) error {
+	if sh.level < feature.Level4 || c.Settings != nil && !validGroupSettings(sh.level, c.Settings, "") {
 		res.Code = errs.BadRequest
 		return nil
 	}
-	g, created, code := e.groupToSet(c.Topic, c.Group, c.Settings != nil)
+	g, created, code := sh.groupToSet(c.Topic, c.Group, c.Settings != nil)
 	if res.Code = code; code != errs.OK || c.Revision < g.override.revision {
 		return nil
 	}
-	e.fold(g)
+	sh.Groups.fold(g)
 	old := SettingsLayers{Own: g.settings}
 	if g.override.layers != nil {
 		old = *g.override.layers
@@ -158,13 +158,13 @@ func (e *Engine) applyGroupOverride(c *GroupOverride, res *Result) error {
 		} else if s.InitialDelay == old.Override.InitialDelay {
 			s.NotBefore = old.Override.NotBefore
 		}
-		override = resolveSettings(s, e.stamp.Cluster)
+		override = resolveSettings(s, sh.stamp.Cluster)
 	}
 	var err error
-	if res.Code, err = e.configure(g, &old.Own, override); res.Code == errs.OK && err == nil {
+	if res.Code, err = sh.Groups.configure(g, &old.Own, override); res.Code == errs.OK && err == nil {
 		g.override.revision, g.override.merged = c.Revision, false
 	}
-	e.reconsider(g)
+	reconsider(sh.Groups, g)
 	return err
 }
 

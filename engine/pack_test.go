@@ -120,7 +120,7 @@ func TestBlocksAreRewritten(t *testing.T) {
 			}
 		}
 	})
-	if n := l.e.groups[0].live; n != 30 {
+	if n := l.e.shard.Groups.groups[0].live; n != 30 {
 		t.Fatalf("%d messages were given", n)
 	}
 	l.close()
@@ -190,9 +190,9 @@ func packMoved(t *testing.T, l *testLog) {
 		}
 		l.apply(&Publish{Topic: "t", Messages: ms})
 	}
-	inc := l.e.topics["t"].inc
+	inc := l.e.shard.Topics.topics["t"].inc
 	where := func() pack.Place {
-		v, closer, err := l.e.db.Get(l.e.keys.key(rowBlock, inc, 0))
+		v, closer, err := l.e.shard.db.Get(l.e.shard.key(rowBlock, inc, 0))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -210,21 +210,21 @@ func packMoved(t *testing.T, l *testLog) {
 	if where() == old {
 		t.Fatal("nothing was rewritten")
 	}
-	b, err := l.e.payload(inc, 0, old, false)
+	b, err := l.e.shard.Topics.payload(inc, 0, old, false)
 	if err != nil || !strings.Contains(string(b), long) || strings.Contains(string(b), "sss") {
 		t.Fatalf("payload of %d bytes, %v", len(b), err)
 	}
 	// Of a block that is gone for good there is nothing, and that is no error.
-	if b, err := l.e.payload(inc, 3, old, false); b != nil || err != nil {
+	if b, err := l.e.shard.Topics.payload(inc, 3, old, false); b != nil || err != nil {
 		t.Fatalf("%d bytes, %v", len(b), err)
 	}
 	// A place that nothing explains is damage.
-	l.e.payloads.reset(0)
-	if err := l.o.FS.Remove(l.e.packs.Path(where().Pack)); err != nil {
+	l.e.shard.Topics.payloads.reset(0)
+	if err := l.o.FS.Remove(l.e.shard.packs.Path(where().Pack)); err != nil {
 		t.Fatal(err)
 	}
-	l.e.packs.CloseFiles()
-	if _, err := l.e.payload(inc, 0, where(), false); !errors.As(err, new(*CorruptError)) {
+	l.e.shard.packs.CloseFiles()
+	if _, err := l.e.shard.Topics.payload(inc, 0, where(), false); !errors.As(err, new(*CorruptError)) {
 		t.Fatalf("a missing pack gave %v", err)
 	}
 	if l.e.Err() == nil {
@@ -244,9 +244,9 @@ func TestLooksWhereSomethingWent(t *testing.T) {
 				l.apply(&StreamTrim{Key: "t", Trim: Trim{By: TrimMaxLen, MaxLen: left}})
 			}
 			l.apply(&Tick{})
-			l.e.packs.BeginScan() // as after a look
+			l.e.shard.packs.BeginScan() // as after a look
 			l.checkpoint()
-			want(t, fmt.Sprintf("%d left, trimmed since the last checkpoint: %t", left, fresh), l.e.packs.Loosened(), fresh)
+			want(t, fmt.Sprintf("%d left, trimmed since the last checkpoint: %t", left, fresh), l.e.shard.packs.Loosened(), fresh)
 		}
 	}
 	l.close()
@@ -276,7 +276,7 @@ func TestNothingAliveInBlock(t *testing.T) {
 	if after := l.fullHash(); after != before {
 		t.Errorf("hash is %x, was %x", after, before)
 	}
-	if b, err := l.e.payload(l.e.topics["t"].inc, 0, pack.Place{}, false); b != nil || err != nil {
+	if b, err := l.e.shard.Topics.payload(l.e.shard.Topics.topics["t"].inc, 0, pack.Place{}, false); b != nil || err != nil {
 		t.Errorf("payload of %d bytes, %v", len(b), err)
 	}
 	if got := drain(t, l, "t", "g"); len(got) != 1 || got["kept"] != 1 {
@@ -290,7 +290,7 @@ func TestPacksAreListed(t *testing.T) {
 	l := openTest(t, Options{FS: vfs.NewMem()})
 	l.apply(&Publish{Topic: "t", Messages: messages(time.Hour, strings.Repeat("x", 1000))})
 	l.checkpoint()
-	path := l.e.packs.Path(1)
+	path := l.e.shard.packs.Path(1)
 	l.close()
 	f, err := l.o.FS.Create(path, vfs.WriteCategoryUnspecified) // empty
 	if err != nil {

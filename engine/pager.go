@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 
 	"github.com/cespare/xxhash/v2"
+
+	"tercet.dev/tercet/internal/feature"
 )
 
 // Paging of unsettled sets. From feature level 3 on, the number of waiting retries and dead letters is not limited, so memory holds only
@@ -26,7 +28,7 @@ const (
 
 // pager decides which chunks of a shard's groups are resident. The zero value never evicts.
 type pager struct {
-	e *Engine
+	gs *groupState
 	// slots is the cost of all resident chunks.
 	slots int
 	// oldest and newest are the ends of the queue of resident chunks. Eviction is second chance: a used chunk goes to the back once.
@@ -103,10 +105,10 @@ func (p *pager) forget(g *group) {
 }
 
 func (p *pager) over() bool {
-	if p.e == nil || p.oldest == nil || p.e.level < levelThree {
+	if p.gs == nil || p.oldest == nil || p.gs.level < feature.Level3 {
 		return false
 	}
-	return p.e.o.residentSlots < 0 || p.slots > p.e.o.residentSlots+p.e.crowd.leases
+	return p.gs.o.residentSlots < 0 || p.slots > p.gs.o.residentSlots+p.gs.crowd.leases
 }
 
 // trim evicts chunks until memory is within the budget. It invalidates every *lease.
@@ -125,7 +127,7 @@ func (p *pager) trim() {
 
 // trimInApply calls trim only during Apply. It is for code shared with queries, which hold only the read lock.
 func (p *pager) trimInApply() {
-	if p.e != nil && p.e.applying {
+	if p.gs != nil && p.gs.applying {
 		p.trim()
 	}
 }
@@ -140,16 +142,16 @@ func (p *pager) evictIfOver(c *chunk) {
 
 // evict replaces the entries of a resident chunk by their summary.
 func (p *pager) evict(c *chunk) {
-	g, now := c.group, p.e.stamp.Cluster
+	g, now := c.group, p.gs.stamp.Cluster
 	// The row encodes the entries in folded form, so fold first to keep the group's counters consistent with it.
 	if g.foldChunk(c, now); c.live == 0 {
 		return
 	}
-	row := c.appendRow(p.e.rowBuf[:0], g, now)
-	p.e.rowBuf = row[:0]
+	row := c.appendRow(p.gs.rowBuf[:0], g, now)
+	p.gs.rowBuf = row[:0]
 	if c.dirty || c.saving {
 		c.unsaved = bytes.Clone(row)
-		p.e.dirtRough.Add(int64(len(row)))
+		p.gs.dirtRough.Add(int64(len(row)))
 	}
 	p.unlink(c)
 	c.summary = c.summarize(now, xxhash.Sum64(row))
@@ -167,7 +169,7 @@ func (p *pager) pageIn(c *chunk) {
 	g.indexed += c.live - len(s.classes)
 	for i := range c.slots {
 		l := &c.slots[i]
-		if !l.idle() && !l.running() && l.due() <= p.e.stamp.Cluster {
+		if !l.idle() && !l.running() && l.due() <= p.gs.stamp.Cluster {
 			l.flags |= flagReady // paging in must not leave a folded group with work to fold
 		}
 		g.index(c.offset(l), l)
@@ -179,7 +181,7 @@ func (p *pager) open(c *chunk) *chunk {
 	if !c.evicted() {
 		return c.own()
 	}
-	if p.e.applying {
+	if p.gs.applying {
 		p.pageIn(c)
 		return c
 	}
@@ -197,7 +199,7 @@ func (p *pager) open(c *chunk) *chunk {
 type pageFault struct{ error }
 
 // recoverPageFault, when deferred, catches a pageFault, stops the engine and stores the error in *err if err is not nil.
-func (e *Engine) recoverPageFault(err *error) {
+func (st *storeState) recoverPageFault(err *error) {
 	p := recover()
 	if p == nil {
 		return
@@ -206,7 +208,7 @@ func (e *Engine) recoverPageFault(err *error) {
 	if !ok {
 		panic(p)
 	}
-	e.fail(fault.error)
+	st.fail(fault.error)
 	if err != nil {
 		*err = fault.error
 	}
@@ -216,7 +218,7 @@ func (e *Engine) recoverPageFault(err *error) {
 func (p *pager) read(c *chunk) *chunk {
 	read, err := p.decode(c)
 	if err != nil {
-		panic(pageFault{fmt.Errorf("engine: reading unacknowledged messages of group %q at offset %d: %w", c.group.name, c.base, err)})
+		mustRead(fmt.Errorf("engine: reading unacknowledged messages of group %q at offset %d: %w", c.group.name, c.base, err))
 	}
 	for i := range read.slots {
 		if l := &read.slots[i]; l.state == leased && l.deadline <= c.summary.at {
@@ -227,13 +229,13 @@ func (p *pager) read(c *chunk) *chunk {
 }
 
 func (p *pager) decode(c *chunk) (read *chunk, err error) {
-	e, g, row := p.e, c.group, c.unsaved
-	defer e.damaged(&err)
+	gs, g, row := p.gs, c.group, c.unsaved
+	defer gs.recoverCorruption(&err)
 	if row == nil {
-		if e.db == nil {
+		if gs.db == nil {
 			return nil, ErrClosed
 		}
-		stored, closer, getErr := e.db.Get(e.keys.key(rowChunk, g.topic.inc, g.inc, c.key))
+		stored, closer, getErr := gs.db.Get(gs.key(rowChunk, g.topic.inc, g.inc, c.key))
 		if getErr != nil {
 			return nil, getErr
 		}
@@ -241,7 +243,7 @@ func (p *pager) decode(c *chunk) (read *chunk, err error) {
 		row = stored
 	}
 	if xxhash.Sum64(row) != c.summary.hash {
-		return nil, &CorruptError{File: e.o.FS.PathJoin(e.o.Dir, generationName(e.gen)), Detail: "the row differs from the one that was evicted", Remedy: remedyReplace}
+		return nil, &CorruptError{File: gs.o.FS.PathJoin(gs.o.Dir, generationName(gs.gen)), Detail: "the row differs from the one that was evicted", Remedy: remedyReplace}
 	}
 	return parseChunk(g, c.key, row)
 }

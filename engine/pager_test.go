@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testenv"
 )
@@ -64,8 +65,8 @@ func sameAnswers(a, b *Engine, topic, group string, now int64) error {
 			return fmt.Errorf("query %+v:\n%+v %+v, %w\n%+v %+v, %w", q, x, x.Stream, errX, y, y.Stream, errY)
 		}
 	}
-	if t := a.topics[topic]; t != nil && t.groups[group] != nil {
-		g, h := t.groups[group], b.topics[topic].groups[group]
+	if t := a.shard.Topics.topics[topic]; t != nil && groupsOf(t).groups[group] != nil {
+		g, h := groupsOf(t).groups[group], groupsOf(b.shard.Topics.topics[topic]).groups[group]
 		for _, dep := range []uint64{0, deployment("x")} {
 			if x, y := fmt.Sprint(g.dueRetries(dep, 2, now), g.inflightAt(now)), fmt.Sprint(h.dueRetries(dep, 2, now), h.inflightAt(now)); x != y {
 				return fmt.Errorf("first retries and live leases: %s, %s", x, y)
@@ -150,7 +151,7 @@ func TestPoisonBlocksNothing(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			l := openBacklog(t, levelTwo, Options{residentSlots: 4000}, c.settings)
+			l := openBacklog(t, feature.Level2, Options{residentSlots: 4000}, c.settings)
 			l.fail(limits.UnsettledPerGroupMax, 0, c.delay)
 			l.pass(time.Minute)
 			l.apply(&Publish{Topic: "t", Messages: messages(0, "good")})
@@ -158,13 +159,13 @@ func TestPoisonBlocksNothing(t *testing.T) {
 			l.checkpoint()
 			want(t, "rows at level 2", rowCount(t, l.e, rowChunk), limits.UnsettledPerGroupMax>>chunkShift+1)
 			counts := l.counts()
-			l.apply(&Level{Level: levelThree})
+			l.apply(&Level{Level: feature.Level3})
 			want(t, "counts at level 3", l.counts(), counts)
 			l.restart()
 			want(t, "rows at level 3", rowCount(t, l.e, rowChunk), limits.UnsettledPerGroupMax>>pageShift+1)
 			want(t, "at level 3", l.receive(), "good #1")
 			want(t, "after it", l.receive(), c.end)
-			if n := l.e.pager.slots; n > 4000+2 {
+			if n := l.e.shard.Groups.pager.slots; n > 4000+2 {
 				t.Errorf("%d slots are resident", n)
 			}
 		})
@@ -173,8 +174,8 @@ func TestPoisonBlocksNothing(t *testing.T) {
 
 // TestLiveLeasesAreLimited: retries count against the limit once they are leased again.
 func TestLiveLeasesAreLimited(t *testing.T) {
-	l := openBacklog(t, levelThree, Options{residentSlots: -1}, GroupSettings{})
-	l.e.unsettledMax = 3
+	l := openBacklog(t, feature.Level3, Options{residentSlots: -1}, GroupSettings{})
+	l.e.shard.Groups.unsettledMax = 3
 	ids, _ := l.fail(3, 0, time.Second)
 	l.fail(3, 0, time.Second)
 	l.pass(time.Second)
@@ -191,7 +192,7 @@ func TestLiveLeasesAreLimited(t *testing.T) {
 // loseChunks deletes the rows of all evicted chunks, so that reading one fails.
 func (l backlogLog) loseChunks() {
 	l.checkpoint()
-	if err := l.e.db.DeleteRange(l.e.keys.key(rowChunk), keyspaceEnd(l.e.keys, rowChunk), pebble.NoSync); err != nil {
+	if err := l.e.shard.db.DeleteRange(l.e.shard.key(rowChunk), l.e.shard.keyEnd(rowChunk), pebble.NoSync); err != nil {
 		l.t.Fatal(err)
 	}
 }
@@ -210,12 +211,12 @@ func TestBulkChangesReadNoChunks(t *testing.T) {
 		"seek":   {0, &GroupSet{Topic: "t", Group: "g", Seek: true, Start: Start{Kind: StartEnd}}, "0 unsettled, 0 in flight, 64 parked"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := openBacklog(t, levelThree, Options{residentSlots: -1, pageShift: 3}, GroupSettings{MaxDeliveries: 1, Park: true})
+			l := openBacklog(t, feature.Level3, Options{residentSlots: -1, pageShift: 3}, GroupSettings{MaxDeliveries: 1, Park: true})
 			l.fail(64, time.Hour, 0)
 			l.apply(&GroupSet{Topic: "t", Group: "g", Settings: &GroupSettings{}})
 			l.fail(64, time.Hour, time.Minute)
 			l.loseChunks()
-			l.e.beforeStore = func(*Engine) error { return nil } // turns off the invariant checks, which read every chunk
+			l.e.shard.beforeStore = func() error { return nil } // turns off the invariant checks, which read every chunk
 			l.pass(2 * time.Minute)
 			l.apply(&GroupSet{Topic: "t", Group: "g", Settings: &GroupSettings{MaxDeliveries: 1}}) // the retries come due
 			l.e.StateHash()
@@ -248,8 +249,8 @@ func TestLostChunkStopsTheEngine(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := openBacklog(t, levelThree, Options{residentSlots: -1}, GroupSettings{})
-			l.e.beforeStore = func(*Engine) error { return nil } // the invariant checks would cache a copy
+			l := openBacklog(t, feature.Level3, Options{residentSlots: -1}, GroupSettings{})
+			l.e.shard.beforeStore = func() error { return nil } // the invariant checks would cache a copy
 			l.fail(3, 0, 0)
 			l.loseChunks()
 			if err := use(l); !errors.Is(err, pebble.ErrNotFound) || l.e.Err() == nil {
@@ -263,16 +264,16 @@ func TestLostChunkStopsTheEngine(t *testing.T) {
 // before the level rose or after, and copies and index rows go together.
 func TestCopiesAreFoundByID(t *testing.T) {
 	const many = (earlyWords + 2) << wordShift
-	l := openBacklog(t, levelTwo, Options{residentSlots: -1, RecentBytes: -1}, GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: time.Hour})
+	l := openBacklog(t, feature.Level2, Options{residentSlots: -1, RecentBytes: -1}, GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: time.Hour})
 	old, _ := l.fail(5, time.Minute, 0)
 	l.restart()
 	want(t, "index rows at level 2", rowCount(t, l.e, rowKeptID), 0)
-	l.apply(&Level{Level: levelThree})
+	l.apply(&Level{Level: feature.Level3})
 	recent, _ := l.fail(many, time.Minute, 0)
 	l.pass(10 * time.Minute)
 	l.apply(&Tick{})
 	l.checkpoint()
-	want(t, "IDs in memory", len(l.e.topics["t"].unindexed), 0)
+	want(t, "IDs in memory", len(l.e.shard.Topics.topics["t"].unindexed), 0)
 	l.restart()
 	want(t, "blocks, copies, index rows", fmt.Sprint(rowCount(t, l.e, rowBlock), rowCount(t, l.e, rowKept), rowCount(t, l.e, rowKeptID)), fmt.Sprint(0, many+5, many+5))
 	for _, id := range []MessageID{old[2], recent[0], recent[many-1]} {
@@ -293,7 +294,7 @@ func TestCopiesAreFoundByID(t *testing.T) {
 // TestSnapshotOfEvictedChunks: a snapshot holds the chunks as of its checkpoint, though the donor has changed and evicted them since.
 func TestSnapshotOfEvictedChunks(t *testing.T) {
 	o := Options{residentSlots: -1, pageShift: 2}
-	l := openBacklog(t, levelThree, o, GroupSettings{MaxDeliveries: 2, Park: true, ParkedRetention: time.Hour})
+	l := openBacklog(t, feature.Level3, o, GroupSettings{MaxDeliveries: 2, Park: true, ParkedRetention: time.Hour})
 	l.fail(40, 2*time.Minute, 0)
 	for range 3 {
 		l.checkpoint()
@@ -320,29 +321,29 @@ func TestSnapshotOfEvictedChunks(t *testing.T) {
 
 // TestEvictionDuringCheckpoint: a chunk that a checkpoint has encoded is clean, but the store has its row only after the commit.
 func TestEvictionDuringCheckpoint(t *testing.T) {
-	l := openBacklog(t, levelThree, Options{}, GroupSettings{})
+	l := openBacklog(t, feature.Level3, Options{}, GroupSettings{})
 	l.fail(3, 0, 0)
 	l.checkpoint()
 	want(t, "first retry", l.receive(), "poison #2")
-	batch := l.e.db.NewBatch()
+	batch := l.e.shard.db.NewBatch()
 	defer func() { _ = batch.Close() }()
-	l.e.encodeChunks(batch, l.e.groups[0])
+	l.e.shard.Groups.encodeChunks(batch, l.e.shard.Groups.groups[0])
 
-	l.e.o.residentSlots = -1
+	l.e.shard.o.residentSlots = -1
 	l.apply(&Tick{})
 	want(t, "before the commit", l.counts(), "3 unsettled, 1 in flight, 0 parked")
 	want(t, "second retry", l.receive(), "poison #2")
 	if err := batch.Commit(pebble.NoSync); err != nil {
 		t.Fatal(err)
 	}
-	l.e.pager.saved()
+	l.e.shard.Groups.pager.saved()
 	want(t, "after the commit", l.counts(), "3 unsettled, 2 in flight, 0 parked")
 	l.restart()
 }
 
 // TestScansAreBounded: a command passes over a bounded number of dead letters, and the next one goes on.
 func TestScansAreBounded(t *testing.T) {
-	l := openBacklog(t, levelThree, Options{residentSlots: -1, pageShift: 2, scanLimit: 10}, GroupSettings{MaxDeliveries: 1, Park: true})
+	l := openBacklog(t, feature.Level3, Options{residentSlots: -1, pageShift: 2, scanLimit: 10}, GroupSettings{MaxDeliveries: 1, Park: true})
 	l.fail(25, 0, 0)
 	drop := &Parked{Topic: "t", Group: "g", Op: Drop, Max: 100, Filter: ParkedFilter{Error: "another"}}
 	for _, next := range []uint64{10, 20, 0} {
@@ -362,7 +363,7 @@ func TestScansAreBounded(t *testing.T) {
 func BenchmarkPageFault(b *testing.B) {
 	l := openTest(b, Options{residentSlots: -1})
 	defer l.close()
-	l.apply(&Init{ClusterID: "c", Level: levelThree}, &Publish{Topic: "t", Messages: make([]NewMessage, 1<<pageShift)},
+	l.apply(&Init{ClusterID: "c", Level: feature.Level3}, &Publish{Topic: "t", Messages: make([]NewMessage, 1<<pageShift)},
 		&Receive{Topic: "t", Group: "g", Max: 1 << pageShift, Visibility: time.Second})
 	for b.Loop() {
 		l.pass(time.Hour)

@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"math"
 	"slices"
+
+	"tercet.dev/tercet/internal/feature"
 )
 
 // Refs returns the groups that a receive waits on. Only a StreamReadGroup of several streams has more than one.
 func (r *Receive) Refs() []GroupRef {
 	refs := []GroupRef{{Topic: r.Topic, Group: r.Group, Deployment: r.Deployment}}
-	for _, topic := range r.others {
+	for _, topic := range r.probe.others {
 		refs = append(refs, GroupRef{Topic: topic, Group: r.Group})
 	}
 	return refs
@@ -18,68 +20,64 @@ func (r *Receive) Refs() []GroupRef {
 // Bound returns the receive's own concurrency limit: 0 for none, or -1 for a StreamReadGroup, which ignores such limits. Waiters with the
 // same group, deployment and Bound become ready at the same time.
 func (r *Receive) Bound() int {
-	if r.consumer != "" {
+	if r.probe.consumer != "" {
 		return -1
 	}
 	return r.MaxConcurrency
 }
 
-// Park reports whether a receive would find nothing at now and can therefore wait as a long poll. That requires all of
-// its groups to exist and have nothing deliverable. In that case Park calls register under the lock that Apply takes,
-// and Effects reports any later change that makes a message deliverable. With a nil register, Park only checks.
-//
-// If a group is at its limit and r.Park is not set, Park returns false so that Apply can return the error.
-func (e *Engine) Park(r *Receive, now Stamp, register func()) (parked bool, err error) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	defer e.recoverPageFault(&err)
-	if err := e.Err(); err != nil {
+// tryWait implements Engine.Park.
+func tryWait(gs *groupState, r *Receive, now Stamp, register func()) (parked bool, err error) {
+	gs.mu.Lock()
+	defer gs.mu.Unlock()
+	defer gs.recoverPageFault(&err)
+	if err := gs.Err(); err != nil {
 		return false, err
 	}
-	if ok, err := e.empty(r, r.Topic, now); !ok || err != nil {
+	if ok, err := canWait(gs, r, r.Topic, now); !ok || err != nil {
 		return false, err
 	}
-	for _, topic := range r.others {
-		if ok, err := e.empty(r, topic, now); !ok || err != nil {
+	for _, topic := range probeOf(r).others {
+		if ok, err := canWait(gs, r, topic, now); !ok || err != nil {
 			return false, err
 		}
 	}
 	if register != nil {
 		register()
-		g := e.topics[r.Topic].groups[r.Group]
-		if r.consumer != "" {
-			e.park(g, "")
+		g := groupsOf(gs.Topics.topics[r.Topic]).groups[r.Group]
+		if probeOf(r).consumer != "" {
+			addWaiter(gs, g, "")
 		} else {
-			e.park(g, g.named(r.Deployment))
+			addWaiter(gs, g, g.named(r.Deployment))
 		}
-		for _, topic := range r.others {
-			e.park(e.topics[topic].groups[r.Group], "")
+		for _, topic := range probeOf(r).others {
+			addWaiter(gs, groupsOf(gs.Topics.topics[topic]).groups[r.Group], "")
 		}
 	}
 	return true, nil
 }
 
-// HasTopic reports whether a topic exists.
-func (e *Engine) HasTopic(name string) bool {
-	e.mu.RLock()
-	defer e.mu.RUnlock()
-	return e.topics[name] != nil
+// Has implements Engine.HasTopic.
+func (ts *topicState) Has(name string) bool {
+	ts.mu.RLock()
+	defer ts.mu.RUnlock()
+	return ts.topics[name] != nil
 }
 
 // seenEvery is how often, in milliseconds, an empty read refreshes a consumer's last-seen time. Applications delete consumers that look
 // idle, along with their pending entries.
 const seenEvery = 60_000
 
-// empty reports whether a receive may wait for its group of a topic: the group exists, and nothing is deliverable.
-func (e *Engine) empty(r *Receive, topic string, now Stamp) (bool, error) {
-	t := e.topics[topic]
-	if t == nil || t.groups[r.Group] == nil {
+// canWait reports whether a receive may wait for its group of a topic: the group exists, and nothing is deliverable.
+func canWait(gs *groupState, r *Receive, topic string, now Stamp) (bool, error) {
+	t := gs.Topics.topics[topic]
+	if t == nil || groupsOf(t).groups[r.Group] == nil {
 		return false, nil
 	}
-	g := t.groups[r.Group]
-	if r.consumer != "" {
-		c := g.consumers[r.consumer]
-		if c == nil || byKey(&g.settings) && r.claim == nil {
+	g := groupsOf(t).groups[r.Group]
+	if probeOf(r).consumer != "" {
+		c := g.consumers[probeOf(r).consumer]
+		if c == nil || byKey(&g.settings) && probeOf(r).claim == nil {
 			return false, nil // Apply must create the consumer or return an error
 		}
 		if now.Wall-c.seen >= seenEvery {
@@ -88,26 +86,26 @@ func (e *Engine) empty(r *Receive, topic string, now Stamp) (bool, error) {
 		c.polled = now.Wall
 	}
 	held := g.live
-	if e.level >= levelThree {
+	if gs.level >= feature.Level3 {
 		held = g.inflight
 	}
-	if r.claim == nil && !r.Park && held >= e.unsettledLimit(g) {
+	if probeOf(r).claim == nil && !r.Park && held >= gs.unsettledLimit(g) {
 		return false, nil // the group is at its limit: Apply returns that error
 	}
-	at := max(now.Cluster, e.stamp.Cluster)
-	if r.claim != nil {
-		return e.claimsNothing(g, r.claim, at), nil
+	at := max(now.Cluster, gs.stamp.Cluster)
+	if probeOf(r).claim != nil {
+		return claimsNothing(gs, g, probeOf(r).claim, at), nil
 	}
-	if r.consumer != "" { // XREADGROUP ignores the group's deployment and concurrency limit
-		ok, err := e.readable(g, at, false)
-		if ok || err != nil || e.room(g) || g.paused() {
+	if probeOf(r).consumer != "" { // XREADGROUP ignores the group's deployment and concurrency limit
+		ok, err := readable(gs, g, at, false)
+		if ok || err != nil || gs.hasRoom(g) || g.paused() {
 			return !ok && err == nil, err
 		}
-		b, _, err := e.fresh(g, g.next, at, false)
+		b, _, err := firstUndelivered(gs.Topics, g, g.next, at, false)
 		return b == nil, err // if a message exists but the group is full, Apply reports that and parks the read
 	}
 	if most := g.concurrency(r.MaxConcurrency); most <= 0 || g.inflightAtMost(at) < most {
-		ok, err := e.deliverable(g, g.named(r.Deployment), at, false)
+		ok, err := deliverable(gs, g, g.named(r.Deployment), at, false)
 		if err != nil || ok {
 			return false, err
 		}
@@ -119,71 +117,69 @@ func (e *Engine) empty(r *Receive, topic string, now Stamp) (bool, error) {
 
 // claimsNothing reports whether an XAUTOCLAIM would scan to the end of the pending list without finding an entry to claim or a deleted one
 // to drop.
-func (e *Engine) claimsNothing(g *group, c *StreamAutoClaim, now int64) bool {
-	_, scan := c.bounds()
+func claimsNothing(gs *groupState, g *group, c *StreamAutoClaim, now int64) bool {
+	_, scan := autoClaimBounds(c)
 	nothing := true
 	g.eachFrom(c.Start, nil, now, func(off uint64, l *lease) bool {
-		nothing = scan > 0 && !g.topic.removed(off) && !e.claimable(l, c.MinIdle, now)
+		nothing = scan > 0 && !g.topic.removed(off) && !gs.claimable(l, c.MinIdle, now)
 		scan--
 		return nothing
 	})
 	return nothing
 }
 
-// NextDue returns the next cluster time at which a message of the group becomes deliverable or one of its leases expires. The caller should
-// then propose a waiting receive or a Tick. The time is after the last applied entry's; messages that are already deliverable are reported
-// by Park and Effects instead.
-func (e *Engine) NextDue(topic, group string) (cluster int64, ok bool) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	defer e.recoverPageFault(nil)
-	t := e.topics[topic]
-	if t == nil || t.groups[group] == nil {
+// nextDue implements Engine.NextDue.
+func nextDue(gs *groupState, topic, group string) (cluster int64, ok bool) {
+	gs.mu.Lock()
+	defer gs.mu.Unlock()
+	defer gs.recoverPageFault(nil)
+	t := gs.Topics.topics[topic]
+	if t == nil || groupsOf(t).groups[group] == nil {
 		return 0, false
 	}
-	g := t.groups[group]
-	g.fold(e.stamp.Cluster, math.MaxInt)
-	at, err := e.nextEvent(g, e.stamp.Cluster, false)
+	g := groupsOf(t).groups[group]
+	g.fold(gs.stamp.Cluster, math.MaxInt)
+	at, err := nextEvent(gs, g, gs.stamp.Cluster, false)
 	if err != nil {
-		e.fail(err)
+		gs.fail(err)
 		return 0, false
 	}
 	g.told = at
 	return g.told, g.told != never
 }
 
-// park records that long polls on this node wait for the group and deployment.
-func (e *Engine) park(g *group, deployment string) {
+// addWaiter records that long polls on this node wait for the group and deployment.
+func addWaiter(gs *groupState, g *group, deployment string) {
 	if g.waits == nil {
 		g.waits = make(map[string]uint64)
 	}
-	g.waits[deployment] = e.index
+	g.waits[deployment] = gs.index
 	if !g.parked {
 		g.parked = true
-		g.topic.parked = append(g.topic.parked, g)
+		groupsOf(g.topic).parked = append(groupsOf(g.topic).parked, g)
 	}
-	if e.applying {
-		e.look(g)
+	if gs.applying {
+		gs.recheckWaiters(g)
 	} else {
-		g.fold(e.stamp.Cluster, math.MaxInt)
-		at, err := e.nextEvent(g, e.stamp.Cluster, false)
+		g.fold(gs.stamp.Cluster, math.MaxInt)
+		at, err := nextEvent(gs, g, gs.stamp.Cluster, false)
 		if err != nil {
-			e.fail(err)
+			gs.fail(err)
 			return
 		}
-		e.arm(g, at)
+		gs.recheckWaitersAt(g, at)
 	}
 }
 
 // nextEvent returns the next time at which a lease, retry or expiry of the group is due, or a message held back by a delay becomes
 // deliverable.
-func (e *Engine) nextEvent(g *group, now int64, apply bool) (int64, error) {
+func nextEvent(gs *groupState, g *group, now int64, apply bool) (int64, error) {
 	at := g.nextEvent()
-	if e.crowd.full && g.counted() >= e.crowd.always {
+	if gs.crowd.full && g.counted() >= gs.crowd.always {
 		at = min(at, now+fullAgain)
 	}
 	if byKey(&g.settings) {
-		return min(at, e.nextKeyed(g, now)), nil
+		return min(at, nextKeyed(gs, g, now)), nil
 	}
 	if g.settings.NotBefore <= now && g.settings.InitialDelay == 0 {
 		return at, nil
@@ -196,11 +192,11 @@ func (e *Engine) nextEvent(g *group, now int64, apply bool) (int64, error) {
 		}
 		return err
 	}
-	if err := held(e.fresh(g, g.next, now, apply)); err != nil {
+	if err := held(firstUndelivered(gs.Topics, g, g.next, now, apply)); err != nil {
 		return 0, err
 	}
 	if g.behind > 0 {
-		if err := held(e.behindFrom(g, 0, now)); err != nil {
+		if err := held(firstSkipped(gs, g, 0, now)); err != nil {
 			return 0, err
 		}
 	}
@@ -208,7 +204,7 @@ func (e *Engine) nextEvent(g *group, now int64, apply bool) (int64, error) {
 		if d == "" {
 			continue
 		}
-		if err := held(e.freshOf(g, deployment(d), endless, now)); err != nil {
+		if err := held(firstUndeliveredOf(gs, g, deployment(d), endless, now)); err != nil {
 			return 0, err
 		}
 	}
@@ -223,16 +219,16 @@ func (g *group) named(deployment string) string {
 	return deployment
 }
 
-// fresh returns the first live, undelivered message at or after off, or nil. The scan is bounded: after skipping too many excluded or
+// firstUndelivered returns the first live, undelivered message at or after off, or nil. The scan is bounded: after skipping too many excluded or
 // already delivered messages it returns the next one regardless, and a receive continues from there.
-func (e *Engine) fresh(g *group, off uint64, now int64, apply bool) (*block, uint32, error) {
-	return e.unpassed(g, off, now, false, apply)
+func firstUndelivered(ts *topicState, g *group, off uint64, now int64, apply bool) (*block, uint32, error) {
+	return firstUnread(ts, g, off, now, false, apply)
 }
 
-// unpassed implements fresh. With pending set, it also returns delivered messages that XREADGROUP would redeliver.
-func (e *Engine) unpassed(g *group, off uint64, now int64, pending, apply bool) (*block, uint32, error) {
-	for looks, skips := looksMax, e.scanLimit(); ; skips-- {
-		b, i, err := e.firstLive(g.topic, g.cur, off, now, apply)
+// firstUnread implements fresh. With pending set, it also returns delivered messages that XREADGROUP would redeliver.
+func firstUnread(ts *topicState, g *group, off uint64, now int64, pending, apply bool) (*block, uint32, error) {
+	for looks, skips := looksMax, ts.scanLimit(); ; skips-- {
+		b, i, err := ts.firstLive(g.topic, g.cur, off, now, apply)
 		if err != nil || b == nil {
 			return nil, 0, err
 		}
@@ -248,7 +244,7 @@ func (e *Engine) unpassed(g *group, off uint64, now int64, pending, apply bool) 
 		if g.ahead > 0 {
 			l = g.find(off)
 		}
-		if (l == nil || pending && !l.passedOver(now)) && g.pos.less(b.streamOf(i)) || skips <= 0 {
+		if (l == nil || pending && !l.passedOver(now)) && less(g.pos, b.streamOf(i)) || skips <= 0 {
 			return b, i, nil
 		}
 		off++
@@ -263,17 +259,17 @@ func (g *group) waiting() []string {
 	return sortedKeys(g.waits)
 }
 
-// waitsKept is the number of awaited deployments above which forgetWaits prunes a group's list.
+// waitsKept is the number of awaited deployments above which pruneWaits prunes a group's list.
 const waitsKept = 16
 
-// forgetWaits drops the deployments that no long poll waits for any more. It keeps those added by the current log entry, whose waiters are
+// pruneWaits drops the deployments that no long poll waits for any more. It keeps those added by the current log entry, whose waiters are
 // not registered yet.
-func (e *Engine) forgetWaits(g *group) {
-	if len(g.waits) <= waitsKept || e.fx.Waits == nil {
+func pruneWaits(st *storeState, g *group) {
+	if len(g.waits) <= waitsKept || st.fx.Waits == nil {
 		return
 	}
 	for d, at := range g.waits {
-		if d != "" && at < e.index && !slices.ContainsFunc(g.appendRefs(nil, d), e.fx.Waits) {
+		if d != "" && at < st.index && !slices.ContainsFunc(g.appendRefs(nil, d), st.fx.Waits) {
 			delete(g.waits, d)
 		}
 	}
@@ -281,11 +277,11 @@ func (e *Engine) forgetWaits(g *group) {
 
 var onlyAll = []string{""}
 
-// announce wakes all long polls on this node that wait for the group.
-func (e *Engine) announce(g *group) {
-	if g.parked && e.fx != nil {
+// wakeWaiters wakes all long polls on this node that wait for the group.
+func (gs *groupState) wakeWaiters(g *group) {
+	if g.parked && gs.fx != nil {
 		for _, d := range sortedKeys(g.waits) {
-			e.fx.Deliverable = g.appendRefs(e.fx.Deliverable, d)
+			gs.fx.Deliverable = g.appendRefs(gs.fx.Deliverable, d)
 		}
 	}
 }
@@ -302,39 +298,39 @@ func (g *group) appendRefs(refs []GroupRef, deployment string) []GroupRef {
 	return refs
 }
 
-// freshOf returns the first live, undelivered message of a deployment below offset end. Like fresh, its scan is bounded.
-func (e *Engine) freshOf(g *group, dep, end uint64, now int64) (*block, uint32, error) {
-	return e.freshWithin(g, dep, 0, end, e.scanLimit(), now)
+// firstUndeliveredOf returns the first live, undelivered message of a deployment below offset end. Like fresh, its scan is bounded.
+func firstUndeliveredOf(gs *groupState, g *group, dep, end uint64, now int64) (*block, uint32, error) {
+	return firstUndeliveredWithin(gs, g, dep, 0, end, gs.scanLimit(), now)
 }
 
-func (e *Engine) freshFrom(g *group, dep, off, end uint64, now int64) (*block, uint32, error) {
-	return e.freshWithin(g, dep, off, end, math.MaxInt, now)
+func firstUndeliveredFrom(gs *groupState, g *group, dep, off, end uint64, now int64) (*block, uint32, error) {
+	return firstUndeliveredWithin(gs, g, dep, off, end, math.MaxInt, now)
 }
 
-// freshWithin returns the first live, undelivered message of a deployment in [off, end). After skipping skips delivered messages it returns
+// firstUndeliveredWithin returns the first live, undelivered message of a deployment in [off, end). After skipping skips delivered messages it returns
 // the next one regardless.
-func (e *Engine) freshWithin(g *group, dep, off, end uint64, skips int, now int64) (*block, uint32, error) {
+func firstUndeliveredWithin(gs *groupState, g *group, dep, off, end uint64, skips int, now int64) (*block, uint32, error) {
 	for ; ; off, skips = off+1, skips-1 {
-		b, i, after, err := e.unreadOf(g, dep, off, now)
+		b, i, after, err := gs.unreadOf(g, dep, off, now)
 		if err != nil || b == nil {
 			return nil, 0, err
 		}
 		if off = b.base + uint64(i); off >= end {
 			return nil, 0, nil
 		}
-		if g.find(off) == nil && after.less(b.streamOf(i)) || skips <= 0 {
+		if g.find(off) == nil && less(after, b.streamOf(i)) || skips <= 0 {
 			return b, i, nil
 		}
 	}
 }
 
-// behindFrom returns the first message at or after off that the group's cursor skipped while its deployment was excluded, or nil.
-func (e *Engine) behindFrom(g *group, off uint64, now int64) (*block, uint32, error) {
+// firstSkipped returns the first message at or after off that the group's cursor skipped while its deployment was excluded, or nil.
+func firstSkipped(gs *groupState, g *group, off uint64, now int64) (*block, uint32, error) {
 	l := leftBehind{from: off}
-	return l.next(e, g, now)
+	return l.next(gs, g, now)
 }
 
-// leftBehind iterates in log order over the messages that behindFrom finds. It caches each deployment's first message, because there may be
+// leftBehind iterates in log order over the messages that firstSkipped finds. It caches each deployment's first message, because there may be
 // thousands of deployments and each step changes only one of them.
 type leftBehind struct {
 	from  uint64
@@ -350,7 +346,7 @@ type behindHead struct {
 }
 
 // next returns the next message, or nil. The caller must have moved the cursor past the previous one.
-func (l *leftBehind) next(e *Engine, g *group, now int64) (*block, uint32, error) {
+func (l *leftBehind) next(gs *groupState, g *group, now int64) (*block, uint32, error) {
 	var look []uint64
 	if !l.known {
 		look, l.known = sortedKeys(g.parts), true
@@ -362,7 +358,7 @@ func (l *leftBehind) next(e *Engine, g *group, now int64) (*block, uint32, error
 		if !p.behind() {
 			continue
 		}
-		b, i, err := e.freshFrom(g, dep, l.from, p.end(), now)
+		b, i, err := firstUndeliveredFrom(gs, g, dep, l.from, p.end(), now)
 		if err != nil {
 			return nil, 0, err
 		}
@@ -392,68 +388,68 @@ func (g *group) passBehind(first *block, at uint32) {
 	}
 }
 
-// look schedules the group's long polls to be rechecked at the end of the current log entry.
-func (e *Engine) look(g *group) {
-	if e.fx != nil && g.touched != e.index {
-		g.touched = e.index
-		e.touched = append(e.touched, g)
+// recheckWaiters schedules the group's long polls to be rechecked at the end of the current log entry.
+func (gs *groupState) recheckWaiters(g *group) {
+	if gs.fx != nil && g.touched != gs.index {
+		g.touched = gs.index
+		gs.touched = append(gs.touched, g)
 	}
 }
 
-// arm schedules the group's long polls to be rechecked when cluster time reaches at.
-func (e *Engine) arm(g *group, at int64) {
+// recheckWaitersAt schedules the group's long polls to be rechecked when cluster time reaches at.
+func (gs *groupState) recheckWaitersAt(g *group, at int64) {
 	if at < g.armed {
 		g.armed = at
-		e.due.push(timer{at, g.number})
+		gs.due.push(timer{at, g.number})
 	}
 }
 
-// report adds to Effects the groups whose long polls on this node can now be served, and those whose next due time has moved earlier.
-func (e *Engine) report() error {
-	if e.fx == nil {
+// reportDeliverable adds to Effects the groups whose long polls on this node can now be served, and those whose next due time has moved earlier.
+func reportDeliverable(gs *groupState) error {
+	if gs.fx == nil {
 		return nil
 	}
-	now := e.stamp.Cluster
-	for len(e.due) > 0 && e.due[0].at <= now {
-		if g := e.groups[e.due[0].off]; g != nil && g.armed == e.due[0].at {
+	now := gs.stamp.Cluster
+	for len(gs.due) > 0 && gs.due[0].at <= now {
+		if g := gs.groups[gs.due[0].off]; g != nil && g.armed == gs.due[0].at {
 			g.armed = never
-			e.look(g)
+			gs.recheckWaiters(g)
 		}
-		e.due.pop()
+		gs.due.pop()
 	}
-	for _, g := range e.touched {
+	for _, g := range gs.touched {
 		if !g.parked {
 			continue
 		}
 		g.fold(now, math.MaxInt)
-		e.forgetWaits(g)
+		pruneWaits(gs.storeState, g)
 		for _, d := range g.waiting() {
 			var ok bool
 			var err error
 			if d == "" {
-				ok, err = e.readable(g, now, true)
+				ok, err = readable(gs, g, now, true)
 			} else {
-				ok, err = e.deliverable(g, d, now, true)
+				ok, err = deliverable(gs, g, d, now, true)
 			}
 			if err != nil {
 				return err
 			}
 			if ok {
-				e.fx.Deliverable = g.appendRefs(e.fx.Deliverable, d)
+				gs.fx.Deliverable = g.appendRefs(gs.fx.Deliverable, d)
 			}
 		}
-		at, err := e.nextEvent(g, now, true)
+		at, err := nextEvent(gs, g, now, true)
 		if err != nil {
 			return err
 		}
-		e.arm(g, at)
+		gs.recheckWaitersAt(g, at)
 		if g.told <= now {
 			g.told = never // the last reported due time has passed
 		}
 		if at < g.told {
 			g.told = at
 			for _, d := range sortedKeys(g.waits) {
-				e.fx.Due = g.appendRefs(e.fx.Due, d)
+				gs.fx.Due = g.appendRefs(gs.fx.Due, d)
 			}
 		}
 	}
@@ -462,26 +458,26 @@ func (e *Engine) report() error {
 
 // deliverable reports whether a receive without a concurrency limit would get a message at now. deployed, if not empty, restricts it to
 // that deployment.
-func (e *Engine) deliverable(g *group, deployed string, now int64, apply bool) (bool, error) {
+func deliverable(gs *groupState, g *group, deployed string, now int64, apply bool) (bool, error) {
 	if g.paused() {
 		return false, nil
 	}
 	if byKey(&g.settings) {
-		return e.deliverableKeyed(g, deployment(deployed), now), nil
+		return deliverableKeyed(gs, g, deployment(deployed), now), nil
 	}
-	if e.room(g) {
+	if gs.hasRoom(g) {
 		var b *block
 		var i uint32
 		var err error
 		if deployed == "" {
 			if g.behind > 0 {
-				b, i, err = e.behindFrom(g, 0, now)
+				b, i, err = firstSkipped(gs, g, 0, now)
 			}
 			if b == nil && err == nil {
-				b, i, err = e.fresh(g, g.next, now, apply)
+				b, i, err = firstUndelivered(gs.Topics, g, g.next, now, apply)
 			}
 		} else {
-			b, i, err = e.freshOf(g, deployment(deployed), endless, now)
+			b, i, err = firstUndeliveredOf(gs, g, deployment(deployed), endless, now)
 		}
 		if err != nil {
 			return false, err
@@ -490,7 +486,7 @@ func (e *Engine) deliverable(g *group, deployed string, now int64, apply bool) (
 			return true, nil
 		}
 	}
-	if !e.roomForRetry(g) {
+	if !gs.hasRoomForRetry(g) {
 		return g.nextRoom() <= now, nil
 	}
 	if deployed != "" {
@@ -503,20 +499,20 @@ func (e *Engine) deliverable(g *group, deployed string, now int64, apply bool) (
 
 // readable reports whether XREADGROUP would return a message. It checks for redeliveries first, because the search for a new message would
 // have to scan past all of them.
-func (e *Engine) readable(g *group, now int64, apply bool) (bool, error) {
-	if ok, err := e.retakes(g, now, apply); ok || err != nil {
+func readable(gs *groupState, g *group, now int64, apply bool) (bool, error) {
+	if ok, err := hasRedelivery(gs.Topics, g, now, apply); ok || err != nil {
 		return ok, err
 	}
-	return e.deliverable(g, "", now, apply)
+	return deliverable(gs, g, "", now, apply)
 }
 
-// retakes reports whether XREADGROUP would redeliver a pending entry that lies ahead of the group's cursor, as happens after XGROUP SETID
+// hasRedelivery reports whether XREADGROUP would redeliver a pending entry that lies ahead of the group's cursor, as happens after XGROUP SETID
 // to an earlier ID.
-func (e *Engine) retakes(g *group, now int64, apply bool) (bool, error) {
+func hasRedelivery(ts *topicState, g *group, now int64, apply bool) (bool, error) {
 	if g.ahead == 0 || g.behind > 0 || g.paused() || byKey(&g.settings) { // skipped messages of formerly excluded deployments come first, and may be delayed
 		return false, nil
 	}
-	b, i, err := e.unpassed(g, g.next, now, true, apply)
+	b, i, err := firstUnread(ts, g, g.next, now, true, apply)
 	// A new message found here is not a redelivery, and blocks those after it. If the scan stopped at its limit, report true so that a read
 	// continues it.
 	return b != nil && (g.skips(b, i) > 0 || g.find(b.base+uint64(i)) != nil), err

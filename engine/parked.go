@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -20,7 +21,7 @@ func (g *group) spent(l *lease, now int64) bool {
 // parks reports whether a message that is out of deliveries becomes a dead letter. A deleted message does not, since it could be neither
 // shown nor redriven.
 func (g *group) parks(off uint64) bool {
-	return g.settings.Park && (*g.level < levelTwo || !g.topic.removed(off))
+	return g.settings.Park && (*g.level < feature.Level2 || !g.topic.removed(off))
 }
 
 // parkedForm returns l converted to a dead letter.
@@ -146,8 +147,8 @@ func (g *group) note(off uint64, text []byte) {
 	}
 }
 
-// matches reports whether a dead letter satisfies the filter's time and error conditions.
-func (f *ParkedFilter) matches(g *group, off uint64, l *lease, wallWhen func(int64) int64) bool {
+// matchesFilter reports whether a dead letter satisfies the filter's time and error conditions.
+func matchesFilter(f *ParkedFilter, g *group, off uint64, l *lease, wallWhen func(int64) int64) bool {
 	at := wallWhen(l.deadline)
 	return (f.Since == 0 || at >= f.Since) && (f.Until == 0 || at < f.Until) && (f.Error == "" || strings.Contains(g.noteOf(off, l), f.Error))
 }
@@ -165,8 +166,8 @@ func (g *group) parkedFrom(from uint64, now int64, visit func(off uint64, l *lea
 	}
 }
 
-// selected returns the offsets of up to limit dead letters that match f, and the offset to resume from (0 at the end).
-func (e *Engine) selected(g *group, f *ParkedFilter, from uint64, limit int, now int64) (offs []uint64, next uint64, err error) {
+// selectDeadLetters returns the offsets of up to limit dead letters that match f, and the offset to resume from (0 at the end).
+func (gs *groupState) selectDeadLetters(g *group, f *ParkedFilter, from uint64, limit int, now int64) (offs []uint64, next uint64, err error) {
 	if len(f.IDs) > 0 || len(f.Streams) > 0 {
 		// Look the IDs up directly instead of scanning the dead letters.
 		seen := make(map[uint64]bool)
@@ -174,13 +175,13 @@ func (e *Engine) selected(g *group, f *ParkedFilter, from uint64, limit int, now
 			if l == nil || seen[off] || off < from || len(offs) == limit || g.topic.removed(off) {
 				return
 			}
-			if v, ok := g.view(off, l, now); ok && v.state == parked && f.matches(g, off, &v, e.wallWhen) {
+			if v, ok := g.view(off, l, now); ok && v.state == parked && matchesFilter(f, g, off, &v, gs.wallWhen) {
 				seen[off] = true
 				offs = append(offs, off)
 			}
 		}
 		for _, id := range f.IDs {
-			off, ok, err := e.offsetOf(g.topic, id)
+			off, ok, err := gs.Topics.offsetOf(g.topic, id)
 			if err != nil {
 				return nil, 0, err
 			}
@@ -196,13 +197,13 @@ func (e *Engine) selected(g *group, f *ParkedFilter, from uint64, limit int, now
 		}
 		return offs, 0, nil
 	}
-	looks := e.scanLimit()
+	looks := gs.scanLimit()
 	g.parkedFrom(from, now, func(off uint64, l *lease) bool {
 		if looks--; looks < 0 {
 			next = off
 			return false
 		}
-		if !f.matches(g, off, l, e.wallWhen) {
+		if !matchesFilter(f, g, off, l, gs.wallWhen) {
 			return true
 		}
 		if len(offs) == limit {
@@ -215,21 +216,21 @@ func (e *Engine) selected(g *group, f *ParkedFilter, from uint64, limit int, now
 	return offs, next, nil
 }
 
-func (e *Engine) applyParked(r *reader, res *Result) error {
+func applyParked(sh *shardState, r *reader, res *Result) error {
 	c := r.parkedCommand()
 	if r.Err() != nil || c.Op != Redrive && c.Op != Drop || c.Max < 1 || len(c.Filter.IDs)+len(c.Filter.Streams) > limits.ParkedPerCommandMax {
 		res.Code = errs.BadRequest
 		return nil
 	}
-	g, code := e.groupOf(c.Topic, c.Group)
+	g, code := sh.Groups.find(c.Topic, c.Group)
 	if code != errs.OK {
 		res.Code = code
 		return nil
 	}
 	g.raiseVersion()
-	now, at := e.stamp.Cluster, e.commandTime().Cluster
+	now, at := sh.stamp.Cluster, sh.commandTime().Cluster
 	g.fold(now, foldAll)
-	offs, next, err := e.selected(g, &c.Filter, c.From, min(c.Max, limits.ParkedPerCommandMax), now)
+	offs, next, err := sh.Groups.selectDeadLetters(g, &c.Filter, c.From, min(c.Max, limits.ParkedPerCommandMax), now)
 	if err != nil {
 		return err
 	}
@@ -248,7 +249,7 @@ func (e *Engine) applyParked(r *reader, res *Result) error {
 		case Drop:
 			g.acked++
 			g.lose(LostDropped, 1)
-			e.noteDone(g, off)
+			sh.Groups.noteAcknowledged(g, off)
 			if g.passed(off, l.dep) {
 				g.remove(off, l)
 			} else {
@@ -259,7 +260,7 @@ func (e *Engine) applyParked(r *reader, res *Result) error {
 			}
 		}
 	}
-	e.dirtRough.Add(int64(24 * len(offs)))
-	e.look(g)
+	sh.dirtRough.Add(int64(24 * len(offs)))
+	sh.Groups.recheckWaiters(g)
 	return nil
 }

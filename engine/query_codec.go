@@ -22,7 +22,7 @@ func AppendQuery(b []byte, q *Query) []byte {
 	b = binary.AppendUvarint(b, uint64(max(q.Max, 0)))
 	b = binary.AppendUvarint(b, q.From)
 	b = codec.AppendBytes(b, q.After)
-	b = q.ID.append(b)
+	b = appendMessageID(b, q.ID)
 	b = codec.AppendBytes(b, q.Deployment)
 	b = codec.AppendVarint(b, q.Now)
 	b = codec.AppendBytes(b, q.Table)
@@ -68,7 +68,7 @@ func AppendAnswer(b []byte, a *Answer) []byte {
 		b = binary.AppendUvarint(b, t.Incarnation)
 		b = binary.AppendUvarint(b, t.First)
 		b = binary.AppendUvarint(b, t.Next)
-		b = t.Last.append(b)
+		b = appendStreamID(b, t.Last)
 		b = binary.AppendUvarint(b, t.Published)
 		b = binary.AppendUvarint(b, t.Bytes)
 		b = binary.AppendUvarint(b, uint64(t.Groups))
@@ -82,7 +82,7 @@ func AppendAnswer(b []byte, a *Answer) []byte {
 		b = codec.AppendBytes(b, g.Topic)
 		b = codec.AppendBytes(b, g.Name)
 		b = binary.AppendUvarint(b, g.Incarnation)
-		b = g.Position.append(b)
+		b = appendStreamID(b, g.Position)
 		b = binary.AppendUvarint(b, g.Offset)
 		b = binary.AppendUvarint(b, g.Ready)
 		b = binary.AppendUvarint(b, uint64(g.Unsettled))
@@ -117,7 +117,7 @@ func appendGroupExtras(b []byte, groups []GroupInfo) []byte {
 		return b
 	}
 	for i := range groups {
-		b = groups[i].Layers.append(codec.AppendVarint(groups[i].Lost.append(b), groups[i].LostAt))
+		b = appendLayers(codec.AppendVarint(appendLost(b, &groups[i].Lost), groups[i].LostAt), groups[i].Layers)
 	}
 	return b
 }

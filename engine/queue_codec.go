@@ -36,7 +36,7 @@ func (r *reader) strings() []string {
 func appendIDs(b []byte, list []MessageID) []byte {
 	b = binary.AppendUvarint(b, uint64(len(list)))
 	for _, id := range list {
-		b = id.append(b)
+		b = appendMessageID(b, id)
 	}
 	return b
 }
@@ -120,7 +120,7 @@ func (c *GroupSet) AppendTo(b []byte) []byte {
 	case StartTime:
 		b = codec.AppendVarint(b, c.Start.Time)
 	case StartID:
-		b = c.Start.ID.append(b)
+		b = appendStreamID(b, c.Start.ID)
 	}
 	if c.Settings != nil {
 		b = settings.AppendSelection(settings.AppendGroup(b, c.Settings), c.Only, c.Also)
@@ -188,7 +188,7 @@ func (r *reader) parkedCommand() *Parked {
 func (c *Delayed) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdDelayed), commandVersion)
 	b = codec.AppendBytes(b, c.Topic)
-	b = c.ID.append(b)
+	b = appendMessageID(b, c.ID)
 	b = append(b, flags(c.Cancel))
 	return appendMillis(b, c.Delay)
 }
@@ -215,7 +215,7 @@ func (c *UploadCommit) AppendTo(b []byte) []byte {
 	b = binary.AppendUvarint(b, c.Upload)
 	m := c.Message
 	m.Body, m.Large = nil, &Large{Upload: c.Upload, Parts: c.Parts, Bytes: c.Bytes, CRC: c.CRC}
-	return m.appendRecord(b)
+	return appendRecord(b, &m)
 }
 
 // AppendTo implements Command.

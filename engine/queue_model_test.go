@@ -14,6 +14,7 @@ import (
 	"pgregory.net/rapid"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/memfs"
 )
@@ -171,7 +172,7 @@ func (m *queueModel) fold(t *qTopic, g *qGroup) {
 	}
 }
 
-// noteDone has drop look at a message, if its topic asks for that by now.
+// noteAcknowledged has drop look at a message, if its topic asks for that by now.
 func (m *queueModel) noteDone(t *qTopic, off int) {
 	if t.settings.DropAcknowledged {
 		m.done[t] = append(m.done[t], off)
@@ -1266,7 +1267,7 @@ func queueModelRun(rt *rapid.T, hits map[string]int) {
 	q.l.open()
 	defer func() { q.l.close() }()
 	q.m.now = q.l.now.Cluster
-	q.l.apply(&Init{ClusterID: "c", Level: levelMax})
+	q.l.apply(&Init{ClusterID: "c", Level: feature.Max})
 	rt.Repeat(map[string]func(*rapid.T){
 		"apply": func(rt *rapid.T) {
 			q.l.pass(rapid.SampledFrom([]time.Duration{0, 0, time.Millisecond, time.Second, 3 * time.Second}).Draw(rt, "pass"))
@@ -1358,7 +1359,7 @@ func queueModelRun(rt *rapid.T, hits map[string]int) {
 			if rapid.Bool().Draw(rt, "crash") {
 				hits["crash"]++
 				if rapid.Bool().Draw(rt, "flushed") {
-					if err := q.l.e.db.Flush(); err != nil {
+					if err := q.l.e.shard.db.Flush(); err != nil {
 						rt.Fatal(err)
 					}
 				}

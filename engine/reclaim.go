@@ -2,7 +2,6 @@ package engine
 
 import (
 	"context"
-	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
 )
@@ -20,45 +19,34 @@ const (
 	reclaimPressureEvery = 4_000
 )
 
-// reclaimState is local to a node; nothing replicated depends on it.
-type reclaimState struct {
-	pressure atomic.Bool
-	// stagedRowCount is the number of delayed-payload rows at the last count, and stagedDeleted the number deleted since. stagedPurged is
-	// set after a range deletion. Engine.cpMu guards all three.
-	stagedRowCount, stagedDeleted uint64
-	stagedPurged                  bool
-	compactor                     keyspaceCompactor
-}
+// setDiskPressure implements Engine.SetDiskPressure.
+func setDiskPressure(st *storeState, on bool) { st.pressure.Store(on) }
 
-// SetDiskPressure tells the engine whether its disk is nearly full. Checkpoints then rewrite packs that they would otherwise leave.
-func (e *Engine) SetDiskPressure(on bool) { e.pressure.Store(on) }
-
-// NeedsReclaim reports whether a checkpoint as of cluster time now would free disk space. The engine's time advances only with entries,
-// so the caller proposes a Tick first.
-func (e *Engine) NeedsReclaim(now int64) bool {
-	e.dbMu.RLock()
-	defer e.dbMu.RUnlock()
-	durable := e.durable.Load()
-	if e.Err() != nil || e.exporting() {
+// needsReclaim implements Engine.NeedsReclaim.
+func needsReclaim(ks *keyspaceState, now int64) bool {
+	ks.dbMu.RLock()
+	defer ks.dbMu.RUnlock()
+	durable := ks.durable.Load()
+	if ks.Err() != nil || ks.exporting() {
 		return false
 	}
 	if durable == nil {
-		return e.pressure.Load()
+		return ks.pressure.Load()
 	}
-	since, pressure := now-durable.stamp.Cluster, e.pressure.Load()
+	since, pressure := now-durable.stamp.Cluster, ks.pressure.Load()
 	if pressure && since >= reclaimPressureEvery {
 		return true
 	}
-	e.mu.RLock()
-	due := e.packs.Unfinished() && since >= reclaimEvery/10 || since >= reclaimEvery && (e.packs.Expired(now-expiryUnit) || e.packs.ScanDue(now, pressure))
-	e.mu.RUnlock()
-	return due || since >= reclaimEvery && e.keyspaceGarbage(now) || since >= reclaimRowsEvery && (e.anyExpired(rowLargeExpiry, now) || e.anyExpired(rowStagedExpiry, now))
+	ks.mu.RLock()
+	due := ks.packs.Unfinished() && since >= reclaimEvery/10 || since >= reclaimEvery && (ks.packs.Expired(now-expiryUnit) || ks.packs.ScanDue(now, pressure))
+	ks.mu.RUnlock()
+	return due || since >= reclaimEvery && ks.keyspaceGarbage(now) || since >= reclaimRowsEvery && (ks.anyExpired(rowLargeExpiry, now) || ks.anyExpired(rowStagedExpiry, now))
 }
 
 // anyExpired reports whether an expiry index has a row that is due at now. It returns true on a read error, which the checkpoint then
 // reports.
-func (e *Engine) anyExpired(kind byte, now int64) bool {
-	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: e.keys.key(kind), UpperBound: e.keys.key(kind, uint64(now/expiryUnit))})
+func (st *storeState) anyExpired(kind byte, now int64) bool {
+	it, err := st.db.NewIter(&pebble.IterOptions{LowerBound: st.key(kind), UpperBound: st.key(kind, uint64(now/expiryUnit))})
 	if err != nil {
 		return true
 	}
@@ -68,35 +56,35 @@ func (e *Engine) anyExpired(kind byte, now int64) bool {
 
 // compactStaged compacts the rows of delayed payloads if most of their disk space is garbage. An idle Pebble would not, because the values
 // are in blob files and the tables with the tombstones are tiny. It runs after a checkpoint, with cpMu and dbMu held.
-func (e *Engine) compactStaged() (err error) {
-	if !e.stagedPurged && e.stagedDeleted <= e.stagedRowCount/4 {
+func (dq *delayState) compactStaged() (err error) {
+	if !dq.stagedPurged && dq.stagedDeleted <= dq.stagedRowCount/4 {
 		return nil
 	}
-	defer e.damaged(&err)
-	stored := max(e.rowBytes(rowStaged), e.db.Metrics().BlobFiles.ReferencedValueSize)
-	if stored < uint64(e.o.packBytes)/4 {
+	defer dq.recoverCorruption(&err)
+	stored := max(dq.rowBytes(rowStaged), dq.db.Metrics().BlobFiles.ReferencedValueSize)
+	if stored < uint64(dq.o.packBytes)/4 {
 		return nil
 	}
-	it, err := e.inOrder(rowStaged)
+	it, err := dq.rowIter(rowStaged)
 	if err != nil {
 		return err
 	}
-	e.stagedRowCount, e.stagedDeleted, e.stagedPurged = 0, 0, false
+	dq.stagedRowCount, dq.stagedDeleted, dq.stagedPurged = 0, 0, false
 	live := uint64(0)
 	for it.First(); it.Valid(); it.Next() {
 		value := it.LazyValue()
 		live += uint64(len(it.Key()) + value.Len())
-		e.stagedRowCount++
+		dq.stagedRowCount++
 	}
-	if err := it.Close(); err != nil || stored <= 2*live || live > roomOn(e.o.FS, e.o.Dir)/2 {
+	if err := it.Close(); err != nil || stored <= 2*live || live > roomOn(dq.o.FS, dq.o.Dir)/2 {
 		return err
 	}
-	return e.db.Compact(context.Background(), e.keys.key(rowStaged), keyspaceEnd(e.keys, rowStaged), false)
+	return dq.db.Compact(context.Background(), dq.key(rowStaged), dq.keyEnd(rowStaged), false)
 }
 
 // rowBytes estimates the disk space of a kind of rows. It undercounts values in blob files, which Pebble apportions by the size of their keys.
-func (e *Engine) rowBytes(kind byte) uint64 {
-	bytes, _ := e.db.EstimateDiskUsage(e.keys.key(kind), keyspaceEnd(e.keys, kind)) // it fails only for an inverted range
+func (st *storeState) rowBytes(kind byte) uint64 {
+	bytes, _ := st.db.EstimateDiskUsage(st.key(kind), st.keyEnd(kind)) // it fails only for an inverted range
 	return bytes
 }
 
@@ -108,17 +96,17 @@ type DiskUsage struct {
 	Stored uint64
 }
 
-// DiskUsage returns the disk usage at cluster time now. It reads no rows.
-func (e *Engine) DiskUsage(now int64) DiskUsage {
-	e.dbMu.RLock()
-	defer e.dbMu.RUnlock()
-	if e.db == nil {
+// diskUsage implements Engine.DiskUsage.
+func diskUsage(st *storeState, now int64) DiskUsage {
+	st.dbMu.RLock()
+	defer st.dbMu.RUnlock()
+	if st.db == nil {
 		return DiskUsage{}
 	}
-	e.mu.RLock()
-	live, stored := e.packs.Usage(max(now, e.stamp.Cluster))
-	e.mu.RUnlock()
-	m := e.db.Metrics()
-	live += max(e.rowBytes(rowStaged)+e.rowBytes(rowKept), m.BlobFiles.ReferencedValueSize) // delayed messages and dead letters
-	return DiskUsage{Live: live + e.rowBytes(rowKeyspace), Stored: stored + m.DiskSpaceUsage()}
+	st.mu.RLock()
+	live, stored := st.packs.Usage(max(now, st.stamp.Cluster))
+	st.mu.RUnlock()
+	m := st.db.Metrics()
+	live += max(st.rowBytes(rowStaged)+st.rowBytes(rowKept), m.BlobFiles.ReferencedValueSize) // delayed messages and dead letters
+	return DiskUsage{Live: live + st.rowBytes(rowKeyspace), Stored: stored + m.DiskSpaceUsage()}
 }

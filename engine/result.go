@@ -72,7 +72,7 @@ func AppendResult(b []byte, r *Result) []byte {
 		b = binary.AppendUvarint(b, uint64(p.Pos))
 		b = binary.AppendUvarint(b, uint64(p.Count))
 		b = binary.AppendUvarint(b, p.Offset)
-		b = p.Stream.append(b)
+		b = appendStreamID(b, p.Stream)
 	}
 	if flags&resultDeliveries != 0 {
 		b = appendDeliveries(b, r.Deliveries)
@@ -93,7 +93,7 @@ func AppendResult(b []byte, r *Result) []byte {
 		b = codec.AppendVarint(b, r.ExpiresAt)
 	}
 	if flags&resultOriginal != 0 {
-		b = r.Original.append(b)
+		b = appendMessageID(b, r.Original)
 	}
 	if flags&resultCount != 0 {
 		b = codec.AppendVarint(b, r.Count)
@@ -210,13 +210,13 @@ func (r *reader) millis() time.Duration {
 	return time.Duration(ms) * time.Millisecond
 }
 
-func (id StreamID) append(b []byte) []byte {
+func appendStreamID(b []byte, id StreamID) []byte {
 	b = binary.AppendUvarint(b, id.Ms)
 	return binary.AppendUvarint(b, id.Seq)
 }
 
-// next returns the ID after id, or id itself if it is the maximum.
-func (id StreamID) next() StreamID {
+// nextID returns the ID after id, or id itself if it is the maximum.
+func nextID(id StreamID) StreamID {
 	switch {
 	case id.Seq != math.MaxUint64:
 		return StreamID{Ms: id.Ms, Seq: id.Seq + 1}
@@ -236,9 +236,9 @@ func appendDeliveries(b []byte, ds []Delivery) []byte {
 	b = binary.AppendUvarint(slices.Grow(b, size), uint64(len(ds)))
 	for i := range ds {
 		d := &ds[i]
-		b = d.ID.append(b)
+		b = appendMessageID(b, d.ID)
 		b = d.Receipt.append(b)
-		b = d.Stream.append(b)
+		b = appendStreamID(b, d.Stream)
 		b = binary.AppendUvarint(b, uint64(d.Count))
 		b = codec.AppendVarint(b, d.PublishedAt)
 		b = codec.AppendVarint(b, d.ExpiresAt)

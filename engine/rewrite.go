@@ -16,38 +16,38 @@ import (
 //
 // A part of a large message counts as live while its row exists; parts that this checkpoint deletes are reclaimed by the next scan. gone
 // lists the large messages whose parts can be deleted.
-func (e *Engine) rewritePacks(batch *pebble.Batch) (rewritten map[uint64]bool, gone []Large, err error) {
-	p := e.packs
-	if e.exporting() {
+func rewritePacks(us *uploadState, batch *pebble.Batch) (rewritten map[uint64]bool, gone []Large, err error) {
+	p := us.packs
+	if us.exporting() {
 		return nil, nil, nil // an export holds hard links to the packs, so no space would be freed
 	}
-	e.mu.Lock()
-	now, applied := e.stamp.Cluster, e.index
+	us.mu.Lock()
+	now, applied := us.stamp.Cluster, us.index
 	var scan *pack.Scan
-	if e.durable.Load() != nil && p.ScanDue(now, e.pressure.Load()) {
+	if us.durable.Load() != nil && p.ScanDue(now, us.pressure.Load()) {
 		scan = p.BeginScan()
 	}
-	e.mu.Unlock()
+	us.mu.Unlock()
 	if scan == nil {
 		return nil, nil, nil
 	}
-	if gone, err = e.goneLarge(applied, now); err != nil {
+	if gone, err = us.goneLarge(applied, now); err != nil {
 		return nil, nil, err
 	}
-	victims, err := e.wastedPacks(scan, now, applied)
+	victims, err := packsToRewrite(us, scan, now, applied)
 	if err != nil || len(victims) == 0 {
 		return nil, gone, err
 	}
-	blocks, parts, ahead := p.NewCopier(&e.mu), p.NewCopier(&e.mu), p.NewReadAhead()
-	err = e.eachStored(func(b *block) error {
+	blocks, parts, ahead := p.NewCopier(&us.mu), p.NewCopier(&us.mu), p.NewReadAhead()
+	err = us.Topics.eachStored(func(b *block) error {
 		if !victims[b.at.Pack] || b.index > applied {
 			return nil
 		}
-		n, dead := e.aliveIn(b, now)
+		n, dead := us.Topics.aliveIn(b, now)
 		if n == 0 {
 			// All its messages are gone, but the header stays until the last one would have expired. Clear its payload location.
 			b.at = pack.Place{}
-			_ = batch.Set(e.keys.key(rowBlock, b.topic, b.base), b.appendRow(nil), nil) // writing to an unindexed batch cannot fail
+			_ = batch.Set(us.key(rowBlock, b.topic, b.base), b.appendRow(nil), nil) // writing to an unindexed batch cannot fail
 			return nil
 		}
 		payload, err := ahead.Read(b.topic, b.base, b.at)
@@ -59,11 +59,11 @@ func (e *Engine) rewritePacks(batch *pebble.Batch) (rewritten map[uint64]bool, g
 			return err
 		}
 		b.addLive(blocks.Lifetimes(), now, dead)
-		_ = batch.Set(e.keys.key(rowBlock, b.topic, b.base), b.appendRow(nil), nil) // cannot fail
+		_ = batch.Set(us.key(rowBlock, b.topic, b.base), b.appendRow(nil), nil) // cannot fail
 		return nil
 	})
 	if err == nil {
-		err = e.eachPart(func(key []byte, index uint64, at pack.Place) error {
+		err = us.eachPart(func(key []byte, index uint64, at pack.Place) error {
 			if !victims[at.Pack] || index > applied {
 				return nil
 			}
@@ -88,20 +88,20 @@ func (e *Engine) rewritePacks(batch *pebble.Batch) (rewritten map[uint64]bool, g
 	return victims, gone, nil
 }
 
-// wastedPacks finds the packs to be rewritten.
-func (e *Engine) wastedPacks(scan *pack.Scan, now int64, applied uint64) (victims map[uint64]bool, err error) {
-	err = e.eachStored(func(b *block) error {
+// packsToRewrite finds the packs to be rewritten.
+func packsToRewrite(us *uploadState, scan *pack.Scan, now int64, applied uint64) (victims map[uint64]bool, err error) {
+	err = us.Topics.eachStored(func(b *block) error {
 		live := scan.Lifetimes(b.at)
 		if b.index > applied {
 			return nil // applied after the scan began; Apply accounts for it
 		}
-		if n, dead := e.aliveIn(b, now); n > 0 {
+		if n, dead := us.Topics.aliveIn(b, now); n > 0 {
 			b.addLive(live, now, dead)
 		}
 		return nil
 	})
 	if err == nil {
-		err = e.eachPart(func(_ []byte, index uint64, at pack.Place) error {
+		err = us.eachPart(func(_ []byte, index uint64, at pack.Place) error {
 			if index <= applied {
 				addPart(scan.Lifetimes(at), at)
 			}
@@ -111,10 +111,10 @@ func (e *Engine) wastedPacks(scan *pack.Scan, now int64, applied uint64) (victim
 	if err != nil {
 		return nil, err
 	}
-	room := roomOn(e.o.FS, e.o.Dir)
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return scan.Victims(now, e.pressure.Load(), room)
+	room := roomOn(us.o.FS, us.o.Dir)
+	us.mu.Lock()
+	defer us.mu.Unlock()
+	return scan.Victims(now, us.pressure.Load(), room)
 }
 
 // addLive counts the stored bytes of a block's messages, except for those marked in dead, which may be nil.
@@ -135,8 +135,8 @@ func (b *block) addLive(l *pack.Lifetimes, now int64, dead []bool) {
 func addPart(l *pack.Lifetimes, at pack.Place) { l.Add(0, never, at.Overhead()+uint64(at.Length)) }
 
 // eachPart visits the rows of all parts.
-func (e *Engine) eachPart(visit func(key []byte, index uint64, at pack.Place) error) error {
-	return e.scan(rowPart, func(key, row []byte) error {
+func (us *uploadState) eachPart(visit func(key []byte, index uint64, at pack.Place) error) error {
+	return us.scan(rowPart, func(key, row []byte) error {
 		index, at, err := parsePart(row)
 		if err != nil {
 			return err
@@ -146,9 +146,9 @@ func (e *Engine) eachPart(visit func(key []byte, index uint64, at pack.Place) er
 }
 
 // eachStored visits the stored blocks that have a payload of their own. The block is reused after each visit.
-func (e *Engine) eachStored(visit func(b *block) error) error {
+func (ts *topicState) eachStored(visit func(b *block) error) error {
 	b := new(block)
-	return e.scan(rowBlock, func(key, row []byte) error {
+	return ts.scan(rowBlock, func(key, row []byte) error {
 		topic, _ := keyPart(key, 0)
 		base, _ := keyPart(key, 1)
 		if err := b.parse(topic, base, row); err != nil || b.at.Length == 0 {
@@ -160,10 +160,10 @@ func (e *Engine) eachStored(visit func(b *block) error) error {
 
 // aliveIn counts the messages of a block that are neither expired nor removed. If n is not 0, dead marks the others, and is nil if there
 // are none.
-func (e *Engine) aliveIn(b *block, now int64) (n uint32, dead []bool) {
-	e.mu.RLock()
-	defer e.mu.RUnlock()
-	t := e.byInc[b.topic]
+func (ts *topicState) aliveIn(b *block, now int64) (n uint32, dead []bool) {
+	ts.mu.RLock()
+	defer ts.mu.RUnlock()
+	t := ts.byInc[b.topic]
 	if t == nil || b.lastExpiry <= now || b.end() <= t.first {
 		return 0, nil
 	}

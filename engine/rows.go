@@ -88,7 +88,7 @@ func (g *group) appendRowWith(b []byte, lost Lost) []byte {
 	levelFour := lost != Lost{} || g.ledger.low > 0 || len(g.ledger.credits) > 0 || g.override != overrideState{}
 	b = append(b, rowVersion, flags(more, len(g.parts) > 0, levelFour))
 	b = codec.AppendBytes(b, g.name)
-	b = g.pos.append(b)
+	b = appendStreamID(b, g.pos)
 	b = binary.AppendUvarint(b, g.next)
 	b = binary.AppendUvarint(b, g.epoch)
 	b = binary.AppendUvarint(b, g.delivered)
@@ -104,7 +104,7 @@ func (g *group) appendRowWith(b []byte, lost Lost) []byte {
 		b = g.appendParts(b)
 	}
 	if levelFour {
-		b = g.override.append(g.ledger.append(lost.append(b)))
+		b = g.override.append(g.ledger.append(appendLost(b, &lost)))
 	}
 	return g.streamGroup.append(b)
 }
@@ -130,9 +130,9 @@ func parseGroup(t *topic, inc uint64, row []byte) (*group, error) {
 		g.parseParts(&r)
 	}
 	if f&4 != 0 {
-		g.lost, g.ledger, g.override = r.lost(), r.ledger(), r.overrideState()
+		g.lost, g.ledger, g.override = r.lost(), parseLedger(&r), parseOverride(&r)
 	}
-	g.streamGroup = r.streamGroup()
+	g.streamGroup = parseStreamGroup(&r)
 	return g, r.Err()
 }
 
@@ -146,7 +146,7 @@ func (f floor) appendRow(b []byte) []byte {
 	b = append(b, rowVersion)
 	b = binary.AppendUvarint(b, f.offset)
 	b = binary.AppendUvarint(b, f.index)
-	return f.stream.append(b)
+	return appendStreamID(b, f.stream)
 }
 
 func parseFloor(row []byte) (floor, error) {

@@ -189,7 +189,7 @@ func (s *scenario) run(d *datadriven.TestData, out *strings.Builder) {
 	case "rows":
 		counts := map[string]int{}
 		for _, k := range []byte{rowBlock, rowByIndex, rowByStream, rowExpiry, rowTopic, rowGroup, rowChunk, rowIntake, rowState, rowFloor, rowKey, rowDue, rowStaged, rowStagedIndex, rowStagedExpiry, rowPlace, rowChange, rowKept, rowPosting} {
-			if err := s.log.e.scan(k, func(_, _ []byte) error { counts[string(k)]++; return nil }); err != nil {
+			if err := s.log.e.shard.scan(k, func(_, _ []byte) error { counts[string(k)]++; return nil }); err != nil {
 				d.Fatalf(s.t, "%v", err)
 			}
 		}
@@ -560,7 +560,7 @@ func (s *scenario) result(d *datadriven.TestData, c Command, r *Result, out *str
 	sent := *r
 	sent.Deliveries = slices.Clone(r.Deliveries)
 	for i := range sent.Deliveries {
-		sent.Deliveries[i].index = 0 // stays on the node
+		sourceOf(&sent.Deliveries[i]).index = 0 // stays on the node
 	}
 	back, err := DecodeResult(AppendResult(nil, &sent))
 	if err != nil || fmt.Sprint(back) != fmt.Sprint(sent) {
@@ -669,9 +669,9 @@ func (s *scenario) command(d *datadriven.TestData, line string) Command {
 			off, epoch, _ := strings.Cut(r, "@")
 			rc := Receipt{Offset: num(off), Epoch: num(epoch)}
 			rc.Topic, rc.Group = onum("topic", 0), onum("group", 0)
-			if t := e.topics[w[0]]; t != nil && rc.Topic == 0 {
+			if t := e.shard.Topics.topics[w[0]]; t != nil && rc.Topic == 0 {
 				rc.Topic = t.inc
-				if g := t.groups[w[1]]; g != nil && rc.Group == 0 {
+				if g := groupsOf(t).groups[w[1]]; g != nil && rc.Group == 0 {
 					rc.Group = g.inc
 				}
 			}

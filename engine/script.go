@@ -6,6 +6,7 @@ import (
 
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -36,7 +37,7 @@ func decodeScript(r *reader) Command { return &Script{Request: r.Take(uint64(len
 // ScriptRequest returns the Request of an encoded Script.
 func ScriptRequest(cmd []byte) []byte { return cmd[2:] }
 
-func refuseScript(_ *Engine, _ reader, _ uint32, res *Result) error {
+func refuseScript(_ *shardState, _ reader, _ uint32, res *Result) error {
 	res.Code = errs.BadRequest
 	return nil
 }
@@ -94,53 +95,53 @@ func scriptWrite(k Kind) bool {
 
 // keyVersion returns a number that changes whenever a key does, and 0 for a missing key. Unlike WATCH, a script does not care
 // whether a missing key has existed in between.
-func (e *Engine) keyVersion(k *kv.Keyspace, key kv.Key) (version uint64, expiresAt int64) {
+func keyVersion(ts *topicState, k *kv.Keyspace, key kv.Key) (version uint64, expiresAt int64) {
 	stat, err := k.Stat(key)
 	mustRead(err)
 	switch stat.Kind {
 	case kv.KindNone:
 		return 0, 0
 	case kv.KindStream:
-		stat.Version = e.topics[kv.Qualify(key.DB, key.Name)].changed
+		stat.Version = ts.topics[kv.Qualify(key.DB, key.Name)].changed
 	}
 	return stat.Version + 1, stat.Expiry.At
 }
 
 // upToDate reports whether everything that the scripts read is unchanged, so that their effects are still valid.
-func (e *Engine) upToDate(k *kv.Keyspace, c *scriptEffects) bool {
-	if c.position != e.effectsApplied || c.listed && c.rows != e.rowsBefore || c.streams > 0 && len(e.topics)+int(c.streams) > limits.TopicsMax {
+func upToDate(sh *shardState, k *kv.Keyspace, c *scriptEffects) bool {
+	if c.position != sh.effectsApplied || c.listed && c.rows != sh.rowsBefore || c.streams > 0 && len(sh.Topics.topics)+int(c.streams) > limits.TopicsMax {
 		return false
 	}
 	for _, read := range c.reads {
-		version, expiresAt := e.keyVersion(k, keyOf(read.Key))
-		if version != read.Version || expiresAt != 0 && expiresAt <= e.stamp.Cluster {
+		version, expiresAt := keyVersion(sh.Topics, k, keyOf(read.Key))
+		if version != read.Version || expiresAt != 0 && expiresAt <= sh.stamp.Cluster {
 			return false
 		}
 	}
 	return true
 }
 
-func (e *Engine) applyScriptEffects(r reader, end uint32, res *Result) error {
+func applyScriptEffects(sh *shardState, r reader, end uint32, res *Result) error {
 	c := decodeScriptEffects(&r).(*scriptEffects)
-	if r.Err() != nil || e.level < levelThree {
+	if r.Err() != nil || sh.level < feature.Level3 {
 		res.Code = errs.BadRequest
 		return nil
 	}
-	k := e.keyspaceAt(0, c.at.Cluster)
+	k := sh.Keyspace.keyspaceAt(0, c.at.Cluster)
 	k.Wall, k.Room = c.at.Wall, math.MaxInt
-	if !e.upToDate(k, c) {
+	if !upToDate(sh, k, c) {
 		res.Code, res.Parked = errs.KeyChanged, true
 		return nil
 	}
-	e.effectsApplied++
+	sh.effectsApplied++
 	end -= uint32(codec.UvarintLen(uint64(len(c.reply))) + len(c.reply))
 	for writes := newReader(c.writes); len(writes.Rest) > 0; {
 		cmd := writes.Bytes()
 		var err error
 		if Kind(cmd[0]) == CmdCall {
-			err = e.applyCallOn(k, cmd)
+			err = applyCallOn(sh.storeState, k, cmd)
 		} else {
-			err = e.command(cmd, end-uint32(len(writes.Rest)+len(cmd)), new(Result))
+			err = command(sh, cmd, end-uint32(len(writes.Rest)+len(cmd)), new(Result))
 		}
 		if err != nil {
 			return err
@@ -151,12 +152,12 @@ func (e *Engine) applyScriptEffects(r reader, end uint32, res *Result) error {
 }
 
 // applyCallOn applies an encoded Call to a keyspace, and discards its reply.
-func (e *Engine) applyCallOn(k *kv.Keyspace, encoded []byte) error {
+func applyCallOn(st *storeState, k *kv.Keyspace, encoded []byte) error {
 	decoded, err := DecodeCommand(encoded)
 	if err == nil {
 		c := decoded.(*Call)
 		var cmd *kv.Command
-		if cmd, err = callable(e.level, c.Args, true); err == nil {
+		if cmd, err = callable(st.level, c.Args, true); err == nil {
 			k.DB = int(c.DB)
 			if _, err = k.Run(cmd, c.Args); errs.CodeOf(err) == errs.Internal {
 				return err

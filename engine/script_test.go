@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/testenv"
 )
@@ -15,7 +16,7 @@ import (
 func openForScripts(t *testing.T) *testLog {
 	l := openTest(t, Options{})
 	t.Cleanup(func() { l.close() })
-	l.apply(&Level{Level: levelThree})
+	l.apply(&Level{Level: feature.Level3})
 	return l
 }
 
@@ -233,7 +234,7 @@ func TestEffectsApplyOnceAndRepeatTheirReply(t *testing.T) {
 	intake := l.apply(&OpenIntake{Node: "a", Nonce: 1})[0].Intake
 	propose := func(cmds ...Command) []Result {
 		var eb EntryBuilder
-		eb.Reset(levelThree, l.now, 0)
+		eb.Reset(feature.Level3, l.now, 0)
 		for i, c := range cmds {
 			eb.Add(intake, uint64(i+1), 1, c.AppendTo(nil))
 		}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/settings"
 )
@@ -15,13 +16,13 @@ import (
 // foldAll is the work budget with which fold runs to completion.
 const foldAll = math.MaxInt
 
-// groupOf returns a group, or TopicNotFound or GroupNotFound.
-func (e *Engine) groupOf(topic, name string) (*group, errs.Code) {
-	t := e.topics[topic]
+// find returns a group, or TopicNotFound or GroupNotFound.
+func (gs *groupState) find(topic, name string) (*group, errs.Code) {
+	t := gs.Topics.topics[topic]
 	if t == nil {
 		return nil, errs.TopicNotFound
 	}
-	g := t.groups[name]
+	g := groupsOf(t).groups[name]
 	if g == nil {
 		return nil, errs.GroupNotFound
 	}
@@ -52,9 +53,9 @@ func (g *group) held(b *block, i uint32) int64 {
 	return max(s.NotBefore, b.publishedAt(i)+s.InitialDelay.Milliseconds())
 }
 
-func (e *Engine) applyTopicSet(r *reader, res *Result) {
+func applyTopicSet(sh *shardState, r *reader, res *Result) {
 	c := r.topicSet()
-	t := e.topics[c.Topic]
+	t := sh.Topics.topics[c.Topic]
 	s := c.Settings
 	if s != nil && (c.Only != 0 || c.Also != "") {
 		if s = new(TopicSettings); t != nil {
@@ -62,7 +63,7 @@ func (e *Engine) applyTopicSet(r *reader, res *Result) {
 		}
 		settings.Topics.Selected(c.Only, c.Also).Copy(s, c.Settings)
 	}
-	if r.Err() != nil || s != nil && (!settings.Topics.Accepts(e.level, c.Settings, c.Settings.Extra, c.Also) || !validRetention(s)) {
+	if r.Err() != nil || s != nil && (!settings.Topics.Accepts(sh.level, c.Settings, c.Settings.Extra, c.Also) || !validRetention(s)) {
 		res.Code = errs.BadRequest
 		return
 	}
@@ -71,20 +72,20 @@ func (e *Engine) applyTopicSet(r *reader, res *Result) {
 			res.Code = errs.TopicNotFound
 			return
 		}
-		if t, res.Code = e.topicNamed([]byte(c.Topic)); res.Code != errs.OK {
+		if t, res.Code = sh.ensureTopic([]byte(c.Topic)); res.Code != errs.OK {
 			return
 		}
 	}
 	t.made = 0
-	if e.level >= levelTwo {
-		e.changedKey(t, nil)
+	if sh.level >= feature.Level2 {
+		sh.Topics.markChanged(t)
 	}
 	if s != nil {
 		t.settings = *s
 		t.dirty = true
-		e.setCatching(t, s.DropAcknowledged)
-		for _, g := range t.parked {
-			e.look(g)
+		sh.Topics.setDropping(t, s.DropAcknowledged)
+		for _, g := range groupsOf(t).parked {
+			sh.Groups.recheckWaiters(g)
 		}
 	}
 }
@@ -93,129 +94,129 @@ func validRetention(s *TopicSettings) bool {
 	return s.RetentionDefault%time.Second == 0 && s.RetentionMax%time.Second == 0 && (s.RetentionMax == 0 || s.RetentionDefault <= s.RetentionMax)
 }
 
-func (e *Engine) applyTopicDelete(r *reader, res *Result) {
+func applyTopicDelete(sh *shardState, r *reader, res *Result) {
 	name := r.Text()
-	t := e.topics[name]
+	t := sh.Topics.topics[name]
 	switch {
 	case r.Err() != nil:
 		res.Code = errs.BadRequest
 	case t == nil:
 		res.Code = errs.TopicNotFound
 	default:
-		e.dropTopic(t)
+		sh.dropTopic(t)
 	}
 }
 
 // dropTopic deletes a topic with its groups. The next checkpoint deletes its rows.
-func (e *Engine) dropTopic(t *topic) {
-	for _, inc := range sortedKeys(t.byInc) {
-		e.dropGroup(t.byInc[inc])
+func (sh *shardState) dropTopic(t *topic) {
+	for _, inc := range sortedKeys(groupsOf(t).byInc) {
+		sh.Groups.drop(groupsOf(t).byInc[inc])
 	}
-	if e.topics[t.name] == t {
-		delete(e.topics, t.name)
-		e.deleteHeader(t)
+	if sh.Topics.topics[t.name] == t {
+		delete(sh.Topics.topics, t.name)
+		sh.Keyspace.deleteHeader(t)
 	}
-	delete(e.byInc, t.inc)
-	delete(e.byExpiry, t.inc)
-	delete(e.catching, t.inc)
+	delete(sh.Topics.byInc, t.inc)
+	delete(sh.Keyspace.byExpiry, t.inc)
+	delete(sh.Topics.catching, t.inc)
 	for _, upload := range t.copyUploads {
-		delete(e.keptUploads, upload)
+		delete(sh.Topics.keptUploads, upload)
 	}
-	e.dropChanges(t.inc)
-	e.keyGone(t.name)
-	e.noteKey(t.name)
+	sh.Delays.dropChanges(t.inc)
+	sh.keyCreatedOrDeleted(t.name)
+	sh.noteKey(t.name)
 	// The open block is still written: earlier commands of this entry may have delivered messages whose payloads are yet to be loaded.
-	e.endUploads(func(u *upload) bool { return u.topic == t.inc })
-	e.unstage(t)
-	e.removedTopics = append(e.removedTopics, t.inc)
-	e.dirtRough.Add(256)
+	sh.Uploads.endUploads(func(u *upload) bool { return u.topic == t.inc })
+	sh.Delays.unstage(t)
+	sh.Topics.removedTopics = append(sh.Topics.removedTopics, t.inc)
+	sh.dirtRough.Add(256)
 }
 
-// dropGroup deletes a group. It wakes this node's waiting receives, so that they retry on a new group of the same name.
-func (e *Engine) dropGroup(g *group) {
-	e.announce(g)
+// drop deletes a group. It wakes this node's waiting receives, so that they retry on a new group of the same name.
+func (gs *groupState) drop(g *group) {
+	gs.wakeWaiters(g)
 	g.parked = false
-	g.topic.parked = slices.DeleteFunc(g.topic.parked, func(o *group) bool { return o == g })
-	delete(g.topic.groups, g.name)
-	delete(g.topic.byInc, g.inc)
+	groupsOf(g.topic).parked = slices.DeleteFunc(groupsOf(g.topic).parked, func(o *group) bool { return o == g })
+	delete(groupsOf(g.topic).groups, g.name)
+	delete(groupsOf(g.topic).byInc, g.inc)
 	g.unkeepAll()
 	g.unkey()
-	e.pager.forget(g)
-	g.topic.changed, g.topic.dirty = e.index, true
-	e.noteKey(g.topic.name)
-	e.touched = slices.DeleteFunc(e.touched, func(o *group) bool { return o == g })
-	e.groups[g.number] = nil
-	e.crowd.held -= g.unsettled()
-	e.crowd.leases -= g.inflight
+	gs.pager.forget(g)
+	g.topic.changed, g.topic.dirty = gs.index, true
+	gs.noteKey(g.topic.name)
+	gs.touched = slices.DeleteFunc(gs.touched, func(o *group) bool { return o == g })
+	gs.groups[g.number] = nil
+	gs.crowd.held -= g.unsettled()
+	gs.crowd.leases -= g.inflight
 	g.crowd = &crowd{}
-	e.freeGroups = append(e.freeGroups, g.number)
-	e.catchUp(g.topic)
-	e.removedGroups = append(e.removedGroups, [2]uint64{g.topic.inc, g.inc})
-	e.dirtRough.Add(64)
+	gs.freeGroups = append(gs.freeGroups, g.number)
+	gs.Topics.scheduleDrop(g.topic)
+	gs.removedGroups = append(gs.removedGroups, [2]uint64{g.topic.inc, g.inc})
+	gs.dirtRough.Add(64)
 }
 
-func (e *Engine) applyPurge(r *reader, res *Result) {
+func applyPurge(sh *shardState, r *reader, res *Result) {
 	name := r.Text()
-	t := e.topics[name]
+	t := sh.Topics.topics[name]
 	switch {
 	case r.Err() != nil:
 		res.Code = errs.BadRequest
 	case t == nil:
 		res.Code = errs.TopicNotFound
 	default:
-		e.purge(t)
+		sh.purge(t)
 	}
 }
 
 // purge removes all messages of a topic, including delayed ones.
-func (e *Engine) purge(t *topic) {
-	for _, inc := range sortedKeys(t.byInc) {
-		g := t.byInc[inc]
-		e.fold(g)
-		e.audit(g).abandon(t.next, LostPurged)
+func (sh *shardState) purge(t *topic) {
+	for _, inc := range sortedKeys(groupsOf(t).byInc) {
+		g := groupsOf(t).byInc[inc]
+		sh.Groups.fold(g)
+		sh.Groups.audit(g).abandon(t.next, LostPurged)
 		g.lose(LostPurged, t.delayed)
 	}
 	t.removeBelow(t.next)
-	t.firstIndex, t.firstPos = e.index, e.pos
-	t.changed = e.index
-	e.noteKey(t.name)
+	t.firstIndex, t.firstPos = sh.index, sh.pos
+	t.changed = sh.index
+	sh.noteKey(t.name)
 	// The idempotency keys of purged messages can be used again. A key's row is never overwritten, so the topic hashes its keys
 	// with a new number.
-	e.incarnations++
-	t.keySpace = e.incarnations
+	sh.incarnations++
+	t.keySpace = sh.incarnations
 	if b := t.open; b != nil {
 		t.cut = floor{offset: b.base, index: b.index, stream: b.stream}
 	} else {
-		t.cut = floor{offset: t.next, index: e.index, stream: t.last.next()}
+		t.cut = floor{offset: t.next, index: sh.index, stream: nextID(t.last)}
 	}
 	t.delayed = 0
-	if e.level >= levelTwo {
-		e.unstage(t)
+	if sh.level >= feature.Level2 {
+		sh.Delays.unstage(t)
 	}
-	e.dropChanges(t.inc)
-	e.purgeParts(t)
+	sh.Delays.dropChanges(t.inc)
+	sh.Uploads.purgeParts(t)
 	t.dirty = true
-	for _, inc := range sortedKeys(t.byInc) {
-		g := t.byInc[inc]
+	for _, inc := range sortedKeys(groupsOf(t).byInc) {
+		g := groupsOf(t).byInc[inc]
 		g.removeAll(removal{to: endless, lost: LostPurged})
 		g.rebuild()
 		g.next, g.pos = t.next, t.last
 		g.reopen()
 		g.dirty = true
-		e.look(g)
+		sh.Groups.recheckWaiters(g)
 	}
-	e.dirtRough.Add(256)
+	sh.dirtRough.Add(256)
 }
 
-func (e *Engine) applyGroupDelete(r *reader, res *Result) {
+func applyGroupDelete(sh *shardState, r *reader, res *Result) {
 	topic, name := r.Text(), r.Text()
 	if r.Err() != nil {
 		res.Code = errs.BadRequest
 		return
 	}
-	g, code := e.groupOf(topic, name)
+	g, code := sh.Groups.find(topic, name)
 	if res.Code = code; code == errs.OK {
-		e.dropGroup(g)
+		sh.Groups.drop(g)
 	}
 }
 
@@ -226,33 +227,33 @@ func validGroupSettings(level uint32, s *GroupSettings, also string) bool {
 		!slices.ContainsFunc(s.ExcludeDeployments, func(d string) bool { return d == "" || len(d) > limits.NameBytesMax })
 }
 
-func (e *Engine) applyGroupSet(r *reader, res *Result) error {
+func applyGroupSet(sh *shardState, r *reader, res *Result) error {
 	c := r.groupSet()
 	// A release below KeyLevel cannot decode the two highest bits of the mask.
-	if r.Err() != nil || c.Settings != nil && (!validGroupSettings(e.level, c.Settings, c.Also) || e.level < KeyLevel && c.Only >= OnlyOrdered) {
+	if r.Err() != nil || c.Settings != nil && (!validGroupSettings(sh.level, c.Settings, c.Also) || sh.level < KeyLevel && c.Only >= OnlyOrdered) {
 		res.Code = errs.BadRequest
 		return nil
 	}
-	g, created, code := e.groupToSet(c.Topic, c.Group, c.Create)
+	g, created, code := sh.groupToSet(c.Topic, c.Group, c.Create)
 	if res.Code = code; code != errs.OK {
 		return nil
 	}
-	e.fold(g)
+	sh.Groups.fold(g)
 	if created || c.Seek {
-		next, pos, err := e.place(g.topic, &c.Start)
+		next, pos, err := sh.Topics.resolveStart(g.topic, &c.Start)
 		if err != nil {
 			return err
 		}
 		if !created {
-			e.audit(g).seeking(next)
+			sh.Groups.audit(g).seeking(next)
 		}
 		g.removeAll(removal{to: endless, lost: notLost, wanted: func(kind entryKind, _ uint32) bool { return kind != kindParked }})
 		g.next, g.pos, g.cur = next, pos, nil
 		g.reopen()
 		g.countAhead()
 		g.rebuild()
-		e.audit(g).open()
-		e.catchUp(g.topic)
+		sh.Groups.audit(g).open()
+		sh.Topics.scheduleDrop(g.topic)
 	}
 	if s := c.Settings; s != nil {
 		if c.Only != 0 || c.Also != "" {
@@ -264,52 +265,52 @@ func (e *Engine) applyGroupSet(r *reader, res *Result) error {
 			override = &l.Override
 		}
 		var err error
-		if res.Code, err = e.configure(g, resolveSettings(s, e.stamp.Cluster), override); res.Code != errs.OK || err != nil {
+		if res.Code, err = sh.Groups.configure(g, resolveSettings(s, sh.stamp.Cluster), override); res.Code != errs.OK || err != nil {
 			return err
 		}
 	}
-	e.reconsider(g)
+	reconsider(sh.Groups, g)
 	return nil
 }
 
 // groupToSet returns a group. With create, it creates a missing group and its topic.
-func (e *Engine) groupToSet(topic, name string, create bool) (g *group, created bool, code errs.Code) {
-	if g, code = e.groupOf(topic, name); code == errs.OK || !create {
+func (sh *shardState) groupToSet(topic, name string, create bool) (g *group, created bool, code errs.Code) {
+	if g, code = sh.Groups.find(topic, name); code == errs.OK || !create {
 		return g, false, code
 	}
-	t, code := e.topicNamed([]byte(topic))
+	t, code := sh.ensureTopic([]byte(topic))
 	if code == errs.OK {
-		g, code = e.groupNamed(t, []byte(name), false)
+		g, code = sh.Groups.ensure(t, []byte(name), false)
 	}
 	return g, true, code
 }
 
 // reconsider checks for newly deliverable messages after a group's position or settings have changed.
-func (e *Engine) reconsider(g *group) {
+func reconsider(gs *groupState, g *group) {
 	g.raiseVersion()
 	if byKey(&g.settings) {
-		e.lookAhead(g, false)
+		lookAhead(gs, g, false)
 	}
 	g.dirty = true
-	e.look(g)
+	gs.recheckWaiters(g)
 }
 
 // configure sets a group's own settings and its override (nil for none). The group must be folded, and both settings resolved.
-func (e *Engine) configure(g *group, own, override *GroupSettings) (errs.Code, error) {
+func (gs *groupState) configure(g *group, own, override *GroupSettings) (errs.Code, error) {
 	var layers *SettingsLayers
 	s := own
 	if override != nil {
 		layers = &SettingsLayers{*own, *override}
-		if s = layers.effective(); !validGroupSettings(e.level, s, "") {
+		if s = effectiveSettings(layers); !validGroupSettings(gs.level, s, "") {
 			return errs.BadRequest, nil
 		}
 	}
-	if code, err := e.exclude(g, s); code != errs.OK || err != nil {
+	if code, err := gs.exclude(g, s); code != errs.OK || err != nil {
 		return code, err
 	}
-	e.announce(g) // wake waiting receives under the old default deployment, which may change
+	gs.wakeWaiters(g) // wake waiting receives under the old default deployment, which may change
 	g.override.layers = layers
-	g.set(s, e.stamp.Cluster)
+	g.set(s, gs.stamp.Cluster)
 	return errs.OK, nil
 }
 
@@ -342,19 +343,19 @@ func (g *group) set(s *GroupSettings, now int64) {
 	g.rebuild()
 }
 
-// place returns the cursor for a Start: the next offset to deliver, and the stream ID that precedes it.
-func (e *Engine) place(t *topic, s *Start) (uint64, StreamID, error) {
+// resolveStart returns the cursor for a Start: the next offset to deliver, and the stream ID that precedes it.
+func (ts *topicState) resolveStart(t *topic, s *Start) (uint64, StreamID, error) {
 	switch s.Kind {
 	case StartBeginning:
 		return t.first, StreamID{}, nil
 	case StartEnd:
 		return t.next, t.last, nil
 	case StartID:
-		next, err := e.behindID(t, s.ID)
+		next, err := ts.offsetAfterID(t, s.ID)
 		return next, s.ID, err
 	}
-	now := e.stamp.Cluster
-	b, i, err := e.firstLive(t, nil, 0, now, false)
+	now := ts.stamp.Cluster
+	b, i, err := ts.firstLive(t, nil, 0, now, false)
 	if err != nil {
 		return 0, StreamID{}, err
 	}
@@ -364,7 +365,7 @@ func (e *Engine) place(t *topic, s *Start) (uint64, StreamID, error) {
 	}
 	for lo < hi {
 		mid := lo + (hi-lo)/2
-		b, err := e.blockFor(t, mid)
+		b, err := ts.blockFor(t, mid)
 		if err != nil {
 			return 0, StreamID{}, err
 		}
@@ -375,14 +376,14 @@ func (e *Engine) place(t *topic, s *Start) (uint64, StreamID, error) {
 		}
 	}
 	// Replicas reclaim expired blocks at different times, so skip to the first unexpired message.
-	if b, i, err = e.firstLive(t, nil, lo, now, false); err != nil || b == nil {
+	if b, i, err = ts.firstLive(t, nil, lo, now, false); err != nil || b == nil {
 		return t.next, t.last, err
 	}
-	return b.base + uint64(i), b.streamOf(i).prev(), nil
+	return b.base + uint64(i), prevID(b.streamOf(i)), nil
 }
 
-// prev returns the highest ID below id, or id itself for 0-0.
-func (id StreamID) prev() StreamID {
+// prevID returns the highest ID below id, or id itself for 0-0.
+func prevID(id StreamID) StreamID {
 	switch {
 	case id.Seq != 0:
 		return StreamID{Ms: id.Ms, Seq: id.Seq - 1}

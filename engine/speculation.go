@@ -22,8 +22,9 @@ import (
 //
 // The commands of a request are followed by Commit or Skip. A Speculation is not safe for concurrent use, and an engine has at most one.
 type Speculation struct {
-	e   *Engine
-	now Stamp
+	host *speculationHost
+	sh   *shardState
+	now  Stamp
 	// overlay runs commands on the private rows. applied reads the applied state, to look up key versions.
 	overlay, applied kv.Keyspace
 	rows             *kv.Overlay
@@ -73,16 +74,17 @@ var (
 var writeBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
 // Speculate starts a speculation whose writes are replicated as commands, as feature level 3 requires. The caller must close it.
-func (e *Engine) Speculate(now Stamp) *Speculation { return e.speculate(now, nil) }
+func (e *Engine) Speculate(now Stamp) *Speculation { return e.speculations.speculate(now, nil) }
 
-func (e *Engine) speculate(now Stamp, txn *Transaction) *Speculation {
-	s := &Speculation{e: e, txn: txn, closed: make(chan struct{}), keys: map[string]bool{}, streams: speculatedStreams{names: map[string]bool{}}}
+func (h *speculationHost) speculate(now Stamp, txn *Transaction) *Speculation {
+	sh := h.sh
+	s := &Speculation{sh: sh, host: h, txn: txn, closed: make(chan struct{}), keys: map[string]bool{}, streams: speculatedStreams{names: map[string]bool{}}}
 	s.effects.writes = (*writeBuffers.Get().(*[]byte))[:0]
-	e.mu.RLock()
-	defer e.mu.RUnlock()
-	s.now = Stamp{Cluster: max(now.Cluster, e.stamp.Cluster), Wall: max(now.Wall, e.stamp.Wall)}
+	sh.mu.RLock()
+	defer sh.mu.RUnlock()
+	s.now = Stamp{Cluster: max(now.Cluster, sh.stamp.Cluster), Wall: max(now.Wall, sh.stamp.Wall)}
 	s.overlay = kv.Keyspace{Streams: (*forkStreams)(s), Now: s.now.Cluster, Wall: s.now.Wall, Version: math.MaxInt64,
-		Room: speculationReplyBytes, OnRead: s.read, OnChange: s.changed, Level: e.level, InScript: true}
+		Room: speculationReplyBytes, OnRead: s.read, OnChange: s.changed, Level: sh.level, InScript: true}
 	s.overlay.Streams = &streamRecorder{s, s.overlay.Streams}
 	applied := &rowbuf.Guarded{Lock: s.lock, Unlock: s.unlock}
 	if txn == nil {
@@ -93,8 +95,8 @@ func (e *Engine) speculate(now Stamp, txn *Transaction) *Speculation {
 		txn.start(s, applied)
 		s.holding = false
 	}
-	s.hash = e.rows.Hash
-	e.speculation.Store(s)
+	s.hash = sh.Keyspace.rows.Hash
+	h.open.Store(s)
 	return s
 }
 
@@ -105,40 +107,42 @@ const speculationReplyBytes = 64 << 20
 // error without the lock.
 func (s *Speculation) lock() (kv.RowReader, error) {
 	s.lockAlways()
-	switch e := s.e; {
+	switch sh := s.sh; {
 	case s.err != nil:
-	case e.Err() != nil:
-		s.err = e.Err()
+	case sh.Err() != nil:
+		s.err = sh.Err()
 	case s.outdated():
 		s.err = errConflict
 	default:
-		return e.rows, nil
+		return sh.Keyspace.rows, nil
 	}
 	s.unlock()
 	return nil, s.err
 }
 
-func (s *Speculation) outdated() bool { return s.stale || s.listed && s.e.rows.Hash != s.hash }
+func (s *Speculation) outdated() bool {
+	return s.stale || s.listed && s.sh.Keyspace.rows.Hash != s.hash
+}
 
 func (s *Speculation) lockAlways() {
 	if !s.holding {
-		s.e.mu.RLock()
+		s.sh.mu.RLock()
 	}
 }
 
 func (s *Speculation) unlock() {
 	if !s.holding {
-		s.e.mu.RUnlock()
+		s.sh.mu.RUnlock()
 	}
 }
 
 // Close ends the speculation.
 func (s *Speculation) Close() {
-	s.e.speculation.CompareAndSwap(s, nil)
+	s.host.open.CompareAndSwap(s, nil)
 	if f := s.streams.fork; f != nil && len(f.groups) > 0 {
-		s.e.mu.RLock()
+		s.sh.mu.RLock()
 		f.release()
-		s.e.mu.RUnlock()
+		s.sh.mu.RUnlock()
 	}
 	close(s.closed)
 	writes := s.effects.writes
@@ -148,7 +152,8 @@ func (s *Speculation) Close() {
 
 // invalidate marks the speculation stale if fx changes anything that it has read. A nil fx means that everything changed. The caller holds
 // the engine's lock.
-func (s *Speculation) invalidate(fx *Effects) {
+func (h *speculationHost) invalidate(fx *Effects) {
+	s := h.open.Load()
 	if s == nil {
 		return
 	}
@@ -233,12 +238,12 @@ func (s *Speculation) Commit(reply []byte) (cmd []byte, stores bool) {
 
 // Skip discards the current request's reads. Call it only if nothing has been written in this speculation.
 func (s *Speculation) Skip() {
-	s.e.mu.RLock()
-	defer s.e.mu.RUnlock()
+	s.sh.mu.RLock()
+	defer s.sh.mu.RUnlock()
 	clear(s.keys)
 	s.streams.reset()
 	s.effects, s.readBytes = scriptEffects{reads: s.effects.reads[:0], writes: s.effects.writes}, 0
-	s.hash, s.listed, s.stale = s.e.rows.Hash, false, false
+	s.hash, s.listed, s.stale = s.sh.Keyspace.rows.Hash, false, false
 }
 
 // locked runs one command under the engine's lock.
@@ -264,7 +269,7 @@ func (s *Speculation) run(command func() error) (err error) {
 		return s.err
 	}
 	defer func() { err = cmp.Or(s.err, err) }()
-	defer s.e.recoverPageFault(&s.err)
+	defer s.sh.recoverPageFault(&s.err)
 	switch err = command(); {
 	case s.err != nil:
 	case errs.CodeOf(err) == errs.Internal:
@@ -288,11 +293,11 @@ func (s *Speculation) read(db int, key []byte) {
 	}
 	s.lockAlways()
 	defer s.unlock()
-	if s.keys[name] = false; s.txn != nil || s.e.Err() != nil {
+	if s.keys[name] = false; s.txn != nil || s.sh.Err() != nil {
 		return
 	}
-	s.applied.Rows, s.applied.Now = s.e.rows, s.now.Cluster
-	version, _ := s.e.keyVersion(&s.applied, kv.Key{DB: db, Name: key})
+	s.applied.Rows, s.applied.Now = s.sh.Keyspace.rows, s.now.Cluster
+	version, _ := keyVersion(s.sh.Topics, &s.applied, kv.Key{DB: db, Name: key})
 	s.effects.reads = append(s.effects.reads, Watch{Key: name, Version: version})
 	s.readBytes += len(name) + 3 + binary.MaxVarintLen64
 }
@@ -325,7 +330,7 @@ func (s *Speculation) Unchanged(watches []Watch) (unchanged bool, err error) {
 	err = s.locked(func() error {
 		for _, w := range watches {
 			s.read(kv.Split([]byte(w.Key)))
-			if s.keys[w.Key] || s.e.version(w.Key, s.now.Cluster) != w.Version {
+			if s.keys[w.Key] || s.sh.Keyspace.version(w.Key, s.now.Cluster) != w.Version {
 				return nil
 			}
 		}

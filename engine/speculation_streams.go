@@ -48,7 +48,7 @@ func (s *speculatedStreams) outdated() bool { return s.fork != nil && s.fork.out
 func (s *speculatedStreams) guardAt(now Stamp) streamGuard {
 	guard := s.guard
 	if s.fork != nil {
-		guard.at, guard.crowded = now, s.fork.scratch.crowd.full
+		guard.at, guard.crowded = now, s.fork.scratch.Groups.crowd.full
 		for _, g := range s.fork.groups {
 			guard.groups = append(guard.groups, groupVersion{g.source.topic.inc, g.source.inc, g.version})
 		}
@@ -81,7 +81,7 @@ func (o *forkStreams) MoveStream(from, to kv.Key) error {
 		return err
 	}
 	var res Result
-	f.scratch.applyKeyRename(&KeyRename{From: name, To: kv.Qualify(to.DB, to.Name)}, &res)
+	applyKeyRename(f.scratch, &KeyRename{From: name, To: kv.Qualify(to.DB, to.Name)}, &res)
 	o.streams.removals++
 	return errorOf(res.Code)
 }
@@ -103,7 +103,7 @@ func (o *forkStreams) CopyStream(from, to kv.Key) error {
 
 func (o *forkStreams) FlushStreams(db int) {
 	if f := o.streams.fork; f != nil {
-		for name, t := range f.scratch.topics {
+		for name, t := range f.scratch.Topics.topics {
 			if in, _ := kv.Split(name); in == db {
 				f.scratch.dropTopic(t)
 			}
@@ -112,13 +112,13 @@ func (o *forkStreams) FlushStreams(db int) {
 }
 
 func (s *Speculation) streamsFull() bool {
-	return len(s.e.topics)+s.streams.created >= limits.TopicsMax
+	return len(s.sh.Topics.topics)+s.streams.created >= limits.TopicsMax
 }
 
 // fork returns the fork, ready for a command.
 func (s *Speculation) fork() *fork {
 	if s.streams.fork == nil {
-		s.streams.fork = newFork(s.e)
+		s.streams.fork = newFork(s.sh)
 	}
 	s.streams.fork.begin(s.now)
 	return s.streams.fork
@@ -236,7 +236,7 @@ func (s *Speculation) prepare(f *fork, u *streamUse, topics []*topic) ([]*topic,
 
 func (s *Speculation) openStream(f *fork, name string) (*topic, error) {
 	s.streams.use(name)
-	if f.scratch.topics[name] != nil {
+	if f.scratch.Topics.topics[name] != nil {
 		return f.topic(name)
 	}
 	switch stat, err := s.overlay.Stat(keyOf(name)); {
@@ -255,14 +255,14 @@ func (s *Speculation) openGroups(f *fork, t *topic, u *streamUse) (err error) {
 		inTime, err = f.copyGroup(t, u.group)
 	}
 	// A new group counts against the topic's limit.
-	all := u.all || u.named && len(t.groups)+f.uncopied(t) >= limits.GroupsPerTopicMax && t.groups[u.group] == nil
+	all := u.all || u.named && len(groupsOf(t).groups)+f.uncopied(t) >= limits.GroupsPerTopicMax && groupsOf(t).groups[u.group] == nil
 	if inTime && err == nil && (all || u.removes) {
 		inTime, err = f.copyGroups(t, all)
 	}
 	if len(f.groups) > copies || !inTime {
 		s.streams.names[f.origins[t].source.name] = true
 	}
-	if g := t.groups[u.group]; u.named && g != nil && err == nil {
+	if g := groupsOf(t).groups[u.group]; u.named && g != nil && err == nil {
 		err = f.fold(g)
 	}
 	if !inTime {
@@ -292,7 +292,7 @@ func (s *Speculation) onFork(run func(f *fork) error) error {
 		s.spend(streamCommandWork + pendingEntryWork*f.observed)
 		// A failed chunk read counts as a conflict if entries were applied meanwhile, because a checkpoint may have replaced the chunk's
 		// row.
-		if errors.Is(err, errConflict) || f.scratch.Err() != nil && s.e.index != f.began {
+		if errors.Is(err, errConflict) || f.scratch.Err() != nil && s.sh.index != f.began {
 			s.err = errConflict
 			return nil
 		}
@@ -315,18 +315,18 @@ func (s *Speculation) Apply(c Command) (res Result, err error) {
 		run := c
 		if body != nil { // run it as an upload, so that reply limits see the size that it will have when applied
 			add := *c.(*StreamAdd)
-			add.Large, add.ContentType, add.Fields = f.upload(body), contentType, nil
+			add.Large, add.ContentType, add.Fields = f.scratch.Uploads.addInMemory(body), contentType, nil
 			run = &add
 		}
 		if err := s.apply(f, &u, c, run, &res); err != nil || res.Stream == nil {
 			return err
 		}
-		entries = res.Stream.pending()
+		entries = resultEntries(res.Stream)
 		return f.loadAdded(entries)
 	})
 	if err == nil && len(entries) > 0 {
 		err = s.load(entries)
-		res.Stream.dropGone()
+		dropGone(res.Stream)
 	}
 	return res, err
 }
@@ -345,16 +345,16 @@ func (s *Speculation) apply(f *fork, u *streamUse, c, run Command, res *Result) 
 	}
 	add, adds := run.(*StreamAdd)
 	if adds && add.Token != "" {
-		f.shareKey(before[0], add.Token)
+		f.scratch.Dedup.shareKey(f.source.Dedup, before[0], add.Token)
 	}
 	if adds && add.Large != nil {
-		f.shareUpload(add.Large.Upload)
+		f.scratch.Uploads.shareUpload(f.source.Uploads, add.Large.Upload)
 	}
 	addsData, err := f.apply(run, res)
 	if err != nil || len(before) == 0 {
 		return err
 	}
-	t := f.scratch.topics[u.keys[0]]
+	t := f.scratch.Topics.topics[u.keys[0]]
 	if t == nil {
 		return nil
 	}
@@ -406,7 +406,7 @@ func (s *Speculation) noteChanges(u *streamUse, topics []*topic) (changed bool) 
 		if t.changed != 0 {
 			s.keys[t.name] = true
 		}
-		g := t.groups[u.group]
+		g := groupsOf(t).groups[u.group]
 		changed = changed || t.dirty || u.named && g != nil && g.dirty
 	}
 	return changed
@@ -429,7 +429,7 @@ func (s *Speculation) guardCommand(f *fork, u *streamUse, c Command, topics []*t
 			continue
 		}
 		// The result depends on the next lease end, which frees room in a full group and can add dead letters.
-		if g := t.groups[u.group]; g != nil && (!f.scratch.room(g) || c.Kind() == CmdParked) {
+		if g := groupsOf(t).groups[u.group]; g != nil && (!f.scratch.Groups.hasRoom(g) || c.Kind() == CmdParked) {
 			f.dependOn(g.nextRoom())
 		}
 	}
@@ -464,7 +464,7 @@ func replicatedTrim(f *fork, t *topic, trim Trim, removed bool) (Trim, error) {
 	case !t.expires || trim.Refs == Acked:
 		return trim, nil
 	}
-	first, err := f.scratch.firstID(t, f.scratch.stamp.Cluster)
+	first, err := f.scratch.Topics.firstID(t, f.scratch.stamp.Cluster)
 	if first == (StreamID{}) {
 		return Trim{By: TrimMaxLen, Refs: trim.Refs}, err
 	}
@@ -534,7 +534,7 @@ func (s *Speculation) query(q *Query) (a Answer, err error) {
 		if a.Stream.Info != nil {
 			a.Stream.Info.GroupCount += f.uncopied(topics[0])
 		}
-		entries = a.Stream.entries()
+		entries = answerEntries(a.Stream)
 		return f.loadAdded(entries)
 	})
 	if err == nil && len(entries) > 0 {
@@ -548,7 +548,7 @@ func (s *Speculation) query(q *Query) (a Answer, err error) {
 func (s *Speculation) readRest(q *Query, read *StreamRead) error {
 	rest := StreamQuery{Start: q.Stream.Start, End: q.Stream.End, Reverse: q.Stream.Reverse}
 	if q.Kind == QueryStreamRead {
-		rest.Start, rest.End = read.From.next(), StreamIDMax
+		rest.Start, rest.End = nextID(read.From), StreamIDMax
 	}
 	for size, counted := 0, 0; read.Cut; {
 		for ; counted < len(read.Entries); counted++ {
@@ -558,9 +558,9 @@ func (s *Speculation) readRest(q *Query, read *StreamRead) error {
 			return errs.New(errs.ReplyTooLarge, "a script can read at most %d MiB of a stream with one command: use COUNT", limits.TransactionBytesMax>>20)
 		}
 		if n := len(read.Entries); n > 0 && rest.Reverse {
-			rest.End = read.Entries[n-1].ID.prev()
+			rest.End = prevID(read.Entries[n-1].ID)
 		} else if n > 0 {
-			rest.Start = read.Entries[n-1].ID.next()
+			rest.Start = nextID(read.Entries[n-1].ID)
 		}
 		if q.Stream.Count > 0 {
 			rest.Count = q.Stream.Count - uint64(len(read.Entries))
@@ -576,11 +576,11 @@ func (s *Speculation) readRest(q *Query, read *StreamRead) error {
 
 // load fills the fields of stored entries, outside the engine's lock. A failure ends the speculation.
 func (s *Speculation) load(entries []*StreamEntry) error {
-	s.e.dbMu.RLock()
-	err := s.e.loadEntries(entries)
-	s.e.dbMu.RUnlock()
+	s.sh.dbMu.RLock()
+	err := s.sh.Topics.loadEntries(entries)
+	s.sh.dbMu.RUnlock()
 	for _, entry := range entries {
-		if err == nil && entry.large != nil {
+		if err == nil && locationOf(entry).large != nil {
 			err = s.loadParts(entry)
 		}
 		if s.spend(streamEntryWork + fieldsLen(entry.Fields)); err == nil && s.txn != nil {
@@ -596,7 +596,7 @@ func (s *Speculation) load(entries []*StreamEntry) error {
 
 // loadParts completes a large entry. As on the Valkey port, a body above limits.StreamEntryBytesMax shows only its size.
 func (s *Speculation) loadParts(entry *StreamEntry) error {
-	l := *entry.large
+	l := *locationOf(entry).large
 	if !l.Fields && l.Bytes > limits.StreamEntryBytesMax {
 		return nil
 	}

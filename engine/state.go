@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/feature"
 )
 
 // goneSlots is the number of hash slots in state.gone.
@@ -67,7 +68,7 @@ func (s *state) appendRest(b []byte) []byte {
 	b = binary.AppendUvarint(b, uint64(s.matured.due))
 	b = binary.AppendUvarint(b, s.matured.topic)
 	b = binary.AppendUvarint(b, s.matured.index)
-	if s.level >= levelThree {
+	if s.level >= feature.Level3 {
 		b = s.walls.append(b)
 	}
 	for i, index := range s.gone {
@@ -102,7 +103,7 @@ func parseState(row []byte) (state, error) {
 	s.configuration = slices.Clone(r.Bytes())
 	s.configurationIndex = r.Uvarint()
 	s.matured = dueKey{due: int64(r.UpTo(1 << 61)), topic: r.Uvarint(), index: r.Uvarint()}
-	if s.level >= levelThree {
+	if s.level >= feature.Level3 {
 		s.walls = parseWallHistory(&r)
 	}
 	for len(r.Rest) > 0 && !r.Failed {
@@ -112,7 +113,7 @@ func parseState(row []byte) (state, error) {
 	if err := r.Err(); err != nil {
 		return state{}, err
 	}
-	if s.level > levelMax {
+	if s.level > feature.Max {
 		return state{}, &UnknownError{What: "feature level", Value: uint64(s.level)}
 	}
 	return s, nil

@@ -18,41 +18,40 @@ type TopicStats struct {
 	Groups []GroupInfo
 }
 
-// Stats returns the counters of all topics, in no particular order, and the wall time in Unix ms that corresponds to cluster time now.
-// Apply may run between batches of topics, so the result is not a consistent snapshot.
-func (e *Engine) Stats(now int64) (topics []TopicStats, wall int64, err error) {
-	e.dbMu.RLock()
-	defer e.dbMu.RUnlock()
-	if err := e.Err(); err != nil {
+// stats implements Engine.Stats.
+func stats(gs *groupState, now int64) (topics []TopicStats, wall int64, err error) {
+	gs.dbMu.RLock()
+	defer gs.dbMu.RUnlock()
+	if err := gs.Err(); err != nil {
 		return nil, 0, err
 	}
-	e.mu.RLock()
-	incs := make([]uint64, 0, len(e.byInc))
-	for inc := range e.byInc {
+	gs.mu.RLock()
+	incs := make([]uint64, 0, len(gs.Topics.byInc))
+	for inc := range gs.Topics.byInc {
 		incs = append(incs, inc)
 	}
-	wall = e.wallAt(max(now, e.stamp.Cluster))
-	e.mu.RUnlock()
+	wall = gs.wallAt(max(now, gs.stamp.Cluster))
+	gs.mu.RUnlock()
 	topics = make([]TopicStats, 0, len(incs))
 	for batch := range slices.Chunk(incs, totalsTopics) {
-		if topics, err = e.appendStats(topics, batch, now); err != nil {
+		if topics, err = appendStats(gs, topics, batch, now); err != nil {
 			return nil, 0, err
 		}
 	}
 	return topics, wall, nil
 }
 
-func (e *Engine) appendStats(topics []TopicStats, incs []uint64, now int64) (_ []TopicStats, err error) {
-	e.mu.RLock()
-	defer e.mu.RUnlock()
-	defer e.recoverPageFault(&err)
-	now = max(now, e.stamp.Cluster)
+func appendStats(gs *groupState, topics []TopicStats, incs []uint64, now int64) (_ []TopicStats, err error) {
+	gs.mu.RLock()
+	defer gs.mu.RUnlock()
+	defer gs.recoverPageFault(&err)
+	now = max(now, gs.stamp.Cluster)
 	for _, inc := range incs {
-		t := e.byInc[inc]
-		if t == nil || e.hidden(t.name) {
+		t := gs.Topics.byInc[inc]
+		if t == nil || gs.hidden(t.name) {
 			continue // t is nil if it was deleted since the previous batch
 		}
-		s, err := e.topicStats(t, now)
+		s, err := topicStats(gs, t, now)
 		if err != nil {
 			return nil, err
 		}
@@ -61,30 +60,30 @@ func (e *Engine) appendStats(topics []TopicStats, incs []uint64, now int64) (_ [
 	return topics, nil
 }
 
-// StatsOf is Stats for one topic.
-func (e *Engine) StatsOf(topic string, now int64) (s TopicStats, wall int64, err error) {
-	e.dbMu.RLock()
-	defer e.dbMu.RUnlock()
-	if err := e.Err(); err != nil {
+// statsOf implements Engine.StatsOf.
+func statsOf(gs *groupState, topic string, now int64) (s TopicStats, wall int64, err error) {
+	gs.dbMu.RLock()
+	defer gs.dbMu.RUnlock()
+	if err := gs.Err(); err != nil {
 		return s, 0, err
 	}
-	e.mu.RLock()
-	defer e.mu.RUnlock()
-	defer e.recoverPageFault(&err)
-	t := e.topics[topic]
+	gs.mu.RLock()
+	defer gs.mu.RUnlock()
+	defer gs.recoverPageFault(&err)
+	t := gs.Topics.topics[topic]
 	if t == nil {
 		return s, 0, errs.New(errs.TopicNotFound, "topic %q not found", topic)
 	}
-	now = max(now, e.stamp.Cluster)
-	s, err = e.topicStats(t, now)
-	return s, e.wallAt(now), err
+	now = max(now, gs.stamp.Cluster)
+	s, err = topicStats(gs, t, now)
+	return s, gs.wallAt(now), err
 }
 
-func (e *Engine) topicStats(t *topic, now int64) (TopicStats, error) {
+func topicStats(gs *groupState, t *topic, now int64) (TopicStats, error) {
 	s := TopicStats{Name: t.name, Incarnation: t.inc, Published: t.published, Delayed: t.delayed, Paused: t.settings.Paused,
-		Groups: make([]GroupInfo, 0, len(t.groups))}
-	for _, g := range t.groups {
-		info, err := e.groupInfo(g, "", now)
+		Groups: make([]GroupInfo, 0, len(groupsOf(t).groups))}
+	for _, g := range groupsOf(t).groups {
+		info, err := groupInfo(gs, g, "", now)
 		if err != nil {
 			return s, err
 		}
@@ -94,22 +93,22 @@ func (e *Engine) topicStats(t *topic, now int64) (TopicStats, error) {
 	return s, nil
 }
 
-// OldestOffset returns the offset of a group's oldest unacknowledged message, dead letters aside, or the group's position if it has none.
-func (e *Engine) OldestOffset(topic, group string, now int64) (uint64, error) {
-	e.dbMu.RLock()
-	defer e.dbMu.RUnlock()
-	if err := e.Err(); err != nil {
+// oldestOffset implements Engine.OldestOffset.
+func oldestOffset(gs *groupState, topic, group string, now int64) (uint64, error) {
+	gs.dbMu.RLock()
+	defer gs.dbMu.RUnlock()
+	if err := gs.Err(); err != nil {
 		return 0, err
 	}
-	e.mu.RLock()
-	defer e.mu.RUnlock()
-	t := e.topics[topic]
-	if t == nil || t.groups[group] == nil {
+	gs.mu.RLock()
+	defer gs.mu.RUnlock()
+	t := gs.Topics.topics[topic]
+	if t == nil || groupsOf(t).groups[group] == nil {
 		return 0, errs.New(errs.GroupNotFound, "consumer group %q not found", group)
 	}
-	g := t.groups[group]
-	now = max(now, e.stamp.Cluster)
-	_, ready, err := e.readyOfAll(g, now)
+	g := groupsOf(t).groups[group]
+	now = max(now, gs.stamp.Cluster)
+	_, ready, err := readyOfAll(gs, g, now)
 	return min(ready, g.next, g.tally(new(GroupInfo), 0, now)), err
 }
 
@@ -123,23 +122,22 @@ type ConsumerStats struct {
 	LastAt   int64
 }
 
-// Consumers lists the consumers of each group of a topic, by group name. HTTP consumers are not replicated state: they come from the
-// latest deliveries that this node has applied since it started.
-func (e *Engine) Consumers(topic string, now int64) map[string][]ConsumerStats {
-	e.mu.RLock()
-	defer e.mu.RUnlock()
-	t := e.topics[topic]
+// consumers implements Engine.Consumers.
+func consumers(gs *groupState, topic string, now int64) map[string][]ConsumerStats {
+	gs.mu.RLock()
+	defer gs.mu.RUnlock()
+	t := gs.Topics.topics[topic]
 	if t == nil {
 		return nil
 	}
-	now = max(now, e.stamp.Cluster)
-	out := make(map[string][]ConsumerStats, len(t.groups))
-	for key, c := range e.httpConsumers(t, now) {
+	now = max(now, gs.stamp.Cluster)
+	out := make(map[string][]ConsumerStats, len(groupsOf(t).groups))
+	for key, c := range httpConsumers(gs, t, now) {
 		out[key.Group] = append(out[key.Group], *c)
 	}
-	for name, g := range t.groups {
+	for name, g := range groupsOf(t).groups {
 		if len(g.consumers) > 0 {
-			for _, c := range e.consumerFacts(g, now) {
+			for _, c := range gs.consumerInfos(g, now) {
 				if c.Name != HTTPConsumer {
 					out[name] = append(out[name], ConsumerStats{Name: c.Name, Inflight: c.Pending, LastAt: c.SeenAt})
 				}
@@ -152,19 +150,19 @@ func (e *Engine) Consumers(topic string, now int64) map[string][]ConsumerStats {
 
 type consumerKey struct{ Group, Name string }
 
-func (e *Engine) httpConsumers(t *topic, now int64) map[consumerKey]*ConsumerStats {
+func httpConsumers(gs *groupState, t *topic, now int64) map[consumerKey]*ConsumerStats {
 	found := make(map[consumerKey]*ConsumerStats)
 	var g *group
 	var c *ConsumerStats
 	var previous *pastLease
-	for i := range e.past.last {
-		p := &e.past.last[i]
+	for i := range gs.past.last {
+		p := &gs.past.last[i]
 		if p.by == nil {
 			continue
 		}
 		if previous == nil || p.group != previous.group || p.by != previous.by { // consecutive leases usually come from one receive, so reuse the lookup
 			previous = p
-			if g = t.byInc[p.group]; g != nil {
+			if g = groupsOf(t).byInc[p.group]; g != nil {
 				key := consumerKey{g.name, *p.by}
 				if c = found[key]; c == nil {
 					c = &ConsumerStats{Name: *p.by, HTTP: true}
@@ -186,7 +184,7 @@ func (e *Engine) httpConsumers(t *topic, now int64) map[consumerKey]*ConsumerSta
 				c.Inflight++
 			}
 		}
-		c.LastAt = max(c.LastAt, e.wallAt(granted))
+		c.LastAt = max(c.LastAt, gs.wallAt(granted))
 	}
 	return found
 }

@@ -54,10 +54,10 @@ func (e *CorruptError) Error() string {
 
 // damaged, when deferred, turns a panic into a *CorruptError and stops the engine. Pebble panics on some damaged blob files. Use it only
 // around store reads, so that it hides no other panic.
-func (e *Engine) damaged(err *error) {
+func (st *storeState) recoverCorruption(err *error) {
 	if p := recover(); p != nil {
-		*err = &CorruptError{File: e.o.FS.PathJoin(e.o.Dir, generationName(e.gen)), Detail: fmt.Sprint("reading failed: ", p), Remedy: remedyReplace}
-		e.fail(*err)
+		*err = &CorruptError{File: st.o.FS.PathJoin(st.o.Dir, generationName(st.gen)), Detail: fmt.Sprint("reading failed: ", p), Remedy: remedyReplace}
+		st.fail(*err)
 	}
 }
 
@@ -65,36 +65,45 @@ const remedyReplace = "replace this node from the others: tercet cluster replace
 
 // Open opens the store that CURRENT points to, creating the first one, and loads its checkpoint.
 func Open(o Options) (*Engine, error) {
-	o.defaults()
-	e := &Engine{o: o, keys: keyspace{o.Shard}, failure: make(chan struct{}), flushed: make(chan struct{}, 1)}
-	fs := o.FS
-	// An earlier process may have crashed after replacing CURRENT but before syncing the directory.
-	if err := errors.Join(mkdirSync(fs, o.Dir), syncDir(fs, o.Dir)); err != nil {
+	e := &Engine{shard: newShard(o.config())}
+	e.shard.Keyspace.streams, e.speculations.sh = (*topicMirror)(e.shard), e.shard
+	if err := openStore(e.shard); err != nil {
 		return nil, err
-	}
-	gen, ok, err := readCurrent(fs, o.Dir)
-	if err != nil {
-		return nil, err
-	}
-	if !ok {
-		if gen, err = e.createFirst(); err != nil {
-			return nil, err
-		}
-	}
-	if err := e.removeLeftovers(gen); err != nil {
-		return nil, err
-	}
-	if err := e.openGeneration(gen); err != nil {
-		return nil, e.asCorruption(gen, err)
-	}
-	if err := e.checkDurable(); err != nil {
-		return nil, errors.Join(err, e.closeStore())
 	}
 	return e, nil
 }
 
+// openStore opens the current generation, which it creates in an empty directory, and loads its checkpoint.
+func openStore(sh *shardState) error {
+	o := &sh.o
+	fs := o.FS
+	// An earlier process may have crashed after replacing CURRENT but before syncing the directory.
+	if err := errors.Join(mkdirSync(fs, o.Dir), syncDir(fs, o.Dir)); err != nil {
+		return err
+	}
+	gen, ok, err := readCurrent(fs, o.Dir)
+	if err != nil {
+		return err
+	}
+	if !ok {
+		if gen, err = createFirst(sh); err != nil {
+			return err
+		}
+	}
+	if err := sh.removeLeftovers(gen); err != nil {
+		return err
+	}
+	if err := openGeneration(sh, gen); err != nil {
+		return sh.asCorruption(gen, err)
+	}
+	if err := sh.checkDurable(); err != nil {
+		return errors.Join(err, closeStore(sh.Keyspace))
+	}
+	return nil
+}
+
 // asCorruption turns an error from opening a generation into a *CorruptError if its files are damaged or missing.
-func (e *Engine) asCorruption(gen uint64, err error) error {
+func (st *storeState) asCorruption(gen uint64, err error) error {
 	if _, ok := errors.AsType[*CorruptError](err); ok {
 		return err
 	}
@@ -103,19 +112,19 @@ func (e *Engine) asCorruption(gen uint64, err error) error {
 	if !inconsistent && !pebble.IsCorruptionError(err) && !isNotExist(err) {
 		return err
 	}
-	return &CorruptError{File: e.o.FS.PathJoin(e.o.Dir, generationName(gen)), Detail: err.Error(), Remedy: remedyReplace}
+	return &CorruptError{File: st.o.FS.PathJoin(st.o.Dir, generationName(gen)), Detail: err.Error(), Remedy: remedyReplace}
 }
 
 // writeDurable records the last checkpoint in the DURABLE file. Pebble treats a damaged manifest as truncated and silently opens an older
 // state; checkDurable uses this file to detect that.
-func (e *Engine) writeDurable(s *state) error {
-	line := fmt.Sprintf("%s %d %d", generationName(e.gen), s.index, s.term)
-	return writeFile(e.o.FS, e.o.Dir, durableFile, fmt.Sprintf("%s %016x\n", line, xxhash.Sum64String(line)))
+func (st *storeState) writeDurable(s *state) error {
+	line := fmt.Sprintf("%s %d %d", generationName(st.gen), s.index, s.term)
+	return writeFile(st.o.FS, st.o.Dir, durableFile, fmt.Sprintf("%s %016x\n", line, xxhash.Sum64String(line)))
 }
 
-func (e *Engine) checkDurable() error {
-	path := e.o.FS.PathJoin(e.o.Dir, durableFile)
-	text, err := readFile(e.o.FS, path)
+func (st *storeState) checkDurable() error {
+	path := st.o.FS.PathJoin(st.o.Dir, durableFile)
+	text, err := readFile(st.o.FS, path)
 	if isNotExist(err) {
 		return nil
 	}
@@ -129,62 +138,62 @@ func (e *Engine) checkDurable() error {
 	if n != 4 || err != nil || text != fmt.Sprintf("%s %016x\n", line, xxhash.Sum64String(line)) {
 		return &CorruptError{File: path, Detail: fmt.Sprintf("holds %q", text), Remedy: remedyReplace}
 	}
-	if have := e.Durable().Index; gen == generationName(e.gen) && have < index {
-		return &CorruptError{File: e.o.FS.PathJoin(e.o.Dir, gen), Detail: fmt.Sprintf("has the checkpoint at index %d, but a later one at index %d was written", have, index), Remedy: remedyReplace}
+	if have := st.DurableMeta().Index; gen == generationName(st.gen) && have < index {
+		return &CorruptError{File: st.o.FS.PathJoin(st.o.Dir, gen), Detail: fmt.Sprintf("has the checkpoint at index %d, but a later one at index %d was written", have, index), Remedy: remedyReplace}
 	}
 	return nil
 }
 
 // createFirst creates the first generation and then CURRENT. A crash in between leaves a generation without a checkpoint, which is reused.
 // If a generation has a checkpoint, the missing CURRENT is reported as corruption.
-func (e *Engine) createFirst() (uint64, error) {
-	fs := e.o.FS
-	names, err := fs.List(e.o.Dir)
+func createFirst(sh *shardState) (uint64, error) {
+	fs := sh.o.FS
+	names, err := fs.List(sh.o.Dir)
 	if err != nil {
-		return 0, fmt.Errorf("engine: listing %s: %w", e.o.Dir, err)
+		return 0, fmt.Errorf("engine: listing %s: %w", sh.o.Dir, err)
 	}
 	for _, name := range names {
 		if _, ok := generationNumber(name); !ok {
 			continue
 		}
 		if name != generationName(1) {
-			return 0, &CorruptError{File: fs.PathJoin(e.o.Dir, currentFile), Detail: "missing, though " + name + " exists", Remedy: remedyReplace}
+			return 0, &CorruptError{File: fs.PathJoin(sh.o.Dir, currentFile), Detail: "missing, though " + name + " exists", Remedy: remedyReplace}
 		}
-		if err := e.openGeneration(1); err != nil {
+		if err := openGeneration(sh, 1); err != nil {
 			return 0, err
 		}
-		held := e.durable.Load()
-		if err := e.closeStore(); err != nil {
+		held := sh.durable.Load()
+		if err := closeStore(sh.Keyspace); err != nil {
 			return 0, fmt.Errorf("engine: closing %s: %w", name, err)
 		}
 		if held != nil {
-			return 0, &CorruptError{File: fs.PathJoin(e.o.Dir, currentFile), Detail: "missing, though " + name + " holds a checkpoint", Remedy: remedyReplace}
+			return 0, &CorruptError{File: fs.PathJoin(sh.o.Dir, currentFile), Detail: "missing, though " + name + " holds a checkpoint", Remedy: remedyReplace}
 		}
-		return 1, writeCurrent(fs, e.o.Dir, 1)
+		return 1, writeCurrent(fs, sh.o.Dir, 1)
 	}
-	if err := e.openGeneration(1); err != nil {
+	if err := openGeneration(sh, 1); err != nil {
 		return 0, err
 	}
-	if err := e.closeStore(); err != nil {
+	if err := closeStore(sh.Keyspace); err != nil {
 		return 0, fmt.Errorf("engine: creating the store: %w", err)
 	}
-	if err := syncDir(fs, fs.PathJoin(e.o.Dir, generationName(1))); err != nil {
+	if err := syncDir(fs, fs.PathJoin(sh.o.Dir, generationName(1))); err != nil {
 		return 0, err
 	}
-	return 1, writeCurrent(fs, e.o.Dir, 1)
+	return 1, writeCurrent(fs, sh.o.Dir, 1)
 }
 
 // removeLeftovers deletes the directories left by an interrupted snapshot install or export.
-func (e *Engine) removeLeftovers(current uint64) error {
-	names, err := e.o.FS.List(e.o.Dir)
+func (st *storeState) removeLeftovers(current uint64) error {
+	names, err := st.o.FS.List(st.o.Dir)
 	if err != nil {
-		return fmt.Errorf("engine: listing %s: %w", e.o.Dir, err)
+		return fmt.Errorf("engine: listing %s: %w", st.o.Dir, err)
 	}
 	for _, name := range names {
 		n, isGen := generationNumber(name)
 		if isGen && n != current || strings.HasPrefix(name, exportPrefix) {
-			e.o.Logger.Info("removing the remains of an interrupted snapshot install or export", "name", name)
-			if err := e.o.FS.RemoveAll(e.o.FS.PathJoin(e.o.Dir, name)); err != nil {
+			st.o.Logger.Info("removing the remains of an interrupted snapshot install or export", "name", name)
+			if err := st.o.FS.RemoveAll(st.o.FS.PathJoin(st.o.Dir, name)); err != nil {
 				return fmt.Errorf("engine: removing %s: %w", name, err)
 			}
 		}
@@ -193,29 +202,29 @@ func (e *Engine) removeLeftovers(current uint64) error {
 }
 
 // openGeneration opens a generation's store and loads its checkpoint.
-func (e *Engine) openGeneration(gen uint64) error {
-	db, err := pebble.Open(e.o.FS.PathJoin(e.o.Dir, generationName(gen)), e.pebbleOptions(false))
+func openGeneration(sh *shardState, gen uint64) error {
+	db, err := pebble.Open(sh.o.FS.PathJoin(sh.o.Dir, generationName(gen)), sh.pebbleOptions(false))
 	if err != nil {
 		return fmt.Errorf("engine: opening %s: %w", generationName(gen), err)
 	}
-	e.packs.Close()
-	e.db, e.gen = db, gen
-	e.packs = e.newPacks(e.o.FS.PathJoin(e.o.Dir, generationName(gen)))
-	err = e.load()
+	sh.packs.Close()
+	sh.db, sh.gen = db, gen
+	sh.packs = sh.newPacks(sh.o.FS.PathJoin(sh.o.Dir, generationName(gen)))
+	err = sh.load()
 	if err == nil {
-		err = e.packs.RemoveUnlisted()
+		err = sh.packs.RemoveUnlisted()
 	}
 	if err != nil {
-		return errors.Join(err, e.closeStore())
+		return errors.Join(err, closeStore(sh.Keyspace))
 	}
 	return nil
 }
 
 // closeStore closes the files of the generation in use.
-func (e *Engine) closeStore() error {
-	e.compactor.stop()
-	e.packs.Close()
-	return e.db.Close()
+func closeStore(ks *keyspaceState) error {
+	ks.compactor.stop()
+	ks.packs.Close()
+	return ks.db.Close()
 }
 
 // storeFormat is the Pebble format that every release so far writes. Pebble upgrades a store irreversibly when it opens it with
@@ -225,14 +234,14 @@ const storeFormat = pebble.FormatValueSeparation
 // memTablesMax is the number of memtables at which Pebble stalls writes.
 const memTablesMax = 4
 
-func (e *Engine) pebbleOptions(readOnly bool) *pebble.Options {
+func (st *storeState) pebbleOptions(readOnly bool) *pebble.Options {
 	o := &pebble.Options{
-		FS:                          storeFS{e.o.FS},
+		FS:                          storeFS{st.o.FS},
 		ReadOnly:                    readOnly,
 		DisableWAL:                  true,
 		FormatMajorVersion:          storeFormat,
-		CacheSize:                   e.o.CacheBytes,
-		MemTableSize:                uint64(e.o.MemTableBytes),
+		CacheSize:                   st.o.CacheBytes,
+		MemTableSize:                uint64(st.o.MemTableBytes),
 		MemTableStopWritesThreshold: memTablesMax,
 		L0CompactionThreshold:       4,
 		L0StopWritesThreshold:       40,
@@ -240,7 +249,7 @@ func (e *Engine) pebbleOptions(readOnly bool) *pebble.Options {
 		BytesPerSync:                256 << 10,
 		FlushDelayDeleteRange:       10 * time.Second,
 		CompactionConcurrencyRange:  func() (int, int) { return 1, 2 },
-		Logger:                      pebbleLogger{e.o.Logger.Named("pebble"), e},
+		Logger:                      pebbleLogger{st.o.Logger.Named("pebble"), st},
 	}
 	// Store delayed payloads in blob files, so that compactions do not rewrite them. Compression is off, because its CPU cost per message
 	// outweighs the disk space saved.
@@ -255,15 +264,15 @@ func (e *Engine) pebbleOptions(readOnly bool) *pebble.Options {
 		o.Levels[i].FilterPolicy = bloom.FilterPolicy(10) // creating a Valkey key starts with a lookup that misses
 	}
 	o.EventListener = &pebble.EventListener{
-		BackgroundError: func(err error) { e.fail(fmt.Errorf("engine: the store failed in the background: %w", err)) },
+		BackgroundError: func(err error) { st.fail(fmt.Errorf("engine: the store failed in the background: %w", err)) },
 		FlushEnd: func(pebble.FlushInfo) {
 			select {
-			case e.flushed <- struct{}{}:
+			case st.flushed <- struct{}{}:
 			default:
 			}
 		},
 		DataCorruption: func(info pebble.DataCorruptionInfo) {
-			e.fail(&CorruptError{File: info.Path, Detail: fmt.Sprint(info.Details), Remedy: remedyReplace})
+			st.fail(&CorruptError{File: info.Path, Detail: fmt.Sprint(info.Details), Remedy: remedyReplace})
 		},
 	}
 	return o
@@ -272,8 +281,8 @@ func (e *Engine) pebbleOptions(readOnly bool) *pebble.Options {
 // pebbleLogger forwards Pebble's log messages. Pebble calls Fatalf on unrecoverable errors, such as a failed manifest write, and expects it
 // not to return.
 type pebbleLogger struct {
-	l hclog.Logger
-	e *Engine
+	l  hclog.Logger
+	st *storeState
 }
 
 // Infof implements pebble.Logger.
@@ -290,27 +299,27 @@ func (p pebbleLogger) Errorf(format string, args ...any) { p.l.Error(fmt.Sprintf
 func (p pebbleLogger) Fatalf(format string, args ...any) {
 	msg := fmt.Sprintf(format, args...)
 	p.l.Error(msg)
-	p.e.fail(errors.New("engine: fatal store error: " + msg))
-	if p.e.o.fatal != nil {
-		p.e.o.fatal()
+	p.st.fail(errors.New("engine: fatal store error: " + msg))
+	if p.st.o.fatal != nil {
+		p.st.o.fatal()
 	}
 	panic("engine: fatal store error: " + msg)
 }
 
 // Close closes the store without a checkpoint. Entries applied since the last checkpoint must be replayed from the log.
 func (e *Engine) Close() error {
-	e.cpMu.Lock()
-	defer e.cpMu.Unlock()
-	e.dbMu.Lock()
-	defer e.dbMu.Unlock()
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	if e.db == nil {
+	e.shard.cpMu.Lock()
+	defer e.shard.cpMu.Unlock()
+	e.shard.dbMu.Lock()
+	defer e.shard.dbMu.Unlock()
+	e.shard.mu.Lock()
+	defer e.shard.mu.Unlock()
+	if e.shard.db == nil {
 		return nil
 	}
-	err := e.closeStore()
-	e.db = nil
-	e.failed.CompareAndSwap(nil, &failure{ErrClosed})
+	err := closeStore(e.shard.Keyspace)
+	e.shard.db = nil
+	e.shard.failed.CompareAndSwap(nil, &failure{ErrClosed})
 	if err != nil {
 		return fmt.Errorf("engine: closing the store: %w", err)
 	}

@@ -3,15 +3,11 @@ package engine
 // storedScanMax limits how many offsets one call of StoredBytes scans block headers for.
 const storedScanMax = 1 << 19
 
-// StoredBytes returns the approximate size of the visible and delayed messages of each topic, at cluster time now. topics may come from
-// another replica.
-//
-// Sizes come from block headers and are cached with the counts of each chunk. Messages that are delayed, not applied here yet, or beyond
-// what one call reads count with the topic's average size, so repeated calls on a large backlog converge. Apply runs between chunks.
-func (e *Engine) StoredBytes(topics []TopicInfo, now int64) ([]uint64, error) {
-	e.dbMu.RLock()
-	defer e.dbMu.RUnlock()
-	if err := e.Err(); err != nil {
+// StoredBytes implements Engine.StoredBytes.
+func (ts *topicState) StoredBytes(topics []TopicInfo, now int64) ([]uint64, error) {
+	ts.dbMu.RLock()
+	defer ts.dbMu.RUnlock()
+	if err := ts.Err(); err != nil {
 		return nil, err
 	}
 	sizes, budget := make([]uint64, len(topics)), int64(storedScanMax)
@@ -20,7 +16,7 @@ func (e *Engine) StoredBytes(topics []TopicInfo, now int64) ([]uint64, error) {
 		visible := t.Next - t.First - t.Dead
 		var messages, bytes uint64
 		for key := t.First >> chunkShift; visible > 0 && key<<chunkShift < t.Next; key++ {
-			c, err := e.measureChunk(t.Incarnation, key, now, &budget)
+			c, err := ts.measureChunk(t.Incarnation, key, now, &budget)
 			if err != nil {
 				return nil, err
 			}
@@ -37,21 +33,21 @@ func (e *Engine) StoredBytes(topics []TopicInfo, now int64) ([]uint64, error) {
 
 // measureChunk returns the count and size of a chunk's live messages, and subtracts the offsets that it scans from budget. With no budget
 // left it returns only what is cached.
-func (e *Engine) measureChunk(inc, key uint64, now int64, budget *int64) (rangeCount, error) {
-	e.mu.RLock()
-	defer e.mu.RUnlock()
-	t := e.byInc[inc]
-	if e.db == nil || t == nil || key<<chunkShift >= t.next || (key+1)<<chunkShift <= max(t.first, t.gone) {
+func (ts *topicState) measureChunk(inc, key uint64, now int64, budget *int64) (rangeCount, error) {
+	ts.mu.RLock()
+	defer ts.mu.RUnlock()
+	t := ts.byInc[inc]
+	if ts.db == nil || t == nil || key<<chunkShift >= t.next || (key+1)<<chunkShift <= max(t.first, t.gone) {
 		return rangeCount{}, nil
 	}
-	e.countMu.Lock()
-	defer e.countMu.Unlock()
-	now = max(now, e.stamp.Cluster)
+	ts.countMu.Lock()
+	defer ts.countMu.Unlock()
+	now = max(now, ts.stamp.Cluster)
 	cached := t.cachedCount(key, now)
 	if *budget <= 0 {
 		return cached, nil
 	}
-	if _, err := e.countChunk(t, key, now); err != nil {
+	if _, err := ts.countChunk(t, key, now); err != nil {
 		return rangeCount{}, err
 	}
 	c := t.cachedCount(key, now)

@@ -53,20 +53,20 @@ func (g *group) lastError(off uint64, l *lease) string {
 	return parkReasons[l.why].text
 }
 
-// grantAnswer reports a message's current lease epoch in Next, and in More whether the message was
+// leaseAnswer reports a message's current lease epoch in Next, and in More whether the message was
 // delivered more than most times. For an expired lease it fills in only Story.
-func (e *Engine) grantAnswer(g *group, off uint64, most int, now int64) (a Answer) {
+func leaseAnswer(st *storeState, g *group, off uint64, most int, now int64) (a Answer) {
 	if l := g.find(off); l != nil && l.state == leased {
 		if l.deadline > now {
 			a.Next, a.More = l.epoch, int64(l.count-l.base) > int64(most)
 		}
-		a.Story = &Story{VisibleAt: e.wallAt(now), Groups: []GroupStory{{Group: g.name, State: StateLeased, Count: l.count, LeasedAt: e.wallAt(l.granted), LeasedUntil: e.wallAt(l.deadline)}}}
+		a.Story = &Story{VisibleAt: st.wallAt(now), Groups: []GroupStory{{Group: g.name, State: StateLeased, Count: l.count, LeasedAt: st.wallAt(l.granted), LeasedUntil: st.wallAt(l.deadline)}}}
 	}
 	return a
 }
 
-// matchesPlace applies the conditions that need no payload: publish time and state.
-func (f *MessageFilter) matchesPlace(g *group, b *block, i uint32, now int64) bool {
+// matchesMetadata applies the conditions that need no payload: publish time and state.
+func matchesMetadata(f *MessageFilter, g *group, b *block, i uint32, now int64) bool {
 	if at := b.publishedWall(i); f.Since != 0 && at < f.Since || f.Until != 0 && at >= f.Until {
 		return false
 	}
@@ -81,88 +81,88 @@ func (f *MessageFilter) matchesPlace(g *group, b *block, i uint32, now int64) bo
 }
 
 // matchesContent applies the header condition, which needs the loaded message.
-func (f *MessageFilter) matchesContent(d *Delivery) bool {
+func matchesContent(f *MessageFilter, d *Delivery) bool {
 	return f.Header == "" || slices.ContainsFunc(d.Headers, func(h Header) bool {
 		return h.Name == f.Header && (f.Value == "" || h.Value == f.Value)
 	})
 }
 
 // parkedAnswer lists a group's parked messages. The caller loads their payloads.
-func (e *Engine) parkedAnswer(g *group, q *Query, limit int, now int64) (Answer, []uint64, error) {
+func parkedAnswer(gs *groupState, g *group, q *Query, limit int, now int64) (Answer, []uint64, error) {
 	var a Answer
 	var sizes []uint64
-	offs, next, err := e.selected(g, &q.Parked, q.From, limit, now)
+	offs, next, err := gs.selectDeadLetters(g, &q.Parked, q.From, limit, now)
 	if err != nil {
 		return a, nil, err
 	}
 	for _, off := range offs {
 		v, _ := g.view(off, g.find(off), now)
-		d, size, err := e.kept(g, off, &v)
+		d, size, err := unackedDelivery(gs, g, off, &v)
 		if err != nil {
 			return a, nil, err
 		}
 		d.Count = v.count
 		a.Messages = append(a.Messages, d)
-		a.Parked = append(a.Parked, ParkedMessage{ParkedAt: e.wallWhen(v.deadline), Reason: v.why, Error: g.lastError(off, &v)})
+		a.Parked = append(a.Parked, ParkedMessage{ParkedAt: gs.wallWhen(v.deadline), Reason: v.why, Error: g.lastError(off, &v)})
 		sizes = append(sizes, size)
 	}
 	a.Next, a.More = next, next != 0
 	return a, sizes, nil
 }
 
-// kept returns the Delivery of a message in the unacknowledged set, and an estimate of its size.
-func (e *Engine) kept(g *group, off uint64, l *lease) (Delivery, uint64, error) {
-	b, i, err := e.blockAt(g.topic, nil, off)
+// unackedDelivery returns the Delivery of a message in the unacknowledged set, and an estimate of its size.
+func unackedDelivery(gs *groupState, g *group, off uint64, l *lease) (Delivery, uint64, error) {
+	b, i, err := gs.Topics.blockAt(g.topic, nil, off)
 	if err != nil {
 		return Delivery{}, 0, err
 	}
-	d := e.againIn(b, i, g, l)
+	d := gs.redeliveryIn(b, i, g, l)
 	if l.expiry != never {
-		d.ExpiresAt = e.wallAt(l.expiry)
+		d.ExpiresAt = gs.wallAt(l.expiry)
 	}
 	d.Receipt.Epoch, d.LeaseUntil = 0, 0
 	return d, b.sizeOf(i), nil
 }
 
-// storyAnswer returns a message's timeline. The caller loads the payload. An expired message is
+// timelineAnswer returns a message's timeline. The caller loads the payload. An expired message is
 // still found if a group has parked it with a longer retention.
-func (e *Engine) storyAnswer(t *topic, q *Query, now int64) (Answer, error) {
+func timelineAnswer(sh *shardState, t *topic, q *Query, now int64) (Answer, error) {
 	var a Answer
 	id := q.ID.Original()
-	b, i, err := e.byID(t, id)
+	b, i, err := sh.Topics.byID(t, id)
 	var off uint64
 	var copied bool
 	if b == nil && err == nil {
-		off, copied, err = e.copyOf(t, id)
+		off, copied, err = sh.Topics.copyOf(t, id)
 	}
-	if copied = copied && err == nil && t.keeps(off); copied {
-		b, i, err = e.blockAt(t, nil, off)
+	if copied = copied && err == nil && keepsDeadLetter(t, off); copied {
+		b, i, err = sh.Topics.blockAt(t, nil, off)
 	}
 	over := b != nil && (copied || b.expiry(i) <= now) // expired, except in groups that parked it with a longer retention
 	if err != nil {
 		return a, err
 	}
 	if b == nil {
-		d, due, ok, err := e.waitingMessage(t, id, now)
+		d, due, ok, err := sh.Delays.delayedMessage(t, id, now)
 		if err != nil || !ok {
 			return a, cmp.Or[error](err, errs.Of(errs.MessageNotFound))
 		}
 		a.Messages = []Delivery{d}
-		a.Story = &Story{State: StateDelayed, VisibleAt: e.wallAt(due)}
-		for _, name := range sortedKeys(t.groups) {
-			a.Story.Groups = append(a.Story.Groups, GroupStory{Group: name, State: StateDelayed, NextAt: e.wallAt(due)})
+		a.Story = &Story{State: StateDelayed, VisibleAt: sh.wallAt(due)}
+		for _, name := range sortedKeys(groupsOf(t).groups) {
+			a.Story.Groups = append(a.Story.Groups, GroupStory{Group: name, State: StateDelayed, NextAt: sh.wallAt(due)})
 		}
 		return a, nil
 	}
-	a.Messages = []Delivery{e.stored1(t, nil, b, i)}
+	a.Messages = []Delivery{sh.Groups.deliveryAt(t, nil, b, i)}
 	off = b.base + uint64(i)
 	a.Story = &Story{State: StateReady, VisibleAt: b.wall}
 	if copied && b.refs != nil {
 		a.Story.VisibleAt = 0 // the retained copy does not record this time
 	}
 	until := now
-	for _, name := range sortedKeys(t.groups) {
-		g := t.groups[name]
+	for _, name := range sortedKeys(groupsOf(t).groups) {
+		g := groupsOf(t).groups[name]
 		state, l := g.stateOf(off, b.dep(i), now)
 		if over && (!l.kept || l.expiry <= now) {
 			continue // expired in this group
@@ -170,27 +170,27 @@ func (e *Engine) storyAnswer(t *topic, q *Query, now int64) (Answer, error) {
 		until = max(until, l.expiry)
 		s := GroupStory{Group: name, State: state, Count: l.count, Error: g.lastError(off, &l)}
 		if l.count > 0 {
-			s.LeasedAt = e.wallWhen(l.granted)
+			s.LeasedAt = sh.wallWhen(l.granted)
 		}
 		if l.state == leased || l.state == released {
-			s.Consumer, s.By = g.holder(l.consumer), e.past.by(g.inc, off, l.epoch)
+			s.Consumer, s.By = g.holder(l.consumer), sh.Groups.past.by(g.inc, off, l.epoch)
 		}
 		switch state {
 		case StateLeased:
-			s.LeasedUntil = e.wallAt(l.deadline)
-			s.NextAt = e.wallAt(l.due())
+			s.LeasedUntil = sh.wallAt(l.deadline)
+			s.NextAt = sh.wallAt(l.due())
 		case StateWaiting:
-			s.NextAt = e.wallAt(l.due())
+			s.NextAt = sh.wallAt(l.due())
 		case StateParked:
-			s.ParkedAt, s.Reason = e.wallWhen(l.deadline), l.why
+			s.ParkedAt, s.Reason = sh.wallWhen(l.deadline), l.why
 		case StateReady:
 			if held := g.held(b, i); l.count == 0 && held > now {
-				s.NextAt = e.wallAt(held)
+				s.NextAt = sh.wallAt(held)
 			}
 		case StateAcknowledged:
-			if p := e.past.place(g.inc, off); p.group == g.inc && p.off == off && p.until > 0 {
-				s.By = e.past.by(g.inc, off, p.epoch)
-				s.Count, s.Consumer, s.LeasedAt, s.LeasedUntil = p.count, g.holder(p.consumer), e.wallWhen(p.granted), e.wallWhen(p.until)
+			if p := sh.Groups.past.place(g.inc, off); p.group == g.inc && p.off == off && p.until > 0 {
+				s.By = sh.Groups.past.by(g.inc, off, p.epoch)
+				s.Count, s.Consumer, s.LeasedAt, s.LeasedUntil = p.count, g.holder(p.consumer), sh.wallWhen(p.granted), sh.wallWhen(p.until)
 			}
 		case StateAny, StateDelayed:
 		}
@@ -200,13 +200,13 @@ func (e *Engine) storyAnswer(t *topic, q *Query, now int64) (Answer, error) {
 		if len(a.Story.Groups) == 0 {
 			return Answer{}, errs.Of(errs.MessageNotFound)
 		}
-		a.Messages[0].ExpiresAt = e.wallAt(until)
+		a.Messages[0].ExpiresAt = sh.wallAt(until)
 	}
 	return a, nil
 }
 
 // messageAnswer returns what a receive by ID (applyReceiveID) would, without leasing the message.
-func (e *Engine) messageAnswer(t *topic, q *Query, now int64) (a Answer, sizes []uint64, err error) {
+func messageAnswer(sh *shardState, t *topic, q *Query, now int64) (a Answer, sizes []uint64, err error) {
 	refuse := func(code errs.Code, until int64) (Answer, []uint64, error) {
 		a := Answer{Refusal: &Result{Code: code}}
 		if until > 0 {
@@ -215,7 +215,7 @@ func (e *Engine) messageAnswer(t *topic, q *Query, now int64) (a Answer, sizes [
 		return a, nil, nil
 	}
 	if q.ID.Kind == KindDuplicate {
-		live, err := e.lives(t, q.ID.Original(), now)
+		live, err := sh.Delays.messageExists(t, q.ID.Original(), now)
 		if err != nil || !live {
 			return a, nil, cmp.Or[error](err, errs.Of(errs.MessageNotFound))
 		}
@@ -223,21 +223,21 @@ func (e *Engine) messageAnswer(t *topic, q *Query, now int64) (a Answer, sizes [
 		return a, nil, nil
 	}
 	other := func(dep uint64) bool { return q.Deployment != "" && dep != deployment(q.Deployment) }
-	b, i, err := e.byID(t, q.ID)
+	b, i, err := sh.Topics.byID(t, q.ID)
 	if err == nil && (b == nil || b.expiry(i) <= now) {
-		b, i, err = e.expiredRouted(t.groups[q.Group], q.ID, now)
+		b, i, err = sh.Groups.expiredRouted(groupsOf(t).groups[q.Group], q.ID, now)
 	}
 	if err != nil {
 		return a, nil, err
 	}
 	if b == nil {
-		run, due, ok, err := e.waiting(t, q.ID)
+		run, due, ok, err := sh.Delays.findDelayed(t, q.ID)
 		if err != nil || !ok || run.expiry() <= now || other(run.dep) {
 			return a, nil, cmp.Or[error](err, errs.Of(errs.MessageNotFound))
 		}
 		return refuse(errs.NotYetVisible, due)
 	}
-	off, g := b.base+uint64(i), t.groups[q.Group]
+	off, g := b.base+uint64(i), groupsOf(t).groups[q.Group]
 	state, l := StateReady, lease{}
 	if g != nil {
 		state, l = g.stateOf(off, b.dep(i), now)
@@ -261,10 +261,10 @@ func (e *Engine) messageAnswer(t *topic, q *Query, now int64) (a Answer, sizes [
 	case g != nil && l.count == 0 && g.held(b, i) > now:
 		return refuse(errs.NotYetVisible, g.held(b, i))
 	}
-	d := e.stored1(t, g, b, i)
-	d.Count, d.Handoffs, d.LeaseUntil = count, l.handoffs, e.stamp.Wall
+	d := sh.Groups.deliveryAt(t, g, b, i)
+	d.Count, d.Handoffs, d.LeaseUntil = count, l.handoffs, sh.stamp.Wall
 	if l.kept && l.expiry != never {
-		d.ExpiresAt = e.wallAt(l.expiry)
+		d.ExpiresAt = sh.wallAt(l.expiry)
 	}
 	a.Messages = []Delivery{d}
 	return a, nil, nil
@@ -272,24 +272,24 @@ func (e *Engine) messageAnswer(t *topic, q *Query, now int64) (a Answer, sizes [
 
 // verifyAnswer reads a message from this node's disk and returns its size and checksum. A large
 // message is read one part at a time.
-func (e *Engine) verifyAnswer(q *Query) (Answer, error) {
+func verifyAnswer(sh *shardState, q *Query) (Answer, error) {
 	story := *q
 	story.Kind = QueryStory
-	a, _, err := e.query(&story)
+	a, _, err := runQuery(sh, &story)
 	if err != nil {
 		return Answer{}, err
 	}
 	d := &a.Messages[0]
-	d.disk = true
+	sourceOf(d).disk = true
 	s := &Story{State: a.Story.State}
-	if err = e.loadStored(a.Messages); err == nil {
+	if err = sh.Topics.loadStored(a.Messages); err == nil {
 		s.Bytes, s.CRC = int64(len(d.Body)), crc32.Checksum(d.Body, castagnoli)
 		if d.Large != nil {
-			s.Bytes, s.CRC, err = e.sumParts(d.Large)
+			s.Bytes, s.CRC, err = sh.Uploads.sumParts(d.Large)
 		}
 	}
 	if c, damaged := errors.AsType[*CorruptError](err); damaged {
-		e.o.Logger.Error("a message is damaged", "topic", q.Topic, "error", err)
+		sh.o.Logger.Error("a message is damaged", "topic", q.Topic, "error", err)
 		err = errs.New(errs.Internal, "damaged on this node's disk: %s; %s", c.Detail, c.Remedy)
 	}
 	if err != nil {
@@ -299,9 +299,9 @@ func (e *Engine) verifyAnswer(q *Query) (Answer, error) {
 }
 
 // sumParts reads the parts of a large message from the disk and returns their size and checksum.
-func (e *Engine) sumParts(l *Large) (bytes int64, crc uint32, err error) {
+func (us *uploadState) sumParts(l *Large) (bytes int64, crc uint32, err error) {
 	for n := range l.Parts {
-		data, err := e.readPart(l.Topic, l.Upload, n, true)
+		data, err := us.readPart(l.Topic, l.Upload, n, true)
 		if err != nil {
 			return 0, 0, err
 		}
@@ -325,12 +325,12 @@ func (g *group) holder(consumer uint32) string {
 	return ""
 }
 
-// finish shapes an answer for its query kind once the payloads are loaded, and drops messages that
+// finishAnswer shapes an answer for its query kind once the payloads are loaded, and drops messages that
 // were deleted meanwhile.
-func (a *Answer) finish(q *Query) {
+func finishAnswer(a *Answer, q *Query) {
 	switch {
 	case a.Keys != nil:
-		a.finishKeys()
+		finishKeys(a)
 	case a.Parked != nil:
 		n := 0
 		for i := range a.Messages { // a.Parked is longer if the answer was truncated
@@ -351,27 +351,27 @@ func (a *Answer) finish(q *Query) {
 		}
 		a.Messages = nil
 	default:
-		a.Messages = slices.DeleteFunc(a.Messages, func(d Delivery) bool { return d.Gone || !q.Filter.matchesContent(&d) })
+		a.Messages = slices.DeleteFunc(a.Messages, func(d Delivery) bool { return d.Gone || !matchesContent(&q.Filter, &d) })
 	}
 }
 
-// expiring estimates how many of a group's undelivered messages will expire before it reaches them.
+// countExpiring estimates how many of a group's undelivered messages will expire before it reaches them.
 // rate is in messages per 1000 seconds. A message is reached once those before it have been
 // consumed at that rate and the group's settings no longer delay it. A paused or idle group reaches
 // none. The scan is bounded, and the result is extrapolated to the rest of the topic.
-func (e *Engine) expiring(g *group, deployed string, rate uint64, now int64) (uint64, error) {
+func countExpiring(gs *groupState, g *group, deployed string, rate uint64, now int64) (uint64, error) {
 	t, dep := g.topic, deployment(g.named(deployed))
 	next := func(off uint64) (b *block, i uint32, err error) {
 		if dep != 0 {
-			b, i, _, err = e.unreadOf(g, dep, off, now)
+			b, i, _, err = gs.unreadOf(g, dep, off, now)
 			return b, i, err
 		}
 		if off < g.next && g.behind > 0 {
-			if b, i, err = e.behindFrom(g, off, now); b != nil || err != nil {
+			if b, i, err = firstSkipped(gs, g, off, now); b != nil || err != nil {
 				return b, i, err
 			}
 		}
-		return e.fresh(g, max(off, g.next), now, false)
+		return firstUndelivered(gs.Topics, g, max(off, g.next), now, false)
 	}
 	none := g.paused() || rate == DrainNone
 	var count, rank, first, off uint64
@@ -409,18 +409,18 @@ func (g *group) gives(dep uint64, b *block, i uint32) bool {
 	return g.reaches(b, i)
 }
 
-// waitingMessage returns a delayed message that is not yet due.
-func (e *Engine) waitingMessage(t *topic, id MessageID, now int64) (d Delivery, due int64, ok bool, err error) {
-	run, due, ok, err := e.waiting(t, id)
+// delayedMessage returns a delayed message that is not yet due.
+func (dq *delayState) delayedMessage(t *topic, id MessageID, now int64) (d Delivery, due int64, ok bool, err error) {
+	run, due, ok, err := dq.findDelayed(t, id)
 	if err != nil || !ok || run.expiry() <= now {
 		return d, 0, false, err
 	}
-	return e.waitingDelivery(t, &run), due, true, nil
+	return dq.delayedDelivery(t, &run), due, true, nil
 }
 
-func (e *Engine) waitingDelivery(t *topic, run *refRun) Delivery {
-	d := Delivery{ID: MessageID{Shard: e.o.Shard, Index: run.index, Pos: run.pos, Kind: KindDelayed}, PublishedAt: run.wall,
-		Receipt: Receipt{Shard: e.o.Shard, Topic: t.inc}}
+func (dq *delayState) delayedDelivery(t *topic, run *refRun) Delivery {
+	d := Delivery{ID: MessageID{Shard: dq.o.Shard, Index: run.index, Pos: run.pos, Kind: KindDelayed}, PublishedAt: run.wall,
+		Receipt: Receipt{Shard: dq.o.Shard, Topic: t.inc}}
 	if run.retention != 0 {
 		d.ExpiresAt = run.wall + int64(run.retention)*1000
 	}
@@ -430,8 +430,8 @@ func (e *Engine) waitingDelivery(t *topic, run *refRun) Delivery {
 // delayedAnswer lists a topic's delayed messages in order of due time. The due index is shared by
 // all topics and the scan of it is bounded, so a truncated page may be empty. It still has a
 // cursor.
-func (e *Engine) delayedAnswer(t *topic, q *Query, limit int, now int64) (a Answer, err error) {
-	defer e.damaged(&err)
+func (dq *delayState) delayedAnswer(t *topic, q *Query, limit int, now int64) (a Answer, err error) {
+	defer dq.recoverCorruption(&err)
 	var after movedItem
 	if q.After != "" {
 		if _, err := fmt.Sscanf(q.After, "%d.%d.%d", &after.due, &after.key.index, &after.key.pos); err != nil {
@@ -440,7 +440,7 @@ func (e *Engine) delayedAnswer(t *topic, q *Query, limit int, now int64) (a Answ
 	}
 	after.key.topic = t.inc
 	var moved []movedItem
-	for k, c := range e.changes.of[t.inc] {
+	for k, c := range dq.changes.of[t.inc] {
 		if m := (movedItem{c.due, k}); c.due != never && after.before(m) && !t.purgedDelayed(k.index, k.pos) {
 			moved = append(moved, m)
 		}
@@ -465,8 +465,8 @@ func (e *Engine) delayedAnswer(t *topic, q *Query, limit int, now int64) (a Answ
 			}
 			bytes += size
 			run.pos, run.count = m.key.pos, 1
-			d := e.waitingDelivery(t, &run)
-			d.LeaseUntil = e.wallAt(m.due) // the due time
+			d := dq.delayedDelivery(t, &run)
+			d.LeaseUntil = dq.wallAt(m.due) // the due time
 			a.Messages = append(a.Messages, d)
 		}
 		last = m
@@ -475,21 +475,21 @@ func (e *Engine) delayedAnswer(t *topic, q *Query, limit int, now int64) (a Answ
 	// addMoved calls add for the rescheduled messages that sort before m.
 	addMoved := func(m movedItem) bool {
 		for len(moved) > 0 && moved[0].before(m) {
-			if !add(moved[0], e.changes.find(moved[0].key).run) {
+			if !add(moved[0], dq.changes.find(moved[0].key).run) {
 				return false
 			}
 			moved = moved[1:]
 		}
 		return true
 	}
-	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: append(e.keys.key(rowDue, uint64(e.matured.due), e.matured.topic, e.matured.index), 0),
-		UpperBound: keyspaceEnd(e.keys, rowDue)})
+	it, err := dq.db.NewIter(&pebble.IterOptions{LowerBound: append(dq.key(rowDue, uint64(dq.matured.due), dq.matured.topic, dq.matured.index), 0),
+		UpperBound: dq.keyEnd(rowDue)})
 	if err != nil {
 		return a, fmt.Errorf("engine: reading due messages: %w", err)
 	}
 	defer func() { _ = it.Close() }()
 	looks := browseLooks
-	for valid := it.SeekGE(e.keys.key(rowDue, uint64(after.due), t.inc, after.key.index)); valid; {
+	for valid := it.SeekGE(dq.key(rowDue, uint64(after.due), t.inc, after.key.index)); valid; {
 		at := dueOf(it.Key())
 		if at.topic != t.inc {
 			if at.topic > t.inc {
@@ -501,10 +501,10 @@ func (e *Engine) delayedAnswer(t *topic, q *Query, limit int, now int64) (a Answ
 				}
 				return cut()
 			}
-			valid = it.SeekGE(e.keys.key(rowDue, uint64(at.due), t.inc))
+			valid = it.SeekGE(dq.key(rowDue, uint64(at.due), t.inc))
 			continue
 		}
-		if at.index > e.index {
+		if at.index > dq.index {
 			valid = it.Next()
 			continue
 		}
@@ -512,7 +512,7 @@ func (e *Engine) delayedAnswer(t *topic, q *Query, limit int, now int64) (a Answ
 		if err != nil {
 			return a, fmt.Errorf("engine: reading due messages: %w", err)
 		}
-		runs, err := e.runsOf(rowDue, t.inc, at.index, v)
+		runs, err := dq.runsOf(rowDue, t.inc, at.index, v)
 		if err != nil {
 			return a, err
 		}
@@ -528,7 +528,7 @@ func (e *Engine) delayedAnswer(t *topic, q *Query, limit int, now int64) (a Answ
 		for _, run := range runs {
 			for k := range run.count {
 				m := movedItem{at.due, delayKey{t.inc, at.index, run.pos + k}}
-				if !after.before(m) || e.changes.find(m.key) != nil || t.purgedDelayed(at.index, m.key.pos) {
+				if !after.before(m) || dq.changes.find(m.key) != nil || t.purgedDelayed(at.index, m.key.pos) {
 					continue
 				}
 				if looks--; looks < 0 || !addMoved(m) || !add(m, run) {
@@ -547,14 +547,14 @@ func (e *Engine) delayedAnswer(t *topic, q *Query, limit int, now int64) (a Answ
 	return a, nil
 }
 
-// delayedOf counts a topic's delayed messages for one deployment, starting at Raft index from. The
+// countDelayed counts a topic's delayed messages for one deployment, starting at Raft index from. The
 // scan is bounded: next is the index to continue at, or 0 at the end.
-func (e *Engine) delayedOf(t *topic, dep, from uint64, now int64) (count, next uint64, err error) {
-	defer e.damaged(&err)
+func (dq *delayState) countDelayed(t *topic, dep, from uint64, now int64) (count, next uint64, err error) {
+	defer dq.recoverCorruption(&err)
 	if t.delayed == 0 {
 		return 0, 0, nil
 	}
-	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: e.keys.key(rowStagedIndex, t.inc, from), UpperBound: e.keys.key(rowStagedIndex, t.inc, e.index+1)})
+	it, err := dq.db.NewIter(&pebble.IterOptions{LowerBound: dq.key(rowStagedIndex, t.inc, from), UpperBound: dq.key(rowStagedIndex, t.inc, dq.index+1)})
 	if err != nil {
 		return 0, 0, fmt.Errorf("engine: reading staged messages: %w", err)
 	}
@@ -569,7 +569,7 @@ func (e *Engine) delayedOf(t *topic, dep, from uint64, now int64) (count, next u
 		if err != nil {
 			return 0, 0, fmt.Errorf("engine: reading staged messages: %w", err)
 		}
-		runs, err := e.runsOf(rowStagedIndex, t.inc, index, v)
+		runs, err := dq.runsOf(rowStagedIndex, t.inc, index, v)
 		if err != nil {
 			return 0, 0, err
 		}
@@ -579,9 +579,9 @@ func (e *Engine) delayedOf(t *topic, dep, from uint64, now int64) (count, next u
 			if run.dep != dep || run.expiry() <= now {
 				continue
 			}
-			waits := e.matured.before(dueKey{run.due, t.inc, index})
+			waits := dq.matured.before(dueKey{run.due, t.inc, index})
 			for pos := run.pos; pos < run.pos+run.count; pos++ {
-				c := e.changes.find(delayKey{t.inc, index, pos})
+				c := dq.changes.find(delayKey{t.inc, index, pos})
 				if !t.purgedDelayed(index, pos) && (c == nil && waits || c != nil && c.due != never) {
 					count++
 				}

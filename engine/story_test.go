@@ -13,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -20,7 +21,7 @@ import (
 func overwrite(t *testing.T, l *testLog, what []byte) bool {
 	t.Helper()
 	for n := range packFiles(t, l) {
-		f, err := l.o.FS.OpenReadWrite(l.e.packs.Path(n), vfs.WriteCategoryUnspecified)
+		f, err := l.o.FS.OpenReadWrite(l.e.shard.packs.Path(n), vfs.WriteCategoryUnspecified)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -75,8 +76,8 @@ func TestVerifyReadsTheDisk(t *testing.T) {
 			t.Errorf("%s: %+v, %v", name, s, err)
 		}
 	}
-	key := l.e.keys.key(rowPart, l.e.topics["t"].inc, upload, 1)
-	if err := l.e.db.Delete(key, pebble.NoSync); err != nil {
+	key := l.e.shard.key(rowPart, l.e.shard.Topics.topics["t"].inc, upload, 1)
+	if err := l.e.shard.db.Delete(key, pebble.NoSync); err != nil {
 		t.Fatal(err)
 	}
 	if s, err := verify("large"); err == nil || !strings.Contains(err.Error(), "part 2 of 4 is missing") {
@@ -95,7 +96,7 @@ func TestVerifyReadsTheDisk(t *testing.T) {
 func TestDelayedPages(t *testing.T) {
 	l := openTest(t, Options{FS: vfs.NewMem()})
 	defer l.close()
-	l.apply(&Init{ClusterID: "c", Secret: []byte("s"), Level: levelMax})
+	l.apply(&Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Max})
 	for range 10 {
 		p := &Publish{Topic: "t"}
 		for range 10 {

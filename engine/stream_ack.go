@@ -4,10 +4,11 @@ import (
 	"math"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 )
 
-func (e *Engine) applyStreamAck(c *StreamAck, res *Result) error {
-	g, code := e.groupFolded(c.Key, c.Group)
+func applyStreamAck(sh *shardState, c *StreamAck, res *Result) error {
+	g, code := groupForUpdate(sh, c.Key, c.Group)
 	if code == errs.WrongType {
 		res.Code = code
 		return nil
@@ -19,15 +20,15 @@ func (e *Engine) applyStreamAck(c *StreamAck, res *Result) error {
 	for i, id := range c.IDs {
 		status := StatusNotFound
 		if g != nil {
-			if off, l := g.findID(id, e.stamp.Cluster); l != nil {
+			if off, l := g.findID(id, sh.stamp.Cluster); l != nil {
 				g.drop(off, l)
-				e.noteDone(g, off)
+				sh.Groups.noteAcknowledged(g, off)
 				g.acked++
 				g.dirty = true
 				res.Count++
 				status = StatusDeleted
 				if c.Delete {
-					deleted, err := e.deleteEntry(g.topic, id, c.Refs)
+					deleted, err := deleteEntry(sh.Groups, g.topic, id, c.Refs)
 					if err != nil {
 						return err
 					}
@@ -41,31 +42,31 @@ func (e *Engine) applyStreamAck(c *StreamAck, res *Result) error {
 			res.Stream.Statuses[i] = status
 		}
 	}
-	e.dirtRough.Add(24 * res.Count)
+	sh.dirtRough.Add(24 * res.Count)
 	if g != nil && g.parked {
-		e.look(g)
+		sh.Groups.recheckWaiters(g)
 	}
 	return nil
 }
 
-func (e *Engine) applyStreamNack(c *StreamNack, res *Result) error {
-	g, code := e.groupFolded(c.Key, c.Group)
+func applyStreamNack(sh *shardState, c *StreamNack, res *Result) error {
+	g, code := groupForUpdate(sh, c.Key, c.Group)
 	if g == nil {
 		res.Code = code
 		return nil
 	}
-	t, now, at := g.topic, e.stamp.Cluster, e.commandTime().Cluster
+	t, now, at := g.topic, sh.stamp.Cluster, sh.commandTime().Cluster
 	for _, id := range c.IDs {
 		off, l := g.findID(id, now)
 		if l == nil {
 			if !c.Force {
 				continue
 			}
-			b, i, err := e.entryAt(t, id, now)
+			b, i, err := sh.Topics.entryAt(t, id, now)
 			if err != nil {
 				return err
 			}
-			if b == nil || !e.roomByID(g) {
+			if b == nil || !sh.Groups.hasRoomByID(g) {
 				continue
 			}
 			off = b.base + uint64(i)
@@ -95,20 +96,20 @@ func (e *Engine) applyStreamNack(c *StreamNack, res *Result) error {
 			g.exhaust(off, l, now, why)
 			continue
 		}
-		e.giveBack(g, off, l, count)
+		releasePending(sh.storeState, g, off, l, count)
 	}
-	e.dirtRough.Add(48 * res.Count)
+	sh.dirtRough.Add(48 * res.Count)
 	if g.parked {
-		e.look(g)
+		sh.Groups.recheckWaiters(g)
 	}
 	return nil
 }
 
-// giveBack releases a pending entry: it loses its owner and is due at once. The maximum count marks
+// releasePending releases a pending entry: it loses its owner and is due at once. The maximum count marks
 // a poison message, which is never redelivered automatically. It can be claimed at once, because
 // its delivery time is set to the Unix epoch, as on Valkey.
-func (e *Engine) giveBack(g *group, off uint64, l *lease, count uint32) {
-	at := e.commandTime()
+func releasePending(st *storeState, g *group, off uint64, l *lease, count uint32) {
+	at := st.commandTime()
 	if l.running() {
 		g.countInflight(-1)
 	}
@@ -117,7 +118,7 @@ func (e *Engine) giveBack(g *group, off uint64, l *lease, count uint32) {
 	l.epoch = g.epoch
 	l.count = count
 	l.state, l.flags, l.deadline, l.routed = released, 0, at.Cluster, false
-	if count == math.MaxUint32 && e.level >= levelTwo {
+	if count == math.MaxUint32 && st.level >= feature.Level2 {
 		l.granted, l.deadline = at.Cluster-at.Wall, never
 	}
 	g.touch(off)

@@ -6,10 +6,10 @@ import (
 
 // applyStreamAdd applies one or more XADDs to one key. The records are at the end of the command
 // and are stored unchanged.
-func (e *Engine) applyStreamAdd(in *reader, end uint32, res *Result) error {
+func applyStreamAdd(sh *shardState, in *reader, end uint32, res *Result) error {
 	var v addView
 	v.parse(in)
-	e.beginPublish()
+	sh.Publisher.beginPublish()
 	var rec record
 	for n := 0; n == 0 || len(in.Rest) > 0; n++ {
 		start := end - uint32(len(in.Rest))
@@ -17,7 +17,7 @@ func (e *Engine) applyStreamAdd(in *reader, end uint32, res *Result) error {
 		if in.Failed {
 			break
 		}
-		if code := e.noteRecord(&rec, start, end-uint32(len(in.Rest))-start); res.Code == errs.OK {
+		if code := sh.Publisher.addRecord(&rec, start, end-uint32(len(in.Rest))-start); res.Code == errs.OK {
 			res.Code = code
 		}
 	}
@@ -29,18 +29,18 @@ func (e *Engine) applyStreamAdd(in *reader, end uint32, res *Result) error {
 	case v.flags&(recordDeployment|recordDefault) != 0 || v.by != AddAuto && v.flags&(recordKey|recordDelay) != 0:
 		res.Code = errs.BadRequest
 	case v.flags&recordLarge != 0:
-		return e.applyLargeAdd(&v, &rec, res)
+		return applyLargeAdd(sh, &v, &rec, res)
 	}
 	if res.Code != errs.OK {
 		return nil
 	}
-	return e.add(&v, res)
+	return add(sh, &v, res)
 }
 
 // applyLargeAdd adds an entry whose fields were uploaded in parts, and ends the upload.
-func (e *Engine) applyLargeAdd(v *addView, rec *record, res *Result) error {
+func applyLargeAdd(sh *shardState, v *addView, rec *record, res *Result) error {
 	l := rec.large(0)
-	u := e.uploads[l.Upload]
+	u := sh.Uploads.uploads[l.Upload]
 	switch {
 	case u == nil || u.topic != 0:
 		res.Code = errs.UploadNotFound
@@ -50,20 +50,20 @@ func (e *Engine) applyLargeAdd(v *addView, rec *record, res *Result) error {
 		return nil
 	}
 	if res.Code == errs.OK {
-		if err := e.add(v, res); err != nil {
+		if err := add(sh, v, res); err != nil {
 			return err
 		}
 	}
-	e.endLarge(u, e.topics[string(v.key)], res)
+	sh.Uploads.endLarge(u, sh.Topics.topics[string(v.key)], sh.Publisher.heads[0].retention, res)
 	return nil
 }
 
-// add appends the entries that noteRecord has collected.
-func (e *Engine) add(v *addView, res *Result) error {
-	t := e.topics[string(v.key)]
+// add appends the entries that addRecord has collected.
+func add(sh *shardState, v *addView, res *Result) error {
+	t := sh.Topics.topics[string(v.key)]
 	if t == nil {
 		switch {
-		case e.holdsValue(string(v.key), e.stamp.Cluster):
+		case sh.Keyspace.holdsValue(string(v.key), sh.stamp.Cluster):
 			res.Code = errs.WrongType
 		case v.noCreate:
 			res.Code = errs.TopicNotFound
@@ -82,20 +82,20 @@ func (e *Engine) add(v *addView, res *Result) error {
 		return nil
 	}
 	if t == nil {
-		if t, code = e.topicNamed(v.key); code != errs.OK {
+		if t, code = sh.ensureTopic(v.key); code != errs.OK {
 			res.Code = code
 			return nil
 		}
 	}
-	publish := e.publishAt
-	if len(e.heads) > 1 && t.settings != (TopicSettings{}) {
-		publish = e.publishEach
+	publish := sh.Publisher.publishAt
+	if len(sh.Publisher.heads) > 1 && t.settings != (TopicSettings{}) {
+		publish = sh.Publisher.publishEach
 	}
 	if err := publish(t, id, res); err != nil || res.Code != errs.OK {
 		return err
 	}
 	if p := &res.Published; len(p.Kinds) == 1 && p.Kinds[0] == KindDuplicate {
-		b, i, err := e.byID(t, p.Originals[0])
+		b, i, err := sh.Topics.byID(t, p.Originals[0])
 		if err == nil && b != nil {
 			p.Stream = b.streamOf(i)
 		}
@@ -104,7 +104,7 @@ func (e *Engine) add(v *addView, res *Result) error {
 	if v.trim.By == TrimNone {
 		return nil
 	}
-	_, err := e.trim(t, &v.trim)
+	_, err := trim(sh.Groups, t, &v.trim)
 	return err
 }
 
@@ -120,33 +120,33 @@ func addID(by AddID, id, last StreamID) (StreamID, errs.Code) {
 	case by == AddAutoSeq:
 		id.Seq = 0
 	}
-	if !last.less(id) {
+	if !less(last, id) {
 		return id, errs.StreamIDTooLow
 	}
 	return id, errs.OK
 }
 
-func (e *Engine) applyStreamSetID(c *StreamSetID, res *Result) error {
-	t, code := e.stream(c.Key)
+func applyStreamSetID(sh *shardState, c *StreamSetID, res *Result) error {
+	t, code := sh.Keyspace.findStream(c.Key)
 	if t == nil {
 		res.Code = code
 		return nil
 	}
-	now := e.stamp.Cluster
-	length, err := e.length(t, now)
+	now := sh.stamp.Cluster
+	length, err := sh.Topics.length(t, now)
 	if err != nil {
 		return err
 	}
-	if c.ID.less(t.maxDeleted) {
+	if less(c.ID, t.maxDeleted) {
 		res.Code = errs.StreamIDDeleted
 		return nil
 	}
 	if length > 0 {
-		b, i, err := e.lastLive(t, nil, t.next, now)
+		b, i, err := sh.Topics.lastLive(t, nil, t.next, now)
 		if err != nil {
 			return err
 		}
-		if b != nil && c.ID.less(b.streamOf(i)) {
+		if b != nil && less(c.ID, b.streamOf(i)) {
 			res.Code = errs.StreamIDTooLow
 			return nil
 		}
@@ -155,11 +155,11 @@ func (e *Engine) applyStreamSetID(c *StreamSetID, res *Result) error {
 			return nil
 		}
 	}
-	if !c.ID.leaves(e.idsFor(t, 0)) {
+	if !idsLeft(c.ID, sh.Publisher.idsNeeded(t, 0)) {
 		res.Code = errs.StreamExhausted
 		return nil
 	}
-	if c.ID.less(t.last) {
+	if less(c.ID, t.last) {
 		// The entries above the new last ID were trimmed or have expired.
 		t.rewound = true
 	}
@@ -170,6 +170,6 @@ func (e *Engine) applyStreamSetID(c *StreamSetID, res *Result) error {
 	if c.MaxDeleted != (StreamID{}) {
 		t.maxDeleted = c.MaxDeleted
 	}
-	e.changedKey(t, nil)
+	sh.Topics.markChanged(t)
 	return nil
 }

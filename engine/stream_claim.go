@@ -4,29 +4,30 @@ import (
 	"math"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 )
 
 // claim assigns a pending entry to consumer k. An entry that has reached the group's delivery limit
 // is parked instead, except with JUSTID (not a delivery) or RETRYCOUNT (which sets the count).
-func (e *Engine) claim(g *group, k *consumer, off uint64, l *lease, minIdle, granted int64, retry int64, justID bool, room *answerRoom, out *[]StreamEntry) error {
-	now, at := e.stamp.Cluster, e.commandTime().Cluster
-	if !e.claimable(l, minIdle, at) {
+func claim(gs *groupState, g *group, k *consumer, off uint64, l *lease, minIdle, granted int64, retry int64, justID bool, room *answerRoom, out *[]StreamEntry) error {
+	now, at := gs.stamp.Cluster, gs.commandTime().Cluster
+	if !gs.claimable(l, minIdle, at) {
 		return nil
 	}
 	if !justID && retry < 0 && g.exhausted(l) {
 		g.exhaust(off, l, now, ParkMaxDeliveries)
 		g.dirty = true
-		e.dirtRough.Add(48)
+		gs.dirtRough.Add(48)
 		return nil
 	}
 	s, size := StreamEntry{ID: l.stream}, uint64(0)
 	if !justID {
-		b, i, err := e.blockAt(g.topic, nil, off)
+		b, i, err := gs.Topics.blockAt(g.topic, nil, off)
 		if err != nil {
 			return err
 		}
 		size = l.sizeIn(b, i)
-		s = e.streamEntry(b, i)
+		s = gs.Topics.streamEntry(b, i)
 	}
 	room.entry(size, true)
 	count := l.count
@@ -37,29 +38,29 @@ func (e *Engine) claim(g *group, k *consumer, off uint64, l *lease, minIdle, gra
 		count = min(count, math.MaxUint32-1) + 1
 	}
 	g.take(off, l, k, granted, g.pendingDeadline(at), count)
-	k.gotSome(g, e.stamp.Wall)
+	k.gotSome(g, gs.stamp.Wall)
 	*out = append(*out, s)
-	e.dirtRough.Add(48)
+	gs.dirtRough.Add(48)
 	return nil
 }
 
-func (e *Engine) applyStreamClaim(c *StreamClaim, res *Result) error {
-	g, code := e.groupFolded(c.Key, c.Group)
+func applyStreamClaim(sh *shardState, c *StreamClaim, res *Result) error {
+	g, code := groupForUpdate(sh, c.Key, c.Group)
 	if g == nil {
 		res.Code = code
 		return nil
 	}
-	room, usedUp := e.answerRoom()
+	room, usedUp := sh.replyBudget()
 	if usedUp {
 		res.Code = errs.ReplyTooLarge
 		return nil
 	}
-	k, code := e.consumerFor(g, c.Consumer)
+	k, code := consumerFor(sh.Groups, g, c.Consumer)
 	if code != errs.OK {
 		res.Code = code
 		return nil
 	}
-	t, now, at := g.topic, e.stamp.Cluster, e.commandTime()
+	t, now, at := g.topic, sh.stamp.Cluster, sh.commandTime()
 	granted := at.Cluster
 	if c.Idle >= 0 {
 		granted = at.Cluster - c.Idle
@@ -70,8 +71,8 @@ func (e *Engine) applyStreamClaim(c *StreamClaim, res *Result) error {
 	if granted > at.Cluster || granted < at.Cluster-at.Wall {
 		granted = at.Cluster // the time was in the future or before the Unix epoch
 	}
-	if g.pos.less(c.LastID) {
-		if err := e.setPosition(g, c.LastID, false); err != nil {
+	if less(g.pos, c.LastID) {
+		if err := sh.Groups.setPosition(g, c.LastID, false); err != nil {
 			return err
 		}
 	}
@@ -82,7 +83,7 @@ func (e *Engine) applyStreamClaim(c *StreamClaim, res *Result) error {
 			g.dropRemoved(off, l)
 			off, l = g.findID(id, now)
 		}
-		b, i, err := e.entryAt(t, id, now)
+		b, i, err := sh.Topics.entryAt(t, id, now)
 		if err != nil {
 			return err
 		}
@@ -98,7 +99,7 @@ func (e *Engine) applyStreamClaim(c *StreamClaim, res *Result) error {
 		}
 		minIdle, retry := c.MinIdle, c.RetryCount
 		switch {
-		case l == nil && (b == nil || !c.Force || !e.roomByID(g)):
+		case l == nil && (b == nil || !c.Force || !sh.Groups.hasRoomByID(g)):
 			continue
 		case l == nil:
 			off = b.base + uint64(i)
@@ -108,16 +109,16 @@ func (e *Engine) applyStreamClaim(c *StreamClaim, res *Result) error {
 			l = g.put(off, b.dep(i), id, b.expiry(i))
 			g.take(off, l, k, at.Cluster, never, 1)
 			minIdle = 0 // the entry was not pending, so it has no idle time
-			if e.level >= levelTwo && retry < 0 && !c.JustID {
+			if sh.level >= feature.Level2 && retry < 0 && !c.JustID {
 				retry = 2 // Valkey's count; passing it also skips claim's delivery limit
 			}
 		}
-		if err := e.claim(g, k, off, l, minIdle, granted, retry, c.JustID, room, &res.Stream.Entries); err != nil {
+		if err := claim(sh.Groups, g, k, off, l, minIdle, granted, retry, c.JustID, room, &res.Stream.Entries); err != nil {
 			return err
 		}
 	}
 	if g.parked {
-		e.look(g)
+		sh.Groups.recheckWaiters(g)
 	}
 	return nil
 }
@@ -129,39 +130,39 @@ const (
 	autoClaimMost = 100_000
 )
 
-// bounds returns the maximum number of entries to claim or drop, and the maximum to examine.
-func (c *StreamAutoClaim) bounds() (count, scan uint64) {
+// autoClaimBounds returns the maximum number of entries to claim or drop, and the maximum to examine.
+func autoClaimBounds(c *StreamAutoClaim) (count, scan uint64) {
 	count = min(max(c.Count, 1), autoClaimMost)
 	return count, count * autoClaimScan
 }
 
 // claimable reports whether XCLAIM or XAUTOCLAIM may take a pending entry, given minIdle. A
 // released entry has no owner and always counts as idle long enough.
-func (e *Engine) claimable(l *lease, minIdle, now int64) bool {
-	if e.level >= levelTwo && l.givenBack(now) {
+func (gs *groupState) claimable(l *lease, minIdle, now int64) bool {
+	if gs.level >= feature.Level2 && l.givenBack(now) {
 		return true
 	}
 	return !l.heldByHTTP(now) && l.idleAt(now) >= minIdle
 }
 
-func (e *Engine) applyStreamAutoClaim(c *StreamAutoClaim, res *Result) error {
-	g, code := e.groupFolded(c.Key, c.Group)
+func applyStreamAutoClaim(sh *shardState, c *StreamAutoClaim, res *Result) error {
+	g, code := groupForUpdate(sh, c.Key, c.Group)
 	if g == nil {
 		res.Code = code
 		return nil
 	}
-	room, usedUp := e.answerRoom()
+	room, usedUp := sh.replyBudget()
 	if usedUp {
 		res.Code = errs.ReplyTooLarge
 		return nil
 	}
-	k, code := e.consumerFor(g, c.Consumer)
+	k, code := consumerFor(sh.Groups, g, c.Consumer)
 	if code != errs.OK {
 		res.Code = code
 		return nil
 	}
-	t, now, at := g.topic, e.stamp.Cluster, e.commandTime().Cluster
-	count, scan := c.bounds()
+	t, now, at := g.topic, sh.stamp.Cluster, sh.commandTime().Cluster
+	count, scan := autoClaimBounds(c)
 	out := &StreamResult{}
 	res.Stream = out
 	type item struct {
@@ -180,7 +181,7 @@ func (e *Engine) applyStreamAutoClaim(c *StreamAutoClaim, res *Result) error {
 		case t.removed(off):
 			gone = append(gone, item{off, l.stream})
 			count--
-		case e.claimable(l, c.MinIdle, at):
+		case sh.Groups.claimable(l, c.MinIdle, at):
 			claims = append(claims, item{off, l.stream})
 			count--
 		}
@@ -194,7 +195,7 @@ func (e *Engine) applyStreamAutoClaim(c *StreamAutoClaim, res *Result) error {
 	for _, it := range claims {
 		l, size := g.find(it.off), uint64(0)
 		if room.shared && !c.JustID {
-			b, i, err := e.blockAt(t, nil, it.off)
+			b, i, err := sh.Topics.blockAt(t, nil, it.off)
 			if err != nil {
 				return err
 			}
@@ -204,12 +205,12 @@ func (e *Engine) applyStreamAutoClaim(c *StreamAutoClaim, res *Result) error {
 			out.Next = it.id
 			break
 		}
-		if err := e.claim(g, k, it.off, l, c.MinIdle, at, -1, c.JustID, room, &out.Entries); err != nil {
+		if err := claim(sh.Groups, g, k, it.off, l, c.MinIdle, at, -1, c.JustID, room, &out.Entries); err != nil {
 			return err
 		}
 	}
 	if g.parked {
-		e.look(g)
+		sh.Groups.recheckWaiters(g)
 	}
 	return nil
 }

@@ -105,7 +105,7 @@ func decodeFields(body []byte) [][]byte {
 func appendStreamIDs(b []byte, ids []StreamID) []byte {
 	b = binary.AppendUvarint(b, uint64(len(ids)))
 	for _, id := range ids {
-		b = id.append(b)
+		b = appendStreamID(b, id)
 	}
 	return b
 }
@@ -136,7 +136,7 @@ func (t *Trim) append(b []byte) []byte {
 	}
 	b = append(b, byte(t.Refs))
 	b = binary.AppendUvarint(b, t.MaxLen)
-	b = t.MinID.append(b)
+	b = appendStreamID(b, t.MinID)
 	return binary.AppendUvarint(b, t.Limit)
 }
 
@@ -166,7 +166,7 @@ func (c *StreamAdd) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdStreamAdd), commandVersion)
 	b = codec.AppendBytes(b, c.Key)
 	b = append(b, byte(c.By)|bit(c.NoCreate, 4))
-	b = c.ID.append(b)
+	b = appendStreamID(b, c.ID)
 	b = c.Trim.append(b)
 	m := NewMessage{Retention: c.Retention, Delay: c.Delay, Key: c.Token, Fields: c.Fields}
 	if c.Large != nil {
@@ -176,7 +176,7 @@ func (c *StreamAdd) AppendTo(b []byte) []byte {
 	} else if m.Fields == nil {
 		m.Fields = [][]byte{}
 	}
-	b = m.appendRecord(b)
+	b = appendRecord(b, &m)
 	for _, fields := range c.More {
 		b = AppendEntry(b, c.Retention, fields)
 	}
@@ -186,7 +186,7 @@ func (c *StreamAdd) AppendTo(b []byte) []byte {
 // AppendEntry appends one more entry to an encoded StreamAdd: see StreamAdd.More.
 func AppendEntry(b []byte, retention time.Duration, fields [][]byte) []byte {
 	m := NewMessage{Retention: retention, Fields: fields}
-	return m.appendRecord(b)
+	return appendRecord(b, &m)
 }
 
 // addView is the header of an encoded StreamAdd, parsed without copying. One record per entry
@@ -253,9 +253,9 @@ func (c *StreamTrim) AppendTo(b []byte) []byte {
 func (c *StreamSetID) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdStreamSetID), commandVersion)
 	b = codec.AppendBytes(b, c.Key)
-	b = c.ID.append(b)
+	b = appendStreamID(b, c.ID)
 	b = codec.AppendVarint(b, c.EntriesAdded)
-	return c.MaxDeleted.append(b)
+	return appendStreamID(b, c.MaxDeleted)
 }
 
 // AppendTo implements Command.
@@ -265,7 +265,7 @@ func (c *StreamGroup) AppendTo(b []byte) []byte {
 	b = codec.AppendBytes(b, c.Group)
 	b = codec.AppendBytes(b, c.Consumer)
 	b = append(b, bit(c.Last, 1)|bit(c.Create, 2))
-	b = c.ID.append(b)
+	b = appendStreamID(b, c.ID)
 	return codec.AppendVarint(b, c.EntriesRead)
 }
 
@@ -288,7 +288,7 @@ func appendPositions(b []byte, list []StreamPosition) []byte {
 		p := &list[i]
 		b = codec.AppendBytes(b, p.Key)
 		b = append(b, bit(p.New, 1)|bit(p.Tail, 2))
-		b = p.ID.append(b)
+		b = appendStreamID(b, p.ID)
 	}
 	return b
 }
@@ -329,7 +329,7 @@ func (c *StreamClaim) AppendTo(b []byte) []byte {
 	b = codec.AppendVarint(b, c.Time)
 	b = codec.AppendVarint(b, c.RetryCount)
 	b = append(b, bit(c.Force, 1)|bit(c.JustID, 2))
-	return c.LastID.append(b)
+	return appendStreamID(b, c.LastID)
 }
 
 // AppendTo implements Command.
@@ -339,7 +339,7 @@ func (c *StreamAutoClaim) AppendTo(b []byte) []byte {
 	b = codec.AppendBytes(b, c.Group)
 	b = codec.AppendBytes(b, c.Consumer)
 	b = codec.AppendVarint(b, c.MinIdle)
-	b = c.Start.append(b)
+	b = appendStreamID(b, c.Start)
 	b = binary.AppendUvarint(b, c.Count)
 	return append(b, bit(c.JustID, 1))
 }
@@ -551,7 +551,7 @@ func (s *StreamResult) append(b []byte) []byte {
 		b = appendStreamIDs(b, s.Deleted)
 	}
 	if flags&streamNext != 0 {
-		b = s.Next.append(b)
+		b = appendStreamID(b, s.Next)
 	}
 	if flags&streamStatuses != 0 {
 		b = binary.AppendUvarint(b, uint64(len(s.Statuses)))
@@ -630,9 +630,9 @@ func (r *reader) streamResult(depth int) *StreamResult {
 	return s
 }
 
-// bare returns a copy without payloads, to be stored in the client session for retries. It returns
+// withoutPayloads returns a copy without payloads, to be stored in the client session for retries. It returns
 // nil for nil.
-func (s *StreamResult) bare() *StreamResult {
+func withoutPayloads(s *StreamResult) *StreamResult {
 	if s == nil {
 		return nil
 	}
@@ -647,7 +647,7 @@ func (s *StreamResult) bare() *StreamResult {
 		if c.Exec[i].read {
 			c.Exec[i].Answer = nil
 		}
-		c.Exec[i].Result.Stream = c.Exec[i].Result.Stream.bare()
+		c.Exec[i].Result.Stream = withoutPayloads(c.Exec[i].Result.Stream)
 	}
 	return &c
 }
@@ -655,7 +655,7 @@ func (s *StreamResult) bare() *StreamResult {
 func bareEntries(list []StreamEntry) []StreamEntry {
 	out := slices.Clone(list)
 	for i := range out {
-		out[i].Fields, out[i].loaded, out[i].large = nil, false, nil
+		out[i].Fields, out[i].location.loaded, out[i].location.large = nil, false, nil
 	}
 	return out
 }
@@ -665,7 +665,7 @@ func appendReads(b []byte, list []StreamRead) []byte {
 	for i := range list {
 		s := &list[i]
 		b = codec.AppendBytes(b, s.Key)
-		b = s.From.append(b)
+		b = appendStreamID(b, s.From)
 		b = codec.AppendBool(b, s.Cut)
 		b = appendStreamEntries(b, s.Entries)
 	}
@@ -704,24 +704,24 @@ func appendStreamEntries(b []byte, list []StreamEntry) []byte {
 	b = binary.AppendUvarint(slices.Grow(b, size), uint64(len(list)))
 	for i := range list {
 		s := &list[i]
-		b = s.ID.append(b)
-		b = append(b, bit(s.Deleted, entryDeleted)|bit(s.Claimed, entryClaimed)|bit(s.loaded, entryLoaded)|bit(s.stagedIndex != 0, entryStaged)|bit(s.large != nil, entryLarge))
+		b = appendStreamID(b, s.ID)
+		b = append(b, bit(s.Deleted, entryDeleted)|bit(s.Claimed, entryClaimed)|bit(s.location.loaded, entryLoaded)|bit(s.location.stagedIndex != 0, entryStaged)|bit(s.location.large != nil, entryLarge))
 		if s.Claimed {
 			b = codec.AppendVarint(b, s.Idle)
 			b = binary.AppendUvarint(b, s.Count)
 		}
-		b = binary.AppendUvarint(b, s.topic)
-		b = binary.AppendUvarint(b, s.offset)
-		if s.stagedIndex != 0 {
-			b = binary.AppendUvarint(b, s.stagedIndex)
-			b = binary.AppendUvarint(b, uint64(s.stagedPos))
+		b = binary.AppendUvarint(b, s.location.topic)
+		b = binary.AppendUvarint(b, s.location.offset)
+		if s.location.stagedIndex != 0 {
+			b = binary.AppendUvarint(b, s.location.stagedIndex)
+			b = binary.AppendUvarint(b, uint64(s.location.stagedPos))
 		}
-		if s.loaded {
+		if s.location.loaded {
 			b = appendFields(b, s.Fields)
 		}
-		if s.large != nil {
-			b = binary.AppendUvarint(b, s.index)
-			b = s.large.appendWhole(b)
+		if s.location.large != nil {
+			b = binary.AppendUvarint(b, s.location.index)
+			b = s.location.large.appendWhole(b)
 		}
 	}
 	return b
@@ -736,15 +736,15 @@ func (r *reader) streamEntries() []StreamEntry {
 	for range n {
 		s := StreamEntry{ID: r.streamID()}
 		f := r.Flags(entryFlags)
-		s.Deleted, s.Claimed, s.loaded = f&entryDeleted != 0, f&entryClaimed != 0, f&entryLoaded != 0
+		s.Deleted, s.Claimed, s.location.loaded = f&entryDeleted != 0, f&entryClaimed != 0, f&entryLoaded != 0
 		if s.Claimed {
 			s.Idle, s.Count = r.Varint(), r.Uvarint()
 		}
-		s.topic, s.offset = r.Uvarint(), r.Uvarint()
+		s.location.topic, s.location.offset = r.Uvarint(), r.Uvarint()
 		if f&entryStaged != 0 {
-			s.stagedIndex, s.stagedPos = r.Uvarint(), uint32(r.UpTo(1<<32-1))
+			s.location.stagedIndex, s.location.stagedPos = r.Uvarint(), uint32(r.UpTo(1<<32-1))
 		}
-		if s.loaded {
+		if s.location.loaded {
 			k := r.Count(1)
 			if k > 0 {
 				s.Fields = make([][]byte, k)
@@ -754,8 +754,8 @@ func (r *reader) streamEntries() []StreamEntry {
 			}
 		}
 		if f&entryLarge != 0 {
-			s.index = r.Uvarint()
-			s.large = r.large()
+			s.location.index = r.Uvarint()
+			s.location.large = r.large()
 		}
 		if r.Failed {
 			return nil
@@ -772,8 +772,8 @@ func (q *StreamQuery) append(b []byte) []byte {
 	}
 	b = append(b, 1, bit(q.Reverse, 1)|bit(q.Full, 2))
 	b = codec.AppendBytes(b, q.Consumer)
-	b = q.Start.append(b)
-	b = q.End.append(b)
+	b = appendStreamID(b, q.Start)
+	b = appendStreamID(b, q.End)
 	b = binary.AppendUvarint(b, q.Count)
 	b = binary.AppendUvarint(b, q.Total)
 	b = binary.AppendUvarint(b, q.Size)
@@ -815,8 +815,8 @@ func (a *StreamAnswer) append(b []byte) []byte {
 	}
 	if p := a.Pending; p != nil {
 		b = binary.AppendUvarint(b, p.Total)
-		b = p.Min.append(b)
-		b = p.Max.append(b)
+		b = appendStreamID(b, p.Min)
+		b = appendStreamID(b, p.Max)
 		b = appendConsumers(b, p.Consumers)
 		b = appendPendingEntries(b, p.Entries)
 	}
@@ -871,10 +871,10 @@ func (r *reader) streamAnswer() *StreamAnswer {
 
 func (s *StreamInfo) append(b []byte) []byte {
 	b = binary.AppendUvarint(b, s.Length)
-	b = s.Last.append(b)
-	b = s.MaxDeleted.append(b)
+	b = appendStreamID(b, s.Last)
+	b = appendStreamID(b, s.MaxDeleted)
 	b = binary.AppendUvarint(b, s.EntriesAdded)
-	b = s.FirstID.append(b)
+	b = appendStreamID(b, s.FirstID)
 	b = binary.AppendUvarint(b, uint64(s.GroupCount))
 	b = binary.AppendUvarint(b, s.RadixKeys)
 	b = binary.AppendUvarint(b, s.RadixNodes)
@@ -888,7 +888,7 @@ func (s *StreamInfo) append(b []byte) []byte {
 	for i := range s.Groups {
 		g := &s.Groups[i]
 		b = codec.AppendBytes(b, g.Name)
-		b = g.LastDelivered.append(b)
+		b = appendStreamID(b, g.LastDelivered)
 		b = codec.AppendVarint(b, g.EntriesRead)
 		b = codec.AppendVarint(b, g.Lag)
 		b = binary.AppendUvarint(b, g.Pending)
@@ -950,7 +950,7 @@ func appendPendingEntries(b []byte, list []PendingEntry) []byte {
 	b = binary.AppendUvarint(b, uint64(len(list)))
 	for i := range list {
 		p := &list[i]
-		b = p.ID.append(b)
+		b = appendStreamID(b, p.ID)
 		b = codec.AppendBytes(b, p.Consumer)
 		b = codec.AppendVarint(b, p.Idle)
 		b = codec.AppendVarint(b, p.DeliveredAt)

@@ -61,8 +61,8 @@ func sampleStreamCommands() map[string]Command {
 }
 
 func sampleStreamResults() map[string]Result {
-	e := StreamEntry{ID: StreamID{1, 2}, Fields: fieldsOf("a", "b"), Claimed: true, Idle: 5, Count: 6, topic: 7, offset: 8, loaded: true}
-	large := StreamEntry{ID: StreamID{1, 3}, topic: 7, offset: 9, loaded: true, index: 10, large: &Large{Topic: 1, Upload: 2, Parts: 3, Bytes: 4, CRC: 5, Fields: true}}
+	e := StreamEntry{ID: StreamID{1, 2}, Fields: fieldsOf("a", "b"), Claimed: true, Idle: 5, Count: 6, location: entryLocation{topic: 7, offset: 8, loaded: true}}
+	large := StreamEntry{ID: StreamID{1, 3}, location: entryLocation{topic: 7, offset: 9, loaded: true, index: 10, large: &Large{Topic: 1, Upload: 2, Parts: 3, Bytes: 4, CRC: 5, Fields: true}}}
 	return map[string]Result{
 		"count": {Count: -1},
 		"large": {Stream: &StreamResult{Entries: []StreamEntry{large}}},

@@ -7,15 +7,15 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-func (e *Engine) applyStreamGroup(c *StreamGroup, res *Result) error {
-	t, code := e.stream(c.Key)
+func applyStreamGroup(sh *shardState, c *StreamGroup, res *Result) error {
+	t, code := sh.Keyspace.findStream(c.Key)
 	if t == nil && (code == errs.WrongType || c.Op != GroupCreate || !c.Create) {
 		res.Code = code
 		return nil
 	}
 	var g *group
 	if t != nil {
-		g = t.groups[c.Group]
+		g = groupsOf(t).groups[c.Group]
 	}
 	if g == nil && (c.Op == GroupSetID || c.Op == GroupAddConsumer || c.Op == GroupDelConsumer) {
 		res.Code = errs.GroupNotFound
@@ -39,19 +39,19 @@ func (e *Engine) applyStreamGroup(c *StreamGroup, res *Result) error {
 			return nil
 		}
 		if t == nil {
-			if t, res.Code = e.topicNamed([]byte(c.Key)); t == nil {
+			if t, res.Code = sh.ensureTopic([]byte(c.Key)); t == nil {
 				return nil
 			}
 		}
-		if len(t.groups) >= limits.GroupsPerTopicMax {
+		if len(groupsOf(t).groups) >= limits.GroupsPerTopicMax {
 			res.Code = errs.TooManyGroups
 			return nil
 		}
-		e.incarnations++
-		g = newGroup(t, c.Group, e.incarnations)
+		sh.incarnations++
+		g = newGroup(t, c.Group, sh.incarnations)
 		g.valkey, g.dirty = true, true
-		e.addGroup(t, g)
-		e.dirtRough.Add(int64(len(c.Group)) + 64)
+		sh.Groups.add(t, g)
+		sh.dirtRough.Add(int64(len(c.Group)) + 64)
 		fallthrough
 	case GroupSetID:
 		id := c.ID
@@ -59,74 +59,74 @@ func (e *Engine) applyStreamGroup(c *StreamGroup, res *Result) error {
 			id = t.last
 		}
 		g.entriesRead = max(c.EntriesRead, -1)
-		e.changedKey(t, nil)
+		sh.Topics.markChanged(t)
 		if g.parked {
-			e.look(g)
+			sh.Groups.recheckWaiters(g)
 		}
-		e.catchUp(t)
-		return e.setPosition(g, id, c.Op == GroupCreate)
+		sh.Topics.scheduleDrop(t)
+		return sh.Groups.setPosition(g, id, c.Op == GroupCreate)
 	case GroupDestroy:
 		if g != nil {
-			e.dropGroup(g)
+			sh.Groups.drop(g)
 			res.Count = 1
 		}
 	case GroupAddConsumer:
-		if !e.hasRoomFor(g, c.Consumer) {
+		if !admitsConsumer(sh.Groups, g, c.Consumer) {
 			res.Code = errs.TooManyConsumers
 			return nil
 		}
 		if g.consumers[c.Consumer] != nil {
 			return nil
 		}
-		g.consumerNamed(c.Consumer, e.stamp.Wall)
+		g.consumerNamed(c.Consumer, sh.stamp.Wall)
 		res.Count = 1
 	case GroupDelConsumer:
 		k := g.consumers[c.Consumer]
 		if k == nil {
 			return nil
 		}
-		e.fold(g)
+		sh.Groups.fold(g)
 		n := g.removeAll(removal{to: endless, owner: k.num, lost: LostSkipped, wanted: func(kind entryKind, consumer uint32) bool { return kind.pending() && consumer == k.num }})
-		e.catchUp(g.topic)
+		sh.Topics.scheduleDrop(g.topic)
 		res.Count = int64(n)
 		g.forget(k)
-		e.dirtRough.Add(int64(24 * n))
+		sh.dirtRough.Add(int64(24 * n))
 		if g.parked {
-			e.look(g)
+			sh.Groups.recheckWaiters(g)
 		}
 	}
 	return nil
 }
 
-func (e *Engine) fold(g *group) { g.fold(e.stamp.Cluster, math.MaxInt) }
+func (gs *groupState) fold(g *group) { g.fold(gs.stamp.Cluster, math.MaxInt) }
 
 // consumerFor returns the consumer for a read or claim, creating it if needed, or an error code.
-func (e *Engine) consumerFor(g *group, name string) (*consumer, errs.Code) {
+func consumerFor(gs *groupState, g *group, name string) (*consumer, errs.Code) {
 	if name == HTTPConsumer {
 		return nil, errs.ReservedConsumer
 	}
 	if len(name) > limits.KeyBytesMax {
 		return nil, errs.InvalidName
 	}
-	if !e.hasRoomFor(g, name) {
+	if !admitsConsumer(gs, g, name) {
 		return nil, errs.TooManyConsumers
 	}
-	c, _ := g.consumerNamed(name, e.stamp.Wall)
+	c, _ := g.consumerNamed(name, gs.stamp.Wall)
 	return c, errs.OK
 }
 
-// hasRoomFor reports whether the named consumer exists or can be created. A full group first
+// admitsConsumer reports whether the named consumer exists or can be created. A full group first
 // deletes its consumers with no pending entries, because some applications use a new name for each
 // request. A deleted consumer is recreated by its next read.
-func (e *Engine) hasRoomFor(g *group, name string) bool {
-	if g.consumers[name] != nil || len(g.consumers) < e.consumersMax {
+func admitsConsumer(gs *groupState, g *group, name string) bool {
+	if g.consumers[name] != nil || len(g.consumers) < gs.consumersMax {
 		return true
 	}
-	e.fold(g)
+	gs.fold(g)
 	for _, name := range sortedWhere(g.consumers, func(k *consumer) bool { return k.pending == 0 }) {
 		g.forget(g.consumers[name])
 	}
-	return len(g.consumers) < e.consumersMax
+	return len(g.consumers) < gs.consumersMax
 }
 
 // forget removes a consumer that has nothing pending.
@@ -146,19 +146,19 @@ func (c *consumer) gotSome(g *group, wall int64) {
 	}
 }
 
-// groupFolded looks up a group for a claim or acknowledgement and cleans up its expired leases. On
+// groupForUpdate looks up a group for a claim or acknowledgement and cleans up its expired leases. On
 // failure it returns nil and an error code.
-func (e *Engine) groupFolded(key, name string) (*group, errs.Code) {
-	t, code := e.stream(key)
+func groupForUpdate(sh *shardState, key, name string) (*group, errs.Code) {
+	t, code := sh.Keyspace.findStream(key)
 	if t == nil {
 		return nil, code
 	}
-	g := t.groups[name]
+	g := groupsOf(t).groups[name]
 	if g == nil {
 		return nil, errs.GroupNotFound
 	}
 	g.raiseVersion()
-	e.fold(g)
-	e.audit(g).catchUp()
+	sh.Groups.fold(g)
+	sh.Groups.audit(g).catchUp()
 	return g, errs.OK
 }

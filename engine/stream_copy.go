@@ -31,7 +31,7 @@ type copyItem struct {
 	at     uint32
 }
 
-// copyPlan lists the entries to copy, in ID order. An item's index is its offset in the copy.
+// planCopy lists the entries to copy, in ID order. An item's index is its offset in the copy.
 type copyPlan struct {
 	items []copyItem
 	// Indexes into items: live has the entries still in the stream, byOff has all of them, sorted
@@ -113,31 +113,31 @@ func (c *recordCopy) append(b []byte) []byte {
 }
 
 // applyKeyCopy is COPY.
-func (e *Engine) applyKeyCopy(c *KeyCopy, res *Result) error {
-	if !e.exists(c.From) || c.From == c.To || e.exists(c.To) && !c.Replace {
+func applyKeyCopy(sh *shardState, c *KeyCopy, res *Result) error {
+	if !sh.Keyspace.exists(c.From) || c.From == c.To || sh.Keyspace.exists(c.To) && !c.Replace {
 		return nil
 	}
-	if !e.validTopicName(c.To) {
+	if !sh.validTopicName(c.To) {
 		res.Code = errs.InvalidName
 		return nil
 	}
-	if s := e.strings[c.From]; s != nil {
+	if s := sh.Keyspace.strings[c.From]; s != nil {
 		set := &StringSet{Key: c.To, Value: s.value, When: Always}
 		if s.expireAt != 0 {
-			set.By = Deadline{Set: true, Absolute: true, Ms: e.stamp.Wall + s.expireAt - e.stamp.Cluster}
+			set.By = Deadline{Set: true, Absolute: true, Ms: sh.stamp.Wall + s.expireAt - sh.stamp.Cluster}
 		}
-		e.applyStringSet(set, res)
+		applyStringSet(sh, set, res)
 		return nil
 	}
-	if e.topics[c.To] == nil && len(e.topics) >= limits.TopicsMax {
+	if sh.Topics.topics[c.To] == nil && len(sh.Topics.topics) >= limits.TopicsMax {
 		res.Code = errs.TooManyTopics
 		return nil
 	}
-	src := e.topics[c.From]
-	for _, inc := range sortedKeys(src.byInc) {
-		e.fold(src.byInc[inc])
+	src := sh.Topics.topics[c.From]
+	for _, inc := range sortedKeys(groupsOf(src).byInc) {
+		sh.Groups.fold(groupsOf(src).byInc[inc])
 	}
-	plan, err := e.copyPlan(src)
+	plan, err := sh.Groups.planCopy(src)
 	if err != nil {
 		return err
 	}
@@ -145,56 +145,56 @@ func (e *Engine) applyKeyCopy(c *KeyCopy, res *Result) error {
 		res.Code = errs.CopyTooLarge
 		return nil
 	}
-	if e.crowd.full && e.crowded(src) {
+	if sh.Groups.crowd.full && sh.Groups.hasLargeGroup(src) {
 		res.Code = errs.UnsettledLimit
 		return nil
 	}
-	records, bytes, err := e.copyRecords(src, plan.items)
+	records, bytes, err := copyRecords(sh.Topics, src, plan.items)
 	switch {
 	case err != nil:
 		return err
 	case bytes > limits.CopyBytesMax:
 		res.Code = errs.CopyTooLarge
 		return nil
-	case e.copied > 0 && e.copied+bytes > limits.CopyBytesMax:
+	case sh.copied > 0 && sh.copied+bytes > limits.CopyBytesMax:
 		res.Code = errs.Overloaded // other COPYs in this Raft entry have used up the budget
 		return nil
 	}
-	e.copied += bytes
-	e.dropKey(c.To)
-	t, code := e.topicNamed([]byte(c.To))
+	sh.copied += bytes
+	sh.dropKey(c.To)
+	t, code := sh.ensureTopic([]byte(c.To))
 	if t == nil {
 		return fmt.Errorf("copying a stream: %s", code) // unreachable: name and limit were checked above
 	}
 	t.settings, t.rewound = src.settings, src.rewound
-	if err := e.copyEntries(t, src, plan.items, records); err != nil {
+	if err := copyEntries(sh, t, src, plan.items, records); err != nil {
 		return err
 	}
 	t.last, t.added, t.maxDeleted = src.last, src.added, src.maxDeleted
 	t.expireAt, t.expireWall = src.expireAt, src.expireWall
-	e.expires(t.inc, t.name, t.expireAt)
-	for _, inc := range sortedKeys(src.byInc) {
-		if err := e.copyGroup(t, src.byInc[inc], plan); err != nil {
+	sh.Keyspace.scheduleExpiry(t.inc, t.name, t.expireAt)
+	for _, inc := range sortedKeys(groupsOf(src).byInc) {
+		if err := sh.Groups.copyGroup(t, groupsOf(src).byInc[inc], plan); err != nil {
 			return err
 		}
 	}
 	t.dirty = true
-	e.catchUp(t)
+	sh.Topics.scheduleDrop(t)
 	res.Count = 1
 	return nil
 }
 
-// copyPlan lists the entries to copy from src, or returns nil if they exceed the limits. The
+// planCopy lists the entries to copy from src, or returns nil if they exceed the limits. The
 // groups' expired leases must have been cleaned up.
-func (e *Engine) copyPlan(src *topic) (*copyPlan, error) {
-	now := e.stamp.Cluster
+func (gs *groupState) planCopy(src *topic) (*copyPlan, error) {
+	now := gs.stamp.Cluster
 	var items []copyItem
 	bytes := uint64(0)
 	var b *block
 	var i uint32
 	var err error
 	for off := uint64(0); ; off++ {
-		if b, i, err = e.firstLive(src, b, off, now, false); err != nil {
+		if b, i, err = gs.Topics.firstLive(src, b, off, now, false); err != nil {
 			return nil, err
 		}
 		if b == nil {
@@ -209,8 +209,8 @@ func (e *Engine) copyPlan(src *topic) (*copyPlan, error) {
 	}
 	count := len(items)
 	missing := make(map[uint64]bool)
-	for _, inc := range sortedKeys(src.byInc) {
-		g := src.byInc[inc]
+	for _, inc := range sortedKeys(groupsOf(src).byInc) {
+		g := groupsOf(src).byInc[inc]
 		if count += len(g.byNum) + g.live + 1; count > 2*limits.CopyEntriesMax {
 			return nil, nil
 		}
@@ -236,8 +236,8 @@ func (e *Engine) copyPlan(src *topic) (*copyPlan, error) {
 }
 
 // copyRecords loads the records of a copy and counts their bytes, those of the parts of large messages included.
-func (e *Engine) copyRecords(src *topic, items []copyItem) (records []recordCopy, bytes int64, err error) {
-	now := e.stamp.Cluster
+func copyRecords(ts *topicState, src *topic, items []copyItem) (records []recordCopy, bytes int64, err error) {
+	now := ts.stamp.Cluster
 	records = make([]recordCopy, len(items))
 	ds := make([]Delivery, 0, len(items))
 	for k := range items {
@@ -250,15 +250,16 @@ func (e *Engine) copyRecords(src *topic, items []copyItem) (records []recordCopy
 			c.take(&record{flags: recordFields, body: appendFields(nil, nil)})
 			continue
 		}
-		d := Delivery{Receipt: Receipt{Topic: src.inc, Offset: it.off}, copy: c}
-		if s := e.streamEntry(it.block, it.at); s.stagedIndex != 0 {
-			d.ID = MessageID{Index: s.stagedIndex, Pos: s.stagedPos, Kind: KindDelayed}
+		d := Delivery{Receipt: Receipt{Topic: src.inc, Offset: it.off}}
+		sourceOf(&d).copy = c
+		if s := ts.streamEntry(it.block, it.at); locationOf(&s).stagedIndex != 0 {
+			d.ID = MessageID{Index: locationOf(&s).stagedIndex, Pos: locationOf(&s).stagedPos, Kind: KindDelayed}
 		}
 		ds = append(ds, d)
 	}
-	cold, err := e.loadRecent(ds)
+	cold, err := ts.loadRecent(ds)
 	if err == nil && cold {
-		err = e.loadStored(ds)
+		err = ts.loadStored(ds)
 	}
 	if err != nil {
 		return nil, 0, fmt.Errorf("copying topic %q: %w", src.name, err)
@@ -270,24 +271,24 @@ func (e *Engine) copyRecords(src *topic, items []copyItem) (records []recordCopy
 }
 
 // copyEntries puts the entries of a copy into its block.
-func (e *Engine) copyEntries(t, src *topic, items []copyItem, records []recordCopy) error {
+func copyEntries(sh *shardState, t, src *topic, items []copyItem, records []recordCopy) error {
 	if len(items) == 0 {
 		return nil
 	}
-	b := e.blockOf(t, len(items))
+	b := sh.Topics.blockOf(t, len(items))
 	b.own, b.data = true, nil
 	var data []byte
 	for k := range items {
 		it, c := &items[k], &records[k]
 		if c.large != nil {
-			if err := e.copyParts(t, c); err != nil {
+			if err := copyParts(sh.Uploads, t, c); err != nil {
 				return err
 			}
 		}
 		start := len(data)
 		data = c.append(data)
-		b.add(e.pos, c.retention, len(data)-start, int(c.size()))
-		e.pos++
+		b.add(sh.pos, c.retention, len(data)-start, int(c.size()))
+		sh.pos++
 		b.addID(it.id)
 		b.addDep(it.dep)
 		if it.block != nil {
@@ -299,7 +300,7 @@ func (e *Engine) copyEntries(t, src *topic, items []copyItem, records []recordCo
 		t.noted(b.expiry(b.count - 1))
 		if it.block != nil {
 			t.published++
-			t.bytes += e.publishedSize(uint32(len(data)-start), uint32(c.size()))
+			t.bytes += sh.Publisher.publishedSize(uint32(len(data)-start), uint32(c.size()))
 		}
 	}
 	b.data = data
@@ -314,57 +315,57 @@ func (e *Engine) copyEntries(t, src *topic, items []copyItem, records []recordCo
 
 // copyParts duplicates the parts of a large message under a new upload ID. The copy will be the
 // next message that the current Raft entry adds.
-func (e *Engine) copyParts(t *topic, c *recordCopy) error {
+func copyParts(us *uploadState, t *topic, c *recordCopy) error {
 	from := *c.large
-	e.incarnations++
+	us.incarnations++
 	l := c.large
-	l.Upload, l.CRC = e.incarnations, 0
+	l.Upload, l.CRC = us.incarnations, 0
 	if !l.Fields {
 		l.Topic = t.inc
 	}
 	for n := range l.Parts {
-		data, err := e.partOf(from.Topic, from.Upload, n)
+		data, err := us.partOf(from.Topic, from.Upload, n)
 		if err != nil {
 			return fmt.Errorf("copying part %d of upload %d: %w", n, from.Upload, err)
 		}
 		l.CRC = crc32.Update(l.CRC, castagnoli, data)
-		e.newParts = append(e.newParts, part{topic: l.Topic, upload: l.Upload, number: n, data: data})
+		us.newParts = append(us.newParts, part{topic: l.Topic, upload: l.Upload, number: n, data: data})
 	}
 	expiry := int64(never)
 	if c.retention != 0 {
-		expiry = e.stamp.Cluster + int64(c.retention)*1000
+		expiry = us.stamp.Cluster + int64(c.retention)*1000
 	}
-	e.newLarge = append(e.newLarge, newLarge{t.inc, *l, MessageID{Shard: e.o.Shard, Index: e.index, Pos: e.pos, Kind: KindPlain}, expiry})
+	us.newLarge = append(us.newLarge, newLarge{t.inc, *l, MessageID{Shard: us.o.Shard, Index: us.index, Pos: us.pos, Kind: KindPlain}, expiry})
 	return nil
 }
 
 // partOf reads a part of a large message while applying.
-func (e *Engine) partOf(topic, upload uint64, number uint32) (data []byte, err error) {
-	defer e.damaged(&err)
-	for i := range e.newParts {
-		if p := &e.newParts[i]; p.topic == topic && p.upload == upload && p.number == number {
+func (us *uploadState) partOf(topic, upload uint64, number uint32) (data []byte, err error) {
+	defer us.recoverCorruption(&err)
+	for i := range us.newParts {
+		if p := &us.newParts[i]; p.topic == topic && p.upload == upload && p.number == number {
 			return p.data, nil
 		}
 	}
-	if data, err = e.readPart(topic, upload, number, false); err == nil && data == nil {
+	if data, err = us.readPart(topic, upload, number, false); err == nil && data == nil {
 		err = errors.New("not stored")
 	}
 	return data, err
 }
 
 // copyGroup copies the group from into topic t. Its expired leases must have been cleaned up.
-func (e *Engine) copyGroup(t *topic, from *group, p *copyPlan) error {
-	now := e.stamp.Cluster
-	e.incarnations++
-	g := newGroup(t, from.name, e.incarnations)
+func (gs *groupState) copyGroup(t *topic, from *group, p *copyPlan) error {
+	now := gs.stamp.Cluster
+	gs.incarnations++
+	g := newGroup(t, from.name, gs.incarnations)
 	g.pos, g.next, g.epoch = from.pos, p.copied(from.next), from.epoch
 	g.delivered, g.redelivered, g.acked = from.delivered, from.redelivered, from.acked
 	g.settings = from.settings
 	g.settings.ExcludeDeployments = slices.Clone(from.settings.ExcludeDeployments)
 	g.compile()
-	g.lost, _ = e.audit(from).lost()
+	g.lost, _ = gs.audit(from).lost()
 	if g.override.merged = from.override.merged; from.override.layers != nil {
-		g.override.layers = from.override.layers.clone() // the leader removes it unless a subscription matches the copy
+		g.override.layers = cloneLayers(from.override.layers) // the leader removes it unless a subscription matches the copy
 	}
 	g.valkey, g.entriesRead, g.consumerCount = from.valkey, from.entriesRead, from.consumerCount
 	for _, num := range from.consumerNumbers() {
@@ -383,20 +384,20 @@ func (e *Engine) copyGroup(t *topic, from *group, p *copyPlan) error {
 		g.parts[dep] = n
 	}
 	g.countBehind()
-	e.addGroup(t, g)
-	if err := e.copyLeases(g, from, p, now); err != nil {
+	gs.add(t, g)
+	if err := gs.copyLeases(g, from, p, now); err != nil {
 		return err
 	}
 	g.rebuild()
-	e.audit(g).open()
+	gs.audit(g).open()
 	g.dirty = true
-	e.dirtRough.Add(int64(64 + len(g.name) + 48*g.live + 48*len(g.byNum)))
+	gs.dirtRough.Add(int64(64 + len(g.name) + 48*g.live + 48*len(g.byNum)))
 	return nil
 }
 
 // copyLeases copies a group's unacknowledged set. Parked or acknowledged entries that were deleted
 // from the stream are left out.
-func (e *Engine) copyLeases(g, from *group, p *copyPlan, now int64) error {
+func (gs *groupState) copyLeases(g, from *group, p *copyPlan, now int64) error {
 	type placed struct {
 		off  uint64
 		l    lease

@@ -4,10 +4,11 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 )
 
 // applyExec applies a transaction.
-func (e *Engine) applyExec(in *reader, end uint32, res *Result) error {
+func applyExec(sh *shardState, in *reader, end uint32, res *Result) error {
 	x := *in
 	watches := x.execWatches()
 	n := x.Count(2)
@@ -23,50 +24,50 @@ func (e *Engine) applyExec(in *reader, end uint32, res *Result) error {
 		upload, large, err := items[i].check()
 		// An older release rejects the whole transaction if it has an unknown command, so do the
 		// same.
-		if err != nil || !items[i].read && Kind(items[i].bytes[0]).Level() > max(e.level, 1) {
+		if err != nil || !items[i].read && Kind(items[i].bytes[0]).Level() > max(sh.level, 1) {
 			res.Code = errs.BadRequest
 			return nil
 		}
-		if large && e.uploads[upload] == nil {
+		if large && sh.Uploads.uploads[upload] == nil {
 			res.Code = errs.UploadNotFound // all or nothing
 			return nil
 		}
 	}
 	for _, w := range watches {
-		if e.version(w.Key, e.stamp.Cluster) != w.Version {
+		if sh.Keyspace.version(w.Key, sh.stamp.Cluster) != w.Version {
 			res.Code = errs.KeyChanged
 			return nil
 		}
 	}
-	if e.admit() != nil {
+	if admit(sh.Keyspace) != nil {
 		res.Code = errs.Overloaded
 		return nil
 	}
-	e.rowBytesExempt = e.rows.EntryBytes() // so that other clients' commands cannot make it fail halfway
+	sh.Keyspace.rowBytesExempt = sh.Keyspace.rows.EntryBytes() // so that other clients' commands cannot make it fail halfway
 	out := &StreamResult{Exec: make([]ExecResult, len(items))}
-	answers := e.fx != nil && e.fx.Answer
-	recorded := e.level >= levelThree && !slices.ContainsFunc(items, execItem.readsTopics)
+	answers := sh.fx != nil && sh.fx.Answer
+	recorded := sh.level >= feature.Level3 && !slices.ContainsFunc(items, execItem.readsTopics)
 	// Writes and reads have separate reply budgets. The writes' budget affects replicated state,
 	// while reads may run only on the node that replies.
-	e.giving = &answerRoom{left: execBytes, shared: true}
-	defer func() { e.giving, e.rowBytesExempt = nil, 0 }()
+	sh.giving = &answerRoom{left: execBytes, shared: true}
+	defer func() { sh.giving, sh.Keyspace.rowBytesExempt = nil, 0 }()
 	reads := answerRoom{left: answerBytes}
 	last := len(items) - 1 // index of the last write
 	for last >= 0 && items[last].read {
 		last--
 	}
-	// Reads before the last write that must not be truncated (see givesAll) share a budget that
+	// Reads before the last write that must not be truncated (see readFits) share a budget that
 	// every node computes identically. The other reads before it have a separate budget.
 	others := answerRoom{left: answerBytes / 8}
 	before := answerRoom{left: answerBytes - others.left, shared: true}
 	changed, short := false, false
 	for i := range items {
 		it, r := &items[i], &out.Exec[i]
-		r.read = it.read && !recorded
+		*unrecorded(r) = it.read && !recorded
 		room := &reads
-		if it.read && i < last && !short && e.level >= levelTwo {
+		if it.read && i < last && !short && sh.level >= feature.Level2 {
 			left := before.left
-			whole, err := e.givesAll(it, &before)
+			whole, err := readFits(sh, it, &before)
 			if before.left == left {
 				room = &others
 			}
@@ -84,25 +85,25 @@ func (e *Engine) applyExec(in *reader, end uint32, res *Result) error {
 		}
 		if it.read {
 			if answers || recorded {
-				if err := e.execRead(it, r, room); err != nil {
+				if err := execRead(sh, it, r, room); err != nil {
 					return err
 				}
 			}
 			continue
 		}
 		changed = true
-		if err := e.command(it.bytes, end-uint32(it.at), &r.Result); err != nil {
+		if err := command(sh, it.bytes, end-uint32(it.at), &r.Result); err != nil {
 			return err
 		}
 		if r.Result.Stream != nil && answers {
 			// Load the entries now: a later command in this transaction may delete them.
-			if err := e.loadEntriesLocked(r.Result.Stream.pending()); err != nil {
+			if err := sh.Topics.loadEntriesLocked(resultEntries(r.Result.Stream)); err != nil {
 				return err
 			}
 		}
 	}
 	if answers {
-		out.boundParts()
+		limitLargeEntries(out)
 	}
 	res.Stream = out
 	return nil
@@ -121,10 +122,10 @@ func (it execItem) readsTopics() bool {
 // formOverhead is the reply size of the field names added to a message published over HTTP.
 const formOverhead = 16
 
-// givesAll reports whether a read's complete result fits in room. If not, the rest of the
+// readFits reports whether a read's complete result fits in room. If not, the rest of the
 // transaction must not run: a client that reads and then deletes would lose the entries it never
 // saw.
-func (e *Engine) givesAll(it *execItem, room *answerRoom) (bool, error) {
+func readFits(sh *shardState, it *execItem, room *answerRoom) (bool, error) {
 	q, err := DecodeQuery(it.bytes)
 	switch {
 	case err != nil:
@@ -134,8 +135,8 @@ func (e *Engine) givesAll(it *execItem, room *answerRoom) (bool, error) {
 	default:
 		return true, nil
 	}
-	q.Now = e.stamp.Cluster
-	a, err := e.answerStream(&q, room)
+	q.Now = sh.stamp.Cluster
+	a, err := answerStream(sh, &q, room)
 	if err != nil {
 		if errs.CodeOf(err) == errs.Internal {
 			return false, err
@@ -153,7 +154,7 @@ func (e *Engine) givesAll(it *execItem, room *answerRoom) (bool, error) {
 
 // execRead answers a read inside a transaction, from the state at that point. Once one read exceeds
 // room, all later ones fail without running, because a discarded result costs as much to compute.
-func (e *Engine) execRead(it *execItem, r *ExecResult, room *answerRoom) error {
+func execRead(sh *shardState, it *execItem, r *ExecResult, room *answerRoom) error {
 	q, err := DecodeQuery(it.bytes)
 	settings := q.Kind == QueryTopic || q.Kind == QueryGroup && q.DrainRate == 0
 	switch {
@@ -164,12 +165,12 @@ func (e *Engine) execRead(it *execItem, r *ExecResult, room *answerRoom) error {
 		r.Result.Code = errs.ReplyTooLarge
 		return nil
 	}
-	q.Now = e.stamp.Cluster
+	q.Now = sh.stamp.Cluster
 	var a Answer
 	if settings {
-		a, _, err = e.queryLocked(&q)
-	} else if a, err = e.answerStream(&q, &answerRoom{left: answerBytes}); err == nil {
-		err = e.loadEntriesLocked(a.Stream.entries())
+		a, _, err = queryLocked(sh, &q)
+	} else if a, err = answerStream(sh, &q, &answerRoom{left: answerBytes}); err == nil {
+		err = sh.Topics.loadEntriesLocked(answerEntries(a.Stream))
 	}
 	var refused *errs.Error
 	if err != nil {
@@ -186,14 +187,14 @@ func (e *Engine) execRead(it *execItem, r *ExecResult, room *answerRoom) error {
 		return nil
 	}
 	r.Answer = &a
-	if a.Stream != nil && e.level >= levelTwo {
-		room.left -= int64(a.Stream.work) // keys examined count against the budget too
+	if a.Stream != nil && sh.level >= feature.Level2 {
+		room.left -= int64(*answerWork(a.Stream)) // keys examined count against the budget too
 	}
 	return nil
 }
 
-// deepReads reports whether a transaction's result has reads that were not recorded, and so cannot
+// hasUnrecordedReads reports whether a transaction's result has reads that were not recorded, and so cannot
 // be returned to a retry.
-func (s *StreamResult) deepReads() bool {
+func hasUnrecordedReads(s *StreamResult) bool {
 	return s != nil && slices.ContainsFunc(s.Exec, func(x ExecResult) bool { return x.read })
 }

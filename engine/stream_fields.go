@@ -400,24 +400,24 @@ func cloneFields(fields [][]byte) [][]byte {
 
 // loadEntries loads the entries' fields, and marks entries that were removed meanwhile as Deleted.
 // dbMu must be held.
-func (e *Engine) loadEntries(list []*StreamEntry) error {
+func (ts *topicState) loadEntries(list []*StreamEntry) error {
 	ds, todo := entryDeliveries(list)
 	if len(ds) == 0 {
 		return nil
 	}
-	err := e.loadAll(ds)
+	err := ts.loadAll(ds)
 	return loadedEntries(ds, todo, err)
 }
 
 // loadEntriesLocked is loadEntries inside Apply.
-func (e *Engine) loadEntriesLocked(list []*StreamEntry) error {
+func (ts *topicState) loadEntriesLocked(list []*StreamEntry) error {
 	ds, todo := entryDeliveries(list)
 	if len(ds) == 0 {
 		return nil
 	}
-	cold, err := e.loadRecent(ds)
+	cold, err := ts.loadRecent(ds)
 	if err == nil && cold {
-		err = e.loadStored(ds)
+		err = ts.loadStored(ds)
 	}
 	return loadedEntries(ds, todo, err)
 }
@@ -425,10 +425,10 @@ func (e *Engine) loadEntriesLocked(list []*StreamEntry) error {
 func entryDeliveries(list []*StreamEntry) ([]Delivery, []*StreamEntry) {
 	ds, todo := make([]Delivery, 0, len(list)), make([]*StreamEntry, 0, len(list))
 	for _, s := range list {
-		if s.topic != 0 && !s.loaded && !s.Deleted {
-			d := Delivery{Receipt: Receipt{Topic: s.topic, Offset: s.offset}, asFields: true}
-			if s.stagedIndex != 0 {
-				d.ID = MessageID{Index: s.stagedIndex, Pos: s.stagedPos, Kind: KindDelayed}
+		if s.location.topic != 0 && !s.location.loaded && !s.Deleted {
+			d := Delivery{Receipt: Receipt{Topic: s.location.topic, Offset: s.location.offset}, source: deliverySource{asFields: true}}
+			if s.location.stagedIndex != 0 {
+				d.ID = MessageID{Index: s.location.stagedIndex, Pos: s.location.stagedPos, Kind: KindDelayed}
 			}
 			ds = append(ds, d)
 			todo = append(todo, s)
@@ -442,14 +442,14 @@ func loadedEntries(ds []Delivery, todo []*StreamEntry, err error) error {
 		return err
 	}
 	for i, s := range todo {
-		s.loaded = true
+		s.location.loaded = true
 		if ds[i].Gone {
 			s.Deleted = true
 			continue
 		}
-		s.Fields = ds[i].fields
+		s.Fields = ds[i].source.fields
 		if ds[i].Large != nil {
-			s.large, s.index = ds[i].Large, ds[i].index
+			s.location.large, s.location.index = ds[i].Large, ds[i].source.index
 		}
 	}
 	return nil
@@ -478,12 +478,12 @@ func (a *Answer) InParts() []*StreamEntry {
 	if a.Stream == nil {
 		return nil
 	}
-	return slices.DeleteFunc(a.Stream.entries(), func(s *StreamEntry) bool { return s.large == nil })
+	return slices.DeleteFunc(answerEntries(a.Stream), func(s *StreamEntry) bool { return s.location.large == nil })
 }
 
 func appendInParts(out []*StreamEntry, list []StreamEntry) []*StreamEntry {
 	for i := range list {
-		if list[i].large != nil {
+		if list[i].location.large != nil {
 			out = append(out, &list[i])
 		}
 	}
@@ -493,20 +493,20 @@ func appendInParts(out []*StreamEntry, list []StreamEntry) []*StreamEntry {
 // Parts returns the Delivery to pass to Engine.LoadPart for a large entry, and nil for other
 // entries. Fields is incomplete until SetBody is called.
 func (s *StreamEntry) Parts() *Delivery {
-	if s.large == nil {
+	if s.location.large == nil {
 		return nil
 	}
-	return &Delivery{ID: MessageID{Index: s.index}, Large: s.large}
+	return &Delivery{ID: MessageID{Index: s.location.index}, Large: s.location.large}
 }
 
 // SetBody completes a large entry's fields from its concatenated parts. It takes ownership of body.
 func (s *StreamEntry) SetBody(body []byte) (err error) {
-	if s.large.Fields {
+	if s.location.large.Fields {
 		s.Fields, err = ReadFields(body)
 	} else {
 		s.Fields = s.Fields[2:] // drop the FieldBodyBytes field
 		s.Fields[1] = body
 	}
-	s.large = nil
+	s.location.large = nil
 	return err
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/feature"
 )
 
 // streamGroup is the Valkey-specific state of a group. The pending entries list is the group's
@@ -58,7 +59,7 @@ func (s *streamGroup) append(b []byte) []byte {
 	return binary.AppendUvarint(b, uint64(s.consumerCount))
 }
 
-func (r *reader) streamGroup() streamGroup {
+func parseStreamGroup(r *reader) streamGroup {
 	f := r.Flags(groupFlags)
 	var version uint64
 	if f&groupVersioned != 0 {
@@ -90,32 +91,32 @@ func (g *group) addConsumer(c *consumer) {
 	g.consumers[c.name], g.byNum[c.num] = c, c
 }
 
-func (e *Engine) loadConsumer(key, v []byte) error {
+func (gs *groupState) loadConsumer(key, v []byte) error {
 	tinc, _ := keyPart(key, 0)
 	ginc, _ := keyPart(key, 1)
 	num, _ := keyPart(key, 2)
-	t := e.byInc[tinc]
-	if t == nil || t.byInc[ginc] == nil {
+	t := gs.Topics.byInc[tinc]
+	if t == nil || groupsOf(t).byInc[ginc] == nil {
 		return fmt.Errorf("consumer of unknown group %d: %w", ginc, errMalformed)
 	}
 	c, err := parseConsumer(uint32(num), v)
 	if err != nil {
 		return err
 	}
-	t.byInc[ginc].addConsumer(c)
+	groupsOf(t).byInc[ginc].addConsumer(c)
 	return nil
 }
 
 // encodeConsumers puts the changed consumers of a group into a checkpoint.
-func (e *Engine) encodeConsumers(batch *pebble.Batch, g *group) {
+func (gs *groupState) encodeConsumers(batch *pebble.Batch, g *group) {
 	for _, num := range g.goneConsumers {
-		_ = batch.Delete(e.keys.key(rowConsumer, g.topic.inc, g.inc, uint64(num)), nil) // writes to an in-memory batch cannot fail
+		_ = batch.Delete(gs.key(rowConsumer, g.topic.inc, g.inc, uint64(num)), nil) // writes to an in-memory batch cannot fail
 	}
 	g.goneConsumers = nil
 	for _, num := range g.consumerNumbers() {
 		if c := g.byNum[num]; c.dirty {
 			c.dirty, c.stored = false, true
-			e.put(batch, c.appendRow(e.rowBuf[:0]), rowConsumer, g.topic.inc, g.inc, uint64(num))
+			gs.put(batch, c.appendRow(gs.rowBuf[:0]), rowConsumer, g.topic.inc, g.inc, uint64(num))
 		}
 	}
 }
@@ -210,7 +211,7 @@ func (g *group) findID(id StreamID, now int64) (uint64, *lease) {
 // chunkFor returns the index in g.order of the last chunk that starts at or before id, or -1. It
 // assumes that IDs increase with offsets.
 func (g *group) chunkFor(id StreamID) int {
-	return sort.Search(len(g.order), func(i int) bool { return id.less(g.chunks[g.order[i]].firstID()) }) - 1
+	return sort.Search(len(g.order), func(i int) bool { return less(id, g.chunks[g.order[i]].firstID()) }) - 1
 }
 
 // findWith returns the entry of the unacknowledged set that has this ID and satisfies wanted, or
@@ -218,10 +219,10 @@ func (g *group) chunkFor(id StreamID) int {
 func (g *group) findWith(id StreamID, wanted func(off uint64, l *lease) bool) (uint64, *lease) {
 	g.pager.trimInApply()
 	// If IDs are out of order, the result of a binary search depends on which chunks are evicted.
-	if k := g.chunkFor(id); k >= 0 && (!g.topic.rewound || *g.level < levelThree) {
+	if k := g.chunkFor(id); k >= 0 && (!g.topic.rewound || *g.level < feature.Level3) {
 		if c := g.chunks[g.order[k]]; !c.evicted() || c.covers(id) {
 			s := g.pager.open(c).slots
-			i := sort.Search(len(s), func(i int) bool { return !s[i].stream.less(id) })
+			i := sort.Search(len(s), func(i int) bool { return !less(s[i].stream, id) })
 			for ; i < len(s) && s[i].stream == id; i++ {
 				if off := c.offset(&s[i]); s[i].state != slotFree && wanted(off, &s[i]) {
 					return off, &s[i]
@@ -257,7 +258,7 @@ func (g *group) eachFrom(from StreamID, c *consumer, now int64, visit func(off u
 	if k := g.chunkFor(from); k >= 0 && !g.topic.rewound {
 		first := g.chunks[g.order[k]]
 		start = first.base
-		if i := sort.Search(len(first.slots), func(i int) bool { return !first.slots[i].stream.less(from) }); i > 0 {
+		if i := sort.Search(len(first.slots), func(i int) bool { return !less(first.slots[i].stream, from) }); i > 0 {
 			start = first.offset(&first.slots[i-1])
 		}
 	}
@@ -266,7 +267,7 @@ func (g *group) eachFrom(from StreamID, c *consumer, now int64, visit func(off u
 			continue
 		}
 		if !g.scanChunk(ch, start, func(off uint64, l *lease) bool {
-			return l.stream.less(from) || c != nil && l.consumer != c.num || !g.pends(l, now) || visit(off, l)
+			return less(l.stream, from) || c != nil && l.consumer != c.num || !g.pends(l, now) || visit(off, l)
 		}) {
 			return
 		}
@@ -357,24 +358,24 @@ func (g *group) dropRemoved(off uint64, l *lease) {
 
 // unsettledLimit returns the current limit on group.counted, which is lower while crowd.full is
 // set.
-func (e *Engine) unsettledLimit(g *group) int {
-	if e.crowd.full {
-		return min(e.crowd.always, e.groupLimit(g))
+func (gs *groupState) unsettledLimit(g *group) int {
+	if gs.crowd.full {
+		return min(gs.crowd.always, gs.groupLimit(g))
 	}
-	return e.groupLimit(g)
+	return gs.groupLimit(g)
 }
 
 // groupLimit returns the limit on group.counted that applies regardless of other groups.
-func (e *Engine) groupLimit(g *group) int {
+func (gs *groupState) groupLimit(g *group) int {
 	if g.valkey {
-		return e.valkeyMax
+		return gs.valkeyMax
 	}
-	return e.unsettledMax
+	return gs.unsettledMax
 }
 
 // holes reports whether XDEL may have deleted entries between from and the end of the stream.
 func (t *topic) holes(first, from StreamID, length uint64) bool {
-	return length > 0 && t.maxDeleted != (StreamID{}) && !t.maxDeleted.less(first) && !t.maxDeleted.less(from)
+	return length > 0 && t.maxDeleted != (StreamID{}) && !less(t.maxDeleted, first) && !less(t.maxDeleted, from)
 }
 
 // counter returns how many entries were ever added up to id, or -1 if that is unknown. first is the
@@ -387,9 +388,9 @@ func (t *topic) counter(id, first StreamID, length uint64) int64 {
 		return int64(t.added)
 	case cmp > 0:
 		return -1
-	case id != StreamID{} && id.less(t.maxDeleted):
+	case id != StreamID{} && less(id, t.maxDeleted):
 		return -1
-	case t.maxDeleted == (StreamID{}) || t.maxDeleted.less(first):
+	case t.maxDeleted == (StreamID{}) || less(t.maxDeleted, first):
 		switch id.Compare(first) {
 		case -1:
 			return int64(t.added - length)
@@ -406,16 +407,16 @@ type streamShape struct {
 	length uint64
 }
 
-func (e *Engine) shape(t *topic, now int64) (s streamShape, err error) {
-	if s.length, err = e.length(t, now); err == nil {
-		s.first, err = e.firstID(t, now)
+func (ts *topicState) shape(t *topic, now int64) (s streamShape, err error) {
+	if s.length, err = ts.length(t, now); err == nil {
+		s.first, err = ts.firstID(t, now)
 	}
 	return s, err
 }
 
 // firstID returns the ID of the first entry that exists at now, 0-0 without one.
-func (e *Engine) firstID(t *topic, now int64) (StreamID, error) {
-	b, i, err := e.firstLive(t, nil, t.first, now, e.applying)
+func (ts *topicState) firstID(t *topic, now int64) (StreamID, error) {
+	b, i, err := ts.firstLive(t, nil, t.first, now, ts.applying)
 	if b == nil {
 		return StreamID{}, err
 	}
@@ -425,17 +426,17 @@ func (e *Engine) firstID(t *topic, now int64) (StreamID, error) {
 // countRead updates a group's entries-read when it delivers id, which is above its position. It
 // computes the stream's length only when id is the first entry, because that takes a full scan if
 // entries expire out of order.
-func (e *Engine) countRead(g *group, id, first StreamID) error {
+func (gs *groupState) countRead(g *group, id, first StreamID) error {
 	t, length := g.topic, uint64(1)
 	switch {
-	case g.entriesRead >= 0 && !g.pos.less(first) && !t.holes(first, g.pos, length):
+	case g.entriesRead >= 0 && !less(g.pos, first) && !t.holes(first, g.pos, length):
 		g.entriesRead++
 		return nil
 	case t.added == 0:
 		return nil
-	case !first.less(id):
+	case !less(first, id):
 		var err error
-		if length, err = e.length(t, e.stamp.Cluster); err != nil {
+		if length, err = gs.Topics.length(t, gs.stamp.Cluster); err != nil {
 			return err
 		}
 	}
@@ -444,12 +445,12 @@ func (e *Engine) countRead(g *group, id, first StreamID) error {
 }
 
 // lag returns the number of entries not yet delivered to the group, or -1 if that is unknown.
-func (e *Engine) lag(g *group, s streamShape) int64 {
+func (gs *groupState) lag(g *group, s streamShape) int64 {
 	t := g.topic
 	switch {
 	case t.added == 0 || s.length == 0:
 		return 0
-	case g.pos.less(s.first) && t.maxDeleted.less(s.first):
+	case less(g.pos, s.first) && less(t.maxDeleted, s.first):
 		return int64(s.length)
 	case g.entriesRead >= 0 && !t.holes(s.first, g.pos, s.length):
 		return int64(t.added) - g.entriesRead
@@ -460,12 +461,12 @@ func (e *Engine) lag(g *group, s streamShape) int64 {
 	return -1
 }
 
-// behindID returns the offset of the first live entry with an ID above id, or the end of the log.
-func (e *Engine) behindID(t *topic, id StreamID) (uint64, error) {
-	if !id.less(t.last) {
+// offsetAfterID returns the offset of the first live entry with an ID above id, or the end of the log.
+func (ts *topicState) offsetAfterID(t *topic, id StreamID) (uint64, error) {
+	if !less(id, t.last) {
 		return t.next, nil
 	}
-	b, i, err := e.from(t, id.next(), e.stamp.Cluster)
+	b, i, err := ts.firstFromID(t, nextID(id), ts.stamp.Cluster)
 	if b == nil {
 		return t.next, err
 	}
@@ -477,14 +478,14 @@ func (e *Engine) behindID(t *topic, id StreamID) (uint64, error) {
 // Expired leases are cleaned up first, against the old cursor, so that the result does not depend
 // on when a replica does its lazy cleanup. Skipped entries are counted as lost unless the group was
 // just created.
-func (e *Engine) setPosition(g *group, id StreamID, created bool) error {
-	e.fold(g)
-	next, err := e.behindID(g.topic, id)
+func (gs *groupState) setPosition(g *group, id StreamID, created bool) error {
+	gs.fold(g)
+	next, err := gs.Topics.offsetAfterID(g.topic, id)
 	if err != nil {
 		return err
 	}
 	if !created {
-		e.audit(g).abandon(next, LostSkipped)
+		gs.audit(g).abandon(next, LostSkipped)
 	}
 	g.pos, g.keys = id, nil
 	if next < g.next {
@@ -494,13 +495,13 @@ func (e *Engine) setPosition(g *group, id StreamID, created bool) error {
 		for dep, p := range g.parts {
 			g.pass(dep, p, next)
 			for i := range p.open {
-				if s := &p.open[i]; s.after.less(id) {
+				if s := &p.open[i]; less(s.after, id) {
 					s.after = id
 				}
 			}
 		}
 	}
-	e.audit(g).open()
+	gs.audit(g).open()
 	g.dirty = true
 	return nil
 }

@@ -65,14 +65,14 @@ func (r *reader) streamGuard() (g streamGuard) {
 	return g
 }
 
-// holds evaluates the guard as of the engine's stamp.
-func (g *streamGuard) holds(e *Engine) bool {
+// guardHolds evaluates the guard as of the engine's stamp.
+func guardHolds(sh *shardState, g *streamGuard) bool {
 	changed := func(v groupVersion) bool {
-		t := e.byInc[v.topic]
-		return t == nil || t.byInc[v.group] == nil || t.byInc[v.group].version != v.version || e.crowd.full != g.crowded
+		t := sh.Topics.byInc[v.topic]
+		return t == nil || groupsOf(t).byInc[v.group] == nil || groupsOf(t).byInc[v.group].version != v.version || sh.Groups.crowd.full != g.crowded
 	}
-	ended := func(id uint64) bool { return e.uploads[id] == nil }
-	return (g.until == 0 || e.stamp.Cluster < g.until) && !slices.ContainsFunc(g.groups, changed) && !slices.ContainsFunc(g.uploads, ended)
+	ended := func(id uint64) bool { return sh.Uploads.uploads[id] == nil }
+	return (g.until == 0 || sh.stamp.Cluster < g.until) && !slices.ContainsFunc(g.groups, changed) && !slices.ContainsFunc(g.uploads, ended)
 }
 
 // raiseVersion must be called before every command that may change a group.
@@ -87,9 +87,9 @@ func (g *group) raiseVersion() {
 // one, otherwise the Raft entry's. Idle times, delays, lease deadlines and new stream IDs use it.
 // Expiry and lease cleanup always use the entry's time, because replicas clean up at different
 // moments.
-func (e *Engine) commandTime() Stamp {
-	if at := e.scriptTime; at != (Stamp{}) && at.Cluster <= e.stamp.Cluster {
+func (st *storeState) commandTime() Stamp {
+	if at := st.scriptTime; at != (Stamp{}) && at.Cluster <= st.stamp.Cluster {
 		return at
 	}
-	return e.stamp
+	return st.stamp
 }

@@ -11,6 +11,7 @@ import (
 
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -31,11 +32,11 @@ type stringKey struct {
 	dirty                bool
 }
 
-func (e *Engine) resetKeys() {
-	e.strings, e.stringBytes = make(map[string]*stringKey), 0
-	e.byExpiry = make(map[uint64]string)
-	e.removedStrings, e.expiries = nil, nil
-	e.scanList, e.scanVersion = nil, 0
+func (ks *keyspaceState) resetKeys() {
+	ks.strings, ks.stringBytes = make(map[string]*stringKey), 0
+	ks.byExpiry = make(map[uint64]string)
+	ks.removedStrings, ks.expiries = nil, nil
+	ks.scanList, ks.scanVersion = nil, 0
 }
 
 func (s *stringKey) bytes() int64 { return int64(len(s.name)+len(s.value)) + 128 }
@@ -58,77 +59,77 @@ func parseString(inc uint64, row []byte) (*stringKey, error) {
 	return s, r.Err()
 }
 
-func (e *Engine) loadString(key, v []byte) error {
+func (ks *keyspaceState) loadString(key, v []byte) error {
 	inc, _ := keyPart(key, 0)
 	s, err := parseString(inc, v)
 	if err != nil {
 		return err
 	}
-	e.strings[s.name] = s
-	e.stringBytes += s.bytes()
-	e.expires(inc, s.name, s.expireAt)
+	ks.strings[s.name] = s
+	ks.stringBytes += s.bytes()
+	ks.scheduleExpiry(inc, s.name, s.expireAt)
 	return nil
 }
 
 // encodeStrings puts changed strings into a checkpoint.
-func (e *Engine) encodeStrings(batch *pebble.Batch) {
-	for _, name := range sortedWhere(e.strings, func(s *stringKey) bool { return s.dirty }) {
-		s := e.strings[name]
+func (ks *keyspaceState) encodeStrings(batch *pebble.Batch) {
+	for _, name := range sortedWhere(ks.strings, func(s *stringKey) bool { return s.dirty }) {
+		s := ks.strings[name]
 		s.dirty = false
-		e.put(batch, s.appendRow(nil), rowString, s.inc)
+		ks.put(batch, s.appendRow(nil), rowString, s.inc)
 	}
 }
 
 // appendStrings appends all strings in their canonical form.
-func (e *Engine) appendStrings(b []byte) []byte {
-	b = binary.AppendUvarint(b, uint64(len(e.strings)))
-	for _, name := range sortedKeys(e.strings) {
-		b = binary.AppendUvarint(b, e.strings[name].inc)
-		b = e.strings[name].appendRow(b)
+func (ks *keyspaceState) appendStrings(b []byte) []byte {
+	b = binary.AppendUvarint(b, uint64(len(ks.strings)))
+	for _, name := range sortedKeys(ks.strings) {
+		b = binary.AppendUvarint(b, ks.strings[name].inc)
+		b = ks.strings[name].appendRow(b)
 	}
 	return b
 }
 
-// expires schedules a key's expiry at cluster time at; 0 means never.
-func (e *Engine) expires(inc uint64, name string, at int64) {
+// scheduleExpiry schedules a key's expiry at cluster time at; 0 means never.
+func (ks *keyspaceState) scheduleExpiry(inc uint64, name string, at int64) {
 	if at == 0 {
-		delete(e.byExpiry, inc)
+		delete(ks.byExpiry, inc)
 		return
 	}
-	if len(e.expiries) > 2*len(e.byExpiry)+64 {
-		e.rebuildExpiries()
+	if len(ks.expiries) > 2*len(ks.byExpiry)+64 {
+		ks.rebuildExpiries()
 	}
-	e.byExpiry[inc] = name
-	e.expiries.push(timer{at, inc})
+	ks.byExpiry[inc] = name
+	ks.expiries.push(timer{at, inc})
 }
 
 // rebuildExpiries rebuilds the expiry heap without its stale timers.
-func (e *Engine) rebuildExpiries() {
-	e.expiries = e.expiries[:0]
-	for inc, name := range e.byExpiry {
-		if t := e.topics[name]; t != nil && t.inc == inc && t.expireAt != 0 {
-			e.expiries.push(timer{t.expireAt, inc})
-		} else if s := e.strings[name]; s != nil && s.inc == inc && s.expireAt != 0 {
-			e.expiries.push(timer{s.expireAt, inc})
+func (ks *keyspaceState) rebuildExpiries() {
+	ks.expiries = ks.expiries[:0]
+	for inc, name := range ks.byExpiry {
+		if t := ks.Topics.topics[name]; t != nil && t.inc == inc && t.expireAt != 0 {
+			ks.expiries.push(timer{t.expireAt, inc})
+		} else if s := ks.strings[name]; s != nil && s.inc == inc && s.expireAt != 0 {
+			ks.expiries.push(timer{s.expireAt, inc})
 		}
 	}
 }
 
 // expireKeys drops the keys that have expired by the current entry's timestamp.
-func (e *Engine) expireKeys() {
-	for len(e.expiries) > 0 && e.expiries[0].at <= e.stamp.Cluster {
-		it := e.expiries[0]
-		e.expiries.pop()
-		name, ok := e.byExpiry[it.off]
+func (sh *shardState) expireKeys() {
+	for len(sh.Keyspace.expiries) > 0 && sh.Keyspace.expiries[0].at <= sh.stamp.Cluster {
+		it := sh.Keyspace.expiries[0]
+		sh.Keyspace.expiries.pop()
+		name, ok := sh.Keyspace.byExpiry[it.off]
 		if !ok {
 			continue
 		}
-		if t := e.topics[name]; t != nil && t.inc == it.off && t.expireAt == it.at {
-			e.dropTopic(t)
-			e.expired++
-		} else if s := e.strings[name]; s != nil && s.inc == it.off && s.expireAt == it.at {
-			e.dropString(s)
-			e.expired++
+		if t := sh.Topics.topics[name]; t != nil && t.inc == it.off && t.expireAt == it.at {
+			sh.dropTopic(t)
+			sh.Keyspace.expired++
+		} else if s := sh.Keyspace.strings[name]; s != nil && s.inc == it.off && s.expireAt == it.at {
+			sh.Keyspace.dropString(s)
+			sh.Keyspace.expired++
 		}
 	}
 }
@@ -152,25 +153,25 @@ type Keyspace struct {
 // DatabaseSize counts the keys of one database, and those of them that expire.
 type DatabaseSize struct{ Keys, Expiring int }
 
-// Keyspace returns key statistics as of the last applied entry.
-func (e *Engine) Keyspace() Keyspace {
-	e.mu.RLock()
-	defer e.mu.RUnlock()
-	defer e.recoverPageFault(nil)
-	if e.level >= levelThree {
-		return e.rowFigures()
+// describeKeyspace implements Engine.Keyspace.
+func describeKeyspace(ks *keyspaceState) Keyspace {
+	ks.mu.RLock()
+	defer ks.mu.RUnlock()
+	defer ks.recoverPageFault(nil)
+	if ks.level >= feature.Level3 {
+		return keyspaceStats(ks)
 	}
-	k := Keyspace{Keys: len(e.topics) + len(e.strings), Expiring: len(e.byExpiry), Expired: e.expired}
+	k := Keyspace{Keys: len(ks.Topics.topics) + len(ks.strings), Expiring: len(ks.byExpiry), Expired: ks.expired}
 	k.DBs[0] = DatabaseSize{Keys: k.Keys, Expiring: k.Expiring}
 	looked, left := 0, 0.0
-	for _, name := range e.byExpiry { // map order is fine: this statistic does not affect replicated state
-		at := e.stamp.Cluster
-		if t := e.topics[name]; t != nil {
+	for _, name := range ks.byExpiry { // map order is fine: this statistic does not affect replicated state
+		at := ks.stamp.Cluster
+		if t := ks.Topics.topics[name]; t != nil {
 			at = t.expireAt
-		} else if s := e.strings[name]; s != nil {
+		} else if s := ks.strings[name]; s != nil {
 			at = s.expireAt
 		}
-		left += float64(at - e.stamp.Cluster)
+		left += float64(at - ks.stamp.Cluster)
 		if looked++; looked == keyspaceSample {
 			break
 		}
@@ -180,149 +181,154 @@ func (e *Engine) Keyspace() Keyspace {
 }
 
 // topicAt returns the topic of that name that exists at now.
-func (e *Engine) topicAt(name string, now int64) *topic {
-	if t := e.topics[name]; t != nil && (t.expireAt == 0 || t.expireAt > now) {
+func (ts *topicState) topicAt(name string, now int64) *topic {
+	if t := ts.topics[name]; t != nil && (t.expireAt == 0 || t.expireAt > now) {
 		return t
 	}
 	return nil
 }
 
 // stringAt returns the string of that name that exists at now.
-func (e *Engine) stringAt(name string, now int64) *stringKey {
-	if s := e.strings[name]; s != nil && (s.expireAt == 0 || s.expireAt > now) {
+func (ks *keyspaceState) stringAt(name string, now int64) *stringKey {
+	if s := ks.strings[name]; s != nil && (s.expireAt == 0 || s.expireAt > now) {
 		return s
 	}
 	return nil
 }
 
-// wakeParked wakes the long-poll waiters of all of a topic's groups, under the topic's current
+// wakeAllWaiters wakes the long-poll waiters of all of a topic's groups, under the topic's current
 // name.
-func (e *Engine) wakeParked(t *topic) {
-	for _, g := range t.parked {
-		e.announce(g)
+func (gs *groupState) wakeAllWaiters(t *topic) {
+	if len(groupsOf(t).parked) == 0 {
+		return
+	}
+	for _, g := range groupsOf(t).parked {
+		gs.wakeWaiters(g)
 		g.parked = false
 	}
-	t.parked = nil
+	groupsOf(t).parked = nil
 }
 
-func (e *Engine) dropString(s *stringKey) {
-	e.noteKey(s.name)
-	delete(e.strings, s.name)
-	delete(e.byExpiry, s.inc)
-	e.stringBytes -= s.bytes()
-	e.removedStrings = append(e.removedStrings, s.inc)
-	e.keyGone(s.name)
+func (ks *keyspaceState) dropString(s *stringKey) {
+	ks.noteKey(s.name)
+	delete(ks.strings, s.name)
+	delete(ks.byExpiry, s.inc)
+	ks.stringBytes -= s.bytes()
+	ks.removedStrings = append(ks.removedStrings, s.inc)
+	ks.keyCreatedOrDeleted(s.name)
 }
 
-// keyGone records that a key was created or deleted.
-func (e *Engine) keyGone(name string) {
-	e.absent = e.index
-	e.gone[goneSlot(name)] = e.index
-	e.dirtRough.Add(128)
-	if e.fx != nil {
-		e.fx.Topics = true
+// keyCreatedOrDeleted records that a key was created or deleted.
+func (st *storeState) keyCreatedOrDeleted(name string) {
+	st.absent = st.index
+	st.gone[goneSlot(name)] = st.index
+	st.dirtRough.Add(128)
+	if st.fx != nil {
+		st.fx.Topics = true
 	}
 }
 
 // noteKey adds a changed key to the entry's Effects.
-func (e *Engine) noteKey(name string) {
-	if e.fx != nil {
-		e.fx.Keys = append(e.fx.Keys, name)
+func (st *storeState) noteKey(name string) {
+	if st.fx != nil {
+		st.fx.Keys = append(st.fx.Keys, name)
 	}
 }
 
 // dropKey deletes the topic or string with this name and reports whether one existed.
-func (e *Engine) dropKey(name string) bool {
-	if t := e.topics[name]; t != nil {
-		e.dropTopic(t)
+func (sh *shardState) dropKey(name string) bool {
+	if t := sh.Topics.topics[name]; t != nil {
+		sh.dropTopic(t)
 		return true
 	}
-	if s := e.strings[name]; s != nil {
-		e.dropString(s)
+	if s := sh.Keyspace.strings[name]; s != nil {
+		sh.Keyspace.dropString(s)
 		return true
 	}
 	return false
 }
 
-func (e *Engine) exists(name string) bool { return e.topics[name] != nil || e.strings[name] != nil }
+func (ks *keyspaceState) exists(name string) bool {
+	return ks.Topics.topics[name] != nil || ks.strings[name] != nil
+}
 
 // goneSlot returns the name's hash bucket in state.gone.
 func goneSlot(name string) uint64 { return xxhash.Sum64String(name) % goneSlots }
 
 // version returns what WATCH compares: the Raft index of the key's last change. For a missing key
 // it is the last index at which any key in the same hash bucket was created or deleted.
-func (e *Engine) version(name string, now int64) uint64 {
-	if t := e.topicAt(name, now); t != nil {
+func (ks *keyspaceState) version(name string, now int64) uint64 {
+	if t := ks.Topics.topicAt(name, now); t != nil {
 		return t.changed
 	}
-	if e.level >= levelThree {
-		return e.versionOf(name, e.stat(name, now))
+	if ks.level >= feature.Level3 {
+		return ks.versionOf(name, ks.stat(name, now))
 	}
-	if s := e.stringAt(name, now); s != nil {
+	if s := ks.stringAt(name, now); s != nil {
 		return s.changed
 	}
-	if e.exists(name) {
+	if ks.exists(name) {
 		return math.MaxUint64 // expired, but not dropped until the next entry
 	}
-	return e.gone[goneSlot(name)]
+	return ks.gone[goneSlot(name)]
 }
 
-func (e *Engine) applyKeyDelete(c *KeyDelete, res *Result) {
+func applyKeyDelete(sh *shardState, c *KeyDelete, res *Result) {
 	for _, name := range c.Keys {
-		if e.dropKey(name) {
+		if sh.dropKey(name) {
 			res.Count++
 		}
 	}
 }
 
-func (e *Engine) applyKeyRename(c *KeyRename, res *Result) {
+func applyKeyRename(sh *shardState, c *KeyRename, res *Result) {
 	switch {
-	case !e.exists(c.From):
+	case !sh.Keyspace.exists(c.From):
 		res.Code = errs.TopicNotFound
 		return
-	case !e.validTopicName(c.To):
+	case !sh.validTopicName(c.To):
 		res.Code = errs.InvalidName
 		return
-	case c.KeepTarget && e.exists(c.To):
+	case c.KeepTarget && sh.Keyspace.exists(c.To):
 		return
 	}
 	res.Count = 1
 	if c.From == c.To {
 		return
 	}
-	e.dropKey(c.To)
-	e.noteKey(c.From)
-	e.noteKey(c.To)
-	e.scanList = nil // the cached list has the old name under the same incarnation
-	if t := e.topics[c.From]; t != nil {
-		e.wakeParked(t)
-		delete(e.topics, c.From)
-		t.name, t.dirty, t.changed = c.To, true, e.index
-		e.topics[c.To] = t
-		e.expires(t.inc, t.name, t.expireAt)
-		e.appended(t)
+	sh.dropKey(c.To)
+	sh.noteKey(c.From)
+	sh.noteKey(c.To)
+	sh.Keyspace.scanList = nil // the cached list has the old name under the same incarnation
+	if t := sh.Topics.topics[c.From]; t != nil {
+		sh.Groups.wakeAllWaiters(t)
+		delete(sh.Topics.topics, c.From)
+		t.name, t.dirty, t.changed = c.To, true, sh.index
+		sh.Topics.topics[c.To] = t
+		sh.Keyspace.scheduleExpiry(t.inc, t.name, t.expireAt)
+		sh.Keyspace.appended(t)
 	} else {
-		s := e.strings[c.From]
-		delete(e.strings, c.From)
-		e.stringBytes += int64(len(c.To) - len(c.From))
-		s.name, s.dirty, s.changed = c.To, true, e.index
-		e.strings[c.To] = s
-		e.expires(s.inc, s.name, s.expireAt)
+		s := sh.Keyspace.strings[c.From]
+		delete(sh.Keyspace.strings, c.From)
+		sh.Keyspace.stringBytes += int64(len(c.To) - len(c.From))
+		s.name, s.dirty, s.changed = c.To, true, sh.index
+		sh.Keyspace.strings[c.To] = s
+		sh.Keyspace.scheduleExpiry(s.inc, s.name, s.expireAt)
 	}
-	e.keyGone(c.From)
+	sh.keyCreatedOrDeleted(c.From)
 }
 
 // appended notifies blocked readers that the topic may have new entries.
-func (e *Engine) appended(t *topic) {
-	if e.fx != nil && t.open == nil {
-		e.fx.Appended = append(e.fx.Appended, t.name)
+func (ks *keyspaceState) appended(t *topic) {
+	if ks.fx != nil && t.open == nil {
+		ks.fx.Appended = append(ks.fx.Appended, t.name)
 	}
 }
 
 // deadline converts a client's deadline into cluster time and Unix time.
-func (e *Engine) deadline(d Deadline) (cluster, wall int64) { return d.resolve(e.stamp) }
+func deadline(st *storeState, d Deadline) (cluster, wall int64) { return resolveDeadline(d, st.stamp) }
 
-func (d Deadline) resolve(now Stamp) (cluster, wall int64) {
+func resolveDeadline(d Deadline, now Stamp) (cluster, wall int64) {
 	const far = int64(1) << 60
 	ms := min(max(d.Ms, -far), far)
 	if d.Absolute {
@@ -331,9 +337,9 @@ func (d Deadline) resolve(now Stamp) (cluster, wall int64) {
 	return now.Cluster + ms, now.Wall + ms
 }
 
-// allows reports whether EXPIRE with this condition may replace the deadline old (0 for none) with
+// conditionHolds reports whether EXPIRE with this condition may replace the deadline old (0 for none) with
 // at.
-func (w When) allows(old, at int64) bool {
+func conditionHolds(w When, old, at int64) bool {
 	switch w {
 	case IfAbsent:
 		return old == 0
@@ -349,8 +355,8 @@ func (w When) allows(old, at int64) bool {
 	return true
 }
 
-func (e *Engine) applyKeyExpire(c *KeyExpire, res *Result) {
-	t, s := e.topics[c.Key], e.strings[c.Key]
+func applyKeyExpire(sh *shardState, c *KeyExpire, res *Result) {
+	t, s := sh.Topics.topics[c.Key], sh.Keyspace.strings[c.Key]
 	var at, wall *int64
 	var inc uint64
 	switch {
@@ -363,12 +369,12 @@ func (e *Engine) applyKeyExpire(c *KeyExpire, res *Result) {
 	}
 	var cluster, told int64
 	if c.By.Set {
-		cluster, told = e.deadline(c.By)
-		if !c.When.allows(*at, cluster) {
+		cluster, told = deadline(sh.storeState, c.By)
+		if !conditionHolds(c.When, *at, cluster) {
 			return
 		}
-		if cluster <= e.stamp.Cluster {
-			e.dropKey(c.Key)
+		if cluster <= sh.stamp.Cluster {
+			sh.dropKey(c.Key)
 			res.Count = 1
 			return
 		}
@@ -377,32 +383,32 @@ func (e *Engine) applyKeyExpire(c *KeyExpire, res *Result) {
 	}
 	res.Count = 1
 	*at, *wall = cluster, told
-	e.expires(inc, c.Key, cluster)
-	e.changedKey(t, s)
+	sh.Keyspace.scheduleExpiry(inc, c.Key, cluster)
+	sh.Keyspace.changedKey(t, s)
 }
 
 // changedKey marks t or s, whichever is not nil, as changed by the current entry.
-func (e *Engine) changedKey(t *topic, s *stringKey) {
+func (ks *keyspaceState) changedKey(t *topic, s *stringKey) {
 	if t != nil {
-		t.changed, t.dirty = e.index, true
-		e.noteKey(t.name)
+		t.changed, t.dirty = ks.index, true
+		ks.noteKey(t.name)
 	}
 	if s != nil {
-		s.changed, s.dirty = e.index, true
-		e.noteKey(s.name)
+		s.changed, s.dirty = ks.index, true
+		ks.noteKey(s.name)
 	}
-	e.dirtRough.Add(64)
+	ks.dirtRough.Add(64)
 }
 
-func (e *Engine) applyStringSet(c *StringSet, res *Result) {
-	t, s := e.topics[c.Key], e.strings[c.Key]
+func applyStringSet(sh *shardState, c *StringSet, res *Result) {
+	t, s := sh.Topics.topics[c.Key], sh.Keyspace.strings[c.Key]
 	if c.Get {
 		if t != nil {
 			res.Code = errs.WrongType
 			return
 		}
 		if s != nil {
-			if !e.givesValue(s) {
+			if !valueFits(sh.storeState, s) {
 				res.Code = errs.ReplyTooLarge
 				return
 			}
@@ -422,83 +428,83 @@ func (e *Engine) applyStringSet(c *StringSet, res *Result) {
 	}
 	var at, wall int64
 	if c.By.Set {
-		at, wall = e.deadline(c.By)
+		at, wall = deadline(sh.storeState, c.By)
 	} else if c.KeepTTL && s != nil {
 		at, wall = s.expireAt, s.expireWall
 	} else if c.KeepTTL && t != nil {
 		at, wall = t.expireAt, t.expireWall
 	}
-	n := &stringKey{name: c.Key, value: c.Value, changed: e.index, expireAt: at, expireWall: wall, dirty: true}
+	n := &stringKey{name: c.Key, value: c.Value, changed: sh.index, expireAt: at, expireWall: wall, dirty: true}
 	grown := n.bytes()
 	if s != nil {
 		grown -= s.bytes()
 	}
-	if len(c.Value) > limits.StringBytesMax || e.stringBytes+grown > limits.StringsBytesMax {
+	if len(c.Value) > limits.StringBytesMax || sh.Keyspace.stringBytes+grown > limits.StringsBytesMax {
 		res.Code, res.Stream = errs.MemoryLimit, nil
 		return
 	}
 	res.Count = 1
 	if t != nil {
-		e.dropTopic(t)
+		sh.dropTopic(t)
 	}
-	if at != 0 && at <= e.stamp.Cluster {
+	if at != 0 && at <= sh.stamp.Cluster {
 		if s != nil {
-			e.dropString(s)
+			sh.Keyspace.dropString(s)
 		}
 		return
 	}
 	if s != nil {
 		n.inc = s.inc
-		delete(e.byExpiry, s.inc)
-		e.stringBytes -= s.bytes()
+		delete(sh.Keyspace.byExpiry, s.inc)
+		sh.Keyspace.stringBytes -= s.bytes()
 	} else {
-		e.incarnations++
-		n.inc = e.incarnations
-		e.keyGone(c.Key)
+		sh.incarnations++
+		n.inc = sh.incarnations
+		sh.keyCreatedOrDeleted(c.Key)
 	}
-	e.noteKey(n.name)
-	e.strings[c.Key] = n
-	e.stringBytes += n.bytes()
-	e.expires(n.inc, n.name, at)
-	e.dirtRough.Add(n.bytes())
+	sh.noteKey(n.name)
+	sh.Keyspace.strings[c.Key] = n
+	sh.Keyspace.stringBytes += n.bytes()
+	sh.Keyspace.scheduleExpiry(n.inc, n.name, at)
+	sh.dirtRough.Add(n.bytes())
 }
 
-// givesValue charges a string's value to the reply budget and reports whether it fits.
-func (e *Engine) givesValue(s *stringKey) bool {
-	room, _ := e.answerRoom()
+// valueFits charges a string's value to the reply budget and reports whether it fits.
+func valueFits(st *storeState, s *stringKey) bool {
+	room, _ := st.replyBudget()
 	return room.take(uint64(len(s.value)), !room.given)
 }
 
-func (e *Engine) applyStringGetDel(c *StringGetDel, res *Result) {
-	if e.topics[c.Key] != nil {
+func applyStringGetDel(sh *shardState, c *StringGetDel, res *Result) {
+	if sh.Topics.topics[c.Key] != nil {
 		res.Code = errs.WrongType
 		return
 	}
-	if s := e.strings[c.Key]; s != nil {
-		if !e.givesValue(s) {
+	if s := sh.Keyspace.strings[c.Key]; s != nil {
+		if !valueFits(sh.storeState, s) {
 			res.Code = errs.ReplyTooLarge
 			return
 		}
 		res.Stream = &StreamResult{Value: append([]byte{}, s.value...)}
-		e.dropString(s)
+		sh.Keyspace.dropString(s)
 	}
 }
 
-func (e *Engine) applyFlush(*Flush, *Result) {
-	for _, name := range sortedKeys(e.topics) {
-		e.dropTopic(e.topics[name])
+func applyFlush(sh *shardState, _ *Flush, _ *Result) {
+	for _, name := range sortedKeys(sh.Topics.topics) {
+		sh.dropTopic(sh.Topics.topics[name])
 	}
-	for _, name := range sortedKeys(e.strings) {
-		e.dropString(e.strings[name])
+	for _, name := range sortedKeys(sh.Keyspace.strings) {
+		sh.Keyspace.dropString(sh.Keyspace.strings[name])
 	}
 }
 
-// stream returns a key's topic, or nil and an error code if the key is missing or has another type.
-func (e *Engine) stream(key string) (*topic, errs.Code) {
-	if t := e.topics[key]; t != nil {
+// findStream returns a key's topic, or nil and an error code if the key is missing or has another type.
+func (ks *keyspaceState) findStream(key string) (*topic, errs.Code) {
+	if t := ks.Topics.topics[key]; t != nil {
 		return t, errs.OK
 	}
-	if e.holdsValue(key, e.stamp.Cluster) {
+	if ks.holdsValue(key, ks.stamp.Cluster) {
 		return nil, errs.WrongType
 	}
 	return nil, errs.TopicNotFound

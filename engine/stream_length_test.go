@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/testenv"
 )
 
@@ -41,15 +42,15 @@ func TestMixedLength(t *testing.T) {
 				ids = append(ids, id)
 			}
 		}
-		s := l.e.topics["s"]
+		s := l.e.shard.Topics.topics["s"]
 		for _, now := range []int64{l.now.Cluster, l.now.Cluster + r.Int64N(2000), l.now.Cluster} {
-			got, err := l.e.length(s, now)
+			got, err := l.e.shard.Topics.length(s, now)
 			if err != nil {
 				t.Fatal(err)
 			}
 			n := uint64(0)
 			for off := s.first; ; n++ {
-				b, i, err := l.e.firstLive(s, nil, off, now, false)
+				b, i, err := l.e.shard.Topics.firstLive(s, nil, off, now, false)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -79,17 +80,17 @@ func TestLargeTrim(t *testing.T) {
 			for range 999 {
 				c.More = append(c.More, fieldsOf("f", "v"))
 			}
-			for id := l.do(c).Published.Stream; len(ids) < 1000*(i+1); id = id.next() {
+			for id := l.do(c).Published.Stream; len(ids) < 1000*(i+1); id = nextID(id) {
 				ids = append(ids, id)
 			}
 		}
 		l.do(&StreamDelete{Key: "s", IDs: []StreamID{ids[3], ids[5000], ids[9000]}})
 		l.pass(2 * time.Minute)
-		s := l.e.topics["s"]
+		s := l.e.shard.Topics.topics["s"]
 		for _, c := range []Trim{{By: TrimMaxLen, MaxLen: 6500}, {By: TrimMaxLen, MaxLen: 6499}, {By: TrimMinID, MinID: ids[8500]}, {By: TrimMaxLen, MaxLen: 100}} {
 			var live []uint64
 			for off := s.first; ; off++ {
-				b, i, err := l.e.firstLive(s, nil, off, l.now.Cluster, false)
+				b, i, err := l.e.shard.Topics.firstLive(s, nil, off, l.now.Cluster, false)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -124,7 +125,7 @@ func TestTrimLooksAtTheEnd(t *testing.T) {
 	l.close()
 	l.open()
 	want(t, "trimmed", l.do(&StreamTrim{Key: "s", Trim: Trim{By: TrimMaxLen, MaxLen: 1}}).Count, 10*readAhead-1)
-	if n := len(l.e.headers.m); n > 3*readAhead {
+	if n := len(l.e.shard.Topics.headers.m); n > 3*readAhead {
 		t.Errorf("%d of %d blocks were looked at", n, 10*readAhead)
 	}
 }
@@ -143,9 +144,9 @@ func TestTrimKeepsTheCount(t *testing.T) {
 		return l.do(&StreamTrim{Key: "s", Trim: Trim{By: TrimMaxLen, MaxLen: left}}).Count
 	}
 	want(t, "trimmed", trim(200), 10*readAhead-200)
-	l.e.headers.reset()
+	l.e.shard.Topics.headers.reset()
 	want(t, "trimmed", trim(199), 1)
-	if n := len(l.e.headers.m); n > 3*readAhead {
+	if n := len(l.e.shard.Topics.headers.m); n > 3*readAhead {
 		t.Errorf("%d of 200 blocks were looked at", n)
 	}
 	want(t, "length", l.ask(Query{Kind: QueryStreamLen, Topic: "s"}).Count, 199)
@@ -173,7 +174,7 @@ func TestScanIsBounded(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
 	l.fx.Answer = true
-	l.do(&Level{Level: levelTwo})
+	l.do(&Level{Level: feature.Level2})
 	const count = 10
 	sets := []Command{&StringSet{Key: "b"}}
 	for i := range count {

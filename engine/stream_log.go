@@ -228,14 +228,14 @@ func parseMarks(row []byte) (*markChunk, error) {
 func (s *streamPart) append(b []byte) []byte {
 	b = append(b, flags(s.rewound, s.expires, s.mixed, s.catching))
 	b = binary.AppendUvarint(b, s.added)
-	b = s.maxDeleted.append(b)
+	b = appendStreamID(b, s.maxDeleted)
 	b = binary.AppendUvarint(b, s.changed)
 	b = codec.AppendVarint(b, s.expireAt)
 	b = codec.AppendVarint(b, s.expireWall)
 	return codec.AppendVarint(b, s.topExpiry)
 }
 
-func (r *reader) streamPart() streamPart {
+func parseStreamPart(r *reader) streamPart {
 	f := r.Flags(4)
 	return streamPart{rewound: f&1 != 0, expires: f&2 != 0, mixed: f&4 != 0, catching: f&8 != 0, added: r.Uvarint(), maxDeleted: r.streamID(),
 		changed: r.Uvarint(), expireAt: r.Varint(), expireWall: r.Varint(), topExpiry: r.Varint()}
@@ -243,11 +243,11 @@ func (r *reader) streamPart() streamPart {
 
 // blockOf returns the block that the current Raft entry adds to t, creating it with capacity for n
 // records if needed.
-func (e *Engine) blockOf(t *topic, n int) *block {
+func (ts *topicState) blockOf(t *topic, n int) *block {
 	if t.open == nil {
-		t.open = &block{topic: t.inc, base: t.next, index: e.index, cluster: e.stamp.Cluster, wall: e.stamp.Wall, data: e.entry, starts: make([]uint32, 0, n)}
+		t.open = &block{topic: t.inc, base: t.next, index: ts.index, cluster: ts.stamp.Cluster, wall: ts.stamp.Wall, data: ts.entry, starts: make([]uint32, 0, n)}
 		t.ranges = t.ranges[:0]
-		e.open = append(e.open, t)
+		ts.open = append(ts.open, t)
 	}
 	return t.open
 }
@@ -282,30 +282,30 @@ func (t *topic) noted(expiry int64) {
 
 // place returns the index of the block's first entry whose ID is at least id.
 func (b *block) place(id StreamID) uint32 {
-	return uint32(sort.Search(int(b.count), func(i int) bool { return !b.streamOf(uint32(i)).less(id) }))
+	return uint32(sort.Search(int(b.count), func(i int) bool { return !less(b.streamOf(uint32(i)), id) }))
 }
 
 // seekID returns an offset at or shortly before the first live entry whose ID is at least id.
-func (e *Engine) seekID(t *topic, id StreamID) (uint64, error) {
-	if t.open != nil && t.open.count > 0 && !id.less(t.open.stream) {
+func (ts *topicState) seekID(t *topic, id StreamID) (uint64, error) {
+	if t.open != nil && t.open.count > 0 && !less(id, t.open.stream) {
 		return t.open.base + uint64(t.open.place(id)), nil
 	}
 	live := t.recent[t.head:]
-	if k := sort.Search(len(live), func(i int) bool { return id.less(live[i].stream) }); k > 0 {
+	if k := sort.Search(len(live), func(i int) bool { return less(id, live[i].stream) }); k > 0 {
 		return live[k-1].base + uint64(live[k-1].place(id)), nil
 	}
-	return e.seekStored(t, id)
+	return ts.seekStored(t, id)
 }
 
-func (e *Engine) seekStored(t *topic, id StreamID) (off uint64, err error) {
-	defer e.damaged(&err)
+func (ts *topicState) seekStored(t *topic, id StreamID) (off uint64, err error) {
+	defer ts.recoverCorruption(&err)
 	start := max(t.first, t.floor.offset)
-	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: e.keys.key(rowByStream, t.inc), UpperBound: e.keys.key(rowByStream, t.inc+1)})
+	it, err := ts.db.NewIter(&pebble.IterOptions{LowerBound: ts.key(rowByStream, t.inc), UpperBound: ts.key(rowByStream, t.inc+1)})
 	if err != nil {
 		return 0, fmt.Errorf("engine: reading the ID index: %w", err)
 	}
 	defer func() { _ = it.Close() }()
-	key := e.keys.key(rowByStream, t.inc, id.Ms, id.Seq, ^uint64(0))
+	key := ts.key(rowByStream, t.inc, id.Ms, id.Seq, ^uint64(0))
 	for ok := it.SeekLT(key); ok; ok = it.Prev() {
 		base, _ := keyPart(it.Key(), 3)
 		v, err := it.ValueAndErr()
@@ -317,13 +317,13 @@ func (e *Engine) seekStored(t *topic, id StreamID) (off uint64, err error) {
 		if err := r.Err(); err != nil {
 			return 0, fmt.Errorf("engine: ID row %x: %w", it.Key(), err)
 		}
-		if !e.seeLaterRows && (index > e.index || e.applying && index == e.index) {
+		if !ts.seeLaterRows && (index > ts.index || ts.applying && index == ts.index) {
 			continue // written by a Raft entry that has not been replayed yet
 		}
 		if base < start {
 			return start, nil
 		}
-		b, err := e.blockFor(t, base)
+		b, err := ts.blockFor(t, base)
 		if err != nil {
 			return 0, err
 		}
@@ -338,19 +338,19 @@ func (e *Engine) seekStored(t *topic, id StreamID) (off uint64, err error) {
 	return start, nil
 }
 
-// from returns the first entry that is live at now and whose ID is at least id, or a nil block.
-func (e *Engine) from(t *topic, id StreamID, now int64) (*block, uint32, error) {
-	off, err := e.seekID(t, id)
+// firstFromID returns the first entry that is live at now and whose ID is at least id, or a nil block.
+func (ts *topicState) firstFromID(t *topic, id StreamID, now int64) (*block, uint32, error) {
+	off, err := ts.seekID(t, id)
 	if err != nil {
 		return nil, 0, err
 	}
 	var b *block
 	var i uint32
 	for {
-		if b, i, err = e.firstLive(t, b, off, now, false); b == nil || err != nil {
+		if b, i, err = ts.firstLive(t, b, off, now, false); b == nil || err != nil {
 			return nil, 0, err
 		}
-		if !b.streamOf(i).less(id) {
+		if !less(b.streamOf(i), id) {
 			return b, i, nil
 		}
 		off = b.base + uint64(i) + 1
@@ -358,8 +358,8 @@ func (e *Engine) from(t *topic, id StreamID, now int64) (*block, uint32, error) 
 }
 
 // entryAt returns the entry with that ID, or a nil block if it is not live at now.
-func (e *Engine) entryAt(t *topic, id StreamID, now int64) (*block, uint32, error) {
-	b, i, err := e.from(t, id, now)
+func (ts *topicState) entryAt(t *topic, id StreamID, now int64) (*block, uint32, error) {
+	b, i, err := ts.firstFromID(t, id, now)
 	if err != nil || b == nil || b.streamOf(i) != id {
 		return nil, 0, err
 	}
@@ -367,8 +367,8 @@ func (e *Engine) entryAt(t *topic, id StreamID, now int64) (*block, uint32, erro
 }
 
 // blockBefore returns the last block that begins below off.
-func (e *Engine) blockBefore(t *topic, off uint64) (b *block, err error) {
-	defer e.damaged(&err)
+func (ts *topicState) blockBefore(t *topic, off uint64) (b *block, err error) {
+	defer ts.recoverCorruption(&err)
 	if t.open != nil && t.open.base < off {
 		return t.open, nil
 	}
@@ -376,7 +376,7 @@ func (e *Engine) blockBefore(t *topic, off uint64) (b *block, err error) {
 	if k := sort.Search(len(live), func(i int) bool { return live[i].base >= off }); k > 0 {
 		return live[k-1], nil
 	}
-	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: e.keys.key(rowBlock, t.inc, t.floor.offset), UpperBound: e.keys.key(rowBlock, t.inc, min(off, t.next))})
+	it, err := ts.db.NewIter(&pebble.IterOptions{LowerBound: ts.key(rowBlock, t.inc, t.floor.offset), UpperBound: ts.key(rowBlock, t.inc, min(off, t.next))})
 	if err != nil {
 		return nil, fmt.Errorf("engine: reading block headers: %w", err)
 	}
@@ -384,16 +384,16 @@ func (e *Engine) blockBefore(t *topic, off uint64) (b *block, err error) {
 	if !it.Last() {
 		return nil, it.Error()
 	}
-	return e.headerAt(t, it)
+	return ts.headerAt(t, it)
 }
 
 // lastLive returns the last entry below off that is live at now, or a nil block.
-func (e *Engine) lastLive(t *topic, hint *block, off uint64, now int64) (*block, uint32, error) {
+func (ts *topicState) lastLive(t *topic, hint *block, off uint64, now int64) (*block, uint32, error) {
 	for off > t.first {
 		b := hint
 		if b == nil || off <= b.base || off > b.end() {
 			var err error
-			if b, err = e.blockBefore(t, off); err != nil || b == nil {
+			if b, err = ts.blockBefore(t, off); err != nil || b == nil {
 				return nil, 0, err
 			}
 		}
@@ -421,10 +421,10 @@ type rangeCount struct {
 }
 
 // countRange counts the live entries in [from, to) by examining each one.
-func (e *Engine) countRange(t *topic, from, to uint64, now int64) (c rangeCount, err error) {
+func (ts *topicState) countRange(t *topic, from, to uint64, now int64) (c rangeCount, err error) {
 	c.until = never
 	for off := from; off < to; {
-		b, err := e.blockFor(t, off)
+		b, err := ts.blockFor(t, off)
 		if err != nil {
 			return c, err
 		}
@@ -452,13 +452,15 @@ func (e *Engine) countRange(t *topic, from, to uint64, now int64) (c rangeCount,
 }
 
 // length is the number of entries that exist at now.
-func (e *Engine) length(t *topic, now int64) (uint64, error) { return e.liveBelow(t, t.next, now) }
+func (ts *topicState) length(t *topic, now int64) (uint64, error) {
+	return ts.liveBelow(t, t.next, now)
+}
 
 // liveBelow counts the entries below an offset that exist at now.
-func (e *Engine) liveBelow(t *topic, to uint64, now int64) (uint64, error) {
+func (ts *topicState) liveBelow(t *topic, to uint64, now int64) (uint64, error) {
 	off := t.first
 	if t.expires && !t.mixed {
-		b, i, err := e.firstLive(t, nil, off, now, e.applying)
+		b, i, err := ts.firstLive(t, nil, off, now, ts.applying)
 		if err != nil || b == nil {
 			return 0, err
 		}
@@ -467,16 +469,16 @@ func (e *Engine) liveBelow(t *topic, to uint64, now int64) (uint64, error) {
 	if !t.mixed {
 		return max(to, off) - off - t.marksIn(off, to), nil
 	}
-	e.countMu.Lock()
-	defer e.countMu.Unlock()
+	ts.countMu.Lock()
+	defer ts.countMu.Unlock()
 	first := max(t.first, t.gone) >> chunkShift
 	n := uint64(0)
 	for key := first; key<<chunkShift < to; key++ {
 		if to < min((key+1)<<chunkShift, t.next) {
-			c, err := e.countRange(t, max(key<<chunkShift, t.first, t.gone), to, now)
+			c, err := ts.countRange(t, max(key<<chunkShift, t.first, t.gone), to, now)
 			return n + c.n, err
 		}
-		c, err := e.countChunk(t, key, now)
+		c, err := ts.countChunk(t, key, now)
 		if err != nil {
 			return 0, err
 		}
@@ -488,11 +490,11 @@ func (e *Engine) liveBelow(t *topic, to uint64, now int64) (uint64, error) {
 // countChunk counts the entries in a chunk of offsets that are live at now. Out-of-order expiry
 // makes that a full scan, so the count is cached until one of them expires or is removed. countMu
 // must be held.
-func (e *Engine) countChunk(t *topic, key uint64, now int64) (uint64, error) {
+func (ts *topicState) countChunk(t *topic, key uint64, now int64) (uint64, error) {
 	from, to := max(key<<chunkShift, t.first, t.gone), min((key+1)<<chunkShift, t.next)
 	c := t.cachedCount(key, now)
 	if c.to < to {
-		more, err := e.countRange(t, c.to, to, now)
+		more, err := ts.countRange(t, c.to, to, now)
 		if err != nil {
 			return 0, err
 		}
@@ -519,25 +521,25 @@ func (t *topic) cachedCount(key uint64, now int64) rangeCount {
 	return c
 }
 
-// offsetBehind returns the offset after the first n entries that are live at now. At least n must
+// offsetAfter returns the offset after the first n entries that are live at now. At least n must
 // exist. It skips whole chunks by their counts and scans only the last one.
-func (e *Engine) offsetBehind(t *topic, n uint64, now int64) (off uint64, err error) {
+func (ts *topicState) offsetAfter(t *topic, n uint64, now int64) (off uint64, err error) {
 	var b *block
 	var i uint32
 	off = t.first
 	if t.expires {
-		if b, i, err = e.firstLive(t, nil, off, now, true); err != nil || b == nil {
+		if b, i, err = ts.firstLive(t, nil, off, now, true); err != nil || b == nil {
 			return off, err
 		}
 		off = b.base + uint64(i)
 	}
-	e.countMu.Lock()
-	defer e.countMu.Unlock()
+	ts.countMu.Lock()
+	defer ts.countMu.Unlock()
 	for {
 		end := min((off>>chunkShift+1)<<chunkShift, t.next)
 		live := end - off - t.marksIn(off, end)
 		if t.mixed {
-			if live, err = e.countChunk(t, off>>chunkShift, now); err != nil {
+			if live, err = ts.countChunk(t, off>>chunkShift, now); err != nil {
 				return off, err
 			}
 		}
@@ -557,7 +559,7 @@ func (e *Engine) offsetBehind(t *topic, n uint64, now int64) (off uint64, err er
 	}
 	key := off >> chunkShift
 	for range n {
-		if b, i, err = e.firstLive(t, b, off, now, false); err != nil || b == nil {
+		if b, i, err = ts.firstLive(t, b, off, now, false); err != nil || b == nil {
 			return off, err
 		}
 		off = b.base + uint64(i) + 1
@@ -570,28 +572,28 @@ func (e *Engine) offsetBehind(t *topic, n uint64, now int64) (off uint64, err er
 }
 
 // removeEntry deletes a live entry as XDEL does, updating maxDeleted.
-func (e *Engine) removeEntry(t *topic, b *block, i uint32) error {
+func (gs *groupState) removeEntry(t *topic, b *block, i uint32) error {
 	id := b.streamOf(i)
-	if t.maxDeleted.less(id) {
+	if less(t.maxDeleted, id) {
 		t.maxDeleted = id
 	}
-	e.noteKey(t.name)
-	return e.remove(t, b, b.base+uint64(i))
+	gs.noteKey(t.name)
+	return gs.remove(t, b, b.base+uint64(i))
 }
 
 // remove marks an entry as removed. Whenever that adds a bitmap chunk, it also advances the start
 // of the log past expired entries and frees their marks. Otherwise one expired entry that is never
 // deleted would keep all later marks forever.
-func (e *Engine) remove(t *topic, b *block, off uint64) error {
+func (gs *groupState) remove(t *topic, b *block, off uint64) error {
 	chunks := len(t.marks)
 	t.mark(off)
 	t.noteDead(b)
-	t.changed = e.index
-	e.dirtRough.Add(8)
+	t.changed = gs.index
+	gs.dirtRough.Add(8)
 	if len(t.marks) <= chunks {
 		return nil
 	}
-	b, i, err := e.firstLive(t, nil, 0, e.stamp.Cluster, true)
+	b, i, err := gs.Topics.firstLive(t, nil, 0, gs.stamp.Cluster, true)
 	if err != nil {
 		return err
 	}
@@ -599,7 +601,7 @@ func (e *Engine) remove(t *topic, b *block, off uint64) error {
 	if b != nil {
 		first = b.base + uint64(i)
 	}
-	t.removeBelow(min(first, e.firstKept(t)))
+	t.removeBelow(min(first, gs.firstKept(t)))
 	return nil
 }
 
@@ -626,11 +628,11 @@ type removedBlocks struct {
 }
 
 // takeRemoved collects, for a checkpoint, the topics that may have blocks to delete.
-func (e *Engine) takeRemoved() map[uint64]removedBlocks {
+func (ts *topicState) takeRemoved() map[uint64]removedBlocks {
 	out := make(map[uint64]removedBlocks)
-	for inc, t := range e.byInc {
+	for inc, t := range ts.byInc {
 		if len(t.dead) > 0 || t.first > t.firstThen {
-			e.packs.Loosen()
+			ts.packs.Loosen()
 		}
 		t.firstThen = t.first
 		if len(t.dead) > 0 || t.first > t.floor.offset || t.rewound {
@@ -642,8 +644,8 @@ func (e *Engine) takeRemoved() map[uint64]removedBlocks {
 }
 
 // removeIDs deletes the ID index rows of the stored blocks that start in [from, to).
-func (e *Engine) removeIDs(batch *pebble.Batch, inc, from, to uint64) error {
-	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: e.keys.key(rowBlock, inc, from), UpperBound: e.keys.key(rowBlock, inc, to)})
+func (ts *topicState) removeIDs(batch *pebble.Batch, inc, from, to uint64) error {
+	it, err := ts.db.NewIter(&pebble.IterOptions{LowerBound: ts.key(rowBlock, inc, from), UpperBound: ts.key(rowBlock, inc, to)})
 	if err != nil {
 		return fmt.Errorf("engine: reading block headers: %w", err)
 	}
@@ -658,30 +660,30 @@ func (e *Engine) removeIDs(batch *pebble.Batch, inc, from, to uint64) error {
 		if err != nil {
 			return fmt.Errorf("engine: block header at offset %d: %w", base, err)
 		}
-		_ = batch.Delete(e.keys.key(rowByStream, inc, b.stream.Ms, b.stream.Seq, base), nil)
+		_ = batch.Delete(ts.key(rowByStream, inc, b.stream.Ms, b.stream.Seq, base), nil)
 	}
 	return it.Error()
 }
 
 // encodeMarks puts the changed marks of a topic into a checkpoint.
-func (e *Engine) encodeMarks(batch *pebble.Batch, t *topic) {
+func (ts *topicState) encodeMarks(batch *pebble.Batch, t *topic) {
 	for _, key := range t.goneMarks {
-		_ = batch.Delete(e.keys.key(rowMarks, t.inc, key), nil) // writes to an in-memory batch cannot fail
+		_ = batch.Delete(ts.key(rowMarks, t.inc, key), nil) // writes to an in-memory batch cannot fail
 	}
 	t.goneMarks = nil
 	for _, key := range sortedKeys(t.marks) {
 		if c := t.marks[key]; c.dirty {
 			c.dirty, c.stored = false, true
-			e.packs.Loosen() // partly deleted blocks may make a pack worth compacting
-			e.put(batch, c.appendRow(e.rowBuf[:0]), rowMarks, t.inc, key)
+			ts.packs.Loosen() // partly deleted blocks may make a pack worth compacting
+			ts.put(batch, c.appendRow(ts.rowBuf[:0]), rowMarks, t.inc, key)
 		}
 	}
 }
 
-func (e *Engine) loadMarks(key, v []byte) error {
+func (ts *topicState) loadMarks(key, v []byte) error {
 	inc, _ := keyPart(key, 0)
 	no, _ := keyPart(key, 1)
-	t := e.byInc[inc]
+	t := ts.byInc[inc]
 	if t == nil {
 		return fmt.Errorf("marks of unknown topic %d: %w", inc, errMalformed)
 	}

@@ -71,7 +71,7 @@ func (s *refStream) first() StreamID {
 
 func (m *refModel) trim(s *refStream, c Trim) int {
 	n := 0
-	for n < len(s.entries) && (c.By == TrimMaxLen && uint64(len(s.entries)-n) > c.MaxLen || c.By == TrimMinID && s.entries[n].id.less(c.MinID)) {
+	for n < len(s.entries) && (c.By == TrimMaxLen && uint64(len(s.entries)-n) > c.MaxLen || c.By == TrimMinID && less(s.entries[n].id, c.MinID)) {
 		n++
 	}
 	if c.Approx {
@@ -99,13 +99,13 @@ func (s *refStream) counter(id StreamID) int64 {
 		return int64(s.added)
 	case id == s.last:
 		return int64(s.added)
-	case s.last.less(id):
+	case less(s.last, id):
 		return -1
-	case id != (StreamID{}) && id.less(s.maxDeleted):
+	case id != (StreamID{}) && less(id, s.maxDeleted):
 		return -1
 	}
-	if s.maxDeleted == (StreamID{}) || s.maxDeleted.less(s.first()) {
-		if id.less(s.first()) {
+	if s.maxDeleted == (StreamID{}) || less(s.maxDeleted, s.first()) {
+		if less(id, s.first()) {
 			return int64(s.added - n)
 		}
 		if id == s.first() {
@@ -119,7 +119,7 @@ func (s *refStream) lag(g *refGroup) int64 {
 	switch {
 	case s.added == 0, len(s.entries) == 0:
 		return 0
-	case g.last.less(s.first()) && s.maxDeleted.less(s.first()):
+	case less(g.last, s.first()) && less(s.maxDeleted, s.first()):
 		return int64(len(s.entries))
 	case g.read >= 0 && !s.holes(g.last):
 		return int64(s.added) - g.read
@@ -170,14 +170,14 @@ func (m *refModel) apply(c Command) string {
 		switch c.By {
 		case AddAuto:
 			if id = (StreamID{Ms: m.wall}); m.wall <= last.Ms {
-				id = last.next()
+				id = nextID(last)
 			}
 		case AddAutoSeq:
 			if id.Seq = 0; id.Ms == last.Ms {
 				id.Seq = last.Seq + 1
 			}
 		}
-		if !last.less(id) {
+		if !less(last, id) {
 			return errs.StreamIDTooLow.String()
 		}
 		if s == nil {
@@ -189,7 +189,7 @@ func (m *refModel) apply(c Command) string {
 			s.entries = append(s.entries, refEntry{id, fmt.Sprintf("%s", fields)})
 			s.last = id
 			s.added++
-			id = id.next()
+			id = nextID(id)
 		}
 		m.trim(s, c.Trim)
 		return refID(first)
@@ -199,7 +199,7 @@ func (m *refModel) apply(c Command) string {
 			for _, id := range c.IDs {
 				if i := s.find(id); i >= 0 {
 					s.entries = slices.Delete(slices.Clone(s.entries), i, i+1)
-					if s.maxDeleted.less(id) {
+					if less(s.maxDeleted, id) {
 						s.maxDeleted = id
 					}
 					n++
@@ -217,9 +217,9 @@ func (m *refModel) apply(c Command) string {
 		switch {
 		case s == nil:
 			return errs.TopicNotFound.String()
-		case c.ID.less(s.maxDeleted):
+		case less(c.ID, s.maxDeleted):
 			return errs.StreamIDDeleted.String()
-		case len(s.entries) > 0 && c.ID.less(s.entries[len(s.entries)-1].id):
+		case len(s.entries) > 0 && less(c.ID, s.entries[len(s.entries)-1].id):
 			return errs.StreamIDTooLow.String()
 		}
 		s.last = c.ID
@@ -275,7 +275,7 @@ func (m *refModel) apply(c Command) string {
 		n := uint64(0)
 		if !p.New {
 			for _, id := range g.ids(c.Consumer) {
-				if p.ID.less(id) && (c.Count == 0 || n < c.Count) {
+				if less(p.ID, id) && (c.Count == 0 || n < c.Count) {
 					n++
 					if i := s.find(id); i < 0 {
 						fmt.Fprintf(&b, "%s! ", refID(id))
@@ -289,7 +289,7 @@ func (m *refModel) apply(c Command) string {
 			return "[" + b.String() + "]"
 		}
 		for _, e := range s.entries {
-			if !g.last.less(e.id) || c.Count > 0 && n == c.Count {
+			if !less(g.last, e.id) || c.Count > 0 && n == c.Count {
 				continue
 			}
 			n++
@@ -373,7 +373,7 @@ func (m *refModel) apply(c Command) string {
 		var next StreamID
 		var gone []StreamID
 		for _, id := range g.ids("") {
-			if id.less(c.Start) {
+			if less(id, c.Start) {
 				continue
 			}
 			if left == 0 || scan == 0 {
@@ -544,7 +544,7 @@ func (l *testLog) view(keys []string) string {
 				continue // a sample will do of many
 			}
 			a := l.rng(key, e.ID, e.ID, 0, false)
-			r := l.ask(Query{Kind: QueryStreamRead, Stream: &StreamQuery{Count: 1, Streams: []StreamPosition{{Key: key, ID: e.ID.prev()}}}}).Reads[0].Entries
+			r := l.ask(Query{Kind: QueryStreamRead, Stream: &StreamQuery{Count: 1, Streams: []StreamPosition{{Key: key, ID: prevID(e.ID)}}}}).Reads[0].Entries
 			if one := showEntries(i.Entries[n : n+1]); a != one || showEntries(r) != one {
 				l.t.Fatalf("%s is found as %q and %q", one, a, showEntries(r))
 			}
@@ -642,7 +642,7 @@ func randomStreamCommand(r *rand.Rand, m *refModel, keys []string) Command {
 			for _, g := range s.groups { // a pending list holds IDs; ours holds entries: see DESIGN.md
 				for p := range g.pel {
 					if s.find(p) < 0 {
-						return &StreamSetID{Key: key, ID: s.last.next(), EntriesAdded: -1}
+						return &StreamSetID{Key: key, ID: nextID(s.last), EntriesAdded: -1}
 					}
 				}
 			}
@@ -663,7 +663,7 @@ func randomStreamCommand(r *rand.Rand, m *refModel, keys []string) Command {
 	case n < 78:
 		c := &StreamReadGroup{Group: grp, Consumer: consumer, Count: uint64(r.IntN(5)), NoAck: r.IntN(10) == 0, Streams: []StreamPosition{{Key: key, New: true}}}
 		if r.IntN(3) == 0 {
-			c.Streams[0] = StreamPosition{Key: key, ID: pendingID().prev()}
+			c.Streams[0] = StreamPosition{Key: key, ID: prevID(pendingID())}
 			c.NoAck = false
 		}
 		return c
@@ -773,7 +773,7 @@ func streamModelRun(t *testing.T, seed uint64, steps int) {
 				t.Fatalf("%s\nthe state is %x after a restart, was %x", strings.Join(trace[max(0, len(trace)-30):], "\n"), after, before)
 			}
 		case 2:
-			if err := l.e.flush(); err != nil {
+			if err := l.e.shard.flush(); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 )
 
 // xclaim is XCLAIM with its defaults.
@@ -29,7 +30,7 @@ func TestNackOfRoutedLease(t *testing.T) {
 		l.pass(2 * time.Minute)
 		want(t, "XNACK", l.do(&StreamNack{Key: "s", Group: "g", Mode: NackFail, IDs: []StreamID{d.Stream}, RetryCount: -1}).Count, 1)
 		again()
-		g := l.e.topics["s"].groups["g"]
+		g := groupsOf(l.e.shard.Topics.topics["s"]).groups["g"]
 		g.find(0).routed = true
 		c, err := parseChunk(g, 0, g.chunks[0].appendRow(nil, g, l.now.Cluster))
 		if err != nil || c.slots[0].routed {
@@ -77,7 +78,7 @@ func TestParkedOfDeletedConsumer(t *testing.T) {
 	l.checkpoint()
 	l.close()
 	l.open()
-	want(t, "parked", l.e.topics["q"].groups["g"].parkedCount, 1)
+	want(t, "parked", groupsOf(l.e.shard.Topics.topics["q"]).groups["g"].parkedCount, 1)
 }
 
 // TestForcedClaimParks: what XCLAIM makes pending and the group gives up at once was parked now, whatever idle time was asked for.
@@ -148,7 +149,7 @@ func TestRedriveLooksAtWhatItNames(t *testing.T) {
 	l.open()
 	want(t, "blocks", rowCount(t, l.e, rowBlock), 0)
 	for i := range uint64(2) { // whoever reads these finds the store damaged
-		if err := l.e.db.Delete(l.e.keys.key(rowKept, l.e.topics["q"].inc, i), pebble.NoSync); err != nil {
+		if err := l.e.shard.db.Delete(l.e.shard.key(rowKept, l.e.shard.Topics.topics["q"].inc, i), pebble.NoSync); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -192,7 +193,7 @@ func TestClaimPassesOver(t *testing.T) {
 		return showReads(r.Stream.Reads)
 	}
 	want(t, "claimed at once", claim(), "")
-	lease := l.e.topics["s"].groups["g"].find(0)
+	lease := groupsOf(l.e.shard.Topics.topics["s"]).groups["g"].find(0)
 	lease.granted -= 60_000 // what nobody tells
 	want(t, "claimed without a look", claim(), "")
 	lease.granted += 60_000
@@ -207,7 +208,7 @@ func TestAcknowledgedTakesNoMemory(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
 	l.group(&StreamGroup{Op: GroupCreate, Key: "s", Group: "g", Create: true})
-	g := l.e.topics["s"].groups["g"]
+	g := groupsOf(l.e.shard.Topics.topics["s"]).groups["g"]
 	for range 100 {
 		l.do(&Publish{Topic: "s", Messages: messages(time.Hour, "1", "2", "3", "4", "5", "6", "7", "8", "9", "10")})
 		var ids []StreamID
@@ -243,7 +244,7 @@ func TestMarksTakeNoMemory(t *testing.T) {
 			add.More = append(add.More, fieldsOf("a", "b"))
 		}
 		remove := &StreamDelete{Key: "s"}
-		for id := l.do(add).Published.Stream; len(remove.IDs) < 1000; id = id.next() {
+		for id := l.do(add).Published.Stream; len(remove.IDs) < 1000; id = nextID(id) {
 			remove.IDs = append(remove.IDs, id)
 		}
 		want(t, "XDEL", l.do(remove).Count, 1000)
@@ -254,12 +255,12 @@ func TestMarksTakeNoMemory(t *testing.T) {
 		}
 		l.do(ack)
 		if round == 5 {
-			want(t, "parked", len(l.e.topics["q"].groups["g"].kept), 1)
+			want(t, "parked", len(groupsOf(l.e.shard.Topics.topics["q"]).groups["g"].kept), 1)
 			l.pass(time.Hour)
 		}
 		l.pass(time.Minute)
 	}
-	if s, q := len(l.e.topics["s"].marks), len(l.e.topics["q"].marks); s > 2 || q > 2 {
+	if s, q := len(l.e.shard.Topics.topics["s"].marks), len(l.e.shard.Topics.topics["q"].marks); s > 2 || q > 2 {
 		t.Errorf("%d and %d chunks of marks for messages that expired", s, q)
 	}
 }
@@ -280,10 +281,10 @@ func TestReadLooksAtWhatItGives(t *testing.T) {
 	l.close()
 	l.open()
 	want(t, "read", read(), 2)
-	if n := len(l.e.headers.m); n > 3*readAhead {
+	if n := len(l.e.shard.Topics.headers.m); n > 3*readAhead {
 		t.Errorf("%d of %d blocks were looked at for two entries", n, 10*readAhead)
 	}
-	want(t, "entries read", l.e.topics["s"].groups["g"].entriesRead, 4)
+	want(t, "entries read", groupsOf(l.e.shard.Topics.topics["s"]).groups["g"].entriesRead, 4)
 }
 
 // TestDeadlinesTakeNoMemory: only the last deadline of a key, and the last due time of a delayed message, are kept.
@@ -299,7 +300,7 @@ func TestDeadlinesTakeNoMemory(t *testing.T) {
 		want(t, "EXPIRE", l.do(&KeyExpire{Key: "s", By: Deadline{Set: true, Ms: 3_600_000 + int64(i)}}).Count, 1)
 		want(t, "moved", l.do(&Delayed{Topic: "d", ID: id, Delay: time.Hour + time.Duration(i)*time.Millisecond}).Code, errs.OK)
 	}
-	if n, m := len(l.e.expiries), len(l.e.moved); n > 70 || m > 70 {
+	if n, m := len(l.e.shard.Keyspace.expiries), len(l.e.shard.Delays.moved); n > 70 || m > 70 {
 		t.Errorf("%d and %d items for two keys and two messages", n, m)
 	}
 	received := func() int {
@@ -387,9 +388,9 @@ func TestKeptCopies(t *testing.T) {
 		copies("expired", n)
 		copies("expired", n)
 		allocated := testing.AllocsPerRun(10, func() {
-			batch := l.e.db.NewBatch()
+			batch := l.e.shard.db.NewBatch()
 			defer func() { _ = batch.Close() }()
-			if work, err := l.e.gatherCopies(batch); err != nil || len(work.missing) > 0 {
+			if work, err := gatherCopies(l.e.shard.Groups, batch); err != nil || len(work.missing) > 0 {
 				t.Fatal(len(work.missing), err)
 			}
 		})
@@ -423,7 +424,7 @@ func TestStagedWithoutRetention(t *testing.T) {
 			l.checkpoint()
 			n := make([]int, 3)
 			for i, kind := range []byte{rowStaged, rowStagedIndex, rowPlace} {
-				if err := l.e.scan(kind, func(_, _ []byte) error { n[i]++; return nil }); err != nil {
+				if err := l.e.shard.scan(kind, func(_, _ []byte) error { n[i]++; return nil }); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -469,15 +470,15 @@ func TestPurgedDelays(t *testing.T) {
 		l.do(&Publish{Topic: "t", Messages: []NewMessage{{Delay: time.Minute, Body: []byte("later")}}})
 		l.checkpoint()
 		n := 0
-		if err := l.e.scan(rowStaged, func(_, _ []byte) error { n++; return nil }); err != nil {
+		if err := l.e.shard.scan(rowStaged, func(_, _ []byte) error { n++; return nil }); err != nil {
 			t.Fatal(err)
 		}
 		want(t, "staged", n, 1)
 	}
-	l.do(&Level{Level: levelMax})
+	l.do(&Level{Level: feature.Max})
 	l.apply(&Publish{Topic: "t", Messages: []NewMessage{{Delay: time.Hour, Body: []byte("m")}}}, &Purge{Topic: "t"})
 	l.checkpoint()
-	if err := l.e.scan(rowStaged, func(key, _ []byte) error { return fmt.Errorf("%x is left", key) }); err != nil {
+	if err := l.e.shard.scan(rowStaged, func(key, _ []byte) error { return fmt.Errorf("%x is left", key) }); err != nil {
 		t.Error("purged by the entry that brought it:", err)
 	}
 	add := l.upload([][]byte{[]byte("f"), []byte("v")})
@@ -522,7 +523,7 @@ func TestReplayLooksAtTheNext(t *testing.T) {
 	if parked, err := l.e.Park(probe, l.now, nil); parked || err != nil {
 		t.Errorf("parked %v, %v", parked, err)
 	}
-	if n := len(l.e.headers.m); n > 3*readAhead {
+	if n := len(l.e.shard.Topics.headers.m); n > 3*readAhead {
 		t.Errorf("%d of %d blocks were looked at", n, 10*readAhead)
 	}
 }
@@ -567,7 +568,7 @@ func TestRoomIsAnnounced(t *testing.T) {
 func TestFullOfWhatIsGone(t *testing.T) {
 	for name, trim := range map[string]Trim{"trimmed": {By: TrimMaxLen, MaxLen: 3}, "deleted": {}} {
 		l := openTest(t, Options{})
-		l.e.valkeyMax = 10
+		l.e.shard.Groups.valkeyMax = 10
 		l.group(&StreamGroup{Op: GroupCreate, Key: "s", Group: "g", Create: true})
 		for i := range uint64(30) {
 			id := sid(i+1, 0)
@@ -588,17 +589,17 @@ func TestSweepOfDeletedTopic(t *testing.T) {
 	l.do(&Publish{Topic: "t", Messages: messages(time.Hour, "m")})
 	l.pass(2 * time.Hour)
 	l.do(&Tick{})
-	s := l.e.cloneState()
+	s := l.e.shard.cloneState()
 	l.do(&TopicDelete{Topic: "t"})
-	batch := l.e.db.NewBatch()
-	if _, _, err := l.e.sweep(batch, &s, nil, nil); err != nil {
+	batch := l.e.shard.db.NewBatch()
+	if _, _, err := sweep(l.e.shard, batch, &s, nil, nil); err != nil {
 		t.Fatal(err)
 	}
 	if err := batch.Commit(pebble.NoSync); err != nil {
 		t.Fatal(err)
 	}
 	n := 0
-	if err := l.e.scan(rowBlock, func(_, _ []byte) error { n++; return nil }); err != nil {
+	if err := l.e.shard.scan(rowBlock, func(_, _ []byte) error { n++; return nil }); err != nil {
 		t.Fatal(err)
 	}
 	want(t, "headers", n, 0)
@@ -631,7 +632,7 @@ func TestScanKeepsItsList(t *testing.T) {
 				delete(left, k.Name)
 			}
 			next = a.Next
-			lists[l.e.scanVersion] = true
+			lists[l.e.shard.Keyspace.scanVersion] = true
 			set(fmt.Sprint("other", page))
 			l.do(&KeyDelete{Keys: []string{fmt.Sprint("other", page-1)}})
 		}
@@ -658,8 +659,8 @@ func TestManyTopicsGo(t *testing.T) {
 	}
 	l.checkpoint()
 	want(t, "deleted", l.do(gone).Count, 99)
-	batch := l.e.db.NewBatch()
-	if err := l.e.encodeDirty(batch); err != nil {
+	batch := l.e.shard.db.NewBatch()
+	if err := encodeDirty(l.e.shard, batch); err != nil {
 		t.Fatal(err)
 	}
 	if n := batch.Count(); n > 99 {
@@ -686,7 +687,7 @@ func TestUnknownIDAfterRewind(t *testing.T) {
 		l.group(&StreamGroup{Op: GroupSetID, Key: "s", Group: "g", ID: sid(5, 0)})
 		want(t, "low ones", l.readGroup("s", "g", "c", 0), "s: 6-0[v low] 8-0[v low]")
 		again()
-		g := l.e.topics["s"].groups["g"]
+		g := groupsOf(l.e.shard.Topics.topics["s"]).groups["g"]
 		want(t, "chunks", len(g.chunks), chunks+1)
 		for _, id := range []StreamID{sid(4, 0), sid(7, 0), {Ms: high.Ms, Seq: 5000}, {Ms: high.Ms + 1}} {
 			n := 0
@@ -709,7 +710,7 @@ func TestUnknownIDAfterRewind(t *testing.T) {
 func TestRoomOfWhatIsGone(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	l.do(&Level{Level: levelTwo})
+	l.do(&Level{Level: feature.Level2})
 	l.add("s", sid(1, 0), "v", "1")
 	l.add("s", sid(2, 0), "v", "2")
 	l.group(&StreamGroup{Op: GroupCreate, Key: "s", Group: "g"})
@@ -725,7 +726,7 @@ func TestRoomOfWhatIsGone(t *testing.T) {
 func TestPendingOfALapsedLease(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	l.do(&Level{Level: levelTwo})
+	l.do(&Level{Level: feature.Level2})
 	l.add("s", sid(1, 0), "v", "1")
 	l.do(&Receive{Topic: "s", Group: "g", Max: 1, Visibility: time.Second})
 	pending := func() string {

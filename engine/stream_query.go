@@ -7,29 +7,30 @@ import (
 	"sort"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/glob"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 )
 
 // streamQuery answers a stream or key query and loads the entries' fields. dbMu must be held.
-func (e *Engine) streamQuery(q *Query) (Answer, error) {
-	a, err := e.lockedStreamAnswer(q)
+func streamQuery(sh *shardState, q *Query) (Answer, error) {
+	a, err := lockedStreamAnswer(sh, q)
 	if err != nil {
 		return Answer{}, err
 	}
-	if err := e.loadEntries(a.Stream.entries()); err != nil {
+	if err := sh.Topics.loadEntries(answerEntries(a.Stream)); err != nil {
 		return Answer{}, err
 	}
 	a.Stream.DropGone()
 	return a, nil
 }
 
-func (e *Engine) lockedStreamAnswer(q *Query) (a Answer, err error) {
-	e.mu.RLock()
-	defer e.mu.RUnlock()
-	defer e.recoverPageFault(&err)
-	return e.answerStream(q, &answerRoom{left: answerBytes})
+func lockedStreamAnswer(sh *shardState, q *Query) (a Answer, err error) {
+	sh.mu.RLock()
+	defer sh.mu.RUnlock()
+	defer sh.recoverPageFault(&err)
+	return answerStream(sh, q, &answerRoom{left: answerBytes})
 }
 
 // DropGone leaves out entries that are Deleted: a checkpoint removed them before they could be loaded.
@@ -45,8 +46,8 @@ func (a *StreamAnswer) DropGone() {
 	}
 }
 
-// entries lists the entries of an answer that have to be loaded.
-func (a *StreamAnswer) entries() []*StreamEntry {
+// answerEntries lists the entries of an answer that have to be loaded.
+func answerEntries(a *StreamAnswer) []*StreamEntry {
 	var out []*StreamEntry
 	for i := range a.Reads {
 		for k := range a.Reads[i].Entries {
@@ -69,24 +70,24 @@ func (a *StreamAnswer) entries() []*StreamEntry {
 
 // answerStream answers a query without changing state. It charges the entries' sizes to room but
 // does not load their fields. mu must be held.
-func (e *Engine) answerStream(q *Query, room *answerRoom) (Answer, error) {
+func answerStream(sh *shardState, q *Query, room *answerRoom) (Answer, error) {
 	s := q.Stream
 	if s == nil {
 		s = &StreamQuery{}
 	}
-	now := max(q.Now, e.stamp.Cluster)
+	now := max(q.Now, sh.stamp.Cluster)
 	out := &StreamAnswer{}
-	if q.Kind == QueryCall || e.level >= levelThree && keyQuery(q.Kind) {
-		k := e.keyspaceAt(0, now)
-		k.Budget = e.meter
-		return Answer{Stream: out}, keyAccess{k, e}.answer(q, out)
+	if q.Kind == QueryCall || sh.level >= feature.Level3 && keyQuery(q.Kind) {
+		k := sh.Keyspace.keyspaceAt(0, now)
+		k.Budget = sh.Keyspace.meter
+		return Answer{Stream: out}, keyAccess{k, sh}.answer(q, out)
 	}
-	if e.level < levelThree && q.DB != 0 {
+	if sh.level < feature.Level3 && q.DB != 0 {
 		return Answer{Stream: out}, errs.Of(errs.Unsupported)
 	}
-	err := e.answerKeys(q, s, now, room, out)
+	err := answerKeys(sh.Keyspace, q, s, now, room, out)
 	if errors.Is(err, errNotKeys) {
-		err = e.answerTopic(q, s, now, room, out)
+		err = answerTopic(sh, q, s, now, room, out)
 	}
 	return Answer{Stream: out}, err
 }
@@ -94,33 +95,33 @@ func (e *Engine) answerStream(q *Query, room *answerRoom) (Answer, error) {
 var errNotKeys = errs.New(errs.BadRequest, "the query is about one stream")
 
 // answerKeys answers queries about keys, and XREAD. It returns errNotKeys for other queries.
-func (e *Engine) answerKeys(q *Query, s *StreamQuery, now int64, room *answerRoom, out *StreamAnswer) error {
+func answerKeys(ks *keyspaceState, q *Query, s *StreamQuery, now int64, room *answerRoom, out *StreamAnswer) error {
 	switch q.Kind {
 	case QueryKeys:
 		for _, name := range s.Keys {
-			out.Keys = append(out.Keys, e.keyInfo(name, now))
+			out.Keys = append(out.Keys, ks.keyInfo(name, now))
 		}
 	case QueryString:
-		if e.topicAt(q.Topic, now) != nil {
+		if ks.Topics.topicAt(q.Topic, now) != nil {
 			return errs.Of(errs.WrongType)
 		}
-		if k := e.stringAt(q.Topic, now); k != nil {
+		if k := ks.stringAt(q.Topic, now); k != nil {
 			out.Value = append([]byte{}, k.value...)
 		}
 	case QueryDBSize:
-		out.Count = uint64(len(e.topics) + len(e.strings))
-		for _, name := range e.byExpiry {
-			if e.topicAt(name, now) == nil && e.stringAt(name, now) == nil {
+		out.Count = uint64(len(ks.Topics.topics) + len(ks.strings))
+		for _, name := range ks.byExpiry {
+			if ks.Topics.topicAt(name, now) == nil && ks.stringAt(name, now) == nil {
 				out.Count--
 			}
 		}
 	case QueryScan:
-		return e.scanKeys(s, now, out)
+		return ks.scanKeys(s, now, out)
 	case QueryRandomKey:
-		keys, _ := e.sortedKeyspace(true, &out.work)
+		keys, _ := ks.sortedKeyspace(true, answerWork(out))
 		for n := 0; n < len(keys); n++ {
 			k := keys[(s.Cursor+uint64(n))%uint64(len(keys))]
-			if info := e.keyInfo(k.name, now); info.Type != KeyNone {
+			if info := ks.keyInfo(k.name, now); info.Type != KeyNone {
 				out.Keys = append(out.Keys, info)
 				break
 			}
@@ -136,7 +137,7 @@ func (e *Engine) answerKeys(q *Query, s *StreamQuery, now int64, room *answerRoo
 		for i := range s.Streams {
 			p := &s.Streams[i]
 			if left == 0 { // the total is reached, but the key's type must still be checked
-				if _, err := e.streamAt(p.Key, now); err != nil {
+				if _, err := streamAt(ks, p.Key, now); err != nil {
 					return err
 				}
 				out.Reads = append(out.Reads, StreamRead{Key: p.Key, From: p.ID})
@@ -146,7 +147,7 @@ func (e *Engine) answerKeys(q *Query, s *StreamQuery, now int64, room *answerRoo
 			if s.Count > 0 {
 				count = min(count, s.Count)
 			}
-			read, err := e.readStream(p, count, now, room)
+			read, err := readStream(ks, p, count, now, room)
 			if err != nil {
 				return err
 			}
@@ -159,12 +160,12 @@ func (e *Engine) answerKeys(q *Query, s *StreamQuery, now int64, room *answerRoo
 	return nil
 }
 
-func (e *Engine) keyInfo(name string, now int64) KeyInfo {
-	k := KeyInfo{Name: name, TTL: -1, Version: e.version(name, now)}
+func (ks *keyspaceState) keyInfo(name string, now int64) KeyInfo {
+	k := KeyInfo{Name: name, TTL: -1, Version: ks.version(name, now)}
 	var at, wall int64
-	if t := e.topicAt(name, now); t != nil {
+	if t := ks.Topics.topicAt(name, now); t != nil {
 		k.Type, at, wall = KeyStream, t.expireAt, t.expireWall
-	} else if s := e.stringAt(name, now); s != nil {
+	} else if s := ks.stringAt(name, now); s != nil {
 		k.Type, at, wall = KeyString, s.expireAt, s.expireWall
 	}
 	if at != 0 {
@@ -181,32 +182,32 @@ type keyName struct {
 }
 
 // hasKey reports whether the key still exists with the same incarnation.
-func (e *Engine) hasKey(k keyName) bool {
-	if t := e.topics[k.name]; t != nil {
+func (ks *keyspaceState) hasKey(k keyName) bool {
+	if t := ks.Topics.topics[k.name]; t != nil {
 		return t.inc == k.inc
 	}
-	s := e.strings[k.name]
+	s := ks.strings[k.name]
 	return s != nil && s.inc == k.inc
 }
 
 // sortedKeyspace returns the keys sorted by incarnation. Unless whole is set, it may return a stale
 // cached list, which can include deleted keys and lack newer ones (all with higher incarnations).
 // Rebuilding the list adds its length to work.
-func (e *Engine) sortedKeyspace(whole bool, work *int) (keys []keyName, isWhole bool) {
-	e.scanMu.Lock()
-	defer e.scanMu.Unlock()
-	changing := e.applying && e.absent == e.index // keys can change again within this entry without a new version
-	whole = whole || e.applying                   // caches differ between replicas, whose results must not
-	isWhole = e.scanVersion == e.absent && len(e.scanList) == len(e.topics)+len(e.strings) && !changing
-	if isWhole || !whole && len(e.scanList) <= 2*(len(e.topics)+len(e.strings)) && e.scanList != nil {
-		return e.scanList, isWhole
+func (ks *keyspaceState) sortedKeyspace(whole bool, work *int) (keys []keyName, isWhole bool) {
+	ks.scanMu.Lock()
+	defer ks.scanMu.Unlock()
+	changing := ks.applying && ks.absent == ks.index // keys can change again within this entry without a new version
+	whole = whole || ks.applying                     // caches differ between replicas, whose results must not
+	isWhole = ks.scanVersion == ks.absent && len(ks.scanList) == len(ks.Topics.topics)+len(ks.strings) && !changing
+	if isWhole || !whole && len(ks.scanList) <= 2*(len(ks.Topics.topics)+len(ks.strings)) && ks.scanList != nil {
+		return ks.scanList, isWhole
 	}
-	list := make([]keyName, 0, len(e.topics)+len(e.strings))
+	list := make([]keyName, 0, len(ks.Topics.topics)+len(ks.strings))
 	*work += cap(list)
-	for name, t := range e.topics {
+	for name, t := range ks.Topics.topics {
 		list = append(list, keyName{t.inc, name})
 	}
-	for name, s := range e.strings {
+	for name, s := range ks.strings {
 		list = append(list, keyName{s.inc, name})
 	}
 	slices.SortFunc(list, func(a, b keyName) int {
@@ -216,7 +217,7 @@ func (e *Engine) sortedKeyspace(whole bool, work *int) (keys []keyName, isWhole 
 		return 1
 	})
 	if !changing {
-		e.scanList, e.scanVersion = list, e.absent
+		ks.scanList, ks.scanVersion = list, ks.absent
 	}
 	return list, true
 }
@@ -224,26 +225,26 @@ func (e *Engine) sortedKeyspace(whole bool, work *int) (keys []keyName, isWhole 
 // scanWork limits the pattern-matching steps of one SCAN call, because SCAN blocks Apply.
 const scanWork = 1 << 22
 
-func (e *Engine) scanKeys(s *StreamQuery, now int64, out *StreamAnswer) error {
-	keys, whole := e.sortedKeyspace(s.Count == 0, &out.work)
+func (ks *keyspaceState) scanKeys(s *StreamQuery, now int64, out *StreamAnswer) error {
+	keys, whole := ks.sortedKeyspace(s.Count == 0, answerWork(out))
 	count := s.Count
 	if count == 0 {
 		count = math.MaxUint64
 	}
 	room := answerRoom{left: answerBytes}
 	last, steps := s.Cursor, 0
-	defer func() { out.work += steps }()
+	defer func() { *answerWork(out) += steps }()
 	behind := func() int { return sort.Search(len(keys), func(i int) bool { return keys[i].inc > last }) }
 	for i := behind(); ; i++ {
 		if i == len(keys) && !whole {
-			keys, whole = e.sortedKeyspace(true, &out.work)
+			keys, whole = ks.sortedKeyspace(true, answerWork(out))
 			i = behind()
 		}
 		if i == len(keys) {
 			return nil
 		}
 		k := keys[i]
-		if !e.hasKey(k) {
+		if !ks.hasKey(k) {
 			continue // deleted keys do not count towards the page size
 		}
 		if count == 0 || steps >= scanWork {
@@ -254,7 +255,7 @@ func (e *Engine) scanKeys(s *StreamQuery, now int64, out *StreamAnswer) error {
 		steps++
 		info := KeyInfo{}
 		if s.Match == "" || glob.MatchCounting(s.Match, k.name, &steps) {
-			info = e.keyInfo(k.name, now)
+			info = ks.keyInfo(k.name, now)
 		}
 		if info.Type != KeyNone && (s.Type == "" || s.Type == info.Type.String()) {
 			if !room.take(uint64(len(k.name))+32, len(out.Keys) == 0) {
@@ -273,20 +274,20 @@ func (k KeyType) String() string {
 }
 
 // streamAt returns the topic of a key for a query.
-func (e *Engine) streamAt(key string, now int64) (*topic, error) {
-	if t := e.topicAt(key, now); t != nil {
+func streamAt(ks *keyspaceState, key string, now int64) (*topic, error) {
+	if t := ks.Topics.topicAt(key, now); t != nil {
 		return t, nil
 	}
-	if e.holdsValue(key, now) {
+	if ks.holdsValue(key, now) {
 		return nil, errs.Of(errs.WrongType)
 	}
 	return nil, nil
 }
 
 // readStream is XREAD of one stream.
-func (e *Engine) readStream(p *StreamPosition, count uint64, now int64, room *answerRoom) (StreamRead, error) {
+func readStream(ks *keyspaceState, p *StreamPosition, count uint64, now int64, room *answerRoom) (StreamRead, error) {
 	read := StreamRead{Key: p.Key, From: p.ID}
-	t, err := e.streamAt(p.Key, now)
+	t, err := streamAt(ks, p.Key, now)
 	switch {
 	case err != nil:
 		return read, err
@@ -300,55 +301,55 @@ func (e *Engine) readStream(p *StreamPosition, count uint64, now int64, room *an
 			return read, nil
 		}
 		read.From = t.last
-		b, i, err := e.lastLive(t, nil, t.next, now)
+		b, i, err := ks.Topics.lastLive(t, nil, t.next, now)
 		if err != nil || b == nil {
 			return read, err
 		}
-		read.Entries = []StreamEntry{e.streamEntry(b, i)}
+		read.Entries = []StreamEntry{ks.Topics.streamEntry(b, i)}
 		room.entry(b.sizeOf(i), true)
 		return read, nil
 	case t == nil:
 		return read, nil
 	}
-	if from, ok := StreamID.Next(p.ID); ok && p.ID.less(t.last) {
-		err = e.forward(t, from, StreamIDMax, count, now, room, &read)
+	if from, ok := StreamID.Next(p.ID); ok && less(p.ID, t.last) {
+		err = forward(ks.Topics, t, from, StreamIDMax, count, now, room, &read)
 	}
 	return read, err
 }
 
 // forward adds the entries of a range in order, at most count (0: all).
-func (e *Engine) forward(t *topic, start, end StreamID, count uint64, now int64, room *answerRoom, read *StreamRead) error {
-	off, err := e.seekID(t, start)
+func forward(ts *topicState, t *topic, start, end StreamID, count uint64, now int64, room *answerRoom, read *StreamRead) error {
+	off, err := ts.seekID(t, start)
 	if err != nil {
 		return err
 	}
 	var hint *block
 	for {
-		b, i, err := e.firstLive(t, hint, off, now, false)
+		b, i, err := ts.firstLive(t, hint, off, now, false)
 		if err != nil || b == nil {
 			return err
 		}
 		hint, off = b, b.base+uint64(i)+1
 		id := b.streamOf(i)
 		switch {
-		case id.less(start):
+		case less(id, start):
 			continue
-		case end.less(id), count > 0 && uint64(len(read.Entries)) == count:
+		case less(end, id), count > 0 && uint64(len(read.Entries)) == count:
 			return nil
 		case !room.entry(b.sizeOf(i), !room.given):
 			read.Cut = true
 			return nil
 		}
-		read.Entries = append(read.Entries, e.streamEntry(b, i))
+		read.Entries = append(read.Entries, ts.streamEntry(b, i))
 	}
 }
 
 // backward is like forward, in descending order.
-func (e *Engine) backward(t *topic, start, end StreamID, count uint64, now int64, room *answerRoom, read *StreamRead) error {
+func backward(ts *topicState, t *topic, start, end StreamID, count uint64, now int64, room *answerRoom, read *StreamRead) error {
 	off := t.next
-	if end.less(t.last) {
+	if less(end, t.last) {
 		above, _ := StreamID.Next(end)
-		b, i, err := e.from(t, above, now)
+		b, i, err := ts.firstFromID(t, above, now)
 		if err != nil {
 			return err
 		}
@@ -358,35 +359,35 @@ func (e *Engine) backward(t *topic, start, end StreamID, count uint64, now int64
 	}
 	var hint *block
 	for {
-		b, i, err := e.lastLive(t, hint, off, now)
+		b, i, err := ts.lastLive(t, hint, off, now)
 		if err != nil || b == nil {
 			return err
 		}
 		hint, off = b, b.base+uint64(i)
 		id := b.streamOf(i)
 		switch {
-		case end.less(id):
+		case less(end, id):
 			continue
-		case id.less(start), count > 0 && uint64(len(read.Entries)) == count:
+		case less(id, start), count > 0 && uint64(len(read.Entries)) == count:
 			return nil
 		case !room.entry(b.sizeOf(i), !room.given):
 			read.Cut = true
 			return nil
 		}
-		read.Entries = append(read.Entries, e.streamEntry(b, i))
+		read.Entries = append(read.Entries, ts.streamEntry(b, i))
 	}
 }
 
 // parkedEntries lists what a group has parked.
-func (e *Engine) parkedEntries(g *group, s *StreamQuery, now int64, room *answerRoom, out *StreamAnswer) error {
-	offs, next, err := e.selected(g, &ParkedFilter{}, s.Cursor, int(min(max(s.Count, 1), limits.ParkedPerCommandMax)), now)
+func parkedEntries(gs *groupState, g *group, s *StreamQuery, now int64, room *answerRoom, out *StreamAnswer) error {
+	offs, next, err := gs.selectDeadLetters(g, &ParkedFilter{}, s.Cursor, int(min(max(s.Count, 1), limits.ParkedPerCommandMax)), now)
 	if err != nil {
 		return err
 	}
 	out.Next = next
 	for _, off := range offs {
 		v, _ := g.view(off, g.find(off), now)
-		b, i, err := e.blockAt(g.topic, nil, off)
+		b, i, err := gs.Topics.blockAt(g.topic, nil, off)
 		if err != nil {
 			return err
 		}
@@ -394,7 +395,7 @@ func (e *Engine) parkedEntries(g *group, s *StreamQuery, now int64, room *answer
 			out.Next = off
 			return nil
 		}
-		entry := e.streamEntry(b, i)
+		entry := gs.Topics.streamEntry(b, i)
 		entry.Claimed, entry.Idle, entry.Count = true, max(now-v.deadline, 0), uint64(v.count)
 		out.Parked = append(out.Parked, ParkedEntry{Entry: entry, Error: g.noteOf(off, &v)})
 	}
@@ -402,26 +403,26 @@ func (e *Engine) parkedEntries(g *group, s *StreamQuery, now int64, room *answer
 }
 
 // answerTopic answers queries about one stream.
-func (e *Engine) answerTopic(q *Query, s *StreamQuery, now int64, room *answerRoom, out *StreamAnswer) error {
-	t, err := e.streamAt(q.Topic, now)
+func answerTopic(sh *shardState, q *Query, s *StreamQuery, now int64, room *answerRoom, out *StreamAnswer) error {
+	t, err := streamAt(sh.Keyspace, q.Topic, now)
 	if err != nil {
 		return err
 	}
 	switch q.Kind {
 	case QueryStreamRange:
 		read := StreamRead{Key: q.Topic}
-		if t != nil && !s.End.less(s.Start) {
+		if t != nil && !less(s.End, s.Start) {
 			if s.Reverse {
-				err = e.backward(t, s.Start, s.End, s.Count, now, room, &read)
+				err = backward(sh.Topics, t, s.Start, s.End, s.Count, now, room, &read)
 			} else {
-				err = e.forward(t, s.Start, s.End, s.Count, now, room, &read)
+				err = forward(sh.Topics, t, s.Start, s.End, s.Count, now, room, &read)
 			}
 		}
 		out.Reads = []StreamRead{read}
 		return err
 	case QueryStreamLen:
 		if t != nil {
-			out.Count, err = e.length(t, now)
+			out.Count, err = sh.Topics.length(t, now)
 		}
 		return err
 	}
@@ -430,70 +431,70 @@ func (e *Engine) answerTopic(q *Query, s *StreamQuery, now int64, room *answerRo
 	}
 	switch q.Kind {
 	case QueryStreamInfo:
-		out.Info, err = e.streamInfo(t, s, now, room)
+		out.Info, err = streamInfo(sh.Groups, t, s, now, room)
 		return err
 	case QueryStreamGroups:
-		shape, err := e.shape(t, now)
+		shape, err := sh.Topics.shape(t, now)
 		if err != nil {
 			return err
 		}
-		out.Info = &StreamInfo{GroupCount: len(t.groups)}
-		for _, name := range sortedKeys(t.groups) {
-			out.Info.Groups = append(out.Info.Groups, e.groupFacts(t.groups[name], shape, now))
+		out.Info = &StreamInfo{GroupCount: len(groupsOf(t).groups)}
+		for _, name := range sortedKeys(groupsOf(t).groups) {
+			out.Info.Groups = append(out.Info.Groups, streamGroupInfo(sh.Groups, groupsOf(t).groups[name], shape, now))
 		}
 		return nil
 	}
-	g := t.groups[q.Group]
+	g := groupsOf(t).groups[q.Group]
 	if g == nil {
 		return errs.Of(errs.GroupNotFound)
 	}
 	switch q.Kind {
 	case QueryStreamConsumers:
-		shape, err := e.shape(t, now)
+		shape, err := sh.Topics.shape(t, now)
 		if err != nil {
 			return err
 		}
-		info := e.groupFacts(g, shape, now)
-		info.Consumers = e.consumerFacts(g, now)
-		out.Info = &StreamInfo{GroupCount: len(t.groups), Groups: []StreamGroupInfo{info}}
+		info := streamGroupInfo(sh.Groups, g, shape, now)
+		info.Consumers = sh.Groups.consumerInfos(g, now)
+		out.Info = &StreamInfo{GroupCount: len(groupsOf(t).groups), Groups: []StreamGroupInfo{info}}
 	case QueryPending:
-		out.Pending = e.pendingSummary(g, now)
+		out.Pending = pendingSummary(sh.storeState, g, now)
 	case QueryPendingRange:
-		out.Pending = e.pendingRange(g, s, now)
+		out.Pending = pendingRange(sh.storeState, g, s, now)
 	case QueryStreamParked:
-		return e.parkedEntries(g, s, now, room, out)
+		return parkedEntries(sh.Groups, g, s, now, room, out)
 	default:
 		return errs.New(errs.BadRequest, "query kind %d is not known", q.Kind)
 	}
 	return nil
 }
 
-func (e *Engine) streamInfo(t *topic, s *StreamQuery, now int64, room *answerRoom) (*StreamInfo, error) {
-	shape, err := e.shape(t, now)
+func streamInfo(gs *groupState, t *topic, s *StreamQuery, now int64, room *answerRoom) (*StreamInfo, error) {
+	shape, err := gs.Topics.shape(t, now)
 	if err != nil {
 		return nil, err
 	}
-	info := &StreamInfo{Length: shape.length, Last: t.last, MaxDeleted: t.maxDeleted, EntriesAdded: t.added, FirstID: shape.first, GroupCount: len(t.groups),
+	info := &StreamInfo{Length: shape.length, Last: t.last, MaxDeleted: t.maxDeleted, EntriesAdded: t.added, FirstID: shape.first, GroupCount: len(groupsOf(t).groups),
 		RadixKeys: (shape.length + approxRun - 1) / approxRun}
 	info.RadixNodes = info.RadixKeys + 1
 	if !s.Full {
 		if shape.length == 0 {
 			return info, nil
 		}
-		b, i, err := e.firstLive(t, nil, t.first, now, false)
+		b, i, err := gs.Topics.firstLive(t, nil, t.first, now, false)
 		if err != nil || b == nil {
 			return info, err
 		}
-		first := e.streamEntry(b, i)
-		if b, i, err = e.lastLive(t, nil, t.next, now); err != nil || b == nil {
+		first := gs.Topics.streamEntry(b, i)
+		if b, i, err = gs.Topics.lastLive(t, nil, t.next, now); err != nil || b == nil {
 			return info, err
 		}
-		last := e.streamEntry(b, i)
+		last := gs.Topics.streamEntry(b, i)
 		info.First, info.Final = &first, &last
 		return info, nil
 	}
 	var read StreamRead
-	if err := e.forward(t, StreamIDMin, StreamIDMax, s.Count, now, room, &read); err != nil {
+	if err := forward(gs.Topics, t, StreamIDMin, StreamIDMax, s.Count, now, room, &read); err != nil {
 		return nil, err
 	}
 	info.Entries = read.Entries
@@ -501,14 +502,14 @@ func (e *Engine) streamInfo(t *topic, s *StreamQuery, now int64, room *answerRoo
 	if limit == 0 {
 		limit = math.MaxUint64
 	}
-	for _, name := range sortedKeys(t.groups) {
-		g := t.groups[name]
-		f := e.groupFacts(g, shape, now)
-		f.Entries = e.pendingList(g, nil, StreamIDMin, StreamIDMax, limit, 0, now, room)
-		f.Consumers = e.consumerFacts(g, now)
+	for _, name := range sortedKeys(groupsOf(t).groups) {
+		g := groupsOf(t).groups[name]
+		f := streamGroupInfo(gs, g, shape, now)
+		f.Entries = pendingList(gs.storeState, g, nil, StreamIDMin, StreamIDMax, limit, 0, now, room)
+		f.Consumers = gs.consumerInfos(g, now)
 		for i := range f.Consumers {
 			if c := g.consumers[f.Consumers[i].Name]; c != nil {
-				f.Consumers[i].Entries = e.pendingList(g, c, StreamIDMin, StreamIDMax, limit, 0, now, room)
+				f.Consumers[i].Entries = pendingList(gs.storeState, g, c, StreamIDMin, StreamIDMax, limit, 0, now, room)
 			}
 		}
 		info.Groups = append(info.Groups, f)
@@ -516,13 +517,13 @@ func (e *Engine) streamInfo(t *topic, s *StreamQuery, now int64, room *answerRoo
 	return info, nil
 }
 
-func (e *Engine) groupFacts(g *group, s streamShape, now int64) StreamGroupInfo {
+func streamGroupInfo(gs *groupState, g *group, s streamShape, now int64) StreamGroupInfo {
 	counts := g.pendingBy(now)
 	total := uint64(0)
 	for _, n := range counts {
 		total += n
 	}
-	info := StreamGroupInfo{Name: g.name, LastDelivered: g.pos, EntriesRead: g.entriesRead, Lag: e.lag(g, s), Pending: total, ConsumerCount: len(g.consumers)}
+	info := StreamGroupInfo{Name: g.name, LastDelivered: g.pos, EntriesRead: g.entriesRead, Lag: gs.lag(g, s), Pending: total, ConsumerCount: len(g.consumers)}
 	if counts[0] > 0 {
 		info.ConsumerCount++
 	}
@@ -552,11 +553,11 @@ func (g *group) pendingBy(now int64) map[uint32]uint64 {
 	return out
 }
 
-// consumerFacts describes a group's consumers, sorted by name. The HTTP consumer is included while
+// consumerInfos describes a group's consumers, sorted by name. The HTTP consumer is included while
 // it holds a lease.
-func (e *Engine) consumerFacts(g *group, now int64) []ConsumerInfo {
+func (gs *groupState) consumerInfos(g *group, now int64) []ConsumerInfo {
 	counts := g.pendingBy(now)
-	wall := e.stamp.Wall + now - e.stamp.Cluster
+	wall := gs.stamp.Wall + now - gs.stamp.Cluster
 	var out []ConsumerInfo
 	for _, name := range sortedKeys(g.consumers) {
 		c := g.consumers[name]
@@ -582,25 +583,25 @@ func (g *group) consumerName(num uint32) string {
 	return HTTPConsumer
 }
 
-func (e *Engine) pendingEntry(g *group, l *lease, now int64) PendingEntry {
+func describePending(st *storeState, g *group, l *lease, now int64) PendingEntry {
 	if l.nobodys(now) {
 		return PendingEntry{ID: l.stream, Idle: -1, Count: uint64(l.count)}
 	}
-	return PendingEntry{ID: l.stream, Consumer: g.consumerName(l.consumer), Idle: max(now-l.granted, 0), DeliveredAt: e.wallAt(l.granted), Count: uint64(l.count)}
+	return PendingEntry{ID: l.stream, Consumer: g.consumerName(l.consumer), Idle: max(now-l.granted, 0), DeliveredAt: st.wallAt(l.granted), Count: uint64(l.count)}
 }
 
 // pendingList lists up to limit pending entries with IDs in [start, end] that have been idle for at
 // least idle ms. If c is not nil, it lists only that consumer's.
-func (e *Engine) pendingList(g *group, c *consumer, start, end StreamID, limit uint64, idle, now int64, room *answerRoom) []PendingEntry {
+func pendingList(st *storeState, g *group, c *consumer, start, end StreamID, limit uint64, idle, now int64, room *answerRoom) []PendingEntry {
 	var out []PendingEntry
 	if limit == 0 {
 		return nil
 	}
 	g.eachFrom(start, c, now, func(_ uint64, l *lease) bool {
-		if end.less(l.stream) {
+		if less(end, l.stream) {
 			return g.topic.rewound
 		}
-		if e.level >= levelTwo && l.nobodys(now) {
+		if st.level >= feature.Level2 && l.nobodys(now) {
 			if c != nil {
 				return true // an unowned entry is not listed under the HTTP consumer either
 			}
@@ -610,13 +611,13 @@ func (e *Engine) pendingList(g *group, c *consumer, start, end StreamID, limit u
 		if !room.take(64, len(out) == 0) {
 			return false
 		}
-		out = append(out, e.pendingEntry(g, l, now))
+		out = append(out, describePending(st, g, l, now))
 		return uint64(len(out)) < limit
 	})
 	return out
 }
 
-func (e *Engine) pendingSummary(g *group, now int64) *PendingInfo {
+func pendingSummary(st *storeState, g *group, now int64) *PendingInfo {
 	p := &PendingInfo{}
 	counts := g.pendingBy(now)
 	for num, n := range counts {
@@ -637,7 +638,7 @@ func (e *Engine) pendingSummary(g *group, now int64) *PendingInfo {
 	return p
 }
 
-func (e *Engine) pendingRange(g *group, s *StreamQuery, now int64) *PendingInfo {
+func pendingRange(st *storeState, g *group, s *StreamQuery, now int64) *PendingInfo {
 	p := &PendingInfo{}
 	var c *consumer
 	if s.Consumer == HTTPConsumer {
@@ -648,6 +649,6 @@ func (e *Engine) pendingRange(g *group, s *StreamQuery, now int64) *PendingInfo 
 		}
 	}
 	room := answerRoom{left: answerBytes}
-	p.Entries = e.pendingList(g, c, s.Start, s.End, s.Count, s.MinIdle, now, &room)
+	p.Entries = pendingList(st, g, c, s.Start, s.End, s.Count, s.MinIdle, now, &room)
 	return p
 }

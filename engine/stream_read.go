@@ -5,18 +5,19 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 )
 
-func (e *Engine) applyStreamReadGroup(c *StreamReadGroup, res *Result) error {
+func applyStreamReadGroup(sh *shardState, c *StreamReadGroup, res *Result) error {
 	groups := make([]*group, len(c.Streams))
 	for i := range c.Streams {
-		t, code := e.stream(c.Streams[i].Key)
+		t, code := sh.Keyspace.findStream(c.Streams[i].Key)
 		if code == errs.WrongType {
 			res.Code = code
 			return nil
 		}
 		if t != nil {
-			groups[i] = t.groups[c.Group]
+			groups[i] = groupsOf(t).groups[c.Group]
 		}
 		if groups[i] == nil {
 			res.Code, res.Count = errs.GroupNotFound, int64(i)
@@ -27,7 +28,7 @@ func (e *Engine) applyStreamReadGroup(c *StreamReadGroup, res *Result) error {
 			return nil
 		}
 	}
-	room, usedUp := e.answerRoom()
+	room, usedUp := sh.replyBudget()
 	if usedUp {
 		res.Code = errs.ReplyTooLarge
 		return nil
@@ -35,13 +36,13 @@ func (e *Engine) applyStreamReadGroup(c *StreamReadGroup, res *Result) error {
 	// Check that every group accepts the consumer before delivering anything.
 	consumers := make([]*consumer, len(groups))
 	for _, g := range groups {
-		if g.raiseVersion(); !e.hasRoomFor(g, c.Consumer) {
+		if g.raiseVersion(); !admitsConsumer(sh.Groups, g, c.Consumer) {
 			res.Code = errs.TooManyConsumers
 			return nil
 		}
 	}
 	for i, g := range groups {
-		k, code := e.consumerFor(g, c.Consumer)
+		k, code := consumerFor(sh.Groups, g, c.Consumer)
 		if code != errs.OK {
 			res.Code = code
 			return nil
@@ -61,20 +62,22 @@ func (e *Engine) applyStreamReadGroup(c *StreamReadGroup, res *Result) error {
 	full, cut := false, false
 	for i := range c.Streams {
 		p, g, k := &c.Streams[i], groups[i], consumers[i]
-		e.fold(g)
-		e.audit(g).catchUp()
+		sh.Groups.fold(g)
+		sh.Groups.audit(g).catchUp()
 		read := StreamRead{Key: p.Key, From: p.ID}
 		count := total
 		if c.Count > 0 {
 			count = min(count, c.Count)
 		}
 		var err error
-		if read.fresh = p.New || p.ID == StreamIDMax; read.fresh {
+		fresh := p.New || p.ID == StreamIDMax
+		if fresh {
+			markNew(&read)
 			var limited bool
-			limited, err = e.readNew(g, k, c, count, &read, room)
+			limited, err = readNew(sh.Groups, g, k, c, count, &read, room)
 			full = full || limited
 		} else {
-			err = e.readHistory(g, k, count, &read, room)
+			err = readHistory(sh.Topics, g, k, count, &read, room)
 		}
 		if err != nil {
 			return err
@@ -82,12 +85,12 @@ func (e *Engine) applyStreamReadGroup(c *StreamReadGroup, res *Result) error {
 		cut = cut || read.Cut
 		// An empty history reply means that nothing is pending, so omit it if the reply budget was
 		// the cause.
-		if len(read.Entries) > 0 || !read.fresh && !read.Cut {
+		if len(read.Entries) > 0 || !fresh && !read.Cut {
 			out.Reads = append(out.Reads, read)
 		}
 		total -= uint64(len(read.Entries))
 		if g.parked {
-			e.look(g)
+			sh.Groups.recheckWaiters(g)
 		}
 	}
 	if len(out.Reads) > 0 {
@@ -103,7 +106,7 @@ func (e *Engine) applyStreamReadGroup(c *StreamReadGroup, res *Result) error {
 	if c.Park {
 		res.Parked = true
 		for _, g := range groups {
-			e.park(g, "")
+			addWaiter(sh.Groups, g, "")
 		}
 	}
 	return nil
@@ -118,13 +121,13 @@ func (g *group) pendingDeadline(now int64) int64 {
 	return never
 }
 
-// readBehind delivers messages that the group's cursor skipped while their deployment was excluded.
+// readSkipped delivers messages that the group's cursor skipped while their deployment was excluded.
 // done means that the read must stop, and full that the group is at its limit of unacknowledged
 // messages.
-func (e *Engine) readBehind(g *group, k *consumer, c *StreamReadGroup, count uint64, read *StreamRead, room *answerRoom) (done, full bool, err error) {
+func readSkipped(gs *groupState, g *group, k *consumer, c *StreamReadGroup, count uint64, read *StreamRead, room *answerRoom) (done, full bool, err error) {
 	var left leftBehind
-	for now, at := e.stamp.Cluster, e.commandTime().Cluster; g.behind > 0 && uint64(len(read.Entries)) < count; {
-		b, i, err := left.next(e, g, now)
+	for now, at := gs.stamp.Cluster, gs.commandTime().Cluster; g.behind > 0 && uint64(len(read.Entries)) < count; {
+		b, i, err := left.next(gs, g, now)
 		if err != nil {
 			return false, false, err
 		}
@@ -135,7 +138,7 @@ func (e *Engine) readBehind(g *group, k *consumer, c *StreamReadGroup, count uin
 		switch {
 		case g.held(b, i) > at:
 			return true, false, nil
-		case !c.NoAck && !e.room(g):
+		case !c.NoAck && !gs.hasRoom(g):
 			return false, true, nil
 		case !room.entry(b.sizeOf(i), !room.given):
 			read.Cut = true
@@ -144,15 +147,15 @@ func (e *Engine) readBehind(g *group, k *consumer, c *StreamReadGroup, count uin
 		g.pass(dep, g.parts[dep], off+1)
 		g.received(off)
 		g.entriesRead = -1
-		read.Entries = append(read.Entries, e.streamEntry(b, i))
+		read.Entries = append(read.Entries, gs.Topics.streamEntry(b, i))
 		if c.NoAck {
 			continue
 		}
 		g.take(off, g.put(off, dep, b.streamOf(i), b.expiry(i)), k, at, g.pendingDeadline(at), 1)
-		g.ages.note(now, e.stamp.Wall-b.publishedWall(i))
+		g.ages.note(now, gs.stamp.Wall-b.publishedWall(i))
 		g.delivered++
-		k.gotSome(g, e.stamp.Wall)
-		e.dirtRough.Add(48)
+		k.gotSome(g, gs.stamp.Wall)
+		gs.dirtRough.Add(48)
 	}
 	return false, false, nil
 }
@@ -162,31 +165,31 @@ const entriesAheadMax = 256
 
 // readNew implements XREADGROUP ">": it delivers new entries, then those due for redelivery. It
 // reports whether the group's limit of unacknowledged messages stopped it.
-func (e *Engine) readNew(g *group, k *consumer, c *StreamReadGroup, count uint64, read *StreamRead, room *answerRoom) (limited bool, err error) {
-	t, now, at := g.topic, e.stamp.Cluster, e.commandTime().Cluster
+func readNew(gs *groupState, g *group, k *consumer, c *StreamReadGroup, count uint64, read *StreamRead, room *answerRoom) (limited bool, err error) {
+	t, now, at := g.topic, gs.stamp.Cluster, gs.commandTime().Cluster
 	if c.NoAck {
-		e.catchUp(t)
+		gs.Topics.scheduleDrop(t)
 	}
 	if g.paused() {
 		count = 0
 	}
 	if c.Claim && count > 0 {
-		if err := e.readIdle(g, k, c.ClaimIdle, count, read, room); err != nil {
+		if err := readIdle(gs.Topics, g, k, c.ClaimIdle, count, read, room); err != nil {
 			return false, err
 		}
 	}
-	first, err := e.firstID(t, now)
+	first, err := gs.Topics.firstID(t, now)
 	if err != nil {
 		return false, err
 	}
-	if done, full, err := e.readBehind(g, k, c, count, read, room); err != nil || done || full {
+	if done, full, err := readSkipped(gs, g, k, c, count, read, room); err != nil || done || full {
 		return full, err
 	}
 	if g.next < t.next {
 		read.Entries = slices.Grow(read.Entries, int(min(count, t.next-g.next, entriesAheadMax)))
 	}
-	for looks, skips := looksMax, e.scanLimit(); uint64(len(read.Entries)) < count && skips > 0; {
-		b, i, err := e.atCursor(g, now)
+	for looks, skips := looksMax, gs.scanLimit(); uint64(len(read.Entries)) < count && skips > 0; {
+		b, i, err := atCursor(gs.Topics, g, now)
 		if err != nil {
 			return false, err
 		}
@@ -203,7 +206,7 @@ func (e *Engine) readNew(g *group, k *consumer, c *StreamReadGroup, count uint64
 			}
 			continue
 		}
-		if !g.pos.less(id) {
+		if !less(g.pos, id) {
 			g.skip(b, i, now)
 			g.advance(off + 1) // the group's position was set beyond this ID
 			continue
@@ -217,7 +220,7 @@ func (e *Engine) readNew(g *group, k *consumer, c *StreamReadGroup, count uint64
 		}
 		passed := l != nil && l.passedOver(at)
 		if !passed {
-			if l == nil && !c.NoAck && !e.room(g) {
+			if l == nil && !c.NoAck && !gs.hasRoom(g) {
 				limited = true
 				break
 			}
@@ -226,7 +229,7 @@ func (e *Engine) readNew(g *group, k *consumer, c *StreamReadGroup, count uint64
 				return false, nil
 			}
 		}
-		if err := e.countRead(g, id, first); err != nil {
+		if err := gs.countRead(g, id, first); err != nil {
 			return false, err
 		}
 		g.pos = id
@@ -240,7 +243,7 @@ func (e *Engine) readNew(g *group, k *consumer, c *StreamReadGroup, count uint64
 		} else {
 			g.received(off)
 		}
-		read.Entries = append(read.Entries, e.streamEntry(b, i))
+		read.Entries = append(read.Entries, gs.Topics.streamEntry(b, i))
 		if c.NoAck {
 			continue
 		}
@@ -248,10 +251,10 @@ func (e *Engine) readNew(g *group, k *consumer, c *StreamReadGroup, count uint64
 			l = g.put(off, b.dep(i), id, b.expiry(i))
 		}
 		g.take(off, l, k, at, g.pendingDeadline(at), 1)
-		g.ages.note(now, e.stamp.Wall-b.publishedWall(i))
+		g.ages.note(now, gs.stamp.Wall-b.publishedWall(i))
 		g.delivered++
-		k.gotSome(g, e.stamp.Wall)
-		e.dirtRough.Add(48)
+		k.gotSome(g, gs.stamp.Wall)
+		gs.dirtRough.Add(48)
 	}
 	for uint64(len(read.Entries)) < count {
 		off, l := g.retry()
@@ -259,14 +262,14 @@ func (e *Engine) readNew(g *group, k *consumer, c *StreamReadGroup, count uint64
 			break
 		}
 		g.observe(l)
-		if !c.NoAck && !e.roomForRetry(g) {
+		if !c.NoAck && !gs.hasRoomForRetry(g) {
 			return true, nil
 		}
 		if t.removed(off) {
 			g.forfeit(off, l, LostRemoved)
 			continue
 		}
-		b, i, err := e.blockAt(t, g.cur, off)
+		b, i, err := gs.Topics.blockAt(t, g.cur, off)
 		if err != nil {
 			return false, err
 		}
@@ -275,8 +278,8 @@ func (e *Engine) readNew(g *group, k *consumer, c *StreamReadGroup, count uint64
 			break
 		}
 		g.ready.pop()
-		again := e.streamEntry(b, i)
-		if c.Claim || c.ClaimIdle > 0 && e.level >= levelTwo {
+		again := gs.Topics.streamEntry(b, i)
+		if c.Claim || c.ClaimIdle > 0 && gs.level >= feature.Level2 {
 			again.Claimed, again.Idle, again.Count = true, l.idleAt(at), uint64(l.count)
 		}
 		read.Entries = append(read.Entries, again)
@@ -285,19 +288,19 @@ func (e *Engine) readNew(g *group, k *consumer, c *StreamReadGroup, count uint64
 			continue
 		}
 		g.take(off, l, k, at, g.pendingDeadline(at), min(l.count, math.MaxUint32-1)+1)
-		g.ages.note(now, e.stamp.Wall-b.publishedWall(i))
+		g.ages.note(now, gs.stamp.Wall-b.publishedWall(i))
 		g.delivered++
 		g.redelivered++
-		k.gotSome(g, e.stamp.Wall)
-		e.dirtRough.Add(48)
+		k.gotSome(g, gs.stamp.Wall)
+		gs.dirtRough.Add(48)
 	}
 	return limited, nil
 }
 
 // readIdle claims, in stream order, pending entries that have been idle for at least idle ms. The
 // pending list may be long, so it skips chunks whose oldest delivery is too recent.
-func (e *Engine) readIdle(g *group, k *consumer, idle int64, count uint64, read *StreamRead, room *answerRoom) error {
-	t, now, at := g.topic, e.stamp.Cluster, e.commandTime().Cluster
+func readIdle(ts *topicState, g *group, k *consumer, idle int64, count uint64, read *StreamRead, room *answerRoom) error {
+	t, now, at := g.topic, ts.stamp.Cluster, ts.commandTime().Cluster
 	var offs []uint64
 	for c := range g.chunksIn(t.first, endless) {
 		if !c.mayPend(now) || c.oldest > 0 && now-c.oldest < idle {
@@ -319,7 +322,7 @@ func (e *Engine) readIdle(g *group, k *consumer, idle int64, count uint64, read 
 			continue
 		}
 		for _, off := range offs {
-			if cut, err := e.claimIdle(g, k, off, read, room); cut || err != nil {
+			if cut, err := claimIdle(ts, g, k, off, read, room); cut || err != nil {
 				return err
 			}
 		}
@@ -332,13 +335,13 @@ func (e *Engine) readIdle(g *group, k *consumer, idle int64, count uint64, read 
 
 // claimIdle transfers an idle pending entry to k. It reports whether the reply budget prevented
 // that.
-func (e *Engine) claimIdle(g *group, k *consumer, off uint64, read *StreamRead, room *answerRoom) (cut bool, err error) {
-	now, at, l := e.stamp.Cluster, e.commandTime().Cluster, g.find(off)
+func claimIdle(ts *topicState, g *group, k *consumer, off uint64, read *StreamRead, room *answerRoom) (cut bool, err error) {
+	now, at, l := ts.stamp.Cluster, ts.commandTime().Cluster, g.find(off)
 	if g.exhausted(l) {
 		g.exhaust(off, l, now, ParkMaxDeliveries)
 		return false, nil
 	}
-	b, i, err := e.blockAt(g.topic, nil, off)
+	b, i, err := ts.blockAt(g.topic, nil, off)
 	if err != nil {
 		return false, err
 	}
@@ -346,18 +349,18 @@ func (e *Engine) claimIdle(g *group, k *consumer, off uint64, read *StreamRead, 
 		read.Cut = true
 		return true, nil
 	}
-	s := e.streamEntry(b, i)
+	s := ts.streamEntry(b, i)
 	s.Claimed, s.Idle, s.Count = true, l.idleAt(at), uint64(l.count)
 	read.Entries = append(read.Entries, s)
 	g.take(off, l, k, at, g.pendingDeadline(at), min(l.count, math.MaxUint32-1)+1)
-	k.gotSome(g, e.stamp.Wall)
-	e.dirtRough.Add(48)
+	k.gotSome(g, ts.stamp.Wall)
+	ts.dirtRough.Add(48)
 	return false, nil
 }
 
 // readHistory redelivers the consumer's own pending entries with IDs above read.From.
-func (e *Engine) readHistory(g *group, k *consumer, count uint64, read *StreamRead, room *answerRoom) error {
-	t, now, at := g.topic, e.stamp.Cluster, e.commandTime().Cluster
+func readHistory(ts *topicState, g *group, k *consumer, count uint64, read *StreamRead, room *answerRoom) error {
+	t, now, at := g.topic, ts.stamp.Cluster, ts.commandTime().Cluster
 	from, ok := StreamID.Next(read.From)
 	if !ok || k.pending == 0 || count == 0 {
 		return nil
@@ -371,7 +374,7 @@ func (e *Engine) readHistory(g *group, k *consumer, count uint64, read *StreamRe
 			read.Entries = append(read.Entries, StreamEntry{ID: l.stream, Deleted: true})
 			return left > 0 && uint64(len(read.Entries)) < count
 		}
-		b, i, err := e.blockAt(t, hint, off)
+		b, i, err := ts.blockAt(t, hint, off)
 		if err != nil {
 			failed = err
 			return false
@@ -381,9 +384,9 @@ func (e *Engine) readHistory(g *group, k *consumer, count uint64, read *StreamRe
 			read.Cut = true
 			return false
 		}
-		read.Entries = append(read.Entries, e.streamEntry(b, i))
+		read.Entries = append(read.Entries, ts.streamEntry(b, i))
 		g.take(off, l, k, at, g.pendingDeadline(at), min(l.count, math.MaxUint32-1)+1)
-		e.dirtRough.Add(48)
+		ts.dirtRough.Add(48)
 		return left > 0 && uint64(len(read.Entries)) < count
 	})
 	return failed

@@ -5,7 +5,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// answerRoom is a reply budget: the bytes of entries that one command, or a whole transaction, may
+// replyBudget is a reply budget: the bytes of entries that one command, or a whole transaction, may
 // still return.
 type answerRoom struct {
 	left  int64
@@ -47,33 +47,34 @@ func (a *answerRoom) claims(size uint64) bool {
 	return a.left > 0
 }
 
-// answerRoom returns the current command's reply budget. usedUp is set if earlier commands in its
+// replyBudget returns the current command's reply budget. usedUp is set if earlier commands in its
 // transaction have spent all of it.
-func (e *Engine) answerRoom() (room *answerRoom, usedUp bool) {
-	if e.giving == nil {
+func (st *storeState) replyBudget() (room *answerRoom, usedUp bool) {
+	if st.giving == nil {
 		return &answerRoom{left: answerBytes}, false
 	}
-	return e.giving, e.giving.given && e.giving.left <= 0
+	return st.giving, st.giving.given && st.giving.left <= 0
 }
 
-func (e *Engine) streamEntry(b *block, i uint32) StreamEntry {
-	if e.fork != nil {
-		e.fork.dependOn(b.expiry(i))
+func (ts *topicState) streamEntry(b *block, i uint32) StreamEntry {
+	if ts.fork != nil {
+		ts.fork.dependOn(b.expiry(i))
 	}
-	s := StreamEntry{ID: b.streamOf(i), topic: b.topic, offset: b.base + uint64(i)}
+	s := StreamEntry{ID: b.streamOf(i)}
+	locationOf(&s).topic, locationOf(&s).offset = b.topic, b.base+uint64(i)
 	if b.refs != nil {
 		r := b.ref(i)
-		s.stagedIndex, s.stagedPos = r.index, r.pos+(i-r.from)
+		locationOf(&s).stagedIndex, locationOf(&s).stagedPos = r.index, r.pos+(i-r.from)
 	}
 	return s
 }
 
-// boundParts fails a transaction's reads once the large entries in its reply, counting those that
+// limitLargeEntries fails a transaction's reads once the large entries in its reply, counting those that
 // writes returned, exceed StreamEntryBytesMax. The replying node must hold them all in memory.
-func (s *StreamResult) boundParts() {
+func limitLargeEntries(s *StreamResult) {
 	sum := func(list []*StreamEntry) (n int64) {
 		for _, entry := range list {
-			if l := entry.large; l.Fields || l.Bytes <= limits.StreamEntryBytesMax { // for a larger message only the size is returned
+			if l := entry.location.large; l.Fields || l.Bytes <= limits.StreamEntryBytesMax { // for a larger message only the size is returned
 				n += l.Bytes
 			}
 		}

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -90,7 +91,7 @@ func TestReadThenDelete(t *testing.T) {
 		fill("s", 5)
 		want(t, "at level 1", l.do(&Exec{Ops: []ExecOp{rng("s", false), remove}}).Code, errs.OK)
 		want(t, "left", left(), 0)
-		l.do(&Level{Level: levelTwo})
+		l.do(&Level{Level: feature.Level2})
 		fill("s", 5)
 		fill("other", 2)
 		l.do(&StringSet{Key: "value", Value: []byte(mebi)})
@@ -160,7 +161,7 @@ func TestConsumersFirst(t *testing.T) {
 		l.add(key, sid(1, 0), "f", "v")
 		l.group(&StreamGroup{Op: GroupCreate, Key: key, Group: "g"})
 	}
-	l.e.consumersMax = 3
+	l.e.shard.Groups.consumersMax = 3
 	for i := range uint64(3) {
 		l.add("b", sid(i+2, 0), "f", "v")
 		l.readGroup("b", "g", fmt.Sprint("c", i), 1)
@@ -168,7 +169,7 @@ func TestConsumersFirst(t *testing.T) {
 	both := &StreamReadGroup{Group: "g", Consumer: "new", Streams: []StreamPosition{{Key: "a", New: true}, {Key: "b", New: true}}}
 	want(t, "a new consumer", l.do(both).Code, errs.TooManyConsumers)
 	want(t, "pending", l.pendings("a", "g"), "")
-	want(t, "consumers", len(l.e.topics["a"].groups["g"].consumers), 0)
+	want(t, "consumers", len(groupsOf(l.e.shard.Topics.topics["a"]).groups["g"].consumers), 0)
 	want(t, "XGROUP CREATECONSUMER", l.group(&StreamGroup{Op: GroupAddConsumer, Key: "b", Group: "g", Consumer: "new"}).Code, errs.TooManyConsumers)
 	both.Consumer = "c2"
 	want(t, "a known one", len(l.do(both).Stream.Reads), 2)
@@ -182,7 +183,7 @@ func TestConsumerForEachRequest(t *testing.T) {
 	for i := range uint64(10) {
 		id := sid(i+1, 0)
 		l.add("s", id, "f", "v")
-		l.e.consumersMax = 3
+		l.e.shard.Groups.consumersMax = 3
 		want(t, "read", l.readGroup("s", "g", fmt.Sprint("c", i), 1), fmt.Sprintf("s: %d-0[f v]", id.Ms))
 		if i != 1 {
 			l.do(&StreamAck{Key: "s", Group: "g", IDs: []StreamID{id}})

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -185,7 +186,7 @@ func TestStreamOneBlock(t *testing.T) {
 			&Publish{Topic: "s", Messages: messages(0, "b")})
 		again()
 		rows := 0
-		if err := l.e.scan(rowBlock, func(_, _ []byte) error { rows++; return nil }); err != nil {
+		if err := l.e.shard.scan(rowBlock, func(_, _ []byte) error { rows++; return nil }); err != nil {
 			t.Fatal(err)
 		}
 		want(t, "blocks", rows, 2)
@@ -238,7 +239,7 @@ func TestStreamDeleteTrim(t *testing.T) {
 // TestStreamTrimRuns: ~ removes whole runs of a hundred entries, as many as fit into what is to go and into LIMIT.
 func TestStreamTrimRuns(t *testing.T) {
 	restarts(t, func(t *testing.T, l *testLog, again func()) {
-		l.do(&Level{Level: levelTwo})
+		l.do(&Level{Level: feature.Level2})
 		fill := func(key string) {
 			for i := range uint64(250) {
 				l.add(key, sid(i+1, 0), "n", "x")
@@ -391,7 +392,7 @@ func TestKeyspace(t *testing.T) {
 		want(t, "DBSIZE", l.ask(Query{Kind: QueryDBSize}).Count, 1)
 		l.do(&Tick{})
 		again()
-		want(t, "topics", len(l.e.topics), 0)
+		want(t, "topics", len(l.e.shard.Topics.topics), 0)
 		want(t, "PERSIST", l.do(&KeyExpire{Key: "k"}).Count, 1)
 		want(t, "PERSIST again", l.do(&KeyExpire{Key: "k"}).Count, 0)
 		l.add("t", sid(1, 0), "a", "new")
@@ -421,7 +422,7 @@ func TestKeyspace(t *testing.T) {
 		}
 		l.ask(Query{Kind: QueryScan, Stream: &StreamQuery{}})
 		l.do(&KeyDelete{Keys: []string{"s[1]", "k0", "k1", "k2"}})
-		want(t, "SCAN behind keys that are gone", fmt.Sprint(l.ask(Query{Kind: QueryScan, Stream: &StreamQuery{Count: 1}}).Keys), fmt.Sprint([]KeyInfo{l.e.keyInfo("k3", 0)}))
+		want(t, "SCAN behind keys that are gone", fmt.Sprint(l.ask(Query{Kind: QueryScan, Stream: &StreamQuery{Count: 1}}).Keys), fmt.Sprint([]KeyInfo{l.e.shard.Keyspace.keyInfo("k3", 0)}))
 		l.do(&Flush{})
 		l.do(&StringSet{Key: "only", Value: []byte("x")})
 		want(t, "SCAN after FLUSHALL", len(l.ask(Query{Kind: QueryScan, Stream: &StreamQuery{Count: 1}}).Keys), 1)
@@ -430,7 +431,7 @@ func TestKeyspace(t *testing.T) {
 		want(t, "FLUSHALL", l.ask(Query{Kind: QueryDBSize}).Count, 0)
 		l.checkpoint()
 		for _, kind := range append([]byte{rowString, rowExpiry}, topicRows...) {
-			if err := l.e.scan(kind, func(key, _ []byte) error { return fmt.Errorf("left behind: %c %x", kind, key) }); err != nil && (kind != rowFloor || !strings.Contains(err.Error(), "0000000000000000")) {
+			if err := l.e.shard.scan(kind, func(key, _ []byte) error { return fmt.Errorf("left behind: %c %x", kind, key) }); err != nil && (kind != rowFloor || !strings.Contains(err.Error(), "0000000000000000")) {
 				t.Error(err)
 			}
 		}
@@ -482,7 +483,8 @@ func TestExec(t *testing.T) {
 		again()
 		want(t, "the watched key changed", l.do(x).Code, errs.KeyChanged)
 		want(t, "nothing was done", l.all("s"), "")
-		got[5].Result.Stream.Reads[0].fresh = false // matters to who loads it, which comes before it is sent
+		read := &got[5].Result.Stream.Reads[0]
+		*read = StreamRead{Key: read.Key, Entries: read.Entries, From: read.From, Cut: read.Cut} // the codec drops the mark of a read of new entries
 		if b, err := DecodeResult(AppendResult(nil, &r)); err != nil || !reflect.DeepEqual(b, r) {
 			t.Errorf("%+v, %v", b, err)
 		}

@@ -4,6 +4,7 @@ import (
 	"math"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -11,19 +12,19 @@ import (
 const approxRun = 100
 
 // trim trims a topic and returns the number of entries removed.
-func (e *Engine) trim(t *topic, c *Trim) (uint64, error) {
-	now := e.stamp.Cluster
+func trim(gs *groupState, t *topic, c *Trim) (uint64, error) {
+	now := gs.stamp.Cluster
 	var n uint64
 	all := false
 	switch c.By {
 	case TrimMaxLen:
-		length, err := e.length(t, now)
+		length, err := gs.Topics.length(t, now)
 		if err != nil || length <= c.MaxLen {
 			return 0, err
 		}
 		n, all = length-c.MaxLen, c.MaxLen == 0
 	case TrimMinID:
-		b, i, err := e.from(t, c.MinID, now)
+		b, i, err := gs.Topics.firstFromID(t, c.MinID, now)
 		if err != nil {
 			return 0, err
 		}
@@ -31,56 +32,56 @@ func (e *Engine) trim(t *topic, c *Trim) (uint64, error) {
 		if b != nil {
 			to = b.base + uint64(i)
 		}
-		if n, err = e.liveBelow(t, to, now); err != nil {
+		if n, err = gs.Topics.liveBelow(t, to, now); err != nil {
 			return 0, err
 		}
 		all = to == t.next
 	}
-	if n = c.bound(n, all && e.level >= levelTwo); n == 0 {
+	if n = trimCount(c, n, all && gs.level >= feature.Level2); n == 0 {
 		return 0, nil
 	}
-	to, err := e.offsetBehind(t, n, now)
+	to, err := gs.Topics.offsetAfter(t, n, now)
 	if err != nil {
 		return 0, err
 	}
 	switch c.Refs {
 	case Acked:
-		if n, err = e.trimAcked(t, to, now); n == 0 || err != nil {
+		if n, err = trimAcked(gs, t, to, now); n == 0 || err != nil {
 			return 0, err
 		}
 	case DelRef:
-		e.dropRefs(t, to)
-		e.trimBelow(t, to)
+		dropRefs(gs, t, to)
+		trimBelow(gs, t, to)
 	default:
-		for _, g := range t.byInc {
+		for _, g := range groupsOf(t).byInc {
 			if g.settings.Park {
-				e.fold(g) // park the entries that exhausted their deliveries before this trim
+				gs.fold(g) // park the entries that exhausted their deliveries before this trim
 			}
 		}
-		e.trimBelow(t, to)
+		trimBelow(gs, t, to)
 	}
-	e.deletedFrom(t)
-	e.makeRoom(t)
-	t.changed, t.dirty = e.index, true
-	e.noteKey(t.name)
-	e.dirtRough.Add(64)
+	gs.deletedFrom(t)
+	dropTrimmedIfFull(gs, t)
+	t.changed, t.dirty = gs.index, true
+	gs.noteKey(t.name)
+	gs.dirtRough.Add(64)
 	return n, nil
 }
 
 // trimBelow removes the entries below an offset, and counts undelivered ones as lost for each
 // group.
-func (e *Engine) trimBelow(t *topic, to uint64) {
-	for _, g := range t.byInc { // map order does not matter
+func trimBelow(gs *groupState, t *topic, to uint64) {
+	for _, g := range groupsOf(t).byInc { // map order does not matter
 		if g.ledger.low < to {
-			e.audit(g).writeOff(to, LostRemoved)
+			gs.audit(g).writeOff(to, LostRemoved)
 		}
 	}
 	t.removeBelow(to)
 }
 
-// bound returns how many of n excess entries to remove. If all is set, they are the whole stream,
+// trimCount returns how many of n excess entries to remove. If all is set, they are the whole stream,
 // and "~" removes the final partial run too.
-func (t *Trim) bound(n uint64, all bool) uint64 {
+func trimCount(t *Trim, n uint64, all bool) uint64 {
 	if !t.Approx {
 		return n
 	}
@@ -98,13 +99,13 @@ func (t *Trim) bound(n uint64, all bool) uint64 {
 const ackedLooks = 10_000
 
 // trimAcked removes the entries below an offset that every group has acknowledged.
-func (e *Engine) trimAcked(t *topic, to uint64, now int64) (n uint64, err error) {
-	for _, g := range t.byInc { // keep what any group has not received yet
+func trimAcked(gs *groupState, t *topic, to uint64, now int64) (n uint64, err error) {
+	for _, g := range groupsOf(t).byInc { // keep what any group has not received yet
 		next := g.next
-		if next < to && e.level >= levelTwo { // the group's last-delivered ID may be ahead of its cursor
-			b, i, err := e.firstLive(t, g.cur, next, now, false)
-			if err == nil && b != nil && !g.pos.less(b.streamOf(i)) {
-				next, err = e.behindID(t, g.pos)
+		if next < to && gs.level >= feature.Level2 { // the group's last-delivered ID may be ahead of its cursor
+			b, i, err := gs.Topics.firstLive(t, g.cur, next, now, false)
+			if err == nil && b != nil && !less(g.pos, b.streamOf(i)) {
+				next, err = gs.Topics.offsetAfterID(t, g.pos)
 			}
 			if err != nil {
 				return 0, err
@@ -116,15 +117,15 @@ func (e *Engine) trimAcked(t *topic, to uint64, now int64) (n uint64, err error)
 	var i uint32
 	off := t.first
 	for range ackedLooks {
-		if b, i, err = e.firstLive(t, b, off, now, false); b == nil || err != nil {
+		if b, i, err = gs.Topics.firstLive(t, b, off, now, false); b == nil || err != nil {
 			return n, err
 		}
 		off = b.base + uint64(i)
 		if off >= to {
 			return n, nil
 		}
-		if !t.needed(b, i, now) {
-			if err := e.remove(t, b, off); err != nil {
+		if !needed(t, b, i, now) {
+			if err := gs.remove(t, b, off); err != nil {
 				return n, err
 			}
 			n++
@@ -135,12 +136,12 @@ func (e *Engine) trimAcked(t *topic, to uint64, now int64) (n uint64, err error)
 }
 
 // needed reports whether some group has yet to receive or acknowledge a message.
-func (t *topic) needed(b *block, i uint32, now int64) bool {
+func needed(t *topic, b *block, i uint32, now int64) bool {
 	off, dep := b.base+uint64(i), b.dep(i)
-	for _, g := range t.byInc { // map order does not matter
+	for _, g := range groupsOf(t).byInc { // map order does not matter
 		l := g.find(off)
 		if l == nil {
-			if !g.passed(off, dep) && (*g.level < levelTwo || g.reaches(b, i)) {
+			if !g.passed(off, dep) && (*g.level < feature.Level2 || g.reaches(b, i)) {
 				return true
 			}
 			continue
@@ -154,58 +155,58 @@ func (t *topic) needed(b *block, i uint32, now int64) bool {
 }
 
 // dropRefs removes the live entries below an offset from every group's unacknowledged set (DELREF).
-func (e *Engine) dropRefs(t *topic, to uint64) {
-	for _, inc := range sortedKeys(t.byInc) {
-		g := t.byInc[inc]
-		e.fold(g)
-		e.dirtRough.Add(int64(24 * g.removeAll(removal{to: to, stored: true, lost: LostRemoved})))
+func dropRefs(gs *groupState, t *topic, to uint64) {
+	for _, inc := range sortedKeys(groupsOf(t).byInc) {
+		g := groupsOf(t).byInc[inc]
+		gs.fold(g)
+		gs.dirtRough.Add(int64(24 * g.removeAll(removal{to: to, stored: true, lost: LostRemoved})))
 		if g.parked {
-			e.look(g)
+			gs.recheckWaiters(g)
 		}
 	}
 }
 
-// makeRoom drops entries before the start of the stream from pending lists and dead-letter lists
+// dropTrimmedIfFull drops entries before the start of the stream from pending lists and dead-letter lists
 // that are full. They can never be delivered again, and would block the group forever. From level 3
 // on only live leases block a group, but the same thresholds limit what a capped stream leaves
 // behind.
-func (e *Engine) makeRoom(t *topic) {
+func dropTrimmedIfFull(gs *groupState, t *topic) {
 	most := limits.ParkedPerGroupMax
-	if e.level < levelTwo {
+	if gs.level < feature.Level2 {
 		most = math.MaxInt
 	}
-	for _, inc := range sortedWhere(t.byInc, func(g *group) bool { return g.unsettled() >= e.unsettledLimit(g) || g.live >= most }) {
-		g := t.byInc[inc]
-		e.fold(g)
-		pending, parkedFull := g.unsettled() >= e.unsettledLimit(g), g.parkedCount >= most
+	for _, inc := range sortedWhere(groupsOf(t).byInc, func(g *group) bool { return g.unsettled() >= gs.unsettledLimit(g) || g.live >= most }) {
+		g := groupsOf(t).byInc[inc]
+		gs.fold(g)
+		pending, parkedFull := g.unsettled() >= gs.unsettledLimit(g), g.parkedCount >= most
 		if !pending && !parkedFull {
 			continue
 		}
 		n := g.removeAll(removal{to: t.first, lost: LostRemoved, wanted: func(kind entryKind, consumer uint32) bool {
 			return pending && (kind == kindWaiting || kind == kindLeased && consumer != 0) || parkedFull && kind == kindParked
 		}})
-		e.dirtRough.Add(int64(24 * n))
+		gs.dirtRough.Add(int64(24 * n))
 		if g.parked {
-			e.look(g)
+			gs.recheckWaiters(g)
 		}
 	}
 }
 
-func (e *Engine) applyStreamTrim(c *StreamTrim, res *Result) error {
-	t, code := e.stream(c.Key)
+func applyStreamTrim(sh *shardState, c *StreamTrim, res *Result) error {
+	t, code := sh.Keyspace.findStream(c.Key)
 	if t == nil {
 		if code == errs.WrongType {
 			res.Code = code
 		}
 		return nil
 	}
-	n, err := e.trim(t, &c.Trim)
+	n, err := trim(sh.Groups, t, &c.Trim)
 	res.Count = int64(n)
 	return err
 }
 
-func (e *Engine) applyStreamDelete(c *StreamDelete, res *Result) error {
-	t, code := e.stream(c.Key)
+func applyStreamDelete(sh *shardState, c *StreamDelete, res *Result) error {
+	t, code := sh.Keyspace.findStream(c.Key)
 	if code == errs.WrongType {
 		res.Code = code
 		return nil
@@ -217,7 +218,7 @@ func (e *Engine) applyStreamDelete(c *StreamDelete, res *Result) error {
 		status := StatusNotFound
 		if t != nil {
 			var err error
-			if status, err = e.deleteEntry(t, id, c.Refs); err != nil {
+			if status, err = deleteEntry(sh.Groups, t, id, c.Refs); err != nil {
 				return err
 			}
 		}
@@ -229,52 +230,52 @@ func (e *Engine) applyStreamDelete(c *StreamDelete, res *Result) error {
 		}
 	}
 	if res.Count > 0 {
-		e.makeRoom(t)
+		dropTrimmedIfFull(sh.Groups, t)
 	}
 	return nil
 }
 
 // deleteEntry deletes an entry, handling references from pending lists as refs says.
-func (e *Engine) deleteEntry(t *topic, id StreamID, refs RefPolicy) (int8, error) {
-	now := e.stamp.Cluster
-	b, i, err := e.entryAt(t, id, now)
+func deleteEntry(gs *groupState, t *topic, id StreamID, refs RefPolicy) (int8, error) {
+	now := gs.stamp.Cluster
+	b, i, err := gs.Topics.entryAt(t, id, now)
 	if err != nil || b == nil {
-		if err == nil && refs == DelRef && e.level >= levelTwo {
-			e.dropRefsTo(t, id)
+		if err == nil && refs == DelRef && gs.level >= feature.Level2 {
+			dropRefsTo(gs, t, id)
 		}
 		return StatusNotFound, err
 	}
 	off := b.base + uint64(i)
-	if refs == Acked && t.needed(b, i, now) {
+	if refs == Acked && needed(t, b, i, now) {
 		return StatusKept, nil
 	}
-	for _, inc := range sortedKeys(t.byInc) {
-		g := t.byInc[inc]
-		e.fold(g)
-		e.audit(g).removing(b, i)
+	for _, inc := range sortedKeys(groupsOf(t).byInc) {
+		g := groupsOf(t).byInc[inc]
+		gs.fold(g)
+		gs.audit(g).removing(b, i)
 		// A parked entry whose message is deleted could be neither listed nor redriven.
-		if l := g.find(off); l != nil && (refs == DelRef || e.level >= levelTwo && l.state == parked) {
+		if l := g.find(off); l != nil && (refs == DelRef || gs.level >= feature.Level2 && l.state == parked) {
 			g.forfeit(off, l, LostRemoved)
 			if g.parked {
-				e.look(g)
+				gs.recheckWaiters(g)
 			}
 		}
 	}
-	e.deletedFrom(t)
-	return StatusDeleted, e.removeEntry(t, b, i)
+	gs.deletedFrom(t)
+	return StatusDeleted, gs.removeEntry(t, b, i)
 }
 
 // dropRefsTo removes an already deleted entry from every group's pending list.
-func (e *Engine) dropRefsTo(t *topic, id StreamID) {
-	now := e.stamp.Cluster
-	for _, inc := range sortedKeys(t.byInc) {
-		g := t.byInc[inc]
-		if off, l := g.findID(id, now); l != nil && !l.heldByHTTP(e.commandTime().Cluster) {
+func dropRefsTo(gs *groupState, t *topic, id StreamID) {
+	now := gs.stamp.Cluster
+	for _, inc := range sortedKeys(groupsOf(t).byInc) {
+		g := groupsOf(t).byInc[inc]
+		if off, l := g.findID(id, now); l != nil && !l.heldByHTTP(gs.commandTime().Cluster) {
 			g.raiseVersion()
 			g.dropRemoved(off, l)
-			e.dirtRough.Add(24)
+			gs.dirtRough.Add(24)
 			if g.parked {
-				e.look(g)
+				gs.recheckWaiters(g)
 			}
 		}
 	}

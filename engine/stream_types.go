@@ -71,10 +71,10 @@ func (id StreamID) Compare(o StreamID) int {
 	return 0
 }
 
-func (id StreamID) less(o StreamID) bool { return id.Ms < o.Ms || id.Ms == o.Ms && id.Seq < o.Seq }
+func less(id StreamID, o StreamID) bool { return id.Ms < o.Ms || id.Ms == o.Ms && id.Seq < o.Seq }
 
 // Next returns the lowest ID above id. It returns false for StreamIDMax.
-func (id StreamID) Next() (StreamID, bool) { return id.next(), id != StreamIDMax }
+func (id StreamID) Next() (StreamID, bool) { return nextID(id), id != StreamIDMax }
 
 // Prev returns the greatest ID below id. It returns false for 0-0.
 func (id StreamID) Prev() (StreamID, bool) {
@@ -412,6 +412,9 @@ type ExecResult struct {
 	read bool // a read whose answer is not recorded; set on every node, also where it is not answered
 }
 
+// unrecorded returns whether r is a read whose answer the client session does not record.
+func unrecorded(r *ExecResult) *bool { return &r.read }
+
 // StreamRead is the result of reading one stream.
 type StreamRead struct {
 	Key     string
@@ -424,6 +427,9 @@ type StreamRead struct {
 
 	fresh bool // XREADGROUP ">": entries deleted before they are loaded are omitted
 }
+
+// markNew records that r reads new entries, not the consumer's history.
+func markNew(r *StreamRead) { r.fresh = true }
 
 // StreamEntry is an entry as Valkey clients see it.
 type StreamEntry struct {
@@ -441,6 +447,11 @@ type StreamEntry struct {
 	Idle  int64
 	Count uint64
 
+	location entryLocation
+}
+
+// entryLocation tells Load where the fields of a stream entry are. It is not public API.
+type entryLocation struct {
 	// topic and offset tell Load where the fields are. topic is 0 if there is nothing to load.
 	topic, offset uint64
 	// stagedIndex and stagedPos locate the record of a delayed message. stagedIndex is 0 for
@@ -453,6 +464,9 @@ type StreamEntry struct {
 	large *Large
 	index uint64
 }
+
+// locationOf returns the private fields of s.
+func locationOf(s *StreamEntry) *entryLocation { return &s.location }
 
 // The stream and key queries. Query.Topic is the key and Query.Group the group. Other arguments are
 // in Query.Stream, which may be nil. Errors are *errs.Error with the codes listed above.
@@ -527,6 +541,9 @@ type StreamAnswer struct {
 	// does not show.
 	work int
 }
+
+// answerWork returns the cost of a, in keys examined and pattern-matching steps.
+func answerWork(a *StreamAnswer) *int { return &a.work }
 
 // HasEntries reports whether a read returned any entries.
 func (a *StreamAnswer) HasEntries() bool {
@@ -641,31 +658,29 @@ func (r *Result) Given() int {
 	return n
 }
 
-// LoadResult loads the payloads of a result's deliveries and stream entries. An entry whose payload
-// a checkpoint has removed meanwhile stays pending and is omitted. In a read of a consumer's
-// history it is marked Deleted instead.
-func (e *Engine) LoadResult(r *Result) error {
-	e.dbMu.RLock()
-	defer e.dbMu.RUnlock()
+// LoadResult implements Engine.LoadResult.
+func (ts *topicState) LoadResult(r *Result) error {
+	ts.dbMu.RLock()
+	defer ts.dbMu.RUnlock()
 	if len(r.Deliveries) > 0 {
-		if err := e.loadAll(r.Deliveries); err != nil {
+		if err := ts.loadAll(r.Deliveries); err != nil {
 			return err
 		}
 	}
 	if r.Stream == nil {
 		return nil
 	}
-	if err := e.loadEntries(r.Stream.pending()); err != nil {
+	if err := ts.loadEntries(resultEntries(r.Stream)); err != nil {
 		return err
 	}
-	r.Stream.dropGone()
+	dropGone(r.Stream)
 	return nil
 }
 
 func (s StreamEntry) gone() bool { return s.Deleted }
 
 // dropGone omits the entries that were deleted before they could be loaded.
-func (s *StreamResult) dropGone() {
+func dropGone(s *StreamResult) {
 	s.Entries = slices.DeleteFunc(s.Entries, StreamEntry.gone)
 	for i := range s.Reads {
 		if read := &s.Reads[i]; read.fresh {
@@ -675,13 +690,13 @@ func (s *StreamResult) dropGone() {
 	s.Reads = slices.DeleteFunc(s.Reads, func(read StreamRead) bool { return read.fresh && len(read.Entries) == 0 })
 	for i := range s.Exec {
 		if n := s.Exec[i].Result.Stream; n != nil {
-			n.dropGone()
+			dropGone(n)
 		}
 	}
 }
 
-// pending lists the entries that have to be loaded.
-func (s *StreamResult) pending() []*StreamEntry {
+// resultEntries lists the entries that have to be loaded.
+func resultEntries(s *StreamResult) []*StreamEntry {
 	var out []*StreamEntry
 	for i := range s.Reads {
 		for k := range s.Reads[i].Entries {
@@ -693,7 +708,7 @@ func (s *StreamResult) pending() []*StreamEntry {
 	}
 	for i := range s.Exec {
 		if n := s.Exec[i].Result.Stream; n != nil {
-			out = append(out, n.pending()...)
+			out = append(out, resultEntries(n)...)
 		}
 	}
 	return out

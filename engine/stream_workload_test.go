@@ -176,7 +176,7 @@ func showResults(all []Result) string {
 		fmt.Fprintf(&b, " deleted %v next %v statuses %v value %q", s.Deleted, s.Next, s.Statuses, s.Value)
 		for _, x := range s.Exec {
 			fmt.Fprintf(&b, " {%s}", showResults([]Result{x.Result}))
-			if x.Answer != nil && !x.read {
+			if x.Answer != nil && !*unrecorded(&x) {
 				fmt.Fprintf(&b, " answer %x", AppendAnswer(nil, x.Answer))
 			}
 		}
@@ -186,6 +186,6 @@ func showResults(all []Result) string {
 
 func showContents(b *strings.Builder, entries []StreamEntry) {
 	for _, e := range entries {
-		fmt.Fprintf(b, " %v %t %t %d %d at %d+%d/%d+%d", e.ID, e.Deleted, e.Claimed, e.Idle, e.Count, e.topic, e.offset, e.stagedIndex, e.stagedPos)
+		fmt.Fprintf(b, " %v %t %t %d %d at %d+%d/%d+%d", e.ID, e.Deleted, e.Claimed, e.Idle, e.Count, locationOf(&e).topic, locationOf(&e).offset, locationOf(&e).stagedIndex, locationOf(&e).stagedPos)
 	}
 }

@@ -11,13 +11,13 @@ import (
 // removedRanges merges the incarnations of deleted topics into ranges that contain no live topic.
 // Pebble handles a few long range deletions far better than the many short ones that FLUSHALL would
 // cause.
-func (e *Engine) removedRanges() (ranges [][2]uint64) {
-	if len(e.removedTopics) == 0 {
+func (ts *topicState) removedRanges() (ranges [][2]uint64) {
+	if len(ts.removedTopics) == 0 {
 		return nil
 	}
-	slices.Sort(e.removedTopics)
-	exist, last := sortedKeys(e.byInc), -1
-	for _, inc := range e.removedTopics {
+	slices.Sort(ts.removedTopics)
+	exist, last := sortedKeys(ts.byInc), -1
+	for _, inc := range ts.removedTopics {
 		next, _ := slices.BinarySearch(exist, inc)
 		if next != last {
 			ranges = append(ranges, [2]uint64{inc})
@@ -29,41 +29,42 @@ func (e *Engine) removedRanges() (ranges [][2]uint64) {
 }
 
 // removePurged deletes the delayed messages that were published before the topic's last purge.
-func (e *Engine) removePurged(batch *pebble.Batch, t *topic) {
+func (ts *topicState) removePurged(batch *pebble.Batch, t *topic) (removed bool) {
 	if t.firstIndex <= t.stagedFrom {
-		return
+		return false
 	}
-	t.stagedFrom, e.stagedPurged = t.firstIndex, true
+	t.stagedFrom = t.firstIndex
 	for _, kind := range []byte{rowStaged, rowStagedIndex, rowPlace} {
-		_ = batch.DeleteRange(e.keys.key(kind, t.inc), e.keys.key(kind, t.inc, t.firstIndex), nil)
+		_ = batch.DeleteRange(ts.key(kind, t.inc), ts.key(kind, t.inc, t.firstIndex), nil)
 	}
+	return true
 }
 
 // removeBelow deletes the rows of a topic's blocks below f, after their messages were explicitly
 // removed.
-func (e *Engine) removeBelow(batch *pebble.Batch, t *topic, f floor) error {
+func (ts *topicState) removeBelow(batch *pebble.Batch, t *topic, f floor) error {
 	old := t.floor
-	if err := e.removeBlocks(batch, t.inc, old, f, t.rewound); err != nil {
+	if err := ts.removeBlocks(batch, t.inc, old, f, t.rewound); err != nil {
 		return err
 	}
 	t.floor = f
-	e.put(batch, f.appendRow(nil), rowFloor, t.inc)
+	ts.put(batch, f.appendRow(nil), rowFloor, t.inc)
 	return nil
 }
 
 // removeBlocks removes the rows of all blocks of a topic between two floors.
-func (e *Engine) removeBlocks(batch *pebble.Batch, inc uint64, from, to floor, rewound bool) error {
+func (ts *topicState) removeBlocks(batch *pebble.Batch, inc uint64, from, to floor, rewound bool) error {
 	switch {
 	case rewound:
 		// IDs are out of order, so a range deletion could hit the rows of live blocks.
-		if err := e.removeIDs(batch, inc, from.offset, to.offset); err != nil {
+		if err := ts.removeIDs(batch, inc, from.offset, to.offset); err != nil {
 			return err
 		}
-	case from.stream.less(to.stream):
-		_ = batch.DeleteRange(e.keys.key(rowByStream, inc, from.stream.Ms, from.stream.Seq), e.keys.key(rowByStream, inc, to.stream.Ms, to.stream.Seq), nil)
+	case less(from.stream, to.stream):
+		_ = batch.DeleteRange(ts.key(rowByStream, inc, from.stream.Ms, from.stream.Seq), ts.key(rowByStream, inc, to.stream.Ms, to.stream.Seq), nil)
 	}
-	_ = batch.DeleteRange(e.keys.key(rowBlock, inc, from.offset), e.keys.key(rowBlock, inc, to.offset), nil)
-	_ = batch.DeleteRange(e.keys.key(rowByIndex, inc, from.index), e.keys.key(rowByIndex, inc, to.index), nil)
+	_ = batch.DeleteRange(ts.key(rowBlock, inc, from.offset), ts.key(rowBlock, inc, to.offset), nil)
+	_ = batch.DeleteRange(ts.key(rowByIndex, inc, from.index), ts.key(rowByIndex, inc, to.index), nil)
 	return nil
 }
 
@@ -71,20 +72,20 @@ func (e *Engine) removeBlocks(batch *pebble.Batch, inc uint64, from, to floor, r
 // been removed, and returns the topics' new floors. Dead blocks at the head of a topic take one
 // range deletion per row kind; others are deleted one by one. Delayed payloads are deleted with the
 // last block that refers to them, or once their last reschedule or cancellation is resolved.
-func (e *Engine) sweep(batch *pebble.Batch, s *state, removed map[uint64]removedBlocks, settled []delayKey) (floors map[uint64]floor, swept int64, err error) {
-	defer e.damaged(&err)
+func sweep(sh *shardState, batch *pebble.Batch, s *state, removed map[uint64]removedBlocks, settled []delayKey) (floors map[uint64]floor, swept int64, err error) {
+	defer sh.recoverCorruption(&err)
 	now := s.stamp.Cluster
-	upto := max(now/expiryUnit, e.swept)
-	if upto == e.swept && len(removed) == 0 && len(settled) == 0 && len(e.leaving) == 0 {
-		return nil, e.swept, nil
+	upto := max(now/expiryUnit, sh.swept)
+	if upto == sh.swept && len(removed) == 0 && len(settled) == 0 && len(sh.Delays.leaving) == 0 {
+		return nil, sh.swept, nil
 	}
 	// The base offsets of dead blocks.
 	byTopic := make(map[uint64][]uint64)
 	for inc, r := range removed {
 		byTopic[inc] = r.dead
 	}
-	it, err := e.db.NewIter(&pebble.IterOptions{
-		LowerBound: e.keys.key(rowExpiry, uint64(e.swept)), UpperBound: e.keys.key(rowExpiry, uint64(upto)+1)})
+	it, err := sh.db.NewIter(&pebble.IterOptions{
+		LowerBound: sh.key(rowExpiry, uint64(sh.swept)), UpperBound: sh.key(rowExpiry, uint64(upto)+1)})
 	if err != nil {
 		return nil, 0, fmt.Errorf("engine: reading the expiry index: %w", err)
 	}
@@ -101,7 +102,7 @@ func (e *Engine) sweep(batch *pebble.Batch, s *state, removed map[uint64]removed
 		for _, x := range blocks {
 			byTopic[x.topic] = append(byTopic[x.topic], x.base)
 			for _, d := range x.deps {
-				_ = batch.Delete(e.keys.key(rowPosting, x.topic, d, x.base), nil)
+				_ = batch.Delete(sh.key(rowPosting, x.topic, d, x.base), nil)
 			}
 		}
 	}
@@ -113,7 +114,7 @@ func (e *Engine) sweep(batch *pebble.Batch, s *state, removed map[uint64]removed
 	for _, k := range settled {
 		gone.staged[stagedEntry{k.topic, k.index}] = true
 	}
-	for _, of := range e.leaving {
+	for _, of := range sh.Delays.leaving {
 		for k := range of {
 			gone.staged[stagedEntry{k.topic, k.index}] = true
 		}
@@ -124,53 +125,53 @@ func (e *Engine) sweep(batch *pebble.Batch, s *state, removed map[uint64]removed
 		for _, base := range byTopic[inc] {
 			set[base] = true
 		}
-		e.mu.RLock()
-		t := e.byInc[inc]
+		sh.mu.RLock()
+		t := sh.Topics.byInc[inc]
 		var old floor
 		if t != nil {
 			old = t.floor
 		}
-		deleted := slices.Contains(e.removedTopics, inc) // deleted after s, so this checkpoint must still keep its blocks and packs consistent
-		e.mu.RUnlock()
+		deleted := slices.Contains(sh.Topics.removedTopics, inc) // deleted after s, so this checkpoint must still keep its blocks and packs consistent
+		sh.mu.RUnlock()
 		if t == nil && !deleted {
 			continue
 		}
-		f, err := e.raiseFloor(inc, old, &gone, removed[inc].first, s)
+		f, err := sh.Topics.raiseFloor(inc, old, &gone, removed[inc].first, s)
 		if err != nil {
 			return nil, 0, err
 		}
 		if f != old {
 			floors[inc] = f
-			if err := e.removeBlocks(batch, inc, old, f, removed[inc].rewound); err != nil {
+			if err := sh.Topics.removeBlocks(batch, inc, old, f, removed[inc].rewound); err != nil {
 				return nil, 0, err
 			}
-			e.put(batch, f.appendRow(nil), rowFloor, inc)
+			sh.put(batch, f.appendRow(nil), rowFloor, inc)
 		}
 		for _, base := range byTopic[inc] {
 			if base < f.offset {
 				continue
 			}
-			if err := e.removeBlock(batch, inc, base, &gone); err != nil {
+			if err := sh.Topics.removeBlock(batch, inc, base, &gone); err != nil {
 				return nil, 0, err
 			}
 		}
 	}
-	e.mu.Lock()
-	e.packs.LoosenIn(gone.packs)
-	e.mu.Unlock()
-	if err := e.dropStaged(batch, &gone, s); err != nil {
+	sh.mu.Lock()
+	sh.packs.LoosenIn(gone.packs)
+	sh.mu.Unlock()
+	if err := sh.Delays.dropStaged(batch, &gone, s); err != nil {
 		return nil, 0, err
 	}
-	if err := e.sweepStaged(batch, upto); err != nil {
+	if err := sh.Delays.sweepStaged(batch, upto); err != nil {
 		return nil, 0, err
 	}
-	if err := e.sweepLarge(batch, upto); err != nil {
+	if err := sh.Uploads.sweepLarge(batch, upto); err != nil {
 		return nil, 0, err
 	}
-	if upto > e.swept {
-		_ = batch.DeleteRange(e.keys.key(rowExpiry, uint64(e.swept)), e.keys.key(rowExpiry, uint64(upto)+1), nil)
+	if upto > sh.swept {
+		_ = batch.DeleteRange(sh.key(rowExpiry, uint64(sh.swept)), sh.key(rowExpiry, uint64(upto)+1), nil)
 	}
-	e.put(batch, floor{offset: uint64(upto)}.appendRow(nil), rowFloor, 0)
+	sh.put(batch, floor{offset: uint64(upto)}.appendRow(nil), rowFloor, 0)
 	return floors, upto, nil
 }
 
@@ -195,8 +196,8 @@ func (g *goneBlocks) note(b *block) {
 
 // raiseFloor returns a topic's new floor: the start of the first stored block that is not dead and
 // ends above first.
-func (e *Engine) raiseFloor(inc uint64, old floor, gone *goneBlocks, first uint64, s *state) (floor, error) {
-	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: e.keys.key(rowBlock, inc, old.offset), UpperBound: e.keys.key(rowBlock, inc+1)})
+func (ts *topicState) raiseFloor(inc uint64, old floor, gone *goneBlocks, first uint64, s *state) (floor, error) {
+	it, err := ts.db.NewIter(&pebble.IterOptions{LowerBound: ts.key(rowBlock, inc, old.offset), UpperBound: ts.key(rowBlock, inc+1)})
 	if err != nil {
 		return old, fmt.Errorf("engine: reading block headers: %w", err)
 	}
@@ -219,15 +220,15 @@ func (e *Engine) raiseFloor(inc uint64, old floor, gone *goneBlocks, first uint6
 			return floor{offset: base, index: b.index, stream: b.stream}, nil
 		}
 		gone.note(b)
-		f = floor{offset: b.end(), index: b.index + 1, stream: b.streamOf(b.count - 1).next()}
+		f = floor{offset: b.end(), index: b.index + 1, stream: nextID(b.streamOf(b.count - 1))}
 	}
 	return f, it.Error()
 }
 
 // removeBlock removes the rows of one block.
-func (e *Engine) removeBlock(batch *pebble.Batch, inc, base uint64, gone *goneBlocks) error {
-	key := e.keys.key(rowBlock, inc, base)
-	v, closer, err := e.db.Get(key)
+func (ts *topicState) removeBlock(batch *pebble.Batch, inc, base uint64, gone *goneBlocks) error {
+	key := ts.key(rowBlock, inc, base)
+	v, closer, err := ts.db.Get(key)
 	if errors.Is(err, pebble.ErrNotFound) {
 		return nil
 	}
@@ -242,8 +243,8 @@ func (e *Engine) removeBlock(batch *pebble.Batch, inc, base uint64, gone *goneBl
 	gone.note(b)
 	_ = batch.Delete(key, nil)
 	if b.refs == nil {
-		_ = batch.Delete(e.keys.key(rowByIndex, inc, b.index), nil)
+		_ = batch.Delete(ts.key(rowByIndex, inc, b.index), nil)
 	}
-	_ = batch.Delete(e.keys.key(rowByStream, inc, b.stream.Ms, b.stream.Seq, base), nil)
+	_ = batch.Delete(ts.key(rowByStream, inc, b.stream.Ms, b.stream.Seq, base), nil)
 	return nil
 }

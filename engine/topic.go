@@ -16,8 +16,6 @@ type topic struct {
 	last StreamID
 	// published and bytes count everything ever published.
 	published, bytes uint64
-	groups           map[string]*group
-	byInc            map[uint64]*group
 	dirty            bool
 	streamPart
 
@@ -52,8 +50,8 @@ type topic struct {
 	// stagedFrom is the Raft index below which checkpoints have deleted the purged delayed
 	// messages.
 	stagedFrom uint64
-	parked     []*group
-	keyed      []*group // the groups that deliver by key
+	// attached holds the topic's consumer groups. Only package group knows its type.
+	attached any
 	// made is the Raft index at which an upload implicitly created the topic, or 0 if it was
 	// created otherwise.
 	made     uint64
@@ -61,24 +59,34 @@ type topic struct {
 }
 
 func newTopic(name string, inc uint64) *topic {
-	return &topic{name: name, inc: inc, groups: make(map[string]*group), byInc: make(map[uint64]*group)}
+	return &topic{name: name, inc: inc}
 }
 
-func (e *Engine) addGroup(t *topic, g *group) {
-	t.groups[g.name] = g
-	t.byInc[g.inc] = g
-	g.pool, g.crowd, g.past, g.level = &e.slots, &e.crowd, &e.past, &e.level
-	g.pager, g.shift, g.fork = &e.pager, e.chunkShift(), e.fork
-	e.crowd.held += g.unsettled()
+// markChanged gives t a new version, which aborts the transactions that watch it.
+func (ts *topicState) markChanged(t *topic) {
+	t.changed, t.dirty = ts.index, true
+	ts.noteKey(t.name)
+	ts.dirtRough.Add(64)
+}
+
+func (gs *groupState) add(t *topic, g *group) {
+	if t.attached == nil {
+		t.attached = &topicGroups{groups: make(map[string]*group), byInc: make(map[uint64]*group)}
+	}
+	groupsOf(t).groups[g.name] = g
+	groupsOf(t).byInc[g.inc] = g
+	g.pool, g.crowd, g.past, g.level = &gs.slots, &gs.crowd, &gs.past, &gs.level
+	g.pager, g.shift, g.fork = &gs.pager, gs.chunkShift(), gs.fork
+	gs.crowd.held += g.unsettled()
 	g.rekey(&GroupSettings{})
-	if n := len(e.freeGroups); n > 0 {
-		g.number = e.freeGroups[n-1]
-		e.freeGroups = e.freeGroups[:n-1]
-		e.groups[g.number] = g
+	if n := len(gs.freeGroups); n > 0 {
+		g.number = gs.freeGroups[n-1]
+		gs.freeGroups = gs.freeGroups[:n-1]
+		gs.groups[g.number] = g
 		return
 	}
-	g.number = uint64(len(e.groups))
-	e.groups = append(e.groups, g)
+	g.number = uint64(len(gs.groups))
+	gs.groups = append(gs.groups, g)
 }
 
 func (t *topic) appendRow(b []byte) []byte {
@@ -86,7 +94,7 @@ func (t *topic) appendRow(b []byte) []byte {
 	b = append(b, rowVersion, flags(more))
 	b = codec.AppendBytes(b, t.name)
 	b = binary.AppendUvarint(b, t.next)
-	b = t.last.append(b)
+	b = appendStreamID(b, t.last)
 	b = binary.AppendUvarint(b, t.published)
 	b = binary.AppendUvarint(b, t.bytes)
 	if more {
@@ -106,7 +114,7 @@ func parseTopic(inc uint64, row []byte) (*topic, error) {
 	if f&1 != 0 {
 		t.parseMore(&r)
 	}
-	t.streamPart = r.streamPart()
+	t.streamPart = parseStreamPart(&r)
 	t.gone = t.first
 	return t, r.Err()
 }

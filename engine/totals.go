@@ -8,50 +8,49 @@ const totalsTopics = 256
 // rest is sampled.
 const totalsBlocks = 256
 
-// Totals returns statistics summed over all topics and groups. It lets Apply run between batches of
-// topics, so the result is not a consistent snapshot.
-func (e *Engine) Totals() Totals {
-	e.dbMu.RLock()
-	defer e.dbMu.RUnlock()
-	e.warmCounts(&Query{Kind: QueryTopics})
-	e.mu.RLock()
-	incs := sortedKeys(e.byInc)
-	out := Totals{Topics: len(e.topics), Uploads: len(e.uploads)}
-	e.mu.RUnlock()
+// totals implements Engine.Totals.
+func totals(us *uploadState) Totals {
+	us.dbMu.RLock()
+	defer us.dbMu.RUnlock()
+	us.Topics.warmCounts(&Query{Kind: QueryTopics})
+	us.mu.RLock()
+	incs := sortedKeys(us.Topics.byInc)
+	out := Totals{Topics: len(us.Topics.topics), Uploads: len(us.uploads)}
+	us.mu.RUnlock()
 	for len(incs) > 0 {
 		n := min(len(incs), totalsTopics)
-		e.addTotals(&out, incs[:n])
+		addTotals(us.Topics, &out, incs[:n])
 		incs = incs[n:]
 	}
 	return out
 }
 
 // addTotals adds the statistics of the given topics to out.
-func (e *Engine) addTotals(out *Totals, incs []uint64) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	defer e.recoverPageFault(nil)
-	now := e.stamp.Cluster
+func addTotals(ts *topicState, out *Totals, incs []uint64) {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	defer ts.recoverPageFault(nil)
+	now := ts.stamp.Cluster
 	for _, inc := range incs {
-		t := e.byInc[inc]
+		t := ts.byInc[inc]
 		if t == nil {
 			continue // deleted meanwhile
 		}
-		out.Groups += len(t.groups)
+		out.Groups += len(groupsOf(t).groups)
 		out.Delayed += t.delayed
 		lowest := t.next
-		for _, g := range t.byInc {
+		for _, g := range groupsOf(t).byInc {
 			g.fold(now, foldAll)
 			lowest = min(lowest, max(g.next, t.first, t.gone))
-			out.Ready += e.readyTotal(g, now)
+			out.Ready += readyTotal(ts, g, now)
 			out.Inflight += uint64(g.inflight)
 			out.Parked += uint64(g.parkedCount)
 			out.Waiting += uint64(max(g.unsettled()-g.ahead-g.inflight, 0))
 		}
-		if lowest == t.next || e.db == nil {
+		if lowest == t.next || ts.db == nil {
 			continue
 		}
-		b, i, err := e.firstLive(t, nil, lowest, now, false)
+		b, i, err := ts.firstLive(t, nil, lowest, now, false)
 		if err != nil || b == nil {
 			continue
 		}
@@ -63,10 +62,10 @@ func (e *Engine) addTotals(out *Totals, incs []uint64) {
 
 // readyTotal counts the live messages that a group has not received yet. It returns 0 if the store
 // cannot be read.
-func (e *Engine) readyTotal(g *group, now int64) uint64 {
-	if e.db == nil {
+func readyTotal(ts *topicState, g *group, now int64) uint64 {
+	if ts.db == nil {
 		return 0
 	}
-	n, _, _ := e.backlog(g, totalsBlocks, now)
+	n, _, _ := countBacklog(ts, g, totalsBlocks, now)
 	return n
 }

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"testing"
 	"time"
+
+	"tercet.dev/tercet/internal/feature"
 )
 
 // TestTotals: figures of more topics than are looked at in one go.
@@ -30,7 +32,7 @@ func TestTotals(t *testing.T) {
 func TestBacklogBehindRetiredDeployment(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	l.apply(&Init{ClusterID: "c", Level: levelMax})
+	l.apply(&Init{ClusterID: "c", Level: feature.Max})
 	publish := func(deployment string) Command {
 		return &Publish{Topic: "t", Messages: []NewMessage{{Deployment: deployment, Body: []byte("m")}}}
 	}

@@ -69,8 +69,13 @@ const (
 
 // BeginTransaction starts a transaction, which the caller must close once its commit has been applied or given up.
 func (e *Engine) BeginTransaction(now Stamp) *Transaction {
+	return e.speculations.beginTransaction(now)
+}
+
+// beginTransaction implements Engine.BeginTransaction.
+func (h *speculationHost) beginTransaction(now Stamp) *Transaction {
 	t := &Transaction{budget: kv.Budget{Command: limits.CommandWorkMax}, sweeper: kv.IdleSweeper()}
-	e.speculate(now, t)
+	h.speculate(now, t)
 	return t
 }
 
@@ -140,7 +145,7 @@ func (t *Transaction) Cancel() { t.canceled.Store(true) }
 func (t *Transaction) Probe(intake IntakeID, number uint64) []byte {
 	t.lockAlways()
 	defer t.unlock()
-	if t.e.awaited(requestID{intake, number}) {
+	if t.sh.awaited(requestID{intake, number}) {
 		return nil
 	}
 	return (&transactionOutcome{}).AppendTo(nil)
@@ -156,7 +161,7 @@ func (t *Transaction) Run(cmd []byte, script func(*Speculation, []byte) []byte) 
 			return res, errs.Of(errs.BadRequest)
 		}
 		u := c.(*Uploaded)
-		if cmd, err = t.e.loadUpload(u.Upload, u.Bytes); err != nil {
+		if cmd, err = t.sh.Uploads.loadUpload(u.Upload, u.Bytes); err != nil {
 			return res, err
 		}
 		t.upload = u.Upload
@@ -201,7 +206,7 @@ func (t *Transaction) exec(c *Exec) (Result, error) {
 		if out.Exec[i], err = t.runOp(op); err != nil {
 			return Result{}, err
 		}
-		if size += out.Exec[i].valueBytes(); size > limits.TransactionBytesMax {
+		if size += valueBytes(&out.Exec[i]); size > limits.TransactionBytesMax {
 			return Result{}, errs.New(errs.MessageTooLarge, "the transaction exceeded its limit of %d MiB of reply", limits.TransactionBytesMax>>20)
 		}
 	}
@@ -280,7 +285,7 @@ func (t *Transaction) Add(intake IntakeID, number uint64, res *Result) {
 	switch {
 	case res.HasContents(): // a client session does not record payloads, so wrap the result
 		if r.result = AppendResult(nil, res); len(r.result) <= inlineResultBytes {
-			r.result = AppendResult(nil, &Result{wrapped: true, Stream: &StreamResult{Value: r.result}})
+			r.result = AppendResult(nil, new(wrap(Result{Stream: &StreamResult{Value: r.result}})))
 		}
 	case res.Count == 0 && res.Stream != nil && len(res.Stream.Value) > 2*inlineResultBytes: // avoid copying a large value
 		r.result, r.valueOnly = res.Stream.Value, true
@@ -318,8 +323,8 @@ func (t *Transaction) Stage(propose func(cmds [][]byte) ([]Result, error)) error
 		return u.large, err
 	}
 	if t.rows.Bytes() > inlineRowBytes {
-		if t.e.buffered.Load() >= t.e.o.CheckpointDirtyBytes { // checkpoint now, so that Apply need not wait for one
-			if _, err := t.e.Checkpoint(); err != nil {
+		if t.sh.Keyspace.buffered.Load() >= t.sh.o.CheckpointDirtyBytes { // checkpoint now, so that Apply need not wait for one
+			if _, err := writeCheckpoint(t.sh); err != nil {
 				return err
 			}
 		}
@@ -344,7 +349,7 @@ func (t *Transaction) Stage(propose func(cmds [][]byte) ([]Result, error)) error
 			if err != nil {
 				return err
 			}
-			wrapper := Result{wrapped: true, Upload: l.Upload, Count: l.Bytes}
+			wrapper := wrap(Result{Upload: l.Upload, Count: l.Bytes})
 			if r.valueOnly {
 				wrapper.Stream = &StreamResult{}
 			}
@@ -387,26 +392,26 @@ func (t *Transaction) Commands() (commit []byte, outcomes [][]byte, err error) {
 // guard validates the transaction against the applied state and adds the commit's preconditions to
 // c.
 func (t *Transaction) guard(c *transactionCommit) (err error) {
-	e := t.e
+	sh := t.sh
 	t.lockAlways()
 	defer t.unlock()
-	if err := e.Err(); err != nil {
+	if err := sh.Err(); err != nil {
 		return err
 	}
 	c.streamGuard = t.streams.guardAt(t.now)
-	if t.Conflict() || t.outdated() || t.streams.created > 0 && len(e.topics)+t.streams.created > limits.TopicsMax ||
-		!c.streamGuard.holds(e) ||
-		slices.ContainsFunc(c.requests, func(id requestID) bool { return !e.awaited(id) }) ||
-		slices.ContainsFunc(t.uploads, func(id uint64) bool { return e.uploads[id] == nil }) {
+	if t.Conflict() || t.outdated() || t.streams.created > 0 && len(sh.Topics.topics)+t.streams.created > limits.TopicsMax ||
+		!guardHolds(sh, &c.streamGuard) ||
+		slices.ContainsFunc(c.requests, func(id requestID) bool { return !sh.awaited(id) }) ||
+		slices.ContainsFunc(t.uploads, func(id uint64) bool { return sh.Uploads.uploads[id] == nil }) {
 		return errConflict
 	}
-	c.rows = e.rows.Hash
+	c.rows = sh.Keyspace.rows.Hash
 	for _, name := range sortedKeys(t.streams.names) {
-		if topic := e.topics[name]; topic != nil {
+		if topic := sh.Topics.topics[name]; topic != nil {
 			c.streams = append(c.streams, Watch{Key: name, Version: topic.changed})
 		}
 	}
-	if c.delta, err = rowbuf.EncodeCounters(c.delta, t.delta, e.rows); errors.Is(err, kv.ErrOvertaken) {
+	if c.delta, err = rowbuf.EncodeCounters(c.delta, t.delta, sh.Keyspace.rows); errors.Is(err, kv.ErrOvertaken) {
 		return errConflict
 	}
 	return err

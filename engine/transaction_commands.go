@@ -44,8 +44,8 @@ func (c *Fence) AppendTo(b []byte) []byte {
 	return codec.AppendBool(binary.AppendUvarint(appendStep(b, stepFence), c.Resume), c.Busy)
 }
 
-// BusyMarks counts the fences with Busy that this node has applied. It does not block on Apply.
-func (e *Engine) BusyMarks() uint64 { return e.busyMarks.Load() }
+// busyMarks implements Engine.BusyMarks.
+func busyMarks(ks *keyspaceState) uint64 { return ks.busyMarks.Load() }
 
 func appendStep(b []byte, step byte) []byte {
 	return append(b, byte(CmdTransaction), commandVersion, step)
@@ -137,73 +137,73 @@ func decodeTransaction(r *reader) Command {
 	return nil
 }
 
-func applyTransaction(e *Engine, r reader, end uint32, res *Result) error {
+func applyTransaction(sh *shardState, r reader, end uint32, res *Result) error {
 	decoded := decodeTransaction(&r)
-	if r.Err() != nil || e.level < feature.Level4 {
+	if r.Err() != nil || sh.level < feature.Level4 {
 		res.Code = errs.BadRequest
 		return nil
 	}
 	switch c := decoded.(type) {
 	case *Fence:
-		if e.fenced = true; c.Resume >= e.halt.index {
-			e.halt = halt{}
+		if sh.fenced = true; c.Resume >= sh.Keyspace.halt.index {
+			sh.Keyspace.halt = halt{}
 		}
 		if c.Busy {
-			e.busyMarks.Add(1)
+			sh.Keyspace.busyMarks.Add(1)
 		}
 	case *stageOpen:
-		e.abortUpload(e.staged.upload)
+		sh.Uploads.abortUpload(sh.Uploads.staged.upload)
 		open := newReader((&UploadOpen{}).AppendTo(nil)[2:])
-		if err := e.applyUploadOpen(&open, res); err != nil || res.Code != errs.OK {
+		if err := applyUploadOpen(sh, &open, res); err != nil || res.Code != errs.OK {
 			return err
 		}
-		e.staged = stagedRows{res.Upload, rowbuf.NewStaged()}
+		sh.Uploads.staged = stagedRows{res.Upload, rowbuf.NewStaged()}
 	case *transactionCommit:
-		if e.committed = c.holds(e); !e.committed {
+		if sh.committed = commitHolds(sh, c); !sh.committed {
 			res.Code = errs.KeyChanged
 			return nil
 		}
-		return c.apply(e, end)
+		return applyCommit(c, sh, end)
 	case *transactionOutcome:
 		var err error
-		if !e.committed {
+		if !sh.committed {
 			res.Code, res.Parked = errs.KeyChanged, true
 		} else if *res, err = DecodeResult(bytes.Clone(c.result)); err != nil || res.Parked || res.HasContents() {
 			*res = Result{Code: errs.OutcomeUnknown}
 		} else {
-			e.abortUpload(c.upload)
+			sh.Uploads.abortUpload(c.upload)
 		}
 	}
 	return nil
 }
 
-func (e *Engine) abortUpload(id uint64) {
-	if u := e.uploads[id]; u != nil {
-		e.endUpload(u, true)
+func (us *uploadState) abortUpload(id uint64) {
+	if u := us.uploads[id]; u != nil {
+		us.endUpload(u, true)
 	}
 }
 
-// holds reports whether the commit's preconditions still hold.
-func (c *transactionCommit) holds(e *Engine) bool {
-	if c.rows != e.rows.Hash || c.staged != 0 && (c.staged != e.staged.upload || !e.staged.delta.Complete()) {
+// commitHolds reports whether the commit's preconditions still hold.
+func commitHolds(sh *shardState, c *transactionCommit) bool {
+	if c.rows != sh.Keyspace.rows.Hash || c.staged != 0 && (c.staged != sh.Uploads.staged.upload || !sh.Uploads.staged.delta.Complete()) {
 		return false
 	}
 	for _, id := range c.requests {
-		if !e.awaited(id) {
+		if !sh.awaited(id) {
 			return false
 		}
 	}
 	for _, w := range c.streams {
-		if t := e.topics[w.Key]; t == nil || t.changed != w.Version {
+		if t := sh.Topics.topics[w.Key]; t == nil || t.changed != w.Version {
 			return false
 		}
 	}
-	return c.streamGuard.holds(e)
+	return guardHolds(sh, &c.streamGuard)
 }
 
 // awaited reports whether the request's client session can record a result for it and has none yet.
-func (e *Engine) awaited(id requestID) bool {
-	in := e.intakes[id.intake]
+func (sh *shardState) awaited(id requestID) bool {
+	in := sh.Sessions.intakes[id.intake]
 	return in != nil && id.number >= in.lowest && in.room(id.number) && in.find(id.number) == nil
 }
 
@@ -213,47 +213,47 @@ const (
 	copiedBytesMax = 16 << 20
 )
 
-func (c *transactionCommit) apply(e *Engine, end uint32) error {
-	e.scriptTime = c.streamGuard.at
-	err := applyStreamChanges(e, c.changes, end)
-	if e.scriptTime = (Stamp{}); err != nil {
+func applyCommit(c *transactionCommit, sh *shardState, end uint32) error {
+	sh.scriptTime = c.streamGuard.at
+	err := applyStreamChanges(sh, c.changes, end)
+	if sh.scriptTime = (Stamp{}); err != nil {
 		return err
 	}
-	if u := e.uploads[c.staged]; u != nil {
-		if e.staged.delta.Len() <= copiedRowsMax && u.bytes <= copiedBytesMax {
-			e.staged.delta.CopyTo(rowWriter{e})
+	if u := sh.Uploads.uploads[c.staged]; u != nil {
+		if sh.Uploads.staged.delta.Len() <= copiedRowsMax && u.bytes <= copiedBytesMax {
+			sh.Uploads.staged.delta.CopyTo(rowWriter{sh})
 		} else {
-			e.rows.Splice(e.staged.delta, uint64(u.crc))
-			e.dirtRough.Add(e.o.CheckpointDirtyBytes)
-			e.allKeysChanged(1<<kv.Databases - 1)
+			sh.Keyspace.rows.Splice(sh.Uploads.staged.delta, uint64(u.crc))
+			sh.dirtRough.Add(sh.o.CheckpointDirtyBytes)
+			sh.allKeysChanged(1<<kv.Databases - 1)
 		}
-		e.endUpload(u, true)
+		sh.Uploads.endUpload(u, true)
 	}
-	rowbuf.Decode(c.delta, rowWriter{e})
-	e.sweeper.Expect(c.firstExpiry)
+	rowbuf.Decode(c.delta, rowWriter{sh})
+	sh.Keyspace.sweeper.Expect(c.firstExpiry)
 	return nil
 }
 
 // rowWriter applies the rows of a delta, and reports the keys whose headers they are.
-type rowWriter struct{ e *Engine }
+type rowWriter struct{ sh *shardState }
 
 func (w rowWriter) Set(row, value []byte) {
-	w.e.rows.Set(row, value)
+	w.sh.Keyspace.rows.Set(row, value)
 	if key, ok := kv.KeyOfRow(row); ok {
-		w.e.keyChanged(key.DB, key.Name, kv.Kind(value[0]))
+		w.sh.Keyspace.keyChanged(key.DB, key.Name, kv.Kind(value[0]))
 	}
 }
 
 func (w rowWriter) Delete(row []byte) {
-	w.e.rows.Delete(row)
+	w.sh.Keyspace.rows.Delete(row)
 	if key, ok := kv.KeyOfRow(row); ok {
-		w.e.keyChanged(key.DB, key.Name, kv.KindNone)
+		w.sh.Keyspace.keyChanged(key.DB, key.Name, kv.KindNone)
 	}
 }
 
-func (w rowWriter) Drop(prefix []byte) { w.e.rows.Drop(prefix) }
+func (w rowWriter) Drop(prefix []byte) { w.sh.Keyspace.rows.Drop(prefix) }
 
-// stagedRows is the delta of a large transaction that has not committed. The upload is its durable form.
+// delayedRows is the delta of a large transaction that has not committed. The upload is its durable form.
 type stagedRows struct {
 	upload uint64
 	delta  *rowbuf.Staged
@@ -273,22 +273,22 @@ func (s *stagedRows) end(upload uint64) {
 	}
 }
 
-// load rebuilds the delta from the upload's checkpointed parts.
-func (s *stagedRows) load(e *Engine, upload uint64) error {
-	u := e.uploads[upload]
+// loadStagedRows rebuilds the delta from the upload's checkpointed parts.
+func (us *uploadState) loadStagedRows(upload uint64) error {
+	u := us.uploads[upload]
 	if u == nil {
 		return nil
 	}
-	*s = stagedRows{upload, rowbuf.NewStaged()}
+	us.staged = stagedRows{upload, rowbuf.NewStaged()}
 	for number := range u.parts {
-		part, err := e.readPart(0, upload, number, false)
+		part, err := us.readPart(0, upload, number, false)
 		if err != nil {
 			return err
 		}
 		if part == nil {
 			return fmt.Errorf("part %d of upload %d is missing: %w", number, upload, errMalformed)
 		}
-		s.delta.Add(part)
+		us.staged.delta.Add(part)
 	}
 	return nil
 }
@@ -296,13 +296,18 @@ func (s *stagedRows) load(e *Engine, upload uint64) error {
 // Wrapped reports whether the result stands for another one, which Engine.Unwrap returns.
 func (r *Result) Wrapped() bool { return r.wrapped }
 
-// Unwrap returns the result that a wrapped one stands for. If r.Upload is not 0, this engine must have applied the entry of r, and the
-// caller aborts the upload afterwards.
-func (e *Engine) Unwrap(r *Result) (Result, error) {
+// wrap marks r as a reference to the real result: see Engine.Unwrap.
+func wrap(r Result) Result {
+	r.wrapped = true
+	return r
+}
+
+// unwrap implements Engine.Unwrap.
+func unwrap(us *uploadState, r *Result) (Result, error) {
 	if r.Upload == 0 {
 		return DecodeResult(r.Stream.Value)
 	}
-	switch contents, err := e.loadUpload(r.Upload, r.Count); {
+	switch contents, err := us.loadUpload(r.Upload, r.Count); {
 	case err != nil:
 		return Result{}, err
 	case r.Stream != nil: // the upload holds only Stream.Value

@@ -73,19 +73,19 @@ func appendCommandChange(b, cmd []byte) []byte {
 }
 
 // applyStreamChanges applies the changes, which end at offset end of the entry, without touching the headers.
-func applyStreamChanges(e *Engine, changes []byte, end uint32) (err error) {
-	m := (*topicMirror)(e)
+func applyStreamChanges(sh *shardState, changes []byte, end uint32) (err error) {
+	m := (*topicMirror)(sh)
 	for list := newReader(changes); len(list.Rest) > 0 && err == nil; {
 		r := newReader(list.Bytes())
 		switch r.Byte() {
 		case changeCommand:
 			if len(r.Rest) > 0 && kinds[r.Rest[0]].inExec && !keyCommand(Kind(r.Rest[0])) {
-				m.follow(func(e *Engine) { err = e.command(r.Rest, end-uint32(len(list.Rest)+len(r.Rest)), new(Result)) })
+				m.follow(func(sh *shardState) { err = command(sh, r.Rest, end-uint32(len(list.Rest)+len(r.Rest)), new(Result)) })
 			}
 		case changeDrop:
 			m.DropStream(kv.Split(r.Bytes()))
 		case changeExpire:
-			if name := r.Bytes(); e.topics[string(name)] != nil {
+			if name := r.Bytes(); sh.Topics.topics[string(name)] != nil {
 				db, key := kv.Split(name)
 				m.ExpireStream(db, key, kv.Expiry{At: r.Varint(), Wall: r.Varint()})
 			}

@@ -342,7 +342,7 @@ func TestApplyStepIsBounded(t *testing.T) {
 				c = &Exec{Ops: []ExecOp{op, op, op}}
 			}
 			results := l.submit(c, c, c, c)
-			work, changed := l.e.budget.Spent, l.e.rows.EntryBytes()
+			work, changed := l.e.shard.Keyspace.budget.Spent, l.e.shard.Keyspace.rows.EntryBytes()
 			if work > 8*limits.StepWorkMax || changed > 8*limits.StepWorkMax {
 				t.Errorf("%.60q: an entry did %d MiB of work and changed %d MiB", args, work>>20, changed>>20)
 			}
@@ -408,7 +408,7 @@ func TestReadOfALapsedKeyWaitsForTheTransaction(t *testing.T) {
 	l.pass(time.Second)
 	l.apply(&Fence{})
 	q := readOf("get lock")
-	if lapsed, err := l.e.readSmall(q, &StreamAnswer{}); err != nil || lapsed <= txn.Now().Cluster {
+	if lapsed, err := readSmall(l.e.shard, q, &StreamAnswer{}); err != nil || lapsed <= txn.Now().Cluster {
 		t.Fatalf("the key has not lapsed: %d, %v", lapsed, err)
 	}
 	got := make(chan Answer)

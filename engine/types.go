@@ -161,11 +161,18 @@ type Receive struct {
 	// feature level ByLevel it must be omitted; see WithoutBy.
 	By string
 
-	consumer string   // when probing a StreamReadGroup: its consumer, which must exist before it waits
-	others   []string // when probing a StreamReadGroup: its streams other than Topic
-
-	claim *StreamAutoClaim // set when probing a StreamAutoClaim, which never waits
+	probe streamProbe
 }
+
+// streamProbe is set in a Receive that ParkProbe has made from a stream command. It is not public API.
+type streamProbe struct {
+	consumer string           // the command's consumer, which must exist before it waits
+	others   []string         // the streams of a StreamReadGroup other than Receive.Topic
+	claim    *StreamAutoClaim // the command, if it is a StreamAutoClaim, which never waits
+}
+
+// probeOf returns the private fields of r.
+func probeOf(r *Receive) *streamProbe { return &r.probe }
 
 // ReceiveID leases one message by its ID.
 type ReceiveID struct {
@@ -352,6 +359,11 @@ type Delivery struct {
 	// Large replaces Body for a large message, which is read with Engine.LoadPart.
 	Large *Large
 
+	source deliverySource
+}
+
+// deliverySource tells Load where and how to read a message. It is not public API.
+type deliverySource struct {
 	// asFields makes Load fill fields, with alternating names and values, instead of Body.
 	asFields bool
 	fields   [][]byte
@@ -366,6 +378,9 @@ type Delivery struct {
 	// key is set when the message is read from a dead letter's copy.
 	key messageKey
 }
+
+// sourceOf returns the private fields of d.
+func sourceOf(d *Delivery) *deliverySource { return &d.source }
 
 // Effects reports what one Apply changed, mostly for the leader to act on. Apply resets it first,
 // so it can be reused.

@@ -8,6 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 )
 
 // QueryNewestUndelivered names the last of the first deliveries that a peek lists, whatever was received in or out of order.
@@ -15,7 +16,7 @@ func TestNewestUndelivered(t *testing.T) {
 	for _, deployed := range []string{"", "blue"} {
 		l := openTest(t, Options{FS: vfs.NewMem()})
 		defer l.close()
-		l.apply(&Init{ClusterID: "c", Secret: []byte("s"), Level: levelMax})
+		l.apply(&Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Max})
 		l.apply(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Hour})
 		r := rand.New(rand.NewPCG(3, 4))
 		for step := range 300 {
@@ -56,8 +57,8 @@ func TestNewestUndelivered(t *testing.T) {
 func TestGroupLimitQuery(t *testing.T) {
 	l := openTest(t, Options{FS: vfs.NewMem()})
 	defer l.close()
-	l.e.unsettledMax = 2
-	l.apply(&Init{ClusterID: "c", Secret: []byte("s"), Level: levelMax})
+	l.e.shard.Groups.unsettledMax = 2
+	l.apply(&Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Max})
 	l.apply(&Publish{Topic: "t", Messages: make([]NewMessage, 3)})
 	for _, full := range []bool{false, true} {
 		l.apply(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Hour})

@@ -59,19 +59,19 @@ type newLarge struct {
 	expiry int64 // when its parts may be deleted
 }
 
-func (e *Engine) applyUploadOpen(r *reader, res *Result) error {
+func applyUploadOpen(sh *shardState, r *reader, res *Result) error {
 	name, key, deployment := r.Bytes(), r.Bytes(), r.Bytes()
 	if r.Err() != nil || len(key) > limits.IdempotencyKeyBytesMax || len(deployment) > limits.NameBytesMax {
 		res.Code = errs.BadRequest
 		return nil
 	}
 	var node NodeID
-	if in := e.intakes[e.intake]; in != nil {
+	if in := sh.Sessions.intakes[sh.intake]; in != nil {
 		node = in.node
 	}
 	count := 0
-	for _, u := range e.uploads {
-		if in := e.intakes[u.intake]; in == nil && node == "" || in != nil && in.node == node {
+	for _, u := range sh.Uploads.uploads {
+		if in := sh.Sessions.intakes[u.intake]; in == nil && node == "" || in != nil && in.node == node {
 			count++
 		}
 	}
@@ -82,49 +82,49 @@ func (e *Engine) applyUploadOpen(r *reader, res *Result) error {
 	t := &topic{} // the upload of a large XADD has no topic
 	if len(name) > 0 {
 		var code errs.Code
-		old := e.topics[string(name)]
-		if t, code = e.topicNamed(name); code != errs.OK {
+		old := sh.Topics.topics[string(name)]
+		if t, code = sh.ensureTopic(name); code != errs.OK {
 			res.Code = code
 			return nil
 		}
 		switch {
 		case old == nil:
-			t.made = e.index
-		case e.level >= levelTwo && t.published == 0:
+			t.made = sh.index
+		case sh.level >= feature.Level2 && t.published == 0:
 			// Change the topic's version, so that a pending deletion of it as unused fails.
 			unused := t.made == t.changed
-			e.changedKey(t, nil)
+			sh.Topics.markChanged(t)
 			if unused {
-				t.made = e.index
+				t.made = sh.index
 			}
 		}
 	} else if len(key)+len(deployment) > 0 {
 		res.Code = errs.BadRequest
 		return nil
 	}
-	now := e.stamp.Cluster
+	now := sh.stamp.Cluster
 	if len(key) > 0 {
-		original, held, err := e.findKey(e.hashKey(t, deployment, key), now)
+		original, held, err := sh.Dedup.findKey(sh.Dedup.hashKey(t, deployment, key), now)
 		if err != nil {
 			return err
 		}
 		if held {
-			res.Published = Published{Shard: e.o.Shard, Index: e.index, Pos: e.pos, Count: 1, Kinds: []MessageKind{KindDuplicate}, Originals: []MessageID{original}}
-			e.pos++
+			res.Published = Published{Shard: sh.o.Shard, Index: sh.index, Pos: sh.pos, Count: 1, Kinds: []MessageKind{KindDuplicate}, Originals: []MessageID{original}}
+			sh.pos++
 			return nil
 		}
 	}
-	e.incarnations++
-	u := &upload{id: e.incarnations, topic: t.inc, intake: e.intake, deadline: now + limits.UploadIdleMax.Milliseconds(), dirty: true}
-	e.uploads[u.id] = u
+	sh.incarnations++
+	u := &upload{id: sh.incarnations, topic: t.inc, intake: sh.intake, deadline: now + limits.UploadIdleMax.Milliseconds(), dirty: true}
+	sh.Uploads.uploads[u.id] = u
 	res.Upload = u.id
-	e.dirtRough.Add(64)
+	sh.dirtRough.Add(64)
 	return nil
 }
 
-func (e *Engine) applyUploadPart(r *reader, end uint32, res *Result) {
+func (us *uploadState) applyUploadPart(r *reader, end uint32, res *Result) {
 	id, number, data := r.Uvarint(), uint32(r.UpTo(math.MaxUint32)), r.Bytes()
-	u := e.uploads[id]
+	u := us.uploads[id]
 	switch {
 	case r.Err() != nil || len(data) == 0 || len(data) > limits.PartBytes:
 		res.Code = errs.BadRequest
@@ -139,34 +139,34 @@ func (e *Engine) applyUploadPart(r *reader, end uint32, res *Result) {
 		return
 	}
 	most := int64(limits.LargeMessageBytesMax)
-	if u.topic == 0 && e.level >= feature.Level4 {
+	if u.topic == 0 && us.level >= feature.Level4 {
 		most = limits.TransactionRowBytesMax
 	}
-	if t := e.byInc[u.topic]; t != nil && t.settings.MessageBytesMax > 0 {
+	if t := us.Topics.byInc[u.topic]; t != nil && t.settings.MessageBytesMax > 0 {
 		most = min(most, t.settings.MessageBytesMax)
 	}
 	if u.bytes+int64(len(data)) > most {
 		res.Code = errs.MessageTooLarge
 		return
 	}
-	e.newParts = append(e.newParts, part{u.topic, u.id, number, data, end - uint32(len(data))})
-	e.staged.add(u.id, data)
+	us.newParts = append(us.newParts, part{u.topic, u.id, number, data, end - uint32(len(data))})
+	us.staged.add(u.id, data)
 	u.parts++
 	u.bytes += int64(len(data))
 	u.crc = crc32.Update(u.crc, castagnoli, data)
 	u.ended = len(data) < limits.PartBytes
-	u.deadline = e.stamp.Cluster + limits.UploadIdleMax.Milliseconds()
+	u.deadline = us.stamp.Cluster + limits.UploadIdleMax.Milliseconds()
 	u.dirty = true
 }
 
 // applyUploadCommit makes the message visible. end is where the command ends in the entry.
-func (e *Engine) applyUploadCommit(r *reader, end uint32, res *Result) error {
+func applyUploadCommit(sh *shardState, r *reader, end uint32, res *Result) error {
 	id := r.Uvarint()
 	start, size := end-uint32(len(r.Rest)), uint32(len(r.Rest))
 	var rec record
 	parseRecord(r, &rec)
 	l, ok := parseLarge(rec.body)
-	u := e.uploads[id]
+	u := sh.Uploads.uploads[id]
 	switch {
 	case r.Err() != nil || !ok || rec.flags&(recordLarge|recordFields) != recordLarge || l.Upload != id:
 		res.Code = errs.BadRequest
@@ -178,66 +178,66 @@ func (e *Engine) applyUploadCommit(r *reader, end uint32, res *Result) error {
 		res.Code = errs.Conflict
 		return nil
 	}
-	e.beginPublish()
-	if res.Code = e.noteRecord(&rec, start, size); res.Code != errs.OK {
+	sh.Publisher.beginPublish()
+	if res.Code = sh.Publisher.addRecord(&rec, start, size); res.Code != errs.OK {
 		return nil
 	}
-	if err := e.publish(e.byInc[u.topic], res); err != nil || res.Code != errs.OK {
+	if err := sh.Publisher.publish(sh.Topics.byInc[u.topic], res); err != nil || res.Code != errs.OK {
 		return err
 	}
-	e.endLarge(u, e.byInc[u.topic], res)
+	sh.Uploads.endLarge(u, sh.Topics.byInc[u.topic], sh.Publisher.heads[0].retention, res)
 	return nil
 }
 
 // endLarge ends an upload after an attempt to publish it to t. The parts are kept only if res says
 // that a new message was stored.
-func (e *Engine) endLarge(u *upload, t *topic, res *Result) {
+func (us *uploadState) endLarge(u *upload, t *topic, retention uint32, res *Result) {
 	if res.Code != errs.OK || res.Published.ID(0).Kind == KindDuplicate {
-		e.endUpload(u, true)
+		us.endUpload(u, true)
 		return
 	}
-	e.endUpload(u, false)
+	us.endUpload(u, false)
 	expiry := int64(never)
-	if retention := e.heads[0].retention; retention != 0 {
-		expiry = e.stamp.Cluster + int64(retention)*1000
+	if retention != 0 {
+		expiry = us.stamp.Cluster + int64(retention)*1000
 	}
-	e.newLarge = append(e.newLarge, newLarge{t.inc, Large{Topic: u.topic, Upload: u.id}, res.Published.ID(0), expiry})
+	us.newLarge = append(us.newLarge, newLarge{t.inc, Large{Topic: u.topic, Upload: u.id}, res.Published.ID(0), expiry})
 }
 
-func (e *Engine) applyUploadAbort(r *reader, res *Result) {
+func applyUploadAbort(sh *shardState, r *reader, res *Result) {
 	id := r.Uvarint()
-	u := e.uploads[id]
+	u := sh.Uploads.uploads[id]
 	switch {
 	case r.Err() != nil:
 		res.Code = errs.BadRequest
 	case u == nil:
 		res.Code = errs.UploadNotFound
 	default:
-		e.endUpload(u, true)
+		sh.Uploads.endUpload(u, true)
 	}
 }
 
 // endUpload removes an upload. If dead is set, it also schedules the deletion of its parts.
-func (e *Engine) endUpload(u *upload, dead bool) {
-	delete(e.uploads, u.id)
-	e.staged.end(u.id)
-	e.removedUploads = append(e.removedUploads, u.id)
+func (us *uploadState) endUpload(u *upload, dead bool) {
+	delete(us.uploads, u.id)
+	us.staged.end(u.id)
+	us.removedUploads = append(us.removedUploads, u.id)
 	if dead {
-		e.deadParts = append(e.deadParts, deadParts{u.topic, u.id, u.id + 1})
-		if t := e.byInc[u.topic]; t != nil && e.fx != nil && e.unused(t) {
-			e.fx.Unused = append(e.fx.Unused, Watch{t.name, t.changed})
+		us.deadParts = append(us.deadParts, deadParts{u.topic, u.id, u.id + 1})
+		if t := us.Topics.byInc[u.topic]; t != nil && us.fx != nil && us.unused(t) {
+			us.fx.Unused = append(us.fx.Unused, Watch{t.name, t.changed})
 		}
 	}
-	e.dirtRough.Add(32)
+	us.dirtRough.Add(32)
 }
 
 // unused reports whether the topic was created by an upload and has no messages, groups or uploads.
 // Any later use, even in this entry, changes its version.
-func (e *Engine) unused(t *topic) bool {
-	if e.level < levelTwo || t.made != t.changed || t.made == e.index || t.published > 0 || len(t.groups) > 0 {
+func (us *uploadState) unused(t *topic) bool {
+	if us.level < feature.Level2 || t.made != t.changed || t.made == us.index || t.published > 0 || len(groupsOf(t).groups) > 0 {
 		return false
 	}
-	for _, u := range e.uploads {
+	for _, u := range us.uploads {
 		if u.topic == t.inc {
 			return false
 		}
@@ -246,60 +246,60 @@ func (e *Engine) unused(t *topic) bool {
 }
 
 // endUploads aborts the uploads that match a predicate.
-func (e *Engine) endUploads(which func(u *upload) bool) {
-	for _, u := range e.uploads { // map order does not matter
+func (us *uploadState) endUploads(which func(u *upload) bool) {
+	for _, u := range us.uploads { // map order does not matter
 		if which(u) {
-			e.endUpload(u, true)
+			us.endUpload(u, true)
 		}
 	}
 }
 
 // purgeParts drops the parts of all messages of a topic.
-func (e *Engine) purgeParts(t *topic) {
+func (us *uploadState) purgeParts(t *topic) {
 	from := uint64(0)
-	for _, id := range sortedKeys(e.uploads) {
-		if e.uploads[id].topic == t.inc {
-			e.deadParts = append(e.deadParts, deadParts{t.inc, from, id})
+	for _, id := range sortedKeys(us.uploads) {
+		if us.uploads[id].topic == t.inc {
+			us.deadParts = append(us.deadParts, deadParts{t.inc, from, id})
 			from = id + 1
 		}
 	}
-	e.deadParts = append(e.deadParts, deadParts{t.inc, from, e.incarnations + 1})
+	us.deadParts = append(us.deadParts, deadParts{t.inc, from, us.incarnations + 1})
 }
 
 // putParts writes the current entry's upload parts and the index rows of its large messages.
-func (e *Engine) putParts(batch *pebble.Batch) error {
-	for i := range e.newParts {
-		p := &e.newParts[i]
-		at, err := e.putPart(p)
+func (us *uploadState) putParts(batch *pebble.Batch) error {
+	for i := range us.newParts {
+		p := &us.newParts[i]
+		at, err := us.putPart(p)
 		if err != nil {
 			return err
 		}
-		addPart(e.packs.Lifetimes(at), at)
-		e.rowBuf = appendPart(e.rowBuf[:0], e.index, at)
-		e.put(batch, e.rowBuf, rowPart, p.topic, p.upload, uint64(p.number))
+		addPart(us.packs.Lifetimes(at), at)
+		us.rowBuf = appendPart(us.rowBuf[:0], us.index, at)
+		us.put(batch, us.rowBuf, rowPart, p.topic, p.upload, uint64(p.number))
 	}
-	if err := e.packs.EndParts(); err != nil {
+	if err := us.packs.EndParts(); err != nil {
 		return err
 	}
-	for _, l := range e.newLarge {
+	for _, l := range us.newLarge {
 		if l.expiry != never {
-			e.put(batch, nil, rowLargeExpiry, expiryTick(l.expiry), l.large.Topic, l.large.Upload)
+			us.put(batch, nil, rowLargeExpiry, expiryTick(l.expiry), l.large.Topic, l.large.Upload)
 		}
-		e.rowBuf = l.appendRow(e.rowBuf[:0], e.index)
-		e.put(batch, e.rowBuf, rowLarge, l.large.Upload)
+		us.rowBuf = l.appendRow(us.rowBuf[:0], us.index)
+		us.put(batch, us.rowBuf, rowLarge, l.large.Upload)
 	}
 	return nil
 }
 
 // putPart links to a part in the WAL if it can, and otherwise appends it to the pack of parts.
-func (e *Engine) putPart(p *part) (at pack.Place, err error) {
+func (us *uploadState) putPart(p *part) (at pack.Place, err error) {
 	head := binary.AppendUvarint(nil, uint64(p.number))
-	if p.start > 0 && e.packs.Leaves(uint64(len(p.data))) {
-		if at, ok := e.packs.Link(e.index, p.data, p.start, string(head), "", never); ok {
+	if p.start > 0 && us.packs.Leaves(uint64(len(p.data))) {
+		if at, ok := us.packs.Link(us.index, p.data, p.start, string(head), "", never); ok {
 			return at, nil
 		}
 	}
-	return e.packs.AppendPart(p.topic, p.upload, len(p.data), func(dst []byte) []byte { return append(append(dst, head...), p.data...) })
+	return us.packs.AppendPart(p.topic, p.upload, len(p.data), func(dst []byte) []byte { return append(append(dst, head...), p.data...) })
 }
 
 // appendRow appends the row that maps an upload to its message.
@@ -308,7 +308,7 @@ func (l *newLarge) appendRow(b []byte, index uint64) []byte {
 	for _, v := range []uint64{index, l.topic, l.large.Topic} {
 		b = binary.AppendUvarint(b, v)
 	}
-	return l.id.append(b)
+	return appendMessageID(b, l.id)
 }
 
 func parseLargeRow(row []byte) (l newLarge, index uint64, err error) {
@@ -321,17 +321,17 @@ func parseLargeRow(row []byte) (l newLarge, index uint64, err error) {
 }
 
 // goneLarge lists the large messages, up to Raft index applied, that have expired or were removed.
-func (e *Engine) goneLarge(applied uint64, now int64) (gone []Large, err error) {
-	err = e.scan(rowLarge, func(key, row []byte) error {
+func (us *uploadState) goneLarge(applied uint64, now int64) (gone []Large, err error) {
+	err = us.scan(rowLarge, func(key, row []byte) error {
 		l, index, err := parseLargeRow(row)
 		if err != nil || index > applied {
 			return err
 		}
 		l.large.Upload, _ = keyPart(key, 0)
-		e.mu.RLock()
-		defer e.mu.RUnlock()
-		if t := e.byInc[l.topic]; t != nil {
-			if lives, err := e.lives(t, l.id, now); err != nil || lives {
+		us.mu.RLock()
+		defer us.mu.RUnlock()
+		if t := us.Topics.byInc[l.topic]; t != nil {
+			if lives, err := us.Delays.messageExists(t, l.id, now); err != nil || lives {
 				return err
 			}
 		}
@@ -342,33 +342,31 @@ func (e *Engine) goneLarge(applied uint64, now int64) (gone []Large, err error) 
 }
 
 // dropLarge removes the parts of messages that are gone, unless a group has parked them.
-func (e *Engine) dropLarge(batch *pebble.Batch, gone []Large) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
+func (us *uploadState) dropLarge(batch *pebble.Batch, gone []Large) {
+	us.mu.Lock()
+	defer us.mu.Unlock()
 	for _, l := range gone {
-		if e.keptUploads[l.Upload] {
+		if us.Topics.keptUploads[l.Upload] {
 			continue
 		}
-		e.packs.Loosen()
-		_ = batch.DeleteRange(e.keys.key(rowPart, l.Topic, l.Upload), e.keys.key(rowPart, l.Topic, l.Upload+1), nil)
-		_ = batch.Delete(e.keys.key(rowLarge, l.Upload), nil)
+		us.packs.Loosen()
+		_ = batch.DeleteRange(us.key(rowPart, l.Topic, l.Upload), us.key(rowPart, l.Topic, l.Upload+1), nil)
+		_ = batch.Delete(us.key(rowLarge, l.Upload), nil)
 	}
 }
 
-// LoadPart returns one part of a large message's body; number is from 0 to Parts-1, and all parts but the last have
-// limits.PartBytes. A message that expired meanwhile is errs.MessageNotFound. It may be called from any goroutine, on
-// any node that has applied the message's entry.
-func (e *Engine) LoadPart(l Large, number uint32) (data []byte, err error) {
-	if err := e.Err(); err != nil {
+// LoadPart implements Engine.LoadPart.
+func (us *uploadState) LoadPart(l Large, number uint32) (data []byte, err error) {
+	if err := us.Err(); err != nil {
 		return nil, err
 	}
-	e.dbMu.RLock()
-	defer e.dbMu.RUnlock()
-	defer e.damaged(&err)
+	us.dbMu.RLock()
+	defer us.dbMu.RUnlock()
+	defer us.recoverCorruption(&err)
 	if number >= l.Parts {
 		return nil, errs.New(errs.BadRequest, "part %d of %d", number, l.Parts)
 	}
-	data, err = e.readPart(l.Topic, l.Upload, number, false)
+	data, err = us.readPart(l.Topic, l.Upload, number, false)
 	if err != nil {
 		return nil, err
 	}
@@ -386,9 +384,9 @@ func (e *Engine) LoadPart(l Large, number uint32) (data []byte, err error) {
 }
 
 // readPart reads a stored part, or returns nil if there is none. With disk it bypasses the caches.
-func (e *Engine) readPart(topic, upload uint64, number uint32, disk bool) ([]byte, error) {
+func (us *uploadState) readPart(topic, upload uint64, number uint32, disk bool) ([]byte, error) {
 	lookup := func() (pack.Place, error) {
-		v, closer, err := e.db.Get(e.keys.key(rowPart, topic, upload, uint64(number)))
+		v, closer, err := us.db.Get(us.key(rowPart, topic, upload, uint64(number)))
 		if errors.Is(err, pebble.ErrNotFound) {
 			return pack.Place{}, nil
 		}
@@ -402,7 +400,7 @@ func (e *Engine) readPart(topic, upload uint64, number uint32, disk bool) ([]byt
 	if err != nil || at.Length == 0 {
 		return nil, err
 	}
-	stored, err := e.readPack(topic, upload, at, disk, lookup)
+	stored, err := us.readPack(topic, upload, at, disk, lookup)
 	if stored == nil || err != nil {
 		return nil, err
 	}
@@ -450,51 +448,62 @@ func parseUpload(id uint64, row []byte) (*upload, error) {
 
 // uploadState is the statePart of the uploads.
 type uploadState struct {
+	*storeState
+	Topics *topicState
+	Delays *delayState
+
 	// uploads are the uploads in progress, by ID.
 	uploads        map[uint64]*upload
 	removedUploads []uint64
 	deadParts      []deadParts
+	// staged is the upload that holds the rows of a large transaction. It is replicated from feature level 4.
+	staged stagedRows
+	// newParts and newLarge are the parts and large messages that the entry being applied has added.
+	newParts []part
+	newLarge []newLarge
 }
 
-func (s *uploadState) reset() { *s = uploadState{uploads: make(map[uint64]*upload)} }
+func (us *uploadState) Reset() {
+	us.uploads, us.removedUploads, us.deadParts, us.staged = make(map[uint64]*upload), nil, nil, stagedRows{}
+}
 
-func (s *uploadState) load(scan scanFunc) error {
+func (us *uploadState) Load(scan scanFunc) error {
 	return scan(rowUpload, func(key, row []byte) (err error) {
 		id, _ := keyPart(key, 0)
-		s.uploads[id], err = parseUpload(id, row)
+		us.uploads[id], err = parseUpload(id, row)
 		return err
 	})
 }
 
-func (s *uploadState) save(w *checkpointWriter) {
-	for _, id := range s.removedUploads {
+func (us *uploadState) Save(w *checkpointWriter) {
+	for _, id := range us.removedUploads {
 		w.delete(rowUpload, id)
 	}
-	for _, d := range s.deadParts {
+	for _, d := range us.deadParts {
 		_ = w.batch.DeleteRange(w.keys.key(rowPart, d.topic, d.from), w.keys.key(rowPart, d.topic, d.to), nil)
 	}
-	s.removedUploads, s.deadParts = nil, nil
-	for _, id := range sortedKeys(s.uploads) {
-		if u := s.uploads[id]; u.dirty {
+	us.removedUploads, us.deadParts = nil, nil
+	for _, id := range sortedKeys(us.uploads) {
+		if u := us.uploads[id]; u.dirty {
 			u.dirty = false
 			w.put(u.appendRow(nil), rowUpload, id)
 		}
 	}
 }
 
-func (s *uploadState) appendHash(b []byte) []byte {
-	b = binary.AppendUvarint(b, uint64(len(s.uploads)))
-	for _, id := range sortedKeys(s.uploads) {
+func (us *uploadState) AppendHash(b []byte) []byte {
+	b = binary.AppendUvarint(b, uint64(len(us.uploads)))
+	for _, id := range sortedKeys(us.uploads) {
 		b = binary.AppendUvarint(b, id)
-		b = codec.AppendBytes(b, s.uploads[id].appendRow(nil))
+		b = codec.AppendBytes(b, us.uploads[id].appendRow(nil))
 	}
 	return b
 }
 
 // sweepLarge removes the parts of messages that have expired.
-func (e *Engine) sweepLarge(batch *pebble.Batch, upto int64) error {
-	from, to := e.keys.key(rowLargeExpiry, uint64(e.swept)), e.keys.key(rowLargeExpiry, uint64(upto)+1)
-	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
+func (us *uploadState) sweepLarge(batch *pebble.Batch, upto int64) error {
+	from, to := us.key(rowLargeExpiry, uint64(us.swept)), us.key(rowLargeExpiry, uint64(upto)+1)
+	it, err := us.db.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
 	if err != nil {
 		return fmt.Errorf("engine: reading the expiry index: %w", err)
 	}
@@ -507,22 +516,22 @@ func (e *Engine) sweepLarge(batch *pebble.Batch, upto int64) error {
 			return fmt.Errorf("engine: expiry row %x: %w", it.Key(), errMalformed)
 		}
 		any = true
-		e.mu.RLock()
-		kept := e.keptUploads[upload]
-		e.mu.RUnlock()
+		us.mu.RLock()
+		kept := us.Topics.keptUploads[upload]
+		us.mu.RUnlock()
 		if kept {
-			e.put(batch, nil, rowLargeExpiry, keptAgain(upto), topic, upload)
+			us.put(batch, nil, rowLargeExpiry, keptAgain(upto), topic, upload)
 			continue
 		}
-		_ = batch.DeleteRange(e.keys.key(rowPart, topic, upload), e.keys.key(rowPart, topic, upload+1), nil)
+		_ = batch.DeleteRange(us.key(rowPart, topic, upload), us.key(rowPart, topic, upload+1), nil)
 	}
 	if err := it.Error(); err != nil {
 		return fmt.Errorf("engine: reading the expiry index: %w", err)
 	}
 	if any {
-		e.mu.Lock()
-		e.packs.Loosen()
-		e.mu.Unlock()
+		us.mu.Lock()
+		us.packs.Loosen()
+		us.mu.Unlock()
 		_ = batch.DeleteRange(from, to, nil)
 	}
 	return nil

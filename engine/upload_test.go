@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/memfs"
 )
@@ -40,7 +41,7 @@ func rowCount(t *testing.T, e *Engine, kinds ...byte) int {
 	t.Helper()
 	n := 0
 	for _, k := range kinds {
-		if err := e.scan(k, func(_, _ []byte) error { n++; return nil }); err != nil {
+		if err := e.shard.scan(k, func(_, _ []byte) error { n++; return nil }); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -314,7 +315,7 @@ func TestUploadLeavesNoTopic(t *testing.T) {
 		"waited for":   {after: &Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Second}, told: true},
 	} {
 		l := openTest(t, Options{FS: vfs.NewMem()})
-		l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: levelTwo})
+		l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Level2})
 		do := func(c Command) {
 			if c != nil {
 				l.do(c)
@@ -334,7 +335,7 @@ func TestUploadLeavesNoTopic(t *testing.T) {
 		for _, w := range unused {
 			l.apply(&Exec{Ops: []ExecOp{{Command: &KeyDelete{Keys: []string{w.Key}}}}, Watches: []Watch{w}})
 		}
-		want(t, name+": gone", l.e.topics["t"] == nil, c.gone)
+		want(t, name+": gone", l.e.shard.Topics.topics["t"] == nil, c.gone)
 		l.close()
 	}
 }
@@ -355,11 +356,11 @@ func TestPartsAreNotKept(t *testing.T) {
 	}
 	entry := eb.Bytes()
 	l.append(logEntry{data: entry})
-	if n := l.e.recentBytes; n == 0 || n > 1<<10 {
+	if n := l.e.shard.Topics.recentBytes; n == 0 || n > 1<<10 {
 		t.Errorf("%d bytes are kept of an entry of %d", n, len(entry))
 	}
 	// Without the files only what is in memory can be read.
-	l.e.packs.Close()
+	l.e.shard.packs.Close()
 	for topic, want := range map[string]string{"t": "abde", "u": "c"} {
 		got := drain(t, l, topic, "g")
 		for _, body := range strings.Split(want, "") {

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -35,42 +36,42 @@ func decodeUploaded(r *reader) Command {
 	return &Uploaded{Upload: r.Uvarint(), Bytes: int64(r.UpTo(limits.TransactionBytesMax))}
 }
 
-func (e *Engine) applyUploaded(c *Uploaded, res *Result) error {
-	u := e.uploads[c.Upload]
+func applyUploaded(sh *shardState, c *Uploaded, res *Result) error {
+	u := sh.Uploads.uploads[c.Upload]
 	switch {
 	case c.Bytes > limits.BulkWriteBytesMax:
 		res.Code = errs.BadRequest
 		return nil
-	case e.level < levelThree:
+	case sh.level < feature.Level3:
 		res.Code = errs.Unsupported
 		return nil
 	case u == nil || u.topic != 0:
 		res.Code = errs.UploadNotFound
 		return nil
-	case u.bytes != c.Bytes || slices.ContainsFunc(e.newParts, func(p part) bool { return p.upload == u.id }):
+	case u.bytes != c.Bytes || slices.ContainsFunc(sh.Uploads.newParts, func(p part) bool { return p.upload == u.id }):
 		res.Code = errs.Conflict
 		return nil
 	}
-	cmd, err := e.readUpload(u.id, u.bytes)
+	cmd, err := sh.Uploads.readUpload(u.id, u.bytes)
 	if err != nil {
 		return err
 	}
 	if int64(len(cmd)) != u.bytes {
 		return fmt.Errorf("upload %d has %d bytes instead of %d: %w", u.id, len(cmd), u.bytes, errMalformed)
 	}
-	e.endUpload(u, true)
+	sh.Uploads.endUpload(u, true)
 	if !uploadable(cmd) {
 		res.Code = errs.BadRequest
 		return nil
 	}
-	return e.command(cmd, 0, res)
+	return command(sh, cmd, 0, res)
 }
 
 // readUpload returns the first size bytes of an upload without a topic, or fewer if a checkpoint has deleted it.
-func (e *Engine) readUpload(id uint64, size int64) ([]byte, error) {
+func (us *uploadState) readUpload(id uint64, size int64) ([]byte, error) {
 	contents := make([]byte, 0, size)
 	for number := uint32(0); int64(len(contents)) < size; number++ {
-		data, err := e.readPart(0, id, number, false)
+		data, err := us.readPart(0, id, number, false)
 		if data == nil || err != nil {
 			return contents, err
 		}
@@ -80,14 +81,14 @@ func (e *Engine) readUpload(id uint64, size int64) ([]byte, error) {
 }
 
 // loadUpload is readUpload for a caller without locks.
-func (e *Engine) loadUpload(id uint64, size int64) (contents []byte, err error) {
-	e.dbMu.RLock()
-	defer e.dbMu.RUnlock()
-	if err := e.Err(); err != nil {
+func (us *uploadState) loadUpload(id uint64, size int64) (contents []byte, err error) {
+	us.dbMu.RLock()
+	defer us.dbMu.RUnlock()
+	if err := us.Err(); err != nil {
 		return nil, err
 	}
-	defer e.damaged(&err)
-	if contents, err = e.readUpload(id, size); err == nil && int64(len(contents)) != size {
+	defer us.recoverCorruption(&err)
+	if contents, err = us.readUpload(id, size); err == nil && int64(len(contents)) != size {
 		err = errs.Of(errs.UploadNotFound)
 	}
 	return contents, err

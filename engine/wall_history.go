@@ -6,6 +6,7 @@ import (
 	"sort"
 
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/feature"
 )
 
 // wallHistory records the offset of wall time from cluster time, from feature level 3 on. The
@@ -73,7 +74,7 @@ func (s *state) raiseStamp(to Stamp) {
 
 // noteWall records the current offset between the clocks as valid from cluster time from.
 func (s *state) noteWall(from int64) {
-	if s.level >= levelThree {
+	if s.level >= feature.Level3 {
 		s.walls = s.walls.with(wallStep{from, s.stamp.Wall - s.stamp.Cluster})
 	}
 }

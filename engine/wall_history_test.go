@@ -4,12 +4,14 @@ import (
 	"fmt"
 	"testing"
 	"time"
+
+	"tercet.dev/tercet/internal/feature"
 )
 
 // TestDatesSurviveAnOutage: cluster time stands still while no node runs. When a message was leased and parked stays what it was, and
 // filters by that time select the same messages.
 func TestDatesSurviveAnOutage(t *testing.T) {
-	l := openBacklog(t, levelThree, Options{}, GroupSettings{MaxDeliveries: 1, Park: true})
+	l := openBacklog(t, feature.Level3, Options{}, GroupSettings{MaxDeliveries: 1, Park: true})
 	released, _ := l.fail(1, 0, 0)
 	expired, _ := l.fail(1, 0, -1)
 	l.pass(time.Minute)
@@ -26,7 +28,7 @@ func TestDatesSurviveAnOutage(t *testing.T) {
 		l.apply(&Tick{})
 	}
 	l.restart()
-	want(t, "steps", len(l.e.walls), wallStepsMax)
+	want(t, "steps", len(l.e.shard.walls), wallStepsMax)
 
 	parked, err := l.e.Query(Query{Kind: QueryParked, Topic: "t", Group: "g", Max: 10})
 	if err != nil {

@@ -1,0 +1,136 @@
+package engine
+
+// Poppable returns how many elements a key has at a cluster time, or -1 if it holds another type.
+func (e *Engine) Poppable(key PopKey, now int64) (int, error) { return poppable(e.shard, key, now) }
+
+// Checkpoint writes the changed state, the deletions of dead rows and the applied index in one atomic batch, and waits until it is on
+// disk. The log below that index is then no longer needed. It may run concurrently with Apply, which it blocks only while encoding.
+// Rows of entries applied meanwhile may reach the disk with it; replay tolerates that (rule 16(a) in DESIGN.md).
+func (e *Engine) Checkpoint() (Meta, error) { return writeCheckpoint(e.shard) }
+
+// Full reports whether the shard has reached its limit of unacknowledged messages. Groups then receive new messages only up to a small
+// guaranteed allowance.
+func (e *Engine) Full() bool { return e.shard.Groups.AtLimit() }
+
+// NextTick returns the cluster time at which the engine next needs a log entry for background work: a delayed message, an abandoned
+// upload's timeout, acknowledged messages still to drop, or a key's expiry, which blocked or caching clients must learn of. The leader
+// proposes a Tick at that time.
+func (e *Engine) NextTick() (cluster int64, ok bool) { return e.shard.NextTick() }
+
+// Err returns the error that stopped the engine, or nil.
+func (e *Engine) Err() error { return e.shard.Err() }
+
+// Level returns the replicated feature level. It does not wait for Apply.
+func (e *Engine) Level() uint32 { return e.shard.CurrentLevel() }
+
+// Durable returns the log position of the last durable checkpoint, or the zero Meta if there is none.
+func (e *Engine) Durable() Meta { return e.shard.DurableMeta() }
+
+// Export copies the durable checkpoint, making one first if there is none. Close deletes the copy. Only one export exists at a time: a
+// previous one that was left open is deleted, so that leaked exports cannot fill the disk.
+func (e *Engine) Export() (*Export, error) { return exportSnapshot(e.shard) }
+
+// ExportBackup makes a new checkpoint and exports it. The result can be open at the same time as one from Export.
+func (e *Engine) ExportBackup() (*Export, error) { return exportBackup(e.shard) }
+
+// StateHash returns the applied index and a hash that must be equal on all replicas at that index. It covers the entries applied so
+// far and the state in memory. It reads an evicted chunk only if a lease or message in it has expired since it was last folded.
+func (e *Engine) StateHash() (index uint64, hash uint64) { return stateHash(e.shard) }
+
+// FullHash is StateHash plus the stored rows of all applied entries that still have a live message. It reads the whole store and
+// blocks Apply, so it is meant for tests and diagnosis.
+func (e *Engine) FullHash() (index uint64, hash uint64, err error) { return fullHash(e.shard) }
+
+// BeginInstall creates an empty new generation. Only one install runs at a time: the remains of an earlier one are removed.
+func (e *Engine) BeginInstall() (*Install, error) { return beginInstall(e.shard) }
+
+// Load reads the payloads of deliveries returned by Apply or Query. It is safe for concurrent use. Bodies may point into the engine's
+// caches and must not be modified. A message that was deleted in the meantime is marked Gone; Load still loads the others and then returns
+// errs.MessageNotFound.
+func (e *Engine) Load(ds []Delivery) error { return e.shard.Topics.LoadDeliveries(ds) }
+
+// Park reports whether a receive would find nothing at now and can therefore wait as a long poll. That requires all of
+// its groups to exist and have nothing deliverable. In that case Park calls register under the lock that Apply takes,
+// and Effects reports any later change that makes a message deliverable. With a nil register, Park only checks.
+//
+// If a group is at its limit and r.Park is not set, Park returns false so that Apply can return the error.
+func (e *Engine) Park(r *Receive, now Stamp, register func()) (parked bool, err error) {
+	return tryWait(e.shard.Groups, r, now, register)
+}
+
+// HasTopic reports whether a topic exists.
+func (e *Engine) HasTopic(name string) bool { return e.shard.Topics.Has(name) }
+
+// NextDue returns the next cluster time at which a message of the group becomes deliverable or one of its leases expires. The caller should
+// then propose a waiting receive or a Tick. The time is after the last applied entry's; messages that are already deliverable are reported
+// by Park and Effects instead.
+func (e *Engine) NextDue(topic, group string) (cluster int64, ok bool) {
+	return nextDue(e.shard.Groups, topic, group)
+}
+
+// SetDiskPressure tells the engine whether its disk is nearly full. Checkpoints then rewrite packs that they would otherwise leave.
+func (e *Engine) SetDiskPressure(on bool) { setDiskPressure(e.shard.storeState, on) }
+
+// NeedsReclaim reports whether a checkpoint as of cluster time now would free disk space. The engine's time advances only with entries,
+// so the caller proposes a Tick first.
+func (e *Engine) NeedsReclaim(now int64) bool { return needsReclaim(e.shard.Keyspace, now) }
+
+// DiskUsage returns the disk usage at cluster time now. It reads no rows.
+func (e *Engine) DiskUsage(now int64) DiskUsage { return diskUsage(e.shard.storeState, now) }
+
+// Stats returns the counters of all topics, in no particular order, and the wall time in Unix ms that corresponds to cluster time now.
+// Apply may run between batches of topics, so the result is not a consistent snapshot.
+func (e *Engine) Stats(now int64) (topics []TopicStats, wall int64, err error) {
+	return stats(e.shard.Groups, now)
+}
+
+// StatsOf is Stats for one topic.
+func (e *Engine) StatsOf(topic string, now int64) (s TopicStats, wall int64, err error) {
+	return statsOf(e.shard.Groups, topic, now)
+}
+
+// OldestOffset returns the offset of a group's oldest unacknowledged message, dead letters aside, or the group's position if it has none.
+func (e *Engine) OldestOffset(topic, group string, now int64) (uint64, error) {
+	return oldestOffset(e.shard.Groups, topic, group, now)
+}
+
+// Consumers lists the consumers of each group of a topic, by group name. HTTP consumers are not replicated state: they come from the
+// latest deliveries that this node has applied since it started.
+func (e *Engine) Consumers(topic string, now int64) map[string][]ConsumerStats {
+	return consumers(e.shard.Groups, topic, now)
+}
+
+// StoredBytes returns the approximate size of the visible and delayed messages of each topic, at cluster time now. topics may come from
+// another replica.
+//
+// Sizes come from block headers and are cached with the counts of each chunk. Messages that are delayed, not applied here yet, or beyond
+// what one call reads count with the topic's average size, so repeated calls on a large backlog converge. Apply runs between chunks.
+func (e *Engine) StoredBytes(topics []TopicInfo, now int64) ([]uint64, error) {
+	return e.shard.Topics.StoredBytes(topics, now)
+}
+
+// Keyspace returns key statistics as of the last applied entry.
+func (e *Engine) Keyspace() Keyspace { return describeKeyspace(e.shard.Keyspace) }
+
+// LoadResult loads the payloads of a result's deliveries and stream entries. An entry whose payload
+// a checkpoint has removed meanwhile stays pending and is omitted. In a read of a consumer's
+// history it is marked Deleted instead.
+func (e *Engine) LoadResult(r *Result) error { return e.shard.Topics.LoadResult(r) }
+
+// Totals returns statistics summed over all topics and groups. It lets Apply run between batches of
+// topics, so the result is not a consistent snapshot.
+func (e *Engine) Totals() Totals { return totals(e.shard.Uploads) }
+
+// BusyMarks counts the fences with Busy that this node has applied. It does not block on Apply.
+func (e *Engine) BusyMarks() uint64 { return busyMarks(e.shard.Keyspace) }
+
+// Unwrap returns the result that a wrapped one stands for. If r.Upload is not 0, this engine must have applied the entry of r, and the
+// caller aborts the upload afterwards.
+func (e *Engine) Unwrap(r *Result) (Result, error) { return unwrap(e.shard.Uploads, r) }
+
+// LoadPart returns one part of a large message's body; number is from 0 to Parts-1, and all parts but the last have
+// limits.PartBytes. A message that expired meanwhile is errs.MessageNotFound. It may be called from any goroutine, on
+// any node that has applied the message's entry.
+func (e *Engine) LoadPart(l Large, number uint32) (data []byte, err error) {
+	return e.shard.Uploads.LoadPart(l, number)
+}
