@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 )
@@ -102,7 +103,7 @@ func (m *accountModel) do(c Command) Result {
 
 func (m *accountModel) locate(x *accountMessage) {
 	x.visibleAt = uint64(len(m.a.entries))
-	x.off = endless // it has expired before its delay ended
+	x.off = order.Endless // it has expired before its delay ended
 	if b, i, _ := m.a.e.shard.Topics.byID(m.a.e.shard.Topics.topics["t"], x.id); b != nil {
 		x.off, x.stream = b.base+uint64(i), b.streamOf(i)
 	}
@@ -271,7 +272,7 @@ func (m *accountModel) readStream(g *accountGroup) {
 	}
 	for _, entry := range res.Stream.Reads[0].Entries {
 		x := m.find(func(x *accountMessage) bool { return x.stream == entry.ID })
-		if m.lease(g, x, Receipt{}, never); c.NoAck || m.r.IntN(2) == 0 && m.do(&StreamAck{Key: "t", Group: g.name, IDs: []StreamID{x.stream}}).Count == 1 {
+		if m.lease(g, x, Receipt{}, order.Never); c.NoAck || m.r.IntN(2) == 0 && m.do(&StreamAck{Key: "t", Group: g.name, IDs: []StreamID{x.stream}}).Count == 1 {
 			delete(g.owed, x)
 		}
 	}
@@ -281,7 +282,7 @@ func (m *accountModel) readStream(g *accountGroup) {
 func (m *accountModel) remove(c Command) {
 	m.do(c)
 	for _, x := range m.messages {
-		if x.visibleAt == 0 || x.off == endless || !m.a.e.shard.Topics.topics["t"].removed(x.off) {
+		if x.visibleAt == 0 || x.off == order.Endless || !m.a.e.shard.Topics.topics["t"].removed(x.off) {
 			continue
 		}
 		x.deleted = true

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"sort"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -85,7 +86,7 @@ func queryLocked(sh *shardState, q *Query) (Answer, []uint64, error) {
 	limit := min(max(q.Max, 1), browseMax)
 	var a Answer
 	if q.Kind == QueryTopics {
-		names := sortedWhere(sh.Topics.topics, func(t *topic) bool { return !sh.hidden(t.name) })
+		names := order.SortedWhere(sh.Topics.topics, func(t *topic) bool { return !sh.hidden(t.name) })
 		for _, name := range names[sort.Search(len(names), func(i int) bool { return names[i] > q.After }):] {
 			if len(a.Topics) == limit {
 				a.More = true
@@ -176,7 +177,7 @@ func queryLocked(sh *shardState, q *Query) (Answer, []uint64, error) {
 		}
 		return a, nil, nil
 	case QueryGroups:
-		names := sortedKeys(groupsOf(t).groups)
+		names := order.SortedKeys(groupsOf(t).groups)
 		for _, name := range names[sort.Search(len(names), func(i int) bool { return names[i] > q.After }):] {
 			if len(a.Groups) == limit {
 				a.More = true
@@ -254,7 +255,7 @@ func peek(gs *groupState, t *topic, g *group, deployed string, limit int, now in
 		if g == nil {
 			return gs.Topics.nextOf(t, dep, off, now)
 		}
-		return firstUndeliveredFrom(gs, g, dep, off, endless, now)
+		return firstUndeliveredFrom(gs, g, dep, off, order.Endless, now)
 	}
 	for off := uint64(0); dep != 0 && room(); off++ {
 		b, i, err := fresh(off)
@@ -316,8 +317,8 @@ func peek(gs *groupState, t *topic, g *group, deployed string, limit int, now in
 		return a, sizes, nil
 	}
 	for _, x := range g.dueRetries(dep, limit-len(a.Messages), now) {
-		l := g.find(x.off)
-		b, i, err := gs.Topics.blockAt(t, g.cur, x.off)
+		l := g.find(x.Off)
+		b, i, err := gs.Topics.blockAt(t, g.cur, x.Off)
 		if err != nil {
 			return a, nil, err
 		}
@@ -390,7 +391,7 @@ func groupInfo(gs *groupState, g *group, deployed string, now int64) (GroupInfo,
 	var err error
 	if name := g.named(deployed); name != "" {
 		dep := deployment(name)
-		b, i, e1 := firstUndeliveredOf(gs, g, dep, endless, now)
+		b, i, e1 := firstUndeliveredOf(gs, g, dep, order.Endless, now)
 		if e1 != nil {
 			return info, e1
 		}
@@ -403,7 +404,7 @@ func groupInfo(gs *groupState, g *group, deployed string, now int64) (GroupInfo,
 		info.Ready, first, err = readyOfAll(gs, g, now)
 		oldest = min(oldest, first)
 	}
-	if err != nil || oldest == never {
+	if err != nil || oldest == order.Never {
 		return info, err
 	}
 	b, i, err := gs.Topics.blockAt(t, nil, oldest)

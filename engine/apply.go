@@ -9,6 +9,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
@@ -300,7 +301,7 @@ func applyOpenIntake(sh *shardState, r *reader, res *Result) {
 		res.Code = errs.BadRequest
 		return
 	}
-	for _, id := range sortedKeys(sh.Sessions.intakes) {
+	for _, id := range order.SortedKeys(sh.Sessions.intakes) {
 		in := sh.Sessions.intakes[id]
 		if in.node != node {
 			continue

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"sort"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/internal/codec"
 )
@@ -83,7 +84,7 @@ func (b *block) expiry(i uint32) int64 {
 	if r := b.retentionOf(i); r != 0 {
 		return b.cluster + int64(r)*1000
 	}
-	return never
+	return order.Never
 }
 
 // wallExpiry returns the i-th message's expiry in wall time, as reported to clients, or 0 if it never expires.

@@ -5,6 +5,8 @@ import (
 	"fmt"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"tercet.dev/tercet/engine/internal/order"
 )
 
 // writeEntry writes the blocks, delayed messages and upload parts of the entry, and adds the blocks to the cache of recent entries.
@@ -142,7 +144,7 @@ func (ts *topicState) putHeader(batch *pebble.Batch, b *block) {
 func (ts *topicState) putExpiries(batch *pebble.Batch, blocks []*block, matured bool) {
 	ticks := make(map[uint64][]byte)
 	for _, b := range blocks {
-		if b.lastExpiry == never {
+		if b.lastExpiry == order.Never {
 			continue
 		}
 		row := ticks[expiryTick(b.lastExpiry)]
@@ -158,7 +160,7 @@ func (ts *topicState) putExpiries(batch *pebble.Batch, blocks []*block, matured 
 		}
 		ticks[expiryTick(b.lastExpiry)] = row
 	}
-	for _, tick := range sortedKeys(ticks) {
+	for _, tick := range order.SortedKeys(ticks) {
 		ts.put(batch, ticks[tick], rowExpiry, expiryKey(tick, ts.index, matured)...)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine/internal/dedup"
+	"tercet.dev/tercet/engine/internal/order"
 )
 
 // ErrClosed is returned by calls on an engine that was closed.
@@ -199,7 +200,7 @@ func encodeDirty(sh *shardState, batch *pebble.Batch) error {
 
 // save adds the changed topics to a checkpoint, and reports whether that deletes purged delayed messages.
 func (ts *topicState) save(batch *pebble.Batch) (purged bool, err error) {
-	for _, inc := range sortedWhere(ts.byInc, func(t *topic) bool { return t.dirty || t.cut.offset > t.floor.offset }) {
+	for _, inc := range order.SortedWhere(ts.byInc, func(t *topic) bool { return t.dirty || t.cut.offset > t.floor.offset }) {
 		t := ts.byInc[inc]
 		if t.dirty {
 			t.dirty = false

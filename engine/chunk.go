@@ -8,6 +8,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/feature"
 )
@@ -201,7 +202,7 @@ func (c *chunk) appendRow(b []byte, g *group, now int64) []byte {
 
 // appendTime appends at as a difference from from. The value never has a special encoding.
 func appendTime(b []byte, at, from int64) []byte {
-	if at == never {
+	if at == order.Never {
 		return append(b, 1)
 	}
 	// The lowest bit marks never, so the zigzag value is shifted left by one.
@@ -212,7 +213,7 @@ func appendTime(b []byte, at, from int64) []byte {
 func parseTime(r *reader, from int64) int64 {
 	u := r.Uvarint()
 	if u&1 != 0 {
-		return never
+		return order.Never
 	}
 	u >>= 1
 	return from + (int64(u>>1) ^ -int64(u&1))
@@ -346,7 +347,7 @@ func (sh *shardState) setLevel(level uint32) {
 
 // rechunk moves the entries into chunks of another size. Counters and heap items stay as they are.
 func (g *group) rechunk(shift uint8) {
-	old := slices.Collect(g.chunksIn(0, endless))
+	old := slices.Collect(g.chunksIn(0, order.Endless))
 	for _, c := range old {
 		g.deleteChunk(g.pager.open(c))
 	}
@@ -436,10 +437,10 @@ func (gs *groupState) loadChunk(key, v []byte) error {
 // foldDirty folds the chunks that a checkpoint is about to write. Rows are written in folded form, and the loss counters in the
 // group's row must agree with them.
 func (g *group) foldDirty(now int64) {
-	if !g.dirty || !g.accounts() || !g.expiring.due(now) && !g.leaseEnds.due(now) {
+	if !g.dirty || !g.accounts() || !g.expiring.Due(now) && !g.leaseEnds.Due(now) {
 		return
 	}
-	for c := range g.chunksIn(0, endless) {
+	for c := range g.chunksIn(0, order.Endless) {
 		if c.dirty && !c.evicted() {
 			g.foldChunk(c, now)
 		}
@@ -448,7 +449,7 @@ func (g *group) foldDirty(now int64) {
 
 // encodeChunks puts the changed chunks of a group into a checkpoint.
 func (gs *groupState) encodeChunks(batch *pebble.Batch, g *group) {
-	for c := range g.chunksIn(0, endless) {
+	for c := range g.chunksIn(0, order.Endless) {
 		if !c.dirty {
 			continue
 		}
@@ -473,7 +474,7 @@ func (gs *groupState) encodeChunks(batch *pebble.Batch, g *group) {
 // feature level 3 it appends the row's hash instead, which an evicted chunk keeps in its summary.
 func (g *group) appendChunks(b []byte, now int64) []byte {
 	var row []byte
-	for c := range g.chunksIn(0, endless) {
+	for c := range g.chunksIn(0, order.Endless) {
 		switch s := c.summary; {
 		case s != nil && s.expired(now):
 			continue

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"math"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 )
@@ -84,7 +85,7 @@ func (gs *groupState) cover(g *group, holder uint64) {
 	offs, left := x.coalesced[key], coveredMax
 	x.listed -= len(offs)
 	delete(x.coalesced, key)
-	for _, off := range sortedKeys(offs) {
+	for _, off := range order.SortedKeys(offs) {
 		gs.pager.trim()
 		switch l := g.find(off); {
 		case !g.awaitsCover(off, l):
@@ -114,7 +115,7 @@ func (x *keyClaims) holderOf(g *group, key uint64) (uint64, *lease) {
 	if len(x.holders) > 2*g.inflight+64 {
 		maps.DeleteFunc(x.holders, func(_, off uint64) bool {
 			l, evicted := g.locate(off)
-			return !g.holdsKey(off, l) && (evicted == nil || evicted.summary.leaseEnd == never)
+			return !g.holdsKey(off, l) && (evicted == nil || evicted.summary.leaseEnd == order.Never)
 		})
 	}
 	if off, ok := x.holders[key]; ok {
@@ -131,11 +132,11 @@ func (gs *groupState) claimsOf(g *group) *keyClaims {
 		return x
 	}
 	x := &keyClaims{holders: make(map[uint64]uint64), coalesced: make(map[uint64]map[uint64]struct{})}
-	for c := range g.chunksIn(0, endless) {
-		if c.evicted() && c.summary.leaseEnd == never && !c.summary.coalesced {
+	for c := range g.chunksIn(0, order.Endless) {
+		if c.evicted() && c.summary.leaseEnd == order.Never && !c.summary.coalesced {
 			continue
 		}
-		g.eachIn(c, 0, endless, func(off uint64, l *lease) {
+		g.eachIn(c, 0, order.Endless, func(off uint64, l *lease) {
 			if g.holdsKey(off, l) {
 				x.holders[gs.keyAt(g, off)] = off
 			} else if g.awaitsCover(off, l) {

@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -314,7 +315,7 @@ func storeMutableNow(e *Engine) error {
 // removeNow breaks rule 16(c) for a test: blocks are removed when they have expired.
 func removeNow(e *Engine) error {
 	var dead []*block
-	for _, name := range sortedKeys(e.shard.Topics.topics) {
+	for _, name := range order.SortedKeys(e.shard.Topics.topics) {
 		t := e.shard.Topics.topics[name]
 		for off := t.floor.offset; off < t.next; {
 			b, err := e.shard.Topics.blockFor(t, off)

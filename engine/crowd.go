@@ -1,8 +1,6 @@
 package engine
 
-import (
-	"tercet.dev/tercet/internal/feature"
-)
+import "tercet.dev/tercet/internal/feature"
 
 // Unacknowledged messages take memory on every node, so large groups share one limit (decision 17). While that limit is reached, a
 // group receives new messages only up to a small guaranteed allowance.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -57,7 +58,7 @@ type refRun struct {
 
 func (r *refRun) expiry() int64 {
 	if r.retention == 0 {
-		return never
+		return order.Never
 	}
 	return r.cluster + int64(r.retention)*1000
 }
@@ -182,7 +183,7 @@ func (dq *delayState) putStaged(batch *pebble.Batch, t *topic, entry []byte) {
 		}
 		dq.put(batch, appendRuns(dq.rowBuf[:0], dq.stamp.Cluster, dq.stamp.Wall, runs[i:n]), rowDue, uint64(from.due), t.inc, dq.index)
 	}
-	if last != never {
+	if last != order.Never {
 		dq.put(batch, nil, rowStagedExpiry, expiryTick(last), t.inc, dq.index)
 	}
 }
@@ -207,12 +208,12 @@ func (sh *shardState) NextTick() (cluster int64, ok bool) {
 		at = min(at, u.deadline)
 	}
 	if len(sh.Keyspace.expiries) > 0 {
-		at = min(at, sh.Keyspace.expiries[0].at)
+		at = min(at, sh.Keyspace.expiries[0].At)
 	}
 	if sh.level >= feature.Level3 {
 		at = min(at, sh.Keyspace.sweeper.Next())
 	}
-	return at, at != never
+	return at, at != order.Never
 }
 
 // dueRecent is how long before the first QueryDue, in ms, a lease may have started and still count as work in progress.
@@ -236,7 +237,7 @@ func dueAnswer(sh *shardState, q *Query, now int64) (a Answer, err error) {
 		}
 	}
 	a.Last = strconv.FormatInt(since, 10)
-	next := int64(never)
+	next := int64(order.Never)
 	for _, g := range sh.Groups.groups {
 		if g == nil || !g.parked || g.paused() {
 			continue
@@ -251,7 +252,7 @@ func dueAnswer(sh *shardState, q *Query, now int64) (a Answer, err error) {
 			a.Groups = append(a.Groups, info)
 		}
 	}
-	if next != never {
+	if next != order.Never {
 		a.Next = uint64(max(next-now, 0)) + 1
 	}
 	return a, nil
@@ -259,7 +260,7 @@ func dueAnswer(sh *shardState, q *Query, now int64) (a Answer, err error) {
 
 // nextDueOf is dueAnswer for one group. Ready is 1 if something is deliverable, Inflight counts leases granted after since.
 func nextDueOf(gs *groupState, g *group, since, now int64) (at int64, info GroupInfo, err error) {
-	at = never
+	at = order.Never
 	info = GroupInfo{Topic: g.topic.name, Name: g.name, Delivered: g.delivered, Acknowledged: g.acked}
 	running := 0
 	g.each(func(off uint64, l *lease) {
@@ -308,7 +309,7 @@ func nextDueOf(gs *groupState, g *group, since, now int64) (at int64, info Group
 // firstUndeliveredFor returns the first undelivered message for a receive with the given deployment, which may be empty.
 func firstUndeliveredFor(gs *groupState, g *group, deployed string, now int64) (b *block, i uint32, err error) {
 	if deployed != "" {
-		return firstUndeliveredOf(gs, g, deployment(deployed), endless, now)
+		return firstUndeliveredOf(gs, g, deployment(deployed), order.Endless, now)
 	}
 	if g.behind > 0 {
 		if b, i, err = firstSkipped(gs, g, 0, now); b != nil || err != nil {
@@ -343,13 +344,13 @@ func (dq *delayState) mature() (err error) {
 	}
 	defer func() { _ = it.Close() }()
 	valid := it.First()
-	var order []*topic
+	var topics []*topic
 	// A checkpoint may or may not have removed cancelled messages from a row yet. To stay deterministic, count only the messages that
 	// mature, and at least one per row.
 	byRow := dq.level >= feature.Level2
 	left := limits.MaturePerEntryMax
 	for {
-		at := dueKey{due: never}
+		at := dueKey{due: order.Never}
 		if valid {
 			at = dueOf(it.Key())
 		}
@@ -366,9 +367,9 @@ func (dq *delayState) mature() (err error) {
 			left--
 			dq.popMoved()
 			if t := dq.Topics.byInc[m.key.topic]; t != nil && !t.purgedDelayed(c.run.index, c.run.pos) {
-				order = dq.matureRun(order, t, c.run, now)
+				topics = dq.matureRun(topics, t, c.run, now)
 			}
-			c.due, c.dirty = never, true
+			c.due, c.dirty = order.Never, true
 			dq.settleChange(m.key, c)
 			continue
 		}
@@ -396,7 +397,7 @@ func (dq *delayState) mature() (err error) {
 			}
 			// A purge may split a run. If the first message survived, the whole run did.
 			if len(changes) == 0 && !t.purgedDelayed(run.index, run.pos) {
-				order = dq.matureRun(order, t, run, now)
+				topics = dq.matureRun(topics, t, run, now)
 				n += int(run.count)
 				continue
 			}
@@ -407,7 +408,7 @@ func (dq *delayState) mature() (err error) {
 				if c := changes[key]; c != nil {
 					dq.settleChange(key, c)
 				} else if t != nil && !t.purgedDelayed(one.index, one.pos) {
-					order = dq.matureRun(order, t, one, now)
+					topics = dq.matureRun(topics, t, one, now)
 					n++
 				}
 			}
@@ -420,7 +421,7 @@ func (dq *delayState) mature() (err error) {
 	if err := it.Error(); err != nil {
 		return fmt.Errorf("reading due messages: %w", err)
 	}
-	return dq.placeMatured(order)
+	return dq.placeMatured(topics)
 }
 
 func dueOf(key []byte) dueKey {
@@ -438,7 +439,7 @@ func (t *topic) purgedDelayed(index uint64, pos uint32) bool {
 // settleChange drops the change record of a message that was cancelled or has matured, once the record is no longer needed.
 func (dq *delayState) settleChange(k delayKey, c *delayChange) {
 	passed := !dq.matured.before(dueKey{c.run.due, k.topic, k.index})
-	if c.due != never || !passed && dq.level < feature.Level2 {
+	if c.due != order.Never || !passed && dq.level < feature.Level2 {
 		return
 	}
 	dq.changes.remove(k)
@@ -621,10 +622,10 @@ func (dq *delayState) findDelayed(t *topic, id MessageID) (run refRun, due int64
 	run.pos, run.count = id.Pos, 1
 	key := delayKey{t.inc, id.Index, id.Pos}
 	if c := dq.changes.find(key); c != nil {
-		return run, c.due, c.due != never, nil
+		return run, c.due, c.due != order.Never, nil
 	}
 	if dq.settled.has(key) || dq.leaving.has(key) {
-		return run, never, false, nil
+		return run, order.Never, false, nil
 	}
 	return run, run.due, dq.matured.before(dueKey{run.due, t.inc, id.Index}), nil
 }
@@ -692,7 +693,7 @@ func (dq *delayState) applyDelayed(r *reader, res *Result) error {
 	res.Code = errs.OK
 	c.dirty, c.cancelled, c.due = true, cancel, to
 	if cancel {
-		c.due = never
+		c.due = order.Never
 		t.delayed -= min(t.delayed, 1)
 		t.dirty = true
 		dq.settleChange(key, c)

@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/codec"
 )
 
@@ -37,7 +38,7 @@ type delayState struct {
 
 func (dq *delayState) Reset() {
 	dq.changes, dq.removedChanges, dq.moved, dq.settled, dq.leaving = delayChanges{}, nil, nil, nil, nil
-	dq.asked, dq.askedRuns, dq.delayNext = stagedEntry{}, nil, never
+	dq.asked, dq.askedRuns, dq.delayNext = stagedEntry{}, nil, order.Never
 }
 
 func (dq *delayState) Load(scan scanFunc) error {
@@ -120,7 +121,7 @@ func (s *delayChanges) remove(k delayKey) {
 // keys returns the keys of all change records, sorted.
 func (s *delayChanges) keys() []delayKey {
 	keys := make([]delayKey, 0, s.n)
-	for _, topic := range sortedKeys(s.of) {
+	for _, topic := range order.SortedKeys(s.of) {
 		from := len(keys)
 		for k := range s.of[topic] {
 			keys = append(keys, k)
@@ -197,7 +198,7 @@ func (dq *delayState) pushMoved(m movedItem) {
 		dq.moved = dq.moved[:0]
 		for _, changes := range dq.changes.of {
 			for k, c := range changes {
-				if c.due != never {
+				if c.due != order.Never {
 					dq.pushMoved(movedItem{c.due, k})
 				}
 			}
@@ -254,7 +255,7 @@ func parseChange(k delayKey, row []byte) (*delayChange, error) {
 		return nil, rowError(rowChange, v)
 	}
 	f := r.Flags(2)
-	c := &delayChange{stored: true, cancelled: f&1 != 0, due: int64(r.UpTo(never))}
+	c := &delayChange{stored: true, cancelled: f&1 != 0, due: int64(r.UpTo(order.Never))}
 	c.run = refRun{index: k.index, pos: k.pos, count: 1, cluster: int64(r.UpTo(1 << 61)), wall: int64(r.UpTo(1 << 61)), due: int64(r.UpTo(1 << 61)),
 		retention: uint32(r.UpTo(math.MaxUint32)), bytes: uint32(r.UpTo(math.MaxUint32)), dep: r.Uvarint()}
 	if f&2 != 0 {
@@ -276,7 +277,7 @@ func (dq *delayState) loadChange(key, row []byte) error {
 		return err
 	}
 	dq.changes.add(k, c)
-	if c.due != never {
+	if c.due != order.Never {
 		dq.pushMoved(movedItem{c.due, k})
 	}
 	return nil

@@ -8,6 +8,8 @@ import (
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"tercet.dev/tercet/engine/internal/order"
 )
 
 // removeCancelledRows rewrites the rows of delayed messages without those in e.leaving, which is forgotten after this checkpoint. A D row is kept
@@ -34,7 +36,7 @@ func (dq *delayState) removeCancelledRows(batch *pebble.Batch, s *state) (err er
 		}
 		return err
 	}
-	for _, topic := range sortedKeys(dq.leaving) {
+	for _, topic := range order.SortedKeys(dq.leaving) {
 		places := make([]dueKey, 0, len(dq.leaving[topic]))
 		for k, due := range dq.leaving[topic] {
 			places = append(places, dueKey{due, topic, k.index})

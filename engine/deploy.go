@@ -5,12 +5,12 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"sort"
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -42,12 +42,9 @@ type span struct {
 	after    StreamID
 }
 
-// endless is the end of the span of an excluded deployment.
-const endless = math.MaxUint64
-
 // excluded reports whether receives without a deployment skip this deployment's messages.
 func (p *partition) excluded() bool {
-	return len(p.open) > 0 && p.open[len(p.open)-1].to == endless
+	return len(p.open) > 0 && p.open[len(p.open)-1].to == order.Endless
 }
 
 // behind reports whether the deployment is no longer excluded but still has spans to deliver below the group's cursor.
@@ -164,7 +161,7 @@ func (b *block) parseDeps(r *reader) {
 // putPostings writes the rows that index a block by deployment.
 func (ts *topicState) putPostings(batch *pebble.Batch, b *block, deps []uint64) {
 	last := uint64(0)
-	if b.lastExpiry != never {
+	if b.lastExpiry != order.Never {
 		last = uint64(b.lastExpiry)
 	}
 	for _, d := range deps {
@@ -272,7 +269,7 @@ func (g *group) unread(dep, off uint64) (from, to uint64, after StreamID) {
 		}
 		off = max(off, p.next)
 	}
-	return max(off, g.next), endless, g.pos
+	return max(off, g.next), order.Endless, g.pos
 }
 
 // reaches reports whether a message that no cursor has passed has a stream ID above the group's position, and so is deliverable.
@@ -430,7 +427,7 @@ func (gs *groupState) exclude(g *group, s *GroupSettings) (errs.Code, error) {
 		return errs.OK, nil
 	}
 	// Drop empty spans and redundant cursors first, so that they do not count against the limits.
-	for _, dep := range sortedKeys(g.parts) {
+	for _, dep := range order.SortedKeys(g.parts) {
 		p := g.parts[dep]
 		if len(p.open) == 0 {
 			continue
@@ -466,7 +463,7 @@ func (gs *groupState) exclude(g *group, s *GroupSettings) (errs.Code, error) {
 		if p.excluded() {
 			continue
 		}
-		p.open = append(p.open, span{from: max(g.next, p.next), to: endless, after: g.pos})
+		p.open = append(p.open, span{from: max(g.next, p.next), to: order.Endless, after: g.pos})
 		p.next = 0
 	}
 	for dep, p := range g.parts {
@@ -495,7 +492,7 @@ func (g *group) reopen() {
 		if g.parts == nil {
 			g.parts = make(map[uint64]*partition)
 		}
-		g.parts[dep] = &partition{open: []span{{from: g.next, to: endless, after: g.pos}}}
+		g.parts[dep] = &partition{open: []span{{from: g.next, to: order.Endless, after: g.pos}}}
 	}
 }
 
@@ -532,7 +529,7 @@ func (gs *groupState) forgetParts(g *group) error {
 
 func (g *group) appendParts(b []byte) []byte {
 	b = binary.AppendUvarint(b, uint64(len(g.parts)))
-	for _, d := range sortedKeys(g.parts) {
+	for _, d := range order.SortedKeys(g.parts) {
 		p := g.parts[d]
 		b = binary.LittleEndian.AppendUint64(b, d)
 		b = binary.AppendUvarint(b, p.next)
@@ -572,7 +569,7 @@ func (g *group) parseParts(r *reader) {
 
 // readyOf counts a deployment's undelivered messages in the group. It reads a bounded number of blocks and extrapolates over the rest.
 func readyOf(gs *groupState, g *group, dep uint64, now int64) (count uint64, err error) {
-	off, first := uint64(0), uint64(endless)
+	off, first := uint64(0), uint64(order.Endless)
 	for range 2 * looksMax {
 		b, i, after, err := gs.unreadOf(g, dep, off, now)
 		if err != nil || b == nil {
@@ -599,12 +596,12 @@ func readyOf(gs *groupState, g *group, dep uint64, now int64) (count uint64, err
 // spans it reads a bounded number of blocks below the group's cursor.
 func readyOfAll(gs *groupState, g *group, now int64) (count, first uint64, err error) {
 	t := g.topic
-	first = endless
+	first = order.Endless
 	note := func(off uint64, n uint64) {
 		count += n
 		first = min(first, off)
 	}
-	for _, dep := range sortedKeys(g.parts) {
+	for _, dep := range order.SortedKeys(g.parts) {
 		p := g.parts[dep]
 		for off, looks := uint64(0), 2*looksMax; len(p.open) > 0 && looks > 0; looks-- {
 			b, i, after, err := gs.unreadOf(g, dep, off, now)

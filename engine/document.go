@@ -6,6 +6,7 @@ import (
 	"sort"
 	"unicode/utf8"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -137,9 +138,9 @@ func (dt *documentState) Save(w *checkpointWriter) {
 		_ = w.batch.Delete(w.keys.documentKey(n.table, n.key), nil) // deletions come first, because the name may have been reused
 	}
 	dt.removedDocuments = nil
-	for _, table := range sortedKeys(dt.documents) {
+	for _, table := range order.SortedKeys(dt.documents) {
 		t := dt.documents[table]
-		for _, key := range sortedKeys(t.docs) {
+		for _, key := range order.SortedKeys(t.docs) {
 			if d := t.docs[key]; d.dirty {
 				d.dirty = false
 				_ = w.batch.Set(w.keys.documentKey(table, key), d.appendRow(nil), nil)
@@ -169,9 +170,9 @@ func (dt *documentState) loadDocument(rowKey, row []byte) error {
 
 // AppendHash appends the canonical form of the documents for the state hash.
 func (dt *documentState) AppendHash(b []byte) []byte {
-	for _, table := range sortedKeys(dt.documents) {
+	for _, table := range order.SortedKeys(dt.documents) {
 		t := dt.documents[table]
-		for _, key := range sortedKeys(t.docs) {
+		for _, key := range order.SortedKeys(t.docs) {
 			b = codec.AppendBytes(b, table)
 			b = codec.AppendBytes(b, key)
 			b = codec.AppendBytes(b, t.docs[key].appendRow(nil))
@@ -197,7 +198,7 @@ func (dt *documentState) queryDocuments(q *Query, limit int) Answer {
 		}
 		return a
 	}
-	keys := sortedKeys(t.docs)
+	keys := order.SortedKeys(t.docs)
 	size := 0
 	for _, key := range keys[sort.Search(len(keys), func(i int) bool { return keys[i] > q.After }):] {
 		if size += len(key) + len(t.docs[key].value); len(a.Documents) == limit || size > answerBytes && len(a.Documents) > 0 {

@@ -3,6 +3,7 @@ package engine
 import (
 	"slices"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -83,7 +84,7 @@ func (gs *groupState) dropAcknowledged() error {
 			}
 		}
 	}
-	turn := sortedKeys(gs.Topics.catching)
+	turn := order.SortedKeys(gs.Topics.catching)
 	if gs.level >= feature.Level2 && len(turn) > 0 {
 		// Rotate the starting topic, so that a busy topic cannot starve the others.
 		k := int(gs.index % uint64(len(turn)))

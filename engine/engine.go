@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/go-hclog"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -225,8 +226,8 @@ type groupState struct {
 	pager         pager
 	crowd         crowd
 	past          pastLeases
-	due           timers // groups with long polls, by the time at which a message next becomes deliverable
-	tidyAt        int    // number of the group that the next entry folds
+	due           order.Timers // groups with long polls, by the time at which a message next becomes deliverable
+	tidyAt        int          // number of the group that the next entry folds
 
 	// These limits are constants, except in tests.
 	unsettledMax, valkeyMax, consumersMax int

@@ -15,6 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/memfs"
 	"tercet.dev/tercet/internal/testenv"
 )
@@ -549,7 +550,7 @@ func TestBitFlips(t *testing.T) {
 		perFile = 5000
 	}
 	detected, harmless := map[string]int{}, map[string]int{}
-	for _, path := range sortedKeys(files) {
+	for _, path := range order.SortedKeys(files) {
 		bits := len(files[path]) * 8
 		n := min(bits, perFile)
 		for i := range n {

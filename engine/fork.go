@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine/internal/dedup"
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -93,7 +94,7 @@ func (f *fork) outdated() bool {
 func (f *fork) begin(now Stamp) {
 	sh, applied := f.scratch, f.source.stamp
 	sh.scriptTime, sh.stamp = now, Stamp{Cluster: max(now.Cluster, applied.Cluster), Wall: max(now.Wall, applied.Wall)}
-	f.forkReads = forkReads{now: sh.stamp.Cluster, values: f.values[:0], until: never}
+	f.forkReads = forkReads{now: sh.stamp.Cluster, values: f.values[:0], until: order.Never}
 }
 
 // topic returns the fork's copy of the named topic, copying it on first use. The topic must exist in the fork or the source.

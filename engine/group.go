@@ -6,11 +6,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/feature"
 )
-
-// never is the deadline or expiry that means "none".
-const never = math.MaxInt64
 
 // lease is one entry of a group's unsettled set: a message that was delivered to the group and is not yet acknowledged.
 type lease struct {
@@ -109,7 +107,7 @@ type group struct {
 	live                                int                   // number of entries in the unsettled set
 	ahead                               int                   // number of entries that no cursor has passed
 	inflight                            int                   // number of leases not yet marked as expired
-	leaseEnds, pending, ready, expiring timers
+	leaseEnds, pending, ready, expiring order.Timers
 	indexed                             int      // number of things that can have heap items: resident entries, and the classes of evicted chunks
 	shift                               uint8    // a chunk covers 1<<shift offsets
 	gone                                []uint64 // keys of deleted chunks whose rows the next checkpoint deletes
@@ -129,7 +127,7 @@ type group struct {
 	excludes map[uint64]bool
 	behind   int // number of formerly excluded deployments with undelivered messages below next
 	// readyOf holds a ready heap for each deployment; readyParts is the total number of items in them.
-	readyOf    map[uint64]*timers
+	readyOf    map[uint64]*order.Timers
 	readyParts int
 	// waits maps each deployment that a long poll on this node has waited for to the applied index at which the latest one began.
 	waits map[string]uint64
@@ -160,7 +158,7 @@ type group struct {
 }
 
 func newGroup(t *topic, name string, inc uint64) *group {
-	return &group{topic: t, name: name, inc: inc, chunks: make(map[uint64]*chunk), shift: chunkShift, pool: &slotPool{}, pager: &pager{}, crowd: &crowd{}, level: new(uint32), armed: never, told: never, streamGroup: streamGroup{entriesRead: -1}}
+	return &group{topic: t, name: name, inc: inc, chunks: make(map[uint64]*chunk), shift: chunkShift, pool: &slotPool{}, pager: &pager{}, crowd: &crowd{}, level: new(uint32), armed: order.Never, told: order.Never, streamGroup: streamGroup{entriesRead: -1}}
 }
 
 // chunk returns the chunk that covers an offset, nil without one. It may be evicted.
@@ -328,7 +326,7 @@ func (g *group) grant(off uint64, l *lease, now, visibility int64) {
 		g.redelivered++
 	}
 	g.touch(off)
-	g.schedule(&g.leaseEnds, timer{l.deadline, off})
+	g.schedule(&g.leaseEnds, order.Timer{At: l.deadline, Off: off})
 }
 
 // takeOver transfers a routed lease to the consumer that requested the message by ID. The lease gets a new epoch, but the delivery
@@ -338,7 +336,7 @@ func (g *group) takeOver(off uint64, l *lease, now, visibility int64) {
 	l.epoch = g.epoch
 	l.granted, l.deadline, l.routed = now, now+visibility, false
 	g.touch(off)
-	g.schedule(&g.leaseEnds, timer{l.deadline, off})
+	g.schedule(&g.leaseEnds, order.Timer{At: l.deadline, Off: off})
 }
 
 // grantOf adds an entry for a message's first delivery and leases it.
@@ -347,7 +345,7 @@ func (g *group) grantOf(off, dep uint64, stream StreamID, expiry, now, visibilit
 	l := g.insert(off, dep, stream)
 	l.expiry = expiry
 	g.grant(off, l, now, visibility)
-	g.schedule(&g.expiring, timer{expiry, off})
+	g.schedule(&g.expiring, order.Timer{At: expiry, Off: off})
 	return l
 }
 
@@ -367,7 +365,7 @@ func (g *group) releaseAt(off uint64, l *lease, at int64) {
 	g.countInflight(-1)
 	l.state, l.flags, l.deadline, l.routed = released, 0, at, false
 	g.touch(off)
-	g.schedule(&g.pending, timer{at, off})
+	g.schedule(&g.pending, order.Timer{At: at, Off: off})
 }
 
 // handOff ends a lease without counting it as a failed delivery. The message is deliverable at once.
@@ -381,7 +379,7 @@ func (g *group) handOff(off uint64, l *lease, now int64) {
 func (g *group) extend(off uint64, l *lease, deadline int64) {
 	l.deadline = deadline
 	g.touch(off)
-	g.schedule(&g.leaseEnds, timer{deadline, off})
+	g.schedule(&g.leaseEnds, order.Timer{At: deadline, Off: off})
 }
 
 // acknowledge marks a message as acknowledged by the group, and removes its entry if a cursor has passed it.
@@ -404,7 +402,7 @@ func (g *group) settleAhead(off uint64, l *lease) {
 	if l.consumer != 0 {
 		g.own(off, l, nil)
 	}
-	l.state, l.flags, l.deadline, l.routed, l.coalesced = settledAhead, 0, never, false, false
+	l.state, l.flags, l.deadline, l.routed, l.coalesced = settledAhead, 0, order.Never, false, false
 	g.settled++
 	g.touch(off)
 }

@@ -1,6 +1,10 @@
 package engine
 
-import "math"
+import (
+	"math"
+
+	"tercet.dev/tercet/engine/internal/order"
+)
 
 // backlogSamples is the number of messages sampled to estimate a backlog that is too large to count.
 const backlogSamples = 128
@@ -12,7 +16,7 @@ const backlogSamples = 128
 // blocks, and sampled beyond them.
 func countBacklog(ts *topicState, g *group, blocks int, now int64) (count, first uint64, err error) {
 	t, reach, off := g.topic, g.furthestCursor(), g.next
-	first = endless
+	first = order.Endless
 	var b *block
 	for ; ; blocks-- {
 		var i uint32
@@ -31,7 +35,7 @@ func countBacklog(ts *topicState, g *group, blocks int, now int64) (count, first
 	if off < reach {
 		n, at, err := sampleBacklog(ts, g, off, reach, now)
 		if err != nil {
-			return 0, endless, err
+			return 0, order.Endless, err
 		}
 		count, first = count+n, min(first, at)
 		b, i, err := ts.firstLive(t, nil, reach, now, false)
@@ -66,7 +70,7 @@ func (g *group) undelivered(b *block, i uint32, now int64) bool {
 
 // sampleBacklog estimates the number of undelivered messages with offsets in [from, to), and returns the lowest such offset sampled.
 func sampleBacklog(ts *topicState, g *group, from, to uint64, now int64) (count, first uint64, err error) {
-	first = endless
+	first = order.Endless
 	n := min(to-from, backlogSamples)
 	for k := range n {
 		// Take one sample from each of n equal parts. Vary its position, because deployments may alternate in a fixed pattern.
@@ -74,7 +78,7 @@ func sampleBacklog(ts *topicState, g *group, from, to uint64, now int64) (count,
 		off := from + uint64((float64(k)+within)*float64(to-from)/float64(n))
 		b, err := ts.blockFor(g.topic, off)
 		if err != nil {
-			return 0, endless, err
+			return 0, order.Endless, err
 		}
 		if b != nil && b.base <= off && g.undelivered(b, uint32(off-b.base), now) {
 			count, first = count+1, min(first, off)

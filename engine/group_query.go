@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"math"
 	"slices"
+
+	"tercet.dev/tercet/engine/internal/order"
 )
 
 // Queries on a group's unacknowledged messages. They hold only the read lock, so they cannot fold; they call view to get each entry's
@@ -13,29 +15,29 @@ import (
 // scanAt calls summarized for each evicted chunk whose summary is still accurate at now, and visit for the entries of all other
 // chunks. If summarized returns false, that chunk's entries are visited too.
 func (g *group) scanAt(now int64, summarized func(c *chunk) bool, visit func(off uint64, l *lease)) {
-	for c := range g.chunksIn(0, endless) {
+	for c := range g.chunksIn(0, order.Endless) {
 		if s := c.summary; s == nil || !s.expired(now) && !(s.current(now) && summarized(c)) {
-			g.eachIn(c, 0, endless, visit)
+			g.eachIn(c, 0, order.Endless, visit)
 		}
 	}
 }
 
 // dueRetries returns the first retries, at most limit, that a receive for a deployment (0: none) would deliver at now.
-func (g *group) dueRetries(dep uint64, limit int, now int64) []timer {
+func (g *group) dueRetries(dep uint64, limit int, now int64) []order.Timer {
 	receives := func(of uint64) bool { return dep == 0 && !g.excluded(of) || dep != 0 && of == dep }
-	var due []timer
-	bound := timer{now, endless} // only items before bound can be among the first limit
+	var due []order.Timer
+	bound := order.Timer{At: now, Off: order.Endless} // only items before bound can be among the first limit
 	cut := func() {
-		slices.SortFunc(due, func(a, b timer) int { return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.off, b.off)) })
+		slices.SortFunc(due, func(a, b order.Timer) int { return cmp.Or(cmp.Compare(a.At, b.At), cmp.Compare(a.Off, b.Off)) })
 		if len(due) > limit {
 			due, bound = due[:limit], due[limit]
 		}
 	}
 	g.scanAt(now, func(c *chunk) bool {
-		return !c.summary.has(func(k entryClass) bool { return receives(k.dep) && c.firstRetry(&k).before(bound) })
+		return !c.summary.has(func(k entryClass) bool { return receives(k.dep) && c.firstRetry(&k).Before(bound) })
 	}, func(off uint64, l *lease) {
-		if v, ok := g.view(off, l, now); ok && !v.idle() && (timer{v.due(), off}).before(bound) && !g.topic.removed(off) && receives(l.dep) {
-			if due = append(due, timer{v.due(), off}); len(due) > 2*limit {
+		if v, ok := g.view(off, l, now); ok && !v.idle() && (order.Timer{At: v.due(), Off: off}).Before(bound) && !g.topic.removed(off) && receives(l.dep) {
+			if due = append(due, order.Timer{At: v.due(), Off: off}); len(due) > 2*limit {
 				cut()
 			}
 		}
@@ -47,7 +49,7 @@ func (g *group) dueRetries(dep uint64, limit int, now int64) []timer {
 // tally adds the counts of the unsettled set at now to info, for one deployment unless only is 0. It returns the lowest pending offset
 // whose message is still stored, or never.
 func (g *group) tally(info *GroupInfo, only uint64, now int64) uint64 {
-	t, oldest := g.topic, uint64(never)
+	t, oldest := g.topic, uint64(order.Never)
 	counts := func(dep uint64) bool { return only == 0 || dep == only }
 	add := func(kind entryKind, n int, count uint32) {
 		switch kind {
@@ -65,7 +67,7 @@ func (g *group) tally(info *GroupInfo, only uint64, now int64) uint64 {
 		}
 	}
 	g.scanAt(now, func(c *chunk) bool {
-		if oldest == never && g.endOf(c) > t.first && c.summary.has(func(k entryClass) bool { return k.kind.pending() && counts(k.dep) }) {
+		if oldest == order.Never && g.endOf(c) > t.first && c.summary.has(func(k entryClass) bool { return k.kind.pending() && counts(k.dep) }) {
 			return false // read this chunk: it may contain the oldest pending message
 		}
 		for _, k := range c.summary.classes {

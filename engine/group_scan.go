@@ -3,6 +3,8 @@ package engine
 import (
 	"iter"
 	"slices"
+
+	"tercet.dev/tercet/engine/internal/order"
 )
 
 // chunksIn yields the chunks that overlap the offsets [from, to) in order, evicted ones too. The loop may delete the chunk it is given.
@@ -51,8 +53,8 @@ func (g *group) scanChunk(c *chunk, from uint64, visit func(off uint64, l *lease
 
 // each visits the whole set in order. It reads every evicted chunk.
 func (g *group) each(visit func(off uint64, l *lease)) {
-	for c := range g.chunksIn(0, endless) {
-		g.eachIn(c, 0, endless, visit)
+	for c := range g.chunksIn(0, order.Endless) {
+		g.eachIn(c, 0, order.Endless, visit)
 	}
 }
 

@@ -1,114 +1,57 @@
 package engine
 
-// A group has four lazily cleaned heaps: leaseEnds, pending (retries that are not due yet), ready (retries that are due; readyOf adds
-// one such heap per deployment) and expiring. Each resident entry has its own items. An evicted chunk has one item for its first lease
-// end, one for its first expiry and one for the first retry of each class, so its retries come due without a disk read.
-
-// timer is a heap item: an event for the message at offset off, at time at.
-type timer struct {
-	at  int64
-	off uint64
-}
-
-func (a timer) before(b timer) bool { return a.at < b.at || a.at == b.at && a.off < b.off }
-
-// timers is a binary min-heap ordered by (at, off). Stale items are not removed, so the caller must check each popped item against its
-// lease.
-type timers []timer
-
-func (h *timers) push(t timer) {
-	s := append(*h, t)
-	i := len(s) - 1
-	for i > 0 {
-		p := (i - 1) / 2
-		if !s[i].before(s[p]) {
-			break
-		}
-		s[i], s[p] = s[p], s[i]
-		i = p
-	}
-	*h = s
-}
-
-func (h *timers) pop() {
-	s := *h
-	n := len(s) - 1
-	s[0] = s[n]
-	s = s[:n]
-	i := 0
-	for {
-		c := 2*i + 1
-		if c >= n {
-			break
-		}
-		if c+1 < n && s[c+1].before(s[c]) {
-			c++
-		}
-		if !s[c].before(s[i]) {
-			break
-		}
-		s[i], s[c] = s[c], s[i]
-		i = c
-	}
-	*h = s
-}
+import "tercet.dev/tercet/engine/internal/order"
 
 // index pushes the heap items of a resident entry.
 func (g *group) index(off uint64, l *lease) {
-	if l.expiry != never {
-		g.expiring.push(timer{l.expiry, off})
+	if l.expiry != order.Never {
+		g.expiring.Push(order.Timer{At: l.expiry, Off: off})
 	}
 	switch {
 	case l.idle():
 	case l.flags&flagReady != 0:
-		g.pushReady(timer{l.due(), off}, l.dep)
+		g.pushReady(order.Timer{At: l.due(), Off: off}, l.dep)
 	case l.running():
-		g.leaseEnds.pushUnlessNever(timer{l.deadline, off})
+		g.leaseEnds.PushUnlessNever(order.Timer{At: l.deadline, Off: off})
 	default:
-		g.pending.pushUnlessNever(timer{l.due(), off})
+		g.pending.PushUnlessNever(order.Timer{At: l.due(), Off: off})
 	}
 }
 
 // indexSummary pushes the heap items of an evicted chunk.
 func (g *group) indexSummary(c *chunk) {
 	s := c.summary
-	g.expiring.pushUnlessNever(timer{s.firstExpiry, c.base})
-	g.leaseEnds.pushUnlessNever(timer{s.leaseEnd, c.base})
+	g.expiring.PushUnlessNever(order.Timer{At: s.firstExpiry, Off: c.base})
+	g.leaseEnds.PushUnlessNever(order.Timer{At: s.leaseEnd, Off: c.base})
 	for i := range s.classes {
 		if k := &s.classes[i]; k.due <= g.pager.gs.stamp.Cluster {
 			g.pushReady(c.firstRetry(k), k.dep)
 		} else {
-			g.pending.pushUnlessNever(c.firstRetry(k))
+			g.pending.PushUnlessNever(c.firstRetry(k))
 		}
 	}
 }
 
-func (h *timers) pushUnlessNever(t timer) {
-	if t.at != never {
-		h.push(t)
-	}
-}
-
 // schedule pushes an item for an entry that has just changed.
-func (g *group) schedule(h *timers, t timer) {
-	if h.pushUnlessNever(t); g.overgrown(len(*h)) {
+func (g *group) schedule(h *order.Timers, t order.Timer) {
+	if h.PushUnlessNever(t); g.overgrown(len(*h)) {
 		g.rebuild()
 	}
 }
 
 // pushReady adds a deliverable entry to the group's ready heap, unless its deployment is excluded, and to its deployment's heap.
-func (g *group) pushReady(t timer, dep uint64) {
+func (g *group) pushReady(t order.Timer, dep uint64) {
 	if !g.excluded(dep) {
-		g.ready.push(t)
+		g.ready.Push(t)
 	}
 	if dep != 0 {
 		if g.readyOf == nil {
-			g.readyOf = make(map[uint64]*timers)
+			g.readyOf = make(map[uint64]*order.Timers)
 		}
 		if g.readyOf[dep] == nil {
-			g.readyOf[dep] = &timers{}
+			g.readyOf[dep] = &order.Timers{}
 		}
-		g.readyOf[dep].push(t)
+		g.readyOf[dep].Push(t)
 		g.readyParts++
 	}
 }
@@ -124,7 +67,7 @@ func (g *group) compactHeaps() {
 
 // rebuild recreates the heaps from the group's entries.
 func (g *group) rebuild() {
-	for _, h := range []*timers{&g.leaseEnds, &g.pending, &g.ready, &g.expiring} {
+	for _, h := range []*order.Timers{&g.leaseEnds, &g.pending, &g.ready, &g.expiring} {
 		if *h = (*h)[:0]; cap(*h) > 4*g.indexed+4096 {
 			*h = nil // free the array: evicting the group's chunks has left it oversized
 		}
@@ -157,16 +100,16 @@ func (g *group) locate(off uint64) (*lease, *chunk) {
 
 // The next three functions report whether an item of expiring, leaseEnds or pending still matches the entry or chunk from locate.
 
-func expiresAt(t timer, l *lease, c *chunk) bool {
-	return l != nil && l.expiry == t.at || c != nil && c.summary.firstExpiry == t.at
+func expiresAt(t order.Timer, l *lease, c *chunk) bool {
+	return l != nil && l.expiry == t.At || c != nil && c.summary.firstExpiry == t.At
 }
 
-func leaseEndsAt(t timer, l *lease, c *chunk) bool {
-	return l != nil && l.running() && l.deadline == t.at || c != nil && c.summary.leaseEnd == t.at
+func leaseEndsAt(t order.Timer, l *lease, c *chunk) bool {
+	return l != nil && l.running() && l.deadline == t.At || c != nil && c.summary.leaseEnd == t.At
 }
 
-func comesDueAt(t timer, l *lease, c *chunk) bool {
-	return l != nil && l.kind() == kindWaiting && l.flags&flagReady == 0 && l.due() == t.at || c != nil && c.classDue(t) != nil
+func comesDueAt(t order.Timer, l *lease, c *chunk) bool {
+	return l != nil && l.kind() == kindWaiting && l.flags&flagReady == 0 && l.due() == t.At || c != nil && c.classDue(t) != nil
 }
 
 // fold processes the timed events up to now: expired leases, retries that became due, and expired messages. It handles roughly limit
@@ -176,21 +119,21 @@ func (g *group) fold(now int64, limit int) int {
 	n := 0
 	for n < limit {
 		h, holds := &g.expiring, expiresAt
-		if !h.due(now) {
+		if !h.Due(now) {
 			h, holds = &g.leaseEnds, leaseEndsAt
 		}
-		if !h.due(now) {
+		if !h.Due(now) {
 			h, holds = &g.pending, comesDueAt
 		}
-		if !h.due(now) {
+		if !h.Due(now) {
 			break
 		}
 		t := (*h)[0]
-		h.pop()
-		switch l, c := g.locate(t.off); {
+		h.Pop()
+		switch l, c := g.locate(t.Off); {
 		case !holds(t, l, c):
 		case l != nil:
-			g.foldEntry(t.off, l, now)
+			g.foldEntry(t.Off, l, now)
 			n++
 		case h == &g.pending:
 			g.pushReady(t, c.classDue(t).dep)
@@ -208,8 +151,6 @@ func (g *group) fold(now int64, limit int) int {
 	return n
 }
 
-func (h timers) due(now int64) bool { return len(h) > 0 && h[0].at <= now }
-
 // foldEntry folds one resident entry.
 func (g *group) foldEntry(off uint64, l *lease, now int64) {
 	g.beforeFold(off)
@@ -225,18 +166,18 @@ func (g *group) foldEntry(off uint64, l *lease, now int64) {
 		g.entryChanged(off)
 		g.countInflight(-1)
 		if due := l.due(); due > now {
-			g.pending.push(timer{due, off})
+			g.pending.Push(order.Timer{At: due, Off: off})
 		}
 	}
 	if l.kind() == kindWaiting && l.flags&flagReady == 0 && l.due() <= now {
 		l.flags |= flagReady
-		g.pushReady(timer{l.due(), off}, l.dep)
+		g.pushReady(order.Timer{At: l.due(), Off: off}, l.dep)
 	}
 }
 
 // foldChunk folds all entries of a resident chunk.
 func (g *group) foldChunk(c *chunk, now int64) {
-	g.eachIn(c, 0, endless, func(off uint64, l *lease) { g.foldEntry(off, l, now) })
+	g.eachIn(c, 0, order.Endless, func(off uint64, l *lease) { g.foldEntry(off, l, now) })
 }
 
 func (g *group) foldEvicted(c *chunk, now int64) {
@@ -267,16 +208,16 @@ func (g *group) retryOf(dep uint64) (uint64, *lease) {
 }
 
 // firstReady returns the entry at the top of a ready heap, and how many obsolete items it dropped on the way.
-func (g *group) firstReady(h *timers) (off uint64, l *lease, dropped int) {
+func (g *group) firstReady(h *order.Timers) (off uint64, l *lease, dropped int) {
 	for len(*h) > 0 {
 		t := (*h)[0]
-		switch l, c := g.locate(t.off); {
-		case l != nil && l.flags&flagReady != 0 && l.due() == t.at:
-			return t.off, l, dropped
+		switch l, c := g.locate(t.Off); {
+		case l != nil && l.flags&flagReady != 0 && l.due() == t.At:
+			return t.Off, l, dropped
 		case c != nil && c.classDue(t) != nil:
 			g.pager.pageIn(c)
 		default:
-			h.pop()
+			h.Pop()
 			dropped++
 		}
 	}
@@ -284,14 +225,14 @@ func (g *group) firstReady(h *timers) (off uint64, l *lease, dropped int) {
 }
 
 // earliest returns the time of a heap's first item that is not stale, or never.
-func (g *group) earliest(h *timers, holds func(timer, *lease, *chunk) bool) int64 {
-	for ; len(*h) > 0; h.pop() {
+func (g *group) earliest(h *order.Timers, holds func(order.Timer, *lease, *chunk) bool) int64 {
+	for ; len(*h) > 0; h.Pop() {
 		t := (*h)[0]
-		if l, c := g.locate(t.off); holds(t, l, c) {
-			return t.at
+		if l, c := g.locate(t.Off); holds(t, l, c) {
+			return t.At
 		}
 	}
-	return never
+	return order.Never
 }
 
 // nextRoom returns the next time at which a lease ends or an entry expires in a folded group, or never. It is the same on all nodes.

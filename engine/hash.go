@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine/internal/dedup"
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/codec"
 )
 
@@ -60,7 +61,7 @@ func logicalRows(sh *shardState, visit func(key, value []byte) error) (err error
 		v = append([]byte(nil), v...)
 		return key, v, closer.Close()
 	}
-	for _, inc := range sortedKeys(sh.Topics.byInc) {
+	for _, inc := range order.SortedKeys(sh.Topics.byInc) {
 		t := sh.Topics.byInc[inc]
 		it, err := sh.db.NewIter(&pebble.IterOptions{LowerBound: sh.key(rowBlock, inc), UpperBound: sh.key(rowBlock, inc, t.next)})
 		if err != nil {
@@ -97,7 +98,7 @@ func logicalRows(sh *shardState, visit func(key, value []byte) error) (err error
 					lead = append(lead, []uint64{rowStaged, inc, r.index}, []uint64{rowPlace, inc, r.index, uint64(r.pos)})
 				}
 			}
-			if b.lastExpiry != never {
+			if b.lastExpiry != order.Never {
 				lead = append(lead, append([]uint64{rowExpiry}, expiryKey(expiryTick(b.lastExpiry), b.index, b.refs != nil)...))
 			}
 			for _, l := range lead {
@@ -243,7 +244,7 @@ func appendCanonical(sh *shardState, b []byte) []byte {
 	}
 	b = sh.Keyspace.appendStrings(b)
 	b = binary.AppendUvarint(b, uint64(len(sh.Topics.byInc)))
-	for _, inc := range sortedKeys(sh.Topics.byInc) {
+	for _, inc := range order.SortedKeys(sh.Topics.byInc) {
 		t := sh.Topics.byInc[inc]
 		b = groupsOf(t).appendHash(t.appendHash(b), now)
 	}
@@ -254,7 +255,7 @@ func appendCanonical(sh *shardState, b []byte) []byte {
 func (t *topic) appendHash(b []byte) []byte {
 	var buf [128]byte
 	b = codec.AppendBytes(binary.AppendUvarint(b, t.inc), t.appendRow(buf[:0]))
-	for _, key := range sortedKeys(t.marks) {
+	for _, key := range order.SortedKeys(t.marks) {
 		b = t.marks[key].appendRow(binary.AppendUvarint(b, key+1))
 	}
 	return append(b, 0)
@@ -264,7 +265,7 @@ func (t *topic) appendHash(b []byte) []byte {
 func (s *topicGroups) appendHash(b []byte, now int64) []byte {
 	var row []byte
 	b = binary.AppendUvarint(b, uint64(len(s.byInc)))
-	for _, inc := range sortedKeys(s.byInc) {
+	for _, inc := range order.SortedKeys(s.byInc) {
 		g := s.byInc[inc]
 		row = g.appendRowWith(row[:0], g.lostAt(now))
 		b = codec.AppendBytes(binary.AppendUvarint(b, inc), row)

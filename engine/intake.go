@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"slices"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -244,14 +245,14 @@ func (s *intakeState) Save(w *checkpointWriter) {
 		w.delete(rowIntake, uint64(id))
 	}
 	s.removedIntakes = nil
-	for _, id := range sortedKeys(s.intakes) {
+	for _, id := range order.SortedKeys(s.intakes) {
 		w.put(s.intakes[id].appendRow(nil), rowIntake, uint64(id))
 	}
 }
 
 func (s *intakeState) AppendHash(b []byte) []byte {
 	b = binary.AppendUvarint(b, uint64(len(s.intakes)))
-	for _, id := range sortedKeys(s.intakes) {
+	for _, id := range order.SortedKeys(s.intakes) {
 		b = binary.AppendUvarint(b, uint64(id))
 		b = codec.AppendBytes(b, s.intakes[id].appendRow(nil))
 	}

@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"slices"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
@@ -90,18 +91,18 @@ func (gs *groupState) checkGroup(g *group, assert func(bool, string, ...any)) {
 	now := gs.stamp.Cluster
 	live, ahead, inflight, leasedNow, parkedCount, settled, indexed, noteBytes, kept := 0, 0, 0, 0, 0, 0, 0, 0, 0
 	epochs, owned := make(map[uint64]bool), make(map[uint32]int)
-	items := func(h timers) map[timer]bool {
-		set := make(map[timer]bool, len(h))
+	items := func(h order.Timers) map[order.Timer]bool {
+		set := make(map[order.Timer]bool, len(h))
 		for _, t := range h {
 			set[t] = true
 		}
 		return set
 	}
 	leaseEnds, pending, ready, expiring := items(g.leaseEnds), items(g.pending), items(g.ready), items(g.expiring)
-	isReady := func(t timer, dep uint64) bool {
-		return t.at <= now && (ready[t] || g.excluded(dep)) && (dep == 0 || g.readyOf[dep] != nil && slices.Contains(*g.readyOf[dep], t))
+	isReady := func(t order.Timer, dep uint64) bool {
+		return t.At <= now && (ready[t] || g.excluded(dep)) && (dep == 0 || g.readyOf[dep] != nil && slices.Contains(*g.readyOf[dep], t))
 	}
-	assert(g.shift == gs.chunkShift() && slices.Equal(g.order, sortedKeys(g.chunks)), "I6", g.name)
+	assert(g.shift == gs.chunkShift() && slices.Equal(g.order, order.SortedKeys(g.chunks)), "I6", g.name)
 	for key, stub := range g.chunks {
 		c, s := gs.pager.open(stub), stub.summary
 		if s == nil {
@@ -109,10 +110,10 @@ func (gs *groupState) checkGroup(g *group, assert func(bool, string, ...any)) {
 		} else {
 			indexed += len(s.classes)
 			assert(reflect.DeepEqual(s, c.summarize(s.at, s.hash)) && (stub.unsaved != nil || stub.stored && !stub.dirty), "I21", g.name, key)
-			assert(s.firstExpiry == never || expiring[timer{s.firstExpiry, c.base}], "I8", g.name, key)
-			assert(s.leaseEnd == never || leaseEnds[timer{s.leaseEnd, c.base}], "I8", g.name, key)
+			assert(s.firstExpiry == order.Never || expiring[order.Timer{At: s.firstExpiry, Off: c.base}], "I8", g.name, key)
+			assert(s.leaseEnd == order.Never || leaseEnds[order.Timer{At: s.leaseEnd, Off: c.base}], "I8", g.name, key)
 			for _, k := range s.classes {
-				assert(k.due == never || pending[c.firstRetry(&k)] || isReady(c.firstRetry(&k), k.dep), "I8", g.name, key)
+				assert(k.due == order.Never || pending[c.firstRetry(&k)] || isReady(c.firstRetry(&k), k.dep), "I8", g.name, key)
 			}
 		}
 		noteBytes += c.noteBytes()
@@ -151,15 +152,15 @@ func (gs *groupState) checkGroup(g *group, assert func(bool, string, ...any)) {
 			if s != nil {
 				continue
 			}
-			assert(l.expiry == never || expiring[timer{l.expiry, off}], "I8", g.name, off)
+			assert(l.expiry == order.Never || expiring[order.Timer{At: l.expiry, Off: off}], "I8", g.name, off)
 			switch {
 			case l.idle():
 			case l.flags&flagReady != 0:
-				assert(isReady(timer{l.due(), off}, l.dep), "I8", g.name, off)
+				assert(isReady(order.Timer{At: l.due(), Off: off}, l.dep), "I8", g.name, off)
 			case l.running():
-				assert(l.deadline == never || leaseEnds[timer{l.deadline, off}], "I8", g.name, off)
+				assert(l.deadline == order.Never || leaseEnds[order.Timer{At: l.deadline, Off: off}], "I8", g.name, off)
 			default:
-				assert(l.due() == never || pending[timer{l.due(), off}], "I8", g.name, off)
+				assert(l.due() == order.Never || pending[order.Timer{At: l.due(), Off: off}], "I8", g.name, off)
 			}
 		}
 		assert(n == stub.live && n > 0, "I6", g.name, key)

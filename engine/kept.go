@@ -8,6 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/codec"
 )
 
@@ -124,7 +125,7 @@ func (gs *groupState) redeliveryIn(b *block, i uint32, g *group, l *lease) Deliv
 	d := gs.deliveryAt(g.topic, g, b, i)
 	d.Receipt.Epoch = l.epoch
 	d.Count, d.Handoffs = l.count, l.handoffs
-	if l.kept && l.expiry != never {
+	if l.kept && l.expiry != order.Never {
 		d.ExpiresAt = gs.wallAt(l.expiry)
 	}
 	d.LeaseUntil = gs.stamp.Wall + l.deadline - l.granted
@@ -151,7 +152,7 @@ func (ts *topicState) keptBlock(t *topic, off uint64) (*block, error) {
 			b.deps = []depRun{{dep: dep}}
 		}
 	}
-	b.lastExpiry = never
+	b.lastExpiry = order.Never
 	return b, nil
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/feature"
 )
 
@@ -221,7 +222,7 @@ func mayKeep(t *topic) bool {
 // wordsToCheck lists the bitmap words in which copies may be missing or obsolete. Each mask holds the offsets that need a copy now.
 func wordsToCheck(gs *groupState) (words []copyWord, err error) {
 	defer gs.recoverPageFault(&err)
-	for _, inc := range sortedWhere(gs.Topics.byInc, mayKeep) {
+	for _, inc := range order.SortedWhere(gs.Topics.byInc, mayKeep) {
 		t := gs.Topics.byInc[inc]
 		var parking []*group // the groups that retain dead letters past their expiry; usually few
 		for _, g := range groupsOf(t).byInc {
@@ -240,7 +241,7 @@ func wordsToCheck(gs *groupState) (words []copyWord, err error) {
 				}
 			}
 		}
-		for _, word := range sortedKeys(t.recheck) {
+		for _, word := range order.SortedKeys(t.recheck) {
 			w := copyWord{topic: t, word: word}
 			for _, g := range parking {
 				w.mask |= g.kept[word]
@@ -328,7 +329,7 @@ func gatherCopies(gs *groupState, batch *pebble.Batch) (work copyWork, err error
 			delete(t.copyUploads, off)
 		}
 	}
-	for _, inc := range sortedWhere(gs.Topics.byInc, func(t *topic) bool { return work.indexed && len(t.unindexed) > 0 }) {
+	for _, inc := range order.SortedWhere(gs.Topics.byInc, func(t *topic) bool { return work.indexed && len(t.unindexed) > 0 }) {
 		t := gs.Topics.byInc[inc]
 		work.migrated = append(work.migrated, t)
 		for id, off := range t.unindexed {

@@ -3,6 +3,8 @@ package engine
 import (
 	"math"
 	"slices"
+
+	"tercet.dev/tercet/engine/internal/order"
 )
 
 // A keyed group (Ordered, Fair or KeyConcurrency) delivers out of log order. It uses the same state as a receive by ID: a message
@@ -234,19 +236,19 @@ func deliverableKeyed(gs *groupState, g *group, dep uint64, now int64) bool {
 	if g.nextRoom() <= now {
 		return true
 	}
-	return gs.hasRoom(g) && (x.nextAt(dep) <= now || x.expiries.due(now) || g.horizon < g.topic.next && lookAheadRoom(gs.Topics, g, true) > 0)
+	return gs.hasRoom(g) && (x.nextAt(dep) <= now || x.expiries.Due(now) || g.horizon < g.topic.next && lookAheadRoom(gs.Topics, g, true) > 0)
 }
 
 // nextKeyed returns the first time after now at which a keyed group's message becomes due for a waiting long poll, or never.
 func nextKeyed(gs *groupState, g *group, now int64) int64 {
-	x, at := indexOf(gs, g), int64(never)
+	x, at := indexOf(gs, g), int64(order.Never)
 	for _, d := range g.waiting() {
 		if next := x.nextAt(deployment(d)); next > now {
 			at = min(at, next)
 		}
 	}
 	if len(x.expiries) > 0 {
-		at = min(at, x.expiries[0].at)
+		at = min(at, x.expiries[0].At)
 	}
 	return at
 }

@@ -4,6 +4,8 @@ import (
 	"container/heap"
 	"math"
 	"slices"
+
+	"tercet.dev/tercet/engine/internal/order"
 )
 
 // indexOf finds the next message of a keyed group. It is a local cache of the log below the group's horizon, the unsettled set and the
@@ -30,7 +32,7 @@ type keyIndex struct {
 	// spanning maps each ordered key that has messages in several deployments to the expiry of its first message. Only a receive for
 	// that message's deployment would notice the expiry, so the heap expiries tracks these times, with the key in place of an offset.
 	spanning map[uint64]int64
-	expiries timers
+	expiries order.Timers
 	stale    bool // the index has to be rebuilt
 	hint     *block
 }
@@ -41,7 +43,7 @@ type keyQueue struct {
 	sibling  *keyQueue // the key's next queue
 	backlog  []queuedMessage
 	// retries orders the waiting entries by due time, or by offset alone for an ordered key. It is cleaned lazily.
-	retries *timers
+	retries *order.Timers
 	next    rank
 	leases  int32
 	// slots holds the queue's 1-based positions in indexOf.all and in its deployment's heap; 0 means absent.
@@ -68,7 +70,7 @@ type rank struct {
 }
 
 // noMessage is the rank of a queue that has nothing to deliver.
-var noMessage = rank{at: never, off: endless}
+var noMessage = rank{at: order.Never, off: order.Endless}
 
 func (a rank) before(b rank) bool {
 	switch {
@@ -163,9 +165,9 @@ func (x *keyIndex) update() {
 	if x.reconcileAll(); x.stale {
 		x.rebuild()
 	}
-	for now := x.gs.stamp.Cluster; x.expiries.due(now); x.expiries.pop() {
-		if t := x.expiries[0]; x.spanning[t.off] == t.at {
-			x.touch(x.queues[t.off])
+	for now := x.gs.stamp.Cluster; x.expiries.Due(now); x.expiries.Pop() {
+		if t := x.expiries[0]; x.spanning[t.Off] == t.At {
+			x.touch(x.queues[t.Off])
 		}
 	}
 	for _, q := range x.dirty {
@@ -191,9 +193,9 @@ func (x *keyIndex) rebuild() {
 	*x = keyIndex{keyChanges: x.keyChanges, gs: x.gs, g: g, queues: make(map[uint64]*keyQueue), pending: make(map[uint64]pendingEntry),
 		byDeployment: make(map[uint64]*queueHeap), spanning: make(map[uint64]int64)}
 	x.enqueue(g.nearestCursor(), g.horizon, math.MaxInt, math.MaxInt)
-	for c := range g.chunksIn(0, endless) {
+	for c := range g.chunksIn(0, order.Endless) {
 		if c.mayPend(x.gs.stamp.Cluster) {
-			g.eachIn(c, 0, endless, func(off uint64, l *lease) {
+			g.eachIn(c, 0, order.Endless, func(off uint64, l *lease) {
 				if l.kind().pending() {
 					x.reconcile(off, l)
 				}
@@ -303,9 +305,9 @@ func (x *keyIndex) reconcile(off uint64, l *lease) {
 		p := pendingEntry{queue: q, kind: kindWaiting, due: l.due()}
 		x.pending[off] = p
 		if q.retries == nil {
-			q.retries = new(timers)
+			q.retries = new(order.Timers)
 		}
-		q.retries.push(x.retryItem(off, p))
+		q.retries.Push(x.retryItem(off, p))
 	}
 }
 
@@ -331,7 +333,7 @@ func (x *keyIndex) queueAt(off uint64, l *lease) *keyQueue {
 func (x *keyIndex) pendingBlock(off uint64) *block {
 	b, _, err := x.gs.Topics.blockAt(x.g.topic, x.hint, off)
 	mustRead(err)
-	if b.lastExpiry != never { // otherwise it may be built from a dead letter's copy, which lacks the message's times
+	if b.lastExpiry != order.Never { // otherwise it may be built from a dead letter's copy, which lacks the message's times
 		x.hint = b
 	}
 	return b
@@ -373,19 +375,19 @@ func (x *keyIndex) forgetDeleted() {
 	}
 }
 
-func (x *keyIndex) retryItem(off uint64, p pendingEntry) timer {
+func (x *keyIndex) retryItem(off uint64, p pendingEntry) order.Timer {
 	if x.g.orders(p.queue.key) {
-		return timer{off: off}
+		return order.Timer{Off: off}
 	}
-	return timer{p.due, off}
+	return order.Timer{At: p.due, Off: off}
 }
 
 // firstRetry returns the rank of a queue's first waiting entry.
 func (x *keyIndex) firstRetry(q *keyQueue) rank {
-	for ; q.retries != nil && len(*q.retries) > 0; q.retries.pop() {
+	for ; q.retries != nil && len(*q.retries) > 0; q.retries.Pop() {
 		t := (*q.retries)[0]
-		if p := x.pending[t.off]; p.queue == q && p.kind == kindWaiting && x.retryItem(t.off, p) == t {
-			return rank{at: p.due, off: t.off}
+		if p := x.pending[t.Off]; p.queue == q && p.kind == kindWaiting && x.retryItem(t.Off, p) == t {
+			return rank{at: p.due, off: t.Off}
 		}
 	}
 	q.retries = nil
@@ -467,7 +469,7 @@ func (x *keyIndex) refresh(key uint64) {
 
 // oldest returns the queue with the next message of an ordered key: its first retry, or else its first undelivered message.
 func (x *keyIndex) oldest(first *keyQueue) (only *keyQueue) {
-	lowest, expiry := uint64(endless), int64(never)
+	lowest, expiry := uint64(order.Endless), int64(order.Never)
 	for q := first; q != nil; q = q.sibling {
 		if r := x.firstRetry(q); r.off < lowest {
 			only, lowest = q, r.off
@@ -485,10 +487,10 @@ func (x *keyIndex) oldest(first *keyQueue) (only *keyQueue) {
 		return nil
 	}
 	x.spanning[first.key] = expiry
-	if x.expiries.pushUnlessNever(timer{expiry, first.key}); len(x.expiries) > 2*len(x.spanning)+64 {
+	if x.expiries.PushUnlessNever(order.Timer{At: expiry, Off: first.key}); len(x.expiries) > 2*len(x.spanning)+64 {
 		x.expiries = nil
 		for key, at := range x.spanning {
-			x.expiries.pushUnlessNever(timer{at, key})
+			x.expiries.PushUnlessNever(order.Timer{At: at, Off: key})
 		}
 	}
 	return only
@@ -546,5 +548,5 @@ func (x *keyIndex) nextAt(dep uint64) int64 {
 	if q := x.first(dep); q != nil {
 		return q.next.at
 	}
-	return never
+	return order.Never
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 )
@@ -37,7 +38,7 @@ func describeKeyed(e *Engine) (text string) {
 		text += fmt.Sprintf("%s %+v\n next %d horizon %d end %d turns %v holders %v\n", g.topic.name, g.settings, g.next, g.horizon, g.topic.next, g.turns.of, g.claims)
 		g.each(func(off uint64, l *lease) { text += fmt.Sprintf(" %d:%d/%d/%d", off, l.kind(), l.count, l.claims) })
 		if g.keys != nil {
-			for _, key := range sortedKeys(g.keys.index.(*keyIndex).queues) {
+			for _, key := range order.SortedKeys(g.keys.index.(*keyIndex).queues) {
 				for q := g.keys.index.(*keyIndex).queues[key]; q != nil; q = q.sibling {
 					text += fmt.Sprintf("\n key %d of %d: %x %v %d %v", key%1000, q.dep%1000, q.backlog, q.retries, q.leases, q.next)
 				}

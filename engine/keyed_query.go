@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"slices"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 )
@@ -102,8 +103,8 @@ func peekKeyed(gs *groupState, g *group, dep uint64, limit int, now int64) (a An
 		}
 	}
 	for _, t := range g.dueRetries(dep, limit, now) {
-		if g.find(t.off).running() {
-			retry(t.off)
+		if g.find(t.Off).running() {
+			retry(t.Off)
 		}
 	}
 	clear(shown) // spare already counts the messages above as leases
@@ -179,7 +180,7 @@ func keysAnswer(gs *groupState, g *group, limit int) (a Answer) {
 		if key == 0 {
 			continue
 		}
-		k = keyTally{key: key, pending: endless}
+		k = keyTally{key: key, pending: order.Endless}
 		if p := pending[key]; p != nil {
 			k = *p
 		}
@@ -246,14 +247,14 @@ func (x *keyIndex) tallyPending() map[uint64]*keyTally {
 // describe fills in the oldest message of a key, and returns it. It reports false if the key has no message left.
 func (x *keyIndex) describe(k *keyTally) (d Delivery, ok bool) {
 	gs, g := x.gs, x.g
-	if k.pending != endless {
+	if k.pending != order.Endless {
 		b, l := x.pendingBlock(k.pending), g.find(k.pending)
 		d, ok = gs.redeliveryIn(b, uint32(k.pending-b.base), g, l), true
-		if k.Count, k.Error = l.count, g.noteOf(k.pending, l); !l.running() && l.due() != never {
+		if k.Count, k.Error = l.count, g.noteOf(k.pending, l); !l.running() && l.due() != order.Never {
 			k.NextAt = gs.wallAt(l.due())
 		}
 	}
-	for q := x.queues[k.key]; q != nil && k.pending == endless; q = q.sibling {
+	for q := x.queues[k.key]; q != nil && k.pending == order.Endless; q = q.sibling {
 		x.touch(q) // firstQueued may drop the message that determines q's rank
 		if b, i := x.firstQueued(q); b != nil && (!ok || b.base+uint64(i) < d.Receipt.Offset) {
 			d, ok = gs.deliveryAt(g.topic, g, b, i), true

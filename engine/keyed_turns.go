@@ -6,6 +6,8 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 	"github.com/cockroachdb/pebble/v2"
+
+	"tercet.dev/tercet/engine/internal/order"
 )
 
 // turn records the cluster time and epoch of a key's last delivery in a fair group. The key's next message ranks after everything that
@@ -103,7 +105,7 @@ func (gs *groupState) encodeTurns(batch *pebble.Batch, g *group) {
 	if s.cleared {
 		_ = batch.DeleteRange(gs.key(rowTurn, g.topic.inc, g.inc), gs.key(rowTurn, g.topic.inc, g.inc+1), nil)
 	}
-	for _, key := range sortedKeys(s.unsaved) {
+	for _, key := range order.SortedKeys(s.unsaved) {
 		if t, ok := s.of[key]; ok {
 			gs.put(batch, t.appendRow(gs.rowBuf[:0]), rowTurn, g.topic.inc, g.inc, key)
 		} else {

@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"tercet.dev/tercet/engine/internal/dedup"
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/memfs"
 )
@@ -83,7 +84,7 @@ func TestKeysAfterCrash(t *testing.T) {
 	}
 	t.Logf("%d crashes", len(points))
 	if len(checkpoints) < rounds {
-		t.Errorf("recovered at %v only", sortedKeys(checkpoints))
+		t.Errorf("recovered at %v only", order.SortedKeys(checkpoints))
 	}
 }
 

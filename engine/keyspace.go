@@ -8,6 +8,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/rowbuf"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
@@ -53,7 +54,7 @@ type keyspaceState struct {
 	rowBytesExempt int
 
 	// expiries orders topics, and the strings below feature level 3, by expiry time.
-	expiries timers
+	expiries order.Timers
 	byExpiry map[uint64]string // incarnation -> current name, for keys with an expiry
 	expired  uint64            // number of keys that have expired since the engine was opened
 
@@ -212,7 +213,7 @@ func (ks *keyspaceState) sweepKeys() {
 func (ks *keyspaceState) migrateKeys() {
 	k := ks.writer()
 	k.OnChange = nil
-	for _, name := range sortedKeys(ks.strings) {
+	for _, name := range order.SortedKeys(ks.strings) {
 		s := ks.strings[name]
 		k.Version = s.changed
 		mustRead(k.PutString(kv.Key{Name: []byte(name)}, s.value, kv.Expiry{At: s.expireAt, Wall: s.expireWall}))
@@ -222,7 +223,7 @@ func (ks *keyspaceState) migrateKeys() {
 	ks.strings, ks.stringBytes, ks.scanList = make(map[string]*stringKey), 0, nil
 	k.Version = ks.index
 	ks.Topics.topics = make(map[string]*topic, len(ks.Topics.byInc))
-	for _, inc := range sortedKeys(ks.Topics.byInc) {
+	for _, inc := range order.SortedKeys(ks.Topics.byInc) {
 		t := ks.Topics.byInc[inc]
 		mustRead(k.PutStream(kv.Key{Name: []byte(t.name)}, kv.Expiry{At: t.expireAt, Wall: t.expireWall}))
 		if kv.Qualified(t.name) { // the name would be mistaken for a key of another database

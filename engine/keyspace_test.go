@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
@@ -148,7 +149,7 @@ func TestKeyCommands(t *testing.T) {
 		l.pass(7 * time.Second)
 		l.calls(0, "exists list -> 0", "rename k2 list -> OK", "dbsize -> 1")
 		again()
-		want(t, "topics", fmt.Sprint(sortedKeys(l.e.shard.Topics.topics)), fmt.Sprint([]string{kv.Qualify(2, "s")}))
+		want(t, "topics", fmt.Sprint(order.SortedKeys(l.e.shard.Topics.topics)), fmt.Sprint([]string{kv.Qualify(2, "s")}))
 
 		// The kinds of level 2 work on all types.
 		twin := kv.Qualify(3, "twin")

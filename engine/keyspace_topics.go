@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
@@ -83,7 +84,7 @@ func (m *topicMirror) CopyStream(from, to kv.Key) error {
 // FlushStreams implements kv.Streams. It also reports the flush to WATCH and in Effects, because a flush does not call keyChanged.
 func (m *topicMirror) FlushStreams(db int) {
 	m.follow(func(sh *shardState) {
-		for _, name := range sortedWhere(sh.Topics.topics, func(t *topic) bool { in, _ := kv.Split(t.name); return in == db }) {
+		for _, name := range order.SortedWhere(sh.Topics.topics, func(t *topic) bool { in, _ := kv.Split(t.name); return in == db }) {
 			sh.dropTopic(sh.Topics.topics[name])
 		}
 	})

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -146,7 +147,7 @@ func applyReceive(sh *shardState, r *reader, res *Result) error {
 		if sh.level < feature.Level3 {
 			at = g.nextEvent()
 		}
-		if at != never {
+		if at != order.Never {
 			res.RetryAfter = time.Duration(max(at-now, 0)) * time.Millisecond
 		}
 	}
@@ -360,7 +361,7 @@ func skipDeliveredByID(gs *groupState, g *group, dep uint64, now int64) error {
 	}
 	looks := looksMax
 	// Moving deployment cursors frees entries only if some are acknowledged ahead of the cursor.
-	for _, dep := range sortedWhere(g.parts, func(p *partition) bool { return g.settled > 0 && (p == own || len(p.open) > 0) }) {
+	for _, dep := range order.SortedWhere(g.parts, func(p *partition) bool { return g.settled > 0 && (p == own || len(p.open) > 0) }) {
 		for p := g.parts[dep]; (p == own || len(p.open) > 0) && looks > 0; looks-- {
 			b, i, err := gs.passGone(g, dep, p)
 			if err != nil {
@@ -604,7 +605,7 @@ func settle(gs *groupState, g *group, rc Receipt, v *settleView, res *Result) (e
 			break
 		}
 		g.release(rc.Offset, l, now+v.visibility)
-	case l.expiry != never && now+v.visibility > l.expiry && !g.topic.removed(rc.Offset):
+	case l.expiry != order.Never && now+v.visibility > l.expiry && !g.topic.removed(rc.Offset):
 		d, err := gs.redelivery(g, rc.Offset, l)
 		if err != nil {
 			return errs.OK, err

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"iter"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/feature"
 )
 
@@ -151,7 +152,7 @@ func (g *group) lossOnGiveUp() LossReason {
 // lostAt returns the loss counters as they would be after folding the group up to now, without modifying the group.
 func (g *group) lostAt(now int64) Lost {
 	lost := g.lost
-	if !g.accounts() || !g.expiring.due(now) && !g.leaseEnds.due(now) {
+	if !g.accounts() || !g.expiring.Due(now) && !g.leaseEnds.Due(now) {
 		return lost
 	}
 	add := func(why LossReason, n uint64) {
@@ -159,14 +160,14 @@ func (g *group) lostAt(now int64) Lost {
 			lossCounts(&lost)[why] += n
 		}
 	}
-	for c := range g.chunksIn(0, endless) {
+	for c := range g.chunksIn(0, order.Endless) {
 		switch s := c.summary; {
 		case s != nil && s.expired(now):
 			for _, k := range s.classes {
 				add(k.kind.lossOnExpiry(), uint64(k.n))
 			}
 		case s == nil || !s.current(now):
-			g.eachIn(c, 0, endless, func(off uint64, l *lease) {
+			g.eachIn(c, 0, order.Endless, func(off uint64, l *lease) {
 				switch v, there := g.view(off, l, now); {
 				case there && v.state != settledAhead:
 				case g.spent(l, now):
@@ -330,6 +331,6 @@ func (a auditor) seeking(to uint64) {
 			}
 		})
 	}
-	g.removeAll(removal{from: to, to: endless, wanted: pending, stored: true, lost: notLost})
-	g.removeAll(removal{to: endless, wanted: pending, lost: LostSkipped})
+	g.removeAll(removal{from: to, to: order.Endless, wanted: pending, stored: true, lost: notLost})
+	g.removeAll(removal{to: order.Endless, wanted: pending, lost: LostSkipped})
 }

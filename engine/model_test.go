@@ -13,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"pgregory.net/rapid"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -209,7 +210,7 @@ func (m *model) deliverable(topic, group string, conc int) bool {
 // earliest is when, from now on, the next lease ends, message becomes due, or message expires.
 func (m *model) earliest(topic, group string) int64 {
 	t := m.topics[topic]
-	at := int64(never)
+	at := int64(order.Never)
 	// While a retry is due and cannot be leased, it is no event that another one comes due.
 	_, due := m.order(t, t.groups[group])
 	blocked := m.leasesOnly && len(due) > 0
@@ -231,7 +232,7 @@ func (m *model) earliest(topic, group string) int64 {
 func (m *model) publish(name string, index uint64, pos *uint32, msgs []NewMessage) {
 	t := m.topic(name)
 	for _, n := range msgs {
-		e := int64(never)
+		e := int64(order.Never)
 		if n.Retention > 0 {
 			e = m.now + n.Retention.Milliseconds()
 		}
@@ -617,12 +618,12 @@ func (mc *machine) reported(rt *rapid.T) {
 			continue
 		}
 		mc.check(rt, !mc.m.deliverable(ref.Topic, ref.Group, w.conc), "%v waits though something is deliverable", ref)
-		if at := mc.m.earliest(ref.Topic, ref.Group); at != never {
+		if at := mc.m.earliest(ref.Topic, ref.Group); at != order.Never {
 			mc.check(rt, w.timer <= at, "the timer of %v is set to %d, after %d", ref, w.timer, at)
 		}
 		if w.timer <= mc.m.now {
 			// The timer has fired with nothing to give: it is set again, as its holder would.
-			w.timer = never
+			w.timer = order.Never
 			if at, ok := mc.l.e.NextDue(ref.Topic, ref.Group); ok {
 				w.timer = at
 			}
@@ -898,7 +899,7 @@ func modelRun(rt *rapid.T, hits map[string]int) {
 }
 
 func (mc *machine) wait(ref GroupRef, conc int) {
-	w := &modelWaiter{conc: conc, timer: never}
+	w := &modelWaiter{conc: conc, timer: order.Never}
 	if at, ok := mc.l.e.NextDue(ref.Topic, ref.Group); ok {
 		w.timer = at
 	}

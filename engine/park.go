@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/feature"
 )
 
@@ -145,7 +146,7 @@ func nextDue(gs *groupState, topic, group string) (cluster int64, ok bool) {
 		return 0, false
 	}
 	g.told = at
-	return g.told, g.told != never
+	return g.told, g.told != order.Never
 }
 
 // addWaiter records that long polls on this node wait for the group and deployment.
@@ -200,11 +201,11 @@ func nextEvent(gs *groupState, g *group, now int64, apply bool) (int64, error) {
 			return 0, err
 		}
 	}
-	for _, d := range sortedKeys(g.waits) {
+	for _, d := range order.SortedKeys(g.waits) {
 		if d == "" {
 			continue
 		}
-		if err := held(firstUndeliveredOf(gs, g, deployment(d), endless, now)); err != nil {
+		if err := held(firstUndeliveredOf(gs, g, deployment(d), order.Endless, now)); err != nil {
 			return 0, err
 		}
 	}
@@ -256,7 +257,7 @@ func (g *group) waiting() []string {
 	if _, all := g.waits[""]; all && len(g.waits) == 1 {
 		return onlyAll
 	}
-	return sortedKeys(g.waits)
+	return order.SortedKeys(g.waits)
 }
 
 // waitsKept is the number of awaited deployments above which pruneWaits prunes a group's list.
@@ -280,7 +281,7 @@ var onlyAll = []string{""}
 // wakeWaiters wakes all long polls on this node that wait for the group.
 func (gs *groupState) wakeWaiters(g *group) {
 	if g.parked && gs.fx != nil {
-		for _, d := range sortedKeys(g.waits) {
+		for _, d := range order.SortedKeys(g.waits) {
 			gs.fx.Deliverable = g.appendRefs(gs.fx.Deliverable, d)
 		}
 	}
@@ -349,7 +350,7 @@ type behindHead struct {
 func (l *leftBehind) next(gs *groupState, g *group, now int64) (*block, uint32, error) {
 	var look []uint64
 	if !l.known {
-		look, l.known = sortedKeys(g.parts), true
+		look, l.known = order.SortedKeys(g.parts), true
 	} else if len(l.heads) > 0 {
 		look, l.heads = []uint64{l.heads[0].dep}, l.heads[1:]
 	}
@@ -400,7 +401,7 @@ func (gs *groupState) recheckWaiters(g *group) {
 func (gs *groupState) recheckWaitersAt(g *group, at int64) {
 	if at < g.armed {
 		g.armed = at
-		gs.due.push(timer{at, g.number})
+		gs.due.Push(order.Timer{At: at, Off: g.number})
 	}
 }
 
@@ -410,12 +411,12 @@ func reportDeliverable(gs *groupState) error {
 		return nil
 	}
 	now := gs.stamp.Cluster
-	for len(gs.due) > 0 && gs.due[0].at <= now {
-		if g := gs.groups[gs.due[0].off]; g != nil && g.armed == gs.due[0].at {
-			g.armed = never
+	for len(gs.due) > 0 && gs.due[0].At <= now {
+		if g := gs.groups[gs.due[0].Off]; g != nil && g.armed == gs.due[0].At {
+			g.armed = order.Never
 			gs.recheckWaiters(g)
 		}
-		gs.due.pop()
+		gs.due.Pop()
 	}
 	for _, g := range gs.touched {
 		if !g.parked {
@@ -444,11 +445,11 @@ func reportDeliverable(gs *groupState) error {
 		}
 		gs.recheckWaitersAt(g, at)
 		if g.told <= now {
-			g.told = never // the last reported due time has passed
+			g.told = order.Never // the last reported due time has passed
 		}
 		if at < g.told {
 			g.told = at
-			for _, d := range sortedKeys(g.waits) {
+			for _, d := range order.SortedKeys(g.waits) {
 				gs.fx.Due = g.appendRefs(gs.fx.Due, d)
 			}
 		}
@@ -477,7 +478,7 @@ func deliverable(gs *groupState, g *group, deployed string, now int64, apply boo
 				b, i, err = firstUndelivered(gs.Topics, g, g.next, now, apply)
 			}
 		} else {
-			b, i, err = firstUndeliveredOf(gs, g, deployment(deployed), endless, now)
+			b, i, err = firstUndeliveredOf(gs, g, deployment(deployed), order.Endless, now)
 		}
 		if err != nil {
 			return false, err

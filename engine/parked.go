@@ -3,6 +3,7 @@ package engine
 import (
 	"strings"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -28,7 +29,7 @@ func (g *group) parks(off uint64) bool {
 func (g *group) parkedForm(l *lease, why ParkReason) lease {
 	p := *l
 	p.state, p.flags, p.routed, p.consumer, p.why, p.coalesced = parked, 0, false, 0, why, false
-	if keep := g.settings.ParkedRetention.Milliseconds(); keep > 0 && p.expiry != never {
+	if keep := g.settings.ParkedRetention.Milliseconds(); keep > 0 && p.expiry != order.Never {
 		if until := p.deadline + keep; until > p.expiry {
 			p.expiry, p.kept = until, true
 		}
@@ -69,7 +70,7 @@ func (g *group) giveUp(off uint64, l *lease, now int64, why ParkReason) {
 	}
 	g.countParked(1)
 	if later {
-		g.schedule(&g.expiring, timer{p.expiry, off})
+		g.schedule(&g.expiring, order.Timer{At: p.expiry, Off: off})
 	}
 }
 
@@ -83,7 +84,7 @@ func (g *group) view(off uint64, l *lease, now int64) (lease, bool) {
 	case g.passed(off, l.dep):
 		return v, false
 	default:
-		v.state, v.flags, v.deadline, v.routed, v.consumer = settledAhead, 0, never, false, 0
+		v.state, v.flags, v.deadline, v.routed, v.consumer = settledAhead, 0, order.Never, false, 0
 	}
 	return v, v.expiry > now
 }
@@ -156,7 +157,7 @@ func matchesFilter(f *ParkedFilter, g *group, off uint64, l *lease, wallWhen fun
 // parkedFrom visits the dead letters at or after offset from, in order, until visit returns false.
 func (g *group) parkedFrom(from uint64, now int64, visit func(off uint64, l *lease) bool) {
 	from = max(from, g.topic.first)
-	for c := range g.chunksIn(from, endless) {
+	for c := range g.chunksIn(from, order.Endless) {
 		if c.mayBeParked(now) && !g.scanChunk(c, from, func(off uint64, l *lease) bool {
 			v, ok := g.view(off, l, now)
 			return !ok || v.state != parked || g.topic.removed(off) || visit(off, &v)
@@ -245,7 +246,7 @@ func applyParked(sh *shardState, r *reader, res *Result) error {
 			g.countParked(-1)
 			l.state, l.deadline, l.base = released, at, l.count
 			g.touch(off)
-			g.schedule(&g.pending, timer{at, off})
+			g.schedule(&g.pending, order.Timer{At: at, Off: off})
 		case Drop:
 			g.acked++
 			g.lose(LostDropped, 1)
@@ -255,7 +256,7 @@ func applyParked(sh *shardState, r *reader, res *Result) error {
 			} else {
 				g.countParked(-1)
 				g.settled++
-				l.state, l.deadline = settledAhead, never
+				l.state, l.deadline = settledAhead, order.Never
 				g.touch(off)
 			}
 		}

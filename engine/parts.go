@@ -1,8 +1,6 @@
 package engine
 
-import (
-	"github.com/cockroachdb/pebble/v2"
-)
+import "github.com/cockroachdb/pebble/v2"
 
 // A statePart is a piece of the replicated state that owns its memory and its checkpoint rows. To add one, give it a field and a place in
 // parts.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -60,7 +61,7 @@ func TestDelayedMass(t *testing.T) {
 	slices.Sort(took)
 	t.Logf("%d messages in %d entries: p50 %v, p99 %v, at most %v", count, len(took), took[len(took)/2], took[len(took)*99/100], took[len(took)-1])
 	last := int64(0)
-	for _, name := range sortedKeys(l.e.shard.Topics.topics) {
+	for _, name := range order.SortedKeys(l.e.shard.Topics.topics) {
 		last = 0
 		for off := uint64(0); off < l.e.shard.Topics.topics[name].next; {
 			b, _, err := l.e.shard.Topics.blockAt(l.e.shard.Topics.topics[name], nil, off)

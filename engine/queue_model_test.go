@@ -13,6 +13,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -228,7 +229,7 @@ func (m *queueModel) giveUp(g *qGroup, off int, l *qLease) {
 		return
 	}
 	l.parked, l.routed = true, false
-	if keep := g.settings.ParkedRetention.Milliseconds(); keep > 0 && l.expiry != never && l.deadline+keep > l.expiry {
+	if keep := g.settings.ParkedRetention.Milliseconds(); keep > 0 && l.expiry != order.Never && l.deadline+keep > l.expiry {
 		l.expiry, l.kept = l.deadline+keep, true
 	}
 }
@@ -302,7 +303,7 @@ func (m *queueModel) expiring(t *qTopic, g *qGroup, dep string, rate uint64) (co
 		}
 		rank++
 		late := rate == DrainNone || max(m.now+rank*1_000_000/int64(rate), m.held(g, x)) >= x.expiry
-		if x.expiry != never && (late || t.settings.Paused || g.settings.Paused) {
+		if x.expiry != order.Never && (late || t.settings.Paused || g.settings.Paused) {
 			count++
 		}
 	}
@@ -463,7 +464,7 @@ func (m *queueModel) settle(c *Settle, of *qGroup, off int, epoch uint64) errs.C
 		probe := l.modelLease
 		probe.deadline = until
 		l.deadline, l.released, l.routed = probe.due(), true, false
-	case l.expiry != never && until > l.expiry:
+	case l.expiry != order.Never && until > l.expiry:
 		return errs.ExtendPastExpiry
 	default:
 		l.deadline = until
@@ -525,7 +526,7 @@ func (m *queueModel) publish(t *qTopic, index uint64, pos *uint32, messages []Ne
 	for i := range messages {
 		n := &messages[i]
 		x := &qMessage{id: MessageID{Index: index, Pos: *pos, Kind: KindPlain}, body: n.Body, large: large != nil, dep: n.Deployment, key: n.Key,
-			published: m.now, expiry: never, visible: m.now, off: -1}
+			published: m.now, expiry: order.Never, visible: m.now, off: -1}
 		*pos++
 		if large != nil {
 			x.body = large
@@ -1195,7 +1196,7 @@ func (q *queueMachine) observe(rt *rapid.T, topic, group, dep string, r *Result,
 
 // keyLife is how long a message holds its key.
 func keyLife(x *qMessage) int64 {
-	if x.expiry == never {
+	if x.expiry == order.Never {
 		return limits.RetentionMax.Milliseconds()
 	}
 	return x.expiry - x.published

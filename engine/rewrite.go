@@ -7,6 +7,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/pack"
 )
 
@@ -73,7 +74,7 @@ func rewritePacks(us *uploadState, batch *pebble.Batch) (rewritten map[uint64]bo
 			if err != nil {
 				return err
 			}
-			at, err = parts.Append(topic, upload, len(part), never, func(dst []byte) []byte { return append(dst, part...) })
+			at, err = parts.Append(topic, upload, len(part), order.Never, func(dst []byte) []byte { return append(dst, part...) })
 			if err != nil {
 				return err
 			}
@@ -132,7 +133,9 @@ func (b *block) addLive(l *pack.Lifetimes, now int64, dead []bool) {
 }
 
 // addPart counts the stored bytes of a part of a large message.
-func addPart(l *pack.Lifetimes, at pack.Place) { l.Add(0, never, at.Overhead()+uint64(at.Length)) }
+func addPart(l *pack.Lifetimes, at pack.Place) {
+	l.Add(0, order.Never, at.Overhead()+uint64(at.Length))
+}
 
 // eachPart visits the rows of all parts.
 func (us *uploadState) eachPart(visit func(key []byte, index uint64, at pack.Place) error) error {

@@ -3,8 +3,6 @@ package engine
 import (
 	"encoding/binary"
 	"fmt"
-	"maps"
-	"slices"
 
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/settings"
@@ -156,23 +154,4 @@ func parseFloor(row []byte) (floor, error) {
 	}
 	f := floor{offset: r.Uvarint(), index: r.Uvarint(), stream: r.streamID()}
 	return f, r.Err()
-}
-
-// sortedKeys returns the keys of m in order. Apply and the encoders iterate over maps through it, to stay deterministic.
-func sortedKeys[K ~uint64 | ~string, V any](m map[K]V) []K {
-	keys := slices.AppendSeq(make([]K, 0, len(m)), maps.Keys(m))
-	slices.Sort(keys)
-	return keys
-}
-
-// sortedWhere returns the sorted keys of m whose values satisfy wanted.
-func sortedWhere[K ~uint64 | ~string, V any](m map[K]V, wanted func(V) bool) []K {
-	var keys []K
-	for k, v := range m {
-		if wanted(v) {
-			keys = append(keys, k)
-		}
-	}
-	slices.Sort(keys)
-	return keys
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/datadriven"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/memfs"
 )
@@ -193,7 +194,7 @@ func (s *scenario) run(d *datadriven.TestData, out *strings.Builder) {
 				d.Fatalf(s.t, "%v", err)
 			}
 		}
-		for _, k := range sortedKeys(counts) {
+		for _, k := range order.SortedKeys(counts) {
 			fmt.Fprintf(out, "%s=%d ", k, counts[k])
 		}
 		fmt.Fprintln(out)

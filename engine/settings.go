@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -109,7 +110,7 @@ func applyTopicDelete(sh *shardState, r *reader, res *Result) {
 
 // dropTopic deletes a topic with its groups. The next checkpoint deletes its rows.
 func (sh *shardState) dropTopic(t *topic) {
-	for _, inc := range sortedKeys(groupsOf(t).byInc) {
+	for _, inc := range order.SortedKeys(groupsOf(t).byInc) {
 		sh.Groups.drop(groupsOf(t).byInc[inc])
 	}
 	if sh.Topics.topics[t.name] == t {
@@ -170,7 +171,7 @@ func applyPurge(sh *shardState, r *reader, res *Result) {
 
 // purge removes all messages of a topic, including delayed ones.
 func (sh *shardState) purge(t *topic) {
-	for _, inc := range sortedKeys(groupsOf(t).byInc) {
+	for _, inc := range order.SortedKeys(groupsOf(t).byInc) {
 		g := groupsOf(t).byInc[inc]
 		sh.Groups.fold(g)
 		sh.Groups.audit(g).abandon(t.next, LostPurged)
@@ -196,9 +197,9 @@ func (sh *shardState) purge(t *topic) {
 	sh.Delays.dropChanges(t.inc)
 	sh.Uploads.purgeParts(t)
 	t.dirty = true
-	for _, inc := range sortedKeys(groupsOf(t).byInc) {
+	for _, inc := range order.SortedKeys(groupsOf(t).byInc) {
 		g := groupsOf(t).byInc[inc]
-		g.removeAll(removal{to: endless, lost: LostPurged})
+		g.removeAll(removal{to: order.Endless, lost: LostPurged})
 		g.rebuild()
 		g.next, g.pos = t.next, t.last
 		g.reopen()
@@ -247,7 +248,7 @@ func applyGroupSet(sh *shardState, r *reader, res *Result) error {
 		if !created {
 			sh.Groups.audit(g).seeking(next)
 		}
-		g.removeAll(removal{to: endless, lost: notLost, wanted: func(kind entryKind, _ uint32) bool { return kind != kindParked }})
+		g.removeAll(removal{to: order.Endless, lost: notLost, wanted: func(kind entryKind, _ uint32) bool { return kind != kindParked }})
 		g.next, g.pos, g.cur = next, pos, nil
 		g.reopen()
 		g.countAhead()
@@ -332,7 +333,7 @@ func (g *group) set(s *GroupSettings, now int64) {
 	g.rekey(&old)
 	// Rewrite the chunks as folded under the old settings, or a restart would fold their old rows under the new ones. Messages
 	// that have reached the new MaxDeliveries are parked or dropped now.
-	for c := range g.chunksIn(0, endless) {
+	for c := range g.chunksIn(0, order.Endless) {
 		if !c.evicted() {
 			c.dirty = true
 			g.foldChunk(c, now)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"strings"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
@@ -433,8 +434,8 @@ func (s *Speculation) guardCommand(f *fork, u *streamUse, c Command, topics []*t
 			f.dependOn(g.nextRoom())
 		}
 	}
-	if f.until != never && !u.level3 {
-		guard.until = min(f.until, cmp.Or(guard.until, never))
+	if f.until != order.Never && !u.level3 {
+		guard.until = min(f.until, cmp.Or(guard.until, order.Never))
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -117,7 +118,7 @@ func unackedDelivery(gs *groupState, g *group, off uint64, l *lease) (Delivery, 
 		return Delivery{}, 0, err
 	}
 	d := gs.redeliveryIn(b, i, g, l)
-	if l.expiry != never {
+	if l.expiry != order.Never {
 		d.ExpiresAt = gs.wallAt(l.expiry)
 	}
 	d.Receipt.Epoch, d.LeaseUntil = 0, 0
@@ -149,7 +150,7 @@ func timelineAnswer(sh *shardState, t *topic, q *Query, now int64) (Answer, erro
 		}
 		a.Messages = []Delivery{d}
 		a.Story = &Story{State: StateDelayed, VisibleAt: sh.wallAt(due)}
-		for _, name := range sortedKeys(groupsOf(t).groups) {
+		for _, name := range order.SortedKeys(groupsOf(t).groups) {
 			a.Story.Groups = append(a.Story.Groups, GroupStory{Group: name, State: StateDelayed, NextAt: sh.wallAt(due)})
 		}
 		return a, nil
@@ -161,7 +162,7 @@ func timelineAnswer(sh *shardState, t *topic, q *Query, now int64) (Answer, erro
 		a.Story.VisibleAt = 0 // the retained copy does not record this time
 	}
 	until := now
-	for _, name := range sortedKeys(groupsOf(t).groups) {
+	for _, name := range order.SortedKeys(groupsOf(t).groups) {
 		g := groupsOf(t).groups[name]
 		state, l := g.stateOf(off, b.dep(i), now)
 		if over && (!l.kept || l.expiry <= now) {
@@ -263,7 +264,7 @@ func messageAnswer(sh *shardState, t *topic, q *Query, now int64) (a Answer, siz
 	}
 	d := sh.Groups.deliveryAt(t, g, b, i)
 	d.Count, d.Handoffs, d.LeaseUntil = count, l.handoffs, sh.stamp.Wall
-	if l.kept && l.expiry != never {
+	if l.kept && l.expiry != order.Never {
 		d.ExpiresAt = sh.wallAt(l.expiry)
 	}
 	a.Messages = []Delivery{d}
@@ -390,7 +391,7 @@ func countExpiring(gs *groupState, g *group, deployed string, rate uint64, now i
 			}
 			rank++
 			reached := max(int64(rank*1_000_000/rate), g.held(b, i)-now)
-			if x != never && (none || reached >= x-now) {
+			if x != order.Never && (none || reached >= x-now) {
 				count++
 			}
 		}
@@ -441,7 +442,7 @@ func (dq *delayState) delayedAnswer(t *topic, q *Query, limit int, now int64) (a
 	after.key.topic = t.inc
 	var moved []movedItem
 	for k, c := range dq.changes.of[t.inc] {
-		if m := (movedItem{c.due, k}); c.due != never && after.before(m) && !t.purgedDelayed(k.index, k.pos) {
+		if m := (movedItem{c.due, k}); c.due != order.Never && after.before(m) && !t.purgedDelayed(k.index, k.pos) {
 			moved = append(moved, m)
 		}
 	}
@@ -541,7 +542,7 @@ func (dq *delayState) delayedAnswer(t *topic, q *Query, limit int, now int64) (a
 	if err := it.Error(); err != nil {
 		return a, fmt.Errorf("engine: reading due messages: %w", err)
 	}
-	if !addMoved(movedItem{due: never}) {
+	if !addMoved(movedItem{due: order.Never}) {
 		return cut()
 	}
 	return a, nil
@@ -582,7 +583,7 @@ func (dq *delayState) countDelayed(t *topic, dep, from uint64, now int64) (count
 			waits := dq.matured.before(dueKey{run.due, t.inc, index})
 			for pos := run.pos; pos < run.pos+run.count; pos++ {
 				c := dq.changes.find(delayKey{t.inc, index, pos})
-				if !t.purgedDelayed(index, pos) && (c == nil && waits || c != nil && c.due != never) {
+				if !t.purgedDelayed(index, pos) && (c == nil && waits || c != nil && c.due != order.Never) {
 					count++
 				}
 			}

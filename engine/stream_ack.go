@@ -3,6 +3,7 @@ package engine
 import (
 	"math"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 )
@@ -74,7 +75,7 @@ func applyStreamNack(sh *shardState, c *StreamNack, res *Result) error {
 				continue
 			}
 			l = g.put(off, b.dep(i), id, b.expiry(i))
-			g.take(off, l, nil, at, never, 0)
+			g.take(off, l, nil, at, order.Never, 0)
 		} else if l.heldByHTTP(at) {
 			continue
 		}
@@ -119,8 +120,8 @@ func releasePending(st *storeState, g *group, off uint64, l *lease, count uint32
 	l.count = count
 	l.state, l.flags, l.deadline, l.routed = released, 0, at.Cluster, false
 	if count == math.MaxUint32 && st.level >= feature.Level2 {
-		l.granted, l.deadline = at.Cluster-at.Wall, never
+		l.granted, l.deadline = at.Cluster-at.Wall, order.Never
 	}
 	g.touch(off)
-	g.schedule(&g.pending, timer{l.deadline, off})
+	g.schedule(&g.pending, order.Timer{At: l.deadline, Off: off})
 }

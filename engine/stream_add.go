@@ -1,8 +1,6 @@
 package engine
 
-import (
-	"tercet.dev/tercet/internal/errs"
-)
+import "tercet.dev/tercet/internal/errs"
 
 // applyStreamAdd applies one or more XADDs to one key. The records are at the end of the command
 // and are stored unchanged.

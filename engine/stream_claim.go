@@ -3,6 +3,7 @@ package engine
 import (
 	"math"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 )
@@ -107,7 +108,7 @@ func applyStreamClaim(sh *shardState, c *StreamClaim, res *Result) error {
 				continue // already acknowledged ahead of the cursor
 			}
 			l = g.put(off, b.dep(i), id, b.expiry(i))
-			g.take(off, l, k, at.Cluster, never, 1)
+			g.take(off, l, k, at.Cluster, order.Never, 1)
 			minIdle = 0 // the entry was not pending, so it has no idle time
 			if sh.level >= feature.Level2 && retry < 0 && !c.JustID {
 				retry = 2 // Valkey's count; passing it also skips claim's delivery limit

@@ -3,6 +3,7 @@ package engine
 import (
 	"math"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -86,7 +87,7 @@ func applyStreamGroup(sh *shardState, c *StreamGroup, res *Result) error {
 			return nil
 		}
 		sh.Groups.fold(g)
-		n := g.removeAll(removal{to: endless, owner: k.num, lost: LostSkipped, wanted: func(kind entryKind, consumer uint32) bool { return kind.pending() && consumer == k.num }})
+		n := g.removeAll(removal{to: order.Endless, owner: k.num, lost: LostSkipped, wanted: func(kind entryKind, consumer uint32) bool { return kind.pending() && consumer == k.num }})
 		sh.Topics.scheduleDrop(g.topic)
 		res.Count = int64(n)
 		g.forget(k)
@@ -123,7 +124,7 @@ func admitsConsumer(gs *groupState, g *group, name string) bool {
 		return true
 	}
 	gs.fold(g)
-	for _, name := range sortedWhere(g.consumers, func(k *consumer) bool { return k.pending == 0 }) {
+	for _, name := range order.SortedWhere(g.consumers, func(k *consumer) bool { return k.pending == 0 }) {
 		g.forget(g.consumers[name])
 	}
 	return len(g.consumers) < gs.consumersMax

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sort"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -42,7 +43,7 @@ type copyPlan struct {
 // copied maps a source cursor to the copy: it returns the new offset of the first live entry at or
 // after off.
 func (p *copyPlan) copied(off uint64) uint64 {
-	if off == endless {
+	if off == order.Endless {
 		return off
 	}
 	if k := sort.Search(len(p.live), func(n int) bool { return p.items[p.live[n]].off >= off }); k < len(p.live) {
@@ -134,7 +135,7 @@ func applyKeyCopy(sh *shardState, c *KeyCopy, res *Result) error {
 		return nil
 	}
 	src := sh.Topics.topics[c.From]
-	for _, inc := range sortedKeys(groupsOf(src).byInc) {
+	for _, inc := range order.SortedKeys(groupsOf(src).byInc) {
 		sh.Groups.fold(groupsOf(src).byInc[inc])
 	}
 	plan, err := sh.Groups.planCopy(src)
@@ -173,7 +174,7 @@ func applyKeyCopy(sh *shardState, c *KeyCopy, res *Result) error {
 	t.last, t.added, t.maxDeleted = src.last, src.added, src.maxDeleted
 	t.expireAt, t.expireWall = src.expireAt, src.expireWall
 	sh.Keyspace.scheduleExpiry(t.inc, t.name, t.expireAt)
-	for _, inc := range sortedKeys(groupsOf(src).byInc) {
+	for _, inc := range order.SortedKeys(groupsOf(src).byInc) {
 		if err := sh.Groups.copyGroup(t, groupsOf(src).byInc[inc], plan); err != nil {
 			return err
 		}
@@ -209,7 +210,7 @@ func (gs *groupState) planCopy(src *topic) (*copyPlan, error) {
 	}
 	count := len(items)
 	missing := make(map[uint64]bool)
-	for _, inc := range sortedKeys(groupsOf(src).byInc) {
+	for _, inc := range order.SortedKeys(groupsOf(src).byInc) {
 		g := groupsOf(src).byInc[inc]
 		if count += len(g.byNum) + g.live + 1; count > 2*limits.CopyEntriesMax {
 			return nil, nil
@@ -243,7 +244,7 @@ func copyRecords(ts *topicState, src *topic, items []copyItem) (records []record
 	for k := range items {
 		it, c := &items[k], &records[k]
 		c.topic = src.inc
-		if it.expiry != never {
+		if it.expiry != order.Never {
 			c.retention = uint32((it.expiry - now + 999) / 1000)
 		}
 		if it.block == nil {
@@ -331,7 +332,7 @@ func copyParts(us *uploadState, t *topic, c *recordCopy) error {
 		l.CRC = crc32.Update(l.CRC, castagnoli, data)
 		us.newParts = append(us.newParts, part{topic: l.Topic, upload: l.Upload, number: n, data: data})
 	}
-	expiry := int64(never)
+	expiry := int64(order.Never)
 	if c.retention != 0 {
 		expiry = us.stamp.Cluster + int64(c.retention)*1000
 	}
@@ -416,7 +417,7 @@ func (gs *groupState) copyLeases(g, from *group, p *copyPlan, now int64) error {
 		}
 		to := uint64(place)
 		l.flags, l.low = 0, uint16(to%(1<<g.shift))
-		if it.block != nil && !l.kept && it.expiry != never {
+		if it.block != nil && !l.kept && it.expiry != order.Never {
 			l.expiry = now + (it.expiry-now+999)/1000*1000 // rounded up to seconds, like the copied record's retention
 		}
 		all = append(all, placed{to, l, from.noteOf(off, &l)})

@@ -8,6 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/feature"
 )
@@ -238,7 +239,7 @@ func (g *group) findWith(id StreamID, wanted func(off uint64, l *lease) bool) (u
 
 // searchAll is findWith by linear scan, for a topic whose IDs may be out of order.
 func (g *group) searchAll(id StreamID, wanted func(off uint64, l *lease) bool) (at uint64, found *lease) {
-	for c := range g.chunksIn(0, endless) {
+	for c := range g.chunksIn(0, order.Endless) {
 		if c.covers(id) && !g.scanChunk(c, 0, func(off uint64, l *lease) bool {
 			if l.stream == id && wanted(off, l) {
 				at, found = off, l
@@ -262,7 +263,7 @@ func (g *group) eachFrom(from StreamID, c *consumer, now int64, visit func(off u
 			start = first.offset(&first.slots[i-1])
 		}
 	}
-	for ch := range g.chunksIn(start, endless) {
+	for ch := range g.chunksIn(start, order.Endless) {
 		if !ch.mayPend(now) || c != nil && !ch.mayHold(c.num) {
 			continue
 		}
@@ -290,7 +291,7 @@ func (g *group) take(off uint64, l *lease, c *consumer, granted, deadline int64,
 	l.state, l.flags, l.routed, l.claims, l.coalesced = leased, 0, false, 0, false
 	g.countInflight(1)
 	g.touch(off)
-	g.schedule(&g.leaseEnds, timer{deadline, off})
+	g.schedule(&g.leaseEnds, order.Timer{At: deadline, Off: off})
 }
 
 // put inserts an entry into the unacknowledged set. It must not be there already.
@@ -300,11 +301,11 @@ func (g *group) put(off, dep uint64, stream StreamID, expiry int64) *lease {
 	}
 	l := g.insert(off, dep, stream)
 	l.expiry = expiry
-	if expiry != never {
+	if expiry != order.Never {
 		if g.overgrown(len(g.expiring)) {
 			g.rebuild() // the new entry has no state yet, so rebuild adds no timer for it
 		}
-		g.expiring.push(timer{expiry, off})
+		g.expiring.Push(order.Timer{At: expiry, Off: off})
 	}
 	return l
 }
@@ -313,14 +314,14 @@ func (g *group) put(off, dep uint64, stream StreamID, expiry int64) *lease {
 // must have been cleaned up.
 func (g *group) countAhead() {
 	g.ahead = 0
-	for c := range g.chunksIn(0, endless) {
+	for c := range g.chunksIn(0, order.Endless) {
 		if c.evicted() {
 			if n, ok := g.aheadIn(c); ok {
 				g.ahead += n
 				continue
 			}
 		}
-		g.eachIn(c, 0, endless, func(off uint64, l *lease) {
+		g.eachIn(c, 0, order.Endless, func(off uint64, l *lease) {
 			if !g.passed(off, l.dep) {
 				g.ahead++
 			}

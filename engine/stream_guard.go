@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"slices"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/feature"
 )
@@ -52,7 +53,7 @@ func (r *reader) streamGuard() (g streamGuard) {
 		return g
 	}
 	g.at = Stamp{Cluster: int64(in.UpTo(1 << 60)), Wall: int64(in.UpTo(1 << 60))}
-	g.until, g.crowded = int64(in.UpTo(never)), in.Bool()
+	g.until, g.crowded = int64(in.UpTo(order.Never)), in.Bool()
 	for range in.Count(3) {
 		g.groups = append(g.groups, groupVersion{in.Uvarint(), in.Uvarint(), in.Uvarint()})
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -73,7 +74,7 @@ func (ks *keyspaceState) loadString(key, v []byte) error {
 
 // encodeStrings puts changed strings into a checkpoint.
 func (ks *keyspaceState) encodeStrings(batch *pebble.Batch) {
-	for _, name := range sortedWhere(ks.strings, func(s *stringKey) bool { return s.dirty }) {
+	for _, name := range order.SortedWhere(ks.strings, func(s *stringKey) bool { return s.dirty }) {
 		s := ks.strings[name]
 		s.dirty = false
 		ks.put(batch, s.appendRow(nil), rowString, s.inc)
@@ -83,7 +84,7 @@ func (ks *keyspaceState) encodeStrings(batch *pebble.Batch) {
 // appendStrings appends all strings in their canonical form.
 func (ks *keyspaceState) appendStrings(b []byte) []byte {
 	b = binary.AppendUvarint(b, uint64(len(ks.strings)))
-	for _, name := range sortedKeys(ks.strings) {
+	for _, name := range order.SortedKeys(ks.strings) {
 		b = binary.AppendUvarint(b, ks.strings[name].inc)
 		b = ks.strings[name].appendRow(b)
 	}
@@ -100,7 +101,7 @@ func (ks *keyspaceState) scheduleExpiry(inc uint64, name string, at int64) {
 		ks.rebuildExpiries()
 	}
 	ks.byExpiry[inc] = name
-	ks.expiries.push(timer{at, inc})
+	ks.expiries.Push(order.Timer{At: at, Off: inc})
 }
 
 // rebuildExpiries rebuilds the expiry heap without its stale timers.
@@ -108,26 +109,26 @@ func (ks *keyspaceState) rebuildExpiries() {
 	ks.expiries = ks.expiries[:0]
 	for inc, name := range ks.byExpiry {
 		if t := ks.Topics.topics[name]; t != nil && t.inc == inc && t.expireAt != 0 {
-			ks.expiries.push(timer{t.expireAt, inc})
+			ks.expiries.Push(order.Timer{At: t.expireAt, Off: inc})
 		} else if s := ks.strings[name]; s != nil && s.inc == inc && s.expireAt != 0 {
-			ks.expiries.push(timer{s.expireAt, inc})
+			ks.expiries.Push(order.Timer{At: s.expireAt, Off: inc})
 		}
 	}
 }
 
 // expireKeys drops the keys that have expired by the current entry's timestamp.
 func (sh *shardState) expireKeys() {
-	for len(sh.Keyspace.expiries) > 0 && sh.Keyspace.expiries[0].at <= sh.stamp.Cluster {
+	for len(sh.Keyspace.expiries) > 0 && sh.Keyspace.expiries[0].At <= sh.stamp.Cluster {
 		it := sh.Keyspace.expiries[0]
-		sh.Keyspace.expiries.pop()
-		name, ok := sh.Keyspace.byExpiry[it.off]
+		sh.Keyspace.expiries.Pop()
+		name, ok := sh.Keyspace.byExpiry[it.Off]
 		if !ok {
 			continue
 		}
-		if t := sh.Topics.topics[name]; t != nil && t.inc == it.off && t.expireAt == it.at {
+		if t := sh.Topics.topics[name]; t != nil && t.inc == it.Off && t.expireAt == it.At {
 			sh.dropTopic(t)
 			sh.Keyspace.expired++
-		} else if s := sh.Keyspace.strings[name]; s != nil && s.inc == it.off && s.expireAt == it.at {
+		} else if s := sh.Keyspace.strings[name]; s != nil && s.inc == it.Off && s.expireAt == it.At {
 			sh.Keyspace.dropString(s)
 			sh.Keyspace.expired++
 		}
@@ -491,10 +492,10 @@ func applyStringGetDel(sh *shardState, c *StringGetDel, res *Result) {
 }
 
 func applyFlush(sh *shardState, _ *Flush, _ *Result) {
-	for _, name := range sortedKeys(sh.Topics.topics) {
+	for _, name := range order.SortedKeys(sh.Topics.topics) {
 		sh.dropTopic(sh.Topics.topics[name])
 	}
-	for _, name := range sortedKeys(sh.Keyspace.strings) {
+	for _, name := range order.SortedKeys(sh.Keyspace.strings) {
 		sh.Keyspace.dropString(sh.Keyspace.strings[name])
 	}
 }

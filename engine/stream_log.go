@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/codec"
 )
 
@@ -271,7 +272,7 @@ func (b *block) addID(id StreamID) {
 // noted updates the topic's counters for a newly added message with the given expiry.
 func (t *topic) noted(expiry int64) {
 	t.added++
-	if expiry != never {
+	if expiry != order.Never {
 		t.expires = true
 	}
 	if expiry < t.topExpiry {
@@ -422,7 +423,7 @@ type rangeCount struct {
 
 // countRange counts the live entries in [from, to) by examining each one.
 func (ts *topicState) countRange(t *topic, from, to uint64, now int64) (c rangeCount, err error) {
-	c.until = never
+	c.until = order.Never
 	for off := from; off < to; {
 		b, err := ts.blockFor(t, off)
 		if err != nil {
@@ -516,7 +517,7 @@ func (t *topic) cachedCount(key uint64, now int64) rangeCount {
 	from, to := max(key<<chunkShift, t.first, t.gone), min((key+1)<<chunkShift, t.next)
 	c := t.counts[key]
 	if c.first != from || c.marks != t.marksIn(from, to) || now < c.from || now >= c.until {
-		return rangeCount{until: never, to: from}
+		return rangeCount{until: order.Never, to: from}
 	}
 	return c
 }
@@ -671,7 +672,7 @@ func (ts *topicState) encodeMarks(batch *pebble.Batch, t *topic) {
 		_ = batch.Delete(ts.key(rowMarks, t.inc, key), nil) // writes to an in-memory batch cannot fail
 	}
 	t.goneMarks = nil
-	for _, key := range sortedKeys(t.marks) {
+	for _, key := range order.SortedKeys(t.marks) {
 		if c := t.marks[key]; c.dirty {
 			c.dirty, c.stored = false, true
 			ts.packs.Loosen() // partly deleted blocks may make a pack worth compacting

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sort"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/glob"
@@ -439,7 +440,7 @@ func answerTopic(sh *shardState, q *Query, s *StreamQuery, now int64, room *answ
 			return err
 		}
 		out.Info = &StreamInfo{GroupCount: len(groupsOf(t).groups)}
-		for _, name := range sortedKeys(groupsOf(t).groups) {
+		for _, name := range order.SortedKeys(groupsOf(t).groups) {
 			out.Info.Groups = append(out.Info.Groups, streamGroupInfo(sh.Groups, groupsOf(t).groups[name], shape, now))
 		}
 		return nil
@@ -502,7 +503,7 @@ func streamInfo(gs *groupState, t *topic, s *StreamQuery, now int64, room *answe
 	if limit == 0 {
 		limit = math.MaxUint64
 	}
-	for _, name := range sortedKeys(groupsOf(t).groups) {
+	for _, name := range order.SortedKeys(groupsOf(t).groups) {
 		g := groupsOf(t).groups[name]
 		f := streamGroupInfo(gs, g, shape, now)
 		f.Entries = pendingList(gs.storeState, g, nil, StreamIDMin, StreamIDMax, limit, 0, now, room)
@@ -559,7 +560,7 @@ func (gs *groupState) consumerInfos(g *group, now int64) []ConsumerInfo {
 	counts := g.pendingBy(now)
 	wall := gs.stamp.Wall + now - gs.stamp.Cluster
 	var out []ConsumerInfo
-	for _, name := range sortedKeys(g.consumers) {
+	for _, name := range order.SortedKeys(g.consumers) {
 		c := g.consumers[name]
 		seen := max(c.seen, c.polled)
 		f := ConsumerInfo{Name: name, Pending: counts[c.num], SeenAt: seen, ActiveAt: c.active, Idle: max(wall-seen, 0), Inactive: -1}

@@ -4,6 +4,7 @@ import (
 	"math"
 	"slices"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 )
@@ -118,7 +119,7 @@ func (g *group) pendingDeadline(now int64) int64 {
 	if v := g.settings.Visibility.Milliseconds(); v > 0 {
 		return now + v
 	}
-	return never
+	return order.Never
 }
 
 // readSkipped delivers messages that the group's cursor skipped while their deployment was excluded.
@@ -277,7 +278,7 @@ func readNew(gs *groupState, g *group, k *consumer, c *StreamReadGroup, count ui
 			read.Cut = true
 			break
 		}
-		g.ready.pop()
+		g.ready.Pop()
 		again := gs.Topics.streamEntry(b, i)
 		if c.Claim || c.ClaimIdle > 0 && gs.level >= feature.Level2 {
 			again.Claimed, again.Idle, again.Count = true, l.idleAt(at), uint64(l.count)
@@ -302,7 +303,7 @@ func readNew(gs *groupState, g *group, k *consumer, c *StreamReadGroup, count ui
 func readIdle(ts *topicState, g *group, k *consumer, idle int64, count uint64, read *StreamRead, room *answerRoom) error {
 	t, now, at := g.topic, ts.stamp.Cluster, ts.commandTime().Cluster
 	var offs []uint64
-	for c := range g.chunksIn(t.first, endless) {
+	for c := range g.chunksIn(t.first, order.Endless) {
 		if !c.mayPend(now) || c.oldest > 0 && now-c.oldest < idle {
 			continue
 		}

@@ -3,6 +3,7 @@ package engine
 import (
 	"math"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -156,7 +157,7 @@ func needed(t *topic, b *block, i uint32, now int64) bool {
 
 // dropRefs removes the live entries below an offset from every group's unacknowledged set (DELREF).
 func dropRefs(gs *groupState, t *topic, to uint64) {
-	for _, inc := range sortedKeys(groupsOf(t).byInc) {
+	for _, inc := range order.SortedKeys(groupsOf(t).byInc) {
 		g := groupsOf(t).byInc[inc]
 		gs.fold(g)
 		gs.dirtRough.Add(int64(24 * g.removeAll(removal{to: to, stored: true, lost: LostRemoved})))
@@ -175,7 +176,7 @@ func dropTrimmedIfFull(gs *groupState, t *topic) {
 	if gs.level < feature.Level2 {
 		most = math.MaxInt
 	}
-	for _, inc := range sortedWhere(groupsOf(t).byInc, func(g *group) bool { return g.unsettled() >= gs.unsettledLimit(g) || g.live >= most }) {
+	for _, inc := range order.SortedWhere(groupsOf(t).byInc, func(g *group) bool { return g.unsettled() >= gs.unsettledLimit(g) || g.live >= most }) {
 		g := groupsOf(t).byInc[inc]
 		gs.fold(g)
 		pending, parkedFull := g.unsettled() >= gs.unsettledLimit(g), g.parkedCount >= most
@@ -249,7 +250,7 @@ func deleteEntry(gs *groupState, t *topic, id StreamID, refs RefPolicy) (int8, e
 	if refs == Acked && needed(t, b, i, now) {
 		return StatusKept, nil
 	}
-	for _, inc := range sortedKeys(groupsOf(t).byInc) {
+	for _, inc := range order.SortedKeys(groupsOf(t).byInc) {
 		g := groupsOf(t).byInc[inc]
 		gs.fold(g)
 		gs.audit(g).removing(b, i)
@@ -268,7 +269,7 @@ func deleteEntry(gs *groupState, t *topic, id StreamID, refs RefPolicy) (int8, e
 // dropRefsTo removes an already deleted entry from every group's pending list.
 func dropRefsTo(gs *groupState, t *topic, id StreamID) {
 	now := gs.stamp.Cluster
-	for _, inc := range sortedKeys(groupsOf(t).byInc) {
+	for _, inc := range order.SortedKeys(groupsOf(t).byInc) {
 		g := groupsOf(t).byInc[inc]
 		if off, l := g.findID(id, now); l != nil && !l.heldByHTTP(gs.commandTime().Cluster) {
 			g.raiseVersion()

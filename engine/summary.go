@@ -3,6 +3,8 @@ package engine
 import (
 	"math"
 	"slices"
+
+	"tercet.dev/tercet/engine/internal/order"
 )
 
 // summary is what stays in memory of an evicted chunk. It is enough to count its entries and find
@@ -62,7 +64,7 @@ type entryClass struct {
 // summarize returns the summary of a resident chunk whose leases are cleaned up to now. It also
 // recomputes the chunk's consumer, age and ID filters.
 func (c *chunk) summarize(now int64, hash uint64) *summary {
-	s := &summary{at: now, leaseEnd: never, firstExpiry: never, hash: hash, noteBytes: int32(c.noteBytes())}
+	s := &summary{at: now, leaseEnd: order.Never, firstExpiry: order.Never, hash: hash, noteBytes: int32(c.noteBytes())}
 	c.who, c.oldest = 0, now
 	for i := range c.slots {
 		l := &c.slots[i]
@@ -102,7 +104,7 @@ func (s *summary) classOf(l *lease) *entryClass {
 			return k
 		}
 	}
-	s.classes = append(s.classes, entryClass{dep: l.dep, due: never, consumer: l.consumer, low: l.low, kind: kind})
+	s.classes = append(s.classes, entryClass{dep: l.dep, due: order.Never, consumer: l.consumer, low: l.low, kind: kind})
 	return &s.classes[len(s.classes)-1]
 }
 
@@ -111,7 +113,7 @@ func (s *summary) current(now int64) bool { return now < min(s.leaseEnd, s.first
 
 // expired reports whether all entries have expired by now. It is false if any is leased, because
 // the end of a lease may park an entry with a longer retention.
-func (s *summary) expired(now int64) bool { return s.lastExpiry <= now && s.leaseEnd == never }
+func (s *summary) expired(now int64) bool { return s.lastExpiry <= now && s.leaseEnd == order.Never }
 
 func (s *summary) has(wanted func(k entryClass) bool) bool {
 	return slices.ContainsFunc(s.classes, wanted)
@@ -129,10 +131,12 @@ func (c *chunk) mayBeParked(now int64) bool {
 }
 
 // firstRetry returns the timer for the earliest retry in one class of an evicted chunk.
-func (c *chunk) firstRetry(k *entryClass) timer { return timer{k.due, c.base + uint64(k.dueLow)} }
+func (c *chunk) firstRetry(k *entryClass) order.Timer {
+	return order.Timer{At: k.due, Off: c.base + uint64(k.dueLow)}
+}
 
 // classDue returns the class whose firstRetry is t, or nil if the timer is stale.
-func (c *chunk) classDue(t timer) *entryClass {
+func (c *chunk) classDue(t order.Timer) *entryClass {
 	for i := range c.summary.classes {
 		if k := &c.summary.classes[i]; c.firstRetry(k) == t {
 			return k

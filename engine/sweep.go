@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"tercet.dev/tercet/engine/internal/order"
 )
 
 // removedRanges merges the incarnations of deleted topics into ranges that contain no live topic.
@@ -16,7 +18,7 @@ func (ts *topicState) removedRanges() (ranges [][2]uint64) {
 		return nil
 	}
 	slices.Sort(ts.removedTopics)
-	exist, last := sortedKeys(ts.byInc), -1
+	exist, last := order.SortedKeys(ts.byInc), -1
 	for _, inc := range ts.removedTopics {
 		next, _ := slices.BinarySearch(exist, inc)
 		if next != last {
@@ -119,7 +121,7 @@ func sweep(sh *shardState, batch *pebble.Batch, s *state, removed map[uint64]rem
 			gone.staged[stagedEntry{k.topic, k.index}] = true
 		}
 	}
-	for _, inc := range sortedKeys(byTopic) {
+	for _, inc := range order.SortedKeys(byTopic) {
 		set := make(map[uint64]bool, len(byTopic[inc]))
 		gone.dead[inc] = set
 		for _, base := range byTopic[inc] {

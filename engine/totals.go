@@ -1,5 +1,7 @@
 package engine
 
+import "tercet.dev/tercet/engine/internal/order"
+
 // totalsTopics limits the topics that Totals visits each time it takes the lock, which blocks
 // Apply.
 const totalsTopics = 256
@@ -14,7 +16,7 @@ func totals(us *uploadState) Totals {
 	defer us.dbMu.RUnlock()
 	us.Topics.warmCounts(&Query{Kind: QueryTopics})
 	us.mu.RLock()
-	incs := sortedKeys(us.Topics.byInc)
+	incs := order.SortedKeys(us.Topics.byInc)
 	out := Totals{Topics: len(us.Topics.topics), Uploads: len(us.uploads)}
 	us.mu.RUnlock()
 	for len(incs) > 0 {

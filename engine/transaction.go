@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/rowbuf"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
@@ -406,7 +407,7 @@ func (t *Transaction) guard(c *transactionCommit) (err error) {
 		return errConflict
 	}
 	c.rows = sh.Keyspace.rows.Hash
-	for _, name := range sortedKeys(t.streams.names) {
+	for _, name := range order.SortedKeys(t.streams.names) {
 		if topic := sh.Topics.topics[name]; topic != nil {
 			c.streams = append(c.streams, Watch{Key: name, Version: topic.changed})
 		}

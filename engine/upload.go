@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
@@ -197,7 +198,7 @@ func (us *uploadState) endLarge(u *upload, t *topic, retention uint32, res *Resu
 		return
 	}
 	us.endUpload(u, false)
-	expiry := int64(never)
+	expiry := int64(order.Never)
 	if retention != 0 {
 		expiry = us.stamp.Cluster + int64(retention)*1000
 	}
@@ -257,7 +258,7 @@ func (us *uploadState) endUploads(which func(u *upload) bool) {
 // purgeParts drops the parts of all messages of a topic.
 func (us *uploadState) purgeParts(t *topic) {
 	from := uint64(0)
-	for _, id := range sortedKeys(us.uploads) {
+	for _, id := range order.SortedKeys(us.uploads) {
 		if us.uploads[id].topic == t.inc {
 			us.deadParts = append(us.deadParts, deadParts{t.inc, from, id})
 			from = id + 1
@@ -282,7 +283,7 @@ func (us *uploadState) putParts(batch *pebble.Batch) error {
 		return err
 	}
 	for _, l := range us.newLarge {
-		if l.expiry != never {
+		if l.expiry != order.Never {
 			us.put(batch, nil, rowLargeExpiry, expiryTick(l.expiry), l.large.Topic, l.large.Upload)
 		}
 		us.rowBuf = l.appendRow(us.rowBuf[:0], us.index)
@@ -295,7 +296,7 @@ func (us *uploadState) putParts(batch *pebble.Batch) error {
 func (us *uploadState) putPart(p *part) (at pack.Place, err error) {
 	head := binary.AppendUvarint(nil, uint64(p.number))
 	if p.start > 0 && us.packs.Leaves(uint64(len(p.data))) {
-		if at, ok := us.packs.Link(us.index, p.data, p.start, string(head), "", never); ok {
+		if at, ok := us.packs.Link(us.index, p.data, p.start, string(head), "", order.Never); ok {
 			return at, nil
 		}
 	}
@@ -483,7 +484,7 @@ func (us *uploadState) Save(w *checkpointWriter) {
 		_ = w.batch.DeleteRange(w.keys.key(rowPart, d.topic, d.from), w.keys.key(rowPart, d.topic, d.to), nil)
 	}
 	us.removedUploads, us.deadParts = nil, nil
-	for _, id := range sortedKeys(us.uploads) {
+	for _, id := range order.SortedKeys(us.uploads) {
 		if u := us.uploads[id]; u.dirty {
 			u.dirty = false
 			w.put(u.appendRow(nil), rowUpload, id)
@@ -493,7 +494,7 @@ func (us *uploadState) Save(w *checkpointWriter) {
 
 func (us *uploadState) AppendHash(b []byte) []byte {
 	b = binary.AppendUvarint(b, uint64(len(us.uploads)))
-	for _, id := range sortedKeys(us.uploads) {
+	for _, id := range order.SortedKeys(us.uploads) {
 		b = binary.AppendUvarint(b, id)
 		b = codec.AppendBytes(b, us.uploads[id].appendRow(nil))
 	}

@@ -1,0 +1,62 @@
+package order
+
+// A group has four lazily cleaned heaps: leaseEnds, pending (retries that are not due yet), ready (retries that are due; readyOf adds
+// one such heap per deployment) and expiring. Each resident entry has its own items. An evicted chunk has one item for its first lease
+// end, one for its first expiry and one for the first retry of each class, so its retries come due without a disk read.
+
+// Timer is a heap item: an event for the message at offset off, at time at.
+type Timer struct {
+	At  int64
+	Off uint64
+}
+
+func (a Timer) Before(b Timer) bool { return a.At < b.At || a.At == b.At && a.Off < b.Off }
+
+// Timers is a binary min-heap ordered by (at, off). Stale items are not removed, so the caller must check each popped item against its
+// lease.
+type Timers []Timer
+
+func (h *Timers) Push(t Timer) {
+	s := append(*h, t)
+	i := len(s) - 1
+	for i > 0 {
+		p := (i - 1) / 2
+		if !s[i].Before(s[p]) {
+			break
+		}
+		s[i], s[p] = s[p], s[i]
+		i = p
+	}
+	*h = s
+}
+
+func (h *Timers) Pop() {
+	s := *h
+	n := len(s) - 1
+	s[0] = s[n]
+	s = s[:n]
+	i := 0
+	for {
+		c := 2*i + 1
+		if c >= n {
+			break
+		}
+		if c+1 < n && s[c+1].Before(s[c]) {
+			c++
+		}
+		if !s[c].Before(s[i]) {
+			break
+		}
+		s[i], s[c] = s[c], s[i]
+		i = c
+	}
+	*h = s
+}
+
+func (h *Timers) PushUnlessNever(t Timer) {
+	if t.At != Never {
+		h.Push(t)
+	}
+}
+
+func (h Timers) Due(now int64) bool { return len(h) > 0 && h[0].At <= now }
