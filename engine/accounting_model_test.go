@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 )
@@ -53,7 +54,7 @@ type accountEntry struct {
 }
 
 func (g *accountGroup) lose(x *accountMessage, why LossReason) {
-	lossCounts(&g.lost)[why]++
+	proto.LossCounts(&g.lost)[why]++
 	delete(g.owed, x)
 }
 
@@ -157,7 +158,7 @@ func (m *accountModel) delivered(g *accountGroup, ds []Delivery, visibility time
 }
 
 func (m *accountModel) stateOf(g *accountGroup, x *accountMessage) MessageState {
-	state, _ := groupsOf(m.a.e.shard.Topics.topics["t"]).groups[g.name].stateOf(x.off, deployment(x.dep), m.a.now.Cluster)
+	state, _ := groupsOf(m.a.e.shard.Topics.topics["t"]).groups[g.name].stateOf(x.off, proto.Deployment(x.dep), m.a.now.Cluster)
 	return state
 }
 
@@ -228,7 +229,7 @@ func (m *accountModel) check(final bool) {
 		got := a.Groups[0].Lost
 		ok := got == b.Groups[0].Lost && got.Total() <= g.lost.Total() && (!final || got.Total() == g.lost.Total())
 		for why, n := range got.All() {
-			ok = ok && n >= lossCounts(&g.reported)[why] && (m.deletes || n == lossCounts(&g.lost)[why] || why == LostExpired && n < lossCounts(&g.lost)[why])
+			ok = ok && n >= proto.LossCounts(&g.reported)[why] && (m.deletes || n == proto.LossCounts(&g.lost)[why] || why == LostExpired && n < proto.LossCounts(&g.lost)[why])
 		}
 		if !ok {
 			m.t.Fatalf("%s: lost %v and %v, before %v, want %v", where, got, b.Groups[0].Lost, g.reported, g.lost)

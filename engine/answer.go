@@ -5,6 +5,7 @@ import (
 	"sort"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -13,15 +14,9 @@ import (
 // browseMax is the maximum number of items in one Answer.
 const browseMax = 1000
 
-// answerBytes is the size at which a list of messages is truncated, so that an Answer fits in one frame.
-const answerBytes = 4 << 20
-
-// fewBytes is the byte limit of a receive with a small batch size. Its messages may be large, so it may fill a frame.
-const fewBytes = 7 << 20
-
 // Query answers a read from the applied state. Returned messages include their payloads. It may be called from any goroutine.
 func (e *Engine) Query(q Query) (Answer, error) {
-	if keyQuery(q.Kind) && e.Level() >= feature.Level3 {
+	if proto.KeyQuery(q.Kind) && e.Level() >= feature.Level3 {
 		return e.queryKeys(&q)
 	}
 	e.shard.dbMu.RLock()
@@ -30,7 +25,7 @@ func (e *Engine) Query(q Query) (Answer, error) {
 		return Answer{}, err
 	}
 	switch {
-	case q.Kind >= queryStreamFirst:
+	case q.Kind >= proto.QueryStreamFirst:
 		return streamQuery(e.shard, &q)
 	case q.Kind == QueryVerify:
 		return verifyAnswer(e.shard, &q)
@@ -42,7 +37,7 @@ func (e *Engine) Query(q Query) (Answer, error) {
 	}
 	total := uint64(0)
 	for i, n := range sizes {
-		if total += recordSize(n); total > answerBytes && i > 0 {
+		if total += proto.RecordSize(n); total > proto.AnswerBytes && i > 0 {
 			a.Next = a.Messages[i].Receipt.Offset
 			a.Messages, a.More = a.Messages[:i], true
 			break
@@ -68,7 +63,7 @@ func (e *Engine) Query(q Query) (Answer, error) {
 }
 
 // runQuery builds the answer without loading payloads. sizes holds the estimated size of each message.
-func runQuery(sh *shardState, q *Query) (a Answer, sizes []uint64, err error) {
+func runQuery(sh *shardState, q *proto.Query) (a proto.Answer, sizes []uint64, err error) {
 	if sh.mu.RLock(); usesKeyIndex(sh.Groups, q) {
 		sh.mu.RUnlock()
 		sh.mu.Lock()
@@ -81,11 +76,11 @@ func runQuery(sh *shardState, q *Query) (a Answer, sizes []uint64, err error) {
 }
 
 // queryLocked is query with mu held.
-func queryLocked(sh *shardState, q *Query) (Answer, []uint64, error) {
+func queryLocked(sh *shardState, q *proto.Query) (proto.Answer, []uint64, error) {
 	now := max(q.Now, sh.stamp.Cluster)
 	limit := min(max(q.Max, 1), browseMax)
-	var a Answer
-	if q.Kind == QueryTopics {
+	var a proto.Answer
+	if q.Kind == proto.QueryTopics {
 		names := order.SortedWhere(sh.Topics.topics, func(t *topic) bool { return !sh.hidden(t.name) })
 		for _, name := range names[sort.Search(len(names), func(i int) bool { return names[i] > q.After }):] {
 			if len(a.Topics) == limit {
@@ -100,67 +95,67 @@ func queryLocked(sh *shardState, q *Query) (Answer, []uint64, error) {
 		}
 		return a, nil, nil
 	}
-	if q.Kind == QueryDue {
+	if q.Kind == proto.QueryDue {
 		a, err := dueAnswer(sh, q, now)
 		return a, nil, err
 	}
-	if q.Kind == QueryDocuments {
+	if q.Kind == proto.QueryDocuments {
 		return sh.Documents.queryDocuments(q, limit), nil, nil
 	}
-	if q.Kind == QueryOverriddenGroups {
+	if q.Kind == proto.QueryOverriddenGroups {
 		return overriddenGroups(sh.Groups.groups, q.From, limit), nil, nil
 	}
 	t := sh.Topics.topics[q.Topic]
 	if t == nil {
 		switch q.Kind {
-		case QueryPeek:
+		case proto.QueryPeek:
 			return a, nil, nil
-		case QueryMessage:
+		case proto.QueryMessage:
 			return a, nil, errs.Of(errs.MessageNotFound)
 		}
 		return a, nil, errs.New(errs.TopicNotFound, "topic %q not found", q.Topic)
 	}
 	switch q.Kind {
-	case QueryPeek:
+	case proto.QueryPeek:
 		return peek(sh.Groups, t, groupsOf(t).groups[q.Group], q.Deployment, min(limit, limits.ReceiveBatchMax), now)
-	case QueryBrowse:
+	case proto.QueryBrowse:
 		g := groupsOf(t).groups[q.Group]
 		if g == nil && q.Group != "" {
 			return a, nil, errs.New(errs.GroupNotFound, "consumer group %q not found", q.Group)
 		}
 		return browse(sh.Groups, t, g, q, limit, now)
-	case QueryParked:
+	case proto.QueryParked:
 		g := groupsOf(t).groups[q.Group]
 		if g == nil {
 			return a, nil, errs.New(errs.GroupNotFound, "consumer group %q not found", q.Group)
 		}
 		return parkedAnswer(sh.Groups, g, q, limit, now)
-	case QueryGroupKeys:
+	case proto.QueryGroupKeys:
 		g := groupsOf(t).groups[q.Group]
 		if g == nil {
 			return a, nil, errs.New(errs.GroupNotFound, "consumer group %q not found", q.Group)
 		}
 		return keysAnswer(sh.Groups, g, min(limit, limits.ReceiveBatchMax)), nil, nil
-	case QueryStory:
+	case proto.QueryStory:
 		a, err := timelineAnswer(sh, t, q, now)
 		return a, nil, err
-	case QueryMessage:
+	case proto.QueryMessage:
 		return messageAnswer(sh, t, q, now)
-	case QueryDelayed:
+	case proto.QueryDelayed:
 		a, err := sh.Delays.delayedAnswer(t, q, limit, now)
 		return a, nil, err
-	case QueryGroupLimit, QueryNewestUndelivered:
+	case proto.QueryGroupLimit, proto.QueryNewestUndelivered:
 		a, err := undeliveredAnswer(sh.Groups, t, q, now)
 		return a, nil, err
-	case QueryDelayedOf:
-		count, next, err := sh.Delays.countDelayed(t, deployment(q.Deployment), q.From, now)
-		a.Topics, a.Next = []TopicInfo{{Name: t.name, Delayed: count}}, next
+	case proto.QueryDelayedOf:
+		count, next, err := sh.Delays.countDelayed(t, proto.Deployment(q.Deployment), q.From, now)
+		a.Topics, a.Next = []proto.TopicInfo{{Name: t.name, Delayed: count}}, next
 		return a, nil, err
-	case QueryTopic:
+	case proto.QueryTopic:
 		info, err := topicInfo(sh.Topics, t, now)
-		a.Topics = []TopicInfo{info}
+		a.Topics = []proto.TopicInfo{info}
 		return a, nil, err
-	case QueryGroup:
+	case proto.QueryGroup:
 		g := groupsOf(t).groups[q.Group]
 		if g == nil {
 			return a, nil, errs.New(errs.GroupNotFound, "consumer group %q not found", q.Group)
@@ -169,14 +164,14 @@ func queryLocked(sh *shardState, q *Query) (Answer, []uint64, error) {
 		if err == nil && q.DrainRate > 0 {
 			info.Expiring, err = countExpiring(sh.Groups, g, q.Deployment, q.DrainRate, now)
 		}
-		a.Groups = []GroupInfo{info}
+		a.Groups = []proto.GroupInfo{info}
 		return a, nil, err
-	case QueryGrant:
+	case proto.QueryGrant:
 		if g := groupsOf(t).groups[q.Group]; g != nil {
 			a = leaseAnswer(sh.storeState, g, q.From, q.Max, now)
 		}
 		return a, nil, nil
-	case QueryGroups:
+	case proto.QueryGroups:
 		names := order.SortedKeys(groupsOf(t).groups)
 		for _, name := range names[sort.Search(len(names), func(i int) bool { return names[i] > q.After }):] {
 			if len(a.Groups) == limit {
@@ -195,27 +190,16 @@ func queryLocked(sh *shardState, q *Query) (Answer, []uint64, error) {
 }
 
 // deliveryAt returns the metadata of the i-th message of b as a Delivery. If g is not nil, the receipt names that group.
-func (gs *groupState) deliveryAt(t *topic, g *group, b *block, i uint32) Delivery {
-	d := Delivery{
+func (gs *groupState) deliveryAt(t *topic, g *group, b *block, i uint32) proto.Delivery {
+	d := proto.Delivery{
 		ID:     b.id(gs.o.Shard, i),
 		Stream: b.streamOf(i), PublishedAt: b.publishedWall(i), ExpiresAt: b.wallExpiry(i),
-		Receipt: Receipt{Shard: gs.o.Shard, Topic: t.inc, Offset: b.base + uint64(i)},
+		Receipt: proto.Receipt{Shard: gs.o.Shard, Topic: t.inc, Offset: b.base + uint64(i)},
 	}
 	if g != nil {
 		d.Receipt.Group = g.inc
 	}
 	return d
-}
-
-// recordBytesMax exceeds the size of any single record, so a larger message must be stored in parts.
-const recordBytesMax = limits.FieldsBytesMax + limits.HeaderBytesMax + 64<<10
-
-// recordSize estimates the space that a message of this size takes in an answer. Answers omit the parts of large messages.
-func recordSize(size uint64) uint64 {
-	if size > recordBytesMax {
-		return 1 << 10
-	}
-	return size
 }
 
 // sizeOf estimates a message's size. The estimate is the same on every node, regardless of caches, because it decides how many
@@ -231,8 +215,8 @@ func (b *block) sizeOf(i uint32) uint64 {
 	return b.bytes / uint64(b.count)
 }
 
-func peek(gs *groupState, t *topic, g *group, deployed string, limit int, now int64) (Answer, []uint64, error) {
-	var a Answer
+func peek(gs *groupState, t *topic, g *group, deployed string, limit int, now int64) (proto.Answer, []uint64, error) {
+	var a proto.Answer
 	var sizes []uint64
 	add := func(b *block, i uint32, count uint32) {
 		d := gs.deliveryAt(t, g, b, i)
@@ -244,7 +228,7 @@ func peek(gs *groupState, t *topic, g *group, deployed string, limit int, now in
 	if g != nil {
 		deployed = g.named(deployed)
 	}
-	dep := deployment(deployed)
+	dep := proto.Deployment(deployed)
 	if g != nil && byKey(&g.settings) {
 		a, sizes = peekKeyed(gs, g, dep, limit, now)
 		return a, sizes, nil
@@ -305,7 +289,7 @@ func peek(gs *groupState, t *topic, g *group, deployed string, limit int, now in
 				continue
 			}
 		}
-		if g == nil || (g.ahead == 0 || g.find(off) == nil) && less(g.pos, b.streamOf(i)) {
+		if g == nil || (g.ahead == 0 || g.find(off) == nil) && proto.Less(g.pos, b.streamOf(i)) {
 			if g != nil && g.held(b, i) > now {
 				break
 			}
@@ -330,9 +314,9 @@ func peek(gs *groupState, t *topic, g *group, deployed string, limit int, now in
 	return a, sizes, nil
 }
 
-func browse(gs *groupState, t *topic, g *group, q *Query, limit int, now int64) (Answer, []uint64, error) {
-	from, looks := q.From, browseLooks
-	var a Answer
+func browse(gs *groupState, t *topic, g *group, q *proto.Query, limit int, now int64) (proto.Answer, []uint64, error) {
+	from, looks := q.From, proto.BrowseScanMax
+	var a proto.Answer
 	var sizes []uint64
 	var hint *block
 	for {
@@ -357,8 +341,8 @@ func browse(gs *groupState, t *topic, g *group, q *Query, limit int, now int64) 
 	}
 }
 
-func topicInfo(ts *topicState, t *topic, now int64) (TopicInfo, error) {
-	info := TopicInfo{Name: t.name, Incarnation: t.inc, First: max(t.floor.offset, t.gone, t.first), Next: t.next, Last: t.last,
+func topicInfo(ts *topicState, t *topic, now int64) (proto.TopicInfo, error) {
+	info := proto.TopicInfo{Name: t.name, Incarnation: t.inc, First: max(t.floor.offset, t.gone, t.first), Next: t.next, Last: t.last,
 		Published: t.published, Bytes: t.bytes, Groups: len(groupsOf(t).groups), Delayed: t.delayed, Settings: t.settings}
 	b, i, err := ts.firstLive(t, nil, 0, now, false)
 	if err != nil {
@@ -378,19 +362,19 @@ func topicInfo(ts *topicState, t *topic, now int64) (TopicInfo, error) {
 }
 
 // groupInfo returns a group's statistics, restricted to one deployment if deployed is set.
-func groupInfo(gs *groupState, g *group, deployed string, now int64) (GroupInfo, error) {
+func groupInfo(gs *groupState, g *group, deployed string, now int64) (proto.GroupInfo, error) {
 	t := g.topic
-	info := GroupInfo{Topic: t.name, Name: g.name, Incarnation: g.inc, Position: g.pos, Offset: g.next,
+	info := proto.GroupInfo{Topic: t.name, Name: g.name, Incarnation: g.inc, Position: g.pos, Offset: g.next,
 		Delivered: g.delivered, Redelivered: g.redelivered, Acknowledged: g.acked, AgeMax: g.ages.greatest(now), CountMax: g.counts.greatest(now), Settings: g.settings}
 	info.Settings.ExcludeDeployments = slices.Clone(info.Settings.ExcludeDeployments) // the caller may modify the result
 	lost, last := auditor{gs, g, max(now-lossLag, gs.stamp.Cluster)}.lost()
-	if info.Layers, info.Lost = cloneLayers(g.override.layers), lost; last > 0 {
+	if info.Layers, info.Lost = proto.CloneLayers(g.override.layers), lost; last > 0 {
 		info.LostAt = gs.wallWhen(last)
 	}
-	oldest := g.tally(&info, deployment(deployed), now)
+	oldest := g.tally(&info, proto.Deployment(deployed), now)
 	var err error
 	if name := g.named(deployed); name != "" {
-		dep := deployment(name)
+		dep := proto.Deployment(name)
 		b, i, e1 := firstUndeliveredOf(gs, g, dep, order.Endless, now)
 		if e1 != nil {
 			return info, e1

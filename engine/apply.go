@@ -10,6 +10,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
@@ -21,7 +22,7 @@ import (
 // fatal: the node cannot follow the log and must halt.
 func (e *Engine) Apply(index, term uint64, entry []byte, results []Result, fx *Effects) ([]Result, error) {
 	if fx != nil {
-		resetEffects(fx)
+		proto.ResetEffects(fx)
 	}
 	if e.shard.Keyspace.overfull.Load() {
 		if _, err := e.Checkpoint(); err != nil {
@@ -49,23 +50,16 @@ func (e *Engine) Apply(index, term uint64, entry []byte, results []Result, fx *E
 	return results, nil
 }
 
-func resetEffects(fx *Effects) {
-	fx.Deliverable, fx.Due = fx.Deliverable[:0], fx.Due[:0]
-	fx.Appended, fx.Keys, fx.Documents = fx.Appended[:0], fx.Keys[:0], fx.Documents[:0]
-	fx.Unused, fx.Flushed = fx.Unused[:0], 0
-	fx.Topics, fx.InSync, fx.Configuration = false, false, false
-}
-
-func applyEntry(sh *shardState, index, term uint64, entry []byte, results []Result, fx *Effects) (_ []Result, err error) {
+func applyEntry(sh *shardState, index, term uint64, entry []byte, results []proto.Result, fx *proto.Effects) (_ []proto.Result, err error) {
 	defer sh.recoverPageFault(&err)
-	r := newReader(entry)
-	head, err := parseEntryHead(&r)
+	r := proto.NewReader(entry)
+	head, err := proto.ParseEntryHead(&r)
 	if err != nil {
 		return results, err
 	}
 	sh.begin(index, term, entry, fx)
 	defer sh.end()
-	sh.raiseStamp(head.stamp)
+	sh.raiseStamp(head.Stamp)
 	sh.closeIdleSessions()
 	if len(sh.Uploads.uploads) > 0 {
 		sh.Uploads.endUploads(func(u *upload) bool { return u.deadline <= sh.stamp.Cluster })
@@ -77,50 +71,50 @@ func applyEntry(sh *shardState, index, term uint64, entry []byte, results []Resu
 	if err := sh.Delays.mature(); err != nil {
 		return results, err
 	}
-	var it entryItem
+	var it proto.EntryItem
 	var in *intake
 	for {
-		ok, err := nextItem(&r, &it)
+		ok, err := proto.NextItem(&r, &it)
 		if err != nil {
 			return results, err
 		}
 		if !ok {
 			break
 		}
-		if it.opened {
-			if in = sh.Sessions.intakes[it.intake]; in != nil {
+		if it.Opened {
+			if in = sh.Sessions.intakes[it.Intake]; in != nil {
 				in.heard = sh.stamp.Cluster
-				in.settle(it.lowest)
+				in.settle(it.Lowest)
 			}
 		}
-		results = append(results, Result{})
+		results = append(results, proto.Result{})
 		res := &results[len(results)-1]
-		if it.intake != 0 {
+		if it.Intake != 0 {
 			// Look the session up again: it may have been opened earlier in this same entry.
-			if in == nil || in.id != it.intake {
-				in = sh.Sessions.intakes[it.intake]
+			if in == nil || in.id != it.Intake {
+				in = sh.Sessions.intakes[it.Intake]
 			}
-			if in == nil || it.number < in.lowest {
+			if in == nil || it.Number < in.lowest {
 				res.Code = errs.IntakeClosed
 				continue
 			}
-			if o := in.find(it.number); o != nil {
+			if o := in.find(it.Number); o != nil {
 				*res = o.result()
 				res.Repeat = true
 				continue
 			}
-			if !in.room(it.number) {
+			if !in.room(it.Number) {
 				res.Code = errs.Overloaded
 				continue
 			}
 		}
-		at := uint32(len(entry) - len(r.Rest) - len(it.command))
-		sh.intake = it.intake
-		if err := clientCommand(sh, it.command, at, res); err != nil {
+		at := uint32(len(entry) - len(r.Rest) - len(it.Command))
+		sh.intake = it.Intake
+		if err := clientCommand(sh, it.Command, at, res); err != nil {
 			return results, err
 		}
-		if it.intake != 0 && !res.Parked {
-			in.record(it.number, res)
+		if it.Intake != 0 && !res.Parked {
+			in.record(it.Number, res)
 		}
 		sh.Groups.pager.trim()
 	}
@@ -160,7 +154,7 @@ func chainHash(chain, index uint64, entry []byte) uint64 {
 	return xxhash.Sum64(head[:])
 }
 
-func (sh *shardState) begin(index, term uint64, entry []byte, fx *Effects) {
+func (sh *shardState) begin(index, term uint64, entry []byte, fx *proto.Effects) {
 	sh.index, sh.term = index, term
 	sh.applying, sh.entry, sh.fx, sh.pos = true, entry, fx, uint32(sh.incarnations/refoundSkip)<<24
 	sh.advance, sh.copied, sh.fenced, sh.committed = 0, 0, false, false
@@ -193,7 +187,7 @@ func (e *Engine) ApplyEmpty(index, term uint64) error {
 // configuration puts all its voters into the set.
 func (e *Engine) ApplyConfiguration(index, term uint64, encoded []byte, members []Member, fx *Effects) error {
 	if fx != nil {
-		resetEffects(fx)
+		proto.ResetEffects(fx)
 	}
 	e.shard.mu.Lock()
 	defer e.shard.mu.Unlock()
@@ -249,20 +243,20 @@ func (sh *shardState) closeIdleSessions() {
 	}
 }
 
-func (sh *shardState) closeSession(id IntakeID) {
+func (sh *shardState) closeSession(id proto.IntakeID) {
 	sh.Uploads.endUploads(func(u *upload) bool { return u.intake == id })
 	delete(sh.Sessions.intakes, id)
 	sh.Sessions.removedIntakes = append(sh.Sessions.removedIntakes, id)
 }
 
-func applyInit(sh *shardState, r *reader, res *Result) error {
+func applyInit(sh *shardState, r *proto.Reader, res *proto.Result) error {
 	id, secret, level, refound := r.Text(), r.Bytes(), r.UpTo(math.MaxUint32), r.Bool()
 	if r.Err() != nil || id == "" {
 		res.Code = errs.BadRequest
 		return nil
 	}
 	if level > feature.Max {
-		return &UnknownError{What: "feature level", Value: level}
+		return &proto.UnknownError{What: "feature level", Value: level}
 	}
 	switch {
 	case sh.clusterID == "":
@@ -295,8 +289,8 @@ func skipCounters(gs *groupState) {
 	}
 }
 
-func applyOpenIntake(sh *shardState, r *reader, res *Result) {
-	node, nonce := NodeID(r.Bytes()), r.Uvarint()
+func applyOpenIntake(sh *shardState, r *proto.Reader, res *proto.Result) {
+	node, nonce := proto.NodeID(r.Bytes()), r.Uvarint()
 	if r.Err() != nil || node == "" {
 		res.Code = errs.BadRequest
 		return
@@ -317,13 +311,13 @@ func applyOpenIntake(sh *shardState, r *reader, res *Result) {
 		return
 	}
 	sh.intakeCount++
-	id := IntakeID(sh.intakeCount)
+	id := proto.IntakeID(sh.intakeCount)
 	sh.Sessions.intakes[id] = &intake{id: id, node: node, nonce: nonce, heard: sh.stamp.Cluster}
 	res.Intake = id
 }
 
-func applyShrink(sh *shardState, r *reader, res *Result) {
-	node, epoch := NodeID(r.Bytes()), r.Uvarint()
+func applyShrink(sh *shardState, r *proto.Reader, res *proto.Result) {
+	node, epoch := proto.NodeID(r.Bytes()), r.Uvarint()
 	i := slices.Index(sh.inSync.Nodes, node)
 	switch {
 	case r.Err() != nil:
@@ -338,15 +332,15 @@ func applyShrink(sh *shardState, r *reader, res *Result) {
 	}
 }
 
-func applyExpand(sh *shardState, r *reader, res *Result) {
-	node, epoch := NodeID(r.Bytes()), r.Uvarint()
+func applyExpand(sh *shardState, r *proto.Reader, res *proto.Result) {
+	node, epoch := proto.NodeID(r.Bytes()), r.Uvarint()
 	switch {
 	case r.Err() != nil:
 		res.Code = errs.BadRequest
 	case epoch != sh.inSync.Epoch:
 		res.Code = errs.Conflict
 	case slices.Contains(sh.inSync.Nodes, node):
-	case !slices.Contains(sh.members, Member{ID: node, Voter: true}):
+	case !slices.Contains(sh.members, proto.Member{ID: node, Voter: true}):
 		res.Code = errs.Precondition
 	default:
 		set := append(slices.Clone(sh.inSync.Nodes), node)
@@ -355,8 +349,8 @@ func applyExpand(sh *shardState, r *reader, res *Result) {
 	}
 }
 
-func setInSync(st *storeState, nodes []NodeID) {
-	st.inSync = InSync{Epoch: st.inSync.Epoch + 1, Nodes: nodes}
+func setInSync(st *storeState, nodes []proto.NodeID) {
+	st.inSync = proto.InSync{Epoch: st.inSync.Epoch + 1, Nodes: nodes}
 	if st.fx != nil {
 		st.fx.InSync = true
 	}
@@ -431,8 +425,8 @@ func (gs *groupState) foldNextGroup() {
 	gs.tidyAt++
 }
 
-func applyAdvance(sh *shardState, r *reader, res *Result) {
-	ms := r.UpTo(advanceLimit)
+func applyAdvance(sh *shardState, r *proto.Reader, res *proto.Result) {
+	ms := r.UpTo(proto.AdvanceLimit)
 	if r.Err() != nil {
 		res.Code = errs.BadRequest
 		return
@@ -441,14 +435,14 @@ func applyAdvance(sh *shardState, r *reader, res *Result) {
 	sh.advance += int64(ms)
 }
 
-func applyLevel(sh *shardState, r *reader, res *Result) error {
+func applyLevel(sh *shardState, r *proto.Reader, res *proto.Result) error {
 	level := r.UpTo(math.MaxUint32)
 	if r.Err() != nil {
 		res.Code = errs.BadRequest
 		return nil
 	}
 	if level > feature.Max {
-		return &UnknownError{What: "feature level", Value: level}
+		return &proto.UnknownError{What: "feature level", Value: level}
 	}
 	if uint32(level) > sh.level {
 		sh.setLevel(uint32(level))

@@ -229,7 +229,7 @@ func BenchmarkEntryBuild(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		var eb EntryBuilder
-		eb.Reset(1, Stamp{1, 1}, 240*(len(cmd)+EntryOverhead))
+		eb.Reset(1, Stamp{Cluster: 1, Wall: 1}, 240*(len(cmd)+EntryOverhead))
 		for i := range 240 {
 			eb.Add(1, uint64(i), 0, cmd)
 		}

@@ -6,6 +6,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/pack"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/codec"
 )
 
@@ -22,10 +23,10 @@ type block struct {
 	retention0    uint32
 	index         uint64
 	cluster, wall int64 // the entry's timestamps, in milliseconds
-	stream        StreamID
-	ids           []StreamID // every message's ID; set only if the IDs are not consecutive from stream
-	bytes         uint64     // total size of the records
-	lastExpiry    int64      // cluster time at which the last message expires
+	stream        proto.StreamID
+	ids           []proto.StreamID // every message's ID; set only if the IDs are not consecutive from stream
+	bytes         uint64           // total size of the records
+	lastExpiry    int64            // cluster time at which the last message expires
 	retention     []uint32
 	runs          []posRun
 	run0          [1]posRun
@@ -37,7 +38,7 @@ type block struct {
 	// deps holds the messages' deployments, or nil if they have none. A reference block keeps them in refs.
 	deps []depRun
 	// keys holds the messages' keys, or nil if they have none. A reference block keeps them in refs.
-	keys []messageKey
+	keys []proto.HashedKey
 
 	// at is the payload's location at the time the header was written or read. Reference blocks have no payload.
 	at pack.Place
@@ -68,12 +69,12 @@ func (b *block) ref(i uint32) *refRun {
 }
 
 // id is the i-th message's ID.
-func (b *block) id(shard uint16, i uint32) MessageID {
+func (b *block) id(shard uint16, i uint32) proto.MessageID {
 	if b.refs != nil {
 		r := b.ref(i)
-		return MessageID{Shard: shard, Index: r.index, Pos: r.pos + i - r.from, Kind: KindDelayed}
+		return proto.MessageID{Shard: shard, Index: r.index, Pos: r.pos + i - r.from, Kind: proto.KindDelayed}
 	}
-	return MessageID{Shard: shard, Index: b.index, Pos: b.posOf(i), Kind: KindPlain}
+	return proto.MessageID{Shard: shard, Index: b.index, Pos: b.posOf(i), Kind: proto.KindPlain}
 }
 
 // expiry is the cluster time at which the i-th message expires.
@@ -111,11 +112,11 @@ func (b *block) publishedWall(i uint32) int64 {
 	return b.wall
 }
 
-func (b *block) streamOf(i uint32) StreamID {
+func (b *block) streamOf(i uint32) proto.StreamID {
 	if b.ids != nil {
 		return b.ids[i]
 	}
-	return StreamID{Ms: b.stream.Ms, Seq: b.stream.Seq + uint64(i)}
+	return proto.StreamID{Ms: b.stream.Ms, Seq: b.stream.Seq + uint64(i)}
 }
 
 // posOf is the i-th message's position among the messages of the entry.
@@ -233,7 +234,7 @@ func (b *block) appendHeader(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, b.index)
 	dst = binary.AppendUvarint(dst, uint64(b.cluster))
 	dst = binary.AppendUvarint(dst, uint64(b.wall))
-	dst = appendStreamID(dst, b.stream)
+	dst = proto.AppendStreamID(dst, b.stream)
 	dst = binary.AppendUvarint(dst, b.bytes)
 	dst = binary.AppendUvarint(dst, uint64(b.count))
 	if b.refs != nil {
@@ -280,18 +281,18 @@ func parseBlock(topic, base uint64, row []byte) (*block, error) {
 
 // parse overwrites b with the header in a row.
 func (b *block) parse(topic, base uint64, row []byte) error {
-	r := newReader(row)
+	r := proto.NewReader(row)
 	if v := r.Byte(); v != rowVersion {
 		return rowError(rowBlock, v)
 	}
 	flags := r.Byte()
 	if flags&^(blockRetentionTable|blockRunTable|blockIDTable|blockReferences|blockDeployments|blockSizeTable|blockKeys) != 0 || flags&blockReferences != 0 && flags&^(blockReferences|blockKeys) != 0 {
-		return &UnknownError{What: "block header flags", Value: uint64(flags)}
+		return &proto.UnknownError{What: "block header flags", Value: uint64(flags)}
 	}
-	*b = block{topic: topic, base: base, index: r.Uvarint(), cluster: int64(r.UpTo(1 << 60)), wall: int64(r.UpTo(1 << 60)), stream: r.streamID(), bytes: r.Uvarint()}
+	*b = block{topic: topic, base: base, index: r.Uvarint(), cluster: int64(r.UpTo(1 << 60)), wall: int64(r.UpTo(1 << 60)), stream: r.StreamID(), bytes: r.Uvarint()}
 	n := r.Uvarint()
 	if r.Failed || n == 0 || n > b.bytes {
-		return errMalformed
+		return proto.ErrMalformed
 	}
 	b.count = uint32(n)
 	if flags&blockReferences != 0 {
@@ -305,7 +306,7 @@ func (b *block) parse(topic, base uint64, row []byte) error {
 		b.lastExpiry = b.expiry(0)
 	} else {
 		if n > uint64(len(r.Rest)) {
-			return errMalformed
+			return proto.ErrMalformed
 		}
 		b.retention = make([]uint32, n)
 		for i := range b.retention {
@@ -323,22 +324,22 @@ func (b *block) parse(topic, base uint64, row []byte) error {
 			total += uint64(run.count)
 		}
 		if total != n {
-			return errMalformed
+			return proto.ErrMalformed
 		}
 	}
 	if flags&blockIDTable != 0 {
 		if n > uint64(len(r.Rest))/2+1 {
-			return errMalformed
+			return proto.ErrMalformed
 		}
-		b.ids = make([]StreamID, n)
+		b.ids = make([]proto.StreamID, n)
 		b.ids[0] = b.stream
 		for i := 1; i < len(b.ids); i++ {
-			b.ids[i] = StreamID{Ms: b.ids[i-1].Ms + uint64(r.Varint()), Seq: r.Uvarint()}
+			b.ids[i] = proto.StreamID{Ms: b.ids[i-1].Ms + uint64(r.Varint()), Seq: r.Uvarint()}
 		}
 	}
 	if flags&blockSizeTable != 0 {
 		if n > uint64(len(r.Rest)) {
-			return errMalformed
+			return proto.ErrMalformed
 		}
 		b.sizes = make([]uint32, n)
 		for i := range b.sizes {
@@ -364,18 +365,18 @@ func (b *block) appendRefs(dst []byte) []byte {
 	return dst
 }
 
-func (b *block) parseRefs(r *reader, keyed bool) error {
+func (b *block) parseRefs(r *proto.Reader, keyed bool) error {
 	from, bytes := uint64(0), uint64(0)
 	for range r.Count(9) {
 		run := refRun{index: r.Uvarint(), pos: uint32(r.UpTo(1<<32 - 1)), count: uint32(r.UpTo(1<<32 - 1)), cluster: int64(r.UpTo(1 << 60)), wall: int64(r.UpTo(1 << 60)),
 			due: int64(r.UpTo(1 << 61)), retention: uint32(r.UpTo(1<<32 - 1)), bytes: uint32(r.UpTo(1<<32 - 1)), dep: r.Uvarint(), from: uint32(from)}
 		if run.count == 0 {
-			return errMalformed
+			return proto.ErrMalformed
 		}
 		from += uint64(run.count)
 		bytes += uint64(run.bytes)
 		if from > uint64(b.count) {
-			return errMalformed
+			return proto.ErrMalformed
 		}
 		b.refs = append(b.refs, run)
 		b.lastExpiry = max(b.lastExpiry, run.expiry())
@@ -384,7 +385,7 @@ func (b *block) parseRefs(r *reader, keyed bool) error {
 		parseRunKeys(r, b.refs)
 	}
 	if r.Failed || from != uint64(b.count) || bytes != b.bytes {
-		return errMalformed
+		return proto.ErrMalformed
 	}
 	return r.Err()
 }

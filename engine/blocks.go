@@ -6,6 +6,8 @@ import (
 	"sort"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"tercet.dev/tercet/engine/internal/proto"
 )
 
 // inMemory returns the in-memory block that contains off, or else the first one after off.
@@ -173,11 +175,11 @@ func (ts *topicState) blockAt(t *topic, hint *block, off uint64) (*block, uint32
 }
 
 // byID finds a message of the topic by its ID. It returns a nil block if the message is not stored.
-func (ts *topicState) byID(t *topic, id MessageID) (*block, uint32, error) {
-	if id.Shard != ts.o.Shard || id.Kind == KindDuplicate {
+func (ts *topicState) byID(t *topic, id proto.MessageID) (*block, uint32, error) {
+	if id.Shard != ts.o.Shard || id.Kind == proto.KindDuplicate {
 		return nil, 0, nil
 	}
-	if id.Kind == KindDelayed {
+	if id.Kind == proto.KindDelayed {
 		off, ok, err := ts.maturedOffset(t, id)
 		if err != nil || !ok || t.removed(off) {
 			return nil, 0, err
@@ -222,7 +224,7 @@ func (ts *topicState) byID(t *topic, id MessageID) (*block, uint32, error) {
 		if err != nil {
 			return nil, 0, fmt.Errorf("engine: reading the index row of entry %d: %w", id.Index, err)
 		}
-		r := newReader(v)
+		r := proto.NewReader(v)
 		base := r.Uvarint()
 		bad := r.Err()
 		_ = closer.Close()

@@ -1,65 +1,10 @@
 package engine
 
 import (
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
 )
-
-// CmdCall is the one kind for all writes of the command table in internal/kv.
-const CmdCall Kind = 82
-
-// QueryCall runs a read of the command table. Query.Stream.Keys is its argument vector, as in Call, and Answer.Stream.Value is its
-// encoded reply.
-const QueryCall QueryKind = 78
-
-// Call runs a write of the command table. Result.Stream.Value is its encoded reply. A command that the feature level does not have
-// is refused with errs.Unsupported.
-type Call struct {
-	// DB is the selected database.
-	DB uint8
-	// Args begins with the command's name in lower case.
-	Args [][]byte
-}
-
-// Kind implements Command.
-func (c *Call) Kind() Kind { return CmdCall }
-
-// AppendTo implements Command.
-func (c *Call) AppendTo(b []byte) []byte {
-	return appendFields(append(b, byte(CmdCall), commandVersion, c.DB), c.Args)
-}
-
-func decodeCall(r *reader) Command {
-	c := &Call{DB: r.Byte(), Args: make([][]byte, r.Count(1))}
-	for i := range c.Args {
-		c.Args[i] = r.Bytes()
-	}
-	if len(c.Args) == 0 || c.DB >= kv.Databases {
-		r.Fail()
-	}
-	return c
-}
-
-// inspectCall checks what decodeCall does, without allocating.
-func inspectCall(r reader) (CommandInfo, error) {
-	db, n := r.Byte(), r.Count(1)
-	for range n {
-		r.Bytes()
-	}
-	if n == 0 || db >= kv.Databases {
-		r.Fail()
-	}
-	return CommandInfo{}, r.Err()
-}
-
-// callStores reports whether an encoded Call is a command that adds data.
-func callStores(body []byte) bool {
-	r := newReader(body)
-	r.Byte()
-	r.Count(1)
-	cmd := kv.Lookup(r.Bytes())
-	return cmd != nil && cmd.Stores()
-}
 
 // callable looks up the command that args name. An unknown name gets the same error as a command of a higher feature level, so that
 // releases with different command tables produce the same result.
@@ -77,11 +22,11 @@ func callable(level uint32, args [][]byte, write bool) (*kv.Command, error) {
 	}
 }
 
-func applyCall(sh *shardState, c *Call, res *Result) error {
-	return refuseWith(res, keyWriter(sh).call(c, res))
+func applyCall(sh *shardState, c *proto.Call, res *proto.Result) error {
+	return proto.RefuseWith(res, keyWriter(sh).call(c, res))
 }
 
-func (k keyAccess) call(c *Call, res *Result) error {
+func (k keyAccess) call(c *proto.Call, res *proto.Result) error {
 	cmd, err := callable(k.Level, c.Args, true)
 	if err == nil && (cmd.Stores() || cmd.Name == "move") { // MOVE copies a large key
 		err = k.admit()
@@ -91,16 +36,16 @@ func (k keyAccess) call(c *Call, res *Result) error {
 	}
 	k.DB = int(c.DB)
 	room := k.room()
-	if room.given {
-		k.Room = int(max(room.left, smallReply))
+	if room.NonEmpty {
+		k.Room = int(max(room.Left, smallReply))
 	}
 	reply, err := k.Run(cmd, c.Args)
 	if err != nil {
 		return err
 	}
-	res.Stream = &StreamResult{Value: encodeReply(&reply)}
+	res.Stream = &proto.StreamResult{Value: encodeReply(&reply)}
 	if n := len(res.Stream.Value); n > smallReply {
-		room.take(uint64(n), true)
+		room.Charge(uint64(n), true)
 	}
 	return nil
 }
@@ -111,7 +56,7 @@ const replyBytes = kv.StringBytesMax + 64<<10
 // smallReply is the size up to which a reply does not count against its transaction's reply budget.
 const smallReply = 32
 
-func (k keyAccess) answerCall(words []string, out *StreamAnswer) error {
+func (k keyAccess) answerCall(words []string, out *proto.StreamAnswer) error {
 	args := make([][]byte, len(words))
 	for i, word := range words {
 		args[i] = []byte(word)

@@ -9,21 +9,22 @@ import (
 
 	"tercet.dev/tercet/engine/internal/dedup"
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 )
 
 // ErrClosed is returned by calls on an engine that was closed.
 var ErrClosed = errors.New("engine: closed")
 
 // writeCheckpoint implements Engine.Checkpoint.
-func writeCheckpoint(sh *shardState) (Meta, error) {
+func writeCheckpoint(sh *shardState) (proto.Meta, error) {
 	sh.cpMu.Lock()
 	defer sh.cpMu.Unlock()
 	return checkpointLocked(sh)
 }
 
-func checkpointLocked(sh *shardState) (Meta, error) {
+func checkpointLocked(sh *shardState) (proto.Meta, error) {
 	if err := sh.Err(); err != nil {
-		return Meta{}, err
+		return proto.Meta{}, err
 	}
 	if sh.installed != nil {
 		// An installed snapshot supersedes the in-memory state, so there is nothing to write until Reopen.
@@ -39,14 +40,14 @@ func checkpointLocked(sh *shardState) (Meta, error) {
 	sh.mu.Unlock()
 	if err := copyEarly(sh.Groups); err != nil {
 		sh.fail(err)
-		return Meta{}, err
+		return proto.Meta{}, err
 	}
 	batch := sh.db.NewBatchWithSize(int(sh.Keyspace.buffered.Load()))
 	defer func() { _ = batch.Close() }()
 	rewritten, gone, err := rewritePacks(sh.Uploads, batch)
 	if err != nil {
 		sh.fail(err)
-		return Meta{}, err
+		return proto.Meta{}, err
 	}
 	nextKeys := dedup.NewTable(sh.Dedup.keysTaken) // sized from the previous checkpoint's key count
 	sh.mu.Lock()
@@ -68,40 +69,40 @@ func checkpointLocked(sh *shardState) (Meta, error) {
 
 	if err != nil {
 		sh.fail(err)
-		return Meta{}, err
+		return proto.Meta{}, err
 	}
 	if err := sh.Keyspace.frozen.WriteTo(batch); err != nil {
 		err = fmt.Errorf("engine: writing the keyspace: %w", err)
 		sh.fail(err)
-		return Meta{}, err
+		return proto.Meta{}, err
 	}
 	if err := writeCopies(sh.Topics, &copies); err != nil {
 		sh.fail(err)
-		return Meta{}, err
+		return proto.Meta{}, err
 	}
 	// Idempotency keys are written first, so that a durable checkpoint implies that they are durable.
 	if err := sh.Dedup.saveKeys(s.stamp.Cluster); err != nil {
 		sh.fail(err)
-		return Meta{}, err
+		return proto.Meta{}, err
 	}
 	sh.Uploads.dropLarge(batch, gone)
 	if err := sh.Delays.removeCancelledRows(batch, &s); err != nil {
 		sh.fail(err)
-		return Meta{}, err
+		return proto.Meta{}, err
 	}
 	floors, swept, err := sweep(sh, batch, &s, removed, settled)
 	if err != nil {
 		sh.fail(err)
-		return Meta{}, err
+		return proto.Meta{}, err
 	}
 	if err := packs.Sync(); err != nil {
 		sh.fail(err)
-		return Meta{}, err
+		return proto.Meta{}, err
 	}
 	if err := batch.Commit(pebble.NoSync); err != nil {
 		err = fmt.Errorf("engine: writing the checkpoint of entry %d: %w", s.index, err)
 		sh.fail(err)
-		return Meta{}, err
+		return proto.Meta{}, err
 	}
 	err = dropCopies(sh.Topics, &copies)
 	if err == nil {
@@ -112,7 +113,7 @@ func checkpointLocked(sh *shardState) (Meta, error) {
 	}
 	if err != nil {
 		sh.fail(err)
-		return Meta{}, err
+		return proto.Meta{}, err
 	}
 	sh.mu.Lock()
 	sh.Delays.leaving, sh.Delays.asked, sh.Delays.askedRuns = nil, stagedEntry{}, nil
@@ -134,7 +135,7 @@ func checkpointLocked(sh *shardState) (Meta, error) {
 	if err := sh.Delays.compactStaged(); err != nil {
 		err = fmt.Errorf("engine: compacting delayed messages: %w", err)
 		sh.fail(err)
-		return Meta{}, err
+		return proto.Meta{}, err
 	}
 	sh.Keyspace.compactKeyspace(s.stamp.Cluster)
 	return s.meta(), nil

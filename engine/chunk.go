@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/feature"
 )
@@ -32,7 +33,7 @@ type chunk struct {
 	who    uint64 // bit n%64 is set if consumer n may have entries in this chunk
 	oldest int64  // lower bound on the delivery times of the pending entries; unknown if not positive
 
-	lowest, highest StreamID // bounds on the stream IDs of the entries
+	lowest, highest proto.StreamID // bounds on the stream IDs of the entries
 
 	residency
 	dirty  bool // differs from its stored row
@@ -48,7 +49,7 @@ func (g *group) endOf(c *chunk) uint64 { return c.base + 1<<g.shift }
 
 // firstID returns a lower bound on the ID of the chunk's first entry. If IDs increase with offsets, it exceeds all IDs of earlier
 // chunks.
-func (c *chunk) firstID() StreamID {
+func (c *chunk) firstID() proto.StreamID {
 	if c.evicted() {
 		return c.lowest
 	}
@@ -96,16 +97,18 @@ func (c *chunk) noteBytes() int {
 }
 
 // cover extends the chunk's ID bounds to include id. If first is set, it resets them to id.
-func (c *chunk) cover(id StreamID, first bool) {
-	if first || less(id, c.lowest) {
+func (c *chunk) cover(id proto.StreamID, first bool) {
+	if first || proto.Less(id, c.lowest) {
 		c.lowest = id
 	}
-	if first || less(c.highest, id) {
+	if first || proto.Less(c.highest, id) {
 		c.highest = id
 	}
 }
 
-func (c *chunk) covers(id StreamID) bool { return !less(id, c.lowest) && !less(c.highest, id) }
+func (c *chunk) covers(id proto.StreamID) bool {
+	return !proto.Less(id, c.lowest) && !proto.Less(c.highest, id)
+}
 
 // at returns the index of the slot for offset low, or the index at which to insert it.
 func (c *chunk) at(low uint16) (int, bool) {
@@ -148,7 +151,7 @@ func (c *chunk) appendRow(b []byte, g *group, now int64) []byte {
 	if n == 0 {
 		return nil
 	}
-	b = append(b, rowVersion, flags(more))
+	b = append(b, rowVersion, proto.Flags(more))
 	b = binary.AppendUvarint(b, uint64(n))
 	var low uint16
 	var granted int64
@@ -210,7 +213,7 @@ func appendTime(b []byte, at, from int64) []byte {
 	return binary.AppendUvarint(b, (uint64(d<<1)^uint64(d>>63))<<1)
 }
 
-func parseTime(r *reader, from int64) int64 {
+func parseTime(r *proto.Reader, from int64) int64 {
 	u := r.Uvarint()
 	if u&1 != 0 {
 		return order.Never
@@ -232,7 +235,7 @@ const (
 
 // parseChunk reads the chunk of g with that key.
 func parseChunk(g *group, key uint64, row []byte) (*chunk, error) {
-	r := newReader(row)
+	r := proto.NewReader(row)
 	if v := r.Byte(); v != rowVersion {
 		return nil, rowError(rowChunk, v)
 	}
@@ -240,31 +243,31 @@ func parseChunk(g *group, key uint64, row []byte) (*chunk, error) {
 	n := r.Count(10)
 	mask := uint64(1)<<g.shift - 1
 	if uint64(n) > mask+1 {
-		return nil, errMalformed
+		return nil, proto.ErrMalformed
 	}
 	c := &chunk{key: key, base: key << g.shift, slots: make([]lease, 0, n), stored: true}
 	var prev lease
 	for i := range n {
 		d := r.UpTo(mask)
 		if i > 0 && d == 0 || uint64(prev.low)+d > mask {
-			return nil, errMalformed
+			return nil, proto.ErrMalformed
 		}
 		state := r.Byte()
 		var handoffs, claims uint16
 		if state&countsBit != 0 {
 			handoffs, claims = uint16(r.UpTo(1<<16-1)), uint16(r.UpTo(1<<16-1))
 		}
-		l := lease{low: prev.low + uint16(d), state: leaseState(state & stateMask), why: ParkReason(state & whyMask >> whyShift), routed: state&routedBit != 0, count: uint32(r.UpTo(1<<32 - 1)), consumer: uint32(r.UpTo(1<<32 - 1))}
+		l := lease{low: prev.low + uint16(d), state: leaseState(state & stateMask), why: proto.ParkReason(state & whyMask >> whyShift), routed: state&routedBit != 0, count: uint32(r.UpTo(1<<32 - 1)), consumer: uint32(r.UpTo(1<<32 - 1))}
 		l.routed = l.routed && l.state == leased // older rows may have the bit set after XNACK
 		l.handoffs, l.claims = handoffs, claims
 		if l.state == released && state&whyMask == coalescedBit {
-			l.coalesced, l.why = true, ParkUnknown
+			l.coalesced, l.why = true, proto.ParkUnknown
 		}
 		l.epoch = prev.epoch + uint64(r.Varint())
 		l.granted = prev.granted + r.Varint()
 		l.deadline = parseTime(&r, l.granted)
 		l.expiry = parseTime(&r, l.granted)
-		l.stream = StreamID{Ms: prev.stream.Ms + uint64(r.Varint()), Seq: r.Uvarint()}
+		l.stream = proto.StreamID{Ms: prev.stream.Ms + uint64(r.Varint()), Seq: r.Uvarint()}
 		if more {
 			base := r.UpTo(1<<33 - 1) // may exceed count in rows where count overflowed
 			l.base, l.kept = uint32(base>>1), base&1 != 0
@@ -272,8 +275,8 @@ func parseChunk(g *group, key uint64, row []byte) (*chunk, error) {
 			c.setNote(l.low, r.Text())
 		}
 		if r.Failed || state&countsBit != 0 && handoffs|claims == 0 || l.state == slotFree || l.state > parked ||
-			l.why > parkReasonLast || l.why != ParkUnknown && l.state != parked {
-			return nil, errMalformed
+			l.why > proto.ParkReasonLast || l.why != proto.ParkUnknown && l.state != parked {
+			return nil, proto.ErrMalformed
 		}
 		c.slots = append(c.slots, l)
 		prev = l
@@ -405,7 +408,7 @@ func (g *group) addChunk(key uint64, c *chunk) error {
 			if owner := g.byNum[l.consumer]; owner != nil {
 				owner.pending++
 			} else {
-				return fmt.Errorf("an entry of unknown consumer %d: %w", l.consumer, errMalformed)
+				return fmt.Errorf("an entry of unknown consumer %d: %w", l.consumer, proto.ErrMalformed)
 			}
 		}
 	}
@@ -419,7 +422,7 @@ func (gs *groupState) loadChunk(key, v []byte) error {
 	no, _ := keyPart(key, 2)
 	t := gs.Topics.byInc[tinc]
 	if t == nil || groupsOf(t).byInc[ginc] == nil {
-		return fmt.Errorf("unsettled messages of unknown group %d: %w", ginc, errMalformed)
+		return fmt.Errorf("unsettled messages of unknown group %d: %w", ginc, proto.ErrMalformed)
 	}
 	c, err := parseChunk(groupsOf(t).byInc[ginc], no, v)
 	if err != nil {

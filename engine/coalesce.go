@@ -151,5 +151,5 @@ func (gs *groupState) claimsOf(g *group) *keyClaims {
 func (gs *groupState) keyAt(g *group, off uint64) uint64 {
 	b, i, err := gs.Topics.blockAt(g.topic, g.cur, off)
 	mustRead(err)
-	return b.key(i).id()
+	return b.key(i).ID()
 }

@@ -21,6 +21,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/dedup"
 	"tercet.dev/tercet/engine/internal/pack"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -41,13 +42,13 @@ func sampleQueueCommands() map[string]Command {
 		"open intake":       &OpenIntake{Node: "n1.5f3a", Nonce: 1 << 40},
 		"tick":              &Tick{},
 		"fence":             &Fence{Resume: 300, Busy: true},
-		"transaction stage": &stageOpen{},
-		"transaction commit": &transactionCommit{rows: 1 << 60, staged: 5, firstExpiry: 9000, requests: []requestID{{3, 200}}, streams: []Watch{{"s", 7}},
-			delta: []byte("\x01k\x01v"), changes: []byte("\x03\x02\x01s")},
-		"transaction outcome": &transactionOutcome{upload: 4, result: AppendResult(nil, &Result{Count: 1})},
+		"transaction stage": &proto.StageOpen{},
+		"transaction commit": &proto.TransactionCommit{Rows: 1 << 60, Staged: 5, FirstExpiry: 9000, Requests: []proto.RequestID{{Intake: 3, Number: 200}}, Streams: []Watch{{Key: "s", Version: 7}},
+			Delta: []byte("\x01k\x01v"), Changes: []byte("\x03\x02\x01s")},
+		"transaction outcome": &proto.TransactionOutcome{Upload: 4, Result: AppendResult(nil, &Result{Count: 1})},
 		"publish": &Publish{Topic: "orders", Messages: []NewMessage{
 			{ContentType: "text/plain", Retention: 86400 * time.Second, Body: []byte("hello")},
-			{ContentType: "application/json", Headers: []Header{{"a", "b"}, {"traceparent", "00-1"}}, Retention: 60 * time.Second, Delay: 5 * time.Second, Key: "k", Deployment: "dpl_1", Body: []byte("{}")},
+			{ContentType: "application/json", Headers: []Header{{Name: "a", Value: "b"}, {Name: "traceparent", Value: "00-1"}}, Retention: 60 * time.Second, Delay: 5 * time.Second, Key: "k", Deployment: "dpl_1", Body: []byte("{}")},
 			{},
 		}},
 		"receive":       &Receive{Topic: "orders", Group: "billing", Max: 10, Visibility: 300 * time.Second, MaxConcurrency: 7, Deployment: "dpl_1", Latest: true, Park: true},
@@ -72,11 +73,11 @@ func sampleQueueCommands() map[string]Command {
 		"topic delete":          &TopicDelete{Topic: "orders"},
 		"purge":                 &Purge{Topic: "orders"},
 		"group set":             &GroupSet{Topic: "orders", Group: "billing", Create: true, Start: Start{Kind: StartTime, Time: 1_700_000_000_000}},
-		"group seek":            &GroupSet{Topic: "orders", Group: "billing", Seek: true, Start: Start{Kind: StartID, ID: StreamID{5, 6}}},
+		"group seek":            &GroupSet{Topic: "orders", Group: "billing", Seek: true, Start: Start{Kind: StartID, ID: StreamID{Ms: 5, Seq: 6}}},
 		"group settings":        &GroupSet{Topic: "orders", Group: "billing", Settings: &GroupSettings{Paused: true, MaxDeliveries: 3, Park: true, ParkedRetention: 24 * time.Hour, InitialDelay: time.Second, StartDelay: 2 * time.Second, NotBefore: 77, MaxConcurrency: 4, Visibility: 5 * time.Second, Deployment: "d", ExcludeDeployments: []string{"e", "f"}}},
 		"group delete":          &GroupDelete{Topic: "orders", Group: "billing"},
 		"group set one":         &GroupSet{Topic: "orders", Group: "billing", Settings: &GroupSettings{Park: true}, Only: OnlyPark | OnlyVisibility},
-		"parked redrive":        &Parked{Topic: "orders", Group: "billing", Op: Redrive, Filter: ParkedFilter{IDs: []MessageID{{Index: 1, Pos: 2, Kind: KindPlain}}, Streams: []StreamID{{5, 6}}, Error: "x", Since: 1, Until: 2}, Max: 100, From: 7, DryRun: true},
+		"parked redrive":        &Parked{Topic: "orders", Group: "billing", Op: Redrive, Filter: ParkedFilter{IDs: []MessageID{{Index: 1, Pos: 2, Kind: KindPlain}}, Streams: []StreamID{{Ms: 5, Seq: 6}}, Error: "x", Since: 1, Until: 2}, Max: 100, From: 7, DryRun: true},
 		"parked drop":           &Parked{Topic: "orders", Group: "billing", Op: Drop, Max: 1},
 		"delayed cancel":        &Delayed{Topic: "orders", ID: MessageID{Index: 9, Pos: 1, Kind: KindDelayed}, Cancel: true},
 		"delayed move":          &Delayed{Topic: "orders", ID: MessageID{Index: 9, Pos: 1, Kind: KindDelayed}, Delay: time.Hour},
@@ -98,15 +99,15 @@ func sampleResults() map[string]Result {
 		"nothing":   {},
 		"refused":   {Code: errs.ConcurrencyLimit, Inflight: 3, RetryAfter: 1500 * time.Millisecond, Parked: true},
 		"intake":    {Intake: 7, Repeat: true},
-		"published": {Published: Published{Shard: 1, Index: 2, Pos: 3, Count: 4, Offset: 5, Stream: StreamID{6, 7}}},
+		"published": {Published: Published{Shard: 1, Index: 2, Pos: 3, Count: 4, Offset: 5, Stream: StreamID{Ms: 6, Seq: 7}}},
 		"settled":   {Codes: []errs.Code{errs.OK, errs.NotHolder}, ExpiresAt: 1_700_000_000_000},
 		"kinds": {Published: Published{Shard: 1, Index: 2, Pos: 3, Count: 3, Kinds: []MessageKind{KindPlain, KindDuplicate, KindDelayed},
 			Originals: []MessageID{{Index: 1, Pos: 1, Kind: KindPlain}}}},
 		"document":  {Revision: 300},
 		"several":   {Count: 7, Next: 300, Upload: 5},
 		"duplicate": {Code: errs.Duplicate, Original: MessageID{Shard: 1, Index: 2, Pos: 3, Kind: KindPlain}},
-		"delivered": {Deliveries: []Delivery{{ID: MessageID{Index: 9, Pos: 1, Kind: KindPlain}, Receipt: Receipt{Topic: 1, Group: 2, Offset: 3, Epoch: 4}, Stream: StreamID{5, 6}, Count: 7,
-			PublishedAt: 8, ExpiresAt: 9, LeaseUntil: -10, ContentType: "text/plain", Headers: []Header{{"a", "b"}}, Deployment: "d", Body: []byte("x")}, {Gone: true}, {Large: &Large{Topic: 1, Upload: 2, Parts: 3, Bytes: 4, CRC: 5}}}},
+		"delivered": {Deliveries: []Delivery{{ID: MessageID{Index: 9, Pos: 1, Kind: KindPlain}, Receipt: Receipt{Topic: 1, Group: 2, Offset: 3, Epoch: 4}, Stream: StreamID{Ms: 5, Seq: 6}, Count: 7,
+			PublishedAt: 8, ExpiresAt: 9, LeaseUntil: -10, ContentType: "text/plain", Headers: []Header{{Name: "a", Value: "b"}}, Deployment: "d", Body: []byte("x")}, {Gone: true}, {Large: &Large{Topic: 1, Upload: 2, Parts: 3, Bytes: 4, CRC: 5}}}},
 	}
 }
 
@@ -130,15 +131,15 @@ func goldenVectors(t testing.TB) map[string][]byte {
 	out["query"] = AppendQuery(nil, &q)
 	q.Stream = sampleStreamQuery()
 	out["query stream"] = AppendQuery(nil, &q)
-	a := Answer{Messages: sampleResults()["delivered"].Deliveries, Topics: []TopicInfo{{Name: "t", Incarnation: 1, First: 2, Next: 3, Last: StreamID{4, 5}, Published: 6, Bytes: 7, Groups: 8, OldestAt: 9, Delayed: 10, Settings: TopicSettings{Paused: true}}},
-		Groups: []GroupInfo{{Topic: "t", Name: "g", Incarnation: 1, Position: StreamID{2, 3}, Offset: 4, Ready: 5, Unsettled: 6, Inflight: 7, Delivered: 8, Redelivered: 9, Acknowledged: 10, OldestAt: 11, AgeMax: 14, CountMax: 15, Parked: 12, Expiring: 13, Settings: GroupSettings{Park: true, MaxDeliveries: 3}}},
+	a := Answer{Messages: sampleResults()["delivered"].Deliveries, Topics: []TopicInfo{{Name: "t", Incarnation: 1, First: 2, Next: 3, Last: StreamID{Ms: 4, Seq: 5}, Published: 6, Bytes: 7, Groups: 8, OldestAt: 9, Delayed: 10, Settings: TopicSettings{Paused: true}}},
+		Groups: []GroupInfo{{Topic: "t", Name: "g", Incarnation: 1, Position: StreamID{Ms: 2, Seq: 3}, Offset: 4, Ready: 5, Unsettled: 6, Inflight: 7, Delivered: 8, Redelivered: 9, Acknowledged: 10, OldestAt: 11, AgeMax: 14, CountMax: 15, Parked: 12, Expiring: 13, Settings: GroupSettings{Park: true, MaxDeliveries: 3}}},
 		Next:   12, More: true, Documents: []StoredDocument{{Table: "t", Key: "k", Value: []byte("v"), Revision: 3}},
 		Parked: []ParkedMessage{{Delivery: Delivery{ContentType: "a"}, ParkedAt: 4, Reason: ParkReleased, Error: "e"}},
 		Story: &Story{Message: Delivery{ContentType: "a"}, State: StateReady, VisibleAt: 5, Bytes: 6, CRC: 7,
 			Groups: []GroupStory{{Group: "g", State: StateParked, Count: 3, LeasedAt: 1, LeasedUntil: 2, NextAt: 3, ParkedAt: 4, Reason: ParkLeaseExpired, Error: "x", Consumer: "y", By: "z"}}},
 		Last: "after", Refusal: &Result{Code: errs.NotYetVisible, RetryAfter: time.Second}}
 	out["answer"] = AppendAnswer(nil, &a)
-	losses := GroupInfo{Name: "g", Lost: Lost{[lossReasons]uint64{1, 2, 3, 4, 5, 6, 7}}, LostAt: 8, Layers: &SettingsLayers{GroupSettings{Park: true}, GroupSettings{MaxDeliveries: 3}}}
+	losses := GroupInfo{Name: "g", Lost: Lost{N: [proto.LossReasons]uint64{1, 2, 3, 4, 5, 6, 7}}, LostAt: 8, Layers: &SettingsLayers{Own: GroupSettings{Park: true}, Override: GroupSettings{MaxDeliveries: 3}}}
 	out["answer losses"] = AppendAnswer(nil, &Answer{Groups: []GroupInfo{losses}})
 	accounted := newGroup(nil, "g", 1)
 	accounted.lost, accounted.ledger, accounted.override = losses.Lost, ledger{2, []credit{{4, 9, 3}}}, overrideState{losses.Layers, 10, true}
@@ -160,7 +161,7 @@ func goldenVectors(t testing.TB) map[string][]byte {
 
 	l := openTest(t, Options{RecentBytes: -1})
 	l.apply(&Init{ClusterID: "c", Secret: []byte("s"), Level: 1}, &OpenIntake{Node: "n1", Nonce: 2}, &Document{Table: "tokens", Key: "k", Value: []byte("v")})
-	l.append(logEntry{members: []Member{{"n1", true}, {"n2", false}}})
+	l.append(logEntry{members: []Member{{ID: "n1", Voter: true}, {ID: "n2", Voter: false}}})
 	p := &Publish{Topic: "t", Messages: messages(time.Hour, "a", "b", "c")}
 	p.Messages[2].Retention = 0
 	eb.Reset(1, l.now, 0)
@@ -185,7 +186,7 @@ func goldenVectors(t testing.TB) map[string][]byte {
 	l.apply(&Settle{Topic: "d", Group: "g", Op: Release, Reason: "no", Receipts: []Receipt{r[0].Deliveries[0].Receipt}})
 	id := l.apply(&UploadOpen{})[0].Upload
 	l.apply(&UploadPart{Upload: id, Data: []byte("{}")})
-	l.apply(&StreamAdd{Key: "x", ContentType: fieldsContentType, Large: &Large{Upload: id, Parts: 1, Bytes: 2, CRC: crc32.Checksum([]byte("{}"), castagnoli)}})
+	l.apply(&StreamAdd{Key: "x", ContentType: proto.FieldsContentType, Large: &Large{Upload: id, Parts: 1, Bytes: 2, CRC: crc32.Checksum([]byte("{}"), proto.Castagnoli)}})
 	for _, kind := range []byte{rowDue} { // a checkpoint removes it
 		if err := l.e.shard.scan(kind, func(key, v []byte) error {
 			out[fmt.Sprintf("row %c %x", kind, key[1:])] = slices.Clone(v)

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/codec"
 )
 
@@ -39,10 +40,10 @@ func TestConsumes(t *testing.T) {
 		"set k v":                                               producer,
 		"set cache " + strings.Repeat("v", 300) + " ex 5":       producer,
 	} {
-		exec, script := new(Exec), new(scriptEffects)
+		exec, script := new(Exec), new(proto.ScriptEffects)
 		for line := range strings.SplitSeq(lines, "; ") {
 			exec.Ops = append(exec.Ops, ExecOp{Command: callOf(line)})
-			script.writes = codec.AppendBytes(script.writes, callOf(line).AppendTo(nil))
+			script.Writes = codec.AppendBytes(script.Writes, callOf(line).AppendTo(nil))
 		}
 		if inExec, inScript := class(exec), class(script); inExec != want || inScript != want {
 			t.Errorf("%.60s: %s in a transaction and %s in a script, want %s", lines, inExec, inScript, want)

@@ -1,9 +1,6 @@
 package engine
 
-import (
-	"encoding/binary"
-	"slices"
-)
+import "tercet.dev/tercet/engine/internal/proto"
 
 // Message counts exclude expired and removed messages, even those after a live one. If a topic's messages expire out of order
 // (topic.mixed), counting reads every block header, so countChunk caches the result per chunk of offsets.
@@ -80,7 +77,7 @@ func (ts *topicState) depth(t *topic, first, enough uint64) (uint64, error) {
 
 // warmCounts fills the count caches of the topics that a query will count. It locks once per chunk, so that Apply is not blocked while
 // the headers of a large backlog are read. The caller holds dbMu.
-func (ts *topicState) warmCounts(q *Query) {
+func (ts *topicState) warmCounts(q *proto.Query) {
 	var topics []*topic
 	add := func(t *topic) {
 		if t != nil && t.mixed && t.next-max(t.first, t.gone) > chunkMask {
@@ -89,9 +86,9 @@ func (ts *topicState) warmCounts(q *Query) {
 	}
 	ts.mu.RLock()
 	switch q.Kind {
-	case QueryTopic, QueryGroup, QueryGroups:
+	case proto.QueryTopic, proto.QueryGroup, proto.QueryGroups:
 		add(ts.topics[q.Topic])
-	case QueryTopics:
+	case proto.QueryTopics:
 		for _, t := range ts.topics {
 			add(t)
 		}
@@ -110,32 +107,4 @@ func (ts *topicState) warmCounts(q *Query) {
 			ts.mu.RUnlock()
 		}
 	}
-}
-
-// appendDead appends TopicInfo.Dead of each topic to an encoded Answer, unless all are 0. Nodes below feature level 3 reject these bytes,
-// which is why Dead is 0 there.
-func appendDead(b []byte, topics []TopicInfo) []byte {
-	if !anyDead(topics) {
-		return b
-	}
-	for i := range topics {
-		b = binary.AppendUvarint(b, topics[i].Dead)
-	}
-	return b
-}
-
-func (r *reader) dead(topics []TopicInfo) {
-	if len(r.Rest) == 0 {
-		return
-	}
-	for i := range topics {
-		topics[i].Dead = r.Uvarint()
-	}
-	if !anyDead(topics) {
-		r.Fail()
-	}
-}
-
-func anyDead(topics []TopicInfo) bool {
-	return slices.ContainsFunc(topics, func(t TopicInfo) bool { return t.Dead > 0 })
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -52,7 +53,7 @@ type refRun struct {
 	retention     uint32
 	bytes         uint32 // total size including the parts of large messages; saturates at math.MaxUint32
 	dep           uint64
-	key           messageKey
+	key           proto.HashedKey
 	from          uint32
 }
 
@@ -78,12 +79,12 @@ type stagedMessage struct {
 	due         int64
 	retention   uint32
 	dep         uint64
-	key         messageKey
+	key         proto.HashedKey
 }
 
 // appendRuns encodes runs of delayed messages in the format shared by D and Z rows.
 func appendRuns(b []byte, cluster, wall int64, runs []refRun) []byte {
-	b = append(b, rowVersion, flags(anyKey(runs)))
+	b = append(b, rowVersion, proto.Flags(anyKey(runs)))
 	b = binary.AppendUvarint(b, uint64(cluster))
 	b = binary.AppendUvarint(b, uint64(wall))
 	b = binary.AppendUvarint(b, uint64(len(runs)))
@@ -100,7 +101,7 @@ func appendRuns(b []byte, cluster, wall int64, runs []refRun) []byte {
 }
 
 func parseRuns(kind byte, index uint64, row []byte) ([]refRun, error) {
-	r := newReader(row)
+	r := proto.NewReader(row)
 	if v := r.Byte(); v != rowVersion {
 		return nil, rowError(kind, v)
 	}
@@ -111,7 +112,7 @@ func parseRuns(kind byte, index uint64, row []byte) ([]refRun, error) {
 		run := refRun{index: index, cluster: cluster, wall: wall, pos: uint32(r.UpTo(math.MaxUint32)), count: uint32(r.UpTo(math.MaxUint32)),
 			due: int64(r.UpTo(1 << 61)), retention: uint32(r.UpTo(math.MaxUint32)), bytes: uint32(r.UpTo(math.MaxUint32)), dep: r.Uvarint()}
 		if run.count == 0 || uint64(run.pos)+uint64(run.count) > math.MaxUint32 {
-			return nil, errMalformed
+			return nil, proto.ErrMalformed
 		}
 		runs = append(runs, run)
 	}
@@ -222,7 +223,7 @@ const dueRecent = 1000
 // dueAnswer answers QueryDue. It returns the time until a message next becomes deliverable to a long poll, and the groups that have a
 // deliverable message or an open lease granted since just before the first query. It ignores groups that never had a long poll on this
 // node, because nothing is delivered there without a request.
-func dueAnswer(sh *shardState, q *Query, now int64) (a Answer, err error) {
+func dueAnswer(sh *shardState, q *proto.Query, now int64) (a proto.Answer, err error) {
 	if q.Group != "" {
 		if t := sh.Topics.topics[q.Topic]; t != nil && groupsOf(t).groups[q.Group] != nil {
 			g := groupsOf(t).groups[q.Group]
@@ -259,9 +260,9 @@ func dueAnswer(sh *shardState, q *Query, now int64) (a Answer, err error) {
 }
 
 // nextDueOf is dueAnswer for one group. Ready is 1 if something is deliverable, Inflight counts leases granted after since.
-func nextDueOf(gs *groupState, g *group, since, now int64) (at int64, info GroupInfo, err error) {
+func nextDueOf(gs *groupState, g *group, since, now int64) (at int64, info proto.GroupInfo, err error) {
 	at = order.Never
-	info = GroupInfo{Topic: g.topic.name, Name: g.name, Delivered: g.delivered, Acknowledged: g.acked}
+	info = proto.GroupInfo{Topic: g.topic.name, Name: g.name, Delivered: g.delivered, Acknowledged: g.acked}
 	running := 0
 	g.each(func(off uint64, l *lease) {
 		v, ok := g.view(off, l, now)
@@ -296,7 +297,7 @@ func nextDueOf(gs *groupState, g *group, since, now int64) (at int64, info Group
 	}
 	if byKey(&g.settings) {
 		info.Ready, at = 0, min(at, nextKeyed(gs, g, now))
-		if slices.ContainsFunc(g.waiting(), func(d string) bool { return deliverableKeyed(gs, g, deployment(d), now) }) {
+		if slices.ContainsFunc(g.waiting(), func(d string) bool { return deliverableKeyed(gs, g, proto.Deployment(d), now) }) {
 			info.Ready = 1
 		}
 	}
@@ -309,7 +310,7 @@ func nextDueOf(gs *groupState, g *group, since, now int64) (at int64, info Group
 // firstUndeliveredFor returns the first undelivered message for a receive with the given deployment, which may be empty.
 func firstUndeliveredFor(gs *groupState, g *group, deployed string, now int64) (b *block, i uint32, err error) {
 	if deployed != "" {
-		return firstUndeliveredOf(gs, g, deployment(deployed), order.Endless, now)
+		return firstUndeliveredOf(gs, g, proto.Deployment(deployed), order.Endless, now)
 	}
 	if g.behind > 0 {
 		if b, i, err = firstSkipped(gs, g, 0, now); b != nil || err != nil {
@@ -322,7 +323,7 @@ func firstUndeliveredFor(gs *groupState, g *group, deployed string, now int64) (
 // awaited reports whether a current or past long poll on the group accepts messages of the deployment.
 func (g *group) awaited(dep uint64) bool {
 	for d := range g.waits {
-		if d == "" && !g.excluded(dep) || d != "" && deployment(d) == dep {
+		if d == "" && !g.excluded(dep) || d != "" && proto.Deployment(d) == dep {
 			return true
 		}
 	}
@@ -478,7 +479,7 @@ func (dq *delayState) matureRun(order []*topic, t *topic, run refRun, now int64)
 	t.dirty = true
 	if run.expiry() <= now {
 		for _, g := range groupsOf(t).byInc {
-			g.lose(LostExpired, uint64(run.count))
+			g.lose(proto.LostExpired, uint64(run.count))
 		}
 		return order
 	}
@@ -559,7 +560,7 @@ func (dq *delayState) placeMatured(order []*topic) error {
 }
 
 // maturedOffset returns a delayed message's offset in the topic, if it has matured.
-func (ts *topicState) maturedOffset(t *topic, id MessageID) (off uint64, ok bool, err error) {
+func (ts *topicState) maturedOffset(t *topic, id proto.MessageID) (off uint64, ok bool, err error) {
 	if t.purgedDelayed(id.Index, id.Pos) || id.Index > ts.index && !ts.seeLaterRows {
 		return 0, false, nil
 	}
@@ -589,7 +590,7 @@ func (ts *topicState) maturedOffset(t *topic, id MessageID) (off uint64, ok bool
 
 // parsePlace decodes an R row: the index of the entry in which the messages matured, their first offset and their count.
 func parsePlace(row []byte) (index, base, count uint64, err error) {
-	r := newReader(row)
+	r := proto.NewReader(row)
 	if v := r.Byte(); v != rowVersion {
 		return 0, 0, 0, rowError(rowPlace, v)
 	}
@@ -598,8 +599,8 @@ func parsePlace(row []byte) (index, base, count uint64, err error) {
 }
 
 // findDelayed looks up a delayed message that has not matured, and returns a run of that one message and its current due time.
-func (dq *delayState) findDelayed(t *topic, id MessageID) (run refRun, due int64, ok bool, err error) {
-	if id.Kind != KindDelayed || id.Shard != dq.o.Shard || t.purgedDelayed(id.Index, id.Pos) {
+func (dq *delayState) findDelayed(t *topic, id proto.MessageID) (run refRun, due int64, ok bool, err error) {
+	if id.Kind != proto.KindDelayed || id.Shard != dq.o.Shard || t.purgedDelayed(id.Index, id.Pos) {
 		return run, 0, false, nil
 	}
 	var runs []refRun
@@ -650,8 +651,8 @@ func (dq *delayState) stagedBy(x stagedEntry) ([]refRun, error) {
 	return runs, err
 }
 
-func (dq *delayState) applyDelayed(r *reader, res *Result) error {
-	topic, id, cancel, delay := r.Text(), r.messageID(), r.Flags(1) != 0, r.duration()
+func (dq *delayState) applyDelayed(r *proto.Reader, res *proto.Result) error {
+	topic, id, cancel, delay := r.Text(), r.MessageID(), r.Flags(1) != 0, r.Duration()
 	if r.Err() != nil {
 		res.Code = errs.BadRequest
 		return nil
@@ -705,7 +706,7 @@ func (dq *delayState) applyDelayed(r *reader, res *Result) error {
 }
 
 // loadStaged loads a delayed message's payload into d from its Q row.
-func (ts *topicState) loadStaged(d *Delivery) (ok bool, err error) {
+func (ts *topicState) loadStaged(d *proto.Delivery) (ok bool, err error) {
 	defer ts.recoverCorruption(&err)
 	v, closer, err := ts.db.Get(ts.key(rowStaged, d.Receipt.Topic, d.ID.Index))
 	if errors.Is(err, pebble.ErrNotFound) {
@@ -715,25 +716,25 @@ func (ts *topicState) loadStaged(d *Delivery) (ok bool, err error) {
 		return false, fmt.Errorf("engine: reading staged messages of entry %d: %w", d.ID.Index, err)
 	}
 	defer func() { _ = closer.Close() }()
-	r := newReader(v)
+	r := proto.NewReader(v)
 	if ver := r.Byte(); ver != rowVersion {
 		return false, rowError(rowStaged, ver)
 	}
-	for range r.Count(recordBytesMin + 1) {
+	for range r.Count(proto.RecordBytesMin + 1) {
 		pos := r.Uvarint()
 		if pos != uint64(d.ID.Pos) {
 			r.Bytes()
 			continue
 		}
-		var rec record
-		parseRecord(&r, &rec)
+		var rec proto.Record
+		proto.ParseRecord(&r, &rec)
 		if r.Failed {
 			break
 		}
-		fillDelivery(d, &rec)
+		proto.FillDelivery(d, &rec)
 		d.Body = append(make([]byte, 0, len(d.Body)), d.Body...)
-		sourceOf(d).fields = cloneFields(sourceOf(d).fields)
+		proto.SourceOf(d).Fields = proto.CloneFields(proto.SourceOf(d).Fields)
 		return true, nil
 	}
-	return false, fmt.Errorf("engine: staged message %d of entry %d: %w", d.ID.Pos, d.ID.Index, errMalformed)
+	return false, fmt.Errorf("engine: staged message %d of entry %d: %w", d.ID.Pos, d.ID.Index, proto.ErrMalformed)
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/codec"
 )
 
@@ -241,7 +242,7 @@ func (dq *delayState) firstMoved() (movedItem, *delayChange) {
 }
 
 func (c *delayChange) appendRow(b []byte) []byte {
-	b = append(b, rowVersion, flags(c.cancelled, c.run.key != 0))
+	b = append(b, rowVersion, proto.Flags(c.cancelled, c.run.key != 0))
 	b = binary.AppendUvarint(b, uint64(c.due))
 	for _, v := range []int64{c.run.cluster, c.run.wall, c.run.due, int64(c.run.retention), int64(c.run.bytes)} {
 		b = binary.AppendUvarint(b, uint64(v))
@@ -250,7 +251,7 @@ func (c *delayChange) appendRow(b []byte) []byte {
 }
 
 func parseChange(k delayKey, row []byte) (*delayChange, error) {
-	r := newReader(row)
+	r := proto.NewReader(row)
 	if v := r.Byte(); v != rowVersion {
 		return nil, rowError(rowChange, v)
 	}
@@ -259,7 +260,7 @@ func parseChange(k delayKey, row []byte) (*delayChange, error) {
 	c.run = refRun{index: k.index, pos: k.pos, count: 1, cluster: int64(r.UpTo(1 << 61)), wall: int64(r.UpTo(1 << 61)), due: int64(r.UpTo(1 << 61)),
 		retention: uint32(r.UpTo(math.MaxUint32)), bytes: uint32(r.UpTo(math.MaxUint32)), dep: r.Uvarint()}
 	if f&2 != 0 {
-		c.run.key = messageKey(r.Uint64())
+		c.run.key = proto.HashedKey(r.Uint64())
 	}
 	return c, r.Err()
 }
@@ -269,7 +270,7 @@ func (dq *delayState) loadChange(key, row []byte) error {
 	index, _ := keyPart(key, 1)
 	pos, ok := keyPart(key, 2)
 	if !ok || pos > math.MaxUint32 {
-		return errMalformed
+		return proto.ErrMalformed
 	}
 	k := delayKey{topic, index, uint32(pos)}
 	c, err := parseChange(k, row)

@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 )
 
 // removeCancelledRows rewrites the rows of delayed messages without those in e.leaving, which is forgotten after this checkpoint. A D row is kept
@@ -96,7 +97,7 @@ func (dq *delayState) sweepStaged(batch *pebble.Batch, upto int64) error {
 		inc, _ := keyPart(it.Key(), 1)
 		index, ok := keyPart(it.Key(), 2)
 		if !ok {
-			return fmt.Errorf("engine: expiry row %x: %w", it.Key(), errMalformed)
+			return fmt.Errorf("engine: expiry row %x: %w", it.Key(), proto.ErrMalformed)
 		}
 		any = true
 		dq.removeStaged(batch, stagedEntry{inc, index}, true)

@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -11,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -39,7 +39,7 @@ type partition struct {
 // span is a range of offsets. after is the group's stream position when the span began; messages at or below it are not delivered.
 type span struct {
 	from, to uint64
-	after    StreamID
+	after    proto.StreamID
 }
 
 // excluded reports whether receives without a deployment skip this deployment's messages.
@@ -58,15 +58,6 @@ func (p *partition) keeps(off uint64) bool {
 		}
 	}
 	return false
-}
-
-// deployment hashes a deployment name to its ID. The empty name gives 0.
-func deployment[T ~string | ~[]byte](name T) uint64 {
-	if len(name) == 0 {
-		return 0
-	}
-	sum := sha256.Sum256([]byte(name))
-	return max(binary.BigEndian.Uint64(sum[:]), 1)
 }
 
 // dep is the deployment of the i-th message.
@@ -144,7 +135,7 @@ func (b *block) appendDeps(dst []byte) []byte {
 	return dst
 }
 
-func (b *block) parseDeps(r *reader) {
+func (b *block) parseDeps(r *proto.Reader) {
 	for k := range r.Count(9) {
 		d := depRun{r.Uint64(), uint32(r.UpTo(uint64(b.count) - 1))}
 		if k == 0 && d.from != 0 || k > 0 && d.from <= b.deps[k-1].from {
@@ -208,7 +199,7 @@ func (ts *topicState) nextOf(t *topic, dep, off uint64, now int64) (found *block
 			if err != nil {
 				return nil, 0, fmt.Errorf("reading postings: %w", err)
 			}
-			r := newReader(v)
+			r := proto.NewReader(v)
 			if ver := r.Byte(); ver != rowVersion {
 				return nil, 0, rowError(rowPosting, ver)
 			}
@@ -260,7 +251,7 @@ func (g *group) passed(off, dep uint64) bool {
 
 // unread returns the first range of offsets at or after off that no cursor has passed for the deployment. Only messages with a stream
 // ID above after are deliverable in that range.
-func (g *group) unread(dep, off uint64) (from, to uint64, after StreamID) {
+func (g *group) unread(dep, off uint64) (from, to uint64, after proto.StreamID) {
 	if p := g.parts[dep]; p != nil {
 		for i := range p.open {
 			if s := &p.open[i]; off < s.to {
@@ -275,12 +266,12 @@ func (g *group) unread(dep, off uint64) (from, to uint64, after StreamID) {
 // reaches reports whether a message that no cursor has passed has a stream ID above the group's position, and so is deliverable.
 func (g *group) reaches(b *block, i uint32) bool {
 	_, _, after := g.unread(b.dep(i), b.base+uint64(i))
-	return less(after, b.streamOf(i))
+	return proto.Less(after, b.streamOf(i))
 }
 
 // unreadOf returns the deployment's first live message at or after off that no cursor has passed, or a nil block. It also returns the
 // stream ID that the message must exceed to be deliverable. The group may already have received the message by ID.
-func (gs *groupState) unreadOf(g *group, dep, off uint64, now int64) (*block, uint32, StreamID, error) {
+func (gs *groupState) unreadOf(g *group, dep, off uint64, now int64) (*block, uint32, proto.StreamID, error) {
 	for {
 		from, to, after := g.unread(dep, off)
 		b, i, err := gs.Topics.nextOf(g.topic, dep, from, now)
@@ -308,7 +299,7 @@ func (g *group) compile() {
 		if g.excludes == nil {
 			g.excludes = make(map[uint64]bool)
 		}
-		g.excludes[deployment(name)] = true
+		g.excludes[proto.Deployment(name)] = true
 	}
 }
 
@@ -418,10 +409,10 @@ const spansMax = 64
 
 // exclude applies the excluded deployments of s, before s becomes the group's settings. A newly excluded deployment gets an endless
 // span from the cursor, and the span of one that is no longer excluded ends at the cursor.
-func (gs *groupState) exclude(g *group, s *GroupSettings) (errs.Code, error) {
+func (gs *groupState) exclude(g *group, s *proto.GroupSettings) (errs.Code, error) {
 	wanted := make(map[uint64]bool, len(s.ExcludeDeployments))
 	for _, name := range s.ExcludeDeployments {
-		wanted[deployment(name)] = true
+		wanted[proto.Deployment(name)] = true
 	}
 	if len(wanted) == 0 && g.excludes == nil {
 		return errs.OK, nil
@@ -537,13 +528,13 @@ func (g *group) appendParts(b []byte) []byte {
 		for _, s := range p.open {
 			b = binary.AppendUvarint(b, s.from)
 			b = binary.AppendUvarint(b, s.to)
-			b = appendStreamID(b, s.after)
+			b = proto.AppendStreamID(b, s.after)
 		}
 	}
 	return b
 }
 
-func (g *group) parseParts(r *reader) {
+func (g *group) parseParts(r *proto.Reader) {
 	n := r.Count(10)
 	if n > 0 {
 		g.parts = make(map[uint64]*partition, n)
@@ -552,7 +543,7 @@ func (g *group) parseParts(r *reader) {
 		d := r.Uint64()
 		p := &partition{next: r.Uvarint()}
 		for range r.Count(4) {
-			s := span{from: r.Uvarint(), to: r.Uvarint(), after: r.streamID()}
+			s := span{from: r.Uvarint(), to: r.Uvarint(), after: r.StreamID()}
 			if k := len(p.open); s.from > s.to || k > 0 && s.from < p.open[k-1].to {
 				r.Fail()
 				return
@@ -578,7 +569,7 @@ func readyOf(gs *groupState, g *group, dep uint64, now int64) (count uint64, err
 		first = min(first, b.base+uint64(i))
 		for ; i < b.count; i++ {
 			at := b.base + uint64(i)
-			if b.dep(i) == dep && b.expiry(i) > now && !g.topic.removed(at) && !g.passed(at, dep) && g.find(at) == nil && less(after, b.streamOf(i)) {
+			if b.dep(i) == dep && b.expiry(i) > now && !g.topic.removed(at) && !g.passed(at, dep) && g.find(at) == nil && proto.Less(after, b.streamOf(i)) {
 				count++
 			}
 		}
@@ -613,7 +604,7 @@ func readyOfAll(gs *groupState, g *group, now int64) (count, first uint64, err e
 			}
 			for off = b.base + uint64(i); off < min(b.end(), g.next); off++ {
 				i := uint32(off - b.base)
-				if b.dep(i) == dep && b.expiry(i) > now && !t.removed(off) && p.keeps(off) && g.find(off) == nil && less(after, b.streamOf(i)) {
+				if b.dep(i) == dep && b.expiry(i) > now && !t.removed(off) && p.keeps(off) && g.find(off) == nil && proto.Less(after, b.streamOf(i)) {
 					note(off, 1)
 				}
 			}

@@ -7,6 +7,7 @@ import (
 	"unicode/utf8"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -32,7 +33,7 @@ func validName(name []byte, limit int) bool {
 	return len(name) > 0 && len(name) <= limit && utf8.Valid(name) && !slices.Contains(name, 0)
 }
 
-func (dt *documentState) applyDocument(r *reader, res *Result) {
+func (dt *documentState) applyDocument(r *proto.Reader, res *proto.Result) {
 	f := r.Flags(2)
 	ifAbsent, remove := f&1 != 0, f&2 != 0
 	table, key, revision, value := r.Bytes(), r.Bytes(), r.Uvarint(), r.Bytes()
@@ -91,14 +92,14 @@ func (d *document) appendRow(b []byte) []byte {
 }
 
 func parseDocument(row []byte) (*document, error) {
-	r := newReader(row)
+	r := proto.NewReader(row)
 	if v := r.Byte(); v != rowVersion {
 		return nil, rowError(rowDocument, v)
 	}
 	r.UpTo(0)
 	d := &document{revision: r.Uvarint()}
 	if r.Failed || len(r.Rest) > limits.DocumentBytesMax {
-		return nil, errMalformed
+		return nil, proto.ErrMalformed
 	}
 	d.value = slices.Clone(r.Rest)
 	return d, nil
@@ -153,7 +154,7 @@ func (dt *documentState) Save(w *checkpointWriter) {
 func (dt *documentState) loadDocument(rowKey, row []byte) error {
 	table, key, ok := splitDocumentKey(rowKey)
 	if !ok {
-		return errMalformed
+		return proto.ErrMalformed
 	}
 	d, err := parseDocument(row)
 	if err != nil {
@@ -182,26 +183,26 @@ func (dt *documentState) AppendHash(b []byte) []byte {
 }
 
 // queryDocuments answers QueryDocuments.
-func (dt *documentState) queryDocuments(q *Query, limit int) Answer {
-	var a Answer
+func (dt *documentState) queryDocuments(q *proto.Query, limit int) proto.Answer {
+	var a proto.Answer
 	t := dt.documents[q.Table]
 	if t == nil {
 		return a
 	}
-	one := func(key string) StoredDocument {
+	one := func(key string) proto.StoredDocument {
 		d := t.docs[key]
-		return StoredDocument{Table: q.Table, Key: key, Value: d.value, Revision: d.revision}
+		return proto.StoredDocument{Table: q.Table, Key: key, Value: d.value, Revision: d.revision}
 	}
 	if q.Key != "" {
 		if t.docs[q.Key] != nil {
-			a.Documents = []StoredDocument{one(q.Key)}
+			a.Documents = []proto.StoredDocument{one(q.Key)}
 		}
 		return a
 	}
 	keys := order.SortedKeys(t.docs)
 	size := 0
 	for _, key := range keys[sort.Search(len(keys), func(i int) bool { return keys[i] > q.After }):] {
-		if size += len(key) + len(t.docs[key].value); len(a.Documents) == limit || size > answerBytes && len(a.Documents) > 0 {
+		if size += len(key) + len(t.docs[key].value); len(a.Documents) == limit || size > proto.AnswerBytes && len(a.Documents) > 0 {
 			a.More = true
 			break
 		}

@@ -14,6 +14,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/pack"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -138,13 +139,13 @@ type storeState struct {
 
 	applying bool
 	entry    []byte
-	fx       *Effects
-	pos      uint32   // position of the next message in the entry
-	intake   IntakeID // client session of the running command
+	fx       *proto.Effects
+	pos      uint32         // position of the next message in the entry
+	intake   proto.IntakeID // client session of the running command
 	// scriptTime is set while the stream commands of a script are applied: see commandTime.
-	scriptTime Stamp
+	scriptTime proto.Stamp
 	// giving is the remaining reply size budget of the running transaction, or nil outside one.
-	giving *answerRoom
+	giving *proto.ReplyBudget
 	// fork is set in a scratch copy of a shard, on which a script runs its stream commands.
 	fork   *forkReads
 	rowBuf []byte // reused to encode rows
@@ -234,9 +235,9 @@ type groupState struct {
 
 	// The following fields are reused by each entry.
 
-	scratch []Delivery // the deliveries of the running receive
-	done    []doneNote // the messages acknowledged in topics that drop them
-	touched []*group   // the groups whose long polls have to be checked
+	scratch []proto.Delivery // the deliveries of the running receive
+	done    []doneNote       // the messages acknowledged in topics that drop them
+	touched []*group         // the groups whose long polls have to be checked
 }
 
 // newGroupState returns an empty set with the default limits.
@@ -351,7 +352,7 @@ type recordHeadNote struct {
 	start, size uint32
 	body        uint32
 	retention   uint32
-	key         messageKey
+	key         proto.HashedKey
 }
 
 // fail records the first fatal error. Later calls of Apply, Checkpoint and Load return it.
@@ -442,11 +443,11 @@ func (e *Engine) Intake(id IntakeID) bool {
 }
 
 // DurableMeta implements Engine.Durable.
-func (st *storeState) DurableMeta() Meta {
+func (st *storeState) DurableMeta() proto.Meta {
 	if s := st.durable.Load(); s != nil {
 		return s.meta()
 	}
-	return Meta{}
+	return proto.Meta{}
 }
 
 // NeedsCheckpoint reports whether enough log or dirty state has accumulated since the last checkpoint. The caller is responsible for
@@ -577,7 +578,7 @@ func (gs *groupState) load() error {
 		ginc, _ := keyPart(key, 1)
 		t := gs.Topics.byInc[tinc]
 		if t == nil {
-			return fmt.Errorf("group %d of unknown topic %d: %w", ginc, tinc, errMalformed)
+			return fmt.Errorf("group %d of unknown topic %d: %w", ginc, tinc, proto.ErrMalformed)
 		}
 		g, err := parseGroup(t, ginc, v)
 		if err != nil {

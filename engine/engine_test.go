@@ -18,7 +18,7 @@ func TestPublishReceiveAcknowledge(t *testing.T) {
 			l := openTest(t, Options{FS: fs, RecentBytes: recent})
 			var msgs []NewMessage
 			for i := range 5 {
-				msgs = append(msgs, NewMessage{ContentType: "text/plain", Retention: time.Hour, Body: fmt.Appendf(nil, "m%d", i), Headers: []Header{{"a", "b"}}})
+				msgs = append(msgs, NewMessage{ContentType: "text/plain", Retention: time.Hour, Body: fmt.Appendf(nil, "m%d", i), Headers: []Header{{Name: "a", Value: "b"}}})
 			}
 			l.apply(&Publish{Topic: "t", Messages: msgs})
 			res := l.apply(&Receive{Topic: "t", Group: "g", Max: 3, Visibility: time.Minute})

@@ -9,12 +9,13 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"tercet.dev/tercet/engine/internal/pack"
+	"tercet.dev/tercet/engine/internal/proto"
 )
 
 // Export is a copy of a durable checkpoint, made by hard links, to be sent to another node.
 type Export struct {
 	// Meta is the checkpoint's log position.
-	Meta Meta
+	Meta proto.Meta
 	// Files lists the export's files, sorted by name.
 	Files []ExportFile
 

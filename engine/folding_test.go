@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/testenv"
 )
@@ -155,7 +156,7 @@ func foldingRun(t *testing.T, seed uint64, paged bool) bool {
 			}
 			upload = 0
 			apply(up)
-			form, body := fieldsBody([][]byte{[]byte("a"), []byte("b")})
+			form, body := proto.FieldsBody([][]byte{[]byte("a"), []byte("b")})
 			apply(&UploadPart{Upload: upload, Data: body})
 			if up.Topic != "" {
 				return commitOf(upload, body, NewMessage{Retention: retention()})

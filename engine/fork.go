@@ -6,6 +6,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/dedup"
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -91,9 +92,9 @@ func (f *fork) outdated() bool {
 
 // begin prepares for a script command that runs at now. The fork's clock never lags the source's, because the source may already have
 // folded groups and deleted expired blocks up to its own time.
-func (f *fork) begin(now Stamp) {
+func (f *fork) begin(now proto.Stamp) {
 	sh, applied := f.scratch, f.source.stamp
-	sh.scriptTime, sh.stamp = now, Stamp{Cluster: max(now.Cluster, applied.Cluster), Wall: max(now.Wall, applied.Wall)}
+	sh.scriptTime, sh.stamp = now, proto.Stamp{Cluster: max(now.Cluster, applied.Cluster), Wall: max(now.Wall, applied.Wall)}
 	f.forkReads = forkReads{now: sh.stamp.Cluster, values: f.values[:0], until: order.Never}
 }
 
@@ -316,7 +317,7 @@ func (us *uploadState) shareUpload(source *uploadState, id uint64) {
 }
 
 // addInMemory stores body as a fork-local upload for the next command to use.
-func (us *uploadState) addInMemory(body []byte) *Large {
+func (us *uploadState) addInMemory(body []byte) *proto.Large {
 	us.incarnations++
 	u := &upload{id: us.incarnations, bytes: int64(len(body))}
 	for data := range slices.Chunk(body, limits.PartBytes) {
@@ -324,11 +325,11 @@ func (us *uploadState) addInMemory(body []byte) *Large {
 		u.parts++
 	}
 	us.uploads = map[uint64]*upload{u.id: u}
-	return &Large{Upload: u.id, Parts: u.parts, Bytes: u.bytes}
+	return &proto.Large{Upload: u.id, Parts: u.parts, Bytes: u.bytes}
 }
 
 // loadPart is Engine.LoadPart for the uploads of the fork and of the source. It needs no lock.
-func (f *fork) loadPart(l Large, number uint32) ([]byte, error) {
+func (f *fork) loadPart(l proto.Large, number uint32) ([]byte, error) {
 	if l.Upload > forkNumbers {
 		return f.scratch.Uploads.partOf(l.Topic, l.Upload, number)
 	}
@@ -339,36 +340,36 @@ func (f *fork) loadPart(l Large, number uint32) ([]byte, error) {
 func (f *fork) copyStream(t *topic, to string) (err error) {
 	defer f.scratch.recoverPageFault(&err)
 	f.showRecords(t)
-	var res Result
-	if err := applyKeyCopy(f.scratch, &KeyCopy{From: t.name, To: to, Replace: true}, &res); err != nil {
+	var res proto.Result
+	if err := applyKeyCopy(f.scratch, &proto.KeyCopy{From: t.name, To: to, Replace: true}, &res); err != nil {
 		return err
 	}
-	return errorOf(res.Code)
+	return proto.ErrorOf(res.Code)
 }
 
 // apply runs a command, and returns its CommandInfo.Stores. The records of a StreamAdd stay in the fork's entry.
-func (f *fork) apply(c Command, res *Result) (addsData bool, err error) {
+func (f *fork) apply(c proto.Command, res *proto.Result) (addsData bool, err error) {
 	sh := f.scratch
 	defer sh.recoverPageFault(&err)
 	at := len(sh.entry)
 	sh.entry = c.AppendTo(sh.entry)
 	cmd := sh.entry[at:]
-	if err = command(sh, cmd, uint32(at), res); c.Kind() != CmdStreamAdd || res.Code != errs.OK {
+	if err = command(sh, cmd, uint32(at), res); c.Kind() != proto.CmdStreamAdd || res.Code != errs.OK {
 		sh.entry = sh.entry[:at]
 	}
 	sh.Groups.pager.trim()
-	return stores(cmd), err
+	return proto.Stores(cmd), err
 }
 
 // answer runs a query without loading the payloads of stream entries.
-func (f *fork) answer(q *Query) (a Answer, err error) {
+func (f *fork) answer(q *proto.Query) (a proto.Answer, err error) {
 	sh := f.scratch
 	defer sh.recoverPageFault(&err)
-	if q.Kind < queryStreamFirst {
+	if q.Kind < proto.QueryStreamFirst {
 		a, _, err = queryLocked(sh, q)
 		return a, err
 	}
-	return answerStream(sh, q, &answerRoom{left: answerBytes})
+	return answerStream(sh, q, &proto.ReplyBudget{Left: proto.AnswerBytes})
 }
 
 // fold folds a group and clears its dirty flag, so that the flag then shows whether a command changed it.
@@ -388,11 +389,11 @@ func (f *fork) showRecords(t *topic) {
 }
 
 // loadAdded fills the fields of the entries that were added in the fork. The source loads the others.
-func (f *fork) loadAdded(list []*StreamEntry) error {
+func (f *fork) loadAdded(list []*proto.StreamEntry) error {
 	sh := f.scratch
-	var added []*StreamEntry
+	var added []*proto.StreamEntry
 	for _, s := range list {
-		if t := sh.Topics.byInc[locationOf(s).topic]; t != nil && t.open != nil && locationOf(s).offset >= t.open.base {
+		if t := sh.Topics.byInc[proto.LocationOf(s).Topic]; t != nil && t.open != nil && proto.LocationOf(s).Offset >= t.open.base {
 			f.showRecords(t)
 			added = append(added, s)
 		}

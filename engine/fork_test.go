@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -470,11 +471,11 @@ func TestStreamsInScriptsAtLevelThree(t *testing.T) {
 }
 
 func FuzzStreamGuard(f *testing.F) {
-	f.Add((&streamGuard{at: testStart, until: 5, crowded: true, groups: []groupVersion{{1, 2, 3}}, uploads: []uint64{4}}).appendTo(nil))
+	f.Add((&proto.StreamGuard{At: testStart, Until: 5, Crowded: true, Groups: []proto.GroupVersion{{Topic: 1, Group: 2, Version: 3}}, Uploads: []uint64{4}}).AppendTo(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		r := newReader(codec.AppendBytes(nil, b))
-		if g := r.streamGuard(); r.Err() == nil && !bytes.Equal(g.appendTo(nil), b) {
-			t.Errorf("%x is encoded as %x", b, g.appendTo(nil))
+		r := proto.NewReader(codec.AppendBytes(nil, b))
+		if g := r.StreamGuard(); r.Err() == nil && !bytes.Equal(g.AppendTo(nil), b) {
+			t.Errorf("%x is encoded as %x", b, g.AppendTo(nil))
 		}
 	})
 }

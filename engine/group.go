@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/feature"
 )
 
@@ -15,7 +16,7 @@ type lease struct {
 	// granted is the time of the last delivery. deadline is when the lease ends or, for a released message, when it becomes deliverable.
 	// expiry is when the message expires. All are in cluster time.
 	granted, deadline, expiry int64
-	stream                    StreamID
+	stream                    proto.StreamID
 	// epoch is the group-wide sequence number of this message's latest lease.
 	epoch    uint64
 	count    uint32
@@ -31,7 +32,7 @@ type lease struct {
 	flags  uint8 // set by folding; local to the node, so not stored or hashed
 	// routed is set if a ReceiveID may take over the lease (see Route).
 	routed bool
-	why    ParkReason // the dead-letter reason, if state is parked
+	why    proto.ParkReason // the dead-letter reason, if state is parked
 	// coalesced marks a released entry that is acknowledged together with the next holder of its concurrency key.
 	coalesced bool
 }
@@ -97,7 +98,7 @@ type group struct {
 	inc   uint64
 
 	// pos is the stream ID of the last message that the cursor passed. next caches the cursor as an offset: the first not yet examined.
-	pos  StreamID
+	pos  proto.StreamID
 	next uint64
 	// epoch counts the leases granted. It never decreases, so receipts are unique.
 	epoch                               uint64
@@ -112,9 +113,9 @@ type group struct {
 	shift                               uint8    // a chunk covers 1<<shift offsets
 	gone                                []uint64 // keys of deleted chunks whose rows the next checkpoint deletes
 	dirty                               bool
-	settings                            GroupSettings // the effective settings, including overrides
+	settings                            proto.GroupSettings // the effective settings, including overrides
 	override                            overrideState
-	lost                                Lost
+	lost                                proto.Lost
 	ledger                              ledger
 	parkedCount                         int // number of dead letters in the set
 	// noteBytes is the total size of the error texts in all chunks.
@@ -213,7 +214,7 @@ func (g *group) touch(off uint64) {
 }
 
 // insert adds an entry for the message at off, which must not have one yet.
-func (g *group) insert(off, dep uint64, stream StreamID) *lease {
+func (g *group) insert(off, dep uint64, stream proto.StreamID) *lease {
 	c := g.chunk(off)
 	if c == nil {
 		c = &chunk{slots: g.pool.take()}
@@ -340,7 +341,7 @@ func (g *group) takeOver(off uint64, l *lease, now, visibility int64) {
 }
 
 // grantOf adds an entry for a message's first delivery and leases it.
-func (g *group) grantOf(off, dep uint64, stream StreamID, expiry, now, visibility int64) *lease {
+func (g *group) grantOf(off, dep uint64, stream proto.StreamID, expiry, now, visibility int64) *lease {
 	g.received(off)
 	l := g.insert(off, dep, stream)
 	l.expiry = expiry
@@ -418,7 +419,7 @@ type pastLease struct {
 // pastLeases is a fixed-size hash table of recent leases in all groups of a shard; a new lease overwrites any older one in its slot.
 // It is local to the node and lost on restart.
 type pastLeases struct {
-	stamp *Stamp
+	stamp *proto.Stamp
 	last  []pastLease
 	// names interns the consumer names, which repeat often.
 	names map[string]*string
@@ -428,7 +429,7 @@ type pastLeases struct {
 const pastNamesMax = 1024
 
 // given records the name of the consumer that received the deliveries.
-func (p *pastLeases) given(ds []Delivery, by []byte) {
+func (p *pastLeases) given(ds []proto.Delivery, by []byte) {
 	if len(by) == 0 {
 		return
 	}

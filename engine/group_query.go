@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 )
 
 // Queries on a group's unacknowledged messages. They hold only the read lock, so they cannot fold; they call view to get each entry's
@@ -48,7 +49,7 @@ func (g *group) dueRetries(dep uint64, limit int, now int64) []order.Timer {
 
 // tally adds the counts of the unsettled set at now to info, for one deployment unless only is 0. It returns the lowest pending offset
 // whose message is still stored, or never.
-func (g *group) tally(info *GroupInfo, only uint64, now int64) uint64 {
+func (g *group) tally(info *proto.GroupInfo, only uint64, now int64) uint64 {
 	t, oldest := g.topic, uint64(order.Never)
 	counts := func(dep uint64) bool { return only == 0 || dep == only }
 	add := func(kind entryKind, n int, count uint32) {
@@ -133,7 +134,7 @@ func (g *group) countPending(counts map[uint32]uint64, now int64) {
 }
 
 // lastPending returns the ID of the pending entry with the highest offset, 0-0 without one.
-func (g *group) lastPending(now int64) StreamID {
+func (g *group) lastPending(now int64) proto.StreamID {
 	for _, key := range slices.Backward(g.order) {
 		c := g.chunks[key]
 		if !c.mayPend(now) {
@@ -146,5 +147,5 @@ func (g *group) lastPending(now int64) StreamID {
 			}
 		}
 	}
-	return StreamID{}
+	return proto.StreamID{}
 }

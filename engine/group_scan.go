@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 )
 
 // chunksIn yields the chunks that overlap the offsets [from, to) in order, evicted ones too. The loop may delete the chunk it is given.
@@ -78,8 +79,8 @@ type removal struct {
 	owner uint32
 	// stored, if set, skips entries whose message has been removed from the topic.
 	stored bool
-	// lost is the reason under which the unacknowledged entries are counted. Unless it is notLost, the group has to be folded.
-	lost LossReason
+	// lost is the reason under which the unacknowledged entries are counted. Unless it is NotLost, the group has to be folded.
+	lost proto.LossReason
 }
 
 // removeAll removes the selected entries and returns their number. Evicted chunks are read only if a part of them is selected.
@@ -100,7 +101,7 @@ func (g *group) removeAll(r removal) int {
 			live, end := c.live, g.endOf(c)
 			whole := r.from <= c.base && end <= r.to && !(r.stored && g.topic.marksIn(c.base, end) > 0) &&
 				!s.has(func(k entryClass) bool { return !wanted(k.kind, k.consumer) })
-			if whole && g.discard(c, func(entryKind) LossReason { return r.lost }) {
+			if whole && g.discard(c, func(entryKind) proto.LossReason { return r.lost }) {
 				n += live
 				continue
 			}

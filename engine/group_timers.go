@@ -1,6 +1,9 @@
 package engine
 
-import "tercet.dev/tercet/engine/internal/order"
+import (
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
+)
 
 // index pushes the heap items of a resident entry.
 func (g *group) index(off uint64, l *lease) {
@@ -156,7 +159,7 @@ func (g *group) foldEntry(off uint64, l *lease, now int64) {
 	g.beforeFold(off)
 	switch {
 	case g.spent(l, now):
-		g.giveUp(off, l, now, ParkLeaseExpired)
+		g.giveUp(off, l, now, proto.ParkLeaseExpired)
 		return
 	case l.expiry <= now:
 		g.forfeit(off, l, l.kind().lossOnExpiry())

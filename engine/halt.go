@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
@@ -27,14 +28,14 @@ const stepReplyBytes = 1 << 20
 type halt struct {
 	// term and index identify the last entry that halted a session.
 	term, index uint64
-	intakes     []IntakeID
+	intakes     []proto.IntakeID
 }
 
-func (h *halt) covers(term uint64, id IntakeID) bool {
+func (h *halt) covers(term uint64, id proto.IntakeID) bool {
 	return h.term == term && slices.Contains(h.intakes, id)
 }
 
-func (h *halt) add(term, index uint64, id IntakeID) {
+func (h *halt) add(term, index uint64, id proto.IntakeID) {
 	if h.term != term {
 		*h = halt{term: term}
 	}
@@ -51,29 +52,22 @@ func (h *halt) append(b []byte) []byte {
 	return b
 }
 
-func parseHalt(r *reader) halt {
+func parseHalt(r *proto.Reader) halt {
 	h := halt{term: r.Uvarint(), index: r.Uvarint()}
 	for range r.Count(1) {
-		h.intakes = append(h.intakes, IntakeID(r.Uvarint()))
+		h.intakes = append(h.intakes, proto.IntakeID(r.Uvarint()))
 	}
 	return h
 }
 
-// Halted reports whether the command had no effect and is left to the leader. If it is oversized, it needs a Transaction. Otherwise it
-// may be proposed again.
-func (r *Result) Halted() (halted, oversized bool) {
-	halted = r.Parked && r.Code == errs.Overloaded
-	return halted, halted && r.Count != 0
-}
-
 // clientCommand applies a command of the entry, unless its client session is halted or the command halts it.
-func clientCommand(sh *shardState, cmd []byte, at uint32, res *Result) error {
-	if sh.level < feature.Level4 || sh.intake == 0 || len(cmd) < 2 || Kind(cmd[0]) == CmdTransaction {
+func clientCommand(sh *shardState, cmd []byte, at uint32, res *proto.Result) error {
+	if sh.level < feature.Level4 || sh.intake == 0 || len(cmd) < 2 || proto.Kind(cmd[0]) == proto.CmdTransaction {
 		return command(sh, cmd, at, res)
 	}
-	kind, oversized := Kind(cmd[0]), false
+	kind, oversized := proto.Kind(cmd[0]), false
 	if !sh.Keyspace.halt.covers(sh.term, sh.intake) {
-		if kind != CmdUploaded && kind != CmdExec && !keyCommand(kind) {
+		if kind != proto.CmdUploaded && kind != proto.CmdExec && !proto.KeyCommand(kind) {
 			return command(sh, cmd, at, res)
 		}
 		if sh.Keyspace.budget.Spent < limits.StepWorkMax {
@@ -85,20 +79,20 @@ func clientCommand(sh *shardState, cmd []byte, at uint32, res *Result) error {
 		}
 		sh.Keyspace.halt.add(sh.term, sh.index, sh.intake)
 	}
-	if *res = (Result{Code: errs.Overloaded, Parked: true}); oversized {
+	if *res = (proto.Result{Code: errs.Overloaded, Parked: true}); oversized {
 		res.Count = 1
 	}
 	return nil
 }
 
 // meteredCommand applies a command if it is small enough. Otherwise it changes nothing.
-func meteredCommand(sh *shardState, cmd []byte, at uint32, res *Result) (fits bool, err error) {
+func meteredCommand(sh *shardState, cmd []byte, at uint32, res *proto.Result) (fits bool, err error) {
 	meter := &sh.Keyspace.budget
-	switch kind := Kind(cmd[0]); {
-	case kind == CmdUploaded || argumentCount(cmd) > stepArgumentsMax:
+	switch kind := proto.Kind(cmd[0]); {
+	case kind == proto.CmdUploaded || proto.ArgumentCount(cmd) > stepArgumentsMax:
 		return false, nil
-	case kind == CmdExec:
-		if fits, err := execFits(sh.Keyspace, newReader(cmd[2:])); !fits || err != nil {
+	case kind == proto.CmdExec:
+		if fits, err := execFits(sh.Keyspace, proto.NewReader(cmd[2:])); !fits || err != nil {
 			return false, err
 		}
 		meter = &kv.Budget{Command: math.MaxInt} // unlimited: its reads run on one node only, so only the trial run is charged
@@ -109,36 +103,22 @@ func meteredCommand(sh *shardState, cmd []byte, at uint32, res *Result) (fits bo
 	return !sh.Keyspace.budget.Exceeded, err
 }
 
-// argumentCount returns the length of a key command's list of arguments, if it has one.
-func argumentCount(cmd []byte) uint64 {
-	r := newReader(cmd[2:])
-	switch Kind(cmd[0]) {
-	case CmdCall, CmdBlockingCall:
-		r.Byte()
-		return r.Uvarint()
-	case CmdKeyDelete:
-		return r.Uvarint()
-	default:
-		return 0
-	}
-}
-
 // execFits reports whether an Exec's key commands fit the budget. It does a trial run on an overlay, because an Exec cannot stop
 // halfway.
-func execFits(ks *keyspaceState, r reader) (bool, error) {
-	r.execWatches()
+func execFits(ks *keyspaceState, r proto.Reader) (bool, error) {
+	r.ExecWatches()
 	var k keyAccess
 	replies := 0
 	for range r.Count(2) {
-		it := r.execItem()
-		if len(it.bytes) < 2 || it.read && !keyQuery(QueryKind(it.bytes[1])) || !it.read && !keyCommand(Kind(it.bytes[0])) {
+		it := r.ExecItem()
+		if len(it.Bytes) < 2 || it.Read && !proto.KeyQuery(proto.QueryKind(it.Bytes[1])) || !it.Read && !proto.KeyCommand(proto.Kind(it.Bytes[0])) {
 			continue
 		}
-		op, err := it.decode()
+		op, err := it.Decode()
 		if err != nil {
 			return true, nil // applyExec refuses it
 		}
-		if !it.read && argumentCount(it.bytes) > stepArgumentsMax || it.read && op.Query.Stream != nil && len(op.Query.Stream.Keys) > stepArgumentsMax {
+		if !it.Read && proto.ArgumentCount(it.Bytes) > stepArgumentsMax || it.Read && op.Query.Stream != nil && len(op.Query.Stream.Keys) > stepArgumentsMax {
 			return false, nil
 		}
 		if k.Keyspace == nil {
@@ -151,7 +131,7 @@ func execFits(ks *keyspaceState, r reader) (bool, error) {
 		if err != nil {
 			return false, err
 		}
-		if replies += valueBytes(&result); k.Budget.Exceeded || k.Budget.Total > limits.StepWorkMax || replies > stepReplyBytes {
+		if replies += proto.ValueBytes(&result); k.Budget.Exceeded || k.Budget.Total > limits.StepWorkMax || replies > stepReplyBytes {
 			return false, nil
 		}
 	}
@@ -159,30 +139,16 @@ func execFits(ks *keyspaceState, r reader) (bool, error) {
 }
 
 // run applies a key command or answers a key query of an Exec. An error is fatal.
-func (k keyAccess) run(op ExecOp) (r ExecResult, err error) {
+func (k keyAccess) run(op proto.ExecOp) (r proto.ExecResult, err error) {
 	if op.Query == nil {
 		err = k.apply(op.Command, &r.Result)
 	} else {
-		out := &StreamAnswer{}
+		out := &proto.StreamAnswer{}
 		if err = k.answer(op.Query, out); err == nil {
-			r.Answer = &Answer{Stream: out}
+			r.Answer = &proto.Answer{Stream: out}
 		}
 	}
-	return r, refuseWith(&r.Result, err)
-}
-
-// valueBytes returns the approximate size of the values and key names in a result.
-func valueBytes(r *ExecResult) (n int) {
-	if r.Result.Stream != nil {
-		n += len(r.Result.Stream.Value)
-	}
-	if r.Answer != nil && r.Answer.Stream != nil {
-		n += len(r.Answer.Stream.Value)
-		for i := range r.Answer.Stream.Keys {
-			n += len(r.Answer.Stream.Keys[i].Name) + 32
-		}
-	}
-	return n
+	return r, proto.RefuseWith(&r.Result, err)
 }
 
 // noStreams is a no-op kv.Streams for trial runs.

@@ -11,6 +11,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/dedup"
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/codec"
 )
 
@@ -230,7 +231,7 @@ func logicalPayload(st *storeState, t *topic, b *block) ([]byte, error) {
 func listed(row []byte, b *block) error {
 	blocks, err := parseExpiry(row)
 	if err == nil && !slices.ContainsFunc(blocks, func(x expiring) bool { return x.topic == b.topic && x.base == b.base }) {
-		err = fmt.Errorf("engine: the expiry index does not list the block at offset %d: %w", b.base, errMalformed)
+		err = fmt.Errorf("engine: the expiry index does not list the block at offset %d: %w", b.base, proto.ErrMalformed)
 	}
 	return err
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"tercet.dev/tercet/engine/internal/pack"
+	"tercet.dev/tercet/engine/internal/proto"
 )
 
 // Install receives a checkpoint from another node into a new generation beside the one in use.
@@ -79,7 +80,7 @@ func (f syncedFile) Close() error { return errors.Join(f.Sync(), f.File.Close())
 
 // Commit verifies all checksums of the new generation and that it is checkpoint m, syncs it, and points CURRENT to it. From then on it
 // is the engine's state, even after a crash. Reopen loads it.
-func (in *Install) Commit(m Meta) error {
+func (in *Install) Commit(m proto.Meta) error {
 	sh := in.sh
 	sh.cpMu.Lock()
 	defer sh.cpMu.Unlock()
@@ -108,7 +109,7 @@ func (in *Install) Commit(m Meta) error {
 }
 
 // verify opens the new generation for reading and reads every row of it.
-func (in *Install) verify(m Meta) (*state, error) {
+func (in *Install) verify(m proto.Meta) (*state, error) {
 	v := newShard(in.sh.o)
 	v.o.OnFatal = nil
 	db, err := pebble.Open(in.dir, v.pebbleOptions(true))

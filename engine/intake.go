@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -13,8 +14,8 @@ import (
 // intake is one node's client session. It keeps the results of the node's numbered commands, from the lowest number still awaited, so
 // that a command with an unknown outcome can be proposed again and is applied only once.
 type intake struct {
-	id    IntakeID
-	node  NodeID
+	id    proto.IntakeID
+	node  proto.NodeID
 	nonce uint64
 	// heard is the cluster time of the last entry that had commands from this session.
 	heard  int64
@@ -30,7 +31,7 @@ type outcome struct {
 	code errs.Code
 	// acked is the number of receipts of a Settle in which all of them succeeded.
 	acked     uint32
-	published Published
+	published proto.Published
 	count     int64
 	more      *outcomeMore
 }
@@ -45,37 +46,37 @@ const (
 // outcomeMore holds the fields that most results do not need.
 type outcomeMore struct {
 	// result is the result without its Deliveries, or nil if it has nothing else.
-	result *Result
+	result *proto.Result
 	grants []grantRecord
 }
 
 // grantRecord is a Delivery without its contents.
 type grantRecord struct {
-	id                           MessageID
-	receipt                      Receipt
-	stream                       StreamID
+	id                           proto.MessageID
+	receipt                      proto.Receipt
+	stream                       proto.StreamID
 	count                        uint32
 	handoffs                     uint16
 	published, expires, leasedTo int64
 }
 
-func (o *outcome) set(r *Result) {
+func (o *outcome) set(r *proto.Result) {
 	*o = outcome{kind: outcomeDone, code: r.Code, published: r.Published, count: r.Count}
-	plain := r.Intake == 0 && r.RetryAfter == 0 && r.Inflight == 0 && r.ExpiresAt == 0 && r.Original == (MessageID{}) &&
+	plain := r.Intake == 0 && r.RetryAfter == 0 && r.Inflight == 0 && r.ExpiresAt == 0 && r.Original == (proto.MessageID{}) &&
 		r.Revision == 0 && r.Next == 0 && r.Upload == 0 && r.Stream == nil
 	if plain && len(r.Deliveries) == 0 && !slices.ContainsFunc(r.Codes, func(c errs.Code) bool { return c != errs.OK }) {
 		o.acked = uint32(len(r.Codes))
 		return
 	}
-	if hasUnrecordedReads(r.Stream) {
+	if proto.HasUnrecordedReads(r.Stream) {
 		// The results of its reads cannot be reproduced later, so a retry gets an unknown outcome (decision 12).
-		o.more = &outcomeMore{result: &Result{Code: errs.OutcomeUnknown}}
+		o.more = &outcomeMore{result: &proto.Result{Code: errs.OutcomeUnknown}}
 		return
 	}
 	m := &outcomeMore{}
 	if !plain || len(r.Codes) > 0 {
 		rest := *r
-		rest.Deliveries, rest.Stream = nil, withoutPayloads(r.Stream)
+		rest.Deliveries, rest.Stream = nil, proto.WithoutPayloads(r.Stream)
 		m.result = &rest
 	}
 	if len(r.Deliveries) > 0 {
@@ -88,8 +89,8 @@ func (o *outcome) set(r *Result) {
 	o.more = m
 }
 
-func (o *outcome) result() Result {
-	r := Result{Code: o.code, Published: o.published, Count: o.count}
+func (o *outcome) result() proto.Result {
+	r := proto.Result{Code: o.code, Published: o.published, Count: o.count}
 	if o.acked > 0 {
 		r.Codes = make([]errs.Code, o.acked)
 	}
@@ -99,13 +100,13 @@ func (o *outcome) result() Result {
 	if o.more.result != nil {
 		r = *o.more.result
 		r.Codes = append([]errs.Code(nil), r.Codes...)
-		r.Stream = withoutPayloads(r.Stream)
+		r.Stream = proto.WithoutPayloads(r.Stream)
 	}
 	if len(o.more.grants) > 0 {
-		r.Deliveries = make([]Delivery, len(o.more.grants))
+		r.Deliveries = make([]proto.Delivery, len(o.more.grants))
 		for i := range o.more.grants {
 			g := &o.more.grants[i]
-			r.Deliveries[i] = Delivery{ID: g.id, Receipt: g.receipt, Stream: g.stream, Count: g.count, Handoffs: g.handoffs, PublishedAt: g.published, ExpiresAt: g.expires, LeaseUntil: g.leasedTo}
+			r.Deliveries[i] = proto.Delivery{ID: g.id, Receipt: g.receipt, Stream: g.stream, Count: g.count, Handoffs: g.handoffs, PublishedAt: g.published, ExpiresAt: g.expires, LeaseUntil: g.leasedTo}
 		}
 	}
 	return r
@@ -143,7 +144,7 @@ func (in *intake) find(n uint64) *outcome {
 func (in *intake) room(n uint64) bool { return n-in.lowest < limits.IntakeOpenMax }
 
 // record stores the result of command n, which must be within the window (see room).
-func (in *intake) record(n uint64, r *Result) {
+func (in *intake) record(n uint64, r *proto.Result) {
 	need := n - in.lowest + 1
 	if need > uint64(len(in.slots)) {
 		size := max(uint64(len(in.slots)), 64)
@@ -179,21 +180,21 @@ func (in *intake) appendRow(b []byte) []byte {
 		last = n
 		at := len(b)
 		r := o.result()
-		b = AppendResult(append(b, 0, 0, 0, 0), &r)
+		b = proto.AppendResult(append(b, 0, 0, 0, 0), &r)
 		binary.LittleEndian.PutUint32(b[at:], uint32(len(b)-at-4))
 	}
 	return b
 }
 
-func parseIntake(id IntakeID, row []byte) (*intake, error) {
-	r := newReader(row)
+func parseIntake(id proto.IntakeID, row []byte) (*intake, error) {
+	r := proto.NewReader(row)
 	if r.Byte() != intakeRowVersion {
-		return nil, errMalformed
+		return nil, proto.ErrMalformed
 	}
-	in := &intake{id: id, node: NodeID(r.Bytes()), nonce: r.Uvarint(), heard: r.Varint(), lowest: r.Uvarint()}
+	in := &intake{id: id, node: proto.NodeID(r.Bytes()), nonce: r.Uvarint(), heard: r.Varint(), lowest: r.Uvarint()}
 	high := r.Uvarint()
 	if r.Failed || high < in.lowest || high-in.lowest > limits.IntakeOpenMax {
-		return nil, errMalformed
+		return nil, proto.ErrMalformed
 	}
 	in.high = in.lowest
 	n := in.lowest
@@ -201,21 +202,21 @@ func parseIntake(id IntakeID, row []byte) (*intake, error) {
 		n += r.Uvarint()
 		head := r.Take(4)
 		if r.Failed || n < in.lowest || n >= high {
-			return nil, errMalformed
+			return nil, proto.ErrMalformed
 		}
-		res, err := DecodeResult(r.Take(uint64(binary.LittleEndian.Uint32(head))))
+		res, err := proto.DecodeResult(r.Take(uint64(binary.LittleEndian.Uint32(head))))
 		if err != nil {
 			return nil, err
 		}
 		in.record(n, &res)
 	}
 	if r.Failed {
-		return nil, errMalformed
+		return nil, proto.ErrMalformed
 	}
 	// Grow the ring to cover all numbers below high, even those without a result.
 	if high > in.high {
 		if need := high - in.lowest; need > uint64(len(in.slots)) {
-			in.record(high-1, &Result{})
+			in.record(high-1, &proto.Result{})
 			*in.slot(high - 1) = outcome{}
 		}
 		in.high = high
@@ -225,17 +226,17 @@ func parseIntake(id IntakeID, row []byte) (*intake, error) {
 
 // intakeState is the statePart for client sessions.
 type intakeState struct {
-	intakes map[IntakeID]*intake
+	intakes map[proto.IntakeID]*intake
 	// removedIntakes lists the closed sessions whose rows the next checkpoint deletes.
-	removedIntakes []IntakeID
+	removedIntakes []proto.IntakeID
 }
 
-func (s *intakeState) Reset() { *s = intakeState{intakes: make(map[IntakeID]*intake)} }
+func (s *intakeState) Reset() { *s = intakeState{intakes: make(map[proto.IntakeID]*intake)} }
 
 func (s *intakeState) Load(scan scanFunc) error {
 	return scan(rowIntake, func(key, row []byte) (err error) {
 		id, _ := keyPart(key, 0)
-		s.intakes[IntakeID(id)], err = parseIntake(IntakeID(id), row)
+		s.intakes[proto.IntakeID(id)], err = parseIntake(proto.IntakeID(id), row)
 		return err
 	})
 }

@@ -10,11 +10,11 @@ import (
 
 // TestOutcome: what an intake keeps of a result is all of it but for contents, in whichever form it is kept.
 func TestOutcome(t *testing.T) {
-	grants := []Delivery{{ID: MessageID{Index: 7, Pos: 3}, Receipt: Receipt{Topic: 1, Group: 2, Offset: 9, Epoch: 4}, Stream: StreamID{5, 6}, Count: 2, PublishedAt: 10, ExpiresAt: 11, LeaseUntil: 12}}
+	grants := []Delivery{{ID: MessageID{Index: 7, Pos: 3}, Receipt: Receipt{Topic: 1, Group: 2, Offset: 9, Epoch: 4}, Stream: StreamID{Ms: 5, Seq: 6}, Count: 2, PublishedAt: 10, ExpiresAt: 11, LeaseUntil: 12}}
 	for name, r := range map[string]Result{
 		"nothing":                  {},
 		"refused":                  {Code: errs.InvalidName},
-		"published":                {Published: Published{Index: 3, Pos: 1, Count: 2, Offset: 8, Stream: StreamID{1, 2}}},
+		"published":                {Published: Published{Index: 3, Pos: 1, Count: 2, Offset: 8, Stream: StreamID{Ms: 1, Seq: 2}}},
 		"given":                    {Deliveries: grants},
 		"acknowledged":             {Codes: make([]errs.Code, 10)},
 		"acknowledged in part":     {Codes: []errs.Code{errs.OK, errs.NotHolder, errs.OK}},

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
@@ -38,7 +39,7 @@ func checkInvariants(sh *shardState) {
 	}
 	assert(slices.IsSorted(sh.inSync.Nodes), "I11", sh.inSync)
 	for _, n := range sh.inSync.Nodes {
-		assert(slices.Contains(sh.members, Member{ID: n, Voter: true}), "I11", n)
+		assert(slices.Contains(sh.members, proto.Member{ID: n, Voter: true}), "I11", n)
 	}
 }
 

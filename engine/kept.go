@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/codec"
 )
 
@@ -18,7 +19,7 @@ import (
 
 // offsetOf returns a message's offset by its ID, even if the message has expired and survives only as a dead letter. Its index rows
 // remain until a checkpoint has made the copy.
-func (ts *topicState) offsetOf(t *topic, id MessageID) (uint64, bool, error) {
+func (ts *topicState) offsetOf(t *topic, id proto.MessageID) (uint64, bool, error) {
 	b, i, err := ts.byID(t, id)
 	if b != nil {
 		return b.base + uint64(i), true, nil
@@ -31,7 +32,7 @@ func (ts *topicState) offsetOf(t *topic, id MessageID) (uint64, bool, error) {
 
 // expiredRouted looks up by ID a message that has a routed lease but is past its own expiry, which happens when a dead letter is
 // redriven. It returns a nil block if there is none.
-func (gs *groupState) expiredRouted(g *group, id MessageID, now int64) (*block, uint32, error) {
+func (gs *groupState) expiredRouted(g *group, id proto.MessageID, now int64) (*block, uint32, error) {
 	if g == nil || len(g.kept) == 0 {
 		return nil, 0, nil
 	}
@@ -46,45 +47,45 @@ func (gs *groupState) expiredRouted(g *group, id MessageID, now int64) (*block, 
 }
 
 // appendKept encodes the copy of a dead letter: its IDs, publish time, deployment and contents.
-func appendKept(b []byte, d *Delivery, dep uint64) []byte {
+func appendKept(b []byte, d *proto.Delivery, dep uint64) []byte {
 	b = append(b, rowVersion)
-	b = appendMessageID(b, d.ID)
-	b = appendStreamID(b, d.Stream)
+	b = proto.AppendMessageID(b, d.ID)
+	b = proto.AppendStreamID(b, d.Stream)
 	b = codec.AppendVarint(b, d.PublishedAt)
 	b = binary.AppendUvarint(b, dep)
-	m := NewMessage{ContentType: d.ContentType, Headers: d.Headers, Deployment: d.Deployment, Body: d.Body, Large: d.Large, Fields: sourceOf(d).fields}
-	return appendRecord(b, &m)
+	m := proto.NewMessage{ContentType: d.ContentType, Headers: d.Headers, Deployment: d.Deployment, Body: d.Body, Large: d.Large, Fields: proto.SourceOf(d).Fields}
+	return proto.AppendRecord(b, &m)
 }
 
-func parseKept(row []byte, d *Delivery, contents bool) (dep uint64, err error) {
-	r := newReader(row)
+func parseKept(row []byte, d *proto.Delivery, contents bool) (dep uint64, err error) {
+	r := proto.NewReader(row)
 	if v := r.Byte(); v != rowVersion {
 		return 0, rowError(rowKept, v)
 	}
-	id, stream, published := r.messageID(), r.streamID(), r.Varint()
+	id, stream, published := r.MessageID(), r.StreamID(), r.Varint()
 	dep = r.Uvarint()
-	var rec record
-	parseRecord(&r, &rec)
+	var rec proto.Record
+	proto.ParseRecord(&r, &rec)
 	if err := r.Err(); err != nil {
 		return 0, err
 	}
-	d.ID, d.Stream, d.PublishedAt, sourceOf(d).key = id, stream, published, rec.messageKey()
+	d.ID, d.Stream, d.PublishedAt, proto.SourceOf(d).Key = id, stream, published, rec.MessageKey()
 	if contents {
-		fillDelivery(d, &rec)
+		proto.FillDelivery(d, &rec)
 		d.Body = append(make([]byte, 0, len(d.Body)), d.Body...)
-		sourceOf(d).fields = cloneFields(sourceOf(d).fields)
+		proto.SourceOf(d).Fields = proto.CloneFields(proto.SourceOf(d).Fields)
 	}
 	return dep, nil
 }
 
 // loadKept fills a delivery from the copy of its message, if there is one.
-func (ts *topicState) loadKept(topic, off uint64, d *Delivery, contents bool) (ok bool, err error) {
+func (ts *topicState) loadKept(topic, off uint64, d *proto.Delivery, contents bool) (ok bool, err error) {
 	_, size, err := ts.readKept(topic, off, d, contents)
 	return size > 0, err
 }
 
 // readKept returns the message's deployment and the size of the copy, 0 without one.
-func (ts *topicState) readKept(topic, off uint64, d *Delivery, contents bool) (dep uint64, size uint32, err error) {
+func (ts *topicState) readKept(topic, off uint64, d *proto.Delivery, contents bool) (dep uint64, size uint32, err error) {
 	defer ts.recoverCorruption(&err)
 	v, closer, err := ts.db.Get(ts.key(rowKept, topic, off))
 	if errors.Is(err, pebble.ErrNotFound) {
@@ -112,16 +113,16 @@ func keepsDeadLetter(t *topic, off uint64) bool {
 }
 
 // redelivery builds the Delivery for an unacknowledged message from its lease and its block or dead-letter copy.
-func (gs *groupState) redelivery(g *group, off uint64, l *lease) (Delivery, error) {
+func (gs *groupState) redelivery(g *group, off uint64, l *lease) (proto.Delivery, error) {
 	b, i, err := gs.Topics.blockAt(g.topic, g.cur, off)
 	if err != nil {
-		return Delivery{}, err
+		return proto.Delivery{}, err
 	}
 	return gs.redeliveryIn(b, i, g, l), nil
 }
 
 // redeliveryIn is again for a message whose block is known.
-func (gs *groupState) redeliveryIn(b *block, i uint32, g *group, l *lease) Delivery {
+func (gs *groupState) redeliveryIn(b *block, i uint32, g *group, l *lease) proto.Delivery {
 	d := gs.deliveryAt(g.topic, g, b, i)
 	d.Receipt.Epoch = l.epoch
 	d.Count, d.Handoffs = l.count, l.handoffs
@@ -134,7 +135,7 @@ func (gs *groupState) redeliveryIn(b *block, i uint32, g *group, l *lease) Deliv
 
 // keptBlock builds a one-message block from a dead letter's copy, for use after the original block was deleted.
 func (ts *topicState) keptBlock(t *topic, off uint64) (*block, error) {
-	var d Delivery
+	var d proto.Delivery
 	dep, size, err := ts.readKept(t.inc, off, &d, false)
 	if err != nil {
 		return nil, err
@@ -143,11 +144,11 @@ func (ts *topicState) keptBlock(t *topic, off uint64) (*block, error) {
 		return nil, fmt.Errorf("engine: message at offset %d of topic %q is not stored", off, t.name)
 	}
 	b := &block{topic: t.inc, base: off, index: d.ID.Index, wall: d.PublishedAt, stream: d.Stream, count: 1, bytes: uint64(size)}
-	if d.ID.Kind == KindDelayed {
-		b.refs = []refRun{{index: d.ID.Index, pos: d.ID.Pos, count: 1, wall: d.PublishedAt, bytes: size, dep: dep, key: sourceOf(&d).key}}
+	if d.ID.Kind == proto.KindDelayed {
+		b.refs = []refRun{{index: d.ID.Index, pos: d.ID.Pos, count: 1, wall: d.PublishedAt, bytes: size, dep: dep, key: proto.SourceOf(&d).Key}}
 	} else {
 		b.uniform, b.runs = true, []posRun{{d.ID.Pos, 1}}
-		b.addKey(sourceOf(&d).key)
+		b.addKey(proto.SourceOf(&d).Key)
 		if dep != 0 {
 			b.deps = []depRun{{dep: dep}}
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/feature"
 )
 
@@ -57,7 +58,7 @@ type keptCopies struct {
 	copiesFrom uint64
 	// unindexed maps IDs to offsets for copies without an index row. That is every copy below feature level 3, and none after the first
 	// checkpoint at level 3.
-	unindexed map[MessageID]uint64
+	unindexed map[proto.MessageID]uint64
 	// copyUploads are the uploads of the copies of large messages, by offset.
 	copyUploads map[uint64]uint64
 }
@@ -109,21 +110,14 @@ func (ts *topicState) noteCopy(t *topic, off, upload uint64) {
 	}
 }
 
-func (t *topic) noteUnindexed(id MessageID, off uint64) {
+func (t *topic) noteUnindexed(id proto.MessageID, off uint64) {
 	if t.unindexed == nil {
-		t.unindexed = make(map[MessageID]uint64)
+		t.unindexed = make(map[proto.MessageID]uint64)
 	}
 	t.unindexed[id] = off
 }
 
-func uploadOf(d *Delivery) uint64 {
-	if d.Large == nil {
-		return 0
-	}
-	return d.Large.Upload
-}
-
-func (k keyspace) keptIDKey(topic uint64, id MessageID) []byte {
+func (k keyspace) keptIDKey(topic uint64, id proto.MessageID) []byte {
 	return k.key(rowKeptID, topic, id.Index, uint64(id.Pos)<<8|uint64(id.Kind))
 }
 
@@ -132,7 +126,7 @@ func appendKeptID(b []byte, off, upload uint64) []byte {
 }
 
 func parseKeptID(row []byte) (off, upload uint64, err error) {
-	r := newReader(row)
+	r := proto.NewReader(row)
 	if v := r.Byte(); v != rowVersion {
 		return 0, 0, rowError(rowKeptID, v)
 	}
@@ -141,7 +135,7 @@ func parseKeptID(row []byte) (off, upload uint64, err error) {
 }
 
 // copyOf returns the offset of the message with an ID, if there is a copy of it.
-func (ts *topicState) copyOf(t *topic, id MessageID) (off uint64, ok bool, err error) {
+func (ts *topicState) copyOf(t *topic, id proto.MessageID) (off uint64, ok bool, err error) {
 	if off, ok = t.unindexed[id]; ok || ts.level < feature.Level3 || len(t.copied) == 0 || id.Shard != ts.o.Shard {
 		return off, ok, nil
 	}
@@ -174,10 +168,10 @@ func (ts *topicState) loadCopies() error {
 			ts.noteCopy(t, off, upload)
 			return err
 		}
-		var d Delivery
+		var d proto.Delivery
 		off, _ := keyPart(key, 1)
 		_, err := parseKept(row, &d, true)
-		ts.noteCopy(t, off, uploadOf(&d))
+		ts.noteCopy(t, off, proto.UploadOf(&d))
 		t.noteUnindexed(d.ID, off)
 		return err
 	})
@@ -193,7 +187,7 @@ type copyWord struct {
 type keptItem struct {
 	topic *topic
 	dep   uint64
-	d     Delivery
+	d     proto.Delivery
 }
 
 // copyWork lists the dead-letter copies that a checkpoint must create, delete or index.
@@ -364,10 +358,10 @@ func writeCopies(ts *topicState, work *copyWork) error {
 	batch := ts.db.NewBatch()
 	defer func() { _ = batch.Close() }()
 	for items := range slices.Chunk(work.missing, 64) {
-		ds := make([]Delivery, len(items))
+		ds := make([]proto.Delivery, len(items))
 		for i := range items {
 			ds[i] = items[i].d
-			sourceOf(&ds[i]).keep = true
+			proto.SourceOf(&ds[i]).Keep = true
 		}
 		if err := ts.loadAll(ds); err != nil {
 			return fmt.Errorf("engine: copying parked messages: %w", err)
@@ -377,7 +371,7 @@ func writeCopies(ts *topicState, work *copyWork) error {
 			if ts.byInc[k.topic.inc] != k.topic {
 				continue
 			}
-			if ts.noteCopy(k.topic, k.d.Receipt.Offset, uploadOf(&ds[i])); !work.indexed {
+			if ts.noteCopy(k.topic, k.d.Receipt.Offset, proto.UploadOf(&ds[i])); !work.indexed {
 				k.topic.noteUnindexed(k.d.ID, k.d.Receipt.Offset)
 			}
 		}
@@ -386,7 +380,7 @@ func writeCopies(ts *topicState, work *copyWork) error {
 			off := k.d.Receipt.Offset
 			_ = batch.Set(ts.key(rowKept, k.topic.inc, off), appendKept(nil, &ds[i], k.dep), nil)
 			if work.indexed {
-				_ = batch.Set(ts.keys.keptIDKey(k.topic.inc, k.d.ID), appendKeptID(nil, off, uploadOf(&ds[i])), nil)
+				_ = batch.Set(ts.keys.keptIDKey(k.topic.inc, k.d.ID), appendKeptID(nil, off, proto.UploadOf(&ds[i])), nil)
 			}
 		}
 		if err := commitCopies(batch, false); err != nil {
@@ -407,9 +401,9 @@ func dropCopies(ts *topicState, work *copyWork) error {
 	batch := ts.db.NewBatch()
 	defer func() { _ = batch.Close() }()
 	for _, w := range work.obsolete {
-		var ids []MessageID
+		var ids []proto.MessageID
 		for off := range offsetsIn(w.word, w.mask) {
-			var d Delivery
+			var d proto.Delivery
 			found, err := ts.loadKept(w.topic.inc, off, &d, false)
 			if err != nil {
 				return err

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 )
 
 // A keyed group (Ordered, Fair or KeyConcurrency) delivers out of log order. It uses the same state as a receive by ID: a message
@@ -32,7 +33,7 @@ type keyChanges struct {
 }
 
 // byKey reports whether the settings make a group deliver by key.
-func byKey(s *GroupSettings) bool { return s.Ordered || s.Fair || s.KeyConcurrency > 0 }
+func byKey(s *proto.GroupSettings) bool { return s.Ordered || s.Fair || s.KeyConcurrency > 0 }
 
 // orders reports whether the messages of a key are delivered in publish order.
 func (g *group) orders(key uint64) bool { return key != 0 && g.settings.Ordered }
@@ -49,9 +50,9 @@ func (g *group) keyLimit(key uint64) int {
 }
 
 // rekey updates the keyed state after a settings change. The index is kept if the change does not affect ranks, as with a pause.
-func (g *group) rekey(old *GroupSettings) {
+func (g *group) rekey(old *proto.GroupSettings) {
 	s := &g.settings
-	if s.Changes(old)&(OnlyOrdered|OnlyFair|OnlyKeyConcurrency|OnlyInitialDelay|OnlyDeployment) != 0 || s.NotBefore != old.NotBefore {
+	if s.Changes(old)&(proto.OnlyOrdered|proto.OnlyFair|proto.OnlyKeyConcurrency|proto.OnlyInitialDelay|proto.OnlyDeployment) != 0 || s.NotBefore != old.NotBefore {
 		g.keys = nil
 	}
 	if !s.Fair {
@@ -142,8 +143,8 @@ func (gs *groupState) deletedFrom(t *topic) {
 }
 
 // receiveKeyed leases the next messages of a keyed group, both new ones and retries.
-func receiveKeyed(gs *groupState, g *group, v *receiveView, ds []Delivery, room int, bytes *answerRoom) ([]Delivery, error) {
-	now, dep := gs.stamp.Cluster, gs.Topics.deploymentOf(v.deployment)
+func receiveKeyed(gs *groupState, g *group, v *proto.ReceiveView, ds []proto.Delivery, room int, bytes *proto.ReplyBudget) ([]proto.Delivery, error) {
+	now, dep := gs.stamp.Cluster, gs.Topics.deploymentOf(v.Deployment)
 	x := lookAhead(gs, g, false)
 	if g.horizon < g.topic.next && x.nextAt(dep) > now && lookAheadRoom(gs.Topics, g, false) <= 0 {
 		lookAhead(gs, g, true)
@@ -156,15 +157,15 @@ func receiveKeyed(gs *groupState, g *group, v *receiveView, ds []Delivery, room 
 		off := q.next.off
 		if !q.retry {
 			b, i := x.firstQueued(q)
-			if !bytes.take(b.sizeOf(i), !bytes.given) {
+			if !bytes.Charge(b.sizeOf(i), !bytes.NonEmpty) {
 				break
 			}
 			q.backlog = q.backlog[1:]
 			x.pending[off] = pendingEntry{queue: q, kind: kindSettled} // saves a lookup in reconcile
 			g.entriesRead = -1
-			ds = gs.deliverNew(ds, g, b, i, v.visibility)
+			ds = gs.deliverNew(ds, g, b, i, v.Visibility)
 		} else if l := g.find(off); g.topic.removed(off) {
-			g.forfeit(off, l, LostRemoved)
+			g.forfeit(off, l, proto.LostRemoved)
 			continue
 		} else {
 			var granted bool
@@ -193,7 +194,7 @@ func passKeyed(gs *groupState, g *group) error {
 		i := from
 		for ; i < b.count; i++ {
 			off := b.base + uint64(i)
-			if l := g.find(off); l != nil && l.consumer != 0 || l == nil && less(g.pos, b.streamOf(i)) || g.topic.removed(off) {
+			if l := g.find(off); l != nil && l.consumer != 0 || l == nil && proto.Less(g.pos, b.streamOf(i)) || g.topic.removed(off) {
 				break
 			}
 			g.skip(b, i, now)
@@ -212,7 +213,7 @@ func passKeyed(gs *groupState, g *group) error {
 
 // admits reports whether a keyed group may lease a message that is asked for by ID. It invalidates every *lease.
 func admits(gs *groupState, g *group, b *block, i uint32) bool {
-	x, key := lookAhead(gs, g, false), b.key(i).id()
+	x, key := lookAhead(gs, g, false), b.key(i).ID()
 	if x.spare(key) <= 0 {
 		return false
 	}
@@ -243,7 +244,7 @@ func deliverableKeyed(gs *groupState, g *group, dep uint64, now int64) bool {
 func nextKeyed(gs *groupState, g *group, now int64) int64 {
 	x, at := indexOf(gs, g), int64(order.Never)
 	for _, d := range g.waiting() {
-		if next := x.nextAt(deployment(d)); next > now {
+		if next := x.nextAt(proto.Deployment(d)); next > now {
 			at = min(at, next)
 		}
 	}

@@ -232,7 +232,7 @@ func (x *keyIndex) enqueue(from, to uint64, room, work int) uint64 {
 			if work--; !x.undelivered(b, i) {
 				continue
 			}
-			if key, dep := b.key(i).id(), b.dep(i); q == nil || q.key != key || q.dep != dep {
+			if key, dep := b.key(i).ID(), b.dep(i); q == nil || q.key != key || q.dep != dep {
 				q, work = x.queue(key, dep), work-keyWork
 			}
 			if len(q.backlog) == 0 {
@@ -326,7 +326,7 @@ func (x *keyIndex) queueAt(off uint64, l *lease) *keyQueue {
 		b = x.pendingBlock(off)
 	}
 	i := uint32(off - b.base)
-	return x.queue(b.key(i).id(), b.dep(i))
+	return x.queue(b.key(i).ID(), b.dep(i))
 }
 
 // pendingBlock returns the block of a pending entry's message, which must not have been removed.

@@ -54,7 +54,7 @@ func oneOf[T any](r *rand.Rand, values ...T) T { return values[r.IntN(len(values
 func keyedMessage(header, key string) NewMessage {
 	m := NewMessage{Body: []byte(key), Retention: time.Hour}
 	if key != "" {
-		m.Headers = []Header{{header, key}}
+		m.Headers = []Header{{Name: header, Value: key}}
 	}
 	return m
 }
@@ -191,7 +191,7 @@ func TestKeyedModel(t *testing.T) {
 				published := l.do(p).Published
 				for i, n := range p.Messages {
 					m.messages = append(m.messages, &keyedModelMessage{key: string(n.Body), dep: n.Deployment, published: now,
-						expiry: now + n.Retention.Milliseconds(), d: Delivery{ID: published.ID(i), Stream: StreamID{published.Stream.Ms, published.Stream.Seq + uint64(i)}}})
+						expiry: now + n.Retention.Milliseconds(), d: Delivery{ID: published.ID(i), Stream: StreamID{Ms: published.Stream.Ms, Seq: published.Stream.Seq + uint64(i)}}})
 				}
 			case op < 45:
 				// Existing, as push sends it, leaves last deliveries in their place.

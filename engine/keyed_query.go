@@ -1,56 +1,19 @@
 package engine
 
 import (
-	"encoding/binary"
 	"slices"
 
 	"tercet.dev/tercet/engine/internal/order"
-	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 )
 
-// QueryGroupKeys returns, in Answer.Keys, a keyed group's Max keys with the most messages and its Max most blocked keys. Answer.Next
-// is the number of keys that have messages.
-const QueryGroupKeys QueryKind = 40
-
-// KeyState says whether a key's next message can be delivered.
-type KeyState uint8
-
-// The states of a key, from the least to the most blocked.
-const (
-	// KeyActive: nothing blocks the key.
-	KeyActive KeyState = iota
-	// KeyLimited: messages wait because the key has as many leases as the group allows.
-	KeyLimited
-	// KeyFailing: a message of an ordered key has failed, and the key waits for its retry.
-	KeyFailing
-)
-
-// String returns the state's stable name.
-func (s KeyState) String() string {
-	return [...]string{"active", "limited", "failing"}[min(s, KeyFailing)]
-}
-
-// GroupKey describes one key of a group.
-type GroupKey struct {
-	Key   string
-	State KeyState
-	// Ready counts undelivered messages, Inflight live leases, Waiting retries. Ready may include messages that have just expired.
-	Ready, Inflight, Waiting uint64
-	// These fields describe the key's oldest unacknowledged message: its ID, its publish and next retry times (Unix ms; NextAt is 0 if
-	// no retry is waiting), its delivery count and the reason for its last release.
-	ID                  MessageID
-	PublishedAt, NextAt int64
-	Count               uint32
-	Error               string
-}
-
 // usesKeyIndex reports whether a query may update the index of a keyed group, and so needs the write lock.
-func usesKeyIndex(gs *groupState, q *Query) bool {
+func usesKeyIndex(gs *groupState, q *proto.Query) bool {
 	switch q.Kind {
-	case QueryDue:
+	case proto.QueryDue:
 		return true
-	case QueryPeek, QueryNewestUndelivered, QueryGroupKeys:
+	case proto.QueryPeek, proto.QueryNewestUndelivered, proto.QueryGroupKeys:
 		g, code := gs.find(q.Topic, q.Group)
 		return code == errs.OK && byKey(&g.settings)
 	default:
@@ -85,16 +48,16 @@ func (x *keyIndex) upcoming(dep uint64, limit int, now int64) (found []*keyQueue
 
 // peekKeyed is peek for a keyed group. It lists messages whose leases have ended since the last entry, then the next message of each
 // key, then further messages of keys that allow more leases. A receive may return the same messages in another order.
-func peekKeyed(gs *groupState, g *group, dep uint64, limit int, now int64) (a Answer, sizes []uint64) {
+func peekKeyed(gs *groupState, g *group, dep uint64, limit int, now int64) (a proto.Answer, sizes []uint64) {
 	x := indexOf(gs, g)
 	if g.paused() || !gs.hasRoomAt(g, now) {
 		return a, nil
 	}
 	shown := make(map[uint64]int)
-	add := func(b *block, i uint32, d Delivery) {
+	add := func(b *block, i uint32, d proto.Delivery) {
 		d.Receipt.Epoch, d.Count, d.LeaseUntil = 0, d.Count+1, gs.stamp.Wall
 		a.Messages, sizes = append(a.Messages, d), append(sizes, b.sizeOf(i))
-		shown[b.key(i).id()]++
+		shown[b.key(i).ID()]++
 	}
 	retry := func(off uint64) {
 		if l := g.find(off); len(a.Messages) < limit && l.expiry > now && !g.topic.removed(off) {
@@ -114,7 +77,7 @@ func peekKeyed(gs *groupState, g *group, dep uint64, limit int, now int64) (a An
 			retry(q.next.off)
 		}
 	}
-	for round := 0; len(queues) > 0 && round < browseLooks; round++ {
+	for round := 0; len(queues) > 0 && round < proto.BrowseScanMax; round++ {
 		queues = slices.DeleteFunc(queues, func(q *keyQueue) bool {
 			if len(a.Messages) == limit || round >= len(q.backlog) || shown[q.key] >= x.spare(q.key) {
 				return true
@@ -129,7 +92,7 @@ func peekKeyed(gs *groupState, g *group, dep uint64, limit int, now int64) (a An
 }
 
 // newestKeyed is newestUndelivered for a keyed group. It looks at the end of the heap, where the latest ranks are.
-func newestKeyed(gs *groupState, g *group, dep uint64, now int64) (newest *Story) {
+func newestKeyed(gs *groupState, g *group, dep uint64, now int64) (newest *proto.Story) {
 	x := indexOf(gs, g)
 	ranked := x.ranked(dep)
 	for _, q := range ranked[max(len(ranked)-looksMax, 0):] {
@@ -146,7 +109,7 @@ func newestKeyed(gs *groupState, g *group, dep uint64, now int64) (newest *Story
 		for least := max(m-looksMax, 0); m >= least; m-- { // scan backwards: earlier canaries may have received the newest messages by ID
 			if b, i := x.queuedBlock(q.backlog[m]); b != nil && g.deliverableFrom(b) <= now {
 				if newest == nil || b.base+uint64(i) > newest.Message.Receipt.Offset {
-					newest = &Story{Message: gs.deliveryAt(g.topic, g, b, i), State: StateReady}
+					newest = &proto.Story{Message: gs.deliveryAt(g.topic, g, b, i), State: proto.StateReady}
 				}
 				break
 			}
@@ -157,14 +120,14 @@ func newestKeyed(gs *groupState, g *group, dep uint64, now int64) (newest *Story
 
 // keyTally holds a key's statistics and the offset of its first pending entry.
 type keyTally struct {
-	GroupKey
+	proto.GroupKey
 	key, pending uint64
 }
 
 func (k *keyTally) messages() uint64 { return k.Ready + k.Inflight + k.Waiting }
 
 // keysAnswer answers QueryGroupKeys. It also returns one message per key, from which finishKeys reads the key's name.
-func keysAnswer(gs *groupState, g *group, limit int) (a Answer) {
+func keysAnswer(gs *groupState, g *group, limit int) (a proto.Answer) {
 	if !byKey(&g.settings) {
 		return a
 	}
@@ -187,11 +150,11 @@ func keysAnswer(gs *groupState, g *group, limit int) (a Answer) {
 		for q := first; q != nil; q = q.sibling {
 			k.Ready += uint64(len(q.backlog))
 		}
-		if k.State != KeyFailing && k.Ready+k.Waiting > 0 && k.Inflight >= uint64(g.keyLimit(key)) {
-			k.State = KeyLimited
+		if k.State != proto.KeyFailing && k.Ready+k.Waiting > 0 && k.Inflight >= uint64(g.keyLimit(key)) {
+			k.State = proto.KeyLimited
 		}
 		a.Next++
-		if busiest = keepFirst(busiest, &k, limit, busier); k.State != KeyActive {
+		if busiest = keepFirst(busiest, &k, limit, busier); k.State != proto.KeyActive {
 			blocked = keepFirst(blocked, &k, limit, stucker)
 		}
 	}
@@ -238,14 +201,14 @@ func (x *keyIndex) tallyPending() map[uint64]*keyTally {
 			failed = l != nil && l.attempts() > 1
 		}
 		if failed && x.g.orders(k.key) {
-			k.State = KeyFailing
+			k.State = proto.KeyFailing
 		}
 	}
 	return found
 }
 
 // describe fills in the oldest message of a key, and returns it. It reports false if the key has no message left.
-func (x *keyIndex) describe(k *keyTally) (d Delivery, ok bool) {
+func (x *keyIndex) describe(k *keyTally) (d proto.Delivery, ok bool) {
 	gs, g := x.gs, x.g
 	if k.pending != order.Endless {
 		b, l := x.pendingBlock(k.pending), g.find(k.pending)
@@ -265,31 +228,9 @@ func (x *keyIndex) describe(k *keyTally) (d Delivery, ok bool) {
 }
 
 // finishKeys sets each key's name from the headers of its loaded message, then drops the messages from the answer.
-func finishKeys(a *Answer) {
+func finishKeys(a *proto.Answer) {
 	for i := range a.Keys {
-		a.Keys[i].Key = MessageKey(a.Messages[i].Headers)
+		a.Keys[i].Key = proto.MessageKey(a.Messages[i].Headers)
 	}
-	a.Keys, a.Messages = slices.DeleteFunc(a.Keys, func(k GroupKey) bool { return k.Key == "" }), nil
-}
-
-// appendGroupKeys appends Answer.Keys to an encoded Answer, unless there are none. Such an answer has no Topics.
-func appendGroupKeys(b []byte, keys []GroupKey) []byte {
-	for i := range keys {
-		k := &keys[i]
-		b = append(codec.AppendBytes(b, k.Key), byte(k.State))
-		for _, n := range [...]uint64{k.Ready, k.Inflight, k.Waiting} {
-			b = binary.AppendUvarint(b, n)
-		}
-		b = codec.AppendVarint(codec.AppendVarint(appendMessageID(b, k.ID), k.PublishedAt), k.NextAt)
-		b = codec.AppendBytes(binary.AppendUvarint(b, uint64(k.Count)), k.Error)
-	}
-	return b
-}
-
-func (r *reader) groupKeys() (keys []GroupKey) {
-	for len(r.Rest) > 0 && !r.Failed {
-		keys = append(keys, GroupKey{Key: r.Text(), State: KeyState(r.Byte()), Ready: r.Uvarint(), Inflight: r.Uvarint(), Waiting: r.Uvarint(),
-			ID: r.messageID(), PublishedAt: r.Varint(), NextAt: r.Varint(), Count: uint32(r.UpTo(1<<32 - 1)), Error: r.Text()})
-	}
-	return keys
+	a.Keys, a.Messages = slices.DeleteFunc(a.Keys, func(k proto.GroupKey) bool { return k.Key == "" }), nil
 }

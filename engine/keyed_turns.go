@@ -8,6 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 )
 
 // turn records the cluster time and epoch of a key's last delivery in a fair group. The key's next message ranks after everything that
@@ -123,9 +124,9 @@ func (gs *groupState) loadTurns() error {
 		key, ok := keyPart(rowKey, 2)
 		t := gs.Topics.byInc[topic]
 		if !ok || t == nil || groupsOf(t).byInc[group] == nil {
-			return fmt.Errorf("turn of unknown group %d: %w", group, errMalformed)
+			return fmt.Errorf("turn of unknown group %d: %w", group, proto.ErrMalformed)
 		}
-		r := newReader(row)
+		r := proto.NewReader(row)
 		if v := r.Byte(); v != rowVersion {
 			return rowError(rowTurn, v)
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine/internal/dedup"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -66,7 +67,7 @@ func (ik *dedupState) keySecret() uint64 {
 }
 
 // findKey returns the message that holds the key at now, if one does.
-func (ik *dedupState) findKey(h dedup.Hash, now int64) (MessageID, bool, error) {
+func (ik *dedupState) findKey(h dedup.Hash, now int64) (proto.MessageID, bool, error) {
 	for _, t := range [...]*dedup.Table{ik.newKeys, ik.leavingKeys} {
 		if ref := t.Find(h); ref != nil && ref.Expiry > now {
 			return ik.heldBy(ref), true, nil
@@ -81,7 +82,7 @@ func (ik *dedupState) findKey(h dedup.Hash, now int64) (MessageID, bool, error) 
 			continue
 		}
 		if err != nil {
-			return MessageID{}, false, fmt.Errorf("reading a key: %w", err)
+			return proto.MessageID{}, false, fmt.Errorf("reading a key: %w", err)
 		}
 		var found dedup.Ref
 		err = parseKeys(v, b, func(k *dedup.Entry) bool {
@@ -92,17 +93,17 @@ func (ik *dedupState) findKey(h dedup.Hash, now int64) (MessageID, bool, error) 
 		})
 		_ = closer.Close()
 		if err != nil {
-			return MessageID{}, false, err
+			return proto.MessageID{}, false, err
 		}
 		if (found.Index < ik.index || ik.seeLaterRows) && found.Expiry > now {
 			return ik.heldBy(&found), true, nil
 		}
 	}
-	return MessageID{}, false, nil
+	return proto.MessageID{}, false, nil
 }
 
 // holdKey notes that a message of the entry being applied holds the key.
-func (ik *dedupState) holdKey(h dedup.Hash, pos uint32, kind MessageKind, now, window int64) {
+func (ik *dedupState) holdKey(h dedup.Hash, pos uint32, kind proto.MessageKind, now, window int64) {
 	ik.newKeys.Add(h, dedup.Ref{Index: ik.index, Pos: pos, Kind: uint8(kind), Expiry: now + window, Class: uint8(dedup.Class(window))})
 	ik.dirtRough.Add(keyDirt)
 }
@@ -225,7 +226,7 @@ func storedKeys(scan scanFunc, visit func(b dedup.Bucket, k *dedup.Entry) error)
 		class, _ := keyPart(key, 0)
 		epoch, ok := keyPart(key, 1)
 		if !ok || class > dedup.ClassMax {
-			return errMalformed
+			return proto.ErrMalformed
 		}
 		b := dedup.Bucket{Class: class, Epoch: epoch}
 		var err error
@@ -238,8 +239,8 @@ func storedKeys(scan scanFunc, visit func(b dedup.Bucket, k *dedup.Entry) error)
 }
 
 // heldBy returns the ID of the message that holds a key.
-func (ik *dedupState) heldBy(ref *dedup.Ref) MessageID {
-	return MessageID{Shard: ik.o.Shard, Kind: MessageKind(ref.Kind), Index: ref.Index, Pos: ref.Pos}
+func (ik *dedupState) heldBy(ref *dedup.Ref) proto.MessageID {
+	return proto.MessageID{Shard: ik.o.Shard, Kind: proto.MessageKind(ref.Kind), Index: ref.Index, Pos: ref.Pos}
 }
 
 // parseKeys is dedup.ParseRow with the engine's error for rows of a newer release.

@@ -9,6 +9,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/rowbuf"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
@@ -88,7 +89,7 @@ func (ks *keyspaceState) measure() {
 
 func (ks *keyspaceState) Load(scan scanFunc) error {
 	return scan(rowKeyspaceHash, func(_, row []byte) error {
-		r := newReader(row)
+		r := proto.NewReader(row)
 		if v := r.Byte(); v != rowVersion {
 			return rowError(rowKeyspaceHash, v)
 		}
@@ -184,15 +185,11 @@ func (ks *keyspaceState) keyChanged(db int, key []byte, kind kv.Kind) {
 	}
 }
 
-// lapsedVersion is a bit set in the version of a key that has expired but is still stored. It makes that version differ from those
-// before the expiry and after the deletion.
-const lapsedVersion = 1 << 63
-
 // versionOf is Engine.version for a key that is not a live topic.
 func (ks *keyspaceState) versionOf(name string, s kv.Stat) uint64 {
 	switch {
 	case s.Lapsed:
-		return s.Version | lapsedVersion
+		return s.Version | proto.LapsedVersion
 	case s.Kind == kv.KindNone:
 		return ks.gone[goneSlot(name)]
 	}

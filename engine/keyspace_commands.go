@@ -6,6 +6,7 @@ import (
 	"math"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
@@ -28,58 +29,38 @@ func keyWriter(sh *shardState) keyAccess {
 }
 
 // byLevel returns the applier of a key command. Below feature level 3 it calls old.
-func byLevel[C Command](old func(*shardState, C, *Result) error) applier {
-	return decoded(func(sh *shardState, c C, res *Result) error {
+func byLevel[C proto.Command](old func(*shardState, C, *proto.Result) error) applier {
+	return decoded(func(sh *shardState, c C, res *proto.Result) error {
 		if sh.level < feature.Level3 {
 			return old(sh, c, res)
 		}
-		return refuseWith(res, keyWriter(sh).apply(c, res))
+		return proto.RefuseWith(res, keyWriter(sh).apply(c, res))
 	})
 }
 
-// keyCommand reports whether keyAccess applies commands of that kind.
-func keyCommand(kind Kind) bool {
-	switch kind {
-	case CmdCall, CmdBlockingCall, CmdKeyDelete, CmdKeyRename, CmdKeyCopy, CmdKeyExpire, CmdStringSet, CmdStringGetDel, CmdFlush:
-		return true
-	default:
-		return false
-	}
-}
-
 // apply runs a key command. A rejection is returned as an error, not put in res.
-func (k keyAccess) apply(c Command, res *Result) error {
+func (k keyAccess) apply(c proto.Command, res *proto.Result) error {
 	switch c := c.(type) {
-	case *Call:
+	case *proto.Call:
 		return k.call(c, res)
-	case *BlockingCall:
+	case *proto.BlockingCall:
 		return k.call(&c.Call, res)
-	case *KeyDelete:
+	case *proto.KeyDelete:
 		return k.deleteKeys(c, res)
-	case *KeyRename:
+	case *proto.KeyRename:
 		return k.renameKey(c, res)
-	case *KeyCopy:
+	case *proto.KeyCopy:
 		return k.copyKey(c, res)
-	case *KeyExpire:
+	case *proto.KeyExpire:
 		return k.expireKey(c, res)
-	case *StringSet:
+	case *proto.StringSet:
 		return k.setString(c, res)
-	case *StringGetDel:
+	case *proto.StringGetDel:
 		return k.getDelString(c, res)
-	case *Flush:
+	case *proto.Flush:
 		return k.Flush()
 	}
 	return errs.Of(errs.BadRequest)
-}
-
-// refuseWith stores a key command's error in res as its code. It returns the error instead if it is fatal.
-func refuseWith(res *Result, err error) error {
-	if code := errs.CodeOf(err); code == errs.Internal {
-		return err
-	} else if err != nil {
-		*res = Result{Code: code}
-	}
-	return nil
 }
 
 // admit rejects a command that may write much more than its own size, once the entry or transaction has used up its write budget. That
@@ -99,15 +80,15 @@ func (k keyAccess) admit() error {
 }
 
 // room returns the size budget for a command's reply.
-func (k keyAccess) room() *answerRoom {
+func (k keyAccess) room() *proto.ReplyBudget {
 	if k.sh == nil {
-		return &answerRoom{}
+		return &proto.ReplyBudget{}
 	}
 	room, _ := k.sh.replyBudget()
 	return room
 }
 
-func (k keyAccess) deleteKeys(c *KeyDelete, res *Result) error {
+func (k keyAccess) deleteKeys(c *proto.KeyDelete, res *proto.Result) error {
 	for _, name := range c.Keys {
 		existed, err := k.Delete(keyOf(name))
 		if err != nil {
@@ -130,7 +111,7 @@ func (k keyAccess) existing(a, b kv.Key) (first, second bool, err error) {
 	return sa.Kind != kv.KindNone, sb.Kind != kv.KindNone, err
 }
 
-func (k keyAccess) renameKey(c *KeyRename, res *Result) error {
+func (k keyAccess) renameKey(c *proto.KeyRename, res *proto.Result) error {
 	from, to := keyOf(c.From), keyOf(c.To)
 	switch source, target, err := k.existing(from, to); {
 	case err != nil:
@@ -148,7 +129,7 @@ func (k keyAccess) renameKey(c *KeyRename, res *Result) error {
 	return k.Rename(from, to)
 }
 
-func (k keyAccess) copyKey(c *KeyCopy, res *Result) error {
+func (k keyAccess) copyKey(c *proto.KeyCopy, res *proto.Result) error {
 	from, to := keyOf(c.From), keyOf(c.To)
 	switch source, target, err := k.existing(from, to); {
 	case err != nil || !source || c.From == c.To || !c.Replace && target:
@@ -163,18 +144,18 @@ func (k keyAccess) copyKey(c *KeyCopy, res *Result) error {
 }
 
 // expiry converts a client's deadline. A deadline in the past never gives the zero Expiry, which means no expiry.
-func (k keyAccess) expiry(d Deadline) kv.Expiry {
+func (k keyAccess) expiry(d proto.Deadline) kv.Expiry {
 	if !d.Set {
 		return kv.Expiry{}
 	}
-	at, wall := resolveDeadline(d, Stamp{Cluster: k.Now, Wall: k.Wall})
+	at, wall := proto.ResolveDeadline(d, proto.Stamp{Cluster: k.Now, Wall: k.Wall})
 	return kv.Expiry{At: cmp.Or(at, -1), Wall: wall}
 }
 
-func (k keyAccess) expireKey(c *KeyExpire, res *Result) error {
+func (k keyAccess) expireKey(c *proto.KeyExpire, res *proto.Result) error {
 	old, err := k.Stat(keyOf(c.Key))
 	expiry := k.expiry(c.By)
-	if err != nil || old.Kind == kv.KindNone || c.By.Set && !conditionHolds(c.When, old.Expiry.At, expiry.At) || !c.By.Set && old.Expiry.At == 0 {
+	if err != nil || old.Kind == kv.KindNone || c.By.Set && !proto.ConditionHolds(c.When, old.Expiry.At, expiry.At) || !c.By.Set && old.Expiry.At == 0 {
 		return err
 	}
 	res.Count = 1
@@ -182,28 +163,28 @@ func (k keyAccess) expireKey(c *KeyExpire, res *Result) error {
 }
 
 // giveString puts the value of a string, if it exists, into res.
-func (k keyAccess) giveString(key kv.Key, res *Result) error {
+func (k keyAccess) giveString(key kv.Key, res *proto.Result) error {
 	value, err := k.String(key)
 	if value == nil {
 		return err
 	}
-	if room := k.room(); !room.take(uint64(len(value)), !room.given) {
+	if room := k.room(); !room.Charge(uint64(len(value)), !room.NonEmpty) {
 		return errs.Of(errs.ReplyTooLarge)
 	}
-	res.Stream = &StreamResult{Value: bytes.Clone(value)}
+	res.Stream = &proto.StreamResult{Value: bytes.Clone(value)}
 	return nil
 }
 
-func (k keyAccess) setString(c *StringSet, res *Result) error {
+func (k keyAccess) setString(c *proto.StringSet, res *proto.Result) error {
 	key, expiry := keyOf(c.Key), k.expiry(c.By)
 	if c.Get {
 		if err := k.giveString(key, res); err != nil {
 			return err
 		}
 	}
-	if c.When != Always || c.KeepTTL {
+	if c.When != proto.Always || c.KeepTTL {
 		old, err := k.Stat(key)
-		if err != nil || c.When == IfAbsent && old.Kind != kv.KindNone || c.When == IfPresent && old.Kind == kv.KindNone {
+		if err != nil || c.When == proto.IfAbsent && old.Kind != kv.KindNone || c.When == proto.IfPresent && old.Kind == kv.KindNone {
 			return err
 		}
 		if c.KeepTTL && !c.By.Set {
@@ -220,7 +201,7 @@ func (k keyAccess) setString(c *StringSet, res *Result) error {
 	return k.PutString(key, c.Value, expiry)
 }
 
-func (k keyAccess) getDelString(c *StringGetDel, res *Result) error {
+func (k keyAccess) getDelString(c *proto.StringGetDel, res *proto.Result) error {
 	key := keyOf(c.Key)
 	if err := k.giveString(key, res); err != nil || res.Stream == nil {
 		return err
@@ -230,8 +211,8 @@ func (k keyAccess) getDelString(c *StringGetDel, res *Result) error {
 }
 
 // keyspaceStats is Engine.Keyspace from feature level 3 on.
-func keyspaceStats(ks *keyspaceState) Keyspace {
-	out := Keyspace{Expired: ks.expired}
+func keyspaceStats(ks *keyspaceState) proto.Keyspace {
+	out := proto.Keyspace{Expired: ks.expired}
 	if ks.Err() != nil {
 		return out
 	}
@@ -240,7 +221,7 @@ func keyspaceStats(ks *keyspaceState) Keyspace {
 	for db := range out.DBs {
 		keys, expiring, err := k.Count(db)
 		mustRead(err)
-		out.DBs[db] = DatabaseSize{Keys: int(keys), Expiring: int(expiring)}
+		out.DBs[db] = proto.DatabaseSize{Keys: int(keys), Expiring: int(expiring)}
 		out.Keys, out.Expiring = out.Keys+int(keys), out.Expiring+int(expiring)
 		if expiring == 0 || sampled >= keyspaceSample {
 			continue

@@ -6,28 +6,16 @@ import (
 	"errors"
 	"math"
 
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/rowbuf"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 )
 
-// keyQuery reports whether keyAccess answers queries of that kind.
-func keyQuery(kind QueryKind) bool {
-	switch kind {
-	case QueryCall, QueryKeys, QueryString, QueryDBSize, QueryScan, QueryRandomKey:
-		return true
-	default:
-		return false
-	}
-}
-
-// keyTypes maps the kinds of internal/kv to the public ones.
-var keyTypes = [...]KeyType{kv.KindString: KeyString, kv.KindList: KeyList, kv.KindSet: KeySet, kv.KindZSet: KeySortedSet, kv.KindHash: KeyHash, kv.KindStream: KeyStream}
-
 // describe returns the KeyInfo for a qualified name. Version is set only for the engine's own keyspace, not for a snapshot or overlay.
-func (k keyAccess) describe(name string, s kv.Stat) KeyInfo {
-	info := KeyInfo{Name: name, Type: keyTypes[s.Kind], TTL: -1}
+func (k keyAccess) describe(name string, s kv.Stat) proto.KeyInfo {
+	info := proto.KeyInfo{Name: name, Type: proto.KeyTypes[s.Kind], TTL: -1}
 	switch {
 	case k.sh == nil:
 	case s.Kind == kv.KindStream:
@@ -41,9 +29,9 @@ func (k keyAccess) describe(name string, s kv.Stat) KeyInfo {
 	return info
 }
 
-// answer runs a query whose kind satisfies keyQuery.
-func (k keyAccess) answer(q *Query, out *StreamAnswer) (err error) {
-	s := cmp.Or(q.Stream, &StreamQuery{})
+// answer runs a query whose kind satisfies KeyQuery.
+func (k keyAccess) answer(q *proto.Query, out *proto.StreamAnswer) (err error) {
+	s := cmp.Or(q.Stream, &proto.StreamQuery{})
 	k.DB = int(q.DB)
 	list := func(key []byte, stat kv.Stat) {
 		info := k.describe(kv.Qualify(k.DB, key), stat)
@@ -52,24 +40,24 @@ func (k keyAccess) answer(q *Query, out *StreamAnswer) (err error) {
 	}
 	var stat kv.Stat
 	switch q.Kind {
-	case QueryCall:
+	case proto.QueryCall:
 		return k.answerCall(s.Keys, out)
-	case QueryKeys:
+	case proto.QueryKeys:
 		for i := 0; i < len(s.Keys) && err == nil; i++ {
 			stat, err = k.Stat(keyOf(s.Keys[i]))
 			out.Keys = append(out.Keys, k.describe(s.Keys[i], stat))
 		}
-	case QueryString:
+	case proto.QueryString:
 		out.Value, err = k.String(keyOf(q.Topic))
 		out.Value = bytes.Clone(out.Value)
-	case QueryDBSize:
+	case proto.QueryDBSize:
 		out.Count, _, err = k.Count(k.DB)
-	case QueryScan:
-		room := answerRoom{left: answerBytes - 2*limits.KeyBytesMax}
+	case proto.QueryScan:
+		room := proto.ReplyBudget{Left: proto.AnswerBytes - 2*limits.KeyBytesMax}
 		step := kv.ScanStep{Cursor: s.Cursor, Count: cmp.Or(s.Count, math.MaxUint64), Match: s.Match, Kind: s.Type}
-		out.Next, *answerWork(out), err = k.Scan(step, func(key []byte, stat kv.Stat) bool {
+		out.Next, *proto.AnswerWork(out), err = k.Scan(step, func(key []byte, stat kv.Stat) bool {
 			list(key, stat)
-			return room.take(uint64(len(key))+32, false)
+			return room.Charge(uint64(len(key))+32, false)
 		})
 	default:
 		k.Seed = s.Cursor
@@ -107,7 +95,7 @@ func (e *Engine) queryKeys(q *Query) (Answer, error) {
 }
 
 // readSmall answers a key query under the lock, or fails with errLargeRead. lapsed is kv.Keyspace.Lapsed.
-func readSmall(sh *shardState, q *Query, out *StreamAnswer) (lapsed int64, err error) {
+func readSmall(sh *shardState, q *proto.Query, out *proto.StreamAnswer) (lapsed int64, err error) {
 	if q.Stream != nil && len(q.Stream.Keys) > stepArgumentsMax {
 		return 0, errLargeRead
 	}
@@ -126,7 +114,7 @@ func readSmall(sh *shardState, q *Query, out *StreamAnswer) (lapsed int64, err e
 }
 
 // readLarge answers a key query on a snapshot. One such read runs at a time, which bounds their memory.
-func readLarge(ks *keyspaceState, q *Query, out *StreamAnswer) (lapsed int64, err error) {
+func readLarge(ks *keyspaceState, q *proto.Query, out *proto.StreamAnswer) (lapsed int64, err error) {
 	ks.largeRead.Lock()
 	defer ks.largeRead.Unlock()
 	ks.dbMu.RLock()

@@ -72,7 +72,7 @@ func (l *testLog) initLevel(level uint32) {
 
 func (l *testLog) watch(name string) *Exec {
 	version := l.ask(Query{Kind: QueryKeys, Stream: &StreamQuery{Keys: []string{name}}}).Keys[0].Version
-	return &Exec{Watches: []Watch{{name, version}}, Ops: []ExecOp{{Command: &KeyDelete{Keys: []string{"unused"}}}}}
+	return &Exec{Watches: []Watch{{Key: name, Version: version}}, Ops: []ExecOp{{Command: &KeyDelete{Keys: []string{"unused"}}}}}
 }
 
 // storedRows counts the rows of a kind in Pebble.

@@ -2,7 +2,7 @@ package engine
 
 import (
 	"tercet.dev/tercet/engine/internal/order"
-	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
@@ -65,20 +65,20 @@ func (m *topicMirror) ExpireStream(db int, key []byte, expiry kv.Expiry) {
 
 // MoveStream implements kv.Streams.
 func (m *topicMirror) MoveStream(from, to kv.Key) error {
-	var res Result
+	var res proto.Result
 	m.follow(func(sh *shardState) {
-		applyKeyRename(sh, &KeyRename{From: kv.Qualify(from.DB, from.Name), To: kv.Qualify(to.DB, to.Name)}, &res)
+		applyKeyRename(sh, &proto.KeyRename{From: kv.Qualify(from.DB, from.Name), To: kv.Qualify(to.DB, to.Name)}, &res)
 	})
-	return errorOf(res.Code)
+	return proto.ErrorOf(res.Code)
 }
 
 // CopyStream implements kv.Streams.
 func (m *topicMirror) CopyStream(from, to kv.Key) error {
-	var res Result
+	var res proto.Result
 	m.follow(func(sh *shardState) {
-		mustRead(applyKeyCopy(sh, &KeyCopy{From: kv.Qualify(from.DB, from.Name), To: kv.Qualify(to.DB, to.Name), Replace: true}, &res))
+		mustRead(applyKeyCopy(sh, &proto.KeyCopy{From: kv.Qualify(from.DB, from.Name), To: kv.Qualify(to.DB, to.Name), Replace: true}, &res))
 	})
-	return errorOf(res.Code)
+	return proto.ErrorOf(res.Code)
 }
 
 // FlushStreams implements kv.Streams. It also reports the flush to WATCH and in Effects, because a flush does not call keyChanged.
@@ -99,11 +99,4 @@ func (st *storeState) allKeysChanged(databases uint16) {
 	if st.fx != nil {
 		st.fx.Flushed |= databases
 	}
-}
-
-func errorOf(code errs.Code) error {
-	if code == errs.OK {
-		return nil
-	}
-	return errs.Of(code)
 }

@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"strconv"
 	"testing"
+
+	"tercet.dev/tercet/engine/internal/proto"
 )
 
 // TestKindTablesHaveNoGap: every Kind that the source declares has a row in both tables and a sample for the codec tests, and no
@@ -35,8 +37,8 @@ func TestKindTablesHaveNoGap(t *testing.T) {
 		}
 	}
 	for k, name := range declared {
-		if want := name != ""; (kinds[k].decode != nil) != want || (appliers[k] != nil) != want || sampled[k] != want {
-			t.Errorf("kind %d %s: row in kinds %t, row in appliers %t, sample %t", k, name, kinds[k].decode != nil, appliers[k] != nil, sampled[k])
+		if want := name != ""; (proto.Kinds[k].Decode != nil) != want || (appliers[k] != nil) != want || sampled[k] != want {
+			t.Errorf("kind %d %s: row in kinds %t, row in appliers %t, sample %t", k, name, proto.Kinds[k].Decode != nil, appliers[k] != nil, sampled[k])
 		}
 	}
 }

@@ -6,30 +6,31 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 )
 
-func applyReceive(sh *shardState, r *reader, res *Result) error {
-	var v receiveView
-	v.parse(r)
+func applyReceive(sh *shardState, r *proto.Reader, res *proto.Result) error {
+	var v proto.ReceiveView
+	v.Parse(r)
 	switch {
-	case r.Err() != nil || v.max < 1 || v.visibility <= 0:
+	case r.Err() != nil || v.Max < 1 || v.Visibility <= 0:
 		res.Code = errs.BadRequest
 		return nil
 	}
-	if v.existing {
-		if _, res.Code = sh.Groups.find(string(v.topic), string(v.group)); res.Code != errs.OK {
+	if v.Existing {
+		if _, res.Code = sh.Groups.find(string(v.Topic), string(v.Group)); res.Code != errs.OK {
 			return nil
 		}
 	}
-	t, code := sh.ensureTopic(v.topic)
+	t, code := sh.ensureTopic(v.Topic)
 	if code != errs.OK {
 		res.Code = code
 		return nil
 	}
-	g, code := sh.Groups.ensure(t, v.group, v.latest)
+	g, code := sh.Groups.ensure(t, v.Group, v.Latest)
 	if code != errs.OK {
 		res.Code = code
 		return nil
@@ -39,20 +40,20 @@ func applyReceive(sh *shardState, r *reader, res *Result) error {
 	g.fold(now, math.MaxInt)
 	sh.Groups.audit(g).catchUp()
 	var err error
-	room := v.max
-	most := g.concurrency(v.maxConcurrency)
+	room := v.Max
+	most := g.concurrency(v.MaxConcurrency)
 	if most > 0 {
 		room = min(room, most-g.inflight)
 	}
 	if g.paused() {
 		room = 0
 	}
-	if len(v.deployment) == 0 && g.settings.Deployment != "" {
-		v.deployment = []byte(g.settings.Deployment)
+	if len(v.Deployment) == 0 && g.settings.Deployment != "" {
+		v.Deployment = []byte(g.settings.Deployment)
 	}
-	bytes := answerRoom{left: answerBytes}
-	if v.max <= limits.ReceiveMessagesMax {
-		bytes.left = fewBytes
+	bytes := proto.ReplyBudget{Left: proto.AnswerBytes}
+	if v.Max <= limits.ReceiveMessagesMax {
+		bytes.Left = proto.SmallBatchBytesMax
 	}
 	ds := sh.Groups.scratch[:0]
 	switch {
@@ -61,7 +62,7 @@ func applyReceive(sh *shardState, r *reader, res *Result) error {
 			return err
 		}
 		room = len(ds)
-	case len(v.deployment) > 0:
+	case len(v.Deployment) > 0:
 		if ds, err = receiveDeployment(sh.Groups, g, &v, ds, room, &bytes, now, res); err != nil || res.Code != errs.OK {
 			return err
 		}
@@ -77,11 +78,11 @@ func applyReceive(sh *shardState, r *reader, res *Result) error {
 		if g.passBehind(b, i); b == nil {
 			break
 		}
-		if held = g.held(b, i) > now || !bytes.take(b.sizeOf(i), !bytes.given); !held {
+		if held = g.held(b, i) > now || !bytes.Charge(b.sizeOf(i), !bytes.NonEmpty); !held {
 			off, dep := b.base+uint64(i), b.dep(i)
 			g.pass(dep, g.parts[dep], off+1)
 			g.entriesRead = -1
-			ds = sh.Groups.deliverNew(ds, g, b, i, v.visibility)
+			ds = sh.Groups.deliverNew(ds, g, b, i, v.Visibility)
 		}
 	}
 	for looks, skips := looksMax, sh.scanLimit(); !held && len(ds) < room && sh.Groups.hasRoom(g) && skips > 0; {
@@ -102,12 +103,12 @@ func applyReceive(sh *shardState, r *reader, res *Result) error {
 			continue
 		}
 		known := g.ahead > 0 && g.find(off) != nil
-		if !less(g.pos, b.streamOf(i)) { // XGROUP SETID moved the group's position past this message
+		if !proto.Less(g.pos, b.streamOf(i)) { // XGROUP SETID moved the group's position past this message
 			g.skip(b, i, now)
 			g.advance(off + 1)
 			continue
 		}
-		if !known && (g.held(b, i) > now || !bytes.take(b.sizeOf(i), !bytes.given)) {
+		if !known && (g.held(b, i) > now || !bytes.Charge(b.sizeOf(i), !bytes.NonEmpty)) {
 			break
 		}
 		g.advance(off + 1)
@@ -117,7 +118,7 @@ func applyReceive(sh *shardState, r *reader, res *Result) error {
 			continue // already delivered by a receive by ID
 		}
 		g.entriesRead = -1 // unknown, so XINFO estimates it: maintaining it would slow every receive
-		ds = sh.Groups.deliverNew(ds, g, b, i, v.visibility)
+		ds = sh.Groups.deliverNew(ds, g, b, i, v.Visibility)
 	}
 	if ds, err = appendRetries(sh.Groups, g, &v, ds, room, &bytes, g.retry); err != nil {
 		return err
@@ -128,7 +129,7 @@ func applyReceive(sh *shardState, r *reader, res *Result) error {
 	}
 	if len(ds) > 0 {
 		res.Deliveries = slices.Clone(ds)
-		sh.Groups.past.given(ds, v.by)
+		sh.Groups.past.given(ds, v.By)
 		for i := range ds {
 			g.ages.note(now, sh.stamp.Wall-ds[i].PublishedAt)
 		}
@@ -151,16 +152,16 @@ func applyReceive(sh *shardState, r *reader, res *Result) error {
 			res.RetryAfter = time.Duration(max(at-now, 0)) * time.Millisecond
 		}
 	}
-	if v.park {
+	if v.Park {
 		res.Parked = true
-		addWaiter(sh.Groups, g, string(v.deployment))
+		addWaiter(sh.Groups, g, string(v.Deployment))
 	}
 	return nil
 }
 
 // receiveDeployment leases the messages of one deployment: new ones first, then retries.
-func receiveDeployment(gs *groupState, g *group, v *receiveView, ds []Delivery, room int, bytes *answerRoom, now int64, res *Result) ([]Delivery, error) {
-	dep := gs.Topics.deploymentOf(v.deployment)
+func receiveDeployment(gs *groupState, g *group, v *proto.ReceiveView, ds []proto.Delivery, room int, bytes *proto.ReplyBudget, now int64, res *proto.Result) ([]proto.Delivery, error) {
+	dep := gs.Topics.deploymentOf(v.Deployment)
 	p, code, err := gs.partition(g, dep)
 	if code != errs.OK || err != nil {
 		res.Code = code
@@ -176,8 +177,8 @@ func receiveDeployment(gs *groupState, g *group, v *receiveView, ds []Delivery, 
 			break
 		}
 		off := b.base + uint64(i)
-		known, skipped := g.find(off) != nil, !less(after, b.streamOf(i))
-		if !known && !skipped && (g.held(b, i) > now || !bytes.take(b.sizeOf(i), !bytes.given)) {
+		known, skipped := g.find(off) != nil, !proto.Less(after, b.streamOf(i))
+		if !known && !skipped && (g.held(b, i) > now || !bytes.Charge(b.sizeOf(i), !bytes.NonEmpty)) {
 			break
 		}
 		if skipped {
@@ -188,7 +189,7 @@ func receiveDeployment(gs *groupState, g *group, v *receiveView, ds []Delivery, 
 			continue
 		}
 		g.entriesRead = -1
-		ds = gs.deliverNew(ds, g, b, i, v.visibility)
+		ds = gs.deliverNew(ds, g, b, i, v.Visibility)
 	}
 	if gs.level >= feature.Level2 {
 		if err := followDeploymentCursors(gs.Topics, g, now); err != nil {
@@ -213,7 +214,7 @@ func atCursor(ts *topicState, g *group, now int64) (*block, uint32, error) {
 // advanceIn moves the group's cursor past the first n messages of b. The stream position follows unless it is already further ahead.
 func (g *group) advanceIn(b *block, n uint32) {
 	g.advance(b.base + uint64(n))
-	if id := b.streamOf(n - 1); less(g.pos, id) {
+	if id := b.streamOf(n - 1); proto.Less(g.pos, id) {
 		g.pos, g.entriesRead = id, -1
 	}
 }
@@ -240,10 +241,10 @@ func followDeploymentCursors(ts *topicState, g *group, now int64) error {
 
 // deliverNew leases a message for the first time and appends it to ds. If another lease holds its concurrency key, the message is coalesced
 // instead.
-func (gs *groupState) deliverNew(ds []Delivery, g *group, b *block, i uint32, visibility int64) []Delivery {
+func (gs *groupState) deliverNew(ds []proto.Delivery, g *group, b *block, i uint32, visibility int64) []proto.Delivery {
 	off := b.base + uint64(i)
 	l := g.grantOf(off, b.dep(i), b.streamOf(i), b.expiry(i), gs.stamp.Cluster, visibility)
-	if key := b.key(i); key.coalesces() && gs.claimKey(g, off, l, key.id()) != errs.OK {
+	if key := b.key(i); key.Coalesces() && gs.claimKey(g, off, l, key.ID()) != errs.OK {
 		return ds
 	}
 	return append(ds, gs.delivery(b, i, g, l))
@@ -253,14 +254,14 @@ func (gs *groupState) deliverNew(ds []Delivery, g *group, b *block, i uint32, vi
 //
 // Consumers that handle a response one by one abandon the rest when one message fails, always at the same one. So a message on its last
 // delivery comes first in a small response, which holds only one such message (oneLast). Push sends each message on its own.
-func (gs *groupState) deliverAgain(ds []Delivery, g *group, v *receiveView, b *block, off uint64, l *lease, bytes *answerRoom, oneLast *bool) ([]Delivery, bool) {
+func (gs *groupState) deliverAgain(ds []proto.Delivery, g *group, v *proto.ReceiveView, b *block, off uint64, l *lease, bytes *proto.ReplyBudget, oneLast *bool) ([]proto.Delivery, bool) {
 	i := uint32(off - b.base)
-	last := gs.level >= feature.Level2 && !v.existing && v.max <= limits.ReceiveMessagesMax && g.lastDelivery(l)
-	if last && *oneLast || !bytes.take(l.sizeIn(b, i), !bytes.given) {
+	last := gs.level >= feature.Level2 && !v.Existing && v.Max <= limits.ReceiveMessagesMax && g.lastDelivery(l)
+	if last && *oneLast || !bytes.Charge(l.sizeIn(b, i), !bytes.NonEmpty) {
 		return ds, false
 	}
-	g.grant(off, l, gs.stamp.Cluster, v.visibility)
-	if key := b.key(i); key.coalesces() && gs.claimKey(g, off, l, key.id()) != errs.OK {
+	g.grant(off, l, gs.stamp.Cluster, v.Visibility)
+	if key := b.key(i); key.Coalesces() && gs.claimKey(g, off, l, key.ID()) != errs.OK {
 		return ds, true
 	}
 	d := gs.redeliveryIn(b, i, g, l)
@@ -272,14 +273,14 @@ func (gs *groupState) deliverAgain(ds []Delivery, g *group, v *receiveView, b *b
 }
 
 // appendRetries appends redeliveries to ds, in the order that next returns them.
-func appendRetries(gs *groupState, g *group, v *receiveView, ds []Delivery, room int, bytes *answerRoom, next func() (uint64, *lease)) ([]Delivery, error) {
+func appendRetries(gs *groupState, g *group, v *proto.ReceiveView, ds []proto.Delivery, room int, bytes *proto.ReplyBudget, next func() (uint64, *lease)) ([]proto.Delivery, error) {
 	for oneLast, fits := false, true; fits && len(ds) < room && gs.hasRoomForRetry(g); {
 		off, l := next()
 		if l == nil {
 			break
 		}
 		if g.topic.removed(off) {
-			g.forfeit(off, l, LostRemoved)
+			g.forfeit(off, l, proto.LostRemoved)
 			continue
 		}
 		b, _, err := gs.Topics.blockAt(g.topic, g.cur, off)
@@ -379,59 +380,59 @@ func skipDeliveredByID(gs *groupState, g *group, dep uint64, now int64) error {
 	return nil
 }
 
-func (gs *groupState) delivery(b *block, i uint32, g *group, l *lease) Delivery {
+func (gs *groupState) delivery(b *block, i uint32, g *group, l *lease) proto.Delivery {
 	off := b.base + uint64(i)
-	return Delivery{
+	return proto.Delivery{
 		ID:      b.id(gs.o.Shard, i),
-		Receipt: Receipt{Shard: gs.o.Shard, Topic: g.topic.inc, Group: g.inc, Offset: off, Epoch: l.epoch},
+		Receipt: proto.Receipt{Shard: gs.o.Shard, Topic: g.topic.inc, Group: g.inc, Offset: off, Epoch: l.epoch},
 		Stream:  b.streamOf(i), Count: l.count,
 		PublishedAt: b.publishedWall(i), ExpiresAt: b.wallExpiry(i), LeaseUntil: gs.stamp.Wall + l.deadline - l.granted,
 	}
 }
 
-func applyReceiveID(sh *shardState, r *reader, res *Result) error {
-	var v receiveIDView
-	v.parse(r)
+func applyReceiveID(sh *shardState, r *proto.Reader, res *proto.Result) error {
+	var v proto.ReceiveIDView
+	v.Parse(r)
 	switch {
-	case r.Err() != nil || v.visibility <= 0:
+	case r.Err() != nil || v.Visibility <= 0:
 		res.Code = errs.BadRequest
 		return nil
 	}
 	return receiveID(sh, &v, res)
 }
 
-func receiveID(sh *shardState, v *receiveIDView, res *Result) error {
+func receiveID(sh *shardState, v *proto.ReceiveIDView, res *proto.Result) error {
 	now := sh.stamp.Cluster
 	res.Code = errs.MessageNotFound
-	t := sh.Topics.topics[string(v.topic)]
+	t := sh.Topics.topics[string(v.Topic)]
 	if t == nil {
 		return nil
 	}
-	if v.id.Kind == KindDuplicate {
-		live, err := sh.Delays.messageExists(t, v.id.Original(), now)
+	if v.ID.Kind == proto.KindDuplicate {
+		live, err := sh.Delays.messageExists(t, v.ID.Original(), now)
 		if live {
-			res.Code, res.Original = errs.Duplicate, v.id.Original()
+			res.Code, res.Original = errs.Duplicate, v.ID.Original()
 		}
 		return err
 	}
-	b, i, err := sh.Topics.byID(t, v.id)
+	b, i, err := sh.Topics.byID(t, v.ID)
 	if err == nil && (b == nil || b.expiry(i) <= now) {
-		b, i, err = sh.Groups.expiredRouted(groupsOf(t).groups[string(v.group)], v.id, now)
+		b, i, err = sh.Groups.expiredRouted(groupsOf(t).groups[string(v.Group)], v.ID, now)
 	}
 	if err != nil {
 		return err
 	}
 	if b == nil {
-		run, due, ok, err := sh.Delays.findDelayed(t, v.id)
-		if ok && run.expiry() > now && (len(v.deployment) == 0 || run.dep == sh.Topics.deploymentOf(v.deployment)) {
+		run, due, ok, err := sh.Delays.findDelayed(t, v.ID)
+		if ok && run.expiry() > now && (len(v.Deployment) == 0 || run.dep == sh.Topics.deploymentOf(v.Deployment)) {
 			res.Code, res.RetryAfter = errs.NotYetVisible, time.Duration(max(due-now, 1))*time.Millisecond
 		}
 		return err
 	}
-	if t.removed(b.base+uint64(i)) || len(v.deployment) > 0 && b.dep(i) != sh.Topics.deploymentOf(v.deployment) {
+	if t.removed(b.base+uint64(i)) || len(v.Deployment) > 0 && b.dep(i) != sh.Topics.deploymentOf(v.Deployment) {
 		return nil
 	}
-	g, code := sh.Groups.ensure(t, v.group, false)
+	g, code := sh.Groups.ensure(t, v.Group, false)
 	if code != errs.OK {
 		res.Code = code
 		return nil
@@ -457,7 +458,7 @@ func receiveID(sh *shardState, v *receiveIDView, res *Result) error {
 			return err
 		}
 	}
-	most := g.concurrency(v.maxConcurrency)
+	most := g.concurrency(v.MaxConcurrency)
 	switch {
 	case l == nil && g.passed(off, b.dep(i)), l != nil && l.state == settledAhead:
 		res.Code = errs.AlreadyAcknowledged
@@ -466,10 +467,10 @@ func receiveID(sh *shardState, v *receiveIDView, res *Result) error {
 		res.Code = errs.Parked
 		return nil
 	case l != nil && l.state == leased && l.routed && l.deadline > now:
-		g.takeOver(off, l, now, v.visibility)
+		g.takeOver(off, l, now, v.Visibility)
 		res.Code = errs.OK
-		res.Deliveries = []Delivery{sh.Groups.redeliveryIn(b, i, g, l)}
-		sh.Groups.past.given(res.Deliveries, v.by)
+		res.Deliveries = []proto.Delivery{sh.Groups.redeliveryIn(b, i, g, l)}
+		sh.Groups.past.given(res.Deliveries, v.By)
 		if g.parked {
 			sh.Groups.recheckWaiters(g)
 		}
@@ -499,54 +500,54 @@ func receiveID(sh *shardState, v *receiveIDView, res *Result) error {
 		res.Code, res.Inflight = errs.UnsettledLimit, g.inflight
 		return nil
 	case l == nil:
-		l = g.grantOf(off, b.dep(i), b.streamOf(i), b.expiry(i), now, v.visibility)
+		l = g.grantOf(off, b.dep(i), b.streamOf(i), b.expiry(i), now, v.Visibility)
 	default:
-		g.grant(off, l, now, v.visibility)
+		g.grant(off, l, now, v.Visibility)
 	}
 	if g.parked {
 		sh.Groups.recheckWaiters(g)
 	}
 	sh.dirtRough.Add(48)
-	if key := b.key(i); key.coalesces() {
-		if res.Code = sh.Groups.claimKey(g, off, l, key.id()); res.Code != errs.OK {
+	if key := b.key(i); key.Coalesces() {
+		if res.Code = sh.Groups.claimKey(g, off, l, key.ID()); res.Code != errs.OK {
 			return nil
 		}
 	}
 	res.Code = errs.OK
-	res.Deliveries = []Delivery{sh.Groups.redeliveryIn(b, i, g, l)}
-	sh.Groups.past.given(res.Deliveries, v.by)
+	res.Deliveries = []proto.Delivery{sh.Groups.redeliveryIn(b, i, g, l)}
+	sh.Groups.past.given(res.Deliveries, v.By)
 	g.ages.note(now, sh.stamp.Wall-b.publishedWall(i))
 	return nil
 }
 
-func applySettle(gs *groupState, r *reader, res *Result) error {
-	var v settleView
-	v.parse(r)
+func applySettle(gs *groupState, r *proto.Reader, res *proto.Result) error {
+	var v proto.SettleView
+	v.Parse(r)
 	switch {
-	case r.Failed || v.count == 0 || len(v.reason) > limits.ReasonBytesMax || v.op < Acknowledge || v.op > HandOff || v.op == TakeBack && gs.level < feature.Level2 ||
-		v.op > TakeBack && gs.level < KeyLevel:
+	case r.Failed || v.Count == 0 || len(v.Reason) > limits.ReasonBytesMax || v.Op < proto.Acknowledge || v.Op > proto.HandOff || v.Op == proto.TakeBack && gs.level < feature.Level2 ||
+		v.Op > proto.TakeBack && gs.level < proto.KeyLevel:
 		res.Code = errs.BadRequest
 		return nil
 	}
 	at := *r
-	for range v.count {
-		at.receipt()
+	for range v.Count {
+		at.Receipt()
 	}
 	if at.Err() != nil {
 		res.Code = errs.BadRequest
 		return nil
 	}
 	var g *group
-	if t := gs.Topics.topics[string(v.topic)]; t != nil {
-		g = groupsOf(t).groups[string(v.group)]
+	if t := gs.Topics.topics[string(v.Topic)]; t != nil {
+		g = groupsOf(t).groups[string(v.Group)]
 	}
-	res.Codes = make([]errs.Code, v.count)
+	res.Codes = make([]errs.Code, v.Count)
 	if g != nil {
 		g.raiseVersion()
 		g.fold(gs.stamp.Cluster, math.MaxInt)
 	}
 	for i := range res.Codes {
-		rc := r.receipt()
+		rc := r.Receipt()
 		if g == nil || rc.Shard != gs.o.Shard || rc.Topic != g.topic.inc || rc.Group != g.inc {
 			res.Codes[i] = errs.MessageNotFound
 			continue
@@ -564,14 +565,14 @@ func applySettle(gs *groupState, r *reader, res *Result) error {
 	return nil
 }
 
-func settle(gs *groupState, g *group, rc Receipt, v *settleView, res *Result) (errs.Code, error) {
+func settle(gs *groupState, g *group, rc proto.Receipt, v *proto.SettleView, res *proto.Result) (errs.Code, error) {
 	now := gs.stamp.Cluster
 	if rc.Epoch == 0 {
 		return errs.LeaseExpired, nil
 	}
 	l := g.find(rc.Offset)
 	switch {
-	case l == nil || l.state == settledAhead, len(v.deployment) > 0 && l.dep != gs.Topics.deploymentOf(v.deployment):
+	case l == nil || l.state == settledAhead, len(v.Deployment) > 0 && l.dep != gs.Topics.deploymentOf(v.Deployment):
 		return errs.MessageNotFound, nil
 	case l.epoch != rc.Epoch:
 		return errs.NotHolder, nil
@@ -579,11 +580,11 @@ func settle(gs *groupState, g *group, rc Receipt, v *settleView, res *Result) (e
 		return errs.NotInFlight, nil
 	case l.deadline <= now:
 		return errs.LeaseExpired, nil
-	case v.op == HandOff && l.handoffs < limits.HandoffsMax:
+	case v.Op == proto.HandOff && l.handoffs < limits.HandoffsMax:
 		g.handOff(rc.Offset, l, now)
 		res.Count++
-	case v.op == Acknowledge || v.op == AcknowledgeCoalesced:
-		if coalesced := int64(l.claims) - 1; coalesced > int64(v.coalesced) {
+	case v.Op == proto.Acknowledge || v.Op == proto.AcknowledgeCoalesced:
+		if coalesced := int64(l.claims) - 1; coalesced > int64(v.Coalesced) {
 			res.Count = coalesced
 			return errs.CoalescedPending, nil
 		}
@@ -592,20 +593,20 @@ func settle(gs *groupState, g *group, rc Receipt, v *settleView, res *Result) (e
 		if gs.noteAcknowledged(g, rc.Offset); holder {
 			gs.cover(g, rc.Offset)
 		}
-	case v.op == Route:
+	case v.Op == proto.Route:
 		l.routed = true
 		g.touch(rc.Offset)
-	case v.op == TakeBack:
+	case v.Op == proto.TakeBack:
 		g.takeBack(rc.Offset, l, now)
-	case v.op == Release || v.op == HandOff || v.visibility == 0:
-		g.note(rc.Offset, v.reason)
+	case v.Op == proto.Release || v.Op == proto.HandOff || v.Visibility == 0:
+		g.note(rc.Offset, v.Reason)
 		if most := g.settings.MaxDeliveries; most > 0 && l.count-l.base >= most {
-			g.park(rc.Offset, l, now, ParkReleased)
+			g.park(rc.Offset, l, now, proto.ParkReleased)
 			gs.noteAcknowledged(g, rc.Offset)
 			break
 		}
-		g.release(rc.Offset, l, now+v.visibility)
-	case l.expiry != order.Never && now+v.visibility > l.expiry && !g.topic.removed(rc.Offset):
+		g.release(rc.Offset, l, now+v.Visibility)
+	case l.expiry != order.Never && now+v.Visibility > l.expiry && !g.topic.removed(rc.Offset):
 		d, err := gs.redelivery(g, rc.Offset, l)
 		if err != nil {
 			return errs.OK, err
@@ -613,7 +614,7 @@ func settle(gs *groupState, g *group, rc Receipt, v *settleView, res *Result) (e
 		res.ExpiresAt = d.ExpiresAt
 		return errs.ExtendPastExpiry, nil
 	default:
-		g.extend(rc.Offset, l, now+v.visibility)
+		g.extend(rc.Offset, l, now+v.Visibility)
 	}
 	return errs.OK, nil
 }

@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"slices"
 	"sort"
+
+	"tercet.dev/tercet/engine/internal/proto"
 )
 
 // ledger records which offsets a group has received, so that those it never receives can be counted as lost. Neither the log nor the
@@ -111,7 +113,7 @@ func (l *ledger) append(b []byte) []byte {
 	return b
 }
 
-func parseLedger(r *reader) ledger {
+func parseLedger(r *proto.Reader) ledger {
 	l := ledger{low: r.UpTo(1 << 62)}
 	at := l.low
 	for range r.UpTo(creditsMax) {

@@ -6,63 +6,19 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 )
 
-// contentType converts b to a string, without allocating for the common content types.
-func contentType(b []byte) string {
-	switch string(b) {
-	case "":
-		return ""
-	case "application/json":
-		return "application/json"
-	case "application/octet-stream":
-		return "application/octet-stream"
-	case "text/plain":
-		return "text/plain"
-	}
-	return string(b)
-}
-
-// fillDelivery puts the contents of a record into a delivery.
-func fillDelivery(d *Delivery, rec *record) {
-	if d.source.copy != nil {
-		d.source.copy.take(rec)
-		d.Body = []byte{}
-		return
-	}
-	if d.source.asFields {
-		d.source.fields, d.Body = rec.fields(), []byte{}
-		if rec.flags&recordLarge != 0 {
-			l := rec.large(d.Receipt.Topic)
-			d.Large = &l
-		}
-		return
-	}
-	d.ContentType = contentType(rec.contentType)
-	d.Headers = rec.decodeHeaders()
-	d.Deployment = string(rec.deployment)
-	d.Body = rec.body
-	switch {
-	case rec.flags&recordLarge != 0:
-		l := rec.large(d.Receipt.Topic)
-		d.Large, d.Body = &l, []byte{}
-	case rec.flags&recordFields != 0 && d.source.keep:
-		d.source.fields, d.Body = decodeFields(rec.body), []byte{}
-	case rec.flags&recordFields != 0:
-		d.show(decodeFields(rec.body))
-	}
-}
-
 // LoadDeliveries implements Engine.Load.
-func (ts *topicState) LoadDeliveries(ds []Delivery) error {
+func (ts *topicState) LoadDeliveries(ds []proto.Delivery) error {
 	ts.dbMu.RLock()
 	defer ts.dbMu.RUnlock()
 	return ts.loadAll(ds)
 }
 
 // loadAll is Load with dbMu held.
-func (ts *topicState) loadAll(ds []Delivery) error {
+func (ts *topicState) loadAll(ds []proto.Delivery) error {
 	if err := ts.Err(); err != nil {
 		return err
 	}
@@ -76,11 +32,11 @@ func (ts *topicState) loadAll(ds []Delivery) error {
 }
 
 // loadRecent loads the deliveries whose log entries are still cached, and reports whether any others remain. The caller holds mu.
-func (ts *topicState) loadRecent(ds []Delivery) (cold bool, err error) {
+func (ts *topicState) loadRecent(ds []proto.Delivery) (cold bool, err error) {
 	for i := range ds {
 		d := &ds[i]
 		t := ts.byInc[d.Receipt.Topic]
-		if d.ID.Kind == KindDelayed || t == nil || d.Receipt.Offset < t.memoryBase() {
+		if d.ID.Kind == proto.KindDelayed || t == nil || d.Receipt.Offset < t.memoryBase() {
 			cold = true
 			continue
 		}
@@ -89,14 +45,14 @@ func (ts *topicState) loadRecent(ds []Delivery) (cold bool, err error) {
 			cold = true
 			continue
 		}
-		var rec record
-		r := newReader(b.data[b.starts[d.Receipt.Offset-b.base]:])
-		parseRecord(&r, &rec)
+		var rec proto.Record
+		r := proto.NewReader(b.data[b.starts[d.Receipt.Offset-b.base]:])
+		proto.ParseRecord(&r, &rec)
 		if r.Failed {
-			return false, fmt.Errorf("engine: record at offset %d of topic %q: %w", d.Receipt.Offset, t.name, errMalformed)
+			return false, fmt.Errorf("engine: record at offset %d of topic %q: %w", d.Receipt.Offset, t.name, proto.ErrMalformed)
 		}
-		fillDelivery(d, &rec)
-		sourceOf(d).index = b.index
+		proto.FillDelivery(d, &rec)
+		proto.SourceOf(d).Index = b.index
 		if d.Body == nil {
 			d.Body = []byte{}
 		}
@@ -105,7 +61,7 @@ func (ts *topicState) loadRecent(ds []Delivery) (cold bool, err error) {
 }
 
 // loadStored loads the deliveries that have no body yet from the store.
-func (ts *topicState) loadStored(ds []Delivery) (err error) {
+func (ts *topicState) loadStored(ds []proto.Delivery) (err error) {
 	defer ts.recoverCorruption(&err)
 	it, err := ts.db.NewIter(&pebble.IterOptions{LowerBound: ts.key(rowBlock), UpperBound: ts.keyEnd(rowBlock)})
 	if err != nil {
@@ -115,7 +71,7 @@ func (ts *topicState) loadStored(ds []Delivery) (err error) {
 	gone := false
 	var (
 		topic, base, count uint64 // the block being read: its topic, base offset and number of records
-		rest               reader
+		rest               proto.Reader
 		at                 uint64 // position in the block of the next record in rest
 		index              uint64 // log index of the block
 		valid              bool
@@ -128,8 +84,8 @@ func (ts *topicState) loadStored(ds []Delivery) (err error) {
 		if d.Body != nil {
 			continue
 		}
-		if d.ID.Kind == KindDelayed {
-			sourceOf(d).index = d.ID.Index
+		if d.ID.Kind == proto.KindDelayed {
+			proto.SourceOf(d).Index = d.ID.Index
 			ok, err := ts.loadStaged(d)
 			if err == nil && !ok {
 				ok, err = ts.loadKept(d.Receipt.Topic, d.Receipt.Offset, d, true)
@@ -169,12 +125,12 @@ func (ts *topicState) loadStored(ds []Delivery) (err error) {
 			}
 			v = nil
 			if topic == d.Receipt.Topic && off < b.end() && b.refs == nil {
-				if v, err = ts.payload(topic, base, b.at, sourceOf(d).disk); err != nil {
+				if v, err = ts.payload(topic, base, b.at, proto.SourceOf(d).Disk); err != nil {
 					return err
 				}
 			}
 			borrowed.begin(v)
-			rest, at, index = newReader(v), 0, b.index
+			rest, at, index = proto.NewReader(v), 0, b.index
 			if v == nil { // the payload is gone; a dead letter may have a copy
 				ok, err := ts.loadKept(d.Receipt.Topic, off, d, true)
 				if err != nil {
@@ -185,7 +141,7 @@ func (ts *topicState) loadStored(ds []Delivery) (err error) {
 				continue
 			}
 			if ver := rest.Byte(); ver != rowVersion {
-				return fmt.Errorf("engine: payload of topic %d at offset %d: %w", topic, base, errMalformed)
+				return fmt.Errorf("engine: payload of topic %d at offset %d: %w", topic, base, proto.ErrMalformed)
 			}
 			count = rest.Uvarint()
 			if topic != d.Receipt.Topic || off-base >= count {
@@ -210,14 +166,14 @@ func (ts *topicState) loadStored(ds []Delivery) (err error) {
 			gone = gone || !ok
 			continue
 		}
-		var rec record
+		var rec proto.Record
 		r := rest
-		parseRecord(&r, &rec)
+		proto.ParseRecord(&r, &rec)
 		if r.Failed {
-			return fmt.Errorf("engine: record %d of the block at offset %d: %w", off-base, base, errMalformed)
+			return fmt.Errorf("engine: record %d of the block at offset %d: %w", off-base, base, proto.ErrMalformed)
 		}
-		fillDelivery(d, &rec)
-		sourceOf(d).index = index
+		proto.FillDelivery(d, &rec)
+		proto.SourceOf(d).Index = index
 		if d.Body == nil {
 			d.Body = []byte{}
 		}
@@ -234,7 +190,7 @@ const pinnedPerByteMax = 8
 
 // borrowers are the deliveries that point into one block's payload.
 type borrowers struct {
-	list []*Delivery
+	list []*proto.Delivery
 	// pinned is the payload's size, and used the total size of the deliveries' records.
 	pinned, used int
 }
@@ -245,7 +201,7 @@ func (b *borrowers) begin(payload []byte) {
 	b.list, b.pinned, b.used = b.list[:0], cap(payload), 0
 }
 
-func (b *borrowers) add(d *Delivery, recordBytes int) {
+func (b *borrowers) add(d *proto.Delivery, recordBytes int) {
 	b.list = append(b.list, d)
 	b.used += recordBytes
 }
@@ -257,7 +213,7 @@ func (b *borrowers) end() {
 	}
 	for _, d := range b.list {
 		d.Body = append(make([]byte, 0, len(d.Body)), d.Body...)
-		sourceOf(d).fields = cloneFields(sourceOf(d).fields)
+		proto.SourceOf(d).Fields = proto.CloneFields(proto.SourceOf(d).Fields)
 	}
 }
 

@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"tercet.dev/tercet/engine/internal/proto"
 )
 
 // Deliveries from a stored block point into its payload only if they are a good part of it.
@@ -53,7 +55,7 @@ func TestPayloadIsReadOnce(t *testing.T) {
 	const consumers = 8
 	var cache payloadCache
 	cache.reset(1 << 20)
-	if _, err := cache.load(1, 0, func() ([]byte, error) { return nil, errMalformed }); !errors.Is(err, errMalformed) {
+	if _, err := cache.load(1, 0, func() ([]byte, error) { return nil, proto.ErrMalformed }); !errors.Is(err, proto.ErrMalformed) {
 		t.Fatalf("a failed read gave %v", err)
 	}
 	var reads atomic.Int32

@@ -1,97 +1,17 @@
 package engine
 
 import (
-	"encoding/binary"
-	"iter"
-
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/feature"
 )
-
-// LossReason says why a message left a group without an acknowledgement.
-type LossReason uint8
-
-// The reasons. Numbers are append-only.
-const (
-	// LostExpired: the message's retention ended.
-	LostExpired LossReason = iota
-	// LostMaxDeliveries: its last delivery failed in a group that keeps no dead letters.
-	LostMaxDeliveries
-	// LostDeadLetterExpired: it was a dead letter that nobody redrove.
-	LostDeadLetterExpired
-	// LostRemoved: XTRIM, XADD with a limit or XDEL removed it.
-	LostRemoved
-	// LostPurged: the topic was purged.
-	LostPurged
-	// LostSkipped: a seek or XGROUP SETID skipped the message, or XGROUP DELCONSUMER deleted its pending entry.
-	LostSkipped
-	// LostDropped: it was a dead letter that was dropped.
-	LostDropped
-
-	lossReasons = iota
-	// notLost marks a removal from the unsettled set that is not a loss, for example because the message will be delivered again.
-	notLost LossReason = lossReasons
-)
-
-var lossNames = [lossReasons]string{"expired", "max_deliveries", "dead_letter_expired", "removed", "purged", "skipped", "dropped"}
-
-// String returns the reason's stable name.
-func (r LossReason) String() string {
-	if r >= lossReasons {
-		return "unknown"
-	}
-	return lossNames[r]
-}
-
-// Requested reports whether an operator's command caused the loss.
-func (r LossReason) Requested() bool { return r == LostPurged || r == LostSkipped || r == LostDropped }
-
-// Lost counts the messages that left a group without an acknowledgement, from feature level 4 on.
-type Lost struct{ n [lossReasons]uint64 }
-
-// lossCounts returns the counters of l, indexed by LossReason.
-func lossCounts(l *Lost) *[lossReasons]uint64 { return &l.n }
-
-// All yields every reason with its count.
-func (l Lost) All() iter.Seq2[LossReason, uint64] {
-	return func(yield func(LossReason, uint64) bool) {
-		for why, n := range l.n {
-			if !yield(LossReason(why), n) {
-				return
-			}
-		}
-	}
-}
-
-// Total is the sum over all reasons.
-func (l Lost) Total() (total uint64) {
-	for _, n := range l.n {
-		total += n
-	}
-	return total
-}
-
-func appendLost(b []byte, l *Lost) []byte {
-	b = append(b, lossReasons)
-	for _, n := range l.n {
-		b = binary.AppendUvarint(b, n)
-	}
-	return b
-}
-
-func (r *reader) lost() (l Lost) {
-	for why := range r.UpTo(lossReasons) {
-		l.n[why] = r.Uvarint()
-	}
-	return l
-}
 
 // accounts reports whether the group counts its losses.
 func (g *group) accounts() bool { return *g.level >= feature.Level4 }
 
-func (g *group) lose(why LossReason, n uint64) {
-	if n > 0 && why != notLost && g.accounts() {
-		lossCounts(&g.lost)[why] += n
+func (g *group) lose(why proto.LossReason, n uint64) {
+	if n > 0 && why != proto.NotLost && g.accounts() {
+		proto.LossCounts(&g.lost)[why] += n
 		if g.dirty = true; !why.Requested() {
 			g.lastLoss = g.past.stamp.Cluster
 		}
@@ -107,7 +27,7 @@ func (g *group) received(off uint64) {
 }
 
 // forgo counts an undelivered message as lost.
-func (g *group) forgo(off uint64, why LossReason) {
+func (g *group) forgo(off uint64, why proto.LossReason) {
 	g.received(off)
 	g.lose(why, 1)
 }
@@ -116,12 +36,12 @@ func (g *group) forgo(off uint64, why LossReason) {
 // over.
 func (g *group) skip(b *block, i uint32, now int64) {
 	if g.accounts() && g.undelivered(b, i, now) {
-		g.forgo(b.base+uint64(i), LostSkipped)
+		g.forgo(b.base+uint64(i), proto.LostSkipped)
 	}
 }
 
 // forfeit removes an entry and counts it as lost, unless it was acknowledged. The group must be folded.
-func (g *group) forfeit(off uint64, l *lease, why LossReason) {
+func (g *group) forfeit(off uint64, l *lease, why proto.LossReason) {
 	if l.state != settledAhead {
 		g.lose(why, 1)
 	}
@@ -129,35 +49,35 @@ func (g *group) forfeit(off uint64, l *lease, why LossReason) {
 }
 
 // lossOnExpiry is the reason under which an entry of this kind is counted when it expires.
-func (k entryKind) lossOnExpiry() LossReason {
+func (k entryKind) lossOnExpiry() proto.LossReason {
 	switch k {
 	case kindParked:
-		return LostDeadLetterExpired
+		return proto.LostDeadLetterExpired
 	case kindSettled:
-		return notLost
+		return proto.NotLost
 	default:
-		return LostExpired
+		return proto.LostExpired
 	}
 }
 
 // lossOnGiveUp returns the loss reason for an entry that used up its deliveries and is not kept as a dead letter. The result must not
 // depend on when the entry is folded.
-func (g *group) lossOnGiveUp() LossReason {
+func (g *group) lossOnGiveUp() proto.LossReason {
 	if g.settings.Park {
-		return LostDeadLetterExpired
+		return proto.LostDeadLetterExpired
 	}
-	return LostMaxDeliveries
+	return proto.LostMaxDeliveries
 }
 
 // lostAt returns the loss counters as they would be after folding the group up to now, without modifying the group.
-func (g *group) lostAt(now int64) Lost {
+func (g *group) lostAt(now int64) proto.Lost {
 	lost := g.lost
 	if !g.accounts() || !g.expiring.Due(now) && !g.leaseEnds.Due(now) {
 		return lost
 	}
-	add := func(why LossReason, n uint64) {
-		if why != notLost {
-			lossCounts(&lost)[why] += n
+	add := func(why proto.LossReason, n uint64) {
+		if why != proto.NotLost {
+			proto.LossCounts(&lost)[why] += n
 		}
 	}
 	for c := range g.chunksIn(0, order.Endless) {
@@ -212,7 +132,7 @@ const lossLag = 250
 
 // lost returns the group's loss counters, including undelivered messages that have expired. last is the approximate cluster time of the
 // last loss that no operator requested, or 0. It does not modify the group.
-func (a auditor) lost() (lost Lost, last int64) {
+func (a auditor) lost() (lost proto.Lost, last int64) {
 	g := a.g
 	if !g.accounts() {
 		return lost, 0
@@ -221,7 +141,7 @@ func (a auditor) lost() (lost Lost, last int64) {
 		last = a.now
 	}
 	if n := g.ledger.owed(a.frontier()); n > 0 {
-		lossCounts(&lost)[LostExpired] += n
+		proto.LossCounts(&lost)[proto.LostExpired] += n
 		last = max(last, min(a.now, g.topic.topExpiry))
 	}
 	return lost, last
@@ -231,14 +151,14 @@ func (a auditor) lost() (lost Lost, last int64) {
 // already reported.
 func (a auditor) catchUp() {
 	if len(a.g.ledger.credits) > 0 {
-		a.writeOff(0, notLost)
+		a.writeOff(0, proto.NotLost)
 	}
 }
 
 // writeOff counts the undelivered messages below the frontier as expired, and those from there up to offset to as lost for reason why.
-func (a auditor) writeOff(to uint64, why LossReason) {
+func (a auditor) writeOff(to uint64, why proto.LossReason) {
 	if g := a.g; g.accounts() {
-		g.lose(LostExpired, g.ledger.close(a.frontier()))
+		g.lose(proto.LostExpired, g.ledger.close(a.frontier()))
 		g.lose(why, g.ledger.close(to))
 		g.dirty = true
 	}
@@ -246,14 +166,14 @@ func (a auditor) writeOff(to uint64, why LossReason) {
 
 // abandon is writeOff for a command that moves the group's cursors and then calls open. It first counts the expired messages that follow a
 // live one, because open cannot distinguish them from messages that expired before the group existed.
-func (a auditor) abandon(to uint64, why LossReason) {
+func (a auditor) abandon(to uint64, why proto.LossReason) {
 	g := a.g
 	if !g.accounts() {
 		return
 	}
 	if live, exact := a.survey(); exact {
 		owed := g.ledger.owed(g.topic.next)
-		g.lose(LostExpired, owed-min(owed, live.owed(g.topic.next)))
+		g.lose(proto.LostExpired, owed-min(owed, live.owed(g.topic.next)))
 		g.ledger = live
 	}
 	a.writeOff(to, why)
@@ -308,7 +228,7 @@ func (a auditor) survey() (l ledger, exact bool) {
 func (a auditor) removing(b *block, i uint32) {
 	if a.g.accounts() && a.g.undelivered(b, i, a.now) {
 		a.catchUp()
-		a.g.forgo(b.base+uint64(i), LostRemoved)
+		a.g.forgo(b.base+uint64(i), proto.LostRemoved)
 	}
 }
 
@@ -319,7 +239,7 @@ func (a auditor) seeking(to uint64) {
 	if !g.accounts() {
 		return
 	}
-	a.abandon(to, LostSkipped)
+	a.abandon(to, proto.LostSkipped)
 	pending := func(kind entryKind, _ uint32) bool { return kind.pending() }
 	if len(g.kept) > 0 {
 		g.each(func(off uint64, l *lease) {
@@ -327,10 +247,10 @@ func (a auditor) seeking(to uint64) {
 				return
 			}
 			if _, live := a.firstLive(nil, off); live != off { // a redriven dead letter that has outlived its message
-				g.forfeit(off, l, LostSkipped)
+				g.forfeit(off, l, proto.LostSkipped)
 			}
 		})
 	}
-	g.removeAll(removal{from: to, to: order.Endless, wanted: pending, stored: true, lost: notLost})
-	g.removeAll(removal{to: order.Endless, wanted: pending, lost: LostSkipped})
+	g.removeAll(removal{from: to, to: order.Endless, wanted: pending, stored: true, lost: proto.NotLost})
+	g.removeAll(removal{to: order.Endless, wanted: pending, lost: proto.LostSkipped})
 }

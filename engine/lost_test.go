@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 )
@@ -124,7 +125,7 @@ func TestLedgerNeverOvercounts(t *testing.T) {
 		if counted += l.close(uint64(low + 10)); counted > missed || missed-counted > 200 || len(l.credits) > creditsMax {
 			t.Fatalf("at %d: counted %d of %d with %d credits", low, counted, missed, len(l.credits))
 		}
-		in := newReader(l.append(nil))
+		in := proto.NewReader(l.append(nil))
 		if decoded := parseLedger(&in); !in.Done() || fmt.Sprint(decoded) != fmt.Sprint(l) {
 			t.Fatalf("%v decodes to %v", l, decoded)
 		}

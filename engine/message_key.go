@@ -3,57 +3,11 @@ package engine
 import (
 	"encoding/binary"
 
-	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/engine/internal/proto"
 )
-
-// KeyLevel is the feature level that introduces message keys, keyed groups, coalescing, handoffs and Hold.
-const KeyLevel = feature.Level3
-
-// The message headers that set a message's key. If both are present, the concurrency key wins.
-const (
-	// HeaderKey is the key by which keyed groups order, limit and rotate deliveries.
-	HeaderKey = "tercet-key"
-	// HeaderConcurrencyKey works like HeaderKey. In addition, in every group, a message is coalesced into a live lease with the same key.
-	HeaderConcurrencyKey = "vqs-experimental-concurrency-key"
-)
-
-// messageKey is 63 bits of the SHA-256 of a key, and a lowest bit that marks a concurrency key. 0 is no key. Block headers store
-// it, so Apply schedules by key without reading payloads.
-type messageKey uint64
-
-func (k messageKey) id() uint64      { return uint64(k &^ 1) }
-func (k messageKey) coalesces() bool { return k&1 != 0 }
-
-func hashMessageKey(name []byte) messageKey { return messageKey(max(deployment(name)&^1, 2)) }
-
-func (rec *record) messageKey() (key messageKey) {
-	in := newReader(rec.headerBytes)
-	for range rec.headers {
-		switch name, value := in.Bytes(), in.Bytes(); string(name) {
-		case HeaderConcurrencyKey:
-			return hashMessageKey(value) | 1
-		case HeaderKey:
-			key = hashMessageKey(value)
-		}
-	}
-	return key
-}
-
-// MessageKey returns the message key set by headers, or "" if there is none.
-func MessageKey(headers []Header) (key string) {
-	for _, h := range headers {
-		switch h.Name {
-		case HeaderConcurrencyKey:
-			return h.Value
-		case HeaderKey:
-			key = h.Value
-		}
-	}
-	return key
-}
 
 // key is the key of the i-th message.
-func (b *block) key(i uint32) messageKey {
+func (b *block) key(i uint32) proto.HashedKey {
 	switch {
 	case b.keys != nil:
 		return b.keys[i]
@@ -64,9 +18,9 @@ func (b *block) key(i uint32) messageKey {
 }
 
 // addKey sets the key of the last message of a block under construction.
-func (b *block) addKey(key messageKey) {
+func (b *block) addKey(key proto.HashedKey) {
 	if key != 0 && b.keys == nil {
-		b.keys = make([]messageKey, b.count-1, max(int(b.count), cap(b.starts)))
+		b.keys = make([]proto.HashedKey, b.count-1, max(int(b.count), cap(b.starts)))
 	}
 	if b.keys != nil {
 		b.keys = append(b.keys, key)
@@ -80,14 +34,14 @@ func (b *block) appendKeys(dst []byte) []byte {
 	return dst
 }
 
-func (b *block) parseKeys(r *reader) {
+func (b *block) parseKeys(r *proto.Reader) {
 	if uint64(b.count) > uint64(len(r.Rest))/8 {
 		r.Fail()
 		return
 	}
-	b.keys = make([]messageKey, b.count)
+	b.keys = make([]proto.HashedKey, b.count)
 	for i := range b.keys {
-		b.keys[i] = messageKey(r.Uint64())
+		b.keys[i] = proto.HashedKey(r.Uint64())
 	}
 }
 
@@ -110,8 +64,8 @@ func appendRunKeys(dst []byte, runs []refRun) []byte {
 	return dst
 }
 
-func parseRunKeys(r *reader, runs []refRun) {
+func parseRunKeys(r *proto.Reader, runs []refRun) {
 	for i := range runs {
-		runs[i].key = messageKey(r.Uint64())
+		runs[i].key = proto.HashedKey(r.Uint64())
 	}
 }

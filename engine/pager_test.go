@@ -11,6 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -67,7 +68,7 @@ func sameAnswers(a, b *Engine, topic, group string, now int64) error {
 	}
 	if t := a.shard.Topics.topics[topic]; t != nil && groupsOf(t).groups[group] != nil {
 		g, h := groupsOf(t).groups[group], groupsOf(b.shard.Topics.topics[topic]).groups[group]
-		for _, dep := range []uint64{0, deployment("x")} {
+		for _, dep := range []uint64{0, proto.Deployment("x")} {
 			if x, y := fmt.Sprint(g.dueRetries(dep, 2, now), g.inflightAt(now)), fmt.Sprint(h.dueRetries(dep, 2, now), h.inflightAt(now)); x != y {
 				return fmt.Errorf("first retries and live leases: %s, %s", x, y)
 			}

@@ -6,29 +6,12 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/feature"
 )
 
-// Refs returns the groups that a receive waits on. Only a StreamReadGroup of several streams has more than one.
-func (r *Receive) Refs() []GroupRef {
-	refs := []GroupRef{{Topic: r.Topic, Group: r.Group, Deployment: r.Deployment}}
-	for _, topic := range r.probe.others {
-		refs = append(refs, GroupRef{Topic: topic, Group: r.Group})
-	}
-	return refs
-}
-
-// Bound returns the receive's own concurrency limit: 0 for none, or -1 for a StreamReadGroup, which ignores such limits. Waiters with the
-// same group, deployment and Bound become ready at the same time.
-func (r *Receive) Bound() int {
-	if r.probe.consumer != "" {
-		return -1
-	}
-	return r.MaxConcurrency
-}
-
 // tryWait implements Engine.Park.
-func tryWait(gs *groupState, r *Receive, now Stamp, register func()) (parked bool, err error) {
+func tryWait(gs *groupState, r *proto.Receive, now proto.Stamp, register func()) (parked bool, err error) {
 	gs.mu.Lock()
 	defer gs.mu.Unlock()
 	defer gs.recoverPageFault(&err)
@@ -38,7 +21,7 @@ func tryWait(gs *groupState, r *Receive, now Stamp, register func()) (parked boo
 	if ok, err := canWait(gs, r, r.Topic, now); !ok || err != nil {
 		return false, err
 	}
-	for _, topic := range probeOf(r).others {
+	for _, topic := range proto.ProbeOf(r).Others {
 		if ok, err := canWait(gs, r, topic, now); !ok || err != nil {
 			return false, err
 		}
@@ -46,12 +29,12 @@ func tryWait(gs *groupState, r *Receive, now Stamp, register func()) (parked boo
 	if register != nil {
 		register()
 		g := groupsOf(gs.Topics.topics[r.Topic]).groups[r.Group]
-		if probeOf(r).consumer != "" {
+		if proto.ProbeOf(r).Consumer != "" {
 			addWaiter(gs, g, "")
 		} else {
 			addWaiter(gs, g, g.named(r.Deployment))
 		}
-		for _, topic := range probeOf(r).others {
+		for _, topic := range proto.ProbeOf(r).Others {
 			addWaiter(gs, groupsOf(gs.Topics.topics[topic]).groups[r.Group], "")
 		}
 	}
@@ -70,15 +53,15 @@ func (ts *topicState) Has(name string) bool {
 const seenEvery = 60_000
 
 // canWait reports whether a receive may wait for its group of a topic: the group exists, and nothing is deliverable.
-func canWait(gs *groupState, r *Receive, topic string, now Stamp) (bool, error) {
+func canWait(gs *groupState, r *proto.Receive, topic string, now proto.Stamp) (bool, error) {
 	t := gs.Topics.topics[topic]
 	if t == nil || groupsOf(t).groups[r.Group] == nil {
 		return false, nil
 	}
 	g := groupsOf(t).groups[r.Group]
-	if probeOf(r).consumer != "" {
-		c := g.consumers[probeOf(r).consumer]
-		if c == nil || byKey(&g.settings) && probeOf(r).claim == nil {
+	if proto.ProbeOf(r).Consumer != "" {
+		c := g.consumers[proto.ProbeOf(r).Consumer]
+		if c == nil || byKey(&g.settings) && proto.ProbeOf(r).Claim == nil {
 			return false, nil // Apply must create the consumer or return an error
 		}
 		if now.Wall-c.seen >= seenEvery {
@@ -90,14 +73,14 @@ func canWait(gs *groupState, r *Receive, topic string, now Stamp) (bool, error) 
 	if gs.level >= feature.Level3 {
 		held = g.inflight
 	}
-	if probeOf(r).claim == nil && !r.Park && held >= gs.unsettledLimit(g) {
+	if proto.ProbeOf(r).Claim == nil && !r.Park && held >= gs.unsettledLimit(g) {
 		return false, nil // the group is at its limit: Apply returns that error
 	}
 	at := max(now.Cluster, gs.stamp.Cluster)
-	if probeOf(r).claim != nil {
-		return claimsNothing(gs, g, probeOf(r).claim, at), nil
+	if proto.ProbeOf(r).Claim != nil {
+		return claimsNothing(gs, g, proto.ProbeOf(r).Claim, at), nil
 	}
-	if probeOf(r).consumer != "" { // XREADGROUP ignores the group's deployment and concurrency limit
+	if proto.ProbeOf(r).Consumer != "" { // XREADGROUP ignores the group's deployment and concurrency limit
 		ok, err := readable(gs, g, at, false)
 		if ok || err != nil || gs.hasRoom(g) || g.paused() {
 			return !ok && err == nil, err
@@ -118,8 +101,8 @@ func canWait(gs *groupState, r *Receive, topic string, now Stamp) (bool, error) 
 
 // claimsNothing reports whether an XAUTOCLAIM would scan to the end of the pending list without finding an entry to claim or a deleted one
 // to drop.
-func claimsNothing(gs *groupState, g *group, c *StreamAutoClaim, now int64) bool {
-	_, scan := autoClaimBounds(c)
+func claimsNothing(gs *groupState, g *group, c *proto.StreamAutoClaim, now int64) bool {
+	_, scan := proto.AutoClaimBounds(c)
 	nothing := true
 	g.eachFrom(c.Start, nil, now, func(off uint64, l *lease) bool {
 		nothing = scan > 0 && !g.topic.removed(off) && !gs.claimable(l, c.MinIdle, now)
@@ -205,7 +188,7 @@ func nextEvent(gs *groupState, g *group, now int64, apply bool) (int64, error) {
 		if d == "" {
 			continue
 		}
-		if err := held(firstUndeliveredOf(gs, g, deployment(d), order.Endless, now)); err != nil {
+		if err := held(firstUndeliveredOf(gs, g, proto.Deployment(d), order.Endless, now)); err != nil {
 			return 0, err
 		}
 	}
@@ -245,7 +228,7 @@ func firstUnread(ts *topicState, g *group, off uint64, now int64, pending, apply
 		if g.ahead > 0 {
 			l = g.find(off)
 		}
-		if (l == nil || pending && !l.passedOver(now)) && less(g.pos, b.streamOf(i)) || skips <= 0 {
+		if (l == nil || pending && !l.passedOver(now)) && proto.Less(g.pos, b.streamOf(i)) || skips <= 0 {
 			return b, i, nil
 		}
 		off++
@@ -289,12 +272,12 @@ func (gs *groupState) wakeWaiters(g *group) {
 
 // appendRefs appends the GroupRefs under which long polls for a deployment are registered. For the group's default deployment that includes
 // the ref without a deployment, used by XREADGROUP and by receives that name none.
-func (g *group) appendRefs(refs []GroupRef, deployment string) []GroupRef {
+func (g *group) appendRefs(refs []proto.GroupRef, deployment string) []proto.GroupRef {
 	if deployment == "" || deployment == g.settings.Deployment {
-		refs = append(refs, GroupRef{Topic: g.topic.name, Group: g.name})
+		refs = append(refs, proto.GroupRef{Topic: g.topic.name, Group: g.name})
 	}
 	if deployment != "" {
-		refs = append(refs, GroupRef{Topic: g.topic.name, Group: g.name, Deployment: deployment})
+		refs = append(refs, proto.GroupRef{Topic: g.topic.name, Group: g.name, Deployment: deployment})
 	}
 	return refs
 }
@@ -319,7 +302,7 @@ func firstUndeliveredWithin(gs *groupState, g *group, dep, off, end uint64, skip
 		if off = b.base + uint64(i); off >= end {
 			return nil, 0, nil
 		}
-		if g.find(off) == nil && less(after, b.streamOf(i)) || skips <= 0 {
+		if g.find(off) == nil && proto.Less(after, b.streamOf(i)) || skips <= 0 {
 			return b, i, nil
 		}
 	}
@@ -464,7 +447,7 @@ func deliverable(gs *groupState, g *group, deployed string, now int64, apply boo
 		return false, nil
 	}
 	if byKey(&g.settings) {
-		return deliverableKeyed(gs, g, deployment(deployed), now), nil
+		return deliverableKeyed(gs, g, proto.Deployment(deployed), now), nil
 	}
 	if gs.hasRoom(g) {
 		var b *block
@@ -478,7 +461,7 @@ func deliverable(gs *groupState, g *group, deployed string, now int64, apply boo
 				b, i, err = firstUndelivered(gs.Topics, g, g.next, now, apply)
 			}
 		} else {
-			b, i, err = firstUndeliveredOf(gs, g, deployment(deployed), order.Endless, now)
+			b, i, err = firstUndeliveredOf(gs, g, proto.Deployment(deployed), order.Endless, now)
 		}
 		if err != nil {
 			return false, err
@@ -491,7 +474,7 @@ func deliverable(gs *groupState, g *group, deployed string, now int64, apply boo
 		return g.nextRoom() <= now, nil
 	}
 	if deployed != "" {
-		_, l := g.retryOf(deployment(deployed))
+		_, l := g.retryOf(proto.Deployment(deployed))
 		return l != nil || g.nextEvent() <= now, nil
 	}
 	_, l := g.retry()

@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -26,7 +27,7 @@ func (g *group) parks(off uint64) bool {
 }
 
 // parkedForm returns l converted to a dead letter.
-func (g *group) parkedForm(l *lease, why ParkReason) lease {
+func (g *group) parkedForm(l *lease, why proto.ParkReason) lease {
 	p := *l
 	p.state, p.flags, p.routed, p.consumer, p.why, p.coalesced = parked, 0, false, 0, why, false
 	if keep := g.settings.ParkedRetention.Milliseconds(); keep > 0 && p.expiry != order.Never {
@@ -38,7 +39,7 @@ func (g *group) parkedForm(l *lease, why ParkReason) lease {
 }
 
 // giveUp turns an entry that is out of deliveries into a dead letter, or counts it as lost.
-func (g *group) giveUp(off uint64, l *lease, now int64, why ParkReason) {
+func (g *group) giveUp(off uint64, l *lease, now int64, why proto.ParkReason) {
 	if !g.parks(off) {
 		g.lose(g.lossOnGiveUp(), 1)
 		if g.passed(off, l.dep) || l.expiry <= now {
@@ -80,7 +81,7 @@ func (g *group) view(off uint64, l *lease, now int64) (lease, bool) {
 	switch {
 	case !g.spent(l, now):
 	case g.parks(off):
-		v = g.parkedForm(l, ParkLeaseExpired)
+		v = g.parkedForm(l, proto.ParkLeaseExpired)
 	case g.passed(off, l.dep):
 		return v, false
 	default:
@@ -90,7 +91,7 @@ func (g *group) view(off uint64, l *lease, now int64) (lease, bool) {
 }
 
 // park ends an entry's lease now and makes it a dead letter, or counts it as lost.
-func (g *group) park(off uint64, l *lease, now int64, why ParkReason) {
+func (g *group) park(off uint64, l *lease, now int64, why proto.ParkReason) {
 	l.deadline = now
 	g.giveUp(off, l, now, why)
 	g.dirty = true
@@ -112,7 +113,7 @@ func (g *group) lastDelivery(l *lease) bool {
 }
 
 // exhaust is park for an entry that is either leased or released.
-func (g *group) exhaust(off uint64, l *lease, now int64, why ParkReason) {
+func (g *group) exhaust(off uint64, l *lease, now int64, why proto.ParkReason) {
 	if l.state == released {
 		l.state, l.flags = leased, flagLapsed // treat it as an expired lease
 	}
@@ -122,7 +123,7 @@ func (g *group) exhaust(off uint64, l *lease, now int64, why ParkReason) {
 // noted reports whether the entry's stored error belongs to its last delivery. If a dead letter's last delivery ended without a release,
 // the error is from an earlier one.
 func (l *lease) noted() bool {
-	return l.state != parked || l.why == ParkUnknown || l.why == ParkReleased
+	return l.state != parked || l.why == proto.ParkUnknown || l.why == proto.ParkReleased
 }
 
 // noteOf returns the error text from the entry's last release, if any. l must be the entry's current view.
@@ -149,7 +150,7 @@ func (g *group) note(off uint64, text []byte) {
 }
 
 // matchesFilter reports whether a dead letter satisfies the filter's time and error conditions.
-func matchesFilter(f *ParkedFilter, g *group, off uint64, l *lease, wallWhen func(int64) int64) bool {
+func matchesFilter(f *proto.ParkedFilter, g *group, off uint64, l *lease, wallWhen func(int64) int64) bool {
 	at := wallWhen(l.deadline)
 	return (f.Since == 0 || at >= f.Since) && (f.Until == 0 || at < f.Until) && (f.Error == "" || strings.Contains(g.noteOf(off, l), f.Error))
 }
@@ -168,7 +169,7 @@ func (g *group) parkedFrom(from uint64, now int64, visit func(off uint64, l *lea
 }
 
 // selectDeadLetters returns the offsets of up to limit dead letters that match f, and the offset to resume from (0 at the end).
-func (gs *groupState) selectDeadLetters(g *group, f *ParkedFilter, from uint64, limit int, now int64) (offs []uint64, next uint64, err error) {
+func (gs *groupState) selectDeadLetters(g *group, f *proto.ParkedFilter, from uint64, limit int, now int64) (offs []uint64, next uint64, err error) {
 	if len(f.IDs) > 0 || len(f.Streams) > 0 {
 		// Look the IDs up directly instead of scanning the dead letters.
 		seen := make(map[uint64]bool)
@@ -217,9 +218,9 @@ func (gs *groupState) selectDeadLetters(g *group, f *ParkedFilter, from uint64, 
 	return offs, next, nil
 }
 
-func applyParked(sh *shardState, r *reader, res *Result) error {
-	c := r.parkedCommand()
-	if r.Err() != nil || c.Op != Redrive && c.Op != Drop || c.Max < 1 || len(c.Filter.IDs)+len(c.Filter.Streams) > limits.ParkedPerCommandMax {
+func applyParked(sh *shardState, r *proto.Reader, res *proto.Result) error {
+	c := r.ParkedCommand()
+	if r.Err() != nil || c.Op != proto.Redrive && c.Op != proto.Drop || c.Max < 1 || len(c.Filter.IDs)+len(c.Filter.Streams) > limits.ParkedPerCommandMax {
 		res.Code = errs.BadRequest
 		return nil
 	}
@@ -242,14 +243,14 @@ func applyParked(sh *shardState, r *reader, res *Result) error {
 	for _, off := range offs {
 		l := g.find(off)
 		switch c.Op {
-		case Redrive:
+		case proto.Redrive:
 			g.countParked(-1)
 			l.state, l.deadline, l.base = released, at, l.count
 			g.touch(off)
 			g.schedule(&g.pending, order.Timer{At: at, Off: off})
-		case Drop:
+		case proto.Drop:
 			g.acked++
-			g.lose(LostDropped, 1)
+			g.lose(proto.LostDropped, 1)
 			sh.Groups.noteAcknowledged(g, off)
 			if g.passed(off, l.dep) {
 				g.remove(off, l)

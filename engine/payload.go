@@ -7,6 +7,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine/internal/pack"
+	"tercet.dev/tercet/engine/internal/proto"
 )
 
 // packBytes is the size at which a new pack file is started.
@@ -24,7 +25,7 @@ func (st *storeState) newPacks(dir string) *pack.Set {
 }
 
 func (st *storeState) loadPack(key, row []byte) error {
-	r := newReader(row)
+	r := proto.NewReader(row)
 	if v := r.Byte(); v != rowVersion {
 		return rowError(rowPack, v)
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/internal/pack"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -18,22 +19,22 @@ type special struct {
 }
 
 // applyPublish appends messages to a topic. end is where the command ends in the entry.
-func applyPublish(sh *shardState, r *reader, end uint32, res *Result) error {
+func applyPublish(sh *shardState, r *proto.Reader, end uint32, res *proto.Result) error {
 	name := r.Bytes()
-	n := r.Count(recordBytesMin)
+	n := r.Count(proto.RecordBytesMin)
 	sh.Publisher.beginPublish()
-	var rec record
+	var rec proto.Record
 	for range n {
 		size := len(r.Rest)
 		start := end - uint32(size)
-		parseRecord(r, &rec)
+		proto.ParseRecord(r, &rec)
 		if r.Failed {
 			break
 		}
 		if code := sh.Publisher.addRecord(&rec, start, uint32(size-len(r.Rest))); code != errs.OK && res.Code == errs.OK {
 			res.Code = code
 		}
-		if rec.flags&recordLarge != 0 {
+		if rec.Flags&proto.RecordLarge != 0 {
 			res.Code = errs.BadRequest
 		}
 	}
@@ -67,55 +68,57 @@ func (pb *publishState) beginPublish() {
 }
 
 // addRecord validates a record, apart from the topic's settings, and adds it to the pending publish (e.heads).
-func (pb *publishState) addRecord(rec *record, start, size uint32) (code errs.Code) {
-	body := len(rec.body)
+func (pb *publishState) addRecord(rec *proto.Record, start, size uint32) (code errs.Code) {
+	body := len(rec.Body)
 	switch {
-	case rec.flags&recordLarge != 0:
-		l, _ := parseLarge(rec.body)
+	case rec.Flags&proto.RecordLarge != 0:
+		l, _ := proto.ParseLarge(rec.Body)
 		body = int(l.Bytes)
 		if body > limits.LargeMessageBytesMax {
 			code = errs.MessageTooLarge
 		}
-	case rec.flags&recordFields != 0:
+	case rec.Flags&proto.RecordFields != 0:
 		if body > limits.FieldsBytesMax {
 			code = errs.MessageTooLarge
 		}
 	case body > limits.MessageBytesMax:
 		code = errs.MessageTooLarge
 	}
-	if rec.flags&(recordDelay|recordKey|recordDeployment|recordDefault) != 0 || len(pb.specials) > 0 {
+	if rec.Flags&(proto.RecordDelay|proto.RecordKey|proto.RecordDeployment|proto.RecordDefault) != 0 || len(pb.specials) > 0 {
 		for len(pb.specials) < len(pb.heads) {
 			pb.specials = append(pb.specials, special{})
 		}
 		switch {
-		case rec.delay > math.MaxUint32, len(rec.key) > limits.IdempotencyKeyBytesMax, len(rec.deployment) > limits.NameBytesMax,
-			rec.flags&recordDefault != 0 && rec.retention != 0, rec.delay > rec.retention && rec.retention > 0:
+		case rec.Delay > math.MaxUint32, len(rec.Key) > limits.IdempotencyKeyBytesMax, len(rec.Deployment) > limits.NameBytesMax,
+			rec.Flags&proto.RecordDefault != 0 && rec.Retention != 0, rec.Delay > rec.Retention && rec.Retention > 0:
 			code = errs.BadRequest
 		}
-		pb.specials = append(pb.specials, special{delay: uint32(rec.delay), byDefault: rec.flags&recordDefault != 0, key: rec.key, deployment: rec.deployment})
+		pb.specials = append(pb.specials, special{delay: uint32(rec.Delay), byDefault: rec.Flags&proto.RecordDefault != 0, key: rec.Key, deployment: rec.Deployment})
 	}
-	pb.heads = append(pb.heads, recordHeadNote{start: start, size: size, body: uint32(body), retention: uint32(min(rec.retention, math.MaxUint32))})
-	if rec.headers > 0 && pb.level >= KeyLevel {
-		pb.heads[len(pb.heads)-1].key = rec.messageKey()
+	pb.heads = append(pb.heads, recordHeadNote{start: start, size: size, body: uint32(body), retention: uint32(min(rec.Retention, math.MaxUint32))})
+	if rec.Headers > 0 && pb.level >= proto.KeyLevel {
+		pb.heads[len(pb.heads)-1].key = rec.MessageKey()
 	}
 	return code
 }
 
 // publish appends the pending messages (e.heads) to the topic, all or none.
-func (pb *publishState) publish(t *topic, res *Result) error { return pb.publishAt(t, StreamID{}, res) }
+func (pb *publishState) publish(t *topic, res *proto.Result) error {
+	return pb.publishAt(t, proto.StreamID{}, res)
+}
 
 // publishAt is publish with an explicit first stream ID, which must be above the topic's last. With 0-0 the ID is generated.
-func (pb *publishState) publishAt(t *topic, at StreamID, res *Result) error {
+func (pb *publishState) publishAt(t *topic, at proto.StreamID, res *proto.Result) error {
 	n := len(pb.heads)
-	if t.settings != (TopicSettings{}) || len(pb.specials) > 0 {
+	if t.settings != (proto.TopicSettings{}) || len(pb.specials) > 0 {
 		if code, err := pb.applyTopicLimits(t); code != errs.OK || err != nil {
 			res.Code = code
 			return err
 		}
 	}
 	id, ok := t.nextStreamID(uint64(pb.commandTime().Wall), pb.idsNeeded(t, n))
-	if at != (StreamID{}) {
-		id, ok = at, idsLeft(at, pb.idsNeeded(t, 0))
+	if at != (proto.StreamID{}) {
+		id, ok = at, proto.IdsLeft(at, pb.idsNeeded(t, 0))
 	}
 	if !ok {
 		res.Code = errs.StreamExhausted
@@ -138,14 +141,14 @@ func (pb *publishState) publishAt(t *topic, at StreamID, res *Result) error {
 	}
 	for i := range pb.heads {
 		h := &pb.heads[i]
-		if p.Kinds != nil && p.Kinds[i] != KindPlain {
-			if p.Kinds[i] == KindDelayed {
+		if p.Kinds != nil && p.Kinds[i] != proto.KindPlain {
+			if p.Kinds[i] == proto.KindDelayed {
 				due := pb.stamp.Cluster + int64(pb.specials[i].delay)*1000
 				pb.Delays.stage(t, stagedMessage{pos: pb.pos, start: h.start, size: h.size, whole: h.whole(), due: due, retention: h.retention,
 					dep: pb.Topics.deploymentOf(pb.specials[i].deployment), key: h.key})
 			}
 			pb.pos++
-			if p.Kinds[i] == KindDelayed {
+			if p.Kinds[i] == proto.KindDelayed {
 				t.published++
 				t.bytes += pb.publishedSize(h.size, h.whole())
 			}
@@ -190,7 +193,7 @@ func (pb *publishState) publishAt(t *topic, at StreamID, res *Result) error {
 }
 
 // publishEach publishes the pending messages one by one, so that the topic's settings can reject some and accept the rest.
-func (pb *publishState) publishEach(t *topic, _ StreamID, res *Result) error {
+func (pb *publishState) publishEach(t *topic, _ proto.StreamID, res *proto.Result) error {
 	heads := pb.heads
 	defer func() { pb.heads = heads }()
 	id, ok := t.nextStreamID(uint64(pb.commandTime().Wall), pb.idsNeeded(t, len(heads)))
@@ -202,7 +205,7 @@ func (pb *publishState) publishEach(t *topic, _ StreamID, res *Result) error {
 	added := uint32(0)
 	for i := range heads {
 		pb.heads = heads[i : i+1]
-		var one Result
+		var one proto.Result
 		if err := pb.publishAt(t, id, &one); err != nil {
 			return err
 		}
@@ -236,7 +239,7 @@ func (ts *topicState) deploymentOf(name []byte) uint64 {
 	if ts.deploymentNames == nil || len(ts.deploymentNames) >= 256 {
 		ts.deploymentNames = make(map[string]uint64)
 	}
-	d := deployment(name)
+	d := proto.Deployment(name)
 	ts.deploymentNames[string(name)] = d
 	return d
 }
@@ -321,15 +324,15 @@ func (pb *publishState) countDuplicates(t *topic) (n int, err error) {
 
 // classify classifies each pending message as plain, delayed or duplicate, and records new idempotency keys. It returns the number of plain
 // messages.
-func (pb *publishState) classify(t *topic, res *Result) (plain int, err error) {
+func (pb *publishState) classify(t *topic, res *proto.Result) (plain int, err error) {
 	now := pb.stamp.Cluster
 	p := &res.Published
-	p.Kinds = make([]MessageKind, len(pb.heads))
+	p.Kinds = make([]proto.MessageKind, len(pb.heads))
 	for i := range pb.heads {
 		x := &pb.specials[i]
-		kind := KindPlain
+		kind := proto.KindPlain
 		if x.delay > 0 {
-			kind = KindDelayed
+			kind = proto.KindDelayed
 		}
 		if len(x.key) > 0 {
 			h := pb.Dedup.hashKey(t, x.deployment, x.key)
@@ -338,14 +341,14 @@ func (pb *publishState) classify(t *topic, res *Result) (plain int, err error) {
 				return 0, err
 			}
 			if held {
-				kind = KindDuplicate
+				kind = proto.KindDuplicate
 				p.Originals = append(p.Originals, original)
 			} else {
 				pb.Dedup.holdKey(h, pb.pos+uint32(i), kind, now, keyWindow(pb.heads[i].retention))
 			}
 		}
 		p.Kinds[i] = kind
-		if kind == KindPlain {
+		if kind == proto.KindPlain {
 			plain++
 		}
 	}
@@ -356,7 +359,7 @@ func (pb *publishState) classify(t *topic, res *Result) (plain int, err error) {
 }
 
 // messageExists reports whether a message exists and has not expired. It may still be delayed.
-func (dq *delayState) messageExists(t *topic, id MessageID, now int64) (bool, error) {
+func (dq *delayState) messageExists(t *topic, id proto.MessageID, now int64) (bool, error) {
 	b, i, err := dq.Topics.byID(t, id)
 	if err != nil || b != nil {
 		return b != nil && b.expiry(i) > now, err
@@ -374,22 +377,19 @@ func (pb *publishState) idsNeeded(t *topic, n int) uint64 {
 	return uint64(n) + t.delayed
 }
 
-// idsLeft reports whether at least n stream IDs exist above id.
-func idsLeft(id StreamID, n uint64) bool { return id.Ms < math.MaxUint64 || id.Seq <= math.MaxUint64-n }
-
 // nextStreamID returns the first of n consecutive new stream IDs, or false if the IDs are exhausted.
-func (t *topic) nextStreamID(wall, n uint64) (StreamID, bool) {
-	id := StreamID{Ms: wall}
+func (t *topic) nextStreamID(wall, n uint64) (proto.StreamID, bool) {
+	id := proto.StreamID{Ms: wall}
 	switch {
 	case wall > t.last.Ms:
 	case t.last.Seq <= math.MaxUint64-n:
-		id = StreamID{Ms: t.last.Ms, Seq: t.last.Seq + 1}
+		id = proto.StreamID{Ms: t.last.Ms, Seq: t.last.Seq + 1}
 	case t.last.Ms < math.MaxUint64:
-		id = StreamID{Ms: t.last.Ms + 1}
+		id = proto.StreamID{Ms: t.last.Ms + 1}
 	default:
 		return id, false
 	}
-	if id == (StreamID{}) {
+	if id == (proto.StreamID{}) {
 		id.Seq = 1 // 0-0 is not a valid ID
 	}
 	return id, true

@@ -14,6 +14,7 @@ import (
 	"pgregory.net/rapid"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -893,7 +894,7 @@ func (q *queueMachine) drawUpload(rt *rapid.T, topic string) Command {
 		if u.parts > 0 {
 			n := q.message(rt)
 			n.Body = nil
-			return &UploadCommit{Upload: id, Message: n, Parts: u.parts, Bytes: int64(len(u.data)), CRC: crc32.Checksum(u.data, castagnoli)}
+			return &UploadCommit{Upload: id, Message: n, Parts: u.parts, Bytes: int64(len(u.data)), CRC: crc32.Checksum(u.data, proto.Castagnoli)}
 		}
 	}
 	return &UploadAbort{Upload: id}

@@ -4,6 +4,8 @@ import (
 	"context"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"tercet.dev/tercet/engine/internal/proto"
 )
 
 // Disk space is reclaimed by checkpoints: they delete expired packs, rewrite those that are mostly dead, and compact the rows of delayed
@@ -88,25 +90,17 @@ func (st *storeState) rowBytes(kind byte) uint64 {
 	return bytes
 }
 
-// DiskUsage is what the engine keeps on disk, in bytes.
-type DiskUsage struct {
-	// Live estimates the size of the Valkey keys and the live messages. It reflects removals within two minutes.
-	Live uint64
-	// Stored is the size of the packs and of Pebble. It includes only those WAL segments that packs link to.
-	Stored uint64
-}
-
 // diskUsage implements Engine.DiskUsage.
-func diskUsage(st *storeState, now int64) DiskUsage {
+func diskUsage(st *storeState, now int64) proto.DiskUsage {
 	st.dbMu.RLock()
 	defer st.dbMu.RUnlock()
 	if st.db == nil {
-		return DiskUsage{}
+		return proto.DiskUsage{}
 	}
 	st.mu.RLock()
 	live, stored := st.packs.Usage(max(now, st.stamp.Cluster))
 	st.mu.RUnlock()
 	m := st.db.Metrics()
 	live += max(st.rowBytes(rowStaged)+st.rowBytes(rowKept), m.BlobFiles.ReferencedValueSize) // delayed messages and dead letters
-	return DiskUsage{Live: live + st.rowBytes(rowKeyspace), Stored: stored + m.DiskSpaceUsage()}
+	return proto.DiskUsage{Live: live + st.rowBytes(rowKeyspace), Stored: stored + m.DiskSpaceUsage()}
 }

@@ -9,6 +9,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/pack"
+	"tercet.dev/tercet/engine/internal/proto"
 )
 
 // rewritePacks compacts mostly dead packs during a checkpoint. It copies the live records to a new pack and writes the updated block
@@ -17,7 +18,7 @@ import (
 //
 // A part of a large message counts as live while its row exists; parts that this checkpoint deletes are reclaimed by the next scan. gone
 // lists the large messages whose parts can be deleted.
-func rewritePacks(us *uploadState, batch *pebble.Batch) (rewritten map[uint64]bool, gone []Large, err error) {
+func rewritePacks(us *uploadState, batch *pebble.Batch) (rewritten map[uint64]bool, gone []proto.Large, err error) {
 	p := us.packs
 	if us.exporting() {
 		return nil, nil, nil // an export holds hard links to the packs, so no space would be freed
@@ -127,7 +128,7 @@ func (b *block) addLive(l *pack.Lifetimes, now int64, dead []bool) {
 	}
 	for i := range b.count {
 		if dead == nil || !dead[i] {
-			l.Add(now, b.expiry(i), min(recordSize(b.sizeOf(i)), b.bytes))
+			l.Add(now, b.expiry(i), min(proto.RecordSize(b.sizeOf(i)), b.bytes))
 		}
 	}
 }
@@ -197,7 +198,7 @@ func appendThinned(dst, payload []byte, dead []bool) []byte {
 	if !slices.Contains(dead, true) {
 		return append(dst, payload...)
 	}
-	r := newReader(payload)
+	r := proto.NewReader(payload)
 	r.Byte()
 	r.Uvarint()
 	dst = append(dst, payload[:len(payload)-len(r.Rest)]...)

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/settings"
 )
@@ -76,17 +77,17 @@ func keyPart(key []byte, i int) (uint64, bool) {
 }
 
 func rowError(kind byte, version byte) error {
-	return &UnknownError{What: fmt.Sprintf("version of row kind %c", kind), Value: uint64(version)}
+	return &proto.UnknownError{What: fmt.Sprintf("version of row kind %c", kind), Value: uint64(version)}
 }
 
 func (g *group) appendRow(b []byte) []byte { return g.appendRowWith(b, g.lost) }
 
-func (g *group) appendRowWith(b []byte, lost Lost) []byte {
+func (g *group) appendRowWith(b []byte, lost proto.Lost) []byte {
 	more := !defaultSettings(&g.settings)
-	levelFour := lost != Lost{} || g.ledger.low > 0 || len(g.ledger.credits) > 0 || g.override != overrideState{}
-	b = append(b, rowVersion, flags(more, len(g.parts) > 0, levelFour))
+	levelFour := lost != proto.Lost{} || g.ledger.low > 0 || len(g.ledger.credits) > 0 || g.override != overrideState{}
+	b = append(b, rowVersion, proto.Flags(more, len(g.parts) > 0, levelFour))
 	b = codec.AppendBytes(b, g.name)
-	b = appendStreamID(b, g.pos)
+	b = proto.AppendStreamID(b, g.pos)
 	b = binary.AppendUvarint(b, g.next)
 	b = binary.AppendUvarint(b, g.epoch)
 	b = binary.AppendUvarint(b, g.delivered)
@@ -102,22 +103,22 @@ func (g *group) appendRowWith(b []byte, lost Lost) []byte {
 		b = g.appendParts(b)
 	}
 	if levelFour {
-		b = g.override.append(g.ledger.append(appendLost(b, &lost)))
+		b = g.override.append(g.ledger.append(proto.AppendLost(b, &lost)))
 	}
 	return g.streamGroup.append(b)
 }
 
 func parseGroup(t *topic, inc uint64, row []byte) (*group, error) {
-	r := newReader(row)
+	r := proto.NewReader(row)
 	if v := r.Byte(); v != rowVersion {
 		return nil, rowError(rowGroup, v)
 	}
 	f := r.Flags(3)
 	g := newGroup(t, r.Text(), inc)
-	g.pos, g.next, g.epoch = r.streamID(), r.Uvarint(), r.Uvarint()
+	g.pos, g.next, g.epoch = r.StreamID(), r.Uvarint(), r.Uvarint()
 	g.delivered, g.redelivered, g.acked = r.Uvarint(), r.Uvarint(), r.Uvarint()
 	if f&1 != 0 {
-		g.settings = r.groupSettings()
+		g.settings = r.GroupSettings()
 		g.compile()
 	}
 	if byKey(&g.settings) {
@@ -128,7 +129,7 @@ func parseGroup(t *topic, inc uint64, row []byte) (*group, error) {
 		g.parseParts(&r)
 	}
 	if f&4 != 0 {
-		g.lost, g.ledger, g.override = r.lost(), parseLedger(&r), parseOverride(&r)
+		g.lost, g.ledger, g.override = r.Lost(), parseLedger(&r), parseOverride(&r)
 	}
 	g.streamGroup = parseStreamGroup(&r)
 	return g, r.Err()
@@ -137,21 +138,21 @@ func parseGroup(t *topic, inc uint64, row []byte) (*group, error) {
 // floor is the start of a topic's stored rows. Everything below it has been deleted.
 type floor struct {
 	offset, index uint64
-	stream        StreamID
+	stream        proto.StreamID
 }
 
 func (f floor) appendRow(b []byte) []byte {
 	b = append(b, rowVersion)
 	b = binary.AppendUvarint(b, f.offset)
 	b = binary.AppendUvarint(b, f.index)
-	return appendStreamID(b, f.stream)
+	return proto.AppendStreamID(b, f.stream)
 }
 
 func parseFloor(row []byte) (floor, error) {
-	r := newReader(row)
+	r := proto.NewReader(row)
 	if v := r.Byte(); v != rowVersion {
 		return floor{}, rowError(rowFloor, v)
 	}
-	f := floor{offset: r.Uvarint(), index: r.Uvarint(), stream: r.streamID()}
+	f := floor{offset: r.Uvarint(), index: r.Uvarint(), stream: r.StreamID()}
 	return f, r.Err()
 }

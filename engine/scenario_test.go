@@ -13,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/memfs"
 )
@@ -561,7 +562,7 @@ func (s *scenario) result(d *datadriven.TestData, c Command, r *Result, out *str
 	sent := *r
 	sent.Deliveries = slices.Clone(r.Deliveries)
 	for i := range sent.Deliveries {
-		sourceOf(&sent.Deliveries[i]).index = 0 // stays on the node
+		proto.SourceOf(&sent.Deliveries[i]).Index = 0 // stays on the node
 	}
 	back, err := DecodeResult(AppendResult(nil, &sent))
 	if err != nil || fmt.Sprint(back) != fmt.Sprint(sent) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -54,12 +55,12 @@ func (g *group) held(b *block, i uint32) int64 {
 	return max(s.NotBefore, b.publishedAt(i)+s.InitialDelay.Milliseconds())
 }
 
-func applyTopicSet(sh *shardState, r *reader, res *Result) {
-	c := r.topicSet()
+func applyTopicSet(sh *shardState, r *proto.Reader, res *proto.Result) {
+	c := r.TopicSet()
 	t := sh.Topics.topics[c.Topic]
 	s := c.Settings
 	if s != nil && (c.Only != 0 || c.Also != "") {
-		if s = new(TopicSettings); t != nil {
+		if s = new(proto.TopicSettings); t != nil {
 			*s = t.settings
 		}
 		settings.Topics.Selected(c.Only, c.Also).Copy(s, c.Settings)
@@ -91,11 +92,11 @@ func applyTopicSet(sh *shardState, r *reader, res *Result) {
 	}
 }
 
-func validRetention(s *TopicSettings) bool {
+func validRetention(s *proto.TopicSettings) bool {
 	return s.RetentionDefault%time.Second == 0 && s.RetentionMax%time.Second == 0 && (s.RetentionMax == 0 || s.RetentionDefault <= s.RetentionMax)
 }
 
-func applyTopicDelete(sh *shardState, r *reader, res *Result) {
+func applyTopicDelete(sh *shardState, r *proto.Reader, res *proto.Result) {
 	name := r.Text()
 	t := sh.Topics.topics[name]
 	switch {
@@ -156,7 +157,7 @@ func (gs *groupState) drop(g *group) {
 	gs.dirtRough.Add(64)
 }
 
-func applyPurge(sh *shardState, r *reader, res *Result) {
+func applyPurge(sh *shardState, r *proto.Reader, res *proto.Result) {
 	name := r.Text()
 	t := sh.Topics.topics[name]
 	switch {
@@ -174,8 +175,8 @@ func (sh *shardState) purge(t *topic) {
 	for _, inc := range order.SortedKeys(groupsOf(t).byInc) {
 		g := groupsOf(t).byInc[inc]
 		sh.Groups.fold(g)
-		sh.Groups.audit(g).abandon(t.next, LostPurged)
-		g.lose(LostPurged, t.delayed)
+		sh.Groups.audit(g).abandon(t.next, proto.LostPurged)
+		g.lose(proto.LostPurged, t.delayed)
 	}
 	t.removeBelow(t.next)
 	t.firstIndex, t.firstPos = sh.index, sh.pos
@@ -188,7 +189,7 @@ func (sh *shardState) purge(t *topic) {
 	if b := t.open; b != nil {
 		t.cut = floor{offset: b.base, index: b.index, stream: b.stream}
 	} else {
-		t.cut = floor{offset: t.next, index: sh.index, stream: nextID(t.last)}
+		t.cut = floor{offset: t.next, index: sh.index, stream: proto.NextID(t.last)}
 	}
 	t.delayed = 0
 	if sh.level >= feature.Level2 {
@@ -199,7 +200,7 @@ func (sh *shardState) purge(t *topic) {
 	t.dirty = true
 	for _, inc := range order.SortedKeys(groupsOf(t).byInc) {
 		g := groupsOf(t).byInc[inc]
-		g.removeAll(removal{to: order.Endless, lost: LostPurged})
+		g.removeAll(removal{to: order.Endless, lost: proto.LostPurged})
 		g.rebuild()
 		g.next, g.pos = t.next, t.last
 		g.reopen()
@@ -209,7 +210,7 @@ func (sh *shardState) purge(t *topic) {
 	sh.dirtRough.Add(256)
 }
 
-func applyGroupDelete(sh *shardState, r *reader, res *Result) {
+func applyGroupDelete(sh *shardState, r *proto.Reader, res *proto.Result) {
 	topic, name := r.Text(), r.Text()
 	if r.Err() != nil {
 		res.Code = errs.BadRequest
@@ -221,17 +222,17 @@ func applyGroupDelete(sh *shardState, r *reader, res *Result) {
 	}
 }
 
-func validGroupSettings(level uint32, s *GroupSettings, also string) bool {
+func validGroupSettings(level uint32, s *proto.GroupSettings, also string) bool {
 	return settings.Groups.Accepts(level, s, s.Extra, also) && s.ParkedRetention <= limits.ParkedRetentionMax &&
 		len(s.Deployment) <= limits.NameBytesMax && (s.Deployment == "" || len(s.ExcludeDeployments) == 0) &&
 		len(s.ExcludeDeployments) <= limits.DeploymentsPerGroupMax &&
 		!slices.ContainsFunc(s.ExcludeDeployments, func(d string) bool { return d == "" || len(d) > limits.NameBytesMax })
 }
 
-func applyGroupSet(sh *shardState, r *reader, res *Result) error {
-	c := r.groupSet()
+func applyGroupSet(sh *shardState, r *proto.Reader, res *proto.Result) error {
+	c := r.GroupSet()
 	// A release below KeyLevel cannot decode the two highest bits of the mask.
-	if r.Err() != nil || c.Settings != nil && (!validGroupSettings(sh.level, c.Settings, c.Also) || sh.level < KeyLevel && c.Only >= OnlyOrdered) {
+	if r.Err() != nil || c.Settings != nil && (!validGroupSettings(sh.level, c.Settings, c.Also) || sh.level < proto.KeyLevel && c.Only >= proto.OnlyOrdered) {
 		res.Code = errs.BadRequest
 		return nil
 	}
@@ -248,7 +249,7 @@ func applyGroupSet(sh *shardState, r *reader, res *Result) error {
 		if !created {
 			sh.Groups.audit(g).seeking(next)
 		}
-		g.removeAll(removal{to: order.Endless, lost: notLost, wanted: func(kind entryKind, _ uint32) bool { return kind != kindParked }})
+		g.removeAll(removal{to: order.Endless, lost: proto.NotLost, wanted: func(kind entryKind, _ uint32) bool { return kind != kindParked }})
 		g.next, g.pos, g.cur = next, pos, nil
 		g.reopen()
 		g.countAhead()
@@ -261,12 +262,12 @@ func applyGroupSet(sh *shardState, r *reader, res *Result) error {
 			s = new(g.ownSettings())
 			settings.Groups.Selected(c.Only, c.Also).Copy(s, c.Settings)
 		}
-		var override *GroupSettings
+		var override *proto.GroupSettings
 		if l := g.override.layers; l != nil {
 			override = &l.Override
 		}
 		var err error
-		if res.Code, err = sh.Groups.configure(g, resolveSettings(s, sh.stamp.Cluster), override); res.Code != errs.OK || err != nil {
+		if res.Code, err = sh.Groups.configure(g, proto.ResolveSettings(s, sh.stamp.Cluster), override); res.Code != errs.OK || err != nil {
 			return err
 		}
 	}
@@ -297,12 +298,12 @@ func reconsider(gs *groupState, g *group) {
 }
 
 // configure sets a group's own settings and its override (nil for none). The group must be folded, and both settings resolved.
-func (gs *groupState) configure(g *group, own, override *GroupSettings) (errs.Code, error) {
-	var layers *SettingsLayers
+func (gs *groupState) configure(g *group, own, override *proto.GroupSettings) (errs.Code, error) {
+	var layers *proto.SettingsLayers
 	s := own
 	if override != nil {
-		layers = &SettingsLayers{*own, *override}
-		if s = effectiveSettings(layers); !validGroupSettings(gs.level, s, "") {
+		layers = &proto.SettingsLayers{Own: *own, Override: *override}
+		if s = proto.EffectiveSettings(layers); !validGroupSettings(gs.level, s, "") {
 			return errs.BadRequest, nil
 		}
 	}
@@ -315,18 +316,8 @@ func (gs *groupState) configure(g *group, own, override *GroupSettings) (errs.Co
 	return errs.OK, nil
 }
 
-// resolveSettings returns a copy in the stored form: StartDelay has become NotBefore, and the exclusions are a sorted set.
-func resolveSettings(s *GroupSettings, now int64) *GroupSettings {
-	out := *s
-	if out.StartDelay > 0 {
-		out.NotBefore, out.StartDelay = now+out.StartDelay.Milliseconds(), 0
-	}
-	out.ExcludeDeployments = slices.Compact(slices.Sorted(slices.Values(out.ExcludeDeployments)))
-	return &out
-}
-
 // set replaces the effective settings. The group must be folded, and s resolved.
-func (g *group) set(s *GroupSettings, now int64) {
+func (g *group) set(s *proto.GroupSettings, now int64) {
 	old := g.settings
 	g.settings = *s
 	g.compile()
@@ -345,20 +336,20 @@ func (g *group) set(s *GroupSettings, now int64) {
 }
 
 // resolveStart returns the cursor for a Start: the next offset to deliver, and the stream ID that precedes it.
-func (ts *topicState) resolveStart(t *topic, s *Start) (uint64, StreamID, error) {
+func (ts *topicState) resolveStart(t *topic, s *proto.Start) (uint64, proto.StreamID, error) {
 	switch s.Kind {
-	case StartBeginning:
-		return t.first, StreamID{}, nil
-	case StartEnd:
+	case proto.StartBeginning:
+		return t.first, proto.StreamID{}, nil
+	case proto.StartEnd:
 		return t.next, t.last, nil
-	case StartID:
+	case proto.StartID:
 		next, err := ts.offsetAfterID(t, s.ID)
 		return next, s.ID, err
 	}
 	now := ts.stamp.Cluster
 	b, i, err := ts.firstLive(t, nil, 0, now, false)
 	if err != nil {
-		return 0, StreamID{}, err
+		return 0, proto.StreamID{}, err
 	}
 	lo, hi := t.next, t.next
 	if b != nil {
@@ -368,7 +359,7 @@ func (ts *topicState) resolveStart(t *topic, s *Start) (uint64, StreamID, error)
 		mid := lo + (hi-lo)/2
 		b, err := ts.blockFor(t, mid)
 		if err != nil {
-			return 0, StreamID{}, err
+			return 0, proto.StreamID{}, err
 		}
 		if b == nil || b.wall >= s.Time {
 			hi = mid
@@ -380,18 +371,7 @@ func (ts *topicState) resolveStart(t *topic, s *Start) (uint64, StreamID, error)
 	if b, i, err = ts.firstLive(t, nil, lo, now, false); err != nil || b == nil {
 		return t.next, t.last, err
 	}
-	return b.base + uint64(i), prevID(b.streamOf(i)), nil
-}
-
-// prevID returns the highest ID below id, or id itself for 0-0.
-func prevID(id StreamID) StreamID {
-	switch {
-	case id.Seq != 0:
-		return StreamID{Ms: id.Ms, Seq: id.Seq - 1}
-	case id.Ms != 0:
-		return StreamID{Ms: id.Ms - 1, Seq: math.MaxUint64}
-	}
-	return id
+	return b.base + uint64(i), proto.PrevID(b.streamOf(i)), nil
 }
 
 // appendMore appends the optional part of a topic's row, for topics with settings, removed messages or delayed messages.
@@ -405,18 +385,14 @@ func (t *topic) appendMore(b []byte) []byte {
 }
 
 func (t *topic) hasMore() bool {
-	return t.settings != (TopicSettings{}) || t.first != 0 || t.firstIndex != 0 || t.keySpace != 0 || t.delayed != 0
+	return t.settings != (proto.TopicSettings{}) || t.first != 0 || t.firstIndex != 0 || t.keySpace != 0 || t.delayed != 0
 }
 
-func (t *topic) parseMore(r *reader) {
-	t.settings = r.topicSettings()
+func (t *topic) parseMore(r *proto.Reader) {
+	t.settings = r.TopicSettings()
 	t.first, t.firstIndex, t.firstPos = r.Uvarint(), r.Uvarint(), uint32(r.UpTo(math.MaxUint32))
 	t.keySpace, t.delayed = r.Uvarint(), r.Uvarint()
 }
 
-func (r *reader) topicSettings() TopicSettings { return settings.ReadTopic(&r.Reader) }
-
-func (r *reader) groupSettings() GroupSettings { return settings.ReadGroup(&r.Reader) }
-
 // defaultSettings reports whether resolved settings are all zero. A group's row then omits them.
-func defaultSettings(s *GroupSettings) bool { return reflect.ValueOf(s).Elem().IsZero() }
+func defaultSettings(s *proto.GroupSettings) bool { return reflect.ValueOf(s).Elem().IsZero() }

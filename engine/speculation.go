@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/rowbuf"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
@@ -24,7 +25,7 @@ import (
 type Speculation struct {
 	host *speculationHost
 	sh   *shardState
-	now  Stamp
+	now  proto.Stamp
 	// overlay runs commands on the private rows. applied reads the applied state, to look up key versions.
 	overlay, applied kv.Keyspace
 	rows             *kv.Overlay
@@ -49,7 +50,7 @@ type Speculation struct {
 	changes int
 
 	// effects are the current request's effects. readBytes bounds the encoded size of their reads, and stores is set if they add data.
-	effects   scriptEffects
+	effects   proto.ScriptEffects
 	readBytes int
 	stores    bool
 	begun     savepoint
@@ -60,7 +61,7 @@ type Speculation struct {
 }
 
 type savepoint struct {
-	effects   scriptEffects
+	effects   proto.ScriptEffects
 	readBytes int
 	stores    bool
 }
@@ -70,19 +71,19 @@ var (
 	errRolledBack = errors.New("the speculation was rolled back")
 )
 
-// writeBuffers pools the buffers for scriptEffects.writes.
+// writeBuffers pools the buffers for ScriptEffects.Writes.
 var writeBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
 // Speculate starts a speculation whose writes are replicated as commands, as feature level 3 requires. The caller must close it.
 func (e *Engine) Speculate(now Stamp) *Speculation { return e.speculations.speculate(now, nil) }
 
-func (h *speculationHost) speculate(now Stamp, txn *Transaction) *Speculation {
+func (h *speculationHost) speculate(now proto.Stamp, txn *Transaction) *Speculation {
 	sh := h.sh
 	s := &Speculation{sh: sh, host: h, txn: txn, closed: make(chan struct{}), keys: map[string]bool{}, streams: speculatedStreams{names: map[string]bool{}}}
-	s.effects.writes = (*writeBuffers.Get().(*[]byte))[:0]
+	s.effects.Writes = (*writeBuffers.Get().(*[]byte))[:0]
 	sh.mu.RLock()
 	defer sh.mu.RUnlock()
-	s.now = Stamp{Cluster: max(now.Cluster, sh.stamp.Cluster), Wall: max(now.Wall, sh.stamp.Wall)}
+	s.now = proto.Stamp{Cluster: max(now.Cluster, sh.stamp.Cluster), Wall: max(now.Wall, sh.stamp.Wall)}
 	s.overlay = kv.Keyspace{Streams: (*forkStreams)(s), Now: s.now.Cluster, Wall: s.now.Wall, Version: math.MaxInt64,
 		Room: speculationReplyBytes, OnRead: s.read, OnChange: s.changed, Level: sh.level, InScript: true}
 	s.overlay.Streams = &streamRecorder{s, s.overlay.Streams}
@@ -145,14 +146,14 @@ func (s *Speculation) Close() {
 		s.sh.mu.RUnlock()
 	}
 	close(s.closed)
-	writes := s.effects.writes
-	s.effects.writes = nil
+	writes := s.effects.Writes
+	s.effects.Writes = nil
 	writeBuffers.Put(&writes)
 }
 
 // invalidate marks the speculation stale if fx changes anything that it has read. A nil fx means that everything changed. The caller holds
 // the engine's lock.
-func (h *speculationHost) invalidate(fx *Effects) {
+func (h *speculationHost) invalidate(fx *proto.Effects) {
 	s := h.open.Load()
 	if s == nil {
 		return
@@ -171,7 +172,7 @@ func (h *speculationHost) invalidate(fx *Effects) {
 }
 
 // Now returns the time at which the commands run.
-func (s *Speculation) Now() Stamp { return s.now }
+func (s *Speculation) Now() proto.Stamp { return s.now }
 
 // Ended reports whether the speculation takes no more commands. Unless there was a Conflict, the request can still be committed.
 func (s *Speculation) Ended() bool { return s.err != nil }
@@ -180,10 +181,10 @@ func (s *Speculation) Ended() bool { return s.err != nil }
 func (s *Speculation) Conflict() bool { return errors.Is(s.err, errConflict) }
 
 // Wrote reports whether the current request has changed anything.
-func (s *Speculation) Wrote() bool { return len(s.effects.writes) > 0 || s.txn != nil && s.txn.wrote }
+func (s *Speculation) Wrote() bool { return len(s.effects.Writes) > 0 || s.txn != nil && s.txn.wrote }
 
 // Size bounds the encoded effects of the current request, without the reply.
-func (s *Speculation) Size() int { return s.readBytes + len(s.effects.writes) }
+func (s *Speculation) Size() int { return s.readBytes + len(s.effects.Writes) }
 
 // ReplyRoom returns how many bytes the reply to the current request may have.
 func (s *Speculation) ReplyRoom() int {
@@ -229,9 +230,9 @@ func (s *Speculation) Rollback() {
 // Commit returns the command that applies the current request's effects and has reply as its result, and whether it adds data. The
 // commands of a speculation must be proposed in their order, in one entry.
 func (s *Speculation) Commit(reply []byte) (cmd []byte, stores bool) {
-	s.effects.at, s.effects.reply = s.now, reply
+	s.effects.At, s.effects.Reply = s.now, reply
 	cmd, stores = s.effects.AppendTo(make([]byte, 0, s.Size()+len(reply)+64)), s.stores
-	s.effects = scriptEffects{position: s.effects.position + 1, reads: s.effects.reads[:0], writes: s.effects.writes[:0]}
+	s.effects = proto.ScriptEffects{Position: s.effects.Position + 1, Reads: s.effects.Reads[:0], Writes: s.effects.Writes[:0]}
 	s.readBytes, s.stores = 0, false
 	return cmd, stores
 }
@@ -242,7 +243,7 @@ func (s *Speculation) Skip() {
 	defer s.sh.mu.RUnlock()
 	clear(s.keys)
 	s.streams.reset()
-	s.effects, s.readBytes = scriptEffects{reads: s.effects.reads[:0], writes: s.effects.writes}, 0
+	s.effects, s.readBytes = proto.ScriptEffects{Reads: s.effects.Reads[:0], Writes: s.effects.Writes}, 0
 	s.hash, s.listed, s.stale = s.sh.Keyspace.rows.Hash, false, false
 }
 
@@ -298,7 +299,7 @@ func (s *Speculation) read(db int, key []byte) {
 	}
 	s.applied.Rows, s.applied.Now = s.sh.Keyspace.rows, s.now.Cluster
 	version, _ := keyVersion(s.sh.Topics, &s.applied, kv.Key{DB: db, Name: key})
-	s.effects.reads = append(s.effects.reads, Watch{Key: name, Version: version})
+	s.effects.Reads = append(s.effects.Reads, proto.Watch{Key: name, Version: version})
 	s.readBytes += len(name) + 3 + binary.MaxVarintLen64
 }
 
@@ -313,17 +314,17 @@ func (s *Speculation) changed(db int, key []byte, _ kv.Kind) {
 	}
 }
 
-func (s *Speculation) record(c Command, stores bool) {
+func (s *Speculation) record(c proto.Command, stores bool) {
 	if s.stores = s.stores || stores; s.txn != nil {
 		s.txn.record(c)
 		return
 	}
 	s.encoded = c.AppendTo(s.encoded[:0])
-	s.effects.writes = codec.AppendBytes(s.effects.writes, s.encoded)
+	s.effects.Writes = codec.AppendBytes(s.effects.Writes, s.encoded)
 }
 
 // Unchanged reports whether the watched keys of a transaction still have their versions.
-func (s *Speculation) Unchanged(watches []Watch) (unchanged bool, err error) {
+func (s *Speculation) Unchanged(watches []proto.Watch) (unchanged bool, err error) {
 	if len(watches) == 0 {
 		return true, nil
 	}
@@ -359,7 +360,7 @@ func (s *Speculation) Call(db int, cmd *kv.Command, args [][]byte) (reply kv.Val
 			s.stores = s.stores || cmd.Stores()
 			s.txn.workload.Call(args)
 		default:
-			s.record(&Call{DB: uint8(db), Args: replicated(args, &reply)}, cmd.Stores())
+			s.record(&proto.Call{DB: uint8(db), Args: replicated(args, &reply)}, cmd.Stores())
 		}
 		return err
 	})
@@ -376,7 +377,7 @@ func dependsOnAllKeys(command string) bool {
 
 // list makes the speculation depend on all keys.
 func (s *Speculation) list() error {
-	s.listed, s.effects.listed, s.effects.rows = true, true, s.hash
+	s.listed, s.effects.Listed, s.effects.Rows = true, true, s.hash
 	return s.locked(func() error { return nil })
 }
 

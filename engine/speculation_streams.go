@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
@@ -23,7 +24,7 @@ type speculatedStreams struct {
 	// names maps each key that stream commands have used to whether they used its groups. Entries are never removed.
 	names map[string]bool
 	// guard holds the preconditions of the recorded commands, other than the versions of the fork's groups.
-	guard    streamGuard
+	guard    proto.StreamGuard
 	created  int
 	removals int
 }
@@ -33,7 +34,7 @@ func (s *speculatedStreams) reset() {
 	if s.fork != nil {
 		s.fork.release()
 	}
-	s.fork, s.guard = nil, streamGuard{}
+	s.fork, s.guard = nil, proto.StreamGuard{}
 }
 
 func (s *speculatedStreams) use(name string) {
@@ -46,12 +47,12 @@ func (s *speculatedStreams) use(name string) {
 func (s *speculatedStreams) outdated() bool { return s.fork != nil && s.fork.outdated() }
 
 // guardAt returns the preconditions for committing a transaction that ran at now.
-func (s *speculatedStreams) guardAt(now Stamp) streamGuard {
+func (s *speculatedStreams) guardAt(now proto.Stamp) proto.StreamGuard {
 	guard := s.guard
 	if s.fork != nil {
-		guard.at, guard.crowded = now, s.fork.scratch.Groups.crowd.full
+		guard.At, guard.Crowded = now, s.fork.scratch.Groups.crowd.full
 		for _, g := range s.fork.groups {
-			guard.groups = append(guard.groups, groupVersion{g.source.topic.inc, g.source.inc, g.version})
+			guard.Groups = append(guard.Groups, proto.GroupVersion{Topic: g.source.topic.inc, Group: g.source.inc, Version: g.version})
 		}
 	}
 	return guard
@@ -81,10 +82,10 @@ func (o *forkStreams) MoveStream(from, to kv.Key) error {
 	if _, err := f.topic(name); err != nil {
 		return err
 	}
-	var res Result
-	applyKeyRename(f.scratch, &KeyRename{From: name, To: kv.Qualify(to.DB, to.Name)}, &res)
+	var res proto.Result
+	applyKeyRename(f.scratch, &proto.KeyRename{From: name, To: kv.Qualify(to.DB, to.Name)}, &res)
 	o.streams.removals++
-	return errorOf(res.Code)
+	return proto.ErrorOf(res.Code)
 }
 
 func (o *forkStreams) CopyStream(from, to kv.Key) error {
@@ -133,7 +134,7 @@ type streamUse struct {
 	named bool
 	// all is set if all groups are used, and removes if entries may be removed.
 	all, removes bool
-	// level3 is set if scripts may run the command at feature level 3, where effects have no streamGuard and apply at the log entry's time.
+	// level3 is set if scripts may run the command at feature level 3, where effects have no StreamGuard and apply at the log entry's time.
 	level3 bool
 }
 
@@ -141,11 +142,11 @@ func ofGroup(key, group string) streamUse {
 	return streamUse{keys: []string{key}, group: group, named: true}
 }
 
-func ofRemoval(key string, refs RefPolicy) streamUse {
-	return streamUse{keys: []string{key}, removes: true, all: refs == Acked, level3: refs != Acked}
+func ofRemoval(key string, refs proto.RefPolicy) streamUse {
+	return streamUse{keys: []string{key}, removes: true, all: refs == proto.Acked, level3: refs != proto.Acked}
 }
 
-func keysOf(positions []StreamPosition) []string {
+func keysOf(positions []proto.StreamPosition) []string {
 	keys := make([]string, len(positions))
 	for i := range positions {
 		keys[i] = positions[i].Key
@@ -153,43 +154,43 @@ func keysOf(positions []StreamPosition) []string {
 	return keys
 }
 
-func commandUse(c Command) (u streamUse, err error) {
+func commandUse(c proto.Command) (u streamUse, err error) {
 	switch c := c.(type) {
-	case *StreamAdd:
+	case *proto.StreamAdd:
 		u = ofRemoval(c.Key, c.Trim.Refs)
-		u.removes, u.all = c.Trim.By != TrimNone, u.all && c.Trim.By != TrimNone
+		u.removes, u.all = c.Trim.By != proto.TrimNone, u.all && c.Trim.By != proto.TrimNone
 		u.level3 = u.level3 && c.Token == "" && c.Retention == 0 && c.Large == nil
 		if c.Delay != 0 { // the reply is a message ID, which contains a log index that is not known yet
 			err = notFromScripts("XADD with DELAY")
 		} else if len(c.More) > 0 {
 			err = errs.Of(errs.BadRequest)
 		}
-	case *StreamTrim:
+	case *proto.StreamTrim:
 		u = ofRemoval(c.Key, c.Trim.Refs)
-	case *StreamDelete:
+	case *proto.StreamDelete:
 		u = ofRemoval(c.Key, c.Refs)
-	case *StreamSetID:
+	case *proto.StreamSetID:
 		u.keys = []string{c.Key}
-	case *TopicSet:
+	case *proto.TopicSet:
 		u.keys = []string{c.Topic}
-	case *StreamGroup:
+	case *proto.StreamGroup:
 		u = ofGroup(c.Key, c.Group)
-	case *StreamReadGroup:
+	case *proto.StreamReadGroup:
 		u = streamUse{keys: keysOf(c.Streams), group: c.Group, named: true}
-	case *StreamAck:
+	case *proto.StreamAck:
 		u = ofGroup(c.Key, c.Group)
-		u.removes, u.all = c.Delete, c.Delete && c.Refs == Acked
-	case *StreamClaim:
+		u.removes, u.all = c.Delete, c.Delete && c.Refs == proto.Acked
+	case *proto.StreamClaim:
 		u = ofGroup(c.Key, c.Group)
-	case *StreamAutoClaim:
+	case *proto.StreamAutoClaim:
 		u = ofGroup(c.Key, c.Group)
-	case *StreamNack:
+	case *proto.StreamNack:
 		u = ofGroup(c.Key, c.Group)
-	case *GroupSet:
+	case *proto.GroupSet:
 		u = ofGroup(c.Topic, c.Group)
-	case *Parked:
+	case *proto.Parked:
 		u = ofGroup(c.Topic, c.Group)
-	case *Delayed:
+	case *proto.Delayed:
 		err = notFromScripts("changing a delayed entry")
 	default:
 		err = errs.Of(errs.BadRequest)
@@ -197,18 +198,18 @@ func commandUse(c Command) (u streamUse, err error) {
 	return u, err
 }
 
-func queryUse(q *Query) (u streamUse, err error) {
+func queryUse(q *proto.Query) (u streamUse, err error) {
 	u.keys = []string{q.Topic}
 	switch q.Kind {
-	case QueryStreamRange, QueryStreamLen:
+	case proto.QueryStreamRange, proto.QueryStreamLen:
 		u.level3 = true
-	case QueryStreamRead:
+	case proto.QueryStreamRead:
 		u = streamUse{keys: keysOf(q.Stream.Streams), level3: true}
-	case QueryStreamInfo:
+	case proto.QueryStreamInfo:
 		u.all = q.Stream != nil && q.Stream.Full
-	case QueryStreamGroups, QueryTopic:
+	case proto.QueryStreamGroups, proto.QueryTopic:
 		u.all = true
-	case QueryStreamConsumers, QueryPending, QueryPendingRange, QueryStreamParked, QueryGroup:
+	case proto.QueryStreamConsumers, proto.QueryPending, proto.QueryPendingRange, proto.QueryStreamParked, proto.QueryGroup:
 		u = ofGroup(q.Topic, q.Group)
 	default:
 		err = errs.Of(errs.BadRequest)
@@ -302,7 +303,7 @@ func (s *Speculation) onFork(run func(f *fork) error) error {
 }
 
 // Apply runs a stream command of a transaction. An error is an ordinary command error, unless Ended reports true.
-func (s *Speculation) Apply(c Command) (res Result, err error) {
+func (s *Speculation) Apply(c proto.Command) (res proto.Result, err error) {
 	u, err := commandUse(c)
 	if err != nil {
 		return res, err
@@ -311,29 +312,29 @@ func (s *Speculation) Apply(c Command) (res Result, err error) {
 	if err != nil {
 		return res, err
 	}
-	var entries []*StreamEntry
+	var entries []*proto.StreamEntry
 	err = s.onFork(func(f *fork) error {
 		run := c
 		if body != nil { // run it as an upload, so that reply limits see the size that it will have when applied
-			add := *c.(*StreamAdd)
+			add := *c.(*proto.StreamAdd)
 			add.Large, add.ContentType, add.Fields = f.scratch.Uploads.addInMemory(body), contentType, nil
 			run = &add
 		}
 		if err := s.apply(f, &u, c, run, &res); err != nil || res.Stream == nil {
 			return err
 		}
-		entries = resultEntries(res.Stream)
+		entries = proto.ResultEntries(res.Stream)
 		return f.loadAdded(entries)
 	})
 	if err == nil && len(entries) > 0 {
 		err = s.load(entries)
-		dropGone(res.Stream)
+		proto.DropGone(res.Stream)
 	}
 	return res, err
 }
 
 // apply executes run in the fork, and records c if it changed something. run is c itself, or its upload form for a large XADD.
-func (s *Speculation) apply(f *fork, u *streamUse, c, run Command, res *Result) error {
+func (s *Speculation) apply(f *fork, u *streamUse, c, run proto.Command, res *proto.Result) error {
 	before, err := s.prepare(f, u, make([]*topic, 0, 1))
 	if err != nil {
 		return err
@@ -344,7 +345,7 @@ func (s *Speculation) apply(f *fork, u *streamUse, c, run Command, res *Result) 
 			t.dirty, t.changed, gone = false, 0, t.first+t.marked
 		}
 	}
-	add, adds := run.(*StreamAdd)
+	add, adds := run.(*proto.StreamAdd)
 	if adds && add.Token != "" {
 		f.scratch.Dedup.shareKey(f.source.Dedup, before[0], add.Token)
 	}
@@ -365,7 +366,7 @@ func (s *Speculation) apply(f *fork, u *streamUse, c, run Command, res *Result) 
 		}
 		before[0] = t
 	}
-	if adds && (res.Code != errs.OK || res.Published.ID(0).Kind == KindDuplicate) {
+	if adds && (res.Code != errs.OK || res.Published.ID(0).Kind == proto.KindDuplicate) {
 		return nil
 	}
 	removed := u.removes && t.first+t.marked != gone
@@ -386,14 +387,14 @@ func (s *Speculation) apply(f *fork, u *streamUse, c, run Command, res *Result) 
 }
 
 // created writes the header of a stream that a command has created, or refuses the command if there are too many.
-func (s *Speculation) created(f *fork, t *topic, res *Result) (bool, error) {
+func (s *Speculation) created(f *fork, t *topic, res *proto.Result) (bool, error) {
 	if s.streamsFull() {
 		f.scratch.dropTopic(t)
-		*res = Result{Code: errs.TooManyTopics}
+		*res = proto.Result{Code: errs.TooManyTopics}
 		return false, nil
 	}
 	s.streams.created++
-	s.effects.streams++
+	s.effects.Streams++
 	err := s.overlay.PutStream(keyOf(t.name), kv.Expiry{})
 	return err == nil, err
 }
@@ -414,42 +415,42 @@ func (s *Speculation) noteChanges(u *streamUse, topics []*topic) (changed bool) 
 }
 
 // dropsReferences reports whether a command can change pending lists without removing an entry.
-func dropsReferences(c Command) bool {
-	del, ok := c.(*StreamDelete)
-	return ok && del.Refs == DelRef
+func dropsReferences(c proto.Command) bool {
+	del, ok := c.(*proto.StreamDelete)
+	return ok && del.Refs == proto.DelRef
 }
 
 // guardCommand adds to the guard what a recorded command depends on.
-func (s *Speculation) guardCommand(f *fork, u *streamUse, c Command, topics []*topic) {
+func (s *Speculation) guardCommand(f *fork, u *streamUse, c proto.Command, topics []*topic) {
 	guard := &s.streams.guard
-	if add, ok := c.(*StreamAdd); ok && add.Large != nil {
-		guard.uploads = append(guard.uploads, add.Large.Upload)
+	if add, ok := c.(*proto.StreamAdd); ok && add.Large != nil {
+		guard.Uploads = append(guard.Uploads, add.Large.Upload)
 	}
 	for _, t := range topics {
 		if t == nil || !u.named {
 			continue
 		}
 		// The result depends on the next lease end, which frees room in a full group and can add dead letters.
-		if g := groupsOf(t).groups[u.group]; g != nil && (!f.scratch.Groups.hasRoom(g) || c.Kind() == CmdParked) {
+		if g := groupsOf(t).groups[u.group]; g != nil && (!f.scratch.Groups.hasRoom(g) || c.Kind() == proto.CmdParked) {
 			f.dependOn(g.nextRoom())
 		}
 	}
 	if f.until != order.Never && !u.level3 {
-		guard.until = min(f.until, cmp.Or(guard.until, order.Never))
+		guard.Until = min(f.until, cmp.Or(guard.Until, order.Never))
 	}
 }
 
 // replicatedStream rewrites c so that applying it later has the same effect that it just had in the fork.
-func replicatedStream(f *fork, t *topic, c Command, res *Result, removed bool) (_ Command, err error) {
+func replicatedStream(f *fork, t *topic, c proto.Command, res *proto.Result, removed bool) (_ proto.Command, err error) {
 	switch c := c.(type) {
-	case *StreamAdd:
+	case *proto.StreamAdd:
 		add := *c
 		if add.Token == "" { // with a token, the ID follows from the script's time
-			add.By, add.ID = AddExplicit, res.Published.Stream
+			add.By, add.ID = proto.AddExplicit, res.Published.Stream
 		}
 		add.Trim, err = replicatedTrim(f, t, c.Trim, removed)
 		return &add, err
-	case *StreamTrim:
+	case *proto.StreamTrim:
 		trim := *c
 		trim.Trim, err = replicatedTrim(f, t, c.Trim, removed)
 		return &trim, err
@@ -458,39 +459,39 @@ func replicatedStream(f *fork, t *topic, c Command, res *Result, removed bool) (
 }
 
 // replicatedTrim returns a trim that removes the same entries, however many have expired meanwhile.
-func replicatedTrim(f *fork, t *topic, trim Trim, removed bool) (Trim, error) {
+func replicatedTrim(f *fork, t *topic, trim proto.Trim, removed bool) (proto.Trim, error) {
 	switch {
 	case !removed:
-		return Trim{}, nil
-	case !t.expires || trim.Refs == Acked:
+		return proto.Trim{}, nil
+	case !t.expires || trim.Refs == proto.Acked:
 		return trim, nil
 	}
 	first, err := f.scratch.Topics.firstID(t, f.scratch.stamp.Cluster)
-	if first == (StreamID{}) {
-		return Trim{By: TrimMaxLen, Refs: trim.Refs}, err
+	if first == (proto.StreamID{}) {
+		return proto.Trim{By: proto.TrimMaxLen, Refs: trim.Refs}, err
 	}
-	return Trim{By: TrimMinID, MinID: first, Refs: trim.Refs}, err
+	return proto.Trim{By: proto.TrimMinID, MinID: first, Refs: trim.Refs}, err
 }
 
 // uploadBody returns the encoded fields of an XADD that is too large to replicate inline, or nil for any other command.
-func (s *Speculation) uploadBody(c Command) (body []byte, contentType string, err error) {
-	add, ok := c.(*StreamAdd)
+func (s *Speculation) uploadBody(c proto.Command) (body []byte, contentType string, err error) {
+	add, ok := c.(*proto.StreamAdd)
 	if !ok || s.txn == nil || !s.txn.needsUpload(add) {
 		return nil, "", nil
 	}
-	size := fieldsLen(add.Fields)
+	size := proto.FieldsLen(add.Fields)
 	if size > limits.StreamEntryBytesMax {
 		return nil, "", errs.Of(errs.MessageTooLarge)
 	}
 	b := bytes.NewBuffer(make([]byte, 0, size+size/8))
-	contentType, err = WriteFields(b, add.Fields)
+	contentType, err = proto.WriteFields(b, add.Fields)
 	return b.Bytes(), contentType, err
 }
 
 // Query runs a stream query of a transaction. For QueryKeys it returns only the keys' types. An error is an ordinary query error, unless
 // Ended reports true.
-func (s *Speculation) Query(q *Query) (Answer, error) {
-	if q.Kind == QueryKeys {
+func (s *Speculation) Query(q *proto.Query) (proto.Answer, error) {
+	if q.Kind == proto.QueryKeys {
 		return s.keyTypes(q.Stream.Keys)
 	}
 	a, err := s.query(q)
@@ -503,27 +504,27 @@ func (s *Speculation) Query(q *Query) (Answer, error) {
 	return a, err
 }
 
-func (s *Speculation) keyTypes(names []string) (Answer, error) {
-	out := &StreamAnswer{}
-	return Answer{Stream: out}, s.locked(func() error {
+func (s *Speculation) keyTypes(names []string) (proto.Answer, error) {
+	out := &proto.StreamAnswer{}
+	return proto.Answer{Stream: out}, s.locked(func() error {
 		for _, name := range names {
 			stat, err := s.overlay.Stat(keyOf(name))
 			if err != nil {
 				return err
 			}
-			out.Keys = append(out.Keys, KeyInfo{Name: name, Type: keyTypes[stat.Kind]})
+			out.Keys = append(out.Keys, proto.KeyInfo{Name: name, Type: proto.KeyTypes[stat.Kind]})
 		}
 		return nil
 	})
 }
 
 // query runs a query once. The result may be truncated at the size limit of one Answer.
-func (s *Speculation) query(q *Query) (a Answer, err error) {
+func (s *Speculation) query(q *proto.Query) (a proto.Answer, err error) {
 	u, err := queryUse(q)
 	if err != nil {
 		return a, err
 	}
-	var entries []*StreamEntry
+	var entries []*proto.StreamEntry
 	err = s.onFork(func(f *fork) error {
 		topics, err := s.prepare(f, &u, make([]*topic, 0, 1))
 		if err != nil {
@@ -535,7 +536,7 @@ func (s *Speculation) query(q *Query) (a Answer, err error) {
 		if a.Stream.Info != nil {
 			a.Stream.Info.GroupCount += f.uncopied(topics[0])
 		}
-		entries = answerEntries(a.Stream)
+		entries = proto.AnswerEntries(a.Stream)
 		return f.loadAdded(entries)
 	})
 	if err == nil && len(entries) > 0 {
@@ -546,27 +547,27 @@ func (s *Speculation) query(q *Query) (a Answer, err error) {
 }
 
 // readRest completes a truncated read page by page, so that the engine is never locked for long.
-func (s *Speculation) readRest(q *Query, read *StreamRead) error {
-	rest := StreamQuery{Start: q.Stream.Start, End: q.Stream.End, Reverse: q.Stream.Reverse}
-	if q.Kind == QueryStreamRead {
-		rest.Start, rest.End = nextID(read.From), StreamIDMax
+func (s *Speculation) readRest(q *proto.Query, read *proto.StreamRead) error {
+	rest := proto.StreamQuery{Start: q.Stream.Start, End: q.Stream.End, Reverse: q.Stream.Reverse}
+	if q.Kind == proto.QueryStreamRead {
+		rest.Start, rest.End = proto.NextID(read.From), proto.StreamIDMax
 	}
 	for size, counted := 0, 0; read.Cut; {
 		for ; counted < len(read.Entries); counted++ {
-			size += fieldsLen(read.Entries[counted].Fields) + streamEntryWork
+			size += proto.FieldsLen(read.Entries[counted].Fields) + streamEntryWork
 		}
 		if size > limits.TransactionBytesMax {
 			return errs.New(errs.ReplyTooLarge, "a script can read at most %d MiB of a stream with one command: use COUNT", limits.TransactionBytesMax>>20)
 		}
 		if n := len(read.Entries); n > 0 && rest.Reverse {
-			rest.End = prevID(read.Entries[n-1].ID)
+			rest.End = proto.PrevID(read.Entries[n-1].ID)
 		} else if n > 0 {
-			rest.Start = nextID(read.Entries[n-1].ID)
+			rest.Start = proto.NextID(read.Entries[n-1].ID)
 		}
 		if q.Stream.Count > 0 {
 			rest.Count = q.Stream.Count - uint64(len(read.Entries))
 		}
-		a, err := s.query(&Query{Kind: QueryStreamRange, Topic: read.Key, Stream: &rest})
+		a, err := s.query(&proto.Query{Kind: proto.QueryStreamRange, Topic: read.Key, Stream: &rest})
 		if err != nil {
 			return err
 		}
@@ -576,15 +577,15 @@ func (s *Speculation) readRest(q *Query, read *StreamRead) error {
 }
 
 // load fills the fields of stored entries, outside the engine's lock. A failure ends the speculation.
-func (s *Speculation) load(entries []*StreamEntry) error {
+func (s *Speculation) load(entries []*proto.StreamEntry) error {
 	s.sh.dbMu.RLock()
 	err := s.sh.Topics.loadEntries(entries)
 	s.sh.dbMu.RUnlock()
 	for _, entry := range entries {
-		if err == nil && locationOf(entry).large != nil {
+		if err == nil && proto.LocationOf(entry).Large != nil {
 			err = s.loadParts(entry)
 		}
-		if s.spend(streamEntryWork + fieldsLen(entry.Fields)); err == nil && s.txn != nil {
+		if s.spend(streamEntryWork + proto.FieldsLen(entry.Fields)); err == nil && s.txn != nil {
 			err = s.txn.checkLimits()
 		}
 	}
@@ -596,8 +597,8 @@ func (s *Speculation) load(entries []*StreamEntry) error {
 }
 
 // loadParts completes a large entry. As on the Valkey port, a body above limits.StreamEntryBytesMax shows only its size.
-func (s *Speculation) loadParts(entry *StreamEntry) error {
-	l := *locationOf(entry).large
+func (s *Speculation) loadParts(entry *proto.StreamEntry) error {
+	l := *proto.LocationOf(entry).Large
 	if !l.Fields && l.Bytes > limits.StreamEntryBytesMax {
 		return nil
 	}

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"slices"
 
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/feature"
 )
@@ -14,7 +15,7 @@ const goneSlots = 1024
 // state is the part of the replicated state that belongs to no topic.
 type state struct {
 	index, term uint64
-	stamp       Stamp
+	stamp       proto.Stamp
 	level       uint32
 	clusterID   string
 	secret      []byte
@@ -26,8 +27,8 @@ type state struct {
 	// the WATCH version of a missing key.
 	absent             uint64
 	gone               [goneSlots]uint64
-	inSync             InSync
-	members            []Member
+	inSync             proto.InSync
+	members            []proto.Member
 	configuration      []byte
 	configurationIndex uint64
 	// matured is the cursor over delayed messages: the last due row that was processed.
@@ -81,13 +82,13 @@ func (s *state) appendRest(b []byte) []byte {
 }
 
 func parseState(row []byte) (state, error) {
-	r := newReader(row)
+	r := proto.NewReader(row)
 	if v := r.Byte(); v != rowVersion {
 		return state{}, rowError(rowState, v)
 	}
 	var s state
 	s.index, s.term = r.Uvarint(), r.Uvarint()
-	s.stamp = Stamp{Cluster: int64(r.UpTo(1 << 61)), Wall: int64(r.UpTo(1 << 61))}
+	s.stamp = proto.Stamp{Cluster: int64(r.UpTo(1 << 61)), Wall: int64(r.UpTo(1 << 61))}
 	s.level = uint32(r.UpTo(1<<32 - 1))
 	s.clusterID = r.Text()
 	s.secret = slices.Clone(r.Bytes())
@@ -95,10 +96,10 @@ func parseState(row []byte) (state, error) {
 	s.incarnations, s.intakeCount, s.absent = r.Uvarint(), r.Uvarint(), r.Uvarint()
 	s.inSync.Epoch = r.Uvarint()
 	for range r.Count(1) {
-		s.inSync.Nodes = append(s.inSync.Nodes, NodeID(r.Bytes()))
+		s.inSync.Nodes = append(s.inSync.Nodes, proto.NodeID(r.Bytes()))
 	}
 	for range r.Count(2) {
-		s.members = append(s.members, Member{ID: NodeID(r.Bytes()), Voter: r.Bool()})
+		s.members = append(s.members, proto.Member{ID: proto.NodeID(r.Bytes()), Voter: r.Bool()})
 	}
 	s.configuration = slices.Clone(r.Bytes())
 	s.configurationIndex = r.Uvarint()
@@ -114,11 +115,11 @@ func parseState(row []byte) (state, error) {
 		return state{}, err
 	}
 	if s.level > feature.Max {
-		return state{}, &UnknownError{What: "feature level", Value: uint64(s.level)}
+		return state{}, &proto.UnknownError{What: "feature level", Value: uint64(s.level)}
 	}
 	return s, nil
 }
 
-func (s *state) meta() Meta {
-	return Meta{Index: s.index, Term: s.term, Configuration: s.configuration, ConfigurationIndex: s.configurationIndex}
+func (s *state) meta() proto.Meta {
+	return proto.Meta{Index: s.index, Term: s.term, Configuration: s.configuration, ConfigurationIndex: s.configurationIndex}
 }

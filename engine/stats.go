@@ -4,22 +4,12 @@ import (
 	"cmp"
 	"slices"
 
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 )
 
-// TopicStats are the counters of a topic and of its groups.
-type TopicStats struct {
-	Name        string
-	Incarnation uint64
-	// Published counts all messages ever published, Delayed those that are not visible yet.
-	Published, Delayed uint64
-	Paused             bool
-	// Groups are sorted by name.
-	Groups []GroupInfo
-}
-
 // stats implements Engine.Stats.
-func stats(gs *groupState, now int64) (topics []TopicStats, wall int64, err error) {
+func stats(gs *groupState, now int64) (topics []proto.TopicStats, wall int64, err error) {
 	gs.dbMu.RLock()
 	defer gs.dbMu.RUnlock()
 	if err := gs.Err(); err != nil {
@@ -32,7 +22,7 @@ func stats(gs *groupState, now int64) (topics []TopicStats, wall int64, err erro
 	}
 	wall = gs.wallAt(max(now, gs.stamp.Cluster))
 	gs.mu.RUnlock()
-	topics = make([]TopicStats, 0, len(incs))
+	topics = make([]proto.TopicStats, 0, len(incs))
 	for batch := range slices.Chunk(incs, totalsTopics) {
 		if topics, err = appendStats(gs, topics, batch, now); err != nil {
 			return nil, 0, err
@@ -41,7 +31,7 @@ func stats(gs *groupState, now int64) (topics []TopicStats, wall int64, err erro
 	return topics, wall, nil
 }
 
-func appendStats(gs *groupState, topics []TopicStats, incs []uint64, now int64) (_ []TopicStats, err error) {
+func appendStats(gs *groupState, topics []proto.TopicStats, incs []uint64, now int64) (_ []proto.TopicStats, err error) {
 	gs.mu.RLock()
 	defer gs.mu.RUnlock()
 	defer gs.recoverPageFault(&err)
@@ -61,7 +51,7 @@ func appendStats(gs *groupState, topics []TopicStats, incs []uint64, now int64) 
 }
 
 // statsOf implements Engine.StatsOf.
-func statsOf(gs *groupState, topic string, now int64) (s TopicStats, wall int64, err error) {
+func statsOf(gs *groupState, topic string, now int64) (s proto.TopicStats, wall int64, err error) {
 	gs.dbMu.RLock()
 	defer gs.dbMu.RUnlock()
 	if err := gs.Err(); err != nil {
@@ -79,9 +69,9 @@ func statsOf(gs *groupState, topic string, now int64) (s TopicStats, wall int64,
 	return s, gs.wallAt(now), err
 }
 
-func topicStats(gs *groupState, t *topic, now int64) (TopicStats, error) {
-	s := TopicStats{Name: t.name, Incarnation: t.inc, Published: t.published, Delayed: t.delayed, Paused: t.settings.Paused,
-		Groups: make([]GroupInfo, 0, len(groupsOf(t).groups))}
+func topicStats(gs *groupState, t *topic, now int64) (proto.TopicStats, error) {
+	s := proto.TopicStats{Name: t.name, Incarnation: t.inc, Published: t.published, Delayed: t.delayed, Paused: t.settings.Paused,
+		Groups: make([]proto.GroupInfo, 0, len(groupsOf(t).groups))}
 	for _, g := range groupsOf(t).groups {
 		info, err := groupInfo(gs, g, "", now)
 		if err != nil {
@@ -89,7 +79,7 @@ func topicStats(gs *groupState, t *topic, now int64) (TopicStats, error) {
 		}
 		s.Groups = append(s.Groups, info)
 	}
-	slices.SortFunc(s.Groups, func(a, b GroupInfo) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortFunc(s.Groups, func(a, b proto.GroupInfo) int { return cmp.Compare(a.Name, b.Name) })
 	return s, nil
 }
 
@@ -109,21 +99,11 @@ func oldestOffset(gs *groupState, topic, group string, now int64) (uint64, error
 	g := groupsOf(t).groups[group]
 	now = max(now, gs.stamp.Cluster)
 	_, ready, err := readyOfAll(gs, g, now)
-	return min(ready, g.next, g.tally(new(GroupInfo), 0, now)), err
-}
-
-// ConsumerStats describes one consumer of a group.
-type ConsumerStats struct {
-	// Name is a Valkey consumer's name or, with HTTP set, a token name, client address or subscription ID.
-	Name string
-	HTTP bool
-	// Inflight counts the messages it holds. LastAt is its latest activity in Unix ms.
-	Inflight uint64
-	LastAt   int64
+	return min(ready, g.next, g.tally(new(proto.GroupInfo), 0, now)), err
 }
 
 // consumers implements Engine.Consumers.
-func consumers(gs *groupState, topic string, now int64) map[string][]ConsumerStats {
+func consumers(gs *groupState, topic string, now int64) map[string][]proto.ConsumerStats {
 	gs.mu.RLock()
 	defer gs.mu.RUnlock()
 	t := gs.Topics.topics[topic]
@@ -131,29 +111,29 @@ func consumers(gs *groupState, topic string, now int64) map[string][]ConsumerSta
 		return nil
 	}
 	now = max(now, gs.stamp.Cluster)
-	out := make(map[string][]ConsumerStats, len(groupsOf(t).groups))
+	out := make(map[string][]proto.ConsumerStats, len(groupsOf(t).groups))
 	for key, c := range httpConsumers(gs, t, now) {
 		out[key.Group] = append(out[key.Group], *c)
 	}
 	for name, g := range groupsOf(t).groups {
 		if len(g.consumers) > 0 {
 			for _, c := range gs.consumerInfos(g, now) {
-				if c.Name != HTTPConsumer {
-					out[name] = append(out[name], ConsumerStats{Name: c.Name, Inflight: c.Pending, LastAt: c.SeenAt})
+				if c.Name != proto.HTTPConsumer {
+					out[name] = append(out[name], proto.ConsumerStats{Name: c.Name, Inflight: c.Pending, LastAt: c.SeenAt})
 				}
 			}
 		}
-		slices.SortFunc(out[name], func(a, b ConsumerStats) int { return cmp.Compare(a.Name, b.Name) })
+		slices.SortFunc(out[name], func(a, b proto.ConsumerStats) int { return cmp.Compare(a.Name, b.Name) })
 	}
 	return out
 }
 
 type consumerKey struct{ Group, Name string }
 
-func httpConsumers(gs *groupState, t *topic, now int64) map[consumerKey]*ConsumerStats {
-	found := make(map[consumerKey]*ConsumerStats)
+func httpConsumers(gs *groupState, t *topic, now int64) map[consumerKey]*proto.ConsumerStats {
+	found := make(map[consumerKey]*proto.ConsumerStats)
 	var g *group
-	var c *ConsumerStats
+	var c *proto.ConsumerStats
 	var previous *pastLease
 	for i := range gs.past.last {
 		p := &gs.past.last[i]
@@ -165,7 +145,7 @@ func httpConsumers(gs *groupState, t *topic, now int64) map[consumerKey]*Consume
 			if g = groupsOf(t).byInc[p.group]; g != nil {
 				key := consumerKey{g.name, *p.by}
 				if c = found[key]; c == nil {
-					c = &ConsumerStats{Name: *p.by, HTTP: true}
+					c = &proto.ConsumerStats{Name: *p.by, HTTP: true}
 					found[key] = c
 				}
 			}

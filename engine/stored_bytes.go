@@ -1,10 +1,12 @@
 package engine
 
+import "tercet.dev/tercet/engine/internal/proto"
+
 // storedScanMax limits how many offsets one call of StoredBytes scans block headers for.
 const storedScanMax = 1 << 19
 
 // StoredBytes implements Engine.StoredBytes.
-func (ts *topicState) StoredBytes(topics []TopicInfo, now int64) ([]uint64, error) {
+func (ts *topicState) StoredBytes(topics []proto.TopicInfo, now int64) ([]uint64, error) {
 	ts.dbMu.RLock()
 	defer ts.dbMu.RUnlock()
 	if err := ts.Err(); err != nil {

@@ -12,85 +12,79 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 )
 
-// castagnoli is the CRC table for message bodies.
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
-
-// browseLooks limits how many messages one filtered browse examines. The caller continues at
-// Answer.Next, even if none matched.
-const browseLooks = 10_000
-
 // stateOf returns a message's state in the group at now, and its entry in the unacknowledged set,
 // if it has one.
-func (g *group) stateOf(off, dep uint64, now int64) (MessageState, lease) {
+func (g *group) stateOf(off, dep uint64, now int64) (proto.MessageState, lease) {
 	if l := g.find(off); l != nil {
 		v, ok := g.view(off, l, now)
 		switch {
 		case !ok, v.state == settledAhead:
-			return StateAcknowledged, v
+			return proto.StateAcknowledged, v
 		case v.state == parked:
-			return StateParked, v
+			return proto.StateParked, v
 		case v.state == leased && v.deadline > now:
-			return StateLeased, v
+			return proto.StateLeased, v
 		case v.due() > now:
-			return StateWaiting, v
+			return proto.StateWaiting, v
 		}
-		return StateReady, v
+		return proto.StateReady, v
 	}
 	if g.passed(off, dep) {
-		return StateAcknowledged, lease{}
+		return proto.StateAcknowledged, lease{}
 	}
-	return StateReady, lease{}
+	return proto.StateReady, lease{}
 }
 
 // lastError returns the error text of the latest release. For a parked message without one, it
 // returns the text of the reason for parking.
 func (g *group) lastError(off uint64, l *lease) string {
-	if text := g.noteOf(off, l); text != "" || l.state != parked || l.why > parkReasonLast {
+	if text := g.noteOf(off, l); text != "" || l.state != parked || l.why > proto.ParkReasonLast {
 		return text
 	}
-	return parkReasons[l.why].text
+	return proto.ParkReasons[l.why].Text
 }
 
 // leaseAnswer reports a message's current lease epoch in Next, and in More whether the message was
 // delivered more than most times. For an expired lease it fills in only Story.
-func leaseAnswer(st *storeState, g *group, off uint64, most int, now int64) (a Answer) {
+func leaseAnswer(st *storeState, g *group, off uint64, most int, now int64) (a proto.Answer) {
 	if l := g.find(off); l != nil && l.state == leased {
 		if l.deadline > now {
 			a.Next, a.More = l.epoch, int64(l.count-l.base) > int64(most)
 		}
-		a.Story = &Story{VisibleAt: st.wallAt(now), Groups: []GroupStory{{Group: g.name, State: StateLeased, Count: l.count, LeasedAt: st.wallAt(l.granted), LeasedUntil: st.wallAt(l.deadline)}}}
+		a.Story = &proto.Story{VisibleAt: st.wallAt(now), Groups: []proto.GroupStory{{Group: g.name, State: proto.StateLeased, Count: l.count, LeasedAt: st.wallAt(l.granted), LeasedUntil: st.wallAt(l.deadline)}}}
 	}
 	return a
 }
 
 // matchesMetadata applies the conditions that need no payload: publish time and state.
-func matchesMetadata(f *MessageFilter, g *group, b *block, i uint32, now int64) bool {
+func matchesMetadata(f *proto.MessageFilter, g *group, b *block, i uint32, now int64) bool {
 	if at := b.publishedWall(i); f.Since != 0 && at < f.Since || f.Until != 0 && at >= f.Until {
 		return false
 	}
 	switch {
-	case f.State == StateAny:
+	case f.State == proto.StateAny:
 		return true
 	case g == nil:
-		return f.State == StateReady
+		return f.State == proto.StateReady
 	}
 	state, _ := g.stateOf(b.base+uint64(i), b.dep(i), now)
 	return state == f.State
 }
 
 // matchesContent applies the header condition, which needs the loaded message.
-func matchesContent(f *MessageFilter, d *Delivery) bool {
-	return f.Header == "" || slices.ContainsFunc(d.Headers, func(h Header) bool {
+func matchesContent(f *proto.MessageFilter, d *proto.Delivery) bool {
+	return f.Header == "" || slices.ContainsFunc(d.Headers, func(h proto.Header) bool {
 		return h.Name == f.Header && (f.Value == "" || h.Value == f.Value)
 	})
 }
 
 // parkedAnswer lists a group's parked messages. The caller loads their payloads.
-func parkedAnswer(gs *groupState, g *group, q *Query, limit int, now int64) (Answer, []uint64, error) {
-	var a Answer
+func parkedAnswer(gs *groupState, g *group, q *proto.Query, limit int, now int64) (proto.Answer, []uint64, error) {
+	var a proto.Answer
 	var sizes []uint64
 	offs, next, err := gs.selectDeadLetters(g, &q.Parked, q.From, limit, now)
 	if err != nil {
@@ -104,7 +98,7 @@ func parkedAnswer(gs *groupState, g *group, q *Query, limit int, now int64) (Ans
 		}
 		d.Count = v.count
 		a.Messages = append(a.Messages, d)
-		a.Parked = append(a.Parked, ParkedMessage{ParkedAt: gs.wallWhen(v.deadline), Reason: v.why, Error: g.lastError(off, &v)})
+		a.Parked = append(a.Parked, proto.ParkedMessage{ParkedAt: gs.wallWhen(v.deadline), Reason: v.why, Error: g.lastError(off, &v)})
 		sizes = append(sizes, size)
 	}
 	a.Next, a.More = next, next != 0
@@ -112,10 +106,10 @@ func parkedAnswer(gs *groupState, g *group, q *Query, limit int, now int64) (Ans
 }
 
 // unackedDelivery returns the Delivery of a message in the unacknowledged set, and an estimate of its size.
-func unackedDelivery(gs *groupState, g *group, off uint64, l *lease) (Delivery, uint64, error) {
+func unackedDelivery(gs *groupState, g *group, off uint64, l *lease) (proto.Delivery, uint64, error) {
 	b, i, err := gs.Topics.blockAt(g.topic, nil, off)
 	if err != nil {
-		return Delivery{}, 0, err
+		return proto.Delivery{}, 0, err
 	}
 	d := gs.redeliveryIn(b, i, g, l)
 	if l.expiry != order.Never {
@@ -127,8 +121,8 @@ func unackedDelivery(gs *groupState, g *group, off uint64, l *lease) (Delivery, 
 
 // timelineAnswer returns a message's timeline. The caller loads the payload. An expired message is
 // still found if a group has parked it with a longer retention.
-func timelineAnswer(sh *shardState, t *topic, q *Query, now int64) (Answer, error) {
-	var a Answer
+func timelineAnswer(sh *shardState, t *topic, q *proto.Query, now int64) (proto.Answer, error) {
+	var a proto.Answer
 	id := q.ID.Original()
 	b, i, err := sh.Topics.byID(t, id)
 	var off uint64
@@ -148,16 +142,16 @@ func timelineAnswer(sh *shardState, t *topic, q *Query, now int64) (Answer, erro
 		if err != nil || !ok {
 			return a, cmp.Or[error](err, errs.Of(errs.MessageNotFound))
 		}
-		a.Messages = []Delivery{d}
-		a.Story = &Story{State: StateDelayed, VisibleAt: sh.wallAt(due)}
+		a.Messages = []proto.Delivery{d}
+		a.Story = &proto.Story{State: proto.StateDelayed, VisibleAt: sh.wallAt(due)}
 		for _, name := range order.SortedKeys(groupsOf(t).groups) {
-			a.Story.Groups = append(a.Story.Groups, GroupStory{Group: name, State: StateDelayed, NextAt: sh.wallAt(due)})
+			a.Story.Groups = append(a.Story.Groups, proto.GroupStory{Group: name, State: proto.StateDelayed, NextAt: sh.wallAt(due)})
 		}
 		return a, nil
 	}
-	a.Messages = []Delivery{sh.Groups.deliveryAt(t, nil, b, i)}
+	a.Messages = []proto.Delivery{sh.Groups.deliveryAt(t, nil, b, i)}
 	off = b.base + uint64(i)
-	a.Story = &Story{State: StateReady, VisibleAt: b.wall}
+	a.Story = &proto.Story{State: proto.StateReady, VisibleAt: b.wall}
 	if copied && b.refs != nil {
 		a.Story.VisibleAt = 0 // the retained copy does not record this time
 	}
@@ -169,7 +163,7 @@ func timelineAnswer(sh *shardState, t *topic, q *Query, now int64) (Answer, erro
 			continue // expired in this group
 		}
 		until = max(until, l.expiry)
-		s := GroupStory{Group: name, State: state, Count: l.count, Error: g.lastError(off, &l)}
+		s := proto.GroupStory{Group: name, State: state, Count: l.count, Error: g.lastError(off, &l)}
 		if l.count > 0 {
 			s.LeasedAt = sh.wallWhen(l.granted)
 		}
@@ -177,29 +171,29 @@ func timelineAnswer(sh *shardState, t *topic, q *Query, now int64) (Answer, erro
 			s.Consumer, s.By = g.holder(l.consumer), sh.Groups.past.by(g.inc, off, l.epoch)
 		}
 		switch state {
-		case StateLeased:
+		case proto.StateLeased:
 			s.LeasedUntil = sh.wallAt(l.deadline)
 			s.NextAt = sh.wallAt(l.due())
-		case StateWaiting:
+		case proto.StateWaiting:
 			s.NextAt = sh.wallAt(l.due())
-		case StateParked:
+		case proto.StateParked:
 			s.ParkedAt, s.Reason = sh.wallWhen(l.deadline), l.why
-		case StateReady:
+		case proto.StateReady:
 			if held := g.held(b, i); l.count == 0 && held > now {
 				s.NextAt = sh.wallAt(held)
 			}
-		case StateAcknowledged:
+		case proto.StateAcknowledged:
 			if p := sh.Groups.past.place(g.inc, off); p.group == g.inc && p.off == off && p.until > 0 {
 				s.By = sh.Groups.past.by(g.inc, off, p.epoch)
 				s.Count, s.Consumer, s.LeasedAt, s.LeasedUntil = p.count, g.holder(p.consumer), sh.wallWhen(p.granted), sh.wallWhen(p.until)
 			}
-		case StateAny, StateDelayed:
+		case proto.StateAny, proto.StateDelayed:
 		}
 		a.Story.Groups = append(a.Story.Groups, s)
 	}
 	if over {
 		if len(a.Story.Groups) == 0 {
-			return Answer{}, errs.Of(errs.MessageNotFound)
+			return proto.Answer{}, errs.Of(errs.MessageNotFound)
 		}
 		a.Messages[0].ExpiresAt = sh.wallAt(until)
 	}
@@ -207,23 +201,23 @@ func timelineAnswer(sh *shardState, t *topic, q *Query, now int64) (Answer, erro
 }
 
 // messageAnswer returns what a receive by ID (applyReceiveID) would, without leasing the message.
-func messageAnswer(sh *shardState, t *topic, q *Query, now int64) (a Answer, sizes []uint64, err error) {
-	refuse := func(code errs.Code, until int64) (Answer, []uint64, error) {
-		a := Answer{Refusal: &Result{Code: code}}
+func messageAnswer(sh *shardState, t *topic, q *proto.Query, now int64) (a proto.Answer, sizes []uint64, err error) {
+	refuse := func(code errs.Code, until int64) (proto.Answer, []uint64, error) {
+		a := proto.Answer{Refusal: &proto.Result{Code: code}}
 		if until > 0 {
 			a.Refusal.RetryAfter = time.Duration(max(until-now, 1)) * time.Millisecond
 		}
 		return a, nil, nil
 	}
-	if q.ID.Kind == KindDuplicate {
+	if q.ID.Kind == proto.KindDuplicate {
 		live, err := sh.Delays.messageExists(t, q.ID.Original(), now)
 		if err != nil || !live {
 			return a, nil, cmp.Or[error](err, errs.Of(errs.MessageNotFound))
 		}
-		a.Refusal = &Result{Code: errs.Duplicate, Original: q.ID.Original()}
+		a.Refusal = &proto.Result{Code: errs.Duplicate, Original: q.ID.Original()}
 		return a, nil, nil
 	}
-	other := func(dep uint64) bool { return q.Deployment != "" && dep != deployment(q.Deployment) }
+	other := func(dep uint64) bool { return q.Deployment != "" && dep != proto.Deployment(q.Deployment) }
 	b, i, err := sh.Topics.byID(t, q.ID)
 	if err == nil && (b == nil || b.expiry(i) <= now) {
 		b, i, err = sh.Groups.expiredRouted(groupsOf(t).groups[q.Group], q.ID, now)
@@ -239,7 +233,7 @@ func messageAnswer(sh *shardState, t *topic, q *Query, now int64) (a Answer, siz
 		return refuse(errs.NotYetVisible, due)
 	}
 	off, g := b.base+uint64(i), groupsOf(t).groups[q.Group]
-	state, l := StateReady, lease{}
+	state, l := proto.StateReady, lease{}
 	if g != nil {
 		state, l = g.stateOf(off, b.dep(i), now)
 	}
@@ -247,17 +241,17 @@ func messageAnswer(sh *shardState, t *topic, q *Query, now int64) (a Answer, siz
 	switch {
 	case other(b.dep(i)):
 		return a, nil, errs.Of(errs.MessageNotFound)
-	case state == StateAcknowledged:
+	case state == proto.StateAcknowledged:
 		return refuse(errs.AlreadyAcknowledged, 0)
-	case state == StateParked:
+	case state == proto.StateParked:
 		return refuse(errs.Parked, 0)
-	case state == StateLeased && l.routed:
+	case state == proto.StateLeased && l.routed:
 		count = l.count // taking over a routed lease continues the same delivery
 	case t.settings.Paused || g != nil && g.paused():
 		return refuse(errs.Paused, 0)
-	case state == StateLeased:
+	case state == proto.StateLeased:
 		return refuse(errs.LeasedElsewhere, l.deadline)
-	case state == StateWaiting:
+	case state == proto.StateWaiting:
 		return refuse(errs.NotYetVisible, l.due())
 	case g != nil && l.count == 0 && g.held(b, i) > now:
 		return refuse(errs.NotYetVisible, g.held(b, i))
@@ -267,24 +261,24 @@ func messageAnswer(sh *shardState, t *topic, q *Query, now int64) (a Answer, siz
 	if l.kept && l.expiry != order.Never {
 		d.ExpiresAt = sh.wallAt(l.expiry)
 	}
-	a.Messages = []Delivery{d}
+	a.Messages = []proto.Delivery{d}
 	return a, nil, nil
 }
 
 // verifyAnswer reads a message from this node's disk and returns its size and checksum. A large
 // message is read one part at a time.
-func verifyAnswer(sh *shardState, q *Query) (Answer, error) {
+func verifyAnswer(sh *shardState, q *proto.Query) (proto.Answer, error) {
 	story := *q
-	story.Kind = QueryStory
+	story.Kind = proto.QueryStory
 	a, _, err := runQuery(sh, &story)
 	if err != nil {
-		return Answer{}, err
+		return proto.Answer{}, err
 	}
 	d := &a.Messages[0]
-	sourceOf(d).disk = true
-	s := &Story{State: a.Story.State}
+	proto.SourceOf(d).Disk = true
+	s := &proto.Story{State: a.Story.State}
 	if err = sh.Topics.loadStored(a.Messages); err == nil {
-		s.Bytes, s.CRC = int64(len(d.Body)), crc32.Checksum(d.Body, castagnoli)
+		s.Bytes, s.CRC = int64(len(d.Body)), crc32.Checksum(d.Body, proto.Castagnoli)
 		if d.Large != nil {
 			s.Bytes, s.CRC, err = sh.Uploads.sumParts(d.Large)
 		}
@@ -294,13 +288,13 @@ func verifyAnswer(sh *shardState, q *Query) (Answer, error) {
 		err = errs.New(errs.Internal, "damaged on this node's disk: %s; %s", c.Detail, c.Remedy)
 	}
 	if err != nil {
-		return Answer{}, err
+		return proto.Answer{}, err
 	}
-	return Answer{Story: s}, nil
+	return proto.Answer{Story: s}, nil
 }
 
 // sumParts reads the parts of a large message from the disk and returns their size and checksum.
-func (us *uploadState) sumParts(l *Large) (bytes int64, crc uint32, err error) {
+func (us *uploadState) sumParts(l *proto.Large) (bytes int64, crc uint32, err error) {
 	for n := range l.Parts {
 		data, err := us.readPart(l.Topic, l.Upload, n, true)
 		if err != nil {
@@ -310,7 +304,7 @@ func (us *uploadState) sumParts(l *Large) (bytes int64, crc uint32, err error) {
 			return 0, 0, errs.New(errs.Internal, "part %d of %d is missing on this node's disk", n+1, l.Parts)
 		}
 		bytes += int64(len(data))
-		crc = crc32.Update(crc, castagnoli, data)
+		crc = crc32.Update(crc, proto.Castagnoli, data)
 	}
 	return bytes, crc, nil
 }
@@ -318,7 +312,7 @@ func (us *uploadState) sumParts(l *Large) (bytes int64, crc uint32, err error) {
 // holder returns the name of the consumer with that number, or "" if it has been deleted.
 func (g *group) holder(consumer uint32) string {
 	if consumer == 0 {
-		return HTTPConsumer
+		return proto.HTTPConsumer
 	}
 	if c := g.byNum[consumer]; c != nil {
 		return c.name
@@ -328,7 +322,7 @@ func (g *group) holder(consumer uint32) string {
 
 // finishAnswer shapes an answer for its query kind once the payloads are loaded, and drops messages that
 // were deleted meanwhile.
-func finishAnswer(a *Answer, q *Query) {
+func finishAnswer(a *proto.Answer, q *proto.Query) {
 	switch {
 	case a.Keys != nil:
 		finishKeys(a)
@@ -345,14 +339,14 @@ func finishAnswer(a *Answer, q *Query) {
 	case a.Story != nil:
 		if len(a.Messages) == 1 && !a.Messages[0].Gone {
 			m := a.Messages[0]
-			a.Story.Message, a.Story.Bytes, a.Story.CRC = m, int64(len(m.Body)), crc32.Checksum(m.Body, castagnoli)
+			a.Story.Message, a.Story.Bytes, a.Story.CRC = m, int64(len(m.Body)), crc32.Checksum(m.Body, proto.Castagnoli)
 			if m.Large != nil {
 				a.Story.Bytes, a.Story.CRC = m.Large.Bytes, m.Large.CRC
 			}
 		}
 		a.Messages = nil
 	default:
-		a.Messages = slices.DeleteFunc(a.Messages, func(d Delivery) bool { return d.Gone || !matchesContent(&q.Filter, &d) })
+		a.Messages = slices.DeleteFunc(a.Messages, func(d proto.Delivery) bool { return d.Gone || !matchesContent(&q.Filter, &d) })
 	}
 }
 
@@ -361,7 +355,7 @@ func finishAnswer(a *Answer, q *Query) {
 // consumed at that rate and the group's settings no longer delay it. A paused or idle group reaches
 // none. The scan is bounded, and the result is extrapolated to the rest of the topic.
 func countExpiring(gs *groupState, g *group, deployed string, rate uint64, now int64) (uint64, error) {
-	t, dep := g.topic, deployment(g.named(deployed))
+	t, dep := g.topic, proto.Deployment(g.named(deployed))
 	next := func(off uint64) (b *block, i uint32, err error) {
 		if dep != 0 {
 			b, i, _, err = gs.unreadOf(g, dep, off, now)
@@ -374,9 +368,9 @@ func countExpiring(gs *groupState, g *group, deployed string, rate uint64, now i
 		}
 		return firstUndelivered(gs.Topics, g, max(off, g.next), now, false)
 	}
-	none := g.paused() || rate == DrainNone
+	none := g.paused() || rate == proto.DrainNone
 	var count, rank, first, off uint64
-	for looks := 2 * looksMax; looks > 0 && rank < 100*browseLooks; looks-- {
+	for looks := 2 * looksMax; looks > 0 && rank < 100*proto.BrowseScanMax; looks-- {
 		b, i, err := next(off)
 		if err != nil || b == nil {
 			return count, err
@@ -411,7 +405,7 @@ func (g *group) gives(dep uint64, b *block, i uint32) bool {
 }
 
 // delayedMessage returns a delayed message that is not yet due.
-func (dq *delayState) delayedMessage(t *topic, id MessageID, now int64) (d Delivery, due int64, ok bool, err error) {
+func (dq *delayState) delayedMessage(t *topic, id proto.MessageID, now int64) (d proto.Delivery, due int64, ok bool, err error) {
 	run, due, ok, err := dq.findDelayed(t, id)
 	if err != nil || !ok || run.expiry() <= now {
 		return d, 0, false, err
@@ -419,9 +413,9 @@ func (dq *delayState) delayedMessage(t *topic, id MessageID, now int64) (d Deliv
 	return dq.delayedDelivery(t, &run), due, true, nil
 }
 
-func (dq *delayState) delayedDelivery(t *topic, run *refRun) Delivery {
-	d := Delivery{ID: MessageID{Shard: dq.o.Shard, Index: run.index, Pos: run.pos, Kind: KindDelayed}, PublishedAt: run.wall,
-		Receipt: Receipt{Shard: dq.o.Shard, Topic: t.inc}}
+func (dq *delayState) delayedDelivery(t *topic, run *refRun) proto.Delivery {
+	d := proto.Delivery{ID: proto.MessageID{Shard: dq.o.Shard, Index: run.index, Pos: run.pos, Kind: proto.KindDelayed}, PublishedAt: run.wall,
+		Receipt: proto.Receipt{Shard: dq.o.Shard, Topic: t.inc}}
 	if run.retention != 0 {
 		d.ExpiresAt = run.wall + int64(run.retention)*1000
 	}
@@ -431,7 +425,7 @@ func (dq *delayState) delayedDelivery(t *topic, run *refRun) Delivery {
 // delayedAnswer lists a topic's delayed messages in order of due time. The due index is shared by
 // all topics and the scan of it is bounded, so a truncated page may be empty. It still has a
 // cursor.
-func (dq *delayState) delayedAnswer(t *topic, q *Query, limit int, now int64) (a Answer, err error) {
+func (dq *delayState) delayedAnswer(t *topic, q *proto.Query, limit int, now int64) (a proto.Answer, err error) {
 	defer dq.recoverCorruption(&err)
 	var after movedItem
 	if q.After != "" {
@@ -453,15 +447,15 @@ func (dq *delayState) delayedAnswer(t *topic, q *Query, limit int, now int64) (a
 		return 1
 	})
 	last, bytes := after, uint64(0)
-	cut := func() (Answer, error) {
+	cut := func() (proto.Answer, error) {
 		a.More, a.Last = true, fmt.Sprintf("%d.%d.%d", last.due, last.key.index, last.key.pos)
 		return a, nil
 	}
 	// add lists m unless it is expired or filtered out. It returns false if the page is full.
 	add := func(m movedItem, run refRun) bool {
 		if at := run.wall; run.expiry() > now && (q.Filter.Since == 0 || at >= q.Filter.Since) && (q.Filter.Until == 0 || at < q.Filter.Until) {
-			size := recordSize(uint64(run.bytes / run.count))
-			if n := len(a.Messages); n == limit || n > 0 && bytes+size > answerBytes {
+			size := proto.RecordSize(uint64(run.bytes / run.count))
+			if n := len(a.Messages); n == limit || n > 0 && bytes+size > proto.AnswerBytes {
 				return false
 			}
 			bytes += size
@@ -489,7 +483,7 @@ func (dq *delayState) delayedAnswer(t *topic, q *Query, limit int, now int64) (a
 		return a, fmt.Errorf("engine: reading due messages: %w", err)
 	}
 	defer func() { _ = it.Close() }()
-	looks := browseLooks
+	looks := proto.BrowseScanMax
 	for valid := it.SeekGE(dq.key(rowDue, uint64(after.due), t.inc, after.key.index)); valid; {
 		at := dueOf(it.Key())
 		if at.topic != t.inc {
@@ -560,7 +554,7 @@ func (dq *delayState) countDelayed(t *topic, dep, from uint64, now int64) (count
 		return 0, 0, fmt.Errorf("engine: reading staged messages: %w", err)
 	}
 	defer func() { _ = it.Close() }()
-	looks := 10 * browseLooks
+	looks := 10 * proto.BrowseScanMax
 	for it.First(); it.Valid(); it.Next() {
 		index, _ := keyPart(it.Key(), 1)
 		if looks <= 0 {

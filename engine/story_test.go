@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -64,7 +65,7 @@ func TestVerifyReadsTheDisk(t *testing.T) {
 	}
 	for name, body := range map[string][]byte{"small": small, "large": large} {
 		s, err := verify(name)
-		if err != nil || s.Bytes != int64(len(body)) || s.CRC != crc32.Checksum(body, castagnoli) {
+		if err != nil || s.Bytes != int64(len(body)) || s.CRC != crc32.Checksum(body, proto.Castagnoli) {
 			t.Fatalf("%s: %+v, %v", name, s, err)
 		}
 	}
@@ -105,7 +106,7 @@ func TestDelayedPages(t *testing.T) {
 		l.apply(p)
 	}
 	var cancels []Command
-	for range browseLooks + 10 { // each in a moment of its own
+	for range proto.BrowseScanMax + 10 { // each in a moment of its own
 		l.pass(time.Millisecond)
 		p := l.apply(&Publish{Topic: "others", Messages: []NewMessage{{Delay: time.Hour, Body: []byte("x")}}})[0].Published
 		cancels = append(cancels, &Delayed{Topic: "others", ID: p.ID(0), Cancel: true})

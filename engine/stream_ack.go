@@ -4,11 +4,12 @@ import (
 	"math"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 )
 
-func applyStreamAck(sh *shardState, c *StreamAck, res *Result) error {
+func applyStreamAck(sh *shardState, c *proto.StreamAck, res *proto.Result) error {
 	g, code := groupForUpdate(sh, c.Key, c.Group)
 	if code == errs.WrongType {
 		res.Code = code
@@ -16,10 +17,10 @@ func applyStreamAck(sh *shardState, c *StreamAck, res *Result) error {
 	}
 	each := c.Delete || c.Each
 	if each {
-		res.Stream = &StreamResult{Statuses: make([]int8, len(c.IDs))}
+		res.Stream = &proto.StreamResult{Statuses: make([]int8, len(c.IDs))}
 	}
 	for i, id := range c.IDs {
-		status := StatusNotFound
+		status := proto.StatusNotFound
 		if g != nil {
 			if off, l := g.findID(id, sh.stamp.Cluster); l != nil {
 				g.drop(off, l)
@@ -27,14 +28,14 @@ func applyStreamAck(sh *shardState, c *StreamAck, res *Result) error {
 				g.acked++
 				g.dirty = true
 				res.Count++
-				status = StatusDeleted
+				status = proto.StatusDeleted
 				if c.Delete {
 					deleted, err := deleteEntry(sh.Groups, g.topic, id, c.Refs)
 					if err != nil {
 						return err
 					}
-					if deleted == StatusKept {
-						status = StatusKept
+					if deleted == proto.StatusKept {
+						status = proto.StatusKept
 					}
 				}
 			}
@@ -50,7 +51,7 @@ func applyStreamAck(sh *shardState, c *StreamAck, res *Result) error {
 	return nil
 }
 
-func applyStreamNack(sh *shardState, c *StreamNack, res *Result) error {
+func applyStreamNack(sh *shardState, c *proto.StreamNack, res *proto.Result) error {
 	g, code := groupForUpdate(sh, c.Key, c.Group)
 	if g == nil {
 		res.Code = code
@@ -83,16 +84,16 @@ func applyStreamNack(sh *shardState, c *StreamNack, res *Result) error {
 		switch {
 		case c.RetryCount >= 0:
 			count = uint32(min(c.RetryCount, math.MaxUint32))
-		case c.Mode == NackSilent && count > 0:
+		case c.Mode == proto.NackSilent && count > 0:
 			count--
-		case c.Mode == NackFatal:
+		case c.Mode == proto.NackFatal:
 			count = math.MaxUint32
 		}
 		res.Count++
 		if l.count, l.base = count, min(l.base, count); g.exhausted(l) {
-			why := ParkReleased
-			if c.Mode == NackFatal {
-				why = ParkRejected
+			why := proto.ParkReleased
+			if c.Mode == proto.NackFatal {
+				why = proto.ParkRejected
 			}
 			g.exhaust(off, l, now, why)
 			continue

@@ -1,17 +1,20 @@
 package engine
 
-import "tercet.dev/tercet/internal/errs"
+import (
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/internal/errs"
+)
 
 // applyStreamAdd applies one or more XADDs to one key. The records are at the end of the command
 // and are stored unchanged.
-func applyStreamAdd(sh *shardState, in *reader, end uint32, res *Result) error {
-	var v addView
-	v.parse(in)
+func applyStreamAdd(sh *shardState, in *proto.Reader, end uint32, res *proto.Result) error {
+	var v proto.AddView
+	v.Parse(in)
 	sh.Publisher.beginPublish()
-	var rec record
+	var rec proto.Record
 	for n := 0; n == 0 || len(in.Rest) > 0; n++ {
 		start := end - uint32(len(in.Rest))
-		v.record(in, n, &rec)
+		v.Record(in, n, &rec)
 		if in.Failed {
 			break
 		}
@@ -22,11 +25,11 @@ func applyStreamAdd(sh *shardState, in *reader, end uint32, res *Result) error {
 	switch {
 	case in.Err() != nil:
 		res.Code = errs.BadRequest
-	case v.by == AddExplicit && v.id == StreamID{}:
+	case v.By == proto.AddExplicit && v.ID == proto.StreamID{}:
 		res.Code = errs.StreamIDZero
-	case v.flags&(recordDeployment|recordDefault) != 0 || v.by != AddAuto && v.flags&(recordKey|recordDelay) != 0:
+	case v.Flags&(proto.RecordDeployment|proto.RecordDefault) != 0 || v.By != proto.AddAuto && v.Flags&(proto.RecordKey|proto.RecordDelay) != 0:
 		res.Code = errs.BadRequest
-	case v.flags&recordLarge != 0:
+	case v.Flags&proto.RecordLarge != 0:
 		return applyLargeAdd(sh, &v, &rec, res)
 	}
 	if res.Code != errs.OK {
@@ -36,8 +39,8 @@ func applyStreamAdd(sh *shardState, in *reader, end uint32, res *Result) error {
 }
 
 // applyLargeAdd adds an entry whose fields were uploaded in parts, and ends the upload.
-func applyLargeAdd(sh *shardState, v *addView, rec *record, res *Result) error {
-	l := rec.large(0)
+func applyLargeAdd(sh *shardState, v *proto.AddView, rec *proto.Record, res *proto.Result) error {
+	l := rec.Large(0)
 	u := sh.Uploads.uploads[l.Upload]
 	switch {
 	case u == nil || u.topic != 0:
@@ -52,79 +55,79 @@ func applyLargeAdd(sh *shardState, v *addView, rec *record, res *Result) error {
 			return err
 		}
 	}
-	sh.Uploads.endLarge(u, sh.Topics.topics[string(v.key)], sh.Publisher.heads[0].retention, res)
+	sh.Uploads.endLarge(u, sh.Topics.topics[string(v.Key)], sh.Publisher.heads[0].retention, res)
 	return nil
 }
 
 // add appends the entries that addRecord has collected.
-func add(sh *shardState, v *addView, res *Result) error {
-	t := sh.Topics.topics[string(v.key)]
+func add(sh *shardState, v *proto.AddView, res *proto.Result) error {
+	t := sh.Topics.topics[string(v.Key)]
 	if t == nil {
 		switch {
-		case sh.Keyspace.holdsValue(string(v.key), sh.stamp.Cluster):
+		case sh.Keyspace.holdsValue(string(v.Key), sh.stamp.Cluster):
 			res.Code = errs.WrongType
-		case v.noCreate:
+		case v.NoCreate:
 			res.Code = errs.TopicNotFound
 		}
 		if res.Code != errs.OK {
 			return nil
 		}
 	}
-	var last StreamID
+	var last proto.StreamID
 	if t != nil {
 		last = t.last
 	}
-	id, code := addID(v.by, v.id, last)
+	id, code := addID(v.By, v.ID, last)
 	if code != errs.OK {
 		res.Code = code
 		return nil
 	}
 	if t == nil {
-		if t, code = sh.ensureTopic(v.key); code != errs.OK {
+		if t, code = sh.ensureTopic(v.Key); code != errs.OK {
 			res.Code = code
 			return nil
 		}
 	}
 	publish := sh.Publisher.publishAt
-	if len(sh.Publisher.heads) > 1 && t.settings != (TopicSettings{}) {
+	if len(sh.Publisher.heads) > 1 && t.settings != (proto.TopicSettings{}) {
 		publish = sh.Publisher.publishEach
 	}
 	if err := publish(t, id, res); err != nil || res.Code != errs.OK {
 		return err
 	}
-	if p := &res.Published; len(p.Kinds) == 1 && p.Kinds[0] == KindDuplicate {
+	if p := &res.Published; len(p.Kinds) == 1 && p.Kinds[0] == proto.KindDuplicate {
 		b, i, err := sh.Topics.byID(t, p.Originals[0])
 		if err == nil && b != nil {
 			p.Stream = b.streamOf(i)
 		}
 		return err // nothing was added, so nothing is trimmed
 	}
-	if v.trim.By == TrimNone {
+	if v.Trim.By == proto.TrimNone {
 		return nil
 	}
-	_, err := trim(sh.Groups, t, &v.trim)
+	_, err := trim(sh.Groups, t, &v.Trim)
 	return err
 }
 
 // addID returns the ID of an entry that follows last, or 0-0 if the topic chooses it.
-func addID(by AddID, id, last StreamID) (StreamID, errs.Code) {
+func addID(by proto.AddID, id, last proto.StreamID) (proto.StreamID, errs.Code) {
 	switch {
-	case last == StreamIDMax:
+	case last == proto.StreamIDMax:
 		return id, errs.StreamExhausted
-	case by == AddAuto:
-		return StreamID{}, errs.OK
-	case by == AddAutoSeq && id.Ms == last.Ms:
+	case by == proto.AddAuto:
+		return proto.StreamID{}, errs.OK
+	case by == proto.AddAutoSeq && id.Ms == last.Ms:
 		id.Seq = last.Seq + 1 // overflow gives 0, which is rejected below
-	case by == AddAutoSeq:
+	case by == proto.AddAutoSeq:
 		id.Seq = 0
 	}
-	if !less(last, id) {
+	if !proto.Less(last, id) {
 		return id, errs.StreamIDTooLow
 	}
 	return id, errs.OK
 }
 
-func applyStreamSetID(sh *shardState, c *StreamSetID, res *Result) error {
+func applyStreamSetID(sh *shardState, c *proto.StreamSetID, res *proto.Result) error {
 	t, code := sh.Keyspace.findStream(c.Key)
 	if t == nil {
 		res.Code = code
@@ -135,7 +138,7 @@ func applyStreamSetID(sh *shardState, c *StreamSetID, res *Result) error {
 	if err != nil {
 		return err
 	}
-	if less(c.ID, t.maxDeleted) {
+	if proto.Less(c.ID, t.maxDeleted) {
 		res.Code = errs.StreamIDDeleted
 		return nil
 	}
@@ -144,7 +147,7 @@ func applyStreamSetID(sh *shardState, c *StreamSetID, res *Result) error {
 		if err != nil {
 			return err
 		}
-		if b != nil && less(c.ID, b.streamOf(i)) {
+		if b != nil && proto.Less(c.ID, b.streamOf(i)) {
 			res.Code = errs.StreamIDTooLow
 			return nil
 		}
@@ -153,11 +156,11 @@ func applyStreamSetID(sh *shardState, c *StreamSetID, res *Result) error {
 			return nil
 		}
 	}
-	if !idsLeft(c.ID, sh.Publisher.idsNeeded(t, 0)) {
+	if !proto.IdsLeft(c.ID, sh.Publisher.idsNeeded(t, 0)) {
 		res.Code = errs.StreamExhausted
 		return nil
 	}
-	if less(c.ID, t.last) {
+	if proto.Less(c.ID, t.last) {
 		// The entries above the new last ID were trimmed or have expired.
 		t.rewound = true
 	}
@@ -165,7 +168,7 @@ func applyStreamSetID(sh *shardState, c *StreamSetID, res *Result) error {
 	if c.EntriesAdded >= 0 {
 		t.added = uint64(c.EntriesAdded)
 	}
-	if c.MaxDeleted != (StreamID{}) {
+	if c.MaxDeleted != (proto.StreamID{}) {
 		t.maxDeleted = c.MaxDeleted
 	}
 	sh.Topics.markChanged(t)

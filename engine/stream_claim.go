@@ -4,24 +4,25 @@ import (
 	"math"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 )
 
 // claim assigns a pending entry to consumer k. An entry that has reached the group's delivery limit
 // is parked instead, except with JUSTID (not a delivery) or RETRYCOUNT (which sets the count).
-func claim(gs *groupState, g *group, k *consumer, off uint64, l *lease, minIdle, granted int64, retry int64, justID bool, room *answerRoom, out *[]StreamEntry) error {
+func claim(gs *groupState, g *group, k *consumer, off uint64, l *lease, minIdle, granted int64, retry int64, justID bool, room *proto.ReplyBudget, out *[]proto.StreamEntry) error {
 	now, at := gs.stamp.Cluster, gs.commandTime().Cluster
 	if !gs.claimable(l, minIdle, at) {
 		return nil
 	}
 	if !justID && retry < 0 && g.exhausted(l) {
-		g.exhaust(off, l, now, ParkMaxDeliveries)
+		g.exhaust(off, l, now, proto.ParkMaxDeliveries)
 		g.dirty = true
 		gs.dirtRough.Add(48)
 		return nil
 	}
-	s, size := StreamEntry{ID: l.stream}, uint64(0)
+	s, size := proto.StreamEntry{ID: l.stream}, uint64(0)
 	if !justID {
 		b, i, err := gs.Topics.blockAt(g.topic, nil, off)
 		if err != nil {
@@ -30,7 +31,7 @@ func claim(gs *groupState, g *group, k *consumer, off uint64, l *lease, minIdle,
 		size = l.sizeIn(b, i)
 		s = gs.Topics.streamEntry(b, i)
 	}
-	room.entry(size, true)
+	room.ChargeEntry(size, true)
 	count := l.count
 	switch {
 	case retry >= 0:
@@ -45,7 +46,7 @@ func claim(gs *groupState, g *group, k *consumer, off uint64, l *lease, minIdle,
 	return nil
 }
 
-func applyStreamClaim(sh *shardState, c *StreamClaim, res *Result) error {
+func applyStreamClaim(sh *shardState, c *proto.StreamClaim, res *proto.Result) error {
 	g, code := groupForUpdate(sh, c.Key, c.Group)
 	if g == nil {
 		res.Code = code
@@ -72,12 +73,12 @@ func applyStreamClaim(sh *shardState, c *StreamClaim, res *Result) error {
 	if granted > at.Cluster || granted < at.Cluster-at.Wall {
 		granted = at.Cluster // the time was in the future or before the Unix epoch
 	}
-	if less(g.pos, c.LastID) {
+	if proto.Less(g.pos, c.LastID) {
 		if err := sh.Groups.setPosition(g, c.LastID, false); err != nil {
 			return err
 		}
 	}
-	res.Stream = &StreamResult{}
+	res.Stream = &proto.StreamResult{}
 	for _, id := range c.IDs {
 		off, l := g.findID(id, now)
 		for l != nil && t.removed(off) { // after XSETID, a newer entry may have the same ID
@@ -92,7 +93,7 @@ func applyStreamClaim(sh *shardState, c *StreamClaim, res *Result) error {
 		if b != nil && !c.JustID {
 			size = b.sizeOf(i)
 		}
-		if !room.claims(size) {
+		if !room.CanClaim(size) {
 			if len(res.Stream.Entries) == 0 {
 				res.Code, res.Stream = errs.ReplyTooLarge, nil
 			}
@@ -124,19 +125,6 @@ func applyStreamClaim(sh *shardState, c *StreamClaim, res *Result) error {
 	return nil
 }
 
-// XAUTOCLAIM examines autoClaimScan pending entries for each one it may claim. It claims or drops
-// at most autoClaimMost, whatever COUNT says; the client continues at the returned cursor.
-const (
-	autoClaimScan = 10
-	autoClaimMost = 100_000
-)
-
-// autoClaimBounds returns the maximum number of entries to claim or drop, and the maximum to examine.
-func autoClaimBounds(c *StreamAutoClaim) (count, scan uint64) {
-	count = min(max(c.Count, 1), autoClaimMost)
-	return count, count * autoClaimScan
-}
-
 // claimable reports whether XCLAIM or XAUTOCLAIM may take a pending entry, given minIdle. A
 // released entry has no owner and always counts as idle long enough.
 func (gs *groupState) claimable(l *lease, minIdle, now int64) bool {
@@ -146,7 +134,7 @@ func (gs *groupState) claimable(l *lease, minIdle, now int64) bool {
 	return !l.heldByHTTP(now) && l.idleAt(now) >= minIdle
 }
 
-func applyStreamAutoClaim(sh *shardState, c *StreamAutoClaim, res *Result) error {
+func applyStreamAutoClaim(sh *shardState, c *proto.StreamAutoClaim, res *proto.Result) error {
 	g, code := groupForUpdate(sh, c.Key, c.Group)
 	if g == nil {
 		res.Code = code
@@ -163,12 +151,12 @@ func applyStreamAutoClaim(sh *shardState, c *StreamAutoClaim, res *Result) error
 		return nil
 	}
 	t, now, at := g.topic, sh.stamp.Cluster, sh.commandTime().Cluster
-	count, scan := autoClaimBounds(c)
-	out := &StreamResult{}
+	count, scan := proto.AutoClaimBounds(c)
+	out := &proto.StreamResult{}
 	res.Stream = out
 	type item struct {
 		off uint64
-		id  StreamID
+		id  proto.StreamID
 	}
 	// Collect first and claim afterwards, because claiming changes the set being iterated.
 	var claims, gone []item
@@ -189,20 +177,20 @@ func applyStreamAutoClaim(sh *shardState, c *StreamAutoClaim, res *Result) error
 		return true
 	})
 	for _, it := range gone {
-		room.entry(0, true)
+		room.ChargeEntry(0, true)
 		out.Deleted = append(out.Deleted, it.id)
 		g.dropRemoved(it.off, g.find(it.off))
 	}
 	for _, it := range claims {
 		l, size := g.find(it.off), uint64(0)
-		if room.shared && !c.JustID {
+		if room.Shared && !c.JustID {
 			b, i, err := sh.Topics.blockAt(t, nil, it.off)
 			if err != nil {
 				return err
 			}
 			size = l.sizeIn(b, i)
 		}
-		if !room.claims(size) {
+		if !room.CanClaim(size) {
 			out.Next = it.id
 			break
 		}

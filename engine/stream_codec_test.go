@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 )
@@ -23,7 +24,7 @@ func sampleStreamCommands() map[string]Command {
 		"xadd": &StreamAdd{Key: "s", Fields: fieldsOf("name", "v", "name", "")},
 		"xadd everything": &StreamAdd{Key: "s", By: AddExplicit, ID: id(1<<60, 2), NoCreate: true, Trim: Trim{By: TrimMaxLen, MaxLen: 10000, Approx: true, Limit: 100, Refs: Acked},
 			Token: "p i", Delay: time.Minute, Retention: time.Hour, Fields: fieldsOf()},
-		"xadd large":   &StreamAdd{Key: "s", Large: &Large{Upload: 3, Parts: 4, Bytes: 1 << 20, CRC: 5, Fields: true}, ContentType: fieldsContentType},
+		"xadd large":   &StreamAdd{Key: "s", Large: &Large{Upload: 3, Parts: 4, Bytes: 1 << 20, CRC: 5, Fields: true}, ContentType: proto.FieldsContentType},
 		"xadd several": &StreamAdd{Key: "s", Retention: time.Hour, Fields: fieldsOf("a", "1"), More: [][][]byte{fieldsOf("a", "2"), fieldsOf()}},
 		"xadd seq":     &StreamAdd{Key: "s", By: AddAutoSeq, ID: id(7, 0), Trim: Trim{By: TrimMinID, MinID: id(3, 4)}, Fields: fieldsOf("a", "\x00\xff")},
 		"xdel":         &StreamDelete{Key: "s", IDs: []StreamID{id(1, 2), id(3, 4)}},
@@ -50,45 +51,45 @@ func sampleStreamCommands() map[string]Command {
 		"getdel":     &StringGetDel{Key: "k"},
 		"call":       &Call{Args: fieldsOf("incrby", "k", "2")},
 		"uploaded":   &Uploaded{Upload: 7, Bytes: 5 << 20},
-		"blpop":      &BlockingCall{Call{DB: 1, Args: fieldsOf("blpop", "k", "0")}},
+		"blpop":      &BlockingCall{Call: Call{DB: 1, Args: fieldsOf("blpop", "k", "0")}},
 		"script":     &Script{Request: []byte("request")},
-		"effects": &scriptEffects{position: 1, at: Stamp{Cluster: 2, Wall: 3}, listed: true, rows: 4, streams: 5, reads: []Watch{{"k", 6}},
-			writes: codec.AppendBytes(nil, callOf("incr k").AppendTo(nil)), reply: []byte("reply")},
+		"effects": &proto.ScriptEffects{Position: 1, At: Stamp{Cluster: 2, Wall: 3}, Listed: true, Rows: 4, Streams: 5, Reads: []Watch{{Key: "k", Version: 6}},
+			Writes: codec.AppendBytes(nil, callOf("incr k").AppendTo(nil)), Reply: []byte("reply")},
 		"flush": &Flush{},
-		"exec": &Exec{Watches: []Watch{{"k", 9}}, Ops: []ExecOp{{Command: &StreamAdd{Key: "s", Fields: fieldsOf("a", "b")}},
+		"exec": &Exec{Watches: []Watch{{Key: "k", Version: 9}}, Ops: []ExecOp{{Command: &StreamAdd{Key: "s", Fields: fieldsOf("a", "b")}},
 			{Query: &Query{Kind: QueryStreamLen, Topic: "s"}}, {Command: &StreamAck{Key: "s", Group: "g", IDs: []StreamID{id(1, 1)}}}}},
 	}
 }
 
 func sampleStreamResults() map[string]Result {
-	e := StreamEntry{ID: StreamID{1, 2}, Fields: fieldsOf("a", "b"), Claimed: true, Idle: 5, Count: 6, location: entryLocation{topic: 7, offset: 8, loaded: true}}
-	large := StreamEntry{ID: StreamID{1, 3}, location: entryLocation{topic: 7, offset: 9, loaded: true, index: 10, large: &Large{Topic: 1, Upload: 2, Parts: 3, Bytes: 4, CRC: 5, Fields: true}}}
+	e := StreamEntry{ID: StreamID{Ms: 1, Seq: 2}, Fields: fieldsOf("a", "b"), Claimed: true, Idle: 5, Count: 6, Location: proto.EntryLocation{Topic: 7, Offset: 8, Loaded: true}}
+	large := StreamEntry{ID: StreamID{Ms: 1, Seq: 3}, Location: proto.EntryLocation{Topic: 7, Offset: 9, Loaded: true, Index: 10, Large: &Large{Topic: 1, Upload: 2, Parts: 3, Bytes: 4, CRC: 5, Fields: true}}}
 	return map[string]Result{
 		"count": {Count: -1},
 		"large": {Stream: &StreamResult{Entries: []StreamEntry{large}}},
-		"stream": {Count: 3, Stream: &StreamResult{Reads: []StreamRead{{Key: "s", From: StreamID{3, 4}, Cut: true, Entries: []StreamEntry{e, {ID: StreamID{9, 9}, Deleted: true}}}},
-			Entries: []StreamEntry{e}, Deleted: []StreamID{{5, 6}}, Next: StreamID{7, 8}, Statuses: []int8{-1, 2}, Value: []byte{}}},
-		"exec": {Stream: &StreamResult{Exec: []ExecResult{{Result: Result{Code: errs.WrongType}}, {read: true, Answer: &Answer{Stream: &StreamAnswer{Count: 4}}},
+		"stream": {Count: 3, Stream: &StreamResult{Reads: []StreamRead{{Key: "s", From: StreamID{Ms: 3, Seq: 4}, Cut: true, Entries: []StreamEntry{e, {ID: StreamID{Ms: 9, Seq: 9}, Deleted: true}}}},
+			Entries: []StreamEntry{e}, Deleted: []StreamID{{Ms: 5, Seq: 6}}, Next: StreamID{Ms: 7, Seq: 8}, Statuses: []int8{-1, 2}, Value: []byte{}}},
+		"exec": {Stream: &StreamResult{Exec: []ExecResult{{Result: Result{Code: errs.WrongType}}, {Read: true, Answer: &Answer{Stream: &StreamAnswer{Count: 4}}},
 			{Result: Result{Stream: &StreamResult{Value: []byte("v")}}}}}},
 	}
 }
 
 func sampleStreamQuery() *StreamQuery {
-	return &StreamQuery{Consumer: "c", Start: StreamID{1, 2}, End: StreamIDMax, Reverse: true, Count: 3, Total: 9, Size: 10, MinIdle: 4, Full: true,
-		Streams: []StreamPosition{{Key: "s", Tail: true}, {Key: "t", ID: StreamID{5, 6}}}, Keys: []string{"a"}, Cursor: 7, Match: "a*", Type: "stream"}
+	return &StreamQuery{Consumer: "c", Start: StreamID{Ms: 1, Seq: 2}, End: StreamIDMax, Reverse: true, Count: 3, Total: 9, Size: 10, MinIdle: 4, Full: true,
+		Streams: []StreamPosition{{Key: "s", Tail: true}, {Key: "t", ID: StreamID{Ms: 5, Seq: 6}}}, Keys: []string{"a"}, Cursor: 7, Match: "a*", Type: "stream"}
 }
 
 func sampleStreamAnswer() *StreamAnswer {
-	p := []PendingEntry{{ID: StreamID{1, 2}, Consumer: "c", Idle: 3, DeliveredAt: 4, Count: 5}}
+	p := []PendingEntry{{ID: StreamID{Ms: 1, Seq: 2}, Consumer: "c", Idle: 3, DeliveredAt: 4, Count: 5}}
 	cs := []ConsumerInfo{{Name: "c", Pending: 1, SeenAt: 2, ActiveAt: -1, Idle: 3, Inactive: -1, Entries: p}}
 	return &StreamAnswer{
-		Reads: []StreamRead{{Key: "s", From: StreamID{1, 1}}}, Count: 2,
-		Info: &StreamInfo{Length: 1, Last: StreamID{2, 3}, MaxDeleted: StreamID{4, 5}, EntriesAdded: 6, FirstID: StreamID{7, 8}, GroupCount: 9, First: &StreamEntry{ID: StreamID{1, 1}}, Final: &StreamEntry{ID: StreamID{2, 2}},
-			Entries: []StreamEntry{{ID: StreamID{3, 3}}}, RadixKeys: 1, RadixNodes: 2,
-			Groups: []StreamGroupInfo{{Name: "g", LastDelivered: StreamID{1, 2}, EntriesRead: -1, Lag: 3, Pending: 4, ConsumerCount: 1, Entries: p, Consumers: cs}}},
-		Pending: &PendingInfo{Total: 1, Min: StreamID{1, 2}, Max: StreamID{3, 4}, Consumers: cs, Entries: p},
+		Reads: []StreamRead{{Key: "s", From: StreamID{Ms: 1, Seq: 1}}}, Count: 2,
+		Info: &StreamInfo{Length: 1, Last: StreamID{Ms: 2, Seq: 3}, MaxDeleted: StreamID{Ms: 4, Seq: 5}, EntriesAdded: 6, FirstID: StreamID{Ms: 7, Seq: 8}, GroupCount: 9, First: &StreamEntry{ID: StreamID{Ms: 1, Seq: 1}}, Final: &StreamEntry{ID: StreamID{Ms: 2, Seq: 2}},
+			Entries: []StreamEntry{{ID: StreamID{Ms: 3, Seq: 3}}}, RadixKeys: 1, RadixNodes: 2,
+			Groups: []StreamGroupInfo{{Name: "g", LastDelivered: StreamID{Ms: 1, Seq: 2}, EntriesRead: -1, Lag: 3, Pending: 4, ConsumerCount: 1, Entries: p, Consumers: cs}}},
+		Pending: &PendingInfo{Total: 1, Min: StreamID{Ms: 1, Seq: 2}, Max: StreamID{Ms: 3, Seq: 4}, Consumers: cs, Entries: p},
 		Keys:    []KeyInfo{{Name: "k", Type: KeyString, TTL: -1, ExpiresAt: 5, Version: 6}}, Next: 7, Value: []byte("v"),
-		Parked: []ParkedEntry{{Entry: StreamEntry{ID: StreamID{1, 1}, Claimed: true, Idle: 2, Count: 3}, Error: "x"}},
+		Parked: []ParkedEntry{{Entry: StreamEntry{ID: StreamID{Ms: 1, Seq: 1}, Claimed: true, Idle: 2, Count: 3}, Error: "x"}},
 	}
 }
 
@@ -132,7 +133,7 @@ func TestStreamCodec(t *testing.T) {
 		&StreamReadGroup{},
 		&StreamAdd{By: 3, Fields: fieldsOf()},
 		&StreamAdd{Fields: fieldsOf("odd")},
-		&StreamAdd{By: AddExplicit, ID: StreamID{1, 1}, More: [][][]byte{fieldsOf()}},
+		&StreamAdd{By: AddExplicit, ID: StreamID{Ms: 1, Seq: 1}, More: [][][]byte{fieldsOf()}},
 		&StreamAdd{Token: "t", More: [][][]byte{fieldsOf()}},
 		&StreamAdd{Delay: time.Second, More: [][][]byte{fieldsOf()}},
 		&StreamAdd{More: [][][]byte{fieldsOf("odd")}},

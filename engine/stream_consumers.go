@@ -4,13 +4,14 @@ import (
 	"math"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
 
-func applyStreamGroup(sh *shardState, c *StreamGroup, res *Result) error {
+func applyStreamGroup(sh *shardState, c *proto.StreamGroup, res *proto.Result) error {
 	t, code := sh.Keyspace.findStream(c.Key)
-	if t == nil && (code == errs.WrongType || c.Op != GroupCreate || !c.Create) {
+	if t == nil && (code == errs.WrongType || c.Op != proto.GroupCreate || !c.Create) {
 		res.Code = code
 		return nil
 	}
@@ -18,19 +19,19 @@ func applyStreamGroup(sh *shardState, c *StreamGroup, res *Result) error {
 	if t != nil {
 		g = groupsOf(t).groups[c.Group]
 	}
-	if g == nil && (c.Op == GroupSetID || c.Op == GroupAddConsumer || c.Op == GroupDelConsumer) {
+	if g == nil && (c.Op == proto.GroupSetID || c.Op == proto.GroupAddConsumer || c.Op == proto.GroupDelConsumer) {
 		res.Code = errs.GroupNotFound
 		return nil
 	}
-	if c.Consumer == HTTPConsumer {
+	if c.Consumer == proto.HTTPConsumer {
 		res.Code = errs.ReservedConsumer
 		return nil
 	}
-	if g != nil && c.Op != GroupCreate {
+	if g != nil && c.Op != proto.GroupCreate {
 		g.raiseVersion()
 	}
 	switch c.Op {
-	case GroupCreate:
+	case proto.GroupCreate:
 		if g != nil {
 			res.Code = errs.GroupExists
 			return nil
@@ -54,7 +55,7 @@ func applyStreamGroup(sh *shardState, c *StreamGroup, res *Result) error {
 		sh.Groups.add(t, g)
 		sh.dirtRough.Add(int64(len(c.Group)) + 64)
 		fallthrough
-	case GroupSetID:
+	case proto.GroupSetID:
 		id := c.ID
 		if c.Last {
 			id = t.last
@@ -65,13 +66,13 @@ func applyStreamGroup(sh *shardState, c *StreamGroup, res *Result) error {
 			sh.Groups.recheckWaiters(g)
 		}
 		sh.Topics.scheduleDrop(t)
-		return sh.Groups.setPosition(g, id, c.Op == GroupCreate)
-	case GroupDestroy:
+		return sh.Groups.setPosition(g, id, c.Op == proto.GroupCreate)
+	case proto.GroupDestroy:
 		if g != nil {
 			sh.Groups.drop(g)
 			res.Count = 1
 		}
-	case GroupAddConsumer:
+	case proto.GroupAddConsumer:
 		if !admitsConsumer(sh.Groups, g, c.Consumer) {
 			res.Code = errs.TooManyConsumers
 			return nil
@@ -81,13 +82,13 @@ func applyStreamGroup(sh *shardState, c *StreamGroup, res *Result) error {
 		}
 		g.consumerNamed(c.Consumer, sh.stamp.Wall)
 		res.Count = 1
-	case GroupDelConsumer:
+	case proto.GroupDelConsumer:
 		k := g.consumers[c.Consumer]
 		if k == nil {
 			return nil
 		}
 		sh.Groups.fold(g)
-		n := g.removeAll(removal{to: order.Endless, owner: k.num, lost: LostSkipped, wanted: func(kind entryKind, consumer uint32) bool { return kind.pending() && consumer == k.num }})
+		n := g.removeAll(removal{to: order.Endless, owner: k.num, lost: proto.LostSkipped, wanted: func(kind entryKind, consumer uint32) bool { return kind.pending() && consumer == k.num }})
 		sh.Topics.scheduleDrop(g.topic)
 		res.Count = int64(n)
 		g.forget(k)
@@ -103,7 +104,7 @@ func (gs *groupState) fold(g *group) { g.fold(gs.stamp.Cluster, math.MaxInt) }
 
 // consumerFor returns the consumer for a read or claim, creating it if needed, or an error code.
 func consumerFor(gs *groupState, g *group, name string) (*consumer, errs.Code) {
-	if name == HTTPConsumer {
+	if name == proto.HTTPConsumer {
 		return nil, errs.ReservedConsumer
 	}
 	if len(name) > limits.KeyBytesMax {

@@ -2,7 +2,6 @@ package engine
 
 import (
 	"cmp"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -10,7 +9,7 @@ import (
 	"sort"
 
 	"tercet.dev/tercet/engine/internal/order"
-	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -24,7 +23,7 @@ import (
 
 // copyItem is an entry of the copy.
 type copyItem struct {
-	id     StreamID
+	id     proto.StreamID
 	off    uint64 // offset in the source topic
 	dep    uint64
 	expiry int64
@@ -61,60 +60,8 @@ func (p *copyPlan) place(off uint64) (int, bool) {
 	return p.byOff[k], true
 }
 
-// recordCopy receives a loaded record and rewrites it for the copy: without delay and key, and with
-// a new retention.
-type recordCopy struct {
-	topic     uint64 // the source topic
-	retention uint32 // the copy's retention, in seconds
-	inner     []byte // the encoded record between its length prefix and its body
-	body      []byte
-	large     *Large
-}
-
-// take copies what it needs from rec and keeps no reference to it.
-func (c *recordCopy) take(rec *record) {
-	flags := rec.flags & (recordDeployment | recordHeaders | recordFields | recordLarge)
-	headers := rec.headerBytes[:max(0, len(rec.headerBytes)-len(rec.body))]
-	b := make([]byte, 0, 32+len(rec.deployment)+len(rec.contentType)+len(headers)+len(rec.body))
-	b = append(b, flags)
-	b = binary.AppendUvarint(b, uint64(c.retention))
-	if flags&recordDeployment != 0 {
-		b = codec.AppendBytes(b, rec.deployment)
-	}
-	b = codec.AppendBytes(b, rec.contentType)
-	if flags&recordHeaders != 0 {
-		b = binary.AppendUvarint(b, uint64(rec.headers))
-		b = append(b, headers...)
-	}
-	c.inner = b
-	if flags&recordLarge != 0 {
-		l := rec.large(c.topic)
-		c.large = &l
-		return
-	}
-	c.body = append(b[len(b):], rec.body...)
-}
-
-func (c *recordCopy) size() int64 {
-	n := int64(len(c.inner) + len(c.body))
-	if c.large != nil {
-		n += c.large.Bytes
-	}
-	return n
-}
-
-func (c *recordCopy) append(b []byte) []byte {
-	body := c.body
-	if c.large != nil {
-		body = c.large.append(nil)
-	}
-	b = binary.AppendUvarint(b, uint64(len(c.inner)+len(body)))
-	b = append(b, c.inner...)
-	return append(b, body...)
-}
-
 // applyKeyCopy is COPY.
-func applyKeyCopy(sh *shardState, c *KeyCopy, res *Result) error {
+func applyKeyCopy(sh *shardState, c *proto.KeyCopy, res *proto.Result) error {
 	if !sh.Keyspace.exists(c.From) || c.From == c.To || sh.Keyspace.exists(c.To) && !c.Replace {
 		return nil
 	}
@@ -123,9 +70,9 @@ func applyKeyCopy(sh *shardState, c *KeyCopy, res *Result) error {
 		return nil
 	}
 	if s := sh.Keyspace.strings[c.From]; s != nil {
-		set := &StringSet{Key: c.To, Value: s.value, When: Always}
+		set := &proto.StringSet{Key: c.To, Value: s.value, When: proto.Always}
 		if s.expireAt != 0 {
-			set.By = Deadline{Set: true, Absolute: true, Ms: sh.stamp.Wall + s.expireAt - sh.stamp.Cluster}
+			set.By = proto.Deadline{Set: true, Absolute: true, Ms: sh.stamp.Wall + s.expireAt - sh.stamp.Cluster}
 		}
 		applyStringSet(sh, set, res)
 		return nil
@@ -237,24 +184,24 @@ func (gs *groupState) planCopy(src *topic) (*copyPlan, error) {
 }
 
 // copyRecords loads the records of a copy and counts their bytes, those of the parts of large messages included.
-func copyRecords(ts *topicState, src *topic, items []copyItem) (records []recordCopy, bytes int64, err error) {
+func copyRecords(ts *topicState, src *topic, items []copyItem) (records []proto.RecordCopy, bytes int64, err error) {
 	now := ts.stamp.Cluster
-	records = make([]recordCopy, len(items))
-	ds := make([]Delivery, 0, len(items))
+	records = make([]proto.RecordCopy, len(items))
+	ds := make([]proto.Delivery, 0, len(items))
 	for k := range items {
 		it, c := &items[k], &records[k]
-		c.topic = src.inc
+		c.Topic = src.inc
 		if it.expiry != order.Never {
-			c.retention = uint32((it.expiry - now + 999) / 1000)
+			c.Retention = uint32((it.expiry - now + 999) / 1000)
 		}
 		if it.block == nil {
-			c.take(&record{flags: recordFields, body: appendFields(nil, nil)})
+			c.Take(&proto.Record{Flags: proto.RecordFields, Body: proto.AppendFields(nil, nil)})
 			continue
 		}
-		d := Delivery{Receipt: Receipt{Topic: src.inc, Offset: it.off}}
-		sourceOf(&d).copy = c
-		if s := ts.streamEntry(it.block, it.at); locationOf(&s).stagedIndex != 0 {
-			d.ID = MessageID{Index: locationOf(&s).stagedIndex, Pos: locationOf(&s).stagedPos, Kind: KindDelayed}
+		d := proto.Delivery{Receipt: proto.Receipt{Topic: src.inc, Offset: it.off}}
+		proto.SourceOf(&d).Copy = c
+		if s := ts.streamEntry(it.block, it.at); proto.LocationOf(&s).StagedIndex != 0 {
+			d.ID = proto.MessageID{Index: proto.LocationOf(&s).StagedIndex, Pos: proto.LocationOf(&s).StagedPos, Kind: proto.KindDelayed}
 		}
 		ds = append(ds, d)
 	}
@@ -266,13 +213,13 @@ func copyRecords(ts *topicState, src *topic, items []copyItem) (records []record
 		return nil, 0, fmt.Errorf("copying topic %q: %w", src.name, err)
 	}
 	for k := range records {
-		bytes += records[k].size()
+		bytes += records[k].Size()
 	}
 	return records, bytes, nil
 }
 
 // copyEntries puts the entries of a copy into its block.
-func copyEntries(sh *shardState, t, src *topic, items []copyItem, records []recordCopy) error {
+func copyEntries(sh *shardState, t, src *topic, items []copyItem, records []proto.RecordCopy) error {
 	if len(items) == 0 {
 		return nil
 	}
@@ -281,14 +228,14 @@ func copyEntries(sh *shardState, t, src *topic, items []copyItem, records []reco
 	var data []byte
 	for k := range items {
 		it, c := &items[k], &records[k]
-		if c.large != nil {
+		if c.Large != nil {
 			if err := copyParts(sh.Uploads, t, c); err != nil {
 				return err
 			}
 		}
 		start := len(data)
-		data = c.append(data)
-		b.add(sh.pos, c.retention, len(data)-start, int(c.size()))
+		data = c.Append(data)
+		b.add(sh.pos, c.Retention, len(data)-start, int(c.Size()))
 		sh.pos++
 		b.addID(it.id)
 		b.addDep(it.dep)
@@ -301,7 +248,7 @@ func copyEntries(sh *shardState, t, src *topic, items []copyItem, records []reco
 		t.noted(b.expiry(b.count - 1))
 		if it.block != nil {
 			t.published++
-			t.bytes += sh.Publisher.publishedSize(uint32(len(data)-start), uint32(c.size()))
+			t.bytes += sh.Publisher.publishedSize(uint32(len(data)-start), uint32(c.Size()))
 		}
 	}
 	b.data = data
@@ -316,10 +263,10 @@ func copyEntries(sh *shardState, t, src *topic, items []copyItem, records []reco
 
 // copyParts duplicates the parts of a large message under a new upload ID. The copy will be the
 // next message that the current Raft entry adds.
-func copyParts(us *uploadState, t *topic, c *recordCopy) error {
-	from := *c.large
+func copyParts(us *uploadState, t *topic, c *proto.RecordCopy) error {
+	from := *c.Large
 	us.incarnations++
-	l := c.large
+	l := c.Large
 	l.Upload, l.CRC = us.incarnations, 0
 	if !l.Fields {
 		l.Topic = t.inc
@@ -329,14 +276,14 @@ func copyParts(us *uploadState, t *topic, c *recordCopy) error {
 		if err != nil {
 			return fmt.Errorf("copying part %d of upload %d: %w", n, from.Upload, err)
 		}
-		l.CRC = crc32.Update(l.CRC, castagnoli, data)
+		l.CRC = crc32.Update(l.CRC, proto.Castagnoli, data)
 		us.newParts = append(us.newParts, part{topic: l.Topic, upload: l.Upload, number: n, data: data})
 	}
 	expiry := int64(order.Never)
-	if c.retention != 0 {
-		expiry = us.stamp.Cluster + int64(c.retention)*1000
+	if c.Retention != 0 {
+		expiry = us.stamp.Cluster + int64(c.Retention)*1000
 	}
-	us.newLarge = append(us.newLarge, newLarge{t.inc, *l, MessageID{Shard: us.o.Shard, Index: us.index, Pos: us.pos, Kind: KindPlain}, expiry})
+	us.newLarge = append(us.newLarge, newLarge{t.inc, *l, proto.MessageID{Shard: us.o.Shard, Index: us.index, Pos: us.pos, Kind: proto.KindPlain}, expiry})
 	return nil
 }
 
@@ -366,7 +313,7 @@ func (gs *groupState) copyGroup(t *topic, from *group, p *copyPlan) error {
 	g.compile()
 	g.lost, _ = gs.audit(from).lost()
 	if g.override.merged = from.override.merged; from.override.layers != nil {
-		g.override.layers = cloneLayers(from.override.layers) // the leader removes it unless a subscription matches the copy
+		g.override.layers = proto.CloneLayers(from.override.layers) // the leader removes it unless a subscription matches the copy
 	}
 	g.valkey, g.entriesRead, g.consumerCount = from.valkey, from.entriesRead, from.consumerCount
 	for _, num := range from.consumerNumbers() {

@@ -84,7 +84,7 @@ func TestCopyOfMessages(t *testing.T) {
 		body := largeBody(3*limits.PartBytes-5, 9)
 		l.do(&GroupSet{Topic: "s", Group: "g", Create: true, Settings: &GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: time.Hour}})
 		l.do(&Publish{Topic: "s", Messages: []NewMessage{
-			{ContentType: "text/plain", Body: []byte("parked"), Retention: time.Minute, Headers: []Header{{"a", "b"}}},
+			{ContentType: "text/plain", Body: []byte("parked"), Retention: time.Minute, Headers: []Header{{Name: "a", Value: "b"}}},
 			{ContentType: "text/plain", Body: []byte("leased"), Retention: time.Hour, Key: "k"},
 			{ContentType: "text/plain", Body: []byte("delayed"), Retention: time.Hour, Delay: 2 * time.Second},
 		}})

@@ -3,28 +3,29 @@ package engine
 import (
 	"slices"
 
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 )
 
 // applyExec applies a transaction.
-func applyExec(sh *shardState, in *reader, end uint32, res *Result) error {
+func applyExec(sh *shardState, in *proto.Reader, end uint32, res *proto.Result) error {
 	x := *in
-	watches := x.execWatches()
+	watches := x.ExecWatches()
 	n := x.Count(2)
-	items := make([]execItem, 0, n)
+	items := make([]proto.ExecItem, 0, n)
 	for range n {
-		items = append(items, x.execItem())
+		items = append(items, x.ExecItem())
 	}
 	if x.Err() != nil {
 		res.Code = errs.BadRequest
 		return nil
 	}
 	for i := range items {
-		upload, large, err := items[i].check()
+		upload, large, err := items[i].Check()
 		// An older release rejects the whole transaction if it has an unknown command, so do the
 		// same.
-		if err != nil || !items[i].read && Kind(items[i].bytes[0]).Level() > max(sh.level, 1) {
+		if err != nil || !items[i].Read && proto.Kind(items[i].Bytes[0]).Level() > max(sh.level, 1) {
 			res.Code = errs.BadRequest
 			return nil
 		}
@@ -44,31 +45,31 @@ func applyExec(sh *shardState, in *reader, end uint32, res *Result) error {
 		return nil
 	}
 	sh.Keyspace.rowBytesExempt = sh.Keyspace.rows.EntryBytes() // so that other clients' commands cannot make it fail halfway
-	out := &StreamResult{Exec: make([]ExecResult, len(items))}
+	out := &proto.StreamResult{Exec: make([]proto.ExecResult, len(items))}
 	answers := sh.fx != nil && sh.fx.Answer
-	recorded := sh.level >= feature.Level3 && !slices.ContainsFunc(items, execItem.readsTopics)
+	recorded := sh.level >= feature.Level3 && !slices.ContainsFunc(items, proto.ExecItem.ReadsTopics)
 	// Writes and reads have separate reply budgets. The writes' budget affects replicated state,
 	// while reads may run only on the node that replies.
-	sh.giving = &answerRoom{left: execBytes, shared: true}
+	sh.giving = &proto.ReplyBudget{Left: proto.ExecReplyBytes, Shared: true}
 	defer func() { sh.giving, sh.Keyspace.rowBytesExempt = nil, 0 }()
-	reads := answerRoom{left: answerBytes}
+	reads := proto.ReplyBudget{Left: proto.AnswerBytes}
 	last := len(items) - 1 // index of the last write
-	for last >= 0 && items[last].read {
+	for last >= 0 && items[last].Read {
 		last--
 	}
 	// Reads before the last write that must not be truncated (see readFits) share a budget that
 	// every node computes identically. The other reads before it have a separate budget.
-	others := answerRoom{left: answerBytes / 8}
-	before := answerRoom{left: answerBytes - others.left, shared: true}
+	others := proto.ReplyBudget{Left: proto.AnswerBytes / 8}
+	before := proto.ReplyBudget{Left: proto.AnswerBytes - others.Left, Shared: true}
 	changed, short := false, false
 	for i := range items {
 		it, r := &items[i], &out.Exec[i]
-		*unrecorded(r) = it.read && !recorded
+		*proto.Unrecorded(r) = it.Read && !recorded
 		room := &reads
-		if it.read && i < last && !short && sh.level >= feature.Level2 {
-			left := before.left
+		if it.Read && i < last && !short && sh.level >= feature.Level2 {
+			left := before.Left
 			whole, err := readFits(sh, it, &before)
-			if before.left == left {
+			if before.Left == left {
 				room = &others
 			}
 			if err != nil {
@@ -83,7 +84,7 @@ func applyExec(sh *shardState, in *reader, end uint32, res *Result) error {
 			r.Result.Code = errs.ReplyTooLarge
 			continue
 		}
-		if it.read {
+		if it.Read {
 			if answers || recorded {
 				if err := execRead(sh, it, r, room); err != nil {
 					return err
@@ -92,31 +93,21 @@ func applyExec(sh *shardState, in *reader, end uint32, res *Result) error {
 			continue
 		}
 		changed = true
-		if err := command(sh, it.bytes, end-uint32(it.at), &r.Result); err != nil {
+		if err := command(sh, it.Bytes, end-uint32(it.At), &r.Result); err != nil {
 			return err
 		}
 		if r.Result.Stream != nil && answers {
 			// Load the entries now: a later command in this transaction may delete them.
-			if err := sh.Topics.loadEntriesLocked(resultEntries(r.Result.Stream)); err != nil {
+			if err := sh.Topics.loadEntriesLocked(proto.ResultEntries(r.Result.Stream)); err != nil {
 				return err
 			}
 		}
 	}
 	if answers {
-		limitLargeEntries(out)
+		proto.LimitLargeEntries(out)
 	}
 	res.Stream = out
 	return nil
-}
-
-// readsTopics reports whether the item is a read other than of the keyspace's rows. Its answer can depend on what this node has
-// checkpointed, so it cannot be recorded for a repeat.
-func (it execItem) readsTopics() bool {
-	if !it.read {
-		return false
-	}
-	kind := QueryKind(it.bytes[1])
-	return kind != QueryCall && kind != QueryKeys && kind != QueryString
 }
 
 // formOverhead is the reply size of the field names added to a message published over HTTP.
@@ -125,13 +116,13 @@ const formOverhead = 16
 // readFits reports whether a read's complete result fits in room. If not, the rest of the
 // transaction must not run: a client that reads and then deletes would lose the entries it never
 // saw.
-func readFits(sh *shardState, it *execItem, room *answerRoom) (bool, error) {
-	q, err := DecodeQuery(it.bytes)
+func readFits(sh *shardState, it *proto.ExecItem, room *proto.ReplyBudget) (bool, error) {
+	q, err := proto.DecodeQuery(it.Bytes)
 	switch {
 	case err != nil:
 		return true, nil // execRead reports the error in the reply
-	case q.Kind == QueryStreamRange, q.Kind == QueryString, q.Kind == QueryCall:
-	case q.Kind == QueryStreamRead && q.Stream != nil && q.Stream.Size == 0:
+	case q.Kind == proto.QueryStreamRange, q.Kind == proto.QueryString, q.Kind == proto.QueryCall:
+	case q.Kind == proto.QueryStreamRead && q.Stream != nil && q.Stream.Size == 0:
 	default:
 		return true, nil
 	}
@@ -145,32 +136,32 @@ func readFits(sh *shardState, it *execItem, room *answerRoom) (bool, error) {
 	}
 	for i := range a.Stream.Reads {
 		read := &a.Stream.Reads[i]
-		if room.left -= int64(len(read.Entries)) * formOverhead; read.Cut || room.left < 0 {
+		if room.Left -= int64(len(read.Entries)) * formOverhead; read.Cut || room.Left < 0 {
 			return false, nil
 		}
 	}
-	return len(a.Stream.Value) == 0 || room.take(uint64(len(a.Stream.Value)), !room.given), nil
+	return len(a.Stream.Value) == 0 || room.Charge(uint64(len(a.Stream.Value)), !room.NonEmpty), nil
 }
 
 // execRead answers a read inside a transaction, from the state at that point. Once one read exceeds
 // room, all later ones fail without running, because a discarded result costs as much to compute.
-func execRead(sh *shardState, it *execItem, r *ExecResult, room *answerRoom) error {
-	q, err := DecodeQuery(it.bytes)
-	settings := q.Kind == QueryTopic || q.Kind == QueryGroup && q.DrainRate == 0
+func execRead(sh *shardState, it *proto.ExecItem, r *proto.ExecResult, room *proto.ReplyBudget) error {
+	q, err := proto.DecodeQuery(it.Bytes)
+	settings := q.Kind == proto.QueryTopic || q.Kind == proto.QueryGroup && q.DrainRate == 0
 	switch {
-	case err != nil || q.Kind < queryStreamFirst && !settings:
+	case err != nil || q.Kind < proto.QueryStreamFirst && !settings:
 		r.Result.Code = errs.BadRequest
 		return nil
-	case room.left <= 0:
+	case room.Left <= 0:
 		r.Result.Code = errs.ReplyTooLarge
 		return nil
 	}
 	q.Now = sh.stamp.Cluster
-	var a Answer
+	var a proto.Answer
 	if settings {
 		a, _, err = queryLocked(sh, &q)
-	} else if a, err = answerStream(sh, &q, &answerRoom{left: answerBytes}); err == nil {
-		err = sh.Topics.loadEntriesLocked(answerEntries(a.Stream))
+	} else if a, err = answerStream(sh, &q, &proto.ReplyBudget{Left: proto.AnswerBytes}); err == nil {
+		err = sh.Topics.loadEntriesLocked(proto.AnswerEntries(a.Stream))
 	}
 	var refused *errs.Error
 	if err != nil {
@@ -181,20 +172,14 @@ func execRead(sh *shardState, it *execItem, r *ExecResult, room *answerRoom) err
 		r.Result.Code = refused.Code
 		return nil
 	}
-	if !room.take(uint64(len(AppendAnswer(nil, &a))), false) {
-		room.left = 0
+	if !room.Charge(uint64(len(proto.AppendAnswer(nil, &a))), false) {
+		room.Left = 0
 		r.Result.Code = errs.ReplyTooLarge
 		return nil
 	}
 	r.Answer = &a
 	if a.Stream != nil && sh.level >= feature.Level2 {
-		room.left -= int64(*answerWork(a.Stream)) // keys examined count against the budget too
+		room.Left -= int64(*proto.AnswerWork(a.Stream)) // keys examined count against the budget too
 	}
 	return nil
-}
-
-// hasUnrecordedReads reports whether a transaction's result has reads that were not recorded, and so cannot
-// be returned to a retry.
-func hasUnrecordedReads(s *StreamResult) bool {
-	return s != nil && slices.ContainsFunc(s.Exec, func(x ExecResult) bool { return x.read })
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/feature"
 )
@@ -52,7 +53,7 @@ const (
 )
 
 func (s *streamGroup) append(b []byte) []byte {
-	b = append(b, bit(s.valkey, groupValkey)|bit(s.version > 0, groupVersioned))
+	b = append(b, proto.Bit(s.valkey, groupValkey)|proto.Bit(s.version > 0, groupVersioned))
 	if s.version > 0 {
 		b = binary.AppendUvarint(b, s.version)
 	}
@@ -60,7 +61,7 @@ func (s *streamGroup) append(b []byte) []byte {
 	return binary.AppendUvarint(b, uint64(s.consumerCount))
 }
 
-func parseStreamGroup(r *reader) streamGroup {
+func parseStreamGroup(r *proto.Reader) streamGroup {
 	f := r.Flags(groupFlags)
 	var version uint64
 	if f&groupVersioned != 0 {
@@ -77,7 +78,7 @@ func (c *consumer) appendRow(b []byte) []byte {
 }
 
 func parseConsumer(num uint32, row []byte) (*consumer, error) {
-	r := newReader(row)
+	r := proto.NewReader(row)
 	if v := r.Byte(); v != rowVersion {
 		return nil, rowError(rowConsumer, v)
 	}
@@ -98,7 +99,7 @@ func (gs *groupState) loadConsumer(key, v []byte) error {
 	num, _ := keyPart(key, 2)
 	t := gs.Topics.byInc[tinc]
 	if t == nil || groupsOf(t).byInc[ginc] == nil {
-		return fmt.Errorf("consumer of unknown group %d: %w", ginc, errMalformed)
+		return fmt.Errorf("consumer of unknown group %d: %w", ginc, proto.ErrMalformed)
 	}
 	c, err := parseConsumer(uint32(num), v)
 	if err != nil {
@@ -205,25 +206,25 @@ func (l *lease) passedOver(now int64) bool {
 }
 
 // findID returns the pending entry with that ID, nil if there is none.
-func (g *group) findID(id StreamID, now int64) (uint64, *lease) {
+func (g *group) findID(id proto.StreamID, now int64) (uint64, *lease) {
 	return g.findWith(id, func(_ uint64, l *lease) bool { return g.pends(l, now) })
 }
 
 // chunkFor returns the index in g.order of the last chunk that starts at or before id, or -1. It
 // assumes that IDs increase with offsets.
-func (g *group) chunkFor(id StreamID) int {
-	return sort.Search(len(g.order), func(i int) bool { return less(id, g.chunks[g.order[i]].firstID()) }) - 1
+func (g *group) chunkFor(id proto.StreamID) int {
+	return sort.Search(len(g.order), func(i int) bool { return proto.Less(id, g.chunks[g.order[i]].firstID()) }) - 1
 }
 
 // findWith returns the entry of the unacknowledged set that has this ID and satisfies wanted, or
 // nil. It invalidates every other *lease.
-func (g *group) findWith(id StreamID, wanted func(off uint64, l *lease) bool) (uint64, *lease) {
+func (g *group) findWith(id proto.StreamID, wanted func(off uint64, l *lease) bool) (uint64, *lease) {
 	g.pager.trimInApply()
 	// If IDs are out of order, the result of a binary search depends on which chunks are evicted.
 	if k := g.chunkFor(id); k >= 0 && (!g.topic.rewound || *g.level < feature.Level3) {
 		if c := g.chunks[g.order[k]]; !c.evicted() || c.covers(id) {
 			s := g.pager.open(c).slots
-			i := sort.Search(len(s), func(i int) bool { return !less(s[i].stream, id) })
+			i := sort.Search(len(s), func(i int) bool { return !proto.Less(s[i].stream, id) })
 			for ; i < len(s) && s[i].stream == id; i++ {
 				if off := c.offset(&s[i]); s[i].state != slotFree && wanted(off, &s[i]) {
 					return off, &s[i]
@@ -238,7 +239,7 @@ func (g *group) findWith(id StreamID, wanted func(off uint64, l *lease) bool) (u
 }
 
 // searchAll is findWith by linear scan, for a topic whose IDs may be out of order.
-func (g *group) searchAll(id StreamID, wanted func(off uint64, l *lease) bool) (at uint64, found *lease) {
+func (g *group) searchAll(id proto.StreamID, wanted func(off uint64, l *lease) bool) (at uint64, found *lease) {
 	for c := range g.chunksIn(0, order.Endless) {
 		if c.covers(id) && !g.scanChunk(c, 0, func(off uint64, l *lease) bool {
 			if l.stream == id && wanted(off, l) {
@@ -254,12 +255,12 @@ func (g *group) searchAll(id StreamID, wanted func(off uint64, l *lease) bool) (
 
 // eachFrom visits the pending entries with IDs not below from in order, those of one consumer if c is not nil, until
 // visit returns false. visit may remove the entry it is given, and no other.
-func (g *group) eachFrom(from StreamID, c *consumer, now int64, visit func(off uint64, l *lease) bool) {
+func (g *group) eachFrom(from proto.StreamID, c *consumer, now int64, visit func(off uint64, l *lease) bool) {
 	start := uint64(0)
 	if k := g.chunkFor(from); k >= 0 && !g.topic.rewound {
 		first := g.chunks[g.order[k]]
 		start = first.base
-		if i := sort.Search(len(first.slots), func(i int) bool { return !less(first.slots[i].stream, from) }); i > 0 {
+		if i := sort.Search(len(first.slots), func(i int) bool { return !proto.Less(first.slots[i].stream, from) }); i > 0 {
 			start = first.offset(&first.slots[i-1])
 		}
 	}
@@ -268,7 +269,7 @@ func (g *group) eachFrom(from StreamID, c *consumer, now int64, visit func(off u
 			continue
 		}
 		if !g.scanChunk(ch, start, func(off uint64, l *lease) bool {
-			return less(l.stream, from) || c != nil && l.consumer != c.num || !g.pends(l, now) || visit(off, l)
+			return proto.Less(l.stream, from) || c != nil && l.consumer != c.num || !g.pends(l, now) || visit(off, l)
 		}) {
 			return
 		}
@@ -295,7 +296,7 @@ func (g *group) take(off uint64, l *lease, c *consumer, granted, deadline int64,
 }
 
 // put inserts an entry into the unacknowledged set. It must not be there already.
-func (g *group) put(off, dep uint64, stream StreamID, expiry int64) *lease {
+func (g *group) put(off, dep uint64, stream proto.StreamID, expiry int64) *lease {
 	if !g.passed(off, dep) {
 		g.received(off) // XCLAIM or XNACK with FORCE; a read records its messages itself
 	}
@@ -353,7 +354,7 @@ func (g *group) drop(off uint64, l *lease) {
 
 // dropRemoved is drop for a pending entry whose message was removed from the topic.
 func (g *group) dropRemoved(off uint64, l *lease) {
-	g.lose(LostRemoved, 1)
+	g.lose(proto.LostRemoved, 1)
 	g.drop(off, l)
 }
 
@@ -375,13 +376,13 @@ func (gs *groupState) groupLimit(g *group) int {
 }
 
 // holes reports whether XDEL may have deleted entries between from and the end of the stream.
-func (t *topic) holes(first, from StreamID, length uint64) bool {
-	return length > 0 && t.maxDeleted != (StreamID{}) && !less(t.maxDeleted, first) && !less(t.maxDeleted, from)
+func (t *topic) holes(first, from proto.StreamID, length uint64) bool {
+	return length > 0 && t.maxDeleted != (proto.StreamID{}) && !proto.Less(t.maxDeleted, first) && !proto.Less(t.maxDeleted, from)
 }
 
 // counter returns how many entries were ever added up to id, or -1 if that is unknown. first is the
 // ID of the first live entry.
-func (t *topic) counter(id, first StreamID, length uint64) int64 {
+func (t *topic) counter(id, first proto.StreamID, length uint64) int64 {
 	switch cmp := id.Compare(t.last); {
 	case t.added == 0:
 		return 0
@@ -389,9 +390,9 @@ func (t *topic) counter(id, first StreamID, length uint64) int64 {
 		return int64(t.added)
 	case cmp > 0:
 		return -1
-	case id != StreamID{} && less(id, t.maxDeleted):
+	case id != proto.StreamID{} && proto.Less(id, t.maxDeleted):
 		return -1
-	case t.maxDeleted == (StreamID{}) || less(t.maxDeleted, first):
+	case t.maxDeleted == (proto.StreamID{}) || proto.Less(t.maxDeleted, first):
 		switch id.Compare(first) {
 		case -1:
 			return int64(t.added - length)
@@ -404,7 +405,7 @@ func (t *topic) counter(id, first StreamID, length uint64) int64 {
 
 // streamShape is a stream's first ID and length, from which a group's lag is computed.
 type streamShape struct {
-	first  StreamID
+	first  proto.StreamID
 	length uint64
 }
 
@@ -416,10 +417,10 @@ func (ts *topicState) shape(t *topic, now int64) (s streamShape, err error) {
 }
 
 // firstID returns the ID of the first entry that exists at now, 0-0 without one.
-func (ts *topicState) firstID(t *topic, now int64) (StreamID, error) {
+func (ts *topicState) firstID(t *topic, now int64) (proto.StreamID, error) {
 	b, i, err := ts.firstLive(t, nil, t.first, now, ts.applying)
 	if b == nil {
-		return StreamID{}, err
+		return proto.StreamID{}, err
 	}
 	return b.streamOf(i), nil
 }
@@ -427,15 +428,15 @@ func (ts *topicState) firstID(t *topic, now int64) (StreamID, error) {
 // countRead updates a group's entries-read when it delivers id, which is above its position. It
 // computes the stream's length only when id is the first entry, because that takes a full scan if
 // entries expire out of order.
-func (gs *groupState) countRead(g *group, id, first StreamID) error {
+func (gs *groupState) countRead(g *group, id, first proto.StreamID) error {
 	t, length := g.topic, uint64(1)
 	switch {
-	case g.entriesRead >= 0 && !less(g.pos, first) && !t.holes(first, g.pos, length):
+	case g.entriesRead >= 0 && !proto.Less(g.pos, first) && !t.holes(first, g.pos, length):
 		g.entriesRead++
 		return nil
 	case t.added == 0:
 		return nil
-	case !less(first, id):
+	case !proto.Less(first, id):
 		var err error
 		if length, err = gs.Topics.length(t, gs.stamp.Cluster); err != nil {
 			return err
@@ -451,7 +452,7 @@ func (gs *groupState) lag(g *group, s streamShape) int64 {
 	switch {
 	case t.added == 0 || s.length == 0:
 		return 0
-	case less(g.pos, s.first) && less(t.maxDeleted, s.first):
+	case proto.Less(g.pos, s.first) && proto.Less(t.maxDeleted, s.first):
 		return int64(s.length)
 	case g.entriesRead >= 0 && !t.holes(s.first, g.pos, s.length):
 		return int64(t.added) - g.entriesRead
@@ -463,11 +464,11 @@ func (gs *groupState) lag(g *group, s streamShape) int64 {
 }
 
 // offsetAfterID returns the offset of the first live entry with an ID above id, or the end of the log.
-func (ts *topicState) offsetAfterID(t *topic, id StreamID) (uint64, error) {
-	if !less(id, t.last) {
+func (ts *topicState) offsetAfterID(t *topic, id proto.StreamID) (uint64, error) {
+	if !proto.Less(id, t.last) {
 		return t.next, nil
 	}
-	b, i, err := ts.firstFromID(t, nextID(id), ts.stamp.Cluster)
+	b, i, err := ts.firstFromID(t, proto.NextID(id), ts.stamp.Cluster)
 	if b == nil {
 		return t.next, err
 	}
@@ -479,14 +480,14 @@ func (ts *topicState) offsetAfterID(t *topic, id StreamID) (uint64, error) {
 // Expired leases are cleaned up first, against the old cursor, so that the result does not depend
 // on when a replica does its lazy cleanup. Skipped entries are counted as lost unless the group was
 // just created.
-func (gs *groupState) setPosition(g *group, id StreamID, created bool) error {
+func (gs *groupState) setPosition(g *group, id proto.StreamID, created bool) error {
 	gs.fold(g)
 	next, err := gs.Topics.offsetAfterID(g.topic, id)
 	if err != nil {
 		return err
 	}
 	if !created {
-		gs.audit(g).abandon(next, LostSkipped)
+		gs.audit(g).abandon(next, proto.LostSkipped)
 	}
 	g.pos, g.keys = id, nil
 	if next < g.next {
@@ -496,7 +497,7 @@ func (gs *groupState) setPosition(g *group, id StreamID, created bool) error {
 		for dep, p := range g.parts {
 			g.pass(dep, p, next)
 			for i := range p.open {
-				if s := &p.open[i]; less(s.after, id) {
+				if s := &p.open[i]; proto.Less(s.after, id) {
 					s.after = id
 				}
 			}

@@ -4,16 +4,15 @@ import (
 	"encoding/binary"
 	"math"
 	"slices"
-	"time"
 
 	"github.com/cespare/xxhash/v2"
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -52,7 +51,7 @@ func (s *stringKey) appendRow(b []byte) []byte {
 }
 
 func parseString(inc uint64, row []byte) (*stringKey, error) {
-	r := newReader(row)
+	r := proto.NewReader(row)
 	if v := r.Byte(); v != rowVersion {
 		return nil, rowError(rowString, v)
 	}
@@ -139,31 +138,16 @@ func (sh *shardState) expireKeys() {
 // blocks Apply.
 const keyspaceSample = 1000
 
-// Keyspace holds statistics about all keys.
-type Keyspace struct {
-	// Keys counts the keys of all types and databases, and Expiring those with a TTL. TTL is the
-	// average over a sample of up to 1,000 of them.
-	Keys, Expiring int
-	TTL            time.Duration
-	// Expired counts the keys whose deadline has passed since this engine was opened.
-	Expired uint64
-	// DBs has the counts of each database.
-	DBs [kv.Databases]DatabaseSize
-}
-
-// DatabaseSize counts the keys of one database, and those of them that expire.
-type DatabaseSize struct{ Keys, Expiring int }
-
 // describeKeyspace implements Engine.Keyspace.
-func describeKeyspace(ks *keyspaceState) Keyspace {
+func describeKeyspace(ks *keyspaceState) proto.Keyspace {
 	ks.mu.RLock()
 	defer ks.mu.RUnlock()
 	defer ks.recoverPageFault(nil)
 	if ks.level >= feature.Level3 {
 		return keyspaceStats(ks)
 	}
-	k := Keyspace{Keys: len(ks.Topics.topics) + len(ks.strings), Expiring: len(ks.byExpiry), Expired: ks.expired}
-	k.DBs[0] = DatabaseSize{Keys: k.Keys, Expiring: k.Expiring}
+	k := proto.Keyspace{Keys: len(ks.Topics.topics) + len(ks.strings), Expiring: len(ks.byExpiry), Expired: ks.expired}
+	k.DBs[0] = proto.DatabaseSize{Keys: k.Keys, Expiring: k.Expiring}
 	looked, left := 0, 0.0
 	for _, name := range ks.byExpiry { // map order is fine: this statistic does not affect replicated state
 		at := ks.stamp.Cluster
@@ -274,7 +258,7 @@ func (ks *keyspaceState) version(name string, now int64) uint64 {
 	return ks.gone[goneSlot(name)]
 }
 
-func applyKeyDelete(sh *shardState, c *KeyDelete, res *Result) {
+func applyKeyDelete(sh *shardState, c *proto.KeyDelete, res *proto.Result) {
 	for _, name := range c.Keys {
 		if sh.dropKey(name) {
 			res.Count++
@@ -282,7 +266,7 @@ func applyKeyDelete(sh *shardState, c *KeyDelete, res *Result) {
 	}
 }
 
-func applyKeyRename(sh *shardState, c *KeyRename, res *Result) {
+func applyKeyRename(sh *shardState, c *proto.KeyRename, res *proto.Result) {
 	switch {
 	case !sh.Keyspace.exists(c.From):
 		res.Code = errs.TopicNotFound
@@ -327,36 +311,11 @@ func (ks *keyspaceState) appended(t *topic) {
 }
 
 // deadline converts a client's deadline into cluster time and Unix time.
-func deadline(st *storeState, d Deadline) (cluster, wall int64) { return resolveDeadline(d, st.stamp) }
-
-func resolveDeadline(d Deadline, now Stamp) (cluster, wall int64) {
-	const far = int64(1) << 60
-	ms := min(max(d.Ms, -far), far)
-	if d.Absolute {
-		return now.Cluster + ms - now.Wall, ms
-	}
-	return now.Cluster + ms, now.Wall + ms
+func deadline(st *storeState, d proto.Deadline) (cluster, wall int64) {
+	return proto.ResolveDeadline(d, st.stamp)
 }
 
-// conditionHolds reports whether EXPIRE with this condition may replace the deadline old (0 for none) with
-// at.
-func conditionHolds(w When, old, at int64) bool {
-	switch w {
-	case IfAbsent:
-		return old == 0
-	case IfPresent:
-		return old != 0
-	case IfGreater:
-		return old != 0 && at > old
-	case IfLess:
-		return old == 0 || at < old
-	case IfSooner:
-		return old != 0 && at < old
-	}
-	return true
-}
-
-func applyKeyExpire(sh *shardState, c *KeyExpire, res *Result) {
+func applyKeyExpire(sh *shardState, c *proto.KeyExpire, res *proto.Result) {
 	t, s := sh.Topics.topics[c.Key], sh.Keyspace.strings[c.Key]
 	var at, wall *int64
 	var inc uint64
@@ -371,7 +330,7 @@ func applyKeyExpire(sh *shardState, c *KeyExpire, res *Result) {
 	var cluster, told int64
 	if c.By.Set {
 		cluster, told = deadline(sh.storeState, c.By)
-		if !conditionHolds(c.When, *at, cluster) {
+		if !proto.ConditionHolds(c.When, *at, cluster) {
 			return
 		}
 		if cluster <= sh.stamp.Cluster {
@@ -401,7 +360,7 @@ func (ks *keyspaceState) changedKey(t *topic, s *stringKey) {
 	ks.dirtRough.Add(64)
 }
 
-func applyStringSet(sh *shardState, c *StringSet, res *Result) {
+func applyStringSet(sh *shardState, c *proto.StringSet, res *proto.Result) {
 	t, s := sh.Topics.topics[c.Key], sh.Keyspace.strings[c.Key]
 	if c.Get {
 		if t != nil {
@@ -413,7 +372,7 @@ func applyStringSet(sh *shardState, c *StringSet, res *Result) {
 				res.Code = errs.ReplyTooLarge
 				return
 			}
-			res.Stream = &StreamResult{Value: slices.Clone(s.value)}
+			res.Stream = &proto.StreamResult{Value: slices.Clone(s.value)}
 			if res.Stream.Value == nil {
 				res.Stream.Value = []byte{}
 			}
@@ -421,7 +380,7 @@ func applyStringSet(sh *shardState, c *StringSet, res *Result) {
 	}
 	there := t != nil || s != nil
 	switch {
-	case c.When == IfAbsent && there, c.When == IfPresent && !there:
+	case c.When == proto.IfAbsent && there, c.When == proto.IfPresent && !there:
 		return
 	case len(c.Key) == 0 || len(c.Key) > limits.KeyBytesMax:
 		res.Code = errs.InvalidName
@@ -473,10 +432,10 @@ func applyStringSet(sh *shardState, c *StringSet, res *Result) {
 // valueFits charges a string's value to the reply budget and reports whether it fits.
 func valueFits(st *storeState, s *stringKey) bool {
 	room, _ := st.replyBudget()
-	return room.take(uint64(len(s.value)), !room.given)
+	return room.Charge(uint64(len(s.value)), !room.NonEmpty)
 }
 
-func applyStringGetDel(sh *shardState, c *StringGetDel, res *Result) {
+func applyStringGetDel(sh *shardState, c *proto.StringGetDel, res *proto.Result) {
 	if sh.Topics.topics[c.Key] != nil {
 		res.Code = errs.WrongType
 		return
@@ -486,12 +445,12 @@ func applyStringGetDel(sh *shardState, c *StringGetDel, res *Result) {
 			res.Code = errs.ReplyTooLarge
 			return
 		}
-		res.Stream = &StreamResult{Value: append([]byte{}, s.value...)}
+		res.Stream = &proto.StreamResult{Value: append([]byte{}, s.value...)}
 		sh.Keyspace.dropString(s)
 	}
 }
 
-func applyFlush(sh *shardState, _ *Flush, _ *Result) {
+func applyFlush(sh *shardState, _ *proto.Flush, _ *proto.Result) {
 	for _, name := range order.SortedKeys(sh.Topics.topics) {
 		sh.dropTopic(sh.Topics.topics[name])
 	}

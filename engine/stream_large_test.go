@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testenv"
@@ -30,7 +31,7 @@ func (l *testLog) upload(fields [][]byte) *StreamAdd {
 		}
 	}
 	return &StreamAdd{Key: "s", ContentType: form,
-		Large: &Large{Upload: id, Parts: uint32(len(parts(b.Bytes()))), Bytes: int64(b.Len()), CRC: crc32.Checksum(b.Bytes(), castagnoli)}}
+		Large: &Large{Upload: id, Parts: uint32(len(parts(b.Bytes()))), Bytes: int64(b.Len()), CRC: crc32.Checksum(b.Bytes(), proto.Castagnoli)}}
 }
 
 // whole puts an entry's parts together.
@@ -71,7 +72,7 @@ func summed(fields [][]byte) string {
 	out := "["
 	for _, f := range fields {
 		if len(f) > 20 {
-			out += fmt.Sprintf("%d:%x ", len(f), crc32.Checksum(f, castagnoli))
+			out += fmt.Sprintf("%d:%x ", len(f), crc32.Checksum(f, proto.Castagnoli))
 		} else {
 			out += string(f) + " "
 		}
@@ -101,7 +102,7 @@ func TestFieldsForm(t *testing.T) {
 			}
 			fields = append(fields, f)
 		}
-		form, body := fieldsBody(fields)
+		form, body := proto.FieldsBody(fields)
 		got, err := ReadFields(bytes.Clone(body))
 		if err != nil || summed(got) != summed(fields) || !equalFields(got, fields) {
 			t.Fatalf("round %d, as %s: %v", round, form, err)
@@ -116,7 +117,7 @@ func TestFieldsForm(t *testing.T) {
 		}
 	}
 	// An object of control characters would be six times as large as what it holds.
-	if form, body := fieldsBody([][]byte{[]byte("k"), make([]byte, 20<<20)}); form != pairsContentType || len(body) > 27<<20 {
+	if form, body := proto.FieldsBody([][]byte{[]byte("k"), make([]byte, 20<<20)}); form != proto.PairsContentType || len(body) > 27<<20 {
 		t.Errorf("20 MiB of zeros are %d bytes of %s", len(body), form)
 	}
 	failing := errors.New("no")
@@ -181,8 +182,8 @@ func TestEntriesInParts(t *testing.T) {
 		if err := l.e.Load(r.Deliveries); err != nil {
 			t.Fatal(err)
 		}
-		form, body := fieldsBody(text)
-		if d := r.Deliveries[0]; d.ContentType != form || d.Large == nil || d.Large.Bytes != int64(len(body)) || d.Large.CRC != crc32.Checksum(body, castagnoli) {
+		form, body := proto.FieldsBody(text)
+		if d := r.Deliveries[0]; d.ContentType != form || d.Large == nil || d.Large.Bytes != int64(len(body)) || d.Large.CRC != crc32.Checksum(body, proto.Castagnoli) {
 			t.Errorf("delivered %+v", d)
 		}
 
@@ -260,7 +261,7 @@ func TestEntriesInParts(t *testing.T) {
 }
 
 func rowParts(fields [][]byte) int {
-	_, body := fieldsBody(fields)
+	_, body := proto.FieldsBody(fields)
 	return len(parts(body))
 }
 

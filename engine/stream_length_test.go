@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/testenv"
@@ -80,7 +81,7 @@ func TestLargeTrim(t *testing.T) {
 			for range 999 {
 				c.More = append(c.More, fieldsOf("f", "v"))
 			}
-			for id := l.do(c).Published.Stream; len(ids) < 1000*(i+1); id = nextID(id) {
+			for id := l.do(c).Published.Stream; len(ids) < 1000*(i+1); id = proto.NextID(id) {
 				ids = append(ids, id)
 			}
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/codec"
 )
 
@@ -31,7 +32,7 @@ type streamPart struct {
 	marked uint64
 	// added is entries-added, maxDeleted the greatest ID that XDEL removed.
 	added      uint64
-	maxDeleted StreamID
+	maxDeleted proto.StreamID
 	// changed is the raft index of the last change, for WATCH.
 	changed uint64
 	// expireAt is the key's expiry in cluster time (0: never), expireWall the same in Unix time, as
@@ -210,7 +211,7 @@ func (c *markChunk) appendRow(b []byte) []byte {
 }
 
 func parseMarks(row []byte) (*markChunk, error) {
-	r := newReader(row)
+	r := proto.NewReader(row)
 	if v := r.Byte(); v != rowVersion {
 		return nil, rowError(rowMarks, v)
 	}
@@ -227,18 +228,18 @@ func parseMarks(row []byte) (*markChunk, error) {
 
 // append encodes the fields that are stored in the topic's row. The marks have their own rows.
 func (s *streamPart) append(b []byte) []byte {
-	b = append(b, flags(s.rewound, s.expires, s.mixed, s.catching))
+	b = append(b, proto.Flags(s.rewound, s.expires, s.mixed, s.catching))
 	b = binary.AppendUvarint(b, s.added)
-	b = appendStreamID(b, s.maxDeleted)
+	b = proto.AppendStreamID(b, s.maxDeleted)
 	b = binary.AppendUvarint(b, s.changed)
 	b = codec.AppendVarint(b, s.expireAt)
 	b = codec.AppendVarint(b, s.expireWall)
 	return codec.AppendVarint(b, s.topExpiry)
 }
 
-func parseStreamPart(r *reader) streamPart {
+func parseStreamPart(r *proto.Reader) streamPart {
 	f := r.Flags(4)
-	return streamPart{rewound: f&1 != 0, expires: f&2 != 0, mixed: f&4 != 0, catching: f&8 != 0, added: r.Uvarint(), maxDeleted: r.streamID(),
+	return streamPart{rewound: f&1 != 0, expires: f&2 != 0, mixed: f&4 != 0, catching: f&8 != 0, added: r.Uvarint(), maxDeleted: r.StreamID(),
 		changed: r.Uvarint(), expireAt: r.Varint(), expireWall: r.Varint(), topExpiry: r.Varint()}
 }
 
@@ -254,7 +255,7 @@ func (ts *topicState) blockOf(t *topic, n int) *block {
 }
 
 // addID notes the ID of the message that was added last.
-func (b *block) addID(id StreamID) {
+func (b *block) addID(id proto.StreamID) {
 	i := b.count - 1
 	switch {
 	case i == 0:
@@ -263,7 +264,7 @@ func (b *block) addID(id StreamID) {
 		b.ids = append(b.ids, id)
 	case id.Ms != b.stream.Ms || id.Seq-b.stream.Seq != uint64(i):
 		for k := range i {
-			b.ids = append(b.ids, StreamID{Ms: b.stream.Ms, Seq: b.stream.Seq + uint64(k)})
+			b.ids = append(b.ids, proto.StreamID{Ms: b.stream.Ms, Seq: b.stream.Seq + uint64(k)})
 		}
 		b.ids = append(b.ids, id)
 	}
@@ -282,23 +283,23 @@ func (t *topic) noted(expiry int64) {
 }
 
 // place returns the index of the block's first entry whose ID is at least id.
-func (b *block) place(id StreamID) uint32 {
-	return uint32(sort.Search(int(b.count), func(i int) bool { return !less(b.streamOf(uint32(i)), id) }))
+func (b *block) place(id proto.StreamID) uint32 {
+	return uint32(sort.Search(int(b.count), func(i int) bool { return !proto.Less(b.streamOf(uint32(i)), id) }))
 }
 
 // seekID returns an offset at or shortly before the first live entry whose ID is at least id.
-func (ts *topicState) seekID(t *topic, id StreamID) (uint64, error) {
-	if t.open != nil && t.open.count > 0 && !less(id, t.open.stream) {
+func (ts *topicState) seekID(t *topic, id proto.StreamID) (uint64, error) {
+	if t.open != nil && t.open.count > 0 && !proto.Less(id, t.open.stream) {
 		return t.open.base + uint64(t.open.place(id)), nil
 	}
 	live := t.recent[t.head:]
-	if k := sort.Search(len(live), func(i int) bool { return less(id, live[i].stream) }); k > 0 {
+	if k := sort.Search(len(live), func(i int) bool { return proto.Less(id, live[i].stream) }); k > 0 {
 		return live[k-1].base + uint64(live[k-1].place(id)), nil
 	}
 	return ts.seekStored(t, id)
 }
 
-func (ts *topicState) seekStored(t *topic, id StreamID) (off uint64, err error) {
+func (ts *topicState) seekStored(t *topic, id proto.StreamID) (off uint64, err error) {
 	defer ts.recoverCorruption(&err)
 	start := max(t.first, t.floor.offset)
 	it, err := ts.db.NewIter(&pebble.IterOptions{LowerBound: ts.key(rowByStream, t.inc), UpperBound: ts.key(rowByStream, t.inc+1)})
@@ -313,7 +314,7 @@ func (ts *topicState) seekStored(t *topic, id StreamID) (off uint64, err error) 
 		if err != nil {
 			return 0, fmt.Errorf("engine: reading the ID index: %w", err)
 		}
-		r := newReader(v)
+		r := proto.NewReader(v)
 		index := r.Uvarint()
 		if err := r.Err(); err != nil {
 			return 0, fmt.Errorf("engine: ID row %x: %w", it.Key(), err)
@@ -340,7 +341,7 @@ func (ts *topicState) seekStored(t *topic, id StreamID) (off uint64, err error) 
 }
 
 // firstFromID returns the first entry that is live at now and whose ID is at least id, or a nil block.
-func (ts *topicState) firstFromID(t *topic, id StreamID, now int64) (*block, uint32, error) {
+func (ts *topicState) firstFromID(t *topic, id proto.StreamID, now int64) (*block, uint32, error) {
 	off, err := ts.seekID(t, id)
 	if err != nil {
 		return nil, 0, err
@@ -351,7 +352,7 @@ func (ts *topicState) firstFromID(t *topic, id StreamID, now int64) (*block, uin
 		if b, i, err = ts.firstLive(t, b, off, now, false); b == nil || err != nil {
 			return nil, 0, err
 		}
-		if !less(b.streamOf(i), id) {
+		if !proto.Less(b.streamOf(i), id) {
 			return b, i, nil
 		}
 		off = b.base + uint64(i) + 1
@@ -359,7 +360,7 @@ func (ts *topicState) firstFromID(t *topic, id StreamID, now int64) (*block, uin
 }
 
 // entryAt returns the entry with that ID, or a nil block if it is not live at now.
-func (ts *topicState) entryAt(t *topic, id StreamID, now int64) (*block, uint32, error) {
+func (ts *topicState) entryAt(t *topic, id proto.StreamID, now int64) (*block, uint32, error) {
 	b, i, err := ts.firstFromID(t, id, now)
 	if err != nil || b == nil || b.streamOf(i) != id {
 		return nil, 0, err
@@ -575,7 +576,7 @@ func (ts *topicState) offsetAfter(t *topic, n uint64, now int64) (off uint64, er
 // removeEntry deletes a live entry as XDEL does, updating maxDeleted.
 func (gs *groupState) removeEntry(t *topic, b *block, i uint32) error {
 	id := b.streamOf(i)
-	if less(t.maxDeleted, id) {
+	if proto.Less(t.maxDeleted, id) {
 		t.maxDeleted = id
 	}
 	gs.noteKey(t.name)
@@ -686,7 +687,7 @@ func (ts *topicState) loadMarks(key, v []byte) error {
 	no, _ := keyPart(key, 1)
 	t := ts.byInc[inc]
 	if t == nil {
-		return fmt.Errorf("marks of unknown topic %d: %w", inc, errMalformed)
+		return fmt.Errorf("marks of unknown topic %d: %w", inc, proto.ErrMalformed)
 	}
 	c, err := parseMarks(v)
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testenv"
 )
@@ -71,7 +72,7 @@ func (s *refStream) first() StreamID {
 
 func (m *refModel) trim(s *refStream, c Trim) int {
 	n := 0
-	for n < len(s.entries) && (c.By == TrimMaxLen && uint64(len(s.entries)-n) > c.MaxLen || c.By == TrimMinID && less(s.entries[n].id, c.MinID)) {
+	for n < len(s.entries) && (c.By == TrimMaxLen && uint64(len(s.entries)-n) > c.MaxLen || c.By == TrimMinID && proto.Less(s.entries[n].id, c.MinID)) {
 		n++
 	}
 	if c.Approx {
@@ -99,13 +100,13 @@ func (s *refStream) counter(id StreamID) int64 {
 		return int64(s.added)
 	case id == s.last:
 		return int64(s.added)
-	case less(s.last, id):
+	case proto.Less(s.last, id):
 		return -1
-	case id != (StreamID{}) && less(id, s.maxDeleted):
+	case id != (StreamID{}) && proto.Less(id, s.maxDeleted):
 		return -1
 	}
-	if s.maxDeleted == (StreamID{}) || less(s.maxDeleted, s.first()) {
-		if less(id, s.first()) {
+	if s.maxDeleted == (StreamID{}) || proto.Less(s.maxDeleted, s.first()) {
+		if proto.Less(id, s.first()) {
 			return int64(s.added - n)
 		}
 		if id == s.first() {
@@ -119,7 +120,7 @@ func (s *refStream) lag(g *refGroup) int64 {
 	switch {
 	case s.added == 0, len(s.entries) == 0:
 		return 0
-	case less(g.last, s.first()) && less(s.maxDeleted, s.first()):
+	case proto.Less(g.last, s.first()) && proto.Less(s.maxDeleted, s.first()):
 		return int64(len(s.entries))
 	case g.read >= 0 && !s.holes(g.last):
 		return int64(s.added) - g.read
@@ -170,14 +171,14 @@ func (m *refModel) apply(c Command) string {
 		switch c.By {
 		case AddAuto:
 			if id = (StreamID{Ms: m.wall}); m.wall <= last.Ms {
-				id = nextID(last)
+				id = proto.NextID(last)
 			}
 		case AddAutoSeq:
 			if id.Seq = 0; id.Ms == last.Ms {
 				id.Seq = last.Seq + 1
 			}
 		}
-		if !less(last, id) {
+		if !proto.Less(last, id) {
 			return errs.StreamIDTooLow.String()
 		}
 		if s == nil {
@@ -189,7 +190,7 @@ func (m *refModel) apply(c Command) string {
 			s.entries = append(s.entries, refEntry{id, fmt.Sprintf("%s", fields)})
 			s.last = id
 			s.added++
-			id = nextID(id)
+			id = proto.NextID(id)
 		}
 		m.trim(s, c.Trim)
 		return refID(first)
@@ -199,7 +200,7 @@ func (m *refModel) apply(c Command) string {
 			for _, id := range c.IDs {
 				if i := s.find(id); i >= 0 {
 					s.entries = slices.Delete(slices.Clone(s.entries), i, i+1)
-					if less(s.maxDeleted, id) {
+					if proto.Less(s.maxDeleted, id) {
 						s.maxDeleted = id
 					}
 					n++
@@ -217,9 +218,9 @@ func (m *refModel) apply(c Command) string {
 		switch {
 		case s == nil:
 			return errs.TopicNotFound.String()
-		case less(c.ID, s.maxDeleted):
+		case proto.Less(c.ID, s.maxDeleted):
 			return errs.StreamIDDeleted.String()
-		case len(s.entries) > 0 && less(c.ID, s.entries[len(s.entries)-1].id):
+		case len(s.entries) > 0 && proto.Less(c.ID, s.entries[len(s.entries)-1].id):
 			return errs.StreamIDTooLow.String()
 		}
 		s.last = c.ID
@@ -275,7 +276,7 @@ func (m *refModel) apply(c Command) string {
 		n := uint64(0)
 		if !p.New {
 			for _, id := range g.ids(c.Consumer) {
-				if less(p.ID, id) && (c.Count == 0 || n < c.Count) {
+				if proto.Less(p.ID, id) && (c.Count == 0 || n < c.Count) {
 					n++
 					if i := s.find(id); i < 0 {
 						fmt.Fprintf(&b, "%s! ", refID(id))
@@ -289,7 +290,7 @@ func (m *refModel) apply(c Command) string {
 			return "[" + b.String() + "]"
 		}
 		for _, e := range s.entries {
-			if !less(g.last, e.id) || c.Count > 0 && n == c.Count {
+			if !proto.Less(g.last, e.id) || c.Count > 0 && n == c.Count {
 				continue
 			}
 			n++
@@ -373,7 +374,7 @@ func (m *refModel) apply(c Command) string {
 		var next StreamID
 		var gone []StreamID
 		for _, id := range g.ids("") {
-			if less(id, c.Start) {
+			if proto.Less(id, c.Start) {
 				continue
 			}
 			if left == 0 || scan == 0 {
@@ -544,7 +545,7 @@ func (l *testLog) view(keys []string) string {
 				continue // a sample will do of many
 			}
 			a := l.rng(key, e.ID, e.ID, 0, false)
-			r := l.ask(Query{Kind: QueryStreamRead, Stream: &StreamQuery{Count: 1, Streams: []StreamPosition{{Key: key, ID: prevID(e.ID)}}}}).Reads[0].Entries
+			r := l.ask(Query{Kind: QueryStreamRead, Stream: &StreamQuery{Count: 1, Streams: []StreamPosition{{Key: key, ID: proto.PrevID(e.ID)}}}}).Reads[0].Entries
 			if one := showEntries(i.Entries[n : n+1]); a != one || showEntries(r) != one {
 				l.t.Fatalf("%s is found as %q and %q", one, a, showEntries(r))
 			}
@@ -642,7 +643,7 @@ func randomStreamCommand(r *rand.Rand, m *refModel, keys []string) Command {
 			for _, g := range s.groups { // a pending list holds IDs; ours holds entries: see DESIGN.md
 				for p := range g.pel {
 					if s.find(p) < 0 {
-						return &StreamSetID{Key: key, ID: nextID(s.last), EntriesAdded: -1}
+						return &StreamSetID{Key: key, ID: proto.NextID(s.last), EntriesAdded: -1}
 					}
 				}
 			}
@@ -663,7 +664,7 @@ func randomStreamCommand(r *rand.Rand, m *refModel, keys []string) Command {
 	case n < 78:
 		c := &StreamReadGroup{Group: grp, Consumer: consumer, Count: uint64(r.IntN(5)), NoAck: r.IntN(10) == 0, Streams: []StreamPosition{{Key: key, New: true}}}
 		if r.IntN(3) == 0 {
-			c.Streams[0] = StreamPosition{Key: key, ID: prevID(pendingID())}
+			c.Streams[0] = StreamPosition{Key: key, ID: proto.PrevID(pendingID())}
 			c.NoAck = false
 		}
 		return c

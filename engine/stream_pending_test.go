@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 )
@@ -244,7 +245,7 @@ func TestMarksTakeNoMemory(t *testing.T) {
 			add.More = append(add.More, fieldsOf("a", "b"))
 		}
 		remove := &StreamDelete{Key: "s"}
-		for id := l.do(add).Published.Stream; len(remove.IDs) < 1000; id = nextID(id) {
+		for id := l.do(add).Published.Stream; len(remove.IDs) < 1000; id = proto.NextID(id) {
 			remove.IDs = append(remove.IDs, id)
 		}
 		want(t, "XDEL", l.do(remove).Count, 1000)

@@ -7,129 +7,94 @@ import (
 	"sort"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/glob"
-	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 )
 
 // streamQuery answers a stream or key query and loads the entries' fields. dbMu must be held.
-func streamQuery(sh *shardState, q *Query) (Answer, error) {
+func streamQuery(sh *shardState, q *proto.Query) (proto.Answer, error) {
 	a, err := lockedStreamAnswer(sh, q)
 	if err != nil {
-		return Answer{}, err
+		return proto.Answer{}, err
 	}
-	if err := sh.Topics.loadEntries(answerEntries(a.Stream)); err != nil {
-		return Answer{}, err
+	if err := sh.Topics.loadEntries(proto.AnswerEntries(a.Stream)); err != nil {
+		return proto.Answer{}, err
 	}
 	a.Stream.DropGone()
 	return a, nil
 }
 
-func lockedStreamAnswer(sh *shardState, q *Query) (a Answer, err error) {
+func lockedStreamAnswer(sh *shardState, q *proto.Query) (a proto.Answer, err error) {
 	sh.mu.RLock()
 	defer sh.mu.RUnlock()
 	defer sh.recoverPageFault(&err)
-	return answerStream(sh, q, &answerRoom{left: answerBytes})
-}
-
-// DropGone leaves out entries that are Deleted: a checkpoint removed them before they could be loaded.
-func (a *StreamAnswer) DropGone() {
-	if len(a.Parked) > 0 { // avoid writing to an empty answer, which a client session may share
-		a.Parked = slices.DeleteFunc(a.Parked, func(p ParkedEntry) bool { return p.Entry.Deleted })
-	}
-	for i := range a.Reads {
-		a.Reads[i].Entries = slices.DeleteFunc(a.Reads[i].Entries, StreamEntry.gone)
-	}
-	if a.Info != nil {
-		a.Info.Entries = slices.DeleteFunc(a.Info.Entries, StreamEntry.gone)
-	}
-}
-
-// answerEntries lists the entries of an answer that have to be loaded.
-func answerEntries(a *StreamAnswer) []*StreamEntry {
-	var out []*StreamEntry
-	for i := range a.Reads {
-		for k := range a.Reads[i].Entries {
-			out = append(out, &a.Reads[i].Entries[k])
-		}
-	}
-	for i := range a.Parked {
-		out = append(out, &a.Parked[i].Entry)
-	}
-	if a.Info != nil {
-		for i := range a.Info.Entries {
-			out = append(out, &a.Info.Entries[i])
-		}
-		if a.Info.First != nil {
-			out = append(out, a.Info.First, a.Info.Final)
-		}
-	}
-	return out
+	return answerStream(sh, q, &proto.ReplyBudget{Left: proto.AnswerBytes})
 }
 
 // answerStream answers a query without changing state. It charges the entries' sizes to room but
 // does not load their fields. mu must be held.
-func answerStream(sh *shardState, q *Query, room *answerRoom) (Answer, error) {
+func answerStream(sh *shardState, q *proto.Query, room *proto.ReplyBudget) (proto.Answer, error) {
 	s := q.Stream
 	if s == nil {
-		s = &StreamQuery{}
+		s = &proto.StreamQuery{}
 	}
 	now := max(q.Now, sh.stamp.Cluster)
-	out := &StreamAnswer{}
-	if q.Kind == QueryCall || sh.level >= feature.Level3 && keyQuery(q.Kind) {
+	out := &proto.StreamAnswer{}
+	if q.Kind == proto.QueryCall || sh.level >= feature.Level3 && proto.KeyQuery(q.Kind) {
 		k := sh.Keyspace.keyspaceAt(0, now)
 		k.Budget = sh.Keyspace.meter
-		return Answer{Stream: out}, keyAccess{k, sh}.answer(q, out)
+		return proto.Answer{Stream: out}, keyAccess{k, sh}.answer(q, out)
 	}
 	if sh.level < feature.Level3 && q.DB != 0 {
-		return Answer{Stream: out}, errs.Of(errs.Unsupported)
+		return proto.Answer{Stream: out}, errs.Of(errs.Unsupported)
 	}
 	err := answerKeys(sh.Keyspace, q, s, now, room, out)
 	if errors.Is(err, errNotKeys) {
 		err = answerTopic(sh, q, s, now, room, out)
 	}
-	return Answer{Stream: out}, err
+	return proto.Answer{Stream: out}, err
 }
 
 var errNotKeys = errs.New(errs.BadRequest, "the query is about one stream")
 
 // answerKeys answers queries about keys, and XREAD. It returns errNotKeys for other queries.
-func answerKeys(ks *keyspaceState, q *Query, s *StreamQuery, now int64, room *answerRoom, out *StreamAnswer) error {
+func answerKeys(ks *keyspaceState, q *proto.Query, s *proto.StreamQuery, now int64, room *proto.ReplyBudget, out *proto.StreamAnswer) error {
 	switch q.Kind {
-	case QueryKeys:
+	case proto.QueryKeys:
 		for _, name := range s.Keys {
 			out.Keys = append(out.Keys, ks.keyInfo(name, now))
 		}
-	case QueryString:
+	case proto.QueryString:
 		if ks.Topics.topicAt(q.Topic, now) != nil {
 			return errs.Of(errs.WrongType)
 		}
 		if k := ks.stringAt(q.Topic, now); k != nil {
 			out.Value = append([]byte{}, k.value...)
 		}
-	case QueryDBSize:
+	case proto.QueryDBSize:
 		out.Count = uint64(len(ks.Topics.topics) + len(ks.strings))
 		for _, name := range ks.byExpiry {
 			if ks.Topics.topicAt(name, now) == nil && ks.stringAt(name, now) == nil {
 				out.Count--
 			}
 		}
-	case QueryScan:
+	case proto.QueryScan:
 		return ks.scanKeys(s, now, out)
-	case QueryRandomKey:
-		keys, _ := ks.sortedKeyspace(true, answerWork(out))
+	case proto.QueryRandomKey:
+		keys, _ := ks.sortedKeyspace(true, proto.AnswerWork(out))
 		for n := 0; n < len(keys); n++ {
 			k := keys[(s.Cursor+uint64(n))%uint64(len(keys))]
-			if info := ks.keyInfo(k.name, now); info.Type != KeyNone {
+			if info := ks.keyInfo(k.name, now); info.Type != proto.KeyNone {
 				out.Keys = append(out.Keys, info)
 				break
 			}
 		}
-	case QueryStreamRead:
+	case proto.QueryStreamRead:
 		if s.Size > 0 {
-			room.left = min(room.left, int64(min(s.Size, answerBytes)))
+			room.Left = min(room.Left, int64(min(s.Size, proto.AnswerBytes)))
 		}
 		left := s.Total
 		if left == 0 {
@@ -141,7 +106,7 @@ func answerKeys(ks *keyspaceState, q *Query, s *StreamQuery, now int64, room *an
 				if _, err := streamAt(ks, p.Key, now); err != nil {
 					return err
 				}
-				out.Reads = append(out.Reads, StreamRead{Key: p.Key, From: p.ID})
+				out.Reads = append(out.Reads, proto.StreamRead{Key: p.Key, From: p.ID})
 				continue
 			}
 			count := left
@@ -161,13 +126,13 @@ func answerKeys(ks *keyspaceState, q *Query, s *StreamQuery, now int64, room *an
 	return nil
 }
 
-func (ks *keyspaceState) keyInfo(name string, now int64) KeyInfo {
-	k := KeyInfo{Name: name, TTL: -1, Version: ks.version(name, now)}
+func (ks *keyspaceState) keyInfo(name string, now int64) proto.KeyInfo {
+	k := proto.KeyInfo{Name: name, TTL: -1, Version: ks.version(name, now)}
 	var at, wall int64
 	if t := ks.Topics.topicAt(name, now); t != nil {
-		k.Type, at, wall = KeyStream, t.expireAt, t.expireWall
+		k.Type, at, wall = proto.KeyStream, t.expireAt, t.expireWall
 	} else if s := ks.stringAt(name, now); s != nil {
-		k.Type, at, wall = KeyString, s.expireAt, s.expireWall
+		k.Type, at, wall = proto.KeyString, s.expireAt, s.expireWall
 	}
 	if at != 0 {
 		k.TTL, k.ExpiresAt = at-now, wall
@@ -226,19 +191,19 @@ func (ks *keyspaceState) sortedKeyspace(whole bool, work *int) (keys []keyName, 
 // scanWork limits the pattern-matching steps of one SCAN call, because SCAN blocks Apply.
 const scanWork = 1 << 22
 
-func (ks *keyspaceState) scanKeys(s *StreamQuery, now int64, out *StreamAnswer) error {
-	keys, whole := ks.sortedKeyspace(s.Count == 0, answerWork(out))
+func (ks *keyspaceState) scanKeys(s *proto.StreamQuery, now int64, out *proto.StreamAnswer) error {
+	keys, whole := ks.sortedKeyspace(s.Count == 0, proto.AnswerWork(out))
 	count := s.Count
 	if count == 0 {
 		count = math.MaxUint64
 	}
-	room := answerRoom{left: answerBytes}
+	room := proto.ReplyBudget{Left: proto.AnswerBytes}
 	last, steps := s.Cursor, 0
-	defer func() { *answerWork(out) += steps }()
+	defer func() { *proto.AnswerWork(out) += steps }()
 	behind := func() int { return sort.Search(len(keys), func(i int) bool { return keys[i].inc > last }) }
 	for i := behind(); ; i++ {
 		if i == len(keys) && !whole {
-			keys, whole = ks.sortedKeyspace(true, answerWork(out))
+			keys, whole = ks.sortedKeyspace(true, proto.AnswerWork(out))
 			i = behind()
 		}
 		if i == len(keys) {
@@ -254,12 +219,12 @@ func (ks *keyspaceState) scanKeys(s *StreamQuery, now int64, out *StreamAnswer) 
 		}
 		count--
 		steps++
-		info := KeyInfo{}
+		info := proto.KeyInfo{}
 		if s.Match == "" || glob.MatchCounting(s.Match, k.name, &steps) {
 			info = ks.keyInfo(k.name, now)
 		}
-		if info.Type != KeyNone && (s.Type == "" || s.Type == info.Type.String()) {
-			if !room.take(uint64(len(k.name))+32, len(out.Keys) == 0) {
+		if info.Type != proto.KeyNone && (s.Type == "" || s.Type == info.Type.String()) {
+			if !room.Charge(uint64(len(k.name))+32, len(out.Keys) == 0) {
 				out.Next = last
 				return nil
 			}
@@ -267,11 +232,6 @@ func (ks *keyspaceState) scanKeys(s *StreamQuery, now int64, out *StreamAnswer) 
 		}
 		last = k.inc
 	}
-}
-
-// String returns the type name as TYPE reports it.
-func (k KeyType) String() string {
-	return kv.Kind(max(slices.Index(keyTypes[:], k), 0)).String()
 }
 
 // streamAt returns the topic of a key for a query.
@@ -286,19 +246,19 @@ func streamAt(ks *keyspaceState, key string, now int64) (*topic, error) {
 }
 
 // readStream is XREAD of one stream.
-func readStream(ks *keyspaceState, p *StreamPosition, count uint64, now int64, room *answerRoom) (StreamRead, error) {
-	read := StreamRead{Key: p.Key, From: p.ID}
+func readStream(ks *keyspaceState, p *proto.StreamPosition, count uint64, now int64, room *proto.ReplyBudget) (proto.StreamRead, error) {
+	read := proto.StreamRead{Key: p.Key, From: p.ID}
 	t, err := streamAt(ks, p.Key, now)
 	switch {
 	case err != nil:
 		return read, err
 	case p.New:
-		if read.From = (StreamID{}); t != nil {
+		if read.From = (proto.StreamID{}); t != nil {
 			read.From = t.last
 		}
 		return read, nil
 	case p.Tail:
-		if read.From = (StreamID{}); t == nil {
+		if read.From = (proto.StreamID{}); t == nil {
 			return read, nil
 		}
 		read.From = t.last
@@ -306,20 +266,20 @@ func readStream(ks *keyspaceState, p *StreamPosition, count uint64, now int64, r
 		if err != nil || b == nil {
 			return read, err
 		}
-		read.Entries = []StreamEntry{ks.Topics.streamEntry(b, i)}
-		room.entry(b.sizeOf(i), true)
+		read.Entries = []proto.StreamEntry{ks.Topics.streamEntry(b, i)}
+		room.ChargeEntry(b.sizeOf(i), true)
 		return read, nil
 	case t == nil:
 		return read, nil
 	}
-	if from, ok := StreamID.Next(p.ID); ok && less(p.ID, t.last) {
-		err = forward(ks.Topics, t, from, StreamIDMax, count, now, room, &read)
+	if from, ok := proto.StreamID.Next(p.ID); ok && proto.Less(p.ID, t.last) {
+		err = forward(ks.Topics, t, from, proto.StreamIDMax, count, now, room, &read)
 	}
 	return read, err
 }
 
 // forward adds the entries of a range in order, at most count (0: all).
-func forward(ts *topicState, t *topic, start, end StreamID, count uint64, now int64, room *answerRoom, read *StreamRead) error {
+func forward(ts *topicState, t *topic, start, end proto.StreamID, count uint64, now int64, room *proto.ReplyBudget, read *proto.StreamRead) error {
 	off, err := ts.seekID(t, start)
 	if err != nil {
 		return err
@@ -333,11 +293,11 @@ func forward(ts *topicState, t *topic, start, end StreamID, count uint64, now in
 		hint, off = b, b.base+uint64(i)+1
 		id := b.streamOf(i)
 		switch {
-		case less(id, start):
+		case proto.Less(id, start):
 			continue
-		case less(end, id), count > 0 && uint64(len(read.Entries)) == count:
+		case proto.Less(end, id), count > 0 && uint64(len(read.Entries)) == count:
 			return nil
-		case !room.entry(b.sizeOf(i), !room.given):
+		case !room.ChargeEntry(b.sizeOf(i), !room.NonEmpty):
 			read.Cut = true
 			return nil
 		}
@@ -346,10 +306,10 @@ func forward(ts *topicState, t *topic, start, end StreamID, count uint64, now in
 }
 
 // backward is like forward, in descending order.
-func backward(ts *topicState, t *topic, start, end StreamID, count uint64, now int64, room *answerRoom, read *StreamRead) error {
+func backward(ts *topicState, t *topic, start, end proto.StreamID, count uint64, now int64, room *proto.ReplyBudget, read *proto.StreamRead) error {
 	off := t.next
-	if less(end, t.last) {
-		above, _ := StreamID.Next(end)
+	if proto.Less(end, t.last) {
+		above, _ := proto.StreamID.Next(end)
 		b, i, err := ts.firstFromID(t, above, now)
 		if err != nil {
 			return err
@@ -367,11 +327,11 @@ func backward(ts *topicState, t *topic, start, end StreamID, count uint64, now i
 		hint, off = b, b.base+uint64(i)
 		id := b.streamOf(i)
 		switch {
-		case less(end, id):
+		case proto.Less(end, id):
 			continue
-		case less(id, start), count > 0 && uint64(len(read.Entries)) == count:
+		case proto.Less(id, start), count > 0 && uint64(len(read.Entries)) == count:
 			return nil
-		case !room.entry(b.sizeOf(i), !room.given):
+		case !room.ChargeEntry(b.sizeOf(i), !room.NonEmpty):
 			read.Cut = true
 			return nil
 		}
@@ -380,8 +340,8 @@ func backward(ts *topicState, t *topic, start, end StreamID, count uint64, now i
 }
 
 // parkedEntries lists what a group has parked.
-func parkedEntries(gs *groupState, g *group, s *StreamQuery, now int64, room *answerRoom, out *StreamAnswer) error {
-	offs, next, err := gs.selectDeadLetters(g, &ParkedFilter{}, s.Cursor, int(min(max(s.Count, 1), limits.ParkedPerCommandMax)), now)
+func parkedEntries(gs *groupState, g *group, s *proto.StreamQuery, now int64, room *proto.ReplyBudget, out *proto.StreamAnswer) error {
+	offs, next, err := gs.selectDeadLetters(g, &proto.ParkedFilter{}, s.Cursor, int(min(max(s.Count, 1), limits.ParkedPerCommandMax)), now)
 	if err != nil {
 		return err
 	}
@@ -392,36 +352,36 @@ func parkedEntries(gs *groupState, g *group, s *StreamQuery, now int64, room *an
 		if err != nil {
 			return err
 		}
-		if !room.entry(b.sizeOf(i), !room.given) {
+		if !room.ChargeEntry(b.sizeOf(i), !room.NonEmpty) {
 			out.Next = off
 			return nil
 		}
 		entry := gs.Topics.streamEntry(b, i)
 		entry.Claimed, entry.Idle, entry.Count = true, max(now-v.deadline, 0), uint64(v.count)
-		out.Parked = append(out.Parked, ParkedEntry{Entry: entry, Error: g.noteOf(off, &v)})
+		out.Parked = append(out.Parked, proto.ParkedEntry{Entry: entry, Error: g.noteOf(off, &v)})
 	}
 	return nil
 }
 
 // answerTopic answers queries about one stream.
-func answerTopic(sh *shardState, q *Query, s *StreamQuery, now int64, room *answerRoom, out *StreamAnswer) error {
+func answerTopic(sh *shardState, q *proto.Query, s *proto.StreamQuery, now int64, room *proto.ReplyBudget, out *proto.StreamAnswer) error {
 	t, err := streamAt(sh.Keyspace, q.Topic, now)
 	if err != nil {
 		return err
 	}
 	switch q.Kind {
-	case QueryStreamRange:
-		read := StreamRead{Key: q.Topic}
-		if t != nil && !less(s.End, s.Start) {
+	case proto.QueryStreamRange:
+		read := proto.StreamRead{Key: q.Topic}
+		if t != nil && !proto.Less(s.End, s.Start) {
 			if s.Reverse {
 				err = backward(sh.Topics, t, s.Start, s.End, s.Count, now, room, &read)
 			} else {
 				err = forward(sh.Topics, t, s.Start, s.End, s.Count, now, room, &read)
 			}
 		}
-		out.Reads = []StreamRead{read}
+		out.Reads = []proto.StreamRead{read}
 		return err
-	case QueryStreamLen:
+	case proto.QueryStreamLen:
 		if t != nil {
 			out.Count, err = sh.Topics.length(t, now)
 		}
@@ -431,15 +391,15 @@ func answerTopic(sh *shardState, q *Query, s *StreamQuery, now int64, room *answ
 		return errs.Of(errs.TopicNotFound)
 	}
 	switch q.Kind {
-	case QueryStreamInfo:
+	case proto.QueryStreamInfo:
 		out.Info, err = streamInfo(sh.Groups, t, s, now, room)
 		return err
-	case QueryStreamGroups:
+	case proto.QueryStreamGroups:
 		shape, err := sh.Topics.shape(t, now)
 		if err != nil {
 			return err
 		}
-		out.Info = &StreamInfo{GroupCount: len(groupsOf(t).groups)}
+		out.Info = &proto.StreamInfo{GroupCount: len(groupsOf(t).groups)}
 		for _, name := range order.SortedKeys(groupsOf(t).groups) {
 			out.Info.Groups = append(out.Info.Groups, streamGroupInfo(sh.Groups, groupsOf(t).groups[name], shape, now))
 		}
@@ -450,19 +410,19 @@ func answerTopic(sh *shardState, q *Query, s *StreamQuery, now int64, room *answ
 		return errs.Of(errs.GroupNotFound)
 	}
 	switch q.Kind {
-	case QueryStreamConsumers:
+	case proto.QueryStreamConsumers:
 		shape, err := sh.Topics.shape(t, now)
 		if err != nil {
 			return err
 		}
 		info := streamGroupInfo(sh.Groups, g, shape, now)
 		info.Consumers = sh.Groups.consumerInfos(g, now)
-		out.Info = &StreamInfo{GroupCount: len(groupsOf(t).groups), Groups: []StreamGroupInfo{info}}
-	case QueryPending:
+		out.Info = &proto.StreamInfo{GroupCount: len(groupsOf(t).groups), Groups: []proto.StreamGroupInfo{info}}
+	case proto.QueryPending:
 		out.Pending = pendingSummary(sh.storeState, g, now)
-	case QueryPendingRange:
+	case proto.QueryPendingRange:
 		out.Pending = pendingRange(sh.storeState, g, s, now)
-	case QueryStreamParked:
+	case proto.QueryStreamParked:
 		return parkedEntries(sh.Groups, g, s, now, room, out)
 	default:
 		return errs.New(errs.BadRequest, "query kind %d is not known", q.Kind)
@@ -470,13 +430,13 @@ func answerTopic(sh *shardState, q *Query, s *StreamQuery, now int64, room *answ
 	return nil
 }
 
-func streamInfo(gs *groupState, t *topic, s *StreamQuery, now int64, room *answerRoom) (*StreamInfo, error) {
+func streamInfo(gs *groupState, t *topic, s *proto.StreamQuery, now int64, room *proto.ReplyBudget) (*proto.StreamInfo, error) {
 	shape, err := gs.Topics.shape(t, now)
 	if err != nil {
 		return nil, err
 	}
-	info := &StreamInfo{Length: shape.length, Last: t.last, MaxDeleted: t.maxDeleted, EntriesAdded: t.added, FirstID: shape.first, GroupCount: len(groupsOf(t).groups),
-		RadixKeys: (shape.length + approxRun - 1) / approxRun}
+	info := &proto.StreamInfo{Length: shape.length, Last: t.last, MaxDeleted: t.maxDeleted, EntriesAdded: t.added, FirstID: shape.first, GroupCount: len(groupsOf(t).groups),
+		RadixKeys: (shape.length + proto.ApproxRun - 1) / proto.ApproxRun}
 	info.RadixNodes = info.RadixKeys + 1
 	if !s.Full {
 		if shape.length == 0 {
@@ -494,8 +454,8 @@ func streamInfo(gs *groupState, t *topic, s *StreamQuery, now int64, room *answe
 		info.First, info.Final = &first, &last
 		return info, nil
 	}
-	var read StreamRead
-	if err := forward(gs.Topics, t, StreamIDMin, StreamIDMax, s.Count, now, room, &read); err != nil {
+	var read proto.StreamRead
+	if err := forward(gs.Topics, t, proto.StreamIDMin, proto.StreamIDMax, s.Count, now, room, &read); err != nil {
 		return nil, err
 	}
 	info.Entries = read.Entries
@@ -506,11 +466,11 @@ func streamInfo(gs *groupState, t *topic, s *StreamQuery, now int64, room *answe
 	for _, name := range order.SortedKeys(groupsOf(t).groups) {
 		g := groupsOf(t).groups[name]
 		f := streamGroupInfo(gs, g, shape, now)
-		f.Entries = pendingList(gs.storeState, g, nil, StreamIDMin, StreamIDMax, limit, 0, now, room)
+		f.Entries = pendingList(gs.storeState, g, nil, proto.StreamIDMin, proto.StreamIDMax, limit, 0, now, room)
 		f.Consumers = gs.consumerInfos(g, now)
 		for i := range f.Consumers {
 			if c := g.consumers[f.Consumers[i].Name]; c != nil {
-				f.Consumers[i].Entries = pendingList(gs.storeState, g, c, StreamIDMin, StreamIDMax, limit, 0, now, room)
+				f.Consumers[i].Entries = pendingList(gs.storeState, g, c, proto.StreamIDMin, proto.StreamIDMax, limit, 0, now, room)
 			}
 		}
 		info.Groups = append(info.Groups, f)
@@ -518,13 +478,13 @@ func streamInfo(gs *groupState, t *topic, s *StreamQuery, now int64, room *answe
 	return info, nil
 }
 
-func streamGroupInfo(gs *groupState, g *group, s streamShape, now int64) StreamGroupInfo {
+func streamGroupInfo(gs *groupState, g *group, s streamShape, now int64) proto.StreamGroupInfo {
 	counts := g.pendingBy(now)
 	total := uint64(0)
 	for _, n := range counts {
 		total += n
 	}
-	info := StreamGroupInfo{Name: g.name, LastDelivered: g.pos, EntriesRead: g.entriesRead, Lag: gs.lag(g, s), Pending: total, ConsumerCount: len(g.consumers)}
+	info := proto.StreamGroupInfo{Name: g.name, LastDelivered: g.pos, EntriesRead: g.entriesRead, Lag: gs.lag(g, s), Pending: total, ConsumerCount: len(g.consumers)}
 	if counts[0] > 0 {
 		info.ConsumerCount++
 	}
@@ -556,21 +516,21 @@ func (g *group) pendingBy(now int64) map[uint32]uint64 {
 
 // consumerInfos describes a group's consumers, sorted by name. The HTTP consumer is included while
 // it holds a lease.
-func (gs *groupState) consumerInfos(g *group, now int64) []ConsumerInfo {
+func (gs *groupState) consumerInfos(g *group, now int64) []proto.ConsumerInfo {
 	counts := g.pendingBy(now)
 	wall := gs.stamp.Wall + now - gs.stamp.Cluster
-	var out []ConsumerInfo
+	var out []proto.ConsumerInfo
 	for _, name := range order.SortedKeys(g.consumers) {
 		c := g.consumers[name]
 		seen := max(c.seen, c.polled)
-		f := ConsumerInfo{Name: name, Pending: counts[c.num], SeenAt: seen, ActiveAt: c.active, Idle: max(wall-seen, 0), Inactive: -1}
+		f := proto.ConsumerInfo{Name: name, Pending: counts[c.num], SeenAt: seen, ActiveAt: c.active, Idle: max(wall-seen, 0), Inactive: -1}
 		if c.active >= 0 {
 			f.Inactive = max(wall-c.active, 0)
 		}
 		out = append(out, f)
 	}
 	if counts[0] > 0 {
-		f := ConsumerInfo{Name: HTTPConsumer, Pending: counts[0], SeenAt: wall, ActiveAt: wall}
+		f := proto.ConsumerInfo{Name: proto.HTTPConsumer, Pending: counts[0], SeenAt: wall, ActiveAt: wall}
 		i := sort.Search(len(out), func(i int) bool { return out[i].Name > f.Name })
 		out = slices.Insert(out, i, f)
 	}
@@ -581,25 +541,25 @@ func (g *group) consumerName(num uint32) string {
 	if c := g.byNum[num]; c != nil {
 		return c.name
 	}
-	return HTTPConsumer
+	return proto.HTTPConsumer
 }
 
-func describePending(st *storeState, g *group, l *lease, now int64) PendingEntry {
+func describePending(st *storeState, g *group, l *lease, now int64) proto.PendingEntry {
 	if l.nobodys(now) {
-		return PendingEntry{ID: l.stream, Idle: -1, Count: uint64(l.count)}
+		return proto.PendingEntry{ID: l.stream, Idle: -1, Count: uint64(l.count)}
 	}
-	return PendingEntry{ID: l.stream, Consumer: g.consumerName(l.consumer), Idle: max(now-l.granted, 0), DeliveredAt: st.wallAt(l.granted), Count: uint64(l.count)}
+	return proto.PendingEntry{ID: l.stream, Consumer: g.consumerName(l.consumer), Idle: max(now-l.granted, 0), DeliveredAt: st.wallAt(l.granted), Count: uint64(l.count)}
 }
 
 // pendingList lists up to limit pending entries with IDs in [start, end] that have been idle for at
 // least idle ms. If c is not nil, it lists only that consumer's.
-func pendingList(st *storeState, g *group, c *consumer, start, end StreamID, limit uint64, idle, now int64, room *answerRoom) []PendingEntry {
-	var out []PendingEntry
+func pendingList(st *storeState, g *group, c *consumer, start, end proto.StreamID, limit uint64, idle, now int64, room *proto.ReplyBudget) []proto.PendingEntry {
+	var out []proto.PendingEntry
 	if limit == 0 {
 		return nil
 	}
 	g.eachFrom(start, c, now, func(_ uint64, l *lease) bool {
-		if less(end, l.stream) {
+		if proto.Less(end, l.stream) {
 			return g.topic.rewound
 		}
 		if st.level >= feature.Level2 && l.nobodys(now) {
@@ -609,7 +569,7 @@ func pendingList(st *storeState, g *group, c *consumer, start, end StreamID, lim
 		} else if now-l.granted < idle {
 			return true
 		}
-		if !room.take(64, len(out) == 0) {
+		if !room.Charge(64, len(out) == 0) {
 			return false
 		}
 		out = append(out, describePending(st, g, l, now))
@@ -618,20 +578,20 @@ func pendingList(st *storeState, g *group, c *consumer, start, end StreamID, lim
 	return out
 }
 
-func pendingSummary(st *storeState, g *group, now int64) *PendingInfo {
-	p := &PendingInfo{}
+func pendingSummary(st *storeState, g *group, now int64) *proto.PendingInfo {
+	p := &proto.PendingInfo{}
 	counts := g.pendingBy(now)
 	for num, n := range counts {
 		p.Total += n
 		if num != nobody {
-			p.Consumers = append(p.Consumers, ConsumerInfo{Name: g.consumerName(num), Pending: n})
+			p.Consumers = append(p.Consumers, proto.ConsumerInfo{Name: g.consumerName(num), Pending: n})
 		}
 	}
 	sort.Slice(p.Consumers, func(i, j int) bool { return p.Consumers[i].Name < p.Consumers[j].Name })
 	if p.Total == 0 {
 		return p
 	}
-	g.eachFrom(StreamIDMin, nil, now, func(_ uint64, l *lease) bool {
+	g.eachFrom(proto.StreamIDMin, nil, now, func(_ uint64, l *lease) bool {
 		p.Min = l.stream
 		return false
 	})
@@ -639,17 +599,17 @@ func pendingSummary(st *storeState, g *group, now int64) *PendingInfo {
 	return p
 }
 
-func pendingRange(st *storeState, g *group, s *StreamQuery, now int64) *PendingInfo {
-	p := &PendingInfo{}
+func pendingRange(st *storeState, g *group, s *proto.StreamQuery, now int64) *proto.PendingInfo {
+	p := &proto.PendingInfo{}
 	var c *consumer
-	if s.Consumer == HTTPConsumer {
+	if s.Consumer == proto.HTTPConsumer {
 		c = &consumer{} // number 0
 	} else if s.Consumer != "" {
 		if c = g.consumers[s.Consumer]; c == nil {
 			return p
 		}
 	}
-	room := answerRoom{left: answerBytes}
+	room := proto.ReplyBudget{Left: proto.AnswerBytes}
 	p.Entries = pendingList(st, g, c, s.Start, s.End, s.Count, s.MinIdle, now, &room)
 	return p
 }

@@ -5,11 +5,12 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 )
 
-func applyStreamReadGroup(sh *shardState, c *StreamReadGroup, res *Result) error {
+func applyStreamReadGroup(sh *shardState, c *proto.StreamReadGroup, res *proto.Result) error {
 	groups := make([]*group, len(c.Streams))
 	for i := range c.Streams {
 		t, code := sh.Keyspace.findStream(c.Streams[i].Key)
@@ -24,7 +25,7 @@ func applyStreamReadGroup(sh *shardState, c *StreamReadGroup, res *Result) error
 			res.Code, res.Count = errs.GroupNotFound, int64(i)
 			return nil
 		}
-		if p := &c.Streams[i]; byKey(&groups[i].settings) && (p.New || p.ID == StreamIDMax) {
+		if p := &c.Streams[i]; byKey(&groups[i].settings) && (p.New || p.ID == proto.StreamIDMax) {
 			res.Code = errs.KeyedGroup
 			return nil
 		}
@@ -50,30 +51,30 @@ func applyStreamReadGroup(sh *shardState, c *StreamReadGroup, res *Result) error
 		}
 		consumers[i] = k
 	}
-	if size := int64(min(c.Size, answerBytes)); size > 0 && size < room.left {
-		aside := room.left - size
-		room.left = size
-		defer func() { room.left += aside }()
+	if size := int64(min(c.Size, proto.AnswerBytes)); size > 0 && size < room.Left {
+		aside := room.Left - size
+		room.Left = size
+		defer func() { room.Left += aside }()
 	}
 	total := c.Total
 	if total == 0 {
 		total = math.MaxUint64
 	}
-	out := &StreamResult{}
+	out := &proto.StreamResult{}
 	full, cut := false, false
 	for i := range c.Streams {
 		p, g, k := &c.Streams[i], groups[i], consumers[i]
 		sh.Groups.fold(g)
 		sh.Groups.audit(g).catchUp()
-		read := StreamRead{Key: p.Key, From: p.ID}
+		read := proto.StreamRead{Key: p.Key, From: p.ID}
 		count := total
 		if c.Count > 0 {
 			count = min(count, c.Count)
 		}
 		var err error
-		fresh := p.New || p.ID == StreamIDMax
+		fresh := p.New || p.ID == proto.StreamIDMax
 		if fresh {
-			markNew(&read)
+			proto.MarkNew(&read)
 			var limited bool
 			limited, err = readNew(sh.Groups, g, k, c, count, &read, room)
 			full = full || limited
@@ -125,7 +126,7 @@ func (g *group) pendingDeadline(now int64) int64 {
 // readSkipped delivers messages that the group's cursor skipped while their deployment was excluded.
 // done means that the read must stop, and full that the group is at its limit of unacknowledged
 // messages.
-func readSkipped(gs *groupState, g *group, k *consumer, c *StreamReadGroup, count uint64, read *StreamRead, room *answerRoom) (done, full bool, err error) {
+func readSkipped(gs *groupState, g *group, k *consumer, c *proto.StreamReadGroup, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) (done, full bool, err error) {
 	var left leftBehind
 	for now, at := gs.stamp.Cluster, gs.commandTime().Cluster; g.behind > 0 && uint64(len(read.Entries)) < count; {
 		b, i, err := left.next(gs, g, now)
@@ -141,7 +142,7 @@ func readSkipped(gs *groupState, g *group, k *consumer, c *StreamReadGroup, coun
 			return true, false, nil
 		case !c.NoAck && !gs.hasRoom(g):
 			return false, true, nil
-		case !room.entry(b.sizeOf(i), !room.given):
+		case !room.ChargeEntry(b.sizeOf(i), !room.NonEmpty):
 			read.Cut = true
 			return true, false, nil
 		}
@@ -166,7 +167,7 @@ const entriesAheadMax = 256
 
 // readNew implements XREADGROUP ">": it delivers new entries, then those due for redelivery. It
 // reports whether the group's limit of unacknowledged messages stopped it.
-func readNew(gs *groupState, g *group, k *consumer, c *StreamReadGroup, count uint64, read *StreamRead, room *answerRoom) (limited bool, err error) {
+func readNew(gs *groupState, g *group, k *consumer, c *proto.StreamReadGroup, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) (limited bool, err error) {
 	t, now, at := g.topic, gs.stamp.Cluster, gs.commandTime().Cluster
 	if c.NoAck {
 		gs.Topics.scheduleDrop(t)
@@ -207,7 +208,7 @@ func readNew(gs *groupState, g *group, k *consumer, c *StreamReadGroup, count ui
 			}
 			continue
 		}
-		if !less(g.pos, id) {
+		if !proto.Less(g.pos, id) {
 			g.skip(b, i, now)
 			g.advance(off + 1) // the group's position was set beyond this ID
 			continue
@@ -225,7 +226,7 @@ func readNew(gs *groupState, g *group, k *consumer, c *StreamReadGroup, count ui
 				limited = true
 				break
 			}
-			if !room.entry(b.sizeOf(i), !room.given) {
+			if !room.ChargeEntry(b.sizeOf(i), !room.NonEmpty) {
 				read.Cut = true
 				return false, nil
 			}
@@ -267,14 +268,14 @@ func readNew(gs *groupState, g *group, k *consumer, c *StreamReadGroup, count ui
 			return true, nil
 		}
 		if t.removed(off) {
-			g.forfeit(off, l, LostRemoved)
+			g.forfeit(off, l, proto.LostRemoved)
 			continue
 		}
 		b, i, err := gs.Topics.blockAt(t, g.cur, off)
 		if err != nil {
 			return false, err
 		}
-		if !room.entry(l.sizeIn(b, i), !room.given) {
+		if !room.ChargeEntry(l.sizeIn(b, i), !room.NonEmpty) {
 			read.Cut = true
 			break
 		}
@@ -300,7 +301,7 @@ func readNew(gs *groupState, g *group, k *consumer, c *StreamReadGroup, count ui
 
 // readIdle claims, in stream order, pending entries that have been idle for at least idle ms. The
 // pending list may be long, so it skips chunks whose oldest delivery is too recent.
-func readIdle(ts *topicState, g *group, k *consumer, idle int64, count uint64, read *StreamRead, room *answerRoom) error {
+func readIdle(ts *topicState, g *group, k *consumer, idle int64, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) error {
 	t, now, at := g.topic, ts.stamp.Cluster, ts.commandTime().Cluster
 	var offs []uint64
 	for c := range g.chunksIn(t.first, order.Endless) {
@@ -336,17 +337,17 @@ func readIdle(ts *topicState, g *group, k *consumer, idle int64, count uint64, r
 
 // claimIdle transfers an idle pending entry to k. It reports whether the reply budget prevented
 // that.
-func claimIdle(ts *topicState, g *group, k *consumer, off uint64, read *StreamRead, room *answerRoom) (cut bool, err error) {
+func claimIdle(ts *topicState, g *group, k *consumer, off uint64, read *proto.StreamRead, room *proto.ReplyBudget) (cut bool, err error) {
 	now, at, l := ts.stamp.Cluster, ts.commandTime().Cluster, g.find(off)
 	if g.exhausted(l) {
-		g.exhaust(off, l, now, ParkMaxDeliveries)
+		g.exhaust(off, l, now, proto.ParkMaxDeliveries)
 		return false, nil
 	}
 	b, i, err := ts.blockAt(g.topic, nil, off)
 	if err != nil {
 		return false, err
 	}
-	if !room.entry(l.sizeIn(b, i), !room.given) {
+	if !room.ChargeEntry(l.sizeIn(b, i), !room.NonEmpty) {
 		read.Cut = true
 		return true, nil
 	}
@@ -360,9 +361,9 @@ func claimIdle(ts *topicState, g *group, k *consumer, off uint64, read *StreamRe
 }
 
 // readHistory redelivers the consumer's own pending entries with IDs above read.From.
-func readHistory(ts *topicState, g *group, k *consumer, count uint64, read *StreamRead, room *answerRoom) error {
+func readHistory(ts *topicState, g *group, k *consumer, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) error {
 	t, now, at := g.topic, ts.stamp.Cluster, ts.commandTime().Cluster
-	from, ok := StreamID.Next(read.From)
+	from, ok := proto.StreamID.Next(read.From)
 	if !ok || k.pending == 0 || count == 0 {
 		return nil
 	}
@@ -372,7 +373,7 @@ func readHistory(ts *topicState, g *group, k *consumer, count uint64, read *Stre
 	g.eachFrom(from, k, now, func(off uint64, l *lease) bool {
 		left--
 		if t.removed(off) {
-			read.Entries = append(read.Entries, StreamEntry{ID: l.stream, Deleted: true})
+			read.Entries = append(read.Entries, proto.StreamEntry{ID: l.stream, Deleted: true})
 			return left > 0 && uint64(len(read.Entries)) < count
 		}
 		b, i, err := ts.blockAt(t, hint, off)
@@ -381,7 +382,7 @@ func readHistory(ts *topicState, g *group, k *consumer, count uint64, read *Stre
 			return false
 		}
 		hint = b
-		if !room.entry(l.sizeIn(b, i), !room.given) {
+		if !room.ChargeEntry(l.sizeIn(b, i), !room.NonEmpty) {
 			read.Cut = true
 			return false
 		}

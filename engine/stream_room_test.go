@@ -205,7 +205,7 @@ func TestWatchOfAbsentKey(t *testing.T) {
 			other += "b"
 		}
 		exec := func(version uint64) errs.Code {
-			return l.do(&Exec{Watches: []Watch{{"a", version}}, Ops: []ExecOp{{Command: &StringSet{Key: "done", Value: []byte("x")}}}}).Code
+			return l.do(&Exec{Watches: []Watch{{Key: "a", Version: version}}, Ops: []ExecOp{{Command: &StringSet{Key: "done", Value: []byte("x")}}}}).Code
 		}
 		version := func() uint64 {
 			return l.ask(Query{Kind: QueryKeys, Stream: &StreamQuery{Keys: []string{"a"}}}).Keys[0].Version

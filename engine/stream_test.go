@@ -461,7 +461,7 @@ func TestExec(t *testing.T) {
 		l.fx.Answer = true
 		l.add("s", sid(1, 0), "a", "1")
 		v := l.ask(Query{Kind: QueryKeys, Stream: &StreamQuery{Keys: []string{"s", "none"}}}).Keys
-		x := &Exec{Watches: []Watch{{"s", v[0].Version}, {"none", v[1].Version}}, Ops: []ExecOp{
+		x := &Exec{Watches: []Watch{{Key: "s", Version: v[0].Version}, {Key: "none", Version: v[1].Version}}, Ops: []ExecOp{
 			{Command: &StreamAdd{Key: "s", By: AddExplicit, ID: sid(2, 0), Fields: fieldsOf("b", "2")}},
 			{Query: &Query{Kind: QueryStreamLen, Topic: "s"}},
 			{Command: &StreamAdd{Key: "s", By: AddExplicit, ID: sid(1, 0), Fields: fieldsOf("c", "3")}},

@@ -4,27 +4,25 @@ import (
 	"math"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 )
 
-// approxRun is the granularity of trimming with "~": the number of entries in a Valkey stream node.
-const approxRun = 100
-
 // trim trims a topic and returns the number of entries removed.
-func trim(gs *groupState, t *topic, c *Trim) (uint64, error) {
+func trim(gs *groupState, t *topic, c *proto.Trim) (uint64, error) {
 	now := gs.stamp.Cluster
 	var n uint64
 	all := false
 	switch c.By {
-	case TrimMaxLen:
+	case proto.TrimMaxLen:
 		length, err := gs.Topics.length(t, now)
 		if err != nil || length <= c.MaxLen {
 			return 0, err
 		}
 		n, all = length-c.MaxLen, c.MaxLen == 0
-	case TrimMinID:
+	case proto.TrimMinID:
 		b, i, err := gs.Topics.firstFromID(t, c.MinID, now)
 		if err != nil {
 			return 0, err
@@ -38,7 +36,7 @@ func trim(gs *groupState, t *topic, c *Trim) (uint64, error) {
 		}
 		all = to == t.next
 	}
-	if n = trimCount(c, n, all && gs.level >= feature.Level2); n == 0 {
+	if n = proto.TrimCount(c, n, all && gs.level >= feature.Level2); n == 0 {
 		return 0, nil
 	}
 	to, err := gs.Topics.offsetAfter(t, n, now)
@@ -46,11 +44,11 @@ func trim(gs *groupState, t *topic, c *Trim) (uint64, error) {
 		return 0, err
 	}
 	switch c.Refs {
-	case Acked:
+	case proto.Acked:
 		if n, err = trimAcked(gs, t, to, now); n == 0 || err != nil {
 			return 0, err
 		}
-	case DelRef:
+	case proto.DelRef:
 		dropRefs(gs, t, to)
 		trimBelow(gs, t, to)
 	default:
@@ -74,25 +72,10 @@ func trim(gs *groupState, t *topic, c *Trim) (uint64, error) {
 func trimBelow(gs *groupState, t *topic, to uint64) {
 	for _, g := range groupsOf(t).byInc { // map order does not matter
 		if g.ledger.low < to {
-			gs.audit(g).writeOff(to, LostRemoved)
+			gs.audit(g).writeOff(to, proto.LostRemoved)
 		}
 	}
 	t.removeBelow(to)
-}
-
-// trimCount returns how many of n excess entries to remove. If all is set, they are the whole stream,
-// and "~" removes the final partial run too.
-func trimCount(t *Trim, n uint64, all bool) uint64 {
-	if !t.Approx {
-		return n
-	}
-	if t.Limit > 0 && n > t.Limit {
-		n, all = t.Limit, false
-	}
-	if !all {
-		n -= n % approxRun
-	}
-	return n
 }
 
 // ackedLooks limits the entries that one trim with ACKED examines. Every trim examines the pending
@@ -105,7 +88,7 @@ func trimAcked(gs *groupState, t *topic, to uint64, now int64) (n uint64, err er
 		next := g.next
 		if next < to && gs.level >= feature.Level2 { // the group's last-delivered ID may be ahead of its cursor
 			b, i, err := gs.Topics.firstLive(t, g.cur, next, now, false)
-			if err == nil && b != nil && !less(g.pos, b.streamOf(i)) {
+			if err == nil && b != nil && !proto.Less(g.pos, b.streamOf(i)) {
 				next, err = gs.Topics.offsetAfterID(t, g.pos)
 			}
 			if err != nil {
@@ -160,7 +143,7 @@ func dropRefs(gs *groupState, t *topic, to uint64) {
 	for _, inc := range order.SortedKeys(groupsOf(t).byInc) {
 		g := groupsOf(t).byInc[inc]
 		gs.fold(g)
-		gs.dirtRough.Add(int64(24 * g.removeAll(removal{to: to, stored: true, lost: LostRemoved})))
+		gs.dirtRough.Add(int64(24 * g.removeAll(removal{to: to, stored: true, lost: proto.LostRemoved})))
 		if g.parked {
 			gs.recheckWaiters(g)
 		}
@@ -183,7 +166,7 @@ func dropTrimmedIfFull(gs *groupState, t *topic) {
 		if !pending && !parkedFull {
 			continue
 		}
-		n := g.removeAll(removal{to: t.first, lost: LostRemoved, wanted: func(kind entryKind, consumer uint32) bool {
+		n := g.removeAll(removal{to: t.first, lost: proto.LostRemoved, wanted: func(kind entryKind, consumer uint32) bool {
 			return pending && (kind == kindWaiting || kind == kindLeased && consumer != 0) || parkedFull && kind == kindParked
 		}})
 		gs.dirtRough.Add(int64(24 * n))
@@ -193,7 +176,7 @@ func dropTrimmedIfFull(gs *groupState, t *topic) {
 	}
 }
 
-func applyStreamTrim(sh *shardState, c *StreamTrim, res *Result) error {
+func applyStreamTrim(sh *shardState, c *proto.StreamTrim, res *proto.Result) error {
 	t, code := sh.Keyspace.findStream(c.Key)
 	if t == nil {
 		if code == errs.WrongType {
@@ -206,24 +189,24 @@ func applyStreamTrim(sh *shardState, c *StreamTrim, res *Result) error {
 	return err
 }
 
-func applyStreamDelete(sh *shardState, c *StreamDelete, res *Result) error {
+func applyStreamDelete(sh *shardState, c *proto.StreamDelete, res *proto.Result) error {
 	t, code := sh.Keyspace.findStream(c.Key)
 	if code == errs.WrongType {
 		res.Code = code
 		return nil
 	}
 	if c.Each {
-		res.Stream = &StreamResult{Statuses: make([]int8, len(c.IDs))}
+		res.Stream = &proto.StreamResult{Statuses: make([]int8, len(c.IDs))}
 	}
 	for i, id := range c.IDs {
-		status := StatusNotFound
+		status := proto.StatusNotFound
 		if t != nil {
 			var err error
 			if status, err = deleteEntry(sh.Groups, t, id, c.Refs); err != nil {
 				return err
 			}
 		}
-		if status == StatusDeleted {
+		if status == proto.StatusDeleted {
 			res.Count++
 		}
 		if c.Each {
@@ -237,37 +220,37 @@ func applyStreamDelete(sh *shardState, c *StreamDelete, res *Result) error {
 }
 
 // deleteEntry deletes an entry, handling references from pending lists as refs says.
-func deleteEntry(gs *groupState, t *topic, id StreamID, refs RefPolicy) (int8, error) {
+func deleteEntry(gs *groupState, t *topic, id proto.StreamID, refs proto.RefPolicy) (int8, error) {
 	now := gs.stamp.Cluster
 	b, i, err := gs.Topics.entryAt(t, id, now)
 	if err != nil || b == nil {
-		if err == nil && refs == DelRef && gs.level >= feature.Level2 {
+		if err == nil && refs == proto.DelRef && gs.level >= feature.Level2 {
 			dropRefsTo(gs, t, id)
 		}
-		return StatusNotFound, err
+		return proto.StatusNotFound, err
 	}
 	off := b.base + uint64(i)
-	if refs == Acked && needed(t, b, i, now) {
-		return StatusKept, nil
+	if refs == proto.Acked && needed(t, b, i, now) {
+		return proto.StatusKept, nil
 	}
 	for _, inc := range order.SortedKeys(groupsOf(t).byInc) {
 		g := groupsOf(t).byInc[inc]
 		gs.fold(g)
 		gs.audit(g).removing(b, i)
 		// A parked entry whose message is deleted could be neither listed nor redriven.
-		if l := g.find(off); l != nil && (refs == DelRef || gs.level >= feature.Level2 && l.state == parked) {
-			g.forfeit(off, l, LostRemoved)
+		if l := g.find(off); l != nil && (refs == proto.DelRef || gs.level >= feature.Level2 && l.state == parked) {
+			g.forfeit(off, l, proto.LostRemoved)
 			if g.parked {
 				gs.recheckWaiters(g)
 			}
 		}
 	}
 	gs.deletedFrom(t)
-	return StatusDeleted, gs.removeEntry(t, b, i)
+	return proto.StatusDeleted, gs.removeEntry(t, b, i)
 }
 
 // dropRefsTo removes an already deleted entry from every group's pending list.
-func dropRefsTo(gs *groupState, t *topic, id StreamID) {
+func dropRefsTo(gs *groupState, t *topic, id proto.StreamID) {
 	now := gs.stamp.Cluster
 	for _, inc := range order.SortedKeys(groupsOf(t).byInc) {
 		g := groupsOf(t).byInc[inc]

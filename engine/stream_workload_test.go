@@ -6,6 +6,8 @@ import (
 	"math/rand/v2"
 	"strings"
 	"time"
+
+	"tercet.dev/tercet/engine/internal/proto"
 )
 
 // streamCommands draws stream and key commands on the keys that queueCommands and the queue's own commands work on too, so
@@ -176,7 +178,7 @@ func showResults(all []Result) string {
 		fmt.Fprintf(&b, " deleted %v next %v statuses %v value %q", s.Deleted, s.Next, s.Statuses, s.Value)
 		for _, x := range s.Exec {
 			fmt.Fprintf(&b, " {%s}", showResults([]Result{x.Result}))
-			if x.Answer != nil && !*unrecorded(&x) {
+			if x.Answer != nil && !*proto.Unrecorded(&x) {
 				fmt.Fprintf(&b, " answer %x", AppendAnswer(nil, x.Answer))
 			}
 		}
@@ -186,6 +188,6 @@ func showResults(all []Result) string {
 
 func showContents(b *strings.Builder, entries []StreamEntry) {
 	for _, e := range entries {
-		fmt.Fprintf(b, " %v %t %t %d %d at %d+%d/%d+%d", e.ID, e.Deleted, e.Claimed, e.Idle, e.Count, locationOf(&e).topic, locationOf(&e).offset, locationOf(&e).stagedIndex, locationOf(&e).stagedPos)
+		fmt.Fprintf(b, " %v %t %t %d %d at %d+%d/%d+%d", e.ID, e.Deleted, e.Claimed, e.Idle, e.Count, proto.LocationOf(&e).Topic, proto.LocationOf(&e).Offset, proto.LocationOf(&e).StagedIndex, proto.LocationOf(&e).StagedPos)
 	}
 }

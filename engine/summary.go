@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 )
 
 // summary is what stays in memory of an evicted chunk. It is enough to count its entries and find
@@ -162,7 +163,7 @@ func (g *group) aheadIn(c *chunk) (n int, ok bool) {
 
 // discard removes all entries of an evicted chunk without reading them. It reports false, and does nothing, if a cursor stands within it.
 // lost gives the reason under which unacknowledged entries of a kind are counted.
-func (g *group) discard(c *chunk, lost func(entryKind) LossReason) bool {
+func (g *group) discard(c *chunk, lost func(entryKind) proto.LossReason) bool {
 	ahead, ok := g.aheadIn(c)
 	if !ok {
 		return false

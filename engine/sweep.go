@@ -8,6 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 )
 
 // removedRanges merges the incarnations of deleted topics into ranges that contain no live topic.
@@ -62,7 +63,7 @@ func (ts *topicState) removeBlocks(batch *pebble.Batch, inc uint64, from, to flo
 		if err := ts.removeIDs(batch, inc, from.offset, to.offset); err != nil {
 			return err
 		}
-	case less(from.stream, to.stream):
+	case proto.Less(from.stream, to.stream):
 		_ = batch.DeleteRange(ts.key(rowByStream, inc, from.stream.Ms, from.stream.Seq), ts.key(rowByStream, inc, to.stream.Ms, to.stream.Seq), nil)
 	}
 	_ = batch.DeleteRange(ts.key(rowBlock, inc, from.offset), ts.key(rowBlock, inc, to.offset), nil)
@@ -222,7 +223,7 @@ func (ts *topicState) raiseFloor(inc uint64, old floor, gone *goneBlocks, first 
 			return floor{offset: base, index: b.index, stream: b.stream}, nil
 		}
 		gone.note(b)
-		f = floor{offset: b.end(), index: b.index + 1, stream: nextID(b.streamOf(b.count - 1))}
+		f = floor{offset: b.end(), index: b.index + 1, stream: proto.NextID(b.streamOf(b.count - 1))}
 	}
 	return f, it.Error()
 }

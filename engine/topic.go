@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 
 	"tercet.dev/tercet/engine/internal/pack"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/codec"
 )
 
@@ -13,7 +14,7 @@ type topic struct {
 	inc  uint64
 	// next is the offset of the next message, and last the highest stream ID assigned.
 	next uint64
-	last StreamID
+	last proto.StreamID
 	// published and bytes count everything ever published.
 	published, bytes uint64
 	dirty            bool
@@ -28,7 +29,7 @@ type topic struct {
 	// recent[head:] are the newest blocks, without gaps. Their entries are cached in memory.
 	recent   []*block
 	head     int
-	settings TopicSettings
+	settings proto.TopicSettings
 	// first is the offset below which all messages were explicitly removed. So were the delayed
 	// messages published before Raft index firstIndex, or at that index before position firstPos.
 	first, firstIndex uint64
@@ -78,7 +79,7 @@ func (gs *groupState) add(t *topic, g *group) {
 	g.pool, g.crowd, g.past, g.level = &gs.slots, &gs.crowd, &gs.past, &gs.level
 	g.pager, g.shift, g.fork = &gs.pager, gs.chunkShift(), gs.fork
 	gs.crowd.held += g.unsettled()
-	g.rekey(&GroupSettings{})
+	g.rekey(&proto.GroupSettings{})
 	if n := len(gs.freeGroups); n > 0 {
 		g.number = gs.freeGroups[n-1]
 		gs.freeGroups = gs.freeGroups[:n-1]
@@ -91,10 +92,10 @@ func (gs *groupState) add(t *topic, g *group) {
 
 func (t *topic) appendRow(b []byte) []byte {
 	more := t.hasMore()
-	b = append(b, rowVersion, flags(more))
+	b = append(b, rowVersion, proto.Flags(more))
 	b = codec.AppendBytes(b, t.name)
 	b = binary.AppendUvarint(b, t.next)
-	b = appendStreamID(b, t.last)
+	b = proto.AppendStreamID(b, t.last)
 	b = binary.AppendUvarint(b, t.published)
 	b = binary.AppendUvarint(b, t.bytes)
 	if more {
@@ -104,13 +105,13 @@ func (t *topic) appendRow(b []byte) []byte {
 }
 
 func parseTopic(inc uint64, row []byte) (*topic, error) {
-	r := newReader(row)
+	r := proto.NewReader(row)
 	if v := r.Byte(); v != rowVersion {
 		return nil, rowError(rowTopic, v)
 	}
 	f := r.Flags(1)
 	t := newTopic(r.Text(), inc)
-	t.next, t.last, t.published, t.bytes = r.Uvarint(), r.streamID(), r.Uvarint(), r.Uvarint()
+	t.next, t.last, t.published, t.bytes = r.Uvarint(), r.StreamID(), r.Uvarint(), r.Uvarint()
 	if f&1 != 0 {
 		t.parseMore(&r)
 	}

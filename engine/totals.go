@@ -1,6 +1,9 @@
 package engine
 
-import "tercet.dev/tercet/engine/internal/order"
+import (
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
+)
 
 // totalsTopics limits the topics that Totals visits each time it takes the lock, which blocks
 // Apply.
@@ -11,13 +14,13 @@ const totalsTopics = 256
 const totalsBlocks = 256
 
 // totals implements Engine.Totals.
-func totals(us *uploadState) Totals {
+func totals(us *uploadState) proto.Totals {
 	us.dbMu.RLock()
 	defer us.dbMu.RUnlock()
-	us.Topics.warmCounts(&Query{Kind: QueryTopics})
+	us.Topics.warmCounts(&proto.Query{Kind: proto.QueryTopics})
 	us.mu.RLock()
 	incs := order.SortedKeys(us.Topics.byInc)
-	out := Totals{Topics: len(us.Topics.topics), Uploads: len(us.uploads)}
+	out := proto.Totals{Topics: len(us.Topics.topics), Uploads: len(us.uploads)}
 	us.mu.RUnlock()
 	for len(incs) > 0 {
 		n := min(len(incs), totalsTopics)
@@ -28,7 +31,7 @@ func totals(us *uploadState) Totals {
 }
 
 // addTotals adds the statistics of the given topics to out.
-func addTotals(ts *topicState, out *Totals, incs []uint64) {
+func addTotals(ts *topicState, out *proto.Totals, incs []uint64) {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
 	defer ts.recoverPageFault(nil)

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/rowbuf"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
@@ -51,12 +52,12 @@ type transactionPoint struct {
 // largeEntry is an XADD that belongs at an offset of the streamLog.
 type largeEntry struct {
 	at  int
-	add StreamAdd
+	add proto.StreamAdd
 }
 
 type transactionRequest struct {
-	requestID
-	transactionOutcome
+	proto.RequestID
+	proto.TransactionOutcome
 	// valueOnly says that result is the Value of a StreamResult that has nothing else. Such a result is large.
 	valueOnly bool
 }
@@ -74,7 +75,7 @@ func (e *Engine) BeginTransaction(now Stamp) *Transaction {
 }
 
 // beginTransaction implements Engine.BeginTransaction.
-func (h *speculationHost) beginTransaction(now Stamp) *Transaction {
+func (h *speculationHost) beginTransaction(now proto.Stamp) *Transaction {
 	t := &Transaction{budget: kv.Budget{Command: limits.CommandWorkMax}, sweeper: kv.IdleSweeper()}
 	h.speculate(now, t)
 	return t
@@ -116,24 +117,24 @@ func (t *Transaction) addChange(encoded []byte) {
 }
 
 // record adds a stream command to the changes.
-func (t *Transaction) record(c Command) {
+func (t *Transaction) record(c proto.Command) {
 	p := &t.transactionPoint
 	p.wrote = true
-	if add, ok := c.(*StreamAdd); ok && t.needsUpload(add) {
+	if add, ok := c.(*proto.StreamAdd); ok && t.needsUpload(add) {
 		kept := *add
-		kept.Key, kept.Fields = strings.Clone(add.Key), cloneFields(slices.Clone(add.Fields))
+		kept.Key, kept.Fields = strings.Clone(add.Key), proto.CloneFields(slices.Clone(add.Fields))
 		t.workload.Push()
 		p.large = append(p.large, largeEntry{len(p.streamLog), kept})
 		return
 	}
 	t.encoded = c.AppendTo(t.encoded[:0])
 	p.streamLog = appendCommandChange(p.streamLog, t.encoded)
-	classify(&t.workload, t.encoded)
+	proto.Classify(&t.workload, t.encoded)
 }
 
 // needsUpload reports whether the next entry travels as an upload. A large one leaves room for the small commands behind it.
-func (t *Transaction) needsUpload(add *StreamAdd) bool {
-	size := fieldsLen(add.Fields)
+func (t *Transaction) needsUpload(add *proto.StreamAdd) bool {
+	size := proto.FieldsLen(add.Fields)
 	return size > limits.PartBytes && len(t.streamLog)+size > limits.TransactionStreamBytesMax/2
 }
 
@@ -143,81 +144,81 @@ func (t *Transaction) Cancel() { t.canceled.Store(true) }
 // Probe returns nil if a request can be run. Otherwise the request may have run already, and Probe
 // returns a command to propose alone under the request's number. That command returns the recorded
 // result, or Parked if there is none.
-func (t *Transaction) Probe(intake IntakeID, number uint64) []byte {
+func (t *Transaction) Probe(intake proto.IntakeID, number uint64) []byte {
 	t.lockAlways()
 	defer t.unlock()
-	if t.sh.awaited(requestID{intake, number}) {
+	if t.sh.awaited(proto.RequestID{Intake: intake, Number: number}) {
 		return nil
 	}
-	return (&transactionOutcome{}).AppendTo(nil)
+	return (&proto.TransactionOutcome{}).AppendTo(nil)
 }
 
 // Run runs a Script, a key command, an Exec or an Uploaded command, calling script for a Script. An
 // error rejects the request, unless Conflict is true. A BlockingCall that finds nothing is Parked.
-func (t *Transaction) Run(cmd []byte, script func(*Speculation, []byte) []byte) (res Result, err error) {
+func (t *Transaction) Run(cmd []byte, script func(*Speculation, []byte) []byte) (res proto.Result, err error) {
 	t.upload, t.workload = 0, kv.Workload{Atomic: true}
-	if Kind(cmd[0]) == CmdUploaded {
-		c, err := DecodeCommand(cmd)
+	if proto.Kind(cmd[0]) == proto.CmdUploaded {
+		c, err := proto.DecodeCommand(cmd)
 		if err != nil {
 			return res, errs.Of(errs.BadRequest)
 		}
-		u := c.(*Uploaded)
+		u := c.(*proto.Uploaded)
 		if cmd, err = t.sh.Uploads.loadUpload(u.Upload, u.Bytes); err != nil {
 			return res, err
 		}
 		t.upload = u.Upload
 	}
-	if len(cmd) >= 2 && Kind(cmd[0]) == CmdScript {
+	if len(cmd) >= 2 && proto.Kind(cmd[0]) == proto.CmdScript {
 		if t.overlay.InScript = true; script == nil {
 			return res, errs.New(errs.Overloaded, "the leader is not ready for scripts")
 		}
-		return Result{Stream: &StreamResult{Value: script(t.Speculation, ScriptRequest(cmd))}}, nil
+		return proto.Result{Stream: &proto.StreamResult{Value: script(t.Speculation, proto.ScriptRequest(cmd))}}, nil
 	}
-	c, err := DecodeCommand(cmd)
+	c, err := proto.DecodeCommand(cmd)
 	if err != nil {
 		return res, errs.Of(errs.BadRequest)
 	}
 	t.overlay.InScript = false
 	t.Begin()
-	if exec, ok := c.(*Exec); ok {
+	if exec, ok := c.(*proto.Exec); ok {
 		res, err = t.exec(exec)
 	} else {
-		var r ExecResult
+		var r proto.ExecResult
 		t.workload.Atomic = false
-		r, err = t.runOp(ExecOp{Command: c})
+		r, err = t.runOp(proto.ExecOp{Command: c})
 		res = r.Result
 	}
 	if err != nil {
 		t.Rollback()
-		return Result{}, err
+		return proto.Result{}, err
 	}
-	if c.Kind() == CmdBlockingCall && res.Stream != nil && (&kv.Value{Type: kv.Type(res.Stream.Value[0])}).IsNull() {
-		return Result{Parked: true}, nil
+	if c.Kind() == proto.CmdBlockingCall && res.Stream != nil && (&kv.Value{Type: kv.Type(res.Stream.Value[0])}).IsNull() {
+		return proto.Result{Parked: true}, nil
 	}
 	return res, nil
 }
 
-func (t *Transaction) exec(c *Exec) (Result, error) {
+func (t *Transaction) exec(c *proto.Exec) (proto.Result, error) {
 	if unchanged, err := t.Unchanged(c.Watches); !unchanged {
-		return Result{Code: errs.KeyChanged}, err
+		return proto.Result{Code: errs.KeyChanged}, err
 	}
-	out, size := &StreamResult{Exec: make([]ExecResult, len(c.Ops))}, 0
+	out, size := &proto.StreamResult{Exec: make([]proto.ExecResult, len(c.Ops))}, 0
 	for i, op := range c.Ops {
 		var err error
 		if out.Exec[i], err = t.runOp(op); err != nil {
-			return Result{}, err
+			return proto.Result{}, err
 		}
-		if size += valueBytes(&out.Exec[i]); size > limits.TransactionBytesMax {
-			return Result{}, errs.New(errs.MessageTooLarge, "the transaction exceeded its limit of %d MiB of reply", limits.TransactionBytesMax>>20)
+		if size += proto.ValueBytes(&out.Exec[i]); size > limits.TransactionBytesMax {
+			return proto.Result{}, errs.New(errs.MessageTooLarge, "the transaction exceeded its limit of %d MiB of reply", limits.TransactionBytesMax>>20)
 		}
 	}
-	return Result{Stream: out}, nil
+	return proto.Result{Stream: out}, nil
 }
 
 // runOp runs one command or query. An error means that the whole request must be rolled back.
-func (t *Transaction) runOp(op ExecOp) (r ExecResult, err error) {
+func (t *Transaction) runOp(op proto.ExecOp) (r proto.ExecResult, err error) {
 	switch q := op.Query; {
-	case q != nil && keyQuery(q.Kind) || q == nil && keyCommand(op.Command.Kind()):
+	case q != nil && proto.KeyQuery(q.Kind) || q == nil && proto.KeyCommand(op.Command.Kind()):
 		return r, t.run(func() (err error) {
 			if listsKeys(op) {
 				if err := t.list(); err != nil {
@@ -233,7 +234,7 @@ func (t *Transaction) runOp(op ExecOp) (r ExecResult, err error) {
 			return err
 		})
 	case q != nil:
-		var a Answer
+		var a proto.Answer
 		if a, err = t.Query(q); err == nil {
 			r.Answer = &a
 		}
@@ -241,32 +242,32 @@ func (t *Transaction) runOp(op ExecOp) (r ExecResult, err error) {
 		r.Result, err = t.Apply(op.Command)
 	}
 	if code := errs.CodeOf(err); err != nil && !t.Ended() && code != errs.BadRequest && code != errs.Unsupported {
-		return ExecResult{Result: Result{Code: code}}, nil
+		return proto.ExecResult{Result: proto.Result{Code: code}}, nil
 	} else if err != nil && !t.Ended() {
 		err = errs.New(errs.MessageTooLarge, "a transaction of this size cannot have one of its stream commands: %s", errs.From(err).Text())
 	}
 	return r, err
 }
 
-func listsKeys(op ExecOp) bool {
+func listsKeys(op proto.ExecOp) bool {
 	switch q := op.Query; {
 	case q == nil:
-		call, ok := op.Command.(*Call)
-		return op.Command.Kind() == CmdFlush || ok && dependsOnAllKeys(string(call.Args[0]))
-	case q.Kind == QueryCall:
+		call, ok := op.Command.(*proto.Call)
+		return op.Command.Kind() == proto.CmdFlush || ok && dependsOnAllKeys(string(call.Args[0]))
+	case q.Kind == proto.QueryCall:
 		return q.Stream != nil && len(q.Stream.Keys) > 0 && dependsOnAllKeys(q.Stream.Keys[0])
 	default:
-		return q.Kind != QueryKeys && q.Kind != QueryString
+		return q.Kind != proto.QueryKeys && q.Kind != proto.QueryString
 	}
 }
 
 // classify adds a key command that has changed something to the current request's workload.
-func (t *Transaction) classify(c Command) {
-	switch call, ok := c.(*Call); {
+func (t *Transaction) classify(c proto.Command) {
+	switch call, ok := c.(*proto.Call); {
 	case ok:
 		t.stores = t.stores || kv.Lookup(call.Args[0]).Stores()
 		t.workload.Call(call.Args)
-	case kinds[c.Kind()].stores != nil:
+	case proto.Kinds[c.Kind()].Stores != nil:
 		t.stores = true
 		t.workload.Store()
 	}
@@ -281,19 +282,19 @@ func (t *Transaction) Consumes() (consumes, grows bool) {
 func (t *Transaction) Stores() bool { return t.stores }
 
 // Add ends the current request, whose result the commit will record.
-func (t *Transaction) Add(intake IntakeID, number uint64, res *Result) {
-	r := transactionRequest{requestID: requestID{intake, number}, transactionOutcome: transactionOutcome{upload: t.upload}}
+func (t *Transaction) Add(intake proto.IntakeID, number uint64, res *proto.Result) {
+	r := transactionRequest{RequestID: proto.RequestID{Intake: intake, Number: number}, TransactionOutcome: proto.TransactionOutcome{Upload: t.upload}}
 	switch {
 	case res.HasContents(): // a client session does not record payloads, so wrap the result
-		if r.result = AppendResult(nil, res); len(r.result) <= inlineResultBytes {
-			r.result = AppendResult(nil, new(wrap(Result{Stream: &StreamResult{Value: r.result}})))
+		if r.Result = proto.AppendResult(nil, res); len(r.Result) <= inlineResultBytes {
+			r.Result = proto.AppendResult(nil, new(proto.Wrap(proto.Result{Stream: &proto.StreamResult{Value: r.Result}})))
 		}
 	case res.Count == 0 && res.Stream != nil && len(res.Stream.Value) > 2*inlineResultBytes: // avoid copying a large value
-		r.result, r.valueOnly = res.Stream.Value, true
+		r.Result, r.valueOnly = res.Stream.Value, true
 	default:
-		r.result = AppendResult(make([]byte, 0, 128), res)
+		r.Result = proto.AppendResult(make([]byte, 0, 128), res)
 	}
-	t.requests, t.resultBytes = append(t.requests, r), t.resultBytes+len(r.result)
+	t.requests, t.resultBytes = append(t.requests, r), t.resultBytes+len(r.Result)
 	t.wrote, t.stores = false, false
 }
 
@@ -302,7 +303,7 @@ func (t *Transaction) Full() bool {
 	return t.rows.Bytes()+len(t.streamLog) >= inlineRowBytes/2 || t.resultBytes >= inlineResultBytes || len(t.large) > 0
 }
 
-func (r *transactionRequest) large() bool { return len(r.result) > inlineResultBytes+64 }
+func (r *transactionRequest) large() bool { return len(r.Result) > inlineResultBytes+64 }
 
 // Large reports whether the transaction needs Stage.
 func (t *Transaction) Large() bool {
@@ -311,11 +312,11 @@ func (t *Transaction) Large() bool {
 
 // Stage uploads what does not fit in the commit's Raft entry. propose must apply the given commands
 // in one entry.
-func (t *Transaction) Stage(propose func(cmds [][]byte) ([]Result, error)) error {
-	upload := func(open Command, write func(*uploader) error) (Large, error) {
+func (t *Transaction) Stage(propose func(cmds [][]byte) ([]proto.Result, error)) error {
+	upload := func(open proto.Command, write func(*uploader) error) (proto.Large, error) {
 		u, err := openUpload(propose, open)
 		if err != nil {
-			return Large{}, err
+			return proto.Large{}, err
 		}
 		t.uploads = append(t.uploads, u.large.Upload)
 		if err = write(u); err == nil {
@@ -329,15 +330,15 @@ func (t *Transaction) Stage(propose func(cmds [][]byte) ([]Result, error)) error
 				return err
 			}
 		}
-		l, err := upload(&stageOpen{}, func(u *uploader) error { return rowbuf.Drain(t.delta, u) })
+		l, err := upload(&proto.StageOpen{}, func(u *uploader) error { return rowbuf.Drain(t.delta, u) })
 		if t.staged = l.Upload; err != nil {
 			return err
 		}
 	}
 	for i := range t.large {
 		add := &t.large[i].add
-		l, err := upload(&UploadOpen{}, func(u *uploader) (err error) {
-			add.ContentType, err = WriteFields(u, add.Fields)
+		l, err := upload(&proto.UploadOpen{}, func(u *uploader) (err error) {
+			add.ContentType, err = proto.WriteFields(u, add.Fields)
 			return err
 		})
 		if add.Large, add.Fields = &l, nil; err != nil {
@@ -346,24 +347,24 @@ func (t *Transaction) Stage(propose func(cmds [][]byte) ([]Result, error)) error
 	}
 	for i := range t.requests {
 		if r := &t.requests[i]; r.large() {
-			l, err := upload(&UploadOpen{}, func(u *uploader) error { _, err := u.Write(r.result); return err })
+			l, err := upload(&proto.UploadOpen{}, func(u *uploader) error { _, err := u.Write(r.Result); return err })
 			if err != nil {
 				return err
 			}
-			wrapper := wrap(Result{Upload: l.Upload, Count: l.Bytes})
+			wrapper := proto.Wrap(proto.Result{Upload: l.Upload, Count: l.Bytes})
 			if r.valueOnly {
-				wrapper.Stream = &StreamResult{}
+				wrapper.Stream = &proto.StreamResult{}
 			}
-			r.result = AppendResult(nil, &wrapper)
+			r.Result = proto.AppendResult(nil, &wrapper)
 		}
 	}
 	return nil
 }
 
 // Aborts returns the commands that delete the uploads of a transaction that will not commit.
-func (t *Transaction) Aborts() (cmds []Command) {
+func (t *Transaction) Aborts() (cmds []proto.Command) {
 	for _, id := range t.uploads {
-		cmds = append(cmds, &UploadAbort{Upload: id})
+		cmds = append(cmds, &proto.UploadAbort{Upload: id})
 	}
 	return cmds
 }
@@ -372,47 +373,47 @@ func (t *Transaction) Aborts() (cmds []Command) {
 // request. They must be proposed in this order in one entry. If the commit fails, Commands may be called again. After an error the
 // requests have to be run again.
 func (t *Transaction) Commands() (commit []byte, outcomes [][]byte, err error) {
-	c := transactionCommit{staged: t.staged, firstExpiry: t.sweeper.Next(), changes: t.streamChanges()}
+	c := proto.TransactionCommit{Staged: t.staged, FirstExpiry: t.sweeper.Next(), Changes: t.streamChanges()}
 	if t.staged == 0 {
 		delta := bytes.NewBuffer(make([]byte, 0, t.rows.Bytes()))
 		if err := rowbuf.Encode(t.delta, delta); err != nil {
 			return nil, nil, err
 		}
-		c.delta = delta.Bytes()
+		c.Delta = delta.Bytes()
 	}
 	for i := range t.requests {
 		r := &t.requests[i]
-		c.requests, outcomes = append(c.requests, r.requestID), append(outcomes, r.AppendTo(make([]byte, 0, len(r.result)+16)))
+		c.Requests, outcomes = append(c.Requests, r.RequestID), append(outcomes, r.AppendTo(make([]byte, 0, len(r.Result)+16)))
 	}
 	if err := t.guard(&c); err != nil {
 		return nil, nil, err
 	}
-	return c.AppendTo(make([]byte, 0, len(c.delta)+len(c.changes)+16*len(c.requests)+256)), outcomes, nil
+	return c.AppendTo(make([]byte, 0, len(c.Delta)+len(c.Changes)+16*len(c.Requests)+256)), outcomes, nil
 }
 
 // guard validates the transaction against the applied state and adds the commit's preconditions to
 // c.
-func (t *Transaction) guard(c *transactionCommit) (err error) {
+func (t *Transaction) guard(c *proto.TransactionCommit) (err error) {
 	sh := t.sh
 	t.lockAlways()
 	defer t.unlock()
 	if err := sh.Err(); err != nil {
 		return err
 	}
-	c.streamGuard = t.streams.guardAt(t.now)
+	c.StreamGuard = t.streams.guardAt(t.now)
 	if t.Conflict() || t.outdated() || t.streams.created > 0 && len(sh.Topics.topics)+t.streams.created > limits.TopicsMax ||
-		!guardHolds(sh, &c.streamGuard) ||
-		slices.ContainsFunc(c.requests, func(id requestID) bool { return !sh.awaited(id) }) ||
+		!guardHolds(sh, &c.StreamGuard) ||
+		slices.ContainsFunc(c.Requests, func(id proto.RequestID) bool { return !sh.awaited(id) }) ||
 		slices.ContainsFunc(t.uploads, func(id uint64) bool { return sh.Uploads.uploads[id] == nil }) {
 		return errConflict
 	}
-	c.rows = sh.Keyspace.rows.Hash
+	c.Rows = sh.Keyspace.rows.Hash
 	for _, name := range order.SortedKeys(t.streams.names) {
 		if topic := sh.Topics.topics[name]; topic != nil {
-			c.streams = append(c.streams, Watch{Key: name, Version: topic.changed})
+			c.Streams = append(c.Streams, proto.Watch{Key: name, Version: topic.changed})
 		}
 	}
-	if c.delta, err = rowbuf.EncodeCounters(c.delta, t.delta, sh.Keyspace.rows); errors.Is(err, kv.ErrOvertaken) {
+	if c.Delta, err = rowbuf.EncodeCounters(c.Delta, t.delta, sh.Keyspace.rows); errors.Is(err, kv.ErrOvertaken) {
 		return errConflict
 	}
 	return err

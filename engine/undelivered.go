@@ -1,28 +1,31 @@
 package engine
 
-import "tercet.dev/tercet/internal/errs"
+import (
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/internal/errs"
+)
 
 // undeliveredAnswer answers QueryGroupLimit and QueryNewestUndelivered.
-func undeliveredAnswer(gs *groupState, t *topic, q *Query, now int64) (a Answer, err error) {
+func undeliveredAnswer(gs *groupState, t *topic, q *proto.Query, now int64) (a proto.Answer, err error) {
 	g := groupsOf(t).groups[q.Group]
 	switch {
 	case g == nil:
 		return a, errs.New(errs.GroupNotFound, "consumer group %q not found", q.Group)
 	case !gs.hasRoomAt(g, now):
-		a.Refusal = &Result{Code: errs.UnsettledLimit}
-	case q.Kind == QueryNewestUndelivered && !g.paused():
-		a.Story, err = newestUndelivered(gs, g, deployment(g.named(q.Deployment)), now)
+		a.Refusal = &proto.Result{Code: errs.UnsettledLimit}
+	case q.Kind == proto.QueryNewestUndelivered && !g.paused():
+		a.Story, err = newestUndelivered(gs, g, proto.Deployment(g.named(q.Deployment)), now)
 	}
 	return a, err
 }
 
 // newestUndelivered finds the last message that the group has never received and could receive now. The log can only be
 // searched forwards, so it bisects the offsets.
-func newestUndelivered(gs *groupState, g *group, dep uint64, now int64) (*Story, error) {
+func newestUndelivered(gs *groupState, g *group, dep uint64, now int64) (*proto.Story, error) {
 	if byKey(&g.settings) {
 		return newestKeyed(gs, g, dep, now), nil
 	}
-	var newest *Story
+	var newest *proto.Story
 	for low, high, from := uint64(0), g.topic.next, uint64(0); low < high; from = low + (high-low)/2 {
 		var b *block
 		var i uint32
@@ -39,7 +42,7 @@ func newestUndelivered(gs *groupState, g *group, dep uint64, now int64) (*Story,
 			high = from
 			continue
 		}
-		newest = &Story{Message: gs.deliveryAt(g.topic, g, b, i), State: StateReady}
+		newest = &proto.Story{Message: gs.deliveryAt(g.topic, g, b, i), State: proto.StateReady}
 		low = b.base + uint64(i) + 1
 	}
 	return newest, nil

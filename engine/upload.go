@@ -12,6 +12,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/pack"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -31,7 +32,7 @@ type upload struct {
 	id    uint64
 	topic uint64
 	// intake is the client session that opened the upload. Closing it aborts the upload.
-	intake   IntakeID
+	intake   proto.IntakeID
 	parts    uint32
 	bytes    int64
 	crc      uint32
@@ -55,18 +56,18 @@ type deadParts struct{ topic, from, to uint64 }
 // newLarge is an upload that the Raft entry being applied has published as a message.
 type newLarge struct {
 	topic  uint64
-	large  Large
-	id     MessageID
+	large  proto.Large
+	id     proto.MessageID
 	expiry int64 // when its parts may be deleted
 }
 
-func applyUploadOpen(sh *shardState, r *reader, res *Result) error {
+func applyUploadOpen(sh *shardState, r *proto.Reader, res *proto.Result) error {
 	name, key, deployment := r.Bytes(), r.Bytes(), r.Bytes()
 	if r.Err() != nil || len(key) > limits.IdempotencyKeyBytesMax || len(deployment) > limits.NameBytesMax {
 		res.Code = errs.BadRequest
 		return nil
 	}
-	var node NodeID
+	var node proto.NodeID
 	if in := sh.Sessions.intakes[sh.intake]; in != nil {
 		node = in.node
 	}
@@ -110,7 +111,7 @@ func applyUploadOpen(sh *shardState, r *reader, res *Result) error {
 			return err
 		}
 		if held {
-			res.Published = Published{Shard: sh.o.Shard, Index: sh.index, Pos: sh.pos, Count: 1, Kinds: []MessageKind{KindDuplicate}, Originals: []MessageID{original}}
+			res.Published = proto.Published{Shard: sh.o.Shard, Index: sh.index, Pos: sh.pos, Count: 1, Kinds: []proto.MessageKind{proto.KindDuplicate}, Originals: []proto.MessageID{original}}
 			sh.pos++
 			return nil
 		}
@@ -123,7 +124,7 @@ func applyUploadOpen(sh *shardState, r *reader, res *Result) error {
 	return nil
 }
 
-func (us *uploadState) applyUploadPart(r *reader, end uint32, res *Result) {
+func (us *uploadState) applyUploadPart(r *proto.Reader, end uint32, res *proto.Result) {
 	id, number, data := r.Uvarint(), uint32(r.UpTo(math.MaxUint32)), r.Bytes()
 	u := us.uploads[id]
 	switch {
@@ -154,22 +155,22 @@ func (us *uploadState) applyUploadPart(r *reader, end uint32, res *Result) {
 	us.staged.add(u.id, data)
 	u.parts++
 	u.bytes += int64(len(data))
-	u.crc = crc32.Update(u.crc, castagnoli, data)
+	u.crc = crc32.Update(u.crc, proto.Castagnoli, data)
 	u.ended = len(data) < limits.PartBytes
 	u.deadline = us.stamp.Cluster + limits.UploadIdleMax.Milliseconds()
 	u.dirty = true
 }
 
 // applyUploadCommit makes the message visible. end is where the command ends in the entry.
-func applyUploadCommit(sh *shardState, r *reader, end uint32, res *Result) error {
+func applyUploadCommit(sh *shardState, r *proto.Reader, end uint32, res *proto.Result) error {
 	id := r.Uvarint()
 	start, size := end-uint32(len(r.Rest)), uint32(len(r.Rest))
-	var rec record
-	parseRecord(r, &rec)
-	l, ok := parseLarge(rec.body)
+	var rec proto.Record
+	proto.ParseRecord(r, &rec)
+	l, ok := proto.ParseLarge(rec.Body)
 	u := sh.Uploads.uploads[id]
 	switch {
-	case r.Err() != nil || !ok || rec.flags&(recordLarge|recordFields) != recordLarge || l.Upload != id:
+	case r.Err() != nil || !ok || rec.Flags&(proto.RecordLarge|proto.RecordFields) != proto.RecordLarge || l.Upload != id:
 		res.Code = errs.BadRequest
 		return nil
 	case u == nil || u.topic == 0:
@@ -192,8 +193,8 @@ func applyUploadCommit(sh *shardState, r *reader, end uint32, res *Result) error
 
 // endLarge ends an upload after an attempt to publish it to t. The parts are kept only if res says
 // that a new message was stored.
-func (us *uploadState) endLarge(u *upload, t *topic, retention uint32, res *Result) {
-	if res.Code != errs.OK || res.Published.ID(0).Kind == KindDuplicate {
+func (us *uploadState) endLarge(u *upload, t *topic, retention uint32, res *proto.Result) {
+	if res.Code != errs.OK || res.Published.ID(0).Kind == proto.KindDuplicate {
 		us.endUpload(u, true)
 		return
 	}
@@ -202,10 +203,10 @@ func (us *uploadState) endLarge(u *upload, t *topic, retention uint32, res *Resu
 	if retention != 0 {
 		expiry = us.stamp.Cluster + int64(retention)*1000
 	}
-	us.newLarge = append(us.newLarge, newLarge{t.inc, Large{Topic: u.topic, Upload: u.id}, res.Published.ID(0), expiry})
+	us.newLarge = append(us.newLarge, newLarge{t.inc, proto.Large{Topic: u.topic, Upload: u.id}, res.Published.ID(0), expiry})
 }
 
-func applyUploadAbort(sh *shardState, r *reader, res *Result) {
+func applyUploadAbort(sh *shardState, r *proto.Reader, res *proto.Result) {
 	id := r.Uvarint()
 	u := sh.Uploads.uploads[id]
 	switch {
@@ -226,7 +227,7 @@ func (us *uploadState) endUpload(u *upload, dead bool) {
 	if dead {
 		us.deadParts = append(us.deadParts, deadParts{u.topic, u.id, u.id + 1})
 		if t := us.Topics.byInc[u.topic]; t != nil && us.fx != nil && us.unused(t) {
-			us.fx.Unused = append(us.fx.Unused, Watch{t.name, t.changed})
+			us.fx.Unused = append(us.fx.Unused, proto.Watch{Key: t.name, Version: t.changed})
 		}
 	}
 	us.dirtRough.Add(32)
@@ -309,20 +310,20 @@ func (l *newLarge) appendRow(b []byte, index uint64) []byte {
 	for _, v := range []uint64{index, l.topic, l.large.Topic} {
 		b = binary.AppendUvarint(b, v)
 	}
-	return appendMessageID(b, l.id)
+	return proto.AppendMessageID(b, l.id)
 }
 
 func parseLargeRow(row []byte) (l newLarge, index uint64, err error) {
-	r := newReader(row)
+	r := proto.NewReader(row)
 	if v := r.Byte(); v != rowVersion {
 		return l, 0, rowError(rowLarge, v)
 	}
-	index, l.topic, l.large.Topic, l.id = r.Uvarint(), r.Uvarint(), r.Uvarint(), r.messageID()
+	index, l.topic, l.large.Topic, l.id = r.Uvarint(), r.Uvarint(), r.Uvarint(), r.MessageID()
 	return l, index, r.Err()
 }
 
 // goneLarge lists the large messages, up to Raft index applied, that have expired or were removed.
-func (us *uploadState) goneLarge(applied uint64, now int64) (gone []Large, err error) {
+func (us *uploadState) goneLarge(applied uint64, now int64) (gone []proto.Large, err error) {
 	err = us.scan(rowLarge, func(key, row []byte) error {
 		l, index, err := parseLargeRow(row)
 		if err != nil || index > applied {
@@ -343,7 +344,7 @@ func (us *uploadState) goneLarge(applied uint64, now int64) (gone []Large, err e
 }
 
 // dropLarge removes the parts of messages that are gone, unless a group has parked them.
-func (us *uploadState) dropLarge(batch *pebble.Batch, gone []Large) {
+func (us *uploadState) dropLarge(batch *pebble.Batch, gone []proto.Large) {
 	us.mu.Lock()
 	defer us.mu.Unlock()
 	for _, l := range gone {
@@ -357,7 +358,7 @@ func (us *uploadState) dropLarge(batch *pebble.Batch, gone []Large) {
 }
 
 // LoadPart implements Engine.LoadPart.
-func (us *uploadState) LoadPart(l Large, number uint32) (data []byte, err error) {
+func (us *uploadState) LoadPart(l proto.Large, number uint32) (data []byte, err error) {
 	if err := us.Err(); err != nil {
 		return nil, err
 	}
@@ -379,7 +380,7 @@ func (us *uploadState) LoadPart(l Large, number uint32) (data []byte, err error)
 		want = l.Bytes - int64(number)*limits.PartBytes
 	}
 	if int64(len(data)) != want {
-		return nil, fmt.Errorf("engine: part %d of upload %d has %d bytes instead of %d: %w", number, l.Upload, len(data), want, errMalformed)
+		return nil, fmt.Errorf("engine: part %d of upload %d has %d bytes instead of %d: %w", number, l.Upload, len(data), want, proto.ErrMalformed)
 	}
 	return data, nil
 }
@@ -405,9 +406,9 @@ func (us *uploadState) readPart(topic, upload uint64, number uint32, disk bool) 
 	if stored == nil || err != nil {
 		return nil, err
 	}
-	r := newReader(stored)
+	r := proto.NewReader(stored)
 	if n := r.Uvarint(); r.Failed || n != uint64(number) {
-		return nil, fmt.Errorf("engine: part %d of upload %d is part %d: %w", number, upload, n, errMalformed)
+		return nil, fmt.Errorf("engine: part %d of upload %d is part %d: %w", number, upload, n, proto.ErrMalformed)
 	}
 	return r.Rest, nil
 }
@@ -420,7 +421,7 @@ func appendPart(b []byte, index uint64, at pack.Place) []byte {
 }
 
 func parsePart(row []byte) (index uint64, at pack.Place, err error) {
-	r := newReader(row)
+	r := proto.NewReader(row)
 	if v := r.Byte(); v != rowVersion {
 		return 0, pack.Place{}, rowError(rowPart, v)
 	}
@@ -430,7 +431,7 @@ func parsePart(row []byte) (index uint64, at pack.Place, err error) {
 }
 
 func (u *upload) appendRow(b []byte) []byte {
-	b = append(b, rowVersion, flags(u.ended))
+	b = append(b, rowVersion, proto.Flags(u.ended))
 	for _, v := range []uint64{u.topic, uint64(u.intake), uint64(u.parts), uint64(u.bytes), uint64(u.crc), uint64(u.deadline)} {
 		b = binary.AppendUvarint(b, v)
 	}
@@ -438,11 +439,11 @@ func (u *upload) appendRow(b []byte) []byte {
 }
 
 func parseUpload(id uint64, row []byte) (*upload, error) {
-	r := newReader(row)
+	r := proto.NewReader(row)
 	if v := r.Byte(); v != rowVersion {
 		return nil, rowError(rowUpload, v)
 	}
-	u := &upload{id: id, ended: r.Flags(1) != 0, topic: r.Uvarint(), intake: IntakeID(r.Uvarint()), parts: uint32(r.UpTo(math.MaxUint32)),
+	u := &upload{id: id, ended: r.Flags(1) != 0, topic: r.Uvarint(), intake: proto.IntakeID(r.Uvarint()), parts: uint32(r.UpTo(math.MaxUint32)),
 		bytes: int64(r.UpTo(1 << 50)), crc: uint32(r.UpTo(math.MaxUint32)), deadline: int64(r.UpTo(1 << 61))}
 	return u, r.Err()
 }
@@ -514,7 +515,7 @@ func (us *uploadState) sweepLarge(batch *pebble.Batch, upto int64) error {
 		topic, _ := keyPart(it.Key(), 1)
 		upload, ok := keyPart(it.Key(), 2)
 		if !ok {
-			return fmt.Errorf("engine: expiry row %x: %w", it.Key(), errMalformed)
+			return fmt.Errorf("engine: expiry row %x: %w", it.Key(), proto.ErrMalformed)
 		}
 		any = true
 		us.mu.RLock()

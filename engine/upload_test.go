@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -59,7 +60,7 @@ func parts(body []byte) [][]byte {
 }
 
 func commitOf(id uint64, body []byte, m NewMessage) *UploadCommit {
-	return &UploadCommit{Upload: id, Message: m, Parts: uint32(len(parts(body))), Bytes: int64(len(body)), CRC: crc32.Checksum(body, castagnoli)}
+	return &UploadCommit{Upload: id, Message: m, Parts: uint32(len(parts(body))), Bytes: int64(len(body)), CRC: crc32.Checksum(body, proto.Castagnoli)}
 }
 
 // checkLarge receives one message for a group and compares its body.
@@ -84,7 +85,7 @@ func checkLarge(t *testing.T, l *testLog, group string, body []byte) Delivery {
 		}
 		got = append(got, p...)
 	}
-	if !bytes.Equal(got, body) || crc32.Checksum(got, castagnoli) != d.Large.CRC {
+	if !bytes.Equal(got, body) || crc32.Checksum(got, proto.Castagnoli) != d.Large.CRC {
 		t.Fatal("the body came back as another")
 	}
 	if _, err := l.e.LoadPart(*d.Large, d.Large.Parts); errs.CodeOf(err) != errs.BadRequest {

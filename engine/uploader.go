@@ -3,21 +3,22 @@ package engine
 import (
 	"hash/crc32"
 
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
 
 // uploader is the leader's side of an upload without a topic. It proposes one entry at a time, so other commands wait for one at most.
 type uploader struct {
-	propose func(cmds [][]byte) ([]Result, error)
-	large   Large
+	propose func(cmds [][]byte) ([]proto.Result, error)
+	large   proto.Large
 	part    []byte
 	pending [][]byte
 }
 
 const partsPerEntry = limits.EntryBytesTarget / limits.PartBytes
 
-func openUpload(propose func([][]byte) ([]Result, error), open Command) (*uploader, error) {
+func openUpload(propose func([][]byte) ([]proto.Result, error), open proto.Command) (*uploader, error) {
 	u := &uploader{propose: propose, pending: [][]byte{open.AppendTo(nil)}, part: make([]byte, 0, limits.PartBytes)}
 	results, err := u.send()
 	if err == nil {
@@ -43,11 +44,11 @@ func (u *uploader) Write(b []byte) (int, error) {
 }
 
 func (u *uploader) endPart() {
-	part := UploadPart{Upload: u.large.Upload, Number: u.large.Parts, Data: u.part}
+	part := proto.UploadPart{Upload: u.large.Upload, Number: u.large.Parts, Data: u.part}
 	u.pending = append(u.pending, part.AppendTo(make([]byte, 0, len(u.part)+32)))
 	u.large.Parts++
 	u.large.Bytes += int64(len(u.part))
-	u.large.CRC = crc32.Update(u.large.CRC, castagnoli, u.part)
+	u.large.CRC = crc32.Update(u.large.CRC, proto.Castagnoli, u.part)
 	u.part = u.part[:0]
 }
 
@@ -61,7 +62,7 @@ func (u *uploader) close() (err error) {
 	return err
 }
 
-func (u *uploader) send() ([]Result, error) {
+func (u *uploader) send() ([]proto.Result, error) {
 	results, err := u.propose(u.pending)
 	u.pending = nil
 	for i := range results {

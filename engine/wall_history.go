@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sort"
 
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/feature"
 )
@@ -57,7 +58,7 @@ func (h wallHistory) append(b []byte) []byte {
 	return b
 }
 
-func parseWallHistory(r *reader) wallHistory {
+func parseWallHistory(r *proto.Reader) wallHistory {
 	var h wallHistory
 	for range r.Count(2) {
 		h = append(h, wallStep{from: int64(r.UpTo(1 << 61)), offset: r.Varint()})
@@ -66,9 +67,9 @@ func parseWallHistory(r *reader) wallHistory {
 }
 
 // raiseStamp advances both clocks to an entry's stamp. Neither goes back.
-func (s *state) raiseStamp(to Stamp) {
+func (s *state) raiseStamp(to proto.Stamp) {
 	from := max(to.Cluster, s.stamp.Cluster+1) // events at the previous stamp keep the old offset
-	s.stamp = Stamp{Cluster: max(s.stamp.Cluster, to.Cluster), Wall: max(s.stamp.Wall, to.Wall)}
+	s.stamp = proto.Stamp{Cluster: max(s.stamp.Cluster, to.Cluster), Wall: max(s.stamp.Wall, to.Wall)}
 	s.noteWall(from)
 }
 

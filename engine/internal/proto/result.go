@@ -1,4 +1,4 @@
-package engine
+package proto
 
 import (
 	"encoding/binary"
@@ -72,7 +72,7 @@ func AppendResult(b []byte, r *Result) []byte {
 		b = binary.AppendUvarint(b, uint64(p.Pos))
 		b = binary.AppendUvarint(b, uint64(p.Count))
 		b = binary.AppendUvarint(b, p.Offset)
-		b = appendStreamID(b, p.Stream)
+		b = AppendStreamID(b, p.Stream)
 	}
 	if flags&resultDeliveries != 0 {
 		b = appendDeliveries(b, r.Deliveries)
@@ -93,7 +93,7 @@ func AppendResult(b []byte, r *Result) []byte {
 		b = codec.AppendVarint(b, r.ExpiresAt)
 	}
 	if flags&resultOriginal != 0 {
-		b = appendMessageID(b, r.Original)
+		b = AppendMessageID(b, r.Original)
 	}
 	if flags&resultCount != 0 {
 		b = codec.AppendVarint(b, r.Count)
@@ -122,7 +122,7 @@ func AppendResult(b []byte, r *Result) []byte {
 
 // DecodeResult decodes what AppendResult wrote. Bodies point into b.
 func DecodeResult(b []byte) (Result, error) {
-	r := newReader(b)
+	r := NewReader(b)
 	out := r.result(0)
 	if err := r.Err(); err != nil {
 		return Result{}, err
@@ -131,7 +131,7 @@ func DecodeResult(b []byte) (Result, error) {
 }
 
 // result decodes a Result. depth is the number of enclosing transactions, at most 1.
-func (r *reader) result(depth int) Result {
+func (r *Reader) result(depth int) Result {
 	var out Result
 	if r.Byte() != resultVersion {
 		r.Fail()
@@ -145,7 +145,7 @@ func (r *reader) result(depth int) Result {
 		out.Intake = IntakeID(r.Uvarint())
 	}
 	if flags&resultPublished != 0 {
-		out.Published = Published{Shard: uint16(r.UpTo(1<<16 - 1)), Index: r.Uvarint(), Pos: uint32(r.UpTo(1<<32 - 1)), Count: uint32(r.UpTo(1<<32 - 1)), Offset: r.Uvarint(), Stream: r.streamID()}
+		out.Published = Published{Shard: uint16(r.UpTo(1<<16 - 1)), Index: r.Uvarint(), Pos: uint32(r.UpTo(1<<32 - 1)), Count: uint32(r.UpTo(1<<32 - 1)), Offset: r.Uvarint(), Stream: r.StreamID()}
 	}
 	if flags&resultDeliveries != 0 {
 		out.Deliveries = r.deliveries()
@@ -166,7 +166,7 @@ func (r *reader) result(depth int) Result {
 		out.ExpiresAt = r.Varint()
 	}
 	if flags&resultOriginal != 0 {
-		out.Original = r.messageID()
+		out.Original = r.MessageID()
 	}
 	if flags&resultCount != 0 {
 		out.Count = r.Varint()
@@ -201,22 +201,22 @@ func (r *reader) result(depth int) Result {
 }
 
 // millis decodes a duration in milliseconds, and fails on values that could overflow.
-func (r *reader) millis() time.Duration {
+func (r *Reader) millis() time.Duration {
 	ms := r.Varint()
-	if ms > advanceLimit || ms < -advanceLimit {
+	if ms > AdvanceLimit || ms < -AdvanceLimit {
 		r.Fail()
 		return 0
 	}
 	return time.Duration(ms) * time.Millisecond
 }
 
-func appendStreamID(b []byte, id StreamID) []byte {
+func AppendStreamID(b []byte, id StreamID) []byte {
 	b = binary.AppendUvarint(b, id.Ms)
 	return binary.AppendUvarint(b, id.Seq)
 }
 
-// nextID returns the ID after id, or id itself if it is the maximum.
-func nextID(id StreamID) StreamID {
+// NextID returns the ID after id, or id itself if it is the maximum.
+func NextID(id StreamID) StreamID {
 	switch {
 	case id.Seq != math.MaxUint64:
 		return StreamID{Ms: id.Ms, Seq: id.Seq + 1}
@@ -226,7 +226,7 @@ func nextID(id StreamID) StreamID {
 	return id
 }
 
-func (r *reader) streamID() StreamID { return StreamID{Ms: r.Uvarint(), Seq: r.Uvarint()} }
+func (r *Reader) StreamID() StreamID { return StreamID{Ms: r.Uvarint(), Seq: r.Uvarint()} }
 
 func appendDeliveries(b []byte, ds []Delivery) []byte {
 	size := 0
@@ -236,14 +236,14 @@ func appendDeliveries(b []byte, ds []Delivery) []byte {
 	b = binary.AppendUvarint(slices.Grow(b, size), uint64(len(ds)))
 	for i := range ds {
 		d := &ds[i]
-		b = appendMessageID(b, d.ID)
+		b = AppendMessageID(b, d.ID)
 		b = d.Receipt.append(b)
-		b = appendStreamID(b, d.Stream)
+		b = AppendStreamID(b, d.Stream)
 		b = binary.AppendUvarint(b, uint64(d.Count))
 		b = codec.AppendVarint(b, d.PublishedAt)
 		b = codec.AppendVarint(b, d.ExpiresAt)
 		b = codec.AppendVarint(b, d.LeaseUntil)
-		if b = append(b, flags(d.Gone, d.Handoffs > 0)); d.Handoffs > 0 {
+		if b = append(b, Flags(d.Gone, d.Handoffs > 0)); d.Handoffs > 0 {
 			b = binary.AppendUvarint(b, uint64(d.Handoffs))
 		}
 		b = codec.AppendBytes(b, d.ContentType)
@@ -268,11 +268,11 @@ const deliveryBytesMin = 4 + 5 + 2 + 1 + 3 + 1 + 5
 // deliveryBytesUsual estimates the size of an encoded delivery without its headers and body.
 const deliveryBytesUsual = 96
 
-func (r *reader) deliveries() []Delivery {
+func (r *Reader) deliveries() []Delivery {
 	n := r.Count(deliveryBytesMin)
 	out := slices.Grow([]Delivery(nil), n)
 	for range n {
-		d := Delivery{ID: r.messageID(), Receipt: r.receipt(), Stream: r.streamID(), Count: uint32(r.UpTo(1<<32 - 1)),
+		d := Delivery{ID: r.MessageID(), Receipt: r.Receipt(), Stream: r.StreamID(), Count: uint32(r.UpTo(1<<32 - 1)),
 			PublishedAt: r.Varint(), ExpiresAt: r.Varint(), LeaseUntil: r.Varint()}
 		f := r.Flags(2)
 		if f&2 != 0 {

@@ -1,4 +1,4 @@
-package engine
+package proto
 
 import (
 	"encoding/binary"
@@ -25,14 +25,14 @@ func LevelMax() uint32 { return feature.Max }
 
 // Flags of a message record.
 const (
-	recordDelay      = 1 << 0
-	recordKey        = 1 << 1
-	recordDeployment = 1 << 2
+	RecordDelay      = 1 << 0
+	RecordKey        = 1 << 1
+	RecordDeployment = 1 << 2
 	recordHeaders    = 1 << 3
-	recordFields     = 1 << 4 // the body holds Valkey field-value pairs
-	recordLarge      = 1 << 5 // the body is a reference to the parts of a large message
-	recordDefault    = 1 << 6 // the retention is the topic's default
-	recordKnownFlags = recordDelay | recordKey | recordDeployment | recordHeaders | recordFields | recordLarge | recordDefault
+	RecordFields     = 1 << 4 // the body holds Valkey field-value pairs
+	RecordLarge      = 1 << 5 // the body is a reference to the parts of a large message
+	RecordDefault    = 1 << 6 // the retention is the topic's default
+	recordKnownFlags = RecordDelay | RecordKey | RecordDeployment | recordHeaders | RecordFields | RecordLarge | RecordDefault
 )
 
 // Kind implements Command.
@@ -100,30 +100,30 @@ func (c *Publish) AppendTo(b []byte) []byte {
 	b = codec.AppendBytes(b, c.Topic)
 	b = binary.AppendUvarint(b, uint64(len(c.Messages)))
 	for i := range c.Messages {
-		b = appendRecord(b, &c.Messages[i])
+		b = AppendRecord(b, &c.Messages[i])
 	}
 	return b
 }
 
-// appendRecord appends the message's record, which is used both in commands and in storage: size, flags, retention, optional fields,
+// AppendRecord appends the message's record, which is used both in commands and in storage: size, flags, retention, optional fields,
 // content type, headers, and the body as the remaining bytes.
-func appendRecord(b []byte, m *NewMessage) []byte {
+func AppendRecord(b []byte, m *NewMessage) []byte {
 	var flags byte
 	n := 1 + codec.UvarintLen(seconds(m.Retention))
 	if m.Delay > 0 {
-		flags |= recordDelay
+		flags |= RecordDelay
 		n += codec.UvarintLen(seconds(m.Delay))
 	}
 	if m.Key != "" {
-		flags |= recordKey
+		flags |= RecordKey
 		n += codec.UvarintLen(uint64(len(m.Key))) + len(m.Key)
 	}
 	if m.Deployment != "" {
-		flags |= recordDeployment
+		flags |= RecordDeployment
 		n += codec.UvarintLen(uint64(len(m.Deployment))) + len(m.Deployment)
 	}
 	if m.Fields != nil || m.Large != nil && m.Large.Fields {
-		flags |= recordFields
+		flags |= RecordFields
 	}
 	n += codec.UvarintLen(uint64(len(m.ContentType))) + len(m.ContentType)
 	if len(m.Headers) > 0 {
@@ -134,14 +134,14 @@ func appendRecord(b []byte, m *NewMessage) []byte {
 		}
 	}
 	if m.RetentionDefault {
-		flags |= recordDefault
+		flags |= RecordDefault
 	}
 	switch {
 	case m.Large != nil:
-		flags |= recordLarge
+		flags |= RecordLarge
 		n += m.Large.size()
 	case m.Fields != nil:
-		n += fieldsLen(m.Fields)
+		n += FieldsLen(m.Fields)
 	default:
 		n += len(m.Body)
 	}
@@ -169,22 +169,22 @@ func appendRecord(b []byte, m *NewMessage) []byte {
 		return m.Large.append(b)
 	}
 	if m.Fields != nil {
-		return appendFields(b, m.Fields)
+		return AppendFields(b, m.Fields)
 	}
 	return append(b, m.Body...)
 }
 
-// record is a parsed message record. Its slices point into the encoded bytes.
-type record struct {
-	flags       byte
-	retention   uint64 // seconds, 0 for none
-	delay       uint64 // seconds
-	key         []byte
-	deployment  []byte
+// Record is a parsed message record. Its slices point into the encoded bytes.
+type Record struct {
+	Flags       byte
+	Retention   uint64 // seconds, 0 for none
+	Delay       uint64 // seconds
+	Key         []byte
+	Deployment  []byte
 	contentType []byte
-	headers     int    // number of headers
+	Headers     int    // number of headers
 	headerBytes []byte // the encoded headers, followed by the body
-	body        []byte
+	Body        []byte
 }
 
 // retentionLimit bounds retentions and delays, in seconds, so that adding them to a time cannot overflow.
@@ -192,7 +192,7 @@ const retentionLimit = 1 << 33
 
 // recordHead reads the flags and retention of the next record in r, and advances r past the record. rest holds the record's bytes
 // after the retention.
-func recordHead(r *reader) (flags byte, retention uint64, rest reader) {
+func recordHead(r *Reader) (flags byte, retention uint64, rest Reader) {
 	rest = r.nested()
 	flags = rest.Byte()
 	retention = rest.UpTo(retentionLimit)
@@ -202,74 +202,74 @@ func recordHead(r *reader) (flags byte, retention uint64, rest reader) {
 	return flags, retention, rest
 }
 
-// parseRecord parses the next record in r. Headers are validated but left encoded.
-func parseRecord(r *reader, rec *record) {
-	*rec = record{}
-	var in reader
-	rec.flags, rec.retention, in = recordHead(r)
-	if rec.flags&recordDelay != 0 {
-		rec.delay = in.UpTo(retentionLimit)
+// ParseRecord parses the next record in r. Headers are validated but left encoded.
+func ParseRecord(r *Reader, rec *Record) {
+	*rec = Record{}
+	var in Reader
+	rec.Flags, rec.Retention, in = recordHead(r)
+	if rec.Flags&RecordDelay != 0 {
+		rec.Delay = in.UpTo(retentionLimit)
 	}
-	if rec.flags&recordKey != 0 {
-		rec.key = in.Bytes()
+	if rec.Flags&RecordKey != 0 {
+		rec.Key = in.Bytes()
 	}
-	if rec.flags&recordDeployment != 0 {
-		rec.deployment = in.Bytes()
+	if rec.Flags&RecordDeployment != 0 {
+		rec.Deployment = in.Bytes()
 	}
 	rec.contentType = in.Bytes()
-	if rec.flags&recordHeaders != 0 {
-		rec.headers = in.Count(2)
+	if rec.Flags&recordHeaders != 0 {
+		rec.Headers = in.Count(2)
 		rec.headerBytes = in.Rest
-		for range rec.headers {
+		for range rec.Headers {
 			in.Bytes()
 			in.Bytes()
 		}
 	}
-	if in.Failed || rec.flags&(recordFields|recordLarge) == recordFields && !checkFields(in.Rest) {
+	if in.Failed || rec.Flags&(RecordFields|RecordLarge) == RecordFields && !checkFields(in.Rest) {
 		r.Fail()
 		return
 	}
-	rec.body = in.Rest
-	if rec.flags&recordLarge != 0 {
-		if _, ok := parseLarge(rec.body); !ok {
+	rec.Body = in.Rest
+	if rec.Flags&RecordLarge != 0 {
+		if _, ok := ParseLarge(rec.Body); !ok {
 			r.Fail()
 		}
 	}
 }
 
-func (rec *record) message() NewMessage {
+func (rec *Record) message() NewMessage {
 	m := NewMessage{
-		ContentType: string(rec.contentType), Retention: time.Duration(rec.retention) * time.Second,
-		Delay: time.Duration(rec.delay) * time.Second, Key: string(rec.key), Deployment: string(rec.deployment), Body: rec.body,
+		ContentType: string(rec.contentType), Retention: time.Duration(rec.Retention) * time.Second,
+		Delay: time.Duration(rec.Delay) * time.Second, Key: string(rec.Key), Deployment: string(rec.Deployment), Body: rec.Body,
 	}
 	m.Headers = rec.decodeHeaders()
-	m.RetentionDefault = rec.flags&recordDefault != 0
+	m.RetentionDefault = rec.Flags&RecordDefault != 0
 	switch {
-	case rec.flags&recordLarge != 0:
-		l := rec.large(0)
+	case rec.Flags&RecordLarge != 0:
+		l := rec.Large(0)
 		m.Body, m.Large = nil, &l
-	case rec.flags&recordFields != 0:
-		m.Fields, m.Body = decodeFields(rec.body), nil
+	case rec.Flags&RecordFields != 0:
+		m.Fields, m.Body = decodeFields(rec.Body), nil
 	}
 	return m
 }
 
-// large decodes the reference to the parts in a record with recordLarge. The parts of an XADD entry are stored under topic 0, because
+// Large decodes the reference to the parts in a record with RecordLarge. The parts of an XADD entry are stored under topic 0, because
 // the stream may not have existed when they were uploaded.
-func (rec *record) large(topic uint64) Large {
-	l, _ := parseLarge(rec.body)
-	if l.Fields = rec.flags&recordFields != 0; !l.Fields {
+func (rec *Record) Large(topic uint64) Large {
+	l, _ := ParseLarge(rec.Body)
+	if l.Fields = rec.Flags&RecordFields != 0; !l.Fields {
 		l.Topic = topic
 	}
 	return l
 }
 
-func (rec *record) decodeHeaders() []Header {
-	if rec.headers == 0 {
+func (rec *Record) decodeHeaders() []Header {
+	if rec.Headers == 0 {
 		return nil
 	}
-	in := newReader(rec.headerBytes)
-	out := make([]Header, rec.headers)
+	in := NewReader(rec.headerBytes)
+	out := make([]Header, rec.Headers)
 	for i := range out {
 		out[i] = Header{Name: in.Text(), Value: in.Text()}
 	}
@@ -310,7 +310,7 @@ func appendBy(b []byte, by string) []byte {
 }
 
 // by reads what appendBy wrote.
-func (r *reader) by() (by []byte) {
+func (r *Reader) by() (by []byte) {
 	if len(r.Rest) == 0 {
 		return nil
 	}
@@ -352,7 +352,7 @@ func (c *ReceiveID) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdReceiveID), commandVersion)
 	b = codec.AppendBytes(b, c.Topic)
 	b = codec.AppendBytes(b, c.Group)
-	b = appendMessageID(b, c.ID)
+	b = AppendMessageID(b, c.ID)
 	b = binary.AppendUvarint(b, seconds(c.Visibility))
 	b = binary.AppendUvarint(b, uint64(max(c.MaxConcurrency, 0)))
 	return appendBy(codec.AppendBytes(b, c.Deployment), c.By)
@@ -405,7 +405,7 @@ func (c *Level) AppendTo(b []byte) []byte {
 	return binary.AppendUvarint(b, uint64(c.Level))
 }
 
-func appendMessageID(b []byte, id MessageID) []byte {
+func AppendMessageID(b []byte, id MessageID) []byte {
 	b = binary.AppendUvarint(b, uint64(id.Shard))
 	b = binary.AppendUvarint(b, id.Index)
 	b = binary.AppendUvarint(b, uint64(id.Pos))
@@ -418,7 +418,7 @@ func appendMessageID(b []byte, id MessageID) []byte {
 	return b
 }
 
-func (r *reader) messageID() MessageID {
+func (r *Reader) MessageID() MessageID {
 	id := MessageID{Shard: uint16(r.UpTo(1<<16 - 1)), Index: r.Uvarint(), Pos: uint32(r.UpTo(1<<32 - 1)), Kind: MessageKind(r.Byte())}
 	if id.Kind == KindDuplicate {
 		id.OriginalIndex, id.OriginalPos, id.OriginalKind = r.Uvarint(), uint32(r.UpTo(1<<32-1)), MessageKind(r.Byte())
@@ -437,80 +437,80 @@ func (rc Receipt) append(b []byte) []byte {
 	return binary.AppendUvarint(b, rc.Epoch)
 }
 
-func (r *reader) receipt() Receipt {
+func (r *Reader) Receipt() Receipt {
 	return Receipt{Shard: uint16(r.UpTo(1<<16 - 1)), Topic: r.Uvarint(), Group: r.Uvarint(), Offset: r.Uvarint(), Epoch: r.Uvarint()}
 }
 
 // visibilityLimit bounds a visibility timeout, in seconds, so that adding it to a time cannot overflow.
 const visibilityLimit = 1 << 32
 
-// advanceLimit bounds one step of the virtual clock, in milliseconds: 100 years.
-const advanceLimit = 100 * 366 * 86400 * 1000
+// AdvanceLimit bounds one step of the virtual clock, in milliseconds: 100 years.
+const AdvanceLimit = 100 * 366 * 86400 * 1000
 
-// recordBytesMin is the size of the smallest record: size, flags, retention, content type length.
-const recordBytesMin = 4
+// RecordBytesMin is the size of the smallest record: size, flags, retention, content type length.
+const RecordBytesMin = 4
 
-// receiveView is a Receive parsed without copying: its names point into the entry. Times are in milliseconds.
-type receiveView struct {
-	topic, group, deployment []byte
-	by                       []byte
-	max, maxConcurrency      int
-	visibility               int64
-	latest, park, existing   bool
+// ReceiveView is a Receive parsed without copying: its names point into the entry. Times are in milliseconds.
+type ReceiveView struct {
+	Topic, Group, Deployment []byte
+	By                       []byte
+	Max, MaxConcurrency      int
+	Visibility               int64
+	Latest, Park, Existing   bool
 }
 
-func (v *receiveView) parse(r *reader) {
-	v.topic, v.group = r.Bytes(), r.Bytes()
-	v.max = int(r.UpTo(1 << 20))
-	v.visibility = int64(r.UpTo(visibilityLimit)) * 1000
-	v.maxConcurrency = int(r.UpTo(1 << 31))
-	v.deployment = r.Bytes()
+func (v *ReceiveView) Parse(r *Reader) {
+	v.Topic, v.Group = r.Bytes(), r.Bytes()
+	v.Max = int(r.UpTo(1 << 20))
+	v.Visibility = int64(r.UpTo(visibilityLimit)) * 1000
+	v.MaxConcurrency = int(r.UpTo(1 << 31))
+	v.Deployment = r.Bytes()
 	flags := r.Byte()
 	if flags > 7 {
 		r.Fail()
 	}
-	v.latest, v.park, v.existing = flags&1 != 0, flags&2 != 0, flags&receiveExisting != 0
-	v.by = r.by()
+	v.Latest, v.Park, v.Existing = flags&1 != 0, flags&2 != 0, flags&receiveExisting != 0
+	v.By = r.by()
 }
 
-type receiveIDView struct {
-	topic, group, deployment []byte
-	by                       []byte
-	id                       MessageID
-	maxConcurrency           int
-	visibility               int64
+type ReceiveIDView struct {
+	Topic, Group, Deployment []byte
+	By                       []byte
+	ID                       MessageID
+	MaxConcurrency           int
+	Visibility               int64
 }
 
-func (v *receiveIDView) parse(r *reader) {
-	v.topic, v.group = r.Bytes(), r.Bytes()
-	v.id = r.messageID()
-	v.visibility = int64(r.UpTo(visibilityLimit)) * 1000
-	v.maxConcurrency = int(r.UpTo(1 << 31))
-	v.deployment = r.Bytes()
-	v.by = r.by()
+func (v *ReceiveIDView) Parse(r *Reader) {
+	v.Topic, v.Group = r.Bytes(), r.Bytes()
+	v.ID = r.MessageID()
+	v.Visibility = int64(r.UpTo(visibilityLimit)) * 1000
+	v.MaxConcurrency = int(r.UpTo(1 << 31))
+	v.Deployment = r.Bytes()
+	v.By = r.by()
 }
 
-// settleView is a Settle parsed without copying. parse leaves the reader at the first of count receipts.
-type settleView struct {
-	topic, group, deployment, reason []byte
-	op                               SettleOp
-	visibility                       int64
-	count                            int
-	coalesced                        uint32
+// SettleView is a Settle parsed without copying. parse leaves the reader at the first of count receipts.
+type SettleView struct {
+	Topic, Group, Deployment, Reason []byte
+	Op                               SettleOp
+	Visibility                       int64
+	Count                            int
+	Coalesced                        uint32
 }
 
-func (v *settleView) parse(r *reader) {
-	v.topic, v.group = r.Bytes(), r.Bytes()
-	v.op = SettleOp(r.Byte())
-	v.visibility = int64(r.UpTo(visibilityLimit)) * 1000
-	v.deployment = r.Bytes()
-	if v.op == Release {
-		v.reason = r.Bytes()
+func (v *SettleView) Parse(r *Reader) {
+	v.Topic, v.Group = r.Bytes(), r.Bytes()
+	v.Op = SettleOp(r.Byte())
+	v.Visibility = int64(r.UpTo(visibilityLimit)) * 1000
+	v.Deployment = r.Bytes()
+	if v.Op == Release {
+		v.Reason = r.Bytes()
 	}
-	if v.op == AcknowledgeCoalesced {
-		v.coalesced = uint32(r.UpTo(1<<32 - 1))
+	if v.Op == AcknowledgeCoalesced {
+		v.Coalesced = uint32(r.UpTo(1<<32 - 1))
 	}
-	v.count = r.Count(5)
+	v.Count = r.Count(5)
 }
 
 // WithPark returns a copy of an encoded Receive or StreamReadGroup with its Park flag set or cleared. It returns errs.BadRequest for a
@@ -544,32 +544,32 @@ func ParkProbe(cmd []byte) *Receive {
 			return r
 		}
 	case info.Kind == CmdStreamReadGroup && info.Topic != nil:
-		return &Receive{Topic: string(info.Topic), Group: string(info.Group), Max: info.Max, Park: info.Park, probe: streamProbe{consumer: string(info.Consumer), others: info.Others}}
+		return &Receive{Topic: string(info.Topic), Group: string(info.Group), Max: info.Max, Park: info.Park, probe: streamProbe{Consumer: string(info.Consumer), Others: info.Others}}
 	case info.Kind == CmdStreamAutoClaim:
 		c, err := DecodeCommand(cmd)
 		if a, ok := c.(*StreamAutoClaim); ok && err == nil {
-			return &Receive{Topic: a.Key, Group: a.Group, probe: streamProbe{consumer: a.Consumer, claim: a}}
+			return &Receive{Topic: a.Key, Group: a.Group, probe: streamProbe{Consumer: a.Consumer, Claim: a}}
 		}
 	}
 	return nil
 }
 
-func decodeInit(r *reader) Command {
+func decodeInit(r *Reader) Command {
 	return &Init{ClusterID: r.Text(), Secret: append([]byte(nil), r.Bytes()...), Level: uint32(r.UpTo(1<<32 - 1)), Refound: r.Bool()}
 }
 
-func decodeOpenIntake(r *reader) Command {
+func decodeOpenIntake(r *Reader) Command {
 	return &OpenIntake{Node: NodeID(r.Bytes()), Nonce: r.Uvarint()}
 }
 
-func decodeTick(_ *reader) Command { return &Tick{} }
+func decodeTick(_ *Reader) Command { return &Tick{} }
 
-func decodePublish(r *reader) Command {
+func decodePublish(r *Reader) Command {
 	p := &Publish{Topic: r.Text()}
-	n := r.Count(recordBytesMin)
-	var rec record
+	n := r.Count(RecordBytesMin)
+	var rec Record
 	for range n {
-		parseRecord(r, &rec)
+		ParseRecord(r, &rec)
 		if r.Failed {
 			break
 		}
@@ -578,66 +578,66 @@ func decodePublish(r *reader) Command {
 	return p
 }
 
-func decodeReceive(r *reader) Command {
-	var v receiveView
-	v.parse(r)
-	return &Receive{Topic: string(v.topic), Group: string(v.group), Max: v.max, Visibility: time.Duration(v.visibility) * time.Millisecond,
-		MaxConcurrency: v.maxConcurrency, Deployment: string(v.deployment), Latest: v.latest, Park: v.park, Existing: v.existing, By: string(v.by)}
+func decodeReceive(r *Reader) Command {
+	var v ReceiveView
+	v.Parse(r)
+	return &Receive{Topic: string(v.Topic), Group: string(v.Group), Max: v.Max, Visibility: time.Duration(v.Visibility) * time.Millisecond,
+		MaxConcurrency: v.MaxConcurrency, Deployment: string(v.Deployment), Latest: v.Latest, Park: v.Park, Existing: v.Existing, By: string(v.By)}
 }
 
-func decodeReceiveID(r *reader) Command {
-	var v receiveIDView
-	v.parse(r)
-	return &ReceiveID{Topic: string(v.topic), Group: string(v.group), ID: v.id, Visibility: time.Duration(v.visibility) * time.Millisecond,
-		MaxConcurrency: v.maxConcurrency, Deployment: string(v.deployment), By: string(v.by)}
+func decodeReceiveID(r *Reader) Command {
+	var v ReceiveIDView
+	v.Parse(r)
+	return &ReceiveID{Topic: string(v.Topic), Group: string(v.Group), ID: v.ID, Visibility: time.Duration(v.Visibility) * time.Millisecond,
+		MaxConcurrency: v.MaxConcurrency, Deployment: string(v.Deployment), By: string(v.By)}
 }
 
-func decodeSettle(r *reader) Command {
-	var v settleView
-	v.parse(r)
-	s := &Settle{Topic: string(v.topic), Group: string(v.group), Op: v.op, Visibility: time.Duration(v.visibility) * time.Millisecond, Deployment: string(v.deployment), Reason: string(v.reason), Coalesced: v.coalesced}
-	for range v.count {
-		s.Receipts = append(s.Receipts, r.receipt())
+func decodeSettle(r *Reader) Command {
+	var v SettleView
+	v.Parse(r)
+	s := &Settle{Topic: string(v.Topic), Group: string(v.Group), Op: v.Op, Visibility: time.Duration(v.Visibility) * time.Millisecond, Deployment: string(v.Deployment), Reason: string(v.Reason), Coalesced: v.Coalesced}
+	for range v.Count {
+		s.Receipts = append(s.Receipts, r.Receipt())
 	}
 	return s
 }
 
-func decodeShrink(r *reader) Command { return &Shrink{Node: NodeID(r.Bytes()), Epoch: r.Uvarint()} }
+func decodeShrink(r *Reader) Command { return &Shrink{Node: NodeID(r.Bytes()), Epoch: r.Uvarint()} }
 
-func decodeExpand(r *reader) Command { return &Expand{Node: NodeID(r.Bytes()), Epoch: r.Uvarint()} }
+func decodeExpand(r *Reader) Command { return &Expand{Node: NodeID(r.Bytes()), Epoch: r.Uvarint()} }
 
-func decodeAdvance(r *reader) Command {
-	return &Advance{By: time.Duration(r.UpTo(advanceLimit)) * time.Millisecond}
+func decodeAdvance(r *Reader) Command {
+	return &Advance{By: time.Duration(r.UpTo(AdvanceLimit)) * time.Millisecond}
 }
 
-func decodeLevel(r *reader) Command { return &Level{Level: uint32(r.UpTo(1<<32 - 1))} }
+func decodeLevel(r *Reader) Command { return &Level{Level: uint32(r.UpTo(1<<32 - 1))} }
 
-func inspectPublish(r reader) (CommandInfo, error) {
-	info := CommandInfo{Topic: r.Bytes(), Messages: r.Count(recordBytesMin)}
-	var rec record
+func inspectPublish(r Reader) (CommandInfo, error) {
+	info := CommandInfo{Topic: r.Bytes(), Messages: r.Count(RecordBytesMin)}
+	var rec Record
 	for i := 0; i < info.Messages && !r.Failed; i++ {
-		parseRecord(&r, &rec)
+		ParseRecord(&r, &rec)
 	}
 	return info, r.Err()
 }
 
-func inspectReceive(r reader) (CommandInfo, error) {
-	var v receiveView
-	v.parse(&r)
-	return CommandInfo{Topic: v.topic, Group: v.group, Max: v.max, Park: v.park, By: v.by}, r.Err()
+func inspectReceive(r Reader) (CommandInfo, error) {
+	var v ReceiveView
+	v.Parse(&r)
+	return CommandInfo{Topic: v.Topic, Group: v.Group, Max: v.Max, Park: v.Park, By: v.By}, r.Err()
 }
 
-func inspectReceiveID(r reader) (CommandInfo, error) {
-	var v receiveIDView
-	v.parse(&r)
-	return CommandInfo{Topic: v.topic, Group: v.group, By: v.by}, r.Err()
+func inspectReceiveID(r Reader) (CommandInfo, error) {
+	var v ReceiveIDView
+	v.Parse(&r)
+	return CommandInfo{Topic: v.Topic, Group: v.Group, By: v.By}, r.Err()
 }
 
-func inspectSettle(r reader) (CommandInfo, error) {
-	var v settleView
-	v.parse(&r)
-	for i := 0; i < v.count && !r.Failed; i++ {
-		r.receipt()
+func inspectSettle(r Reader) (CommandInfo, error) {
+	var v SettleView
+	v.Parse(&r)
+	for i := 0; i < v.Count && !r.Failed; i++ {
+		r.Receipt()
 	}
-	return CommandInfo{Topic: v.topic, Group: v.group}, r.Err()
+	return CommandInfo{Topic: v.Topic, Group: v.Group}, r.Err()
 }

@@ -1,6 +1,7 @@
-package engine
+package proto
 
 import (
+	"slices"
 	"time"
 
 	"tercet.dev/tercet/internal/settings"
@@ -295,10 +296,10 @@ const (
 	// ParkMaxDeliveries: a Valkey consumer claimed a pending message that had no lease deadline and no deliveries left.
 	ParkMaxDeliveries
 
-	parkReasonLast = ParkMaxDeliveries
+	ParkReasonLast = ParkMaxDeliveries
 )
 
-var parkReasons = [...]struct{ name, text string }{
+var ParkReasons = [...]struct{ name, Text string }{
 	ParkUnknown:       {"", ""},
 	ParkLeaseExpired:  {"lease_expired", "the lease ran out"},
 	ParkReleased:      {"released", "released without a reason"},
@@ -308,10 +309,10 @@ var parkReasons = [...]struct{ name, text string }{
 
 // String returns the reason's stable name.
 func (r ParkReason) String() string {
-	if r > parkReasonLast {
+	if r > ParkReasonLast {
 		return "unknown"
 	}
-	return parkReasons[r].name
+	return ParkReasons[r].name
 }
 
 // Story is the timeline of one message.
@@ -395,3 +396,17 @@ func (c *UploadCommit) Kind() Kind { return CmdUploadCommit }
 
 // Kind implements Command.
 func (c *UploadAbort) Kind() Kind { return CmdUploadAbort }
+
+// ResolveSettings returns a copy in the stored form: StartDelay has become NotBefore, and the exclusions are a sorted set.
+func ResolveSettings(s *GroupSettings, now int64) *GroupSettings {
+	out := *s
+	if out.StartDelay > 0 {
+		out.NotBefore, out.StartDelay = now+out.StartDelay.Milliseconds(), 0
+	}
+	out.ExcludeDeployments = slices.Compact(slices.Sorted(slices.Values(out.ExcludeDeployments)))
+	return &out
+}
+
+func (r *Reader) TopicSettings() TopicSettings { return settings.ReadTopic(&r.Reader) }
+
+func (r *Reader) GroupSettings() GroupSettings { return settings.ReadGroup(&r.Reader) }

@@ -1,4 +1,4 @@
-package engine
+package proto
 
 import (
 	"crypto/aes"
@@ -97,7 +97,7 @@ func (s *Sealer) MessageID(id MessageID) string {
 func (s *Sealer) AppendMessageID(dst []byte, id MessageID) []byte {
 	var raw [idBytesMax]byte
 	sum := s.idCheck(id)
-	return idText.AppendEncode(dst, append(appendMessageID(raw[:0], id), sum[:idCheckBytes]...))
+	return idText.AppendEncode(dst, append(AppendMessageID(raw[:0], id), sum[:idCheckBytes]...))
 }
 
 // ParseMessageID is the inverse of MessageID. Any other text gives errs.MessageNotFound, since no message can have that ID.
@@ -110,8 +110,8 @@ func (s *Sealer) ParseMessageID(text string) (MessageID, error) {
 	if err != nil || len(b) <= idCheckBytes {
 		return MessageID{}, errs.Of(errs.MessageNotFound)
 	}
-	r := newReader(b[:len(b)-idCheckBytes])
-	id := r.messageID()
+	r := NewReader(b[:len(b)-idCheckBytes])
+	id := r.MessageID()
 	sum := s.idCheck(id)
 	same := subtle.ConstantTimeCompare(sum[:idCheckBytes], b[len(b)-idCheckBytes:]) == 1
 	if !r.Done() || !same || s.MessageID(id) != text {
@@ -161,11 +161,11 @@ func (s *Sealer) ParseReceipt(text string) (Receipt, error) {
 	if !hmac.Equal(m.h.Sum(m.sum[:0])[:receiptMACBytes], code) {
 		return Receipt{}, errs.Of(errs.InvalidReceipt)
 	}
-	r := newReader(body)
+	r := NewReader(body)
 	if r.Byte() != receiptVersion {
 		return Receipt{}, errs.Of(errs.InvalidReceipt)
 	}
-	rc := r.receipt()
+	rc := r.Receipt()
 	if !r.Done() {
 		return Receipt{}, errs.Of(errs.InvalidReceipt)
 	}

@@ -1,4 +1,4 @@
-package engine
+package proto
 
 import "tercet.dev/tercet/internal/kv"
 
@@ -7,32 +7,32 @@ import "tercet.dev/tercet/internal/kv"
 // the rules. grows is false if the command only moves elements between keys. No replicated state depends on the result.
 func Consumes(cmd []byte) (consumes, grows bool) {
 	var w kv.Workload
-	r := newReader(cmd[2:])
+	r := NewReader(cmd[2:])
 	switch Kind(cmd[0]) {
 	case CmdExec:
 		w.Atomic = true
-		r.execWatches()
+		r.ExecWatches()
 		for range r.Count(2) {
-			if it := r.execItem(); !it.read {
-				classify(&w, it.bytes)
+			if it := r.ExecItem(); !it.Read {
+				Classify(&w, it.Bytes)
 			}
 		}
 	case CmdScriptEffects:
 		w.Atomic = true
-		for writes := newReader(decodeScriptEffects(&r).(*scriptEffects).writes); len(writes.Rest) > 0; {
-			classify(&w, writes.Bytes())
+		for writes := NewReader(DecodeScriptEffects(&r).(*ScriptEffects).Writes); len(writes.Rest) > 0; {
+			Classify(&w, writes.Bytes())
 		}
 	default:
-		classify(&w, cmd)
+		Classify(&w, cmd)
 	}
 	return w.Consumes(), w.Grows()
 }
 
-// classify adds one write to a workload.
-func classify(w *kv.Workload, cmd []byte) {
+// Classify adds one write to a workload.
+func Classify(w *kv.Workload, cmd []byte) {
 	switch Kind(cmd[0]) {
 	case CmdCall:
-		r := newReader(cmd[2:])
+		r := NewReader(cmd[2:])
 		w.Call(decodeCall(&r).(*Call).Args)
 	case CmdStreamAdd, CmdPublish:
 		w.Push()
@@ -42,7 +42,7 @@ func classify(w *kv.Workload, cmd []byte) {
 		w.Take()
 		w.Store()
 	default:
-		if stores(cmd) {
+		if Stores(cmd) {
 			w.Store()
 		}
 	}

@@ -1,4 +1,4 @@
-package engine
+package proto
 
 import (
 	"encoding/binary"
@@ -13,8 +13,8 @@ func appendMillis(b []byte, d time.Duration) []byte {
 	return binary.AppendUvarint(b, uint64(max(d, 0)/time.Millisecond))
 }
 
-func (r *reader) duration() time.Duration {
-	return time.Duration(r.UpTo(advanceLimit)) * time.Millisecond
+func (r *Reader) Duration() time.Duration {
+	return time.Duration(r.UpTo(AdvanceLimit)) * time.Millisecond
 }
 
 func appendStrings(b []byte, list []string) []byte {
@@ -25,7 +25,7 @@ func appendStrings(b []byte, list []string) []byte {
 	return b
 }
 
-func (r *reader) strings() []string {
+func (r *Reader) strings() []string {
 	var out []string
 	for range r.Count(1) {
 		out = append(out, r.Text())
@@ -36,21 +36,21 @@ func (r *reader) strings() []string {
 func appendIDs(b []byte, list []MessageID) []byte {
 	b = binary.AppendUvarint(b, uint64(len(list)))
 	for _, id := range list {
-		b = appendMessageID(b, id)
+		b = AppendMessageID(b, id)
 	}
 	return b
 }
 
-func (r *reader) ids() []MessageID {
+func (r *Reader) ids() []MessageID {
 	var out []MessageID
 	for range r.Count(4) {
-		out = append(out, r.messageID())
+		out = append(out, r.MessageID())
 	}
 	return out
 }
 
-// flags packs conditions into a byte, the first into the lowest bit.
-func flags(list ...bool) byte {
+// Flags packs conditions into a byte, the first into the lowest bit.
+func Flags(list ...bool) byte {
 	var b byte
 	for i, on := range list {
 		if on {
@@ -62,14 +62,14 @@ func flags(list ...bool) byte {
 
 // AppendTo implements Command.
 func (c *Document) AppendTo(b []byte) []byte {
-	b = append(b, byte(CmdDocument), commandVersion, flags(c.IfAbsent, c.Delete))
+	b = append(b, byte(CmdDocument), commandVersion, Flags(c.IfAbsent, c.Delete))
 	b = codec.AppendBytes(b, c.Table)
 	b = codec.AppendBytes(b, c.Key)
 	b = binary.AppendUvarint(b, c.IfRevision)
 	return codec.AppendBytes(b, c.Value)
 }
 
-func (r *reader) document() *Document {
+func (r *Reader) document() *Document {
 	f := r.Flags(2)
 	c := &Document{IfAbsent: f&1 != 0, Delete: f&2 != 0, Table: r.Text(), Key: r.Text(), IfRevision: r.Uvarint()}
 	if v := r.Bytes(); len(v) > 0 {
@@ -82,19 +82,19 @@ func (r *reader) document() *Document {
 func (c *TopicSet) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdTopicSet), commandVersion)
 	b = codec.AppendBytes(b, c.Topic)
-	b = append(b, flags(c.Create, c.Settings != nil))
+	b = append(b, Flags(c.Create, c.Settings != nil))
 	if c.Settings != nil {
 		b = settings.AppendSelection(settings.AppendTopic(b, c.Settings), c.Only, c.Also)
 	}
 	return b
 }
 
-func (r *reader) topicSet() *TopicSet {
+func (r *Reader) TopicSet() *TopicSet {
 	c := &TopicSet{Topic: r.Text()}
 	f := r.Flags(2)
 	c.Create = f&1 != 0
 	if f&2 != 0 {
-		c.Settings = new(r.topicSettings())
+		c.Settings = new(r.TopicSettings())
 		c.Only, c.Also = settings.ReadSelection(&r.Reader, OnlyOrdered-1)
 	}
 	return c
@@ -115,12 +115,12 @@ func (c *GroupSet) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdGroupSet), commandVersion)
 	b = codec.AppendBytes(b, c.Topic)
 	b = codec.AppendBytes(b, c.Group)
-	b = append(b, flags(c.Create, c.Seek, c.Settings != nil), byte(c.Start.Kind))
+	b = append(b, Flags(c.Create, c.Seek, c.Settings != nil), byte(c.Start.Kind))
 	switch c.Start.Kind {
 	case StartTime:
 		b = codec.AppendVarint(b, c.Start.Time)
 	case StartID:
-		b = appendStreamID(b, c.Start.ID)
+		b = AppendStreamID(b, c.Start.ID)
 	}
 	if c.Settings != nil {
 		b = settings.AppendSelection(settings.AppendGroup(b, c.Settings), c.Only, c.Also)
@@ -128,7 +128,7 @@ func (c *GroupSet) AppendTo(b []byte) []byte {
 	return b
 }
 
-func (r *reader) groupSet() *GroupSet {
+func (r *Reader) GroupSet() *GroupSet {
 	c := &GroupSet{Topic: r.Text(), Group: r.Text()}
 	f := r.Flags(3)
 	c.Create, c.Seek = f&1 != 0, f&2 != 0
@@ -138,12 +138,12 @@ func (r *reader) groupSet() *GroupSet {
 	case StartTime:
 		c.Start.Time = r.Varint()
 	case StartID:
-		c.Start.ID = r.streamID()
+		c.Start.ID = r.StreamID()
 	default:
 		r.Fail()
 	}
 	if f&4 != 0 {
-		c.Settings = new(r.groupSettings())
+		c.Settings = new(r.GroupSettings())
 		c.Only, c.Also = settings.ReadSelection(&r.Reader, ^SettingMask(0))
 	}
 	return c
@@ -160,7 +160,7 @@ func (c *Parked) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdParked), commandVersion)
 	b = codec.AppendBytes(b, c.Topic)
 	b = codec.AppendBytes(b, c.Group)
-	b = append(b, byte(c.Op), flags(c.DryRun))
+	b = append(b, byte(c.Op), Flags(c.DryRun))
 	b = binary.AppendUvarint(b, uint64(max(c.Max, 0)))
 	b = binary.AppendUvarint(b, c.From)
 	return c.Filter.append(b)
@@ -174,11 +174,11 @@ func (f *ParkedFilter) append(b []byte) []byte {
 	return codec.AppendVarint(b, f.Until)
 }
 
-func (r *reader) parkedFilter() ParkedFilter {
+func (r *Reader) parkedFilter() ParkedFilter {
 	return ParkedFilter{IDs: r.ids(), Streams: r.streamIDs(), Error: r.Text(), Since: r.Varint(), Until: r.Varint()}
 }
 
-func (r *reader) parkedCommand() *Parked {
+func (r *Reader) ParkedCommand() *Parked {
 	c := &Parked{Topic: r.Text(), Group: r.Text(), Op: ParkedOp(r.Byte()), DryRun: r.Flags(1) != 0, Max: int(r.UpTo(1 << 31)), From: r.Uvarint()}
 	c.Filter = r.parkedFilter()
 	return c
@@ -188,8 +188,8 @@ func (r *reader) parkedCommand() *Parked {
 func (c *Delayed) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdDelayed), commandVersion)
 	b = codec.AppendBytes(b, c.Topic)
-	b = appendMessageID(b, c.ID)
-	b = append(b, flags(c.Cancel))
+	b = AppendMessageID(b, c.ID)
+	b = append(b, Flags(c.Cancel))
 	return appendMillis(b, c.Delay)
 }
 
@@ -215,7 +215,7 @@ func (c *UploadCommit) AppendTo(b []byte) []byte {
 	b = binary.AppendUvarint(b, c.Upload)
 	m := c.Message
 	m.Body, m.Large = nil, &Large{Upload: c.Upload, Parts: c.Parts, Bytes: c.Bytes, CRC: c.CRC}
-	return appendRecord(b, &m)
+	return AppendRecord(b, &m)
 }
 
 // AppendTo implements Command.
@@ -234,10 +234,10 @@ func (l *Large) append(b []byte) []byte {
 // appendWhole appends all fields of l, for results and query answers.
 func (l *Large) appendWhole(b []byte) []byte {
 	b = binary.AppendUvarint(b, l.Topic)
-	return append(l.append(b), bit(l.Fields, 1))
+	return append(l.append(b), Bit(l.Fields, 1))
 }
 
-func (r *reader) large() *Large {
+func (r *Reader) large() *Large {
 	return &Large{Topic: r.Uvarint(), Upload: r.Uvarint(), Parts: uint32(r.UpTo(1<<32 - 1)), Bytes: int64(r.UpTo(1 << 50)), CRC: uint32(r.UpTo(1<<32 - 1)), Fields: r.Bool()}
 }
 
@@ -245,9 +245,9 @@ func (l *Large) size() int {
 	return codec.UvarintLen(l.Upload) + codec.UvarintLen(uint64(l.Parts)) + codec.UvarintLen(uint64(max(l.Bytes, 0))) + codec.UvarintLen(uint64(l.CRC))
 }
 
-// parseLarge decodes the body of a record that has the recordLarge flag. It returns false if the body is malformed.
-func parseLarge(body []byte) (Large, bool) {
-	r := newReader(body)
+// ParseLarge decodes the body of a record that has the RecordLarge flag. It returns false if the body is malformed.
+func ParseLarge(body []byte) (Large, bool) {
+	r := NewReader(body)
 	l := Large{Upload: r.Uvarint(), Parts: uint32(r.UpTo(1<<32 - 1)), Bytes: int64(r.UpTo(1 << 50)), CRC: uint32(r.UpTo(1<<32 - 1))}
 	return l, r.Done()
 }
@@ -261,7 +261,7 @@ func (f *MessageFilter) append(b []byte) []byte {
 	return codec.AppendBytes(b, f.Value)
 }
 
-func (r *reader) messageFilter() MessageFilter {
+func (r *Reader) messageFilter() MessageFilter {
 	return MessageFilter{State: MessageState(r.Byte()), Since: r.Varint(), Until: r.Varint(), Header: r.Text(), Value: r.Text()}
 }
 
@@ -277,7 +277,7 @@ func appendDocuments(b []byte, list []StoredDocument) []byte {
 	return b
 }
 
-func (r *reader) documents() []StoredDocument {
+func (r *Reader) documents() []StoredDocument {
 	var out []StoredDocument
 	for range r.Count(4) {
 		d := StoredDocument{Table: r.Text(), Key: r.Text()}
@@ -301,7 +301,7 @@ func appendParked(b []byte, list []ParkedMessage) []byte {
 	return b
 }
 
-func (r *reader) parkedMessages() []ParkedMessage {
+func (r *Reader) parkedMessages() []ParkedMessage {
 	var out []ParkedMessage
 	for range r.Count(deliveryBytesMin) {
 		d := r.oneDelivery()
@@ -311,7 +311,7 @@ func (r *reader) parkedMessages() []ParkedMessage {
 }
 
 // oneDelivery decodes a list of deliveries that must have exactly one item.
-func (r *reader) oneDelivery() Delivery {
+func (r *Reader) oneDelivery() Delivery {
 	ds := r.deliveries()
 	if len(ds) != 1 {
 		r.Fail()
@@ -347,7 +347,7 @@ func (s *Story) append(b []byte) []byte {
 	return b
 }
 
-func (r *reader) story() *Story {
+func (r *Reader) story() *Story {
 	if !r.Bool() {
 		return nil
 	}
@@ -359,38 +359,38 @@ func (r *reader) story() *Story {
 	return s
 }
 
-func decodeDocument(r *reader) Command { return r.document() }
+func decodeDocument(r *Reader) Command { return r.document() }
 
-func decodeTopicSet(r *reader) Command { return r.topicSet() }
+func decodeTopicSet(r *Reader) Command { return r.TopicSet() }
 
-func decodeTopicDelete(r *reader) Command { return &TopicDelete{Topic: r.Text()} }
+func decodeTopicDelete(r *Reader) Command { return &TopicDelete{Topic: r.Text()} }
 
-func decodePurge(r *reader) Command { return &Purge{Topic: r.Text()} }
+func decodePurge(r *Reader) Command { return &Purge{Topic: r.Text()} }
 
-func decodeGroupSet(r *reader) Command { return r.groupSet() }
+func decodeGroupSet(r *Reader) Command { return r.GroupSet() }
 
-func decodeGroupDelete(r *reader) Command { return &GroupDelete{Topic: r.Text(), Group: r.Text()} }
+func decodeGroupDelete(r *Reader) Command { return &GroupDelete{Topic: r.Text(), Group: r.Text()} }
 
-func decodeParked(r *reader) Command { return r.parkedCommand() }
+func decodeParked(r *Reader) Command { return r.ParkedCommand() }
 
-func decodeDelayed(r *reader) Command {
-	return &Delayed{Topic: r.Text(), ID: r.messageID(), Cancel: r.Flags(1) != 0, Delay: r.duration()}
+func decodeDelayed(r *Reader) Command {
+	return &Delayed{Topic: r.Text(), ID: r.MessageID(), Cancel: r.Flags(1) != 0, Delay: r.Duration()}
 }
 
-func decodeUploadOpen(r *reader) Command {
+func decodeUploadOpen(r *Reader) Command {
 	return &UploadOpen{Topic: r.Text(), Key: r.Text(), Deployment: r.Text()}
 }
 
-func decodeUploadPart(r *reader) Command {
+func decodeUploadPart(r *Reader) Command {
 	return &UploadPart{Upload: r.Uvarint(), Number: uint32(r.UpTo(1<<32 - 1)), Data: r.Bytes()}
 }
 
-func decodeUploadCommit(r *reader) Command {
+func decodeUploadCommit(r *Reader) Command {
 	c := &UploadCommit{Upload: r.Uvarint()}
-	var rec record
-	parseRecord(r, &rec)
-	l, ok := parseLarge(rec.body)
-	if !ok || rec.flags&recordLarge == 0 || l.Upload != c.Upload {
+	var rec Record
+	ParseRecord(r, &rec)
+	l, ok := ParseLarge(rec.Body)
+	if !ok || rec.Flags&RecordLarge == 0 || l.Upload != c.Upload {
 		r.Fail()
 		return c
 	}
@@ -400,4 +400,4 @@ func decodeUploadCommit(r *reader) Command {
 	return c
 }
 
-func decodeUploadAbort(r *reader) Command { return &UploadAbort{Upload: r.Uvarint()} }
+func decodeUploadAbort(r *Reader) Command { return &UploadAbort{Upload: r.Uvarint()} }

@@ -1,4 +1,4 @@
-package engine
+package proto
 
 import (
 	"encoding/binary"
@@ -71,14 +71,14 @@ func (eb *EntryBuilder) Bytes() []byte { return eb.buf }
 // entryHead is the fixed part of an entry.
 type entryHead struct {
 	level uint32
-	stamp Stamp
+	Stamp Stamp
 }
 
-func parseEntryHead(r *reader) (entryHead, error) {
+func ParseEntryHead(r *Reader) (entryHead, error) {
 	var h entryHead
 	v := r.Byte()
 	if r.Failed {
-		return h, errMalformed
+		return h, ErrMalformed
 	}
 	if v != entryVersion {
 		return h, &UnknownError{What: "entry version", Value: uint64(v)}
@@ -88,48 +88,48 @@ func parseEntryHead(r *reader) (entryHead, error) {
 		return h, &UnknownError{What: "feature level", Value: level}
 	}
 	h.level = uint32(level)
-	h.stamp.Cluster = int64(r.UpTo(1 << 60))
-	h.stamp.Wall = int64(r.UpTo(1 << 60))
+	h.Stamp.Cluster = int64(r.UpTo(1 << 60))
+	h.Stamp.Wall = int64(r.UpTo(1 << 60))
 	if r.Failed {
-		return h, errMalformed
+		return h, ErrMalformed
 	}
 	return h, nil
 }
 
-// entryItem is one command of an entry, with its session and sequence number.
-type entryItem struct {
-	intake  IntakeID
-	lowest  uint64
-	opened  bool // set for the first command after a session tag
-	number  uint64
-	command []byte
+// EntryItem is one command of an entry, with its session and sequence number.
+type EntryItem struct {
+	Intake  IntakeID
+	Lowest  uint64
+	Opened  bool // set for the first command after a session tag
+	Number  uint64
+	Command []byte
 }
 
-// nextItem reads the next command into it; ok is false at the end of the entry. Pass the same it each time: it carries the session.
-func nextItem(r *reader, it *entryItem) (ok bool, err error) {
-	it.opened = false
+// NextItem reads the next command into it; ok is false at the end of the entry. Pass the same it each time: it carries the session.
+func NextItem(r *Reader, it *EntryItem) (ok bool, err error) {
+	it.Opened = false
 	for len(r.Rest) > 0 {
 		switch r.Byte() {
 		case tagIntake:
-			it.intake = IntakeID(r.Uint64())
-			it.lowest = r.Uvarint()
-			it.opened = true
+			it.Intake = IntakeID(r.Uint64())
+			it.Lowest = r.Uvarint()
+			it.Opened = true
 			if r.Failed {
-				return false, errMalformed
+				return false, ErrMalformed
 			}
 		case tagCommand:
-			it.number = r.Uvarint()
-			it.command = r.Bytes()
+			it.Number = r.Uvarint()
+			it.Command = r.Bytes()
 			if r.Failed {
-				return false, errMalformed
+				return false, ErrMalformed
 			}
 			return true, nil
 		default:
-			return false, errMalformed
+			return false, ErrMalformed
 		}
 	}
 	if r.Failed {
-		return false, errMalformed
+		return false, ErrMalformed
 	}
 	return false, nil
 }
@@ -143,22 +143,22 @@ type EntryInfo struct {
 
 // EntryStamp returns the stamp of an entry from its head alone.
 func EntryStamp(entry []byte) (Stamp, error) {
-	r := newReader(entry)
-	h, err := parseEntryHead(&r)
-	return h.stamp, err
+	r := NewReader(entry)
+	h, err := ParseEntryHead(&r)
+	return h.Stamp, err
 }
 
 // InspectEntry reads an entry without applying it.
 func InspectEntry(entry []byte) (EntryInfo, error) {
-	r := newReader(entry)
-	h, err := parseEntryHead(&r)
+	r := NewReader(entry)
+	h, err := ParseEntryHead(&r)
 	if err != nil {
 		return EntryInfo{}, err
 	}
-	info := EntryInfo{Level: h.level, Stamp: h.stamp}
-	var it entryItem
+	info := EntryInfo{Level: h.level, Stamp: h.Stamp}
+	var it EntryItem
 	for {
-		ok, err := nextItem(&r, &it)
+		ok, err := NextItem(&r, &it)
 		if err != nil || !ok {
 			return info, err
 		}

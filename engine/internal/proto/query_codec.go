@@ -1,4 +1,4 @@
-package engine
+package proto
 
 import (
 	"encoding/binary"
@@ -22,7 +22,7 @@ func AppendQuery(b []byte, q *Query) []byte {
 	b = binary.AppendUvarint(b, uint64(max(q.Max, 0)))
 	b = binary.AppendUvarint(b, q.From)
 	b = codec.AppendBytes(b, q.After)
-	b = appendMessageID(b, q.ID)
+	b = AppendMessageID(b, q.ID)
 	b = codec.AppendBytes(b, q.Deployment)
 	b = codec.AppendVarint(b, q.Now)
 	b = codec.AppendBytes(b, q.Table)
@@ -39,13 +39,13 @@ func AppendQuery(b []byte, q *Query) []byte {
 
 // DecodeQuery decodes what AppendQuery wrote.
 func DecodeQuery(b []byte) (Query, error) {
-	r := newReader(b)
+	r := NewReader(b)
 	if r.Byte() != queryVersion {
-		return Query{}, errMalformed
+		return Query{}, ErrMalformed
 	}
 	q := Query{Kind: QueryKind(r.Byte()), Topic: r.Text(), Group: r.Text(), Max: int(r.UpTo(1 << 31)), From: r.Uvarint(), After: r.Text(),
-		ID: r.messageID(), Deployment: r.Text(), Now: r.Varint(), Table: r.Text(), Key: r.Text(), Filter: r.messageFilter(), Parked: r.parkedFilter(),
-		DrainRate: r.Uvarint(), Wait: r.duration(), Stream: r.streamQuery()}
+		ID: r.MessageID(), Deployment: r.Text(), Now: r.Varint(), Table: r.Text(), Key: r.Text(), Filter: r.messageFilter(), Parked: r.parkedFilter(),
+		DrainRate: r.Uvarint(), Wait: r.Duration(), Stream: r.streamQuery()}
 	if len(r.Rest) > 0 {
 		if q.DB = r.Byte(); q.DB == 0 || q.DB >= kv.Databases {
 			r.Fail()
@@ -68,7 +68,7 @@ func AppendAnswer(b []byte, a *Answer) []byte {
 		b = binary.AppendUvarint(b, t.Incarnation)
 		b = binary.AppendUvarint(b, t.First)
 		b = binary.AppendUvarint(b, t.Next)
-		b = appendStreamID(b, t.Last)
+		b = AppendStreamID(b, t.Last)
 		b = binary.AppendUvarint(b, t.Published)
 		b = binary.AppendUvarint(b, t.Bytes)
 		b = binary.AppendUvarint(b, uint64(t.Groups))
@@ -82,7 +82,7 @@ func AppendAnswer(b []byte, a *Answer) []byte {
 		b = codec.AppendBytes(b, g.Topic)
 		b = codec.AppendBytes(b, g.Name)
 		b = binary.AppendUvarint(b, g.Incarnation)
-		b = appendStreamID(b, g.Position)
+		b = AppendStreamID(b, g.Position)
 		b = binary.AppendUvarint(b, g.Offset)
 		b = binary.AppendUvarint(b, g.Ready)
 		b = binary.AppendUvarint(b, uint64(g.Unsettled))
@@ -117,17 +117,17 @@ func appendGroupExtras(b []byte, groups []GroupInfo) []byte {
 		return b
 	}
 	for i := range groups {
-		b = appendLayers(codec.AppendVarint(appendLost(b, &groups[i].Lost), groups[i].LostAt), groups[i].Layers)
+		b = AppendLayers(codec.AppendVarint(AppendLost(b, &groups[i].Lost), groups[i].LostAt), groups[i].Layers)
 	}
 	return b
 }
 
-func (r *reader) groupExtras(groups []GroupInfo) {
+func (r *Reader) groupExtras(groups []GroupInfo) {
 	if len(r.Rest) == 0 || len(groups) == 0 {
 		return
 	}
 	for i := range groups {
-		groups[i].Lost, groups[i].LostAt, groups[i].Layers = r.lost(), r.Varint(), r.settingsLayers()
+		groups[i].Lost, groups[i].LostAt, groups[i].Layers = r.Lost(), r.Varint(), r.SettingsLayers()
 	}
 	if !anyGroupExtras(groups) {
 		r.Fail()
@@ -140,7 +140,7 @@ func anyGroupExtras(groups []GroupInfo) bool {
 
 // DecodeAnswer decodes what AppendAnswer wrote. Bodies point into b.
 func DecodeAnswer(b []byte) (Answer, error) {
-	r := newReader(b)
+	r := NewReader(b)
 	a := r.answer()
 	if len(a.Topics) == 0 {
 		r.groupExtras(a.Groups)
@@ -153,24 +153,24 @@ func DecodeAnswer(b []byte) (Answer, error) {
 	return a, nil
 }
 
-func (r *reader) answer() Answer {
+func (r *Reader) answer() Answer {
 	if r.Byte() != answerVersion {
 		r.Fail()
 	}
 	a := Answer{Messages: r.deliveries()}
 	for range r.Count(10) {
-		a.Topics = append(a.Topics, TopicInfo{Name: r.Text(), Incarnation: r.Uvarint(), First: r.Uvarint(), Next: r.Uvarint(), Last: r.streamID(),
-			Published: r.Uvarint(), Bytes: r.Uvarint(), Groups: int(r.UpTo(1 << 40)), OldestAt: r.Varint(), Delayed: r.Uvarint(), Settings: r.topicSettings()})
+		a.Topics = append(a.Topics, TopicInfo{Name: r.Text(), Incarnation: r.Uvarint(), First: r.Uvarint(), Next: r.Uvarint(), Last: r.StreamID(),
+			Published: r.Uvarint(), Bytes: r.Uvarint(), Groups: int(r.UpTo(1 << 40)), OldestAt: r.Varint(), Delayed: r.Uvarint(), Settings: r.TopicSettings()})
 	}
 	for range r.Count(15) {
-		a.Groups = append(a.Groups, GroupInfo{Topic: r.Text(), Name: r.Text(), Incarnation: r.Uvarint(), Position: r.streamID(), Offset: r.Uvarint(),
+		a.Groups = append(a.Groups, GroupInfo{Topic: r.Text(), Name: r.Text(), Incarnation: r.Uvarint(), Position: r.StreamID(), Offset: r.Uvarint(),
 			Ready: r.Uvarint(), Unsettled: int(r.UpTo(1 << 40)), Inflight: int(r.UpTo(1 << 40)), Delivered: r.Uvarint(), Redelivered: r.Uvarint(),
-			Acknowledged: r.Uvarint(), OldestAt: r.Varint(), AgeMax: r.Varint(), CountMax: r.Varint(), Parked: int(r.UpTo(1 << 40)), Expiring: r.Uvarint(), Settings: r.groupSettings()})
+			Acknowledged: r.Uvarint(), OldestAt: r.Varint(), AgeMax: r.Varint(), CountMax: r.Varint(), Parked: int(r.UpTo(1 << 40)), Expiring: r.Uvarint(), Settings: r.GroupSettings()})
 	}
 	a.Next, a.More = r.Uvarint(), r.Bool()
 	a.Documents, a.Parked, a.Story, a.Last = r.documents(), r.parkedMessages(), r.story(), r.Text()
 	if r.Bool() {
-		refusal := newReader(r.Bytes())
+		refusal := NewReader(r.Bytes())
 		result := refusal.result(1) // depth 1 rejects nested transaction results
 		if a.Refusal = &result; !refusal.Done() {
 			r.Fail()
@@ -178,4 +178,32 @@ func (r *reader) answer() Answer {
 	}
 	a.Stream = r.streamAnswer()
 	return a
+}
+
+// appendDead appends TopicInfo.Dead of each topic to an encoded Answer, unless all are 0. Nodes below feature level 3 reject these bytes,
+// which is why Dead is 0 there.
+func appendDead(b []byte, topics []TopicInfo) []byte {
+	if !anyDead(topics) {
+		return b
+	}
+	for i := range topics {
+		b = binary.AppendUvarint(b, topics[i].Dead)
+	}
+	return b
+}
+
+func (r *Reader) dead(topics []TopicInfo) {
+	if len(r.Rest) == 0 {
+		return
+	}
+	for i := range topics {
+		topics[i].Dead = r.Uvarint()
+	}
+	if !anyDead(topics) {
+		r.Fail()
+	}
+}
+
+func anyDead(topics []TopicInfo) bool {
+	return slices.ContainsFunc(topics, func(t TopicInfo) bool { return t.Dead > 0 })
 }

@@ -1,4 +1,4 @@
-package engine
+package proto
 
 import (
 	"time"
@@ -166,13 +166,13 @@ type Receive struct {
 
 // streamProbe is set in a Receive that ParkProbe has made from a stream command. It is not public API.
 type streamProbe struct {
-	consumer string           // the command's consumer, which must exist before it waits
-	others   []string         // the streams of a StreamReadGroup other than Receive.Topic
-	claim    *StreamAutoClaim // the command, if it is a StreamAutoClaim, which never waits
+	Consumer string           // the command's consumer, which must exist before it waits
+	Others   []string         // the streams of a StreamReadGroup other than Receive.Topic
+	Claim    *StreamAutoClaim // the command, if it is a StreamAutoClaim, which never waits
 }
 
-// probeOf returns the private fields of r.
-func probeOf(r *Receive) *streamProbe { return &r.probe }
+// ProbeOf returns the private fields of r.
+func ProbeOf(r *Receive) *streamProbe { return &r.probe }
 
 // ReceiveID leases one message by its ID.
 type ReceiveID struct {
@@ -366,21 +366,21 @@ type Delivery struct {
 type deliverySource struct {
 	// asFields makes Load fill fields, with alternating names and values, instead of Body.
 	asFields bool
-	fields   [][]byte
-	// index is the Raft index of the entry that carried the record.
-	index uint64
-	// keep makes Load preserve a stream entry's fields, so that it can be republished unchanged.
-	keep bool
-	// copy, if set, receives the raw record for COPY.
-	copy *recordCopy
-	// disk makes Load bypass the caches.
-	disk bool
-	// key is set when the message is read from a dead letter's copy.
-	key messageKey
+	Fields   [][]byte
+	// Index is the Raft index of the entry that carried the record.
+	Index uint64
+	// Keep makes Load preserve a stream entry's fields, so that it can be republished unchanged.
+	Keep bool
+	// Copy, if set, receives the raw record for COPY.
+	Copy *RecordCopy
+	// Disk makes Load bypass the caches.
+	Disk bool
+	// Key is set when the message is read from a dead letter's copy.
+	Key HashedKey
 }
 
-// sourceOf returns the private fields of d.
-func sourceOf(d *Delivery) *deliverySource { return &d.source }
+// SourceOf returns the private fields of d.
+func SourceOf(d *Delivery) *deliverySource { return &d.source }
 
 // Effects reports what one Apply changed, mostly for the leader to act on. Apply resets it first,
 // so it can be reused.
@@ -441,4 +441,29 @@ type InSync struct {
 type Member struct {
 	ID    NodeID
 	Voter bool
+}
+
+// Refs returns the groups that a receive waits on. Only a StreamReadGroup of several streams has more than one.
+func (r *Receive) Refs() []GroupRef {
+	refs := []GroupRef{{Topic: r.Topic, Group: r.Group, Deployment: r.Deployment}}
+	for _, topic := range r.probe.Others {
+		refs = append(refs, GroupRef{Topic: topic, Group: r.Group})
+	}
+	return refs
+}
+
+// Bound returns the receive's own concurrency limit: 0 for none, or -1 for a StreamReadGroup, which ignores such limits. Waiters with the
+// same group, deployment and Bound become ready at the same time.
+func (r *Receive) Bound() int {
+	if r.probe.Consumer != "" {
+		return -1
+	}
+	return r.MaxConcurrency
+}
+
+func ResetEffects(fx *Effects) {
+	fx.Deliverable, fx.Due = fx.Deliverable[:0], fx.Due[:0]
+	fx.Appended, fx.Keys, fx.Documents = fx.Appended[:0], fx.Keys[:0], fx.Documents[:0]
+	fx.Unused, fx.Flushed = fx.Unused[:0], 0
+	fx.Topics, fx.InSync, fx.Configuration = false, false, false
 }

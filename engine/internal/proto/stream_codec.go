@@ -1,4 +1,4 @@
-package engine
+package proto
 
 import (
 	"encoding/binary"
@@ -64,7 +64,7 @@ func (c *Flush) Kind() Kind { return CmdFlush }
 // Kind implements Command.
 func (c *Exec) Kind() Kind { return CmdExec }
 
-func fieldsLen(fields [][]byte) int {
+func FieldsLen(fields [][]byte) int {
 	n := codec.UvarintLen(uint64(len(fields)))
 	for _, f := range fields {
 		n += codec.UvarintLen(uint64(len(f))) + len(f)
@@ -72,9 +72,9 @@ func fieldsLen(fields [][]byte) int {
 	return n
 }
 
-// appendFields appends the body of a stream entry's record: a count, then each length-prefixed
+// AppendFields appends the body of a stream entry's record: a count, then each length-prefixed
 // field.
-func appendFields(b []byte, fields [][]byte) []byte {
+func AppendFields(b []byte, fields [][]byte) []byte {
 	b = binary.AppendUvarint(b, uint64(len(fields)))
 	for _, f := range fields {
 		b = codec.AppendBytes(b, f)
@@ -84,7 +84,7 @@ func appendFields(b []byte, fields [][]byte) []byte {
 
 // checkFields reports whether body is a well-formed list of alternating names and values.
 func checkFields(body []byte) bool {
-	r := newReader(body)
+	r := NewReader(body)
 	n := r.Count(1)
 	for range n {
 		r.Bytes()
@@ -94,7 +94,7 @@ func checkFields(body []byte) bool {
 
 // decodeFields decodes a body that passed checkFields. The fields alias body.
 func decodeFields(body []byte) [][]byte {
-	r := newReader(body)
+	r := NewReader(body)
 	out := make([][]byte, r.Count(1))
 	for i := range out {
 		out[i] = r.Bytes()
@@ -105,24 +105,24 @@ func decodeFields(body []byte) [][]byte {
 func appendStreamIDs(b []byte, ids []StreamID) []byte {
 	b = binary.AppendUvarint(b, uint64(len(ids)))
 	for _, id := range ids {
-		b = appendStreamID(b, id)
+		b = AppendStreamID(b, id)
 	}
 	return b
 }
 
-func (r *reader) streamIDs() []StreamID {
+func (r *Reader) streamIDs() []StreamID {
 	n := r.Count(2)
 	if n == 0 {
 		return nil
 	}
 	out := make([]StreamID, n)
 	for i := range out {
-		out[i] = r.streamID()
+		out[i] = r.StreamID()
 	}
 	return out
 }
 
-func bit(on bool, flag byte) byte {
+func Bit(on bool, flag byte) byte {
 	if on {
 		return flag
 	}
@@ -130,30 +130,30 @@ func bit(on bool, flag byte) byte {
 }
 
 func (t *Trim) append(b []byte) []byte {
-	b = append(b, byte(t.By)|bit(t.Approx, 4))
+	b = append(b, byte(t.By)|Bit(t.Approx, 4))
 	if t.By == TrimNone {
 		return b
 	}
 	b = append(b, byte(t.Refs))
 	b = binary.AppendUvarint(b, t.MaxLen)
-	b = appendStreamID(b, t.MinID)
+	b = AppendStreamID(b, t.MinID)
 	return binary.AppendUvarint(b, t.Limit)
 }
 
-func (r *reader) trim() Trim {
+func (r *Reader) trim() Trim {
 	f := r.Flags(3)
 	t := Trim{By: TrimBy(f & 3), Approx: f&4 != 0}
 	if t.By == TrimNone {
 		return t
 	}
-	t.Refs, t.MaxLen, t.MinID, t.Limit = r.refs(), r.Uvarint(), r.streamID(), r.Uvarint()
+	t.Refs, t.MaxLen, t.MinID, t.Limit = r.refs(), r.Uvarint(), r.StreamID(), r.Uvarint()
 	if t.By > TrimMinID {
 		r.Fail()
 	}
 	return t
 }
 
-func (r *reader) refs() RefPolicy {
+func (r *Reader) refs() RefPolicy {
 	p := RefPolicy(r.Byte())
 	if p > Acked {
 		r.Fail()
@@ -165,8 +165,8 @@ func (r *reader) refs() RefPolicy {
 func (c *StreamAdd) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdStreamAdd), commandVersion)
 	b = codec.AppendBytes(b, c.Key)
-	b = append(b, byte(c.By)|bit(c.NoCreate, 4))
-	b = appendStreamID(b, c.ID)
+	b = append(b, byte(c.By)|Bit(c.NoCreate, 4))
+	b = AppendStreamID(b, c.ID)
 	b = c.Trim.append(b)
 	m := NewMessage{Retention: c.Retention, Delay: c.Delay, Key: c.Token, Fields: c.Fields}
 	if c.Large != nil {
@@ -176,7 +176,7 @@ func (c *StreamAdd) AppendTo(b []byte) []byte {
 	} else if m.Fields == nil {
 		m.Fields = [][]byte{}
 	}
-	b = appendRecord(b, &m)
+	b = AppendRecord(b, &m)
 	for _, fields := range c.More {
 		b = AppendEntry(b, c.Retention, fields)
 	}
@@ -186,50 +186,50 @@ func (c *StreamAdd) AppendTo(b []byte) []byte {
 // AppendEntry appends one more entry to an encoded StreamAdd: see StreamAdd.More.
 func AppendEntry(b []byte, retention time.Duration, fields [][]byte) []byte {
 	m := NewMessage{Retention: retention, Fields: fields}
-	return appendRecord(b, &m)
+	return AppendRecord(b, &m)
 }
 
-// addView is the header of an encoded StreamAdd, parsed without copying. One record per entry
+// AddView is the header of an encoded StreamAdd, parsed without copying. One record per entry
 // follows it.
-type addView struct {
-	key      []byte
-	by       AddID
-	noCreate bool
-	id       StreamID
-	trim     Trim
-	// flags and retention are the first record's.
-	flags     byte
+type AddView struct {
+	Key      []byte
+	By       AddID
+	NoCreate bool
+	ID       StreamID
+	Trim     Trim
+	// Flags and retention are the first record's.
+	Flags     byte
 	retention uint64
 }
 
-func (v *addView) parse(r *reader) {
-	v.key = r.Bytes()
+func (v *AddView) Parse(r *Reader) {
+	v.Key = r.Bytes()
 	f := r.Flags(3)
-	v.by, v.noCreate = AddID(f&3), f&4 != 0
-	v.id = r.streamID()
-	v.trim = r.trim()
-	if v.by > AddExplicit {
+	v.By, v.NoCreate = AddID(f&3), f&4 != 0
+	v.ID = r.StreamID()
+	v.Trim = r.trim()
+	if v.By > AddExplicit {
 		r.Fail()
 	}
 }
 
-// record parses the record of the n-th entry. Entries after the first require generated IDs, and
+// Record parses the record of the n-th entry. Entries after the first require generated IDs, and
 // may differ from the first only in their fields.
-func (v *addView) record(r *reader, n int, rec *record) {
-	parseRecord(r, rec)
+func (v *AddView) Record(r *Reader, n int, rec *Record) {
+	ParseRecord(r, rec)
 	if n == 0 {
-		v.flags, v.retention = rec.flags, rec.retention
+		v.Flags, v.retention = rec.Flags, rec.Retention
 	}
-	if rec.flags&recordFields == 0 || n > 0 && (v.by != AddAuto || v.flags|rec.flags != recordFields || rec.retention != v.retention) {
+	if rec.Flags&RecordFields == 0 || n > 0 && (v.By != AddAuto || v.Flags|rec.Flags != RecordFields || rec.Retention != v.retention) {
 		r.Fail()
 	}
 }
 
 // walk parses a whole StreamAdd and returns the number of entries; rec is left with the last one's record.
-func (v *addView) walk(r *reader, rec *record) (n int) {
-	v.parse(r)
+func (v *AddView) walk(r *Reader, rec *Record) (n int) {
+	v.Parse(r)
 	for ; n == 0 || len(r.Rest) > 0; n++ {
-		v.record(r, n, rec)
+		v.Record(r, n, rec)
 	}
 	return n
 }
@@ -238,7 +238,7 @@ func (v *addView) walk(r *reader, rec *record) (n int) {
 func (c *StreamDelete) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdStreamDelete), commandVersion)
 	b = codec.AppendBytes(b, c.Key)
-	b = append(b, bit(c.Each, 1), byte(c.Refs))
+	b = append(b, Bit(c.Each, 1), byte(c.Refs))
 	return appendStreamIDs(b, c.IDs)
 }
 
@@ -253,9 +253,9 @@ func (c *StreamTrim) AppendTo(b []byte) []byte {
 func (c *StreamSetID) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdStreamSetID), commandVersion)
 	b = codec.AppendBytes(b, c.Key)
-	b = appendStreamID(b, c.ID)
+	b = AppendStreamID(b, c.ID)
 	b = codec.AppendVarint(b, c.EntriesAdded)
-	return appendStreamID(b, c.MaxDeleted)
+	return AppendStreamID(b, c.MaxDeleted)
 }
 
 // AppendTo implements Command.
@@ -264,8 +264,8 @@ func (c *StreamGroup) AppendTo(b []byte) []byte {
 	b = codec.AppendBytes(b, c.Key)
 	b = codec.AppendBytes(b, c.Group)
 	b = codec.AppendBytes(b, c.Consumer)
-	b = append(b, bit(c.Last, 1)|bit(c.Create, 2))
-	b = appendStreamID(b, c.ID)
+	b = append(b, Bit(c.Last, 1)|Bit(c.Create, 2))
+	b = AppendStreamID(b, c.ID)
 	return codec.AppendVarint(b, c.EntriesRead)
 }
 
@@ -279,7 +279,7 @@ func (c *StreamReadGroup) AppendTo(b []byte) []byte {
 	b = binary.AppendUvarint(b, c.Total)
 	b = binary.AppendUvarint(b, c.Size)
 	b = codec.AppendVarint(b, c.ClaimIdle)
-	return append(b, bit(c.NoAck, 1)|bit(c.Park, 2)|bit(c.Claim, 4))
+	return append(b, Bit(c.NoAck, 1)|Bit(c.Park, 2)|Bit(c.Claim, 4))
 }
 
 func appendPositions(b []byte, list []StreamPosition) []byte {
@@ -287,13 +287,13 @@ func appendPositions(b []byte, list []StreamPosition) []byte {
 	for i := range list {
 		p := &list[i]
 		b = codec.AppendBytes(b, p.Key)
-		b = append(b, bit(p.New, 1)|bit(p.Tail, 2))
-		b = appendStreamID(b, p.ID)
+		b = append(b, Bit(p.New, 1)|Bit(p.Tail, 2))
+		b = AppendStreamID(b, p.ID)
 	}
 	return b
 }
 
-func (r *reader) positions() []StreamPosition {
+func (r *Reader) positions() []StreamPosition {
 	n := r.Count(4)
 	if n == 0 {
 		return nil
@@ -303,7 +303,7 @@ func (r *reader) positions() []StreamPosition {
 		out[i].Key = r.Text()
 		f := r.Flags(2)
 		out[i].New, out[i].Tail = f&1 != 0, f&2 != 0
-		out[i].ID = r.streamID()
+		out[i].ID = r.StreamID()
 	}
 	return out
 }
@@ -313,7 +313,7 @@ func (c *StreamAck) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdStreamAck), commandVersion)
 	b = codec.AppendBytes(b, c.Key)
 	b = codec.AppendBytes(b, c.Group)
-	b = append(b, bit(c.Delete, 1)|bit(c.Each, 2), byte(c.Refs))
+	b = append(b, Bit(c.Delete, 1)|Bit(c.Each, 2), byte(c.Refs))
 	return appendStreamIDs(b, c.IDs)
 }
 
@@ -328,8 +328,8 @@ func (c *StreamClaim) AppendTo(b []byte) []byte {
 	b = codec.AppendVarint(b, c.Idle)
 	b = codec.AppendVarint(b, c.Time)
 	b = codec.AppendVarint(b, c.RetryCount)
-	b = append(b, bit(c.Force, 1)|bit(c.JustID, 2))
-	return appendStreamID(b, c.LastID)
+	b = append(b, Bit(c.Force, 1)|Bit(c.JustID, 2))
+	return AppendStreamID(b, c.LastID)
 }
 
 // AppendTo implements Command.
@@ -339,9 +339,9 @@ func (c *StreamAutoClaim) AppendTo(b []byte) []byte {
 	b = codec.AppendBytes(b, c.Group)
 	b = codec.AppendBytes(b, c.Consumer)
 	b = codec.AppendVarint(b, c.MinIdle)
-	b = appendStreamID(b, c.Start)
+	b = AppendStreamID(b, c.Start)
 	b = binary.AppendUvarint(b, c.Count)
-	return append(b, bit(c.JustID, 1))
+	return append(b, Bit(c.JustID, 1))
 }
 
 // AppendTo implements Command.
@@ -349,7 +349,7 @@ func (c *StreamNack) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdStreamNack), commandVersion)
 	b = codec.AppendBytes(b, c.Key)
 	b = codec.AppendBytes(b, c.Group)
-	b = append(b, byte(c.Mode), bit(c.Force, 1))
+	b = append(b, byte(c.Mode), Bit(c.Force, 1))
 	b = codec.AppendVarint(b, c.RetryCount)
 	return appendStreamIDs(b, c.IDs)
 }
@@ -376,15 +376,15 @@ func (c *KeyCopy) AppendTo(b []byte) []byte {
 }
 
 func (d *Deadline) append(b []byte) []byte {
-	return codec.AppendVarint(append(b, bit(d.Set, 1)|bit(d.Absolute, 2)), d.Ms)
+	return codec.AppendVarint(append(b, Bit(d.Set, 1)|Bit(d.Absolute, 2)), d.Ms)
 }
 
-func (r *reader) deadline() Deadline {
+func (r *Reader) deadline() Deadline {
 	f := r.Flags(2)
 	return Deadline{Set: f&1 != 0, Absolute: f&2 != 0, Ms: r.Varint()}
 }
 
-func (r *reader) when(last When) When {
+func (r *Reader) when(last When) When {
 	w := When(r.Byte())
 	if w > last {
 		r.Fail()
@@ -403,7 +403,7 @@ func (c *KeyExpire) AppendTo(b []byte) []byte {
 func (c *StringSet) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdStringSet), commandVersion)
 	b = codec.AppendBytes(b, c.Key)
-	b = append(c.By.append(b), bit(c.KeepTTL, 1)|bit(c.Get, 2), byte(c.When))
+	b = append(c.By.append(b), Bit(c.KeepTTL, 1)|Bit(c.Get, 2), byte(c.When))
 	return codec.AppendBytes(b, c.Value)
 }
 
@@ -439,16 +439,16 @@ func (c *Exec) AppendTo(b []byte) []byte {
 	return b
 }
 
-// execItem is one command of an encoded transaction. at is its distance in bytes from the end of
+// ExecItem is one command of an encoded transaction. at is its distance in bytes from the end of
 // the Exec.
-type execItem struct {
-	read  bool
-	bytes []byte
-	at    int
+type ExecItem struct {
+	Read  bool
+	Bytes []byte
+	At    int
 }
 
-// execWatches reads an Exec's watched keys, which precede its operations.
-func (r *reader) execWatches() []Watch {
+// ExecWatches reads an Exec's watched keys, which precede its operations.
+func (r *Reader) ExecWatches() []Watch {
 	n := r.Count(2)
 	var out []Watch
 	for range n {
@@ -457,52 +457,52 @@ func (r *reader) execWatches() []Watch {
 	return out
 }
 
-func (r *reader) execItem() execItem {
-	it := execItem{read: r.Bool()}
+func (r *Reader) ExecItem() ExecItem {
+	it := ExecItem{Read: r.Bool()}
 	n := r.Uvarint()
-	it.at = len(r.Rest)
-	it.bytes = r.Take(n)
+	it.At = len(r.Rest)
+	it.Bytes = r.Take(n)
 	return it
 }
 
-func (it *execItem) decode() (ExecOp, error) {
-	if it.read {
-		q, err := DecodeQuery(it.bytes)
+func (it *ExecItem) Decode() (ExecOp, error) {
+	if it.Read {
+		q, err := DecodeQuery(it.Bytes)
 		return ExecOp{Query: &q}, err
 	}
-	if len(it.bytes) == 0 || !kinds[it.bytes[0]].inExec {
-		return ExecOp{}, errMalformed
+	if len(it.Bytes) == 0 || !Kinds[it.Bytes[0]].InExec {
+		return ExecOp{}, ErrMalformed
 	}
-	c, err := DecodeCommand(it.bytes)
+	c, err := DecodeCommand(it.Bytes)
 	if p, ok := c.(*StreamReadGroup); ok && p.Park {
-		return ExecOp{}, errMalformed
+		return ExecOp{}, ErrMalformed
 	}
 	return ExecOp{Command: c}, err
 }
 
-// check validates the item as decode would. For an XADD of a large entry it also returns the upload
+// Check validates the item as decode would. For an XADD of a large entry it also returns the upload
 // ID. It does not allocate a StreamAdd, because a transaction may hold thousands.
-func (it *execItem) check() (upload uint64, large bool, err error) {
-	if it.read || len(it.bytes) == 0 || Kind(it.bytes[0]) != CmdStreamAdd {
-		_, err := it.decode()
+func (it *ExecItem) Check() (upload uint64, large bool, err error) {
+	if it.Read || len(it.Bytes) == 0 || Kind(it.Bytes[0]) != CmdStreamAdd {
+		_, err := it.Decode()
 		return 0, false, err
 	}
-	_, r, err := openCommand(it.bytes)
+	_, r, err := OpenCommand(it.Bytes)
 	if err != nil {
 		return 0, false, err
 	}
-	var v addView
-	var rec record
+	var v AddView
+	var rec Record
 	v.walk(&r, &rec)
-	if err := r.Err(); err != nil || v.flags&recordLarge == 0 {
+	if err := r.Err(); err != nil || v.Flags&RecordLarge == 0 {
 		return 0, false, err
 	}
-	return rec.large(0).Upload, true, nil
+	return rec.Large(0).Upload, true, nil
 }
 
-// parks reports whether the read can block as a long-poll waiter: it asks only for new entries,
+// canWait reports whether the read can block as a long-poll waiter: it asks only for new entries,
 // from at most ParkStreamsMax streams, without CLAIM.
-func (c *StreamReadGroup) parks() bool {
+func (c *StreamReadGroup) canWait() bool {
 	if len(c.Streams) == 0 || len(c.Streams) > ParkStreamsMax || c.Claim {
 		return false
 	}
@@ -514,8 +514,8 @@ func (c *StreamReadGroup) parks() bool {
 	return true
 }
 
-// others returns the keys of the read's streams after the first, without duplicates.
-func (c *StreamReadGroup) others() []string {
+// otherKeys returns the keys of the read's streams after the first, without duplicates.
+func (c *StreamReadGroup) otherKeys() []string {
 	var out []string
 	for i := range c.Streams[1:] {
 		if key := c.Streams[i+1].Key; key != c.Streams[0].Key && !slices.Contains(out, key) {
@@ -538,8 +538,8 @@ const (
 )
 
 func (s *StreamResult) append(b []byte) []byte {
-	flags := bit(len(s.Reads) > 0, streamReads) | bit(len(s.Entries) > 0, streamEntries) | bit(len(s.Deleted) > 0, streamDeleted) |
-		bit(s.Next != StreamID{}, streamNext) | bit(len(s.Statuses) > 0, streamStatuses) | bit(s.Value != nil, streamValue) | bit(len(s.Exec) > 0, streamExec)
+	flags := Bit(len(s.Reads) > 0, streamReads) | Bit(len(s.Entries) > 0, streamEntries) | Bit(len(s.Deleted) > 0, streamDeleted) |
+		Bit(s.Next != StreamID{}, streamNext) | Bit(len(s.Statuses) > 0, streamStatuses) | Bit(s.Value != nil, streamValue) | Bit(len(s.Exec) > 0, streamExec)
 	b = append(b, flags)
 	if flags&streamReads != 0 {
 		b = appendReads(b, s.Reads)
@@ -551,7 +551,7 @@ func (s *StreamResult) append(b []byte) []byte {
 		b = appendStreamIDs(b, s.Deleted)
 	}
 	if flags&streamNext != 0 {
-		b = appendStreamID(b, s.Next)
+		b = AppendStreamID(b, s.Next)
 	}
 	if flags&streamStatuses != 0 {
 		b = binary.AppendUvarint(b, uint64(len(s.Statuses)))
@@ -566,7 +566,7 @@ func (s *StreamResult) append(b []byte) []byte {
 		b = binary.AppendUvarint(b, uint64(len(s.Exec)))
 		for i := range s.Exec {
 			x := &s.Exec[i]
-			b = append(b, bit(x.read, 1)|bit(x.Answer != nil, 2))
+			b = append(b, Bit(x.Read, 1)|Bit(x.Answer != nil, 2))
 			b = codec.AppendBytes(b, AppendResult(nil, &x.Result))
 			if x.Answer != nil {
 				b = codec.AppendBytes(b, AppendAnswer(nil, x.Answer))
@@ -576,7 +576,7 @@ func (s *StreamResult) append(b []byte) []byte {
 	return b
 }
 
-func (r *reader) streamResult(depth int) *StreamResult {
+func (r *Reader) streamResult(depth int) *StreamResult {
 	flags := r.Flags(streamFlags)
 	if depth > 0 && flags&streamExec != 0 {
 		r.Fail()
@@ -592,7 +592,7 @@ func (r *reader) streamResult(depth int) *StreamResult {
 		s.Deleted = r.streamIDs()
 	}
 	if flags&streamNext != 0 {
-		s.Next = r.streamID()
+		s.Next = r.StreamID()
 	}
 	if flags&streamStatuses != 0 {
 		for range r.Count(1) {
@@ -606,7 +606,7 @@ func (r *reader) streamResult(depth int) *StreamResult {
 		for range r.Count(2) {
 			f := r.Flags(2)
 			in := r.nested()
-			x := ExecResult{read: f&1 != 0, Result: in.result(depth + 1)}
+			x := ExecResult{Read: f&1 != 0, Result: in.result(depth + 1)}
 			if !in.Done() {
 				r.Fail()
 			}
@@ -630,32 +630,32 @@ func (r *reader) streamResult(depth int) *StreamResult {
 	return s
 }
 
-// withoutPayloads returns a copy without payloads, to be stored in the client session for retries. It returns
+// WithoutPayloads returns a copy without payloads, to be stored in the client session for retries. It returns
 // nil for nil.
-func withoutPayloads(s *StreamResult) *StreamResult {
+func WithoutPayloads(s *StreamResult) *StreamResult {
 	if s == nil {
 		return nil
 	}
 	c := *s
 	c.Reads = slices.Clone(s.Reads)
 	for i := range c.Reads {
-		c.Reads[i].Entries = bareEntries(c.Reads[i].Entries)
+		c.Reads[i].Entries = entriesWithoutPayloads(c.Reads[i].Entries)
 	}
-	c.Entries = bareEntries(s.Entries)
+	c.Entries = entriesWithoutPayloads(s.Entries)
 	c.Exec = slices.Clone(s.Exec)
 	for i := range c.Exec {
-		if c.Exec[i].read {
+		if c.Exec[i].Read {
 			c.Exec[i].Answer = nil
 		}
-		c.Exec[i].Result.Stream = withoutPayloads(c.Exec[i].Result.Stream)
+		c.Exec[i].Result.Stream = WithoutPayloads(c.Exec[i].Result.Stream)
 	}
 	return &c
 }
 
-func bareEntries(list []StreamEntry) []StreamEntry {
+func entriesWithoutPayloads(list []StreamEntry) []StreamEntry {
 	out := slices.Clone(list)
 	for i := range out {
-		out[i].Fields, out[i].location.loaded, out[i].location.large = nil, false, nil
+		out[i].Fields, out[i].Location.Loaded, out[i].Location.Large = nil, false, nil
 	}
 	return out
 }
@@ -665,17 +665,17 @@ func appendReads(b []byte, list []StreamRead) []byte {
 	for i := range list {
 		s := &list[i]
 		b = codec.AppendBytes(b, s.Key)
-		b = appendStreamID(b, s.From)
+		b = AppendStreamID(b, s.From)
 		b = codec.AppendBool(b, s.Cut)
 		b = appendStreamEntries(b, s.Entries)
 	}
 	return b
 }
 
-func (r *reader) reads() []StreamRead {
+func (r *Reader) reads() []StreamRead {
 	var out []StreamRead
 	for range r.Count(5) {
-		out = append(out, StreamRead{Key: r.Text(), From: r.streamID(), Cut: r.Bool(), Entries: r.streamEntries()})
+		out = append(out, StreamRead{Key: r.Text(), From: r.StreamID(), Cut: r.Bool(), Entries: r.streamEntries()})
 		if r.Failed {
 			return nil
 		}
@@ -704,47 +704,47 @@ func appendStreamEntries(b []byte, list []StreamEntry) []byte {
 	b = binary.AppendUvarint(slices.Grow(b, size), uint64(len(list)))
 	for i := range list {
 		s := &list[i]
-		b = appendStreamID(b, s.ID)
-		b = append(b, bit(s.Deleted, entryDeleted)|bit(s.Claimed, entryClaimed)|bit(s.location.loaded, entryLoaded)|bit(s.location.stagedIndex != 0, entryStaged)|bit(s.location.large != nil, entryLarge))
+		b = AppendStreamID(b, s.ID)
+		b = append(b, Bit(s.Deleted, entryDeleted)|Bit(s.Claimed, entryClaimed)|Bit(s.Location.Loaded, entryLoaded)|Bit(s.Location.StagedIndex != 0, entryStaged)|Bit(s.Location.Large != nil, entryLarge))
 		if s.Claimed {
 			b = codec.AppendVarint(b, s.Idle)
 			b = binary.AppendUvarint(b, s.Count)
 		}
-		b = binary.AppendUvarint(b, s.location.topic)
-		b = binary.AppendUvarint(b, s.location.offset)
-		if s.location.stagedIndex != 0 {
-			b = binary.AppendUvarint(b, s.location.stagedIndex)
-			b = binary.AppendUvarint(b, uint64(s.location.stagedPos))
+		b = binary.AppendUvarint(b, s.Location.Topic)
+		b = binary.AppendUvarint(b, s.Location.Offset)
+		if s.Location.StagedIndex != 0 {
+			b = binary.AppendUvarint(b, s.Location.StagedIndex)
+			b = binary.AppendUvarint(b, uint64(s.Location.StagedPos))
 		}
-		if s.location.loaded {
-			b = appendFields(b, s.Fields)
+		if s.Location.Loaded {
+			b = AppendFields(b, s.Fields)
 		}
-		if s.location.large != nil {
-			b = binary.AppendUvarint(b, s.location.index)
-			b = s.location.large.appendWhole(b)
+		if s.Location.Large != nil {
+			b = binary.AppendUvarint(b, s.Location.Index)
+			b = s.Location.Large.appendWhole(b)
 		}
 	}
 	return b
 }
 
-func (r *reader) streamEntries() []StreamEntry {
+func (r *Reader) streamEntries() []StreamEntry {
 	n := r.Count(5)
 	if n == 0 {
 		return nil
 	}
 	out := make([]StreamEntry, 0, n)
 	for range n {
-		s := StreamEntry{ID: r.streamID()}
+		s := StreamEntry{ID: r.StreamID()}
 		f := r.Flags(entryFlags)
-		s.Deleted, s.Claimed, s.location.loaded = f&entryDeleted != 0, f&entryClaimed != 0, f&entryLoaded != 0
+		s.Deleted, s.Claimed, s.Location.Loaded = f&entryDeleted != 0, f&entryClaimed != 0, f&entryLoaded != 0
 		if s.Claimed {
 			s.Idle, s.Count = r.Varint(), r.Uvarint()
 		}
-		s.location.topic, s.location.offset = r.Uvarint(), r.Uvarint()
+		s.Location.Topic, s.Location.Offset = r.Uvarint(), r.Uvarint()
 		if f&entryStaged != 0 {
-			s.location.stagedIndex, s.location.stagedPos = r.Uvarint(), uint32(r.UpTo(1<<32-1))
+			s.Location.StagedIndex, s.Location.StagedPos = r.Uvarint(), uint32(r.UpTo(1<<32-1))
 		}
-		if s.location.loaded {
+		if s.Location.Loaded {
 			k := r.Count(1)
 			if k > 0 {
 				s.Fields = make([][]byte, k)
@@ -754,8 +754,8 @@ func (r *reader) streamEntries() []StreamEntry {
 			}
 		}
 		if f&entryLarge != 0 {
-			s.location.index = r.Uvarint()
-			s.location.large = r.large()
+			s.Location.Index = r.Uvarint()
+			s.Location.Large = r.large()
 		}
 		if r.Failed {
 			return nil
@@ -770,10 +770,10 @@ func (q *StreamQuery) append(b []byte) []byte {
 	if q == nil {
 		return append(b, 0)
 	}
-	b = append(b, 1, bit(q.Reverse, 1)|bit(q.Full, 2))
+	b = append(b, 1, Bit(q.Reverse, 1)|Bit(q.Full, 2))
 	b = codec.AppendBytes(b, q.Consumer)
-	b = appendStreamID(b, q.Start)
-	b = appendStreamID(b, q.End)
+	b = AppendStreamID(b, q.Start)
+	b = AppendStreamID(b, q.End)
 	b = binary.AppendUvarint(b, q.Count)
 	b = binary.AppendUvarint(b, q.Total)
 	b = binary.AppendUvarint(b, q.Size)
@@ -785,12 +785,12 @@ func (q *StreamQuery) append(b []byte) []byte {
 	return codec.AppendBytes(b, q.Type)
 }
 
-func (r *reader) streamQuery() *StreamQuery {
+func (r *Reader) streamQuery() *StreamQuery {
 	if !r.Bool() {
 		return nil
 	}
 	f := r.Flags(2)
-	return &StreamQuery{Reverse: f&1 != 0, Full: f&2 != 0, Consumer: r.Text(), Start: r.streamID(), End: r.streamID(), Count: r.Uvarint(), Total: r.Uvarint(), Size: r.Uvarint(), MinIdle: r.Varint(),
+	return &StreamQuery{Reverse: f&1 != 0, Full: f&2 != 0, Consumer: r.Text(), Start: r.StreamID(), End: r.StreamID(), Count: r.Uvarint(), Total: r.Uvarint(), Size: r.Uvarint(), MinIdle: r.Varint(),
 		Streams: r.positions(), Keys: r.strings(), Cursor: r.Uvarint(), Match: r.Text(), Type: r.Text()}
 }
 
@@ -807,7 +807,7 @@ func (a *StreamAnswer) append(b []byte) []byte {
 	if a == nil {
 		return append(b, 0)
 	}
-	b = append(b, 1, bit(a.Info != nil, answerInfo)|bit(a.Pending != nil, answerPending)|bit(a.Value != nil, answerValue))
+	b = append(b, 1, Bit(a.Info != nil, answerInfo)|Bit(a.Pending != nil, answerPending)|Bit(a.Value != nil, answerValue))
 	b = appendReads(b, a.Reads)
 	b = binary.AppendUvarint(b, a.Count)
 	if a.Info != nil {
@@ -815,8 +815,8 @@ func (a *StreamAnswer) append(b []byte) []byte {
 	}
 	if p := a.Pending; p != nil {
 		b = binary.AppendUvarint(b, p.Total)
-		b = appendStreamID(b, p.Min)
-		b = appendStreamID(b, p.Max)
+		b = AppendStreamID(b, p.Min)
+		b = AppendStreamID(b, p.Max)
 		b = appendConsumers(b, p.Consumers)
 		b = appendPendingEntries(b, p.Entries)
 	}
@@ -844,7 +844,7 @@ func (a *StreamAnswer) append(b []byte) []byte {
 	return b
 }
 
-func (r *reader) streamAnswer() *StreamAnswer {
+func (r *Reader) streamAnswer() *StreamAnswer {
 	if !r.Bool() {
 		return nil
 	}
@@ -854,7 +854,7 @@ func (r *reader) streamAnswer() *StreamAnswer {
 		a.Info = r.streamInfo()
 	}
 	if f&answerPending != 0 {
-		a.Pending = &PendingInfo{Total: r.Uvarint(), Min: r.streamID(), Max: r.streamID(), Consumers: r.consumers(), Entries: r.pendingEntries()}
+		a.Pending = &PendingInfo{Total: r.Uvarint(), Min: r.StreamID(), Max: r.StreamID(), Consumers: r.consumers(), Entries: r.pendingEntries()}
 	}
 	for range r.Count(5) {
 		a.Keys = append(a.Keys, KeyInfo{Name: r.Text(), Type: KeyType(r.Byte()), TTL: r.Varint(), ExpiresAt: r.Varint(), Version: r.Uvarint()})
@@ -871,10 +871,10 @@ func (r *reader) streamAnswer() *StreamAnswer {
 
 func (s *StreamInfo) append(b []byte) []byte {
 	b = binary.AppendUvarint(b, s.Length)
-	b = appendStreamID(b, s.Last)
-	b = appendStreamID(b, s.MaxDeleted)
+	b = AppendStreamID(b, s.Last)
+	b = AppendStreamID(b, s.MaxDeleted)
 	b = binary.AppendUvarint(b, s.EntriesAdded)
-	b = appendStreamID(b, s.FirstID)
+	b = AppendStreamID(b, s.FirstID)
 	b = binary.AppendUvarint(b, uint64(s.GroupCount))
 	b = binary.AppendUvarint(b, s.RadixKeys)
 	b = binary.AppendUvarint(b, s.RadixNodes)
@@ -888,7 +888,7 @@ func (s *StreamInfo) append(b []byte) []byte {
 	for i := range s.Groups {
 		g := &s.Groups[i]
 		b = codec.AppendBytes(b, g.Name)
-		b = appendStreamID(b, g.LastDelivered)
+		b = AppendStreamID(b, g.LastDelivered)
 		b = codec.AppendVarint(b, g.EntriesRead)
 		b = codec.AppendVarint(b, g.Lag)
 		b = binary.AppendUvarint(b, g.Pending)
@@ -899,8 +899,8 @@ func (s *StreamInfo) append(b []byte) []byte {
 	return b
 }
 
-func (r *reader) streamInfo() *StreamInfo {
-	s := &StreamInfo{Length: r.Uvarint(), Last: r.streamID(), MaxDeleted: r.streamID(), EntriesAdded: r.Uvarint(), FirstID: r.streamID(),
+func (r *Reader) streamInfo() *StreamInfo {
+	s := &StreamInfo{Length: r.Uvarint(), Last: r.StreamID(), MaxDeleted: r.StreamID(), EntriesAdded: r.Uvarint(), FirstID: r.StreamID(),
 		GroupCount: int(r.UpTo(1 << 31)), RadixKeys: r.Uvarint(), RadixNodes: r.Uvarint()}
 	switch ends := r.streamEntries(); len(ends) {
 	case 0:
@@ -911,7 +911,7 @@ func (r *reader) streamInfo() *StreamInfo {
 	}
 	s.Entries = r.streamEntries()
 	for range r.Count(9) {
-		s.Groups = append(s.Groups, StreamGroupInfo{Name: r.Text(), LastDelivered: r.streamID(), EntriesRead: r.Varint(), Lag: r.Varint(), Pending: r.Uvarint(),
+		s.Groups = append(s.Groups, StreamGroupInfo{Name: r.Text(), LastDelivered: r.StreamID(), EntriesRead: r.Varint(), Lag: r.Varint(), Pending: r.Uvarint(),
 			ConsumerCount: int(r.UpTo(1 << 31)), Entries: r.pendingEntries(), Consumers: r.consumers()})
 		if r.Failed {
 			return nil
@@ -935,7 +935,7 @@ func appendConsumers(b []byte, list []ConsumerInfo) []byte {
 	return b
 }
 
-func (r *reader) consumers() []ConsumerInfo {
+func (r *Reader) consumers() []ConsumerInfo {
 	var out []ConsumerInfo
 	for range r.Count(7) {
 		out = append(out, ConsumerInfo{Name: r.Text(), Pending: r.Uvarint(), SeenAt: r.Varint(), ActiveAt: r.Varint(), Idle: r.Varint(), Inactive: r.Varint(), Entries: r.pendingEntries()})
@@ -950,7 +950,7 @@ func appendPendingEntries(b []byte, list []PendingEntry) []byte {
 	b = binary.AppendUvarint(b, uint64(len(list)))
 	for i := range list {
 		p := &list[i]
-		b = appendStreamID(b, p.ID)
+		b = AppendStreamID(b, p.ID)
 		b = codec.AppendBytes(b, p.Consumer)
 		b = codec.AppendVarint(b, p.Idle)
 		b = codec.AppendVarint(b, p.DeliveredAt)
@@ -959,85 +959,85 @@ func appendPendingEntries(b []byte, list []PendingEntry) []byte {
 	return b
 }
 
-func (r *reader) pendingEntries() []PendingEntry {
+func (r *Reader) pendingEntries() []PendingEntry {
 	n := r.Count(6)
 	if n == 0 {
 		return nil
 	}
 	out := make([]PendingEntry, 0, n)
 	for range n {
-		out = append(out, PendingEntry{ID: r.streamID(), Consumer: r.Text(), Idle: r.Varint(), DeliveredAt: r.Varint(), Count: r.Uvarint()})
+		out = append(out, PendingEntry{ID: r.StreamID(), Consumer: r.Text(), Idle: r.Varint(), DeliveredAt: r.Varint(), Count: r.Uvarint()})
 	}
 	return out
 }
 
-func decodeStreamAdd(r *reader) Command {
-	var v addView
-	v.parse(r)
-	var rec record
-	v.record(r, 0, &rec)
+func decodeStreamAdd(r *Reader) Command {
+	var v AddView
+	v.Parse(r)
+	var rec Record
+	v.Record(r, 0, &rec)
 	m := rec.message()
-	add := &StreamAdd{Key: string(v.key), By: v.by, ID: v.id, NoCreate: v.noCreate, Trim: v.trim, Token: m.Key, Delay: m.Delay, Retention: m.Retention, Fields: m.Fields,
+	add := &StreamAdd{Key: string(v.Key), By: v.By, ID: v.ID, NoCreate: v.NoCreate, Trim: v.Trim, Token: m.Key, Delay: m.Delay, Retention: m.Retention, Fields: m.Fields,
 		Large: m.Large, ContentType: m.ContentType}
 	for len(r.Rest) > 0 {
-		if v.record(r, 1, &rec); !r.Failed {
-			add.More = append(add.More, decodeFields(rec.body))
+		if v.Record(r, 1, &rec); !r.Failed {
+			add.More = append(add.More, decodeFields(rec.Body))
 		}
 	}
 	return add
 }
 
-func decodeStreamDelete(r *reader) Command {
+func decodeStreamDelete(r *Reader) Command {
 	return &StreamDelete{Key: r.Text(), Each: r.Bool(), Refs: r.refs(), IDs: r.streamIDs()}
 }
 
-func decodeStreamTrim(r *reader) Command { return &StreamTrim{Key: r.Text(), Trim: r.trim()} }
+func decodeStreamTrim(r *Reader) Command { return &StreamTrim{Key: r.Text(), Trim: r.trim()} }
 
-func decodeStreamSetID(r *reader) Command {
-	return &StreamSetID{Key: r.Text(), ID: r.streamID(), EntriesAdded: r.Varint(), MaxDeleted: r.streamID()}
+func decodeStreamSetID(r *Reader) Command {
+	return &StreamSetID{Key: r.Text(), ID: r.StreamID(), EntriesAdded: r.Varint(), MaxDeleted: r.StreamID()}
 }
 
-func decodeStreamGroup(r *reader) Command {
+func decodeStreamGroup(r *Reader) Command {
 	g := &StreamGroup{Op: GroupOp(r.Byte()), Key: r.Text(), Group: r.Text(), Consumer: r.Text()}
 	f := r.Flags(2)
 	g.Last, g.Create = f&1 != 0, f&2 != 0
-	g.ID, g.EntriesRead = r.streamID(), r.Varint()
+	g.ID, g.EntriesRead = r.StreamID(), r.Varint()
 	if g.Op < GroupCreate || g.Op > GroupDelConsumer {
 		r.Fail()
 	}
 	return g
 }
 
-func decodeStreamReadGroup(r *reader) Command {
+func decodeStreamReadGroup(r *Reader) Command {
 	g := &StreamReadGroup{Group: r.Text(), Consumer: r.Text(), Streams: r.positions(), Count: r.Uvarint(), Total: r.Uvarint(), Size: r.Uvarint(), ClaimIdle: r.Varint()}
 	f := r.Flags(3)
 	g.NoAck, g.Park, g.Claim = f&1 != 0, f&2 != 0, f&4 != 0
-	if len(g.Streams) == 0 || g.Park && !g.parks() {
+	if len(g.Streams) == 0 || g.Park && !g.canWait() {
 		r.Fail()
 	}
 	return g
 }
 
-func decodeStreamAck(r *reader) Command {
+func decodeStreamAck(r *Reader) Command {
 	m := &StreamAck{Key: r.Text(), Group: r.Text()}
 	f := r.Flags(2)
 	m.Delete, m.Each, m.Refs, m.IDs = f&1 != 0, f&2 != 0, r.refs(), r.streamIDs()
 	return m
 }
 
-func decodeStreamClaim(r *reader) Command {
+func decodeStreamClaim(r *Reader) Command {
 	m := &StreamClaim{Key: r.Text(), Group: r.Text(), Consumer: r.Text(), MinIdle: r.Varint(), IDs: r.streamIDs(), Idle: r.Varint(), Time: r.Varint(), RetryCount: r.Varint()}
 	f := r.Flags(2)
 	m.Force, m.JustID = f&1 != 0, f&2 != 0
-	m.LastID = r.streamID()
+	m.LastID = r.StreamID()
 	return m
 }
 
-func decodeStreamAutoClaim(r *reader) Command {
-	return &StreamAutoClaim{Key: r.Text(), Group: r.Text(), Consumer: r.Text(), MinIdle: r.Varint(), Start: r.streamID(), Count: r.Uvarint(), JustID: r.Bool()}
+func decodeStreamAutoClaim(r *Reader) Command {
+	return &StreamAutoClaim{Key: r.Text(), Group: r.Text(), Consumer: r.Text(), MinIdle: r.Varint(), Start: r.StreamID(), Count: r.Uvarint(), JustID: r.Bool()}
 }
 
-func decodeStreamNack(r *reader) Command {
+func decodeStreamNack(r *Reader) Command {
 	m := &StreamNack{Key: r.Text(), Group: r.Text(), Mode: NackMode(r.Byte()), Force: r.Bool(), RetryCount: r.Varint(), IDs: r.streamIDs()}
 	if m.Mode > NackFatal {
 		r.Fail()
@@ -1045,21 +1045,21 @@ func decodeStreamNack(r *reader) Command {
 	return m
 }
 
-func decodeKeyDelete(r *reader) Command { return &KeyDelete{Keys: r.strings()} }
+func decodeKeyDelete(r *Reader) Command { return &KeyDelete{Keys: r.strings()} }
 
-func decodeKeyRename(r *reader) Command {
+func decodeKeyRename(r *Reader) Command {
 	return &KeyRename{From: r.Text(), To: r.Text(), KeepTarget: r.Bool()}
 }
 
-func decodeKeyCopy(r *reader) Command {
+func decodeKeyCopy(r *Reader) Command {
 	return &KeyCopy{From: r.Text(), To: r.Text(), Replace: r.Bool()}
 }
 
-func decodeKeyExpire(r *reader) Command {
+func decodeKeyExpire(r *Reader) Command {
 	return &KeyExpire{Key: r.Text(), By: r.deadline(), When: r.when(IfSooner)}
 }
 
-func decodeStringSet(r *reader) Command {
+func decodeStringSet(r *Reader) Command {
 	s := &StringSet{Key: r.Text(), By: r.deadline()}
 	f := r.Flags(2)
 	s.KeepTTL, s.Get = f&1 != 0, f&2 != 0
@@ -1067,18 +1067,18 @@ func decodeStringSet(r *reader) Command {
 	return s
 }
 
-func decodeStringGetDel(r *reader) Command { return &StringGetDel{Key: r.Text()} }
+func decodeStringGetDel(r *Reader) Command { return &StringGetDel{Key: r.Text()} }
 
-func decodeFlush(_ *reader) Command { return &Flush{} }
+func decodeFlush(_ *Reader) Command { return &Flush{} }
 
-func decodeExec(r *reader) Command {
-	x := &Exec{Watches: r.execWatches()}
+func decodeExec(r *Reader) Command {
+	x := &Exec{Watches: r.ExecWatches()}
 	for range r.Count(2) {
-		it := r.execItem()
+		it := r.ExecItem()
 		if r.Failed {
 			break
 		}
-		op, err := it.decode()
+		op, err := it.Decode()
 		if err != nil {
 			r.Fail()
 			break
@@ -1088,30 +1088,30 @@ func decodeExec(r *reader) Command {
 	return x
 }
 
-func inspectStreamAdd(r reader) (CommandInfo, error) {
-	var v addView
-	var rec record
+func inspectStreamAdd(r Reader) (CommandInfo, error) {
+	var v AddView
+	var rec Record
 	n := v.walk(&r, &rec)
-	return CommandInfo{Topic: v.key, Messages: n}, r.Err()
+	return CommandInfo{Topic: v.Key, Messages: n}, r.Err()
 }
 
-func inspectStreamReadGroup(r reader) (info CommandInfo, err error) {
-	if g := decodeStreamReadGroup(&r).(*StreamReadGroup); r.Done() && g.parks() {
+func inspectStreamReadGroup(r Reader) (info CommandInfo, err error) {
+	if g := decodeStreamReadGroup(&r).(*StreamReadGroup); r.Done() && g.canWait() {
 		info.Topic, info.Group, info.Consumer = []byte(g.Streams[0].Key), []byte(g.Group), []byte(g.Consumer)
-		info.Max, info.Park, info.Others = int(min(g.Count, 1<<20)), g.Park, g.others()
+		info.Max, info.Park, info.Others = int(min(g.Count, 1<<20)), g.Park, g.otherKeys()
 	}
 	return info, r.Err()
 }
 
-func inspectExec(r reader) (info CommandInfo, err error) {
-	r.execWatches()
+func inspectExec(r Reader) (info CommandInfo, err error) {
+	r.ExecWatches()
 	for range r.Count(2) {
-		it := r.execItem()
-		if _, _, err := it.check(); err != nil {
+		it := r.ExecItem()
+		if _, _, err := it.Check(); err != nil {
 			return info, err
 		}
-		info.Stores = info.Stores || !it.read && stores(it.bytes)
-		info.WritesKeys = info.WritesKeys || !it.read && kinds[it.bytes[0]].writesKeys
+		info.Stores = info.Stores || !it.Read && Stores(it.Bytes)
+		info.WritesKeys = info.WritesKeys || !it.Read && Kinds[it.Bytes[0]].writesKeys
 	}
 	return info, r.Err()
 }

@@ -1,0 +1,360 @@
+package engine
+
+import (
+	"io"
+	"time"
+
+	"tercet.dev/tercet/engine/internal/proto"
+)
+
+// The types, constants and functions of this file are defined and documented in the packages below engine.
+
+type (
+	BlockingCall    = proto.BlockingCall
+	PopKey          = proto.PopKey
+	Call            = proto.Call
+	Uploaded        = proto.Uploaded
+	EntryBuilder    = proto.EntryBuilder
+	EntryInfo       = proto.EntryInfo
+	KeyState        = proto.KeyState
+	GroupKey        = proto.GroupKey
+	Hold            = proto.Hold
+	Sealer          = proto.Sealer
+	UnknownError    = proto.UnknownError
+	CommandInfo     = proto.CommandInfo
+	LossReason      = proto.LossReason
+	Lost            = proto.Lost
+	GroupOverride   = proto.GroupOverride
+	SettingsLayers  = proto.SettingsLayers
+	QueryKind       = proto.QueryKind
+	Query           = proto.Query
+	Answer          = proto.Answer
+	TopicInfo       = proto.TopicInfo
+	GroupInfo       = proto.GroupInfo
+	Document        = proto.Document
+	StoredDocument  = proto.StoredDocument
+	TopicSet        = proto.TopicSet
+	SettingMask     = proto.SettingMask
+	TopicSettings   = proto.TopicSettings
+	TopicDelete     = proto.TopicDelete
+	Purge           = proto.Purge
+	StartKind       = proto.StartKind
+	Start           = proto.Start
+	GroupSet        = proto.GroupSet
+	GroupSettings   = proto.GroupSettings
+	GroupDelete     = proto.GroupDelete
+	ParkedOp        = proto.ParkedOp
+	Parked          = proto.Parked
+	ParkedFilter    = proto.ParkedFilter
+	Delayed         = proto.Delayed
+	UploadOpen      = proto.UploadOpen
+	UploadPart      = proto.UploadPart
+	UploadCommit    = proto.UploadCommit
+	UploadAbort     = proto.UploadAbort
+	Large           = proto.Large
+	MessageState    = proto.MessageState
+	MessageFilter   = proto.MessageFilter
+	ParkedMessage   = proto.ParkedMessage
+	ParkReason      = proto.ParkReason
+	Story           = proto.Story
+	GroupStory      = proto.GroupStory
+	Totals          = proto.Totals
+	Script          = proto.Script
+	TopicStats      = proto.TopicStats
+	ConsumerStats   = proto.ConsumerStats
+	Keyspace        = proto.Keyspace
+	DatabaseSize    = proto.DatabaseSize
+	DiskUsage       = proto.DiskUsage
+	AddID           = proto.AddID
+	TrimBy          = proto.TrimBy
+	RefPolicy       = proto.RefPolicy
+	Trim            = proto.Trim
+	StreamAdd       = proto.StreamAdd
+	StreamDelete    = proto.StreamDelete
+	StreamTrim      = proto.StreamTrim
+	StreamSetID     = proto.StreamSetID
+	GroupOp         = proto.GroupOp
+	StreamGroup     = proto.StreamGroup
+	StreamPosition  = proto.StreamPosition
+	StreamReadGroup = proto.StreamReadGroup
+	StreamAck       = proto.StreamAck
+	StreamClaim     = proto.StreamClaim
+	StreamAutoClaim = proto.StreamAutoClaim
+	NackMode        = proto.NackMode
+	StreamNack      = proto.StreamNack
+	KeyDelete       = proto.KeyDelete
+	KeyRename       = proto.KeyRename
+	KeyCopy         = proto.KeyCopy
+	When            = proto.When
+	Deadline        = proto.Deadline
+	KeyExpire       = proto.KeyExpire
+	StringSet       = proto.StringSet
+	StringGetDel    = proto.StringGetDel
+	Flush           = proto.Flush
+	Watch           = proto.Watch
+	ExecOp          = proto.ExecOp
+	Exec            = proto.Exec
+	StreamResult    = proto.StreamResult
+	ExecResult      = proto.ExecResult
+	StreamRead      = proto.StreamRead
+	StreamEntry     = proto.StreamEntry
+	StreamQuery     = proto.StreamQuery
+	StreamAnswer    = proto.StreamAnswer
+	ParkedEntry     = proto.ParkedEntry
+	KeyType         = proto.KeyType
+	KeyInfo         = proto.KeyInfo
+	StreamInfo      = proto.StreamInfo
+	StreamGroupInfo = proto.StreamGroupInfo
+	ConsumerInfo    = proto.ConsumerInfo
+	PendingInfo     = proto.PendingInfo
+	PendingEntry    = proto.PendingEntry
+	Fence           = proto.Fence
+	Stamp           = proto.Stamp
+	NodeID          = proto.NodeID
+	IntakeID        = proto.IntakeID
+	StreamID        = proto.StreamID
+	MessageID       = proto.MessageID
+	MessageKind     = proto.MessageKind
+	Kind            = proto.Kind
+	Command         = proto.Command
+	Init            = proto.Init
+	OpenIntake      = proto.OpenIntake
+	Tick            = proto.Tick
+	Publish         = proto.Publish
+	NewMessage      = proto.NewMessage
+	Header          = proto.Header
+	Receive         = proto.Receive
+	ReceiveID       = proto.ReceiveID
+	Settle          = proto.Settle
+	SettleOp        = proto.SettleOp
+	Receipt         = proto.Receipt
+	Shrink          = proto.Shrink
+	Expand          = proto.Expand
+	Advance         = proto.Advance
+	Level           = proto.Level
+	Result          = proto.Result
+	Published       = proto.Published
+	Delivery        = proto.Delivery
+	Effects         = proto.Effects
+	GroupRef        = proto.GroupRef
+	Meta            = proto.Meta
+	InSync          = proto.InSync
+	Member          = proto.Member
+)
+
+const (
+	CmdBlockingCall        = proto.CmdBlockingCall
+	CmdCall                = proto.CmdCall
+	QueryCall              = proto.QueryCall
+	CmdUploaded            = proto.CmdUploaded
+	ByLevel                = proto.ByLevel
+	TakeBackLevel          = proto.TakeBackLevel
+	ParkStreamsMax         = proto.ParkStreamsMax
+	EntryOverhead          = proto.EntryOverhead
+	QueryGroupKeys         = proto.QueryGroupKeys
+	KeyActive              = proto.KeyActive
+	KeyLimited             = proto.KeyLimited
+	KeyFailing             = proto.KeyFailing
+	CmdHold                = proto.CmdHold
+	LostExpired            = proto.LostExpired
+	LostMaxDeliveries      = proto.LostMaxDeliveries
+	LostDeadLetterExpired  = proto.LostDeadLetterExpired
+	LostRemoved            = proto.LostRemoved
+	LostPurged             = proto.LostPurged
+	LostSkipped            = proto.LostSkipped
+	LostDropped            = proto.LostDropped
+	KeyLevel               = proto.KeyLevel
+	HeaderKey              = proto.HeaderKey
+	HeaderConcurrencyKey   = proto.HeaderConcurrencyKey
+	CmdGroupOverride       = proto.CmdGroupOverride
+	QueryOverriddenGroups  = proto.QueryOverriddenGroups
+	QueryPeek              = proto.QueryPeek
+	QueryBrowse            = proto.QueryBrowse
+	QueryTopic             = proto.QueryTopic
+	QueryGroup             = proto.QueryGroup
+	QueryTopics            = proto.QueryTopics
+	QueryGroups            = proto.QueryGroups
+	QueryMessage           = proto.QueryMessage
+	QueryDocuments         = proto.QueryDocuments
+	QueryParked            = proto.QueryParked
+	QueryStory             = proto.QueryStory
+	QueryDelayed           = proto.QueryDelayed
+	QueryDue               = proto.QueryDue
+	QueryGrant             = proto.QueryGrant
+	QueryVerify            = proto.QueryVerify
+	QueryDelayedOf         = proto.QueryDelayedOf
+	QueryGroupLimit        = proto.QueryGroupLimit
+	QueryNewestUndelivered = proto.QueryNewestUndelivered
+	DrainNone              = proto.DrainNone
+	CmdDocument            = proto.CmdDocument
+	CmdTopicSet            = proto.CmdTopicSet
+	CmdTopicDelete         = proto.CmdTopicDelete
+	CmdPurge               = proto.CmdPurge
+	CmdGroupSet            = proto.CmdGroupSet
+	CmdGroupDelete         = proto.CmdGroupDelete
+	CmdParked              = proto.CmdParked
+	CmdDelayed             = proto.CmdDelayed
+	CmdUploadOpen          = proto.CmdUploadOpen
+	CmdUploadPart          = proto.CmdUploadPart
+	CmdUploadCommit        = proto.CmdUploadCommit
+	CmdUploadAbort         = proto.CmdUploadAbort
+	OnlyPaused             = proto.OnlyPaused
+	OnlyRetentionDefault   = proto.OnlyRetentionDefault
+	OnlyRetentionMax       = proto.OnlyRetentionMax
+	OnlyMessageBytesMax    = proto.OnlyMessageBytesMax
+	OnlyDepthMax           = proto.OnlyDepthMax
+	OnlyMaxDeliveries      = proto.OnlyMaxDeliveries
+	OnlyPark               = proto.OnlyPark
+	OnlyParkedRetention    = proto.OnlyParkedRetention
+	OnlyInitialDelay       = proto.OnlyInitialDelay
+	OnlyMaxConcurrency     = proto.OnlyMaxConcurrency
+	OnlyVisibility         = proto.OnlyVisibility
+	OnlyDropAcknowledged   = proto.OnlyDropAcknowledged
+	OnlyKeyConcurrency     = proto.OnlyKeyConcurrency
+	OnlyDeployment         = proto.OnlyDeployment
+	OnlyOrdered            = proto.OnlyOrdered
+	OnlyFair               = proto.OnlyFair
+	StartBeginning         = proto.StartBeginning
+	StartEnd               = proto.StartEnd
+	StartTime              = proto.StartTime
+	StartID                = proto.StartID
+	Redrive                = proto.Redrive
+	Drop                   = proto.Drop
+	StateAny               = proto.StateAny
+	StateDelayed           = proto.StateDelayed
+	StateReady             = proto.StateReady
+	StateLeased            = proto.StateLeased
+	StateWaiting           = proto.StateWaiting
+	StateParked            = proto.StateParked
+	StateAcknowledged      = proto.StateAcknowledged
+	ParkUnknown            = proto.ParkUnknown
+	ParkLeaseExpired       = proto.ParkLeaseExpired
+	ParkReleased           = proto.ParkReleased
+	ParkRejected           = proto.ParkRejected
+	ParkMaxDeliveries      = proto.ParkMaxDeliveries
+	CmdScript              = proto.CmdScript
+	CmdScriptEffects       = proto.CmdScriptEffects
+	FieldBodyBytes         = proto.FieldBodyBytes
+	CmdStreamAdd           = proto.CmdStreamAdd
+	CmdStreamDelete        = proto.CmdStreamDelete
+	CmdStreamTrim          = proto.CmdStreamTrim
+	CmdStreamSetID         = proto.CmdStreamSetID
+	CmdStreamGroup         = proto.CmdStreamGroup
+	CmdStreamReadGroup     = proto.CmdStreamReadGroup
+	CmdStreamAck           = proto.CmdStreamAck
+	CmdStreamClaim         = proto.CmdStreamClaim
+	CmdStreamAutoClaim     = proto.CmdStreamAutoClaim
+	CmdStreamNack          = proto.CmdStreamNack
+	CmdKeyDelete           = proto.CmdKeyDelete
+	CmdKeyRename           = proto.CmdKeyRename
+	CmdKeyCopy             = proto.CmdKeyCopy
+	CmdKeyExpire           = proto.CmdKeyExpire
+	CmdStringSet           = proto.CmdStringSet
+	CmdStringGetDel        = proto.CmdStringGetDel
+	CmdFlush               = proto.CmdFlush
+	CmdExec                = proto.CmdExec
+	HTTPConsumer           = proto.HTTPConsumer
+	AddAuto                = proto.AddAuto
+	AddAutoSeq             = proto.AddAutoSeq
+	AddExplicit            = proto.AddExplicit
+	TrimNone               = proto.TrimNone
+	TrimMaxLen             = proto.TrimMaxLen
+	TrimMinID              = proto.TrimMinID
+	KeepRef                = proto.KeepRef
+	DelRef                 = proto.DelRef
+	Acked                  = proto.Acked
+	StatusNotFound         = proto.StatusNotFound
+	StatusDeleted          = proto.StatusDeleted
+	StatusKept             = proto.StatusKept
+	GroupCreate            = proto.GroupCreate
+	GroupSetID             = proto.GroupSetID
+	GroupDestroy           = proto.GroupDestroy
+	GroupAddConsumer       = proto.GroupAddConsumer
+	GroupDelConsumer       = proto.GroupDelConsumer
+	NackSilent             = proto.NackSilent
+	NackFail               = proto.NackFail
+	NackFatal              = proto.NackFatal
+	Always                 = proto.Always
+	IfAbsent               = proto.IfAbsent
+	IfPresent              = proto.IfPresent
+	IfGreater              = proto.IfGreater
+	IfLess                 = proto.IfLess
+	IfSooner               = proto.IfSooner
+	QueryStreamRange       = proto.QueryStreamRange
+	QueryStreamRead        = proto.QueryStreamRead
+	QueryStreamLen         = proto.QueryStreamLen
+	QueryStreamInfo        = proto.QueryStreamInfo
+	QueryStreamGroups      = proto.QueryStreamGroups
+	QueryStreamConsumers   = proto.QueryStreamConsumers
+	QueryPending           = proto.QueryPending
+	QueryPendingRange      = proto.QueryPendingRange
+	QueryKeys              = proto.QueryKeys
+	QueryScan              = proto.QueryScan
+	QueryString            = proto.QueryString
+	QueryDBSize            = proto.QueryDBSize
+	QueryRandomKey         = proto.QueryRandomKey
+	QueryStreamParked      = proto.QueryStreamParked
+	KeyNone                = proto.KeyNone
+	KeyStream              = proto.KeyStream
+	KeyString              = proto.KeyString
+	KeyList                = proto.KeyList
+	KeySet                 = proto.KeySet
+	KeySortedSet           = proto.KeySortedSet
+	KeyHash                = proto.KeyHash
+	CmdTransaction         = proto.CmdTransaction
+	KindPlain              = proto.KindPlain
+	KindDelayed            = proto.KindDelayed
+	KindDuplicate          = proto.KindDuplicate
+	CmdInit                = proto.CmdInit
+	CmdOpenIntake          = proto.CmdOpenIntake
+	CmdTick                = proto.CmdTick
+	CmdPublish             = proto.CmdPublish
+	CmdReceive             = proto.CmdReceive
+	CmdReceiveID           = proto.CmdReceiveID
+	CmdSettle              = proto.CmdSettle
+	CmdShrink              = proto.CmdShrink
+	CmdExpand              = proto.CmdExpand
+	CmdAdvance             = proto.CmdAdvance
+	CmdLevel               = proto.CmdLevel
+	Acknowledge            = proto.Acknowledge
+	Extend                 = proto.Extend
+	Release                = proto.Release
+	Route                  = proto.Route
+	TakeBack               = proto.TakeBack
+	AcknowledgeCoalesced   = proto.AcknowledgeCoalesced
+	HandOff                = proto.HandOff
+)
+
+var (
+	StreamIDMin = proto.StreamIDMin
+	StreamIDMax = proto.StreamIDMax
+)
+
+func PopKeys(cmd []byte) []PopKey                             { return proto.PopKeys(cmd) }
+func Pushes(cmd []byte, visit func(key PopKey, elements int)) { proto.Pushes(cmd, visit) }
+func LevelMax() uint32                                        { return proto.LevelMax() }
+func WithoutBy(cmd []byte) []byte                             { return proto.WithoutBy(cmd) }
+func WithPark(cmd []byte, park bool) ([]byte, error)          { return proto.WithPark(cmd, park) }
+func ParkProbe(cmd []byte) *Receive                           { return proto.ParkProbe(cmd) }
+func EntryStamp(entry []byte) (Stamp, error)                  { return proto.EntryStamp(entry) }
+func InspectEntry(entry []byte) (EntryInfo, error)            { return proto.InspectEntry(entry) }
+func NewSealer(secret []byte) *Sealer                         { return proto.NewSealer(secret) }
+func DecodeCommand(cmd []byte) (Command, error)               { return proto.DecodeCommand(cmd) }
+func Inspect(cmd []byte) (CommandInfo, error)                 { return proto.Inspect(cmd) }
+func MessageKey(headers []Header) (key string)                { return proto.MessageKey(headers) }
+func AppendQuery(b []byte, q *Query) []byte                   { return proto.AppendQuery(b, q) }
+func DecodeQuery(b []byte) (Query, error)                     { return proto.DecodeQuery(b) }
+func AppendAnswer(b []byte, a *Answer) []byte                 { return proto.AppendAnswer(b, a) }
+func DecodeAnswer(b []byte) (Answer, error)                   { return proto.DecodeAnswer(b) }
+func ParseMessageState(name string) (MessageState, bool)      { return proto.ParseMessageState(name) }
+func AppendResult(b []byte, r *Result) []byte                 { return proto.AppendResult(b, r) }
+func DecodeResult(b []byte) (Result, error)                   { return proto.DecodeResult(b) }
+func ScriptRequest(cmd []byte) []byte                         { return proto.ScriptRequest(cmd) }
+func AppendEntry(b []byte, retention time.Duration, fields [][]byte) []byte {
+	return proto.AppendEntry(b, retention, fields)
+}
+func WriteFields(w io.Writer, fields [][]byte) (contentType string, err error) {
+	return proto.WriteFields(w, fields)
+}
+func ReadFields(body []byte) (fields [][]byte, err error) { return proto.ReadFields(body) }
+func Consumes(cmd []byte) (consumes, grows bool)          { return proto.Consumes(cmd) }

@@ -1,0 +1,215 @@
+package proto
+
+import (
+	"encoding/binary"
+	"slices"
+
+	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// CmdBlockingCall is the kind of a blocking pop outside a transaction.
+const CmdBlockingCall Kind = 90
+
+// BlockingCall is a Call of BLPOP or another blocking command. The engine never waits. If the command finds nothing, the result is
+// Parked and is not recorded, so the leader can propose it again under the same number. From feature level 4, a WRONGTYPE error is
+// also Parked if none of the keys has elements; it keeps its reply, and the leader decides whether the client gets it or keeps
+// waiting.
+type BlockingCall struct{ Call }
+
+// Kind implements Command.
+func (c *BlockingCall) Kind() Kind { return CmdBlockingCall }
+
+// AppendTo implements Command.
+func (c *BlockingCall) AppendTo(b []byte) []byte {
+	at := len(b)
+	b = c.Call.AppendTo(b)
+	b[at] = byte(CmdBlockingCall)
+	return b
+}
+
+func decodeBlockingCall(r *Reader) Command { return &BlockingCall{*decodeCall(r).(*Call)} }
+
+// PopKey is a list or a sorted set that blocking pops wait for.
+type PopKey struct {
+	// Name is the qualified name, as in Effects.Keys.
+	Name   string
+	Sorted bool
+}
+
+// PopKeys returns the distinct keys that an encoded BlockingCall waits for, or nil if it is not a blocking command of this release.
+func PopKeys(cmd []byte) []PopKey {
+	decoded, _ := DecodeCommand(cmd)
+	c, ok := decoded.(*BlockingCall)
+	if !ok {
+		return nil
+	}
+	row := kv.Lookup(c.Args[0])
+	if row == nil || row.Awaits == kv.KindNone || !row.Accepts(len(c.Args)) {
+		return nil
+	}
+	names, _ := row.Wait(c.Args)
+	slices.SortFunc(names, slices.Compare)
+	var keys []PopKey
+	for _, name := range slices.CompactFunc(names, slices.Equal) {
+		keys = append(keys, PopKey{kv.Qualify(int(c.DB), name), row.Awaits == kv.KindZSet})
+	}
+	return keys
+}
+
+// Pushes calls visit for each LPUSH, RPUSH and ZADD in a command that has passed Inspect, with the most elements that it can add. It
+// is a hint that lets blocked pops share the command's entry. Effects.Keys reports every change.
+func Pushes(cmd []byte, visit func(key PopKey, elements int)) {
+	r := NewReader(cmd[2:])
+	switch Kind(cmd[0]) {
+	case CmdExec:
+		r.ExecWatches()
+		for range r.Count(2) {
+			if it := r.ExecItem(); !it.Read {
+				Pushes(it.Bytes, visit)
+			}
+		}
+	case CmdCall:
+		db, n := int(r.Byte()), r.Count(1)-2
+		switch name, key := r.Bytes(), r.Bytes(); {
+		case n < 1:
+		case string(name) == "lpush", string(name) == "rpush":
+			visit(PopKey{Name: kv.Qualify(db, key)}, n)
+		case string(name) == "zadd":
+			visit(PopKey{Name: kv.Qualify(db, key), Sorted: true}, n/2)
+		}
+	}
+}
+
+// CmdCall is the one kind for all writes of the command table in internal/kv.
+const CmdCall Kind = 82
+
+// QueryCall runs a read of the command table. Query.Stream.Keys is its argument vector, as in Call, and Answer.Stream.Value is its
+// encoded reply.
+const QueryCall QueryKind = 78
+
+// Call runs a write of the command table. Result.Stream.Value is its encoded reply. A command that the feature level does not have
+// is refused with errs.Unsupported.
+type Call struct {
+	// DB is the selected database.
+	DB uint8
+	// Args begins with the command's name in lower case.
+	Args [][]byte
+}
+
+// Kind implements Command.
+func (c *Call) Kind() Kind { return CmdCall }
+
+// AppendTo implements Command.
+func (c *Call) AppendTo(b []byte) []byte {
+	return AppendFields(append(b, byte(CmdCall), commandVersion, c.DB), c.Args)
+}
+
+func decodeCall(r *Reader) Command {
+	c := &Call{DB: r.Byte(), Args: make([][]byte, r.Count(1))}
+	for i := range c.Args {
+		c.Args[i] = r.Bytes()
+	}
+	if len(c.Args) == 0 || c.DB >= kv.Databases {
+		r.Fail()
+	}
+	return c
+}
+
+// inspectCall checks what decodeCall does, without allocating.
+func inspectCall(r Reader) (CommandInfo, error) {
+	db, n := r.Byte(), r.Count(1)
+	for range n {
+		r.Bytes()
+	}
+	if n == 0 || db >= kv.Databases {
+		r.Fail()
+	}
+	return CommandInfo{}, r.Err()
+}
+
+// callStores reports whether an encoded Call is a command that adds data.
+func callStores(body []byte) bool {
+	r := NewReader(body)
+	r.Byte()
+	r.Count(1)
+	cmd := kv.Lookup(r.Bytes())
+	return cmd != nil && cmd.Stores()
+}
+
+// CmdUploaded is the kind of a command that is too large for a log entry.
+const CmdUploaded Kind = 91
+
+// Uploaded applies a command that was sent as an upload without a topic, ends the upload and
+// returns the command's result. The parts must be in earlier entries. The command is a Call, or an
+// Exec that adds no stream entries, since those refer to their log entry. From feature level 4 the
+// leader runs it in a Transaction, and it may also be a Script, another key command or any Exec.
+type Uploaded struct {
+	Upload uint64
+	// Bytes is the length of the command.
+	Bytes int64
+}
+
+// Kind implements Command.
+func (c *Uploaded) Kind() Kind { return CmdUploaded }
+
+// AppendTo implements Command.
+func (c *Uploaded) AppendTo(b []byte) []byte {
+	b = binary.AppendUvarint(append(b, byte(CmdUploaded), commandVersion), c.Upload)
+	return binary.AppendUvarint(b, uint64(c.Bytes))
+}
+
+func decodeUploaded(r *Reader) Command {
+	return &Uploaded{Upload: r.Uvarint(), Bytes: int64(r.UpTo(limits.TransactionBytesMax))}
+}
+
+func Uploadable(cmd []byte) bool {
+	kind, r, err := OpenCommand(cmd)
+	if err != nil || kind != CmdExec {
+		return kind == CmdCall
+	}
+	r.ExecWatches()
+	for range r.Count(2) {
+		if it := r.ExecItem(); !it.Read && len(it.Bytes) > 0 && (Kind(it.Bytes[0]) == CmdStreamAdd || Kind(it.Bytes[0]) == CmdPublish) {
+			return false
+		}
+	}
+	return true
+}
+
+// KeyQuery reports whether keyAccess answers queries of that kind.
+func KeyQuery(kind QueryKind) bool {
+	switch kind {
+	case QueryCall, QueryKeys, QueryString, QueryDBSize, QueryScan, QueryRandomKey:
+		return true
+	default:
+		return false
+	}
+}
+
+// KeyTypes maps the kinds of internal/kv to the public ones.
+var KeyTypes = [...]KeyType{kv.KindString: KeyString, kv.KindList: KeyList, kv.KindSet: KeySet, kv.KindZSet: KeySortedSet, kv.KindHash: KeyHash, kv.KindStream: KeyStream}
+
+// ArgumentCount returns the length of a key command's list of arguments, if it has one.
+func ArgumentCount(cmd []byte) uint64 {
+	r := NewReader(cmd[2:])
+	switch Kind(cmd[0]) {
+	case CmdCall, CmdBlockingCall:
+		r.Byte()
+		return r.Uvarint()
+	case CmdKeyDelete:
+		return r.Uvarint()
+	default:
+		return 0
+	}
+}
+
+// KeyCommand reports whether keyAccess applies commands of that kind.
+func KeyCommand(kind Kind) bool {
+	switch kind {
+	case CmdCall, CmdBlockingCall, CmdKeyDelete, CmdKeyRename, CmdKeyCopy, CmdKeyExpire, CmdStringSet, CmdStringGetDel, CmdFlush:
+		return true
+	default:
+		return false
+	}
+}

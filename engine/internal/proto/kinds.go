@@ -1,0 +1,206 @@
+package proto
+
+import (
+	"fmt"
+
+	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/kv"
+)
+
+// kindInfo describes the encoding of one Kind. The table appliers says how it is applied.
+type kindInfo struct {
+	// Decode reads the body of a command. A malformed body fails the reader.
+	Decode func(r *Reader) Command
+	// inspect checks the body without building the command; without it, Inspect uses decode and route. It takes the reader by
+	// value, because a pointer passed through a function value would move the reader to the heap.
+	inspect func(r Reader) (CommandInfo, error)
+	route   routing
+	// level is the feature level that introduces the kind, or 0 for commands needed to bootstrap a cluster.
+	level uint32
+	// Stores computes CommandInfo.Stores from the body; nil means false.
+	Stores func(body []byte) bool
+	// writesKeys is CommandInfo.WritesKeys.
+	writesKeys bool
+	// InExec allows the kind inside a transaction.
+	InExec bool
+}
+
+// routing says which names a command's body begins with.
+type routing uint8
+
+const (
+	byTopic routing = iota + 1
+	byGroup         // the topic, then the group
+)
+
+// Kinds is indexed by Kind. It is filled in init to avoid an initialization cycle with the transaction decoder.
+var Kinds [256]kindInfo
+
+func init() {
+	always := func([]byte) bool { return true }
+	Kinds = [256]kindInfo{
+		CmdInit:       {Decode: decodeInit},
+		CmdOpenIntake: {Decode: decodeOpenIntake},
+		CmdTick:       {Decode: decodeTick},
+		CmdPublish:    {Decode: decodePublish, inspect: inspectPublish, level: 1, Stores: always, InExec: true},
+		CmdReceive:    {Decode: decodeReceive, inspect: inspectReceive, level: 1},
+		CmdReceiveID:  {Decode: decodeReceiveID, inspect: inspectReceiveID, level: 1},
+		CmdSettle:     {Decode: decodeSettle, inspect: inspectSettle, level: 1},
+		CmdShrink:     {Decode: decodeShrink},
+		CmdExpand:     {Decode: decodeExpand},
+		CmdAdvance:    {Decode: decodeAdvance, level: 1},
+		CmdLevel:      {Decode: decodeLevel},
+
+		CmdDocument:      {Decode: decodeDocument, level: 1},
+		CmdTopicSet:      {Decode: decodeTopicSet, route: byTopic, level: 1, InExec: true},
+		CmdTopicDelete:   {Decode: decodeTopicDelete, route: byTopic, level: 1},
+		CmdPurge:         {Decode: decodePurge, route: byTopic, level: 1},
+		CmdGroupSet:      {Decode: decodeGroupSet, route: byGroup, level: 1, InExec: true},
+		CmdGroupDelete:   {Decode: decodeGroupDelete, route: byGroup, level: 1},
+		CmdParked:        {Decode: decodeParked, route: byGroup, level: 1, InExec: true},
+		CmdDelayed:       {Decode: decodeDelayed, route: byTopic, level: 1, InExec: true},
+		CmdUploadOpen:    {Decode: decodeUploadOpen, route: byTopic, level: 1, Stores: always},
+		CmdUploadPart:    {Decode: decodeUploadPart, level: 1, Stores: always},
+		CmdUploadCommit:  {Decode: decodeUploadCommit, level: 1, Stores: always},
+		CmdUploadAbort:   {Decode: decodeUploadAbort, level: 1},
+		CmdGroupOverride: {Decode: decodeGroupOverride, route: byGroup, level: feature.Level4},
+		CmdHold:          {Decode: decodeHold, route: byGroup, level: KeyLevel, Stores: always},
+
+		CmdStreamAdd:       {Decode: decodeStreamAdd, inspect: inspectStreamAdd, level: 1, Stores: always, InExec: true},
+		CmdStreamDelete:    {Decode: decodeStreamDelete, level: 1, InExec: true},
+		CmdStreamTrim:      {Decode: decodeStreamTrim, level: 1, InExec: true},
+		CmdStreamSetID:     {Decode: decodeStreamSetID, level: 1, Stores: always, InExec: true},
+		CmdStreamGroup:     {Decode: decodeStreamGroup, level: 1, Stores: groupOpStores, InExec: true},
+		CmdStreamReadGroup: {Decode: decodeStreamReadGroup, inspect: inspectStreamReadGroup, level: 1, InExec: true},
+		CmdStreamAck:       {Decode: decodeStreamAck, level: 1, InExec: true},
+		CmdStreamClaim:     {Decode: decodeStreamClaim, level: 1, InExec: true},
+		CmdStreamAutoClaim: {Decode: decodeStreamAutoClaim, level: 1, InExec: true},
+		CmdStreamNack:      {Decode: decodeStreamNack, level: 1, InExec: true},
+		CmdKeyDelete:       {Decode: decodeKeyDelete, level: 1, writesKeys: true, InExec: true},
+		CmdKeyRename:       {Decode: decodeKeyRename, level: 1, Stores: always, writesKeys: true, InExec: true},
+		CmdKeyCopy:         {Decode: decodeKeyCopy, level: 1, Stores: always, writesKeys: true, InExec: true},
+		CmdKeyExpire:       {Decode: decodeKeyExpire, level: 1, writesKeys: true, InExec: true},
+		CmdStringSet:       {Decode: decodeStringSet, level: 1, Stores: always, writesKeys: true, InExec: true},
+		CmdStringGetDel:    {Decode: decodeStringGetDel, level: 1, writesKeys: true, InExec: true},
+		CmdFlush:           {Decode: decodeFlush, level: 1, writesKeys: true, InExec: true},
+		CmdExec:            {Decode: decodeExec, inspect: inspectExec, level: 1},
+
+		CmdUploaded:     {Decode: decodeUploaded, level: kv.FirstLevel, Stores: always, writesKeys: true},
+		CmdBlockingCall: {Decode: decodeBlockingCall, inspect: inspectCall, level: kv.FirstLevel, writesKeys: true},
+		CmdCall:         {Decode: decodeCall, inspect: inspectCall, level: kv.FirstLevel, Stores: callStores, writesKeys: true, InExec: true},
+
+		CmdScript:        {Decode: decodeScript, level: feature.Level3, Stores: always, writesKeys: true},
+		CmdScriptEffects: {Decode: DecodeScriptEffects, level: feature.Level3, Stores: always, writesKeys: true},
+		CmdTransaction:   {Decode: DecodeTransaction, level: feature.Level4},
+	}
+}
+
+// Level returns the feature level that a command kind requires, or 0 for the commands needed to bootstrap a cluster.
+func (k Kind) Level() uint32 {
+	if Kinds[k].Decode == nil {
+		return 1
+	}
+	return Kinds[k].level
+}
+
+// Stores is CommandInfo.Stores for a well-formed command other than a transaction.
+func Stores(cmd []byte) bool {
+	f := Kinds[cmd[0]].Stores
+	return f != nil && f(cmd[2:])
+}
+
+// OpenCommand checks a command's kind and version and returns a reader of its body. An unknown kind or version must halt the node: a
+// newer release proposed it, and guessing its effect would make the replicas diverge.
+func OpenCommand(cmd []byte) (Kind, Reader, error) {
+	if len(cmd) < 2 {
+		return 0, Reader{}, ErrMalformed
+	}
+	k := Kind(cmd[0])
+	if Kinds[k].Decode == nil {
+		return 0, Reader{}, &UnknownError{What: "command kind", Value: uint64(cmd[0])}
+	}
+	if cmd[1] != commandVersion {
+		return 0, Reader{}, &UnknownError{What: fmt.Sprintf("version of command kind %d", k), Value: uint64(cmd[1])}
+	}
+	return k, NewReader(cmd[2:]), nil
+}
+
+// UnknownError says that the log holds something a newer release wrote.
+type UnknownError struct {
+	What  string
+	Value uint64
+}
+
+// Error implements error.
+func (e *UnknownError) Error() string {
+	return fmt.Sprintf("engine: the log holds %s %d, which this release does not know: install the release that the other members run, then start this node again", e.What, e.Value)
+}
+
+// DecodeCommand decodes a command. Message bodies point into cmd.
+func DecodeCommand(cmd []byte) (Command, error) {
+	k, r, err := OpenCommand(cmd)
+	if err != nil {
+		return nil, err
+	}
+	return Kinds[k].DecodeAll(r)
+}
+
+// DecodeAll decodes a body and checks that nothing follows it.
+func (k *kindInfo) DecodeAll(r Reader) (Command, error) {
+	c := k.Decode(&r)
+	if err := r.Err(); err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+// CommandInfo is what the leader's batcher needs to know about an encoded command. Topic and Group point into the command's bytes.
+type CommandInfo struct {
+	Kind Kind
+	// Stores is set for a command that adds data, or a transaction that contains one. By default its response waits for all in-sync
+	// zones, and it is rejected while a disk is full, unless Consumes exempts it. Commands that only change delivery state (receives,
+	// acknowledgements, claims) wait for a majority.
+	Stores bool
+	// WritesKeys is set for a Valkey command that changes keys other than through a stream command, and for a transaction with one. Even
+	// if it only removes data, its acknowledgement waits for the in-sync zones by default.
+	WritesKeys   bool
+	Topic, Group []byte
+	// Messages is the number of messages of a Publish, 1 for a StreamAdd.
+	Messages int
+	// Max and Park are set for a Receive, and for a StreamReadGroup that can block because it reads only new entries. Topic and Group
+	// are then set too. For a StreamReadGroup, Topic is the first stream and Others lists the rest.
+	Max    int
+	Park   bool
+	Others []string
+	// Consumer is the consumer name of a StreamReadGroup that can block.
+	Consumer []byte
+	// By is the consumer name of a Receive or ReceiveID.
+	By []byte
+}
+
+// Inspect fully validates an encoded command, as Apply would parse it, and returns its CommandInfo. A node calls it on every command
+// before proposing it. It does not allocate for Publish, StreamAdd, Call, Receive, ReceiveID and Settle.
+func Inspect(cmd []byte) (CommandInfo, error) {
+	k, r, err := OpenCommand(cmd)
+	if err != nil {
+		return CommandInfo{}, err
+	}
+	var info CommandInfo
+	if kind := &Kinds[k]; kind.inspect != nil {
+		info, err = kind.inspect(r)
+	} else {
+		_, err = kind.DecodeAll(r)
+		if kind.route >= byTopic {
+			info.Topic = r.Bytes()
+		}
+		if kind.route == byGroup {
+			info.Group = r.Bytes()
+		}
+	}
+	if err != nil {
+		return CommandInfo{}, err
+	}
+	info.Kind, info.Stores = k, info.Stores || Stores(cmd)
+	info.WritesKeys = info.WritesKeys || Kinds[k].writesKeys
+	return info, nil
+}

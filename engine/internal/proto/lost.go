@@ -1,0 +1,84 @@
+package proto
+
+import (
+	"encoding/binary"
+	"iter"
+)
+
+// LossReason says why a message left a group without an acknowledgement.
+type LossReason uint8
+
+// The reasons. Numbers are append-only.
+const (
+	// LostExpired: the message's retention ended.
+	LostExpired LossReason = iota
+	// LostMaxDeliveries: its last delivery failed in a group that keeps no dead letters.
+	LostMaxDeliveries
+	// LostDeadLetterExpired: it was a dead letter that nobody redrove.
+	LostDeadLetterExpired
+	// LostRemoved: XTRIM, XADD with a limit or XDEL removed it.
+	LostRemoved
+	// LostPurged: the topic was purged.
+	LostPurged
+	// LostSkipped: a seek or XGROUP SETID skipped the message, or XGROUP DELCONSUMER deleted its pending entry.
+	LostSkipped
+	// LostDropped: it was a dead letter that was dropped.
+	LostDropped
+
+	LossReasons = iota
+	// NotLost marks a removal from the unsettled set that is not a loss, for example because the message will be delivered again.
+	NotLost LossReason = LossReasons
+)
+
+var lossNames = [LossReasons]string{"expired", "max_deliveries", "dead_letter_expired", "removed", "purged", "skipped", "dropped"}
+
+// String returns the reason's stable name.
+func (r LossReason) String() string {
+	if r >= LossReasons {
+		return "unknown"
+	}
+	return lossNames[r]
+}
+
+// Requested reports whether an operator's command caused the loss.
+func (r LossReason) Requested() bool { return r == LostPurged || r == LostSkipped || r == LostDropped }
+
+// Lost counts the messages that left a group without an acknowledgement, from feature level 4 on.
+type Lost struct{ N [LossReasons]uint64 }
+
+// LossCounts returns the counters of l, indexed by LossReason.
+func LossCounts(l *Lost) *[LossReasons]uint64 { return &l.N }
+
+// All yields every reason with its count.
+func (l Lost) All() iter.Seq2[LossReason, uint64] {
+	return func(yield func(LossReason, uint64) bool) {
+		for why, n := range l.N {
+			if !yield(LossReason(why), n) {
+				return
+			}
+		}
+	}
+}
+
+// Total is the sum over all reasons.
+func (l Lost) Total() (total uint64) {
+	for _, n := range l.N {
+		total += n
+	}
+	return total
+}
+
+func AppendLost(b []byte, l *Lost) []byte {
+	b = append(b, LossReasons)
+	for _, n := range l.N {
+		b = binary.AppendUvarint(b, n)
+	}
+	return b
+}
+
+func (r *Reader) Lost() (l Lost) {
+	for why := range r.UpTo(LossReasons) {
+		l.N[why] = r.Uvarint()
+	}
+	return l
+}

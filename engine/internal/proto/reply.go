@@ -1,0 +1,192 @@
+package proto
+
+import (
+	"slices"
+
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// replyBudget is a reply budget: the bytes of entries that one command, or a whole transaction, may
+// still return.
+type ReplyBudget struct {
+	Left     int64
+	NonEmpty bool // the reply is not empty
+	// Shared is set for a transaction's budget. A large entry fits only as the first entry, and is
+	// then charged only for its record, not its parts.
+	Shared bool
+}
+
+// ExecReplyBytes is the reply budget of a transaction's writes. Together with 4 MiB for its reads, it
+// fits in one frame.
+const ExecReplyBytes = limits.FieldsBytesMax
+
+// entryOverhead is the reply size of an entry in addition to its record.
+const entryOverhead = 16
+
+// Charge charges size bytes to the budget and reports whether they fit. With first they always fit.
+func (a *ReplyBudget) Charge(size uint64, first bool) bool {
+	if !first && a.Left < int64(size) {
+		return false
+	}
+	if a.Shared {
+		size = RecordSize(size)
+	}
+	a.Left -= int64(size)
+	a.NonEmpty = true
+	return true
+}
+
+// ChargeEntry is take for an entry with a record of that size.
+func (a *ReplyBudget) ChargeEntry(size uint64, first bool) bool {
+	return a.Charge(size+entryOverhead, first)
+}
+
+// CanClaim reports whether another entry may be claimed. A standalone command continues until the
+// budget is used up. In a transaction, each entry after the first must fit entirely.
+func (a *ReplyBudget) CanClaim(size uint64) bool {
+	if a.Shared {
+		return !a.NonEmpty || a.Left >= int64(size+entryOverhead)
+	}
+	return a.Left > 0
+}
+
+// LimitLargeEntries fails a transaction's reads once the large entries in its reply, counting those that
+// writes returned, exceed StreamEntryBytesMax. The replying node must hold them all in memory.
+func LimitLargeEntries(s *StreamResult) {
+	sum := func(list []*StreamEntry) (n int64) {
+		for _, entry := range list {
+			if l := entry.Location.Large; l.Fields || l.Bytes <= limits.StreamEntryBytesMax { // for a larger message only the size is returned
+				n += l.Bytes
+			}
+		}
+		return n
+	}
+	given := int64(0)
+	for i := range s.Exec {
+		if r := s.Exec[i].Result.Stream; r != nil {
+			given += sum(r.InParts())
+		}
+	}
+	for i := range s.Exec {
+		x := &s.Exec[i]
+		if x.Answer == nil {
+			continue
+		}
+		n := sum(x.Answer.InParts())
+		if n > 0 && given > 0 && given+n > limits.StreamEntryBytesMax {
+			x.Answer, x.Result.Code = nil, errs.ReplyTooLarge
+			continue
+		}
+		given += n
+	}
+}
+
+// DropGone leaves out entries that are Deleted: a checkpoint removed them before they could be loaded.
+func (a *StreamAnswer) DropGone() {
+	if len(a.Parked) > 0 { // avoid writing to an empty answer, which a client session may share
+		a.Parked = slices.DeleteFunc(a.Parked, func(p ParkedEntry) bool { return p.Entry.Deleted })
+	}
+	for i := range a.Reads {
+		a.Reads[i].Entries = slices.DeleteFunc(a.Reads[i].Entries, StreamEntry.gone)
+	}
+	if a.Info != nil {
+		a.Info.Entries = slices.DeleteFunc(a.Info.Entries, StreamEntry.gone)
+	}
+}
+
+// AnswerEntries lists the entries of an answer that have to be loaded.
+func AnswerEntries(a *StreamAnswer) []*StreamEntry {
+	var out []*StreamEntry
+	for i := range a.Reads {
+		for k := range a.Reads[i].Entries {
+			out = append(out, &a.Reads[i].Entries[k])
+		}
+	}
+	for i := range a.Parked {
+		out = append(out, &a.Parked[i].Entry)
+	}
+	if a.Info != nil {
+		for i := range a.Info.Entries {
+			out = append(out, &a.Info.Entries[i])
+		}
+		if a.Info.First != nil {
+			out = append(out, a.Info.First, a.Info.Final)
+		}
+	}
+	return out
+}
+
+// String returns the type name as TYPE reports it.
+func (k KeyType) String() string {
+	return kv.Kind(max(slices.Index(KeyTypes[:], k), 0)).String()
+}
+
+// AnswerBytes is the size at which a list of messages is truncated, so that an Answer fits in one frame.
+const AnswerBytes = 4 << 20
+
+// SmallBatchBytesMax is the byte limit of a receive with a small batch size. Its messages may be large, so it may fill a frame.
+const SmallBatchBytesMax = 7 << 20
+
+// recordBytesMax exceeds the size of any single record, so a larger message must be stored in parts.
+const recordBytesMax = limits.FieldsBytesMax + limits.HeaderBytesMax + 64<<10
+
+// RecordSize estimates the space that a message of this size takes in an answer. Answers omit the parts of large messages.
+func RecordSize(size uint64) uint64 {
+	if size > recordBytesMax {
+		return 1 << 10
+	}
+	return size
+}
+
+// ReadsTopics reports whether the item is a read other than of the keyspace's rows. Its answer can depend on what this node has
+// checkpointed, so it cannot be recorded for a repeat.
+func (it ExecItem) ReadsTopics() bool {
+	if !it.Read {
+		return false
+	}
+	kind := QueryKind(it.Bytes[1])
+	return kind != QueryCall && kind != QueryKeys && kind != QueryString
+}
+
+// HasUnrecordedReads reports whether a transaction's result has reads that were not recorded, and so cannot
+// be returned to a retry.
+func HasUnrecordedReads(s *StreamResult) bool {
+	return s != nil && slices.ContainsFunc(s.Exec, func(x ExecResult) bool { return x.Read })
+}
+
+// ValueBytes returns the approximate size of the values and key names in a result.
+func ValueBytes(r *ExecResult) (n int) {
+	if r.Result.Stream != nil {
+		n += len(r.Result.Stream.Value)
+	}
+	if r.Answer != nil && r.Answer.Stream != nil {
+		n += len(r.Answer.Stream.Value)
+		for i := range r.Answer.Stream.Keys {
+			n += len(r.Answer.Stream.Keys[i].Name) + 32
+		}
+	}
+	return n
+}
+
+// RefuseWith stores a key command's error in res as its code. It returns the error instead if it is fatal.
+func RefuseWith(res *Result, err error) error {
+	if code := errs.CodeOf(err); code == errs.Internal {
+		return err
+	} else if err != nil {
+		*res = Result{Code: code}
+	}
+	return nil
+}
+
+// BrowseScanMax limits how many messages one filtered browse examines. The caller continues at
+// Answer.Next, even if none matched.
+const BrowseScanMax = 10_000
+
+func ErrorOf(code errs.Code) error {
+	if code == errs.OK {
+		return nil
+	}
+	return errs.Of(code)
+}

@@ -1,0 +1,772 @@
+package proto
+
+import (
+	"math"
+	"slices"
+	"time"
+)
+
+// The commands of the Valkey front end, which parses arguments and formats replies. The engine
+// checks a key's existence, type and IDs, and reports these codes:
+//
+//	errs.TopicNotFound     no such key
+//	errs.GroupNotFound     no such group; for XREADGROUP Result.Count is the stream's index
+//	errs.WrongType         the key holds another type
+//	errs.GroupExists       BUSYGROUP
+//	errs.StreamIDTooLow    XADD not above the top item; XSETID below it
+//	errs.StreamIDZero      XADD 0-0
+//	errs.StreamExhausted   XADD after the greatest possible ID
+//	errs.StreamIDDeleted   XSETID below the greatest deleted ID
+//	errs.StreamCountTooLow XSETID ENTRIESADDED below the length
+//	errs.KeyChanged        a watched key changed: EXEC answers null
+//	errs.ReservedConsumer  the consumer's name is HTTPConsumer
+//	errs.UnsettledLimit    XREADGROUP > with the group full and nothing due: OOM
+//	errs.MemoryLimit       strings or COPY exceed the memory limit: OOM
+//
+// Integer replies (XACK, XDEL, DEL and so on) are in Result.Count. Where Valkey does not treat a
+// missing key or group as an error (XACK, XDEL, XTRIM, DEL), the code is OK and the count is 0.
+const (
+	CmdStreamAdd       Kind = 64 // XADD
+	CmdStreamDelete    Kind = 65 // XDEL, XDELEX
+	CmdStreamTrim      Kind = 66 // XTRIM
+	CmdStreamSetID     Kind = 67 // XSETID
+	CmdStreamGroup     Kind = 68 // XGROUP CREATE, SETID, DESTROY, CREATECONSUMER, DELCONSUMER
+	CmdStreamReadGroup Kind = 69 // XREADGROUP
+	CmdStreamAck       Kind = 70 // XACK, XACKDEL
+	CmdStreamClaim     Kind = 71 // XCLAIM
+	CmdStreamAutoClaim Kind = 72 // XAUTOCLAIM
+	CmdStreamNack      Kind = 73 // XNACK
+	CmdKeyDelete       Kind = 74 // DEL, UNLINK
+	CmdKeyRename       Kind = 75 // RENAME, RENAMENX
+	CmdKeyCopy         Kind = 76 // COPY
+	CmdKeyExpire       Kind = 77 // EXPIRE, PEXPIRE, EXPIREAT, PEXPIREAT, PERSIST
+	CmdStringSet       Kind = 78 // SET
+	CmdStringGetDel    Kind = 79 // GETDEL
+	CmdFlush           Kind = 80 // FLUSHALL, FLUSHDB
+	CmdExec            Kind = 81 // MULTI … EXEC
+)
+
+// HTTPConsumer is the reserved consumer name under which HTTP leases appear in a group.
+const HTTPConsumer = "tercet:http"
+
+// StreamIDMin and StreamIDMax are what "-" and "+" stand for.
+var (
+	StreamIDMin = StreamID{}
+	StreamIDMax = StreamID{Ms: math.MaxUint64, Seq: math.MaxUint64}
+)
+
+// Compare orders IDs.
+func (id StreamID) Compare(o StreamID) int {
+	switch {
+	case id.Ms != o.Ms:
+		if id.Ms < o.Ms {
+			return -1
+		}
+		return 1
+	case id.Seq < o.Seq:
+		return -1
+	case id.Seq > o.Seq:
+		return 1
+	}
+	return 0
+}
+
+func Less(id StreamID, o StreamID) bool { return id.Ms < o.Ms || id.Ms == o.Ms && id.Seq < o.Seq }
+
+// Next returns the lowest ID above id. It returns false for StreamIDMax.
+func (id StreamID) Next() (StreamID, bool) { return NextID(id), id != StreamIDMax }
+
+// Prev returns the greatest ID below id. It returns false for 0-0.
+func (id StreamID) Prev() (StreamID, bool) {
+	switch {
+	case id.Seq > 0:
+		return StreamID{Ms: id.Ms, Seq: id.Seq - 1}, true
+	case id.Ms > 0:
+		return StreamID{Ms: id.Ms - 1, Seq: math.MaxUint64}, true
+	}
+	return id, false
+}
+
+// AddID says how a StreamAdd gets its ID.
+type AddID uint8
+
+// The forms of the ID of XADD.
+const (
+	AddAuto     AddID = 0 // *
+	AddAutoSeq  AddID = 1 // ms-*: only StreamAdd.ID.Ms is used
+	AddExplicit AddID = 2 // ms-seq
+)
+
+// TrimBy says what a Trim keeps.
+type TrimBy uint8
+
+// The strategies of trimming.
+const (
+	TrimNone   TrimBy = 0
+	TrimMaxLen TrimBy = 1
+	TrimMinID  TrimBy = 2
+)
+
+// RefPolicy says what deleting an entry does to references to it from pending lists.
+type RefPolicy uint8
+
+// The policies of XDELEX, XACKDEL and trimming.
+const (
+	KeepRef RefPolicy = 0 // pending lists keep it
+	DelRef  RefPolicy = 1 // it leaves every pending list
+	Acked   RefPolicy = 2 // it is deleted only if every group has received and acknowledged it
+)
+
+// Trim is the trimming part of XADD and XTRIM.
+type Trim struct {
+	By     TrimBy
+	MaxLen uint64
+	MinID  StreamID
+	// Approx (~) removes whole runs of 100 entries only, and no more than Limit entries if that is not 0.
+	Approx bool
+	Limit  uint64
+	Refs   RefPolicy
+}
+
+// StreamAdd appends an entry, or several. Result.Published.Stream is the first one's ID; Result.Code is errs.TopicNotFound if
+// NoCreate found no key.
+type StreamAdd struct {
+	Key      string
+	By       AddID
+	ID       StreamID
+	NoCreate bool
+	Trim     Trim
+	// Token, if not empty, makes the add idempotent (IDMP) and requires AddAuto. Repeating it
+	// within the retention adds nothing and returns the first entry's ID, with Published.Kinds[0]
+	// set to KindDuplicate. The ID is 0-0 if that entry is gone or still delayed.
+	Token string
+	// Delay and Retention are Tercet extensions, in whole seconds; zero means none. Delay requires
+	// AddAuto. A delayed entry gets its ID when it becomes visible, so Published.Stream is 0-0 and
+	// Published.Kinds[0] is KindDelayed. The entry expires after Retention.
+	Delay, Retention time.Duration
+	// Fields are alternating names and values.
+	Fields [][]byte
+	// Large replaces Fields when they exceed limits.FieldsBytesMax. It names an upload without a
+	// topic that holds the output of WriteFields, of type ContentType. The command ends the upload
+	// whether or not it succeeds.
+	Large       *Large
+	ContentType string
+	// More holds the fields of further entries, each added under the next ID as if by a separate
+	// command. It requires AddAuto and excludes Token and Delay. Trim runs once, at the end.
+	// Published.Count is the number added; if some failed, Result.Codes has a code for each entry.
+	More [][][]byte
+}
+
+// StreamDelete removes entries. XDEL: Result.Count is the number removed. With Each (XDELEX)
+// Result.Stream.Statuses has one Status per ID.
+type StreamDelete struct {
+	Key  string
+	IDs  []StreamID
+	Each bool
+	Refs RefPolicy
+}
+
+// The statuses of XDELEX and XACKDEL.
+const (
+	StatusNotFound int8 = -1
+	StatusDeleted  int8 = 1
+	StatusKept     int8 = 2 // some group still refers to it
+)
+
+// StreamTrim is XTRIM. Result.Count is the number of entries removed.
+type StreamTrim struct {
+	Key  string
+	Trim Trim
+}
+
+// StreamSetID sets a stream's last ID.
+type StreamSetID struct {
+	Key string
+	ID  StreamID
+	// EntriesAdded replaces the counter unless it is negative.
+	EntriesAdded int64
+	// MaxDeleted replaces the greatest deleted ID unless it is 0-0.
+	MaxDeleted StreamID
+}
+
+// GroupOp is what a StreamGroup does.
+type GroupOp uint8
+
+// The operations of XGROUP.
+const (
+	GroupCreate      GroupOp = 1
+	GroupSetID       GroupOp = 2
+	GroupDestroy     GroupOp = 3 // Result.Count 1 if it existed
+	GroupAddConsumer GroupOp = 4 // Result.Count 1 if it is new
+	GroupDelConsumer GroupOp = 5 // Result.Count is the number of pending entries dropped
+)
+
+// StreamGroup is XGROUP.
+type StreamGroup struct {
+	Op                   GroupOp
+	Key, Group, Consumer string
+	// ID is the position for Create and SetID; Last ($) means the stream's last ID instead.
+	ID   StreamID
+	Last bool
+	// Create (MKSTREAM) makes an empty stream if there is none.
+	Create bool
+	// EntriesRead sets the group's counter; negative means unknown.
+	EntriesRead int64
+}
+
+// StreamPosition is one stream of a read and where in it to begin.
+type StreamPosition struct {
+	Key string
+	// ID is exclusive: the read returns entries above it.
+	ID StreamID
+	// New is ">" in StreamReadGroup. In QueryStreamRead it is "$": the last ID as of now.
+	New bool
+	// Tail is "+" in QueryStreamRead: the last entry.
+	Tail bool
+}
+
+// StreamReadGroup is XREADGROUP. Result.Stream.Reads has, in request order, every history read and
+// every ">" read that found entries. If there are none, Result.Stream is nil, and with Park,
+// Result.Parked is set.
+type StreamReadGroup struct {
+	Group, Consumer string
+	Streams         []StreamPosition
+	// Count limits the entries per stream and Total the entries overall; 0 means no limit. The
+	// reply is limited to 4 MiB, or to Size bytes if that is smaller and not 0. The first entry is
+	// returned whatever its size.
+	Count, Total, Size uint64
+	NoAck              bool
+	// Claim makes ">" take pending entries idle for at least ClaimIdle milliseconds before the new ones.
+	Claim     bool
+	ClaimIdle int64
+	// Park makes an empty read record no result, so that it can wait; see Receive.Park. Every
+	// position must be ">".
+	Park bool
+}
+
+// StreamAck is XACK: Result.Count is the number of entries acknowledged. Delete (XACKDEL) also
+// removes them from the stream, subject to Refs. With Delete or Each, Result.Stream.Statuses has
+// one status per ID, where StatusDeleted means acknowledged.
+type StreamAck struct {
+	Key, Group   string
+	IDs          []StreamID
+	Delete, Each bool
+	Refs         RefPolicy
+}
+
+// StreamClaim is XCLAIM: Result.Stream.Entries are the claimed entries.
+type StreamClaim struct {
+	Key, Group, Consumer string
+	MinIdle              int64 // milliseconds
+	IDs                  []StreamID
+	// Idle (milliseconds ago) or Time (Unix ms) set the delivery time if they are not negative. Time wins.
+	Idle, Time int64
+	// RetryCount sets the delivery count unless it is negative.
+	RetryCount int64
+	Force      bool
+	JustID     bool
+	// LastID raises the group's last-delivered ID.
+	LastID StreamID
+}
+
+// StreamAutoClaim is XAUTOCLAIM: Result.Stream has Entries, Deleted and Next (0-0 at the end).
+type StreamAutoClaim struct {
+	Key, Group, Consumer string
+	MinIdle              int64 // milliseconds
+	Start                StreamID
+	Count                uint64 // at least 1
+	JustID               bool
+}
+
+// NackMode says how XNACK changes the delivery count.
+type NackMode uint8
+
+// The modes of XNACK.
+const (
+	NackSilent NackMode = 0 // the delivery does not count: count - 1
+	NackFail   NackMode = 1 // the count stays
+	NackFatal  NackMode = 2 // the count is set to the maximum
+)
+
+// StreamNack is XNACK: it releases pending entries, which are at once available to claims,
+// XREADGROUP ">" and HTTP receives. Entries with the maximum count can only be claimed.
+// Result.Count is the number released.
+type StreamNack struct {
+	Key, Group string
+	Mode       NackMode
+	IDs        []StreamID
+	// RetryCount sets the delivery count unless it is negative.
+	RetryCount int64
+	// Force adds entries that are not pending to the pending list.
+	Force bool
+}
+
+// KeyDelete is DEL and UNLINK: Result.Count is the number of keys removed.
+type KeyDelete struct{ Keys []string }
+
+// KeyRename is RENAME, or RENAMENX with KeepTarget; Result.Count is 1 if it was done.
+type KeyRename struct {
+	From, To   string
+	KeepTarget bool
+}
+
+// KeyCopy is COPY; Result.Count is 1 if it was done.
+type KeyCopy struct {
+	From, To string
+	Replace  bool
+}
+
+// When is the condition of an EXPIRE or SET.
+type When uint8
+
+// The conditions.
+const (
+	Always    When = 0
+	IfAbsent  When = 1 // NX: EXPIRE only without an expiry, SET only without a key
+	IfPresent When = 2 // XX: EXPIRE only with an expiry, SET only with a key
+	IfGreater When = 3 // GT, EXPIRE only
+	IfLess    When = 4 // LT, EXPIRE only
+	IfSooner  When = 5 // XX LT: as IfLess, and only with an expiry
+)
+
+// Deadline is when a key expires: Ms milliseconds from now or, if Absolute, at Unix time Ms.
+// Without Set there is no deadline. The front end rejects values that overflow.
+type Deadline struct {
+	Set      bool
+	Absolute bool
+	Ms       int64
+}
+
+// KeyExpire is the EXPIRE family, and PERSIST if By is not set. Result.Count is 1 if it was done. A deadline
+// that has passed deletes the key.
+type KeyExpire struct {
+	Key  string
+	By   Deadline
+	When When
+}
+
+// StringSet is SET. Result.Count is 1 if it was done. With Get, Result.Stream.Value is the old value, nil if there was
+// no key, and errs.WrongType refuses a key that holds no string.
+type StringSet struct {
+	Key     string
+	Value   []byte
+	By      Deadline
+	KeepTTL bool
+	When    When
+	Get     bool
+}
+
+// StringGetDel is GETDEL: Result.Stream.Value is nil if there was no key.
+type StringGetDel struct{ Key string }
+
+// Flush is FLUSHALL: it deletes every key of every database, including topics created over HTTP.
+// Documents are kept.
+type Flush struct{}
+
+// Watch is a watched key and its KeyInfo.Version at the time of WATCH.
+type Watch struct {
+	Key     string
+	Version uint64
+}
+
+// ExecOp is one operation of a transaction: a write (Command) or a read (Query).
+type ExecOp struct {
+	Command Command
+	Query   *Query
+}
+
+// Exec applies several operations atomically. Result.Stream.Exec has a result for each, and a
+// failed one does not affect the others. If a watched key has changed, nothing runs and the code is
+// errs.KeyChanged. It cannot contain blocking commands or another Exec.
+//
+// Reads are answered on the node that proposed the entry. A retry of an applied Exec with reads
+// therefore returns errs.OutcomeUnknown, except from feature level 3 on if they are all QueryCall,
+// QueryKeys or QueryString.
+type Exec struct {
+	Ops     []ExecOp
+	Watches []Watch
+}
+
+// StreamResult holds the results of stream commands other than the code, count and ID.
+type StreamResult struct {
+	// Reads is set by XREADGROUP.
+	Reads []StreamRead
+	// Entries, Deleted and Next are set by XCLAIM and XAUTOCLAIM.
+	Entries []StreamEntry
+	Deleted []StreamID
+	Next    StreamID
+	// Statuses is set by XDELEX and XACKDEL.
+	Statuses []int8
+	// Value is set by GETDEL and SET GET. It is nil if the key was missing.
+	Value []byte
+	// Exec has the result of each operation of a transaction.
+	Exec []ExecResult
+}
+
+// ExecResult is the result of one operation of a transaction. A read has an Answer unless
+// Result.Code is an error.
+type ExecResult struct {
+	Result Result
+	Answer *Answer
+
+	Read bool // a read whose answer is not recorded; set on every node, also where it is not answered
+}
+
+// Unrecorded returns whether r is a read whose answer the client session does not record.
+func Unrecorded(r *ExecResult) *bool { return &r.Read }
+
+// StreamRead is the result of reading one stream.
+type StreamRead struct {
+	Key     string
+	Entries []StreamEntry
+	// From is the ID after which the read began, with "$" resolved, so that a blocked read can be
+	// repeated.
+	From StreamID
+	// Cut is set if the reply size limit truncated Entries. Continue after the last one.
+	Cut bool
+
+	fresh bool // XREADGROUP ">": entries deleted before they are loaded are omitted
+}
+
+// MarkNew records that r reads new entries, not the consumer's history.
+func MarkNew(r *StreamRead) { r.fresh = true }
+
+// StreamEntry is an entry as Valkey clients see it.
+type StreamEntry struct {
+	ID StreamID
+	// Fields are alternating names and values. A message published over HTTP has the fields body
+	// and content-type, and one for each header.
+	Fields [][]byte
+	// Deleted is set for an entry that is pending but no longer in the stream.
+	Deleted bool
+	// Claimed is set if Idle and Count are valid: for entries taken by XREADGROUP CLAIM, and parked
+	// entries.
+	Claimed bool
+	// Idle is the milliseconds since the previous delivery, and Count the number of earlier
+	// deliveries.
+	Idle  int64
+	Count uint64
+
+	Location EntryLocation
+}
+
+// EntryLocation tells Load where the fields of a stream entry are. It is not public API.
+type EntryLocation struct {
+	// Topic and offset tell Load where the fields are. topic is 0 if there is nothing to load.
+	Topic, Offset uint64
+	// StagedIndex and StagedPos locate the record of a delayed message. StagedIndex is 0 for
+	// others.
+	StagedIndex uint64
+	StagedPos   uint32
+	Loaded      bool
+	// Large describes the parts of a large entry. A node has them once it has applied Raft index
+	// index.
+	Large *Large
+	Index uint64
+}
+
+// LocationOf returns the private fields of s.
+func LocationOf(s *StreamEntry) *EntryLocation { return &s.Location }
+
+// The stream and key queries. Query.Topic is the key and Query.Group the group. Other arguments are
+// in Query.Stream, which may be nil. Errors are *errs.Error with the codes listed above.
+const (
+	// QueryStreamRange is XRANGE and XREVRANGE, from Start to End inclusive. Answer.Stream.Reads
+	// has one element, which is empty for a missing key.
+	QueryStreamRange QueryKind = 64
+	// QueryStreamRead is XREAD: one element of Answer.Stream.Reads for each of Streams, in their order, those without
+	// entries included, with From.
+	QueryStreamRead QueryKind = 65
+	// QueryStreamLen is XLEN: Answer.Stream.Count.
+	QueryStreamLen QueryKind = 66
+	// QueryStreamInfo is XINFO STREAM: Answer.Stream.Info. Full adds the groups and consumers, and
+	// up to Count entries and pending entries (0: all).
+	QueryStreamInfo QueryKind = 67
+	// QueryStreamGroups is XINFO GROUPS: Answer.Stream.Info.Groups.
+	QueryStreamGroups QueryKind = 68
+	// QueryStreamConsumers is XINFO CONSUMERS: Answer.Stream.Info.Groups has one element with Consumers.
+	QueryStreamConsumers QueryKind = 69
+	// QueryPending is XPENDING's summary: Answer.Stream.Pending.
+	QueryPending QueryKind = 70
+	// QueryPendingRange is XPENDING with a range: Start to End, Count, MinIdle, Consumer; Answer.Stream.Pending.Entries.
+	QueryPendingRange QueryKind = 71
+	// QueryKeys answers about Keys, one element of Answer.Stream.Keys each: EXISTS, TYPE, the TTL family, WATCH.
+	QueryKeys QueryKind = 72
+	// QueryScan is SCAN and KEYS. It examines at most Count keys after Cursor and sets
+	// Answer.Stream.Keys and Next.
+	QueryScan QueryKind = 73
+	// QueryString is GET: Answer.Stream.Value, nil without a key.
+	QueryString QueryKind = 74
+	// QueryDBSize is DBSIZE: Answer.Stream.Count.
+	QueryDBSize QueryKind = 75
+	// QueryRandomKey is RANDOMKEY: the key at Cursor modulo their number; Answer.Stream.Keys has at most one.
+	QueryRandomKey QueryKind = 76
+
+	// QueryStreamParked lists what a group has parked from Cursor on, at most Count: Answer.Stream.Parked and Next.
+	QueryStreamParked QueryKind = 77
+
+	QueryStreamFirst = QueryStreamRange
+)
+
+// StreamQuery is the part of a Query that stream and key queries need.
+type StreamQuery struct {
+	Consumer   string
+	Start, End StreamID
+	Reverse    bool
+	// Count bounds the entries; 0 is no bound. Total and Size are those of StreamReadGroup, for QueryStreamRead.
+	Count, Total, Size uint64
+	MinIdle            int64 // milliseconds
+	Full               bool
+	Streams            []StreamPosition
+	Keys               []string
+	// Cursor and Match belong to QueryScan: Match is a glob pattern, empty for all; Type is the name of a KeyType, or empty.
+	Cursor uint64
+	Match  string
+	Type   string
+}
+
+// StreamAnswer is the result of a stream or key query.
+type StreamAnswer struct {
+	Reads   []StreamRead
+	Count   uint64
+	Info    *StreamInfo
+	Pending *PendingInfo
+	Keys    []KeyInfo
+	// Next is the cursor at which to continue a scan, or 0 at the end.
+	Next   uint64
+	Value  []byte
+	Parked []ParkedEntry
+
+	// work is the query's cost in keys examined and pattern-matching steps, which the reply's size
+	// does not show.
+	work int
+}
+
+// AnswerWork returns the cost of a, in keys examined and pattern-matching steps.
+func AnswerWork(a *StreamAnswer) *int { return &a.work }
+
+// HasEntries reports whether a read returned any entries.
+func (a *StreamAnswer) HasEntries() bool {
+	return a != nil && slices.ContainsFunc(a.Reads, func(r StreamRead) bool { return len(r.Entries) > 0 })
+}
+
+// ParkedEntry is a dead letter. Entry.Idle is the time since it was parked, and Entry.Count its
+// delivery count.
+type ParkedEntry struct {
+	Entry StreamEntry
+	// Error is the last reason a release gave, empty if there was none.
+	Error string
+}
+
+// KeyType is what a key holds.
+type KeyType uint8
+
+// The types of keys.
+const (
+	KeyNone      KeyType = 0
+	KeyStream    KeyType = 1
+	KeyString    KeyType = 2
+	KeyList      KeyType = 3
+	KeySet       KeyType = 4
+	KeySortedSet KeyType = 5
+	KeyHash      KeyType = 6
+)
+
+// KeyInfo describes a key; one that does not exist has KeyNone.
+type KeyInfo struct {
+	Name string
+	Type KeyType
+	// TTL is how many milliseconds are left, negative for no deadline; ExpiresAt the Unix time in milliseconds.
+	TTL, ExpiresAt int64
+	// Version changes with every change of the key, for WATCH.
+	Version uint64
+}
+
+// Expired reports whether the key has expired and is still stored. Its deletion will change its Version.
+func (k *KeyInfo) Expired() bool { return k.Version&LapsedVersion != 0 }
+
+// StreamInfo is XINFO STREAM.
+type StreamInfo struct {
+	Length                uint64
+	Last                  StreamID // last-generated-id
+	MaxDeleted            StreamID
+	EntriesAdded          uint64
+	FirstID               StreamID // recorded-first-entry-id, 0-0 when empty
+	GroupCount            int
+	First, Final          *StreamEntry // first-entry and last-entry, nil when empty
+	Entries               []StreamEntry
+	Groups                []StreamGroupInfo
+	RadixKeys, RadixNodes uint64 // radix-tree-keys, radix-tree-nodes: as if nodes had 100 entries
+}
+
+// StreamGroupInfo is one group of XINFO.
+type StreamGroupInfo struct {
+	Name          string
+	LastDelivered StreamID
+	// EntriesRead and Lag are negative when unknown.
+	EntriesRead, Lag int64
+	Pending          uint64
+	ConsumerCount    int
+	// Entries are the pending ones, Consumers all of them, in XINFO STREAM FULL and XINFO CONSUMERS.
+	Entries   []PendingEntry
+	Consumers []ConsumerInfo
+}
+
+// ConsumerInfo is one consumer of XINFO. Times are Unix ms; ActiveAt is negative before its first
+// delivery.
+type ConsumerInfo struct {
+	Name             string
+	Pending          uint64
+	SeenAt, ActiveAt int64
+	// Idle and Inactive are milliseconds; Inactive is negative if ActiveAt is.
+	Idle, Inactive int64
+	Entries        []PendingEntry
+}
+
+// PendingInfo is XPENDING.
+type PendingInfo struct {
+	Total     uint64
+	Min, Max  StreamID
+	Consumers []ConsumerInfo // those with pending entries, by name: Name and Pending
+	Entries   []PendingEntry
+}
+
+// PendingEntry is one pending entry.
+type PendingEntry struct {
+	ID       StreamID
+	Consumer string // empty if the entry was released or its HTTP lease expired
+	// Idle is in milliseconds and DeliveredAt in Unix ms. They are -1 and 0 for an entry without an
+	// owner.
+	Idle, DeliveredAt int64
+	Count             uint64
+}
+
+// HasContents reports whether the result has payloads for LoadResult to load.
+func (r *Result) HasContents() bool {
+	return len(r.Deliveries) > 0 || r.Stream != nil && (len(r.Stream.Reads) > 0 || len(r.Stream.Entries) > 0 || len(r.Stream.Exec) > 0)
+}
+
+// Given counts the messages and entries that a command returned.
+func (r *Result) Given() int {
+	n := len(r.Deliveries)
+	if r.Stream != nil {
+		n += len(r.Stream.Entries)
+		for i := range r.Stream.Reads {
+			n += len(r.Stream.Reads[i].Entries)
+		}
+	}
+	return n
+}
+
+func (s StreamEntry) gone() bool { return s.Deleted }
+
+// DropGone omits the entries that were deleted before they could be loaded.
+func DropGone(s *StreamResult) {
+	s.Entries = slices.DeleteFunc(s.Entries, StreamEntry.gone)
+	for i := range s.Reads {
+		if read := &s.Reads[i]; read.fresh {
+			read.Entries = slices.DeleteFunc(read.Entries, StreamEntry.gone)
+		}
+	}
+	s.Reads = slices.DeleteFunc(s.Reads, func(read StreamRead) bool { return read.fresh && len(read.Entries) == 0 })
+	for i := range s.Exec {
+		if n := s.Exec[i].Result.Stream; n != nil {
+			DropGone(n)
+		}
+	}
+}
+
+// ResultEntries lists the entries that have to be loaded.
+func ResultEntries(s *StreamResult) []*StreamEntry {
+	var out []*StreamEntry
+	for i := range s.Reads {
+		for k := range s.Reads[i].Entries {
+			out = append(out, &s.Reads[i].Entries[k])
+		}
+	}
+	for i := range s.Entries {
+		out = append(out, &s.Entries[i])
+	}
+	for i := range s.Exec {
+		if n := s.Exec[i].Result.Stream; n != nil {
+			out = append(out, ResultEntries(n)...)
+		}
+	}
+	return out
+}
+
+func ResolveDeadline(d Deadline, now Stamp) (cluster, wall int64) {
+	const far = int64(1) << 60
+	ms := min(max(d.Ms, -far), far)
+	if d.Absolute {
+		return now.Cluster + ms - now.Wall, ms
+	}
+	return now.Cluster + ms, now.Wall + ms
+}
+
+// ConditionHolds reports whether EXPIRE with this condition may replace the deadline old (0 for none) with
+// at.
+func ConditionHolds(w When, old, at int64) bool {
+	switch w {
+	case IfAbsent:
+		return old == 0
+	case IfPresent:
+		return old != 0
+	case IfGreater:
+		return old != 0 && at > old
+	case IfLess:
+		return old == 0 || at < old
+	case IfSooner:
+		return old != 0 && at < old
+	}
+	return true
+}
+
+// XAUTOCLAIM examines autoClaimScan pending entries for each one it may claim. It claims or drops
+// at most autoClaimMax, whatever COUNT says; the client continues at the returned cursor.
+const (
+	autoClaimScan = 10
+	autoClaimMax  = 100_000
+)
+
+// AutoClaimBounds returns the maximum number of entries to claim or drop, and the maximum to examine.
+func AutoClaimBounds(c *StreamAutoClaim) (count, scan uint64) {
+	count = min(max(c.Count, 1), autoClaimMax)
+	return count, count * autoClaimScan
+}
+
+// ApproxRun is the granularity of trimming with "~": the number of entries in a Valkey stream node.
+const ApproxRun = 100
+
+// TrimCount returns how many of n excess entries to remove. If all is set, they are the whole stream,
+// and "~" removes the final partial run too.
+func TrimCount(t *Trim, n uint64, all bool) uint64 {
+	if !t.Approx {
+		return n
+	}
+	if t.Limit > 0 && n > t.Limit {
+		n, all = t.Limit, false
+	}
+	if !all {
+		n -= n % ApproxRun
+	}
+	return n
+}
+
+// PrevID returns the highest ID below id, or id itself for 0-0.
+func PrevID(id StreamID) StreamID {
+	switch {
+	case id.Seq != 0:
+		return StreamID{Ms: id.Ms, Seq: id.Seq - 1}
+	case id.Ms != 0:
+		return StreamID{Ms: id.Ms - 1, Seq: math.MaxUint64}
+	}
+	return id
+}
+
+// LapsedVersion is a bit set in the version of a key that has expired but is still stored. It makes that version differ from those
+// before the expiry and after the deletion.
+const LapsedVersion = 1 << 63
+
+// IdsLeft reports whether at least n stream IDs exist above id.
+func IdsLeft(id StreamID, n uint64) bool { return id.Ms < math.MaxUint64 || id.Seq <= math.MaxUint64-n }

@@ -1,0 +1,205 @@
+package proto
+
+import (
+	"encoding/binary"
+	"math"
+
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/rowbuf"
+	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/errs"
+)
+
+// CmdTransaction is the kind of the commands with which the leader replicates a Transaction. Clients cannot propose them.
+//
+//	fence    1 | resume | busy u8
+//	stage    2
+//	commit   3 | rows hash u64le | staged upload | first expiry | n | (intake, number) × n | n | (stream, version) × n | stream guard | delta | stream changes
+//	outcome  4 | upload of the request | result
+const CmdTransaction Kind = 102
+
+const (
+	stepFence = 1 + iota
+	stepStage
+	stepCommit
+	stepOutcome
+)
+
+// Fence says that the leader is holding key commands back for a Transaction. Its entry deletes no expired keys.
+type Fence struct {
+	// Resume ends a halt that began at or below this index.
+	Resume uint64
+	// Busy tells every node that its commands are waiting for transactions: see Engine.BusyMarks.
+	Busy bool
+}
+
+// Kind implements Command.
+func (c *Fence) Kind() Kind { return CmdTransaction }
+
+// AppendTo implements Command.
+func (c *Fence) AppendTo(b []byte) []byte {
+	return codec.AppendBool(binary.AppendUvarint(appendStep(b, stepFence), c.Resume), c.Busy)
+}
+
+func appendStep(b []byte, step byte) []byte {
+	return append(b, byte(CmdTransaction), commandVersion, step)
+}
+
+// StageOpen opens an upload for the delta of a large transaction, and aborts the previous such
+// upload.
+type StageOpen struct{}
+
+func (*StageOpen) Kind() Kind               { return CmdTransaction }
+func (*StageOpen) AppendTo(b []byte) []byte { return appendStep(b, stepStage) }
+
+// RequestID names a command by its intake and number.
+type RequestID struct {
+	Intake IntakeID
+	Number uint64
+}
+
+// TransactionCommit applies a transaction if the state is the one that the leader has checked it against. Otherwise its result has
+// errs.KeyChanged.
+type TransactionCommit struct {
+	// Rows is the hash of the keyspace's rows.
+	Rows uint64
+	// Staged is the upload with the first part of the delta, or 0.
+	Staged uint64
+	// FirstExpiry is the earliest time that the delta adds to an expiry index.
+	FirstExpiry int64
+	// Requests must have no recorded results.
+	Requests []RequestID
+	// Streams are the versions of the streams that were used.
+	Streams     []Watch
+	StreamGuard StreamGuard
+	Delta       []byte
+	// Changes are the changes of streams: see streamRecorder. They come last, because new entries are stored from the log entry.
+	Changes []byte
+}
+
+func (c *TransactionCommit) Kind() Kind { return CmdTransaction }
+
+func (c *TransactionCommit) AppendTo(b []byte) []byte {
+	b = binary.LittleEndian.AppendUint64(appendStep(b, stepCommit), c.Rows)
+	for _, n := range [...]uint64{c.Staged, uint64(max(c.FirstExpiry, 0)), uint64(len(c.Requests))} {
+		b = binary.AppendUvarint(b, n)
+	}
+	for _, id := range c.Requests {
+		b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(id.Intake)), id.Number)
+	}
+	b = binary.AppendUvarint(b, uint64(len(c.Streams)))
+	for _, w := range c.Streams {
+		b = binary.AppendUvarint(codec.AppendBytes(b, w.Key), w.Version)
+	}
+	return append(codec.AppendBytes(codec.AppendBytes(b, c.StreamGuard.AppendTo(nil)), c.Delta), c.Changes...)
+}
+
+// TransactionOutcome records a request's result. It is proposed under the request's number, after
+// the commit in the same entry. If the commit failed, its result is Parked.
+type TransactionOutcome struct {
+	// Upload is the upload that carried the request, if any. Applying the outcome deletes it.
+	Upload uint64
+	Result []byte
+}
+
+func (c *TransactionOutcome) Kind() Kind { return CmdTransaction }
+
+func (c *TransactionOutcome) AppendTo(b []byte) []byte {
+	return append(binary.AppendUvarint(appendStep(b, stepOutcome), c.Upload), c.Result...)
+}
+
+func DecodeTransaction(r *Reader) Command {
+	switch r.Byte() {
+	case stepFence:
+		return &Fence{Resume: r.Uvarint(), Busy: r.Bool()}
+	case stepStage:
+		return &StageOpen{}
+	case stepCommit:
+		c := &TransactionCommit{Rows: r.Uint64(), Staged: r.Uvarint(), FirstExpiry: int64(r.UpTo(math.MaxInt64))}
+		for range r.Count(2) {
+			c.Requests = append(c.Requests, RequestID{IntakeID(r.Uvarint()), r.Uvarint()})
+		}
+		c.Streams, c.StreamGuard, c.Delta, c.Changes = r.ExecWatches(), r.StreamGuard(), r.Bytes(), r.Take(uint64(len(r.Rest)))
+		if len(rowbuf.Decode(c.Delta, nil)) > 0 {
+			r.Fail()
+		}
+		return c
+	case stepOutcome:
+		return &TransactionOutcome{Upload: r.Uvarint(), Result: r.Take(uint64(len(r.Rest)))}
+	}
+	r.Fail()
+	return nil
+}
+
+// Wrapped reports whether the result stands for another one, which Engine.Unwrap returns.
+func (r *Result) Wrapped() bool { return r.wrapped }
+
+// Wrap marks r as a reference to the real result: see Engine.Unwrap.
+func Wrap(r Result) Result {
+	r.wrapped = true
+	return r
+}
+
+// StreamGuard is the condition under which a script's recorded stream commands have the results that the script saw, beyond the versions
+// of their keys. The zero value always holds, and its encoding is empty.
+//
+//	cluster ms | wall ms | until | crowded u8 | n | (topic, group, version) × n | n | upload × n
+type StreamGuard struct {
+	// At is the script's time, at which the commands are applied: see commandTime.
+	At Stamp
+	// Until is the earliest cluster time at which a message that the commands used expires or
+	// exhausts its deliveries; 0 for never.
+	Until int64
+	// Crowded is the value of crowd.full that the script saw, which lowers the groups' limits. It
+	// is checked only if groups is not empty.
+	Crowded bool
+	Groups  []GroupVersion
+	Uploads []uint64
+}
+
+// GroupVersion names a group by its incarnation and that of its topic.
+type GroupVersion struct{ Topic, Group, Version uint64 }
+
+func (g *StreamGuard) AppendTo(b []byte) []byte {
+	if g.At == (Stamp{}) {
+		return b
+	}
+	b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(g.At.Cluster)), uint64(g.At.Wall))
+	b = codec.AppendBool(binary.AppendUvarint(b, uint64(g.Until)), g.Crowded)
+	b = binary.AppendUvarint(b, uint64(len(g.Groups)))
+	for _, v := range g.Groups {
+		b = binary.AppendUvarint(binary.AppendUvarint(binary.AppendUvarint(b, v.Topic), v.Group), v.Version)
+	}
+	b = binary.AppendUvarint(b, uint64(len(g.Uploads)))
+	for _, id := range g.Uploads {
+		b = binary.AppendUvarint(b, id)
+	}
+	return b
+}
+
+// StreamGuard reads a length-prefixed guard.
+func (r *Reader) StreamGuard() (g StreamGuard) {
+	in := NewReader(r.Bytes())
+	if len(in.Rest) == 0 {
+		return g
+	}
+	g.At = Stamp{Cluster: int64(in.UpTo(1 << 60)), Wall: int64(in.UpTo(1 << 60))}
+	g.Until, g.Crowded = int64(in.UpTo(order.Never)), in.Bool()
+	for range in.Count(3) {
+		g.Groups = append(g.Groups, GroupVersion{in.Uvarint(), in.Uvarint(), in.Uvarint()})
+	}
+	for range in.Count(1) {
+		g.Uploads = append(g.Uploads, in.Uvarint())
+	}
+	if in.Err() != nil || g.At == (Stamp{}) {
+		r.Fail()
+	}
+	return g
+}
+
+// Halted reports whether the command had no effect and is left to the leader. If it is oversized, it needs a Transaction. Otherwise it
+// may be proposed again.
+func (r *Result) Halted() (halted, oversized bool) {
+	halted = r.Parked && r.Code == errs.Overloaded
+	return halted, halted && r.Count != 0
+}
