@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 )
 
 // The types, constants and functions of this file are defined and documented in the packages below engine.
@@ -140,6 +141,8 @@ type (
 	Meta            = proto.Meta
 	InSync          = proto.InSync
 	Member          = proto.Member
+	CorruptError    = store.CorruptError
+	Log             = store.Log
 )
 
 const (
@@ -328,6 +331,7 @@ const (
 var (
 	StreamIDMin = proto.StreamIDMin
 	StreamIDMax = proto.StreamIDMax
+	ErrClosed   = store.ErrClosed
 )
 
 func PopKeys(cmd []byte) []PopKey                             { return proto.PopKeys(cmd) }

@@ -19,9 +19,9 @@ func (e *Engine) Query(q Query) (Answer, error) {
 	if proto.KeyQuery(q.Kind) && e.Level() >= feature.Level3 {
 		return e.queryKeys(&q)
 	}
-	e.shard.dbMu.RLock()
-	defer e.shard.dbMu.RUnlock()
-	if err := e.Err(); err != nil { // checked under dbMu, so that Close cannot run between the check and the read
+	e.shard.DBMu.RLock()
+	defer e.shard.DBMu.RUnlock()
+	if err := e.Err(); err != nil { // checked under DBMu, so that Close cannot run between the check and the read
 		return Answer{}, err
 	}
 	switch {
@@ -44,7 +44,7 @@ func (e *Engine) Query(q Query) (Answer, error) {
 		}
 	}
 	if len(a.Messages) > 0 {
-		// dbMu is held already; Load would take it a second time.
+		// DBMu is held already; Load would take it a second time.
 		err = e.shard.Topics.loadAll(a.Messages)
 		if errs.CodeOf(err) == errs.MessageNotFound {
 			err = nil
@@ -64,24 +64,24 @@ func (e *Engine) Query(q Query) (Answer, error) {
 
 // runQuery builds the answer without loading payloads. sizes holds the estimated size of each message.
 func runQuery(sh *shardState, q *proto.Query) (a proto.Answer, sizes []uint64, err error) {
-	if sh.mu.RLock(); usesKeyIndex(sh.Groups, q) {
-		sh.mu.RUnlock()
-		sh.mu.Lock()
-		defer sh.mu.Unlock()
+	if sh.Mu.RLock(); usesKeyIndex(sh.Groups, q) {
+		sh.Mu.RUnlock()
+		sh.Mu.Lock()
+		defer sh.Mu.Unlock()
 	} else {
-		defer sh.mu.RUnlock()
+		defer sh.Mu.RUnlock()
 	}
-	defer sh.recoverPageFault(&err)
+	defer sh.RecoverPageFault(&err)
 	return queryLocked(sh, q)
 }
 
 // queryLocked is query with mu held.
 func queryLocked(sh *shardState, q *proto.Query) (proto.Answer, []uint64, error) {
-	now := max(q.Now, sh.stamp.Cluster)
+	now := max(q.Now, sh.Stamp.Cluster)
 	limit := min(max(q.Max, 1), browseMax)
 	var a proto.Answer
 	if q.Kind == proto.QueryTopics {
-		names := order.SortedWhere(sh.Topics.topics, func(t *topic) bool { return !sh.hidden(t.name) })
+		names := order.SortedWhere(sh.Topics.topics, func(t *topic) bool { return !sh.Hidden(t.name) })
 		for _, name := range names[sort.Search(len(names), func(i int) bool { return names[i] > q.After }):] {
 			if len(a.Topics) == limit {
 				a.More = true
@@ -168,7 +168,7 @@ func queryLocked(sh *shardState, q *proto.Query) (proto.Answer, []uint64, error)
 		return a, nil, err
 	case proto.QueryGrant:
 		if g := groupsOf(t).groups[q.Group]; g != nil {
-			a = leaseAnswer(sh.storeState, g, q.From, q.Max, now)
+			a = leaseAnswer(sh.Store, g, q.From, q.Max, now)
 		}
 		return a, nil, nil
 	case proto.QueryGroups:
@@ -192,9 +192,9 @@ func queryLocked(sh *shardState, q *proto.Query) (proto.Answer, []uint64, error)
 // deliveryAt returns the metadata of the i-th message of b as a Delivery. If g is not nil, the receipt names that group.
 func (gs *groupState) deliveryAt(t *topic, g *group, b *block, i uint32) proto.Delivery {
 	d := proto.Delivery{
-		ID:     b.id(gs.o.Shard, i),
+		ID:     b.id(gs.Config.Shard, i),
 		Stream: b.streamOf(i), PublishedAt: b.publishedWall(i), ExpiresAt: b.wallExpiry(i),
-		Receipt: proto.Receipt{Shard: gs.o.Shard, Topic: t.inc, Offset: b.base + uint64(i)},
+		Receipt: proto.Receipt{Shard: gs.Config.Shard, Topic: t.inc, Offset: b.base + uint64(i)},
 	}
 	if g != nil {
 		d.Receipt.Group = g.inc
@@ -221,7 +221,7 @@ func peek(gs *groupState, t *topic, g *group, deployed string, limit int, now in
 	add := func(b *block, i uint32, count uint32) {
 		d := gs.deliveryAt(t, g, b, i)
 		d.Count = count + 1
-		d.LeaseUntil = gs.stamp.Wall
+		d.LeaseUntil = gs.Stamp.Wall
 		a.Messages = append(a.Messages, d)
 		sizes = append(sizes, b.sizeOf(i))
 	}
@@ -297,7 +297,7 @@ func peek(gs *groupState, t *topic, g *group, deployed string, limit int, now in
 		}
 		off++
 	}
-	if g == nil || g.paused() || len(a.Messages) == limit || !open && gs.level >= feature.Level3 {
+	if g == nil || g.paused() || len(a.Messages) == limit || !open && gs.Level >= feature.Level3 {
 		return a, sizes, nil
 	}
 	for _, x := range g.dueRetries(dep, limit-len(a.Messages), now) {
@@ -307,7 +307,7 @@ func peek(gs *groupState, t *topic, g *group, deployed string, limit int, now in
 			return a, nil, err
 		}
 		d := gs.redeliveryIn(b, i, g, l)
-		d.Receipt.Epoch, d.Count, d.LeaseUntil = 0, l.count+1, gs.stamp.Wall
+		d.Receipt.Epoch, d.Count, d.LeaseUntil = 0, l.count+1, gs.Stamp.Wall
 		a.Messages = append(a.Messages, d)
 		sizes = append(sizes, b.sizeOf(i))
 	}
@@ -353,7 +353,7 @@ func topicInfo(ts *topicState, t *topic, now int64) (proto.TopicInfo, error) {
 		return info, nil
 	}
 	info.First, info.OldestAt = b.base+uint64(i), b.publishedWall(i)
-	if ts.level < feature.Level3 {
+	if ts.Level < feature.Level3 {
 		return info, nil
 	}
 	live, err := ts.liveFrom(t, info.First, now)
@@ -367,9 +367,9 @@ func groupInfo(gs *groupState, g *group, deployed string, now int64) (proto.Grou
 	info := proto.GroupInfo{Topic: t.name, Name: g.name, Incarnation: g.inc, Position: g.pos, Offset: g.next,
 		Delivered: g.delivered, Redelivered: g.redelivered, Acknowledged: g.acked, AgeMax: g.ages.greatest(now), CountMax: g.counts.greatest(now), Settings: g.settings}
 	info.Settings.ExcludeDeployments = slices.Clone(info.Settings.ExcludeDeployments) // the caller may modify the result
-	lost, last := auditor{gs, g, max(now-lossLag, gs.stamp.Cluster)}.lost()
+	lost, last := auditor{gs, g, max(now-lossLag, gs.Stamp.Cluster)}.lost()
 	if info.Layers, info.Lost = proto.CloneLayers(g.override.layers), lost; last > 0 {
-		info.LostAt = gs.wallWhen(last)
+		info.LostAt = gs.WallWhen(last)
 	}
 	oldest := g.tally(&info, proto.Deployment(deployed), now)
 	var err error

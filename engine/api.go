@@ -69,14 +69,14 @@ func (e *Engine) NextDue(topic, group string) (cluster int64, ok bool) {
 }
 
 // SetDiskPressure tells the engine whether its disk is nearly full. Checkpoints then rewrite packs that they would otherwise leave.
-func (e *Engine) SetDiskPressure(on bool) { setDiskPressure(e.shard.storeState, on) }
+func (e *Engine) SetDiskPressure(on bool) { setDiskPressure(e.shard.Store, on) }
 
 // NeedsReclaim reports whether a checkpoint as of cluster time now would free disk space. The engine's time advances only with entries,
 // so the caller proposes a Tick first.
 func (e *Engine) NeedsReclaim(now int64) bool { return needsReclaim(e.shard.Keyspace, now) }
 
 // DiskUsage returns the disk usage at cluster time now. It reads no rows.
-func (e *Engine) DiskUsage(now int64) DiskUsage { return diskUsage(e.shard.storeState, now) }
+func (e *Engine) DiskUsage(now int64) DiskUsage { return diskUsage(e.shard.Store, now) }
 
 // Stats returns the counters of all topics, in no particular order, and the wall time in Unix ms that corresponds to cluster time now.
 // Apply may run between batches of topics, so the result is not a consistent snapshot.

@@ -11,6 +11,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
@@ -29,29 +30,29 @@ func (e *Engine) Apply(index, term uint64, entry []byte, results []Result, fx *E
 			return results, err
 		}
 	}
-	e.shard.mu.Lock()
-	defer e.shard.mu.Unlock()
+	e.shard.Mu.Lock()
+	defer e.shard.Mu.Unlock()
 	if err := e.Err(); err != nil {
 		return results, err
 	}
-	if index <= e.shard.index {
+	if index <= e.shard.Index {
 		return results, nil
 	}
 	results, err := applyEntry(e.shard, index, term, entry, results, fx)
 	e.speculations.invalidate(fx)
 	if err != nil {
 		err = fmt.Errorf("engine: applying entry %d: %w", index, err)
-		e.shard.fail(err)
+		e.shard.Fail(err)
 		return results, err
 	}
-	if invariants && !e.shard.seeLaterRows && e.shard.beforeStore == nil {
+	if invariants && !e.shard.SeeLaterRows && e.shard.beforeStore == nil {
 		checkInvariants(e.shard)
 	}
 	return results, nil
 }
 
 func applyEntry(sh *shardState, index, term uint64, entry []byte, results []proto.Result, fx *proto.Effects) (_ []proto.Result, err error) {
-	defer sh.recoverPageFault(&err)
+	defer sh.RecoverPageFault(&err)
 	r := proto.NewReader(entry)
 	head, err := proto.ParseEntryHead(&r)
 	if err != nil {
@@ -59,13 +60,13 @@ func applyEntry(sh *shardState, index, term uint64, entry []byte, results []prot
 	}
 	sh.begin(index, term, entry, fx)
 	defer sh.end()
-	sh.raiseStamp(head.Stamp)
+	sh.RaiseStamp(head.Stamp)
 	sh.closeIdleSessions()
 	if len(sh.Uploads.uploads) > 0 {
-		sh.Uploads.endUploads(func(u *upload) bool { return u.deadline <= sh.stamp.Cluster })
+		sh.Uploads.endUploads(func(u *upload) bool { return u.deadline <= sh.Stamp.Cluster })
 	}
 	sh.expireKeys()
-	if sh.level < feature.Level4 {
+	if sh.Level < feature.Level4 {
 		sh.Keyspace.sweepKeys()
 	}
 	if err := sh.Delays.mature(); err != nil {
@@ -83,7 +84,7 @@ func applyEntry(sh *shardState, index, term uint64, entry []byte, results []prot
 		}
 		if it.Opened {
 			if in = sh.Sessions.intakes[it.Intake]; in != nil {
-				in.heard = sh.stamp.Cluster
+				in.heard = sh.Stamp.Cluster
 				in.settle(it.Lowest)
 			}
 		}
@@ -109,7 +110,7 @@ func applyEntry(sh *shardState, index, term uint64, entry []byte, results []prot
 			}
 		}
 		at := uint32(len(entry) - len(r.Rest) - len(it.Command))
-		sh.intake = it.Intake
+		sh.Session = it.Intake
 		if err := clientCommand(sh, it.Command, at, res); err != nil {
 			return results, err
 		}
@@ -118,7 +119,7 @@ func applyEntry(sh *shardState, index, term uint64, entry []byte, results []prot
 		}
 		sh.Groups.pager.trim()
 	}
-	if sh.level >= feature.Level4 && !sh.fenced { // runs last, so that a transaction commits against the rows that the leader validated
+	if sh.Level >= feature.Level4 && !sh.fenced { // runs last, so that a transaction commits against the rows that the leader validated
 		sh.Keyspace.sweepKeys()
 	}
 	if err := sh.Groups.dropAcknowledged(); err != nil {
@@ -127,9 +128,9 @@ func applyEntry(sh *shardState, index, term uint64, entry []byte, results []prot
 	if err := sh.writeEntry(entry); err != nil {
 		return results, err
 	}
-	sh.chain = chainHash(sh.chain, index, entry)
-	sh.stamp.Cluster += sh.advance
-	sh.stamp.Wall += sh.advance
+	sh.Chain = chainHash(sh.Chain, index, entry)
+	sh.Stamp.Cluster += sh.advance
+	sh.Stamp.Wall += sh.advance
 	if sh.advance > 0 {
 		for _, in := range sh.Sessions.intakes {
 			in.heard += sh.advance // an artificial clock advance must not make sessions time out
@@ -141,7 +142,7 @@ func applyEntry(sh *shardState, index, term uint64, entry []byte, results []prot
 		return results, err
 	}
 	sh.Groups.pager.trim()
-	sh.logBytes.Add(int64(len(entry)))
+	sh.LogBytes.Add(int64(len(entry)))
 	sh.Keyspace.measure()
 	return results, nil
 }
@@ -155,8 +156,8 @@ func chainHash(chain, index uint64, entry []byte) uint64 {
 }
 
 func (sh *shardState) begin(index, term uint64, entry []byte, fx *proto.Effects) {
-	sh.index, sh.term = index, term
-	sh.applying, sh.entry, sh.fx, sh.pos = true, entry, fx, uint32(sh.incarnations/refoundSkip)<<24
+	sh.Index, sh.Term = index, term
+	sh.Applying, sh.Entry, sh.Effects, sh.Pos = true, entry, fx, uint32(sh.Incarnations/store.RecoverySkip)<<24
 	sh.advance, sh.copied, sh.fenced, sh.committed = 0, 0, false, false
 	sh.effectsApplied, sh.rowsBefore = 0, sh.Keyspace.rows.Hash
 	sh.Keyspace.rows.BeginEntry()
@@ -166,19 +167,19 @@ func (sh *shardState) begin(index, term uint64, entry []byte, fx *proto.Effects)
 }
 
 func (sh *shardState) end() {
-	sh.applying, sh.entry, sh.fx = false, nil, nil
-	sh.publishLevelAndSecret()
+	sh.Applying, sh.Entry, sh.Effects = false, nil, nil
+	sh.PublishLevelAndSecret()
 }
 
 // ApplyEmpty advances the applied index over an entry that has no commands, such as a Raft no-op.
 func (e *Engine) ApplyEmpty(index, term uint64) error {
-	e.shard.mu.Lock()
-	defer e.shard.mu.Unlock()
+	e.shard.Mu.Lock()
+	defer e.shard.Mu.Unlock()
 	if err := e.Err(); err != nil {
 		return err
 	}
-	if index > e.shard.index {
-		e.shard.index, e.shard.term = index, term
+	if index > e.shard.Index {
+		e.shard.Index, e.shard.Term = index, term
 	}
 	return nil
 }
@@ -189,38 +190,38 @@ func (e *Engine) ApplyConfiguration(index, term uint64, encoded []byte, members 
 	if fx != nil {
 		proto.ResetEffects(fx)
 	}
-	e.shard.mu.Lock()
-	defer e.shard.mu.Unlock()
+	e.shard.Mu.Lock()
+	defer e.shard.Mu.Unlock()
 	if err := e.Err(); err != nil {
 		return err
 	}
-	if index <= e.shard.index {
+	if index <= e.shard.Index {
 		return nil
 	}
-	e.shard.index, e.shard.term = index, term
-	e.shard.configuration, e.shard.configurationIndex = slices.Clone(encoded), index
-	e.shard.members = slices.Clone(members)
-	slices.SortFunc(e.shard.members, func(a, b Member) int { return compare(a.ID, b.ID) })
+	e.shard.Index, e.shard.Term = index, term
+	e.shard.Configuration, e.shard.ConfigurationIndex = slices.Clone(encoded), index
+	e.shard.Members = slices.Clone(members)
+	slices.SortFunc(e.shard.Members, func(a, b Member) int { return compare(a.ID, b.ID) })
 	var voters []NodeID
-	for _, m := range e.shard.members {
+	for _, m := range e.shard.Members {
 		if m.Voter {
 			voters = append(voters, m.ID)
 		}
 	}
-	set := slices.DeleteFunc(slices.Clone(e.shard.inSync.Nodes), func(n NodeID) bool { return !slices.Contains(voters, n) })
+	set := slices.DeleteFunc(slices.Clone(e.shard.InSync.Nodes), func(n NodeID) bool { return !slices.Contains(voters, n) })
 	if len(set) == 0 {
 		// This is the first configuration, or forced recovery removed every in-sync node. All voters become in-sync.
 		set = voters
 	}
-	changed := !slices.Equal(set, e.shard.inSync.Nodes)
+	changed := !slices.Equal(set, e.shard.InSync.Nodes)
 	if changed {
-		e.shard.inSync = InSync{Epoch: e.shard.inSync.Epoch + 1, Nodes: set}
+		e.shard.InSync = InSync{Epoch: e.shard.InSync.Epoch + 1, Nodes: set}
 	}
-	e.shard.chain = chainHash(e.shard.chain, index, encoded)
+	e.shard.Chain = chainHash(e.shard.Chain, index, encoded)
 	if fx != nil {
 		fx.Configuration, fx.InSync = true, changed
 	}
-	e.shard.logBytes.Add(int64(len(encoded)))
+	e.shard.LogBytes.Add(int64(len(encoded)))
 	return nil
 }
 
@@ -237,7 +238,7 @@ func compare[T ~string](a, b T) int {
 // closeIdleSessions closes the client sessions that have been idle for longer than IntakeSilenceMax.
 func (sh *shardState) closeIdleSessions() {
 	for id, in := range sh.Sessions.intakes { // I10. Sessions close independently, so map order does not affect the state.
-		if sh.stamp.Cluster-in.heard > int64(limits.IntakeSilenceMax/time.Millisecond) {
+		if sh.Stamp.Cluster-in.heard > int64(limits.IntakeSilenceMax/time.Millisecond) {
 			sh.closeSession(id)
 		}
 	}
@@ -259,31 +260,28 @@ func applyInit(sh *shardState, r *proto.Reader, res *proto.Result) error {
 		return &proto.UnknownError{What: "feature level", Value: level}
 	}
 	switch {
-	case sh.clusterID == "":
-		sh.clusterID, sh.secret = id, slices.Clone(secret)
+	case sh.ClusterID == "":
+		sh.ClusterID, sh.Secret = id, slices.Clone(secret)
 		sh.setLevel(uint32(level))
 	case refound:
-		sh.clusterID = id
+		sh.ClusterID = id
 		if len(secret) > 0 {
-			sh.secret = slices.Clone(secret)
+			sh.Secret = slices.Clone(secret)
 		}
 		skipCounters(sh.Groups)
 	}
 	return nil
 }
 
-// refoundSkip is how far forced recovery advances the counters. It exceeds the numbers that a lost log tail can have allocated.
-const refoundSkip = 1 << 32
-
 // skipCounters advances the counters after a forced recovery, so that numbers allocated by lost entries are not reused; an old receipt
 // could otherwise match another message's lease. The lost log indexes are reused, so message positions within an entry now start at
 // the next multiple of 2^24, which keeps new message IDs distinct from lost ones.
 func skipCounters(gs *groupState) {
-	gs.incarnations += refoundSkip
-	gs.intakeCount += refoundSkip
+	gs.Incarnations += store.RecoverySkip
+	gs.IntakeCount += store.RecoverySkip
 	for _, g := range gs.groups {
 		if g != nil { // deleted groups leave a nil slot
-			g.epoch += refoundSkip
+			g.epoch += store.RecoverySkip
 			g.dirty = true
 		}
 	}
@@ -301,7 +299,7 @@ func applyOpenIntake(sh *shardState, r *proto.Reader, res *proto.Result) {
 			continue
 		}
 		if in.nonce == nonce {
-			in.heard = sh.stamp.Cluster
+			in.heard = sh.Stamp.Cluster
 			res.Intake, res.Repeat = id, true
 			continue
 		}
@@ -310,25 +308,25 @@ func applyOpenIntake(sh *shardState, r *proto.Reader, res *proto.Result) {
 	if res.Intake != 0 {
 		return
 	}
-	sh.intakeCount++
-	id := proto.IntakeID(sh.intakeCount)
-	sh.Sessions.intakes[id] = &intake{id: id, node: node, nonce: nonce, heard: sh.stamp.Cluster}
+	sh.IntakeCount++
+	id := proto.IntakeID(sh.IntakeCount)
+	sh.Sessions.intakes[id] = &intake{id: id, node: node, nonce: nonce, heard: sh.Stamp.Cluster}
 	res.Intake = id
 }
 
 func applyShrink(sh *shardState, r *proto.Reader, res *proto.Result) {
 	node, epoch := proto.NodeID(r.Bytes()), r.Uvarint()
-	i := slices.Index(sh.inSync.Nodes, node)
+	i := slices.Index(sh.InSync.Nodes, node)
 	switch {
 	case r.Err() != nil:
 		res.Code = errs.BadRequest
-	case epoch != sh.inSync.Epoch:
+	case epoch != sh.InSync.Epoch:
 		res.Code = errs.Conflict
 	case i < 0:
-	case len(sh.inSync.Nodes) == 1:
+	case len(sh.InSync.Nodes) == 1:
 		res.Code = errs.Precondition
 	default:
-		setInSync(sh.storeState, slices.Delete(slices.Clone(sh.inSync.Nodes), i, i+1))
+		setInSync(sh.Store, slices.Delete(slices.Clone(sh.InSync.Nodes), i, i+1))
 	}
 }
 
@@ -337,22 +335,22 @@ func applyExpand(sh *shardState, r *proto.Reader, res *proto.Result) {
 	switch {
 	case r.Err() != nil:
 		res.Code = errs.BadRequest
-	case epoch != sh.inSync.Epoch:
+	case epoch != sh.InSync.Epoch:
 		res.Code = errs.Conflict
-	case slices.Contains(sh.inSync.Nodes, node):
-	case !slices.Contains(sh.members, proto.Member{ID: node, Voter: true}):
+	case slices.Contains(sh.InSync.Nodes, node):
+	case !slices.Contains(sh.Members, proto.Member{ID: node, Voter: true}):
 		res.Code = errs.Precondition
 	default:
-		set := append(slices.Clone(sh.inSync.Nodes), node)
+		set := append(slices.Clone(sh.InSync.Nodes), node)
 		slices.Sort(set)
-		setInSync(sh.storeState, set)
+		setInSync(sh.Store, set)
 	}
 }
 
-func setInSync(st *storeState, nodes []proto.NodeID) {
-	st.inSync = proto.InSync{Epoch: st.inSync.Epoch + 1, Nodes: nodes}
-	if st.fx != nil {
-		st.fx.InSync = true
+func setInSync(st *store.Store, nodes []proto.NodeID) {
+	st.InSync = proto.InSync{Epoch: st.InSync.Epoch + 1, Nodes: nodes}
+	if st.Effects != nil {
+		st.Effects.InSync = true
 	}
 }
 
@@ -361,26 +359,26 @@ func (sh *shardState) ensureTopic(name []byte) (*topic, errs.Code) {
 	if t := sh.Topics.topics[string(name)]; t != nil {
 		return t, errs.OK
 	}
-	if !sh.validTopicName(string(name)) {
+	if !sh.ValidTopicName(string(name)) {
 		return nil, errs.InvalidName
 	}
 	if len(sh.Topics.topics) >= limits.TopicsMax {
 		return nil, errs.TooManyTopics
 	}
-	if sh.Keyspace.holdsValue(string(name), sh.stamp.Cluster) {
+	if sh.Keyspace.holdsValue(string(name), sh.Stamp.Cluster) {
 		return nil, errs.WrongType
 	}
-	sh.incarnations++
-	t := newTopic(string(name), sh.incarnations)
+	sh.Incarnations++
+	t := newTopic(string(name), sh.Incarnations)
 	t.dirty = true
-	t.changed = sh.index
-	sh.noteKey(t.name)
+	t.changed = sh.Index
+	sh.NoteKey(t.name)
 	sh.Topics.topics[t.name], sh.Topics.byInc[t.inc] = t, t
 	sh.Keyspace.addHeader(t)
-	sh.absent = sh.index
-	sh.dirtRough.Add(int64(len(name)) + 64)
-	if sh.fx != nil {
-		sh.fx.Topics = true
+	sh.Absent = sh.Index
+	sh.DirtyBytes.Add(int64(len(name)) + 64)
+	if sh.Effects != nil {
+		sh.Effects.Topics = true
 	}
 	return t, errs.OK
 }
@@ -396,18 +394,18 @@ func (gs *groupState) ensure(t *topic, name []byte, latest bool) (*group, errs.C
 	if len(groupsOf(t).groups) >= limits.GroupsPerTopicMax {
 		return nil, errs.TooManyGroups
 	}
-	gs.incarnations++
-	g := newGroup(t, string(name), gs.incarnations)
+	gs.Incarnations++
+	g := newGroup(t, string(name), gs.Incarnations)
 	if latest {
 		g.pos, g.next = t.last, t.next
 	}
 	g.dirty = true
 	gs.add(t, g)
 	gs.audit(g).open()
-	if gs.level >= feature.Level2 {
+	if gs.Level >= feature.Level2 {
 		gs.Topics.markChanged(t)
 	}
-	gs.dirtRough.Add(int64(len(name)) + 64)
+	gs.DirtyBytes.Add(int64(len(name)) + 64)
 	return g, errs.OK
 }
 
@@ -420,7 +418,7 @@ func (gs *groupState) foldNextGroup() {
 		gs.tidyAt = 0
 	}
 	if g := gs.groups[gs.tidyAt]; g != nil {
-		g.fold(gs.stamp.Cluster, limits.FoldPerCommandMax)
+		g.fold(gs.Stamp.Cluster, limits.FoldPerCommandMax)
 	}
 	gs.tidyAt++
 }
@@ -444,7 +442,7 @@ func applyLevel(sh *shardState, r *proto.Reader, res *proto.Result) error {
 	if level > feature.Max {
 		return &proto.UnknownError{What: "feature level", Value: level}
 	}
-	if uint32(level) > sh.level {
+	if uint32(level) > sh.Level {
 		sh.setLevel(uint32(level))
 	}
 	return nil

@@ -467,8 +467,8 @@ func BenchmarkCheckpoint(b *testing.B) {
 		}
 		apply(eb.Bytes())
 		b.StartTimer()
-		e.shard.mu.Lock()
-		batch := e.shard.db.NewBatch()
+		e.shard.Mu.Lock()
+		batch := e.shard.DB.NewBatch()
 		start := time.Now()
 		for _, c := range e.shard.Groups.groups[0].chunks {
 			c.dirty = true
@@ -480,7 +480,7 @@ func BenchmarkCheckpoint(b *testing.B) {
 			c.dirty = true
 		}
 		e.shard.Groups.groups[0].dirty = true
-		e.shard.mu.Unlock()
+		e.shard.Mu.Unlock()
 		if err := batch.Close(); err != nil {
 			b.Fatal(err)
 		}

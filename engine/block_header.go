@@ -7,6 +7,7 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/codec"
 )
 
@@ -230,7 +231,7 @@ func (b *block) appendHeader(dst []byte) []byte {
 	if b.keys != nil || anyKey(b.refs) {
 		flags |= blockKeys
 	}
-	dst = append(dst, rowVersion, flags)
+	dst = append(dst, store.RowVersion, flags)
 	dst = binary.AppendUvarint(dst, b.index)
 	dst = binary.AppendUvarint(dst, uint64(b.cluster))
 	dst = binary.AppendUvarint(dst, uint64(b.wall))
@@ -282,8 +283,8 @@ func parseBlock(topic, base uint64, row []byte) (*block, error) {
 // parse overwrites b with the header in a row.
 func (b *block) parse(topic, base uint64, row []byte) error {
 	r := proto.NewReader(row)
-	if v := r.Byte(); v != rowVersion {
-		return rowError(rowBlock, v)
+	if v := r.Byte(); v != store.RowVersion {
+		return store.RowError(store.RowBlock, v)
 	}
 	flags := r.Byte()
 	if flags&^(blockRetentionTable|blockRunTable|blockIDTable|blockReferences|blockDeployments|blockSizeTable|blockKeys) != 0 || flags&blockReferences != 0 && flags&^(blockReferences|blockKeys) != 0 {

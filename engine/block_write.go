@@ -8,6 +8,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 )
 
 // writeEntry writes the blocks, delayed messages and upload parts of the entry, and adds the blocks to the cache of recent entries.
@@ -34,7 +35,7 @@ func (sh *shardState) writeEntry(entry []byte) error {
 	for _, t := range sh.Topics.open {
 		size += 512 + len(t.open.retention)*4
 	}
-	batch := sh.db.NewBatchWithSize(size)
+	batch := sh.DB.NewBatchWithSize(size)
 	defer func() { _ = batch.Close() }()
 	blocks, err := sh.Topics.putBlocks(batch, entry)
 	if err != nil {
@@ -70,7 +71,7 @@ func (ts *topicState) putBlocks(batch *pebble.Batch, entry []byte) ([]*block, er
 		blocks = append(blocks, t.open)
 	}
 	ts.putExpiries(batch, blocks, false)
-	return blocks, ts.packs.End()
+	return blocks, ts.Packs.End()
 }
 
 // closeBlocks adds the blocks that putBlocks returned to the cache of recent entries.
@@ -86,8 +87,8 @@ func (ts *topicState) closeBlocks(entry []byte, blocks []*block) {
 		if t.marked > 0 {
 			t.noteDead(b)
 		}
-		if ts.fx != nil {
-			ts.fx.Appended = append(ts.fx.Appended, t.name)
+		if ts.Effects != nil {
+			ts.Effects.Appended = append(ts.Effects.Appended, t.name)
 		}
 	}
 	if len(stay) > 0 {
@@ -105,8 +106,8 @@ func (ts *topicState) putBlock(batch *pebble.Batch, t *topic, entry []byte) erro
 			return err
 		}
 	}
-	b.addLive(ts.packs.Lifetimes(b.at), ts.stamp.Cluster, nil)
-	ts.put(batch, binary.AppendUvarint(ts.rowBuf[:0], b.base), rowByIndex, t.inc, b.index)
+	b.addLive(ts.Packs.Lifetimes(b.at), ts.Stamp.Cluster, nil)
+	ts.Put(batch, binary.AppendUvarint(ts.RowBuf[:0], b.base), store.RowByIndex, t.inc, b.index)
 	ts.putHeader(batch, b)
 	return nil
 }
@@ -114,7 +115,7 @@ func (ts *topicState) putBlock(batch *pebble.Batch, t *topic, entry []byte) erro
 // copyBlock copies the payload of a topic's open block to a pack.
 func (ts *topicState) copyBlock(t *topic, entry []byte) (err error) {
 	b := t.open
-	b.at, err = ts.packs.Append(b.topic, b.base, int(b.bytes), b.lastExpiry, func(dst []byte) []byte {
+	b.at, err = ts.Packs.Append(b.topic, b.base, int(b.bytes), b.lastExpiry, func(dst []byte) []byte {
 		dst = payloadHead(dst, b.count)
 		from := len(dst)
 		if b.own {
@@ -134,9 +135,9 @@ func (ts *topicState) copyBlock(t *topic, entry []byte) (err error) {
 
 // putHeader writes a block's header and its index rows by stream ID and by deployment.
 func (ts *topicState) putHeader(batch *pebble.Batch, b *block) {
-	ts.rowBuf = b.appendRow(ts.rowBuf[:0])
-	ts.put(batch, ts.rowBuf, rowBlock, b.topic, b.base)
-	ts.put(batch, binary.AppendUvarint(ts.rowBuf[:0], b.index), rowByStream, b.topic, b.stream.Ms, b.stream.Seq, b.base)
+	ts.RowBuf = b.appendRow(ts.RowBuf[:0])
+	ts.Put(batch, ts.RowBuf, store.RowBlock, b.topic, b.base)
+	ts.Put(batch, binary.AppendUvarint(ts.RowBuf[:0], b.index), store.RowByStream, b.topic, b.stream.Ms, b.stream.Seq, b.base)
 	ts.putPostings(batch, b, b.deployments())
 }
 
@@ -148,9 +149,9 @@ func (ts *topicState) putExpiries(batch *pebble.Batch, blocks []*block, matured 
 		if b.lastExpiry == order.Never {
 			continue
 		}
-		row := ticks[expiryTick(b.lastExpiry)]
+		row := ticks[store.ExpiryTick(b.lastExpiry)]
 		if row == nil {
-			row = append(make([]byte, 0, 1+8*len(blocks)), rowVersion)
+			row = append(make([]byte, 0, 1+8*len(blocks)), store.RowVersion)
 		}
 		deps := b.deployments()
 		row = binary.AppendUvarint(row, b.topic)
@@ -159,10 +160,10 @@ func (ts *topicState) putExpiries(batch *pebble.Batch, blocks []*block, matured 
 		for _, d := range deps {
 			row = binary.LittleEndian.AppendUint64(row, d)
 		}
-		ticks[expiryTick(b.lastExpiry)] = row
+		ticks[store.ExpiryTick(b.lastExpiry)] = row
 	}
 	for _, tick := range order.SortedKeys(ticks) {
-		ts.put(batch, ticks[tick], rowExpiry, expiryKey(tick, ts.index, matured)...)
+		ts.Put(batch, ticks[tick], store.RowExpiry, expiryKey(tick, ts.Index, matured)...)
 	}
 }
 
@@ -182,8 +183,8 @@ type expiring struct {
 
 func parseExpiry(row []byte) (blocks []expiring, err error) {
 	r := proto.NewReader(row)
-	if v := r.Byte(); v != rowVersion {
-		return nil, rowError(rowExpiry, v)
+	if v := r.Byte(); v != store.RowVersion {
+		return nil, store.RowError(store.RowExpiry, v)
 	}
 	for len(r.Rest) > 0 {
 		x := expiring{topic: r.Uvarint(), base: r.Uvarint()}
@@ -194,17 +195,3 @@ func parseExpiry(row []byte) (blocks []expiring, err error) {
 	}
 	return blocks, r.Err()
 }
-
-func (st *storeState) put(batch *pebble.Batch, value []byte, kind byte, parts ...uint64) {
-	op := batch.SetDeferred(3+8*len(parts), len(value))
-	st.keys.append(op.Key[:0], kind, parts...)
-	copy(op.Value, value)
-	_ = op.Finish()
-}
-
-// expiryUnit is the resolution of the expiry index, in milliseconds. A coarser unit would not reduce the number of rows, and would
-// keep expired data on disk longer.
-const expiryUnit = 1000
-
-// expiryTick is the first tick of the expiry index at or after a time.
-func expiryTick(at int64) uint64 { return uint64((at + expiryUnit - 1) / expiryUnit) }

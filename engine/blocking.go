@@ -14,7 +14,7 @@ func applyBlockingCall(sh *shardState, c *proto.BlockingCall, res *proto.Result)
 	switch reply := (kv.Value{Type: kv.Type(res.Stream.Value[0])}); {
 	case reply.IsNull():
 		res.Stream, res.Parked = nil, true
-	case reply.Type == kv.TypeError && sh.level >= feature.Level4:
+	case reply.Type == kv.TypeError && sh.Level >= feature.Level4:
 		res.Parked = onlyWrongTypes(sh.Keyspace, c)
 	}
 	return nil
@@ -28,7 +28,7 @@ func onlyWrongTypes(ks *keyspaceState, c *proto.BlockingCall) (wrong bool) {
 	}
 	names, _ := row.Wait(c.Args)
 	for _, name := range names {
-		kind := ks.stat(kv.Qualify(int(c.DB), name), ks.stamp.Cluster).Kind
+		kind := ks.stat(kv.Qualify(int(c.DB), name), ks.Stamp.Cluster).Kind
 		if kind == row.Awaits {
 			return false
 		}

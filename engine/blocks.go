@@ -8,6 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 )
 
 // inMemory returns the in-memory block that contains off, or else the first one after off.
@@ -42,9 +43,9 @@ const readAhead = 32
 // storedBlock returns the stored block that contains off, or else the first one after off and below bound, or nil. bound never exceeds the
 // topic's next offset as of the current entry, which hides rows written by later entries before a crash (I6).
 func (ts *topicState) storedBlock(t *topic, off, bound uint64) (found *block, err error) {
-	defer ts.recoverCorruption(&err)
+	defer ts.RecoverCorruption(&err)
 	off = max(off, t.floor.offset)
-	if ts.seeLaterRows {
+	if ts.SeeLaterRows {
 		bound = 1<<64 - 1
 	}
 	if off >= bound {
@@ -53,13 +54,13 @@ func (ts *topicState) storedBlock(t *topic, off, bound uint64) (found *block, er
 	if b := ts.headers.get(t.inc, off); b != nil {
 		return b, nil
 	}
-	it, err := ts.db.NewIter(&pebble.IterOptions{
-		LowerBound: ts.key(rowBlock, t.inc, t.floor.offset), UpperBound: ts.key(rowBlock, t.inc, bound)})
+	it, err := ts.DB.NewIter(&pebble.IterOptions{
+		LowerBound: ts.Key(store.RowBlock, t.inc, t.floor.offset), UpperBound: ts.Key(store.RowBlock, t.inc, bound)})
 	if err != nil {
 		return nil, fmt.Errorf("engine: reading block headers: %w", err)
 	}
 	defer func() { _ = it.Close() }()
-	if it.SeekLT(ts.key(rowBlock, t.inc, off+1)) {
+	if it.SeekLT(ts.Key(store.RowBlock, t.inc, off+1)) {
 		b, err := ts.headerAt(t, it)
 		if err != nil {
 			return nil, err
@@ -69,7 +70,7 @@ func (ts *topicState) storedBlock(t *topic, off, bound uint64) (found *block, er
 			ts.headers.put(b)
 		}
 	}
-	if it.Error() == nil && found == nil && it.SeekGE(ts.key(rowBlock, t.inc, off+1)) {
+	if it.Error() == nil && found == nil && it.SeekGE(ts.Key(store.RowBlock, t.inc, off+1)) {
 		if found, err = ts.headerAt(t, it); err != nil {
 			return nil, err
 		}
@@ -89,7 +90,7 @@ func (ts *topicState) storedBlock(t *topic, off, bound uint64) (found *block, er
 }
 
 func (ts *topicState) headerAt(t *topic, it *pebble.Iterator) (*block, error) {
-	base, _ := keyPart(it.Key(), 1)
+	base, _ := store.KeyPart(it.Key(), 1)
 	v, err := it.ValueAndErr()
 	if err != nil {
 		return nil, fmt.Errorf("engine: reading a block header of topic %q: %w", t.name, err)
@@ -98,19 +99,19 @@ func (ts *topicState) headerAt(t *topic, it *pebble.Iterator) (*block, error) {
 	if err != nil {
 		return nil, fmt.Errorf("engine: block header of topic %q at offset %d: %w", t.name, base, err)
 	}
-	if !ts.seeLaterRows && b.index > ts.index {
-		return nil, fmt.Errorf("engine: block of entry %d in view of entry %d", b.index, ts.index)
+	if !ts.SeeLaterRows && b.index > ts.Index {
+		return nil, fmt.Errorf("engine: block of entry %d in view of entry %d", b.index, ts.Index)
 	}
 	return b, nil
 }
 
 // blockFor returns the block that contains off, or else the first one after off, or nil at the end of the topic.
 func (ts *topicState) blockFor(t *topic, off uint64) (*block, error) {
-	if off >= t.next && !ts.seeLaterRows {
+	if off >= t.next && !ts.SeeLaterRows {
 		return nil, nil
 	}
 	base := t.memoryBase()
-	if off < base || ts.seeLaterRows && off >= t.next {
+	if off < base || ts.SeeLaterRows && off >= t.next {
 		b, err := ts.storedBlock(t, off, base)
 		if b != nil || err != nil {
 			return b, err
@@ -128,7 +129,7 @@ func (ts *topicState) firstLive(t *topic, hint *block, off uint64, now int64, ad
 	if hint == nil {
 		hint = t.front
 	}
-	for off < t.next || ts.seeLaterRows {
+	for off < t.next || ts.SeeLaterRows {
 		b := hint
 		if b == nil || off < b.base || off >= b.end() {
 			var err error
@@ -176,7 +177,7 @@ func (ts *topicState) blockAt(t *topic, hint *block, off uint64) (*block, uint32
 
 // byID finds a message of the topic by its ID. It returns a nil block if the message is not stored.
 func (ts *topicState) byID(t *topic, id proto.MessageID) (*block, uint32, error) {
-	if id.Shard != ts.o.Shard || id.Kind == proto.KindDuplicate {
+	if id.Shard != ts.Config.Shard || id.Kind == proto.KindDuplicate {
 		return nil, 0, nil
 	}
 	if id.Kind == proto.KindDelayed {
@@ -198,7 +199,7 @@ func (ts *topicState) byID(t *topic, id proto.MessageID) (*block, uint32, error)
 		return t.open, i, nil
 	}
 	// Rows of this and later entries may survive from before a crash. They must stay invisible until they are replayed.
-	if id.Index >= ts.index && !ts.seeLaterRows && (ts.applying || id.Index > ts.index) {
+	if id.Index >= ts.Index && !ts.SeeLaterRows && (ts.Applying || id.Index > ts.Index) {
 		return nil, 0, nil
 	}
 	live := t.recent[t.head:]
@@ -209,7 +210,7 @@ func (ts *topicState) byID(t *topic, id proto.MessageID) (*block, uint32, error)
 			k++ // an entry's reference block precedes its block of new messages
 		}
 		if k == n || live[k].index != id.Index {
-			if !ts.seeLaterRows {
+			if !ts.SeeLaterRows {
 				return nil, 0, nil
 			}
 		} else {
@@ -217,7 +218,7 @@ func (ts *topicState) byID(t *topic, id proto.MessageID) (*block, uint32, error)
 		}
 	}
 	if b == nil {
-		v, closer, err := ts.db.Get(ts.key(rowByIndex, t.inc, id.Index))
+		v, closer, err := ts.DB.Get(ts.Key(store.RowByIndex, t.inc, id.Index))
 		if errors.Is(err, pebble.ErrNotFound) {
 			return nil, 0, nil
 		}

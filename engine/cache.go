@@ -60,7 +60,7 @@ func (ts *topicState) compactRecords(blocks []*block, bytes uint64) []byte {
 
 // trimRecent evicts the oldest cached entries until the cache is within RecentBytes.
 func (ts *topicState) trimRecent() {
-	for ts.recentBytes > ts.o.RecentBytes && ts.recentHead < len(ts.recent) {
+	for ts.recentBytes > ts.Config.RecentBytes && ts.recentHead < len(ts.recent) {
 		old := &ts.recent[ts.recentHead]
 		for _, b := range old.blocks {
 			b.data, b.starts = nil, nil // groups may still reference the header

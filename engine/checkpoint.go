@@ -2,7 +2,6 @@ package engine
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -10,15 +9,13 @@ import (
 	"tercet.dev/tercet/engine/internal/dedup"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 )
-
-// ErrClosed is returned by calls on an engine that was closed.
-var ErrClosed = errors.New("engine: closed")
 
 // writeCheckpoint implements Engine.Checkpoint.
 func writeCheckpoint(sh *shardState) (proto.Meta, error) {
-	sh.cpMu.Lock()
-	defer sh.cpMu.Unlock()
+	sh.CheckpointMu.Lock()
+	defer sh.CheckpointMu.Unlock()
 	return checkpointLocked(sh)
 }
 
@@ -26,34 +23,34 @@ func checkpointLocked(sh *shardState) (proto.Meta, error) {
 	if err := sh.Err(); err != nil {
 		return proto.Meta{}, err
 	}
-	if sh.installed != nil {
+	if sh.Installed != nil {
 		// An installed snapshot supersedes the in-memory state, so there is nothing to write until Reopen.
-		return sh.installed.meta(), nil
+		return sh.Installed.Meta(), nil
 	}
-	sh.dbMu.RLock()
-	defer sh.dbMu.RUnlock()
-	sh.mu.Lock()
-	if d := sh.durable.Load(); d != nil && d.index == sh.index {
-		sh.mu.Unlock()
-		return d.meta(), nil
+	sh.DBMu.RLock()
+	defer sh.DBMu.RUnlock()
+	sh.Mu.Lock()
+	if d := sh.Durable.Load(); d != nil && d.Index == sh.Index {
+		sh.Mu.Unlock()
+		return d.Meta(), nil
 	}
-	sh.mu.Unlock()
+	sh.Mu.Unlock()
 	if err := copyEarly(sh.Groups); err != nil {
-		sh.fail(err)
+		sh.Fail(err)
 		return proto.Meta{}, err
 	}
-	batch := sh.db.NewBatchWithSize(int(sh.Keyspace.buffered.Load()))
+	batch := sh.DB.NewBatchWithSize(int(sh.Keyspace.buffered.Load()))
 	defer func() { _ = batch.Close() }()
 	rewritten, gone, err := rewritePacks(sh.Uploads, batch)
 	if err != nil {
-		sh.fail(err)
+		sh.Fail(err)
 		return proto.Meta{}, err
 	}
 	nextKeys := dedup.NewTable(sh.Dedup.keysTaken) // sized from the previous checkpoint's key count
-	sh.mu.Lock()
-	s := sh.cloneState()
+	sh.Mu.Lock()
+	s := sh.CloneState()
 	sh.Dedup.newKeys, sh.Dedup.leavingKeys = nextKeys, sh.Dedup.newKeys
-	packs, err := sh.checkpointPacks(batch, rewritten)
+	packs, err := sh.CheckpointPacks(batch, rewritten)
 	var copies copyWork
 	if err == nil {
 		copies, err = gatherCopies(sh.Groups, batch)
@@ -64,58 +61,58 @@ func checkpointLocked(sh *shardState) (proto.Meta, error) {
 		err = encodeDirty(sh, batch)
 	}
 	removed := sh.Topics.takeRemoved()
-	logBytes, dirt := sh.logBytes.Load(), sh.dirtRough.Load()
-	sh.mu.Unlock()
+	logBytes, dirt := sh.LogBytes.Load(), sh.DirtyBytes.Load()
+	sh.Mu.Unlock()
 
 	if err != nil {
-		sh.fail(err)
+		sh.Fail(err)
 		return proto.Meta{}, err
 	}
 	if err := sh.Keyspace.frozen.WriteTo(batch); err != nil {
 		err = fmt.Errorf("engine: writing the keyspace: %w", err)
-		sh.fail(err)
+		sh.Fail(err)
 		return proto.Meta{}, err
 	}
 	if err := writeCopies(sh.Topics, &copies); err != nil {
-		sh.fail(err)
+		sh.Fail(err)
 		return proto.Meta{}, err
 	}
 	// Idempotency keys are written first, so that a durable checkpoint implies that they are durable.
-	if err := sh.Dedup.saveKeys(s.stamp.Cluster); err != nil {
-		sh.fail(err)
+	if err := sh.Dedup.saveKeys(s.Stamp.Cluster); err != nil {
+		sh.Fail(err)
 		return proto.Meta{}, err
 	}
 	sh.Uploads.dropLarge(batch, gone)
 	if err := sh.Delays.removeCancelledRows(batch, &s); err != nil {
-		sh.fail(err)
+		sh.Fail(err)
 		return proto.Meta{}, err
 	}
 	floors, swept, err := sweep(sh, batch, &s, removed, settled)
 	if err != nil {
-		sh.fail(err)
+		sh.Fail(err)
 		return proto.Meta{}, err
 	}
 	if err := packs.Sync(); err != nil {
-		sh.fail(err)
+		sh.Fail(err)
 		return proto.Meta{}, err
 	}
 	if err := batch.Commit(pebble.NoSync); err != nil {
-		err = fmt.Errorf("engine: writing the checkpoint of entry %d: %w", s.index, err)
-		sh.fail(err)
+		err = fmt.Errorf("engine: writing the checkpoint of entry %d: %w", s.Index, err)
+		sh.Fail(err)
 		return proto.Meta{}, err
 	}
 	err = dropCopies(sh.Topics, &copies)
 	if err == nil {
-		err = sh.flush()
+		err = sh.Flush()
 	}
 	if err == nil {
-		err = sh.writeDurable(&s)
+		err = sh.WriteDurable(&s)
 	}
 	if err != nil {
-		sh.fail(err)
+		sh.Fail(err)
 		return proto.Meta{}, err
 	}
-	sh.mu.Lock()
+	sh.Mu.Lock()
 	sh.Delays.leaving, sh.Delays.asked, sh.Delays.askedRuns = nil, stagedEntry{}, nil
 	sh.Groups.pager.saved()
 	sh.Keyspace.rows.Release()
@@ -126,65 +123,41 @@ func checkpointLocked(sh *shardState) (proto.Meta, error) {
 			t.gone = max(t.gone, f.offset)
 		}
 	}
-	sh.mu.Unlock()
-	sh.swept = swept
-	sh.durable.Store(&s)
+	sh.Mu.Unlock()
+	sh.Swept = swept
+	sh.Durable.Store(&s)
 	packs.Finish()
-	sh.logBytes.Add(-logBytes)
-	sh.dirtRough.Add(-dirt)
+	sh.LogBytes.Add(-logBytes)
+	sh.DirtyBytes.Add(-dirt)
 	if err := sh.Delays.compactStaged(); err != nil {
 		err = fmt.Errorf("engine: compacting delayed messages: %w", err)
-		sh.fail(err)
+		sh.Fail(err)
 		return proto.Meta{}, err
 	}
-	sh.Keyspace.compactKeyspace(s.stamp.Cluster)
-	return s.meta(), nil
-}
-
-// flush waits until all committed batches are on disk, or the store fails.
-func (st *storeState) flush() error {
-	// A batch that exceeds the memtables starts a flush of its own. Until that ends, AsyncFlush would wait with Pebble's commit lock held,
-	// and Apply behind it.
-	for st.db.Metrics().MemTable.Size >= uint64(memTablesMax*st.o.MemTableBytes) {
-		select {
-		case <-st.flushed:
-		case <-st.failure:
-			return st.Err()
-		}
-	}
-	done, err := st.db.AsyncFlush()
-	if err != nil {
-		return fmt.Errorf("engine: flushing: %w", err)
-	}
-	select {
-	case <-done:
-		// Pebble retries a failed flush, so it may have failed before it succeeded. That failure is still fatal.
-		return st.Err()
-	case <-st.failure:
-		return st.Err()
-	}
+	sh.Keyspace.compactKeyspace(s.Stamp.Cluster)
+	return s.Meta(), nil
 }
 
 // encodeDirty adds every changed row to the batch, in sorted order, so that equal histories write equal batches. It blocks Apply, so
 // it sorts only the topics and strings that changed, not all of them.
 func encodeDirty(sh *shardState, batch *pebble.Batch) error {
 	for _, inc := range sh.Keyspace.removedStrings {
-		_ = batch.Delete(sh.key(rowString, inc), nil) // a write to an in-memory batch cannot fail
+		_ = batch.Delete(sh.Key(store.RowString, inc), nil) // a write to an in-memory batch cannot fail
 	}
 	sh.Keyspace.removedStrings = nil
 	for _, incs := range sh.Topics.removedRanges() {
 		sh.Delays.stagedPurged = true
-		sh.packs.Loosen()
-		for _, kind := range topicRows {
-			_ = batch.DeleteRange(sh.key(kind, incs[0]), sh.key(kind, incs[1]), nil)
+		sh.Packs.Loosen()
+		for _, kind := range store.TopicRows {
+			_ = batch.DeleteRange(sh.Key(kind, incs[0]), sh.Key(kind, incs[1]), nil)
 		}
 	}
 	sh.Topics.removedTopics = nil
 	sh.Groups.saveRemoved(batch)
 	if len(sh.Uploads.deadParts) > 0 {
-		sh.packs.Loosen()
+		sh.Packs.Loosen()
 	}
-	w := checkpointWriter{batch: batch, keys: sh.keys, state: &sh.state, previous: cmp.Or(sh.durable.Load(), &state{})}
+	w := store.CheckpointWriter{Batch: batch, Keys: sh.Layout, State: &sh.State, Previous: cmp.Or(sh.Durable.Load(), &store.State{})}
 	for _, p := range sh.parts() {
 		p.Save(&w)
 	}
@@ -195,7 +168,7 @@ func encodeDirty(sh *shardState, batch *pebble.Batch) error {
 	sh.Delays.stagedPurged = sh.Delays.stagedPurged || purged
 	sh.Keyspace.encodeStrings(batch)
 	sh.Groups.save(batch)
-	sh.put(batch, sh.state.appendRow(sh.rowBuf[:0]), rowState)
+	sh.Put(batch, sh.State.AppendRow(sh.RowBuf[:0]), store.RowState)
 	return nil
 }
 
@@ -205,12 +178,12 @@ func (ts *topicState) save(batch *pebble.Batch) (purged bool, err error) {
 		t := ts.byInc[inc]
 		if t.dirty {
 			t.dirty = false
-			ts.put(batch, t.appendRow(ts.rowBuf[:0]), rowTopic, inc)
+			ts.Put(batch, t.appendRow(ts.RowBuf[:0]), store.RowTopic, inc)
 			ts.encodeMarks(batch, t)
 			purged = ts.removePurged(batch, t) || purged
 		}
 		if t.cut.offset > t.floor.offset {
-			ts.packs.Loosen()
+			ts.Packs.Loosen()
 			if err := ts.removeBelow(batch, t, t.cut); err != nil {
 				return false, err
 			}
@@ -225,9 +198,9 @@ func (gs *groupState) saveRemoved(batch *pebble.Batch) {
 		if gs.Topics.byInc[ids[0]] == nil {
 			continue // its rows were deleted with its topic
 		}
-		_ = batch.Delete(gs.key(rowGroup, ids[0], ids[1]), nil)
-		for _, kind := range []byte{rowChunk, rowConsumer, rowTurn} {
-			_ = batch.DeleteRange(gs.key(kind, ids[0], ids[1]), gs.key(kind, ids[0], ids[1]+1), nil)
+		_ = batch.Delete(gs.Key(store.RowGroup, ids[0], ids[1]), nil)
+		for _, kind := range []byte{store.RowChunk, store.RowConsumer, store.RowTurn} {
+			_ = batch.DeleteRange(gs.Key(kind, ids[0], ids[1]), gs.Key(kind, ids[0], ids[1]+1), nil)
 		}
 	}
 	gs.removedGroups = nil
@@ -240,16 +213,16 @@ func (gs *groupState) save(batch *pebble.Batch) {
 			continue
 		}
 		tinc := g.topic.inc
-		g.foldDirty(gs.stamp.Cluster)
+		g.foldDirty(gs.Stamp.Cluster)
 		for _, key := range g.gone {
-			_ = batch.Delete(gs.key(rowChunk, tinc, g.inc, key), nil)
+			_ = batch.Delete(gs.Key(store.RowChunk, tinc, g.inc, key), nil)
 		}
 		g.gone = nil
 		if !g.dirty {
 			continue
 		}
 		g.dirty = false
-		gs.put(batch, g.appendRow(gs.rowBuf[:0]), rowGroup, tinc, g.inc)
+		gs.Put(batch, g.appendRow(gs.RowBuf[:0]), store.RowGroup, tinc, g.inc)
 		gs.encodeConsumers(batch, g)
 		gs.encodeChunks(batch, g)
 		gs.encodeTurns(batch, g)

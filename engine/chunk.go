@@ -10,16 +10,9 @@ import (
 
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/feature"
-)
-
-// A chunk of unacknowledged messages covers 1<<chunkShift consecutive offsets, like a chunk of removal marks. From feature level 3 it
-// covers only 1<<pageShift, because chunks are the unit of paging and each retry that comes due out of order reads and writes one.
-const (
-	chunkShift = 12
-	chunkMask  = 1<<chunkShift - 1
-	pageShift  = 9
 )
 
 // chunk holds a group's unacknowledged messages for one range of offsets. slots is sorted by offset and keeps freed slots until there
@@ -151,7 +144,7 @@ func (c *chunk) appendRow(b []byte, g *group, now int64) []byte {
 	if n == 0 {
 		return nil
 	}
-	b = append(b, rowVersion, proto.Flags(more))
+	b = append(b, store.RowVersion, proto.Flags(more))
 	b = binary.AppendUvarint(b, uint64(n))
 	var low uint16
 	var granted int64
@@ -236,8 +229,8 @@ const (
 // parseChunk reads the chunk of g with that key.
 func parseChunk(g *group, key uint64, row []byte) (*chunk, error) {
 	r := proto.NewReader(row)
-	if v := r.Byte(); v != rowVersion {
-		return nil, rowError(rowChunk, v)
+	if v := r.Byte(); v != store.RowVersion {
+		return nil, store.RowError(store.RowChunk, v)
 	}
 	more := r.Flags(1) != 0
 	n := r.Count(10)
@@ -316,10 +309,10 @@ func (g *group) deleteChunk(c *chunk) {
 
 // chunkShift returns log2 of the chunk size at the current feature level.
 func (gs *groupState) chunkShift() uint8 {
-	if gs.level < feature.Level3 {
-		return chunkShift
+	if gs.Level < feature.Level3 {
+		return store.ChunkShift
 	}
-	return gs.o.pageShift
+	return gs.Config.PageShift
 }
 
 // setLevel changes the feature level and migrates every group's unacknowledged messages to that level's chunk size. The next
@@ -330,15 +323,15 @@ func (sh *shardState) setLevel(level uint32) {
 			sh.Groups.fold(g) // leases that have already ended are handled by the old level's rules
 		}
 	}
-	migrates := sh.level < feature.Level3 && level >= feature.Level3
-	accounts := sh.level < feature.Level4 && level >= feature.Level4
-	if sh.level = level; migrates {
+	migrates := sh.Level < feature.Level3 && level >= feature.Level3
+	accounts := sh.Level < feature.Level4 && level >= feature.Level4
+	if sh.Level = level; migrates {
 		sh.Keyspace.migrateKeys()
 	}
-	sh.noteWall(sh.stamp.Cluster)
+	sh.NoteWall(sh.Stamp.Cluster)
 	for _, g := range sh.Groups.groups {
 		if g != nil && g.shift != sh.Groups.chunkShift() {
-			sh.dirtRough.Add(int64(24 * g.live))
+			sh.DirtyBytes.Add(int64(24 * g.live))
 			g.rechunk(sh.Groups.chunkShift())
 		}
 		if g != nil && accounts {
@@ -417,9 +410,9 @@ func (g *group) addChunk(key uint64, c *chunk) error {
 
 // loadChunk adds a stored chunk to its group.
 func (gs *groupState) loadChunk(key, v []byte) error {
-	tinc, _ := keyPart(key, 0)
-	ginc, _ := keyPart(key, 1)
-	no, _ := keyPart(key, 2)
+	tinc, _ := store.KeyPart(key, 0)
+	ginc, _ := store.KeyPart(key, 1)
+	no, _ := store.KeyPart(key, 2)
 	t := gs.Topics.byInc[tinc]
 	if t == nil || groupsOf(t).byInc[ginc] == nil {
 		return fmt.Errorf("unsettled messages of unknown group %d: %w", ginc, proto.ErrMalformed)
@@ -429,10 +422,10 @@ func (gs *groupState) loadChunk(key, v []byte) error {
 		return err
 	}
 	g := groupsOf(t).byInc[ginc]
-	if err := g.addChunk(no, c); err != nil || gs.level < feature.Level3 {
+	if err := g.addChunk(no, c); err != nil || gs.Level < feature.Level3 {
 		return err
 	}
-	g.foldChunk(c, gs.stamp.Cluster) // expired leases would count as live, and raise the pager's budget
+	g.foldChunk(c, gs.Stamp.Cluster) // expired leases would count as live, and raise the pager's budget
 	gs.pager.evictIfOver(c)
 	return nil
 }
@@ -460,14 +453,14 @@ func (gs *groupState) encodeChunks(batch *pebble.Batch, g *group) {
 		gs.pager.saving = append(gs.pager.saving, c)
 		row := c.unsaved
 		if !c.evicted() {
-			if row = c.appendRow(gs.rowBuf[:0], g, gs.stamp.Cluster); row != nil {
-				gs.rowBuf = row[:0]
+			if row = c.appendRow(gs.RowBuf[:0], g, gs.Stamp.Cluster); row != nil {
+				gs.RowBuf = row[:0]
 			}
 		}
 		if row != nil {
-			gs.put(batch, row, rowChunk, g.topic.inc, g.inc, c.key)
+			gs.Put(batch, row, store.RowChunk, g.topic.inc, g.inc, c.key)
 		} else if c.stored {
-			_ = batch.Delete(gs.key(rowChunk, g.topic.inc, g.inc, c.key), nil)
+			_ = batch.Delete(gs.Key(store.RowChunk, g.topic.inc, g.inc, c.key), nil)
 		}
 		c.stored = row != nil
 	}

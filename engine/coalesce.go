@@ -5,6 +5,7 @@ import (
 	"math"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 )
@@ -55,13 +56,13 @@ func (gs *groupState) claimKey(g *group, off uint64, l *lease, key uint64) errs.
 	}
 	if !l.coalesced { // if already coalesced, it was counted by this holder or predates it
 		if g.exhausted(holder) || holder.claims == math.MaxUint16 {
-			g.takeBack(off, l, gs.stamp.Cluster+keyBusyRetry)
+			g.takeBack(off, l, gs.Stamp.Cluster+keyBusyRetry)
 			return errs.KeyBusy
 		}
 		holder.claims++
 		g.touch(at)
 	}
-	if gs.level < feature.Level4 {
+	if gs.Level < feature.Level4 {
 		g.acknowledge(off, l)
 		gs.noteAcknowledged(g, off)
 		return errs.Coalesced
@@ -74,7 +75,7 @@ func (gs *groupState) claimKey(g *group, off uint64, l *lease, key uint64) errs.
 
 // cover acknowledges the messages coalesced under the key of a holder that was just acknowledged. It invalidates every *lease.
 func (gs *groupState) cover(g *group, holder uint64) {
-	if gs.level < feature.Level4 {
+	if gs.Level < feature.Level4 {
 		return
 	}
 	x := gs.claimsOf(g)
@@ -97,7 +98,7 @@ func (gs *groupState) cover(g *group, holder uint64) {
 			gs.noteAcknowledged(g, off)
 		}
 	}
-	gs.dirtRough.Add(int64(24 * (coveredMax - left)))
+	gs.DirtyBytes.Add(int64(24 * (coveredMax - left)))
 }
 
 // holdsKey reports whether a folded entry holds its message's concurrency key.
@@ -150,6 +151,6 @@ func (gs *groupState) claimsOf(g *group) *keyClaims {
 
 func (gs *groupState) keyAt(g *group, off uint64) uint64 {
 	b, i, err := gs.Topics.blockAt(g.topic, g.cur, off)
-	mustRead(err)
+	store.MustRead(err)
 	return b.key(i).ID()
 }

@@ -22,6 +22,7 @@ import (
 	"tercet.dev/tercet/engine/internal/dedup"
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -187,8 +188,8 @@ func goldenVectors(t testing.TB) map[string][]byte {
 	id := l.apply(&UploadOpen{})[0].Upload
 	l.apply(&UploadPart{Upload: id, Data: []byte("{}")})
 	l.apply(&StreamAdd{Key: "x", ContentType: proto.FieldsContentType, Large: &Large{Upload: id, Parts: 1, Bytes: 2, CRC: crc32.Checksum([]byte("{}"), proto.Castagnoli)}})
-	for _, kind := range []byte{rowDue} { // a checkpoint removes it
-		if err := l.e.shard.scan(kind, func(key, v []byte) error {
+	for _, kind := range []byte{store.RowDue} { // a checkpoint removes it
+		if err := l.e.shard.Scan(kind, func(key, v []byte) error {
 			out[fmt.Sprintf("row %c %x", kind, key[1:])] = slices.Clone(v)
 			return nil
 		}); err != nil {
@@ -196,16 +197,16 @@ func goldenVectors(t testing.TB) map[string][]byte {
 		}
 	}
 	l.checkpoint()
-	for _, kind := range []byte{rowBlock, rowByIndex, rowByStream, rowExpiry, rowTopic, rowGroup, rowChunk, rowIntake, rowState, rowFloor, rowDocument,
-		rowKey, rowStaged, rowStagedIndex, rowStagedExpiry, rowPlace, rowChange, rowPack, rowPart, rowLarge} {
-		if err := l.e.shard.scan(kind, func(key, v []byte) error {
+	for _, kind := range []byte{store.RowBlock, store.RowByIndex, store.RowByStream, store.RowExpiry, store.RowTopic, store.RowGroup, store.RowChunk, store.RowIntake, store.RowState, store.RowFloor, store.RowDocument,
+		store.RowKey, store.RowStaged, store.RowStagedIndex, store.RowStagedExpiry, store.RowPlace, store.RowChange, store.RowPack, store.RowPart, store.RowLarge} {
+		if err := l.e.shard.Scan(kind, func(key, v []byte) error {
 			out[fmt.Sprintf("row %c %x", kind, key[1:])] = slices.Clone(v)
 			return nil
 		}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	f, err := l.o.FS.Open(l.e.shard.packs.Path(1))
+	f, err := l.o.FS.Open(l.e.shard.Packs.Path(1))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -383,7 +384,7 @@ func TestClaimedLengths(t *testing.T) {
 		"intake":  func(b []byte) error { _, err := parseIntake(1, b); return err },
 		"topic":   func(b []byte) error { _, err := parseTopic(1, b); return err },
 		"group":   func(b []byte) error { _, err := parseGroup(newTopic("t", 1), 1, b); return err },
-		"state":   func(b []byte) error { _, err := parseState(b); return err },
+		"state":   func(b []byte) error { _, err := store.ParseState(b); return err },
 		"floor":   func(b []byte) error { _, err := parseFloor(b); return err },
 	}
 	refused := 0
@@ -557,13 +558,13 @@ func FuzzRows(f *testing.F) {
 				t.Fatalf("intake came back differently: %v", err)
 			}
 		}
-		if x, err := parseState(b); err == nil {
-			if again, err := parseState(x.appendRow(nil)); err != nil || !reflect.DeepEqual(again, x) {
+		if x, err := store.ParseState(b); err == nil {
+			if again, err := store.ParseState(x.AppendRow(nil)); err != nil || !reflect.DeepEqual(again, x) {
 				t.Fatalf("state %+v came back as %+v: %v", x, again, err)
 			}
 		}
-		if x, err := parseRuns(rowDue, 1, b); err == nil && len(x) > 0 {
-			if again, err := parseRuns(rowDue, 1, appendRuns(nil, x[0].cluster, x[0].wall, x)); err != nil || !reflect.DeepEqual(again, x) {
+		if x, err := parseRuns(store.RowDue, 1, b); err == nil && len(x) > 0 {
+			if again, err := parseRuns(store.RowDue, 1, appendRuns(nil, x[0].cluster, x[0].wall, x)); err != nil || !reflect.DeepEqual(again, x) {
 				t.Fatalf("runs %+v came back as %+v: %v", x, again, err)
 			}
 		}

@@ -1,6 +1,9 @@
 package engine
 
-import "tercet.dev/tercet/engine/internal/proto"
+import (
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
+)
 
 // Message counts exclude expired and removed messages, even those after a live one. If a topic's messages expire out of order
 // (topic.mixed), counting reads every block header, so countChunk caches the result per chunk of offsets.
@@ -13,12 +16,12 @@ func (ts *topicState) liveFrom(t *topic, off uint64, now int64) (uint64, error) 
 	ts.countMu.Lock()
 	defer ts.countMu.Unlock()
 	total := uint64(0)
-	for key := off >> chunkShift; key<<chunkShift < t.next; key++ {
+	for key := off >> store.ChunkShift; key<<store.ChunkShift < t.next; key++ {
 		n, err := ts.countChunk(t, key, now)
 		if err != nil {
 			return 0, err
 		}
-		if from, to := max(key<<chunkShift, t.first, t.gone), min((key+1)<<chunkShift, t.next); off > from {
+		if from, to := max(key<<store.ChunkShift, t.first, t.gone), min((key+1)<<store.ChunkShift, t.next); off > from {
 			if n == to-from {
 				n = to - off
 			} else {
@@ -68,7 +71,7 @@ func (ts *topicState) depth(t *topic, first, enough uint64) (uint64, error) {
 	if bound := min(t.next-first, t.depth.live+t.next-t.depth.next); bound <= enough {
 		return bound, nil
 	}
-	n, err := ts.liveFrom(t, first, ts.stamp.Cluster)
+	n, err := ts.liveFrom(t, first, ts.Stamp.Cluster)
 	if err == nil {
 		t.depth = depthBound{n, t.next}
 	}
@@ -76,15 +79,15 @@ func (ts *topicState) depth(t *topic, first, enough uint64) (uint64, error) {
 }
 
 // warmCounts fills the count caches of the topics that a query will count. It locks once per chunk, so that Apply is not blocked while
-// the headers of a large backlog are read. The caller holds dbMu.
+// the headers of a large backlog are read. The caller holds DBMu.
 func (ts *topicState) warmCounts(q *proto.Query) {
 	var topics []*topic
 	add := func(t *topic) {
-		if t != nil && t.mixed && t.next-max(t.first, t.gone) > chunkMask {
+		if t != nil && t.mixed && t.next-max(t.first, t.gone) > store.ChunkMask {
 			topics = append(topics, t)
 		}
 	}
-	ts.mu.RLock()
+	ts.Mu.RLock()
 	switch q.Kind {
 	case proto.QueryTopic, proto.QueryGroup, proto.QueryGroups:
 		add(ts.topics[q.Topic])
@@ -93,18 +96,18 @@ func (ts *topicState) warmCounts(q *proto.Query) {
 			add(t)
 		}
 	}
-	ts.mu.RUnlock()
+	ts.Mu.RUnlock()
 	for _, t := range topics {
 		for key, more := uint64(0), true; more; key++ {
-			ts.mu.RLock()
-			key = max(key, max(t.first, t.gone)>>chunkShift)
-			if more = ts.db != nil && ts.byInc[t.inc] == t && key<<chunkShift < t.next; more {
+			ts.Mu.RLock()
+			key = max(key, max(t.first, t.gone)>>store.ChunkShift)
+			if more = ts.DB != nil && ts.byInc[t.inc] == t && key<<store.ChunkShift < t.next; more {
 				ts.countMu.Lock()
-				_, err := ts.countChunk(t, key, max(q.Now, ts.stamp.Cluster))
+				_, err := ts.countChunk(t, key, max(q.Now, ts.Stamp.Cluster))
 				ts.countMu.Unlock()
 				more = err == nil // the query will hit the same error and report it
 			}
-			ts.mu.RUnlock()
+			ts.Mu.RUnlock()
 		}
 	}
 }

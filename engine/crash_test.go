@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -287,7 +288,7 @@ func (c *crasher) String() string { return "crasher" }
 type breakRules struct{ visibility, mutable, removal bool }
 
 func (b breakRules) set(e *Engine) {
-	e.shard.seeLaterRows = b.visibility
+	e.shard.SeeLaterRows = b.visibility
 	switch {
 	case b.mutable:
 		e.shard.beforeStore = func() error { return storeMutableNow(e) }
@@ -298,16 +299,16 @@ func (b breakRules) set(e *Engine) {
 
 // storeMutableNow breaks rule 16(b) for a test: groups are written when they change.
 func storeMutableNow(e *Engine) error {
-	if e.shard.durable.Load() == nil {
+	if e.shard.Durable.Load() == nil {
 		return nil
 	}
-	batch := e.shard.db.NewBatch()
+	batch := e.shard.DB.NewBatch()
 	defer func() { _ = batch.Close() }()
 	for _, g := range e.shard.Groups.groups {
 		if g == nil {
 			continue
 		}
-		e.shard.put(batch, g.appendRow(nil), rowGroup, g.topic.inc, g.inc)
+		e.shard.Put(batch, g.appendRow(nil), store.RowGroup, g.topic.inc, g.inc)
 	}
 	return batch.Commit(pebble.NoSync)
 }
@@ -325,15 +326,15 @@ func removeNow(e *Engine) error {
 			if b == nil {
 				break
 			}
-			if b != t.open && b.lastExpiry <= e.shard.stamp.Cluster {
+			if b != t.open && b.lastExpiry <= e.shard.Stamp.Cluster {
 				dead = append(dead, b)
 			}
 			off = b.end()
 		}
 	}
 	for _, b := range dead {
-		for _, kind := range []byte{rowBlock} {
-			if err := e.shard.db.Delete(e.shard.key(kind, b.topic, b.base), pebble.NoSync); err != nil {
+		for _, kind := range []byte{store.RowBlock} {
+			if err := e.shard.DB.Delete(e.shard.Key(kind, b.topic, b.base), pebble.NoSync); err != nil {
 				return err
 			}
 		}
@@ -369,7 +370,7 @@ func crashRun(t testing.TB, seed uint64, entries, every int, broken breakRules) 
 			return 0, fmt.Errorf("without a crash: %w", err)
 		}
 		if flushAlways || rng.IntN(8) == 0 {
-			if err := e.shard.db.Flush(); err != nil {
+			if err := e.shard.DB.Flush(); err != nil {
 				return 0, err
 			}
 		}

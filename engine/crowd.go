@@ -28,7 +28,7 @@ func (gs *groupState) recount() {
 	c := &gs.crowd
 	was := c.full
 	counted := c.held
-	if gs.level >= feature.Level3 {
+	if gs.Level >= feature.Level3 {
 		counted = c.leases
 	}
 	c.full = counted >= c.most && gs.countLargeGroups() >= c.most
@@ -48,7 +48,7 @@ func (gs *groupState) countLargeGroups() (held int) {
 		if g == nil || g.live < gs.crowd.always {
 			continue
 		}
-		g.fold(gs.stamp.Cluster, foldAll)
+		g.fold(gs.Stamp.Cluster, foldAll)
 		if n := g.counted(); n >= gs.crowd.always {
 			held += n
 		}
@@ -68,7 +68,7 @@ func (gs *groupState) hasLargeGroup(t *topic) bool {
 
 // AtLimit implements Engine.Full.
 func (gs *groupState) AtLimit() bool {
-	gs.mu.RLock()
-	defer gs.mu.RUnlock()
+	gs.Mu.RLock()
+	defer gs.Mu.RUnlock()
 	return gs.crowd.full
 }

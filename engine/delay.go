@@ -14,34 +14,12 @@ import (
 
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 )
-
-// Delayed messages. An entry's delayed messages are staged in Pebble: their records by topic and Raft index (Q rows), a summary (Z),
-// and one row per due time (D). A replicated cursor over D records which have matured, that is, become deliverable. Before its
-// commands are applied, each entry matures a bounded number of due messages in (due, topic, Raft index) order. They get a reference
-// block in the topic's log and rows that map their IDs to offsets (R); payloads are not read or copied. Rescheduled messages are
-// tracked in memory and checkpointed. The next checkpoint removes from the rows any message that was cancelled, or that matured before
-// its original due time.
-
-// dueKey is the sort key by which delayed messages mature.
-type dueKey struct {
-	due          int64
-	topic, index uint64
-}
-
-func (k dueKey) before(o dueKey) bool {
-	switch {
-	case k.due != o.due:
-		return k.due < o.due
-	case k.topic != o.topic:
-		return k.topic < o.topic
-	}
-	return k.index < o.index
-}
 
 // refRun is a run of delayed messages from one entry, with consecutive positions and equal properties. In a reference block, from is
 // the index of the run's first message in the block.
@@ -84,7 +62,7 @@ type stagedMessage struct {
 
 // appendRuns encodes runs of delayed messages in the format shared by D and Z rows.
 func appendRuns(b []byte, cluster, wall int64, runs []refRun) []byte {
-	b = append(b, rowVersion, proto.Flags(anyKey(runs)))
+	b = append(b, store.RowVersion, proto.Flags(anyKey(runs)))
 	b = binary.AppendUvarint(b, uint64(cluster))
 	b = binary.AppendUvarint(b, uint64(wall))
 	b = binary.AppendUvarint(b, uint64(len(runs)))
@@ -102,8 +80,8 @@ func appendRuns(b []byte, cluster, wall int64, runs []refRun) []byte {
 
 func parseRuns(kind byte, index uint64, row []byte) ([]refRun, error) {
 	r := proto.NewReader(row)
-	if v := r.Byte(); v != rowVersion {
-		return nil, rowError(kind, v)
+	if v := r.Byte(); v != store.RowVersion {
+		return nil, store.RowError(kind, v)
 	}
 	keyed := r.Flags(1) != 0
 	cluster, wall := int64(r.UpTo(1<<60)), int64(r.UpTo(1<<60))
@@ -138,7 +116,7 @@ func (dq *delayState) stagedRuns(t *topic) []refRun {
 	var runs []refRun
 	for i := range t.staged {
 		m := &t.staged[i]
-		one := refRun{index: dq.index, pos: m.pos, count: 1, cluster: dq.stamp.Cluster, wall: dq.stamp.Wall, due: m.due, retention: m.retention, bytes: m.whole, dep: m.dep, key: m.key}
+		one := refRun{index: dq.Index, pos: m.pos, count: 1, cluster: dq.Stamp.Cluster, wall: dq.Stamp.Wall, due: m.due, retention: m.retention, bytes: m.whole, dep: m.dep, key: m.key}
 		if k := len(runs) - 1; k >= 0 && runs[k].follows(&one) {
 			runs[k].count++
 			runs[k].addBytes(one.bytes)
@@ -158,7 +136,7 @@ func (dq *delayState) putStaged(batch *pebble.Batch, t *topic, entry []byte) {
 	}
 	head := payloadHead(nil, uint32(len(t.staged)))
 	op := batch.SetDeferred(3+16, len(head)+size)
-	dq.keys.append(op.Key[:0], rowStaged, t.inc, dq.index)
+	dq.Layout.Append(op.Key[:0], store.RowStaged, t.inc, dq.Index)
 	v := append(op.Value[:0], head...)
 	last := int64(0)
 	for i := range t.staged {
@@ -170,7 +148,7 @@ func (dq *delayState) putStaged(batch *pebble.Batch, t *topic, entry []byte) {
 		panic(fmt.Sprintf("engine: staged messages of %d bytes have %d", len(op.Value), len(v))) // I4
 	}
 	_ = op.Finish()
-	dq.put(batch, appendRuns(dq.rowBuf[:0], dq.stamp.Cluster, dq.stamp.Wall, runs), rowStagedIndex, t.inc, dq.index)
+	dq.Put(batch, appendRuns(dq.RowBuf[:0], dq.Stamp.Cluster, dq.Stamp.Wall, runs), store.RowStagedIndex, t.inc, dq.Index)
 	// Write one row per due time, with its runs in position order.
 	slices.SortStableFunc(runs, func(a, b refRun) int { return cmp.Compare(a.due, b.due) })
 	for i, from := range runs {
@@ -182,10 +160,10 @@ func (dq *delayState) putStaged(batch *pebble.Batch, t *topic, entry []byte) {
 		for n < len(runs) && runs[n].due == from.due {
 			n++
 		}
-		dq.put(batch, appendRuns(dq.rowBuf[:0], dq.stamp.Cluster, dq.stamp.Wall, runs[i:n]), rowDue, uint64(from.due), t.inc, dq.index)
+		dq.Put(batch, appendRuns(dq.RowBuf[:0], dq.Stamp.Cluster, dq.Stamp.Wall, runs[i:n]), store.RowDue, uint64(from.due), t.inc, dq.Index)
 	}
 	if last != order.Never {
-		dq.put(batch, nil, rowStagedExpiry, expiryTick(last), t.inc, dq.index)
+		dq.Put(batch, nil, store.RowStagedExpiry, store.ExpiryTick(last), t.inc, dq.Index)
 	}
 }
 
@@ -199,11 +177,11 @@ func (dq *delayState) unstage(t *topic) {
 
 // NextTick implements Engine.NextTick.
 func (sh *shardState) NextTick() (cluster int64, ok bool) {
-	sh.mu.RLock()
-	defer sh.mu.RUnlock()
+	sh.Mu.RLock()
+	defer sh.Mu.RUnlock()
 	at := sh.Delays.delayNext
 	if len(sh.Topics.catching) > 0 {
-		at = sh.stamp.Cluster
+		at = sh.Stamp.Cluster
 	}
 	for _, u := range sh.Uploads.uploads {
 		at = min(at, u.deadline)
@@ -211,7 +189,7 @@ func (sh *shardState) NextTick() (cluster int64, ok bool) {
 	if len(sh.Keyspace.expiries) > 0 {
 		at = min(at, sh.Keyspace.expiries[0].At)
 	}
-	if sh.level >= feature.Level3 {
+	if sh.Level >= feature.Level3 {
 		at = min(at, sh.Keyspace.sweeper.Next())
 	}
 	return at, at != order.Never
@@ -333,13 +311,13 @@ func (g *group) awaited(dep uint64) bool {
 // mature makes the delayed messages that are due at the entry's timestamp deliverable. It stops after limits.MaturePerEntryMax
 // messages, but always finishes the current row.
 func (dq *delayState) mature() (err error) {
-	now := dq.stamp.Cluster
+	now := dq.Stamp.Cluster
 	if dq.delayNext > now {
 		return nil
 	}
-	defer dq.recoverCorruption(&err)
-	it, err := dq.db.NewIter(&pebble.IterOptions{LowerBound: append(dq.key(rowDue, uint64(dq.matured.due), dq.matured.topic, dq.matured.index), 0),
-		UpperBound: dq.keyEnd(rowDue)})
+	defer dq.RecoverCorruption(&err)
+	it, err := dq.DB.NewIter(&pebble.IterOptions{LowerBound: append(dq.Key(store.RowDue, uint64(dq.Matured.Due), dq.Matured.Topic, dq.Matured.Index), 0),
+		UpperBound: dq.KeyEnd(store.RowDue)})
 	if err != nil {
 		return fmt.Errorf("reading due messages: %w", err)
 	}
@@ -348,20 +326,20 @@ func (dq *delayState) mature() (err error) {
 	var topics []*topic
 	// A checkpoint may or may not have removed cancelled messages from a row yet. To stay deterministic, count only the messages that
 	// mature, and at least one per row.
-	byRow := dq.level >= feature.Level2
+	byRow := dq.Level >= feature.Level2
 	left := limits.MaturePerEntryMax
 	for {
-		at := dueKey{due: order.Never}
+		at := store.DueKey{Due: order.Never}
 		if valid {
-			at = dueOf(it.Key())
+			at = store.DueOf(it.Key())
 		}
 		m, c := dq.firstMoved()
-		isMoved := c != nil && !at.before(dueKey{m.due, m.key.topic, m.key.index})
+		isMoved := c != nil && !at.Before(store.DueKey{Due: m.due, Topic: m.key.topic, Index: m.key.index})
 		if isMoved {
-			at.due = m.due
+			at.Due = m.due
 		}
-		dq.delayNext = at.due
-		if at.due > now || left <= 0 {
+		dq.delayNext = at.Due
+		if at.Due > now || left <= 0 {
 			break
 		}
 		if isMoved {
@@ -378,21 +356,21 @@ func (dq *delayState) mature() (err error) {
 		if err != nil {
 			return fmt.Errorf("reading due messages: %w", err)
 		}
-		runs, err := dq.runsOf(rowDue, at.topic, at.index, v)
+		runs, err := dq.runsOf(store.RowDue, at.Topic, at.Index, v)
 		if err != nil {
 			return err
 		}
-		if at.index >= dq.index && !dq.seeLaterRows {
-			return fmt.Errorf("due messages of entry %d in view of entry %d", at.index, dq.index)
+		if at.Index >= dq.Index && !dq.SeeLaterRows {
+			return fmt.Errorf("due messages of entry %d in view of entry %d", at.Index, dq.Index)
 		}
-		t := dq.Topics.byInc[at.topic]
-		dq.matured = at
+		t := dq.Topics.byInc[at.Topic]
+		dq.Matured = at
 		n := 0
 		for _, run := range runs {
 			if !byRow {
 				left -= int(run.count)
 			}
-			changes := dq.changes.of[at.topic]
+			changes := dq.changes.of[at.Topic]
 			if len(changes) == 0 && (t == nil || t.purgedDelayed(run.index, run.pos+run.count-1)) {
 				continue
 			}
@@ -405,7 +383,7 @@ func (dq *delayState) mature() (err error) {
 			for k := range run.count {
 				one := run
 				one.pos, one.count, one.bytes = run.pos+k, 1, run.bytes/run.count
-				key := delayKey{at.topic, run.index, one.pos}
+				key := delayKey{at.Topic, run.index, one.pos}
 				if c := changes[key]; c != nil {
 					dq.settleChange(key, c)
 				} else if t != nil && !t.purgedDelayed(one.index, one.pos) {
@@ -425,13 +403,6 @@ func (dq *delayState) mature() (err error) {
 	return dq.placeMatured(topics)
 }
 
-func dueOf(key []byte) dueKey {
-	due, _ := keyPart(key, 0)
-	topic, _ := keyPart(key, 1)
-	index, _ := keyPart(key, 2)
-	return dueKey{int64(due), topic, index}
-}
-
 // purgedDelayed reports whether the topic was purged after the delayed message was published.
 func (t *topic) purgedDelayed(index uint64, pos uint32) bool {
 	return index < t.firstIndex || index == t.firstIndex && pos < t.firstPos
@@ -439,8 +410,8 @@ func (t *topic) purgedDelayed(index uint64, pos uint32) bool {
 
 // settleChange drops the change record of a message that was cancelled or has matured, once the record is no longer needed.
 func (dq *delayState) settleChange(k delayKey, c *delayChange) {
-	passed := !dq.matured.before(dueKey{c.run.due, k.topic, k.index})
-	if c.due != order.Never || !passed && dq.level < feature.Level2 {
+	passed := !dq.Matured.Before(store.DueKey{Due: c.run.due, Topic: k.topic, Index: k.index})
+	if c.due != order.Never || !passed && dq.Level < feature.Level2 {
 		return
 	}
 	dq.changes.remove(k)
@@ -454,7 +425,7 @@ func (dq *delayState) settleChange(k delayKey, c *delayChange) {
 
 // dropChanges drops all change records of a deleted or purged topic, whose delayed messages will never be delivered.
 func (dq *delayState) dropChanges(topic uint64) {
-	if dq.level < feature.Level2 {
+	if dq.Level < feature.Level2 {
 		return
 	}
 	delete(dq.settled, topic)
@@ -467,7 +438,7 @@ func (dq *delayState) dropChanges(topic uint64) {
 // mayChange reports whether the topic may reschedule another delayed message. A topic may use at most as much of the shared limit as
 // remains free for other topics.
 func (dq *delayState) mayChange(topic uint64) bool {
-	if dq.level < feature.Level2 {
+	if dq.Level < feature.Level2 {
 		return dq.changes.n < dq.changesMax
 	}
 	return dq.changes.n+len(dq.changes.of[topic]) < 2*dq.changesMax
@@ -484,7 +455,7 @@ func (dq *delayState) matureRun(order []*topic, t *topic, run refRun, now int64)
 		return order
 	}
 	if t.maturing == nil {
-		t.maturing = &block{topic: t.inc, index: dq.index, cluster: dq.stamp.Cluster, wall: dq.stamp.Wall}
+		t.maturing = &block{topic: t.inc, index: dq.Index, cluster: dq.Stamp.Cluster, wall: dq.Stamp.Wall}
 		order = append(order, t)
 	}
 	t.maturing.addRefs(run)
@@ -510,13 +481,13 @@ func (dq *delayState) placeMatured(order []*topic) error {
 	if len(order) == 0 {
 		return nil
 	}
-	batch := dq.db.NewBatch()
+	batch := dq.DB.NewBatch()
 	defer func() { _ = batch.Close() }()
 	kept := recentEntry{}
 	for _, t := range order {
 		b := t.maturing
 		t.maturing = nil
-		id, ok := t.nextStreamID(uint64(dq.stamp.Wall), uint64(b.count))
+		id, ok := t.nextStreamID(uint64(dq.Stamp.Wall), uint64(b.count))
 		if !ok {
 			continue // the stream has run out of IDs
 		}
@@ -524,15 +495,15 @@ func (dq *delayState) placeMatured(order []*topic) error {
 		dq.Topics.putHeader(batch, b)
 		for i := range b.refs {
 			r := &b.refs[i]
-			row := append(dq.rowBuf[:0], rowVersion)
-			row = binary.AppendUvarint(row, dq.index)
+			row := append(dq.RowBuf[:0], store.RowVersion)
+			row = binary.AppendUvarint(row, dq.Index)
 			row = binary.AppendUvarint(row, b.base+uint64(r.from))
 			row = binary.AppendUvarint(row, uint64(r.count))
-			dq.put(batch, row, rowPlace, t.inc, r.index, uint64(r.pos))
+			dq.Put(batch, row, store.RowPlace, t.inc, r.index, uint64(r.pos))
 		}
 		t.next += uint64(b.count)
 		t.last = b.streamOf(b.count - 1)
-		t.changed, t.dirty = dq.index, true
+		t.changed, t.dirty = dq.Index, true
 		for i := range b.refs {
 			for range b.refs[i].count {
 				t.noted(b.refs[i].expiry())
@@ -545,8 +516,8 @@ func (dq *delayState) placeMatured(order []*topic) error {
 		for _, g := range groupsOf(t).parked {
 			dq.Groups.recheckWaiters(g)
 		}
-		if dq.fx != nil {
-			dq.fx.Appended = append(dq.fx.Appended, t.name)
+		if dq.Effects != nil {
+			dq.Effects.Appended = append(dq.Effects.Appended, t.name)
 		}
 	}
 	dq.Topics.putExpiries(batch, kept.blocks, true)
@@ -561,18 +532,18 @@ func (dq *delayState) placeMatured(order []*topic) error {
 
 // maturedOffset returns a delayed message's offset in the topic, if it has matured.
 func (ts *topicState) maturedOffset(t *topic, id proto.MessageID) (off uint64, ok bool, err error) {
-	if t.purgedDelayed(id.Index, id.Pos) || id.Index > ts.index && !ts.seeLaterRows {
+	if t.purgedDelayed(id.Index, id.Pos) || id.Index > ts.Index && !ts.SeeLaterRows {
 		return 0, false, nil
 	}
-	defer ts.recoverCorruption(&err)
-	it, err := ts.db.NewIter(&pebble.IterOptions{LowerBound: ts.key(rowPlace, t.inc, id.Index), UpperBound: ts.key(rowPlace, t.inc, id.Index+1)})
+	defer ts.RecoverCorruption(&err)
+	it, err := ts.DB.NewIter(&pebble.IterOptions{LowerBound: ts.Key(store.RowPlace, t.inc, id.Index), UpperBound: ts.Key(store.RowPlace, t.inc, id.Index+1)})
 	if err != nil {
 		return 0, false, fmt.Errorf("reading the offset of a delayed message: %w", err)
 	}
 	defer func() { _ = it.Close() }()
 	// Scan backwards: one entry's messages may mature in several steps, and rows of later steps may survive from before a crash.
-	for valid := it.SeekLT(ts.key(rowPlace, t.inc, id.Index, uint64(id.Pos)+1)); valid; valid = it.Prev() {
-		pos, _ := keyPart(it.Key(), 2)
+	for valid := it.SeekLT(ts.Key(store.RowPlace, t.inc, id.Index, uint64(id.Pos)+1)); valid; valid = it.Prev() {
+		pos, _ := store.KeyPart(it.Key(), 2)
 		v, err := it.ValueAndErr()
 		if err != nil {
 			return 0, false, fmt.Errorf("reading the offset of a delayed message: %w", err)
@@ -582,7 +553,7 @@ func (ts *topicState) maturedOffset(t *topic, id proto.MessageID) (off uint64, o
 			return 0, false, err
 		}
 		if uint64(id.Pos)-pos < count {
-			return base + uint64(id.Pos) - pos, index <= ts.index || ts.seeLaterRows, nil
+			return base + uint64(id.Pos) - pos, index <= ts.Index || ts.SeeLaterRows, nil
 		}
 	}
 	return 0, false, it.Error()
@@ -591,8 +562,8 @@ func (ts *topicState) maturedOffset(t *topic, id proto.MessageID) (off uint64, o
 // parsePlace decodes an R row: the index of the entry in which the messages matured, their first offset and their count.
 func parsePlace(row []byte) (index, base, count uint64, err error) {
 	r := proto.NewReader(row)
-	if v := r.Byte(); v != rowVersion {
-		return 0, 0, 0, rowError(rowPlace, v)
+	if v := r.Byte(); v != store.RowVersion {
+		return 0, 0, 0, store.RowError(store.RowPlace, v)
 	}
 	index, base, count = r.Uvarint(), r.Uvarint(), r.Uvarint()
 	return index, base, count, r.Err()
@@ -600,14 +571,14 @@ func parsePlace(row []byte) (index, base, count uint64, err error) {
 
 // findDelayed looks up a delayed message that has not matured, and returns a run of that one message and its current due time.
 func (dq *delayState) findDelayed(t *topic, id proto.MessageID) (run refRun, due int64, ok bool, err error) {
-	if id.Kind != proto.KindDelayed || id.Shard != dq.o.Shard || t.purgedDelayed(id.Index, id.Pos) {
+	if id.Kind != proto.KindDelayed || id.Shard != dq.Config.Shard || t.purgedDelayed(id.Index, id.Pos) {
 		return run, 0, false, nil
 	}
 	var runs []refRun
 	switch {
-	case dq.applying && id.Index == dq.index:
+	case dq.Applying && id.Index == dq.Index:
 		runs = dq.stagedRuns(t)
-	case id.Index > dq.index:
+	case id.Index > dq.Index:
 		return run, 0, false, nil
 	default:
 		if runs, err = dq.stagedBy(stagedEntry{t.inc, id.Index}); err != nil {
@@ -628,7 +599,7 @@ func (dq *delayState) findDelayed(t *topic, id proto.MessageID) (run refRun, due
 	if dq.settled.has(key) || dq.leaving.has(key) {
 		return run, order.Never, false, nil
 	}
-	return run, run.due, dq.matured.before(dueKey{run.due, t.inc, id.Index}), nil
+	return run, run.due, dq.Matured.Before(store.DueKey{Due: run.due, Topic: t.inc, Index: id.Index}), nil
 }
 
 // stagedBy returns the delayed messages of an earlier entry, in position order. Apply caches the last result until the next
@@ -637,15 +608,15 @@ func (dq *delayState) stagedBy(x stagedEntry) ([]refRun, error) {
 	if dq.asked == x {
 		return dq.askedRuns, nil
 	}
-	v, closer, err := dq.db.Get(dq.key(rowStagedIndex, x.topic, x.index))
+	v, closer, err := dq.DB.Get(dq.Key(store.RowStagedIndex, x.topic, x.index))
 	if errors.Is(err, pebble.ErrNotFound) {
 		return nil, nil
 	}
 	if err != nil {
 		return nil, fmt.Errorf("reading staged messages: %w", err)
 	}
-	runs, err := parseRuns(rowStagedIndex, x.index, v)
-	if err = errors.Join(err, closer.Close()); err == nil && dq.applying {
+	runs, err := parseRuns(store.RowStagedIndex, x.index, v)
+	if err = errors.Join(err, closer.Close()); err == nil && dq.Applying {
 		dq.asked, dq.askedRuns = x, runs
 	}
 	return runs, err
@@ -657,7 +628,7 @@ func (dq *delayState) applyDelayed(r *proto.Reader, res *proto.Result) error {
 		res.Code = errs.BadRequest
 		return nil
 	}
-	now := dq.stamp.Cluster
+	now := dq.Stamp.Cluster
 	res.Code = errs.MessageNotFound
 	t := dq.Topics.topics[topic]
 	if t == nil {
@@ -684,7 +655,7 @@ func (dq *delayState) applyDelayed(r *proto.Reader, res *proto.Result) error {
 	case !cancel && to > run.expiry():
 		res.Code = errs.BadRequest
 		return nil
-	case c == nil && (!cancel || dq.level < feature.Level2) && !dq.mayChange(t.inc):
+	case c == nil && (!cancel || dq.Level < feature.Level2) && !dq.mayChange(t.inc):
 		res.Code = errs.Overloaded
 		return nil
 	case c == nil:
@@ -701,14 +672,14 @@ func (dq *delayState) applyDelayed(r *proto.Reader, res *proto.Result) error {
 	} else {
 		dq.pushMoved(movedItem{to, key})
 	}
-	dq.dirtRough.Add(128)
+	dq.DirtyBytes.Add(128)
 	return nil
 }
 
 // loadStaged loads a delayed message's payload into d from its Q row.
 func (ts *topicState) loadStaged(d *proto.Delivery) (ok bool, err error) {
-	defer ts.recoverCorruption(&err)
-	v, closer, err := ts.db.Get(ts.key(rowStaged, d.Receipt.Topic, d.ID.Index))
+	defer ts.RecoverCorruption(&err)
+	v, closer, err := ts.DB.Get(ts.Key(store.RowStaged, d.Receipt.Topic, d.ID.Index))
 	if errors.Is(err, pebble.ErrNotFound) {
 		return false, nil
 	}
@@ -717,8 +688,8 @@ func (ts *topicState) loadStaged(d *proto.Delivery) (ok bool, err error) {
 	}
 	defer func() { _ = closer.Close() }()
 	r := proto.NewReader(v)
-	if ver := r.Byte(); ver != rowVersion {
-		return false, rowError(rowStaged, ver)
+	if ver := r.Byte(); ver != store.RowVersion {
+		return false, store.RowError(store.RowStaged, ver)
 	}
 	for range r.Count(proto.RecordBytesMin + 1) {
 		pos := r.Uvarint()

@@ -8,12 +8,13 @@ import (
 
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/codec"
 )
 
-// delayState is the statePart for delayed messages. It tracks reschedules and cancellations since their rows were written.
+// delayState is the StatePart for delayed messages. It tracks reschedules and cancellations since their rows were written.
 type delayState struct {
-	*storeState
+	*store.Store
 	Topics *topicState
 	Groups *groupState
 
@@ -32,7 +33,7 @@ type delayState struct {
 	changesMax int      // limits.DelayedChangesMax, except in tests
 
 	// stagedRowCount is the number of delayed-payload rows at the last count, and stagedDeleted the number deleted since. stagedPurged is
-	// set after a range deletion. cpMu guards all three.
+	// set after a range deletion. CheckpointMu guards all three.
 	stagedRowCount, stagedDeleted uint64
 	stagedPurged                  bool
 }
@@ -42,26 +43,26 @@ func (dq *delayState) Reset() {
 	dq.asked, dq.askedRuns, dq.delayNext = stagedEntry{}, nil, order.Never
 }
 
-func (dq *delayState) Load(scan scanFunc) error {
+func (dq *delayState) Load(scan store.ScanFunc) error {
 	dq.delayNext = 0
-	return scan(rowChange, dq.loadChange)
+	return scan(store.RowChange, dq.loadChange)
 }
 
-func (dq *delayState) Save(w *checkpointWriter) {
+func (dq *delayState) Save(w *store.CheckpointWriter) {
 	for _, k := range dq.removedChanges {
-		w.delete(rowChange, k.topic, k.index, uint64(k.pos))
+		w.Delete(store.RowChange, k.topic, k.index, uint64(k.pos))
 	}
 	dq.removedChanges = nil
 	for _, changes := range dq.changes.of {
 		for k, c := range changes { // the keys differ, so their order in the batch does not matter
 			if c.dirty {
 				c.dirty, c.stored = false, true
-				w.put(c.appendRow(nil), rowChange, k.topic, k.index, uint64(k.pos))
+				w.Put(c.appendRow(nil), store.RowChange, k.topic, k.index, uint64(k.pos))
 			}
 		}
 	}
-	if from, to := w.previous.matured, w.state.matured; to != from {
-		_ = w.batch.DeleteRange(w.keys.key(rowDue, uint64(from.due), from.topic, from.index), append(w.keys.key(rowDue, uint64(to.due), to.topic, to.index), 0), nil)
+	if from, to := w.Previous.Matured, w.State.Matured; to != from {
+		_ = w.Batch.DeleteRange(w.Keys.Key(store.RowDue, uint64(from.Due), from.Topic, from.Index), append(w.Keys.Key(store.RowDue, uint64(to.Due), to.Topic, to.Index), 0), nil)
 	}
 }
 
@@ -88,8 +89,8 @@ type movedItem struct {
 }
 
 func (a movedItem) before(b movedItem) bool {
-	x, y := dueKey{a.due, a.key.topic, a.key.index}, dueKey{b.due, b.key.topic, b.key.index}
-	return x.before(y) || x == y && a.key.pos < b.key.pos
+	x, y := store.DueKey{Due: a.due, Topic: a.key.topic, Index: a.key.index}, store.DueKey{Due: b.due, Topic: b.key.topic, Index: b.key.index}
+	return x.Before(y) || x == y && a.key.pos < b.key.pos
 }
 
 // delayChanges holds the change records of all topics, indexed by topic.
@@ -242,7 +243,7 @@ func (dq *delayState) firstMoved() (movedItem, *delayChange) {
 }
 
 func (c *delayChange) appendRow(b []byte) []byte {
-	b = append(b, rowVersion, proto.Flags(c.cancelled, c.run.key != 0))
+	b = append(b, store.RowVersion, proto.Flags(c.cancelled, c.run.key != 0))
 	b = binary.AppendUvarint(b, uint64(c.due))
 	for _, v := range []int64{c.run.cluster, c.run.wall, c.run.due, int64(c.run.retention), int64(c.run.bytes)} {
 		b = binary.AppendUvarint(b, uint64(v))
@@ -252,8 +253,8 @@ func (c *delayChange) appendRow(b []byte) []byte {
 
 func parseChange(k delayKey, row []byte) (*delayChange, error) {
 	r := proto.NewReader(row)
-	if v := r.Byte(); v != rowVersion {
-		return nil, rowError(rowChange, v)
+	if v := r.Byte(); v != store.RowVersion {
+		return nil, store.RowError(store.RowChange, v)
 	}
 	f := r.Flags(2)
 	c := &delayChange{stored: true, cancelled: f&1 != 0, due: int64(r.UpTo(order.Never))}
@@ -266,9 +267,9 @@ func parseChange(k delayKey, row []byte) (*delayChange, error) {
 }
 
 func (dq *delayState) loadChange(key, row []byte) error {
-	topic, _ := keyPart(key, 0)
-	index, _ := keyPart(key, 1)
-	pos, ok := keyPart(key, 2)
+	topic, _ := store.KeyPart(key, 0)
+	index, _ := store.KeyPart(key, 1)
+	pos, ok := store.KeyPart(key, 2)
 	if !ok || pos > math.MaxUint32 {
 		return proto.ErrMalformed
 	}

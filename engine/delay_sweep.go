@@ -11,21 +11,22 @@ import (
 
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 )
 
 // removeCancelledRows rewrites the rows of delayed messages without those in e.leaving, which is forgotten after this checkpoint. A D row is kept
 // even if it becomes empty, because the cursor must pass the same rows on every node.
-func (dq *delayState) removeCancelledRows(batch *pebble.Batch, s *state) (err error) {
-	defer dq.recoverCorruption(&err)
+func (dq *delayState) removeCancelledRows(batch *pebble.Batch, s *store.State) (err error) {
+	defer dq.RecoverCorruption(&err)
 	if len(dq.leaving) == 0 {
 		return nil
 	}
-	staged, err := dq.rowIter(rowStagedIndex)
+	staged, err := dq.RowIter(store.RowStagedIndex)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = staged.Close() }()
-	due, err := dq.rowIter(rowDue)
+	due, err := dq.RowIter(store.RowDue)
 	if err != nil {
 		return err
 	}
@@ -38,34 +39,25 @@ func (dq *delayState) removeCancelledRows(batch *pebble.Batch, s *state) (err er
 		return err
 	}
 	for _, topic := range order.SortedKeys(dq.leaving) {
-		places := make([]dueKey, 0, len(dq.leaving[topic]))
+		places := make([]store.DueKey, 0, len(dq.leaving[topic]))
 		for k, due := range dq.leaving[topic] {
-			places = append(places, dueKey{due, topic, k.index})
+			places = append(places, store.DueKey{Due: due, Topic: topic, Index: k.index})
 		}
-		slices.SortFunc(places, func(a, b dueKey) int { return cmp.Or(cmp.Compare(a.index, b.index), cmp.Compare(a.due, b.due)) })
+		slices.SortFunc(places, func(a, b store.DueKey) int { return cmp.Or(cmp.Compare(a.Index, b.Index), cmp.Compare(a.Due, b.Due)) })
 		for i, at := range slices.Compact(places) {
-			if i == 0 || places[i-1].index != at.index {
-				if err := rewrite(staged, rowStagedIndex, topic, at.index, dq.key(rowStagedIndex, topic, at.index)); err != nil {
+			if i == 0 || places[i-1].Index != at.Index {
+				if err := rewrite(staged, store.RowStagedIndex, topic, at.Index, dq.Key(store.RowStagedIndex, topic, at.Index)); err != nil {
 					return err
 				}
 			}
-			if s.matured.before(at) {
-				if err := rewrite(due, rowDue, topic, at.index, dq.key(rowDue, uint64(at.due), topic, at.index)); err != nil {
+			if s.Matured.Before(at) {
+				if err := rewrite(due, store.RowDue, topic, at.Index, dq.Key(store.RowDue, uint64(at.Due), topic, at.Index)); err != nil {
 					return err
 				}
 			}
 		}
 	}
 	return nil
-}
-
-// rowIter returns an iterator over all rows of a kind, for callers that look up many rows in sequence.
-func (st *storeState) rowIter(kind byte) (*pebble.Iterator, error) {
-	it, err := st.db.NewIter(&pebble.IterOptions{LowerBound: st.key(kind), UpperBound: st.keyEnd(kind)})
-	if err != nil {
-		return nil, fmt.Errorf("engine: reading rows %c: %w", kind, err)
-	}
-	return it, nil
 }
 
 // runsAt returns the delayed messages in the row with that key, or nil if the row does not exist.
@@ -86,16 +78,16 @@ func runsAt(it *pebble.Iterator, kind byte, index uint64, key []byte) ([]refRun,
 
 // sweepStaged deletes expired delayed messages and their index rows.
 func (dq *delayState) sweepStaged(batch *pebble.Batch, upto int64) error {
-	from, to := dq.key(rowStagedExpiry, uint64(dq.swept)), dq.key(rowStagedExpiry, uint64(upto)+1)
-	it, err := dq.db.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
+	from, to := dq.Key(store.RowStagedExpiry, uint64(dq.Swept)), dq.Key(store.RowStagedExpiry, uint64(upto)+1)
+	it, err := dq.DB.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
 	if err != nil {
 		return fmt.Errorf("engine: reading the expiry index: %w", err)
 	}
 	defer func() { _ = it.Close() }()
 	any := false
 	for it.First(); it.Valid(); it.Next() {
-		inc, _ := keyPart(it.Key(), 1)
-		index, ok := keyPart(it.Key(), 2)
+		inc, _ := store.KeyPart(it.Key(), 1)
+		index, ok := store.KeyPart(it.Key(), 2)
 		if !ok {
 			return fmt.Errorf("engine: expiry row %x: %w", it.Key(), proto.ErrMalformed)
 		}
@@ -116,24 +108,24 @@ type stagedEntry struct{ topic, index uint64 }
 
 func (dq *delayState) removeStaged(batch *pebble.Batch, x stagedEntry, matured bool) {
 	dq.stagedDeleted++
-	_ = batch.Delete(dq.key(rowStaged, x.topic, x.index), nil)
-	_ = batch.Delete(dq.key(rowStagedIndex, x.topic, x.index), nil)
+	_ = batch.Delete(dq.Key(store.RowStaged, x.topic, x.index), nil)
+	_ = batch.Delete(dq.Key(store.RowStagedIndex, x.topic, x.index), nil)
 	if matured { // skipped if possible: many range deletions slow Pebble down
-		_ = batch.DeleteRange(dq.key(rowPlace, x.topic, x.index), dq.key(rowPlace, x.topic, x.index+1), nil)
+		_ = batch.DeleteRange(dq.Key(store.RowPlace, x.topic, x.index), dq.Key(store.RowPlace, x.topic, x.index+1), nil)
 	}
 }
 
 // dropStaged deletes the delayed-message rows of log entries that have no message left as of checkpoint s.
-func (dq *delayState) dropStaged(batch *pebble.Batch, gone *goneBlocks, s *state) error {
+func (dq *delayState) dropStaged(batch *pebble.Batch, gone *goneBlocks, s *store.State) error {
 	if len(gone.staged) == 0 {
 		return nil
 	}
-	staged, err := dq.rowIter(rowStagedIndex)
+	staged, err := dq.RowIter(store.RowStagedIndex)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = staged.Close() }()
-	places, err := dq.rowIter(rowPlace)
+	places, err := dq.RowIter(store.RowPlace)
 	if err != nil {
 		return err
 	}
@@ -157,11 +149,11 @@ func (dq *delayState) dropStaged(batch *pebble.Batch, gone *goneBlocks, s *state
 			delete(gone.staged, x)
 		}
 	}
-	dq.mu.RLock()
+	dq.Mu.RLock()
 	for _, k := range dq.removedChanges {
 		delete(gone.staged, stagedEntry{k.topic, k.index}) // it may not have matured as of s; the next checkpoint checks again
 	}
-	dq.mu.RUnlock()
+	dq.Mu.RUnlock()
 	for x, matured := range gone.staged {
 		dq.removeStaged(batch, x, matured)
 	}
@@ -169,15 +161,15 @@ func (dq *delayState) dropStaged(batch *pebble.Batch, gone *goneBlocks, s *state
 }
 
 // stagedWaits reports whether any delayed message of x may still be waiting to mature.
-func (dq *delayState) stagedWaits(staged *pebble.Iterator, x stagedEntry, s *state) (bool, error) {
-	runs, err := runsAt(staged, rowStagedIndex, x.index, dq.key(rowStagedIndex, x.topic, x.index))
+func (dq *delayState) stagedWaits(staged *pebble.Iterator, x stagedEntry, s *store.State) (bool, error) {
+	runs, err := runsAt(staged, store.RowStagedIndex, x.index, dq.Key(store.RowStagedIndex, x.topic, x.index))
 	if err != nil {
 		return false, err
 	}
-	dq.mu.RLock()
-	defer dq.mu.RUnlock()
+	dq.Mu.RLock()
+	defer dq.Mu.RUnlock()
 	for _, r := range dq.leaving.without(x.topic, runs) {
-		if s.matured.before(dueKey{r.due, x.topic, x.index}) {
+		if s.Matured.Before(store.DueKey{Due: r.due, Topic: x.topic, Index: x.index}) {
 			return true, nil
 		}
 		changes := dq.changes.of[x.topic]
@@ -191,12 +183,12 @@ func (dq *delayState) stagedWaits(staged *pebble.Iterator, x stagedEntry, s *sta
 }
 
 // stagedReferenced reports whether any delayed message of x is referenced by a block that this checkpoint keeps.
-func (dq *delayState) stagedReferenced(places *pebble.Iterator, x stagedEntry, gone *goneBlocks, s *state) (bool, error) {
-	of := dq.key(rowPlace, x.topic, x.index)
+func (dq *delayState) stagedReferenced(places *pebble.Iterator, x stagedEntry, gone *goneBlocks, s *store.State) (bool, error) {
+	of := dq.Key(store.RowPlace, x.topic, x.index)
 	if gone.staged[x] = places.SeekGE(of) && bytes.HasPrefix(places.Key(), of); !gone.staged[x] {
 		return false, places.Error()
 	}
-	blocks, err := dq.db.NewIter(&pebble.IterOptions{LowerBound: dq.key(rowBlock, x.topic), UpperBound: dq.key(rowBlock, x.topic+1)})
+	blocks, err := dq.DB.NewIter(&pebble.IterOptions{LowerBound: dq.Key(store.RowBlock, x.topic), UpperBound: dq.Key(store.RowBlock, x.topic+1)})
 	if err != nil {
 		return false, fmt.Errorf("engine: reading block headers: %w", err)
 	}
@@ -210,16 +202,16 @@ func (dq *delayState) stagedReferenced(places *pebble.Iterator, x stagedEntry, g
 		if err != nil {
 			return false, err
 		}
-		if index > s.index {
+		if index > s.Index {
 			return true, nil
 		}
-		if !blocks.SeekLT(dq.key(rowBlock, x.topic, off+1)) {
+		if !blocks.SeekLT(dq.Key(store.RowBlock, x.topic, off+1)) {
 			if err := blocks.Error(); err != nil { // check now: the next seek clears the error
 				return false, fmt.Errorf("engine: reading block headers: %w", err)
 			}
 			continue
 		}
-		base, _ := keyPart(blocks.Key(), 1)
+		base, _ := store.KeyPart(blocks.Key(), 1)
 		if base < gone.floors[x.topic].offset || gone.dead[x.topic][base] {
 			continue
 		}

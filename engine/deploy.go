@@ -11,6 +11,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -156,15 +157,15 @@ func (ts *topicState) putPostings(batch *pebble.Batch, b *block, deps []uint64) 
 		last = uint64(b.lastExpiry)
 	}
 	for _, d := range deps {
-		row := append(ts.rowBuf[:0], rowVersion)
+		row := append(ts.RowBuf[:0], store.RowVersion)
 		row = binary.AppendUvarint(row, b.index)
-		ts.put(batch, binary.AppendUvarint(row, last), rowPosting, b.topic, d, b.base)
+		ts.Put(batch, binary.AppendUvarint(row, last), store.RowPosting, b.topic, d, b.base)
 	}
 }
 
 // nextOf returns the deployment's first message at or after off that is live at now, or a nil block.
 func (ts *topicState) nextOf(t *topic, dep, off uint64, now int64) (found *block, at uint32, err error) {
-	defer ts.recoverCorruption(&err)
+	defer ts.RecoverCorruption(&err)
 	off = max(off, t.gone, t.first)
 	bound := t.next
 	if t.open != nil {
@@ -184,24 +185,24 @@ func (ts *topicState) nextOf(t *topic, dep, off uint64, now int64) (found *block
 		return 0, false
 	}
 	if off < bound {
-		it, err := ts.db.NewIter(&pebble.IterOptions{LowerBound: ts.key(rowPosting, t.inc, dep), UpperBound: ts.key(rowPosting, t.inc, dep, bound)})
+		it, err := ts.DB.NewIter(&pebble.IterOptions{LowerBound: ts.Key(store.RowPosting, t.inc, dep), UpperBound: ts.Key(store.RowPosting, t.inc, dep, bound)})
 		if err != nil {
 			return nil, 0, fmt.Errorf("reading postings: %w", err)
 		}
 		defer func() { _ = it.Close() }()
-		valid := it.SeekLT(ts.key(rowPosting, t.inc, dep, off+1))
+		valid := it.SeekLT(ts.Key(store.RowPosting, t.inc, dep, off+1))
 		if !valid && it.Error() == nil {
 			valid = it.First()
 		}
 		for ; valid; valid = it.Next() {
-			base, _ := keyPart(it.Key(), 2)
+			base, _ := store.KeyPart(it.Key(), 2)
 			v, err := it.ValueAndErr()
 			if err != nil {
 				return nil, 0, fmt.Errorf("reading postings: %w", err)
 			}
 			r := proto.NewReader(v)
-			if ver := r.Byte(); ver != rowVersion {
-				return nil, 0, rowError(rowPosting, ver)
+			if ver := r.Byte(); ver != store.RowVersion {
+				return nil, 0, store.RowError(store.RowPosting, ver)
 			}
 			r.Uvarint()
 			last := int64(r.UpTo(1 << 61))
@@ -391,7 +392,7 @@ func (g *group) pass(dep uint64, p *partition, next uint64) {
 
 // passGone advances a deployment's cursor to its first live message and returns that message, or a nil block.
 func (gs *groupState) passGone(g *group, dep uint64, p *partition) (*block, uint32, error) {
-	b, i, _, err := gs.unreadOf(g, dep, 0, gs.stamp.Cluster)
+	b, i, _, err := gs.unreadOf(g, dep, 0, gs.Stamp.Cluster)
 	switch {
 	case err != nil:
 	case b != nil:
@@ -501,7 +502,7 @@ func (gs *groupState) forgetParts(g *group) error {
 	if len(g.parts) == 0 {
 		return nil
 	}
-	b, i, err := gs.Topics.firstLive(g.topic, nil, g.next, gs.stamp.Cluster, false)
+	b, i, err := gs.Topics.firstLive(g.topic, nil, g.next, gs.Stamp.Cluster, false)
 	if err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -76,25 +77,25 @@ func (dt *documentState) applyDocument(r *proto.Reader, res *proto.Result) {
 			dt.documents[string(table)] = t
 		}
 		// Copy the value so that it does not pin the entry, which may be large.
-		t.docs[string(key)] = &document{value: slices.Clone(value), revision: dt.index, dirty: true}
-		res.Revision = dt.index
+		t.docs[string(key)] = &document{value: slices.Clone(value), revision: dt.Index, dirty: true}
+		res.Revision = dt.Index
 	}
-	dt.dirtRough.Add(int64(len(key) + len(value) + 64))
-	if dt.fx != nil && !slices.Contains(dt.fx.Documents, string(table)) {
-		dt.fx.Documents = append(dt.fx.Documents, string(table))
+	dt.DirtyBytes.Add(int64(len(key) + len(value) + 64))
+	if dt.Effects != nil && !slices.Contains(dt.Effects.Documents, string(table)) {
+		dt.Effects.Documents = append(dt.Effects.Documents, string(table))
 	}
 }
 
 func (d *document) appendRow(b []byte) []byte {
-	b = append(b, rowVersion, 0)
+	b = append(b, store.RowVersion, 0)
 	b = binary.AppendUvarint(b, d.revision)
 	return append(b, d.value...)
 }
 
 func parseDocument(row []byte) (*document, error) {
 	r := proto.NewReader(row)
-	if v := r.Byte(); v != rowVersion {
-		return nil, rowError(rowDocument, v)
+	if v := r.Byte(); v != store.RowVersion {
+		return nil, store.RowError(store.RowDocument, v)
 	}
 	r.UpTo(0)
 	d := &document{revision: r.Uvarint()}
@@ -103,12 +104,6 @@ func parseDocument(row []byte) (*document, error) {
 	}
 	d.value = slices.Clone(r.Rest)
 	return d, nil
-}
-
-// documentKey returns a document's row key. A zero byte, which names cannot contain, separates table and key.
-func (k keyspace) documentKey(table, key string) []byte {
-	b := append(k.key(rowDocument), table...)
-	return append(append(b, 0), key...)
 }
 
 func splitDocumentKey(row []byte) (table, key string, ok bool) {
@@ -120,9 +115,9 @@ func splitDocumentKey(row []byte) (table, key string, ok bool) {
 	return string(rest[:i]), string(rest[i+1:]), true
 }
 
-// documentState is the statePart of the documents.
+// documentState is the StatePart of the documents.
 type documentState struct {
-	*storeState
+	*store.Store
 	// documents holds the replicated configuration tables by name.
 	documents        map[string]*documentTable
 	removedDocuments []documentName
@@ -132,11 +127,13 @@ func (dt *documentState) Reset() {
 	dt.documents, dt.removedDocuments = make(map[string]*documentTable), nil
 }
 
-func (dt *documentState) Load(scan scanFunc) error { return scan(rowDocument, dt.loadDocument) }
+func (dt *documentState) Load(scan store.ScanFunc) error {
+	return scan(store.RowDocument, dt.loadDocument)
+}
 
-func (dt *documentState) Save(w *checkpointWriter) {
+func (dt *documentState) Save(w *store.CheckpointWriter) {
 	for _, n := range dt.removedDocuments {
-		_ = w.batch.Delete(w.keys.documentKey(n.table, n.key), nil) // deletions come first, because the name may have been reused
+		_ = w.Batch.Delete(w.Keys.DocumentKey(n.table, n.key), nil) // deletions come first, because the name may have been reused
 	}
 	dt.removedDocuments = nil
 	for _, table := range order.SortedKeys(dt.documents) {
@@ -144,7 +141,7 @@ func (dt *documentState) Save(w *checkpointWriter) {
 		for _, key := range order.SortedKeys(t.docs) {
 			if d := t.docs[key]; d.dirty {
 				d.dirty = false
-				_ = w.batch.Set(w.keys.documentKey(table, key), d.appendRow(nil), nil)
+				_ = w.Batch.Set(w.Keys.DocumentKey(table, key), d.appendRow(nil), nil)
 			}
 		}
 	}

@@ -51,10 +51,10 @@ func (gs *groupState) dropAcknowledged() error {
 	if len(gs.done) == 0 && len(gs.Topics.catching) == 0 {
 		return nil
 	}
-	now := gs.stamp.Cluster
+	now := gs.Stamp.Cluster
 	left := limits.DropPerEntryMax
 	head := func(t *topic) error {
-		if gs.level < feature.Level2 {
+		if gs.Level < feature.Level2 {
 			left = limits.DropPerEntryMax
 		}
 		return gs.dropHead(t, &left)
@@ -85,9 +85,9 @@ func (gs *groupState) dropAcknowledged() error {
 		}
 	}
 	turn := order.SortedKeys(gs.Topics.catching)
-	if gs.level >= feature.Level2 && len(turn) > 0 {
+	if gs.Level >= feature.Level2 && len(turn) > 0 {
 		// Rotate the starting topic, so that a busy topic cannot starve the others.
-		k := int(gs.index % uint64(len(turn)))
+		k := int(gs.Index % uint64(len(turn)))
 		turn = slices.Concat(turn[k:], turn[:k])
 		turn = turn[:min(len(turn), left)]
 	}
@@ -101,7 +101,7 @@ func (gs *groupState) dropAcknowledged() error {
 
 // dropHead removes up to *left messages from the head of the topic, stopping at the first that a group still needs.
 func (gs *groupState) dropHead(t *topic, left *int) error {
-	now := gs.stamp.Cluster
+	now := gs.Stamp.Cluster
 	if len(groupsOf(t).byInc) == 0 {
 		gs.Topics.setDropping(t, false)
 		return nil

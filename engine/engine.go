@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"bytes"
 	"cmp"
 	"fmt"
 	"slices"
@@ -13,8 +12,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"tercet.dev/tercet/engine/internal/order"
-	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -55,7 +54,7 @@ type Options struct {
 }
 
 // config fills in the defaults.
-func (o Options) config() storeConfig {
+func (o Options) config() store.Config {
 	if o.FS == nil {
 		o.FS = vfs.Default
 	}
@@ -65,38 +64,13 @@ func (o Options) config() storeConfig {
 	if o.Logger == nil {
 		o.Logger = hclog.NewNullLogger()
 	}
-	return storeConfig{Dir: o.Dir, FS: o.FS, Shard: o.Shard, Logger: o.Logger, OnFatal: o.OnFatal, Spawn: o.Spawn, Log: o.Log,
+	return store.Config{Dir: o.Dir, FS: o.FS, Shard: o.Shard, Logger: o.Logger, OnFatal: o.OnFatal, Spawn: o.Spawn, Log: o.Log,
 		CacheBytes: cmp.Or(o.CacheBytes, 64<<20), MemTableBytes: cmp.Or(o.MemTableBytes, 32<<20), RecentBytes: cmp.Or(o.RecentBytes, 64<<20),
 		CheckpointLogBytes: cmp.Or(o.CheckpointLogBytes, 128<<20), CheckpointDirtyBytes: cmp.Or(o.CheckpointDirtyBytes, 32<<20),
-		InLogBytes: cmp.Or(o.InLogBytes, inLogBytes), packBytes: cmp.Or(o.packBytes, packBytes), bufferBytes: cmp.Or(o.bufferBytes, bufferBytes),
-		residentSlots: cmp.Or(o.residentSlots, residentSlots), pageShift: cmp.Or(o.pageShift, pageShift),
-		scanLimit: cmp.Or(o.scanLimit, limits.ScannedPerCommandMax), lookAhead: cmp.Or(o.lookAhead, limits.KeyLookAheadMax),
-		entryRowBytes: cmp.Or(o.entryRowBytes, limits.RowBytesPerEntryMax), fatal: o.fatal}
-}
-
-// storeConfig is engine.Options with the defaults filled in.
-type storeConfig struct {
-	Dir     string
-	FS      vfs.FS
-	Shard   uint16
-	Logger  hclog.Logger
-	OnFatal func(error)
-	Spawn   func(func())
-	Log     Log
-
-	CacheBytes, MemTableBytes, RecentBytes, InLogBytes int64
-	CheckpointLogBytes, CheckpointDirtyBytes           int64
-
-	// The rest are constants, except in tests.
-
-	packBytes     int64  // size at which a pack file is closed
-	bufferBytes   int64  // size of the keyspace's write buffer at which Apply waits for a checkpoint
-	residentSlots int    // unacknowledged messages kept in memory; negative evicts all
-	pageShift     uint8  // log2 of the offsets in a chunk of unacknowledged messages
-	scanLimit     int    // limits.ScannedPerCommandMax
-	lookAhead     int    // limits.KeyLookAheadMax
-	entryRowBytes int    // limits.RowBytesPerEntryMax
-	fatal         func() // replaces the panic when Pebble cannot continue; must not return
+		InLogBytes: cmp.Or(o.InLogBytes, inLogBytes), PackBytes: cmp.Or(o.packBytes, store.PackBytes), BufferBytes: cmp.Or(o.bufferBytes, store.BufferBytes),
+		ResidentSlots: cmp.Or(o.residentSlots, store.ResidentSlots), PageShift: cmp.Or(o.pageShift, store.PageShift),
+		ScanLimit: cmp.Or(o.scanLimit, limits.ScannedPerCommandMax), LookAhead: cmp.Or(o.lookAhead, limits.KeyLookAheadMax),
+		EntryRowBytes: cmp.Or(o.entryRowBytes, limits.RowBytesPerEntryMax), Fatal: o.fatal}
 }
 
 // Engine is the state machine of one shard: see DESIGN.md beside this file.
@@ -105,84 +79,9 @@ type Engine struct {
 	speculations speculationHost
 }
 
-// storeState is a shard's Pebble database and payload files, its locks, and the state that belongs to no topic. The other state
-// packages embed it.
-//
-// Lock order: cpMu, dbMu, mu.
-type storeState struct {
-	o    storeConfig
-	keys keyspace
-
-	// cpMu serialises the operations that replace or copy the durable checkpoint: Checkpoint, Export, Install and Reopen.
-	cpMu    sync.Mutex
-	durable atomic.Pointer[state] // as of the durable checkpoint; nil before the first
-	gen     uint64                // the generation that is open
-	// installed is the state of a snapshot that has been installed but not yet loaded by Reopen.
-	installed *state
-	swept     int64       // expired blocks up to this tick have been removed
-	pressure  atomic.Bool // the disk is nearly full
-
-	// dbMu is read-locked to read the database outside mu, and write-locked while the database is replaced.
-	dbMu sync.RWMutex
-
-	// mu guards the fields below, and the state of all other packages.
-	mu    sync.RWMutex
-	db    *pebble.DB
-	packs *pack.Set
-
-	state
-	// levelSeen and secretSeen are copies of the level and secret as of the last entry, for readers that do not hold mu.
-	levelSeen  atomic.Uint32
-	secretSeen atomic.Pointer[[]byte]
-
-	// The following fields describe the entry being applied.
-
-	applying bool
-	entry    []byte
-	fx       *proto.Effects
-	pos      uint32         // position of the next message in the entry
-	intake   proto.IntakeID // client session of the running command
-	// scriptTime is set while the stream commands of a script are applied: see commandTime.
-	scriptTime proto.Stamp
-	// giving is the remaining reply size budget of the running transaction, or nil outside one.
-	giving *proto.ReplyBudget
-	// fork is set in a scratch copy of a shard, on which a script runs its stream commands.
-	fork   *forkReads
-	rowBuf []byte // reused to encode rows
-
-	logBytes  atomic.Int64 // bytes of log applied since the last checkpoint
-	dirtRough atomic.Int64 // estimated size of the next checkpoint's batch
-
-	failed  atomic.Pointer[failure]
-	failure chan struct{} // closed when failed is set
-	flushed chan struct{} // signalled when Pebble has flushed
-
-	// seeLaterRows breaks rule 16(a) of DESIGN.md. It is a negative control for the crash tests.
-	seeLaterRows bool
-}
-
-// newStore returns a store with no database open.
-func newStore(c storeConfig) *storeState {
-	return &storeState{o: c, keys: keyspace{c.Shard}, failure: make(chan struct{}), flushed: make(chan struct{}, 1)}
-}
-
-// key returns the key of a row.
-func (st *storeState) key(kind byte, parts ...uint64) []byte { return st.keys.key(kind, parts...) }
-
-// forkReads records what the result of a script's stream command depends on, apart from the versions of topics and groups.
-type forkReads struct {
-	now int64 // cluster time of the command
-	// values lists the command's keys that hold a non-stream type.
-	values []string
-	// until is the cluster time at which the result may become invalid, because a message that it used expires or runs out of deliveries.
-	until int64
-	// observed counts the pending entries that the command has looked at.
-	observed int
-}
-
 // topicState holds a shard's topics and the caches of their blocks.
 type topicState struct {
-	*storeState
+	*store.Store
 	topics map[string]*topic
 	byInc  map[uint64]*topic
 	// removedTopics lists the deleted incarnations whose rows the next checkpoint deletes.
@@ -210,13 +109,13 @@ func (ts *topicState) reset() {
 	ts.catching, ts.keptUploads = make(map[uint64]bool), make(map[uint64]bool)
 	ts.removedTopics, ts.open = nil, nil
 	ts.recent, ts.recentHead, ts.recentBytes = nil, 0, 0
-	ts.headers = &headerCache{limit: max(ts.o.CacheBytes/8, 1<<20)}
-	ts.payloads.reset(max(ts.o.CacheBytes/2, 1<<20))
+	ts.headers = &headerCache{limit: max(ts.Config.CacheBytes/8, 1<<20)}
+	ts.payloads.reset(max(ts.Config.CacheBytes/2, 1<<20))
 }
 
 // groupState holds a shard's consumer groups, and what they share: the memory budget, the limit on leases and the long polls' timers.
 type groupState struct {
-	*storeState
+	*store.Store
 	Topics *topicState
 
 	groups     []*group // indexed by group.number; nil where a group was deleted
@@ -242,7 +141,7 @@ type groupState struct {
 
 // newGroupState returns an empty set with the default limits.
 func newGroupState(ts *topicState) *groupState {
-	return &groupState{storeState: ts.storeState, Topics: ts, crowd: crowd{always: limits.UnsettledAlways, most: limits.UnsettledPerShardMax},
+	return &groupState{Store: ts.Store, Topics: ts, crowd: crowd{always: limits.UnsettledAlways, most: limits.UnsettledPerShardMax},
 		unsettledMax: limits.UnsettledPerGroupMax, valkeyMax: limits.UnsettledPerValkeyGroupMax, consumersMax: limits.ConsumersPerGroupMax}
 }
 
@@ -251,7 +150,7 @@ func (gs *groupState) reset() {
 	gs.groups, gs.removedGroups, gs.freeGroups, gs.touched = nil, nil, nil, nil
 	gs.crowd.held, gs.crowd.leases, gs.crowd.full = 0, 0, false
 	gs.slots, gs.pager = slotPool{}, pager{gs: gs}
-	gs.past = pastLeases{stamp: &gs.stamp, last: make([]pastLease, pastLeasesMax)}
+	gs.past = pastLeases{stamp: &gs.Stamp, last: make([]pastLease, pastLeasesMax)}
 	gs.due, gs.tidyAt = nil, 0
 }
 
@@ -279,7 +178,7 @@ func groupsOf(t *topic) *topicGroups {
 
 // publishState holds the messages of the running publish command between their validation and their addition to a topic.
 type publishState struct {
-	*storeState
+	*store.Store
 	Topics *topicState
 	Groups *groupState
 	Delays *delayState
@@ -292,7 +191,7 @@ type publishState struct {
 
 // shardState is the whole state of one shard.
 type shardState struct {
-	*storeState
+	*store.Store
 	Sessions  *intakeState
 	Documents *documentState
 	Topics    *topicState
@@ -317,16 +216,16 @@ type shardState struct {
 }
 
 // newShard connects the parts of an empty shard.
-func newShard(c storeConfig) *shardState {
-	st := newStore(c)
-	ts := &topicState{storeState: st}
+func newShard(c store.Config) *shardState {
+	st := store.New(c)
+	ts := &topicState{Store: st}
 	gs := newGroupState(ts)
-	ik := &dedupState{storeState: st, newKeysMax: newKeysMax}
-	dq := &delayState{storeState: st, Topics: ts, Groups: gs, changesMax: limits.DelayedChangesMax}
-	us := &uploadState{storeState: st, Topics: ts, Delays: dq}
-	return &shardState{storeState: st, Sessions: &intakeState{}, Documents: &documentState{storeState: st}, Topics: ts, Groups: gs,
-		Dedup: ik, Delays: dq, Uploads: us, Keyspace: &keyspaceState{storeState: st, Topics: ts, Groups: gs, Uploads: us},
-		Publisher: &publishState{storeState: st, Topics: ts, Groups: gs, Delays: dq, Dedup: ik}}
+	ik := &dedupState{Store: st, newKeysMax: newKeysMax}
+	dq := &delayState{Store: st, Topics: ts, Groups: gs, changesMax: limits.DelayedChangesMax}
+	us := &uploadState{Store: st, Topics: ts, Delays: dq}
+	return &shardState{Store: st, Sessions: &intakeState{}, Documents: &documentState{Store: st}, Topics: ts, Groups: gs,
+		Dedup: ik, Delays: dq, Uploads: us, Keyspace: &keyspaceState{Store: st, Topics: ts, Groups: gs, Uploads: us},
+		Publisher: &publishState{Store: st, Topics: ts, Groups: gs, Delays: dq, Dedup: ik}}
 }
 
 // speculationHost starts speculations on a shard, and tells the open one what later entries change.
@@ -345,8 +244,6 @@ func (h *speculationHost) awaitEarlier(at int64) bool {
 	return true
 }
 
-type failure struct{ err error }
-
 // recordHeadNote holds a record's location and metadata, saved while a publish is validated.
 type recordHeadNote struct {
 	start, size uint32
@@ -355,121 +252,83 @@ type recordHeadNote struct {
 	key         proto.HashedKey
 }
 
-// fail records the first fatal error. Later calls of Apply, Checkpoint and Load return it.
-func (st *storeState) fail(err error) {
-	if st.failed.CompareAndSwap(nil, &failure{err}) {
-		close(st.failure)
-		if st.o.OnFatal != nil {
-			st.o.OnFatal(err)
-		}
-	}
-}
-
-// Err implements Engine.Err.
-func (st *storeState) Err() error {
-	if f := st.failed.Load(); f != nil {
-		return f.err
-	}
-	return nil
-}
-
 // Applied returns the index and term of the last applied entry.
 func (e *Engine) Applied() (index, term uint64) {
-	e.shard.mu.RLock()
-	defer e.shard.mu.RUnlock()
-	return e.shard.index, e.shard.term
+	e.shard.Mu.RLock()
+	defer e.shard.Mu.RUnlock()
+	return e.shard.Index, e.shard.Term
 }
 
 // Stamp returns the clocks as of the last applied entry, virtual advances included.
 func (e *Engine) Stamp() Stamp {
-	e.shard.mu.RLock()
-	defer e.shard.mu.RUnlock()
-	return e.shard.stamp
+	e.shard.Mu.RLock()
+	defer e.shard.Mu.RUnlock()
+	return e.shard.Stamp
 }
 
 // InSync returns the in-sync set.
 func (e *Engine) InSync() InSync {
-	e.shard.mu.RLock()
-	defer e.shard.mu.RUnlock()
-	return InSync{Epoch: e.shard.inSync.Epoch, Nodes: slices.Clone(e.shard.inSync.Nodes)}
+	e.shard.Mu.RLock()
+	defer e.shard.Mu.RUnlock()
+	return InSync{Epoch: e.shard.InSync.Epoch, Nodes: slices.Clone(e.shard.InSync.Nodes)}
 }
 
 // ClusterID returns the cluster id, empty before Init.
 func (e *Engine) ClusterID() string {
-	e.shard.mu.RLock()
-	defer e.shard.mu.RUnlock()
-	return e.shard.clusterID
+	e.shard.Mu.RLock()
+	defer e.shard.Mu.RUnlock()
+	return e.shard.ClusterID
 }
 
 // Secret returns the cluster secret, nil before Init. It does not wait for Apply, and the caller must not change the slice.
 func (e *Engine) Secret() []byte {
-	if seen := e.shard.secretSeen.Load(); seen != nil {
+	if seen := e.shard.SecretSeen.Load(); seen != nil {
 		return *seen
 	}
 	return nil
 }
 
-// publishLevelAndSecret updates the copies of the level and secret that are read without mu.
-func (st *storeState) publishLevelAndSecret() {
-	st.levelSeen.Store(st.level)
-	if seen := st.secretSeen.Load(); seen == nil || !bytes.Equal(*seen, st.secret) {
-		secret := st.secret // safe to share: the slice is replaced, never modified
-		st.secretSeen.Store(&secret)
-	}
-}
-
-// CurrentLevel implements Engine.Level.
-func (st *storeState) CurrentLevel() uint32 { return st.levelSeen.Load() }
-
 // Members returns the membership of the last applied configuration.
 func (e *Engine) Members() []Member {
-	e.shard.mu.RLock()
-	defer e.shard.mu.RUnlock()
-	return slices.Clone(e.shard.members)
+	e.shard.Mu.RLock()
+	defer e.shard.Mu.RUnlock()
+	return slices.Clone(e.shard.Members)
 }
 
 // Configuration returns the last applied configuration as it was encoded, and its index.
 func (e *Engine) Configuration() (encoded []byte, index uint64) {
-	e.shard.mu.RLock()
-	defer e.shard.mu.RUnlock()
-	return slices.Clone(e.shard.configuration), e.shard.configurationIndex
+	e.shard.Mu.RLock()
+	defer e.shard.Mu.RUnlock()
+	return slices.Clone(e.shard.Configuration), e.shard.ConfigurationIndex
 }
 
 // Intake reports whether a client session is open.
 func (e *Engine) Intake(id IntakeID) bool {
-	e.shard.mu.RLock()
-	defer e.shard.mu.RUnlock()
+	e.shard.Mu.RLock()
+	defer e.shard.Mu.RUnlock()
 	return e.shard.Sessions.intakes[id] != nil
-}
-
-// DurableMeta implements Engine.Durable.
-func (st *storeState) DurableMeta() proto.Meta {
-	if s := st.durable.Load(); s != nil {
-		return s.meta()
-	}
-	return proto.Meta{}
 }
 
 // NeedsCheckpoint reports whether enough log or dirty state has accumulated since the last checkpoint. The caller is responsible for
 // time-based checkpoints.
 func (e *Engine) NeedsCheckpoint() bool {
-	return e.shard.logBytes.Load() >= e.shard.o.CheckpointLogBytes || e.shard.dirtRough.Load()+e.shard.Keyspace.buffered.Load() >= e.shard.o.CheckpointDirtyBytes
+	return e.shard.LogBytes.Load() >= e.shard.Config.CheckpointLogBytes || e.shard.DirtyBytes.Load()+e.shard.Keyspace.buffered.Load() >= e.shard.Config.CheckpointDirtyBytes
 }
 
 // Metrics returns Pebble's metrics, or nil after Close.
 func (e *Engine) Metrics() *pebble.Metrics {
-	e.shard.dbMu.RLock()
-	defer e.shard.dbMu.RUnlock()
-	if e.shard.db == nil {
+	e.shard.DBMu.RLock()
+	defer e.shard.DBMu.RUnlock()
+	if e.shard.DB == nil {
 		return nil
 	}
-	return e.shard.db.Metrics()
+	return e.shard.DB.Metrics()
 }
 
 func (sh *shardState) resetMemory() {
-	sh.state = state{}
-	sh.logBytes.Store(0)
-	sh.dirtRough.Store(0)
+	sh.State = store.State{}
+	sh.LogBytes.Store(0)
+	sh.DirtyBytes.Store(0)
 	sh.Topics.reset()
 	sh.Groups.reset()
 	for _, p := range sh.parts() {
@@ -479,24 +338,24 @@ func (sh *shardState) resetMemory() {
 
 // load reads the last checkpoint from the open store into memory.
 func (sh *shardState) load() (err error) {
-	defer sh.recoverPageFault(&err)
+	defer sh.RecoverPageFault(&err)
 	sh.resetMemory()
 	var have bool
-	err = sh.scan(rowState, func(key, v []byte) (err error) {
+	err = sh.Scan(store.RowState, func(key, v []byte) (err error) {
 		have = true
-		sh.state, err = parseState(v)
+		sh.State, err = store.ParseState(v)
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	sh.publishLevelAndSecret()
+	sh.PublishLevelAndSecret()
 	if !have {
-		sh.durable.Store(nil)
-		sh.swept = 0
+		sh.Durable.Store(nil)
+		sh.Swept = 0
 		return nil
 	}
-	if err := sh.scan(rowPack, sh.loadPack); err != nil {
+	if err := sh.Scan(store.RowPack, sh.LoadPack); err != nil {
 		return err
 	}
 	if err := sh.Topics.load(); err != nil {
@@ -505,14 +364,14 @@ func (sh *shardState) load() (err error) {
 	if err := sh.Groups.load(); err != nil {
 		return err
 	}
-	if err := sh.scan(rowString, sh.Keyspace.loadString); err != nil {
+	if err := sh.Scan(store.RowString, sh.Keyspace.loadString); err != nil {
 		return err
 	}
 	for _, t := range sh.Topics.byInc {
 		sh.Keyspace.scheduleExpiry(t.inc, t.name, t.expireAt)
 	}
 	for _, p := range sh.parts() {
-		if err := p.Load(sh.scan); err != nil {
+		if err := p.Load(sh.Scan); err != nil {
 			return err
 		}
 	}
@@ -527,15 +386,15 @@ func (sh *shardState) load() (err error) {
 	}
 	buildIndexes(sh.Groups)
 	sh.Groups.recount()
-	s := sh.cloneState()
-	sh.durable.Store(&s)
+	s := sh.CloneState()
+	sh.Durable.Store(&s)
 	return nil
 }
 
 // load reads the topics of the last checkpoint.
 func (ts *topicState) load() error {
-	err := ts.scan(rowTopic, func(key, v []byte) error {
-		inc, _ := keyPart(key, 0)
+	err := ts.Scan(store.RowTopic, func(key, v []byte) error {
+		inc, _ := store.KeyPart(key, 0)
 		t, err := parseTopic(inc, v)
 		if err != nil {
 			return err
@@ -550,20 +409,20 @@ func (ts *topicState) load() error {
 	if err != nil {
 		return err
 	}
-	return ts.scan(rowMarks, ts.loadMarks)
+	return ts.Scan(store.RowMarks, ts.loadMarks)
 }
 
 // loadFloors reads where the stored blocks of each topic begin.
 func (ts *topicState) loadFloors() error {
-	ts.swept = 0
-	return ts.scan(rowFloor, func(key, v []byte) error {
-		inc, _ := keyPart(key, 0)
+	ts.Swept = 0
+	return ts.Scan(store.RowFloor, func(key, v []byte) error {
+		inc, _ := store.KeyPart(key, 0)
 		f, err := parseFloor(v)
 		if err != nil {
 			return err
 		}
 		if inc == 0 {
-			ts.swept = int64(f.offset)
+			ts.Swept = int64(f.offset)
 		} else if t := ts.byInc[inc]; t != nil {
 			t.floor, t.gone = f, max(t.first, f.offset)
 		}
@@ -573,9 +432,9 @@ func (ts *topicState) loadFloors() error {
 
 // load reads the groups of the last checkpoint, with their consumers and unacknowledged messages.
 func (gs *groupState) load() error {
-	err := gs.scan(rowGroup, func(key, v []byte) error {
-		tinc, _ := keyPart(key, 0)
-		ginc, _ := keyPart(key, 1)
+	err := gs.Scan(store.RowGroup, func(key, v []byte) error {
+		tinc, _ := store.KeyPart(key, 0)
+		ginc, _ := store.KeyPart(key, 1)
 		t := gs.Topics.byInc[tinc]
 		if t == nil {
 			return fmt.Errorf("group %d of unknown topic %d: %w", ginc, tinc, proto.ErrMalformed)
@@ -590,51 +449,14 @@ func (gs *groupState) load() error {
 	if err != nil {
 		return err
 	}
-	if err := gs.scan(rowConsumer, gs.loadConsumer); err != nil {
+	if err := gs.Scan(store.RowConsumer, gs.loadConsumer); err != nil {
 		return err
 	}
-	if err := gs.scan(rowChunk, gs.loadChunk); err != nil {
+	if err := gs.Scan(store.RowChunk, gs.loadChunk); err != nil {
 		return err
 	}
 	for _, g := range gs.groups {
 		g.rebuild()
 	}
 	return nil
-}
-
-func (st *storeState) cloneState() state {
-	s := st.state
-	s.secret = slices.Clone(s.secret)
-	s.configuration = slices.Clone(s.configuration)
-	s.members = slices.Clone(s.members)
-	s.inSync.Nodes = slices.Clone(s.inSync.Nodes)
-	return s
-}
-
-// scan visits all rows of a kind.
-func (st *storeState) scan(kind byte, visit func(key, value []byte) error) (err error) {
-	defer st.recoverCorruption(&err)
-	it, err := st.db.NewIter(&pebble.IterOptions{LowerBound: st.key(kind), UpperBound: st.keyEnd(kind)})
-	if err != nil {
-		return fmt.Errorf("engine: reading rows %c: %w", kind, err)
-	}
-	defer func() { _ = it.Close() }()
-	for it.First(); it.Valid(); it.Next() {
-		v, err := it.ValueAndErr()
-		if err == nil {
-			err = visit(it.Key(), v)
-		}
-		if err != nil {
-			return fmt.Errorf("engine: row %x: %w", it.Key(), err)
-		}
-	}
-	if err := it.Error(); err != nil {
-		return fmt.Errorf("engine: reading rows %c: %w", kind, err)
-	}
-	return nil
-}
-
-// keyEnd returns an upper bound for the keys of all rows of a kind.
-func (st *storeState) keyEnd(kind byte) []byte {
-	return append(st.key(kind), 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff)
 }

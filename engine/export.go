@@ -10,6 +10,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 )
 
 // Export is a copy of a durable checkpoint, made by hard links, to be sent to another node.
@@ -29,54 +30,43 @@ type ExportFile struct {
 	Size int64
 }
 
-func (st *storeState) exportDir() string { return st.o.FS.PathJoin(st.o.Dir, exportPrefix+"000001") }
-func (st *storeState) backupDir() string { return st.o.FS.PathJoin(st.o.Dir, exportPrefix+"000002") }
-
-// exporting reports whether a snapshot or a backup holds hard links to the packs.
-func (st *storeState) exporting() bool {
-	return slices.ContainsFunc([]string{st.exportDir(), st.backupDir()}, func(dir string) bool {
-		_, err := st.o.FS.Stat(dir)
-		return err == nil
-	})
-}
-
 // exportSnapshot implements Engine.Export.
-func exportSnapshot(sh *shardState) (*Export, error) { return exportTo(sh, sh.exportDir(), false) }
+func exportSnapshot(sh *shardState) (*Export, error) { return exportTo(sh, sh.ExportDir(), false) }
 
 // exportBackup implements Engine.ExportBackup.
-func exportBackup(sh *shardState) (*Export, error) { return exportTo(sh, sh.backupDir(), true) }
+func exportBackup(sh *shardState) (*Export, error) { return exportTo(sh, sh.BackupDir(), true) }
 
 func exportTo(sh *shardState, dir string, fresh bool) (*Export, error) {
-	sh.cpMu.Lock()
-	defer sh.cpMu.Unlock()
+	sh.CheckpointMu.Lock()
+	defer sh.CheckpointMu.Unlock()
 	if err := sh.Err(); err != nil {
 		return nil, err
 	}
-	if sh.installed != nil && fresh {
+	if sh.Installed != nil && fresh {
 		return nil, errors.New("engine: a snapshot is being installed")
 	}
-	if fresh || sh.durable.Load() == nil {
+	if fresh || sh.Durable.Load() == nil {
 		if _, err := checkpointLocked(sh); err != nil {
 			return nil, err
 		}
 	}
-	fs := sh.o.FS
-	x := &Export{Meta: sh.durable.Load().meta(), fs: fs, dir: dir}
+	fs := sh.Config.FS
+	x := &Export{Meta: sh.Durable.Load().Meta(), fs: fs, dir: dir}
 	if err := fs.RemoveAll(x.dir); err != nil {
 		return nil, fmt.Errorf("engine: removing an earlier export: %w", err)
 	}
-	if err := sh.db.Checkpoint(x.dir); err != nil {
+	if err := sh.DB.Checkpoint(x.dir); err != nil {
 		return nil, fmt.Errorf("engine: exporting: %w", err)
 	}
 	sizes, more := make(map[string]int64), uint64(0)
-	packs := sh.packs.Durable()
+	packs := sh.Packs.Durable()
 	for _, k := range packs {
 		more += k.DiskBytes
 	}
 	for _, k := range packs {
 		more -= k.DiskBytes
 		name := pack.Name(k.Number)
-		if err := (storeFS{fs}).link(sh.packs.Path(k.Number), fs.PathJoin(x.dir, name), more); err != nil {
+		if err := (store.FS{FS: fs}).LinkOrCopy(sh.Packs.Path(k.Number), fs.PathJoin(x.dir, name), more); err != nil {
 			return nil, errors.Join(fmt.Errorf("engine: exporting: %w", err), x.Close())
 		}
 		sizes[name] = int64(k.Size)

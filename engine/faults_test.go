@@ -16,6 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/memfs"
 	"tercet.dev/tercet/internal/testenv"
 )
@@ -105,7 +106,7 @@ func (f *failing) MaybeError(op errorfs.Op) error {
 		if f.failed.CompareAndSwap(false, true) {
 			f.what.Store(fmt.Sprintf("%v %s", op.Kind, op.Path))
 		}
-		if op.Kind == errorfs.OpFileSync && strings.HasPrefix(filepath.Base(op.Path), generationPrefix) ||
+		if op.Kind == errorfs.OpFileSync && strings.HasPrefix(filepath.Base(op.Path), store.GenerationPrefix) ||
 			strings.HasSuffix(op.Path, ".blob") && op.Kind.ReadOrWrite() == errorfs.OpIsWrite {
 			f.die() // Pebble panics, on whatever goroutine it is, when it cannot sync its directory or finish a blob file
 		}
@@ -308,7 +309,7 @@ func TestInstallCrash(t *testing.T) {
 	if err := w.follow(donor.e, 75); err != nil {
 		t.Fatal(err)
 	}
-	if err := donor.e.shard.db.Flush(); err != nil {
+	if err := donor.e.shard.DB.Flush(); err != nil {
 		t.Fatal(err)
 	}
 	rounds := 4
@@ -629,7 +630,7 @@ func TestFailedSwitch(t *testing.T) {
 	o := Options{FS: errorfs.Wrap(fs, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		switch {
 		case !armed.Load():
-		case op.Kind == errorfs.OpRename && strings.Contains(op.Path, currentFile):
+		case op.Kind == errorfs.OpRename && strings.Contains(op.Path, store.CurrentFile):
 			named.Store(true)
 		case named.Load() && op.Kind == errorfs.OpFileSync && failed.CompareAndSwap(false, true):
 			return errInjected

@@ -7,6 +7,7 @@ import (
 	"tercet.dev/tercet/engine/internal/dedup"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -18,7 +19,7 @@ import (
 // Its methods need at least a read lock on the source. Once the fork is outdated, only release may be called, because the copies share
 // memory with the source.
 type fork struct {
-	forkReads
+	store.ForkReads
 	scratch *shardState
 	source  *shardState
 	// began is the source's applied index when the fork was made.
@@ -49,11 +50,11 @@ type groupOrigin struct {
 const forkNumbers = 1 << 60
 
 func newFork(source *shardState) *fork {
-	sh := newShard(source.o)
-	f := &fork{scratch: sh, source: source, began: source.index, origins: map[*topic]*topicOrigin{}}
-	sh.o.OnFatal, sh.gen, sh.db, sh.packs = nil, source.gen, source.db, source.packs
-	sh.fork, sh.applying, sh.Keyspace.mirroring = &f.forkReads, true, true
-	sh.index, sh.incarnations, sh.level, sh.secret, sh.walls = forkNumbers, forkNumbers, source.level, source.secret, source.walls
+	sh := newShard(source.Config)
+	f := &fork{scratch: sh, source: source, began: source.Index, origins: map[*topic]*topicOrigin{}}
+	sh.Config.OnFatal, sh.Gen, sh.DB, sh.Packs = nil, source.Gen, source.DB, source.Packs
+	sh.Fork, sh.Applying, sh.Keyspace.mirroring = &f.ForkReads, true, true
+	sh.Index, sh.Incarnations, sh.Level, sh.Secret, sh.Walls = forkNumbers, forkNumbers, source.Level, source.Secret, source.Walls
 	sh.Topics.initCopy(source.Topics)
 	sh.Groups.initCopy(source.Groups)
 	return f
@@ -66,7 +67,7 @@ func (ts *topicState) initCopy(source *topicState) {
 
 // initCopy prepares an empty set for copies of the groups in source.
 func (gs *groupState) initCopy(source *groupState) {
-	gs.pager.gs, gs.past.stamp = gs, &gs.stamp
+	gs.pager.gs, gs.past.stamp = gs, &gs.Stamp
 	gs.crowd, gs.unsettledMax, gs.valkeyMax, gs.consumersMax = source.crowd, source.unsettledMax, source.valkeyMax, source.consumersMax
 }
 
@@ -93,9 +94,9 @@ func (f *fork) outdated() bool {
 // begin prepares for a script command that runs at now. The fork's clock never lags the source's, because the source may already have
 // folded groups and deleted expired blocks up to its own time.
 func (f *fork) begin(now proto.Stamp) {
-	sh, applied := f.scratch, f.source.stamp
-	sh.scriptTime, sh.stamp = now, proto.Stamp{Cluster: max(now.Cluster, applied.Cluster), Wall: max(now.Wall, applied.Wall)}
-	f.forkReads = forkReads{now: sh.stamp.Cluster, values: f.values[:0], until: order.Never}
+	sh, applied := f.scratch, f.source.Stamp
+	sh.ScriptTime, sh.Stamp = now, proto.Stamp{Cluster: max(now.Cluster, applied.Cluster), Wall: max(now.Wall, applied.Wall)}
+	f.ForkReads = store.ForkReads{Now: sh.Stamp.Cluster, Values: f.Values[:0], Until: order.Never}
 }
 
 // topic returns the fork's copy of the named topic, copying it on first use. The topic must exist in the fork or the source.
@@ -117,8 +118,8 @@ func (f *fork) topic(name string) (*topic, error) {
 
 // clone copies a topic without its groups. It shares the removal marks until it changes them.
 func (ts *topicState) clone(from *topicState, source *topic) (*topic, error) {
-	ts.rowBuf = source.appendRow(ts.rowBuf[:0])
-	t, err := parseTopic(source.inc, ts.rowBuf)
+	ts.RowBuf = source.appendRow(ts.RowBuf[:0])
+	t, err := parseTopic(source.inc, ts.RowBuf)
 	if err != nil {
 		return nil, err
 	}
@@ -127,7 +128,7 @@ func (ts *topicState) clone(from *topicState, source *topic) (*topic, error) {
 		t.marks, t.marked, t.borrowed.marks = source.marks, source.marked, source.marks
 	}
 	if source.mixed { // count in the source, where the cache outlives the fork
-		if _, err := from.length(source, ts.stamp.Cluster); err != nil {
+		if _, err := from.length(source, ts.Stamp.Cluster); err != nil {
 			return nil, err
 		}
 		from.countMu.Lock()
@@ -174,7 +175,7 @@ func (f *fork) uncopied(t *topic) int {
 }
 
 func (f *fork) copied(source *group) bool {
-	return source.borrower != nil && source.borrower.fork == &f.forkReads
+	return source.borrower != nil && source.borrower.fork == &f.ForkReads
 }
 
 // copyEarlyFor is how long, in milliseconds, forks keep copying a group before removals after a script used it following a removal.
@@ -192,7 +193,7 @@ func (f *fork) copyGroup(t *topic, name string) (ok bool, err error) {
 	}
 	source := groupsOf(o.source).groups[name]
 	if o.removed {
-		source.copyEarly = f.scratch.stamp.Cluster + copyEarlyFor
+		source.copyEarly = f.scratch.Stamp.Cluster + copyEarlyFor
 	}
 	if f.copied(source) || o.removed {
 		return f.copied(source), nil
@@ -213,7 +214,7 @@ func (f *fork) copyGroups(t *topic, all bool) (ok bool, err error) {
 	}
 	ok = true
 	for name, source := range groupsOf(o.source).groups {
-		if all || source.copyEarly > f.scratch.stamp.Cluster {
+		if all || source.copyEarly > f.scratch.Stamp.Cluster {
 			inTime, err := f.copyGroup(t, name)
 			if err != nil {
 				return false, err
@@ -226,8 +227,8 @@ func (f *fork) copyGroups(t *topic, all bool) (ok bool, err error) {
 
 // clone copies a group. The chunks' entries are shared with the source, copy-on-write.
 func (gs *groupState) clone(t *topic, source *group) (*group, error) {
-	gs.rowBuf = source.appendRow(gs.rowBuf[:0])
-	g, err := parseGroup(t, source.inc, gs.rowBuf)
+	gs.RowBuf = source.appendRow(gs.RowBuf[:0])
+	g, err := parseGroup(t, source.inc, gs.RowBuf)
 	if err != nil {
 		return nil, err
 	}
@@ -280,16 +281,9 @@ func (g *group) observe(l *lease) {
 	if g.fork == nil {
 		return
 	}
-	g.fork.observed++
-	if g.fork.dependOn(l.expiry); l.state == leased && g.exhausted(l) {
-		g.fork.dependOn(l.deadline)
-	}
-}
-
-// dependOn notes a cluster time at which the result of the running command changes.
-func (f *forkReads) dependOn(at int64) {
-	if at > f.now {
-		f.until = min(f.until, at)
+	g.fork.Observed++
+	if g.fork.DependOn(l.expiry); l.state == leased && g.exhausted(l) {
+		g.fork.DependOn(l.deadline)
 	}
 }
 
@@ -318,8 +312,8 @@ func (us *uploadState) shareUpload(source *uploadState, id uint64) {
 
 // addInMemory stores body as a fork-local upload for the next command to use.
 func (us *uploadState) addInMemory(body []byte) *proto.Large {
-	us.incarnations++
-	u := &upload{id: us.incarnations, bytes: int64(len(body))}
+	us.Incarnations++
+	u := &upload{id: us.Incarnations, bytes: int64(len(body))}
 	for data := range slices.Chunk(body, limits.PartBytes) {
 		us.newParts = append(us.newParts, part{upload: u.id, number: u.parts, data: data})
 		u.parts++
@@ -338,7 +332,7 @@ func (f *fork) loadPart(l proto.Large, number uint32) ([]byte, error) {
 
 // copyStream runs COPY on a stream. The topic's groups must already be copied into the fork.
 func (f *fork) copyStream(t *topic, to string) (err error) {
-	defer f.scratch.recoverPageFault(&err)
+	defer f.scratch.RecoverPageFault(&err)
 	f.showRecords(t)
 	var res proto.Result
 	if err := applyKeyCopy(f.scratch, &proto.KeyCopy{From: t.name, To: to, Replace: true}, &res); err != nil {
@@ -350,12 +344,12 @@ func (f *fork) copyStream(t *topic, to string) (err error) {
 // apply runs a command, and returns its CommandInfo.Stores. The records of a StreamAdd stay in the fork's entry.
 func (f *fork) apply(c proto.Command, res *proto.Result) (addsData bool, err error) {
 	sh := f.scratch
-	defer sh.recoverPageFault(&err)
-	at := len(sh.entry)
-	sh.entry = c.AppendTo(sh.entry)
-	cmd := sh.entry[at:]
+	defer sh.RecoverPageFault(&err)
+	at := len(sh.Entry)
+	sh.Entry = c.AppendTo(sh.Entry)
+	cmd := sh.Entry[at:]
 	if err = command(sh, cmd, uint32(at), res); c.Kind() != proto.CmdStreamAdd || res.Code != errs.OK {
-		sh.entry = sh.entry[:at]
+		sh.Entry = sh.Entry[:at]
 	}
 	sh.Groups.pager.trim()
 	return proto.Stores(cmd), err
@@ -364,7 +358,7 @@ func (f *fork) apply(c proto.Command, res *proto.Result) (addsData bool, err err
 // answer runs a query without loading the payloads of stream entries.
 func (f *fork) answer(q *proto.Query) (a proto.Answer, err error) {
 	sh := f.scratch
-	defer sh.recoverPageFault(&err)
+	defer sh.RecoverPageFault(&err)
 	if q.Kind < proto.QueryStreamFirst {
 		a, _, err = queryLocked(sh, q)
 		return a, err
@@ -374,7 +368,7 @@ func (f *fork) answer(q *proto.Query) (a proto.Answer, err error) {
 
 // fold folds a group and clears its dirty flag, so that the flag then shows whether a command changed it.
 func (f *fork) fold(g *group) (err error) {
-	defer f.scratch.recoverPageFault(&err)
+	defer f.scratch.RecoverPageFault(&err)
 	f.scratch.Groups.fold(g)
 	g.dirty = false
 	return nil
@@ -384,7 +378,7 @@ func (f *fork) fold(g *group) (err error) {
 // block.
 func (f *fork) showRecords(t *topic) {
 	if t.open != nil && !t.open.own {
-		t.open.data = f.scratch.entry
+		t.open.data = f.scratch.Entry
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/feature"
 )
 
@@ -152,14 +153,14 @@ type group struct {
 	past         *pastLeases
 	// fork is set in a fork's groups, and borrower is a fork's copy of this group. Until the time copyEarly, a fork copies this group
 	// before it removes entries. Only the speculation's goroutine writes borrower and copyEarly, under the read lock.
-	fork      *forkReads
+	fork      *store.ForkReads
 	borrower  *group
 	copyEarly int64
 	lastLoss  int64 // time of the last loss that no command requested, such as an expiry
 }
 
 func newGroup(t *topic, name string, inc uint64) *group {
-	return &group{topic: t, name: name, inc: inc, chunks: make(map[uint64]*chunk), shift: chunkShift, pool: &slotPool{}, pager: &pager{}, crowd: &crowd{}, level: new(uint32), armed: order.Never, told: order.Never, streamGroup: streamGroup{entriesRead: -1}}
+	return &group{topic: t, name: name, inc: inc, chunks: make(map[uint64]*chunk), shift: store.ChunkShift, pool: &slotPool{}, pager: &pager{}, crowd: &crowd{}, level: new(uint32), armed: order.Never, told: order.Never, streamGroup: streamGroup{entriesRead: -1}}
 }
 
 // chunk returns the chunk that covers an offset, nil without one. It may be evicted.

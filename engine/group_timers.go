@@ -27,7 +27,7 @@ func (g *group) indexSummary(c *chunk) {
 	g.expiring.PushUnlessNever(order.Timer{At: s.firstExpiry, Off: c.base})
 	g.leaseEnds.PushUnlessNever(order.Timer{At: s.leaseEnd, Off: c.base})
 	for i := range s.classes {
-		if k := &s.classes[i]; k.due <= g.pager.gs.stamp.Cluster {
+		if k := &s.classes[i]; k.due <= g.pager.gs.Stamp.Cluster {
 			g.pushReady(c.firstRetry(k), k.dep)
 		} else {
 			g.pending.PushUnlessNever(c.firstRetry(k))

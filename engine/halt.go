@@ -62,11 +62,11 @@ func parseHalt(r *proto.Reader) halt {
 
 // clientCommand applies a command of the entry, unless its client session is halted or the command halts it.
 func clientCommand(sh *shardState, cmd []byte, at uint32, res *proto.Result) error {
-	if sh.level < feature.Level4 || sh.intake == 0 || len(cmd) < 2 || proto.Kind(cmd[0]) == proto.CmdTransaction {
+	if sh.Level < feature.Level4 || sh.Session == 0 || len(cmd) < 2 || proto.Kind(cmd[0]) == proto.CmdTransaction {
 		return command(sh, cmd, at, res)
 	}
 	kind, oversized := proto.Kind(cmd[0]), false
-	if !sh.Keyspace.halt.covers(sh.term, sh.intake) {
+	if !sh.Keyspace.halt.covers(sh.Term, sh.Session) {
 		if kind != proto.CmdUploaded && kind != proto.CmdExec && !proto.KeyCommand(kind) {
 			return command(sh, cmd, at, res)
 		}
@@ -77,7 +77,7 @@ func clientCommand(sh *shardState, cmd []byte, at uint32, res *proto.Result) err
 			}
 			oversized = true
 		}
-		sh.Keyspace.halt.add(sh.term, sh.index, sh.intake)
+		sh.Keyspace.halt.add(sh.Term, sh.Index, sh.Session)
 	}
 	if *res = (proto.Result{Code: errs.Overloaded, Parked: true}); oversized {
 		res.Count = 1

@@ -12,28 +12,29 @@ import (
 	"tercet.dev/tercet/engine/internal/dedup"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/codec"
 )
 
 // stateHash implements Engine.StateHash.
 func stateHash(sh *shardState) (index uint64, hash uint64) {
-	sh.mu.RLock()
-	defer sh.mu.RUnlock()
-	defer sh.recoverPageFault(nil)
-	return sh.index, xxhash.Sum64(appendCanonical(sh, nil))
+	sh.Mu.RLock()
+	defer sh.Mu.RUnlock()
+	defer sh.RecoverPageFault(nil)
+	return sh.Index, xxhash.Sum64(appendCanonical(sh, nil))
 }
 
 // fullHash implements Engine.FullHash.
 func fullHash(sh *shardState) (index uint64, hash uint64, err error) {
-	sh.cpMu.Lock() // keeps a checkpoint from writing idempotency keys meanwhile
-	defer sh.cpMu.Unlock()
-	sh.dbMu.RLock()
-	defer sh.dbMu.RUnlock()
-	sh.mu.Lock()
-	defer sh.mu.Unlock()
-	defer sh.recoverPageFault(&err)
+	sh.CheckpointMu.Lock() // keeps a checkpoint from writing idempotency keys meanwhile
+	defer sh.CheckpointMu.Unlock()
+	sh.DBMu.RLock()
+	defer sh.DBMu.RUnlock()
+	sh.Mu.Lock()
+	defer sh.Mu.Unlock()
+	defer sh.RecoverPageFault(&err)
 	if err := sh.Dedup.spillKeys(); err != nil {
-		return sh.index, 0, err
+		return sh.Index, 0, err
 	}
 	h := xxhash.New()
 	_, _ = h.Write(appendCanonical(sh, nil))
@@ -46,16 +47,16 @@ func fullHash(sh *shardState) (index uint64, hash uint64, err error) {
 		add(value)
 		return nil
 	})
-	return sh.index, h.Sum64(), err
+	return sh.Index, h.Sum64(), err
 }
 
 // logicalRows visits the stored rows of all live blocks and their index rows, and checks that they are consistent.
 func logicalRows(sh *shardState, visit func(key, value []byte) error) (err error) {
-	defer sh.recoverCorruption(&err)
-	now := sh.stamp.Cluster
+	defer sh.RecoverCorruption(&err)
+	now := sh.Stamp.Cluster
 	get := func(kind byte, parts ...uint64) ([]byte, []byte, error) {
-		key := sh.key(kind, parts...)
-		v, closer, err := sh.db.Get(key)
+		key := sh.Key(kind, parts...)
+		v, closer, err := sh.DB.Get(key)
 		if err != nil {
 			return nil, nil, fmt.Errorf("engine: row %x: %w", key, err)
 		}
@@ -64,12 +65,12 @@ func logicalRows(sh *shardState, visit func(key, value []byte) error) (err error
 	}
 	for _, inc := range order.SortedKeys(sh.Topics.byInc) {
 		t := sh.Topics.byInc[inc]
-		it, err := sh.db.NewIter(&pebble.IterOptions{LowerBound: sh.key(rowBlock, inc), UpperBound: sh.key(rowBlock, inc, t.next)})
+		it, err := sh.DB.NewIter(&pebble.IterOptions{LowerBound: sh.Key(store.RowBlock, inc), UpperBound: sh.Key(store.RowBlock, inc, t.next)})
 		if err != nil {
 			return err
 		}
 		for it.First(); it.Valid(); it.Next() {
-			base, _ := keyPart(it.Key(), 1)
+			base, _ := store.KeyPart(it.Key(), 1)
 			v, err := it.ValueAndErr()
 			if err != nil {
 				_ = it.Close()
@@ -86,28 +87,28 @@ func logicalRows(sh *shardState, visit func(key, value []byte) error) (err error
 			err = visit(it.Key(), b.appendHeader(nil))
 			if err == nil && b.refs == nil {
 				var payload []byte
-				if payload, err = logicalPayload(sh.storeState, t, b); err == nil {
+				if payload, err = logicalPayload(sh.Store, t, b); err == nil {
 					err = visit(nil, payload)
 				}
 			}
-			lead := [][]uint64{{rowByStream, inc, b.stream.Ms, b.stream.Seq, base}}
+			lead := [][]uint64{{store.RowByStream, inc, b.stream.Ms, b.stream.Seq, base}}
 			if b.refs == nil {
-				lead = append(lead, []uint64{rowByIndex, inc, b.index})
+				lead = append(lead, []uint64{store.RowByIndex, inc, b.index})
 			}
 			for _, r := range b.refs {
 				if r.expiry() > now {
-					lead = append(lead, []uint64{rowStaged, inc, r.index}, []uint64{rowPlace, inc, r.index, uint64(r.pos)})
+					lead = append(lead, []uint64{store.RowStaged, inc, r.index}, []uint64{store.RowPlace, inc, r.index, uint64(r.pos)})
 				}
 			}
 			if b.lastExpiry != order.Never {
-				lead = append(lead, append([]uint64{rowExpiry}, expiryKey(expiryTick(b.lastExpiry), b.index, b.refs != nil)...))
+				lead = append(lead, append([]uint64{store.RowExpiry}, expiryKey(store.ExpiryTick(b.lastExpiry), b.index, b.refs != nil)...))
 			}
 			for _, l := range lead {
 				if err != nil {
 					break
 				}
 				var key, row []byte
-				if key, row, err = get(byte(l[0]), l[1:]...); err == nil && l[0] == rowExpiry {
+				if key, row, err = get(byte(l[0]), l[1:]...); err == nil && l[0] == store.RowExpiry {
 					err = listed(row, b)
 				}
 				if err == nil {
@@ -133,11 +134,11 @@ func logicalRows(sh *shardState, visit func(key, value []byte) error) (err error
 	if err := sh.Keyspace.rows.Each(visit); err != nil {
 		return err
 	}
-	return keyRows(sh.storeState, visit, now)
+	return keyRows(sh.Store, visit, now)
 }
 
 // keyRows visits each live idempotency key as if it had its own row, because replicas merge keys into rows differently.
-func keyRows(st *storeState, visit func(key, value []byte) error, now int64) error {
+func keyRows(st *store.Store, visit func(key, value []byte) error, now int64) error {
 	var row []dedup.Entry
 	var at dedup.Bucket
 	flush := func() error {
@@ -146,21 +147,21 @@ func keyRows(st *storeState, visit func(key, value []byte) error, now int64) err
 		})
 		row = slices.Compact(row)
 		for i, k := range row {
-			if err := visit(st.key(rowKey, at.Class, at.Epoch, k.Hash.Hi, k.Hash.Lo), dedup.AppendRow(nil, at, row, []uint32{uint32(i)})); err != nil {
+			if err := visit(st.Key(store.RowKey, at.Class, at.Epoch, k.Hash.Hi, k.Hash.Lo), dedup.AppendRow(nil, at, row, []uint32{uint32(i)})); err != nil {
 				return err
 			}
 		}
 		row = row[:0]
 		return nil
 	}
-	err := storedKeys(st.scan, func(b dedup.Bucket, k *dedup.Entry) error {
+	err := storedKeys(st.Scan, func(b dedup.Bucket, k *dedup.Entry) error {
 		if len(row) > 0 && (b != at || k.Hash.Row() != row[0].Hash.Row()) {
 			if err := flush(); err != nil {
 				return err
 			}
 		}
 		at = b
-		if k.Ref.Index <= st.index && k.Ref.Expiry > now {
+		if k.Ref.Index <= st.Index && k.Ref.Expiry > now {
 			row = append(row, *k)
 		}
 		return nil
@@ -171,13 +172,13 @@ func keyRows(st *storeState, visit func(key, value []byte) error, now int64) err
 // delayedRows visits the rows of delayed messages that have not matured. It shows them as the next checkpoint will leave them, because
 // another replica may already have made that checkpoint.
 func delayedRows(dq *delayState, visit func(key, value []byte) error, now int64) error {
-	return dq.scan(rowDue, func(key, v []byte) error {
-		at := dueOf(key)
-		t := dq.Topics.byInc[at.topic]
-		if t == nil || at.index > dq.index || !dq.matured.before(at) {
+	return dq.Scan(store.RowDue, func(key, v []byte) error {
+		at := store.DueOf(key)
+		t := dq.Topics.byInc[at.Topic]
+		if t == nil || at.Index > dq.Index || !dq.Matured.Before(at) {
 			return nil
 		}
-		runs, err := dq.runsOf(rowDue, at.topic, at.index, v)
+		runs, err := dq.runsOf(store.RowDue, at.Topic, at.Index, v)
 		if err != nil {
 			return err
 		}
@@ -188,14 +189,14 @@ func delayedRows(dq *delayState, visit func(key, value []byte) error, now int64)
 			if err := visit(key, appendRuns(nil, r.cluster, r.wall, runs)); err != nil {
 				return err
 			}
-			for _, kind := range []byte{rowStaged, rowStagedIndex} {
-				key := dq.key(kind, at.topic, at.index)
-				v, closer, err := dq.db.Get(key)
+			for _, kind := range []byte{store.RowStaged, store.RowStagedIndex} {
+				key := dq.Key(kind, at.Topic, at.Index)
+				v, closer, err := dq.DB.Get(key)
 				if err != nil {
 					return fmt.Errorf("engine: row %x: %w", key, err)
 				}
-				if kind == rowStagedIndex {
-					runs, err = dq.runsOf(kind, at.topic, at.index, v)
+				if kind == store.RowStagedIndex {
+					runs, err = dq.runsOf(kind, at.Topic, at.Index, v)
 					v = appendRuns(nil, r.cluster, r.wall, runs)
 				}
 				if err == nil {
@@ -215,12 +216,12 @@ func delayedRows(dq *delayState, visit func(key, value []byte) error, now int64)
 }
 
 // logicalPayload returns a block's payload without its dead records, which some replicas may already have dropped.
-func logicalPayload(st *storeState, t *topic, b *block) ([]byte, error) {
-	alive, dead := t.aliveIn(b, st.stamp.Cluster, true)
+func logicalPayload(st *store.Store, t *topic, b *block) ([]byte, error) {
+	alive, dead := t.aliveIn(b, st.Stamp.Cluster, true)
 	if alive == 0 {
 		return nil, nil
 	}
-	payload, err := st.packs.Read(t.inc, b.base, b.at)
+	payload, err := st.Packs.Read(t.inc, b.base, b.at)
 	if err != nil {
 		return nil, err
 	}
@@ -238,8 +239,8 @@ func listed(row []byte, b *block) error {
 
 // appendCanonical appends the canonical encoding of the replicated in-memory state, omitting everything that has expired.
 func appendCanonical(sh *shardState, b []byte) []byte {
-	now := sh.stamp.Cluster
-	b = sh.state.appendRest(b)
+	now := sh.Stamp.Cluster
+	b = sh.State.AppendReplicated(b)
 	for _, p := range sh.parts() {
 		b = p.AppendHash(b)
 	}

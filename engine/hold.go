@@ -7,7 +7,7 @@ import (
 
 func applyHold(sh *shardState, r proto.Reader, end uint32, res *proto.Result) error {
 	v, publish, _ := r.Hold()
-	if r.Err() != nil || sh.level < proto.KeyLevel {
+	if r.Err() != nil || sh.Level < proto.KeyLevel {
 		res.Code = errs.BadRequest
 		return nil
 	}

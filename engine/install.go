@@ -11,6 +11,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 )
 
 // Install receives a checkpoint from another node into a new generation beside the one in use.
@@ -23,43 +24,28 @@ type Install struct {
 
 // beginInstall implements Engine.BeginInstall.
 func beginInstall(sh *shardState) (*Install, error) {
-	sh.cpMu.Lock()
-	defer sh.cpMu.Unlock()
+	sh.CheckpointMu.Lock()
+	defer sh.CheckpointMu.Unlock()
 	if err := sh.Err(); err != nil {
 		return nil, err
 	}
-	if sh.installed != nil {
+	if sh.Installed != nil {
 		return nil, errors.New("engine: an installed snapshot has not been opened yet")
 	}
-	if err := sh.removeGenerations(sh.gen); err != nil {
+	if err := sh.RemoveGenerations(sh.Gen); err != nil {
 		return nil, err
 	}
-	in := &Install{sh: sh, gen: sh.gen + 1}
-	in.dir = sh.o.FS.PathJoin(sh.o.Dir, generationName(in.gen))
-	if err := mkdirSync(sh.o.FS, in.dir); err != nil {
+	in := &Install{sh: sh, gen: sh.Gen + 1}
+	in.dir = sh.Config.FS.PathJoin(sh.Config.Dir, store.GenerationName(in.gen))
+	if err := store.MkdirSync(sh.Config.FS, in.dir); err != nil {
 		return nil, err
 	}
 	return in, nil
 }
 
-func (st *storeState) removeGenerations(keep uint64) error {
-	names, err := st.o.FS.List(st.o.Dir)
-	if err != nil {
-		return fmt.Errorf("engine: listing %s: %w", st.o.Dir, err)
-	}
-	for _, name := range names {
-		if n, ok := generationNumber(name); ok && n != keep {
-			if err := st.o.FS.RemoveAll(st.o.FS.PathJoin(st.o.Dir, name)); err != nil {
-				return fmt.Errorf("engine: removing %s: %w", name, err)
-			}
-		}
-	}
-	return nil
-}
-
 // Create creates a file of the new generation. Closing it syncs it.
 func (in *Install) Create(name string) (io.WriteCloser, error) {
-	fs := in.sh.o.FS
+	fs := in.sh.Config.FS
 	if in.done {
 		return nil, errors.New("engine: the install has ended")
 	}
@@ -82,8 +68,8 @@ func (f syncedFile) Close() error { return errors.Join(f.Sync(), f.File.Close())
 // is the engine's state, even after a crash. Reopen loads it.
 func (in *Install) Commit(m proto.Meta) error {
 	sh := in.sh
-	sh.cpMu.Lock()
-	defer sh.cpMu.Unlock()
+	sh.CheckpointMu.Lock()
+	defer sh.CheckpointMu.Unlock()
 	if in.done {
 		return errors.New("engine: the install has ended")
 	}
@@ -91,41 +77,41 @@ func (in *Install) Commit(m proto.Meta) error {
 	if err != nil {
 		return err
 	}
-	fs := sh.o.FS
-	if err := syncDir(fs, in.dir); err != nil {
+	fs := sh.Config.FS
+	if err := store.SyncDir(fs, in.dir); err != nil {
 		return err
 	}
-	if err := writeCurrent(fs, sh.o.Dir, in.gen); err != nil {
-		if gen, ok, unread := readCurrent(fs, sh.o.Dir); unread != nil || !ok || gen != sh.gen {
+	if err := store.WriteCurrent(fs, sh.Config.Dir, in.gen); err != nil {
+		if gen, ok, unread := store.ReadCurrent(fs, sh.Config.Dir); unread != nil || !ok || gen != sh.Gen {
 			in.done = true // Abort must not remove a generation that CURRENT may point to
-			sh.fail(err)   // it is unknown which generation a restart would open
+			sh.Fail(err)   // it is unknown which generation a restart would open
 		}
 		return err
 	}
 	in.done = true
-	sh.installed = s
-	sh.durable.Store(s)
+	sh.Installed = s
+	sh.Durable.Store(s)
 	return nil
 }
 
 // verify opens the new generation for reading and reads every row of it.
-func (in *Install) verify(m proto.Meta) (*state, error) {
-	v := newShard(in.sh.o)
-	v.o.OnFatal = nil
-	db, err := pebble.Open(in.dir, v.pebbleOptions(true))
+func (in *Install) verify(m proto.Meta) (*store.State, error) {
+	v := newShard(in.sh.Config)
+	v.Config.OnFatal = nil
+	db, err := pebble.Open(in.dir, v.PebbleOptions(true))
 	if err != nil {
 		return nil, fmt.Errorf("engine: opening the received snapshot: %w", err)
 	}
-	v.db = db
-	var s *state
-	v.gen = in.gen
-	v.packs = v.newPacks(in.dir)
+	v.DB = db
+	var s *store.State
+	v.Gen = in.gen
+	v.Packs = v.NewPacks(in.dir)
 	check := func() (err error) {
-		defer v.recoverCorruption(&err)
+		defer v.RecoverCorruption(&err)
 		if err := v.load(); err != nil {
 			return err
 		}
-		if s = v.durable.Load(); s == nil || s.index != m.Index || s.term != m.Term {
+		if s = v.Durable.Load(); s == nil || s.Index != m.Index || s.Term != m.Term {
 			return fmt.Errorf("the received snapshot is not the checkpoint of entry %d, term %d", m.Index, m.Term)
 		}
 		it, err := db.NewIter(nil)
@@ -141,20 +127,20 @@ func (in *Install) verify(m proto.Meta) (*state, error) {
 			return err
 		}
 		err = v.Topics.eachStored(func(b *block) error {
-			if b.index > s.index {
+			if b.index > s.Index {
 				return nil // written after the checkpoint; replay rewrites it
 			}
-			_, err := v.packs.Read(b.topic, b.base, b.at)
+			_, err := v.Packs.Read(b.topic, b.base, b.at)
 			return err
 		})
 		if err == nil {
 			err = v.Uploads.eachPart(func(key []byte, index uint64, at pack.Place) error {
-				if index > s.index {
+				if index > s.Index {
 					return nil // written after the checkpoint; replay rewrites it
 				}
-				topic, _ := keyPart(key, 0)
-				upload, _ := keyPart(key, 1)
-				_, err := v.packs.Read(topic, upload, at)
+				topic, _ := store.KeyPart(key, 0)
+				upload, _ := store.KeyPart(key, 1)
+				_, err := v.Packs.Read(topic, upload, at)
 				return err
 			})
 		}
@@ -169,13 +155,13 @@ func (in *Install) verify(m proto.Meta) (*state, error) {
 // Abort drops the new generation. After Commit it does nothing.
 func (in *Install) Abort() error {
 	sh := in.sh
-	sh.cpMu.Lock()
-	defer sh.cpMu.Unlock()
+	sh.CheckpointMu.Lock()
+	defer sh.CheckpointMu.Unlock()
 	if in.done {
 		return nil
 	}
 	in.done = true
-	if err := sh.o.FS.RemoveAll(in.dir); err != nil {
+	if err := sh.Config.FS.RemoveAll(in.dir); err != nil {
 		return fmt.Errorf("engine: removing an aborted install: %w", err)
 	}
 	return nil
@@ -183,30 +169,30 @@ func (in *Install) Abort() error {
 
 // Reopen closes the current generation and opens the one that Install.Commit switched to. It must not run concurrently with Apply.
 func (e *Engine) Reopen() error {
-	e.shard.cpMu.Lock()
-	defer e.shard.cpMu.Unlock()
-	gen, ok, err := readCurrent(e.shard.o.FS, e.shard.o.Dir)
+	e.shard.CheckpointMu.Lock()
+	defer e.shard.CheckpointMu.Unlock()
+	gen, ok, err := store.ReadCurrent(e.shard.Config.FS, e.shard.Config.Dir)
 	if err != nil {
 		return err
 	}
 	if !ok {
-		return &CorruptError{File: e.shard.o.FS.PathJoin(e.shard.o.Dir, currentFile), Detail: "missing", Remedy: remedyReplace}
+		return &CorruptError{File: e.shard.Config.FS.PathJoin(e.shard.Config.Dir, store.CurrentFile), Detail: "missing", Remedy: store.RemedyReplace}
 	}
-	e.shard.dbMu.Lock()
-	defer e.shard.dbMu.Unlock()
-	e.shard.mu.Lock()
-	defer e.shard.mu.Unlock()
+	e.shard.DBMu.Lock()
+	defer e.shard.DBMu.Unlock()
+	e.shard.Mu.Lock()
+	defer e.shard.Mu.Unlock()
 	e.speculations.invalidate(nil)
-	if e.shard.db != nil {
+	if e.shard.DB != nil {
 		if err := closeStore(e.shard.Keyspace); err != nil {
-			e.shard.o.Logger.Warn("closing the replaced state", "error", err)
+			e.shard.Config.Logger.Warn("closing the replaced state", "error", err)
 		}
-		e.shard.db = nil
+		e.shard.DB = nil
 	}
 	if err := openGeneration(e.shard, gen); err != nil {
-		e.shard.fail(err)
+		e.shard.Fail(err)
 		return err
 	}
-	e.shard.installed = nil
-	return e.shard.removeGenerations(gen)
+	e.shard.Installed = nil
+	return e.shard.RemoveGenerations(gen)
 }

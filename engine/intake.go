@@ -6,6 +6,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -224,7 +225,7 @@ func parseIntake(id proto.IntakeID, row []byte) (*intake, error) {
 	return in, nil
 }
 
-// intakeState is the statePart for client sessions.
+// intakeState is the StatePart for client sessions.
 type intakeState struct {
 	intakes map[proto.IntakeID]*intake
 	// removedIntakes lists the closed sessions whose rows the next checkpoint deletes.
@@ -233,21 +234,21 @@ type intakeState struct {
 
 func (s *intakeState) Reset() { *s = intakeState{intakes: make(map[proto.IntakeID]*intake)} }
 
-func (s *intakeState) Load(scan scanFunc) error {
-	return scan(rowIntake, func(key, row []byte) (err error) {
-		id, _ := keyPart(key, 0)
+func (s *intakeState) Load(scan store.ScanFunc) error {
+	return scan(store.RowIntake, func(key, row []byte) (err error) {
+		id, _ := store.KeyPart(key, 0)
 		s.intakes[proto.IntakeID(id)], err = parseIntake(proto.IntakeID(id), row)
 		return err
 	})
 }
 
-func (s *intakeState) Save(w *checkpointWriter) {
+func (s *intakeState) Save(w *store.CheckpointWriter) {
 	for _, id := range s.removedIntakes {
-		w.delete(rowIntake, uint64(id))
+		w.Delete(store.RowIntake, uint64(id))
 	}
 	s.removedIntakes = nil
 	for _, id := range order.SortedKeys(s.intakes) {
-		w.put(s.intakes[id].appendRow(nil), rowIntake, uint64(id))
+		w.Put(s.intakes[id].appendRow(nil), store.RowIntake, uint64(id))
 	}
 }
 

@@ -22,24 +22,24 @@ const invariants = true
 func checkInvariants(sh *shardState) {
 	assert := func(ok bool, name string, args ...any) {
 		if !ok {
-			panic(fmt.Sprintf("engine: invariant %s does not hold after entry %d: %v", name, sh.index, args))
+			panic(fmt.Sprintf("engine: invariant %s does not hold after entry %d: %v", name, sh.Index, args))
 		}
 	}
 	sh.Topics.checkInvariants(assert)
 	sh.Groups.checkInvariants(assert)
 	for _, t := range sh.Topics.byInc {
-		if sh.level >= feature.Level3 {
+		if sh.Level >= feature.Level3 {
 			s := sh.Keyspace.stat(t.name, 0)
 			assert(s.Kind == kv.KindStream && s.Expiry == kv.Expiry{At: t.expireAt, Wall: t.expireWall}, "I22", t.name, s)
 		}
 	}
 	for id, in := range sh.Sessions.intakes {
-		assert(in.id == id && uint64(id) <= sh.intakeCount && in.lowest <= in.high && in.high-in.lowest <= limits.IntakeOpenMax, "I10", id)
-		assert(sh.stamp.Cluster-in.heard <= sh.advance+limits.IntakeSilenceMax.Milliseconds(), "I10", id)
+		assert(in.id == id && uint64(id) <= sh.IntakeCount && in.lowest <= in.high && in.high-in.lowest <= limits.IntakeOpenMax, "I10", id)
+		assert(sh.Stamp.Cluster-in.heard <= sh.advance+limits.IntakeSilenceMax.Milliseconds(), "I10", id)
 	}
-	assert(slices.IsSorted(sh.inSync.Nodes), "I11", sh.inSync)
-	for _, n := range sh.inSync.Nodes {
-		assert(slices.Contains(sh.members, proto.Member{ID: n, Voter: true}), "I11", n)
+	assert(slices.IsSorted(sh.InSync.Nodes), "I11", sh.InSync)
+	for _, n := range sh.InSync.Nodes {
+		assert(slices.Contains(sh.Members, proto.Member{ID: n, Voter: true}), "I11", n)
 	}
 }
 
@@ -49,16 +49,16 @@ func (ts *topicState) checkInvariants(assert func(bool, string, ...any)) {
 	for _, r := range ts.recent[ts.recentHead:] {
 		kept += r.bytes
 	}
-	assert(kept == ts.recentBytes && (ts.recentBytes <= max(ts.o.RecentBytes, 0) || ts.recentHead == len(ts.recent)), "I12", kept, ts.recentBytes)
+	assert(kept == ts.recentBytes && (ts.recentBytes <= max(ts.Config.RecentBytes, 0) || ts.recentHead == len(ts.recent)), "I12", kept, ts.recentBytes)
 	for _, t := range ts.byInc {
-		assert(ts.topics[t.name] == t && t.inc <= ts.incarnations, "I3", t.name)
+		assert(ts.topics[t.name] == t && t.inc <= ts.Incarnations, "I3", t.name)
 		assert(t.open == nil, "I4", t.name)
 		for i, b := range t.recent[t.head:] {
 			end := t.next
 			if rest := t.recent[t.head+i+1:]; len(rest) > 0 {
 				end = rest[0].base
 			}
-			assert(b.end() == end && b.index <= ts.index && (len(b.starts) == int(b.count) || b.refs != nil), "I4", t.name, b.base, b.end(), end)
+			assert(b.end() == end && b.index <= ts.Index && (len(b.starts) == int(b.count) || b.refs != nil), "I4", t.name, b.base, b.end(), end)
 			n := uint32(0)
 			for _, r := range b.runs {
 				n += r.count
@@ -88,8 +88,8 @@ func (gs *groupState) checkInvariants(assert func(bool, string, ...any)) {
 }
 
 func (gs *groupState) checkGroup(g *group, assert func(bool, string, ...any)) {
-	assert(g.next <= g.topic.next && g.inc <= gs.incarnations, "I5", g.name, g.next)
-	now := gs.stamp.Cluster
+	assert(g.next <= g.topic.next && g.inc <= gs.Incarnations, "I5", g.name, g.next)
+	now := gs.Stamp.Cluster
 	live, ahead, inflight, leasedNow, parkedCount, settled, indexed, noteBytes, kept := 0, 0, 0, 0, 0, 0, 0, 0, 0
 	epochs, owned := make(map[uint64]bool), make(map[uint32]int)
 	items := func(h order.Timers) map[order.Timer]bool {
@@ -176,7 +176,7 @@ func (gs *groupState) checkGroup(g *group, assert func(bool, string, ...any)) {
 	assert(live == g.live && ahead == g.ahead && inflight == g.inflight, "I6", g.name, live, g.live, ahead, g.ahead, inflight, g.inflight)
 	assert(parkedCount == g.parkedCount && settled == g.settled && kept == 0, "I6", g.name, parkedCount, g.parkedCount, settled, g.settled, kept)
 	assert(indexed == g.indexed && noteBytes == g.noteBytes, "I21", g.name, indexed, g.indexed, noteBytes, g.noteBytes)
-	if gs.level < feature.Level3 {
+	if gs.Level < feature.Level3 {
 		assert(g.unsettled()-g.settled <= gs.groupLimit(g) && g.parkedCount <= limits.ParkedPerGroupMax+gs.groupLimit(g), "I9", g.name, g.live, g.parkedCount)
 	} else {
 		assert(leasedNow <= gs.groupLimit(g) || g.consumerCount > 0, "I9", g.name, leasedNow) // XCLAIM and XAUTOCLAIM may exceed the limit

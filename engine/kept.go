@@ -10,6 +10,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/codec"
 )
 
@@ -48,7 +49,7 @@ func (gs *groupState) expiredRouted(g *group, id proto.MessageID, now int64) (*b
 
 // appendKept encodes the copy of a dead letter: its IDs, publish time, deployment and contents.
 func appendKept(b []byte, d *proto.Delivery, dep uint64) []byte {
-	b = append(b, rowVersion)
+	b = append(b, store.RowVersion)
 	b = proto.AppendMessageID(b, d.ID)
 	b = proto.AppendStreamID(b, d.Stream)
 	b = codec.AppendVarint(b, d.PublishedAt)
@@ -59,8 +60,8 @@ func appendKept(b []byte, d *proto.Delivery, dep uint64) []byte {
 
 func parseKept(row []byte, d *proto.Delivery, contents bool) (dep uint64, err error) {
 	r := proto.NewReader(row)
-	if v := r.Byte(); v != rowVersion {
-		return 0, rowError(rowKept, v)
+	if v := r.Byte(); v != store.RowVersion {
+		return 0, store.RowError(store.RowKept, v)
 	}
 	id, stream, published := r.MessageID(), r.StreamID(), r.Varint()
 	dep = r.Uvarint()
@@ -86,8 +87,8 @@ func (ts *topicState) loadKept(topic, off uint64, d *proto.Delivery, contents bo
 
 // readKept returns the message's deployment and the size of the copy, 0 without one.
 func (ts *topicState) readKept(topic, off uint64, d *proto.Delivery, contents bool) (dep uint64, size uint32, err error) {
-	defer ts.recoverCorruption(&err)
-	v, closer, err := ts.db.Get(ts.key(rowKept, topic, off))
+	defer ts.RecoverCorruption(&err)
+	v, closer, err := ts.DB.Get(ts.Key(store.RowKept, topic, off))
 	if errors.Is(err, pebble.ErrNotFound) {
 		return 0, 0, nil
 	}
@@ -127,9 +128,9 @@ func (gs *groupState) redeliveryIn(b *block, i uint32, g *group, l *lease) proto
 	d.Receipt.Epoch = l.epoch
 	d.Count, d.Handoffs = l.count, l.handoffs
 	if l.kept && l.expiry != order.Never {
-		d.ExpiresAt = gs.wallAt(l.expiry)
+		d.ExpiresAt = gs.WallAt(l.expiry)
 	}
-	d.LeaseUntil = gs.stamp.Wall + l.deadline - l.granted
+	d.LeaseUntil = gs.Stamp.Wall + l.deadline - l.granted
 	return d
 }
 
@@ -170,7 +171,7 @@ func (l *lease) sizeIn(b *block, i uint32) uint64 {
 }
 
 // keptAgain returns the expiry index tick, one hour after upto, at which the parts of a large dead letter are checked again.
-func keptAgain(upto int64) uint64 { return uint64(min(upto+3600*1000/expiryUnit, math.MaxInt64)) }
+func keptAgain(upto int64) uint64 { return uint64(min(upto+3600*1000/store.ExpiryUnit, math.MaxInt64)) }
 
 // firstKept returns a lower bound on the offsets that groups retain past their expiry. The topic's first offset must not move beyond
 // it, or those messages would count as removed.

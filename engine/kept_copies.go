@@ -12,6 +12,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/feature"
 )
 
@@ -117,18 +118,14 @@ func (t *topic) noteUnindexed(id proto.MessageID, off uint64) {
 	t.unindexed[id] = off
 }
 
-func (k keyspace) keptIDKey(topic uint64, id proto.MessageID) []byte {
-	return k.key(rowKeptID, topic, id.Index, uint64(id.Pos)<<8|uint64(id.Kind))
-}
-
 func appendKeptID(b []byte, off, upload uint64) []byte {
-	return binary.AppendUvarint(binary.AppendUvarint(append(b, rowVersion), off), upload)
+	return binary.AppendUvarint(binary.AppendUvarint(append(b, store.RowVersion), off), upload)
 }
 
 func parseKeptID(row []byte) (off, upload uint64, err error) {
 	r := proto.NewReader(row)
-	if v := r.Byte(); v != rowVersion {
-		return 0, 0, rowError(rowKeptID, v)
+	if v := r.Byte(); v != store.RowVersion {
+		return 0, 0, store.RowError(store.RowKeptID, v)
 	}
 	off, upload = r.Uvarint(), r.Uvarint()
 	return off, upload, r.Err()
@@ -136,11 +133,11 @@ func parseKeptID(row []byte) (off, upload uint64, err error) {
 
 // copyOf returns the offset of the message with an ID, if there is a copy of it.
 func (ts *topicState) copyOf(t *topic, id proto.MessageID) (off uint64, ok bool, err error) {
-	if off, ok = t.unindexed[id]; ok || ts.level < feature.Level3 || len(t.copied) == 0 || id.Shard != ts.o.Shard {
+	if off, ok = t.unindexed[id]; ok || ts.Level < feature.Level3 || len(t.copied) == 0 || id.Shard != ts.Config.Shard {
 		return off, ok, nil
 	}
-	defer ts.recoverCorruption(&err)
-	row, closer, err := ts.db.Get(ts.keys.keptIDKey(t.inc, id))
+	defer ts.RecoverCorruption(&err)
+	row, closer, err := ts.DB.Get(ts.Layout.KeptIDKey(t.inc, id))
 	if errors.Is(err, pebble.ErrNotFound) {
 		return 0, false, nil
 	}
@@ -153,23 +150,23 @@ func (ts *topicState) copyOf(t *topic, id proto.MessageID) (off uint64, ok bool,
 
 // loadCopies rebuilds the in-memory record of stored copies. From feature level 3 it reads only their index rows.
 func (ts *topicState) loadCopies() error {
-	kind := byte(rowKeptID)
-	if ts.level < feature.Level3 {
-		kind = rowKept
+	kind := byte(store.RowKeptID)
+	if ts.Level < feature.Level3 {
+		kind = store.RowKept
 	}
-	return ts.scan(kind, func(key, row []byte) error {
-		inc, _ := keyPart(key, 0)
+	return ts.Scan(kind, func(key, row []byte) error {
+		inc, _ := store.KeyPart(key, 0)
 		t := ts.byInc[inc]
 		if t == nil {
 			return nil // the copy's topic is not in this checkpoint
 		}
-		if kind == rowKeptID {
+		if kind == store.RowKeptID {
 			off, upload, err := parseKeptID(row)
 			ts.noteCopy(t, off, upload)
 			return err
 		}
 		var d proto.Delivery
-		off, _ := keyPart(key, 1)
+		off, _ := store.KeyPart(key, 1)
 		_, err := parseKept(row, &d, true)
 		ts.noteCopy(t, off, proto.UploadOf(&d))
 		t.noteUnindexed(d.ID, off)
@@ -215,7 +212,7 @@ func mayKeep(t *topic) bool {
 
 // wordsToCheck lists the bitmap words in which copies may be missing or obsolete. Each mask holds the offsets that need a copy now.
 func wordsToCheck(gs *groupState) (words []copyWord, err error) {
-	defer gs.recoverPageFault(&err)
+	defer gs.RecoverPageFault(&err)
 	for _, inc := range order.SortedWhere(gs.Topics.byInc, mayKeep) {
 		t := gs.Topics.byInc[inc]
 		var parking []*group // the groups that retain dead letters past their expiry; usually few
@@ -287,15 +284,15 @@ const earlyWords = 64
 // copyEarly makes most of the copies that the next checkpoint needs, a few thousand at a time, because one settings change can
 // dead-letter millions of messages. Their blocks exist until that checkpoint deletes them.
 func copyEarly(gs *groupState) error {
-	gs.mu.Lock()
+	gs.Mu.Lock()
 	words, err := wordsToCheck(gs)
-	gs.mu.Unlock()
+	gs.Mu.Unlock()
 	for ; err == nil && len(words) > earlyWords; words = words[earlyWords:] {
 		var work copyWork
-		gs.mu.Lock()
-		work.indexed = gs.level >= feature.Level3
+		gs.Mu.Lock()
+		work.indexed = gs.Level >= feature.Level3
 		work.missing, err = missingCopies(gs, words[:earlyWords])
-		gs.mu.Unlock()
+		gs.Mu.Unlock()
 		if err == nil {
 			err = writeCopies(gs.Topics, &work)
 		}
@@ -305,7 +302,7 @@ func copyEarly(gs *groupState) error {
 
 // gatherCopies finds the copies that are missing or obsolete as of the checkpoint. mu is held.
 func gatherCopies(gs *groupState, batch *pebble.Batch) (work copyWork, err error) {
-	work.indexed = gs.level >= feature.Level3
+	work.indexed = gs.Level >= feature.Level3
 	words, err := wordsToCheck(gs)
 	if err != nil {
 		return work, err
@@ -327,7 +324,7 @@ func gatherCopies(gs *groupState, batch *pebble.Batch) (work copyWork, err error
 		t := gs.Topics.byInc[inc]
 		work.migrated = append(work.migrated, t)
 		for id, off := range t.unindexed {
-			_ = batch.Set(gs.keys.keptIDKey(inc, id), appendKeptID(nil, off, t.copyUploads[off]), nil) // a write to an in-memory batch cannot fail
+			_ = batch.Set(gs.Layout.KeptIDKey(inc, id), appendKeptID(nil, off, t.copyUploads[off]), nil) // a write to an in-memory batch cannot fail
 		}
 	}
 	work.missing, err = missingCopies(gs, words)
@@ -355,7 +352,7 @@ func writeCopies(ts *topicState, work *copyWork) error {
 	if len(work.missing) == 0 {
 		return nil
 	}
-	batch := ts.db.NewBatch()
+	batch := ts.DB.NewBatch()
 	defer func() { _ = batch.Close() }()
 	for items := range slices.Chunk(work.missing, 64) {
 		ds := make([]proto.Delivery, len(items))
@@ -366,7 +363,7 @@ func writeCopies(ts *topicState, work *copyWork) error {
 		if err := ts.loadAll(ds); err != nil {
 			return fmt.Errorf("engine: copying parked messages: %w", err)
 		}
-		ts.mu.Lock()
+		ts.Mu.Lock()
 		for i, k := range items {
 			if ts.byInc[k.topic.inc] != k.topic {
 				continue
@@ -375,12 +372,12 @@ func writeCopies(ts *topicState, work *copyWork) error {
 				k.topic.noteUnindexed(k.d.ID, k.d.Receipt.Offset)
 			}
 		}
-		ts.mu.Unlock()
+		ts.Mu.Unlock()
 		for i, k := range items {
 			off := k.d.Receipt.Offset
-			_ = batch.Set(ts.key(rowKept, k.topic.inc, off), appendKept(nil, &ds[i], k.dep), nil)
+			_ = batch.Set(ts.Key(store.RowKept, k.topic.inc, off), appendKept(nil, &ds[i], k.dep), nil)
 			if work.indexed {
-				_ = batch.Set(ts.keys.keptIDKey(k.topic.inc, k.d.ID), appendKeptID(nil, off, proto.UploadOf(&ds[i])), nil)
+				_ = batch.Set(ts.Layout.KeptIDKey(k.topic.inc, k.d.ID), appendKeptID(nil, off, proto.UploadOf(&ds[i])), nil)
 			}
 		}
 		if err := commitCopies(batch, false); err != nil {
@@ -393,12 +390,12 @@ func writeCopies(ts *topicState, work *copyWork) error {
 // dropCopies deletes the obsolete copies, without holding mu. Its batches follow the checkpoint's, so they are durable only if the
 // checkpoint is. Copies left behind by a crash are found at the next start.
 func dropCopies(ts *topicState, work *copyWork) error {
-	ts.mu.Lock()
+	ts.Mu.Lock()
 	for _, t := range work.migrated {
 		t.unindexed = nil
 	}
-	ts.mu.Unlock()
-	batch := ts.db.NewBatch()
+	ts.Mu.Unlock()
+	batch := ts.DB.NewBatch()
 	defer func() { _ = batch.Close() }()
 	for _, w := range work.obsolete {
 		var ids []proto.MessageID
@@ -410,17 +407,17 @@ func dropCopies(ts *topicState, work *copyWork) error {
 			}
 			if found {
 				ids = append(ids, d.ID)
-				_ = batch.Delete(ts.key(rowKept, w.topic.inc, off), nil)
+				_ = batch.Delete(ts.Key(store.RowKept, w.topic.inc, off), nil)
 				// Also below level 3: a level 3 checkpoint interrupted by a crash may have left an index row.
-				_ = batch.Delete(ts.keys.keptIDKey(w.topic.inc, d.ID), nil)
+				_ = batch.Delete(ts.Layout.KeptIDKey(w.topic.inc, d.ID), nil)
 			}
 		}
 		if !work.indexed {
-			ts.mu.Lock()
+			ts.Mu.Lock()
 			for _, id := range ids {
 				delete(w.topic.unindexed, id)
 			}
-			ts.mu.Unlock()
+			ts.Mu.Unlock()
 		}
 		if err := commitCopies(batch, false); err != nil {
 			return err

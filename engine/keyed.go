@@ -6,6 +6,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 )
 
 // A keyed group (Ordered, Fair or KeyConcurrency) delivers out of log order. It uses the same state as a receive by ID: a message
@@ -93,17 +94,17 @@ func (g *group) nearestCursor() uint64 {
 // includes expired and removed ones. If it leaves no room and exact is set, they are counted exactly, which scans the unsettled set.
 func lookAheadRoom(ts *topicState, g *group, exact bool) int {
 	from := min(g.furthestCursor(), g.horizon)
-	most := ts.o.lookAhead - (g.unsettled() - g.settled)
+	most := ts.Config.LookAhead - (g.unsettled() - g.settled)
 	room := most - max(int(g.horizon-from)-g.ahead, 0)
 	if room > 0 || !exact {
 		return room
 	}
 	undelivered := func(from uint64) (n uint64) {
-		b, i, err := ts.firstLive(g.topic, nil, from, ts.stamp.Cluster, false)
+		b, i, err := ts.firstLive(g.topic, nil, from, ts.Stamp.Cluster, false)
 		if b != nil {
-			n, err = undeliveredFrom(ts, g, b.base+uint64(i), ts.stamp.Cluster)
+			n, err = undeliveredFrom(ts, g, b.base+uint64(i), ts.Stamp.Cluster)
 		}
-		mustRead(err)
+		store.MustRead(err)
 		return n
 	}
 	all, beyond := undelivered(from), undelivered(g.horizon)
@@ -115,7 +116,7 @@ func lookAhead(gs *groupState, g *group, exact bool) *keyIndex {
 	x := indexOf(gs, g)
 	if end := g.topic.next; g.horizon < end {
 		if room := lookAheadRoom(gs.Topics, g, exact); room > 0 {
-			g.horizon, g.dirty = x.enqueue(max(g.horizon, g.nearestCursor()), end, room, lookAheadWork*gs.scanLimit()), true
+			g.horizon, g.dirty = x.enqueue(max(g.horizon, g.nearestCursor()), end, room, lookAheadWork*gs.ScanLimit()), true
 			x.update()
 		}
 	}
@@ -144,7 +145,7 @@ func (gs *groupState) deletedFrom(t *topic) {
 
 // receiveKeyed leases the next messages of a keyed group, both new ones and retries.
 func receiveKeyed(gs *groupState, g *group, v *proto.ReceiveView, ds []proto.Delivery, room int, bytes *proto.ReplyBudget) ([]proto.Delivery, error) {
-	now, dep := gs.stamp.Cluster, gs.Topics.deploymentOf(v.Deployment)
+	now, dep := gs.Stamp.Cluster, gs.Topics.deploymentOf(v.Deployment)
 	x := lookAhead(gs, g, false)
 	if g.horizon < g.topic.next && x.nextAt(dep) > now && lookAheadRoom(gs.Topics, g, false) <= 0 {
 		lookAhead(gs, g, true)
@@ -182,8 +183,8 @@ func receiveKeyed(gs *groupState, g *group, v *proto.ReceiveView, ds []proto.Del
 
 // passKeyed advances a keyed group's cursors over the messages that it has delivered.
 func passKeyed(gs *groupState, g *group) error {
-	now := gs.stamp.Cluster
-	for left := gs.scanLimit(); left > 0; gs.pager.trim() {
+	now := gs.Stamp.Cluster
+	for left := gs.ScanLimit(); left > 0; gs.pager.trim() {
 		b, from, err := atCursor(gs.Topics, g, now)
 		if err != nil {
 			return err

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/store"
 )
 
 // indexOf finds the next message of a keyed group. It is a local cache of the log below the group's horizon, the unsettled set and the
@@ -131,7 +132,7 @@ func (h *queueHeap) place(q *keyQueue) {
 
 // indexOf folds a keyed group and returns its updated index. The caller holds the write lock. It invalidates every *lease.
 func indexOf(gs *groupState, g *group) *keyIndex {
-	g.fold(gs.stamp.Cluster, foldAll)
+	g.fold(gs.Stamp.Cluster, foldAll)
 	if g.keys == nil {
 		g.keys = new(keyChanges)
 		g.keys.index = &keyIndex{keyChanges: g.keys, gs: gs, g: g, stale: true}
@@ -165,7 +166,7 @@ func (x *keyIndex) update() {
 	if x.reconcileAll(); x.stale {
 		x.rebuild()
 	}
-	for now := x.gs.stamp.Cluster; x.expiries.Due(now); x.expiries.Pop() {
+	for now := x.gs.Stamp.Cluster; x.expiries.Due(now); x.expiries.Pop() {
 		if t := x.expiries[0]; x.spanning[t.Off] == t.At {
 			x.touch(x.queues[t.Off])
 		}
@@ -194,7 +195,7 @@ func (x *keyIndex) rebuild() {
 		byDeployment: make(map[uint64]*queueHeap), spanning: make(map[uint64]int64)}
 	x.enqueue(g.nearestCursor(), g.horizon, math.MaxInt, math.MaxInt)
 	for c := range g.chunksIn(0, order.Endless) {
-		if c.mayPend(x.gs.stamp.Cluster) {
+		if c.mayPend(x.gs.Stamp.Cluster) {
 			g.eachIn(c, 0, order.Endless, func(off uint64, l *lease) {
 				if l.kind().pending() {
 					x.reconcile(off, l)
@@ -214,9 +215,9 @@ const (
 // cost budget. Only live messages are charged, so every replica stops at the same message.
 func (x *keyIndex) enqueue(from, to uint64, room, work int) uint64 {
 	gs, t := x.gs, x.g.topic
-	for now := gs.stamp.Cluster; from < to; {
+	for now := gs.Stamp.Cluster; from < to; {
 		b, i, err := gs.Topics.firstLive(t, x.hint, from, now, false)
-		if mustRead(err); b == nil {
+		if store.MustRead(err); b == nil {
 			break
 		}
 		x.hint, work = b, work-blockWork
@@ -247,7 +248,7 @@ func (x *keyIndex) enqueue(from, to uint64, room, work int) uint64 {
 }
 
 func (x *keyIndex) undelivered(b *block, i uint32) bool {
-	return x.g.undelivered(b, i, x.gs.stamp.Cluster) && x.g.reaches(b, i)
+	return x.g.undelivered(b, i, x.gs.Stamp.Cluster) && x.g.reaches(b, i)
 }
 
 // queue returns the queue of a key and deployment, and creates it if need be.
@@ -332,7 +333,7 @@ func (x *keyIndex) queueAt(off uint64, l *lease) *keyQueue {
 // pendingBlock returns the block of a pending entry's message, which must not have been removed.
 func (x *keyIndex) pendingBlock(off uint64) *block {
 	b, _, err := x.gs.Topics.blockAt(x.g.topic, x.hint, off)
-	mustRead(err)
+	store.MustRead(err)
 	if b.lastExpiry != order.Never { // otherwise it may be built from a dead letter's copy, which lacks the message's times
 		x.hint = b
 	}
@@ -351,12 +352,12 @@ func (x *keyIndex) liveBlockFrom(base, off uint64) *block {
 	if b == nil || off < b.base || off >= b.end() {
 		var err error
 		b, err = x.gs.Topics.blockFor(t, base)
-		if mustRead(err); b == nil || off < b.base {
+		if store.MustRead(err); b == nil || off < b.base {
 			return nil
 		}
 		x.hint = b
 	}
-	if b.expiry(uint32(off-b.base)) <= x.gs.stamp.Cluster {
+	if b.expiry(uint32(off-b.base)) <= x.gs.Stamp.Cluster {
 		return nil
 	}
 	return b

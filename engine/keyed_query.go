@@ -55,7 +55,7 @@ func peekKeyed(gs *groupState, g *group, dep uint64, limit int, now int64) (a pr
 	}
 	shown := make(map[uint64]int)
 	add := func(b *block, i uint32, d proto.Delivery) {
-		d.Receipt.Epoch, d.Count, d.LeaseUntil = 0, d.Count+1, gs.stamp.Wall
+		d.Receipt.Epoch, d.Count, d.LeaseUntil = 0, d.Count+1, gs.Stamp.Wall
 		a.Messages, sizes = append(a.Messages, d), append(sizes, b.sizeOf(i))
 		shown[b.key(i).ID()]++
 	}
@@ -214,7 +214,7 @@ func (x *keyIndex) describe(k *keyTally) (d proto.Delivery, ok bool) {
 		b, l := x.pendingBlock(k.pending), g.find(k.pending)
 		d, ok = gs.redeliveryIn(b, uint32(k.pending-b.base), g, l), true
 		if k.Count, k.Error = l.count, g.noteOf(k.pending, l); !l.running() && l.due() != order.Never {
-			k.NextAt = gs.wallAt(l.due())
+			k.NextAt = gs.WallAt(l.due())
 		}
 	}
 	for q := x.queues[k.key]; q != nil && k.pending == order.Endless; q = q.sibling {

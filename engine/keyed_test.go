@@ -9,6 +9,7 @@ import (
 	"time"
 	"unsafe"
 
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -133,7 +134,7 @@ func TestFairKeysTakeTurns(t *testing.T) {
 	want(t, "after a restart", got, "c102 a1 b101 a2 a3")
 	l.do(&GroupDelete{Topic: "t", Group: "g"})
 	l.checkpoint()
-	want(t, "turns of a deleted group", rowCount(t, l.e, rowTurn), 0)
+	want(t, "turns of a deleted group", rowCount(t, l.e, store.RowTurn), 0)
 }
 
 // Expired messages behind a blocked cursor must not use up the look-ahead.

@@ -9,6 +9,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 )
 
 // turn records the cluster time and epoch of a key's last delivery in a fair group. The key's next message ranks after everything that
@@ -19,7 +20,7 @@ type turn struct {
 }
 
 func (t turn) appendRow(b []byte) []byte {
-	return binary.AppendUvarint(binary.AppendUvarint(append(b, rowVersion), uint64(t.at)), t.epoch)
+	return binary.AppendUvarint(binary.AppendUvarint(append(b, store.RowVersion), uint64(t.at)), t.epoch)
 }
 
 func (t turn) hash(key uint64) uint64 {
@@ -88,13 +89,13 @@ func (x *keyIndex) takeTurn(key uint64) {
 	var t turn
 	for q := x.queues[key]; q != nil && t == (turn{}); q = q.sibling {
 		if b, _ := x.firstQueued(q); b != nil || x.firstRetry(q) != noMessage {
-			t = turn{x.gs.stamp.Cluster, g.epoch}
+			t = turn{x.gs.Stamp.Cluster, g.epoch}
 		}
 		x.touch(q)
 	}
 	g.turns.set(key, t)
 	// Keys whose remaining messages expire leave their turns behind. Starting a new round frees them.
-	if n := len(g.turns.of) - spareTurns; n > 0 && n > 2*min(int(g.topic.next-g.nearestCursor())+g.live, x.gs.o.lookAhead) {
+	if n := len(g.turns.of) - spareTurns; n > 0 && n > 2*min(int(g.topic.next-g.nearestCursor())+g.live, x.gs.Config.LookAhead) {
 		g.turns.clear()
 		x.stale = true
 	}
@@ -104,13 +105,13 @@ func (x *keyIndex) takeTurn(key uint64) {
 func (gs *groupState) encodeTurns(batch *pebble.Batch, g *group) {
 	s := &g.turns
 	if s.cleared {
-		_ = batch.DeleteRange(gs.key(rowTurn, g.topic.inc, g.inc), gs.key(rowTurn, g.topic.inc, g.inc+1), nil)
+		_ = batch.DeleteRange(gs.Key(store.RowTurn, g.topic.inc, g.inc), gs.Key(store.RowTurn, g.topic.inc, g.inc+1), nil)
 	}
 	for _, key := range order.SortedKeys(s.unsaved) {
 		if t, ok := s.of[key]; ok {
-			gs.put(batch, t.appendRow(gs.rowBuf[:0]), rowTurn, g.topic.inc, g.inc, key)
+			gs.Put(batch, t.appendRow(gs.RowBuf[:0]), store.RowTurn, g.topic.inc, g.inc, key)
 		} else {
-			_ = batch.Delete(gs.key(rowTurn, g.topic.inc, g.inc, key), nil)
+			_ = batch.Delete(gs.Key(store.RowTurn, g.topic.inc, g.inc, key), nil)
 		}
 	}
 	s.unsaved, s.cleared = nil, false
@@ -118,17 +119,17 @@ func (gs *groupState) encodeTurns(batch *pebble.Batch, g *group) {
 
 // loadTurns reads the turns of fair groups.
 func (gs *groupState) loadTurns() error {
-	err := gs.scan(rowTurn, func(rowKey, row []byte) error {
-		topic, _ := keyPart(rowKey, 0)
-		group, _ := keyPart(rowKey, 1)
-		key, ok := keyPart(rowKey, 2)
+	err := gs.Scan(store.RowTurn, func(rowKey, row []byte) error {
+		topic, _ := store.KeyPart(rowKey, 0)
+		group, _ := store.KeyPart(rowKey, 1)
+		key, ok := store.KeyPart(rowKey, 2)
 		t := gs.Topics.byInc[topic]
 		if !ok || t == nil || groupsOf(t).byInc[group] == nil {
 			return fmt.Errorf("turn of unknown group %d: %w", group, proto.ErrMalformed)
 		}
 		r := proto.NewReader(row)
-		if v := r.Byte(); v != rowVersion {
-			return rowError(rowTurn, v)
+		if v := r.Byte(); v != store.RowVersion {
+			return store.RowError(store.RowTurn, v)
 		}
 		groupsOf(t).byInc[group].turns.set(key, turn{int64(r.UpTo(1 << 61)), r.Uvarint()})
 		return r.Err()

@@ -11,6 +11,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/dedup"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -29,9 +30,9 @@ const (
 	keyRowsPerBatch = 512
 )
 
-// dedupState is the statePart of the idempotency keys.
+// dedupState is the StatePart of the idempotency keys.
 type dedupState struct {
-	*storeState
+	*store.Store
 	newKeysMax int // the constant, except in tests
 	// keyFilters holds a Bloom filter for each bucket of stored keys. newKeys holds the keys not yet written, and leavingKeys those that
 	// a checkpoint is writing.
@@ -50,20 +51,20 @@ func (ik *dedupState) AppendHash(b []byte) []byte { return b }
 // hashKey hashes an idempotency key with its topic and deployment. A purge changes the topic's number in the hash, which invalidates
 // its keys. The cluster secret is mixed in, so that clients cannot choose keys that collide in a table, filter or row.
 func (ik *dedupState) hashKey(t *topic, deployment, key []byte) dedup.Hash {
-	b := ik.rowBuf[:0]
+	b := ik.RowBuf[:0]
 	b = binary.BigEndian.AppendUint64(b, max(t.inc, t.keySpace)^ik.keySecret())
 	b = codec.AppendBytes(b, deployment)
 	b = append(b, key...)
-	ik.rowBuf = b[:0]
+	ik.RowBuf = b[:0]
 	sum := sha256.Sum256(b)
 	return dedup.Hash{Hi: binary.BigEndian.Uint64(sum[0:]), Lo: binary.BigEndian.Uint64(sum[8:])}
 }
 
 func (ik *dedupState) keySecret() uint64 {
-	if len(ik.secret) < 8 {
+	if len(ik.Secret) < 8 {
 		return 0 // the cluster is not bootstrapped yet
 	}
-	return binary.BigEndian.Uint64(ik.secret)
+	return binary.BigEndian.Uint64(ik.Secret)
 }
 
 // findKey returns the message that holds the key at now, if one does.
@@ -77,7 +78,7 @@ func (ik *dedupState) findKey(h dedup.Hash, now int64) (proto.MessageID, bool, e
 		if b.Over(now) || !f.Has(h) {
 			continue
 		}
-		v, closer, err := ik.db.Get(ik.key(rowKey, b.Class, b.Epoch, h.Row()))
+		v, closer, err := ik.DB.Get(ik.Key(store.RowKey, b.Class, b.Epoch, h.Row()))
 		if errors.Is(err, pebble.ErrNotFound) {
 			continue
 		}
@@ -95,7 +96,7 @@ func (ik *dedupState) findKey(h dedup.Hash, now int64) (proto.MessageID, bool, e
 		if err != nil {
 			return proto.MessageID{}, false, err
 		}
-		if (found.Index < ik.index || ik.seeLaterRows) && found.Expiry > now {
+		if (found.Index < ik.Index || ik.SeeLaterRows) && found.Expiry > now {
 			return ik.heldBy(&found), true, nil
 		}
 	}
@@ -104,8 +105,8 @@ func (ik *dedupState) findKey(h dedup.Hash, now int64) (proto.MessageID, bool, e
 
 // holdKey notes that a message of the entry being applied holds the key.
 func (ik *dedupState) holdKey(h dedup.Hash, pos uint32, kind proto.MessageKind, now, window int64) {
-	ik.newKeys.Add(h, dedup.Ref{Index: ik.index, Pos: pos, Kind: uint8(kind), Expiry: now + window, Class: uint8(dedup.Class(window))})
-	ik.dirtRough.Add(keyDirt)
+	ik.newKeys.Add(h, dedup.Ref{Index: ik.Index, Pos: pos, Kind: uint8(kind), Expiry: now + window, Class: uint8(dedup.Class(window))})
+	ik.DirtyBytes.Add(keyDirt)
 }
 
 // keyWindow returns how long an idempotency key is held, in ms: its message's retention, or RetentionMax if it has none.
@@ -124,17 +125,17 @@ func (ik *dedupState) saveKeys(now int64) error {
 	if err := ik.putKeys(t.Keys, rows); err != nil {
 		return err
 	}
-	ik.mu.Lock()
+	ik.Mu.Lock()
 	ik.filterKeys(t.Keys, rows)
 	ik.leavingKeys = nil
-	ik.mu.Unlock()
+	ik.Mu.Unlock()
 	return nil
 }
 
 // spillKeys writes the new keys without waiting for a checkpoint. Rule 16(a) allows that: rows of later entries may exist at any time.
 func (ik *dedupState) spillKeys() error {
 	t := ik.newKeys
-	rows := t.Rows(ik.stamp.Cluster)
+	rows := t.Rows(ik.Stamp.Cluster)
 	if err := ik.putKeys(t.Keys, rows); err != nil {
 		return err
 	}
@@ -148,7 +149,7 @@ func (ik *dedupState) putKeys(keys []dedup.Entry, rows map[dedup.Bucket][]uint32
 	var row []byte
 	for b, places := range rows {
 		for len(places) > 0 {
-			batch := ik.db.NewBatch()
+			batch := ik.DB.NewBatch()
 			for n := 0; n < keyRowsPerBatch && len(places) > 0; n++ {
 				at := keys[places[0]].Hash.Row()
 				same := 1
@@ -156,7 +157,7 @@ func (ik *dedupState) putKeys(keys []dedup.Entry, rows map[dedup.Bucket][]uint32
 					same++
 				}
 				row = dedup.AppendRow(row[:0], b, keys, places[:same])
-				_ = batch.Merge(ik.key(rowKey, b.Class, b.Epoch, at), row, nil)
+				_ = batch.Merge(ik.Key(store.RowKey, b.Class, b.Epoch, at), row, nil)
 				places = places[same:]
 			}
 			if err := errors.Join(batch.Commit(pebble.NoSync), batch.Close()); err != nil {
@@ -184,17 +185,17 @@ func (ik *dedupState) filterKeys(keys []dedup.Entry, rows map[dedup.Bucket][]uin
 }
 
 // Save deletes the buckets that have expired as of the checkpoint. New keys are written by saveKeys, outside the lock.
-func (ik *dedupState) Save(w *checkpointWriter) {
+func (ik *dedupState) Save(w *store.CheckpointWriter) {
 	for b := range ik.keyFilters {
-		if b.Over(w.state.stamp.Cluster) {
+		if b.Over(w.State.Stamp.Cluster) {
 			delete(ik.keyFilters, b)
-			_ = w.batch.DeleteRange(w.keys.key(rowKey, b.Class, b.Epoch), w.keys.key(rowKey, b.Class, b.Epoch+1), nil)
+			_ = w.Batch.DeleteRange(w.Keys.Key(store.RowKey, b.Class, b.Epoch), w.Keys.Key(store.RowKey, b.Class, b.Epoch+1), nil)
 		}
 	}
 }
 
 // Load builds the filters from the stored rows. These may include keys of later entries, which only cause false positives.
-func (ik *dedupState) Load(scan scanFunc) error {
+func (ik *dedupState) Load(scan store.ScanFunc) error {
 	var at dedup.Bucket
 	var hashes []dedup.Hash
 	flush := func() {
@@ -221,10 +222,10 @@ func (ik *dedupState) Load(scan scanFunc) error {
 }
 
 // storedKeys visits all keys in the store, bucket by bucket.
-func storedKeys(scan scanFunc, visit func(b dedup.Bucket, k *dedup.Entry) error) error {
-	return scan(rowKey, func(key, row []byte) error {
-		class, _ := keyPart(key, 0)
-		epoch, ok := keyPart(key, 1)
+func storedKeys(scan store.ScanFunc, visit func(b dedup.Bucket, k *dedup.Entry) error) error {
+	return scan(store.RowKey, func(key, row []byte) error {
+		class, _ := store.KeyPart(key, 0)
+		epoch, ok := store.KeyPart(key, 1)
 		if !ok || class > dedup.ClassMax {
 			return proto.ErrMalformed
 		}
@@ -240,14 +241,14 @@ func storedKeys(scan scanFunc, visit func(b dedup.Bucket, k *dedup.Entry) error)
 
 // heldBy returns the ID of the message that holds a key.
 func (ik *dedupState) heldBy(ref *dedup.Ref) proto.MessageID {
-	return proto.MessageID{Shard: ik.o.Shard, Kind: proto.MessageKind(ref.Kind), Index: ref.Index, Pos: ref.Pos}
+	return proto.MessageID{Shard: ik.Config.Shard, Kind: proto.MessageKind(ref.Kind), Index: ref.Index, Pos: ref.Pos}
 }
 
 // parseKeys is dedup.ParseRow with the engine's error for rows of a newer release.
 func parseKeys(row []byte, bucket dedup.Bucket, visit func(*dedup.Entry) bool) error {
 	err := dedup.ParseRow(row, bucket, visit)
 	if v, ok := errors.AsType[dedup.VersionError](err); ok {
-		return rowError(rowKey, byte(v))
+		return store.RowError(store.RowKey, byte(v))
 	}
 	return err
 }

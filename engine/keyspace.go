@@ -11,15 +11,16 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/rowbuf"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 )
 
-// keyspaceState is the statePart for the Valkey keyspace from feature level 3: the rows of internal/kv. Every key has a header row,
+// keyspaceState is the StatePart for the Valkey keyspace from feature level 3: the rows of internal/kv. Every key has a header row,
 // including topics. Below that level it is empty, and stream_keys.go implements the keyspace.
 type keyspaceState struct {
-	*storeState
+	*store.Store
 	Topics  *topicState
 	Groups  *groupState
 	Uploads *uploadState
@@ -38,7 +39,7 @@ type keyspaceState struct {
 	buffered atomic.Int64
 	// overfull is set when Apply has to wait for a checkpoint.
 	overfull atomic.Bool
-	// largeRead is held during a read on a snapshot of the rows. It is locked before Engine.dbMu.
+	// largeRead is held during a read on a snapshot of the rows. It is locked before Engine.DBMu.
 	largeRead sync.Mutex
 	// halt is replicated, from feature level 4 on.
 	halt halt
@@ -69,11 +70,8 @@ type keyspaceState struct {
 	scanVersion uint64
 }
 
-// bufferBytes is the size of the write buffer at which Apply waits for a checkpoint. NeedsCheckpoint asks for one much earlier.
-const bufferBytes = 96 << 20
-
 func (ks *keyspaceState) Reset() {
-	ks.rows = rowbuf.New(ks.db, ks.key(rowKeyspace), int(ks.o.CacheBytes/8))
+	ks.rows = rowbuf.New(ks.DB, ks.Key(store.RowKeyspace), int(ks.Config.CacheBytes/8))
 	ks.frozen, ks.sweeper, ks.onChange, ks.halt = nil, kv.Sweeper{}, ks.keyChanged, halt{}
 	ks.measure()
 	ks.resetKeys()
@@ -84,16 +82,16 @@ func (ks *keyspaceState) Reset() {
 func (ks *keyspaceState) measure() {
 	deltas, since := ks.rows.Spliced()
 	ks.buffered.Store(ks.rows.Bytes())
-	ks.overfull.Store(deltas > 1 || since >= ks.o.bufferBytes)
+	ks.overfull.Store(deltas > 1 || since >= ks.Config.BufferBytes)
 }
 
-func (ks *keyspaceState) Load(scan scanFunc) error {
-	return scan(rowKeyspaceHash, func(_, row []byte) error {
+func (ks *keyspaceState) Load(scan store.ScanFunc) error {
+	return scan(store.RowKeyspaceHash, func(_, row []byte) error {
 		r := proto.NewReader(row)
-		if v := r.Byte(); v != rowVersion {
-			return rowError(rowKeyspaceHash, v)
+		if v := r.Byte(); v != store.RowVersion {
+			return store.RowError(store.RowKeyspaceHash, v)
 		}
-		if ks.rows.Hash = r.Uint64(); ks.level < feature.Level4 {
+		if ks.rows.Hash = r.Uint64(); ks.Level < feature.Level4 {
 			return r.Err()
 		}
 		upload := r.Uvarint()
@@ -105,9 +103,9 @@ func (ks *keyspaceState) Load(scan scanFunc) error {
 }
 
 // Save only freezes the write buffer. The checkpoint encodes it after it has released Engine.mu.
-func (ks *keyspaceState) Save(w *checkpointWriter) {
-	if w.state.level >= feature.Level3 {
-		w.put(ks.AppendHash([]byte{rowVersion}), rowKeyspaceHash)
+func (ks *keyspaceState) Save(w *store.CheckpointWriter) {
+	if w.State.Level >= feature.Level3 {
+		w.Put(ks.AppendHash([]byte{store.RowVersion}), store.RowKeyspaceHash)
 	}
 	if ks.rows.Bytes() > 0 {
 		ks.compactor.settled.Store(false)
@@ -117,10 +115,10 @@ func (ks *keyspaceState) Save(w *checkpointWriter) {
 }
 
 func (ks *keyspaceState) AppendHash(b []byte) []byte {
-	if ks.level < feature.Level3 {
+	if ks.Level < feature.Level3 {
 		return b
 	}
-	if b = binary.LittleEndian.AppendUint64(b, ks.rows.Hash); ks.level < feature.Level4 {
+	if b = binary.LittleEndian.AppendUint64(b, ks.rows.Hash); ks.Level < feature.Level4 {
 		return b
 	}
 	return ks.halt.append(binary.AppendUvarint(b, ks.Uploads.staged.upload))
@@ -129,45 +127,32 @@ func (ks *keyspaceState) AppendHash(b []byte) []byte {
 // keyspaceAt returns a database at a cluster time. mu is held, exclusively if anything is to change.
 func (ks *keyspaceState) keyspaceAt(db int, now int64) *kv.Keyspace {
 	var seed [24]byte
-	binary.LittleEndian.PutUint64(seed[0:], ks.chain)
+	binary.LittleEndian.PutUint64(seed[0:], ks.Chain)
 	binary.LittleEndian.PutUint64(seed[8:], ks.rows.Hash)
-	if !ks.applying {
+	if !ks.Applying {
 		binary.LittleEndian.PutUint64(seed[16:], ks.queries.Add(1))
 	}
-	return &kv.Keyspace{Rows: ks.rows, Streams: ks.streams, Sweeper: &ks.sweeper, OnChange: ks.onChange, Level: ks.level,
-		DB: db, Now: now, Wall: ks.stamp.Wall + now - ks.stamp.Cluster, Version: ks.index, Seed: xxhash.Sum64(seed[:]), Room: replyBytes}
+	return &kv.Keyspace{Rows: ks.rows, Streams: ks.streams, Sweeper: &ks.sweeper, OnChange: ks.onChange, Level: ks.Level,
+		DB: db, Now: now, Wall: ks.Stamp.Wall + now - ks.Stamp.Cluster, Version: ks.Index, Seed: xxhash.Sum64(seed[:]), Room: replyBytes}
 }
 
 // writer returns the keyspace as of the entry being applied.
-func (ks *keyspaceState) writer() *kv.Keyspace { return ks.keyspaceAt(0, ks.stamp.Cluster) }
-
-// keyOf returns the key that a qualified name stands for.
-func keyOf(name string) kv.Key {
-	db, key := kv.Split(name)
-	return kv.Key{DB: db, Name: []byte(key)}
-}
-
-// mustRead panics with a pageFault, which stops the engine, if reading the keyspace failed.
-func mustRead(err error) {
-	if err != nil {
-		panic(pageFault{err})
-	}
-}
+func (ks *keyspaceState) writer() *kv.Keyspace { return ks.keyspaceAt(0, ks.Stamp.Cluster) }
 
 // stat looks a qualified name up in the rows.
 func (ks *keyspaceState) stat(name string, now int64) kv.Stat {
-	s, err := ks.keyspaceAt(0, now).Stat(keyOf(name))
-	mustRead(err)
+	s, err := ks.keyspaceAt(0, now).Stat(store.KeyOf(name))
+	store.MustRead(err)
 	return s
 }
 
 // holdsValue reports whether a key that is not a topic exists.
 func (ks *keyspaceState) holdsValue(name string, now int64) bool {
-	if ks.level < feature.Level3 {
+	if ks.Level < feature.Level3 {
 		return ks.stringAt(name, now) != nil
 	}
-	if ks.fork != nil {
-		return slices.Contains(ks.fork.values, name)
+	if ks.Fork != nil {
+		return slices.Contains(ks.Fork.Values, name)
 	}
 	if ks.mirroring { // the command that changes the header has checked the type
 		return false
@@ -179,9 +164,9 @@ func (ks *keyspaceState) holdsValue(name string, now int64) bool {
 // keyChanged reports a changed header to WATCH and in the Effects.
 func (ks *keyspaceState) keyChanged(db int, key []byte, kind kv.Kind) {
 	name := kv.Qualify(db, key)
-	ks.noteKey(name)
+	ks.NoteKey(name)
 	if kind == kv.KindNone {
-		ks.gone[goneSlot(name)] = ks.index
+		ks.Gone[store.AbsentBucket(name)] = ks.Index
 	}
 }
 
@@ -191,18 +176,18 @@ func (ks *keyspaceState) versionOf(name string, s kv.Stat) uint64 {
 	case s.Lapsed:
 		return s.Version | proto.LapsedVersion
 	case s.Kind == kv.KindNone:
-		return ks.gone[goneSlot(name)]
+		return ks.Gone[store.AbsentBucket(name)]
 	}
 	return s.Version
 }
 
 // sweepKeys deletes expired keys. The bound grows with the entry, so that deletion keeps up with entries that create many keys.
 func (ks *keyspaceState) sweepKeys() {
-	if ks.level < feature.Level3 || ks.sweeper.Next() > ks.stamp.Cluster {
+	if ks.Level < feature.Level3 || ks.sweeper.Next() > ks.Stamp.Cluster {
 		return
 	}
-	n, err := ks.writer().Sweep(limits.ExpirePerEntryMax + len(ks.entry)/32)
-	mustRead(err)
+	n, err := ks.writer().Sweep(limits.ExpirePerEntryMax + len(ks.Entry)/32)
+	store.MustRead(err)
 	ks.expired += uint64(n)
 }
 
@@ -213,16 +198,16 @@ func (ks *keyspaceState) migrateKeys() {
 	for _, name := range order.SortedKeys(ks.strings) {
 		s := ks.strings[name]
 		k.Version = s.changed
-		mustRead(k.PutString(kv.Key{Name: []byte(name)}, s.value, kv.Expiry{At: s.expireAt, Wall: s.expireWall}))
+		store.MustRead(k.PutString(kv.Key{Name: []byte(name)}, s.value, kv.Expiry{At: s.expireAt, Wall: s.expireWall}))
 		delete(ks.byExpiry, s.inc)
 		ks.removedStrings = append(ks.removedStrings, s.inc)
 	}
 	ks.strings, ks.stringBytes, ks.scanList = make(map[string]*stringKey), 0, nil
-	k.Version = ks.index
+	k.Version = ks.Index
 	ks.Topics.topics = make(map[string]*topic, len(ks.Topics.byInc))
 	for _, inc := range order.SortedKeys(ks.Topics.byInc) {
 		t := ks.Topics.byInc[inc]
-		mustRead(k.PutStream(kv.Key{Name: []byte(t.name)}, kv.Expiry{At: t.expireAt, Wall: t.expireWall}))
+		store.MustRead(k.PutStream(kv.Key{Name: []byte(t.name)}, kv.Expiry{At: t.expireAt, Wall: t.expireWall}))
 		if kv.Qualified(t.name) { // the name would be mistaken for a key of another database
 			ks.Groups.wakeAllWaiters(t)
 			t.name, t.dirty = kv.Qualify(0, t.name), true

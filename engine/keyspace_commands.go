@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
@@ -31,7 +32,7 @@ func keyWriter(sh *shardState) keyAccess {
 // byLevel returns the applier of a key command. Below feature level 3 it calls old.
 func byLevel[C proto.Command](old func(*shardState, C, *proto.Result) error) applier {
 	return decoded(func(sh *shardState, c C, res *proto.Result) error {
-		if sh.level < feature.Level3 {
+		if sh.Level < feature.Level3 {
 			return old(sh, c, res)
 		}
 		return proto.RefuseWith(res, keyWriter(sh).apply(c, res))
@@ -66,7 +67,7 @@ func (k keyAccess) apply(c proto.Command, res *proto.Result) error {
 // admit rejects a command that may write much more than its own size, once the entry or transaction has used up its write budget. That
 // bounds the write buffer, which only a checkpoint between entries can empty.
 func admit(ks *keyspaceState) error {
-	if ks.rows.EntryBytes()-ks.rowBytesExempt > ks.o.entryRowBytes {
+	if ks.rows.EntryBytes()-ks.rowBytesExempt > ks.Config.EntryRowBytes {
 		return errs.Of(errs.Overloaded)
 	}
 	return nil
@@ -84,13 +85,13 @@ func (k keyAccess) room() *proto.ReplyBudget {
 	if k.sh == nil {
 		return &proto.ReplyBudget{}
 	}
-	room, _ := k.sh.replyBudget()
+	room, _ := k.sh.ReplyBudget()
 	return room
 }
 
 func (k keyAccess) deleteKeys(c *proto.KeyDelete, res *proto.Result) error {
 	for _, name := range c.Keys {
-		existed, err := k.Delete(keyOf(name))
+		existed, err := k.Delete(store.KeyOf(name))
 		if err != nil {
 			return err
 		}
@@ -112,7 +113,7 @@ func (k keyAccess) existing(a, b kv.Key) (first, second bool, err error) {
 }
 
 func (k keyAccess) renameKey(c *proto.KeyRename, res *proto.Result) error {
-	from, to := keyOf(c.From), keyOf(c.To)
+	from, to := store.KeyOf(c.From), store.KeyOf(c.To)
 	switch source, target, err := k.existing(from, to); {
 	case err != nil:
 		return err
@@ -130,7 +131,7 @@ func (k keyAccess) renameKey(c *proto.KeyRename, res *proto.Result) error {
 }
 
 func (k keyAccess) copyKey(c *proto.KeyCopy, res *proto.Result) error {
-	from, to := keyOf(c.From), keyOf(c.To)
+	from, to := store.KeyOf(c.From), store.KeyOf(c.To)
 	switch source, target, err := k.existing(from, to); {
 	case err != nil || !source || c.From == c.To || !c.Replace && target:
 		return err
@@ -153,13 +154,13 @@ func (k keyAccess) expiry(d proto.Deadline) kv.Expiry {
 }
 
 func (k keyAccess) expireKey(c *proto.KeyExpire, res *proto.Result) error {
-	old, err := k.Stat(keyOf(c.Key))
+	old, err := k.Stat(store.KeyOf(c.Key))
 	expiry := k.expiry(c.By)
 	if err != nil || old.Kind == kv.KindNone || c.By.Set && !proto.ConditionHolds(c.When, old.Expiry.At, expiry.At) || !c.By.Set && old.Expiry.At == 0 {
 		return err
 	}
 	res.Count = 1
-	return k.SetExpiry(keyOf(c.Key), expiry)
+	return k.SetExpiry(store.KeyOf(c.Key), expiry)
 }
 
 // giveString puts the value of a string, if it exists, into res.
@@ -176,7 +177,7 @@ func (k keyAccess) giveString(key kv.Key, res *proto.Result) error {
 }
 
 func (k keyAccess) setString(c *proto.StringSet, res *proto.Result) error {
-	key, expiry := keyOf(c.Key), k.expiry(c.By)
+	key, expiry := store.KeyOf(c.Key), k.expiry(c.By)
 	if c.Get {
 		if err := k.giveString(key, res); err != nil {
 			return err
@@ -202,7 +203,7 @@ func (k keyAccess) setString(c *proto.StringSet, res *proto.Result) error {
 }
 
 func (k keyAccess) getDelString(c *proto.StringGetDel, res *proto.Result) error {
-	key := keyOf(c.Key)
+	key := store.KeyOf(c.Key)
 	if err := k.giveString(key, res); err != nil || res.Stream == nil {
 		return err
 	}
@@ -216,11 +217,11 @@ func keyspaceStats(ks *keyspaceState) proto.Keyspace {
 	if ks.Err() != nil {
 		return out
 	}
-	k := ks.keyspaceAt(0, ks.stamp.Cluster)
+	k := ks.keyspaceAt(0, ks.Stamp.Cluster)
 	sampled, left := 0, 0.0
 	for db := range out.DBs {
 		keys, expiring, err := k.Count(db)
-		mustRead(err)
+		store.MustRead(err)
 		out.DBs[db] = proto.DatabaseSize{Keys: int(keys), Expiring: int(expiring)}
 		out.Keys, out.Expiring = out.Keys+int(keys), out.Expiring+int(expiring)
 		if expiring == 0 || sampled >= keyspaceSample {
@@ -233,7 +234,7 @@ func keyspaceStats(ks *keyspaceState) proto.Keyspace {
 			}
 			return true
 		})
-		mustRead(err)
+		store.MustRead(err)
 	}
 	out.TTL = averageTTL(left, sampled)
 	return out

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
+
+	"tercet.dev/tercet/engine/internal/store"
 )
 
 // keyspaceCompactor frees the disk space of deleted keyspace rows. Pebble compacts only as writes arrive, so a queue that was drained
@@ -13,7 +15,7 @@ type keyspaceCompactor struct {
 	// settled is set if no checkpoint has written keyspace rows since the last compaction began. began is that cluster time.
 	settled, running atomic.Bool
 	began            atomic.Int64
-	// cancel ends the running compaction. Engine.cpMu guards it.
+	// cancel ends the running compaction. Engine.CheckpointMu guards it.
 	cancel context.CancelFunc
 	done   sync.WaitGroup
 }
@@ -22,45 +24,45 @@ type keyspaceCompactor struct {
 // limit is needed because Pebble may overestimate the garbage.
 const compactRate = 5 << 10
 
-// keyspaceGarbage reports whether compacting the keyspace is worthwhile at cluster time now. dbMu is held.
+// keyspaceGarbage reports whether compacting the keyspace is worthwhile at cluster time now. DBMu is held.
 func (ks *keyspaceState) keyspaceGarbage(now int64) bool {
 	c := &ks.compactor
 	since := now - c.began.Load()
-	if c.settled.Load() || c.running.Load() || since < reclaimEvery {
+	if c.settled.Load() || c.running.Load() || since < store.ReclaimEvery {
 		return false
 	}
-	stored, urgency := ks.rowBytes(rowKeyspace), uint64(1)
-	if ks.pressure.Load() {
+	stored, urgency := ks.RowBytes(store.RowKeyspace), uint64(1)
+	if ks.Pressure.Load() {
 		urgency = 4
 	}
-	if stored < uint64(ks.o.packBytes)/4 || uint64(since) < stored/compactRate/urgency {
+	if stored < uint64(ks.Config.PackBytes)/4 || uint64(since) < stored/compactRate/urgency {
 		return false
 	}
-	estimate := ks.db.Metrics().Table.Garbage
+	estimate := ks.DB.Metrics().Table.Garbage
 	// Pebble averages value sizes over the tombstones too, which halves its estimate for a table whose rows are all deleted.
 	garbage := min(2*estimate.PointDeletionsBytesEstimate+estimate.RangeDeletionsBytesEstimate, stored)
-	return 2*urgency*garbage >= stored && stored-garbage <= roomOn(ks.o.FS, ks.o.Dir)/2
+	return 2*urgency*garbage >= stored && stored-garbage <= store.FreeBytes(ks.Config.FS, ks.Config.Dir)/2
 }
 
-// compactKeyspace starts a compaction if one is worthwhile. It follows a checkpoint, with cpMu and dbMu held, but later checkpoints
+// compactKeyspace starts a compaction if one is worthwhile. It follows a checkpoint, with CheckpointMu and DBMu held, but later checkpoints
 // do not wait for it.
 func (ks *keyspaceState) compactKeyspace(now int64) {
 	if !ks.keyspaceGarbage(now) {
 		return
 	}
-	c, db := &ks.compactor, ks.db
+	c, db := &ks.compactor, ks.DB
 	ctx, cancel := context.WithCancel(context.Background())
 	c.cancel = cancel
 	c.settled.Store(true)
 	c.running.Store(true)
 	c.began.Store(now)
 	c.done.Add(1)
-	ks.o.Spawn(func() {
+	ks.Config.Spawn(func() {
 		defer c.done.Done()
 		defer c.running.Store(false)
 		defer cancel()
-		if err := db.Compact(ctx, ks.key(rowKeyspace), ks.keyEnd(rowKeyspace), false); err != nil && ctx.Err() == nil {
-			ks.fail(fmt.Errorf("engine: compacting the keyspace: %w", err))
+		if err := db.Compact(ctx, ks.Key(store.RowKeyspace), ks.KeyEnd(store.RowKeyspace), false); err != nil && ctx.Err() == nil {
+			ks.Fail(fmt.Errorf("engine: compacting the keyspace: %w", err))
 		}
 	})
 }

@@ -8,6 +8,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/rowbuf"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
@@ -44,11 +45,11 @@ func (k keyAccess) answer(q *proto.Query, out *proto.StreamAnswer) (err error) {
 		return k.answerCall(s.Keys, out)
 	case proto.QueryKeys:
 		for i := 0; i < len(s.Keys) && err == nil; i++ {
-			stat, err = k.Stat(keyOf(s.Keys[i]))
+			stat, err = k.Stat(store.KeyOf(s.Keys[i]))
 			out.Keys = append(out.Keys, k.describe(s.Keys[i], stat))
 		}
 	case proto.QueryString:
-		out.Value, err = k.String(keyOf(q.Topic))
+		out.Value, err = k.String(store.KeyOf(q.Topic))
 		out.Value = bytes.Clone(out.Value)
 	case proto.QueryDBSize:
 		out.Count, _, err = k.Count(k.DB)
@@ -99,13 +100,13 @@ func readSmall(sh *shardState, q *proto.Query, out *proto.StreamAnswer) (lapsed 
 	if q.Stream != nil && len(q.Stream.Keys) > stepArgumentsMax {
 		return 0, errLargeRead
 	}
-	sh.mu.RLock()
-	defer sh.mu.RUnlock()
+	sh.Mu.RLock()
+	defer sh.Mu.RUnlock()
 	if err := sh.Err(); err != nil {
 		return 0, err
 	}
-	defer sh.recoverPageFault(&err)
-	k := sh.Keyspace.keyspaceAt(0, max(q.Now, sh.stamp.Cluster))
+	defer sh.RecoverPageFault(&err)
+	k := sh.Keyspace.keyspaceAt(0, max(q.Now, sh.Stamp.Cluster))
 	k.Budget = &kv.Budget{Command: limits.StepWorkMax}
 	if err = (keyAccess{k, sh}).answer(q, out); k.Budget.Exceeded {
 		err = errLargeRead
@@ -117,21 +118,21 @@ func readSmall(sh *shardState, q *proto.Query, out *proto.StreamAnswer) (lapsed 
 func readLarge(ks *keyspaceState, q *proto.Query, out *proto.StreamAnswer) (lapsed int64, err error) {
 	ks.largeRead.Lock()
 	defer ks.largeRead.Unlock()
-	ks.dbMu.RLock()
-	defer ks.dbMu.RUnlock()
+	ks.DBMu.RLock()
+	defer ks.DBMu.RUnlock()
 	if err := ks.Err(); err != nil {
 		return 0, err
 	}
-	ks.mu.Lock()
-	k, snapshot := ks.keyspaceAt(0, max(q.Now, ks.stamp.Cluster)), ks.rows.Snapshot()
-	ks.mu.Unlock()
+	ks.Mu.Lock()
+	k, snapshot := ks.keyspaceAt(0, max(q.Now, ks.Stamp.Cluster)), ks.rows.Snapshot()
+	ks.Mu.Unlock()
 	defer func() {
-		ks.mu.Lock()
-		defer ks.mu.Unlock()
+		ks.Mu.Lock()
+		defer ks.Mu.Unlock()
 		err = cmp.Or(err, snapshot.Close())
 	}()
-	k.Rows = kv.NewOverlay(&rowbuf.Guarded{Unlock: ks.mu.RUnlock, Lock: func() (kv.RowReader, error) {
-		ks.mu.RLock()
+	k.Rows = kv.NewOverlay(&rowbuf.Guarded{Unlock: ks.Mu.RUnlock, Lock: func() (kv.RowReader, error) {
+		ks.Mu.RLock()
 		return snapshot, nil
 	}})
 	k.Budget, k.Room = &kv.Budget{Command: limits.CommandWorkMax}, limits.TransactionBytesMax

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
@@ -77,7 +78,7 @@ func (l *testLog) watch(name string) *Exec {
 
 // storedRows counts the rows of a kind in Pebble.
 func (l *testLog) storedRows(kind byte) (n int) {
-	if err := l.e.shard.scan(kind, func(_, _ []byte) error { n++; return nil }); err != nil {
+	if err := l.e.shard.Scan(kind, func(_, _ []byte) error { n++; return nil }); err != nil {
 		l.t.Fatal(err)
 	}
 	return n
@@ -101,7 +102,7 @@ func TestKeyMigration(t *testing.T) {
 		l.do(&KeyExpire{Key: odd, By: Deadline{Set: true, Ms: 9000}})
 		watches := []*Exec{l.watch("plain"), l.watch("stream"), l.watch("missing")}
 		l.checkpoint()
-		want(t, "rows of level 3 at level 2", l.storedRows(rowKeyspace)+l.storedRows(rowKeyspaceHash), 0)
+		want(t, "rows of level 3 at level 2", l.storedRows(store.RowKeyspace)+l.storedRows(store.RowKeyspaceHash), 0)
 		again()
 		l.do(&Level{Level: feature.Level3})
 		again()
@@ -117,7 +118,7 @@ func TestKeyMigration(t *testing.T) {
 		again()
 		l.calls(0, "dbsize -> 5")
 		l.checkpoint()
-		want(t, "rows of level 2", l.storedRows(rowString), 0)
+		want(t, "rows of level 2", l.storedRows(store.RowString), 0)
 	})
 }
 
@@ -300,8 +301,8 @@ func TestDroppedRowsAreDeleted(t *testing.T) {
 			if grown := l.e.shard.Keyspace.rows.Bytes() - before; grown > 1000 {
 				t.Errorf("%s of %d elements buffered %d bytes", line, elements, grown)
 			}
-			if l.checkpoint(); l.storedRows(rowKeyspace) > 4 {
-				t.Errorf("%s of %d elements left %d rows", line, elements, l.storedRows(rowKeyspace))
+			if l.checkpoint(); l.storedRows(store.RowKeyspace) > 4 {
+				t.Errorf("%s of %d elements left %d rows", line, elements, l.storedRows(store.RowKeyspace))
 			}
 		}
 	}
@@ -315,7 +316,7 @@ func TestRemovedRowsFreeTheDisk(t *testing.T) {
 		l.pushMany(0, "list", 4000)
 		l.pushMany(0, "stays", 100)
 		l.checkpoint()
-		if err := l.e.shard.db.Compact(t.Context(), []byte{rowKeyspace}, []byte{rowKeyspace + 1}, false); err != nil {
+		if err := l.e.shard.DB.Compact(t.Context(), []byte{store.RowKeyspace}, []byte{store.RowKeyspace + 1}, false); err != nil {
 			t.Fatal(err)
 		}
 		full := l.e.DiskUsage(0).Live
@@ -353,7 +354,7 @@ func TestNewKeysReadNoBlocks(t *testing.T) {
 	}
 	create("old")
 	l.checkpoint()
-	if err := l.e.shard.db.Compact(t.Context(), []byte{rowKeyspace}, []byte{rowKeyspace + 1}, false); err != nil {
+	if err := l.e.shard.DB.Compact(t.Context(), []byte{store.RowKeyspace}, []byte{store.RowKeyspace + 1}, false); err != nil {
 		t.Fatal(err)
 	}
 	before := l.e.Metrics().Filter.Hits

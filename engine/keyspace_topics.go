@@ -3,9 +3,9 @@ package engine
 import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
-	"tercet.dev/tercet/internal/limits"
 )
 
 // From feature level 3, a topic and its header in the keyspace are kept in sync (I22). The engine updates the header when it creates
@@ -13,30 +13,17 @@ import (
 
 // addHeader writes the header of a new topic.
 func (ks *keyspaceState) addHeader(t *topic) {
-	if ks.level >= feature.Level3 && !ks.mirroring {
-		mustRead(ks.writer().PutStream(keyOf(t.name), kv.Expiry{}))
+	if ks.Level >= feature.Level3 && !ks.mirroring {
+		store.MustRead(ks.writer().PutStream(store.KeyOf(t.name), kv.Expiry{}))
 	}
 }
 
 // deleteHeader deletes the header of a topic that has been removed from Engine.topics.
 func (ks *keyspaceState) deleteHeader(t *topic) {
-	if ks.level >= feature.Level3 && !ks.mirroring {
-		_, err := ks.writer().Delete(keyOf(t.name))
-		mustRead(err)
+	if ks.Level >= feature.Level3 && !ks.mirroring {
+		_, err := ks.writer().Delete(store.KeyOf(t.name))
+		store.MustRead(err)
 	}
-}
-
-// validTopicName reports whether a topic may have that name.
-func (st *storeState) validTopicName(name string) bool {
-	if st.level >= feature.Level3 {
-		_, name = kv.Split(name)
-	}
-	return len(name) > 0 && len(name) <= limits.KeyBytesMax
-}
-
-// hidden reports whether a topic is a stream of a database other than 0, which the HTTP protocol does not list.
-func (st *storeState) hidden(name string) bool {
-	return st.level >= feature.Level3 && kv.Qualified(name)
 }
 
 // topicMirror implements kv.Streams.
@@ -76,7 +63,7 @@ func (m *topicMirror) MoveStream(from, to kv.Key) error {
 func (m *topicMirror) CopyStream(from, to kv.Key) error {
 	var res proto.Result
 	m.follow(func(sh *shardState) {
-		mustRead(applyKeyCopy(sh, &proto.KeyCopy{From: kv.Qualify(from.DB, from.Name), To: kv.Qualify(to.DB, to.Name), Replace: true}, &res))
+		store.MustRead(applyKeyCopy(sh, &proto.KeyCopy{From: kv.Qualify(from.DB, from.Name), To: kv.Qualify(to.DB, to.Name), Replace: true}, &res))
 	})
 	return proto.ErrorOf(res.Code)
 }
@@ -88,15 +75,5 @@ func (m *topicMirror) FlushStreams(db int) {
 			sh.dropTopic(sh.Topics.topics[name])
 		}
 	})
-	(*shardState)(m).allKeysChanged(1 << db)
-}
-
-// allKeysChanged tells WATCH and the Effects that any key of some databases may have changed.
-func (st *storeState) allKeysChanged(databases uint16) {
-	for slot := range st.gone {
-		st.gone[slot] = st.index
-	}
-	if st.fx != nil {
-		st.fx.Flushed |= databases
-	}
+	(*shardState)(m).AllKeysChanged(1 << db)
 }

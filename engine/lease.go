@@ -36,7 +36,7 @@ func applyReceive(sh *shardState, r *proto.Reader, res *proto.Result) error {
 		return nil
 	}
 	g.raiseVersion()
-	now := sh.stamp.Cluster
+	now := sh.Stamp.Cluster
 	g.fold(now, math.MaxInt)
 	sh.Groups.audit(g).catchUp()
 	var err error
@@ -85,7 +85,7 @@ func applyReceive(sh *shardState, r *proto.Reader, res *proto.Result) error {
 			ds = sh.Groups.deliverNew(ds, g, b, i, v.Visibility)
 		}
 	}
-	for looks, skips := looksMax, sh.scanLimit(); !held && len(ds) < room && sh.Groups.hasRoom(g) && skips > 0; {
+	for looks, skips := looksMax, sh.ScanLimit(); !held && len(ds) < room && sh.Groups.hasRoom(g) && skips > 0; {
 		b, i, err := atCursor(sh.Topics, g, now)
 		if err != nil {
 			return err
@@ -131,9 +131,9 @@ func applyReceive(sh *shardState, r *proto.Reader, res *proto.Result) error {
 		res.Deliveries = slices.Clone(ds)
 		sh.Groups.past.given(ds, v.By)
 		for i := range ds {
-			g.ages.note(now, sh.stamp.Wall-ds[i].PublishedAt)
+			g.ages.note(now, sh.Stamp.Wall-ds[i].PublishedAt)
 		}
-		sh.dirtRough.Add(int64(48 * len(ds)))
+		sh.DirtyBytes.Add(int64(48 * len(ds)))
 		return nil
 	}
 	switch {
@@ -145,7 +145,7 @@ func applyReceive(sh *shardState, r *proto.Reader, res *proto.Result) error {
 	}
 	if res.Code != errs.OK {
 		at := g.nextRoom()
-		if sh.level < feature.Level3 {
+		if sh.Level < feature.Level3 {
 			at = g.nextEvent()
 		}
 		if at != order.Never {
@@ -167,7 +167,7 @@ func receiveDeployment(gs *groupState, g *group, v *proto.ReceiveView, ds []prot
 		res.Code = code
 		return ds, err
 	}
-	for skips := gs.scanLimit(); len(ds) < room && gs.hasRoom(g) && skips > 0; {
+	for skips := gs.ScanLimit(); len(ds) < room && gs.hasRoom(g) && skips > 0; {
 		b, i, after, err := gs.unreadOf(g, dep, 0, now)
 		if err != nil {
 			return ds, err
@@ -191,7 +191,7 @@ func receiveDeployment(gs *groupState, g *group, v *proto.ReceiveView, ds []prot
 		g.entriesRead = -1
 		ds = gs.deliverNew(ds, g, b, i, v.Visibility)
 	}
-	if gs.level >= feature.Level2 {
+	if gs.Level >= feature.Level2 {
 		if err := followDeploymentCursors(gs.Topics, g, now); err != nil {
 			return ds, err
 		}
@@ -243,7 +243,7 @@ func followDeploymentCursors(ts *topicState, g *group, now int64) error {
 // instead.
 func (gs *groupState) deliverNew(ds []proto.Delivery, g *group, b *block, i uint32, visibility int64) []proto.Delivery {
 	off := b.base + uint64(i)
-	l := g.grantOf(off, b.dep(i), b.streamOf(i), b.expiry(i), gs.stamp.Cluster, visibility)
+	l := g.grantOf(off, b.dep(i), b.streamOf(i), b.expiry(i), gs.Stamp.Cluster, visibility)
 	if key := b.key(i); key.Coalesces() && gs.claimKey(g, off, l, key.ID()) != errs.OK {
 		return ds
 	}
@@ -256,11 +256,11 @@ func (gs *groupState) deliverNew(ds []proto.Delivery, g *group, b *block, i uint
 // delivery comes first in a small response, which holds only one such message (oneLast). Push sends each message on its own.
 func (gs *groupState) deliverAgain(ds []proto.Delivery, g *group, v *proto.ReceiveView, b *block, off uint64, l *lease, bytes *proto.ReplyBudget, oneLast *bool) ([]proto.Delivery, bool) {
 	i := uint32(off - b.base)
-	last := gs.level >= feature.Level2 && !v.Existing && v.Max <= limits.ReceiveMessagesMax && g.lastDelivery(l)
+	last := gs.Level >= feature.Level2 && !v.Existing && v.Max <= limits.ReceiveMessagesMax && g.lastDelivery(l)
 	if last && *oneLast || !bytes.Charge(l.sizeIn(b, i), !bytes.NonEmpty) {
 		return ds, false
 	}
-	g.grant(off, l, gs.stamp.Cluster, v.Visibility)
+	g.grant(off, l, gs.Stamp.Cluster, v.Visibility)
 	if key := b.key(i); key.Coalesces() && gs.claimKey(g, off, l, key.ID()) != errs.OK {
 		return ds, true
 	}
@@ -297,33 +297,24 @@ func appendRetries(gs *groupState, g *group, v *proto.ReceiveView, ds []proto.De
 // At level 2, messages acknowledged ahead of the cursor count against the limit until the cursor passes them. A set
 // filled with those would block the group forever, so a few extra deliveries are allowed.
 func (gs *groupState) hasRoom(g *group) bool {
-	return gs.hasRoomByID(g) || gs.level == feature.Level2 && g.parkedCount < limits.ParkedPerGroupMax &&
+	return gs.hasRoomByID(g) || gs.Level == feature.Level2 && g.parkedCount < limits.ParkedPerGroupMax &&
 		g.unsettled()-g.settled < min(gs.crowd.always, gs.groupLimit(g))
 }
 
 // hasRoomByID reports whether the group's limits allow the first delivery of a message by ID.
 func (gs *groupState) hasRoomByID(g *group) bool {
-	return g.counted() < gs.unsettledLimit(g) && (gs.level >= feature.Level3 || g.parkedCount < limits.ParkedPerGroupMax)
+	return g.counted() < gs.unsettledLimit(g) && (gs.Level >= feature.Level3 || g.parkedCount < limits.ParkedPerGroupMax)
 }
 
 // hasRoomForRetry reports whether the group's limits allow a redelivery. Below level 3 they always do, because the message already counts
 // against them.
 func (gs *groupState) hasRoomForRetry(g *group) bool {
-	return gs.level < feature.Level3 || gs.hasRoom(g)
+	return gs.Level < feature.Level3 || gs.hasRoom(g)
 }
 
 // hasRoomAt is room for queries. They cannot remove expired leases, so it discounts those that have expired by now.
 func (gs *groupState) hasRoomAt(g *group, now int64) bool {
-	return gs.hasRoom(g) || gs.level >= feature.Level3 && g.inflightAt(now) < gs.unsettledLimit(g)
-}
-
-// scanLimit returns how many entries of the unsettled set one command may skip while looking for a message. The next command resumes there.
-// Below level 3 the set is small enough to need no limit.
-func (st *storeState) scanLimit() int {
-	if st.level < feature.Level3 {
-		return math.MaxInt
-	}
-	return st.o.scanLimit
+	return gs.hasRoom(g) || gs.Level >= feature.Level3 && g.inflightAt(now) < gs.unsettledLimit(g)
 }
 
 // skipDeliveredByID moves the cursors past messages that were delivered by ID. Otherwise a group that is only read by ID would keep every
@@ -383,10 +374,10 @@ func skipDeliveredByID(gs *groupState, g *group, dep uint64, now int64) error {
 func (gs *groupState) delivery(b *block, i uint32, g *group, l *lease) proto.Delivery {
 	off := b.base + uint64(i)
 	return proto.Delivery{
-		ID:      b.id(gs.o.Shard, i),
-		Receipt: proto.Receipt{Shard: gs.o.Shard, Topic: g.topic.inc, Group: g.inc, Offset: off, Epoch: l.epoch},
+		ID:      b.id(gs.Config.Shard, i),
+		Receipt: proto.Receipt{Shard: gs.Config.Shard, Topic: g.topic.inc, Group: g.inc, Offset: off, Epoch: l.epoch},
 		Stream:  b.streamOf(i), Count: l.count,
-		PublishedAt: b.publishedWall(i), ExpiresAt: b.wallExpiry(i), LeaseUntil: gs.stamp.Wall + l.deadline - l.granted,
+		PublishedAt: b.publishedWall(i), ExpiresAt: b.wallExpiry(i), LeaseUntil: gs.Stamp.Wall + l.deadline - l.granted,
 	}
 }
 
@@ -402,7 +393,7 @@ func applyReceiveID(sh *shardState, r *proto.Reader, res *proto.Result) error {
 }
 
 func receiveID(sh *shardState, v *proto.ReceiveIDView, res *proto.Result) error {
-	now := sh.stamp.Cluster
+	now := sh.Stamp.Cluster
 	res.Code = errs.MessageNotFound
 	t := sh.Topics.topics[string(v.Topic)]
 	if t == nil {
@@ -453,7 +444,7 @@ func receiveID(sh *shardState, v *proto.ReceiveIDView, res *proto.Result) error 
 		res.Code = code
 		res.RetryAfter = time.Duration(until-now) * time.Millisecond
 	}
-	if l == nil && !keyed && sh.level >= feature.Level2 && !g.passed(off, b.dep(i)) && g.unsettled() >= sh.Groups.unsettledLimit(g) {
+	if l == nil && !keyed && sh.Level >= feature.Level2 && !g.passed(off, b.dep(i)) && g.unsettled() >= sh.Groups.unsettledLimit(g) {
 		if err := skipDeliveredByID(sh.Groups, g, b.dep(i), now); err != nil {
 			return err
 		}
@@ -507,7 +498,7 @@ func receiveID(sh *shardState, v *proto.ReceiveIDView, res *proto.Result) error 
 	if g.parked {
 		sh.Groups.recheckWaiters(g)
 	}
-	sh.dirtRough.Add(48)
+	sh.DirtyBytes.Add(48)
 	if key := b.key(i); key.Coalesces() {
 		if res.Code = sh.Groups.claimKey(g, off, l, key.ID()); res.Code != errs.OK {
 			return nil
@@ -516,7 +507,7 @@ func receiveID(sh *shardState, v *proto.ReceiveIDView, res *proto.Result) error 
 	res.Code = errs.OK
 	res.Deliveries = []proto.Delivery{sh.Groups.redeliveryIn(b, i, g, l)}
 	sh.Groups.past.given(res.Deliveries, v.By)
-	g.ages.note(now, sh.stamp.Wall-b.publishedWall(i))
+	g.ages.note(now, sh.Stamp.Wall-b.publishedWall(i))
 	return nil
 }
 
@@ -524,8 +515,8 @@ func applySettle(gs *groupState, r *proto.Reader, res *proto.Result) error {
 	var v proto.SettleView
 	v.Parse(r)
 	switch {
-	case r.Failed || v.Count == 0 || len(v.Reason) > limits.ReasonBytesMax || v.Op < proto.Acknowledge || v.Op > proto.HandOff || v.Op == proto.TakeBack && gs.level < feature.Level2 ||
-		v.Op > proto.TakeBack && gs.level < proto.KeyLevel:
+	case r.Failed || v.Count == 0 || len(v.Reason) > limits.ReasonBytesMax || v.Op < proto.Acknowledge || v.Op > proto.HandOff || v.Op == proto.TakeBack && gs.Level < feature.Level2 ||
+		v.Op > proto.TakeBack && gs.Level < proto.KeyLevel:
 		res.Code = errs.BadRequest
 		return nil
 	}
@@ -544,11 +535,11 @@ func applySettle(gs *groupState, r *proto.Reader, res *proto.Result) error {
 	res.Codes = make([]errs.Code, v.Count)
 	if g != nil {
 		g.raiseVersion()
-		g.fold(gs.stamp.Cluster, math.MaxInt)
+		g.fold(gs.Stamp.Cluster, math.MaxInt)
 	}
 	for i := range res.Codes {
 		rc := r.Receipt()
-		if g == nil || rc.Shard != gs.o.Shard || rc.Topic != g.topic.inc || rc.Group != g.inc {
+		if g == nil || rc.Shard != gs.Config.Shard || rc.Topic != g.topic.inc || rc.Group != g.inc {
 			res.Codes[i] = errs.MessageNotFound
 			continue
 		}
@@ -558,7 +549,7 @@ func applySettle(gs *groupState, r *proto.Reader, res *proto.Result) error {
 		}
 		res.Codes[i] = code
 	}
-	gs.dirtRough.Add(int64(24 * len(res.Codes)))
+	gs.DirtyBytes.Add(int64(24 * len(res.Codes)))
 	if g != nil && g.parked {
 		gs.recheckWaiters(g)
 	}
@@ -566,7 +557,7 @@ func applySettle(gs *groupState, r *proto.Reader, res *proto.Result) error {
 }
 
 func settle(gs *groupState, g *group, rc proto.Receipt, v *proto.SettleView, res *proto.Result) (errs.Code, error) {
-	now := gs.stamp.Cluster
+	now := gs.Stamp.Cluster
 	if rc.Epoch == 0 {
 		return errs.LeaseExpired, nil
 	}

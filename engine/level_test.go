@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -501,7 +502,7 @@ func TestCancelsLeaveRoom(t *testing.T) {
 		l.checkpoint()
 		want(t, "remembered", len(l.e.shard.Delays.settled)+len(l.e.shard.Delays.leaving)+l.e.shard.Delays.changes.n, 0)
 		staged := 0
-		if err := l.e.shard.scan(rowStaged, func(_, _ []byte) error { staged++; return nil }); err != nil {
+		if err := l.e.shard.Scan(store.RowStaged, func(_, _ []byte) error { staged++; return nil }); err != nil {
 			t.Fatal(err)
 		}
 		want(t, "staged", staged, 1)

@@ -7,24 +7,25 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 )
 
 // LoadDeliveries implements Engine.Load.
 func (ts *topicState) LoadDeliveries(ds []proto.Delivery) error {
-	ts.dbMu.RLock()
-	defer ts.dbMu.RUnlock()
+	ts.DBMu.RLock()
+	defer ts.DBMu.RUnlock()
 	return ts.loadAll(ds)
 }
 
-// loadAll is Load with dbMu held.
+// loadAll is Load with DBMu held.
 func (ts *topicState) loadAll(ds []proto.Delivery) error {
 	if err := ts.Err(); err != nil {
 		return err
 	}
-	ts.mu.RLock()
+	ts.Mu.RLock()
 	cold, err := ts.loadRecent(ds)
-	ts.mu.RUnlock()
+	ts.Mu.RUnlock()
 	if !cold || err != nil {
 		return err
 	}
@@ -62,8 +63,8 @@ func (ts *topicState) loadRecent(ds []proto.Delivery) (cold bool, err error) {
 
 // loadStored loads the deliveries that have no body yet from the store.
 func (ts *topicState) loadStored(ds []proto.Delivery) (err error) {
-	defer ts.recoverCorruption(&err)
-	it, err := ts.db.NewIter(&pebble.IterOptions{LowerBound: ts.key(rowBlock), UpperBound: ts.keyEnd(rowBlock)})
+	defer ts.RecoverCorruption(&err)
+	it, err := ts.DB.NewIter(&pebble.IterOptions{LowerBound: ts.Key(store.RowBlock), UpperBound: ts.KeyEnd(store.RowBlock)})
 	if err != nil {
 		return fmt.Errorf("engine: reading messages: %w", err)
 	}
@@ -99,7 +100,7 @@ func (ts *topicState) loadStored(ds []proto.Delivery) (err error) {
 		}
 		off := d.Receipt.Offset
 		if !valid || topic != d.Receipt.Topic || off < base+at || off >= base+count {
-			key = ts.keys.append(key[:0], rowBlock, d.Receipt.Topic, off+1)
+			key = ts.Layout.Append(key[:0], store.RowBlock, d.Receipt.Topic, off+1)
 			valid = it.SeekLT(key)
 			if !valid {
 				if err := it.Error(); err != nil {
@@ -113,8 +114,8 @@ func (ts *topicState) loadStored(ds []proto.Delivery) (err error) {
 				gone = gone || !ok
 				continue
 			}
-			topic, _ = keyPart(it.Key(), 0)
-			base, _ = keyPart(it.Key(), 1)
+			topic, _ = store.KeyPart(it.Key(), 0)
+			base, _ = store.KeyPart(it.Key(), 1)
 			v, err := it.ValueAndErr()
 			if err != nil {
 				return fmt.Errorf("engine: reading the block at offset %d: %w", base, err)
@@ -140,7 +141,7 @@ func (ts *topicState) loadStored(ds []proto.Delivery) (err error) {
 				gone = gone || !ok
 				continue
 			}
-			if ver := rest.Byte(); ver != rowVersion {
+			if ver := rest.Byte(); ver != store.RowVersion {
 				return fmt.Errorf("engine: payload of topic %d at offset %d: %w", topic, base, proto.ErrMalformed)
 			}
 			count = rest.Uvarint()
@@ -219,5 +220,5 @@ func (b *borrowers) end() {
 
 // payloadHead appends a payload's header: the version and the number of records.
 func payloadHead(dst []byte, count uint32) []byte {
-	return binary.AppendUvarint(append(dst, rowVersion), uint64(count))
+	return binary.AppendUvarint(append(dst, store.RowVersion), uint64(count))
 }

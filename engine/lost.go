@@ -3,6 +3,7 @@ package engine
 import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/feature"
 )
 
@@ -108,12 +109,12 @@ type auditor struct {
 	now int64
 }
 
-func (gs *groupState) audit(g *group) auditor { return auditor{gs, g, gs.stamp.Cluster} }
+func (gs *groupState) audit(g *group) auditor { return auditor{gs, g, gs.Stamp.Cluster} }
 
 // firstLive returns the block and offset of the first live message at or after off, or nil and the end of the log.
 func (a auditor) firstLive(hint *block, off uint64) (*block, uint64) {
 	b, i, err := a.gs.Topics.firstLive(a.g.topic, hint, off, a.now, false)
-	mustRead(err)
+	store.MustRead(err)
 	if b == nil {
 		return nil, a.g.topic.next
 	}
@@ -196,7 +197,7 @@ func (a auditor) survey() (l ledger, exact bool) {
 	if !t.mixed && t.marked == 0 && g.ahead == 0 && len(g.parts) == 0 {
 		return l, true
 	}
-	for blocks, left := looksMax, a.gs.scanLimit(); b != nil && blocks > 0 && left > 0; left-- {
+	for blocks, left := looksMax, a.gs.ScanLimit(); b != nil && blocks > 0 && left > 0; left-- {
 		if !g.undelivered(b, uint32(off-b.base), a.now) {
 			l.add(off, off+1, 1)
 		}

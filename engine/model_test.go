@@ -14,6 +14,7 @@ import (
 	"pgregory.net/rapid"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -734,8 +735,8 @@ func checkUntil(t *testing.T, run func(*rapid.T, map[string]int), wants ...strin
 
 // drawPaging draws the size of chunks at level 3, and whether they are evicted.
 func drawPaging(rt *rapid.T, o *Options) {
-	o.pageShift = rapid.SampledFrom([]uint8{1, 2, pageShift}).Draw(rt, "page")
-	o.residentSlots = rapid.SampledFrom([]int{-1, 20, residentSlots}).Draw(rt, "resident")
+	o.pageShift = rapid.SampledFrom([]uint8{1, 2, store.PageShift}).Draw(rt, "page")
+	o.residentSlots = rapid.SampledFrom([]int{-1, 20, store.ResidentSlots}).Draw(rt, "resident")
 }
 
 func modelRun(rt *rapid.T, hits map[string]int) {
@@ -879,7 +880,7 @@ func modelRun(rt *rapid.T, hits map[string]int) {
 				hits["crash"]++
 				// A flush at any moment is Pebble's right.
 				if rapid.Bool().Draw(rt, "flushed") {
-					if err := mc.l.e.shard.db.Flush(); err != nil {
+					if err := mc.l.e.shard.DB.Flush(); err != nil {
 						rt.Fatal(err)
 					}
 				}

@@ -36,7 +36,7 @@ func (g *group) ownSettings() proto.GroupSettings {
 }
 
 func applyGroupOverride(sh *shardState, c *proto.GroupOverride, res *proto.Result) error {
-	if sh.level < feature.Level4 || c.Settings != nil && !validGroupSettings(sh.level, c.Settings, "") {
+	if sh.Level < feature.Level4 || c.Settings != nil && !validGroupSettings(sh.Level, c.Settings, "") {
 		res.Code = errs.BadRequest
 		return nil
 	}
@@ -58,7 +58,7 @@ func applyGroupOverride(sh *shardState, c *proto.GroupOverride, res *proto.Resul
 		} else if s.InitialDelay == old.Override.InitialDelay {
 			s.NotBefore = old.Override.NotBefore
 		}
-		override = proto.ResolveSettings(s, sh.stamp.Cluster)
+		override = proto.ResolveSettings(s, sh.Stamp.Cluster)
 	}
 	var err error
 	if res.Code, err = sh.Groups.configure(g, &old.Own, override); res.Code == errs.OK && err == nil {

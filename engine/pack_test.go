@@ -10,13 +10,14 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"tercet.dev/tercet/engine/internal/pack"
+	"tercet.dev/tercet/engine/internal/store"
 )
 
 // packFiles returns the sizes of the packs in the engine's directory.
 func packFiles(t *testing.T, l *testLog) map[uint64]int64 {
 	t.Helper()
 	out := map[uint64]int64{}
-	dir := l.o.FS.PathJoin(l.o.Dir, generationName(1))
+	dir := l.o.FS.PathJoin(l.o.Dir, store.GenerationName(1))
 	names, err := l.o.FS.List(dir)
 	if err != nil {
 		t.Fatal(err)
@@ -192,7 +193,7 @@ func packMoved(t *testing.T, l *testLog) {
 	}
 	inc := l.e.shard.Topics.topics["t"].inc
 	where := func() pack.Place {
-		v, closer, err := l.e.shard.db.Get(l.e.shard.key(rowBlock, inc, 0))
+		v, closer, err := l.e.shard.DB.Get(l.e.shard.Key(store.RowBlock, inc, 0))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -220,10 +221,10 @@ func packMoved(t *testing.T, l *testLog) {
 	}
 	// A place that nothing explains is damage.
 	l.e.shard.Topics.payloads.reset(0)
-	if err := l.o.FS.Remove(l.e.shard.packs.Path(where().Pack)); err != nil {
+	if err := l.o.FS.Remove(l.e.shard.Packs.Path(where().Pack)); err != nil {
 		t.Fatal(err)
 	}
-	l.e.shard.packs.CloseFiles()
+	l.e.shard.Packs.CloseFiles()
 	if _, err := l.e.shard.Topics.payload(inc, 0, where(), false); !errors.As(err, new(*CorruptError)) {
 		t.Fatalf("a missing pack gave %v", err)
 	}
@@ -244,9 +245,9 @@ func TestLooksWhereSomethingWent(t *testing.T) {
 				l.apply(&StreamTrim{Key: "t", Trim: Trim{By: TrimMaxLen, MaxLen: left}})
 			}
 			l.apply(&Tick{})
-			l.e.shard.packs.BeginScan() // as after a look
+			l.e.shard.Packs.BeginScan() // as after a look
 			l.checkpoint()
-			want(t, fmt.Sprintf("%d left, trimmed since the last checkpoint: %t", left, fresh), l.e.shard.packs.Loosened(), fresh)
+			want(t, fmt.Sprintf("%d left, trimmed since the last checkpoint: %t", left, fresh), l.e.shard.Packs.Loosened(), fresh)
 		}
 	}
 	l.close()
@@ -290,7 +291,7 @@ func TestPacksAreListed(t *testing.T) {
 	l := openTest(t, Options{FS: vfs.NewMem()})
 	l.apply(&Publish{Topic: "t", Messages: messages(time.Hour, strings.Repeat("x", 1000))})
 	l.checkpoint()
-	path := l.e.shard.packs.Path(1)
+	path := l.e.shard.Packs.Path(1)
 	l.close()
 	f, err := l.o.FS.Create(path, vfs.WriteCategoryUnspecified) // empty
 	if err != nil {

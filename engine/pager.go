@@ -8,22 +8,8 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/feature"
-)
-
-// Paging of unsettled sets. From feature level 3 on, the number of waiting retries and dead letters is not limited, so memory holds only
-// recently used chunks. The others are evicted: their entries are in the chunk's row, and a summary stays behind (summary.go).
-//
-// Which chunks are resident is local to a node, like folding. No result, stored row or hash depends on it.
-//
-// A *lease points into a resident chunk, so chunks are evicted only where no such pointer is held: in trim, and in evictIfOver for a chunk
-// that the caller has just paged in.
-
-const (
-	// residentSlots is the default budget of resident slots, on top of one for each live lease: about 65 MiB with their heap items.
-	residentSlots = 1 << 19
-	// chunkOverhead is the fixed memory cost of a resident chunk, measured in slots.
-	chunkOverhead = 4
 )
 
 // pager decides which chunks of a shard's groups are resident. The zero value never evicts.
@@ -90,7 +76,7 @@ func (p *pager) unlink(c *chunk) {
 
 // charge updates the memory accounting after a resident chunk's capacity has changed.
 func (p *pager) charge(c *chunk) {
-	cost := cap(c.slots) + chunkOverhead
+	cost := cap(c.slots) + store.ChunkOverhead
 	p.slots += cost - int(c.cost)
 	c.cost = int32(cost)
 }
@@ -105,10 +91,10 @@ func (p *pager) forget(g *group) {
 }
 
 func (p *pager) over() bool {
-	if p.gs == nil || p.oldest == nil || p.gs.level < feature.Level3 {
+	if p.gs == nil || p.oldest == nil || p.gs.Level < feature.Level3 {
 		return false
 	}
-	return p.gs.o.residentSlots < 0 || p.slots > p.gs.o.residentSlots+p.gs.crowd.leases
+	return p.gs.Config.ResidentSlots < 0 || p.slots > p.gs.Config.ResidentSlots+p.gs.crowd.leases
 }
 
 // trim evicts chunks until memory is within the budget. It invalidates every *lease.
@@ -127,7 +113,7 @@ func (p *pager) trim() {
 
 // trimInApply calls trim only during Apply. It is for code shared with queries, which hold only the read lock.
 func (p *pager) trimInApply() {
-	if p.gs != nil && p.gs.applying {
+	if p.gs != nil && p.gs.Applying {
 		p.trim()
 	}
 }
@@ -142,16 +128,16 @@ func (p *pager) evictIfOver(c *chunk) {
 
 // evict replaces the entries of a resident chunk by their summary.
 func (p *pager) evict(c *chunk) {
-	g, now := c.group, p.gs.stamp.Cluster
+	g, now := c.group, p.gs.Stamp.Cluster
 	// The row encodes the entries in folded form, so fold first to keep the group's counters consistent with it.
 	if g.foldChunk(c, now); c.live == 0 {
 		return
 	}
-	row := c.appendRow(p.gs.rowBuf[:0], g, now)
-	p.gs.rowBuf = row[:0]
+	row := c.appendRow(p.gs.RowBuf[:0], g, now)
+	p.gs.RowBuf = row[:0]
 	if c.dirty || c.saving {
 		c.unsaved = bytes.Clone(row)
-		p.gs.dirtRough.Add(int64(len(row)))
+		p.gs.DirtyBytes.Add(int64(len(row)))
 	}
 	p.unlink(c)
 	c.summary = c.summarize(now, xxhash.Sum64(row))
@@ -169,7 +155,7 @@ func (p *pager) pageIn(c *chunk) {
 	g.indexed += c.live - len(s.classes)
 	for i := range c.slots {
 		l := &c.slots[i]
-		if !l.idle() && !l.running() && l.due() <= p.gs.stamp.Cluster {
+		if !l.idle() && !l.running() && l.due() <= p.gs.Stamp.Cluster {
 			l.flags |= flagReady // paging in must not leave a folded group with work to fold
 		}
 		g.index(c.offset(l), l)
@@ -181,7 +167,7 @@ func (p *pager) open(c *chunk) *chunk {
 	if !c.evicted() {
 		return c.own()
 	}
-	if p.gs.applying {
+	if p.gs.Applying {
 		p.pageIn(c)
 		return c
 	}
@@ -194,31 +180,11 @@ func (p *pager) open(c *chunk) *chunk {
 	return read
 }
 
-// pageFault is the panic value for a failed chunk read. The failure is fatal to the engine, so it unwinds straight to the exported method,
-// where recoverPageFault catches it.
-type pageFault struct{ error }
-
-// recoverPageFault, when deferred, catches a pageFault, stops the engine and stores the error in *err if err is not nil.
-func (st *storeState) recoverPageFault(err *error) {
-	p := recover()
-	if p == nil {
-		return
-	}
-	fault, ok := p.(pageFault)
-	if !ok {
-		panic(p)
-	}
-	st.fail(fault.error)
-	if err != nil {
-		*err = fault.error
-	}
-}
-
 // read decodes an evicted chunk.
 func (p *pager) read(c *chunk) *chunk {
 	read, err := p.decode(c)
 	if err != nil {
-		mustRead(fmt.Errorf("engine: reading unacknowledged messages of group %q at offset %d: %w", c.group.name, c.base, err))
+		store.MustRead(fmt.Errorf("engine: reading unacknowledged messages of group %q at offset %d: %w", c.group.name, c.base, err))
 	}
 	for i := range read.slots {
 		if l := &read.slots[i]; l.state == leased && l.deadline <= c.summary.at {
@@ -230,12 +196,12 @@ func (p *pager) read(c *chunk) *chunk {
 
 func (p *pager) decode(c *chunk) (read *chunk, err error) {
 	gs, g, row := p.gs, c.group, c.unsaved
-	defer gs.recoverCorruption(&err)
+	defer gs.RecoverCorruption(&err)
 	if row == nil {
-		if gs.db == nil {
-			return nil, ErrClosed
+		if gs.DB == nil {
+			return nil, store.ErrClosed
 		}
-		stored, closer, getErr := gs.db.Get(gs.key(rowChunk, g.topic.inc, g.inc, c.key))
+		stored, closer, getErr := gs.DB.Get(gs.Key(store.RowChunk, g.topic.inc, g.inc, c.key))
 		if getErr != nil {
 			return nil, getErr
 		}
@@ -243,7 +209,7 @@ func (p *pager) decode(c *chunk) (read *chunk, err error) {
 		row = stored
 	}
 	if xxhash.Sum64(row) != c.summary.hash {
-		return nil, &CorruptError{File: gs.o.FS.PathJoin(gs.o.Dir, generationName(gs.gen)), Detail: "the row differs from the one that was evicted", Remedy: remedyReplace}
+		return nil, &store.CorruptError{File: gs.Config.FS.PathJoin(gs.Config.Dir, store.GenerationName(gs.Gen)), Detail: "the row differs from the one that was evicted", Remedy: store.RemedyReplace}
 	}
 	return parseChunk(g, c.key, row)
 }

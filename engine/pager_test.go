@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -158,12 +159,12 @@ func TestPoisonBlocksNothing(t *testing.T) {
 			l.apply(&Publish{Topic: "t", Messages: messages(0, "good")})
 			want(t, "at level 2", l.receive(), c.before)
 			l.checkpoint()
-			want(t, "rows at level 2", rowCount(t, l.e, rowChunk), limits.UnsettledPerGroupMax>>chunkShift+1)
+			want(t, "rows at level 2", rowCount(t, l.e, store.RowChunk), limits.UnsettledPerGroupMax>>store.ChunkShift+1)
 			counts := l.counts()
 			l.apply(&Level{Level: feature.Level3})
 			want(t, "counts at level 3", l.counts(), counts)
 			l.restart()
-			want(t, "rows at level 3", rowCount(t, l.e, rowChunk), limits.UnsettledPerGroupMax>>pageShift+1)
+			want(t, "rows at level 3", rowCount(t, l.e, store.RowChunk), limits.UnsettledPerGroupMax>>store.PageShift+1)
 			want(t, "at level 3", l.receive(), "good #1")
 			want(t, "after it", l.receive(), c.end)
 			if n := l.e.shard.Groups.pager.slots; n > 4000+2 {
@@ -193,7 +194,7 @@ func TestLiveLeasesAreLimited(t *testing.T) {
 // loseChunks deletes the rows of all evicted chunks, so that reading one fails.
 func (l backlogLog) loseChunks() {
 	l.checkpoint()
-	if err := l.e.shard.db.DeleteRange(l.e.shard.key(rowChunk), l.e.shard.keyEnd(rowChunk), pebble.NoSync); err != nil {
+	if err := l.e.shard.DB.DeleteRange(l.e.shard.Key(store.RowChunk), l.e.shard.KeyEnd(store.RowChunk), pebble.NoSync); err != nil {
 		l.t.Fatal(err)
 	}
 }
@@ -268,7 +269,7 @@ func TestCopiesAreFoundByID(t *testing.T) {
 	l := openBacklog(t, feature.Level2, Options{residentSlots: -1, RecentBytes: -1}, GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: time.Hour})
 	old, _ := l.fail(5, time.Minute, 0)
 	l.restart()
-	want(t, "index rows at level 2", rowCount(t, l.e, rowKeptID), 0)
+	want(t, "index rows at level 2", rowCount(t, l.e, store.RowKeptID), 0)
 	l.apply(&Level{Level: feature.Level3})
 	recent, _ := l.fail(many, time.Minute, 0)
 	l.pass(10 * time.Minute)
@@ -276,7 +277,7 @@ func TestCopiesAreFoundByID(t *testing.T) {
 	l.checkpoint()
 	want(t, "IDs in memory", len(l.e.shard.Topics.topics["t"].unindexed), 0)
 	l.restart()
-	want(t, "blocks, copies, index rows", fmt.Sprint(rowCount(t, l.e, rowBlock), rowCount(t, l.e, rowKept), rowCount(t, l.e, rowKeptID)), fmt.Sprint(0, many+5, many+5))
+	want(t, "blocks, copies, index rows", fmt.Sprint(rowCount(t, l.e, store.RowBlock), rowCount(t, l.e, store.RowKept), rowCount(t, l.e, store.RowKeptID)), fmt.Sprint(0, many+5, many+5))
 	for _, id := range []MessageID{old[2], recent[0], recent[many-1]} {
 		a, err := l.e.Query(Query{Kind: QueryStory, Topic: "t", ID: id})
 		if err != nil {
@@ -289,7 +290,7 @@ func TestCopiesAreFoundByID(t *testing.T) {
 	l.pass(2 * time.Hour)
 	l.apply(&Tick{})
 	l.checkpoint()
-	want(t, "rows after the parked retention", rowCount(t, l.e, rowKept, rowKeptID, rowChunk), 0)
+	want(t, "rows after the parked retention", rowCount(t, l.e, store.RowKept, store.RowKeptID, store.RowChunk), 0)
 }
 
 // TestSnapshotOfEvictedChunks: a snapshot holds the chunks as of its checkpoint, though the donor has changed and evicted them since.
@@ -326,11 +327,11 @@ func TestEvictionDuringCheckpoint(t *testing.T) {
 	l.fail(3, 0, 0)
 	l.checkpoint()
 	want(t, "first retry", l.receive(), "poison #2")
-	batch := l.e.shard.db.NewBatch()
+	batch := l.e.shard.DB.NewBatch()
 	defer func() { _ = batch.Close() }()
 	l.e.shard.Groups.encodeChunks(batch, l.e.shard.Groups.groups[0])
 
-	l.e.shard.o.residentSlots = -1
+	l.e.shard.Config.ResidentSlots = -1
 	l.apply(&Tick{})
 	want(t, "before the commit", l.counts(), "3 unsettled, 1 in flight, 0 parked")
 	want(t, "second retry", l.receive(), "poison #2")
@@ -364,8 +365,8 @@ func TestScansAreBounded(t *testing.T) {
 func BenchmarkPageFault(b *testing.B) {
 	l := openTest(b, Options{residentSlots: -1})
 	defer l.close()
-	l.apply(&Init{ClusterID: "c", Level: feature.Level3}, &Publish{Topic: "t", Messages: make([]NewMessage, 1<<pageShift)},
-		&Receive{Topic: "t", Group: "g", Max: 1 << pageShift, Visibility: time.Second})
+	l.apply(&Init{ClusterID: "c", Level: feature.Level3}, &Publish{Topic: "t", Messages: make([]NewMessage, 1<<store.PageShift)},
+		&Receive{Topic: "t", Group: "g", Max: 1 << store.PageShift, Visibility: time.Second})
 	for b.Loop() {
 		l.pass(time.Hour)
 		if r := l.apply(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Second}); len(r[0].Deliveries) != 1 {

@@ -7,14 +7,15 @@ import (
 
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/feature"
 )
 
 // tryWait implements Engine.Park.
 func tryWait(gs *groupState, r *proto.Receive, now proto.Stamp, register func()) (parked bool, err error) {
-	gs.mu.Lock()
-	defer gs.mu.Unlock()
-	defer gs.recoverPageFault(&err)
+	gs.Mu.Lock()
+	defer gs.Mu.Unlock()
+	defer gs.RecoverPageFault(&err)
 	if err := gs.Err(); err != nil {
 		return false, err
 	}
@@ -43,8 +44,8 @@ func tryWait(gs *groupState, r *proto.Receive, now proto.Stamp, register func())
 
 // Has implements Engine.HasTopic.
 func (ts *topicState) Has(name string) bool {
-	ts.mu.RLock()
-	defer ts.mu.RUnlock()
+	ts.Mu.RLock()
+	defer ts.Mu.RUnlock()
 	return ts.topics[name] != nil
 }
 
@@ -70,13 +71,13 @@ func canWait(gs *groupState, r *proto.Receive, topic string, now proto.Stamp) (b
 		c.polled = now.Wall
 	}
 	held := g.live
-	if gs.level >= feature.Level3 {
+	if gs.Level >= feature.Level3 {
 		held = g.inflight
 	}
 	if proto.ProbeOf(r).Claim == nil && !r.Park && held >= gs.unsettledLimit(g) {
 		return false, nil // the group is at its limit: Apply returns that error
 	}
-	at := max(now.Cluster, gs.stamp.Cluster)
+	at := max(now.Cluster, gs.Stamp.Cluster)
 	if proto.ProbeOf(r).Claim != nil {
 		return claimsNothing(gs, g, proto.ProbeOf(r).Claim, at), nil
 	}
@@ -114,18 +115,18 @@ func claimsNothing(gs *groupState, g *group, c *proto.StreamAutoClaim, now int64
 
 // nextDue implements Engine.NextDue.
 func nextDue(gs *groupState, topic, group string) (cluster int64, ok bool) {
-	gs.mu.Lock()
-	defer gs.mu.Unlock()
-	defer gs.recoverPageFault(nil)
+	gs.Mu.Lock()
+	defer gs.Mu.Unlock()
+	defer gs.RecoverPageFault(nil)
 	t := gs.Topics.topics[topic]
 	if t == nil || groupsOf(t).groups[group] == nil {
 		return 0, false
 	}
 	g := groupsOf(t).groups[group]
-	g.fold(gs.stamp.Cluster, math.MaxInt)
-	at, err := nextEvent(gs, g, gs.stamp.Cluster, false)
+	g.fold(gs.Stamp.Cluster, math.MaxInt)
+	at, err := nextEvent(gs, g, gs.Stamp.Cluster, false)
 	if err != nil {
-		gs.fail(err)
+		gs.Fail(err)
 		return 0, false
 	}
 	g.told = at
@@ -137,18 +138,18 @@ func addWaiter(gs *groupState, g *group, deployment string) {
 	if g.waits == nil {
 		g.waits = make(map[string]uint64)
 	}
-	g.waits[deployment] = gs.index
+	g.waits[deployment] = gs.Index
 	if !g.parked {
 		g.parked = true
 		groupsOf(g.topic).parked = append(groupsOf(g.topic).parked, g)
 	}
-	if gs.applying {
+	if gs.Applying {
 		gs.recheckWaiters(g)
 	} else {
-		g.fold(gs.stamp.Cluster, math.MaxInt)
-		at, err := nextEvent(gs, g, gs.stamp.Cluster, false)
+		g.fold(gs.Stamp.Cluster, math.MaxInt)
+		at, err := nextEvent(gs, g, gs.Stamp.Cluster, false)
 		if err != nil {
-			gs.fail(err)
+			gs.Fail(err)
 			return
 		}
 		gs.recheckWaitersAt(g, at)
@@ -211,7 +212,7 @@ func firstUndelivered(ts *topicState, g *group, off uint64, now int64, apply boo
 
 // firstUnread implements fresh. With pending set, it also returns delivered messages that XREADGROUP would redeliver.
 func firstUnread(ts *topicState, g *group, off uint64, now int64, pending, apply bool) (*block, uint32, error) {
-	for looks, skips := looksMax, ts.scanLimit(); ; skips-- {
+	for looks, skips := looksMax, ts.ScanLimit(); ; skips-- {
 		b, i, err := ts.firstLive(g.topic, g.cur, off, now, apply)
 		if err != nil || b == nil {
 			return nil, 0, err
@@ -248,12 +249,12 @@ const waitsKept = 16
 
 // pruneWaits drops the deployments that no long poll waits for any more. It keeps those added by the current log entry, whose waiters are
 // not registered yet.
-func pruneWaits(st *storeState, g *group) {
-	if len(g.waits) <= waitsKept || st.fx.Waits == nil {
+func pruneWaits(st *store.Store, g *group) {
+	if len(g.waits) <= waitsKept || st.Effects.Waits == nil {
 		return
 	}
 	for d, at := range g.waits {
-		if d != "" && at < st.index && !slices.ContainsFunc(g.appendRefs(nil, d), st.fx.Waits) {
+		if d != "" && at < st.Index && !slices.ContainsFunc(g.appendRefs(nil, d), st.Effects.Waits) {
 			delete(g.waits, d)
 		}
 	}
@@ -263,9 +264,9 @@ var onlyAll = []string{""}
 
 // wakeWaiters wakes all long polls on this node that wait for the group.
 func (gs *groupState) wakeWaiters(g *group) {
-	if g.parked && gs.fx != nil {
+	if g.parked && gs.Effects != nil {
 		for _, d := range order.SortedKeys(g.waits) {
-			gs.fx.Deliverable = g.appendRefs(gs.fx.Deliverable, d)
+			gs.Effects.Deliverable = g.appendRefs(gs.Effects.Deliverable, d)
 		}
 	}
 }
@@ -284,7 +285,7 @@ func (g *group) appendRefs(refs []proto.GroupRef, deployment string) []proto.Gro
 
 // firstUndeliveredOf returns the first live, undelivered message of a deployment below offset end. Like fresh, its scan is bounded.
 func firstUndeliveredOf(gs *groupState, g *group, dep, end uint64, now int64) (*block, uint32, error) {
-	return firstUndeliveredWithin(gs, g, dep, 0, end, gs.scanLimit(), now)
+	return firstUndeliveredWithin(gs, g, dep, 0, end, gs.ScanLimit(), now)
 }
 
 func firstUndeliveredFrom(gs *groupState, g *group, dep, off, end uint64, now int64) (*block, uint32, error) {
@@ -374,8 +375,8 @@ func (g *group) passBehind(first *block, at uint32) {
 
 // recheckWaiters schedules the group's long polls to be rechecked at the end of the current log entry.
 func (gs *groupState) recheckWaiters(g *group) {
-	if gs.fx != nil && g.touched != gs.index {
-		g.touched = gs.index
+	if gs.Effects != nil && g.touched != gs.Index {
+		g.touched = gs.Index
 		gs.touched = append(gs.touched, g)
 	}
 }
@@ -390,10 +391,10 @@ func (gs *groupState) recheckWaitersAt(g *group, at int64) {
 
 // reportDeliverable adds to Effects the groups whose long polls on this node can now be served, and those whose next due time has moved earlier.
 func reportDeliverable(gs *groupState) error {
-	if gs.fx == nil {
+	if gs.Effects == nil {
 		return nil
 	}
-	now := gs.stamp.Cluster
+	now := gs.Stamp.Cluster
 	for len(gs.due) > 0 && gs.due[0].At <= now {
 		if g := gs.groups[gs.due[0].Off]; g != nil && g.armed == gs.due[0].At {
 			g.armed = order.Never
@@ -406,7 +407,7 @@ func reportDeliverable(gs *groupState) error {
 			continue
 		}
 		g.fold(now, math.MaxInt)
-		pruneWaits(gs.storeState, g)
+		pruneWaits(gs.Store, g)
 		for _, d := range g.waiting() {
 			var ok bool
 			var err error
@@ -419,7 +420,7 @@ func reportDeliverable(gs *groupState) error {
 				return err
 			}
 			if ok {
-				gs.fx.Deliverable = g.appendRefs(gs.fx.Deliverable, d)
+				gs.Effects.Deliverable = g.appendRefs(gs.Effects.Deliverable, d)
 			}
 		}
 		at, err := nextEvent(gs, g, now, true)
@@ -433,7 +434,7 @@ func reportDeliverable(gs *groupState) error {
 		if at < g.told {
 			g.told = at
 			for _, d := range order.SortedKeys(g.waits) {
-				gs.fx.Due = g.appendRefs(gs.fx.Due, d)
+				gs.Effects.Due = g.appendRefs(gs.Effects.Due, d)
 			}
 		}
 	}

@@ -177,7 +177,7 @@ func (gs *groupState) selectDeadLetters(g *group, f *proto.ParkedFilter, from ui
 			if l == nil || seen[off] || off < from || len(offs) == limit || g.topic.removed(off) {
 				return
 			}
-			if v, ok := g.view(off, l, now); ok && v.state == parked && matchesFilter(f, g, off, &v, gs.wallWhen) {
+			if v, ok := g.view(off, l, now); ok && v.state == parked && matchesFilter(f, g, off, &v, gs.WallWhen) {
 				seen[off] = true
 				offs = append(offs, off)
 			}
@@ -199,13 +199,13 @@ func (gs *groupState) selectDeadLetters(g *group, f *proto.ParkedFilter, from ui
 		}
 		return offs, 0, nil
 	}
-	looks := gs.scanLimit()
+	looks := gs.ScanLimit()
 	g.parkedFrom(from, now, func(off uint64, l *lease) bool {
 		if looks--; looks < 0 {
 			next = off
 			return false
 		}
-		if !matchesFilter(f, g, off, l, gs.wallWhen) {
+		if !matchesFilter(f, g, off, l, gs.WallWhen) {
 			return true
 		}
 		if len(offs) == limit {
@@ -230,7 +230,7 @@ func applyParked(sh *shardState, r *proto.Reader, res *proto.Result) error {
 		return nil
 	}
 	g.raiseVersion()
-	now, at := sh.stamp.Cluster, sh.commandTime().Cluster
+	now, at := sh.Stamp.Cluster, sh.CommandTime().Cluster
 	g.fold(now, foldAll)
 	offs, next, err := sh.Groups.selectDeadLetters(g, &c.Filter, c.From, min(c.Max, limits.ParkedPerCommandMax), now)
 	if err != nil {
@@ -262,7 +262,7 @@ func applyParked(sh *shardState, r *proto.Reader, res *proto.Result) error {
 			}
 		}
 	}
-	sh.dirtRough.Add(int64(24 * len(offs)))
+	sh.DirtyBytes.Add(int64(24 * len(offs)))
 	sh.Groups.recheckWaiters(g)
 	return nil
 }

@@ -57,7 +57,7 @@ func (h *recordHeadNote) whole() uint32 { return max(h.size, h.body) }
 
 // publishedSize is what a message adds to its topic's published bytes. Below level 4 the parts of a large message do not count.
 func (pb *publishState) publishedSize(record, whole uint32) uint64 {
-	if pb.level < feature.Level4 {
+	if pb.Level < feature.Level4 {
 		return uint64(record)
 	}
 	return uint64(max(record, whole))
@@ -96,7 +96,7 @@ func (pb *publishState) addRecord(rec *proto.Record, start, size uint32) (code e
 		pb.specials = append(pb.specials, special{delay: uint32(rec.Delay), byDefault: rec.Flags&proto.RecordDefault != 0, key: rec.Key, deployment: rec.Deployment})
 	}
 	pb.heads = append(pb.heads, recordHeadNote{start: start, size: size, body: uint32(body), retention: uint32(min(rec.Retention, math.MaxUint32))})
-	if rec.Headers > 0 && pb.level >= proto.KeyLevel {
+	if rec.Headers > 0 && pb.Level >= proto.KeyLevel {
 		pb.heads[len(pb.heads)-1].key = rec.MessageKey()
 	}
 	return code
@@ -116,7 +116,7 @@ func (pb *publishState) publishAt(t *topic, at proto.StreamID, res *proto.Result
 			return err
 		}
 	}
-	id, ok := t.nextStreamID(uint64(pb.commandTime().Wall), pb.idsNeeded(t, n))
+	id, ok := t.nextStreamID(uint64(pb.CommandTime().Wall), pb.idsNeeded(t, n))
 	if at != (proto.StreamID{}) {
 		id, ok = at, proto.IdsLeft(at, pb.idsNeeded(t, 0))
 	}
@@ -133,7 +133,7 @@ func (pb *publishState) publishAt(t *topic, at proto.StreamID, res *proto.Result
 		}
 	}
 	p := &res.Published
-	p.Shard, p.Index, p.Pos, p.Count = pb.o.Shard, pb.index, pb.pos, uint32(n)
+	p.Shard, p.Index, p.Pos, p.Count = pb.Config.Shard, pb.Index, pb.Pos, uint32(n)
 	b := t.open
 	if plain > 0 {
 		b = pb.Topics.blockOf(t, plain)
@@ -143,18 +143,18 @@ func (pb *publishState) publishAt(t *topic, at proto.StreamID, res *proto.Result
 		h := &pb.heads[i]
 		if p.Kinds != nil && p.Kinds[i] != proto.KindPlain {
 			if p.Kinds[i] == proto.KindDelayed {
-				due := pb.stamp.Cluster + int64(pb.specials[i].delay)*1000
-				pb.Delays.stage(t, stagedMessage{pos: pb.pos, start: h.start, size: h.size, whole: h.whole(), due: due, retention: h.retention,
+				due := pb.Stamp.Cluster + int64(pb.specials[i].delay)*1000
+				pb.Delays.stage(t, stagedMessage{pos: pb.Pos, start: h.start, size: h.size, whole: h.whole(), due: due, retention: h.retention,
 					dep: pb.Topics.deploymentOf(pb.specials[i].deployment), key: h.key})
 			}
-			pb.pos++
+			pb.Pos++
 			if p.Kinds[i] == proto.KindDelayed {
 				t.published++
 				t.bytes += pb.publishedSize(h.size, h.whole())
 			}
 			continue
 		}
-		b.add(pb.pos, h.retention, int(h.size), int(h.whole()))
+		b.add(pb.Pos, h.retention, int(h.size), int(h.whole()))
 		b.addID(id)
 		b.addKey(h.key)
 		id.Seq++
@@ -164,7 +164,7 @@ func (pb *publishState) publishAt(t *topic, at proto.StreamID, res *proto.Result
 			b.addDep(0)
 		}
 		if b.own {
-			b.starts = append(b.starts, b.ownRecord(pb.entry, h.start, h.size))
+			b.starts = append(b.starts, b.ownRecord(pb.Entry, h.start, h.size))
 		} else {
 			b.starts = append(b.starts, h.start)
 			if k := len(t.ranges); k > 0 && t.ranges[k-1].To == h.start {
@@ -175,9 +175,9 @@ func (pb *publishState) publishAt(t *topic, at proto.StreamID, res *proto.Result
 		}
 		t.bytes += pb.publishedSize(h.size, h.whole())
 		t.noted(b.expiry(b.count - 1))
-		pb.pos++
+		pb.Pos++
 	}
-	t.changed = pb.index
+	t.changed = pb.Index
 	t.dirty = true
 	if plain == 0 {
 		return nil
@@ -196,7 +196,7 @@ func (pb *publishState) publishAt(t *topic, at proto.StreamID, res *proto.Result
 func (pb *publishState) publishEach(t *topic, _ proto.StreamID, res *proto.Result) error {
 	heads := pb.heads
 	defer func() { pb.heads = heads }()
-	id, ok := t.nextStreamID(uint64(pb.commandTime().Wall), pb.idsNeeded(t, len(heads)))
+	id, ok := t.nextStreamID(uint64(pb.CommandTime().Wall), pb.idsNeeded(t, len(heads)))
 	if !ok {
 		res.Code = errs.StreamExhausted
 		return nil
@@ -270,14 +270,14 @@ func (pb *publishState) applyTopicLimits(t *topic) (errs.Code, error) {
 		}
 	}
 	if s.DepthMax > 0 {
-		b, i, err := pb.Topics.firstLive(t, nil, 0, pb.stamp.Cluster, true)
+		b, i, err := pb.Topics.firstLive(t, nil, 0, pb.Stamp.Cluster, true)
 		if err != nil {
 			return errs.OK, err
 		}
 		held := t.delayed + uint64(len(pb.heads))
 		switch {
 		case b == nil:
-		case pb.level >= feature.Level3:
+		case pb.Level >= feature.Level3:
 			live, err := pb.Topics.depth(t, b.base+uint64(i), s.DepthMax-min(held, s.DepthMax))
 			if err != nil {
 				return errs.OK, err
@@ -286,7 +286,7 @@ func (pb *publishState) applyTopicLimits(t *topic) (errs.Code, error) {
 		default:
 			first := b.base + uint64(i)
 			held += t.next - first
-			if held > s.DepthMax && pb.level >= feature.Level2 { // discount acknowledged messages that were dropped after the first live one
+			if held > s.DepthMax && pb.Level >= feature.Level2 { // discount acknowledged messages that were dropped after the first live one
 				held -= t.marked - t.marksIn(t.first, first)
 			}
 		}
@@ -296,7 +296,7 @@ func (pb *publishState) applyTopicLimits(t *topic) (errs.Code, error) {
 				return errs.OK, err
 			}
 			if n := uint64(known); known < len(pb.heads) && held-n > s.DepthMax {
-				if pb.level >= feature.Level2 {
+				if pb.Level >= feature.Level2 {
 					pb.Topics.scheduleDrop(t) // a full topic may get no acknowledgements, so check its head for messages that are now droppable
 				}
 				return errs.TopicFull, nil
@@ -310,7 +310,7 @@ func (pb *publishState) applyTopicLimits(t *topic) (errs.Code, error) {
 func (pb *publishState) countDuplicates(t *topic) (n int, err error) {
 	for i := range pb.specials {
 		if x := &pb.specials[i]; len(x.key) > 0 {
-			_, held, err := pb.Dedup.findKey(pb.Dedup.hashKey(t, x.deployment, x.key), pb.stamp.Cluster)
+			_, held, err := pb.Dedup.findKey(pb.Dedup.hashKey(t, x.deployment, x.key), pb.Stamp.Cluster)
 			if err != nil {
 				return 0, err
 			}
@@ -325,7 +325,7 @@ func (pb *publishState) countDuplicates(t *topic) (n int, err error) {
 // classify classifies each pending message as plain, delayed or duplicate, and records new idempotency keys. It returns the number of plain
 // messages.
 func (pb *publishState) classify(t *topic, res *proto.Result) (plain int, err error) {
-	now := pb.stamp.Cluster
+	now := pb.Stamp.Cluster
 	p := &res.Published
 	p.Kinds = make([]proto.MessageKind, len(pb.heads))
 	for i := range pb.heads {
@@ -344,7 +344,7 @@ func (pb *publishState) classify(t *topic, res *proto.Result) (plain int, err er
 				kind = proto.KindDuplicate
 				p.Originals = append(p.Originals, original)
 			} else {
-				pb.Dedup.holdKey(h, pb.pos+uint32(i), kind, now, keyWindow(pb.heads[i].retention))
+				pb.Dedup.holdKey(h, pb.Pos+uint32(i), kind, now, keyWindow(pb.heads[i].retention))
 			}
 		}
 		p.Kinds[i] = kind
@@ -371,7 +371,7 @@ func (dq *delayState) messageExists(t *topic, id proto.MessageID, now int64) (bo
 // idsNeeded returns how many stream IDs must remain to add n messages. It reserves one for each delayed message, which gets its ID when it is
 // due and would otherwise be lost.
 func (pb *publishState) idsNeeded(t *topic, n int) uint64 {
-	if pb.level < feature.Level2 {
+	if pb.Level < feature.Level2 {
 		return uint64(n)
 	}
 	return uint64(n) + t.delayed

@@ -5,6 +5,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"tercet.dev/tercet/engine/internal/store"
 )
 
 // TestQueriesBesideEachOther: several look at one group at once, each at another part of its set, and neither they nor
@@ -12,7 +14,7 @@ import (
 func TestQueriesBesideEachOther(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	const chunks, size = 4, chunkMask + 1
+	const chunks, size = 4, store.ChunkMask + 1
 	p := &Publish{Topic: "t"}
 	for i := range chunks * size {
 		p.Messages = append(p.Messages, NewMessage{Body: fmt.Append(nil, i), Retention: time.Hour})

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -59,7 +60,7 @@ func TestNotesFillTheirRoom(t *testing.T) {
 	l.apply(&Publish{Topic: "t", Messages: messages(0, bodies...)})
 	l.apply(give(time.Minute))
 	give(time.Minute)
-	for range (chunkMask + 1) / each { // what follows is in other chunks
+	for range (store.ChunkMask + 1) / each { // what follows is in other chunks
 		l.apply(&Publish{Topic: "t", Messages: messages(0, bodies...)})
 		give(time.Hour)
 	}

@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 )
 
 // rewritePacks compacts mostly dead packs during a checkpoint. It copies the live records to a new pack and writes the updated block
@@ -19,17 +20,17 @@ import (
 // A part of a large message counts as live while its row exists; parts that this checkpoint deletes are reclaimed by the next scan. gone
 // lists the large messages whose parts can be deleted.
 func rewritePacks(us *uploadState, batch *pebble.Batch) (rewritten map[uint64]bool, gone []proto.Large, err error) {
-	p := us.packs
-	if us.exporting() {
+	p := us.Packs
+	if us.Exporting() {
 		return nil, nil, nil // an export holds hard links to the packs, so no space would be freed
 	}
-	us.mu.Lock()
-	now, applied := us.stamp.Cluster, us.index
+	us.Mu.Lock()
+	now, applied := us.Stamp.Cluster, us.Index
 	var scan *pack.Scan
-	if us.durable.Load() != nil && p.ScanDue(now, us.pressure.Load()) {
+	if us.Durable.Load() != nil && p.ScanDue(now, us.Pressure.Load()) {
 		scan = p.BeginScan()
 	}
-	us.mu.Unlock()
+	us.Mu.Unlock()
 	if scan == nil {
 		return nil, nil, nil
 	}
@@ -40,7 +41,7 @@ func rewritePacks(us *uploadState, batch *pebble.Batch) (rewritten map[uint64]bo
 	if err != nil || len(victims) == 0 {
 		return nil, gone, err
 	}
-	blocks, parts, ahead := p.NewCopier(&us.mu), p.NewCopier(&us.mu), p.NewReadAhead()
+	blocks, parts, ahead := p.NewCopier(&us.Mu), p.NewCopier(&us.Mu), p.NewReadAhead()
 	err = us.Topics.eachStored(func(b *block) error {
 		if !victims[b.at.Pack] || b.index > applied {
 			return nil
@@ -49,7 +50,7 @@ func rewritePacks(us *uploadState, batch *pebble.Batch) (rewritten map[uint64]bo
 		if n == 0 {
 			// All its messages are gone, but the header stays until the last one would have expired. Clear its payload location.
 			b.at = pack.Place{}
-			_ = batch.Set(us.key(rowBlock, b.topic, b.base), b.appendRow(nil), nil) // writing to an unindexed batch cannot fail
+			_ = batch.Set(us.Key(store.RowBlock, b.topic, b.base), b.appendRow(nil), nil) // writing to an unindexed batch cannot fail
 			return nil
 		}
 		payload, err := ahead.Read(b.topic, b.base, b.at)
@@ -61,7 +62,7 @@ func rewritePacks(us *uploadState, batch *pebble.Batch) (rewritten map[uint64]bo
 			return err
 		}
 		b.addLive(blocks.Lifetimes(), now, dead)
-		_ = batch.Set(us.key(rowBlock, b.topic, b.base), b.appendRow(nil), nil) // cannot fail
+		_ = batch.Set(us.Key(store.RowBlock, b.topic, b.base), b.appendRow(nil), nil) // cannot fail
 		return nil
 	})
 	if err == nil {
@@ -69,8 +70,8 @@ func rewritePacks(us *uploadState, batch *pebble.Batch) (rewritten map[uint64]bo
 			if !victims[at.Pack] || index > applied {
 				return nil
 			}
-			topic, _ := keyPart(key, 0)
-			upload, _ := keyPart(key, 1)
+			topic, _ := store.KeyPart(key, 0)
+			upload, _ := store.KeyPart(key, 1)
 			part, err := p.Read(topic, upload, at)
 			if err != nil {
 				return err
@@ -113,10 +114,10 @@ func packsToRewrite(us *uploadState, scan *pack.Scan, now int64, applied uint64)
 	if err != nil {
 		return nil, err
 	}
-	room := roomOn(us.o.FS, us.o.Dir)
-	us.mu.Lock()
-	defer us.mu.Unlock()
-	return scan.Victims(now, us.pressure.Load(), room)
+	room := store.FreeBytes(us.Config.FS, us.Config.Dir)
+	us.Mu.Lock()
+	defer us.Mu.Unlock()
+	return scan.Victims(now, us.Pressure.Load(), room)
 }
 
 // addLive counts the stored bytes of a block's messages, except for those marked in dead, which may be nil.
@@ -140,7 +141,7 @@ func addPart(l *pack.Lifetimes, at pack.Place) {
 
 // eachPart visits the rows of all parts.
 func (us *uploadState) eachPart(visit func(key []byte, index uint64, at pack.Place) error) error {
-	return us.scan(rowPart, func(key, row []byte) error {
+	return us.Scan(store.RowPart, func(key, row []byte) error {
 		index, at, err := parsePart(row)
 		if err != nil {
 			return err
@@ -152,9 +153,9 @@ func (us *uploadState) eachPart(visit func(key []byte, index uint64, at pack.Pla
 // eachStored visits the stored blocks that have a payload of their own. The block is reused after each visit.
 func (ts *topicState) eachStored(visit func(b *block) error) error {
 	b := new(block)
-	return ts.scan(rowBlock, func(key, row []byte) error {
-		topic, _ := keyPart(key, 0)
-		base, _ := keyPart(key, 1)
+	return ts.Scan(store.RowBlock, func(key, row []byte) error {
+		topic, _ := store.KeyPart(key, 0)
+		base, _ := store.KeyPart(key, 1)
 		if err := b.parse(topic, base, row); err != nil || b.at.Length == 0 {
 			return err
 		}
@@ -165,8 +166,8 @@ func (ts *topicState) eachStored(visit func(b *block) error) error {
 // aliveIn counts the messages of a block that are neither expired nor removed. If n is not 0, dead marks the others, and is nil if there
 // are none.
 func (ts *topicState) aliveIn(b *block, now int64) (n uint32, dead []bool) {
-	ts.mu.RLock()
-	defer ts.mu.RUnlock()
+	ts.Mu.RLock()
+	defer ts.Mu.RUnlock()
 	t := ts.byInc[b.topic]
 	if t == nil || b.lastExpiry <= now || b.end() <= t.first {
 		return 0, nil

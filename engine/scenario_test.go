@@ -14,6 +14,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/memfs"
 )
@@ -190,8 +191,8 @@ func (s *scenario) run(d *datadriven.TestData, out *strings.Builder) {
 		fmt.Fprintf(out, "applied %d/%d durable %d/%d cluster %q level %d members %v\n", index, term, e.Durable().Index, e.Durable().Term, e.ClusterID(), e.Level(), e.Members())
 	case "rows":
 		counts := map[string]int{}
-		for _, k := range []byte{rowBlock, rowByIndex, rowByStream, rowExpiry, rowTopic, rowGroup, rowChunk, rowIntake, rowState, rowFloor, rowKey, rowDue, rowStaged, rowStagedIndex, rowStagedExpiry, rowPlace, rowChange, rowKept, rowPosting} {
-			if err := s.log.e.shard.scan(k, func(_, _ []byte) error { counts[string(k)]++; return nil }); err != nil {
+		for _, k := range []byte{store.RowBlock, store.RowByIndex, store.RowByStream, store.RowExpiry, store.RowTopic, store.RowGroup, store.RowChunk, store.RowIntake, store.RowState, store.RowFloor, store.RowKey, store.RowDue, store.RowStaged, store.RowStagedIndex, store.RowStagedExpiry, store.RowPlace, store.RowChange, store.RowKept, store.RowPosting} {
+			if err := s.log.e.shard.Scan(k, func(_, _ []byte) error { counts[string(k)]++; return nil }); err != nil {
 				d.Fatalf(s.t, "%v", err)
 			}
 		}

@@ -4,6 +4,7 @@ import (
 	"math"
 
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -20,7 +21,7 @@ func refuseScript(_ *shardState, _ proto.Reader, _ uint32, res *proto.Result) er
 // whether a missing key has existed in between.
 func keyVersion(ts *topicState, k *kv.Keyspace, key kv.Key) (version uint64, expiresAt int64) {
 	stat, err := k.Stat(key)
-	mustRead(err)
+	store.MustRead(err)
 	switch stat.Kind {
 	case kv.KindNone:
 		return 0, 0
@@ -36,8 +37,8 @@ func upToDate(sh *shardState, k *kv.Keyspace, c *proto.ScriptEffects) bool {
 		return false
 	}
 	for _, read := range c.Reads {
-		version, expiresAt := keyVersion(sh.Topics, k, keyOf(read.Key))
-		if version != read.Version || expiresAt != 0 && expiresAt <= sh.stamp.Cluster {
+		version, expiresAt := keyVersion(sh.Topics, k, store.KeyOf(read.Key))
+		if version != read.Version || expiresAt != 0 && expiresAt <= sh.Stamp.Cluster {
 			return false
 		}
 	}
@@ -46,7 +47,7 @@ func upToDate(sh *shardState, k *kv.Keyspace, c *proto.ScriptEffects) bool {
 
 func applyScriptEffects(sh *shardState, r proto.Reader, end uint32, res *proto.Result) error {
 	c := proto.DecodeScriptEffects(&r).(*proto.ScriptEffects)
-	if r.Err() != nil || sh.level < feature.Level3 {
+	if r.Err() != nil || sh.Level < feature.Level3 {
 		res.Code = errs.BadRequest
 		return nil
 	}
@@ -62,7 +63,7 @@ func applyScriptEffects(sh *shardState, r proto.Reader, end uint32, res *proto.R
 		cmd := writes.Bytes()
 		var err error
 		if proto.Kind(cmd[0]) == proto.CmdCall {
-			err = applyCallOn(sh.storeState, k, cmd)
+			err = applyCallOn(sh.Store, k, cmd)
 		} else {
 			err = command(sh, cmd, end-uint32(len(writes.Rest)+len(cmd)), new(proto.Result))
 		}
@@ -75,12 +76,12 @@ func applyScriptEffects(sh *shardState, r proto.Reader, end uint32, res *proto.R
 }
 
 // applyCallOn applies an encoded Call to a keyspace, and discards its reply.
-func applyCallOn(st *storeState, k *kv.Keyspace, encoded []byte) error {
+func applyCallOn(st *store.Store, k *kv.Keyspace, encoded []byte) error {
 	decoded, err := proto.DecodeCommand(encoded)
 	if err == nil {
 		c := decoded.(*proto.Call)
 		var cmd *kv.Command
-		if cmd, err = callable(st.level, c.Args, true); err == nil {
+		if cmd, err = callable(st.Level, c.Args, true); err == nil {
 			k.DB = int(c.DB)
 			if _, err = k.Run(cmd, c.Args); errs.CodeOf(err) == errs.Internal {
 				return err

@@ -65,7 +65,7 @@ func applyTopicSet(sh *shardState, r *proto.Reader, res *proto.Result) {
 		}
 		settings.Topics.Selected(c.Only, c.Also).Copy(s, c.Settings)
 	}
-	if r.Err() != nil || s != nil && (!settings.Topics.Accepts(sh.level, c.Settings, c.Settings.Extra, c.Also) || !validRetention(s)) {
+	if r.Err() != nil || s != nil && (!settings.Topics.Accepts(sh.Level, c.Settings, c.Settings.Extra, c.Also) || !validRetention(s)) {
 		res.Code = errs.BadRequest
 		return
 	}
@@ -79,7 +79,7 @@ func applyTopicSet(sh *shardState, r *proto.Reader, res *proto.Result) {
 		}
 	}
 	t.made = 0
-	if sh.level >= feature.Level2 {
+	if sh.Level >= feature.Level2 {
 		sh.Topics.markChanged(t)
 	}
 	if s != nil {
@@ -125,13 +125,13 @@ func (sh *shardState) dropTopic(t *topic) {
 		delete(sh.Topics.keptUploads, upload)
 	}
 	sh.Delays.dropChanges(t.inc)
-	sh.keyCreatedOrDeleted(t.name)
-	sh.noteKey(t.name)
+	sh.KeyCreatedOrDeleted(t.name)
+	sh.NoteKey(t.name)
 	// The open block is still written: earlier commands of this entry may have delivered messages whose payloads are yet to be loaded.
 	sh.Uploads.endUploads(func(u *upload) bool { return u.topic == t.inc })
 	sh.Delays.unstage(t)
 	sh.Topics.removedTopics = append(sh.Topics.removedTopics, t.inc)
-	sh.dirtRough.Add(256)
+	sh.DirtyBytes.Add(256)
 }
 
 // drop deletes a group. It wakes this node's waiting receives, so that they retry on a new group of the same name.
@@ -144,8 +144,8 @@ func (gs *groupState) drop(g *group) {
 	g.unkeepAll()
 	g.unkey()
 	gs.pager.forget(g)
-	g.topic.changed, g.topic.dirty = gs.index, true
-	gs.noteKey(g.topic.name)
+	g.topic.changed, g.topic.dirty = gs.Index, true
+	gs.NoteKey(g.topic.name)
 	gs.touched = slices.DeleteFunc(gs.touched, func(o *group) bool { return o == g })
 	gs.groups[g.number] = nil
 	gs.crowd.held -= g.unsettled()
@@ -154,7 +154,7 @@ func (gs *groupState) drop(g *group) {
 	gs.freeGroups = append(gs.freeGroups, g.number)
 	gs.Topics.scheduleDrop(g.topic)
 	gs.removedGroups = append(gs.removedGroups, [2]uint64{g.topic.inc, g.inc})
-	gs.dirtRough.Add(64)
+	gs.DirtyBytes.Add(64)
 }
 
 func applyPurge(sh *shardState, r *proto.Reader, res *proto.Result) {
@@ -179,20 +179,20 @@ func (sh *shardState) purge(t *topic) {
 		g.lose(proto.LostPurged, t.delayed)
 	}
 	t.removeBelow(t.next)
-	t.firstIndex, t.firstPos = sh.index, sh.pos
-	t.changed = sh.index
-	sh.noteKey(t.name)
+	t.firstIndex, t.firstPos = sh.Index, sh.Pos
+	t.changed = sh.Index
+	sh.NoteKey(t.name)
 	// The idempotency keys of purged messages can be used again. A key's row is never overwritten, so the topic hashes its keys
 	// with a new number.
-	sh.incarnations++
-	t.keySpace = sh.incarnations
+	sh.Incarnations++
+	t.keySpace = sh.Incarnations
 	if b := t.open; b != nil {
 		t.cut = floor{offset: b.base, index: b.index, stream: b.stream}
 	} else {
-		t.cut = floor{offset: t.next, index: sh.index, stream: proto.NextID(t.last)}
+		t.cut = floor{offset: t.next, index: sh.Index, stream: proto.NextID(t.last)}
 	}
 	t.delayed = 0
-	if sh.level >= feature.Level2 {
+	if sh.Level >= feature.Level2 {
 		sh.Delays.unstage(t)
 	}
 	sh.Delays.dropChanges(t.inc)
@@ -207,7 +207,7 @@ func (sh *shardState) purge(t *topic) {
 		g.dirty = true
 		sh.Groups.recheckWaiters(g)
 	}
-	sh.dirtRough.Add(256)
+	sh.DirtyBytes.Add(256)
 }
 
 func applyGroupDelete(sh *shardState, r *proto.Reader, res *proto.Result) {
@@ -232,7 +232,7 @@ func validGroupSettings(level uint32, s *proto.GroupSettings, also string) bool 
 func applyGroupSet(sh *shardState, r *proto.Reader, res *proto.Result) error {
 	c := r.GroupSet()
 	// A release below KeyLevel cannot decode the two highest bits of the mask.
-	if r.Err() != nil || c.Settings != nil && (!validGroupSettings(sh.level, c.Settings, c.Also) || sh.level < proto.KeyLevel && c.Only >= proto.OnlyOrdered) {
+	if r.Err() != nil || c.Settings != nil && (!validGroupSettings(sh.Level, c.Settings, c.Also) || sh.Level < proto.KeyLevel && c.Only >= proto.OnlyOrdered) {
 		res.Code = errs.BadRequest
 		return nil
 	}
@@ -267,7 +267,7 @@ func applyGroupSet(sh *shardState, r *proto.Reader, res *proto.Result) error {
 			override = &l.Override
 		}
 		var err error
-		if res.Code, err = sh.Groups.configure(g, proto.ResolveSettings(s, sh.stamp.Cluster), override); res.Code != errs.OK || err != nil {
+		if res.Code, err = sh.Groups.configure(g, proto.ResolveSettings(s, sh.Stamp.Cluster), override); res.Code != errs.OK || err != nil {
 			return err
 		}
 	}
@@ -303,7 +303,7 @@ func (gs *groupState) configure(g *group, own, override *proto.GroupSettings) (e
 	s := own
 	if override != nil {
 		layers = &proto.SettingsLayers{Own: *own, Override: *override}
-		if s = proto.EffectiveSettings(layers); !validGroupSettings(gs.level, s, "") {
+		if s = proto.EffectiveSettings(layers); !validGroupSettings(gs.Level, s, "") {
 			return errs.BadRequest, nil
 		}
 	}
@@ -312,7 +312,7 @@ func (gs *groupState) configure(g *group, own, override *proto.GroupSettings) (e
 	}
 	gs.wakeWaiters(g) // wake waiting receives under the old default deployment, which may change
 	g.override.layers = layers
-	g.set(s, gs.stamp.Cluster)
+	g.set(s, gs.Stamp.Cluster)
 	return errs.OK, nil
 }
 
@@ -346,7 +346,7 @@ func (ts *topicState) resolveStart(t *topic, s *proto.Start) (uint64, proto.Stre
 		next, err := ts.offsetAfterID(t, s.ID)
 		return next, s.ID, err
 	}
-	now := ts.stamp.Cluster
+	now := ts.Stamp.Cluster
 	b, i, err := ts.firstLive(t, nil, 0, now, false)
 	if err != nil {
 		return 0, proto.StreamID{}, err

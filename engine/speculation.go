@@ -81,11 +81,11 @@ func (h *speculationHost) speculate(now proto.Stamp, txn *Transaction) *Speculat
 	sh := h.sh
 	s := &Speculation{sh: sh, host: h, txn: txn, closed: make(chan struct{}), keys: map[string]bool{}, streams: speculatedStreams{names: map[string]bool{}}}
 	s.effects.Writes = (*writeBuffers.Get().(*[]byte))[:0]
-	sh.mu.RLock()
-	defer sh.mu.RUnlock()
-	s.now = proto.Stamp{Cluster: max(now.Cluster, sh.stamp.Cluster), Wall: max(now.Wall, sh.stamp.Wall)}
+	sh.Mu.RLock()
+	defer sh.Mu.RUnlock()
+	s.now = proto.Stamp{Cluster: max(now.Cluster, sh.Stamp.Cluster), Wall: max(now.Wall, sh.Stamp.Wall)}
 	s.overlay = kv.Keyspace{Streams: (*forkStreams)(s), Now: s.now.Cluster, Wall: s.now.Wall, Version: math.MaxInt64,
-		Room: speculationReplyBytes, OnRead: s.read, OnChange: s.changed, Level: sh.level, InScript: true}
+		Room: speculationReplyBytes, OnRead: s.read, OnChange: s.changed, Level: sh.Level, InScript: true}
 	s.overlay.Streams = &streamRecorder{s, s.overlay.Streams}
 	applied := &rowbuf.Guarded{Lock: s.lock, Unlock: s.unlock}
 	if txn == nil {
@@ -127,13 +127,13 @@ func (s *Speculation) outdated() bool {
 
 func (s *Speculation) lockAlways() {
 	if !s.holding {
-		s.sh.mu.RLock()
+		s.sh.Mu.RLock()
 	}
 }
 
 func (s *Speculation) unlock() {
 	if !s.holding {
-		s.sh.mu.RUnlock()
+		s.sh.Mu.RUnlock()
 	}
 }
 
@@ -141,9 +141,9 @@ func (s *Speculation) unlock() {
 func (s *Speculation) Close() {
 	s.host.open.CompareAndSwap(s, nil)
 	if f := s.streams.fork; f != nil && len(f.groups) > 0 {
-		s.sh.mu.RLock()
+		s.sh.Mu.RLock()
 		f.release()
-		s.sh.mu.RUnlock()
+		s.sh.Mu.RUnlock()
 	}
 	close(s.closed)
 	writes := s.effects.Writes
@@ -239,8 +239,8 @@ func (s *Speculation) Commit(reply []byte) (cmd []byte, stores bool) {
 
 // Skip discards the current request's reads. Call it only if nothing has been written in this speculation.
 func (s *Speculation) Skip() {
-	s.sh.mu.RLock()
-	defer s.sh.mu.RUnlock()
+	s.sh.Mu.RLock()
+	defer s.sh.Mu.RUnlock()
 	clear(s.keys)
 	s.streams.reset()
 	s.effects, s.readBytes = proto.ScriptEffects{Reads: s.effects.Reads[:0], Writes: s.effects.Writes}, 0
@@ -270,7 +270,7 @@ func (s *Speculation) run(command func() error) (err error) {
 		return s.err
 	}
 	defer func() { err = cmp.Or(s.err, err) }()
-	defer s.sh.recoverPageFault(&s.err)
+	defer s.sh.RecoverPageFault(&s.err)
 	switch err = command(); {
 	case s.err != nil:
 	case errs.CodeOf(err) == errs.Internal:

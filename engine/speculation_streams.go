@@ -8,6 +8,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
@@ -241,11 +242,11 @@ func (s *Speculation) openStream(f *fork, name string) (*topic, error) {
 	if f.scratch.Topics.topics[name] != nil {
 		return f.topic(name)
 	}
-	switch stat, err := s.overlay.Stat(keyOf(name)); {
+	switch stat, err := s.overlay.Stat(store.KeyOf(name)); {
 	case err != nil || stat.Kind == kv.KindNone:
 		return nil, err
 	case stat.Kind != kv.KindStream:
-		f.values = append(f.values, name)
+		f.Values = append(f.Values, name)
 		return nil, nil
 	}
 	return f.topic(name)
@@ -291,10 +292,10 @@ func (s *Speculation) onFork(run func(f *fork) error) error {
 	return s.locked(func() error {
 		f := s.fork()
 		err := run(f)
-		s.spend(streamCommandWork + pendingEntryWork*f.observed)
+		s.spend(streamCommandWork + pendingEntryWork*f.Observed)
 		// A failed chunk read counts as a conflict if entries were applied meanwhile, because a checkpoint may have replaced the chunk's
 		// row.
-		if errors.Is(err, errConflict) || f.scratch.Err() != nil && s.sh.index != f.began {
+		if errors.Is(err, errConflict) || f.scratch.Err() != nil && s.sh.Index != f.began {
 			s.err = errConflict
 			return nil
 		}
@@ -395,7 +396,7 @@ func (s *Speculation) created(f *fork, t *topic, res *proto.Result) (bool, error
 	}
 	s.streams.created++
 	s.effects.Streams++
-	err := s.overlay.PutStream(keyOf(t.name), kv.Expiry{})
+	err := s.overlay.PutStream(store.KeyOf(t.name), kv.Expiry{})
 	return err == nil, err
 }
 
@@ -432,11 +433,11 @@ func (s *Speculation) guardCommand(f *fork, u *streamUse, c proto.Command, topic
 		}
 		// The result depends on the next lease end, which frees room in a full group and can add dead letters.
 		if g := groupsOf(t).groups[u.group]; g != nil && (!f.scratch.Groups.hasRoom(g) || c.Kind() == proto.CmdParked) {
-			f.dependOn(g.nextRoom())
+			f.DependOn(g.nextRoom())
 		}
 	}
-	if f.until != order.Never && !u.level3 {
-		guard.Until = min(f.until, cmp.Or(guard.Until, order.Never))
+	if f.Until != order.Never && !u.level3 {
+		guard.Until = min(f.Until, cmp.Or(guard.Until, order.Never))
 	}
 }
 
@@ -466,7 +467,7 @@ func replicatedTrim(f *fork, t *topic, trim proto.Trim, removed bool) (proto.Tri
 	case !t.expires || trim.Refs == proto.Acked:
 		return trim, nil
 	}
-	first, err := f.scratch.Topics.firstID(t, f.scratch.stamp.Cluster)
+	first, err := f.scratch.Topics.firstID(t, f.scratch.Stamp.Cluster)
 	if first == (proto.StreamID{}) {
 		return proto.Trim{By: proto.TrimMaxLen, Refs: trim.Refs}, err
 	}
@@ -508,7 +509,7 @@ func (s *Speculation) keyTypes(names []string) (proto.Answer, error) {
 	out := &proto.StreamAnswer{}
 	return proto.Answer{Stream: out}, s.locked(func() error {
 		for _, name := range names {
-			stat, err := s.overlay.Stat(keyOf(name))
+			stat, err := s.overlay.Stat(store.KeyOf(name))
 			if err != nil {
 				return err
 			}
@@ -578,9 +579,9 @@ func (s *Speculation) readRest(q *proto.Query, read *proto.StreamRead) error {
 
 // load fills the fields of stored entries, outside the engine's lock. A failure ends the speculation.
 func (s *Speculation) load(entries []*proto.StreamEntry) error {
-	s.sh.dbMu.RLock()
+	s.sh.DBMu.RLock()
 	err := s.sh.Topics.loadEntries(entries)
-	s.sh.dbMu.RUnlock()
+	s.sh.DBMu.RUnlock()
 	for _, entry := range entries {
 		if err == nil && proto.LocationOf(entry).Large != nil {
 			err = s.loadParts(entry)

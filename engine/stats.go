@@ -10,18 +10,18 @@ import (
 
 // stats implements Engine.Stats.
 func stats(gs *groupState, now int64) (topics []proto.TopicStats, wall int64, err error) {
-	gs.dbMu.RLock()
-	defer gs.dbMu.RUnlock()
+	gs.DBMu.RLock()
+	defer gs.DBMu.RUnlock()
 	if err := gs.Err(); err != nil {
 		return nil, 0, err
 	}
-	gs.mu.RLock()
+	gs.Mu.RLock()
 	incs := make([]uint64, 0, len(gs.Topics.byInc))
 	for inc := range gs.Topics.byInc {
 		incs = append(incs, inc)
 	}
-	wall = gs.wallAt(max(now, gs.stamp.Cluster))
-	gs.mu.RUnlock()
+	wall = gs.WallAt(max(now, gs.Stamp.Cluster))
+	gs.Mu.RUnlock()
 	topics = make([]proto.TopicStats, 0, len(incs))
 	for batch := range slices.Chunk(incs, totalsTopics) {
 		if topics, err = appendStats(gs, topics, batch, now); err != nil {
@@ -32,13 +32,13 @@ func stats(gs *groupState, now int64) (topics []proto.TopicStats, wall int64, er
 }
 
 func appendStats(gs *groupState, topics []proto.TopicStats, incs []uint64, now int64) (_ []proto.TopicStats, err error) {
-	gs.mu.RLock()
-	defer gs.mu.RUnlock()
-	defer gs.recoverPageFault(&err)
-	now = max(now, gs.stamp.Cluster)
+	gs.Mu.RLock()
+	defer gs.Mu.RUnlock()
+	defer gs.RecoverPageFault(&err)
+	now = max(now, gs.Stamp.Cluster)
 	for _, inc := range incs {
 		t := gs.Topics.byInc[inc]
-		if t == nil || gs.hidden(t.name) {
+		if t == nil || gs.Hidden(t.name) {
 			continue // t is nil if it was deleted since the previous batch
 		}
 		s, err := topicStats(gs, t, now)
@@ -52,21 +52,21 @@ func appendStats(gs *groupState, topics []proto.TopicStats, incs []uint64, now i
 
 // statsOf implements Engine.StatsOf.
 func statsOf(gs *groupState, topic string, now int64) (s proto.TopicStats, wall int64, err error) {
-	gs.dbMu.RLock()
-	defer gs.dbMu.RUnlock()
+	gs.DBMu.RLock()
+	defer gs.DBMu.RUnlock()
 	if err := gs.Err(); err != nil {
 		return s, 0, err
 	}
-	gs.mu.RLock()
-	defer gs.mu.RUnlock()
-	defer gs.recoverPageFault(&err)
+	gs.Mu.RLock()
+	defer gs.Mu.RUnlock()
+	defer gs.RecoverPageFault(&err)
 	t := gs.Topics.topics[topic]
 	if t == nil {
 		return s, 0, errs.New(errs.TopicNotFound, "topic %q not found", topic)
 	}
-	now = max(now, gs.stamp.Cluster)
+	now = max(now, gs.Stamp.Cluster)
 	s, err = topicStats(gs, t, now)
-	return s, gs.wallAt(now), err
+	return s, gs.WallAt(now), err
 }
 
 func topicStats(gs *groupState, t *topic, now int64) (proto.TopicStats, error) {
@@ -85,32 +85,32 @@ func topicStats(gs *groupState, t *topic, now int64) (proto.TopicStats, error) {
 
 // oldestOffset implements Engine.OldestOffset.
 func oldestOffset(gs *groupState, topic, group string, now int64) (uint64, error) {
-	gs.dbMu.RLock()
-	defer gs.dbMu.RUnlock()
+	gs.DBMu.RLock()
+	defer gs.DBMu.RUnlock()
 	if err := gs.Err(); err != nil {
 		return 0, err
 	}
-	gs.mu.RLock()
-	defer gs.mu.RUnlock()
+	gs.Mu.RLock()
+	defer gs.Mu.RUnlock()
 	t := gs.Topics.topics[topic]
 	if t == nil || groupsOf(t).groups[group] == nil {
 		return 0, errs.New(errs.GroupNotFound, "consumer group %q not found", group)
 	}
 	g := groupsOf(t).groups[group]
-	now = max(now, gs.stamp.Cluster)
+	now = max(now, gs.Stamp.Cluster)
 	_, ready, err := readyOfAll(gs, g, now)
 	return min(ready, g.next, g.tally(new(proto.GroupInfo), 0, now)), err
 }
 
 // consumers implements Engine.Consumers.
 func consumers(gs *groupState, topic string, now int64) map[string][]proto.ConsumerStats {
-	gs.mu.RLock()
-	defer gs.mu.RUnlock()
+	gs.Mu.RLock()
+	defer gs.Mu.RUnlock()
 	t := gs.Topics.topics[topic]
 	if t == nil {
 		return nil
 	}
-	now = max(now, gs.stamp.Cluster)
+	now = max(now, gs.Stamp.Cluster)
 	out := make(map[string][]proto.ConsumerStats, len(groupsOf(t).groups))
 	for key, c := range httpConsumers(gs, t, now) {
 		out[key.Group] = append(out[key.Group], *c)
@@ -164,7 +164,7 @@ func httpConsumers(gs *groupState, t *topic, now int64) map[consumerKey]*proto.C
 				c.Inflight++
 			}
 		}
-		c.LastAt = max(c.LastAt, gs.wallAt(granted))
+		c.LastAt = max(c.LastAt, gs.WallAt(granted))
 	}
 	return found
 }

@@ -1,14 +1,17 @@
 package engine
 
-import "tercet.dev/tercet/engine/internal/proto"
+import (
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
+)
 
 // storedScanMax limits how many offsets one call of StoredBytes scans block headers for.
 const storedScanMax = 1 << 19
 
 // StoredBytes implements Engine.StoredBytes.
 func (ts *topicState) StoredBytes(topics []proto.TopicInfo, now int64) ([]uint64, error) {
-	ts.dbMu.RLock()
-	defer ts.dbMu.RUnlock()
+	ts.DBMu.RLock()
+	defer ts.DBMu.RUnlock()
 	if err := ts.Err(); err != nil {
 		return nil, err
 	}
@@ -17,7 +20,7 @@ func (ts *topicState) StoredBytes(topics []proto.TopicInfo, now int64) ([]uint64
 		t := &topics[i]
 		visible := t.Next - t.First - t.Dead
 		var messages, bytes uint64
-		for key := t.First >> chunkShift; visible > 0 && key<<chunkShift < t.Next; key++ {
+		for key := t.First >> store.ChunkShift; visible > 0 && key<<store.ChunkShift < t.Next; key++ {
 			c, err := ts.measureChunk(t.Incarnation, key, now, &budget)
 			if err != nil {
 				return nil, err
@@ -36,15 +39,15 @@ func (ts *topicState) StoredBytes(topics []proto.TopicInfo, now int64) ([]uint64
 // measureChunk returns the count and size of a chunk's live messages, and subtracts the offsets that it scans from budget. With no budget
 // left it returns only what is cached.
 func (ts *topicState) measureChunk(inc, key uint64, now int64, budget *int64) (rangeCount, error) {
-	ts.mu.RLock()
-	defer ts.mu.RUnlock()
+	ts.Mu.RLock()
+	defer ts.Mu.RUnlock()
 	t := ts.byInc[inc]
-	if ts.db == nil || t == nil || key<<chunkShift >= t.next || (key+1)<<chunkShift <= max(t.first, t.gone) {
+	if ts.DB == nil || t == nil || key<<store.ChunkShift >= t.next || (key+1)<<store.ChunkShift <= max(t.first, t.gone) {
 		return rangeCount{}, nil
 	}
 	ts.countMu.Lock()
 	defer ts.countMu.Unlock()
-	now = max(now, ts.stamp.Cluster)
+	now = max(now, ts.Stamp.Cluster)
 	cached := t.cachedCount(key, now)
 	if *budget <= 0 {
 		return cached, nil

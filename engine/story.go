@@ -13,6 +13,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -50,12 +51,12 @@ func (g *group) lastError(off uint64, l *lease) string {
 
 // leaseAnswer reports a message's current lease epoch in Next, and in More whether the message was
 // delivered more than most times. For an expired lease it fills in only Story.
-func leaseAnswer(st *storeState, g *group, off uint64, most int, now int64) (a proto.Answer) {
+func leaseAnswer(st *store.Store, g *group, off uint64, most int, now int64) (a proto.Answer) {
 	if l := g.find(off); l != nil && l.state == leased {
 		if l.deadline > now {
 			a.Next, a.More = l.epoch, int64(l.count-l.base) > int64(most)
 		}
-		a.Story = &proto.Story{VisibleAt: st.wallAt(now), Groups: []proto.GroupStory{{Group: g.name, State: proto.StateLeased, Count: l.count, LeasedAt: st.wallAt(l.granted), LeasedUntil: st.wallAt(l.deadline)}}}
+		a.Story = &proto.Story{VisibleAt: st.WallAt(now), Groups: []proto.GroupStory{{Group: g.name, State: proto.StateLeased, Count: l.count, LeasedAt: st.WallAt(l.granted), LeasedUntil: st.WallAt(l.deadline)}}}
 	}
 	return a
 }
@@ -98,7 +99,7 @@ func parkedAnswer(gs *groupState, g *group, q *proto.Query, limit int, now int64
 		}
 		d.Count = v.count
 		a.Messages = append(a.Messages, d)
-		a.Parked = append(a.Parked, proto.ParkedMessage{ParkedAt: gs.wallWhen(v.deadline), Reason: v.why, Error: g.lastError(off, &v)})
+		a.Parked = append(a.Parked, proto.ParkedMessage{ParkedAt: gs.WallWhen(v.deadline), Reason: v.why, Error: g.lastError(off, &v)})
 		sizes = append(sizes, size)
 	}
 	a.Next, a.More = next, next != 0
@@ -113,7 +114,7 @@ func unackedDelivery(gs *groupState, g *group, off uint64, l *lease) (proto.Deli
 	}
 	d := gs.redeliveryIn(b, i, g, l)
 	if l.expiry != order.Never {
-		d.ExpiresAt = gs.wallAt(l.expiry)
+		d.ExpiresAt = gs.WallAt(l.expiry)
 	}
 	d.Receipt.Epoch, d.LeaseUntil = 0, 0
 	return d, b.sizeOf(i), nil
@@ -143,9 +144,9 @@ func timelineAnswer(sh *shardState, t *topic, q *proto.Query, now int64) (proto.
 			return a, cmp.Or[error](err, errs.Of(errs.MessageNotFound))
 		}
 		a.Messages = []proto.Delivery{d}
-		a.Story = &proto.Story{State: proto.StateDelayed, VisibleAt: sh.wallAt(due)}
+		a.Story = &proto.Story{State: proto.StateDelayed, VisibleAt: sh.WallAt(due)}
 		for _, name := range order.SortedKeys(groupsOf(t).groups) {
-			a.Story.Groups = append(a.Story.Groups, proto.GroupStory{Group: name, State: proto.StateDelayed, NextAt: sh.wallAt(due)})
+			a.Story.Groups = append(a.Story.Groups, proto.GroupStory{Group: name, State: proto.StateDelayed, NextAt: sh.WallAt(due)})
 		}
 		return a, nil
 	}
@@ -165,27 +166,27 @@ func timelineAnswer(sh *shardState, t *topic, q *proto.Query, now int64) (proto.
 		until = max(until, l.expiry)
 		s := proto.GroupStory{Group: name, State: state, Count: l.count, Error: g.lastError(off, &l)}
 		if l.count > 0 {
-			s.LeasedAt = sh.wallWhen(l.granted)
+			s.LeasedAt = sh.WallWhen(l.granted)
 		}
 		if l.state == leased || l.state == released {
 			s.Consumer, s.By = g.holder(l.consumer), sh.Groups.past.by(g.inc, off, l.epoch)
 		}
 		switch state {
 		case proto.StateLeased:
-			s.LeasedUntil = sh.wallAt(l.deadline)
-			s.NextAt = sh.wallAt(l.due())
+			s.LeasedUntil = sh.WallAt(l.deadline)
+			s.NextAt = sh.WallAt(l.due())
 		case proto.StateWaiting:
-			s.NextAt = sh.wallAt(l.due())
+			s.NextAt = sh.WallAt(l.due())
 		case proto.StateParked:
-			s.ParkedAt, s.Reason = sh.wallWhen(l.deadline), l.why
+			s.ParkedAt, s.Reason = sh.WallWhen(l.deadline), l.why
 		case proto.StateReady:
 			if held := g.held(b, i); l.count == 0 && held > now {
-				s.NextAt = sh.wallAt(held)
+				s.NextAt = sh.WallAt(held)
 			}
 		case proto.StateAcknowledged:
 			if p := sh.Groups.past.place(g.inc, off); p.group == g.inc && p.off == off && p.until > 0 {
 				s.By = sh.Groups.past.by(g.inc, off, p.epoch)
-				s.Count, s.Consumer, s.LeasedAt, s.LeasedUntil = p.count, g.holder(p.consumer), sh.wallWhen(p.granted), sh.wallWhen(p.until)
+				s.Count, s.Consumer, s.LeasedAt, s.LeasedUntil = p.count, g.holder(p.consumer), sh.WallWhen(p.granted), sh.WallWhen(p.until)
 			}
 		case proto.StateAny, proto.StateDelayed:
 		}
@@ -195,7 +196,7 @@ func timelineAnswer(sh *shardState, t *topic, q *proto.Query, now int64) (proto.
 		if len(a.Story.Groups) == 0 {
 			return proto.Answer{}, errs.Of(errs.MessageNotFound)
 		}
-		a.Messages[0].ExpiresAt = sh.wallAt(until)
+		a.Messages[0].ExpiresAt = sh.WallAt(until)
 	}
 	return a, nil
 }
@@ -257,9 +258,9 @@ func messageAnswer(sh *shardState, t *topic, q *proto.Query, now int64) (a proto
 		return refuse(errs.NotYetVisible, g.held(b, i))
 	}
 	d := sh.Groups.deliveryAt(t, g, b, i)
-	d.Count, d.Handoffs, d.LeaseUntil = count, l.handoffs, sh.stamp.Wall
+	d.Count, d.Handoffs, d.LeaseUntil = count, l.handoffs, sh.Stamp.Wall
 	if l.kept && l.expiry != order.Never {
-		d.ExpiresAt = sh.wallAt(l.expiry)
+		d.ExpiresAt = sh.WallAt(l.expiry)
 	}
 	a.Messages = []proto.Delivery{d}
 	return a, nil, nil
@@ -283,8 +284,8 @@ func verifyAnswer(sh *shardState, q *proto.Query) (proto.Answer, error) {
 			s.Bytes, s.CRC, err = sh.Uploads.sumParts(d.Large)
 		}
 	}
-	if c, damaged := errors.AsType[*CorruptError](err); damaged {
-		sh.o.Logger.Error("a message is damaged", "topic", q.Topic, "error", err)
+	if c, damaged := errors.AsType[*store.CorruptError](err); damaged {
+		sh.Config.Logger.Error("a message is damaged", "topic", q.Topic, "error", err)
 		err = errs.New(errs.Internal, "damaged on this node's disk: %s; %s", c.Detail, c.Remedy)
 	}
 	if err != nil {
@@ -414,8 +415,8 @@ func (dq *delayState) delayedMessage(t *topic, id proto.MessageID, now int64) (d
 }
 
 func (dq *delayState) delayedDelivery(t *topic, run *refRun) proto.Delivery {
-	d := proto.Delivery{ID: proto.MessageID{Shard: dq.o.Shard, Index: run.index, Pos: run.pos, Kind: proto.KindDelayed}, PublishedAt: run.wall,
-		Receipt: proto.Receipt{Shard: dq.o.Shard, Topic: t.inc}}
+	d := proto.Delivery{ID: proto.MessageID{Shard: dq.Config.Shard, Index: run.index, Pos: run.pos, Kind: proto.KindDelayed}, PublishedAt: run.wall,
+		Receipt: proto.Receipt{Shard: dq.Config.Shard, Topic: t.inc}}
 	if run.retention != 0 {
 		d.ExpiresAt = run.wall + int64(run.retention)*1000
 	}
@@ -426,7 +427,7 @@ func (dq *delayState) delayedDelivery(t *topic, run *refRun) proto.Delivery {
 // all topics and the scan of it is bounded, so a truncated page may be empty. It still has a
 // cursor.
 func (dq *delayState) delayedAnswer(t *topic, q *proto.Query, limit int, now int64) (a proto.Answer, err error) {
-	defer dq.recoverCorruption(&err)
+	defer dq.RecoverCorruption(&err)
 	var after movedItem
 	if q.After != "" {
 		if _, err := fmt.Sscanf(q.After, "%d.%d.%d", &after.due, &after.key.index, &after.key.pos); err != nil {
@@ -461,7 +462,7 @@ func (dq *delayState) delayedAnswer(t *topic, q *proto.Query, limit int, now int
 			bytes += size
 			run.pos, run.count = m.key.pos, 1
 			d := dq.delayedDelivery(t, &run)
-			d.LeaseUntil = dq.wallAt(m.due) // the due time
+			d.LeaseUntil = dq.WallAt(m.due) // the due time
 			a.Messages = append(a.Messages, d)
 		}
 		last = m
@@ -477,29 +478,29 @@ func (dq *delayState) delayedAnswer(t *topic, q *proto.Query, limit int, now int
 		}
 		return true
 	}
-	it, err := dq.db.NewIter(&pebble.IterOptions{LowerBound: append(dq.key(rowDue, uint64(dq.matured.due), dq.matured.topic, dq.matured.index), 0),
-		UpperBound: dq.keyEnd(rowDue)})
+	it, err := dq.DB.NewIter(&pebble.IterOptions{LowerBound: append(dq.Key(store.RowDue, uint64(dq.Matured.Due), dq.Matured.Topic, dq.Matured.Index), 0),
+		UpperBound: dq.KeyEnd(store.RowDue)})
 	if err != nil {
 		return a, fmt.Errorf("engine: reading due messages: %w", err)
 	}
 	defer func() { _ = it.Close() }()
 	looks := proto.BrowseScanMax
-	for valid := it.SeekGE(dq.key(rowDue, uint64(after.due), t.inc, after.key.index)); valid; {
-		at := dueOf(it.Key())
-		if at.topic != t.inc {
-			if at.topic > t.inc {
-				at.due++
+	for valid := it.SeekGE(dq.Key(store.RowDue, uint64(after.due), t.inc, after.key.index)); valid; {
+		at := store.DueOf(it.Key())
+		if at.Topic != t.inc {
+			if at.Topic > t.inc {
+				at.Due++
 			}
 			if looks--; looks < 0 {
-				if next := (movedItem{at.due, delayKey{topic: t.inc}}); addMoved(next) {
+				if next := (movedItem{at.Due, delayKey{topic: t.inc}}); addMoved(next) {
 					last = next
 				}
 				return cut()
 			}
-			valid = it.SeekGE(dq.key(rowDue, uint64(at.due), t.inc))
+			valid = it.SeekGE(dq.Key(store.RowDue, uint64(at.Due), t.inc))
 			continue
 		}
-		if at.index > dq.index {
+		if at.Index > dq.Index {
 			valid = it.Next()
 			continue
 		}
@@ -507,12 +508,12 @@ func (dq *delayState) delayedAnswer(t *topic, q *proto.Query, limit int, now int
 		if err != nil {
 			return a, fmt.Errorf("engine: reading due messages: %w", err)
 		}
-		runs, err := dq.runsOf(rowDue, t.inc, at.index, v)
+		runs, err := dq.runsOf(store.RowDue, t.inc, at.Index, v)
 		if err != nil {
 			return a, err
 		}
 		if looks <= 0 {
-			if next := (movedItem{at.due, delayKey{t.inc, at.index - 1, math.MaxUint32}}); addMoved(next) {
+			if next := (movedItem{at.Due, delayKey{t.inc, at.Index - 1, math.MaxUint32}}); addMoved(next) {
 				last = next
 			}
 			return cut()
@@ -522,8 +523,8 @@ func (dq *delayState) delayedAnswer(t *topic, q *proto.Query, limit int, now int
 		}
 		for _, run := range runs {
 			for k := range run.count {
-				m := movedItem{at.due, delayKey{t.inc, at.index, run.pos + k}}
-				if !after.before(m) || dq.changes.find(m.key) != nil || t.purgedDelayed(at.index, m.key.pos) {
+				m := movedItem{at.Due, delayKey{t.inc, at.Index, run.pos + k}}
+				if !after.before(m) || dq.changes.find(m.key) != nil || t.purgedDelayed(at.Index, m.key.pos) {
 					continue
 				}
 				if looks--; looks < 0 || !addMoved(m) || !add(m, run) {
@@ -545,18 +546,18 @@ func (dq *delayState) delayedAnswer(t *topic, q *proto.Query, limit int, now int
 // countDelayed counts a topic's delayed messages for one deployment, starting at Raft index from. The
 // scan is bounded: next is the index to continue at, or 0 at the end.
 func (dq *delayState) countDelayed(t *topic, dep, from uint64, now int64) (count, next uint64, err error) {
-	defer dq.recoverCorruption(&err)
+	defer dq.RecoverCorruption(&err)
 	if t.delayed == 0 {
 		return 0, 0, nil
 	}
-	it, err := dq.db.NewIter(&pebble.IterOptions{LowerBound: dq.key(rowStagedIndex, t.inc, from), UpperBound: dq.key(rowStagedIndex, t.inc, dq.index+1)})
+	it, err := dq.DB.NewIter(&pebble.IterOptions{LowerBound: dq.Key(store.RowStagedIndex, t.inc, from), UpperBound: dq.Key(store.RowStagedIndex, t.inc, dq.Index+1)})
 	if err != nil {
 		return 0, 0, fmt.Errorf("engine: reading staged messages: %w", err)
 	}
 	defer func() { _ = it.Close() }()
 	looks := 10 * proto.BrowseScanMax
 	for it.First(); it.Valid(); it.Next() {
-		index, _ := keyPart(it.Key(), 1)
+		index, _ := store.KeyPart(it.Key(), 1)
 		if looks <= 0 {
 			return count, index, nil
 		}
@@ -564,7 +565,7 @@ func (dq *delayState) countDelayed(t *topic, dep, from uint64, now int64) (count
 		if err != nil {
 			return 0, 0, fmt.Errorf("engine: reading staged messages: %w", err)
 		}
-		runs, err := dq.runsOf(rowStagedIndex, t.inc, index, v)
+		runs, err := dq.runsOf(store.RowStagedIndex, t.inc, index, v)
 		if err != nil {
 			return 0, 0, err
 		}
@@ -574,7 +575,7 @@ func (dq *delayState) countDelayed(t *topic, dep, from uint64, now int64) (count
 			if run.dep != dep || run.expiry() <= now {
 				continue
 			}
-			waits := dq.matured.before(dueKey{run.due, t.inc, index})
+			waits := dq.Matured.Before(store.DueKey{Due: run.due, Topic: t.inc, Index: index})
 			for pos := run.pos; pos < run.pos+run.count; pos++ {
 				c := dq.changes.find(delayKey{t.inc, index, pos})
 				if !t.purgedDelayed(index, pos) && (c == nil && waits || c != nil && c.due != order.Never) {

@@ -13,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -22,7 +23,7 @@ import (
 func overwrite(t *testing.T, l *testLog, what []byte) bool {
 	t.Helper()
 	for n := range packFiles(t, l) {
-		f, err := l.o.FS.OpenReadWrite(l.e.shard.packs.Path(n), vfs.WriteCategoryUnspecified)
+		f, err := l.o.FS.OpenReadWrite(l.e.shard.Packs.Path(n), vfs.WriteCategoryUnspecified)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -77,8 +78,8 @@ func TestVerifyReadsTheDisk(t *testing.T) {
 			t.Errorf("%s: %+v, %v", name, s, err)
 		}
 	}
-	key := l.e.shard.key(rowPart, l.e.shard.Topics.topics["t"].inc, upload, 1)
-	if err := l.e.shard.db.Delete(key, pebble.NoSync); err != nil {
+	key := l.e.shard.Key(store.RowPart, l.e.shard.Topics.topics["t"].inc, upload, 1)
+	if err := l.e.shard.DB.Delete(key, pebble.NoSync); err != nil {
 		t.Fatal(err)
 	}
 	if s, err := verify("large"); err == nil || !strings.Contains(err.Error(), "part 2 of 4 is missing") {
@@ -384,7 +385,7 @@ func TestStoryOfParked(t *testing.T) {
 	l.pass(time.Minute)
 	l.apply(&Tick{})
 	l.checkpoint()
-	if n := rowCount(t, l.e, rowBlock); n != 0 {
+	if n := rowCount(t, l.e, store.RowBlock); n != 0 {
 		t.Fatalf("%d blocks are left", n)
 	}
 	check("removed")

@@ -5,6 +5,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 )
@@ -22,7 +23,7 @@ func applyStreamAck(sh *shardState, c *proto.StreamAck, res *proto.Result) error
 	for i, id := range c.IDs {
 		status := proto.StatusNotFound
 		if g != nil {
-			if off, l := g.findID(id, sh.stamp.Cluster); l != nil {
+			if off, l := g.findID(id, sh.Stamp.Cluster); l != nil {
 				g.drop(off, l)
 				sh.Groups.noteAcknowledged(g, off)
 				g.acked++
@@ -44,7 +45,7 @@ func applyStreamAck(sh *shardState, c *proto.StreamAck, res *proto.Result) error
 			res.Stream.Statuses[i] = status
 		}
 	}
-	sh.dirtRough.Add(24 * res.Count)
+	sh.DirtyBytes.Add(24 * res.Count)
 	if g != nil && g.parked {
 		sh.Groups.recheckWaiters(g)
 	}
@@ -57,7 +58,7 @@ func applyStreamNack(sh *shardState, c *proto.StreamNack, res *proto.Result) err
 		res.Code = code
 		return nil
 	}
-	t, now, at := g.topic, sh.stamp.Cluster, sh.commandTime().Cluster
+	t, now, at := g.topic, sh.Stamp.Cluster, sh.CommandTime().Cluster
 	for _, id := range c.IDs {
 		off, l := g.findID(id, now)
 		if l == nil {
@@ -98,9 +99,9 @@ func applyStreamNack(sh *shardState, c *proto.StreamNack, res *proto.Result) err
 			g.exhaust(off, l, now, why)
 			continue
 		}
-		releasePending(sh.storeState, g, off, l, count)
+		releasePending(sh.Store, g, off, l, count)
 	}
-	sh.dirtRough.Add(48 * res.Count)
+	sh.DirtyBytes.Add(48 * res.Count)
 	if g.parked {
 		sh.Groups.recheckWaiters(g)
 	}
@@ -110,8 +111,8 @@ func applyStreamNack(sh *shardState, c *proto.StreamNack, res *proto.Result) err
 // releasePending releases a pending entry: it loses its owner and is due at once. The maximum count marks
 // a poison message, which is never redelivered automatically. It can be claimed at once, because
 // its delivery time is set to the Unix epoch, as on Valkey.
-func releasePending(st *storeState, g *group, off uint64, l *lease, count uint32) {
-	at := st.commandTime()
+func releasePending(st *store.Store, g *group, off uint64, l *lease, count uint32) {
+	at := st.CommandTime()
 	if l.running() {
 		g.countInflight(-1)
 	}
@@ -120,7 +121,7 @@ func releasePending(st *storeState, g *group, off uint64, l *lease, count uint32
 	l.epoch = g.epoch
 	l.count = count
 	l.state, l.flags, l.deadline, l.routed = released, 0, at.Cluster, false
-	if count == math.MaxUint32 && st.level >= feature.Level2 {
+	if count == math.MaxUint32 && st.Level >= feature.Level2 {
 		l.granted, l.deadline = at.Cluster-at.Wall, order.Never
 	}
 	g.touch(off)

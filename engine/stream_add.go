@@ -64,7 +64,7 @@ func add(sh *shardState, v *proto.AddView, res *proto.Result) error {
 	t := sh.Topics.topics[string(v.Key)]
 	if t == nil {
 		switch {
-		case sh.Keyspace.holdsValue(string(v.Key), sh.stamp.Cluster):
+		case sh.Keyspace.holdsValue(string(v.Key), sh.Stamp.Cluster):
 			res.Code = errs.WrongType
 		case v.NoCreate:
 			res.Code = errs.TopicNotFound
@@ -133,7 +133,7 @@ func applyStreamSetID(sh *shardState, c *proto.StreamSetID, res *proto.Result) e
 		res.Code = code
 		return nil
 	}
-	now := sh.stamp.Cluster
+	now := sh.Stamp.Cluster
 	length, err := sh.Topics.length(t, now)
 	if err != nil {
 		return err

@@ -12,14 +12,14 @@ import (
 // claim assigns a pending entry to consumer k. An entry that has reached the group's delivery limit
 // is parked instead, except with JUSTID (not a delivery) or RETRYCOUNT (which sets the count).
 func claim(gs *groupState, g *group, k *consumer, off uint64, l *lease, minIdle, granted int64, retry int64, justID bool, room *proto.ReplyBudget, out *[]proto.StreamEntry) error {
-	now, at := gs.stamp.Cluster, gs.commandTime().Cluster
+	now, at := gs.Stamp.Cluster, gs.CommandTime().Cluster
 	if !gs.claimable(l, minIdle, at) {
 		return nil
 	}
 	if !justID && retry < 0 && g.exhausted(l) {
 		g.exhaust(off, l, now, proto.ParkMaxDeliveries)
 		g.dirty = true
-		gs.dirtRough.Add(48)
+		gs.DirtyBytes.Add(48)
 		return nil
 	}
 	s, size := proto.StreamEntry{ID: l.stream}, uint64(0)
@@ -40,9 +40,9 @@ func claim(gs *groupState, g *group, k *consumer, off uint64, l *lease, minIdle,
 		count = min(count, math.MaxUint32-1) + 1
 	}
 	g.take(off, l, k, granted, g.pendingDeadline(at), count)
-	k.gotSome(g, gs.stamp.Wall)
+	k.gotSome(g, gs.Stamp.Wall)
 	*out = append(*out, s)
-	gs.dirtRough.Add(48)
+	gs.DirtyBytes.Add(48)
 	return nil
 }
 
@@ -52,7 +52,7 @@ func applyStreamClaim(sh *shardState, c *proto.StreamClaim, res *proto.Result) e
 		res.Code = code
 		return nil
 	}
-	room, usedUp := sh.replyBudget()
+	room, usedUp := sh.ReplyBudget()
 	if usedUp {
 		res.Code = errs.ReplyTooLarge
 		return nil
@@ -62,7 +62,7 @@ func applyStreamClaim(sh *shardState, c *proto.StreamClaim, res *proto.Result) e
 		res.Code = code
 		return nil
 	}
-	t, now, at := g.topic, sh.stamp.Cluster, sh.commandTime()
+	t, now, at := g.topic, sh.Stamp.Cluster, sh.CommandTime()
 	granted := at.Cluster
 	if c.Idle >= 0 {
 		granted = at.Cluster - c.Idle
@@ -111,7 +111,7 @@ func applyStreamClaim(sh *shardState, c *proto.StreamClaim, res *proto.Result) e
 			l = g.put(off, b.dep(i), id, b.expiry(i))
 			g.take(off, l, k, at.Cluster, order.Never, 1)
 			minIdle = 0 // the entry was not pending, so it has no idle time
-			if sh.level >= feature.Level2 && retry < 0 && !c.JustID {
+			if sh.Level >= feature.Level2 && retry < 0 && !c.JustID {
 				retry = 2 // Valkey's count; passing it also skips claim's delivery limit
 			}
 		}
@@ -128,7 +128,7 @@ func applyStreamClaim(sh *shardState, c *proto.StreamClaim, res *proto.Result) e
 // claimable reports whether XCLAIM or XAUTOCLAIM may take a pending entry, given minIdle. A
 // released entry has no owner and always counts as idle long enough.
 func (gs *groupState) claimable(l *lease, minIdle, now int64) bool {
-	if gs.level >= feature.Level2 && l.givenBack(now) {
+	if gs.Level >= feature.Level2 && l.givenBack(now) {
 		return true
 	}
 	return !l.heldByHTTP(now) && l.idleAt(now) >= minIdle
@@ -140,7 +140,7 @@ func applyStreamAutoClaim(sh *shardState, c *proto.StreamAutoClaim, res *proto.R
 		res.Code = code
 		return nil
 	}
-	room, usedUp := sh.replyBudget()
+	room, usedUp := sh.ReplyBudget()
 	if usedUp {
 		res.Code = errs.ReplyTooLarge
 		return nil
@@ -150,7 +150,7 @@ func applyStreamAutoClaim(sh *shardState, c *proto.StreamAutoClaim, res *proto.R
 		res.Code = code
 		return nil
 	}
-	t, now, at := g.topic, sh.stamp.Cluster, sh.commandTime().Cluster
+	t, now, at := g.topic, sh.Stamp.Cluster, sh.CommandTime().Cluster
 	count, scan := proto.AutoClaimBounds(c)
 	out := &proto.StreamResult{}
 	res.Stream = out

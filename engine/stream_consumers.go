@@ -49,11 +49,11 @@ func applyStreamGroup(sh *shardState, c *proto.StreamGroup, res *proto.Result) e
 			res.Code = errs.TooManyGroups
 			return nil
 		}
-		sh.incarnations++
-		g = newGroup(t, c.Group, sh.incarnations)
+		sh.Incarnations++
+		g = newGroup(t, c.Group, sh.Incarnations)
 		g.valkey, g.dirty = true, true
 		sh.Groups.add(t, g)
-		sh.dirtRough.Add(int64(len(c.Group)) + 64)
+		sh.DirtyBytes.Add(int64(len(c.Group)) + 64)
 		fallthrough
 	case proto.GroupSetID:
 		id := c.ID
@@ -80,7 +80,7 @@ func applyStreamGroup(sh *shardState, c *proto.StreamGroup, res *proto.Result) e
 		if g.consumers[c.Consumer] != nil {
 			return nil
 		}
-		g.consumerNamed(c.Consumer, sh.stamp.Wall)
+		g.consumerNamed(c.Consumer, sh.Stamp.Wall)
 		res.Count = 1
 	case proto.GroupDelConsumer:
 		k := g.consumers[c.Consumer]
@@ -92,7 +92,7 @@ func applyStreamGroup(sh *shardState, c *proto.StreamGroup, res *proto.Result) e
 		sh.Topics.scheduleDrop(g.topic)
 		res.Count = int64(n)
 		g.forget(k)
-		sh.dirtRough.Add(int64(24 * n))
+		sh.DirtyBytes.Add(int64(24 * n))
 		if g.parked {
 			sh.Groups.recheckWaiters(g)
 		}
@@ -100,7 +100,7 @@ func applyStreamGroup(sh *shardState, c *proto.StreamGroup, res *proto.Result) e
 	return nil
 }
 
-func (gs *groupState) fold(g *group) { g.fold(gs.stamp.Cluster, math.MaxInt) }
+func (gs *groupState) fold(g *group) { g.fold(gs.Stamp.Cluster, math.MaxInt) }
 
 // consumerFor returns the consumer for a read or claim, creating it if needed, or an error code.
 func consumerFor(gs *groupState, g *group, name string) (*consumer, errs.Code) {
@@ -113,7 +113,7 @@ func consumerFor(gs *groupState, g *group, name string) (*consumer, errs.Code) {
 	if !admitsConsumer(gs, g, name) {
 		return nil, errs.TooManyConsumers
 	}
-	c, _ := g.consumerNamed(name, gs.stamp.Wall)
+	c, _ := g.consumerNamed(name, gs.Stamp.Wall)
 	return c, errs.OK
 }
 

@@ -65,14 +65,14 @@ func applyKeyCopy(sh *shardState, c *proto.KeyCopy, res *proto.Result) error {
 	if !sh.Keyspace.exists(c.From) || c.From == c.To || sh.Keyspace.exists(c.To) && !c.Replace {
 		return nil
 	}
-	if !sh.validTopicName(c.To) {
+	if !sh.ValidTopicName(c.To) {
 		res.Code = errs.InvalidName
 		return nil
 	}
 	if s := sh.Keyspace.strings[c.From]; s != nil {
 		set := &proto.StringSet{Key: c.To, Value: s.value, When: proto.Always}
 		if s.expireAt != 0 {
-			set.By = proto.Deadline{Set: true, Absolute: true, Ms: sh.stamp.Wall + s.expireAt - sh.stamp.Cluster}
+			set.By = proto.Deadline{Set: true, Absolute: true, Ms: sh.Stamp.Wall + s.expireAt - sh.Stamp.Cluster}
 		}
 		applyStringSet(sh, set, res)
 		return nil
@@ -135,7 +135,7 @@ func applyKeyCopy(sh *shardState, c *proto.KeyCopy, res *proto.Result) error {
 // planCopy lists the entries to copy from src, or returns nil if they exceed the limits. The
 // groups' expired leases must have been cleaned up.
 func (gs *groupState) planCopy(src *topic) (*copyPlan, error) {
-	now := gs.stamp.Cluster
+	now := gs.Stamp.Cluster
 	var items []copyItem
 	bytes := uint64(0)
 	var b *block
@@ -185,7 +185,7 @@ func (gs *groupState) planCopy(src *topic) (*copyPlan, error) {
 
 // copyRecords loads the records of a copy and counts their bytes, those of the parts of large messages included.
 func copyRecords(ts *topicState, src *topic, items []copyItem) (records []proto.RecordCopy, bytes int64, err error) {
-	now := ts.stamp.Cluster
+	now := ts.Stamp.Cluster
 	records = make([]proto.RecordCopy, len(items))
 	ds := make([]proto.Delivery, 0, len(items))
 	for k := range items {
@@ -235,8 +235,8 @@ func copyEntries(sh *shardState, t, src *topic, items []copyItem, records []prot
 		}
 		start := len(data)
 		data = c.Append(data)
-		b.add(sh.pos, c.Retention, len(data)-start, int(c.Size()))
-		sh.pos++
+		b.add(sh.Pos, c.Retention, len(data)-start, int(c.Size()))
+		sh.Pos++
 		b.addID(it.id)
 		b.addDep(it.dep)
 		if it.block != nil {
@@ -265,9 +265,9 @@ func copyEntries(sh *shardState, t, src *topic, items []copyItem, records []prot
 // next message that the current Raft entry adds.
 func copyParts(us *uploadState, t *topic, c *proto.RecordCopy) error {
 	from := *c.Large
-	us.incarnations++
+	us.Incarnations++
 	l := c.Large
-	l.Upload, l.CRC = us.incarnations, 0
+	l.Upload, l.CRC = us.Incarnations, 0
 	if !l.Fields {
 		l.Topic = t.inc
 	}
@@ -281,15 +281,15 @@ func copyParts(us *uploadState, t *topic, c *proto.RecordCopy) error {
 	}
 	expiry := int64(order.Never)
 	if c.Retention != 0 {
-		expiry = us.stamp.Cluster + int64(c.Retention)*1000
+		expiry = us.Stamp.Cluster + int64(c.Retention)*1000
 	}
-	us.newLarge = append(us.newLarge, newLarge{t.inc, *l, proto.MessageID{Shard: us.o.Shard, Index: us.index, Pos: us.pos, Kind: proto.KindPlain}, expiry})
+	us.newLarge = append(us.newLarge, newLarge{t.inc, *l, proto.MessageID{Shard: us.Config.Shard, Index: us.Index, Pos: us.Pos, Kind: proto.KindPlain}, expiry})
 	return nil
 }
 
 // partOf reads a part of a large message while applying.
 func (us *uploadState) partOf(topic, upload uint64, number uint32) (data []byte, err error) {
-	defer us.recoverCorruption(&err)
+	defer us.RecoverCorruption(&err)
 	for i := range us.newParts {
 		if p := &us.newParts[i]; p.topic == topic && p.upload == upload && p.number == number {
 			return p.data, nil
@@ -303,9 +303,9 @@ func (us *uploadState) partOf(topic, upload uint64, number uint32) (data []byte,
 
 // copyGroup copies the group from into topic t. Its expired leases must have been cleaned up.
 func (gs *groupState) copyGroup(t *topic, from *group, p *copyPlan) error {
-	now := gs.stamp.Cluster
-	gs.incarnations++
-	g := newGroup(t, from.name, gs.incarnations)
+	now := gs.Stamp.Cluster
+	gs.Incarnations++
+	g := newGroup(t, from.name, gs.Incarnations)
 	g.pos, g.next, g.epoch = from.pos, p.copied(from.next), from.epoch
 	g.delivered, g.redelivered, g.acked = from.delivered, from.redelivered, from.acked
 	g.settings = from.settings
@@ -339,7 +339,7 @@ func (gs *groupState) copyGroup(t *topic, from *group, p *copyPlan) error {
 	g.rebuild()
 	gs.audit(g).open()
 	g.dirty = true
-	gs.dirtRough.Add(int64(64 + len(g.name) + 48*g.live + 48*len(g.byNum)))
+	gs.DirtyBytes.Add(int64(64 + len(g.name) + 48*g.live + 48*len(g.byNum)))
 	return nil
 }
 

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -133,7 +134,7 @@ func TestCopyOfMessages(t *testing.T) {
 		want(t, "parked beyond the retention", parked(), "parked 1;leased 1; 1;delayed 1;")
 		l.do(&KeyDelete{Keys: []string{"t"}})
 		l.checkpoint()
-		want(t, "parts that are left of both", rowCount(t, l.e, rowPart), 0)
+		want(t, "parts that are left of both", rowCount(t, l.e, store.RowPart), 0)
 	})
 }
 

@@ -25,7 +25,7 @@ func applyExec(sh *shardState, in *proto.Reader, end uint32, res *proto.Result) 
 		upload, large, err := items[i].Check()
 		// An older release rejects the whole transaction if it has an unknown command, so do the
 		// same.
-		if err != nil || !items[i].Read && proto.Kind(items[i].Bytes[0]).Level() > max(sh.level, 1) {
+		if err != nil || !items[i].Read && proto.Kind(items[i].Bytes[0]).Level() > max(sh.Level, 1) {
 			res.Code = errs.BadRequest
 			return nil
 		}
@@ -35,7 +35,7 @@ func applyExec(sh *shardState, in *proto.Reader, end uint32, res *proto.Result) 
 		}
 	}
 	for _, w := range watches {
-		if sh.Keyspace.version(w.Key, sh.stamp.Cluster) != w.Version {
+		if sh.Keyspace.version(w.Key, sh.Stamp.Cluster) != w.Version {
 			res.Code = errs.KeyChanged
 			return nil
 		}
@@ -46,12 +46,12 @@ func applyExec(sh *shardState, in *proto.Reader, end uint32, res *proto.Result) 
 	}
 	sh.Keyspace.rowBytesExempt = sh.Keyspace.rows.EntryBytes() // so that other clients' commands cannot make it fail halfway
 	out := &proto.StreamResult{Exec: make([]proto.ExecResult, len(items))}
-	answers := sh.fx != nil && sh.fx.Answer
-	recorded := sh.level >= feature.Level3 && !slices.ContainsFunc(items, proto.ExecItem.ReadsTopics)
+	answers := sh.Effects != nil && sh.Effects.Answer
+	recorded := sh.Level >= feature.Level3 && !slices.ContainsFunc(items, proto.ExecItem.ReadsTopics)
 	// Writes and reads have separate reply budgets. The writes' budget affects replicated state,
 	// while reads may run only on the node that replies.
-	sh.giving = &proto.ReplyBudget{Left: proto.ExecReplyBytes, Shared: true}
-	defer func() { sh.giving, sh.Keyspace.rowBytesExempt = nil, 0 }()
+	sh.ExecBudget = &proto.ReplyBudget{Left: proto.ExecReplyBytes, Shared: true}
+	defer func() { sh.ExecBudget, sh.Keyspace.rowBytesExempt = nil, 0 }()
 	reads := proto.ReplyBudget{Left: proto.AnswerBytes}
 	last := len(items) - 1 // index of the last write
 	for last >= 0 && items[last].Read {
@@ -66,7 +66,7 @@ func applyExec(sh *shardState, in *proto.Reader, end uint32, res *proto.Result) 
 		it, r := &items[i], &out.Exec[i]
 		*proto.Unrecorded(r) = it.Read && !recorded
 		room := &reads
-		if it.Read && i < last && !short && sh.level >= feature.Level2 {
+		if it.Read && i < last && !short && sh.Level >= feature.Level2 {
 			left := before.Left
 			whole, err := readFits(sh, it, &before)
 			if before.Left == left {
@@ -126,7 +126,7 @@ func readFits(sh *shardState, it *proto.ExecItem, room *proto.ReplyBudget) (bool
 	default:
 		return true, nil
 	}
-	q.Now = sh.stamp.Cluster
+	q.Now = sh.Stamp.Cluster
 	a, err := answerStream(sh, &q, room)
 	if err != nil {
 		if errs.CodeOf(err) == errs.Internal {
@@ -156,7 +156,7 @@ func execRead(sh *shardState, it *proto.ExecItem, r *proto.ExecResult, room *pro
 		r.Result.Code = errs.ReplyTooLarge
 		return nil
 	}
-	q.Now = sh.stamp.Cluster
+	q.Now = sh.Stamp.Cluster
 	var a proto.Answer
 	if settings {
 		a, _, err = queryLocked(sh, &q)
@@ -178,7 +178,7 @@ func execRead(sh *shardState, it *proto.ExecItem, r *proto.ExecResult, room *pro
 		return nil
 	}
 	r.Answer = &a
-	if a.Stream != nil && sh.level >= feature.Level2 {
+	if a.Stream != nil && sh.Level >= feature.Level2 {
 		room.Left -= int64(*proto.AnswerWork(a.Stream)) // keys examined count against the budget too
 	}
 	return nil

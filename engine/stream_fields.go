@@ -3,7 +3,7 @@ package engine
 import "tercet.dev/tercet/engine/internal/proto"
 
 // loadEntries loads the entries' fields, and marks entries that were removed meanwhile as Deleted.
-// dbMu must be held.
+// DBMu must be held.
 func (ts *topicState) loadEntries(list []*proto.StreamEntry) error {
 	ds, todo := proto.EntryDeliveries(list)
 	if len(ds) == 0 {

@@ -10,6 +10,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/feature"
 )
@@ -71,7 +72,7 @@ func parseStreamGroup(r *proto.Reader) streamGroup {
 }
 
 func (c *consumer) appendRow(b []byte) []byte {
-	b = append(b, rowVersion)
+	b = append(b, store.RowVersion)
 	b = codec.AppendBytes(b, c.name)
 	b = codec.AppendVarint(b, c.seen)
 	return codec.AppendVarint(b, c.active)
@@ -79,8 +80,8 @@ func (c *consumer) appendRow(b []byte) []byte {
 
 func parseConsumer(num uint32, row []byte) (*consumer, error) {
 	r := proto.NewReader(row)
-	if v := r.Byte(); v != rowVersion {
-		return nil, rowError(rowConsumer, v)
+	if v := r.Byte(); v != store.RowVersion {
+		return nil, store.RowError(store.RowConsumer, v)
 	}
 	c := &consumer{num: num, name: r.Text(), seen: r.Varint(), active: r.Varint(), stored: true}
 	return c, r.Err()
@@ -94,9 +95,9 @@ func (g *group) addConsumer(c *consumer) {
 }
 
 func (gs *groupState) loadConsumer(key, v []byte) error {
-	tinc, _ := keyPart(key, 0)
-	ginc, _ := keyPart(key, 1)
-	num, _ := keyPart(key, 2)
+	tinc, _ := store.KeyPart(key, 0)
+	ginc, _ := store.KeyPart(key, 1)
+	num, _ := store.KeyPart(key, 2)
 	t := gs.Topics.byInc[tinc]
 	if t == nil || groupsOf(t).byInc[ginc] == nil {
 		return fmt.Errorf("consumer of unknown group %d: %w", ginc, proto.ErrMalformed)
@@ -112,13 +113,13 @@ func (gs *groupState) loadConsumer(key, v []byte) error {
 // encodeConsumers puts the changed consumers of a group into a checkpoint.
 func (gs *groupState) encodeConsumers(batch *pebble.Batch, g *group) {
 	for _, num := range g.goneConsumers {
-		_ = batch.Delete(gs.key(rowConsumer, g.topic.inc, g.inc, uint64(num)), nil) // writes to an in-memory batch cannot fail
+		_ = batch.Delete(gs.Key(store.RowConsumer, g.topic.inc, g.inc, uint64(num)), nil) // writes to an in-memory batch cannot fail
 	}
 	g.goneConsumers = nil
 	for _, num := range g.consumerNumbers() {
 		if c := g.byNum[num]; c.dirty {
 			c.dirty, c.stored = false, true
-			gs.put(batch, c.appendRow(gs.rowBuf[:0]), rowConsumer, g.topic.inc, g.inc, uint64(num))
+			gs.Put(batch, c.appendRow(gs.RowBuf[:0]), store.RowConsumer, g.topic.inc, g.inc, uint64(num))
 		}
 	}
 }
@@ -418,7 +419,7 @@ func (ts *topicState) shape(t *topic, now int64) (s streamShape, err error) {
 
 // firstID returns the ID of the first entry that exists at now, 0-0 without one.
 func (ts *topicState) firstID(t *topic, now int64) (proto.StreamID, error) {
-	b, i, err := ts.firstLive(t, nil, t.first, now, ts.applying)
+	b, i, err := ts.firstLive(t, nil, t.first, now, ts.Applying)
 	if b == nil {
 		return proto.StreamID{}, err
 	}
@@ -438,7 +439,7 @@ func (gs *groupState) countRead(g *group, id, first proto.StreamID) error {
 		return nil
 	case !proto.Less(first, id):
 		var err error
-		if length, err = gs.Topics.length(t, gs.stamp.Cluster); err != nil {
+		if length, err = gs.Topics.length(t, gs.Stamp.Cluster); err != nil {
 			return err
 		}
 	}
@@ -468,7 +469,7 @@ func (ts *topicState) offsetAfterID(t *topic, id proto.StreamID) (uint64, error)
 	if !proto.Less(id, t.last) {
 		return t.next, nil
 	}
-	b, i, err := ts.firstFromID(t, proto.NextID(id), ts.stamp.Cluster)
+	b, i, err := ts.firstFromID(t, proto.NextID(id), ts.Stamp.Cluster)
 	if b == nil {
 		return t.next, err
 	}

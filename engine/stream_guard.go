@@ -14,7 +14,7 @@ func guardHolds(sh *shardState, g *proto.StreamGuard) bool {
 		return t == nil || groupsOf(t).byInc[v.Group] == nil || groupsOf(t).byInc[v.Group].version != v.Version || sh.Groups.crowd.full != g.Crowded
 	}
 	ended := func(id uint64) bool { return sh.Uploads.uploads[id] == nil }
-	return (g.Until == 0 || sh.stamp.Cluster < g.Until) && !slices.ContainsFunc(g.Groups, changed) && !slices.ContainsFunc(g.Uploads, ended)
+	return (g.Until == 0 || sh.Stamp.Cluster < g.Until) && !slices.ContainsFunc(g.Groups, changed) && !slices.ContainsFunc(g.Uploads, ended)
 }
 
 // raiseVersion must be called before every command that may change a group.
@@ -23,15 +23,4 @@ func (g *group) raiseVersion() {
 		g.version++
 		g.dirty = true
 	}
-}
-
-// commandTime returns the current time for a stream command: its script's time if it is part of
-// one, otherwise the Raft entry's. Idle times, delays, lease deadlines and new stream IDs use it.
-// Expiry and lease cleanup always use the entry's time, because replicas clean up at different
-// moments.
-func (st *storeState) commandTime() proto.Stamp {
-	if at := st.scriptTime; at != (proto.Stamp{}) && at.Cluster <= st.stamp.Cluster {
-		return at
-	}
-	return st.stamp
 }

@@ -5,11 +5,11 @@ import (
 	"math"
 	"slices"
 
-	"github.com/cespare/xxhash/v2"
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -42,7 +42,7 @@ func (ks *keyspaceState) resetKeys() {
 func (s *stringKey) bytes() int64 { return int64(len(s.name)+len(s.value)) + 128 }
 
 func (s *stringKey) appendRow(b []byte) []byte {
-	b = append(b, rowVersion)
+	b = append(b, store.RowVersion)
 	b = codec.AppendBytes(b, s.name)
 	b = binary.AppendUvarint(b, s.changed)
 	b = codec.AppendVarint(b, s.expireAt)
@@ -52,15 +52,15 @@ func (s *stringKey) appendRow(b []byte) []byte {
 
 func parseString(inc uint64, row []byte) (*stringKey, error) {
 	r := proto.NewReader(row)
-	if v := r.Byte(); v != rowVersion {
-		return nil, rowError(rowString, v)
+	if v := r.Byte(); v != store.RowVersion {
+		return nil, store.RowError(store.RowString, v)
 	}
 	s := &stringKey{inc: inc, name: r.Text(), changed: r.Uvarint(), expireAt: r.Varint(), expireWall: r.Varint(), value: slices.Clone(r.Bytes())}
 	return s, r.Err()
 }
 
 func (ks *keyspaceState) loadString(key, v []byte) error {
-	inc, _ := keyPart(key, 0)
+	inc, _ := store.KeyPart(key, 0)
 	s, err := parseString(inc, v)
 	if err != nil {
 		return err
@@ -76,7 +76,7 @@ func (ks *keyspaceState) encodeStrings(batch *pebble.Batch) {
 	for _, name := range order.SortedWhere(ks.strings, func(s *stringKey) bool { return s.dirty }) {
 		s := ks.strings[name]
 		s.dirty = false
-		ks.put(batch, s.appendRow(nil), rowString, s.inc)
+		ks.Put(batch, s.appendRow(nil), store.RowString, s.inc)
 	}
 }
 
@@ -117,7 +117,7 @@ func (ks *keyspaceState) rebuildExpiries() {
 
 // expireKeys drops the keys that have expired by the current entry's timestamp.
 func (sh *shardState) expireKeys() {
-	for len(sh.Keyspace.expiries) > 0 && sh.Keyspace.expiries[0].At <= sh.stamp.Cluster {
+	for len(sh.Keyspace.expiries) > 0 && sh.Keyspace.expiries[0].At <= sh.Stamp.Cluster {
 		it := sh.Keyspace.expiries[0]
 		sh.Keyspace.expiries.Pop()
 		name, ok := sh.Keyspace.byExpiry[it.Off]
@@ -140,23 +140,23 @@ const keyspaceSample = 1000
 
 // describeKeyspace implements Engine.Keyspace.
 func describeKeyspace(ks *keyspaceState) proto.Keyspace {
-	ks.mu.RLock()
-	defer ks.mu.RUnlock()
-	defer ks.recoverPageFault(nil)
-	if ks.level >= feature.Level3 {
+	ks.Mu.RLock()
+	defer ks.Mu.RUnlock()
+	defer ks.RecoverPageFault(nil)
+	if ks.Level >= feature.Level3 {
 		return keyspaceStats(ks)
 	}
 	k := proto.Keyspace{Keys: len(ks.Topics.topics) + len(ks.strings), Expiring: len(ks.byExpiry), Expired: ks.expired}
 	k.DBs[0] = proto.DatabaseSize{Keys: k.Keys, Expiring: k.Expiring}
 	looked, left := 0, 0.0
 	for _, name := range ks.byExpiry { // map order is fine: this statistic does not affect replicated state
-		at := ks.stamp.Cluster
+		at := ks.Stamp.Cluster
 		if t := ks.Topics.topics[name]; t != nil {
 			at = t.expireAt
 		} else if s := ks.strings[name]; s != nil {
 			at = s.expireAt
 		}
-		left += float64(at - ks.stamp.Cluster)
+		left += float64(at - ks.Stamp.Cluster)
 		if looked++; looked == keyspaceSample {
 			break
 		}
@@ -195,29 +195,12 @@ func (gs *groupState) wakeAllWaiters(t *topic) {
 }
 
 func (ks *keyspaceState) dropString(s *stringKey) {
-	ks.noteKey(s.name)
+	ks.NoteKey(s.name)
 	delete(ks.strings, s.name)
 	delete(ks.byExpiry, s.inc)
 	ks.stringBytes -= s.bytes()
 	ks.removedStrings = append(ks.removedStrings, s.inc)
-	ks.keyCreatedOrDeleted(s.name)
-}
-
-// keyCreatedOrDeleted records that a key was created or deleted.
-func (st *storeState) keyCreatedOrDeleted(name string) {
-	st.absent = st.index
-	st.gone[goneSlot(name)] = st.index
-	st.dirtRough.Add(128)
-	if st.fx != nil {
-		st.fx.Topics = true
-	}
-}
-
-// noteKey adds a changed key to the entry's Effects.
-func (st *storeState) noteKey(name string) {
-	if st.fx != nil {
-		st.fx.Keys = append(st.fx.Keys, name)
-	}
+	ks.KeyCreatedOrDeleted(s.name)
 }
 
 // dropKey deletes the topic or string with this name and reports whether one existed.
@@ -237,16 +220,13 @@ func (ks *keyspaceState) exists(name string) bool {
 	return ks.Topics.topics[name] != nil || ks.strings[name] != nil
 }
 
-// goneSlot returns the name's hash bucket in state.gone.
-func goneSlot(name string) uint64 { return xxhash.Sum64String(name) % goneSlots }
-
 // version returns what WATCH compares: the Raft index of the key's last change. For a missing key
 // it is the last index at which any key in the same hash bucket was created or deleted.
 func (ks *keyspaceState) version(name string, now int64) uint64 {
 	if t := ks.Topics.topicAt(name, now); t != nil {
 		return t.changed
 	}
-	if ks.level >= feature.Level3 {
+	if ks.Level >= feature.Level3 {
 		return ks.versionOf(name, ks.stat(name, now))
 	}
 	if s := ks.stringAt(name, now); s != nil {
@@ -255,7 +235,7 @@ func (ks *keyspaceState) version(name string, now int64) uint64 {
 	if ks.exists(name) {
 		return math.MaxUint64 // expired, but not dropped until the next entry
 	}
-	return ks.gone[goneSlot(name)]
+	return ks.Gone[store.AbsentBucket(name)]
 }
 
 func applyKeyDelete(sh *shardState, c *proto.KeyDelete, res *proto.Result) {
@@ -271,7 +251,7 @@ func applyKeyRename(sh *shardState, c *proto.KeyRename, res *proto.Result) {
 	case !sh.Keyspace.exists(c.From):
 		res.Code = errs.TopicNotFound
 		return
-	case !sh.validTopicName(c.To):
+	case !sh.ValidTopicName(c.To):
 		res.Code = errs.InvalidName
 		return
 	case c.KeepTarget && sh.Keyspace.exists(c.To):
@@ -282,13 +262,13 @@ func applyKeyRename(sh *shardState, c *proto.KeyRename, res *proto.Result) {
 		return
 	}
 	sh.dropKey(c.To)
-	sh.noteKey(c.From)
-	sh.noteKey(c.To)
+	sh.NoteKey(c.From)
+	sh.NoteKey(c.To)
 	sh.Keyspace.scanList = nil // the cached list has the old name under the same incarnation
 	if t := sh.Topics.topics[c.From]; t != nil {
 		sh.Groups.wakeAllWaiters(t)
 		delete(sh.Topics.topics, c.From)
-		t.name, t.dirty, t.changed = c.To, true, sh.index
+		t.name, t.dirty, t.changed = c.To, true, sh.Index
 		sh.Topics.topics[c.To] = t
 		sh.Keyspace.scheduleExpiry(t.inc, t.name, t.expireAt)
 		sh.Keyspace.appended(t)
@@ -296,23 +276,23 @@ func applyKeyRename(sh *shardState, c *proto.KeyRename, res *proto.Result) {
 		s := sh.Keyspace.strings[c.From]
 		delete(sh.Keyspace.strings, c.From)
 		sh.Keyspace.stringBytes += int64(len(c.To) - len(c.From))
-		s.name, s.dirty, s.changed = c.To, true, sh.index
+		s.name, s.dirty, s.changed = c.To, true, sh.Index
 		sh.Keyspace.strings[c.To] = s
 		sh.Keyspace.scheduleExpiry(s.inc, s.name, s.expireAt)
 	}
-	sh.keyCreatedOrDeleted(c.From)
+	sh.KeyCreatedOrDeleted(c.From)
 }
 
 // appended notifies blocked readers that the topic may have new entries.
 func (ks *keyspaceState) appended(t *topic) {
-	if ks.fx != nil && t.open == nil {
-		ks.fx.Appended = append(ks.fx.Appended, t.name)
+	if ks.Effects != nil && t.open == nil {
+		ks.Effects.Appended = append(ks.Effects.Appended, t.name)
 	}
 }
 
 // deadline converts a client's deadline into cluster time and Unix time.
-func deadline(st *storeState, d proto.Deadline) (cluster, wall int64) {
-	return proto.ResolveDeadline(d, st.stamp)
+func deadline(st *store.Store, d proto.Deadline) (cluster, wall int64) {
+	return proto.ResolveDeadline(d, st.Stamp)
 }
 
 func applyKeyExpire(sh *shardState, c *proto.KeyExpire, res *proto.Result) {
@@ -329,11 +309,11 @@ func applyKeyExpire(sh *shardState, c *proto.KeyExpire, res *proto.Result) {
 	}
 	var cluster, told int64
 	if c.By.Set {
-		cluster, told = deadline(sh.storeState, c.By)
+		cluster, told = deadline(sh.Store, c.By)
 		if !proto.ConditionHolds(c.When, *at, cluster) {
 			return
 		}
-		if cluster <= sh.stamp.Cluster {
+		if cluster <= sh.Stamp.Cluster {
 			sh.dropKey(c.Key)
 			res.Count = 1
 			return
@@ -350,14 +330,14 @@ func applyKeyExpire(sh *shardState, c *proto.KeyExpire, res *proto.Result) {
 // changedKey marks t or s, whichever is not nil, as changed by the current entry.
 func (ks *keyspaceState) changedKey(t *topic, s *stringKey) {
 	if t != nil {
-		t.changed, t.dirty = ks.index, true
-		ks.noteKey(t.name)
+		t.changed, t.dirty = ks.Index, true
+		ks.NoteKey(t.name)
 	}
 	if s != nil {
-		s.changed, s.dirty = ks.index, true
-		ks.noteKey(s.name)
+		s.changed, s.dirty = ks.Index, true
+		ks.NoteKey(s.name)
 	}
-	ks.dirtRough.Add(64)
+	ks.DirtyBytes.Add(64)
 }
 
 func applyStringSet(sh *shardState, c *proto.StringSet, res *proto.Result) {
@@ -368,7 +348,7 @@ func applyStringSet(sh *shardState, c *proto.StringSet, res *proto.Result) {
 			return
 		}
 		if s != nil {
-			if !valueFits(sh.storeState, s) {
+			if !valueFits(sh.Store, s) {
 				res.Code = errs.ReplyTooLarge
 				return
 			}
@@ -388,13 +368,13 @@ func applyStringSet(sh *shardState, c *proto.StringSet, res *proto.Result) {
 	}
 	var at, wall int64
 	if c.By.Set {
-		at, wall = deadline(sh.storeState, c.By)
+		at, wall = deadline(sh.Store, c.By)
 	} else if c.KeepTTL && s != nil {
 		at, wall = s.expireAt, s.expireWall
 	} else if c.KeepTTL && t != nil {
 		at, wall = t.expireAt, t.expireWall
 	}
-	n := &stringKey{name: c.Key, value: c.Value, changed: sh.index, expireAt: at, expireWall: wall, dirty: true}
+	n := &stringKey{name: c.Key, value: c.Value, changed: sh.Index, expireAt: at, expireWall: wall, dirty: true}
 	grown := n.bytes()
 	if s != nil {
 		grown -= s.bytes()
@@ -407,7 +387,7 @@ func applyStringSet(sh *shardState, c *proto.StringSet, res *proto.Result) {
 	if t != nil {
 		sh.dropTopic(t)
 	}
-	if at != 0 && at <= sh.stamp.Cluster {
+	if at != 0 && at <= sh.Stamp.Cluster {
 		if s != nil {
 			sh.Keyspace.dropString(s)
 		}
@@ -418,20 +398,20 @@ func applyStringSet(sh *shardState, c *proto.StringSet, res *proto.Result) {
 		delete(sh.Keyspace.byExpiry, s.inc)
 		sh.Keyspace.stringBytes -= s.bytes()
 	} else {
-		sh.incarnations++
-		n.inc = sh.incarnations
-		sh.keyCreatedOrDeleted(c.Key)
+		sh.Incarnations++
+		n.inc = sh.Incarnations
+		sh.KeyCreatedOrDeleted(c.Key)
 	}
-	sh.noteKey(n.name)
+	sh.NoteKey(n.name)
 	sh.Keyspace.strings[c.Key] = n
 	sh.Keyspace.stringBytes += n.bytes()
 	sh.Keyspace.scheduleExpiry(n.inc, n.name, at)
-	sh.dirtRough.Add(n.bytes())
+	sh.DirtyBytes.Add(n.bytes())
 }
 
 // valueFits charges a string's value to the reply budget and reports whether it fits.
-func valueFits(st *storeState, s *stringKey) bool {
-	room, _ := st.replyBudget()
+func valueFits(st *store.Store, s *stringKey) bool {
+	room, _ := st.ReplyBudget()
 	return room.Charge(uint64(len(s.value)), !room.NonEmpty)
 }
 
@@ -441,7 +421,7 @@ func applyStringGetDel(sh *shardState, c *proto.StringGetDel, res *proto.Result)
 		return
 	}
 	if s := sh.Keyspace.strings[c.Key]; s != nil {
-		if !valueFits(sh.storeState, s) {
+		if !valueFits(sh.Store, s) {
 			res.Code = errs.ReplyTooLarge
 			return
 		}
@@ -464,7 +444,7 @@ func (ks *keyspaceState) findStream(key string) (*topic, errs.Code) {
 	if t := ks.Topics.topics[key]; t != nil {
 		return t, errs.OK
 	}
-	if ks.holdsValue(key, ks.stamp.Cluster) {
+	if ks.holdsValue(key, ks.Stamp.Cluster) {
 		return nil, errs.WrongType
 	}
 	return nil, errs.TopicNotFound

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testenv"
@@ -155,7 +156,7 @@ func TestEntriesInParts(t *testing.T) {
 				l.apply(&Tick{})
 				l.checkpoint()
 			}
-			if n := rowCount(t, l.e, rowPart); n != want {
+			if n := rowCount(t, l.e, store.RowPart); n != want {
 				t.Errorf("%s: %d parts are left, want %d", what, n, want)
 			}
 		}
@@ -226,7 +227,7 @@ func TestEntriesInParts(t *testing.T) {
 		left("trimmed", 0)
 		again()
 		want(t, "what stays", l.sums("s"), "[small x]")
-		if n := rowCount(t, l.e, rowLarge); n != 0 {
+		if n := rowCount(t, l.e, store.RowLarge); n != 0 {
 			t.Errorf("%d rows of large messages are left", n)
 		}
 

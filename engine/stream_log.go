@@ -12,6 +12,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/codec"
 )
 
@@ -58,7 +59,7 @@ type streamPart struct {
 
 // markChunk is the deletion bitmap of 4096 consecutive offsets.
 type markChunk struct {
-	bits          [(chunkMask + 1) / 64]uint64
+	bits          [(store.ChunkMask + 1) / 64]uint64
 	n             uint64
 	dirty, stored bool
 }
@@ -85,8 +86,8 @@ func (t *topic) removed(off uint64) bool {
 	if t.marked == 0 {
 		return false
 	}
-	c := t.marks[off>>chunkShift]
-	return c != nil && c.has(off&chunkMask)
+	c := t.marks[off>>store.ChunkShift]
+	return c != nil && c.has(off&store.ChunkMask)
 }
 
 // marksIn counts the marked offsets in [from, to).
@@ -96,20 +97,20 @@ func (t *topic) marksIn(from, to uint64) uint64 {
 	}
 	n := uint64(0)
 	count := func(key uint64, c *markChunk) {
-		lo, hi := uint64(0), uint64(chunkMask+1)
-		if key == from>>chunkShift {
-			lo = from & chunkMask
+		lo, hi := uint64(0), uint64(store.ChunkMask+1)
+		if key == from>>store.ChunkShift {
+			lo = from & store.ChunkMask
 		}
-		if key == to>>chunkShift {
-			hi = to & chunkMask
+		if key == to>>store.ChunkShift {
+			hi = to & store.ChunkMask
 		}
-		if lo == 0 && hi == chunkMask+1 {
+		if lo == 0 && hi == store.ChunkMask+1 {
 			n += c.n
 		} else if hi > lo {
 			n += c.below(hi) - c.below(lo)
 		}
 	}
-	first, last := from>>chunkShift, to>>chunkShift
+	first, last := from>>store.ChunkShift, to>>store.ChunkShift
 	if last-first > uint64(len(t.marks)) {
 		for key, c := range t.marks {
 			if key >= first && key <= last {
@@ -138,7 +139,7 @@ func (t *topic) mark(off uint64) {
 		t.removeBelow(next)
 		return
 	}
-	key, low := off>>chunkShift, off&chunkMask
+	key, low := off>>store.ChunkShift, off&store.ChunkMask
 	t.ownMarks(key)
 	c := t.marks[key]
 	if c == nil {
@@ -166,10 +167,10 @@ func (t *topic) removeBelow(off uint64) {
 		}
 		delete(t.marks, key)
 	}
-	last := off >> chunkShift
+	last := off >> store.ChunkShift
 	if t.marked > 0 {
 		t.ownMarks(last)
-		if last-t.first>>chunkShift > uint64(len(t.marks)) {
+		if last-t.first>>store.ChunkShift > uint64(len(t.marks)) {
 			for key, c := range t.marks {
 				if key < last {
 					drop(key, c)
@@ -177,14 +178,14 @@ func (t *topic) removeBelow(off uint64) {
 			}
 			slices.Sort(t.goneMarks)
 		} else {
-			for key := t.first >> chunkShift; key < last; key++ {
+			for key := t.first >> store.ChunkShift; key < last; key++ {
 				if c := t.marks[key]; c != nil {
 					drop(key, c)
 				}
 			}
 		}
 		if c := t.marks[last]; c != nil {
-			low := off & chunkMask
+			low := off & store.ChunkMask
 			n := c.below(low)
 			if n == c.n {
 				drop(last, c)
@@ -203,7 +204,7 @@ func (t *topic) removeBelow(off uint64) {
 }
 
 func (c *markChunk) appendRow(b []byte) []byte {
-	b = append(b, rowVersion)
+	b = append(b, store.RowVersion)
 	for _, w := range c.bits {
 		b = binary.AppendUvarint(b, w)
 	}
@@ -212,8 +213,8 @@ func (c *markChunk) appendRow(b []byte) []byte {
 
 func parseMarks(row []byte) (*markChunk, error) {
 	r := proto.NewReader(row)
-	if v := r.Byte(); v != rowVersion {
-		return nil, rowError(rowMarks, v)
+	if v := r.Byte(); v != store.RowVersion {
+		return nil, store.RowError(store.RowMarks, v)
 	}
 	c := &markChunk{stored: true}
 	for i := range c.bits {
@@ -247,7 +248,7 @@ func parseStreamPart(r *proto.Reader) streamPart {
 // records if needed.
 func (ts *topicState) blockOf(t *topic, n int) *block {
 	if t.open == nil {
-		t.open = &block{topic: t.inc, base: t.next, index: ts.index, cluster: ts.stamp.Cluster, wall: ts.stamp.Wall, data: ts.entry, starts: make([]uint32, 0, n)}
+		t.open = &block{topic: t.inc, base: t.next, index: ts.Index, cluster: ts.Stamp.Cluster, wall: ts.Stamp.Wall, data: ts.Entry, starts: make([]uint32, 0, n)}
 		t.ranges = t.ranges[:0]
 		ts.open = append(ts.open, t)
 	}
@@ -300,16 +301,16 @@ func (ts *topicState) seekID(t *topic, id proto.StreamID) (uint64, error) {
 }
 
 func (ts *topicState) seekStored(t *topic, id proto.StreamID) (off uint64, err error) {
-	defer ts.recoverCorruption(&err)
+	defer ts.RecoverCorruption(&err)
 	start := max(t.first, t.floor.offset)
-	it, err := ts.db.NewIter(&pebble.IterOptions{LowerBound: ts.key(rowByStream, t.inc), UpperBound: ts.key(rowByStream, t.inc+1)})
+	it, err := ts.DB.NewIter(&pebble.IterOptions{LowerBound: ts.Key(store.RowByStream, t.inc), UpperBound: ts.Key(store.RowByStream, t.inc+1)})
 	if err != nil {
 		return 0, fmt.Errorf("engine: reading the ID index: %w", err)
 	}
 	defer func() { _ = it.Close() }()
-	key := ts.key(rowByStream, t.inc, id.Ms, id.Seq, ^uint64(0))
+	key := ts.Key(store.RowByStream, t.inc, id.Ms, id.Seq, ^uint64(0))
 	for ok := it.SeekLT(key); ok; ok = it.Prev() {
-		base, _ := keyPart(it.Key(), 3)
+		base, _ := store.KeyPart(it.Key(), 3)
 		v, err := it.ValueAndErr()
 		if err != nil {
 			return 0, fmt.Errorf("engine: reading the ID index: %w", err)
@@ -319,7 +320,7 @@ func (ts *topicState) seekStored(t *topic, id proto.StreamID) (off uint64, err e
 		if err := r.Err(); err != nil {
 			return 0, fmt.Errorf("engine: ID row %x: %w", it.Key(), err)
 		}
-		if !ts.seeLaterRows && (index > ts.index || ts.applying && index == ts.index) {
+		if !ts.SeeLaterRows && (index > ts.Index || ts.Applying && index == ts.Index) {
 			continue // written by a Raft entry that has not been replayed yet
 		}
 		if base < start {
@@ -370,7 +371,7 @@ func (ts *topicState) entryAt(t *topic, id proto.StreamID, now int64) (*block, u
 
 // blockBefore returns the last block that begins below off.
 func (ts *topicState) blockBefore(t *topic, off uint64) (b *block, err error) {
-	defer ts.recoverCorruption(&err)
+	defer ts.RecoverCorruption(&err)
 	if t.open != nil && t.open.base < off {
 		return t.open, nil
 	}
@@ -378,7 +379,7 @@ func (ts *topicState) blockBefore(t *topic, off uint64) (b *block, err error) {
 	if k := sort.Search(len(live), func(i int) bool { return live[i].base >= off }); k > 0 {
 		return live[k-1], nil
 	}
-	it, err := ts.db.NewIter(&pebble.IterOptions{LowerBound: ts.key(rowBlock, t.inc, t.floor.offset), UpperBound: ts.key(rowBlock, t.inc, min(off, t.next))})
+	it, err := ts.DB.NewIter(&pebble.IterOptions{LowerBound: ts.Key(store.RowBlock, t.inc, t.floor.offset), UpperBound: ts.Key(store.RowBlock, t.inc, min(off, t.next))})
 	if err != nil {
 		return nil, fmt.Errorf("engine: reading block headers: %w", err)
 	}
@@ -462,7 +463,7 @@ func (ts *topicState) length(t *topic, now int64) (uint64, error) {
 func (ts *topicState) liveBelow(t *topic, to uint64, now int64) (uint64, error) {
 	off := t.first
 	if t.expires && !t.mixed {
-		b, i, err := ts.firstLive(t, nil, off, now, ts.applying)
+		b, i, err := ts.firstLive(t, nil, off, now, ts.Applying)
 		if err != nil || b == nil {
 			return 0, err
 		}
@@ -473,11 +474,11 @@ func (ts *topicState) liveBelow(t *topic, to uint64, now int64) (uint64, error) 
 	}
 	ts.countMu.Lock()
 	defer ts.countMu.Unlock()
-	first := max(t.first, t.gone) >> chunkShift
+	first := max(t.first, t.gone) >> store.ChunkShift
 	n := uint64(0)
-	for key := first; key<<chunkShift < to; key++ {
-		if to < min((key+1)<<chunkShift, t.next) {
-			c, err := ts.countRange(t, max(key<<chunkShift, t.first, t.gone), to, now)
+	for key := first; key<<store.ChunkShift < to; key++ {
+		if to < min((key+1)<<store.ChunkShift, t.next) {
+			c, err := ts.countRange(t, max(key<<store.ChunkShift, t.first, t.gone), to, now)
 			return n + c.n, err
 		}
 		c, err := ts.countChunk(t, key, now)
@@ -493,7 +494,7 @@ func (ts *topicState) liveBelow(t *topic, to uint64, now int64) (uint64, error) 
 // makes that a full scan, so the count is cached until one of them expires or is removed. countMu
 // must be held.
 func (ts *topicState) countChunk(t *topic, key uint64, now int64) (uint64, error) {
-	from, to := max(key<<chunkShift, t.first, t.gone), min((key+1)<<chunkShift, t.next)
+	from, to := max(key<<store.ChunkShift, t.first, t.gone), min((key+1)<<store.ChunkShift, t.next)
 	c := t.cachedCount(key, now)
 	if c.to < to {
 		more, err := ts.countRange(t, c.to, to, now)
@@ -505,7 +506,7 @@ func (ts *topicState) countChunk(t *topic, key uint64, now int64) (uint64, error
 		if t.counts == nil {
 			t.counts = make(map[uint64]rangeCount)
 		}
-		if first := max(t.first, t.gone) >> chunkShift; uint64(len(t.counts)) > t.next>>chunkShift-first+1 {
+		if first := max(t.first, t.gone) >> store.ChunkShift; uint64(len(t.counts)) > t.next>>store.ChunkShift-first+1 {
 			maps.DeleteFunc(t.counts, func(key uint64, _ rangeCount) bool { return key < first })
 		}
 		t.counts[key] = c
@@ -515,7 +516,7 @@ func (ts *topicState) countChunk(t *topic, key uint64, now int64) (uint64, error
 
 // cachedCount returns the cached count of a chunk if it holds at now, and otherwise that of an empty range at the chunk's start.
 func (t *topic) cachedCount(key uint64, now int64) rangeCount {
-	from, to := max(key<<chunkShift, t.first, t.gone), min((key+1)<<chunkShift, t.next)
+	from, to := max(key<<store.ChunkShift, t.first, t.gone), min((key+1)<<store.ChunkShift, t.next)
 	c := t.counts[key]
 	if c.first != from || c.marks != t.marksIn(from, to) || now < c.from || now >= c.until {
 		return rangeCount{until: order.Never, to: from}
@@ -538,10 +539,10 @@ func (ts *topicState) offsetAfter(t *topic, n uint64, now int64) (off uint64, er
 	ts.countMu.Lock()
 	defer ts.countMu.Unlock()
 	for {
-		end := min((off>>chunkShift+1)<<chunkShift, t.next)
+		end := min((off>>store.ChunkShift+1)<<store.ChunkShift, t.next)
 		live := end - off - t.marksIn(off, end)
 		if t.mixed {
-			if live, err = ts.countChunk(t, off>>chunkShift, now); err != nil {
+			if live, err = ts.countChunk(t, off>>store.ChunkShift, now); err != nil {
 				return off, err
 			}
 		}
@@ -559,7 +560,7 @@ func (ts *topicState) offsetAfter(t *topic, n uint64, now int64) (off uint64, er
 		}
 		return off, nil
 	}
-	key := off >> chunkShift
+	key := off >> store.ChunkShift
 	for range n {
 		if b, i, err = ts.firstLive(t, b, off, now, false); err != nil || b == nil {
 			return off, err
@@ -579,7 +580,7 @@ func (gs *groupState) removeEntry(t *topic, b *block, i uint32) error {
 	if proto.Less(t.maxDeleted, id) {
 		t.maxDeleted = id
 	}
-	gs.noteKey(t.name)
+	gs.NoteKey(t.name)
 	return gs.remove(t, b, b.base+uint64(i))
 }
 
@@ -590,12 +591,12 @@ func (gs *groupState) remove(t *topic, b *block, off uint64) error {
 	chunks := len(t.marks)
 	t.mark(off)
 	t.noteDead(b)
-	t.changed = gs.index
-	gs.dirtRough.Add(8)
+	t.changed = gs.Index
+	gs.DirtyBytes.Add(8)
 	if len(t.marks) <= chunks {
 		return nil
 	}
-	b, i, err := gs.Topics.firstLive(t, nil, 0, gs.stamp.Cluster, true)
+	b, i, err := gs.Topics.firstLive(t, nil, 0, gs.Stamp.Cluster, true)
 	if err != nil {
 		return err
 	}
@@ -634,7 +635,7 @@ func (ts *topicState) takeRemoved() map[uint64]removedBlocks {
 	out := make(map[uint64]removedBlocks)
 	for inc, t := range ts.byInc {
 		if len(t.dead) > 0 || t.first > t.firstThen {
-			ts.packs.Loosen()
+			ts.Packs.Loosen()
 		}
 		t.firstThen = t.first
 		if len(t.dead) > 0 || t.first > t.floor.offset || t.rewound {
@@ -647,13 +648,13 @@ func (ts *topicState) takeRemoved() map[uint64]removedBlocks {
 
 // removeIDs deletes the ID index rows of the stored blocks that start in [from, to).
 func (ts *topicState) removeIDs(batch *pebble.Batch, inc, from, to uint64) error {
-	it, err := ts.db.NewIter(&pebble.IterOptions{LowerBound: ts.key(rowBlock, inc, from), UpperBound: ts.key(rowBlock, inc, to)})
+	it, err := ts.DB.NewIter(&pebble.IterOptions{LowerBound: ts.Key(store.RowBlock, inc, from), UpperBound: ts.Key(store.RowBlock, inc, to)})
 	if err != nil {
 		return fmt.Errorf("engine: reading block headers: %w", err)
 	}
 	defer func() { _ = it.Close() }()
 	for it.First(); it.Valid(); it.Next() {
-		base, _ := keyPart(it.Key(), 1)
+		base, _ := store.KeyPart(it.Key(), 1)
 		v, err := it.ValueAndErr()
 		if err != nil {
 			return fmt.Errorf("engine: reading a block header: %w", err)
@@ -662,7 +663,7 @@ func (ts *topicState) removeIDs(batch *pebble.Batch, inc, from, to uint64) error
 		if err != nil {
 			return fmt.Errorf("engine: block header at offset %d: %w", base, err)
 		}
-		_ = batch.Delete(ts.key(rowByStream, inc, b.stream.Ms, b.stream.Seq, base), nil)
+		_ = batch.Delete(ts.Key(store.RowByStream, inc, b.stream.Ms, b.stream.Seq, base), nil)
 	}
 	return it.Error()
 }
@@ -670,21 +671,21 @@ func (ts *topicState) removeIDs(batch *pebble.Batch, inc, from, to uint64) error
 // encodeMarks puts the changed marks of a topic into a checkpoint.
 func (ts *topicState) encodeMarks(batch *pebble.Batch, t *topic) {
 	for _, key := range t.goneMarks {
-		_ = batch.Delete(ts.key(rowMarks, t.inc, key), nil) // writes to an in-memory batch cannot fail
+		_ = batch.Delete(ts.Key(store.RowMarks, t.inc, key), nil) // writes to an in-memory batch cannot fail
 	}
 	t.goneMarks = nil
 	for _, key := range order.SortedKeys(t.marks) {
 		if c := t.marks[key]; c.dirty {
 			c.dirty, c.stored = false, true
-			ts.packs.Loosen() // partly deleted blocks may make a pack worth compacting
-			ts.put(batch, c.appendRow(ts.rowBuf[:0]), rowMarks, t.inc, key)
+			ts.Packs.Loosen() // partly deleted blocks may make a pack worth compacting
+			ts.Put(batch, c.appendRow(ts.RowBuf[:0]), store.RowMarks, t.inc, key)
 		}
 	}
 }
 
 func (ts *topicState) loadMarks(key, v []byte) error {
-	inc, _ := keyPart(key, 0)
-	no, _ := keyPart(key, 1)
+	inc, _ := store.KeyPart(key, 0)
+	no, _ := store.KeyPart(key, 1)
 	t := ts.byInc[inc]
 	if t == nil {
 		return fmt.Errorf("marks of unknown topic %d: %w", inc, proto.ErrMalformed)

@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 )
@@ -148,9 +149,9 @@ func TestRedriveLooksAtWhatItNames(t *testing.T) {
 	l.checkpoint()
 	l.close()
 	l.open()
-	want(t, "blocks", rowCount(t, l.e, rowBlock), 0)
+	want(t, "blocks", rowCount(t, l.e, store.RowBlock), 0)
 	for i := range uint64(2) { // whoever reads these finds the store damaged
-		if err := l.e.shard.db.Delete(l.e.shard.key(rowKept, l.e.shard.Topics.topics["q"].inc, i), pebble.NoSync); err != nil {
+		if err := l.e.shard.DB.Delete(l.e.shard.Key(store.RowKept, l.e.shard.Topics.topics["q"].inc, i), pebble.NoSync); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -381,7 +382,7 @@ func TestKeptCopies(t *testing.T) {
 			l.do(&Tick{})
 			l.checkpoint()
 			again()
-			want(t, what, rowCount(t, l.e, rowKept), most)
+			want(t, what, rowCount(t, l.e, store.RowKept), most)
 		}
 		l.pass(time.Minute)
 		copies("parked", n)
@@ -389,7 +390,7 @@ func TestKeptCopies(t *testing.T) {
 		copies("expired", n)
 		copies("expired", n)
 		allocated := testing.AllocsPerRun(10, func() {
-			batch := l.e.shard.db.NewBatch()
+			batch := l.e.shard.DB.NewBatch()
 			defer func() { _ = batch.Close() }()
 			if work, err := gatherCopies(l.e.shard.Groups, batch); err != nil || len(work.missing) > 0 {
 				t.Fatal(len(work.missing), err)
@@ -424,8 +425,8 @@ func TestStagedWithoutRetention(t *testing.T) {
 			again()
 			l.checkpoint()
 			n := make([]int, 3)
-			for i, kind := range []byte{rowStaged, rowStagedIndex, rowPlace} {
-				if err := l.e.shard.scan(kind, func(_, _ []byte) error { n[i]++; return nil }); err != nil {
+			for i, kind := range []byte{store.RowStaged, store.RowStagedIndex, store.RowPlace} {
+				if err := l.e.shard.Scan(kind, func(_, _ []byte) error { n[i]++; return nil }); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -471,7 +472,7 @@ func TestPurgedDelays(t *testing.T) {
 		l.do(&Publish{Topic: "t", Messages: []NewMessage{{Delay: time.Minute, Body: []byte("later")}}})
 		l.checkpoint()
 		n := 0
-		if err := l.e.shard.scan(rowStaged, func(_, _ []byte) error { n++; return nil }); err != nil {
+		if err := l.e.shard.Scan(store.RowStaged, func(_, _ []byte) error { n++; return nil }); err != nil {
 			t.Fatal(err)
 		}
 		want(t, "staged", n, 1)
@@ -479,7 +480,7 @@ func TestPurgedDelays(t *testing.T) {
 	l.do(&Level{Level: feature.Max})
 	l.apply(&Publish{Topic: "t", Messages: []NewMessage{{Delay: time.Hour, Body: []byte("m")}}}, &Purge{Topic: "t"})
 	l.checkpoint()
-	if err := l.e.shard.scan(rowStaged, func(key, _ []byte) error { return fmt.Errorf("%x is left", key) }); err != nil {
+	if err := l.e.shard.Scan(store.RowStaged, func(key, _ []byte) error { return fmt.Errorf("%x is left", key) }); err != nil {
 		t.Error("purged by the entry that brought it:", err)
 	}
 	add := l.upload([][]byte{[]byte("f"), []byte("v")})
@@ -489,7 +490,7 @@ func TestPurgedDelays(t *testing.T) {
 	l.pass(2 * time.Minute)
 	l.do(&Tick{})
 	l.checkpoint()
-	want(t, "parts", rowCount(t, l.e, rowPart), 0)
+	want(t, "parts", rowCount(t, l.e, store.RowPart), 0)
 }
 
 // TestPausedClaims: a paused group gives nothing by XREADGROUP with CLAIM either.
@@ -590,9 +591,9 @@ func TestSweepOfDeletedTopic(t *testing.T) {
 	l.do(&Publish{Topic: "t", Messages: messages(time.Hour, "m")})
 	l.pass(2 * time.Hour)
 	l.do(&Tick{})
-	s := l.e.shard.cloneState()
+	s := l.e.shard.CloneState()
 	l.do(&TopicDelete{Topic: "t"})
-	batch := l.e.shard.db.NewBatch()
+	batch := l.e.shard.DB.NewBatch()
 	if _, _, err := sweep(l.e.shard, batch, &s, nil, nil); err != nil {
 		t.Fatal(err)
 	}
@@ -600,7 +601,7 @@ func TestSweepOfDeletedTopic(t *testing.T) {
 		t.Fatal(err)
 	}
 	n := 0
-	if err := l.e.shard.scan(rowBlock, func(_, _ []byte) error { n++; return nil }); err != nil {
+	if err := l.e.shard.Scan(store.RowBlock, func(_, _ []byte) error { n++; return nil }); err != nil {
 		t.Fatal(err)
 	}
 	want(t, "headers", n, 0)
@@ -660,7 +661,7 @@ func TestManyTopicsGo(t *testing.T) {
 	}
 	l.checkpoint()
 	want(t, "deleted", l.do(gone).Count, 99)
-	batch := l.e.shard.db.NewBatch()
+	batch := l.e.shard.DB.NewBatch()
 	if err := encodeDirty(l.e.shard, batch); err != nil {
 		t.Fatal(err)
 	}
@@ -670,7 +671,7 @@ func TestManyTopicsGo(t *testing.T) {
 	if err := batch.Commit(pebble.NoSync); err != nil {
 		t.Fatal(err)
 	}
-	want(t, "rows", fmt.Sprint(rowCount(t, l.e, rowBlock), rowCount(t, l.e, rowGroup), rowCount(t, l.e, rowChunk)), "1 1 1")
+	want(t, "rows", fmt.Sprint(rowCount(t, l.e, store.RowBlock), rowCount(t, l.e, store.RowGroup), rowCount(t, l.e, store.RowChunk)), "1 1 1")
 }
 
 // TestUnknownIDAfterRewind: where XSETID has put the last ID back, IDs do not rise with the entries. One that is not pending is looked for
@@ -679,9 +680,9 @@ func TestUnknownIDAfterRewind(t *testing.T) {
 	restarts(t, func(t *testing.T, l *testLog, again func()) {
 		const chunks = 3
 		l.group(&StreamGroup{Op: GroupCreate, Key: "s", Group: "g", Create: true})
-		high := l.do(&Publish{Topic: "s", Messages: make([]NewMessage, chunks<<chunkShift)}).Published.Stream
+		high := l.do(&Publish{Topic: "s", Messages: make([]NewMessage, chunks<<store.ChunkShift)}).Published.Stream
 		l.readGroup("s", "g", "c", 0)
-		want(t, "XTRIM", l.do(&StreamTrim{Key: "s", Trim: Trim{By: TrimMaxLen}}).Count, chunks<<chunkShift)
+		want(t, "XTRIM", l.do(&StreamTrim{Key: "s", Trim: Trim{By: TrimMaxLen}}).Count, chunks<<store.ChunkShift)
 		want(t, "XSETID", l.do(&StreamSetID{Key: "s", ID: sid(5, 0), EntriesAdded: -1}).Code, errs.OK)
 		l.add("s", sid(6, 0), "v", "low")
 		l.add("s", sid(8, 0), "v", "low")

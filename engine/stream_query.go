@@ -8,13 +8,14 @@ import (
 
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/glob"
 	"tercet.dev/tercet/internal/limits"
 )
 
-// streamQuery answers a stream or key query and loads the entries' fields. dbMu must be held.
+// streamQuery answers a stream or key query and loads the entries' fields. DBMu must be held.
 func streamQuery(sh *shardState, q *proto.Query) (proto.Answer, error) {
 	a, err := lockedStreamAnswer(sh, q)
 	if err != nil {
@@ -28,9 +29,9 @@ func streamQuery(sh *shardState, q *proto.Query) (proto.Answer, error) {
 }
 
 func lockedStreamAnswer(sh *shardState, q *proto.Query) (a proto.Answer, err error) {
-	sh.mu.RLock()
-	defer sh.mu.RUnlock()
-	defer sh.recoverPageFault(&err)
+	sh.Mu.RLock()
+	defer sh.Mu.RUnlock()
+	defer sh.RecoverPageFault(&err)
 	return answerStream(sh, q, &proto.ReplyBudget{Left: proto.AnswerBytes})
 }
 
@@ -41,14 +42,14 @@ func answerStream(sh *shardState, q *proto.Query, room *proto.ReplyBudget) (prot
 	if s == nil {
 		s = &proto.StreamQuery{}
 	}
-	now := max(q.Now, sh.stamp.Cluster)
+	now := max(q.Now, sh.Stamp.Cluster)
 	out := &proto.StreamAnswer{}
-	if q.Kind == proto.QueryCall || sh.level >= feature.Level3 && proto.KeyQuery(q.Kind) {
+	if q.Kind == proto.QueryCall || sh.Level >= feature.Level3 && proto.KeyQuery(q.Kind) {
 		k := sh.Keyspace.keyspaceAt(0, now)
 		k.Budget = sh.Keyspace.meter
 		return proto.Answer{Stream: out}, keyAccess{k, sh}.answer(q, out)
 	}
-	if sh.level < feature.Level3 && q.DB != 0 {
+	if sh.Level < feature.Level3 && q.DB != 0 {
 		return proto.Answer{Stream: out}, errs.Of(errs.Unsupported)
 	}
 	err := answerKeys(sh.Keyspace, q, s, now, room, out)
@@ -162,9 +163,9 @@ func (ks *keyspaceState) hasKey(k keyName) bool {
 func (ks *keyspaceState) sortedKeyspace(whole bool, work *int) (keys []keyName, isWhole bool) {
 	ks.scanMu.Lock()
 	defer ks.scanMu.Unlock()
-	changing := ks.applying && ks.absent == ks.index // keys can change again within this entry without a new version
-	whole = whole || ks.applying                     // caches differ between replicas, whose results must not
-	isWhole = ks.scanVersion == ks.absent && len(ks.scanList) == len(ks.Topics.topics)+len(ks.strings) && !changing
+	changing := ks.Applying && ks.Absent == ks.Index // keys can change again within this entry without a new version
+	whole = whole || ks.Applying                     // caches differ between replicas, whose results must not
+	isWhole = ks.scanVersion == ks.Absent && len(ks.scanList) == len(ks.Topics.topics)+len(ks.strings) && !changing
 	if isWhole || !whole && len(ks.scanList) <= 2*(len(ks.Topics.topics)+len(ks.strings)) && ks.scanList != nil {
 		return ks.scanList, isWhole
 	}
@@ -183,7 +184,7 @@ func (ks *keyspaceState) sortedKeyspace(whole bool, work *int) (keys []keyName, 
 		return 1
 	})
 	if !changing {
-		ks.scanList, ks.scanVersion = list, ks.absent
+		ks.scanList, ks.scanVersion = list, ks.Absent
 	}
 	return list, true
 }
@@ -419,9 +420,9 @@ func answerTopic(sh *shardState, q *proto.Query, s *proto.StreamQuery, now int64
 		info.Consumers = sh.Groups.consumerInfos(g, now)
 		out.Info = &proto.StreamInfo{GroupCount: len(groupsOf(t).groups), Groups: []proto.StreamGroupInfo{info}}
 	case proto.QueryPending:
-		out.Pending = pendingSummary(sh.storeState, g, now)
+		out.Pending = pendingSummary(sh.Store, g, now)
 	case proto.QueryPendingRange:
-		out.Pending = pendingRange(sh.storeState, g, s, now)
+		out.Pending = pendingRange(sh.Store, g, s, now)
 	case proto.QueryStreamParked:
 		return parkedEntries(sh.Groups, g, s, now, room, out)
 	default:
@@ -466,11 +467,11 @@ func streamInfo(gs *groupState, t *topic, s *proto.StreamQuery, now int64, room 
 	for _, name := range order.SortedKeys(groupsOf(t).groups) {
 		g := groupsOf(t).groups[name]
 		f := streamGroupInfo(gs, g, shape, now)
-		f.Entries = pendingList(gs.storeState, g, nil, proto.StreamIDMin, proto.StreamIDMax, limit, 0, now, room)
+		f.Entries = pendingList(gs.Store, g, nil, proto.StreamIDMin, proto.StreamIDMax, limit, 0, now, room)
 		f.Consumers = gs.consumerInfos(g, now)
 		for i := range f.Consumers {
 			if c := g.consumers[f.Consumers[i].Name]; c != nil {
-				f.Consumers[i].Entries = pendingList(gs.storeState, g, c, proto.StreamIDMin, proto.StreamIDMax, limit, 0, now, room)
+				f.Consumers[i].Entries = pendingList(gs.Store, g, c, proto.StreamIDMin, proto.StreamIDMax, limit, 0, now, room)
 			}
 		}
 		info.Groups = append(info.Groups, f)
@@ -518,7 +519,7 @@ func (g *group) pendingBy(now int64) map[uint32]uint64 {
 // it holds a lease.
 func (gs *groupState) consumerInfos(g *group, now int64) []proto.ConsumerInfo {
 	counts := g.pendingBy(now)
-	wall := gs.stamp.Wall + now - gs.stamp.Cluster
+	wall := gs.Stamp.Wall + now - gs.Stamp.Cluster
 	var out []proto.ConsumerInfo
 	for _, name := range order.SortedKeys(g.consumers) {
 		c := g.consumers[name]
@@ -544,16 +545,16 @@ func (g *group) consumerName(num uint32) string {
 	return proto.HTTPConsumer
 }
 
-func describePending(st *storeState, g *group, l *lease, now int64) proto.PendingEntry {
+func describePending(st *store.Store, g *group, l *lease, now int64) proto.PendingEntry {
 	if l.nobodys(now) {
 		return proto.PendingEntry{ID: l.stream, Idle: -1, Count: uint64(l.count)}
 	}
-	return proto.PendingEntry{ID: l.stream, Consumer: g.consumerName(l.consumer), Idle: max(now-l.granted, 0), DeliveredAt: st.wallAt(l.granted), Count: uint64(l.count)}
+	return proto.PendingEntry{ID: l.stream, Consumer: g.consumerName(l.consumer), Idle: max(now-l.granted, 0), DeliveredAt: st.WallAt(l.granted), Count: uint64(l.count)}
 }
 
 // pendingList lists up to limit pending entries with IDs in [start, end] that have been idle for at
 // least idle ms. If c is not nil, it lists only that consumer's.
-func pendingList(st *storeState, g *group, c *consumer, start, end proto.StreamID, limit uint64, idle, now int64, room *proto.ReplyBudget) []proto.PendingEntry {
+func pendingList(st *store.Store, g *group, c *consumer, start, end proto.StreamID, limit uint64, idle, now int64, room *proto.ReplyBudget) []proto.PendingEntry {
 	var out []proto.PendingEntry
 	if limit == 0 {
 		return nil
@@ -562,7 +563,7 @@ func pendingList(st *storeState, g *group, c *consumer, start, end proto.StreamI
 		if proto.Less(end, l.stream) {
 			return g.topic.rewound
 		}
-		if st.level >= feature.Level2 && l.nobodys(now) {
+		if st.Level >= feature.Level2 && l.nobodys(now) {
 			if c != nil {
 				return true // an unowned entry is not listed under the HTTP consumer either
 			}
@@ -578,7 +579,7 @@ func pendingList(st *storeState, g *group, c *consumer, start, end proto.StreamI
 	return out
 }
 
-func pendingSummary(st *storeState, g *group, now int64) *proto.PendingInfo {
+func pendingSummary(st *store.Store, g *group, now int64) *proto.PendingInfo {
 	p := &proto.PendingInfo{}
 	counts := g.pendingBy(now)
 	for num, n := range counts {
@@ -599,7 +600,7 @@ func pendingSummary(st *storeState, g *group, now int64) *proto.PendingInfo {
 	return p
 }
 
-func pendingRange(st *storeState, g *group, s *proto.StreamQuery, now int64) *proto.PendingInfo {
+func pendingRange(st *store.Store, g *group, s *proto.StreamQuery, now int64) *proto.PendingInfo {
 	p := &proto.PendingInfo{}
 	var c *consumer
 	if s.Consumer == proto.HTTPConsumer {

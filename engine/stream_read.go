@@ -30,7 +30,7 @@ func applyStreamReadGroup(sh *shardState, c *proto.StreamReadGroup, res *proto.R
 			return nil
 		}
 	}
-	room, usedUp := sh.replyBudget()
+	room, usedUp := sh.ReplyBudget()
 	if usedUp {
 		res.Code = errs.ReplyTooLarge
 		return nil
@@ -128,7 +128,7 @@ func (g *group) pendingDeadline(now int64) int64 {
 // messages.
 func readSkipped(gs *groupState, g *group, k *consumer, c *proto.StreamReadGroup, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) (done, full bool, err error) {
 	var left leftBehind
-	for now, at := gs.stamp.Cluster, gs.commandTime().Cluster; g.behind > 0 && uint64(len(read.Entries)) < count; {
+	for now, at := gs.Stamp.Cluster, gs.CommandTime().Cluster; g.behind > 0 && uint64(len(read.Entries)) < count; {
 		b, i, err := left.next(gs, g, now)
 		if err != nil {
 			return false, false, err
@@ -154,10 +154,10 @@ func readSkipped(gs *groupState, g *group, k *consumer, c *proto.StreamReadGroup
 			continue
 		}
 		g.take(off, g.put(off, dep, b.streamOf(i), b.expiry(i)), k, at, g.pendingDeadline(at), 1)
-		g.ages.note(now, gs.stamp.Wall-b.publishedWall(i))
+		g.ages.note(now, gs.Stamp.Wall-b.publishedWall(i))
 		g.delivered++
-		k.gotSome(g, gs.stamp.Wall)
-		gs.dirtRough.Add(48)
+		k.gotSome(g, gs.Stamp.Wall)
+		gs.DirtyBytes.Add(48)
 	}
 	return false, false, nil
 }
@@ -168,7 +168,7 @@ const entriesAheadMax = 256
 // readNew implements XREADGROUP ">": it delivers new entries, then those due for redelivery. It
 // reports whether the group's limit of unacknowledged messages stopped it.
 func readNew(gs *groupState, g *group, k *consumer, c *proto.StreamReadGroup, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) (limited bool, err error) {
-	t, now, at := g.topic, gs.stamp.Cluster, gs.commandTime().Cluster
+	t, now, at := g.topic, gs.Stamp.Cluster, gs.CommandTime().Cluster
 	if c.NoAck {
 		gs.Topics.scheduleDrop(t)
 	}
@@ -190,7 +190,7 @@ func readNew(gs *groupState, g *group, k *consumer, c *proto.StreamReadGroup, co
 	if g.next < t.next {
 		read.Entries = slices.Grow(read.Entries, int(min(count, t.next-g.next, entriesAheadMax)))
 	}
-	for looks, skips := looksMax, gs.scanLimit(); uint64(len(read.Entries)) < count && skips > 0; {
+	for looks, skips := looksMax, gs.ScanLimit(); uint64(len(read.Entries)) < count && skips > 0; {
 		b, i, err := atCursor(gs.Topics, g, now)
 		if err != nil {
 			return false, err
@@ -253,10 +253,10 @@ func readNew(gs *groupState, g *group, k *consumer, c *proto.StreamReadGroup, co
 			l = g.put(off, b.dep(i), id, b.expiry(i))
 		}
 		g.take(off, l, k, at, g.pendingDeadline(at), 1)
-		g.ages.note(now, gs.stamp.Wall-b.publishedWall(i))
+		g.ages.note(now, gs.Stamp.Wall-b.publishedWall(i))
 		g.delivered++
-		k.gotSome(g, gs.stamp.Wall)
-		gs.dirtRough.Add(48)
+		k.gotSome(g, gs.Stamp.Wall)
+		gs.DirtyBytes.Add(48)
 	}
 	for uint64(len(read.Entries)) < count {
 		off, l := g.retry()
@@ -281,7 +281,7 @@ func readNew(gs *groupState, g *group, k *consumer, c *proto.StreamReadGroup, co
 		}
 		g.ready.Pop()
 		again := gs.Topics.streamEntry(b, i)
-		if c.Claim || c.ClaimIdle > 0 && gs.level >= feature.Level2 {
+		if c.Claim || c.ClaimIdle > 0 && gs.Level >= feature.Level2 {
 			again.Claimed, again.Idle, again.Count = true, l.idleAt(at), uint64(l.count)
 		}
 		read.Entries = append(read.Entries, again)
@@ -290,11 +290,11 @@ func readNew(gs *groupState, g *group, k *consumer, c *proto.StreamReadGroup, co
 			continue
 		}
 		g.take(off, l, k, at, g.pendingDeadline(at), min(l.count, math.MaxUint32-1)+1)
-		g.ages.note(now, gs.stamp.Wall-b.publishedWall(i))
+		g.ages.note(now, gs.Stamp.Wall-b.publishedWall(i))
 		g.delivered++
 		g.redelivered++
-		k.gotSome(g, gs.stamp.Wall)
-		gs.dirtRough.Add(48)
+		k.gotSome(g, gs.Stamp.Wall)
+		gs.DirtyBytes.Add(48)
 	}
 	return limited, nil
 }
@@ -302,7 +302,7 @@ func readNew(gs *groupState, g *group, k *consumer, c *proto.StreamReadGroup, co
 // readIdle claims, in stream order, pending entries that have been idle for at least idle ms. The
 // pending list may be long, so it skips chunks whose oldest delivery is too recent.
 func readIdle(ts *topicState, g *group, k *consumer, idle int64, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) error {
-	t, now, at := g.topic, ts.stamp.Cluster, ts.commandTime().Cluster
+	t, now, at := g.topic, ts.Stamp.Cluster, ts.CommandTime().Cluster
 	var offs []uint64
 	for c := range g.chunksIn(t.first, order.Endless) {
 		if !c.mayPend(now) || c.oldest > 0 && now-c.oldest < idle {
@@ -338,7 +338,7 @@ func readIdle(ts *topicState, g *group, k *consumer, idle int64, count uint64, r
 // claimIdle transfers an idle pending entry to k. It reports whether the reply budget prevented
 // that.
 func claimIdle(ts *topicState, g *group, k *consumer, off uint64, read *proto.StreamRead, room *proto.ReplyBudget) (cut bool, err error) {
-	now, at, l := ts.stamp.Cluster, ts.commandTime().Cluster, g.find(off)
+	now, at, l := ts.Stamp.Cluster, ts.CommandTime().Cluster, g.find(off)
 	if g.exhausted(l) {
 		g.exhaust(off, l, now, proto.ParkMaxDeliveries)
 		return false, nil
@@ -355,14 +355,14 @@ func claimIdle(ts *topicState, g *group, k *consumer, off uint64, read *proto.St
 	s.Claimed, s.Idle, s.Count = true, l.idleAt(at), uint64(l.count)
 	read.Entries = append(read.Entries, s)
 	g.take(off, l, k, at, g.pendingDeadline(at), min(l.count, math.MaxUint32-1)+1)
-	k.gotSome(g, ts.stamp.Wall)
-	ts.dirtRough.Add(48)
+	k.gotSome(g, ts.Stamp.Wall)
+	ts.DirtyBytes.Add(48)
 	return false, nil
 }
 
 // readHistory redelivers the consumer's own pending entries with IDs above read.From.
 func readHistory(ts *topicState, g *group, k *consumer, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) error {
-	t, now, at := g.topic, ts.stamp.Cluster, ts.commandTime().Cluster
+	t, now, at := g.topic, ts.Stamp.Cluster, ts.CommandTime().Cluster
 	from, ok := proto.StreamID.Next(read.From)
 	if !ok || k.pending == 0 || count == 0 {
 		return nil
@@ -388,7 +388,7 @@ func readHistory(ts *topicState, g *group, k *consumer, count uint64, read *prot
 		}
 		read.Entries = append(read.Entries, ts.streamEntry(b, i))
 		g.take(off, l, k, at, g.pendingDeadline(at), min(l.count, math.MaxUint32-1)+1)
-		ts.dirtRough.Add(48)
+		ts.DirtyBytes.Add(48)
 		return left > 0 && uint64(len(read.Entries)) < count
 	})
 	return failed

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -201,7 +202,7 @@ func TestConsumerForEachRequest(t *testing.T) {
 func TestWatchOfAbsentKey(t *testing.T) {
 	restarts(t, func(t *testing.T, l *testLog, again func()) {
 		other := "b"
-		for goneSlot(other) == goneSlot("a") {
+		for store.AbsentBucket(other) == store.AbsentBucket("a") {
 			other += "b"
 		}
 		exec := func(version uint64) errs.Code {

@@ -12,7 +12,7 @@ import (
 
 // trim trims a topic and returns the number of entries removed.
 func trim(gs *groupState, t *topic, c *proto.Trim) (uint64, error) {
-	now := gs.stamp.Cluster
+	now := gs.Stamp.Cluster
 	var n uint64
 	all := false
 	switch c.By {
@@ -36,7 +36,7 @@ func trim(gs *groupState, t *topic, c *proto.Trim) (uint64, error) {
 		}
 		all = to == t.next
 	}
-	if n = proto.TrimCount(c, n, all && gs.level >= feature.Level2); n == 0 {
+	if n = proto.TrimCount(c, n, all && gs.Level >= feature.Level2); n == 0 {
 		return 0, nil
 	}
 	to, err := gs.Topics.offsetAfter(t, n, now)
@@ -61,9 +61,9 @@ func trim(gs *groupState, t *topic, c *proto.Trim) (uint64, error) {
 	}
 	gs.deletedFrom(t)
 	dropTrimmedIfFull(gs, t)
-	t.changed, t.dirty = gs.index, true
-	gs.noteKey(t.name)
-	gs.dirtRough.Add(64)
+	t.changed, t.dirty = gs.Index, true
+	gs.NoteKey(t.name)
+	gs.DirtyBytes.Add(64)
 	return n, nil
 }
 
@@ -86,7 +86,7 @@ const ackedLooks = 10_000
 func trimAcked(gs *groupState, t *topic, to uint64, now int64) (n uint64, err error) {
 	for _, g := range groupsOf(t).byInc { // keep what any group has not received yet
 		next := g.next
-		if next < to && gs.level >= feature.Level2 { // the group's last-delivered ID may be ahead of its cursor
+		if next < to && gs.Level >= feature.Level2 { // the group's last-delivered ID may be ahead of its cursor
 			b, i, err := gs.Topics.firstLive(t, g.cur, next, now, false)
 			if err == nil && b != nil && !proto.Less(g.pos, b.streamOf(i)) {
 				next, err = gs.Topics.offsetAfterID(t, g.pos)
@@ -143,7 +143,7 @@ func dropRefs(gs *groupState, t *topic, to uint64) {
 	for _, inc := range order.SortedKeys(groupsOf(t).byInc) {
 		g := groupsOf(t).byInc[inc]
 		gs.fold(g)
-		gs.dirtRough.Add(int64(24 * g.removeAll(removal{to: to, stored: true, lost: proto.LostRemoved})))
+		gs.DirtyBytes.Add(int64(24 * g.removeAll(removal{to: to, stored: true, lost: proto.LostRemoved})))
 		if g.parked {
 			gs.recheckWaiters(g)
 		}
@@ -156,7 +156,7 @@ func dropRefs(gs *groupState, t *topic, to uint64) {
 // behind.
 func dropTrimmedIfFull(gs *groupState, t *topic) {
 	most := limits.ParkedPerGroupMax
-	if gs.level < feature.Level2 {
+	if gs.Level < feature.Level2 {
 		most = math.MaxInt
 	}
 	for _, inc := range order.SortedWhere(groupsOf(t).byInc, func(g *group) bool { return g.unsettled() >= gs.unsettledLimit(g) || g.live >= most }) {
@@ -169,7 +169,7 @@ func dropTrimmedIfFull(gs *groupState, t *topic) {
 		n := g.removeAll(removal{to: t.first, lost: proto.LostRemoved, wanted: func(kind entryKind, consumer uint32) bool {
 			return pending && (kind == kindWaiting || kind == kindLeased && consumer != 0) || parkedFull && kind == kindParked
 		}})
-		gs.dirtRough.Add(int64(24 * n))
+		gs.DirtyBytes.Add(int64(24 * n))
 		if g.parked {
 			gs.recheckWaiters(g)
 		}
@@ -221,10 +221,10 @@ func applyStreamDelete(sh *shardState, c *proto.StreamDelete, res *proto.Result)
 
 // deleteEntry deletes an entry, handling references from pending lists as refs says.
 func deleteEntry(gs *groupState, t *topic, id proto.StreamID, refs proto.RefPolicy) (int8, error) {
-	now := gs.stamp.Cluster
+	now := gs.Stamp.Cluster
 	b, i, err := gs.Topics.entryAt(t, id, now)
 	if err != nil || b == nil {
-		if err == nil && refs == proto.DelRef && gs.level >= feature.Level2 {
+		if err == nil && refs == proto.DelRef && gs.Level >= feature.Level2 {
 			dropRefsTo(gs, t, id)
 		}
 		return proto.StatusNotFound, err
@@ -238,7 +238,7 @@ func deleteEntry(gs *groupState, t *topic, id proto.StreamID, refs proto.RefPoli
 		gs.fold(g)
 		gs.audit(g).removing(b, i)
 		// A parked entry whose message is deleted could be neither listed nor redriven.
-		if l := g.find(off); l != nil && (refs == proto.DelRef || gs.level >= feature.Level2 && l.state == parked) {
+		if l := g.find(off); l != nil && (refs == proto.DelRef || gs.Level >= feature.Level2 && l.state == parked) {
 			g.forfeit(off, l, proto.LostRemoved)
 			if g.parked {
 				gs.recheckWaiters(g)
@@ -251,13 +251,13 @@ func deleteEntry(gs *groupState, t *topic, id proto.StreamID, refs proto.RefPoli
 
 // dropRefsTo removes an already deleted entry from every group's pending list.
 func dropRefsTo(gs *groupState, t *topic, id proto.StreamID) {
-	now := gs.stamp.Cluster
+	now := gs.Stamp.Cluster
 	for _, inc := range order.SortedKeys(groupsOf(t).byInc) {
 		g := groupsOf(t).byInc[inc]
-		if off, l := g.findID(id, now); l != nil && !l.heldByHTTP(gs.commandTime().Cluster) {
+		if off, l := g.findID(id, now); l != nil && !l.heldByHTTP(gs.CommandTime().Cluster) {
 			g.raiseVersion()
 			g.dropRemoved(off, l)
-			gs.dirtRough.Add(24)
+			gs.DirtyBytes.Add(24)
 			if g.parked {
 				gs.recheckWaiters(g)
 			}

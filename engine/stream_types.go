@@ -4,8 +4,8 @@ import "tercet.dev/tercet/engine/internal/proto"
 
 // LoadResult implements Engine.LoadResult.
 func (ts *topicState) LoadResult(r *proto.Result) error {
-	ts.dbMu.RLock()
-	defer ts.dbMu.RUnlock()
+	ts.DBMu.RLock()
+	defer ts.DBMu.RUnlock()
 	if len(r.Deliveries) > 0 {
 		if err := ts.loadAll(r.Deliveries); err != nil {
 			return err

@@ -9,6 +9,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 )
 
 // removedRanges merges the incarnations of deleted topics into ranges that contain no live topic.
@@ -37,8 +38,8 @@ func (ts *topicState) removePurged(batch *pebble.Batch, t *topic) (removed bool)
 		return false
 	}
 	t.stagedFrom = t.firstIndex
-	for _, kind := range []byte{rowStaged, rowStagedIndex, rowPlace} {
-		_ = batch.DeleteRange(ts.key(kind, t.inc), ts.key(kind, t.inc, t.firstIndex), nil)
+	for _, kind := range []byte{store.RowStaged, store.RowStagedIndex, store.RowPlace} {
+		_ = batch.DeleteRange(ts.Key(kind, t.inc), ts.Key(kind, t.inc, t.firstIndex), nil)
 	}
 	return true
 }
@@ -51,7 +52,7 @@ func (ts *topicState) removeBelow(batch *pebble.Batch, t *topic, f floor) error 
 		return err
 	}
 	t.floor = f
-	ts.put(batch, f.appendRow(nil), rowFloor, t.inc)
+	ts.Put(batch, f.appendRow(nil), store.RowFloor, t.inc)
 	return nil
 }
 
@@ -64,10 +65,10 @@ func (ts *topicState) removeBlocks(batch *pebble.Batch, inc uint64, from, to flo
 			return err
 		}
 	case proto.Less(from.stream, to.stream):
-		_ = batch.DeleteRange(ts.key(rowByStream, inc, from.stream.Ms, from.stream.Seq), ts.key(rowByStream, inc, to.stream.Ms, to.stream.Seq), nil)
+		_ = batch.DeleteRange(ts.Key(store.RowByStream, inc, from.stream.Ms, from.stream.Seq), ts.Key(store.RowByStream, inc, to.stream.Ms, to.stream.Seq), nil)
 	}
-	_ = batch.DeleteRange(ts.key(rowBlock, inc, from.offset), ts.key(rowBlock, inc, to.offset), nil)
-	_ = batch.DeleteRange(ts.key(rowByIndex, inc, from.index), ts.key(rowByIndex, inc, to.index), nil)
+	_ = batch.DeleteRange(ts.Key(store.RowBlock, inc, from.offset), ts.Key(store.RowBlock, inc, to.offset), nil)
+	_ = batch.DeleteRange(ts.Key(store.RowByIndex, inc, from.index), ts.Key(store.RowByIndex, inc, to.index), nil)
 	return nil
 }
 
@@ -75,20 +76,20 @@ func (ts *topicState) removeBlocks(batch *pebble.Batch, inc uint64, from, to flo
 // been removed, and returns the topics' new floors. Dead blocks at the head of a topic take one
 // range deletion per row kind; others are deleted one by one. Delayed payloads are deleted with the
 // last block that refers to them, or once their last reschedule or cancellation is resolved.
-func sweep(sh *shardState, batch *pebble.Batch, s *state, removed map[uint64]removedBlocks, settled []delayKey) (floors map[uint64]floor, swept int64, err error) {
-	defer sh.recoverCorruption(&err)
-	now := s.stamp.Cluster
-	upto := max(now/expiryUnit, sh.swept)
-	if upto == sh.swept && len(removed) == 0 && len(settled) == 0 && len(sh.Delays.leaving) == 0 {
-		return nil, sh.swept, nil
+func sweep(sh *shardState, batch *pebble.Batch, s *store.State, removed map[uint64]removedBlocks, settled []delayKey) (floors map[uint64]floor, swept int64, err error) {
+	defer sh.RecoverCorruption(&err)
+	now := s.Stamp.Cluster
+	upto := max(now/store.ExpiryUnit, sh.Swept)
+	if upto == sh.Swept && len(removed) == 0 && len(settled) == 0 && len(sh.Delays.leaving) == 0 {
+		return nil, sh.Swept, nil
 	}
 	// The base offsets of dead blocks.
 	byTopic := make(map[uint64][]uint64)
 	for inc, r := range removed {
 		byTopic[inc] = r.dead
 	}
-	it, err := sh.db.NewIter(&pebble.IterOptions{
-		LowerBound: sh.key(rowExpiry, uint64(sh.swept)), UpperBound: sh.key(rowExpiry, uint64(upto)+1)})
+	it, err := sh.DB.NewIter(&pebble.IterOptions{
+		LowerBound: sh.Key(store.RowExpiry, uint64(sh.Swept)), UpperBound: sh.Key(store.RowExpiry, uint64(upto)+1)})
 	if err != nil {
 		return nil, 0, fmt.Errorf("engine: reading the expiry index: %w", err)
 	}
@@ -105,7 +106,7 @@ func sweep(sh *shardState, batch *pebble.Batch, s *state, removed map[uint64]rem
 		for _, x := range blocks {
 			byTopic[x.topic] = append(byTopic[x.topic], x.base)
 			for _, d := range x.deps {
-				_ = batch.Delete(sh.key(rowPosting, x.topic, d, x.base), nil)
+				_ = batch.Delete(sh.Key(store.RowPosting, x.topic, d, x.base), nil)
 			}
 		}
 	}
@@ -128,14 +129,14 @@ func sweep(sh *shardState, batch *pebble.Batch, s *state, removed map[uint64]rem
 		for _, base := range byTopic[inc] {
 			set[base] = true
 		}
-		sh.mu.RLock()
+		sh.Mu.RLock()
 		t := sh.Topics.byInc[inc]
 		var old floor
 		if t != nil {
 			old = t.floor
 		}
 		deleted := slices.Contains(sh.Topics.removedTopics, inc) // deleted after s, so this checkpoint must still keep its blocks and packs consistent
-		sh.mu.RUnlock()
+		sh.Mu.RUnlock()
 		if t == nil && !deleted {
 			continue
 		}
@@ -148,7 +149,7 @@ func sweep(sh *shardState, batch *pebble.Batch, s *state, removed map[uint64]rem
 			if err := sh.Topics.removeBlocks(batch, inc, old, f, removed[inc].rewound); err != nil {
 				return nil, 0, err
 			}
-			sh.put(batch, f.appendRow(nil), rowFloor, inc)
+			sh.Put(batch, f.appendRow(nil), store.RowFloor, inc)
 		}
 		for _, base := range byTopic[inc] {
 			if base < f.offset {
@@ -159,9 +160,9 @@ func sweep(sh *shardState, batch *pebble.Batch, s *state, removed map[uint64]rem
 			}
 		}
 	}
-	sh.mu.Lock()
-	sh.packs.LoosenIn(gone.packs)
-	sh.mu.Unlock()
+	sh.Mu.Lock()
+	sh.Packs.LoosenIn(gone.packs)
+	sh.Mu.Unlock()
 	if err := sh.Delays.dropStaged(batch, &gone, s); err != nil {
 		return nil, 0, err
 	}
@@ -171,10 +172,10 @@ func sweep(sh *shardState, batch *pebble.Batch, s *state, removed map[uint64]rem
 	if err := sh.Uploads.sweepLarge(batch, upto); err != nil {
 		return nil, 0, err
 	}
-	if upto > sh.swept {
-		_ = batch.DeleteRange(sh.key(rowExpiry, uint64(sh.swept)), sh.key(rowExpiry, uint64(upto)+1), nil)
+	if upto > sh.Swept {
+		_ = batch.DeleteRange(sh.Key(store.RowExpiry, uint64(sh.Swept)), sh.Key(store.RowExpiry, uint64(upto)+1), nil)
 	}
-	sh.put(batch, floor{offset: uint64(upto)}.appendRow(nil), rowFloor, 0)
+	sh.Put(batch, floor{offset: uint64(upto)}.appendRow(nil), store.RowFloor, 0)
 	return floors, upto, nil
 }
 
@@ -199,15 +200,15 @@ func (g *goneBlocks) note(b *block) {
 
 // raiseFloor returns a topic's new floor: the start of the first stored block that is not dead and
 // ends above first.
-func (ts *topicState) raiseFloor(inc uint64, old floor, gone *goneBlocks, first uint64, s *state) (floor, error) {
-	it, err := ts.db.NewIter(&pebble.IterOptions{LowerBound: ts.key(rowBlock, inc, old.offset), UpperBound: ts.key(rowBlock, inc+1)})
+func (ts *topicState) raiseFloor(inc uint64, old floor, gone *goneBlocks, first uint64, s *store.State) (floor, error) {
+	it, err := ts.DB.NewIter(&pebble.IterOptions{LowerBound: ts.Key(store.RowBlock, inc, old.offset), UpperBound: ts.Key(store.RowBlock, inc+1)})
 	if err != nil {
 		return old, fmt.Errorf("engine: reading block headers: %w", err)
 	}
 	defer func() { _ = it.Close() }()
 	f := old
 	for it.First(); it.Valid(); it.Next() {
-		base, _ := keyPart(it.Key(), 1)
+		base, _ := store.KeyPart(it.Key(), 1)
 		v, err := it.ValueAndErr()
 		if err != nil {
 			return old, fmt.Errorf("engine: reading a block header: %w", err)
@@ -216,7 +217,7 @@ func (ts *topicState) raiseFloor(inc uint64, old floor, gone *goneBlocks, first 
 		if err != nil {
 			return old, fmt.Errorf("engine: block header at offset %d: %w", base, err)
 		}
-		if !gone.dead[inc][base] && b.end() > first || b.index > s.index {
+		if !gone.dead[inc][base] && b.end() > first || b.index > s.Index {
 			if f == old {
 				return old, nil
 			}
@@ -230,8 +231,8 @@ func (ts *topicState) raiseFloor(inc uint64, old floor, gone *goneBlocks, first 
 
 // removeBlock removes the rows of one block.
 func (ts *topicState) removeBlock(batch *pebble.Batch, inc, base uint64, gone *goneBlocks) error {
-	key := ts.key(rowBlock, inc, base)
-	v, closer, err := ts.db.Get(key)
+	key := ts.Key(store.RowBlock, inc, base)
+	v, closer, err := ts.DB.Get(key)
 	if errors.Is(err, pebble.ErrNotFound) {
 		return nil
 	}
@@ -246,8 +247,8 @@ func (ts *topicState) removeBlock(batch *pebble.Batch, inc, base uint64, gone *g
 	gone.note(b)
 	_ = batch.Delete(key, nil)
 	if b.refs == nil {
-		_ = batch.Delete(ts.key(rowByIndex, inc, b.index), nil)
+		_ = batch.Delete(ts.Key(store.RowByIndex, inc, b.index), nil)
 	}
-	_ = batch.Delete(ts.key(rowByStream, inc, b.stream.Ms, b.stream.Seq, base), nil)
+	_ = batch.Delete(ts.Key(store.RowByStream, inc, b.stream.Ms, b.stream.Seq, base), nil)
 	return nil
 }

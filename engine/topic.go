@@ -5,6 +5,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/codec"
 )
 
@@ -65,9 +66,9 @@ func newTopic(name string, inc uint64) *topic {
 
 // markChanged gives t a new version, which aborts the transactions that watch it.
 func (ts *topicState) markChanged(t *topic) {
-	t.changed, t.dirty = ts.index, true
-	ts.noteKey(t.name)
-	ts.dirtRough.Add(64)
+	t.changed, t.dirty = ts.Index, true
+	ts.NoteKey(t.name)
+	ts.DirtyBytes.Add(64)
 }
 
 func (gs *groupState) add(t *topic, g *group) {
@@ -76,8 +77,8 @@ func (gs *groupState) add(t *topic, g *group) {
 	}
 	groupsOf(t).groups[g.name] = g
 	groupsOf(t).byInc[g.inc] = g
-	g.pool, g.crowd, g.past, g.level = &gs.slots, &gs.crowd, &gs.past, &gs.level
-	g.pager, g.shift, g.fork = &gs.pager, gs.chunkShift(), gs.fork
+	g.pool, g.crowd, g.past, g.level = &gs.slots, &gs.crowd, &gs.past, &gs.Level
+	g.pager, g.shift, g.fork = &gs.pager, gs.chunkShift(), gs.Fork
 	gs.crowd.held += g.unsettled()
 	g.rekey(&proto.GroupSettings{})
 	if n := len(gs.freeGroups); n > 0 {
@@ -92,7 +93,7 @@ func (gs *groupState) add(t *topic, g *group) {
 
 func (t *topic) appendRow(b []byte) []byte {
 	more := t.hasMore()
-	b = append(b, rowVersion, proto.Flags(more))
+	b = append(b, store.RowVersion, proto.Flags(more))
 	b = codec.AppendBytes(b, t.name)
 	b = binary.AppendUvarint(b, t.next)
 	b = proto.AppendStreamID(b, t.last)
@@ -106,8 +107,8 @@ func (t *topic) appendRow(b []byte) []byte {
 
 func parseTopic(inc uint64, row []byte) (*topic, error) {
 	r := proto.NewReader(row)
-	if v := r.Byte(); v != rowVersion {
-		return nil, rowError(rowTopic, v)
+	if v := r.Byte(); v != store.RowVersion {
+		return nil, store.RowError(store.RowTopic, v)
 	}
 	f := r.Flags(1)
 	t := newTopic(r.Text(), inc)

@@ -15,13 +15,13 @@ const totalsBlocks = 256
 
 // totals implements Engine.Totals.
 func totals(us *uploadState) proto.Totals {
-	us.dbMu.RLock()
-	defer us.dbMu.RUnlock()
+	us.DBMu.RLock()
+	defer us.DBMu.RUnlock()
 	us.Topics.warmCounts(&proto.Query{Kind: proto.QueryTopics})
-	us.mu.RLock()
+	us.Mu.RLock()
 	incs := order.SortedKeys(us.Topics.byInc)
 	out := proto.Totals{Topics: len(us.Topics.topics), Uploads: len(us.uploads)}
-	us.mu.RUnlock()
+	us.Mu.RUnlock()
 	for len(incs) > 0 {
 		n := min(len(incs), totalsTopics)
 		addTotals(us.Topics, &out, incs[:n])
@@ -32,10 +32,10 @@ func totals(us *uploadState) proto.Totals {
 
 // addTotals adds the statistics of the given topics to out.
 func addTotals(ts *topicState, out *proto.Totals, incs []uint64) {
-	ts.mu.Lock()
-	defer ts.mu.Unlock()
-	defer ts.recoverPageFault(nil)
-	now := ts.stamp.Cluster
+	ts.Mu.Lock()
+	defer ts.Mu.Unlock()
+	defer ts.RecoverPageFault(nil)
+	now := ts.Stamp.Cluster
 	for _, inc := range incs {
 		t := ts.byInc[inc]
 		if t == nil {
@@ -52,7 +52,7 @@ func addTotals(ts *topicState, out *proto.Totals, incs []uint64) {
 			out.Parked += uint64(g.parkedCount)
 			out.Waiting += uint64(max(g.unsettled()-g.ahead-g.inflight, 0))
 		}
-		if lowest == t.next || ts.db == nil {
+		if lowest == t.next || ts.DB == nil {
 			continue
 		}
 		b, i, err := ts.firstLive(t, nil, lowest, now, false)
@@ -68,7 +68,7 @@ func addTotals(ts *topicState, out *proto.Totals, incs []uint64) {
 // readyTotal counts the live messages that a group has not received yet. It returns 0 if the store
 // cannot be read.
 func readyTotal(ts *topicState, g *group, now int64) uint64 {
-	if ts.db == nil {
+	if ts.DB == nil {
 		return 0
 	}
 	n, _, _ := countBacklog(ts, g, totalsBlocks, now)

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/feature"
 )
 
@@ -49,7 +50,7 @@ func TestBacklogBehindRetiredDeployment(t *testing.T) {
 			t.Fatal(err)
 		}
 		for what, got := range map[string]uint64{"totals": l.e.Totals().Ready, "group": a.Groups[0].Ready} {
-			if distance(int64(got), exact) > tolerance {
+			if store.Distance(int64(got), exact) > tolerance {
 				t.Errorf("%s: backlog %d, want %d", what, got, exact)
 			}
 		}

@@ -325,7 +325,7 @@ func (t *Transaction) Stage(propose func(cmds [][]byte) ([]proto.Result, error))
 		return u.large, err
 	}
 	if t.rows.Bytes() > inlineRowBytes {
-		if t.sh.Keyspace.buffered.Load() >= t.sh.o.CheckpointDirtyBytes { // checkpoint now, so that Apply need not wait for one
+		if t.sh.Keyspace.buffered.Load() >= t.sh.Config.CheckpointDirtyBytes { // checkpoint now, so that Apply need not wait for one
 			if _, err := writeCheckpoint(t.sh); err != nil {
 				return err
 			}

@@ -16,7 +16,7 @@ func busyMarks(ks *keyspaceState) uint64 { return ks.busyMarks.Load() }
 
 func applyTransaction(sh *shardState, r proto.Reader, end uint32, res *proto.Result) error {
 	decoded := proto.DecodeTransaction(&r)
-	if r.Err() != nil || sh.level < feature.Level4 {
+	if r.Err() != nil || sh.Level < feature.Level4 {
 		res.Code = errs.BadRequest
 		return nil
 	}
@@ -91,9 +91,9 @@ const (
 )
 
 func applyCommit(c *proto.TransactionCommit, sh *shardState, end uint32) error {
-	sh.scriptTime = c.StreamGuard.At
+	sh.ScriptTime = c.StreamGuard.At
 	err := applyStreamChanges(sh, c.Changes, end)
-	if sh.scriptTime = (proto.Stamp{}); err != nil {
+	if sh.ScriptTime = (proto.Stamp{}); err != nil {
 		return err
 	}
 	if u := sh.Uploads.uploads[c.Staged]; u != nil {
@@ -101,8 +101,8 @@ func applyCommit(c *proto.TransactionCommit, sh *shardState, end uint32) error {
 			sh.Uploads.staged.delta.CopyTo(rowWriter{sh})
 		} else {
 			sh.Keyspace.rows.Splice(sh.Uploads.staged.delta, uint64(u.crc))
-			sh.dirtRough.Add(sh.o.CheckpointDirtyBytes)
-			sh.allKeysChanged(1<<kv.Databases - 1)
+			sh.DirtyBytes.Add(sh.Config.CheckpointDirtyBytes)
+			sh.AllKeysChanged(1<<kv.Databases - 1)
 		}
 		sh.Uploads.endUpload(u, true)
 	}

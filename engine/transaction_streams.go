@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/kv"
 )
@@ -93,9 +94,9 @@ func applyStreamChanges(sh *shardState, changes []byte, end uint32) (err error) 
 				m.ExpireStream(db, key, kv.Expiry{At: r.Varint(), Wall: r.Varint()})
 			}
 		case changeMove: // the leader has already validated moves and copies
-			_ = m.MoveStream(keyOf(r.Text()), keyOf(r.Text()))
+			_ = m.MoveStream(store.KeyOf(r.Text()), store.KeyOf(r.Text()))
 		case changeCopy:
-			_ = m.CopyStream(keyOf(r.Text()), keyOf(r.Text()))
+			_ = m.CopyStream(store.KeyOf(r.Text()), store.KeyOf(r.Text()))
 		case changeFlush:
 			m.FlushStreams(int(r.UpTo(kv.Databases - 1)))
 		}

@@ -13,6 +13,7 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -68,7 +69,7 @@ func applyUploadOpen(sh *shardState, r *proto.Reader, res *proto.Result) error {
 		return nil
 	}
 	var node proto.NodeID
-	if in := sh.Sessions.intakes[sh.intake]; in != nil {
+	if in := sh.Sessions.intakes[sh.Session]; in != nil {
 		node = in.node
 	}
 	count := 0
@@ -91,36 +92,36 @@ func applyUploadOpen(sh *shardState, r *proto.Reader, res *proto.Result) error {
 		}
 		switch {
 		case old == nil:
-			t.made = sh.index
-		case sh.level >= feature.Level2 && t.published == 0:
+			t.made = sh.Index
+		case sh.Level >= feature.Level2 && t.published == 0:
 			// Change the topic's version, so that a pending deletion of it as unused fails.
 			unused := t.made == t.changed
 			sh.Topics.markChanged(t)
 			if unused {
-				t.made = sh.index
+				t.made = sh.Index
 			}
 		}
 	} else if len(key)+len(deployment) > 0 {
 		res.Code = errs.BadRequest
 		return nil
 	}
-	now := sh.stamp.Cluster
+	now := sh.Stamp.Cluster
 	if len(key) > 0 {
 		original, held, err := sh.Dedup.findKey(sh.Dedup.hashKey(t, deployment, key), now)
 		if err != nil {
 			return err
 		}
 		if held {
-			res.Published = proto.Published{Shard: sh.o.Shard, Index: sh.index, Pos: sh.pos, Count: 1, Kinds: []proto.MessageKind{proto.KindDuplicate}, Originals: []proto.MessageID{original}}
-			sh.pos++
+			res.Published = proto.Published{Shard: sh.Config.Shard, Index: sh.Index, Pos: sh.Pos, Count: 1, Kinds: []proto.MessageKind{proto.KindDuplicate}, Originals: []proto.MessageID{original}}
+			sh.Pos++
 			return nil
 		}
 	}
-	sh.incarnations++
-	u := &upload{id: sh.incarnations, topic: t.inc, intake: sh.intake, deadline: now + limits.UploadIdleMax.Milliseconds(), dirty: true}
+	sh.Incarnations++
+	u := &upload{id: sh.Incarnations, topic: t.inc, intake: sh.Session, deadline: now + limits.UploadIdleMax.Milliseconds(), dirty: true}
 	sh.Uploads.uploads[u.id] = u
 	res.Upload = u.id
-	sh.dirtRough.Add(64)
+	sh.DirtyBytes.Add(64)
 	return nil
 }
 
@@ -141,7 +142,7 @@ func (us *uploadState) applyUploadPart(r *proto.Reader, end uint32, res *proto.R
 		return
 	}
 	most := int64(limits.LargeMessageBytesMax)
-	if u.topic == 0 && us.level >= feature.Level4 {
+	if u.topic == 0 && us.Level >= feature.Level4 {
 		most = limits.TransactionRowBytesMax
 	}
 	if t := us.Topics.byInc[u.topic]; t != nil && t.settings.MessageBytesMax > 0 {
@@ -157,7 +158,7 @@ func (us *uploadState) applyUploadPart(r *proto.Reader, end uint32, res *proto.R
 	u.bytes += int64(len(data))
 	u.crc = crc32.Update(u.crc, proto.Castagnoli, data)
 	u.ended = len(data) < limits.PartBytes
-	u.deadline = us.stamp.Cluster + limits.UploadIdleMax.Milliseconds()
+	u.deadline = us.Stamp.Cluster + limits.UploadIdleMax.Milliseconds()
 	u.dirty = true
 }
 
@@ -201,7 +202,7 @@ func (us *uploadState) endLarge(u *upload, t *topic, retention uint32, res *prot
 	us.endUpload(u, false)
 	expiry := int64(order.Never)
 	if retention != 0 {
-		expiry = us.stamp.Cluster + int64(retention)*1000
+		expiry = us.Stamp.Cluster + int64(retention)*1000
 	}
 	us.newLarge = append(us.newLarge, newLarge{t.inc, proto.Large{Topic: u.topic, Upload: u.id}, res.Published.ID(0), expiry})
 }
@@ -226,17 +227,17 @@ func (us *uploadState) endUpload(u *upload, dead bool) {
 	us.removedUploads = append(us.removedUploads, u.id)
 	if dead {
 		us.deadParts = append(us.deadParts, deadParts{u.topic, u.id, u.id + 1})
-		if t := us.Topics.byInc[u.topic]; t != nil && us.fx != nil && us.unused(t) {
-			us.fx.Unused = append(us.fx.Unused, proto.Watch{Key: t.name, Version: t.changed})
+		if t := us.Topics.byInc[u.topic]; t != nil && us.Effects != nil && us.unused(t) {
+			us.Effects.Unused = append(us.Effects.Unused, proto.Watch{Key: t.name, Version: t.changed})
 		}
 	}
-	us.dirtRough.Add(32)
+	us.DirtyBytes.Add(32)
 }
 
 // unused reports whether the topic was created by an upload and has no messages, groups or uploads.
 // Any later use, even in this entry, changes its version.
 func (us *uploadState) unused(t *topic) bool {
-	if us.level < feature.Level2 || t.made != t.changed || t.made == us.index || t.published > 0 || len(groupsOf(t).groups) > 0 {
+	if us.Level < feature.Level2 || t.made != t.changed || t.made == us.Index || t.published > 0 || len(groupsOf(t).groups) > 0 {
 		return false
 	}
 	for _, u := range us.uploads {
@@ -265,7 +266,7 @@ func (us *uploadState) purgeParts(t *topic) {
 			from = id + 1
 		}
 	}
-	us.deadParts = append(us.deadParts, deadParts{t.inc, from, us.incarnations + 1})
+	us.deadParts = append(us.deadParts, deadParts{t.inc, from, us.Incarnations + 1})
 }
 
 // putParts writes the current entry's upload parts and the index rows of its large messages.
@@ -276,19 +277,19 @@ func (us *uploadState) putParts(batch *pebble.Batch) error {
 		if err != nil {
 			return err
 		}
-		addPart(us.packs.Lifetimes(at), at)
-		us.rowBuf = appendPart(us.rowBuf[:0], us.index, at)
-		us.put(batch, us.rowBuf, rowPart, p.topic, p.upload, uint64(p.number))
+		addPart(us.Packs.Lifetimes(at), at)
+		us.RowBuf = appendPart(us.RowBuf[:0], us.Index, at)
+		us.Put(batch, us.RowBuf, store.RowPart, p.topic, p.upload, uint64(p.number))
 	}
-	if err := us.packs.EndParts(); err != nil {
+	if err := us.Packs.EndParts(); err != nil {
 		return err
 	}
 	for _, l := range us.newLarge {
 		if l.expiry != order.Never {
-			us.put(batch, nil, rowLargeExpiry, expiryTick(l.expiry), l.large.Topic, l.large.Upload)
+			us.Put(batch, nil, store.RowLargeExpiry, store.ExpiryTick(l.expiry), l.large.Topic, l.large.Upload)
 		}
-		us.rowBuf = l.appendRow(us.rowBuf[:0], us.index)
-		us.put(batch, us.rowBuf, rowLarge, l.large.Upload)
+		us.RowBuf = l.appendRow(us.RowBuf[:0], us.Index)
+		us.Put(batch, us.RowBuf, store.RowLarge, l.large.Upload)
 	}
 	return nil
 }
@@ -296,17 +297,17 @@ func (us *uploadState) putParts(batch *pebble.Batch) error {
 // putPart links to a part in the WAL if it can, and otherwise appends it to the pack of parts.
 func (us *uploadState) putPart(p *part) (at pack.Place, err error) {
 	head := binary.AppendUvarint(nil, uint64(p.number))
-	if p.start > 0 && us.packs.Leaves(uint64(len(p.data))) {
-		if at, ok := us.packs.Link(us.index, p.data, p.start, string(head), "", order.Never); ok {
+	if p.start > 0 && us.Packs.Leaves(uint64(len(p.data))) {
+		if at, ok := us.Packs.Link(us.Index, p.data, p.start, string(head), "", order.Never); ok {
 			return at, nil
 		}
 	}
-	return us.packs.AppendPart(p.topic, p.upload, len(p.data), func(dst []byte) []byte { return append(append(dst, head...), p.data...) })
+	return us.Packs.AppendPart(p.topic, p.upload, len(p.data), func(dst []byte) []byte { return append(append(dst, head...), p.data...) })
 }
 
 // appendRow appends the row that maps an upload to its message.
 func (l *newLarge) appendRow(b []byte, index uint64) []byte {
-	b = append(b, rowVersion)
+	b = append(b, store.RowVersion)
 	for _, v := range []uint64{index, l.topic, l.large.Topic} {
 		b = binary.AppendUvarint(b, v)
 	}
@@ -315,8 +316,8 @@ func (l *newLarge) appendRow(b []byte, index uint64) []byte {
 
 func parseLargeRow(row []byte) (l newLarge, index uint64, err error) {
 	r := proto.NewReader(row)
-	if v := r.Byte(); v != rowVersion {
-		return l, 0, rowError(rowLarge, v)
+	if v := r.Byte(); v != store.RowVersion {
+		return l, 0, store.RowError(store.RowLarge, v)
 	}
 	index, l.topic, l.large.Topic, l.id = r.Uvarint(), r.Uvarint(), r.Uvarint(), r.MessageID()
 	return l, index, r.Err()
@@ -324,14 +325,14 @@ func parseLargeRow(row []byte) (l newLarge, index uint64, err error) {
 
 // goneLarge lists the large messages, up to Raft index applied, that have expired or were removed.
 func (us *uploadState) goneLarge(applied uint64, now int64) (gone []proto.Large, err error) {
-	err = us.scan(rowLarge, func(key, row []byte) error {
+	err = us.Scan(store.RowLarge, func(key, row []byte) error {
 		l, index, err := parseLargeRow(row)
 		if err != nil || index > applied {
 			return err
 		}
-		l.large.Upload, _ = keyPart(key, 0)
-		us.mu.RLock()
-		defer us.mu.RUnlock()
+		l.large.Upload, _ = store.KeyPart(key, 0)
+		us.Mu.RLock()
+		defer us.Mu.RUnlock()
 		if t := us.Topics.byInc[l.topic]; t != nil {
 			if lives, err := us.Delays.messageExists(t, l.id, now); err != nil || lives {
 				return err
@@ -345,15 +346,15 @@ func (us *uploadState) goneLarge(applied uint64, now int64) (gone []proto.Large,
 
 // dropLarge removes the parts of messages that are gone, unless a group has parked them.
 func (us *uploadState) dropLarge(batch *pebble.Batch, gone []proto.Large) {
-	us.mu.Lock()
-	defer us.mu.Unlock()
+	us.Mu.Lock()
+	defer us.Mu.Unlock()
 	for _, l := range gone {
 		if us.Topics.keptUploads[l.Upload] {
 			continue
 		}
-		us.packs.Loosen()
-		_ = batch.DeleteRange(us.key(rowPart, l.Topic, l.Upload), us.key(rowPart, l.Topic, l.Upload+1), nil)
-		_ = batch.Delete(us.key(rowLarge, l.Upload), nil)
+		us.Packs.Loosen()
+		_ = batch.DeleteRange(us.Key(store.RowPart, l.Topic, l.Upload), us.Key(store.RowPart, l.Topic, l.Upload+1), nil)
+		_ = batch.Delete(us.Key(store.RowLarge, l.Upload), nil)
 	}
 }
 
@@ -362,9 +363,9 @@ func (us *uploadState) LoadPart(l proto.Large, number uint32) (data []byte, err 
 	if err := us.Err(); err != nil {
 		return nil, err
 	}
-	us.dbMu.RLock()
-	defer us.dbMu.RUnlock()
-	defer us.recoverCorruption(&err)
+	us.DBMu.RLock()
+	defer us.DBMu.RUnlock()
+	defer us.RecoverCorruption(&err)
 	if number >= l.Parts {
 		return nil, errs.New(errs.BadRequest, "part %d of %d", number, l.Parts)
 	}
@@ -388,7 +389,7 @@ func (us *uploadState) LoadPart(l proto.Large, number uint32) (data []byte, err 
 // readPart reads a stored part, or returns nil if there is none. With disk it bypasses the caches.
 func (us *uploadState) readPart(topic, upload uint64, number uint32, disk bool) ([]byte, error) {
 	lookup := func() (pack.Place, error) {
-		v, closer, err := us.db.Get(us.key(rowPart, topic, upload, uint64(number)))
+		v, closer, err := us.DB.Get(us.Key(store.RowPart, topic, upload, uint64(number)))
 		if errors.Is(err, pebble.ErrNotFound) {
 			return pack.Place{}, nil
 		}
@@ -402,7 +403,7 @@ func (us *uploadState) readPart(topic, upload uint64, number uint32, disk bool) 
 	if err != nil || at.Length == 0 {
 		return nil, err
 	}
-	stored, err := us.readPack(topic, upload, at, disk, lookup)
+	stored, err := us.ReadPack(topic, upload, at, disk, lookup)
 	if stored == nil || err != nil {
 		return nil, err
 	}
@@ -415,15 +416,15 @@ func (us *uploadState) readPart(topic, upload uint64, number uint32, disk bool) 
 
 // appendPart appends a part's row: the Raft index that added it and its location in a pack.
 func appendPart(b []byte, index uint64, at pack.Place) []byte {
-	b = append(b, rowVersion)
+	b = append(b, store.RowVersion)
 	b = binary.AppendUvarint(b, index)
 	return at.Append(b)
 }
 
 func parsePart(row []byte) (index uint64, at pack.Place, err error) {
 	r := proto.NewReader(row)
-	if v := r.Byte(); v != rowVersion {
-		return 0, pack.Place{}, rowError(rowPart, v)
+	if v := r.Byte(); v != store.RowVersion {
+		return 0, pack.Place{}, store.RowError(store.RowPart, v)
 	}
 	index = r.Uvarint()
 	at = pack.ReadPlace(&r.Reader)
@@ -431,7 +432,7 @@ func parsePart(row []byte) (index uint64, at pack.Place, err error) {
 }
 
 func (u *upload) appendRow(b []byte) []byte {
-	b = append(b, rowVersion, proto.Flags(u.ended))
+	b = append(b, store.RowVersion, proto.Flags(u.ended))
 	for _, v := range []uint64{u.topic, uint64(u.intake), uint64(u.parts), uint64(u.bytes), uint64(u.crc), uint64(u.deadline)} {
 		b = binary.AppendUvarint(b, v)
 	}
@@ -440,17 +441,17 @@ func (u *upload) appendRow(b []byte) []byte {
 
 func parseUpload(id uint64, row []byte) (*upload, error) {
 	r := proto.NewReader(row)
-	if v := r.Byte(); v != rowVersion {
-		return nil, rowError(rowUpload, v)
+	if v := r.Byte(); v != store.RowVersion {
+		return nil, store.RowError(store.RowUpload, v)
 	}
 	u := &upload{id: id, ended: r.Flags(1) != 0, topic: r.Uvarint(), intake: proto.IntakeID(r.Uvarint()), parts: uint32(r.UpTo(math.MaxUint32)),
 		bytes: int64(r.UpTo(1 << 50)), crc: uint32(r.UpTo(math.MaxUint32)), deadline: int64(r.UpTo(1 << 61))}
 	return u, r.Err()
 }
 
-// uploadState is the statePart of the uploads.
+// uploadState is the StatePart of the uploads.
 type uploadState struct {
-	*storeState
+	*store.Store
 	Topics *topicState
 	Delays *delayState
 
@@ -469,26 +470,26 @@ func (us *uploadState) Reset() {
 	us.uploads, us.removedUploads, us.deadParts, us.staged = make(map[uint64]*upload), nil, nil, stagedRows{}
 }
 
-func (us *uploadState) Load(scan scanFunc) error {
-	return scan(rowUpload, func(key, row []byte) (err error) {
-		id, _ := keyPart(key, 0)
+func (us *uploadState) Load(scan store.ScanFunc) error {
+	return scan(store.RowUpload, func(key, row []byte) (err error) {
+		id, _ := store.KeyPart(key, 0)
 		us.uploads[id], err = parseUpload(id, row)
 		return err
 	})
 }
 
-func (us *uploadState) Save(w *checkpointWriter) {
+func (us *uploadState) Save(w *store.CheckpointWriter) {
 	for _, id := range us.removedUploads {
-		w.delete(rowUpload, id)
+		w.Delete(store.RowUpload, id)
 	}
 	for _, d := range us.deadParts {
-		_ = w.batch.DeleteRange(w.keys.key(rowPart, d.topic, d.from), w.keys.key(rowPart, d.topic, d.to), nil)
+		_ = w.Batch.DeleteRange(w.Keys.Key(store.RowPart, d.topic, d.from), w.Keys.Key(store.RowPart, d.topic, d.to), nil)
 	}
 	us.removedUploads, us.deadParts = nil, nil
 	for _, id := range order.SortedKeys(us.uploads) {
 		if u := us.uploads[id]; u.dirty {
 			u.dirty = false
-			w.put(u.appendRow(nil), rowUpload, id)
+			w.Put(u.appendRow(nil), store.RowUpload, id)
 		}
 	}
 }
@@ -504,36 +505,36 @@ func (us *uploadState) AppendHash(b []byte) []byte {
 
 // sweepLarge removes the parts of messages that have expired.
 func (us *uploadState) sweepLarge(batch *pebble.Batch, upto int64) error {
-	from, to := us.key(rowLargeExpiry, uint64(us.swept)), us.key(rowLargeExpiry, uint64(upto)+1)
-	it, err := us.db.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
+	from, to := us.Key(store.RowLargeExpiry, uint64(us.Swept)), us.Key(store.RowLargeExpiry, uint64(upto)+1)
+	it, err := us.DB.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
 	if err != nil {
 		return fmt.Errorf("engine: reading the expiry index: %w", err)
 	}
 	defer func() { _ = it.Close() }()
 	any := false
 	for it.First(); it.Valid(); it.Next() {
-		topic, _ := keyPart(it.Key(), 1)
-		upload, ok := keyPart(it.Key(), 2)
+		topic, _ := store.KeyPart(it.Key(), 1)
+		upload, ok := store.KeyPart(it.Key(), 2)
 		if !ok {
 			return fmt.Errorf("engine: expiry row %x: %w", it.Key(), proto.ErrMalformed)
 		}
 		any = true
-		us.mu.RLock()
+		us.Mu.RLock()
 		kept := us.Topics.keptUploads[upload]
-		us.mu.RUnlock()
+		us.Mu.RUnlock()
 		if kept {
-			us.put(batch, nil, rowLargeExpiry, keptAgain(upto), topic, upload)
+			us.Put(batch, nil, store.RowLargeExpiry, keptAgain(upto), topic, upload)
 			continue
 		}
-		_ = batch.DeleteRange(us.key(rowPart, topic, upload), us.key(rowPart, topic, upload+1), nil)
+		_ = batch.DeleteRange(us.Key(store.RowPart, topic, upload), us.Key(store.RowPart, topic, upload+1), nil)
 	}
 	if err := it.Error(); err != nil {
 		return fmt.Errorf("engine: reading the expiry index: %w", err)
 	}
 	if any {
-		us.mu.Lock()
-		us.packs.Loosen()
-		us.mu.Unlock()
+		us.Mu.Lock()
+		us.Packs.Loosen()
+		us.Mu.Unlock()
 		_ = batch.DeleteRange(from, to, nil)
 	}
 	return nil

@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -42,7 +43,7 @@ func rowCount(t *testing.T, e *Engine, kinds ...byte) int {
 	t.Helper()
 	n := 0
 	for _, k := range kinds {
-		if err := e.shard.scan(k, func(_, _ []byte) error { n++; return nil }); err != nil {
+		if err := e.shard.Scan(k, func(_, _ []byte) error { n++; return nil }); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -135,7 +136,7 @@ func TestUpload(t *testing.T) {
 			l.pass(2 * time.Hour)
 			l.apply(&Tick{})
 			l.checkpoint()
-			if n := rowCount(t, l.e, rowPart, rowUpload, rowLargeExpiry, rowBlock); n != 0 {
+			if n := rowCount(t, l.e, store.RowPart, store.RowUpload, store.RowLargeExpiry, store.RowBlock); n != 0 {
 				t.Errorf("size %d: %d rows are left after the message has expired", size, n)
 			}
 			l.close()
@@ -219,7 +220,7 @@ func TestUploadRefusals(t *testing.T) {
 	l.pass(time.Hour)
 	l.apply(&Tick{})
 	l.checkpoint()
-	if n := rowCount(t, l.e, rowPart, rowUpload, rowLargeExpiry); n != 0 {
+	if n := rowCount(t, l.e, store.RowPart, store.RowUpload, store.RowLargeExpiry); n != 0 {
 		t.Errorf("%d rows are left", n)
 	}
 }
@@ -255,7 +256,7 @@ func TestUploadKeys(t *testing.T) {
 	}
 	checkLarge(t, l, "g", body)
 	l.checkpoint()
-	if n := rowCount(t, l.e, rowPart); n != 2 {
+	if n := rowCount(t, l.e, store.RowPart); n != 2 {
 		t.Errorf("%d parts are stored, want those of one message", n)
 	}
 	// A purge takes the message's parts and leaves those of an upload under way.
@@ -263,7 +264,7 @@ func TestUploadKeys(t *testing.T) {
 	l.apply(&UploadPart{Upload: c, Data: body[:limits.PartBytes]})
 	l.apply(&Purge{Topic: "t"})
 	l.checkpoint()
-	if n := rowCount(t, l.e, rowPart); n != 1 {
+	if n := rowCount(t, l.e, store.RowPart); n != 1 {
 		t.Errorf("%d parts are stored after the purge, want that of the upload", n)
 	}
 	l.apply(&UploadPart{Upload: c, Number: 1, Data: body[limits.PartBytes:]})
@@ -290,7 +291,7 @@ func TestUploadIntake(t *testing.T) {
 		t.Fatalf("the upload of a closed intake took a part: %v", r[0].Code)
 	}
 	l.checkpoint()
-	if n := rowCount(t, l.e, rowPart, rowUpload); n != 0 {
+	if n := rowCount(t, l.e, store.RowPart, store.RowUpload); n != 0 {
 		t.Errorf("%d rows are left", n)
 	}
 }
@@ -361,7 +362,7 @@ func TestPartsAreNotKept(t *testing.T) {
 		t.Errorf("%d bytes are kept of an entry of %d", n, len(entry))
 	}
 	// Without the files only what is in memory can be read.
-	l.e.shard.packs.Close()
+	l.e.shard.Packs.Close()
 	for topic, want := range map[string]string{"t": "abde", "u": "c"} {
 		got := drain(t, l, topic, "g")
 		for _, body := range strings.Split(want, "") {

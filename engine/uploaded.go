@@ -16,7 +16,7 @@ func applyUploaded(sh *shardState, c *proto.Uploaded, res *proto.Result) error {
 	case c.Bytes > limits.BulkWriteBytesMax:
 		res.Code = errs.BadRequest
 		return nil
-	case sh.level < feature.Level3:
+	case sh.Level < feature.Level3:
 		res.Code = errs.Unsupported
 		return nil
 	case u == nil || u.topic != 0:
@@ -56,12 +56,12 @@ func (us *uploadState) readUpload(id uint64, size int64) ([]byte, error) {
 
 // loadUpload is readUpload for a caller without locks.
 func (us *uploadState) loadUpload(id uint64, size int64) (contents []byte, err error) {
-	us.dbMu.RLock()
-	defer us.dbMu.RUnlock()
+	us.DBMu.RLock()
+	defer us.DBMu.RUnlock()
 	if err := us.Err(); err != nil {
 		return nil, err
 	}
-	defer us.recoverCorruption(&err)
+	defer us.RecoverCorruption(&err)
 	if contents, err = us.readUpload(id, size); err == nil && int64(len(contents)) != size {
 		err = errs.Of(errs.UploadNotFound)
 	}

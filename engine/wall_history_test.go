@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/feature"
 )
 
@@ -22,13 +23,13 @@ func TestDatesSurviveAnOutage(t *testing.T) {
 	l.pass(time.Second)
 	restarted := l.now.Wall
 	later, _ := l.fail(1, 0, 0)
-	for i := range 2 * wallStepsMax { // jitter, as changes of the leader bring it
+	for i := range 2 * store.WallStepsMax { // jitter, as changes of the leader bring it
 		l.pass(time.Second)
 		l.now.Wall += int64(10 - 20*(i%2))
 		l.apply(&Tick{})
 	}
 	l.restart()
-	want(t, "steps", len(l.e.shard.walls), wallStepsMax)
+	want(t, "steps", len(l.e.shard.Walls), store.WallStepsMax)
 
 	parked, err := l.e.Query(Query{Kind: QueryParked, Topic: "t", Group: "g", Max: 10})
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// replyBudget is a reply budget: the bytes of entries that one command, or a whole transaction, may
+// ReplyBudget is a reply budget: the bytes of entries that one command, or a whole transaction, may
 // still return.
 type ReplyBudget struct {
 	Left     int64

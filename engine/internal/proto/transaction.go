@@ -145,7 +145,7 @@ func Wrap(r Result) Result {
 //
 //	cluster ms | wall ms | until | crowded u8 | n | (topic, group, version) × n | n | upload × n
 type StreamGuard struct {
-	// At is the script's time, at which the commands are applied: see commandTime.
+	// At is the script's time, at which the commands are applied: see CommandTime.
 	At Stamp
 	// Until is the earliest cluster time at which a message that the commands used expires or
 	// exhausts its deliveries; 0 for never.

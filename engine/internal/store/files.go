@@ -1,4 +1,4 @@
-package engine
+package store
 
 import (
 	"errors"
@@ -11,28 +11,28 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// storeFS wraps the store's file system to work around Pebble's handling of hard links and manifests.
-type storeFS struct{ vfs.FS }
+// FS wraps the store's file system to work around Pebble's handling of hard links and manifests.
+type FS struct{ vfs.FS }
 
 // Link implements vfs.FS. If the file system has no hard links it copies the file, because Pebble would treat the failure as a
 // permission error and no snapshot could be exported. It copies only if 16 times the file's size stays free, which for a full pack
 // equals the largest default disk reserve.
-func (m storeFS) Link(from, to string) error { return m.link(from, to, 0) }
+func (m FS) Link(from, to string) error { return m.LinkOrCopy(from, to, 0) }
 
-// link is Link, but also keeps more bytes free for files that will be copied next.
-func (m storeFS) link(from, to string, more uint64) error {
+// LinkOrCopy is Link, but also keeps more bytes free for files that will be copied next.
+func (m FS) LinkOrCopy(from, to string, more uint64) error {
 	err := m.FS.Link(from, to)
 	if err == nil || isNotExist(err) || errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	if st, serr := m.Stat(from); serr != nil || 17*uint64(st.Size())+more > roomOn(m.FS, m.PathDir(to)) {
+	if st, serr := m.Stat(from); serr != nil || 17*uint64(st.Size())+more > FreeBytes(m.FS, m.PathDir(to)) {
 		return fmt.Errorf("%w: %s, and there is no room for a copy", fs.ErrPermission, err.Error()) // Pebble falls back to copying on any other error
 	}
 	return vfs.Copy(m.FS, from, to)
 }
 
-// roomOn returns the free bytes on dir's disk, or math.MaxUint64 if that is unknown.
-func roomOn(fs vfs.FS, dir string) uint64 {
+// FreeBytes returns the free bytes on dir's disk, or math.MaxUint64 if that is unknown.
+func FreeBytes(fs vfs.FS, dir string) uint64 {
 	if u, err := fs.GetDiskUsage(dir); err == nil {
 		return u.AvailBytes
 	}
@@ -41,12 +41,12 @@ func roomOn(fs vfs.FS, dir string) uint64 {
 
 // Create implements vfs.FS. It syncs the directory right after a manifest is created. Pebble syncs it only after creating the marker
 // file that names the manifest, so a power failure in between could keep the marker, lose the manifest and leave the store unusable.
-func (m storeFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+func (m FS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	f, err := m.FS.Create(name, category)
 	if err != nil || !strings.HasPrefix(m.PathBase(name), "MANIFEST-") {
 		return f, err
 	}
-	if err := syncDir(m.FS, m.PathDir(name)); err != nil {
+	if err := SyncDir(m.FS, m.PathDir(name)); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
 	return f, nil
@@ -82,12 +82,12 @@ func writeFile(fs vfs.FS, dir, name, text string) error {
 	if err := fs.Rename(tmp, fs.PathJoin(dir, name)); err != nil {
 		return fmt.Errorf("engine: replacing %s: %w", name, err)
 	}
-	return syncDir(fs, dir)
+	return SyncDir(fs, dir)
 }
 
 func isNotExist(err error) bool { return errors.Is(err, fs.ErrNotExist) }
 
-func syncDir(fs vfs.FS, dir string) error {
+func SyncDir(fs vfs.FS, dir string) error {
 	d, err := fs.OpenDir(dir)
 	if err != nil {
 		return fmt.Errorf("engine: opening %s: %w", dir, err)
@@ -98,8 +98,8 @@ func syncDir(fs vfs.FS, dir string) error {
 	return nil
 }
 
-// mkdirSync makes a directory and its missing parents, and syncs every directory that gained an entry.
-func mkdirSync(fs vfs.FS, dir string) error {
+// MkdirSync makes a directory and its missing parents, and syncs every directory that gained an entry.
+func MkdirSync(fs vfs.FS, dir string) error {
 	var missing []string
 	for p := dir; ; p = fs.PathDir(p) {
 		if _, err := fs.Stat(p); err == nil || fs.PathDir(p) == p {
@@ -112,7 +112,7 @@ func mkdirSync(fs vfs.FS, dir string) error {
 		return fmt.Errorf("engine: creating %s: %w", dir, err)
 	}
 	for i := len(missing) - 1; i > 0; i-- {
-		if err := syncDir(fs, missing[i]); err != nil {
+		if err := SyncDir(fs, missing[i]); err != nil {
 			return err
 		}
 	}

@@ -1,4 +1,4 @@
-package engine
+package store
 
 import (
 	"encoding/binary"
@@ -25,23 +25,23 @@ const (
 	// wallTolerance is the largest change of the offset, in milliseconds, that is ignored as
 	// rounding error.
 	wallTolerance = 2
-	// wallStepsMax limits the history. The smallest step is dropped first, so jitter never
+	// WallStepsMax limits the history. The smallest step is dropped first, so jitter never
 	// displaces an outage.
-	wallStepsMax = 256
+	WallStepsMax = 256
 )
 
-func distance(a, b int64) int64 { return max(a-b, b-a) }
+func Distance(a, b int64) int64 { return max(a-b, b-a) }
 
 // with returns the history with a step added, unless that is within the tolerance.
 func (h wallHistory) with(s wallStep) wallHistory {
-	if len(h) > 0 && distance(h[len(h)-1].offset, s.offset) <= wallTolerance {
+	if len(h) > 0 && Distance(h[len(h)-1].offset, s.offset) <= wallTolerance {
 		return h
 	}
 	h = slices.Clone(h)
-	if len(h) == wallStepsMax {
+	if len(h) == WallStepsMax {
 		least := 1
 		for i := 2; i < len(h); i++ {
-			if distance(h[i].offset, h[i-1].offset) < distance(h[least].offset, h[least-1].offset) {
+			if Distance(h[i].offset, h[i-1].offset) < Distance(h[least].offset, h[least-1].offset) {
 				least = i
 			}
 		}
@@ -66,29 +66,29 @@ func parseWallHistory(r *proto.Reader) wallHistory {
 	return h
 }
 
-// raiseStamp advances both clocks to an entry's stamp. Neither goes back.
-func (s *state) raiseStamp(to proto.Stamp) {
-	from := max(to.Cluster, s.stamp.Cluster+1) // events at the previous stamp keep the old offset
-	s.stamp = proto.Stamp{Cluster: max(s.stamp.Cluster, to.Cluster), Wall: max(s.stamp.Wall, to.Wall)}
-	s.noteWall(from)
+// RaiseStamp advances both clocks to an entry's stamp. Neither goes back.
+func (s *State) RaiseStamp(to proto.Stamp) {
+	from := max(to.Cluster, s.Stamp.Cluster+1) // events at the previous stamp keep the old offset
+	s.Stamp = proto.Stamp{Cluster: max(s.Stamp.Cluster, to.Cluster), Wall: max(s.Stamp.Wall, to.Wall)}
+	s.NoteWall(from)
 }
 
-// noteWall records the current offset between the clocks as valid from cluster time from.
-func (s *state) noteWall(from int64) {
-	if s.level >= feature.Level3 {
-		s.walls = s.walls.with(wallStep{from, s.stamp.Wall - s.stamp.Cluster})
+// NoteWall records the current offset between the clocks as valid from cluster time from.
+func (s *State) NoteWall(from int64) {
+	if s.Level >= feature.Level3 {
+		s.Walls = s.Walls.with(wallStep{from, s.Stamp.Wall - s.Stamp.Cluster})
 	}
 }
 
-// wallAt converts a cluster time to wall time with the current offset. Use it for deadlines, which
+// WallAt converts a cluster time to wall time with the current offset. Use it for deadlines, which
 // an outage postpones.
-func (s *state) wallAt(cluster int64) int64 { return s.stamp.Wall + cluster - s.stamp.Cluster }
+func (s *State) WallAt(cluster int64) int64 { return s.Stamp.Wall + cluster - s.Stamp.Cluster }
 
-// wallWhen converts the cluster time of a past event to the wall time at which it happened.
-func (s *state) wallWhen(cluster int64) int64 {
-	if len(s.walls) == 0 {
-		return s.wallAt(cluster)
+// WallWhen converts the cluster time of a past event to the wall time at which it happened.
+func (s *State) WallWhen(cluster int64) int64 {
+	if len(s.Walls) == 0 {
+		return s.WallAt(cluster)
 	}
-	i := sort.Search(len(s.walls), func(i int) bool { return s.walls[i].from > cluster })
-	return cluster + s.walls[max(i-1, 0)].offset
+	i := sort.Search(len(s.Walls), func(i int) bool { return s.Walls[i].from > cluster })
+	return cluster + s.Walls[max(i-1, 0)].offset
 }

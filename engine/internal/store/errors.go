@@ -1,0 +1,99 @@
+package store
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/cockroachdb/pebble/v2"
+)
+
+// CorruptError reports that the store is damaged and cannot be used.
+type CorruptError struct {
+	File   string
+	Detail string
+	Remedy string
+}
+
+// Error implements error.
+func (e *CorruptError) Error() string {
+	text := fmt.Sprintf("engine: %s: %s", e.File, e.Detail)
+	if e.Remedy != "" {
+		text += "; " + e.Remedy
+	}
+	return text
+}
+
+// damaged, when deferred, turns a panic into a *CorruptError and stops the engine. Pebble panics on some damaged blob files. Use it only
+// around store reads, so that it hides no other panic.
+func (st *Store) RecoverCorruption(err *error) {
+	if p := recover(); p != nil {
+		*err = &CorruptError{File: st.Config.FS.PathJoin(st.Config.Dir, GenerationName(st.Gen)), Detail: fmt.Sprint("reading failed: ", p), Remedy: RemedyReplace}
+		st.Fail(*err)
+	}
+}
+
+const RemedyReplace = "replace this node from the others: tercet cluster replace NODE"
+
+// AsCorruption turns an error from opening a generation into a *CorruptError if its files are damaged or missing.
+func (st *Store) AsCorruption(gen uint64, err error) error {
+	if _, ok := errors.AsType[*CorruptError](err); ok {
+		return err
+	}
+	// Pebble does not mark mismatches between its manifest and the directory as corruption, so match the text.
+	inconsistent := strings.Contains(err.Error(), "object size mismatch") || strings.Contains(err.Error(), "unknown to the objstorage provider")
+	if !inconsistent && !pebble.IsCorruptionError(err) && !isNotExist(err) {
+		return err
+	}
+	return &CorruptError{File: st.Config.FS.PathJoin(st.Config.Dir, GenerationName(gen)), Detail: err.Error(), Remedy: RemedyReplace}
+}
+
+// pageFault is the panic value for a failed chunk read. The failure is fatal to the engine, so it unwinds straight to the exported method,
+// where RecoverPageFault catches it.
+type pageFault struct{ error }
+
+// RecoverPageFault, when deferred, catches a pageFault, stops the engine and stores the error in *err if err is not nil.
+func (st *Store) RecoverPageFault(err *error) {
+	p := recover()
+	if p == nil {
+		return
+	}
+	fault, ok := p.(pageFault)
+	if !ok {
+		panic(p)
+	}
+	st.Fail(fault.error)
+	if err != nil {
+		*err = fault.error
+	}
+}
+
+type Failure struct{ Err error }
+
+// Fail records the first fatal error. Later calls of Apply, Checkpoint and Load return it.
+func (st *Store) Fail(err error) {
+	if st.Failed.CompareAndSwap(nil, &Failure{err}) {
+		close(st.failure)
+		if st.Config.OnFatal != nil {
+			st.Config.OnFatal(err)
+		}
+	}
+}
+
+// Err implements Engine.Err.
+func (st *Store) Err() error {
+	if f := st.Failed.Load(); f != nil {
+		return f.Err
+	}
+	return nil
+}
+
+// MustRead panics with a pageFault, which stops the engine, if reading the keyspace failed.
+func MustRead(err error) {
+	if err != nil {
+		panic(pageFault{err})
+	}
+}
+
+// ErrClosed is returned by calls on an engine that was closed.
+var ErrClosed = errors.New("engine: closed")

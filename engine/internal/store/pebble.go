@@ -1,0 +1,173 @@
+package store
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/bloom"
+	"github.com/cockroachdb/pebble/v2/sstable"
+	sblock "github.com/cockroachdb/pebble/v2/sstable/block"
+	"github.com/hashicorp/go-hclog"
+)
+
+// storeFormat is the Pebble format that every release so far writes. Pebble upgrades a store irreversibly when it opens it with
+// a newer format, and snapshots carry its files to other nodes, so raising this needs a feature level.
+const storeFormat = pebble.FormatValueSeparation
+
+// memTablesMax is the number of memtables at which Pebble stalls writes.
+const memTablesMax = 4
+
+func (st *Store) PebbleOptions(readOnly bool) *pebble.Options {
+	o := &pebble.Options{
+		FS:                          FS{st.Config.FS},
+		ReadOnly:                    readOnly,
+		DisableWAL:                  true,
+		FormatMajorVersion:          storeFormat,
+		CacheSize:                   st.Config.CacheBytes,
+		MemTableSize:                uint64(st.Config.MemTableBytes),
+		MemTableStopWritesThreshold: memTablesMax,
+		L0CompactionThreshold:       4,
+		L0StopWritesThreshold:       40,
+		LBaseMaxBytes:               64 << 20,
+		BytesPerSync:                256 << 10,
+		FlushDelayDeleteRange:       10 * time.Second,
+		CompactionConcurrencyRange:  func() (int, int) { return 1, 2 },
+		Logger:                      pebbleLogger{st.Config.Logger.Named("pebble"), st},
+	}
+	// Store delayed payloads in blob files, so that compactions do not rewrite them. Compression is off, because its CPU cost per message
+	// outweighs the disk space saved.
+	o.Experimental.ValueSeparationPolicy = func() pebble.ValueSeparationPolicy {
+		return pebble.ValueSeparationPolicy{Enabled: true, MinimumSize: 1 << 10, MaxBlobReferenceDepth: 10, RewriteMinimumAge: 30 * time.Second, TargetGarbageRatio: 0.3}
+	}
+	// Keep keyspace values inline in their tables, so that a read needs one block and Pebble can account for the space that deletions free.
+	o.Experimental.SpanPolicyFunc = pebble.MakeStaticSpanPolicyFunc(bytes.Compare, pebble.KeyRange{Start: []byte{RowKeyspace}, End: []byte{RowKeyspace + 1}},
+		pebble.SpanPolicy{ValueStoragePolicy: pebble.ValueStorageLowReadLatency})
+	for i := range o.Levels {
+		o.Levels[i].Compression = func() *sstable.CompressionProfile { return sblock.NoCompression }
+		o.Levels[i].FilterPolicy = bloom.FilterPolicy(10) // creating a Valkey key starts with a lookup that misses
+	}
+	o.EventListener = &pebble.EventListener{
+		BackgroundError: func(err error) { st.Fail(fmt.Errorf("engine: the store failed in the background: %w", err)) },
+		FlushEnd: func(pebble.FlushInfo) {
+			select {
+			case st.flushed <- struct{}{}:
+			default:
+			}
+		},
+		DataCorruption: func(info pebble.DataCorruptionInfo) {
+			st.Fail(&CorruptError{File: info.Path, Detail: fmt.Sprint(info.Details), Remedy: RemedyReplace})
+		},
+	}
+	return o
+}
+
+// pebbleLogger forwards Pebble's log messages. Pebble calls Fatalf on unrecoverable errors, such as a failed manifest write, and expects it
+// not to return.
+type pebbleLogger struct {
+	l  hclog.Logger
+	st *Store
+}
+
+// Infof implements pebble.Logger.
+func (p pebbleLogger) Infof(format string, args ...any) {
+	if p.l.IsTrace() {
+		p.l.Trace(fmt.Sprintf(format, args...))
+	}
+}
+
+// Errorf implements pebble.Logger.
+func (p pebbleLogger) Errorf(format string, args ...any) { p.l.Error(fmt.Sprintf(format, args...)) }
+
+// Fatalf implements pebble.Logger.
+func (p pebbleLogger) Fatalf(format string, args ...any) {
+	msg := fmt.Sprintf(format, args...)
+	p.l.Error(msg)
+	p.st.Fail(errors.New("engine: fatal store error: " + msg))
+	if p.st.Config.Fatal != nil {
+		p.st.Config.Fatal()
+	}
+	panic("engine: fatal store error: " + msg)
+}
+
+// AnyExpired reports whether an expiry index has a row that is due at now. It returns true on a read error, which the checkpoint then
+// reports.
+func (st *Store) AnyExpired(kind byte, now int64) bool {
+	it, err := st.DB.NewIter(&pebble.IterOptions{LowerBound: st.Key(kind), UpperBound: st.Key(kind, uint64(now/ExpiryUnit))})
+	if err != nil {
+		return true
+	}
+	found := it.First()
+	return it.Close() != nil || found
+}
+
+// RowBytes estimates the disk space of a kind of rows. It undercounts values in blob files, which Pebble apportions by the size of their keys.
+func (st *Store) RowBytes(kind byte) uint64 {
+	bytes, _ := st.DB.EstimateDiskUsage(st.Key(kind), st.KeyEnd(kind)) // it fails only for an inverted range
+	return bytes
+}
+
+// Flush waits until all committed batches are on disk, or the store fails.
+func (st *Store) Flush() error {
+	// A batch that exceeds the memtables starts a flush of its own. Until that ends, AsyncFlush would wait with Pebble's commit lock held,
+	// and Apply behind it.
+	for st.DB.Metrics().MemTable.Size >= uint64(memTablesMax*st.Config.MemTableBytes) {
+		select {
+		case <-st.flushed:
+		case <-st.failure:
+			return st.Err()
+		}
+	}
+	done, err := st.DB.AsyncFlush()
+	if err != nil {
+		return fmt.Errorf("engine: flushing: %w", err)
+	}
+	select {
+	case <-done:
+		// Pebble retries a failed flush, so it may have failed before it succeeded. That failure is still fatal.
+		return st.Err()
+	case <-st.failure:
+		return st.Err()
+	}
+}
+
+// Scan visits all rows of a kind.
+func (st *Store) Scan(kind byte, visit func(key, value []byte) error) (err error) {
+	defer st.RecoverCorruption(&err)
+	it, err := st.DB.NewIter(&pebble.IterOptions{LowerBound: st.Key(kind), UpperBound: st.KeyEnd(kind)})
+	if err != nil {
+		return fmt.Errorf("engine: reading rows %c: %w", kind, err)
+	}
+	defer func() { _ = it.Close() }()
+	for it.First(); it.Valid(); it.Next() {
+		v, err := it.ValueAndErr()
+		if err == nil {
+			err = visit(it.Key(), v)
+		}
+		if err != nil {
+			return fmt.Errorf("engine: row %x: %w", it.Key(), err)
+		}
+	}
+	if err := it.Error(); err != nil {
+		return fmt.Errorf("engine: reading rows %c: %w", kind, err)
+	}
+	return nil
+}
+
+// RowIter returns an iterator over all rows of a kind, for callers that look up many rows in sequence.
+func (st *Store) RowIter(kind byte) (*pebble.Iterator, error) {
+	it, err := st.DB.NewIter(&pebble.IterOptions{LowerBound: st.Key(kind), UpperBound: st.KeyEnd(kind)})
+	if err != nil {
+		return nil, fmt.Errorf("engine: reading rows %c: %w", kind, err)
+	}
+	return it, nil
+}
+
+func (st *Store) Put(batch *pebble.Batch, value []byte, kind byte, parts ...uint64) {
+	op := batch.SetDeferred(3+8*len(parts), len(value))
+	st.Layout.Append(op.Key[:0], kind, parts...)
+	copy(op.Value, value)
+	_ = op.Finish()
+}

@@ -1,0 +1,254 @@
+package store
+
+import (
+	"bytes"
+	"encoding/binary"
+	"math"
+	"slices"
+
+	"github.com/cespare/xxhash/v2"
+
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// goneSlots is the number of hash slots in State.Gone.
+const goneSlots = 1024
+
+// State is the part of the replicated state that belongs to no topic.
+type State struct {
+	Index, Term uint64
+	Stamp       proto.Stamp
+	Level       uint32
+	ClusterID   string
+	Secret      []byte
+	// Chain is the rolling hash over all entries applied.
+	Chain uint64
+	// Incarnations numbers topics and groups, IntakeCount numbers intakes. Neither number is used twice.
+	Incarnations, IntakeCount uint64
+	// Absent is the index of the last entry that created or deleted a key. gone holds the same per hash slot of key names, and serves as
+	// the WATCH version of a missing key.
+	Absent             uint64
+	Gone               [goneSlots]uint64
+	InSync             proto.InSync
+	Members            []proto.Member
+	Configuration      []byte
+	ConfigurationIndex uint64
+	// Matured is the cursor over delayed messages: the last due row that was processed.
+	Matured DueKey
+	Walls   wallHistory
+}
+
+func (s *State) AppendRow(b []byte) []byte {
+	b = append(b, RowVersion)
+	b = binary.AppendUvarint(b, s.Index)
+	b = binary.AppendUvarint(b, s.Term)
+	return s.AppendReplicated(b)
+}
+
+// AppendReplicated appends the state without its index and term. Equal replicas may differ in those, because an empty entry changes nothing else.
+func (s *State) AppendReplicated(b []byte) []byte {
+	b = binary.AppendUvarint(b, uint64(s.Stamp.Cluster))
+	b = binary.AppendUvarint(b, uint64(s.Stamp.Wall))
+	b = binary.AppendUvarint(b, uint64(s.Level))
+	b = codec.AppendBytes(b, s.ClusterID)
+	b = codec.AppendBytes(b, s.Secret)
+	b = binary.LittleEndian.AppendUint64(b, s.Chain)
+	b = binary.AppendUvarint(b, s.Incarnations)
+	b = binary.AppendUvarint(b, s.IntakeCount)
+	b = binary.AppendUvarint(b, s.Absent)
+	b = binary.AppendUvarint(b, s.InSync.Epoch)
+	b = binary.AppendUvarint(b, uint64(len(s.InSync.Nodes)))
+	for _, n := range s.InSync.Nodes {
+		b = codec.AppendBytes(b, n)
+	}
+	b = binary.AppendUvarint(b, uint64(len(s.Members)))
+	for _, m := range s.Members {
+		b = codec.AppendBytes(b, m.ID)
+		b = codec.AppendBool(b, m.Voter)
+	}
+	b = codec.AppendBytes(b, s.Configuration)
+	b = binary.AppendUvarint(b, s.ConfigurationIndex)
+	b = binary.AppendUvarint(b, uint64(s.Matured.Due))
+	b = binary.AppendUvarint(b, s.Matured.Topic)
+	b = binary.AppendUvarint(b, s.Matured.Index)
+	if s.Level >= feature.Level3 {
+		b = s.Walls.append(b)
+	}
+	for i, index := range s.Gone {
+		if index > 0 {
+			b = binary.AppendUvarint(b, uint64(i))
+			b = binary.AppendUvarint(b, index)
+		}
+	}
+	return b
+}
+
+func ParseState(row []byte) (State, error) {
+	r := proto.NewReader(row)
+	if v := r.Byte(); v != RowVersion {
+		return State{}, RowError(RowState, v)
+	}
+	var s State
+	s.Index, s.Term = r.Uvarint(), r.Uvarint()
+	s.Stamp = proto.Stamp{Cluster: int64(r.UpTo(1 << 61)), Wall: int64(r.UpTo(1 << 61))}
+	s.Level = uint32(r.UpTo(1<<32 - 1))
+	s.ClusterID = r.Text()
+	s.Secret = slices.Clone(r.Bytes())
+	s.Chain = r.Uint64()
+	s.Incarnations, s.IntakeCount, s.Absent = r.Uvarint(), r.Uvarint(), r.Uvarint()
+	s.InSync.Epoch = r.Uvarint()
+	for range r.Count(1) {
+		s.InSync.Nodes = append(s.InSync.Nodes, proto.NodeID(r.Bytes()))
+	}
+	for range r.Count(2) {
+		s.Members = append(s.Members, proto.Member{ID: proto.NodeID(r.Bytes()), Voter: r.Bool()})
+	}
+	s.Configuration = slices.Clone(r.Bytes())
+	s.ConfigurationIndex = r.Uvarint()
+	s.Matured = DueKey{Due: int64(r.UpTo(1 << 61)), Topic: r.Uvarint(), Index: r.Uvarint()}
+	if s.Level >= feature.Level3 {
+		s.Walls = parseWallHistory(&r)
+	}
+	for len(r.Rest) > 0 && !r.Failed {
+		i := r.UpTo(goneSlots - 1)
+		s.Gone[i] = r.Uvarint()
+	}
+	if err := r.Err(); err != nil {
+		return State{}, err
+	}
+	if s.Level > feature.Max {
+		return State{}, &proto.UnknownError{What: "feature level", Value: uint64(s.Level)}
+	}
+	return s, nil
+}
+
+func (s *State) Meta() proto.Meta {
+	return proto.Meta{Index: s.Index, Term: s.Term, Configuration: s.Configuration, ConfigurationIndex: s.ConfigurationIndex}
+}
+
+// Delayed messages. An entry's delayed messages are staged in Pebble: their records by topic and Raft index (Q rows), a summary (Z),
+// and one row per due time (D). A replicated cursor over D records which have matured, that is, become deliverable. Before its
+// commands are applied, each entry matures a bounded number of due messages in (due, topic, Raft index) order. They get a reference
+// block in the topic's log and rows that map their IDs to offsets (R); payloads are not read or copied. Rescheduled messages are
+// tracked in memory and checkpointed. The next checkpoint removes from the rows any message that was cancelled, or that matured before
+// its original due time.
+
+// DueKey is the sort key by which delayed messages mature.
+type DueKey struct {
+	Due          int64
+	Topic, Index uint64
+}
+
+func (k DueKey) Before(o DueKey) bool {
+	switch {
+	case k.Due != o.Due:
+		return k.Due < o.Due
+	case k.Topic != o.Topic:
+		return k.Topic < o.Topic
+	}
+	return k.Index < o.Index
+}
+
+func DueOf(key []byte) DueKey {
+	due, _ := KeyPart(key, 0)
+	topic, _ := KeyPart(key, 1)
+	index, _ := KeyPart(key, 2)
+	return DueKey{int64(due), topic, index}
+}
+
+// ValidTopicName reports whether a topic may have that name.
+func (st *Store) ValidTopicName(name string) bool {
+	if st.Level >= feature.Level3 {
+		_, name = kv.Split(name)
+	}
+	return len(name) > 0 && len(name) <= limits.KeyBytesMax
+}
+
+// Hidden reports whether a topic is a stream of a database other than 0, which the HTTP protocol does not list.
+func (st *Store) Hidden(name string) bool {
+	return st.Level >= feature.Level3 && kv.Qualified(name)
+}
+
+// AllKeysChanged tells WATCH and the Effects that any key of some databases may have changed.
+func (st *Store) AllKeysChanged(databases uint16) {
+	for slot := range st.Gone {
+		st.Gone[slot] = st.Index
+	}
+	if st.Effects != nil {
+		st.Effects.Flushed |= databases
+	}
+}
+
+// PublishLevelAndSecret updates the copies of the level and secret that are read without mu.
+func (st *Store) PublishLevelAndSecret() {
+	st.levelSeen.Store(st.Level)
+	if seen := st.SecretSeen.Load(); seen == nil || !bytes.Equal(*seen, st.Secret) {
+		secret := st.Secret // safe to share: the slice is replaced, never modified
+		st.SecretSeen.Store(&secret)
+	}
+}
+
+func (st *Store) CloneState() State {
+	s := st.State
+	s.Secret = slices.Clone(s.Secret)
+	s.Configuration = slices.Clone(s.Configuration)
+	s.Members = slices.Clone(s.Members)
+	s.InSync.Nodes = slices.Clone(s.InSync.Nodes)
+	return s
+}
+
+// KeyCreatedOrDeleted records that a key was created or deleted.
+func (st *Store) KeyCreatedOrDeleted(name string) {
+	st.Absent = st.Index
+	st.Gone[AbsentBucket(name)] = st.Index
+	st.DirtyBytes.Add(128)
+	if st.Effects != nil {
+		st.Effects.Topics = true
+	}
+}
+
+// NoteKey adds a changed key to the entry's Effects.
+func (st *Store) NoteKey(name string) {
+	if st.Effects != nil {
+		st.Effects.Keys = append(st.Effects.Keys, name)
+	}
+}
+
+// AbsentBucket returns the name's hash bucket in State.Gone.
+func AbsentBucket(name string) uint64 { return xxhash.Sum64String(name) % goneSlots }
+
+// CommandTime returns the current time for a stream command: its script's time if it is part of
+// one, otherwise the Raft entry's. Idle times, delays, lease deadlines and new stream IDs use it.
+// Expiry and lease cleanup always use the entry's time, because replicas clean up at different
+// moments.
+func (st *Store) CommandTime() proto.Stamp {
+	if at := st.ScriptTime; at != (proto.Stamp{}) && at.Cluster <= st.Stamp.Cluster {
+		return at
+	}
+	return st.Stamp
+}
+
+// ReplyBudget returns the current command's reply budget. usedUp is set if earlier commands in its
+// transaction have spent all of it.
+func (st *Store) ReplyBudget() (room *proto.ReplyBudget, usedUp bool) {
+	if st.ExecBudget == nil {
+		return &proto.ReplyBudget{Left: proto.AnswerBytes}, false
+	}
+	return st.ExecBudget, st.ExecBudget.NonEmpty && st.ExecBudget.Left <= 0
+}
+
+// ScanLimit returns how many entries of the unsettled set one command may skip while looking for a message. The next command resumes there.
+// Below level 3 the set is small enough to need no limit.
+func (st *Store) ScanLimit() int {
+	if st.Level < feature.Level3 {
+		return math.MaxInt
+	}
+	return st.Config.ScanLimit
+}
+
+// RecoverySkip is how far forced recovery advances the counters. It exceeds the numbers that a lost log tail can have allocated.
+const RecoverySkip = 1 << 32

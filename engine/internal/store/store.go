@@ -1,0 +1,170 @@
+package store
+
+import (
+	"sync"
+	"sync/atomic"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/hashicorp/go-hclog"
+
+	"tercet.dev/tercet/engine/internal/pack"
+	"tercet.dev/tercet/engine/internal/proto"
+)
+
+// Config is engine.Options with the defaults filled in.
+type Config struct {
+	Dir     string
+	FS      vfs.FS
+	Shard   uint16
+	Logger  hclog.Logger
+	OnFatal func(error)
+	Spawn   func(func())
+	Log     Log
+
+	CacheBytes, MemTableBytes, RecentBytes, InLogBytes int64
+	CheckpointLogBytes, CheckpointDirtyBytes           int64
+
+	// The rest are constants, except in tests.
+
+	PackBytes     int64  // size at which a pack file is closed
+	BufferBytes   int64  // size of the keyspace's write buffer at which Apply waits for a checkpoint
+	ResidentSlots int    // unacknowledged messages kept in memory; negative evicts all
+	PageShift     uint8  // log2 of the offsets in a chunk of unacknowledged messages
+	ScanLimit     int    // limits.ScannedPerCommandMax
+	LookAhead     int    // limits.KeyLookAheadMax
+	EntryRowBytes int    // limits.RowBytesPerEntryMax
+	Fatal         func() // replaces the panic when Pebble cannot continue; must not return
+}
+
+// Store is a shard's Pebble database and payload files, its locks, and the state that belongs to no topic. The other state
+// packages embed it.
+//
+// Lock order: CheckpointMu, DBMu, mu.
+type Store struct {
+	Config Config
+	Layout keyLayout
+
+	// CheckpointMu serialises the operations that replace or copy the durable checkpoint: Checkpoint, Export, Install and Reopen.
+	CheckpointMu sync.Mutex
+	Durable      atomic.Pointer[State] // as of the durable checkpoint; nil before the first
+	Gen          uint64                // the generation that is open
+	// Installed is the state of a snapshot that has been installed but not yet loaded by Reopen.
+	Installed *State
+	Swept     int64       // expired blocks up to this tick have been removed
+	Pressure  atomic.Bool // the disk is nearly full
+
+	// DBMu is read-locked to read the database outside mu, and write-locked while the database is replaced.
+	DBMu sync.RWMutex
+
+	// Mu guards the fields below, and the state of all other packages.
+	Mu    sync.RWMutex
+	DB    *pebble.DB
+	Packs *pack.Set
+
+	State
+	// levelSeen and SecretSeen are copies of the level and secret as of the last entry, for readers that do not hold mu.
+	levelSeen  atomic.Uint32
+	SecretSeen atomic.Pointer[[]byte]
+
+	// The following fields describe the entry being applied.
+
+	Applying bool
+	Entry    []byte
+	Effects  *proto.Effects
+	Pos      uint32         // position of the next message in the entry
+	Session  proto.IntakeID // client session of the running command
+	// ScriptTime is set while the stream commands of a script are applied: see CommandTime.
+	ScriptTime proto.Stamp
+	// ExecBudget is the remaining reply size budget of the running transaction, or nil outside one.
+	ExecBudget *proto.ReplyBudget
+	// Fork is set in a scratch copy of a shard, on which a script runs its stream commands.
+	Fork   *ForkReads
+	RowBuf []byte // reused to encode rows
+
+	LogBytes   atomic.Int64 // bytes of log applied since the last checkpoint
+	DirtyBytes atomic.Int64 // estimated size of the next checkpoint's batch
+
+	Failed  atomic.Pointer[Failure]
+	failure chan struct{} // closed when failed is set
+	flushed chan struct{} // signalled when Pebble has flushed
+
+	// SeeLaterRows breaks rule 16(a) of DESIGN.md. It is a negative control for the crash tests.
+	SeeLaterRows bool
+}
+
+// New returns a store with no database open.
+func New(c Config) *Store {
+	return &Store{Config: c, Layout: keyLayout{c.Shard}, failure: make(chan struct{}), flushed: make(chan struct{}, 1)}
+}
+
+// Key returns the key of a row.
+func (st *Store) Key(kind byte, parts ...uint64) []byte { return st.Layout.Key(kind, parts...) }
+
+// ForkReads records what the result of a script's stream command depends on, apart from the versions of topics and groups.
+type ForkReads struct {
+	Now int64 // cluster time of the command
+	// Values lists the command's keys that hold a non-stream type.
+	Values []string
+	// Until is the cluster time at which the result may become invalid, because a message that it used expires or runs out of deliveries.
+	Until int64
+	// Observed counts the pending entries that the command has looked at.
+	Observed int
+}
+
+// CurrentLevel implements Engine.Level.
+func (st *Store) CurrentLevel() uint32 { return st.levelSeen.Load() }
+
+// DurableMeta implements Engine.Durable.
+func (st *Store) DurableMeta() proto.Meta {
+	if s := st.Durable.Load(); s != nil {
+		return s.Meta()
+	}
+	return proto.Meta{}
+}
+
+// Paging of unsettled sets. From feature level 3 on, the number of waiting retries and dead letters is not limited, so memory holds only
+// recently used chunks. The others are evicted: their entries are in the chunk's row, and a summary stays behind (summary.go).
+//
+// Which chunks are resident is local to a node, like folding. No result, stored row or hash depends on it.
+//
+// A *lease points into a resident chunk, so chunks are evicted only where no such pointer is held: in trim, and in evictIfOver for a chunk
+// that the caller has just paged in.
+
+const (
+	// ResidentSlots is the default budget of resident slots, on top of one for each live lease: about 65 MiB with their heap items.
+	ResidentSlots = 1 << 19
+	// ChunkOverhead is the fixed memory cost of a resident chunk, measured in slots.
+	ChunkOverhead = 4
+)
+
+// Disk space is reclaimed by checkpoints: they delete expired packs, rewrite those that are mostly dead, and compact the rows of delayed
+// messages. This file tells the engine's owner when a checkpoint is worth making for that alone.
+
+// The minimum intervals between a durable checkpoint and one made to reclaim space, in milliseconds of cluster time.
+const (
+	// ReclaimEvery is the interval for checkpoints that only reclaim packs.
+	ReclaimEvery = 10_000
+	// ReclaimRowsEvery is the interval for checkpoints that delete expired delayed or large messages, whose size is not known in advance.
+	ReclaimRowsEvery = 30_000
+	// ReclaimPressureEvery is the interval under disk pressure, when checkpoints are made unconditionally.
+	ReclaimPressureEvery = 4_000
+)
+
+// A chunk of unacknowledged messages covers 1<<chunkShift consecutive offsets, like a chunk of removal marks. From feature level 3 it
+// covers only 1<<pageShift, because chunks are the unit of paging and each retry that comes due out of order reads and writes one.
+const (
+	ChunkShift = 12
+	ChunkMask  = 1<<ChunkShift - 1
+	PageShift  = 9
+)
+
+// DependOn notes a cluster time at which the result of the running command changes.
+func (f *ForkReads) DependOn(at int64) {
+	if at > f.Now {
+		f.Until = min(f.Until, at)
+	}
+}
+
+// BufferBytes is the size of the write buffer at which Apply waits for a checkpoint. NeedsCheckpoint asks for one much earlier.
+const BufferBytes = 96 << 20
