@@ -106,7 +106,7 @@ func (m *accountModel) locate(x *accountMessage) {
 	x.visibleAt = uint64(len(m.a.entries))
 	x.off = order.Endless // it has expired before its delay ended
 	if b, i, _ := m.a.e.shard.Topics.byID(m.a.e.shard.Topics.topics["t"], x.id); b != nil {
-		x.off, x.stream = b.base+uint64(i), b.streamOf(i)
+		x.off, x.stream = b.Base+uint64(i), b.StreamOf(i)
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"sort"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
@@ -190,11 +191,11 @@ func queryLocked(sh *shardState, q *proto.Query) (proto.Answer, []uint64, error)
 }
 
 // deliveryAt returns the metadata of the i-th message of b as a Delivery. If g is not nil, the receipt names that group.
-func (gs *groupState) deliveryAt(t *topic, g *group, b *block, i uint32) proto.Delivery {
+func (gs *groupState) deliveryAt(t *topic, g *group, b *block.Block, i uint32) proto.Delivery {
 	d := proto.Delivery{
-		ID:     b.id(gs.Config.Shard, i),
-		Stream: b.streamOf(i), PublishedAt: b.publishedWall(i), ExpiresAt: b.wallExpiry(i),
-		Receipt: proto.Receipt{Shard: gs.Config.Shard, Topic: t.inc, Offset: b.base + uint64(i)},
+		ID:     b.ID(gs.Config.Shard, i),
+		Stream: b.StreamOf(i), PublishedAt: b.PublishedWall(i), ExpiresAt: b.WallExpiry(i),
+		Receipt: proto.Receipt{Shard: gs.Config.Shard, Topic: t.inc, Offset: b.Base + uint64(i)},
 	}
 	if g != nil {
 		d.Receipt.Group = g.inc
@@ -202,28 +203,15 @@ func (gs *groupState) deliveryAt(t *topic, g *group, b *block, i uint32) proto.D
 	return d
 }
 
-// sizeOf estimates a message's size. The estimate is the same on every node, regardless of caches, because it decides how many
-// messages a command returns.
-func (b *block) sizeOf(i uint32) uint64 {
-	switch {
-	case b.refs != nil:
-		r := b.ref(i)
-		return uint64(r.bytes / r.count)
-	case b.sizes != nil:
-		return uint64(b.sizes[i])
-	}
-	return b.bytes / uint64(b.count)
-}
-
 func peek(gs *groupState, t *topic, g *group, deployed string, limit int, now int64) (proto.Answer, []uint64, error) {
 	var a proto.Answer
 	var sizes []uint64
-	add := func(b *block, i uint32, count uint32) {
+	add := func(b *block.Block, i uint32, count uint32) {
 		d := gs.deliveryAt(t, g, b, i)
 		d.Count = count + 1
 		d.LeaseUntil = gs.Stamp.Wall
 		a.Messages = append(a.Messages, d)
-		sizes = append(sizes, b.sizeOf(i))
+		sizes = append(sizes, b.SizeOf(i))
 	}
 	if g != nil {
 		deployed = g.named(deployed)
@@ -235,7 +223,7 @@ func peek(gs *groupState, t *topic, g *group, deployed string, limit int, now in
 	}
 	open := g == nil || !g.paused() && gs.hasRoomAt(g, now)
 	room := func() bool { return open && len(a.Messages) < limit }
-	fresh := func(off uint64) (*block, uint32, error) {
+	fresh := func(off uint64) (*block.Block, uint32, error) {
 		if g == nil {
 			return gs.Topics.nextOf(t, dep, off, now)
 		}
@@ -250,7 +238,7 @@ func peek(gs *groupState, t *topic, g *group, deployed string, limit int, now in
 			break
 		}
 		add(b, i, 0)
-		off = b.base + uint64(i)
+		off = b.Base + uint64(i)
 	}
 	off, held := uint64(0), false
 	if g != nil {
@@ -268,7 +256,7 @@ func peek(gs *groupState, t *topic, g *group, deployed string, limit int, now in
 			if held = g.held(b, i) > now; !held {
 				add(b, i, 0)
 			}
-			from = b.base + uint64(i)
+			from = b.Base + uint64(i)
 		}
 	}
 	for looks := looksMax; dep == 0 && !held && room(); {
@@ -279,7 +267,7 @@ func peek(gs *groupState, t *topic, g *group, deployed string, limit int, now in
 		if b == nil {
 			break
 		}
-		off = b.base + uint64(i)
+		off = b.Base + uint64(i)
 		if g != nil {
 			if n := g.skips(b, i); n > 0 {
 				if looks--; looks == 0 {
@@ -289,7 +277,7 @@ func peek(gs *groupState, t *topic, g *group, deployed string, limit int, now in
 				continue
 			}
 		}
-		if g == nil || (g.ahead == 0 || g.find(off) == nil) && proto.Less(g.pos, b.streamOf(i)) {
+		if g == nil || (g.ahead == 0 || g.find(off) == nil) && proto.Less(g.pos, b.StreamOf(i)) {
 			if g != nil && g.held(b, i) > now {
 				break
 			}
@@ -309,7 +297,7 @@ func peek(gs *groupState, t *topic, g *group, deployed string, limit int, now in
 		d := gs.redeliveryIn(b, i, g, l)
 		d.Receipt.Epoch, d.Count, d.LeaseUntil = 0, l.count+1, gs.Stamp.Wall
 		a.Messages = append(a.Messages, d)
-		sizes = append(sizes, b.sizeOf(i))
+		sizes = append(sizes, b.SizeOf(i))
 	}
 	return a, sizes, nil
 }
@@ -318,14 +306,14 @@ func browse(gs *groupState, t *topic, g *group, q *proto.Query, limit int, now i
 	from, looks := q.From, proto.BrowseScanMax
 	var a proto.Answer
 	var sizes []uint64
-	var hint *block
+	var hint *block.Block
 	for {
 		b, i, err := gs.Topics.firstLive(t, hint, from, now, false)
 		if err != nil || b == nil {
 			return a, sizes, err
 		}
 		hint = b
-		from = b.base + uint64(i)
+		from = b.Base + uint64(i)
 		if len(a.Messages) == limit || looks == 0 {
 			a.Next, a.More = from, true
 			return a, sizes, nil
@@ -336,7 +324,7 @@ func browse(gs *groupState, t *topic, g *group, q *proto.Query, limit int, now i
 			continue
 		}
 		a.Messages = append(a.Messages, gs.deliveryAt(t, nil, b, i))
-		sizes = append(sizes, b.sizeOf(i))
+		sizes = append(sizes, b.SizeOf(i))
 		from++
 	}
 }
@@ -352,7 +340,7 @@ func topicInfo(ts *topicState, t *topic, now int64) (proto.TopicInfo, error) {
 		info.First = t.next
 		return info, nil
 	}
-	info.First, info.OldestAt = b.base+uint64(i), b.publishedWall(i)
+	info.First, info.OldestAt = b.Base+uint64(i), b.PublishedWall(i)
 	if ts.Level < feature.Level3 {
 		return info, nil
 	}
@@ -380,7 +368,7 @@ func groupInfo(gs *groupState, g *group, deployed string, now int64) (proto.Grou
 			return info, e1
 		}
 		if b != nil {
-			oldest = min(oldest, b.base+uint64(i))
+			oldest = min(oldest, b.Base+uint64(i))
 		}
 		info.Ready, err = readyOf(gs, g, dep, now)
 	} else {
@@ -395,6 +383,6 @@ func groupInfo(gs *groupState, g *group, deployed string, now int64) (proto.Grou
 	if err != nil {
 		return info, err
 	}
-	info.OldestAt = b.publishedWall(i)
+	info.OldestAt = b.PublishedWall(i)
 	return info, nil
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -33,7 +34,7 @@ func (sh *shardState) writeEntry(entry []byte) error {
 		}
 	}
 	for _, t := range sh.Topics.open {
-		size += 512 + len(t.open.retention)*4
+		size += 512 + len(t.open.Retention)*4
 	}
 	batch := sh.DB.NewBatchWithSize(size)
 	defer func() { _ = batch.Close() }()
@@ -59,11 +60,11 @@ func (sh *shardState) writeEntry(entry []byte) error {
 }
 
 // putBlocks adds the headers and index rows of the entry's blocks to batch, and stores their payloads.
-func (ts *topicState) putBlocks(batch *pebble.Batch, entry []byte) ([]*block, error) {
+func (ts *topicState) putBlocks(batch *pebble.Batch, entry []byte) ([]*block.Block, error) {
 	if len(ts.open) == 0 {
 		return nil, nil
 	}
-	blocks := make([]*block, 0, len(ts.open))
+	blocks := make([]*block.Block, 0, len(ts.open))
 	for _, t := range ts.open {
 		if err := ts.putBlock(batch, t, entry); err != nil {
 			return nil, err
@@ -75,7 +76,7 @@ func (ts *topicState) putBlocks(batch *pebble.Batch, entry []byte) ([]*block, er
 }
 
 // closeBlocks adds the blocks that putBlocks returned to the cache of recent entries.
-func (ts *topicState) closeBlocks(entry []byte, blocks []*block) {
+func (ts *topicState) closeBlocks(entry []byte, blocks []*block.Block) {
 	stay := blocks[:0]
 	for _, t := range ts.open {
 		b := t.open
@@ -101,13 +102,13 @@ func (ts *topicState) closeBlocks(entry []byte, blocks []*block) {
 func (ts *topicState) putBlock(batch *pebble.Batch, t *topic, entry []byte) error {
 	b := t.open
 	var ok bool
-	if b.at, ok = ts.leaveInLog(t, entry); !ok {
+	if b.At, ok = ts.leaveInLog(t, entry); !ok {
 		if err := ts.copyBlock(t, entry); err != nil {
 			return err
 		}
 	}
-	b.addLive(ts.Packs.Lifetimes(b.at), ts.Stamp.Cluster, nil)
-	ts.Put(batch, binary.AppendUvarint(ts.RowBuf[:0], b.base), store.RowByIndex, t.inc, b.index)
+	b.AddLive(ts.Packs.Lifetimes(b.At), ts.Stamp.Cluster, nil)
+	ts.Put(batch, binary.AppendUvarint(ts.RowBuf[:0], b.Base), store.RowByIndex, t.inc, b.Index)
 	ts.putHeader(batch, b)
 	return nil
 }
@@ -115,18 +116,18 @@ func (ts *topicState) putBlock(batch *pebble.Batch, t *topic, entry []byte) erro
 // copyBlock copies the payload of a topic's open block to a pack.
 func (ts *topicState) copyBlock(t *topic, entry []byte) (err error) {
 	b := t.open
-	b.at, err = ts.Packs.Append(b.topic, b.base, int(b.bytes), b.lastExpiry, func(dst []byte) []byte {
-		dst = payloadHead(dst, b.count)
+	b.At, err = ts.Packs.Append(b.Topic, b.Base, int(b.Bytes), b.LastExpiry, func(dst []byte) []byte {
+		dst = payloadHead(dst, b.Count)
 		from := len(dst)
-		if b.own {
-			dst = append(dst, b.data...)
+		if b.Own {
+			dst = append(dst, b.Data...)
 		} else {
 			for _, s := range t.ranges {
 				dst = append(dst, entry[s.From:s.To]...)
 			}
 		}
-		if n := len(dst) - from; n != int(b.bytes) {
-			panic(fmt.Sprintf("engine: block of %d bytes has %d", b.bytes, n)) // I4: sizes were counted from the same bytes
+		if n := len(dst) - from; n != int(b.Bytes) {
+			panic(fmt.Sprintf("engine: block of %d bytes has %d", b.Bytes, n)) // I4: sizes were counted from the same bytes
 		}
 		return dst
 	})
@@ -134,33 +135,33 @@ func (ts *topicState) copyBlock(t *topic, entry []byte) (err error) {
 }
 
 // putHeader writes a block's header and its index rows by stream ID and by deployment.
-func (ts *topicState) putHeader(batch *pebble.Batch, b *block) {
-	ts.RowBuf = b.appendRow(ts.RowBuf[:0])
-	ts.Put(batch, ts.RowBuf, store.RowBlock, b.topic, b.base)
-	ts.Put(batch, binary.AppendUvarint(ts.RowBuf[:0], b.index), store.RowByStream, b.topic, b.stream.Ms, b.stream.Seq, b.base)
-	ts.putPostings(batch, b, b.deployments())
+func (ts *topicState) putHeader(batch *pebble.Batch, b *block.Block) {
+	ts.RowBuf = b.AppendRow(ts.RowBuf[:0])
+	ts.Put(batch, ts.RowBuf, store.RowBlock, b.Topic, b.Base)
+	ts.Put(batch, binary.AppendUvarint(ts.RowBuf[:0], b.Index), store.RowByStream, b.Topic, b.Stream.Ms, b.Stream.Seq, b.Base)
+	ts.putPostings(batch, b, b.Deployments())
 }
 
 // putExpiries writes the expiry index rows of the entry's blocks, one row per tick. A checkpoint uses them to find blocks whose last
 // message has expired. matured is set for reference blocks, to keep their row keys distinct from those of the entry's other blocks.
-func (ts *topicState) putExpiries(batch *pebble.Batch, blocks []*block, matured bool) {
+func (ts *topicState) putExpiries(batch *pebble.Batch, blocks []*block.Block, matured bool) {
 	ticks := make(map[uint64][]byte)
 	for _, b := range blocks {
-		if b.lastExpiry == order.Never {
+		if b.LastExpiry == order.Never {
 			continue
 		}
-		row := ticks[store.ExpiryTick(b.lastExpiry)]
+		row := ticks[store.ExpiryTick(b.LastExpiry)]
 		if row == nil {
 			row = append(make([]byte, 0, 1+8*len(blocks)), store.RowVersion)
 		}
-		deps := b.deployments()
-		row = binary.AppendUvarint(row, b.topic)
-		row = binary.AppendUvarint(row, b.base)
+		deps := b.Deployments()
+		row = binary.AppendUvarint(row, b.Topic)
+		row = binary.AppendUvarint(row, b.Base)
 		row = binary.AppendUvarint(row, uint64(len(deps)))
 		for _, d := range deps {
 			row = binary.LittleEndian.AppendUint64(row, d)
 		}
-		ticks[store.ExpiryTick(b.lastExpiry)] = row
+		ticks[store.ExpiryTick(b.LastExpiry)] = row
 	}
 	for _, tick := range order.SortedKeys(ticks) {
 		ts.Put(batch, ticks[tick], store.RowExpiry, expiryKey(tick, ts.Index, matured)...)

@@ -7,20 +7,21 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
 )
 
 // inMemory returns the in-memory block that contains off, or else the first one after off.
-func (t *topic) inMemory(off uint64) *block {
+func (t *topic) inMemory(off uint64) *block.Block {
 	live := t.recent[t.head:]
-	if n := len(live); n > 0 && off < live[n-1].end() {
-		if off >= live[n-1].base {
+	if n := len(live); n > 0 && off < live[n-1].End() {
+		if off >= live[n-1].Base {
 			return live[n-1]
 		}
-		return live[sort.Search(n, func(i int) bool { return live[i].end() > off })]
+		return live[sort.Search(n, func(i int) bool { return live[i].End() > off })]
 	}
-	if t.open != nil && off < t.open.end() {
+	if t.open != nil && off < t.open.End() {
 		return t.open
 	}
 	return nil
@@ -29,10 +30,10 @@ func (t *topic) inMemory(off uint64) *block {
 // memoryBase is the first offset whose block is in memory.
 func (t *topic) memoryBase() uint64 {
 	if t.head < len(t.recent) {
-		return t.recent[t.head].base
+		return t.recent[t.head].Base
 	}
 	if t.open != nil {
-		return t.open.base
+		return t.open.Base
 	}
 	return t.next
 }
@@ -42,7 +43,7 @@ const readAhead = 32
 
 // storedBlock returns the stored block that contains off, or else the first one after off and below bound, or nil. bound never exceeds the
 // topic's next offset as of the current entry, which hides rows written by later entries before a crash (I6).
-func (ts *topicState) storedBlock(t *topic, off, bound uint64) (found *block, err error) {
+func (ts *topicState) storedBlock(t *topic, off, bound uint64) (found *block.Block, err error) {
 	defer ts.RecoverCorruption(&err)
 	off = max(off, t.floor.offset)
 	if ts.SeeLaterRows {
@@ -65,7 +66,7 @@ func (ts *topicState) storedBlock(t *topic, off, bound uint64) (found *block, er
 		if err != nil {
 			return nil, err
 		}
-		if b.end() > off {
+		if b.End() > off {
 			found = b
 			ts.headers.put(b)
 		}
@@ -89,24 +90,24 @@ func (ts *topicState) storedBlock(t *topic, off, bound uint64) (found *block, er
 	return found, nil
 }
 
-func (ts *topicState) headerAt(t *topic, it *pebble.Iterator) (*block, error) {
+func (ts *topicState) headerAt(t *topic, it *pebble.Iterator) (*block.Block, error) {
 	base, _ := store.KeyPart(it.Key(), 1)
 	v, err := it.ValueAndErr()
 	if err != nil {
 		return nil, fmt.Errorf("engine: reading a block header of topic %q: %w", t.name, err)
 	}
-	b, err := parseBlock(t.inc, base, v)
+	b, err := block.Parse(t.inc, base, v)
 	if err != nil {
 		return nil, fmt.Errorf("engine: block header of topic %q at offset %d: %w", t.name, base, err)
 	}
-	if !ts.SeeLaterRows && b.index > ts.Index {
-		return nil, fmt.Errorf("engine: block of entry %d in view of entry %d", b.index, ts.Index)
+	if !ts.SeeLaterRows && b.Index > ts.Index {
+		return nil, fmt.Errorf("engine: block of entry %d in view of entry %d", b.Index, ts.Index)
 	}
 	return b, nil
 }
 
 // blockFor returns the block that contains off, or else the first one after off, or nil at the end of the topic.
-func (ts *topicState) blockFor(t *topic, off uint64) (*block, error) {
+func (ts *topicState) blockFor(t *topic, off uint64) (*block.Block, error) {
 	if off >= t.next && !ts.SeeLaterRows {
 		return nil, nil
 	}
@@ -123,7 +124,7 @@ func (ts *topicState) blockFor(t *topic, off uint64) (*block, error) {
 // firstLive returns the block and in-block index of the first message at or after off that is live at now, or a nil block. hint is a
 // block to try first. If advance is set, the topic records that all earlier messages are expired or removed; only Apply may set it,
 // because its now is the entry's timestamp.
-func (ts *topicState) firstLive(t *topic, hint *block, off uint64, now int64, advance bool) (*block, uint32, error) {
+func (ts *topicState) firstLive(t *topic, hint *block.Block, off uint64, now int64, advance bool) (*block.Block, uint32, error) {
 	off = max(off, t.gone, t.first)
 	dead := advance && off == max(t.gone, t.first) // everything below off has expired or was removed
 	if hint == nil {
@@ -131,7 +132,7 @@ func (ts *topicState) firstLive(t *topic, hint *block, off uint64, now int64, ad
 	}
 	for off < t.next || ts.SeeLaterRows {
 		b := hint
-		if b == nil || off < b.base || off >= b.end() {
+		if b == nil || off < b.Base || off >= b.End() {
 			var err error
 			if b, err = ts.blockFor(t, off); err != nil {
 				return nil, 0, err
@@ -140,9 +141,9 @@ func (ts *topicState) firstLive(t *topic, hint *block, off uint64, now int64, ad
 				break
 			}
 		}
-		if b.lastExpiry > now {
-			for i := uint32(max(off, b.base) - b.base); i < b.count; i++ {
-				if b.expiry(i) > now && (t.marked == 0 || !t.removed(b.base+uint64(i))) {
+		if b.LastExpiry > now {
+			for i := uint32(max(off, b.Base) - b.Base); i < b.Count; i++ {
+				if b.Expiry(i) > now && (t.marked == 0 || !t.removed(b.Base+uint64(i))) {
 					if dead {
 						t.front = b
 					}
@@ -151,32 +152,32 @@ func (ts *topicState) firstLive(t *topic, hint *block, off uint64, now int64, ad
 			}
 		}
 		if dead && b != t.open {
-			t.gone = b.end()
+			t.gone = b.End()
 		}
-		off = b.end()
+		off = b.End()
 	}
 	return nil, 0, nil
 }
 
 // blockAt returns the block of a message that is known to be stored.
-func (ts *topicState) blockAt(t *topic, hint *block, off uint64) (*block, uint32, error) {
-	if hint != nil && off >= hint.base && off < hint.end() {
-		return hint, uint32(off - hint.base), nil
+func (ts *topicState) blockAt(t *topic, hint *block.Block, off uint64) (*block.Block, uint32, error) {
+	if hint != nil && off >= hint.Base && off < hint.End() {
+		return hint, uint32(off - hint.Base), nil
 	}
 	b, err := ts.blockFor(t, off)
 	if err != nil {
 		return nil, 0, err
 	}
-	if b == nil || off < b.base {
+	if b == nil || off < b.Base {
 		if b, err = ts.keptBlock(t, off); err != nil {
 			return nil, 0, err
 		}
 	}
-	return b, uint32(off - b.base), nil
+	return b, uint32(off - b.Base), nil
 }
 
 // byID finds a message of the topic by its ID. It returns a nil block if the message is not stored.
-func (ts *topicState) byID(t *topic, id proto.MessageID) (*block, uint32, error) {
+func (ts *topicState) byID(t *topic, id proto.MessageID) (*block.Block, uint32, error) {
 	if id.Shard != ts.Config.Shard || id.Kind == proto.KindDuplicate {
 		return nil, 0, nil
 	}
@@ -186,14 +187,14 @@ func (ts *topicState) byID(t *topic, id proto.MessageID) (*block, uint32, error)
 			return nil, 0, err
 		}
 		b, err := ts.blockFor(t, off)
-		if err != nil || b == nil || off < b.base || b.refs == nil {
+		if err != nil || b == nil || off < b.Base || b.Refs == nil {
 			return nil, 0, err
 		}
-		return b, uint32(off - b.base), nil
+		return b, uint32(off - b.Base), nil
 	}
-	if t.open != nil && id.Index == t.open.index {
-		i, ok := t.open.byPos(id.Pos)
-		if !ok || t.removed(t.open.base+uint64(i)) {
+	if t.open != nil && id.Index == t.open.Index {
+		i, ok := t.open.ByPos(id.Pos)
+		if !ok || t.removed(t.open.Base+uint64(i)) {
 			return nil, 0, nil
 		}
 		return t.open, i, nil
@@ -203,13 +204,13 @@ func (ts *topicState) byID(t *topic, id proto.MessageID) (*block, uint32, error)
 		return nil, 0, nil
 	}
 	live := t.recent[t.head:]
-	var b *block
-	if n := len(live); n > 0 && id.Index >= live[0].index {
-		k := sort.Search(n, func(i int) bool { return live[i].index >= id.Index })
-		if k < n && live[k].refs != nil {
+	var b *block.Block
+	if n := len(live); n > 0 && id.Index >= live[0].Index {
+		k := sort.Search(n, func(i int) bool { return live[i].Index >= id.Index })
+		if k < n && live[k].Refs != nil {
 			k++ // an entry's reference block precedes its block of new messages
 		}
-		if k == n || live[k].index != id.Index {
+		if k == n || live[k].Index != id.Index {
 			if !ts.SeeLaterRows {
 				return nil, 0, nil
 			}
@@ -235,12 +236,12 @@ func (ts *topicState) byID(t *topic, id proto.MessageID) (*block, uint32, error)
 		if b, err = ts.blockFor(t, base); err != nil {
 			return nil, 0, err
 		}
-		if b == nil || b.base != base {
+		if b == nil || b.Base != base {
 			return nil, 0, nil // the block expired, and a checkpoint has deleted its header
 		}
 	}
-	i, ok := b.byPos(id.Pos)
-	if !ok || t.removed(b.base+uint64(i)) {
+	i, ok := b.ByPos(id.Pos)
+	if !ok || t.removed(b.Base+uint64(i)) {
 		return nil, 0, nil
 	}
 	return b, i, nil

@@ -1,20 +1,24 @@
 package engine
 
-import "sync"
+import (
+	"sync"
+
+	"tercet.dev/tercet/engine/internal/block"
+)
 
 // recentEntry is an entry kept in memory with the blocks made from it.
 type recentEntry struct {
 	bytes  int64
-	blocks []*block
+	blocks []*block.Block
 }
 
 // cacheEntry adds an entry's blocks to the cache of recent entries and evicts the oldest entries if the cache is over its limit.
-func (ts *topicState) cacheEntry(entry []byte, blocks []*block) {
+func (ts *topicState) cacheEntry(entry []byte, blocks []*block.Block) {
 	if cap(entry) >= keepCopied {
 		var bytes uint64
 		for _, b := range blocks {
-			if !b.own {
-				bytes += b.bytes
+			if !b.Own {
+				bytes += b.Bytes
 			}
 		}
 		if bytes < uint64(cap(entry))/2 {
@@ -23,11 +27,11 @@ func (ts *topicState) cacheEntry(entry []byte, blocks []*block) {
 	}
 	var records int64
 	for _, b := range blocks {
-		t := ts.byInc[b.topic]
+		t := ts.byInc[b.Topic]
 		t.recent = append(t.recent, b)
-		records += 4*int64(cap(b.starts)) + headerBytes(b) // the header can be larger than a small message
-		if b.own {
-			records += int64(cap(b.data))
+		records += 4*int64(cap(b.Starts)) + block.HeaderBytes(b) // the header can be larger than a small message
+		if b.Own {
+			records += int64(cap(b.Data))
 		}
 	}
 	ts.recent = append(ts.recent, recentEntry{bytes: int64(cap(entry)) + records, blocks: blocks})
@@ -40,20 +44,20 @@ func (ts *topicState) cacheEntry(entry []byte, blocks []*block) {
 const keepCopied = 64 << 10
 
 // compactRecords copies the blocks' records into one new buffer, so that the blocks no longer reference the entry.
-func (ts *topicState) compactRecords(blocks []*block, bytes uint64) []byte {
+func (ts *topicState) compactRecords(blocks []*block.Block, bytes uint64) []byte {
 	out := make([]byte, 0, bytes)
 	for _, b := range blocks {
-		if b.own {
+		if b.Own {
 			continue
 		}
 		i := 0
-		for _, s := range ts.byInc[b.topic].ranges {
-			for ; i < len(b.starts) && b.starts[i] < s.To; i++ {
-				b.starts[i] += uint32(len(out)) - s.From
+		for _, s := range ts.byInc[b.Topic].ranges {
+			for ; i < len(b.Starts) && b.Starts[i] < s.To; i++ {
+				b.Starts[i] += uint32(len(out)) - s.From
 			}
-			out = append(out, b.data[s.From:s.To]...)
+			out = append(out, b.Data[s.From:s.To]...)
 		}
-		b.data = out[:len(out):cap(out)]
+		b.Data = out[:len(out):cap(out)]
 	}
 	return out
 }
@@ -63,8 +67,8 @@ func (ts *topicState) trimRecent() {
 	for ts.recentBytes > ts.Config.RecentBytes && ts.recentHead < len(ts.recent) {
 		old := &ts.recent[ts.recentHead]
 		for _, b := range old.blocks {
-			b.data, b.starts = nil, nil // groups may still reference the header
-			t := ts.byInc[b.topic]
+			b.Data, b.Starts = nil, nil // groups may still reference the header
+			t := ts.byInc[b.Topic]
 			if t == nil {
 				continue // the topic has been deleted
 			}
@@ -90,7 +94,7 @@ func (ts *topicState) trimRecent() {
 // headerCache is a FIFO cache of decoded block headers.
 type headerCache struct {
 	mu    sync.Mutex
-	m     map[headerKey]*block
+	m     map[headerKey]*block.Block
 	order []headerKey
 	head  int
 	bytes int64
@@ -99,32 +103,28 @@ type headerCache struct {
 
 type headerKey struct{ topic, base uint64 }
 
-func headerBytes(b *block) int64 {
-	return 312 + 4*int64(cap(b.retention)+cap(b.sizes)) + 8*int64(len(b.runs)+cap(b.keys)) + 16*int64(cap(b.ids))
-}
-
-func (c *headerCache) get(topic, base uint64) *block {
+func (c *headerCache) get(topic, base uint64) *block.Block {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.m[headerKey{topic, base}]
 }
 
-func (c *headerCache) put(b *block) {
+func (c *headerCache) put(b *block.Block) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	k := headerKey{b.topic, b.base}
+	k := headerKey{b.Topic, b.Base}
 	if _, ok := c.m[k]; ok {
 		return
 	}
 	if c.m == nil {
-		c.m = make(map[headerKey]*block)
+		c.m = make(map[headerKey]*block.Block)
 	}
 	c.m[k] = b
 	c.order = append(c.order, k)
-	c.bytes += headerBytes(b)
+	c.bytes += block.HeaderBytes(b)
 	for c.bytes > c.limit && c.head < len(c.order) {
 		old := c.order[c.head]
-		c.bytes -= headerBytes(c.m[old])
+		c.bytes -= block.HeaderBytes(c.m[old])
 		delete(c.m, old)
 		c.head++
 	}

@@ -152,5 +152,5 @@ func (gs *groupState) claimsOf(g *group) *keyClaims {
 func (gs *groupState) keyAt(g *group, off uint64) uint64 {
 	b, i, err := gs.Topics.blockAt(g.topic, g.cur, off)
 	store.MustRead(err)
-	return b.key(i).ID()
+	return b.Key(i).ID()
 }

@@ -19,6 +19,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/dedup"
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
@@ -379,7 +380,7 @@ func TestClaimedLengths(t *testing.T) {
 		"answer":  func(b []byte) error { _, err := DecodeAnswer(b); return err },
 		"query":   func(b []byte) error { _, err := DecodeQuery(b); return err },
 		"entry":   func(b []byte) error { _, err := InspectEntry(b); return err },
-		"block":   func(b []byte) error { _, err := parseBlock(1, 1, b); return err },
+		"block":   func(b []byte) error { _, err := block.Parse(1, 1, b); return err },
 		"chunk":   func(b []byte) error { _, err := parseChunk(newGroup(newTopic("t", 1), "g", 1), 0, b); return err },
 		"intake":  func(b []byte) error { _, err := parseIntake(1, b); return err },
 		"topic":   func(b []byte) error { _, err := parseTopic(1, b); return err },
@@ -535,14 +536,14 @@ func FuzzRows(f *testing.F) {
 		}
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if x, err := parseBlock(1, 2, b); err == nil {
-			again, err := parseBlock(1, 2, x.appendRow(nil))
+		if x, err := block.Parse(1, 2, b); err == nil {
+			again, err := block.Parse(1, 2, x.AppendRow(nil))
 			if err != nil || !reflect.DeepEqual(again, x) {
 				t.Fatalf("block %+v came back as %+v: %v", x, again, err)
 			}
-			for i := range min(x.count, 1<<10) {
-				if j, ok := x.byPos(x.posOf(i)); ok && j > i {
-					t.Fatalf("message %d has position %d of message %d", i, x.posOf(i), j)
+			for i := range min(x.Count, 1<<10) {
+				if j, ok := x.ByPos(x.PosOf(i)); ok && j > i {
+					t.Fatalf("message %d has position %d of message %d", i, x.PosOf(i), j)
 				}
 			}
 		}
@@ -563,8 +564,8 @@ func FuzzRows(f *testing.F) {
 				t.Fatalf("state %+v came back as %+v: %v", x, again, err)
 			}
 		}
-		if x, err := parseRuns(store.RowDue, 1, b); err == nil && len(x) > 0 {
-			if again, err := parseRuns(store.RowDue, 1, appendRuns(nil, x[0].cluster, x[0].wall, x)); err != nil || !reflect.DeepEqual(again, x) {
+		if x, err := block.ParseRuns(store.RowDue, 1, b); err == nil && len(x) > 0 {
+			if again, err := block.ParseRuns(store.RowDue, 1, block.AppendRuns(nil, x[0].Cluster, x[0].Wall, x)); err != nil || !reflect.DeepEqual(again, x) {
 				t.Fatalf("runs %+v came back as %+v: %v", x, again, err)
 			}
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
@@ -315,7 +316,7 @@ func storeMutableNow(e *Engine) error {
 
 // removeNow breaks rule 16(c) for a test: blocks are removed when they have expired.
 func removeNow(e *Engine) error {
-	var dead []*block
+	var dead []*block.Block
 	for _, name := range order.SortedKeys(e.shard.Topics.topics) {
 		t := e.shard.Topics.topics[name]
 		for off := t.floor.offset; off < t.next; {
@@ -326,15 +327,15 @@ func removeNow(e *Engine) error {
 			if b == nil {
 				break
 			}
-			if b != t.open && b.lastExpiry <= e.shard.Stamp.Cluster {
+			if b != t.open && b.LastExpiry <= e.shard.Stamp.Cluster {
 				dead = append(dead, b)
 			}
-			off = b.end()
+			off = b.End()
 		}
 	}
 	for _, b := range dead {
 		for _, kind := range []byte{store.RowBlock} {
-			if err := e.shard.DB.Delete(e.shard.Key(kind, b.topic, b.base), pebble.NoSync); err != nil {
+			if err := e.shard.DB.Delete(e.shard.Key(kind, b.Topic, b.Base), pebble.NoSync); err != nil {
 				return err
 			}
 		}

@@ -5,13 +5,13 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"sort"
 	"strconv"
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -20,34 +20,6 @@ import (
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 )
-
-// refRun is a run of delayed messages from one entry, with consecutive positions and equal properties. In a reference block, from is
-// the index of the run's first message in the block.
-type refRun struct {
-	index         uint64
-	pos, count    uint32
-	cluster, wall int64 // timestamps of the entry that published them
-	due           int64
-	retention     uint32
-	bytes         uint32 // total size including the parts of large messages; saturates at math.MaxUint32
-	dep           uint64
-	key           proto.HashedKey
-	from          uint32
-}
-
-func (r *refRun) expiry() int64 {
-	if r.retention == 0 {
-		return order.Never
-	}
-	return r.cluster + int64(r.retention)*1000
-}
-
-func (r *refRun) addBytes(n uint32) { r.bytes += min(n, math.MaxUint32-r.bytes) }
-
-// follows reports whether o directly continues the run r.
-func (r *refRun) follows(o *refRun) bool {
-	return r.index == o.index && r.pos+r.count == o.pos && r.retention == o.retention && r.due == o.due && r.dep == o.dep && r.key == o.key
-}
 
 // stagedMessage is a delayed message of the entry being applied.
 type stagedMessage struct {
@@ -58,46 +30,6 @@ type stagedMessage struct {
 	retention   uint32
 	dep         uint64
 	key         proto.HashedKey
-}
-
-// appendRuns encodes runs of delayed messages in the format shared by D and Z rows.
-func appendRuns(b []byte, cluster, wall int64, runs []refRun) []byte {
-	b = append(b, store.RowVersion, proto.Flags(anyKey(runs)))
-	b = binary.AppendUvarint(b, uint64(cluster))
-	b = binary.AppendUvarint(b, uint64(wall))
-	b = binary.AppendUvarint(b, uint64(len(runs)))
-	for i := range runs {
-		r := &runs[i]
-		b = binary.AppendUvarint(b, uint64(r.pos))
-		b = binary.AppendUvarint(b, uint64(r.count))
-		b = binary.AppendUvarint(b, uint64(r.due))
-		b = binary.AppendUvarint(b, uint64(r.retention))
-		b = binary.AppendUvarint(b, uint64(r.bytes))
-		b = binary.AppendUvarint(b, r.dep)
-	}
-	return appendRunKeys(b, runs)
-}
-
-func parseRuns(kind byte, index uint64, row []byte) ([]refRun, error) {
-	r := proto.NewReader(row)
-	if v := r.Byte(); v != store.RowVersion {
-		return nil, store.RowError(kind, v)
-	}
-	keyed := r.Flags(1) != 0
-	cluster, wall := int64(r.UpTo(1<<60)), int64(r.UpTo(1<<60))
-	var runs []refRun
-	for range r.Count(6) {
-		run := refRun{index: index, cluster: cluster, wall: wall, pos: uint32(r.UpTo(math.MaxUint32)), count: uint32(r.UpTo(math.MaxUint32)),
-			due: int64(r.UpTo(1 << 61)), retention: uint32(r.UpTo(math.MaxUint32)), bytes: uint32(r.UpTo(math.MaxUint32)), dep: r.Uvarint()}
-		if run.count == 0 || uint64(run.pos)+uint64(run.count) > math.MaxUint32 {
-			return nil, proto.ErrMalformed
-		}
-		runs = append(runs, run)
-	}
-	if keyed {
-		parseRunKeys(&r, runs)
-	}
-	return runs, r.Err()
 }
 
 // stage adds a delayed message to the entry being applied.
@@ -112,14 +44,14 @@ func (dq *delayState) stage(t *topic, m stagedMessage) {
 }
 
 // stagedRuns groups the current entry's delayed messages for the topic into runs.
-func (dq *delayState) stagedRuns(t *topic) []refRun {
-	var runs []refRun
+func (dq *delayState) stagedRuns(t *topic) []block.RefRun {
+	var runs []block.RefRun
 	for i := range t.staged {
 		m := &t.staged[i]
-		one := refRun{index: dq.Index, pos: m.pos, count: 1, cluster: dq.Stamp.Cluster, wall: dq.Stamp.Wall, due: m.due, retention: m.retention, bytes: m.whole, dep: m.dep, key: m.key}
-		if k := len(runs) - 1; k >= 0 && runs[k].follows(&one) {
-			runs[k].count++
-			runs[k].addBytes(one.bytes)
+		one := block.RefRun{Index: dq.Index, Pos: m.pos, Count: 1, Cluster: dq.Stamp.Cluster, Wall: dq.Stamp.Wall, Due: m.due, Retention: m.retention, Bytes: m.whole, Dep: m.dep, Key: m.key}
+		if k := len(runs) - 1; k >= 0 && runs[k].Follows(&one) {
+			runs[k].Count++
+			runs[k].AddBytes(one.Bytes)
 		} else {
 			runs = append(runs, one)
 		}
@@ -148,19 +80,19 @@ func (dq *delayState) putStaged(batch *pebble.Batch, t *topic, entry []byte) {
 		panic(fmt.Sprintf("engine: staged messages of %d bytes have %d", len(op.Value), len(v))) // I4
 	}
 	_ = op.Finish()
-	dq.Put(batch, appendRuns(dq.RowBuf[:0], dq.Stamp.Cluster, dq.Stamp.Wall, runs), store.RowStagedIndex, t.inc, dq.Index)
+	dq.Put(batch, block.AppendRuns(dq.RowBuf[:0], dq.Stamp.Cluster, dq.Stamp.Wall, runs), store.RowStagedIndex, t.inc, dq.Index)
 	// Write one row per due time, with its runs in position order.
-	slices.SortStableFunc(runs, func(a, b refRun) int { return cmp.Compare(a.due, b.due) })
+	slices.SortStableFunc(runs, func(a, b block.RefRun) int { return cmp.Compare(a.Due, b.Due) })
 	for i, from := range runs {
-		last = max(last, from.expiry())
-		if i > 0 && runs[i-1].due == from.due {
+		last = max(last, from.Expiry())
+		if i > 0 && runs[i-1].Due == from.Due {
 			continue
 		}
 		n := i + 1
-		for n < len(runs) && runs[n].due == from.due {
+		for n < len(runs) && runs[n].Due == from.Due {
 			n++
 		}
-		dq.Put(batch, appendRuns(dq.RowBuf[:0], dq.Stamp.Cluster, dq.Stamp.Wall, runs[i:n]), store.RowDue, uint64(from.due), t.inc, dq.Index)
+		dq.Put(batch, block.AppendRuns(dq.RowBuf[:0], dq.Stamp.Cluster, dq.Stamp.Wall, runs[i:n]), store.RowDue, uint64(from.Due), t.inc, dq.Index)
 	}
 	if last != order.Never {
 		dq.Put(batch, nil, store.RowStagedExpiry, store.ExpiryTick(last), t.inc, dq.Index)
@@ -286,7 +218,7 @@ func nextDueOf(gs *groupState, g *group, since, now int64) (at int64, info proto
 }
 
 // firstUndeliveredFor returns the first undelivered message for a receive with the given deployment, which may be empty.
-func firstUndeliveredFor(gs *groupState, g *group, deployed string, now int64) (b *block, i uint32, err error) {
+func firstUndeliveredFor(gs *groupState, g *group, deployed string, now int64) (b *block.Block, i uint32, err error) {
 	if deployed != "" {
 		return firstUndeliveredOf(gs, g, proto.Deployment(deployed), order.Endless, now)
 	}
@@ -345,7 +277,7 @@ func (dq *delayState) mature() (err error) {
 		if isMoved {
 			left--
 			dq.popMoved()
-			if t := dq.Topics.byInc[m.key.topic]; t != nil && !t.purgedDelayed(c.run.index, c.run.pos) {
+			if t := dq.Topics.byInc[m.key.topic]; t != nil && !t.purgedDelayed(c.run.Index, c.run.Pos) {
 				topics = dq.matureRun(topics, t, c.run, now)
 			}
 			c.due, c.dirty = order.Never, true
@@ -368,25 +300,25 @@ func (dq *delayState) mature() (err error) {
 		n := 0
 		for _, run := range runs {
 			if !byRow {
-				left -= int(run.count)
+				left -= int(run.Count)
 			}
 			changes := dq.changes.of[at.Topic]
-			if len(changes) == 0 && (t == nil || t.purgedDelayed(run.index, run.pos+run.count-1)) {
+			if len(changes) == 0 && (t == nil || t.purgedDelayed(run.Index, run.Pos+run.Count-1)) {
 				continue
 			}
 			// A purge may split a run. If the first message survived, the whole run did.
-			if len(changes) == 0 && !t.purgedDelayed(run.index, run.pos) {
+			if len(changes) == 0 && !t.purgedDelayed(run.Index, run.Pos) {
 				topics = dq.matureRun(topics, t, run, now)
-				n += int(run.count)
+				n += int(run.Count)
 				continue
 			}
-			for k := range run.count {
+			for k := range run.Count {
 				one := run
-				one.pos, one.count, one.bytes = run.pos+k, 1, run.bytes/run.count
-				key := delayKey{at.Topic, run.index, one.pos}
+				one.Pos, one.Count, one.Bytes = run.Pos+k, 1, run.Bytes/run.Count
+				key := delayKey{at.Topic, run.Index, one.Pos}
 				if c := changes[key]; c != nil {
 					dq.settleChange(key, c)
-				} else if t != nil && !t.purgedDelayed(one.index, one.pos) {
+				} else if t != nil && !t.purgedDelayed(one.Index, one.Pos) {
 					topics = dq.matureRun(topics, t, one, now)
 					n++
 				}
@@ -410,7 +342,7 @@ func (t *topic) purgedDelayed(index uint64, pos uint32) bool {
 
 // settleChange drops the change record of a message that was cancelled or has matured, once the record is no longer needed.
 func (dq *delayState) settleChange(k delayKey, c *delayChange) {
-	passed := !dq.Matured.Before(store.DueKey{Due: c.run.due, Topic: k.topic, Index: k.index})
+	passed := !dq.Matured.Before(store.DueKey{Due: c.run.Due, Topic: k.topic, Index: k.index})
 	if c.due != order.Never || !passed && dq.Level < feature.Level2 {
 		return
 	}
@@ -419,7 +351,7 @@ func (dq *delayState) settleChange(k delayKey, c *delayChange) {
 		dq.removedChanges = append(dq.removedChanges, k)
 	}
 	if !passed {
-		dq.settled.add(k, c.run.due)
+		dq.settled.add(k, c.run.Due)
 	}
 }
 
@@ -445,35 +377,21 @@ func (dq *delayState) mayChange(topic uint64) bool {
 }
 
 // matureRun adds due messages to the topic's reference block for this entry.
-func (dq *delayState) matureRun(order []*topic, t *topic, run refRun, now int64) []*topic {
-	t.delayed -= min(t.delayed, uint64(run.count))
+func (dq *delayState) matureRun(order []*topic, t *topic, run block.RefRun, now int64) []*topic {
+	t.delayed -= min(t.delayed, uint64(run.Count))
 	t.dirty = true
-	if run.expiry() <= now {
+	if run.Expiry() <= now {
 		for _, g := range groupsOf(t).byInc {
-			g.lose(proto.LostExpired, uint64(run.count))
+			g.lose(proto.LostExpired, uint64(run.Count))
 		}
 		return order
 	}
 	if t.maturing == nil {
-		t.maturing = &block{topic: t.inc, index: dq.Index, cluster: dq.Stamp.Cluster, wall: dq.Stamp.Wall}
+		t.maturing = &block.Block{Topic: t.inc, Index: dq.Index, Cluster: dq.Stamp.Cluster, Wall: dq.Stamp.Wall}
 		order = append(order, t)
 	}
-	t.maturing.addRefs(run)
+	t.maturing.AddRefs(run)
 	return order
-}
-
-// addRefs appends delayed messages to a reference block under construction.
-func (b *block) addRefs(run refRun) {
-	run.from = b.count
-	if k := len(b.refs) - 1; k >= 0 && b.refs[k].follows(&run) {
-		b.refs[k].count += run.count
-		b.refs[k].addBytes(run.bytes)
-	} else {
-		b.refs = append(b.refs, run)
-	}
-	b.count += run.count
-	b.bytes += uint64(run.bytes)
-	b.lastExpiry = max(b.lastExpiry, run.expiry())
 }
 
 // placeMatured appends the entry's reference blocks to their topics and writes their rows.
@@ -487,31 +405,31 @@ func (dq *delayState) placeMatured(order []*topic) error {
 	for _, t := range order {
 		b := t.maturing
 		t.maturing = nil
-		id, ok := t.nextStreamID(uint64(dq.Stamp.Wall), uint64(b.count))
+		id, ok := t.nextStreamID(uint64(dq.Stamp.Wall), uint64(b.Count))
 		if !ok {
 			continue // the stream has run out of IDs
 		}
-		b.base, b.stream = t.next, id
+		b.Base, b.Stream = t.next, id
 		dq.Topics.putHeader(batch, b)
-		for i := range b.refs {
-			r := &b.refs[i]
+		for i := range b.Refs {
+			r := &b.Refs[i]
 			row := append(dq.RowBuf[:0], store.RowVersion)
 			row = binary.AppendUvarint(row, dq.Index)
-			row = binary.AppendUvarint(row, b.base+uint64(r.from))
-			row = binary.AppendUvarint(row, uint64(r.count))
-			dq.Put(batch, row, store.RowPlace, t.inc, r.index, uint64(r.pos))
+			row = binary.AppendUvarint(row, b.Base+uint64(r.From))
+			row = binary.AppendUvarint(row, uint64(r.Count))
+			dq.Put(batch, row, store.RowPlace, t.inc, r.Index, uint64(r.Pos))
 		}
-		t.next += uint64(b.count)
-		t.last = b.streamOf(b.count - 1)
+		t.next += uint64(b.Count)
+		t.last = b.StreamOf(b.Count - 1)
 		t.changed, t.dirty = dq.Index, true
-		for i := range b.refs {
-			for range b.refs[i].count {
-				t.noted(b.refs[i].expiry())
+		for i := range b.Refs {
+			for range b.Refs[i].Count {
+				t.noted(b.Refs[i].Expiry())
 			}
 		}
 		t.recent = append(t.recent, b)
 		kept.blocks = append(kept.blocks, b)
-		kept.bytes += headerBytes(b)
+		kept.bytes += block.HeaderBytes(b)
 		noticePublish(dq.Groups, t)
 		for _, g := range groupsOf(t).parked {
 			dq.Groups.recheckWaiters(g)
@@ -570,11 +488,11 @@ func parsePlace(row []byte) (index, base, count uint64, err error) {
 }
 
 // findDelayed looks up a delayed message that has not matured, and returns a run of that one message and its current due time.
-func (dq *delayState) findDelayed(t *topic, id proto.MessageID) (run refRun, due int64, ok bool, err error) {
+func (dq *delayState) findDelayed(t *topic, id proto.MessageID) (run block.RefRun, due int64, ok bool, err error) {
 	if id.Kind != proto.KindDelayed || id.Shard != dq.Config.Shard || t.purgedDelayed(id.Index, id.Pos) {
 		return run, 0, false, nil
 	}
-	var runs []refRun
+	var runs []block.RefRun
 	switch {
 	case dq.Applying && id.Index == dq.Index:
 		runs = dq.stagedRuns(t)
@@ -585,13 +503,13 @@ func (dq *delayState) findDelayed(t *topic, id proto.MessageID) (run refRun, due
 			return run, 0, false, err
 		}
 	}
-	i := sort.Search(len(runs), func(i int) bool { return runs[i].pos+runs[i].count > id.Pos })
-	if i == len(runs) || runs[i].pos > id.Pos {
+	i := sort.Search(len(runs), func(i int) bool { return runs[i].Pos+runs[i].Count > id.Pos })
+	if i == len(runs) || runs[i].Pos > id.Pos {
 		return run, 0, false, nil
 	}
 	run = runs[i]
-	run.bytes /= run.count
-	run.pos, run.count = id.Pos, 1
+	run.Bytes /= run.Count
+	run.Pos, run.Count = id.Pos, 1
 	key := delayKey{t.inc, id.Index, id.Pos}
 	if c := dq.changes.find(key); c != nil {
 		return run, c.due, c.due != order.Never, nil
@@ -599,12 +517,12 @@ func (dq *delayState) findDelayed(t *topic, id proto.MessageID) (run refRun, due
 	if dq.settled.has(key) || dq.leaving.has(key) {
 		return run, order.Never, false, nil
 	}
-	return run, run.due, dq.Matured.Before(store.DueKey{Due: run.due, Topic: t.inc, Index: id.Index}), nil
+	return run, run.Due, dq.Matured.Before(store.DueKey{Due: run.Due, Topic: t.inc, Index: id.Index}), nil
 }
 
 // stagedBy returns the delayed messages of an earlier entry, in position order. Apply caches the last result until the next
 // checkpoint, because a client that cancels one message of a batch often cancels the others too.
-func (dq *delayState) stagedBy(x stagedEntry) ([]refRun, error) {
+func (dq *delayState) stagedBy(x stagedEntry) ([]block.RefRun, error) {
 	if dq.asked == x {
 		return dq.askedRuns, nil
 	}
@@ -615,7 +533,7 @@ func (dq *delayState) stagedBy(x stagedEntry) ([]refRun, error) {
 	if err != nil {
 		return nil, fmt.Errorf("reading staged messages: %w", err)
 	}
-	runs, err := parseRuns(store.RowStagedIndex, x.index, v)
+	runs, err := block.ParseRuns(store.RowStagedIndex, x.index, v)
 	if err = errors.Join(err, closer.Close()); err == nil && dq.Applying {
 		dq.asked, dq.askedRuns = x, runs
 	}
@@ -640,19 +558,19 @@ func (dq *delayState) applyDelayed(r *proto.Reader, res *proto.Result) error {
 	}
 	if !ok {
 		b, i, err := dq.Topics.byID(t, id)
-		if err == nil && b != nil && b.expiry(i) > now {
+		if err == nil && b != nil && b.Expiry(i) > now {
 			res.Code = errs.Conflict
 		}
 		return err
 	}
-	if run.expiry() <= now {
+	if run.Expiry() <= now {
 		return nil
 	}
 	key := delayKey{t.inc, id.Index, id.Pos}
 	to := now + delay.Milliseconds()
 	c := dq.changes.find(key)
 	switch {
-	case !cancel && to > run.expiry():
+	case !cancel && to > run.Expiry():
 		res.Code = errs.BadRequest
 		return nil
 	case c == nil && (!cancel || dq.Level < feature.Level2) && !dq.mayChange(t.inc):

@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -26,7 +27,7 @@ type delayState struct {
 	settled, leaving settledDelays
 	// asked and askedRuns cache the last argument and result of stagedBy.
 	asked     stagedEntry
-	askedRuns []refRun
+	askedRuns []block.RefRun
 	// delayNext is a lower bound on the next due time. It is 0 after loading, until mature computes it.
 	delayNext  int64
 	staging    []*topic // the topics that the entry being applied has added delayed messages to
@@ -75,8 +76,8 @@ type delayKey struct {
 // delayChange records that a delayed message was rescheduled. It is kept until the message matures or is cancelled. Below feature
 // level 2 it also records cancellations, and is kept until the cursor has passed the original due time too.
 type delayChange struct {
-	run       refRun // just this message; run.due is the original due time
-	due       int64  // the new due time; never if the message was cancelled or has matured
+	run       block.RefRun // just this message; run.due is the original due time
+	due       int64        // the new due time; never if the message was cancelled or has matured
 	cancelled bool
 
 	dirty, stored bool
@@ -152,26 +153,26 @@ func (s settledDelays) has(k delayKey) bool {
 }
 
 // without returns a topic's runs with the messages in s removed.
-func (s settledDelays) without(topic uint64, runs []refRun) []refRun {
+func (s settledDelays) without(topic uint64, runs []block.RefRun) []block.RefRun {
 	if len(s[topic]) == 0 {
 		return runs
 	}
-	var left []refRun
+	var left []block.RefRun
 	for _, r := range runs {
 		from := len(left)
-		for pos := r.pos; pos < r.pos+r.count; pos++ {
+		for pos := r.Pos; pos < r.Pos+r.Count; pos++ {
 			one := r
-			one.pos, one.count, one.bytes = pos, 1, r.bytes/r.count
+			one.Pos, one.Count, one.Bytes = pos, 1, r.Bytes/r.Count
 			switch k := len(left) - 1; {
-			case s.has(delayKey{topic, r.index, pos}):
-			case k >= from && left[k].follows(&one):
-				left[k].count++
-				left[k].addBytes(one.bytes)
+			case s.has(delayKey{topic, r.Index, pos}):
+			case k >= from && left[k].Follows(&one):
+				left[k].Count++
+				left[k].AddBytes(one.Bytes)
 			default:
 				left = append(left, one)
 			}
 		}
-		if len(left) == from+1 && left[from].count == r.count {
+		if len(left) == from+1 && left[from].Count == r.Count {
 			left[from] = r // nothing was removed: keep the exact byte count
 		}
 	}
@@ -179,8 +180,8 @@ func (s settledDelays) without(topic uint64, runs []refRun) []refRun {
 }
 
 // runsOf parses a row of delayed messages and filters out those that a checkpoint has yet to remove.
-func (dq *delayState) runsOf(kind byte, topic, index uint64, row []byte) ([]refRun, error) {
-	runs, err := parseRuns(kind, index, row)
+func (dq *delayState) runsOf(kind byte, topic, index uint64, row []byte) ([]block.RefRun, error) {
+	runs, err := block.ParseRuns(kind, index, row)
 	return dq.leaving.without(topic, dq.settled.without(topic, runs)), err
 }
 
@@ -243,12 +244,12 @@ func (dq *delayState) firstMoved() (movedItem, *delayChange) {
 }
 
 func (c *delayChange) appendRow(b []byte) []byte {
-	b = append(b, store.RowVersion, proto.Flags(c.cancelled, c.run.key != 0))
+	b = append(b, store.RowVersion, proto.Flags(c.cancelled, c.run.Key != 0))
 	b = binary.AppendUvarint(b, uint64(c.due))
-	for _, v := range []int64{c.run.cluster, c.run.wall, c.run.due, int64(c.run.retention), int64(c.run.bytes)} {
+	for _, v := range []int64{c.run.Cluster, c.run.Wall, c.run.Due, int64(c.run.Retention), int64(c.run.Bytes)} {
 		b = binary.AppendUvarint(b, uint64(v))
 	}
-	return appendRunKeys(binary.AppendUvarint(b, c.run.dep), []refRun{c.run})
+	return block.AppendRunKeys(binary.AppendUvarint(b, c.run.Dep), []block.RefRun{c.run})
 }
 
 func parseChange(k delayKey, row []byte) (*delayChange, error) {
@@ -258,10 +259,10 @@ func parseChange(k delayKey, row []byte) (*delayChange, error) {
 	}
 	f := r.Flags(2)
 	c := &delayChange{stored: true, cancelled: f&1 != 0, due: int64(r.UpTo(order.Never))}
-	c.run = refRun{index: k.index, pos: k.pos, count: 1, cluster: int64(r.UpTo(1 << 61)), wall: int64(r.UpTo(1 << 61)), due: int64(r.UpTo(1 << 61)),
-		retention: uint32(r.UpTo(math.MaxUint32)), bytes: uint32(r.UpTo(math.MaxUint32)), dep: r.Uvarint()}
+	c.run = block.RefRun{Index: k.index, Pos: k.pos, Count: 1, Cluster: int64(r.UpTo(1 << 61)), Wall: int64(r.UpTo(1 << 61)), Due: int64(r.UpTo(1 << 61)),
+		Retention: uint32(r.UpTo(math.MaxUint32)), Bytes: uint32(r.UpTo(math.MaxUint32)), Dep: r.Uvarint()}
 	if f&2 != 0 {
-		c.run.key = proto.HashedKey(r.Uint64())
+		c.run.Key = proto.HashedKey(r.Uint64())
 	}
 	return c, r.Err()
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -34,7 +35,7 @@ func (dq *delayState) removeCancelledRows(batch *pebble.Batch, s *store.State) (
 	rewrite := func(it *pebble.Iterator, kind byte, topic, index uint64, key []byte) error {
 		runs, err := runsAt(it, kind, index, key)
 		if err == nil && len(runs) > 0 { // no runs means that the row has expired
-			_ = batch.Set(key, appendRuns(nil, runs[0].cluster, runs[0].wall, dq.leaving.without(topic, runs)), nil) // a write to an in-memory batch cannot fail
+			_ = batch.Set(key, block.AppendRuns(nil, runs[0].Cluster, runs[0].Wall, dq.leaving.without(topic, runs)), nil) // a write to an in-memory batch cannot fail
 		}
 		return err
 	}
@@ -61,7 +62,7 @@ func (dq *delayState) removeCancelledRows(batch *pebble.Batch, s *store.State) (
 }
 
 // runsAt returns the delayed messages in the row with that key, or nil if the row does not exist.
-func runsAt(it *pebble.Iterator, kind byte, index uint64, key []byte) ([]refRun, error) {
+func runsAt(it *pebble.Iterator, kind byte, index uint64, key []byte) ([]block.RefRun, error) {
 	if !it.SeekGE(key) || !bytes.Equal(it.Key(), key) {
 		return nil, it.Error()
 	}
@@ -69,7 +70,7 @@ func runsAt(it *pebble.Iterator, kind byte, index uint64, key []byte) ([]refRun,
 	if err != nil {
 		return nil, fmt.Errorf("engine: reading staged messages: %w", err)
 	}
-	runs, err := parseRuns(kind, index, v)
+	runs, err := block.ParseRuns(kind, index, v)
 	if err != nil {
 		return nil, fmt.Errorf("engine: staged messages of entry %d: %w", index, err)
 	}
@@ -169,11 +170,11 @@ func (dq *delayState) stagedWaits(staged *pebble.Iterator, x stagedEntry, s *sto
 	dq.Mu.RLock()
 	defer dq.Mu.RUnlock()
 	for _, r := range dq.leaving.without(x.topic, runs) {
-		if s.Matured.Before(store.DueKey{Due: r.due, Topic: x.topic, Index: x.index}) {
+		if s.Matured.Before(store.DueKey{Due: r.Due, Topic: x.topic, Index: x.index}) {
 			return true, nil
 		}
 		changes := dq.changes.of[x.topic]
-		for pos := r.pos; len(changes) > 0 && pos < r.pos+r.count; pos++ {
+		for pos := r.Pos; len(changes) > 0 && pos < r.Pos+r.Count; pos++ {
 			if changes[delayKey{x.topic, x.index, pos}] != nil {
 				return true, nil
 			}
@@ -218,11 +219,11 @@ func (dq *delayState) stagedReferenced(places *pebble.Iterator, x stagedEntry, g
 		if v, err = blocks.ValueAndErr(); err != nil {
 			return false, fmt.Errorf("engine: reading a block header: %w", err)
 		}
-		b, err := parseBlock(x.topic, base, v)
+		b, err := block.Parse(x.topic, base, v)
 		if err != nil {
 			return false, fmt.Errorf("engine: block header at offset %d: %w", base, err)
 		}
-		if off < b.end() {
+		if off < b.End() {
 			return true, nil
 		}
 	}

@@ -4,29 +4,17 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"slices"
 	"sort"
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
-
-// Deployment partitions. All messages of a topic share one log. A block's header lists its messages' deployments, and a posting row
-// (B) per deployment and block lets a receive for one deployment skip the others without reading them. A group has a main cursor, and
-// one cursor for each deployment that was received from; a message is new if it is at or above both. Receives without a deployment
-// skip the deployments that the group excludes, and the skipped offsets are recorded as spans for later delivery. A deployment is
-// identified by 64 bits of the SHA-256 of its name; 0 means none.
-
-// depRun is a run of a block's messages that belong to one deployment, starting at index from.
-type depRun struct {
-	dep  uint64
-	from uint32
-}
 
 // partition is a group's delivery state for one deployment.
 type partition struct {
@@ -61,123 +49,34 @@ func (p *partition) keeps(off uint64) bool {
 	return false
 }
 
-// dep is the deployment of the i-th message.
-func (b *block) dep(i uint32) uint64 {
-	if b.refs != nil {
-		return b.ref(i).dep
-	}
-	if b.deps == nil {
-		return 0
-	}
-	return b.deps[b.depRun(i)].dep
-}
-
-func (b *block) depRun(i uint32) int {
-	k := len(b.deps) - 1
-	for b.deps[k].from > i {
-		k--
-	}
-	return k
-}
-
-// depEnd returns the end index of the same-deployment run that contains the i-th message.
-func (b *block) depEnd(i uint32) uint32 {
-	switch {
-	case b.refs != nil:
-		r := b.ref(i)
-		return r.from + r.count
-	case b.deps != nil:
-		if k := b.depRun(i) + 1; k < len(b.deps) {
-			return b.deps[k].from
-		}
-	}
-	return b.count
-}
-
-// addDep records the deployment of the last message added to a block under construction.
-func (b *block) addDep(dep uint64) {
-	i := b.count - 1
-	if b.deps == nil {
-		if dep == 0 {
-			return
-		}
-		if i > 0 {
-			b.deps = append(b.deps, depRun{})
-		}
-	}
-	if k := len(b.deps); k == 0 || b.deps[k-1].dep != dep {
-		b.deps = append(b.deps, depRun{dep, i})
-	}
-}
-
-// deployments returns the block's distinct deployments in ascending order.
-func (b *block) deployments() []uint64 {
-	var out []uint64
-	for _, d := range b.deps {
-		out = append(out, d.dep)
-	}
-	for i := range b.refs {
-		out = append(out, b.refs[i].dep)
-	}
-	slices.Sort(out)
-	out = slices.Compact(out)
-	if len(out) > 0 && out[0] == 0 {
-		out = out[1:]
-	}
-	return out
-}
-
-func (b *block) appendDeps(dst []byte) []byte {
-	dst = binary.AppendUvarint(dst, uint64(len(b.deps)))
-	for _, d := range b.deps {
-		dst = binary.LittleEndian.AppendUint64(dst, d.dep)
-		dst = binary.AppendUvarint(dst, uint64(d.from))
-	}
-	return dst
-}
-
-func (b *block) parseDeps(r *proto.Reader) {
-	for k := range r.Count(9) {
-		d := depRun{r.Uint64(), uint32(r.UpTo(uint64(b.count) - 1))}
-		if k == 0 && d.from != 0 || k > 0 && d.from <= b.deps[k-1].from {
-			r.Fail()
-			return
-		}
-		b.deps = append(b.deps, d)
-	}
-	if len(b.deps) == 0 {
-		r.Fail()
-	}
-}
-
 // putPostings writes the rows that index a block by deployment.
-func (ts *topicState) putPostings(batch *pebble.Batch, b *block, deps []uint64) {
+func (ts *topicState) putPostings(batch *pebble.Batch, b *block.Block, deps []uint64) {
 	last := uint64(0)
-	if b.lastExpiry != order.Never {
-		last = uint64(b.lastExpiry)
+	if b.LastExpiry != order.Never {
+		last = uint64(b.LastExpiry)
 	}
 	for _, d := range deps {
 		row := append(ts.RowBuf[:0], store.RowVersion)
-		row = binary.AppendUvarint(row, b.index)
-		ts.Put(batch, binary.AppendUvarint(row, last), store.RowPosting, b.topic, d, b.base)
+		row = binary.AppendUvarint(row, b.Index)
+		ts.Put(batch, binary.AppendUvarint(row, last), store.RowPosting, b.Topic, d, b.Base)
 	}
 }
 
 // nextOf returns the deployment's first message at or after off that is live at now, or a nil block.
-func (ts *topicState) nextOf(t *topic, dep, off uint64, now int64) (found *block, at uint32, err error) {
+func (ts *topicState) nextOf(t *topic, dep, off uint64, now int64) (found *block.Block, at uint32, err error) {
 	defer ts.RecoverCorruption(&err)
 	off = max(off, t.gone, t.first)
 	bound := t.next
 	if t.open != nil {
-		bound = t.open.base
+		bound = t.open.Base
 	}
-	within := func(b *block) (uint32, bool) {
-		for i := uint32(max(off, b.base) - b.base); i < b.count; {
-			if b.dep(i) != dep {
-				i = b.depEnd(i)
+	within := func(b *block.Block) (uint32, bool) {
+		for i := uint32(max(off, b.Base) - b.Base); i < b.Count; {
+			if b.Dep(i) != dep {
+				i = b.DepEnd(i)
 				continue
 			}
-			if b.expiry(i) > now && !t.removed(b.base+uint64(i)) {
+			if b.Expiry(i) > now && !t.removed(b.Base+uint64(i)) {
 				return i, true
 			}
 			i++
@@ -216,7 +115,7 @@ func (ts *topicState) nextOf(t *topic, dep, off uint64, now int64) (found *block
 			if err != nil {
 				return nil, 0, err
 			}
-			if b == nil || b.base != base {
+			if b == nil || b.Base != base {
 				continue // the block has been deleted
 			}
 			if i, ok := within(b); ok {
@@ -227,7 +126,7 @@ func (ts *topicState) nextOf(t *topic, dep, off uint64, now int64) (found *block
 			return nil, 0, fmt.Errorf("reading postings: %w", err)
 		}
 	}
-	if t.open != nil && off < t.open.end() {
+	if t.open != nil && off < t.open.End() {
 		if i, ok := within(t.open); ok {
 			return t.open, i, nil
 		}
@@ -265,21 +164,21 @@ func (g *group) unread(dep, off uint64) (from, to uint64, after proto.StreamID) 
 }
 
 // reaches reports whether a message that no cursor has passed has a stream ID above the group's position, and so is deliverable.
-func (g *group) reaches(b *block, i uint32) bool {
-	_, _, after := g.unread(b.dep(i), b.base+uint64(i))
-	return proto.Less(after, b.streamOf(i))
+func (g *group) reaches(b *block.Block, i uint32) bool {
+	_, _, after := g.unread(b.Dep(i), b.Base+uint64(i))
+	return proto.Less(after, b.StreamOf(i))
 }
 
 // unreadOf returns the deployment's first live message at or after off that no cursor has passed, or a nil block. It also returns the
 // stream ID that the message must exceed to be deliverable. The group may already have received the message by ID.
-func (gs *groupState) unreadOf(g *group, dep, off uint64, now int64) (*block, uint32, proto.StreamID, error) {
+func (gs *groupState) unreadOf(g *group, dep, off uint64, now int64) (*block.Block, uint32, proto.StreamID, error) {
 	for {
 		from, to, after := g.unread(dep, off)
 		b, i, err := gs.Topics.nextOf(g.topic, dep, from, now)
 		if err != nil || b == nil {
 			return nil, 0, after, err
 		}
-		if off = b.base + uint64(i); off < to {
+		if off = b.Base + uint64(i); off < to {
 			return b, i, after, nil
 		}
 	}
@@ -306,20 +205,20 @@ func (g *group) compile() {
 
 // skips returns how many messages, starting at the i-th, a receive without a deployment skips: those of an excluded deployment, or
 // those that their deployment's cursor has passed.
-func (g *group) skips(b *block, i uint32) uint32 {
+func (g *group) skips(b *block.Block, i uint32) uint32 {
 	if g.excludes == nil && g.parts == nil {
 		return 0
 	}
-	dep := b.dep(i)
+	dep := b.Dep(i)
 	if dep == 0 {
 		return 0
 	}
-	end := b.depEnd(i)
+	end := b.DepEnd(i)
 	if g.excluded(dep) {
 		return end - i
 	}
-	if p := g.parts[dep]; p != nil && b.base+uint64(i) < p.next {
-		return uint32(min(uint64(end), p.next-b.base)) - i
+	if p := g.parts[dep]; p != nil && b.Base+uint64(i) < p.next {
+		return uint32(min(uint64(end), p.next-b.Base)) - i
 	}
 	return 0
 }
@@ -391,12 +290,12 @@ func (g *group) pass(dep uint64, p *partition, next uint64) {
 }
 
 // passGone advances a deployment's cursor to its first live message and returns that message, or a nil block.
-func (gs *groupState) passGone(g *group, dep uint64, p *partition) (*block, uint32, error) {
+func (gs *groupState) passGone(g *group, dep uint64, p *partition) (*block.Block, uint32, error) {
 	b, i, _, err := gs.unreadOf(g, dep, 0, gs.Stamp.Cluster)
 	switch {
 	case err != nil:
 	case b != nil:
-		g.pass(dep, p, b.base+uint64(i))
+		g.pass(dep, p, b.Base+uint64(i))
 	case p.behind():
 		g.pass(dep, p, p.end())
 	default:
@@ -508,7 +407,7 @@ func (gs *groupState) forgetParts(g *group) error {
 	}
 	first := g.topic.next
 	if b != nil {
-		first = b.base + uint64(i)
+		first = b.Base + uint64(i)
 	}
 	for d, p := range g.parts {
 		if len(p.open) == 0 && p.next <= first {
@@ -567,14 +466,14 @@ func readyOf(gs *groupState, g *group, dep uint64, now int64) (count uint64, err
 		if err != nil || b == nil {
 			return count, err
 		}
-		first = min(first, b.base+uint64(i))
-		for ; i < b.count; i++ {
-			at := b.base + uint64(i)
-			if b.dep(i) == dep && b.expiry(i) > now && !g.topic.removed(at) && !g.passed(at, dep) && g.find(at) == nil && proto.Less(after, b.streamOf(i)) {
+		first = min(first, b.Base+uint64(i))
+		for ; i < b.Count; i++ {
+			at := b.Base + uint64(i)
+			if b.Dep(i) == dep && b.Expiry(i) > now && !g.topic.removed(at) && !g.passed(at, dep) && g.find(at) == nil && proto.Less(after, b.StreamOf(i)) {
 				count++
 			}
 		}
-		off = b.end()
+		off = b.End()
 	}
 	rest := sort.Search(int(g.topic.next-off), func(n int) bool {
 		b, _, _, failed := gs.unreadOf(g, dep, off+uint64(n), now)
@@ -600,12 +499,12 @@ func readyOfAll(gs *groupState, g *group, now int64) (count, first uint64, err e
 			if err != nil {
 				return 0, 0, err
 			}
-			if b == nil || b.base+uint64(i) >= g.next {
+			if b == nil || b.Base+uint64(i) >= g.next {
 				break
 			}
-			for off = b.base + uint64(i); off < min(b.end(), g.next); off++ {
-				i := uint32(off - b.base)
-				if b.dep(i) == dep && b.expiry(i) > now && !t.removed(off) && p.keeps(off) && g.find(off) == nil && proto.Less(after, b.streamOf(i)) {
+			for off = b.Base + uint64(i); off < min(b.End(), g.next); off++ {
+				i := uint32(off - b.Base)
+				if b.Dep(i) == dep && b.Expiry(i) > now && !t.removed(off) && p.keeps(off) && g.find(off) == nil && proto.Less(after, b.StreamOf(i)) {
 					note(off, 1)
 				}
 			}

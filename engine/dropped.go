@@ -3,6 +3,7 @@ package engine
 import (
 	"slices"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -59,20 +60,20 @@ func (gs *groupState) dropAcknowledged() error {
 		}
 		return gs.dropHead(t, &left)
 	}
-	var b *block
+	var b *block.Block
 	for k := range gs.done {
 		t, off := gs.done[k].topic, gs.done[k].off
 		if gs.Topics.byInc[t.inc] != t || !t.settings.DropAcknowledged {
 			continue
 		}
 		if !t.removed(off) {
-			if b == nil || b.topic != t.inc || off < b.base || off >= b.end() {
+			if b == nil || b.Topic != t.inc || off < b.Base || off >= b.End() {
 				var err error
 				if b, err = gs.Topics.blockFor(t, off); err != nil {
 					return err
 				}
 			}
-			if b != nil && off >= b.base && b.expiry(uint32(off-b.base)) > now && !needed(t, b, uint32(off-b.base), now) {
+			if b != nil && off >= b.Base && b.Expiry(uint32(off-b.Base)) > now && !needed(t, b, uint32(off-b.Base), now) {
 				if err := gs.remove(t, b, off); err != nil {
 					return err
 				}
@@ -107,7 +108,7 @@ func (gs *groupState) dropHead(t *topic, left *int) error {
 		return nil
 	}
 	kept := gs.firstKept(t)
-	var b *block
+	var b *block.Block
 	for ; ; *left-- {
 		var i uint32
 		var err error
@@ -116,7 +117,7 @@ func (gs *groupState) dropHead(t *topic, left *int) error {
 		}
 		off := t.next
 		if b != nil {
-			off = b.base + uint64(i)
+			off = b.Base + uint64(i)
 		}
 		t.removeBelow(min(off, kept))
 		if b == nil || needed(t, b, i, now) {

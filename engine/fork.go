@@ -377,8 +377,8 @@ func (f *fork) fold(g *group) (err error) {
 // showRecords points the topic's open block at the fork's entry buffer, which is reallocated as it grows. Call it before reading the
 // block.
 func (f *fork) showRecords(t *topic) {
-	if t.open != nil && !t.open.own {
-		t.open.data = f.scratch.Entry
+	if t.open != nil && !t.open.Own {
+		t.open.Data = f.scratch.Entry
 	}
 }
 
@@ -387,7 +387,7 @@ func (f *fork) loadAdded(list []*proto.StreamEntry) error {
 	sh := f.scratch
 	var added []*proto.StreamEntry
 	for _, s := range list {
-		if t := sh.Topics.byInc[proto.LocationOf(s).Topic]; t != nil && t.open != nil && proto.LocationOf(s).Offset >= t.open.base {
+		if t := sh.Topics.byInc[proto.LocationOf(s).Topic]; t != nil && t.open != nil && proto.LocationOf(s).Offset >= t.open.Base {
 			f.showRecords(t)
 			added = append(added, s)
 		}

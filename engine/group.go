@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -140,13 +141,13 @@ type group struct {
 	pool    *slotPool
 	pager   *pager
 	crowd   *crowd
-	level   *uint32 // the shard's feature level
-	cur     *block  // the block that last contained the cursor; a lookup hint
-	parked  bool    // a long poll has waited for this group on this node; stays set after the poll ends
-	told    int64   // the due time last reported by NextDue or in Effects
-	armed   int64   // the group's earliest time in the engine's due heap
-	number  uint64  // index in Engine.groups
-	touched uint64  // index of the last entry that queued the group for a deliverability check
+	level   *uint32      // the shard's feature level
+	cur     *block.Block // the block that last contained the cursor; a lookup hint
+	parked  bool         // a long poll has waited for this group on this node; stays set after the poll ends
+	told    int64        // the due time last reported by NextDue or in Effects
+	armed   int64        // the group's earliest time in the engine's due heap
+	number  uint64       // index in Engine.groups
+	touched uint64       // index of the last entry that queued the group for a deliverability check
 	// ages tracks the recent peak of message age at delivery, in milliseconds. counts tracks the recent peak of the delivery counts of
 	// finished messages.
 	ages, counts peak

@@ -3,6 +3,7 @@ package engine
 import (
 	"math"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 )
 
@@ -17,17 +18,17 @@ const backlogSamples = 128
 func countBacklog(ts *topicState, g *group, blocks int, now int64) (count, first uint64, err error) {
 	t, reach, off := g.topic, g.furthestCursor(), g.next
 	first = order.Endless
-	var b *block
+	var b *block.Block
 	for ; ; blocks-- {
 		var i uint32
 		if b, i, err = ts.firstLive(t, b, off, now, false); err != nil || b == nil {
 			return count, first, err
 		}
-		if off = b.base + uint64(i); off >= reach || blocks == 0 {
+		if off = b.Base + uint64(i); off >= reach || blocks == 0 {
 			break
 		}
-		for ; off < min(b.end(), reach); off++ {
-			if g.undelivered(b, uint32(off-b.base), now) {
+		for ; off < min(b.End(), reach); off++ {
+			if g.undelivered(b, uint32(off-b.Base), now) {
 				count, first = count+1, min(first, off)
 			}
 		}
@@ -42,7 +43,7 @@ func countBacklog(ts *topicState, g *group, blocks int, now int64) (count, first
 		if err != nil || b == nil {
 			return count, first, err
 		}
-		off = b.base + uint64(i)
+		off = b.Base + uint64(i)
 	}
 	n, err := undeliveredFrom(ts, g, off, now)
 	if n > 0 {
@@ -63,9 +64,9 @@ func (g *group) furthestCursor() uint64 {
 }
 
 // undelivered reports whether a message is live and the group has not received it.
-func (g *group) undelivered(b *block, i uint32, now int64) bool {
-	off := b.base + uint64(i)
-	return b.expiry(i) > now && !g.topic.removed(off) && !g.passed(off, b.dep(i)) && (g.ahead == 0 || g.find(off) == nil)
+func (g *group) undelivered(b *block.Block, i uint32, now int64) bool {
+	off := b.Base + uint64(i)
+	return b.Expiry(i) > now && !g.topic.removed(off) && !g.passed(off, b.Dep(i)) && (g.ahead == 0 || g.find(off) == nil)
 }
 
 // sampleBacklog estimates the number of undelivered messages with offsets in [from, to), and returns the lowest such offset sampled.
@@ -80,7 +81,7 @@ func sampleBacklog(ts *topicState, g *group, from, to uint64, now int64) (count,
 		if err != nil {
 			return 0, order.Endless, err
 		}
-		if b != nil && b.base <= off && g.undelivered(b, uint32(off-b.base), now) {
+		if b != nil && b.Base <= off && g.undelivered(b, uint32(off-b.Base), now) {
 			count, first = count+1, min(first, off)
 		}
 	}

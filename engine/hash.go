@@ -9,6 +9,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/dedup"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
@@ -76,32 +77,32 @@ func logicalRows(sh *shardState, visit func(key, value []byte) error) (err error
 				_ = it.Close()
 				return err
 			}
-			b, err := parseBlock(inc, base, v)
+			b, err := block.Parse(inc, base, v)
 			if err != nil {
 				_ = it.Close()
 				return err
 			}
-			if b.lastExpiry <= now || b.end() <= t.first || t.allRemoved(b) {
+			if b.LastExpiry <= now || b.End() <= t.first || t.allRemoved(b) {
 				continue
 			}
-			err = visit(it.Key(), b.appendHeader(nil))
-			if err == nil && b.refs == nil {
+			err = visit(it.Key(), b.AppendHeader(nil))
+			if err == nil && b.Refs == nil {
 				var payload []byte
 				if payload, err = logicalPayload(sh.Store, t, b); err == nil {
 					err = visit(nil, payload)
 				}
 			}
-			lead := [][]uint64{{store.RowByStream, inc, b.stream.Ms, b.stream.Seq, base}}
-			if b.refs == nil {
-				lead = append(lead, []uint64{store.RowByIndex, inc, b.index})
+			lead := [][]uint64{{store.RowByStream, inc, b.Stream.Ms, b.Stream.Seq, base}}
+			if b.Refs == nil {
+				lead = append(lead, []uint64{store.RowByIndex, inc, b.Index})
 			}
-			for _, r := range b.refs {
-				if r.expiry() > now {
-					lead = append(lead, []uint64{store.RowStaged, inc, r.index}, []uint64{store.RowPlace, inc, r.index, uint64(r.pos)})
+			for _, r := range b.Refs {
+				if r.Expiry() > now {
+					lead = append(lead, []uint64{store.RowStaged, inc, r.Index}, []uint64{store.RowPlace, inc, r.Index, uint64(r.Pos)})
 				}
 			}
-			if b.lastExpiry != order.Never {
-				lead = append(lead, append([]uint64{store.RowExpiry}, expiryKey(store.ExpiryTick(b.lastExpiry), b.index, b.refs != nil)...))
+			if b.LastExpiry != order.Never {
+				lead = append(lead, append([]uint64{store.RowExpiry}, expiryKey(store.ExpiryTick(b.LastExpiry), b.Index, b.Refs != nil)...))
 			}
 			for _, l := range lead {
 				if err != nil {
@@ -183,10 +184,10 @@ func delayedRows(dq *delayState, visit func(key, value []byte) error, now int64)
 			return err
 		}
 		for _, r := range runs {
-			if r.expiry() <= now || t.purgedDelayed(r.index, r.pos+r.count-1) {
+			if r.Expiry() <= now || t.purgedDelayed(r.Index, r.Pos+r.Count-1) {
 				continue
 			}
-			if err := visit(key, appendRuns(nil, r.cluster, r.wall, runs)); err != nil {
+			if err := visit(key, block.AppendRuns(nil, r.Cluster, r.Wall, runs)); err != nil {
 				return err
 			}
 			for _, kind := range []byte{store.RowStaged, store.RowStagedIndex} {
@@ -197,7 +198,7 @@ func delayedRows(dq *delayState, visit func(key, value []byte) error, now int64)
 				}
 				if kind == store.RowStagedIndex {
 					runs, err = dq.runsOf(kind, at.Topic, at.Index, v)
-					v = appendRuns(nil, r.cluster, r.wall, runs)
+					v = block.AppendRuns(nil, r.Cluster, r.Wall, runs)
 				}
 				if err == nil {
 					err = visit(key, v)
@@ -216,12 +217,12 @@ func delayedRows(dq *delayState, visit func(key, value []byte) error, now int64)
 }
 
 // logicalPayload returns a block's payload without its dead records, which some replicas may already have dropped.
-func logicalPayload(st *store.Store, t *topic, b *block) ([]byte, error) {
+func logicalPayload(st *store.Store, t *topic, b *block.Block) ([]byte, error) {
 	alive, dead := t.aliveIn(b, st.Stamp.Cluster, true)
 	if alive == 0 {
 		return nil, nil
 	}
-	payload, err := st.Packs.Read(t.inc, b.base, b.at)
+	payload, err := st.Packs.Read(t.inc, b.Base, b.At)
 	if err != nil {
 		return nil, err
 	}
@@ -229,10 +230,10 @@ func logicalPayload(st *store.Store, t *topic, b *block) ([]byte, error) {
 }
 
 // listed checks that an expiry index row lists the block.
-func listed(row []byte, b *block) error {
+func listed(row []byte, b *block.Block) error {
 	blocks, err := parseExpiry(row)
-	if err == nil && !slices.ContainsFunc(blocks, func(x expiring) bool { return x.topic == b.topic && x.base == b.base }) {
-		err = fmt.Errorf("engine: the expiry index does not list the block at offset %d: %w", b.base, proto.ErrMalformed)
+	if err == nil && !slices.ContainsFunc(blocks, func(x expiring) bool { return x.topic == b.Topic && x.base == b.Base }) {
+		err = fmt.Errorf("engine: the expiry index does not list the block at offset %d: %w", b.Base, proto.ErrMalformed)
 	}
 	return err
 }

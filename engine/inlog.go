@@ -16,16 +16,16 @@ const (
 // leaveInLog tries to leave the payload of the topic's open block in its WAL segment. It returns false if the payload must be copied.
 func (ts *topicState) leaveInLog(t *topic, entry []byte) (at pack.Place, ok bool) {
 	b := t.open
-	if !ts.Packs.Leaves(b.bytes) || b.own {
+	if !ts.Packs.Leaves(b.Bytes) || b.Own {
 		return pack.Place{}, false
 	}
 	from, to := t.ranges[0].From, t.ranges[len(t.ranges)-1].To
-	if uint64(to-from) > inLogSpread*b.bytes {
+	if uint64(to-from) > inLogSpread*b.Bytes {
 		return pack.Place{}, false
 	}
 	ts.RowBuf = pack.AppendRanges(ts.RowBuf[:0], t.ranges)
-	if uint64(len(ts.RowBuf)) > b.bytes/inLogTable {
+	if uint64(len(ts.RowBuf)) > b.Bytes/inLogTable {
 		return pack.Place{}, false
 	}
-	return ts.Packs.Link(ts.Index, entry[from:to], from, string(payloadHead(nil, b.count)), string(ts.RowBuf), b.lastExpiry)
+	return ts.Packs.Link(ts.Index, entry[from:to], from, string(payloadHead(nil, b.Count)), string(ts.RowBuf), b.LastExpiry)
 }

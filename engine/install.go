@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -126,11 +127,11 @@ func (in *Install) verify(m proto.Meta) (*store.State, error) {
 		if err := errors.Join(it.Error(), it.Close()); err != nil {
 			return err
 		}
-		err = v.Topics.eachStored(func(b *block) error {
-			if b.index > s.Index {
+		err = v.Topics.eachStored(func(b *block.Block) error {
+			if b.Index > s.Index {
 				return nil // written after the checkpoint; replay rewrites it
 			}
-			_, err := v.Packs.Read(b.topic, b.base, b.at)
+			_, err := v.Packs.Read(b.Topic, b.Base, b.At)
 			return err
 		})
 		if err == nil {

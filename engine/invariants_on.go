@@ -56,14 +56,14 @@ func (ts *topicState) checkInvariants(assert func(bool, string, ...any)) {
 		for i, b := range t.recent[t.head:] {
 			end := t.next
 			if rest := t.recent[t.head+i+1:]; len(rest) > 0 {
-				end = rest[0].base
+				end = rest[0].Base
 			}
-			assert(b.end() == end && b.index <= ts.Index && (len(b.starts) == int(b.count) || b.refs != nil), "I4", t.name, b.base, b.end(), end)
+			assert(b.End() == end && b.Index <= ts.Index && (len(b.Starts) == int(b.Count) || b.Refs != nil), "I4", t.name, b.Base, b.End(), end)
 			n := uint32(0)
-			for _, r := range b.runs {
-				n += r.count
+			for _, r := range b.Runs {
+				n += r.Count
 			}
-			assert(b.refs != nil || n == b.count && (b.uniform || len(b.retention) == int(b.count)), "I4", t.name, b.base)
+			assert(b.Refs != nil || n == b.Count && (b.Uniform || len(b.Retention) == int(b.Count)), "I4", t.name, b.Base)
 		}
 		assert(t.gone <= t.next, "I5", t.name, t.gone, t.next)
 	}

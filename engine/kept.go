@@ -8,6 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -23,7 +24,7 @@ import (
 func (ts *topicState) offsetOf(t *topic, id proto.MessageID) (uint64, bool, error) {
 	b, i, err := ts.byID(t, id)
 	if b != nil {
-		return b.base + uint64(i), true, nil
+		return b.Base + uint64(i), true, nil
 	}
 	if err != nil {
 		return 0, false, err
@@ -33,7 +34,7 @@ func (ts *topicState) offsetOf(t *topic, id proto.MessageID) (uint64, bool, erro
 
 // expiredRouted looks up by ID a message that has a routed lease but is past its own expiry, which happens when a dead letter is
 // redriven. It returns a nil block if there is none.
-func (gs *groupState) expiredRouted(g *group, id proto.MessageID, now int64) (*block, uint32, error) {
+func (gs *groupState) expiredRouted(g *group, id proto.MessageID, now int64) (*block.Block, uint32, error) {
 	if g == nil || len(g.kept) == 0 {
 		return nil, 0, nil
 	}
@@ -123,7 +124,7 @@ func (gs *groupState) redelivery(g *group, off uint64, l *lease) (proto.Delivery
 }
 
 // redeliveryIn is again for a message whose block is known.
-func (gs *groupState) redeliveryIn(b *block, i uint32, g *group, l *lease) proto.Delivery {
+func (gs *groupState) redeliveryIn(b *block.Block, i uint32, g *group, l *lease) proto.Delivery {
 	d := gs.deliveryAt(g.topic, g, b, i)
 	d.Receipt.Epoch = l.epoch
 	d.Count, d.Handoffs = l.count, l.handoffs
@@ -135,7 +136,7 @@ func (gs *groupState) redeliveryIn(b *block, i uint32, g *group, l *lease) proto
 }
 
 // keptBlock builds a one-message block from a dead letter's copy, for use after the original block was deleted.
-func (ts *topicState) keptBlock(t *topic, off uint64) (*block, error) {
+func (ts *topicState) keptBlock(t *topic, off uint64) (*block.Block, error) {
 	var d proto.Delivery
 	dep, size, err := ts.readKept(t.inc, off, &d, false)
 	if err != nil {
@@ -144,17 +145,17 @@ func (ts *topicState) keptBlock(t *topic, off uint64) (*block, error) {
 	if size == 0 {
 		return nil, fmt.Errorf("engine: message at offset %d of topic %q is not stored", off, t.name)
 	}
-	b := &block{topic: t.inc, base: off, index: d.ID.Index, wall: d.PublishedAt, stream: d.Stream, count: 1, bytes: uint64(size)}
+	b := &block.Block{Topic: t.inc, Base: off, Index: d.ID.Index, Wall: d.PublishedAt, Stream: d.Stream, Count: 1, Bytes: uint64(size)}
 	if d.ID.Kind == proto.KindDelayed {
-		b.refs = []refRun{{index: d.ID.Index, pos: d.ID.Pos, count: 1, wall: d.PublishedAt, bytes: size, dep: dep, key: proto.SourceOf(&d).Key}}
+		b.Refs = []block.RefRun{{Index: d.ID.Index, Pos: d.ID.Pos, Count: 1, Wall: d.PublishedAt, Bytes: size, Dep: dep, Key: proto.SourceOf(&d).Key}}
 	} else {
-		b.uniform, b.runs = true, []posRun{{d.ID.Pos, 1}}
-		b.addKey(proto.SourceOf(&d).Key)
+		b.Uniform, b.Runs = true, []block.PosRun{{Pos: d.ID.Pos, Count: 1}}
+		b.AddKey(proto.SourceOf(&d).Key)
 		if dep != 0 {
-			b.deps = []depRun{{dep: dep}}
+			b.Deps = []block.DepRun{{Dep: dep}}
 		}
 	}
-	b.lastExpiry = order.Never
+	b.LastExpiry = order.Never
 	return b, nil
 }
 
@@ -163,11 +164,11 @@ func (ts *topicState) keptBlock(t *topic, off uint64) (*block, error) {
 const keptBytes = 1 << 20
 
 // sizeIn is an estimate of the size of an entry's message, the same on every node.
-func (l *lease) sizeIn(b *block, i uint32) uint64 {
+func (l *lease) sizeIn(b *block.Block, i uint32) uint64 {
 	if l.kept {
 		return keptBytes
 	}
-	return b.sizeOf(i)
+	return b.SizeOf(i)
 }
 
 // keptAgain returns the expiry index tick, one hour after upto, at which the parts of a large dead letter are checked again.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -265,14 +266,14 @@ func missingCopies(gs *groupState, words []copyWord) ([]keptItem, error) {
 		if w.mask &^= w.topic.copied[w.word]; gs.Topics.byInc[w.topic.inc] != w.topic {
 			continue
 		}
-		var b *block
+		var b *block.Block
 		for off := range offsetsIn(w.word, w.needed()) {
 			var i uint32
 			var err error
 			if b, i, err = gs.Topics.blockAt(w.topic, b, off); err != nil {
 				return nil, err
 			}
-			items = append(items, keptItem{topic: w.topic, dep: b.dep(i), d: gs.deliveryAt(w.topic, nil, b, i)})
+			items = append(items, keptItem{topic: w.topic, dep: b.Dep(i), d: gs.deliveryAt(w.topic, nil, b, i)})
 		}
 	}
 	return items, nil

@@ -4,6 +4,7 @@ import (
 	"math"
 	"slices"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -102,7 +103,7 @@ func lookAheadRoom(ts *topicState, g *group, exact bool) int {
 	undelivered := func(from uint64) (n uint64) {
 		b, i, err := ts.firstLive(g.topic, nil, from, ts.Stamp.Cluster, false)
 		if b != nil {
-			n, err = undeliveredFrom(ts, g, b.base+uint64(i), ts.Stamp.Cluster)
+			n, err = undeliveredFrom(ts, g, b.Base+uint64(i), ts.Stamp.Cluster)
 		}
 		store.MustRead(err)
 		return n
@@ -158,7 +159,7 @@ func receiveKeyed(gs *groupState, g *group, v *proto.ReceiveView, ds []proto.Del
 		off := q.next.off
 		if !q.retry {
 			b, i := x.firstQueued(q)
-			if !bytes.Charge(b.sizeOf(i), !bytes.NonEmpty) {
+			if !bytes.Charge(b.SizeOf(i), !bytes.NonEmpty) {
 				break
 			}
 			q.backlog = q.backlog[1:]
@@ -193,9 +194,9 @@ func passKeyed(gs *groupState, g *group) error {
 			break
 		}
 		i := from
-		for ; i < b.count; i++ {
-			off := b.base + uint64(i)
-			if l := g.find(off); l != nil && l.consumer != 0 || l == nil && proto.Less(g.pos, b.streamOf(i)) || g.topic.removed(off) {
+		for ; i < b.Count; i++ {
+			off := b.Base + uint64(i)
+			if l := g.find(off); l != nil && l.consumer != 0 || l == nil && proto.Less(g.pos, b.StreamOf(i)) || g.topic.removed(off) {
 				break
 			}
 			g.skip(b, i, now)
@@ -213,8 +214,8 @@ func passKeyed(gs *groupState, g *group) error {
 }
 
 // admits reports whether a keyed group may lease a message that is asked for by ID. It invalidates every *lease.
-func admits(gs *groupState, g *group, b *block, i uint32) bool {
-	x, key := lookAhead(gs, g, false), b.key(i).ID()
+func admits(gs *groupState, g *group, b *block.Block, i uint32) bool {
+	x, key := lookAhead(gs, g, false), b.Key(i).ID()
 	if x.spare(key) <= 0 {
 		return false
 	}
@@ -225,7 +226,7 @@ func admits(gs *groupState, g *group, b *block, i uint32) bool {
 		x.refresh(key)
 	}
 	for q := x.queues[key]; q != nil; q = q.sibling {
-		if q.next.off == b.base+uint64(i) {
+		if q.next.off == b.Base+uint64(i) {
 			return true
 		}
 	}

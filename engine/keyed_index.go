@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/store"
 )
@@ -35,7 +36,7 @@ type keyIndex struct {
 	spanning map[uint64]int64
 	expiries order.Timers
 	stale    bool // the index has to be rebuilt
-	hint     *block
+	hint     *block.Block
 }
 
 // keyQueue holds the messages of one key and deployment.
@@ -57,8 +58,8 @@ type keyQueue struct {
 // base offset, which is the key of the header cache.
 type queuedMessage uint64
 
-func queued(b *block, i uint32) queuedMessage {
-	return queuedMessage((b.base+uint64(i))<<16 | uint64(min(i, math.MaxUint16)))
+func queued(b *block.Block, i uint32) queuedMessage {
+	return queuedMessage((b.Base+uint64(i))<<16 | uint64(min(i, math.MaxUint16)))
 }
 
 func (m queuedMessage) offset() uint64 { return uint64(m >> 16) }
@@ -222,9 +223,9 @@ func (x *keyIndex) enqueue(from, to uint64, room, work int) uint64 {
 		}
 		x.hint, work = b, work-blockWork
 		var q *keyQueue
-		for from = b.base + uint64(i); from < min(b.end(), to); from++ {
-			i := uint32(from - b.base)
-			if b.expiry(i) <= now || t.removed(from) {
+		for from = b.Base + uint64(i); from < min(b.End(), to); from++ {
+			i := uint32(from - b.Base)
+			if b.Expiry(i) <= now || t.removed(from) {
 				continue
 			}
 			if room <= 0 || work <= 0 {
@@ -233,7 +234,7 @@ func (x *keyIndex) enqueue(from, to uint64, room, work int) uint64 {
 			if work--; !x.undelivered(b, i) {
 				continue
 			}
-			if key, dep := b.key(i).ID(), b.dep(i); q == nil || q.key != key || q.dep != dep {
+			if key, dep := b.Key(i).ID(), b.Dep(i); q == nil || q.key != key || q.dep != dep {
 				q, work = x.queue(key, dep), work-keyWork
 			}
 			if len(q.backlog) == 0 {
@@ -247,7 +248,7 @@ func (x *keyIndex) enqueue(from, to uint64, room, work int) uint64 {
 	return to
 }
 
-func (x *keyIndex) undelivered(b *block, i uint32) bool {
+func (x *keyIndex) undelivered(b *block.Block, i uint32) bool {
 	return x.g.undelivered(b, i, x.gs.Stamp.Cluster) && x.g.reaches(b, i)
 }
 
@@ -315,7 +316,7 @@ func (x *keyIndex) reconcile(off uint64, l *lease) {
 // queueAt returns a message's queue, or nil if the message is gone and not pending. A pending entry whose message was removed is
 // treated as having no key, because some replicas have deleted its block.
 func (x *keyIndex) queueAt(off uint64, l *lease) *keyQueue {
-	var b *block
+	var b *block.Block
 	switch {
 	case l == nil || !l.kind().pending():
 		if b = x.liveBlock(off); b == nil {
@@ -326,38 +327,38 @@ func (x *keyIndex) queueAt(off uint64, l *lease) *keyQueue {
 	default:
 		b = x.pendingBlock(off)
 	}
-	i := uint32(off - b.base)
-	return x.queue(b.key(i).ID(), b.dep(i))
+	i := uint32(off - b.Base)
+	return x.queue(b.Key(i).ID(), b.Dep(i))
 }
 
 // pendingBlock returns the block of a pending entry's message, which must not have been removed.
-func (x *keyIndex) pendingBlock(off uint64) *block {
+func (x *keyIndex) pendingBlock(off uint64) *block.Block {
 	b, _, err := x.gs.Topics.blockAt(x.g.topic, x.hint, off)
 	store.MustRead(err)
-	if b.lastExpiry != order.Never { // otherwise it may be built from a dead letter's copy, which lacks the message's times
+	if b.LastExpiry != order.Never { // otherwise it may be built from a dead letter's copy, which lacks the message's times
 		x.hint = b
 	}
 	return b
 }
 
 // liveBlock returns the block of a message, nil if that has expired or was removed.
-func (x *keyIndex) liveBlock(off uint64) *block { return x.liveBlockFrom(off, off) }
+func (x *keyIndex) liveBlock(off uint64) *block.Block { return x.liveBlockFrom(off, off) }
 
 // liveBlockFrom is like liveBlock, but looks the block up by base, an earlier offset in the same block.
-func (x *keyIndex) liveBlockFrom(base, off uint64) *block {
+func (x *keyIndex) liveBlockFrom(base, off uint64) *block.Block {
 	t, b := x.g.topic, x.hint
 	if off < t.gone || t.removed(off) {
 		return nil
 	}
-	if b == nil || off < b.base || off >= b.end() {
+	if b == nil || off < b.Base || off >= b.End() {
 		var err error
 		b, err = x.gs.Topics.blockFor(t, base)
-		if store.MustRead(err); b == nil || off < b.base {
+		if store.MustRead(err); b == nil || off < b.Base {
 			return nil
 		}
 		x.hint = b
 	}
-	if b.expiry(uint32(off-b.base)) <= x.gs.Stamp.Cluster {
+	if b.Expiry(uint32(off-b.Base)) <= x.gs.Stamp.Cluster {
 		return nil
 	}
 	return b
@@ -396,7 +397,7 @@ func (x *keyIndex) firstRetry(q *keyQueue) rank {
 }
 
 // firstQueued returns a queue's first undelivered message. The block is nil without one.
-func (x *keyIndex) firstQueued(q *keyQueue) (*block, uint32) {
+func (x *keyIndex) firstQueued(q *keyQueue) (*block.Block, uint32) {
 	for ; len(q.backlog) > 0; q.backlog = q.backlog[1:] {
 		if b, i := x.queuedBlock(q.backlog[0]); b != nil {
 			return b, i
@@ -407,9 +408,9 @@ func (x *keyIndex) firstQueued(q *keyQueue) (*block, uint32) {
 }
 
 // queuedBlock returns the block of a queued message, or nil if the message has since been delivered or is gone.
-func (x *keyIndex) queuedBlock(m queuedMessage) (*block, uint32) {
+func (x *keyIndex) queuedBlock(m queuedMessage) (*block.Block, uint32) {
 	if b := x.liveBlockFrom(m.base(), m.offset()); b != nil {
-		if i := uint32(m.offset() - b.base); x.undelivered(b, i) {
+		if i := uint32(m.offset() - b.Base); x.undelivered(b, i) {
 			return b, i
 		}
 	}
@@ -418,8 +419,8 @@ func (x *keyIndex) queuedBlock(m queuedMessage) (*block, uint32) {
 
 // deliverableFrom returns the earliest time at which a keyed group may deliver a block's messages. Unlike group.held, it never
 // decreases from one block to the next.
-func (g *group) deliverableFrom(b *block) int64 {
-	return max(g.settings.NotBefore, b.cluster+g.settings.InitialDelay.Milliseconds())
+func (g *group) deliverableFrom(b *block.Block) int64 {
+	return max(g.settings.NotBefore, b.Cluster+g.settings.InitialDelay.Milliseconds())
 }
 
 // spare is how many more leases a key may have.
@@ -448,7 +449,7 @@ func (x *keyIndex) refresh(key uint64) {
 			next = noMessage
 		case !q.retry || !x.g.orders(key):
 			if b, i := x.firstQueued(q); b != nil {
-				if fresh := (rank{at: x.g.deliverableFrom(b), off: b.base + uint64(i)}); fresh.before(next) {
+				if fresh := (rank{at: x.g.deliverableFrom(b), off: b.Base + uint64(i)}); fresh.before(next) {
 					next, q.retry = fresh, false
 				}
 			}
@@ -480,8 +481,8 @@ func (x *keyIndex) oldest(first *keyQueue) (only *keyQueue) {
 		return only
 	}
 	for q := first; q != nil; q = q.sibling {
-		if b, i := x.firstQueued(q); b != nil && b.base+uint64(i) < lowest {
-			only, lowest, expiry = q, b.base+uint64(i), b.expiry(i)
+		if b, i := x.firstQueued(q); b != nil && b.Base+uint64(i) < lowest {
+			only, lowest, expiry = q, b.Base+uint64(i), b.Expiry(i)
 		}
 	}
 	if only == nil {

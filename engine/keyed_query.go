@@ -3,6 +3,7 @@ package engine
 import (
 	"slices"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
@@ -54,15 +55,15 @@ func peekKeyed(gs *groupState, g *group, dep uint64, limit int, now int64) (a pr
 		return a, nil
 	}
 	shown := make(map[uint64]int)
-	add := func(b *block, i uint32, d proto.Delivery) {
+	add := func(b *block.Block, i uint32, d proto.Delivery) {
 		d.Receipt.Epoch, d.Count, d.LeaseUntil = 0, d.Count+1, gs.Stamp.Wall
-		a.Messages, sizes = append(a.Messages, d), append(sizes, b.sizeOf(i))
-		shown[b.key(i).ID()]++
+		a.Messages, sizes = append(a.Messages, d), append(sizes, b.SizeOf(i))
+		shown[b.Key(i).ID()]++
 	}
 	retry := func(off uint64) {
 		if l := g.find(off); len(a.Messages) < limit && l.expiry > now && !g.topic.removed(off) {
 			b := x.pendingBlock(off)
-			add(b, uint32(off-b.base), gs.redeliveryIn(b, uint32(off-b.base), g, l))
+			add(b, uint32(off-b.Base), gs.redeliveryIn(b, uint32(off-b.Base), g, l))
 		}
 	}
 	for _, t := range g.dueRetries(dep, limit, now) {
@@ -82,7 +83,7 @@ func peekKeyed(gs *groupState, g *group, dep uint64, limit int, now int64) (a pr
 			if len(a.Messages) == limit || round >= len(q.backlog) || shown[q.key] >= x.spare(q.key) {
 				return true
 			}
-			if b, i := x.queuedBlock(q.backlog[round]); b != nil && b.expiry(i) > now && g.deliverableFrom(b) <= now {
+			if b, i := x.queuedBlock(q.backlog[round]); b != nil && b.Expiry(i) > now && g.deliverableFrom(b) <= now {
 				add(b, i, gs.deliveryAt(g.topic, g, b, i))
 			}
 			return false
@@ -108,7 +109,7 @@ func newestKeyed(gs *groupState, g *group, dep uint64, now int64) (newest *proto
 		}
 		for least := max(m-looksMax, 0); m >= least; m-- { // scan backwards: earlier canaries may have received the newest messages by ID
 			if b, i := x.queuedBlock(q.backlog[m]); b != nil && g.deliverableFrom(b) <= now {
-				if newest == nil || b.base+uint64(i) > newest.Message.Receipt.Offset {
+				if newest == nil || b.Base+uint64(i) > newest.Message.Receipt.Offset {
 					newest = &proto.Story{Message: gs.deliveryAt(g.topic, g, b, i), State: proto.StateReady}
 				}
 				break
@@ -212,14 +213,14 @@ func (x *keyIndex) describe(k *keyTally) (d proto.Delivery, ok bool) {
 	gs, g := x.gs, x.g
 	if k.pending != order.Endless {
 		b, l := x.pendingBlock(k.pending), g.find(k.pending)
-		d, ok = gs.redeliveryIn(b, uint32(k.pending-b.base), g, l), true
+		d, ok = gs.redeliveryIn(b, uint32(k.pending-b.Base), g, l), true
 		if k.Count, k.Error = l.count, g.noteOf(k.pending, l); !l.running() && l.due() != order.Never {
 			k.NextAt = gs.WallAt(l.due())
 		}
 	}
 	for q := x.queues[k.key]; q != nil && k.pending == order.Endless; q = q.sibling {
 		x.touch(q) // firstQueued may drop the message that determines q's rank
-		if b, i := x.firstQueued(q); b != nil && (!ok || b.base+uint64(i) < d.Receipt.Offset) {
+		if b, i := x.firstQueued(q); b != nil && (!ok || b.Base+uint64(i) < d.Receipt.Offset) {
 			d, ok = gs.deliveryAt(g.topic, g, b, i), true
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
@@ -78,8 +79,8 @@ func applyReceive(sh *shardState, r *proto.Reader, res *proto.Result) error {
 		if g.passBehind(b, i); b == nil {
 			break
 		}
-		if held = g.held(b, i) > now || !bytes.Charge(b.sizeOf(i), !bytes.NonEmpty); !held {
-			off, dep := b.base+uint64(i), b.dep(i)
+		if held = g.held(b, i) > now || !bytes.Charge(b.SizeOf(i), !bytes.NonEmpty); !held {
+			off, dep := b.Base+uint64(i), b.Dep(i)
 			g.pass(dep, g.parts[dep], off+1)
 			g.entriesRead = -1
 			ds = sh.Groups.deliverNew(ds, g, b, i, v.Visibility)
@@ -93,26 +94,26 @@ func applyReceive(sh *shardState, r *proto.Reader, res *proto.Result) error {
 		if b == nil {
 			break
 		}
-		off := b.base + uint64(i)
+		off := b.Base + uint64(i)
 		if n := g.skips(b, i); n > 0 {
 			g.advance(off + uint64(n))
-			g.pos = b.streamOf(i + n - 1)
+			g.pos = b.StreamOf(i + n - 1)
 			if looks--; looks == 0 {
 				break
 			}
 			continue
 		}
 		known := g.ahead > 0 && g.find(off) != nil
-		if !proto.Less(g.pos, b.streamOf(i)) { // XGROUP SETID moved the group's position past this message
+		if !proto.Less(g.pos, b.StreamOf(i)) { // XGROUP SETID moved the group's position past this message
 			g.skip(b, i, now)
 			g.advance(off + 1)
 			continue
 		}
-		if !known && (g.held(b, i) > now || !bytes.Charge(b.sizeOf(i), !bytes.NonEmpty)) {
+		if !known && (g.held(b, i) > now || !bytes.Charge(b.SizeOf(i), !bytes.NonEmpty)) {
 			break
 		}
 		g.advance(off + 1)
-		g.pos = b.streamOf(i)
+		g.pos = b.StreamOf(i)
 		if known {
 			skips--
 			continue // already delivered by a receive by ID
@@ -176,9 +177,9 @@ func receiveDeployment(gs *groupState, g *group, v *proto.ReceiveView, ds []prot
 			g.pass(dep, p, g.topic.next)
 			break
 		}
-		off := b.base + uint64(i)
-		known, skipped := g.find(off) != nil, !proto.Less(after, b.streamOf(i))
-		if !known && !skipped && (g.held(b, i) > now || !bytes.Charge(b.sizeOf(i), !bytes.NonEmpty)) {
+		off := b.Base + uint64(i)
+		known, skipped := g.find(off) != nil, !proto.Less(after, b.StreamOf(i))
+		if !known && !skipped && (g.held(b, i) > now || !bytes.Charge(b.SizeOf(i), !bytes.NonEmpty)) {
 			break
 		}
 		if skipped {
@@ -200,7 +201,7 @@ func receiveDeployment(gs *groupState, g *group, v *proto.ReceiveView, ds []prot
 }
 
 // atCursor returns the first live message at or after the group's cursor. If there is none, it moves the cursor to the end of the log.
-func atCursor(ts *topicState, g *group, now int64) (*block, uint32, error) {
+func atCursor(ts *topicState, g *group, now int64) (*block.Block, uint32, error) {
 	b, i, err := ts.firstLive(g.topic, g.cur, g.next, now, true)
 	if err != nil {
 		return nil, 0, err
@@ -212,9 +213,9 @@ func atCursor(ts *topicState, g *group, now int64) (*block, uint32, error) {
 }
 
 // advanceIn moves the group's cursor past the first n messages of b. The stream position follows unless it is already further ahead.
-func (g *group) advanceIn(b *block, n uint32) {
-	g.advance(b.base + uint64(n))
-	if id := b.streamOf(n - 1); proto.Less(g.pos, id) {
+func (g *group) advanceIn(b *block.Block, n uint32) {
+	g.advance(b.Base + uint64(n))
+	if id := b.StreamOf(n - 1); proto.Less(g.pos, id) {
 		g.pos, g.entriesRead = id, -1
 	}
 }
@@ -229,22 +230,22 @@ func followDeploymentCursors(ts *topicState, g *group, now int64) error {
 		if b == nil {
 			break
 		}
-		off := b.base + uint64(i)
-		unread, _, _ := g.unread(b.dep(i), off)
+		off := b.Base + uint64(i)
+		unread, _, _ := g.unread(b.Dep(i), off)
 		if unread == off {
 			break
 		}
-		g.advanceIn(b, uint32(min(unread-b.base, uint64(b.depEnd(i)))))
+		g.advanceIn(b, uint32(min(unread-b.Base, uint64(b.DepEnd(i)))))
 	}
 	return nil
 }
 
 // deliverNew leases a message for the first time and appends it to ds. If another lease holds its concurrency key, the message is coalesced
 // instead.
-func (gs *groupState) deliverNew(ds []proto.Delivery, g *group, b *block, i uint32, visibility int64) []proto.Delivery {
-	off := b.base + uint64(i)
-	l := g.grantOf(off, b.dep(i), b.streamOf(i), b.expiry(i), gs.Stamp.Cluster, visibility)
-	if key := b.key(i); key.Coalesces() && gs.claimKey(g, off, l, key.ID()) != errs.OK {
+func (gs *groupState) deliverNew(ds []proto.Delivery, g *group, b *block.Block, i uint32, visibility int64) []proto.Delivery {
+	off := b.Base + uint64(i)
+	l := g.grantOf(off, b.Dep(i), b.StreamOf(i), b.Expiry(i), gs.Stamp.Cluster, visibility)
+	if key := b.Key(i); key.Coalesces() && gs.claimKey(g, off, l, key.ID()) != errs.OK {
 		return ds
 	}
 	return append(ds, gs.delivery(b, i, g, l))
@@ -254,14 +255,14 @@ func (gs *groupState) deliverNew(ds []proto.Delivery, g *group, b *block, i uint
 //
 // Consumers that handle a response one by one abandon the rest when one message fails, always at the same one. So a message on its last
 // delivery comes first in a small response, which holds only one such message (oneLast). Push sends each message on its own.
-func (gs *groupState) deliverAgain(ds []proto.Delivery, g *group, v *proto.ReceiveView, b *block, off uint64, l *lease, bytes *proto.ReplyBudget, oneLast *bool) ([]proto.Delivery, bool) {
-	i := uint32(off - b.base)
+func (gs *groupState) deliverAgain(ds []proto.Delivery, g *group, v *proto.ReceiveView, b *block.Block, off uint64, l *lease, bytes *proto.ReplyBudget, oneLast *bool) ([]proto.Delivery, bool) {
+	i := uint32(off - b.Base)
 	last := gs.Level >= feature.Level2 && !v.Existing && v.Max <= limits.ReceiveMessagesMax && g.lastDelivery(l)
 	if last && *oneLast || !bytes.Charge(l.sizeIn(b, i), !bytes.NonEmpty) {
 		return ds, false
 	}
 	g.grant(off, l, gs.Stamp.Cluster, v.Visibility)
-	if key := b.key(i); key.Coalesces() && gs.claimKey(g, off, l, key.ID()) != errs.OK {
+	if key := b.Key(i); key.Coalesces() && gs.claimKey(g, off, l, key.ID()) != errs.OK {
 		return ds, true
 	}
 	d := gs.redeliveryIn(b, i, g, l)
@@ -322,8 +323,8 @@ func (gs *groupState) hasRoomAt(g *group, now int64) bool {
 //
 // dep is the deployment of the requested message. Its cursor also advances, even past undelivered messages of other deployments.
 func skipDeliveredByID(gs *groupState, g *group, dep uint64, now int64) error {
-	given := func(b *block, i uint32) bool {
-		l := g.find(b.base + uint64(i))
+	given := func(b *block.Block, i uint32) bool {
+		l := g.find(b.Base + uint64(i))
 		return l != nil && l.consumer == 0
 	}
 	for range looksMax {
@@ -337,7 +338,7 @@ func skipDeliveredByID(gs *groupState, g *group, dep uint64, now int64) error {
 		n := g.skips(b, i)
 		if n == 0 {
 			if !given(b, i) {
-				g.advance(b.base + uint64(i)) // skip only the removed messages before it
+				g.advance(b.Base + uint64(i)) // skip only the removed messages before it
 				break
 			}
 			n = 1
@@ -362,7 +363,7 @@ func skipDeliveredByID(gs *groupState, g *group, dep uint64, now int64) error {
 			if b == nil || !given(b, i) {
 				break
 			}
-			g.pass(dep, p, b.base+uint64(i)+1)
+			g.pass(dep, p, b.Base+uint64(i)+1)
 		}
 	}
 	if g.parked {
@@ -371,13 +372,13 @@ func skipDeliveredByID(gs *groupState, g *group, dep uint64, now int64) error {
 	return nil
 }
 
-func (gs *groupState) delivery(b *block, i uint32, g *group, l *lease) proto.Delivery {
-	off := b.base + uint64(i)
+func (gs *groupState) delivery(b *block.Block, i uint32, g *group, l *lease) proto.Delivery {
+	off := b.Base + uint64(i)
 	return proto.Delivery{
-		ID:      b.id(gs.Config.Shard, i),
+		ID:      b.ID(gs.Config.Shard, i),
 		Receipt: proto.Receipt{Shard: gs.Config.Shard, Topic: g.topic.inc, Group: g.inc, Offset: off, Epoch: l.epoch},
-		Stream:  b.streamOf(i), Count: l.count,
-		PublishedAt: b.publishedWall(i), ExpiresAt: b.wallExpiry(i), LeaseUntil: gs.Stamp.Wall + l.deadline - l.granted,
+		Stream:  b.StreamOf(i), Count: l.count,
+		PublishedAt: b.PublishedWall(i), ExpiresAt: b.WallExpiry(i), LeaseUntil: gs.Stamp.Wall + l.deadline - l.granted,
 	}
 }
 
@@ -407,7 +408,7 @@ func receiveID(sh *shardState, v *proto.ReceiveIDView, res *proto.Result) error 
 		return err
 	}
 	b, i, err := sh.Topics.byID(t, v.ID)
-	if err == nil && (b == nil || b.expiry(i) <= now) {
+	if err == nil && (b == nil || b.Expiry(i) <= now) {
 		b, i, err = sh.Groups.expiredRouted(groupsOf(t).groups[string(v.Group)], v.ID, now)
 	}
 	if err != nil {
@@ -415,12 +416,12 @@ func receiveID(sh *shardState, v *proto.ReceiveIDView, res *proto.Result) error 
 	}
 	if b == nil {
 		run, due, ok, err := sh.Delays.findDelayed(t, v.ID)
-		if ok && run.expiry() > now && (len(v.Deployment) == 0 || run.dep == sh.Topics.deploymentOf(v.Deployment)) {
+		if ok && run.Expiry() > now && (len(v.Deployment) == 0 || run.Dep == sh.Topics.deploymentOf(v.Deployment)) {
 			res.Code, res.RetryAfter = errs.NotYetVisible, time.Duration(max(due-now, 1))*time.Millisecond
 		}
 		return err
 	}
-	if t.removed(b.base+uint64(i)) || len(v.Deployment) > 0 && b.dep(i) != sh.Topics.deploymentOf(v.Deployment) {
+	if t.removed(b.Base+uint64(i)) || len(v.Deployment) > 0 && b.Dep(i) != sh.Topics.deploymentOf(v.Deployment) {
 		return nil
 	}
 	g, code := sh.Groups.ensure(t, v.Group, false)
@@ -438,20 +439,20 @@ func receiveID(sh *shardState, v *proto.ReceiveIDView, res *proto.Result) error 
 		}
 	}
 	admitted := !keyed || admits(sh.Groups, g, b, i)
-	off := b.base + uint64(i)
+	off := b.Base + uint64(i)
 	l := g.find(off)
 	wait := func(code errs.Code, until int64) {
 		res.Code = code
 		res.RetryAfter = time.Duration(until-now) * time.Millisecond
 	}
-	if l == nil && !keyed && sh.Level >= feature.Level2 && !g.passed(off, b.dep(i)) && g.unsettled() >= sh.Groups.unsettledLimit(g) {
-		if err := skipDeliveredByID(sh.Groups, g, b.dep(i), now); err != nil {
+	if l == nil && !keyed && sh.Level >= feature.Level2 && !g.passed(off, b.Dep(i)) && g.unsettled() >= sh.Groups.unsettledLimit(g) {
+		if err := skipDeliveredByID(sh.Groups, g, b.Dep(i), now); err != nil {
 			return err
 		}
 	}
 	most := g.concurrency(v.MaxConcurrency)
 	switch {
-	case l == nil && g.passed(off, b.dep(i)), l != nil && l.state == settledAhead:
+	case l == nil && g.passed(off, b.Dep(i)), l != nil && l.state == settledAhead:
 		res.Code = errs.AlreadyAcknowledged
 		return nil
 	case l != nil && l.state == parked:
@@ -491,7 +492,7 @@ func receiveID(sh *shardState, v *proto.ReceiveIDView, res *proto.Result) error 
 		res.Code, res.Inflight = errs.UnsettledLimit, g.inflight
 		return nil
 	case l == nil:
-		l = g.grantOf(off, b.dep(i), b.streamOf(i), b.expiry(i), now, v.Visibility)
+		l = g.grantOf(off, b.Dep(i), b.StreamOf(i), b.Expiry(i), now, v.Visibility)
 	default:
 		g.grant(off, l, now, v.Visibility)
 	}
@@ -499,7 +500,7 @@ func receiveID(sh *shardState, v *proto.ReceiveIDView, res *proto.Result) error 
 		sh.Groups.recheckWaiters(g)
 	}
 	sh.DirtyBytes.Add(48)
-	if key := b.key(i); key.Coalesces() {
+	if key := b.Key(i); key.Coalesces() {
 		if res.Code = sh.Groups.claimKey(g, off, l, key.ID()); res.Code != errs.OK {
 			return nil
 		}
@@ -507,7 +508,7 @@ func receiveID(sh *shardState, v *proto.ReceiveIDView, res *proto.Result) error 
 	res.Code = errs.OK
 	res.Deliveries = []proto.Delivery{sh.Groups.redeliveryIn(b, i, g, l)}
 	sh.Groups.past.given(res.Deliveries, v.By)
-	g.ages.note(now, sh.Stamp.Wall-b.publishedWall(i))
+	g.ages.note(now, sh.Stamp.Wall-b.PublishedWall(i))
 	return nil
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
@@ -42,18 +43,18 @@ func (ts *topicState) loadRecent(ds []proto.Delivery) (cold bool, err error) {
 			continue
 		}
 		b := t.inMemory(d.Receipt.Offset)
-		if b == nil || b.data == nil || d.Receipt.Offset < b.base {
+		if b == nil || b.Data == nil || d.Receipt.Offset < b.Base {
 			cold = true
 			continue
 		}
 		var rec proto.Record
-		r := proto.NewReader(b.data[b.starts[d.Receipt.Offset-b.base]:])
+		r := proto.NewReader(b.Data[b.Starts[d.Receipt.Offset-b.Base]:])
 		proto.ParseRecord(&r, &rec)
 		if r.Failed {
 			return false, fmt.Errorf("engine: record at offset %d of topic %q: %w", d.Receipt.Offset, t.name, proto.ErrMalformed)
 		}
 		proto.FillDelivery(d, &rec)
-		proto.SourceOf(d).Index = b.index
+		proto.SourceOf(d).Index = b.Index
 		if d.Body == nil {
 			d.Body = []byte{}
 		}
@@ -120,18 +121,18 @@ func (ts *topicState) loadStored(ds []proto.Delivery) (err error) {
 			if err != nil {
 				return fmt.Errorf("engine: reading the block at offset %d: %w", base, err)
 			}
-			b, err := parseBlock(topic, base, v)
+			b, err := block.Parse(topic, base, v)
 			if err != nil {
 				return fmt.Errorf("engine: block header of topic %d at offset %d: %w", topic, base, err)
 			}
 			v = nil
-			if topic == d.Receipt.Topic && off < b.end() && b.refs == nil {
-				if v, err = ts.payload(topic, base, b.at, proto.SourceOf(d).Disk); err != nil {
+			if topic == d.Receipt.Topic && off < b.End() && b.Refs == nil {
+				if v, err = ts.payload(topic, base, b.At, proto.SourceOf(d).Disk); err != nil {
 					return err
 				}
 			}
 			borrowed.begin(v)
-			rest, at, index = proto.NewReader(v), 0, b.index
+			rest, at, index = proto.NewReader(v), 0, b.Index
 			if v == nil { // the payload is gone; a dead letter may have a copy
 				ok, err := ts.loadKept(d.Receipt.Topic, off, d, true)
 				if err != nil {

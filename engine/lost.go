@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -35,9 +36,9 @@ func (g *group) forgo(off uint64, why proto.LossReason) {
 
 // skip counts a message as skipped if it is still undelivered. Call it before moving a cursor past a message that XGROUP SETID has jumped
 // over.
-func (g *group) skip(b *block, i uint32, now int64) {
+func (g *group) skip(b *block.Block, i uint32, now int64) {
 	if g.accounts() && g.undelivered(b, i, now) {
-		g.forgo(b.base+uint64(i), proto.LostSkipped)
+		g.forgo(b.Base+uint64(i), proto.LostSkipped)
 	}
 }
 
@@ -112,13 +113,13 @@ type auditor struct {
 func (gs *groupState) audit(g *group) auditor { return auditor{gs, g, gs.Stamp.Cluster} }
 
 // firstLive returns the block and offset of the first live message at or after off, or nil and the end of the log.
-func (a auditor) firstLive(hint *block, off uint64) (*block, uint64) {
+func (a auditor) firstLive(hint *block.Block, off uint64) (*block.Block, uint64) {
 	b, i, err := a.gs.Topics.firstLive(a.g.topic, hint, off, a.now, false)
 	store.MustRead(err)
 	if b == nil {
 		return nil, a.g.topic.next
 	}
-	return b, b.base + uint64(i)
+	return b, b.Base + uint64(i)
 }
 
 // frontier is the offset below which the group will receive no new message.
@@ -198,11 +199,11 @@ func (a auditor) survey() (l ledger, exact bool) {
 		return l, true
 	}
 	for blocks, left := looksMax, a.gs.ScanLimit(); b != nil && blocks > 0 && left > 0; left-- {
-		if !g.undelivered(b, uint32(off-b.base), a.now) {
+		if !g.undelivered(b, uint32(off-b.Base), a.now) {
 			l.add(off, off+1, 1)
 		}
 		dead := off + 1
-		if dead == b.end() {
+		if dead == b.End() {
 			blocks--
 		}
 		b, off = a.firstLive(b, dead)
@@ -226,10 +227,10 @@ func (a auditor) survey() (l ledger, exact bool) {
 }
 
 // removing counts a live message as removed if the group has not received it. Call it before deleting the message from the topic.
-func (a auditor) removing(b *block, i uint32) {
+func (a auditor) removing(b *block.Block, i uint32) {
 	if a.g.accounts() && a.g.undelivered(b, i, a.now) {
 		a.catchUp()
-		a.g.forgo(b.base+uint64(i), proto.LostRemoved)
+		a.g.forgo(b.Base+uint64(i), proto.LostRemoved)
 	}
 }
 

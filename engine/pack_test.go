@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/store"
 )
@@ -197,11 +198,11 @@ func packMoved(t *testing.T, l *testLog) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		b, err := parseBlock(inc, 0, v)
+		b, err := block.Parse(inc, 0, v)
 		if err = errors.Join(err, closer.Close()); err != nil {
 			t.Fatal(err)
 		}
-		return b.at
+		return b.At
 	}
 	old := where()
 	l.checkpoint()

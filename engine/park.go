@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -169,7 +170,7 @@ func nextEvent(gs *groupState, g *group, now int64, apply bool) (int64, error) {
 	if g.settings.NotBefore <= now && g.settings.InitialDelay == 0 {
 		return at, nil
 	}
-	held := func(b *block, i uint32, err error) error {
+	held := func(b *block.Block, i uint32, err error) error {
 		if err == nil && b != nil {
 			if h := g.held(b, i); h > now {
 				at = min(at, h)
@@ -206,18 +207,18 @@ func (g *group) named(deployment string) string {
 
 // firstUndelivered returns the first live, undelivered message at or after off, or nil. The scan is bounded: after skipping too many excluded or
 // already delivered messages it returns the next one regardless, and a receive continues from there.
-func firstUndelivered(ts *topicState, g *group, off uint64, now int64, apply bool) (*block, uint32, error) {
+func firstUndelivered(ts *topicState, g *group, off uint64, now int64, apply bool) (*block.Block, uint32, error) {
 	return firstUnread(ts, g, off, now, false, apply)
 }
 
 // firstUnread implements fresh. With pending set, it also returns delivered messages that XREADGROUP would redeliver.
-func firstUnread(ts *topicState, g *group, off uint64, now int64, pending, apply bool) (*block, uint32, error) {
+func firstUnread(ts *topicState, g *group, off uint64, now int64, pending, apply bool) (*block.Block, uint32, error) {
 	for looks, skips := looksMax, ts.ScanLimit(); ; skips-- {
 		b, i, err := ts.firstLive(g.topic, g.cur, off, now, apply)
 		if err != nil || b == nil {
 			return nil, 0, err
 		}
-		off = b.base + uint64(i)
+		off = b.Base + uint64(i)
 		if n := g.skips(b, i); n > 0 {
 			if looks--; looks == 0 {
 				return b, i, nil
@@ -229,7 +230,7 @@ func firstUnread(ts *topicState, g *group, off uint64, now int64, pending, apply
 		if g.ahead > 0 {
 			l = g.find(off)
 		}
-		if (l == nil || pending && !l.passedOver(now)) && proto.Less(g.pos, b.streamOf(i)) || skips <= 0 {
+		if (l == nil || pending && !l.passedOver(now)) && proto.Less(g.pos, b.StreamOf(i)) || skips <= 0 {
 			return b, i, nil
 		}
 		off++
@@ -284,33 +285,33 @@ func (g *group) appendRefs(refs []proto.GroupRef, deployment string) []proto.Gro
 }
 
 // firstUndeliveredOf returns the first live, undelivered message of a deployment below offset end. Like fresh, its scan is bounded.
-func firstUndeliveredOf(gs *groupState, g *group, dep, end uint64, now int64) (*block, uint32, error) {
+func firstUndeliveredOf(gs *groupState, g *group, dep, end uint64, now int64) (*block.Block, uint32, error) {
 	return firstUndeliveredWithin(gs, g, dep, 0, end, gs.ScanLimit(), now)
 }
 
-func firstUndeliveredFrom(gs *groupState, g *group, dep, off, end uint64, now int64) (*block, uint32, error) {
+func firstUndeliveredFrom(gs *groupState, g *group, dep, off, end uint64, now int64) (*block.Block, uint32, error) {
 	return firstUndeliveredWithin(gs, g, dep, off, end, math.MaxInt, now)
 }
 
 // firstUndeliveredWithin returns the first live, undelivered message of a deployment in [off, end). After skipping skips delivered messages it returns
 // the next one regardless.
-func firstUndeliveredWithin(gs *groupState, g *group, dep, off, end uint64, skips int, now int64) (*block, uint32, error) {
+func firstUndeliveredWithin(gs *groupState, g *group, dep, off, end uint64, skips int, now int64) (*block.Block, uint32, error) {
 	for ; ; off, skips = off+1, skips-1 {
 		b, i, after, err := gs.unreadOf(g, dep, off, now)
 		if err != nil || b == nil {
 			return nil, 0, err
 		}
-		if off = b.base + uint64(i); off >= end {
+		if off = b.Base + uint64(i); off >= end {
 			return nil, 0, nil
 		}
-		if g.find(off) == nil && proto.Less(after, b.streamOf(i)) || skips <= 0 {
+		if g.find(off) == nil && proto.Less(after, b.StreamOf(i)) || skips <= 0 {
 			return b, i, nil
 		}
 	}
 }
 
 // firstSkipped returns the first message at or after off that the group's cursor skipped while its deployment was excluded, or nil.
-func firstSkipped(gs *groupState, g *group, off uint64, now int64) (*block, uint32, error) {
+func firstSkipped(gs *groupState, g *group, off uint64, now int64) (*block.Block, uint32, error) {
 	l := leftBehind{from: off}
 	return l.next(gs, g, now)
 }
@@ -326,12 +327,12 @@ type leftBehind struct {
 // behindHead is a deployment's first skipped message.
 type behindHead struct {
 	off, dep uint64
-	b        *block
+	b        *block.Block
 	i        uint32
 }
 
 // next returns the next message, or nil. The caller must have moved the cursor past the previous one.
-func (l *leftBehind) next(gs *groupState, g *group, now int64) (*block, uint32, error) {
+func (l *leftBehind) next(gs *groupState, g *group, now int64) (*block.Block, uint32, error) {
 	var look []uint64
 	if !l.known {
 		look, l.known = order.SortedKeys(g.parts), true
@@ -348,7 +349,7 @@ func (l *leftBehind) next(gs *groupState, g *group, now int64) (*block, uint32, 
 			return nil, 0, err
 		}
 		if b != nil {
-			l.heads = append(l.heads, behindHead{b.base + uint64(i), dep, b, i})
+			l.heads = append(l.heads, behindHead{b.Base + uint64(i), dep, b, i})
 		}
 	}
 	if len(l.heads) == 0 {
@@ -360,14 +361,14 @@ func (l *leftBehind) next(gs *groupState, g *group, now int64) (*block, uint32, 
 
 // passBehind advances the cursors of formerly excluded deployments to message at of block first, the earliest skipped message that remains.
 // With a nil first it closes their spans.
-func (g *group) passBehind(first *block, at uint32) {
+func (g *group) passBehind(first *block.Block, at uint32) {
 	for dep, p := range g.parts {
 		if !p.behind() {
 			continue
 		}
 		end := p.end()
 		if first != nil {
-			end = min(end, first.base+uint64(at))
+			end = min(end, first.Base+uint64(at))
 		}
 		g.pass(dep, p, end)
 	}
@@ -451,7 +452,7 @@ func deliverable(gs *groupState, g *group, deployed string, now int64, apply boo
 		return deliverableKeyed(gs, g, proto.Deployment(deployed), now), nil
 	}
 	if gs.hasRoom(g) {
-		var b *block
+		var b *block.Block
 		var i uint32
 		var err error
 		if deployed == "" {
@@ -500,7 +501,7 @@ func hasRedelivery(ts *topicState, g *group, now int64, apply bool) (bool, error
 	b, i, err := firstUnread(ts, g, g.next, now, true, apply)
 	// A new message found here is not a redelivery, and blocks those after it. If the scan stopped at its limit, report true so that a read
 	// continues it.
-	return b != nil && (g.skips(b, i) > 0 || g.find(b.base+uint64(i)) != nil), err
+	return b != nil && (g.skips(b, i) > 0 || g.find(b.Base+uint64(i)) != nil), err
 }
 
 // inflightAtMost returns the number of live leases at now. It scans them only if a lease end or expiry is due, and otherwise uses the

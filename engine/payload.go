@@ -6,6 +6,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/store"
 )
@@ -31,10 +32,10 @@ func (ts *topicState) readPayload(topic, base uint64, at pack.Place, disk bool) 
 		if err != nil {
 			return pack.Place{}, fmt.Errorf("engine: reading a block header: %w", err)
 		}
-		h, err := parseBlock(topic, base, v)
+		h, err := block.Parse(topic, base, v)
 		if err = errors.Join(err, closer.Close()); err != nil {
 			return pack.Place{}, err
 		}
-		return h.at, nil
+		return h.At, nil
 	})
 }

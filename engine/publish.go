@@ -137,7 +137,7 @@ func (pb *publishState) publishAt(t *topic, at proto.StreamID, res *proto.Result
 	b := t.open
 	if plain > 0 {
 		b = pb.Topics.blockOf(t, plain)
-		p.Offset, p.Stream = b.end(), id
+		p.Offset, p.Stream = b.End(), id
 	}
 	for i := range pb.heads {
 		h := &pb.heads[i]
@@ -154,19 +154,19 @@ func (pb *publishState) publishAt(t *topic, at proto.StreamID, res *proto.Result
 			}
 			continue
 		}
-		b.add(pb.Pos, h.retention, int(h.size), int(h.whole()))
-		b.addID(id)
-		b.addKey(h.key)
+		b.Add(pb.Pos, h.retention, int(h.size), int(h.whole()))
+		b.AddID(id)
+		b.AddKey(h.key)
 		id.Seq++
 		if len(pb.specials) > 0 {
-			b.addDep(pb.Topics.deploymentOf(pb.specials[i].deployment))
-		} else if b.deps != nil {
-			b.addDep(0)
+			b.AddDep(pb.Topics.deploymentOf(pb.specials[i].deployment))
+		} else if b.Deps != nil {
+			b.AddDep(0)
 		}
-		if b.own {
-			b.starts = append(b.starts, b.ownRecord(pb.Entry, h.start, h.size))
+		if b.Own {
+			b.Starts = append(b.Starts, b.OwnRecord(pb.Entry, h.start, h.size))
 		} else {
-			b.starts = append(b.starts, h.start)
+			b.Starts = append(b.Starts, h.start)
 			if k := len(t.ranges); k > 0 && t.ranges[k-1].To == h.start {
 				t.ranges[k-1].To = h.start + h.size
 			} else {
@@ -174,7 +174,7 @@ func (pb *publishState) publishAt(t *topic, at proto.StreamID, res *proto.Result
 			}
 		}
 		t.bytes += pb.publishedSize(h.size, h.whole())
-		t.noted(b.expiry(b.count - 1))
+		t.noted(b.Expiry(b.Count - 1))
 		pb.Pos++
 	}
 	t.changed = pb.Index
@@ -183,7 +183,7 @@ func (pb *publishState) publishAt(t *topic, at proto.StreamID, res *proto.Result
 		return nil
 	}
 	t.next += uint64(plain)
-	t.last = b.streamOf(b.count - 1)
+	t.last = b.StreamOf(b.Count - 1)
 	t.published += uint64(plain)
 	noticePublish(pb.Groups, t)
 	for _, g := range groupsOf(t).parked {
@@ -278,13 +278,13 @@ func (pb *publishState) applyTopicLimits(t *topic) (errs.Code, error) {
 		switch {
 		case b == nil:
 		case pb.Level >= feature.Level3:
-			live, err := pb.Topics.depth(t, b.base+uint64(i), s.DepthMax-min(held, s.DepthMax))
+			live, err := pb.Topics.depth(t, b.Base+uint64(i), s.DepthMax-min(held, s.DepthMax))
 			if err != nil {
 				return errs.OK, err
 			}
 			held += live
 		default:
-			first := b.base + uint64(i)
+			first := b.Base + uint64(i)
 			held += t.next - first
 			if held > s.DepthMax && pb.Level >= feature.Level2 { // discount acknowledged messages that were dropped after the first live one
 				held -= t.marked - t.marksIn(t.first, first)
@@ -362,10 +362,10 @@ func (pb *publishState) classify(t *topic, res *proto.Result) (plain int, err er
 func (dq *delayState) messageExists(t *topic, id proto.MessageID, now int64) (bool, error) {
 	b, i, err := dq.Topics.byID(t, id)
 	if err != nil || b != nil {
-		return b != nil && b.expiry(i) > now, err
+		return b != nil && b.Expiry(i) > now, err
 	}
 	run, _, ok, err := dq.findDelayed(t, id)
-	return ok && run.expiry() > now, err
+	return ok && run.Expiry() > now, err
 }
 
 // idsNeeded returns how many stream IDs must remain to add n messages. It reserves one for each delayed message, which gets its ID when it is

@@ -68,13 +68,13 @@ func TestDelayedMass(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			for i := range b.refs {
-				if b.refs[i].due < last {
-					t.Fatalf("%d stands behind %d", b.refs[i].due, last)
+			for i := range b.Refs {
+				if b.Refs[i].Due < last {
+					t.Fatalf("%d stands behind %d", b.Refs[i].Due, last)
 				}
-				last = b.refs[i].due
+				last = b.Refs[i].Due
 			}
-			off = b.end()
+			off = b.End()
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
@@ -42,27 +43,27 @@ func rewritePacks(us *uploadState, batch *pebble.Batch) (rewritten map[uint64]bo
 		return nil, gone, err
 	}
 	blocks, parts, ahead := p.NewCopier(&us.Mu), p.NewCopier(&us.Mu), p.NewReadAhead()
-	err = us.Topics.eachStored(func(b *block) error {
-		if !victims[b.at.Pack] || b.index > applied {
+	err = us.Topics.eachStored(func(b *block.Block) error {
+		if !victims[b.At.Pack] || b.Index > applied {
 			return nil
 		}
 		n, dead := us.Topics.aliveIn(b, now)
 		if n == 0 {
 			// All its messages are gone, but the header stays until the last one would have expired. Clear its payload location.
-			b.at = pack.Place{}
-			_ = batch.Set(us.Key(store.RowBlock, b.topic, b.base), b.appendRow(nil), nil) // writing to an unindexed batch cannot fail
+			b.At = pack.Place{}
+			_ = batch.Set(us.Key(store.RowBlock, b.Topic, b.Base), b.AppendRow(nil), nil) // writing to an unindexed batch cannot fail
 			return nil
 		}
-		payload, err := ahead.Read(b.topic, b.base, b.at)
+		payload, err := ahead.Read(b.Topic, b.Base, b.At)
 		if err != nil {
 			return err
 		}
-		b.at, err = blocks.Append(b.topic, b.base, int(b.bytes), b.lastExpiry, func(dst []byte) []byte { return appendThinned(dst, payload, dead) })
+		b.At, err = blocks.Append(b.Topic, b.Base, int(b.Bytes), b.LastExpiry, func(dst []byte) []byte { return appendThinned(dst, payload, dead) })
 		if err != nil {
 			return err
 		}
-		b.addLive(blocks.Lifetimes(), now, dead)
-		_ = batch.Set(us.Key(store.RowBlock, b.topic, b.base), b.appendRow(nil), nil) // cannot fail
+		b.AddLive(blocks.Lifetimes(), now, dead)
+		_ = batch.Set(us.Key(store.RowBlock, b.Topic, b.Base), b.AppendRow(nil), nil) // cannot fail
 		return nil
 	})
 	if err == nil {
@@ -93,13 +94,13 @@ func rewritePacks(us *uploadState, batch *pebble.Batch) (rewritten map[uint64]bo
 
 // packsToRewrite finds the packs to be rewritten.
 func packsToRewrite(us *uploadState, scan *pack.Scan, now int64, applied uint64) (victims map[uint64]bool, err error) {
-	err = us.Topics.eachStored(func(b *block) error {
-		live := scan.Lifetimes(b.at)
-		if b.index > applied {
+	err = us.Topics.eachStored(func(b *block.Block) error {
+		live := scan.Lifetimes(b.At)
+		if b.Index > applied {
 			return nil // applied after the scan began; Apply accounts for it
 		}
 		if n, dead := us.Topics.aliveIn(b, now); n > 0 {
-			b.addLive(live, now, dead)
+			b.AddLive(live, now, dead)
 		}
 		return nil
 	})
@@ -120,20 +121,6 @@ func packsToRewrite(us *uploadState, scan *pack.Scan, now int64, applied uint64)
 	return scan.Victims(now, us.Pressure.Load(), room)
 }
 
-// addLive counts the stored bytes of a block's messages, except for those marked in dead, which may be nil.
-func (b *block) addLive(l *pack.Lifetimes, now int64, dead []bool) {
-	l.Add(now, b.lastExpiry, b.at.Overhead())
-	if b.uniform && dead == nil {
-		l.Add(now, b.lastExpiry, b.bytes)
-		return
-	}
-	for i := range b.count {
-		if dead == nil || !dead[i] {
-			l.Add(now, b.expiry(i), min(proto.RecordSize(b.sizeOf(i)), b.bytes))
-		}
-	}
-}
-
 // addPart counts the stored bytes of a part of a large message.
 func addPart(l *pack.Lifetimes, at pack.Place) {
 	l.Add(0, order.Never, at.Overhead()+uint64(at.Length))
@@ -151,12 +138,12 @@ func (us *uploadState) eachPart(visit func(key []byte, index uint64, at pack.Pla
 }
 
 // eachStored visits the stored blocks that have a payload of their own. The block is reused after each visit.
-func (ts *topicState) eachStored(visit func(b *block) error) error {
-	b := new(block)
+func (ts *topicState) eachStored(visit func(b *block.Block) error) error {
+	b := new(block.Block)
 	return ts.Scan(store.RowBlock, func(key, row []byte) error {
 		topic, _ := store.KeyPart(key, 0)
 		base, _ := store.KeyPart(key, 1)
-		if err := b.parse(topic, base, row); err != nil || b.at.Length == 0 {
+		if err := b.Parse(topic, base, row); err != nil || b.At.Length == 0 {
 			return err
 		}
 		return visit(b)
@@ -165,27 +152,27 @@ func (ts *topicState) eachStored(visit func(b *block) error) error {
 
 // aliveIn counts the messages of a block that are neither expired nor removed. If n is not 0, dead marks the others, and is nil if there
 // are none.
-func (ts *topicState) aliveIn(b *block, now int64) (n uint32, dead []bool) {
+func (ts *topicState) aliveIn(b *block.Block, now int64) (n uint32, dead []bool) {
 	ts.Mu.RLock()
 	defer ts.Mu.RUnlock()
-	t := ts.byInc[b.topic]
-	if t == nil || b.lastExpiry <= now || b.end() <= t.first {
+	t := ts.byInc[b.Topic]
+	if t == nil || b.LastExpiry <= now || b.End() <= t.first {
 		return 0, nil
 	}
-	if b.uniform && t.marked == 0 && b.base >= t.first {
-		return b.count, nil
+	if b.Uniform && t.marked == 0 && b.Base >= t.first {
+		return b.Count, nil
 	}
 	return t.aliveIn(b, now, true)
 }
 
-func (t *topic) aliveIn(b *block, now int64, which bool) (n uint32, dead []bool) {
-	for i := range b.count {
-		if b.expiry(i) > now && !t.removed(b.base+uint64(i)) {
+func (t *topic) aliveIn(b *block.Block, now int64, which bool) (n uint32, dead []bool) {
+	for i := range b.Count {
+		if b.Expiry(i) > now && !t.removed(b.Base+uint64(i)) {
 			n++
 			continue
 		}
 		if which && dead == nil {
-			dead = make([]bool, b.count)
+			dead = make([]bool, b.Count)
 		}
 		if which {
 			dead[i] = true

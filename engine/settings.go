@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
@@ -47,12 +48,12 @@ func (g *group) concurrency(asked int) int {
 }
 
 // held returns the earliest cluster time for the first delivery of message i of b.
-func (g *group) held(b *block, i uint32) int64 {
+func (g *group) held(b *block.Block, i uint32) int64 {
 	s := &g.settings
 	if s.InitialDelay == 0 {
 		return s.NotBefore
 	}
-	return max(s.NotBefore, b.publishedAt(i)+s.InitialDelay.Milliseconds())
+	return max(s.NotBefore, b.PublishedAt(i)+s.InitialDelay.Milliseconds())
 }
 
 func applyTopicSet(sh *shardState, r *proto.Reader, res *proto.Result) {
@@ -187,7 +188,7 @@ func (sh *shardState) purge(t *topic) {
 	sh.Incarnations++
 	t.keySpace = sh.Incarnations
 	if b := t.open; b != nil {
-		t.cut = floor{offset: b.base, index: b.index, stream: b.stream}
+		t.cut = floor{offset: b.Base, index: b.Index, stream: b.Stream}
 	} else {
 		t.cut = floor{offset: t.next, index: sh.Index, stream: proto.NextID(t.last)}
 	}
@@ -353,7 +354,7 @@ func (ts *topicState) resolveStart(t *topic, s *proto.Start) (uint64, proto.Stre
 	}
 	lo, hi := t.next, t.next
 	if b != nil {
-		lo = b.base + uint64(i)
+		lo = b.Base + uint64(i)
 	}
 	for lo < hi {
 		mid := lo + (hi-lo)/2
@@ -361,17 +362,17 @@ func (ts *topicState) resolveStart(t *topic, s *proto.Start) (uint64, proto.Stre
 		if err != nil {
 			return 0, proto.StreamID{}, err
 		}
-		if b == nil || b.wall >= s.Time {
+		if b == nil || b.Wall >= s.Time {
 			hi = mid
 		} else {
-			lo = max(mid+1, b.end())
+			lo = max(mid+1, b.End())
 		}
 	}
 	// Replicas reclaim expired blocks at different times, so skip to the first unexpired message.
 	if b, i, err = ts.firstLive(t, nil, lo, now, false); err != nil || b == nil {
 		return t.next, t.last, err
 	}
-	return b.base + uint64(i), proto.PrevID(b.streamOf(i)), nil
+	return b.Base + uint64(i), proto.PrevID(b.StreamOf(i)), nil
 }
 
 // appendMore appends the optional part of a topic's row, for topics with settings, removed messages or delayed messages.

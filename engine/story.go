@@ -11,6 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -62,8 +63,8 @@ func leaseAnswer(st *store.Store, g *group, off uint64, most int, now int64) (a 
 }
 
 // matchesMetadata applies the conditions that need no payload: publish time and state.
-func matchesMetadata(f *proto.MessageFilter, g *group, b *block, i uint32, now int64) bool {
-	if at := b.publishedWall(i); f.Since != 0 && at < f.Since || f.Until != 0 && at >= f.Until {
+func matchesMetadata(f *proto.MessageFilter, g *group, b *block.Block, i uint32, now int64) bool {
+	if at := b.PublishedWall(i); f.Since != 0 && at < f.Since || f.Until != 0 && at >= f.Until {
 		return false
 	}
 	switch {
@@ -72,7 +73,7 @@ func matchesMetadata(f *proto.MessageFilter, g *group, b *block, i uint32, now i
 	case g == nil:
 		return f.State == proto.StateReady
 	}
-	state, _ := g.stateOf(b.base+uint64(i), b.dep(i), now)
+	state, _ := g.stateOf(b.Base+uint64(i), b.Dep(i), now)
 	return state == f.State
 }
 
@@ -117,7 +118,7 @@ func unackedDelivery(gs *groupState, g *group, off uint64, l *lease) (proto.Deli
 		d.ExpiresAt = gs.WallAt(l.expiry)
 	}
 	d.Receipt.Epoch, d.LeaseUntil = 0, 0
-	return d, b.sizeOf(i), nil
+	return d, b.SizeOf(i), nil
 }
 
 // timelineAnswer returns a message's timeline. The caller loads the payload. An expired message is
@@ -134,7 +135,7 @@ func timelineAnswer(sh *shardState, t *topic, q *proto.Query, now int64) (proto.
 	if copied = copied && err == nil && keepsDeadLetter(t, off); copied {
 		b, i, err = sh.Topics.blockAt(t, nil, off)
 	}
-	over := b != nil && (copied || b.expiry(i) <= now) // expired, except in groups that parked it with a longer retention
+	over := b != nil && (copied || b.Expiry(i) <= now) // expired, except in groups that parked it with a longer retention
 	if err != nil {
 		return a, err
 	}
@@ -151,15 +152,15 @@ func timelineAnswer(sh *shardState, t *topic, q *proto.Query, now int64) (proto.
 		return a, nil
 	}
 	a.Messages = []proto.Delivery{sh.Groups.deliveryAt(t, nil, b, i)}
-	off = b.base + uint64(i)
-	a.Story = &proto.Story{State: proto.StateReady, VisibleAt: b.wall}
-	if copied && b.refs != nil {
+	off = b.Base + uint64(i)
+	a.Story = &proto.Story{State: proto.StateReady, VisibleAt: b.Wall}
+	if copied && b.Refs != nil {
 		a.Story.VisibleAt = 0 // the retained copy does not record this time
 	}
 	until := now
 	for _, name := range order.SortedKeys(groupsOf(t).groups) {
 		g := groupsOf(t).groups[name]
-		state, l := g.stateOf(off, b.dep(i), now)
+		state, l := g.stateOf(off, b.Dep(i), now)
 		if over && (!l.kept || l.expiry <= now) {
 			continue // expired in this group
 		}
@@ -220,7 +221,7 @@ func messageAnswer(sh *shardState, t *topic, q *proto.Query, now int64) (a proto
 	}
 	other := func(dep uint64) bool { return q.Deployment != "" && dep != proto.Deployment(q.Deployment) }
 	b, i, err := sh.Topics.byID(t, q.ID)
-	if err == nil && (b == nil || b.expiry(i) <= now) {
+	if err == nil && (b == nil || b.Expiry(i) <= now) {
 		b, i, err = sh.Groups.expiredRouted(groupsOf(t).groups[q.Group], q.ID, now)
 	}
 	if err != nil {
@@ -228,19 +229,19 @@ func messageAnswer(sh *shardState, t *topic, q *proto.Query, now int64) (a proto
 	}
 	if b == nil {
 		run, due, ok, err := sh.Delays.findDelayed(t, q.ID)
-		if err != nil || !ok || run.expiry() <= now || other(run.dep) {
+		if err != nil || !ok || run.Expiry() <= now || other(run.Dep) {
 			return a, nil, cmp.Or[error](err, errs.Of(errs.MessageNotFound))
 		}
 		return refuse(errs.NotYetVisible, due)
 	}
-	off, g := b.base+uint64(i), groupsOf(t).groups[q.Group]
+	off, g := b.Base+uint64(i), groupsOf(t).groups[q.Group]
 	state, l := proto.StateReady, lease{}
 	if g != nil {
-		state, l = g.stateOf(off, b.dep(i), now)
+		state, l = g.stateOf(off, b.Dep(i), now)
 	}
 	count := l.count + 1
 	switch {
-	case other(b.dep(i)):
+	case other(b.Dep(i)):
 		return a, nil, errs.Of(errs.MessageNotFound)
 	case state == proto.StateAcknowledged:
 		return refuse(errs.AlreadyAcknowledged, 0)
@@ -357,7 +358,7 @@ func finishAnswer(a *proto.Answer, q *proto.Query) {
 // none. The scan is bounded, and the result is extrapolated to the rest of the topic.
 func countExpiring(gs *groupState, g *group, deployed string, rate uint64, now int64) (uint64, error) {
 	t, dep := g.topic, proto.Deployment(g.named(deployed))
-	next := func(off uint64) (b *block, i uint32, err error) {
+	next := func(off uint64) (b *block.Block, i uint32, err error) {
 		if dep != 0 {
 			b, i, _, err = gs.unreadOf(g, dep, off, now)
 			return b, i, err
@@ -377,10 +378,10 @@ func countExpiring(gs *groupState, g *group, deployed string, rate uint64, now i
 			return count, err
 		}
 		if rank == 0 {
-			first = b.base + uint64(i)
+			first = b.Base + uint64(i)
 		}
-		for ; i < b.count; i++ {
-			x := b.expiry(i)
+		for ; i < b.Count; i++ {
+			x := b.Expiry(i)
 			if x <= now || !g.gives(dep, b, i) {
 				continue
 			}
@@ -390,15 +391,15 @@ func countExpiring(gs *groupState, g *group, deployed string, rate uint64, now i
 				count++
 			}
 		}
-		off = b.end()
+		off = b.End()
 	}
 	return count * (t.next - first) / max(off-first, 1), nil
 }
 
 // gives reports whether the group would deliver an unexpired message for the first time to a
 // receive for deployment dep (0 for a receive that names none).
-func (g *group) gives(dep uint64, b *block, i uint32) bool {
-	off, of := b.base+uint64(i), b.dep(i)
+func (g *group) gives(dep uint64, b *block.Block, i uint32) bool {
+	off, of := b.Base+uint64(i), b.Dep(i)
 	if dep != 0 && of != dep || dep == 0 && g.excluded(of) || g.topic.removed(off) || g.passed(off, of) || g.find(off) != nil {
 		return false
 	}
@@ -408,17 +409,17 @@ func (g *group) gives(dep uint64, b *block, i uint32) bool {
 // delayedMessage returns a delayed message that is not yet due.
 func (dq *delayState) delayedMessage(t *topic, id proto.MessageID, now int64) (d proto.Delivery, due int64, ok bool, err error) {
 	run, due, ok, err := dq.findDelayed(t, id)
-	if err != nil || !ok || run.expiry() <= now {
+	if err != nil || !ok || run.Expiry() <= now {
 		return d, 0, false, err
 	}
 	return dq.delayedDelivery(t, &run), due, true, nil
 }
 
-func (dq *delayState) delayedDelivery(t *topic, run *refRun) proto.Delivery {
-	d := proto.Delivery{ID: proto.MessageID{Shard: dq.Config.Shard, Index: run.index, Pos: run.pos, Kind: proto.KindDelayed}, PublishedAt: run.wall,
+func (dq *delayState) delayedDelivery(t *topic, run *block.RefRun) proto.Delivery {
+	d := proto.Delivery{ID: proto.MessageID{Shard: dq.Config.Shard, Index: run.Index, Pos: run.Pos, Kind: proto.KindDelayed}, PublishedAt: run.Wall,
 		Receipt: proto.Receipt{Shard: dq.Config.Shard, Topic: t.inc}}
-	if run.retention != 0 {
-		d.ExpiresAt = run.wall + int64(run.retention)*1000
+	if run.Retention != 0 {
+		d.ExpiresAt = run.Wall + int64(run.Retention)*1000
 	}
 	return d
 }
@@ -453,14 +454,14 @@ func (dq *delayState) delayedAnswer(t *topic, q *proto.Query, limit int, now int
 		return a, nil
 	}
 	// add lists m unless it is expired or filtered out. It returns false if the page is full.
-	add := func(m movedItem, run refRun) bool {
-		if at := run.wall; run.expiry() > now && (q.Filter.Since == 0 || at >= q.Filter.Since) && (q.Filter.Until == 0 || at < q.Filter.Until) {
-			size := proto.RecordSize(uint64(run.bytes / run.count))
+	add := func(m movedItem, run block.RefRun) bool {
+		if at := run.Wall; run.Expiry() > now && (q.Filter.Since == 0 || at >= q.Filter.Since) && (q.Filter.Until == 0 || at < q.Filter.Until) {
+			size := proto.RecordSize(uint64(run.Bytes / run.Count))
 			if n := len(a.Messages); n == limit || n > 0 && bytes+size > proto.AnswerBytes {
 				return false
 			}
 			bytes += size
-			run.pos, run.count = m.key.pos, 1
+			run.Pos, run.Count = m.key.pos, 1
 			d := dq.delayedDelivery(t, &run)
 			d.LeaseUntil = dq.WallAt(m.due) // the due time
 			a.Messages = append(a.Messages, d)
@@ -522,8 +523,8 @@ func (dq *delayState) delayedAnswer(t *topic, q *proto.Query, limit int, now int
 			looks-- // a fully cancelled row counts too: there may be many
 		}
 		for _, run := range runs {
-			for k := range run.count {
-				m := movedItem{at.Due, delayKey{t.inc, at.Index, run.pos + k}}
+			for k := range run.Count {
+				m := movedItem{at.Due, delayKey{t.inc, at.Index, run.Pos + k}}
 				if !after.before(m) || dq.changes.find(m.key) != nil || t.purgedDelayed(at.Index, m.key.pos) {
 					continue
 				}
@@ -571,12 +572,12 @@ func (dq *delayState) countDelayed(t *topic, dep, from uint64, now int64) (count
 		}
 		looks--
 		for _, run := range runs {
-			looks -= int(run.count)
-			if run.dep != dep || run.expiry() <= now {
+			looks -= int(run.Count)
+			if run.Dep != dep || run.Expiry() <= now {
 				continue
 			}
-			waits := dq.Matured.Before(store.DueKey{Due: run.due, Topic: t.inc, Index: index})
-			for pos := run.pos; pos < run.pos+run.count; pos++ {
+			waits := dq.Matured.Before(store.DueKey{Due: run.Due, Topic: t.inc, Index: index})
+			for pos := run.Pos; pos < run.Pos+run.Count; pos++ {
 				c := dq.changes.find(delayKey{t.inc, index, pos})
 				if !t.purgedDelayed(index, pos) && (c == nil && waits || c != nil && c.due != order.Never) {
 					count++

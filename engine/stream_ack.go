@@ -72,11 +72,11 @@ func applyStreamNack(sh *shardState, c *proto.StreamNack, res *proto.Result) err
 			if b == nil || !sh.Groups.hasRoomByID(g) {
 				continue
 			}
-			off = b.base + uint64(i)
+			off = b.Base + uint64(i)
 			if g.find(off) != nil {
 				continue
 			}
-			l = g.put(off, b.dep(i), id, b.expiry(i))
+			l = g.put(off, b.Dep(i), id, b.Expiry(i))
 			g.take(off, l, nil, at, order.Never, 0)
 		} else if l.heldByHTTP(at) {
 			continue

@@ -98,7 +98,7 @@ func add(sh *shardState, v *proto.AddView, res *proto.Result) error {
 	if p := &res.Published; len(p.Kinds) == 1 && p.Kinds[0] == proto.KindDuplicate {
 		b, i, err := sh.Topics.byID(t, p.Originals[0])
 		if err == nil && b != nil {
-			p.Stream = b.streamOf(i)
+			p.Stream = b.StreamOf(i)
 		}
 		return err // nothing was added, so nothing is trimmed
 	}
@@ -147,7 +147,7 @@ func applyStreamSetID(sh *shardState, c *proto.StreamSetID, res *proto.Result) e
 		if err != nil {
 			return err
 		}
-		if b != nil && proto.Less(c.ID, b.streamOf(i)) {
+		if b != nil && proto.Less(c.ID, b.StreamOf(i)) {
 			res.Code = errs.StreamIDTooLow
 			return nil
 		}

@@ -91,7 +91,7 @@ func applyStreamClaim(sh *shardState, c *proto.StreamClaim, res *proto.Result) e
 		}
 		size := uint64(0)
 		if b != nil && !c.JustID {
-			size = b.sizeOf(i)
+			size = b.SizeOf(i)
 		}
 		if !room.CanClaim(size) {
 			if len(res.Stream.Entries) == 0 {
@@ -104,11 +104,11 @@ func applyStreamClaim(sh *shardState, c *proto.StreamClaim, res *proto.Result) e
 		case l == nil && (b == nil || !c.Force || !sh.Groups.hasRoomByID(g)):
 			continue
 		case l == nil:
-			off = b.base + uint64(i)
+			off = b.Base + uint64(i)
 			if l = g.find(off); l != nil {
 				continue // already acknowledged ahead of the cursor
 			}
-			l = g.put(off, b.dep(i), id, b.expiry(i))
+			l = g.put(off, b.Dep(i), id, b.Expiry(i))
 			g.take(off, l, k, at.Cluster, order.Never, 1)
 			minIdle = 0 // the entry was not pending, so it has no idle time
 			if sh.Level >= feature.Level2 && retry < 0 && !c.JustID {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sort"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
@@ -27,7 +28,7 @@ type copyItem struct {
 	off    uint64 // offset in the source topic
 	dep    uint64
 	expiry int64
-	block  *block // nil for an entry that is pending but deleted from the stream
+	block  *block.Block // nil for an entry that is pending but deleted from the stream
 	at     uint32
 }
 
@@ -138,7 +139,7 @@ func (gs *groupState) planCopy(src *topic) (*copyPlan, error) {
 	now := gs.Stamp.Cluster
 	var items []copyItem
 	bytes := uint64(0)
-	var b *block
+	var b *block.Block
 	var i uint32
 	var err error
 	for off := uint64(0); ; off++ {
@@ -148,9 +149,9 @@ func (gs *groupState) planCopy(src *topic) (*copyPlan, error) {
 		if b == nil {
 			break
 		}
-		off = b.base + uint64(i)
-		items = append(items, copyItem{id: b.streamOf(i), off: off, dep: b.dep(i), expiry: b.expiry(i), block: b, at: i})
-		bytes += b.sizeOf(i)
+		off = b.Base + uint64(i)
+		items = append(items, copyItem{id: b.StreamOf(i), off: off, dep: b.Dep(i), expiry: b.Expiry(i), block: b, at: i})
+		bytes += b.SizeOf(i)
 		if len(items) > limits.CopyEntriesMax || bytes > 2*limits.CopyBytesMax {
 			return nil, nil
 		}
@@ -224,7 +225,7 @@ func copyEntries(sh *shardState, t, src *topic, items []copyItem, records []prot
 		return nil
 	}
 	b := sh.Topics.blockOf(t, len(items))
-	b.own, b.data = true, nil
+	b.Own, b.Data = true, nil
 	var data []byte
 	for k := range items {
 		it, c := &items[k], &records[k]
@@ -235,23 +236,23 @@ func copyEntries(sh *shardState, t, src *topic, items []copyItem, records []prot
 		}
 		start := len(data)
 		data = c.Append(data)
-		b.add(sh.Pos, c.Retention, len(data)-start, int(c.Size()))
+		b.Add(sh.Pos, c.Retention, len(data)-start, int(c.Size()))
 		sh.Pos++
-		b.addID(it.id)
-		b.addDep(it.dep)
+		b.AddID(it.id)
+		b.AddDep(it.dep)
 		if it.block != nil {
-			b.addKey(it.block.key(it.at))
+			b.AddKey(it.block.Key(it.at))
 		} else {
-			b.addKey(0)
+			b.AddKey(0)
 		}
-		b.starts = append(b.starts, uint32(start))
-		t.noted(b.expiry(b.count - 1))
+		b.Starts = append(b.Starts, uint32(start))
+		t.noted(b.Expiry(b.Count - 1))
 		if it.block != nil {
 			t.published++
 			t.bytes += sh.Publisher.publishedSize(uint32(len(data)-start), uint32(c.Size()))
 		}
 	}
-	b.data = data
+	b.Data = data
 	t.next = uint64(len(items))
 	for k := range items {
 		if items[k].block == nil {
@@ -384,12 +385,4 @@ func (gs *groupState) copyLeases(g, from *group, p *copyPlan, now int64) error {
 		all = all[n:]
 	}
 	return nil
-}
-
-// ownRecord appends a record from the Raft entry to the data of a block that COPY created, and
-// returns its position there.
-func (b *block) ownRecord(entry []byte, start, size uint32) uint32 {
-	at := uint32(len(b.data))
-	b.data = append(b.data, entry[start:start+size]...)
-	return at
 }

@@ -423,7 +423,7 @@ func (ts *topicState) firstID(t *topic, now int64) (proto.StreamID, error) {
 	if b == nil {
 		return proto.StreamID{}, err
 	}
-	return b.streamOf(i), nil
+	return b.StreamOf(i), nil
 }
 
 // countRead updates a group's entries-read when it delivers id, which is above its position. It
@@ -473,7 +473,7 @@ func (ts *topicState) offsetAfterID(t *topic, id proto.StreamID) (uint64, error)
 	if b == nil {
 		return t.next, err
 	}
-	return b.base + uint64(i), nil
+	return b.Base + uint64(i), nil
 }
 
 // setPosition moves a group's cursor to just after id.

@@ -58,7 +58,7 @@ func TestMixedLength(t *testing.T) {
 				if b == nil {
 					break
 				}
-				off = b.base + uint64(i) + 1
+				off = b.Base + uint64(i) + 1
 			}
 			if got != n {
 				t.Fatalf("seed %d, step %d: %d entries are counted at %d of %d that exist", seed, step, got, now, n)
@@ -98,7 +98,7 @@ func TestLargeTrim(t *testing.T) {
 				if b == nil {
 					break
 				}
-				off = b.base + uint64(i)
+				off = b.Base + uint64(i)
 				live = append(live, off)
 			}
 			n := len(live) - int(c.MaxLen)

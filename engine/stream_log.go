@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -246,29 +247,13 @@ func parseStreamPart(r *proto.Reader) streamPart {
 
 // blockOf returns the block that the current Raft entry adds to t, creating it with capacity for n
 // records if needed.
-func (ts *topicState) blockOf(t *topic, n int) *block {
+func (ts *topicState) blockOf(t *topic, n int) *block.Block {
 	if t.open == nil {
-		t.open = &block{topic: t.inc, base: t.next, index: ts.Index, cluster: ts.Stamp.Cluster, wall: ts.Stamp.Wall, data: ts.Entry, starts: make([]uint32, 0, n)}
+		t.open = &block.Block{Topic: t.inc, Base: t.next, Index: ts.Index, Cluster: ts.Stamp.Cluster, Wall: ts.Stamp.Wall, Data: ts.Entry, Starts: make([]uint32, 0, n)}
 		t.ranges = t.ranges[:0]
 		ts.open = append(ts.open, t)
 	}
 	return t.open
-}
-
-// addID notes the ID of the message that was added last.
-func (b *block) addID(id proto.StreamID) {
-	i := b.count - 1
-	switch {
-	case i == 0:
-		b.stream = id
-	case b.ids != nil:
-		b.ids = append(b.ids, id)
-	case id.Ms != b.stream.Ms || id.Seq-b.stream.Seq != uint64(i):
-		for k := range i {
-			b.ids = append(b.ids, proto.StreamID{Ms: b.stream.Ms, Seq: b.stream.Seq + uint64(k)})
-		}
-		b.ids = append(b.ids, id)
-	}
 }
 
 // noted updates the topic's counters for a newly added message with the given expiry.
@@ -283,19 +268,14 @@ func (t *topic) noted(expiry int64) {
 	t.topExpiry = max(t.topExpiry, expiry)
 }
 
-// place returns the index of the block's first entry whose ID is at least id.
-func (b *block) place(id proto.StreamID) uint32 {
-	return uint32(sort.Search(int(b.count), func(i int) bool { return !proto.Less(b.streamOf(uint32(i)), id) }))
-}
-
 // seekID returns an offset at or shortly before the first live entry whose ID is at least id.
 func (ts *topicState) seekID(t *topic, id proto.StreamID) (uint64, error) {
-	if t.open != nil && t.open.count > 0 && !proto.Less(id, t.open.stream) {
-		return t.open.base + uint64(t.open.place(id)), nil
+	if t.open != nil && t.open.Count > 0 && !proto.Less(id, t.open.Stream) {
+		return t.open.Base + uint64(t.open.SearchID(id)), nil
 	}
 	live := t.recent[t.head:]
-	if k := sort.Search(len(live), func(i int) bool { return proto.Less(id, live[i].stream) }); k > 0 {
-		return live[k-1].base + uint64(live[k-1].place(id)), nil
+	if k := sort.Search(len(live), func(i int) bool { return proto.Less(id, live[i].Stream) }); k > 0 {
+		return live[k-1].Base + uint64(live[k-1].SearchID(id)), nil
 	}
 	return ts.seekStored(t, id)
 }
@@ -330,10 +310,10 @@ func (ts *topicState) seekStored(t *topic, id proto.StreamID) (off uint64, err e
 		if err != nil {
 			return 0, err
 		}
-		if b == nil || b.base != base {
+		if b == nil || b.Base != base {
 			return max(base, start), nil // the block's header has been deleted
 		}
-		return max(base+uint64(b.place(id)), start), nil
+		return max(base+uint64(b.SearchID(id)), start), nil
 	}
 	if err := it.Error(); err != nil {
 		return 0, fmt.Errorf("engine: reading the ID index: %w", err)
@@ -342,41 +322,41 @@ func (ts *topicState) seekStored(t *topic, id proto.StreamID) (off uint64, err e
 }
 
 // firstFromID returns the first entry that is live at now and whose ID is at least id, or a nil block.
-func (ts *topicState) firstFromID(t *topic, id proto.StreamID, now int64) (*block, uint32, error) {
+func (ts *topicState) firstFromID(t *topic, id proto.StreamID, now int64) (*block.Block, uint32, error) {
 	off, err := ts.seekID(t, id)
 	if err != nil {
 		return nil, 0, err
 	}
-	var b *block
+	var b *block.Block
 	var i uint32
 	for {
 		if b, i, err = ts.firstLive(t, b, off, now, false); b == nil || err != nil {
 			return nil, 0, err
 		}
-		if !proto.Less(b.streamOf(i), id) {
+		if !proto.Less(b.StreamOf(i), id) {
 			return b, i, nil
 		}
-		off = b.base + uint64(i) + 1
+		off = b.Base + uint64(i) + 1
 	}
 }
 
 // entryAt returns the entry with that ID, or a nil block if it is not live at now.
-func (ts *topicState) entryAt(t *topic, id proto.StreamID, now int64) (*block, uint32, error) {
+func (ts *topicState) entryAt(t *topic, id proto.StreamID, now int64) (*block.Block, uint32, error) {
 	b, i, err := ts.firstFromID(t, id, now)
-	if err != nil || b == nil || b.streamOf(i) != id {
+	if err != nil || b == nil || b.StreamOf(i) != id {
 		return nil, 0, err
 	}
 	return b, i, nil
 }
 
 // blockBefore returns the last block that begins below off.
-func (ts *topicState) blockBefore(t *topic, off uint64) (b *block, err error) {
+func (ts *topicState) blockBefore(t *topic, off uint64) (b *block.Block, err error) {
 	defer ts.RecoverCorruption(&err)
-	if t.open != nil && t.open.base < off {
+	if t.open != nil && t.open.Base < off {
 		return t.open, nil
 	}
 	live := t.recent[t.head:]
-	if k := sort.Search(len(live), func(i int) bool { return live[i].base >= off }); k > 0 {
+	if k := sort.Search(len(live), func(i int) bool { return live[i].Base >= off }); k > 0 {
 		return live[k-1], nil
 	}
 	it, err := ts.DB.NewIter(&pebble.IterOptions{LowerBound: ts.Key(store.RowBlock, t.inc, t.floor.offset), UpperBound: ts.Key(store.RowBlock, t.inc, min(off, t.next))})
@@ -391,25 +371,25 @@ func (ts *topicState) blockBefore(t *topic, off uint64) (b *block, err error) {
 }
 
 // lastLive returns the last entry below off that is live at now, or a nil block.
-func (ts *topicState) lastLive(t *topic, hint *block, off uint64, now int64) (*block, uint32, error) {
+func (ts *topicState) lastLive(t *topic, hint *block.Block, off uint64, now int64) (*block.Block, uint32, error) {
 	for off > t.first {
 		b := hint
-		if b == nil || off <= b.base || off > b.end() {
+		if b == nil || off <= b.Base || off > b.End() {
 			var err error
 			if b, err = ts.blockBefore(t, off); err != nil || b == nil {
 				return nil, 0, err
 			}
 		}
 		hint = nil
-		if b.lastExpiry > now {
-			for at := min(off, b.end()); at > b.base; at-- {
-				i := uint32(at - 1 - b.base)
-				if b.expiry(i) > now && !t.removed(at-1) {
+		if b.LastExpiry > now {
+			for at := min(off, b.End()); at > b.Base; at-- {
+				i := uint32(at - 1 - b.Base)
+				if b.Expiry(i) > now && !t.removed(at-1) {
 					return b, i, nil
 				}
 			}
 		}
-		off = b.base
+		off = b.Base
 	}
 	return nil, 0, nil
 }
@@ -434,19 +414,19 @@ func (ts *topicState) countRange(t *topic, from, to uint64, now int64) (c rangeC
 		if b == nil {
 			break
 		}
-		if b.lastExpiry <= now {
-			c.from = max(c.from, b.lastExpiry)
-			off = b.end()
+		if b.LastExpiry <= now {
+			c.from = max(c.from, b.LastExpiry)
+			off = b.End()
 			continue
 		}
-		for off = max(off, b.base); off < min(b.end(), to); off++ {
-			switch at := b.expiry(uint32(off - b.base)); {
+		for off = max(off, b.Base); off < min(b.End(), to); off++ {
+			switch at := b.Expiry(uint32(off - b.Base)); {
 			case t.marked > 0 && t.removed(off):
 			case at <= now:
 				c.from = max(c.from, at)
 			default:
 				c.n++
-				c.bytes += b.sizeOf(uint32(off - b.base))
+				c.bytes += b.SizeOf(uint32(off - b.Base))
 				c.until = min(c.until, at)
 			}
 		}
@@ -467,7 +447,7 @@ func (ts *topicState) liveBelow(t *topic, to uint64, now int64) (uint64, error) 
 		if err != nil || b == nil {
 			return 0, err
 		}
-		off = b.base + uint64(i) // entries expire in order, so none after this one has expired
+		off = b.Base + uint64(i) // entries expire in order, so none after this one has expired
 	}
 	if !t.mixed {
 		return max(to, off) - off - t.marksIn(off, to), nil
@@ -527,14 +507,14 @@ func (t *topic) cachedCount(key uint64, now int64) rangeCount {
 // offsetAfter returns the offset after the first n entries that are live at now. At least n must
 // exist. It skips whole chunks by their counts and scans only the last one.
 func (ts *topicState) offsetAfter(t *topic, n uint64, now int64) (off uint64, err error) {
-	var b *block
+	var b *block.Block
 	var i uint32
 	off = t.first
 	if t.expires {
 		if b, i, err = ts.firstLive(t, nil, off, now, true); err != nil || b == nil {
 			return off, err
 		}
-		off = b.base + uint64(i)
+		off = b.Base + uint64(i)
 	}
 	ts.countMu.Lock()
 	defer ts.countMu.Unlock()
@@ -565,7 +545,7 @@ func (ts *topicState) offsetAfter(t *topic, n uint64, now int64) (off uint64, er
 		if b, i, err = ts.firstLive(t, b, off, now, false); err != nil || b == nil {
 			return off, err
 		}
-		off = b.base + uint64(i) + 1
+		off = b.Base + uint64(i) + 1
 	}
 	// XADD with MAXLEN gets here on every call, so update the cached count to avoid a rescan.
 	c := t.counts[key]
@@ -575,19 +555,19 @@ func (ts *topicState) offsetAfter(t *topic, n uint64, now int64) (off uint64, er
 }
 
 // removeEntry deletes a live entry as XDEL does, updating maxDeleted.
-func (gs *groupState) removeEntry(t *topic, b *block, i uint32) error {
-	id := b.streamOf(i)
+func (gs *groupState) removeEntry(t *topic, b *block.Block, i uint32) error {
+	id := b.StreamOf(i)
 	if proto.Less(t.maxDeleted, id) {
 		t.maxDeleted = id
 	}
 	gs.NoteKey(t.name)
-	return gs.remove(t, b, b.base+uint64(i))
+	return gs.remove(t, b, b.Base+uint64(i))
 }
 
 // remove marks an entry as removed. Whenever that adds a bitmap chunk, it also advances the start
 // of the log past expired entries and frees their marks. Otherwise one expired entry that is never
 // deleted would keep all later marks forever.
-func (gs *groupState) remove(t *topic, b *block, off uint64) error {
+func (gs *groupState) remove(t *topic, b *block.Block, off uint64) error {
 	chunks := len(t.marks)
 	t.mark(off)
 	t.noteDead(b)
@@ -602,7 +582,7 @@ func (gs *groupState) remove(t *topic, b *block, off uint64) error {
 	}
 	first := t.next
 	if b != nil {
-		first = b.base + uint64(i)
+		first = b.Base + uint64(i)
 	}
 	t.removeBelow(min(first, gs.firstKept(t)))
 	return nil
@@ -611,16 +591,16 @@ func (gs *groupState) remove(t *topic, b *block, off uint64) error {
 // noteDead schedules a block for deletion at the next checkpoint if all its entries are removed.
 // The open block is checked when its Raft entry ends. A block that starts below topic.first is
 // deleted when the floor passes it.
-func (t *topic) noteDead(b *block) {
-	if b != t.open && b.base >= t.first && t.allRemoved(b) {
-		t.dead = append(t.dead, b.base)
+func (t *topic) noteDead(b *block.Block) {
+	if b != t.open && b.Base >= t.first && t.allRemoved(b) {
+		t.dead = append(t.dead, b.Base)
 	}
 }
 
 // allRemoved reports whether every entry of a block was removed.
-func (t *topic) allRemoved(b *block) bool {
-	from := max(b.base, t.first)
-	return b.end() <= from || t.marksIn(from, b.end()) == b.end()-from
+func (t *topic) allRemoved(b *block.Block) bool {
+	from := max(b.Base, t.first)
+	return b.End() <= from || t.marksIn(from, b.End()) == b.End()-from
 }
 
 // removedBlocks tells a checkpoint which of a topic's blocks have been removed.
@@ -659,11 +639,11 @@ func (ts *topicState) removeIDs(batch *pebble.Batch, inc, from, to uint64) error
 		if err != nil {
 			return fmt.Errorf("engine: reading a block header: %w", err)
 		}
-		b, err := parseBlock(inc, base, v)
+		b, err := block.Parse(inc, base, v)
 		if err != nil {
 			return fmt.Errorf("engine: block header at offset %d: %w", base, err)
 		}
-		_ = batch.Delete(ts.Key(store.RowByStream, inc, b.stream.Ms, b.stream.Seq, base), nil)
+		_ = batch.Delete(ts.Key(store.RowByStream, inc, b.Stream.Ms, b.Stream.Seq, base), nil)
 	}
 	return it.Error()
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sort"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -268,7 +269,7 @@ func readStream(ks *keyspaceState, p *proto.StreamPosition, count uint64, now in
 			return read, err
 		}
 		read.Entries = []proto.StreamEntry{ks.Topics.streamEntry(b, i)}
-		room.ChargeEntry(b.sizeOf(i), true)
+		room.ChargeEntry(b.SizeOf(i), true)
 		return read, nil
 	case t == nil:
 		return read, nil
@@ -285,20 +286,20 @@ func forward(ts *topicState, t *topic, start, end proto.StreamID, count uint64, 
 	if err != nil {
 		return err
 	}
-	var hint *block
+	var hint *block.Block
 	for {
 		b, i, err := ts.firstLive(t, hint, off, now, false)
 		if err != nil || b == nil {
 			return err
 		}
-		hint, off = b, b.base+uint64(i)+1
-		id := b.streamOf(i)
+		hint, off = b, b.Base+uint64(i)+1
+		id := b.StreamOf(i)
 		switch {
 		case proto.Less(id, start):
 			continue
 		case proto.Less(end, id), count > 0 && uint64(len(read.Entries)) == count:
 			return nil
-		case !room.ChargeEntry(b.sizeOf(i), !room.NonEmpty):
+		case !room.ChargeEntry(b.SizeOf(i), !room.NonEmpty):
 			read.Cut = true
 			return nil
 		}
@@ -316,23 +317,23 @@ func backward(ts *topicState, t *topic, start, end proto.StreamID, count uint64,
 			return err
 		}
 		if b != nil {
-			off = b.base + uint64(i)
+			off = b.Base + uint64(i)
 		}
 	}
-	var hint *block
+	var hint *block.Block
 	for {
 		b, i, err := ts.lastLive(t, hint, off, now)
 		if err != nil || b == nil {
 			return err
 		}
-		hint, off = b, b.base+uint64(i)
-		id := b.streamOf(i)
+		hint, off = b, b.Base+uint64(i)
+		id := b.StreamOf(i)
 		switch {
 		case proto.Less(end, id):
 			continue
 		case proto.Less(id, start), count > 0 && uint64(len(read.Entries)) == count:
 			return nil
-		case !room.ChargeEntry(b.sizeOf(i), !room.NonEmpty):
+		case !room.ChargeEntry(b.SizeOf(i), !room.NonEmpty):
 			read.Cut = true
 			return nil
 		}
@@ -353,7 +354,7 @@ func parkedEntries(gs *groupState, g *group, s *proto.StreamQuery, now int64, ro
 		if err != nil {
 			return err
 		}
-		if !room.ChargeEntry(b.sizeOf(i), !room.NonEmpty) {
+		if !room.ChargeEntry(b.SizeOf(i), !room.NonEmpty) {
 			out.Next = off
 			return nil
 		}

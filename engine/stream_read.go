@@ -4,6 +4,7 @@ import (
 	"math"
 	"slices"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
@@ -136,13 +137,13 @@ func readSkipped(gs *groupState, g *group, k *consumer, c *proto.StreamReadGroup
 		if g.passBehind(b, i); b == nil {
 			break
 		}
-		off, dep := b.base+uint64(i), b.dep(i)
+		off, dep := b.Base+uint64(i), b.Dep(i)
 		switch {
 		case g.held(b, i) > at:
 			return true, false, nil
 		case !c.NoAck && !gs.hasRoom(g):
 			return false, true, nil
-		case !room.ChargeEntry(b.sizeOf(i), !room.NonEmpty):
+		case !room.ChargeEntry(b.SizeOf(i), !room.NonEmpty):
 			read.Cut = true
 			return true, false, nil
 		}
@@ -153,8 +154,8 @@ func readSkipped(gs *groupState, g *group, k *consumer, c *proto.StreamReadGroup
 		if c.NoAck {
 			continue
 		}
-		g.take(off, g.put(off, dep, b.streamOf(i), b.expiry(i)), k, at, g.pendingDeadline(at), 1)
-		g.ages.note(now, gs.Stamp.Wall-b.publishedWall(i))
+		g.take(off, g.put(off, dep, b.StreamOf(i), b.Expiry(i)), k, at, g.pendingDeadline(at), 1)
+		g.ages.note(now, gs.Stamp.Wall-b.PublishedWall(i))
 		g.delivered++
 		k.gotSome(g, gs.Stamp.Wall)
 		gs.DirtyBytes.Add(48)
@@ -198,10 +199,10 @@ func readNew(gs *groupState, g *group, k *consumer, c *proto.StreamReadGroup, co
 		if b == nil {
 			break
 		}
-		off, id := b.base+uint64(i), b.streamOf(i)
+		off, id := b.Base+uint64(i), b.StreamOf(i)
 		if n := g.skips(b, i); n > 0 { // skip messages of an excluded deployment
 			g.advance(off + uint64(n))
-			g.pos = b.streamOf(i + n - 1)
+			g.pos = b.StreamOf(i + n - 1)
 			g.entriesRead = -1
 			if looks--; looks == 0 {
 				break
@@ -226,7 +227,7 @@ func readNew(gs *groupState, g *group, k *consumer, c *proto.StreamReadGroup, co
 				limited = true
 				break
 			}
-			if !room.ChargeEntry(b.sizeOf(i), !room.NonEmpty) {
+			if !room.ChargeEntry(b.SizeOf(i), !room.NonEmpty) {
 				read.Cut = true
 				return false, nil
 			}
@@ -250,10 +251,10 @@ func readNew(gs *groupState, g *group, k *consumer, c *proto.StreamReadGroup, co
 			continue
 		}
 		if l == nil {
-			l = g.put(off, b.dep(i), id, b.expiry(i))
+			l = g.put(off, b.Dep(i), id, b.Expiry(i))
 		}
 		g.take(off, l, k, at, g.pendingDeadline(at), 1)
-		g.ages.note(now, gs.Stamp.Wall-b.publishedWall(i))
+		g.ages.note(now, gs.Stamp.Wall-b.PublishedWall(i))
 		g.delivered++
 		k.gotSome(g, gs.Stamp.Wall)
 		gs.DirtyBytes.Add(48)
@@ -290,7 +291,7 @@ func readNew(gs *groupState, g *group, k *consumer, c *proto.StreamReadGroup, co
 			continue
 		}
 		g.take(off, l, k, at, g.pendingDeadline(at), min(l.count, math.MaxUint32-1)+1)
-		g.ages.note(now, gs.Stamp.Wall-b.publishedWall(i))
+		g.ages.note(now, gs.Stamp.Wall-b.PublishedWall(i))
 		g.delivered++
 		g.redelivered++
 		k.gotSome(g, gs.Stamp.Wall)
@@ -367,7 +368,7 @@ func readHistory(ts *topicState, g *group, k *consumer, count uint64, read *prot
 	if !ok || k.pending == 0 || count == 0 {
 		return nil
 	}
-	var hint *block
+	var hint *block.Block
 	var failed error
 	left := k.pending
 	g.eachFrom(from, k, now, func(off uint64, l *lease) bool {

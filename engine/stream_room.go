@@ -1,16 +1,19 @@
 package engine
 
-import "tercet.dev/tercet/engine/internal/proto"
+import (
+	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/proto"
+)
 
-func (ts *topicState) streamEntry(b *block, i uint32) proto.StreamEntry {
+func (ts *topicState) streamEntry(b *block.Block, i uint32) proto.StreamEntry {
 	if ts.Fork != nil {
-		ts.Fork.DependOn(b.expiry(i))
+		ts.Fork.DependOn(b.Expiry(i))
 	}
-	s := proto.StreamEntry{ID: b.streamOf(i)}
-	proto.LocationOf(&s).Topic, proto.LocationOf(&s).Offset = b.topic, b.base+uint64(i)
-	if b.refs != nil {
-		r := b.ref(i)
-		proto.LocationOf(&s).StagedIndex, proto.LocationOf(&s).StagedPos = r.index, r.pos+(i-r.from)
+	s := proto.StreamEntry{ID: b.StreamOf(i)}
+	proto.LocationOf(&s).Topic, proto.LocationOf(&s).Offset = b.Topic, b.Base+uint64(i)
+	if b.Refs != nil {
+		r := b.Ref(i)
+		proto.LocationOf(&s).StagedIndex, proto.LocationOf(&s).StagedPos = r.Index, r.Pos+(i-r.From)
 	}
 	return s
 }

@@ -3,6 +3,7 @@ package engine
 import (
 	"math"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
@@ -29,7 +30,7 @@ func trim(gs *groupState, t *topic, c *proto.Trim) (uint64, error) {
 		}
 		to := t.next
 		if b != nil {
-			to = b.base + uint64(i)
+			to = b.Base + uint64(i)
 		}
 		if n, err = gs.Topics.liveBelow(t, to, now); err != nil {
 			return 0, err
@@ -88,7 +89,7 @@ func trimAcked(gs *groupState, t *topic, to uint64, now int64) (n uint64, err er
 		next := g.next
 		if next < to && gs.Level >= feature.Level2 { // the group's last-delivered ID may be ahead of its cursor
 			b, i, err := gs.Topics.firstLive(t, g.cur, next, now, false)
-			if err == nil && b != nil && !proto.Less(g.pos, b.streamOf(i)) {
+			if err == nil && b != nil && !proto.Less(g.pos, b.StreamOf(i)) {
 				next, err = gs.Topics.offsetAfterID(t, g.pos)
 			}
 			if err != nil {
@@ -97,14 +98,14 @@ func trimAcked(gs *groupState, t *topic, to uint64, now int64) (n uint64, err er
 		}
 		to = min(to, next)
 	}
-	var b *block
+	var b *block.Block
 	var i uint32
 	off := t.first
 	for range ackedLooks {
 		if b, i, err = gs.Topics.firstLive(t, b, off, now, false); b == nil || err != nil {
 			return n, err
 		}
-		off = b.base + uint64(i)
+		off = b.Base + uint64(i)
 		if off >= to {
 			return n, nil
 		}
@@ -120,8 +121,8 @@ func trimAcked(gs *groupState, t *topic, to uint64, now int64) (n uint64, err er
 }
 
 // needed reports whether some group has yet to receive or acknowledge a message.
-func needed(t *topic, b *block, i uint32, now int64) bool {
-	off, dep := b.base+uint64(i), b.dep(i)
+func needed(t *topic, b *block.Block, i uint32, now int64) bool {
+	off, dep := b.Base+uint64(i), b.Dep(i)
 	for _, g := range groupsOf(t).byInc { // map order does not matter
 		l := g.find(off)
 		if l == nil {
@@ -229,7 +230,7 @@ func deleteEntry(gs *groupState, t *topic, id proto.StreamID, refs proto.RefPoli
 		}
 		return proto.StatusNotFound, err
 	}
-	off := b.base + uint64(i)
+	off := b.Base + uint64(i)
 	if refs == proto.Acked && needed(t, b, i, now) {
 		return proto.StatusKept, nil
 	}

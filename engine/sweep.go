@@ -7,6 +7,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -191,10 +192,10 @@ type goneBlocks struct {
 	packs map[uint64]bool
 }
 
-func (g *goneBlocks) note(b *block) {
-	g.packs[b.at.Pack] = true
-	for i := range b.refs {
-		g.staged[stagedEntry{b.topic, b.refs[i].index}] = true
+func (g *goneBlocks) note(b *block.Block) {
+	g.packs[b.At.Pack] = true
+	for i := range b.Refs {
+		g.staged[stagedEntry{b.Topic, b.Refs[i].Index}] = true
 	}
 }
 
@@ -213,18 +214,18 @@ func (ts *topicState) raiseFloor(inc uint64, old floor, gone *goneBlocks, first 
 		if err != nil {
 			return old, fmt.Errorf("engine: reading a block header: %w", err)
 		}
-		b, err := parseBlock(inc, base, v)
+		b, err := block.Parse(inc, base, v)
 		if err != nil {
 			return old, fmt.Errorf("engine: block header at offset %d: %w", base, err)
 		}
-		if !gone.dead[inc][base] && b.end() > first || b.index > s.Index {
+		if !gone.dead[inc][base] && b.End() > first || b.Index > s.Index {
 			if f == old {
 				return old, nil
 			}
-			return floor{offset: base, index: b.index, stream: b.stream}, nil
+			return floor{offset: base, index: b.Index, stream: b.Stream}, nil
 		}
 		gone.note(b)
-		f = floor{offset: b.end(), index: b.index + 1, stream: proto.NextID(b.streamOf(b.count - 1))}
+		f = floor{offset: b.End(), index: b.Index + 1, stream: proto.NextID(b.StreamOf(b.Count - 1))}
 	}
 	return f, it.Error()
 }
@@ -239,16 +240,16 @@ func (ts *topicState) removeBlock(batch *pebble.Batch, inc, base uint64, gone *g
 	if err != nil {
 		return fmt.Errorf("engine: reading a block header: %w", err)
 	}
-	b, err := parseBlock(inc, base, v)
+	b, err := block.Parse(inc, base, v)
 	_ = closer.Close()
 	if err != nil {
 		return fmt.Errorf("engine: block header at offset %d: %w", base, err)
 	}
 	gone.note(b)
 	_ = batch.Delete(key, nil)
-	if b.refs == nil {
-		_ = batch.Delete(ts.Key(store.RowByIndex, inc, b.index), nil)
+	if b.Refs == nil {
+		_ = batch.Delete(ts.Key(store.RowByIndex, inc, b.Index), nil)
 	}
-	_ = batch.Delete(ts.Key(store.RowByStream, inc, b.stream.Ms, b.stream.Seq, base), nil)
+	_ = batch.Delete(ts.Key(store.RowByStream, inc, b.Stream.Ms, b.Stream.Seq, base), nil)
 	return nil
 }

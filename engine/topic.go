@@ -3,6 +3,7 @@ package engine
 import (
 	"encoding/binary"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -23,12 +24,12 @@ type topic struct {
 
 	// The following fields are local to this node.
 
-	open     *block // the block of the entry being applied
+	open     *block.Block // the block of the entry being applied
 	staged   []stagedMessage
-	maturing *block
+	maturing *block.Block
 	ranges   []pack.Range
 	// recent[head:] are the newest blocks, without gaps. Their entries are cached in memory.
-	recent   []*block
+	recent   []*block.Block
 	head     int
 	settings proto.TopicSettings
 	// first is the offset below which all messages were explicitly removed. So were the delayed
@@ -43,7 +44,7 @@ type topic struct {
 	// Caches for finding the first live message: every offset below gone is expired or removed, and
 	// front is the block where it was last found.
 	gone  uint64
-	front *block
+	front *block.Block
 	keptCopies
 	// cut is the position up to which the next checkpoint may delete rows, after an explicit
 	// removal.

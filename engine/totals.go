@@ -59,7 +59,7 @@ func addTotals(ts *topicState, out *proto.Totals, incs []uint64) {
 		if err != nil || b == nil {
 			continue
 		}
-		if at := b.publishedWall(i); out.OldestAt == 0 || at < out.OldestAt {
+		if at := b.PublishedWall(i); out.OldestAt == 0 || at < out.OldestAt {
 			out.OldestAt = at
 		}
 	}

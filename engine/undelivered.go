@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 )
@@ -27,7 +28,7 @@ func newestUndelivered(gs *groupState, g *group, dep uint64, now int64) (*proto.
 	}
 	var newest *proto.Story
 	for low, high, from := uint64(0), g.topic.next, uint64(0); low < high; from = low + (high-low)/2 {
-		var b *block
+		var b *block.Block
 		var i uint32
 		var err error
 		if dep == 0 {
@@ -38,12 +39,12 @@ func newestUndelivered(gs *groupState, g *group, dep uint64, now int64) (*proto.
 		if err != nil {
 			return nil, err
 		}
-		if b == nil || b.base+uint64(i) >= high || g.held(b, i) > now || dep == 0 && (g.skips(b, i) > 0 || g.find(b.base+uint64(i)) != nil) {
+		if b == nil || b.Base+uint64(i) >= high || g.held(b, i) > now || dep == 0 && (g.skips(b, i) > 0 || g.find(b.Base+uint64(i)) != nil) {
 			high = from
 			continue
 		}
 		newest = &proto.Story{Message: gs.deliveryAt(g.topic, g, b, i), State: proto.StateReady}
-		low = b.base + uint64(i) + 1
+		low = b.Base + uint64(i) + 1
 	}
 	return newest, nil
 }

@@ -1,0 +1,117 @@
+package block
+
+import (
+	"encoding/binary"
+	"math"
+
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
+)
+
+// RefRun is a run of delayed messages from one entry, with consecutive positions and equal properties. In a reference block, from is
+// the index of the run's first message in the block.
+type RefRun struct {
+	Index         uint64
+	Pos, Count    uint32
+	Cluster, Wall int64 // timestamps of the entry that published them
+	Due           int64
+	Retention     uint32
+	Bytes         uint32 // total size including the parts of large messages; saturates at math.MaxUint32
+	Dep           uint64
+	Key           proto.HashedKey
+	From          uint32
+}
+
+func (r *RefRun) Expiry() int64 {
+	if r.Retention == 0 {
+		return order.Never
+	}
+	return r.Cluster + int64(r.Retention)*1000
+}
+
+func (r *RefRun) AddBytes(n uint32) { r.Bytes += min(n, math.MaxUint32-r.Bytes) }
+
+// Follows reports whether o directly continues the run r.
+func (r *RefRun) Follows(o *RefRun) bool {
+	return r.Index == o.Index && r.Pos+r.Count == o.Pos && r.Retention == o.Retention && r.Due == o.Due && r.Dep == o.Dep && r.Key == o.Key
+}
+
+// AppendRuns encodes runs of delayed messages in the format shared by D and Z rows.
+func AppendRuns(b []byte, cluster, wall int64, runs []RefRun) []byte {
+	b = append(b, store.RowVersion, proto.Flags(anyKey(runs)))
+	b = binary.AppendUvarint(b, uint64(cluster))
+	b = binary.AppendUvarint(b, uint64(wall))
+	b = binary.AppendUvarint(b, uint64(len(runs)))
+	for i := range runs {
+		r := &runs[i]
+		b = binary.AppendUvarint(b, uint64(r.Pos))
+		b = binary.AppendUvarint(b, uint64(r.Count))
+		b = binary.AppendUvarint(b, uint64(r.Due))
+		b = binary.AppendUvarint(b, uint64(r.Retention))
+		b = binary.AppendUvarint(b, uint64(r.Bytes))
+		b = binary.AppendUvarint(b, r.Dep)
+	}
+	return AppendRunKeys(b, runs)
+}
+
+func ParseRuns(kind byte, index uint64, row []byte) ([]RefRun, error) {
+	r := proto.NewReader(row)
+	if v := r.Byte(); v != store.RowVersion {
+		return nil, store.RowError(kind, v)
+	}
+	keyed := r.Flags(1) != 0
+	cluster, wall := int64(r.UpTo(1<<60)), int64(r.UpTo(1<<60))
+	var runs []RefRun
+	for range r.Count(6) {
+		run := RefRun{Index: index, Cluster: cluster, Wall: wall, Pos: uint32(r.UpTo(math.MaxUint32)), Count: uint32(r.UpTo(math.MaxUint32)),
+			Due: int64(r.UpTo(1 << 61)), Retention: uint32(r.UpTo(math.MaxUint32)), Bytes: uint32(r.UpTo(math.MaxUint32)), Dep: r.Uvarint()}
+		if run.Count == 0 || uint64(run.Pos)+uint64(run.Count) > math.MaxUint32 {
+			return nil, proto.ErrMalformed
+		}
+		runs = append(runs, run)
+	}
+	if keyed {
+		parseRunKeys(&r, runs)
+	}
+	return runs, r.Err()
+}
+
+// AddRefs appends delayed messages to a reference block under construction.
+func (b *Block) AddRefs(run RefRun) {
+	run.From = b.Count
+	if k := len(b.Refs) - 1; k >= 0 && b.Refs[k].Follows(&run) {
+		b.Refs[k].Count += run.Count
+		b.Refs[k].AddBytes(run.Bytes)
+	} else {
+		b.Refs = append(b.Refs, run)
+	}
+	b.Count += run.Count
+	b.Bytes += uint64(run.Bytes)
+	b.LastExpiry = max(b.LastExpiry, run.Expiry())
+}
+
+func anyKey(runs []RefRun) bool {
+	for i := range runs {
+		if runs[i].Key != 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// AppendRunKeys appends the message key of each run of delayed messages, or nothing if no run has one. A flag in the row records which.
+func AppendRunKeys(dst []byte, runs []RefRun) []byte {
+	if anyKey(runs) {
+		for i := range runs {
+			dst = binary.LittleEndian.AppendUint64(dst, uint64(runs[i].Key))
+		}
+	}
+	return dst
+}
+
+func parseRunKeys(r *proto.Reader, runs []RefRun) {
+	for i := range runs {
+		runs[i].Key = proto.HashedKey(r.Uint64())
+	}
+}
