@@ -11,6 +11,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/session"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -73,7 +74,7 @@ func applyEntry(sh *shardState, index, term uint64, entry []byte, results []prot
 		return results, err
 	}
 	var it proto.EntryItem
-	var in *intake
+	var in *session.Session
 	for {
 		ok, err := proto.NextItem(&r, &it)
 		if err != nil {
@@ -83,28 +84,28 @@ func applyEntry(sh *shardState, index, term uint64, entry []byte, results []prot
 			break
 		}
 		if it.Opened {
-			if in = sh.Sessions.intakes[it.Intake]; in != nil {
-				in.heard = sh.Stamp.Cluster
-				in.settle(it.Lowest)
+			if in = sh.Sessions.ByID[it.Intake]; in != nil {
+				in.LastActive = sh.Stamp.Cluster
+				in.DropResultsBelow(it.Lowest)
 			}
 		}
 		results = append(results, proto.Result{})
 		res := &results[len(results)-1]
 		if it.Intake != 0 {
 			// Look the session up again: it may have been opened earlier in this same entry.
-			if in == nil || in.id != it.Intake {
-				in = sh.Sessions.intakes[it.Intake]
+			if in == nil || in.ID != it.Intake {
+				in = sh.Sessions.ByID[it.Intake]
 			}
-			if in == nil || it.Number < in.lowest {
+			if in == nil || it.Number < in.Lowest {
 				res.Code = errs.IntakeClosed
 				continue
 			}
-			if o := in.find(it.Number); o != nil {
-				*res = o.result()
+			if o := in.Find(it.Number); o != nil {
+				*res = o.Result()
 				res.Repeat = true
 				continue
 			}
-			if !in.room(it.Number) {
+			if !in.InWindow(it.Number) {
 				res.Code = errs.Overloaded
 				continue
 			}
@@ -115,7 +116,7 @@ func applyEntry(sh *shardState, index, term uint64, entry []byte, results []prot
 			return results, err
 		}
 		if it.Intake != 0 && !res.Parked {
-			in.record(it.Number, res)
+			in.Record(it.Number, res)
 		}
 		sh.Groups.pager.trim()
 	}
@@ -132,8 +133,8 @@ func applyEntry(sh *shardState, index, term uint64, entry []byte, results []prot
 	sh.Stamp.Cluster += sh.advance
 	sh.Stamp.Wall += sh.advance
 	if sh.advance > 0 {
-		for _, in := range sh.Sessions.intakes {
-			in.heard += sh.advance // an artificial clock advance must not make sessions time out
+		for _, in := range sh.Sessions.ByID {
+			in.LastActive += sh.advance // an artificial clock advance must not make sessions time out
 		}
 	}
 	sh.Groups.foldNextGroup()
@@ -237,8 +238,8 @@ func compare[T ~string](a, b T) int {
 
 // closeIdleSessions closes the client sessions that have been idle for longer than IntakeSilenceMax.
 func (sh *shardState) closeIdleSessions() {
-	for id, in := range sh.Sessions.intakes { // I10. Sessions close independently, so map order does not affect the state.
-		if sh.Stamp.Cluster-in.heard > int64(limits.IntakeSilenceMax/time.Millisecond) {
+	for id, in := range sh.Sessions.ByID { // I10. Sessions close independently, so map order does not affect the state.
+		if sh.Stamp.Cluster-in.LastActive > int64(limits.IntakeSilenceMax/time.Millisecond) {
 			sh.closeSession(id)
 		}
 	}
@@ -246,8 +247,8 @@ func (sh *shardState) closeIdleSessions() {
 
 func (sh *shardState) closeSession(id proto.IntakeID) {
 	sh.Uploads.endUploads(func(u *upload) bool { return u.intake == id })
-	delete(sh.Sessions.intakes, id)
-	sh.Sessions.removedIntakes = append(sh.Sessions.removedIntakes, id)
+	delete(sh.Sessions.ByID, id)
+	sh.Sessions.Removed = append(sh.Sessions.Removed, id)
 }
 
 func applyInit(sh *shardState, r *proto.Reader, res *proto.Result) error {
@@ -293,13 +294,13 @@ func applyOpenIntake(sh *shardState, r *proto.Reader, res *proto.Result) {
 		res.Code = errs.BadRequest
 		return
 	}
-	for _, id := range order.SortedKeys(sh.Sessions.intakes) {
-		in := sh.Sessions.intakes[id]
-		if in.node != node {
+	for _, id := range order.SortedKeys(sh.Sessions.ByID) {
+		in := sh.Sessions.ByID[id]
+		if in.Node != node {
 			continue
 		}
-		if in.nonce == nonce {
-			in.heard = sh.Stamp.Cluster
+		if in.Nonce == nonce {
+			in.LastActive = sh.Stamp.Cluster
 			res.Intake, res.Repeat = id, true
 			continue
 		}
@@ -310,7 +311,7 @@ func applyOpenIntake(sh *shardState, r *proto.Reader, res *proto.Result) {
 	}
 	sh.IntakeCount++
 	id := proto.IntakeID(sh.IntakeCount)
-	sh.Sessions.intakes[id] = &intake{id: id, node: node, nonce: nonce, heard: sh.Stamp.Cluster}
+	sh.Sessions.ByID[id] = &session.Session{ID: id, Node: node, Nonce: nonce, LastActive: sh.Stamp.Cluster}
 	res.Intake = id
 }
 

@@ -23,6 +23,7 @@ import (
 	"tercet.dev/tercet/engine/internal/dedup"
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/session"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
@@ -382,7 +383,7 @@ func TestClaimedLengths(t *testing.T) {
 		"entry":   func(b []byte) error { _, err := InspectEntry(b); return err },
 		"block":   func(b []byte) error { _, err := block.Parse(1, 1, b); return err },
 		"chunk":   func(b []byte) error { _, err := parseChunk(newGroup(newTopic("t", 1), "g", 1), 0, b); return err },
-		"intake":  func(b []byte) error { _, err := parseIntake(1, b); return err },
+		"intake":  func(b []byte) error { _, err := session.ParseIntake(1, b); return err },
 		"topic":   func(b []byte) error { _, err := parseTopic(1, b); return err },
 		"group":   func(b []byte) error { _, err := parseGroup(newTopic("t", 1), 1, b); return err },
 		"state":   func(b []byte) error { _, err := store.ParseState(b); return err },
@@ -554,8 +555,8 @@ func FuzzRows(f *testing.F) {
 				t.Fatalf("chunk %+v came back as %+v: %v", x, again, err)
 			}
 		}
-		if x, err := parseIntake(1, b); err == nil {
-			if again, err := parseIntake(1, x.appendRow(nil)); err != nil || !bytes.Equal(again.appendRow(nil), x.appendRow(nil)) {
+		if x, err := session.ParseIntake(1, b); err == nil {
+			if again, err := session.ParseIntake(1, x.AppendRow(nil)); err != nil || !bytes.Equal(again.AppendRow(nil), x.AppendRow(nil)) {
 				t.Fatalf("intake came back differently: %v", err)
 			}
 		}

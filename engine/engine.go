@@ -13,6 +13,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/session"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -192,7 +193,7 @@ type publishState struct {
 // shardState is the whole state of one shard.
 type shardState struct {
 	*store.Store
-	Sessions  *intakeState
+	Sessions  *session.Table
 	Documents *documentState
 	Topics    *topicState
 	Groups    *groupState
@@ -223,7 +224,7 @@ func newShard(c store.Config) *shardState {
 	ik := &dedupState{Store: st, newKeysMax: newKeysMax}
 	dq := &delayState{Store: st, Topics: ts, Groups: gs, changesMax: limits.DelayedChangesMax}
 	us := &uploadState{Store: st, Topics: ts, Delays: dq}
-	return &shardState{Store: st, Sessions: &intakeState{}, Documents: &documentState{Store: st}, Topics: ts, Groups: gs,
+	return &shardState{Store: st, Sessions: &session.Table{}, Documents: &documentState{Store: st}, Topics: ts, Groups: gs,
 		Dedup: ik, Delays: dq, Uploads: us, Keyspace: &keyspaceState{Store: st, Topics: ts, Groups: gs, Uploads: us},
 		Publisher: &publishState{Store: st, Topics: ts, Groups: gs, Delays: dq, Dedup: ik}}
 }
@@ -306,7 +307,7 @@ func (e *Engine) Configuration() (encoded []byte, index uint64) {
 func (e *Engine) Intake(id IntakeID) bool {
 	e.shard.Mu.RLock()
 	defer e.shard.Mu.RUnlock()
-	return e.shard.Sessions.intakes[id] != nil
+	return e.shard.Sessions.ByID[id] != nil
 }
 
 // NeedsCheckpoint reports whether enough log or dirty state has accumulated since the last checkpoint. The caller is responsible for

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/session"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -22,15 +23,15 @@ func TestOutcome(t *testing.T) {
 		"too many under way":       {Code: errs.ConcurrencyLimit, RetryAfter: time.Second, Inflight: 5},
 		"given and something more": {Deliveries: grants, RetryAfter: time.Second},
 	} {
-		var o outcome
-		o.set(&r)
-		back := o.result()
+		var o session.Outcome
+		o.Set(&r)
+		back := o.Result()
 		if want, got := AppendResult(nil, &r), AppendResult(nil, &back); !bytes.Equal(want, got) {
 			t.Errorf("%s: %+v came back as %+v", name, r, back)
 		}
 		if len(back.Codes) > 0 {
 			back.Codes[0] = errs.Paused
-			if again := o.result(); again.Codes[0] == errs.Paused {
+			if again := o.Result(); again.Codes[0] == errs.Paused {
 				t.Errorf("%s: the codes are shared", name)
 			}
 		}

@@ -33,9 +33,9 @@ func checkInvariants(sh *shardState) {
 			assert(s.Kind == kv.KindStream && s.Expiry == kv.Expiry{At: t.expireAt, Wall: t.expireWall}, "I22", t.name, s)
 		}
 	}
-	for id, in := range sh.Sessions.intakes {
-		assert(in.id == id && uint64(id) <= sh.IntakeCount && in.lowest <= in.high && in.high-in.lowest <= limits.IntakeOpenMax, "I10", id)
-		assert(sh.Stamp.Cluster-in.heard <= sh.advance+limits.IntakeSilenceMax.Milliseconds(), "I10", id)
+	for id, in := range sh.Sessions.ByID {
+		assert(in.ID == id && uint64(id) <= sh.IntakeCount && in.Lowest <= in.High && in.High-in.Lowest <= limits.IntakeOpenMax, "I10", id)
+		assert(sh.Stamp.Cluster-in.LastActive <= sh.advance+limits.IntakeSilenceMax.Milliseconds(), "I10", id)
 	}
 	assert(slices.IsSorted(sh.InSync.Nodes), "I11", sh.InSync)
 	for _, n := range sh.InSync.Nodes {

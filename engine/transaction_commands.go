@@ -80,8 +80,8 @@ func commitHolds(sh *shardState, c *proto.TransactionCommit) bool {
 
 // awaited reports whether the request's client session can record a result for it and has none yet.
 func (sh *shardState) awaited(id proto.RequestID) bool {
-	in := sh.Sessions.intakes[id.Intake]
-	return in != nil && id.Number >= in.lowest && in.room(id.Number) && in.find(id.Number) == nil
+	in := sh.Sessions.ByID[id.Intake]
+	return in != nil && id.Number >= in.Lowest && in.InWindow(id.Number) && in.Find(id.Number) == nil
 }
 
 // A staged delta up to these sizes is copied into the write buffer. A larger one is spliced in, and its keys are not listed.

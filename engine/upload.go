@@ -69,12 +69,12 @@ func applyUploadOpen(sh *shardState, r *proto.Reader, res *proto.Result) error {
 		return nil
 	}
 	var node proto.NodeID
-	if in := sh.Sessions.intakes[sh.Session]; in != nil {
-		node = in.node
+	if in := sh.Sessions.ByID[sh.Session]; in != nil {
+		node = in.Node
 	}
 	count := 0
 	for _, u := range sh.Uploads.uploads {
-		if in := sh.Sessions.intakes[u.intake]; in == nil && node == "" || in != nil && in.node == node {
+		if in := sh.Sessions.ByID[u.intake]; in == nil && node == "" || in != nil && in.Node == node {
 			count++
 		}
 	}

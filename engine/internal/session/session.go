@@ -1,4 +1,4 @@
-package engine
+package session
 
 import (
 	"encoding/binary"
@@ -12,22 +12,22 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// intake is one node's client session. It keeps the results of the node's numbered commands, from the lowest number still awaited, so
+// Session is one node's client session. It keeps the results of the node's numbered commands, from the lowest number still awaited, so
 // that a command with an unknown outcome can be proposed again and is applied only once.
-type intake struct {
-	id    proto.IntakeID
-	node  proto.NodeID
-	nonce uint64
-	// heard is the cluster time of the last entry that had commands from this session.
-	heard  int64
-	lowest uint64
-	// high is one more than the highest number with a result; slots is a ring indexed by number.
-	high  uint64
-	slots []outcome
+type Session struct {
+	ID    proto.IntakeID
+	Node  proto.NodeID
+	Nonce uint64
+	// LastActive is the cluster time of the last entry that had commands from this session.
+	LastActive int64
+	Lowest     uint64
+	// High is one more than the highest number with a result; slots is a ring indexed by number.
+	High  uint64
+	slots []Outcome
 }
 
-// outcome is a recorded result, without payloads.
-type outcome struct {
+// Outcome is a recorded result, without payloads.
+type Outcome struct {
 	kind outcomeKind
 	code errs.Code
 	// acked is the number of receipts of a Settle in which all of them succeeded.
@@ -61,8 +61,8 @@ type grantRecord struct {
 	published, expires, leasedTo int64
 }
 
-func (o *outcome) set(r *proto.Result) {
-	*o = outcome{kind: outcomeDone, code: r.Code, published: r.Published, count: r.Count}
+func (o *Outcome) Set(r *proto.Result) {
+	*o = Outcome{kind: outcomeDone, code: r.Code, published: r.Published, count: r.Count}
 	plain := r.Intake == 0 && r.RetryAfter == 0 && r.Inflight == 0 && r.ExpiresAt == 0 && r.Original == (proto.MessageID{}) &&
 		r.Revision == 0 && r.Next == 0 && r.Upload == 0 && r.Stream == nil
 	if plain && len(r.Deliveries) == 0 && !slices.ContainsFunc(r.Codes, func(c errs.Code) bool { return c != errs.OK }) {
@@ -90,7 +90,7 @@ func (o *outcome) set(r *proto.Result) {
 	o.more = m
 }
 
-func (o *outcome) result() proto.Result {
+func (o *Outcome) Result() proto.Result {
 	r := proto.Result{Code: o.code, Published: o.published, Count: o.count}
 	if o.acked > 0 {
 		r.Codes = make([]errs.Code, o.acked)
@@ -113,26 +113,26 @@ func (o *outcome) result() proto.Result {
 	return r
 }
 
-// settle drops the results below lowest.
-func (in *intake) settle(lowest uint64) {
-	if lowest <= in.lowest {
+// DropResultsBelow drops the results below lowest.
+func (in *Session) DropResultsBelow(lowest uint64) {
+	if lowest <= in.Lowest {
 		return
 	}
-	for n := in.lowest; n < min(lowest, in.high); n++ {
-		*in.slot(n) = outcome{}
+	for n := in.Lowest; n < min(lowest, in.High); n++ {
+		*in.slot(n) = Outcome{}
 	}
-	in.lowest = lowest
-	in.high = max(in.high, lowest)
-	if in.high == in.lowest && len(in.slots) > 1<<10 {
+	in.Lowest = lowest
+	in.High = max(in.High, lowest)
+	if in.High == in.Lowest && len(in.slots) > 1<<10 {
 		in.slots = nil
 	}
 }
 
-func (in *intake) slot(n uint64) *outcome { return &in.slots[n&uint64(len(in.slots)-1)] }
+func (in *Session) slot(n uint64) *Outcome { return &in.slots[n&uint64(len(in.slots)-1)] }
 
-// find returns the recorded outcome of a number.
-func (in *intake) find(n uint64) *outcome {
-	if n < in.lowest || n >= in.high {
+// Find returns the recorded outcome of a number.
+func (in *Session) Find(n uint64) *Outcome {
+	if n < in.Lowest || n >= in.High {
 		return nil
 	}
 	if o := in.slot(n); o.kind != outcomeNone {
@@ -141,122 +141,122 @@ func (in *intake) find(n uint64) *outcome {
 	return nil
 }
 
-// room reports whether command number n is within the session's window of outstanding commands.
-func (in *intake) room(n uint64) bool { return n-in.lowest < limits.IntakeOpenMax }
+// InWindow reports whether command number n is within the session's window of outstanding commands.
+func (in *Session) InWindow(n uint64) bool { return n-in.Lowest < limits.IntakeOpenMax }
 
-// record stores the result of command n, which must be within the window (see room).
-func (in *intake) record(n uint64, r *proto.Result) {
-	need := n - in.lowest + 1
+// Record stores the result of command n, which must be within the window (see room).
+func (in *Session) Record(n uint64, r *proto.Result) {
+	need := n - in.Lowest + 1
 	if need > uint64(len(in.slots)) {
 		size := max(uint64(len(in.slots)), 64)
 		for size < need {
 			size *= 2
 		}
 		old := *in
-		in.slots = make([]outcome, size)
-		for k := old.lowest; k < old.high; k++ {
+		in.slots = make([]Outcome, size)
+		for k := old.Lowest; k < old.High; k++ {
 			*in.slot(k) = *old.slot(k)
 		}
 	}
-	in.slot(n).set(r)
-	in.high = max(in.high, n+1)
+	in.slot(n).Set(r)
+	in.High = max(in.High, n+1)
 }
 
 const intakeRowVersion = 1
 
-func (in *intake) appendRow(b []byte) []byte {
+func (in *Session) AppendRow(b []byte) []byte {
 	b = append(b, intakeRowVersion)
-	b = codec.AppendBytes(b, in.node)
-	b = binary.AppendUvarint(b, in.nonce)
-	b = codec.AppendVarint(b, in.heard)
-	b = binary.AppendUvarint(b, in.lowest)
-	b = binary.AppendUvarint(b, in.high)
-	last := in.lowest
-	for n := in.lowest; n < in.high; n++ {
-		o := in.find(n)
+	b = codec.AppendBytes(b, in.Node)
+	b = binary.AppendUvarint(b, in.Nonce)
+	b = codec.AppendVarint(b, in.LastActive)
+	b = binary.AppendUvarint(b, in.Lowest)
+	b = binary.AppendUvarint(b, in.High)
+	last := in.Lowest
+	for n := in.Lowest; n < in.High; n++ {
+		o := in.Find(n)
 		if o == nil {
 			continue
 		}
 		b = binary.AppendUvarint(b, n-last)
 		last = n
 		at := len(b)
-		r := o.result()
+		r := o.Result()
 		b = proto.AppendResult(append(b, 0, 0, 0, 0), &r)
 		binary.LittleEndian.PutUint32(b[at:], uint32(len(b)-at-4))
 	}
 	return b
 }
 
-func parseIntake(id proto.IntakeID, row []byte) (*intake, error) {
+func ParseIntake(id proto.IntakeID, row []byte) (*Session, error) {
 	r := proto.NewReader(row)
 	if r.Byte() != intakeRowVersion {
 		return nil, proto.ErrMalformed
 	}
-	in := &intake{id: id, node: proto.NodeID(r.Bytes()), nonce: r.Uvarint(), heard: r.Varint(), lowest: r.Uvarint()}
+	in := &Session{ID: id, Node: proto.NodeID(r.Bytes()), Nonce: r.Uvarint(), LastActive: r.Varint(), Lowest: r.Uvarint()}
 	high := r.Uvarint()
-	if r.Failed || high < in.lowest || high-in.lowest > limits.IntakeOpenMax {
+	if r.Failed || high < in.Lowest || high-in.Lowest > limits.IntakeOpenMax {
 		return nil, proto.ErrMalformed
 	}
-	in.high = in.lowest
-	n := in.lowest
+	in.High = in.Lowest
+	n := in.Lowest
 	for len(r.Rest) > 0 {
 		n += r.Uvarint()
 		head := r.Take(4)
-		if r.Failed || n < in.lowest || n >= high {
+		if r.Failed || n < in.Lowest || n >= high {
 			return nil, proto.ErrMalformed
 		}
 		res, err := proto.DecodeResult(r.Take(uint64(binary.LittleEndian.Uint32(head))))
 		if err != nil {
 			return nil, err
 		}
-		in.record(n, &res)
+		in.Record(n, &res)
 	}
 	if r.Failed {
 		return nil, proto.ErrMalformed
 	}
 	// Grow the ring to cover all numbers below high, even those without a result.
-	if high > in.high {
-		if need := high - in.lowest; need > uint64(len(in.slots)) {
-			in.record(high-1, &proto.Result{})
-			*in.slot(high - 1) = outcome{}
+	if high > in.High {
+		if need := high - in.Lowest; need > uint64(len(in.slots)) {
+			in.Record(high-1, &proto.Result{})
+			*in.slot(high - 1) = Outcome{}
 		}
-		in.high = high
+		in.High = high
 	}
 	return in, nil
 }
 
-// intakeState is the StatePart for client sessions.
-type intakeState struct {
-	intakes map[proto.IntakeID]*intake
-	// removedIntakes lists the closed sessions whose rows the next checkpoint deletes.
-	removedIntakes []proto.IntakeID
+// Table is the StatePart for client sessions.
+type Table struct {
+	ByID map[proto.IntakeID]*Session
+	// Removed lists the closed sessions whose rows the next checkpoint deletes.
+	Removed []proto.IntakeID
 }
 
-func (s *intakeState) Reset() { *s = intakeState{intakes: make(map[proto.IntakeID]*intake)} }
+func (s *Table) Reset() { *s = Table{ByID: make(map[proto.IntakeID]*Session)} }
 
-func (s *intakeState) Load(scan store.ScanFunc) error {
+func (s *Table) Load(scan store.ScanFunc) error {
 	return scan(store.RowIntake, func(key, row []byte) (err error) {
 		id, _ := store.KeyPart(key, 0)
-		s.intakes[proto.IntakeID(id)], err = parseIntake(proto.IntakeID(id), row)
+		s.ByID[proto.IntakeID(id)], err = ParseIntake(proto.IntakeID(id), row)
 		return err
 	})
 }
 
-func (s *intakeState) Save(w *store.CheckpointWriter) {
-	for _, id := range s.removedIntakes {
+func (s *Table) Save(w *store.CheckpointWriter) {
+	for _, id := range s.Removed {
 		w.Delete(store.RowIntake, uint64(id))
 	}
-	s.removedIntakes = nil
-	for _, id := range order.SortedKeys(s.intakes) {
-		w.Put(s.intakes[id].appendRow(nil), store.RowIntake, uint64(id))
+	s.Removed = nil
+	for _, id := range order.SortedKeys(s.ByID) {
+		w.Put(s.ByID[id].AppendRow(nil), store.RowIntake, uint64(id))
 	}
 }
 
-func (s *intakeState) AppendHash(b []byte) []byte {
-	b = binary.AppendUvarint(b, uint64(len(s.intakes)))
-	for _, id := range order.SortedKeys(s.intakes) {
+func (s *Table) AppendHash(b []byte) []byte {
+	b = binary.AppendUvarint(b, uint64(len(s.ByID)))
+	for _, id := range order.SortedKeys(s.ByID) {
 		b = binary.AppendUvarint(b, uint64(id))
-		b = codec.AppendBytes(b, s.intakes[id].appendRow(nil))
+		b = codec.AppendBytes(b, s.ByID[id].AppendRow(nil))
 	}
 	return b
 }
