@@ -101,7 +101,7 @@ func queryLocked(sh *shardState, q *proto.Query) (proto.Answer, []uint64, error)
 		return a, nil, err
 	}
 	if q.Kind == proto.QueryDocuments {
-		return sh.Documents.queryDocuments(q, limit), nil, nil
+		return sh.Documents.Query(q, limit), nil, nil
 	}
 	if q.Kind == proto.QueryOverriddenGroups {
 		return overriddenGroups(sh.Groups.groups, q.From, limit), nil, nil

@@ -38,7 +38,7 @@ func init() {
 		proto.CmdLevel:   parsing(applyLevel),
 
 		proto.CmdDocument: func(sh *shardState, r proto.Reader, _ uint32, res *proto.Result) error {
-			sh.Documents.applyDocument(&r, res)
+			sh.Documents.Apply(&r, res)
 			return nil
 		},
 		proto.CmdTopicSet:    parsing(infallible(applyTopicSet)),

@@ -21,6 +21,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/dedup"
+	"tercet.dev/tercet/engine/internal/document"
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/session"
@@ -576,7 +577,7 @@ func FuzzRows(f *testing.F) {
 			}
 		}
 		_ = parseKeys(b, dedup.Bucket{Class: 9, Epoch: 99}, func(*dedup.Entry) bool { return true })
-		_, _ = parseDocument(b)
+		_, _ = document.ParseDocument(b)
 		_, _ = parseTopic(1, b)
 		_, _ = parseGroup(newTopic("t", 1), 1, b)
 		_, _ = parseFloor(b)

@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/go-hclog"
 
+	"tercet.dev/tercet/engine/internal/document"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/session"
@@ -194,7 +195,7 @@ type publishState struct {
 type shardState struct {
 	*store.Store
 	Sessions  *session.Table
-	Documents *documentState
+	Documents *document.Tables
 	Topics    *topicState
 	Groups    *groupState
 	Dedup     *dedupState
@@ -224,7 +225,7 @@ func newShard(c store.Config) *shardState {
 	ik := &dedupState{Store: st, newKeysMax: newKeysMax}
 	dq := &delayState{Store: st, Topics: ts, Groups: gs, changesMax: limits.DelayedChangesMax}
 	us := &uploadState{Store: st, Topics: ts, Delays: dq}
-	return &shardState{Store: st, Sessions: &session.Table{}, Documents: &documentState{Store: st}, Topics: ts, Groups: gs,
+	return &shardState{Store: st, Sessions: &session.Table{}, Documents: &document.Tables{Store: st}, Topics: ts, Groups: gs,
 		Dedup: ik, Delays: dq, Uploads: us, Keyspace: &keyspaceState{Store: st, Topics: ts, Groups: gs, Uploads: us},
 		Publisher: &publishState{Store: st, Topics: ts, Groups: gs, Delays: dq, Dedup: ik}}
 }

@@ -1,4 +1,4 @@
-package engine
+package document
 
 import (
 	"encoding/binary"
@@ -34,7 +34,7 @@ func validName(name []byte, limit int) bool {
 	return len(name) > 0 && len(name) <= limit && utf8.Valid(name) && !slices.Contains(name, 0)
 }
 
-func (dt *documentState) applyDocument(r *proto.Reader, res *proto.Result) {
+func (dt *Tables) Apply(r *proto.Reader, res *proto.Result) {
 	f := r.Flags(2)
 	ifAbsent, remove := f&1 != 0, f&2 != 0
 	table, key, revision, value := r.Bytes(), r.Bytes(), r.Uvarint(), r.Bytes()
@@ -92,7 +92,7 @@ func (d *document) appendRow(b []byte) []byte {
 	return append(b, d.value...)
 }
 
-func parseDocument(row []byte) (*document, error) {
+func ParseDocument(row []byte) (*document, error) {
 	r := proto.NewReader(row)
 	if v := r.Byte(); v != store.RowVersion {
 		return nil, store.RowError(store.RowDocument, v)
@@ -115,23 +115,21 @@ func splitDocumentKey(row []byte) (table, key string, ok bool) {
 	return string(rest[:i]), string(rest[i+1:]), true
 }
 
-// documentState is the StatePart of the documents.
-type documentState struct {
+// Tables is the StatePart of the documents.
+type Tables struct {
 	*store.Store
 	// documents holds the replicated configuration tables by name.
 	documents        map[string]*documentTable
 	removedDocuments []documentName
 }
 
-func (dt *documentState) Reset() {
+func (dt *Tables) Reset() {
 	dt.documents, dt.removedDocuments = make(map[string]*documentTable), nil
 }
 
-func (dt *documentState) Load(scan store.ScanFunc) error {
-	return scan(store.RowDocument, dt.loadDocument)
-}
+func (dt *Tables) Load(scan store.ScanFunc) error { return scan(store.RowDocument, dt.loadDocument) }
 
-func (dt *documentState) Save(w *store.CheckpointWriter) {
+func (dt *Tables) Save(w *store.CheckpointWriter) {
 	for _, n := range dt.removedDocuments {
 		_ = w.Batch.Delete(w.Keys.DocumentKey(n.table, n.key), nil) // deletions come first, because the name may have been reused
 	}
@@ -148,12 +146,12 @@ func (dt *documentState) Save(w *store.CheckpointWriter) {
 }
 
 // loadDocument takes a stored row into memory.
-func (dt *documentState) loadDocument(rowKey, row []byte) error {
+func (dt *Tables) loadDocument(rowKey, row []byte) error {
 	table, key, ok := splitDocumentKey(rowKey)
 	if !ok {
 		return proto.ErrMalformed
 	}
-	d, err := parseDocument(row)
+	d, err := ParseDocument(row)
 	if err != nil {
 		return err
 	}
@@ -167,7 +165,7 @@ func (dt *documentState) loadDocument(rowKey, row []byte) error {
 }
 
 // AppendHash appends the canonical form of the documents for the state hash.
-func (dt *documentState) AppendHash(b []byte) []byte {
+func (dt *Tables) AppendHash(b []byte) []byte {
 	for _, table := range order.SortedKeys(dt.documents) {
 		t := dt.documents[table]
 		for _, key := range order.SortedKeys(t.docs) {
@@ -179,8 +177,8 @@ func (dt *documentState) AppendHash(b []byte) []byte {
 	return append(b, 0)
 }
 
-// queryDocuments answers QueryDocuments.
-func (dt *documentState) queryDocuments(q *proto.Query, limit int) proto.Answer {
+// Query answers QueryDocuments.
+func (dt *Tables) Query(q *proto.Query, limit int) proto.Answer {
 	var a proto.Answer
 	t := dt.documents[q.Table]
 	if t == nil {
